@@ -4,64 +4,64 @@ use crate::connection::Connection;
 use crate::wire::Reader;
 use crate::wire::batch;
 use crate::wire::requests;
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
+use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::process::now;
 use std::time::Duration;
 
 /// The timeout for a topic to become ready. A broker may still be opening thousands of partitions.
 const READY_DEADLINE: Duration = Duration::from_secs(300);
 /// The number of partitions per probe request.
-const PROBED_AT_ONCE: i32 = 1_000;
+const PARTITIONS_PER_PROBE: i32 = 1_000;
 /// A retriable error: Kafka's followers of 10,000 new partitions take longer than the Produce timeout.
 const REQUEST_TIMED_OUT: i16 = 7;
 /// The maximum number of partitions created per request. Kafka's controller limits the records it writes at once.
-pub const CREATED_AT_ONCE: i32 = 5_000;
+pub const PARTITIONS_PER_CREATE: i32 = 5_000;
 /// The error codes for a partition that does not exist yet, has no leader yet, or is still under min ISR.
-const NOT_YET: [i16; 5] = [3, 5, 6, 9, 19];
+const NOT_READY_ERRORS: [i16; 5] = [3, 5, 6, 9, 19];
 
 /// Creates a topic and waits until each partition has accepted a one-record batch.
-pub fn create(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), Fault> {
+pub fn create(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), TestError> {
     create_empty(address, topic, partitions, configs)?;
-    probe(address, topic, &(0..partitions).collect::<Vec<_>>(), 1).during(format!("waiting for {topic}"))
+    probe_partitions(address, topic, &(0..partitions).collect::<Vec<_>>(), 1).context(format!("waiting for {topic}"))
 }
 
 /// Creates a topic. The broker may still be creating its partitions when this returns.
-pub fn create_empty(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), Fault> {
+pub fn create_empty(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), TestError> {
     let mut connection = Connection::open(address)?;
-    let first = partitions.min(CREATED_AT_ONCE);
-    let reply = connection.ask(&mut requests::create_topic(topic, first, configs))?;
-    expect_one(reply, true).during(format!("creating {topic}"))?;
-    for more in (first..partitions).step_by(CREATED_AT_ONCE as usize) {
-        let all = partitions.min(more + CREATED_AT_ONCE);
-        let reply = connection.ask(&mut requests::create_partitions(topic, all))?;
-        expect_one(reply, true).during(format!("{all} partitions of {topic}"))?;
+    let first = partitions.min(PARTITIONS_PER_CREATE);
+    let reply = connection.round_trip(&mut requests::create_topic(topic, first, configs))?;
+    check_topic_response(reply, true).context(format!("creating {topic}"))?;
+    for more in (first..partitions).step_by(PARTITIONS_PER_CREATE as usize) {
+        let all = partitions.min(more + PARTITIONS_PER_CREATE);
+        let reply = connection.round_trip(&mut requests::create_partitions(topic, all))?;
+        check_topic_response(reply, true).context(format!("{all} partitions of {topic}"))?;
     }
     Ok(())
 }
 
 /// Deletes a topic; the broker removes its files soon after.
-pub fn delete(address: &str, topic: &str) -> Result<(), Fault> {
+pub fn delete(address: &str, topic: &str) -> Result<(), TestError> {
     let mut connection = Connection::open(address)?;
-    let reply = connection.ask(&mut requests::delete_topic(topic))?;
-    expect_one(reply, false).during(format!("deleting {topic}"))
+    let reply = connection.round_trip(&mut requests::delete_topic(topic))?;
+    check_topic_response(reply, false).context(format!("deleting {topic}"))
 }
 
 /// Checks a CreateTopics v4 or DeleteTopics v3 response for one topic.
-fn expect_one(reply: &[u8], with_message: bool) -> Result<(), Fault> {
+fn check_topic_response(reply: &[u8], with_message: bool) -> Result<(), TestError> {
     let mut reply = Reader::new(reply);
     reply.i32()?; // correlation id
     reply.i32()?; // throttle time
     let topics = reply.count()?;
     ensure(topics == 1, || format!("{topics} topics answered"))?;
-    reply.text()?;
+    reply.string()?;
     let error = reply.i16()?;
-    let message = if with_message { String::from_utf8_lossy(reply.text()?).into_owned() } else { String::new() };
+    let message = if with_message { String::from_utf8_lossy(reply.string()?).into_owned() } else { String::new() };
     ensure(error == 0, || format!("error {error} {message}"))
 }
 
 /// Produces one record to each partition, retrying where the broker is not ready. A rejected batch is not written, so
 /// each partition ends up with exactly one, unless its followers were too slow for the request timeout.
-pub fn probe(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Result<(), Fault> {
+pub fn probe_partitions(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Result<(), TestError> {
     let mut connection = Connection::open(address)?;
     let one = batch::records(1, 1);
     let until = now() + READY_DEADLINE;
@@ -71,12 +71,12 @@ pub fn probe(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Resul
             return fail(format!("{} of {} partitions take no batch", left.len(), partitions.len()));
         }
         let mut again = Vec::new();
-        for some in left.chunks(usize::try_from(PROBED_AT_ONCE).unwrap_or(1)) {
+        for some in left.chunks(usize::try_from(PARTITIONS_PER_PROBE).unwrap_or(1)) {
             let mut request = requests::produce(topic, acks, some.iter().copied(), &one);
-            for (partition, error) in produced(connection.ask(&mut request)?)? {
+            for (partition, error) in parse_produce_errors(connection.round_trip(&mut request)?)? {
                 match error {
                     0 => {}
-                    error if NOT_YET.contains(&error) || error == REQUEST_TIMED_OUT => again.push(partition),
+                    error if NOT_READY_ERRORS.contains(&error) || error == REQUEST_TIMED_OUT => again.push(partition),
                     error => return fail(format!("partition {partition} answers error {error}")),
                 }
             }
@@ -87,45 +87,45 @@ pub fn probe(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Resul
 }
 
 /// Parses the partitions and error codes of a Produce v7 response for one topic.
-pub fn produced(reply: &[u8]) -> Result<Vec<(i32, i16)>, Fault> {
+pub fn parse_produce_errors(reply: &[u8]) -> Result<Vec<(i32, i16)>, TestError> {
     let mut reply = Reader::new(reply);
     reply.i32()?;
     let topics = reply.count()?;
     ensure(topics == 1, || format!("{topics} topics answered"))?;
-    reply.text()?;
+    reply.string()?;
     let mut found = Vec::new();
     for _ in 0..reply.count()? {
         found.push((reply.i32()?, reply.i16()?));
-        reply.at += 24; // base offset, append time, log start offset
+        reply.position += 24; // base offset, append time, log start offset
     }
     Ok(found)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{expect_one, produced};
+    use super::{check_topic_response, parse_produce_errors};
     use crate::wire::Writer;
 
     #[test]
     fn error_code_in_response_is_a_failure() {
-        let answer = |error| {
+        let response = |error| {
             let mut out = Writer::default();
-            out.i32(1).i32(0).count(1).text("t").i16(error).text("why");
+            out.i32(1).i32(0).count(1).string("t").i16(error).string("why");
             out.0
         };
-        assert!(expect_one(&answer(0), true).is_ok());
-        assert!(expect_one(&answer(36), true).is_err());
+        assert!(check_topic_response(&response(0), true).is_ok());
+        assert!(check_topic_response(&response(36), true).is_err());
     }
 
     #[test]
     fn every_partition_of_produce_response_is_parsed() {
         let mut out = Writer::default();
-        out.i32(1).count(1).text("t").count(2);
+        out.i32(1).count(1).string("t").count(2);
         for (partition, error) in [(0, 0), (1, 6)] {
             out.i32(partition).i16(error).i64(0).i64(-1).i64(0);
         }
         out.i32(0);
-        assert_eq!(produced(&out.0).expect("well-formed"), [(0, 0), (1, 6)]);
-        assert!(produced(&out.0[..30]).is_err());
+        assert_eq!(parse_produce_errors(&out.0).expect("well-formed"), [(0, 0), (1, 6)]);
+        assert!(parse_produce_errors(&out.0[..30]).is_err());
     }
 }

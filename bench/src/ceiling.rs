@@ -13,10 +13,10 @@ pub mod replicas;
 mod session;
 mod threads;
 
-use crate::connection::UNPACED;
+use crate::connection::UNPACED_CONGESTION_CONTROL;
 use crate::tls;
-use conformance::fault::{ErrorContext, Fault, fail};
-use conformance::process::Running;
+use conformance::error::{ErrorContext, TestError, fail};
+use conformance::process::ChildProcess;
 use log::Broker;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -27,16 +27,16 @@ use std::time::Duration;
 /// The startup timeout. The ceiling only has to open a socket.
 const START_DEADLINE: Duration = Duration::from_secs(20);
 /// The subcommand that runs this binary as a ceiling.
-pub const SERVE: &str = "serve-ceiling";
+pub const SERVE_SUBCOMMAND: &str = "serve-ceiling";
 
 /// How connections are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shell {
+pub enum IoModel {
     /// One blocking thread per connection: cheapest for a few streams.
     Threads,
     /// One event loop: cheapest for many connections, and for passing records from a producer to a waiting consumer.
     Events,
-    /// Like [`Shell::Threads`], with TLS from rustls.
+    /// Like [`IoModel::Threads`], with TLS from rustls.
     Tls,
 }
 
@@ -44,7 +44,7 @@ pub enum Shell {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disk {
     /// Count and discard it.
-    Nothing,
+    Discard,
     /// Checksum it and append it to the page cache.
     Append,
     /// Append, then fdatasync each written file before responding.
@@ -55,50 +55,51 @@ pub enum Disk {
 
 /// A ceiling configuration.
 #[derive(Clone, Copy, Debug)]
-pub struct Work {
+pub struct CeilingConfig {
     /// How connections are served.
-    pub shell: Shell,
+    pub io_model: IoModel,
     /// How batches are stored.
     pub disk: Disk,
 }
 
 /// A threaded ceiling that appends to the page cache.
-pub const APPEND: Work = Work { shell: Shell::Threads, disk: Disk::Append };
+pub const APPEND: CeilingConfig = CeilingConfig { io_model: IoModel::Threads, disk: Disk::Append };
 
-const SHELLS: [(&str, Shell); 3] = [("threads", Shell::Threads), ("events", Shell::Events), ("tls", Shell::Tls)];
-const DISKS: [(&str, Disk); 4] =
-    [("nothing", Disk::Nothing), ("append", Disk::Append), ("sync", Disk::Sync), ("wal", Disk::Wal)];
+const IO_MODELS: [(&str, IoModel); 3] =
+    [("threads", IoModel::Threads), ("events", IoModel::Events), ("tls", IoModel::Tls)];
+const DISK_MODES: [(&str, Disk); 4] =
+    [("nothing", Disk::Discard), ("append", Disk::Append), ("sync", Disk::Sync), ("wal", Disk::Wal)];
 
 /// A running ceiling process.
-pub struct Ceiling {
+pub struct CeilingBroker {
     /// `HOST:PORT`.
     pub address: String,
-    running: Running,
+    process: ChildProcess,
     data: PathBuf,
 }
 
-impl Ceiling {
+impl CeilingBroker {
     /// Starts this binary as a ceiling with its files under `data`. `pem` holds its certificate, if it needs one.
-    pub fn start(work: Work, data: &Path, log: &Path, pem: &Path) -> Result<Ceiling, Fault> {
+    pub fn start(work: CeilingConfig, data: &Path, log: &Path, pem: &Path) -> Result<CeilingBroker, TestError> {
         // Remove any files left by an earlier workload.
         drop(std::fs::remove_dir_all(data));
-        let shell = SHELLS.iter().find(|(_, shell)| *shell == work.shell).map_or("", |(name, _)| name);
-        let disk = DISKS.iter().find(|(_, disk)| *disk == work.disk).map_or("", |(name, _)| name);
-        let mut command = Command::new(std::env::current_exe().during("finding this program")?);
-        command.args([SERVE, shell, disk]).arg(data).arg(pem);
-        let running = Running::start(&mut command, log)?;
-        let address = running.await_line(START_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-        let scheme = if work.shell == Shell::Tls { tls::SCHEME } else { "" };
-        Ok(Ceiling { address: format!("{scheme}{address}"), running, data: data.to_owned() })
+        let shell = IO_MODELS.iter().find(|(_, shell)| *shell == work.io_model).map_or("", |(name, _)| name);
+        let disk = DISK_MODES.iter().find(|(_, disk)| *disk == work.disk).map_or("", |(name, _)| name);
+        let mut command = Command::new(std::env::current_exe().context("finding this program")?);
+        command.args([SERVE_SUBCOMMAND, shell, disk]).arg(data).arg(pem);
+        let process = ChildProcess::start(&mut command, log)?;
+        let address = process.await_line(START_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+        let scheme = if work.io_model == IoModel::Tls { tls::TLS_SCHEME } else { "" };
+        Ok(CeilingBroker { address: format!("{scheme}{address}"), process, data: data.to_owned() })
     }
 
     /// Returns the process ID.
     pub fn pid(&self) -> u32 {
-        self.running.pid()
+        self.process.pid()
     }
 }
 
-impl Drop for Ceiling {
+impl Drop for CeilingBroker {
     fn drop(&mut self) {
         // Free gigabytes of unneeded data. Open files are released when the process is killed next.
         drop(std::fs::remove_dir_all(&self.data));
@@ -106,20 +107,22 @@ impl Drop for Ceiling {
 }
 
 /// Runs the ceiling process: `serve-ceiling SHELL DISK DIR PEM`. It runs until its parent kills it.
-pub fn serve(words: &[String]) -> Result<(), Fault> {
-    let [shell, disk, data, pem] = words else { return fail(format!("usage: bench {SERVE} SHELL DISK DIR PEM")) };
-    let shell = SHELLS.iter().find(|(name, _)| name == shell).map(|(_, shell)| *shell);
-    let disk = DISKS.iter().find(|(name, _)| name == disk).map(|(_, disk)| *disk);
+pub fn serve(words: &[String]) -> Result<(), TestError> {
+    let [shell, disk, data, pem] = words else {
+        return fail(format!("usage: bench {SERVE_SUBCOMMAND} SHELL DISK DIR PEM"));
+    };
+    let shell = IO_MODELS.iter().find(|(name, _)| name == shell).map(|(_, shell)| *shell);
+    let disk = DISK_MODES.iter().find(|(name, _)| name == disk).map(|(_, disk)| *disk);
     let (Some(shell), Some(disk)) = (shell, disk) else { return fail("no such ceiling") };
-    let listener = TcpListener::bind(("127.0.0.1", 0)).during("binding")?;
+    let listener = TcpListener::bind(("127.0.0.1", 0)).context("binding")?;
     // Accepted connections inherit this setting. TCP pacing is useless within one machine.
-    rustix::net::sockopt::set_tcp_congestion(&listener, UNPACED).during("TCP_CONGESTION")?;
-    let address = listener.local_addr().during("binding")?;
+    rustix::net::sockopt::set_tcp_congestion(&listener, UNPACED_CONGESTION_CONTROL).context("TCP_CONGESTION")?;
+    let address = listener.local_addr().context("binding")?;
     let broker = Arc::new(Broker::new(disk, address.port(), PathBuf::from(data))?);
     println!("ready {address}");
     match shell {
-        Shell::Threads => threads::serve(&listener, &broker, None),
-        Shell::Tls => threads::serve(&listener, &broker, Some(&tls::server(Path::new(pem))?)),
-        Shell::Events => events::serve(&listener, &broker),
+        IoModel::Threads => threads::serve(&listener, &broker, None),
+        IoModel::Tls => threads::serve(&listener, &broker, Some(&tls::server(Path::new(pem))?)),
+        IoModel::Events => events::serve(&listener, &broker),
     }
 }

@@ -1,12 +1,12 @@
 //! A three-node cluster as a benchmark contestant. Each node is a broker and a controller, with IDs 1 to 3.
 
-use crate::rounds::Named;
-use crate::usage;
-use conformance::fault::{Fault, fail};
-use conformance::network::{Cut, Network};
+use crate::resource_usage;
+use crate::rounds::Contestant;
+use conformance::error::{TestError, fail};
+use conformance::harness::ScenarioContext;
+use conformance::network::{Network, PartitionDirection};
 use conformance::node::Plan;
-use conformance::process::{CLIENT_DEADLINE, Running};
-use conformance::rig::ScenarioContext;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,15 +16,15 @@ pub const NODES: [i32; 3] = [1, 2, 3];
 
 /// A running cluster. Its processes are killed when it is dropped.
 pub struct Cluster {
-    /// The contestant's name, a constant of [`crate::lab`].
+    /// The contestant's name, a constant of [`crate::context`].
     pub name: &'static str,
-    plans: BTreeMap<i32, Plan>,
-    running: RefCell<BTreeMap<i32, Running>>,
+    node_plans: BTreeMap<i32, Plan>,
+    running_nodes: RefCell<BTreeMap<i32, ChildProcess>>,
     /// The nodes' network namespaces, if they have their own. Dropped after the processes in them.
     network: Option<Network>,
 }
 
-impl Named for Cluster {
+impl Contestant for Cluster {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -33,27 +33,27 @@ impl Named for Cluster {
 impl Cluster {
     /// Formats and starts the nodes, each in its own namespace of `network` if one is given.
     pub fn start(
-        scene: &ScenarioContext<'_>,
+        context: &ScenarioContext<'_>,
         name: &'static str,
-        mut plans: Vec<Plan>,
+        mut node_plans: Vec<Plan>,
         network: Option<Network>,
-    ) -> Result<Cluster, Fault> {
+    ) -> Result<Cluster, TestError> {
         if let Some(network) = &network {
-            let moved = |(at, plan): (usize, Plan)| plan.on_machine(&network.host(at), &network.through(at));
-            plans = (1..).zip(plans).map(moved).collect();
+            let moved = |(at, plan): (usize, Plan)| plan.on_machine(&network.host(at), &network.command_prefix(at));
+            node_plans = (1..).zip(node_plans).map(moved).collect();
         }
-        let plans: BTreeMap<i32, Plan> = NODES.into_iter().zip(Plan::together(plans)).collect();
-        plans.values().try_for_each(|plan| plan.format(scene, &[]))?;
+        let node_plans: BTreeMap<i32, Plan> = NODES.into_iter().zip(Plan::static_cluster(node_plans)).collect();
+        node_plans.values().try_for_each(|plan| plan.format(context, &[]))?;
         // No node becomes ready until a second one is running.
-        let running = plans.iter().map(|(id, plan)| Ok((*id, plan.launch(scene)?)));
-        let running: BTreeMap<i32, Running> = running.collect::<Result<_, Fault>>()?;
-        plans.iter().try_for_each(|(id, plan)| plan.await_ready(&running[id]).map(drop))?;
-        Ok(Cluster { name, plans, running: RefCell::new(running), network })
+        let running = node_plans.iter().map(|(id, plan)| Ok((*id, plan.launch(context)?)));
+        let running: BTreeMap<i32, ChildProcess> = running.collect::<Result<_, TestError>>()?;
+        node_plans.iter().try_for_each(|(id, plan)| plan.await_ready(&running[id]).map(drop))?;
+        Ok(Cluster { name, node_plans, running_nodes: RefCell::new(running), network })
     }
 
     /// Returns a node's `HOST:PORT`.
     pub fn address(&self, id: i32) -> String {
-        self.plans[&id].address()
+        self.node_plans[&id].address()
     }
 
     /// Returns the addresses of all nodes, in `bootstrap.servers` format.
@@ -63,52 +63,52 @@ impl Cluster {
 
     /// Returns the log directories of all nodes.
     pub fn log_dirs(&self) -> Vec<PathBuf> {
-        self.plans.values().map(|plan| plan.data.clone()).collect()
+        self.node_plans.values().map(|plan| plan.data.clone()).collect()
     }
 
     /// Returns the total user and system time of the running nodes, in seconds.
-    pub fn cpu_seconds(&self) -> Result<f64, Fault> {
-        self.running.borrow().values().map(|node| usage::cpu_seconds(node.pid())).sum()
+    pub fn cpu_seconds(&self) -> Result<f64, TestError> {
+        self.running_nodes.borrow().values().map(|node| resource_usage::cpu_seconds(node.pid())).sum()
     }
 
     /// Returns the total resident memory of the running nodes, in MiB.
-    pub fn memory_mib(&self) -> Result<f64, Fault> {
-        self.running.borrow().values().map(|node| usage::memory_mib(node.pid())).sum()
+    pub fn memory_mib(&self) -> Result<f64, TestError> {
+        self.running_nodes.borrow().values().map(|node| resource_usage::memory_mib(node.pid())).sum()
     }
 
     /// Sends SIGKILL to a node.
-    pub fn kill(&self, id: i32) -> Result<(), Fault> {
-        self.take(id)?.kill()
+    pub fn kill(&self, id: i32) -> Result<(), TestError> {
+        self.remove_running(id)?.kill()
     }
 
     /// Sends SIGTERM to a node and waits for it to exit.
-    pub fn stop(&self, id: i32) -> Result<(), Fault> {
-        self.take(id)?.terminate(CLIENT_DEADLINE).map(drop)
+    pub fn stop(&self, id: i32) -> Result<(), TestError> {
+        self.remove_running(id)?.terminate(CLIENT_DEADLINE).map(drop)
     }
 
     /// Restarts a stopped node and waits until it is ready.
-    pub fn start_again(&self, scene: &ScenarioContext<'_>, id: i32) -> Result<(), Fault> {
-        let node = self.plans[&id].launch(scene)?;
-        self.plans[&id].await_ready(&node)?;
-        self.running.borrow_mut().insert(id, node);
+    pub fn restart(&self, context: &ScenarioContext<'_>, id: i32) -> Result<(), TestError> {
+        let node = self.node_plans[&id].launch(context)?;
+        self.node_plans[&id].await_ready(&node)?;
+        self.running_nodes.borrow_mut().insert(id, node);
         Ok(())
     }
 
     /// Partitions a node from the network, so that it can neither send nor receive.
-    pub fn cut(&self, id: i32) -> Result<(), Fault> {
-        self.network()?.cut(id.unsigned_abs() as usize, Cut::Whole)
+    pub fn isolate(&self, id: i32) -> Result<(), TestError> {
+        self.network()?.isolate(id.unsigned_abs() as usize, PartitionDirection::Both)
     }
 
     /// Reconnects a partitioned node.
-    pub fn heal(&self, id: i32) -> Result<(), Fault> {
+    pub fn reconnect(&self, id: i32) -> Result<(), TestError> {
         self.network()?.heal(id.unsigned_abs() as usize)
     }
 
-    fn network(&self) -> Result<&Network, Fault> {
+    fn network(&self) -> Result<&Network, TestError> {
         self.network.as_ref().map_or_else(|| fail("the nodes have no machines of their own"), Ok)
     }
 
-    fn take(&self, id: i32) -> Result<Running, Fault> {
-        self.running.borrow_mut().remove(&id).map_or_else(|| fail(format!("node {id} does not run")), Ok)
+    fn remove_running(&self, id: i32) -> Result<ChildProcess, TestError> {
+        self.running_nodes.borrow_mut().remove(&id).map_or_else(|| fail(format!("node {id} does not run")), Ok)
     }
 }

@@ -1,17 +1,17 @@
 //! A client connection: sends encoded requests and reads complete responses into one reusable buffer.
 
 use crate::tls;
-use crate::wire::{CORRELATION_AT, int32};
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
+use crate::wire::{CORRELATION_ID_POSITION, int32};
+use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::process::CLIENT_DEADLINE;
 use rustix::net::{AddressFamily, SocketType};
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 
 /// The maximum response size. No request sent here has a larger response.
-const REPLY_BYTES_MAX: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// A congestion control algorithm without pacing that every Linux kernel has.
-pub const UNPACED: &str = "reno";
+pub const UNPACED_CONGESTION_CONTROL: &str = "reno";
 /// The initial read buffer size, sufficient for small responses.
 const BUFFER: usize = 64 << 10;
 
@@ -19,22 +19,22 @@ const BUFFER: usize = 64 << 10;
 pub struct Connection {
     stream: Stream,
     buffer: Vec<u8>,
-    from: usize,
-    to: usize,
-    next_sent: i32,
-    next_due: i32,
+    buffer_start: usize,
+    buffer_end: usize,
+    next_request_id: i32,
+    next_response_id: i32,
 }
 
 /// The underlying byte stream.
 enum Stream {
-    Plain(TcpStream),
+    Plaintext(TcpStream),
     Tls(tls::Client),
 }
 
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         match self {
-            Stream::Plain(stream) => stream.read(buffer),
+            Stream::Plaintext(stream) => stream.read(buffer),
             Stream::Tls(stream) => stream.read(buffer),
         }
     }
@@ -43,14 +43,14 @@ impl Read for Stream {
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         match self {
-            Stream::Plain(stream) => stream.write(bytes),
+            Stream::Plaintext(stream) => stream.write(bytes),
             Stream::Tls(stream) => stream.write(bytes),
         }
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
         match self {
-            Stream::Plain(stream) => stream.flush(),
+            Stream::Plaintext(stream) => stream.flush(),
             Stream::Tls(stream) => stream.flush(),
         }
     }
@@ -58,87 +58,96 @@ impl Write for Stream {
 
 impl Connection {
     /// Connects with read and write timeouts, using TLS if the address has the TLS scheme.
-    pub fn open(address: &str) -> Result<Connection, Fault> {
-        let (address, has_tls) = address.strip_prefix(tls::SCHEME).map_or((address, false), |address| (address, true));
-        let stream = connect(address).during(format!("connecting to {address}"))?;
-        stream.set_nodelay(true).during("TCP_NODELAY")?;
-        let stream = if has_tls { Stream::Tls(tls::begin(stream)?) } else { Stream::Plain(stream) };
-        Ok(Connection { stream, buffer: vec![0; BUFFER], from: 0, to: 0, next_sent: 0, next_due: 0 })
+    pub fn open(address: &str) -> Result<Connection, TestError> {
+        let (address, has_tls) =
+            address.strip_prefix(tls::TLS_SCHEME).map_or((address, false), |address| (address, true));
+        let stream = connect(address).context(format!("connecting to {address}"))?;
+        stream.set_nodelay(true).context("TCP_NODELAY")?;
+        let stream = if has_tls { Stream::Tls(tls::handshake(stream)?) } else { Stream::Plaintext(stream) };
+        Ok(Connection {
+            stream,
+            buffer: vec![0; BUFFER],
+            buffer_start: 0,
+            buffer_end: 0,
+            next_request_id: 0,
+            next_response_id: 0,
+        })
     }
 
     /// Returns a send-only handle to the socket, for another thread. This half must not send afterward.
-    pub fn sender(&self) -> Result<Sender, Fault> {
+    pub fn send_half(&self) -> Result<Sender, TestError> {
         match &self.stream {
-            Stream::Plain(stream) => {
-                Ok(Sender { stream: stream.try_clone().during("cloning a socket")?, next_sent: self.next_sent })
-            }
+            Stream::Plaintext(stream) => Ok(Sender {
+                stream: stream.try_clone().context("cloning a socket")?,
+                next_request_id: self.next_request_id,
+            }),
             Stream::Tls(_) => fail("one thread speaks over TLS, not two"),
         }
     }
 
     /// Assigns the next correlation ID to a request and sends it.
-    pub fn send(&mut self, request: &mut [u8]) -> Result<(), Fault> {
-        number(request, self.next_sent);
-        self.next_sent = self.next_sent.wrapping_add(1);
-        self.stream.write_all(request).and_then(|()| self.stream.flush()).during("sending")
+    pub fn send(&mut self, request: &mut [u8]) -> Result<(), TestError> {
+        set_correlation_id(request, self.next_request_id);
+        self.next_request_id = self.next_request_id.wrapping_add(1);
+        self.stream.write_all(request).and_then(|()| self.stream.flush()).context("sending")
     }
 
     /// Reads the next response, starting at its correlation ID, which must be the expected one.
-    pub fn reply(&mut self) -> Result<&[u8], Fault> {
+    pub fn read_response(&mut self) -> Result<&[u8], TestError> {
         let size = loop {
-            let held = self.to - self.from;
+            let held = self.buffer_end - self.buffer_start;
             if held >= 4 {
-                let size = int32(&self.buffer, self.from).unwrap_or(-1);
+                let size = int32(&self.buffer, self.buffer_start).unwrap_or(-1);
                 let size = usize::try_from(size).unwrap_or(usize::MAX);
-                ensure((4..=REPLY_BYTES_MAX).contains(&size), || format!("a reply of {size} bytes"))?;
+                ensure((4..=MAX_RESPONSE_BYTES).contains(&size), || format!("a reply of {size} bytes"))?;
                 if held >= 4 + size {
                     break size;
                 }
-                self.make_room(4 + size);
+                self.reserve(4 + size);
             } else {
-                self.make_room(4);
+                self.reserve(4);
             }
-            let read = self.stream.read(&mut self.buffer[self.to..]).during("reading a reply")?;
+            let read = self.stream.read(&mut self.buffer[self.buffer_end..]).context("reading a reply")?;
             ensure(read > 0, || "the broker closed the connection".to_owned())?;
-            self.to += read;
+            self.buffer_end += read;
         };
-        let start = self.from + 4;
-        self.from = start + size;
+        let start = self.buffer_start + 4;
+        self.buffer_start = start + size;
         let reply = &self.buffer[start..start + size];
-        let due = self.next_due;
+        let due = self.next_response_id;
         ensure(int32(reply, 0) == Some(due), || format!("a reply out of order: {:?}, due {due}", int32(reply, 0)))?;
-        self.next_due = due.wrapping_add(1);
+        self.next_response_id = due.wrapping_add(1);
         Ok(reply)
     }
 
     /// Reads and discards one byte of the next response. No response can be read on this connection afterward.
-    pub fn begin_reply(&mut self) -> Result<(), Fault> {
-        self.stream.read_exact(&mut [0]).during("reading a reply")
+    pub fn read_first_byte(&mut self) -> Result<(), TestError> {
+        self.stream.read_exact(&mut [0]).context("reading a reply")
     }
 
     /// Frees the buffer, for use with thousands of idle connections.
-    pub fn into_waiting(mut self) -> Connection {
+    pub fn into_idle(mut self) -> Connection {
         self.buffer = Vec::new();
         self
     }
 
     /// Sends a request and returns its response.
-    pub fn ask(&mut self, request: &mut [u8]) -> Result<&[u8], Fault> {
+    pub fn round_trip(&mut self, request: &mut [u8]) -> Result<&[u8], TestError> {
         self.send(request)?;
-        self.reply()
+        self.read_response()
     }
 
-    /// Ensures that the buffer has room for `wanted` bytes starting at `from`.
-    fn make_room(&mut self, wanted: usize) {
-        if self.from == self.to {
-            (self.from, self.to) = (0, 0);
+    /// Ensures that the buffer has room for `needed` bytes starting at `from`.
+    fn reserve(&mut self, needed: usize) {
+        if self.buffer_start == self.buffer_end {
+            (self.buffer_start, self.buffer_end) = (0, 0);
         }
-        if self.buffer.len() - self.from < wanted || self.to == self.buffer.len() {
-            self.buffer.copy_within(self.from..self.to, 0);
-            (self.from, self.to) = (0, self.to - self.from);
+        if self.buffer.len() - self.buffer_start < needed || self.buffer_end == self.buffer.len() {
+            self.buffer.copy_within(self.buffer_start..self.buffer_end, 0);
+            (self.buffer_start, self.buffer_end) = (0, self.buffer_end - self.buffer_start);
         }
-        if self.buffer.len() < wanted {
-            self.buffer.resize(wanted, 0);
+        if self.buffer.len() < needed {
+            self.buffer.resize(needed, 0);
         }
     }
 }
@@ -149,7 +158,7 @@ pub fn connect(address: &str) -> std::io::Result<TcpStream> {
     let mut addresses = address.to_socket_addrs()?.filter(std::net::SocketAddr::is_ipv4);
     let address = addresses.next().ok_or(std::io::ErrorKind::AddrNotAvailable)?;
     let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
-    rustix::net::sockopt::set_tcp_congestion(&socket, UNPACED)?;
+    rustix::net::sockopt::set_tcp_congestion(&socket, UNPACED_CONGESTION_CONTROL)?;
     rustix::net::connect(&socket, &address)?;
     let stream = TcpStream::from(socket);
     stream.set_read_timeout(Some(CLIENT_DEADLINE))?;
@@ -160,19 +169,19 @@ pub fn connect(address: &str) -> std::io::Result<TcpStream> {
 /// The sending half of a connection whose responses another thread reads.
 pub struct Sender {
     stream: TcpStream,
-    next_sent: i32,
+    next_request_id: i32,
 }
 
 impl Sender {
     /// Assigns the next correlation ID to a request and sends it.
-    pub fn send(&mut self, request: &mut [u8]) -> Result<(), Fault> {
-        number(request, self.next_sent);
-        self.next_sent = self.next_sent.wrapping_add(1);
-        self.stream.write_all(request).during("sending")
+    pub fn send(&mut self, request: &mut [u8]) -> Result<(), TestError> {
+        set_correlation_id(request, self.next_request_id);
+        self.next_request_id = self.next_request_id.wrapping_add(1);
+        self.stream.write_all(request).context("sending")
     }
 }
 
 /// Writes the correlation id into an encoded request.
-pub fn number(request: &mut [u8], correlation_id: i32) {
-    request[CORRELATION_AT..CORRELATION_AT + 4].copy_from_slice(&correlation_id.to_be_bytes());
+pub fn set_correlation_id(request: &mut [u8], correlation_id: i32) {
+    request[CORRELATION_ID_POSITION..CORRELATION_ID_POSITION + 4].copy_from_slice(&correlation_id.to_be_bytes());
 }

@@ -1,15 +1,15 @@
 //! The load generators. They are cheap, encode their requests before timing starts, and check every response. There is
 //! one file per kind of load, and none knows which broker it is talking to.
 
-pub mod bystander;
-pub mod counts;
-pub mod drain;
+pub mod background_clients;
+pub mod consume;
 pub mod end_to_end;
 pub mod failover;
+pub mod many_connections;
 pub mod members;
 pub mod produce;
 pub mod rdkafka;
 pub mod replicas;
-pub mod shares;
-pub mod storm;
+pub mod share_groups;
+pub mod stats;
 pub mod transactions;

@@ -6,27 +6,27 @@
 
 mod admin;
 mod ceiling;
+mod ci_gate;
 mod cluster;
 mod connection;
-mod figures;
-mod gate;
-mod lab;
+mod context;
 mod load;
+mod metrics;
 mod options;
 mod report;
+mod resource_usage;
 mod rounds;
 mod tls;
-mod usage;
 mod wire;
 mod workloads;
 
-use conformance::fault::{Fault, ensure};
+use conformance::error::{TestError, ensure};
+use conformance::harness::Harness;
 use conformance::process::now;
-use conformance::rig::Rig;
-use lab::BenchContext;
+use context::BenchContext;
 use options::{Options, Task};
 use report::Report;
-use report::conditions::Conditions;
+use report::environment::RunEnvironment;
 use std::process::ExitCode;
 use workloads::Entry;
 
@@ -34,80 +34,80 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match options::parse(words).and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Fault::Skipped(why)) => {
+        Err(TestError::Skipped(reason)) => {
             // `cargo xtask` counts this format as a skipped test.
-            println!("test bench ... ignored, {why}");
+            println!("test bench ... ignored, {reason}");
             ExitCode::SUCCESS
         }
-        Err(Fault::Failed(why)) => {
-            eprintln!("bench: {why}");
+        Err(TestError::Failed(reason)) => {
+            eprintln!("bench: {reason}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn run(task: Task) -> Result<(), Fault> {
+fn run(task: Task) -> Result<(), TestError> {
     match task {
         Task::List => {
             workloads::all().iter().for_each(|entry| println!("{:<18} {}", entry.workload, entry.case));
             Ok(())
         }
-        Task::Ceiling(words) => ceiling::serve(&words),
-        Task::Page(folder) => Report::read(&folder)?.write_page(&folder),
-        Task::Gate(record) => gate::run(record),
-        Task::Run(options) => measure(&options),
+        Task::ServeCeiling(words) => ceiling::serve(&words),
+        Task::Page(dir) => Report::read(&dir)?.write_page(&dir),
+        Task::CiGate(record) => ci_gate::run(record),
+        Task::Run(options) => run_benchmarks(&options),
     }
 }
 
-fn measure(options: &Options) -> Result<(), Fault> {
+fn run_benchmarks(options: &Options) -> Result<(), TestError> {
     let entries: Vec<_> = workloads::all();
     let chosen: Vec<_> = entries.iter().filter(|entry| options.selects(entry.workload, &entry.case)).collect();
     ensure(!chosen.is_empty(), || "no case has such a name: see --list".to_owned())?;
-    usage::raise_open_files()?;
-    let _awake = options.awake.then(usage::keep_cores_awake).transpose()?;
+    resource_usage::raise_open_file_limit()?;
+    let _keep_awake_guard = options.keep_cores_awake.then(resource_usage::keep_cores_awake).transpose()?;
     let started = now();
-    let mut report = Report { conditions: Conditions::observe(options)?, rows: Vec::new(), failures: Vec::new() };
-    let rig = Rig::new()?;
-    let scene = rig.scene("bench")?;
-    let lab = BenchContext::new(&scene, options);
+    let mut report = Report { conditions: RunEnvironment::detect(options)?, rows: Vec::new(), failures: Vec::new() };
+    let rig = Harness::new()?;
+    let context = rig.scenario_context("bench")?;
+    let lab = BenchContext::new(&context, options);
     for (number, entry) in chosen.iter().enumerate() {
         println!("{}/{} {} (after {} s)", number + 1, chosen.len(), entry.case, (now() - started).as_secs());
-        one(entry, &lab, &mut report);
+        run_case(entry, &lab, &mut report);
         // Write after each case, so that an interrupted run keeps its results.
         report.conditions.took_seconds = (now() - started).as_secs();
-        report.write(&options.out)?;
+        report.write(&options.output_dir)?;
     }
-    if let Err(Fault::Failed(why) | Fault::Skipped(why)) = lab.close() {
-        report.failures.push(("stopping the nodes".to_owned(), why));
+    if let Err(TestError::Failed(reason) | TestError::Skipped(reason)) = lab.close() {
+        report.failures.push(("stopping the nodes".to_owned(), reason));
     }
     if report.failures.is_empty() {
-        drop(std::fs::remove_dir_all(&scene.folder));
+        drop(std::fs::remove_dir_all(&context.dir));
     }
-    drop(scene);
+    drop(context);
     rig.close();
     report.conditions.took_seconds = (now() - started).as_secs();
-    report.write(&options.out)?;
-    println!("{} cases in {} s: {}", report.rows.len(), report.conditions.took_seconds, options.out.display());
+    report.write(&options.output_dir)?;
+    println!("{} cases in {} s: {}", report.rows.len(), report.conditions.took_seconds, options.output_dir.display());
     let failed: Vec<&str> = report.failures.iter().map(|(case, _)| case.as_str()).collect();
     ensure(failed.is_empty(), || format!("failed: {}", failed.join(", ")))
 }
 
 /// Runs a case and adds it to the report. If it fails, the other results are kept but the run fails.
-fn one(entry: &Entry, lab: &BenchContext<'_>, report: &mut Report) {
+fn run_case(entry: &Entry, lab: &BenchContext<'_>, report: &mut Report) {
     let started = now();
     let ran = entry.run(lab);
-    let took = (now() - started).as_secs_f64();
+    let elapsed_secs = (now() - started).as_secs_f64();
     match ran {
         Ok(mut row) => {
-            row.seconds = took;
+            row.seconds = elapsed_secs;
             report::text::print(&row);
-            println!("  took {took:.1} s");
+            println!("  took {elapsed_secs:.1} s");
             report.rows.push(row);
         }
-        Err(Fault::Failed(why) | Fault::Skipped(why)) => {
-            println!("  FAILED after {took:.1} s: {why}");
-            report.failures.push((entry.case.clone(), why));
-            lab.forget();
+        Err(TestError::Failed(reason) | TestError::Skipped(reason)) => {
+            println!("  FAILED after {elapsed_secs:.1} s: {reason}");
+            report.failures.push((entry.case.clone(), reason));
+            lab.kill_all();
         }
     }
 }

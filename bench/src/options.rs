@@ -1,11 +1,11 @@
 //! The command line.
 
-use conformance::fault::{Fault, fail};
+use conformance::error::{TestError, fail};
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// The default number of rounds, excluding the warm-up.
-const ROUNDS: usize = 5;
+const DEFAULT_ROUNDS: usize = 5;
 /// The default length of a round, in seconds.
 const SECONDS: f64 = 0.8;
 
@@ -38,28 +38,28 @@ pub enum Task {
     /// Generate the results page.
     Page(PathBuf),
     /// Run the CI gate; `true` records the baseline.
-    Gate(bool),
+    CiGate(bool),
     /// Run as the ceiling process.
-    Ceiling(Vec<String>),
+    ServeCeiling(Vec<String>),
 }
 
 /// The benchmark options.
 #[derive(Clone)]
 pub struct Options {
     /// Whether Apache Kafka takes part.
-    pub kafka: bool,
+    pub include_kafka: bool,
     /// Another build of Thalweg that takes part.
-    pub beside: Option<PathBuf>,
+    pub other_build: Option<PathBuf>,
     /// Whether idle cores poll instead of sleeping.
-    pub awake: bool,
+    pub keep_cores_awake: bool,
     /// The number of rounds, excluding the warm-up.
     pub rounds: usize,
     /// The length of a round.
     pub time: Duration,
     /// The output directory.
-    pub out: PathBuf,
+    pub output_dir: PathBuf,
     /// The arguments that select workloads and cases. If empty, all single-node cases run.
-    pub words: Vec<String>,
+    pub filters: Vec<String>,
     /// The command line as typed.
     pub command: String,
 }
@@ -67,10 +67,10 @@ pub struct Options {
 impl Options {
     /// Returns whether a case is selected.
     pub fn selects(&self, workload: &str, case: &str) -> bool {
-        if self.words.is_empty() {
+        if self.filters.is_empty() {
             return !case.starts_with(CLUSTER);
         }
-        self.words.iter().any(|word| word == workload || case.starts_with(word.as_str()))
+        self.filters.iter().any(|word| word == workload || case.starts_with(word.as_str()))
     }
 
     /// Returns the maximum bytes that a round writes. The data stays in memory and is deleted before the kernel writes
@@ -81,55 +81,57 @@ impl Options {
 }
 
 /// Parses the command-line arguments.
-pub fn parse(words: Vec<String>) -> Result<Task, Fault> {
+pub fn parse(words: Vec<String>) -> Result<Task, TestError> {
     let first = words.first().map(String::as_str);
     match first {
         Some("--list") => return Ok(Task::List),
-        Some("--gate") => return Ok(Task::Gate(words.iter().any(|word| word == "--record"))),
-        Some(crate::ceiling::SERVE) => return Ok(Task::Ceiling(words[1..].to_vec())),
+        Some("--gate") => return Ok(Task::CiGate(words.iter().any(|word| word == "--record"))),
+        Some(crate::ceiling::SERVE_SUBCOMMAND) => return Ok(Task::ServeCeiling(words[1..].to_vec())),
         _ => {}
     }
     let mut options = Options {
-        kafka: false,
-        beside: None,
-        awake: false,
-        rounds: ROUNDS,
+        include_kafka: false,
+        other_build: None,
+        keep_cores_awake: false,
+        rounds: DEFAULT_ROUNDS,
         time: Duration::from_secs_f64(SECONDS),
-        out: conformance::rig::workspace().join("target/bench"),
-        words: Vec::new(),
+        output_dir: conformance::harness::workspace_root().join("target/bench"),
+        filters: Vec::new(),
         command: format!("cargo xtask bench {}", words.join(" ")).trim_end().to_owned(),
     };
     let mut rest = words.into_iter();
     while let Some(word) = rest.next() {
-        let mut value = |what: &str| rest.next().ok_or_else(|| Fault::Failed(format!("{word} wants {what}\n{USAGE}")));
+        let mut value = |description: &str| {
+            rest.next().ok_or_else(|| TestError::Failed(format!("{word} wants {description}\n{USAGE}")))
+        };
         match word.as_str() {
-            "--cluster" => options.words.push(CLUSTER.to_owned()),
-            "--awake" => options.awake = true,
+            "--cluster" => options.filters.push(CLUSTER.to_owned()),
+            "--awake" => options.keep_cores_awake = true,
             "--against" => match value("kafka")?.as_str() {
-                "kafka" => options.kafka = true,
+                "kafka" => options.include_kafka = true,
                 other => return fail(format!("`{other}` cannot be had as a contestant\n{USAGE}")),
             },
-            "--beside" => options.beside = Some(PathBuf::from(value("a program")?)),
+            "--beside" => options.other_build = Some(PathBuf::from(value("a program")?)),
             "--rounds" => options.rounds = rounds(&value("a number")?)?,
-            "--seconds" => options.time = Duration::from_secs_f64(number(&value("a number")?)?),
-            "--out" => options.out = PathBuf::from(value("a folder")?),
+            "--seconds" => options.time = Duration::from_secs_f64(parse_number(&value("a number")?)?),
+            "--out" => options.output_dir = PathBuf::from(value("a folder")?),
             "--page" => return Ok(Task::Page(PathBuf::from(value("a folder")?))),
             other if other.starts_with('-') => return fail(format!("`{other}` is no option\n{USAGE}")),
-            _ => options.words.push(word),
+            _ => options.filters.push(word),
         }
     }
     Ok(Task::Run(options))
 }
 
 /// Parses a positive whole number of rounds. A run with zero rounds would verify nothing.
-fn rounds(text: &str) -> Result<usize, Fault> {
+fn rounds(text: &str) -> Result<usize, TestError> {
     match text.parse::<usize>() {
         Ok(rounds) if rounds > 0 => Ok(rounds),
         _ => fail(format!("`{text}` is no number of rounds\n{USAGE}")),
     }
 }
 
-fn number(text: &str) -> Result<f64, Fault> {
+fn parse_number(text: &str) -> Result<f64, TestError> {
     match text.parse::<f64>() {
         Ok(number) if number > 0.0 && number <= 3_600.0 => Ok(number),
         _ => fail(format!("`{text}` is no number above 0 and up to 3600\n{USAGE}")),
@@ -140,23 +142,24 @@ fn number(text: &str) -> Result<f64, Fault> {
 mod tests {
     use super::{Task, parse};
 
-    fn run(words: &str) -> Result<super::Options, String> {
+    fn parse_options(words: &str) -> Result<super::Options, String> {
         match parse(words.split_whitespace().map(str::to_owned).collect()) {
             Ok(Task::Run(options)) => Ok(options),
             Ok(_) => Err("another task".to_owned()),
-            Err(fault) => Err(format!("{fault:?}")),
+            Err(error) => Err(format!("{error:?}")),
         }
     }
 
     #[test]
     fn arguments_select_workloads_and_case_prefixes() {
-        let options = run("--against kafka --rounds 3 --seconds 0.5 rpc durable-depth").expect("well-formed");
-        assert!(options.kafka && options.rounds == 3 && options.time.as_millis() == 500);
-        assert!(!options.awake && run("--awake rpc").expect("well-formed").awake);
+        let options = parse_options("--against kafka --rounds 3 --seconds 0.5 rpc durable-depth").expect("well-formed");
+        assert!(options.include_kafka && options.rounds == 3 && options.time.as_millis() == 500);
+        assert!(!options.keep_cores_awake && parse_options("--awake rpc").expect("well-formed").keep_cores_awake);
         assert!(options.selects("rpc", "rpc-100") && options.selects("durable", "durable-depth-1"));
         assert!(!options.selects("durable", "durable-16-connections"));
         assert!(!options.selects("groups", "groups"));
-        let (single, cluster) = (run("").expect("well-formed"), run("--cluster").expect("well-formed"));
+        let (single, cluster) =
+            (parse_options("").expect("well-formed"), parse_options("--cluster").expect("well-formed"));
         assert!(single.selects("groups", "groups") && !single.selects("cluster-ingest", "cluster-ingest-64k"));
         assert!(!cluster.selects("groups", "groups") && cluster.selects("cluster-ingest", "cluster-ingest-64k"));
     }
@@ -164,7 +167,7 @@ mod tests {
     #[test]
     fn invalid_arguments_are_rejected() {
         for words in ["--rounds", "--rounds 0", "--rounds 0.5", "--seconds 0", "--against redpanda", "--fast"] {
-            assert!(run(words).is_err(), "{words}");
+            assert!(parse_options(words).is_err(), "{words}");
         }
     }
 }

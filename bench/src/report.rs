@@ -1,16 +1,16 @@
 //! A run's output: `results.json` with every round, and a page with plots generated from that file alone.
 
-mod beside;
-pub mod conditions;
-mod glance;
+mod build_comparison;
+pub mod environment;
 mod page;
 mod plot;
+mod summary;
 mod targets;
 pub mod text;
 
-use crate::figures::Row;
-use conditions::Conditions;
-use conformance::fault::{ErrorContext, Fault};
+use crate::metrics::Row;
+use conformance::error::{ErrorContext, TestError};
+use environment::RunEnvironment;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -20,7 +20,7 @@ const RESULTS: &str = "results.json";
 #[derive(Serialize, Deserialize)]
 pub struct Report {
     /// The machine, versions and options of the run.
-    pub conditions: Conditions,
+    pub conditions: RunEnvironment,
     /// The cases that were measured.
     pub rows: Vec<Row>,
     /// Cases that could not be measured, and why.
@@ -31,37 +31,37 @@ pub struct Report {
 impl Report {
     /// Creates a report with unknown conditions.
     #[cfg(test)]
-    fn of_rows(rows: Vec<Row>) -> Report {
-        Report { conditions: Conditions::unknown(), rows, failures: Vec::new() }
+    fn from_rows(rows: Vec<Row>) -> Report {
+        Report { conditions: RunEnvironment::unknown(), rows, failures: Vec::new() }
     }
 
     /// Reads the results in a directory.
-    pub fn read(folder: &Path) -> Result<Report, Fault> {
-        let path = folder.join(RESULTS);
-        let text = std::fs::read_to_string(&path).during(path.display())?;
-        serde_json::from_str(&text).map_err(|error| Fault::Failed(format!("{}: {error}", path.display())))
+    pub fn read(dir: &Path) -> Result<Report, TestError> {
+        let path = dir.join(RESULTS);
+        let text = std::fs::read_to_string(&path).context(path.display())?;
+        serde_json::from_str(&text).map_err(|error| TestError::Failed(format!("{}: {error}", path.display())))
     }
 
     /// Writes results, page and plots.
-    pub fn write(&self, folder: &Path) -> Result<(), Fault> {
-        std::fs::create_dir_all(folder).during(folder.display())?;
-        let text = serde_json::to_string_pretty(self).map_err(|error| Fault::Failed(error.to_string()))?;
-        let path = folder.join(RESULTS);
-        std::fs::write(&path, text + "\n").during(path.display())?;
-        self.write_page(folder)
+    pub fn write(&self, dir: &Path) -> Result<(), TestError> {
+        std::fs::create_dir_all(dir).context(dir.display())?;
+        let text = serde_json::to_string_pretty(self).map_err(|error| TestError::Failed(error.to_string()))?;
+        let path = dir.join(RESULTS);
+        std::fs::write(&path, text + "\n").context(path.display())?;
+        self.write_page(dir)
     }
 
     /// Writes only the page and its plots.
-    pub fn write_page(&self, folder: &Path) -> Result<(), Fault> {
+    pub fn write_page(&self, dir: &Path) -> Result<(), TestError> {
         self.page().into_iter().try_for_each(|(name, text)| {
-            let path = folder.join(name);
-            std::fs::write(&path, text).during(path.display())
+            let path = dir.join(name);
+            std::fs::write(&path, text).context(path.display())
         })
     }
 
     /// Renders the page and its plots, keyed by file name.
     fn page(&self) -> Vec<(String, String)> {
-        let plots = plot::all(self);
+        let plots = plot::render_all(self);
         let mut files = vec![("README.md".to_owned(), page::render(self, &plots))];
         files.extend(plots.into_iter().map(|plot| (plot.file, plot.svg)));
         files
@@ -73,24 +73,24 @@ impl Report {
     }
 
     /// Returns a contestant's best value for a metric.
-    pub fn best(&self, case: &str, contestant: &str, figure: &str) -> Option<f64> {
-        self.row(case)?.best(contestant, figure)
+    pub fn best(&self, case: &str, contestant: &str, metric: &str) -> Option<f64> {
+        self.row(case)?.best(contestant, metric)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::Report;
-    use conformance::rig::workspace;
+    use conformance::harness::workspace_root;
 
     /// After changing how the page is generated, or editing it by hand, regenerate it:
     /// `cargo xtask bench --page docs/bench`.
     #[test]
     fn checked_in_page_matches_checked_in_results() {
-        let folder = workspace().join("docs/bench");
-        for (name, text) in Report::read(&folder).expect("results that are checked in").page() {
-            let there = std::fs::read_to_string(folder.join(&name)).unwrap_or_default();
-            assert!(there == text, "docs/bench/{name} is not what docs/bench/results.json says");
+        let dir = workspace_root().join("docs/bench");
+        for (name, text) in Report::read(&dir).expect("results that are checked in").page() {
+            let checked_in = std::fs::read_to_string(dir.join(&name)).unwrap_or_default();
+            assert!(checked_in == text, "docs/bench/{name} is not what docs/bench/results.json says");
         }
     }
 }

@@ -4,7 +4,7 @@
 //! The load generator does not verify certificates: it knows which broker it started, and verification would only cost
 //! time.
 
-use conformance::fault::{ErrorContext, Fault};
+use conformance::error::{ErrorContext, TestError};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
@@ -18,13 +18,13 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 /// The address prefix of a TLS listener.
-pub const SCHEME: &str = "tls://";
+pub const TLS_SCHEME: &str = "tls://";
 
 /// A client's connection.
 pub type Client = Box<StreamOwned<ClientConnection, TcpStream>>;
 
 static CLIENT: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
-    let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
+    let builder = ClientConfig::builder_with_provider(crypto_provider()).with_protocol_versions(&[&TLS13]);
     let builder = builder.expect("the provider has TLS 1.3").dangerous();
     let mut config = builder.with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate)).with_no_client_auth();
     // Make every handshake a full one, as for a new client.
@@ -33,31 +33,32 @@ static CLIENT: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
 });
 
 #[expect(deprecated, reason = "the provider that the node has")]
-fn provider() -> Arc<CryptoProvider> {
+fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1], ..ring::default_provider() })
 }
 
 /// Starts TLS 1.3 on a socket and waits for the handshake to complete.
-pub fn begin(mut socket: TcpStream) -> Result<Client, Fault> {
-    let name = ServerName::try_from("localhost").map_err(other)?;
-    let mut connection = ClientConnection::new(Arc::clone(&CLIENT), name).map_err(other)?;
+pub fn handshake(mut socket: TcpStream) -> Result<Client, TestError> {
+    let name = ServerName::try_from("localhost").map_err(to_failure)?;
+    let mut connection = ClientConnection::new(Arc::clone(&CLIENT), name).map_err(to_failure)?;
     while connection.is_handshaking() {
-        connection.complete_io(&mut socket).during("a TLS handshake")?;
+        connection.complete_io(&mut socket).context("a TLS handshake")?;
     }
     Ok(Box::new(StreamOwned::new(connection, socket)))
 }
 
 /// Returns the ceiling's server config, using the key and certificate in a PEM file.
-pub fn server(pem: &Path) -> Result<Arc<ServerConfig>, Fault> {
-    let chain = CertificateDer::pem_file_iter(pem).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(other);
-    let key = PrivateKeyDer::from_pem_file(pem).map_err(other).during(pem.display())?;
-    let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(other)?;
-    let config = builder.with_no_client_auth().with_single_cert(chain.during(pem.display())?, key);
-    config.map(Arc::new).map_err(other)
+pub fn server(pem: &Path) -> Result<Arc<ServerConfig>, TestError> {
+    let chain = CertificateDer::pem_file_iter(pem).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(to_failure);
+    let key = PrivateKeyDer::from_pem_file(pem).map_err(to_failure).context(pem.display())?;
+    let builder =
+        ServerConfig::builder_with_provider(crypto_provider()).with_protocol_versions(&[&TLS13]).map_err(to_failure)?;
+    let config = builder.with_no_client_auth().with_single_cert(chain.context(pem.display())?, key);
+    config.map(Arc::new).map_err(to_failure)
 }
 
-fn other(error: impl std::fmt::Display) -> Fault {
-    Fault::Failed(error.to_string())
+fn to_failure(error: impl std::fmt::Display) -> TestError {
+    TestError::Failed(error.to_string())
 }
 
 #[derive(Debug)]
@@ -94,6 +95,6 @@ impl ServerCertVerifier for AcceptAnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
+        crypto_provider().signature_verification_algorithms.supported_schemes()
     }
 }

@@ -6,10 +6,10 @@
 pub mod batch;
 pub mod requests;
 
-use conformance::fault::{Fault, fail};
+use conformance::error::{TestError, fail};
 
 /// The position of the correlation ID in a size-prefixed request.
-pub const CORRELATION_AT: usize = 8;
+pub const CORRELATION_ID_POSITION: usize = 8;
 
 /// Writes big-endian fields.
 #[derive(Default)]
@@ -41,7 +41,7 @@ impl Writer {
     }
 
     /// Writes a string.
-    pub fn text(&mut self, text: &str) -> &mut Writer {
+    pub fn string(&mut self, text: &str) -> &mut Writer {
         self.i16(i16::try_from(text.len()).unwrap_or(i16::MAX));
         self.0.extend_from_slice(text.as_bytes());
         self
@@ -65,7 +65,7 @@ impl Writer {
     }
 
     /// Writes the frame's size into its first four bytes, which were reserved for it.
-    pub fn sized(mut self) -> Vec<u8> {
+    pub fn finish_frame(mut self) -> Vec<u8> {
         let size = i32::try_from(self.0.len() - 4).unwrap_or(i32::MAX);
         self.0[..4].copy_from_slice(&size.to_be_bytes());
         self.0
@@ -76,46 +76,46 @@ impl Writer {
 pub struct Reader<'a> {
     bytes: &'a [u8],
     /// The position of the next byte.
-    pub at: usize,
+    pub position: usize,
 }
 
 impl<'a> Reader<'a> {
     /// Creates a reader at the start of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader { bytes, at: 0 }
+        Reader { bytes, position: 0 }
     }
 
-    /// Reads the error code at position `at`.
-    pub fn at_error(bytes: &[u8], at: usize) -> Result<i16, Fault> {
-        Reader { bytes, at }.i16()
+    /// Reads the error code at position `position`.
+    pub fn error_code_at(bytes: &[u8], position: usize) -> Result<i16, TestError> {
+        Reader { bytes, position }.i16()
     }
 
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
-        let found = self.bytes.get(self.at..self.at + N).and_then(|slice| slice.try_into().ok());
-        self.at += N;
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], TestError> {
+        let found = self.bytes.get(self.position..self.position + N).and_then(|slice| slice.try_into().ok());
+        self.position += N;
         match found {
             Some(found) => Ok(found),
-            None => fail(format!("{} bytes end before byte {}", self.bytes.len(), self.at)),
+            None => fail(format!("{} bytes end before byte {}", self.bytes.len(), self.position)),
         }
     }
 
     /// Reads an int16.
-    pub fn i16(&mut self) -> Result<i16, Fault> {
-        self.take().map(i16::from_be_bytes)
+    pub fn i16(&mut self) -> Result<i16, TestError> {
+        self.read_array().map(i16::from_be_bytes)
     }
 
     /// Reads an int32.
-    pub fn i32(&mut self) -> Result<i32, Fault> {
-        self.take().map(i32::from_be_bytes)
+    pub fn i32(&mut self) -> Result<i32, TestError> {
+        self.read_array().map(i32::from_be_bytes)
     }
 
     /// Reads an int64.
-    pub fn i64(&mut self) -> Result<i64, Fault> {
-        self.take().map(i64::from_be_bytes)
+    pub fn i64(&mut self) -> Result<i64, TestError> {
+        self.read_array().map(i64::from_be_bytes)
     }
 
     /// Reads the length of an array or byte array. Null is read as 0.
-    pub fn count(&mut self) -> Result<usize, Fault> {
+    pub fn count(&mut self) -> Result<usize, TestError> {
         let count = usize::try_from(self.i32()?).unwrap_or(0);
         // No element takes less than a byte.
         if count > self.bytes.len() {
@@ -125,20 +125,20 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a string's bytes. Null is read as empty.
-    pub fn text(&mut self) -> Result<&'a [u8], Fault> {
+    pub fn string(&mut self) -> Result<&'a [u8], TestError> {
         let length = usize::try_from(self.i16()?).unwrap_or(0);
-        self.slice(length)
+        self.read_slice(length)
     }
 
     /// Reads a byte array. Null is read as empty.
-    pub fn bytes(&mut self) -> Result<&'a [u8], Fault> {
+    pub fn bytes(&mut self) -> Result<&'a [u8], TestError> {
         let length = self.count()?;
-        self.slice(length)
+        self.read_slice(length)
     }
 
-    fn slice(&mut self, length: usize) -> Result<&'a [u8], Fault> {
-        let found = self.bytes.get(self.at..self.at + length);
-        self.at += length;
+    fn read_slice(&mut self, length: usize) -> Result<&'a [u8], TestError> {
+        let found = self.bytes.get(self.position..self.position + length);
+        self.position += length;
         found.map_or_else(|| fail(format!("{length} bytes announced, fewer there")), Ok)
     }
 }
@@ -160,18 +160,18 @@ mod tests {
     #[test]
     fn fields_round_trip_and_reading_past_end_fails() {
         let mut writer = Writer::default();
-        writer.i16(7).text("name").bytes(b"abc").null();
+        writer.i16(7).string("name").bytes(b"abc").null();
         let mut reader = Reader::new(&writer.0);
         assert_eq!(reader.i16().expect("there"), 7);
-        assert_eq!(reader.text().expect("there"), b"name");
+        assert_eq!(reader.string().expect("there"), b"name");
         assert_eq!(reader.bytes().expect("there"), b"abc");
-        assert_eq!(reader.text().expect("there"), b"");
+        assert_eq!(reader.string().expect("there"), b"");
         assert!(reader.i16().is_err());
     }
 
     #[test]
     fn length_beyond_buffer_is_rejected() {
         assert!(Reader::new(&[0x7f, 0xff, 0xff, 0xff, 1]).count().is_err());
-        assert!(Reader::new(&[0, 9, 1]).text().is_err());
+        assert!(Reader::new(&[0, 9, 1]).string().is_err());
     }
 }

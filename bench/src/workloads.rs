@@ -1,29 +1,29 @@
 //! The list of benchmark cases, and the measurements that they share.
 
 mod acls;
-mod bystander;
 mod clients;
-mod crowd;
 mod deletion;
 mod failover;
 mod fetch;
 mod groups;
 mod ingest;
 mod latency;
+mod many_partitions;
+mod noisy_neighbor;
 mod offsets;
 mod quotas;
 mod replication;
-mod shares;
-mod storm;
-mod tiers;
+mod share_groups;
+mod small_requests;
+mod tiered_storage;
 mod tls;
 mod transactions;
 
-use crate::figures::{CPU_BYTES, CPU_REQUEST, MEMORY, Measure, P50, P99, RATE, REQUESTS, Row};
-use crate::lab::{BenchContext, BrokerUnderTest};
-use crate::load::counts::Counts;
-use crate::usage;
-use conformance::fault::Fault;
+use crate::context::{BenchContext, BrokerUnderTest};
+use crate::load::stats::LoadStats;
+use crate::metrics::{CPU_BYTES, CPU_REQUEST, MEMORY, P50, P99, RATE, REQUESTS, RoundMetrics, Row};
+use crate::resource_usage;
+use conformance::error::TestError;
 use conformance::process::now;
 
 /// One case of a workload.
@@ -35,19 +35,19 @@ pub struct Entry {
     run: Box<WorkloadFn>,
 }
 
-type WorkloadFn = dyn Fn(&BenchContext<'_>) -> Result<Row, Fault>;
+type WorkloadFn = dyn Fn(&BenchContext<'_>) -> Result<Row, TestError>;
 
 impl Entry {
     fn new(
         workload: &'static str,
         case: impl Into<String>,
-        run: impl Fn(&BenchContext<'_>) -> Result<Row, Fault> + 'static,
+        run: impl Fn(&BenchContext<'_>) -> Result<Row, TestError> + 'static,
     ) -> Entry {
         Entry { workload, case: case.into(), run: Box::new(run) }
     }
 
     /// Runs the case's rounds.
-    pub fn run(&self, lab: &BenchContext<'_>) -> Result<Row, Fault> {
+    pub fn run(&self, lab: &BenchContext<'_>) -> Result<Row, TestError> {
         (self.run)(lab)
     }
 }
@@ -58,18 +58,18 @@ pub fn all() -> Vec<Entry> {
     all.extend(clients::entries());
     all.extend(fetch::entries());
     all.extend(latency::entries());
-    all.extend(storm::entries());
+    all.extend(small_requests::entries());
     all.extend(groups::entries());
     all.extend(offsets::entries());
-    all.extend(shares::entries());
-    all.extend(bystander::entries());
+    all.extend(share_groups::entries());
+    all.extend(noisy_neighbor::entries());
     all.extend(deletion::entries());
     all.extend(transactions::entries());
-    all.extend(tiers::entries());
+    all.extend(tiered_storage::entries());
     all.extend(tls::entries());
     all.extend(acls::entries());
     all.extend(quotas::entries());
-    all.extend(crowd::entries());
+    all.extend(many_partitions::entries());
     all.extend(failover::entries());
     all.extend(replication::entries());
     all
@@ -79,34 +79,37 @@ pub fn all() -> Vec<Entry> {
 const PAGE_CACHE: &str = "acks=1: answered from the page cache by all. `thalweg` (default settings) also syncs it to disk soon after; \
     `thalweg pagecache` and Kafka leave that to the kernel";
 /// The guarantee text for cases in which every contestant syncs before responding.
-const ON_DISK: &str = "acks=all: on disk before the answer on every side (Kafka: flush.messages=1)";
+const FSYNC_GUARANTEE: &str = "acks=all: on disk before the answer on every side (Kafka: flush.messages=1)";
 
 /// A load's counts, its duration and its cost to the contestant.
-struct Done {
-    counts: Counts,
+struct LoadResult {
+    stats: LoadStats,
     seconds: f64,
     cpu_seconds: f64,
     memory_mib: f64,
 }
 
-fn timed(on: &BrokerUnderTest, load: impl FnOnce() -> Result<Counts, Fault>) -> Result<Done, Fault> {
+fn measure_load(
+    on: &BrokerUnderTest,
+    load: impl FnOnce() -> Result<LoadStats, TestError>,
+) -> Result<LoadResult, TestError> {
     let (cpu, started) = (on.cpu_seconds()?, now());
-    let counts = load()?;
+    let stats = load()?;
     let seconds = (now() - started).as_secs_f64();
-    let memory_mib = usage::memory_mib(on.pid())?;
-    Ok(Done { counts, seconds, cpu_seconds: on.cpu_seconds()? - cpu, memory_mib })
+    let memory_mib = resource_usage::memory_mib(on.pid())?;
+    Ok(LoadResult { stats, seconds, cpu_seconds: on.cpu_seconds()? - cpu, memory_mib })
 }
 
-impl Done {
+impl LoadResult {
     fn gigabytes(&self) -> f64 {
-        self.counts.bytes as f64 / 1e9
+        self.stats.bytes as f64 / 1e9
     }
 
     /// Returns the metrics for a load that transfers data.
-    fn transfer(mut self) -> Measure {
-        let [p50, p99] = self.counts.quantiles([0.5, 0.99]);
-        let requests = self.counts.requests as f64;
-        Measure::default()
+    fn transfer_metrics(mut self) -> RoundMetrics {
+        let [p50, p99] = self.stats.quantiles_us([0.5, 0.99]);
+        let requests = self.stats.requests as f64;
+        RoundMetrics::default()
             .with(RATE, self.gigabytes() * 1e3 / self.seconds)
             .with(REQUESTS, requests / self.seconds)
             .with(CPU_BYTES, self.cpu_seconds / self.gigabytes())

@@ -1,17 +1,17 @@
 //! Fuzz targets for `__consumer_offsets` records and the embedded consumer protocol of classic groups.
 
-use crate::heap::bounded;
-use crate::take::FuzzInput;
-use group_coordinator::{Record, embedded};
+use crate::heap::with_heap_limit;
+use crate::input::FuzzInput;
+use group_coordinator::{Record, consumer_protocol};
 
 /// Fuzzes coordinator records. The input alternates length-prefixed keys and values; a value may be a tombstone.
 pub fn coordinator(data: &[u8]) {
     let mut take = FuzzInput(data);
     while !take.is_empty() {
-        let (tombstone, key) = (take.byte() & 1 != 0, take.sized());
-        let value = (!tombstone).then(|| take.sized());
+        let (tombstone, key) = (take.read_u8() & 1 != 0, take.read_prefixed());
+        let value = (!tombstone).then(|| take.read_prefixed());
         let input = key.len() + value.map_or(0, <[u8]>::len);
-        let Ok(record) = bounded(input, 0, || Record::decode(key, value)) else { continue };
+        let Ok(record) = with_heap_limit(input, 0, || Record::decode(key, value)) else { continue };
         let (key, value) = record.encode();
         let again = Record::decode(&key, value.as_deref()).expect("what was encoded can be decoded");
         assert_eq!(again.encode(), (key, value));
@@ -19,26 +19,26 @@ pub fn coordinator(data: &[u8]) {
 }
 
 /// Fuzzes consumer protocol subscriptions and assignments. The first byte selects which.
-pub fn embedded(data: &[u8]) {
+pub fn consumer_protocol(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let kind = take.byte();
+    let kind = take.read_u8();
     let bytes = take.0;
     if kind & 1 == 0 {
         // The allocation allowance covers the topic names and a set of them.
-        let read = bounded(bytes.len(), 48 * bytes.len(), || {
-            drop(embedded::subscribed_topics(bytes));
-            embedded::subscription(bytes)
+        let read = with_heap_limit(bytes.len(), 48 * bytes.len(), || {
+            drop(consumer_protocol::subscribed_topics(bytes));
+            consumer_protocol::subscription(bytes)
         });
-        let (Ok(read), Ok(version)) = (read, embedded::version(bytes)) else { return };
-        let written = embedded::subscription_bytes(&read, version).expect("what was decoded can be encoded");
-        assert_eq!(embedded::subscription(&written).as_ref(), Ok(&read));
+        let (Ok(read), Ok(version)) = (read, consumer_protocol::version(bytes)) else { return };
+        let written = consumer_protocol::subscription_bytes(&read, version).expect("what was decoded can be encoded");
+        assert_eq!(consumer_protocol::subscription(&written).as_ref(), Ok(&read));
     } else {
-        let read = bounded(bytes.len(), 48 * bytes.len(), || {
-            drop(embedded::assigned_partitions(bytes));
-            embedded::assignment(bytes)
+        let read = with_heap_limit(bytes.len(), 48 * bytes.len(), || {
+            drop(consumer_protocol::assigned_partitions(bytes));
+            consumer_protocol::assignment(bytes)
         });
-        let (Ok(read), Ok(version)) = (read, embedded::version(bytes)) else { return };
-        let written = embedded::assignment_bytes(&read, version).expect("what was decoded can be encoded");
-        assert_eq!(embedded::assignment(&written).as_ref(), Ok(&read));
+        let (Ok(read), Ok(version)) = (read, consumer_protocol::version(bytes)) else { return };
+        let written = consumer_protocol::assignment_bytes(&read, version).expect("what was decoded can be encoded");
+        assert_eq!(consumer_protocol::assignment(&written).as_ref(), Ok(&read));
     }
 }

@@ -1,11 +1,11 @@
 //! Fuzz targets for the small files of a log directory: indexes, producer snapshots, checkpoints, leader epochs and
 //! `meta.properties`.
 
-use crate::heap::bounded;
-use crate::take::FuzzInput;
+use crate::heap::with_heap_limit;
+use crate::input::FuzzInput;
 use partition_log::{
     Disk, FaultyMemDisk, LeaderEpochs, MetaProperties, OffsetCheckpoint, OffsetEntry, OpenMode, ProducerStates,
-    TimeEntry, TxnEntry, offset_of_file, parse_partition_dir,
+    TimeEntry, TxnEntry, parse_file_name, parse_partition_dir,
 };
 use raft::{ElectionState, QuorumStateVersion, SnapshotId};
 use std::path::Path;
@@ -14,15 +14,15 @@ use types::Offset;
 
 /// Fuzzes index entries and producer snapshots.
 pub fn indexes(data: &[u8]) {
-    bounded(data.len(), 0, || {
-        let offsets = OffsetEntry::all(data);
+    with_heap_limit(data.len(), 0, || {
+        let offsets = OffsetEntry::parse_all(data);
         assert!(offsets.is_sorted_by(|a, b| a.relative_offset < b.relative_offset), "offsets ascend");
-        let times = TimeEntry::all(data);
+        let times = TimeEntry::parse_all(data);
         assert!(times.is_sorted_by(|a, b| a.timestamp < b.timestamp), "times ascend");
-        assert_eq!(TxnEntry::all(data).count(), data.len() / TxnEntry::SIZE);
+        assert_eq!(TxnEntry::parse_all(data).count(), data.len() / TxnEntry::SIZE);
     });
     // Each 46-byte producer entry expands to a map entry that holds its last batches.
-    bounded(data.len(), 16 * data.len(), || {
+    with_heap_limit(data.len(), 16 * data.len(), || {
         if let Some(states) = ProducerStates::from_snapshot(data) {
             let written = states.to_snapshot();
             let again = ProducerStates::from_snapshot(&written).expect("a snapshot that was written can be read");
@@ -34,14 +34,14 @@ pub fn indexes(data: &[u8]) {
 /// Fuzzes text files and file names. The first byte selects the kind.
 pub fn checkpoints(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let kind = take.byte();
+    let kind = take.read_u8();
     let text = String::from_utf8_lossy(take.0);
     let (disk, dir) = (FaultyMemDisk::new(1), Path::new("/d"));
     write(&disk, &dir.join("leader-epoch-checkpoint"), take.0);
     write(&disk, &dir.join("checkpoint"), take.0);
     write(&disk, &dir.join("meta.properties"), take.0);
     // The allowance covers the text, its lines and their fields, each a small heap allocation.
-    bounded(data.len(), 32 * data.len(), || match kind % 6 {
+    with_heap_limit(data.len(), 32 * data.len(), || match kind % 6 {
         0 => {
             let Ok(read) = OffsetCheckpoint::load(&disk, &dir.join("checkpoint")) else { return };
             read.store(&disk, &dir.join("checkpoint")).expect("this disk does not fail");
@@ -53,12 +53,13 @@ pub fn checkpoints(data: &[u8]) {
             read.store(&disk, dir).expect("this disk does not fail");
             assert_eq!(LeaderEpochs::load(&disk, dir).expect("what was written can be read"), read);
             for entry in read.entries().to_vec() {
-                assert!(read.epoch_of(entry.start).is_some(), "an epoch's start has an epoch");
-                let (_, end) = read.end_of(entry.epoch, Offset(i64::MAX)).expect("an epoch that is there has an end");
+                assert!(read.epoch_for_offset(entry.start).is_some(), "an epoch's start has an epoch");
+                let (_, end) =
+                    read.end_offset_for(entry.epoch, Offset(i64::MAX)).expect("an epoch that is there has an end");
                 assert!(end >= entry.start, "{end} before {}", entry.start);
             }
-            read.truncate_end(Offset(10));
-            read.truncate_start(Offset(5));
+            read.truncate_from_end(Offset(10));
+            read.truncate_from_start(Offset(5));
         }
         2 => {
             if let Ok(read) = MetaProperties::parse(&text) {
@@ -77,7 +78,7 @@ pub fn checkpoints(data: &[u8]) {
         }
         4 => {
             drop(parse_partition_dir(&text));
-            let _known = offset_of_file(&text);
+            let _known = parse_file_name(&text);
         }
         _ => {
             if let Some(id) = SnapshotId::parse(&text) {
@@ -98,6 +99,6 @@ pub(crate) fn write(disk: &FaultyMemDisk, path: &Path, bytes: &[u8]) {
 }
 
 /// Returns the disk as a trait object.
-pub(crate) fn shared(disk: &FaultyMemDisk) -> Arc<dyn Disk> {
+pub(crate) fn as_dyn_disk(disk: &FaultyMemDisk) -> Arc<dyn Disk> {
     Arc::new(disk.clone())
 }

@@ -6,22 +6,22 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// The bytes of memory that a target may use per input byte.
-const PER_BYTE: usize = 4;
+const HEAP_PER_INPUT_BYTE: usize = 4;
 /// The bytes of memory that a target may use regardless of its input size.
 const BASE: usize = 1 << 20;
 
 /// The number of bytes currently allocated.
-static LIVE: AtomicUsize = AtomicUsize::new(0);
-/// The highest value that [`LIVE`] may reach.
+static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
+/// The highest value that [`LIVE_BYTES`] may reach.
 static LIMIT: AtomicUsize = AtomicUsize::new(usize::MAX);
 
 struct CountingAllocator;
 
 #[global_allocator]
-static COUNTING: CountingAllocator = CountingAllocator;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn count(bytes: usize) {
-    let live = LIVE.fetch_add(bytes, Relaxed).wrapping_add(bytes);
+    let live = LIVE_BYTES.fetch_add(bytes, Relaxed).wrapping_add(bytes);
     let limit = LIMIT.load(Relaxed);
     // Freeing a block that was allocated before counting began can wrap the count to a huge value. Panics are exempt,
     // because formatting their message allocates.
@@ -50,7 +50,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        LIVE.fetch_sub(layout.size(), Relaxed);
+        LIVE_BYTES.fetch_sub(layout.size(), Relaxed);
         // SAFETY: the caller upholds the same contract.
         unsafe { System.dealloc(block, layout) }
     }
@@ -58,7 +58,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // Both blocks exist while the bytes are copied.
         count(size);
-        LIVE.fetch_sub(layout.size(), Relaxed);
+        LIVE_BYTES.fetch_sub(layout.size(), Relaxed);
         // SAFETY: the caller upholds the same contract.
         unsafe { System.realloc(block, layout, size) }
     }
@@ -66,8 +66,8 @@ unsafe impl GlobalAlloc for CountingAllocator {
 
 /// Runs `work`, and aborts the process if the heap grows by more than `4 * input` bytes plus 1 MiB plus `allowed`, the
 /// target's explicit allowance.
-pub fn bounded<T>(input: usize, allowed: usize, work: impl FnOnce() -> T) -> T {
-    LIMIT.store(LIVE.load(Relaxed).saturating_add(input * PER_BYTE + BASE + allowed), Relaxed);
+pub fn with_heap_limit<T>(input: usize, allowed: usize, work: impl FnOnce() -> T) -> T {
+    LIMIT.store(LIVE_BYTES.load(Relaxed).saturating_add(input * HEAP_PER_INPUT_BYTE + BASE + allowed), Relaxed);
     let result = work();
     LIMIT.store(usize::MAX, Relaxed);
     result

@@ -9,6 +9,7 @@
 pub mod coordinator;
 pub mod files;
 pub mod heap;
+pub mod input;
 pub mod login;
 pub mod metadata_log;
 pub mod mutate;
@@ -18,7 +19,6 @@ pub mod recovery;
 pub mod requests;
 pub mod schemas;
 pub mod sql;
-pub mod take;
 pub mod text;
 pub mod wire;
 pub mod write_ahead;
@@ -32,7 +32,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("checkpoints", files::checkpoints),
     ("compression", records::compression),
     ("coordinator", coordinator::coordinator),
-    ("embedded", coordinator::embedded),
+    ("embedded", coordinator::consumer_protocol),
     ("frame", wire::frame),
     ("http", login::http),
     ("indexes", files::indexes),
@@ -45,7 +45,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("postgres_sql", sql::postgres_sql),
     ("postgres_startup", login::postgres_startup),
     ("properties", text::properties),
-    ("pushed", text::pushed),
+    ("pushed", text::client_metrics),
     ("recovery", recovery::recovery),
     ("registry", schemas::registry),
     ("requests", requests::requests),

@@ -1,47 +1,48 @@
 //! Everything that a client can send before it has authenticated. No input may authenticate without the credentials.
 
-use crate::heap::bounded;
-use crate::take::FuzzInput;
+use crate::heap::with_heap_limit;
+use crate::input::FuzzInput;
 use auth::{
-    BearerRules, BearerToken, CredentialStore, KeySet, Mechanism, ScramCredential, ScramHash, Secret, ServerLogin, Step,
+    BearerToken, BearerValidator, CredentialStore, KeySet, Mechanism, SaslServer, SaslStep, ScramCredential, ScramHash,
+    Secret,
 };
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use http_server::{Request, Response};
-use pgwire::{Handshake, Progress};
+use pgwire::{Handshake, HandshakeStep};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use schema_formats::registry::State;
-use schema_formats::rest::Needed;
+use schema_formats::rest::RequiredPermission;
 use std::io::Cursor;
 use std::sync::LazyLock;
 
 /// The time at which tokens are checked.
 const NOW_MS: i64 = 1_750_000_000_000;
 /// The memory allowance per byte of parsed text.
-const PER_BYTE: usize = 256;
+const HEAP_PER_INPUT_BYTE: usize = 256;
 
 /// An identity provider whose key is new in each process, so that no input can contain a valid signature.
-struct Provider {
+struct IdentityProvider {
     key: EcdsaKeyPair,
     keys: KeySet,
-    rules: BearerRules,
+    rules: BearerValidator,
 }
 
-static PROVIDER: LazyLock<Provider> = LazyLock::new(|| {
+static PROVIDER: LazyLock<IdentityProvider> = LazyLock::new(|| {
     let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
     let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("a new key");
     let key = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).expect("a valid key");
     let point = key.public_key().as_ref();
     let [x, y] = [&point[1..33], &point[33..]].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
     let set = format!(r#"{{"keys":[{{"kty":"EC","crv":"P-256","kid":"one","x":"{x}","y":"{y}"}}]}}"#);
-    let rules = BearerRules {
+    let rules = BearerValidator {
         audiences: vec!["kafka".into()],
         issuer: None,
         clock_skew_seconds: 30,
         subject_claim: "sub".into(),
     };
-    Provider { key, keys: KeySet::parse(set.as_bytes()).expect("a valid key set"), rules }
+    IdentityProvider { key, keys: KeySet::parse(set.as_bytes()).expect("a valid key set"), rules }
 });
 
 /// Every user exists, and has a password that no input contains.
@@ -52,18 +53,18 @@ impl CredentialStore for AnyUserCredentials {
         false
     }
     fn scram(&self, hash: ScramHash, _: &str) -> Option<ScramCredential> {
-        Some(ScramCredential::of_salted_password(hash, b"unknown", b"salt".to_vec(), 4096))
+        Some(ScramCredential::from_salted_password(hash, b"unknown", b"salt".to_vec(), 4096))
     }
     fn delegation_token(&self, hash: ScramHash, id: &str) -> Option<(String, ScramCredential, i64)> {
         Some(("owner".to_owned(), self.scram(hash, id)?, i64::MAX))
     }
-    fn bearer(&self, token: &str) -> Result<BearerToken, auth::AuthError> {
+    fn validate_bearer_token(&self, token: &str) -> Result<BearerToken, auth::AuthError> {
         PROVIDER.rules.check(token, &PROVIDER.keys, NOW_MS)
     }
-    fn nonce(&self) -> String {
+    fn new_nonce(&self) -> String {
         "server".to_owned()
     }
-    fn secret(&self) -> &[u8] {
+    fn node_secret(&self) -> &[u8] {
         b"node"
     }
 }
@@ -78,12 +79,12 @@ pub fn sasl(data: &[u8]) {
         Mechanism::OauthBearer,
     ];
     let mut take = FuzzInput(data);
-    let mut login = ServerLogin::new(mechanisms[usize::from(take.byte()) % mechanisms.len()]);
-    bounded(data.len(), PER_BYTE * data.len(), || {
+    let mut login = SaslServer::new(mechanisms[usize::from(take.read_u8()) % mechanisms.len()]);
+    with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || {
         while !take.is_empty() {
-            match login.step(take.sized(), &AnyUserCredentials) {
-                Ok(Step::Continue(_)) => {}
-                Ok(Step::Done(_, authenticated)) => panic!("authenticated without credentials: {authenticated:?}"),
+            match login.step(take.read_prefixed(), &AnyUserCredentials) {
+                Ok(SaslStep::Continue(_)) => {}
+                Ok(SaslStep::Done(_, authenticated)) => panic!("authenticated without credentials: {authenticated:?}"),
                 Err(_) => break,
             }
         }
@@ -93,18 +94,18 @@ pub fn sasl(data: &[u8]) {
 /// Fuzzes JWT validation. The input is a length-prefixed header and claims, followed by a key set. The token is checked
 /// with a valid signature, to reach its claims, and with a forged one.
 pub fn jwt(data: &[u8]) {
-    let Provider { key, keys, rules } = &*PROVIDER;
+    let IdentityProvider { key, keys, rules } = &*PROVIDER;
     let mut take = FuzzInput(data);
-    let signed = [take.sized(), take.sized()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
+    let signed = [take.read_prefixed(), take.read_prefixed()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
     let signature = key.sign(&SystemRandom::new(), signed.as_bytes()).expect("a signature");
     let token = |signature: &[u8]| format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature));
-    bounded(data.len(), PER_BYTE * data.len(), || {
+    with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || {
         if let Ok(checked) = rules.check(&token(signature.as_ref()), keys, NOW_MS) {
-            assert!(!checked.principal.is_empty() && checked.ends_ms > NOW_MS - 30_000, "{checked:?}");
+            assert!(!checked.principal.is_empty() && checked.expires_at_ms > NOW_MS - 30_000, "{checked:?}");
         }
         let forged = token(&take.0[..take.0.len().min(64)]);
         assert!(rules.check(&forged, keys, NOW_MS).is_err(), "a forged token is accepted");
-        drop(auth::claimed_user(&forged, "sub"));
+        drop(auth::unverified_user(&forged, "sub"));
         drop(KeySet::parse(take.0).map(|other| rules.check(&forged, &other, NOW_MS)));
     });
 }
@@ -112,12 +113,12 @@ pub fn jwt(data: &[u8]) {
 /// Fuzzes the Postgres startup handshake. The input is the client's bytes in length-prefixed chunks.
 pub fn postgres_startup(data: &[u8]) {
     let (mut take, mut handshake) = (FuzzInput(data), Handshake::new((1, 2), Some(&AnyUserCredentials), true));
-    bounded(data.len(), PER_BYTE * data.len(), || {
+    with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || {
         while !take.is_empty() {
-            handshake = match handshake.receive(take.sized(), &mut Vec::new()) {
-                Ok(Progress::Pending(next) | Progress::Encrypt(next)) => next,
-                Ok(Progress::Ready(_)) => panic!("authenticated without credentials"),
-                Ok(Progress::Cancel(_) | Progress::Rejected) | Err(_) => break,
+            handshake = match handshake.receive(take.read_prefixed(), &mut Vec::new()) {
+                Ok(HandshakeStep::Pending(next) | HandshakeStep::StartTls(next)) => next,
+                Ok(HandshakeStep::Ready(_)) => panic!("authenticated without credentials"),
+                Ok(HandshakeStep::Cancel(_) | HandshakeStep::Rejected) | Err(_) => break,
             };
         }
     });
@@ -125,10 +126,14 @@ pub fn postgres_startup(data: &[u8]) {
 
 /// Fuzzes all HTTP request processing that happens before authentication.
 pub fn http(data: &[u8]) {
-    let answer = async |mut request: Request| {
+    let handler = async |mut request: Request| {
         let (path, query, accept) = (&request.path, &request.query, request.accept());
         let head = schema_formats::rest::Request { method: &request.method, path, query, accept, ..Default::default() };
-        drop((request.cookie("session"), request.base("localhost"), Needed::for_path(&State::default(), &head)));
+        drop((
+            request.cookie("session"),
+            request.base("localhost"),
+            RequiredPermission::for_path(&State::default(), &head),
+        ));
         match (request.credentials(), request.body().await) {
             (Err(response), _) => response,
             (_, Err(rejected)) => rejected.into(),
@@ -138,6 +143,6 @@ pub fn http(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     // The client stays connected until it has read the responses; an early end of input would cancel its requests.
     let input = tokio::io::AsyncReadExt::chain(Cursor::new(data.to_vec()), Cursor::new(b"\0\r\n\r\n"));
-    let served = http_server::serve_connection(tokio::io::join(input, tokio::io::sink()), answer);
-    bounded(data.len(), PER_BYTE * data.len(), || drop(runtime.block_on(served)));
+    let served = http_server::serve_connection(tokio::io::join(input, tokio::io::sink()), handler);
+    with_heap_limit(data.len(), HEAP_PER_INPUT_BYTE * data.len(), || drop(runtime.block_on(served)));
 }

@@ -1,9 +1,9 @@
 //! Fuzz targets for the metadata log: record frames, images built from them, and snapshots.
 
-use crate::heap::bounded;
-use crate::records::mend;
-use crate::take::FuzzInput;
-use metadata::{Changes, MetadataImage};
+use crate::heap::with_heap_limit;
+use crate::input::FuzzInput;
+use crate::records::fix_length_and_crc;
+use metadata::{MetadataChanges, MetadataImage};
 use protocol::metadata_record::MetadataRecord;
 use raft::{ElectionState, SnapshotReader};
 
@@ -16,15 +16,17 @@ pub fn metadata(data: &[u8]) {
     let mut take = FuzzInput(data);
     let (mut image, mut records) = (MetadataImage::default(), Vec::new());
     while !take.is_empty() {
-        let frame = take.sized();
-        let Ok((record, version)) = bounded(frame.len(), 0, || MetadataRecord::decode_frame(frame)) else { continue };
+        let frame = take.read_prefixed();
+        let Ok((record, version)) = with_heap_limit(frame.len(), 0, || MetadataRecord::decode_frame(frame)) else {
+            continue;
+        };
         let written = record.encode_frame(version).expect("what was decoded can be encoded");
         let (again, _) = MetadataRecord::decode_frame(&written).expect("what was encoded can be decoded");
         assert_eq!(again.encode_frame(version).as_ref(), Ok(&written));
         records.push(record);
     }
-    bounded(data.len(), IMAGE + 64 * data.len(), || {
-        records.iter().for_each(|record| image.apply(record, &mut Changes::default()));
+    with_heap_limit(data.len(), IMAGE + 64 * data.len(), || {
+        records.iter().for_each(|record| image.apply(record, &mut MetadataChanges::default()));
     });
     if image.in_transaction() {
         return;
@@ -33,7 +35,7 @@ pub fn metadata(data: &[u8]) {
     let mut copy = MetadataImage::default();
     for frame in &frames {
         let (record, _) = MetadataRecord::decode_frame(frame).expect("what was encoded can be decoded");
-        copy.apply(&record, &mut Changes::default());
+        copy.apply(&record, &mut MetadataChanges::default());
     }
     assert_eq!(self::frames(&copy), frames, "a snapshot's image makes the same snapshot");
 }
@@ -46,16 +48,16 @@ fn frames(image: &MetadataImage) -> Vec<Vec<u8>> {
 /// Fuzzes a snapshot file. The first byte selects whether batch lengths and checksums are fixed up.
 pub fn snapshot(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let mended = take.byte();
+    let fixups = take.read_u8();
     let mut bytes = take.0.to_vec();
     let mut at = 0;
-    while mended & 1 != 0 && bytes.len() - at > 12 {
+    while fixups & 1 != 0 && bytes.len() - at > 12 {
         // Fix each batch in turn, using its declared length.
         let length = i32::from_be_bytes([bytes[at + 8], bytes[at + 9], bytes[at + 10], bytes[at + 11]]);
-        at += mend(&mut bytes[at..], usize::try_from(length).unwrap_or(0).saturating_add(12)).max(1);
+        at += fix_length_and_crc(&mut bytes[at..], usize::try_from(length).unwrap_or(0).saturating_add(12)).max(1);
     }
     // A compressed snapshot is decompressed batch by batch, each up to this size.
-    let read = bounded(data.len(), 256 << 20, || SnapshotReader::read(&bytes));
+    let read = with_heap_limit(data.len(), 256 << 20, || SnapshotReader::read(&bytes));
     for frame in read.map(|read| read.frames).unwrap_or_default() {
         drop(MetadataRecord::decode_frame(&frame));
     }

@@ -4,10 +4,10 @@
 //! In addition to the common properties, the node must not fail, and each request must get a response, be rejected or
 //! close its connection.
 
-use crate::heap::bounded;
-use crate::take::FuzzInput;
+use crate::heap::with_heap_limit;
+use crate::input::FuzzInput;
 use config::{NodeConfig, Properties};
-use network::{Address, Answered, Gone, Outbound, PeerError, PeerTransport, Reply, Watch};
+use network::{Address, PeerError, PeerExited, PeerRequest, PeerTransport, Reply, ResponseCallback, WatchGuard};
 use partition_log::{FaultyMemDisk, MetaProperties};
 use protocol::metadata_record::MetadataRecord;
 use record::control::{Voter, VoterEndpoint, Voters};
@@ -23,7 +23,7 @@ use types::{Clock, Monotonic, NodeId, Timestamp, Uuid};
 /// The maximum number of requests per input.
 const FRAMES_MAX: usize = 24;
 /// The node iterations to run after each request. A metadata change takes several.
-const TURNS: usize = 4;
+const STEPS_PER_REQUEST: usize = 4;
 /// The memory allowance for one input, mostly for topics and their partitions (up to 10,000 per request).
 const NODE: usize = 512 << 20;
 /// The node's log directory.
@@ -48,11 +48,11 @@ impl InputClock {
 struct UnreachablePeers;
 
 impl PeerTransport for UnreachablePeers {
-    fn ask(&self, _: &Address, _: Outbound, answered: Answered) {
-        answered(Err(PeerError::Silent));
+    fn send(&self, _: &Address, _: PeerRequest, on_response: ResponseCallback) {
+        on_response(Err(PeerError::TimedOut));
     }
 
-    fn watch(&self, _: &Address, _: Gone) -> Watch {
+    fn watch(&self, _: &Address, _: PeerExited) -> WatchGuard {
         Box::new(())
     }
 }
@@ -73,7 +73,7 @@ pub fn node(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("a runtime without threads");
     let _inside = runtime.enter();
-    bounded(data.len(), NODE, || run(FuzzInput(data)));
+    with_heap_limit(data.len(), NODE, || run(FuzzInput(data)));
 }
 
 pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Environment {
@@ -82,8 +82,10 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
         disk: Arc::new(disk.clone()),
         network: Network::Frames,
         workers: Arc::new(SequentialExecutor),
-        lanes: Some(PeerConnections::shared(&(Arc::new(UnreachablePeers) as Arc<dyn PeerTransport>))),
-        tiers: None,
+        peer_connections: Some(PeerConnections::from_single_transport(
+            &(Arc::new(UnreachablePeers) as Arc<dyn PeerTransport>),
+        )),
+        tiered_storage: None,
         write_ahead_bytes: partition_log::AREA_BYTES,
         seed: 7,
         disabled_checks: Default::default(),
@@ -95,17 +97,17 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
 pub(crate) async fn response(mut reply: Reply) -> Option<network::OutgoingResponse> {
     loop {
         reply = match reply {
-            Reply::Undecided(undecided) => undecided.await,
-            Reply::Later(pending) => return pending.await,
-            Reply::Now(outgoing) | Reply::Last(outgoing, _) => return Some(outgoing),
-            Reply::Nothing | Reply::Close(_) => return None,
+            Reply::BlockingReply(undecided) => undecided.await,
+            Reply::Deferred(pending) => return pending.await,
+            Reply::Ready(outgoing) | Reply::RespondAndClose(outgoing, _) => return Some(outgoing),
+            Reply::NoResponse | Reply::Close(_) => return None,
         };
     }
 }
 
 fn run(mut take: FuzzInput<'_>) {
     let (disk, clock) = (FaultyMemDisk::new(1), Arc::default());
-    format(&disk, &raft_runtime::first_levels(metadata::MetadataVersion::LATEST));
+    format(&disk, &raft_runtime::initial_feature_records(metadata::MetadataVersion::LATEST));
     let mut node = SteppedNode::start(configuration(), &environment(&disk, &clock)).expect("the node starts");
     let address = "127.0.0.1:4242".parse().expect("an address");
     let mut connection = node.connect(address);
@@ -114,18 +116,18 @@ fn run(mut take: FuzzInput<'_>) {
         if take.is_empty() {
             break;
         }
-        clock.advance(u64::from(take.byte()) * 128);
-        match connection.call(take.sized()) {
-            reply @ (Reply::Later(_) | Reply::Undecided(_)) => waiting.push(Box::pin(response(reply))),
-            Reply::Last(_, reason) | Reply::Close(reason) => {
+        clock.advance(u64::from(take.read_u8()) * 128);
+        match connection.send_frame(take.read_prefixed()) {
+            reply @ (Reply::Deferred(_) | Reply::BlockingReply(_)) => waiting.push(Box::pin(response(reply))),
+            Reply::RespondAndClose(_, reason) | Reply::Close(reason) => {
                 assert!(!reason.is_empty(), "a reason to close");
                 connection = node.connect(address);
             }
-            Reply::Now(outgoing) => assert!(outgoing.bytes.len() >= 8, "an answer has a size and a correlation id"),
-            Reply::Nothing => {}
+            Reply::Ready(outgoing) => assert!(outgoing.bytes.len() >= 8, "an answer has a size and a correlation id"),
+            Reply::NoResponse => {}
         }
-        for _ in 0..TURNS {
-            turn(&mut node);
+        for _ in 0..STEPS_PER_REQUEST {
+            step_node(&mut node);
             let mut cx = Context::from_waker(Waker::noop());
             waiting.retain_mut(|pending| pending.as_mut().poll(&mut cx).is_pending());
         }
@@ -134,17 +136,17 @@ fn run(mut take: FuzzInput<'_>) {
 }
 
 /// Runs one iteration of the node's background threads.
-pub(crate) fn turn(node: &mut SteppedNode) {
+pub(crate) fn step_node(node: &mut SteppedNode) {
     for dir in 0..node.log_dirs() {
         if node.begin_commit(dir) {
             node.sync_commit(dir);
             node.finish_commit(dir);
-            node.publish();
+            node.publish_metadata();
         }
     }
-    node.coordinate();
-    node.housekeep();
-    while node.read_cold() {}
+    node.step_coordinators();
+    node.run_housekeeping();
+    while node.run_cold_read() {}
 }
 
 fn configuration() -> NodeConfig {
@@ -171,7 +173,7 @@ pub(crate) fn format(disk: &FaultyMemDisk, levels: &[(MetadataRecord<'static>, i
     let directory_id = Uuid(DIRECTORY_ID);
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: 9093 };
     let voter =
-        Voter { node: NodeId(1), directory_id, endpoints: vec![endpoint], kraft_version_min: 0, kraft_version_max: 1 };
+        Voter { node: NodeId(1), directory_id, endpoints: vec![endpoint], min_kraft_version: 0, max_kraft_version: 1 };
     let now = Timestamp(START_MS as i64);
     let voters = Voters { voters: vec![voter] };
     raft_runtime::write_bootstrap(disk, Path::new(DIR), now, levels, Some(&voters)).expect("this disk does not fail");

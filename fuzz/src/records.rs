@@ -1,10 +1,10 @@
 //! Fuzz targets for record batches: parsing, iteration, validation, and each codec with its size limit.
 
-use crate::heap::bounded;
-use crate::take::FuzzInput;
+use crate::heap::with_heap_limit;
+use crate::input::FuzzInput;
 use record::control::ControlRecord;
 use record::{
-    BATCH_OVERHEAD, BatchHeader, BatchView, Batches, Codec, Compression, DECOMPRESSED_BATCH_BYTES_MAX, ProducePolicy,
+    BATCH_OVERHEAD, BatchHeader, BatchView, Batches, Codec, Compression, MAX_DECOMPRESSED_BATCH_BYTES, ProducePolicy,
     Scratch, TimestampType, crc32c, decompress, validate,
 };
 use std::cell::RefCell;
@@ -16,7 +16,7 @@ const BLOCK: usize = 4 << 20;
 /// The limit on decompressed record bytes in these targets.
 const RECORDS_MAX: usize = 256 << 10;
 /// The position of the first byte that a batch's CRC covers.
-const CHECKED_FROM: usize = 21;
+const CRC_DATA_START: usize = 21;
 
 thread_local! {
     /// Scratch buffers, reused across inputs as on a node's thread.
@@ -25,12 +25,12 @@ thread_local! {
 
 /// Fixes the length and CRC of the batch at the start of `bytes`, so that fuzzing gets past the CRC check. Returns the
 /// batch size.
-pub fn mend(bytes: &mut [u8], size: usize) -> usize {
+pub fn fix_length_and_crc(bytes: &mut [u8], size: usize) -> usize {
     let size = size.clamp(BATCH_OVERHEAD.min(bytes.len()), bytes.len());
     if size >= BATCH_OVERHEAD {
         bytes[8..12].copy_from_slice(&(size as i32 - 12).to_be_bytes());
         bytes[16] = 2;
-        let sum = crc32c(&bytes[CHECKED_FROM..size]);
+        let sum = crc32c(&bytes[CRC_DATA_START..size]);
         bytes[17..21].copy_from_slice(&sum.to_be_bytes());
     }
     size
@@ -43,11 +43,11 @@ fn codec(byte: u8) -> Codec {
 fn policy(byte: u8) -> ProducePolicy {
     ProducePolicy {
         batch_bytes_max: 1 << 20,
-        decompressed_bytes_max: RECORDS_MAX,
-        decompressed_total_max: DECOMPRESSED_BATCH_BYTES_MAX,
+        max_decompressed_record_bytes: RECORDS_MAX,
+        max_decompressed_batch_bytes: MAX_DECOMPRESSED_BATCH_BYTES,
         timestamp_type: if byte & 1 == 0 { TimestampType::CreateTime } else { TimestampType::LogAppendTime },
-        timestamp_before_ms_max: if byte & 2 == 0 { i64::MAX } else { 3_600_000 },
-        timestamp_after_ms_max: if byte & 2 == 0 { i64::MAX } else { 3_600_000 },
+        timestamp_before_max_ms: if byte & 2 == 0 { i64::MAX } else { 3_600_000 },
+        timestamp_after_max_ms: if byte & 2 == 0 { i64::MAX } else { 3_600_000 },
         compacted: byte & 4 != 0,
         compression: (byte & 8 != 0).then(|| Compression { codec: codec(byte >> 4), level: None }),
         now: Timestamp(1_700_000_000_000),
@@ -58,13 +58,13 @@ fn policy(byte: u8) -> ProducePolicy {
 /// whether the first batch's length and CRC are fixed.
 pub fn batch(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let (choice, mended) = (take.byte(), take.byte());
+    let (choice, fix_crc) = (take.read_u8(), take.read_u8());
     let mut bytes = take.0.to_vec();
-    if mended & 1 != 0 {
+    if fix_crc & 1 != 0 {
         let size = bytes.len();
-        mend(&mut bytes, size);
+        fix_length_and_crc(&mut bytes, size);
     }
-    walk(&bytes);
+    read_all_paths(&bytes);
     produce(&bytes, &policy(choice));
 }
 
@@ -72,8 +72,8 @@ pub fn batch(data: &[u8]) {
 /// a two-byte record count.
 pub fn payload(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let (choice, codec) = (take.byte(), codec(take.byte()));
-    let count = take.short() as i32;
+    let (choice, codec) = (take.read_u8(), codec(take.read_u8()));
+    let count = take.read_u16() as i32;
     let header = BatchHeader {
         base_offset: Offset(0),
         size: BATCH_OVERHEAD + take.0.len(),
@@ -90,63 +90,63 @@ pub fn payload(data: &[u8]) {
     };
     let mut bytes = [&header.to_bytes()[..], take.0].concat();
     let size = bytes.len();
-    mend(&mut bytes, size);
-    walk(&bytes);
+    fix_length_and_crc(&mut bytes, size);
+    read_all_paths(&bytes);
     produce(&bytes, &policy(choice));
 }
 
 /// Reads stored batches through every read path.
-fn walk(bytes: &[u8]) {
+fn read_all_paths(bytes: &[u8]) {
     for batch in Batches::new(bytes) {
         let Ok(batch) = batch else { break };
         assert_eq!(BatchHeader::parse(&batch.header.to_bytes()).as_ref(), Ok(&batch.header));
-        let whole = read_whole(&batch, bytes.len());
+        let buffered = read_buffered(&batch, bytes.len());
         let streamed = read_streamed(&batch, bytes.len());
         // Either reader may fail, but if both succeed they must agree.
-        if let (Some(whole), Some(streamed)) = (whole, streamed) {
-            assert_eq!(whole, streamed, "records read whole and one by one");
-            let times: Vec<_> = whole.iter().map(|record| (record.0, record.1)).collect();
-            assert_eq!(read_times(&batch, bytes.len()).as_ref(), Some(&times), "records read and their times");
+        if let (Some(buffered), Some(streamed)) = (buffered, streamed) {
+            assert_eq!(buffered, streamed, "records read whole and one by one");
+            let times: Vec<_> = buffered.iter().map(|record| (record.0, record.1)).collect();
+            assert_eq!(read_timestamps(&batch, bytes.len()).as_ref(), Some(&times), "records read and their times");
         }
     }
 }
 
-type RecordShapes = Vec<(i64, i64, Option<usize>, Option<usize>, usize)>;
+type RecordSummaries = Vec<(i64, i64, Option<usize>, Option<usize>, usize)>;
 
-fn shape(record: &record::RecordView<'_>) -> (i64, i64, Option<usize>, Option<usize>, usize) {
+fn summarize_record(record: &record::RecordView<'_>) -> (i64, i64, Option<usize>, Option<usize>, usize) {
     let headers = record.headers().count();
     // Any content must be either skipped or rejected.
     drop(ControlRecord::decode(record));
     (record.offset.0, record.timestamp.0, record.key.map(<[u8]>::len), record.value.map(<[u8]>::len), headers)
 }
 
-fn read_whole(batch: &BatchView<'_>, input: usize) -> Option<RecordShapes> {
+fn read_buffered(batch: &BatchView<'_>, input: usize) -> Option<RecordSummaries> {
     // The allowance covers the records and the list that this target builds from them.
-    bounded(input, BLOCK + 4 * RECORDS_MAX + 64 * input, || {
+    with_heap_limit(input, BLOCK + 4 * RECORDS_MAX + 64 * input, || {
         let mut scratch = Vec::new();
         let records = batch.records(&mut scratch, RECORDS_MAX).ok()?;
-        let mut read = RecordShapes::new();
+        let mut read = RecordSummaries::new();
         for record in records {
             if read.len() > input {
                 return None;
             }
-            read.push(shape(&record.ok()?));
+            read.push(summarize_record(&record.ok()?));
         }
         Some(read)
     })
 }
 
-fn read_streamed(batch: &BatchView<'_>, input: usize) -> Option<RecordShapes> {
-    bounded(input, BLOCK + RECORDS_MAX + 64 * input, || {
+fn read_streamed(batch: &BatchView<'_>, input: usize) -> Option<RecordSummaries> {
+    with_heap_limit(input, BLOCK + RECORDS_MAX + 64 * input, || {
         SCRATCH.with_borrow_mut(|scratch| {
-            let mut read = RecordShapes::new();
+            let mut read = RecordSummaries::new();
             let mut full = false;
             let done = batch.for_each_record(scratch, RECORDS_MAX, |record| {
                 full = read.len() > input;
                 if full {
                     return ControlFlow::Break(());
                 }
-                read.push(shape(record));
+                read.push(summarize_record(record));
                 ControlFlow::Continue(())
             });
             (done.is_ok() && !full).then_some(read)
@@ -154,11 +154,11 @@ fn read_streamed(batch: &BatchView<'_>, input: usize) -> Option<RecordShapes> {
     })
 }
 
-fn read_times(batch: &BatchView<'_>, input: usize) -> Option<Vec<(i64, i64)>> {
-    bounded(input, BLOCK + 64 * input, || {
+fn read_timestamps(batch: &BatchView<'_>, input: usize) -> Option<Vec<(i64, i64)>> {
+    with_heap_limit(input, BLOCK + 64 * input, || {
         SCRATCH.with_borrow_mut(|scratch| {
             let mut times = Vec::new();
-            let done = batch.for_each_time(scratch, RECORDS_MAX, |timestamp, offset| {
+            let done = batch.for_each_timestamp(scratch, RECORDS_MAX, |timestamp, offset| {
                 times.push((offset.0, timestamp.0));
                 ControlFlow::Continue(())
             });
@@ -169,7 +169,7 @@ fn read_times(batch: &BatchView<'_>, input: usize) -> Option<Vec<(i64, i64)>> {
 
 /// Checks that a consumer can read any batch that passes validation.
 fn produce(bytes: &[u8], policy: &ProducePolicy) {
-    bounded(bytes.len(), BLOCK + 2 * policy.batch_bytes_max, || {
+    with_heap_limit(bytes.len(), BLOCK + 2 * policy.batch_bytes_max, || {
         SCRATCH.with_borrow_mut(|scratch| {
             let Ok(valid) = validate(bytes, policy, scratch) else { return };
             let stored = [&valid.stamp(Offset(7), LeaderEpoch(3))[..], valid.payload()].concat();
@@ -178,7 +178,7 @@ fn produce(bytes: &[u8], policy: &ProducePolicy) {
             batch.verify_crc().expect("a stamped batch has a right checksum");
             assert_eq!(batch.header.base_offset, Offset(7));
             let mut count = 0;
-            let walked = batch.for_each_record(scratch, policy.decompressed_bytes_max, |record| {
+            let walked = batch.for_each_record(scratch, policy.max_decompressed_record_bytes, |record| {
                 assert_eq!(record.offset.0, 7 + i64::from(count), "offsets are dense");
                 count += 1;
                 ControlFlow::Continue(())
@@ -193,9 +193,9 @@ fn produce(bytes: &[u8], policy: &ProducePolicy) {
 /// chunk, and compression must round-trip.
 pub fn compression(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let (codec, bound) = (codec(take.byte()), usize::from(take.byte()) << 10);
+    let (codec, bound) = (codec(take.read_u8()), usize::from(take.read_u8()) << 10);
     let mut out = Vec::new();
-    let done = bounded(data.len(), BLOCK + 4 * bound, || decompress(codec, take.0, bound, &mut out));
+    let done = with_heap_limit(data.len(), BLOCK + 4 * bound, || decompress(codec, take.0, bound, &mut out));
     assert!(done.is_err() || out.len() <= bound || codec == Codec::None, "{} bytes came out of {bound}", out.len());
     let mut packed = Vec::new();
     record::compress(Compression { codec, level: None }, take.0, &mut packed);

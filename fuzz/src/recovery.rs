@@ -4,11 +4,11 @@
 //! A log that opens can be read to its end, appended to and reopened. Reopening it finds the same log end offset and
 //! changes nothing.
 
-use crate::files::{shared, write};
-use crate::heap::bounded;
-use crate::records::mend;
-use crate::take::FuzzInput;
-use partition_log::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, Recovery, offset_of_file};
+use crate::files::{as_dyn_disk, write};
+use crate::heap::with_heap_limit;
+use crate::input::FuzzInput;
+use crate::records::fix_length_and_crc;
+use partition_log::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, Recovery, parse_file_name};
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,9 +16,9 @@ use std::sync::OnceLock;
 use types::{LeaderEpoch, Offset, Timestamp};
 
 /// The maximum number of edits per input.
-const EDITS_MAX: usize = 12;
+const MAX_EDITS: usize = 12;
 /// The maximum number of bytes that an edit inserts.
-const ADDED_MAX: usize = 300;
+const MAX_INSERTED_BYTES: usize = 300;
 /// The partition directory.
 const DIR: &str = "/d/t-0";
 /// The partitions, and the index interval that each was written with.
@@ -54,38 +54,39 @@ fn read(partition: &str) -> Files {
 /// was clean. The rest are edits.
 pub fn recovery(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let choice = usize::from(take.byte()) % PARTITIONS.len();
+    let choice = usize::from(take.read_u8()) % PARTITIONS.len();
     let (name, index_interval_bytes) = PARTITIONS[choice];
-    let (flags, recovery_point, log_start) = (take.byte(), Offset(take.short() as i64), Offset(take.short() as i64));
+    let (flags, recovery_point, log_start) =
+        (take.read_u8(), Offset(take.read_u16() as i64), Offset(take.read_u16() as i64));
     let mut files = partitions()[choice].clone();
-    for _ in 0..EDITS_MAX {
+    for _ in 0..MAX_EDITS {
         if take.is_empty() {
             break;
         }
-        edit(&mut files, &mut take);
+        apply_edit(&mut files, &mut take);
     }
     let disk = FaultyMemDisk::new(1);
     files.iter().for_each(|(file, bytes)| write(&disk, &Path::new(DIR).join(file), bytes));
     let options = LogOptions {
-        folder: Path::new(DIR).into(),
+        partition_dir: Path::new(DIR).into(),
         config: LogConfig { index_interval_bytes, compact: name == "compacted-0", ..LogConfig::default() }.into(),
         recovery_point: if flags & 2 == 0 { Offset(0) } else { recovery_point },
         log_start: if flags & 4 == 0 { Offset(0) } else { log_start },
-        compacted_to: if flags & 8 == 0 { Offset(0) } else { recovery_point },
-        clean: flags & 1 != 0,
+        first_dirty_offset: if flags & 8 == 0 { Offset(0) } else { recovery_point },
+        had_clean_shutdown: flags & 1 != 0,
     };
     let size: usize = files.values().map(Vec::len).sum();
     // Timestamp lookups stream compressed batches, holding at most one LZ4 or Snappy block.
-    bounded(size, (6 << 20) + 64 * size, || {
+    with_heap_limit(size, (6 << 20) + 64 * size, || {
         let Ok((mut log, recovery)) = open(&disk, &options) else { return };
         check(&disk, &mut log, &options, &recovery, size);
-        again(&disk, &options, &log);
-        go_on(&disk, &options, log);
+        check_second_recovery(&disk, &options, &log);
+        append_reopen_truncate(&disk, &options, log);
     });
 }
 
 fn open(disk: &FaultyMemDisk, options: &LogOptions) -> Result<(Log, Recovery), LogError> {
-    Log::open(shared(disk), options.clone())
+    Log::open(as_dyn_disk(disk), options.clone())
 }
 
 /// Reads the log from start to end, with the number of reads bounded by the possible number of batches.
@@ -93,7 +94,7 @@ fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &R
     assert!(log.log_start() <= log.log_end(), "{} after {}", log.log_start(), log.log_end());
     assert!(log.recovery_point() <= log.log_end(), "{} after {}", log.recovery_point(), log.log_end());
     assert!(recovery.truncated_bytes <= size as u64);
-    let whole = !options.clean && options.recovery_point == Offset(0);
+    let is_full_recovery = !options.had_clean_shutdown && options.recovery_point == Offset(0);
     let mut at = log.log_start();
     for _ in 0..=size {
         let Ok(slice) = log.read(at, log.log_end(), 1 << 20, true) else { break };
@@ -104,37 +105,37 @@ fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &R
         let mut next = at;
         for batch in Batches::new(&bytes) {
             let Ok(batch) = batch else { break };
-            if whole {
+            if is_full_recovery {
                 batch.verify_crc().expect("what was recovered has right checksums");
                 assert!(batch.header.next_offset() <= log.log_end(), "a batch beyond the end");
             }
             next = next.max(batch.header.next_offset());
         }
         if next <= at {
-            assert!(!whole, "a recovered log cannot be read beyond {at}");
+            assert!(!is_full_recovery, "a recovered log cannot be read beyond {at}");
             break;
         }
         at = next;
     }
-    if whole {
-        assert_eq!(beyond(disk, at), None, "a batch that no read has come to, from {at} on");
+    if is_full_recovery {
+        assert_eq!(find_offset_at_or_after(disk, at), None, "a batch that no read has come to, from {at} on");
         // Compaction may have removed the last records of the second-to-last segment, and truncation those of the last
         // segment.
-        let was_compacted = options.config.compact || log.log_end() <= options.compacted_to;
+        let was_compacted = options.config.compact || log.log_end() <= options.first_dirty_offset;
         let is_gap = was_compacted || at == log.log_start();
         assert!(at >= log.log_end() || is_gap, "{at} of {} can be read", log.log_end());
     }
     for time in [0, 1_700_000_000_000, i64::MAX] {
-        drop(log.offset_for_time(Timestamp(time)));
+        drop(log.offset_for_timestamp(Timestamp(time)));
     }
     drop(log.max_timestamp());
     drop(log.aborted(log.log_start(), log.log_end()));
 }
 
 /// Returns the last offset of a batch in the segment files that ends at or after `at`, if any.
-fn beyond(disk: &FaultyMemDisk, at: Offset) -> Option<Offset> {
+fn find_offset_at_or_after(disk: &FaultyMemDisk, at: Offset) -> Option<Offset> {
     let names = disk.names(Path::new(DIR)).expect("this disk does not fail");
-    let logs = names.iter().filter(|(name, _)| matches!(offset_of_file(name), Some((_, "log"))));
+    let logs = names.iter().filter(|(name, _)| matches!(parse_file_name(name), Some((_, "log"))));
     let contents = logs.map(|(name, _)| disk.read(&Path::new(DIR).join(name)).expect("this disk does not fail"));
     contents.flatten().find_map(|bytes| {
         let lasts = Batches::new(&bytes).map_while(Result::ok).map(|batch| batch.header.last_offset());
@@ -143,8 +144,8 @@ fn beyond(disk: &FaultyMemDisk, at: Offset) -> Option<Offset> {
 }
 
 /// Checks that a second crash recovery finds the same state and truncates nothing.
-fn again(disk: &FaultyMemDisk, options: &LogOptions, log: &Log) {
-    if options.clean {
+fn check_second_recovery(disk: &FaultyMemDisk, options: &LogOptions, log: &Log) {
+    if options.had_clean_shutdown {
         return;
     }
     let (second, recovery) = open(disk, options).expect("a log that was recovered can be recovered");
@@ -154,7 +155,7 @@ fn again(disk: &FaultyMemDisk, options: &LogOptions, log: &Log) {
 }
 
 /// Appends to the log, closes and reopens it, and truncates it.
-fn go_on(disk: &FaultyMemDisk, options: &LogOptions, mut log: Log) {
+fn append_reopen_truncate(disk: &FaultyMemDisk, options: &LogOptions, mut log: Log) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { timestamp: Timestamp(1_700_000_000_000), key: Some(b"k"), value: None, headers: &[] });
     let bytes = builder.build();
@@ -166,8 +167,12 @@ fn go_on(disk: &FaultyMemDisk, options: &LogOptions, mut log: Log) {
     }
     assert_eq!(log.log_end(), Offset(end.0 + 1));
     log.close().expect("this disk does not fail");
-    let clean =
-        LogOptions { clean: true, recovery_point: log.log_end(), log_start: log.log_start(), ..options.clone() };
+    let clean = LogOptions {
+        had_clean_shutdown: true,
+        recovery_point: log.log_end(),
+        log_start: log.log_start(),
+        ..options.clone()
+    };
     let (mut log, _) = open(disk, &clean).expect("a log that was closed opens");
     assert_eq!(log.log_end(), Offset(end.0 + 1), "after a clean stop");
     let middle = Offset(log.log_start().0 + (log.log_end().0 - log.log_start().0) / 2);
@@ -177,45 +182,45 @@ fn go_on(disk: &FaultyMemDisk, options: &LogOptions, mut log: Log) {
 }
 
 /// Applies one edit to the files.
-fn edit(files: &mut Files, take: &mut FuzzInput<'_>) {
-    let (what, which, at) = (take.byte(), usize::from(take.byte()), take.short());
+fn apply_edit(files: &mut Files, take: &mut FuzzInput<'_>) {
+    let (op, which, at) = (take.read_u8(), usize::from(take.read_u8()), take.read_u16());
     let count = files.len().max(1);
     let Some((name, bytes)) = files.iter_mut().nth(which % count) else { return };
     let at = at % (bytes.len() + 1);
-    match what % 8 {
+    match op % 8 {
         0 => bytes.truncate(at),
-        1 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << (what >> 5)),
-        2 => bytes.iter_mut().skip(at).take(take.short()).for_each(|byte| *byte = 0),
+        1 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << (op >> 5)),
+        2 => bytes.iter_mut().skip(at).take(take.read_u16()).for_each(|byte| *byte = 0),
         3 => {
             let name = name.clone();
             files.remove(&name);
         }
         4 => {
-            let new = take.sized();
+            let new = take.read_prefixed();
             bytes.iter_mut().skip(at).zip(new).for_each(|(byte, new)| *byte = *new);
         }
         5 => {
-            let new = take.sized();
-            bytes.splice(at..at, new.iter().take(ADDED_MAX).copied());
+            let new = take.read_prefixed();
+            bytes.splice(at..at, new.iter().take(MAX_INSERTED_BYTES).copied());
         }
         6 => {
             // Simulate a stale or foreign file by using another file's bytes.
-            let (other, name) = (usize::from(take.byte()) % count, name.clone());
+            let (other, name) = (usize::from(take.read_u8()) % count, name.clone());
             let other = files.values().nth(other).cloned().unwrap_or_default();
             files.insert(name, other);
         }
-        _ => mend_batch(bytes, at),
+        _ => fix_batch_crc(bytes, at),
     }
 }
 
 /// Fixes the CRC of the batch that contains position `at`, so that an edit inside it gets past the CRC check.
-fn mend_batch(bytes: &mut [u8], at: usize) {
+fn fix_batch_crc(bytes: &mut [u8], at: usize) {
     let mut start = 0;
     while let Some(length) = bytes.get(start + 8..start + 12) {
         let length = i32::from_be_bytes(length.try_into().expect("four bytes"));
         let size = usize::try_from(length).unwrap_or(0).saturating_add(12);
         if start + size > at {
-            mend(&mut bytes[start..], size);
+            fix_length_and_crc(&mut bytes[start..], size);
             return;
         }
         start += size;

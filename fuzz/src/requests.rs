@@ -8,9 +8,9 @@ mod schema;
 mod values;
 mod wire;
 
-use crate::heap::bounded;
+use crate::heap::with_heap_limit;
+use crate::input::FuzzInput;
 use crate::node::{CLUSTER_ID, DIR, DIRECTORY_ID, InputClock, environment, format};
-use crate::take::FuzzInput;
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use network::{OutgoingResponse, Reply};
@@ -37,12 +37,12 @@ const BROKER_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 
 /// Requests without extreme values that create topics, coordinators and a producer.
-const SETUP: &str =
+const SETUP_REQUESTS: &str =
     "CreateTopics CreateTopics FindCoordinator FindCoordinator FindCoordinator InitProducerId Produce Produce";
 
 /// Sequences of APIs, or of parts of their names, in the order in which a client sends them. An input mostly follows
 /// one of them, which reaches deeper states than a uniform mix.
-const THEMES: [&str; 9] = [
+const API_SEQUENCES: [&str; 9] = [
     "",
     "JoinGroup JoinGroup SyncGroup Heartbeat OffsetCommit OffsetFetch Groups OffsetDelete LeaveGroup",
     "ConsumerGroupHeartbeat ConsumerGroupHeartbeat OffsetCommit Produce OffsetFetch ConsumerGroup JoinGroup",
@@ -67,12 +67,12 @@ pub fn requests(data: &[u8]) {
     let mut take = FuzzInput(data);
     let mut seed = |number: usize| SeededRng::new(hash(salt ^ number as u64, take.bytes(4)));
     std::sync::LazyLock::force(&MESSAGES);
-    bounded(data.len(), NODE_BYTES, || {
+    with_heap_limit(data.len(), NODE_BYTES, || {
         let mut rng = seed(REQUESTS);
-        let mut run = Run::format(&runtime, &mut rng);
-        let mut theme = THEMES[rng.below(THEMES.len() as u64) as usize].split(' ').cycle();
+        let mut run = FuzzRun::format(&runtime, &mut rng);
+        let mut theme = API_SEQUENCES[rng.below(API_SEQUENCES.len() as u64) as usize].split(' ').cycle();
         let mut node = run.start();
-        for name in SETUP.split(' ') {
+        for name in SETUP_REQUESTS.split(' ') {
             run.send(&mut node, choose_api(name, &mut rng), None, SeededRng::new(rng.next_u64()));
         }
         for number in 0..REQUESTS {
@@ -84,7 +84,7 @@ pub fn requests(data: &[u8]) {
                 if rng.below(25) == 0 { [1000, 11_000, 70_000, 700_000_000][rng.below(4) as usize] } else { 1 };
             let restart = rng.below(100);
             run.send(&mut node, api, Some(rarity), rng);
-            run.pass(&mut node, pause_ms);
+            run.advance_time(&mut node, pause_ms);
             if restart < 2 || number == REQUESTS - 1 {
                 node = run.restart(node, restart % 2 == 0);
             }
@@ -103,34 +103,34 @@ fn choose_api(part: &str, rng: &mut SeededRng) -> ApiKey {
 }
 
 /// The state that survives a restart.
-struct Run<'a> {
+struct FuzzRun<'a> {
     runtime: &'a Runtime,
     disk: FaultyMemDisk,
     clock: Arc<InputClock>,
-    known: LearnedValues,
+    learned: LearnedValues,
     has_authorizer: bool,
     has_second_dir: bool,
-    starts: u64,
+    start_count: u64,
 }
 
 type Pending = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
 
 /// A running node. Fields drop in order, so the node is dropped last.
 struct Node {
-    waiting: Vec<(ApiKey, i16, Pending)>,
+    pending_requests: Vec<(ApiKey, i16, Pending)>,
     /// Connections to the broker listener and the controller listener.
     connections: [SteppedConnection; 2],
     _lag_sampler: tokio::sync::oneshot::Sender<()>,
     stepped: SteppedNode,
 }
 
-impl<'a> Run<'a> {
-    fn format(runtime: &'a Runtime, rng: &mut SeededRng) -> Run<'a> {
+impl<'a> FuzzRun<'a> {
+    fn format(runtime: &'a Runtime, rng: &mut SeededRng) -> FuzzRun<'a> {
         let (oldest, latest) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST.level());
         let level = if rng.below(4) == 0 { oldest + rng.below((latest - oldest + 1) as u64) as i16 } else { latest };
         let version = MetadataVersion::from_level(level).expect("a supported level");
         let mut levels = vec![raft_runtime::feature_level(metadata::METADATA_VERSION, level)];
-        for (name, default) in version.first_features() {
+        for (name, default) in version.initial_features() {
             let level = if rng.below(6) == 0 { rng.below(default as u64 + 1) as i16 } else { default };
             levels.extend((level > 0).then(|| raft_runtime::feature_level(name, level)));
         }
@@ -143,14 +143,14 @@ impl<'a> Run<'a> {
         }
         let has_authorizer = rng.below(2) == 0;
         let has_second_dir = version.has_directories();
-        Run {
+        FuzzRun {
             runtime,
             disk,
             clock: Arc::default(),
-            known: LearnedValues::default(),
+            learned: LearnedValues::default(),
             has_authorizer,
             has_second_dir,
-            starts: 0,
+            start_count: 0,
         }
     }
 
@@ -164,12 +164,13 @@ impl<'a> Run<'a> {
     }
 
     fn start(&mut self) -> Node {
-        self.starts += 1;
-        let environment = server::Environment { seed: self.starts, ..environment(&self.disk, &self.clock) };
+        self.start_count += 1;
+        let environment = server::Environment { seed: self.start_count, ..environment(&self.disk, &self.clock) };
         let mut stepped = SteppedNode::start(self.config(), &environment).expect("the node starts");
         let connections = [BROKER_PORT, CONTROLLER_PORT].map(|port| connect(&mut stepped, port));
-        let mut node = Node { waiting: Vec::new(), connections, _lag_sampler: stepped.sample_lag(), stepped };
-        self.pass(&mut node, 1);
+        let mut node =
+            Node { pending_requests: Vec::new(), connections, _lag_sampler: stepped.start_lag_sampler(), stepped };
+        self.advance_time(&mut node, 1);
         assert!(node.stepped.is_ready(), "the node is ready after a start");
         node
     }
@@ -180,7 +181,7 @@ impl<'a> Run<'a> {
         let is_scraped = (0..100).any(|_| {
             let is_ready =
                 node.connections[0].poll(scrape.as_mut(), &mut Context::from_waker(Waker::noop())).is_ready();
-            self.pass(&mut node, 200);
+            self.advance_time(&mut node, 200);
             is_ready
         });
         assert!(is_scraped, "the metrics page is rendered");
@@ -191,51 +192,60 @@ impl<'a> Run<'a> {
         self.start()
     }
 
-    /// Sends a request in which one value in `rarity` is extreme. If `rarity` is `None`, sends a setup request.
-    fn send(&mut self, node: &mut Node, api: ApiKey, rarity: Option<u64>, mut rng: SeededRng) {
+    /// Sends a request in which one value in `extreme_one_in` is extreme. If `extreme_one_in` is `None`, sends a setup request.
+    fn send(&mut self, node: &mut Node, api: ApiKey, extreme_one_in: Option<u64>, mut rng: SeededRng) {
         let versions = api.stable_versions().expect("a served API");
-        let older = rng.below(versions.len() as u64) as i16 * i16::from(rarity.is_some() && rng.below(2) == 0);
+        let older = rng.below(versions.len() as u64) as i16 * i16::from(extreme_one_in.is_some() && rng.below(2) == 0);
         let version = versions.end() - older;
-        let listener = usize::from(!api.on_broker() || (api.on_controller() && rarity.is_some() && rng.below(4) == 0));
+        let listener =
+            usize::from(!api.on_broker() || (api.on_controller() && extreme_one_in.is_some() && rng.below(4) == 0));
         let message = &MESSAGES[&*format!("{}Request", api.name())];
         let mut frame = [&api.code().to_be_bytes()[..], &version.to_be_bytes(), &[0; 4], b"\0\x01c"].concat();
         frame.extend(message.flexible.contains(&version).then_some(0));
         let (image, quorum_epoch) = (node.stepped.metadata(), i64::from(node.stepped.quorum().epoch.0));
-        let (known, now, chosen) = (&mut self.known, self.clock.wall(), Default::default());
-        let mut values =
-            FieldValueGenerator { rng, rarity, api: api.name(), known, image: &image, quorum_epoch, now, chosen };
-        Format::of(message, version).write(&mut frame, &message.fields, "", &mut values);
-        match node.connections[listener].call(&frame) {
-            Reply::Close(why) | Reply::Last(_, why) => {
-                assert!(!why.contains("cannot be decoded"), "the generated request is well-formed: {why}");
+        let (learned, now, choices) = (&mut self.learned, self.clock.wall(), Default::default());
+        let mut values = FieldValueGenerator {
+            rng,
+            extreme_one_in,
+            api: api.name(),
+            learned,
+            image: &image,
+            quorum_epoch,
+            now,
+            choices,
+        };
+        Format::new(message, version).write(&mut frame, &message.fields, "", &mut values);
+        match node.connections[listener].send_frame(&frame) {
+            Reply::Close(reason) | Reply::RespondAndClose(_, reason) => {
+                assert!(!reason.contains("cannot be decoded"), "the generated request is well-formed: {reason}");
                 node.connections[listener] = connect(&mut node.stepped, [BROKER_PORT, CONTROLLER_PORT][listener]);
             }
-            reply => node.waiting.push((api, version, Box::pin(crate::node::response(reply)))),
+            reply => node.pending_requests.push((api, version, Box::pin(crate::node::response(reply)))),
         }
-        self.pass(node, 0);
+        self.advance_time(node, 0);
     }
 
     /// Advances the clocks and runs the node's background work.
-    fn pass(&mut self, node: &mut Node, millis: u64) {
+    fn advance_time(&mut self, node: &mut Node, millis: u64) {
         self.clock.advance(millis);
         self.runtime.block_on(tokio::time::advance(Duration::from_millis(millis)));
         for _ in 0..2 {
-            let Node { waiting, connections, stepped, .. } = node;
-            waiting.retain_mut(|(api, version, pending)| {
+            let Node { pending_requests, connections, stepped, .. } = node;
+            pending_requests.retain_mut(|(api, version, pending)| {
                 match connections[0].poll(pending.as_mut(), &mut Context::from_waker(Waker::noop())) {
                     Poll::Ready(response) => {
-                        response.iter().for_each(|one| learn(*api, *version, one, &mut self.known))
+                        response.iter().for_each(|one| learn_from_response(*api, *version, one, &mut self.learned))
                     }
                     Poll::Pending => return true,
                 }
                 false
             });
-            stepped.take_quorum_turn();
+            stepped.step_quorum();
             stepped.run_tasks();
-            crate::node::turn(stepped);
+            crate::node::step_node(stepped);
         }
         if millis > 1 {
-            (0..node.stepped.log_dirs()).for_each(|dir| _ = node.stepped.clean(dir));
+            (0..node.stepped.log_dirs()).for_each(|dir| _ = node.stepped.compact_one_log(dir));
             node.stepped.move_replicas();
         }
         assert_eq!(node.stepped.failed(), None, "no request can stop the node");
@@ -244,20 +254,20 @@ impl<'a> Run<'a> {
 
 /// Connects to a listener. On the broker listener the client authenticates, which delegation tokens require.
 fn connect(node: &mut SteppedNode, port: u16) -> SteppedConnection {
-    let mut connection = node.connect_at(port, ([127, 0, 0, 1], 4242).into()).expect("a listener");
+    let mut connection = node.connect_to_port(port, ([127, 0, 0, 1], 4242).into()).expect("a listener");
     if port == BROKER_PORT {
-        connection.call(b"\0\x11\0\0\0\0\0\0\xff\xff\0\x05PLAIN");
-        connection.call(b"\0admin\0secret");
+        connection.send_frame(b"\0\x11\0\0\0\0\0\0\xff\xff\0\x05PLAIN");
+        connection.send_frame(b"\0admin\0secret");
     }
     connection
 }
 
-fn learn(api: ApiKey, version: i16, response: &OutgoingResponse, known: &mut LearnedValues) {
+fn learn_from_response(api: ApiKey, version: i16, response: &OutgoingResponse, known: &mut LearnedValues) {
     let message = &MESSAGES[&*format!("{}Response", api.name())];
     let has_tags = message.flexible.contains(&version) && api != ApiKey::ApiVersions;
     let mut body = FuzzInput(&response.bytes[8 + usize::from(has_tags)..]);
     let mut read = Vec::new();
-    let is_complete = Format::of(message, version).read(&mut body, &message.fields, &mut read);
-    known.learn(api.name(), read);
+    let is_complete = Format::new(message, version).read(&mut body, &message.fields, &mut read);
+    known.record_response(api.name(), read);
     assert!(!is_complete || body.is_empty(), "the {} v{version} response matches its schema", api.name());
 }

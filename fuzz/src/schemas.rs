@@ -1,34 +1,34 @@
 //! Fuzz targets for schemas, schema-encoded data, and Schema Registry requests and records.
 
-use crate::heap::bounded;
-use crate::take::FuzzInput;
-use schema_formats::avro::Form;
+use crate::heap::with_heap_limit;
+use crate::input::FuzzInput;
+use schema_formats::avro::JsonForm;
 use schema_formats::registry::State;
-use schema_formats::rest::{Outcome, Request, respond};
-use schema_formats::{Roles, Schema, SchemaType};
+use schema_formats::rest::{Request, RouteOutcome, respond};
+use schema_formats::{RoleLabels, Schema, SchemaType};
 use std::sync::LazyLock;
 use types::Timestamp;
 
-const KINDS: [SchemaType; 3] = [SchemaType::Avro, SchemaType::Json, SchemaType::Protobuf];
+const SCHEMA_TYPES: [SchemaType; 3] = [SchemaType::Avro, SchemaType::Json, SchemaType::Protobuf];
 /// The memory allowance per byte of schema text.
-const SCHEMA_PER_BYTE: usize = 1024;
+const MEMORY_PER_SCHEMA_BYTE: usize = 1024;
 
 fn parse(kind: u8, text: &str) -> Option<Schema> {
-    let kind = KINDS[usize::from(kind) % KINDS.len()];
-    bounded(text.len(), SCHEMA_PER_BYTE * text.len(), || Schema::parse(kind, text, &[])).ok()
+    let kind = SCHEMA_TYPES[usize::from(kind) % SCHEMA_TYPES.len()];
+    with_heap_limit(text.len(), MEMORY_PER_SCHEMA_BYTE * text.len(), || Schema::parse(kind, text, &[])).ok()
 }
 
 /// Fuzzes a schema's text, preceded by a byte that selects its format. The stored text must parse to an equivalent,
 /// backward-compatible schema.
 pub fn schema(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let kind = take.byte();
+    let kind = take.read_u8();
     let Ok(text) = std::str::from_utf8(take.0) else { return };
     let Some(schema) = parse(kind, text) else { return };
-    let kept = schema.text();
-    let again = parse(kind, &kept).unwrap_or_else(|| panic!("what is kept is no schema: {kept}"));
-    assert_eq!(again.text(), kept);
-    assert_eq!(schema.differences(&again, Roles::BACKWARD), Some(Vec::new()), "{kept}");
+    let stored = schema.text();
+    let again = parse(kind, &stored).unwrap_or_else(|| panic!("what is kept is no schema: {stored}"));
+    assert_eq!(again.text(), stored);
+    assert_eq!(schema.incompatibilities(&again, RoleLabels::BACKWARD), Some(Vec::new()), "{stored}");
     drop(schema.normalized());
 }
 
@@ -58,13 +58,15 @@ static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| {
 /// Fuzzes data for one of a few schemas. A decoded value must round-trip.
 pub fn schema_data(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let schema = &SCHEMAS[usize::from(take.byte()) % SCHEMAS.len()];
+    let schema = &SCHEMAS[usize::from(take.read_u8()) % SCHEMAS.len()];
     let bytes = take.0;
-    let Ok(json) = bounded(bytes.len(), EMPTY_VALUES + 1024 * bytes.len(), || schema.decode(bytes, Form::Exact)) else {
+    let Ok(json) = with_heap_limit(bytes.len(), EMPTY_VALUES + 1024 * bytes.len(), || {
+        schema.decode(bytes, JsonForm::HumanReadableTagged)
+    }) else {
         return;
     };
-    let Ok(written) = schema.encode(&json, Form::Exact) else { return };
-    let again = schema.decode(&written, Form::Exact).expect("what was written can be read");
+    let Ok(written) = schema.encode(&json, JsonForm::HumanReadableTagged) else { return };
+    let again = schema.decode(&written, JsonForm::HumanReadableTagged).expect("what was written can be read");
     assert_eq!(again.to_string(), json.to_string());
 }
 
@@ -73,21 +75,21 @@ pub fn schema_data(data: &[u8]) {
 pub fn registry(data: &[u8]) {
     let mut take = FuzzInput(data);
     let mut state = State::default();
-    for _ in 0..take.byte() {
-        let (key, value) = (take.sized(), take.sized());
+    for _ in 0..take.read_u8() {
+        let (key, value) = (take.read_prefixed(), take.read_prefixed());
         let input = key.len() + value.len();
-        bounded(input, 256 * input, || state.apply(key, (!value.is_empty()).then_some(value), Timestamp(1)));
+        with_heap_limit(input, 256 * input, || state.apply(key, (!value.is_empty()).then_some(value), Timestamp(1)));
     }
-    let method = ["GET", "POST", "PUT", "DELETE"][usize::from(take.byte()) % 4];
-    let address = String::from_utf8_lossy(take.sized());
+    let method = ["GET", "POST", "PUT", "DELETE"][usize::from(take.read_u8()) % 4];
+    let address = String::from_utf8_lossy(take.read_prefixed());
     let (path, query) = address.split_once('?').unwrap_or((&address, ""));
     let request = Request { method, path, query, body: take.0, ..Request::default() };
-    if let Outcome::Change(change, pending) = respond(&state, "cluster", &request) {
-        let decided = state.decide(&change);
+    if let RouteOutcome::Change(change, pending) = respond(&state, "cluster", &request) {
+        let decided = state.plan_change(&change);
         for record in decided.iter().flat_map(|decision| &decision.records) {
             state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(2));
         }
-        let response = pending.finish(decided.map(|decision| decision.reply));
+        let response = pending.finish(decided.map(|decision| decision.response));
         assert!((200..600).contains(&response.status));
     }
 }

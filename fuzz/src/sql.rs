@@ -1,12 +1,12 @@
 //! Both SQL dialects, and the Postgres protocol after authentication.
 
-use crate::heap::bounded;
-use pgwire::{Catalog, Column, Connection, Datum, FrontendRequest, Handshake, Kind, Progress, Query, Relation};
-use sql_planner::Outcome;
+use crate::heap::with_heap_limit;
+use pgwire::{Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query, Relation};
+use sql_planner::StatementOutcome;
 use std::sync::LazyLock;
 
 /// The memory allowance for a statement's syntax tree and plan, per input byte.
-const PER_BYTE: usize = 16 << 10;
+const MEMORY_PER_INPUT_BYTE: usize = 16 << 10;
 /// The memory that the limits of the Postgres dialect allow one query.
 const POSTGRES_QUERY: usize = 4 << 30;
 /// The stack size of a service thread, which the nesting limits are chosen for.
@@ -17,12 +17,12 @@ const STACK_BYTES: usize = 8 << 20;
 pub fn sql(data: &[u8]) {
     let Ok(script) = std::str::from_utf8(data) else { return };
     let mut catalog = sql_planner::Catalog::new(|| 0);
-    bounded(data.len(), PER_BYTE * data.len(), || {
-        for (_, statement) in sql_planner::statements(script) {
+    with_heap_limit(data.len(), MEMORY_PER_INPUT_BYTE * data.len(), || {
+        for (_, statement) in sql_planner::split_statements(script) {
             match catalog.execute(statement) {
-                Ok(Outcome::Persistent(query)) => drop(query.layout()),
+                Ok(StatementOutcome::Persistent(query)) => drop(query.state_layout()),
                 Ok(_) => {}
-                Err(error) => drop(error.in_text(statement).to_string()),
+                Err(error) => drop(error.with_source(statement).to_string()),
             }
         }
         for declaration in catalog.sources().map(|source| source.declaration()) {
@@ -33,14 +33,14 @@ pub fn sql(data: &[u8]) {
 }
 
 static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
-    let columns = [("id", Kind::INT8), ("city", Kind::TEXT), ("at", Kind::TIMESTAMPTZ)];
+    let columns = [("id", PgType::INT8), ("city", PgType::TEXT), ("at", PgType::TIMESTAMPTZ)];
     let columns = columns.map(|(name, kind)| (name.to_owned(), kind)).into();
     Catalog::new(vec![Relation { name: "rides".to_owned(), columns, keys: 1, view: None }], "thalweg", "15")
 });
 
 fn connection() -> Connection {
     let progress = Handshake::new((1, 2), None, false).receive(&[0, 0, 0, 8, 0, 3, 0, 0], &mut Vec::new());
-    let Ok(Progress::Ready(connection)) = progress else { panic!("no login is required") };
+    let Ok(HandshakeStep::Ready(connection)) = progress else { panic!("no login is required") };
     *connection
 }
 
@@ -48,33 +48,33 @@ fn connection() -> Connection {
 pub fn postgres_sql(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let run = || {
-        drop(Query::parameters(text, &[Kind(0), Kind::INT4], &CATALOG));
+        drop(Query::infer_parameter_types(text, &[PgType(0), PgType::INT4], &CATALOG));
         let Ok(query) = Query::new(text, &CATALOG) else { return };
         let ride = |id: i64| vec![Datum::Int(id), Datum::text("Ulm"), Datum::Timestamp(id)];
         let rides = vec![ride(1), ride(i64::MAX), ride(i64::MIN), vec![Datum::Null; 3]];
         let Ok(rows) = query.run(&CATALOG, vec![rides; query.scans().len()]) else { return };
-        let columns: Vec<Column> = query.columns().into_iter().map(|(name, kind)| Column { name, kind }).collect();
+        let columns: Vec<Column> = query.columns().into_iter().map(|(name, ty)| Column { name, ty }).collect();
         for format in [pgwire::CopyFormat::Text, pgwire::CopyFormat::Binary] {
-            connection().copy(&columns, &rows, format);
+            connection().send_copy_out(&columns, &rows, format);
         }
     };
     LazyLock::force(&CATALOG);
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-        thread.spawn_scoped(scope, || bounded(data.len(), POSTGRES_QUERY, run)).expect("a thread");
+        thread.spawn_scoped(scope, || with_heap_limit(data.len(), POSTGRES_QUERY, run)).expect("a thread");
     });
 }
 
 /// Fuzzes the messages of an authenticated Postgres client. Every statement returns the same two rows.
 pub fn postgres_session(data: &[u8]) {
-    let (mut connection, columns) = (connection(), [Column { name: "n".to_owned(), kind: Kind::INT4 }]);
-    bounded(data.len(), 64 << 20, || {
+    let (mut connection, columns) = (connection(), [Column { name: "n".to_owned(), ty: PgType::INT4 }]);
+    with_heap_limit(data.len(), 64 << 20, || {
         connection.receive(data);
-        while let Ok(Some(demand)) = connection.next_demand() {
+        while let Ok(Some(demand)) = connection.next_request() {
             match &demand {
-                FrontendRequest::Parameters(_, kinds) => drop(connection.parameters(kinds)),
+                FrontendRequest::DescribeParameters(_, kinds) => drop(connection.describe_parameters(kinds)),
                 FrontendRequest::Describe(_) => connection.columns(&columns),
-                FrontendRequest::Script(_) | FrontendRequest::Run(_) => {
+                FrontendRequest::SimpleQuery(_) | FrontendRequest::Execute(_) => {
                     (1..=2).for_each(|number| _ = connection.row(&[Datum::Int(number)], &columns));
                     connection.complete("SELECT 2");
                 }

@@ -1,7 +1,7 @@
 //! Fuzz targets for protocol frames and messages.
 
-use crate::heap::bounded;
-use crate::take::FuzzInput;
+use crate::heap::with_heap_limit;
+use crate::input::FuzzInput;
 use codec_table::{CODECS, Codec};
 use protocol::ApiKey;
 use protocol::frame::decode_request_header;
@@ -10,7 +10,7 @@ use protocol::wire::Reader;
 /// Fuzzes a request frame without its size prefix: the header, then the body for that API.
 pub fn frame(data: &[u8]) {
     let mut reader = Reader::new(data);
-    let Ok(header) = bounded(data.len(), 0, || decode_request_header(&mut reader)) else { return };
+    let Ok(header) = with_heap_limit(data.len(), 0, || decode_request_header(&mut reader)) else { return };
     let name = ApiKey::from_code(header.key).map_or("", ApiKey::name);
     let codec = CODECS.iter().find(|codec| codec.name.strip_suffix("Request") == Some(name));
     check(codec.expect("an API with a header has a request"), header.version, reader.rest());
@@ -20,13 +20,13 @@ pub fn frame(data: &[u8]) {
 /// in.
 pub fn message(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let codec = &CODECS[take.short() % CODECS.len()];
+    let codec = &CODECS[take.read_u16() % CODECS.len()];
     let span = i32::from(codec.max_version - codec.min_version) + 1;
-    let mut version = || codec.min_version + (i32::from(take.byte()) % span) as i16;
+    let mut version = || codec.min_version + (i32::from(take.read_u8()) % span) as i16;
     let (version, other) = (version(), version());
     check(codec, version, take.0);
     // Another version may lack a field, which must cause an error and not a panic.
-    if let Ok(Ok(written)) = bounded(take.0.len(), 0, || (codec.transcode)(take.0, version, other)) {
+    if let Ok(Ok(written)) = with_heap_limit(take.0.len(), 0, || (codec.transcode)(take.0, version, other)) {
         check(codec, other, &written);
     }
 }
@@ -34,7 +34,7 @@ pub fn message(data: &[u8]) {
 /// Checks that every decoded body can be encoded, and that re-encoding is stable. The codec's own round trip also
 /// asserts that the computed size matches the bytes written.
 fn check(codec: &Codec, version: i16, body: &[u8]) {
-    let Ok(written) = bounded(body.len(), 0, || (codec.round_trip)(body, version)) else { return };
+    let Ok(written) = with_heap_limit(body.len(), 0, || (codec.round_trip)(body, version)) else { return };
     let again = (codec.round_trip)(&written, version);
     assert_eq!(again.as_ref(), Ok(&written), "{} v{version}", codec.name);
 }

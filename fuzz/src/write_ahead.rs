@@ -4,12 +4,12 @@
 //! The file is either replayed or rejected, and a second replay changes nothing. Unless a checksum was fixed after an
 //! edit, a segment contains only bytes that were written to it.
 
-use crate::files::{shared, write};
-use crate::heap::bounded;
-use crate::take::FuzzInput;
+use crate::files::{as_dyn_disk, write};
+use crate::heap::with_heap_limit;
+use crate::input::FuzzInput;
 use partition_log::{
-    Disk, FaultyMemDisk, Log, LogConfig, LogOptions, PASSED_BY_FILE, PendingLogSync, WRITE_AHEAD_FILE, WriteAhead,
-    commit, offset_of_file, replay,
+    Disk, FaultyMemDisk, Log, LogConfig, LogOptions, PendingLogSync, STALE_WAL_FILE, WRITE_AHEAD_FILE, WriteAheadLog,
+    commit, parse_file_name, replay,
 };
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch, crc32c};
 use std::collections::BTreeMap;
@@ -22,11 +22,11 @@ const ROOT: &str = "/d";
 const LOGS: usize = 4;
 /// The number of group commits. Space is reclaimed twice between them, so both areas contain blocks of several
 /// generations.
-const ROUNDS: usize = 9;
+const GROUP_COMMITS: usize = 9;
 const AREA_BYTES: u64 = 128 << 10;
-const EDITS_MAX: usize = 8;
+const MAX_EDITS: usize = 8;
 /// The maximum number of bytes that an edit overwrites.
-const CHANGED_MAX: usize = 64;
+const MAX_OVERWRITTEN_BYTES: usize = 64;
 /// The alignment of blocks and control slots, in bytes.
 const ALIGN: usize = 4_096;
 
@@ -34,50 +34,56 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 /// The full contents of the log directory before one of its logs was truncated, and at the power loss.
 struct LogDirSnapshots {
-    before_cut: Files,
-    last: Files,
+    before_truncation: Files,
+    at_power_loss: Files,
 }
 
-fn written() -> &'static LogDirSnapshots {
-    static MADE: OnceLock<LogDirSnapshots> = OnceLock::new();
-    MADE.get_or_init(make)
+fn cached_snapshots() -> &'static LogDirSnapshots {
+    static SNAPSHOTS: OnceLock<LogDirSnapshots> = OnceLock::new();
+    SNAPSHOTS.get_or_init(build_snapshots)
 }
 
-fn make() -> LogDirSnapshots {
+fn build_snapshots() -> LogDirSnapshots {
     let disk = FaultyMemDisk::new(1);
     let root = Path::new(ROOT);
     disk.create_dir(root).expect("this disk does not fail");
     let mut rng = SeededRng::new(7);
-    let write_ahead = Arc::new(WriteAhead::with_area_bytes(shared(&disk), root, &mut rng, AREA_BYTES));
+    let write_ahead = Arc::new(WriteAheadLog::with_area_bytes(as_dyn_disk(&disk), root, &mut rng, AREA_BYTES));
     let config = Arc::new(LogConfig { segment_bytes: 1_500, ..LogConfig::default() });
     let open = |at: usize| {
-        let (folder, id) = (root.join(format!("t-{at}")).into(), Uuid(at as u128 + 1));
+        let (partition_dir, id) = (root.join(format!("t-{at}")).into(), Uuid(at as u128 + 1));
         let (log_start, recovery_point) = (Offset::ZERO, Offset::ZERO);
-        let compacted_to = Offset(0);
-        let options =
-            LogOptions { folder, config: Arc::clone(&config), recovery_point, log_start, compacted_to, clean: false };
-        let mut log = Log::create(shared(&disk), options).expect("this disk does not fail");
+        let first_dirty_offset = Offset(0);
+        let options = LogOptions {
+            partition_dir,
+            config: Arc::clone(&config),
+            recovery_point,
+            log_start,
+            first_dirty_offset,
+            had_clean_shutdown: false,
+        };
+        let mut log = Log::create(as_dyn_disk(&disk), options).expect("this disk does not fail");
         log.write_topic_id(id).expect("this disk does not fail");
-        log.attach(Arc::clone(&write_ahead), id);
+        log.attach_wal(Arc::clone(&write_ahead), id);
         log
     };
     let mut logs: Vec<Log> = (0..LOGS).map(open).collect();
-    let mut before_cut = Files::new();
-    for round in 0..ROUNDS {
+    let mut before_truncation = Files::new();
+    for round in 0..GROUP_COMMITS {
         logs.iter_mut().for_each(|log| append(log, round));
-        if round == ROUNDS - 2 {
-            before_cut = contents(&disk);
-            let cut = Offset(logs[0].log_end().0 - 2);
-            logs[0].truncate_to(cut).expect("this disk does not fail");
+        if round == GROUP_COMMITS - 2 {
+            before_truncation = read_all_files(&disk);
+            let truncate_at = Offset(logs[0].log_end().0 - 2);
+            logs[0].truncate_to(truncate_at).expect("this disk does not fail");
         }
         let tickets: Vec<PendingLogSync> =
-            logs.iter_mut().filter_map(|log| log.ticket().expect("this disk does not fail")).collect();
+            logs.iter_mut().filter_map(|log| log.prepare_sync().expect("this disk does not fail")).collect();
         commit(&disk, root, Some(&write_ahead), &tickets).expect("this disk does not fail");
         if round % 4 == 3 {
-            write_ahead.retire().expect("this disk does not fail");
+            write_ahead.retire_area().expect("this disk does not fail");
         }
     }
-    LogDirSnapshots { before_cut, last: contents(&disk) }
+    LogDirSnapshots { before_truncation, at_power_loss: read_all_files(&disk) }
 }
 
 fn append(log: &mut Log, round: usize) {
@@ -90,7 +96,7 @@ fn append(log: &mut Log, round: usize) {
 }
 
 /// Returns all files under the log directory.
-fn contents(disk: &FaultyMemDisk) -> Files {
+fn read_all_files(disk: &FaultyMemDisk) -> Files {
     let mut files = Files::new();
     for (name, is_dir) in disk.names(Path::new(ROOT)).expect("this disk does not fail") {
         let path = Path::new(ROOT).join(name);
@@ -106,53 +112,54 @@ fn contents(disk: &FaultyMemDisk) -> Files {
 
 fn is_segment(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    matches!(offset_of_file(&name), Some((_, "log")))
+    matches!(parse_file_name(&name), Some((_, "log")))
 }
 
 /// Fuzzes write-ahead log replay. Each edit in the input gives an operation, a file and a position.
 pub fn write_ahead(data: &[u8]) {
     let mut take = FuzzInput(data);
-    let mut files = written().last.clone();
-    let mut is_mended = false;
-    for _ in 0..EDITS_MAX {
+    let mut files = cached_snapshots().at_power_loss.clone();
+    let mut crc_fixed = false;
+    for _ in 0..MAX_EDITS {
         if take.is_empty() {
             break;
         }
-        is_mended |= edit(&mut files, &mut take);
+        crc_fixed |= apply_edit(&mut files, &mut take);
     }
     let disk = FaultyMemDisk::new(1);
     files.iter().for_each(|(path, bytes)| write(&disk, path, bytes));
     let size: usize = files.values().map(Vec::len).sum();
-    let replayed = bounded(size, 8 * size, || replay(&disk, Path::new(ROOT)));
-    let after = contents(&disk);
+    let replayed = with_heap_limit(size, 8 * size, || replay(&disk, Path::new(ROOT)));
+    let after = read_all_files(&disk);
     let Ok(replayed) = replayed else {
-        assert_eq!(after.get(&wal()), files.get(&wal()), "a file that is refused is left as it is");
+        assert_eq!(after.get(&wal_path()), files.get(&wal_path()), "a file that is refused is left as it is");
         return;
     };
-    assert!(!after.contains_key(&wal()), "a file that was put back is gone");
-    let is_aside = after.contains_key(&Path::new(ROOT).join(PASSED_BY_FILE));
-    assert_eq!(is_aside, !replayed.passed_by.is_empty(), "what was not put back as a whole is kept");
-    if !is_mended {
+    assert!(!after.contains_key(&wal_path()), "a file that was put back is gone");
+    let is_set_aside = after.contains_key(&Path::new(ROOT).join(STALE_WAL_FILE));
+    assert_eq!(is_set_aside, !replayed.skipped_segments.is_empty(), "what was not put back as a whole is kept");
+    if !crc_fixed {
         after.iter().filter(|(path, _)| is_segment(path)).for_each(|(path, bytes)| {
-            assert_is_written(path, bytes, &files);
+            assert_no_invented_bytes(path, bytes, &files);
         });
     }
     // Simulate a crash just before the file was removed: everything in it is already applied.
-    if !is_aside && let Some(bytes) = files.get(&wal()) {
-        write(&disk, &wal(), bytes);
+    if !is_set_aside && let Some(bytes) = files.get(&wal_path()) {
+        write(&disk, &wal_path(), bytes);
         replay(&disk, Path::new(ROOT)).expect("what was put back can be put back again");
-        assert_eq!(contents(&disk), after, "the second replay");
+        assert_eq!(read_all_files(&disk), after, "the second replay");
     }
 }
 
-fn wal() -> PathBuf {
+fn wal_path() -> PathBuf {
     Path::new(ROOT).join(WRITE_AHEAD_FILE)
 }
 
 /// Asserts that each byte of a segment was there before replay or was once written there. A hole may precede the
 /// replayed data if an edit removed synced bytes.
-fn assert_is_written(path: &Path, bytes: &[u8], found: &Files) {
-    let versions = [found, &written().before_cut, &written().last].map(|files| files.get(path));
+fn assert_no_invented_bytes(path: &Path, bytes: &[u8], found: &Files) {
+    let versions =
+        [found, &cached_snapshots().before_truncation, &cached_snapshots().at_power_loss].map(|files| files.get(path));
     for (at, byte) in bytes.iter().enumerate() {
         let is_hole = *byte == 0 && versions[0].is_none_or(|found| at >= found.len());
         let is_known = is_hole || versions.iter().flatten().any(|version| version.get(at) == Some(byte));
@@ -161,9 +168,9 @@ fn assert_is_written(path: &Path, bytes: &[u8], found: &Files) {
 }
 
 /// Applies one edit. Returns whether it fixed a checksum.
-fn edit(files: &mut Files, take: &mut FuzzInput<'_>) -> bool {
-    let (what, which, at) = (take.byte(), usize::from(take.byte()), take.short());
-    if what % 8 < 3 {
+fn apply_edit(files: &mut Files, take: &mut FuzzInput<'_>) -> bool {
+    let (op, which, at) = (take.read_u8(), usize::from(take.read_u8()), take.read_u16());
+    if op % 8 < 3 {
         // Simulate the loss of unsynced bytes at the end of a segment.
         let segments = files.iter_mut().filter(|(path, _)| is_segment(path));
         let mut segments: Vec<&mut Vec<u8>> = segments.map(|(_, bytes)| bytes).collect();
@@ -173,7 +180,7 @@ fn edit(files: &mut Files, take: &mut FuzzInput<'_>) -> bool {
         }
         return false;
     }
-    if what % 8 == 3 {
+    if op % 8 == 3 {
         let which = which % files.len().max(1);
         files.retain({
             let mut number = 0..;
@@ -181,25 +188,25 @@ fn edit(files: &mut Files, take: &mut FuzzInput<'_>) -> bool {
         });
         return false;
     }
-    let Some(bytes) = files.get_mut(&wal()) else { return false };
+    let Some(bytes) = files.get_mut(&wal_path()) else { return false };
     // Most of the file is zeros, so pick a block or slot and a position near its start.
     let start = which % (bytes.len() / ALIGN).max(1) * ALIGN;
     let at = (start + at % ALIGN).min(bytes.len());
-    match what % 8 {
+    match op % 8 {
         4 => bytes.truncate(at),
-        5 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << (what >> 5)),
+        5 => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1 << (op >> 5)),
         6 => {
-            let count = CHANGED_MAX.min(usize::from(take.byte()));
+            let count = MAX_OVERWRITTEN_BYTES.min(usize::from(take.read_u8()));
             let new = take.bytes(count);
             bytes.iter_mut().skip(at).zip(new).for_each(|(byte, new)| *byte = *new);
         }
-        _ => return mend(&mut bytes[start..]),
+        _ => return fix_checksum(&mut bytes[start..]),
     }
     false
 }
 
 /// Fixes the checksum of the block or control slot at the start of `bytes`. Returns whether there is one.
-fn mend(bytes: &mut [u8]) -> bool {
+fn fix_checksum(bytes: &mut [u8]) -> bool {
     if bytes.starts_with(b"thalctl1") && bytes.len() >= 36 {
         let sum = crc32c(&bytes[..32]);
         bytes[32..36].copy_from_slice(&sum.to_be_bytes());

@@ -11,9 +11,9 @@ use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// The number of mutated inputs per target, in addition to its seeds.
-const MADE: usize = 300_000;
+const DEFAULT_INPUT_COUNT: usize = 300_000;
 /// Targets that recover logs, start a node or parse schemas for each input. They get fewer inputs and start first.
-const SLOW: [(&str, usize); 10] = [
+const SLOW_TARGETS: [(&str, usize); 10] = [
     ("requests", 2_000),
     ("write_ahead", 60_000),
     ("node", 60_000),
@@ -26,46 +26,46 @@ const SLOW: [(&str, usize); 10] = [
     ("jwt", 30_000),
 ];
 /// Overrides the number of inputs for each target, for a longer run.
-const INPUTS: &str = "THALWEG_FUZZ_INPUTS";
+const INPUT_COUNT_ENV: &str = "THALWEG_FUZZ_INPUTS";
 /// The flag that runs a single target. It is followed by the target name and the path of the progress file.
-const RUN: &str = "--run";
+const RUN_FLAG: &str = "--run";
 /// The stack size in KiB. It is a tenth of a node thread's, so that input-controlled recursion crashes here.
 const STACK_KIB: u32 = 1024;
 /// The CPU time limit in seconds. It is many times what a target needs, so it catches infinite loops without failing on
 /// a busy machine.
 const CPU_SECONDS_MAX: u32 = 1_800;
 /// The limit on peak resident memory, in KiB. It includes allocations by C code, which `fuzz::heap` does not see.
-const RESIDENT_KIB_MAX: u64 = 1 << 20;
+const MAX_RSS_KIB: u64 = 1 << 20;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     if let [flag, name, progress] = &args[..]
-        && flag == RUN
+        && flag == RUN_FLAG
     {
-        run(name, Path::new(progress));
+        run_target(name, Path::new(progress));
         return ExitCode::SUCCESS;
     }
     let words: Vec<&String> = args.iter().filter(|arg| !arg.starts_with('-')).collect();
     let is_chosen = |name: &&str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
-    let slow = SLOW.map(|(name, _)| name);
+    let slow = SLOW_TARGETS.map(|(name, _)| name);
     let others = TARGETS.iter().map(|(name, _)| *name).filter(|name| !slow.contains(name));
     let chosen: Vec<&str> = slow.into_iter().chain(others).filter(is_chosen).collect();
-    let failed = in_parallel(&chosen);
+    let failed = run_in_parallel(&chosen);
     let word = if failed == 0 { "ok" } else { "FAILED" };
     println!("test result: {word}. {} passed; {failed} failed; 0 ignored", chosen.len() - failed);
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs the targets, one per core at a time. Returns the number of failures.
-fn in_parallel(names: &[&str]) -> usize {
+fn run_in_parallel(names: &[&str]) -> usize {
     let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let work = || {
         while let Some(name) = names.get(next.fetch_add(1, Relaxed)) {
-            match judge(name) {
+            match run_in_subprocess(name) {
                 Ok(()) => println!("test fuzz::{name} ... ok"),
-                Err(why) => {
+                Err(reason) => {
                     failed.fetch_add(1, Relaxed);
-                    println!("test fuzz::{name} ... FAILED: {why}");
+                    println!("test fuzz::{name} ... FAILED: {reason}");
                 }
             }
         }
@@ -79,49 +79,55 @@ fn in_parallel(names: &[&str]) -> usize {
 }
 
 /// Runs a target in a process of its own.
-fn judge(name: &str) -> Result<(), String> {
+fn run_in_subprocess(name: &str) -> Result<(), String> {
     let progress = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
     let script = format!("ulimit -s {STACK_KIB} && ulimit -t {CPU_SECONDS_MAX} && exec \"$@\"");
-    let program = std::env::current_exe().expect("this program has a path");
+    let exe = std::env::current_exe().expect("this program has a path");
     let mut command = Command::new("sh");
-    command.args(["-c", &script, "sh"]).arg(program).args([RUN, name]).arg(&progress);
+    command.args(["-c", &script, "sh"]).arg(exe).args([RUN_FLAG, name]).arg(&progress);
     let output = command.output().expect("a shell starts");
     let number = std::fs::read(&progress).unwrap_or_default();
     drop(std::fs::remove_file(&progress));
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     let input = match number.try_into().map(usize::from_le_bytes) {
-        Ok(number) => mutate::input(&seeds(name), number).iter().map(|byte| format!("{byte:02x}")).collect(),
+        Ok(number) => {
+            mutate::generate_input(&read_seeds(name), number).iter().map(|byte| format!("{byte:02x}")).collect()
+        }
         Err(_) => "none was begun".to_owned(),
     };
-    Err(format!("{}\n{said}\nthe input: {input}", output.status))
+    Err(format!("{}\n{stderr}\nthe input: {input}", output.status))
 }
 
 /// Runs a target. Writes the current input number to `progress`, so that the parent can report it after a crash.
-fn run(name: &str, progress: &Path) {
+fn run_target(name: &str, progress: &Path) {
     let target = target(name).expect("a known target");
-    let seeds = seeds(name);
+    let seeds = read_seeds(name);
     let progress = std::fs::File::create(progress).expect("a file of its own");
-    let default = SLOW.iter().find(|(slow, _)| *slow == name).map_or(MADE, |(_, made)| *made);
-    let made = std::env::var(INPUTS).map_or(default, |count| count.parse().expect("a number of inputs"));
+    let default = SLOW_TARGETS
+        .iter()
+        .find(|(slow, _)| *slow == name)
+        .map_or(DEFAULT_INPUT_COUNT, |(_, input_count)| *input_count);
+    let input_count =
+        std::env::var(INPUT_COUNT_ENV).map_or(default, |count| count.parse().expect("a number of inputs"));
     // Abort on any panic, because tokio would catch a panic in a task.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
         std::process::abort();
     }));
-    for number in 0..seeds.len() + made {
+    for number in 0..seeds.len() + input_count {
         progress.write_all_at(&number.to_le_bytes(), 0).expect("room for eight bytes");
-        target(&mutate::input(&seeds, number));
+        target(&mutate::generate_input(&seeds, number));
     }
-    let peak = peak_kib();
-    assert!(peak <= RESIDENT_KIB_MAX, "the process took {peak} KiB at its peak");
+    let peak = peak_rss_kib();
+    assert!(peak <= MAX_RSS_KIB, "the process took {peak} KiB at its peak");
 }
 
 /// Reads a target's seed inputs.
-fn seeds(name: &str) -> Vec<Vec<u8>> {
+fn read_seeds(name: &str) -> Vec<Vec<u8>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("seeds/{name}.txt"));
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let pair = |line: &str, at: usize| u8::from_str_radix(&line[at..at + 2], 16).expect("seeds are hex");
@@ -130,7 +136,7 @@ fn seeds(name: &str) -> Vec<Vec<u8>> {
 }
 
 /// Returns the peak resident memory reported by the OS, in KiB.
-fn peak_kib() -> u64 {
+fn peak_rss_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     line.and_then(|line| line.split_whitespace().next()?.parse().ok()).expect("the system tells the peak")

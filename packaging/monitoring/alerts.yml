@@ -24,7 +24,7 @@ groups:
         annotations:
           summary: No controller is active, so topics and leaders cannot change
           description: A majority of the nodes in controller.quorum.voters must be running and able to reach each other.
-      - alert: ThalwegAcksAllRefused
+      - alert: ThalwegUnderMinIsr
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
         for: 1m
         labels: {severity: critical}
@@ -73,8 +73,8 @@ groups:
         annotations:
           summary: "The {{ $labels.service }} process of {{ $labels.instance }} keeps restarting"
           description: The node's /healthz shows why it last exited. The broker is not affected.
-      - alert: ThalwegMetricsLeftOut
-        expr: thalweg_left_out_series > 0
+      - alert: ThalwegMetricsDropped
+        expr: thalweg_dropped_series > 0
         for: 10m
         labels: {severity: info}
         annotations:

@@ -6,11 +6,11 @@
 
 use crate::process;
 use crate::steps::Steps;
-use crate::suite::{self, FAST_PROFILE, PROFILE, built};
+use crate::suite::{self, FAST_PROFILE, TEST_PROFILE, binary_path};
 use std::path::Path;
 
 /// The profile of the packages that users install.
-const RELEASE: &str = "dist";
+const DIST_PROFILE: &str = "dist";
 
 /// Builds the binaries, then runs `bench` with the arguments.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
@@ -18,21 +18,21 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let measures = !args.iter().any(|arg| arg == "--list" || arg == "--page");
     let command = if counts {
         suite::build(&Steps::new(root))?;
-        command(root, PROFILE, PROFILE)
+        command(root, TEST_PROFILE, TEST_PROFILE)
     } else {
         process::run(root, &["cargo", "build", "--profile", FAST_PROFILE, "--package", "bench"])?;
         if measures {
-            process::run(root, &["cargo", "build", "--profile", RELEASE])?;
+            process::run(root, &["cargo", "build", "--profile", DIST_PROFILE])?;
         }
-        command(root, FAST_PROFILE, RELEASE)
+        command(root, FAST_PROFILE, DIST_PROFILE)
     };
     let args = command.iter().chain(args).map(String::as_str);
     process::run(root, &args.collect::<Vec<_>>())
 }
 
 /// Compares the cost per request with its recorded baseline. Call after [`suite::build`].
-pub(crate) fn gate(steps: &Steps<'_>) {
-    let command = command(steps.root, PROFILE, PROFILE);
+pub(crate) fn check_regressions(steps: &Steps<'_>) {
+    let command = command(steps.root, TEST_PROFILE, TEST_PROFILE);
     steps.test("gate", &command.iter().map(String::as_str).chain(["--gate"]).collect::<Vec<_>>());
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn gate(steps: &Steps<'_>) {
 /// override the node binary.
 fn command(root: &Path, load_profile: &str, node_profile: &str) -> [String; 3] {
     let node = std::env::var("THALWEG_CONFORMANCE_BINARY")
-        .unwrap_or_else(|_| built(root, node_profile, "thalweg").display().to_string());
-    let program = built(root, load_profile, "bench").display().to_string();
-    ["env".to_owned(), format!("THALWEG_CONFORMANCE_BINARY={node}"), program]
+        .unwrap_or_else(|_| binary_path(root, node_profile, "thalweg").display().to_string());
+    let binary = binary_path(root, load_profile, "bench").display().to_string();
+    ["env".to_owned(), format!("THALWEG_CONFORMANCE_BINARY={node}"), binary]
 }

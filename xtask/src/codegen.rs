@@ -5,11 +5,11 @@
 //! edited by hand.
 
 mod emit;
+mod error_response;
 mod errors;
 mod model;
 mod names;
 mod parse;
-mod refused;
 mod tables;
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use std::process::Command;
 const PROTOCOL: &str = "crates/common/protocol/src";
 const CODECS: &str = "crates/testing/codec-table/src/table.rs";
 /// The directory where generated code is formatted before comparison, relative to the workspace root.
-const SCRATCH: &str = "target/codegen";
+const SCRATCH_DIR: &str = "target/codegen";
 
 /// Generates all files under `root`, or with `check` verifies that they are up to date.
 pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
@@ -28,12 +28,12 @@ pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
     for file in ["rpc.txt", "metadata.txt", "log.txt"] {
         let path = root.join("wire-protocol").join(file);
         let text = std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        messages.extend(parse::parse(&text).map_err(|why| format!("wire-protocol/{file}: {why}"))?);
+        messages.extend(parse::parse(&text).map_err(|reason| format!("wire-protocol/{file}: {reason}"))?);
     }
     let protocol = Path::new(PROTOCOL);
     let mut files: BTreeMap<PathBuf, String> = BTreeMap::new();
     for message in &messages {
-        let name = format!("messages/{}.rs", names::snake(&message.name));
+        let name = format!("messages/{}.rs", names::to_snake_case(&message.name));
         files.insert(protocol.join(name), emit::message(message, &messages));
     }
     files.insert(protocol.join("messages.rs"), tables::module_list(&messages));
@@ -52,7 +52,7 @@ pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
             write(&path, &formatted)?;
         }
     }
-    stale.extend(strays(root, &protocol.join("messages"), &files, check)?);
+    stale.extend(remove_stale_files(root, &protocol.join("messages"), &files, check)?);
     if stale.is_empty() {
         return Ok(());
     }
@@ -60,10 +60,15 @@ pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
 }
 
 /// Removes files in the generated directory that no schema produces. With `check`, returns them instead.
-fn strays(root: &Path, folder: &Path, files: &BTreeMap<PathBuf, String>, check: bool) -> Result<Vec<String>, String> {
+fn remove_stale_files(
+    root: &Path,
+    dir: &Path,
+    files: &BTreeMap<PathBuf, String>,
+    check: bool,
+) -> Result<Vec<String>, String> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(root.join(folder)).map_err(|error| format!("{}: {error}", folder.display()))? {
-        let name = folder.join(entry.map_err(|error| error.to_string())?.file_name());
+    for entry in std::fs::read_dir(root.join(dir)).map_err(|error| format!("{}: {error}", dir.display()))? {
+        let name = dir.join(entry.map_err(|error| error.to_string())?.file_name());
         if files.contains_key(&name) {
             continue;
         }
@@ -77,14 +82,14 @@ fn strays(root: &Path, folder: &Path, files: &BTreeMap<PathBuf, String>, check: 
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
-    let folder = path.parent().ok_or("a generated file has a folder")?;
-    std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    let dir = path.parent().ok_or("a generated file has a folder")?;
+    std::fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// Formats the files with a single rustfmt process in a scratch directory.
 fn rustfmt(root: &Path, files: &BTreeMap<PathBuf, String>) -> Result<BTreeMap<PathBuf, String>, String> {
-    let scratch = root.join(SCRATCH).join(std::process::id().to_string());
+    let scratch = root.join(SCRATCH_DIR).join(std::process::id().to_string());
     for (name, text) in files {
         write(&scratch.join(name), text)?;
     }

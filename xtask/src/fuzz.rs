@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 /// The default run time per target, in seconds. `--seconds` overrides it.
 const SECONDS: u32 = 60;
 /// The number of targets that run concurrently.
-const PARALLEL: usize = 2;
+const PARALLEL_TARGETS: usize = 2;
 /// The separate directory for fuzz builds and corpora.
-const HOME: &str = "target/fuzz";
+const FUZZ_DIR: &str = "target/fuzz";
 /// The maximum input size in bytes. Longer inputs exercise nothing new.
-const INPUT_BYTES_MAX: u32 = 16 * 1024;
+const MAX_INPUT_BYTES: u32 = 16 * 1024;
 /// The stack size in KiB. It is a tenth of a node thread's, so that input-controlled recursion crashes here.
 const STACK_KIB: u32 = 1024;
 
@@ -26,13 +26,13 @@ const FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-leve
     -Cllvm-args=-sanitizer-coverage-trace-compares --cfg fuzzing";
 
 /// The result of one target.
-struct Outcome {
+struct TargetResult {
     /// The target's name.
     target: String,
     /// The number of inputs executed.
     executions: u64,
     /// The end of libFuzzer's output, if an input caused a failure.
-    broken: Option<String>,
+    failure_output: Option<String>,
 }
 
 /// Runs the targets named in `args`.
@@ -41,43 +41,43 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     while let Some(arg) = rest.next() {
         match arg.as_str() {
             "--seconds" => {
-                let given = rest.next().and_then(|given| given.parse().ok());
-                seconds = given.ok_or("--seconds needs a number")?;
+                let value = rest.next().and_then(|value| value.parse().ok());
+                seconds = value.ok_or("--seconds needs a number")?;
             }
             name => names.push(name.to_owned()),
         }
     }
-    let outcomes = targets(root, &names, seconds)?;
-    let broken = outcomes.iter().filter(|outcome| outcome.broken.is_some()).count();
+    let outcomes = run_targets(root, &names, seconds)?;
+    let broken = outcomes.iter().filter(|outcome| outcome.failure_output.is_some()).count();
     if broken == 0 { Ok(()) } else { Err(format!("{broken} targets are broken")) }
 }
 
 /// Builds and runs the named targets, or all by default, and prints a line for each.
-fn targets(root: &Path, names: &[String], seconds: u32) -> Result<Vec<Outcome>, String> {
+fn run_targets(root: &Path, names: &[String], seconds: u32) -> Result<Vec<TargetResult>, String> {
     let all = list(root)?;
     if let Some(unknown) = names.iter().find(|name| !all.contains(name)) {
         return Err(format!("there is no fuzz target `{unknown}`: {}", all.join(", ")));
     }
     let chosen: Vec<String> = all.into_iter().filter(|name| names.is_empty() || names.contains(name)).collect();
-    let program = build(root)?;
+    let binary = build(root)?;
     for target in &chosen {
-        plant(root, target)?;
+        write_seed_corpus(root, target)?;
     }
     let mut outcomes = Vec::new();
-    for pair in chosen.chunks(PARALLEL) {
-        let started: Vec<_> = pair.iter().map(|target| start(root, &program, target, seconds)).collect();
+    for pair in chosen.chunks(PARALLEL_TARGETS) {
+        let started: Vec<_> = pair.iter().map(|target| start(root, &binary, target, seconds)).collect();
         for (target, child) in pair.iter().zip(started) {
             let outcome = finish(target, child?)?;
-            println!("fuzz {}: {} executions{}", outcome.target, outcome.executions, outcome.verdict());
+            println!("fuzz {}: {} executions{}", outcome.target, outcome.executions, outcome.failure_summary());
             outcomes.push(outcome);
         }
     }
     Ok(outcomes)
 }
 
-impl Outcome {
-    fn verdict(&self) -> String {
-        self.broken.as_ref().map_or_else(String::new, |said| format!(", BROKEN:\n{said}"))
+impl TargetResult {
+    fn failure_summary(&self) -> String {
+        self.failure_output.as_ref().map_or_else(String::new, |output| format!(", BROKEN:\n{output}"))
     }
 }
 
@@ -105,62 +105,62 @@ fn build(root: &Path) -> Result<PathBuf, String> {
     let host = host.lines().find_map(|line| line.strip_prefix("host: ")).ok_or("rustc does not say its host")?;
     // With `--target`, the flags do not apply to build scripts, which do not link libFuzzer.
     let manifest = ["cargo", "build", "--release", "--manifest-path", "fuzz/fuzz_targets/Cargo.toml"];
-    let command = [&manifest[..], &["--target-dir", HOME, "--target", host]].concat();
-    process::run_with(root, &command, &[("RUSTFLAGS", FLAGS)])?;
-    Ok(root.join(HOME).join(host).join("release/guided"))
+    let command = [&manifest[..], &["--target-dir", FUZZ_DIR, "--target", host]].concat();
+    process::run_with_env(root, &command, &[("RUSTFLAGS", FLAGS)])?;
+    Ok(root.join(FUZZ_DIR).join(host).join("release/guided"))
 }
 
 /// Writes a target's seeds to its corpus, one file each, as libFuzzer expects.
-fn plant(root: &Path, target: &str) -> Result<(), String> {
-    let corpus = root.join(HOME).join("corpus").join(target);
+fn write_seed_corpus(root: &Path, target: &str) -> Result<(), String> {
+    let corpus = root.join(FUZZ_DIR).join("corpus").join(target);
     let failed = |error: std::io::Error| format!("{}: {error}", corpus.display());
     std::fs::create_dir_all(&corpus).map_err(failed)?;
-    std::fs::create_dir_all(root.join(HOME).join("found")).map_err(failed)?;
+    std::fs::create_dir_all(root.join(FUZZ_DIR).join("found")).map_err(failed)?;
     let path = root.join(format!("fuzz/seeds/{target}.txt"));
     let text = std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
     for (number, line) in text.lines().filter(|line| !line.starts_with('#')).enumerate() {
-        let input = unhex(line).ok_or_else(|| format!("{}: line {number} is not hex", path.display()))?;
+        let input = decode_hex(line).ok_or_else(|| format!("{}: line {number} is not hex", path.display()))?;
         std::fs::write(corpus.join(format!("seed-{number}")), input).map_err(failed)?;
     }
     Ok(())
 }
 
-fn unhex(line: &str) -> Option<Vec<u8>> {
+fn decode_hex(line: &str) -> Option<Vec<u8>> {
     let pair = |at: usize| u8::from_str_radix(line.get(at..at + 2)?, 16).ok();
     (0..line.len()).step_by(2).map(pair).collect()
 }
 
-fn start(root: &Path, program: &Path, target: &str, seconds: u32) -> Result<process::BackgroundCommand, String> {
-    let (corpus, found) = (root.join(HOME).join("corpus").join(target), root.join(HOME).join("found"));
+fn start(root: &Path, binary: &Path, target: &str, seconds: u32) -> Result<process::BackgroundCommand, String> {
+    let (corpus, found) = (root.join(FUZZ_DIR).join("corpus").join(target), root.join(FUZZ_DIR).join("found"));
     // Use the shell to limit the stack of the main thread, on which libFuzzer runs the target.
     let script = format!("ulimit -S -s {STACK_KIB} && exec \"$@\"");
-    let (program, chosen) = (program.display().to_string(), format!("THALWEG_FUZZ_TARGET={target}"));
-    let [time, length] = [format!("-max_total_time={seconds}"), format!("-max_len={INPUT_BYTES_MAX}")];
+    let (binary, chosen) = (binary.display().to_string(), format!("THALWEG_FUZZ_TARGET={target}"));
+    let [time, length] = [format!("-max_total_time={seconds}"), format!("-max_len={MAX_INPUT_BYTES}")];
     let found = format!("-artifact_prefix={}/{target}-", found.display());
     let corpus = corpus.display().to_string();
-    let command = ["env", &chosen, "sh", "-c", &script, "sh", &program, &corpus, &time, &length, &found];
+    let command = ["env", &chosen, "sh", "-c", &script, "sh", &binary, &corpus, &time, &length, &found];
     let limits = ["-rss_limit_mb=1024", "-timeout=20", "-print_final_stats=1", "-reload=0"];
     process::start(root, &[&command[..], &limits[..]].concat())
 }
 
-fn finish(target: &str, started: process::BackgroundCommand) -> Result<Outcome, String> {
-    let (success, said) = started.finish()?;
-    let executions = said.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
+fn finish(target: &str, started: process::BackgroundCommand) -> Result<TargetResult, String> {
+    let (success, output) = started.finish()?;
+    let executions = output.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
     let executions = executions.and_then(|count| count.trim().parse().ok()).unwrap_or(0);
-    let tail: Vec<&str> = said.lines().rev().take(60).collect();
-    let broken = (!success).then(|| tail.into_iter().rev().collect::<Vec<_>>().join("\n"));
-    Ok(Outcome { target: target.to_owned(), executions, broken })
+    let tail: Vec<&str> = output.lines().rev().take(60).collect();
+    let failure_output = (!success).then(|| tail.into_iter().rev().collect::<Vec<_>>().join("\n"));
+    Ok(TargetResult { target: target.to_owned(), executions, failure_output })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::unhex;
+    use super::decode_hex;
 
     #[test]
     fn seeds_are_hex() {
-        assert_eq!(unhex("00ff7a"), Some(vec![0, 255, 0x7a]));
-        assert_eq!(unhex(""), Some(Vec::new()));
-        assert_eq!(unhex("0"), None);
-        assert_eq!(unhex("zz"), None);
+        assert_eq!(decode_hex("00ff7a"), Some(vec![0, 255, 0x7a]));
+        assert_eq!(decode_hex(""), Some(Vec::new()));
+        assert_eq!(decode_hex("0"), None);
+        assert_eq!(decode_hex("zz"), None);
     }
 }

@@ -1,19 +1,19 @@
 //! Developer tasks, each with its own arguments:
 //! - checks: `tidy`, `test [STAGE]`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
-//! - beside Apache Kafka: `diff`, `takeover`, `bench [WORKLOAD..]`
-//! - what is made: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `peers`
+//! - beside Apache Kafka: `diff`, `run_migration_tests`, `bench [WORKLOAD..]`
+//! - what is made: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `external_tools`
 
 mod bench;
 mod ci;
 mod codegen;
+mod external_tools;
 mod fuzz;
 mod package;
-mod peers;
 mod process;
 mod repeat;
 mod steps;
 mod suite;
-mod tally;
+mod test_counts;
 mod tidy;
 
 use std::path::PathBuf;
@@ -27,12 +27,12 @@ fn main() -> ExitCode {
         "codegen" => codegen::run(&root(), rest.iter().any(|arg| arg == "--check")),
         "book" => process::run(&root(), &["cargo", "run", "--quiet", "--package", "book"]),
         "tidy" => tidy::run(&root(), &rest),
-        "test" if repeat::is_wanted(&rest) => repeat::run(&root(), &rest),
+        "test" if repeat::is_requested(&rest) => repeat::run(&root(), &rest),
         "test" => suite::run(&root(), &rest),
         "diff" => suite::diff(&root(), &rest),
-        "takeover" => suite::takeover(&root()),
+        "takeover" => suite::run_migration_tests(&root()),
         "peers" => {
-            peers::run();
+            external_tools::run();
             Ok(())
         }
         "crash" => suite::run_crash(&root(), &rest),
@@ -47,8 +47,8 @@ fn main() -> ExitCode {
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("xtask: {why}");
+        Err(reason) => {
+            eprintln!("xtask: {reason}");
             ExitCode::FAILURE
         }
     }
@@ -64,6 +64,6 @@ fn simulate(args: &[String]) -> Result<(), String> {
 
 /// Returns the workspace root.
 fn root() -> PathBuf {
-    let here = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    here.parent().map_or(here.clone(), PathBuf::from)
+    let manifest_dir = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
+    manifest_dir.parent().map_or(manifest_dir.clone(), PathBuf::from)
 }

@@ -7,8 +7,8 @@ use std::thread::JoinHandle;
 
 /// Creates a command without the variables that `cargo run` set for this program. ring's build script watches them, so
 /// alternating between `cargo xtask` and `cargo build` would recompile it and all its dependents.
-pub(crate) fn command(program: &str) -> Command {
-    let mut command = Command::new(program);
+pub(crate) fn command(binary: &str) -> Command {
+    let mut command = Command::new(binary);
     let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)) {
         command.env_remove(name);
@@ -23,69 +23,69 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
 }
 
 /// Like [`run`], with additional environment variables.
-pub(crate) fn run_with(root: &Path, args: &[&str], environment: &[(&str, &str)]) -> Result<(), String> {
-    let shown = args.join(" ");
-    println!("$ {shown}");
-    let (program, rest) = args.split_first().ok_or("an empty command")?;
-    let mut command = command(program);
+pub(crate) fn run_with_env(root: &Path, args: &[&str], environment: &[(&str, &str)]) -> Result<(), String> {
+    let command_line = args.join(" ");
+    println!("$ {command_line}");
+    let (binary, rest) = args.split_first().ok_or("an empty command")?;
+    let mut command = command(binary);
     command.args(rest).current_dir(root).envs(environment.iter().copied()).stdin(Stdio::null());
-    let status = command.status().map_err(|error| format!("`{shown}`: {error}"))?;
-    if status.success() { Ok(()) } else { Err(format!("`{shown}` failed: {status}")) }
+    let status = command.status().map_err(|error| format!("`{command_line}`: {error}"))?;
+    if status.success() { Ok(()) } else { Err(format!("`{command_line}` failed: {status}")) }
 }
 
 /// Runs a command and returns its stdout.
 pub(crate) fn output(root: &Path, args: &[&str]) -> Result<String, String> {
-    let shown = args.join(" ");
-    let (program, rest) = args.split_first().ok_or("an empty command")?;
-    let output = command(program).args(rest).current_dir(root).output();
-    let output = output.map_err(|error| format!("`{shown}`: {error}"))?;
+    let command_line = args.join(" ");
+    let (binary, rest) = args.split_first().ok_or("an empty command")?;
+    let output = command(binary).args(rest).current_dir(root).output();
+    let output = output.map_err(|error| format!("`{command_line}`: {error}"))?;
     if !output.status.success() {
-        return Err(format!("`{shown}`: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()));
+        return Err(format!("`{command_line}`: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()));
     }
-    String::from_utf8(output.stdout).map_err(|error| format!("`{shown}`: {error}"))
+    String::from_utf8(output.stdout).map_err(|error| format!("`{command_line}`: {error}"))
 }
 
 /// A background command whose output is captured.
 pub(crate) struct BackgroundCommand {
-    shown: String,
+    command_line: String,
     child: Child,
-    said: JoinHandle<std::io::Result<String>>,
+    stderr_reader: JoinHandle<std::io::Result<String>>,
 }
 
 /// Starts a command, capturing its stderr and discarding its stdout.
 #[expect(clippy::disallowed_methods, reason = "a pipe that nobody reads would stop the command")]
 pub(crate) fn start(root: &Path, args: &[&str]) -> Result<BackgroundCommand, String> {
-    let shown = args.join(" ");
-    let (program, rest) = args.split_first().ok_or("an empty command")?;
-    let mut command = command(program);
+    let command_line = args.join(" ");
+    let (binary, rest) = args.split_first().ok_or("an empty command")?;
+    let mut command = command(binary);
     command.args(rest).current_dir(root).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(|error| format!("`{shown}`: {error}"))?;
+    let mut child = command.spawn().map_err(|error| format!("`{command_line}`: {error}"))?;
     let mut stderr = child.stderr.take().ok_or("no stderr")?;
-    let said = std::thread::spawn(move || {
+    let stderr_reader = std::thread::spawn(move || {
         let mut bytes = Vec::new();
         stderr.read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     });
-    Ok(BackgroundCommand { shown, child, said })
+    Ok(BackgroundCommand { command_line, child, stderr_reader })
 }
 
 impl BackgroundCommand {
     /// Waits for the command to exit. Returns whether it succeeded, and its stderr.
     pub(crate) fn finish(mut self) -> Result<(bool, String), String> {
-        let status = self.child.wait().map_err(|error| format!("`{}`: {error}", self.shown))?;
-        let said = self.said.join().map_err(|_| format!("`{}`: its reader panicked", self.shown))?;
-        Ok((status.success(), said.map_err(|error| format!("`{}`: {error}", self.shown))?))
+        let status = self.child.wait().map_err(|error| format!("`{}`: {error}", self.command_line))?;
+        let stderr = self.stderr_reader.join().map_err(|_| format!("`{}`: its reader panicked", self.command_line))?;
+        Ok((status.success(), stderr.map_err(|error| format!("`{}`: {error}", self.command_line))?))
     }
 }
 
 /// Like [`run`], but also passes each line of stdout to `line` after printing it, and returns the exit status
 /// unchecked.
 pub(crate) fn stream(root: &Path, args: &[&str], line: &mut dyn FnMut(&str)) -> Result<ExitStatus, String> {
-    let shown = args.join(" ");
-    println!("$ {shown}");
-    let failed = |error: std::io::Error| format!("`{shown}`: {error}");
-    let (program, rest) = args.split_first().ok_or("an empty command")?;
-    let mut child = command(program)
+    let command_line = args.join(" ");
+    println!("$ {command_line}");
+    let failed = |error: std::io::Error| format!("`{command_line}`: {error}");
+    let (binary, rest) = args.split_first().ok_or("an empty command")?;
+    let mut child = command(binary)
         .args(rest)
         .current_dir(root)
         .stdout(Stdio::piped())
@@ -103,8 +103,8 @@ pub(crate) fn stream(root: &Path, args: &[&str], line: &mut dyn FnMut(&str)) -> 
 }
 
 /// Returns whether a command runs successfully.
-pub(crate) fn works(root: &Path, args: &[&str]) -> bool {
-    let Some((program, rest)) = args.split_first() else { return false };
-    let quiet = command(program).args(rest).current_dir(root).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    quiet.is_ok_and(|status| status.success())
+pub(crate) fn succeeds(root: &Path, args: &[&str]) -> bool {
+    let Some((binary, rest)) = args.split_first() else { return false };
+    let result = command(binary).args(rest).current_dir(root).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    result.is_ok_and(|status| status.success())
 }

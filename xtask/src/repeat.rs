@@ -24,14 +24,14 @@ struct Plan<'a> {
 type Failures = BTreeMap<String, Vec<u32>>;
 
 /// Returns whether the arguments request repeated runs.
-pub(crate) fn is_wanted(args: &[String]) -> bool {
+pub(crate) fn is_requested(args: &[String]) -> bool {
     args.iter().any(|arg| arg == "--repeat")
 }
 
 /// Executes all runs, even after failures. Fails unless every run passed.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let plan = plan(args)?;
-    let _load = plan.under_load.then(Load::begin).transpose()?;
+    let _load = plan.under_load.then(Load::start).transpose()?;
     let command = [&["cargo", "xtask", "test"], &plan.tests[..]].concat();
     let mut failures = Failures::new();
     for run in 1..=plan.runs {
@@ -40,12 +40,12 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         let mut has_failed = false;
         let status = process::stream(root, &command, &mut |line| {
             if let Some(name) = failed(line) {
-                note(&mut failures, name, run);
+                record_failure(&mut failures, name, run);
                 has_failed = true;
             }
         })?;
         if !status.success() && !has_failed {
-            note(&mut failures, &format!("no test, but the run ended with {status}"), run);
+            record_failure(&mut failures, &format!("no test, but the run ended with {status}"), run);
         }
         println!("run {run} of {}: {status}; {} new failures", plan.runs, failures.len() - known);
     }
@@ -74,7 +74,7 @@ fn failed(line: &str) -> Option<&str> {
     name.split_once("test ").map(|(_, name)| name)
 }
 
-fn note(failures: &mut Failures, name: &str, run: u32) {
+fn record_failure(failures: &mut Failures, name: &str, run: u32) {
     let runs = failures.entry(name.to_owned()).or_default();
     if runs.last() != Some(&run) {
         runs.push(run);
@@ -97,7 +97,7 @@ fn close(failures: &Failures, runs: u32) -> Result<(), String> {
 struct Load(Arc<AtomicBool>);
 
 impl Load {
-    fn begin() -> Result<Load, String> {
+    fn start() -> Result<Load, String> {
         let load = Load(Arc::default());
         let cores = std::thread::available_parallelism().map_err(|error| format!("the number of cores: {error}"))?;
         for _ in 0..cores.get() {
@@ -117,7 +117,7 @@ impl Drop for Load {
 
 #[cfg(test)]
 mod tests {
-    use super::{Failures, Plan, close, failed, note, plan};
+    use super::{Failures, Plan, close, failed, plan, record_failure};
 
     #[test]
     fn other_arguments_are_passed_to_each_run() {
@@ -147,9 +147,9 @@ mod tests {
     fn failure_in_any_run_fails_the_whole_task() {
         let mut failures = Failures::new();
         assert_eq!(close(&failures, 5), Ok(()));
-        note(&mut failures, "a", 2);
-        note(&mut failures, "a", 2);
-        note(&mut failures, "a", 4);
+        record_failure(&mut failures, "a", 2);
+        record_failure(&mut failures, "a", 2);
+        record_failure(&mut failures, "a", 4);
         assert_eq!(failures["a"], [2, 4]);
         assert!(close(&failures, 5).is_err());
     }

@@ -5,7 +5,7 @@
 //! tests get a low priority, because tests have deadlines.
 
 use crate::process;
-use crate::tally::TestCounts;
+use crate::test_counts::TestCounts;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
@@ -14,20 +14,20 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 /// A shell script that runs a command and then prints the CPU times of itself and its children.
-const MEASURED: &str = "\"$@\"; status=$?; times; exit $status";
+const TIMING_SCRIPT: &str = "\"$@\"; status=$?; times; exit $status";
 
 /// All steps of one `cargo xtask` invocation.
 pub(crate) struct Steps<'a> {
     /// The working directory of the commands.
     pub(crate) root: &'a Path,
-    tally: Mutex<TestCounts>,
-    costs: Mutex<Vec<Cost>>,
-    /// The number of [`Steps::beside`] calls in progress.
-    beside: AtomicUsize,
+    test_counts: Mutex<TestCounts>,
+    timings: Mutex<Vec<StepTiming>>,
+    /// The number of [`Steps::in_parallel`] calls in progress.
+    in_parallel: AtomicUsize,
 }
 
 /// The time that a step took.
-struct Cost {
+struct StepTiming {
     name: String,
     seconds: f64,
     cpu_seconds: f64,
@@ -35,17 +35,17 @@ struct Cost {
 
 impl<'a> Steps<'a> {
     pub(crate) fn new(root: &'a Path) -> Steps<'a> {
-        Steps { root, tally: Mutex::default(), costs: Mutex::default(), beside: AtomicUsize::new(0) }
+        Steps { root, test_counts: Mutex::default(), timings: Mutex::default(), in_parallel: AtomicUsize::new(0) }
     }
 
     /// Runs a command, and fails if it does.
     pub(crate) fn run(&self, name: &str, command: &[&str]) -> Result<(), String> {
-        let status = self.measured(name, command, &mut |_| {})?;
+        let status = self.run_timed(name, command, &mut |_| {})?;
         if status.success() { Ok(()) } else { Err(format!("{name} failed: `{}`: {status}", command.join(" "))) }
     }
 
     /// Like [`Steps::run`], with a low priority.
-    pub(crate) fn run_patiently(&self, name: &str, command: &[&str]) -> Result<(), String> {
+    pub(crate) fn run_low_priority(&self, name: &str, command: &[&str]) -> Result<(), String> {
         self.run(name, &[&["nice", "-n", "10"], command].concat())
     }
 
@@ -53,30 +53,31 @@ impl<'a> Steps<'a> {
     /// crash, counts as one failure.
     pub(crate) fn test(&self, name: &str, command: &[&str]) {
         let mut tally = TestCounts::default();
-        match self.measured(name, command, &mut |line| tally.read(line)) {
+        match self.run_timed(name, command, &mut |line| tally.read(line)) {
             Ok(status) if status.success() || tally.failed > 0 => {}
-            Ok(status) => {
-                tally.died(&format!("{name}: `{}` ended with {status} and no failing test", command.join(" ")))
-            }
-            Err(why) => tally.died(&why),
+            Ok(status) => tally.record_runner_failure(&format!(
+                "{name}: `{}` ended with {status} and no failing test",
+                command.join(" ")
+            )),
+            Err(reason) => tally.record_runner_failure(&reason),
         }
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner).add(tally);
+        self.test_counts.lock().unwrap_or_else(PoisonError::into_inner).add(tally);
     }
 
     /// Counts a failure that no test reported.
-    pub(crate) fn fail(&self, why: &str) {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner).died(why);
+    pub(crate) fn record_failure(&self, reason: &str) {
+        self.test_counts.lock().unwrap_or_else(PoisonError::into_inner).record_runner_failure(reason);
     }
 
     /// Runs both closures concurrently.
-    pub(crate) fn beside<A: Send, B>(&self, one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
-        self.beside.fetch_add(1, Relaxed);
+    pub(crate) fn in_parallel<A: Send, B>(&self, one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
+        self.in_parallel.fetch_add(1, Relaxed);
         let done = std::thread::scope(|scope| {
             let one = scope.spawn(one);
             let other = other();
             (one.join(), other)
         });
-        self.beside.fetch_sub(1, Relaxed);
+        self.in_parallel.fetch_sub(1, Relaxed);
         match done {
             (Ok(one), other) => (one, other),
             (Err(panic), _) => std::panic::resume_unwind(panic),
@@ -84,10 +85,10 @@ impl<'a> Steps<'a> {
     }
 
     /// Prints each step's wall and CPU time.
-    pub(crate) fn print_costs(&self) {
+    pub(crate) fn print_timings(&self) {
         println!("\n{:<24} {:>8} {:>12}", "step", "seconds", "CPU-seconds");
-        let costs = self.costs.lock().unwrap_or_else(PoisonError::into_inner);
-        for Cost { name, seconds, cpu_seconds } in costs.iter() {
+        let costs = self.timings.lock().unwrap_or_else(PoisonError::into_inner);
+        for StepTiming { name, seconds, cpu_seconds } in costs.iter() {
             println!("{name:<24} {seconds:>8.1} {cpu_seconds:>12.1}");
         }
         let all: f64 = costs.iter().map(|cost| cost.cpu_seconds).sum();
@@ -95,28 +96,28 @@ impl<'a> Steps<'a> {
     }
 
     /// Prints the failures, the skipped tests and the summary line. Fails unless the run succeeded.
-    pub(crate) fn close_tests(&self) -> Result<(), String> {
+    pub(crate) fn print_test_summary(&self) -> Result<(), String> {
         let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner).close(ci)
+        self.test_counts.lock().unwrap_or_else(PoisonError::into_inner).close(ci)
     }
 
     #[expect(clippy::disallowed_methods, reason = "how long a step took is told, not judged")]
-    fn measured(&self, name: &str, command: &[&str], line: &mut dyn FnMut(&str)) -> Result<ExitStatus, String> {
+    fn run_timed(&self, name: &str, command: &[&str], line: &mut dyn FnMut(&str)) -> Result<ExitStatus, String> {
         let started = Instant::now();
-        let shown = command.join(" ");
-        let failed = |error: std::io::Error| format!("`{shown}`: {error}");
-        let (lines, said) = std::io::pipe().map_err(failed)?;
+        let command_line = command.join(" ");
+        let failed = |error: std::io::Error| format!("`{command_line}`: {error}");
+        let (lines, writer) = std::io::pipe().map_err(failed)?;
         let mut shell = process::command("sh");
-        shell.args(["-c", MEASURED, "sh"]).args(command).current_dir(self.root).stdin(Stdio::null());
-        shell.stdout(said.try_clone().map_err(failed)?).stderr(said);
-        self.print(name, &format!("$ {shown}"));
+        shell.args(["-c", TIMING_SCRIPT, "sh"]).args(command).current_dir(self.root).stdin(Stdio::null());
+        shell.stdout(writer.try_clone().map_err(failed)?).stderr(writer);
+        self.print(name, &format!("$ {command_line}"));
         let mut child = shell.spawn().map_err(failed)?;
         // Close this process's write end of the pipe, or reading would never reach EOF.
         drop(shell);
         let mut cpu_seconds = 0.0;
         for read in BufReader::new(lines).split(b'\n') {
             let text = String::from_utf8_lossy(&read.map_err(failed)?).into_owned();
-            if let Some(seconds) = cpu_times(&text) {
+            if let Some(seconds) = parse_cpu_seconds(&text) {
                 cpu_seconds = seconds;
                 continue;
             }
@@ -124,13 +125,13 @@ impl<'a> Steps<'a> {
             line(&text);
         }
         let status = child.wait().map_err(failed)?;
-        let cost = Cost { name: name.to_owned(), seconds: started.elapsed().as_secs_f64(), cpu_seconds };
-        self.costs.lock().unwrap_or_else(PoisonError::into_inner).push(cost);
+        let cost = StepTiming { name: name.to_owned(), seconds: started.elapsed().as_secs_f64(), cpu_seconds };
+        self.timings.lock().unwrap_or_else(PoisonError::into_inner).push(cost);
         Ok(status)
     }
 
     fn print(&self, name: &str, line: &str) {
-        if self.beside.load(Relaxed) > 0 {
+        if self.in_parallel.load(Relaxed) > 0 {
             println!("{name}: {line}");
         } else {
             println!("{line}");
@@ -139,7 +140,7 @@ impl<'a> Steps<'a> {
 }
 
 /// Parses a line of the shell's `times`, such as `1m2.50s 0m0.50s`, and returns user plus system time.
-fn cpu_times(line: &str) -> Option<f64> {
+fn parse_cpu_seconds(line: &str) -> Option<f64> {
     let seconds = |time: &str| {
         let (minutes, seconds) = time.strip_suffix('s')?.split_once('m')?;
         Some(f64::from(minutes.parse::<u32>().ok()?) * 60.0 + seconds.parse::<f64>().ok()?)
@@ -150,15 +151,15 @@ fn cpu_times(line: &str) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Steps, cpu_times};
+    use super::{Steps, parse_cpu_seconds};
     use std::path::Path;
 
     #[test]
     fn cpu_times_are_parsed_from_shell_output() {
-        assert_eq!(cpu_times("1m2.50s 0m0.50s"), Some(63.0));
-        assert_eq!(cpu_times("0m0.000000s 0m0.250000s"), Some(0.25));
-        assert_eq!(cpu_times("test a ... ok"), None);
-        assert_eq!(cpu_times("10m rest"), None);
+        assert_eq!(parse_cpu_seconds("1m2.50s 0m0.50s"), Some(63.0));
+        assert_eq!(parse_cpu_seconds("0m0.000000s 0m0.250000s"), Some(0.25));
+        assert_eq!(parse_cpu_seconds("test a ... ok"), None);
+        assert_eq!(parse_cpu_seconds("10m rest"), None);
     }
 
     #[test]
@@ -167,17 +168,17 @@ mod tests {
         assert_eq!(steps.run("good", &["true"]), Ok(()));
         assert!(steps.run("bad", &["false"]).is_err());
         steps.test("tests", &["echo", "test result: ok. 2 passed; 0 failed"]);
-        assert_eq!(steps.close_tests(), Ok(()));
+        assert_eq!(steps.print_test_summary(), Ok(()));
         steps.test("died", &["false"]);
-        assert!(steps.close_tests().is_err());
+        assert!(steps.print_test_summary().is_err());
     }
 
     #[test]
     fn concurrent_steps_both_run_and_are_reported() {
         let steps = Steps::new(Path::new("."));
         let run = |name, command: &[&str]| steps.run(name, command);
-        let (one, other) = steps.beside(|| run("one", &["true"]), || run("other", &["false"]));
+        let (one, other) = steps.in_parallel(|| run("one", &["true"]), || run("other", &["false"]));
         assert!(one.is_ok() && other.is_err());
-        assert_eq!(steps.costs.lock().expect("nothing panicked").len(), 2);
+        assert_eq!(steps.timings.lock().expect("nothing panicked").len(), 2);
     }
 }

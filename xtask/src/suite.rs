@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 /// A fixed seed, so that property tests try the same cases each time, like the fuzz targets. Plain `cargo test` tries
 /// different ones.
-const PROPERTIES_BEGIN_AT: &str = "PROPTEST_RNG_SEED=44";
+const PROPTEST_SEED_ENV: &str = "PROPTEST_RNG_SEED=44";
 
 /// The profile that optimizes the hot code of the node and the simulator.
-pub(crate) const PROFILE: &str = "testing";
+pub(crate) const TEST_PROFILE: &str = "testing";
 /// The fully optimized profile, for long simulator runs and timed workloads.
 pub(crate) const FAST_PROFILE: &str = "release";
 
@@ -33,64 +33,67 @@ const EXECUTABLES: [&str; 5] =
 
 /// A scenario that runs one of the crates' own tests, and so must come after them. Any earlier, it would time out
 /// waiting for the compiler.
-const AFTER_WORKSPACE: &str = "every_api_and_version_answers_as_kafka_does";
+const RUN_LAST_SCENARIO: &str = "every_api_and_version_answers_as_kafka_does";
 
-/// Runs the tests named in `args`, or all by default: `workspace`, or one of `sim`, `fuzz`, `conformance` and `crash`
+/// Runs the tests named in `args`, or all by default: `run_workspace_tests`, or one of `sim`, `fuzz`, `conformance` and `crash`
 /// with optional test name filters.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let steps = Steps::new(root);
     let names: Vec<&str> = args.iter().skip(1).map(String::as_str).collect();
     match args.first().map(String::as_str) {
         None => {
-            all(&steps, || Ok(()))?;
-            steps.print_costs();
+            run_all(&steps, || Ok(()))?;
+            steps.print_timings();
         }
-        Some("workspace") => workspace(&steps),
-        Some("sim") => optimised(&steps, "sim", "simulation", &names),
-        Some("fuzz") => optimised(&steps, "fuzz", "inputs", &names),
+        Some("workspace") => run_workspace_tests(&steps),
+        Some("sim") => run_optimized_tests(&steps, "sim", "simulation", &names),
+        Some("fuzz") => run_optimized_tests(&steps, "fuzz", "inputs", &names),
         Some(rig @ ("conformance" | "crash")) => {
             build(&steps)?;
-            drive(&steps, rig, &names);
+            run_harness(&steps, rig, &names);
         }
         Some(_) => {
             return Err("usage: cargo xtask test [workspace | {sim | fuzz | conformance | crash} [NAME..]]".to_owned());
         }
     }
-    steps.close_tests()
+    steps.print_test_summary()
 }
 
 /// Builds the node and the programs that drive it.
 pub(crate) fn build(steps: &Steps<'_>) -> Result<(), String> {
-    steps.run("build", &[&["cargo", "build", "--profile", PROFILE], &PACKAGES[..], &EXECUTABLES[..]].concat())
+    steps.run("build", &[&["cargo", "build", "--profile", TEST_PROFILE], &PACKAGES[..], &EXECUTABLES[..]].concat())
 }
 
 /// Builds the node and runs every test in two parallel tracks of similar duration. One runs `checks` and the crates'
 /// own tests. The other builds the node, runs the conformance tests, which mostly wait, and then runs the crash tests
 /// alongside the simulator. An error from `checks` only stops its own track.
-pub(crate) fn all(steps: &Steps<'_>, checks: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
-    let driven = || {
-        steps.beside(|| build(steps), || fetch_peers(steps)).0.map(|()| {
-            drive_together(steps);
-            steps.beside(|| optimised(steps, "sim and fuzz", "*", &[]), || drive(steps, "crash", &[]));
+pub(crate) fn run_all(steps: &Steps<'_>, checks: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+    let harness_tests = || {
+        steps.in_parallel(|| build(steps), || fetch_external_tools(steps)).0.map(|()| {
+            run_conformance_sharded(steps);
+            steps.in_parallel(
+                || run_optimized_tests(steps, "sim and fuzz", "*", &[]),
+                || run_harness(steps, "crash", &[]),
+            );
         })
     };
-    let (built, checked) = steps.beside(driven, || checks().map(|()| workspace(steps)));
+    let (built, checked) = steps.in_parallel(harness_tests, || checks().map(|()| run_workspace_tests(steps)));
     match built {
-        Ok(()) if checked.is_ok() => drive_as(steps, "clients 3", "conformance", &[AFTER_WORKSPACE]),
+        Ok(()) if checked.is_ok() => run_harness_as_step(steps, "clients 3", "conformance", &[RUN_LAST_SCENARIO]),
         Ok(()) => {}
-        Err(why) => steps.fail(&why),
+        Err(reason) => steps.record_failure(&reason),
     }
     checked
 }
 
 /// Downloads the clients before the harnesses need them. Tests report any that are unavailable.
-fn fetch_peers(steps: &Steps<'_>) -> Result<(), String> {
+fn fetch_external_tools(steps: &Steps<'_>) -> Result<(), String> {
     let this = std::env::current_exe().map_err(|error| format!("the path of this program: {error}"))?;
     steps.run("peers", &[&this.display().to_string(), "peers"])
 }
 
-/// Runs the tests of all crates except those of [`optimised`].
-fn workspace(steps: &Steps<'_>) {
+/// Runs the tests of all crates except those of [`run_optimized_tests`].
+fn run_workspace_tests(steps: &Steps<'_>) {
     cargo_test(
         steps,
         "workspace",
@@ -101,69 +104,70 @@ fn workspace(steps: &Steps<'_>) {
 
 /// Runs the `sim` and `fuzz` tests, which take minutes unless optimized. `files` is a test file name or `*`, and
 /// `names` are test name filters. These tests have no deadlines, so they get a low priority.
-fn optimised(steps: &Steps<'_>, step: &str, files: &str, names: &[&str]) {
-    let chosen = ["--profile", PROFILE, "--test", files];
+fn run_optimized_tests(steps: &Steps<'_>, step: &str, files: &str, names: &[&str]) {
+    let chosen = ["--profile", TEST_PROFILE, "--test", files];
     cargo_test(steps, step, &[&["nice", "-n", "10", "cargo", "test"], &chosen[..], &PACKAGES].concat(), names);
 }
 
 /// Compiles and then runs the tests of `command`, a `cargo test` invocation.
 fn cargo_test(steps: &Steps<'_>, name: &str, command: &[&str], names: &[&str]) {
-    let command = [&["env", PROPERTIES_BEGIN_AT], command].concat();
-    match steps.run_patiently(&format!("{name}, compiling"), &[&command[..], &["--no-run"]].concat()) {
+    let command = [&["env", PROPTEST_SEED_ENV], command].concat();
+    match steps.run_low_priority(&format!("{name}, compiling"), &[&command[..], &["--no-run"]].concat()) {
         Ok(()) => steps.test(name, &[&command[..], &["--no-fail-fast", "--"], names].concat()),
-        Err(why) => steps.fail(&why),
+        Err(reason) => steps.record_failure(&reason),
     }
 }
 
 /// Runs a black-box test harness.
-fn drive(steps: &Steps<'_>, rig: &str, args: &[&str]) {
-    drive_as(steps, rig, rig, args);
+fn run_harness(steps: &Steps<'_>, rig: &str, args: &[&str]) {
+    run_harness_as_step(steps, rig, rig, args);
 }
 
 /// Runs the conformance harness as two processes that share its scenarios, because clients and nodes mostly wait for
 /// each other.
-fn drive_together(steps: &Steps<'_>) {
-    let folder = steps.root.join(format!("target/shared-{}", std::process::id()));
-    if let Err(error) = std::fs::create_dir_all(&folder) {
-        return steps.fail(&format!("{}: {error}", folder.display()));
+fn run_conformance_sharded(steps: &Steps<'_>) {
+    let dir = steps.root.join(format!("target/shared-{}", std::process::id()));
+    if let Err(error) = std::fs::create_dir_all(&dir) {
+        return steps.record_failure(&format!("{}: {error}", dir.display()));
     }
-    let shared = folder.display().to_string();
-    let half = |name| drive_as(steps, name, "conformance", &["--share", &shared, "--skip", AFTER_WORKSPACE]);
-    steps.beside(|| half("clients 1"), || half("clients 2"));
-    if let Err(error) = std::fs::remove_dir_all(&folder) {
-        steps.fail(&format!("{}: {error}", folder.display()));
+    let shared = dir.display().to_string();
+    let half =
+        |name| run_harness_as_step(steps, name, "conformance", &["--share", &shared, "--skip", RUN_LAST_SCENARIO]);
+    steps.in_parallel(|| half("clients 1"), || half("clients 2"));
+    if let Err(error) = std::fs::remove_dir_all(&dir) {
+        steps.record_failure(&format!("{}: {error}", dir.display()));
     }
 }
 
-fn drive_as(steps: &Steps<'_>, step: &str, rig: &str, args: &[&str]) {
-    let program = built(steps.root, PROFILE, rig).display().to_string();
-    steps.test(step, &[&[program.as_str()], args].concat());
+fn run_harness_as_step(steps: &Steps<'_>, step: &str, rig: &str, args: &[&str]) {
+    let binary = binary_path(steps.root, TEST_PROFILE, rig).display().to_string();
+    steps.test(step, &[&[binary.as_str()], args].concat());
 }
 
 /// Returns the path of a built binary.
-pub(crate) fn built(root: &Path, profile: &str, program: &str) -> PathBuf {
+pub(crate) fn binary_path(root: &Path, profile: &str, binary: &str) -> PathBuf {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
-    target.join(profile).join(program)
+    target.join(profile).join(binary)
 }
 
 /// The page that `cargo xtask diff` writes.
-const DIFFERENCES: &str = "docs/book/differences.md";
+const DIFFERENCES_PAGE: &str = "docs/book/differences.md";
 /// Name filters for the scenarios in which one broker continues from the other's files.
-const TAKEOVERS: [&str; 5] = ["takes_over", "taken_over", "is_shared", "kafka_starts_on", "same_workload"];
+const MIGRATION_SCENARIOS: [&str; 5] = ["takes_over", "taken_over", "is_shared", "kafka_starts_on", "same_workload"];
 
 /// `cargo xtask diff [--only clients|requests]`: compares Thalweg with Apache Kafka and writes the differences page.
 /// Fails on an unexplained difference.
 pub(crate) fn diff(root: &Path, args: &[String]) -> Result<(), String> {
     build(&Steps::new(root))?;
-    let program = built(root, PROFILE, "conformance").display().to_string();
+    let binary = binary_path(root, TEST_PROFILE, "conformance").display().to_string();
     let args = args.iter().map(String::as_str);
-    process::run(root, &[program.as_str(), "--diff", DIFFERENCES].into_iter().chain(args).collect::<Vec<_>>())
+    process::run(root, &[binary.as_str(), "--diff", DIFFERENCES_PAGE].into_iter().chain(args).collect::<Vec<_>>())
 }
 
 /// `cargo xtask takeover`: hands one data directory between the two brokers in both directions, and compares the files
 /// that each writes for the same workload.
-pub(crate) fn takeover(root: &Path) -> Result<(), String> {
-    let args: Vec<String> = ["conformance"].iter().chain(&TAKEOVERS).map(|word| (*word).to_owned()).collect();
+pub(crate) fn run_migration_tests(root: &Path) -> Result<(), String> {
+    let args: Vec<String> = ["conformance"].iter().chain(&MIGRATION_SCENARIOS).map(|word| (*word).to_owned()).collect();
     run(root, &args)
 }
 
@@ -172,6 +176,6 @@ pub(crate) fn run_crash(root: &Path, args: &[String]) -> Result<(), String> {
     let steps = Steps::new(root);
     build(&steps)?;
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    drive(&steps, "crash", &args);
-    if args.contains(&"--list") { Ok(()) } else { steps.close_tests() }
+    run_harness(&steps, "crash", &args);
+    if args.contains(&"--list") { Ok(()) } else { steps.print_test_summary() }
 }

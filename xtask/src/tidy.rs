@@ -4,12 +4,12 @@
 //! Each rule is a pure function from text to [`Finding`]s, with tests for what it must catch and what it must allow.
 //! Tidy only uses git to list files, and never changes them.
 
+mod conventions;
 mod cycles;
 mod docs;
 mod layers;
 mod lengths;
 mod manifests;
-mod manners;
 mod rust;
 
 use std::path::Path;
@@ -18,21 +18,21 @@ use std::process::Command;
 /// A rule violation: its location and how to fix it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// `path` or `path:line`, relative to the repository root.
-    pub(crate) at: String,
+    /// `path` or `path:start_line`, relative to the repository root.
+    pub(crate) location: String,
     /// The problem and its fix.
-    pub(crate) what: String,
+    pub(crate) message: String,
     /// Whether this is only a warning, which is printed but does not fail the check.
-    pub(crate) wish: bool,
+    pub(crate) warning: bool,
 }
 
 impl Finding {
-    fn new(at: impl Into<String>, what: impl Into<String>) -> Finding {
-        Finding { at: at.into(), what: what.into(), wish: false }
+    fn new(at: impl Into<String>, message: impl Into<String>) -> Finding {
+        Finding { location: at.into(), message: message.into(), warning: false }
     }
 
-    fn wish(at: impl Into<String>, what: impl Into<String>) -> Finding {
-        Finding { wish: true, ..Finding::new(at, what) }
+    fn warning(at: impl Into<String>, message: impl Into<String>) -> Finding {
+        Finding { warning: true, ..Finding::new(at, message) }
     }
 }
 
@@ -53,11 +53,11 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let mut findings = layers::check(&cargo_metadata(root)?)?;
     for file in &files {
         findings.extend(lengths::check(file));
-        findings.extend(manners::check(file));
+        findings.extend(conventions::check(file));
         findings.extend(manifests::check(file));
     }
     findings.extend(cycles::check(&files));
-    findings.extend(manifests::silent_tests(&files));
+    findings.extend(manifests::find_unreachable_tests(&files));
     findings.extend(docs::check(&files, &|path| root.join(path).exists()));
     if let Err(stale) = crate::codegen::run(root, true) {
         findings
@@ -67,10 +67,10 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
 }
 
 fn report(findings: &[Finding], files: usize) -> Result<(), String> {
-    let broken = findings.iter().filter(|finding| !finding.wish).count();
+    let broken = findings.iter().filter(|finding| !finding.warning).count();
     for finding in findings {
-        let kind = if finding.wish { "wish" } else { "broken" };
-        println!("{kind}: {}: {}", finding.at, finding.what);
+        let kind = if finding.warning { "wish" } else { "broken" };
+        println!("{kind}: {}: {}", finding.location, finding.message);
     }
     println!("tidy: {files} files, {broken} broken rules, {} wishes", findings.len() - broken);
     if broken == 0 { Ok(()) } else { Err(format!("{broken} rules are broken (listed above)")) }
@@ -97,11 +97,14 @@ fn cargo_metadata(root: &Path) -> Result<serde_json::Value, String> {
 }
 
 fn output(root: &Path, program: &str, args: &[&str]) -> Result<String, String> {
-    let shown = format!("{program} {}", args.join(" "));
-    let out =
-        Command::new(program).args(args).current_dir(root).output().map_err(|error| format!("{shown}: {error}"))?;
+    let command_line = format!("{program} {}", args.join(" "));
+    let out = Command::new(program)
+        .args(args)
+        .current_dir(root)
+        .output()
+        .map_err(|error| format!("{command_line}: {error}"))?;
     if !out.status.success() {
-        return Err(format!("{shown}: {}: {}", out.status, String::from_utf8_lossy(&out.stderr).trim()));
+        return Err(format!("{command_line}: {}: {}", out.status, String::from_utf8_lossy(&out.stderr).trim()));
     }
-    String::from_utf8(out.stdout).map_err(|error| format!("{shown}: {error}"))
+    String::from_utf8(out.stdout).map_err(|error| format!("{command_line}: {error}"))
 }

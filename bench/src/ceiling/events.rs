@@ -1,8 +1,8 @@
 //! The ceiling with one event loop.
 
 use super::log::Broker;
-use super::session::{Answer, Fetch, Session};
-use conformance::fault::{ErrorContext, Fault};
+use super::session::{Fetch, RequestOutcome, Session};
+use conformance::error::{ErrorContext, TestError};
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -15,7 +15,7 @@ const EVENTS: usize = 1024;
 const LISTENER: u64 = u64::MAX;
 /// The maximum fetch size. A slice this small is copied after its header, which is cheaper than sendfile; larger ones
 /// are never requested from the event loop.
-const COPIED_BYTES_MAX: usize = 64 << 10;
+const MAX_COPY_BYTES: usize = 64 << 10;
 
 struct Connection {
     stream: TcpStream,
@@ -23,10 +23,10 @@ struct Connection {
 }
 
 /// Serves every connection until the process is killed.
-pub fn serve(listener: &TcpListener, broker: &Arc<Broker>) -> Result<(), Fault> {
-    listener.set_nonblocking(true).during("the listener")?;
-    let epoll = epoll::create(CreateFlags::CLOEXEC).during("epoll")?;
-    epoll::add(&epoll, listener, EventData::new_u64(LISTENER), EventFlags::IN).during("epoll")?;
+pub fn serve(listener: &TcpListener, broker: &Arc<Broker>) -> Result<(), TestError> {
+    listener.set_nonblocking(true).context("the listener")?;
+    let epoll = epoll::create(CreateFlags::CLOEXEC).context("epoll")?;
+    epoll::add(&epoll, listener, EventData::new_u64(LISTENER), EventFlags::IN).context("epoll")?;
     let mut connections: Vec<Option<Connection>> = Vec::new();
     let mut waiting: Vec<(usize, Fetch)> = Vec::new();
     let mut events: Vec<Event> = Vec::with_capacity(EVENTS);
@@ -35,54 +35,60 @@ pub fn serve(listener: &TcpListener, broker: &Arc<Broker>) -> Result<(), Fault> 
         match epoll::wait(&epoll, rustix::buffer::spare_capacity(&mut events), None) {
             Ok(_) => {}
             Err(rustix::io::Errno::INTR) => continue,
-            Err(error) => return Err(error).during("epoll"),
+            Err(error) => return Err(error).context("epoll"),
         }
         for event in &events {
             if event.data.u64() == LISTENER {
                 while let Ok((stream, _)) = listener.accept() {
-                    stream.set_nodelay(true).during("TCP_NODELAY")?;
-                    stream.set_nonblocking(true).during("a connection")?;
+                    stream.set_nodelay(true).context("TCP_NODELAY")?;
+                    stream.set_nonblocking(true).context("a connection")?;
                     let id = EventData::new_u64(connections.len() as u64);
-                    epoll::add(&epoll, &stream, id, EventFlags::IN).during("epoll")?;
+                    epoll::add(&epoll, &stream, id, EventFlags::IN).context("epoll")?;
                     connections.push(Some(Connection { stream, session: Session::new(broker, true) }));
                 }
                 continue;
             }
             let id = event.data.u64() as usize;
-            if !turn(&mut connections, id, &mut waiting)? {
+            if !poll_connection(&mut connections, id, &mut waiting)? {
                 connections[id] = None;
-                waiting.retain(|(who, _)| *who != id);
+                waiting.retain(|(waiter_id, _)| *waiter_id != id);
             }
-            wake(&mut connections, &mut waiting)?;
+            complete_waiting_fetches(&mut connections, &mut waiting)?;
         }
     }
 }
 
 /// Processes everything that a connection has sent. Returns whether it is still open.
-fn turn(connections: &mut [Option<Connection>], id: usize, waiting: &mut Vec<(usize, Fetch)>) -> Result<bool, Fault> {
+fn poll_connection(
+    connections: &mut [Option<Connection>],
+    id: usize,
+    waiting: &mut Vec<(usize, Fetch)>,
+) -> Result<bool, TestError> {
     let Some(Connection { stream, session }) = connections.get_mut(id).and_then(Option::as_mut) else {
         return Ok(true);
     };
     loop {
-        let room = session.room();
-        let wanted = room.len();
-        let read = match stream.read(room) {
+        let buffer = session.spare_buffer();
+        let capacity = buffer.len();
+        let read = match stream.read(buffer) {
             Ok(0) => return Ok(false),
             Ok(read) => read,
             Err(error) if error.kind() == ErrorKind::WouldBlock => break,
             Err(_) => return Ok(false),
         };
-        session.received(read);
-        while let Some(answer) = session.next()? {
-            match answer {
-                Answer::Done => {}
-                Answer::Slice { partition, from, length } => copy_slice(session, &partition.file, from, length)?,
-                Answer::Wait(fetch) => waiting.push((id, fetch)),
+        session.mark_received(read);
+        while let Some(response) = session.next()? {
+            match response {
+                RequestOutcome::Done => {}
+                RequestOutcome::FileRange { partition, start, length } => {
+                    copy_file_range(session, &partition.file, start, length)?
+                }
+                RequestOutcome::Wait(fetch) => waiting.push((id, fetch)),
             }
         }
         // Commit before the buffer is reused: it still holds the batches that have been assigned file positions.
         session.commit()?;
-        if read < wanted {
+        if read < capacity {
             break;
         }
     }
@@ -90,7 +96,10 @@ fn turn(connections: &mut [Option<Connection>], id: usize, waiting: &mut Vec<(us
 }
 
 /// Completes the waiting fetches that now have data.
-fn wake(connections: &mut [Option<Connection>], waiting: &mut Vec<(usize, Fetch)>) -> Result<(), Fault> {
+fn complete_waiting_fetches(
+    connections: &mut [Option<Connection>],
+    waiting: &mut Vec<(usize, Fetch)>,
+) -> Result<(), TestError> {
     let mut at = 0;
     while let Some((id, fetch)) = waiting.get(at) {
         let found = connections.get_mut(*id).and_then(Option::as_mut);
@@ -98,8 +107,8 @@ fn wake(connections: &mut [Option<Connection>], waiting: &mut Vec<(usize, Fetch)
             waiting.swap_remove(at);
             continue;
         };
-        if let Some(Answer::Slice { partition, from, length }) = session.try_fetch(fetch, false) {
-            copy_slice(session, &partition.file, from, length)?;
+        if let Some(RequestOutcome::FileRange { partition, start, length }) = session.try_fetch(fetch, false) {
+            copy_file_range(session, &partition.file, start, length)?;
             send(stream, session);
             waiting.swap_remove(at);
         } else {
@@ -109,17 +118,17 @@ fn wake(connections: &mut [Option<Connection>], waiting: &mut Vec<(usize, Fetch)
     Ok(())
 }
 
-fn copy_slice(session: &mut Session, file: &std::fs::File, from: u64, length: usize) -> Result<(), Fault> {
-    assert!(length <= COPIED_BYTES_MAX, "{length} bytes asked of the event loop");
-    let start = session.out.len();
-    session.out.resize(start + length, 0);
-    file.read_exact_at(&mut session.out[start..], from).during("reading a slice")
+fn copy_file_range(session: &mut Session, file: &std::fs::File, from: u64, length: usize) -> Result<(), TestError> {
+    assert!(length <= MAX_COPY_BYTES, "{length} bytes asked of the event loop");
+    let start = session.output.len();
+    session.output.resize(start + length, 0);
+    file.read_exact_at(&mut session.output[start..], from).context("reading a slice")
 }
 
 /// Sends the pending responses, which are small enough for the socket buffer. Returns whether the peer is still
 /// connected.
 fn send(stream: &mut TcpStream, session: &mut Session) -> bool {
-    let sent = session.out.is_empty() || stream.write_all(&session.out).is_ok();
-    session.out.clear();
+    let sent = session.output.is_empty() || stream.write_all(&session.output).is_ok();
+    session.output.clear();
     sent
 }

@@ -5,7 +5,7 @@
 
 use super::Disk;
 use crate::wire::batch;
-use conformance::fault::{ErrorContext, Fault};
+use conformance::error::{ErrorContext, TestError};
 use rustix::io::pwritev;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,9 +18,9 @@ use std::time::Duration;
 /// The maximum size of one append. Larger ones cost several times as much in a VM's page cache.
 const APPEND_BYTES_MAX: usize = 64 << 10;
 /// IOV_MAX.
-const SLICES_MAX: usize = 1024;
+const MAX_IO_SLICES: usize = 1024;
 /// The size at which the write-ahead file wraps around.
-const WAL_BYTES_MAX: u64 = 256 << 20;
+const MAX_WAL_BYTES: u64 = 256 << 20;
 
 /// The ceiling's state: all topics.
 pub struct Broker {
@@ -44,7 +44,7 @@ pub struct Partition {
     /// The file with all batches, in order.
     pub file: File,
     inner: Mutex<Inner>,
-    grown: Condvar,
+    data_available: Condvar,
 }
 
 #[derive(Default)]
@@ -53,14 +53,14 @@ struct Inner {
     bytes: u64,
     next: i64,
     /// The written bytes and offsets, which consumers may see.
-    written: u64,
-    visible: i64,
+    written_bytes: u64,
+    high_watermark: i64,
     /// The first offset and the position of each batch.
     batches: Vec<(i64, u64)>,
 }
 
 /// A batch in a connection's buffer that has been assigned a file position.
-pub struct Placed {
+pub struct PendingBatch {
     partition: Arc<Partition>,
     position: u64,
     next: i64,
@@ -70,35 +70,35 @@ pub struct Placed {
 
 impl Broker {
     /// Creates a broker with no topics.
-    pub fn new(disk: Disk, port: u16, data: PathBuf) -> Result<Broker, Fault> {
-        std::fs::create_dir_all(&data).during(data.display())?;
-        let wal = File::options().create(true).truncate(true).write(true).open(data.join("wal")).during("the WAL")?;
+    pub fn new(disk: Disk, port: u16, data: PathBuf) -> Result<Broker, TestError> {
+        std::fs::create_dir_all(&data).context(data.display())?;
+        let wal = File::options().create(true).truncate(true).write(true).open(data.join("wal")).context("the WAL")?;
         Ok(Broker { disk, port, data, topics: Mutex::default(), wal: Mutex::new((wal, 0)) })
     }
 
     /// Creates a topic's files, or those of its additional partitions.
-    pub fn create(&self, name: &[u8], partitions: i32) -> Result<(), Fault> {
+    pub fn create(&self, name: &[u8], partitions: i32) -> Result<(), TestError> {
         let text = String::from_utf8_lossy(name);
-        let mut made = self.topic(name).map(|topic| topic.partitions.clone()).unwrap_or_default();
-        for index in made.len()..usize::try_from(partitions).unwrap_or(0) {
-            let folder = self.data.join(format!("{text}-{index}"));
-            std::fs::create_dir_all(&folder).during(folder.display())?;
-            let path = folder.join("00000000000000000000.log");
+        let mut created = self.topic(name).map(|topic| topic.partitions.clone()).unwrap_or_default();
+        for index in created.len()..usize::try_from(partitions).unwrap_or(0) {
+            let dir = self.data.join(format!("{text}-{index}"));
+            std::fs::create_dir_all(&dir).context(dir.display())?;
+            let path = dir.join("00000000000000000000.log");
             let file = File::options().create(true).truncate(true).read(true).write(true).open(&path);
-            let file = file.during(path.display())?;
-            made.push(Arc::new(Partition { file, inner: Mutex::default(), grown: Condvar::new() }));
+            let file = file.context(path.display())?;
+            created.push(Arc::new(Partition { file, inner: Mutex::default(), data_available: Condvar::new() }));
         }
-        lock(&self.topics).insert(name.to_vec(), Arc::new(Topic { partitions: made }));
+        lock(&self.topics).insert(name.to_vec(), Arc::new(Topic { partitions: created }));
         Ok(())
     }
 
     /// Removes the topic's files.
-    pub fn delete(&self, name: &[u8]) -> Result<(), Fault> {
+    pub fn delete(&self, name: &[u8]) -> Result<(), TestError> {
         let removed = lock(&self.topics).remove(name);
         let text = String::from_utf8_lossy(name);
         for index in 0..removed.map_or(0, |topic| topic.partitions.len()) {
-            let folder = self.data.join(format!("{text}-{index}"));
-            std::fs::remove_dir_all(&folder).during(folder.display())?;
+            let dir = self.data.join(format!("{text}-{index}"));
+            std::fs::remove_dir_all(&dir).context(dir.display())?;
         }
         Ok(())
     }
@@ -109,57 +109,57 @@ impl Broker {
     }
 
     /// Writes the placed batches, syncs them as configured, and makes them visible to consumers.
-    pub fn commit(&self, buffer: &[u8], placed: &mut Vec<Placed>) -> Result<(), Fault> {
-        if placed.is_empty() {
+    pub fn commit(&self, buffer: &[u8], batches: &mut Vec<PendingBatch>) -> Result<(), TestError> {
+        if batches.is_empty() {
             return Ok(());
         }
-        self.write(buffer, placed)?;
+        self.write(buffer, batches)?;
         if self.disk == Disk::Wal {
-            self.write_ahead(buffer, placed)?;
+            self.append_to_wal(buffer, batches)?;
         }
-        self.settle(placed)
+        self.sync_and_publish(batches)
     }
 
     /// Writes the placed batches. This is the first half of [`Broker::commit`] when it syncs.
-    pub fn write(&self, buffer: &[u8], placed: &[Placed]) -> Result<(), Fault> {
-        if self.disk == Disk::Nothing { Ok(()) } else { append(buffer, placed) }
+    pub fn write(&self, buffer: &[u8], batches: &[PendingBatch]) -> Result<(), TestError> {
+        if self.disk == Disk::Discard { Ok(()) } else { append(buffer, batches) }
     }
 
     /// Syncs the written batches and makes them visible to consumers. This is the second half of a commit.
-    pub fn settle(&self, placed: &mut Vec<Placed>) -> Result<(), Fault> {
+    pub fn sync_and_publish(&self, batches: &mut Vec<PendingBatch>) -> Result<(), TestError> {
         if self.disk == Disk::Sync {
-            sync_each(placed)?;
+            sync_partitions(batches)?;
         }
-        for one in placed.drain(..) {
+        for one in batches.drain(..) {
             one.partition.publish(one.position + one.range.len() as u64, one.next);
         }
         Ok(())
     }
 
-    fn write_ahead(&self, buffer: &[u8], placed: &[Placed]) -> Result<(), Fault> {
+    fn append_to_wal(&self, buffer: &[u8], batches: &[PendingBatch]) -> Result<(), TestError> {
         let mut wal = lock(&self.wal);
-        if wal.1 > WAL_BYTES_MAX {
+        if wal.1 > MAX_WAL_BYTES {
             wal.1 = 0;
         }
-        for some in placed.chunks(SLICES_MAX) {
+        for some in batches.chunks(MAX_IO_SLICES) {
             let slices: Vec<IoSlice<'_>> = some.iter().map(|one| IoSlice::new(&buffer[one.range.clone()])).collect();
             wal.1 += write(&wal.0, &slices, wal.1)?;
         }
-        wal.0.sync_data().during("syncing the WAL")
+        wal.0.sync_data().context("syncing the WAL")
     }
 }
 
 /// Writes batches that are adjacent in a file with one vectored write, up to a size limit.
-fn append(buffer: &[u8], placed: &[Placed]) -> Result<(), Fault> {
+fn append(buffer: &[u8], batches: &[PendingBatch]) -> Result<(), TestError> {
     let mut slices: Vec<IoSlice<'_>> = Vec::new();
     let mut at = 0;
-    while let Some(first) = placed.get(at) {
+    while let Some(first) = batches.get(at) {
         let mut bytes = 0;
-        while let Some(one) = placed.get(at) {
+        while let Some(one) = batches.get(at) {
             let follows =
                 Arc::ptr_eq(&one.partition, &first.partition) && one.position == first.position + bytes as u64;
             let full = !slices.is_empty() && bytes + one.range.len() > APPEND_BYTES_MAX;
-            if !follows || full || slices.len() == SLICES_MAX {
+            if !follows || full || slices.len() == MAX_IO_SLICES {
                 break;
             }
             slices.push(IoSlice::new(&buffer[one.range.clone()]));
@@ -172,22 +172,22 @@ fn append(buffer: &[u8], placed: &[Placed]) -> Result<(), Fault> {
     Ok(())
 }
 
-fn write(file: &File, slices: &[IoSlice<'_>], position: u64) -> Result<u64, Fault> {
-    let wanted: usize = slices.iter().map(|slice| slice.len()).sum();
-    let written = pwritev(file, slices, position).map_err(|error| Fault::Failed(format!("pwritev: {error}")))?;
+fn write(file: &File, slices: &[IoSlice<'_>], position: u64) -> Result<u64, TestError> {
+    let total_bytes: usize = slices.iter().map(|slice| slice.len()).sum();
+    let written = pwritev(file, slices, position).map_err(|error| TestError::Failed(format!("pwritev: {error}")))?;
     // A write to a regular file is complete unless the disk is full.
-    if written == wanted {
+    if written == total_bytes {
         Ok(written as u64)
     } else {
-        Err(Fault::Failed(format!("{written} of {wanted} bytes written")))
+        Err(TestError::Failed(format!("{written} of {total_bytes} bytes written")))
     }
 }
 
-fn sync_each(placed: &[Placed]) -> Result<(), Fault> {
+fn sync_partitions(batches: &[PendingBatch]) -> Result<(), TestError> {
     let mut synced: Vec<&Arc<Partition>> = Vec::new();
-    for one in placed {
+    for one in batches {
         if !synced.iter().any(|partition| Arc::ptr_eq(partition, &one.partition)) {
-            one.partition.file.sync_data().during("fdatasync")?;
+            one.partition.file.sync_data().context("fdatasync")?;
             synced.push(&one.partition);
         }
     }
@@ -196,9 +196,13 @@ fn sync_each(placed: &[Placed]) -> Result<(), Fault> {
 
 impl Partition {
     /// Assigns a file position and base offset to the batch at `range` of `buffer`, and writes the offset into it.
-    pub fn place(self: &Arc<Partition>, buffer: &mut [u8], range: Range<usize>) -> Result<(i64, Placed), Fault> {
+    pub fn reserve_batch(
+        self: &Arc<Partition>,
+        buffer: &mut [u8],
+        range: Range<usize>,
+    ) -> Result<(i64, PendingBatch), TestError> {
         let batch = &mut buffer[range.clone()];
-        let count = batch::first(batch).ok_or_else(|| Fault::Failed("a torn batch".to_owned()))?.count;
+        let count = batch::first_batch(batch).ok_or_else(|| TestError::Failed("a torn batch".to_owned()))?.count;
         let mut inner = lock(&self.inner);
         let (position, base) = (inner.bytes, inner.next);
         inner.bytes += batch.len() as u64;
@@ -207,33 +211,33 @@ impl Partition {
         let next = inner.next;
         drop(inner);
         batch[..8].copy_from_slice(&base.to_be_bytes());
-        Ok((base, Placed { partition: Arc::clone(self), position, next, range }))
+        Ok((base, PendingBatch { partition: Arc::clone(self), position, next, range }))
     }
 
     fn publish(&self, written: u64, visible: i64) {
         let mut inner = lock(&self.inner);
-        (inner.written, inner.visible) = (written, visible);
+        (inner.written_bytes, inner.high_watermark) = (written, visible);
         drop(inner);
-        self.grown.notify_all();
+        self.data_available.notify_all();
     }
 
     /// Returns the offset after the last visible record, the position of the batch that contains `offset`, and the
     /// bytes available from there.
-    pub fn locate(&self, offset: i64) -> (i64, u64, u64) {
+    pub fn locate_offset(&self, offset: i64) -> (i64, u64, u64) {
         let inner = lock(&self.inner);
-        if offset >= inner.visible {
-            return (inner.visible, inner.written, 0);
+        if offset >= inner.high_watermark {
+            return (inner.high_watermark, inner.written_bytes, 0);
         }
         let at = inner.batches.partition_point(|(base, _)| *base <= offset).saturating_sub(1);
         let position = inner.batches.get(at).map_or(0, |(_, position)| *position);
-        (inner.visible, position, inner.written.saturating_sub(position))
+        (inner.high_watermark, position, inner.written_bytes.saturating_sub(position))
     }
 
     /// Blocks until `offset` is visible or the timeout expires.
-    pub fn wait_for(&self, offset: i64, timeout: Duration) {
+    pub fn wait_for_offset(&self, offset: i64, timeout: Duration) {
         let inner = lock(&self.inner);
         // Spurious and early wakeups are fine: the caller checks again, and an empty response is valid.
-        drop(self.grown.wait_timeout_while(inner, timeout, |inner| inner.visible <= offset));
+        drop(self.data_available.wait_timeout_while(inner, timeout, |inner| inner.high_watermark <= offset));
     }
 }
 

@@ -4,9 +4,9 @@
 //! followers and syncs. Each follower verifies the checksums, then writes and syncs too. The producer gets its response
 //! when all three have synced. Any broker that implements the Kafka protocol has to do at least this.
 
-use crate::connection::{UNPACED, connect};
-use crate::load::counts::{Counts, Until};
-use conformance::fault::{ErrorContext, Fault};
+use crate::connection::{UNPACED_CONGESTION_CONTROL, connect};
+use crate::load::stats::{LoadStats, StopCondition};
+use conformance::error::{ErrorContext, TestError};
 use conformance::process::now;
 use record::{BatchView, ProducePolicy, Scratch, TimestampType};
 use std::fs::File;
@@ -17,13 +17,13 @@ use std::path::PathBuf;
 use types::Timestamp;
 
 /// Accepts uncompressed batches of up to 1 MiB, with any timestamps.
-const POLICY: ProducePolicy = ProducePolicy {
+const PRODUCE_POLICY: ProducePolicy = ProducePolicy {
     batch_bytes_max: 1 << 20,
-    decompressed_bytes_max: 1 << 20,
-    decompressed_total_max: 1 << 20,
+    max_decompressed_record_bytes: 1 << 20,
+    max_decompressed_batch_bytes: 1 << 20,
     timestamp_type: TimestampType::CreateTime,
-    timestamp_before_ms_max: i64::MAX,
-    timestamp_after_ms_max: i64::MAX,
+    timestamp_before_max_ms: i64::MAX,
+    timestamp_after_max_ms: i64::MAX,
     compacted: false,
     compression: None,
     now: Timestamp(0),
@@ -31,42 +31,48 @@ const POLICY: ProducePolicy = ProducePolicy {
 
 /// Replicates rounds of `depth` copies of `batch` until `until`, counting each round as one request. `paths` are the
 /// three replica files, which are removed afterward.
-pub fn replicate(paths: &[PathBuf; 3], batch: &[u8], depth: usize, until: &Until) -> Result<Counts, Fault> {
+pub fn replicate(
+    paths: &[PathBuf; 3],
+    batch: &[u8],
+    depth: usize,
+    until: &StopCondition,
+) -> Result<LoadStats, TestError> {
     let create = |path: &PathBuf| {
-        File::options().read(true).write(true).create(true).truncate(true).open(path).during(path.display())
+        File::options().read(true).write(true).create(true).truncate(true).open(path).context(path.display())
     };
-    let (own, first, second) = (create(&paths[0])?, create(&paths[1])?, create(&paths[2])?);
-    let ((mut producer, produced), (to_first, at_first), (to_second, at_second)) = (link()?, link()?, link()?);
+    let (leader_file, first, second) = (create(&paths[0])?, create(&paths[1])?, create(&paths[2])?);
+    let ((mut producer, produced), (to_first, at_first), (to_second, at_second)) =
+        (loopback_pair()?, loopback_pair()?, loopback_pair()?);
     let sizes = (batch.len(), depth);
     let counts = std::thread::scope(|scope| {
         let replicas = [
-            scope.spawn(|| keep(&own, produced, &mut [to_first, to_second], sizes)),
-            scope.spawn(|| keep(&first, at_first, &mut [], sizes)),
-            scope.spawn(|| keep(&second, at_second, &mut [], sizes)),
+            scope.spawn(|| run_replica(&leader_file, produced, &mut [to_first, to_second], sizes)),
+            scope.spawn(|| run_replica(&first, at_first, &mut [], sizes)),
+            scope.spawn(|| run_replica(&second, at_second, &mut [], sizes)),
         ];
         let counts = produce(&mut producer, batch, depth, until);
         drop(producer);
         for replica in replicas {
-            replica.join().map_err(|_| Fault::Failed("a bare replica's thread panicked".to_owned()))??;
+            replica.join().map_err(|_| TestError::Failed("a bare replica's thread panicked".to_owned()))??;
         }
-        Ok::<_, Fault>(counts?)
+        Ok::<_, TestError>(counts?)
     })?;
-    paths.iter().try_for_each(|path| std::fs::remove_file(path).during(path.display()))?;
+    paths.iter().try_for_each(|path| std::fs::remove_file(path).context(path.display()))?;
     Ok(counts)
 }
 
 /// Returns both ends of a loopback connection.
-fn link() -> io::Result<(TcpStream, TcpStream)> {
+fn loopback_pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    rustix::net::sockopt::set_tcp_congestion(&listener, UNPACED)?;
+    rustix::net::sockopt::set_tcp_congestion(&listener, UNPACED_CONGESTION_CONTROL)?;
     let ends = (connect(&listener.local_addr()?.to_string())?, listener.accept()?.0);
     ends.0.set_nodelay(true).and_then(|()| ends.1.set_nodelay(true))?;
     Ok(ends)
 }
 
-fn produce(leader: &mut TcpStream, batch: &[u8], depth: usize, until: &Until) -> io::Result<Counts> {
-    let mut counts = Counts::default();
-    while !until.is_over(now(), counts.bytes) {
+fn produce(leader: &mut TcpStream, batch: &[u8], depth: usize, until: &StopCondition) -> io::Result<LoadStats> {
+    let mut counts = LoadStats::default();
+    while !until.is_reached(now(), counts.bytes) {
         let sent = now();
         (0..depth).try_for_each(|_| leader.write_all(batch))?;
         leader.read_exact(&mut [0])?;
@@ -76,7 +82,7 @@ fn produce(leader: &mut TcpStream, batch: &[u8], depth: usize, until: &Until) ->
 }
 
 /// Runs a replica: stores the rounds from `source` until it closes, and forwards them to `followers`.
-fn keep(
+fn run_replica(
     file: &File,
     mut source: TcpStream,
     followers: &mut [TcpStream],
@@ -89,11 +95,11 @@ fn keep(
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
                 read => read?,
             }
-            let is_sound = match followers {
+            let is_valid = match followers {
                 [] => BatchView::parse(batch).is_ok_and(|(batch, _)| batch.verify_crc().is_ok()),
-                _ => record::validate(batch, &POLICY, &mut scratch).is_ok(),
+                _ => record::validate(batch, &PRODUCE_POLICY, &mut scratch).is_ok(),
             };
-            if !is_sound {
+            if !is_valid {
                 return Err(ErrorKind::InvalidData.into());
             }
         }
@@ -118,7 +124,7 @@ fn keep(
 #[cfg(test)]
 mod tests {
     use super::replicate;
-    use crate::load::counts::Until;
+    use crate::load::stats::StopCondition;
     use crate::wire::batch;
     use conformance::process::CLIENT_DEADLINE;
 
@@ -127,7 +133,8 @@ mod tests {
         let name = |id| format!("thalweg-bare-replica-{}-{id}", std::process::id());
         let paths = [1, 2, 3].map(|id| std::env::temp_dir().join(name(id)));
         let mut batch = batch::batch(1_000, 100);
-        let (round_bytes, until) = (5 * batch.len() as u64, Until::new(CLIENT_DEADLINE, 12 * batch.len() as u64));
+        let (round_bytes, until) =
+            (5 * batch.len() as u64, StopCondition::new(CLIENT_DEADLINE, 12 * batch.len() as u64));
         batch[100] ^= 1;
         assert!(replicate(&paths, &batch, 5, &until).is_err(), "a damaged batch was taken");
         batch[100] ^= 1;

@@ -2,10 +2,10 @@
 //! and librdkafka send.
 
 use super::Disk;
-use super::log::{Broker, Partition, Placed, Topic};
+use super::log::{Broker, Partition, PendingBatch, Topic};
 use crate::wire::batch;
 use crate::wire::{Reader, Writer, int32};
-use conformance::fault::{Fault, ensure, fail};
+use conformance::error::{TestError, ensure, fail};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,23 +13,23 @@ use std::time::Duration;
 /// The initial buffer size, enough for a few typical frames. It grows to fit the largest frame.
 const BUFFER: usize = 1 << 20;
 /// The initial buffer size when there are thousands of connections.
-const BUFFER_SMALL: usize = 4 << 10;
+const SMALL_BUFFER_BYTES: usize = 4 << 10;
 /// The maximum frame size. The load generators never send more.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 /// The supported APIs as (key, minimum version, maximum version), for ApiVersions.
-const APIS: [(i16, i16, i16); 8] =
+const SUPPORTED_APIS: [(i16, i16, i16); 8] =
     [(0, 3, 7), (1, 4, 11), (2, 1, 2), (3, 0, 4), (18, 0, 2), (19, 4, 4), (20, 3, 3), (22, 0, 1)];
 
-/// The result of handling a frame, in addition to the bytes in [`Session::out`].
-pub enum Answer {
+/// The result of handling a frame, in addition to the bytes in [`Session::output`].
+pub enum RequestOutcome {
     /// Nothing else to send.
     Done,
-    /// File bytes that follow what is in `out`.
-    Slice {
+    /// File bytes that follow what is in `output`.
+    FileRange {
         /// The partition whose file to read.
         partition: Arc<Partition>,
         /// The position in the file.
-        from: u64,
+        start: u64,
         /// The number of bytes.
         length: usize,
     },
@@ -47,7 +47,7 @@ pub struct Fetch {
     /// The fetch offset.
     pub offset: i64,
     /// The maximum wait time.
-    pub patience: Duration,
+    pub max_wait: Duration,
     max_bytes: u64,
 }
 
@@ -55,96 +55,104 @@ pub struct Fetch {
 pub struct Session {
     broker: Arc<Broker>,
     buffer: Vec<u8>,
-    from: usize,
-    to: usize,
-    placed: Vec<Placed>,
-    known: Option<(Vec<u8>, Arc<Topic>)>,
+    start: usize,
+    end: usize,
+    pending_batches: Vec<PendingBatch>,
+    cached_topic: Option<(Vec<u8>, Arc<Topic>)>,
     /// Bytes to be sent after [`Session::commit`].
-    pub out: Vec<u8>,
+    pub output: Vec<u8>,
 }
 
 impl Session {
     /// Creates a session. `many` selects a small buffer, for use with thousands of connections.
     pub fn new(broker: &Arc<Broker>, many: bool) -> Session {
-        let buffer = vec![0; if many { BUFFER_SMALL } else { BUFFER }];
+        let buffer = vec![0; if many { SMALL_BUFFER_BYTES } else { BUFFER }];
         let broker = Arc::clone(broker);
-        Session { broker, buffer, from: 0, to: 0, placed: Vec::new(), known: None, out: Vec::new() }
+        Session {
+            broker,
+            buffer,
+            start: 0,
+            end: 0,
+            pending_batches: Vec::new(),
+            cached_topic: None,
+            output: Vec::new(),
+        }
     }
 
     /// Returns the free buffer space to receive into.
-    pub fn room(&mut self) -> &mut [u8] {
-        if self.from == self.to {
-            (self.from, self.to) = (0, 0);
+    pub fn spare_buffer(&mut self) -> &mut [u8] {
+        if self.start == self.end {
+            (self.start, self.end) = (0, 0);
         }
-        if self.to == self.buffer.len() && self.from > 0 {
-            self.buffer.copy_within(self.from..self.to, 0);
-            (self.from, self.to) = (0, self.to - self.from);
+        if self.end == self.buffer.len() && self.start > 0 {
+            self.buffer.copy_within(self.start..self.end, 0);
+            (self.start, self.end) = (0, self.end - self.start);
         }
-        if self.to == self.buffer.len() {
+        if self.end == self.buffer.len() {
             self.buffer.resize(self.buffer.len() * 2, 0);
         }
-        &mut self.buffer[self.to..]
+        &mut self.buffer[self.end..]
     }
 
-    /// Records that `bytes` bytes were written into [`Session::room`].
-    pub fn received(&mut self, bytes: usize) {
-        self.to += bytes;
+    /// Records that `bytes` bytes were written into [`Session::spare_buffer`].
+    pub fn mark_received(&mut self, bytes: usize) {
+        self.end += bytes;
     }
 
     /// Handles the next complete frame, if there is one.
-    pub fn next(&mut self) -> Result<Option<Answer>, Fault> {
-        if self.to - self.from < 4 {
+    pub fn next(&mut self) -> Result<Option<RequestOutcome>, TestError> {
+        if self.end - self.start < 4 {
             return Ok(None);
         }
-        let size = usize::try_from(int32(&self.buffer, self.from).unwrap_or(-1)).unwrap_or(usize::MAX);
+        let size = usize::try_from(int32(&self.buffer, self.start).unwrap_or(-1)).unwrap_or(usize::MAX);
         ensure((8..=FRAME_BYTES_MAX).contains(&size), || format!("a frame of {size} bytes"))?;
-        if self.to - self.from < 4 + size {
+        if self.end - self.start < 4 + size {
             return Ok(None);
         }
-        let frame = self.from + 4..self.from + 4 + size;
-        self.from = frame.end;
-        self.answer(frame).map(Some)
+        let frame = self.start + 4..self.start + 4 + size;
+        self.start = frame.end;
+        self.handle_request(frame).map(Some)
     }
 
-    /// Makes the received batches as durable as this ceiling is configured to. Call this before sending `out`.
-    pub fn commit(&mut self) -> Result<(), Fault> {
-        self.broker.commit(&self.buffer, &mut self.placed)
+    /// Makes the received batches as durable as this ceiling is configured to. Call this before sending `output`.
+    pub fn commit(&mut self) -> Result<(), TestError> {
+        self.broker.commit(&self.buffer, &mut self.pending_batches)
     }
 
     /// Writes like [`Session::commit`], but leaves the sync to the caller. Returns the responses and the batches that
     /// they acknowledge.
-    pub fn write(&mut self) -> Result<(Vec<u8>, Vec<Placed>), Fault> {
-        self.broker.write(&self.buffer, &self.placed)?;
-        Ok((std::mem::take(&mut self.out), std::mem::take(&mut self.placed)))
+    pub fn write(&mut self) -> Result<(Vec<u8>, Vec<PendingBatch>), TestError> {
+        self.broker.write(&self.buffer, &self.pending_batches)?;
+        Ok((std::mem::take(&mut self.output), std::mem::take(&mut self.pending_batches)))
     }
 
     /// Returns the number of batches that have a file position but are not written yet.
-    pub fn unwritten(&self) -> usize {
-        self.placed.len()
+    pub fn pending_batch_count(&self) -> usize {
+        self.pending_batches.len()
     }
 
-    fn answer(&mut self, frame: Range<usize>) -> Result<Answer, Fault> {
+    fn handle_request(&mut self, frame: Range<usize>) -> Result<RequestOutcome, TestError> {
         let mut reader = Reader::new(&self.buffer[frame.clone()]);
         let (key, version, correlation_id) = (reader.i16()?, reader.i16()?, reader.i32()?);
-        reader.text()?;
-        let body = frame.start + reader.at..frame.end;
+        reader.string()?;
+        let body = frame.start + reader.position..frame.end;
         match key {
             0 => self.produce(correlation_id, body),
             1 => self.fetch(correlation_id, body),
-            _ => self.rare(key, version, correlation_id, body),
+            _ => self.handle_other_request(key, version, correlation_id, body),
         }
     }
 
-    fn produce(&mut self, correlation_id: i32, body: Range<usize>) -> Result<Answer, Fault> {
-        let start = self.out.len();
-        let mut out = Writer(std::mem::take(&mut self.out));
+    fn produce(&mut self, correlation_id: i32, body: Range<usize>) -> Result<RequestOutcome, TestError> {
+        let start = self.output.len();
+        let mut out = Writer(std::mem::take(&mut self.output));
         out.i32(0).i32(correlation_id);
         let mut reader = Reader::new(&self.buffer[body.clone()]);
-        reader.text()?; // transactional id
+        reader.string()?; // transactional id
         let (acks, _, topics) = (reader.i16()?, reader.i32()?, reader.count()?);
         ensure(topics == 1, || format!("{topics} topics in a Produce"))?;
-        let name = reader.text()?.to_vec();
-        let (partitions, mut at) = (reader.count()?, body.start + reader.at);
+        let name = reader.string()?.to_vec();
+        let (partitions, mut at) = (reader.count()?, body.start + reader.position);
         let topic = self.topic(&name)?;
         out.count(1).i16(name.len() as i16).0.extend_from_slice(&name);
         out.count(partitions);
@@ -154,73 +162,79 @@ impl Session {
             let range = at + 8..at + 8 + length;
             ensure(range.end <= body.end, || "a batch beyond its frame".to_owned())?;
             at = range.end;
-            let partition = at_index(&topic, index)?;
-            let whole = self.broker.disk == Disk::Nothing
-                || batch::first(&self.buffer[range.clone()]).is_some_and(|batch| batch.is_whole());
-            ensure(whole, || "a batch with another checksum".to_owned())?;
-            let (base, placed) = partition.place(&mut self.buffer, range)?;
-            self.placed.push(placed);
+            let partition = partition_at(&topic, index)?;
+            let is_complete = self.broker.disk == Disk::Discard
+                || batch::first_batch(&self.buffer[range.clone()]).is_some_and(|batch| batch.has_valid_crc());
+            ensure(is_complete, || "a batch with another checksum".to_owned())?;
+            let (base, pending) = partition.reserve_batch(&mut self.buffer, range)?;
+            self.pending_batches.push(pending);
             out.i32(index).i16(0).i64(base).i64(-1).i64(0);
         }
         out.i32(0);
         if acks == 0 {
             out.0.truncate(start);
         }
-        self.out = out.0;
+        self.output = out.0;
         self.size(start, 0);
-        Ok(Answer::Done)
+        Ok(RequestOutcome::Done)
     }
 
-    fn fetch(&mut self, correlation_id: i32, body: Range<usize>) -> Result<Answer, Fault> {
+    fn fetch(&mut self, correlation_id: i32, body: Range<usize>) -> Result<RequestOutcome, TestError> {
         let mut reader = Reader::new(&self.buffer[body]);
         reader.i32()?; // replica
-        let patience = Duration::from_millis(u64::try_from(reader.i32()?).unwrap_or(0));
-        reader.at += 4 + 4 + 1 + 4 + 4; // min bytes, max bytes, isolation, session id and epoch
+        let max_wait = Duration::from_millis(u64::try_from(reader.i32()?).unwrap_or(0));
+        reader.position += 4 + 4 + 1 + 4 + 4; // min bytes, max bytes, isolation, session id and epoch
         let topics = reader.count()?;
         ensure(topics == 1, || format!("{topics} topics in a Fetch"))?;
-        let name = reader.text()?.to_vec();
+        let name = reader.string()?.to_vec();
         let partitions = reader.count()?;
         ensure(partitions == 1, || format!("{partitions} partitions in a Fetch"))?;
         let (index, _, offset, _) = (reader.i32()?, reader.i32()?, reader.i64()?, reader.i64()?);
         let max_bytes = u64::try_from(reader.i32()?).unwrap_or(0);
         let topic = self.topic(&name)?;
-        let partition = Arc::clone(at_index(&topic, index)?);
+        let partition = Arc::clone(partition_at(&topic, index)?);
         self.commit()?;
-        let fetch = Fetch { correlation_id, topic: name, index, partition, offset, patience, max_bytes };
+        let fetch = Fetch { correlation_id, topic: name, index, partition, offset, max_wait, max_bytes };
         match self.try_fetch(&fetch, false) {
-            Some(answer) => Ok(answer),
-            None => Ok(Answer::Wait(fetch)),
+            Some(response) => Ok(response),
+            None => Ok(RequestOutcome::Wait(fetch)),
         }
     }
 
     /// Responds to a fetch if there is data, or unconditionally if `anyhow` is set.
-    pub fn try_fetch(&mut self, fetch: &Fetch, anyhow: bool) -> Option<Answer> {
-        let (visible, from, there) = fetch.partition.locate(fetch.offset);
-        if there == 0 && !anyhow {
+    pub fn try_fetch(&mut self, fetch: &Fetch, anyhow: bool) -> Option<RequestOutcome> {
+        let (visible, from, available) = fetch.partition.locate_offset(fetch.offset);
+        if available == 0 && !anyhow {
             return None;
         }
-        let length = there.min(fetch.max_bytes) as usize;
-        let start = self.out.len();
-        let mut out = Writer(std::mem::take(&mut self.out));
+        let length = available.min(fetch.max_bytes) as usize;
+        let start = self.output.len();
+        let mut out = Writer(std::mem::take(&mut self.output));
         out.i32(0).i32(fetch.correlation_id).i32(0).i16(0).i32(0);
         out.count(1).i16(fetch.topic.len() as i16).0.extend_from_slice(&fetch.topic);
         out.count(1).i32(fetch.index).i16(0).i64(visible).i64(visible).i64(0).i32(-1).i32(-1).count(length);
-        self.out = out.0;
+        self.output = out.0;
         self.size(start, length);
-        Some(Answer::Slice { partition: Arc::clone(&fetch.partition), from, length })
+        Some(RequestOutcome::FileRange { partition: Arc::clone(&fetch.partition), start: from, length })
     }
 
     /// Handles all unmeasured requests, and the one small measured request: Metadata for no topics.
-    fn rare(&mut self, key: i16, version: i16, correlation_id: i32, body: Range<usize>) -> Result<Answer, Fault> {
-        let start = self.out.len();
-        let mut out = Writer(std::mem::take(&mut self.out));
+    fn handle_other_request(
+        &mut self,
+        key: i16,
+        version: i16,
+        correlation_id: i32,
+        body: Range<usize>,
+    ) -> Result<RequestOutcome, TestError> {
+        let start = self.output.len();
+        let mut out = Writer(std::mem::take(&mut self.output));
         out.i32(0).i32(correlation_id);
         let mut reader = Reader::new(&self.buffer[body]);
         match key {
             3 => metadata(&self.broker, version, &mut reader, &mut out)?,
             18 => {
-                out.i16(if version > 2 { 35 } else { 0 }).count(APIS.len());
-                for (key, low, high) in APIS {
+                out.i16(if version > 2 { 35 } else { 0 }).count(SUPPORTED_APIS.len());
+                for (key, low, high) in SUPPORTED_APIS {
                     out.i16(key).i16(low).i16(high);
                 }
                 if (1..=2).contains(&version) {
@@ -229,7 +243,7 @@ impl Session {
             }
             19 | 20 | 37 => {
                 reader.count()?;
-                let name = reader.text()?;
+                let name = reader.string()?;
                 if key != 20 {
                     self.broker.create(name, reader.i32()?)?
                 } else {
@@ -243,30 +257,30 @@ impl Session {
             }
             other => return fail(format!("API {other} is not measured")),
         }
-        self.out = out.0;
+        self.output = out.0;
         self.size(start, 0);
-        Ok(Answer::Done)
+        Ok(RequestOutcome::Done)
     }
 
     /// Writes the size prefix of the frame at `start`, which is followed by `further` bytes from a file.
     fn size(&mut self, start: usize, further: usize) {
-        if let Some(size) = (self.out.len() - start + further).checked_sub(4) {
+        if let Some(size) = (self.output.len() - start + further).checked_sub(4) {
             let size = i32::try_from(size).unwrap_or(i32::MAX);
-            if let Some(place) = self.out.get_mut(start..start + 4) {
-                place.copy_from_slice(&size.to_be_bytes());
+            if let Some(size_field) = self.output.get_mut(start..start + 4) {
+                size_field.copy_from_slice(&size.to_be_bytes());
             }
         }
     }
 
-    fn topic(&mut self, name: &[u8]) -> Result<Arc<Topic>, Fault> {
-        if let Some((known, topic)) = &self.known
+    fn topic(&mut self, name: &[u8]) -> Result<Arc<Topic>, TestError> {
+        if let Some((known, topic)) = &self.cached_topic
             && known == name
         {
             return Ok(Arc::clone(topic));
         }
         match self.broker.topic(name) {
             Some(topic) => {
-                self.known = Some((name.to_vec(), Arc::clone(&topic)));
+                self.cached_topic = Some((name.to_vec(), Arc::clone(&topic)));
                 Ok(topic)
             }
             None => fail(format!("no topic {}", String::from_utf8_lossy(name))),
@@ -274,22 +288,22 @@ impl Session {
     }
 }
 
-fn at_index(topic: &Topic, index: i32) -> Result<&Arc<Partition>, Fault> {
+fn partition_at(topic: &Topic, index: i32) -> Result<&Arc<Partition>, TestError> {
     let found = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
-    found.ok_or_else(|| Fault::Failed(format!("no partition {index}")))
+    found.ok_or_else(|| TestError::Failed(format!("no partition {index}")))
 }
 
 /// Handles Metadata v0 to v4.
-fn metadata(broker: &Broker, version: i16, reader: &mut Reader<'_>, out: &mut Writer) -> Result<(), Fault> {
+fn metadata(broker: &Broker, version: i16, reader: &mut Reader<'_>, out: &mut Writer) -> Result<(), TestError> {
     if version >= 3 {
         out.i32(0);
     }
-    out.count(1).i32(1).text("127.0.0.1").i32(i32::from(broker.port));
+    out.count(1).i32(1).string("127.0.0.1").i32(i32::from(broker.port));
     if version >= 1 {
         out.null();
     }
     if version >= 2 {
-        out.text("ceiling");
+        out.string("ceiling");
     }
     if version >= 1 {
         out.i32(1);
@@ -297,7 +311,7 @@ fn metadata(broker: &Broker, version: i16, reader: &mut Reader<'_>, out: &mut Wr
     let names = reader.count()?;
     out.count(names);
     for _ in 0..names {
-        let name = reader.text()?;
+        let name = reader.string()?;
         let partitions = broker.topic(name).map_or(0, |topic| topic.partitions.len());
         out.i16(if partitions > 0 { 0 } else { 3 }).i16(name.len() as i16).0.extend_from_slice(name);
         if version >= 1 {

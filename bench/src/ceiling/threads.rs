@@ -1,9 +1,9 @@
 //! The ceiling with one blocking thread per connection.
 
 use super::Disk;
-use super::log::{Broker, Placed};
-use super::session::{Answer, Session};
-use conformance::fault::{ErrorContext, Fault};
+use super::log::{Broker, PendingBatch};
+use super::session::{RequestOutcome, Session};
+use conformance::error::{ErrorContext, TestError};
 use rustix::net::SendFlags;
 use rustls::{ServerConnection, StreamOwned};
 use std::fs::File;
@@ -13,89 +13,89 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 /// The number of file bytes encrypted at a time.
-const COPY_BYTES: usize = 64 << 10;
+const TLS_CHUNK_BYTES: usize = 64 << 10;
 
 /// Serves every connection until the process is killed.
 pub fn serve(
     listener: &TcpListener,
     broker: &Arc<Broker>,
     tls: Option<&Arc<rustls::ServerConfig>>,
-) -> Result<(), Fault> {
+) -> Result<(), TestError> {
     for stream in listener.incoming() {
-        let (stream, broker, tls) = (stream.during("accepting")?, Arc::clone(broker), tls.cloned());
+        let (stream, broker, tls) = (stream.context("accepting")?, Arc::clone(broker), tls.cloned());
         let serving = move || {
             let served = match tls {
-                Some(tls) => encrypted(stream, &broker, tls),
+                Some(tls) => serve_tls(stream, &broker, tls),
                 None => connection(stream, &broker),
             };
-            if let Err(Fault::Failed(why) | Fault::Skipped(why)) = served {
-                eprintln!("ceiling: {why}");
+            if let Err(TestError::Failed(reason) | TestError::Skipped(reason)) = served {
+                eprintln!("ceiling: {reason}");
             }
         };
-        std::thread::Builder::new().name("connection".to_owned()).spawn(serving).during("starting a thread")?;
+        std::thread::Builder::new().name("connection".to_owned()).spawn(serving).context("starting a thread")?;
     }
     Ok(())
 }
 
-fn connection(mut stream: TcpStream, broker: &Arc<Broker>) -> Result<(), Fault> {
-    stream.set_nodelay(true).during("TCP_NODELAY")?;
+fn connection(mut stream: TcpStream, broker: &Arc<Broker>) -> Result<(), TestError> {
+    stream.set_nodelay(true).context("TCP_NODELAY")?;
     if broker.disk != Disk::Sync {
-        return receive(&mut stream, broker, None);
+        return receive_loop(&mut stream, broker, None);
     }
-    let mut answering = stream.try_clone().during("cloning a socket")?;
-    let syncer = Syncer::default();
+    let mut answering = stream.try_clone().context("cloning a socket")?;
+    let syncer = BackgroundSyncer::default();
     std::thread::scope(|scope| {
         let syncing = scope.spawn(|| syncer.run(broker, &mut answering));
-        let received = receive(&mut stream, broker, Some(&syncer));
+        let received = receive_loop(&mut stream, broker, Some(&syncer));
         lock(&syncer.queue).closed = true;
-        syncer.woken.notify_one();
+        syncer.wakeup.notify_one();
         received.and(syncing.join().unwrap_or(Ok(())))
     })
 }
 
-fn encrypted(stream: TcpStream, broker: &Arc<Broker>, tls: Arc<rustls::ServerConfig>) -> Result<(), Fault> {
-    stream.set_nodelay(true).during("TCP_NODELAY")?;
-    let connection = ServerConnection::new(tls).map_err(|error| Fault::Failed(error.to_string()))?;
-    receive(&mut StreamOwned::new(connection, stream), broker, None)
+fn serve_tls(stream: TcpStream, broker: &Arc<Broker>, tls: Arc<rustls::ServerConfig>) -> Result<(), TestError> {
+    stream.set_nodelay(true).context("TCP_NODELAY")?;
+    let connection = ServerConnection::new(tls).map_err(|error| TestError::Failed(error.to_string()))?;
+    receive_loop(&mut StreamOwned::new(connection, stream), broker, None)
 }
 
 /// A connection that has its own thread.
 trait BlockingConnection: Read + Write {
     /// Sends `bytes` followed by a file range, as cheaply as possible. Returns whether the peer is still connected.
-    fn send_slice(&mut self, bytes: &[u8], file: &File, from: u64, length: usize) -> Result<bool, Fault>;
+    fn send_file_range(&mut self, bytes: &[u8], file: &File, from: u64, length: usize) -> Result<bool, TestError>;
 }
 
 /// Syncs while the connection keeps receiving. Everything written in the meantime shares the next sync.
 #[derive(Default)]
-struct Syncer {
+struct BackgroundSyncer {
     queue: Mutex<Queue>,
-    woken: Condvar,
+    wakeup: Condvar,
 }
 
 #[derive(Default)]
 struct Queue {
-    out: Vec<u8>,
-    placed: Vec<Placed>,
+    output: Vec<u8>,
+    pending_batches: Vec<PendingBatch>,
     busy: bool,
     closed: bool,
 }
 
-impl Syncer {
-    fn run(&self, broker: &Broker, stream: &mut TcpStream) -> Result<(), Fault> {
+impl BackgroundSyncer {
+    fn run(&self, broker: &Broker, stream: &mut TcpStream) -> Result<(), TestError> {
         loop {
-            let (out, mut placed) = {
+            let (out, mut batches) = {
                 let mut queue = lock(&self.queue);
                 queue.busy = false;
-                while queue.placed.is_empty() && !queue.closed {
-                    queue = self.woken.wait(queue).unwrap_or_else(PoisonError::into_inner);
+                while queue.pending_batches.is_empty() && !queue.closed {
+                    queue = self.wakeup.wait(queue).unwrap_or_else(PoisonError::into_inner);
                 }
-                if queue.placed.is_empty() {
+                if queue.pending_batches.is_empty() {
                     return Ok(());
                 }
                 queue.busy = true;
-                (std::mem::take(&mut queue.out), std::mem::take(&mut queue.placed))
+                (std::mem::take(&mut queue.output), std::mem::take(&mut queue.pending_batches))
             };
-            broker.settle(&mut placed)?;
+            broker.sync_and_publish(&mut batches)?;
             if stream.write_all(&out).is_err() {
                 return Ok(());
             }
@@ -104,16 +104,16 @@ impl Syncer {
 
     /// Returns whether to hand these batches to the syncer. A single batch is synced on the receiving thread unless
     /// others are in flight, because a handoff costs more than it saves.
-    fn wants(&self, batches: usize) -> bool {
+    fn should_offload(&self, batches: usize) -> bool {
         let queue = lock(&self.queue);
-        batches > 1 || (batches > 0 && (queue.busy || !queue.placed.is_empty()))
+        batches > 1 || (batches > 0 && (queue.busy || !queue.pending_batches.is_empty()))
     }
 
-    fn take(&self, (out, placed): (Vec<u8>, Vec<Placed>)) {
+    fn enqueue(&self, (out, batches): (Vec<u8>, Vec<PendingBatch>)) {
         let mut queue = lock(&self.queue);
-        queue.out.extend(out);
-        queue.placed.extend(placed);
-        self.woken.notify_one();
+        queue.output.extend(out);
+        queue.pending_batches.extend(batches);
+        self.wakeup.notify_one();
     }
 }
 
@@ -121,41 +121,47 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn receive(stream: &mut impl BlockingConnection, broker: &Arc<Broker>, syncer: Option<&Syncer>) -> Result<(), Fault> {
+fn receive_loop(
+    stream: &mut impl BlockingConnection,
+    broker: &Arc<Broker>,
+    syncer: Option<&BackgroundSyncer>,
+) -> Result<(), TestError> {
     let mut session = Session::new(broker, false);
     loop {
-        match stream.read(session.room()) {
+        match stream.read(session.spare_buffer()) {
             Ok(0) => return Ok(()),
             // The load generator has finished and disconnected with responses in flight.
             Err(error) if [ErrorKind::ConnectionReset, ErrorKind::UnexpectedEof].contains(&error.kind()) => {
                 return Ok(());
             }
-            read => session.received(read.during("receiving")?),
+            read => session.mark_received(read.context("receiving")?),
         }
-        while let Some(answer) = session.next()? {
-            match answer {
-                Answer::Done => {}
-                Answer::Slice { partition, from, length } => {
-                    stream.send_slice(&session.out, &partition.file, from, length)?;
-                    session.out.clear();
+        while let Some(response) = session.next()? {
+            match response {
+                RequestOutcome::Done => {}
+                RequestOutcome::FileRange { partition, start, length } => {
+                    stream.send_file_range(&session.output, &partition.file, start, length)?;
+                    session.output.clear();
                 }
-                Answer::Wait(fetch) => {
-                    fetch.partition.wait_for(fetch.offset, fetch.patience);
-                    if let Some(Answer::Slice { partition, from, length }) = session.try_fetch(&fetch, true) {
-                        stream.send_slice(&session.out, &partition.file, from, length)?;
-                        session.out.clear();
+                RequestOutcome::Wait(fetch) => {
+                    fetch.partition.wait_for_offset(fetch.offset, fetch.max_wait);
+                    if let Some(RequestOutcome::FileRange { partition, start, length }) =
+                        session.try_fetch(&fetch, true)
+                    {
+                        stream.send_file_range(&session.output, &partition.file, start, length)?;
+                        session.output.clear();
                     }
                 }
             }
         }
-        if let Some(syncer) = syncer.filter(|syncer| syncer.wants(session.unwritten())) {
-            syncer.take(session.write()?);
+        if let Some(syncer) = syncer.filter(|syncer| syncer.should_offload(session.pending_batch_count())) {
+            syncer.enqueue(session.write()?);
             continue;
         }
         session.commit()?;
-        if !session.out.is_empty() {
-            let sent = stream.write_all(&session.out).and_then(|()| stream.flush());
-            session.out.clear();
+        if !session.output.is_empty() {
+            let sent = stream.write_all(&session.output).and_then(|()| stream.flush());
+            session.output.clear();
             if sent.is_err() {
                 return Ok(());
             }
@@ -165,7 +171,7 @@ fn receive(stream: &mut impl BlockingConnection, broker: &Arc<Broker>, syncer: O
 
 impl BlockingConnection for TcpStream {
     /// Sends in as few TCP segments as the kernel allows.
-    fn send_slice(&mut self, bytes: &[u8], file: &File, mut from: u64, length: usize) -> Result<bool, Fault> {
+    fn send_file_range(&mut self, bytes: &[u8], file: &File, mut from: u64, length: usize) -> Result<bool, TestError> {
         let flags = if length > 0 { SendFlags::MORE | SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL };
         if !rustix::net::send(&*self, bytes, flags).is_ok_and(|sent| sent == bytes.len()) {
             return Ok(false);
@@ -173,7 +179,7 @@ impl BlockingConnection for TcpStream {
         let mut left = length;
         while left > 0 {
             match rustix::fs::sendfile(&*self, file, Some(&mut from), left) {
-                Ok(0) => return Err(Fault::Failed("sendfile found the end of the file".to_owned())),
+                Ok(0) => return Err(TestError::Failed("sendfile found the end of the file".to_owned())),
                 Ok(sent) => left -= sent,
                 // The consumer has disconnected, as it does at the end of its round.
                 Err(_) => return Ok(false),
@@ -185,13 +191,13 @@ impl BlockingConnection for TcpStream {
 
 impl BlockingConnection for StreamOwned<ServerConnection, TcpStream> {
     /// Copies the file through this process, since only it has the TLS keys.
-    fn send_slice(&mut self, bytes: &[u8], file: &File, mut from: u64, length: usize) -> Result<bool, Fault> {
+    fn send_file_range(&mut self, bytes: &[u8], file: &File, mut from: u64, length: usize) -> Result<bool, TestError> {
         let mut sent = self.write_all(bytes);
-        let mut buffer = vec![0; length.min(COPY_BYTES)];
+        let mut buffer = vec![0; length.min(TLS_CHUNK_BYTES)];
         let mut left = length;
         while left > 0 && sent.is_ok() {
-            let some = left.min(COPY_BYTES);
-            file.read_exact_at(&mut buffer[..some], from).during("reading a slice")?;
+            let some = left.min(TLS_CHUNK_BYTES);
+            file.read_exact_at(&mut buffer[..some], from).context("reading a slice")?;
             sent = self.write_all(&buffer[..some]);
             from += some as u64;
             left -= some;

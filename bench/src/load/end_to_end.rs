@@ -3,21 +3,21 @@
 //! On a schedule, a record's latency is measured from its *intended* send time. A broker that stalls is therefore
 //! charged for every record delayed by the stall, not only for the one that it stalled on.
 
-use super::counts::Counts;
-use super::drain::fetched;
+use super::consume::fetched;
+use super::stats::LoadStats;
 use crate::connection::Connection;
 use crate::wire::{batch, requests};
-use conformance::fault::{ErrorContext, Fault, ensure};
+use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::process::now;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 /// The time allowed for the consumer's fetch to arrive before the record does.
-const HEAD_START: Duration = Duration::from_micros(5);
+const FETCH_HEAD_START: Duration = Duration::from_micros(5);
 /// The consumer's fetch size in bytes.
 const FETCH_BYTES: i32 = 64 << 10;
 /// A record that has not arrived within this time counts as lost.
-const PATIENCE: Duration = Duration::from_secs(30);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The records to send and their destination.
 pub struct Plan<'a> {
@@ -32,28 +32,28 @@ pub struct Plan<'a> {
 }
 
 /// Sends one record at a time for `time`. Each is sent once the previous one is consumed and acknowledged.
-pub fn one_at_a_time(address: &str, plan: &Plan<'_>, time: Duration) -> Result<Counts, Fault> {
+pub fn run_sequential(address: &str, plan: &Plan<'_>, time: Duration) -> Result<LoadStats, TestError> {
     let batch = batch::records(1, plan.record);
     let mut produce = requests::produce(plan.topic, plan.acks, 0..1, &batch);
     let (mut producer, mut consumer) = (Connection::open(address)?, Connection::open(address)?);
-    let mut counts = Counts::default();
+    let mut counts = LoadStats::default();
     let (started, mut offset) = (now(), plan.start);
     while now() - started < time {
         consumer.send(&mut requests::fetch(plan.topic, 0, offset, FETCH_BYTES))?;
-        spin_until(now() + HEAD_START);
+        spin_until(now() + FETCH_HEAD_START);
         let sent = now();
         producer.send(&mut produce)?;
         let arrived = loop {
-            let next = receive(&mut consumer, plan, offset)?;
+            let next = read_fetch_response(&mut consumer, plan, offset)?;
             let arrived = now();
             if next > offset {
                 ensure(next == offset + 1, || format!("{next} is next after {offset}"))?;
                 break arrived;
             }
-            ensure(arrived - sent < PATIENCE, || format!("record {offset} does not arrive"))?;
+            ensure(arrived - sent < DELIVERY_TIMEOUT, || format!("record {offset} does not arrive"))?;
             consumer.send(&mut requests::fetch(plan.topic, 0, offset, FETCH_BYTES))?;
         };
-        confirm(&mut producer, plan)?;
+        read_produce_ack(&mut producer, plan)?;
         counts.add(batch.len(), arrived - sent);
         offset += 1;
     }
@@ -61,58 +61,58 @@ pub fn one_at_a_time(address: &str, plan: &Plan<'_>, time: Duration) -> Result<C
 }
 
 /// Sends `count` records, one every `gap`, regardless of the broker's responses.
-pub fn on_schedule(address: &str, plan: &Plan<'_>, count: u32, gap: Duration) -> Result<Counts, Fault> {
+pub fn run_at_fixed_rate(address: &str, plan: &Plan<'_>, count: u32, gap: Duration) -> Result<LoadStats, TestError> {
     let batch = batch::records(1, plan.record);
     let mut confirmations = Connection::open(address)?;
-    let mut sender = confirmations.sender()?;
+    let mut sender = confirmations.send_half()?;
     let mut consumer = Connection::open(address)?;
     // Schedule the first record for when the consumer is already waiting.
     let first = now() + gap * 5;
     std::thread::scope(|scope| {
         let sending = scope.spawn(|| {
             // Linux lets a thread oversleep by its timer slack, which defaults to 50 us.
-            rustix::thread::set_current_timer_slack(NonZeroU64::new(1)).during("timer slack")?;
+            rustix::thread::set_current_timer_slack(NonZeroU64::new(1)).context("timer slack")?;
             let mut produce = requests::produce(plan.topic, plan.acks, 0..1, &batch);
             for index in 0..count {
                 sleep_until(first + gap * index);
                 sender.send(&mut produce)?;
             }
-            Ok::<(), Fault>(())
+            Ok::<(), TestError>(())
         });
-        let confirming = scope.spawn(|| (0..count).try_for_each(|_| confirm(&mut confirmations, plan)));
-        let mut counts = Counts::default();
+        let confirming = scope.spawn(|| (0..count).try_for_each(|_| read_produce_ack(&mut confirmations, plan)));
+        let mut counts = LoadStats::default();
         let end = plan.start + i64::from(count);
         let mut offset = plan.start;
         while offset < end {
             consumer.send(&mut requests::fetch(plan.topic, 0, offset, FETCH_BYTES))?;
-            let next = receive(&mut consumer, plan, offset)?;
+            let next = read_fetch_response(&mut consumer, plan, offset)?;
             let arrived = now();
             for index in offset - plan.start..next - plan.start {
-                let meant = first + gap * u32::try_from(index).unwrap_or(u32::MAX);
-                counts.add(batch.len(), arrived.saturating_duration_since(meant));
+                let scheduled_at = first + gap * u32::try_from(index).unwrap_or(u32::MAX);
+                counts.add(batch.len(), arrived.saturating_duration_since(scheduled_at));
             }
             offset = next;
             let last = first + gap * count;
-            ensure(arrived < last + PATIENCE, || format!("record {offset} does not arrive"))?;
+            ensure(arrived < last + DELIVERY_TIMEOUT, || format!("record {offset} does not arrive"))?;
         }
         for thread in [sending, confirming] {
-            thread.join().map_err(|_| Fault::Failed("a sender's thread panicked".to_owned()))??;
+            thread.join().map_err(|_| TestError::Failed("a sender's thread panicked".to_owned()))??;
         }
         Ok(counts)
     })
 }
 
 /// Reads a Fetch response, checks that each batch is intact, and returns the offset after its records.
-fn receive(consumer: &mut Connection, plan: &Plan<'_>, offset: i64) -> Result<i64, Fault> {
-    let found = fetched(consumer.reply()?, plan.topic)?;
-    batch::walk(found.records, offset, |view| {
-        ensure(view.is_whole() && view.count == 1, || format!("the batch at {} is another one", view.base))
+fn read_fetch_response(consumer: &mut Connection, plan: &Plan<'_>, offset: i64) -> Result<i64, TestError> {
+    let found = fetched(consumer.read_response()?, plan.topic)?;
+    batch::for_each_batch(found.records, offset, |view| {
+        ensure(view.has_valid_crc() && view.count == 1, || format!("the batch at {} is another one", view.base))
     })
 }
 
-fn confirm(producer: &mut Connection, plan: &Plan<'_>) -> Result<(), Fault> {
+fn read_produce_ack(producer: &mut Connection, plan: &Plan<'_>) -> Result<(), TestError> {
     let error_at = 4 + 4 + 2 + plan.topic.len() + 4 + 4;
-    let error = producer.reply()?.get(error_at..error_at + 2);
+    let error = producer.read_response()?.get(error_at..error_at + 2);
     ensure(error == Some(&[0, 0]), || format!("Produce answered error {error:?}"))
 }
 

@@ -1,21 +1,21 @@
 //! Drives `failover.py`, a librdkafka producer that measures how long each partition goes without an acknowledgement.
 
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::peers;
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::external_tools;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-/// The producer process. It sends from [`Producer::begin`] to [`Producer::settle`] and is idle otherwise.
+/// The producer process. It sends from [`Producer::start_sending`] to [`Producer::await_acks_and_stop`] and is idle otherwise.
 pub struct Producer {
     process: Child,
-    commands: ChildStdin,
-    answers: BufReader<ChildStdout>,
+    stdin: ChildStdin,
+    stdout: BufReader<ChildStdout>,
 }
 
-/// The results since [`Producer::begin`].
+/// The results since [`Producer::start_sending`].
 #[derive(Deserialize)]
 pub struct ProducerResults {
     /// The longest time without an acknowledged record, by partition.
@@ -25,7 +25,7 @@ pub struct ProducerResults {
 }
 
 #[derive(Deserialize)]
-struct Nothing {}
+struct EmptyResponse {}
 
 #[derive(Debug, Deserialize)]
 struct LossCheckResult {
@@ -35,40 +35,41 @@ struct LossCheckResult {
 
 impl Producer {
     /// Starts the producer for an existing topic. `configs` are librdkafka settings, as `name=value`.
-    pub fn start(bootstrap: &str, topic: &str, partitions: i32, configs: &[&str]) -> Result<Producer, Fault> {
-        let mut command = Command::new(peers::python()?);
+    pub fn start(bootstrap: &str, topic: &str, partitions: i32, configs: &[&str]) -> Result<Producer, TestError> {
+        let mut command = Command::new(external_tools::python()?);
         command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/load/failover.py"));
         command.args([bootstrap, topic, &partitions.to_string()]).args(configs);
-        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().during("starting the load")?;
+        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("starting the load")?;
         let pipes = process.stdin.take().zip(process.stdout.take());
-        let (commands, answers) = pipes.ok_or_else(|| Fault::Failed("the load has no pipes".to_owned()))?;
-        Ok(Producer { process, commands, answers: BufReader::new(answers) })
+        let (stdin, stdout) = pipes.ok_or_else(|| TestError::Failed("the load has no pipes".to_owned()))?;
+        Ok(Producer { process, stdin, stdout: BufReader::new(stdout) })
     }
 
     /// Starts sending, and returns once every partition is acknowledging records.
-    pub fn begin(&mut self) -> Result<(), Fault> {
-        self.ask("begin").map(|Nothing {}| ())
+    pub fn start_sending(&mut self) -> Result<(), TestError> {
+        self.send_command("begin").map(|EmptyResponse {}| ())
     }
 
     /// Waits until every partition has acknowledged a record sent after this call, then stops sending.
-    pub fn settle(&mut self) -> Result<ProducerResults, Fault> {
-        self.ask("settle")
+    pub fn await_acks_and_stop(&mut self) -> Result<ProducerResults, TestError> {
+        self.send_command("settle")
     }
 
     /// Reads everything back and exits. Fails unless each acknowledged record is present exactly once.
-    pub fn check(mut self) -> Result<(), Fault> {
-        let checked: LossCheckResult = self.ask("check")?;
-        let Producer { mut process, commands, answers } = self;
-        drop((commands, answers));
-        let status = process.wait().during("the load's end")?;
+    pub fn check(mut self) -> Result<(), TestError> {
+        let checked: LossCheckResult = self.send_command("check")?;
+        let Producer { mut process, stdin, stdout } = self;
+        drop((stdin, stdout));
+        let status = process.wait().context("the load's end")?;
         ensure(status.success(), || format!("the load ended with {status}"))?;
         ensure(checked.lost == 0 && checked.doubled == 0, || format!("{checked:?}"))
     }
 
-    fn ask<T: DeserializeOwned>(&mut self, command: &str) -> Result<T, Fault> {
-        writeln!(self.commands, "{command}").during("asking the load")?;
-        let mut answer = String::new();
-        self.answers.read_line(&mut answer).during("the load's answer")?;
-        serde_json::from_str(&answer).map_err(|error| Fault::Failed(format!("{command}: {error}: `{}`", answer.trim())))
+    fn send_command<T: DeserializeOwned>(&mut self, command: &str) -> Result<T, TestError> {
+        writeln!(self.stdin, "{command}").context("asking the load")?;
+        let mut response = String::new();
+        self.stdout.read_line(&mut response).context("the load's answer")?;
+        serde_json::from_str(&response)
+            .map_err(|error| TestError::Failed(format!("{command}: {error}: `{}`", response.trim())))
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::connection::Connection;
 use crate::wire::{Reader, requests};
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
+use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::process::now;
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// The timeout for a group to become complete.
 const STABLE_DEADLINE: Duration = Duration::from_secs(60);
 /// The error codes returned while the coordinator's topic is being created.
-const NOT_YET: [i16; 3] = [14, 15, 16];
+const COORDINATOR_NOT_READY_ERRORS: [i16; 3] = [14, 15, 16];
 /// Other members are joining, so the member must rejoin.
 const REBALANCE_IN_PROGRESS: i16 = 27;
 /// A rebalance completed in the meantime.
@@ -20,18 +20,18 @@ const ILLEGAL_GENERATION: i16 = 22;
 
 /// The size of the storm.
 #[derive(Clone, Copy)]
-pub struct Crowd {
+pub struct GroupLoadConfig {
     /// The number of groups.
     pub groups: usize,
     /// The number of members per group.
     pub members: usize,
     /// The duration of the heartbeat phase, and of the commit phase.
-    pub phase: Duration,
+    pub phase_duration: Duration,
 }
 
 /// The work of all members together.
 #[derive(Default)]
-pub struct Done {
+pub struct GroupLoadStats {
     /// The time from the first JoinGroup until the last group was complete.
     pub stable: Duration,
     /// The number of completed heartbeats and the time they took.
@@ -41,10 +41,15 @@ pub struct Done {
 }
 
 /// Runs the join, heartbeat and commit phases. Group names start with `prefix`, and offsets are committed for `topic`.
-pub fn storm(address: &str, prefix: &str, topic: &str, crowd: Crowd) -> Result<Done, Fault> {
+pub fn run_group_load(
+    address: &str,
+    prefix: &str,
+    topic: &str,
+    crowd: GroupLoadConfig,
+) -> Result<GroupLoadStats, TestError> {
     let total = crowd.groups * crowd.members;
     let (barrier, failed) = (Barrier::new(total), AtomicBool::new(false));
-    let mut done = Done::default();
+    let mut done = GroupLoadStats::default();
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
         for index in 0..total {
@@ -52,21 +57,21 @@ pub fn storm(address: &str, prefix: &str, topic: &str, crowd: Crowd) -> Result<D
             let name = format!("{prefix}-{}", index / crowd.members);
             let thread = std::thread::Builder::new().stack_size(256 << 10);
             let member = move || Member::new(address, name).run(topic, crowd, barrier, failed);
-            threads.push(thread.spawn_scoped(scope, member).during("starting a member")?);
+            threads.push(thread.spawn_scoped(scope, member).context("starting a member")?);
         }
-        let mut first: Option<Fault> = None;
+        let mut first: Option<TestError> = None;
         for thread in threads {
-            match thread.join().map_err(|_| Fault::Failed("a member's thread panicked".to_owned())).flatten() {
+            match thread.join().map_err(|_| TestError::Failed("a member's thread panicked".to_owned())).flatten() {
                 Ok(one) => done.merge(one),
-                Err(fault) => first = first.or(Some(fault)),
+                Err(error) => first = first.or(Some(error)),
             }
         }
         first.map_or(Ok(done), Err)
     })
 }
 
-impl Done {
-    fn merge(&mut self, one: Done) {
+impl GroupLoadStats {
+    fn merge(&mut self, one: GroupLoadStats) {
         self.stable = self.stable.max(one.stable);
         for (all, one) in [(&mut self.heartbeats, one.heartbeats), (&mut self.commits, one.commits)] {
             *all = (all.0 + one.0, all.1.max(one.1));
@@ -75,27 +80,29 @@ impl Done {
 }
 
 /// Waits until the group has a coordinator that serves it.
-pub fn await_coordinator(connection: &mut Connection, group: &str) -> Result<(), Fault> {
+pub fn await_coordinator(connection: &mut Connection, group: &str) -> Result<(), TestError> {
     let until = now() + STABLE_DEADLINE;
     loop {
-        let error = Reader::at_error(connection.ask(&mut requests::find_coordinator(group))?, 8)?;
+        let error = Reader::error_code_at(connection.round_trip(&mut requests::find_coordinator(group))?, 8)?;
         if error == 0 {
             return Ok(());
         }
-        ensure(NOT_YET.contains(&error) && now() < until, || format!("FindCoordinator answered error {error}"))?;
+        ensure(COORDINATOR_NOT_READY_ERRORS.contains(&error) && now() < until, || {
+            format!("FindCoordinator answered error {error}")
+        })?;
     }
 }
 
 /// Runs `work` while a group has one member, passing it that member's Heartbeat request. The member then leaves, which
 /// fails if its session has expired.
-pub fn with_a_member<T>(
+pub fn with_group_member<T>(
     address: &str,
     group: &str,
-    work: impl FnOnce(Vec<u8>) -> Result<T, Fault>,
-) -> Result<T, Fault> {
+    work: impl FnOnce(Vec<u8>) -> Result<T, TestError>,
+) -> Result<T, TestError> {
     let (mut member, mut connection) = (Member::new(address, group.to_owned()), Connection::open(address)?);
     await_coordinator(&mut connection, group)?;
-    member.join_all(&mut connection, 1, now() + STABLE_DEADLINE)?;
+    member.join_until_complete(&mut connection, 1, now() + STABLE_DEADLINE)?;
     let done = work(requests::heartbeat(group, member.generation, &member.id))?;
     member.leave(&mut connection)?;
     Ok(done)
@@ -114,13 +121,19 @@ impl<'a> Member<'a> {
     }
 
     /// Runs all phases. Every member passes each barrier, even after a failure, so that no other member waits for it.
-    fn run(mut self, topic: &str, crowd: Crowd, barrier: &Barrier, failed: &AtomicBool) -> Result<Done, Fault> {
-        let mut done = Done::default();
-        let mut first: Option<Fault> = None;
-        let mut note = |result: Result<(), Fault>| {
-            if let Err(fault) = result {
+    fn run(
+        mut self,
+        topic: &str,
+        crowd: GroupLoadConfig,
+        barrier: &Barrier,
+        failed: &AtomicBool,
+    ) -> Result<GroupLoadStats, TestError> {
+        let mut done = GroupLoadStats::default();
+        let mut first: Option<TestError> = None;
+        let mut record_result = |result: Result<(), TestError>| {
+            if let Err(error) = result {
                 failed.store(true, Ordering::Relaxed);
-                first.get_or_insert(fault);
+                first.get_or_insert(error);
             }
         };
         let mut connection = Connection::open(self.address).and_then(|mut connection| {
@@ -134,52 +147,61 @@ impl<'a> Member<'a> {
                 continue;
             }
             let result = match &mut connection {
-                Ok(connection) => self.part(part, connection, topic, crowd, &mut done),
+                Ok(connection) => self.run_phases(part, connection, topic, crowd, &mut done),
                 Err(_) => Ok(()),
             };
-            note(result.during(format!("group {}, part {part}", self.group)));
+            record_result(result.context(format!("group {}, part {part}", self.group)));
         }
-        note(connection.map(|_| ()));
+        record_result(connection.map(|_| ()));
         first.map_or(Ok(done), Err)
     }
 
-    fn part(
+    fn run_phases(
         &mut self,
         part: usize,
         connection: &mut Connection,
         topic: &str,
-        crowd: Crowd,
-        done: &mut Done,
-    ) -> Result<(), Fault> {
+        crowd: GroupLoadConfig,
+        done: &mut GroupLoadStats,
+    ) -> Result<(), TestError> {
         let started = now();
         match part {
             0 => {
-                self.join_all(connection, crowd.members, started + STABLE_DEADLINE)?;
+                self.join_until_complete(connection, crowd.members, started + STABLE_DEADLINE)?;
                 done.stable = now() - started;
             }
             1 => {
                 let mut request = requests::heartbeat(&self.group, self.generation, &self.id);
-                done.heartbeats = repeat(connection, &mut request, crowd.phase, |reply| Reader::at_error(reply, 8))?;
+                done.heartbeats = send_repeatedly(connection, &mut request, crowd.phase_duration, |reply| {
+                    Reader::error_code_at(reply, 8)
+                })?;
             }
             2 => {
                 let mut request = requests::offset_commit(&self.group, self.generation, &self.id, topic, 1);
                 // correlation id, throttle time, topics, name, partitions, index
                 let error_at = 4 + 4 + 4 + 2 + topic.len() + 4 + 4;
-                done.commits =
-                    repeat(connection, &mut request, crowd.phase, |reply| Reader::at_error(reply, error_at))?;
+                done.commits = send_repeatedly(connection, &mut request, crowd.phase_duration, |reply| {
+                    Reader::error_code_at(reply, error_at)
+                })?;
             }
             _ => self.leave(connection)?,
         }
         Ok(())
     }
 
-    fn leave(&self, connection: &mut Connection) -> Result<(), Fault> {
-        let error = Reader::at_error(connection.ask(&mut requests::leave_group(&self.group, &self.id))?, 8)?;
+    fn leave(&self, connection: &mut Connection) -> Result<(), TestError> {
+        let error =
+            Reader::error_code_at(connection.round_trip(&mut requests::leave_group(&self.group, &self.id))?, 8)?;
         ensure(error == 0, || format!("LeaveGroup answered error {error}"))
     }
 
     /// Rejoins until the leader's assignment shows that the group is complete.
-    fn join_all(&mut self, connection: &mut Connection, members: usize, until: Instant) -> Result<(), Fault> {
+    fn join_until_complete(
+        &mut self,
+        connection: &mut Connection,
+        members: usize,
+        until: Instant,
+    ) -> Result<(), TestError> {
         loop {
             ensure(now() < until, || "it is not complete in time".to_owned())?;
             let Some(others) = self.join(connection)? else { continue };
@@ -187,14 +209,14 @@ impl<'a> Member<'a> {
             let size = (others.len() as u32).to_be_bytes().to_vec();
             let assignments: Vec<_> = others.into_iter().map(|member| (member, size.clone())).collect();
             let request = &mut requests::sync_group(&self.group, self.generation, &self.id, &assignments);
-            let reply = connection.ask(request)?;
-            match Reader::at_error(reply, 8)? {
+            let reply = connection.round_trip(request)?;
+            match Reader::error_code_at(reply, 8)? {
                 0 => {}
                 REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => continue,
                 error => return fail(format!("SyncGroup answered error {error}")),
             }
             let mut assignment = Reader::new(reply);
-            assignment.at = 10;
+            assignment.position = 10;
             if assignment.bytes()? == (members as u32).to_be_bytes() {
                 return Ok(());
             }
@@ -203,34 +225,34 @@ impl<'a> Member<'a> {
     }
 
     /// Sends one JoinGroup. Returns all member IDs on the leader, and none on the other members.
-    fn join(&mut self, connection: &mut Connection) -> Result<Option<Vec<String>>, Fault> {
-        let mut reply = Reader::new(connection.ask(&mut requests::join_group(&self.group, &self.id))?);
-        reply.at = 8;
+    fn join(&mut self, connection: &mut Connection) -> Result<Option<Vec<String>>, TestError> {
+        let mut reply = Reader::new(connection.round_trip(&mut requests::join_group(&self.group, &self.id))?);
+        reply.position = 8;
         match reply.i16()? {
             0 => {}
             REBALANCE_IN_PROGRESS => return Ok(None),
-            error if NOT_YET.contains(&error) => return Ok(None),
+            error if COORDINATOR_NOT_READY_ERRORS.contains(&error) => return Ok(None),
             error => return fail(format!("JoinGroup answered error {error}")),
         }
         self.generation = reply.i32()?;
-        reply.text()?; // protocol
-        reply.text()?; // leader
-        self.id = String::from_utf8_lossy(reply.text()?).into_owned();
+        reply.string()?; // protocol
+        reply.string()?; // leader
+        self.id = String::from_utf8_lossy(reply.string()?).into_owned();
         let mut members = Vec::new();
         for _ in 0..reply.count()? {
-            members.push(String::from_utf8_lossy(reply.text()?).into_owned());
+            members.push(String::from_utf8_lossy(reply.string()?).into_owned());
             reply.bytes()?;
         }
         Ok(Some(members))
     }
 
     /// Heartbeats until the next member's JoinGroup is noticed.
-    fn await_rebalance(&self, connection: &mut Connection, until: Instant) -> Result<(), Fault> {
+    fn await_rebalance(&self, connection: &mut Connection, until: Instant) -> Result<(), TestError> {
         loop {
             ensure(now() < until, || "nobody else joins in time".to_owned())?;
             let request = &mut requests::heartbeat(&self.group, self.generation, &self.id);
-            match Reader::at_error(connection.ask(request)?, 8)? {
-                0 => pause(),
+            match Reader::error_code_at(connection.round_trip(request)?, 8)? {
+                0 => heartbeat_backoff(),
                 REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => return Ok(()),
                 error => return fail(format!("Heartbeat answered error {error}")),
             }
@@ -240,20 +262,20 @@ impl<'a> Member<'a> {
 
 /// Pauses between heartbeats of an incomplete group. Otherwise the heartbeats, not the joins, would be the load.
 #[expect(clippy::disallowed_methods, reason = "a client's pause between heartbeats, in real time")]
-fn pause() {
+fn heartbeat_backoff() {
     std::thread::sleep(Duration::from_millis(2));
 }
 
 /// Sends a request repeatedly for `time`. Every response must be free of errors.
-fn repeat(
+fn send_repeatedly(
     connection: &mut Connection,
     request: &mut [u8],
     time: Duration,
-    error: impl Fn(&[u8]) -> Result<i16, Fault>,
-) -> Result<(u64, Duration), Fault> {
+    error: impl Fn(&[u8]) -> Result<i16, TestError>,
+) -> Result<(u64, Duration), TestError> {
     let (started, mut count) = (now(), 0);
     while now() - started < time {
-        let error = error(connection.ask(request)?)?;
+        let error = error(connection.round_trip(request)?)?;
         ensure(error == 0, || format!("answered error {error}"))?;
         count += 1;
     }

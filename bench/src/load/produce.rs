@@ -1,10 +1,10 @@
 //! Replays encoded Produce requests, with a fixed number in flight per connection.
 
-use super::counts::{Counts, Until, on_each};
+use super::stats::{LoadStats, StopCondition, run_parallel};
 use crate::admin;
 use crate::connection::Connection;
 use crate::wire::requests;
-use conformance::fault::{Fault, ensure};
+use conformance::error::{TestError, ensure};
 use conformance::process::now;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,7 +16,7 @@ pub struct Plan<'a> {
     /// The acks setting: 1, or -1 for all.
     pub acks: i16,
     /// The number of requests in flight.
-    pub depth: usize,
+    pub max_in_flight: usize,
     /// The partitions, written round-robin with one batch per request.
     pub partitions: Range<i32>,
     /// The batch, which is sent repeatedly.
@@ -24,25 +24,25 @@ pub struct Plan<'a> {
 }
 
 /// Sends the same batch repeatedly until the stop condition is met, then waits for the requests in flight.
-pub fn pipeline(address: &str, plan: &Plan<'_>, until: &Until) -> Result<Counts, Fault> {
+pub fn run_pipelined(address: &str, plan: &Plan<'_>, until: &StopCondition) -> Result<LoadStats, TestError> {
     let encode = |partition| requests::produce(plan.topic, plan.acks, partition..partition + 1, plan.batch);
     let mut ready: Vec<Vec<u8>> = plan.partitions.clone().map(encode).collect();
     let mut connection = Connection::open(address)?;
     let mut in_flight = VecDeque::new();
-    let mut counts = Counts::default();
+    let mut counts = LoadStats::default();
     let mut next = 0;
     // correlation id, topics, name, partitions, index; then the error
     let error_at = 4 + 4 + 2 + plan.topic.len() + 4 + 4;
     let mut time = now();
     loop {
-        let over = until.is_over(time, counts.bytes);
-        while !over && in_flight.len() < plan.depth {
+        let done = until.is_reached(time, counts.bytes);
+        while !done && in_flight.len() < plan.max_in_flight {
             in_flight.push_back(now());
             connection.send(&mut ready[next])?;
             next = if next + 1 == ready.len() { 0 } else { next + 1 };
         }
         let Some(sent) = in_flight.pop_front() else { return Ok(counts) };
-        let reply = connection.reply()?;
+        let reply = connection.read_response()?;
         time = now();
         let error = reply.get(error_at..error_at + 2);
         ensure(error == Some(&[0, 0]), || format!("Produce answered error {error:?}"))?;
@@ -50,25 +50,30 @@ pub fn pipeline(address: &str, plan: &Plan<'_>, until: &Until) -> Result<Counts,
     }
 }
 
-/// Runs [`pipeline`] on `connections` connections, each with its own partition.
-pub fn on_own_partitions(address: &str, plan: &Plan<'_>, connections: i32, until: &Until) -> Result<Counts, Fault> {
-    on_each(connections, |which| pipeline(address, &Plan { partitions: which..which + 1, ..*plan }, until))
+/// Runs [`run_pipelined`] on `connections` connections, each with its own partition.
+pub fn run_per_partition(
+    address: &str,
+    plan: &Plan<'_>,
+    connections: i32,
+    until: &StopCondition,
+) -> Result<LoadStats, TestError> {
+    run_parallel(connections, |which| run_pipelined(address, &Plan { partitions: which..which + 1, ..*plan }, until))
 }
 
 /// Repeatedly sends one request that writes a batch to every partition. Each such request counts once.
-pub fn to_all(address: &str, plan: &Plan<'_>, until: &Until) -> Result<Counts, Fault> {
+pub fn run_all_partitions(address: &str, plan: &Plan<'_>, until: &StopCondition) -> Result<LoadStats, TestError> {
     let mut request = requests::produce(plan.topic, plan.acks, plan.partitions.clone(), plan.batch);
     let mut connection = Connection::open(address)?;
-    let mut counts = Counts::default();
+    let mut counts = LoadStats::default();
     loop {
         let sent = now();
-        let answered = admin::produced(connection.ask(&mut request)?)?;
+        let results = admin::parse_produce_errors(connection.round_trip(&mut request)?)?;
         let time = now();
-        let wrong = answered.iter().find(|(_, error)| *error != 0);
-        ensure(wrong.is_none(), || format!("Produce answered (partition, error) {wrong:?}"))?;
-        ensure(answered.len() == plan.partitions.len(), || format!("{} partitions answered", answered.len()))?;
-        counts.add(plan.batch.len() * answered.len(), time - sent);
-        if until.is_over(time, counts.bytes) {
+        let failed = results.iter().find(|(_, error)| *error != 0);
+        ensure(failed.is_none(), || format!("Produce answered (partition, error) {failed:?}"))?;
+        ensure(results.len() == plan.partitions.len(), || format!("{} partitions answered", results.len()))?;
+        counts.add(plan.batch.len() * results.len(), time - sent);
+        if until.is_reached(time, counts.bytes) {
             return Ok(counts);
         }
     }

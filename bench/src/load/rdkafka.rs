@@ -1,7 +1,7 @@
 //! A load generator that uses librdkafka, the basis of most other clients, in its own process.
 
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::peers;
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::external_tools;
 use conformance::process::run;
 use serde::Deserialize;
 use std::path::Path;
@@ -13,7 +13,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 
 /// The results that the script prints when it finishes.
 #[derive(Debug, Deserialize)]
-pub struct Said {
+pub struct ScriptResults {
     /// The number of delivered records.
     pub records: u64,
     /// The time from the first record to the last delivery.
@@ -23,13 +23,19 @@ pub struct Said {
 }
 
 /// Sends records of `record` bytes to partition 0 for `time`, with a linger of 5 ms.
-pub fn produce(address: &str, topic: &str, record: usize, acks: i16, time: Duration) -> Result<Said, Fault> {
-    let mut command = Command::new(peers::python()?);
+pub fn produce(
+    address: &str,
+    topic: &str,
+    record: usize,
+    acks: i16,
+    time: Duration,
+) -> Result<ScriptResults, TestError> {
+    let mut command = Command::new(external_tools::python()?);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/load/rdkafka.py"));
     command.args([address, topic, &time.as_secs_f64().to_string(), &record.to_string(), &acks.to_string(), "5"]);
-    let said: Said = serde_json::from_str(run(&mut command, DEADLINE)?.text().trim())
-        .map_err(|error| Fault::Failed(error.to_string()))
-        .during("what librdkafka's load says")?;
-    ensure(said.errors == 0, || format!("{} records were refused", said.errors))?;
-    Ok(said)
+    let results: ScriptResults = serde_json::from_str(run(&mut command, DEADLINE)?.stdout_text().trim())
+        .map_err(|error| TestError::Failed(error.to_string()))
+        .context("what librdkafka's load says")?;
+    ensure(results.errors == 0, || format!("{} records were refused", results.errors))?;
+    Ok(results)
 }

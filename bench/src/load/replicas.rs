@@ -1,19 +1,19 @@
 //! Creates, reassigns and monitors replicated topics using Thalweg's client, which treats every broker the same.
 
-use super::transactions::on_a_loop;
-use crate::admin::CREATED_AT_ONCE;
+use super::transactions::block_on;
+use crate::admin::PARTITIONS_PER_CREATE;
 use client::{Admin, Client, ClientOptions, Error, NewTopic, PartitionMetadata, TopicMetadata};
-use conformance::fault::Fault;
+use conformance::error::TestError;
 use conformance::process::{CLIENT_DEADLINE, now};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The poll interval for topic metadata.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-fn run<T>(address: &str, job: impl AsyncFnOnce(Admin) -> Result<T, Error>) -> Result<T, Fault> {
+fn with_admin<T>(address: &str, job: impl AsyncFnOnce(Admin) -> Result<T, Error>) -> Result<T, TestError> {
     let options = ClientOptions { api_timeout: CLIENT_DEADLINE, ..ClientOptions::default() };
-    on_a_loop(async { job(Admin::new(Client::connect(address, options).await?)).await })
+    block_on(async { job(Admin::new(Client::connect(address, options).await?)).await })
 }
 
 fn new_topic(topic: &str, configs: &[(&str, &str)]) -> NewTopic {
@@ -22,89 +22,94 @@ fn new_topic(topic: &str, configs: &[(&str, &str)]) -> NewTopic {
 }
 
 /// Creates a topic with one partition on these nodes. The first is the leader.
-pub fn create_on(address: &str, topic: &str, nodes: &[i32], configs: &[(&str, &str)]) -> Result<(), Fault> {
+pub fn create_on_nodes(address: &str, topic: &str, nodes: &[i32], configs: &[(&str, &str)]) -> Result<(), TestError> {
     let new = NewTopic { assignments: BTreeMap::from([(0, nodes.to_vec())]), ..new_topic(topic, configs) };
-    run(address, async |admin| admin.create_topic(&new, false).await.map(drop))
+    with_admin(address, async |admin| admin.create_topic(&new, false).await.map(drop))
 }
 
 /// Creates a topic with replication factor 3, placed by the controller.
-pub fn create_wide(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), Fault> {
-    let first = partitions.min(CREATED_AT_ONCE);
+pub fn create_replicated(
+    address: &str,
+    topic: &str,
+    partitions: i32,
+    configs: &[(&str, &str)],
+) -> Result<(), TestError> {
+    let first = partitions.min(PARTITIONS_PER_CREATE);
     let new = NewTopic { partitions: Some(first), replication_factor: Some(3), ..new_topic(topic, configs) };
-    run(address, async |admin| {
+    with_admin(address, async |admin| {
         admin.create_topic(&new, false).await?;
-        for made in (first..partitions).step_by(CREATED_AT_ONCE as usize) {
-            admin.create_partitions(topic, partitions.min(made + CREATED_AT_ONCE), false).await?;
+        for created in (first..partitions).step_by(PARTITIONS_PER_CREATE as usize) {
+            admin.create_partitions(topic, partitions.min(created + PARTITIONS_PER_CREATE), false).await?;
         }
         Ok(())
     })
 }
 
-/// Waits until a topic has `partitions` partitions and each satisfies `wanted`.
-pub fn await_all(
+/// Waits until a topic has `partitions` partitions and each satisfies `predicate`.
+pub fn await_partitions(
     address: &str,
     topic: &str,
     partitions: i32,
-    wanted: impl Fn(&PartitionMetadata) -> bool,
-) -> Result<TopicMetadata, Fault> {
-    run(address, async |admin| look_until(&admin, topic, partitions, wanted).await)
+    predicate: impl Fn(&PartitionMetadata) -> bool,
+) -> Result<TopicMetadata, TestError> {
+    with_admin(address, async |admin| poll_until(&admin, topic, partitions, predicate).await)
 }
 
 /// Returns whether a partition has a leader and all its replicas are in sync.
-pub fn is_whole(partition: &PartitionMetadata) -> bool {
+pub fn is_fully_replicated(partition: &PartitionMetadata) -> bool {
     partition.leader >= 0 && partition.isr.len() == partition.replicas.len()
 }
 
 /// Waits until a topic's replicas are in sync, then elects each partition's preferred leader.
-pub fn await_preferred(address: &str, topic: &str, partitions: i32) -> Result<(), Fault> {
-    run(address, async |admin| {
-        look_until(&admin, topic, partitions, is_whole).await?;
+pub fn elect_preferred_leaders(address: &str, topic: &str, partitions: i32) -> Result<(), TestError> {
+    with_admin(address, async |admin| {
+        poll_until(&admin, topic, partitions, is_fully_replicated).await?;
         let all: Vec<(String, i32)> = (0..partitions).map(|partition| (topic.to_owned(), partition)).collect();
-        if let Some(refused) = admin.elect_leaders(Some(&all), false).await?.first() {
-            return Err(Error::Invalid(format!("a preferred leader is not elected: {refused:?}")));
+        if let Some(error) = admin.elect_leaders(Some(&all), false).await?.first() {
+            return Err(Error::Invalid(format!("a preferred leader is not elected: {error:?}")));
         }
         let is_preferred = |partition: &PartitionMetadata| partition.replicas.first() == Some(&partition.leader);
-        look_until(&admin, topic, partitions, is_preferred).await.map(drop)
+        poll_until(&admin, topic, partitions, is_preferred).await.map(drop)
     })
 }
 
 /// Returns the ID of the active controller.
-pub fn controller(address: &str) -> Result<i32, Fault> {
-    run(address, async |admin| Ok(admin.describe_quorum().await?.leader_id))
+pub fn controller(address: &str) -> Result<i32, TestError> {
+    with_admin(address, async |admin| Ok(admin.describe_quorum().await?.leader_id))
 }
 
 /// Adds a replica on node 2 to a partition on node 1, then removes it. Returns how long it took to join the ISR.
-pub fn add_and_remove(address: &str, topic: &str) -> Result<Duration, Fault> {
-    run(address, async |admin| {
-        let begun = now();
+pub fn time_new_replica(address: &str, topic: &str) -> Result<Duration, TestError> {
+    with_admin(address, async |admin| {
+        let started = now();
         admin.reassign(&[(topic.to_owned(), 0, Some(vec![1, 2]))]).await?;
-        look_until(&admin, topic, 1, |partition| partition.isr.len() == 2).await?;
-        let took = now() - begun;
+        poll_until(&admin, topic, 1, |partition| partition.isr.len() == 2).await?;
+        let elapsed = now() - started;
         admin.reassign(&[(topic.to_owned(), 0, Some(vec![1]))]).await?;
-        look_until(&admin, topic, 1, |partition| partition.isr.len() == 1).await?;
-        Ok(took)
+        poll_until(&admin, topic, 1, |partition| partition.isr.len() == 1).await?;
+        Ok(elapsed)
     })
 }
 
-async fn look_until(
+async fn poll_until(
     admin: &Admin,
     topic: &str,
     partitions: i32,
-    wanted: impl Fn(&PartitionMetadata) -> bool,
+    predicate: impl Fn(&PartitionMetadata) -> bool,
 ) -> Result<TopicMetadata, Error> {
     let until = now() + CLIENT_DEADLINE;
     loop {
-        let begun = now();
+        let started = now();
         // A broker may not know about a new topic yet.
         let found = admin.client().refresh_topic(topic, false).await;
         match found {
-            Ok(found) if found.partitions.len() == partitions as usize && found.partitions.iter().all(&wanted) => {
+            Ok(found) if found.partitions.len() == partitions as usize && found.partitions.iter().all(&predicate) => {
                 return Ok(found);
             }
             Err(error) if now() > until => return Err(error),
             Ok(_) if now() > until => return Err(Error::Invalid(format!("{topic} never becomes what it should"))),
             // Polling thousands of partitions must not take a core away from the brokers.
-            _ => tokio::time::sleep(LOOK.max((now() - begun) * 3)).await,
+            _ => tokio::time::sleep(POLL_INTERVAL.max((now() - started) * 3)).await,
         }
     }
 }

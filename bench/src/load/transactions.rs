@@ -1,11 +1,11 @@
 //! Transactional producers, each a task that runs one transaction at a time, and topics of keyed records. Both use
 //! Thalweg's client, which treats every broker the same.
 
-use super::counts::Counts;
+use super::stats::LoadStats;
 use client::{
     Admin, Client, ClientOptions, ConfigResource, Error, Producer, ProducerOptions, ProducerRecord, TransactionOptions,
 };
-use conformance::fault::{ErrorContext, Fault};
+use conformance::error::{ErrorContext, TestError};
 use conformance::process::now;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,23 +27,23 @@ pub struct Plan<'a> {
 }
 
 /// Runs `job` on its own event loop.
-pub(super) fn on_a_loop<T>(job: impl Future<Output = Result<T, Error>>) -> Result<T, Fault> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().during("a runtime")?;
-    runtime.block_on(tokio::task::LocalSet::new().run_until(job)).map_err(|error| Fault::Failed(error.to_string()))
+pub(super) fn block_on<T>(job: impl Future<Output = Result<T, Error>>) -> Result<T, TestError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("a runtime")?;
+    runtime.block_on(tokio::task::LocalSet::new().run_until(job)).map_err(|error| TestError::Failed(error.to_string()))
 }
 
 /// Transaction latencies.
 #[derive(Default)]
 pub struct Committed {
     /// The time from the first record to the commit response.
-    pub whole: Counts,
+    pub transactions: LoadStats,
     /// The time of the commit alone, when the records are already on disk.
-    pub commits: Counts,
+    pub commits: LoadStats,
 }
 
 /// Commits transactions with one record per partition.
-pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, Fault> {
-    on_a_loop(async {
+pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, TestError> {
+    block_on(async {
         let client = Client::connect(address, ClientOptions::default()).await?;
         let mut producers = Vec::new();
         for number in 0..plan.producers {
@@ -59,8 +59,8 @@ pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, Fault> {
             tokio::task::spawn_local(async move {
                 let mut committed = Committed::default();
                 while now() < until {
-                    let begun = now();
-                    producer.begin()?;
+                    let started = now();
+                    producer.begin_transaction()?;
                     for partition in 0..partitions {
                         let record = ProducerRecord {
                             partition: Some(partition),
@@ -73,7 +73,7 @@ pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, Fault> {
                     let flushed = now();
                     producer.commit().await?;
                     committed.commits.add(0, now() - flushed);
-                    committed.whole.add(RECORD * partitions as usize, now() - begun);
+                    committed.transactions.add(RECORD * partitions as usize, now() - started);
                 }
                 Ok::<Committed, Error>(committed)
             })
@@ -81,7 +81,7 @@ pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, Fault> {
         let mut all = Committed::default();
         for task in tasks.collect::<Vec<_>>() {
             let done = task.await.map_err(|error| Error::Invalid(error.to_string()))??;
-            all.whole.merge(done.whole);
+            all.transactions.merge(done.transactions);
             all.commits.merge(done.commits);
         }
         Ok(all)
@@ -89,8 +89,8 @@ pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, Fault> {
 }
 
 /// Writes `records` records of 100 B to partition 0, with keys drawn from `keys` distinct values.
-pub fn fill(address: &str, topic: &str, records: u64, keys: u64) -> Result<(), Fault> {
-    on_a_loop(async {
+pub fn fill_keyed_topic(address: &str, topic: &str, records: u64, keys: u64) -> Result<(), TestError> {
+    block_on(async {
         let client = Client::connect(address, ClientOptions::default()).await?;
         let options = ProducerOptions { batch_bytes: 256 * 1024, ..ProducerOptions::default() };
         let producer = Producer::new(client, options).await?;
@@ -112,10 +112,10 @@ pub fn fill(address: &str, topic: &str, records: u64, keys: u64) -> Result<(), F
 }
 
 /// Changes configs of a topic.
-pub fn configure(address: &str, topic: &str, configs: &[(&str, &str)]) -> Result<(), Fault> {
+pub fn alter_topic_configs(address: &str, topic: &str, configs: &[(&str, &str)]) -> Result<(), TestError> {
     let configs: BTreeMap<String, Option<String>> =
         configs.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect();
-    on_a_loop(async {
+    block_on(async {
         let client = Client::connect(address, ClientOptions::default()).await?;
         Admin::new(client).alter_configs(&ConfigResource::Topic(topic.to_owned()), &configs).await
     })

@@ -8,13 +8,13 @@ mod cluster;
 mod topics;
 
 use super::Report;
-use crate::figures::{
-    BenchMetric, CLEANING_CPU, COMMIT, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, DECISION, DECISION_OF_MANY,
-    FDATASYNC, GROUP_COMMIT, LOADED, MEMORY, OFF_JAVA_READS, OFF_JAVA_WRITES, OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES,
-    P50, P99, P99_BESIDE, P99_TAILING, P99_TAILING_BESIDE, RATE, RECORDS, REPLICA_OF_FIVE, REPLICA_OF_ONE,
-    REPLICA_OF_TWENTY, REQUESTS, START, Series,
+use crate::context::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
+use crate::metrics::{
+    AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, BenchMetric, COMMIT, COMPACTION_CPU, CONNECTION, CPU_BYTES, CPU_RECORDS,
+    CPU_REQUEST, FDATASYNC_P50, GROUP_COMMIT, JAVA_FETCH_DEVIATION, JAVA_PRODUCE_DEVIATION, MEMORY, MetricSeries,
+    NEW_REPLICA_1X, NEW_REPLICA_5X, NEW_REPLICA_20X, OFFSETS_LOAD_TIME, P50, P99, P99_E2E, P99_E2E_UNDER_LOAD,
+    P99_UNDER_LOAD, RATE, RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, RECORDS, REQUESTS, START,
 };
-use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 
 /// The bound on a target's value.
 #[derive(Clone, Copy)]
@@ -30,7 +30,7 @@ pub struct Target {
     /// The case that the target applies to.
     pub case: &'static str,
     /// A description of the target.
-    pub says: &'static str,
+    pub description: &'static str,
     /// The bound that the value must meet.
     pub bound: Bound,
     /// Computes the value from a run's results.
@@ -47,18 +47,23 @@ impl Target {
     }
 }
 
-const fn target(case: &'static str, says: &'static str, bound: Bound, value: fn(&Report) -> Option<f64>) -> Target {
-    Target { case, says, bound, value }
+const fn target(
+    case: &'static str,
+    description: &'static str,
+    bound: Bound,
+    value: fn(&Report) -> Option<f64>,
+) -> Target {
+    Target { case, description, bound, value }
 }
 
 use Bound::{AtLeast, AtMost};
 
 /// Returns all targets.
 pub fn all() -> impl Iterator<Item = &'static Target> {
-    OF_ONE_NODE.iter().chain(topics::TARGETS).chain(cluster::TARGETS)
+    SINGLE_NODE_TARGETS.iter().chain(topics::TARGETS).chain(cluster::TARGETS)
 }
 
-const OF_ONE_NODE: &[Target] = &[
+const SINGLE_NODE_TARGETS: &[Target] = &[
     target("ingest-64k", "64 KiB batches, acks=1: MB/s, of the ceiling's", AtLeast(0.6), |run| {
         ratio(run, "ingest-64k", RATE, CEILING)
     }),
@@ -66,7 +71,7 @@ const OF_ONE_NODE: &[Target] = &[
         ratio(run, "ingest-64k", CPU_BYTES, CEILING)
     }),
     target("ingest-64k", "the same: CPU above the ceiling, of what Kafka's is above it", AtMost(0.2), |run| {
-        above(run, "ingest-64k", CPU_BYTES)
+        relative_overhead(run, "ingest-64k", CPU_BYTES)
     }),
     target("ingest-1k", "1 KiB batches, acks=1: batches/s, of the ceiling's", AtLeast(0.6), |run| {
         ratio(run, "ingest-1k", REQUESTS, CEILING)
@@ -75,7 +80,7 @@ const OF_ONE_NODE: &[Target] = &[
         ratio(run, "ingest-1k", CPU_REQUEST, CEILING)
     }),
     target("ingest-1k", "the same: CPU above the ceiling, of what Kafka's is above it", AtMost(0.2), |run| {
-        above(run, "ingest-1k", CPU_REQUEST)
+        relative_overhead(run, "ingest-1k", CPU_REQUEST)
     }),
     target("tail-fetch-1m-1", "fetch in slices of 1 MiB: MB/s, of the ceiling's", AtLeast(0.8), |run| {
         ratio(run, "tail-fetch-1m-1", RATE, CEILING)
@@ -84,7 +89,7 @@ const OF_ONE_NODE: &[Target] = &[
         ratio(run, "tail-fetch-1m-1", CPU_BYTES, CEILING)
     }),
     target("tail-fetch-1m-1", "the same: CPU above the ceiling, of what Kafka's is above it", AtMost(0.333), |run| {
-        above(run, "tail-fetch-1m-1", CPU_BYTES)
+        relative_overhead(run, "tail-fetch-1m-1", CPU_BYTES)
     }),
     target("tail-fetch-64k-1", "fetch in slices of 64 KiB: MB/s, of the ceiling's", AtLeast(0.8), |run| {
         ratio(run, "tail-fetch-64k-1", RATE, CEILING)
@@ -93,7 +98,7 @@ const OF_ONE_NODE: &[Target] = &[
         ratio(run, "tail-fetch-64k-1", CPU_BYTES, CEILING)
     }),
     target("tail-fetch-64k-1", "the same: CPU above the ceiling, of what Kafka's is above it", AtMost(0.333), |run| {
-        above(run, "tail-fetch-64k-1", CPU_BYTES)
+        relative_overhead(run, "tail-fetch-64k-1", CPU_BYTES)
     }),
     target(
         "client-100B",
@@ -102,7 +107,10 @@ const OF_ONE_NODE: &[Target] = &[
         |run| ratio(run, "client-100B", RECORDS, CEILING),
     ),
     target("durable-depth-1", "acks=all on disk, one in flight: p50, of one fdatasync beside it", AtMost(2.0), |run| {
-        Some(run.best("durable-depth-1", THALWEG, P50.name)? / run.best("durable-depth-1", CEILING, FDATASYNC.name)?)
+        Some(
+            run.best("durable-depth-1", THALWEG, P50.name)?
+                / run.best("durable-depth-1", CEILING, FDATASYNC_P50.name)?,
+        )
     }),
     target("durable-depth-1", "the same: p50, of Kafka's", AtMost(1.0), |run| {
         ratio(run, "durable-depth-1", P50, KAFKA)
@@ -136,7 +144,7 @@ const OF_ONE_NODE: &[Target] = &[
         "end to end, one at a time, fsync: p50, of 1.5 fdatasync + 3 times the ceiling's from the page cache",
         AtMost(1.0),
         |run| {
-            let fdatasync = run.best("durable-depth-1", CEILING, FDATASYNC.name)?;
+            let fdatasync = run.best("durable-depth-1", CEILING, FDATASYNC_P50.name)?;
             let ceiling = run.best("end-to-end-busy-pagecache", CEILING, P50.name)?;
             Some(run.best("end-to-end-busy-fsync", THALWEG, P50.name)? / (1.5 * fdatasync + 3.0 * ceiling))
         },
@@ -154,15 +162,15 @@ const OF_ONE_NODE: &[Target] = &[
         ratio(run, "tls-fetch-1m-1", CPU_BYTES, KAFKA)
     }),
     target("acls-10000", "a request's look at its right: ns more with 10,000 ACLs", AtMost(1_000.0), |run| {
-        let few = run.best("acls-10000", THALWEG, DECISION.name)?;
-        Some(run.best("acls-10000", THALWEG, DECISION_OF_MANY.name)? - few)
+        let few = run.best("acls-10000", THALWEG, AUTHORIZE_TIME.name)?;
+        Some(run.best("acls-10000", THALWEG, AUTHORIZE_TIME_MANY_ACLS.name)? - few)
     }),
     target(
         "quotas",
         "a minute under a quota: % off it, the worst of librdkafka and Java, read and written",
         AtMost(5.0),
         |run| {
-            let of = [OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, OFF_JAVA_READS, OFF_JAVA_WRITES];
+            let of = [RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, JAVA_FETCH_DEVIATION, JAVA_PRODUCE_DEVIATION];
             of.iter()
                 .map(|figure| run.best("quotas", THALWEG, figure.name))
                 .try_fold(0.0, |worst, off| Some(off?.max(worst)))
@@ -177,7 +185,7 @@ const OF_ONE_NODE: &[Target] = &[
         AtMost(2.0),
         |run| {
             let quiet = run.best("tls-handshakes-1000", THALWEG, P99.name)?;
-            Some(run.best("tls-handshakes-1000", THALWEG, P99_BESIDE.name)? / quiet)
+            Some(run.best("tls-handshakes-1000", THALWEG, P99_UNDER_LOAD.name)? / quiet)
         },
     ),
     target(
@@ -196,11 +204,11 @@ const OF_ONE_NODE: &[Target] = &[
         ratio(run, "transactions-100", REQUESTS, KAFKA)
     }),
     target("compaction", "1 GB with a million keys is compacted: CPU, of Kafka's", AtMost(0.25), |run| {
-        ratio(run, "compaction", CLEANING_CPU, KAFKA)
+        ratio(run, "compaction", COMPACTION_CPU, KAFKA)
     }),
     target("compaction", "the same: memory, of Kafka's", AtMost(0.5), |run| ratio(run, "compaction", MEMORY, KAFKA)),
     target("compaction", "the same: p99 of a producer beside it, of its p99 without", AtMost(1.5), |run| {
-        Some(run.best("compaction", THALWEG, P99_BESIDE.name)? / run.best("compaction", THALWEG, P99.name)?)
+        Some(run.best("compaction", THALWEG, P99_UNDER_LOAD.name)? / run.best("compaction", THALWEG, P99.name)?)
     }),
     target("shares-1", "a share group of one member: CPU per record, of Kafka's", AtMost(0.2), |run| {
         ratio(run, "shares-1", CPU_RECORDS, KAFKA)
@@ -214,33 +222,41 @@ const OF_ONE_NODE: &[Target] = &[
         ratio(run, "tiers-read", RATE, CEILING)
     }),
     target("tiers-read", "the same: the node's MiB, the median", AtMost(64.0), |run| {
-        ours(run, "tiers-read", MEMORY).map(Series::median)
+        thalweg_series(run, "tiers-read", MEMORY).map(MetricSeries::median)
     }),
     target(
         "tiers-read",
         "the same: p99 from a producer to a hot consumer beside it, of that without, medians",
         AtMost(1.3),
         |run| {
-            Some(ours(run, "tiers-read", P99_TAILING_BESIDE)?.median() / ours(run, "tiers-read", P99_TAILING)?.median())
+            Some(
+                thalweg_series(run, "tiers-read", P99_E2E_UNDER_LOAD)?.median()
+                    / thalweg_series(run, "tiers-read", P99_E2E)?.median(),
+            )
         },
     ),
     target(
         "tiers-read",
         "the same: p99 of empty fetches beside it, of their p99 without, medians",
         AtMost(1.3),
-        |run| Some(ours(run, "tiers-read", P99_BESIDE)?.median() / ours(run, "tiers-read", P99)?.median()),
+        |run| {
+            Some(
+                thalweg_series(run, "tiers-read", P99_UNDER_LOAD)?.median()
+                    / thalweg_series(run, "tiers-read", P99)?.median(),
+            )
+        },
     ),
     target(
         "tiers-replica",
         "a new replica of a tiered topic: ms until it serves, the worst",
         AtMost(10_000.0),
         |run| {
-            let of = [REPLICA_OF_ONE, REPLICA_OF_FIVE, REPLICA_OF_TWENTY];
+            let of = [NEW_REPLICA_1X, NEW_REPLICA_5X, NEW_REPLICA_20X];
             of.iter().try_fold(0.0, |worst, figure| Some(run.best("tiers-replica", THALWEG, figure.name)?.max(worst)))
         },
     ),
     target("offsets", "a million committed offsets: ms from the start until they are loaded", AtMost(1000.0), |run| {
-        run.best("offsets", THALWEG, LOADED.name)
+        run.best("offsets", THALWEG, OFFSETS_LOAD_TIME.name)
     }),
     target("start-empty", "an empty node: MiB", AtMost(20.0), |run| run.best("start-empty", THALWEG, MEMORY.name)),
     target("start-empty", "an empty node: ms to its first answer", AtMost(30.0), |run| {
@@ -264,38 +280,38 @@ const OF_ONE_NODE: &[Target] = &[
     ),
 ];
 
-fn ours<'a>(run: &'a Report, case: &str, figure: BenchMetric) -> Option<&'a Series> {
-    run.row(case)?.contest(THALWEG)?.figure(figure.name)
+fn thalweg_series<'a>(run: &'a Report, case: &str, metric: BenchMetric) -> Option<&'a MetricSeries> {
+    run.row(case)?.results_for(THALWEG)?.metric(metric.name)
 }
 
-fn ratio(run: &Report, case: &str, figure: BenchMetric, other: &str) -> Option<f64> {
-    Some(run.best(case, THALWEG, figure.name)? / run.best(case, other, figure.name)?)
+fn ratio(run: &Report, case: &str, metric: BenchMetric, other: &str) -> Option<f64> {
+    Some(run.best(case, THALWEG, metric.name)? / run.best(case, other, metric.name)?)
 }
 
 /// Returns Thalweg's cost above the ceiling's, as a fraction of Kafka's cost above it.
-fn above(run: &Report, case: &str, figure: BenchMetric) -> Option<f64> {
-    let ceiling = run.best(case, CEILING, figure.name)?;
-    let ours = run.best(case, THALWEG, figure.name)? - ceiling;
-    Some(ours.max(0.0) / (run.best(case, KAFKA, figure.name)? - ceiling))
+fn relative_overhead(run: &Report, case: &str, metric: BenchMetric) -> Option<f64> {
+    let ceiling = run.best(case, CEILING, metric.name)?;
+    let ours = run.best(case, THALWEG, metric.name)? - ceiling;
+    Some(ours.max(0.0) / (run.best(case, KAFKA, metric.name)? - ceiling))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Bound, above, target};
-    use crate::figures::{CPU_BYTES, Measure, Row};
+    use super::{Bound, relative_overhead, target};
+    use crate::metrics::{CPU_BYTES, RoundMetrics, Row};
     use crate::report::Report;
     use crate::workloads::{self, Entry};
 
-    fn run(values: [(&str, f64); 3]) -> Report {
-        let round = values.map(|(contestant, value)| (contestant, Measure::default().with(CPU_BYTES, value)));
-        Report::of_rows(vec![Row::of_one_round("ingest-64k", "ingest-64k", round)])
+    fn report_with(values: [(&str, f64); 3]) -> Report {
+        let round = values.map(|(contestant, value)| (contestant, RoundMetrics::default().with(CPU_BYTES, value)));
+        Report::from_rows(vec![Row::from_single_round("ingest-64k", "ingest-64k", round)])
     }
 
     #[test]
     fn overhead_above_ceiling_is_relative_to_kafkas() {
-        let run = run([("ceiling", 0.5), ("thalweg", 1.0), ("kafka", 5.5)]);
-        assert_eq!(above(&run, "ingest-64k", CPU_BYTES), Some(0.1));
-        assert_eq!(above(&run, "ingest-1k", CPU_BYTES), None, "it was not measured");
+        let run = report_with([("ceiling", 0.5), ("thalweg", 1.0), ("kafka", 5.5)]);
+        assert_eq!(relative_overhead(&run, "ingest-64k", CPU_BYTES), Some(0.1));
+        assert_eq!(relative_overhead(&run, "ingest-1k", CPU_BYTES), None, "it was not measured");
     }
 
     #[test]
@@ -308,27 +324,44 @@ mod tests {
     #[test]
     fn every_case_that_a_target_names_exists() {
         // With every case and every metric present, every target must be evaluated.
-        use crate::figures::*;
+        use crate::metrics::*;
         let transfers =
-            [CPU_BYTES, CPU_RECORDS, CPU_REQUEST, FDATASYNC, MEMORY, P50, P99, RATE, RECORDS, REQUESTS, START];
+            [CPU_BYTES, CPU_RECORDS, CPU_REQUEST, FDATASYNC_P50, MEMORY, P50, P99, RATE, RECORDS, REQUESTS, START];
         let all = [
             &transfers[..],
-            &[CLEANING_CPU, COMMIT, GROUP_COMMIT, CONNECTION, DECISION, DECISION_OF_MANY, LOADED, P99_BESIDE],
-            &[OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, OFF_JAVA_READS, OFF_JAVA_WRITES],
-            &[REPLICA_OF_ONE, REPLICA_OF_FIVE, REPLICA_OF_TWENTY, P99_TAILING, P99_TAILING_BESIDE],
+            &[
+                COMPACTION_CPU,
+                COMMIT,
+                GROUP_COMMIT,
+                CONNECTION,
+                AUTHORIZE_TIME,
+                AUTHORIZE_TIME_MANY_ACLS,
+                OFFSETS_LOAD_TIME,
+                P99_UNDER_LOAD,
+            ],
+            &[RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, JAVA_FETCH_DEVIATION, JAVA_PRODUCE_DEVIATION],
+            &[NEW_REPLICA_1X, NEW_REPLICA_5X, NEW_REPLICA_20X, P99_E2E, P99_E2E_UNDER_LOAD],
             &[SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT],
-            &[FREEING, DELETED_OPEN, FETCHES_JAVA, FETCHES_GO],
-            &[GAP_LED, GAP_OTHERS, ERRORS, MAKING, CATCH_UP, RELED, IDLE],
+            &[SPACE_RECLAIM_TIME, DELETED_OPEN, FETCHES_JAVA, FETCHES_GO],
+            &[
+                ACK_GAP_AS_LEADER,
+                ACK_GAP_AS_FOLLOWER,
+                ERRORS,
+                TOPIC_CREATION_TIME,
+                CATCH_UP_RATE,
+                LEADER_FAILOVER_TIME,
+                IDLE,
+            ],
         ]
         .concat();
-        let measure = || all.iter().fold(Measure::default(), |measure, figure| measure.with(*figure, 1.0));
+        let measure = || all.iter().fold(RoundMetrics::default(), |measure, metric| measure.with(*metric, 1.0));
         let row = |entry: Entry| {
             let round = ["ceiling", "thalweg", "thalweg pagecache", "kafka"].map(|contestant| (contestant, measure()));
-            Row::of_one_round(entry.workload, &entry.case, round)
+            Row::from_single_round(entry.workload, &entry.case, round)
         };
-        let run = Report::of_rows(workloads::all().into_iter().map(row).collect());
+        let run = Report::from_rows(workloads::all().into_iter().map(row).collect());
         for target in super::all() {
-            assert!((target.value)(&run).is_some() && run.row(target.case).is_some(), "{}", target.says);
+            assert!((target.value)(&run).is_some() && run.row(target.case).is_some(), "{}", target.description);
         }
     }
 }

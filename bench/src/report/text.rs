@@ -1,25 +1,25 @@
 //! Formats a case for the terminal: each contestant's median, best and range, and the ratios of the best rounds.
 
-use crate::figures::{Row, Series};
-use crate::lab::{CEILING, KAFKA};
+use crate::context::{CEILING, KAFKA};
+use crate::metrics::{MetricSeries, Row};
 
 /// Prints one case.
 pub fn print(row: &Row) {
     println!("  {} [{}]", row.load, row.promise);
-    for (name, unit) in figures(row) {
-        for contest in &row.contests {
-            if let Some(series) = contest.figure(&name) {
-                let ratios = ratios(row, &contest.contestant, &name);
-                println!("    {:<24} {:<18} {} {unit}{ratios}", name, contest.contestant, spread(series));
+    for (name, unit) in metric_names_and_units(row) {
+        for results in &row.contests {
+            if let Some(series) = results.metric(&name) {
+                let ratios = format_ratios(row, &results.contestant, &name);
+                println!("    {:<24} {:<18} {} {unit}{ratios}", name, results.contestant, format_series(series));
             }
         }
     }
 }
 
 /// Returns the names and units of all metrics of a case, in order of appearance.
-pub fn figures(row: &Row) -> Vec<(String, String)> {
+pub fn metric_names_and_units(row: &Row) -> Vec<(String, String)> {
     let mut found: Vec<(String, String)> = Vec::new();
-    for series in row.contests.iter().flat_map(|contest| &contest.figures) {
+    for series in row.contests.iter().flat_map(|results| &results.figures) {
         if !found.iter().any(|(name, _)| *name == series.name) {
             found.push((series.name.clone(), series.unit.clone()));
         }
@@ -28,25 +28,31 @@ pub fn figures(row: &Row) -> Vec<(String, String)> {
 }
 
 /// Formats a series as `median (best X, LOW-HIGH)`.
-pub fn spread(series: &Series) -> String {
+pub fn format_series(series: &MetricSeries) -> String {
     let (low, high) = series.range();
-    format!("{} (best {}, {}-{})", short(series.median()), short(series.best()), short(low), short(high))
+    format!(
+        "{} (best {}, {}-{})",
+        format_number(series.median()),
+        format_number(series.best()),
+        format_number(low),
+        format_number(high)
+    )
 }
 
-fn ratios(row: &Row, contestant: &str, figure: &str) -> String {
+fn format_ratios(row: &Row, contestant: &str, metric: &str) -> String {
     let mut text = String::new();
     for other in [CEILING, KAFKA].into_iter().filter(|other| *other != contestant && contestant != CEILING) {
-        if let (Some(this), Some(that)) = (row.best(contestant, figure), row.best(other, figure))
+        if let (Some(this), Some(that)) = (row.best(contestant, metric), row.best(other, metric))
             && that > 0.0
         {
-            text += &format!("  {} x {other}", short(this / that));
+            text += &format!("  {} x {other}", format_number(this / that));
         }
     }
     text
 }
 
 /// Formats a value with about three significant digits and thousands separators.
-pub fn short(value: f64) -> String {
+pub fn format_number(value: f64) -> String {
     let digits = match value.abs() {
         magnitude if magnitude >= 100.0 || magnitude == 0.0 => 0,
         magnitude if magnitude >= 10.0 => 1,
@@ -54,10 +60,11 @@ pub fn short(value: f64) -> String {
         _ => 3,
     };
     let text = format!("{value:.digits$}");
-    let (whole, rest) = text.split_once('.').map_or((text.as_str(), ""), |(whole, rest)| (whole, rest));
+    let (integer_part, rest) =
+        text.split_once('.').map_or((text.as_str(), ""), |(integer_part, rest)| (integer_part, rest));
     let mut grouped = String::new();
-    for (at, digit) in whole.chars().enumerate() {
-        let behind = whole.len() - at;
+    for (at, digit) in integer_part.chars().enumerate() {
+        let behind = integer_part.len() - at;
         if at > 0 && behind % 3 == 0 && !grouped.ends_with('-') {
             grouped.push(',');
         }
@@ -68,11 +75,11 @@ pub fn short(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::short;
+    use super::format_number;
 
     #[test]
     fn numbers_have_three_digits_and_thousands_separators() {
-        let shown = [0.0, 0.01234, 1.0, 12.345, 123.45, 1234.5, 1_234_567.0, -1234.0].map(short);
-        assert_eq!(shown, ["0", "0.012", "1.00", "12.3", "123", "1,234", "1,234,567", "-1,234"]);
+        let formatted = [0.0, 0.01234, 1.0, 12.345, 123.45, 1234.5, 1_234_567.0, -1234.0].map(format_number);
+        assert_eq!(formatted, ["0", "0.012", "1.00", "12.3", "123", "1,234", "1,234,567", "-1,234"]);
     }
 }

@@ -1,13 +1,13 @@
 //! Record batches (v2): encoded once before timing starts, and iterated when they are fetched.
 
 use super::{int32, int64};
-use conformance::fault::{Fault, ensure};
+use conformance::error::{TestError, ensure};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The size of a batch header.
 pub const HEADER: usize = 61;
 /// The position from which the checksum is computed.
-const CRC_FROM: usize = 21;
+const CRC_DATA_START: usize = 21;
 
 fn varint(out: &mut Vec<u8>, value: i64) {
     let mut zigzag = ((value << 1) ^ (value >> 63)).cast_unsigned();
@@ -54,8 +54,8 @@ pub fn records(count: usize, record: usize) -> Vec<u8> {
     out[35..43].copy_from_slice(&now);
     out[43..57].copy_from_slice(&[0xff; 14]);
     out[57..HEADER].copy_from_slice(&(count as i32).to_be_bytes());
-    let crc = crc32c::crc32c(&out[CRC_FROM..]);
-    out[17..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
+    let crc = crc32c::crc32c(&out[CRC_DATA_START..]);
+    out[17..CRC_DATA_START].copy_from_slice(&crc.to_be_bytes());
     out
 }
 
@@ -84,13 +84,13 @@ impl View<'_> {
     }
 
     /// Returns whether the batch's bytes match its checksum.
-    pub fn is_whole(&self) -> bool {
-        crc32c::crc32c(&self.bytes[CRC_FROM..]) == self.crc()
+    pub fn has_valid_crc(&self) -> bool {
+        crc32c::crc32c(&self.bytes[CRC_DATA_START..]) == self.crc()
     }
 }
 
 /// Returns the complete batch at the start of `records`, if there is one.
-pub fn first(records: &[u8]) -> Option<View<'_>> {
+pub fn first_batch(records: &[u8]) -> Option<View<'_>> {
     let (base, length) = (int64(records, 0)?, int32(records, 8)?);
     let bytes = records.get(..12 + usize::try_from(length).ok()?)?;
     if bytes.len() < HEADER {
@@ -102,9 +102,13 @@ pub fn first(records: &[u8]) -> Option<View<'_>> {
 /// Calls `each` with every complete batch in a fetched slice, and returns the offset after the last. Each batch must
 /// start where the previous one ended. Only the first may start below `from`, because a fetch offset may be inside a
 /// batch.
-pub fn walk(records: &[u8], from: i64, mut each: impl FnMut(&View<'_>) -> Result<(), Fault>) -> Result<i64, Fault> {
+pub fn for_each_batch(
+    records: &[u8],
+    from: i64,
+    mut each: impl FnMut(&View<'_>) -> Result<(), TestError>,
+) -> Result<i64, TestError> {
     let (mut at, mut offset) = (0, from);
-    while let Some(view) = first(&records[at..]) {
+    while let Some(view) = first_batch(&records[at..]) {
         ensure(view.base == offset || (at == 0 && view.base < offset), || {
             format!("a batch at offset {} where {offset} is due", view.base)
         })?;
@@ -117,14 +121,14 @@ pub fn walk(records: &[u8], from: i64, mut each: impl FnMut(&View<'_>) -> Result
 
 #[cfg(test)]
 mod tests {
-    use super::{batch, first, walk};
+    use super::{batch, first_batch, for_each_batch};
 
     #[test]
     fn batch_has_correct_length_count_and_crc() {
         let bytes = batch(1 << 10, 100);
-        let view = first(&bytes).expect("whole");
+        let view = first_batch(&bytes).expect("whole");
         assert_eq!((view.base, view.next, view.count, view.bytes.len()), (0, 9, 9, bytes.len()));
-        assert!(view.is_whole());
+        assert!(view.has_valid_crc());
     }
 
     #[test]
@@ -139,18 +143,21 @@ mod tests {
         let mut two = one.clone();
         two[..8].copy_from_slice(&9_i64.to_be_bytes());
         let log = [one.as_slice(), &two, &two[..30]].concat();
-        assert_eq!(walk(&log, 0, |_| Ok(())).expect("two whole batches"), 18);
+        assert_eq!(for_each_batch(&log, 0, |_| Ok(())).expect("two whole batches"), 18);
     }
 
     #[test]
     fn gap_duplicate_batch_and_corruption_are_detected() {
         let one = batch(1 << 10, 100);
-        assert!(walk(&[one.clone(), one.clone()].concat(), 0, |_| Ok(())).is_err(), "the second is at 0 again");
+        assert!(
+            for_each_batch(&[one.clone(), one.clone()].concat(), 0, |_| Ok(())).is_err(),
+            "the second is at 0 again"
+        );
         let mut gap = one.clone();
         gap[..8].copy_from_slice(&10_i64.to_be_bytes());
-        assert!(walk(&[one.clone(), gap].concat(), 0, |_| Ok(())).is_err());
+        assert!(for_each_batch(&[one.clone(), gap].concat(), 0, |_| Ok(())).is_err());
         let mut torn = one;
         torn[100] ^= 1;
-        assert!(!first(&torn).expect("its length is whole").is_whole());
+        assert!(!first_batch(&torn).expect("its length is whole").has_valid_crc());
     }
 }

@@ -27,15 +27,15 @@ const DESCRIBE_QUORUM: Api = Api(55, 0);
 /// Encodes a request with correlation ID 0, which the sender overwrites.
 fn request(api: &Api, body: impl FnOnce(&mut Writer)) -> Vec<u8> {
     let mut out = Writer(vec![0; 4]);
-    out.i16(api.0).i16(api.1).i32(0).text(CLIENT_ID);
+    out.i16(api.0).i16(api.1).i32(0).string(CLIENT_ID);
     body(&mut out);
-    out.sized()
+    out.finish_frame()
 }
 
 /// Encodes a Produce v7 with one batch for each of these partitions.
 pub fn produce(topic: &str, acks: i16, partitions: impl ExactSizeIterator<Item = i32>, batch: &[u8]) -> Vec<u8> {
     request(&PRODUCE, |out| {
-        out.null().i16(acks).i32(30_000).count(1).text(topic).count(partitions.len());
+        out.null().i16(acks).i32(30_000).count(1).string(topic).count(partitions.len());
         for partition in partitions {
             out.i32(partition).bytes(batch);
         }
@@ -46,9 +46,9 @@ pub fn produce(topic: &str, acks: i16, partitions: impl ExactSizeIterator<Item =
 pub fn fetch(topic: &str, partition: i32, offset: i64, max_bytes: i32) -> Vec<u8> {
     request(&FETCH, |out| {
         out.i32(-1).i32(500).i32(1).i32(max_bytes).i8(0).i32(0).i32(-1);
-        out.count(1).text(topic).count(1);
+        out.count(1).string(topic).count(1);
         out.i32(partition).i32(-1).i64(offset).i64(-1).i32(max_bytes);
-        out.count(0).text("");
+        out.count(0).string("");
     })
 }
 
@@ -58,7 +58,7 @@ pub fn metadata(topics: &[&str]) -> Vec<u8> {
     request(&METADATA, |out| {
         out.count(topics.len());
         topics.iter().for_each(|topic| {
-            out.text(topic);
+            out.string(topic);
         });
         out.i8(0);
     })
@@ -67,9 +67,9 @@ pub fn metadata(topics: &[&str]) -> Vec<u8> {
 /// Encodes a CreateTopics v4 for one topic with replication factor 1.
 pub fn create_topic(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Vec<u8> {
     request(&CREATE_TOPICS, |out| {
-        out.count(1).text(topic).i32(partitions).i16(1).count(0).count(configs.len());
+        out.count(1).string(topic).i32(partitions).i16(1).count(0).count(configs.len());
         for (key, value) in configs {
-            out.text(key).text(value);
+            out.string(key).string(value);
         }
         out.i32(60_000).i8(0);
     })
@@ -78,39 +78,39 @@ pub fn create_topic(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> V
 /// Encodes a CreatePartitions v1 that grows one topic to `partitions` partitions.
 pub fn create_partitions(topic: &str, partitions: i32) -> Vec<u8> {
     request(&CREATE_PARTITIONS, |out| {
-        out.count(1).text(topic).i32(partitions).i32(-1).i32(60_000).i8(0);
+        out.count(1).string(topic).i32(partitions).i32(-1).i32(60_000).i8(0);
     })
 }
 
 /// Encodes a DeleteTopics v3 for one topic.
 pub fn delete_topic(topic: &str) -> Vec<u8> {
     request(&DELETE_TOPICS, |out| {
-        out.count(1).text(topic).i32(60_000);
+        out.count(1).string(topic).i32(60_000);
     })
 }
 
 /// Encodes a FindCoordinator v1 for a group.
 pub fn find_coordinator(group: &str) -> Vec<u8> {
     request(&FIND_COORDINATOR, |out| {
-        out.text(group).i8(0);
+        out.string(group).i8(0);
     })
 }
 
 /// Encodes a JoinGroup v3 for a consumer with one protocol, whose metadata only other load generators read.
 pub fn join_group(group: &str, member: &str) -> Vec<u8> {
     request(&JOIN_GROUP, |out| {
-        out.text(group).i32(30_000).i32(30_000).text(member).text("consumer");
+        out.string(group).i32(30_000).i32(30_000).string(member).string("consumer");
         // Subscription v0 without topics: version, topics, user data.
-        out.count(1).text("range").bytes(&[0; 10]);
+        out.count(1).string("range").bytes(&[0; 10]);
     })
 }
 
 /// Encodes a SyncGroup v2, with the leader's assignments or none.
 pub fn sync_group(group: &str, generation: i32, member: &str, assignments: &[(String, Vec<u8>)]) -> Vec<u8> {
     request(&SYNC_GROUP, |out| {
-        out.text(group).i32(generation).text(member).count(assignments.len());
+        out.string(group).i32(generation).string(member).count(assignments.len());
         for (member, assignment) in assignments {
-            out.text(member).bytes(assignment);
+            out.string(member).bytes(assignment);
         }
     })
 }
@@ -118,17 +118,17 @@ pub fn sync_group(group: &str, generation: i32, member: &str, assignments: &[(St
 /// Encodes a Heartbeat v2.
 pub fn heartbeat(group: &str, generation: i32, member: &str) -> Vec<u8> {
     request(&HEARTBEAT, |out| {
-        out.text(group).i32(generation).text(member);
+        out.string(group).i32(generation).string(member);
     })
 }
 
 /// Encodes an OffsetCommit v5 for a topic's first partition.
 pub fn offset_commit(group: &str, generation: i32, member: &str, topic: &str, offset: i64) -> Vec<u8> {
-    offset_commits(group, generation, member, topic, 1, offset)
+    offset_commit_all(group, generation, member, topic, 1, offset)
 }
 
 /// Encodes an OffsetCommit v5 with the same offset for each of a topic's partitions.
-pub fn offset_commits(
+pub fn offset_commit_all(
     group: &str,
     generation: i32,
     member: &str,
@@ -137,7 +137,7 @@ pub fn offset_commits(
     offset: i64,
 ) -> Vec<u8> {
     request(&OFFSET_COMMIT, |out| {
-        out.text(group).i32(generation).text(member).count(1).text(topic).i32(partitions);
+        out.string(group).i32(generation).string(member).count(1).string(topic).i32(partitions);
         for partition in 0..partitions {
             out.i32(partition).i64(offset).null();
         }
@@ -147,7 +147,7 @@ pub fn offset_commits(
 /// Encodes an OffsetFetch v5 for one partition.
 pub fn offset_fetch(group: &str, topic: &str, partition: i32) -> Vec<u8> {
     request(&OFFSET_FETCH, |out| {
-        out.text(group).count(1).text(topic).count(1).i32(partition);
+        out.string(group).count(1).string(topic).count(1).i32(partition);
     })
 }
 
@@ -165,7 +165,7 @@ pub fn describe_quorum() -> Vec<u8> {
 /// Encodes a LeaveGroup v1.
 pub fn leave_group(group: &str, member: &str) -> Vec<u8> {
     request(&LEAVE_GROUP, |out| {
-        out.text(group).text(member);
+        out.string(group).string(member);
     })
 }
 

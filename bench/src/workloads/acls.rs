@@ -2,36 +2,36 @@
 //! request takes ten times as long and its variance would hide the difference.
 
 use super::Entry;
-use crate::figures::{ContestantResults, DECISION, DECISION_OF_MANY, Measure, Row};
-use crate::lab::{BenchContext, THALWEG};
-use crate::rounds::Case;
+use crate::context::{BenchContext, THALWEG};
+use crate::metrics::{AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, ContestantResults, RoundMetrics, Row};
+use crate::rounds::BenchCase;
 use authorizer::{
     Acl, Action, Authorizer, Operation, Pattern, Permission, Principal, Resource, ResourceType, SuperUsers,
 };
-use conformance::fault::{Fault, ensure};
+use conformance::error::{TestError, ensure};
 use conformance::process::now;
 use std::hint::black_box;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-const FEW: usize = 10;
-const MANY: usize = 10_000;
-const DECISIONS: u32 = 1_000_000;
+const FEW_ACLS: usize = 10;
+const MANY_ACLS: usize = 10_000;
+const ITERATIONS: u32 = 1_000_000;
 
 pub(super) fn entries() -> Vec<Entry> {
-    vec![Entry::new("acls", format!("acls-{MANY}"), case)]
+    vec![Entry::new("acls", format!("acls-{MANY_ACLS}"), run_case)]
 }
 
 /// Builds an authorizer with `count` ACLs for about a hundred users: half for single topics, and half for a team's
 /// topic prefix.
-fn authorizer(count: usize) -> Authorizer {
+fn build_authorizer(count: usize) -> Authorizer {
     let acl = |at: usize| {
         let (name, pattern) = match at % 2 {
             0 => (format!("team-{}.topic-{at}", at % 97), Pattern::Literal),
             _ => (format!("team-{}", at % 97), Pattern::Prefixed),
         };
         Arc::new(Acl {
-            kind: ResourceType::Topic,
+            resource_type: ResourceType::Topic,
             name: name.into(),
             pattern,
             principal: format!("User:{}", at % 101).into(),
@@ -44,40 +44,40 @@ fn authorizer(count: usize) -> Authorizer {
 }
 
 /// Returns the time per authorization decision, in nanoseconds.
-fn decisions(authorizer: &Authorizer) -> Result<f64, Fault> {
-    let topics: Vec<String> = (0..FEW).map(|at| format!("team-{}.topic-{at}", at % 97)).collect();
+fn time_authorize_ns(authorizer: &Authorizer) -> Result<f64, TestError> {
+    let topics: Vec<String> = (0..FEW_ACLS).map(|at| format!("team-{}.topic-{at}", at % 97)).collect();
     let host = IpAddr::from([10, 0, 0, 1]);
     let (started, mut allowed) = (now(), 0_u32);
-    for at in 0..DECISIONS {
-        let which = at as usize % FEW;
+    for at in 0..ITERATIONS {
+        let which = at as usize % FEW_ACLS;
         let user = ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"][which];
         let action = Action {
-            principal: Principal { kind: "User", name: user },
+            principal: Principal { resource_type: "User", name: user },
             host,
             operation: if which.is_multiple_of(3) { Operation::Read } else { Operation::Write },
             resource: Resource::topic(&topics[which]),
         };
-        allowed += u32::from(authorizer.decide(black_box(&action)).is_allowed);
+        allowed += u32::from(authorizer.authorize(black_box(&action)).is_allowed);
     }
-    let each = (now() - started).as_secs_f64() * 1e9 / f64::from(DECISIONS);
-    ensure(allowed == DECISIONS, || format!("{allowed} of {DECISIONS} were allowed"))?;
+    let each = (now() - started).as_secs_f64() * 1e9 / f64::from(ITERATIONS);
+    ensure(allowed == ITERATIONS, || format!("{allowed} of {ITERATIONS} were allowed"))?;
     Ok(each)
 }
 
-fn case(lab: &BenchContext<'_>) -> Result<Row, Fault> {
-    let (few, many) = (authorizer(FEW), authorizer(MANY));
-    let mut contest = ContestantResults::new(THALWEG);
+fn run_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+    let (few, many) = (build_authorizer(FEW_ACLS), build_authorizer(MANY_ACLS));
+    let mut results = ContestantResults::new(THALWEG);
     for _ in 0..lab.options.rounds {
-        let measure = Measure::default().with(DECISION, decisions(&few)?);
-        contest.add(measure.with(DECISION_OF_MANY, decisions(&many)?));
+        let measure = RoundMetrics::default().with(AUTHORIZE_TIME, time_authorize_ns(&few)?);
+        results.add(measure.with(AUTHORIZE_TIME_MANY_ACLS, time_authorize_ns(&many)?));
     }
-    let case = Case {
+    let case = BenchCase {
         workload: "acls",
-        name: format!("acls-{MANY}"),
+        name: format!("acls-{MANY_ACLS}"),
         load: format!(
-            "decisions of the authorizer on writes and reads that are allowed, with {FEW} ACLs and with {MANY}"
+            "decisions of the authorizer on writes and reads that are allowed, with {FEW_ACLS} ACLs and with {MANY_ACLS}"
         ),
-        promise: "none: nothing is written",
+        guarantee: "none: nothing is written",
     };
-    Ok(case.row(vec![contest]))
+    Ok(case.row(vec![results]))
 }

@@ -2,152 +2,163 @@
 //! how long no topic can be created.
 
 use super::Entry;
-use super::replication::{TWO_IN_SYNC, await_topic};
+use super::replication::{MIN_ISR_CONFIGS, await_topic};
 use crate::admin;
 use crate::cluster::{Cluster, NODES};
-use crate::figures::{ERRORS, GAP_LED, GAP_OTHERS, MAKING, Measure, Row, SLOWEST_FETCH, SLOWEST_PRODUCE};
-use crate::lab::{BenchContext, KAFKA, Ours};
-use crate::load::bystander::{Ask, beside, one_record};
+use crate::context::{BenchContext, DurabilityModes, KAFKA};
+use crate::load::background_clients::{BackgroundRequest, single_produce, with_background_load};
 use crate::load::failover::Producer;
 use crate::load::replicas;
-use crate::rounds::{Case, take_turns};
+use crate::metrics::{
+    ACK_GAP_AS_FOLLOWER, ACK_GAP_AS_LEADER, ERRORS, RoundMetrics, Row, SLOWEST_FETCH, SLOWEST_PRODUCE,
+    TOPIC_CREATION_TIME,
+};
+use crate::rounds::{BenchCase, run_alternating};
 use crate::wire::requests;
-use conformance::fault::Fault;
-use conformance::process::{CLIENT_DEADLINE, now, until};
+use conformance::error::TestError;
+use conformance::process::{CLIENT_DEADLINE, now, poll_until};
 use std::collections::BTreeMap;
 
 const PARTITIONS: i32 = 6;
 /// The number of Thalweg kills per requested round. A round takes Kafka half a minute.
-const KILLS_A_ROUND: usize = 6;
+const KILLS_PER_ROUND: usize = 6;
 /// The timeout for a request in flight to an unresponsive host. librdkafka's default is a minute.
-const IMPATIENT: &str = "socket.timeout.ms=1000";
+const SHORT_SOCKET_TIMEOUT: &str = "socket.timeout.ms=1000";
 
 /// The fault injected into a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FailoverFault {
     Kill,
     Restart,
-    Cut,
+    NetworkPartition,
 }
 
 pub(super) fn entries() -> Vec<Entry> {
-    let of = |name: &'static str, strike| Entry::new("cluster-failover", name, move |lab| struck(lab, name, strike));
+    let entry = |name: &'static str, fault| {
+        Entry::new("cluster-failover", name, move |lab| run_failover_case(lab, name, fault))
+    };
     vec![
-        of("cluster-failover-kill", FailoverFault::Kill),
-        of("cluster-failover-restart", FailoverFault::Restart),
+        entry("cluster-failover-kill", FailoverFault::Kill),
+        entry("cluster-failover-restart", FailoverFault::Restart),
         Entry::new("cluster-controller", "cluster-controller", controller),
-        of("cluster-failover-cut", FailoverFault::Cut),
+        entry("cluster-failover-cut", FailoverFault::NetworkPartition),
     ]
 }
 
-fn struck(lab: &BenchContext<'_>, name: &str, strike: FailoverFault) -> Result<Row, Fault> {
-    let clusters =
-        if strike == FailoverFault::Cut { lab.clusters_on_machines()? } else { lab.clusters(Ours::Default)? };
-    let configs = if strike == FailoverFault::Cut { &[IMPATIENT][..] } else { &[] };
+fn run_failover_case(lab: &BenchContext<'_>, name: &str, fault: FailoverFault) -> Result<Row, TestError> {
+    let clusters = if fault == FailoverFault::NetworkPartition {
+        lab.clusters_in_namespaces()?
+    } else {
+        lab.clusters(DurabilityModes::Default)?
+    };
+    let configs = if fault == FailoverFault::NetworkPartition { &[SHORT_SOCKET_TIMEOUT][..] } else { &[] };
     let mut producers = BTreeMap::new();
     for on in &clusters {
-        replicas::create_wide(&on.bootstrap(), name, PARTITIONS, TWO_IN_SYNC)?;
+        replicas::create_replicated(&on.bootstrap(), name, PARTITIONS, MIN_ISR_CONFIGS)?;
         producers.insert(on.name, Producer::start(&on.bootstrap(), name, PARTITIONS, configs)?);
     }
-    let fate = match strike {
+    let fault_description = match fault {
         FailoverFault::Kill => "gets SIGKILL".to_owned(),
         FailoverFault::Restart => "gets SIGTERM, starts again and takes its partitions back".to_owned(),
-        FailoverFault::Cut => format!("is cut off from the network; the producer has {IMPATIENT}"),
+        FailoverFault::NetworkPartition => {
+            format!("is cut off from the network; the producer has {SHORT_SOCKET_TIMEOUT}")
+        }
     };
-    let case = Case {
+    let case = BenchCase {
         workload: "cluster-failover",
         name: name.to_owned(),
         load: format!(
             "an idempotent librdkafka producer sends to each of {PARTITIONS} partitions every 2 ms, with back-offs of 20 to 100 ms. In \
-             each round another node {fate}. A gap is the longest time in which a partition confirms nothing"
+             each round another node {fault_description}. A gap is the longest time in which a partition confirms nothing"
         ),
-        promise: "default settings, three replicas, min.insync.replicas=2, acks=all; every confirmed record is read back once",
+        guarantee: "default settings, three replicas, min.insync.replicas=2, acks=all; every confirmed record is read back once",
     };
-    let more = |on: &Cluster| if strike == FailoverFault::Kill && on.name != KAFKA { KILLS_A_ROUND } else { 1 };
+    let more = |on: &Cluster| if fault == FailoverFault::Kill && on.name != KAFKA { KILLS_PER_ROUND } else { 1 };
     let rounds = |on: &Cluster| lab.options.rounds * more(on);
-    let row = take_turns(case, &clusters, rounds, |on, number| {
+    let row = run_alternating(case, &clusters, rounds, |on, number| {
         let producer = producers.get_mut(on.name).expect("each cluster has a producer");
-        round(lab, on, (name, producer), strike, NODES[number % NODES.len()])
+        run_round(lab, on, (name, producer), fault, NODES[number % NODES.len()])
     })?;
     producers.into_values().try_for_each(Producer::check)?;
     clusters.iter().try_for_each(|on| admin::delete(&on.address(1), name))?;
     Ok(row)
 }
 
-fn round(
+fn run_round(
     lab: &BenchContext<'_>,
     on: &Cluster,
     (topic, producer): (&str, &mut Producer),
-    strike: FailoverFault,
+    fault: FailoverFault,
     id: i32,
-) -> Result<Measure, Fault> {
-    let recover = || replicas::await_preferred(&on.bootstrap(), topic, PARTITIONS);
+) -> Result<RoundMetrics, TestError> {
+    let recover = || replicas::elect_preferred_leaders(&on.bootstrap(), topic, PARTITIONS);
     recover()?;
-    let before = replicas::await_all(&on.bootstrap(), topic, PARTITIONS, replicas::is_whole)?;
-    producer.begin()?;
-    match strike {
+    let before = replicas::await_partitions(&on.bootstrap(), topic, PARTITIONS, replicas::is_fully_replicated)?;
+    producer.start_sending()?;
+    match fault {
         FailoverFault::Kill => on.kill(id)?,
-        FailoverFault::Cut => on.cut(id)?,
-        FailoverFault::Restart => on.stop(id).and_then(|()| on.start_again(lab.scene, id)).and_then(|()| recover())?,
+        FailoverFault::NetworkPartition => on.isolate(id)?,
+        FailoverFault::Restart => on.stop(id).and_then(|()| on.restart(lab.scenario, id)).and_then(|()| recover())?,
     }
-    let settled = producer.settle()?;
-    match strike {
-        FailoverFault::Kill => on.start_again(lab.scene, id)?,
-        FailoverFault::Cut => on.heal(id)?,
+    let settled = producer.await_acks_and_stop()?;
+    match fault {
+        FailoverFault::Kill => on.restart(lab.scenario, id)?,
+        FailoverFault::NetworkPartition => on.reconnect(id)?,
         FailoverFault::Restart => {}
     }
-    replicas::await_all(&on.address(id % 3 + 1), topic, PARTITIONS, replicas::is_whole)?;
+    replicas::await_partitions(&on.address(id % 3 + 1), topic, PARTITIONS, replicas::is_fully_replicated)?;
     let longest = |led: bool| {
         let partitions = before.partitions.iter().filter(|partition| (partition.replicas[0] == id) == led);
         partitions.map(|partition| settled.gaps_ms[partition.partition as usize]).fold(f64::NAN, f64::max)
     };
-    Ok(Measure::default()
-        .with(GAP_LED, longest(true))
-        .with(GAP_OTHERS, longest(false))
+    Ok(RoundMetrics::default()
+        .with(ACK_GAP_AS_LEADER, longest(true))
+        .with(ACK_GAP_AS_FOLLOWER, longest(false))
         .with(ERRORS, f64::from(settled.errors)))
 }
 
-fn controller(lab: &BenchContext<'_>) -> Result<Row, Fault> {
-    let case = Case {
+fn controller(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+    let case = BenchCase {
         workload: "cluster-controller",
         name: "cluster-controller".to_owned(),
         load: "the active controller gets SIGKILL; `making` is the time until another node has made a topic of three replicas. Meanwhile one client \
                writes with acks=all and one reads, in a partition on the two other nodes"
             .to_owned(),
-        promise: "default settings",
+        guarantee: "default settings",
     };
-    take_turns(
+    run_alternating(
         case,
-        &lab.clusters(Ours::Default)?,
+        &lab.clusters(DurabilityModes::Default)?,
         |_| lab.options.rounds,
-        |on, number| without_controller(lab, on, number),
+        |on, number| measure_controller_failover(lab, on, number),
     )
 }
 
-fn without_controller(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Result<Measure, Fault> {
+fn measure_controller_failover(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Result<RoundMetrics, TestError> {
     let active = replicas::controller(&on.bootstrap())?;
     let others: Vec<i32> = NODES.into_iter().filter(|id| *id != active).collect();
     let (address, topic) = (on.address(others[0]), format!("beside-controller-{number}"));
-    replicas::create_on(&address, &topic, &others, TWO_IN_SYNC)?;
+    replicas::create_on_nodes(&address, &topic, &others, MIN_ISR_CONFIGS)?;
     await_topic(&address, &topic)?;
     // The correlation ID and throttle time precede the error code.
-    let fetch = Ask { name: "Fetch", request: requests::fetch(&topic, 0, 0, 1 << 10), error_at: 8 };
-    let (took, mut counts) = beside(&address, &[one_record(&topic), fetch], || {
-        let (begun, mut attempt) = (now(), 0);
+    let fetch =
+        BackgroundRequest { name: "Fetch", request: requests::fetch(&topic, 0, 0, 1 << 10), error_code_position: 8 };
+    let (elapsed, mut counts) = with_background_load(&address, &[single_produce(&topic), fetch], || {
+        let (started, mut attempt) = (now(), 0);
         on.kill(active)?;
         // A failed request may still have created its topic, so each attempt uses a new name.
-        let made = || {
+        let created = || {
             attempt += 1;
-            Ok(replicas::create_wide(&address, &format!("made-{number}-{attempt}"), 1, &[]).ok())
+            Ok(replicas::create_replicated(&address, &format!("made-{number}-{attempt}"), 1, &[]).ok())
         };
-        until(CLIENT_DEADLINE, || "no topic can be made".to_owned(), made)?;
-        Ok(now() - begun)
+        poll_until(CLIENT_DEADLINE, || "no topic can be made".to_owned(), created)?;
+        Ok(now() - started)
     })?;
-    on.start_again(lab.scene, active)?;
+    on.restart(lab.scenario, active)?;
     admin::delete(&address, &topic)?;
-    let ([produce], [fetch]) = (counts[0].quantiles([1.0]), counts[1].quantiles([1.0]));
-    Ok(Measure::default()
-        .with(MAKING, took.as_secs_f64() * 1e3)
+    let ([produce], [fetch]) = (counts[0].quantiles_us([1.0]), counts[1].quantiles_us([1.0]));
+    Ok(RoundMetrics::default()
+        .with(TOPIC_CREATION_TIME, elapsed.as_secs_f64() * 1e3)
         .with(SLOWEST_PRODUCE, produce)
         .with(SLOWEST_FETCH, fetch))
 }

@@ -1,18 +1,18 @@
 //! Fetch workloads: consumers of a log in the page cache, and a consumer of a cold log alongside a producer and
 //! consumer that must not be affected.
 
-use super::{Entry, timed};
+use super::{Entry, measure_load};
 use crate::admin;
-use crate::ceiling::{self, Disk, Shell, Work};
-use crate::figures::{COLD_RATE, CPU_REQUEST, Measure, P50, P99, P999, Row};
-use crate::lab::{BenchContext, BrokerUnderTest, Ours};
-use crate::load::counts::{Counts, Until, on_each};
-use crate::load::drain::{Expected, check, drain};
+use crate::ceiling::{self, CeilingConfig, Disk, IoModel};
+use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes};
+use crate::load::consume::{ExpectedLog, check, consume_repeatedly};
 use crate::load::end_to_end;
-use crate::load::produce::{Plan, pipeline};
-use crate::rounds::{Case, Round, interleave};
+use crate::load::produce::{Plan, run_pipelined};
+use crate::load::stats::{LoadStats, StopCondition, run_parallel};
+use crate::metrics::{COLD_READ_RATE, CPU_REQUEST, P50, P99, P999, RoundMetrics, Row};
+use crate::rounds::{BenchCase, Round, run_interleaved};
 use crate::wire::batch;
-use conformance::fault::{ErrorContext, Fault};
+use conformance::error::{ErrorContext, TestError};
 use rustix::fs::Advice;
 use std::path::Path;
 use std::rc::Rc;
@@ -22,42 +22,44 @@ use std::time::Duration;
 /// The size of the log that consumers read repeatedly.
 const LOG_BYTES: u64 = 256 << 20;
 /// The number of bytes appended to one log before switching to the next.
-const TURN_BYTES: u64 = 4 << 20;
+const FILL_CHUNK_BYTES: u64 = 4 << 20;
 const BATCH_BYTES: usize = 64 << 10;
 const TOPIC: &str = "tail";
-const COLD: &str = "cold";
+const COLD_TOPIC: &str = "cold";
 /// The TLS 1.3 variant of `tail-fetch-1m-1`.
 const TLS_FETCH: &str = "tls-fetch-1m-1";
 /// The guarantee text for reads, which involve no durability.
 const READ: &str = "reads of records that are committed on every side";
 /// The interval between records of the hot producer and consumer.
-const GAP: Duration = Duration::from_millis(1);
+const RECORD_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) fn entries() -> Vec<Entry> {
     let mut entries = Vec::new();
     for (size, bytes) in [("64k", 64 << 10), ("1m", 1 << 20)] {
         for readers in [1, 2, 10] {
             let name = format!("tail-fetch-{size}-{readers}");
-            let kind = ("tail-fetch", ceiling::APPEND, Ours::Default);
-            entries.push(Entry::new("tail-fetch", name.clone(), move |lab| tail(lab, kind, &name, bytes, readers)));
+            let kind = ("tail-fetch", ceiling::APPEND, DurabilityModes::Default);
+            entries.push(Entry::new("tail-fetch", name.clone(), move |lab| {
+                run_cached_fetch(lab, kind, &name, bytes, readers)
+            }));
         }
     }
-    let kind = ("tls", Work { shell: Shell::Tls, disk: Disk::Append }, Ours::Tls);
-    entries.push(Entry::new("tls", TLS_FETCH, move |lab| tail(lab, kind, TLS_FETCH, 1 << 20, 1)));
-    entries.push(Entry::new("cold-beside-hot", "cold-beside-hot", cold_beside_hot));
+    let kind = ("tls", CeilingConfig { io_model: IoModel::Tls, disk: Disk::Append }, DurabilityModes::Tls);
+    entries.push(Entry::new("tls", TLS_FETCH, move |lab| run_cached_fetch(lab, kind, TLS_FETCH, 1 << 20, 1)));
+    entries.push(Entry::new("cold-beside-hot", "cold-beside-hot", run_cold_read_case));
     entries
 }
 
-fn tail(
+fn run_cached_fetch(
     lab: &BenchContext<'_>,
-    (workload, work, ours): (&'static str, Work, Ours),
+    (workload, work, ours): (&'static str, CeilingConfig, DurabilityModes),
     name: &str,
     max_bytes: i32,
     readers: i32,
-) -> Result<Row, Fault> {
+) -> Result<Row, TestError> {
     let contestants = lab.contestants(work, ours)?;
-    fill(&contestants, TOPIC)?;
-    let case = Case {
+    fill_logs(&contestants, TOPIC)?;
+    let case = BenchCase {
         workload,
         name: name.to_owned(),
         load: format!(
@@ -65,12 +67,14 @@ fn tail(
             if readers == 1 { "" } else { "s" },
             max_bytes >> 10
         ),
-        promise: READ,
+        guarantee: READ,
     };
-    let row = interleave(lab.options, case, &contestants, |on, _| {
-        let until = Until::new(lab.options.time, u64::MAX);
-        let done = timed(on, || on_each(readers, |_| drain(&on.address, TOPIC, 0, max_bytes, &until)))?;
-        Ok(done.transfer())
+    let row = run_interleaved(lab.options, case, &contestants, |on, _| {
+        let until = StopCondition::new(lab.options.time, u64::MAX);
+        let done = measure_load(on, || {
+            run_parallel(readers, |_| consume_repeatedly(&on.address, TOPIC, 0, max_bytes, &until))
+        })?;
+        Ok(done.transfer_metrics())
     })?;
     contestants.iter().try_for_each(|on| admin::delete(&on.address, TOPIC))?;
     Ok(row)
@@ -80,83 +84,86 @@ fn tail(
 ///
 /// The logs are filled in alternation. The kernel hands out its most fragmented memory first, and a log stored there is
 /// sent about 5% slower in every round. When they were filled sequentially, a build lost against a copy of itself.
-fn fill(contestants: &[Rc<BrokerUnderTest>], topic: &str) -> Result<(), Fault> {
+fn fill_logs(contestants: &[Rc<BrokerUnderTest>], topic: &str) -> Result<(), TestError> {
     contestants.iter().try_for_each(|on| admin::create(&on.address, topic, 1, &[]))?;
     let batch = batch::batch(BATCH_BYTES, 100);
-    let plan = Plan { topic, acks: -1, depth: 5, partitions: 0..1, batch: &batch };
+    let plan = Plan { topic, acks: -1, max_in_flight: 5, partitions: 0..1, batch: &batch };
     let mut batches = vec![0; contestants.len()];
-    for _ in 0..LOG_BYTES / TURN_BYTES {
+    for _ in 0..LOG_BYTES / FILL_CHUNK_BYTES {
         for (on, batches) in contestants.iter().zip(&mut batches) {
-            *batches += pipeline(&on.address, &plan, &Until::new(Duration::from_secs(60), TURN_BYTES))?.requests;
+            *batches +=
+                run_pipelined(&on.address, &plan, &StopCondition::new(Duration::from_secs(60), FILL_CHUNK_BYTES))?
+                    .requests;
         }
     }
     contestants.iter().zip(batches).try_for_each(|(on, batches)| {
-        check(&on.address, topic, 0, &Expected::copies(&batch, batches)).during(format!("filling {}", on.name))
+        check(&on.address, topic, 0, &ExpectedLog::repeated_batch(&batch, batches))
+            .context(format!("filling {}", on.name))
     })
 }
 
 /// Measures one record per millisecond through one topic while another topic's log is read from disk.
-fn cold_beside_hot(lab: &BenchContext<'_>) -> Result<Row, Fault> {
-    let contestants = lab.contestants(ceiling::APPEND, Ours::PageCache)?;
-    fill(&contestants, COLD)?;
-    let case = Case {
+fn run_cold_read_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+    let contestants = lab.contestants(ceiling::APPEND, DurabilityModes::PageCache)?;
+    fill_logs(&contestants, COLD_TOPIC)?;
+    let case = BenchCase {
         workload: "cold-beside-hot",
         name: "cold-beside-hot".to_owned(),
         load: "a record of 200 B a millisecond to a waiting reader, from its intended time, beside a reader of 256 MiB that were \
                evicted from memory, 1 MiB an answer"
             .to_owned(),
-        promise: super::latency::PAGE_CACHE,
+        guarantee: super::latency::PAGE_CACHE,
     };
-    let row = interleave(lab.options, case, &contestants, |on, round| hot_round(lab, on, round))?;
-    contestants.iter().try_for_each(|on| admin::delete(&on.address, COLD))?;
+    let row = run_interleaved(lab.options, case, &contestants, |on, round| run_hot_round(lab, on, round))?;
+    contestants.iter().try_for_each(|on| admin::delete(&on.address, COLD_TOPIC))?;
     Ok(row)
 }
 
-fn hot_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Result<Measure, Fault> {
-    evict(&on.folder(COLD, 0))?;
+fn run_hot_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Result<RoundMetrics, TestError> {
+    evict_from_page_cache(&on.partition_dir(COLD_TOPIC, 0))?;
     let topic = format!("hot-{}", round.number);
     admin::create(&on.address, &topic, 1, &[])?;
     let plan = end_to_end::Plan { topic: &topic, acks: -1, record: 200, start: 1 };
-    let records = (lab.options.time.as_secs_f64() / GAP.as_secs_f64()) as u32;
-    let over = AtomicBool::new(false);
-    let mut cold = Counts::default();
-    let done = timed(on, || {
+    let records = (lab.options.time.as_secs_f64() / RECORD_INTERVAL.as_secs_f64()) as u32;
+    let stop = AtomicBool::new(false);
+    let mut cold = LoadStats::default();
+    let done = measure_load(on, || {
         std::thread::scope(|scope| {
             // Read the log once, evict it from the page cache, and repeat.
             let reader = scope.spawn(|| {
-                let mut all = Counts::default();
-                while !over.load(Ordering::Relaxed) {
-                    let until = Until::new(lab.options.time, LOG_BYTES);
-                    all.merge(drain(&on.address, COLD, 0, 1 << 20, &until)?);
-                    evict(&on.folder(COLD, 0))?;
+                let mut all = LoadStats::default();
+                while !stop.load(Ordering::Relaxed) {
+                    let until = StopCondition::new(lab.options.time, LOG_BYTES);
+                    all.merge(consume_repeatedly(&on.address, COLD_TOPIC, 0, 1 << 20, &until)?);
+                    evict_from_page_cache(&on.partition_dir(COLD_TOPIC, 0))?;
                 }
-                Ok::<Counts, Fault>(all)
+                Ok::<LoadStats, TestError>(all)
             });
-            let hot = end_to_end::on_schedule(&on.address, &plan, records, GAP);
-            over.store(true, Ordering::Relaxed);
-            cold = reader.join().map_err(|_| Fault::Failed("the reader's thread panicked".to_owned()))??;
+            let hot = end_to_end::run_at_fixed_rate(&on.address, &plan, records, RECORD_INTERVAL);
+            stop.store(true, Ordering::Relaxed);
+            cold = reader.join().map_err(|_| TestError::Failed("the reader's thread panicked".to_owned()))??;
             hot
         })
     })?;
     on.remove(&topic)?;
-    let (mut hot, seconds) = (done.counts, done.seconds);
-    let [p50, p99, p999] = hot.quantiles([0.5, 0.99, 0.999]);
-    Ok(Measure::default()
+    let (mut hot, seconds) = (done.stats, done.seconds);
+    let [p50, p99, p999] = hot.quantiles_us([0.5, 0.99, 0.999]);
+    Ok(RoundMetrics::default()
         .with(P50, p50)
         .with(P99, p99)
         .with(P999, p999)
-        .with(COLD_RATE, cold.bytes as f64 / 1e6 / seconds)
+        .with(COLD_READ_RATE, cold.bytes as f64 / 1e6 / seconds)
         .with(CPU_REQUEST, done.cpu_seconds / (hot.requests + cold.requests) as f64 * 1e6))
 }
 
 /// Writes back a partition's log files and evicts them from the page cache.
-fn evict(folder: &Path) -> Result<(), Fault> {
-    for entry in std::fs::read_dir(folder).during(folder.display())? {
-        let path = entry.during(folder.display())?.path();
+fn evict_from_page_cache(dir: &Path) -> Result<(), TestError> {
+    for entry in std::fs::read_dir(dir).context(dir.display())? {
+        let path = entry.context(dir.display())?.path();
         if path.extension().is_some_and(|extension| extension == "log") {
-            let file = std::fs::File::open(&path).during(path.display())?;
-            file.sync_data().during(path.display())?;
-            rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).during(path.display())?;
+            let file = std::fs::File::open(&path).context(path.display())?;
+            file.sync_data().context(path.display())?;
+            rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).context(path.display())?;
         }
     }
     Ok(())

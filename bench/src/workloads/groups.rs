@@ -2,12 +2,12 @@
 
 use super::Entry;
 use crate::admin;
-use crate::figures::{COMMITS, CPU_REQUEST, HEARTBEATS, MEMORY, Measure, Row, STABLE};
-use crate::lab::{BenchContext, BrokerUnderTest, KAFKA, Ours, warm_up};
-use crate::load::members::{Crowd, storm};
-use crate::rounds::{Case, Round, interleave};
-use crate::usage;
-use conformance::fault::{Fault, fail};
+use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes, KAFKA, warm_up};
+use crate::load::members::{GroupLoadConfig, run_group_load};
+use crate::metrics::{COMMIT_RATE, CPU_REQUEST, HEARTBEAT_RATE, MEMORY, RoundMetrics, Row, STABLE};
+use crate::resource_usage;
+use crate::rounds::{BenchCase, Round, run_interleaved};
+use conformance::error::{TestError, fail};
 use std::rc::Rc;
 
 const GROUPS: usize = 20;
@@ -19,11 +19,11 @@ pub(super) fn entries() -> Vec<Entry> {
 }
 
 /// Runs the case on dedicated nodes, because making Kafka fsync offset commits requires a broker setting.
-fn groups(lab: &BenchContext<'_>) -> Result<Row, Fault> {
-    let ours = lab.names(Ours::Default).into_iter().filter(|name| *name != KAFKA);
+fn groups(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+    let ours = lab.names(DurabilityModes::Default).into_iter().filter(|name| *name != KAFKA);
     let mut contestants =
         ours.map(|name| lab.start(name, &lab.plan(name)?).map(Rc::new)).collect::<Result<Vec<_>, _>>()?;
-    if lab.options.kafka {
+    if lab.options.include_kafka {
         let kafka = lab.start(KAFKA, &lab.plan(KAFKA)?.with("log.flush.interval.messages", "1"))?;
         warm_up(&kafka)?;
         contestants.push(Rc::new(kafka));
@@ -31,15 +31,15 @@ fn groups(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     for on in &contestants {
         admin::create(&on.address, TOPIC, 1, &[])?;
     }
-    let case = Case {
+    let case = BenchCase {
         workload: "groups",
         name: "groups".to_owned(),
         load: format!(
             "{GROUPS} groups of {MEMBERS} members that join at once (classic protocol), then each member heartbeats, then commits, 1 in flight"
         ),
-        promise: "a commit is on disk before the answer on both sides (Kafka: log.flush.interval.messages=1)",
+        guarantee: "a commit is on disk before the answer on both sides (Kafka: log.flush.interval.messages=1)",
     };
-    let row = interleave(lab.options, case, &contestants, |on, at| round(lab, on, at))?;
+    let row = run_interleaved(lab.options, case, &contestants, |on, at| run_round(lab, on, at))?;
     for on in contestants {
         match Rc::try_unwrap(on) {
             Ok(on) => on.stop()?,
@@ -49,16 +49,16 @@ fn groups(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     Ok(row)
 }
 
-fn round(lab: &BenchContext<'_>, on: &BrokerUnderTest, at: Round) -> Result<Measure, Fault> {
+fn run_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, at: Round) -> Result<RoundMetrics, TestError> {
     let cpu = on.cpu_seconds()?;
-    let crowd = Crowd { groups: GROUPS, members: MEMBERS, phase: lab.options.time };
-    let done = storm(&on.address, &format!("g{}", at.number), TOPIC, crowd)?;
+    let crowd = GroupLoadConfig { groups: GROUPS, members: MEMBERS, phase_duration: lab.options.time };
+    let done = run_group_load(&on.address, &format!("g{}", at.number), TOPIC, crowd)?;
     let cpu = on.cpu_seconds()? - cpu;
     let rate = |(count, time): (u64, std::time::Duration)| count as f64 / time.as_secs_f64();
-    Ok(Measure::default()
+    Ok(RoundMetrics::default()
         .with(STABLE, done.stable.as_secs_f64() * 1e3)
-        .with(HEARTBEATS, rate(done.heartbeats))
-        .with(COMMITS, rate(done.commits))
+        .with(HEARTBEAT_RATE, rate(done.heartbeats))
+        .with(COMMIT_RATE, rate(done.commits))
         .with(CPU_REQUEST, cpu / (done.heartbeats.0 + done.commits.0) as f64 * 1e6)
-        .with(MEMORY, usage::memory_mib(on.pid())?))
+        .with(MEMORY, resource_usage::memory_mib(on.pid())?))
 }

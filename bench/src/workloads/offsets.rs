@@ -3,14 +3,14 @@
 use super::Entry;
 use crate::admin;
 use crate::connection::Connection;
-use crate::figures::{ContestantResults, LOADED, MEMORY, Measure, Row, START};
-use crate::lab::{BenchContext, BrokerUnderTest, KAFKA, THALWEG};
+use crate::context::{BenchContext, BrokerUnderTest, KAFKA, THALWEG};
 use crate::load::members::await_coordinator;
-use crate::rounds::Case;
-use crate::usage;
+use crate::metrics::{ContestantResults, MEMORY, OFFSETS_LOAD_TIME, RoundMetrics, Row, START};
+use crate::resource_usage;
+use crate::rounds::BenchCase;
 use crate::wire::{Reader, requests};
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::process::{now, until};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::process::{now, poll_until};
 use std::time::Duration;
 
 /// The number of groups. Each commits an offset for every partition of the topic.
@@ -18,40 +18,40 @@ const GROUPS: usize = 1_000;
 const PARTITIONS: i32 = 1_000;
 const TOPIC: &str = "committed";
 /// COORDINATOR_LOAD_IN_PROGRESS, which Kafka also returns while it creates the offsets topic.
-const LOADING: i16 = 14;
-const LOADING_DEADLINE: Duration = Duration::from_secs(120);
+const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
+const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn entries() -> Vec<Entry> {
     vec![Entry::new("offsets", "offsets", offsets)]
 }
 
 /// Runs the case on dedicated nodes, so that all groups can share one coordinator partition.
-fn offsets(lab: &BenchContext<'_>) -> Result<Row, Fault> {
-    let names: &[&'static str] = if lab.options.kafka { &[THALWEG, KAFKA] } else { &[THALWEG] };
+fn offsets(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+    let names: &[&'static str] = if lab.options.include_kafka { &[THALWEG, KAFKA] } else { &[THALWEG] };
     let mut nodes = Vec::new();
     for &name in names {
         let plan = lab.plan(name)?.with("offsets.topic.num.partitions", "1");
         let on = lab.start(name, &plan)?;
         admin::create(&on.address, TOPIC, PARTITIONS, &[])?;
-        commit(&on.address).during(format!("commits to {name}"))?;
+        commit(&on.address).context(format!("commits to {name}"))?;
         on.stop()?;
         nodes.push((name, plan, ContestantResults::new(name)));
     }
     for _ in 0..lab.options.rounds {
-        for (name, plan, contest) in &mut nodes {
+        for (name, plan, results) in &mut nodes {
             let started = now();
             let on = lab.start(name, plan)?;
-            let waited = loaded(&on).during(format!("{name} loads"))?;
-            contest.add(
-                Measure::default()
-                    .with(START, on.first_answer().as_secs_f64() * 1e3)
-                    .with(LOADED, (waited - started).as_secs_f64() * 1e3)
-                    .with(MEMORY, usage::memory_mib(on.pid())?),
+            let waited = await_offsets_loaded(&on).context(format!("{name} loads"))?;
+            results.add(
+                RoundMetrics::default()
+                    .with(START, on.time_to_first_response().as_secs_f64() * 1e3)
+                    .with(OFFSETS_LOAD_TIME, (waited - started).as_secs_f64() * 1e3)
+                    .with(MEMORY, resource_usage::memory_mib(on.pid())?),
             );
             on.stop()?;
         }
     }
-    let case = Case {
+    let case = BenchCase {
         workload: "offsets",
         name: "offsets".to_owned(),
         load: format!(
@@ -59,28 +59,31 @@ fn offsets(lab: &BenchContext<'_>) -> Result<Row, Fault> {
              twice, until the last group gets its own",
             GROUPS * PARTITIONS as usize
         ),
-        promise: "default settings",
+        guarantee: "default settings",
     };
-    Ok(case.row(nodes.into_iter().map(|(_, _, contest)| contest).collect()))
+    Ok(case.row(nodes.into_iter().map(|(_, _, results)| results).collect()))
 }
 
 fn group(index: usize) -> String {
     format!("group-{index}")
 }
 
-fn commit(address: &str) -> Result<(), Fault> {
+fn commit(address: &str) -> Result<(), TestError> {
     let mut connection = Connection::open(address)?;
     for index in 0..GROUPS {
         let group = group(index);
         await_coordinator(&mut connection, &group)?;
-        let mut request = requests::offset_commits(&group, -1, "", TOPIC, PARTITIONS, index as i64);
-        until(
-            LOADING_DEADLINE,
+        let mut request = requests::offset_commit_all(&group, -1, "", TOPIC, PARTITIONS, index as i64);
+        poll_until(
+            LOAD_TIMEOUT,
             || format!("{group} cannot commit"),
             || {
                 // Correlation id, throttle time, topics, name, partitions, index.
-                let error = Reader::at_error(connection.ask(&mut request)?, 4 + 4 + 4 + 2 + TOPIC.len() + 4 + 4)?;
-                ensure(error == 0 || error == LOADING, || format!("OffsetCommit of {group} answered error {error}"))?;
+                let error =
+                    Reader::error_code_at(connection.round_trip(&mut request)?, 4 + 4 + 4 + 2 + TOPIC.len() + 4 + 4)?;
+                ensure(error == 0 || error == COORDINATOR_LOAD_IN_PROGRESS, || {
+                    format!("OffsetCommit of {group} answered error {error}")
+                })?;
                 Ok((error == 0).then_some(()))
             },
         )?;
@@ -89,17 +92,17 @@ fn commit(address: &str) -> Result<(), Fault> {
 }
 
 /// Returns the time at which the last group could fetch its offset.
-fn loaded(on: &BrokerUnderTest) -> Result<std::time::Instant, Fault> {
+fn await_offsets_loaded(on: &BrokerUnderTest) -> Result<std::time::Instant, TestError> {
     let mut connection = Connection::open(&on.address)?;
     let last = GROUPS - 1;
     let mut request = requests::offset_fetch(&group(last), TOPIC, PARTITIONS - 1);
-    until(
-        LOADING_DEADLINE,
+    poll_until(
+        LOAD_TIMEOUT,
         || "the offset is not there".to_owned(),
         || {
-            let mut reply = Reader::new(connection.ask(&mut request)?);
+            let mut reply = Reader::new(connection.round_trip(&mut request)?);
             // Correlation id, throttle time, topics, name, partitions, index.
-            reply.at = 4 + 4 + 4 + 2 + TOPIC.len() + 4 + 4;
+            reply.position = 4 + 4 + 4 + 2 + TOPIC.len() + 4 + 4;
             Ok(reply.i64().is_ok_and(|offset| offset == last as i64).then(now))
         },
     )

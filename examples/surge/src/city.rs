@@ -3,20 +3,20 @@
 use crate::{Driver, Ride};
 use types::SeededRng;
 
-const CENTRE: (f64, f64) = (52.52, 13.40);
+const CENTER: (f64, f64) = (52.52, 13.40);
 /// The distance from the center to the outskirts, in degrees.
-const RADIUS: f64 = 0.04;
+const RADIUS_DEGREES: f64 = 0.04;
 /// The number of events after which the hotspot moves.
-const CROWD_LASTS: u64 = 20_000;
-const CROWD_RADIUS: f64 = 0.015;
+const HOTSPOT_MOVE_EVENTS: u64 = 20_000;
+const HOTSPOT_RADIUS: f64 = 0.015;
 /// The percentage of events that are ride requests. The rest are driver locations.
-const RIDES_IN_100: u64 = 15;
+const RIDE_PERCENT: u64 = 15;
 
 /// A generator of city events. The same seed gives the same events.
 pub struct City {
     random: SeededRng,
     drivers: Vec<Driver>,
-    crowd: (f64, f64),
+    hotspot: (f64, f64),
     events: u64,
 }
 
@@ -35,33 +35,34 @@ impl City {
     pub fn new(seed: u64, drivers: usize) -> City {
         let mut random = SeededRng::new(seed);
         let drivers = (0..drivers.max(1)).map(|_| {
-            let (lat, lon) = around(&mut random, CENTRE, RADIUS);
+            let (lat, lon) = random_location_near(&mut random, CENTER, RADIUS_DEGREES);
             Driver { lat, lon, free: true }
         });
-        City { drivers: drivers.collect(), crowd: CENTRE, events: 0, random }
+        City { drivers: drivers.collect(), hotspot: CENTER, events: 0, random }
     }
 
     /// Returns the next event.
     pub fn next_event(&mut self) -> Event {
-        if self.events.is_multiple_of(CROWD_LASTS) {
-            self.crowd = around(&mut self.random, CENTRE, RADIUS);
+        if self.events.is_multiple_of(HOTSPOT_MOVE_EVENTS) {
+            self.hotspot = random_location_near(&mut self.random, CENTER, RADIUS_DEGREES);
         }
         self.events += 1;
-        if self.random.below(100) < RIDES_IN_100 {
-            let (place, radius) = if self.random.below(2) == 0 { (self.crowd, CROWD_RADIUS) } else { (CENTRE, RADIUS) };
-            let (lat, lon) = around(&mut self.random, place, radius);
+        if self.random.below(100) < RIDE_PERCENT {
+            let (center, radius) =
+                if self.random.below(2) == 0 { (self.hotspot, HOTSPOT_RADIUS) } else { (CENTER, RADIUS_DEGREES) };
+            let (lat, lon) = random_location_near(&mut self.random, center, radius);
             return Event::Ride(format!("passenger-{}", self.random.below(100_000)), Ride { lat, lon });
         }
         let number = self.random.below(self.drivers.len() as u64) as usize;
         let driver = &mut self.drivers[number];
-        (driver.lat, driver.lon) = around(&mut self.random, (driver.lat, driver.lon), 0.002);
+        (driver.lat, driver.lon) = random_location_near(&mut self.random, (driver.lat, driver.lon), 0.002);
         driver.free = self.random.below(3) > 0;
         Event::Driver(format!("driver-{number}"), *driver)
     }
 }
 
 /// Returns a random location in a square around the given point.
-fn around(random: &mut SeededRng, (lat, lon): (f64, f64), radius: f64) -> (f64, f64) {
+fn random_location_near(random: &mut SeededRng, (lat, lon): (f64, f64), radius: f64) -> (f64, f64) {
     let mut offset = || (random.below(2_001) as f64 / 1_000.0 - 1.0) * radius;
     (lat + offset(), lon + offset())
 }

@@ -48,7 +48,7 @@ pub struct Price {
 impl Price {
     /// The price for this demand and supply.
     #[must_use]
-    pub fn of(requests: i64, drivers: i64) -> Price {
+    pub fn from_demand(requests: i64, drivers: i64) -> Price {
         let surge = (requests as f64 / drivers.max(1) as f64).clamp(1.0, 5.0);
         Price { requests, drivers, surge: (surge * 10.0).round() / 10.0 }
     }
@@ -56,16 +56,16 @@ impl Price {
 
 /// A piece of the city, about a kilometre wide, by its corner in the south-west.
 #[must_use]
-pub fn cell(lat: f64, lon: f64) -> String {
+pub fn grid_cell(lat: f64, lon: f64) -> String {
     format!("{:.2} {:.2}", (lat * 100.0).floor() / 100.0, (lon * 100.0).floor() / 100.0)
 }
 
 /// The topology.
-pub fn surge(builder: &StreamsBuilder) {
+pub fn build_topology(builder: &StreamsBuilder) {
     let minute = TimeWindows::of_size(Duration::from_secs(60)).grace(Duration::from_secs(10));
     let demand = builder
         .stream::<String, Json<Ride>>("ride-requests")
-        .group_by(|_, ride| cell(ride.lat, ride.lon))
+        .group_by(|_, ride| grid_cell(ride.lat, ride.lon))
         .windowed_by(minute)
         .count("demand")
         .to_stream()
@@ -74,38 +74,43 @@ pub fn surge(builder: &StreamsBuilder) {
     let supply = builder
         .table::<String, Json<Driver>>("driver-locations")
         .filter(|_, driver| driver.free)
-        .group_by(|_, driver| (cell(driver.lat, driver.lon), 1_i64))
+        .group_by(|_, driver| (grid_cell(driver.lat, driver.lon), 1_i64))
         .count("supply");
     demand
-        .left_join(&supply, |requests, drivers| Json(Price::of(*requests, drivers.copied().unwrap_or(0))))
+        .left_join(&supply, |requests, drivers| Json(Price::from_demand(*requests, drivers.copied().unwrap_or(0))))
         .to_stream()
         .to("prices");
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Driver, Json, Price, Ride, surge};
+    use super::{Driver, Json, Price, Ride, build_topology};
     use streams::dsl::{TestDriver, Topology};
 
     #[test]
-    fn the_book_shows_the_same_statements() {
+    fn guide_shows_same_sql_statements() {
         let page = include_str!("../../../docs/book/sql.md");
         assert!(page.contains(super::SQL.trim()), "docs/book/sql.md has other statements than surge.sql");
     }
 
     #[test]
     fn a_ride_costs_more_where_drivers_are_few() {
-        let mut driver = TestDriver::new(&Topology::build("surge", surge).expect("a topology"));
+        let mut driver = TestDriver::new(&Topology::build("surge", build_topology).expect("a topology"));
         let (lat, lon) = (52.525, 13.369);
         for (name, free) in [("ada", true), ("bo", true), ("cy", false)] {
-            driver.pipe::<String, Json<Driver>>("driver-locations", name, Json(Driver { lat, lon, free }), 0);
+            driver.pipe_input::<String, Json<Driver>>("driver-locations", name, Json(Driver { lat, lon, free }), 0);
         }
         for second in 0..6 {
-            driver.pipe::<String, Json<Ride>>("ride-requests", "eve", Json(Ride { lat, lon }), second * 1_000);
+            driver.pipe_input::<String, Json<Ride>>("ride-requests", "eve", Json(Ride { lat, lon }), second * 1_000);
         }
         let mut price = || driver.read::<String, Json<Price>>("prices").pop().expect("a price");
         assert_eq!(price(), ("52.52 13.36".to_owned(), Json(Price { requests: 6, drivers: 2, surge: 3.0 })));
-        driver.pipe::<String, Json<Driver>>("driver-locations", "cy", Json(Driver { lat, lon, free: true }), 7_000);
+        driver.pipe_input::<String, Json<Driver>>(
+            "driver-locations",
+            "cy",
+            Json(Driver { lat, lon, free: true }),
+            7_000,
+        );
         let price = driver.read::<String, Json<Price>>("prices").pop().expect("a price");
         assert_eq!(price.1, Json(Price { requests: 6, drivers: 3, surge: 2.0 }));
     }

@@ -21,12 +21,12 @@ use types::{LeaderEpoch, Offset, Timestamp};
 /// The maximum seed size. Fuzzers mutate short inputs more effectively.
 const SEED_BYTES_MAX: usize = 2_500;
 /// The marker line. Inputs below it are preserved.
-const FOUND: &str = "# found\n";
+const REGRESSION_MARKER: &str = "# found\n";
 
 type Seeds = BTreeMap<&'static str, Vec<Vec<u8>>>;
 
 /// A message encoded by Kafka: its name, its kind, and the range of versions that produce these bytes.
-struct Vector {
+struct TestVector {
     message: String,
     kind: String,
     versions: (i16, i16),
@@ -35,18 +35,18 @@ struct Vector {
 
 fn main() {
     let mut seeds = Seeds::new();
-    let vectors = vectors();
-    wire(&mut seeds, &vectors);
-    let served: Vec<_> = server::served_apis().into_iter().map(|(key, _)| key.code()).collect();
+    let vectors = load_test_vectors();
+    add_wire_seeds(&mut seeds, &vectors);
+    let served: Vec<_> = server::supported_apis().into_iter().map(|(key, _)| key.code()).collect();
     let is_served = |frame: &&Vec<u8>| served.contains(&i16::from_be_bytes([frame[0], frame[1]]));
     let frames: Vec<_> = seeds["frame"].iter().filter(is_served).cloned().collect();
-    seeds.insert("node", node::inputs(&frames));
+    seeds.insert("node", node::request_sequences(&frames));
     batches(&mut seeds);
     metadata(&mut seeds, &vectors);
     coordinator(&mut seeds, &vectors);
-    golden(&mut seeds);
-    text(&mut seeds);
-    write_ahead(&mut seeds);
+    add_golden_seeds(&mut seeds);
+    add_text_seeds(&mut seeds);
+    add_write_ahead_seeds(&mut seeds);
     schemas::add(&mut seeds);
     services::add(&mut seeds);
     for (target, mut inputs) in seeds {
@@ -65,7 +65,7 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-fn unhex(text: &str) -> Vec<u8> {
+fn decode_hex(text: &str) -> Vec<u8> {
     let digit = |at: usize| text.get(at..at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok());
     (0..text.len()).step_by(2).map_while(digit).collect()
 }
@@ -73,17 +73,18 @@ fn unhex(text: &str) -> Vec<u8> {
 fn write(target: &str, inputs: &[Vec<u8>]) {
     let path = root().join(format!("fuzz/seeds/{target}.txt"));
     let old = std::fs::read_to_string(&path).unwrap_or_default();
-    let found = old.split_once(FOUND).map_or("", |(_, found)| found);
+    let found = old.split_once(REGRESSION_MARKER).map_or("", |(_, found)| found);
     let mut out = String::new();
     for input in inputs {
         out.extend(input.iter().map(|byte| format!("{byte:02x}")));
         out.push('\n');
     }
-    std::fs::write(&path, format!("{out}{FOUND}{found}")).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    std::fs::write(&path, format!("{out}{REGRESSION_MARKER}{found}"))
+        .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     println!("{target}: {} inputs", inputs.len());
 }
 
-fn vectors() -> Vec<Vector> {
+fn load_test_vectors() -> Vec<TestVector> {
     let (mut vectors, mut message) = (Vec::new(), String::new());
     let range = |text: &str| {
         let (low, high) = text.split_once('-')?;
@@ -93,11 +94,11 @@ fn vectors() -> Vec<Vector> {
         for line in read(&format!("crates/common/protocol/vectors/{file}.txt")).lines() {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 [name, _] => name.clone_into(&mut message),
-                [kind, versions, bytes, _] if bytes != "refused" => vectors.push(Vector {
+                [kind, versions, bytes, _] if bytes != "refused" => vectors.push(TestVector {
                     message: message.clone(),
                     kind: kind.to_owned(),
                     versions: range(versions).expect("versions are two numbers"),
-                    bytes: unhex(bytes),
+                    bytes: decode_hex(bytes),
                 }),
                 _ => {}
             }
@@ -106,7 +107,7 @@ fn vectors() -> Vec<Vector> {
     vectors
 }
 
-fn wire(seeds: &mut Seeds, vectors: &[Vector]) {
+fn add_wire_seeds(seeds: &mut Seeds, vectors: &[TestVector]) {
     for vector in vectors.iter().filter(|vector| vector.kind == "filled" || vector.kind == "nulls") {
         let Some(at) = CODECS.iter().position(|codec| codec.name == vector.message) else { continue };
         let codec = &CODECS[at];
@@ -134,7 +135,7 @@ fn wire(seeds: &mut Seeds, vectors: &[Vector]) {
 }
 
 /// Decodes unpadded Base64.
-fn unbase64(text: &str) -> Vec<u8> {
+fn decode_base64(text: &str) -> Vec<u8> {
     let (mut out, mut bits, mut held) = (Vec::new(), 0_u32, 0);
     for digit in text.bytes() {
         let value = match digit {
@@ -157,7 +158,7 @@ fn unbase64(text: &str) -> Vec<u8> {
 fn batches(seeds: &mut Seeds) {
     for line in read("crates/common/record/testdata/kafka-batches.txt").lines() {
         let Some((_, encoded)) = line.split_once(' ') else { continue };
-        let bytes = unbase64(encoded);
+        let bytes = decode_base64(encoded);
         seeds.entry("batch").or_default().push([&[0, 0][..], &bytes].concat());
         seeds.entry("batch").or_default().push([&[8, 1][..], &bytes].concat());
         let Ok(header) = BatchHeader::parse(&bytes) else { continue };
@@ -173,7 +174,7 @@ fn batches(seeds: &mut Seeds) {
     }
 }
 
-fn metadata(seeds: &mut Seeds, vectors: &[Vector]) {
+fn metadata(seeds: &mut Seeds, vectors: &[TestVector]) {
     let mut frames = Vec::new();
     for vector in vectors {
         let Some(name) = vector.message.strip_suffix("Record") else { continue };
@@ -196,7 +197,7 @@ fn metadata(seeds: &mut Seeds, vectors: &[Vector]) {
     }
 }
 
-fn coordinator(seeds: &mut Seeds, vectors: &[Vector]) {
+fn coordinator(seeds: &mut Seeds, vectors: &[TestVector]) {
     for vector in vectors {
         let Some(name) = vector.message.strip_suffix("Key") else { continue };
         let values = vectors.iter().filter(|value| value.message == format!("{name}Value"));
@@ -214,12 +215,12 @@ fn coordinator(seeds: &mut Seeds, vectors: &[Vector]) {
     for line in read("crates/coordinator/group-coordinator/testdata/kafka-embedded.txt").lines() {
         if let [kind, _, bytes, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
             let kind = u8::from(kind == "assignment");
-            seeds.entry("embedded").or_default().push([&[kind][..], &unhex(bytes)].concat());
+            seeds.entry("embedded").or_default().push([&[kind][..], &decode_hex(bytes)].concat());
         }
     }
 }
 
-fn golden(seeds: &mut Seeds) {
+fn add_golden_seeds(seeds: &mut Seeds) {
     let data = root().join("crates/storage/partition-log/tests/golden/data");
     for (choice, partition) in
         ["codecs-0", "compacted-0", "epochs-0", "rolled-0", "trimmed-0", "txn-0"].iter().enumerate()
@@ -227,8 +228,8 @@ fn golden(seeds: &mut Seeds) {
         for flags in 0..8 {
             seeds.entry("recovery").or_default().push(vec![choice as u8, flags, 0, 20, 0, 10]);
         }
-        for what in 0..8 {
-            let edit = [what, 1, 0, 70, 0, 4, 1, 2, 3, 4, 7, 1, 0, 70];
+        for selector in 0..8 {
+            let edit = [selector, 1, 0, 70, 0, 4, 1, 2, 3, 4, 7, 1, 0, 70];
             seeds.entry("recovery").or_default().push([&[choice as u8, 0, 0, 0, 0, 0][..], &edit].concat());
         }
         let entries = std::fs::read_dir(data.join(partition)).expect("Kafka's partitions are checked in");
@@ -252,25 +253,25 @@ fn golden(seeds: &mut Seeds) {
 }
 
 /// Metrics pushed by an Apache Kafka 4.4.0 consumer: a gauge, a sum, and one with partition labels.
-const PUSHED: [&str; 2] = [
+const PUSHED_METRICS: [&str; 2] = [
     "0a7e0a3e0a0f0a0867726f75705f696412030a01670a2b0a0f67726f75705f6d656d6265725f696412180a16776f31447a363875546a53464b693756716d34716141123c123a0a226f72672e6170616368652e6b61666b612e636f6e73756d65722e696f2e726174696f2a140a121900956804c298f31821f1e440da5dfd863f0a8f010a3e0a0f0a0867726f75705f696412030a01670a2b0a0f67726f75705f6d656d6265725f696412180a16776f31447a363875546a53464b693756716d34716141124d124b0a266f72672e6170616368652e6b61666b612e636f6e73756d65722e73656c6563742e746f74616c3a210a1b11806c65ff8198f3181900956804c298f318210000000080c3e14010021801",
     "0a95010a3e0a0f0a0867726f75705f696412030a01670a2b0a0f67726f75705f6d656d6265725f696412180a16776f31447a363875546a53464b693756716d34716141125312510a396f72672e6170616368652e6b61666b612e636f6e73756d65722e636f6f7264696e61746f722e61737369676e65642e706172746974696f6e732a140a121900956804c298f31821000000000000f03f",
 ];
 
 /// Adds seeds that edit the log directory that the target creates.
-fn write_ahead(seeds: &mut Seeds) {
+fn add_write_ahead_seeds(seeds: &mut Seeds) {
     let seeds = seeds.entry("write_ahead").or_default();
-    for what in 0..8 {
+    for selector in 0..8 {
         for which in 0..6 {
             // Truncate two segments, then apply one more edit.
             let lost = [0, which, 0, 100, 1, which + 1, 0, 0];
-            seeds.push([&lost[..], &[what, which, 0, 20, 4, 1, 2, 3, 4]].concat());
-            seeds.push(vec![what, which, 0, 28, 2, 0, 0, 7, which, 0, 0]);
+            seeds.push([&lost[..], &[selector, which, 0, 20, 4, 1, 2, 3, 4]].concat());
+            seeds.push(vec![selector, which, 0, 28, 2, 0, 0, 7, which, 0, 0]);
         }
     }
 }
 
-fn text(seeds: &mut Seeds) {
+fn add_text_seeds(seeds: &mut Seeds) {
     let states = [
         r#"{"clusterId":"","leaderId":1,"leaderEpoch":2,"votedId":-1,"appliedOffset":0,"currentVoters":[{"voterId":1}],"data_version":0}"#,
         r#"{"leaderId":-1,"leaderEpoch":0,"votedId":1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAQ","data_version":1}"#,
@@ -290,5 +291,5 @@ fn text(seeds: &mut Seeds) {
         "retention.ms=-1\ncleanup.policy=compact,delete\ncompression.type=zstd\nmin.cleanable.dirty.ratio=0.5\nmessage.timestamp.type=CreateTime\n",
     ];
     seeds.entry("properties").or_default().extend(properties.map(|text| text.as_bytes().to_vec()));
-    seeds.entry("pushed").or_default().extend(PUSHED.map(unhex));
+    seeds.entry("pushed").or_default().extend(PUSHED_METRICS.map(decode_hex));
 }

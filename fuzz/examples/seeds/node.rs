@@ -22,12 +22,12 @@ use protocol::wire::{Encode, Records};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 
 /// Encodes a request in the target's input format: time, length, and the frame without its size prefix.
-fn framed(key: ApiKey, version: i16, body: &impl Encode) -> Vec<u8> {
+fn encode_fuzz_input(key: ApiKey, version: i16, body: &impl Encode) -> Vec<u8> {
     let frame = encode_request(key, version, 7, Some("c"), body).expect("a sound request");
-    timed(&frame[4..])
+    with_time_prefix(&frame[4..])
 }
 
-fn timed(frame: &[u8]) -> Vec<u8> {
+fn with_time_prefix(frame: &[u8]) -> Vec<u8> {
     [&[1][..], &(frame.len() as u16).to_be_bytes(), frame].concat()
 }
 
@@ -41,7 +41,7 @@ fn create() -> Vec<u8> {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 1_000, ..Default::default() };
-    framed(ApiKey::CreateTopics, 7, &request)
+    encode_fuzz_input(ApiKey::CreateTopics, 7, &request)
 }
 
 fn produce(acks: i16) -> Vec<u8> {
@@ -54,7 +54,7 @@ fn produce(acks: i16) -> Vec<u8> {
     let partition = PartitionProduceData { index: 0, records, ..Default::default() };
     let topic = TopicProduceData { name: "t".into(), partition_data: vec![partition], ..Default::default() };
     let request = ProduceRequest { acks, timeout_ms: 1_000, topic_data: vec![topic], ..Default::default() };
-    framed(ApiKey::Produce, 9, &request)
+    encode_fuzz_input(ApiKey::Produce, 9, &request)
 }
 
 fn fetch(session_id: i32, session_epoch: i32) -> Vec<u8> {
@@ -69,19 +69,23 @@ fn fetch(session_id: i32, session_epoch: i32) -> Vec<u8> {
         topics: vec![topic],
         ..Default::default()
     };
-    framed(ApiKey::Fetch, 12, &request)
+    encode_fuzz_input(ApiKey::Fetch, 12, &request)
 }
 
 fn list_offsets(timestamp: i64) -> Vec<u8> {
     let partition = ListOffsetsPartition { partition_index: 0, timestamp, ..Default::default() };
     let topic = ListOffsetsTopic { name: "t".into(), partitions: vec![partition], ..Default::default() };
-    framed(ApiKey::ListOffsets, 7, &ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() })
+    encode_fuzz_input(
+        ApiKey::ListOffsets,
+        7,
+        &ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() },
+    )
 }
 
 fn delete_records() -> Vec<u8> {
     let partition = DeleteRecordsPartition { partition_index: 0, offset: 1, ..Default::default() };
     let topic = DeleteRecordsTopic { name: "t".into(), partitions: vec![partition], ..Default::default() };
-    framed(
+    encode_fuzz_input(
         ApiKey::DeleteRecords,
         2,
         &DeleteRecordsRequest { topics: vec![topic], timeout_ms: 1_000, ..Default::default() },
@@ -97,12 +101,12 @@ fn alter(resource_type: i8, resource_name: &'static str, name: &'static str, val
         ..Default::default()
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    framed(ApiKey::IncrementalAlterConfigs, 1, &request)
+    encode_fuzz_input(ApiKey::IncrementalAlterConfigs, 1, &request)
 }
 
 fn coordinator(group: &'static str) -> Vec<u8> {
     let request = FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..Default::default() };
-    framed(ApiKey::FindCoordinator, 4, &request)
+    encode_fuzz_input(ApiKey::FindCoordinator, 4, &request)
 }
 
 fn join(group: &'static str) -> Vec<u8> {
@@ -119,7 +123,7 @@ fn join(group: &'static str) -> Vec<u8> {
         protocols: vec![protocol],
         ..Default::default()
     };
-    framed(ApiKey::JoinGroup, 3, &request)
+    encode_fuzz_input(ApiKey::JoinGroup, 3, &request)
 }
 
 fn consumer(group: &'static str, regex: Option<&'static str>) -> Vec<u8> {
@@ -132,7 +136,7 @@ fn consumer(group: &'static str, regex: Option<&'static str>) -> Vec<u8> {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    framed(ApiKey::ConsumerGroupHeartbeat, 1, &request)
+    encode_fuzz_input(ApiKey::ConsumerGroupHeartbeat, 1, &request)
 }
 
 fn commit(group: &'static str) -> Vec<u8> {
@@ -144,19 +148,22 @@ fn commit(group: &'static str) -> Vec<u8> {
         topics: vec![topic],
         ..Default::default()
     };
-    framed(ApiKey::OffsetCommit, 8, &request)
+    encode_fuzz_input(ApiKey::OffsetCommit, 8, &request)
 }
 
 fn committed(group: &'static str) -> Vec<u8> {
     let group = OffsetFetchRequestGroup { group_id: group.into(), ..Default::default() };
-    framed(ApiKey::OffsetFetch, 8, &OffsetFetchRequest { groups: vec![group], ..Default::default() })
+    encode_fuzz_input(ApiKey::OffsetFetch, 8, &OffsetFetchRequest { groups: vec![group], ..Default::default() })
 }
 
 /// Returns sequences of requests. `frames` are added as standalone requests, which refer to resources that do not
 /// exist.
-pub(crate) fn inputs(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let producer =
-        framed(ApiKey::InitProducerId, 4, &InitProducerIdRequest { transaction_timeout_ms: 1, ..Default::default() });
+pub(crate) fn request_sequences(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    let producer = encode_fuzz_input(
+        ApiKey::InitProducerId,
+        4,
+        &InitProducerIdRequest { transaction_timeout_ms: 1, ..Default::default() },
+    );
     let log =
         [produce(-1), fetch(0, 0), fetch(0, -1), list_offsets(-1), list_offsets(5), list_offsets(-3), delete_records()];
     let configs = [
@@ -176,6 +183,6 @@ pub(crate) fn inputs(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         [create(), produce(1), produce(0), fetch(0, 0), fetch(1, 1)].concat(),
     ];
     inputs.extend(expressions.map(|expression| [create(), expression].concat()));
-    inputs.extend(frames.iter().map(|frame| timed(frame)));
+    inputs.extend(frames.iter().map(|frame| with_time_prefix(frame)));
     inputs
 }

@@ -23,7 +23,7 @@ const HTTP_REQUESTS: &[&str] = &[
 ];
 
 /// Concatenates `parts`, each prefixed with its length.
-fn sized(parts: &[&[u8]]) -> Vec<u8> {
+fn length_prefixed(parts: &[&[u8]]) -> Vec<u8> {
     parts.iter().flat_map(|part| [&(part.len() as u16).to_be_bytes()[..], part].concat()).collect()
 }
 
@@ -40,11 +40,12 @@ pub(super) fn add(seeds: &mut Seeds) {
         (2, &[b"n,a=ann,n=a=2Cb,r=client,tokenauth=true", last]),
         (3, &[b"n,a=ann,\x01auth=Bearer e30.e30.AAAA\x01key=value\x01\x01", b"\x01"]),
     ];
-    seeds.insert("sasl", sasl.map(|(mechanism, messages)| [vec![mechanism], sized(messages)].concat()).into());
+    seeds
+        .insert("sasl", sasl.map(|(mechanism, messages)| [vec![mechanism], length_prefixed(messages)].concat()).into());
     let claims = br#"{"sub":"ann","aud":["kafka"],"iss":"i","iat":1750000000,"nbf":1.7e9,"exp":1750000060}"#;
     let keys = br#"{"keys":[{"kty":"RSA","kid":"one","use":"sig","n":"AQAB","e":"AQAB"},{"kty":"EC","crv":"P-256","x":"AA","y":"AA"}]}"#;
     let token = |algorithm| {
-        [sized(&[format!(r#"{{"alg":"{algorithm}","kid":"one"}}"#).as_bytes(), claims]), keys.into()].concat()
+        [length_prefixed(&[format!(r#"{{"alg":"{algorithm}","kid":"one"}}"#).as_bytes(), claims]), keys.into()].concat()
     };
     seeds.insert("jwt", ["ES256", "RS256"].map(token).into());
     seeds.insert("http", HTTP_REQUESTS.iter().map(|request| request.as_bytes().to_vec()).collect());
@@ -65,8 +66,9 @@ pub(super) fn add(seeds: &mut Seeds) {
 fn postgres(seeds: &mut Seeds, (first, last): (&[u8], &[u8])) {
     let startup = postgres_message("", b"\0\x03\0\0user\0ann\0database\0thalweg\0\0");
     let initial = postgres_message("p", &[b"SCRAM-SHA-256\0", &(first.len() as u32).to_be_bytes()[..], first].concat());
-    let login = sized(&[&postgres_message("", &[4, 210, 22, 47]), &startup, &initial, &postgres_message("p", last)]);
-    let cancel = sized(&[&postgres_message("", &[4, 210, 22, 46, 0, 0, 0, 1, 0, 0, 0, 2])]);
+    let login =
+        length_prefixed(&[&postgres_message("", &[4, 210, 22, 47]), &startup, &initial, &postgres_message("p", last)]);
+    let cancel = length_prefixed(&[&postgres_message("", &[4, 210, 22, 46, 0, 0, 0, 1, 0, 0, 0, 2])]);
     seeds.insert("postgres_startup", vec![login, cancel]);
     seeds.insert("postgres_sql", POSTGRES_QUERIES.iter().map(|query| query.as_bytes().to_vec()).collect());
     // The type of a parameter, and a value in its binary format.

@@ -11,7 +11,7 @@ type Versions = RangeInclusive<i16>;
 pub(super) struct Field {
     pub(super) name: &'static str,
     /// The type, or the type of the elements.
-    pub(super) kind: &'static str,
+    pub(super) type_name: &'static str,
     pub(super) is_array: bool,
     pub(super) versions: Versions,
     pub(super) nullable: Versions,
@@ -26,7 +26,7 @@ pub(super) struct Field {
 }
 
 impl Field {
-    pub(super) fn tag_in(&self, version: i16) -> Option<u32> {
+    pub(super) fn tag_for_version(&self, version: i16) -> Option<u32> {
         self.tag.as_ref().filter(|(_, versions)| versions.contains(&version)).map(|(tag, _)| *tag)
     }
 }
@@ -45,21 +45,21 @@ pub(super) static MESSAGES: LazyLock<BTreeMap<&str, Message>> = LazyLock::new(||
     let (mut lines, mut messages) = (lines.peekable(), BTreeMap::new());
     while let Some(head) = lines.next() {
         let words: Vec<&str> = head.split(' ').collect();
-        let flexible = words.iter().find_map(|word| word.strip_prefix("fx")).map_or(NONE, versions);
+        let flexible = words.iter().find_map(|word| word.strip_prefix("fx")).map_or(NO_VERSIONS, versions);
         let mut fields = parse_fields(&mut lines, 2);
         let shared: Vec<Field> = fields.extract_if(.., |field| field.name == "struct").collect();
-        link(&mut fields, &shared);
+        resolve_shared_structs(&mut fields, &shared);
         messages.insert(words[1], Message { flexible, fields });
     }
     messages
 });
 
 #[expect(clippy::reversed_empty_ranges, reason = "no version")]
-const NONE: Versions = 1..=0;
+const NO_VERSIONS: Versions = 1..=0;
 
 fn versions(text: &str) -> Versions {
     let (low, high) = text.strip_suffix('+').map(|low| (low, "32767")).or(text.split_once('-')).unwrap_or((text, text));
-    low.parse().and_then(|low| Ok(low..=high.parse()?)).unwrap_or(NONE)
+    low.parse().and_then(|low| Ok(low..=high.parse()?)).unwrap_or(NO_VERSIONS)
 }
 
 fn parse_fields(lines: &mut std::iter::Peekable<impl Iterator<Item = &'static str>>, indent: usize) -> Vec<Field> {
@@ -70,10 +70,10 @@ fn parse_fields(lines: &mut std::iter::Peekable<impl Iterator<Item = &'static st
         let tag = flag("#").and_then(|tag| tag.split_once('@'));
         fields.push(Field {
             name: words[0],
-            kind: words[1].trim_start_matches("[]"),
+            type_name: words[1].trim_start_matches("[]"),
             is_array: words[1].starts_with("[]"),
             versions: versions(words[2]),
-            nullable: flag("?").map_or(NONE, versions),
+            nullable: flag("?").map_or(NO_VERSIONS, versions),
             tag: tag.map(|(tag, tagged)| (tag.parse().expect("a tag"), versions(tagged))),
             is_never_compact: flag("fxnone").is_some(),
             default: flag("="),
@@ -85,11 +85,11 @@ fn parse_fields(lines: &mut std::iter::Peekable<impl Iterator<Item = &'static st
 }
 
 /// Resolves references to `shared` structures by copying in their fields.
-fn link(fields: &mut [Field], shared: &[Field]) {
+fn resolve_shared_structs(fields: &mut [Field], shared: &[Field]) {
     for field in fields {
-        if let Some(structure) = shared.iter().find(|structure| structure.kind == field.kind) {
+        if let Some(structure) = shared.iter().find(|structure| structure.type_name == field.type_name) {
             field.fields.clone_from(&structure.fields);
         }
-        link(&mut field.fields, shared);
+        resolve_shared_structs(&mut field.fields, shared);
     }
 }

@@ -9,7 +9,7 @@ use types::{ErrorCode, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 const TOPICS: [&str; 2] = ["a", "b"];
 const SPECIAL_TOPICS: [&str; 5] =
     ["__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata", "_schemas"];
-const ODD_TEXTS: [&str; 12] = [
+const EDGE_CASE_STRINGS: [&str; 12] = [
     "",
     " ",
     ".",
@@ -54,7 +54,7 @@ pub(super) struct LearnedValues {
 
 impl LearnedValues {
     /// Records the values of a response that later requests refer to.
-    pub(super) fn learn(&mut self, api: &str, response: Vec<(&'static str, Value)>) {
+    pub(super) fn record_response(&mut self, api: &str, response: Vec<(&'static str, Value)>) {
         let error = response.iter().find(|(name, _)| *name == "ErrorCode").map(|(_, code)| code);
         let is = |code: ErrorCode| error == Some(&Value::Number(i64::from(code.code())));
         if api == "ShareFetch" || api == "ShareAcknowledge" {
@@ -86,14 +86,14 @@ impl LearnedValues {
 pub(super) struct FieldValueGenerator<'a> {
     pub(super) rng: SeededRng,
     /// On average, one value in this many is extreme. `None` during setup.
-    pub(super) rarity: Option<u64>,
+    pub(super) extreme_one_in: Option<u64>,
     pub(super) api: &'static str,
-    pub(super) known: &'a mut LearnedValues,
+    pub(super) learned: &'a mut LearnedValues,
     pub(super) image: &'a MetadataImage,
     pub(super) quorum_epoch: i64,
     pub(super) now: Timestamp,
     /// Earlier values of this request, which later ones must be consistent with.
-    pub(super) chosen: RequestChoices,
+    pub(super) choices: RequestChoices,
 }
 
 #[derive(Default)]
@@ -104,7 +104,7 @@ pub(super) struct RequestChoices {
     config_default: Option<&'static str>,
     features: usize,
     is_transactional: bool,
-    knows_producer: bool,
+    uses_known_producer: bool,
     is_joining: bool,
 }
 
@@ -118,16 +118,16 @@ impl FieldValueGenerator<'_> {
     }
 
     fn is_extreme(&mut self) -> bool {
-        self.rarity.is_some_and(|rarity| self.one_in(rarity))
+        self.extreme_one_in.is_some_and(|rarity| self.one_in(rarity))
     }
 
     /// Picks a random choice. During the setup, picks each choice in turn.
-    fn pick_all<T: Copy>(&mut self, all: &[T]) -> T {
-        if self.rarity.is_some() {
+    fn pick_or_cycle<T: Copy>(&mut self, all: &[T]) -> T {
+        if self.extreme_one_in.is_some() {
             return self.pick(all);
         }
-        self.known.setup_step += 1;
-        all[self.known.setup_step % all.len()]
+        self.learned.setup_step += 1;
+        all[self.learned.setup_step % all.len()]
     }
 
     fn is_quorum_api(&self) -> bool {
@@ -137,12 +137,12 @@ impl FieldValueGenerator<'_> {
     pub(super) fn is_null(&mut self, field: &Field) -> bool {
         let is_plausible = match field.name {
             "Records" | "ProtocolType" | "ProtocolName" | "Value" | "Name" | "TopicName" => false,
-            "Topology" | "ProcessId" => !self.chosen.is_joining,
+            "Topology" | "ProcessId" => !self.choices.is_joining,
             "ActiveTasks" | "StandbyTasks" | "WarmupTasks" => false,
-            "SubscribedTopicNames" | "TopicPartitions" => !self.chosen.is_joining && self.one_in(2),
-            "TransactionalId" => self.rarity.is_some() && self.one_in(8),
+            "SubscribedTopicNames" | "TopicPartitions" => !self.choices.is_joining && self.one_in(2),
+            "TransactionalId" => self.extreme_one_in.is_some() && self.one_in(8),
             "GroupId" | "MemberId" => false,
-            _ if field.default == Some("null") => self.rarity.is_none() || !self.one_in(16),
+            _ if field.default == Some("null") => self.extreme_one_in.is_none() || !self.one_in(16),
             _ => self.one_in(3),
         };
         is_plausible != self.is_extreme()
@@ -151,9 +151,11 @@ impl FieldValueGenerator<'_> {
     pub(super) fn count(&mut self, field: &Field) -> usize {
         match field.name {
             _ if self.is_extreme() => self.pick(&[0, 0, 2, 3, if field.fields.is_empty() { 300 } else { 5 }]),
-            "TopicPartitions" | "ActiveTasks" | "StandbyTasks" | "WarmupTasks" if self.chosen.is_joining => 0,
-            "Assignments" if self.api.starts_with("Create") => usize::from(self.rarity.is_some() && self.one_in(8)),
-            "Configs" if self.api == "CreateTopics" => usize::from(self.rarity.is_some()),
+            "TopicPartitions" | "ActiveTasks" | "StandbyTasks" | "WarmupTasks" if self.choices.is_joining => 0,
+            "Assignments" if self.api.starts_with("Create") => {
+                usize::from(self.extreme_one_in.is_some() && self.one_in(8))
+            }
+            "Configs" if self.api == "CreateTopics" => usize::from(self.extreme_one_in.is_some()),
             "SourceTopicRegex"
             | "CopartitionGroups"
             | "RepartitionSinkTopics"
@@ -163,24 +165,24 @@ impl FieldValueGenerator<'_> {
             | "ForgottenTopicsData" => 0,
             "Features" => metadata::SUPPORTED_FEATURES.len(),
             "Deletions" => usize::from(self.one_in(4)),
-            "AcknowledgementBatches" => usize::from(!self.chosen.is_joining && self.one_in(2)),
+            "AcknowledgementBatches" => usize::from(!self.choices.is_joining && self.one_in(2)),
             "StandbyTasks" | "WarmupTasks" => 0,
             _ => 1,
         }
     }
 
     /// Occasionally returns one of Thalweg's own tagged fields.
-    pub(super) fn extension(&mut self) -> Option<(u32, Vec<u8>)> {
+    pub(super) fn maybe_extension_tag(&mut self) -> Option<(u32, Vec<u8>)> {
         let length = self.pick(&[0, 0, 0, 1, 17, 40]);
-        let tag = protocol::extension::GROUP_JOURNAL + self.rng.below(3) as u32;
-        (self.rarity.is_some() && self.one_in(8))
+        let tag = protocol::extension::REBALANCE_HISTORY + self.rng.below(3) as u32;
+        (self.extreme_one_in.is_some() && self.one_in(8))
             .then(|| (tag, (0..length).map(|_| self.pick(&[0, 1, 0x7f, 0xff])).collect()))
     }
 
     /// Returns an integer of `width` bytes, or the bits of a float.
     pub(super) fn number(&mut self, field: &Field, parent: &str, width: usize) -> i64 {
         let is_extreme = self.is_extreme();
-        let number = match field.kind {
+        let number = match field.type_name {
             "float64" if is_extreme => {
                 self.pick(&[0.0, -1.0, 1e-300, f64::MAX, f64::INFINITY, f64::NAN]).to_bits() as i64
             }
@@ -197,9 +199,9 @@ impl FieldValueGenerator<'_> {
             _ => self.plausible_number(field, parent),
         };
         match field.name {
-            "Index" => self.chosen.partition = number,
-            "ResourceType" => self.chosen.resource_type = number,
-            "MemberEpoch" | "ShareSessionEpoch" => self.chosen.is_joining = number == 0,
+            "Index" => self.choices.partition = number,
+            "ResourceType" => self.choices.resource_type = number,
+            "MemberEpoch" | "ShareSessionEpoch" => self.choices.is_joining = number == 0,
             _ => {}
         }
         number
@@ -211,19 +213,21 @@ impl FieldValueGenerator<'_> {
         let or_small = |known: Option<i64>| known.unwrap_or(small);
         let own_epoch = self.image.broker(types::NodeId(1)).map(|broker| broker.epoch().0);
         match name {
-            "ProducerId" | "ProducerEpoch" if self.api == "InitProducerId" && !self.chosen.knows_producer => -1,
-            "ProducerId" | "ProducerEpoch" | "SubscriptionId" | "SessionId" => or_small(self.known.number(name)),
+            "ProducerId" | "ProducerEpoch" if self.api == "InitProducerId" && !self.choices.uses_known_producer => -1,
+            "ProducerId" | "ProducerEpoch" | "SubscriptionId" | "SessionId" => or_small(self.learned.number(name)),
             "MemberEpoch" if self.one_in(3) => self.pick(&[0, 0, 0, -1]),
-            "GenerationIdOrMemberEpoch" if self.known.number("MemberEpoch").is_none() => -1,
-            "MemberEpoch" | "GenerationId" | "GenerationIdOrMemberEpoch" => or_small(self.known.number("MemberEpoch")),
-            "BrokerEpoch" if self.one_in(2) => or_small(self.known.number(name)),
+            "GenerationIdOrMemberEpoch" if self.learned.number("MemberEpoch").is_none() => -1,
+            "MemberEpoch" | "GenerationId" | "GenerationIdOrMemberEpoch" => {
+                or_small(self.learned.number("MemberEpoch"))
+            }
+            "BrokerEpoch" if self.one_in(2) => or_small(self.learned.number(name)),
             "BrokerEpoch" => or_small(own_epoch),
             "CurrentMetadataOffset" => self.image.provenance().offset.0,
             "LeaderEpoch" | "ReplicaEpoch" | "CurrentLeaderEpoch" if self.is_quorum_api() => self.quorum_epoch + small,
             "ReplicaId" if !self.is_quorum_api() && !self.one_in(4) => -1,
             _ if field.entity == "brokerId" || name.ends_with("erId") => self.pick(&[1, 1, 2]),
-            "ShareSessionEpoch" => self.known.share_session_epoch,
-            "KeyType" => self.pick_all(&[0, 1, 2]),
+            "ShareSessionEpoch" => self.learned.share_session_epoch,
+            "KeyType" => self.pick_or_cycle(&[0, 1, 2]),
             "FirstOffset" | "LastOffset" => small + i64::from(name == "LastOffset"),
             "Acks" => self.pick(&[-1, -1, 1, 0]),
             "NumPartitions" => 2,
@@ -258,8 +262,8 @@ impl FieldValueGenerator<'_> {
             _ if self.is_extreme() => self.pick(&[0, 1, 2, u128::MAX]),
             "TopicId" if self.is_quorum_api() => 1,
             "TopicId" => {
-                self.chosen.topic = self.topic();
-                self.image.topics().by_name(&self.chosen.topic).map_or(0, |topic| topic.id().0)
+                self.choices.topic = self.topic();
+                self.image.topics().by_name(&self.choices.topic).map_or(0, |topic| topic.id().0)
             }
             "ClientInstanceId" => 77,
             _ => self.pick(&[super::DIRECTORY_ID, super::DIRECTORY_ID, 777]),
@@ -270,8 +274,8 @@ impl FieldValueGenerator<'_> {
     fn topic(&mut self) -> String {
         match self.is_quorum_api() {
             true => "__cluster_metadata",
-            false if self.rarity.is_some() && self.one_in(12) => self.pick(&SPECIAL_TOPICS),
-            false => self.pick_all(&TOPICS),
+            false if self.extreme_one_in.is_some() && self.one_in(12) => self.pick(&SPECIAL_TOPICS),
+            false => self.pick_or_cycle(&TOPICS),
         }
         .to_owned()
     }
@@ -279,38 +283,38 @@ impl FieldValueGenerator<'_> {
     pub(super) fn string(&mut self, field: &Field, parent: &str) -> String {
         let text = match self.is_extreme() {
             true if self.one_in(2) => "x".repeat(self.pick(&[249, 250, 4097, 32_700, 32_767])),
-            true => self.pick(&ODD_TEXTS).to_owned(),
+            true => self.pick(&EDGE_CASE_STRINGS).to_owned(),
             false => self.plausible_string(field, parent),
         };
         if field.name == "TransactionalId" {
-            self.chosen.is_transactional = true;
-            self.chosen.knows_producer = self.rarity.is_some() && self.one_in(4);
+            self.choices.is_transactional = true;
+            self.choices.uses_known_producer = self.extreme_one_in.is_some() && self.one_in(4);
         }
         if field.entity == "topicName" {
-            self.chosen.topic.clone_from(&text);
+            self.choices.topic.clone_from(&text);
         }
         text
     }
 
     fn plausible_string(&mut self, field: &Field, parent: &str) -> String {
-        let resource_type = self.chosen.resource_type;
+        let resource_type = self.choices.resource_type;
         let choices: &[&str] = match (field.name, parent) {
             ("Name", "Configs") | ("ConfigurationKeys", _) | ("Key", "TopicConfigs") => return self.config_name(),
             ("Value", "Configs" | "TopicConfigs") => return self.config_value(),
             ("Feature", _) => return self.pick(metadata::SUPPORTED_FEATURES).name.to_owned(),
             ("Name", "Features") => {
-                self.chosen.features += 1;
-                return metadata::SUPPORTED_FEATURES[self.chosen.features % metadata::SUPPORTED_FEATURES.len()]
+                self.choices.features += 1;
+                return metadata::SUPPORTED_FEATURES[self.choices.features % metadata::SUPPORTED_FEATURES.len()]
                     .name
                     .to_owned();
             }
             ("MemberId", _)
-                if self.api == "JoinGroup" && (self.known.bytes("MemberId").is_none() || self.one_in(10)) =>
+                if self.api == "JoinGroup" && (self.learned.bytes("MemberId").is_none() || self.one_in(10)) =>
             {
                 &[""]
             }
             ("MemberId", _) => {
-                let known = self.known.bytes("MemberId").filter(|_| !self.one_in(8));
+                let known = self.learned.bytes("MemberId").filter(|_| !self.one_in(8));
                 return known.and_then(|id| String::from_utf8(id).ok()).unwrap_or("AAAAAAAAAAAAAAAAAAAAAg".to_owned());
             }
             ("ResourceName", _) if resource_type == resource::BROKER => &["", "1"],
@@ -340,29 +344,29 @@ impl FieldValueGenerator<'_> {
     }
 
     fn config_name(&mut self) -> String {
-        let rows = match self.chosen.resource_type {
+        let rows = match self.choices.resource_type {
             resource::BROKER => config::node_rows(),
             resource::CLIENT_METRICS => config::client_metrics_rows(),
             resource::GROUP => config::group_rows(),
             _ => config::topic_rows(),
         };
-        let is_broker = self.chosen.resource_type == resource::BROKER;
+        let is_broker = self.choices.resource_type == resource::BROKER;
         let rows: Vec<_> = rows.iter().filter(|row| !is_broker || row.update != config::Update::ReadOnly).collect();
         let row = self.pick(&rows);
-        self.chosen.config_default = row.default;
+        self.choices.config_default = row.default;
         row.name.to_owned()
     }
 
     fn config_value(&mut self) -> String {
         let common = self.pick(&["1", "2", "true", "false", "compact", "earliest", "1048576"]);
-        let (odd, default) = (self.pick(&ODD_TEXTS), self.chosen.config_default.unwrap_or("1"));
+        let (odd, default) = (self.pick(&EDGE_CASE_STRINGS), self.choices.config_default.unwrap_or("1"));
         self.pick(&[common, odd, odd, default]).to_owned()
     }
 
     pub(super) fn bytes(&mut self, field: &Field) -> Vec<u8> {
         match field.name {
             _ if self.is_extreme() => vec![self.pick(&[0, 0x7f, 0xff]); self.pick(&[0, 1, 9, 70_000, 1_100_000])],
-            "Hmac" => self.known.bytes("Hmac").unwrap_or_default(),
+            "Hmac" => self.learned.bytes("Hmac").unwrap_or_default(),
             "ClientHostAddress" => vec![127, 0, 0, 1],
             // A subscription to topic `a`, and an assignment of its partition 0, in the consumer protocol.
             "Metadata" => b"\0\0\0\0\0\x01\0\x01a\xff\xff\xff\xff".to_vec(),
@@ -374,13 +378,13 @@ impl FieldValueGenerator<'_> {
 
     pub(super) fn records(&mut self) -> Vec<u8> {
         let (count, mut options) = (self.pick(&[1, 1, 4]), BatchOptions::default());
-        let producer = self.known.number("ProducerId").zip(self.known.number("ProducerEpoch"));
-        if let Some((id, epoch)) = producer.filter(|_| self.chosen.is_transactional || self.one_in(2)) {
-            let key = (id, epoch, self.chosen.topic.clone(), self.chosen.partition);
-            let next = self.known.sequences.entry(key).or_default();
+        let producer = self.learned.number("ProducerId").zip(self.learned.number("ProducerEpoch"));
+        if let Some((id, epoch)) = producer.filter(|_| self.choices.is_transactional || self.one_in(2)) {
+            let key = (id, epoch, self.choices.topic.clone(), self.choices.partition);
+            let next = self.learned.sequences.entry(key).or_default();
             options.base_sequence = std::mem::replace(next, *next + count);
             (options.producer_id, options.producer_epoch) = (ProducerId(id), ProducerEpoch(epoch as i16));
-            options.transactional = self.chosen.is_transactional && self.one_in(2);
+            options.transactional = self.choices.is_transactional && self.one_in(2);
         }
         if self.is_extreme() {
             options.producer_id = ProducerId(self.pick(&[0, i64::MAX]));

@@ -2,7 +2,7 @@
 
 use super::schema::{Field, Message};
 use super::values::{FieldValueGenerator, Value};
-use crate::take::FuzzInput;
+use crate::input::FuzzInput;
 
 /// The format of one message.
 #[derive(Clone, Copy)]
@@ -11,7 +11,7 @@ pub(super) struct Format {
     is_flexible: bool,
 }
 
-fn width(kind: &str) -> Option<usize> {
+fn fixed_width_bytes(kind: &str) -> Option<usize> {
     match kind {
         "bool" | "int8" => Some(1),
         "int16" | "uint16" => Some(2),
@@ -30,17 +30,17 @@ fn write_varint(out: &mut Vec<u8>, mut number: usize) {
 }
 
 fn read_varint(take: &mut FuzzInput<'_>) -> usize {
-    let byte = usize::from(take.byte());
+    let byte = usize::from(take.read_u8());
     if byte < 0x80 { byte } else { (byte & 0x7f) | read_varint(take) << 7 }
 }
 
 fn read_int(take: &mut FuzzInput<'_>, width: usize) -> i64 {
-    let first = i64::from(take.byte() as i8);
-    (1..width).fold(first, |number, _| number << 8 | i64::from(take.byte()))
+    let first = i64::from(take.read_u8() as i8);
+    (1..width).fold(first, |number, _| number << 8 | i64::from(take.read_u8()))
 }
 
 impl Format {
-    pub(super) fn of(message: &Message, version: i16) -> Format {
+    pub(super) fn new(message: &Message, version: i16) -> Format {
         Format { version, is_flexible: message.flexible.contains(&version) }
     }
 
@@ -48,7 +48,7 @@ impl Format {
     pub(super) fn write(self, out: &mut Vec<u8>, fields: &[Field], parent: &str, values: &mut FieldValueGenerator<'_>) {
         let mut tagged = Vec::new();
         for field in fields.iter().filter(|field| field.versions.contains(&self.version)) {
-            match field.tag_in(self.version) {
+            match field.tag_for_version(self.version) {
                 None => self.write_field(out, field, parent, values),
                 Some(_) if values.one_in(2) => {}
                 Some(tag) => {
@@ -59,7 +59,7 @@ impl Format {
             }
         }
         if self.is_flexible {
-            tagged.extend(values.extension());
+            tagged.extend(values.maybe_extension_tag());
             tagged.sort();
             write_varint(out, tagged.len());
             for (tag, bytes) in tagged {
@@ -76,24 +76,24 @@ impl Format {
         if field.is_array {
             let count = (!is_null).then(|| values.count(field));
             self.write_length(out, field, 4, count);
-            (0..count.unwrap_or(0)).for_each(|_| self.write_one(out, field, parent, values));
+            (0..count.unwrap_or(0)).for_each(|_| self.write_value(out, field, parent, values));
         } else if is_nullable && !field.fields.is_empty() {
             out.push(if is_null { 0xff } else { 1 });
             if !is_null {
-                self.write_one(out, field, parent, values);
+                self.write_value(out, field, parent, values);
             }
         } else if is_null {
-            self.write_length(out, field, if field.kind == "string" { 2 } else { 4 }, None);
+            self.write_length(out, field, if field.type_name == "string" { 2 } else { 4 }, None);
         } else {
-            self.write_one(out, field, parent, values);
+            self.write_value(out, field, parent, values);
         }
     }
 
-    fn write_one(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut FieldValueGenerator<'_>) {
-        if let Some(width) = width(field.kind) {
+    fn write_value(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut FieldValueGenerator<'_>) {
+        if let Some(width) = fixed_width_bytes(field.type_name) {
             return out.extend(&values.number(field, parent, width).to_be_bytes()[8 - width..]);
         }
-        let (width, bytes) = match field.kind {
+        let (width, bytes) = match field.type_name {
             "uuid" => return out.extend(values.uuid(field)),
             "string" => (2, values.string(field, parent).into_bytes()),
             "bytes" => (4, values.bytes(field)),
@@ -120,15 +120,16 @@ impl Format {
         fields: &[Field],
         read: &mut Vec<(&'static str, Value)>,
     ) -> bool {
-        let present = |field: &&Field| field.versions.contains(&self.version) && field.tag_in(self.version).is_none();
+        let present =
+            |field: &&Field| field.versions.contains(&self.version) && field.tag_for_version(self.version).is_none();
         for field in fields.iter().filter(present) {
             let is_optional = field.nullable.contains(&self.version) && !field.fields.is_empty();
             let count = match (field.is_array, is_optional) {
                 (true, _) => self.read_length(take, 4),
-                (false, true) => usize::from(take.byte() == 1),
+                (false, true) => usize::from(take.read_u8() == 1),
                 (false, false) => 1,
             };
-            if !(0..count).all(|_| self.read_one(take, field, read)) {
+            if !(0..count).all(|_| self.read_value(take, field, read)) {
                 return false;
             }
         }
@@ -139,12 +140,12 @@ impl Format {
         true
     }
 
-    fn read_one(self, take: &mut FuzzInput<'_>, field: &Field, read: &mut Vec<(&'static str, Value)>) -> bool {
-        let value = match (width(field.kind), field.kind) {
+    fn read_value(self, take: &mut FuzzInput<'_>, field: &Field, read: &mut Vec<(&'static str, Value)>) -> bool {
+        let value = match (fixed_width_bytes(field.type_name), field.type_name) {
             (Some(width), _) => Value::Number(read_int(take, width)),
             (_, "uuid") => Value::Bytes(take.bytes(16).to_vec()),
             (_, "string" | "bytes") => {
-                let length = self.read_length(take, if field.kind == "string" { 2 } else { 4 });
+                let length = self.read_length(take, if field.type_name == "string" { 2 } else { 4 });
                 Value::Bytes(take.bytes(length).to_vec())
             }
             (_, "records") => {

@@ -4,17 +4,17 @@
 //! CRC-32C (4) of the bytes after it. These are followed by attributes (2), last offset delta (4), first and max
 //! timestamp (8 + 8), producer ID (8) and epoch (2), base sequence (4), record count (4), and the records.
 
-use crate::made_batch::sized;
+use crate::batch_builder::length_prefixed;
 
 /// The size of the base offset and length fields.
 const PREFIX: usize = 12;
 /// The size of the batch header, including the record count.
 const HEADER: usize = 61;
-const MAGIC: usize = 16;
+const MAGIC_POS: usize = 16;
 const CRC: usize = 17;
-const ATTRIBUTES: usize = 21;
-const LAST_OFFSET_DELTA: usize = 23;
-const FIRST_TIMESTAMP: usize = 27;
+const ATTRIBUTES_POS: usize = 21;
+const LAST_OFFSET_DELTA_POS: usize = 23;
+const FIRST_TIMESTAMP_POS: usize = 27;
 const MAX_TIMESTAMP: usize = 35;
 const PRODUCER_ID: usize = 43;
 const COUNT: usize = 57;
@@ -26,7 +26,7 @@ pub struct Batch(pub Vec<u8>);
 /// Splits `bytes` into the complete, valid batches at its start and the remainder.
 pub fn split(bytes: &[u8]) -> (Vec<Batch>, &[u8]) {
     let (mut batches, mut rest) = (Vec::new(), bytes);
-    while let Some(len) = sound(rest) {
+    while let Some(len) = valid_batch_len(rest) {
         let (batch, after) = rest.split_at(len);
         batches.push(Batch(batch.to_vec()));
         rest = after;
@@ -35,29 +35,29 @@ pub fn split(bytes: &[u8]) -> (Vec<Batch>, &[u8]) {
 }
 
 /// Returns the length of the batch at the start of `bytes`, or `None` if it is incomplete or its CRC does not match.
-fn sound(bytes: &[u8]) -> Option<usize> {
-    if bytes.len() < HEADER || bytes[MAGIC] != 2 {
+fn valid_batch_len(bytes: &[u8]) -> Option<usize> {
+    if bytes.len() < HEADER || bytes[MAGIC_POS] != 2 {
         return None;
     }
-    let len = PREFIX + usize::try_from(number(bytes, 8)).ok()?;
+    let len = PREFIX + usize::try_from(read_i32(bytes, 8)).ok()?;
     let batch = bytes.get(..len).filter(|batch| batch.len() >= HEADER)?;
-    let matches = crc32c(&batch[ATTRIBUTES..]) == number(batch, CRC) as u32;
+    let matches = crc32c(&batch[ATTRIBUTES_POS..]) == read_i32(batch, CRC) as u32;
     matches.then_some(len)
 }
 
-fn number(bytes: &[u8], at: usize) -> i32 {
+fn read_i32(bytes: &[u8], at: usize) -> i32 {
     i32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
 impl Batch {
     /// Returns the compression codec: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.
     pub fn codec(&self) -> usize {
-        usize::from(self.0[ATTRIBUTES + 1] & 7)
+        usize::from(self.0[ATTRIBUTES_POS + 1] & 7)
     }
 
     /// Returns the number of offsets that the batch spans.
     pub fn offsets(&self) -> i64 {
-        i64::from(number(&self.0, LAST_OFFSET_DELTA)) + 1
+        i64::from(read_i32(&self.0, LAST_OFFSET_DELTA_POS)) + 1
     }
 
     /// Returns the offset of the first record.
@@ -68,7 +68,7 @@ impl Batch {
     }
 
     /// Sets the base offset, which the CRC does not cover.
-    pub fn at(mut self, base_offset: i64) -> Batch {
+    pub fn with_base_offset(mut self, base_offset: i64) -> Batch {
         self.0[..8].copy_from_slice(&base_offset.to_be_bytes());
         self
     }
@@ -83,28 +83,28 @@ impl Batch {
 impl Batch {
     /// Returns whether an idempotent producer sent the batch.
     pub fn has_producer(&self) -> bool {
-        number(&self.0, PRODUCER_ID) >= 0
+        read_i32(&self.0, PRODUCER_ID) >= 0
     }
 
     /// Returns the stored CRC.
     pub fn checksum(&self) -> u32 {
-        number(&self.0, CRC) as u32
+        read_i32(&self.0, CRC) as u32
     }
 
     /// Clears the producer ID, epoch and base sequence.
     pub fn without_producer(mut self) -> Batch {
         self.0[PRODUCER_ID..COUNT].fill(0xFF);
-        self.checked()
+        self.with_recomputed_crc()
     }
 
     /// Moves the timestamps forward by one millisecond.
-    pub fn later(mut self) -> Batch {
-        for at in [FIRST_TIMESTAMP, MAX_TIMESTAMP] {
+    pub fn with_shifted_timestamps(mut self) -> Batch {
+        for at in [FIRST_TIMESTAMP_POS, MAX_TIMESTAMP] {
             let mut time = [0; 8];
             time.copy_from_slice(&self.0[at..at + 8]);
             self.0[at..at + 8].copy_from_slice(&(i64::from_be_bytes(time) + 1).to_be_bytes());
         }
-        self.checked()
+        self.with_recomputed_crc()
     }
 
     /// Removes all record headers. A compressed batch is returned unchanged.
@@ -116,17 +116,17 @@ impl Batch {
         while let Some((len, prefix)) = varint(&rest) {
             let end = (prefix + usize::try_from(len).unwrap_or(0)).min(rest.len());
             let body = without_headers(&rest[prefix..end]);
-            self.0.extend(sized(&body));
+            self.0.extend(length_prefixed(&body));
             rest.drain(..end);
         }
         let len = i32::try_from(self.0.len() - PREFIX).unwrap_or(i32::MAX);
         self.0[8..12].copy_from_slice(&len.to_be_bytes());
-        self.checked()
+        self.with_recomputed_crc()
     }
 
     /// Recomputes the CRC.
-    fn checked(mut self) -> Batch {
-        let crc = crc32c(&self.0[ATTRIBUTES..]);
+    fn with_recomputed_crc(mut self) -> Batch {
+        let crc = crc32c(&self.0[ATTRIBUTES_POS..]);
         self.0[CRC..CRC + 4].copy_from_slice(&crc.to_be_bytes());
         self
     }
@@ -167,7 +167,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 
 /// Builds a batch with one uncompressed record, for tests of the harness.
 #[cfg(test)]
-pub(crate) fn example(base_offset: i64, value: &[u8]) -> Batch {
+pub(crate) fn example_batch(base_offset: i64, value: &[u8]) -> Batch {
     let mut body = vec![0, 0];
     body.extend(0_i32.to_be_bytes());
     body.extend([0; 16]);
@@ -186,8 +186,8 @@ pub(crate) fn example(base_offset: i64, value: &[u8]) -> Batch {
 
 #[cfg(test)]
 mod tests {
-    use super::{Batch, crc32c, example, split};
-    use crate::made_batch::{HandcraftedBatch, sized};
+    use super::{Batch, crc32c, example_batch, split};
+    use crate::batch_builder::{HandcraftedBatch, length_prefixed};
 
     #[test]
     fn crc32c_matches_check_value() {
@@ -197,31 +197,35 @@ mod tests {
     #[test]
     fn batch_edits_change_only_their_fields_and_keep_crc_valid() {
         let header = [&[2_u8, b'h', 2, b'v'][..]].concat();
-        let record = |headers: &[u8]| sized(&[&[0, 0, 0, 2, b'k', 1][..], headers].concat());
-        let made = |headers: &[u8]| {
-            let mut made = HandcraftedBatch::of(5, &[record(headers), record(headers)]);
-            made.producer = (7, 0, 3);
-            made
+        let record = |headers: &[u8]| length_prefixed(&[&[0, 0, 0, 2, b'k', 1][..], headers].concat());
+        let build = |headers: &[u8]| {
+            let mut build = HandcraftedBatch::new(5, &[record(headers), record(headers)]);
+            build.producer = (7, 0, 3);
+            build
         };
-        let batch = Batch(made(&[&[2][..], &header].concat()).bytes());
+        let batch = Batch(build(&[&[2][..], &header].concat()).bytes());
         assert!(batch.has_producer());
-        assert_eq!(batch.clone().without_headers().0, made(&[0]).bytes());
-        let later = HandcraftedBatch { base_timestamp: 6, max_timestamp: 6, ..made(&[0]) };
-        assert_eq!(Batch(made(&[0]).bytes()).later().0, later.bytes());
-        let nobodys = HandcraftedBatch { producer: (-1, -1, -1), ..made(&[0]) };
-        assert_eq!(Batch(made(&[0]).bytes()).without_producer().0, nobodys.bytes());
+        assert_eq!(batch.clone().without_headers().0, build(&[0]).bytes());
+        let later = HandcraftedBatch { base_timestamp: 6, max_timestamp: 6, ..build(&[0]) };
+        assert_eq!(Batch(build(&[0]).bytes()).with_shifted_timestamps().0, later.bytes());
+        let nobodys = HandcraftedBatch { producer: (-1, -1, -1), ..build(&[0]) };
+        assert_eq!(Batch(build(&[0]).bytes()).without_producer().0, nobodys.bytes());
         assert!(!Batch(nobodys.bytes()).has_producer());
     }
 
     #[test]
     fn split_returns_valid_batches_and_remainder() {
-        let (one, two) = (example(5, b"one"), example(6, b"two"));
+        let (one, two) = (example_batch(5, b"one"), example_batch(6, b"two"));
         let bytes = [&one.0[..], &two.0, b"rest"].concat();
         let (found, rest) = split(&bytes);
         assert_eq!((found.as_slice(), rest), (&[one.clone(), two][..], &b"rest"[..]));
         assert_eq!((found[0].base_offset(), found[0].offsets(), found[0].codec()), (5, 1, 0));
-        assert_eq!(found[0].clone().at(9).base_offset(), 9);
-        assert_eq!(split(&one.clone().at(9).0).0.len(), 1, "a base offset is not covered by the checksum");
+        assert_eq!(found[0].clone().with_base_offset(9).base_offset(), 9);
+        assert_eq!(
+            split(&one.clone().with_base_offset(9).0).0.len(),
+            1,
+            "a base offset is not covered by the checksum"
+        );
         assert!(split(&one.with_wrong_crc().0).0.is_empty());
     }
 }

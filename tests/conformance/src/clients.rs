@@ -1,10 +1,10 @@
 //! A common interface over the clients. Each can produce a file's lines to partition 0 with a given codec, and print
 //! partition 0 line by line.
 
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::peers;
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::external_tools;
+use conformance::harness::ScenarioContext;
 use conformance::process::{CLIENT_DEADLINE, run};
-use conformance::rig::ScenarioContext;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -24,15 +24,19 @@ pub(crate) enum Client {
 }
 
 /// Returns all available clients, and records the others as skipped.
-pub(crate) fn all(scene: &ScenarioContext<'_>) -> Result<Vec<(&'static str, Client)>, Fault> {
+pub(crate) fn all(context: &ScenarioContext<'_>) -> Result<Vec<(&'static str, Client)>, TestError> {
     let mut clients = Vec::new();
-    clients.extend(scene.peer("kcat", peers::kcat())?.map(|path| ("kcat", Client::Kcat(path))));
-    clients.extend(scene.peer("java-console", peers::kafka_jars())?.map(|_| ("java-console", Client::JavaConsole)));
+    clients.extend(context.peer("kcat", external_tools::kcat())?.map(|path| ("kcat", Client::Kcat(path))));
+    clients.extend(
+        context.peer("java-console", external_tools::kafka_jars())?.map(|_| ("java-console", Client::JavaConsole)),
+    );
     for (name, client) in [("confluent-kafka", "confluent"), ("kafka-python", "pure")] {
-        let found = scene.peer(name, peers::python())?;
+        let found = context.peer(name, external_tools::python())?;
         clients.extend(found.map(|interpreter| (name, Client::Python { interpreter, client })));
     }
-    clients.extend(scene.peer("node", peers::node_script("peer.mjs"))?.map(|script| ("node", Client::Node(script))));
+    clients.extend(
+        context.peer("node", external_tools::node_script("peer.mjs"))?.map(|script| ("node", Client::Node(script))),
+    );
     Ok(clients)
 }
 
@@ -40,17 +44,17 @@ impl Client {
     /// Sends every line of `file` to partition 0 of `topic`.
     pub(crate) fn produce(
         &self,
-        scene: &ScenarioContext<'_>,
+        context: &ScenarioContext<'_>,
         address: &str,
         topic: &str,
         codec: &str,
         file: &Path,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), TestError> {
         let mut command = match self {
             Client::JavaConsole => {
                 let args = ["--bootstrap-server", address, "--topic", topic, "--compression-codec", codec];
-                let answer = scene.java(|java| java.tool_any("ConsoleProducer", Some(file), &args))?;
-                return ensure(answer.code == 0 && !answer.stderr.contains("Error when sending"), || answer.stderr);
+                let output = context.java(|java| java.run_tool_unchecked("ConsoleProducer", Some(file), &args))?;
+                return ensure(output.code == 0 && !output.stderr.contains("Error when sending"), || output.stderr);
             }
             Client::Kcat(path) => {
                 let mut command = Command::new(path);
@@ -59,7 +63,9 @@ impl Client {
             }
             Client::Python { interpreter, client } => {
                 let mut command = Command::new(interpreter);
-                command.arg(peers::manifests().join("python_peer.py")).args([client, "produce", address, topic, codec]);
+                command
+                    .arg(external_tools::manifests_dir().join("python_peer.py"))
+                    .args([client, "produce", address, topic, codec]);
                 command
             }
             Client::Node(script) => {
@@ -82,27 +88,27 @@ impl Client {
     /// that are slow to start.
     pub(crate) fn consume(
         &self,
-        scene: &ScenarioContext<'_>,
+        context: &ScenarioContext<'_>,
         address: &str,
         topics: &[String],
         count: usize,
-    ) -> Result<Vec<Vec<u8>>, Fault> {
+    ) -> Result<Vec<Vec<u8>>, TestError> {
         let mut command = match self {
             Client::JavaConsole => {
-                return topics.iter().map(|topic| java_console(scene, address, topic, count)).collect();
+                return topics.iter().map(|topic| consume_with_java_console(context, address, topic, count)).collect();
             }
             Client::Kcat(path) => {
                 let from = ["-p", "0", "-o", "beginning", "-e", "-q", "-X", "check.crcs=true"];
                 let one = |topic: &String| {
-                    let said =
+                    let output =
                         run(Command::new(path).args(["-C", "-b", address, "-t", topic]).args(from), CLIENT_DEADLINE)?;
-                    Ok(said.stdout)
+                    Ok(output.stdout)
                 };
                 return topics.iter().map(one).collect();
             }
             Client::Python { interpreter, client } => {
                 let mut command = Command::new(interpreter);
-                command.arg(peers::manifests().join("python_peer.py")).args([client, "consume", address]);
+                command.arg(external_tools::manifests_dir().join("python_peer.py")).args([client, "consume", address]);
                 command
             }
             Client::Node(script) => {
@@ -111,23 +117,23 @@ impl Client {
                 command
             }
         };
-        let folder = scene.path("back");
-        std::fs::create_dir_all(&folder).during(folder.display())?;
-        run(command.arg(&folder).args(topics), CLIENT_DEADLINE)?;
-        topics.iter().map(|topic| std::fs::read(folder.join(topic)).during(topic)).collect()
+        let dir = context.path("back");
+        std::fs::create_dir_all(&dir).context(dir.display())?;
+        run(command.arg(&dir).args(topics), CLIENT_DEADLINE)?;
+        topics.iter().map(|topic| std::fs::read(dir.join(topic)).context(topic)).collect()
     }
 }
 
 /// Consumes the first `count` records of a topic's partition 0 with Kafka's console consumer, one per line.
-pub(crate) fn java_console(
-    scene: &ScenarioContext<'_>,
+pub(crate) fn consume_with_java_console(
+    context: &ScenarioContext<'_>,
     address: &str,
     topic: &str,
     count: usize,
-) -> Result<Vec<u8>, Fault> {
+) -> Result<Vec<u8>, TestError> {
     let count = count.to_string();
     let args = ["--bootstrap-server", address, "--topic", topic, "--partition", "0", "--offset", "earliest"];
     let limits = ["--max-messages", count.as_str(), "--timeout-ms", "30000"];
     let class = "org.apache.kafka.tools.consumer.ConsoleConsumer";
-    scene.java(|java| java.tool(class, &[&args[..], &limits].concat())).map(String::into_bytes)
+    context.java(|java| java.run_tool(class, &[&args[..], &limits].concat())).map(String::into_bytes)
 }

@@ -4,14 +4,14 @@
 //! An orphaned process would normally be reparented to init. With `PR_SET_CHILD_SUBREAPER` it becomes a child of this
 //! process instead, and can be found.
 
-use crate::fault::{ErrorContext, Fault};
-use crate::process::{CLIENT_DEADLINE, now, until};
+use crate::error::{ErrorContext, TestError};
+use crate::process::{CLIENT_DEADLINE, now, poll_until};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, set_child_subreaper, waitpid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The maximum number of command line bytes shown in a message.
-const SHOWN_BYTES_MAX: usize = 200;
+const MAX_CMDLINE_BYTES: usize = 200;
 const TASKS: &str = "/proc/self/task";
 
 /// A process as listed in `/proc`.
@@ -23,20 +23,20 @@ struct Process {
 }
 
 /// Makes this process the parent of descendants whose own parent has ended.
-pub fn adopt_orphans() -> Result<(), Fault> {
-    set_child_subreaper(Some(rustix::process::getpid())).during("adopting orphans")
+pub fn adopt_orphans() -> Result<(), TestError> {
+    set_child_subreaper(Some(rustix::process::getpid())).context("adopting orphans")
 }
 
 /// Terminates all descendant processes except `spared`, and returns those that did not exit on their own within
 /// `grace`. No other thread may wait for them.
-pub fn end_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>, Fault> {
-    let (began, mut killed) = (now(), BTreeMap::new());
-    let look = || {
-        let all = processes()?;
+pub fn terminate_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>, TestError> {
+    let (start, mut killed) = (now(), BTreeMap::new());
+    let poll = || {
+        let all = list_processes()?;
         let left = descendants(std::process::id(), &all, spared);
         for (process, pid) in left.iter().filter_map(|process| Some((process, pid(process.pid)?))) {
-            if !process.is_zombie && now() - began >= grace {
-                killed.entry(process.pid).or_insert_with(|| shown(process.pid));
+            if !process.is_zombie && now() - start >= grace {
+                killed.entry(process.pid).or_insert_with(|| describe_process(process.pid));
                 // The process may have exited in the meantime, which is the goal.
                 let _ = kill_process(pid, Signal::KILL);
             }
@@ -47,7 +47,7 @@ pub fn end_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>, Faul
         }
         Ok(left.is_empty().then_some(()))
     };
-    until(grace + CLIENT_DEADLINE, || "a process outlives SIGKILL".to_owned(), look)?;
+    poll_until(grace + CLIENT_DEADLINE, || "a process outlives SIGKILL".to_owned(), poll)?;
     Ok(killed.into_values().collect())
 }
 
@@ -56,19 +56,19 @@ fn pid(number: u32) -> Option<Pid> {
 }
 
 /// Lists all processes on the machine.
-fn processes() -> Result<Vec<Process>, Fault> {
+fn list_processes() -> Result<Vec<Process>, TestError> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir("/proc").during("/proc")? {
-        let path = entry.during("/proc")?.path();
+    for entry in std::fs::read_dir("/proc").context("/proc")? {
+        let path = entry.context("/proc")?.path();
         let pid = path.file_name().and_then(|name| name.to_string_lossy().parse().ok());
         // A process that exits during the scan no longer has a `stat` file.
-        found.extend(pid.and_then(|pid| parsed(pid, &std::fs::read_to_string(path.join("stat")).ok()?)));
+        found.extend(pid.and_then(|pid| parse_proc_stat(pid, &std::fs::read_to_string(path.join("stat")).ok()?)));
     }
     Ok(found)
 }
 
 /// Parses `PID (NAME) STATE PARENT ..`, where the name may contain spaces and parentheses.
-fn parsed(pid: u32, stat: &str) -> Option<Process> {
+fn parse_proc_stat(pid: u32, stat: &str) -> Option<Process> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let (state, parent) = (fields.next()?, fields.next()?.parse().ok()?);
     Some(Process { pid, parent, is_zombie: state == "Z" })
@@ -87,17 +87,17 @@ fn descendants(root: u32, all: &[Process], spared: Option<u32>) -> Vec<&Process>
 }
 
 /// Formats a process's ID and command line.
-fn shown(pid: u32) -> String {
+fn describe_process(pid: u32) -> String {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    let line = String::from_utf8_lossy(&line[..line.len().min(SHOWN_BYTES_MAX)]).replace('\0', " ");
+    let line = String::from_utf8_lossy(&line[..line.len().min(MAX_CMDLINE_BYTES)]).replace('\0', " ");
     format!("process {pid} `{}`", line.trim_end())
 }
 
 /// Returns the names of this process's threads by thread ID. The kernel truncates names to 15 bytes.
-pub fn threads() -> Result<BTreeMap<u32, String>, Fault> {
+pub fn threads() -> Result<BTreeMap<u32, String>, TestError> {
     let mut found = BTreeMap::new();
-    for task in std::fs::read_dir(TASKS).during(TASKS)? {
-        let path = task.during(TASKS)?.path();
+    for task in std::fs::read_dir(TASKS).context(TASKS)? {
+        let path = task.context(TASKS)?.path();
         let id = path.file_name().and_then(|name| name.to_string_lossy().parse().ok());
         // A thread that exits during the scan no longer has a name.
         let name = std::fs::read_to_string(path.join("comm")).ok();
@@ -108,21 +108,21 @@ pub fn threads() -> Result<BTreeMap<u32, String>, Fault> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Process, descendants, parsed};
+    use super::{Process, descendants, parse_proc_stat};
 
     #[test]
     fn process_name_may_contain_parentheses() {
-        let process = parsed(7, "7 (a (b) c) Z 3 7 7 0").expect("well-formed");
+        let process = parse_proc_stat(7, "7 (a (b) c) Z 3 7 7 0").expect("well-formed");
         assert_eq!((process.pid, process.parent, process.is_zombie), (7, 3, true));
-        assert!(parsed(7, "7 (a").is_none());
+        assert!(parse_proc_stat(7, "7 (a").is_none());
     }
 
     #[test]
     fn descendants_are_found_transitively_except_spared() {
         let all = [(2, 1), (3, 2), (4, 3), (5, 2), (6, 5), (7, 1)];
         let all = all.map(|(pid, parent)| Process { pid, parent, is_zombie: false });
-        let of = |spared| descendants(2, &all, spared).iter().map(|process| process.pid).collect::<Vec<_>>();
-        assert_eq!(of(None), [3, 5, 4, 6]);
-        assert_eq!(of(Some(5)), [3, 4]);
+        let pids = |spared| descendants(2, &all, spared).iter().map(|process| process.pid).collect::<Vec<_>>();
+        assert_eq!(pids(None), [3, 5, 4, 6]);
+        assert_eq!(pids(Some(5)), [3, 4]);
     }
 }

@@ -1,23 +1,23 @@
 //! Extracts the guide's fenced code blocks, so that tests run exactly what a reader would copy.
 
-use crate::fault::{ErrorContext, Fault};
-use crate::rig::workspace;
+use crate::error::{ErrorContext, TestError};
+use crate::harness::workspace_root;
 
 /// A fenced block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
     /// The page name, such as `start.md`, and the number of the line after the fence.
-    pub place: String,
+    pub location: String,
     /// The info string: a language and, for `sh`, the environment in which the commands run.
-    pub kind: String,
+    pub info_string: String,
     /// The block's content.
     pub text: String,
 }
 
 /// Returns the blocks of a page in `docs/book`, in order.
-pub fn blocks(page: &str) -> Result<Vec<Block>, Fault> {
-    let path = workspace().join("docs/book").join(page);
-    Ok(parse(page, &std::fs::read_to_string(&path).during(path.display())?))
+pub fn code_blocks(page: &str) -> Result<Vec<Block>, TestError> {
+    let path = workspace_root().join("docs/book").join(page);
+    Ok(parse(page, &std::fs::read_to_string(&path).context(path.display())?))
 }
 
 fn parse(page: &str, text: &str) -> Vec<Block> {
@@ -26,9 +26,9 @@ fn parse(page: &str, text: &str) -> Vec<Block> {
     for (number, line) in (1..).zip(text.lines()) {
         match (line.strip_prefix("```"), &mut open) {
             (Some(_), Some(_)) => blocks.extend(open.take()),
-            (Some(kind), None) => {
-                let (place, kind) = (format!("{page}:{}", number + 1), kind.trim().to_owned());
-                open = Some(Block { place, kind, text: String::new() });
+            (Some(info_string), None) => {
+                let (location, info_string) = (format!("{page}:{}", number + 1), info_string.trim().to_owned());
+                open = Some(Block { location, info_string, text: String::new() });
             }
             (None, Some(block)) => block.text += &format!("{line}\n"),
             (None, None) => {}
@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn blocks_are_parsed_with_kind_and_location() {
         let blocks = parse("a.md", "x\n```sh debian\none\ntwo\n```\ny\n```\nplain\n```\n");
-        let seen: Vec<_> = blocks.iter().map(|block| (&*block.place, &*block.kind, &*block.text)).collect();
+        let seen: Vec<_> = blocks.iter().map(|block| (&*block.location, &*block.info_string, &*block.text)).collect();
         assert_eq!(seen, [("a.md:3", "sh debian", "one\ntwo\n"), ("a.md:8", "", "plain\n")]);
     }
 }

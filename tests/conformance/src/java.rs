@@ -4,8 +4,8 @@
 //! immediately. Otherwise each later command could receive the previous command's response, and unrelated tests would
 //! fail.
 
-use crate::fault::{ErrorContext, Fault, ensure, fail};
-use crate::peers;
+use crate::error::{ErrorContext, TestError, ensure, fail};
+use crate::external_tools;
 use crate::process::{CLIENT_DEADLINE, kill, run, tail};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -15,14 +15,14 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 /// The maximum response size in bytes. No tool prints more, so a larger size indicates a broken peer.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// The number of stack trace lines shown in a message.
-const FRAMES_SHOWN: usize = 20;
+const MAX_STACK_FRAMES: usize = 20;
 
 /// The output of a tool, and the status it would have exited with.
 #[derive(Debug)]
-pub struct Answer {
-    number: u64,
+pub struct ToolOutput {
+    command_id: u64,
     /// The exit code; 0 for success.
     pub code: i32,
     /// The output printed to stdout.
@@ -35,14 +35,14 @@ pub struct Answer {
 pub struct Java {
     child: Child,
     commands: ChildStdin,
-    answers: Receiver<std::io::Result<Answer>>,
+    responses: Receiver<std::io::Result<ToolOutput>>,
     /// The sequence number of the last command.
-    asked: u64,
+    last_command_id: u64,
     log: PathBuf,
 }
 
 /// Flags for fast JVM startup. No scenario runs long enough to benefit from the C2 compiler.
-pub const QUICK_FLAGS: &[&str] = &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"];
+pub const FAST_STARTUP_FLAGS: &[&str] = &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"];
 /// The flags that kafka-server-start.sh and kafka-run-class.sh of 4.4 give a broker.
 pub const KAFKA_FLAGS: &[&str] = &[
     "-Xms1G",
@@ -57,7 +57,7 @@ pub const KAFKA_FLAGS: &[&str] = &[
 ];
 /// Flags for consistent output on every machine: tools format numbers and dates as the tests expect, and the JVM itself
 /// writes nothing to stdout, which carries the responses.
-const EVERYWHERE: [&str; 6] = [
+const COMMON_JVM_FLAGS: [&str; 6] = [
     "-Duser.language=en",
     "-Duser.country=US",
     "-Duser.timezone=UTC",
@@ -68,67 +68,68 @@ const EVERYWHERE: [&str; 6] = [
 
 /// Builds a `java` command that logs to stderr, with `classes` ahead of Kafka's jars on the class path.
 pub fn java(jars: &Path, classes: Option<&Path>, flags: &[&str]) -> Command {
-    let mut path = classes.map(|folder| format!("{}:", folder.display())).unwrap_or_default();
+    let mut path = classes.map(|dir| format!("{}:", dir.display())).unwrap_or_default();
     path.push_str(&jars.join("*").display().to_string());
     let mut command = Command::new("java");
-    command.args(flags).args(EVERYWHERE).arg("-cp").arg(path);
-    command.arg(format!("-Dlog4j2.configurationFile={}", peers::manifests().join("log4j2.yaml").display()));
+    command.args(flags).args(COMMON_JVM_FLAGS).arg("-cp").arg(path);
+    command
+        .arg(format!("-Dlog4j2.configurationFile={}", external_tools::manifests_dir().join("log4j2.yaml").display()));
     command
 }
 
 impl Java {
     /// Starts the JVM, with its log output appended to `log`.
-    pub fn start(log: &Path) -> Result<Java, Fault> {
-        let jars = peers::kafka_jars()?;
-        let classes = peers::java_peer(&jars)?;
-        let stderr = File::options().create(true).append(true).open(log).during(log.display())?;
+    pub fn start(log: &Path) -> Result<Java, TestError> {
+        let jars = external_tools::kafka_jars()?;
+        let classes = external_tools::java_peer(&jars)?;
+        let stderr = File::options().create(true).append(true).open(log).context(log.display())?;
         // The main class comes last, after the JVM flags.
-        let mut command = java(&jars, Some(&classes), &[QUICK_FLAGS, &["-Xmx512m"]].concat());
+        let mut command = java(&jars, Some(&classes), &[FAST_STARTUP_FLAGS, &["-Xmx512m"]].concat());
         command.arg("Peer").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
-        let mut child = command.spawn().during("starting java")?;
+        let mut child = command.spawn().context("starting java")?;
         let (Some(commands), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return fail("java was started without pipes");
         };
-        let (send, answers) = sync_channel(1);
+        let (send, responses) = sync_channel(1);
         std::thread::Builder::new()
             .name("java".to_owned())
             .spawn(move || {
                 let mut from = BufReader::new(stdout);
-                while let Some(answer) = read_answer(&mut from).transpose() {
-                    let is_last = answer.is_err();
-                    if send.send(answer).is_err() || is_last {
+                while let Some(response) = read_response(&mut from).transpose() {
+                    let is_last = response.is_err();
+                    if send.send(response).is_err() || is_last {
                         return;
                     }
                 }
             })
-            .during("starting a thread")?;
-        Ok(Java { child, commands, answers, asked: 0, log: log.to_owned() })
+            .context("starting a thread")?;
+        Ok(Java { child, commands, responses, last_command_id: 0, log: log.to_owned() })
     }
 
     /// Runs a command and returns its response, regardless of exit code. Kills the JVM and fails if no matching
     /// response arrives within `deadline`.
-    pub fn ask(&mut self, words: &[&str], deadline: Duration) -> Result<Answer, Fault> {
+    pub fn run_command(&mut self, words: &[&str], deadline: Duration) -> Result<ToolOutput, TestError> {
         let line = words.iter().map(|word| encode(word)).collect::<Vec<_>>().join("\t");
-        let what = || format!("java `{}`", words.join(" "));
-        self.asked += 1;
-        let sent = writeln!(self.commands, "{}\t{line}", self.asked).and_then(|()| self.commands.flush());
-        let why = match sent.map(|()| self.answers.recv_timeout(deadline)) {
-            Ok(Ok(Ok(answer))) if answer.number == self.asked => return Ok(answer),
-            Ok(Ok(Ok(answer))) => format!("answer {} came to command {}", answer.number, self.asked),
+        let describe = || format!("java `{}`", words.join(" "));
+        self.last_command_id += 1;
+        let sent = writeln!(self.commands, "{}\t{line}", self.last_command_id).and_then(|()| self.commands.flush());
+        let reason = match sent.map(|()| self.responses.recv_timeout(deadline)) {
+            Ok(Ok(Ok(response))) if response.command_id == self.last_command_id => return Ok(response),
+            Ok(Ok(Ok(response))) => format!("answer {} came to command {}", response.command_id, self.last_command_id),
             Err(error) | Ok(Ok(Err(error))) => error.to_string(),
             Ok(Err(RecvTimeoutError::Timeout)) => {
-                format!("no answer within {deadline:?}; it is here: {}", self.stack(&words.join(" ")))
+                format!("no answer within {deadline:?}; it is here: {}", self.stack_trace(&words.join(" ")))
             }
             Ok(Err(RecvTimeoutError::Disconnected)) => "the JVM has ended".to_owned(),
         };
         // The JVM cannot be reused: a late response would be mistaken for that of the next command.
         self.end();
         let logged = std::fs::read_to_string(&self.log).unwrap_or_default();
-        fail(format!("{}: {why}; it logged: {}", what(), tail(&logged)))
+        fail(format!("{}: {reason}; it logged: {}", describe(), tail(&logged)))
     }
 
     /// Lists earlier commands whose threads do not exit within `grace`, one per line.
-    pub fn left_behind(&mut self, grace: Duration) -> Result<Vec<String>, Fault> {
+    pub fn leaked_commands(&mut self, grace: Duration) -> Result<Vec<String>, TestError> {
         let left = self.peer(&["left", &grace.as_millis().to_string()])?;
         Ok(left.lines().map(|line| format!("java {line}")).collect())
     }
@@ -139,18 +140,18 @@ impl Java {
     }
 
     /// Returns the stack trace of the named thread, and writes a full thread dump next to the log.
-    fn stack(&self, name: &str) -> String {
-        let said = run(Command::new("jstack").arg(self.pid().to_string()), CLIENT_DEADLINE);
-        let threads = match said {
-            Ok(said) => said.text(),
-            Err(fault) => return format!("unknown, {fault:?}"),
+    fn stack_trace(&self, name: &str) -> String {
+        let output = run(Command::new("jstack").arg(self.pid().to_string()), CLIENT_DEADLINE);
+        let threads = match output {
+            Ok(output) => output.stdout_text(),
+            Err(err) => return format!("unknown, {err:?}"),
         };
         let file = self.log.with_extension("stacks");
-        let kept =
+        let saved =
             std::fs::write(&file, &threads).map_or_else(|error| error.to_string(), |()| file.display().to_string());
         let of_command = threads.split("\n\n").find(|thread| thread.starts_with(&format!("\"{name}\"")));
-        let frames = of_command.unwrap_or_default().lines().take(FRAMES_SHOWN).collect::<Vec<_>>().join("\n    ");
-        format!("{frames}\n    all threads: {kept}")
+        let frames = of_command.unwrap_or_default().lines().take(MAX_STACK_FRAMES).collect::<Vec<_>>().join("\n    ");
+        format!("{frames}\n    all threads: {saved}")
     }
 
     /// Kills the JVM and waits for it to exit.
@@ -165,34 +166,39 @@ impl Java {
     }
 
     /// Runs a `Peer.java` command that must succeed, and returns its stdout.
-    pub fn peer(&mut self, words: &[&str]) -> Result<String, Fault> {
-        let answer = self.ask(words, CLIENT_DEADLINE)?;
-        ensure(answer.code == 0, || format!("java `{}`: {}", words.join(" "), tail(&answer.stderr)))?;
-        Ok(answer.stdout)
+    pub fn peer(&mut self, words: &[&str]) -> Result<String, TestError> {
+        let response = self.run_command(words, CLIENT_DEADLINE)?;
+        ensure(response.code == 0, || format!("java `{}`: {}", words.join(" "), tail(&response.stderr)))?;
+        Ok(response.stdout)
     }
 
     /// Runs a tool by class name, optionally with a file as stdin. Returns its result regardless of exit code.
-    pub fn tool_any(&mut self, class: &str, stdin: Option<&Path>, args: &[&str]) -> Result<Answer, Fault> {
+    pub fn run_tool_unchecked(
+        &mut self,
+        class: &str,
+        stdin: Option<&Path>,
+        args: &[&str],
+    ) -> Result<ToolOutput, TestError> {
         let stdin = stdin.map(|path| path.display().to_string()).unwrap_or_default();
         let class = if class.contains('.') { class.to_owned() } else { format!("org.apache.kafka.tools.{class}") };
         let words = [&["tool", stdin.as_str(), class.as_str()], args].concat();
-        self.ask(&words, CLIENT_DEADLINE)
+        self.run_command(&words, CLIENT_DEADLINE)
     }
 
     /// Runs a tool that must succeed, and returns its stdout.
-    pub fn tool(&mut self, class: &str, args: &[&str]) -> Result<String, Fault> {
-        let answer = self.tool_any(class, None, args)?;
-        let said = || {
+    pub fn run_tool(&mut self, class: &str, args: &[&str]) -> Result<String, TestError> {
+        let response = self.run_tool_unchecked(class, None, args)?;
+        let output = || {
             format!(
                 "{class} {}: exit {}; {}\n    {}",
                 args.join(" "),
-                answer.code,
-                tail(&answer.stderr),
-                tail(&answer.stdout)
+                response.code,
+                tail(&response.stderr),
+                tail(&response.stdout)
             )
         };
-        ensure(answer.code == 0, said)?;
-        Ok(answer.stdout)
+        ensure(response.code == 0, output)?;
+        Ok(response.stdout)
     }
 }
 
@@ -202,30 +208,30 @@ impl Drop for Java {
     }
 }
 
-/// Reads the line `answer NUMBER CODE OUT ERR`, followed by `OUT` bytes of stdout and `ERR` bytes of stderr. Returns
+/// Reads the line `answer NUMBER CODE OUT ERR`, followed by `OUTBOUND_RULE` bytes of stdout and `ERR` bytes of stderr. Returns
 /// `None` at the end of the stream.
-fn read_answer(from: &mut impl BufRead) -> std::io::Result<Option<Answer>> {
+fn read_response(from: &mut impl BufRead) -> std::io::Result<Option<ToolOutput>> {
     let mut line = Vec::new();
     if from.read_until(b'\n', &mut line)? == 0 {
         return Ok(None);
     }
     let line = String::from_utf8_lossy(&line);
     let words: Vec<&str> = line.trim_end_matches('\n').split(' ').collect();
-    let bytes = |word: &str| word.parse::<usize>().ok().filter(|&bytes| bytes <= ANSWER_BYTES_MAX);
+    let bytes = |word: &str| word.parse::<usize>().ok().filter(|&bytes| bytes <= MAX_RESPONSE_BYTES);
     let header = match words[..] {
-        ["answer", number, code, out, err] => {
-            number.parse().ok().zip(code.parse().ok()).zip(bytes(out).zip(bytes(err)))
+        ["answer", command_id, code, out, err] => {
+            command_id.parse().ok().zip(code.parse().ok()).zip(bytes(out).zip(bytes(err)))
         }
         _ => None,
     };
-    let Some(((number, code), (out, err))) = header else {
+    let Some(((command_id, code), (out, err))) = header else {
         return Err(std::io::Error::other(format!("this stands where an answer begins: {line}")));
     };
     let mut text = |len: usize| {
         let mut bytes = vec![0; len];
         from.read_exact(&mut bytes).map(|()| String::from_utf8_lossy(&bytes).into_owned())
     };
-    Ok(Some(Answer { number, code, stdout: text(out)?, stderr: text(err)? }))
+    Ok(Some(ToolOutput { command_id, code, stdout: text(out)?, stderr: text(err)? }))
 }
 
 /// URL-encodes a word, so that it can contain tabs and line breaks.
@@ -242,13 +248,13 @@ fn encode(word: &str) -> String {
 }
 
 /// Returns the directory of Kafka's jars, for starting a separate broker.
-pub fn jars() -> Result<PathBuf, Fault> {
-    peers::kafka_jars()
+pub fn jars_dir() -> Result<PathBuf, TestError> {
+    external_tools::kafka_jars()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{encode, read_answer};
+    use super::{encode, read_response};
 
     #[test]
     fn encode_escapes_tabs_and_line_breaks() {
@@ -258,15 +264,15 @@ mod tests {
     #[test]
     fn response_is_split_by_declared_lengths() {
         let mut bytes: &[u8] = b"answer 7 1 5 2\nout\n!er";
-        let answer = read_answer(&mut bytes).expect("well-formed").expect("one is there");
-        assert_eq!((answer.number, answer.code), (7, 1));
-        assert_eq!((answer.stdout.as_str(), answer.stderr.as_str()), ("out\n!", "er"));
-        assert!(read_answer(&mut bytes).expect("the end is no error").is_none());
+        let response = read_response(&mut bytes).expect("well-formed").expect("one is there");
+        assert_eq!((response.command_id, response.code), (7, 1));
+        assert_eq!((response.stdout.as_str(), response.stderr.as_str()), ("out\n!", "er"));
+        assert!(read_response(&mut bytes).expect("the end is no error").is_none());
     }
 
     #[test]
     fn malformed_response_header_is_an_error() {
-        let out_of_place = [
+        let malformed = [
             "answer 7 1 99999999999 2\n",
             "answer 7 1 5\n",
             "answer 7 1 0 0 0\n",
@@ -275,8 +281,8 @@ mod tests {
             "\n",
             " answer 7 1 0 0\n",
         ];
-        for bytes in out_of_place {
-            let error = read_answer(&mut bytes.as_bytes()).expect_err(bytes);
+        for bytes in malformed {
+            let error = read_response(&mut bytes.as_bytes()).expect_err(bytes);
             assert!(error.to_string().contains(bytes.trim_end()), "{error}");
         }
     }

@@ -4,18 +4,18 @@
 //! It shares no code with the brokers that it drives, contains no scenarios, and terminates every process that it
 //! starts.
 
+pub mod batch_builder;
 pub mod batches;
 pub mod descendants;
-pub mod fault;
+pub mod error;
+pub mod external_tools;
 pub mod guide;
+pub mod harness;
 pub mod java;
-pub mod made_batch;
 pub mod network;
 pub mod node;
-pub mod peers;
 pub mod process;
 pub mod proxy;
-pub mod rig;
 pub mod runner;
 pub mod table_peer;
 pub mod watchdog;

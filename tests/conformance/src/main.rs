@@ -12,11 +12,11 @@
 mod clients;
 mod diff;
 mod members;
+mod sample_text;
 mod scenarios;
 mod table;
-mod text;
 
-use conformance::fault::Fault;
+use conformance::error::TestError;
 use conformance::runner::{self, Share};
 use std::process::ExitCode;
 
@@ -28,21 +28,21 @@ fn main() -> ExitCode {
     }
     let done = match &words[..] {
         [flag, page, only @ ..] if flag == "--diff" => {
-            diff::Part::chosen(only).and_then(|parts| diff::run(std::path::Path::new(page), &parts))
+            diff::Section::selected_sections(only).and_then(|parts| diff::run(std::path::Path::new(page), &parts))
         }
-        [flag, folder, words @ ..] if flag == "--share" => run(words, Some(&Share::of(folder))),
+        [flag, dir, words @ ..] if flag == "--share" => run(words, Some(&Share::from_dir(dir))),
         words => run(words, None),
     };
     match done {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(Fault::Failed(why) | Fault::Skipped(why)) => {
-            eprintln!("conformance: {why}");
+        Err(TestError::Failed(reason) | TestError::Skipped(reason)) => {
+            eprintln!("conformance: {reason}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn run(words: &[String], share: Option<&Share>) -> Result<bool, Fault> {
-    runner::run(&runner::chosen(scenarios::ALL, words), share, |scenario, scene| scenario(scene))
+fn run(words: &[String], share: Option<&Share>) -> Result<bool, TestError> {
+    runner::run(&runner::select_scenarios(scenarios::ALL, words), share, |scenario, context| scenario(context))
 }

@@ -4,10 +4,10 @@
 //! in its own order (see `java/Members.java`). The checker needs no shared clock: offsets alone determine which records
 //! a group may read twice.
 
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
-use conformance::peers;
-use conformance::process::{CLIENT_DEADLINE, Running, now, tail};
-use conformance::rig::ScenarioContext;
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::external_tools;
+use conformance::harness::ScenarioContext;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, now, tail};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -38,59 +38,61 @@ pub(crate) struct ClientVariant {
     pub(crate) name: &'static str,
     /// Whether a member only commits partitions that it owns. The Node client retries a rejected commit in the next
     /// generation.
-    pub(crate) commits_its_own: bool,
-    how: MemberLauncher,
+    pub(crate) commits_only_owned: bool,
+    launcher: MemberLauncher,
     options: &'static [&'static str],
 }
 
 const JAVA: &[&str] = &["heartbeat.interval.ms=200", "session.timeout.ms=6000", "fetch.max.wait.ms=50"];
-const JAVA_COOPERATIVE: &[&str] = &[
+const JAVA_COOPERATIVE_OPTIONS: &[&str] = &[
     "heartbeat.interval.ms=200",
     "session.timeout.ms=6000",
     "fetch.max.wait.ms=50",
     "partition.assignment.strategy=org.apache.kafka.clients.consumer.CooperativeStickyAssignor",
 ];
 const JAVA_CONSUMER: &[&str] = &["group.protocol=consumer", "fetch.max.wait.ms=50"];
-const CONFLUENT: &[&str] = &["heartbeat.interval.ms=200", "session.timeout.ms=6000"];
-const CONFLUENT_CONSUMER: &[&str] = &["group.protocol=consumer"];
-const PURE: &[&str] = &["heartbeat_interval_ms=200", "session_timeout_ms=6000"];
+const CONFLUENT_OPTIONS: &[&str] = &["heartbeat.interval.ms=200", "session.timeout.ms=6000"];
+const CONFLUENT_KIP848_OPTIONS: &[&str] = &["group.protocol=consumer"];
+const KAFKA_PYTHON_OPTIONS: &[&str] = &["heartbeat_interval_ms=200", "session_timeout_ms=6000"];
 const NODE: &[&str] = &["heartbeatInterval=200", "sessionTimeout=6000"];
 
 /// Returns the Java client for a rebalance protocol: eager, cooperative or KIP-848.
 pub(crate) fn java(name: &'static str) -> ClientVariant {
     let options = match name {
-        "java-cooperative" => JAVA_COOPERATIVE,
+        "java-cooperative" => JAVA_COOPERATIVE_OPTIONS,
         "java-consumer" => JAVA_CONSUMER,
         _ => JAVA,
     };
-    ClientVariant { name, how: MemberLauncher::Java, options, commits_its_own: true }
+    ClientVariant { name, launcher: MemberLauncher::Java, options, commits_only_owned: true }
 }
 
 /// Returns all available clients. KIP-848 clients are included only if the broker supports that protocol.
-pub(crate) fn flavours(
-    scene: &ScenarioContext<'_>,
+pub(crate) fn client_variants(
+    context: &ScenarioContext<'_>,
     serves_consumer_protocol: bool,
-) -> Result<Vec<ClientVariant>, Fault> {
+) -> Result<Vec<ClientVariant>, TestError> {
     let mut all = Vec::new();
-    if scene.peer("java", peers::kafka_jars())?.is_some() {
+    if context.peer("java", external_tools::kafka_jars())?.is_some() {
         all.extend([java("java-range"), java("java-cooperative")]);
         all.extend(serves_consumer_protocol.then(|| java("java-consumer")));
     }
-    if let Some(interpreter) = scene.peer("python", peers::python())? {
+    if let Some(interpreter) = context.peer("python", external_tools::python())? {
         let python = |name, client, options| {
-            let how = MemberLauncher::Python { interpreter: interpreter.clone(), client };
-            ClientVariant { name, how, options, commits_its_own: true }
+            let launcher = MemberLauncher::Python { interpreter: interpreter.clone(), client };
+            ClientVariant { name, launcher, options, commits_only_owned: true }
         };
-        all.push(python("confluent-kafka", "confluent", CONFLUENT));
-        all.extend(serves_consumer_protocol.then(|| python("confluent-consumer", "confluent", CONFLUENT_CONSUMER)));
-        all.push(python("kafka-python", "pure", PURE));
+        all.push(python("confluent-kafka", "confluent", CONFLUENT_OPTIONS));
+        all.extend(
+            serves_consumer_protocol.then(|| python("confluent-consumer", "confluent", CONFLUENT_KIP848_OPTIONS)),
+        );
+        all.push(python("kafka-python", "pure", KAFKA_PYTHON_OPTIONS));
     }
-    if let Some(script) = scene.peer("node", peers::node_script("member.mjs"))? {
+    if let Some(script) = context.peer("node", external_tools::node_script("member.mjs"))? {
         all.push(ClientVariant {
             name: "node",
-            how: MemberLauncher::Node(script),
+            launcher: MemberLauncher::Node(script),
             options: NODE,
-            commits_its_own: false,
+            commits_only_owned: false,
         });
     }
     Ok(all)
@@ -98,7 +100,7 @@ pub(crate) fn flavours(
 
 enum MemberRuntime {
     Java,
-    Process(Running),
+    Process(ChildProcess),
 }
 
 /// A running or finished group member.
@@ -111,24 +113,24 @@ pub(crate) struct Member {
 impl Member {
     /// Starts a member with the given client. `further` holds additional settings.
     pub(crate) fn start(
-        scene: &ScenarioContext<'_>,
+        context: &ScenarioContext<'_>,
         flavour: &ClientVariant,
         at: (&str, &str, &str),
         number: u32,
         further: &[&str],
-    ) -> Result<Member, Fault> {
+    ) -> Result<Member, TestError> {
         let (address, group, topic) = at;
         let name = format!("{group}-{number}");
         let options = [flavour.options, further].concat();
-        let mut command = match &flavour.how {
+        let mut command = match &flavour.launcher {
             MemberLauncher::Java => {
                 let words = [&["member-start", name.as_str(), address, group, topic], &options[..]].concat();
-                scene.java(|java| java.peer(&words))?;
+                context.java(|java| java.peer(&words))?;
                 return Ok(Member { name, body: RefCell::new(Some(MemberRuntime::Java)), lines: RefCell::default() });
             }
             MemberLauncher::Python { interpreter, client } => {
                 let mut command = Command::new(interpreter);
-                command.arg(peers::manifests().join("python_member.py")).arg(client);
+                command.arg(external_tools::manifests_dir().join("python_member.py")).arg(client);
                 command
             }
             MemberLauncher::Node(script) => {
@@ -137,48 +139,52 @@ impl Member {
                 command
             }
         };
-        let running =
-            Running::start(command.args([address, group, topic]).args(options), &scene.path(&format!("{name}.log")))?;
+        let running = ChildProcess::start(
+            command.args([address, group, topic]).args(options),
+            &context.path(&format!("{name}.log")),
+        )?;
         Ok(Member { name, body: RefCell::new(Some(MemberRuntime::Process(running))), lines: RefCell::default() })
     }
 
     /// Returns the number of lines that the member has printed so far.
-    pub(crate) fn mark(&self, scene: &ScenarioContext<'_>) -> Result<usize, Fault> {
-        self.pull(scene, 0)?;
+    pub(crate) fn line_count(&self, context: &ScenarioContext<'_>) -> Result<usize, TestError> {
+        self.poll_lines(context, 0)?;
         Ok(self.lines.borrow().len())
     }
 
     /// Waits until `pick` returns a value for the lines printed so far.
-    pub(crate) fn until<T>(
+    pub(crate) fn wait_until<T>(
         &self,
-        scene: &ScenarioContext<'_>,
-        what: &str,
+        context: &ScenarioContext<'_>,
+        description: &str,
         pick: impl Fn(&[String]) -> Option<T>,
-    ) -> Result<T, Fault> {
+    ) -> Result<T, TestError> {
         let until = now() + CLIENT_DEADLINE;
         loop {
             if let Some(found) = pick(&self.lines.borrow()) {
                 return Ok(found);
             }
-            let said = || tail(&self.lines.borrow().join("\n"));
-            ensure(now() < until, || format!("{}: no {what} in {CLIENT_DEADLINE:?}; it said: {}", self.name, said()))?;
-            self.pull(scene, LINE_WAIT_SECONDS)?;
+            let output = || tail(&self.lines.borrow().join("\n"));
+            ensure(now() < until, || {
+                format!("{}: no {description} in {CLIENT_DEADLINE:?}; it said: {}", self.name, output())
+            })?;
+            self.poll_lines(context, LINE_WAIT_SECONDS)?;
         }
     }
 
     /// Collects new output lines, waiting up to `seconds` for the first.
-    fn pull(&self, scene: &ScenarioContext<'_>, seconds: u64) -> Result<(), Fault> {
+    fn poll_lines(&self, context: &ScenarioContext<'_>, seconds: u64) -> Result<(), TestError> {
         let known = self.lines.borrow().len();
         let more: Vec<String> = match &*self.body.borrow() {
             Some(MemberRuntime::Java) => {
                 let (from, seconds) = (known.to_string(), seconds.to_string());
-                let said = scene.java(|java| java.peer(&["member-lines", &self.name, &from, &seconds]))?;
-                said.lines().map(str::to_owned).collect()
+                let output = context.java(|java| java.peer(&["member-lines", &self.name, &from, &seconds]))?;
+                output.lines().map(str::to_owned).collect()
             }
             Some(MemberRuntime::Process(running)) => {
                 let more = running.lines_from(known, Duration::from_secs(seconds));
-                ensure(!more.is_empty() || seconds == 0 || !running.has_ended(), || {
-                    format!("{} ended: {}", self.name, tail(&running.said()))
+                ensure(!more.is_empty() || seconds == 0 || !running.has_exited(), || {
+                    format!("{} ended: {}", self.name, tail(&running.output_text()))
                 })?;
                 more
             }
@@ -192,33 +198,33 @@ impl Member {
     }
 
     /// Leaves the group gracefully.
-    pub(crate) fn leave(&self, scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    pub(crate) fn leave(&self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
         match self.body.borrow().as_ref() {
-            Some(MemberRuntime::Java) => drop(scene.java(|java| java.peer(&["member-stop", &self.name, "leave"]))?),
-            Some(MemberRuntime::Process(running)) => running.ask_to_end()?,
+            Some(MemberRuntime::Java) => drop(context.java(|java| java.peer(&["member-stop", &self.name, "leave"]))?),
+            Some(MemberRuntime::Process(running)) => running.send_sigterm()?,
             None => return fail(format!("{} is gone already", self.name)),
         }
-        self.until(scene, "end", |lines| lines.iter().any(|line| line == "end").then_some(()))?;
-        self.end(scene)
+        self.wait_until(context, "end", |lines| lines.iter().any(|line| line == "end").then_some(()))?;
+        self.end(context)
     }
 
     /// Stops the member without leaving the group.
-    pub(crate) fn vanish(&self, scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    pub(crate) fn stop_without_leaving(&self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
         if matches!(self.body.borrow().as_ref(), Some(MemberRuntime::Java)) {
-            scene.java(|java| java.peer(&["member-stop", &self.name, "vanish"]))?;
+            context.java(|java| java.peer(&["member-stop", &self.name, "vanish"]))?;
         }
         if let Some(MemberRuntime::Process(running)) = self.body.borrow().as_ref() {
-            running.strike()?;
+            running.send_sigkill()?;
         }
-        self.end(scene)
+        self.end(context)
     }
 
     /// Collects the remaining output and releases the member's thread or process.
-    fn end(&self, scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    fn end(&self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
         if let Some(MemberRuntime::Process(running)) = self.body.borrow().as_ref() {
-            running.await_end(CLIENT_DEADLINE)?;
+            running.await_exit(CLIENT_DEADLINE)?;
         }
-        self.pull(scene, 0)?;
+        self.poll_lines(context, 0)?;
         *self.body.borrow_mut() = None;
         Ok(())
     }
@@ -239,10 +245,10 @@ pub(crate) fn partitions_read(lines: &[String]) -> usize {
 }
 
 /// Returns whether these lines show a commit at or beyond each partition's end offset.
-pub(crate) fn has_reached(lines: &[String], ends: &PartitionEndOffsets) -> bool {
+pub(crate) fn has_committed_to_end(lines: &[String], ends: &PartitionEndOffsets) -> bool {
     let reaches = |partition: u32, end: u64| {
         lines.iter().any(|line| match Event::parse(line) {
-            Some(Event::Committed(of, offset)) => of == partition && offset >= end,
+            Some(Event::Committed(found, offset)) => found == partition && offset >= end,
             _ => false,
         })
     };
@@ -253,7 +259,7 @@ enum Event {
     Assigned(u32),
     Read(u32, u64, u64),
     Committed(u32, u64),
-    Gone(u32),
+    Unassigned(u32),
 }
 
 impl Event {
@@ -267,7 +273,7 @@ impl Event {
             "assigned" => Some(Event::Assigned(partition)),
             "read" => Some(Event::Read(partition, number()?, number()?)),
             "committed" => Some(Event::Committed(partition, number()?)),
-            "revoked" | "lost" => Some(Event::Gone(partition)),
+            "revoked" | "lost" => Some(Event::Unassigned(partition)),
             _ => None,
         }
     }
@@ -277,16 +283,16 @@ impl Event {
 #[derive(Clone, Debug)]
 struct OwnershipPeriod {
     member: String,
-    from: u64,
-    to: u64,
+    start_offset: u64,
+    end_offset: u64,
     /// The last acknowledged commit offset.
     committed: Option<u64>,
 }
 
 impl OwnershipPeriod {
-    fn shown(&self) -> String {
+    fn describe(&self) -> String {
         let committed = self.committed.map_or("nothing".to_owned(), |offset| offset.to_string());
-        format!("{} read {} to {} and committed {committed}", self.member, self.from, self.to)
+        format!("{} read {} to {} and committed {committed}", self.member, self.start_offset, self.end_offset)
     }
 }
 
@@ -295,34 +301,38 @@ pub(crate) struct GroupCheckResult {
     /// The highest acknowledged commit offset of each partition.
     pub(crate) committed: PartitionEndOffsets,
     /// The number of records read more than once.
-    pub(crate) again: u64,
+    pub(crate) reread_count: u64,
 }
 
 /// Checks that every record up to `ends` was read, and that no member started below an offset committed by an earlier
 /// one. Therefore only records after a departed member's last commit are reread, and committed offsets never go
 /// backward.
-pub(crate) fn judge(
+pub(crate) fn check_group(
     group: &str,
     lines: &[(String, Vec<String>)],
     ends: &PartitionEndOffsets,
     commits_its_own: bool,
-) -> Result<GroupCheckResult, Fault> {
+) -> Result<GroupCheckResult, TestError> {
     let mut sessions: BTreeMap<u32, Vec<OwnershipPeriod>> = BTreeMap::new();
     for (member, lines) in lines {
-        sessions_of(member, lines, &mut sessions).during(group)?;
+        collect_ownership_periods(member, lines, &mut sessions).context(group)?;
     }
-    let mut verdict = GroupCheckResult { committed: PartitionEndOffsets::new(), again: 0 };
+    let mut result = GroupCheckResult { committed: PartitionEndOffsets::new(), reread_count: 0 };
     for (partition, end) in ends {
-        let of = sessions.remove(partition).unwrap_or_default();
+        let found = sessions.remove(partition).unwrap_or_default();
         let where_ = format!("group {group}, partition {partition}");
-        let (again, committed) = judge_partition(of, *end, commits_its_own).during(where_)?;
-        verdict.again += again;
-        verdict.committed.insert(*partition, committed);
+        let (again, committed) = check_partition(found, *end, commits_its_own).context(where_)?;
+        result.reread_count += again;
+        result.committed.insert(*partition, committed);
     }
-    Ok(verdict)
+    Ok(result)
 }
 
-fn sessions_of(member: &str, lines: &[String], into: &mut BTreeMap<u32, Vec<OwnershipPeriod>>) -> Result<(), Fault> {
+fn collect_ownership_periods(
+    member: &str,
+    lines: &[String],
+    into: &mut BTreeMap<u32, Vec<OwnershipPeriod>>,
+) -> Result<(), TestError> {
     let mut open: BTreeMap<u32, Option<OwnershipPeriod>> = BTreeMap::new();
     let mut close =
         |partition: u32, session: Option<OwnershipPeriod>| into.entry(partition).or_default().extend(session);
@@ -332,27 +342,30 @@ fn sessions_of(member: &str, lines: &[String], into: &mut BTreeMap<u32, Vec<Owne
                 let before = open.insert(partition, None).flatten();
                 close(partition, before);
             }
-            Some(Event::Gone(partition)) => {
+            Some(Event::Unassigned(partition)) => {
                 let before = open.remove(&partition).flatten();
                 close(partition, before);
             }
-            Some(Event::Read(partition, from, to)) => {
+            Some(Event::Read(partition, start_offset, to)) => {
                 let session = open.get_mut(&partition);
-                let session = session
-                    .ok_or_else(|| Fault::Failed(format!("{member} has not been assigned what it reads: {line}")))?;
+                let session = session.ok_or_else(|| {
+                    TestError::Failed(format!("{member} has not been assigned what it reads: {line}"))
+                })?;
                 let session = session.get_or_insert(OwnershipPeriod {
                     member: member.to_owned(),
-                    from,
-                    to: from,
+                    start_offset,
+                    end_offset: start_offset,
                     committed: None,
                 });
-                ensure(session.to == from, || format!("{member} goes on at {from} after {}", session.to))?;
-                session.to = to;
+                ensure(session.end_offset == start_offset, || {
+                    format!("{member} goes on at {start_offset} after {}", session.end_offset)
+                })?;
+                session.end_offset = to;
             }
             Some(Event::Committed(partition, offset)) => {
                 let session = open.get_mut(&partition).and_then(Option::as_mut);
-                let session =
-                    session.ok_or_else(|| Fault::Failed(format!("{member} commits what it has not read: {line}")))?;
+                let session = session
+                    .ok_or_else(|| TestError::Failed(format!("{member} commits what it has not read: {line}")))?;
                 session.committed = Some(offset);
             }
             None => {}
@@ -363,20 +376,24 @@ fn sessions_of(member: &str, lines: &[String], into: &mut BTreeMap<u32, Vec<Owne
 }
 
 /// Checks one partition. Returns the number of reread records and the highest acknowledged commit.
-fn judge_partition(mut sessions: Vec<OwnershipPeriod>, end: u64, commits_its_own: bool) -> Result<(u64, u64), Fault> {
+fn check_partition(
+    mut sessions: Vec<OwnershipPeriod>,
+    end: u64,
+    commits_its_own: bool,
+) -> Result<(u64, u64), TestError> {
     // Of two sessions that start at the same offset, the one that committed nothing came first.
-    sessions.sort_by_key(|session| (session.from, session.committed.unwrap_or(session.from)));
-    let all = || sessions.iter().map(OwnershipPeriod::shown).collect::<Vec<_>>().join("; ");
+    sessions.sort_by_key(|session| (session.start_offset, session.committed.unwrap_or(session.start_offset)));
+    let all = || sessions.iter().map(OwnershipPeriod::describe).collect::<Vec<_>>().join("; ");
     let (mut covered, mut committed, mut again) = (0, 0, 0);
     for session in &sessions {
-        ensure(session.from <= covered, || {
-            format!("records {covered} to {} were read by nobody: {}", session.from, all())
+        ensure(session.start_offset <= covered, || {
+            format!("records {covered} to {} were read by nobody: {}", session.start_offset, all())
         })?;
-        ensure(session.from >= committed || !commits_its_own, || {
-            format!("{} began at {}, but {committed} was committed: {}", session.member, session.from, all())
+        ensure(session.start_offset >= committed || !commits_its_own, || {
+            format!("{} began at {}, but {committed} was committed: {}", session.member, session.start_offset, all())
         })?;
-        again += covered.min(session.to).saturating_sub(session.from);
-        covered = covered.max(session.to);
+        again += covered.min(session.end_offset).saturating_sub(session.start_offset);
+        covered = covered.max(session.end_offset);
         committed = committed.max(session.committed.unwrap_or(0));
     }
     ensure(covered == end, || format!("read up to {covered} of {end}: {}", all()))?;
@@ -385,7 +402,7 @@ fn judge_partition(mut sessions: Vec<OwnershipPeriod>, end: u64, commits_its_own
 
 #[cfg(test)]
 mod tests {
-    use super::{PartitionEndOffsets, judge};
+    use super::{PartitionEndOffsets, check_group};
 
     fn group(members: &[(&str, &str)]) -> Vec<(String, Vec<String>)> {
         members
@@ -394,32 +411,40 @@ mod tests {
             .collect()
     }
 
-    fn again(members: &[(&str, &str)]) -> Result<u64, String> {
-        let verdict = judge("g", &group(members), &PartitionEndOffsets::from([(0, 10)]), true);
-        verdict.map(|verdict| verdict.again).map_err(|fault| format!("{fault:?}"))
+    fn reread_count(members: &[(&str, &str)]) -> Result<u64, String> {
+        let result = check_group("g", &group(members), &PartitionEndOffsets::from([(0, 10)]), true);
+        result.map(|result| result.reread_count).map_err(|error| format!("{error:?}"))
     }
 
-    const FIRST: &str = "assigned 0; read 0 0 4; committed 0 4; read 0 4 6";
+    const FIRST_MEMBER_LOG: &str = "assigned 0; read 0 0 4; committed 0 4; read 0 4 6";
 
     #[test]
     fn uncommitted_records_may_be_reread() {
-        assert_eq!(again(&[("a", FIRST), ("b", "assigned 0; read 0 4 10")]), Ok(2));
-        assert_eq!(again(&[("b", "assigned 0; read 0 6 10; committed 0 10"), ("a", FIRST)]), Ok(0));
-        assert_eq!(again(&[("a", "assigned 0; read 0 0 4"), ("b", "assigned 0; read 0 0 10; committed 0 10")]), Ok(4));
+        assert_eq!(reread_count(&[("a", FIRST_MEMBER_LOG), ("b", "assigned 0; read 0 4 10")]), Ok(2));
+        assert_eq!(reread_count(&[("b", "assigned 0; read 0 6 10; committed 0 10"), ("a", FIRST_MEMBER_LOG)]), Ok(0));
+        assert_eq!(
+            reread_count(&[("a", "assigned 0; read 0 0 4"), ("b", "assigned 0; read 0 0 10; committed 0 10")]),
+            Ok(4)
+        );
     }
 
     #[test]
     fn committed_records_must_not_be_reread() {
-        let why = again(&[("a", FIRST), ("b", "assigned 0; read 0 3 10")]).expect_err("4 was committed");
-        assert!(why.contains("began at 3"), "{why}");
+        let reason =
+            reread_count(&[("a", FIRST_MEMBER_LOG), ("b", "assigned 0; read 0 3 10")]).expect_err("4 was committed");
+        assert!(reason.contains("began at 3"), "{reason}");
     }
 
     #[test]
     fn skipped_record_is_detected() {
-        let why = again(&[("a", FIRST), ("b", "assigned 0; read 0 7 10")]).expect_err("6 is missing");
-        assert!(why.contains("records 6 to 7"), "{why}");
-        assert!(again(&[("a", FIRST)]).is_err_and(|why| why.contains("up to 6 of 10")));
-        assert!(again(&[("a", "assigned 0; read 0 0 3; read 0 4 10")]).is_err_and(|why| why.contains("goes on at 4")));
-        assert!(again(&[("a", "read 0 0 10")]).is_err_and(|why| why.contains("not been assigned")));
+        let reason =
+            reread_count(&[("a", FIRST_MEMBER_LOG), ("b", "assigned 0; read 0 7 10")]).expect_err("6 is missing");
+        assert!(reason.contains("records 6 to 7"), "{reason}");
+        assert!(reread_count(&[("a", FIRST_MEMBER_LOG)]).is_err_and(|reason| reason.contains("up to 6 of 10")));
+        assert!(
+            reread_count(&[("a", "assigned 0; read 0 0 3; read 0 4 10")])
+                .is_err_and(|reason| reason.contains("goes on at 4"))
+        );
+        assert!(reread_count(&[("a", "read 0 0 10")]).is_err_and(|reason| reason.contains("not been assigned")));
     }
 }

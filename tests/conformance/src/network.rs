@@ -3,32 +3,32 @@
 //!
 //! Packets are dropped rather than rejected, as with an unplugged cable, so the other side gets no response.
 
-use crate::fault::Fault;
-use crate::peers;
+use crate::error::TestError;
+use crate::external_tools;
 use crate::process::{CLIENT_DEADLINE, run};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The direction in which a machine is partitioned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cut {
+pub enum PartitionDirection {
     /// Drops both incoming and outgoing packets.
-    Whole,
+    Both,
     /// Drops incoming packets only.
-    Deaf,
+    Inbound,
     /// Drops outgoing packets only.
-    Mute,
+    Outbound,
 }
 
-impl Cut {
+impl PartitionDirection {
     /// Returns the iptables rules for this partition. Loopback traffic is unaffected.
-    fn rules(self) -> &'static [[&'static str; 3]] {
-        const IN: [&str; 3] = ["INPUT", "!", "-i"];
-        const OUT: [&str; 3] = ["OUTPUT", "!", "-o"];
+    fn iptables_rules(self) -> &'static [[&'static str; 3]] {
+        const INBOUND_RULE: [&str; 3] = ["INPUT", "!", "-i"];
+        const OUTBOUND_RULE: [&str; 3] = ["OUTPUT", "!", "-o"];
         match self {
-            Cut::Whole => &[IN, OUT],
-            Cut::Deaf => &[IN],
-            Cut::Mute => &[OUT],
+            PartitionDirection::Both => &[INBOUND_RULE, OUTBOUND_RULE],
+            PartitionDirection::Inbound => &[INBOUND_RULE],
+            PartitionDirection::Outbound => &[OUTBOUND_RULE],
         }
     }
 }
@@ -44,35 +44,35 @@ pub struct Network {
 
 impl Network {
     /// Creates `len` connected machines. Skips the test if the process lacks the permissions.
-    pub fn new(len: usize) -> Result<Network, Fault> {
-        static MADE: AtomicU32 = AtomicU32::new(0);
-        peers::network_tools()?;
-        let id = std::process::id().wrapping_mul(8) + MADE.fetch_add(1, Ordering::Relaxed);
+    pub fn new(len: usize) -> Result<Network, TestError> {
+        static NEXT_NETWORK_ID: AtomicU32 = AtomicU32::new(0);
+        external_tools::ensure_network_tools()?;
+        let id = std::process::id().wrapping_mul(8) + NEXT_NETWORK_ID.fetch_add(1, Ordering::Relaxed);
         // This range is reserved for benchmarking (RFC 2544), so no real host uses it.
         let network = Network { name: format!("tw{}", id % 100_000), prefix: format!("198.18.{}", id % 256), len };
-        let no_right = |fault| Fault::Skipped(format!("networks of machines cannot be made here: {fault:?}"));
-        network.make().map_err(no_right)?;
+        let no_right = |error| TestError::Skipped(format!("networks of machines cannot be made here: {error:?}"));
+        network.create().map_err(no_right)?;
         Ok(network)
     }
 
-    fn make(&self) -> Result<(), Fault> {
+    fn create(&self) -> Result<(), TestError> {
         let (name, prefix) = (&self.name, &self.prefix);
-        ip(&format!("link add {name} type bridge"))?;
-        ip(&format!("address add {prefix}.254/24 dev {name}"))?;
-        ip(&format!("link set {name} up"))?;
+        run_ip(&format!("link add {name} type bridge"))?;
+        run_ip(&format!("address add {prefix}.254/24 dev {name}"))?;
+        run_ip(&format!("link set {name} up"))?;
         for at in 1..=self.len {
-            let machine = self.machine(at);
-            ip(&format!("netns add {machine}"))?;
-            ip(&format!("link add {name}v{at} type veth peer name eth0 netns {machine}"))?;
-            ip(&format!("link set {name}v{at} master {name} up"))?;
-            ip(&format!("-n {machine} address add {prefix}.{at}/24 dev eth0"))?;
-            ip(&format!("-n {machine} link set eth0 up"))?;
-            ip(&format!("-n {machine} link set lo up"))?;
+            let machine = self.namespace_name(at);
+            run_ip(&format!("netns add {machine}"))?;
+            run_ip(&format!("link add {name}v{at} type veth peer name eth0 netns {machine}"))?;
+            run_ip(&format!("link set {name}v{at} master {name} up"))?;
+            run_ip(&format!("-n {machine} address add {prefix}.{at}/24 dev eth0"))?;
+            run_ip(&format!("-n {machine} link set eth0 up"))?;
+            run_ip(&format!("-n {machine} link set lo up"))?;
         }
         Ok(())
     }
 
-    fn machine(&self, at: usize) -> String {
+    fn namespace_name(&self, at: usize) -> String {
         format!("{}-{at}", self.name)
     }
 
@@ -82,25 +82,26 @@ impl Network {
     }
 
     /// Returns the command prefix that runs a process on a machine.
-    pub fn through(&self, at: usize) -> [String; 4] {
-        ["ip", "netns", "exec", &self.machine(at)].map(str::to_owned)
+    pub fn command_prefix(&self, at: usize) -> [String; 4] {
+        ["ip", "netns", "exec", &self.namespace_name(at)].map(str::to_owned)
     }
 
     /// Partitions a machine from the network.
-    pub fn cut(&self, at: usize, cut: Cut) -> Result<(), Fault> {
-        cut.rules()
+    pub fn isolate(&self, at: usize, direction: PartitionDirection) -> Result<(), TestError> {
+        direction
+            .iptables_rules()
             .iter()
             .try_for_each(|[chain, not, interface]| self.filter(at, &["-A", chain, not, interface, "lo", "-j", "DROP"]))
     }
 
     /// Heals a machine's network partition.
-    pub fn heal(&self, at: usize) -> Result<(), Fault> {
+    pub fn heal(&self, at: usize) -> Result<(), TestError> {
         self.filter(at, &["-F"])
     }
 
-    fn filter(&self, at: usize, words: &[&str]) -> Result<(), Fault> {
-        let [program, first @ ..] = self.through(at);
-        let mut command = Command::new(program);
+    fn filter(&self, at: usize, words: &[&str]) -> Result<(), TestError> {
+        let [binary, first @ ..] = self.command_prefix(at);
+        let mut command = Command::new(binary);
         run(command.args(first).arg("iptables").args(words), CLIENT_DEADLINE).map(drop)
     }
 }
@@ -109,12 +110,12 @@ impl Drop for Network {
     fn drop(&mut self) {
         for at in 1..=self.len {
             // Deleting a namespace that was never created fails. Its link is deleted along with it.
-            let _ = ip(&format!("netns delete {}", self.machine(at)));
+            let _ = run_ip(&format!("netns delete {}", self.namespace_name(at)));
         }
-        let _ = ip(&format!("link delete {}", self.name));
+        let _ = run_ip(&format!("link delete {}", self.name));
     }
 }
 
-fn ip(words: &str) -> Result<(), Fault> {
+fn run_ip(words: &str) -> Result<(), TestError> {
     run(Command::new("ip").args(words.split(' ')), CLIENT_DEADLINE).map(drop)
 }

@@ -1,10 +1,10 @@
 //! Runs a broker process: either Thalweg or Apache Kafka 4.4.0.
 
-use crate::fault::{ErrorContext, Fault, ensure};
-use crate::java::{KAFKA_FLAGS, QUICK_FLAGS, jars, java};
-use crate::peers;
-use crate::process::{CLIENT_DEADLINE, Running, now, run};
-use crate::rig::ScenarioContext;
+use crate::error::{ErrorContext, TestError, ensure};
+use crate::external_tools;
+use crate::harness::ScenarioContext;
+use crate::java::{FAST_STARTUP_FLAGS, KAFKA_FLAGS, jars_dir, java};
+use crate::process::{CLIENT_DEADLINE, ChildProcess, now, run};
 use crate::wire;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -15,11 +15,11 @@ use std::time::Duration;
 const RETENTION: (&str, &str) = ("log.retention.ms", "-1");
 /// Disables lag history. Its topic is created at a ten-minute mark of the wall clock, so some runs of a test would see
 /// an extra topic.
-const HISTORY: (&str, &str) = ("thalweg.group.lag.history", "false");
+const DISABLE_LAG_HISTORY: (&str, &str) = ("thalweg.group.lag.history", "false");
 
 /// A broker implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum BrokerKind {
     /// Thalweg.
     Thalweg,
     /// Apache Kafka 4.4.0.
@@ -29,30 +29,30 @@ pub enum Kind {
 /// The launch configuration of a broker. Restarts reuse the same directory and ports.
 pub struct Plan {
     /// The broker implementation to start.
-    pub kind: Kind,
+    pub kind: BrokerKind,
     /// The log directory that holds the metadata log.
     pub data: PathBuf,
     /// The second log directory, if any.
-    pub second: Option<PathBuf>,
+    pub second_log_dir: Option<PathBuf>,
     /// The broker's IP address.
     pub host: String,
     /// A Thalweg binary to use instead of the default one.
-    pub program: Option<PathBuf>,
+    pub binary: Option<PathBuf>,
     /// A command prefix: a wrapper that traces the broker or starts it on another machine.
-    through: Vec<String>,
+    wrapper: Vec<String>,
     /// The client listener port.
     pub port: u16,
     /// The controller listener port.
     pub controller_port: u16,
     /// The advertised client port, if it differs from `port`.
-    advertised: Option<u16>,
-    /// The path of `server.properties`. Kafka always uses it; Thalweg does after [`Plan::configured`].
+    advertised_port: Option<u16>,
+    /// The path of `server.properties`. Kafka always uses it; Thalweg does after [`Plan::use_config_file`].
     pub config: PathBuf,
-    configured: bool,
-    measured: bool,
+    use_config_file: bool,
+    use_benchmark_flags: bool,
     settings: Vec<(String, String)>,
     /// Additional command-line arguments.
-    further: Vec<String>,
+    extra_args: Vec<String>,
     log: PathBuf,
     /// The node ID and the quorum config line, for a node in a cluster.
     member: Option<(usize, String)>,
@@ -61,52 +61,55 @@ pub struct Plan {
 /// A running broker.
 pub struct Node {
     /// The broker implementation.
-    pub kind: Kind,
+    pub kind: BrokerKind,
     /// `HOST:PORT` for clients.
     pub address: String,
     /// The broker process.
-    pub running: Running,
+    pub child: ChildProcess,
     /// The time from process start to the first response.
-    pub first_reply: Duration,
+    pub time_to_first_response: Duration,
 }
 
 impl Plan {
-    /// Creates a plan with a new data directory under `folder`, and the given client and controller ports.
-    pub fn new(kind: Kind, folder: &Path, number: u32, [port, controller_port]: [u16; 2]) -> Plan {
-        let settings = if kind == Kind::Thalweg { &[RETENTION, HISTORY][..] } else { &[RETENTION] };
+    /// Creates a plan with a new data directory under `dir`, and the given client and controller ports.
+    pub fn new(kind: BrokerKind, dir: &Path, number: u32, [port, controller_port]: [u16; 2]) -> Plan {
+        let settings = if kind == BrokerKind::Thalweg { &[RETENTION, DISABLE_LAG_HISTORY][..] } else { &[RETENTION] };
         Plan {
             kind,
-            data: folder.join(format!("data{number}")),
-            second: None,
+            data: dir.join(format!("data{number}")),
+            second_log_dir: None,
             host: "127.0.0.1".to_owned(),
-            program: None,
-            through: Vec::new(),
+            binary: None,
+            wrapper: Vec::new(),
             port,
             controller_port,
-            advertised: None,
-            config: folder.join(format!("server{number}.properties")),
-            configured: kind == Kind::Kafka,
-            measured: false,
+            advertised_port: None,
+            config: dir.join(format!("server{number}.properties")),
+            use_config_file: kind == BrokerKind::Kafka,
+            use_benchmark_flags: false,
             settings: settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
-            further: Vec::new(),
-            log: folder.join(format!("node{number}.log")),
+            extra_args: Vec::new(),
+            log: dir.join(format!("node{number}.log")),
             member: None,
         }
     }
 
     /// Makes the plans nodes 1, 2 and so on of one cluster with a static quorum.
     #[must_use]
-    pub fn together(plans: Vec<Plan>) -> Vec<Plan> {
+    pub fn static_cluster(plans: Vec<Plan>) -> Vec<Plan> {
         let voter = |(id, plan): (usize, &Plan)| format!("{id}@{}:{}", plan.host, plan.controller_port);
         let voters = (1..).zip(&plans).map(voter).collect::<Vec<_>>().join(",");
         Self::members(plans, &format!("controller.quorum.voters={voters}"))
     }
 
-    /// Formats and starts the nodes of [`Plan::together`], and waits until all are ready.
-    pub fn start_together(plans: Vec<Plan>, scene: &ScenarioContext<'_>) -> Result<(Vec<Plan>, Vec<Running>), Fault> {
-        let plans = Plan::together(plans);
-        plans.iter().try_for_each(|plan| plan.format(scene, &[]))?;
-        let running = plans.iter().map(|plan| plan.launch(scene)).collect::<Result<Vec<_>, _>>()?;
+    /// Formats and starts the nodes of [`Plan::static_cluster`], and waits until all are ready.
+    pub fn start_cluster(
+        plans: Vec<Plan>,
+        context: &ScenarioContext<'_>,
+    ) -> Result<(Vec<Plan>, Vec<ChildProcess>), TestError> {
+        let plans = Plan::static_cluster(plans);
+        plans.iter().try_for_each(|plan| plan.format(context, &[]))?;
+        let running = plans.iter().map(|plan| plan.launch(context)).collect::<Result<Vec<_>, _>>()?;
         plans.iter().zip(&running).try_for_each(|(plan, running)| plan.await_ready(running).map(drop))?;
         Ok((plans, running))
     }
@@ -114,15 +117,17 @@ impl Plan {
     /// Makes the plans nodes of one cluster with a dynamic quorum. Each node's initial membership is set when it is
     /// formatted.
     #[must_use]
-    pub fn joining(plans: Vec<Plan>) -> Vec<Plan> {
+    pub fn dynamic_cluster(plans: Vec<Plan>) -> Vec<Plan> {
         let server = |plan: &Plan| format!("{}:{}", plan.host, plan.controller_port);
         let servers = plans.iter().map(server).collect::<Vec<_>>().join(",");
         Self::members(plans, &format!("controller.quorum.bootstrap.servers={servers}"))
     }
 
     fn members(plans: Vec<Plan>, quorum: &str) -> Vec<Plan> {
-        let member =
-            |(id, plan): (usize, Plan)| Plan { member: Some((id, quorum.to_owned())), ..plan.measured().configured() };
+        let member = |(id, plan): (usize, Plan)| Plan {
+            member: Some((id, quorum.to_owned())),
+            ..plan.use_benchmark_flags().use_config_file()
+        };
         (1..).zip(plans).map(member).collect()
     }
 
@@ -130,13 +135,13 @@ impl Plan {
     #[must_use]
     pub fn on_machine(mut self, host: &str, through: &[String]) -> Plan {
         host.clone_into(&mut self.host);
-        self.started_through(through).with("thalweg.insecure.listeners", "true")
+        self.with_wrapper(through).with("thalweg.insecure.listeners", "true")
     }
 
     /// Starts the broker through a wrapper command. The wrapper must become the node's process.
     #[must_use]
-    pub fn started_through(mut self, wrapper: &[String]) -> Plan {
-        self.through = wrapper.to_vec();
+    pub fn with_wrapper(mut self, wrapper: &[String]) -> Plan {
+        self.wrapper = wrapper.to_vec();
         self
     }
 
@@ -152,8 +157,8 @@ impl Plan {
     }
 
     /// Adds command-line arguments.
-    pub fn started_with(mut self, words: &[&str]) -> Plan {
-        self.further.extend(words.iter().map(|word| (*word).to_owned()));
+    pub fn with_args(mut self, words: &[&str]) -> Plan {
+        self.extra_args.extend(words.iter().map(|word| (*word).to_owned()));
         self
     }
 
@@ -166,63 +171,63 @@ impl Plan {
 
     /// Uses two log directories, which requires a configuration file.
     pub fn with_two_log_dirs(mut self) -> Plan {
-        self.second = Some(self.data.with_extension("second"));
-        self.configured()
+        self.second_log_dir = Some(self.data.with_extension("second"));
+        self.use_config_file()
     }
 
     /// Starts the broker from a `server.properties` file, like Kafka.
-    pub fn configured(mut self) -> Plan {
-        self.configured = true;
+    pub fn use_config_file(mut self) -> Plan {
+        self.use_config_file = true;
         self
     }
 
     /// Advertises a different port to clients. A proxy must listen on it.
-    pub fn behind_a_proxy(mut self, port: u16) -> Plan {
-        self.advertised = Some(port);
-        self.configured()
+    pub fn behind_proxy(mut self, port: u16) -> Plan {
+        self.advertised_port = Some(port);
+        self.use_config_file()
     }
 
     /// Uses the settings of Kafka's own start scripts, which suit measurements rather than fast startup.
-    pub fn measured(mut self) -> Plan {
-        self.measured = true;
-        self.settings.retain(|(key, _)| key != HISTORY.0);
+    pub fn use_benchmark_flags(mut self) -> Plan {
+        self.use_benchmark_flags = true;
+        self.settings.retain(|(key, _)| key != DISABLE_LAG_HISTORY.0);
         self.with_default_retention()
     }
 
     /// Starts Kafka with the JVM flags for fast startup instead of those for measurements.
     #[must_use]
-    pub fn quick(mut self) -> Plan {
-        self.measured = false;
+    pub fn with_fast_startup(mut self) -> Plan {
+        self.use_benchmark_flags = false;
         self
     }
 
     /// Returns a plan with the same directories, ports and config for another broker implementation.
-    pub fn taken_over_by(&self, kind: Kind) -> Plan {
+    pub fn migrated_to(&self, kind: BrokerKind) -> Plan {
         Plan {
-            program: self.program.clone(),
+            binary: self.binary.clone(),
             kind,
             data: self.data.clone(),
-            second: self.second.clone(),
+            second_log_dir: self.second_log_dir.clone(),
             host: self.host.clone(),
-            through: self.through.clone(),
+            wrapper: self.wrapper.clone(),
             port: self.port,
             controller_port: self.controller_port,
-            advertised: self.advertised,
+            advertised_port: self.advertised_port,
             config: self.config.clone(),
-            configured: true,
-            measured: self.measured,
+            use_config_file: true,
+            use_benchmark_flags: self.use_benchmark_flags,
             settings: self.settings.clone(),
-            further: self.further.clone(),
+            extra_args: self.extra_args.clone(),
             log: self.log.with_extension(format!("{kind:?}.log")),
             member: self.member.clone(),
         }
     }
 
     /// Writes the `server.properties` file that both broker implementations read.
-    pub fn write_config(&self) -> Result<(), Fault> {
+    pub fn write_config(&self) -> Result<(), TestError> {
         let (host, port, controller) = (&self.host, self.port, self.controller_port);
         let dirs: Vec<String> =
-            [&self.data].into_iter().chain(&self.second).map(|dir| dir.display().to_string()).collect();
+            [&self.data].into_iter().chain(&self.second_log_dir).map(|dir| dir.display().to_string()).collect();
         let mut lines = vec![
             "process.roles=broker,controller".to_owned(),
             format!("node.id={}", self.node_id()),
@@ -231,7 +236,7 @@ impl Plan {
                 None => format!("controller.quorum.bootstrap.servers={host}:{controller}"),
             },
             format!("listeners=PLAINTEXT://{host}:{port},CONTROLLER://{host}:{controller}"),
-            format!("advertised.listeners=PLAINTEXT://{host}:{}", self.advertised.unwrap_or(port)),
+            format!("advertised.listeners=PLAINTEXT://{host}:{}", self.advertised_port.unwrap_or(port)),
             "controller.listener.names=CONTROLLER".to_owned(),
             format!("log.dirs={}", dirs.join(",")),
             "offsets.topic.replication.factor=1".to_owned(),
@@ -243,7 +248,7 @@ impl Plan {
             "share.coordinator.state.topic.min.isr=1".to_owned(),
         ];
         lines.extend(self.settings.iter().map(|(key, value)| format!("{key}={value}")));
-        std::fs::write(&self.config, lines.join("\n") + "\n").during(self.config.display())
+        std::fs::write(&self.config, lines.join("\n") + "\n").context(self.config.display())
     }
 
     /// Returns the node's ID in its cluster, or else the ID in `meta.properties`, or 1 for an unformatted directory.
@@ -256,78 +261,80 @@ impl Plan {
     }
 
     /// Formats the data directory with the broker's own tool and the `further` arguments.
-    pub fn format(&self, scene: &ScenarioContext<'_>, further: &[&str]) -> Result<(), Fault> {
+    pub fn format(&self, context: &ScenarioContext<'_>, further: &[&str]) -> Result<(), TestError> {
         self.write_config()?;
         let config = self.config.display().to_string();
         let quorum: &[&str] = if self.member.is_some() { &[] } else { &["--standalone"] };
         let args = [&["format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", config.as_str()], quorum, further].concat();
         match self.kind {
-            Kind::Kafka => scene.java(|java| java.tool("kafka.tools.StorageTool", &args)).map(|_| ()),
-            Kind::Thalweg => {
-                let mut command = Command::new(self.program()?);
+            BrokerKind::Kafka => context.java(|java| java.run_tool("kafka.tools.StorageTool", &args)).map(|_| ()),
+            BrokerKind::Thalweg => {
+                let mut command = Command::new(self.binary()?);
                 run(command.arg("storage").args(&args), CLIENT_DEADLINE).map(|_| ())
             }
         }
     }
 
     /// Starts the broker process.
-    pub fn launch(&self, scene: &ScenarioContext<'_>) -> Result<Running, Fault> {
+    pub fn launch(&self, context: &ScenarioContext<'_>) -> Result<ChildProcess, TestError> {
         let command = match self.kind {
-            Kind::Kafka => {
+            BrokerKind::Kafka => {
                 self.write_config()?;
                 if !self.data.join("meta.properties").exists() {
-                    self.format(scene, &[])?;
+                    self.format(context, &[])?;
                 }
-                let quick = [QUICK_FLAGS, &["-Xmx512m"]].concat();
-                let mut command = java(&jars()?, None, if self.measured { KAFKA_FLAGS } else { &quick });
+                let quick = [FAST_STARTUP_FLAGS, &["-Xmx512m"]].concat();
+                let mut command = java(&jars_dir()?, None, if self.use_benchmark_flags { KAFKA_FLAGS } else { &quick });
                 command.arg("kafka.Kafka").arg(&self.config);
                 command
             }
-            Kind::Thalweg => self.thalweg()?,
+            BrokerKind::Thalweg => self.thalweg()?,
         };
-        Running::start(&mut self.through(command), &self.log)
+        ChildProcess::start(&mut self.wrapper(command), &self.log)
     }
 
     /// Wraps a command in the plan's command prefix.
-    fn through(&self, command: Command) -> Command {
-        let Some((first, rest)) = self.through.split_first() else { return command };
+    fn wrapper(&self, command: Command) -> Command {
+        let Some((first, rest)) = self.wrapper.split_first() else { return command };
         let mut outer = Command::new(first);
         outer.args(rest).arg(command.get_program()).args(command.get_args());
         outer
     }
 
     /// Waits until the broker reports that it is ready. Returns the client address as `HOST:PORT`.
-    pub fn await_ready(&self, running: &Running) -> Result<String, Fault> {
+    pub fn await_ready(&self, running: &ChildProcess) -> Result<String, TestError> {
         match self.kind {
-            Kind::Kafka => {
+            BrokerKind::Kafka => {
                 running.await_line(CLIENT_DEADLINE, |line| line.contains("Kafka Server started").then_some(()))?;
                 Ok(self.address())
             }
-            Kind::Thalweg => running.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned)),
+            BrokerKind::Thalweg => {
+                running.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))
+            }
         }
     }
 
     /// Starts the broker and waits until it has responded to a request.
-    pub fn start(&self, scene: &ScenarioContext<'_>) -> Result<Node, Fault> {
+    pub fn start(&self, context: &ScenarioContext<'_>) -> Result<Node, TestError> {
         let started = now();
-        let running = self.launch(scene)?;
-        let address = self.await_ready(&running)?;
-        wire::api_versions(&mut wire::connect(&address)?).during(format!("first request to {address}"))?;
-        let first_reply = now() - started;
+        let child = self.launch(context)?;
+        let address = self.await_ready(&child)?;
+        wire::api_versions(&mut wire::connect(&address)?).context(format!("first request to {address}"))?;
+        let time_to_first_response = now() - started;
         ensure(self.port == 0 || address.ends_with(&format!(":{}", self.port)), || {
             format!("ready at {address}, asked for port {}", self.port)
         })?;
-        Ok(Node { kind: self.kind, address, running, first_reply })
+        Ok(Node { kind: self.kind, address, child, time_to_first_response })
     }
 
-    fn program(&self) -> Result<PathBuf, Fault> {
-        self.program.clone().map_or_else(peers::thalweg, Ok)
+    fn binary(&self) -> Result<PathBuf, TestError> {
+        self.binary.clone().map_or_else(external_tools::thalweg, Ok)
     }
 
-    fn thalweg(&self) -> Result<Command, Fault> {
-        let mut command = Command::new(self.program()?);
+    fn thalweg(&self) -> Result<Command, TestError> {
+        let mut command = Command::new(self.binary()?);
         command.arg("server");
-        if self.configured {
+        if self.use_config_file {
             self.write_config()?;
             command.arg("--config").arg(&self.config);
         } else {
@@ -336,22 +343,22 @@ impl Plan {
                 command.arg("--set").arg(format!("{key}={value}"));
             }
         }
-        command.args(&self.further);
+        command.args(&self.extra_args);
         Ok(command)
     }
 }
 
 impl Node {
     /// Sends SIGTERM. Fails unless the broker exits in time with status 0, or 143 for a JVM.
-    pub fn stop(self) -> Result<(), Fault> {
+    pub fn stop(self) -> Result<(), TestError> {
         let kind = self.kind;
-        let status: ExitStatus = self.running.terminate(CLIENT_DEADLINE)?;
-        let clean = status.success() || (kind == Kind::Kafka && status.code() == Some(143));
+        let status: ExitStatus = self.child.terminate(CLIENT_DEADLINE)?;
+        let clean = status.success() || (kind == BrokerKind::Kafka && status.code() == Some(143));
         ensure(clean, || format!("SIGTERM ended it with {status}"))
     }
 
     /// Kills the broker with SIGKILL.
-    pub fn kill(self) -> Result<(), Fault> {
-        self.running.kill()
+    pub fn kill(self) -> Result<(), TestError> {
+        self.child.kill()
     }
 }

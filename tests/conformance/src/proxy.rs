@@ -6,7 +6,7 @@
 //! forwards anything it does not recognize unchanged.
 
 use crate::batches::{Batch, split};
-use crate::fault::{ErrorContext, Fault};
+use crate::error::{ErrorContext, TestError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The maximum frame size in bytes. No scenario sends a larger one.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 /// The correlation ID bit that marks a duplicated request. Clients count up from 0 or 1.
-const DOUBLED: i32 = 0x4000_0000;
+const DUPLICATE_ID_BIT: i32 = 0x4000_0000;
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
 const OFFSET_COMMIT: i16 = 8;
@@ -27,28 +27,28 @@ const API_VERSIONS: i16 = 18;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProxyFault {
     /// No fault: the control case.
-    Honest,
+    NoFault,
     /// Fetched batches have invalid CRCs.
     WrongCrc,
     /// The second batch is dropped from fetches of three or more batches.
     LostBatch,
     /// Every produced batch is appended twice.
-    DoubledBatch,
+    DuplicatedBatch,
     /// The offsets of fetched records are one too high.
-    OffByOne,
+    OffsetsOffByOne,
     /// The timestamps of fetched records are one millisecond too late.
-    ChangedTimestamps,
+    ShiftedTimestamps,
     /// Fetched records have no headers.
     DroppedHeaders,
     /// Every fetch returns the records of the first fetch.
-    ForeignRecords,
+    ReplayedRecords,
     /// All of a group's commits after the first are acknowledged but discarded.
     LostCommit,
     /// The first Produce response for each batch is dropped along with its connection, forcing a retry. This is the
     /// control case for idempotence.
-    LostAnswers,
+    LostResponses,
     /// Produce responses are dropped, and producer IDs are stripped, so that retries are not deduplicated.
-    ForgottenProducers,
+    StrippedProducerIds,
     /// Commits from an older generation are rewritten to the current one. Supports JoinGroup up to version 5 and
     /// OffsetCommit up to version 7.
     StaleGeneration,
@@ -59,34 +59,34 @@ pub struct Proxy {
     /// The address that clients connect to.
     pub address: String,
     stopping: Arc<AtomicBool>,
-    of_all: Arc<ProxyGlobalState>,
+    global: Arc<ProxyGlobalState>,
 }
 
 /// State that the two directions of a connection share.
-struct Shared {
-    mutant: ProxyFault,
+struct ConnectionState {
+    fault: ProxyFault,
     /// The in-flight requests, by correlation ID.
-    asked: Mutex<BTreeMap<i32, ProxiedRequest>>,
-    of_all: Arc<ProxyGlobalState>,
+    in_flight: Mutex<BTreeMap<i32, ProxiedRequest>>,
+    global: Arc<ProxyGlobalState>,
 }
 
 /// An in-flight request.
 struct ProxiedRequest {
     key: i16,
     version: i16,
-    then: ResponseAction,
+    action: ResponseAction,
 }
 
 /// How the proxy handles a request's response.
 enum ResponseAction {
     /// Apply the injected fault to the response.
-    Changed,
+    InjectFault,
     /// Drop the response and close the connection.
-    Lost,
+    Disconnect,
     /// Send this response instead.
-    Replaced(Vec<u8>),
+    Replace(Vec<u8>),
     /// Save the response for later commits of this group.
-    Kept(Vec<u8>),
+    Save(Vec<u8>),
 }
 
 /// A group ID and a request version.
@@ -98,30 +98,30 @@ struct ProxyGlobalState {
     /// The generation from the latest successful JoinGroup response.
     generation: AtomicI32,
     /// The first batches that were fetched.
-    first: Mutex<Option<Vec<Batch>>>,
+    first_fetched: Mutex<Option<Vec<Batch>>>,
     /// The response to the first commit, by group and request version.
-    commits: Mutex<BTreeMap<GroupVersionKey, Vec<u8>>>,
+    first_commit_responses: Mutex<BTreeMap<GroupVersionKey, Vec<u8>>>,
     /// The CRCs of the batches whose responses were dropped.
-    lost: Mutex<BTreeSet<u32>>,
+    dropped_crcs: Mutex<BTreeSet<u32>>,
     /// The number of Fetch requests so far.
-    fetches: AtomicU64,
+    fetch_count: AtomicU64,
 }
 
 impl Proxy {
     /// Listens on `port` of 127.0.0.1 and forwards connections to `broker`.
-    pub fn start(port: u16, broker: &str, mutant: ProxyFault) -> Result<Proxy, Fault> {
-        let listener = TcpListener::bind(("127.0.0.1", port)).during("the proxy listens")?;
-        let address = listener.local_addr().during("the proxy's address")?.to_string();
+    pub fn start(port: u16, broker: &str, fault: ProxyFault) -> Result<Proxy, TestError> {
+        let listener = TcpListener::bind(("127.0.0.1", port)).context("the proxy listens")?;
+        let address = listener.local_addr().context("the proxy's address")?.to_string();
         let stopping = Arc::new(AtomicBool::new(false));
         let (ends, broker) = (Arc::clone(&stopping), broker.to_owned());
         let of_all = Arc::new(ProxyGlobalState::default());
-        let proxy = Proxy { address, stopping, of_all: Arc::clone(&of_all) };
+        let proxy = Proxy { address, stopping, global: Arc::clone(&of_all) };
         thread("proxy", move || {
             for client in listener.incoming().map_while(Result::ok) {
                 if ends.load(Ordering::Relaxed) {
                     return;
                 }
-                let shared = Shared { mutant, asked: Mutex::default(), of_all: Arc::clone(&of_all) };
+                let shared = ConnectionState { fault, in_flight: Mutex::default(), global: Arc::clone(&of_all) };
                 // If the broker is down, the client sees a closed connection, as it would without a proxy.
                 drop(connect(client, &broker, shared));
             }
@@ -130,8 +130,8 @@ impl Proxy {
     }
 
     /// Returns the number of Fetch requests that clients have sent so far.
-    pub fn fetches(&self) -> u64 {
-        self.of_all.fetches.load(Ordering::Relaxed)
+    pub fn fetch_count(&self) -> u64 {
+        self.global.fetch_count.load(Ordering::Relaxed)
     }
 }
 
@@ -143,25 +143,25 @@ impl Drop for Proxy {
     }
 }
 
-fn thread(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Fault> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(work).map(|_| ()).during("starting a thread")
+fn thread(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), TestError> {
+    std::thread::Builder::new().name(name.to_owned()).spawn(work).map(|_| ()).context("starting a thread")
 }
 
 /// Proxies one client connection with a thread per direction. Both exit when either socket closes.
-fn connect(client: TcpStream, broker: &str, shared: Shared) -> Result<(), Fault> {
-    let broker = TcpStream::connect(broker).during("the proxy connects")?;
+fn connect(client: TcpStream, broker: &str, shared: ConnectionState) -> Result<(), TestError> {
+    let broker = TcpStream::connect(broker).context("the proxy connects")?;
     client.set_nodelay(true)?;
     broker.set_nodelay(true)?;
     let shared = Arc::new(shared);
     let (from_client, to_client) = (client.try_clone()?, client);
     let (from_broker, to_broker) = (broker.try_clone()?, broker);
-    let asking = Arc::clone(&shared);
-    thread("proxy requests", move || pump(from_client, to_broker, |frame| asking.request(frame)))?;
-    thread("proxy answers", move || pump(from_broker, to_client, |frame| shared.answer(frame)))
+    let request_state = Arc::clone(&shared);
+    thread("proxy requests", move || forward_frames(from_client, to_broker, |frame| request_state.request(frame)))?;
+    thread("proxy answers", move || forward_frames(from_broker, to_client, |frame| shared.handle_response(frame)))
 }
 
 /// Forwards the frames that `change` produces for each input frame, until it returns `None`.
-fn pump(mut from: TcpStream, mut to: TcpStream, change: impl Fn(Vec<u8>) -> Option<Vec<Vec<u8>>>) {
+fn forward_frames(mut from: TcpStream, mut to: TcpStream, change: impl Fn(Vec<u8>) -> Option<Vec<Vec<u8>>>) {
     while let Some(frames) = read(&mut from).and_then(&change) {
         for frame in frames {
             let size = u32::try_from(frame.len()).unwrap_or(u32::MAX).to_be_bytes();
@@ -184,7 +184,7 @@ fn read(from: &mut TcpStream) -> Option<Vec<u8>> {
     Some(frame)
 }
 
-fn short(frame: &[u8], at: usize) -> i16 {
+fn read_i16(frame: &[u8], at: usize) -> i16 {
     frame.get(at..at + 2).map_or(0, |bytes| i16::from_be_bytes([bytes[0], bytes[1]]))
 }
 
@@ -192,42 +192,45 @@ fn int(frame: &[u8], at: usize) -> i32 {
     frame.get(at..at + 4).map_or(0, |bytes| i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
 }
 
-impl Shared {
+impl ConnectionState {
     /// Returns the frames to send to the broker for a request. The request layout is key (2), version (2), correlation
     /// ID (4), client ID, body.
     fn request(&self, frame: Vec<u8>) -> Option<Vec<Vec<u8>>> {
-        let (key, version, id) = (short(&frame, 0), short(&frame, 2), int(&frame, 4));
-        self.of_all.fetches.fetch_add(u64::from(key == FETCH), Ordering::Relaxed);
-        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut note = |id, then| drop(asked.insert(id, ProxiedRequest { key, version, then }));
-        let frames = match (self.mutant, key) {
-            (ProxyFault::DoubledBatch, PRODUCE) => {
-                note(id, ResponseAction::Changed);
-                note(id | DOUBLED, ResponseAction::Lost);
+        let (key, version, id) = (read_i16(&frame, 0), read_i16(&frame, 2), int(&frame, 4));
+        self.global.fetch_count.fetch_add(u64::from(key == FETCH), Ordering::Relaxed);
+        let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut track = |id, action| drop(in_flight.insert(id, ProxiedRequest { key, version, action }));
+        let frames = match (self.fault, key) {
+            (ProxyFault::DuplicatedBatch, PRODUCE) => {
+                track(id, ResponseAction::InjectFault);
+                track(id | DUPLICATE_ID_BIT, ResponseAction::Disconnect);
                 let mut second = frame.clone();
-                second[4..8].copy_from_slice(&(id | DOUBLED).to_be_bytes());
+                second[4..8].copy_from_slice(&(id | DUPLICATE_ID_BIT).to_be_bytes());
                 vec![frame, second]
             }
-            (ProxyFault::LostAnswers | ProxyFault::ForgottenProducers, PRODUCE) => {
-                note(id, if self.is_new(&frame, version) { ResponseAction::Lost } else { ResponseAction::Changed });
-                let forgets = self.mutant == ProxyFault::ForgottenProducers;
+            (ProxyFault::LostResponses | ProxyFault::StrippedProducerIds, PRODUCE) => {
+                track(
+                    id,
+                    if self.is_new(&frame, version) { ResponseAction::Disconnect } else { ResponseAction::InjectFault },
+                );
+                let forgets = self.fault == ProxyFault::StrippedProducerIds;
                 let nobodys = |batches: Vec<Batch>| batches.into_iter().map(Batch::without_producer).collect();
-                vec![if forgets { with_batches(&frame, version >= 9, nobodys) } else { frame }]
+                vec![if forgets { map_batches(&frame, version >= 9, nobodys) } else { frame }]
             }
             (ProxyFault::LostCommit, OFFSET_COMMIT) => {
                 let group = group(&frame, version);
-                let commits = self.of_all.commits.lock().unwrap_or_else(PoisonError::into_inner);
+                let commits = self.global.first_commit_responses.lock().unwrap_or_else(PoisonError::into_inner);
                 let first = commits.get(&(group.clone(), version)).cloned();
                 let is_lost = first.is_some();
-                note(id, first.map_or(ResponseAction::Kept(group), ResponseAction::Replaced));
-                vec![if is_lost { harmless(id) } else { frame }]
+                track(id, first.map_or(ResponseAction::Save(group), ResponseAction::Replace));
+                vec![if is_lost { noop_request(id) } else { frame }]
             }
             (ProxyFault::StaleGeneration, OFFSET_COMMIT) if version <= 7 => {
-                note(id, ResponseAction::Changed);
-                vec![self.of_the_current_generation(frame)]
+                track(id, ResponseAction::InjectFault);
+                vec![self.rewrite_generation(frame)]
             }
             _ => {
-                note(id, ResponseAction::Changed);
+                track(id, ResponseAction::InjectFault);
                 vec![frame]
             }
         };
@@ -236,52 +239,54 @@ impl Shared {
 
     /// Returns whether the request contains a batch that has not been seen before.
     fn is_new(&self, frame: &[u8], version: i16) -> bool {
-        let mut lost = self.of_all.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lost = self.global.dropped_crcs.lock().unwrap_or_else(PoisonError::into_inner);
         let mut is_new = false;
-        with_batches(frame, version >= 9, |batches| {
+        map_batches(frame, version >= 9, |batches| {
             batches.iter().for_each(|batch| is_new |= lost.insert(batch.checksum()));
             batches
         });
         is_new
     }
 
-    fn of_the_current_generation(&self, mut frame: Vec<u8>) -> Vec<u8> {
-        let group = 8 + 2 + usize::try_from(short(&frame, 8)).unwrap_or(0);
-        let at = group + 2 + usize::try_from(short(&frame, group)).unwrap_or(0);
+    fn rewrite_generation(&self, mut frame: Vec<u8>) -> Vec<u8> {
+        let group = 8 + 2 + usize::try_from(read_i16(&frame, 8)).unwrap_or(0);
+        let at = group + 2 + usize::try_from(read_i16(&frame, group)).unwrap_or(0);
         if let Some(generation) = frame.get_mut(at..at + 4) {
-            generation.copy_from_slice(&self.of_all.generation.load(Ordering::Relaxed).to_be_bytes());
+            generation.copy_from_slice(&self.global.generation.load(Ordering::Relaxed).to_be_bytes());
         }
         frame
     }
 
     /// Returns the frames to send to the client for a response, or `None` to close the connection. The response layout
     /// is correlation ID (4), body.
-    fn answer(&self, frame: Vec<u8>) -> Option<Vec<Vec<u8>>> {
+    fn handle_response(&self, frame: Vec<u8>) -> Option<Vec<Vec<u8>>> {
         let id = int(&frame, 0);
-        let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
-        let Some(ProxiedRequest { key, version, then }) = asked else { return Some(vec![frame]) };
-        match then {
-            ResponseAction::Lost if id & DOUBLED != 0 => Some(Vec::new()),
-            ResponseAction::Lost => None,
-            ResponseAction::Replaced(first) => Some(vec![[&frame[..4], &first[4..]].concat()]),
-            ResponseAction::Kept(group) => {
-                let mut commits = self.of_all.commits.lock().unwrap_or_else(PoisonError::into_inner);
+        let in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
+        let Some(ProxiedRequest { key, version, action }) = in_flight else { return Some(vec![frame]) };
+        match action {
+            ResponseAction::Disconnect if id & DUPLICATE_ID_BIT != 0 => Some(Vec::new()),
+            ResponseAction::Disconnect => None,
+            ResponseAction::Replace(first) => Some(vec![[&frame[..4], &first[4..]].concat()]),
+            ResponseAction::Save(group) => {
+                let mut commits = self.global.first_commit_responses.lock().unwrap_or_else(PoisonError::into_inner);
                 commits.insert((group, version), frame.clone());
                 Some(vec![frame])
             }
-            ResponseAction::Changed => Some(vec![self.changed(frame, key, version)]),
+            ResponseAction::InjectFault => Some(vec![self.inject_fault(frame, key, version)]),
         }
     }
 
-    fn changed(&self, frame: Vec<u8>, key: i16, version: i16) -> Vec<u8> {
-        match (self.mutant, key) {
-            (ProxyFault::ForeignRecords, FETCH) => with_batches(&frame, version >= 12, |batches| self.foreign(batches)),
-            (_, FETCH) => with_batches(&frame, version >= 12, |batches| broken(self.mutant, batches)),
+    fn inject_fault(&self, frame: Vec<u8>, key: i16, version: i16) -> Vec<u8> {
+        match (self.fault, key) {
+            (ProxyFault::ReplayedRecords, FETCH) => {
+                map_batches(&frame, version >= 12, |batches| self.replay_first_fetch(batches))
+            }
+            (_, FETCH) => map_batches(&frame, version >= 12, |batches| corrupt_batches(self.fault, batches)),
             (ProxyFault::StaleGeneration, JOIN_GROUP) if version <= 5 => {
                 // The layout is throttle time (from version 2), error code, generation.
                 let at = if version >= 2 { 8 } else { 4 };
-                if short(&frame, at) == 0 {
-                    self.of_all.generation.store(int(&frame, at + 2), Ordering::Relaxed);
+                if read_i16(&frame, at) == 0 {
+                    self.global.generation.store(int(&frame, at + 2), Ordering::Relaxed);
                 }
                 frame
             }
@@ -290,65 +295,65 @@ impl Shared {
     }
 
     /// Returns the first fetched batches, moved to the offsets of `batches`.
-    fn foreign(&self, batches: Vec<Batch>) -> Vec<Batch> {
-        let mut first = self.of_all.first.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = batches.first().map_or(0, Batch::base_offset);
+    fn replay_first_fetch(&self, batches: Vec<Batch>) -> Vec<Batch> {
+        let mut first = self.global.first_fetched.lock().unwrap_or_else(PoisonError::into_inner);
+        let base_offset = batches.first().map_or(0, Batch::base_offset);
         let foreign = first.get_or_insert(batches);
-        let moved = foreign.first().map_or(0, Batch::base_offset) - place;
-        foreign.iter().map(|batch| batch.clone().at(batch.base_offset() - moved)).collect()
+        let moved = foreign.first().map_or(0, Batch::base_offset) - base_offset;
+        foreign.iter().map(|batch| batch.clone().with_base_offset(batch.base_offset() - moved)).collect()
     }
 }
 
 /// Returns the group ID of an OffsetCommit, which is the first field of its body.
 fn group(frame: &[u8], version: i16) -> Vec<u8> {
-    let body = 8 + 2 + usize::try_from(short(frame, 8)).unwrap_or(0);
+    let body = 8 + 2 + usize::try_from(read_i16(frame, 8)).unwrap_or(0);
     // From version 8, the header ends with tagged fields, and a string's length plus one is an unsigned varint. Group
     // IDs are short, so it takes one byte.
     let (at, len) = match version {
         8.. => (body + 2, frame.get(body + 1).map_or(0, |len| usize::from(len.saturating_sub(1)))),
-        _ => (body + 2, usize::try_from(short(frame, body)).unwrap_or(0)),
+        _ => (body + 2, usize::try_from(read_i16(frame, body)).unwrap_or(0)),
     };
     frame.get(at..at + len).unwrap_or_default().to_vec()
 }
 
 /// Builds a request without side effects: ApiVersions v0 with no client ID.
-fn harmless(id: i32) -> Vec<u8> {
+fn noop_request(id: i32) -> Vec<u8> {
     [&API_VERSIONS.to_be_bytes()[..], &[0, 0], &id.to_be_bytes(), &[0xFF, 0xFF]].concat()
 }
 
-fn broken(mutant: ProxyFault, mut batches: Vec<Batch>) -> Vec<Batch> {
+fn corrupt_batches(mutant: ProxyFault, mut batches: Vec<Batch>) -> Vec<Batch> {
     match mutant {
         ProxyFault::WrongCrc => batches.into_iter().map(Batch::with_wrong_crc).collect(),
-        ProxyFault::OffByOne => batches
+        ProxyFault::OffsetsOffByOne => batches
             .into_iter()
             .map(|batch| {
                 let at = batch.base_offset() + 1;
-                batch.at(at)
+                batch.with_base_offset(at)
             })
             .collect(),
-        ProxyFault::ChangedTimestamps => batches.into_iter().map(Batch::later).collect(),
+        ProxyFault::ShiftedTimestamps => batches.into_iter().map(Batch::with_shifted_timestamps).collect(),
         ProxyFault::DroppedHeaders => batches.into_iter().map(Batch::without_headers).collect(),
         ProxyFault::LostBatch if batches.len() >= 3 => {
             batches.remove(1);
             batches
         }
         ProxyFault::LostBatch
-        | ProxyFault::Honest
-        | ProxyFault::DoubledBatch
-        | ProxyFault::ForeignRecords
+        | ProxyFault::NoFault
+        | ProxyFault::DuplicatedBatch
+        | ProxyFault::ReplayedRecords
         | ProxyFault::LostCommit
-        | ProxyFault::LostAnswers
-        | ProxyFault::ForgottenProducers
+        | ProxyFault::LostResponses
+        | ProxyFault::StrippedProducerIds
         | ProxyFault::StaleGeneration => batches,
     }
 }
 
 /// Applies `change` to each run of complete record batches in a frame, and updates the preceding length: an int32, or
 /// in flexible versions an unsigned varint of the length plus one.
-fn with_batches(frame: &[u8], flexible: bool, mut change: impl FnMut(Vec<Batch>) -> Vec<Batch>) -> Vec<u8> {
+fn map_batches(frame: &[u8], flexible: bool, mut change: impl FnMut(Vec<Batch>) -> Vec<Batch>) -> Vec<u8> {
     let (mut out, mut copied, mut at) = (Vec::with_capacity(frame.len()), 0, 0);
     while at < frame.len() {
-        let Some((prefix, len)) = run_at(frame, at, flexible) else {
+        let Some((prefix, len)) = find_batches_at(frame, at, flexible) else {
             at += 1;
             continue;
         };
@@ -370,24 +375,24 @@ fn with_batches(frame: &[u8], flexible: bool, mut change: impl FnMut(Vec<Batch>)
 }
 
 /// If a run of complete batches starts at `at`, returns the size of its length prefix and its length.
-fn run_at(frame: &[u8], at: usize, flexible: bool) -> Option<(usize, usize)> {
+fn find_batches_at(frame: &[u8], at: usize, flexible: bool) -> Option<(usize, usize)> {
     // The magic byte is a cheap check that rules out almost every position.
     if frame.get(at + 16) != Some(&2) {
         return None;
     }
-    let whole = |len: usize| {
+    let is_complete = |len: usize| {
         let run = frame.get(at..at + len)?;
         let (batches, rest) = split(run);
         (!batches.is_empty() && rest.is_empty()).then_some(len)
     };
     if !flexible {
         let len = usize::try_from(int(frame, at.checked_sub(4)?)).ok()?;
-        return whole(len).map(|len| (4, len));
+        return is_complete(len).map(|len| (4, len));
     }
     // Preceding bytes of another field may look like part of a longer varint. Use the longest one that is valid.
     (1..=5.min(at)).rev().find_map(|prefix| {
         let len = usize::try_from(varint(&frame[at - prefix..at])?).ok()?.checked_sub(1)?;
-        whole(len).map(|len| (prefix, len))
+        is_complete(len).map(|len| (prefix, len))
     })
 }
 
@@ -410,8 +415,8 @@ fn uvarint(mut number: u32) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ProxyFault, broken, group, uvarint, varint, with_batches};
-    use crate::batches::{Batch, example, split};
+    use super::{ProxyFault, corrupt_batches, group, map_batches, uvarint, varint};
+    use crate::batches::{Batch, example_batch, split};
 
     /// Builds a frame with `batches` between other fields. The field before the length looks like the start of a
     /// varint.
@@ -422,8 +427,8 @@ mod tests {
         [&b"before\xff\xff\xff\xff"[..], &len, &run, b"after"].concat()
     }
 
-    fn three() -> Vec<Batch> {
-        vec![example(7, b"one"), example(8, b"the second"), example(9, &[9; 300])]
+    fn three_batches() -> Vec<Batch> {
+        vec![example_batch(7, b"one"), example_batch(8, b"the second"), example_batch(9, &[9; 300])]
     }
 
     #[test]
@@ -437,10 +442,10 @@ mod tests {
     #[test]
     fn batches_are_found_and_other_bytes_are_unchanged() {
         for flexible in [false, true] {
-            for batches in [three(), vec![example(0, b"x")]] {
+            for batches in [three_batches(), vec![example_batch(0, b"x")]] {
                 let frame = frame(flexible, &batches);
-                assert_eq!(with_batches(&frame, flexible, |batches| batches), frame);
-                assert_eq!(with_batches(b"no batch here", flexible, |_| Vec::new()), b"no batch here");
+                assert_eq!(map_batches(&frame, flexible, |batches| batches), frame);
+                assert_eq!(map_batches(b"no batch here", flexible, |_| Vec::new()), b"no batch here");
             }
         }
     }
@@ -454,15 +459,20 @@ mod tests {
     }
 
     #[test]
-    fn each_mutant_injects_its_fault() {
+    fn proxy_injects_each_fault() {
         for flexible in [false, true] {
-            let changed =
-                |mutant| with_batches(&frame(flexible, &three()), flexible, |batches| broken(mutant, batches));
-            assert_eq!(changed(ProxyFault::LostBatch), frame(flexible, &[three()[0].clone(), three()[2].clone()]));
-            let later: Vec<Batch> = three().into_iter().zip(8..).map(|(batch, at)| batch.at(at)).collect();
-            assert_eq!(changed(ProxyFault::OffByOne), frame(flexible, &later));
+            let changed = |mutant| {
+                map_batches(&frame(flexible, &three_batches()), flexible, |batches| corrupt_batches(mutant, batches))
+            };
+            assert_eq!(
+                changed(ProxyFault::LostBatch),
+                frame(flexible, &[three_batches()[0].clone(), three_batches()[2].clone()])
+            );
+            let later: Vec<Batch> =
+                three_batches().into_iter().zip(8..).map(|(batch, at)| batch.with_base_offset(at)).collect();
+            assert_eq!(changed(ProxyFault::OffsetsOffByOne), frame(flexible, &later));
             let wrong = changed(ProxyFault::WrongCrc);
-            assert_eq!(wrong.len(), frame(flexible, &three()).len());
+            assert_eq!(wrong.len(), frame(flexible, &three_batches()).len());
             assert!((0..wrong.len()).all(|at| split(&wrong[at..]).0.is_empty()));
         }
     }

@@ -1,8 +1,8 @@
 //! Runs scenarios sequentially, each in its own directory, and prints results in the format of cargo's test runner.
 
-use crate::fault::Fault;
+use crate::error::TestError;
+use crate::harness::{Harness, ScenarioContext};
 use crate::process::now;
-use crate::rig::{Rig, ScenarioContext};
 use crate::watchdog::Watchdog;
 use std::fs::File;
 use std::io::ErrorKind;
@@ -22,11 +22,11 @@ struct ScenarioTotals {
 
 /// Returns the scenarios whose names contain one of `words`, or all if there are none. A leading `--skip NAME` excludes
 /// that scenario.
-pub fn chosen<S: Copy>(all: &[(&'static str, S)], words: &[String]) -> Vec<(&'static str, S)> {
+pub fn select_scenarios<S: Copy>(all: &[(&'static str, S)], words: &[String]) -> Vec<(&'static str, S)> {
     if let [flag, skipped, words @ ..] = words
         && flag == "--skip"
     {
-        return chosen(all, words).into_iter().filter(|(name, _)| name != skipped).collect();
+        return select_scenarios(all, words).into_iter().filter(|(name, _)| name != skipped).collect();
     }
     let is_chosen = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
     all.iter().filter(|(name, _)| is_chosen(name)).copied().collect()
@@ -37,16 +37,16 @@ pub struct Share(PathBuf);
 
 impl Share {
     /// Uses an existing directory for the claims.
-    pub fn of(folder: &str) -> Share {
-        Share(PathBuf::from(folder))
+    pub fn from_dir(dir: &str) -> Share {
+        Share(PathBuf::from(dir))
     }
 
     /// Claims a scenario. Returns `false` if another process already has.
-    fn take(&self, name: &str) -> Result<bool, Fault> {
+    fn try_claim(&self, name: &str) -> Result<bool, TestError> {
         match File::create_new(self.0.join(name)) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
-            Err(error) => Err(Fault::from(error).during(format!("taking {name} in {}", self.0.display()))),
+            Err(error) => Err(TestError::from(error).context(format!("taking {name} in {}", self.0.display()))),
         }
     }
 }
@@ -55,19 +55,19 @@ impl Share {
 pub fn run<S: Copy>(
     scenarios: &[(&'static str, S)],
     share: Option<&Share>,
-    play: impl Fn(S, &ScenarioContext<'_>) -> Result<(), Fault>,
-) -> Result<bool, Fault> {
+    play: impl Fn(S, &ScenarioContext<'_>) -> Result<(), TestError>,
+) -> Result<bool, TestError> {
     // Start the watchdog first, so that its thread does not count as leaked by a scenario.
     let watchdog = Watchdog::start(SCENARIO_DEADLINE)?;
-    let rig = Rig::new()?;
+    let rig = Harness::new()?;
     let mut tally = ScenarioTotals::default();
     for &(name, scenario) in scenarios {
-        if !share.map_or(Ok(true), |share| share.take(name))? {
+        if !share.map_or(Ok(true), |share| share.try_claim(name))? {
             continue;
         }
-        let (started, scene) = (now(), rig.scene(name)?);
-        let ended = watchdog.over(name, || rig.end(play(scenario, &scene)));
-        tally.tell(&scene, &ended, (now() - started).as_secs_f64());
+        let (started, context) = (now(), rig.scenario_context(name)?);
+        let ended = watchdog.run_with_timeout(name, || rig.end(play(scenario, &context)));
+        tally.report_result(&context, &ended, (now() - started).as_secs_f64());
     }
     rig.close();
     tally.failed.iter().for_each(|name| println!("failed: {name}"));
@@ -77,10 +77,10 @@ pub fn run<S: Copy>(
 }
 
 impl ScenarioTotals {
-    fn tell(&mut self, scene: &ScenarioContext<'_>, ended: &Result<(), Fault>, seconds: f64) {
-        let name = scene.name;
-        for (part, why) in scene.skipped.borrow().iter() {
-            println!("test {name}::{part} ... ignored, {}", why.replace('\n', " "));
+    fn report_result(&mut self, context: &ScenarioContext<'_>, ended: &Result<(), TestError>, seconds: f64) {
+        let name = context.name;
+        for (part, reason) in context.skipped.borrow().iter() {
+            println!("test {name}::{part} ... ignored, {}", reason.replace('\n', " "));
             self.skipped += 1;
         }
         match ended {
@@ -88,42 +88,43 @@ impl ScenarioTotals {
                 println!("test {name} ... ok ({seconds:.1} s)");
                 self.passed += 1;
             }
-            Err(Fault::Skipped(why)) => {
-                println!("test {name} ... ignored, {}", why.replace('\n', " "));
+            Err(TestError::Skipped(reason)) => {
+                println!("test {name} ... ignored, {}", reason.replace('\n', " "));
                 self.skipped += 1;
             }
-            Err(Fault::Failed(why)) => {
-                println!("test {name} ... FAILED ({seconds:.1} s): {why}\n    its files: {}", scene.folder.display());
+            Err(TestError::Failed(reason)) => {
+                println!("test {name} ... FAILED ({seconds:.1} s): {reason}\n    its files: {}", context.dir.display());
                 self.failed.push(name);
                 return;
             }
         }
         // Only keep the files of failed scenarios.
-        drop(std::fs::remove_dir_all(&scene.folder));
+        drop(std::fs::remove_dir_all(&context.dir));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Share, chosen};
+    use super::{Share, select_scenarios};
 
     #[test]
     fn scenario_is_claimed_by_only_one_process() {
-        let folder = test_util::Scratch::new("shared-scenarios");
-        let share = || Share::of(&folder.display().to_string());
-        let take = |share: Share, name| share.take(name).expect("the folder is there");
+        let dir = test_util::TempDir::new("shared-scenarios");
+        let share = || Share::from_dir(&dir.display().to_string());
+        let take = |share: Share, name| share.try_claim(name).expect("the folder is there");
         assert!(take(share(), "a") && !take(share(), "a") && take(share(), "b"));
-        assert!(Share::of("no such folder").take("a").is_err());
+        assert!(Share::from_dir("no such folder").try_claim("a").is_err());
     }
 
     #[test]
     fn scenarios_are_selected_by_substring() {
         let all = [("kill_9_under_load", 1), ("codec_gzip", 2), ("codec_zstd", 3)];
-        let of = |words: &[&str]| chosen(&all, &words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
-        assert_eq!(of(&[]), all);
-        assert_eq!(of(&["kill_9", "zstd"]), [all[0], all[2]]);
-        assert_eq!(of(&["none"]), []);
-        assert_eq!(of(&["--skip", "codec_gzip"]), [all[0], all[2]]);
-        assert_eq!(of(&["--skip", "codec_gzip", "codec"]), [all[2]]);
+        let select =
+            |words: &[&str]| select_scenarios(&all, &words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
+        assert_eq!(select(&[]), all);
+        assert_eq!(select(&["kill_9", "zstd"]), [all[0], all[2]]);
+        assert_eq!(select(&["none"]), []);
+        assert_eq!(select(&["--skip", "codec_gzip"]), [all[0], all[2]]);
+        assert_eq!(select(&["--skip", "codec_gzip", "codec"]), [all[2]]);
     }
 }

@@ -2,6 +2,7 @@
 
 mod admin;
 mod attacks;
+mod authentication;
 mod bulk;
 mod cluster;
 mod cluster_commands;
@@ -9,190 +10,189 @@ mod cluster_tools;
 mod codecs;
 mod commands;
 mod console;
+mod consumer_lag;
 mod crash;
+mod crash_migration;
 pub(crate) mod differential;
 mod disk;
 mod dump_commands;
 mod durability;
 mod examples;
-mod exchange;
-mod figures;
 mod files;
+mod group_benchmarks;
 mod group_commands;
-mod group_figures;
 mod group_tools;
 mod groups;
 mod guide;
-mod handover;
+mod harness;
 mod http;
-mod lags;
 mod limits;
-mod login;
-mod mistakes;
+mod log_dir_compat;
+mod measurements;
+mod metrics;
+mod misconfiguration;
 mod monitoring;
 mod mutants;
-mod observe;
 mod operator;
 mod permissions;
-mod races;
 mod record_commands;
-mod rig;
-mod schema_figures;
+mod rolling_migration;
+mod schema_benchmarks;
+mod schema_races;
 mod schemas;
 mod share_tools;
 mod supervision;
 pub(crate) mod table;
-mod takeover;
-mod tiers;
+mod tiered_storage;
 mod transaction_commands;
 
-use conformance::fault::Fault;
-use conformance::rig::ScenarioContext;
+use conformance::error::TestError;
+use conformance::harness::ScenarioContext;
 
 /// A scenario, which fails at its first unmet expectation.
-pub(crate) type Scenario = fn(&ScenarioContext<'_>) -> Result<(), Fault>;
+pub(crate) type Scenario = fn(&ScenarioContext<'_>) -> Result<(), TestError>;
 
 /// All scenarios by name, in execution order.
 pub(crate) const ALL: &[(&str, Scenario)] = &[
-    ("rig_answers_are_whole_while_clients_log", rig::whole_answers),
-    ("rig_finds_and_ends_what_is_left_behind", rig::left_behind),
-    ("rig_ends_a_scenario_that_hangs", rig::hang),
-    ("every_api_and_version_answers_as_kafka_does", differential::every_api),
-    ("codec_none_every_client_reads_every_client", codecs::none),
+    ("rig_answers_are_whole_while_clients_log", harness::responses_exclude_client_logs),
+    ("rig_finds_and_ends_what_is_left_behind", harness::leaks_are_detected),
+    ("rig_ends_a_scenario_that_hangs", harness::hung_scenario_times_out),
+    ("every_api_and_version_answers_as_kafka_does", differential::all_apis_match_transcript),
+    ("codec_none_every_client_reads_every_client", codecs::uncompressed),
     ("codec_gzip_every_client_reads_every_client", codecs::gzip),
     ("codec_snappy_every_client_reads_every_client", codecs::snappy),
     ("codec_lz4_every_client_reads_every_client", codecs::lz4),
     ("codec_zstd_every_client_reads_every_client", codecs::zstd),
-    ("table_every_row_by_every_client", table::every_row),
-    ("mutant_control_an_honest_proxy_passes", mutants::honest),
+    ("table_every_row_by_every_client", table::run_all_rows),
+    ("mutant_control_an_honest_proxy_passes", mutants::no_fault),
     ("mutant_wrong_crc_is_caught", mutants::wrong_crc),
     ("mutant_lost_batch_is_caught", mutants::lost_batch),
-    ("mutant_doubled_batch_is_caught", mutants::doubled_batch),
-    ("mutant_offset_off_by_one_is_caught", mutants::off_by_one),
-    ("mutant_wrong_partitioner_hash_is_caught", mutants::wrong_hash),
+    ("mutant_doubled_batch_is_caught", mutants::duplicated_batch),
+    ("mutant_offset_off_by_one_is_caught", mutants::offsets_off_by_one),
+    ("mutant_wrong_partitioner_hash_is_caught", mutants::wrong_partitioner_hash),
     ("mutant_stale_generation_is_caught", mutants::stale_generation),
-    ("mutant_changed_timestamps_are_caught", mutants::changed_timestamps),
+    ("mutant_changed_timestamps_are_caught", mutants::shifted_timestamps),
     ("mutant_dropped_headers_are_caught", mutants::dropped_headers),
-    ("mutant_records_of_another_partition_are_caught", mutants::foreign_records),
+    ("mutant_records_of_another_partition_are_caught", mutants::replayed_records),
     ("mutant_lost_commit_is_caught", mutants::lost_commit),
-    ("mutant_control_idempotent_producers_survive_lost_answers", mutants::lost_answers),
-    ("mutant_forgotten_producers_are_caught", mutants::forgotten_producers),
-    ("records_keep_keys_headers_nulls_and_timestamps", codecs::rich),
-    ("text_through_kcat_keeps_its_sha256", bulk::text_through_kcat),
+    ("mutant_control_idempotent_producers_survive_lost_answers", mutants::lost_responses),
+    ("mutant_forgotten_producers_are_caught", mutants::stripped_producer_ids),
+    ("records_keep_keys_headers_nulls_and_timestamps", codecs::keys_headers_and_timestamps),
+    ("text_through_kcat_keeps_its_sha256", bulk::kcat_round_trips_large_text),
     ("kill_9_under_load_loses_nothing_acked", crash::kill_9_under_load),
     ("sigterm_under_load_is_a_clean_stop", crash::sigterm_under_load),
-    ("acked_topics_survive_kill_9", crash::topics_survive),
+    ("acked_topics_survive_kill_9", crash::topic_changes_survive_crash),
     ("dump_log_segments_reads_segments_and_indexes", disk::dump_log_segments),
     ("dump_log_segments_reads_the_metadata_log", disk::dump_metadata_log),
     ("storage_dump_reads_kafkas_files", disk::storage_dump_reads_kafka),
-    ("storage_dump_tells_records_and_commits_as_json", dump_commands::as_json),
-    ("files_of_the_same_workload_are_alike", files::same_workload),
-    ("kafka_takes_over_a_data_dir_and_gives_it_back", exchange::kafka_takes_over),
-    ("a_data_dir_that_kafka_formatted_is_taken_over", exchange::kafka_formatted),
-    ("a_data_dir_that_storage_format_made_is_shared", exchange::storage_format),
-    ("kafka_starts_on_what_storage_format_made", exchange::kafka_starts_on_ours),
-    ("kafka_takes_over_two_log_dirs_after_kill_9_and_gives_them_back", handover::killed_under_load),
+    ("storage_dump_tells_records_and_commits_as_json", dump_commands::dump_outputs_json),
+    ("files_of_the_same_workload_are_alike", files::same_workload_writes_same_files),
+    ("kafka_takes_over_a_data_dir_and_gives_it_back", log_dir_compat::kafka_starts_on_auto_formatted_dir),
+    ("a_data_dir_that_kafka_formatted_is_taken_over", log_dir_compat::starts_on_kafka_formatted_dir),
+    ("a_data_dir_that_storage_format_made_is_shared", log_dir_compat::storage_format),
+    ("kafka_starts_on_what_storage_format_made", log_dir_compat::kafka_starts_on_thalweg_formatted_dir),
+    ("kafka_takes_over_two_log_dirs_after_kill_9_and_gives_them_back", crash_migration::killed_under_load),
     ("group_members_join_leave_and_die_under_load", groups::join_and_leave),
-    ("groups_go_on_after_kill_9_of_the_node", groups::node_killed),
+    ("groups_go_on_after_kill_9_of_the_node", groups::groups_survive_broker_crash),
     ("group_members_of_both_protocols_share_one_group", groups::clients_share),
     ("group_members_go_on_when_kafka_takes_over_and_gives_back", groups::brokers_change),
-    ("groups_of_500_members_rebalance_and_heartbeat", group_figures::many_members),
-    ("groups_of_500_members_of_kip_848_rebalance", group_figures::many_modern_members),
-    ("heartbeats_of_1000_groups_of_both_protocols", group_figures::many_groups),
-    ("group_members_come_back_and_seek_to_times", groups::come_back),
-    ("consumer_offsets_hold_what_kafka_writes", group_tools::records_are_kafkas),
-    ("kafka_consumer_groups_tool", group_tools::tool),
-    ("kafka_share_groups_tool_and_console_share_consumer", share_tools::work),
+    ("groups_of_500_members_rebalance_and_heartbeat", group_benchmarks::many_members),
+    ("groups_of_500_members_of_kip_848_rebalance", group_benchmarks::many_kip848_members),
+    ("heartbeats_of_1000_groups_of_both_protocols", group_benchmarks::many_groups),
+    ("group_members_come_back_and_seek_to_times", groups::members_rejoin),
+    ("consumer_offsets_hold_what_kafka_writes", group_tools::offsets_records_match_kafka),
+    ("kafka_consumer_groups_tool", group_tools::consumer_groups_tool),
+    ("kafka_share_groups_tool_and_console_share_consumer", share_tools::share_group_tools_work),
     ("kafka_topics_tool", admin::topics),
     ("kafka_configs_tool", admin::configs),
-    ("durability_is_described_altered_and_in_force", durability::is_in_force),
+    ("durability_is_described_altered_and_in_force", durability::config_is_enforced),
     ("kafka_get_offsets_and_delete_records_tools", admin::offsets),
     ("kafka_cluster_tools", admin::cluster),
     ("unsupported_api_versions_is_answered_in_version_0", attacks::frames::api_versions_downgrade),
     ("attack_s01_to_s10_malformed_frames_close_only_their_connection", attacks::frames::malformed_frames),
-    ("attack_s03_slow_and_half_open_clients_are_closed", attacks::crowds::s03_slow_clients),
-    ("attack_s03_half_sent_giants_have_a_bound", attacks::crowds::s03_half_sent_giants),
-    ("attack_s08_requests_that_name_a_million", attacks::floods::s08_giant_requests),
+    ("attack_s03_slow_and_half_open_clients_are_closed", attacks::connections::s03_slow_clients),
+    ("attack_s03_half_sent_giants_have_a_bound", attacks::connections::s03_partial_large_frames),
+    ("attack_s08_requests_that_name_a_million", attacks::floods::s08_huge_requests),
     ("attack_s12_floods_without_reading_are_held_back", attacks::floods::s12_floods_without_reading),
-    ("attack_s12_answers_behind_one_that_waits_are_bounded", attacks::floods::s12_answers_behind_one_that_waits),
-    ("attack_s12_answers_that_nobody_reads_are_bounded", attacks::floods::s12_answers_of_many_connections),
-    ("attack_s13_ten_thousand_connections", attacks::crowds::s13_ten_thousand_connections),
-    ("attack_s14_strangers_fill_no_log", attacks::floods::s14_strangers),
+    ("attack_s12_answers_behind_one_that_waits_are_bounded", attacks::floods::s12_responses_queued_behind_delayed_one),
+    ("attack_s12_answers_that_nobody_reads_are_bounded", attacks::floods::s12_unread_responses_on_many_connections),
+    ("attack_s13_ten_thousand_connections", attacks::connections::s13_ten_thousand_connections),
+    ("attack_s14_strangers_fill_no_log", attacks::floods::s14_non_kafka_traffic),
     ("attack_s15_names_are_harmless_in_logs", attacks::names::s15_names_in_logs),
-    ("attack_s16_compression_bombs", attacks::bombs::s16_bombs),
+    ("attack_s16_compression_bombs", attacks::bombs::s16_decompression_bombs),
     ("attack_s16_zstd_windows", attacks::bombs::s16_windows),
-    ("attack_s16_bombs_of_one_request_have_one_bound", attacks::bombs::s16_bombs_of_one_request),
-    ("attack_s16_look_ups_in_bombs_hold_nobody_up", attacks::bombs::s16_look_ups),
-    ("attack_s17_to_s23_records_that_lie_are_refused", attacks::lies::s17_to_s23),
-    ("attack_s24_fake_replicas_get_nothing", attacks::impostors::s24_fake_replicas),
+    ("attack_s16_bombs_of_one_request_have_one_bound", attacks::bombs::s16_many_bombs_in_one_request),
+    ("attack_s16_look_ups_in_bombs_hold_nobody_up", attacks::bombs::s16_timestamp_lookups),
+    ("attack_s17_to_s23_records_that_lie_are_refused", attacks::invalid_batches::s17_to_s23_invalid_batches),
+    ("attack_s24_fake_replicas_get_nothing", attacks::fake_clients::s24_fake_replicas),
     ("attack_s46_names_are_no_paths", attacks::names::s46_names_on_disk),
-    ("attack_s47_many_producers_and_groups_cost_little_each", attacks::impostors::s47_many_producers_and_groups),
+    ("attack_s47_many_producers_and_groups_cost_little_each", attacks::fake_clients::s47_many_producers_and_groups),
     ("attack_s48_fetch_sessions", attacks::floods::s48_fetch_sessions),
-    ("attack_s49_hostile_scrapers_change_nothing", observe::s49_hostile_scrapers),
-    ("clients_log_in_by_certificate_password_and_token", login::clients_log_in),
-    ("fetches_smaller_than_a_batch_make_progress", limits::small_fetches),
-    ("a_waiting_fetch_is_answered_by_an_append", limits::waiting_fetch),
+    ("attack_s49_hostile_scrapers_change_nothing", metrics::s49_hostile_scrapers),
+    ("clients_log_in_by_certificate_password_and_token", authentication::clients_authenticate),
+    ("fetches_smaller_than_a_batch_make_progress", limits::batch_larger_than_fetch_limit),
+    ("a_waiting_fetch_is_answered_by_an_append", limits::long_poll_fetch),
     ("a_batch_over_max_message_bytes_is_refused", limits::oversized_batch),
-    ("a_flush_of_many_partitions_needs_few_descriptors", limits::descriptors),
+    ("a_flush_of_many_partitions_needs_few_descriptors", limits::shutdown_with_low_fd_limit),
     ("idle_connections_are_closed", limits::idle_connections),
     ("connections_over_max_connections_per_ip_are_refused", limits::connections_per_ip),
-    ("our_commands_work_against_kafka", commands::against_kafka),
-    ("our_commands_work_against_the_node", commands::against_the_node),
-    ("every_example_in_a_help_works", examples::work),
+    ("our_commands_work_against_kafka", commands::cli_against_kafka),
+    ("our_commands_work_against_the_node", commands::cli_against_target),
+    ("every_example_in_a_help_works", examples::help_examples_run),
     ("demo_verifies_what_it_streams", commands::demo),
-    ("a_demo_loses_nothing_when_a_node_is_killed", commands::demo_of_several_nodes),
-    ("our_commands_move_replicas_and_tell_of_a_missing_node", cluster_commands::work),
-    ("kafkas_tools_change_a_cluster", cluster_tools::work),
-    ("mistake_a_second_broker_of_one_id_gives_up", mistakes::id_twice),
-    ("mistake_a_node_of_another_cluster_gives_up", mistakes::other_cluster),
-    ("mistake_r14_a_broker_ends_when_the_controller_has_lost_the_metadata", mistakes::controller_formatted_anew),
-    ("mistake_one_voter_is_not_made_three_at_once", mistakes::three_voters_at_once),
-    ("mistake_a_second_controller_of_one_id_is_named", mistakes::controller_id_twice),
-    ("mistake_a_voter_does_not_start_as_a_broker_alone", mistakes::voter_without_its_role),
-    ("mistake_commands_refuse_the_wrong_nodes", mistakes::wrong_nodes),
-    ("mistake_absent_nodes_are_named", mistakes::absent_nodes),
-    ("a_kafka_cluster_is_taken_over_and_given_back_under_load", takeover::and_return_under_load),
-    ("consumers_read_from_the_replica_in_their_rack", cluster::reads_by_rack),
-    ("a_signal_ends_a_demo_and_its_folder", commands::demo_is_stopped),
-    ("the_demo_of_surge_pricing_counts_each_ride_once", commands::demo_of_surge_pricing),
-    ("each_signal_to_end_is_a_clean_stop", commands::signals),
-    ("a_follower_ends_with_its_reader", commands::follower_ends),
-    ("a_follower_with_a_timeout_ends_when_nothing_comes", operator::follower_ends_in_silence),
-    ("what_the_demo_suggests_works_when_copied", operator::hints_of_the_demo),
-    ("the_guide_works_when_copied", guide::works_when_copied),
-    ("records_with_schemas_go_to_python_and_back", schemas::with_python),
-    ("records_with_schemas_go_between_all_clients", schemas::between_all),
-    ("topics_refuse_records_without_their_schemas", schemas::topics_ask_for_schemas),
-    ("registrations_race_while_a_node_is_killed", races::of_registrations),
-    ("console_pages_work_in_a_browser", console::pages_in_a_browser),
-    ("a_groups_lag_is_what_can_be_read_in_each_place_that_tells_it", lags::are_true_everywhere),
-    ("http_has_the_users_of_the_cluster", http::has_the_clusters_users),
-    ("services_restart_after_kill_9_and_end_with_their_node", supervision::restart_and_end),
+    ("a_demo_loses_nothing_when_a_node_is_killed", commands::multi_node_demo),
+    ("our_commands_move_replicas_and_tell_of_a_missing_node", cluster_commands::commands_manage_cluster),
+    ("kafkas_tools_change_a_cluster", cluster_tools::kafka_tools_manage_cluster),
+    ("mistake_a_second_broker_of_one_id_gives_up", misconfiguration::duplicate_broker_id),
+    ("mistake_a_node_of_another_cluster_gives_up", misconfiguration::wrong_cluster_id),
+    ("mistake_r14_a_broker_ends_when_the_controller_has_lost_the_metadata", misconfiguration::controller_reformatted),
+    ("mistake_one_voter_is_not_made_three_at_once", misconfiguration::three_voters_added_concurrently),
+    ("mistake_a_second_controller_of_one_id_is_named", misconfiguration::duplicate_controller_id),
+    ("mistake_a_voter_does_not_start_as_a_broker_alone", misconfiguration::voter_without_controller_role),
+    ("mistake_commands_refuse_the_wrong_nodes", misconfiguration::wrong_nodes),
+    ("mistake_absent_nodes_are_named", misconfiguration::absent_nodes),
+    ("a_kafka_cluster_is_taken_over_and_given_back_under_load", rolling_migration::migrate_and_roll_back_under_load),
+    ("consumers_read_from_the_replica_in_their_rack", cluster::fetches_from_same_rack_replica),
+    ("a_signal_ends_a_demo_and_its_folder", commands::demo_exits_on_ctrl_c),
+    ("the_demo_of_surge_pricing_counts_each_ride_once", commands::surge_pricing_demo),
+    ("each_signal_to_end_is_a_clean_stop", commands::signals_cause_clean_shutdown),
+    ("a_follower_ends_with_its_reader", commands::consume_follow_exits_on_closed_pipe),
+    ("a_follower_with_a_timeout_ends_when_nothing_comes", operator::consume_follow_times_out),
+    ("what_the_demo_suggests_works_when_copied", operator::demo_hints_are_runnable),
+    ("the_guide_works_when_copied", guide::examples_run_verbatim),
+    ("records_with_schemas_go_to_python_and_back", schemas::python_and_cli_interoperate),
+    ("records_with_schemas_go_between_all_clients", schemas::all_clients_interoperate),
+    ("topics_refuse_records_without_their_schemas", schemas::topic_schema_validation),
+    ("registrations_race_while_a_node_is_killed", schema_races::concurrent_registrations),
+    ("console_pages_work_in_a_browser", console::pages_work_in_browser),
+    ("a_groups_lag_is_what_can_be_read_in_each_place_that_tells_it", consumer_lag::all_tools_report_correct_lag),
+    ("http_has_the_users_of_the_cluster", http::services_use_cluster_auth),
+    ("services_restart_after_kill_9_and_end_with_their_node", supervision::services_restart_and_exit_with_node),
     ("services_over_their_memory_limit_are_restarted", supervision::memory_limit),
     ("services_free_the_postgres_sessions_of_dead_clients", supervision::postgres_sessions),
-    ("services_with_a_wrong_setting_stop_the_start", supervision::wrong_settings),
-    ("services_authorize_the_callers_host", permissions::of_hosts),
-    ("services_authorize_aliases_and_references_of_schemas", permissions::of_schemas),
-    ("services_authorize_queries_as_their_author", permissions::of_queries),
+    ("services_with_a_wrong_setting_stop_the_start", supervision::invalid_service_configs),
+    ("services_authorize_the_callers_host", permissions::host_acls_apply),
+    ("services_authorize_aliases_and_references_of_schemas", permissions::schema_acls_apply),
+    ("services_authorize_queries_as_their_author", permissions::query_acls_apply),
     ("services_apply_or_reject_the_topic_options_of_sql", permissions::topic_options_apply),
-    ("http_services_describe_themselves_and_pages_follow_topics", http::events_and_documents),
-    ("tiered_records_survive_a_failing_s3_and_their_topics_deletion", tiers::over_a_failing_s3),
-    ("tiered_records_are_read_from_azure", tiers::in_azure),
-    ("http_requests_may_end_before_what_they_begin", http::outlasts_its_requests),
-    ("the_page_on_security_works_when_copied", guide::security_works_when_copied),
-    ("the_demos_records_outlive_the_next_retention", operator::records_of_the_demo),
-    ("configs_without_effect_are_told_when_they_are_set", operator::configs_without_effect),
-    ("a_single_node_opens_one_port", operator::one_port),
-    ("a_wrong_advertised_address_is_told", operator::advertised_address),
-    ("log_levels_are_set_at_the_start_and_while_it_runs", operator::log_levels),
-    ("sigquit_tells_the_state_and_the_node_goes_on", operator::sigquit),
-    ("the_log_says_who_changed_what", operator::log_of_changes),
+    ("http_services_describe_themselves_and_pages_follow_topics", http::sse_and_openapi),
+    ("tiered_records_survive_a_failing_s3_and_their_topics_deletion", tiered_storage::with_flaky_s3),
+    ("tiered_records_are_read_from_azure", tiered_storage::with_azure),
+    ("http_requests_may_end_before_what_they_begin", http::operations_outlive_requests),
+    ("the_page_on_security_works_when_copied", guide::security_examples_run_verbatim),
+    ("the_demos_records_outlive_the_next_retention", operator::demo_records_survive_retention),
+    ("configs_without_effect_are_told_when_they_are_set", operator::warns_about_no_op_configs),
+    ("a_single_node_opens_one_port", operator::single_node_opens_one_port),
+    ("a_wrong_advertised_address_is_told", operator::wrong_advertised_address),
+    ("log_levels_are_set_at_the_start_and_while_it_runs", operator::dynamic_log_levels),
+    ("sigquit_tells_the_state_and_the_node_goes_on", operator::sigquit_does_not_terminate),
+    ("the_log_says_who_changed_what", operator::changes_are_logged),
     ("pipelined_requests_are_answered_in_order", attacks::frames::pipelining),
-    ("metrics_and_health_over_http", observe::metrics_and_health),
-    ("board_and_alerts_have_data", monitoring::board_and_alerts),
-    ("metrics_follow_groups", observe::metrics_of_groups),
-    ("metrics_that_clients_push_are_shown", observe::pushed_by_clients),
-    ("metrics_tell_of_a_nearly_full_disk", observe::full_log_dirs),
-    ("figures_of_start_and_memory", figures::start_and_memory),
-    ("figures_of_schemas_and_http", schema_figures::of_schemas_and_http),
+    ("metrics_and_health_over_http", metrics::metrics_and_health),
+    ("board_and_alerts_have_data", monitoring::dashboard_and_alerts),
+    ("metrics_follow_groups", metrics::group_metrics),
+    ("metrics_that_clients_push_are_shown", metrics::client_pushed_metrics),
+    ("metrics_tell_of_a_nearly_full_disk", metrics::full_log_dirs),
+    ("figures_of_start_and_memory", measurements::startup_time_and_memory),
+    ("figures_of_schemas_and_http", schema_benchmarks::measure_schemas_and_http),
 ];

@@ -18,9 +18,9 @@
 //! client. Timestamps from the current run are shown as `now`.
 
 use conformance::batches::Batch;
-use conformance::fault::{Fault, ensure, fail};
+use conformance::error::{TestError, ensure, fail};
 use conformance::process::now;
-use conformance::table_peer::{FAMILIES, TablePeer};
+use conformance::table_peer::{CLIENT_FAMILIES, TablePeer};
 use conformance::wire;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -29,9 +29,9 @@ use std::time::Duration;
 /// How long an eventual step is retried.
 const EVENTUAL_DEADLINE: Duration = Duration::from_secs(60);
 /// The number of consecutive identical outputs required to record an eventual step's expectation.
-const SETTLED_AFTER: usize = 20;
+const STABLE_OUTPUT_COUNT: usize = 20;
 /// Timestamps at or above this come from the current run. Rows set timestamps in November 2023.
-const NOW_FROM_MS: u64 = 1_701_000_000_000;
+const CURRENT_RUN_MIN_TIMESTAMP_MS: u64 = 1_701_000_000_000;
 
 /// The table files, in execution order.
 pub(crate) const FILES: &[&str] =
@@ -40,14 +40,14 @@ pub(crate) const FILES: &[&str] =
 /// A command or check, with its expected output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    pub(crate) kind: Kind,
+    pub(crate) kind: StepKind,
     pub(crate) command: String,
     pub(crate) expected: Vec<String>,
 }
 
 /// How a step is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum StepKind {
     /// A client command that runs once.
     Once,
     /// A client command that is retried until its output matches.
@@ -60,10 +60,10 @@ pub(crate) enum Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) name: String,
-    pub(crate) needs: Option<i16>,
-    pub(crate) shared: bool,
+    pub(crate) required_api_key: Option<i16>,
+    pub(crate) is_cross_client: bool,
     /// Additional clients that run this row.
-    pub(crate) also: Vec<String>,
+    pub(crate) extra_clients: Vec<String>,
     /// Clients (or `reader<writer` pairs) that do not support this row, each with a reason.
     pub(crate) limits: Vec<(String, String)>,
     pub(crate) steps: Vec<Step>,
@@ -76,17 +76,17 @@ pub(crate) struct TargetNodes {
     /// The log directory of one of the nodes.
     pub(crate) data: PathBuf,
     /// The addresses of the nodes other than the peers' bootstrap node.
-    pub(crate) others: Vec<String>,
+    pub(crate) other_addresses: Vec<String>,
 }
 
 impl TargetNodes {
-    pub(crate) fn alone(data: &Path) -> TargetNodes {
-        TargetNodes { data: data.to_owned(), others: Vec::new() }
+    pub(crate) fn single_node(data: &Path) -> TargetNodes {
+        TargetNodes { data: data.to_owned(), other_addresses: Vec::new() }
     }
 
     /// Adapts a command to the cluster size. An explicit replica count in a row is always meant to be too large.
     fn command(&self, command: String) -> String {
-        let nodes = 1 + self.others.len();
+        let nodes = 1 + self.other_addresses.len();
         match command.split_once(" replicas=") {
             _ if nodes == 1 || !command.starts_with("create ") => command,
             Some((before, _)) => format!("{before} replicas={}", nodes + 1),
@@ -96,10 +96,12 @@ impl TargetNodes {
 
     /// Rewrites an output line as a single node would produce it: a fully replicated partition appears with one
     /// replica.
-    fn line(&self, line: String) -> String {
-        let whole = format!(" replicas={0} isr={0}", 1 + self.others.len());
+    fn normalize_line(&self, line: String) -> String {
+        let fully_replicated = format!(" replicas={0} isr={0}", 1 + self.other_addresses.len());
         match line.split_once(" leader=") {
-            Some((partition, rest)) if !self.others.is_empty() && rest.ends_with(&whole) && !rest.starts_with('-') => {
+            Some((partition, rest))
+                if !self.other_addresses.is_empty() && rest.ends_with(&fully_replicated) && !rest.starts_with('-') =>
+            {
                 format!("{partition} leader=1 replicas=1 isr=1")
             }
             _ => line,
@@ -108,32 +110,39 @@ impl TargetNodes {
 }
 
 /// Parses the rows of a table file.
-pub(crate) fn parse(text: &str) -> Result<Vec<Row>, Fault> {
+pub(crate) fn parse(text: &str) -> Result<Vec<Row>, TestError> {
     let mut rows: Vec<Row> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty()) {
         if let Some(name) = line.strip_prefix("## ") {
-            let (also, limits, steps) = (Vec::new(), Vec::new(), Vec::new());
-            rows.push(Row { name: name.to_owned(), needs: None, shared: false, also, limits, steps });
+            let (extra_clients, limits, steps) = (Vec::new(), Vec::new(), Vec::new());
+            rows.push(Row {
+                name: name.to_owned(),
+                required_api_key: None,
+                is_cross_client: false,
+                extra_clients,
+                limits,
+                steps,
+            });
             continue;
         }
         let Some(row) = rows.last_mut() else { return fail(format!("`{line}` stands before the first row")) };
         let step = |kind, command: &str| Step { kind, command: command.to_owned(), expected: Vec::new() };
         if let Some(command) = line.strip_prefix(">? ") {
-            row.steps.push(step(Kind::Eventual, command));
+            row.steps.push(step(StepKind::Eventual, command));
         } else if let Some(command) = line.strip_prefix("> ") {
-            row.steps.push(step(Kind::Once, command));
+            row.steps.push(step(StepKind::Once, command));
         } else if let Some(command) = line.strip_prefix("! ") {
-            row.steps.push(step(Kind::Check, command));
+            row.steps.push(step(StepKind::Check, command));
         } else if let Some(step) = row.steps.last_mut() {
             step.expected.push(line.to_owned());
         } else if let Some(key) = line.strip_prefix("needs ") {
-            row.needs = key.parse().ok();
+            row.required_api_key = key.parse().ok();
         } else if line == "shared" {
-            row.shared = true;
+            row.is_cross_client = true;
         } else if let Some(families) = line.strip_prefix("also ") {
-            row.also = families.split(' ').map(str::to_owned).collect();
-        } else if let Some((who, why)) = line.strip_prefix("- ").and_then(|limit| limit.split_once(": ")) {
-            row.limits.push((who.to_owned(), why.to_owned()));
+            row.extra_clients = families.split(' ').map(str::to_owned).collect();
+        } else if let Some((client, reason)) = line.strip_prefix("- ").and_then(|limit| limit.split_once(": ")) {
+            row.limits.push((client.to_owned(), reason.to_owned()));
         } else {
             return fail(format!("row {}: `{line}` is nothing known", row.name));
         }
@@ -142,24 +151,24 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Row>, Fault> {
 }
 
 /// Serializes rows to the table format, for recording.
-pub(crate) fn written(rows: &[Row]) -> String {
+pub(crate) fn serialize_rows(rows: &[Row]) -> String {
     let mut out = String::new();
     for row in rows {
         let between = if out.is_empty() { "" } else { "\n" };
         out.push_str(&format!("{between}## {}\n", row.name));
-        out.extend(row.needs.map(|key| format!("needs {key}\n")));
-        out.push_str(if row.shared { "shared\n" } else { "" });
-        if !row.also.is_empty() {
-            out.push_str(&format!("also {}\n", row.also.join(" ")));
+        out.extend(row.required_api_key.map(|key| format!("needs {key}\n")));
+        out.push_str(if row.is_cross_client { "shared\n" } else { "" });
+        if !row.extra_clients.is_empty() {
+            out.push_str(&format!("also {}\n", row.extra_clients.join(" ")));
         }
-        out.extend(row.limits.iter().map(|(who, why)| format!("- {who}: {why}\n")));
+        out.extend(row.limits.iter().map(|(client, reason)| format!("- {client}: {reason}\n")));
         for step in &row.steps {
-            let sign = match step.kind {
-                Kind::Once => ">",
-                Kind::Eventual => ">?",
-                Kind::Check => "!",
+            let prefix = match step.kind {
+                StepKind::Once => ">",
+                StepKind::Eventual => ">?",
+                StepKind::Check => "!",
             };
-            out.push_str(&format!("{sign} {}\n", step.command));
+            out.push_str(&format!("{prefix} {}\n", step.command));
             out.extend(step.expected.iter().map(|line| format!("{line}\n")));
         }
     }
@@ -168,13 +177,13 @@ pub(crate) fn written(rows: &[Row]) -> String {
 
 impl Row {
     /// Returns whether this client family runs the row.
-    pub(crate) fn is_for(&self, family: &str) -> bool {
-        FAMILIES.contains(&family) || self.also.iter().any(|also| also == family)
+    pub(crate) fn applies_to(&self, family: &str) -> bool {
+        CLIENT_FAMILIES.contains(&family) || self.extra_clients.iter().any(|also| also == family)
     }
 
     /// Returns why this client, or this `reader<writer` pair, skips the row.
-    pub(crate) fn limit(&self, who: &str) -> Option<&str> {
-        self.limits.iter().find(|(limited, _)| limited == who).map(|(_, why)| why.as_str())
+    pub(crate) fn limit(&self, client: &str) -> Option<&str> {
+        self.limits.iter().find(|(limited, _)| limited == client).map(|(_, reason)| reason.as_str())
     }
 
     /// Returns the topic name that `$t` expands to.
@@ -183,66 +192,71 @@ impl Row {
     }
 
     /// Runs all steps with one client. A failure names the step and the actual and expected output.
-    pub(crate) fn run(&self, peer: &mut TablePeer, site: &TargetNodes) -> Result<(), Fault> {
+    pub(crate) fn run(&self, peer: &mut TablePeer, site: &TargetNodes) -> Result<(), TestError> {
         let family = peer.family.to_owned();
         for step in &self.steps {
-            let said = self.answer(step, peer, &family, site)?;
-            ensure(said == step.expected, || difference(step, &said))?;
+            let actual = self.run_step(step, peer, &family, site)?;
+            ensure(actual == step.expected, || describe_mismatch(step, &actual))?;
         }
         Ok(())
     }
 
     /// Like [`Row::run`], but records the actual output as the expectation.
-    pub(crate) fn record(&mut self, peer: &mut TablePeer, site: &TargetNodes) -> Result<(), Fault> {
+    pub(crate) fn record(&mut self, peer: &mut TablePeer, site: &TargetNodes) -> Result<(), TestError> {
         let family = peer.family.to_owned();
         for at in 0..self.steps.len() {
-            if self.steps[at].kind == Kind::Check {
+            if self.steps[at].kind == StepKind::Check {
                 continue;
             }
             // An eventual step has settled once it repeatedly gives the same output.
             let mut same = 0;
-            while same < if self.steps[at].kind == Kind::Eventual { SETTLED_AFTER } else { 1 } {
-                let once = Step { kind: Kind::Once, ..self.steps[at].clone() };
-                let said = self.answer(&once, peer, &family, site)?;
-                same = if said == self.steps[at].expected { same + 1 } else { 1 };
-                self.steps[at].expected = said;
+            while same < if self.steps[at].kind == StepKind::Eventual { STABLE_OUTPUT_COUNT } else { 1 } {
+                let once = Step { kind: StepKind::Once, ..self.steps[at].clone() };
+                let actual = self.run_step(&once, peer, &family, site)?;
+                same = if actual == self.steps[at].expected { same + 1 } else { 1 };
+                self.steps[at].expected = actual;
             }
         }
         Ok(())
     }
 
     /// Checks that another client computes the expected digests of the topic that `writer` filled for a shared row.
-    pub(crate) fn read_by(&self, reader: &mut TablePeer, writer: &str, site: &TargetNodes) -> Result<(), Fault> {
+    pub(crate) fn check_read_by(
+        &self,
+        reader: &mut TablePeer,
+        writer: &str,
+        site: &TargetNodes,
+    ) -> Result<(), TestError> {
         for step in self.steps.iter().filter(|step| step.command.starts_with("digest ")) {
-            let said = self.answer(step, reader, writer, site)?;
-            ensure(said == step.expected, || difference(step, &said))?;
+            let actual = self.run_step(step, reader, writer, site)?;
+            ensure(actual == step.expected, || describe_mismatch(step, &actual))?;
         }
         Ok(())
     }
 
-    fn answer(
+    fn run_step(
         &self,
         step: &Step,
         peer: &mut TablePeer,
         family: &str,
         site: &TargetNodes,
-    ) -> Result<Vec<String>, Fault> {
+    ) -> Result<Vec<String>, TestError> {
         let topic = self.topic(family);
         let group = format!("{topic}-group");
         let command = site.command(step.command.replace("$t", &topic).replace("$g", &group));
         let until = now() + EVENTUAL_DEADLINE;
         loop {
-            let said = match step.kind {
-                Kind::Check => check(&command, &site.data).map(|()| Vec::new())?,
-                _ => peer.ask(&command)?,
+            let actual = match step.kind {
+                StepKind::Check => check(&command, &site.data).map(|()| Vec::new())?,
+                _ => peer.run_command(&command)?,
             };
-            if said == ["created"] {
-                await_leaders(&command, [&peer.address].into_iter().chain(&site.others))?;
+            if actual == ["created"] {
+                await_leaders(&command, [&peer.address].into_iter().chain(&site.other_addresses))?;
             }
-            let nameless = said.iter().map(|line| line.replace(&group, "$g").replace(&topic, "$t"));
-            let said: Vec<String> = nameless.map(|line| site.line(timeless(&line))).collect();
-            if step.kind != Kind::Eventual || said == step.expected || now() > until {
-                return Ok(said);
+            let nameless = actual.iter().map(|line| line.replace(&group, "$g").replace(&topic, "$t"));
+            let actual: Vec<String> = nameless.map(|line| site.normalize_line(normalize_timestamps(&line))).collect();
+            if step.kind != StepKind::Eventual || actual == step.expected || now() > until {
+                return Ok(actual);
             }
         }
     }
@@ -250,14 +264,14 @@ impl Row {
 
 /// Waits until all partitions of a new topic have a leader. They come up one at a time, and if an idempotent producer's
 /// first batch arrives too early, Kafka accepts the second and then rejects the first forever.
-pub(crate) fn await_leaders<'a>(create: &str, nodes: impl IntoIterator<Item = &'a String>) -> Result<(), Fault> {
+pub(crate) fn await_leaders<'a>(create: &str, nodes: impl IntoIterator<Item = &'a String>) -> Result<(), TestError> {
     let until = now() + EVENTUAL_DEADLINE;
     let mut words = create.split(' ').skip(1);
     let (topic, count) = (words.next().unwrap_or_default(), words.next().and_then(|count| count.parse().ok()));
     let mut streams = nodes.into_iter().map(|node| wire::connect(node)).collect::<Result<Vec<_>, _>>()?;
     for partition in 0..count.unwrap_or(0) {
         for at in (0..streams.len()).cycle() {
-            if wire::leads(&mut streams[at], topic, partition)? {
+            if wire::is_leader(&mut streams[at], topic, partition)? {
                 break;
             }
             ensure(now() < until, || format!("{topic}-{partition} has no leader"))?;
@@ -266,11 +280,11 @@ pub(crate) fn await_leaders<'a>(create: &str, nodes: impl IntoIterator<Item = &'
     Ok(())
 }
 
-fn difference(step: &Step, said: &[String]) -> String {
-    let at = said.iter().zip(&step.expected).position(|(one, other)| one != other);
-    let at = at.unwrap_or(said.len().min(step.expected.len()));
+fn describe_mismatch(step: &Step, actual: &[String]) -> String {
+    let at = actual.iter().zip(&step.expected).position(|(one, other)| one != other);
+    let at = at.unwrap_or(actual.len().min(step.expected.len()));
     let line = |lines: &[String]| lines.get(at).map_or("nothing".to_owned(), |line| format!("`{line}`"));
-    format!("`{}`, line {}: {} where {} is expected", step.command, at + 1, line(said), line(&step.expected))
+    format!("`{}`, line {}: {} where {} is expected", step.command, at + 1, line(actual), line(&step.expected))
 }
 
 /// The errors for a producer that was fenced or timed out. Which one a client reports depends on the request that it
@@ -278,14 +292,14 @@ fn difference(step: &Step, said: &[String]) -> String {
 const FENCED: [&str; 3] = ["error PRODUCER_FENCED", "error INVALID_PRODUCER_EPOCH", "error INVALID_TXN_STATE"];
 
 /// Normalizes timestamps from the current run and the equivalent fencing errors.
-fn timeless(line: &str) -> String {
+fn normalize_timestamps(line: &str) -> String {
     if FENCED.contains(&line) {
         return FENCED[0].to_owned();
     }
     let Some((before, rest)) = line.split_once(" ts=") else { return line.to_owned() };
     let end = rest.find(' ').unwrap_or(rest.len());
     match rest[..end].parse::<u64>() {
-        Ok(ms) if ms >= NOW_FROM_MS => format!("{before} ts=now{}", &rest[end..]),
+        Ok(ms) if ms >= CURRENT_RUN_MIN_TIMESTAMP_MS => format!("{before} ts=now{}", &rest[end..]),
         _ => line.to_owned(),
     }
 }
@@ -295,7 +309,7 @@ fn timeless(line: &str) -> String {
 ///   skip compression that saves nothing.
 /// - `batches TOPIC PARTITION MAX`: the records are in at most `MAX` batches.
 /// - `idempotent TOPIC PARTITION yes|no`: all batches, or none, have a producer ID.
-fn check(command: &str, data: &Path) -> Result<(), Fault> {
+fn check(command: &str, data: &Path) -> Result<(), TestError> {
     let words: Vec<&str> = command.split(' ').collect();
     match words[..] {
         ["codecs", topic, partitions, codec] => {
@@ -303,55 +317,56 @@ fn check(command: &str, data: &Path) -> Result<(), Fault> {
             for partition in 0..partitions.parse::<u32>().unwrap_or(0) {
                 found.extend(codecs(data, topic, partition)?);
             }
-            let holds = found.contains(&codec) && found.iter().all(|one| *one == codec || *one == "none");
-            ensure(holds, || format!("`{command}`: the batches are stored as {found:?}"))
+            let matches = found.contains(&codec) && found.iter().all(|one| *one == codec || *one == "none");
+            ensure(matches, || format!("`{command}`: the batches are stored as {found:?}"))
         }
         ["batches", topic, partition, max] => {
             let count = batches(data, topic, partition)?.len();
-            let holds = (1..=max.parse().unwrap_or(0)).contains(&count);
-            ensure(holds, || format!("`{command}`: there are {count} batches"))
+            let matches = (1..=max.parse().unwrap_or(0)).contains(&count);
+            ensure(matches, || format!("`{command}`: there are {count} batches"))
         }
-        ["idempotent", topic, partition, wanted @ ("yes" | "no")] => {
+        ["idempotent", topic, partition, expected @ ("yes" | "no")] => {
             let batches = batches(data, topic, partition)?;
-            let holds = !batches.is_empty() && batches.iter().all(|batch| batch.has_producer() == (wanted == "yes"));
-            ensure(holds, || format!("`{command}`: {batches:?}"))
+            let matches =
+                !batches.is_empty() && batches.iter().all(|batch| batch.has_producer() == (expected == "yes"));
+            ensure(matches, || format!("`{command}`: {batches:?}"))
         }
         _ => fail(format!("`{command}` is no check")),
     }
 }
 
 /// Returns the codec of each batch in a partition's first segment.
-fn codecs(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<&'static str>, Fault> {
+fn codecs(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<&'static str>, TestError> {
     const NAMES: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
     let batches = batches(data, topic, partition)?;
     Ok(batches.iter().map(|batch| NAMES.get(batch.codec()).copied().unwrap_or("?")).collect())
 }
 
 /// Returns the batches in a partition's first segment.
-fn batches(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<Batch>, Fault> {
+fn batches(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<Batch>, TestError> {
     let path = data.join(format!("{topic}-{partition}")).join("00000000000000000000.log");
-    let bytes = std::fs::read(&path).map_err(|error| Fault::Failed(format!("{}: {error}", path.display())))?;
+    let bytes = std::fs::read(&path).map_err(|error| TestError::Failed(format!("{}: {error}", path.display())))?;
     Ok(conformance::batches::split(&bytes).0)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{FILES, Kind, parse, timeless, written};
+    use super::{FILES, StepKind, normalize_timestamps, parse, serialize_rows};
 
-    const TEXT: &str = "## one\nneeds 68\nshared\nalso sarama kafkajs\n- node: it cannot\n> create $t 1\ncreated\n>? list $t\n! batches $t 0 5\n\n## two\n> x\n";
+    const SAMPLE_TABLE: &str = "## one\nneeds 68\nshared\nalso sarama kafkajs\n- node: it cannot\n> create $t 1\ncreated\n>? list $t\n! batches $t 0 5\n\n## two\n> x\n";
 
     #[test]
     fn table_round_trips_through_parse_and_write() {
-        let rows = parse(TEXT).expect("well-formed");
-        assert_eq!((rows.len(), rows[0].needs, rows[0].shared), (2, Some(68), true));
+        let rows = parse(SAMPLE_TABLE).expect("well-formed");
+        assert_eq!((rows.len(), rows[0].required_api_key, rows[0].is_cross_client), (2, Some(68), true));
         assert_eq!(rows[0].limit("node"), Some("it cannot"));
-        assert!(rows[0].is_for("sarama") && !rows[1].is_for("sarama") && rows[1].is_for("node"));
+        assert!(rows[0].applies_to("sarama") && !rows[1].applies_to("sarama") && rows[1].applies_to("node"));
         assert_eq!(rows[0].steps[0].expected, ["created"]);
         assert_eq!(
             rows[0].steps.iter().map(|step| step.kind).collect::<Vec<_>>(),
-            [Kind::Once, Kind::Eventual, Kind::Check]
+            [StepKind::Once, StepKind::Eventual, StepKind::Check]
         );
-        assert_eq!(written(&rows), TEXT);
+        assert_eq!(serialize_rows(&rows), SAMPLE_TABLE);
         assert!(parse("> a step before any row").is_err());
     }
 
@@ -362,7 +377,7 @@ mod tests {
             let rows = parse(&std::fs::read_to_string(&path).expect("the file is there")).expect("well-formed");
             for row in &rows {
                 let bare = |step: &&super::Step| {
-                    step.kind == Kind::Once && step.expected.is_empty() && !step.command.starts_with("list ")
+                    step.kind == StepKind::Once && step.expected.is_empty() && !step.command.starts_with("list ")
                 };
                 assert_eq!(row.steps.iter().find(bare), None, "{file}, {}", row.name);
                 let failed = row.steps.iter().flat_map(|step| &step.expected).find(|line| line.starts_with("failed "));
@@ -373,9 +388,12 @@ mod tests {
 
     #[test]
     fn timestamps_of_current_run_are_normalized() {
-        assert_eq!(timeless("record 0 1 key=~ ts=1795000000000 headers="), "record 0 1 key=~ ts=now headers=");
         assert_eq!(
-            timeless("record 0 1 key=~ ts=1700000000001 headers="),
+            normalize_timestamps("record 0 1 key=~ ts=1795000000000 headers="),
+            "record 0 1 key=~ ts=now headers="
+        );
+        assert_eq!(
+            normalize_timestamps("record 0 1 key=~ ts=1700000000001 headers="),
             "record 0 1 key=~ ts=1700000000001 headers="
         );
     }

@@ -4,9 +4,9 @@
 //! A command is one line of words. A response is any number of lines, followed by a line with a single dot. The README
 //! in this directory describes the commands.
 
-use crate::fault::{ErrorContext, Fault, fail};
-use crate::java::{QUICK_FLAGS, java};
-use crate::peers;
+use crate::error::{ErrorContext, TestError, fail};
+use crate::external_tools;
+use crate::java::{FAST_STARTUP_FLAGS, java};
 use crate::process::{kill, tail};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -17,14 +17,14 @@ use std::time::Duration;
 
 /// The response timeout. Peers time out on their own after 40 s and report it, so a later response indicates a broken
 /// peer.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(100);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(100);
 /// The maximum number of buffered response lines.
-const LINES_MAX: usize = 1_024;
+const MAX_BUFFERED_LINES: usize = 1_024;
 
 /// The client families, by the names used in the table's limitations.
-pub const FAMILIES: &[&str] = &["java", "librdkafka", "go", "node", "kafka-python", "kcat"];
+pub const CLIENT_FAMILIES: &[&str] = &["java", "librdkafka", "go", "node", "kafka-python", "kcat"];
 /// Additional families, which only run the rows that name them.
-pub const FURTHER: &[&str] = &["sarama", "kafkajs"];
+pub const EXTRA_FAMILIES: &[&str] = &["sarama", "kafkajs"];
 
 /// A running peer.
 pub struct TablePeer {
@@ -39,18 +39,18 @@ pub struct TablePeer {
 }
 
 impl TablePeer {
-    /// Starts the family's program against a broker, logging to a file in `folder`. `further` holds peer-specific
+    /// Starts the family's program against a broker, logging to a file in `dir`. `further` holds peer-specific
     /// settings. Skips if the family is unavailable.
-    pub fn start(family: &'static str, address: &str, further: &[&str], folder: &Path) -> Result<TablePeer, Fault> {
+    pub fn start(family: &'static str, address: &str, further: &[&str], dir: &Path) -> Result<TablePeer, TestError> {
         let mut command = command(family)?;
         command.arg(address).args(further);
-        let log = folder.join(format!("{family}.log"));
-        let stderr = File::options().create(true).append(true).open(&log).during(log.display())?;
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr).spawn().during(family)?;
+        let log = dir.join(format!("{family}.log"));
+        let stderr = File::options().create(true).append(true).open(&log).context(log.display())?;
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr).spawn().context(family)?;
         let (Some(commands), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             return fail(format!("{family} was started without pipes"));
         };
-        let (send, lines) = sync_channel(LINES_MAX);
+        let (send, lines) = sync_channel(MAX_BUFFERED_LINES);
         std::thread::Builder::new()
             .name(family.to_owned())
             .spawn(move || {
@@ -60,28 +60,28 @@ impl TablePeer {
                     }
                 }
             })
-            .during("starting a thread")?;
+            .context("starting a thread")?;
         Ok(TablePeer { family, address: address.to_owned(), child, commands, lines, log })
     }
 
     /// Sends a command and returns its response lines.
-    pub fn ask(&mut self, command: &str) -> Result<Vec<String>, Fault> {
-        let what = format!("{} `{}`", self.family, command.chars().take(200).collect::<String>());
-        writeln!(self.commands, "{command}").and_then(|()| self.commands.flush()).during(&what)?;
-        let mut said = Vec::new();
+    pub fn run_command(&mut self, command: &str) -> Result<Vec<String>, TestError> {
+        let description = format!("{} `{}`", self.family, command.chars().take(200).collect::<String>());
+        writeln!(self.commands, "{command}").and_then(|()| self.commands.flush()).context(&description)?;
+        let mut output = Vec::new();
         loop {
-            match self.lines.recv_timeout(ANSWER_DEADLINE) {
-                Ok(line) if line == "." => return Ok(said),
-                Ok(line) => said.push(line),
-                Err(why) => {
+            match self.lines.recv_timeout(RESPONSE_TIMEOUT) {
+                Ok(line) if line == "." => return Ok(output),
+                Ok(line) => output.push(line),
+                Err(reason) => {
                     // The peer cannot be reused: a late response would be mistaken for that of the next command.
                     drop(self.child.kill());
                     let log = std::fs::read_to_string(&self.log).unwrap_or_default();
-                    let why = match why {
+                    let reason = match reason {
                         RecvTimeoutError::Timeout => "no answer in time",
                         RecvTimeoutError::Disconnected => "it ended",
                     };
-                    return fail(format!("{what}: {why}; it said {said:?} and logged: {}", tail(&log)));
+                    return fail(format!("{description}: {reason}; it said {output:?} and logged: {}", tail(&log)));
                 }
             }
         }
@@ -96,35 +96,35 @@ impl Drop for TablePeer {
 }
 
 /// Builds the command for a family's program, downloading its packages if needed.
-fn command(family: &str) -> Result<Command, Fault> {
+fn command(family: &str) -> Result<Command, TestError> {
     let python = |client: &str| {
-        let mut command = Command::new(peers::python()?);
-        command.arg(peers::manifests().join("python_table.py")).arg(client);
+        let mut command = Command::new(external_tools::python()?);
+        command.arg(external_tools::manifests_dir().join("python_table.py")).arg(client);
         Ok(command)
     };
     let node = |script: &str| {
         let mut command = Command::new("node");
-        command.arg(peers::node_script(script)?);
+        command.arg(external_tools::node_script(script)?);
         Ok(command)
     };
     match family {
         "java" => {
-            let jars = peers::kafka_jars()?;
-            let classes = peers::java_peer(&jars)?;
-            let mut command = java(&jars, Some(&classes), &[QUICK_FLAGS, &["-Xmx256m"]].concat());
+            let jars = external_tools::kafka_jars()?;
+            let classes = external_tools::java_peer(&jars)?;
+            let mut command = java(&jars, Some(&classes), &[FAST_STARTUP_FLAGS, &["-Xmx256m"]].concat());
             command.arg("TablePeer");
             Ok(command)
         }
         "librdkafka" => python("confluent"),
         "kafka-python" => python("pure"),
         "kcat" => {
-            peers::kcat()?;
-            let mut command = Command::new(peers::plain_python()?);
-            command.arg(peers::manifests().join("kcat_table.py"));
+            external_tools::kcat()?;
+            let mut command = Command::new(external_tools::system_python()?);
+            command.arg(external_tools::manifests_dir().join("kcat_table.py"));
             Ok(command)
         }
-        "go" => Ok(Command::new(peers::go("franz")?)),
-        "sarama" => Ok(Command::new(peers::go("sarama")?)),
+        "go" => Ok(Command::new(external_tools::go_binary("franz")?)),
+        "sarama" => Ok(Command::new(external_tools::go_binary("sarama")?)),
         "node" => node("table.mjs"),
         "kafkajs" => node("kafkajs.mjs"),
         other => fail(format!("`{other}` is no family of clients")),

@@ -1,6 +1,6 @@
 //! A few hand-encoded Kafka protocol frames. The test harness must not share a codec with the code under test.
 
-use crate::fault::{ErrorContext, Fault, ensure, fail};
+use crate::error::{ErrorContext, TestError, ensure, fail};
 use crate::process::CLIENT_DEADLINE;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -11,15 +11,15 @@ const FRAME_BYTES_MAX: usize = 1 << 20;
 pub type Row = (i16, i16, i16);
 
 /// Opens a connection with read and write timeouts.
-pub fn connect(address: &str) -> Result<TcpStream, Fault> {
-    let to = address.parse().map_err(|error| Fault::Failed(format!("{address} is no address: {error}")))?;
-    let stream = TcpStream::connect_timeout(&to, CLIENT_DEADLINE).during(format!("connecting to {address}"))?;
-    stream.set_read_timeout(Some(CLIENT_DEADLINE)).during("read timeout")?;
-    stream.set_write_timeout(Some(CLIENT_DEADLINE)).during("write timeout")?;
+pub fn connect(address: &str) -> Result<TcpStream, TestError> {
+    let to = address.parse().map_err(|error| TestError::Failed(format!("{address} is no address: {error}")))?;
+    let stream = TcpStream::connect_timeout(&to, CLIENT_DEADLINE).context(format!("connecting to {address}"))?;
+    stream.set_read_timeout(Some(CLIENT_DEADLINE)).context("read timeout")?;
+    stream.set_write_timeout(Some(CLIENT_DEADLINE)).context("write timeout")?;
     Ok(stream)
 }
 
-/// Encodes a request frame: size, header v1 with client ID `rig`, and `body`.
+/// Encodes a request frame: size, header v1 with client ID `harness`, and `body`.
 pub fn frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<u8> {
     let mut inner = Vec::new();
     inner.extend_from_slice(&api_key.to_be_bytes());
@@ -34,26 +34,26 @@ pub fn frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Ve
 }
 
 /// Reads one response and returns its correlation ID and body, without the size prefix.
-pub fn read_frame(stream: &mut TcpStream) -> Result<Vec<u8>, Fault> {
+pub fn read_frame(stream: &mut TcpStream) -> Result<Vec<u8>, TestError> {
     let mut size = [0; 4];
-    stream.read_exact(&mut size).during("reading a reply's size")?;
+    stream.read_exact(&mut size).context("reading a reply's size")?;
     let size = u32::from_be_bytes(size) as usize;
     ensure((4..=FRAME_BYTES_MAX).contains(&size), || format!("a reply of {size} bytes"))?;
     let mut frame = vec![0; size];
-    stream.read_exact(&mut frame).during("reading a reply")?;
+    stream.read_exact(&mut frame).context("reading a reply")?;
     Ok(frame)
 }
 
 /// Sends ApiVersions v0 and returns the key and version range of every API.
-pub fn api_versions(stream: &mut TcpStream) -> Result<Vec<Row>, Fault> {
-    stream.write_all(&frame(18, 0, 7, &[])).during("sending ApiVersions")?;
+pub fn api_versions(stream: &mut TcpStream) -> Result<Vec<Row>, TestError> {
+    stream.write_all(&frame(18, 0, 7, &[])).context("sending ApiVersions")?;
     let (error, rows) = parse_api_versions(&read_frame(stream)?, 7)?;
     ensure(error == 0, || format!("ApiVersions answered error {error}"))?;
     Ok(rows)
 }
 
 /// Returns whether the node serves a partition as its leader, by sending ListOffsets v1 for the latest offset.
-pub fn leads(stream: &mut TcpStream, topic: &str, partition: i32) -> Result<bool, Fault> {
+pub fn is_leader(stream: &mut TcpStream, topic: &str, partition: i32) -> Result<bool, TestError> {
     let mut body = (-1_i32).to_be_bytes().to_vec();
     body.extend(1_i32.to_be_bytes());
     body.extend(i16::try_from(topic.len()).unwrap_or(i16::MAX).to_be_bytes());
@@ -61,16 +61,16 @@ pub fn leads(stream: &mut TcpStream, topic: &str, partition: i32) -> Result<bool
     body.extend(1_i32.to_be_bytes());
     body.extend(partition.to_be_bytes());
     body.extend((-1_i64).to_be_bytes());
-    stream.write_all(&frame(2, 1, 9, &body)).during("sending ListOffsets")?;
-    let answer = read_frame(stream)?;
+    stream.write_all(&frame(2, 1, 9, &body)).context("sending ListOffsets")?;
+    let response = read_frame(stream)?;
     // The error code follows the correlation ID, one topic name and one partition index.
     let at = 4 + 4 + 2 + topic.len() + 4 + 4;
-    let code = answer.get(at..at + 2).ok_or_else(|| Fault::Failed("a short ListOffsets reply".to_owned()))?;
+    let code = response.get(at..at + 2).ok_or_else(|| TestError::Failed("a short ListOffsets reply".to_owned()))?;
     Ok(code == [0, 0])
 }
 
 /// Parses an ApiVersions v0 response into its error code and entries.
-pub fn parse_api_versions(frame: &[u8], correlation_id: i32) -> Result<(i16, Vec<Row>), Fault> {
+pub fn parse_api_versions(frame: &[u8], correlation_id: i32) -> Result<(i16, Vec<Row>), TestError> {
     let got = frame.get(..4).map(|bytes| i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
     ensure(got == Some(correlation_id), || format!("correlation id {got:?}, want {correlation_id}"))?;
     let short: Vec<i16> = frame[4..].chunks_exact(2).map(|pair| i16::from_be_bytes([pair[0], pair[1]])).collect();
@@ -85,7 +85,7 @@ pub fn parse_api_versions(frame: &[u8], correlation_id: i32) -> Result<(i16, Vec
 }
 
 /// Succeeds if the peer closes the connection without sending another byte.
-pub fn expect_close(stream: &mut TcpStream) -> Result<(), Fault> {
+pub fn expect_close(stream: &mut TcpStream) -> Result<(), TestError> {
     let mut byte = [0; 1];
     match stream.read(&mut byte) {
         Ok(0) => Ok(()),

@@ -1,15 +1,15 @@
 //! A three-node cluster of real processes, and a `read_committed` consumer that survives the loss of any node.
 
 use crate::committed::committed;
-use crate::volume::Cut::{JournalKept, JournalLost};
+use crate::volume::PowerLossMode::{JournalKept, JournalLost};
 use crate::volume::{self, Volume};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
-use conformance::network::{Cut, Network};
-use conformance::node::{Kind, Plan};
-use conformance::process::{CLIENT_DEADLINE, Running, until};
-use conformance::rig::ScenarioContext;
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::harness::ScenarioContext;
+use conformance::network::{Network, PartitionDirection};
+use conformance::node::{BrokerKind, Plan};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until};
 use std::path::{Path, PathBuf};
 
 const NODES: usize = 3;
@@ -19,40 +19,40 @@ const FETCH_BYTES_MAX: i32 = 1 << 20;
 
 /// A fault injected into a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Blow {
+pub enum NodeFault {
     /// SIGKILL.
     Kill,
     /// SIGTERM.
-    Stop,
+    Terminate,
     /// SIGSTOP: the machine responds, but the process does not.
     Pause,
     /// A network partition.
-    Cut(Cut),
+    Isolate(PartitionDirection),
     /// A power loss.
-    PowerCut(volume::Cut),
+    PowerLoss(volume::PowerLossMode),
     /// The file system fails every call, and the process keeps running until the node is recovered.
     DiskFailure,
     /// A simultaneous power loss on all nodes.
-    Outage(volume::Cut),
+    ClusterPowerLoss(volume::PowerLossMode),
 }
 
 /// The sequence of power losses: five on a single node and one on all nodes.
-pub const POWER_CUTS: [Blow; 6] = [
-    Blow::PowerCut(JournalLost),
-    Blow::Outage(JournalLost),
-    Blow::PowerCut(JournalKept),
-    Blow::PowerCut(JournalLost),
-    Blow::PowerCut(JournalKept),
-    Blow::PowerCut(JournalLost),
+pub const POWER_LOSSES: [NodeFault; 6] = [
+    NodeFault::PowerLoss(JournalLost),
+    NodeFault::ClusterPowerLoss(JournalLost),
+    NodeFault::PowerLoss(JournalKept),
+    NodeFault::PowerLoss(JournalLost),
+    NodeFault::PowerLoss(JournalKept),
+    NodeFault::PowerLoss(JournalLost),
 ];
 
 /// The resource that each node has to itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Own {
+pub enum NodeIsolation {
     /// Only a process.
     Process,
     /// A network namespace, which allows network partitions.
-    Machine,
+    NetworkNamespace,
     /// A file system, which allows power losses.
     Volume,
 }
@@ -60,17 +60,17 @@ pub enum Own {
 struct Member {
     plan: Plan,
     /// The binary to run after the next clean shutdown, or `None` for the current build.
-    other_program: Option<PathBuf>,
-    running: Option<Running>,
+    next_binary: Option<PathBuf>,
+    process: Option<ChildProcess>,
     /// The fault that makes the running node unresponsive, if any.
-    away: Option<Blow>,
+    active_fault: Option<NodeFault>,
     /// Declared after the process, so that it is unmounted after the process has exited.
     volume: Option<Volume>,
 }
 
 /// Nodes 1 to 3. At most one is down or unresponsive at a time, except in a full outage.
 pub struct Cluster<'a> {
-    scene: &'a ScenarioContext<'a>,
+    ctx: &'a ScenarioContext<'a>,
     members: Vec<Member>,
     /// The network, if each node has its own namespace.
     network: Option<Network>,
@@ -78,45 +78,49 @@ pub struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     /// Starts the nodes, with every topic replicated to all of them.
-    pub fn start(scene: &'a ScenarioContext<'a>, own: Own) -> Result<Cluster<'a>, Fault> {
-        Cluster::start_as(scene, own, None)
+    pub fn start(context: &'a ScenarioContext<'a>, isolation: NodeIsolation) -> Result<Cluster<'a>, TestError> {
+        Cluster::start_with_version(context, isolation, None)
     }
 
     /// Starts the nodes, formatted and run by the `older` version if given. Each clean shutdown of a node then switches
     /// it to the other version.
-    pub fn start_as(scene: &'a ScenarioContext<'a>, own: Own, older: Option<&Path>) -> Result<Cluster<'a>, Fault> {
-        Cluster::start_with(scene, own, older, |plan| plan)
+    pub fn start_with_version(
+        context: &'a ScenarioContext<'a>,
+        isolation: NodeIsolation,
+        older: Option<&Path>,
+    ) -> Result<Cluster<'a>, TestError> {
+        Cluster::start_with(context, isolation, older, |plan| plan)
     }
 
     /// Starts the nodes after `adjust` has changed the plan of each.
     pub fn start_with(
-        scene: &'a ScenarioContext<'a>,
-        own: Own,
+        ctx: &'a ScenarioContext<'a>,
+        isolation: NodeIsolation,
         older: Option<&Path>,
         adjust: impl Fn(Plan) -> Plan,
-    ) -> Result<Cluster<'a>, Fault> {
-        let network = (own == Own::Machine).then(|| Network::new(3)).transpose()?;
+    ) -> Result<Cluster<'a>, TestError> {
+        let network = (isolation == NodeIsolation::NetworkNamespace).then(|| Network::new(3)).transpose()?;
         let plan = |at: usize| {
-            let plan = scene.plan_of(Kind::Thalweg)?.with("min.insync.replicas", "2");
+            let plan = ctx.plan_for(BrokerKind::Thalweg)?.with("min.insync.replicas", "2");
             let plan = plan.with("offsets.topic.replication.factor", "3").with("transaction.state.log.min.isr", "2");
             let plan = adjust(plan.with("transaction.state.log.replication.factor", "3"));
             Ok(match &network {
-                Some(network) => plan.on_machine(&network.host(at), &network.through(at)),
+                Some(network) => plan.on_machine(&network.host(at), &network.command_prefix(at)),
                 None => plan,
             })
         };
-        let plans: Result<Vec<Plan>, Fault> = (1..=NODES).map(plan).collect();
+        let plans: Result<Vec<Plan>, TestError> = (1..=NODES).map(plan).collect();
         let mut members = Vec::new();
-        for (at, mut plan) in Plan::together(plans?).into_iter().enumerate() {
-            let mount = || Volume::ext4(&scene.path(""), &format!("volume-{at}"), VOLUME_MIB, "");
-            let volume = (own == Own::Volume).then(mount).transpose()?;
-            plan.data = volume.as_ref().map_or(plan.data, |volume| volume.mounted.join("data"));
-            plan.program = older.map(Path::to_owned);
-            plan.format(scene, &[])?;
-            members.push(Member { plan, other_program: None, running: None, away: None, volume });
+        for (at, mut plan) in Plan::static_cluster(plans?).into_iter().enumerate() {
+            let mount = || Volume::ext4(&ctx.path(""), &format!("volume-{at}"), VOLUME_MIB, "");
+            let volume = (isolation == NodeIsolation::Volume).then(mount).transpose()?;
+            plan.data = volume.as_ref().map_or(plan.data, |volume| volume.mount_point.join("data"));
+            plan.binary = older.map(Path::to_owned);
+            plan.format(ctx, &[])?;
+            members.push(Member { plan, next_binary: None, process: None, active_fault: None, volume });
         }
-        let mut cluster = Cluster { scene, members, network };
-        cluster.revive()?;
+        let mut cluster = Cluster { ctx, members, network };
+        cluster.recover_all()?;
         Ok(cluster)
     }
 
@@ -131,78 +135,89 @@ impl<'a> Cluster<'a> {
     }
 
     /// Injects a fault into a node. IDs start at 1.
-    pub fn strike(&mut self, id: i32, blow: Blow) -> Result<(), Fault> {
-        if let Blow::Outage(cut) = blow {
-            return cut_power(&mut self.members, cut);
+    pub fn inject_fault(&mut self, id: i32, fault: NodeFault) -> Result<(), TestError> {
+        if let NodeFault::ClusterPowerLoss(journal) = fault {
+            return cut_power(&mut self.members, journal);
         }
         let at = usize::try_from(id).unwrap_or_default();
         let Some(member) = at.checked_sub(1).and_then(|at| self.members.get_mut(at)) else {
             return fail(format!("there is no node {id}"));
         };
-        let Some(running) = &member.running else { return fail(format!("node {id} does not run")) };
-        match (blow, &self.network) {
-            (Blow::Kill, _) => return member.running.take().map_or(Ok(()), Running::kill),
-            (Blow::Stop, _) => {
-                std::mem::swap(&mut member.plan.program, &mut member.other_program);
-                return member.running.take().map_or(Ok(()), terminate);
+        let Some(running) = &member.process else { return fail(format!("node {id} does not run")) };
+        match (fault, &self.network) {
+            (NodeFault::Kill, _) => return member.process.take().map_or(Ok(()), ChildProcess::kill),
+            (NodeFault::Terminate, _) => {
+                std::mem::swap(&mut member.plan.binary, &mut member.next_binary);
+                return member.process.take().map_or(Ok(()), terminate);
             }
-            (Blow::PowerCut(cut) | Blow::Outage(cut), _) => return cut_power(std::slice::from_mut(member), cut),
-            (Blow::DiskFailure, _) => member.volume()?.cut(JournalLost, &[])?,
-            (Blow::Pause, _) => running.pause()?,
-            (Blow::Cut(cut), Some(network)) => network.cut(at, cut)?,
-            (Blow::Cut(_), None) => return fail("only a machine of its own can be cut off"),
+            (NodeFault::PowerLoss(journal) | NodeFault::ClusterPowerLoss(journal), _) => {
+                return cut_power(std::slice::from_mut(member), journal);
+            }
+            (NodeFault::DiskFailure, _) => member.volume()?.cut_power(JournalLost, &[])?,
+            (NodeFault::Pause, _) => running.pause()?,
+            (NodeFault::Isolate(journal), Some(network)) => network.isolate(at, journal)?,
+            (NodeFault::Isolate(_), None) => return fail("only a machine of its own can be cut off"),
         }
-        member.away = Some(blow);
+        member.active_fault = Some(fault);
         Ok(())
     }
 
     /// Recovers all nodes that are down or unresponsive, and waits until every replica is in sync.
-    pub fn revive(&mut self) -> Result<(), Fault> {
+    pub fn recover_all(&mut self) -> Result<(), TestError> {
         for (at, member) in (1..).zip(&mut self.members) {
-            match (member.away.take(), &member.running, &self.network) {
-                (Some(Blow::Cut(_)), _, Some(network)) => network.heal(at)?,
-                (Some(Blow::Pause), Some(running), _) => running.go_on()?,
-                (Some(Blow::DiskFailure), ..) => member.remount()?,
+            match (member.active_fault.take(), &member.process, &self.network) {
+                (Some(NodeFault::Isolate(_)), _, Some(network)) => network.heal(at)?,
+                (Some(NodeFault::Pause), Some(running), _) => running.resume()?,
+                (Some(NodeFault::DiskFailure), ..) => member.remount()?,
                 _ => {}
             }
-            if member.running.is_none() {
-                member.running = Some(member.plan.launch(self.scene)?);
+            if member.process.is_none() {
+                member.process = Some(member.plan.launch(self.ctx)?);
             }
         }
         for member in &self.members {
-            member.running.iter().try_for_each(|running| member.plan.await_ready(running).map(drop))?;
+            member.process.iter().try_for_each(|running| member.plan.await_ready(running).map(drop))?;
         }
         let in_sync = || {
-            let topics = self.ask(&messages::metadata()).map(|body| messages::topics(&body)).transpose()?;
-            let whole = |placed: &messages::Placed| placed.leader > 0 && placed.replicas == (NODES, NODES);
-            Ok(topics.filter(|topics| topics.iter().flat_map(|(_, placed)| placed).all(whole)).map(drop))
+            let topics =
+                self.send_to_any_node(&messages::metadata()).map(|body| messages::topics(&body)).transpose()?;
+            let is_in_sync =
+                |metadata: &messages::PartitionMetadata| metadata.leader > 0 && metadata.replicas == (NODES, NODES);
+            Ok(topics.filter(|topics| topics.iter().flat_map(|(_, metadata)| metadata).all(is_in_sync)).map(drop))
         };
-        until(CLIENT_DEADLINE, || "a replica is not in sync".to_owned(), in_sync)
+        poll_until(CLIENT_DEADLINE, || "a replica is not in sync".to_owned(), in_sync)
     }
 
     /// Waits for a partition to have a leader, and returns its ID.
-    pub fn leader(&self, topic: &str, partition: i32) -> Result<i32, Fault> {
-        until(CLIENT_DEADLINE, || format!("{topic}-{partition} has no leader"), || self.leader_now(topic, partition))
+    pub fn leader(&self, topic: &str, partition: i32) -> Result<i32, TestError> {
+        poll_until(
+            CLIENT_DEADLINE,
+            || format!("{topic}-{partition} has no leader"),
+            || self.current_leader(topic, partition),
+        )
     }
 
-    fn leader_now(&self, topic: &str, partition: i32) -> Result<Option<i32>, Fault> {
-        let Some(body) = self.ask(&messages::metadata()) else { return Ok(None) };
+    fn current_leader(&self, topic: &str, partition: i32) -> Result<Option<i32>, TestError> {
+        let Some(body) = self.send_to_any_node(&messages::metadata()) else { return Ok(None) };
         let topics = messages::topics(&body)?;
-        let mut placed = topics.iter().filter(|(name, _)| name == topic).flat_map(|(_, placed)| placed);
-        Ok(placed.find(|placed| placed.partition == partition && placed.leader > 0).map(|placed| placed.leader))
+        let mut metadata = topics.iter().filter(|(name, _)| name == topic).flat_map(|(_, metadata)| metadata);
+        Ok(metadata
+            .find(|metadata| metadata.partition == partition && metadata.leader > 0)
+            .map(|metadata| metadata.leader))
     }
 
     /// Repeats a FindCoordinator request until it succeeds, and returns the coordinator's ID.
-    pub fn coordinator(&self, request: &Request) -> Result<i32, Fault> {
+    pub fn coordinator(&self, request: &Request) -> Result<i32, TestError> {
         let found = || {
-            let found = self.ask(request).map(|body| messages::coordinator_found(&body)).transpose()?;
+            let found =
+                self.send_to_any_node(request).map(|body| messages::parse_find_coordinator(&body)).transpose()?;
             Ok(found.filter(|(error, _)| *error == 0).map(|(_, node)| node))
         };
-        until(CLIENT_DEADLINE, || "there is no coordinator".to_owned(), found)
+        poll_until(CLIENT_DEADLINE, || "there is no coordinator".to_owned(), found)
     }
 
     /// Returns the response of the first node that responds. A node that was just killed does not.
-    fn ask(&self, request: &Request) -> Option<Vec<u8>> {
+    fn send_to_any_node(&self, request: &Request) -> Option<Vec<u8>> {
         self.members.iter().find_map(|member| member.connect().and_then(|mut to| to.call(request).ok()))
     }
 
@@ -211,68 +226,68 @@ impl<'a> Cluster<'a> {
     }
 
     /// Waits until all replicas of a partition are byte-identical. Returns their size in bytes.
-    pub fn await_equal_logs(&self, topic: &str, partition: i32) -> Result<usize, Fault> {
-        let folder = format!("{topic}-{partition}");
+    pub fn await_equal_logs(&self, topic: &str, partition: i32) -> Result<usize, TestError> {
+        let dir = format!("{topic}-{partition}");
         let equal = || {
             // A node only creates the directory once it learns of the topic.
-            if !self.members.iter().all(|member| member.plan.data.join(&folder).is_dir()) {
+            if !self.members.iter().all(|member| member.plan.data.join(&dir).is_dir()) {
                 return Ok(None);
             }
-            let logs = self.members.iter().map(|member| batches_in(&member.plan.data.join(&folder)));
-            let logs = logs.collect::<Result<Vec<_>, Fault>>()?;
+            let logs = self.members.iter().map(|member| read_segments(&member.plan.data.join(&dir)));
+            let logs = logs.collect::<Result<Vec<_>, TestError>>()?;
             Ok(logs.iter().all(|log| *log == logs[0]).then_some(logs[0].len()))
         };
-        until(CLIENT_DEADLINE, || format!("the replicas of {folder} have different logs"), equal)
+        poll_until(CLIENT_DEADLINE, || format!("the replicas of {dir} have different logs"), equal)
     }
 
     /// Stops all nodes with SIGTERM.
-    pub fn stop(mut self) -> Result<(), Fault> {
-        let running: Vec<Running> = self.members.iter_mut().filter_map(|member| member.running.take()).collect();
-        running.iter().try_for_each(Running::ask_to_end)?;
+    pub fn stop(mut self) -> Result<(), TestError> {
+        let running: Vec<ChildProcess> = self.members.iter_mut().filter_map(|member| member.process.take()).collect();
+        running.iter().try_for_each(ChildProcess::send_sigterm)?;
         running.into_iter().try_for_each(terminate)
     }
 }
 
-fn terminate(node: Running) -> Result<(), Fault> {
+fn terminate(node: ChildProcess) -> Result<(), TestError> {
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("SIGTERM ended a node with {status}"))
 }
 
 /// Cuts the power of these nodes. They are suspended first, because a node without power cannot report that its disk
 /// has failed.
-fn cut_power(members: &mut [Member], cut: volume::Cut) -> Result<(), Fault> {
-    members.iter().filter_map(|member| member.running.as_ref()).try_for_each(Running::pause)?;
+fn cut_power(members: &mut [Member], journal: volume::PowerLossMode) -> Result<(), TestError> {
+    members.iter().filter_map(|member| member.process.as_ref()).try_for_each(ChildProcess::pause)?;
     for member in members {
-        member.volume()?.cut(cut, &[])?;
+        member.volume()?.cut_power(journal, &[])?;
         member.remount()?;
     }
     Ok(())
 }
 
 /// Returns the concatenated bytes of a partition's segments.
-fn batches_in(folder: &Path) -> Result<Vec<u8>, Fault> {
-    let files = std::fs::read_dir(folder).during(folder.display())?.flatten().map(|entry| entry.path());
+fn read_segments(dir: &Path) -> Result<Vec<u8>, TestError> {
+    let files = std::fs::read_dir(dir).context(dir.display())?.flatten().map(|entry| entry.path());
     let mut segments: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|kind| kind == "log")).collect();
     segments.sort();
-    let read = segments.iter().map(|path| std::fs::read(path).during(path.display()));
-    Ok(read.collect::<Result<Vec<_>, Fault>>()?.concat())
+    let read = segments.iter().map(|path| std::fs::read(path).context(path.display()));
+    Ok(read.collect::<Result<Vec<_>, TestError>>()?.concat())
 }
 
 impl Member {
-    fn volume(&self) -> Result<&Volume, Fault> {
+    fn volume(&self) -> Result<&Volume, TestError> {
         self.volume.as_ref().map_or_else(|| fail("this blow needs a volume"), Ok)
     }
 
     /// Kills the process and remounts its file system.
-    fn remount(&mut self) -> Result<(), Fault> {
-        self.running.take().map_or(Ok(()), Running::kill)?;
+    fn remount(&mut self) -> Result<(), TestError> {
+        self.process.take().map_or(Ok(()), ChildProcess::kill)?;
         self.volume()?.remount()
     }
 
     fn connect(&self) -> Option<Connection> {
         // Do not connect to an unresponsive node, which would block.
-        let is_there = self.running.is_some() && self.away.is_none();
-        is_there.then(|| Connection::open(&self.plan.address()).ok()).flatten()
+        let is_up = self.process.is_some() && self.active_fault.is_none();
+        is_up.then(|| Connection::open(&self.plan.address()).ok()).flatten()
     }
 }
 
@@ -308,15 +323,16 @@ impl Reader {
     }
 
     /// Drops the connection to a leader that may never respond.
-    pub fn hang_up(&mut self) {
+    pub fn disconnect(&mut self) {
         self.leader = None;
     }
 
     /// Fetches more records. Returns `true` if it has reached the last stable offset, and so has seen only complete
     /// transactions.
-    pub fn read(&mut self, cluster: &Cluster<'_>) -> Result<bool, Fault> {
+    pub fn read(&mut self, cluster: &Cluster<'_>) -> Result<bool, TestError> {
         if self.leader.is_none() {
-            self.leader = cluster.leader_now(self.topic, self.partition)?.and_then(|leader| cluster.connect(leader));
+            self.leader =
+                cluster.current_leader(self.topic, self.partition)?.and_then(|leader| cluster.connect(leader));
         }
         let Some(leader) = &mut self.leader else { return Ok(false) };
         let from = [(self.partition, self.next)];
@@ -340,15 +356,16 @@ impl Reader {
 
     /// Reads up to the last stable offset and until there are `at_least` values. A partitioned node acts as leader
     /// until it learns of its successor, and has fewer records.
-    pub fn read_all(&mut self, cluster: &Cluster<'_>, at_least: usize) -> Result<(), Fault> {
-        let what = format!("{}-{} cannot be read to its end, which has {at_least} values", self.topic, self.partition);
-        until(
+    pub fn read_all(&mut self, cluster: &Cluster<'_>, at_least: usize) -> Result<(), TestError> {
+        let message =
+            format!("{}-{} cannot be read to its end, which has {at_least} values", self.topic, self.partition);
+        poll_until(
             CLIENT_DEADLINE,
-            || what,
+            || message,
             || {
                 let is_stable = self.read(cluster)?;
                 if is_stable && self.values.len() < at_least {
-                    self.hang_up();
+                    self.disconnect();
                 }
                 Ok((is_stable && self.values.len() >= at_least).then_some(()))
             },

@@ -1,7 +1,7 @@
 //! Computes the records that a `read_committed` consumer sees. Does no I/O.
 
 use crate::wire::batch::{records, split};
-use conformance::fault::Fault;
+use conformance::error::TestError;
 use std::collections::BTreeSet;
 
 /// Flags in a batch's attributes.
@@ -10,7 +10,7 @@ const CONTROL: u8 = 32;
 
 /// The committed content of a range of a partition's log.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Seen {
+pub struct CommittedRecords {
     /// The committed values.
     pub values: Vec<String>,
     /// The key of each value.
@@ -23,20 +23,20 @@ pub struct Seen {
 
 /// Reads the complete batches in `bytes` from offset `from` on. `aborted` holds the producer ID and first offset of
 /// each aborted transaction in that range.
-pub fn committed(bytes: &[u8], from: i64, aborted: &[(i64, i64)]) -> Result<Seen, Fault> {
-    let mut seen = Seen { next: from, ..Seen::default() };
+pub fn committed(bytes: &[u8], from: i64, aborted: &[(i64, i64)]) -> Result<CommittedRecords, TestError> {
+    let mut seen = CommittedRecords { next: from, ..CommittedRecords::default() };
     let mut ended: BTreeSet<&(i64, i64)> = BTreeSet::new();
     for batch in split(bytes) {
         let (producer, attributes, records) = (producer_id(batch), batch[22], records(batch)?);
         let Some(last) = records.last().map(|record| record.offset) else { continue };
-        let begun = aborted.iter().find(|begun| begun.0 == producer && begun.1 <= last && !ended.contains(begun));
+        let txn = aborted.iter().find(|txn| txn.0 == producer && txn.1 <= last && !ended.contains(txn));
         seen.next = last + 1;
         if attributes & CONTROL != 0 {
-            ended.extend(begun);
+            ended.extend(txn);
             continue;
         }
         let new = records.iter().filter(|record| record.offset >= from);
-        if attributes & TRANSACTIONAL != 0 && begun.is_some() {
+        if attributes & TRANSACTIONAL != 0 && txn.is_some() {
             seen.aborted += new.count();
         } else {
             seen.keys.extend(new.clone().map(|record| String::from_utf8_lossy(record.key).into_owned()));
@@ -54,8 +54,8 @@ fn producer_id(batch: &[u8]) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{CONTROL, Seen, TRANSACTIONAL, committed};
-    use crate::wire::batch::{Producer, build, seal, value_bytes};
+    use super::{CONTROL, CommittedRecords, TRANSACTIONAL, committed};
+    use crate::wire::batch::{Producer, build, value_bytes, write_crc};
     use history_checker::Value;
 
     /// Builds a producer's batch at `offset`, with two records or one marker.
@@ -65,7 +65,7 @@ mod tests {
         let mut bytes = build(first, count, 0, 0, Producer { id: producer, epoch: 0, sequence: 0 });
         bytes[7] = offset;
         bytes[22] = attributes;
-        seal(&mut bytes);
+        write_crc(&mut bytes);
         bytes
     }
 
@@ -91,12 +91,17 @@ mod tests {
         let seen = committed(&log, 0, &[(7, 0), (7, 11)]).expect("sound");
         assert_eq!(
             seen,
-            Seen { values: values(&[2, 3, 4, 5, 7, 8]), keys: vec![String::new(); 6], aborted: 4, next: 14 }
+            CommittedRecords {
+                values: values(&[2, 3, 4, 5, 7, 8]),
+                keys: vec![String::new(); 6],
+                aborted: 4,
+                next: 14
+            }
         );
         let seen = committed(&log, 3, &[(7, 0), (7, 11)]).expect("sound");
         assert_eq!(
             seen,
-            Seen { values: values(&[3, 4, 5, 7, 8]), keys: vec![String::new(); 5], aborted: 2, next: 14 },
+            CommittedRecords { values: values(&[3, 4, 5, 7, 8]), keys: vec![String::new(); 5], aborted: 2, next: 14 },
             "from the middle of a batch"
         );
         assert_eq!(committed(&log, 0, &[]).expect("sound").aborted, 0);

@@ -6,20 +6,20 @@
 
 mod committer;
 mod gate;
+mod idempotent;
 mod leader;
 mod log;
-mod plain;
+mod non_idempotent;
 mod reader;
-mod retrying;
 mod topics;
 
 use crate::wire::connection::Connection;
 use crate::wire::messages;
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
+use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::process::CLIENT_DEADLINE;
-use gate::Gate;
+use gate::ClientGate;
 use history_checker::{Event, Span, Tick};
-pub use log::{At, read_log};
+pub use log::{NodeState, read_log};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -28,11 +28,11 @@ use std::time::Duration;
 /// The topic that the load is written to.
 pub const TOPIC: &str = "storm";
 /// The name prefix of the topics that are created and deleted.
-pub const EXTRA: &str = "extra-";
+pub const CHURN_TOPIC_PREFIX: &str = "extra-";
 /// Retriable error codes, which do not indicate a bad request.
-const TRANSIENT: &[i16] = &[5, 6, 7, 13, 14, 15, 16, 19, 20, 78];
+const RETRIABLE_ERRORS: &[i16] = &[5, 6, 7, 13, 14, 15, 16, 19, 20, 78];
 /// The maximum number of errors listed in a stall report.
-const REFUSALS_TOLD: usize = 8;
+const MAX_REPORTED_ERRORS: usize = 8;
 /// KAFKA_STORAGE_ERROR.
 pub const STORAGE_ERROR: i16 = 56;
 
@@ -46,9 +46,9 @@ pub struct Cast {
     /// The number of idempotent acks=all producers, which retry unacknowledged batches.
     pub idempotent: u32,
     /// The number of acks=1 producers, and also of acks=0 producers.
-    pub plain: u32,
+    pub non_idempotent: u32,
     /// The number of consumers.
-    pub readers: u32,
+    pub consumers: u32,
     /// The number of groups, each with one committer.
     pub groups: u32,
     /// Whether topics are created and deleted.
@@ -56,9 +56,9 @@ pub struct Cast {
     /// The maximum number of records per batch.
     pub batch_records_max: u64,
     /// The maximum number of value bytes after the value's identifier.
-    pub extra_max: u64,
+    pub max_padding_bytes: u64,
     /// The number of partitions per request.
-    pub width: usize,
+    pub partitions_per_request: usize,
 }
 
 impl Default for Cast {
@@ -67,51 +67,51 @@ impl Default for Cast {
             partitions: 4,
             replicas: 1,
             idempotent: 3,
-            plain: 1,
-            readers: 2,
+            non_idempotent: 1,
+            consumers: 2,
             groups: 2,
             topics: true,
             batch_records_max: 8,
-            extra_max: 300,
-            width: 2,
+            max_padding_bytes: 300,
+            partitions_per_request: 2,
         }
     }
 }
 
 /// State that all clients share.
-pub struct World {
+pub struct SharedState {
     cast: Cast,
-    gate: Gate,
-    ticks: AtomicU64,
+    gate: ClientGate,
+    logical_clock: AtomicU64,
     events: Mutex<Vec<Event>>,
     /// Whether clients may only retry unacknowledged requests.
     draining: AtomicBool,
     /// Whether a power loss is in progress, during which responses are discarded.
-    cutting: AtomicBool,
+    power_loss_active: AtomicBool,
 }
 
-impl World {
+impl SharedState {
     /// Returns the next logical timestamp.
     pub fn tick(&self) -> Tick {
-        self.ticks.fetch_add(1, Ordering::SeqCst)
+        self.logical_clock.fetch_add(1, Ordering::SeqCst)
     }
 
     /// Receives the next response, or fails if a power loss is in progress. A client that trusted a node without a disk
     /// would continue from state that does not exist, such as the next sequence number.
-    fn answer(&self, connection: &mut Connection) -> Result<Vec<u8>, Fault> {
+    fn receive_response(&self, connection: &mut Connection) -> Result<Vec<u8>, TestError> {
         let body = connection.receive()?;
-        if self.cutting.load(Ordering::SeqCst) { fail("the power is being cut") } else { Ok(body) }
+        if self.power_loss_active.load(Ordering::SeqCst) { fail("the power is being cut") } else { Ok(body) }
     }
 
     /// Sends a request, and returns its time span and response.
-    fn timed(
+    fn send_timed(
         &self,
         connection: &mut Connection,
         request: &crate::wire::connection::Request,
-    ) -> Result<(Span, Vec<u8>), Fault> {
+    ) -> Result<(Span, Vec<u8>), TestError> {
         let invoked = self.tick();
         connection.send(request)?;
-        let body = self.answer(connection)?;
+        let body = self.receive_response(connection)?;
         Ok((Span { invoked, completed: self.tick() }, body))
     }
 
@@ -131,9 +131,14 @@ impl World {
 /// A load-generating client.
 trait Client: Send {
     /// Runs until the gate closes, which returns `Ok`, or the connection breaks.
-    fn work(&mut self, connection: &mut Connection, world: &World, events: &mut Vec<Event>) -> Result<(), Fault>;
+    fn run(
+        &mut self,
+        connection: &mut Connection,
+        world: &SharedState,
+        events: &mut Vec<Event>,
+    ) -> Result<(), TestError>;
     /// Records the requests that will get no response on this connection.
-    fn settle(&mut self, world: &World, events: &mut Vec<Event>);
+    fn abandon_in_flight(&mut self, world: &SharedState, events: &mut Vec<Event>);
     /// Returns whether everything that the client needs acknowledged has been.
     fn is_done(&self) -> bool;
 }
@@ -141,14 +146,14 @@ trait Client: Send {
 /// The running clients and their history.
 pub struct Load {
     /// The clients' shared state.
-    pub world: Arc<World>,
+    pub shared: Arc<SharedState>,
     threads: Vec<JoinHandle<()>>,
     history: Vec<Event>,
 }
 
 impl Load {
     /// Starts the clients; they wait until [`Load::open`].
-    pub fn start(cast: Cast, seed: u64) -> Result<Load, Fault> {
+    pub fn start(cast: Cast, seed: u64) -> Result<Load, TestError> {
         let mut clients: Vec<Box<dyn Client>> = Vec::new();
         let mut number = 0;
         let mut next = || {
@@ -156,14 +161,14 @@ impl Load {
             number - 1
         };
         for _ in 0..cast.idempotent {
-            clients.push(Box::new(retrying::RetryingProducer::new(next(), &cast, seed)));
+            clients.push(Box::new(idempotent::IdempotentProducer::new(next(), &cast, seed)));
         }
         for acks in [1, 0] {
-            for _ in 0..cast.plain {
-                clients.push(Box::new(plain::NonIdempotentProducer::new(next(), acks, &cast, seed)));
+            for _ in 0..cast.non_idempotent {
+                clients.push(Box::new(non_idempotent::NonIdempotentProducer::new(next(), acks, &cast, seed)));
             }
         }
-        for _ in 0..cast.readers {
+        for _ in 0..cast.consumers {
             clients.push(Box::new(reader::Reader::new(&cast)));
         }
         for group in 0..cast.groups {
@@ -172,83 +177,83 @@ impl Load {
         if cast.topics {
             clients.push(Box::new(topics::Topics::default()));
         }
-        let world = Arc::new(World {
+        let shared = Arc::new(SharedState {
             cast,
-            gate: Gate::new(clients.len()),
-            ticks: AtomicU64::new(1),
+            gate: ClientGate::new(clients.len()),
+            logical_clock: AtomicU64::new(1),
             events: Mutex::new(Vec::new()),
             draining: AtomicBool::new(false),
-            cutting: AtomicBool::new(false),
+            power_loss_active: AtomicBool::new(false),
         });
         let mut threads = Vec::new();
         for (number, client) in clients.into_iter().enumerate() {
-            let world = Arc::clone(&world);
+            let shared = Arc::clone(&shared);
             let thread = std::thread::Builder::new().name("client".to_owned());
-            threads.push(thread.spawn(move || live(number, client, &world)).during("starting a client")?);
+            threads.push(thread.spawn(move || run_client(number, client, &shared)).context("starting a client")?);
         }
-        Ok(Load { world, threads, history: Vec::new() })
+        Ok(Load { shared, threads, history: Vec::new() })
     }
 
     /// Creates the topic. The node must be new.
-    pub fn create_topic(&self, address: &str, configs: &[(&str, &str)]) -> Result<(), Fault> {
-        let request = messages::create_topic(TOPIC, self.world.cast.partitions, self.world.cast.replicas, configs);
-        let done = messages::topics_done(&Connection::open(address)?.call(&request)?, true)?;
+    pub fn create_topic(&self, address: &str, configs: &[(&str, &str)]) -> Result<(), TestError> {
+        let request = messages::create_topic(TOPIC, self.shared.cast.partitions, self.shared.cast.replicas, configs);
+        let done = messages::parse_topic_results(&Connection::open(address)?.call(&request)?, true)?;
         ensure(done.iter().all(|(_, error)| *error == 0), || format!("CreateTopics: {done:?}"))
     }
 
     /// Lets the clients connect. For a cluster, `address` is a comma-separated list of all nodes in ID order.
     pub fn open(&self, address: &str) {
-        self.world.gate.open(address);
+        self.shared.gate.open(address);
     }
 
-    /// Prepares for a power loss: responses are discarded until [`Load::hear`].
+    /// Prepares for a power loss: responses are discarded until [`Load::accept_responses`].
     ///
     /// Clients also may not reconnect, because the node may not have read everything from the previous connection yet,
     /// and requests on a new one could overtake it.
-    pub fn deafen(&self) {
-        self.world.gate.bar(true);
-        self.world.cutting.store(true, Ordering::SeqCst);
+    pub fn discard_responses(&self) {
+        self.shared.gate.set_blocked(true);
+        self.shared.power_loss_active.store(true, Ordering::SeqCst);
     }
 
     /// Accepts responses again. Any node that responds from now on has its disk.
-    pub fn hear(&self) {
-        self.world.cutting.store(false, Ordering::SeqCst);
-        self.world.gate.bar(false);
+    pub fn accept_responses(&self) {
+        self.shared.power_loss_active.store(false, Ordering::SeqCst);
+        self.shared.gate.set_blocked(false);
     }
 
     /// Waits until `more` further records have been acknowledged. The error lists each client's state and any rejected
     /// requests.
-    pub fn await_acks(&self, more: u64, deadline: Duration) -> Result<(), Fault> {
-        let gate = &self.world.gate;
+    pub fn await_acks(&self, more: u64, deadline: Duration) -> Result<(), TestError> {
+        let gate = &self.shared.gate;
         let before = gate.acked_so_far();
         ensure(gate.await_acks(more, deadline), || {
             let mut lines = gate.report();
-            let events = self.world.events.lock().unwrap_or_else(PoisonError::into_inner);
-            let refused = events.iter().filter(|event| matches!(event, Event::Refused { .. }));
-            lines.extend(refused.take(REFUSALS_TOLD).map(|event| format!("{event:?}")));
+            let events = self.shared.events.lock().unwrap_or_else(PoisonError::into_inner);
+            let rejected = events.iter().filter(|event| matches!(event, Event::Rejected { .. }));
+            lines.extend(rejected.take(MAX_REPORTED_ERRORS).map(|event| format!("{event:?}")));
             let acked = gate.acked_so_far() - before;
             format!("{acked} of {more} more records were acked within {deadline:?}\n    {}", lines.join("\n    "))
         })
     }
 
     /// Closes the gate and waits until every client is idle. The node must either respond or be down.
-    pub fn close(&mut self) -> Result<(), Fault> {
-        let rested = self.world.gate.close(CLIENT_DEADLINE);
-        self.collect();
+    pub fn close(&mut self) -> Result<(), TestError> {
+        let rested = self.shared.gate.close(CLIENT_DEADLINE);
+        self.collect_events();
         if rested { Ok(()) } else { fail("a client still waits for an answer") }
     }
 
     /// Waits until every batch started by an idempotent producer is acknowledged, then closes the gate.
-    pub fn drain(&mut self) -> Result<(), Fault> {
-        self.world.draining.store(true, Ordering::SeqCst);
-        let drained = self.world.gate.await_idle(CLIENT_DEADLINE);
+    pub fn drain(&mut self) -> Result<(), TestError> {
+        self.shared.draining.store(true, Ordering::SeqCst);
+        let drained = self.shared.gate.await_idle(CLIENT_DEADLINE);
         self.close()?;
-        self.world.draining.store(false, Ordering::SeqCst);
+        self.shared.draining.store(false, Ordering::SeqCst);
         if drained { Ok(()) } else { fail("an idempotent producer does not get its batches acked") }
     }
 
     /// Adds an event that the harness itself observed or caused.
-    pub fn note(&mut self, event: Event) {
+    pub fn record_event(&mut self, event: Event) {
         self.history.push(event);
     }
 
@@ -259,18 +264,18 @@ impl Load {
 
     /// Returns the client configuration.
     pub fn cast(&self) -> &Cast {
-        &self.world.cast
+        &self.shared.cast
     }
 
-    fn collect(&mut self) {
-        let mut events = self.world.events.lock().unwrap_or_else(PoisonError::into_inner);
+    fn collect_events(&mut self) {
+        let mut events = self.shared.events.lock().unwrap_or_else(PoisonError::into_inner);
         self.history.append(&mut events);
     }
 }
 
 impl Drop for Load {
     fn drop(&mut self) {
-        self.world.gate.end();
+        self.shared.gate.end();
         for thread in self.threads.drain(..) {
             // A client that panicked has already printed that to stderr, and its scenario fails on the missing
             // acknowledgements.
@@ -280,15 +285,15 @@ impl Drop for Load {
 }
 
 /// Runs a client's main loop: wait at the gate, connect, work and record the events.
-fn live(number: usize, mut client: Box<dyn Client>, world: &World) {
+fn run_client(number: usize, mut client: Box<dyn Client>, world: &SharedState) {
     let mut last = 0;
     while let Some((generation, address)) = world.gate.enter(number, last) {
         let mut events = Vec::new();
         let connected = if world.is_cluster() { leader::connect(world, &address) } else { Connection::open(&address) };
         let is_reached = connected.is_ok();
         let ended = connected.and_then(|mut connection| {
-            let ended = client.work(&mut connection, world, &mut events);
-            client.settle(world, &mut events);
+            let ended = client.run(&mut connection, world, &mut events);
+            client.abandon_in_flight(world, &mut events);
             ended
         });
         // Reconnect if the connection breaks while the node is up, because the node may close it after an error. If the
@@ -297,10 +302,10 @@ fn live(number: usize, mut client: Box<dyn Client>, world: &World) {
             last = generation;
         }
         world.record(&mut events);
-        let why = match ended {
+        let reason = match ended {
             Ok(()) => "it has nothing to send".to_owned(),
-            Err(Fault::Failed(why) | Fault::Skipped(why)) => why,
+            Err(TestError::Failed(reason) | TestError::Skipped(reason)) => reason,
         };
-        world.gate.leave(number, client.is_done(), why);
+        world.gate.leave(number, client.is_done(), reason);
     }
 }

@@ -6,18 +6,18 @@
 
 mod cluster;
 mod committed;
+mod fault_series;
 mod load;
 mod native;
 mod node;
 mod rng;
 mod scenarios;
 mod session;
-mod storm;
 mod strace;
 mod volume;
 mod wire;
 
-use conformance::fault::{ErrorContext, Fault, fail};
+use conformance::error::{ErrorContext, TestError, fail};
 use conformance::runner;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -26,7 +26,7 @@ use std::process::ExitCode;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The number of power losses under load.
-    pub cuts: u32,
+    pub power_losses: u32,
     /// The number of kills under load. If unset, each scenario uses its own default.
     pub kills: Option<u32>,
     /// The seed for all random choices.
@@ -36,53 +36,53 @@ pub struct Options {
     /// The number of SQL queries that a node runs while it is killed.
     pub queries: u32,
     /// Another Thalweg version, which rolling restarts upgrade from and downgrade to.
-    pub older: Option<PathBuf>,
+    pub older_binary: Option<PathBuf>,
     /// Whether to only print the scenario names.
     pub list: bool,
     /// Substrings of the scenario names to run. Empty means all.
-    pub words: Vec<String>,
+    pub name_filters: Vec<String>,
 }
 
 impl Options {
     /// Parses the command-line arguments.
-    fn parse(args: impl Iterator<Item = String>) -> Result<Options, Fault> {
+    fn parse(args: impl Iterator<Item = String>) -> Result<Options, TestError> {
         // The defaults used by `cargo xtask test`: enough to find a bug, and short enough for every run.
         let mut options = Options {
-            cuts: 12,
+            power_losses: 12,
             kills: None,
             seed: 1,
             partitions: 4,
             queries: 3,
-            older: None,
+            older_binary: None,
             list: false,
-            words: Vec::new(),
+            name_filters: Vec::new(),
         };
         let mut args = args;
         while let Some(arg) = args.next() {
             let mut number = || {
                 let value = args.next().unwrap_or_default();
-                value.parse().map_err(|_| Fault::Failed(format!("{arg} wants a number, not `{value}`")))
+                value.parse().map_err(|_| TestError::Failed(format!("{arg} wants a number, not `{value}`")))
             };
             match arg.as_str() {
-                "--cuts" => options.cuts = u32::try_from(number()?).unwrap_or(u32::MAX),
+                "--cuts" => options.power_losses = u32::try_from(number()?).unwrap_or(u32::MAX),
                 "--kills" => options.kills = Some(u32::try_from(number()?).unwrap_or(u32::MAX)),
                 "--queries" => options.queries = u32::try_from(number()?).unwrap_or(u32::MAX),
                 "--seed" => options.seed = number()?,
                 "--partitions" => options.partitions = i32::try_from(number()?).unwrap_or(1).clamp(1, 10_000),
                 "--older" => {
-                    let program = args.next().unwrap_or_default();
-                    options.older = Some(std::fs::canonicalize(&program).during(format!("--older `{program}`"))?);
+                    let binary = args.next().unwrap_or_default();
+                    options.older_binary = Some(std::fs::canonicalize(&binary).context(format!("--older `{binary}`"))?);
                 }
                 "--list" => options.list = true,
                 other if other.starts_with('-') => return fail(format!("`{other}` is no option")),
-                word => options.words.push(word.to_owned()),
+                word => options.name_filters.push(word.to_owned()),
             }
         }
         Ok(options)
     }
 
     /// Returns the number of partitions per request of an idempotent producer, which grows with the partition count.
-    fn width(&self) -> usize {
+    fn partitions_per_request(&self) -> usize {
         usize::try_from(self.partitions / 4).unwrap_or(1).clamp(2, 64)
     }
 }
@@ -92,20 +92,20 @@ fn main() -> ExitCode {
     match done {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(Fault::Failed(why) | Fault::Skipped(why)) => {
-            eprintln!("crash: {why}");
+        Err(TestError::Failed(reason) | TestError::Skipped(reason)) => {
+            eprintln!("crash: {reason}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn run(options: &Options) -> Result<bool, Fault> {
-    let chosen = runner::chosen(scenarios::ALL, &options.words);
+fn run(options: &Options) -> Result<bool, TestError> {
+    let chosen = runner::select_scenarios(scenarios::ALL, &options.name_filters);
     if options.list {
         chosen.iter().for_each(|(name, _)| println!("{name}"));
         return Ok(true);
     }
-    runner::run(&chosen, None, |scenario, scene| scenario(scene, options))
+    runner::run(&chosen, None, |scenario, context| scenario(context, options))
 }
 
 #[cfg(test)]
@@ -116,7 +116,10 @@ mod tests {
     fn options_are_parsed_and_invalid_ones_rejected() {
         let parse = |line: &str| Options::parse(line.split_whitespace().map(str::to_owned));
         let read = parse("--cuts 100 --seed 7 kill").expect("sound");
-        assert_eq!((read.cuts, read.kills, read.seed, read.words), (100, None, 7, vec!["kill".to_owned()]));
+        assert_eq!(
+            (read.power_losses, read.kills, read.seed, read.name_filters),
+            (100, None, 7, vec!["kill".to_owned()])
+        );
         assert!(parse("--cuts many").is_err());
         assert!(parse("--older /no/such/program").is_err());
         assert!(parse("--all").is_err());

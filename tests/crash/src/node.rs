@@ -1,8 +1,8 @@
 //! The node under test. It restarts on the same data directories, each time on a new port.
 
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::peers;
-use conformance::process::{CLIENT_DEADLINE, Running, Signal, now, run_any, tail};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::external_tools;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, now, run_unchecked, tail};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub struct Plan {
     /// The port of the SQL server, if enabled.
     pub sql: Option<u16>,
     /// A wrapper command that runs the node, such as the one that disables syncs.
-    pub through: Vec<PathBuf>,
+    pub wrapper: Vec<PathBuf>,
 }
 
 /// A running node.
@@ -30,15 +30,15 @@ pub struct Node {
     /// `HOST:PORT` for clients.
     pub address: String,
     /// The node's process.
-    pub running: Running,
+    pub process: ChildProcess,
     /// The time from process start to the `ready` line.
-    pub ready_in: Duration,
+    pub startup_time: Duration,
 }
 
 impl Plan {
     /// Creates a plan with the given log directories and output file.
     pub fn new(dirs: &[PathBuf], log: &Path) -> Plan {
-        Plan { dirs: dirs.to_vec(), log: log.to_owned(), settings: Vec::new(), sql: None, through: Vec::new() }
+        Plan { dirs: dirs.to_vec(), log: log.to_owned(), settings: Vec::new(), sql: None, wrapper: Vec::new() }
     }
 
     /// Adds a broker config.
@@ -48,14 +48,14 @@ impl Plan {
     }
 
     /// Enables the SQL server on `port`.
-    pub fn serving_sql(self, port: u16) -> Plan {
+    pub fn with_sql_port(self, port: u16) -> Plan {
         Plan { sql: Some(port), ..self }
     }
 
     /// Starts the node and waits until it is ready.
-    pub fn start(&self) -> Result<Node, Fault> {
-        let thalweg = peers::thalweg()?;
-        let words = [&self.through[..], &[thalweg]].concat();
+    pub fn start(&self) -> Result<Node, TestError> {
+        let thalweg = external_tools::thalweg()?;
+        let words = [&self.wrapper[..], &[thalweg]].concat();
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).arg("server").args(["--listen", "127.0.0.1:0"]);
         let dirs: Vec<String> = self.dirs.iter().map(|dir| dir.display().to_string()).collect();
@@ -67,22 +67,26 @@ impl Plan {
             command.args(["--sql", &format!("127.0.0.1:{port}")]);
         }
         let started = now();
-        let running = Running::start(&mut command, &self.log)?;
-        let address = running.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-        Ok(Node { address, running, ready_in: now() - started })
+        let process = ChildProcess::start(&mut command, &self.log)?;
+        let address = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+        Ok(Node { address, process, startup_time: now() - started })
     }
 
     /// Runs `thalweg storage verify` on every log directory of a stopped node.
-    pub fn verify(&self) -> Result<(), Fault> {
+    pub fn verify(&self) -> Result<(), TestError> {
         for dir in &self.dirs {
-            let said = run_any(Command::new(peers::thalweg()?).args(["storage", "verify"]).arg(dir), CLIENT_DEADLINE)?;
+            let output = run_unchecked(
+                Command::new(external_tools::thalweg()?).args(["storage", "verify"]).arg(dir),
+                CLIENT_DEADLINE,
+            )?;
             // Stray and deleted directories are no longer logs, so crash damage in them is never recovered.
-            let is_aside = |line: &str| line.contains("-stray/") || line.contains("-delete/");
-            let text = said.text();
-            let faults = text.lines().any(|line| line.contains(": ") && line.starts_with('/') && !is_aside(line));
-            let aside = text.lines().any(is_aside);
-            ensure(said.status.success() || (aside && !faults), || {
-                format!("storage verify: {}{}", tail(&text), tail(&said.stderr))
+            let is_stray_or_deleted = |line: &str| line.contains("-stray/") || line.contains("-delete/");
+            let text = output.stdout_text();
+            let faults =
+                text.lines().any(|line| line.contains(": ") && line.starts_with('/') && !is_stray_or_deleted(line));
+            let has_stray = text.lines().any(is_stray_or_deleted);
+            ensure(output.status.success() || (has_stray && !faults), || {
+                format!("storage verify: {}{}", tail(&text), tail(&output.stderr))
             })?;
         }
         Ok(())
@@ -91,22 +95,22 @@ impl Plan {
 
 impl Node {
     /// Sends SIGTERM. Fails unless the node exits in time with status 0.
-    pub fn stop(self) -> Result<(), Fault> {
-        let status = self.running.terminate(CLIENT_DEADLINE).during("stopping the node")?;
+    pub fn stop(self) -> Result<(), TestError> {
+        let status = self.process.terminate(CLIENT_DEADLINE).context("stopping the node")?;
         ensure(status.success(), || format!("SIGTERM ended it with {status}"))
     }
 
     /// Returns the end of the node's log, including its SIGQUIT state dump, for a stall report.
     pub fn report(&self) -> String {
         let is_last = |line: &str| line.contains("threads: ").then_some(());
-        match self.running.send(Signal::QUIT).and_then(|()| self.running.await_line(STATE_DEADLINE, is_last)) {
-            Ok(()) => format!("the node said: {}", tail(&self.running.said())),
-            Err(Fault::Failed(why) | Fault::Skipped(why)) => why,
+        match self.process.send(Signal::QUIT).and_then(|()| self.process.await_line(STATE_DEADLINE, is_last)) {
+            Ok(()) => format!("the node said: {}", tail(&self.process.output_text())),
+            Err(TestError::Failed(reason) | TestError::Skipped(reason)) => reason,
         }
     }
 
     /// Sends SIGKILL and waits for the node to exit.
-    pub fn kill(self) -> Result<(), Fault> {
-        self.running.kill()
+    pub fn kill(self) -> Result<(), TestError> {
+        self.process.kill()
     }
 }

@@ -1,16 +1,16 @@
 //! A single scripted client, for scenarios with fixed steps instead of random load. It records the same kind of
 //! history.
 
-use crate::load::{At, Cast, Load, TOPIC, read_log};
+use crate::load::{Cast, Load, NodeState, TOPIC, read_log};
 use crate::node::Node;
 use crate::wire::batch::{Producer, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
-use conformance::fault::{Fault, ensure, fail};
-use history_checker::{Acks, Event, Outcome, Span, Tick, Value};
+use conformance::error::{TestError, ensure, fail};
+use history_checker::{Acks, Event, ProduceOutcome, Span, Tick, Value};
 
 /// The maximum number of value bytes after the value's identifier.
-const EXTRA_MAX: u64 = 60;
+const MAX_PADDING_BYTES: u64 = 60;
 
 /// An idempotent producer with index 0, and its history.
 pub struct Session {
@@ -23,66 +23,71 @@ pub struct Session {
 
 /// A batch that was sent.
 #[derive(Clone, Copy, Debug)]
-pub struct Sent {
+pub struct SentBatch {
     partition: i32,
-    first: u64,
+    first_counter: u64,
     count: u64,
-    invoked: Tick,
+    sent_at: Tick,
 }
 
 impl Session {
     /// Creates the topic, which must not exist yet, and starts a session.
-    pub fn begin(node: &Node, partitions: i32, configs: &[(&str, &str)]) -> Result<Session, Fault> {
-        let nobody = Cast {
+    pub fn start(node: &Node, partitions: i32, configs: &[(&str, &str)]) -> Result<Session, TestError> {
+        let no_clients = Cast {
             partitions,
             idempotent: 0,
-            plain: 0,
-            readers: 0,
+            non_idempotent: 0,
+            consumers: 0,
             groups: 0,
             topics: false,
-            extra_max: EXTRA_MAX,
+            max_padding_bytes: MAX_PADDING_BYTES,
             ..Cast::default()
         };
-        let load = Load::start(nobody, 0)?;
+        let load = Load::start(no_clients, 0)?;
         load.create_topic(&node.address, configs)?;
         Ok(Session { load, id: None, next: vec![0; usize::try_from(partitions).unwrap_or(1)] })
     }
 
     /// Sends the next `count` records with acks=all, and records the result: an offset or an error code.
-    pub fn send(&mut self, connection: &mut Connection, partition: i32, count: u64) -> Result<(Sent, Answer), Fault> {
+    pub fn send(
+        &mut self,
+        connection: &mut Connection,
+        partition: i32,
+        count: u64,
+    ) -> Result<(SentBatch, ProduceResult), TestError> {
         let next = &mut self.next[usize::try_from(partition).unwrap_or(0)];
-        let sent = Sent { partition, first: *next, count, invoked: self.load.world.tick() };
+        let sent = SentBatch { partition, first_counter: *next, count, sent_at: self.load.shared.tick() };
         *next += count;
-        Ok((sent, self.send_again(connection, sent)?))
+        Ok((sent, self.resend(connection, sent)?))
     }
 
     /// Resends a batch, like a client that got no response.
-    pub fn send_again(&mut self, connection: &mut Connection, sent: Sent) -> Result<Answer, Fault> {
+    pub fn resend(&mut self, connection: &mut Connection, sent: SentBatch) -> Result<ProduceResult, TestError> {
         let id = self.id(connection)?;
-        let sequence = i32::try_from(sent.first).unwrap_or(i32::MAX);
-        let first = Value { producer: 0, counter: sent.first };
+        let sequence = i32::try_from(sent.first_counter).unwrap_or(i32::MAX);
+        let first_value = Value { producer: 0, counter: sent.first_counter };
         let producer = Producer { id: id.0, epoch: id.1, sequence };
-        let batch = build(first, sent.count, sent.partition, EXTRA_MAX, producer);
-        let event = |completed, outcome| Event::Sent {
-            span: Span { invoked: sent.invoked, completed },
+        let batch = build(first_value, sent.count, sent.partition, MAX_PADDING_BYTES, producer);
+        let event = |completed, outcome| Event::Produced {
+            span: Span { invoked: sent.sent_at, completed },
             partition: sent.partition,
-            first,
+            first_value,
             count: sent.count,
             acks: Acks::All,
             outcome,
         };
-        self.load.note(event(Tick::MAX, Outcome::Unknown));
+        self.load.record_event(event(Tick::MAX, ProduceOutcome::Unknown));
         let body = connection.call(&messages::produce(TOPIC, -1, &[(sent.partition, batch)]))?;
-        let answered = messages::produced(&body)?;
-        let Some((_, (error, base))) = answered.first().copied() else { return fail("an empty Produce response") };
+        let results = messages::parse_produce_response(&body)?;
+        let Some((_, (error, base))) = results.first().copied() else { return fail("an empty Produce response") };
         if error != 0 {
-            return Ok(Answer::Refused(error));
+            return Ok(ProduceResult::Rejected(error));
         }
-        self.load.note(event(self.load.world.tick(), Outcome::Acked { base }));
-        Ok(Answer::Acked(base))
+        self.load.record_event(event(self.load.shared.tick(), ProduceOutcome::Acked { base }));
+        Ok(ProduceResult::Acked(base))
     }
 
-    fn id(&mut self, connection: &mut Connection) -> Result<(i64, i16), Fault> {
+    fn id(&mut self, connection: &mut Connection) -> Result<(i64, i16), TestError> {
         if let Some(id) = self.id {
             return Ok(id);
         }
@@ -92,28 +97,33 @@ impl Session {
     }
 
     /// Sends batches that must all be acknowledged. Returns the last one.
-    pub fn fill(&mut self, node: &Node, partition: i32, batches: u64) -> Result<Option<Sent>, Fault> {
+    pub fn produce_batches(
+        &mut self,
+        node: &Node,
+        partition: i32,
+        batches: u64,
+    ) -> Result<Option<SentBatch>, TestError> {
         let mut connection = Connection::open(&node.address)?;
         let mut last = None;
         for n in 0..batches {
-            let (sent, answer) = self.send(&mut connection, partition, 1 + n % 4)?;
-            ensure(matches!(answer, Answer::Acked(_)), || format!("batch {n}: {answer:?}"))?;
+            let (sent, response) = self.send(&mut connection, partition, 1 + n % 4)?;
+            ensure(matches!(response, ProduceResult::Acked(_)), || format!("batch {n}: {response:?}"))?;
             last = Some(sent);
         }
         Ok(last)
     }
 
     /// Reads every log.
-    pub fn look(&mut self, node: &Node) -> Result<(), Fault> {
-        read_log(&mut self.load, &node.address, At::Start)
+    pub fn read_logs(&mut self, node: &Node) -> Result<(), TestError> {
+        read_log(&mut self.load, &node.address, NodeState::Start)
     }
 }
 
 /// The result of a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum ProduceResult {
     /// The offset of the first record.
     Acked(i64),
     /// Kafka's error code.
-    Refused(i16),
+    Rejected(i16),
 }

@@ -1,21 +1,21 @@
 //! Uses strace to fail one system call in one thread of a running node. Installs strace through the package manager if
 //! it is missing.
 
-use conformance::fault::{ErrorContext, Fault, fail};
-use conformance::process::{CLIENT_DEADLINE, Running, now, run};
+use conformance::error::{ErrorContext, TestError, fail};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, now, run};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 /// The marker that strace prints after a call with an injected fault.
-const MARK: &str = "(INJECTED)";
+const INJECTED_MARKER: &str = "(INJECTED)";
 
 /// Returns the sorted IDs of a process's threads whose names start with `name`.
-pub fn threads(pid: u32, name: &str) -> Result<Vec<u32>, Fault> {
+pub fn threads(pid: u32, name: &str) -> Result<Vec<u32>, TestError> {
     let tasks = format!("/proc/{pid}/task");
     let mut found = Vec::new();
-    for task in std::fs::read_dir(&tasks).during(&tasks)? {
-        let path = task.during(&tasks)?.path();
+    for task in std::fs::read_dir(&tasks).context(&tasks)? {
+        let path = task.context(&tasks)?.path();
         let comm = std::fs::read_to_string(path.join("comm")).unwrap_or_default();
         if comm.starts_with(name) {
             found.extend(path.file_name().and_then(|id| id.to_string_lossy().parse::<u32>().ok()));
@@ -26,29 +26,29 @@ pub fn threads(pid: u32, name: &str) -> Result<Vec<u32>, Fault> {
 }
 
 /// Makes a thread's `nth` next `call` fail with `error`. All write and sync calls are logged to `trace`.
-pub fn inject(thread: u32, call: &str, error: &str, nth: u32, trace: &Path) -> Result<Running, Fault> {
-    needs_strace()?;
+pub fn inject(thread: u32, call: &str, error: &str, nth: u32, trace: &Path) -> Result<ChildProcess, TestError> {
+    require_strace()?;
     let mut command = Command::new("strace");
     command.args(["-y", "-e", "trace=fdatasync,fsync,syncfs,sync_file_range,pwritev,pwrite64,write,ftruncate"]);
     command.arg("-e").arg(format!("inject={call}:error={error}:when={nth}"));
     command.arg("-o").arg(trace).arg("-p").arg(thread.to_string());
     let log = trace.with_extension("log");
-    let running = Running::start(&mut command, &log)?;
+    let running = ChildProcess::start(&mut command, &log)?;
     let attached = running.await_line(CLIENT_DEADLINE, |line| line.contains("attached").then_some(()));
     match attached {
         Ok(()) => Ok(running),
-        Err(Fault::Failed(why)) => Err(Fault::Skipped(format!("strace may not trace here: {why}"))),
+        Err(TestError::Failed(reason)) => Err(TestError::Skipped(format!("strace may not trace here: {reason}"))),
         Err(skipped) => Err(skipped),
     }
 }
 
 /// Waits for the injected failure and returns its trace line.
-pub fn await_injected(trace: &Path, deadline: Duration) -> Result<String, Fault> {
+pub fn await_injected(trace: &Path, deadline: Duration) -> Result<String, TestError> {
     let until = now() + deadline;
     loop {
         // strace creates the file before it reports that it has attached.
-        let text = std::fs::read_to_string(trace).during(trace.display())?;
-        if let Some(line) = text.lines().find(|line| line.ends_with(MARK)) {
+        let text = std::fs::read_to_string(trace).context(trace.display())?;
+        if let Some(line) = text.lines().find(|line| line.ends_with(INJECTED_MARKER)) {
             return Ok(line.to_owned());
         }
         if now() > until {
@@ -59,12 +59,12 @@ pub fn await_injected(trace: &Path, deadline: Duration) -> Result<String, Fault>
 }
 
 /// Returns the trace lines after the injected failure.
-pub fn after_injected(trace: &Path) -> Result<Vec<String>, Fault> {
-    let text = std::fs::read_to_string(trace).during(trace.display())?;
-    Ok(text.lines().skip_while(|line| !line.ends_with(MARK)).skip(1).map(str::to_owned).collect())
+pub fn lines_after_injection(trace: &Path) -> Result<Vec<String>, TestError> {
+    let text = std::fs::read_to_string(trace).context(trace.display())?;
+    Ok(text.lines().skip_while(|line| !line.ends_with(INJECTED_MARKER)).skip(1).map(str::to_owned).collect())
 }
 
-fn needs_strace() -> Result<(), Fault> {
+fn require_strace() -> Result<(), TestError> {
     let works = || run(Command::new("strace").arg("-V"), CLIENT_DEADLINE).is_ok();
     if works() {
         return Ok(());
@@ -73,5 +73,9 @@ fn needs_strace() -> Result<(), Fault> {
         // Success is checked below.
         drop(run(Command::new("apt-get").args(args), CLIENT_DEADLINE));
     }
-    if works() { Ok(()) } else { Err(Fault::Skipped("strace is not installed and could not be fetched".to_owned())) }
+    if works() {
+        Ok(())
+    } else {
+        Err(TestError::Skipped("strace is not installed and could not be fetched".to_owned()))
+    }
 }

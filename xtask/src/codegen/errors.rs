@@ -1,20 +1,20 @@
 //! Generates the error code inspection that all responses support.
 
-use super::model::{Field, Kind, Message, Struct, Type};
+use super::model::{Field, Message, MessageKind, Struct, Type};
 use super::names;
 use std::fmt::Write;
 
 /// Generates a response's `Response` implementation, or the helper method that it needs on a nested struct.
 pub(super) fn response(out: &mut String, message: &Message, s: &Struct) {
-    if message.kind != Kind::Response {
+    if message.kind != MessageKind::Response {
         return;
     }
     let is_message = s.name == message.name;
-    if !is_message && !holds(message, &s.name) {
+    if !is_message && !has_error_code(message, &s.name) {
         return;
     }
     let lifetime = if message.struct_borrows(&s.name) { "<'_>" } else { "" };
-    let terms: Vec<String> = s.fields.iter().filter_map(|field| term(message, field)).collect();
+    let terms: Vec<String> = s.fields.iter().filter_map(|field| error_check_expr(message, field)).collect();
     let (body, is) = if terms.is_empty() { ("false".to_owned(), "_is") } else { (terms.join(" || "), "is") };
     let (head, visible) =
         if is_message { (format!("Response for {}", s.name), "") } else { (s.name.clone(), "pub(crate) ") };
@@ -35,12 +35,12 @@ pub(super) fn is_code(field: &Field) -> bool {
 }
 
 /// Returns whether a struct has an error code, directly or in a nested struct.
-pub(super) fn holds(message: &Message, name: &str) -> bool {
+pub(super) fn has_error_code(message: &Message, name: &str) -> bool {
     message
         .find(name)
         .fields
         .iter()
-        .any(|field| is_code(field) || inner(&field.kind).is_some_and(|name| holds(message, name)))
+        .any(|field| is_code(field) || inner(&field.kind).is_some_and(|name| has_error_code(message, name)))
 }
 
 /// Returns the struct name of a field's type or of its array elements.
@@ -52,12 +52,12 @@ pub(super) fn inner(kind: &Type) -> Option<&str> {
     }
 }
 
-fn term(message: &Message, field: &Field) -> Option<String> {
+fn error_check_expr(message: &Message, field: &Field) -> Option<String> {
     let name = names::field(&field.name);
     if is_code(field) {
         return Some(format!("is(self.{name})"));
     }
-    inner(&field.kind).filter(|name| holds(message, name))?;
+    inner(&field.kind).filter(|name| has_error_code(message, name))?;
     let is_array = matches!(field.kind, Type::Array(_));
     Some(match (is_array, field.is_option()) {
         (true, true) => format!("self.{name}.iter().flatten().any(|value| value.any_error(is))"),

@@ -9,13 +9,13 @@ pub(super) struct Versions {
 
 impl Versions {
     pub(super) const OPEN: i16 = i16::MAX;
-    pub(super) const NONE: Versions = Versions { low: 1, high: 0 };
+    pub(super) const EMPTY: Versions = Versions { low: 1, high: 0 };
 
     pub(super) fn is_empty(self) -> bool {
         self.low > self.high
     }
 
-    pub(super) fn and(self, other: Versions) -> Versions {
+    pub(super) fn intersect(self, other: Versions) -> Versions {
         Versions { low: self.low.max(other.low), high: self.high.min(other.high) }
     }
 
@@ -71,7 +71,7 @@ pub(super) struct Struct {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MessageKind {
     Request,
     Response,
     Metadata,
@@ -84,7 +84,7 @@ pub(super) enum Kind {
 
 #[derive(Clone, Debug)]
 pub(super) struct Message {
-    pub(super) kind: Kind,
+    pub(super) kind: MessageKind,
     pub(super) name: String,
     /// API key, record id or coordinator record type.
     pub(super) key: Option<i16>,

@@ -2,7 +2,7 @@
 
 /// Converts a name to snake case: `ProducerIdLen` becomes `producer_id_len`. Runs of capitals stay together (`IsKRaft`
 /// becomes `is_k_raft`).
-pub(super) fn snake(name: &str) -> String {
+pub(super) fn to_snake_case(name: &str) -> String {
     let chars: Vec<char> = name.chars().collect();
     let mut out = String::new();
     for (i, c) in chars.iter().enumerate() {
@@ -20,7 +20,7 @@ pub(super) fn snake(name: &str) -> String {
 
 /// Returns a field's Rust name. A keyword gets a trailing underscore.
 pub(super) fn field(name: &str) -> String {
-    let snake = snake(name);
+    let snake = to_snake_case(name);
     match snake.as_str() {
         "type" | "match" | "final" | "where" | "use" | "ref" | "in" | "loop" | "move" => format!("{snake}_"),
         _ => snake,

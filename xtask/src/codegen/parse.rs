@@ -1,6 +1,6 @@
 //! Parses the schema notation described in `wire-protocol/README.md`.
 
-use super::model::{Field, Kind, Message, Struct, Type, Versions};
+use super::model::{Field, Message, MessageKind, Struct, Type, Versions};
 
 /// Parses all messages in a file. The error names the invalid line.
 pub(super) fn parse(text: &str) -> Result<Vec<Message>, String> {
@@ -8,49 +8,49 @@ pub(super) fn parse(text: &str) -> Result<Vec<Message>, String> {
     // The stack of open structs: each one's index in the message and the indentation of its fields.
     let mut open: Vec<(usize, usize)> = Vec::new();
     for (number, line) in text.lines().enumerate() {
-        let wrong = |why: String| format!("line {}: {why}: `{line}`", number + 1);
+        let parse_error = |reason: String| format!("line {}: {reason}: `{line}`", number + 1);
         let body = line.trim_start();
         if body.is_empty() || body.starts_with('#') {
             continue;
         }
         let indent = line.len() - body.len();
         if indent == 0 {
-            messages.push(head(body).map_err(wrong)?);
+            messages.push(parse_header(body).map_err(parse_error)?);
             open = vec![(0, 2)];
             continue;
         }
-        let message = messages.last_mut().ok_or_else(|| wrong("a field before any message".into()))?;
+        let message = messages.last_mut().ok_or_else(|| parse_error("a field before any message".into()))?;
         while open.last().is_some_and(|(_, level)| *level > indent) {
             open.pop();
         }
         let words: Vec<&str> = body.split_whitespace().collect();
         let opened = if words[0] == "struct" {
-            shared_struct(message, &words)
+            parse_shared_struct(message, &words)
         } else {
-            let (owner, _) = *open.last().ok_or_else(|| wrong("bad indentation".into()))?;
+            let (owner, _) = *open.last().ok_or_else(|| parse_error("bad indentation".into()))?;
             field(message, owner, &words)
         };
-        if let Some(index) = opened.map_err(wrong)? {
+        if let Some(index) = opened.map_err(parse_error)? {
             open.push((index, indent + 2));
         }
     }
     for message in &mut messages {
-        drop_missing(message)?;
+        drop_unused_fields(message)?;
     }
     Ok(messages)
 }
 
-fn head(line: &str) -> Result<Message, String> {
+fn parse_header(line: &str) -> Result<Message, String> {
     let mut words = line.split_whitespace();
     let kind = match words.next() {
-        Some("request") => Kind::Request,
-        Some("response") => Kind::Response,
-        Some("metadata") => Kind::Metadata,
-        Some("remote-log") => Kind::RemoteLog,
-        Some("coordinator-key") => Kind::CoordinatorKey,
-        Some("coordinator-value") => Kind::CoordinatorValue,
-        Some("header") => Kind::Header,
-        Some("data") => Kind::Data,
+        Some("request") => MessageKind::Request,
+        Some("response") => MessageKind::Response,
+        Some("metadata") => MessageKind::Metadata,
+        Some("remote-log") => MessageKind::RemoteLog,
+        Some("coordinator-key") => MessageKind::CoordinatorKey,
+        Some("coordinator-value") => MessageKind::CoordinatorValue,
+        Some("header") => MessageKind::Header,
+        Some("data") => MessageKind::Data,
         other => return Err(format!("{other:?} is not a kind of message")),
     };
     let name = words.next().ok_or("a message needs a name")?.to_owned();
@@ -58,8 +58,8 @@ fn head(line: &str) -> Result<Message, String> {
         kind,
         name: name.clone(),
         key: None,
-        versions: Versions::NONE,
-        flexible: Versions::NONE,
+        versions: Versions::EMPTY,
+        flexible: Versions::EMPTY,
         unstable: false,
         on_broker: false,
         on_controller: false,
@@ -101,11 +101,11 @@ fn versions(text: &str) -> Result<Versions, String> {
     }
 }
 
-fn shared_struct(message: &mut Message, words: &[&str]) -> Result<Option<usize>, String> {
+fn parse_shared_struct(message: &mut Message, words: &[&str]) -> Result<Option<usize>, String> {
     let [_, name, range] = words else { return Err("a structure needs a name and versions".into()) };
     // A structure may be used by a field above its definition.
     let index = message.structs.iter().position(|known| known.name == **name).unwrap_or_else(|| {
-        message.structs.push(Struct { name: (*name).to_owned(), versions: Versions::NONE, fields: vec![] });
+        message.structs.push(Struct { name: (*name).to_owned(), versions: Versions::EMPTY, fields: vec![] });
         message.structs.len() - 1
     });
     message.structs[index].versions = versions(range)?;
@@ -119,7 +119,7 @@ fn field(message: &mut Message, owner: usize, words: &[&str]) -> Result<Option<u
         name: (*name).to_owned(),
         kind,
         versions: versions(range)?,
-        nullable: Versions::NONE,
+        nullable: Versions::EMPTY,
         tag: None,
         default: None,
         ignorable: false,
@@ -141,13 +141,13 @@ fn field(message: &mut Message, owner: usize, words: &[&str]) -> Result<Option<u
             _ => return Err(format!("`{flag}` is not understood")),
         }
     }
-    let opened = inline_struct(message, &field);
+    let opened = open_inline_struct(message, &field);
     message.structs[owner].fields.push(field);
     Ok(opened)
 }
 
 /// Opens the struct that a field defines inline, unless it is a shared one.
-fn inline_struct(message: &mut Message, field: &Field) -> Option<usize> {
+fn open_inline_struct(message: &mut Message, field: &Field) -> Option<usize> {
     let mut kind = &field.kind;
     while let Type::Array(element) = kind {
         kind = element;
@@ -182,10 +182,10 @@ fn parse_type(text: &str) -> Type {
 }
 
 /// Drops fields that exist in no version of the message, and checks that every structure has a definition.
-fn drop_missing(message: &mut Message) -> Result<(), String> {
+fn drop_unused_fields(message: &mut Message) -> Result<(), String> {
     let all = message.versions;
     for s in &mut message.structs {
-        s.fields.retain(|field| !field.versions.and(all).is_empty());
+        s.fields.retain(|field| !field.versions.intersect(all).is_empty());
         if s.fields.is_empty() && s.name != message.name {
             return Err(format!("{}: structure {} has no fields", message.name, s.name));
         }

@@ -1,13 +1,13 @@
 //! Builds the Debian package: the executables, the systemd unit, the configuration and the guide.
 
-use super::{BuiltExecutables, EXECUTABLES, Release, on};
+use super::{BuiltExecutables, EXECUTABLES, Release, path_error};
 use crate::process;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-const SOURCES: &str = "packaging/debian";
+const SOURCE_DIR: &str = "packaging/debian";
 /// The file mode of executables and maintainer scripts. No other file is executable.
-const PROGRAM: u32 = 0o755;
+const EXECUTABLE_MODE: u32 = 0o755;
 const FILE: u32 = 0o644;
 
 /// The package's files: source, destination and mode.
@@ -17,30 +17,30 @@ const FILES: [(&str, &str, u32); 4] = [
     ("packaging/debian/copyright", "usr/share/doc/thalweg/copyright", FILE),
     ("CHANGELOG.md", "usr/share/doc/thalweg/CHANGELOG.md", FILE),
 ];
-const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
+const MAINTAINER_SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 /// The source and destination of the guide, for machines without internet access.
-const GUIDE: (&str, &str) = ("docs/book", "usr/share/doc/thalweg/guide");
+const GUIDE_PATHS: (&str, &str) = ("docs/book", "usr/share/doc/thalweg/guide");
 
-pub(super) fn make(root: &Path, out: &Path, release: &Release, built: &BuiltExecutables) -> Result<(), String> {
+pub(super) fn build_deb(root: &Path, out: &Path, release: &Release, built: &BuiltExecutables) -> Result<(), String> {
     let tree = out.join(format!("debian-{}", built.architecture));
     for name in EXECUTABLES {
-        put(&built.dir.join(name), &tree.join("usr/bin").join(name), PROGRAM)?;
+        install_file(&built.dir.join(name), &tree.join("usr/bin").join(name), EXECUTABLE_MODE)?;
     }
     for (from, to, mode) in FILES {
-        put(&root.join(from), &tree.join(to), mode)?;
+        install_file(&root.join(from), &tree.join(to), mode)?;
     }
-    let pages = root.join(GUIDE.0);
-    for page in std::fs::read_dir(&pages).map_err(on(&pages))?.flatten() {
-        put(&page.path(), &tree.join(GUIDE.1).join(page.file_name()), FILE)?;
+    let pages = root.join(GUIDE_PATHS.0);
+    for page in std::fs::read_dir(&pages).map_err(path_error(&pages))?.flatten() {
+        install_file(&page.path(), &tree.join(GUIDE_PATHS.1).join(page.file_name()), FILE)?;
     }
     let installed =
         process::output(root, &["du", "--summarize", "--apparent-size", "-k", &tree.display().to_string()])?;
     let control = tree.join("DEBIAN");
-    for script in SCRIPTS {
-        put(&root.join(SOURCES).join(script), &control.join(script), PROGRAM)?;
+    for script in MAINTAINER_SCRIPTS {
+        install_file(&root.join(SOURCE_DIR).join(script), &control.join(script), EXECUTABLE_MODE)?;
     }
-    let template = root.join(SOURCES).join("control");
-    let text = std::fs::read_to_string(&template).map_err(on(&template))?;
+    let template = root.join(SOURCE_DIR).join("control");
+    let text = std::fs::read_to_string(&template).map_err(path_error(&template))?;
     let text = text
         .replace("@VERSION@", &release.version)
         .replace("@ARCHITECTURE@", built.architecture)
@@ -51,16 +51,16 @@ pub(super) fn make(root: &Path, out: &Path, release: &Release, built: &BuiltExec
     let package = out.join(format!("thalweg_{}_{}.deb", release.version, built.architecture)).display().to_string();
     let tree = tree.display().to_string();
     let build = ["dpkg-deb", "--root-owner-group", "-Zxz", "--build", &tree, &package];
-    process::run_with(root, &build, &[("SOURCE_DATE_EPOCH", &release.time)])
+    process::run_with_env(root, &build, &[("SOURCE_DATE_EPOCH", &release.time)])
 }
 
-fn put(from: &Path, to: &Path, mode: u32) -> Result<(), String> {
-    let folder = to.parent().unwrap_or(to);
-    std::fs::create_dir_all(folder).map_err(on(folder))?;
-    std::fs::copy(from, to).map_err(on(from))?;
-    std::fs::set_permissions(to, std::fs::Permissions::from_mode(mode)).map_err(on(to))
+fn install_file(from: &Path, to: &Path, mode: u32) -> Result<(), String> {
+    let dir = to.parent().unwrap_or(to);
+    std::fs::create_dir_all(dir).map_err(path_error(dir))?;
+    std::fs::copy(from, to).map_err(path_error(from))?;
+    std::fs::set_permissions(to, std::fs::Permissions::from_mode(mode)).map_err(path_error(to))
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
-    std::fs::write(path, text).map_err(on(path))
+    std::fs::write(path, text).map_err(path_error(path))
 }

@@ -2,7 +2,7 @@
 //! `skopeo copy oci-archive:` can read. No container engine is needed; the image configuration is read from the
 //! Dockerfile.
 
-use super::{BuiltExecutables, EXECUTABLES, Release, on, sha256, tar};
+use super::{BuiltExecutables, EXECUTABLES, Release, path_error, sha256, tar};
 use crate::process;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -14,33 +14,33 @@ const DATA: &str = "var/lib/thalweg";
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// Builds one image archive for all architectures, and the directories that the Dockerfile copies.
-pub(super) fn make(root: &Path, out: &Path, release: &Release, all: &[BuiltExecutables]) -> Result<(), String> {
+pub(super) fn build_image(root: &Path, out: &Path, release: &Release, all: &[BuiltExecutables]) -> Result<(), String> {
     let dockerfile = root.join(DOCKERFILE);
-    let config = config(&std::fs::read_to_string(&dockerfile).map_err(on(&dockerfile))?)?;
-    let layout = Layout { root, folder: out.join("oci") };
-    std::fs::create_dir_all(layout.blobs()).map_err(on(&layout.folder))?;
+    let config = config(&std::fs::read_to_string(&dockerfile).map_err(path_error(&dockerfile))?)?;
+    let layout = OciLayout { root, dir: out.join("oci") };
+    std::fs::create_dir_all(layout.blobs_dir()).map_err(path_error(&layout.dir))?;
     let mut manifests = Vec::new();
     for built in all {
         let tree = out.join("image").join(built.architecture);
-        for folder in [tree.join("usr/bin"), tree.join(DATA)] {
-            std::fs::create_dir_all(&folder).map_err(on(&folder))?;
+        for dir in [tree.join("usr/bin"), tree.join(DATA)] {
+            std::fs::create_dir_all(&dir).map_err(path_error(&dir))?;
         }
         for name in EXECUTABLES {
-            std::fs::copy(built.dir.join(name), tree.join("usr/bin").join(name)).map_err(on(&tree))?;
+            std::fs::copy(built.dir.join(name), tree.join("usr/bin").join(name)).map_err(path_error(&tree))?;
         }
-        let layer = layout.layer(&tree, &config, release)?;
+        let layer = layout.build_layer(&tree, &config, release)?;
         manifests.push(layout.manifest(built, &config, &layer, release)?);
     }
     let index =
         json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
     layout.write("index.json", &index)?;
     layout.write("oci-layout", &json!({"imageLayoutVersion": "1.0.0"}))?;
-    tar(root, &layout.folder, &out.join(format!("thalweg-{}-oci.tar", release.version)), release, "0")
+    tar(root, &layout.dir, &out.join(format!("thalweg-{}-oci.tar", release.version)), release, "0")
 }
 
-struct Layout<'a> {
+struct OciLayout<'a> {
     root: &'a Path,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 /// A blob in the OCI layout.
@@ -55,48 +55,48 @@ struct Layer {
     diff_id: String,
 }
 
-impl Layout<'_> {
-    fn blobs(&self) -> PathBuf {
-        self.folder.join("blobs/sha256")
+impl OciLayout<'_> {
+    fn blobs_dir(&self) -> PathBuf {
+        self.dir.join("blobs/sha256")
     }
 
     fn write(&self, name: &str, value: &Value) -> Result<PathBuf, String> {
-        let path = self.folder.join(name);
-        std::fs::write(&path, value.to_string()).map_err(on(&path))?;
+        let path = self.dir.join(name);
+        std::fs::write(&path, value.to_string()).map_err(path_error(&path))?;
         Ok(path)
     }
 
     /// Moves a file into the blob store under its digest.
-    fn keep(&self, file: &Path) -> Result<Blob, String> {
-        let (sum, bytes) = (sha256(self.root, file)?, std::fs::metadata(file).map_err(on(file))?.len());
-        std::fs::rename(file, self.blobs().join(&sum)).map_err(on(file))?;
+    fn store_blob(&self, file: &Path) -> Result<Blob, String> {
+        let (sum, bytes) = (sha256(self.root, file)?, std::fs::metadata(file).map_err(path_error(file))?.len());
+        std::fs::rename(file, self.blobs_dir().join(&sum)).map_err(path_error(file))?;
         Ok(Blob { digest: format!("sha256:{sum}"), bytes })
     }
 
     /// Builds the layer. The data directory is owned by the image's user and everything else by root.
-    fn layer(&self, tree: &Path, config: &Value, release: &Release) -> Result<Layer, String> {
+    fn build_layer(&self, tree: &Path, config: &Value, release: &Release) -> Result<Layer, String> {
         let user = config["User"].as_str().and_then(|user| user.split(':').next()).unwrap_or("0");
-        let (rest, layer) = (self.folder.join("data.tar"), self.folder.join("layer.tar"));
+        let (rest, layer) = (self.dir.join("data.tar"), self.dir.join("layer.tar"));
         let exclude = format!("--exclude={DATA}");
         let paths = [tree, &*layer, &*rest].map(|path| path.display().to_string());
         let time = format!("--mtime=@{}", release.time);
         let options = ["--create", "--format=gnu", "--sort=name", "--numeric-owner", "--no-recursion", &time];
         let owned = |user: &str| [format!("--owner={user}"), format!("--group={user}")];
-        let (root, own) = (owned("0"), owned(user));
+        let (root, user_owned) = (owned("0"), owned(user));
         let of_root =
             ["--recursion", &exclude, &root[0], &root[1], "--file", &paths[1], "--directory", &paths[0], "usr", "var"];
         process::run(self.root, &[&["tar"], &options[..], &of_root].concat())?;
-        let of_user = [&*own[0], &own[1], "--file", &paths[2], "--directory", &paths[0], DATA];
+        let of_user = [&*user_owned[0], &user_owned[1], "--file", &paths[2], "--directory", &paths[0], DATA];
         process::run(self.root, &[&["tar"], &options[..], &of_user].concat())?;
         process::run(self.root, &["tar", "--concatenate", "--file", &paths[1], &paths[2]])?;
-        std::fs::remove_file(&rest).map_err(on(&rest))?;
+        std::fs::remove_file(&rest).map_err(path_error(&rest))?;
         let names = process::output(self.root, &["tar", "--list", "--file", &paths[1]])?;
-        if let Some(twice) = first_twice(&names) {
+        if let Some(twice) = first_duplicate(&names) {
             return Err(format!("the image's layer has {twice} twice, which podman refuses"));
         }
         let diff_id = format!("sha256:{}", sha256(self.root, &layer)?);
         process::run(self.root, &["gzip", "--no-name", "--best", &paths[1]])?;
-        Ok(Layer { blob: self.keep(&layer.with_extension("tar.gz"))?, diff_id })
+        Ok(Layer { blob: self.store_blob(&layer.with_extension("tar.gz"))?, diff_id })
     }
 
     /// Writes an image's configuration and manifest. Returns its entry for the index.
@@ -113,14 +113,14 @@ impl Layout<'_> {
             "config": config,
             "rootfs": {"type": "layers", "diff_ids": [layer.diff_id]},
         });
-        let image = self.keep(&self.write("config.json", &image)?)?;
+        let image = self.store_blob(&self.write("config.json", &image)?)?;
         let manifest = json!({
             "schemaVersion": 2,
             "mediaType": MANIFEST,
             "config": described("application/vnd.oci.image.config.v1+json", &image),
             "layers": [described("application/vnd.oci.image.layer.v1.tar+gzip", &layer.blob)],
         });
-        let manifest = self.keep(&self.write("manifest.json", &manifest)?)?;
+        let manifest = self.store_blob(&self.write("manifest.json", &manifest)?)?;
         let mut entry = described(MANIFEST, &manifest);
         entry["platform"] = json!({"architecture": built.architecture, "os": "linux"});
         entry["annotations"] = json!({
@@ -132,7 +132,7 @@ impl Layout<'_> {
 }
 
 /// Returns the first duplicate line.
-fn first_twice(names: &str) -> Option<&str> {
+fn first_duplicate(names: &str) -> Option<&str> {
     let mut seen = BTreeSet::new();
     names.lines().find(|name| !seen.insert(*name))
 }
@@ -170,12 +170,12 @@ fn config(dockerfile: &str) -> Result<Value, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{config, first_twice};
+    use super::{config, first_duplicate};
 
     #[test]
     fn duplicate_layer_entry_is_detected() {
-        assert_eq!(first_twice("usr/\nvar/\nvar/lib/\nvar/\n"), Some("var/"));
-        assert_eq!(first_twice("usr/\nvar/\nvar/lib/\n"), None);
+        assert_eq!(first_duplicate("usr/\nvar/\nvar/lib/\nvar/\n"), Some("var/"));
+        assert_eq!(first_duplicate("usr/\nvar/\nvar/lib/\n"), None);
     }
 
     #[test]

@@ -22,10 +22,10 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
         let graph = graph(sources);
         let mut reported = BTreeSet::new();
         for module in graph.keys() {
-            if let Some(cycle) = cycle_from(&graph, module).filter(|_| !reported.contains(module)) {
+            if let Some(cycle) = shortest_cycle_from(&graph, module).filter(|_| !reported.contains(module)) {
                 reported.extend(cycle.iter().copied());
-                let what = format!("import cycle {module} -> {}: move what they share down", cycle.join(" -> "));
-                findings.push(Finding::new(format!("{name}/src"), what));
+                let message = format!("import cycle {module} -> {}: move what they share down", cycle.join(" -> "));
+                findings.push(Finding::new(format!("{name}/src"), message));
             }
         }
     }
@@ -38,7 +38,7 @@ fn is_test_support(path: &str) -> bool {
 }
 
 fn without_tests(text: &str) -> String {
-    let code = rust::blank(text);
+    let code = rust::mask_comments_and_literals(text);
     let tests = rust::test_regions(&code);
     let is_test = |number: usize| tests.iter().any(|(first, last)| (*first..=*last).contains(&number));
     (1..).zip(code.lines()).filter(|(number, _)| !is_test(*number)).flat_map(|(_, line)| [line, "\n"]).collect()
@@ -90,7 +90,7 @@ fn first_segments(text: &str) -> Vec<&str> {
 }
 
 /// Returns the shortest path from `start` back to itself, without its first element.
-fn cycle_from<'a>(graph: &'a Graph<'_>, start: &'a str) -> Option<Vec<&'a str>> {
+fn shortest_cycle_from<'a>(graph: &'a Graph<'_>, start: &'a str) -> Option<Vec<&'a str>> {
     let (mut paths, mut seen) = (std::collections::VecDeque::from([Vec::new()]), BTreeSet::new());
     while let Some(path) = paths.pop_front() {
         for next in graph.get(path.last().unwrap_or(&start)).into_iter().flatten() {
@@ -110,15 +110,15 @@ fn cycle_from<'a>(graph: &'a Graph<'_>, start: &'a str) -> Option<Vec<&'a str>> 
 mod tests {
     use super::{SourceFile, check};
 
-    fn cycles(files: &[(&str, &str)]) -> Vec<String> {
+    fn find_cycles(files: &[(&str, &str)]) -> Vec<String> {
         let file =
             |(path, text): &(&str, &str)| SourceFile { path: format!("crates/g/c/src/{path}"), text: (*text).into() };
-        check(&files.iter().map(file).collect::<Vec<_>>()).into_iter().map(|finding| finding.what).collect()
+        check(&files.iter().map(file).collect::<Vec<_>>()).into_iter().map(|finding| finding.message).collect()
     }
 
     #[test]
     fn finds_a_cycle_through_every_kind_of_path() {
-        let found = cycles(&[
+        let found = find_cycles(&[
             ("lib.rs", "pub use c::{Other, Thing};"),
             ("a/x.rs", "use crate::{z::{a, c}, b::B};"),
             ("b.rs", "fn f() { super::Thing::new(); }"),
@@ -132,6 +132,6 @@ mod tests {
         let b = "// crate::a\nuse crate::Root;\n#[cfg(test)]\nmod tests {\n    use crate::a;\n}\n";
         let files =
             [("lib.rs", "struct Root(a::A);"), ("a.rs", "use crate::b;"), ("b.rs", b), ("b/c.rs", "use super::a;")];
-        assert_eq!(cycles(&files), [""; 0]);
+        assert_eq!(find_cycles(&files), [""; 0]);
     }
 }

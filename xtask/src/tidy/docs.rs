@@ -12,10 +12,10 @@ pub(super) fn check(files: &[SourceFile], exists: &dyn Fn(&str) -> bool) -> Vec<
     let tops: BTreeSet<&str> = files.iter().filter_map(|file| file.path.split('/').next()).collect();
     let mut findings = Vec::new();
     for page in files.iter().filter(|file| file.path.ends_with(".md")) {
-        for (number, named) in named_paths(&page.text, &tops) {
+        for (number, named) in referenced_paths(&page.text, &tops) {
             let path = match &named {
                 PathReference::FromRoot(path) => path.clone(),
-                PathReference::Link(target) => beside(&page.path, target),
+                PathReference::Link(target) => resolve_relative(&page.path, target),
             };
             if !exists(&path) {
                 let at = format!("{}:{number}", page.path);
@@ -31,7 +31,7 @@ enum PathReference {
     Link(String),
 }
 
-fn named_paths(text: &str, tops: &BTreeSet<&str>) -> Vec<(usize, PathReference)> {
+fn referenced_paths(text: &str, tops: &BTreeSet<&str>) -> Vec<(usize, PathReference)> {
     let mut named = Vec::new();
     let mut fenced = false;
     for (index, line) in text.lines().enumerate() {
@@ -73,7 +73,7 @@ fn link_targets(line: &str) -> impl Iterator<Item = String> + '_ {
 }
 
 /// Resolves `target` relative to the directory of `page`.
-fn beside(page: &str, target: &str) -> String {
+fn resolve_relative(page: &str, target: &str) -> String {
     let mut parts: Vec<&str> = page.split('/').collect();
     parts.pop();
     for part in target.split('/') {
@@ -96,8 +96,8 @@ mod tests {
         let file = |path: &str, text: &str| SourceFile { path: path.to_owned(), text: text.to_owned() };
         let files =
             [file(path, text), file("crates/common/types/src/lib.rs", ""), file("STYLE.md", ""), file("docs/a.md", "")];
-        let there = ["crates/common/types", "crates/common/types/src/lib.rs", "STYLE.md", "docs/a.md"];
-        check(&files, &|path| there.contains(&path)).into_iter().map(|found| found.what).collect()
+        let existing = ["crates/common/types", "crates/common/types/src/lib.rs", "STYLE.md", "docs/a.md"];
+        check(&files, &|path| existing.contains(&path)).into_iter().map(|found| found.message).collect()
     }
 
     #[test]

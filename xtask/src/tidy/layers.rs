@@ -9,11 +9,11 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The `kind` of a crate outside the layers.
-const DEV: &str = "dev";
+const DEV_KIND: &str = "dev";
 
 /// Crates for runtimes, sockets, system calls, ambient randomness and logging setup, which would prevent deterministic
 /// replay.
-const IMPURE: &[&str] = &[
+const IMPURE_CRATES: &[&str] = &[
     "async-std",
     "getrandom",
     "hyper",
@@ -33,7 +33,7 @@ const IMPURE: &[&str] = &[
 ];
 
 /// The valid `kind` values in `[package.metadata.thalweg]`.
-const KINDS: &[&str] = &["pure", "disk", "edge", "bin", DEV];
+const CRATE_KINDS: &[&str] = &["pure", "disk", "edge", "bin", DEV_KIND];
 
 struct Crate<'a> {
     name: &'a str,
@@ -66,16 +66,17 @@ fn read(package: &Value) -> Result<Crate<'_>, Finding> {
     let name = package["name"].as_str().unwrap_or_default();
     let manifest = package["manifest_path"].as_str().unwrap_or_default();
     let stated = &package["metadata"]["thalweg"];
-    let missing = |what: &str| Finding::new(format!("{name}/Cargo.toml"), format!("[package.metadata.thalweg] {what}"));
+    let missing =
+        |message: &str| Finding::new(format!("{name}/Cargo.toml"), format!("[package.metadata.thalweg] {message}"));
     let in_crates = manifest.contains("/crates/");
     let kind = match stated["kind"].as_str() {
-        Some(kind) if KINDS.contains(&kind) => kind,
-        Some(kind) => return Err(missing(&format!("kind `{kind}` is none of {KINDS:?}"))),
+        Some(kind) if CRATE_KINDS.contains(&kind) => kind,
+        Some(kind) => return Err(missing(&format!("kind `{kind}` is none of {CRATE_KINDS:?}"))),
         None if in_crates => return Err(missing("needs a `kind`")),
-        None => DEV,
+        None => DEV_KIND,
     };
     let layer = stated["layer"].as_u64();
-    if layer.is_none() && kind != DEV {
+    if layer.is_none() && kind != DEV_KIND {
         return Err(missing("needs a `layer`, a number from 0"));
     }
     let list = package["dependencies"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -90,7 +91,7 @@ fn check_crate(from: &Crate<'_>, crates: &BTreeMap<&str, Crate<'_>>) -> Vec<Find
     let mut findings = Vec::new();
     for &(name, only_dev) in &from.dependencies {
         let at = format!("{}/Cargo.toml", from.name);
-        if from.kind == "pure" && !only_dev && IMPURE.contains(&name) {
+        if from.kind == "pure" && !only_dev && IMPURE_CRATES.contains(&name) {
             findings
                 .push(Finding::new(&at, format!("a pure crate must not depend on `{name}`: its shell does the IO")));
         }
@@ -131,7 +132,7 @@ mod tests {
 
     fn findings(packages: Vec<Value>) -> Vec<String> {
         let found = check(&json!({ "packages": packages })).expect("metadata has packages");
-        found.into_iter().map(|finding| finding.what).collect()
+        found.into_iter().map(|finding| finding.message).collect()
     }
 
     #[test]
@@ -150,7 +151,7 @@ mod tests {
         ];
         let found = findings(packages);
         assert_eq!(found.len(), 2, "{found:?}");
-        assert!(found.iter().all(|what| what.contains("only strictly lower layers")), "{found:?}");
+        assert!(found.iter().all(|message| message.contains("only strictly lower layers")), "{found:?}");
     }
 
     #[test]

@@ -11,33 +11,35 @@ pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
     if file.path == "Cargo.toml" {
         return root(file);
     }
-    let is_apart =
-        ["fuzz/fuzz_targets/", "tests/conformance/peers/"].iter().any(|folder| file.path.starts_with(folder));
-    let ours = file.path.ends_with("/Cargo.toml") && !is_apart;
+    let is_separate_workspace =
+        ["fuzz/fuzz_targets/", "tests/conformance/peers/"].iter().any(|dir| file.path.starts_with(dir));
+    let ours = file.path.ends_with("/Cargo.toml") && !is_separate_workspace;
     if ours { member(file) } else { Vec::new() }
 }
 
 /// Finds unit tests in a crate whose library sets `test = false`. They would never run.
-pub(super) fn silent_tests(files: &[SourceFile]) -> Vec<Finding> {
-    let says_so = |file: &&SourceFile| {
+pub(super) fn find_unreachable_tests(files: &[SourceFile]) -> Vec<Finding> {
+    let disables_tests = |file: &&SourceFile| {
         let lib = entries(&file.text, |table| table == "lib");
         file.path.ends_with("Cargo.toml") && lib.iter().any(|(_, line, _)| line.starts_with("test = false"))
     };
     let sources: Vec<String> =
-        files.iter().filter(says_so).map(|file| file.path.replace("Cargo.toml", "src/")).collect();
-    let is_silent = |file: &&SourceFile| {
-        sources.iter().any(|source| file.path.starts_with(source)) && rust::blank(&file.text).contains("#[test]")
+        files.iter().filter(disables_tests).map(|file| file.path.replace("Cargo.toml", "src/")).collect();
+    let never_runs = |file: &&SourceFile| {
+        sources.iter().any(|source| file.path.starts_with(source))
+            && rust::mask_comments_and_literals(&file.text).contains("#[test]")
     };
-    let what = "its crate says `test = false`, so this file's tests never run: move them to the crate's `tests` folder";
-    files.iter().filter(is_silent).map(|file| Finding::new(&file.path, what)).collect()
+    let message =
+        "its crate says `test = false`, so this file's tests never run: move them to the crate's `tests` folder";
+    files.iter().filter(never_runs).map(|file| Finding::new(&file.path, message)).collect()
 }
 
-/// Returns the entries of the tables whose name satisfies `wanted`, as (line number, line, previous line).
-fn entries(text: &str, wanted: impl Fn(&str) -> bool) -> Vec<(usize, &str, &str)> {
+/// Returns the entries of the tables whose name satisfies `filter`, as (line number, line, previous line).
+fn entries(text: &str, filter: impl Fn(&str) -> bool) -> Vec<(usize, &str, &str)> {
     let (mut inside, mut above, mut found) = (false, "", Vec::new());
     for (index, line) in text.lines().enumerate() {
         if line.starts_with('[') {
-            inside = wanted(line.trim_matches(['[', ']']));
+            inside = filter(line.trim_matches(['[', ']']));
         } else if inside && line.contains('=') && !line.trim_start().starts_with('#') {
             found.push((index + 1, line, above));
         }
@@ -81,7 +83,7 @@ fn root(file: &SourceFile) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::{SourceFile, check, silent_tests};
+    use super::{SourceFile, check, find_unreachable_tests};
 
     fn count(path: &str, text: &str) -> usize {
         check(&SourceFile { path: path.to_owned(), text: text.to_owned() }).len()
@@ -94,8 +96,8 @@ mod tests {
             let manifest = file("crates/a/Cargo.toml", &format!("[lib]\n{lib}\n[dependencies]\n"));
             [manifest, file("crates/a/src/b.rs", "#[test]\nfn c() {}\n"), file("crates/a/tests/d.rs", "#[test]\n")]
         };
-        assert_eq!(silent_tests(&files("test = false # elsewhere")).len(), 1);
-        assert_eq!(silent_tests(&files("doctest = false")).len(), 0);
+        assert_eq!(find_unreachable_tests(&files("test = false # elsewhere")).len(), 1);
+        assert_eq!(find_unreachable_tests(&files("doctest = false")).len(), 0);
     }
 
     #[test]

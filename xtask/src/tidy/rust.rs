@@ -5,7 +5,7 @@
 //! the rules need, and costs no dependency.
 
 /// Replaces every comment, string and char literal with spaces. Line breaks are kept, so line numbers do not change.
-pub(super) fn blank(text: &str) -> String {
+pub(super) fn mask_comments_and_literals(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());
     let mut at = 0;
@@ -68,9 +68,9 @@ fn string_end(bytes: &[u8], mut at: usize) -> usize {
 }
 
 fn raw_string_end(bytes: &[u8], start: usize) -> usize {
-    let letters = if bytes[start] == b'r' { 1 } else { 2 };
-    let hashes = bytes[start + letters..].iter().take_while(|&&byte| byte == b'#').count();
-    let open = start + letters + hashes;
+    let prefix_len = if bytes[start] == b'r' { 1 } else { 2 };
+    let hashes = bytes[start + prefix_len..].iter().take_while(|&&byte| byte == b'#').count();
+    let open = start + prefix_len + hashes;
     if bytes.get(open) != Some(&b'"') {
         return start;
     }
@@ -101,13 +101,13 @@ fn char_end(bytes: &[u8], start: usize) -> usize {
 pub(super) struct Function {
     pub(super) name: String,
     /// The 1-based line of the `fn` keyword.
-    pub(super) line: usize,
+    pub(super) start_line: usize,
     /// The number of lines from `fn` to the closing brace, inclusive.
-    pub(super) lines: usize,
+    pub(super) line_count: usize,
 }
 
 /// Returns the functions in blanked source, including nested ones.
-pub(super) fn functions(blanked: &str) -> Vec<Function> {
+pub(super) fn find_functions(blanked: &str) -> Vec<Function> {
     let bytes = blanked.as_bytes();
     let mut found = Vec::new();
     for (at, _) in blanked.match_indices("fn ") {
@@ -116,13 +116,13 @@ pub(super) fn functions(blanked: &str) -> Vec<Function> {
         }
         let name: String = blanked[at + 3..].chars().take_while(|&c| c.is_alphanumeric() || c == '_').collect();
         let Some(end) = (!name.is_empty()).then(|| body_end(bytes, at)).flatten() else { continue };
-        let line = 1 + newlines(&bytes[..at]);
-        found.push(Function { name, line, lines: 1 + newlines(&bytes[at..end]) });
+        let start_line = 1 + count_newlines(&bytes[..at]);
+        found.push(Function { name, start_line, line_count: 1 + count_newlines(&bytes[at..end]) });
     }
     found
 }
 
-fn newlines(bytes: &[u8]) -> usize {
+fn count_newlines(bytes: &[u8]) -> usize {
     bytes.iter().filter(|&&byte| byte == b'\n').count()
 }
 
@@ -154,19 +154,19 @@ pub(super) fn test_regions(blanked: &str) -> Vec<(usize, usize)> {
     starts
         .filter_map(|(at, mark)| {
             let end = body_end(bytes, at + mark.len())?;
-            Some((1 + newlines(&bytes[..at]), 1 + newlines(&bytes[..end])))
+            Some((1 + count_newlines(&bytes[..at]), 1 + count_newlines(&bytes[..end])))
         })
         .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{blank, functions, test_regions};
+    use super::{find_functions, mask_comments_and_literals, test_regions};
 
     #[test]
     fn comments_and_literals_are_blanked_and_lines_kept() {
         let text = "a /* x /* y */ z */ b // c\nlet s = \"fn \\\" {\"; let r = r#\"}\"\n\"#; let c = '{'; let q = '\\''; fn f<'a>() {}\n";
-        let got = blank(text);
+        let got = mask_comments_and_literals(text);
         assert_eq!(got.lines().count(), text.lines().count());
         assert!(!got.contains('x') && !got.contains('z') && !got.contains("\\"), "{got}");
         assert_eq!(got.matches('{').count(), 1, "{got}");
@@ -175,11 +175,11 @@ mod tests {
 
     #[test]
     fn function_lines_are_counted_and_declarations_skipped() {
-        let found = functions(&blank(
+        let found = find_functions(&mask_comments_and_literals(
             "trait T { fn a(&self, x: [u8; 3]); }\nimpl X {\n  fn b(x: [u8; 3]) -> u8 {\n    1\n  }\n}\n",
         ));
         assert_eq!(found.len(), 1, "{found:?}");
-        assert_eq!((found[0].name.as_str(), found[0].line, found[0].lines), ("b", 3, 3));
+        assert_eq!((found[0].name.as_str(), found[0].start_line, found[0].line_count), ("b", 3, 3));
     }
 
     #[test]

@@ -1,74 +1,102 @@
 //! The targets for three-node clusters. Unavailability is judged by the median or worst round, never by the best.
 
 use super::Bound::{AtLeast, AtMost};
-use super::{Target, ours, ratio, target};
-use crate::figures::{
-    BenchMetric, CATCH_UP, CPU_BYTES, ERRORS, FDATASYNC, GAP_LED, GAP_OTHERS, IDLE, MAKING, P50, P99, P99_BESIDE, RATE,
-    RELED, Series,
+use super::{Target, ratio, target, thalweg_series};
+use crate::context::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
+use crate::metrics::{
+    ACK_GAP_AS_FOLLOWER, ACK_GAP_AS_LEADER, BenchMetric, CATCH_UP_RATE, CPU_BYTES, ERRORS, FDATASYNC_P50, IDLE,
+    LEADER_FAILOVER_TIME, MetricSeries, P50, P99, P99_UNDER_LOAD, RATE, TOPIC_CREATION_TIME,
 };
-use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 use crate::report::Report;
 
-const KILL: &str = "cluster-failover-kill";
-const RESTART: &str = "cluster-failover-restart";
-const CUT: &str = "cluster-failover-cut";
+const KILL_CASE: &str = "cluster-failover-kill";
+const RESTART_CASE: &str = "cluster-failover-restart";
+const NETWORK_PARTITION_CASE: &str = "cluster-failover-cut";
 const CONTROLLER: &str = "cluster-controller";
-const LARGE: &str = "cluster-ingest-64k";
-const DEEP: &str = "cluster-ingest-1k-depth-64";
-const SHALLOW: &str = "cluster-ingest-1k-depth-5";
-const AWAY: &str = "cluster-catch-up";
-const CROWD: &str = "cluster-partitions";
+const LARGE_BATCH_CASE: &str = "cluster-ingest-64k";
+const DEPTH_64_CASE: &str = "cluster-ingest-1k-depth-64";
+const DEPTH_5_CASE: &str = "cluster-ingest-1k-depth-5";
+const CATCH_UP_CASE: &str = "cluster-catch-up";
+const MANY_PARTITIONS_CASE: &str = "cluster-partitions";
 
 pub(super) const TARGETS: &[Target] = &[
-    target(KILL, "a node is killed: the median gap in ms", AtMost(300.0), |run| gap(run, KILL, Series::median)),
-    target(KILL, "the same: the worst gap", AtMost(1_000.0), |run| gap(run, KILL, Series::worst)),
-    target(RESTART, "a node is restarted: the worst gap in ms", AtMost(150.0), |run| gap(run, RESTART, Series::worst)),
-    target(RESTART, "the same: errors that reach the application", AtMost(0.0), |run| {
-        ours(run, RESTART, ERRORS).map(Series::worst)
+    target(KILL_CASE, "a node is killed: the median gap in ms", AtMost(300.0), |run| {
+        max_ack_gap(run, KILL_CASE, MetricSeries::median)
     }),
-    target(CUT, "a host is silent: the worst gap in ms", AtMost(5_000.0), |run| gap(run, CUT, Series::worst)),
+    target(KILL_CASE, "the same: the worst gap", AtMost(1_000.0), |run| {
+        max_ack_gap(run, KILL_CASE, MetricSeries::worst)
+    }),
+    target(RESTART_CASE, "a node is restarted: the worst gap in ms", AtMost(150.0), |run| {
+        max_ack_gap(run, RESTART_CASE, MetricSeries::worst)
+    }),
+    target(RESTART_CASE, "the same: errors that reach the application", AtMost(0.0), |run| {
+        thalweg_series(run, RESTART_CASE, ERRORS).map(MetricSeries::worst)
+    }),
+    target(NETWORK_PARTITION_CASE, "a host is silent: the worst gap in ms", AtMost(5_000.0), |run| {
+        max_ack_gap(run, NETWORK_PARTITION_CASE, MetricSeries::worst)
+    }),
     target(CONTROLLER, "the active controller dies: ms until a topic is made, the worst", AtMost(1_000.0), |run| {
-        ours(run, CONTROLLER, MAKING).map(Series::worst)
+        thalweg_series(run, CONTROLLER, TOPIC_CREATION_TIME).map(MetricSeries::worst)
     }),
-    target(LARGE, "64 KiB batches, three replicas, pagecache: MB/s, of Kafka's", AtLeast(10.0), |run| {
-        from_the_page_cache(run, RATE)
+    target(LARGE_BATCH_CASE, "64 KiB batches, three replicas, pagecache: MB/s, of Kafka's", AtLeast(10.0), |run| {
+        page_cache_ratio(run, RATE)
     }),
-    target(LARGE, "the same: CPU per GB, of Kafka's", AtMost(0.1), |run| from_the_page_cache(run, CPU_BYTES)),
-    target(LARGE, "the same under fsync: MB/s on disk, of three synced copies", AtLeast(0.6), |run| {
-        ratio(run, LARGE, RATE, CEILING)
+    target(LARGE_BATCH_CASE, "the same: CPU per GB, of Kafka's", AtMost(0.1), |run| page_cache_ratio(run, CPU_BYTES)),
+    target(LARGE_BATCH_CASE, "the same under fsync: MB/s on disk, of three synced copies", AtLeast(0.6), |run| {
+        ratio(run, LARGE_BATCH_CASE, RATE, CEILING)
     }),
-    target(DEEP, "1 KiB batches, 64 in flight: MB/s on disk, of Kafka's in memory", AtLeast(10.0), |run| {
-        ratio(run, DEEP, RATE, KAFKA)
+    target(DEPTH_64_CASE, "1 KiB batches, 64 in flight: MB/s on disk, of Kafka's in memory", AtLeast(10.0), |run| {
+        ratio(run, DEPTH_64_CASE, RATE, KAFKA)
     }),
-    target(DEEP, "the same: CPU per GB, of Kafka's", AtMost(0.1), |run| ratio(run, DEEP, CPU_BYTES, KAFKA)),
-    target(SHALLOW, "1 KiB batches, 5 in flight: p50, of 2 fdatasync + 0.5 ms", AtMost(1.0), |run| {
-        Some(run.best(SHALLOW, THALWEG, P50.name)? / (2.0 * run.best(SHALLOW, CEILING, FDATASYNC.name)? + 500.0))
+    target(DEPTH_64_CASE, "the same: CPU per GB, of Kafka's", AtMost(0.1), |run| {
+        ratio(run, DEPTH_64_CASE, CPU_BYTES, KAFKA)
     }),
-    target(AWAY, "a follower catches up: MB/s, of one node's ingest", AtLeast(0.6), |run| {
-        Some(ours(run, AWAY, CATCH_UP)?.median() / ours(run, AWAY, RATE)?.median())
+    target(DEPTH_5_CASE, "1 KiB batches, 5 in flight: p50, of 2 fdatasync + 0.5 ms", AtMost(1.0), |run| {
+        Some(
+            run.best(DEPTH_5_CASE, THALWEG, P50.name)?
+                / (2.0 * run.best(DEPTH_5_CASE, CEILING, FDATASYNC_P50.name)? + 500.0),
+        )
     }),
-    target(AWAY, "the same: p99 of a producer beside it, of its p99 without", AtMost(2.0), |run| {
-        Some(ours(run, AWAY, P99_BESIDE)?.median() / ours(run, AWAY, P99)?.median())
+    target(CATCH_UP_CASE, "a follower catches up: MB/s, of one node's ingest", AtLeast(0.6), |run| {
+        Some(
+            thalweg_series(run, CATCH_UP_CASE, CATCH_UP_RATE)?.median()
+                / thalweg_series(run, CATCH_UP_CASE, RATE)?.median(),
+        )
     }),
-    target(CROWD, "10,000 partitions with three replicas: the time to make them, of Kafka's", AtMost(0.333), |run| {
-        ratio(run, CROWD, MAKING, KAFKA)
+    target(CATCH_UP_CASE, "the same: p99 of a producer beside it, of its p99 without", AtMost(2.0), |run| {
+        Some(
+            thalweg_series(run, CATCH_UP_CASE, P99_UNDER_LOAD)?.median()
+                / thalweg_series(run, CATCH_UP_CASE, P99)?.median(),
+        )
     }),
-    target(CROWD, "the same: p99 of another topic's acks=all in us, the median", AtMost(50_000.0), |run| {
-        ours(run, CROWD, P99_BESIDE).map(Series::median)
-    }),
-    target(CROWD, "the same: ms from a node's death until all are led, the median", AtMost(1_000.0), |run| {
-        ours(run, CROWD, RELED).map(Series::median)
-    }),
-    target(CROWD, "the same: % of a core that three idle nodes take, the median", AtMost(5.0), |run| {
-        ours(run, CROWD, IDLE).map(Series::median)
+    target(
+        MANY_PARTITIONS_CASE,
+        "10,000 partitions with three replicas: the time to make them, of Kafka's",
+        AtMost(0.333),
+        |run| ratio(run, MANY_PARTITIONS_CASE, TOPIC_CREATION_TIME, KAFKA),
+    ),
+    target(
+        MANY_PARTITIONS_CASE,
+        "the same: p99 of another topic's acks=all in us, the median",
+        AtMost(50_000.0),
+        |run| thalweg_series(run, MANY_PARTITIONS_CASE, P99_UNDER_LOAD).map(MetricSeries::median),
+    ),
+    target(
+        MANY_PARTITIONS_CASE,
+        "the same: ms from a node's death until all are led, the median",
+        AtMost(1_000.0),
+        |run| thalweg_series(run, MANY_PARTITIONS_CASE, LEADER_FAILOVER_TIME).map(MetricSeries::median),
+    ),
+    target(MANY_PARTITIONS_CASE, "the same: % of a core that three idle nodes take, the median", AtMost(5.0), |run| {
+        thalweg_series(run, MANY_PARTITIONS_CASE, IDLE).map(MetricSeries::median)
     }),
 ];
 
 /// Returns the longer of the gaps on partitions that the failed node led and on those that it followed.
-fn gap(run: &Report, case: &str, pick: fn(&Series) -> f64) -> Option<f64> {
-    Some(pick(ours(run, case, GAP_LED)?).max(pick(ours(run, case, GAP_OTHERS)?)))
+fn max_ack_gap(run: &Report, case: &str, pick: fn(&MetricSeries) -> f64) -> Option<f64> {
+    Some(pick(thalweg_series(run, case, ACK_GAP_AS_LEADER)?).max(pick(thalweg_series(run, case, ACK_GAP_AS_FOLLOWER)?)))
 }
 
-fn from_the_page_cache(run: &Report, figure: BenchMetric) -> Option<f64> {
-    Some(run.best(LARGE, THALWEG_PAGECACHE, figure.name)? / run.best(LARGE, KAFKA, figure.name)?)
+fn page_cache_ratio(run: &Report, metric: BenchMetric) -> Option<f64> {
+    Some(run.best(LARGE_BATCH_CASE, THALWEG_PAGECACHE, metric.name)? / run.best(LARGE_BATCH_CASE, KAFKA, metric.name)?)
 }

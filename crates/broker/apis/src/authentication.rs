@@ -3,17 +3,17 @@
 //! All configuration errors are detected at startup. The SASL exchanges themselves are implemented in `security`;
 //! per-connection state is in [`login`].
 
-pub(crate) mod login;
+pub(crate) mod sasl;
 mod tokens;
 
 use arc_swap::ArcSwap;
 use auth::{
     AuthError, BearerToken, CredentialStore, MappingRules, Mechanism, ScramCredential, ScramHash, Secret, TokenKey,
-    login_module, subject,
+    parse_login_module, subject,
 };
 use config::{Listener, NodeConfig, SecurityProtocol};
 use metadata::MetadataImage;
-use network::{ClientSecurity, Peer, TlsServer, TlsSettings, random_text};
+use network::{ClientSecurity, Peer, TlsServer, TlsSettings, random_hex};
 use node_context::{BROKER_CONFIGS, NodeContext};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -31,18 +31,18 @@ pub struct Authentication {
     /// The TLS server of each listener, shared with its sockets.
     tls: BTreeMap<String, Arc<TlsServer>>,
     config: Arc<NodeConfig>,
-    following: Mutex<DynamicSecurityConfig>,
+    dynamic_config: Mutex<DynamicSecurityConfig>,
     /// Set if the node started with dynamic settings that it cannot apply. Secured listeners then reject everyone,
     /// because the static config may admit clients that the dynamic settings exclude.
-    is_closed: AtomicBool,
+    rejects_all: AtomicBool,
     /// The TLS and SASL settings for connections to other brokers.
-    pub to_brokers: Option<Arc<ClientSecurity>>,
+    pub inter_broker_security: Option<Arc<ClientSecurity>>,
     /// The TLS and SASL settings for connections to controllers.
-    pub to_controllers: Option<Arc<ClientSecurity>>,
+    pub controller_security: Option<Arc<ClientSecurity>>,
     /// `connection.failed.authentication.delay.ms`, which slows down password guessing (KIP-306).
     pub(crate) failure_delay: Duration,
     /// `sasl.server.max.receive.size`: the maximum request size for an unauthenticated client.
-    pub(crate) stranger_bytes_max: usize,
+    pub(crate) max_unauthenticated_bytes: usize,
     /// `delegation.token.secret.key`, if set.
     pub token_key: Option<TokenKey>,
     /// The secret used to derive salts for nonexistent users.
@@ -52,11 +52,11 @@ pub struct Authentication {
 /// The dynamic TLS and SASL settings.
 #[derive(Debug, Default)]
 struct DynamicSecurityConfig {
-    wanted: BTreeMap<String, String>,
+    configs: BTreeMap<String, String>,
     /// Whether the settings have been applied.
-    is_done: bool,
+    is_applied: bool,
     /// Whether any dynamic settings have ever been applied.
-    has_begun: bool,
+    was_ever_applied: bool,
 }
 
 type AuthByListener = BTreeMap<String, Arc<ListenerAuthConfig>>;
@@ -65,14 +65,14 @@ type AuthByListener = BTreeMap<String, Arc<ListenerAuthConfig>>;
 #[derive(Debug)]
 struct ListenerAuthConfig {
     tls: Option<Arc<TlsServer>>,
-    rules: MappingRules,
+    mapping_rules: MappingRules,
     /// The enabled SASL mechanisms; empty if the listener does not use SASL.
     mechanisms: BTreeMap<Mechanism, SaslMechanismConfig>,
 }
 
 impl ListenerAuthConfig {
-    fn provider(&self) -> Option<&OauthTokenValidator> {
-        self.mechanisms.get(&Mechanism::OauthBearer)?.provider.as_ref()
+    fn oauth_validator(&self) -> Option<&OauthTokenValidator> {
+        self.mechanisms.get(&Mechanism::OauthBearer)?.oauth_validator.as_ref()
     }
 }
 
@@ -82,7 +82,7 @@ struct SaslMechanismConfig {
     /// The passwords for PLAIN.
     passwords: BTreeMap<String, Secret>,
     /// The identity provider for OAUTHBEARER.
-    provider: Option<OauthTokenValidator>,
+    oauth_validator: Option<OauthTokenValidator>,
     /// `connections.max.reauth.ms`, if it is greater than 0.
     session_ms: Option<i64>,
 }
@@ -93,52 +93,53 @@ impl Authentication {
     /// # Errors
     /// Returns an error that names the listener, the config and the problem.
     pub fn new(config: &Arc<NodeConfig>) -> Result<Arc<Authentication>, ConfigError> {
-        let LoadedSecurityConfig { listeners, to_brokers, to_controllers } = LoadedSecurityConfig::read(config)?;
+        let LoadedSecurityConfig { listeners, inter_broker_security, controller_security } =
+            LoadedSecurityConfig::read(config)?;
         let tls = listeners.iter().filter_map(|(name, login)| Some((name.clone(), login.tls.clone()?))).collect();
         Ok(Arc::new(Authentication {
             listeners: ArcSwap::from_pointee(listeners),
             tls,
             config: Arc::clone(config),
-            following: Mutex::default(),
-            is_closed: AtomicBool::new(false),
-            to_brokers,
-            to_controllers,
+            dynamic_config: Mutex::default(),
+            rejects_all: AtomicBool::new(false),
+            inter_broker_security,
+            controller_security,
             failure_delay: Duration::from_millis(
-                config.number("connection.failed.authentication.delay.ms").unsigned_abs(),
+                config.get_i64("connection.failed.authentication.delay.ms").unsigned_abs(),
             ),
-            stranger_bytes_max: usize::try_from(config.number("sasl.server.max.receive.size")).unwrap_or(0),
+            max_unauthenticated_bytes: usize::try_from(config.get_i64("sasl.server.max.receive.size")).unwrap_or(0),
             token_key: token_key(config),
-            secret: random_text(),
+            secret: random_hex(),
         }))
     }
 
     /// Applies this broker's dynamic TLS and SASL configs. If they cannot be applied, logs the reason and keeps the
     /// current settings. They are retried later, since the cause may be a missing file.
-    pub fn publish(&self, image: &MetadataImage) {
-        let wanted = dynamic_configs(&self.config, image);
-        let mut following = self.following.lock();
-        if following.wanted != wanted {
-            following.wanted = wanted;
-            if let Err(why) = self.follow(&mut following) {
-                tracing::error!(%why, "failed to apply the updated TLS and authentication settings");
+    pub fn on_metadata_update(&self, image: &MetadataImage) {
+        let configs = dynamic_configs(&self.config, image);
+        let mut following = self.dynamic_config.lock();
+        if following.configs != configs {
+            following.configs = configs;
+            if let Err(reason) = self.apply_dynamic_config(&mut following) {
+                tracing::error!(%reason, "failed to apply the updated TLS and authentication settings");
             }
         }
     }
 
-    fn follow(&self, following: &mut DynamicSecurityConfig) -> Result<(), ConfigError> {
-        let papers = LoadedSecurityConfig::read_with(&self.config, &following.wanted);
-        following.is_done = papers.is_ok();
-        following.has_begun |= following.is_done;
-        self.is_closed.store(!following.has_begun, Ordering::Release);
-        self.take(papers?);
+    fn apply_dynamic_config(&self, following: &mut DynamicSecurityConfig) -> Result<(), ConfigError> {
+        let loaded = LoadedSecurityConfig::load_with_overrides(&self.config, &following.configs);
+        following.is_applied = loaded.is_ok();
+        following.was_ever_applied |= following.is_applied;
+        self.rejects_all.store(!following.was_ever_applied, Ordering::Release);
+        self.install(loaded?);
         tracing::info!("applied the updated TLS and authentication settings to new connections");
         Ok(())
     }
 
     /// Returns the reason a listener rejects all connections, if it does.
-    pub fn closed(&self, listener: &str) -> Option<&'static str> {
-        let is_open = || self.config.protocol_of(listener) == SecurityProtocol::Plaintext;
-        (self.is_closed.load(Ordering::Acquire) && !is_open())
+    pub fn rejection_reason(&self, listener: &str) -> Option<&'static str> {
+        let is_open = || self.config.security_protocol_for(listener) == SecurityProtocol::Plaintext;
+        (self.rejects_all.load(Ordering::Acquire) && !is_open())
             .then_some("failed to apply the dynamically updated TLS and authentication settings; see the node's log")
     }
 
@@ -147,7 +148,7 @@ impl Authentication {
     /// # Errors
     /// Returns an error that names the invalid config and the problem.
     pub fn check(&self, changed: &BTreeMap<String, String>) -> Result<(), ConfigError> {
-        let listeners = LoadedSecurityConfig::read_with(&self.config, changed)?.listeners;
+        let listeners = LoadedSecurityConfig::load_with_overrides(&self.config, changed)?.listeners;
         let is_locked = |name: &&String| listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty();
         listeners.keys().find(is_locked).map_or(Ok(()), |name| {
             Err(format!("sasl.enabled.mechanisms would leave listener {name} without a supported mechanism").into())
@@ -156,20 +157,25 @@ impl Authentication {
 
     /// Installs new settings. The listeners' TLS servers and the node's own credentials are shared, so they are updated
     /// in place.
-    fn take(&self, papers: LoadedSecurityConfig) {
+    fn install(&self, loaded: LoadedSecurityConfig) {
         for (name, tls) in &self.tls {
-            papers.listeners.get(name).and_then(|login| login.tls.as_ref()).iter().for_each(|new| tls.become_like(new));
+            loaded.listeners.get(name).and_then(|login| login.tls.as_ref()).iter().for_each(|new| tls.update_from(new));
         }
-        for (own, new) in [(&self.to_brokers, &papers.to_brokers), (&self.to_controllers, &papers.to_controllers)] {
-            own.as_ref().zip(new.as_ref()).iter().for_each(|(own, new)| own.become_like(new));
+        for (current, new) in [
+            (&self.inter_broker_security, &loaded.inter_broker_security),
+            (&self.controller_security, &loaded.controller_security),
+        ] {
+            current.as_ref().zip(new.as_ref()).iter().for_each(|(current, new)| current.update_from(new));
         }
         let before = self.listeners.load();
-        for (name, login) in &papers.listeners {
-            if let Some((new, old)) = login.provider().zip(before.get(name).and_then(|old| old.provider())) {
+        for (name, login) in &loaded.listeners {
+            if let Some((new, old)) =
+                login.oauth_validator().zip(before.get(name).and_then(|old| old.oauth_validator()))
+            {
                 new.inherit_keys(old);
             }
         }
-        self.listeners.store(Arc::new(papers.listeners));
+        self.listeners.store(Arc::new(loaded.listeners));
     }
 
     /// Returns a listener's TLS server, if it uses TLS.
@@ -180,22 +186,25 @@ impl Authentication {
     /// Returns whether any connection uses TLS or SASL, so that there is something to [`Authentication::refresh`].
     pub fn has_credentials(&self) -> bool {
         let is_secured = |listener: &Listener| listener.protocol != SecurityProtocol::Plaintext;
-        self.config.listeners.iter().any(is_secured) || self.to_controllers.is_some()
+        self.config.listeners.iter().any(is_secured) || self.controller_security.is_some()
     }
 
     /// Reloads keys and certificates that have changed. May block on a file or on an OAuth provider.
     pub fn refresh(&self) {
-        self.tls.values().for_each(|tls| tls.refresh());
+        self.tls.values().for_each(|tls| tls.reload_if_changed());
         self.listeners
             .load_full()
             .values()
-            .filter_map(|listener| listener.provider())
-            .for_each(OauthTokenValidator::refresh);
-        self.to_brokers.iter().chain(&self.to_controllers).for_each(|security| security.refresh());
-        let mut following = self.following.lock();
-        if !following.is_done && !following.wanted.is_empty() {
-            // The error was logged when the settings changed, and success is logged by `follow`.
-            let _still_wrong = self.follow(&mut following);
+            .filter_map(|listener| listener.oauth_validator())
+            .for_each(OauthTokenValidator::refresh_keys);
+        self.inter_broker_security
+            .iter()
+            .chain(&self.controller_security)
+            .for_each(|security| security.reload_if_changed());
+        let mut following = self.dynamic_config.lock();
+        if !following.is_applied && !following.configs.is_empty() {
+            // The error was logged when the settings changed, and success is logged by `apply_dynamic_config`.
+            let _ignored = self.apply_dynamic_config(&mut following);
         }
     }
 
@@ -209,26 +218,26 @@ impl Authentication {
     ///
     /// # Errors
     /// Fails if the listener's mapping rules yield no user for the certificate.
-    pub(crate) fn user_of_certificate(&self, peer: &Peer) -> Result<Option<String>, AuthError> {
+    pub(crate) fn certificate_user(&self, peer: &Peer) -> Result<Option<String>, AuthError> {
         let Some(certificate) = &peer.certificate else { return Ok(None) };
         let listeners = self.listeners.load();
         let Some(login) = listeners.get(&*peer.listener) else { return Ok(None) };
         let name = subject(certificate).ok_or("its certificate has no name that can be read")?;
-        let user = login.rules.apply(&name);
+        let user = login.mapping_rules.apply(&name);
         user.map(Some)
             .ok_or_else(|| format!("no rule of ssl.principal.mapping.rules fits its certificate, `{name}`").into())
     }
 
     /// Returns a snapshot of the users of a mechanism.
-    fn accounts<'b>(
+    fn known_users<'b>(
         &'b self,
         context: &'b NodeContext,
         listener: &str,
         mechanism: Mechanism,
     ) -> Option<KnownUsers<'b>> {
-        let login = Arc::clone(self.listeners.load().get(listener)?);
-        login.mechanisms.contains_key(&mechanism).then(|| KnownUsers {
-            login,
+        let auth_config = Arc::clone(self.listeners.load().get(listener)?);
+        auth_config.mechanisms.contains_key(&mechanism).then(|| KnownUsers {
+            auth_config,
             mechanism,
             image: context.image(),
             authentication: self,
@@ -240,8 +249,8 @@ impl Authentication {
 /// All connection security settings from a configuration, with the files that it refers to loaded.
 struct LoadedSecurityConfig {
     listeners: AuthByListener,
-    to_brokers: Option<Arc<ClientSecurity>>,
-    to_controllers: Option<Arc<ClientSecurity>>,
+    inter_broker_security: Option<Arc<ClientSecurity>>,
+    controller_security: Option<Arc<ClientSecurity>>,
 }
 
 impl LoadedSecurityConfig {
@@ -249,35 +258,39 @@ impl LoadedSecurityConfig {
         let mut listeners = BTreeMap::new();
         for listener in &config.listeners {
             let name = &listener.name;
-            let login = listener_login(config, listener).map_err(|why| format!("listener {name}: {why}"))?;
+            let login =
+                listener_auth_config(config, listener).map_err(|reason| format!("listener {name}: {reason}"))?;
             listeners.insert(name.clone(), Arc::new(login));
         }
         let among_brokers = (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol");
         // A single node connects to no other node, and may enable a mechanism that it cannot use as a client.
-        let is_alone = config.roles.broker && config.roles.controller && config.controller_listener().is_none();
-        let to_brokers = if is_alone { None } else { to_others(config, among_brokers)? };
-        let to_controllers = match config.controller_listener() {
-            Some(listener) => to_others(config, (listener, "sasl.mechanism.controller.protocol"))?,
+        let is_standalone = config.roles.broker && config.roles.controller && config.controller_listener().is_none();
+        let inter_broker_security = if is_standalone { None } else { outbound_security(config, among_brokers)? };
+        let controller_security = match config.controller_listener() {
+            Some(listener) => outbound_security(config, (listener, "sasl.mechanism.controller.protocol"))?,
             None => None,
         };
-        Ok(LoadedSecurityConfig { listeners, to_brokers, to_controllers })
+        Ok(LoadedSecurityConfig { listeners, inter_broker_security, controller_security })
     }
 
-    fn read_with(config: &NodeConfig, dynamic: &BTreeMap<String, String>) -> Result<LoadedSecurityConfig, ConfigError> {
+    fn load_with_overrides(
+        config: &NodeConfig,
+        dynamic: &BTreeMap<String, String>,
+    ) -> Result<LoadedSecurityConfig, ConfigError> {
         let dynamic = dynamic.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        LoadedSecurityConfig::read(&config.with_dynamic(dynamic).map_err(|errors| errors.join("; "))?)
+        LoadedSecurityConfig::read(&config.with_dynamic_configs(dynamic).map_err(|errors| errors.join("; "))?)
     }
 }
 
 /// Returns the dynamic TLS, SASL and listener configs that are set for this specific broker.
 pub fn dynamic_configs(config: &NodeConfig, image: &MetadataImage) -> BTreeMap<String, String> {
     let broker = config.node_id.to_string();
-    let set = image.configs(BROKER_CONFIGS, &broker).filter(|(name, _)| is_of_connections(name));
+    let set = image.configs(BROKER_CONFIGS, &broker).filter(|(name, _)| is_security_config(name));
     set.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// Returns whether [`Authentication`] applies this config.
-pub(crate) fn is_of_connections(name: &str) -> bool {
+pub(crate) fn is_security_config(name: &str) -> bool {
     name.starts_with("ssl.") || name.starts_with("sasl.") || config::is_of_listener(name)
 }
 
@@ -287,26 +300,26 @@ pub fn token_key(config: &NodeConfig) -> Option<TokenKey> {
     Some(TokenKey::new(&Secret::new(key)))
 }
 
-fn listener_login(config: &NodeConfig, listener: &Listener) -> Result<ListenerAuthConfig, ConfigError> {
+fn listener_auth_config(config: &NodeConfig, listener: &Listener) -> Result<ListenerAuthConfig, ConfigError> {
     let Listener { name, protocol, .. } = listener;
     let value = |config_name: &str| config.listener_value(name, config_name).map(str::to_owned);
     let tls = match protocol.has_tls() {
         true => Some(TlsServer::new(TlsSettings::read(&value)?)?),
         false => None,
     };
-    let rules = MappingRules::parse(&value("ssl.principal.mapping.rules").unwrap_or_default());
-    let rules = rules.map_err(|why| format!("ssl.principal.mapping.rules: {why}"))?;
+    let mapping_rules = MappingRules::parse(&value("ssl.principal.mapping.rules").unwrap_or_default());
+    let mapping_rules = mapping_rules.map_err(|reason| format!("ssl.principal.mapping.rules: {reason}"))?;
     let mut mechanisms = BTreeMap::new();
     if protocol.has_sasl() {
-        for word in config::words(&value("sasl.enabled.mechanisms").unwrap_or_default()) {
-            let mechanism = Mechanism::parse(word).map_err(|why| format!("sasl.enabled.mechanisms: {why}"))?;
+        for word in config::list_items(&value("sasl.enabled.mechanisms").unwrap_or_default()) {
+            let mechanism = Mechanism::parse(word).map_err(|reason| format!("sasl.enabled.mechanisms: {reason}"))?;
             mechanisms.insert(mechanism, users(config, name, mechanism)?);
         }
         if mechanisms.is_empty() {
             return Err("sasl.enabled.mechanisms is empty, so no client could authenticate".into());
         }
     }
-    Ok(ListenerAuthConfig { tls, rules, mechanisms })
+    Ok(ListenerAuthConfig { tls, mapping_rules, mechanisms })
 }
 
 fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<SaslMechanismConfig, ConfigError> {
@@ -317,8 +330,8 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Sa
             let listener = listener.to_ascii_lowercase();
             format!("PLAIN has no users: name them with listener.name.{listener}.plain.sasl.jaas.config")
         })?;
-        let module = login_module(jaas).map_err(|why| format!("sasl.jaas.config: {why}"))?;
-        if module.simple_class() != "PlainLoginModule" {
+        let module = parse_login_module(jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
+        if module.simple_class_name() != "PlainLoginModule" {
             return Err(format!(
                 "sasl.jaas.config for PLAIN specifies {}, and not the required PlainLoginModule",
                 module.class
@@ -331,28 +344,28 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Sa
             return Err(format!("sasl.jaas.config defines user `{odd}`, which is a reserved name").into());
         }
     }
-    let provider = match mechanism {
+    let oauth_validator = match mechanism {
         Mechanism::OauthBearer => Some(OauthTokenValidator::new(config, listener)?),
         Mechanism::Plain | Mechanism::Scram(_) => None,
     };
     let session_ms = value("connections.max.reauth.ms").and_then(|millis| millis.parse().ok());
-    Ok(SaslMechanismConfig { passwords, provider, session_ms: session_ms.filter(|millis| *millis > 0) })
+    Ok(SaslMechanismConfig { passwords, oauth_validator, session_ms: session_ms.filter(|millis| *millis > 0) })
 }
 
 /// Returns the security settings with which in-process clients connect to the inter-broker listener.
 ///
 /// # Errors
 /// Returns an error that names the invalid or missing config.
-pub fn of_own_clients(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-    to_others(config, (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol"))
+pub fn internal_client_security(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
+    outbound_security(config, (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol"))
 }
 
 /// Returns the security settings for this node's connections to a listener on other nodes.
-fn to_others(
+fn outbound_security(
     config: &NodeConfig,
     (listener, mechanism): (String, &str),
 ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-    let protocol = config.protocol_of(&listener);
+    let protocol = config.security_protocol_for(&listener);
     if protocol == SecurityProtocol::Plaintext {
         return Ok(None);
     }
@@ -365,15 +378,15 @@ fn to_others(
         };
         found.map(str::to_owned)
     };
-    ClientSecurity::read(&value).map_err(|why| {
-        let why = why.replace("sasl.mechanism:", &format!("{mechanism}:"));
-        format!("invalid settings for connecting to other nodes on listener {listener}: {why}").into()
+    ClientSecurity::read(&value).map_err(|reason| {
+        let reason = reason.replace("sasl.mechanism:", &format!("{mechanism}:"));
+        format!("invalid settings for connecting to other nodes on listener {listener}: {reason}").into()
     })
 }
 
 /// A snapshot of the users of one mechanism.
 struct KnownUsers<'b> {
-    login: Arc<ListenerAuthConfig>,
+    auth_config: Arc<ListenerAuthConfig>,
     mechanism: Mechanism,
     image: Arc<MetadataImage>,
     authentication: &'b Authentication,
@@ -389,7 +402,7 @@ impl Authentication {
 
 impl KnownUsers<'_> {
     fn users(&self) -> &SaslMechanismConfig {
-        &self.login.mechanisms[&self.mechanism]
+        &self.auth_config.mechanisms[&self.mechanism]
     }
 }
 
@@ -408,8 +421,8 @@ impl CredentialStore for KnownUsers<'_> {
     fn is_password(&self, user: &str, password: &Secret) -> bool {
         let known = self.users().passwords.get(user);
         // Always compare, so that a nonexistent user takes the same time (S26).
-        let nobody = Secret::new(&*self.authentication.secret);
-        let is_same = known.unwrap_or(&nobody) == password;
+        let dummy_secret = Secret::new(&*self.authentication.secret);
+        let is_same = known.unwrap_or(&dummy_secret) == password;
         is_same && known.is_some()
     }
 
@@ -426,16 +439,16 @@ impl CredentialStore for KnownUsers<'_> {
         Some((owner.to_owned(), key.credential(hash, token_id), ends_ms))
     }
 
-    fn bearer(&self, token: &str) -> Result<BearerToken, AuthError> {
-        let provider = self.users().provider.as_ref().ok_or("the listener does not accept bearer tokens")?;
+    fn validate_bearer_token(&self, token: &str) -> Result<BearerToken, AuthError> {
+        let provider = self.users().oauth_validator.as_ref().ok_or("the listener does not accept bearer tokens")?;
         provider.check(token, self.now_ms)
     }
 
-    fn nonce(&self) -> String {
-        random_text()
+    fn new_nonce(&self) -> String {
+        random_hex()
     }
 
-    fn secret(&self) -> &[u8] {
+    fn node_secret(&self) -> &[u8] {
         self.authentication.secret()
     }
 }

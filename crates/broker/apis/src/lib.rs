@@ -7,7 +7,7 @@ pub mod api;
 pub mod authentication;
 pub mod request;
 
-use api::records::fetch::FollowerFetches;
+use api::records::fetch::DelayedFollowerFetches;
 use authentication::Authentication;
 use coordinator_runtime::Coordinators;
 use network::RequestMemory;
@@ -18,9 +18,9 @@ use remote_log_runtime::RemoteLogManager;
 use replica_fetcher::Replicas;
 use replication::FetchSessions;
 use request::authorization::Authorization;
-use request::departed::RecentlyFencedBrokers;
+use request::client_telemetry::ClientTelemetryStore;
 use request::liveness::LivenessProbes;
-use request::pushed::ClientTelemetryStore;
+use request::recently_fenced::RecentlyFencedBrokers;
 use request::schemas::RecordSchemas;
 use request::throttle::Throttle;
 use std::sync::{Arc, OnceLock};
@@ -30,17 +30,17 @@ pub struct Broker {
     /// The node's identity and its view of the cluster.
     pub context: Arc<NodeContext>,
     /// The node's partitions and log directories.
-    pub manager: Arc<ReplicaManager>,
+    pub replica_manager: Arc<ReplicaManager>,
     /// The group, transaction and share coordinators.
     pub coordinators: Arc<Coordinators>,
     /// The replica fetchers and pending ISR changes.
     pub replicas: Arc<Replicas>,
     /// Tiered storage, if it is enabled.
-    pub tiers: Option<Arc<RemoteLogManager>>,
+    pub remote_log_manager: Option<Arc<RemoteLogManager>>,
     /// Authenticates connections.
     pub authentication: Arc<Authentication>,
     /// Authorizes requests.
-    pub rights: Arc<Authorization>,
+    pub authorization: Arc<Authorization>,
     /// Enforces client quotas.
     pub throttle: Arc<Throttle>,
     /// Limits the memory of requests that are still arriving.
@@ -48,13 +48,13 @@ pub struct Broker {
     /// The incremental fetch sessions (KIP-227).
     pub sessions: Mutex<FetchSessions>,
     /// The fetches of followers that are waiting for records.
-    pub follower_fetches: FollowerFetches,
+    pub follower_fetches: DelayedFollowerFetches,
     /// The metrics that clients push (KIP-714).
-    pub pushed: ClientTelemetryStore,
+    pub client_telemetry: ClientTelemetryStore,
     /// The liveness probes that metadata requests are waiting for.
-    pub living: LivenessProbes,
+    pub liveness_probes: LivenessProbes,
     /// The recently fenced brokers.
-    pub departed: Arc<RecentlyFencedBrokers>,
+    pub recently_fenced: Arc<RecentlyFencedBrokers>,
     /// The registered schemas, for topics that validate records.
     pub schemas: OnceLock<Arc<dyn RecordSchemas>>,
 }

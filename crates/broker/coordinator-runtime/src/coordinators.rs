@@ -6,31 +6,31 @@
 //! loads shards and fires timers, waits for disk I/O. Lock order: shard, then partition. A partition calls its observer
 //! with no lock held.
 
-mod driver;
+mod action_queue;
 mod groups;
 mod host;
 mod load;
 pub mod markers;
-mod outbox;
 mod producer_ids;
 mod pruning;
 mod shares;
 mod transactions;
+mod waker;
 
 use crate::error::InternalTopicError;
-pub use driver::Driver;
+pub use action_queue::{PostCommitQueue, QueuedAction};
 pub use groups::{GroupCoordinator, group_settings};
-pub use outbox::{Errand, Outbox};
 pub use producer_ids::ProducerIds;
 pub use pruning::StatePruning;
 pub use shares::{ShareCoordinator, share_settings};
 pub use transactions::{TransactionCoordinator, transaction_settings};
+pub use waker::CoordinatorWaker;
 
 use partition::partition::Signal;
 
-use coordinator_core::{Effects, Machine, Now, PendingRequestId};
+use coordinator_core::{Effects, Now, PendingRequestId, StateMachine};
 use host::ShardRuntime;
-use metadata::{Changes, MetadataImage};
+use metadata::{MetadataChanges, MetadataImage};
 use parking_lot::RwLock;
 use partition::Partitions;
 use partition::partition::Partition;
@@ -38,10 +38,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
 use tokio::sync::oneshot;
-use types::{Clock, ErrorCode, LeaderEpoch, Monotonic, Refusal, Uuid};
+use types::{ApiError, Clock, ErrorCode, LeaderEpoch, Monotonic, Uuid};
 
 /// A state machine that is persisted in an internal topic.
-pub trait HostedStateMachine: Machine<Record: Send, Reply: Send, Timer: Send, Errand: Send> + Send + 'static {
+pub trait HostedStateMachine:
+    StateMachine<Record: Send, Reply: Send, Timer: Send, PostCommitAction: Send> + Send + 'static
+{
     /// The internal topic that stores the state machine's records.
     const TOPIC: &'static str;
 
@@ -58,11 +60,11 @@ pub trait HostedStateMachine: Machine<Record: Send, Reply: Send, Timer: Send, Er
     fn coordinator_metrics(metrics: &Metrics) -> &CoordinatorMetrics;
 
     /// Adds the counts accumulated since the last call to `metrics`.
-    fn tell(&mut self, metrics: &Metrics);
+    fn flush_metrics(&mut self, metrics: &Metrics);
 }
 
 /// A reply that is delivered once the records it depends on are committed.
-pub type Answer<M> = oneshot::Receiver<Result<<M as Machine>::Reply, Refusal>>;
+pub type ReplyReceiver<M> = oneshot::Receiver<Result<<M as StateMachine>::Reply, ApiError>>;
 
 /// Creates the state machine for a shard.
 type StateMachineFactory<M> = Box<dyn Fn(&MetadataImage) -> M + Send + Sync>;
@@ -72,9 +74,9 @@ pub struct Coordinator<M: HostedStateMachine> {
     clock: Arc<dyn Clock>,
     partitions: Arc<Partitions>,
     metrics: Arc<Metrics>,
-    make: StateMachineFactory<M>,
-    hosts: RwLock<BTreeMap<i32, Arc<ShardRuntime<M>>>>,
-    outbox: Arc<Outbox<M>>,
+    factory: StateMachineFactory<M>,
+    shards: RwLock<BTreeMap<i32, Arc<ShardRuntime<M>>>>,
+    action_queue: Arc<PostCommitQueue<M>>,
 }
 
 impl<M: HostedStateMachine> Coordinator<M> {
@@ -82,30 +84,30 @@ impl<M: HostedStateMachine> Coordinator<M> {
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
         metrics: Arc<Metrics>,
-        make: StateMachineFactory<M>,
-        driver: &Arc<Driver>,
+        factory: StateMachineFactory<M>,
+        driver: &Arc<CoordinatorWaker>,
     ) -> Arc<Self> {
         Arc::new(Self {
             clock,
             partitions,
             metrics,
-            make,
-            hosts: RwLock::new(BTreeMap::new()),
-            outbox: Arc::new(Outbox::new(Arc::clone(driver))),
+            factory,
+            shards: RwLock::new(BTreeMap::new()),
+            action_queue: Arc::new(PostCommitQueue::new(Arc::clone(driver))),
         })
     }
 
     /// Takes the post-commit actions that the shards have queued since the last call.
-    pub(crate) fn take_errands(&self) -> Vec<Errand<M>> {
-        self.outbox.take()
+    pub(crate) fn take_actions(&self) -> Vec<QueuedAction<M>> {
+        self.action_queue.take_all()
     }
 
     /// Returns the shard for `key`, using Java's string hash as Kafka does.
     ///
     /// # Errors
     /// Returns NOT_COORDINATOR if the internal topic does not exist yet.
-    pub fn shard_of(image: &MetadataImage, key: &str) -> Result<i32, Refusal> {
-        shard_of(image, M::TOPIC, key)
+    pub fn partition_for(image: &MetadataImage, key: &str) -> Result<i32, ApiError> {
+        partition_for(image, M::TOPIC, key)
     }
 
     fn now(&self) -> Now {
@@ -117,60 +119,65 @@ impl<M: HostedStateMachine> Coordinator<M> {
     /// # Errors
     /// Returns NOT_COORDINATOR if this node does not host the shard, and COORDINATOR_LOAD_IN_PROGRESS while it is
     /// loading.
-    pub fn ask(
+    pub fn submit(
         &self,
         index: i32,
         decide: impl FnOnce(&mut M, Now, PendingRequestId, &mut Effects<M>),
-    ) -> Result<Answer<M>, Refusal> {
-        self.ask_if(index, |_| Ok(()), |machine, now, ticket, effects, ()| decide(machine, now, ticket, effects), None)
+    ) -> Result<ReplyReceiver<M>, ApiError> {
+        self.submit_if(
+            index,
+            |_| Ok(()),
+            |machine, now, ticket, effects, ()| decide(machine, now, ticket, effects),
+            None,
+        )
     }
 
-    /// Submits a request like [`Coordinator::ask`], provided that `check` passes on the shard's partition. At that
-    /// point the partition contains all of the shard's decisions about transactions. `told` is notified when the reply
+    /// Submits a request like [`Coordinator::submit`], provided that `check` passes on the shard's partition. At that
+    /// point the partition contains all of the shard's decisions about transactions. `signal` is notified when the reply
     /// is ready.
     ///
     /// # Errors
-    /// Returns the errors of `ask` and those of `check`.
-    pub fn ask_if<T>(
+    /// Returns the errors of `submit` and those of `check`.
+    pub fn submit_if<T>(
         &self,
         index: i32,
-        check: impl FnOnce(&Partition) -> Result<T, Refusal>,
+        check: impl FnOnce(&Partition) -> Result<T, ApiError>,
         decide: impl FnOnce(&mut M, Now, PendingRequestId, &mut Effects<M>, T),
-        told: Option<Arc<Signal>>,
-    ) -> Result<Answer<M>, Refusal> {
-        let host = self.hosts.read().get(&index).cloned();
+        signal: Option<Arc<Signal>>,
+    ) -> Result<ReplyReceiver<M>, ApiError> {
+        let host = self.shards.read().get(&index).cloned();
         let host = host.ok_or_else(|| {
-            Refusal::new(ErrorCode::NotCoordinator, format!("this node is not the leader of {}-{index}", M::TOPIC))
+            ApiError::new(ErrorCode::NotCoordinator, format!("this node is not the leader of {}-{index}", M::TOPIC))
         })?;
-        let answer = host.ask(self.now(), check, decide, told)?;
-        self.outbox.driver().wake_by(host.next_deadline());
-        Ok(answer)
+        let reply = host.submit(self.now(), check, decide, signal)?;
+        self.action_queue.waker().wake_by(host.next_deadline());
+        Ok(reply)
     }
 
     /// Runs an operation that has no reply on a shard. Does nothing if this node no longer hosts the shard.
-    pub fn step(&self, index: i32, decide: impl FnOnce(&mut M, Now, &mut Effects<M>)) {
-        let host = self.hosts.read().get(&index).cloned();
+    pub fn run_operation(&self, index: i32, decide: impl FnOnce(&mut M, Now, &mut Effects<M>)) {
+        let host = self.shards.read().get(&index).cloned();
         if let Some(host) = host {
-            host.step(self.now(), decide);
-            self.outbox.driver().wake_by(host.next_deadline());
+            host.run_operation(self.now(), decide);
+            self.action_queue.waker().wake_by(host.next_deadline());
         }
     }
 
     /// Returns the indexes of the shards on this node.
     pub fn indexes(&self) -> Vec<i32> {
-        self.hosts.read().keys().copied().collect()
+        self.shards.read().keys().copied().collect()
     }
 
     /// Applies a metadata change. Call this after the partitions have applied it.
-    pub fn publish(&self, image: &MetadataImage, changes: &Changes) {
-        if is_of_interest(changes) {
-            self.hosts.read().values().for_each(|host| host.note_metadata(image, changes.topics.iter().copied()));
+    pub fn on_metadata_update(&self, image: &MetadataImage, changes: &MetadataChanges) {
+        if affects_shards(changes) {
+            self.shards.read().values().for_each(|host| host.queue_metadata(image, changes.topics.iter().copied()));
         }
         match image.topics().by_name(M::TOPIC) {
             Some(topic) if changes.topics.contains(&topic.id()) => {
                 for (index, registration) in topic.partitions_from(0) {
                     // The partition knows whether this incarnation of the node is its leader.
-                    let partition = self.partitions.get(topic.id(), index).filter(|partition| partition.leads());
+                    let partition = self.partitions.get(topic.id(), index).filter(|partition| partition.is_leader());
                     match partition {
                         Some(partition) => self.open(index, registration.leader_epoch, partition, image),
                         None => self.close(index),
@@ -180,45 +187,52 @@ impl<M: HostedStateMachine> Coordinator<M> {
             Some(_) => {}
             None => self.indexes().into_iter().for_each(|index| self.close(index)),
         }
-        if is_of_interest(changes) {
-            self.outbox.driver().wake_now();
+        if affects_shards(changes) {
+            self.action_queue.waker().wake_now();
         }
     }
 
     fn open(&self, index: i32, epoch: LeaderEpoch, partition: Arc<Partition>, image: &MetadataImage) {
-        let known = self.hosts.read().get(&index).cloned();
-        if known.is_some_and(|known| known.is_of(&partition, epoch)) {
+        let known = self.shards.read().get(&index).cloned();
+        if known.is_some_and(|known| known.matches_partition(&partition, epoch)) {
             return;
         }
         self.close(index);
         let (clock, metrics) = (Arc::clone(&self.clock), Arc::clone(&self.metrics));
-        let host =
-            ShardRuntime::new(Arc::clone(&partition), epoch, clock, metrics, Arc::clone(&self.outbox), image.clone());
-        partition.observe(Arc::downgrade(&host) as std::sync::Weak<dyn partition::partition::Observer>);
+        let host = ShardRuntime::new(
+            Arc::clone(&partition),
+            epoch,
+            clock,
+            metrics,
+            Arc::clone(&self.action_queue),
+            image.clone(),
+        );
+        partition
+            .set_listener(Arc::downgrade(&host) as std::sync::Weak<dyn partition::partition::HighWatermarkListener>);
         // A new partition has nothing to load, so its groups are served immediately.
         if partition.is_empty() {
-            host.load(&self.make, self.now());
+            host.load(&self.factory, self.now());
         }
-        self.hosts.write().insert(index, host);
-        self.outbox.driver().wake_now();
+        self.shards.write().insert(index, host);
+        self.action_queue.waker().wake_now();
     }
 
     fn close(&self, index: i32) {
-        if let Some(host) = self.hosts.write().remove(&index) {
-            host.close(&Refusal::new(ErrorCode::NotCoordinator, "the coordinator has moved"));
+        if let Some(host) = self.shards.write().remove(&index) {
+            host.close(&ApiError::new(ErrorCode::NotCoordinator, "the coordinator has moved"));
         }
     }
 
     /// Runs one iteration of the coordinator thread: loads pending shards, applies metadata and fires expired timers.
     /// Returns when the next iteration is due.
-    pub fn drive(&self) -> Option<Monotonic> {
-        let hosts: Vec<Arc<ShardRuntime<M>>> = self.hosts.read().values().cloned().collect();
+    pub fn run_once(&self) -> Option<Monotonic> {
+        let hosts: Vec<Arc<ShardRuntime<M>>> = self.shards.read().values().cloned().collect();
         let mut next: Option<Monotonic> = None;
         for host in hosts {
-            if host.wants_loading() {
-                host.load(&self.make, self.now());
+            if host.is_load_due() {
+                host.load(&self.factory, self.now());
             }
-            host.follow_metadata(self.now());
+            host.apply_metadata(self.now());
             host.tick(self.now());
             next = next.into_iter().chain(host.next_deadline()).min();
         }
@@ -226,27 +240,27 @@ impl<M: HostedStateMachine> Coordinator<M> {
     }
 
     /// Calls `see` with each loaded state machine and its index.
-    pub(crate) fn see(&self, mut see: impl FnMut(i32, &M)) {
+    pub(crate) fn for_each_shard(&self, mut see: impl FnMut(i32, &M)) {
         let hosts: Vec<(i32, Arc<ShardRuntime<M>>)> =
-            self.hosts.read().iter().map(|(index, host)| (*index, Arc::clone(host))).collect();
-        hosts.into_iter().for_each(|(index, host)| host.see(|machine| see(index, machine)));
+            self.shards.read().iter().map(|(index, host)| (*index, Arc::clone(host))).collect();
+        hosts.into_iter().for_each(|(index, host)| host.with_state_machine(|machine| see(index, machine)));
     }
 
     /// Calls `see` with one state machine, if it is on this node and loaded.
-    pub(crate) fn see_one(&self, index: i32, see: impl FnOnce(&M)) {
-        let host = self.hosts.read().get(&index).cloned();
+    pub(crate) fn with_shard(&self, index: i32, see: impl FnOnce(&M)) {
+        let host = self.shards.read().get(&index).cloned();
         if let Some(host) = host {
-            host.see(see);
+            host.with_state_machine(see);
         }
     }
 
     /// Updates the metrics and calls `see` with every state machine.
-    fn look(&self, mut see: impl FnMut(&M)) {
-        let hosts: Vec<Arc<ShardRuntime<M>>> = self.hosts.read().values().cloned().collect();
+    fn collect_metrics(&self, mut see: impl FnMut(&M)) {
+        let hosts: Vec<Arc<ShardRuntime<M>>> = self.shards.read().values().cloned().collect();
         let mut states = host::STATES.map(|state| (state, 0));
         let mut waiting = 0;
         for host in hosts {
-            let (state, requests) = host.look(&mut see);
+            let (state, requests) = host.collect_metrics(&mut see);
             waiting += requests;
             states.iter_mut().filter(|(name, _)| *name == state).for_each(|(_, count)| *count += 1);
         }
@@ -263,13 +277,13 @@ impl<M: HostedStateMachine> Coordinator<M> {
 
 /// Returns whether state machines must be notified of these changes. Configs are included because groups read their own
 /// configs from the image.
-fn is_of_interest(changes: &Changes) -> bool {
+fn affects_shards(changes: &MetadataChanges) -> bool {
     !changes.topics.is_empty() || !changes.configs.is_empty() || changes.features
 }
 
 /// Returns whether the error is transient: another coordinator, or the same one a moment later, may respond
 /// differently.
-pub fn is_moving(code: ErrorCode) -> bool {
+pub fn is_transient_error(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::NotCoordinator
@@ -280,10 +294,10 @@ pub fn is_moving(code: ErrorCode) -> bool {
 }
 
 /// Returns the partition of an internal topic that `key` maps to.
-fn shard_of(image: &MetadataImage, topic: &str, key: &str) -> Result<i32, Refusal> {
+fn partition_for(image: &MetadataImage, topic: &str, key: &str) -> Result<i32, ApiError> {
     let found = image.topics().by_name(topic);
     let count = found.and_then(|topic| i32::try_from(topic.partition_count()).ok());
-    let count = count.ok_or_else(|| Refusal::new(ErrorCode::NotCoordinator, format!("{topic} does not exist yet")))?;
+    let count = count.ok_or_else(|| ApiError::new(ErrorCode::NotCoordinator, format!("{topic} does not exist yet")))?;
     // Absolute value, with `i32::MIN`, which has none, mapped to 0.
     let hash = java_hash(key).checked_abs().unwrap_or(0);
     Ok(hash % count)

@@ -4,13 +4,13 @@
 //! The `lag` crate does the computation. This module supplies its inputs: the groups, from their shards; the
 //! partitions' logs, which their leaders scan on this or another node; and the topic that stores the history.
 
-mod answer;
 mod count;
+mod lag_report;
 mod leader;
 mod log;
 mod sampler;
 
-pub use answer::{described, is_wanted, listed};
-pub use count::{Place, count, groups, places};
-pub use leader::answer;
+pub use count::{GroupPartitionLag, consumed_partitions, count, groups};
+pub use lag_report::{described, is_requested, listed};
+pub use leader::handle_lag_query;
 pub use sampler::{GroupLagHistories, run};

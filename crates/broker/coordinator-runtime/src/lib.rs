@@ -6,22 +6,24 @@
 
 pub mod coordinators;
 pub mod lag;
-pub mod shares;
+pub mod share_partitions;
 
 mod error;
 use authorizer::Action;
 use coordinators::markers::{self, PendingTxnMarkers};
-use coordinators::{Driver, GroupCoordinator, ProducerIds, ShareCoordinator, StatePruning, TransactionCoordinator};
+use coordinators::{
+    CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, StatePruning, TransactionCoordinator,
+};
 use lag::GroupLagHistories;
 use node_context::NodeContext;
 use partition::ReplicaManager;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
-use shares::Shares;
+use share_partitions::SharePartitionManager;
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use types::{ErrorCode, Monotonic, ProducerId, Refusal};
+use types::{ApiError, ErrorCode, Monotonic, ProducerId};
 
 /// How long the controller may take to allocate producer IDs.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,15 +42,15 @@ pub struct Coordinators {
     /// The node.
     pub context: Arc<NodeContext>,
     /// The node's partitions, including those of the internal topics.
-    pub manager: Arc<ReplicaManager>,
+    pub replica_manager: Arc<ReplicaManager>,
     /// Wakes the coordinators' thread.
-    pub driver: Arc<Driver>,
+    pub waker: Arc<CoordinatorWaker>,
     /// Groups and their committed offsets.
     pub groups: Arc<GroupCoordinator>,
     /// The enabled group protocols.
     pub group_protocols: GroupProtocols,
     /// The lag of groups over time.
-    pub histories: GroupLagHistories,
+    pub lag_histories: GroupLagHistories,
     /// Transactions.
     pub transactions: Arc<TransactionCoordinator>,
     /// The transaction markers that are being written.
@@ -60,18 +62,22 @@ pub struct Coordinators {
     /// Deletes superseded share group state records.
     pub share_pruning: StatePruning,
     /// The share partitions that this node leads.
-    pub shares: Arc<Shares>,
+    pub share_partitions: Arc<SharePartitionManager>,
     /// Authorizes a dead-letter write for the user who configured it, and records the decision in the audit log.
     pub authorize_dead_letters: Box<dyn Fn(&Action<'_>) -> bool + Send + Sync>,
 }
 
 impl Coordinators {
     /// Runs one iteration of the coordinators' thread, and returns when the next one is due.
-    pub fn drive(self: &Arc<Self>) -> Option<Monotonic> {
-        let next = [self.groups.drive(), self.transactions.drive(), self.share_states.drive()];
-        let next =
-            next.into_iter().flatten().chain(self.shares.drive(self)).chain(self.share_pruning.drive(self)).min();
-        markers::go_on(self);
+    pub fn run_once(self: &Arc<Self>) -> Option<Monotonic> {
+        let next = [self.groups.run_once(), self.transactions.run_once(), self.share_states.run_once()];
+        let next = next
+            .into_iter()
+            .flatten()
+            .chain(self.share_partitions.run_once(self))
+            .chain(self.share_pruning.run_once(self))
+            .min();
+        markers::run_once(self);
         next
     }
 
@@ -81,15 +87,15 @@ impl Coordinators {
     /// Always fails with COORDINATOR_LOAD_IN_PROGRESS, as in Kafka, because an idempotent producer retries on it. Some
     /// clients treat NOT_CONTROLLER as fatal, and COORDINATOR_NOT_AVAILABLE makes them look up a coordinator for which
     /// they have no key.
-    pub async fn next_producer_id(&self) -> Result<ProducerId, Refusal> {
+    pub async fn next_producer_id(&self) -> Result<ProducerId, ApiError> {
         let request = AllocateProducerIdsRequest {
             broker_id: self.context.node_id.0,
             broker_epoch: self.context.epoch.load(Ordering::Acquire),
             ..AllocateProducerIdsRequest::default()
         };
-        let later = |why: Cow<'static, str>| Refusal::new(ErrorCode::CoordinatorLoadInProgress, why);
-        let block = self.context.controller.ask_wherever(0, &request, CONTROLLER_TIMEOUT).await;
-        let block = block.map_err(|refusal| later(refusal.message))?;
+        let later = |reason: Cow<'static, str>| ApiError::new(ErrorCode::CoordinatorLoadInProgress, reason);
+        let block = self.context.controller.send_request(0, &request, CONTROLLER_TIMEOUT).await;
+        let block = block.map_err(|error| later(error.message))?;
         if let Some(code) = ErrorCode::from_code(block.error_code).filter(|code| *code != ErrorCode::None) {
             return Err(later(format!("the controller failed to allocate producer IDs: {code:?}").into()));
         }

@@ -2,7 +2,7 @@
 
 use crate::NodeContext;
 use config::{
-    ConfigEntry, NodeConfig, Overrides, describe_broker, describe_client_metrics, describe_group, describe_topic,
+    ConfigEntry, ConfigOverrides, NodeConfig, describe_broker, describe_client_metrics, describe_group, describe_topic,
 };
 use metadata::MetadataImage;
 use quota::Window;
@@ -16,15 +16,18 @@ const CLIENT_METRICS: i8 = 16;
 /// Returns the effective value of a broker config. In order of precedence: per-broker, cluster-wide, properties file,
 /// default.
 pub fn broker_config(config: &NodeConfig, image: &MetadataImage, name: &str) -> Option<String> {
-    let set = |of: &str| {
-        image.configs(BROKER_CONFIGS, of).find(|(key, _)| *key == name).map(|(_, value)| value.trim().to_owned())
+    let set = |resource_name: &str| {
+        image
+            .configs(BROKER_CONFIGS, resource_name)
+            .find(|(key, _)| *key == name)
+            .map(|(_, value)| value.trim().to_owned())
     };
     set(&config.node_id.to_string()).or_else(|| set("")).or_else(|| config.value(name).map(str::to_owned))
 }
 
 /// Returns the quota measurement window from the configs whose names start with `prefix`.
 pub fn quota_window(config: &NodeConfig, prefix: &str) -> Window {
-    let number = |name: &str| config.number(&format!("{prefix}quota.window.{name}"));
+    let number = |name: &str| config.get_i64(&format!("{prefix}quota.window.{name}"));
     let seconds = u32::try_from(number("size.seconds")).unwrap_or(1);
     Window { samples: u32::try_from(number("num")).unwrap_or(1), sample_ms: seconds.saturating_mul(1_000) }
 }
@@ -34,16 +37,16 @@ impl NodeContext {
         image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 
-    fn with_overrides<R>(&self, image: &MetadataImage, describe: impl FnOnce(Overrides<'_>) -> R) -> R {
+    fn with_overrides<R>(&self, image: &MetadataImage, describe: impl FnOnce(ConfigOverrides<'_>) -> R) -> R {
         let (broker, default_broker) =
             (Self::configs(image, 4, &self.node_id.to_string()), Self::configs(image, 4, ""));
-        describe(Overrides { broker: &broker, default_broker: &default_broker, file: &self.config.set })
+        describe(ConfigOverrides { broker: &broker, default_broker: &default_broker, file: &self.config.set })
     }
 
     /// Returns all configs of a topic.
     pub fn topic_config_entries(&self, image: &MetadataImage, topic: &str) -> Vec<ConfigEntry> {
-        let own = Self::configs(image, 2, topic);
-        self.with_overrides(image, |node| describe_topic(&own, node))
+        let overrides = Self::configs(image, 2, topic);
+        self.with_overrides(image, |node| describe_topic(&overrides, node))
     }
 
     /// Returns all configs of this broker.
@@ -53,8 +56,8 @@ impl NodeContext {
 
     /// Returns all configs of a group, whether or not the group exists.
     pub fn group_config_entries(&self, image: &MetadataImage, group: &str) -> Vec<ConfigEntry> {
-        let own = Self::configs(image, 32, group);
-        self.with_overrides(image, |node| describe_group(&own, node))
+        let overrides = Self::configs(image, 32, group);
+        self.with_overrides(image, |node| describe_group(&overrides, node))
     }
 
     /// Returns all configs of a client metrics subscription, whether or not it exists.
@@ -66,7 +69,7 @@ impl NodeContext {
     pub fn default_broker_config_entries(&self, image: &MetadataImage) -> Vec<ConfigEntry> {
         let none = BTreeMap::new();
         let all = Self::configs(image, 4, "");
-        let entries = describe_broker(Overrides { broker: &none, default_broker: &all, file: &none });
+        let entries = describe_broker(ConfigOverrides { broker: &none, default_broker: &all, file: &none });
         entries.into_iter().filter(|entry| all.contains_key(&*entry.name)).collect()
     }
 }

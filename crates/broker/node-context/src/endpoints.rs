@@ -25,8 +25,8 @@ pub struct NodeEndpoint {
 
 impl NodeContext {
     /// Returns the address of a broker's inter-broker listener.
-    pub fn address_of(&self, node: NodeId) -> Option<Address> {
-        let image = self.quorum.borrowed_image();
+    pub fn broker_address(&self, node: NodeId) -> Option<Address> {
+        let image = self.quorum.borrow_image();
         let (host, port) = image.broker(node)?.endpoint(&self.inter_broker_listener)?;
         Some(Address { host: host.to_owned(), port })
     }
@@ -51,25 +51,25 @@ impl NodeContext {
 
     /// Returns the leader and leader epoch of a partition from the metadata. The topic is looked up by `id`, or by
     /// `name` if `id` is zero.
-    pub fn leader_of(&self, id: Uuid, name: &str, index: i32) -> Option<(NodeId, LeaderEpoch)> {
-        let image = self.quorum.borrowed_image();
+    pub fn partition_leader(&self, id: Uuid, name: &str, index: i32) -> Option<(NodeId, LeaderEpoch)> {
+        let image = self.quorum.borrow_image();
         let topic = if id == Uuid::ZERO { image.topics().by_name(name) } else { image.topics().by_id(id) };
         topic?.partition(index).map(|partition| (partition.leader, partition.leader_epoch))
     }
 
     /// Returns these brokers' endpoints on a listener, for responses that name other leaders (KIP-951).
-    pub fn endpoints_of(&self, listener: &str, leaders: &BTreeSet<i32>) -> Vec<NodeEndpoint> {
+    pub fn broker_endpoints(&self, listener: &str, leaders: &BTreeSet<i32>) -> Vec<NodeEndpoint> {
         if leaders.is_empty() {
             return Vec::new();
         }
-        let all = self.endpoints(&self.quorum.borrowed_image(), listener, false);
+        let all = self.endpoints(&self.quorum.borrow_image(), listener, false);
         all.into_iter().filter(|endpoint| leaders.contains(&endpoint.node.0)).collect()
     }
 
     /// Returns the endpoints of all reachable controllers: the registered ones, voters or not, and the voters.
     pub fn controller_endpoints(&self) -> Vec<NodeEndpoint> {
         let named = self.config.value("controller.listener.names").unwrap_or_default();
-        let Some(listener) = config::words(named).next().map(str::to_uppercase) else {
+        let Some(listener) = config::list_items(named).next().map(str::to_uppercase) else {
             // A single node with only one port has no controller listener.
             return self.controllers.clone();
         };
@@ -87,7 +87,7 @@ impl NodeContext {
             let found = endpoint_named.or(controller.end_points.first())?;
             Some(endpoint(NodeId(controller.controller_id), found.host.to_string(), found.port))
         }));
-        all.extend(self.controllers.first().map(|own| (own.node, own.clone())));
+        all.extend(self.controllers.first().map(|local| (local.node, local.clone())));
         all.into_values().collect()
     }
 
@@ -100,7 +100,7 @@ impl NodeContext {
     }
 
     /// Returns the leader of the metadata quorum.
-    pub fn leader_of_quorum(&self) -> NodeId {
+    pub fn quorum_leader(&self) -> NodeId {
         self.quorum.status().leader
     }
 }

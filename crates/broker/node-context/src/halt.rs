@@ -9,16 +9,16 @@ use std::sync::OnceLock;
 
 /// The reason the node must exit, once there is one.
 #[derive(Default)]
-pub struct Halt(OnceLock<String>);
+pub struct HaltReason(OnceLock<String>);
 
 /// Halts the node when a panic unwinds past it.
 #[must_use = "the guard is only active while it is held"]
 pub struct HaltOnPanic<'h> {
-    halt: &'h Halt,
-    part: &'h str,
+    halt: &'h HaltReason,
+    component: &'h str,
 }
 
-impl Halt {
+impl HaltReason {
     /// Halts the node. The first reason is kept.
     pub fn set(&self, reason: String) {
         self.0.get_or_init(|| reason);
@@ -29,9 +29,9 @@ impl Halt {
         self.0.get().cloned()
     }
 
-    /// Returns a guard for a critical thread or task. `part` names it in the halt reason.
-    pub fn on_panic<'h>(&'h self, part: &'h str) -> HaltOnPanic<'h> {
-        HaltOnPanic { halt: self, part }
+    /// Returns a guard for a critical thread or task. `component` names it in the halt reason.
+    pub fn panic_guard<'h>(&'h self, component: &'h str) -> HaltOnPanic<'h> {
+        HaltOnPanic { halt: self, component }
     }
 }
 
@@ -40,7 +40,7 @@ impl Drop for HaltOnPanic<'_> {
         if std::thread::panicking() {
             self.halt.set(format!(
                 "{} panicked, so the node is shutting down; see the panic message for the cause",
-                self.part
+                self.component
             ));
         }
     }
@@ -48,20 +48,20 @@ impl Drop for HaltOnPanic<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::Halt;
+    use super::HaltReason;
     use std::sync::Arc;
 
     #[tokio::test]
     async fn task_halts_node_on_panic_but_not_on_completion() {
-        let halt = Arc::new(Halt::default());
-        for holds in [true, false] {
+        let halt = Arc::new(HaltReason::default());
+        for succeeds in [true, false] {
             let shared = Arc::clone(&halt);
             let task = tokio::spawn(async move {
-                let _vital = shared.on_panic("a copier");
+                let _guard = shared.panic_guard("a copier");
                 tokio::task::yield_now().await;
-                assert!(holds, "an invariant");
+                assert!(succeeds, "an invariant");
             });
-            assert_eq!((task.await.is_ok(), halt.reason().is_none()), (holds, holds));
+            assert_eq!((task.await.is_ok(), halt.reason().is_none()), (succeeds, succeeds));
         }
     }
 }

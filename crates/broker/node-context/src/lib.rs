@@ -12,18 +12,18 @@ mod yield_budget;
 
 pub use configs::{BROKER_CONFIGS, broker_config, quota_window};
 pub use endpoints::NodeEndpoint;
-pub use halt::{Halt, HaltOnPanic};
+pub use halt::{HaltOnPanic, HaltReason};
 pub use peers::PeerConnections;
 pub use yield_budget::YieldBudget;
 
 use config::NodeConfig;
 use metadata::MetadataImage;
 use parking_lot::Mutex;
-use raft_runtime::{ControllerLink, MetadataQuorum};
+use raft_runtime::{ControllerClient, MetadataQuorum};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 use telemetry::Metrics;
-use types::{Clock, ErrorCode, NodeId, Refusal, SeededRng, TopicPartition, Uuid};
+use types::{ApiError, Clock, ErrorCode, NodeId, SeededRng, TopicPartition, Uuid};
 
 /// The topic that stores the lag history of consumer groups.
 pub const GROUP_LAG_TOPIC: &str = "__thalweg_group_lag";
@@ -31,15 +31,15 @@ pub const GROUP_LAG_TOPIC: &str = "__thalweg_group_lag";
 pub const CREATE_TOPICS_VERSION: i16 = 7;
 
 /// The lifecycle stages of a node, shared by all its components.
-pub mod stage {
+pub mod lifecycle_stage {
     /// The controller has not unfenced the broker yet; clients are rejected.
     pub const STARTING: u8 = 0;
     /// The broker serves clients.
     pub const SERVING: u8 = 1;
     /// The broker is in controlled shutdown and serves clients until its partitions have new leaders.
-    pub const LEAVING: u8 = 2;
+    pub const CONTROLLED_SHUTDOWN: u8 = 2;
     /// The controller has allowed the broker to shut down.
-    pub const FREE: u8 = 3;
+    pub const SHUTDOWN_APPROVED: u8 = 3;
 }
 
 /// A node as a member of its cluster.
@@ -55,33 +55,33 @@ pub struct NodeContext {
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
     /// The source of values that clients must not guess.
-    pub secrets: Mutex<SeededRng>,
+    pub secret_rng: Mutex<SeededRng>,
     /// The metadata log and its committed image.
     pub quorum: Arc<MetadataQuorum>,
     /// Sends requests to the active controller, on this node or another.
-    pub controller: ControllerLink,
+    pub controller: ControllerClient,
     /// The connections to other nodes.
-    pub lanes: PeerConnections,
+    pub peers: PeerConnections,
     /// The name of the listener on which brokers reach each other.
     pub inter_broker_listener: String,
     /// This node's controller listeners, with their bound ports.
     pub controllers: Vec<NodeEndpoint>,
     /// The broker epoch of the current registration.
     pub epoch: AtomicI64,
-    /// One of the constants in [`stage`].
-    pub stage: AtomicU8,
+    /// One of the constants in [`lifecycle_stage`].
+    pub lifecycle_stage: AtomicU8,
     /// Whether clients are served.
     pub ready: AtomicBool,
     /// The reason why the node must exit, once there is one.
-    pub halt: Halt,
+    pub halt: HaltReason,
     /// Returns free memory to the operating system: all of it, or only what has been free for a while.
     pub release_memory: fn(all: bool),
 }
 
 impl NodeContext {
     /// Returns a new random secret.
-    pub fn secret(&self) -> (u64, u64) {
-        let mut secrets = self.secrets.lock();
+    pub fn random_secret(&self) -> (u64, u64) {
+        let mut secrets = self.secret_rng.lock();
         (secrets.next_u64(), secrets.next_u64())
     }
 
@@ -91,15 +91,15 @@ impl NodeContext {
     }
 
     /// Returns a partition's topic ID and index.
-    pub fn key_of(&self, tp: &TopicPartition) -> Result<(Uuid, i32), Refusal> {
-        let image = self.quorum.borrowed_image();
+    pub fn topic_id_and_index(&self, tp: &TopicPartition) -> Result<(Uuid, i32), ApiError> {
+        let image = self.quorum.borrow_image();
         let topic = image.topics().by_name(&tp.topic);
-        let gone = || Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
-        Ok((topic.ok_or_else(gone)?.id(), tp.partition.0))
+        let deleted_error = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
+        Ok((topic.ok_or_else(deleted_error)?.id(), tp.partition.0))
     }
 
     /// Returns whether the topic is reported to clients as internal, so that pattern subscriptions exclude it.
-    pub fn is_told_internal(&self, topic: &str) -> bool {
+    pub fn is_reported_internal(&self, topic: &str) -> bool {
         self.is_internal(topic) || topic == GROUP_LAG_TOPIC
     }
 
@@ -110,8 +110,8 @@ impl NodeContext {
 
     /// Returns whether the broker has been unfenced since it started. Until then, its partition state may be very
     /// stale.
-    pub fn has_begun(&self) -> bool {
-        self.stage.load(Ordering::Relaxed) != stage::STARTING
+    pub fn was_ever_unfenced(&self) -> bool {
+        self.lifecycle_stage.load(Ordering::Relaxed) != lifecycle_stage::STARTING
     }
 
     /// Returns whether clients are served.

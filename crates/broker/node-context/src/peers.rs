@@ -10,7 +10,7 @@ pub struct PeerConnections {
     /// Raft votes and metadata log replication.
     pub quorum: Arc<dyn PeerTransport>,
     /// Broker liveness probes. Their timeout is short and closes the connection.
-    pub signs: Arc<dyn PeerTransport>,
+    pub liveness_probes: Arc<dyn PeerTransport>,
     /// Queries for the leader epoch that a replica knows.
     pub epochs: Arc<dyn PeerTransport>,
     /// Heartbeats to the controller.
@@ -18,7 +18,7 @@ pub struct PeerConnections {
     /// The node's other requests to the controller.
     pub controller: Arc<dyn PeerTransport>,
     /// Client requests forwarded to the controller.
-    pub forwarded: Arc<dyn PeerTransport>,
+    pub forwarding: Arc<dyn PeerTransport>,
     /// Partition replication.
     pub replicas: Arc<dyn PeerTransport>,
     /// Requests to transaction coordinators.
@@ -26,27 +26,27 @@ pub struct PeerConnections {
     /// Transaction markers, which wait for all replicas.
     pub markers: Arc<dyn PeerTransport>,
     /// Requests to share coordinators.
-    pub shares: Arc<dyn PeerTransport>,
+    pub share_state: Arc<dyn PeerTransport>,
     /// Queries of other nodes' logs for metrics.
-    pub observation: Arc<dyn PeerTransport>,
+    pub metrics_queries: Arc<dyn PeerTransport>,
 }
 
 impl PeerConnections {
     /// Sends every kind of request through the same `peers`.
-    pub fn shared(peers: &Arc<dyn PeerTransport>) -> PeerConnections {
-        let lane = || Arc::clone(peers);
+    pub fn from_single_transport(peers: &Arc<dyn PeerTransport>) -> PeerConnections {
+        let transport = || Arc::clone(peers);
         PeerConnections {
-            quorum: lane(),
-            controller: lane(),
-            heartbeats: lane(),
-            forwarded: lane(),
-            replicas: lane(),
-            transactions: lane(),
-            markers: lane(),
-            shares: lane(),
-            observation: lane(),
-            signs: lane(),
-            epochs: lane(),
+            quorum: transport(),
+            controller: transport(),
+            heartbeats: transport(),
+            forwarding: transport(),
+            replicas: transport(),
+            transactions: transport(),
+            markers: transport(),
+            share_state: transport(),
+            metrics_queries: transport(),
+            liveness_probes: transport(),
+            epochs: transport(),
         }
     }
 }

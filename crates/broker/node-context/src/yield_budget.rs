@@ -5,25 +5,25 @@ use std::sync::Arc;
 use types::{Clock, Monotonic};
 
 /// The length of a time slice, in ms. Most requests finish well within it.
-const TURN_MS_MAX: i64 = 1;
+const TIME_SLICE_MS: i64 = 1;
 
 /// Tracks the current time slice.
 pub struct YieldBudget {
     clock: Arc<dyn Clock>,
-    until: Monotonic,
+    slice_end: Monotonic,
 }
 
 impl YieldBudget {
     /// Starts a time slice.
     pub fn new(clock: &Arc<dyn Clock>) -> YieldBudget {
-        YieldBudget { clock: Arc::clone(clock), until: clock.monotonic().plus_millis(TURN_MS_MAX) }
+        YieldBudget { clock: Arc::clone(clock), slice_end: clock.monotonic().plus_millis(TIME_SLICE_MS) }
     }
 
     /// Yields to other tasks if the time slice is used up. Call this after each unit of work.
-    pub async fn give_way(&mut self) {
-        if self.until.since(self.clock.monotonic()).is_zero() {
+    pub async fn yield_if_needed(&mut self) {
+        if self.slice_end.since(self.clock.monotonic()).is_zero() {
             tokio::task::yield_now().await;
-            self.until = self.clock.monotonic().plus_millis(TURN_MS_MAX);
+            self.slice_end = self.clock.monotonic().plus_millis(TIME_SLICE_MS);
         }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use types::{NodeId, Uuid};
 
 /// The maximum number of replicas per AssignReplicasToDirs request. Their metadata records share one batch.
-const ASSIGNED_AT_ONCE: usize = 4_096;
+const MAX_REPLICAS_PER_REQUEST: usize = 4_096;
 
 /// A directory ID, with the topic ID and partition index of a replica in it.
 type Assignment = (Uuid, Uuid, i32);
@@ -28,10 +28,10 @@ impl PendingDirAssignments {
     pub fn requests(&self, node: NodeId, broker_epoch: i64) -> Vec<AssignReplicasToDirsRequest> {
         let mut all: Vec<Assignment> = self.0.lock().iter().map(|(key, dir)| (*dir, key.0, key.1)).collect();
         all.sort_unstable();
-        let requests = all.chunks(ASSIGNED_AT_ONCE).map(|some| AssignReplicasToDirsRequest {
+        let requests = all.chunks(MAX_REPLICAS_PER_REQUEST).map(|some| AssignReplicasToDirsRequest {
             broker_id: node.0,
             broker_epoch,
-            directories: some.chunk_by(|one, next| one.0 == next.0).map(in_directory).collect(),
+            directories: some.chunk_by(|one, next| one.0 == next.0).map(to_directory_data).collect(),
             ..AssignReplicasToDirsRequest::default()
         });
         requests.collect()
@@ -39,9 +39,11 @@ impl PendingDirAssignments {
 
     /// Removes the assignments of a request that the controller has processed. Replicas that have moved again in the
     /// meantime stay pending.
-    pub fn settle(&self, request: &AssignReplicasToDirsRequest) {
+    pub fn mark_processed(&self, request: &AssignReplicasToDirsRequest) {
         let mut open = self.0.lock();
-        for (directory, topic) in request.directories.iter().flat_map(|dir| dir.topics.iter().map(|of| (dir.id, of))) {
+        for (directory, topic) in
+            request.directories.iter().flat_map(|dir| dir.topics.iter().map(|topic_data| (dir.id, topic_data)))
+        {
             for replica in topic.partitions.iter().map(|partition| (topic.topic_id, partition.partition_index)) {
                 if open.get(&replica) == Some(&directory) {
                     open.remove(&replica);
@@ -51,7 +53,7 @@ impl PendingDirAssignments {
     }
 }
 
-fn in_directory(some: &[Assignment]) -> DirectoryData {
+fn to_directory_data(some: &[Assignment]) -> DirectoryData {
     let partition = |(_, _, index): &Assignment| PartitionData { partition_index: *index, ..PartitionData::default() };
     let topics = some.chunk_by(|one, next| one.1 == next.1).map(|of_topic| TopicData {
         topic_id: of_topic[0].1,
@@ -70,16 +72,16 @@ mod tests {
     #[test]
     fn latest_assignment_is_resent_until_controller_processes_it() {
         let (assignments, topic) = (PendingDirAssignments::default(), Uuid(7));
-        let told = || assignments.requests(NodeId(1), 5);
+        let requests = || assignments.requests(NodeId(1), 5);
         assignments.add((topic, 0), Uuid(1_000));
         assignments.add((topic, 1), Uuid::LOST_DIR);
-        let first = told();
-        assert_eq!(told(), first, "its answer was lost");
+        let first = requests();
+        assert_eq!(requests(), first, "its answer was lost");
         assignments.add((topic, 1), Uuid(2_000));
-        assignments.settle(&first[0]);
-        let second = told();
+        assignments.mark_processed(&first[0]);
+        let second = requests();
         assert_eq!(second[0].directories.iter().map(|dir| dir.id).collect::<Vec<_>>(), [Uuid(2_000)]);
-        assignments.settle(&second[0]);
-        assert_eq!(told(), []);
+        assignments.mark_processed(&second[0]);
+        assert_eq!(requests(), []);
     }
 }

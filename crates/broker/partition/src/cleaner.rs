@@ -1,37 +1,40 @@
 //! The log cleaner of a log directory: repeatedly compacts the dirtiest log. It shares the disk with producers, so it
 //! holds a partition's lock only to plan and to swap segments.
 
-mod pace;
+mod throttle;
 
 use crate::ReplicaManager;
 use crate::flush::checkpoint;
 use crate::partition::Partition;
-use pace::CleanerThrottle;
-use partition_log::{CleanLimits, CleaningPlan, CleaningStats, CompactionRun, Dirt, Pace, ReadError, checkpoint_name};
+use partition_log::{
+    CleanableStats, CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig, ReadError,
+    checkpoint_name,
+};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
+use throttle::CleanerThrottle;
 
 /// The thread that a cleaner runs on.
 #[derive(Clone, Copy)]
 pub struct Thread<'a> {
     /// Sleeps for the given duration. Returns false, without further sleeping, once the node is shutting down.
-    pub pause: &'a dyn Fn(Duration) -> bool,
+    pub sleep: &'a dyn Fn(Duration) -> bool,
     /// Sets whether the thread runs at idle priority, that is, only while no other thread needs the core.
-    pub in_spare_time: &'a dyn Fn(bool),
+    pub set_idle_priority: &'a dyn Fn(bool),
 }
 
 /// Compacts one log in a log directory, stopping early on shutdown. Returns false if no log needs compaction.
-pub fn clean_one(manager: &ReplicaManager, at: usize, thread: Thread<'_>) -> bool {
+pub fn clean_dirtiest_log(manager: &ReplicaManager, at: usize, thread: Thread<'_>) -> bool {
     let handle = &manager.log_dirs[at];
     if handle.is_offline() || manager.context.config.value("log.cleaner.enable") == Some("false") {
         return false;
     }
-    let Some(partition) = dirtiest(manager, at) else { return false };
+    let Some(partition) = dirtiest_log(manager, at) else { return false };
     match clean(manager, at, &partition, thread) {
         Ok(tally) => {
             let metrics = &manager.context.metrics.cleaner;
-            metrics.cleanings.add(1);
+            metrics.compactions.add(1);
             metrics.read_bytes.add(tally.read_bytes);
             metrics.written_bytes.add(tally.written_bytes);
             true
@@ -43,19 +46,19 @@ pub fn clean_one(manager: &ReplicaManager, at: usize, thread: Thread<'_>) -> boo
         Err(error) => {
             tracing::error!(partition = %partition.tp, %error, "the log cannot be compacted, and is left as it is until the next start: `thalweg storage verify` tells more");
             partition.set_uncleanable();
-            manager.context.metrics.cleaner.uncleanable.add(1);
+            manager.context.metrics.cleaner.uncleanable_partitions.add(1);
             true
         }
     }
 }
 
 /// Returns the log with the highest dirty ratio. Logs that exceed their maximum compaction lag come first.
-fn dirtiest(manager: &ReplicaManager, at: usize) -> Option<Arc<Partition>> {
+fn dirtiest_log(manager: &ReplicaManager, at: usize) -> Option<Arc<Partition>> {
     let now = manager.context.clock.wall();
     let all = manager.partitions.in_dir(at).into_iter();
-    let dirty = all.filter_map(|partition| partition.dirt(now).map(|dirt| (partition, dirt)));
-    let rank = |dirt: &Dirt| (dirt.is_overdue, dirt.millionths());
-    dirty.max_by_key(|(_, dirt)| rank(dirt)).map(|(partition, _)| partition)
+    let dirty = all.filter_map(|partition| partition.dirty_stats(now).map(|dirty_stats| (partition, dirty_stats)));
+    let rank = |dirty_stats: &CleanableStats| (dirty_stats.is_overdue, dirty_stats.dirty_ratio_ppm());
+    dirty.max_by_key(|(_, dirty_stats)| rank(dirty_stats)).map(|(partition, _)| partition)
 }
 
 fn clean(
@@ -67,8 +70,8 @@ fn clean(
     let Some(plan) = partition.plan_cleaning(manager.context.clock.wall())? else {
         return Ok(CleaningStats::default());
     };
-    match carry_out(manager, at, partition, &plan, thread) {
-        Err(error) if partition.has_left(&plan) && may_come_of_leaving(&error) => {
+    match execute_plan(manager, at, partition, &plan, thread) {
+        Err(error) if partition.is_plan_stale(&plan) && may_be_from_deletion(&error) => {
             tracing::debug!(partition = %partition.tp, %error, "log cleaning aborted");
             Ok(CleaningStats::default())
         }
@@ -77,50 +80,50 @@ fn clean(
 }
 
 /// Returns whether an error can result from files being deleted during compaction, rather than from a disk failure.
-fn may_come_of_leaving(error: &ReadError) -> bool {
+fn may_be_from_deletion(error: &ReadError) -> bool {
     match error {
         ReadError::Disk(error) => error.source.kind() == ErrorKind::NotFound,
         ReadError::OutOfRange { .. } | ReadError::Corrupt(_) => true,
     }
 }
 
-fn carry_out(
+fn execute_plan(
     manager: &ReplicaManager,
     at: usize,
     partition: &Arc<Partition>,
     plan: &CleaningPlan,
     thread: Thread<'_>,
 ) -> Result<CleaningStats, ReadError> {
-    let (began, handle) = (manager.context.clock.monotonic(), &manager.log_dirs[at]);
-    let pace = CleanerThrottle::new(manager, thread);
+    let (started, handle) = (manager.context.clock.monotonic(), &manager.log_dirs[at]);
+    let throttle = CleanerThrottle::new(manager, thread);
     // Otherwise crash recovery would replay these segments' records from the write-ahead file into the new segments.
-    handle.write_ahead.retire()?;
-    let limits = CleanLimits { map_bytes_max: map_bytes_max(manager), secret: manager.context.secret() };
-    let mut cleaning = CompactionRun::begin(Arc::clone(handle.dir.disk()), plan.clone(), limits, &pace)?;
+    handle.write_ahead.retire_area()?;
+    let limits = KeyMapConfig { map_bytes_max: map_bytes_max(manager), hash_seed: manager.context.random_secret() };
+    let mut cleaning = CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &throttle)?;
     while let Some(segment) = cleaning.next_segment()? {
-        match partition.take_cleaned(plan, segment)? {
+        match partition.swap_cleaned_segment(plan, segment)? {
             Some(old) => handle.deletions.add(old),
             // Retention deleted part of the log, or it was truncated. It will be planned again.
-            None => return Ok(cleaning.tally()),
+            None => return Ok(cleaning.stats()),
         }
-        if !(thread.pause)(Duration::ZERO) {
-            return Ok(cleaning.tally());
+        if !(thread.sleep)(Duration::ZERO) {
+            return Ok(cleaning.stats());
         }
     }
-    pace.at_disk();
-    partition.set_compacted_to(cleaning.clean_to());
-    handle.note_compacted(std::iter::once(&partition.tp));
+    throttle.before_disk_io();
+    partition.set_compacted_to(cleaning.cleaned_end_offset());
+    handle.record_compacted(std::iter::once(&partition.tp));
     checkpoint(manager, at, checkpoint_name::CLEANER)?;
-    let tally = cleaning.tally();
-    let took_ms = manager.context.clock.monotonic().since(began).as_millis();
+    let tally = cleaning.stats();
+    let elapsed_ms = manager.context.clock.monotonic().since(started).as_millis();
     let (before, after) = (plan.bytes(), tally.written_bytes);
-    tracing::info!(partition = %partition.tp, before, after, to = %cleaning.clean_to(), took_ms, "the log is compacted");
+    tracing::info!(partition = %partition.tp, before, after, to = %cleaning.cleaned_end_offset(), elapsed_ms, "the log is compacted");
     Ok(tally)
 }
 
 /// Returns the memory limit for one cleaner's offset map. All cleaners share the configured amount.
 fn map_bytes_max(manager: &ReplicaManager) -> usize {
-    let all = usize::try_from(manager.context.config.number("log.cleaner.dedupe.buffer.size")).unwrap_or(usize::MAX);
+    let all = usize::try_from(manager.context.config.get_i64("log.cleaner.dedupe.buffer.size")).unwrap_or(usize::MAX);
     all / manager.log_dirs.len().max(1)
 }
 
@@ -132,9 +135,9 @@ mod tests {
 
     #[test]
     fn disk_failure_is_not_mistaken_for_deleted_file() {
-        let fault = |kind: ErrorKind| ReadError::Disk(DiskError::on("write", Path::new("log"))(kind.into()));
-        assert!(may_come_of_leaving(&fault(ErrorKind::NotFound)));
-        assert!(!may_come_of_leaving(&fault(ErrorKind::StorageFull)));
-        assert!(!may_come_of_leaving(&fault(ErrorKind::Other)));
+        let disk_error = |kind: ErrorKind| ReadError::Disk(DiskError::context("write", Path::new("log"))(kind.into()));
+        assert!(may_be_from_deletion(&disk_error(ErrorKind::NotFound)));
+        assert!(!may_be_from_deletion(&disk_error(ErrorKind::StorageFull)));
+        assert!(!may_be_from_deletion(&disk_error(ErrorKind::Other)));
     }
 }

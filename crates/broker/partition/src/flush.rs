@@ -4,7 +4,7 @@
 
 use crate::ReplicaManager;
 use crate::partition::Partition;
-use log_dirs::{LogDirHandle, Wanted};
+use log_dirs::{FlushTasks, LogDirHandle};
 use partition_log::{Committed, DiskError, OffsetCheckpoint, PendingLogSync, checkpoint_name};
 use raft_runtime::METADATA_TOPIC;
 use std::collections::BTreeMap;
@@ -13,57 +13,57 @@ use telemetry::Metrics;
 use types::{Clock, Offset, TopicPartition};
 
 /// Makes one group commit of a log directory durable.
-pub fn sync_round(
+pub fn sync_group_commit(
     handle: &LogDirHandle,
     metrics: &Metrics,
     clock: &dyn Clock,
     tickets: &[PendingLogSync],
 ) -> Result<(), DiskError> {
     let started = clock.monotonic();
-    handle.write_ahead.on_round(started);
+    handle.write_ahead.on_commit_start(started);
     let synced = partition_log::commit(
         handle.dir.disk().as_ref(),
         handle.dir.path(),
         Some(handle.write_ahead.as_ref()),
         tickets,
     );
-    metrics.commits.add(1);
+    metrics.group_commits.add(1);
     metrics.commit_seconds.observe(clock.monotonic().since(started));
-    if synced? == Committed::WriteAhead && handle.write_ahead.is_filling() {
-        handle.flusher.want_retire();
+    if synced? == Committed::WriteAhead && handle.write_ahead.should_retire() {
+        handle.flusher.request_wal_reclaim();
     }
     Ok(())
 }
 
 /// Performs the requested flush work for log directory `at` and returns whether it succeeded. Any failure takes the
 /// directory offline.
-pub fn carry_out(manager: &ReplicaManager, at: usize, wanted: Wanted) -> bool {
+pub fn run_flush(manager: &ReplicaManager, at: usize, work: FlushTasks) -> bool {
     let handle = &manager.log_dirs[at];
     if handle.is_offline() {
         return false;
     }
     // Never retry a failed sync: the data is lost, but a second attempt would report success.
-    try_to(manager, at, handle, wanted).inspect_err(|error| handle.fail(error)).is_ok()
+    try_flush(manager, at, handle, work).inspect_err(|error| handle.fail(error)).is_ok()
 }
 
-fn try_to(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, wanted: Wanted) -> Result<(), DiskError> {
-    if wanted.log_starts {
+fn try_flush(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, work: FlushTasks) -> Result<(), DiskError> {
+    if work.checkpoint_log_starts {
         checkpoint(manager, at, checkpoint_name::LOG_START)?;
     }
-    if wanted.checkpoint {
-        move_recovery_points(manager, at, handle)?;
-    } else if wanted.closed_segments {
+    if work.checkpoint {
+        advance_recovery_points(manager, at, handle)?;
+    } else if work.flush_closed_segments {
         let waiting: Vec<_> = manager.partitions.in_dir(at).into_iter().filter(|log| log.awaits_flush()).collect();
-        waiting.chunks(FLUSHED_AT_ONCE).try_for_each(|group| flush_group(manager, at, group, false))?;
+        waiting.chunks(FLUSH_BATCH_SIZE).try_for_each(|group| flush_group(manager, at, group, false))?;
     }
     // A flush has synced most segments, which makes this cheap.
-    if wanted.retire {
-        handle.write_ahead.retire()?;
+    if work.reclaim_wal {
+        handle.write_ahead.retire_area()?;
     }
     Ok(())
 }
 
-fn move_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirHandle) -> Result<(), DiskError> {
+fn advance_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirHandle) -> Result<(), DiskError> {
     flush_logs(manager, at, false)?;
     if handle.dir.path() == manager.context.config.metadata_log_dir {
         manager.context.quorum.flush()?;
@@ -76,12 +76,12 @@ fn move_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirHand
 
 /// The number of logs flushed with the same two syncs. A ticket only names its files and keeps none open, but ten
 /// thousand tickets take megabytes.
-const FLUSHED_AT_ONCE: usize = 1_024;
+const FLUSH_BATCH_SIZE: usize = 1_024;
 
 /// Flushes the logs of one log directory, in groups that share syncs. `closes` prepares them for a clean restart.
 pub fn flush_logs(manager: &ReplicaManager, at: usize, closes: bool) -> Result<(), DiskError> {
     let all: Vec<_> = manager.partitions.in_dir(at).into_iter().collect();
-    all.chunks(FLUSHED_AT_ONCE).try_for_each(|group| flush_group(manager, at, group, closes))
+    all.chunks(FLUSH_BATCH_SIZE).try_for_each(|group| flush_group(manager, at, group, closes))
 }
 
 fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], closes: bool) -> Result<(), DiskError> {
@@ -89,17 +89,17 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
     let (disk, root) = (handle.dir.disk().as_ref(), handle.dir.path());
     let (mut partitions, mut tickets): (Vec<Arc<Partition>>, Vec<_>) = (Vec::new(), Vec::new());
     for partition in group {
-        if let Some(ticket) = partition.flush_ticket(at, closes)? {
+        if let Some(ticket) = partition.prepare_flush(at, closes)? {
             partitions.push(Arc::clone(partition));
             tickets.push(ticket);
         }
     }
     partition_log::flush_files(disk, root, &tickets)?;
     let flushed = partitions.iter().zip(&tickets);
-    flushed.clone().try_for_each(|(partition, ticket)| partition.name_flushed(ticket))?;
+    flushed.clone().try_for_each(|(partition, ticket)| partition.after_files_synced(ticket))?;
     partition_log::flush_names(disk, root, &tickets)?;
     // A concurrent group commit may have received an I/O error first, in which case these syncs did not report it.
-    handle.write_ahead.settle()?;
+    handle.write_ahead.wait_and_check()?;
     flushed.clone().try_for_each(|(partition, ticket)| partition.on_flushed(ticket))
 }
 
@@ -123,7 +123,7 @@ pub fn checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(),
     if name == checkpoint_name::LOG_START {
         // Use the partitions that were checkpointed, not those that now have their names: a re-created topic must not
         // inherit the old topic's log start offset.
-        let dropped = partitions.iter().filter_map(|partition| partition.log_start_kept(at, &checkpoint));
+        let dropped = partitions.iter().filter_map(|partition| partition.on_log_start_checkpointed(at, &checkpoint));
         dropped.for_each(|deletion| handle.deletions.add(deletion));
     }
     Ok(())
@@ -138,16 +138,16 @@ fn partitions_checkpoint(
     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
     let open = partitions.iter().map(|partition| (partition.tp.clone(), partition.checkpoints()));
     // A partition whose log is being opened is in both lists; the open log takes precedence.
-    for (tp, told) in manager.partitions.unopened_in(at).into_iter().chain(open) {
+    for (tp, checkpoints) in manager.partitions.unopened_in(at).into_iter().chain(open) {
         let offset = match name {
-            checkpoint_name::RECOVERY_POINT => told.recovery_point,
-            checkpoint_name::HIGH_WATERMARK => told.high_watermark,
+            checkpoint_name::RECOVERY_POINT => checkpoints.recovery_point,
+            checkpoint_name::HIGH_WATERMARK => checkpoints.high_watermark,
             // Kafka records a log start offset only if the first segment's name does not imply it, and no cleaner
             // offset for a log that was never compacted.
-            checkpoint_name::CLEANER if told.compacted_to == Offset::ZERO => continue,
-            checkpoint_name::CLEANER => told.compacted_to,
-            _ if told.log_start == Offset::ZERO => continue,
-            _ => told.log_start,
+            checkpoint_name::CLEANER if checkpoints.compacted_to == Offset::ZERO => continue,
+            checkpoint_name::CLEANER => checkpoints.compacted_to,
+            _ if checkpoints.log_start == Offset::ZERO => continue,
+            _ => checkpoints.log_start,
         };
         offsets.insert(tp, offset);
     }

@@ -4,25 +4,25 @@
 mod assignments;
 pub mod cleaner;
 pub mod flush;
+mod log_dir_moves;
 mod manager;
-mod moves;
-mod opening;
+mod open_logs;
 pub mod partition;
 mod placement;
 mod preload;
 mod removal;
 
-use crate::partition::{Checkpoints, Home, Partition, log_config};
+use crate::partition::{Checkpoints, LogDirContext, Partition, log_config};
 use assignments::PendingDirAssignments;
 use config::{Durability, NodeConfig, TopicConfig};
+use log_dir_moves::LogDirMoves;
 use log_dirs::LogDirHandle;
-use metadata::{Changes, MetadataImage, PartitionRegistration, TopicImage};
-use moves::LogDirMoves;
+use metadata::{MetadataChanges, MetadataImage, PartitionRegistration, TopicImage};
 use parking_lot::{Mutex, RwLock};
 use partition_log::LogConfig;
 use placement::UnopenedPartition;
 use removal::UnsyncedRenames;
-use replication::Decision;
+use replication::LeaderAndIsr;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,10 +30,10 @@ use std::sync::{Arc, OnceLock};
 use telemetry::TopicTraffic;
 use types::{Clock, NodeId, Offset, SeededRng, TopicPartition, Uuid};
 
-pub use moves::{Left, REST, has_short_name};
+pub use log_dir_moves::{IDLE_SLEEP, LeftoverFutureLog, future_dir_name_fits};
 pub use partition::PartitionView;
 pub use placement::FoundPartitionDirs;
-pub use preload::{Preloader, Workers};
+pub use preload::{ParallelRunner, Preloader};
 
 /// The replicas on this node and the disks that they are on, as Kafka's `ReplicaManager`.
 pub struct ReplicaManager {
@@ -61,7 +61,7 @@ pub struct DisabledSafetyChecks {
 
 /// A partition directory found at startup.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct FoundPartitionDir {
     /// The index of the log directory.
     pub dir: usize,
     /// The offset below which the log is known to be on disk.
@@ -73,7 +73,7 @@ pub struct Found {
     /// The offset up to which the log has been compacted.
     pub compacted_to: Offset,
     /// Whether the log directory was shut down cleanly.
-    pub clean: bool,
+    pub is_clean_shutdown: bool,
 }
 
 /// A topic's effective config and the log config derived from it.
@@ -92,37 +92,37 @@ pub struct Partitions {
     disabled_checks: DisabledSafetyChecks,
     dirs: Arc<Vec<LogDirHandle>>,
     /// One handle per log directory, shared by its partitions.
-    homes: Vec<Arc<Home>>,
+    dir_contexts: Vec<Arc<LogDirContext>>,
     /// Whether each directory is listed in `log.dirs`. New partitions are created only there, because Kafka looks for
     /// them nowhere else.
-    for_logs: Vec<bool>,
+    is_data_dir: Vec<bool>,
     by_id: RwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
     /// Per-topic produce and fetch counters, including partitions that have left this node. A counter that dropped when
     /// a partition leaves would look like a restart.
     traffic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
     /// Partition directories that have not been opened yet.
-    found: Mutex<BTreeMap<TopicPartition, Found>>,
-    /// Duplicate partition directories in other log directories, in addition to the one in `found`.
-    twins: Mutex<Vec<(TopicPartition, Found)>>,
+    found_dirs: Mutex<BTreeMap<TopicPartition, FoundPartitionDir>>,
+    /// Duplicate partition directories in other log directories, in addition to the one in `found_dirs`.
+    duplicate_dirs: Mutex<Vec<(TopicPartition, FoundPartitionDir)>>,
     /// Set while startup opens partitions if a log directory from the previous run is missing or has failed.
-    dirs_gone: AtomicBool,
+    has_missing_dirs: AtomicBool,
     /// The partitions in missing log directories, with their topic IDs.
-    away: Mutex<BTreeMap<TopicPartition, Uuid>>,
+    in_missing_dirs: Mutex<BTreeMap<TopicPartition, Uuid>>,
     /// The log directories that get no new replicas, according to the metadata.
     cordoned: Mutex<Vec<Uuid>>,
     /// Whether tiered storage is enabled.
-    has_tiers: bool,
+    is_tiering_enabled: bool,
     /// Replica locations that differ from the metadata and must be sent to the controller.
     pub assignments: PendingDirAssignments,
     /// Whether any topic has required schema validation since startup. Lets most nodes skip the check.
-    want_schemas: AtomicBool,
+    may_validate_schemas: AtomicBool,
     /// Whether any topic has been compacted since startup.
     may_be_compacted: AtomicBool,
     /// Logs that were preloaded before their partitions were assigned.
-    ahead: Preloader,
+    preloader: Preloader,
     /// Partition directories whose logs failed to open, with their topic ID and checkpointed offsets. They are not
     /// touched again.
-    unopened: Mutex<BTreeMap<TopicPartition, (Uuid, Found)>>,
+    failed_to_open: Mutex<BTreeMap<TopicPartition, (Uuid, FoundPartitionDir)>>,
     moves: LogDirMoves,
     rng: Mutex<SeededRng>,
 }
@@ -133,34 +133,38 @@ impl Partitions {
         config: &NodeConfig,
         dirs: Arc<Vec<LogDirHandle>>,
         found: FoundPartitionDirs,
-        ahead: Preloader,
+        preloader: Preloader,
         disabled_checks: DisabledSafetyChecks,
         clock: Arc<dyn Clock>,
         rng: SeededRng,
     ) -> Self {
-        let moves = LogDirMoves::new(found.futures);
+        let moves = LogDirMoves::new(found.future_logs);
         Self {
             node: NodeId(config.node_id),
             clock,
             incarnation: OnceLock::new(),
             is_registered: AtomicBool::new(false),
-            for_logs: dirs.iter().map(|dir| config.log_dirs.iter().any(|path| path == dir.dir.path())).collect(),
+            is_data_dir: dirs.iter().map(|dir| config.log_dirs.iter().any(|path| path == dir.dir.path())).collect(),
             disabled_checks,
-            has_tiers: config.tiering.is_some(),
-            homes: dirs.iter().enumerate().map(|(dir, handle)| Arc::new(Home::new(dir, handle))).collect(),
+            is_tiering_enabled: config.tiered_storage.is_some(),
+            dir_contexts: dirs
+                .iter()
+                .enumerate()
+                .map(|(dir, handle)| Arc::new(LogDirContext::new(dir, handle)))
+                .collect(),
             dirs,
             by_id: RwLock::new(BTreeMap::new()),
             traffic: Mutex::default(),
-            found: Mutex::new(found.first),
-            twins: Mutex::new(found.more),
-            dirs_gone: AtomicBool::new(false),
-            away: Mutex::default(),
+            found_dirs: Mutex::new(found.primary),
+            duplicate_dirs: Mutex::new(found.duplicates),
+            has_missing_dirs: AtomicBool::new(false),
+            in_missing_dirs: Mutex::default(),
             cordoned: Mutex::default(),
             assignments: PendingDirAssignments::default(),
-            want_schemas: AtomicBool::new(false),
+            may_validate_schemas: AtomicBool::new(false),
             may_be_compacted: AtomicBool::new(false),
-            ahead,
-            unopened: Mutex::default(),
+            preloader,
+            failed_to_open: Mutex::default(),
             moves,
             rng: Mutex::new(rng),
         }
@@ -172,8 +176,8 @@ impl Partitions {
     }
 
     /// Returns whether any topic may require schema validation.
-    pub fn want_schemas(&self) -> bool {
-        self.want_schemas.load(Ordering::Relaxed)
+    pub fn may_validate_schemas(&self) -> bool {
+        self.may_validate_schemas.load(Ordering::Relaxed)
     }
 
     /// Returns whether any log may need compaction.
@@ -192,7 +196,7 @@ impl Partitions {
     }
 
     /// Returns all partitions, each with its topic ID and index.
-    pub fn with_keys(&self) -> Vec<((Uuid, i32), Arc<Partition>)> {
+    pub fn all_with_keys(&self) -> Vec<((Uuid, i32), Arc<Partition>)> {
         self.by_id.read().iter().map(|(key, partition)| (*key, Arc::clone(partition))).collect()
     }
 
@@ -202,14 +206,14 @@ impl Partitions {
     }
 
     /// Returns a snapshot of every partition, ordered by topic ID and index.
-    pub fn views(&self) -> Vec<PartitionView> {
+    pub fn snapshots(&self) -> Vec<PartitionView> {
         let by_id = self.by_id.read();
         by_id.iter().map(|((topic, _), partition)| partition.view(*topic)).collect()
     }
 
     /// Returns the index of the log directory at `path`, if `log.dirs` lists it.
-    pub fn dir_at(&self, path: &str) -> Option<usize> {
-        let is_named = |at: &usize| self.for_logs[*at] && self.dirs[*at].dir.path() == std::path::Path::new(path);
+    pub fn dir_index_by_path(&self, path: &str) -> Option<usize> {
+        let is_named = |at: &usize| self.is_data_dir[*at] && self.dirs[*at].dir.path() == std::path::Path::new(path);
         (0..self.dirs.len()).find(is_named)
     }
 
@@ -217,7 +221,7 @@ impl Partitions {
     /// These are the logs that failed to open and those that the metadata has not mentioned since startup. A cluster
     /// node receives metadata only after it has reached the other nodes.
     pub(crate) fn unopened_in(&self, dir: usize) -> Vec<(TopicPartition, Checkpoints)> {
-        let told = |(tp, found): (&TopicPartition, &Found)| {
+        let to_checkpoints = |(tp, found): (&TopicPartition, &FoundPartitionDir)| {
             let checkpoints = Checkpoints {
                 recovery_point: found.recovery_point,
                 high_watermark: found.high_watermark,
@@ -226,45 +230,54 @@ impl Partitions {
             };
             (found.dir == dir).then(|| (tp.clone(), checkpoints))
         };
-        let mut all: Vec<_> = self.found.lock().iter().filter_map(told).collect();
-        let arriving = self.moves.arriving.lock();
+        let mut all: Vec<_> = self.found_dirs.lock().iter().filter_map(to_checkpoints).collect();
+        let arriving = self.moves.incoming.lock();
         all.extend(arriving.iter().filter(|(_, (to, _))| *to == dir).map(|(tp, (_, known))| (tp.clone(), *known)));
-        all.extend(self.unopened.lock().iter().filter_map(|(tp, (_, found))| told((tp, found))));
+        all.extend(self.failed_to_open.lock().iter().filter_map(|(tp, (_, found))| to_checkpoints((tp, found))));
         all
     }
 
     /// Returns whether a partition that previously failed to open must be left alone. Re-creating it would lose its
     /// data.
-    fn stays_unopened(&self, tp: &TopicPartition, registration: &PartitionRegistration) -> bool {
-        let mut away = self.away.lock();
-        if away.contains_key(tp) && self.may_copy_anew(registration) {
-            away.remove(tp);
+    fn must_stay_unopened(&self, tp: &TopicPartition, registration: &PartitionRegistration) -> bool {
+        let mut missing = self.in_missing_dirs.lock();
+        if missing.contains_key(tp) && self.can_recreate_replica(registration) {
+            missing.remove(tp);
         }
-        away.contains_key(tp) || self.unopened.lock().contains_key(tp)
+        missing.contains_key(tp) || self.failed_to_open.lock().contains_key(tp)
     }
 
     /// Returns whether a log directory contains a log that has not been recovered since an unclean shutdown.
     pub fn has_unrecovered(&self, dir: usize) -> bool {
-        let is_here = |found: &Found| found.dir == dir && !found.clean;
-        self.found.lock().values().any(is_here) || self.unopened.lock().values().any(|(_, found)| is_here(found))
+        let is_unrecovered = |found: &FoundPartitionDir| found.dir == dir && !found.is_clean_shutdown;
+        self.found_dirs.lock().values().any(is_unrecovered)
+            || self.failed_to_open.lock().values().any(|(_, found)| is_unrecovered(found))
     }
 
     /// Returns the changes that partitions and replica fetchers must apply. When this incarnation first appears in the
     /// metadata, that is all topics: until then the node has led nothing and has re-created no lost replica.
-    pub fn to_follow<'c>(&self, image: &MetadataImage, changes: &'c Changes) -> Cow<'c, Changes> {
-        if self.becomes_registered(image) { Cow::Owned(changes.with_all_topics(image)) } else { Cow::Borrowed(changes) }
+    pub fn changes_to_apply<'c>(
+        &self,
+        image: &MetadataImage,
+        changes: &'c MetadataChanges,
+    ) -> Cow<'c, MetadataChanges> {
+        if self.check_newly_registered(image) {
+            Cow::Owned(changes.with_all_topics(image))
+        } else {
+            Cow::Borrowed(changes)
+        }
     }
 
     /// Applies a metadata change and returns the number of partitions that had to be opened.
-    pub fn publish(&self, config: &NodeConfig, image: &MetadataImage, changes: &Changes) -> usize {
-        self.open_ahead(config, image);
-        if let Some(own) = image.broker(self.node) {
-            *self.cordoned.lock() = own.record.cordoned_log_dirs.clone().unwrap_or_default();
+    pub fn on_metadata_update(&self, config: &NodeConfig, image: &MetadataImage, changes: &MetadataChanges) -> usize {
+        self.preload_logs(config, image);
+        if let Some(local) = image.broker(self.node) {
+            *self.cordoned.lock() = local.record.cordoned_log_dirs.clone().unwrap_or_default();
         }
         let (mut missing, mut renamed) = (Vec::new(), UnsyncedRenames::default());
         for id in &changes.topics {
             match image.topics().by_id(*id) {
-                Some(topic) => self.follow(config, image, topic, &mut missing, &mut renamed),
+                Some(topic) => self.apply_leadership(config, image, topic, &mut missing, &mut renamed),
                 None => self.remove_topic(*id, config, image, &mut renamed),
             }
         }
@@ -278,7 +291,7 @@ impl Partitions {
         count
     }
 
-    fn reconfigure(&self, config: &NodeConfig, image: &MetadataImage, changes: &Changes) {
+    fn reconfigure(&self, config: &NodeConfig, image: &MetadataImage, changes: &MetadataChanges) {
         let all_brokers = changes.configs.iter().any(|(kind, _)| *kind == 4);
         let named: BTreeSet<&str> =
             changes.configs.iter().filter(|(kind, _)| *kind == 2).map(|(_, name)| name.as_str()).collect();
@@ -286,14 +299,15 @@ impl Partitions {
         for partition in self.all() {
             let name = &partition.tp.topic;
             if all_brokers || named.contains(&**name) {
-                let of_topic = settings.entry(Arc::clone(name)).or_insert_with(|| self.resolve(config, image, name));
+                let of_topic =
+                    settings.entry(Arc::clone(name)).or_insert_with(|| self.resolve_config(config, image, name));
                 partition.reconfigure(Arc::clone(&of_topic.0), Arc::clone(&of_topic.1));
             }
         }
     }
 
     /// Applies leadership changes to a topic's open partitions, and adds the unopened ones to `missing`.
-    fn follow<'i>(
+    fn apply_leadership<'i>(
         &self,
         config: &NodeConfig,
         image: &MetadataImage,
@@ -316,10 +330,10 @@ impl Partitions {
                 continue;
             }
             let tp = TopicPartition::new(Arc::clone(topic.name()), index);
-            if self.stays_unopened(&tp, registration) {
+            if self.must_stay_unopened(&tp, registration) {
                 continue;
             }
-            let settings = settings.get_or_insert_with(|| self.resolve(config, image, topic.name())).clone();
+            let settings = settings.get_or_insert_with(|| self.resolve_config(config, image, topic.name())).clone();
             missing.push(UnopenedPartition { tp, id: topic.id(), registration, settings });
         }
     }
@@ -330,7 +344,7 @@ impl Partitions {
     }
 
     /// Returns true once, when this incarnation first appears in the metadata.
-    fn becomes_registered(&self, image: &MetadataImage) -> bool {
+    fn check_newly_registered(&self, image: &MetadataImage) -> bool {
         let Some(incarnation) = self.incarnation.get() else { return false };
         let is_known = image.broker(self.node).is_some_and(|broker| broker.record.incarnation_id == *incarnation);
         is_known && !self.is_registered.swap(true, Ordering::AcqRel)
@@ -344,15 +358,15 @@ impl Partitions {
             return;
         }
         let PartitionRegistration { replicas, isr, leader, leader_epoch, partition_epoch, .. } = registration.clone();
-        let decision = Decision { leader, leader_epoch, partition_epoch, replicas, isr };
-        partition.follow(self.clock.monotonic(), &decision, &self.ahead.metrics().replicas);
+        let decision = LeaderAndIsr { leader, leader_epoch, partition_epoch, replicas, isr };
+        partition.apply_leader_and_isr(self.clock.monotonic(), &decision, &self.preloader.metrics().replicas);
     }
 
     /// Returns a topic's effective settings, which all of its partitions share.
-    fn resolve(&self, config: &NodeConfig, image: &MetadataImage, topic: &str) -> Settings {
-        let (of_topic, log) = resolve(config, image, topic);
-        if of_topic.keys_have_schemas || of_topic.values_have_schemas {
-            self.want_schemas.store(true, Ordering::Relaxed);
+    fn resolve_config(&self, config: &NodeConfig, image: &MetadataImage, topic: &str) -> Settings {
+        let (of_topic, log) = resolve_config(config, image, topic);
+        if of_topic.key_schema_validation || of_topic.value_schema_validation {
+            self.may_validate_schemas.store(true, Ordering::Relaxed);
         }
         self.may_be_compacted.fetch_or(of_topic.compact, Ordering::Relaxed);
         (Arc::new(of_topic), Arc::new(LogConfig { disabled_checks: self.disabled_checks.logs, ..log }))
@@ -360,21 +374,21 @@ impl Partitions {
 }
 
 /// Returns a topic's effective config and the log config derived from it.
-fn resolve(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (TopicConfig, LogConfig) {
+fn resolve_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (TopicConfig, LogConfig) {
     let set = |kind: i8, name: &str| -> BTreeMap<String, String> {
         image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     };
-    let (own, manager, all) = (set(2, topic), set(4, &config.node_id.to_string()), set(4, ""));
+    let (local, manager, all) = (set(2, topic), set(4, &config.node_id.to_string()), set(4, ""));
     let node = |name: &str| manager.get(name).or_else(|| all.get(name)).or_else(|| config.set.get(name)).cloned();
-    let mut resolved = TopicConfig::resolve(&node, &own).unwrap_or_else(|why| {
+    let mut resolved = TopicConfig::resolve(&node, &local).unwrap_or_else(|reason| {
         // Values are validated before they are accepted, so this can only be a value written by another Kafka version.
-        tracing::error!(topic, %why, "topic configs cannot be read: using the defaults");
+        tracing::error!(topic, %reason, "topic configs cannot be read: using the defaults");
         TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the default configs are valid")
     });
     if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
         // Clients rely on committed offsets, so a crash must not roll them back. Likewise, local segments are deleted
         // once the remote log metadata says that they are uploaded.
-        (resolved.durability, resolved.tiers) = (Durability::Fsync, None);
+        (resolved.durability, resolved.remote_log) = (Durability::Fsync, None);
     }
     let expiration_ms = node("producer.id.expiration.ms").and_then(|value| value.parse().ok()).unwrap_or(86_400_000);
     let log = log_config(&resolved, expiration_ms);

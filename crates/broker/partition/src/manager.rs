@@ -8,47 +8,50 @@ use node_context::broker_config;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use types::{ErrorCode, Monotonic, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Monotonic, Uuid};
 
 impl ReplicaManager {
     /// Looks up a partition that this node should host, by topic name.
-    pub fn partition_by_name(&self, topic: &str, index: i32) -> Result<Arc<Partition>, Refusal> {
-        let image = self.context.quorum.borrowed_image();
+    pub fn partition_by_name(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ApiError> {
+        let image = self.context.quorum.borrow_image();
         let found = image.topics().by_name(topic);
         let id = found.filter(|topic| topic.partition(index).is_some()).map(metadata::TopicImage::id);
         let id = id.ok_or_else(|| {
-            let shown = telemetry::shown(topic);
-            Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("partition {shown}-{index} does not exist"))
+            let display_name = telemetry::sanitize(topic);
+            ApiError::new(
+                ErrorCode::UnknownTopicOrPartition,
+                format!("partition {display_name}-{index} does not exist"),
+            )
         })?;
-        self.hosted(id, index)
+        self.hosted_partition(id, index)
     }
 
     /// Looks up a partition that this node should host, by topic ID.
-    pub fn partition_by_id(&self, id: Uuid, index: i32) -> Result<Arc<Partition>, Refusal> {
+    pub fn partition_by_id(&self, id: Uuid, index: i32) -> Result<Arc<Partition>, ApiError> {
         if let Some(partition) = self.partitions.get(id, index) {
             return Ok(partition);
         }
-        match self.context.quorum.borrowed_image().topics().by_id(id) {
-            None => Err(Refusal::new(ErrorCode::UnknownTopicId, format!("topic id {id} does not exist"))),
+        match self.context.quorum.borrow_image().topics().by_id(id) {
+            None => Err(ApiError::new(ErrorCode::UnknownTopicId, format!("topic id {id} does not exist"))),
             Some(topic) if topic.partition(index).is_none() => {
-                let why = format!("partition {}-{index} does not exist", topic.name());
-                Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, why))
+                let reason = format!("partition {}-{index} does not exist", topic.name());
+                Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason))
             }
-            Some(_) => self.hosted(id, index),
+            Some(_) => self.hosted_partition(id, index),
         }
     }
 
-    fn hosted(&self, id: Uuid, index: i32) -> Result<Arc<Partition>, Refusal> {
+    fn hosted_partition(&self, id: Uuid, index: i32) -> Result<Arc<Partition>, ApiError> {
         if let Some(partition) = self.partitions.get(id, index) {
             return Ok(partition);
         }
-        let image = self.context.quorum.borrowed_image();
+        let image = self.context.quorum.borrow_image();
         let registration = image.topics().by_id(id).and_then(|topic| topic.partition(index));
         if registration.is_some_and(|registration| !registration.replicas.contains(&self.context.node_id)) {
-            let why = format!("node {} has no replica of this partition", self.context.node_id);
-            return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, why));
+            let reason = format!("node {} has no replica of this partition", self.context.node_id);
+            return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
-        Err(Refusal::new(ErrorCode::KafkaStorageError, "failed to open the partition's log; see the node's log"))
+        Err(ApiError::new(ErrorCode::KafkaStorageError, "failed to open the partition's log; see the node's log"))
     }
 
     /// Waits for `signal` until `deadline`. Returns false on timeout.
@@ -57,7 +60,7 @@ impl ReplicaManager {
         if left.is_zero() {
             return false;
         }
-        timers.within(left, signal.notified()).await.is_some()
+        timers.timeout(left, signal.notified()).await.is_some()
     }
 
     /// Builds the periodic heartbeat that this broker sends to the controller.
@@ -65,7 +68,7 @@ impl ReplicaManager {
         BrokerHeartbeatRequest {
             broker_id: self.context.node_id.0,
             broker_epoch: self.context.epoch.load(Ordering::Acquire),
-            current_metadata_offset: self.context.quorum.borrowed_image().provenance().offset.0,
+            current_metadata_offset: self.context.quorum.borrow_image().provenance().offset.0,
             offline_log_dirs: offline.to_vec(),
             cordoned_log_dirs: Some(self.cordoned_dirs()),
             ..BrokerHeartbeatRequest::default()
@@ -74,9 +77,9 @@ impl ReplicaManager {
 
     /// Returns the IDs of the log directories listed in `cordoned.log.dirs`, in order. They get no new replicas.
     pub fn cordoned_dirs(&self) -> Vec<Uuid> {
-        let named = broker_config(&self.context.config, &self.context.quorum.borrowed_image(), "cordoned.log.dirs")
+        let named = broker_config(&self.context.config, &self.context.quorum.borrow_image(), "cordoned.log.dirs")
             .unwrap_or_default();
-        let named: Vec<&str> = config::words(&named).collect();
+        let named: Vec<&str> = config::list_items(&named).collect();
         let is_named = |dir: &&LogDirHandle| {
             named.contains(&"*") || named.iter().any(|path| std::path::Path::new(path) == dir.dir.path())
         };
@@ -91,7 +94,7 @@ impl ReplicaManager {
     }
 
     /// Returns the reason the node is unhealthy, if it is.
-    pub fn unhealthy(&self) -> Option<String> {
+    pub fn unhealthy_reason(&self) -> Option<String> {
         let offline: Vec<_> = self
             .log_dirs
             .iter()

@@ -5,12 +5,12 @@
 //! nothing about requests or responses.
 
 mod append;
-mod clean;
-mod follow;
-mod gather;
-mod moved;
+mod commit_batching;
+mod compaction;
+mod follower;
+mod future_log;
 mod read;
-mod retain;
+mod retention;
 mod tiered;
 mod waiters;
 
@@ -19,17 +19,17 @@ use config::{Durability, TopicConfig};
 use log_dirs::{Commit, Committer, DiskSpaceBudget, Flusher, LogDirHandle};
 use metadata::MetadataImage;
 use parking_lot::{Mutex, MutexGuard};
-use partition_log::{DiskError, GivenUp, Log, LogConfig, PendingLogFlush, PendingLogSync};
+use partition_log::{DiskError, Log, LogConfig, PendingLogFlush, PendingLogSync, ReleasedFiles};
 use protocol::messages::describe_producers_response::ProducerState;
-use replication::{CommitBatchingPolicy, Decision, Follower, IsrProposal, Replica};
+use replication::{CommitBatchingPolicy, Follower, IsrProposal, LeaderAndIsr, Replica};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use telemetry::{ReplicaMetrics, TopicTraffic};
-use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, TopicPartition};
+use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, TopicPartition};
 
-pub use append::{Written, end_batch};
-pub use follow::Copied;
-pub use moved::{LogDirMoveError, REST_BYTES_MAX, append_piece};
+pub use append::{AppendOutcome, end_batch};
+pub use follower::FetchPosition;
+pub use future_log::{LogDirMoveError, MAX_LOCKED_COPY_BYTES, append_chunk};
 pub use read::PartitionView;
 pub use read::{FoundOffset, ReadOutcome, ReadRequest};
 pub use replication::Isolation;
@@ -38,7 +38,7 @@ pub use waiters::{CommitGroup, Signal};
 #[cfg(debug_assertions)]
 thread_local! {
     /// The number of partition locks this thread has taken. A request should take only a few.
-    pub static LOCKED: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+    pub static LOCK_COUNT: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
 /// A partition that this node has a replica of.
@@ -46,7 +46,7 @@ pub struct Partition {
     /// The topic and partition.
     pub tp: TopicPartition,
     /// The partition's log directory. Changes together with the log, under the state lock.
-    home: ArcSwap<Home>,
+    dir_context: ArcSwap<LogDirContext>,
     /// The topic's produce and fetch counters on this node.
     pub traffic: Arc<TopicTraffic>,
     /// The topic's config, readable without the lock.
@@ -57,7 +57,7 @@ pub struct Partition {
 }
 
 /// The log dir that a partition is in.
-pub struct Home {
+pub struct LogDirContext {
     /// The index of the log directory on this node.
     pub dir: usize,
     /// The log directory's group commit.
@@ -65,13 +65,18 @@ pub struct Home {
     /// The log directory's flusher.
     pub flusher: Arc<Flusher>,
     /// The disk space available to producers.
-    pub room: Arc<DiskSpaceBudget>,
+    pub disk_space: Arc<DiskSpaceBudget>,
 }
 
-impl Home {
-    pub(crate) fn new(dir: usize, handle: &LogDirHandle) -> Home {
-        let LogDirHandle { committer, flusher, room, .. } = handle;
-        Home { dir, committer: Arc::clone(committer), flusher: Arc::clone(flusher), room: Arc::clone(room) }
+impl LogDirContext {
+    pub(crate) fn new(dir: usize, handle: &LogDirHandle) -> LogDirContext {
+        let LogDirHandle { committer, flusher, space_budget, .. } = handle;
+        LogDirContext {
+            dir,
+            committer: Arc::clone(committer),
+            flusher: Arc::clone(flusher),
+            disk_space: Arc::clone(space_budget),
+        }
     }
 }
 
@@ -89,7 +94,7 @@ pub struct Checkpoints {
 }
 
 /// Receives a partition's high watermark updates. Called with no lock held.
-pub trait Observer: Send + Sync {
+pub trait HighWatermarkListener: Send + Sync {
     /// Reports that the high watermark is now at least `offset`.
     fn high_watermark(&self, offset: Offset);
     /// Reports that the partition's log accepts no more writes.
@@ -99,22 +104,22 @@ pub trait Observer: Send + Sync {
 /// A partition's status in its committer's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum CommitQueueStatus {
-    No,
+    NotQueued,
     /// To be committed within a bounded time, since no request is waiting.
-    Later,
+    Deferred,
     /// To be committed in the next group commit.
-    Now,
+    Immediate,
 }
 
 /// An event that a request or a replica fetcher waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// More records are visible to consumers.
-    Visible,
+    RecordsVisible,
     /// Records were appended. Followers replicate them before they are visible.
     Appended,
     /// The partition changed while idle in this follower's fetch session.
-    Changed(NodeId),
+    ChangedWhileIdle(NodeId),
     /// More of the log is on disk.
     Durable,
     /// A follower's log start offset advanced.
@@ -126,66 +131,67 @@ struct State {
     replica: Replica,
     /// The offset up to which a future log has copied this log. `None` if there is no future log, or the log was
     /// truncated below that offset. Boxed because few partitions have one.
-    copied_to: Option<Box<Offset>>,
+    future_log_end: Option<Box<Offset>>,
     /// The log start offset requested by DeleteRecords.
-    wanted_start: Offset,
+    requested_log_start: Offset,
     /// Whether the log's remote segments in tiered storage are known.
-    knows_tiers: bool,
+    is_remote_state_known: bool,
     /// Whether this leader has found records without remote log metadata. Limits the error log to one line.
-    has_tier_gap: bool,
+    has_remote_gap: bool,
     /// Whether the log is empty and may have to start after the records in tiered storage.
-    awaits_tiers: bool,
-    queued: CommitQueueStatus,
+    awaits_remote_state: bool,
+    commit_queue_status: CommitQueueStatus,
     deleted: bool,
     /// Requests that wait for records to be committed.
-    commits: Vec<(Awaited, Arc<Signal>)>,
+    commit_waiters: Vec<(AwaitedOffset, Arc<Signal>)>,
     /// The commit batching state. Created once several requests have waited concurrently.
-    gathering: Option<Box<CommitBatchingPolicy>>,
+    commit_batching: Option<Box<CommitBatchingPolicy>>,
     /// The waiters for each kind of event.
-    readers: Vec<(Arc<Signal>, Event)>,
+    event_waiters: Vec<(Arc<Signal>, Event)>,
     /// The coordinator shard that writes to this partition, if any.
-    observer: Option<Weak<dyn Observer>>,
+    listener: Option<Weak<dyn HighWatermarkListener>>,
 }
 
 impl State {
     /// Fails if the topic was deleted. A request may still hold such a partition, but its directory has been renamed
     /// and a re-created topic may have taken its place.
-    fn check_exists(&self) -> Result<(), Refusal> {
+    fn check_exists(&self) -> Result<(), ApiError> {
         if self.deleted {
-            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted"));
+            return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted"));
         }
         Ok(())
     }
 
-    /// Returns how to enqueue the partition with the committer to reach status `how`. Returns `No` if it already has,
+    /// Returns how to enqueue the partition with the committer to reach status `status`. Returns `NotQueued` if it already has,
     /// or will after the commit batching delay.
-    fn queue(&mut self, how: CommitQueueStatus) -> CommitQueueStatus {
-        if !self.replica.awaits_sync() || self.queued >= how || self.is_gathering() {
-            return CommitQueueStatus::No;
+    fn queue(&mut self, status: CommitQueueStatus) -> CommitQueueStatus {
+        if !self.replica.has_unsynced_records() || self.commit_queue_status >= status || self.is_delaying_commit() {
+            return CommitQueueStatus::NotQueued;
         }
-        self.queued = how;
-        how
+        self.commit_queue_status = status;
+        status
     }
 
     /// Removes and returns the waiters for `event`.
-    fn waiting_for(&mut self, event: Event) -> Vec<Arc<Signal>> {
-        self.readers.extract_if(.., |(_, of)| *of == event).map(|(signal, _)| signal).collect()
+    fn take_waiters(&mut self, event: Event) -> Vec<Arc<Signal>> {
+        self.event_waiters.extract_if(.., |(_, other)| *other == event).map(|(signal, _)| signal).collect()
     }
 
     /// Removes and returns the followers' signals: those of delayed fetches and of fetch sessions in which the
     /// partition is idle.
-    fn followers(&mut self) -> Vec<Arc<Signal>> {
-        let is_follower = |(_, of): &mut (Arc<Signal>, Event)| matches!(of, Event::Appended | Event::Changed(_));
-        self.readers.extract_if(.., is_follower).map(|(signal, _)| signal).collect()
+    fn take_follower_waiters(&mut self) -> Vec<Arc<Signal>> {
+        let is_follower =
+            |(_, other): &mut (Arc<Signal>, Event)| matches!(other, Event::Appended | Event::ChangedWhileIdle(_));
+        self.event_waiters.extract_if(.., is_follower).map(|(signal, _)| signal).collect()
     }
 
     /// Passes the new high watermark to the log and returns the waiters to wake.
-    fn woken(&mut self) -> Vec<Arc<Signal>> {
+    fn wakeups(&mut self) -> Vec<Arc<Signal>> {
         let reached = self.replica.high_watermark();
         self.log.on_high_watermark(reached);
-        let mut woken = self.waiting_for(Event::Visible);
+        let mut woken = self.take_waiters(Event::RecordsVisible);
         let readers = woken.len();
-        self.commits.retain(|(awaited, signal)| {
+        self.commit_waiters.retain(|(awaited, signal)| {
             let waits = awaited.end > reached;
             if !waits {
                 woken.push(Arc::clone(signal));
@@ -199,19 +205,23 @@ impl State {
     }
 
     /// Returns the waiters and observer to notify if the high watermark has advanced past `before`.
-    fn moved(&mut self, before: Offset) -> HighWatermarkWakeups {
+    fn high_watermark_wakeups(&mut self, before: Offset) -> HighWatermarkWakeups {
         let now = self.replica.high_watermark();
         if now <= before {
             return HighWatermarkWakeups::default();
         }
-        HighWatermarkWakeups { woken: self.woken(), observer: self.observer.clone().map(|observer| (observer, now)) }
+        HighWatermarkWakeups {
+            wakeups: self.wakeups(),
+            listener: self.listener.clone().map(|observer| (observer, now)),
+        }
     }
 
     /// Removes and returns all waiters, which must recheck whether their wait can still succeed.
-    fn all_waiters(&mut self) -> Vec<Arc<Signal>> {
-        let mut woken: Vec<Arc<Signal>> = std::mem::take(&mut self.readers).into_iter().map(|(one, _)| one).collect();
-        woken.extend(self.commits.drain(..).map(|(_, signal)| signal));
-        woken.iter().for_each(|signal| signal.doubt());
+    fn take_all_waiters(&mut self) -> Vec<Arc<Signal>> {
+        let mut woken: Vec<Arc<Signal>> =
+            std::mem::take(&mut self.event_waiters).into_iter().map(|(one, _)| one).collect();
+        woken.extend(self.commit_waiters.drain(..).map(|(_, signal)| signal));
+        woken.iter().for_each(|signal| signal.mark_needs_recheck());
         woken
     }
 
@@ -219,15 +229,15 @@ impl State {
     ///
     /// # Errors
     /// Fails if they never will be: another leader has overwritten them, or the partition accepts no more writes.
-    fn is_committed(&self, awaited: Awaited) -> Result<bool, Refusal> {
-        let Awaited { end, epoch } = awaited;
+    fn is_committed(&self, awaited: AwaitedOffset) -> Result<bool, ApiError> {
+        let AwaitedOffset { end, epoch } = awaited;
         // The log has no epoch for records that retention has deleted.
-        let epoch_there = self.log.epochs().epoch_of(Offset(end.0 - 1)).unwrap_or(epoch);
-        if self.replica.leader().1 != epoch && (epoch_there != epoch || end > self.log.log_end()) {
-            let why = format!(
+        let last_epoch = self.log.epochs().epoch_for_offset(Offset(end.0 - 1)).unwrap_or(epoch);
+        if self.replica.leader().1 != epoch && (last_epoch != epoch || end > self.log.log_end()) {
+            let reason = format!(
                 "the leader changed after epoch {epoch}, and the new leader lacks the records before offset {end}"
             );
-            return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, why));
+            return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
         if self.replica.high_watermark() >= end {
             return Ok(true);
@@ -244,14 +254,14 @@ impl State {
 /// The waiters and observer to notify of a new high watermark, once no lock is held.
 #[derive(Default)]
 struct HighWatermarkWakeups {
-    woken: Vec<Arc<Signal>>,
-    observer: Option<(Weak<dyn Observer>, Offset)>,
+    wakeups: Vec<Arc<Signal>>,
+    listener: Option<(Weak<dyn HighWatermarkListener>, Offset)>,
 }
 
 impl HighWatermarkWakeups {
-    fn tell(self) {
-        wake(self.woken);
-        if let Some((observer, high_watermark)) = self.observer
+    fn notify(self) {
+        wake_all(self.wakeups);
+        if let Some((observer, high_watermark)) = self.listener
             && let Some(observer) = observer.upgrade()
         {
             observer.high_watermark(high_watermark);
@@ -259,18 +269,18 @@ impl HighWatermarkWakeups {
     }
 }
 
-fn wake(signals: Vec<Arc<Signal>>) {
-    signals.iter().for_each(|signal| signal.tell());
+fn wake_all(signals: Vec<Arc<Signal>>) {
+    signals.iter().for_each(|signal| signal.notify_one());
 }
 
-fn offline(error: &DiskError) -> Refusal {
-    Refusal::new(ErrorCode::KafkaStorageError, format!("the log dir is offline: {error}"))
+fn offline(error: &DiskError) -> ApiError {
+    ApiError::new(ErrorCode::KafkaStorageError, format!("the log dir is offline: {error}"))
 }
 
 impl Partition {
     pub(crate) fn new(
         tp: TopicPartition,
-        home: Arc<Home>,
+        dir_context: Arc<LogDirContext>,
         log: Log,
         mut replica: Replica,
         config: Arc<TopicConfig>,
@@ -280,22 +290,22 @@ impl Partition {
         let state = State {
             log,
             replica,
-            copied_to: None,
-            wanted_start: Offset::ZERO,
-            knows_tiers: false,
-            has_tier_gap: false,
-            awaits_tiers: false,
-            queued: CommitQueueStatus::No,
+            future_log_end: None,
+            requested_log_start: Offset::ZERO,
+            is_remote_state_known: false,
+            has_remote_gap: false,
+            awaits_remote_state: false,
+            commit_queue_status: CommitQueueStatus::NotQueued,
             deleted: false,
-            commits: Vec::new(),
-            gathering: None,
-            readers: Vec::new(),
-            observer: None,
+            commit_waiters: Vec::new(),
+            commit_batching: None,
+            event_waiters: Vec::new(),
+            listener: None,
         };
         let is_uncleanable = AtomicBool::new(false);
         Self {
             tp,
-            home: ArcSwap::new(home),
+            dir_context: ArcSwap::new(dir_context),
             traffic,
             config: ArcSwap::new(config),
             is_uncleanable,
@@ -305,26 +315,30 @@ impl Partition {
 
     /// Returns the index of the partition's log directory.
     pub fn dir(&self) -> usize {
-        self.home.load().dir
+        self.dir_context.load().dir
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
         #[cfg(debug_assertions)]
-        LOCKED.set(LOCKED.get() + 1);
+        LOCK_COUNT.set(LOCK_COUNT.get() + 1);
         self.state.lock()
     }
 
-    fn enqueue(self: &Arc<Self>, how: CommitQueueStatus) {
-        match how {
-            CommitQueueStatus::No => {}
-            CommitQueueStatus::Later => self.home.load().committer.enqueue_later(Arc::clone(self) as Arc<dyn Commit>),
-            CommitQueueStatus::Now => self.home.load().committer.enqueue(Arc::clone(self) as Arc<dyn Commit>),
+    fn enqueue_commit(self: &Arc<Self>, status: CommitQueueStatus) {
+        match status {
+            CommitQueueStatus::NotQueued => {}
+            CommitQueueStatus::Deferred => {
+                self.dir_context.load().committer.enqueue_deferred(Arc::clone(self) as Arc<dyn Commit>)
+            }
+            CommitQueueStatus::Immediate => {
+                self.dir_context.load().committer.enqueue(Arc::clone(self) as Arc<dyn Commit>)
+            }
         }
     }
 
     /// Sets the observer, replacing any previous one.
-    pub fn observe(&self, observer: Weak<dyn Observer>) {
-        self.lock().observer = Some(observer);
+    pub fn set_listener(&self, observer: Weak<dyn HighWatermarkListener>) {
+        self.lock().listener = Some(observer);
     }
 
     /// Returns the offset below which records are committed.
@@ -347,88 +361,88 @@ impl Partition {
     ///
     /// # Errors
     /// Fails if they never will be.
-    pub fn is_committed(&self, awaited: Awaited) -> Result<bool, Refusal> {
+    pub fn is_committed(&self, awaited: AwaitedOffset) -> Result<bool, ApiError> {
         self.lock().is_committed(awaited)
     }
 
     /// Applies the controller's leader and ISR state.
-    pub fn follow(self: &Arc<Self>, now: Monotonic, decision: &Decision, metrics: &ReplicaMetrics) {
+    pub fn apply_leader_and_isr(self: &Arc<Self>, now: Monotonic, decision: &LeaderAndIsr, metrics: &ReplicaMetrics) {
         let mut state = self.lock();
         let (known, before, in_sync) =
-            (state.replica.leader(), state.replica.high_watermark(), state.replica.in_sync());
-        if !state.replica.follow(now, decision) {
+            (state.replica.leader(), state.replica.high_watermark(), state.replica.isr_size());
+        if !state.replica.apply_leader_and_isr(now, decision) {
             return;
         }
-        let is_elected = state.replica.leads() && state.replica.leader() != known;
-        if state.replica.leads() {
-            let now_in_sync = state.replica.in_sync();
-            metrics.elections.add(u64::from(is_elected));
+        let is_elected = state.replica.is_leader() && state.replica.leader() != known;
+        if state.replica.is_leader() {
+            let now_in_sync = state.replica.isr_size();
+            metrics.leader_elections.add(u64::from(is_elected));
             if !is_elected {
-                metrics.expansions.add(now_in_sync.saturating_sub(in_sync) as u64);
-                metrics.shrinks.add(in_sync.saturating_sub(now_in_sync) as u64);
+                metrics.isr_expansions.add(now_in_sync.saturating_sub(in_sync) as u64);
+                metrics.isr_shrinks.add(in_sync.saturating_sub(now_in_sync) as u64);
             }
         }
-        let mut moved = state.moved(before);
-        moved.woken.extend(state.waiting_for(Event::Deleted));
-        moved.woken.extend(state.followers());
+        let mut moved = state.high_watermark_wakeups(before);
+        moved.wakeups.extend(state.take_waiters(Event::Deleted));
+        moved.wakeups.extend(state.take_follower_waiters());
         if state.replica.leader() != known {
             // Only the leader records where an epoch starts; a follower learns it from the batches.
-            if state.replica.leads() {
-                state.log.begin_epoch(decision.leader_epoch);
+            if state.replica.is_leader() {
+                state.log.start_epoch(decision.leader_epoch);
             } else {
-                state.log.forget_empty_epoch();
+                state.log.remove_empty_epoch();
             }
-            moved.woken.extend(state.all_waiters());
+            moved.wakeups.extend(state.take_all_waiters());
         }
         // The replica fetcher no longer requests a commit for the last replicated records, so do it here.
-        let enqueue = if is_elected { state.queue(CommitQueueStatus::Now) } else { CommitQueueStatus::No };
+        let enqueue = if is_elected { state.queue(CommitQueueStatus::Immediate) } else { CommitQueueStatus::NotQueued };
         drop(state);
-        self.enqueue(enqueue);
-        moved.tell();
+        self.enqueue_commit(enqueue);
+        moved.notify();
     }
 
     /// Returns whether the partition is under min ISR and so rejects acks=all, and the lag of its slowest follower in
     /// records.
     pub fn lag(&self) -> (bool, i64) {
         let state = self.lock();
-        (state.replica.check_in_sync().is_err(), state.replica.lag())
+        (state.replica.check_min_isr().is_err(), state.replica.lag())
     }
 
     /// Checks that the ISR is large enough for a write with acks=all.
     ///
     /// # Errors
     /// NOT_ENOUGH_REPLICAS.
-    pub fn check_min_isr(&self) -> Result<(), Refusal> {
-        self.lock().replica.check_in_sync()
+    pub fn check_min_isr(&self) -> Result<(), ApiError> {
+        self.lock().replica.check_min_isr()
     }
 
     /// Returns the effective `min.insync.replicas`.
-    pub fn in_sync_min(&self) -> usize {
+    pub fn effective_min_isr(&self) -> usize {
         usize::try_from(self.config.load().min_insync_replicas).unwrap_or(1)
     }
 
     /// Returns whether this node leads the partition.
-    pub fn leads(&self) -> bool {
-        self.lock().replica.leads()
+    pub fn is_leader(&self) -> bool {
+        self.lock().replica.is_leader()
     }
 
     /// Returns the ISR change to propose, if this node is the leader and one is due.
-    pub fn isr_wish(&self, now: Monotonic, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrProposal> {
-        let serves = |follower: Follower| image.may_be_in_sync(follower.node, follower.broker_epoch);
+    pub fn isr_proposal(&self, now: Monotonic, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrProposal> {
+        let serves = |follower: Follower| image.is_isr_eligible(follower.node, follower.broker_epoch);
         let mut state = self.lock();
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
-        state.replica.wish(now, lag_max_ms, serves)
+        state.replica.propose_isr(now, lag_max_ms, serves)
     }
 
     /// Handles the controller's rejection of an ISR change.
-    pub fn on_isr_refused(&self, wish: &IsrProposal) {
+    pub fn on_isr_rejected(&self, proposal: &IsrProposal) {
         let mut state = self.lock();
         let before = state.replica.high_watermark();
-        state.replica.on_refused(wish.partition_epoch);
-        let moved = state.moved(before);
+        state.replica.on_proposal_rejected(proposal.partition_epoch);
+        let moved = state.high_watermark_wakeups(before);
         drop(state);
-        moved.tell();
+        moved.notify();
     }
 
     /// Applies new topic and log configs.
@@ -437,46 +451,46 @@ impl Partition {
         // With `pagecache` durability a record is committed once it is written, so buffered records must be written
         // out.
         if config.durability != Durability::Fsync
-            && let Err(error) = state.log.write_out()
+            && let Err(error) = state.log.write_buffered()
         {
             drop(state);
-            self.home.load().committer.break_with(&error);
-            return self.fail(&error);
+            self.dir_context.load().committer.report_failure(&error);
+            return self.mark_offline(&error);
         }
         let moved = state.replica.reconfigure(config.durability == Durability::Fsync, config.min_insync_replicas);
-        if config.tiers.is_some() && !self.is_tiered() {
+        if config.remote_log.is_some() && !self.is_tiered() {
             // After a crash, a tiered log trusts its checkpointed start offset, even below its first segment.
-            drop(self.home.load().flusher.want_log_starts());
+            drop(self.dir_context.load().flusher.request_log_start_checkpoint());
         }
         self.config.store(config);
         state.log.reconfigure(log);
-        let woken = if moved { state.woken() } else { Vec::new() };
-        let enqueue = state.queue(CommitQueueStatus::Now);
+        let woken = if moved { state.wakeups() } else { Vec::new() };
+        let enqueue = state.queue(CommitQueueStatus::Immediate);
         drop(state);
-        self.enqueue(enqueue);
-        wake(woken);
+        self.enqueue_commit(enqueue);
+        wake_all(woken);
     }
 
     /// Marks the partition as deleted and wakes its waiting requests. Returns the log's open files and how long to
     /// retain them, in milliseconds.
-    pub fn delete(&self) -> (GivenUp, i64) {
+    pub fn delete(&self) -> (ReleasedFiles, i64) {
         let mut state = self.lock();
         state.deleted = true;
-        let (files, delay_ms) = (state.log.give_up(), state.log.config().file_delete_delay_ms);
-        let woken = state.all_waiters();
+        let (files, delay_ms) = (state.log.release_for_deletion(), state.log.config().file_delete_delay_ms);
+        let woken = state.take_all_waiters();
         drop(state);
-        wake(woken);
+        wake_all(woken);
         (files, delay_ms)
     }
 
     /// Takes the partition offline because its log directory failed.
-    pub fn fail(&self, error: &DiskError) {
+    pub fn mark_offline(&self, error: &DiskError) {
         let mut state = self.lock();
-        state.log.fail(error.clone());
-        let woken = state.all_waiters();
-        let observer = state.observer.clone();
+        state.log.mark_offline(error.clone());
+        let woken = state.take_all_waiters();
+        let observer = state.listener.clone();
         drop(state);
-        wake(woken);
+        wake_all(woken);
         if let Some(observer) = observer.and_then(|observer| observer.upgrade()) {
             observer.failed();
         }
@@ -504,8 +518,8 @@ impl Partition {
         Checkpoints {
             recovery_point: state.log.recovery_point(),
             high_watermark: state.replica.high_watermark(),
-            log_start: state.log.log_start().max(state.wanted_start),
-            compacted_to: state.log.compacted_to(),
+            log_start: state.log.log_start().max(state.requested_log_start),
+            compacted_to: state.log.cleaner_offset(),
         }
     }
 
@@ -518,18 +532,18 @@ impl Partition {
     /// for a clean restart.
     ///
     /// Returns `None` if there is nothing to sync, or the partition is no longer in log directory `dir`.
-    pub(crate) fn flush_ticket(&self, dir: usize, closes: bool) -> Result<Option<PendingLogFlush>, DiskError> {
+    pub(crate) fn prepare_flush(&self, dir: usize, closes: bool) -> Result<Option<PendingLogFlush>, DiskError> {
         let mut state = self.lock();
         if state.deleted || self.dir() != dir {
             return Ok(None);
         }
-        if closes { state.log.close_ticket() } else { state.log.flush_ticket() }
+        if closes { state.log.start_close() } else { state.log.start_flush() }
     }
 
     /// Runs the flush step that follows syncing the files of `ticket`.
-    pub(crate) fn name_flushed(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
+    pub(crate) fn after_files_synced(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         let mut state = self.lock();
-        if state.deleted { Ok(()) } else { state.log.name_flushed(ticket) }
+        if state.deleted { Ok(()) } else { state.log.rename_flushed_files(ticket) }
     }
 
     /// Records that everything in `ticket` is on disk.
@@ -566,59 +580,59 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
         },
         segment_index_bytes: config.segment_index_bytes,
         index_interval_bytes: config.index_interval_bytes,
-        // The leader enforces a tiered topic's remote retention: see `tiers`.
-        retention_ms: config.tiers.map_or(config.retention_ms, |tiers| tiers.local_retention_ms),
-        retention_bytes: config.tiers.map_or(config.retention_bytes, |tiers| tiers.local_retention_bytes),
-        tiered: config.tiers.is_some(),
-        delete: config.delete || config.tiers.is_some(),
+        // The leader enforces a tiered topic's remote retention: see `tiering`.
+        retention_ms: config.remote_log.map_or(config.retention_ms, |tiering| tiering.local_retention_ms),
+        retention_bytes: config.remote_log.map_or(config.retention_bytes, |tiering| tiering.local_retention_bytes),
+        tiered: config.remote_log.is_some(),
+        delete: config.delete || config.remote_log.is_some(),
         compact: config.compact,
-        min_cleanable_millionths: config.min_cleanable_millionths,
+        min_cleanable_ratio_ppm: config.min_cleanable_ratio_ppm,
         min_compaction_lag_ms: config.min_compaction_lag_ms,
         max_compaction_lag_ms: config.max_compaction_lag_ms,
         delete_retention_ms: config.delete_retention_ms,
         file_delete_delay_ms: config.file_delete_delay_ms,
         producer_id_expiration_ms,
-        decompressed_bytes_max: config.decompressed_bytes_max,
+        max_decompressed_bytes: config.max_decompressed_bytes,
         disabled_checks: partition_log::DisabledSafetyChecks::default(),
     }
 }
 
 impl Commit for Partition {
-    fn ticket(&self, of: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
+    fn take_pending_sync(&self, other: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
         let mut state = self.lock();
-        if !self.is_committed_by(of) {
+        if !self.uses_committer(other) {
             return Ok(None);
         }
-        state.queued = CommitQueueStatus::No;
+        state.commit_queue_status = CommitQueueStatus::NotQueued;
         if state.deleted {
             return Ok(None);
         }
-        let gives_way = state.replica.is_catching_up();
-        Ok(state.log.ticket()?.map(|ticket| PendingLogSync { gives_way, ..ticket }))
+        let is_low_priority = state.replica.is_catching_up();
+        Ok(state.log.prepare_sync()?.map(|ticket| PendingLogSync { is_low_priority, ..ticket }))
     }
 
-    fn synced(self: Arc<Self>, ticket: &PendingLogSync) {
+    fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync) {
         let mut state = self.lock();
         let Some(up_to) = state.log.durable_end(ticket) else { return };
         let before = state.replica.high_watermark();
         state.replica.on_durable(up_to);
-        let waited = state.commits.len();
-        let mut moved = state.moved(before);
-        self.gather_next(&mut state, waited);
-        moved.woken.extend(state.waiting_for(Event::Durable));
+        let waited = state.commit_waiters.len();
+        let mut moved = state.high_watermark_wakeups(before);
+        self.start_commit_delay(&mut state, waited);
+        moved.wakeups.extend(state.take_waiters(Event::Durable));
         drop(state);
-        moved.tell();
-        ticket.drop_behind();
+        moved.notify();
+        ticket.evict_from_cache();
     }
 
-    fn failed(&self, of: &Committer, error: &DiskError) {
-        if self.is_committed_by(of) {
-            self.fail(error);
+    fn failed(&self, other: &Committer, error: &DiskError) {
+        if self.uses_committer(other) {
+            self.mark_offline(error);
         }
     }
 
-    fn reminded(self: Arc<Self>, at: Monotonic) {
-        self.end_gathering(at);
+    fn on_timer(self: Arc<Self>, at: Monotonic) {
+        self.expire_commit_delay(at);
     }
 }
 

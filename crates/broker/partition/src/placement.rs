@@ -14,9 +14,9 @@
 //! it if no configured directory is offline, even if the directory that has it was removed from `log.dirs`.
 //!
 //! There is one exception, for a replaced disk. A replica that the partition no longer depends on is re-created and
-//! replicates from its leader ([`Partitions::may_copy_anew`]).
+//! replicates from its leader ([`Partitions::can_recreate_replica`]).
 
-use super::{Found, Left, Partitions};
+use super::{FoundPartitionDir, LeftoverFutureLog, Partitions};
 use crate::Settings;
 use controller::VersionedRecord;
 use log_dirs::LogDirHandle;
@@ -31,19 +31,19 @@ use types::{NodeId, TopicPartition, Uuid};
 #[derive(Default)]
 pub struct FoundPartitionDirs {
     /// The first directory found for each partition.
-    pub first: BTreeMap<TopicPartition, Found>,
+    pub primary: BTreeMap<TopicPartition, FoundPartitionDir>,
     /// Further directories for the same partitions, in other log directories.
-    pub(crate) more: Vec<(TopicPartition, Found)>,
+    pub(crate) duplicates: Vec<(TopicPartition, FoundPartitionDir)>,
     /// Future logs that were to replace a log in another log directory.
-    pub futures: Vec<Left>,
+    pub future_logs: Vec<LeftoverFutureLog>,
 }
 
 impl FoundPartitionDirs {
     /// Adds a partition directory.
-    pub fn add(&mut self, tp: TopicPartition, found: Found) {
-        match self.first.entry(tp) {
+    pub fn add(&mut self, tp: TopicPartition, found: FoundPartitionDir) {
+        match self.primary.entry(tp) {
             std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(found)),
-            std::collections::btree_map::Entry::Occupied(entry) => self.more.push((entry.key().clone(), found)),
+            std::collections::btree_map::Entry::Occupied(entry) => self.duplicates.push((entry.key().clone(), found)),
         }
     }
 }
@@ -55,30 +55,30 @@ pub(super) struct OfflineLogDirId(Uuid);
 impl Partitions {
     /// Resolves duplicate partition directories in favor of the one whose topic ID is in the metadata. Call this before
     /// applying the first metadata change.
-    pub fn settle(&self, image: &MetadataImage) {
-        let mut found = self.found.lock();
-        for (tp, other) in self.twins.lock().iter_mut() {
+    pub fn resolve_duplicate_dirs(&self, image: &MetadataImage) {
+        let mut found = self.found_dirs.lock();
+        for (tp, other) in self.duplicate_dirs.lock().iter_mut() {
             let Some((topic, first)) = image.topics().by_name(&tp.topic).zip(found.get_mut(tp)) else { continue };
             // Two directories with the same topic ID come from a move interrupted by a crash. The metadata decides.
             let registration = topic.partition(tp.partition.0);
             let assigned = registration.map(|registration| registration.directory_of(self.node));
-            let is_elsewhere = |found: &Found| self.dirs[found.dir].dir.meta().directory_id != assigned;
-            let rank = |found: &Found| (self.rank(tp, found, topic.id()), is_elsewhere(found));
+            let is_elsewhere = |found: &FoundPartitionDir| self.dirs[found.dir].dir.meta().directory_id != assigned;
+            let rank = |found: &FoundPartitionDir| (self.rank_dir(tp, found, topic.id()), is_elsewhere(found));
             if rank(other) < rank(first) {
                 std::mem::swap(first, other);
             }
         }
         let known = image.broker(self.node).map(|broker| broker.record.log_dirs.as_slice()).unwrap_or_default();
-        let is_gone = known.iter().any(|id| self.dir_of_id(*id).is_none());
+        let is_missing = known.iter().any(|id| self.dir_index_by_id(*id).is_none());
         let has_failed = self.dirs.iter().any(LogDirHandle::is_offline);
-        self.dirs_gone.store(is_gone || has_failed, Ordering::Relaxed);
+        self.has_missing_dirs.store(is_missing || has_failed, Ordering::Relaxed);
     }
 
     /// Ranks how well a directory matches topic `id`. Lower is better.
-    fn rank(&self, tp: &TopicPartition, found: &Found, id: Uuid) -> u8 {
+    fn rank_dir(&self, tp: &TopicPartition, found: &FoundPartitionDir, id: Uuid) -> u8 {
         let dir = &self.dirs[found.dir].dir;
-        match owner(dir.disk().as_ref(), &dir.folder(tp).path(), id) {
-            Ok(Owner::Asked) => 0,
+        match owner(dir.disk().as_ref(), &dir.partition_dir(tp).path(), id) {
+            Ok(Owner::Expected) => 0,
             // The error is reported when the log is opened.
             Err(_) => 1,
             Ok(Owner::None) => 2,
@@ -86,7 +86,7 @@ impl Partitions {
         }
     }
 
-    fn dir_of_id(&self, id: Uuid) -> Option<usize> {
+    fn dir_index_by_id(&self, id: Uuid) -> Option<usize> {
         self.dirs.iter().position(|dir| dir.dir.meta().directory_id == Some(id))
     }
 
@@ -94,11 +94,11 @@ impl Partitions {
     /// are cordoned or offline, those are returned, preferring cordoned ones: a partition without a log directory is
     /// lost when any directory goes missing.
     fn count_assigned(&self, image: &MetadataImage) -> Vec<(Uuid, usize)> {
-        let own = image.broker(self.node);
-        let dirs = self.dirs.iter().zip(&self.for_logs).filter(|(_, is_for_logs)| **is_for_logs);
+        let local_broker = image.broker(self.node);
+        let dirs = self.dirs.iter().zip(&self.is_data_dir).filter(|(_, is_for_logs)| **is_for_logs);
         let ranked = dirs.filter_map(|(handle, _)| {
             let id = handle.dir.meta().directory_id?;
-            Some((id, (handle.is_offline(), own.is_some_and(|own| own.has_cordoned(id)))))
+            Some((id, (handle.is_offline(), local_broker.is_some_and(|local_broker| local_broker.has_cordoned(id)))))
         });
         let ranked: Vec<_> = ranked.collect();
         let best = ranked.iter().map(|(_, rank)| *rank).min();
@@ -114,13 +114,13 @@ impl Partitions {
     }
 
     fn is_usable(&self, at: usize) -> bool {
-        self.for_logs[at] && !self.dirs[at].is_offline()
+        self.is_data_dir[at] && !self.dirs[at].is_offline()
     }
 
     /// Returns whether a replica whose log directory is missing may start empty in another one. Another node must be
     /// the leader. This incarnation must be registered and in neither the ISR nor the ELR, so it cannot lead before it
     /// has caught up. While a log directory is offline, the replica waits for it, as in Kafka.
-    pub(super) fn may_copy_anew(&self, partition: &PartitionRegistration) -> bool {
+    pub(super) fn can_recreate_replica(&self, partition: &PartitionRegistration) -> bool {
         let is_counted_on = partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
         let is_spare = (partition.leader != NodeId::NONE && !is_counted_on)
             || self.disabled_checks.skip_lost_replica_wait.is_active();
@@ -133,8 +133,8 @@ impl Partitions {
         missing: &UnopenedPartition<'_>,
         counts: &[usize],
     ) -> Result<usize, OfflineLogDirId> {
-        self.own_dir(missing, counts).or_else(|away| {
-            let at = self.emptiest_dir(counts).filter(|_| self.may_copy_anew(missing.registration)).ok_or(away)?;
+        self.assigned_dir(missing, counts).or_else(|offline| {
+            let at = self.least_loaded_dir(counts).filter(|_| self.can_recreate_replica(missing.registration)).ok_or(offline)?;
             tracing::info!(partition = %missing.tp, "the replica's log dir is gone; replicating it again from the leader");
             // Assign it even if the metadata already names this directory: the controller may be about to learn that
             // the replica is lost.
@@ -143,16 +143,16 @@ impl Partitions {
         })
     }
 
-    fn emptiest_dir(&self, counts: &[usize]) -> Option<usize> {
+    fn least_loaded_dir(&self, counts: &[usize]) -> Option<usize> {
         let cordoned = self.cordoned.lock();
         let is_cordoned = |at: usize| self.dirs[at].dir.meta().directory_id.is_some_and(|id| cordoned.contains(&id));
         (0..self.dirs.len()).filter(|at| self.is_usable(*at)).min_by_key(|at| (is_cordoned(*at), counts[*at]))
     }
 
     /// Returns the log directory named in the metadata, or else the one with the fewest partitions.
-    fn own_dir(&self, missing: &UnopenedPartition<'_>, counts: &[usize]) -> Result<usize, OfflineLogDirId> {
+    fn assigned_dir(&self, missing: &UnopenedPartition<'_>, counts: &[usize]) -> Result<usize, OfflineLogDirId> {
         let assigned = missing.registration.directory_of(self.node);
-        let preferred = self.moves.take_preferred(&missing.tp).filter(|at| self.is_usable(*at));
+        let preferred = self.moves.take_preferred_dir(&missing.tp).filter(|at| self.is_usable(*at));
         match assigned {
             // The partition was being moved, so its log exists somewhere.
             _ if self.has_future(&missing.tp, missing.id) => Err(OfflineLogDirId(Uuid::LOST_DIR)),
@@ -160,36 +160,36 @@ impl Partitions {
             // A log directory from the previous run may have the partition. The metadata may name a different one if it
             // reflects a move that was unfinished or canceled.
             id if (id.is_reserved_dir() || may_have_moved(missing.registration))
-                && self.dirs_gone.load(Ordering::Relaxed) =>
+                && self.has_missing_dirs.load(Ordering::Relaxed) =>
             {
                 Err(OfflineLogDirId(Uuid::LOST_DIR))
             }
             id if id.is_reserved_dir() && preferred.is_some() => preferred.ok_or(OfflineLogDirId(id)),
-            id if id.is_reserved_dir() => self.emptiest_dir(counts).ok_or(OfflineLogDirId(id)),
-            id => self.dir_of_id(id).filter(|at| !self.dirs[*at].is_offline()).ok_or(OfflineLogDirId(id)),
+            id if id.is_reserved_dir() => self.least_loaded_dir(counts).ok_or(OfflineLogDirId(id)),
+            id => self.dir_index_by_id(id).filter(|at| !self.dirs[*at].is_offline()).ok_or(OfflineLogDirId(id)),
         }
     }
 
     /// Records that a partition cannot be opened on this node. If its log directory is unknown, reports it to the
     /// controller as lost, because the next startup will not know which directories existed.
-    pub(super) fn note_away(&self, missing: &UnopenedPartition<'_>, away: OfflineLogDirId) {
-        self.away.lock().insert(missing.tp.clone(), missing.id);
-        if away.0 == Uuid::LOST_DIR && missing.registration.directory_of(self.node) != Uuid::LOST_DIR {
+    pub(super) fn mark_in_missing_dir(&self, missing: &UnopenedPartition<'_>, offline: OfflineLogDirId) {
+        self.in_missing_dirs.lock().insert(missing.tp.clone(), missing.id);
+        if offline.0 == Uuid::LOST_DIR && missing.registration.directory_of(self.node) != Uuid::LOST_DIR {
             self.assign(missing, Uuid::LOST_DIR);
         }
     }
 
     /// Pins a partition to the log directory in which its creation failed. A partition directory may remain there, and
     /// a second one in another log directory would prevent the node from starting.
-    pub(super) fn note_half_made(&self, missing: &UnopenedPartition<'_>, dir: usize) {
-        self.note_place(missing, dir);
+    pub(super) fn pin_partially_created(&self, missing: &UnopenedPartition<'_>, dir: usize) {
+        self.report_dir_assignment(missing, dir);
         if self.dirs[dir].is_offline() {
-            self.away.lock().insert(missing.tp.clone(), missing.id);
+            self.in_missing_dirs.lock().insert(missing.tp.clone(), missing.id);
         }
     }
 
     /// Reports a partition's log directory to the controller if the metadata names a different one.
-    pub(super) fn note_place(&self, missing: &UnopenedPartition<'_>, dir: usize) {
+    pub(super) fn report_dir_assignment(&self, missing: &UnopenedPartition<'_>, dir: usize) {
         if let Some(id) =
             self.dirs[dir].dir.meta().directory_id.filter(|id| *id != missing.registration.directory_of(self.node))
         {
@@ -205,9 +205,9 @@ impl Partitions {
 impl LogDirAssigner for Partitions {
     /// Assigns new replicas to the log directories with the fewest partitions. If a directory fails before a replica is
     /// created, the replica waits for that directory.
-    fn place(&self, image: &MetadataImage, records: &mut [VersionedRecord]) {
+    fn assign_log_dirs(&self, image: &MetadataImage, records: &mut [VersionedRecord]) {
         let mut counts = None;
-        controller::place_replicas(records, self.node, || {
+        controller::assign_replica_dirs(records, self.node, || {
             let counts = counts.get_or_insert_with(|| self.count_assigned(image));
             let (directory, count) = counts.iter_mut().min_by_key(|(_, count)| *count)?;
             *count += 1;
@@ -224,15 +224,15 @@ fn may_have_moved(partition: &PartitionRegistration) -> bool {
 }
 
 /// Logs one error per missing log directory about the partitions in it.
-pub(super) fn tell_away(away: &[(TopicPartition, OfflineLogDirId)]) {
+pub(super) fn log_missing_dirs(offline: &[(TopicPartition, OfflineLogDirId)]) {
     let mut by_dir: BTreeMap<OfflineLogDirId, Vec<&TopicPartition>> = BTreeMap::new();
-    away.iter().for_each(|(tp, dir)| by_dir.entry(*dir).or_default().push(tp));
+    offline.iter().for_each(|(tp, dir)| by_dir.entry(*dir).or_default().push(tp));
     for (OfflineLogDirId(id), partitions) in by_dir {
         let directory = if id.is_reserved_dir() { "unknown".to_owned() } else { id.to_string() };
         tracing::error!(
             directory_id = directory,
             partitions = partitions.len(),
-            first = %partitions[0],
+            primary = %partitions[0],
             "partitions are in a log dir that this node does not have: they are offline until it is in log.dirs again, \
              another node leads them and they can be copied, or their topics are deleted"
         );

@@ -2,7 +2,7 @@
 //! concurrently (`num.recovery.threads.per.data.dir`), those that need recovery first. The order does not affect the
 //! result.
 
-use super::{Found, Partitions};
+use super::{FoundPartitionDir, Partitions};
 use config::NodeConfig;
 use log_dirs::RecoveryProgress;
 use metadata::MetadataImage;
@@ -16,25 +16,25 @@ use telemetry::Metrics;
 use types::{TopicPartition, Uuid};
 
 /// Runs a small set of tasks that the node waits for.
-pub trait Workers: std::fmt::Debug + Send + Sync {
+pub trait ParallelRunner: std::fmt::Debug + Send + Sync {
     /// Calls `work` once for each number below `count`, concurrently or sequentially, and returns when all calls have
     /// returned.
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync));
 }
 
 /// An opened log and whether its directory has a topic ID; `None` if the directory belongs to another topic.
-type Opened = Result<Option<(Log, bool)>, LogError>;
+type OpenLogResult = Result<Option<(Log, bool)>, LogError>;
 
 /// The threads that preload logs, and the logs they have opened.
 pub struct Preloader {
-    workers: Arc<dyn Workers>,
+    workers: Arc<dyn ParallelRunner>,
     progress: Arc<RecoveryProgress>,
-    opened: Mutex<BTreeMap<TopicPartition, Opened>>,
+    opened: Mutex<BTreeMap<TopicPartition, OpenLogResult>>,
 }
 
 impl Preloader {
     /// Creates a preloader that opens logs on `workers` and reports to `progress`.
-    pub fn new(workers: Arc<dyn Workers>, progress: Arc<RecoveryProgress>) -> Self {
+    pub fn new(workers: Arc<dyn ParallelRunner>, progress: Arc<RecoveryProgress>) -> Self {
         Self { workers, progress, opened: Mutex::default() }
     }
 
@@ -45,74 +45,80 @@ impl Preloader {
 }
 
 /// A log to be opened.
-struct Left {
+struct LogToOpen {
     tp: TopicPartition,
     id: Uuid,
-    found: Found,
+    found_dir: FoundPartitionDir,
     config: Arc<LogConfig>,
 }
 
 impl Partitions {
     /// Opens the existing logs of the partitions that the metadata assigns to this node.
-    pub(super) fn open_ahead(&self, config: &NodeConfig, image: &MetadataImage) {
-        let lanes = self.logs_found(config, image);
-        if lanes.iter().all(Vec::is_empty) {
+    pub(super) fn preload_logs(&self, config: &NodeConfig, image: &MetadataImage) {
+        let queues = self.logs_to_preload(config, image);
+        if queues.iter().all(Vec::is_empty) {
             return;
         }
         let threads = broker_config(config, image, "num.recovery.threads.per.data.dir");
         let threads = threads.and_then(|threads| threads.parse().ok()).unwrap_or(1_usize).max(1);
-        let unclean = lanes.iter().flatten().filter(|left| !left.found.clean).count();
+        let unclean = queues.iter().flatten().filter(|left| !left.found_dir.is_clean_shutdown).count();
         if unclean > 0 {
             tracing::info!(logs = unclean, threads, "recovering logs after an unclean shutdown");
-            self.ahead.progress.found(unclean);
+            self.preloader.progress.add_logs(unclean);
         }
-        let next: Vec<AtomicUsize> = lanes.iter().map(|_| AtomicUsize::new(0)).collect();
+        let next: Vec<AtomicUsize> = queues.iter().map(|_| AtomicUsize::new(0)).collect();
         let dir_of: Vec<usize> =
-            (0..lanes.len()).flat_map(|dir| std::iter::repeat_n(dir, threads.min(lanes[dir].len()))).collect();
-        self.ahead.workers.run(dir_of.len(), &|worker| {
+            (0..queues.len()).flat_map(|dir| std::iter::repeat_n(dir, threads.min(queues[dir].len()))).collect();
+        self.preloader.workers.run(dir_of.len(), &|worker| {
             let dir = dir_of[worker];
-            while let Some(left) = lanes[dir].get(next[dir].fetch_add(1, Ordering::Relaxed)) {
-                self.open_one_ahead(left);
+            while let Some(left) = queues[dir].get(next[dir].fetch_add(1, Ordering::Relaxed)) {
+                self.preload_log(left);
             }
         });
     }
 
-    fn open_one_ahead(&self, left: &Left) {
-        let opened = self.open_log(&left.tp, left.id, &left.found, &left.config);
+    fn preload_log(&self, left: &LogToOpen) {
+        let opened = self.open_log(&left.tp, left.id, &left.found_dir, &left.config);
         let recovery = match &opened {
             Ok(Some((_, _, recovery))) => *recovery,
             Ok(None) | Err(_) => Recovery::default(),
         };
         let opened = opened.map(|found| found.map(|(log, has_id, _)| (log, has_id)));
-        self.ahead.opened.lock().insert(left.tp.clone(), opened);
-        if !left.found.clean {
-            self.ahead.progress.one_is_done(&recovery);
+        self.preloader.opened.lock().insert(left.tp.clone(), opened);
+        if !left.found_dir.is_clean_shutdown {
+            self.preloader.progress.record_log_done(&recovery);
         }
     }
 
     /// Returns the logs to open per log directory, those that need recovery first.
-    fn logs_found(&self, config: &NodeConfig, image: &MetadataImage) -> Vec<Vec<Left>> {
-        let mut lanes: Vec<Vec<Left>> = self.dirs.iter().map(|_| Vec::new()).collect();
+    fn logs_to_preload(&self, config: &NodeConfig, image: &MetadataImage) -> Vec<Vec<LogToOpen>> {
+        let mut queues: Vec<Vec<LogToOpen>> = self.dirs.iter().map(|_| Vec::new()).collect();
         let mut settings: BTreeMap<Uuid, Arc<LogConfig>> = BTreeMap::new();
-        for (tp, found) in self.found.lock().iter() {
+        for (tp, found) in self.found_dirs.lock().iter() {
             let Some(topic) = image.topics().by_name(&tp.topic) else { continue };
             let registration = topic.partition(tp.partition.0);
             if registration.is_none_or(|registration| !registration.replicas.contains(&self.node)) {
                 continue;
             }
-            let resolved = || self.resolve(config, image, &tp.topic).1;
+            let resolved = || self.resolve_config(config, image, &tp.topic).1;
             let config = settings.entry(topic.id()).or_insert_with(resolved).clone();
-            lanes[found.dir].push(Left { tp: tp.clone(), id: topic.id(), found: found.clone(), config });
+            queues[found.dir].push(LogToOpen { tp: tp.clone(), id: topic.id(), found_dir: found.clone(), config });
         }
-        lanes.iter_mut().for_each(|lane| lane.sort_by_key(|left| left.found.clean));
-        lanes
+        queues.iter_mut().for_each(|queue| queue.sort_by_key(|left| left.found_dir.is_clean_shutdown));
+        queues
     }
 
     /// Returns the log of a directory found at startup, opening it unless it was preloaded. Returns `None` if the
     /// directory belongs to another topic with the same name.
-    pub(super) fn log_of(&self, tp: &TopicPartition, id: Uuid, found: &Found, config: &Arc<LogConfig>) -> Opened {
-        let ahead = self.ahead.opened.lock().remove(tp);
-        match ahead {
+    pub(super) fn take_or_open_log(
+        &self,
+        tp: &TopicPartition,
+        id: Uuid,
+        found: &FoundPartitionDir,
+        config: &Arc<LogConfig>,
+    ) -> OpenLogResult {
+        let preloaded = self.preloader.opened.lock().remove(tp);
+        match preloaded {
             Some(opened) => opened,
             None => Ok(self.open_log(tp, id, found, config)?.map(|(log, has_id, _)| (log, has_id))),
         }
@@ -122,19 +128,32 @@ impl Partitions {
         &self,
         tp: &TopicPartition,
         id: Uuid,
-        found: &Found,
+        found: &FoundPartitionDir,
         config: &Arc<LogConfig>,
     ) -> Result<Option<(Log, bool, Recovery)>, LogError> {
         let handle = &self.dirs[found.dir];
-        let (disk, folder) = (Arc::clone(handle.dir.disk()), handle.dir.folder(tp));
-        let has_id = match owner(disk.as_ref(), &folder.path(), id)? {
-            Owner::Asked => true,
+        let (disk, partition_dir) = (Arc::clone(handle.dir.disk()), handle.dir.partition_dir(tp));
+        let has_id = match owner(disk.as_ref(), &partition_dir.path(), id)? {
+            Owner::Expected => true,
             Owner::None => false,
             Owner::Other(_) => return Ok(None),
         };
-        let Found { recovery_point, log_start, compacted_to, clean, .. } = *found;
-        let options = LogOptions { folder, config: Arc::clone(config), recovery_point, log_start, compacted_to, clean };
-        let (mut log, recovery) = Log::open_watched(disk, options, self.ahead.progress.as_ref())?;
+        let FoundPartitionDir {
+            recovery_point,
+            log_start,
+            compacted_to: first_dirty_offset,
+            is_clean_shutdown: had_clean_shutdown,
+            ..
+        } = *found;
+        let options = LogOptions {
+            partition_dir,
+            config: Arc::clone(config),
+            recovery_point,
+            log_start,
+            first_dirty_offset,
+            had_clean_shutdown,
+        };
+        let (mut log, recovery) = Log::open_with_progress(disk, options, self.preloader.progress.as_ref())?;
         if recovery.truncated_bytes > 0 {
             tracing::warn!(partition = %tp, bytes = recovery.truncated_bytes, "truncated an incomplete, unsynced write at the end of the log");
         }

@@ -8,7 +8,7 @@ use super::Partitions;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
 use metadata::MetadataImage;
-use partition_log::{Deletion, GivenUp, LogError};
+use partition_log::{Deletion, LogError, ReleasedFiles};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -16,12 +16,12 @@ use types::{TopicPartition, Uuid};
 
 /// The number of directories renamed between syncs. The file system writes them all at once, and producers wait for
 /// that.
-const RENAMED_AT_ONCE: usize = 512;
+const RENAMES_PER_SYNC: usize = 512;
 
 /// The directories renamed since the log directories were last synced.
 #[derive(Default)]
 pub(super) struct UnsyncedRenames {
-    folders: usize,
+    dir_count: usize,
     /// The indexes of the affected log directories.
     dirs: BTreeSet<usize>,
 }
@@ -38,16 +38,16 @@ impl Partitions {
         let removed: Vec<_> = self.by_id.write().extract_if((id, 0)..=(id, i32::MAX), |_, _| true).collect();
         for (_, partition) in removed {
             let (files, delay_ms) = partition.delete();
-            self.put_away(&partition.tp, partition.dir(), files, delay_ms, renamed);
+            self.rename_for_deletion(&partition.tp, partition.dir(), files, delay_ms, renamed);
         }
-        let unopened: Vec<_> = self.unopened.lock().extract_if(.., |_, (of, _)| *of == id).collect();
+        let unopened: Vec<_> = self.failed_to_open.lock().extract_if(.., |_, (topic_id, _)| *topic_id == id).collect();
         for (tp, (_, found)) in unopened {
-            let delay_ms = self.resolve(config, image, &tp.topic).1.file_delete_delay_ms;
-            self.put_away(&tp, found.dir, GivenUp::default(), delay_ms, renamed);
+            let delay_ms = self.resolve_config(config, image, &tp.topic).1.file_delete_delay_ms;
+            self.rename_for_deletion(&tp, found.dir, ReleasedFiles::default(), delay_ms, renamed);
         }
         self.traffic.lock().remove(&id);
         // Their directories become strays once their log directory is back.
-        self.away.lock().retain(|_, of| *of != id);
+        self.in_missing_dirs.lock().retain(|_, topic_id| *topic_id != id);
     }
 
     /// Removes a partition that was reassigned to other nodes and renames its directory for deletion.
@@ -55,23 +55,30 @@ impl Partitions {
         let Some(partition) = self.by_id.write().remove(&(id, index)) else { return };
         tracing::info!(partition = %partition.tp, "removing the partition from this node after reassignment");
         let (files, delay_ms) = partition.delete();
-        self.put_away(&partition.tp, partition.dir(), files, delay_ms, renamed);
+        self.rename_for_deletion(&partition.tp, partition.dir(), files, delay_ms, renamed);
         let handle = &self.dirs[partition.dir()];
-        if let Err(error) = handle.forget_written_ahead(&partition.tp, id) {
+        if let Err(error) = handle.invalidate_write_ahead(&partition.tp, id) {
             handle.fail(&error);
         }
     }
 
     /// Renames a deleted partition's directory for deletion. A failure takes the log directory offline, because a
     /// directory that keeps its name would be mistaken for a live partition. `files` are the log's open files.
-    fn put_away(&self, tp: &TopicPartition, dir: usize, files: GivenUp, delay_ms: i64, renamed: &mut UnsyncedRenames) {
+    fn rename_for_deletion(
+        &self,
+        tp: &TopicPartition,
+        dir: usize,
+        files: ReleasedFiles,
+        delay_ms: i64,
+        renamed: &mut UnsyncedRenames,
+    ) {
         match self.rename(tp, dir, "delete", renamed) {
-            Ok(path) => self.dirs[dir].deletions.add(Deletion::of_folder(path, files, delay_ms)),
+            Ok(path) => self.dirs[dir].deletions.add(Deletion::for_dir(path, files, delay_ms)),
             Err(error) => {
                 tracing::error!(partition = %tp, %error, "the folder of a deleted topic cannot be renamed");
             }
         }
-        if renamed.folders >= RENAMED_AT_ONCE {
+        if renamed.dir_count >= RENAMES_PER_SYNC {
             self.sync_renamed(std::mem::take(renamed));
         }
     }
@@ -80,15 +87,15 @@ impl Partitions {
         &self,
         tp: &TopicPartition,
         dir: usize,
-        why: &str,
+        reason: &str,
         renamed: &mut UnsyncedRenames,
     ) -> Result<PathBuf, LogError> {
         let handle = &self.dirs[dir];
-        handle.note_gone(tp);
+        handle.record_removed(tp);
         let unique = Uuid::random(&mut self.rng.lock());
-        renamed.folders += 1;
+        renamed.dir_count += 1;
         renamed.dirs.insert(dir);
-        handle.failing(handle.dir.rename_aside(tp, unique, why))
+        handle.fail_on_disk_error(handle.dir.rename_with_suffix(tp, unique, reason))
     }
 
     /// Makes the renames durable. A failure takes the log directory offline.
@@ -102,8 +109,8 @@ impl Partitions {
 
     /// Renames a directory that does not belong to the partition of that name as a stray. Strays are never deleted
     /// (KIP-858).
-    pub(super) fn put_aside(&self, tp: &TopicPartition, dir: usize, why: &str) -> Result<(), LogError> {
-        self.rename_stray(tp, dir, why, &mut UnsyncedRenames::default())?;
+    pub(super) fn mark_stray(&self, tp: &TopicPartition, dir: usize, reason: &str) -> Result<(), LogError> {
+        self.rename_stray(tp, dir, reason, &mut UnsyncedRenames::default())?;
         sync_names(&self.dirs[dir])
     }
 
@@ -111,21 +118,21 @@ impl Partitions {
         &self,
         tp: &TopicPartition,
         dir: usize,
-        why: &str,
+        reason: &str,
         renamed: &mut UnsyncedRenames,
     ) -> Result<(), LogError> {
         let path = self.rename(tp, dir, "stray", renamed)?;
-        tracing::warn!(partition = %tp, folder = %path.display(), why, "renamed a stray partition directory");
+        tracing::warn!(partition = %tp, folder = %path.display(), reason, "renamed a stray partition directory");
         Ok(())
     }
 
     /// Renames the directories that belong to no topic in the metadata as strays, at the end of startup. Strays are
     /// never deleted (KIP-858).
-    pub fn put_strays_aside(&self) {
-        self.dirs_gone.store(false, Ordering::Relaxed);
+    pub fn rename_stray_dirs(&self) {
+        self.has_missing_dirs.store(false, Ordering::Relaxed);
         let mut renamed = UnsyncedRenames::default();
-        let twins = std::mem::take(&mut *self.twins.lock());
-        for (tp, found) in std::mem::take(&mut *self.found.lock()).into_iter().chain(twins) {
+        let twins = std::mem::take(&mut *self.duplicate_dirs.lock());
+        for (tp, found) in std::mem::take(&mut *self.found_dirs.lock()).into_iter().chain(twins) {
             if let Err(error) = self.rename_stray(&tp, found.dir, "it does not belong to any topic", &mut renamed) {
                 tracing::error!(partition = %tp, %error, "stray partition directory cannot be put aside (renamed)");
             }
@@ -135,5 +142,5 @@ impl Partitions {
 }
 
 fn sync_names(handle: &LogDirHandle) -> Result<(), LogError> {
-    handle.failing(handle.dir.sync_names())
+    handle.fail_on_disk_error(handle.dir.sync_names())
 }

@@ -2,23 +2,23 @@
 //! reads them back for consumers.
 //!
 //! The state is built by replaying `__remote_log_metadata`, which each node reads for the partitions that it hosts.
-//! `tiers` decides what is uploaded and deleted, and the leader acts on a decision only after reading its record back.
+//! `remote_logs` decides what is uploaded and deleted, and the leader acts on a decision only after reading its record back.
 //! Uploads and reads each have their own thread, so neither waits for the other and no event loop waits for the store.
 
 mod deletions;
 mod error;
+mod leader_tasks;
 mod metadata_topic;
 mod reads;
 mod state;
 mod undelete;
-mod work;
 
 use config::NodeConfig;
 use parking_lot::Mutex;
 use partition::ReplicaManager;
 use partition::partition::Partition;
-use quota::Bucket;
-use remote_log::{Event, Place, RemoteLog, RemoteSegment};
+use quota::TokenBucket;
+use remote_log::{Event, RemoteLog, RemoteSegment, TopicIdPartition};
 use remote_storage::{ObjectStore, Reader, Store, StoreSettings};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -27,9 +27,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use types::{ConfigError, Monotonic, Offset, Uuid};
 
-pub use reads::{TieredRecords, Wanted, begin, pause_after_failure, to_send, wait_max};
+pub use leader_tasks::{LocalClusterAccess, run};
+pub use reads::{RemoteReadRequest, TieredRecords, delay_error_response, start_read, to_file_range, wait_max};
 pub use state::DerivedLogState;
-pub use work::{LocalClusterAccess, run};
 
 /// A partition, identified by topic ID and index.
 type Key = (Uuid, i32);
@@ -38,27 +38,27 @@ type Key = (Uuid, i32);
 pub struct RemoteLogManager {
     store: Arc<Store>,
     reader: Arc<Reader>,
-    known: Mutex<RemoteMetadataCache>,
+    metadata_cache: Mutex<RemoteMetadataCache>,
     /// The offset up to which each metadata partition has been read.
-    read_to: watch::Sender<BTreeMap<i32, Offset>>,
+    consumed_offsets: watch::Sender<BTreeMap<i32, Offset>>,
     /// The runtime that serves remote reads, once it is running.
-    reads: OnceLock<Handle>,
+    read_runtime: OnceLock<Handle>,
     /// `remote.log.reader.max.pending.tasks`.
-    reads_max: Arc<Semaphore>,
+    read_permits: Arc<Semaphore>,
     /// Limits the threads that send remote records concurrently to one per core.
-    senders_max: Arc<Semaphore>,
+    send_permits: Arc<Semaphore>,
     /// The bytes that `remote.log.manager.fetch.max.bytes.per.second` still allows.
-    read_budget: Mutex<Bucket>,
+    read_quota: Mutex<TokenBucket>,
 }
 
 /// The remote log metadata read so far.
 #[derive(Default)]
 struct RemoteMetadataCache {
-    logs: BTreeMap<Key, (Arc<Place>, RemoteLog)>,
+    logs: BTreeMap<Key, (Arc<TopicIdPartition>, RemoteLog)>,
     /// The [`RemoteLog::deleted_end`] of each partition. It outlives the entry in `logs`.
-    deleted_ends: BTreeMap<Key, Offset>,
+    deleted_end_offsets: BTreeMap<Key, Offset>,
     /// The topic definitions from the metadata records.
-    blueprints: BTreeMap<Key, Box<str>>,
+    topic_definitions: BTreeMap<Key, Box<str>>,
     /// The metadata partitions that have been read up to their initial end offset.
     complete: BTreeSet<i32>,
     /// The partition count of the metadata topic; 0 until it is known.
@@ -82,78 +82,77 @@ impl RemoteLogManager {
         config: &NodeConfig,
         objects: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Option<Arc<RemoteLogManager>>, ConfigError> {
-        let Some(tiering) = config.tiering.as_ref().filter(|_| config.roles.broker) else { return Ok(None) };
+        let Some(tiering) = config.tiered_storage.as_ref().filter(|_| config.roles.broker) else { return Ok(None) };
         let settings = StoreSettings::read(&|name| tiering.store.get(name).cloned());
         let store = settings.and_then(|settings| match objects {
-            Some(objects) => Store::over(objects, settings),
+            Some(objects) => Store::with_object_store(objects, settings),
             None => Store::open(settings),
         });
-        let store = store.map_err(|why| format!("failed to initialize tiered storage: {why}"))?;
+        let store = store.map_err(|reason| format!("failed to initialize tiered storage: {reason}"))?;
         let store = Arc::new(store);
-        let reads_max = usize::try_from(config.number("remote.log.reader.max.pending.tasks")).unwrap_or(1);
+        let reads_max = usize::try_from(config.get_i64("remote.log.reader.max.pending.tasks")).unwrap_or(1);
         Ok(Some(Arc::new(RemoteLogManager {
             reader: Reader::new(Arc::clone(&store)),
             store,
-            known: Mutex::default(),
-            read_to: watch::Sender::default(),
-            reads: OnceLock::new(),
-            reads_max: Arc::new(Semaphore::new(reads_max)),
-            senders_max: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
-            read_budget: Mutex::new(Bucket::full(Monotonic(0), Duration::ZERO, 0.0)),
+            metadata_cache: Mutex::default(),
+            consumed_offsets: watch::Sender::default(),
+            read_runtime: OnceLock::new(),
+            read_permits: Arc::new(Semaphore::new(reads_max)),
+            send_permits: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
+            read_quota: Mutex::new(TokenBucket::new_full(Monotonic(0), Duration::ZERO, 0.0)),
         })))
     }
 
     /// Serves remote reads on the calling thread's runtime.
     pub fn serve_reads(&self) {
-        self.reads.get_or_init(Handle::current);
+        self.read_runtime.get_or_init(Handle::current);
     }
 
     /// Returns the total size of a partition's remote segments in bytes.
     pub fn size_bytes(&self, key: Key) -> u64 {
-        let known = self.known.lock();
+        let known = self.metadata_cache.lock();
         let log = known.logs.get(&key).map(|(_, log)| log);
         log.map_or(0, |log| log.segments().map(|segment| u64::from(segment.bytes)).sum())
     }
 
-    fn fold(&self, place: Place, event: Event) {
-        let mut known = self.known.lock();
-        let key = (place.topic_id, place.partition);
-        let (_, log) = known.logs.entry(key).or_insert_with(|| (Arc::new(place), RemoteLog::default()));
+    fn apply_event(&self, tp: TopicIdPartition, event: Event) {
+        let mut known = self.metadata_cache.lock();
+        let key = (tp.topic_id, tp.partition);
+        let (_, log) = known.logs.entry(key).or_insert_with(|| (Arc::new(tp), RemoteLog::default()));
         log.apply(event);
         let (is_empty, deleted_end) = (log.is_empty(), log.deleted_end());
-        if deleted_end > known.deleted_ends.get(&key).copied().unwrap_or_default() {
-            known.deleted_ends.insert(key, deleted_end);
+        if deleted_end > known.deleted_end_offsets.get(&key).copied().unwrap_or_default() {
+            known.deleted_end_offsets.insert(key, deleted_end);
         }
         if is_empty {
             known.logs.remove(&key);
-            known.blueprints.remove(&key);
+            known.topic_definitions.remove(&key);
         }
     }
 
     /// Returns all remote segments known to this node, with their partitions.
-    pub fn copies_known(&self) -> Vec<(Place, RemoteSegment)> {
-        let known = self.known.lock();
-        let all =
-            known.logs.values().flat_map(|(place, log)| log.segments().map(|one| ((**place).clone(), one.clone())));
+    pub fn all_segments(&self) -> Vec<(TopicIdPartition, RemoteSegment)> {
+        let known = self.metadata_cache.lock();
+        let all = known.logs.values().flat_map(|(tp, log)| log.segments().map(|one| ((**tp).clone(), one.clone())));
         all.collect()
     }
 
     /// Passes a partition its remote segments, if they are known.
-    fn tell(&self, key: Key, partition: &Partition) {
-        let known = self.known.lock();
+    fn update_partition(&self, key: Key, partition: &Partition) {
+        let known = self.metadata_cache.lock();
         if partition.is_tiered() && known.is_complete(key) {
             let none = RemoteLog::default();
-            let deleted_end = known.deleted_ends.get(&key).copied().unwrap_or_default();
-            partition.on_tiers(known.logs.get(&key).map_or(&none, |(_, log)| log), deleted_end);
+            let deleted_end = known.deleted_end_offsets.get(&key).copied().unwrap_or_default();
+            partition.on_remote_log_update(known.logs.get(&key).map_or(&none, |(_, log)| log), deleted_end);
         }
     }
 
     /// Updates all partitions on this node that map to `metadata_partition`.
-    fn tell_all(&self, manager: &ReplicaManager, metadata_partition: i32) {
-        let count = self.known.lock().partitions;
-        for (key, partition) in manager.partitions.with_keys() {
+    fn update_partitions(&self, manager: &ReplicaManager, metadata_partition: i32) {
+        let count = self.metadata_cache.lock().partitions;
+        for (key, partition) in manager.partitions.all_with_keys() {
             if remote_log::metadata_partition(key.0, key.1, count) == metadata_partition {
-                self.tell(key, &partition);
+                self.update_partition(key, &partition);
             }
         }
     }

@@ -8,7 +8,7 @@ use client::{
 };
 use partition::ReplicaManager;
 use record::Header;
-use remote_log::{Event, METADATA_TOPIC, Place, TopicDefinition};
+use remote_log::{Event, METADATA_TOPIC, TopicDefinition, TopicIdPartition};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -18,11 +18,11 @@ use std::time::Duration;
 use types::{NodeId, Offset};
 
 /// How often the reader checks whether more metadata partitions are needed.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The backoff after an error.
-const REST: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout for reading a written record back.
-const READ_BACK_MAX: Duration = Duration::from_secs(60);
+const READ_BACK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The writer for the metadata topic.
 pub(super) struct MetadataTopic {
@@ -63,24 +63,24 @@ impl MetadataTopic {
     }
 
     /// Writes a partition's events and returns once this node has read them back, so later steps can rely on them. If
-    /// `blueprint` is given, each record carries that topic definition.
+    /// `definition` is given, each record carries that topic definition.
     pub(super) async fn write(
         &self,
-        tiers: &RemoteLogManager,
-        place: &Place,
+        remote_logs: &RemoteLogManager,
+        tp: &TopicIdPartition,
         events: &[Event],
-        blueprint: Option<&str>,
+        definition: Option<&str>,
         now_ms: i64,
     ) -> Result<(), TieringError> {
-        let partition = remote_log::metadata_partition(place.topic_id, place.partition, self.partitions);
-        let header = blueprint.map(|text| Header { key: TopicDefinition::HEADER, value: Some(text.as_bytes()) });
+        let partition = remote_log::metadata_partition(tp.topic_id, tp.partition, self.partitions);
+        let header = definition.map(|text| Header { key: TopicDefinition::HEADER, value: Some(text.as_bytes()) });
         let headers = header.as_slice();
         let mut end = 0;
         let written = async {
             let producer = self.producer().await?;
             let mut deliveries = Vec::with_capacity(events.len());
             for event in events {
-                let value = remote_log::encode(place, event);
+                let value = remote_log::encode(tp, event);
                 let (partition, value) = (Some(partition), Some(&value[..]));
                 let record =
                     ProducerRecord { partition, value, headers, timestamp_ms: now_ms, ..ProducerRecord::default() };
@@ -95,9 +95,9 @@ impl MetadataTopic {
             self.producer.take();
             format!("{METADATA_TOPIC} cannot be written: {error}")
         })?;
-        let mut read_to = tiers.read_to.subscribe();
+        let mut read_to = remote_logs.consumed_offsets.subscribe();
         let is_read = read_to.wait_for(|read| read.get(&partition).is_some_and(|to| to.0 >= end));
-        match tokio::time::timeout(READ_BACK_MAX, is_read).await {
+        match tokio::time::timeout(READ_BACK_TIMEOUT, is_read).await {
             Ok(Ok(_)) => Ok(()),
             _ => {
                 Err(format!("{METADATA_TOPIC}-{partition} cannot be read: its records before {end} did not come back")
@@ -108,7 +108,7 @@ impl MetadataTopic {
 }
 
 async fn create(manager: &ReplicaManager, client: &Client) -> Result<(), Error> {
-    let Some(tiering) = &manager.context.config.tiering else { return Ok(()) };
+    let Some(tiering) = &manager.context.config.tiered_storage else { return Ok(()) };
     let configs = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
     let topic = NewTopic {
         name: METADATA_TOPIC.to_owned(),
@@ -125,37 +125,42 @@ async fn create(manager: &ReplicaManager, client: &Client) -> Result<(), Error> 
 }
 
 /// Reads the metadata partitions that this node needs from the beginning and applies their records.
-pub(super) async fn follow(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogManager>, client: Client, count: i32) {
-    tiers.known.lock().partitions = count;
+pub(super) async fn consume_metadata(
+    manager: Arc<ReplicaManager>,
+    remote_logs: Arc<RemoteLogManager>,
+    client: Client,
+    count: i32,
+) {
+    remote_logs.metadata_cache.lock().partitions = count;
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
     // Each partition's end offset when reading started, kept until that offset is reached.
     let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
     loop {
-        if let Err(error) = assign(&manager, &tiers, &client, &mut consumer, count, &mut ends).await {
+        if let Err(error) = assign(&manager, &remote_logs, &client, &mut consumer, count, &mut ends).await {
             tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
         if consumer.is_idle() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         }
-        match tokio::time::timeout(LOOK, consumer.poll()).await {
-            Ok(Ok(polled)) => polled.iter().for_each(|records| take(&manager, &tiers, records)),
+        match tokio::time::timeout(POLL_INTERVAL, consumer.poll()).await {
+            Ok(Ok(polled)) => polled.iter().for_each(|records| apply_records(&manager, &remote_logs, records)),
             Ok(Err(error)) => {
                 tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
-                tokio::time::sleep(REST).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
             Err(_nothing_new) => {}
         }
         // Use the applied offset: the consumer's own position is ahead of the records it has returned.
-        let read_to = tiers.read_to.borrow().clone();
+        let read_to = remote_logs.consumed_offsets.borrow().clone();
         let is_reached = |index: &i32, end: &mut i64| read_to.get(index).is_some_and(|at| at.0 >= *end);
         let reached: Vec<i32> = ends.extract_if(.., is_reached).map(|(index, _)| index).collect();
         for index in reached {
-            tiers.known.lock().complete.insert(index);
-            tiers.tell_all(&manager, index);
+            remote_logs.metadata_cache.lock().complete.insert(index);
+            remote_logs.update_partitions(&manager, index);
             // Readers wait for this.
-            tiers.read_to.send_modify(|_| {});
+            remote_logs.consumed_offsets.send_modify(|_| {});
         }
     }
 }
@@ -164,28 +169,30 @@ pub(super) async fn follow(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogMan
 /// assigned: it costs little, and would otherwise have to be reread from the beginning.
 async fn assign(
     manager: &ReplicaManager,
-    tiers: &RemoteLogManager,
+    remote_logs: &RemoteLogManager,
     client: &Client,
     consumer: &mut Consumer,
     count: i32,
     ends: &mut BTreeMap<i32, i64>,
 ) -> Result<(), Error> {
-    let all = manager.partitions.with_keys();
-    let of_tiered = all.iter().filter(|(_, partition)| partition.is_tiered() || partition.gives_tiers_up());
+    let all = manager.partitions.all_with_keys();
+    let of_tiered = all.iter().filter(|(_, partition)| partition.is_tiered() || partition.should_delete_remote());
     let mut needed: BTreeSet<i32> =
         of_tiered.map(|((topic, index), _)| remote_log::metadata_partition(*topic, *index, count)).collect();
     // A restored topic starts with the remote segments of the deleted one.
-    let coming_back = all.iter().filter(|(_, partition)| partition.is_tiered() && partition.awaits_tiers());
-    let origins = coming_back.filter_map(|((_, index), partition)| Some((partition.origin()?.topic_id, *index)));
+    let coming_back = all.iter().filter(|(_, partition)| partition.is_tiered() && partition.is_awaiting_remote_state());
+    let origins =
+        coming_back.filter_map(|((_, index), partition)| Some((partition.restore_source()?.topic_id, *index)));
     needed.extend(origins.map(|(topic, index)| remote_log::metadata_partition(topic, index, count)));
     // The leader of a metadata partition is responsible for the remote segments of its deleted topics.
-    let of_metadata = all.iter().filter(|(_, partition)| *partition.tp.topic == *METADATA_TOPIC && partition.leads());
+    let of_metadata =
+        all.iter().filter(|(_, partition)| *partition.tp.topic == *METADATA_TOPIC && partition.is_leader());
     needed.extend(of_metadata.map(|((_, index), _)| *index));
     for index in needed {
         if consumer.position(METADATA_TOPIC, index).is_none() {
             let (start, end) = client.offset_range(METADATA_TOPIC, index, Isolation::ReadUncommitted).await?;
             consumer.assign(METADATA_TOPIC, index, Start::Offset(start)).await?;
-            tiers.read_to.send_modify(|read_to| {
+            remote_logs.consumed_offsets.send_modify(|read_to| {
                 read_to.insert(index, Offset(start));
             });
             ends.insert(index, end);
@@ -195,21 +202,21 @@ async fn assign(
 }
 
 /// Applies metadata records and updates the affected partitions.
-fn take(manager: &ReplicaManager, tiers: &RemoteLogManager, records: &client::PartitionRecords) {
+fn apply_records(manager: &ReplicaManager, remote_logs: &RemoteLogManager, records: &client::PartitionRecords) {
     let mut changed = BTreeSet::new();
     let read = records.for_each(&mut |record| {
         match record.value.map(remote_log::decode) {
-            Some(Ok((place, event))) => {
-                let key = (place.topic_id, place.partition);
+            Some(Ok((tp, event))) => {
+                let key = (tp.topic_id, tp.partition);
                 changed.insert(key);
-                tiers.fold(place, event);
-                let blueprint = record.headers().find(|(name, _)| name == TopicDefinition::HEADER).and_then(|(_, text)| text);
-                if let Some(text) = blueprint {
-                    tiers.known.lock().blueprints.insert(key, String::from_utf8_lossy(text).into());
+                remote_logs.apply_event(tp, event);
+                let definition = record.headers().find(|(name, _)| name == TopicDefinition::HEADER).and_then(|(_, text)| text);
+                if let Some(text) = definition {
+                    remote_logs.metadata_cache.lock().topic_definitions.insert(key, String::from_utf8_lossy(text).into());
                 }
             }
-            Some(Err(why)) => {
-                tracing::error!(partition = records.partition, offset = %record.offset, %why, "a record of {METADATA_TOPIC} is passed over");
+            Some(Err(reason)) => {
+                tracing::error!(partition = records.partition, offset = %record.offset, %reason, "a record of {METADATA_TOPIC} is passed over");
             }
             None => {}
         }
@@ -220,17 +227,17 @@ fn take(manager: &ReplicaManager, tiers: &RemoteLogManager, records: &client::Pa
     }
     for key in changed {
         if let Some(partition) = manager.partitions.get(key.0, key.1) {
-            tiers.tell(key, &partition);
+            remote_logs.update_partition(key, &partition);
         }
     }
-    tiers.read_to.send_modify(|read_to| {
+    remote_logs.consumed_offsets.send_modify(|read_to| {
         read_to.insert(records.partition, Offset(records.next_offset()));
     });
 }
 
 /// Returns whether this node leads a partition of the metadata topic.
-pub(super) fn leads(manager: &ReplicaManager, index: i32) -> bool {
-    let image = manager.context.quorum.borrowed_image();
+pub(super) fn leads_metadata_partition(manager: &ReplicaManager, index: i32) -> bool {
+    let image = manager.context.quorum.borrow_image();
     let partition = image.topics().by_name(METADATA_TOPIC).and_then(|topic| topic.partition(index));
     partition.map_or(NodeId::NONE, |partition| partition.leader) == manager.context.node_id
 }

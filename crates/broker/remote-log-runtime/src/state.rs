@@ -3,10 +3,10 @@
 use super::{Key, RemoteLogManager};
 use bytes::Bytes;
 use remote_log::layout::IndexKind;
-use remote_log::{LeaderEpochHistory, Place, RemoteLog, SegmentState};
-use remote_storage::{Copied, Fault};
+use remote_log::{LeaderEpochHistory, RemoteLog, SegmentState, TopicIdPartition};
+use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::sync::Arc;
-use types::{ErrorCode, LeaderEpoch, Offset, Refusal, Uuid};
+use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Uuid};
 
 /// The state that a log derives from the records before its end.
 pub struct DerivedLogState {
@@ -18,56 +18,59 @@ pub struct DerivedLogState {
 
 impl RemoteLogManager {
     /// Reads the state at the end of a remote segment.
-    pub(super) async fn state_after(&self, copied: &Copied) -> Result<DerivedLogState, Fault> {
+    pub(super) async fn read_state_after(
+        &self,
+        copied: &RemoteSegmentRef,
+    ) -> Result<DerivedLogState, RemoteStorageError> {
         let epochs = self.reader.index(copied, IndexKind::Epochs).await?;
         let producers = self.reader.index(copied, IndexKind::Producers).await?;
         Ok(DerivedLogState { epochs, producers })
     }
 
     /// Returns whether the metadata lists the segment as fully uploaded.
-    pub(super) fn has_copy(&self, place: &Place, id: Uuid) -> bool {
-        let known = self.known.lock();
-        let copy = known.logs.get(&(place.topic_id, place.partition)).and_then(|(_, log)| log.get(id));
+    pub(super) fn is_uploaded(&self, tp: &TopicIdPartition, id: Uuid) -> bool {
+        let known = self.metadata_cache.lock();
+        let copy = known.logs.get(&(tp.topic_id, tp.partition)).and_then(|(_, log)| log.get(id));
         copy.is_some_and(|copy| copy.state == SegmentState::CopyFinished)
     }
 
     /// Returns the fully uploaded segments that contain `offset`, from any leader, latest epoch first.
-    pub fn holding(&self, key: Key, offset: Offset) -> Vec<(Copied, LeaderEpoch)> {
-        let known = self.known.lock();
-        let Some((place, log)) = known.logs.get(&key) else { return Vec::new() };
-        let holding = log.holding(offset).filter_map(|segment| {
-            let epoch = LeaderEpochHistory::new(segment.epochs.clone()).epoch_of(offset)?;
-            Some((Copied { place: Arc::clone(place), segment: Arc::new(segment.clone()) }, epoch))
+    pub fn segments_containing(&self, key: Key, offset: Offset) -> Vec<(RemoteSegmentRef, LeaderEpoch)> {
+        let known = self.metadata_cache.lock();
+        let Some((tp, log)) = known.logs.get(&key) else { return Vec::new() };
+        let holding = log.segments_containing(offset).filter_map(|segment| {
+            let epoch = LeaderEpochHistory::new(segment.epochs.clone()).epoch_for_offset(offset)?;
+            Some((RemoteSegmentRef { topic_partition: Arc::clone(tp), segment: Arc::new(segment.clone()) }, epoch))
         });
         let mut found: Vec<_> = holding.collect();
-        found.sort_by_key(|(copied, epoch)| std::cmp::Reverse((*epoch, copied.segment.last)));
+        found.sort_by_key(|(copied, epoch)| std::cmp::Reverse((*epoch, copied.segment.last_offset)));
         found
     }
 
     /// Reads the state at the end of a remote segment on the remote read thread.
-    pub async fn fetch_state(self: &Arc<Self>, copied: Copied) -> Result<DerivedLogState, Refusal> {
-        let tiers = Arc::clone(self);
+    pub async fn fetch_state(self: &Arc<Self>, copied: RemoteSegmentRef) -> Result<DerivedLogState, ApiError> {
+        let remote_logs = Arc::clone(self);
         let reading = self.spawn(async move {
-            let state = tiers.state_after(&copied).await;
-            state.map_err(|fault| Refusal::new(ErrorCode::KafkaStorageError, fault.to_string()))
+            let state = remote_logs.read_state_after(&copied).await;
+            state.map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))
         })?;
         reading.await.map_err(|_| {
-            Refusal::new(ErrorCode::UnknownServerError, "internal error: a tiered storage read broke an invariant")
+            ApiError::new(ErrorCode::UnknownServerError, "internal error: a tiered storage read broke an invariant")
         })?
     }
 
     /// Returns the start offset of a log with these epochs whose records before `end` are all in tiered storage.
-    pub(super) fn log_start_before(&self, key: Key, end: Offset, epochs: &[u8]) -> Offset {
-        let lineage = lineage(epochs);
-        let known = self.known.lock();
+    pub(super) fn remote_log_start(&self, key: Key, end: Offset, epochs: &[u8]) -> Offset {
+        let history = parse_epoch_checkpoint(epochs);
+        let known = self.metadata_cache.lock();
         let none = RemoteLog::default();
         let log = known.logs.get(&key).map_or(&none, |(_, log)| log);
-        log.covered_from(Offset::ZERO, end, &lineage)
+        log.contiguous_start(Offset::ZERO, end, &history)
     }
 }
 
 /// Parses a `leader-epoch-checkpoint` file: a version, a count, and one line per epoch.
-fn lineage(text: &[u8]) -> LeaderEpochHistory {
+fn parse_epoch_checkpoint(text: &[u8]) -> LeaderEpochHistory {
     let text = String::from_utf8_lossy(text);
     let entry = |line: &str| {
         let (epoch, start) = line.split_once(' ')?;

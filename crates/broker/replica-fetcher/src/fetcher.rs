@@ -2,7 +2,7 @@
 //!
 //! With fsync durability, a follower fetches from the end of what is on its disk, so the leader can treat the fetch
 //! offset as an acknowledgement. Each iteration therefore ends with one commit of everything it fetched. A follower
-//! that is catching up commits in the background and waits only when [`durable::is_too_far_ahead`] requires it. Without
+//! that is catching up commits in the background and waits only when [`disk_sync::exceeds_unsynced_limit`] requires it. Without
 //! that bound, its log directory's group commits would keep growing as long as the network is faster than the disk.
 //!
 //! A fetch may wait at the leader for `replica.fetch.wait.max.ms`. If another partition needs fetching in the meantime,
@@ -10,12 +10,12 @@
 
 mod truncate;
 
-use super::durable::{FetcherCommitState, FollowerSyncMode};
-use super::{Key, Side, durable};
+use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
+use super::{Key, ReplicationRole, disk_sync};
 use crate::Dependencies;
-use network::{Address, Outbound, PeerError, PeerTransport};
+use network::{Address, PeerError, PeerRequest, PeerTransport};
 use parking_lot::Mutex;
-use partition::partition::{Copied, Partition};
+use partition::partition::{FetchPosition, Partition};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::wire::Records;
@@ -26,44 +26,44 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
-use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Refusal};
+use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 /// The Fetch version used between nodes of the same release.
 const FETCH_VERSION: i16 = 18;
 /// The request timeout, in addition to the time the leader may wait for records.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The backoff after an error from the leader. Most errors clear with the next metadata change.
-const PAUSE: Duration = Duration::from_millis(50);
-/// The backoff after a partition's first error, which doubles up to [`PAUSE`]. A new leader learns of its election a
+const MAX_BACKOFF: Duration = Duration::from_millis(50);
+/// The backoff after a partition's first error, which doubles up to [`MAX_BACKOFF`]. A new leader learns of its election a
 /// few milliseconds before or after its followers.
-const FIRST_PAUSE: Duration = Duration::from_millis(4);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(4);
 /// The maximum pause of a throttled partition before rechecking, since the throttle may be lifted.
-const THROTTLED_MAX: Duration = Duration::from_secs(1);
+const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);
 
 /// Pending changes to the set of partitions fetched from one leader.
 #[derive(Default)]
 pub(super) struct FetcherMailbox {
     changes: Mutex<BTreeMap<Key, Option<Arc<Partition>>>>,
-    has_changed: Notify,
+    change_notify: Notify,
 }
 
 impl FetcherMailbox {
     /// Adds a partition, or makes the fetcher re-evaluate it.
     pub(super) fn add(&self, key: Key, partition: Arc<Partition>) {
         self.changes.lock().insert(key, Some(partition));
-        self.has_changed.notify_one();
+        self.change_notify.notify_one();
     }
 
     pub(super) fn remove(&self, key: Key) {
         self.changes.lock().insert(key, None);
-        self.has_changed.notify_one();
+        self.change_notify.notify_one();
     }
 
     /// Waits for a change, or until `until`.
     async fn wait(&self, until: Option<Instant>) {
         let changed = async {
             while self.changes.lock().is_empty() {
-                self.has_changed.notified().await;
+                self.change_notify.notified().await;
             }
         };
         match until {
@@ -77,7 +77,7 @@ impl FetcherMailbox {
 struct PartitionFetchState {
     partition: Arc<Partition>,
     /// The fetch position stored in the session; `None` if the partition is not in the session.
-    asked: Option<Copied>,
+    session_position: Option<FetchPosition>,
     /// The partition is not fetched before this time.
     paused_until: Option<Instant>,
     /// The backoff after the partition's next error.
@@ -86,18 +86,18 @@ struct PartitionFetchState {
 
 /// A partition's result in a fetch response that requires follow-up.
 enum Outcome {
-    /// Records were appended. `holds_start` is set if the log start offset is inside their first batch, which only the
+    /// Records were appended. `contains_log_start` is set if the log start offset is inside their first batch, which only the
     /// checkpoint can record across a crash.
     Appended {
         bytes: usize,
-        holds_start: bool,
+        contains_log_start: bool,
     },
     /// The leader's log start offset advanced.
-    Starts,
+    LogStartAdvanced,
     /// The log diverges from the leader's. Holds the latest epoch that both may have and its end offset on the leader.
-    Diverges(LeaderEpoch, Offset),
+    Diverged(LeaderEpoch, Offset),
     /// The log would continue at the leader's log start offset, after records that the leader can no longer validate.
-    Unproven(Offset),
+    UnverifiablePrefix(Offset),
     /// The fetch offset is out of the leader's range.
     OutOfRange,
     /// The leader has the records at this offset in tiered storage only.
@@ -108,60 +108,65 @@ enum Outcome {
 pub(super) struct Fetcher {
     deps: Arc<Dependencies>,
     leader: NodeId,
-    line: Arc<FetcherMailbox>,
-    commits: Rc<FetcherCommitState>,
-    followed: BTreeMap<Key, PartitionFetchState>,
+    mailbox: Arc<FetcherMailbox>,
+    commit_state: Rc<FetcherCommitState>,
+    partitions: BTreeMap<Key, PartitionFetchState>,
     /// The partitions whose fetch position may differ from the session's.
     changed: BTreeSet<Key>,
     /// The partitions that are still in the session but are no longer fetched.
     forgotten: BTreeSet<Key>,
     session: (i32, i32),
     /// The bytes appended since the fetcher last waited for background commits.
-    ahead_bytes: usize,
+    unsynced_bytes: usize,
 }
 
 impl Fetcher {
     pub(super) fn new(
         deps: Arc<Dependencies>,
         leader: NodeId,
-        line: Arc<FetcherMailbox>,
-        commits: Rc<FetcherCommitState>,
+        mailbox: Arc<FetcherMailbox>,
+        commit_state: Rc<FetcherCommitState>,
     ) -> Self {
-        let (followed, changed, forgotten) = Default::default();
-        Self { deps, leader, line, commits, followed, changed, forgotten, session: (0, 0), ahead_bytes: 0 }
+        let (partitions, changed, forgotten) = Default::default();
+        Self { deps, leader, mailbox, commit_state, partitions, changed, forgotten, session: (0, 0), unsynced_bytes: 0 }
     }
 
     pub(super) async fn run(mut self) {
         let deps = Arc::clone(&self.deps);
-        let _vital = deps.context.halt.on_panic("a replica fetcher");
+        let _panic_guard = deps.context.halt.panic_guard("a replica fetcher");
         loop {
-            self.take_changes();
-            self.finish_commits().await;
-            let wanted = self.wanted();
-            if !self.followed.values().any(|followed| followed.asked.is_some()) && wanted.is_empty() {
-                self.line.wait(self.end_of_pause()).await;
+            self.apply_changes();
+            self.wait_for_commits().await;
+            let to_fetch = self.session_updates();
+            if !self.partitions.values().any(|followed| followed.session_position.is_some()) && to_fetch.is_empty() {
+                self.mailbox.wait(self.next_resume_time()).await;
                 continue;
             }
-            if !self.round(&wanted).await {
-                self.begin_session();
-                tokio::time::sleep(PAUSE).await;
+            if !self.fetch_once(&to_fetch).await {
+                self.reset_session();
+                tokio::time::sleep(MAX_BACKOFF).await;
             }
         }
     }
 
-    fn take_changes(&mut self) {
-        for (key, partition) in std::mem::take(&mut *self.line.changes.lock()) {
-            let before = self.followed.remove(&key);
-            let asked = before.and_then(|before| before.asked);
+    fn apply_changes(&mut self) {
+        for (key, partition) in std::mem::take(&mut *self.mailbox.changes.lock()) {
+            let before = self.partitions.remove(&key);
+            let session_position = before.and_then(|before| before.session_position);
             match partition {
                 Some(partition) => {
-                    self.followed.insert(
+                    self.partitions.insert(
                         key,
-                        PartitionFetchState { partition, asked, paused_until: None, backoff: FIRST_PAUSE },
+                        PartitionFetchState {
+                            partition,
+                            session_position,
+                            paused_until: None,
+                            backoff: INITIAL_BACKOFF,
+                        },
                     );
                     self.changed.insert(key);
                 }
-                None if asked.is_some() => drop(self.forgotten.insert(key)),
+                None if session_position.is_some() => drop(self.forgotten.insert(key)),
                 None => {}
             }
         }
@@ -169,113 +174,117 @@ impl Fetcher {
 
     /// Waits until each partition can be fetched from its log end offset, which usually means that it is fully on disk.
     /// The unsynced records may come from the last fetch, from another fetcher, or from when this node was the leader.
-    async fn finish_commits(&self) {
+    async fn wait_for_commits(&self) {
         let partitions =
-            self.changed.iter().filter_map(|key| self.followed.get(key)).map(|followed| &followed.partition);
+            self.changed.iter().filter_map(|key| self.partitions.get(key)).map(|followed| &followed.partition);
         let is_behind =
-            |partition: &&Arc<Partition>| partition.copied().is_some_and(|copied| copied.next < copied.log_end);
+            |partition: &&Arc<Partition>| partition.fetch_position().is_some_and(|copied| copied.next < copied.log_end);
         let behind: Vec<Arc<Partition>> = partitions.filter(is_behind).cloned().collect();
         if !behind.is_empty() {
-            self.commits.wait(&self.deps, self.leader, &behind).await;
+            self.commit_state.wait(&self.deps, self.leader, &behind).await;
         }
     }
 
     /// Waits until the partitions that are catching up have their records on disk. The next fetch is already in flight.
-    async fn finish_background_commits(&self, wanted: &[(Key, Copied)]) {
-        let partitions = wanted.iter().filter_map(|(key, _)| Some(&self.followed.get(key)?.partition));
-        let unsynced: Vec<Arc<Partition>> = partitions.filter(|partition| partition.awaits_sync()).cloned().collect();
+    async fn wait_for_background_commits(&self, to_fetch: &[(Key, FetchPosition)]) {
+        let partitions = to_fetch.iter().filter_map(|(key, _)| Some(&self.partitions.get(key)?.partition));
+        let unsynced: Vec<Arc<Partition>> =
+            partitions.filter(|partition| partition.has_unsynced_records()).cloned().collect();
         if !unsynced.is_empty() {
-            durable::wait(&self.deps, &unsynced, FollowerSyncMode::ByCommitters).await;
+            disk_sync::wait(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly).await;
         }
     }
 
     /// Returns when the earliest partition pause ends. A paused partition stays in the changed set.
-    fn end_of_pause(&self) -> Option<Instant> {
-        self.changed.iter().filter_map(|key| self.followed.get(key)?.paused_until).min()
+    fn next_resume_time(&self) -> Option<Instant> {
+        self.changed.iter().filter_map(|key| self.partitions.get(key)?.paused_until).min()
     }
 
     /// Returns the partitions to add to or update in the session, with their fetch positions.
-    fn wanted(&mut self) -> Vec<(Key, Copied)> {
+    fn session_updates(&mut self) -> Vec<(Key, FetchPosition)> {
         let now = Instant::now();
-        let mut wanted = Vec::new();
-        let (deps, followed, forgotten) = (&self.deps, &mut self.followed, &mut self.forgotten);
+        let mut to_fetch = Vec::new();
+        let (deps, followed, forgotten) = (&self.deps, &mut self.partitions, &mut self.forgotten);
         self.changed.retain(|key| {
             let Some(one) = followed.get_mut(key) else { return false };
             if one.paused_until.is_some_and(|until| until <= now) {
-                one.paused_until = throttled(deps, &one.partition).map(|wait| now + wait);
+                one.paused_until = throttle_delay(deps, &one.partition).map(|wait| now + wait);
             }
             if one.paused_until.is_some_and(|until| until > now) {
                 return true;
             }
             one.paused_until = None;
-            match one.partition.copied() {
-                Some(copied) if one.asked == Some(copied) => {}
+            match one.partition.fetch_position() {
+                Some(copied) if one.session_position == Some(copied) => {}
                 Some(copied) => {
-                    one.asked = Some(copied);
+                    one.session_position = Some(copied);
                     forgotten.remove(key);
-                    wanted.push((*key, copied));
+                    to_fetch.push((*key, copied));
                 }
                 // This node is now the leader, or the log directory has failed.
-                None if one.asked.take().is_some() => drop(forgotten.insert(*key)),
+                None if one.session_position.take().is_some() => drop(forgotten.insert(*key)),
                 None => {}
             }
             false
         });
-        wanted
+        to_fetch
     }
 
     /// Makes the next fetch a full one. It carries the old session ID, so that the leader closes that session.
-    fn begin_session(&mut self) {
+    fn reset_session(&mut self) {
         self.session.1 = 0;
         self.forgotten.clear();
-        for (key, followed) in &mut self.followed {
-            followed.asked = None;
+        for (key, followed) in &mut self.partitions {
+            followed.session_position = None;
             self.changed.insert(*key);
         }
     }
 
     /// Sends one fetch and processes its response. Returns false if the session has ended.
-    async fn round(&mut self, wanted: &[(Key, Copied)]) -> bool {
-        let Some(address) = self.deps.context.address_of(self.leader) else { return false };
-        let request = self.request(wanted);
-        let waits = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs())) + PATIENCE;
-        let (peers, line) = (Arc::clone(&self.deps.replicas.peers), Arc::clone(&self.line));
-        let Ok(asked) = peers.begin(&address, &request, FETCH_VERSION, waits) else { return false };
-        if durable::is_too_far_ahead(self.ahead_bytes, self.deps.manager.log_dirs.iter().map(|dir| &*dir.committer)) {
-            self.finish_background_commits(wanted).await;
-            self.ahead_bytes = 0;
+    async fn fetch_once(&mut self, to_fetch: &[(Key, FetchPosition)]) -> bool {
+        let Some(address) = self.deps.context.broker_address(self.leader) else { return false };
+        let request = self.request(to_fetch);
+        let waits = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs())) + REQUEST_TIMEOUT;
+        let (peers, line) = (Arc::clone(&self.deps.replicas.peers), Arc::clone(&self.mailbox));
+        let Ok(position) = peers.start_request(&address, &request, FETCH_VERSION, waits) else { return false };
+        if disk_sync::exceeds_unsynced_limit(
+            self.unsynced_bytes,
+            self.deps.manager.log_dirs.iter().map(|dir| &*dir.committer),
+        ) {
+            self.wait_for_background_commits(to_fetch).await;
+            self.unsynced_bytes = 0;
         }
-        let has_more = line.wait(self.end_of_pause());
+        let has_more = line.wait(self.next_resume_time());
         let mut outcomes = Vec::new();
-        let answered = {
-            let take = |response: FetchResponse<'_>| self.take(&response, &mut outcomes);
-            let mut answer = std::pin::pin!(asked.response(take));
+        let result = {
+            let take = |response: FetchResponse<'_>| self.process_response(&response, &mut outcomes);
+            let mut resp = std::pin::pin!(position.response(take));
             tokio::select! {
                 biased;
-                answered = &mut answer => answered,
+                result = &mut resp => result,
                 () = has_more => {
-                    nudge(&*peers, &address, &request.replica_state, waits);
-                    answer.await
+                    wake_delayed_fetch(&*peers, &address, &request.replica_state, waits);
+                    resp.await
                 }
             }
         };
-        match answered {
+        match result {
             Ok(Ok(())) => {}
             Ok(Err(code)) => {
                 tracing::debug!(leader = %self.leader, ?code, "fetch session with the leader ended");
                 return false;
             }
-            Err(PeerError::Gone | PeerError::Broken(_) | PeerError::Silent) => return false,
+            Err(PeerError::PeerExited | PeerError::Disconnected(_) | PeerError::TimedOut) => return false,
         }
-        self.settle(outcomes).await;
+        self.handle_outcomes(outcomes).await;
         true
     }
 
-    fn request(&mut self, wanted: &[(Key, Copied)]) -> FetchRequest<'static> {
-        let number = |name: &str| i32::try_from(self.deps.context.config.number(name)).unwrap_or(i32::MAX);
+    fn request(&mut self, to_fetch: &[(Key, FetchPosition)]) -> FetchRequest<'static> {
+        let number = |name: &str| i32::try_from(self.deps.context.config.get_i64(name)).unwrap_or(i32::MAX);
         let partition_max_bytes = number("replica.fetch.max.bytes");
         let mut topics: Vec<FetchTopic<'static>> = Vec::new();
-        for ((topic_id, index), copied) in wanted {
+        for ((topic_id, index), copied) in to_fetch {
             let partition = FetchPartition {
                 partition: *index,
                 current_leader_epoch: copied.leader_epoch.0,
@@ -316,7 +325,7 @@ impl Fetcher {
     }
 
     /// Appends the fetched records directly from the response buffer.
-    fn take(
+    fn process_response(
         &mut self,
         response: &FetchResponse<'_>,
         outcomes: &mut Vec<(Key, LeaderEpoch, Outcome)>,
@@ -334,19 +343,25 @@ impl Fetcher {
         for topic in &response.responses {
             for data in &topic.partitions {
                 let key = (topic.topic_id, data.partition_index);
-                let Some(followed) = self.followed.get(&key) else { continue };
-                let Some(asked) = followed.asked else { continue };
-                let outcome = self.taken(key, &followed.partition, asked, data);
-                outcomes.extend(outcome.map(|outcome| (key, asked.leader_epoch, outcome)));
+                let Some(followed) = self.partitions.get(&key) else { continue };
+                let Some(position) = followed.session_position else { continue };
+                let outcome = self.process_partition(key, &followed.partition, position, data);
+                outcomes.extend(outcome.map(|outcome| (key, position.leader_epoch, outcome)));
             }
         }
         if self.session.0 == 0 {
-            self.begin_session();
+            self.reset_session();
         }
         Ok(())
     }
 
-    fn taken(&self, key: Key, partition: &Arc<Partition>, asked: Copied, data: &PartitionData<'_>) -> Option<Outcome> {
+    fn process_partition(
+        &self,
+        key: Key,
+        partition: &Arc<Partition>,
+        position: FetchPosition,
+        data: &PartitionData<'_>,
+    ) -> Option<Outcome> {
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::OffsetOutOfRange) => return Some(Outcome::OutOfRange),
@@ -355,123 +370,126 @@ impl Fetcher {
         }
         let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
         let diverges_at = Some(Offset(data.diverging_epoch.end_offset)).filter(|end| end.0 >= 0);
-        if diverges_at.unwrap_or(asked.log_end) == log_start && self.is_unproven(key, partition, asked, log_start) {
-            return Some(Outcome::Unproven(log_start));
+        if diverges_at.unwrap_or(position.log_end) == log_start
+            && self.has_unverifiable_prefix(key, partition, position, log_start)
+        {
+            return Some(Outcome::UnverifiablePrefix(log_start));
         }
         if let Some(end) = diverges_at {
-            return Some(Outcome::Diverges(LeaderEpoch(data.diverging_epoch.epoch), end));
+            return Some(Outcome::Diverged(LeaderEpoch(data.diverging_epoch.epoch), end));
         }
         let bytes: &[u8] = match &data.records {
             Records::Bytes(bytes) => bytes,
             Records::Null | Records::Spliced(_) => &[],
         };
-        let holds_start = BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < asked.log_start);
-        match partition.append_copied(
-            asked.leader_epoch,
+        let contains_log_start = BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < position.log_start);
+        match partition.append_as_follower(
+            position.leader_epoch,
             bytes,
             high_watermark,
             log_start,
             self.deps.context.clock.wall(),
         ) {
-            Ok(true) => Some(Outcome::Appended { bytes: bytes.len(), holds_start }),
-            Ok(false) => partition.wants_start().then_some(Outcome::Starts),
-            Err(refusal) => {
-                tell(partition, &refusal);
+            Ok(true) => Some(Outcome::Appended { bytes: bytes.len(), contains_log_start }),
+            Ok(false) => partition.has_pending_log_start().then_some(Outcome::LogStartAdvanced),
+            Err(error) => {
+                log_fetch_error(partition, &error);
                 Some(Outcome::Failed)
             }
         }
     }
 
     /// Acts on the outcomes of a fetch: truncates logs, pauses partitions and checkpoints new log start offsets.
-    async fn settle(&mut self, outcomes: Vec<(Key, LeaderEpoch, Outcome)>) {
+    async fn handle_outcomes(&mut self, outcomes: Vec<(Key, LeaderEpoch, Outcome)>) {
         let mut starts = BTreeSet::new();
         for (key, epoch, outcome) in outcomes {
-            let Some(partition) = self.followed.get(&key).map(|followed| Arc::clone(&followed.partition)) else {
+            let Some(partition) = self.partitions.get(&key).map(|followed| Arc::clone(&followed.partition)) else {
                 continue;
             };
             self.changed.insert(key);
             let settled = match outcome {
-                Outcome::Starts => {
+                Outcome::LogStartAdvanced => {
                     starts.insert(partition.dir());
                     continue;
                 }
-                Outcome::Appended { bytes, holds_start } => {
-                    self.ahead_bytes += bytes;
+                Outcome::Appended { bytes, contains_log_start } => {
+                    self.unsynced_bytes += bytes;
                     self.throttle(key, &partition, bytes);
-                    if holds_start || partition.wants_start() {
+                    if contains_log_start || partition.has_pending_log_start() {
                         starts.insert(partition.dir());
                     }
                     continue;
                 }
-                Outcome::Diverges(shared, end) => self.cut(&partition, epoch, (shared, end)),
-                Outcome::Unproven(start) => self.begin_at(&partition, epoch, start),
-                Outcome::OutOfRange => self.find_place(&partition, epoch).await,
-                Outcome::Tiered => self.begin_after_tiers(key, &partition, epoch).await,
+                Outcome::Diverged(shared, end) => self.truncate_diverged(&partition, epoch, (shared, end)),
+                Outcome::UnverifiablePrefix(start) => self.truncate_fully_and_start_at(&partition, epoch, start),
+                Outcome::OutOfRange => self.handle_out_of_range(&partition, epoch).await,
+                Outcome::Tiered => self.start_after_remote_log(key, &partition, epoch).await,
                 Outcome::Failed => Err(None),
             };
-            if let Err(refusal) = settled {
-                refusal.iter().for_each(|refusal| tell(&partition, refusal));
+            if let Err(error) = settled {
+                error.iter().for_each(|error| log_fetch_error(&partition, error));
                 self.back_off(key);
             }
         }
         if !starts.is_empty() {
-            self.finish_commits().await;
+            self.wait_for_commits().await;
         }
         // The next fetch reports this log's start offset to the leader, which DeleteRecords waits for.
         for dir in starts {
-            let _kept_or_offline = self.deps.manager.log_dirs[dir].flusher.want_log_starts().await;
+            let _checkpoint_result = self.deps.manager.log_dirs[dir].flusher.request_log_start_checkpoint().await;
         }
     }
 
     /// Pauses a partition for as long as the follower replication throttle requires.
     fn throttle(&mut self, key: Key, partition: &Partition, bytes: usize) {
-        if throttled(&self.deps, partition).is_none() {
+        if throttle_delay(&self.deps, partition).is_none() {
             return;
         }
-        self.deps.replicas.throttle.count(Side::Follower, self.deps.context.clock.monotonic(), bytes);
-        if let Some(wait) = throttled(&self.deps, partition).filter(|wait| !wait.is_zero()) {
+        self.deps.replicas.throttle.count(ReplicationRole::Follower, self.deps.context.clock.monotonic(), bytes);
+        if let Some(wait) = throttle_delay(&self.deps, partition).filter(|wait| !wait.is_zero()) {
             self.pause(key, wait);
         }
     }
 
     /// Pauses a partition after an error. The backoff grows until the partition's metadata changes.
     fn back_off(&mut self, key: Key) {
-        let Some(followed) = self.followed.get_mut(&key) else { return };
+        let Some(followed) = self.partitions.get_mut(&key) else { return };
         let time = followed.backoff;
-        followed.backoff = PAUSE.min(time * 2);
+        followed.backoff = MAX_BACKOFF.min(time * 2);
         self.pause(key, time);
     }
 
     /// Removes a partition from the session for `time`.
     fn pause(&mut self, key: Key, time: Duration) {
-        if let Some(followed) = self.followed.get_mut(&key) {
+        if let Some(followed) = self.partitions.get_mut(&key) {
             followed.paused_until = Some(Instant::now() + time);
-            if followed.asked.take().is_some() {
+            if followed.session_position.take().is_some() {
                 self.forgotten.insert(key);
             }
         }
     }
 }
 
-/// Returns how long a throttled partition must pause, at most [`THROTTLED_MAX`], or `None` if it is not throttled.
-fn throttled(deps: &Dependencies, partition: &Partition) -> Option<Duration> {
-    let (image, now) = (deps.context.quorum.borrowed_image(), deps.context.clock.monotonic());
-    let wait = deps.replicas.throttle.wait(Side::Follower, &image, &partition.tp, deps.context.node_id, now)?;
-    Some(wait.min(THROTTLED_MAX))
+/// Returns how long a throttled partition must pause, at most [`MAX_THROTTLE_DELAY`], or `None` if it is not throttled.
+fn throttle_delay(deps: &Dependencies, partition: &Partition) -> Option<Duration> {
+    let (image, now) = (deps.context.quorum.borrow_image(), deps.context.clock.monotonic());
+    let wait =
+        deps.replicas.throttle.wait(ReplicationRole::Follower, &image, &partition.tp, deps.context.node_id, now)?;
+    Some(wait.min(MAX_THROTTLE_DELAY))
 }
 
 /// Asks the leader to complete this follower's delayed fetch now. If this fails, the fetch simply waits out its
 /// timeout.
-fn nudge(peers: &dyn PeerTransport, leader: &Address, follower: &ReplicaState, timeout: Duration) {
+fn wake_delayed_fetch(peers: &dyn PeerTransport, leader: &Address, follower: &ReplicaState, timeout: Duration) {
     let request = FetchRequest { replica_state: follower.clone(), session_epoch: -1, ..FetchRequest::default() };
     let request =
-        Outbound::new(&request, FETCH_VERSION, timeout).expect("an empty Fetch request can always be encoded");
-    peers.ask(leader, request, Box::new(drop));
+        PeerRequest::new(&request, FETCH_VERSION, timeout).expect("an empty Fetch request can always be encoded");
+    peers.send(leader, request, Box::new(drop));
 }
 
-fn tell(partition: &Partition, refusal: &Refusal) {
+fn log_fetch_error(partition: &Partition, error: &ApiError) {
     // A response that arrives after a leader change or topic deletion is not an error.
-    if !matches!(refusal.code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition) {
-        tracing::error!(partition = %partition.tp, %refusal, "replica fetch failed");
+    if !matches!(error.code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition) {
+        tracing::error!(partition = %partition.tp, %error, "replica fetch failed");
     }
 }

@@ -4,16 +4,16 @@
 //! All of this runs on one dedicated thread, since none of it responds to clients and most of it waits for a leader's
 //! records or for the disk.
 
-mod durable;
+mod alter_partition;
+mod disk_sync;
 mod fetcher;
-mod in_sync;
 mod throttle;
 
+use alter_partition::AlterPartitionQueue;
 use config::NodeConfig;
-use durable::FetcherCommitState;
+use disk_sync::FetcherCommitState;
 use fetcher::{Fetcher, FetcherMailbox};
-use in_sync::AlterPartitionQueue;
-use metadata::{Changes, MetadataImage};
+use metadata::{MetadataChanges, MetadataImage};
 use network::PeerTransport;
 use node_context::NodeContext;
 use parking_lot::Mutex;
@@ -26,8 +26,8 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 use types::{NodeId, Uuid};
 
-pub use durable::FollowerSyncMode;
-pub use throttle::{Side, Throttle};
+pub use disk_sync::FollowerSyncMode;
+pub use throttle::{ReplicationRole, Throttle};
 
 /// A partition, identified by topic ID and index.
 type Key = (Uuid, i32);
@@ -37,20 +37,20 @@ struct Dependencies {
     context: Arc<NodeContext>,
     manager: Arc<ReplicaManager>,
     replicas: Arc<Replicas>,
-    tiers: Option<Arc<RemoteLogManager>>,
+    remote_logs: Option<Arc<RemoteLogManager>>,
 }
 
 /// The replication state of the partitions that this node follows and leads.
 pub struct Replicas {
     node: NodeId,
     /// The leader that each partition is fetched from.
-    copied: Mutex<BTreeMap<Key, NodeId>>,
+    leader_by_partition: Mutex<BTreeMap<Key, NodeId>>,
     /// The partition changes for each leader's fetcher.
-    lines: Mutex<BTreeMap<NodeId, Arc<FetcherMailbox>>>,
+    mailboxes: Mutex<BTreeMap<NodeId, Arc<FetcherMailbox>>>,
     /// Notified when a leader is added.
     has_new: Notify,
     /// The ISR changes to propose to the controller.
-    pub in_sync: AlterPartitionQueue,
+    pub isr_changes: AlterPartitionQueue,
     /// The connections to leaders.
     pub peers: Arc<dyn PeerTransport>,
     /// The replication quotas (KIP-73).
@@ -60,21 +60,21 @@ pub struct Replicas {
 impl Replicas {
     /// Creates the state of a node that follows no leader yet.
     pub fn new(config: &NodeConfig, peers: Arc<dyn PeerTransport>) -> Arc<Self> {
-        let (copied, lines, has_new, in_sync) = Default::default();
+        let (leader_by_partition, mailboxes, has_new, isr_changes) = Default::default();
         let (node, throttle) = (NodeId(config.node_id), Throttle::new(config));
-        Arc::new(Self { node, copied, lines, has_new, in_sync, peers, throttle })
+        Arc::new(Self { node, leader_by_partition, mailboxes, has_new, isr_changes, peers, throttle })
     }
 
     /// Applies a metadata change. Call this after the partitions have applied it.
-    pub fn publish(
+    pub fn on_metadata_change(
         &self,
         image: &MetadataImage,
-        changes: &Changes,
+        changes: &MetadataChanges,
         find: impl Fn(Uuid, i32) -> Option<Arc<Partition>>,
     ) {
         for id in &changes.topics {
             let Some(topic) = image.topics().by_id(*id) else {
-                self.forget_topic(*id);
+                self.remove_topic(*id);
                 continue;
             };
             for (index, registration) in topic.partitions_from(0) {
@@ -87,28 +87,29 @@ impl Replicas {
 
     /// Assigns a partition to the fetcher for `leader`, or stops fetching it if `None`.
     fn assign(&self, key: Key, leader: Option<NodeId>, partition: impl FnOnce() -> Option<Arc<Partition>>) {
-        let mut copied = self.copied.lock();
+        let mut copied = self.leader_by_partition.lock();
         // Most partitions of most nodes have one replica.
         if leader.is_none() && !copied.contains_key(&key) {
             return;
         }
         let before = copied.remove(&key);
-        if let Some(line) = before.filter(|before| Some(*before) != leader).map(|before| self.line(before)) {
+        if let Some(line) = before.filter(|before| Some(*before) != leader).map(|before| self.mailbox(before)) {
             line.remove(key);
         }
         if let Some((leader, partition)) = leader.zip(partition()) {
             copied.insert(key, leader);
-            self.line(leader).add(key, partition);
+            self.mailbox(leader).add(key, partition);
         }
     }
 
-    fn forget_topic(&self, id: Uuid) {
-        let gone: Vec<(Key, NodeId)> = self.copied.lock().extract_if((id, 0)..=(id, i32::MAX), |_, _| true).collect();
-        gone.into_iter().for_each(|(key, leader)| self.line(leader).remove(key));
+    fn remove_topic(&self, id: Uuid) {
+        let removed: Vec<(Key, NodeId)> =
+            self.leader_by_partition.lock().extract_if((id, 0)..=(id, i32::MAX), |_, _| true).collect();
+        removed.into_iter().for_each(|(key, leader)| self.mailbox(leader).remove(key));
     }
 
-    fn line(&self, leader: NodeId) -> Arc<FetcherMailbox> {
-        let mut lines = self.lines.lock();
+    fn mailbox(&self, leader: NodeId) -> Arc<FetcherMailbox> {
+        let mut lines = self.mailboxes.lock();
         let line = lines.entry(leader).or_insert_with(|| {
             self.has_new.notify_one();
             Arc::default()
@@ -121,16 +122,17 @@ impl Replicas {
     pub async fn run(
         self: Arc<Self>,
         manager: Arc<ReplicaManager>,
-        tiers: Option<Arc<RemoteLogManager>>,
+        remote_logs: Option<Arc<RemoteLogManager>>,
         syncs: FollowerSyncMode,
     ) {
-        let deps = Arc::new(Dependencies { context: Arc::clone(&manager.context), manager, replicas: self, tiers });
-        let _vital = deps.context.halt.on_panic("replication");
-        deps.replicas.peers.run_on_this_loop();
-        tokio::task::spawn_local(in_sync::run(Arc::clone(&deps)));
+        let deps =
+            Arc::new(Dependencies { context: Arc::clone(&manager.context), manager, replicas: self, remote_logs });
+        let _panic_guard = deps.context.halt.panic_guard("replication");
+        deps.replicas.peers.use_current_runtime();
+        tokio::task::spawn_local(alter_partition::run(Arc::clone(&deps)));
         let (mut known, commits) = (BTreeSet::new(), Rc::new(FetcherCommitState::new(syncs)));
         loop {
-            let lines = deps.replicas.lines.lock().clone();
+            let lines = deps.replicas.mailboxes.lock().clone();
             for (leader, line) in lines {
                 if known.insert(leader) {
                     tokio::task::spawn_local(Fetcher::new(Arc::clone(&deps), leader, line, Rc::clone(&commits)).run());

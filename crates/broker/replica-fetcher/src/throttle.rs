@@ -17,18 +17,18 @@ const TOPIC: i8 = 2;
 
 /// The node's role in replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub enum ReplicationRole {
     /// `leader.replication.throttled.rate`.
     Leader,
     /// `follower.replication.throttled.rate`.
     Follower,
 }
 
-impl Side {
+impl ReplicationRole {
     fn name(self) -> &'static str {
         match self {
-            Side::Leader => "leader",
-            Side::Follower => "follower",
+            ReplicationRole::Leader => "leader",
+            ReplicationRole::Follower => "follower",
         }
     }
 }
@@ -54,44 +54,51 @@ impl Throttle {
         Self { node: NodeId(config.node_id), window, leader: Mutex::default(), follower: Mutex::default() }
     }
 
-    fn of(&self, side: Side) -> &Mutex<Limit> {
+    fn limit_for(&self, side: ReplicationRole) -> &Mutex<Limit> {
         match side {
-            Side::Leader => &self.leader,
-            Side::Follower => &self.follower,
+            ReplicationRole::Leader => &self.leader,
+            ReplicationRole::Follower => &self.follower,
         }
     }
 
     /// Applies the current broker configs.
-    pub fn publish(&self, config: &NodeConfig, image: &MetadataImage) {
-        for side in [Side::Leader, Side::Follower] {
+    pub fn reconfigure(&self, config: &NodeConfig, image: &MetadataImage) {
+        for side in [ReplicationRole::Leader, ReplicationRole::Follower] {
             let set = broker_config(config, image, &format!("{}.replication.throttled.rate", side.name()));
-            self.of(side).lock().quota = set.and_then(|rate| rate.parse().ok()).filter(|rate| *rate < i64::MAX as f64);
+            self.limit_for(side).lock().quota =
+                set.and_then(|rate| rate.parse().ok()).filter(|rate| *rate < i64::MAX as f64);
         }
     }
 
     /// Returns how long replication of a partition to `follower` must wait, or `None` if no throttle applies.
     pub fn wait(
         &self,
-        side: Side,
+        side: ReplicationRole,
         image: &MetadataImage,
         partition: &TopicPartition,
         follower: NodeId,
         now: Monotonic,
     ) -> Option<Duration> {
-        let mut limit = self.of(side).lock();
+        let mut limit = self.limit_for(side).lock();
         let quota = limit.quota?;
-        if !self.is_meant(side, image, partition, follower) {
+        if !self.applies_to(side, image, partition, follower) {
             return None;
         }
-        Some(limit.rate.excess(now, self.window, quota))
+        Some(limit.rate.throttle_time(now, self.window, quota))
     }
 
     /// Records bytes replicated for a throttled partition.
-    pub fn count(&self, side: Side, now: Monotonic, bytes: usize) {
-        self.of(side).lock().rate.record(now, self.window, bytes as f64);
+    pub fn count(&self, side: ReplicationRole, now: Monotonic, bytes: usize) {
+        self.limit_for(side).lock().rate.record(now, self.window, bytes as f64);
     }
 
-    fn is_meant(&self, side: Side, image: &MetadataImage, partition: &TopicPartition, follower: NodeId) -> bool {
+    fn applies_to(
+        &self,
+        side: ReplicationRole,
+        image: &MetadataImage,
+        partition: &TopicPartition,
+        follower: NodeId,
+    ) -> bool {
         let index = partition.partition.0;
         let registration = image.topics().by_name(&partition.topic).and_then(|topic| topic.partition(index));
         if registration.is_none_or(|registration| registration.isr.contains(&follower)) {
@@ -99,17 +106,17 @@ impl Throttle {
         }
         let name = format!("{}.replication.throttled.replicas", side.name());
         let set = image.configs(TOPIC, &partition.topic).find(|(key, _)| *key == name).map(|(_, value)| value);
-        let own = format!("{index}:{}", self.node);
-        config::words(set.unwrap_or_default()).any(|word| word == "*" || word == own)
+        let local_entry = format!("{index}:{}", self.node);
+        config::list_items(set.unwrap_or_default()).any(|word| word == "*" || word == local_entry)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Side;
+    use super::ReplicationRole;
     use super::Throttle;
     use config::{NodeConfig, Properties};
-    use metadata::{Changes, MetadataImage};
+    use metadata::{MetadataChanges, MetadataImage};
     use protocol::messages::config_record::ConfigRecord;
     use protocol::messages::partition_record::PartitionRecord;
     use protocol::messages::topic_record::TopicRecord;
@@ -142,16 +149,20 @@ mod tests {
         let rate = config(4, "1", "leader.replication.throttled.rate", "1000");
         let replicas = config(2, "t", "leader.replication.throttled.replicas", "0:1");
         for record in [topic.into(), partition.into(), rate.into(), replicas.into()] {
-            image.apply(&record, &mut Changes::default());
+            image.apply(&record, &mut MetadataChanges::default());
         }
         let throttle = Throttle::new(&node);
-        throttle.publish(&node, &image);
+        throttle.reconfigure(&node, &image);
         let t0 = TopicPartition::new("t", 0);
-        let wait = |follower| throttle.wait(Side::Leader, &image, &t0, NodeId(follower), Monotonic(0));
+        let wait = |follower| throttle.wait(ReplicationRole::Leader, &image, &t0, NodeId(follower), Monotonic(0));
         assert!(wait(3).is_some_and(|wait| wait.is_zero()));
-        throttle.count(Side::Leader, Monotonic(0), 100_000);
+        throttle.count(ReplicationRole::Leader, Monotonic(0), 100_000);
         assert!(wait(3).is_some_and(|wait| !wait.is_zero()));
         assert_eq!(wait(2), None, "acks=all waits for it");
-        assert_eq!(throttle.wait(Side::Follower, &image, &t0, NodeId(3), Monotonic(0)), None, "no rate is set");
+        assert_eq!(
+            throttle.wait(ReplicationRole::Follower, &image, &t0, NodeId(3), Monotonic(0)),
+            None,
+            "no rate is set"
+        );
     }
 }

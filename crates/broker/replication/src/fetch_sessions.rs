@@ -4,16 +4,16 @@
 //! The number of sessions and their total number of partitions are bounded. A session used within the last two minutes
 //! is never evicted for another; a client for which there is no room sends full fetches.
 
-mod awake;
+mod active_partitions;
 
-use awake::ActivePartitions;
+use active_partitions::ActivePartitions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use types::{ErrorCode, Monotonic, SeededRng, Uuid};
 
 /// The epoch of a request that wants no session, or closes the one that it names.
-const SESSIONLESS: i32 = -1;
+const FINAL_EPOCH: i32 = -1;
 /// Partitions that all sessions may hold together, about 200 bytes each (S48). Kafka bounds only the sessions.
 pub const SESSION_PARTITIONS_MAX: usize = 200_000;
 /// How long a session is safe from eviction.
@@ -58,7 +58,7 @@ pub struct SessionRequest {
     /// Partitions to remove from the session.
     pub forgotten: Vec<PartitionKey>,
     /// Whether topics are identified by ID.
-    pub uses_ids: bool,
+    pub uses_topic_ids: bool,
 }
 
 /// The kind of response that a Fetch gets.
@@ -91,7 +91,7 @@ pub struct Fetched {
     /// The log start offset.
     pub log_start: i64,
     /// Whether the partition has records, an error or anything else that must be sent.
-    pub must_tell: bool,
+    pub must_respond: bool,
     /// Whether the reader cannot use this partition's response, in which case it is sent again in the next one.
     pub failed: bool,
 }
@@ -104,7 +104,7 @@ struct CachedPartition {
 }
 
 impl CachedPartition {
-    fn asked(&self) -> (PartitionKey, PartitionRequest) {
+    fn to_request(&self) -> (PartitionKey, PartitionRequest) {
         (self.key.clone(), self.request)
     }
 }
@@ -112,13 +112,13 @@ impl CachedPartition {
 struct Session {
     epoch: i32,
     last_used: Monotonic,
-    uses_ids: bool,
+    uses_topic_ids: bool,
     partitions: Vec<CachedPartition>,
     index: BTreeMap<PartitionKey, usize>,
     /// The position at which the next response starts, so that busy partitions do not starve others.
     start: usize,
     /// The active partitions; `None` while no partition is idle, as in consumer sessions.
-    awake: Option<ActivePartitions>,
+    active: Option<ActivePartitions>,
 }
 
 impl Session {
@@ -137,14 +137,14 @@ impl Session {
             (cached.high_watermark, cached.log_start) = (-1, -1);
         }
         cached.request = request;
-        self.awake.iter_mut().for_each(|awake| awake.wake(at));
+        self.active.iter_mut().for_each(|active| active.wake(at));
     }
 
-    fn count_new(&self, asked: &[(PartitionKey, PartitionRequest)]) -> usize {
-        asked.iter().filter(|(key, _)| !self.index.contains_key(key)).count()
+    fn count_new(&self, requested: &[(PartitionKey, PartitionRequest)]) -> usize {
+        requested.iter().filter(|(key, _)| !self.index.contains_key(key)).count()
     }
 
-    fn forget(&mut self, keys: &[PartitionKey]) {
+    fn remove_partitions(&mut self, keys: &[PartitionKey]) {
         if keys.is_empty() {
             return;
         }
@@ -152,15 +152,15 @@ impl Session {
         self.partitions.retain(|cached| !keys.contains(&cached.key));
         self.index = self.partitions.iter().enumerate().map(|(at, cached)| (cached.key.clone(), at)).collect();
         // Positions have changed.
-        (self.start, self.awake) = (0, None);
+        (self.start, self.active) = (0, None);
     }
 
     /// Returns the partitions that a fetch reads.
-    fn wanted(&mut self, now: Monotonic) -> Vec<(PartitionKey, PartitionRequest)> {
-        let asked = |at: usize| self.partitions[at].asked();
-        match &mut self.awake {
-            Some(awake) => awake.begin(now, self.start).map(asked).collect(),
-            None => (self.start..self.partitions.len()).chain(0..self.start).map(asked).collect(),
+    fn partitions_to_read(&mut self, now: Monotonic) -> Vec<(PartitionKey, PartitionRequest)> {
+        let requested = |at: usize| self.partitions[at].to_request();
+        match &mut self.active {
+            Some(active) => active.start_fetch(now, self.start).map(requested).collect(),
+            None => (self.start..self.partitions.len()).chain(0..self.start).map(requested).collect(),
         }
     }
 }
@@ -168,18 +168,24 @@ impl Session {
 /// All sessions of a node.
 pub struct FetchSessions {
     sessions: BTreeMap<i32, Session>,
-    slots: usize,
+    max_sessions: usize,
     /// The total number of partitions in all sessions.
-    held: usize,
-    held_max: usize,
+    cached_partitions: usize,
+    max_partitions: usize,
     rng: SeededRng,
 }
 
 impl FetchSessions {
-    /// Creates an empty cache for up to `slots` sessions with [`SESSION_PARTITIONS_MAX`] partitions in total.
+    /// Creates an empty cache for up to `max_sessions` sessions with [`SESSION_PARTITIONS_MAX`] partitions in total.
     #[must_use]
-    pub fn new(slots: usize, rng: SeededRng) -> Self {
-        Self { sessions: BTreeMap::new(), slots, held: 0, held_max: SESSION_PARTITIONS_MAX, rng }
+    pub fn new(max_sessions: usize, rng: SeededRng) -> Self {
+        Self {
+            sessions: BTreeMap::new(),
+            max_sessions,
+            cached_partitions: 0,
+            max_partitions: SESSION_PARTITIONS_MAX,
+            rng,
+        }
     }
 
     /// Returns the number of sessions.
@@ -198,37 +204,37 @@ impl FetchSessions {
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
-    pub fn begin(
+    pub fn start_fetch(
         &mut self,
         now: Monotonic,
         request: SessionRequest,
     ) -> Result<(FetchKind, Vec<(PartitionKey, PartitionRequest)>), ErrorCode> {
-        if request.epoch == 0 || request.epoch == SESSIONLESS {
+        if request.epoch == 0 || request.epoch == FINAL_EPOCH {
             if let Some(session) = self.sessions.get(&request.session_id) {
                 let partitions = session.partitions.len();
                 self.remove(request.session_id, partitions);
             }
-            let kept = if request.epoch == 0 { self.open(now, &request) } else { None };
-            return Ok((kept.map_or(FetchKind::Sessionless, FetchKind::Full), request.partitions));
+            let session_id = if request.epoch == 0 { self.open(now, &request) } else { None };
+            return Ok((session_id.map_or(FetchKind::Sessionless, FetchKind::Full), request.partitions));
         }
         let session = self.sessions.get_mut(&request.session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != request.epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        if session.uses_ids != request.uses_ids {
+        if session.uses_topic_ids != request.uses_topic_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         let before = session.partitions.len();
-        session.forget(&request.forgotten);
+        session.remove_partitions(&request.forgotten);
         // Count the new partitions exactly only if they might not fit.
-        let room = self.held_max - (self.held - before) - session.partitions.len();
-        if request.partitions.len() > room && session.count_new(&request.partitions) > room {
+        let remaining = self.max_partitions - (self.cached_partitions - before) - session.partitions.len();
+        if request.partitions.len() > remaining && session.count_new(&request.partitions) > remaining {
             // No room for the added partitions. The client starts over and then learns that it gets no session.
             self.remove(request.session_id, before);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         request.partitions.into_iter().for_each(|(key, partition)| session.add(key, partition));
-        self.held = self.held - before + session.partitions.len();
+        self.cached_partitions = self.cached_partitions - before + session.partitions.len();
         if session.partitions.is_empty() {
             self.sessions.remove(&request.session_id);
             return Ok((FetchKind::Sessionless, Vec::new()));
@@ -236,15 +242,15 @@ impl FetchSessions {
         session.last_used = now;
         // Epochs run from 1 to 2^31-1 and then wrap around.
         session.epoch = if session.epoch == i32::MAX { 1 } else { session.epoch + 1 };
-        Ok((FetchKind::Incremental(request.session_id), session.wanted(now)))
+        Ok((FetchKind::Incremental(request.session_id), session.partitions_to_read(now)))
     }
 
     fn open(&mut self, now: Monotonic, request: &SessionRequest) -> Option<i32> {
-        let asked = request.partitions.len();
-        if self.slots == 0 || asked > self.held_max {
+        let requested = request.partitions.len();
+        if self.max_sessions == 0 || requested > self.max_partitions {
             return None;
         }
-        while self.sessions.len() >= self.slots || self.held + asked > self.held_max {
+        while self.sessions.len() >= self.max_sessions || self.cached_partitions + requested > self.max_partitions {
             let (id, oldest) = self.sessions.iter().min_by_key(|(_, session)| session.last_used)?;
             if oldest.last_used.plus_millis(EVICTION_AGE_MS) > now {
                 return None;
@@ -261,81 +267,81 @@ impl FetchSessions {
         let mut session = Session {
             epoch: 1,
             last_used: now,
-            uses_ids: request.uses_ids,
-            partitions: Vec::with_capacity(asked),
+            uses_topic_ids: request.uses_topic_ids,
+            partitions: Vec::with_capacity(requested),
             index: BTreeMap::new(),
             start: 0,
-            awake: None,
+            active: None,
         };
         request.partitions.iter().for_each(|(key, partition)| session.add(key.clone(), *partition));
-        self.held += session.partitions.len();
+        self.cached_partitions += session.partitions.len();
         self.sessions.insert(id, session);
         Some(id)
     }
 
     /// Marks partitions idle, which excludes them from the session's fetches until they are woken or listed in a
     /// request. Each becomes active again after one to two `period`s. The first call for a session sets that period.
-    pub fn rest<'k>(
+    pub fn mark_idle<'k>(
         &mut self,
         id: i32,
         keys: impl Iterator<Item = &'k PartitionKey>,
         now: Monotonic,
         period: Duration,
     ) {
-        let Some(Session { awake, index, .. }) = self.sessions.get_mut(&id) else { return };
-        let awake = awake.get_or_insert_with(|| ActivePartitions::new(index.len(), now, period));
-        keys.filter_map(|key| index.get(key)).for_each(|at| awake.rest(*at));
+        let Some(Session { active, index, .. }) = self.sessions.get_mut(&id) else { return };
+        let active = active.get_or_insert_with(|| ActivePartitions::new(index.len(), now, period));
+        keys.filter_map(|key| index.get(key)).for_each(|at| active.mark_idle(*at));
     }
 
     /// Reactivates an idle partition. Does nothing if it is not idle or the session has ended.
     pub fn wake(&mut self, id: i32, key: &PartitionKey) {
-        if let Some(Session { awake: Some(awake), index, .. }) = self.sessions.get_mut(&id)
+        if let Some(Session { active: Some(active), index, .. }) = self.sessions.get_mut(&id)
             && let Some(at) = index.get(key)
         {
-            awake.wake(*at);
+            active.wake(*at);
         }
     }
 
     /// Takes the partitions woken since the session's fetch started or since the last call.
     pub fn take_woken(&mut self, id: i32) -> Vec<(PartitionKey, PartitionRequest)> {
-        let Some(Session { awake: Some(awake), partitions, .. }) = self.sessions.get_mut(&id) else {
+        let Some(Session { active: Some(active), partitions, .. }) = self.sessions.get_mut(&id) else {
             return Vec::new();
         };
-        awake.take_woken().into_iter().map(|at| partitions[at].asked()).collect()
+        active.take_woken().into_iter().map(|at| partitions[at].to_request()).collect()
     }
 
     /// Removes a session that holds `partitions` partitions.
     fn remove(&mut self, id: i32, partitions: usize) {
         self.sessions.remove(&id);
-        self.held -= partitions;
+        self.cached_partitions -= partitions;
     }
 
     /// Records the response that is about to be sent, and returns for each partition whether it must be included.
-    pub fn answer(&mut self, kind: FetchKind, answers: &[(PartitionKey, Fetched)]) -> Vec<bool> {
+    pub fn record_response(&mut self, kind: FetchKind, responses: &[(PartitionKey, Fetched)]) -> Vec<bool> {
         let (id, full) = match kind {
-            FetchKind::Sessionless => return vec![true; answers.len()],
+            FetchKind::Sessionless => return vec![true; responses.len()],
             FetchKind::Full(id) => (id, true),
             FetchKind::Incremental(id) => (id, false),
         };
         // The session may have been evicted, or replaced by the client, while this fetch was delayed.
-        let Some(session) = self.sessions.get_mut(&id) else { return vec![true; answers.len()] };
-        let mut last_told = None;
-        let told = answers.iter().map(|(key, fetched)| {
+        let Some(session) = self.sessions.get_mut(&id) else { return vec![true; responses.len()] };
+        let mut last_included = None;
+        let included = responses.iter().map(|(key, fetched)| {
             let Some(at) = session.index.get(key).copied() else { return true };
             let cached = &mut session.partitions[at];
             let changed = cached.high_watermark != fetched.high_watermark || cached.log_start != fetched.log_start;
             (cached.high_watermark, cached.log_start) =
                 if fetched.failed { (-1, -1) } else { (fetched.high_watermark, fetched.log_start) };
-            if fetched.must_tell {
-                last_told = Some(at);
+            if fetched.must_respond {
+                last_included = Some(at);
             }
-            full || changed || fetched.must_tell
+            full || changed || fetched.must_respond
         });
-        let told: Vec<bool> = told.collect();
-        if let Some(at) = last_told {
+        let included: Vec<bool> = included.collect();
+        if let Some(at) = last_included {
             session.start = (at + 1) % session.partitions.len();
         }
-        told
+        included
     }
 }
 

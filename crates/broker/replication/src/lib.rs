@@ -3,12 +3,12 @@
 //! This crate does no I/O. Log end offsets and epochs go in; the high watermark and errors come out. It deals in
 //! offsets, not logs.
 
+mod commit_batching;
 mod fetch_sessions;
-mod gathering;
 mod replica;
 
+pub use commit_batching::CommitBatchingPolicy;
 pub use fetch_sessions::{
     FetchKind, FetchSessions, Fetched, PartitionKey, PartitionRequest, SessionRequest, SessionTopic,
 };
-pub use gathering::CommitBatchingPolicy;
-pub use replica::{Decision, DisabledSafetyChecks, Follower, Isolation, IsrProposal, Replica};
+pub use replica::{DisabledSafetyChecks, Follower, Isolation, IsrProposal, LeaderAndIsr, Replica};

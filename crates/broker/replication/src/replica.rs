@@ -17,7 +17,7 @@
 //!
 //! A node has ten thousand of these, mostly idle. A partition with one replica needs no additional allocation.
 
-use types::{BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal};
+use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset};
 
 /// The offset that bounds a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum Isolation {
 
 /// A partition's leader and ISR state, as decided by the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Decision {
+pub struct LeaderAndIsr {
     /// The leader, or [`NodeId::NONE`].
     pub leader: NodeId,
     /// The leader epoch, which increases with each election.
@@ -74,12 +74,12 @@ pub struct DisabledSafetyChecks {
     /// leader's epoch.
     pub skip_catch_up_before_join: types::NegativeControl,
     /// Disables the rule that only durable records count with fsync durability.
-    pub skip_durability_of_high_watermark: types::NegativeControl,
+    pub skip_durable_high_watermark: types::NegativeControl,
 }
 
 /// The leader's view of one follower.
 #[derive(Clone, Copy, Debug)]
-struct Progress {
+struct FollowerProgress {
     node: NodeId,
     broker_epoch: BrokerEpoch,
     /// The offset below which the follower has all records.
@@ -87,9 +87,9 @@ struct Progress {
     /// The follower's log start offset.
     log_start: Offset,
     /// The last time the follower had everything that the leader had at that time.
-    caught_up: Monotonic,
+    last_caught_up: Monotonic,
     /// The leader's log end offset at the follower's last fetch, and the time of that fetch.
-    asked: (Offset, Monotonic),
+    last_fetch: (Offset, Monotonic),
 }
 
 /// The other replicas of a partition.
@@ -100,21 +100,21 @@ struct PeerReplicas {
     /// The in-sync replicas, including this node.
     isr: Vec<NodeId>,
     /// The followers' progress, as known to the leader in the current epoch.
-    progress: Vec<Progress>,
+    progress: Vec<FollowerProgress>,
     /// The proposed ISR, until the controller responds.
-    wished: Option<Vec<NodeId>>,
+    pending_isr: Option<Vec<NodeId>>,
     /// This node's log start offset.
     log_start: Offset,
     /// The high watermark that this follower received from the leader of the current epoch.
-    told: Offset,
+    leader_high_watermark: Offset,
 }
 
 impl PeerReplicas {
     /// Returns the ISR plus the pending additions, which the controller may already have accepted.
     fn maximal_isr(&self, disabled_checks: DisabledSafetyChecks) -> impl Iterator<Item = &NodeId> {
-        self.isr
-            .iter()
-            .chain(self.wished.iter().flatten().filter(move |_| !disabled_checks.skip_pending_isr_members.is_active()))
+        self.isr.iter().chain(
+            self.pending_isr.iter().flatten().filter(move |_| !disabled_checks.skip_pending_isr_members.is_active()),
+        )
     }
 }
 
@@ -136,7 +136,7 @@ pub struct Replica {
     /// The log end offset when this epoch's leader was elected.
     epoch_start: Offset,
     /// The other replicas; `None` while this is the only one.
-    others: Option<Box<PeerReplicas>>,
+    peers: Option<Box<PeerReplicas>>,
 }
 
 impl Replica {
@@ -156,19 +156,19 @@ impl Replica {
             durable_end: log_end,
             high_watermark: high_watermark.min(log_end),
             epoch_start: log_end,
-            others: None,
+            peers: None,
         }
     }
 
     /// Returns this replica with the given safety checks disabled.
     #[must_use]
-    pub fn without(self, disabled_checks: DisabledSafetyChecks) -> Self {
+    pub fn with_disabled_checks(self, disabled_checks: DisabledSafetyChecks) -> Self {
         Self { disabled_checks, ..self }
     }
 
     /// Applies the controller's leader and ISR state. Returns false if it is not newer than the current state. The high
     /// watermark may advance.
-    pub fn follow(&mut self, now: Monotonic, decision: &Decision) -> bool {
+    pub fn apply_leader_and_isr(&mut self, now: Monotonic, decision: &LeaderAndIsr) -> bool {
         if decision.partition_epoch <= self.partition_epoch {
             return false;
         }
@@ -176,33 +176,40 @@ impl Replica {
         if is_elected {
             self.epoch_start = self.log_end;
         }
-        let is_alone = |nodes: &[NodeId]| nodes.iter().all(|node| *node == self.node);
-        if is_alone(&decision.replicas) && is_alone(&decision.isr) {
-            self.others = None;
+        let is_only_self = |nodes: &[NodeId]| nodes.iter().all(|node| *node == self.node);
+        if is_only_self(&decision.replicas) && is_only_self(&decision.isr) {
+            self.peers = None;
         } else {
             let log_end = self.log_end;
-            let others = self.others.get_or_insert_default();
+            let others = self.peers.get_or_insert_default();
             if is_elected {
                 others.progress.clear();
-                others.told = Offset::ZERO;
+                others.leader_high_watermark = Offset::ZERO;
             }
             others.progress.retain(|progress| decision.replicas.contains(&progress.node));
             for node in decision.replicas.iter().copied().filter(|node| *node != self.node) {
                 if !others.progress.iter().any(|progress| progress.node == node) {
                     // Each follower gets the full lag time to catch up.
-                    let (end, asked) = (Offset::ZERO, (log_end, now));
+                    let (end, last_fetch) = (Offset::ZERO, (log_end, now));
                     let broker_epoch = BrokerEpoch::NONE;
                     let log_start = Offset::ZERO;
-                    others.progress.push(Progress { node, broker_epoch, end, log_start, caught_up: now, asked });
+                    others.progress.push(FollowerProgress {
+                        node,
+                        broker_epoch,
+                        end,
+                        log_start,
+                        last_caught_up: now,
+                        last_fetch,
+                    });
                 }
             }
             others.replicas.clone_from(&decision.replicas);
             others.isr.clone_from(&decision.isr);
-            others.wished = None;
+            others.pending_isr = None;
         }
         (self.leader, self.leader_epoch) = (decision.leader, decision.leader_epoch);
         self.partition_epoch = decision.partition_epoch;
-        self.advance();
+        self.advance_high_watermark();
         true
     }
 
@@ -220,14 +227,14 @@ impl Replica {
 
     /// Returns whether this node is the leader.
     #[must_use]
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.leader == self.node
     }
 
     /// Returns whether `node` is another replica of the partition and so may fetch from this one.
     #[must_use]
     pub fn has_follower(&self, node: NodeId) -> bool {
-        node != self.node && self.others.as_ref().is_some_and(|others| others.replicas.contains(&node))
+        node != self.node && self.peers.as_ref().is_some_and(|others| others.replicas.contains(&node))
     }
 
     /// Returns the log end offset at the time this epoch's leader was elected.
@@ -246,24 +253,24 @@ impl Replica {
     ///
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
-    pub fn check(&self, believed: LeaderEpoch) -> Result<(), Refusal> {
+    pub fn check(&self, believed: LeaderEpoch) -> Result<(), ApiError> {
         self.check_epoch(believed)?;
-        if !self.leads() {
-            let why = format!("the partition leader is node {}, not node {}", self.leader, self.node);
-            return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, why));
+        if !self.is_leader() {
+            let reason = format!("the partition leader is node {}, not node {}", self.leader, self.node);
+            return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
         Ok(())
     }
 
     /// Returns the in-sync followers that have the record at `offset`. A consumer may read from them instead of this
     /// leader (KIP-392).
-    pub fn readable_from(&self, offset: Offset) -> impl Iterator<Item = NodeId> {
-        let others = self.others.iter().filter(|_| self.leads());
+    pub fn read_replicas(&self, offset: Offset) -> impl Iterator<Item = NodeId> {
+        let others = self.peers.iter().filter(|_| self.is_leader());
         others.flat_map(move |others| {
-            let has_it = move |progress: &&Progress| {
+            let has_record = move |progress: &&FollowerProgress| {
                 (progress.log_start..progress.end).contains(&offset) && others.isr.contains(&progress.node)
             };
-            others.progress.iter().filter(has_it).map(|progress| progress.node)
+            others.progress.iter().filter(has_record).map(|progress| progress.node)
         })
     }
 
@@ -271,14 +278,14 @@ impl Replica {
     ///
     /// # Errors
     /// FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
-    pub fn check_epoch(&self, believed: LeaderEpoch) -> Result<(), Refusal> {
+    pub fn check_epoch(&self, believed: LeaderEpoch) -> Result<(), ApiError> {
         if believed != LeaderEpoch::NONE && believed < self.leader_epoch {
-            let why = format!("leader epoch {believed} is older than the current epoch {}", self.leader_epoch);
-            return Err(Refusal::new(ErrorCode::FencedLeaderEpoch, why));
+            let reason = format!("leader epoch {believed} is older than the current epoch {}", self.leader_epoch);
+            return Err(ApiError::new(ErrorCode::FencedLeaderEpoch, reason));
         }
         if believed > self.leader_epoch {
-            let why = format!("leader epoch {believed} is newer than the latest known epoch {}", self.leader_epoch);
-            return Err(Refusal::new(ErrorCode::UnknownLeaderEpoch, why));
+            let reason = format!("leader epoch {believed} is newer than the latest known epoch {}", self.leader_epoch);
+            return Err(ApiError::new(ErrorCode::UnknownLeaderEpoch, reason));
         }
         Ok(())
     }
@@ -288,39 +295,39 @@ impl Replica {
     ///
     /// # Errors
     /// NOT_ENOUGH_REPLICAS.
-    pub fn check_in_sync(&self) -> Result<(), Refusal> {
-        let (in_sync, least) = (self.in_sync(), self.least_in_sync());
+    pub fn check_min_isr(&self) -> Result<(), ApiError> {
+        let (in_sync, least) = (self.isr_size(), self.effective_min_isr());
         if in_sync >= least {
             return Ok(());
         }
-        let why = format!("{in_sync} replica(s) are in sync, but min.insync.replicas requires {least}");
-        Err(Refusal::new(ErrorCode::NotEnoughReplicas, why))
+        let reason = format!("{in_sync} replica(s) are in sync, but min.insync.replicas requires {least}");
+        Err(ApiError::new(ErrorCode::NotEnoughReplicas, reason))
     }
 
     /// Returns the lag in records of the slowest follower that has fetched, or 0 if this node is not the leader.
     #[must_use]
     pub fn lag(&self) -> i64 {
-        let known = self.others.iter().filter(|_| self.leads()).flat_map(|others| &others.progress);
-        let heard = known.filter(|progress| progress.broker_epoch != BrokerEpoch::NONE);
-        heard.map(|progress| self.log_end.0 - progress.end.0).max().unwrap_or(0).max(0)
+        let known = self.peers.iter().filter(|_| self.is_leader()).flat_map(|others| &others.progress);
+        let has_fetched = known.filter(|progress| progress.broker_epoch != BrokerEpoch::NONE);
+        has_fetched.map(|progress| self.log_end.0 - progress.end.0).max().unwrap_or(0).max(0)
     }
 
     /// Returns the size of the ISR, including this replica.
     #[must_use]
-    pub fn in_sync(&self) -> usize {
-        self.others.as_ref().map_or(1, |others| others.isr.len())
+    pub fn isr_size(&self) -> usize {
+        self.peers.as_ref().map_or(1, |others| others.isr.len())
     }
 
     /// Returns the replicas that the high watermark waits for. The result is empty on a follower, under min ISR, and
     /// with a single replica.
     #[must_use]
     pub fn maximal_isr(&self) -> Vec<NodeId> {
-        let others = self.others.iter().filter(|_| self.leads() && self.in_sync() >= self.least_in_sync());
+        let others = self.peers.iter().filter(|_| self.is_leader() && self.isr_size() >= self.effective_min_isr());
         others.flat_map(|others| others.maximal_isr(self.disabled_checks)).copied().collect()
     }
 
-    fn least_in_sync(&self) -> usize {
-        let replicas = self.others.as_ref().map_or(1, |others| others.replicas.len());
+    fn effective_min_isr(&self) -> usize {
+        let replicas = self.peers.as_ref().map_or(1, |others| others.replicas.len());
         usize::try_from(self.isr_min).unwrap_or(usize::MAX).min(replicas)
     }
 
@@ -328,7 +335,7 @@ impl Replica {
     /// decreases: visible records stay visible.
     pub fn reconfigure(&mut self, fsync: bool, isr_min: i32) -> bool {
         (self.fsync, self.isr_min) = (fsync, isr_min.unsigned_abs());
-        self.advance()
+        self.advance_high_watermark()
     }
 
     /// Returns the offset below which the log is on disk.
@@ -345,51 +352,56 @@ impl Replica {
 
     /// Returns whether there are records waiting to become durable.
     #[must_use]
-    pub fn awaits_sync(&self) -> bool {
+    pub fn has_unsynced_records(&self) -> bool {
         self.fsync && self.durable_end < self.log_end
     }
 
     /// Records an append. Returns true if the high watermark advanced.
     pub fn on_appended(&mut self, log_end: Offset) -> bool {
         self.log_end = log_end;
-        self.advance()
+        self.advance_high_watermark()
     }
 
     /// Records that everything below `up_to` is on disk. Returns true if the high watermark advanced.
     pub fn on_durable(&mut self, up_to: Offset) -> bool {
         self.durable_end = self.durable_end.max(up_to.min(self.log_end));
-        self.advance()
+        self.advance_high_watermark()
     }
 
     /// Records on the leader that a follower fetched from `offset` and so has all earlier records. Returns true if the
     /// high watermark advanced. The caller must have checked that the follower's log does not diverge from the leader's
     /// before `offset`.
-    pub fn on_fetched(&mut self, now: Monotonic, follower: Follower, offset: Offset) -> bool {
-        let (log_end, leads) = (self.log_end, self.leads());
-        let Some(others) = &mut self.others else { return false };
+    pub fn on_follower_fetch(&mut self, now: Monotonic, follower: Follower, offset: Offset) -> bool {
+        let (log_end, leads) = (self.log_end, self.is_leader());
+        let Some(others) = &mut self.peers else { return false };
         let mut known = others.progress.iter_mut().filter(|progress| progress.node == follower.node);
         // Ignore a delayed fetch from before the follower's restart.
         let known = known.next().filter(|known| leads && known.broker_epoch <= follower.broker_epoch);
         let Some(progress) = known else { return false };
         if offset >= log_end {
-            progress.caught_up = now;
-        } else if offset >= progress.asked.0 {
-            progress.caught_up = progress.caught_up.max(progress.asked.1);
+            progress.last_caught_up = now;
+        } else if offset >= progress.last_fetch.0 {
+            progress.last_caught_up = progress.last_caught_up.max(progress.last_fetch.1);
         }
-        *progress = Progress { broker_epoch: follower.broker_epoch, end: offset, asked: (log_end, now), ..*progress };
-        self.advance()
+        *progress = FollowerProgress {
+            broker_epoch: follower.broker_epoch,
+            end: offset,
+            last_fetch: (log_end, now),
+            ..*progress
+        };
+        self.advance_high_watermark()
     }
 
     /// Records a follower's log start offset. Returns true if it changed.
-    pub fn on_start_told(&mut self, node: NodeId, log_start: Offset) -> bool {
-        let known = self.others.iter_mut().flat_map(|others| &mut others.progress);
+    pub fn on_follower_log_start(&mut self, node: NodeId, log_start: Offset) -> bool {
+        let known = self.peers.iter_mut().flat_map(|others| &mut others.progress);
         let Some(progress) = known.into_iter().find(|progress| progress.node == node) else { return false };
         std::mem::replace(&mut progress.log_start, log_start) != log_start
     }
 
     /// Records this log's start offset. A follower cannot join the ISR until it has deleted as much.
     pub fn on_log_start(&mut self, log_start: Offset) {
-        if let Some(others) = &mut self.others {
+        if let Some(others) = &mut self.peers {
             others.log_start = log_start;
         }
     }
@@ -399,64 +411,71 @@ impl Replica {
     /// elected (KIP-966).
     #[must_use]
     pub fn low_watermark(&self, own_start: Offset) -> Option<Offset> {
-        let Some(others) = &self.others else { return Some(own_start) };
-        let counts = |progress: &&Progress| others.maximal_isr(self.disabled_checks).any(|node| *node == progress.node);
+        let Some(others) = &self.peers else { return Some(own_start) };
+        let counts =
+            |progress: &&FollowerProgress| others.maximal_isr(self.disabled_checks).any(|node| *node == progress.node);
         let starts = others.progress.iter().filter(counts).map(|progress| progress.log_start);
-        (self.in_sync() >= self.least_in_sync()).then(|| starts.fold(own_start, Offset::min))
+        (self.isr_size() >= self.effective_min_isr()).then(|| starts.fold(own_start, Offset::min))
     }
 
     /// Returns whether a follower has caught up and should be proposed for the ISR.
     #[must_use]
-    pub fn may_join(&self, node: NodeId) -> bool {
+    pub fn can_join_isr(&self, node: NodeId) -> bool {
         let committed = self.high_watermark.max(self.epoch_start);
-        self.leads()
-            && self.others.as_ref().is_some_and(|others| {
-                let has_all = |progress: &Progress| {
+        self.is_leader()
+            && self.peers.as_ref().is_some_and(|others| {
+                let has_all = |progress: &FollowerProgress| {
                     progress.node == node && progress.end >= committed && progress.log_start >= others.log_start
                 };
-                others.wished.is_none() && !others.isr.contains(&node) && others.progress.iter().any(has_all)
+                others.pending_isr.is_none() && !others.isr.contains(&node) && others.progress.iter().any(has_all)
             })
     }
 
     /// Returns whether a follower is in sync and has all records, and all of them are committed. Its fetches then
     /// change nothing.
     #[must_use]
-    pub fn is_settled(&self, node: NodeId) -> bool {
-        let has_all = |progress: &Progress| progress.node == node && progress.end == self.log_end;
+    pub fn is_fully_caught_up(&self, node: NodeId) -> bool {
+        let has_all = |progress: &FollowerProgress| progress.node == node && progress.end == self.log_end;
         let is_in_sync = |others: &PeerReplicas| others.isr.contains(&node) && others.progress.iter().any(has_all);
-        self.leads() && self.high_watermark == self.log_end && self.others.as_deref().is_some_and(is_in_sync)
+        self.is_leader() && self.high_watermark == self.log_end && self.peers.as_deref().is_some_and(is_in_sync)
     }
 
     /// Returns the ISR change that is due: followers that have not caught up for `lag_max_ms` are removed, and those
-    /// that have all committed records are added. Only one proposal is pending at a time, until [`Replica::follow`] or
-    /// [`Replica::on_refused`].
+    /// that have all committed records are added. Only one proposal is pending at a time, until [`Replica::apply_leader_and_isr`] or
+    /// [`Replica::on_proposal_rejected`].
     ///
     /// A follower is added only if it has fetched recently and `serves` accepts its broker. The controller rejects a
     /// proposal as a whole, so one dead but caught-up follower would keep all others out.
-    pub fn wish(&mut self, now: Monotonic, lag_max_ms: i64, serves: impl Fn(Follower) -> bool) -> Option<IsrProposal> {
+    pub fn propose_isr(
+        &mut self,
+        now: Monotonic,
+        lag_max_ms: i64,
+        serves: impl Fn(Follower) -> bool,
+    ) -> Option<IsrProposal> {
         let (committed, disabled_checks, node) =
             (self.high_watermark.max(self.epoch_start), self.disabled_checks, self.node);
-        let leads = self.leads();
-        let others = self.others.as_mut().filter(|others| leads && others.wished.is_none())?;
-        let follower = |progress: &&Progress| Follower { node: progress.node, broker_epoch: progress.broker_epoch };
-        let is_wanted = |progress: &&Progress| {
+        let leads = self.is_leader();
+        let others = self.peers.as_mut().filter(|others| leads && others.pending_isr.is_none())?;
+        let follower =
+            |progress: &&FollowerProgress| Follower { node: progress.node, broker_epoch: progress.broker_epoch };
+        let belongs_in_isr = |progress: &&FollowerProgress| {
             if others.isr.contains(&progress.node) {
-                return progress.caught_up.plus_millis(lag_max_ms) > now;
+                return progress.last_caught_up.plus_millis(lag_max_ms) > now;
             }
             let is_complete = progress.end >= committed && progress.log_start >= others.log_start;
-            let has_fetched = progress.broker_epoch.0 >= 0 && progress.asked.1.plus_millis(lag_max_ms) > now;
+            let has_fetched = progress.broker_epoch.0 >= 0 && progress.last_fetch.1.plus_millis(lag_max_ms) > now;
             has_fetched
                 && (is_complete || disabled_checks.skip_catch_up_before_join.is_active())
                 && serves(follower(progress))
         };
-        let wanted: Vec<&Progress> = others.progress.iter().filter(is_wanted).collect();
-        let mut isr: Vec<NodeId> = wanted.iter().map(|progress| progress.node).collect();
+        let new_isr: Vec<&FollowerProgress> = others.progress.iter().filter(belongs_in_isr).collect();
+        let mut isr: Vec<NodeId> = new_isr.iter().map(|progress| progress.node).collect();
         isr.push(node);
         if isr.len() == others.isr.len() && isr.iter().all(|node| others.isr.contains(node)) {
             return None;
         }
-        let followers = wanted.iter().map(follower).collect();
-        others.wished = Some(isr);
+        let followers = new_isr.iter().map(follower).collect();
+        others.pending_isr = Some(isr);
         Some(IsrProposal { followers, leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch })
     }
 
@@ -464,11 +483,11 @@ impl Replica {
     /// if the high watermark advanced. With no response, or with a newer partition epoch on the controller, the change
     /// may have been applied, so the proposal must stay pending. `partition_epoch` is that of the rejected proposal; a
     /// later one may be in flight by now.
-    pub fn on_refused(&mut self, partition_epoch: i32) -> bool {
-        if let Some(others) = self.others.as_mut().filter(|_| partition_epoch == self.partition_epoch) {
-            others.wished = None;
+    pub fn on_proposal_rejected(&mut self, partition_epoch: i32) -> bool {
+        if let Some(others) = self.peers.as_mut().filter(|_| partition_epoch == self.partition_epoch) {
+            others.pending_isr = None;
         }
-        self.advance()
+        self.advance_high_watermark()
     }
 
     /// Returns the offset that a follower fetches from: the end of what is on its disk, since the leader relies on
@@ -477,30 +496,30 @@ impl Replica {
     /// A follower that is catching up does not wait for its disk. An offset below the leader's high watermark neither
     /// commits a record nor admits the follower to the ISR.
     #[must_use]
-    pub fn fetch_from(&self) -> Offset {
-        if self.is_catching_up() { self.log_end } else { self.own_end() }
+    pub fn fetch_offset(&self) -> Offset {
+        if self.is_catching_up() { self.log_end } else { self.committable_end() }
     }
 
     /// Returns whether this is a follower whose log ends below the last high watermark received from its leader.
     #[must_use]
     pub fn is_catching_up(&self) -> bool {
-        !self.leads() && self.others.as_ref().is_some_and(|others| self.log_end < others.told)
+        !self.is_leader() && self.peers.as_ref().is_some_and(|others| self.log_end < others.leader_high_watermark)
     }
 
     /// Applies the high watermark from the leader's fetch response. Returns true if this replica's high watermark
     /// advanced.
-    pub fn on_answered(&mut self, high_watermark: Offset) -> bool {
+    pub fn on_fetch_response(&mut self, high_watermark: Offset) -> bool {
         let before = self.high_watermark;
-        if !self.leads() {
+        if !self.is_leader() {
             self.high_watermark = before.max(high_watermark.min(self.log_end));
-            self.others.iter_mut().for_each(|others| others.told = high_watermark);
+            self.peers.iter_mut().for_each(|others| others.leader_high_watermark = high_watermark);
         }
         self.high_watermark > before
     }
 
     /// Records that the log was truncated fully and restarts at `start`, because the leader no longer has the earlier
     /// records either.
-    pub fn begin_at(&mut self, start: Offset) {
+    pub fn on_truncated_fully(&mut self, start: Offset) {
         (self.log_end, self.durable_end, self.high_watermark) = (start, start, start);
     }
 
@@ -512,20 +531,20 @@ impl Replica {
     }
 
     /// Returns the offset up to which other replicas may rely on this one.
-    fn own_end(&self) -> Offset {
-        if self.fsync && !self.disabled_checks.skip_durability_of_high_watermark.is_active() {
+    fn committable_end(&self) -> Offset {
+        if self.fsync && !self.disabled_checks.skip_durable_high_watermark.is_active() {
             self.durable_end
         } else {
             self.log_end
         }
     }
 
-    fn advance(&mut self) -> bool {
-        if !self.leads() || self.in_sync() < self.least_in_sync() {
+    fn advance_high_watermark(&mut self) -> bool {
+        if !self.is_leader() || self.isr_size() < self.effective_min_isr() {
             return false;
         }
-        let mut end = self.own_end();
-        if let Some(others) = &self.others {
+        let mut end = self.committable_end();
+        if let Some(others) = &self.peers {
             for node in others.maximal_isr(self.disabled_checks).filter(|node| **node != self.node) {
                 let known = others.progress.iter().find(|progress| progress.node == *node);
                 end = end.min(known.map_or(Offset::ZERO, |progress| progress.end));

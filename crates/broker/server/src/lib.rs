@@ -7,18 +7,18 @@
 
 mod node;
 
-pub use apis::api::served_apis;
-pub use apis::request::schemas::{Judge, RecordSchemas};
+pub use apis::api::supported_apis;
+pub use apis::request::schemas::{RecordSchemas, RecordValidator};
 pub use node::{
     Environment, Network, Node, SequentialExecutor, ServiceHost, StartError, SteppedConnection, SteppedNode,
     TieredStorageDeps,
 };
 pub use node_context::PeerConnections;
-pub use partition::{DisabledSafetyChecks, PartitionView, Workers};
+pub use partition::{DisabledSafetyChecks, ParallelRunner, PartitionView};
 
 /// Returns the number of partition locks the calling thread has taken. Counted only in debug builds, for tests.
 #[cfg(debug_assertions)]
 #[must_use]
-pub fn partition_locks() -> u64 {
-    partition::partition::LOCKED.get()
+pub fn partition_lock_count() -> u64 {
+    partition::partition::LOCK_COUNT.get()
 }

@@ -4,6 +4,7 @@
 extern crate streams as thalweg_streams;
 
 mod cluster {
+    pub(crate) mod authentication;
     mod compaction;
     mod controllers;
     mod dead_letters;
@@ -11,22 +12,21 @@ mod cluster {
     mod elections;
     mod feature_levels;
     mod followers;
-    mod hanging;
+    mod hanging_sync;
     mod heartbeats;
+    mod intercept;
     mod internal_topics;
     mod lag;
     mod leaders;
-    pub(crate) mod login;
-    mod moves;
+    mod metadata_publishing;
     pub(crate) mod nodes;
-    mod publishing;
+    mod reassignment;
     mod settings;
-    mod shares;
-    mod stale;
+    mod share_groups;
+    mod stale_state;
     mod startup;
     mod streams;
-    mod tapped;
-    mod tiers;
+    mod tiered_storage;
     mod tokens;
     mod transactions;
     mod voters;
@@ -41,15 +41,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Timeout for every wait in these tests. Generous because the machine may be very busy.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 async fn client(cluster: &Cluster) -> Client {
     let bootstrap = cluster.bootstrap();
     let connect = Client::connect(&bootstrap, ClientOptions::default());
-    tokio::time::timeout(PATIENCE, connect).await.expect("in time").expect("a node answers")
+    tokio::time::timeout(TIMEOUT, connect).await.expect("in time").expect("a node answers")
 }
 
-async fn make(client: &Client, name: &str, partitions: i32) {
+async fn create_topic(client: &Client, name: &str, partitions: i32) {
     let configs = BTreeMap::from([("min.insync.replicas".to_owned(), "2".to_owned())]);
     let topic = NewTopic {
         name: name.to_owned(),
@@ -80,10 +80,10 @@ async fn set_config(
 }
 
 /// Waits for the nodes and creates topic `t` with the given number of partitions.
-async fn begin(cluster: Cluster, partitions: i32) -> (Cluster, Client, Producer) {
+async fn setup(cluster: Cluster, partitions: i32) -> (Cluster, Client, Producer) {
     cluster.wait_ready().await;
     let client = client(&cluster).await;
-    make(&client, "t", partitions).await;
+    create_topic(&client, "t", partitions).await;
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     (cluster, client, producer)
 }
@@ -93,7 +93,7 @@ async fn produce(producer: &Producer, topic: &str, values: std::ops::Range<u32>)
         let value = value.to_string();
         let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
         let delivery = producer.send(topic, &record).await.expect("it is taken");
-        tokio::time::timeout(PATIENCE, delivery.wait()).await.expect("in time").expect("it is confirmed");
+        tokio::time::timeout(TIMEOUT, delivery.wait()).await.expect("in time").expect("it is confirmed");
     }
 }
 
@@ -109,7 +109,7 @@ async fn read(client: &Client, isolation: Isolation, topic: &str, partition: i32
     consumer.assign(topic, partition, Start::Earliest).await.expect("the partition is there");
     let mut values = Vec::new();
     while values.len() < count {
-        let polled = tokio::time::timeout(PATIENCE, consumer.poll()).await.expect("in time").expect("it can be read");
+        let polled = tokio::time::timeout(TIMEOUT, consumer.poll()).await.expect("in time").expect("it can be read");
         for records in polled {
             values.extend(cluster::nodes::values(&records));
         }
@@ -118,8 +118,8 @@ async fn read(client: &Client, isolation: Isolation, topic: &str, partition: i32
 }
 
 #[tokio::test]
-async fn i1_what_three_nodes_have_confirmed_survives_each_of_them() {
-    let (mut cluster, client, producer) = begin(Cluster::start("survives", 3), 1).await;
+async fn i1_acknowledged_records_survive_loss_of_any_node() {
+    let (mut cluster, client, producer) = setup(Cluster::start("survives", 3), 1).await;
     produce(&producer, "t", 0..20).await;
     for node in 1..=3 {
         cluster.kill(node).await;
@@ -127,7 +127,7 @@ async fn i1_what_three_nodes_have_confirmed_survives_each_of_them() {
         assert!(topic.partitions.iter().all(|partition| partition.leader != node), "{topic:?}");
         let at = u32::try_from(node).expect("small") * 20;
         produce(&producer, "t", at..at + 20).await;
-        cluster.run(node);
+        cluster.start_node(node);
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
     }
@@ -139,15 +139,15 @@ async fn i1_what_three_nodes_have_confirmed_survives_each_of_them() {
 /// leader epoch checkpoint.
 #[tokio::test]
 async fn logs_not_opened_since_a_crash_are_not_marked_clean() {
-    let (mut cluster, client, producer) = begin(Cluster::start("unopened", 3), 1).await;
+    let (mut cluster, client, producer) = setup(Cluster::start("unopened", 3), 1).await;
     produce(&producer, "t", 0..20).await;
     for node in 1..=3 {
         cluster.kill(node).await;
     }
-    cluster.run(1);
+    cluster.start_node(1);
     cluster.stop(1).await;
     assert!(!cluster.is_marked_clean(1));
-    (1..=3).for_each(|node| cluster.run(node));
+    (1..=3).for_each(|node| cluster.start_node(node));
     cluster.wait_ready().await;
     cluster.wait_in_sync("t", 3).await;
     assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
@@ -157,7 +157,7 @@ async fn logs_not_opened_since_a_crash_are_not_marked_clean() {
 
 #[tokio::test]
 async fn controlled_shutdown_moves_leadership() {
-    let (mut cluster, client, producer) = begin(Cluster::start("hands-over", 3), 3).await;
+    let (mut cluster, client, producer) = setup(Cluster::start("hands-over", 3), 3).await;
     for node in 1..=3 {
         let at = (u32::try_from(node).expect("small") - 1) * 10;
         produce(&producer, "t", at..at + 10).await;
@@ -167,7 +167,7 @@ async fn controlled_shutdown_moves_leadership() {
             topic.partitions.iter().all(|partition| partition.leader != node && partition.leader >= 0),
             "{topic:?}"
         );
-        cluster.run(node);
+        cluster.start_node(node);
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
     }
@@ -177,12 +177,12 @@ async fn controlled_shutdown_moves_leadership() {
 /// Two broker-only nodes join a node that is the only voter.
 #[tokio::test]
 async fn broker_only_nodes_host_replicas() {
-    let (mut cluster, client, producer) = begin(Cluster::start_with("brokers", 3, 1, &[]), 3).await;
+    let (mut cluster, client, producer) = setup(Cluster::start_with("brokers", 3, 1, &[]), 3).await;
     for node in 2..=3 {
         let at = (u32::try_from(node).expect("small") - 2) * 10;
         cluster.kill(node).await;
         produce(&producer, "t", at..at + 10).await;
-        cluster.run(node);
+        cluster.start_node(node);
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
     }
@@ -193,12 +193,12 @@ async fn broker_only_nodes_host_replicas() {
 /// both.
 #[tokio::test]
 async fn partition_recovers_when_one_of_two_dead_followers_returns() {
-    let (mut cluster, client, producer) = begin(Cluster::start_with("one-back", 3, 1, &[]), 3).await;
+    let (mut cluster, client, producer) = setup(Cluster::start_with("one-back", 3, 1, &[]), 3).await;
     produce(&producer, "t", 0..10).await;
     cluster.kill(3).await;
     cluster.kill(2).await;
     cluster.wait_in_sync("t", 1).await;
-    cluster.run(2);
+    cluster.start_node(2);
     cluster.wait_in_sync("t", 2).await;
     produce(&producer, "t", 10..20).await;
     assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());

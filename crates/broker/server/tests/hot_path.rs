@@ -25,12 +25,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
-use test_util::Scratch;
+use test_util::TempDir;
 use thalweg_server::{Environment, SteppedConnection, SteppedNode};
 use types::{Clock, Monotonic, Timestamp};
 
 #[global_allocator]
-static ALLOCATOR: counting_allocator::Counting = counting_allocator::Counting;
+static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::CountingAllocator;
 
 /// A real disk that counts its calls.
 #[derive(Debug, Default)]
@@ -66,19 +66,19 @@ impl DiskFileWrapper for CountingFile {
     }
 }
 
-static SYSTEM: RealDisk = RealDisk::new();
+static REAL_DISK: RealDisk = RealDisk::new();
 
 impl DiskWrapper for CountingDisk {
     fn target(&self) -> &dyn Disk {
-        &SYSTEM
+        &REAL_DISK
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         self.calls.fetch_add(1, Ordering::Relaxed);
-        Ok(Arc::new(CountingFile { inner: SYSTEM.open(path, mode)?, calls: Arc::clone(&self.calls) }))
+        Ok(Arc::new(CountingFile { inner: REAL_DISK.open(path, mode)?, calls: Arc::clone(&self.calls) }))
     }
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         self.calls.fetch_add(1, Ordering::Relaxed);
-        SYSTEM.file_len(path)
+        REAL_DISK.file_len(path)
     }
 }
 
@@ -90,23 +90,23 @@ struct Bench {
     connection: SteppedConnection,
     calls: Arc<AtomicU64>,
     /// Dropped last, because the node writes to it until it stops.
-    _folder: Scratch,
+    _dir: TempDir,
 }
 
-/// A clock that advances by `step` nanoseconds on each read and not otherwise, so request costs do not depend on the
+/// A clock that advances by `step_nanos` nanoseconds on each read and not otherwise, so request costs do not depend on the
 /// machine.
 #[derive(Debug, Default)]
 struct StepClock {
-    step: u64,
+    step_nanos: u64,
     nanos: AtomicU64,
 }
 
 impl Clock for StepClock {
     fn wall(&self) -> Timestamp {
-        node::BIRTHDAY
+        node::START_TIME
     }
     fn monotonic(&self) -> Monotonic {
-        Monotonic(self.nanos.fetch_add(self.step, Ordering::Relaxed))
+        Monotonic(self.nanos.fetch_add(self.step_nanos, Ordering::Relaxed))
     }
 }
 
@@ -116,9 +116,9 @@ impl Bench {
     }
 
     fn with_clock(name: &str, durability: &str, clock: StepClock) -> Bench {
-        let folder = Scratch::within(Path::new(env!("CARGO_TARGET_TMPDIR")), name);
-        node::format(&folder, &[]);
-        let mut properties = node::properties(&folder);
+        let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), name);
+        node::format(&dir, &[]);
+        let mut properties = node::properties(&dir);
         properties.set("log.durability", durability);
         let config = NodeConfig::from_properties(&properties).expect("a sound configuration").config;
         let disk = CountingDisk::default();
@@ -126,7 +126,7 @@ impl Bench {
         let environment = Environment { disk: Arc::new(disk), clock: Arc::new(clock), seed: 1, ..Environment::real() };
         let mut node = SteppedNode::start(config, &environment).expect("the node starts");
         let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
-        let mut bench = Bench { node, connection, calls, _folder: folder };
+        let mut bench = Bench { node, connection, calls, _dir: dir };
         let topic = CreatableTopic {
             name: "t".into(),
             num_partitions: PARTITIONS,
@@ -134,19 +134,19 @@ impl Bench {
             ..CreatableTopic::default()
         };
         let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..CreateTopicsRequest::default() };
-        bench.answer(&frame(ApiKey::CreateTopics, 7, &create));
+        bench.process_frame(&frame(ApiKey::CreateTopics, 7, &create));
         bench
     }
 
     /// Processes one frame and returns its response, running commits as needed.
-    fn answer(&mut self, frame: &[u8]) -> Option<OutgoingResponse> {
-        match self.connection.call(frame) {
-            Reply::Now(outgoing) => Some(outgoing),
-            Reply::Later(mut pending) => {
+    fn process_frame(&mut self, frame: &[u8]) -> Option<OutgoingResponse> {
+        match self.connection.send_frame(frame) {
+            Reply::Ready(outgoing) => Some(outgoing),
+            Reply::Deferred(mut pending) => {
                 let mut cx = Context::from_waker(Waker::noop());
                 for _ in 0..100 {
-                    if let Poll::Ready(answer) = pending.as_mut().poll(&mut cx) {
-                        return answer;
+                    if let Poll::Ready(response) = pending.as_mut().poll(&mut cx) {
+                        return response;
                     }
                     self.commit();
                 }
@@ -160,18 +160,18 @@ impl Bench {
         while self.node.begin_commit(0) {
             self.node.sync_commit(0);
             self.node.finish_commit(0);
-            self.node.publish();
+            self.node.publish_metadata();
         }
     }
 
     /// Returns the average allocations and disk calls per request, after a warm-up.
-    fn cost(&mut self, frame: &[u8]) -> (f64, f64) {
+    fn cost_per_request(&mut self, frame: &[u8]) -> (f64, f64) {
         const REQUESTS: u32 = 200;
-        (0..50).for_each(|_| drop(self.answer(frame)));
-        let (allocations, calls) = (counting_allocator::of_this_thread(), self.calls.load(Ordering::Relaxed));
-        (0..REQUESTS).for_each(|_| drop(self.answer(frame)));
+        (0..50).for_each(|_| drop(self.process_frame(frame)));
+        let (allocations, calls) = (counting_allocator::thread_allocations(), self.calls.load(Ordering::Relaxed));
+        (0..REQUESTS).for_each(|_| drop(self.process_frame(frame)));
         let each = |count: u64| count as f64 / f64::from(REQUESTS);
-        (each(counting_allocator::of_this_thread() - allocations), each(self.calls.load(Ordering::Relaxed) - calls))
+        (each(counting_allocator::thread_allocations() - allocations), each(self.calls.load(Ordering::Relaxed) - calls))
     }
 }
 
@@ -195,11 +195,11 @@ fn produce(acks: i16, records: usize) -> Vec<u8> {
 }
 
 fn fetch(bytes: i32) -> Vec<u8> {
-    fetch_isolated(bytes, 0)
+    fetch_with_isolation(bytes, 0)
 }
 
 /// Builds a fetch. Isolation level 1 is `read_committed`.
-fn fetch_isolated(bytes: i32, isolation_level: i8) -> Vec<u8> {
+fn fetch_with_isolation(bytes: i32, isolation_level: i8) -> Vec<u8> {
     let partition = FetchPartition { partition: 0, partition_max_bytes: bytes, ..FetchPartition::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
     let request =
@@ -220,47 +220,48 @@ fn list_offsets(timestamps: &[i64]) -> Vec<u8> {
     frame(ApiKey::ListOffsets, 5, &request)
 }
 
-fn check(what: &str, cost: (f64, f64), allocations_max: f64, calls_max: f64) {
+fn check(label: &str, cost: (f64, f64), allocations_max: f64, calls_max: f64) {
     let (allocations, calls) = cost;
-    println!("{what}: {allocations:.2} allocations, {calls:.2} calls of the disk a request");
+    println!("{label}: {allocations:.2} allocations, {calls:.2} calls of the disk a request");
     assert!(
         allocations <= allocations_max,
-        "{what}: {allocations} allocations a request, {allocations_max} are allowed"
+        "{label}: {allocations} allocations a request, {allocations_max} are allowed"
     );
-    assert!(calls <= calls_max, "{what}: {calls} calls of the disk a request, {calls_max} are allowed");
+    assert!(calls <= calls_max, "{label}: {calls} calls of the disk a request, {calls_max} are allowed");
 }
 
 #[tokio::test]
 async fn allocations_and_disk_calls_per_request_do_not_regress() {
     let mut bench = Bench::start("hot-path", "pagecache");
-    check("produce 1 KiB acks=1", bench.cost(&produce(1, 9)), 5.1, 1.05);
-    check("produce 64 KiB acks=1", bench.cost(&produce(1, 600)), 5.1, 1.05);
-    check("produce 1 KiB acks=all, pagecache", bench.cost(&produce(-1, 9)), 6.1, 1.05);
-    check("fetch of 1 KiB", bench.cost(&fetch(1_000)), 14.1, 2.0);
+    check("produce 1 KiB acks=1", bench.cost_per_request(&produce(1, 9)), 5.1, 1.05);
+    check("produce 64 KiB acks=1", bench.cost_per_request(&produce(1, 600)), 5.1, 1.05);
+    check("produce 1 KiB acks=all, pagecache", bench.cost_per_request(&produce(-1, 9)), 6.1, 1.05);
+    check("fetch of 1 KiB", bench.cost_per_request(&fetch(1_000)), 14.1, 2.0);
     // A log with no aborted transactions is not searched for any.
-    check("fetch of 1 KiB, read_committed", bench.cost(&fetch_isolated(1_000, 1)), 14.1, 2.0);
-    check("fetch of 1 MiB", bench.cost(&fetch(1 << 20)), 17.1, 1.0);
-    check("list offsets", bench.cost(&list_offsets(&[-1])), 6.1, 0.0);
-    let mut quiet = Bench::with_clock("hot-path-fsync", "fsync", StepClock { step: 2_000_000, ..StepClock::default() });
-    check("produce 1 KiB acks=all, fsync", quiet.cost(&produce(-1, 9)), 16.1, 2.1);
+    check("fetch of 1 KiB, read_committed", bench.cost_per_request(&fetch_with_isolation(1_000, 1)), 14.1, 2.0);
+    check("fetch of 1 MiB", bench.cost_per_request(&fetch(1 << 20)), 17.1, 1.0);
+    check("list offsets", bench.cost_per_request(&list_offsets(&[-1])), 6.1, 0.0);
+    let mut idle =
+        Bench::with_clock("hot-path-fsync", "fsync", StepClock { step_nanos: 2_000_000, ..StepClock::default() });
+    check("produce 1 KiB acks=all, fsync", idle.cost_per_request(&produce(-1, 9)), 16.1, 2.1);
     // The batch is also read back and written to the write-ahead log, which is cheaper to sync.
     let mut busy = Bench::start("hot-path-busy", "fsync");
-    check("the same, one right after the other", busy.cost(&produce(-1, 9)), 16.1, 4.1);
+    check("the same, one right after the other", busy.cost_per_request(&produce(-1, 9)), 16.1, 4.1);
 }
 
 #[tokio::test]
 async fn five_pipelined_small_batches_cost_one_write() {
     let mut bench = Bench::start("hot-path-pipeline", "fsync");
     let frame = produce(1, 9);
-    drop(bench.answer(&frame));
+    drop(bench.process_frame(&frame));
     let before = bench.calls.load(Ordering::Relaxed);
     let replies = [true, true, true, true, false].map(|is_followed| {
-        bench.connection.set_followed(is_followed);
-        bench.connection.call(&frame)
+        bench.connection.set_pipelined(is_followed);
+        bench.connection.send_frame(&frame)
     });
     let mut cx = Context::from_waker(Waker::noop());
     for reply in replies {
-        if let Reply::Later(mut pending) = reply {
+        if let Reply::Deferred(mut pending) = reply {
             assert!((0..2).any(|_| pending.as_mut().poll(&mut cx).is_ready()), "it waits for nothing");
         }
     }
@@ -273,10 +274,10 @@ async fn five_pipelined_small_batches_cost_one_write() {
 async fn durable_produce_takes_the_partition_lock_four_times() {
     let mut bench = Bench::start("hot-path-locks", "fsync");
     let frame = produce(-1, 9);
-    drop(bench.answer(&frame));
-    let before = thalweg_server::partition_locks();
-    drop(bench.answer(&frame));
-    assert_eq!(thalweg_server::partition_locks() - before, 4);
+    drop(bench.process_frame(&frame));
+    let before = thalweg_server::partition_lock_count();
+    drop(bench.process_frame(&frame));
+    assert_eq!(thalweg_server::partition_lock_count() - before, 4);
 }
 
 /// A timestamp lookup may decompress gigabytes, and a request may name a thousand partitions. The request therefore
@@ -284,15 +285,18 @@ async fn durable_produce_takes_the_partition_lock_four_times() {
 #[tokio::test]
 async fn s16_list_offsets_yields_after_each_slow_timestamp_lookup() {
     let mut bench =
-        Bench::with_clock("hot-path-turns", "pagecache", StepClock { step: 2_000_000, ..StepClock::default() });
-    drop(bench.answer(&produce(1, 9)));
+        Bench::with_clock("hot-path-turns", "pagecache", StepClock { step_nanos: 2_000_000, ..StepClock::default() });
+    drop(bench.process_frame(&produce(1, 9)));
     let frame = list_offsets(&[0; PARTITIONS as usize]);
-    let Reply::Later(mut pending) = bench.connection.call(&frame) else { panic!("it is done in one turn") };
+    let Reply::Deferred(mut pending) = bench.connection.send_frame(&frame) else { panic!("it is done in one turn") };
     let mut cx = Context::from_waker(Waker::noop());
-    for turn in 0..PARTITIONS {
-        assert!(pending.as_mut().poll(&mut cx).is_pending(), "it is done after turn {turn}");
+    for iteration in 0..PARTITIONS {
+        assert!(pending.as_mut().poll(&mut cx).is_pending(), "it is done after turn {iteration}");
     }
-    let Poll::Ready(Some(answer)) = pending.as_mut().poll(&mut cx) else { panic!("it is not done after all") };
-    assert!(!answer.has_error);
-    assert!(matches!(bench.connection.call(&list_offsets(&[0, -1, -2])), Reply::Now(_)), "one look-up takes one turn");
+    let Poll::Ready(Some(response)) = pending.as_mut().poll(&mut cx) else { panic!("it is not done after all") };
+    assert!(!response.has_error);
+    assert!(
+        matches!(bench.connection.send_frame(&list_offsets(&[0, -1, -2])), Reply::Ready(_)),
+        "one look-up takes one turn"
+    );
 }

@@ -11,7 +11,7 @@ mod node;
 use config::NodeConfig;
 use network::{OutgoingResponse, Reply};
 use parking_lot::{Condvar, Mutex};
-use partition_log::{BoundedDisk, Disk, DiskFile, DiskFileWrapper, DiskWrapper, Entry, OpenMode, RealDisk};
+use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, Entry, FileLimitedDisk, OpenMode, RealDisk};
 use protocol::ApiKey;
 use protocol::frame::encode_request;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -25,11 +25,11 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Barrier};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use test_util::Scratch;
+use test_util::TempDir;
 use thalweg_server::{Environment, SteppedConnection, SteppedNode};
 
 #[global_allocator]
-static ALLOCATOR: counting_allocator::Counting = counting_allocator::Counting;
+static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::CountingAllocator;
 
 /// Disk call counts by type.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ struct DiskCallCounts {
 }
 
 impl DiskCallCounts {
-    fn of_all(&self) -> u64 {
+    fn total(&self) -> u64 {
         [&self.open, &self.names, &self.reads, &self.writes, &self.syncs]
             .iter()
             .map(|n| n.load(Ordering::Relaxed))
@@ -101,15 +101,15 @@ impl DiskFileWrapper for CountingFile {
     }
 }
 
-static SYSTEM: RealDisk = RealDisk::new();
+static REAL_DISK: RealDisk = RealDisk::new();
 
 impl DiskWrapper for CountingDisk {
     fn target(&self) -> &dyn Disk {
-        &SYSTEM
+        &REAL_DISK
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         add(&self.0.open);
-        let inner = SYSTEM.open(path, mode)?;
+        let inner = REAL_DISK.open(path, mode)?;
         let files = self.0.files.fetch_add(1, Ordering::Relaxed) + 1;
         self.0.files_max.fetch_max(files, Ordering::Relaxed);
         let is_of_metadata = path.to_string_lossy().contains("__cluster_metadata");
@@ -118,58 +118,57 @@ impl DiskWrapper for CountingDisk {
     }
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         add(&self.0.names);
-        SYSTEM.create_dir(path)
+        REAL_DISK.create_dir(path)
     }
     fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
         add(&self.0.names);
-        SYSTEM.list(path)
+        REAL_DISK.list(path)
     }
     fn names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
         add(&self.0.names);
-        SYSTEM.names(path)
+        REAL_DISK.names(path)
     }
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         add(&self.0.names);
-        SYSTEM.file_len(path)
+        REAL_DISK.file_len(path)
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         add(&self.0.names);
-        SYSTEM.rename(from, to)
+        REAL_DISK.rename(from, to)
     }
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         add(&self.0.names);
-        SYSTEM.remove_file(path)
+        REAL_DISK.remove_file(path)
     }
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         add(&self.0.syncs);
-        SYSTEM.sync_dir(path)
+        REAL_DISK.sync_dir(path)
     }
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
         add(&self.0.syncs);
-        SYSTEM.sync_filesystem(path)
+        REAL_DISK.sync_filesystem(path)
     }
 }
 
 struct ManyPartitionsFixture {
     /// A relative path, so that the directory's depth does not affect the per-partition memory measured.
-    folder: Scratch,
+    dir: TempDir,
     calls: Arc<DiskCallCounts>,
     environment: Environment,
 }
 
 impl ManyPartitionsFixture {
     fn new(name: &str, segments_open_max: usize) -> ManyPartitionsFixture {
-        let folder = Scratch::within(Path::new("."), name);
-        node::format(&folder, &[]);
+        let dir = TempDir::new_in(Path::new("."), name);
+        node::format(&dir, &[]);
         let disk = CountingDisk::default();
         let calls = Arc::clone(&disk.0);
-        let disk = Arc::new(BoundedDisk::new(Arc::new(disk), segments_open_max));
-        ManyPartitionsFixture { folder, calls, environment: Environment { disk, ..Environment::real() } }
+        let disk = Arc::new(FileLimitedDisk::new(Arc::new(disk), segments_open_max));
+        ManyPartitionsFixture { dir, calls, environment: Environment { disk, ..Environment::real() } }
     }
 
     fn start(&self) -> (SteppedNode, SteppedConnection) {
-        let config =
-            NodeConfig::from_properties(&node::properties(&self.folder)).expect("a sound configuration").config;
+        let config = NodeConfig::from_properties(&node::properties(&self.dir)).expect("a sound configuration").config;
         let mut node = SteppedNode::start(config, &self.environment).expect("the node starts");
         let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
         (node, connection)
@@ -180,18 +179,18 @@ fn commit(node: &mut SteppedNode) {
     while node.begin_commit(0) {
         node.sync_commit(0);
         node.finish_commit(0);
-        node.publish();
+        node.publish_metadata();
     }
 }
 
-fn answer(node: &mut SteppedNode, connection: &mut SteppedConnection, frame: &[u8]) -> Option<OutgoingResponse> {
-    match connection.call(frame) {
-        Reply::Now(outgoing) => Some(outgoing),
-        Reply::Later(mut pending) => {
+fn process_frame(node: &mut SteppedNode, connection: &mut SteppedConnection, frame: &[u8]) -> Option<OutgoingResponse> {
+    match connection.send_frame(frame) {
+        Reply::Ready(outgoing) => Some(outgoing),
+        Reply::Deferred(mut pending) => {
             let mut cx = Context::from_waker(Waker::noop());
             for _ in 0..100 {
-                if let Poll::Ready(answer) = pending.as_mut().poll(&mut cx) {
-                    return answer;
+                if let Poll::Ready(response) = pending.as_mut().poll(&mut cx) {
+                    return response;
                 }
                 commit(node);
             }
@@ -235,9 +234,9 @@ fn produce(name: &str, partitions: i32) -> Vec<u8> {
     frame(ApiKey::Produce, 11, &request)
 }
 
-fn check(what: &str, value: f64, max: f64) {
-    println!("{what}: {value:.2}");
-    assert!(value <= max, "{what}: {value}, {max} are allowed");
+fn check(label: &str, value: f64, max: f64) {
+    println!("{label}: {value:.2}");
+    assert!(value <= max, "{label}: {value}, {max} are allowed");
 }
 
 /// `parking_lot` allocates one table for the process when threads first wait for a lock. That moment varies, so the
@@ -260,69 +259,69 @@ fn allocate_lock_table() {
 #[tokio::test]
 async fn per_partition_cost_does_not_regress() {
     allocate_lock_table();
-    let short = many_partitions_are_made_stopped_and_found_again("wide");
-    let long = many_partitions_are_made_stopped_and_found_again(&format!("wide-{}", "x".repeat(200)));
+    let short = measure_create_stop_restart("wide");
+    let long = measure_create_stop_restart(&format!("wide-{}", "x".repeat(200)));
     for (short, long) in short.into_iter().zip(long) {
         check("bytes of a partition that 200 characters more in the log dir's path cost", long - short, 2.0);
     }
-    many_partitions_are_written_with_few_descriptors();
-    many_partitions_come_and_go_without_holding_up_a_commit();
+    check_open_files_are_bounded();
+    check_create_and_delete_do_not_block_commits();
 }
 
 const PARTITIONS: i32 = 1_000;
 
-fn each(count: impl Into<i64>) -> f64 {
+fn per_partition(count: impl Into<i64>) -> f64 {
     count.into() as f64 / f64::from(PARTITIONS)
 }
 
 /// Returns the heap bytes per partition after creation and after a restart.
-fn many_partitions_are_made_stopped_and_found_again(folder: &str) -> [f64; 2] {
-    let wide = ManyPartitionsFixture::new(folder, 1 << 20);
+fn measure_create_stop_restart(dir: &str) -> [f64; 2] {
+    let wide = ManyPartitionsFixture::new(dir, 1 << 20);
     let calls = Arc::clone(&wide.calls);
     let (mut node, mut connection) = wide.start();
-    answer(&mut node, &mut connection, &create("narrow", 1));
+    process_frame(&mut node, &mut connection, &create("narrow", 1));
     let before = (
         counting_allocator::live_bytes(),
         calls.syncs.load(Ordering::Relaxed),
-        calls.of_all(),
+        calls.total(),
         calls.files.load(Ordering::Relaxed),
     );
-    answer(&mut node, &mut connection, &create("wide", PARTITIONS));
+    process_frame(&mut node, &mut connection, &create("wide", PARTITIONS));
     commit(&mut node);
     assert_eq!(node.partitions().len(), PARTITIONS as usize + 1);
-    let made = each(counting_allocator::live_bytes() - before.0);
-    check("bytes of a new partition", made, 1_300.0);
+    let after_create = per_partition(counting_allocator::live_bytes() - before.0);
+    check("bytes of a new partition", after_create, 1_300.0);
     check("syncs for all new partitions", (calls.syncs.load(Ordering::Relaxed) - before.1) as f64, 6.0);
-    check("calls of the disk for a new partition", each((calls.of_all() - before.2) as i64), 8.1);
+    check("calls of the disk for a new partition", per_partition((calls.total() - before.2) as i64), 8.1);
     assert!(calls.files.load(Ordering::Relaxed) <= before.3 + 1, "new partitions hold no file open");
     drop(connection);
-    let before = calls.of_all();
+    let before = calls.total();
     node.stop().expect("a clean stop");
-    check("calls of the disk for a partition at a stop", each((calls.of_all() - before) as i64), 0.1);
+    check("calls of the disk for a partition at a stop", per_partition((calls.total() - before) as i64), 0.1);
 
-    let before = (calls.of_all(), calls.segment_bytes.load(Ordering::Relaxed));
+    let before = (calls.total(), calls.segment_bytes.load(Ordering::Relaxed));
     let empty = counting_allocator::live_bytes();
     let (node, connection) = wide.start();
-    let found = each(counting_allocator::live_bytes() - empty);
+    let found = per_partition(counting_allocator::live_bytes() - empty);
     // 24 of these bytes hold the tiered storage log start offset and upload progress.
     check("bytes of a partition after a start, with the node's", found, 1_324.0);
-    check("calls of the disk for a partition at a start", each((calls.of_all() - before.0) as i64), 7.2);
+    check("calls of the disk for a partition at a start", per_partition((calls.total() - before.0) as i64), 7.2);
     assert_eq!(calls.segment_bytes.load(Ordering::Relaxed), before.1, "a clean start reads no segment");
     drop(connection);
     node.stop().expect("a clean stop");
-    [made, found]
+    [after_create, found]
 }
 
-fn many_partitions_are_written_with_few_descriptors() {
+fn check_open_files_are_bounded() {
     const SEGMENTS_OPEN: usize = 50;
     let wide = ManyPartitionsFixture::new("wide-written", SEGMENTS_OPEN);
     let calls = Arc::clone(&wide.calls);
     let (mut node, mut connection) = wide.start();
-    answer(&mut node, &mut connection, &create("wide", PARTITIONS));
+    process_frame(&mut node, &mut connection, &create("wide", PARTITIONS));
     let produce = produce("wide", PARTITIONS);
-    answer(&mut node, &mut connection, &produce).expect("an answer");
+    process_frame(&mut node, &mut connection, &produce).expect("an answer");
     assert!(node.partitions().iter().all(|view| view.high_watermark.0 == 1), "all are written, and durable");
-    node.housekeep();
+    node.run_housekeeping();
     drop(connection);
     node.stop().expect("a clean stop");
     let most = calls.files_max.load(Ordering::Relaxed);
@@ -333,30 +332,30 @@ fn many_partitions_are_written_with_few_descriptors() {
 
 /// The committer keeps running while the publisher has yet to create or delete a topic's partitions. Deletion used to
 /// sync the log directory once per partition.
-fn many_partitions_come_and_go_without_holding_up_a_commit() {
+fn check_create_and_delete_do_not_block_commits() {
     let wide = ManyPartitionsFixture::new("wide-deleted", 1 << 20);
     let (mut node, mut connection) = wide.start();
-    answer(&mut node, &mut connection, &create("narrow", 1));
+    process_frame(&mut node, &mut connection, &create("narrow", 1));
     let names = vec!["wide".into()];
     let delete = DeleteTopicsRequest { topic_names: names, timeout_ms: 60_000, ..DeleteTopicsRequest::default() };
     let changes = [(create("wide", PARTITIONS), PARTITIONS), (frame(ApiKey::DeleteTopics, 5, &delete), 0)];
     for (round, (change, partitions_after)) in (1..).zip(changes) {
         let partitions_before = node.partitions().len();
-        let mut replies = [connection.call(&change), connection.call(&produce("narrow", 1))];
-        let mut is_answered = |at: usize| match &mut replies[at] {
-            Reply::Later(pending) => pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready(),
+        let mut replies = [connection.send_frame(&change), connection.send_frame(&produce("narrow", 1))];
+        let mut has_response = |at: usize| match &mut replies[at] {
+            Reply::Deferred(pending) => pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready(),
             other => panic!("{other:?}"),
         };
-        assert!(!is_answered(0) && !is_answered(1), "both wait for a commit");
+        assert!(!has_response(0) && !has_response(1), "both wait for a commit");
         while node.begin_commit(0) {
             node.sync_commit(0);
             node.finish_commit(0);
         }
-        assert!(is_answered(1) && !is_answered(0), "the Produce is answered before the change is published");
+        assert!(has_response(1) && !has_response(0), "the Produce is answered before the change is published");
         assert!(node.partitions().iter().any(|view| view.high_watermark.0 == round));
         assert_eq!(node.partitions().len(), partitions_before, "the committer has left the partitions alone");
         let syncs = wide.calls.syncs.load(Ordering::Relaxed);
-        assert!(node.publish());
+        assert!(node.publish_metadata());
         check("syncs for all partitions of a change", (wide.calls.syncs.load(Ordering::Relaxed) - syncs) as f64, 4.0);
         assert_eq!(node.partitions().len(), 1 + partitions_after as usize);
     }

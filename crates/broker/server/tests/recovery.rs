@@ -5,22 +5,22 @@
 mod compacted;
 #[path = "recovery/coordinators.rs"]
 mod coordinators;
+#[path = "recovery/delayed_requests.rs"]
+mod delayed_requests;
 #[path = "recovery/deletions.rs"]
 mod deletions;
 #[path = "recovery/failed_dirs.rs"]
 mod failed_dirs;
-#[path = "recovery/followed_quorum.rs"]
-mod followed_quorum;
+#[path = "recovery/log_dir_moves.rs"]
+mod log_dir_moves;
 #[path = "recovery/log_dirs.rs"]
 mod log_dirs;
 #[path = "recovery/metadata_log.rs"]
 mod metadata_log;
-#[path = "recovery/moves.rs"]
-mod moves;
-#[path = "recovery/pipelines.rs"]
-mod pipelines;
-#[path = "recovery/waits.rs"]
-mod waits;
+#[path = "recovery/pipelining.rs"]
+mod pipelining;
+#[path = "recovery/quorum_follower.rs"]
+mod quorum_follower;
 
 use config::{NodeConfig, Properties};
 use network::Reply;
@@ -43,7 +43,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use test_util::{ManualClock, ReservedPort};
-use thalweg_server::{Environment, Network, Node, SequentialExecutor, SteppedConnection, SteppedNode, Workers};
+use thalweg_server::{Environment, Network, Node, ParallelRunner, SequentialExecutor, SteppedConnection, SteppedNode};
 use tokio::time::Instant;
 use types::{Clock, NodeId, Offset, Timestamp, Uuid};
 
@@ -60,13 +60,13 @@ const DEADLINE: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 struct BreakableDisk {
     inner: FaultyMemDisk,
-    /// Writes to files whose path has this suffix fail while `breaks` is set.
-    breaking: PathBuf,
-    breaks: AtomicBool,
+    /// Writes to files whose path has this suffix fail while `fail_writes` is set.
+    failing_suffix: PathBuf,
+    fail_writes: AtomicBool,
     /// A path that cannot be read or opened.
-    unreadable: Mutex<Option<PathBuf>>,
+    unreadable_path: Mutex<Option<PathBuf>>,
     /// Opening a file whose path contains this blocks until the gate opens.
-    gated: &'static str,
+    gated_path: &'static str,
     gate: (Mutex<bool>, Condvar),
 }
 
@@ -91,31 +91,31 @@ impl DiskWrapper for BreakableDisk {
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         self.check(path)?;
-        if !self.gated.is_empty() && path.to_string_lossy().contains(self.gated) {
-            let (open, told) = &self.gate;
-            let waited = told.wait_timeout_while(open.lock().expect("the gate"), DEADLINE, |open| !*open);
+        if !self.gated_path.is_empty() && path.to_string_lossy().contains(self.gated_path) {
+            let (open, condvar) = &self.gate;
+            let waited = condvar.wait_timeout_while(open.lock().expect("the gate"), DEADLINE, |open| !*open);
             assert!(!waited.expect("the gate").1.timed_out(), "the gate stays shut");
         }
         let file = self.inner.open(path, mode)?;
-        let is_broken = self.breaks.load(Ordering::Relaxed) && path.ends_with(&self.breaking);
+        let is_broken = self.fail_writes.load(Ordering::Relaxed) && path.ends_with(&self.failing_suffix);
         Ok(if is_broken { Arc::new(BrokenFile(file)) } else { file })
     }
 }
 
 impl BreakableDisk {
     fn check(&self, path: &Path) -> io::Result<()> {
-        let is_unreadable = self.unreadable.lock().expect("the path").as_deref() == Some(path);
+        let is_unreadable = self.unreadable_path.lock().expect("the path").as_deref() == Some(path);
         if is_unreadable { Err(io::Error::other("input/output error")) } else { Ok(()) }
     }
 }
 
-fn own_disk(inner: &FaultyMemDisk, gated: &'static str) -> Arc<BreakableDisk> {
+fn breakable_disk(inner: &FaultyMemDisk, gated_path: &'static str) -> Arc<BreakableDisk> {
     Arc::new(BreakableDisk {
         inner: inner.clone(),
-        breaking: Path::new("/d2").join(WRITE_AHEAD_FILE),
-        breaks: AtomicBool::new(false),
-        unreadable: Mutex::default(),
-        gated,
+        failing_suffix: Path::new("/d2").join(WRITE_AHEAD_FILE),
+        fail_writes: AtomicBool::new(false),
+        unreadable_path: Mutex::default(),
+        gated_path,
         gate: (Mutex::new(false), Condvar::new()),
     })
 }
@@ -141,8 +141,8 @@ fn format_with(disk: &FaultyMemDisk, dirs: &[&str], more: &[(MetadataRecord<'sta
                 node: NodeId(1),
                 directory_id,
                 endpoints: vec![endpoint],
-                kraft_version_min: 0,
-                kraft_version_max: 1,
+                min_kraft_version: 0,
+                max_kraft_version: 1,
             };
             let now = Timestamp(1_790_000_000_000);
             let voters = Voters { voters: vec![voter] };
@@ -219,31 +219,36 @@ impl SteppedNodeFixture {
         SteppedNodeFixture { node, connection, clock }
     }
 
-    fn ask<R: Request + Encode, T>(&mut self, version: i16, request: &R, read: impl FnOnce(R::Response<'_>) -> T) -> T {
-        self.ask_with(version, request, SteppedNodeFixture::commit, read)
-    }
-
-    /// Sends a request like [`SteppedNodeFixture::ask`], calling `turn` to advance the node until it responds.
-    fn ask_with<R: Request + Encode, T>(
+    fn send<R: Request + Encode, T>(
         &mut self,
         version: i16,
         request: &R,
-        turn: impl Fn(&mut SteppedNodeFixture),
+        read: impl FnOnce(R::Response<'_>) -> T,
+    ) -> T {
+        self.send_with(version, request, SteppedNodeFixture::commit, read)
+    }
+
+    /// Sends a request like [`SteppedNodeFixture::send`], calling `step` to advance the node until it responds.
+    fn send_with<R: Request + Encode, T>(
+        &mut self,
+        version: i16,
+        request: &R,
+        step: impl Fn(&mut SteppedNodeFixture),
         read: impl FnOnce(R::Response<'_>) -> T,
     ) -> T {
         let frame = encode_request(R::KEY, version, 7, Some("test"), request).expect("a request")[4..].to_vec();
-        let outgoing = match self.connection.call(&frame) {
-            Reply::Now(outgoing) => outgoing,
-            Reply::Later(mut pending) => {
+        let outgoing = match self.connection.send_frame(&frame) {
+            Reply::Ready(outgoing) => outgoing,
+            Reply::Deferred(mut pending) => {
                 let mut cx = Context::from_waker(Waker::noop());
-                let mut turns = 0;
+                let mut steps = 0;
                 loop {
-                    if let Poll::Ready(answer) = pending.as_mut().poll(&mut cx) {
-                        break answer.expect("an answer");
+                    if let Poll::Ready(response) = pending.as_mut().poll(&mut cx) {
+                        break response.expect("an answer");
                     }
-                    turn(self);
-                    turns += 1;
-                    assert!(turns < 100, "no answer after 100 commits");
+                    step(self);
+                    steps += 1;
+                    assert!(steps < 100, "no answer after 100 commits");
                 }
             }
             other => panic!("{other:?}"),
@@ -258,7 +263,7 @@ impl SteppedNodeFixture {
             while self.node.begin_commit(dir) {
                 self.node.sync_commit(dir);
                 self.node.finish_commit(dir);
-                self.node.publish();
+                self.node.publish_metadata();
             }
         }
     }
@@ -271,23 +276,23 @@ impl SteppedNodeFixture {
     /// Advances the clock and runs whatever is due.
     fn wait(&mut self, millis: u64) {
         self.clock.advance(millis);
-        self.node.housekeep();
+        self.node.run_housekeeping();
         self.commit();
-        self.node.housekeep();
+        self.node.run_housekeeping();
     }
 
     fn create(&mut self, topic: &str, partitions: i32) {
-        let code = self.ask(7, &creation(topic, partitions), |response| response.topics[0].error_code);
+        let code = self.send(7, &creation(topic, partitions), |response| response.topics[0].error_code);
         assert_eq!(code, 0);
         self.commit();
     }
 
     /// Starts creating a topic, leaving its metadata records uncommitted.
-    fn begin_create(&mut self, topic: &str, partitions: i32) -> Reply {
+    fn start_create_topic(&mut self, topic: &str, partitions: i32) -> Reply {
         let request = creation(topic, partitions);
         let frame = encode_request(CreateTopicsRequest::KEY, 7, 7, Some("test"), &request).expect("a request");
-        let mut reply = self.connection.call(&frame[4..]);
-        let Reply::Later(pending) = &mut reply else { panic!("answered at once") };
+        let mut reply = self.connection.send_frame(&frame[4..]);
+        let Reply::Deferred(pending) = &mut reply else { panic!("answered at once") };
         assert!(pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         reply
     }
@@ -296,7 +301,7 @@ impl SteppedNodeFixture {
         let name = topic.to_owned();
         let topics = vec![DeleteTopicState { name: Some(name.into()), ..DeleteTopicState::default() }];
         let request = DeleteTopicsRequest { topics, timeout_ms: 60_000, ..DeleteTopicsRequest::default() };
-        let code = self.ask(6, &request, |response| response.responses[0].error_code);
+        let code = self.send(6, &request, |response| response.responses[0].error_code);
         assert_eq!(code, 0);
     }
 
@@ -319,7 +324,7 @@ impl SteppedNodeFixture {
         let name = topic.to_owned();
         let data = TopicProduceData { name: name.into(), partition_data, ..TopicProduceData::default() };
         let request = ProduceRequest { acks, timeout_ms: 30_000, topic_data: vec![data], ..ProduceRequest::default() };
-        self.ask(11, &request, |response| {
+        self.send(11, &request, |response| {
             response.responses[0].partition_responses.iter().map(|partition| partition.error_code).collect()
         })
     }
@@ -330,7 +335,7 @@ impl SteppedNodeFixture {
         let topics = vec![DeleteRecordsTopic { name: name.into(), partitions: vec![partition], ..Default::default() }];
         let request = DeleteRecordsRequest { topics, timeout_ms: 60_000, ..DeleteRecordsRequest::default() };
         let frame = encode_request(DeleteRecordsRequest::KEY, 2, 7, Some("test"), &request).expect("a request");
-        let Reply::Later(mut pending) = self.connection.call(&frame[4..]) else { panic!("answered at once") };
+        let Reply::Deferred(mut pending) = self.connection.send_frame(&frame[4..]) else { panic!("answered at once") };
         let mut cx = Context::from_waker(Waker::noop());
         assert!(pending.as_mut().poll(&mut cx).is_pending());
         self.wait(1);
@@ -338,7 +343,7 @@ impl SteppedNodeFixture {
     }
 
     /// Returns the log start and end offsets of each partition of a topic, in index order.
-    fn ends(&self, topic: &str) -> Vec<(i64, i64)> {
+    fn offset_ranges(&self, topic: &str) -> Vec<(i64, i64)> {
         let mut views: Vec<_> =
             self.node.partitions().into_iter().filter(|view| &*view.partition.topic == topic).collect();
         views.sort_by_key(|view| view.partition.partition);
@@ -351,12 +356,12 @@ async fn duplicate_directory_ids_prevent_startup() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let copied = disk.read(Path::new("/d1/meta.properties")).expect("reads").expect("is there");
-    disk.replace(Path::new("/d2/meta.properties"), &copied).expect("a copy");
+    disk.replace_atomically(Path::new("/d2/meta.properties"), &copied).expect("a copy");
     let clock = Arc::new(ManualClock::default());
     let start =
         |dirs: &[&str]| SteppedNode::start(config(dirs, &[]), &environment(Arc::new(disk.clone()), &clock)).map(drop);
-    let why = start(&["/d1", "/d2"]).expect_err("nobody could tell them apart").to_string();
-    assert!(why.contains("/d1 and /d2") && why.contains("directory.id"), "{why}");
+    let reason = start(&["/d1", "/d2"]).expect_err("nobody could tell them apart").to_string();
+    assert!(reason.contains("/d1 and /d2") && reason.contains("directory.id"), "{reason}");
     start(&["/d1"]).expect("alone it is one");
 }
 
@@ -364,131 +369,131 @@ async fn duplicate_directory_ids_prevent_startup() {
 async fn write_ahead_log_failure_takes_only_its_log_dir_offline() {
     let (disk, dirs) = (FaultyMemDisk::new(1), ["/d1", "/d2"]);
     format(&disk, &dirs);
-    let own = own_disk(&disk, "");
-    own.breaks.store(true, Ordering::Relaxed);
-    let mut driven = SteppedNodeFixture::start(Arc::clone(&own) as Arc<dyn Disk>, &dirs);
-    driven.create("t", 12);
+    let breakable = breakable_disk(&disk, "");
+    breakable.fail_writes.store(true, Ordering::Relaxed);
+    let mut fixture = SteppedNodeFixture::start(Arc::clone(&breakable) as Arc<dyn Disk>, &dirs);
+    fixture.create("t", 12);
     let dir_of = |disk: &FaultyMemDisk, index: i32| {
-        let is_there = |dir: &&&str| disk.list(&Path::new(dir).join(format!("t-{index}"))).is_ok();
-        *dirs.iter().find(is_there).expect("the partition's folder")
+        let has_partition = |dir: &&&str| disk.list(&Path::new(dir).join(format!("t-{index}"))).is_ok();
+        *dirs.iter().find(has_partition).expect("the partition's folder")
     };
     let on_second: Vec<bool> = (0..12).map(|index| dir_of(&disk, index) == "/d2").collect();
     assert!(on_second.iter().filter(|second| **second).count() >= 4, "{on_second:?}");
     assert!(on_second.iter().filter(|second| !**second).count() >= 4, "{on_second:?}");
     for attempt in 0..2 {
-        let codes = driven.produce("t", 12, -1);
+        let codes = fixture.produce("t", 12, -1);
         for (index, code) in codes.iter().enumerate() {
             let expected = if on_second[index] { STORAGE_ERROR } else { 0 };
             assert_eq!(*code, expected, "partition {index}, attempt {attempt}");
         }
     }
-    assert_eq!(driven.node.failed(), None, "one of two log dirs is left");
+    assert_eq!(fixture.node.failed(), None, "one of two log dirs is left");
     assert!(
-        driven.node.partitions().iter().all(|view| view.is_offline == on_second[view.partition.partition.0 as usize])
+        fixture.node.partitions().iter().all(|view| view.is_offline == on_second[view.partition.partition.0 as usize])
     );
-    driven.wait(2_000);
+    fixture.wait(2_000);
     // The surviving directory has an active write-ahead log, so its acknowledged records survive a power loss.
     assert!(disk.read(&Path::new("/d1").join(WRITE_AHEAD_FILE)).expect("a read").is_some());
-    drop(driven);
-    let mut driven = SteppedNodeFixture::start(Arc::new(disk.crash()), &dirs);
-    for (index, (start, end)) in driven.ends("t").into_iter().enumerate() {
+    drop(fixture);
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk.crash()), &dirs);
+    for (index, (start, end)) in fixture.offset_ranges("t").into_iter().enumerate() {
         assert!(start == 0 && (on_second[index] || end == 2), "partition {index}: {start} to {end}");
     }
-    assert!(driven.produce("t", 12, -1).iter().all(|code| *code == 0), "the dir is back after a start");
+    assert!(fixture.produce("t", 12, -1).iter().all(|code| *code == 0), "the dir is back after a start");
 }
 
 /// Starts a node with a topic whose records are synced and checkpointed, and of which two are deleted.
-fn with_checkpoints(disk: &FaultyMemDisk) -> SteppedNodeFixture {
+fn start_with_checkpoints(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     format(disk, &["/d1"]);
-    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
-    driven.create("t", 1);
-    (0..5).for_each(|_| assert_eq!(driven.produce("t", 1, -1), [0]));
-    assert!(driven.delete_records("t", 2).is_ready());
-    driven.wait(2_000);
-    assert_eq!(driven.ends("t"), [(2, 5)]);
-    driven
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
+    fixture.create("t", 1);
+    (0..5).for_each(|_| assert_eq!(fixture.produce("t", 1, -1), [0]));
+    assert!(fixture.delete_records("t", 2).is_ready());
+    fixture.wait(2_000);
+    assert_eq!(fixture.offset_ranges("t"), [(2, 5)]);
+    fixture
 }
 
 #[tokio::test]
 async fn recreated_topic_ignores_checkpoints_of_its_predecessor() {
     for crashes_between in [false, true] {
         let disk = FaultyMemDisk::new(1);
-        let mut driven = with_checkpoints(&disk);
-        driven.delete("t");
+        let mut fixture = start_with_checkpoints(&disk);
+        fixture.delete("t");
         let mut disk = disk;
         if crashes_between {
-            drop(driven);
+            drop(fixture);
             disk = disk.crash();
-            driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
+            fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
         }
-        driven.create("t", 1);
-        assert_eq!(driven.produce("t", 1, -1), [0]);
-        drop(driven);
+        fixture.create("t", 1);
+        assert_eq!(fixture.produce("t", 1, -1), [0]);
+        drop(fixture);
         // The new log ends well below the old topic's recovery point, and starts below its log start offset.
-        let mut driven = SteppedNodeFixture::start(Arc::new(disk.crash()), &["/d1"]);
-        assert_eq!(driven.ends("t"), [(0, 1)], "crashed between: {crashes_between}");
-        assert_eq!(driven.produce("t", 1, -1), [0]);
+        let mut fixture = SteppedNodeFixture::start(Arc::new(disk.crash()), &["/d1"]);
+        assert_eq!(fixture.offset_ranges("t"), [(0, 1)], "crashed between: {crashes_between}");
+        assert_eq!(fixture.produce("t", 1, -1), [0]);
     }
 }
 
 /// After a crash, a replica would expose uncommitted records below the inherited high watermark.
 #[tokio::test]
 async fn recreated_topic_does_not_inherit_high_watermark() {
-    let noted = |disk: &FaultyMemDisk| {
+    let checkpointed = |disk: &FaultyMemDisk| {
         let path = Path::new("/d1").join(partition_log::checkpoint_name::HIGH_WATERMARK);
         partition_log::OffsetCheckpoint::load(disk, &path).expect("it can be read").0.into_values().collect::<Vec<_>>()
     };
     for crashes_between in [false, true] {
         let mut disk = FaultyMemDisk::new(1);
-        let mut driven = with_checkpoints(&disk);
-        driven.wait(5_000);
-        driven.delete("t");
+        let mut fixture = start_with_checkpoints(&disk);
+        fixture.wait(5_000);
+        fixture.delete("t");
         // The other checkpoints are written more often here, and have dropped the topic.
-        driven.wait(2_000);
-        assert_eq!(noted(&disk), [Offset(5)]);
+        fixture.wait(2_000);
+        assert_eq!(checkpointed(&disk), [Offset(5)]);
         if crashes_between {
-            drop(driven);
+            drop(fixture);
             disk = disk.crash();
-            driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
+            fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
         }
-        driven.create("t", 1);
-        drop(driven);
-        assert_eq!(noted(&disk.crash()), [], "crashed between: {crashes_between}");
+        fixture.create("t", 1);
+        drop(fixture);
+        assert_eq!(checkpointed(&disk.crash()), [], "crashed between: {crashes_between}");
     }
 }
 
 #[tokio::test]
 async fn corrupt_topic_id_loses_no_records_and_is_not_a_stray() {
     let disk = FaultyMemDisk::new(1);
-    drop(with_checkpoints(&disk));
+    drop(start_with_checkpoints(&disk));
     let disk = disk.crash();
     let file = Path::new("/d1/t-0/partition.metadata");
-    let whole = disk.read(file).expect("a read").expect("the file");
-    let mut damaged = whole.clone();
+    let intact = disk.read(file).expect("a read").expect("the file");
+    let mut damaged = intact.clone();
     damaged[24] ^= 2;
     disk.open(file, OpenMode::Truncate).and_then(|open| open.write_all_at(&[&damaged], 0)).expect("a write");
-    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
-    assert_eq!(driven.produce("t", 1, -1), [STORAGE_ERROR]);
-    assert_eq!(driven.ends("t"), []);
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
+    assert_eq!(fixture.produce("t", 1, -1), [STORAGE_ERROR]);
+    assert_eq!(fixture.offset_ranges("t"), []);
     let names: Vec<String> = disk.list(Path::new("/d1")).expect("a list").into_iter().map(|entry| entry.name).collect();
     assert!(!names.iter().any(|name| name.ends_with("-stray")), "{names:?}");
     // After a checkpoint and a clean shutdown, the log must still count as unrecovered and stay in the checkpoints.
-    driven.wait(2_000);
-    let SteppedNodeFixture { node, connection, .. } = driven;
+    fixture.wait(2_000);
+    let SteppedNodeFixture { node, connection, .. } = fixture;
     drop(connection);
     node.stop().expect("a clean stop");
     assert!(disk.read(Path::new("/d1/.kafka_cleanshutdown")).expect("a read").is_none());
-    disk.open(file, OpenMode::Truncate).and_then(|open| open.write_all_at(&[&whole], 0)).expect("a write");
-    let mut driven = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
-    assert_eq!(driven.ends("t"), [(2, 5)]);
-    assert_eq!(driven.produce("t", 1, -1), [0]);
+    disk.open(file, OpenMode::Truncate).and_then(|open| open.write_all_at(&[&intact], 0)).expect("a write");
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
+    assert_eq!(fixture.offset_ranges("t"), [(2, 5)]);
+    assert_eq!(fixture.produce("t", 1, -1), [0]);
 }
 
 /// An executor that records how many workers would run concurrently.
 #[derive(Debug, Default)]
 struct CountingExecutor(Mutex<Vec<usize>>);
 
-impl Workers for CountingExecutor {
+impl ParallelRunner for CountingExecutor {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
         self.0.lock().expect("the counts").push(count);
         // Run in reverse order. The first worker to reach a log directory does all the work in it.
@@ -500,16 +505,16 @@ impl Workers for CountingExecutor {
 async fn log_loading_uses_bounded_workers_after_crash_and_clean_stop() {
     let (disk, dirs) = (FaultyMemDisk::new(1), ["/d1", "/d2"]);
     format(&disk, &dirs);
-    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &dirs);
-    driven.create("t", 9);
-    assert!(driven.produce("t", 9, -1).iter().all(|code| *code == 0));
-    drop(driven);
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &dirs);
+    fixture.create("t", 9);
+    assert!(fixture.produce("t", 9, -1).iter().all(|code| *code == 0));
+    drop(fixture);
     let disk = disk.crash();
     for (threads, expected) in [("3", vec![6]), ("100", vec![9])] {
         let counted = Arc::new(CountingExecutor::default());
         let clock = Arc::new(ManualClock::default());
         let mut environment = environment(Arc::new(disk.clone()), &clock);
-        environment.workers = Arc::clone(&counted) as Arc<dyn Workers>;
+        environment.workers = Arc::clone(&counted) as Arc<dyn ParallelRunner>;
         let config = config(&dirs, &[("num.recovery.threads.per.data.dir", threads)]);
         let node = SteppedNode::start(config.clone(), &environment).expect("the node starts");
         assert_eq!(*counted.0.lock().expect("the counts"), expected);
@@ -529,9 +534,9 @@ fn get(address: std::net::SocketAddr, path: &str) -> Option<(String, String)> {
     let mut stream = std::net::TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(DEADLINE)).expect("a timeout");
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).expect("a request");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("an answer");
+    let (head, body) = response.split_once("\r\n\r\n")?;
     Some((head.lines().next()?.to_owned(), body.to_owned()))
 }
 
@@ -539,19 +544,19 @@ fn get(address: std::net::SocketAddr, path: &str) -> Option<(String, String)> {
 async fn readyz_and_metrics_report_recovery_progress() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
-    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
-    driven.create("t", 4);
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
+    fixture.create("t", 4);
     // Produce one partition at a time to bypass the write-ahead log, which is replayed before any log is opened.
-    (0..4).for_each(|index| assert_eq!(driven.produce_to("t", index..index + 1, -1), [0]));
-    drop(driven);
+    (0..4).for_each(|index| assert_eq!(fixture.produce_to("t", index..index + 1, -1), [0]));
+    drop(fixture);
     // Recovery blocks on the last log.
-    let own = own_disk(&disk.crash(), "/t-3/");
+    let breakable = breakable_disk(&disk.crash(), "/t-3/");
     let port = ReservedPort::new();
     let free = port.address();
     let config =
         config(&["/d1"], &[("thalweg.metrics.listen", &free.to_string()), ("num.recovery.threads.per.data.dir", "1")]);
     let environment =
-        Environment { disk: Arc::clone(&own) as Arc<dyn Disk>, network: Network::Sockets, ..Environment::real() };
+        Environment { disk: Arc::clone(&breakable) as Arc<dyn Disk>, network: Network::Sockets, ..Environment::real() };
     let starting = std::thread::Builder::new().spawn(move || Node::start(config, environment)).expect("a thread");
     // There are five logs, including the metadata log.
     let waiting = "recovering 4 of 5 logs\n";
@@ -565,10 +570,10 @@ async fn readyz_and_metrics_report_recovery_progress() {
     let (_, metrics) = get(free, "/metrics").expect("the listener answers");
     assert!(metrics.contains("\nthalweg_remaining_logs_to_recover 1\n"), "{metrics}");
     assert_eq!(get(free, "/healthz").expect("the listener answers").1, "ok\n");
-    *own.gate.0.lock().expect("the gate") = true;
-    own.gate.1.notify_all();
+    *breakable.gate.0.lock().expect("the gate") = true;
+    breakable.gate.1.notify_all();
     let node = starting.join().expect("the start").expect("the node starts");
-    assert_eq!(node.metrics_bound(), Some(free));
+    assert_eq!(node.metrics_addr(), Some(free));
     assert_eq!(get(free, "/readyz").expect("the listener answers").1, "ready\n");
     let (_, metrics) = get(free, "/metrics").expect("the listener answers");
     assert!(metrics.contains("\nthalweg_remaining_logs_to_recover 0\n"), "{metrics}");

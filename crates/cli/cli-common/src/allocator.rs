@@ -19,7 +19,7 @@ static ALLOCATOR: Allocator = Allocator;
 struct Allocator;
 
 /// Returns whether `malloc` guarantees this alignment for a block of this size.
-fn is_usual(bytes: usize, alignment: usize) -> bool {
+fn is_malloc_aligned(bytes: usize, alignment: usize) -> bool {
     alignment <= MALLOC_ALIGNMENT && alignment <= bytes
 }
 
@@ -29,7 +29,11 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: both functions accept any layout that this function may be called with.
         unsafe {
-            if is_usual(layout.size(), layout.align()) { mi_malloc(layout.size()) } else { MiMalloc.alloc(layout) }
+            if is_malloc_aligned(layout.size(), layout.align()) {
+                mi_malloc(layout.size())
+            } else {
+                MiMalloc.alloc(layout)
+            }
         }
     }
 
@@ -58,7 +62,7 @@ unsafe extern "C" {
 }
 
 /// Returns free memory to the OS: all of it if `all` is set, and otherwise only what has been free for a while.
-pub fn release(all: bool) {
+pub fn release_memory(all: bool) {
     // SAFETY: any thread may call this at any time, and it touches no memory that is in use.
     unsafe { mi_collect(all) }
 }

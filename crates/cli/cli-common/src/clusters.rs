@@ -11,54 +11,54 @@ const SETTINGS: &str = ".command-config";
 const DEFAULT: &str = "default";
 
 /// The clusters that the user has named.
-pub(crate) struct Clusters {
+pub(crate) struct NamedClusters {
     /// The file's path, whether or not it exists.
     path: PathBuf,
-    named: Properties,
+    bootstrap_by_name: Properties,
 }
 
-impl Clusters {
+impl NamedClusters {
     /// Reads `$XDG_CONFIG_HOME/thalweg/clusters`, or else `~/.config/thalweg/clusters`. A missing file is not an error.
-    pub(crate) fn of_the_user() -> Result<Clusters, Failure> {
+    pub(crate) fn from_user_config() -> Result<NamedClusters, Failure> {
         let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let folder = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config"))).unwrap_or_default();
-        let path = folder.join("thalweg/clusters");
+        let dir = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config"))).unwrap_or_default();
+        let path = dir.join("thalweg/clusters");
         match std::fs::read_to_string(&path) {
-            Ok(text) => Ok(Clusters { path, named: Properties::parse(&text) }),
+            Ok(text) => Ok(NamedClusters { path, bootstrap_by_name: Properties::parse(&text) }),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                Ok(Clusters { path, named: Properties::default() })
+                Ok(NamedClusters { path, bootstrap_by_name: Properties::default() })
             }
-            Err(error) => Err(Failure::said(format!("cannot read {}: {error}", path.display()))),
+            Err(error) => Err(Failure::msg(format!("cannot read {}: {error}", path.display()))),
         }
     }
 
     /// Returns the bootstrap addresses of a named cluster.
     pub(crate) fn find(&self, name: &str) -> Result<String, Failure> {
-        if let Some(addresses) = self.named.get(name) {
+        if let Some(addresses) = self.bootstrap_by_name.get(name) {
             return Ok(addresses.to_owned());
         }
         let names: Vec<&str> =
-            self.named.iter().map(|(name, _)| name).filter(|name| !name.ends_with(SETTINGS)).collect();
+            self.bootstrap_by_name.iter().map(|(name, _)| name).filter(|name| !name.ends_with(SETTINGS)).collect();
         let known = match names.is_empty() {
             true => "names none yet".to_owned(),
             false => format!("names {}", names.join(", ")),
         };
         let path = self.path.display();
-        Err(Failure::said(format!(
+        Err(Failure::msg(format!(
             "there is no cluster `{name}`: {path} {known}; to add it, write a line {name}=HOST:PORT,HOST:PORT"
         )))
     }
 
     /// Returns the bootstrap addresses of the default cluster.
     pub(crate) fn default(&self) -> Option<String> {
-        self.named.get(DEFAULT).map(str::to_owned)
+        self.bootstrap_by_name.get(DEFAULT).map(str::to_owned)
     }
 
     /// Returns the client config file from the line `NAME.command-config=FILE`, using the default cluster if `name` is
     /// `None`. A relative path is resolved against this file's directory.
     pub(crate) fn settings(&self, name: Option<&str>) -> Option<PathBuf> {
-        let file = self.named.get(&format!("{}{SETTINGS}", name.unwrap_or(DEFAULT)))?;
-        Some(self.path.parent().map_or_else(|| file.into(), |folder| folder.join(file)))
+        let file = self.bootstrap_by_name.get(&format!("{}{SETTINGS}", name.unwrap_or(DEFAULT)))?;
+        Some(self.path.parent().map_or_else(|| file.into(), |dir| dir.join(file)))
     }
 }
 
@@ -68,16 +68,17 @@ mod tests {
 
     #[test]
     fn unknown_cluster_error_lists_the_known_ones() {
-        let of = |text: &str| Clusters { path: "/c".into(), named: Properties::parse(text) };
-        let clusters = of("# mine\nprod = a:1,b:1\ntest=c:1\n");
+        let clusters_from =
+            |text: &str| NamedClusters { path: "/c".into(), bootstrap_by_name: Properties::parse(text) };
+        let clusters = clusters_from("# mine\nprod = a:1,b:1\ntest=c:1\n");
         assert_eq!(clusters.find("prod").expect("is there"), "a:1,b:1");
-        let Err(Failure::Said(why)) = clusters.find("prd") else { panic!("there is none") };
-        assert!(why.contains("names prod, test") && why.contains("prd=HOST:PORT"), "{why}");
-        let secured = of("a.b=c:1\na.b.command-config=b.properties\ndefault.command-config=/d");
+        let Err(Failure::Message(reason)) = clusters.find("prd") else { panic!("there is none") };
+        assert!(reason.contains("names prod, test") && reason.contains("prd=HOST:PORT"), "{reason}");
+        let secured = clusters_from("a.b=c:1\na.b.command-config=b.properties\ndefault.command-config=/d");
         assert_eq!(secured.settings(Some("a.b")), Some("/b.properties".into()));
         assert_eq!((secured.settings(None), secured.settings(Some("c"))), (Some("/d".into()), None));
-        let Err(Failure::Said(why)) = secured.find("c") else { panic!("there is none") };
-        assert!(why.contains("names a.b;"), "{why}");
-        assert_eq!((clusters.default(), of("default=d:1").default()), (None, Some("d:1".to_owned())));
+        let Err(Failure::Message(reason)) = secured.find("c") else { panic!("there is none") };
+        assert!(reason.contains("names a.b;"), "{reason}");
+        assert_eq!((clusters.default(), clusters_from("default=d:1").default()), (None, Some("d:1".to_owned())));
     }
 }

@@ -4,15 +4,15 @@
 
 pub mod allocator;
 mod clusters;
-pub mod notify;
+pub mod hardening;
 pub mod options;
 pub mod output;
-pub mod private;
-pub mod program;
 pub mod properties;
 pub mod runtime;
+pub mod shell_command;
 pub mod signals;
 pub mod sql;
+pub mod systemd;
 pub mod time;
 
 /// Formats the examples after a command's help. The conformance test `our_examples_work` runs each of them.

@@ -1,6 +1,6 @@
 //! Options shared by several commands.
 
-use crate::clusters::Clusters;
+use crate::clusters::NamedClusters;
 use crate::output::Failure;
 pub use crate::output::Format;
 use crate::properties::{load_properties, resolve_placeholders};
@@ -13,7 +13,7 @@ use network::ClientSecurity;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
-use supervisor::{AnonymousAccess, ClusterAccess, Endpoint, LoginAccess};
+use supervisor::{AnonymousAccess, ClusterAccess, Endpoint, LoginSettings};
 use telemetry::{LogFormat, LogLevels};
 use tokio::time::Duration;
 
@@ -42,10 +42,10 @@ impl HttpOptions {
     pub fn listener_options(&self, access: &ClusterAccess) -> Result<ListenerOptions, Failure> {
         let tls = access.tls_server();
         Ok(ListenerOptions {
-            tls: tls.map_err(|error| Failure::said(error.to_string().replace("ssl.keystore.location", "--tls-key")))?,
-            users_log_in: access.logins.is_some(),
-            hides_passwords: false,
-            may_be_insecure: self.insecure_listener,
+            tls: tls.map_err(|error| Failure::msg(error.to_string().replace("ssl.keystore.location", "--tls-key")))?,
+            has_authentication: access.logins.is_some(),
+            protects_passwords: false,
+            allow_insecure: self.insecure_listener,
             limits: Limits { connections_per_address: self.max_connections_per_ip, ..Limits::default() },
         })
     }
@@ -90,11 +90,11 @@ pub struct Connection {
 impl Connection {
     /// Returns the command's timeout.
     pub fn timeout(&self) -> Duration {
-        self.given_timeout().unwrap_or(TIMEOUT)
+        self.explicit_timeout().unwrap_or(TIMEOUT)
     }
 
     /// Returns the timeout only if the user specified one.
-    pub fn given_timeout(&self) -> Option<Duration> {
+    pub fn explicit_timeout(&self) -> Option<Duration> {
         self.timeout.map(Duration::from_secs)
     }
 
@@ -107,7 +107,7 @@ impl Connection {
             None if self.bootstrap.is_some() || (self.cluster.is_none() && set("THALWEG_BOOTSTRAP").is_some()) => None,
             None => {
                 let name = self.cluster.clone().or_else(|| set("THALWEG_CLUSTER"));
-                Clusters::of_the_user()?.settings(name.as_deref())
+                NamedClusters::from_user_config()?.settings(name.as_deref())
             }
         };
         let Some(file) = file else { return Ok(Properties::default()) };
@@ -118,7 +118,7 @@ impl Connection {
     pub fn security(&self) -> Result<Option<Arc<ClientSecurity>>, Failure> {
         let settings = self.settings()?;
         let security = ClientSecurity::read(&|name| settings.get(name).map(str::to_owned));
-        security.map_err(|why| Failure::said(format!("the client's configuration: {why}")))
+        security.map_err(|reason| Failure::msg(format!("the client's configuration: {reason}")))
     }
 
     /// Returns how a standalone service reaches this cluster. If the cluster uses SASL, users log in with their own
@@ -129,9 +129,10 @@ impl Connection {
         let mechanism = settings.get("sasl.mechanism").and_then(|name| Mechanism::parse(name.trim()).ok());
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         let service = Endpoint { bootstrap: self.bootstrap()?, properties: settings.iter().map(owned).collect() };
-        let logins = mechanism
-            .filter(|_| protocol.starts_with("SASL_"))
-            .map(|mechanism| LoginAccess { endpoint: service.clone(), mechanisms: vec![mechanism.name().to_owned()] });
+        let logins = mechanism.filter(|_| protocol.starts_with("SASL_")).map(|mechanism| LoginSettings {
+            endpoint: service.clone(),
+            mechanisms: vec![mechanism.name().to_owned()],
+        });
         let anonymous = if logins.is_some() { AnonymousAccess::Rejected } else { AnonymousAccess::Trusted };
         let key_store = |path: &PathBuf| {
             [("ssl.keystore.type", "PEM"), ("ssl.keystore.location", &path.display().to_string())].map(owned).into()
@@ -147,7 +148,7 @@ impl Connection {
             return Ok(addresses.clone());
         }
         if let Some(name) = &self.cluster {
-            return Clusters::of_the_user()?.find(name);
+            return NamedClusters::from_user_config()?.find(name);
         }
         let settings = self.settings()?;
         let of_the_file = settings.get("bootstrap.servers").map(str::to_owned);
@@ -159,7 +160,7 @@ impl Connection {
         if let Some(addresses) = first.or(second) {
             return Ok(addresses);
         }
-        let clusters = Clusters::of_the_user()?;
+        let clusters = NamedClusters::from_user_config()?;
         match set("THALWEG_CLUSTER") {
             Some(name) => clusters.find(&name),
             None => Ok(clusters.default().unwrap_or_else(|| LOCAL.to_owned())),
@@ -222,7 +223,7 @@ fn seconds() -> clap::builder::RangedU64ValueParser {
 }
 
 /// Parses `NAME=VALUE`.
-pub fn name_and_value(text: &str) -> Result<(String, String), String> {
+pub fn parse_name_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.to_owned())),
         _ => Err(format!("expected NAME=VALUE, got `{text}`")),
@@ -231,7 +232,7 @@ pub fn name_and_value(text: &str) -> Result<(String, String), String> {
 
 /// Parses a feature level, `NAME=LEVEL`.
 pub fn feature(text: &str) -> Result<(String, i16), String> {
-    let (name, level) = name_and_value(text)?;
+    let (name, level) = parse_name_value(text)?;
     let level = level.trim().parse().map_err(|_| format!("the feature level in `{text}` is not a number"))?;
     Ok((name, level))
 }

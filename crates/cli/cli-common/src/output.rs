@@ -20,36 +20,36 @@ pub enum Format {
 #[derive(Debug)]
 pub enum Failure {
     /// A one-sentence message for the user.
-    Said(String),
+    Message(String),
     /// The reader of standard output has closed it.
-    ReaderGone,
+    BrokenPipe,
 }
 
 impl Failure {
     /// Creates a failure with a message for the user.
-    pub fn said(sentence: impl Display) -> Failure {
-        Failure::Said(sentence.to_string())
+    pub fn msg(sentence: impl Display) -> Failure {
+        Failure::Message(sentence.to_string())
     }
 }
 
-/// A bare I/O error is assumed to come from writing the output. Add context to any other with [`Failure::said`].
+/// A bare I/O error is assumed to come from writing the output. Add context to any other with [`Failure::msg`].
 impl<E: std::error::Error + 'static> From<E> for Failure {
     fn from(error: E) -> Self {
         match (&error as &dyn std::error::Error).downcast_ref::<io::Error>().map(io::Error::kind) {
-            Some(io::ErrorKind::BrokenPipe) => Failure::ReaderGone,
-            Some(_) => Failure::said(format!("cannot write the output: {error}")),
-            None => Failure::said(error),
+            Some(io::ErrorKind::BrokenPipe) => Failure::BrokenPipe,
+            Some(_) => Failure::msg(format!("cannot write the output: {error}")),
+            None => Failure::msg(error),
         }
     }
 }
 
 /// Prints one line of text.
-pub fn line(text: impl Display) -> Result<(), Failure> {
+pub fn print_line(text: impl Display) -> Result<(), Failure> {
     writeln!(io::stdout().lock(), "{text}").map_err(Failure::from)
 }
 
 /// Explains an empty result on stderr. Prints nothing for JSON output.
-pub fn none(format: Format, sentence: &str) {
+pub fn print_empty_notice(format: Format, sentence: &str) {
     if format == Format::Text {
         eprintln!("thalweg: {sentence}");
     }
@@ -57,7 +57,7 @@ pub fn none(format: Format, sentence: &str) {
 
 /// Prints a JSON value on one line.
 pub fn json(value: &Value) -> Result<(), Failure> {
-    line(value)
+    print_line(value)
 }
 
 /// Converts record bytes to JSON losslessly: UTF-8 as a string, and anything else as `{"hex": ".."}`.
@@ -76,7 +76,7 @@ pub fn hex_as_json(bytes: &[u8]) -> Value {
 
 /// Sanitizes untrusted text, such as a client ID, for the terminal by escaping control characters and bidirectional
 /// overrides.
-pub fn plain(text: &str) -> Cow<'_, str> {
+pub fn sanitize(text: &str) -> Cow<'_, str> {
     let acts = |c: char| {
         c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
@@ -90,16 +90,16 @@ pub fn plain(text: &str) -> Cow<'_, str> {
 pub fn table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING).set_header(headings);
-    table.add_rows(rows.iter().map(|row| row.iter().map(|cell| plain(cell))));
+    table.add_rows(rows.iter().map(|row| row.iter().map(|cell| sanitize(cell))));
     table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
-    table.lines().try_for_each(|text| line(text.trim_end()))
+    table.lines().try_for_each(|text| print_line(text.trim_end()))
 }
 
 /// The progress of a bulk command. It is shown only if standard error is a terminal.
 pub struct Progress {
-    what: &'static str,
+    label: &'static str,
     bar: ProgressBar,
-    begun: Instant,
+    started: Instant,
     /// The number of records so far.
     pub records: u64,
     /// The total size of those records in bytes.
@@ -107,11 +107,11 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Starts counting. `what` is the verb of the message, such as `sent`.
+    /// Starts counting. `label` is the verb of the message, such as `sent`.
     #[must_use]
-    pub fn new(what: &'static str, is_shown: bool) -> Progress {
-        let bar = if is_shown { ProgressBar::new_spinner() } else { ProgressBar::hidden() };
-        Progress { what, bar, begun: Instant::now(), records: 0, bytes: 0 }
+    pub fn new(label: &'static str, is_visible: bool) -> Progress {
+        let bar = if is_visible { ProgressBar::new_spinner() } else { ProgressBar::hidden() };
+        Progress { label, bar, started: Instant::now(), records: 0, bytes: 0 }
     }
 
     /// Counts a batch of records.
@@ -119,7 +119,7 @@ impl Progress {
         self.records += records;
         self.bytes += bytes;
         if !self.bar.is_hidden() {
-            self.bar.set_message(self.sentence());
+            self.bar.set_message(self.summary());
         }
     }
 
@@ -127,27 +127,27 @@ impl Progress {
     pub fn end(&self) {
         if !self.bar.is_hidden() {
             self.bar.finish_and_clear();
-            eprintln!("{}", self.sentence());
+            eprintln!("{}", self.summary());
         }
     }
 
     /// Returns the totals and rates so far.
-    pub fn sentence(&self) -> String {
-        let seconds = self.begun.elapsed().as_secs_f64().max(1e-9);
+    pub fn summary(&self) -> String {
+        let seconds = self.started.elapsed().as_secs_f64().max(1e-9);
         let per_second = |n: u64| (n as f64 / seconds) as u64;
         format!(
             "{} {} records, {} ({} records/s, {}/s)",
-            self.what,
-            grouped(self.records),
+            self.label,
+            format_thousands(self.records),
             size(self.bytes),
-            grouped(per_second(self.records)),
+            format_thousands(per_second(self.records)),
             size(per_second(self.bytes))
         )
     }
 }
 
 /// Formats partitions as ranges, such as `0-7,9`.
-pub fn ranges(partitions: &[i32]) -> String {
+pub fn format_ranges(partitions: &[i32]) -> String {
     let mut sorted = partitions.to_vec();
     sorted.sort_unstable();
     let ranges = sorted.chunk_by(|a, b| *a + 1 == *b);
@@ -159,7 +159,7 @@ pub fn ranges(partitions: &[i32]) -> String {
 }
 
 /// Formats a number with thousands separators: `1234567` becomes `1,234,567`.
-pub fn grouped(number: u64) -> String {
+pub fn format_thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();
     for (i, digit) in digits.chars().enumerate() {
@@ -189,16 +189,16 @@ mod tests {
 
     #[test]
     fn formats_partition_ranges() {
-        assert_eq!(ranges(&[9, 0, 1, 2]), "0-2,9");
-        assert_eq!(ranges(&[1, 0, 5, 4]), "0-1,4-5");
-        assert_eq!((ranges(&[]), ranges(&[7])), (String::new(), "7".to_owned()));
+        assert_eq!(format_ranges(&[9, 0, 1, 2]), "0-2,9");
+        assert_eq!(format_ranges(&[1, 0, 5, 4]), "0-1,4-5");
+        assert_eq!((format_ranges(&[]), format_ranges(&[7])), (String::new(), "7".to_owned()));
     }
 
     #[test]
     fn formats_numbers_and_sizes() {
-        assert_eq!(grouped(0), "0");
-        assert_eq!(grouped(999), "999");
-        assert_eq!(grouped(1_234_567), "1,234,567");
+        assert_eq!(format_thousands(0), "0");
+        assert_eq!(format_thousands(999), "999");
+        assert_eq!(format_thousands(1_234_567), "1,234,567");
         assert_eq!(size(1023), "1023 B");
         assert_eq!(size(1536), "1.5 KiB");
         assert_eq!(size(3 << 40), "3.0 TiB");

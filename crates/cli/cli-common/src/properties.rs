@@ -7,11 +7,11 @@ use std::path::Path;
 /// Reads a properties file.
 pub fn load_properties(path: &Path) -> Result<Properties, Failure> {
     let text = std::fs::read_to_string(path);
-    let text = text.map_err(|error| Failure::said(format!("cannot read {}: {error}", path.display())))?;
+    let text = text.map_err(|error| Failure::msg(format!("cannot read {}: {error}", path.display())))?;
     Ok(Properties::parse(&text))
 }
 
 /// Replaces the placeholders of config providers (KIP-297). `source` names the file in an error.
 pub fn resolve_placeholders(properties: &Properties, source: &str) -> Result<Properties, Failure> {
-    network::resolve_placeholders(properties).map_err(|error| Failure::said(format!("{source}: {error}")))
+    network::resolve_placeholders(properties).map_err(|error| Failure::msg(format!("{source}: {error}")))
 }

@@ -1,8 +1,8 @@
 //! Runs a command to completion and converts its outcome to an exit status.
 
-use crate::notify::{READY, notify};
-use crate::output::{Failure, line};
+use crate::output::{Failure, print_line};
 use crate::signals::ShutdownSignals;
+use crate::systemd::{READY, notify};
 use http_server::Service;
 use std::fmt::Display;
 use std::pin::Pin;
@@ -18,7 +18,7 @@ pub fn block_on<T>(job: impl Future<Output = Result<T, Failure>>) -> Result<T, F
     // Without the box, the runtime would be compiled again for each future.
     fn run<T>(job: Pin<Box<dyn Future<Output = Result<T, Failure>> + '_>>) -> Result<T, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(|error| Failure::said(format!("cannot start: {error}")))?.block_on(job)
+        runtime.map_err(|error| Failure::msg(format!("cannot start: {error}")))?.block_on(job)
     }
     run(Box::pin(job))
 }
@@ -26,7 +26,7 @@ pub fn block_on<T>(job: impl Future<Output = Result<T, Failure>>) -> Result<T, F
 /// Runs a client command with the log level of its `-v` flags.
 pub fn client_command(verbose: u8, command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let level = ["warn", "debug", "trace"][usize::from(verbose.min(2))];
-    telemetry::init_logs(LogFormat::Text, &level.parse().map_err(Failure::said)?);
+    telemetry::init_logs(LogFormat::Text, &level.parse().map_err(Failure::msg)?);
     block_on(command)
 }
 
@@ -37,7 +37,7 @@ pub fn serve(services: &[Service], on_ready: impl FnOnce() -> Result<(), Failure
         on_ready()?;
         while tokio::time::timeout(HEALTH_CHECK_INTERVAL, endings.next()).await.is_err() {
             if let Some(failed) = services.iter().find(|service| service.has_failed()) {
-                return Err(Failure::said(format!("the service at {} has failed; see the log", failed.url())));
+                return Err(Failure::msg(format!("the service at {} has failed; see the log", failed.url())));
             }
         }
         Ok(())
@@ -45,9 +45,9 @@ pub fn serve(services: &[Service], on_ready: impl FnOnce() -> Result<(), Failure
 }
 
 /// Reports to systemd and on standard output that a standalone service is ready at `address`.
-pub fn announce(address: impl Display) -> Result<(), Failure> {
+pub fn announce_ready(address: impl Display) -> Result<(), Failure> {
     notify(READY);
-    line(format_args!("ready {address}"))
+    print_line(format_args!("ready {address}"))
 }
 
 /// Prints a failure, and returns the exit status for `outcome`.
@@ -56,8 +56,8 @@ pub fn exit_code(outcome: Result<(), Failure>) -> ExitCode {
     telemetry::flush_logs();
     match outcome {
         // A reader that closes the output, as `head` does, is not a failure.
-        Ok(()) | Err(Failure::ReaderGone) => ExitCode::SUCCESS,
-        Err(Failure::Said(message)) => {
+        Ok(()) | Err(Failure::BrokenPipe) => ExitCode::SUCCESS,
+        Err(Failure::Message(message)) => {
             eprintln!("thalweg: {message}");
             ExitCode::FAILURE
         }

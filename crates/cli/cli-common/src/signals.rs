@@ -13,12 +13,12 @@ pub struct ShutdownSignals {
 impl ShutdownSignals {
     /// Installs the signal handlers.
     pub fn new() -> Result<ShutdownSignals, Failure> {
-        let hear =
-            |kind| signal(kind).map_err(|error| Failure::said(format!("failed to install signal handlers: {error}")));
+        let listen =
+            |kind| signal(kind).map_err(|error| Failure::msg(format!("failed to install signal handlers: {error}")));
         Ok(ShutdownSignals {
-            terminate: hear(SignalKind::terminate())?,
-            interrupt: hear(SignalKind::interrupt())?,
-            hangup: hear(SignalKind::hangup())?,
+            terminate: listen(SignalKind::terminate())?,
+            interrupt: listen(SignalKind::interrupt())?,
+            hangup: listen(SignalKind::hangup())?,
         })
     }
 

@@ -12,10 +12,10 @@ use supervisor::ClusterAccess;
 const EXECUTABLE: &str = "thalweg-sql";
 
 /// Returns the path of `thalweg-sql`: next to this executable, or else on the `PATH`.
-pub fn executable() -> Result<PathBuf, Failure> {
+pub fn executable_path() -> Result<PathBuf, Failure> {
     let sibling = std::env::current_exe().ok().map(|this| this.with_file_name(EXECUTABLE));
-    sibling.filter(|path| path.is_file()).or_else(|| crate::program::on_path(EXECUTABLE)).ok_or_else(|| {
-        Failure::said(format!(
+    sibling.filter(|path| path.is_file()).or_else(|| crate::shell_command::find_on_path(EXECUTABLE)).ok_or_else(|| {
+        Failure::msg(format!(
             "the {EXECUTABLE} executable was not found next to thalweg or on the PATH. Packages include it; in a source \
              tree, `cargo build` builds it"
         ))

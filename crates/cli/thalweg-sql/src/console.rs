@@ -9,22 +9,22 @@ use cli_common::time::now_millis;
 use client::Client;
 use schema_registry::Users;
 use serde_json::{Value as Json, json};
-use sql_planner::{Catalog, Outcome, Type, Value};
-use sql_server::{Error, Patience, Registered, Session, Sink, kept_queries};
+use sql_planner::{Catalog, StatementOutcome, Type, Value};
+use sql_server::{BuiltInRegistry, Error, QueryTimeouts, Session, Sink, read_stored_queries};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum number of rows sent to the browser.
 const ROWS_MAX: usize = 10_000;
-const PATIENCE: Patience = Patience { silence_max: Duration::from_secs(30), following: None };
+const TIMEOUTS: QueryTimeouts = QueryTimeouts { stall_timeout: Duration::from_secs(30), push_idle_timeout: None };
 
 /// Reads a [`ConsoleStatement`] from standard input, and writes its result to standard output.
 pub(crate) async fn run() -> Result<(), Failure> {
-    supervisor::exit_with_parent().map_err(Failure::said)?;
+    supervisor::exit_with_parent().map_err(Failure::msg)?;
     let request: ConsoleStatement = serde_json::from_reader(std::io::stdin().lock())?;
-    supervisor::limit_memory(request.memory_bytes_max).map_err(Failure::said)?;
+    supervisor::limit_memory(request.memory_bytes_max).map_err(Failure::msg)?;
     match run_statement(request).await {
-        Err(Failure::Said(message)) => output::json(&json!({"error": message})),
+        Err(Failure::Message(message)) => output::json(&json!({"error": message})),
         outcome => outcome,
     }
 }
@@ -36,66 +36,66 @@ async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
     });
     // The console has already rejected anonymous users where its listener is public.
     let users = Users::new("thalweg-console", "Console", request.access.auth_config()?, false);
-    let user = users.find(credentials, request.host).await.map_err(|refusal| Failure::said(refusal.message))?;
+    let user = users.find(credentials, request.host).await.map_err(|error| Failure::msg(error.message))?;
     let cluster = request.access.cluster()?;
     let client = match user.client() {
         Some(client) => client.clone(),
         None => schema_registry::connect(cluster.clone(), "thalweg-console").await,
     };
-    let catalog = Catalog::new(now_millis).with_schemas(Arc::new(Registered::new(cluster)));
-    match answer(catalog, client, &request.statement).await {
-        Err(Error::Refused(refused)) => Err(Failure::said(refused.in_text(&request.statement))),
+    let catalog = Catalog::new(now_millis).with_schemas(Arc::new(BuiltInRegistry::new(cluster)));
+    match execute_statement(catalog, client, &request.statement).await {
+        Err(Error::InvalidStatement(rejected)) => Err(Failure::msg(rejected.with_source(&request.statement))),
         outcome => Ok(outcome?),
     }
 }
 
-async fn answer(catalog: Catalog, client: Client, statement: &str) -> Result<(), Error> {
-    let mut session = Session::new(client.clone(), catalog, PATIENCE);
-    let said = |sentence: &str| Error::Said(sentence.to_owned());
+async fn execute_statement(catalog: Catalog, client: Client, statement: &str) -> Result<(), Error> {
+    let mut session = Session::new(client.clone(), catalog, TIMEOUTS);
+    let message_error = |sentence: &str| Error::Other(sentence.to_owned());
     match session.execute(statement.trim()).await? {
-        Outcome::Answer(answer) => {
+        StatementOutcome::Transient(answer) => {
             write(&json!({"topics": answer.topics()}))?;
             let mut rows = Rows::new(&answer.columns)?;
-            match session.answer(&answer, &mut rows).await {
+            match session.run_query(&answer, &mut rows).await {
                 Err(_) if rows.count >= ROWS_MAX => Ok(()),
-                answered => answered,
+                result => result,
             }
         }
-        Outcome::Row { columns, row } => {
+        StatementOutcome::Row { columns, row } => {
             let mut rows = Rows::new(&columns)?;
             rows.push(&row)
         }
-        Outcome::Table { columns, rows, .. } => table(&columns, rows),
-        Outcome::Topics => {
+        StatementOutcome::Table { columns, rows, .. } => table(&columns, rows),
+        StatementOutcome::Topics => {
             let topics = client::Admin::new(client).list_topics().await?;
             let row = |topic: &client::TopicMetadata| vec![topic.name.clone(), topic.partitions.len().to_string()];
             table(&["Topic", "Partitions"], topics.iter().map(row).collect())
         }
-        Outcome::Queries => {
-            let queries = kept_queries(&client).await?.into_iter();
+        StatementOutcome::Queries => {
+            let queries = read_stored_queries(&client).await?.into_iter();
             let row = |query: sql_server::StoredQuery| {
                 let state = if query.is_paused { "paused" } else { "at work" };
                 vec![query.id, state.to_owned(), query.topic, query.application, query.statement]
             };
             table(&["Query", "State", "Writes", "Group", "Statement"], queries.map(row).collect())
         }
-        Outcome::Done(text) if text.is_empty() => Err(said("there is nothing to answer")),
-        Outcome::Done(text) => table(&["Answer"], vec![vec![text]]),
-        Outcome::Declared(_)
-        | Outcome::ExplainQuery(_)
-        | Outcome::Steer { .. }
-        | Outcome::Persistent(_)
-        | Outcome::Insert(_)
-        | Outcome::Expect(_)
-        | Outcome::DeleteTopic(_)
-        | Outcome::Print { .. } => {
-            Err(said("the console supports only SELECT, SHOW and DESCRIBE; use `thalweg sql` for other statements"))
-        }
+        StatementOutcome::Done(text) if text.is_empty() => Err(message_error("there is nothing to answer")),
+        StatementOutcome::Done(text) => table(&["Answer"], vec![vec![text]]),
+        StatementOutcome::Declared(_)
+        | StatementOutcome::ExplainQuery(_)
+        | StatementOutcome::ControlQuery { .. }
+        | StatementOutcome::Persistent(_)
+        | StatementOutcome::Insert(_)
+        | StatementOutcome::Expect(_)
+        | StatementOutcome::DeleteTopic(_)
+        | StatementOutcome::Print { .. } => Err(message_error(
+            "the console supports only SELECT, SHOW and DESCRIBE; use `thalweg sql` for other statements",
+        )),
     }
 }
 
 fn write(line: &Json) -> Result<(), Error> {
-    output::json(line).map_err(|_| Error::Gone)
+    output::json(line).map_err(|_| Error::Disconnected)
 }
 
 fn table(columns: &[&str], rows: Vec<Vec<String>>) -> Result<(), Error> {
@@ -119,11 +119,11 @@ impl Rows {
 impl Sink for Rows {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         if self.count >= ROWS_MAX {
-            return Err(Error::Gone);
+            return Err(Error::Disconnected);
         }
         self.count += 1;
         let texts: Vec<String> =
-            row.iter().zip(&self.types).map(|(value, of)| sql_planner::to_text(value, of)).collect();
+            row.iter().zip(&self.types).map(|(value, data_type)| sql_planner::to_text(value, data_type)).collect();
         write(&json!({"row": texts}))
     }
 

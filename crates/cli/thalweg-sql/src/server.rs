@@ -2,10 +2,10 @@
 
 use auth::{AuthError, BearerToken, CredentialStore, ScramCredential, ScramHash, Secret};
 use authorizer::{Action, Operation, Principal, Resource};
+use cli_common::hardening::restrict_umask;
 use cli_common::options::LogOptions;
 use cli_common::output::Failure;
-use cli_common::private::make_private_files;
-use cli_common::runtime::{announce, serve};
+use cli_common::runtime::{announce_ready, serve};
 use cli_common::sql::ServerArgs;
 use http_server::{Listener, ListenerOptions, Service};
 use network::TlsServer;
@@ -21,9 +21,9 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     log.init(LogLevels::default());
     let mut child = Child::attach()?;
     let access = child.launch.access.clone();
-    let node = Arc::new(Node { link: Arc::clone(&child.node), salt_seed: child.launch.salt_seed.clone() });
+    let node = Arc::new(Node { node_link: Arc::clone(&child.node), salt_seed: child.launch.salt_seed.clone() });
     let state_dir = child.launch.settings.get("thalweg.sql.state.dir");
-    let state_dir = state_dir.ok_or_else(|| Failure::said("the node did not provide a state directory"))?;
+    let state_dir = state_dir.ok_or_else(|| Failure::msg("the node did not provide a state directory"))?;
     let authorizer = access.acts_for_users.then(|| Arc::clone(&node) as Arc<dyn Authorizer>);
     let engine = Engine::start(access.cluster()?, Path::new(state_dir), authorizer)?;
     let mut services = Vec::new();
@@ -44,7 +44,7 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
 /// this server does not authenticate clients: every client acts as the server's Kafka user.
 pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     args.log.init(LogLevels::default());
-    make_private_files();
+    restrict_umask();
     let access = args.connection.service_access(&args.http)?;
     let access = ClusterAccess { anonymous: AnonymousAccess::Trusted, logins: None, ..access };
     let options = args.http.listener_options(&access)?;
@@ -57,12 +57,12 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
         tracing::info!(address = %listener.address(), "Postgres");
         services.push(start_postgres(&engine, listener, None, tls)?);
     }
-    serve(&services, || announce(services[0].url()))
+    serve(&services, || announce_ready(services[0].url()))
 }
 
 fn start_http(engine: &Engine, listener: Listener, auth_config: AuthConfig) -> Result<Service, Failure> {
     let entry = engine.entry();
-    Service::start("sql", listener, |listener| sql_server::serve(listener, entry, auth_config)).map_err(Failure::said)
+    Service::start("sql", listener, |listener| sql_server::serve(listener, entry, auth_config)).map_err(Failure::msg)
 }
 
 fn start_postgres(
@@ -74,21 +74,21 @@ fn start_postgres(
     let entry = engine.entry();
     let serve = async move |listener| {
         let client = schema_registry::connect(entry.cluster().clone(), "thalweg-postgres").await;
-        sql_server::answer_postgres(listener, entry.session(client), accounts, tls).await
+        sql_server::serve_postgres(listener, entry.session(client), accounts, tls).await
     };
-    Service::start("postgres", listener, serve).map_err(Failure::said)
+    Service::start("postgres", listener, serve).map_err(Failure::msg)
 }
 
 /// The ACLs and SCRAM users of the parent node.
 struct Node {
-    link: Arc<NodeLink>,
+    node_link: Arc<NodeLink>,
     salt_seed: String,
 }
 
 impl Node {
     fn check(&self, api: Option<&str>, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
         let action = |principal| Action { principal, host: user.host, operation, resource };
-        Principal::parse(&user.principal).is_some_and(|principal| self.link.authorize(api, &action(principal)))
+        Principal::parse(&user.principal).is_some_and(|principal| self.node_link.authorize(api, &action(principal)))
     }
 }
 
@@ -109,22 +109,22 @@ impl CredentialStore for Node {
     }
 
     fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
-        self.link.scram_credential(hash, user)
+        self.node_link.scram_credential(hash, user)
     }
 
     fn delegation_token(&self, _: ScramHash, _: &str) -> Option<(String, ScramCredential, i64)> {
         None
     }
 
-    fn bearer(&self, _: &str) -> Result<BearerToken, AuthError> {
+    fn validate_bearer_token(&self, _: &str) -> Result<BearerToken, AuthError> {
         Err("the Postgres port accepts only passwords".into())
     }
 
-    fn nonce(&self) -> String {
-        network::random_text()
+    fn new_nonce(&self) -> String {
+        network::random_hex()
     }
 
-    fn secret(&self) -> &[u8] {
+    fn node_secret(&self) -> &[u8] {
         self.salt_seed.as_bytes()
     }
 }

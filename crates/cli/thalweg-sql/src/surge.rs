@@ -1,7 +1,7 @@
 //! Live surge pricing demo. A simulated city produces ride requests and driver locations, the application in
 //! `examples/surge` computes prices from them, and the terminal shows the prices as they change.
 
-use cli_common::output::{Failure, grouped, line};
+use cli_common::output::{Failure, format_thousands, print_line};
 use cli_common::time::now_millis;
 use client::{
     Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, PartitionRecords, Producer,
@@ -14,21 +14,21 @@ use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use streams::dsl::Datum;
-use streams::{App, Json, Options};
+use streams::{App, Json, StreamsOptions};
 use surge::{City, Event, Price};
 use tokio::time::{Duration, Instant};
 
 const TOPICS: [&str; 3] = ["ride-requests", "driver-locations", "prices"];
 const PARTITIONS: i32 = 4;
-const DRIVERS: usize = 2_000;
-/// Number of events produced per `PAUSE` interval.
+const DRIVER_COUNT: usize = 2_000;
+/// Number of events produced per `PRODUCE_INTERVAL` interval.
 const EVENTS: usize = 10;
-const PAUSE: Duration = Duration::from_millis(50);
+const PRODUCE_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of events produced with `--once`. Their timestamps fall within one minute, so the final counts include every
 /// ride.
-const EVENTS_ONCE: usize = 20_000;
-const SHOWN: usize = 12;
-const REFRESH: Duration = Duration::from_millis(500);
+const ONE_SHOT_EVENT_COUNT: usize = 20_000;
+const DISPLAYED_ROWS: usize = 12;
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(clap::Args)]
 pub(crate) struct SurgeArgs {
@@ -44,7 +44,7 @@ pub(crate) struct SurgeArgs {
 
 /// Runs until `thalweg demo` exits, or with `--once` until every ride has been counted.
 pub(crate) async fn run(args: &SurgeArgs) -> Result<(), Failure> {
-    supervisor::exit_with_parent().map_err(Failure::said)?;
+    supervisor::exit_with_parent().map_err(Failure::msg)?;
     let (bootstrap, state_dir, in_sql, once) = (&*args.bootstrap, &*args.state_dir, args.sql, args.once);
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     for name in TOPICS {
@@ -55,7 +55,7 @@ pub(crate) async fn run(args: &SurgeArgs) -> Result<(), Failure> {
     let show = async {
         outcome = match once {
             true => check_once(&client).await,
-            false => tokio::try_join!(feed(&client), follow(&client)).map(drop),
+            false => tokio::try_join!(produce_events(&client), watch_prices(&client)).map(drop),
         };
     };
     if in_sql {
@@ -64,18 +64,18 @@ pub(crate) async fn run(args: &SurgeArgs) -> Result<(), Failure> {
         drop(engine);
         return outcome;
     }
-    let options = Options { state_dir: state_dir.to_owned(), ..Options::at(bootstrap) };
-    let app = App::new("surge", surge::surge, options).map_err(Failure::said)?;
-    app.run_until(show).await.map_err(Failure::said)?;
+    let options = StreamsOptions { state_dir: state_dir.to_owned(), ..StreamsOptions::with_bootstrap(bootstrap) };
+    let app = App::new("surge", surge::build_topology, options).map_err(Failure::msg)?;
+    app.run_until(show).await.map_err(Failure::msg)?;
     outcome
 }
 
 /// Prints and starts the queries that compute the prices.
-async fn run_queries(bootstrap: &str, folder: &Path, client: &Client) -> Result<Engine, Failure> {
-    line(surge::SQL)?;
-    let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, folder, None)?;
+async fn run_queries(bootstrap: &str, dir: &Path, client: &Client) -> Result<Engine, Failure> {
+    print_line(surge::SQL)?;
+    let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, dir, None)?;
     let session = engine.entry().session(client.clone());
-    for (_, statement) in sql_planner::statements(surge::SQL) {
+    for (_, statement) in sql_planner::split_statements(surge::SQL) {
         session.change(statement).await?;
     }
     Ok(engine)
@@ -100,10 +100,10 @@ async fn write(producer: &Producer, event: Event, timestamp_ms: i64) -> Result<(
 }
 
 /// Produces the city's events in real time.
-async fn feed(client: &Client) -> Result<(), Failure> {
+async fn produce_events(client: &Client) -> Result<(), Failure> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
-    let mut city = City::new(now_millis().unsigned_abs(), DRIVERS);
-    let mut ticks = tokio::time::interval(PAUSE);
+    let mut city = City::new(now_millis().unsigned_abs(), DRIVER_COUNT);
+    let mut ticks = tokio::time::interval(PRODUCE_INTERVAL);
     loop {
         ticks.tick().await;
         for _ in 0..EVENTS {
@@ -115,52 +115,52 @@ async fn feed(client: &Client) -> Result<(), Failure> {
 /// Produces a fixed number of events and waits until the prices count each ride exactly once.
 async fn check_once(client: &Client) -> Result<(), Failure> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
-    let (mut city, mut rides) = (City::new(1, DRIVERS), 0);
+    let (mut city, mut rides) = (City::new(1, DRIVER_COUNT), 0);
     // The cells in which rides start, and the final cell of each free driver.
     let (mut cells, mut free) = (BTreeSet::new(), BTreeMap::new());
     let minute = now_millis() / 60_000 * 60_000;
-    for number in 0..EVENTS_ONCE {
+    for number in 0..ONE_SHOT_EVENT_COUNT {
         let event = city.next_event();
         match &event {
             Event::Ride(_, ride) => {
                 rides += 1;
-                cells.insert(surge::cell(ride.lat, ride.lon));
+                cells.insert(surge::grid_cell(ride.lat, ride.lon));
             }
             Event::Driver(name, driver) => {
-                free.insert(name.clone(), driver.free.then(|| surge::cell(driver.lat, driver.lon)));
+                free.insert(name.clone(), driver.free.then(|| surge::grid_cell(driver.lat, driver.lon)));
             }
         }
-        write(&producer, event, minute + (number * 60_000 / EVENTS_ONCE) as i64).await?;
+        write(&producer, event, minute + (number * 60_000 / ONE_SHOT_EVENT_COUNT) as i64).await?;
     }
     producer.flush().await?;
-    let (mut prices, begun) = (Prices::read(client).await?, Instant::now());
+    let (mut prices, started) = (Prices::read(client).await?, Instant::now());
     let drivers = free.values().flatten().filter(|cell| cells.contains(*cell)).count() as i64;
-    while prices.sums() != (rides, drivers) {
+    while prices.totals() != (rides, drivers) {
         prices.poll().await?;
     }
     for row in prices.rows() {
-        line(row)?;
+        print_line(row)?;
     }
-    let (rides, millis) = (grouped(rides.unsigned_abs()), begun.elapsed().as_millis());
-    line(format_args!("\n{rides} rides, each counted once, {millis} ms after the last one"))
+    let (rides, millis) = (format_thousands(rides.unsigned_abs()), started.elapsed().as_millis());
+    print_line(format_args!("\n{rides} rides, each counted once, {millis} ms after the last one"))
 }
 
 /// Shows the prices as they change.
-async fn follow(client: &Client) -> Result<(), Failure> {
+async fn watch_prices(client: &Client) -> Result<(), Failure> {
     let mut prices = Prices::read(client).await?;
-    let (mut ticks, mut shown) = (tokio::time::interval(REFRESH), 0);
+    let (mut ticks, mut printed_lines) = (tokio::time::interval(REFRESH_INTERVAL), 0);
     let is_terminal = io::stdout().is_terminal();
     loop {
         tokio::select! {
             polled = prices.poll() => polled?,
             _ = ticks.tick() => {
                 let mut rows = prices.rows();
-                if shown > 0 && is_terminal {
+                if printed_lines > 0 && is_terminal {
                     // Move the cursor back to the first row and clear everything below it.
-                    rows[0].insert_str(0, &format!("\x1b[{shown}A\x1b[J"));
+                    rows[0].insert_str(0, &format!("\x1b[{printed_lines}A\x1b[J"));
                 }
-                shown = rows.len();
-                rows.into_iter().try_for_each(line)?;
+                printed_lines = rows.len();
+                rows.into_iter().try_for_each(print_line)?;
             }
         }
     }
@@ -184,19 +184,19 @@ impl Prices {
 
     async fn poll(&mut self) -> Result<(), Failure> {
         for records in self.consumer.poll().await? {
-            self.take(&records)?;
+            self.apply_records(&records)?;
         }
         Ok(())
     }
 
-    fn take(&mut self, records: &PartitionRecords) -> Result<(), Failure> {
+    fn apply_records(&mut self, records: &PartitionRecords) -> Result<(), Failure> {
         let mut outcome = Ok(());
         records.for_each(&mut |record| {
             let cell = String::from_utf8_lossy(record.key.unwrap_or_default()).into_owned();
             match record.value.map(Json::<Price>::decode).transpose() {
                 Ok(Some(price)) => drop(self.cells.insert(cell, price.0)),
                 Ok(None) => drop(self.cells.remove(&cell)),
-                Err(error) => outcome = Err(Failure::said(error)),
+                Err(error) => outcome = Err(Failure::msg(error)),
             }
             ControlFlow::Continue(())
         })?;
@@ -204,7 +204,7 @@ impl Prices {
     }
 
     /// Returns the total number of rides and of free drivers in cells that have rides.
-    fn sums(&self) -> (i64, i64) {
+    fn totals(&self) -> (i64, i64) {
         let add = |(rides, drivers), price: &Price| (rides + price.requests, drivers + price.drivers);
         self.cells.values().fold((0, 0), add)
     }
@@ -220,6 +220,6 @@ impl Prices {
             let bar = "#".repeat((price.surge * 4.0) as usize);
             format!("{cell:<14}{:>10}{:>14}{:>7}x  {bar}", price.requests, price.drivers, price.surge)
         };
-        std::iter::once(heading).chain(cells.into_iter().take(SHOWN).map(row)).collect()
+        std::iter::once(heading).chain(cells.into_iter().take(DISPLAYED_ROWS).map(row)).collect()
     }
 }

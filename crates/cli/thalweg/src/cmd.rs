@@ -9,7 +9,7 @@ pub(crate) mod consume;
 pub(crate) mod demo;
 pub(crate) mod doctor;
 pub(crate) mod group;
-mod no_effect;
+pub(crate) mod migration;
 pub(crate) mod produce;
 pub(crate) mod quota;
 pub(crate) mod schema;
@@ -19,10 +19,10 @@ pub(crate) mod services;
 pub(crate) mod shell;
 pub(crate) mod storage;
 pub(crate) mod streams;
-pub(crate) mod takeover;
 pub(crate) mod token;
 pub(crate) mod topic;
 pub(crate) mod transaction;
+mod unimplemented_configs;
 
 use crate::cmd::args::{Args, Command};
 use cli_common::output::Failure;
@@ -54,17 +54,17 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::Security(command) => security::run(&command),
         Command::Storage(command) => storage::run(command),
         Command::Completion(command) => shell::complete(&command),
-        Command::Man(command) => shell::man(&command),
+        Command::Man(command) => shell::write_man_pages(&command),
         Command::Bench(command) => client_command(command.connection().verbose, bench::run(command)),
         Command::Doctor(command) => client_command(command.connection.verbose, doctor::run(command)),
-        Command::Takeover(command) => client_command(command.connection.verbose, takeover::run(command)),
+        Command::Takeover(command) => client_command(command.connection.verbose, migration::run(command)),
         Command::Cluster(command) => client_command(command.connection().verbose, cluster::run(command)),
     }
 }
 
 /// Replaces this process with `thalweg-sql`. Returns only if that fails.
 fn exec_sql(args: &[OsString]) -> Result<(), Failure> {
-    let program = cli_common::sql::executable()?;
-    let error = std::process::Command::new(&program).args(args).exec();
-    Err(Failure::said(format!("cannot run {}: {error}", program.display())))
+    let executable = cli_common::sql::executable_path()?;
+    let error = std::process::Command::new(&executable).args(args).exec();
+    Err(Failure::msg(format!("cannot run {}: {error}", executable.display())))
 }

@@ -1,7 +1,7 @@
 //! The `thalweg` executable. It parses arguments and prints results; the work is done by the library crates.
 
+mod arg_compat;
 mod cmd;
-mod habits;
 mod names;
 mod position;
 
@@ -11,15 +11,15 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 /// Exit status for a usage error, as in clap.
-const USAGE: u8 = 2;
+const USAGE_EXIT_CODE: u8 = 2;
 
 fn main() -> ExitCode {
     let mut words: Vec<OsString> = std::env::args_os().collect();
-    match args::Args::of_server(&words).map_or_else(|| parse(&mut words), Ok) {
+    match args::Args::parse_server_args(&words).map_or_else(|| parse(&mut words), Ok) {
         Ok(args) => cli_common::runtime::exit_code(cmd::run(args, &words)),
         Err(message) => {
             eprintln!("thalweg: {message}");
-            ExitCode::from(USAGE)
+            ExitCode::from(USAGE_EXIT_CODE)
         }
     }
 }
@@ -28,7 +28,7 @@ fn main() -> ExitCode {
 /// error and exits.
 fn parse(words: &mut Vec<OsString>) -> Result<args::Args, String> {
     let root = args::Args::command();
-    *words = habits::understood(&root, std::mem::take(words));
+    *words = arg_compat::normalize_args(&root, std::mem::take(words));
     args::Args::try_parse_from(words.iter())
-        .map_err(|error| habits::advice(&root, words, &error).unwrap_or_else(|| error.exit()))
+        .map_err(|error| arg_compat::usage_hint(&root, words, &error).unwrap_or_else(|| error.exit()))
 }

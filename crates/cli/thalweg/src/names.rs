@@ -10,7 +10,7 @@ pub(crate) fn brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<(),
     let known: Vec<i32> = cluster.brokers.iter().map(|(node, _)| node.id).collect();
     let Some(unknown) = named.iter().find(|broker| !known.contains(broker)) else { return Ok(()) };
     let known = known.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
-    Err(Failure::said(format!("there is no broker {unknown}: the cluster has {known}")))
+    Err(Failure::msg(format!("there is no broker {unknown}: the cluster has {known}")))
 }
 
 /// A topic name or pattern. An argument is a pattern if it contains a character that is illegal in topic names.
@@ -23,7 +23,7 @@ enum TopicNameOrPattern<'a> {
 impl TopicNameOrPattern<'_> {
     fn matches(&self, name: &str) -> bool {
         match self {
-            TopicNameOrPattern::Name(wanted) => *wanted == name,
+            TopicNameOrPattern::Name(expected) => *expected == name,
             TopicNameOrPattern::Pattern(pattern) => pattern.is_match(name),
         }
     }
@@ -36,20 +36,20 @@ pub(crate) fn is_name(word: &str) -> bool {
 
 /// Parses a topic argument. As in Kafka's tools, a pattern must match the whole name. A pattern that starts with `^`
 /// matches by prefix, as in kcat and rpk.
-fn wanted(word: &str) -> Result<TopicNameOrPattern<'_>, Failure> {
+fn parse_topic_arg(word: &str) -> Result<TopicNameOrPattern<'_>, Failure> {
     if is_name(word) {
         return Ok(TopicNameOrPattern::Name(word));
     }
     let expression = if word.starts_with('^') { word.to_owned() } else { format!("^(?:{word})$") };
     let pattern = Regex::new(&expression).map_err(|_| {
-        Failure::said(format!("`{}` is not a valid topic name or regular expression", word.escape_debug()))
+        Failure::msg(format!("`{}` is not a valid topic name or regular expression", word.escape_debug()))
     })?;
     Ok(TopicNameOrPattern::Pattern(pattern))
 }
 
 /// Returns a predicate for topic names that match one of `words`. Every name matches if there are no words.
 pub(crate) fn filter(words: &[String]) -> Result<impl Fn(&str) -> bool, Failure> {
-    let patterns = words.iter().map(|word| wanted(word)).collect::<Result<Vec<_>, _>>()?;
+    let patterns = words.iter().map(|word| parse_topic_arg(word)).collect::<Result<Vec<_>, _>>()?;
     Ok(move |name: &str| patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(name)))
 }
 
@@ -61,14 +61,14 @@ async fn matching(admin: &Admin, pattern: &Regex) -> Result<Vec<TopicMetadata>, 
 
 /// Looks up a topic by name.
 pub(crate) async fn topic(admin: &Admin, name: &str) -> Result<TopicMetadata, Failure> {
-    admin.describe_topic(name).await.map_err(|error| missing(name, error))
+    admin.describe_topic(name).await.map_err(|error| explain_unknown_topic(name, error))
 }
 
 /// Converts an unknown-topic error into a helpful message. Other errors pass through.
-pub(crate) fn missing(name: &str, error: client::Error) -> Failure {
+pub(crate) fn explain_unknown_topic(name: &str, error: client::Error) -> Failure {
     match error.code() {
         Some(ErrorCode::UnknownTopicOrPartition) => {
-            Failure::said(format!("there is no topic {name}; run `thalweg topic list` to see existing topics"))
+            Failure::msg(format!("there is no topic {name}; run `thalweg topic list` to see existing topics"))
         }
         _ => error.into(),
     }
@@ -79,12 +79,12 @@ pub(crate) fn missing(name: &str, error: client::Error) -> Failure {
 pub(crate) async fn topics(admin: &Admin, words: &[String]) -> Result<Vec<TopicMetadata>, Failure> {
     let mut found: Vec<TopicMetadata> = Vec::new();
     for word in words {
-        let topics = match wanted(word)? {
+        let topics = match parse_topic_arg(word)? {
             TopicNameOrPattern::Name(name) => vec![topic(admin, name).await?],
             TopicNameOrPattern::Pattern(pattern) => matching(admin, &pattern).await?,
         };
         if topics.is_empty() {
-            return Err(none(word));
+            return Err(no_match_error(word));
         }
         for topic in topics {
             if !found.iter().any(|known| known.name == topic.name) {
@@ -96,15 +96,15 @@ pub(crate) async fn topics(admin: &Admin, words: &[String]) -> Result<Vec<TopicM
 }
 
 /// Resolves names like [`topics`], but a named topic need not exist. With `lenient`, a pattern may match nothing.
-pub(crate) async fn to_delete(admin: &Admin, words: &[String], lenient: bool) -> Result<Vec<String>, Failure> {
+pub(crate) async fn topics_to_delete(admin: &Admin, words: &[String], lenient: bool) -> Result<Vec<String>, Failure> {
     let mut found = Vec::new();
     for word in words {
-        match wanted(word)? {
+        match parse_topic_arg(word)? {
             TopicNameOrPattern::Name(name) => found.push(name.to_owned()),
             TopicNameOrPattern::Pattern(pattern) => {
                 let topics = matching(admin, &pattern).await?;
                 if topics.is_empty() && !lenient {
-                    return Err(none(word));
+                    return Err(no_match_error(word));
                 }
                 found.extend(topics.into_iter().map(|topic| topic.name));
             }
@@ -113,9 +113,9 @@ pub(crate) async fn to_delete(admin: &Admin, words: &[String], lenient: bool) ->
     Ok(found)
 }
 
-fn none(word: &str) -> Failure {
+fn no_match_error(word: &str) -> Failure {
     let word = word.escape_debug();
-    Failure::said(format!("no topic matches the regular expression `{word}`; use `.*` to match any characters"))
+    Failure::msg(format!("no topic matches the regular expression `{word}`; use `.*` to match any characters"))
 }
 
 #[cfg(test)]
@@ -128,6 +128,6 @@ mod tests {
         assert!(matches("rides.eu", "rides.eu") && !matches("rides.eu", "rides-eu"));
         assert!(matches("rides.*", "rides.eu") && matches("a|b", "b") && !matches("a|b", "ab"));
         assert!(!matches("ides.*", "rides") && matches("^rid", "rides") && !matches("^ides", "rides"));
-        assert!(matches!(wanted("a("), Err(Failure::Said(why)) if why.contains("a(")));
+        assert!(matches!(parse_topic_arg("a("), Err(Failure::Message(reason)) if reason.contains("a(")));
     }
 }

@@ -5,7 +5,7 @@ use cli_common::time::{now_millis, parse_duration_millis, parse_millis};
 use client::{Client, Isolation, Start};
 
 /// The accepted formats, for help and error messages.
-pub(crate) const FORMS: &str = "earliest, latest, an offset, -N for the last N of each partition, a duration back such as \
+pub(crate) const POSITION_FORMATS: &str = "earliest, latest, an offset, -N for the last N of each partition, a duration back such as \
                                 1h, or a time such as 2026-11-24T10:00Z or @1795514400000";
 
 /// A position that applies to every partition of a topic.
@@ -13,12 +13,12 @@ pub(crate) const FORMS: &str = "earliest, latest, an offset, -N for the last N o
 pub(crate) enum Position {
     At(Start),
     /// This many offsets before the end.
-    Last(i64),
+    BeforeEnd(i64),
     /// The first record within this many milliseconds of now.
-    Ago(i64),
+    MillisAgo(i64),
 }
 
-/// Parses one of the [`FORMS`], or its equivalent in other tools.
+/// Parses one of the [`POSITION_FORMATS`], or its equivalent in other tools.
 pub(crate) fn position(text: &str) -> Result<Position, String> {
     match text {
         "earliest" | "beginning" | "start" | "oldest" => return Ok(Position::At(Start::Earliest)),
@@ -27,7 +27,7 @@ pub(crate) fn position(text: &str) -> Result<Position, String> {
     }
     match text.parse::<i64>() {
         Ok(offset @ 0..) => return Ok(Position::At(Start::Offset(offset))),
-        Ok(last) => return Ok(Position::Last(last.saturating_neg())),
+        Ok(last) => return Ok(Position::BeforeEnd(last.saturating_neg())),
         Err(_) => {}
     }
     // `s@` is kcat's timestamp syntax, and a leading minus is rpk's relative duration.
@@ -36,30 +36,30 @@ pub(crate) fn position(text: &str) -> Result<Position, String> {
         return Ok(Position::At(Start::Timestamp(millis)));
     }
     let back = text.strip_prefix("@-").or_else(|| text.strip_prefix('-')).unwrap_or(text);
-    parse_duration_millis(back).map(Position::Ago).ok_or_else(|| format!("expected one of: {FORMS}"))
+    parse_duration_millis(back).map(Position::MillisAgo).ok_or_else(|| format!("expected one of: {POSITION_FORMATS}"))
 }
 
 /// Returns the timestamp `millis` ago, clamped to 0 because negative timestamps have special meanings to a broker.
-fn before(millis: i64) -> Start {
+fn millis_ago(millis: i64) -> Start {
     Start::Timestamp(now_millis().saturating_sub(millis).max(0))
 }
 
 impl Position {
     /// Returns a start position that needs no offset range, or `None` if the position is relative to the end.
-    pub(crate) fn everywhere(self) -> Option<Start> {
+    pub(crate) fn fixed_start(self) -> Option<Start> {
         match self {
             Position::At(start) => Some(start),
-            Position::Ago(millis) => Some(before(millis)),
-            Position::Last(_) => None,
+            Position::MillisAgo(millis) => Some(millis_ago(millis)),
+            Position::BeforeEnd(_) => None,
         }
     }
 
     /// Resolves the position in a partition with offsets from `start` to `end`. An offset outside that range is clamped
     /// and returned with a warning.
-    pub(crate) fn in_range(self, start: i64, end: i64) -> (Start, Option<String>) {
+    pub(crate) fn resolve_in_range(self, start: i64, end: i64) -> (Start, Option<String>) {
         match self {
-            Position::Last(count) => (Start::Offset((end - count).max(start)), None),
-            Position::Ago(millis) => (before(millis), None),
+            Position::BeforeEnd(count) => (Start::Offset((end - count).max(start)), None),
+            Position::MillisAgo(millis) => (millis_ago(millis), None),
             Position::At(Start::Offset(offset)) if offset < start => {
                 (Start::Offset(start), Some(format!("begins at {start}, after {offset}")))
             }
@@ -75,9 +75,9 @@ impl Position {
     pub(crate) async fn offset(self, client: &Client, topic: &str, partition: i32) -> Result<i64, Failure> {
         let isolation = Isolation::ReadUncommitted;
         let (start, end) = client.offset_range(topic, partition, isolation).await?;
-        let (found, beside) = self.in_range(start, end);
-        if let Some(what) = beside {
-            eprintln!("thalweg: {topic}-{partition} {what}");
+        let (found, warning) = self.resolve_in_range(start, end);
+        if let Some(message) = warning {
+            eprintln!("thalweg: {topic}-{partition} {message}");
         }
         Ok(match found {
             Start::Earliest => start,
@@ -101,23 +101,23 @@ mod tests {
         assert_eq!(position("earliest"), Ok(Position::At(Start::Earliest)));
         assert_eq!(position("end"), Ok(Position::At(Start::Latest)));
         assert_eq!(position("17"), Ok(Position::At(Start::Offset(17))));
-        assert_eq!(position("-5"), Ok(Position::Last(5)));
+        assert_eq!(position("-5"), Ok(Position::BeforeEnd(5)));
         assert_eq!(position("@17"), Ok(Position::At(Start::Timestamp(17))));
         assert_eq!(position("s@17"), Ok(Position::At(Start::Timestamp(17))));
         assert_eq!(position("2026-11-24T10:00Z"), Ok(Position::At(Start::Timestamp(1_795_514_400_000))));
         for hour in ["1h", "-1h", "@-1h", "PT1H", "60m"] {
-            assert_eq!(position(hour), Ok(Position::Ago(3_600_000)), "{hour}");
+            assert_eq!(position(hour), Ok(Position::MillisAgo(3_600_000)), "{hour}");
         }
         assert!(position("yesterday").is_err());
     }
 
     #[test]
     fn out_of_range_offset_is_clamped_with_a_warning() {
-        let at = |offset| Position::At(Start::Offset(offset)).in_range(3, 7);
+        let at = |offset| Position::At(Start::Offset(offset)).resolve_in_range(3, 7);
         assert_eq!(at(2), (Start::Offset(3), Some("begins at 3, after 2".to_owned())));
         assert_eq!(at(3), (Start::Offset(3), None));
         assert_eq!(at(7), (Start::Offset(7), None), "the next record's");
         assert_eq!(at(99), (Start::Offset(7), Some("ends at 7, before 99".to_owned())));
-        assert_eq!(Position::Last(9).in_range(3, 7), (Start::Offset(3), None));
+        assert_eq!(Position::BeforeEnd(9).resolve_in_range(3, 7), (Start::Offset(3), None));
     }
 }

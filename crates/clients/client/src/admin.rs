@@ -1,33 +1,34 @@
 //! Admin client for topics, configs, groups, features, log directories, producers, the metadata quorum, ACLs, quotas
 //! and delegation tokens.
 
+mod acls;
 mod cluster;
 mod configs;
 mod groups;
 mod health;
-mod moves;
 pub mod plan;
+mod reassignment;
 mod replicas;
-mod rights;
 pub(crate) mod streams_reset;
 mod tokens;
 mod topics;
 mod transactions;
 
 use crate::client::Client;
+pub use acls::{AuthorizedOperations, QuotaEntity};
 pub use cluster::{
     ClusterDescription, ControllerEndpoint, FeatureLevel, LogDirDescription, LogDirReplica, ProducerDescription,
     QuorumDescription, QuorumReplica, SupportedApi,
 };
 pub use configs::{ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym};
-pub(crate) use groups::by_topic;
+pub(crate) use groups::group_by_topic;
 pub use groups::{
-    CommittedOffset, GroupDescription, GroupExtras, GroupLag, GroupMember, ListedGroup, NextRecord, Place, ShareOffset,
+    CommittedOffset, DescribeGroupOptions, GroupDescription, GroupLag, GroupMember, ListedGroup, NextRecord,
+    ShareOffset, TopicPartition,
 };
-pub use health::{Fault, Health};
-pub use moves::{Reassignment, Refused};
-pub use replicas::Comparison;
-pub use rights::{QuotaEntity, Rights};
+pub use health::{ClusterHealth, HealthProblem};
+pub use reassignment::{PartitionFailure, Reassignment};
+pub use replicas::ReplicaComparison;
 pub use tokens::DelegationToken;
 pub use topics::{CreatedTopic, NewTopic};
 pub use transactions::{HangingTransaction, ListedTransaction, TransactionDescription};

@@ -3,12 +3,12 @@
 //! A lane is a separate connection pool with one connection per broker. Brokers respond to a connection's requests in
 //! order, so a long-polling fetch must not share a connection with other requests.
 
+pub(crate) mod idle_waits;
 pub(crate) mod members;
-pub(crate) mod quiet;
 
+use crate::client::idle_waits::SharedIdleWaits;
 use crate::client::members::Members;
-use crate::client::quiet::SharedIdleWaits;
-use crate::error::{Advertised, Error};
+use crate::error::{AdvertisedUnreachable, Error};
 use crate::metadata::{BrokerNode, ClusterMetadata, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions, ResponseFrame};
 use parking_lot::Mutex;
@@ -23,11 +23,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::time::{Duration, Instant};
 
-/// Initial retry backoff. It doubles up to [`BACKOFF_MAX`] (KIP-580).
-pub(crate) const BACKOFF: Duration = Duration::from_millis(50);
-pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Initial retry backoff. It doubles up to [`MAX_BACKOFF`] (KIP-580).
+pub(crate) const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Time after which a warning is logged if a broker does not respond at its advertised address.
-const TELL_AFTER: Duration = Duration::from_secs(2);
+const CONNECT_WARNING_DELAY: Duration = Duration::from_secs(2);
 
 /// Client configuration.
 #[derive(Clone, Debug)]
@@ -46,34 +46,34 @@ impl Default for ClientOptions {
 
 /// Identifies a connection pool with one connection per broker. See the module docs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Lane(u32);
+pub struct PoolId(u32);
 
-impl Lane {
+impl PoolId {
     /// The pool for metadata and admin requests.
-    pub const COMMON: Lane = Lane(0);
+    pub const SHARED: PoolId = PoolId(0);
     /// The pool for the heartbeats of all group members, which brokers respond to immediately.
-    pub(crate) const HEARTBEATS: Lane = Lane(1);
+    pub(crate) const HEARTBEATS: PoolId = PoolId(1);
     /// The first pool ID that is allocated to a single consumer or producer.
-    const FIRST_OWNED: u32 = 2;
+    const FIRST_OWNED_POOL_ID: u32 = 2;
 }
 
 /// A connection pool owned by one consumer or producer. Dropping it releases its connections.
 pub(crate) struct OwnedConnectionPool {
-    lane: Lane,
+    pool_id: PoolId,
     client: Client,
 }
 
 impl Deref for OwnedConnectionPool {
-    type Target = Lane;
+    type Target = PoolId;
 
-    fn deref(&self) -> &Lane {
-        &self.lane
+    fn deref(&self) -> &PoolId {
+        &self.pool_id
     }
 }
 
 impl Drop for OwnedConnectionPool {
     fn drop(&mut self) {
-        self.client.inner.left.lock().push(self.lane);
+        self.client.inner.released_pools.lock().push(self.pool_id);
     }
 }
 
@@ -86,18 +86,18 @@ pub struct Client {
 struct Inner {
     bootstrap: Vec<String>,
     options: ClientOptions,
-    lanes: AtomicU32,
+    next_pool_id: AtomicU32,
     /// Pools whose owners were dropped. Their connections are closed on the next connection lookup.
-    left: Mutex<Vec<Lane>>,
+    released_pools: Mutex<Vec<PoolId>>,
     /// Open connections. Locked while connecting, so that two users of a pool share one connection.
-    channels: tokio::sync::Mutex<BTreeMap<(Lane, i32), Channel>>,
+    channels: tokio::sync::Mutex<BTreeMap<(PoolId, i32), Channel>>,
     /// The last time closed connections were removed.
-    swept_at: Mutex<Instant>,
+    last_cleanup_at: Mutex<Instant>,
     metadata: Mutex<Arc<ClusterMetadata>>,
     /// The advertised addresses that have been connected to successfully.
-    reached: Mutex<BTreeSet<String>>,
+    reached_addresses: Mutex<BTreeSet<String>>,
     pub(crate) members: Members,
-    pub(crate) quiet: SharedIdleWaits,
+    pub(crate) idle_waits: SharedIdleWaits,
 }
 
 /// A boxed future for steps that most requests start with. Boxing compiles them once here instead of once per caller.
@@ -123,17 +123,17 @@ impl Client {
         let inner = Inner {
             bootstrap: addresses,
             options,
-            lanes: AtomicU32::new(Lane::FIRST_OWNED),
-            left: Mutex::default(),
+            next_pool_id: AtomicU32::new(PoolId::FIRST_OWNED_POOL_ID),
+            released_pools: Mutex::default(),
             channels: tokio::sync::Mutex::new(BTreeMap::new()),
-            swept_at: Mutex::new(Instant::now()),
+            last_cleanup_at: Mutex::new(Instant::now()),
             metadata: Mutex::new(Arc::new(ClusterMetadata::default())),
-            reached: Mutex::default(),
+            reached_addresses: Mutex::default(),
             members: Members::default(),
-            quiet: SharedIdleWaits::default(),
+            idle_waits: SharedIdleWaits::default(),
         };
         let client = Client { inner: Arc::new(inner) };
-        client.refresh(Some(&[]), false).await?;
+        client.refresh_metadata(Some(&[]), false).await?;
         Ok(client)
     }
 
@@ -144,8 +144,11 @@ impl Client {
     }
 
     /// Allocates a dedicated connection pool.
-    pub(crate) fn new_lane(&self) -> OwnedConnectionPool {
-        OwnedConnectionPool { lane: Lane(self.inner.lanes.fetch_add(1, Ordering::Relaxed)), client: self.clone() }
+    pub(crate) fn new_pool(&self) -> OwnedConnectionPool {
+        OwnedConnectionPool {
+            pool_id: PoolId(self.inner.next_pool_id.fetch_add(1, Ordering::Relaxed)),
+            client: self.clone(),
+        }
     }
 
     /// Returns the shared state of the group members that use this client.
@@ -154,8 +157,8 @@ impl Client {
     }
 
     /// Returns the idle partitions that this client's consumers are waiting on.
-    pub(crate) fn quiet(&self) -> &SharedIdleWaits {
-        &self.inner.quiet
+    pub(crate) fn idle_waits(&self) -> &SharedIdleWaits {
+        &self.inner.idle_waits
     }
 
     /// Returns the cached cluster metadata.
@@ -168,17 +171,17 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the broker is unknown or cannot be reached.
-    pub async fn channel(&self, lane: Lane, node: i32) -> Result<Channel, Error> {
+    pub async fn channel(&self, pool: PoolId, node: i32) -> Result<Channel, Error> {
         let mut channels = self.inner.channels.lock().await;
-        for left in std::mem::take(&mut *self.inner.left.lock()) {
+        for left in std::mem::take(&mut *self.inner.released_pools.lock()) {
             while let Some(key) = channels.range((left, i32::MIN)..=(left, i32::MAX)).next().map(|(key, _)| *key) {
                 channels.remove(&key);
             }
         }
-        if self.sweeps() {
+        if self.is_cleanup_due() {
             channels.retain(|_, channel| !channel.is_closed());
         }
-        if let Some(channel) = channels.get(&(lane, node)).filter(|channel| !channel.is_closed()) {
+        if let Some(channel) = channels.get(&(pool, node)).filter(|channel| !channel.is_closed()) {
             return Ok(channel.clone());
         }
         let metadata = self.metadata();
@@ -187,14 +190,14 @@ impl Client {
         })?;
         match self.connect_to(&metadata, broker).await {
             Ok(channel) => {
-                channels.insert((lane, node), channel.clone());
+                channels.insert((pool, node), channel.clone());
                 Ok(channel)
             }
-            Err(Error::Advertised(advertised)) => {
+            Err(Error::AdvertisedUnreachable(advertised)) => {
                 // An open connection proves that a broker is running. In a single-broker cluster that must be this
                 // broker, so its advertised address is wrong and retrying cannot help.
                 let runs = metadata.brokers.len() == 1 && channels.values().any(|channel| !channel.is_closed());
-                Err(Error::Advertised(Advertised { is_certain: runs, ..advertised }))
+                Err(Error::AdvertisedUnreachable(AdvertisedUnreachable { is_broker_running: runs, ..advertised }))
             }
             Err(error) => Err(error),
         }
@@ -202,8 +205,8 @@ impl Client {
 
     /// Returns whether it is time to remove connections that were closed for being idle. Otherwise they would stay in
     /// the map as long as their pool exists.
-    fn sweeps(&self) -> bool {
-        let mut swept_at = self.inner.swept_at.lock();
+    fn is_cleanup_due(&self) -> bool {
+        let mut swept_at = self.inner.last_cleanup_at.lock();
         let is_due = self.inner.options.channel.idle_max.is_some_and(|idle_max| swept_at.elapsed() >= idle_max);
         if is_due {
             *swept_at = Instant::now();
@@ -223,34 +226,36 @@ impl Client {
 
     async fn try_connect_to(&self, metadata: &ClusterMetadata, broker: &BrokerNode) -> Result<Channel, Error> {
         let address = broker.address();
-        let was_reached = self.inner.reached.lock().contains(&address);
-        let advertised = |reason: String| Advertised {
+        let was_reached = self.inner.reached_addresses.lock().contains(&address);
+        let advertised = |reason: String| AdvertisedUnreachable {
             broker: broker.id,
             address: address.clone(),
-            told_by: metadata.described_by.clone(),
+            metadata_source: metadata.source_address.clone(),
             reason,
-            is_certain: false,
+            is_broker_running: false,
         };
         let mut connecting = pin!(Channel::connect(&address, self.inner.options.channel.clone()));
         let connected = tokio::select! {
             biased;
             connected = &mut connecting => connected,
-            () = tokio::time::sleep(TELL_AFTER), if !was_reached => {
-                tracing::warn!("{}", advertised(format!("no response for {} s", TELL_AFTER.as_secs())));
+            () = tokio::time::sleep(CONNECT_WARNING_DELAY), if !was_reached => {
+                tracing::warn!("{}", advertised(format!("no response for {} s", CONNECT_WARNING_DELAY.as_secs())));
                 connecting.await
             }
         };
         match connected {
             Ok(channel) => {
-                let mut reached = self.inner.reached.lock();
+                let mut reached = self.inner.reached_addresses.lock();
                 reached.retain(|known| metadata.brokers.values().any(|broker| broker.address() == *known));
                 reached.insert(broker.address());
                 Ok(channel)
             }
-            Err(ChannelError::Connect { reason, .. }) if !was_reached => Err(Error::Advertised(advertised(reason))),
+            Err(ChannelError::Connect { reason, .. }) if !was_reached => {
+                Err(Error::AdvertisedUnreachable(advertised(reason)))
+            }
             // Another service may be listening there and speaking a different protocol.
             Err(ChannelError::Closed { reason, .. }) if !was_reached => {
-                Err(Error::Advertised(advertised(format!("no broker responded at that address: {reason}"))))
+                Err(Error::AdvertisedUnreachable(advertised(format!("no broker responded at that address: {reason}"))))
             }
             Err(error) => Err(error.into()),
         }
@@ -261,16 +266,16 @@ impl Client {
     ///
     /// # Errors
     /// Fails if there is no such broker or it cannot be reached.
-    pub(crate) async fn named_broker(&self, node: i32) -> Result<Channel, Error> {
+    pub(crate) async fn channel_to_known_broker(&self, node: i32) -> Result<Channel, Error> {
         if !self.metadata().brokers.contains_key(&node) {
-            self.refresh(Some(&[]), false).await?;
+            self.refresh_metadata(Some(&[]), false).await?;
         }
         let metadata = self.metadata();
         if !metadata.brokers.contains_key(&node) {
             let known: Vec<String> = metadata.brokers.keys().map(i32::to_string).collect();
             return Err(Error::Invalid(format!("there is no broker {node}: the cluster has {}", known.join(", "))));
         }
-        self.channel(Lane::COMMON, node).await
+        self.channel(PoolId::SHARED, node).await
     }
 
     /// Returns a connection to any broker. Tries open connections, then known brokers, then the bootstrap addresses.
@@ -286,35 +291,35 @@ impl Client {
             let channels = self.inner.channels.lock().await;
             channels
                 .iter()
-                .find(|((lane, _), channel)| *lane == Lane::COMMON && !channel.is_closed())
+                .find(|((pool, _), channel)| *pool == PoolId::SHARED && !channel.is_closed())
                 .map(|(_, c)| c.clone())
         };
         if let Some(channel) = open {
             return Ok(channel);
         }
         for node in self.metadata().brokers.keys() {
-            if let Ok(channel) = self.channel(Lane::COMMON, *node).await {
+            if let Ok(channel) = self.channel(PoolId::SHARED, *node).await {
                 return Ok(channel);
             }
         }
-        let mut last = String::new();
+        let mut last_error = String::new();
         for address in &self.inner.bootstrap {
             match Channel::connect(address, self.inner.options.channel.clone()).await {
                 Ok(channel) => {
                     let mut channels = self.inner.channels.lock().await;
-                    channels.insert((Lane::COMMON, BOOTSTRAP_NODE), channel.clone());
+                    channels.insert((PoolId::SHARED, BOOTSTRAP_NODE), channel.clone());
                     return Ok(channel);
                 }
-                Err(error) => last = error.to_string(),
+                Err(error) => last_error = error.to_string(),
             }
         }
-        Err(Error::Unreachable { bootstrap: self.inner.bootstrap.join(","), last })
+        Err(Error::Unreachable { bootstrap: self.inner.bootstrap.join(","), last_error })
     }
 
     /// Drops the shared connections so that later admin requests open new ones. An abandoned request would block them
     /// on the old connections.
-    pub(crate) async fn renew_common_channels(&self) {
-        self.inner.channels.lock().await.retain(|(lane, _), _| *lane != Lane::COMMON);
+    pub(crate) async fn reset_shared_channels(&self) {
+        self.inner.channels.lock().await.retain(|(pool, _), _| *pool != PoolId::SHARED);
     }
 
     /// Returns a connection to the node that handles admin requests.
@@ -324,16 +329,16 @@ impl Client {
     pub async fn controller_channel(&self) -> Result<Channel, Error> {
         let known = self.metadata();
         if known.brokers.contains_key(&known.controller_id) {
-            match self.channel(Lane::COMMON, known.controller_id).await {
+            match self.channel(PoolId::SHARED, known.controller_id).await {
                 Ok(channel) => return Ok(channel),
                 // The controller may have changed.
                 Err(error) => tracing::debug!(%error, "failed to connect to the controller; looking it up again"),
             }
-            self.refresh(Some(&[]), false).await?;
+            self.refresh_metadata(Some(&[]), false).await?;
         }
         let metadata = self.metadata();
         if metadata.brokers.contains_key(&metadata.controller_id) {
-            return self.channel(Lane::COMMON, metadata.controller_id).await;
+            return self.channel(PoolId::SHARED, metadata.controller_id).await;
         }
         self.any_channel().await
     }
@@ -348,15 +353,15 @@ impl Client {
     }
 
     /// Sends one Metadata request for `topics`, or for all topics if `None`. Returns the topics that had errors.
-    pub(crate) fn refresh<'a>(
+    pub(crate) fn refresh_metadata<'a>(
         &'a self,
         topics: Option<&'a [&'a str]>,
         create: bool,
     ) -> BoxedRequestFuture<'a, Vec<(String, types::ErrorCode)>> {
-        Box::pin(self.try_refresh(topics, create))
+        Box::pin(self.try_refresh_metadata(topics, create))
     }
 
-    async fn try_refresh(
+    async fn try_refresh_metadata(
         &self,
         topics: Option<&[&str]>,
         create: bool,
@@ -384,7 +389,7 @@ impl Client {
         // Clones only if a reader holds a snapshot, because a cluster may have very many topics.
         let metadata = Arc::make_mut(&mut *shared);
         let failed = metadata.update(response, topics.is_none());
-        metadata.described_by = channel.address().to_string();
+        metadata.source_address = channel.address().to_string();
         Ok(failed)
     }
 
@@ -393,7 +398,8 @@ impl Client {
     /// # Errors
     /// Fails if no broker responds in time.
     pub async fn refresh_all(&self) -> Result<Arc<ClusterMetadata>, Error> {
-        self.with_retries("cannot list the topics", async || self.refresh(None, false).await.map(drop)).await?;
+        self.with_retries("cannot list the topics", async || self.refresh_metadata(None, false).await.map(drop))
+            .await?;
         Ok(self.metadata())
     }
 
@@ -402,7 +408,10 @@ impl Client {
     /// # Errors
     /// Fails if no broker responds in time.
     pub async fn refresh_topics(&self, topics: &[&str]) -> Result<Arc<ClusterMetadata>, Error> {
-        self.with_retries("cannot describe topics", async || self.refresh(Some(topics), false).await.map(drop)).await?;
+        self.with_retries("cannot describe topics", async || {
+            self.refresh_metadata(Some(topics), false).await.map(drop)
+        })
+        .await?;
         Ok(self.metadata())
     }
 
@@ -421,13 +430,13 @@ impl Client {
                 Err(error) if !create && error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => {
                     return Err(error);
                 }
-                Err(error) => retry.again(&format!("cannot describe topic {topic}"), error).await?,
+                Err(error) => retry.back_off(&format!("cannot describe topic {topic}"), error).await?,
             }
         }
     }
 
     async fn try_refresh_topic(&self, topic: &str, create: bool) -> Result<TopicMetadata, Error> {
-        let failed = self.refresh(Some(&[topic]), create).await?;
+        let failed = self.refresh_metadata(Some(&[topic]), create).await?;
         if let Some((_, code)) = failed.iter().find(|(name, _)| name == topic) {
             return Err(Error::broker(format!("cannot describe topic {topic}"), code.code(), None));
         }
@@ -449,7 +458,7 @@ impl Client {
         loop {
             match self.find_leader(topic, partition).await {
                 Ok(leader) => return Ok(leader),
-                Err(error) => retry.again(&format!("cannot find the leader of {topic}-{partition}"), error).await?,
+                Err(error) => retry.back_off(&format!("cannot find the leader of {topic}-{partition}"), error).await?,
             }
         }
     }
@@ -460,37 +469,37 @@ impl Client {
 
     /// Makes one attempt to look up a partition's leader. The broker may auto-create the topic, as with Kafka's
     /// producer.
-    pub(crate) async fn look_for_leader(&self, topic: &str, partition: i32) -> Result<i32, Error> {
+    pub(crate) async fn try_find_leader(&self, topic: &str, partition: i32) -> Result<i32, Error> {
         leader_of(&self.try_refresh_topic(topic, true).await?, partition)
     }
 
     /// Sends a request to a partition's leader, with retries. The leader is looked up again after each error, because
     /// it may have changed.
-    pub(crate) async fn ask_leader<T>(
+    pub(crate) async fn send_to_leader<T>(
         &self,
-        what: &str,
+        context: &str,
         topic: &str,
         partition: i32,
-        mut ask: impl AsyncFnMut(Channel) -> Result<T, Error>,
+        mut send: impl AsyncFnMut(Channel) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let attempt = async || {
-            let asked = match self.leader(topic, partition).await {
-                Ok(node) => match self.channel(Lane::COMMON, node).await {
-                    Ok(channel) => ask(channel).await,
+            let result = match self.leader(topic, partition).await {
+                Ok(node) => match self.channel(PoolId::SHARED, node).await {
+                    Ok(channel) => send(channel).await,
                     Err(error) => Err(error),
                 },
                 Err(error) => Err(error),
             };
-            if asked.is_err() {
-                self.forget_topic(topic);
+            if result.is_err() {
+                self.invalidate_topic(topic);
             }
-            asked
+            result
         };
-        self.with_retries(what, attempt).await
+        self.with_retries(context, attempt).await
     }
 
     /// Removes a topic from the metadata cache, so that its leaders are looked up again.
-    pub(crate) fn forget_topic(&self, topic: &str) {
+    pub(crate) fn invalidate_topic(&self, topic: &str) {
         let mut shared = self.inner.metadata.lock();
         if shared.topics.contains_key(topic) {
             Arc::make_mut(&mut *shared).topics.remove(topic);
@@ -500,15 +509,15 @@ impl Client {
     /// Retries `attempt` on retriable errors until `default.api.timeout.ms` expires.
     pub(crate) async fn with_retries<T>(
         &self,
-        what: &str,
+        context: &str,
         attempt: impl AsyncFnMut() -> Result<T, Error>,
     ) -> Result<T, Error> {
-        self.with_retries_unless(what, attempt, |_| false).await
+        self.with_retries_unless(context, attempt, |_| false).await
     }
 
     pub(crate) async fn with_retries_unless<T>(
         &self,
-        what: &str,
+        context: &str,
         mut attempt: impl AsyncFnMut() -> Result<T, Error>,
         fatal: impl Fn(&Error) -> bool,
     ) -> Result<T, Error> {
@@ -517,13 +526,13 @@ impl Client {
             match attempt().await {
                 Ok(value) => return Ok(value),
                 Err(error) if fatal(&error) => return Err(error),
-                Err(error) => retry.again(what, error).await?,
+                Err(error) => retry.back_off(context, error).await?,
             }
         }
     }
 
     pub(crate) fn retry(&self) -> Retry {
-        Retry { begun: Instant::now(), pause: BACKOFF, timeout: self.inner.options.api_timeout }
+        Retry { started_at: Instant::now(), backoff: INITIAL_BACKOFF, timeout: self.inner.options.api_timeout }
     }
 }
 
@@ -540,8 +549,8 @@ fn leader_of(topic: &TopicMetadata, partition: i32) -> Result<i32, Error> {
 
 /// The backoff and deadline of a retry loop.
 pub(crate) struct Retry {
-    begun: Instant,
-    pause: Duration,
+    started_at: Instant,
+    backoff: Duration,
     timeout: Duration,
 }
 
@@ -550,20 +559,20 @@ impl Retry {
     ///
     /// # Errors
     /// Returns `error` if it is not retriable, or a deadline error if the timeout would expire.
-    pub(crate) async fn again(&mut self, what: &str, error: Error) -> Result<(), Error> {
+    pub(crate) async fn back_off(&mut self, context: &str, error: Error) -> Result<(), Error> {
         if !error.is_retriable() {
             return Err(error);
         }
-        if self.begun.elapsed() + self.pause >= self.timeout {
+        if self.started_at.elapsed() + self.backoff >= self.timeout {
             return Err(Error::Deadline {
-                what: what.to_owned(),
+                context: context.to_owned(),
                 millis: self.timeout.as_millis(),
-                last: error.to_string(),
+                last_error: error.to_string(),
             });
         }
-        tracing::debug!(%error, "{what}; retrying");
-        tokio::time::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(BACKOFF_MAX);
+        tracing::debug!(%error, "{context}; retrying");
+        tokio::time::sleep(self.backoff).await;
+        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
         Ok(())
     }
 }

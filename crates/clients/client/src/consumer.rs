@@ -11,7 +11,7 @@ mod offsets;
 mod records;
 mod streams_membership;
 
-use crate::client::{BACKOFF, Client, Lane, OwnedConnectionPool};
+use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::consumer::idle_wait::IdleWaitRegistration;
 use crate::error::Error;
 use crate::fetch_types::{Isolation, Key};
@@ -36,7 +36,7 @@ const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// The policy for an out-of-range position, like `auto.offset.reset`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum OutOfRange {
+pub enum OffsetResetPolicy {
     /// Return an error.
     #[default]
     Fail,
@@ -66,12 +66,12 @@ pub struct ConsumerOptions {
     /// `isolation.level`.
     pub isolation: Isolation,
     /// The policy for an out-of-range position.
-    pub out_of_range: OutOfRange,
+    pub offset_reset: OffsetResetPolicy,
     /// `fetch.max.wait.ms`.
     pub max_wait: Duration,
     /// Whether to share one long poll with the client's other consumers while idle. Suited to many mostly idle
     /// consumers.
-    pub waits_with_others: bool,
+    pub shared_long_poll: bool,
     /// `fetch.min.bytes`.
     pub min_bytes: i32,
     /// `fetch.max.bytes`.
@@ -79,7 +79,7 @@ pub struct ConsumerOptions {
     /// `max.partition.fetch.bytes`.
     pub partition_bytes: i32,
     /// Maximum decompressed batch size in bytes. Larger batches are rejected.
-    pub decompressed_bytes_max: usize,
+    pub max_decompressed_bytes: usize,
     /// `check.crcs`.
     pub check_crcs: bool,
 }
@@ -88,13 +88,13 @@ impl Default for ConsumerOptions {
     fn default() -> Self {
         Self {
             isolation: Isolation::ReadUncommitted,
-            out_of_range: OutOfRange::Fail,
+            offset_reset: OffsetResetPolicy::Fail,
             max_wait: Duration::from_millis(500),
-            waits_with_others: false,
+            shared_long_poll: false,
             min_bytes: 1,
             max_bytes: 50 * 1024 * 1024,
             partition_bytes: 1024 * 1024,
-            decompressed_bytes_max: 256 * 1024 * 1024,
+            max_decompressed_bytes: 256 * 1024 * 1024,
             check_crcs: true,
         }
     }
@@ -113,12 +113,12 @@ struct Assigned {
     generation: u64,
     /// The topic ID and the highest leader epoch that a fetch was sent with. Metadata from a lagging broker may name an
     /// earlier leader, which lacks the newest records (KIP-320).
-    newest_leader: (Uuid, i32),
+    latest_leader_epoch: (Uuid, i32),
 }
 
 impl Assigned {
     fn state(&self) -> FetchState {
-        FetchState { position: self.position, generation: self.generation, leader: self.newest_leader }
+        FetchState { position: self.position, generation: self.generation, leader: self.latest_leader_epoch }
     }
 }
 
@@ -134,7 +134,7 @@ struct FetchState {
 /// A completed fetch.
 struct Fetched {
     node: i32,
-    asked: BTreeMap<Key, FetchState>,
+    requested: BTreeMap<Key, FetchState>,
     ids: BTreeMap<Uuid, Arc<str>>,
     /// The response, or `None` if this was a shared idle wait.
     response: Result<Option<ResponseFrame<FetchRequest<'static>>>, Error>,
@@ -143,18 +143,18 @@ struct Fetched {
 /// A consumer with manual partition assignment.
 pub struct Consumer {
     client: Client,
-    lane: OwnedConnectionPool,
+    pool: OwnedConnectionPool,
     options: ConsumerOptions,
     assigned: BTreeMap<Key, Assigned>,
     in_flight: JoinSet<Fetched>,
     busy_nodes: BTreeSet<i32>,
     /// Number of responses per broker that may have hit the size limit. Used to rotate the partition order.
-    full_answers: BTreeMap<i32, usize>,
+    full_response_counts: BTreeMap<i32, usize>,
     /// Brokers whose last response had no records.
-    quiet_nodes: BTreeSet<i32>,
+    idle_nodes: BTreeSet<i32>,
     /// Shared waits on idle brokers. Dropping one ends it, and that broker is fetched from again.
-    waits: BTreeMap<i32, IdleWaitRegistration>,
-    generations: u64,
+    idle_waits: BTreeMap<i32, IdleWaitRegistration>,
+    generation_counter: u64,
     /// Records that have been fetched but not yet returned.
     ready: Vec<PartitionRecords>,
 }
@@ -163,20 +163,20 @@ impl Consumer {
     /// Creates a consumer with its own connections on `client`.
     #[must_use]
     pub fn new(client: Client, options: ConsumerOptions) -> Consumer {
-        let lane = client.new_lane();
+        let pool = client.new_pool();
         let (assigned, in_flight, busy_nodes) = (BTreeMap::new(), JoinSet::new(), BTreeSet::new());
-        let quiet_nodes = BTreeSet::new();
+        let idle_nodes = BTreeSet::new();
         Consumer {
             client,
-            lane,
+            pool,
             options,
             assigned,
             in_flight,
             busy_nodes,
-            full_answers: BTreeMap::new(),
-            quiet_nodes,
-            waits: BTreeMap::new(),
-            generations: 0,
+            full_response_counts: BTreeMap::new(),
+            idle_nodes,
+            idle_waits: BTreeMap::new(),
+            generation_counter: 0,
             ready: Vec::new(),
         }
     }
@@ -208,8 +208,8 @@ impl Consumer {
     }
 
     fn set_position(&mut self, key: Key, position: i64) {
-        self.generations += 1;
-        let generation = self.generations;
+        self.generation_counter += 1;
+        let generation = self.generation_counter;
         let fresh = Assigned {
             position,
             high_watermark: -1,
@@ -217,16 +217,16 @@ impl Consumer {
             retry_at: None,
             is_paused: false,
             generation,
-            newest_leader: self.assigned.get(&key).map_or((Uuid::ZERO, -1), |before| before.newest_leader),
+            latest_leader_epoch: self.assigned.get(&key).map_or((Uuid::ZERO, -1), |before| before.latest_leader_epoch),
         };
-        self.forget_ready(&key.0, key.1);
+        self.discard_buffered(&key.0, key.1);
         self.assigned.insert(key, fresh);
-        self.waits.clear();
+        self.idle_waits.clear();
     }
 
     /// Stops reading a partition.
     pub fn unassign(&mut self, topic: &str, partition: i32) {
-        self.forget_ready(topic, partition);
+        self.discard_buffered(topic, partition);
         self.assigned.remove(&(Arc::from(topic), partition));
     }
 
@@ -237,14 +237,14 @@ impl Consumer {
     }
 
     /// Pauses or resumes fetching from a partition. Records already in flight are still returned.
-    pub fn pause(&mut self, topic: &str, partition: i32, is_paused: bool) {
+    pub fn set_paused(&mut self, topic: &str, partition: i32, is_paused: bool) {
         if let Some(assigned) = self.assigned.get_mut(&(Arc::from(topic), partition)) {
             assigned.is_paused = is_paused;
-            self.waits.clear();
+            self.idle_waits.clear();
         }
     }
 
-    fn forget_ready(&mut self, topic: &str, partition: i32) {
+    fn discard_buffered(&mut self, topic: &str, partition: i32) {
         self.ready.retain(|records| *records.topic != *topic || records.partition != partition);
     }
 
@@ -291,7 +291,7 @@ impl Consumer {
                 () = tokio::time::sleep_until(wake) => continue,
             };
             let fetched = fetched.map_err(|error| Error::Invalid(format!("a fetch broke an invariant: {error}")))?;
-            Box::pin(self.take(fetched)).await?;
+            Box::pin(self.handle_response(fetched)).await?;
         }
     }
 
@@ -311,8 +311,8 @@ impl Consumer {
             let known = self.client.metadata().partition(&key.0, key.1).map_or(-1, |partition| partition.leader);
             // Boxed because this path is rare and its future is larger than everything else here.
             let leader = if known >= 0 { known } else { Box::pin(self.client.leader(&key.0, key.1)).await? };
-            if !self.accept_leader(&key) {
-                self.rest([&key]);
+            if !self.accept_leader_epoch(&key) {
+                self.back_off_partitions([&key]);
             } else if !self.busy_nodes.contains(&leader) {
                 by_node.entry(leader).or_default().push(key);
             }
@@ -325,88 +325,89 @@ impl Consumer {
 
     /// Records the leader epoch that the client's metadata has for a partition. Returns false if the consumer has
     /// already used a later one.
-    fn accept_leader(&mut self, key: &Key) -> bool {
+    fn accept_leader_epoch(&mut self, key: &Key) -> bool {
         let metadata = self.client.metadata();
         let Some(assigned) = self.assigned.get_mut(key) else { return true };
         let (Some(topic), Some(partition)) = (metadata.topics.get(&*key.0), metadata.partition(&key.0, key.1)) else {
             return true;
         };
-        let (topic_id, epoch) = assigned.newest_leader;
+        let (topic_id, epoch) = assigned.latest_leader_epoch;
         // A re-created topic starts again at epoch 0, and brokers before Kafka 2.1 report no epoch.
         let is_stale = topic.id == topic_id && (0..epoch).contains(&partition.leader_epoch);
         if !is_stale {
-            assigned.newest_leader = (topic.id, partition.leader_epoch);
+            assigned.latest_leader_epoch = (topic.id, partition.leader_epoch);
         }
         !is_stale
     }
 
     fn start_fetch(&mut self, node: i32, keys: Vec<Key>) {
-        let (mut asked, mut positions) = (BTreeMap::new(), BTreeMap::new());
+        let (mut requested, mut positions) = (BTreeMap::new(), BTreeMap::new());
         for key in keys {
             let Some(assigned) = self.assigned.get_mut(&key) else { continue };
             assigned.retry_at = None;
             positions.insert(key.clone(), assigned.position);
-            asked.insert(key, assigned.state());
+            requested.insert(key, assigned.state());
         }
         self.busy_nodes.insert(node);
-        if let Some(news) = self.wait_with_others(node, &positions) {
+        if let Some(new_data) = self.join_shared_poll(node, &positions) {
             self.in_flight.spawn(async move {
                 // Time out so that a lost notification cannot stall the consumer.
-                let _ = tokio::time::timeout(WAIT_MAX, news).await;
-                Fetched { node, asked, ids: BTreeMap::new(), response: Ok(None) }
+                let _ = tokio::time::timeout(WAIT_MAX, new_data).await;
+                Fetched { node, requested, ids: BTreeMap::new(), response: Ok(None) }
             });
             return;
         }
         let (mut topics, ids) = fetch_topics(&self.client, &positions, self.options.partition_bytes);
-        rotate(&mut topics, self.full_answers.get(&node).copied().unwrap_or(0));
+        rotate_partitions(&mut topics, self.full_response_counts.get(&node).copied().unwrap_or(0));
         let wait = self.options.max_wait;
         let request = fetch_request(&self.options, topics, wait);
-        let (client, lane) = (self.client.clone(), *self.lane);
+        let (client, pool) = (self.client.clone(), *self.pool);
         self.in_flight.spawn(async move {
-            let response = fetch(&client, lane, node, request, wait).await.map(Some);
-            Fetched { node, asked, ids, response }
+            let response = fetch(&client, pool, node, request, wait).await.map(Some);
+            Fetched { node, requested, ids, response }
         });
     }
 
     /// Returns a future that completes when an idle broker has new data, if this consumer is part of the shared long
     /// poll.
-    fn wait_with_others(
+    fn join_shared_poll(
         &mut self,
         node: i32,
         positions: &BTreeMap<Key, i64>,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         // A paused or backing-off partition may need fetching again at any moment.
-        let is_wanted = |assigned: &Assigned| assigned.is_paused || assigned.retry_at.is_some();
-        let is_quiet = self.quiet_nodes.contains(&node) && !self.assigned.values().any(is_wanted);
-        if !(self.options.waits_with_others && is_quiet) {
-            self.waits.remove(&node);
+        let needs_own_fetch = |assigned: &Assigned| assigned.is_paused || assigned.retry_at.is_some();
+        let is_idle = self.idle_nodes.contains(&node) && !self.assigned.values().any(needs_own_fetch);
+        if !(self.options.shared_long_poll && is_idle) {
+            self.idle_waits.remove(&node);
             return None;
         }
-        let begin = || IdleWaitRegistration::begin(&self.client, (node, self.options.isolation), positions.clone());
-        let wait = self.waits.entry(node).or_insert_with(begin);
-        wait.is_asked().then(|| wait.news())
+        let register =
+            || IdleWaitRegistration::register(&self.client, (node, self.options.isolation), positions.clone());
+        let wait = self.idle_waits.entry(node).or_insert_with(register);
+        wait.is_in_flight().then(|| wait.new_data())
     }
 
     /// Handles a fetch response: advances positions and queues the records.
-    async fn take(&mut self, fetched: Fetched) -> Result<(), Error> {
+    async fn handle_response(&mut self, fetched: Fetched) -> Result<(), Error> {
         self.busy_nodes.remove(&fetched.node);
-        self.quiet_nodes.remove(&fetched.node);
+        self.idle_nodes.remove(&fetched.node);
         let before = self.ready.len();
         let frame = match fetched.response {
             Ok(Some(frame)) => Arc::new(frame),
             Ok(None) => {
-                self.waits.remove(&fetched.node);
+                self.idle_waits.remove(&fetched.node);
                 return Ok(());
             }
             Err(error) if error.is_retriable() => {
                 tracing::debug!(%error, "fetch from node {} failed; retrying", fetched.node);
-                self.rest(fetched.asked.keys());
+                self.back_off_partitions(fetched.requested.keys());
                 return Ok(());
             }
             Err(error) => return Err(error),
         };
         if frame.body().len() >= self.options.max_bytes.unsigned_abs() as usize / 2 {
-            *self.full_answers.entry(fetched.node).or_default() += 1;
+            *self.full_response_counts.entry(fetched.node).or_default() += 1;
         }
         let response = frame.decode()?;
         if response.error_code != 0 {
@@ -414,7 +415,7 @@ impl Consumer {
             if !error.is_retriable() {
                 return Err(error);
             }
-            self.rest(fetched.asked.keys());
+            self.back_off_partitions(fetched.requested.keys());
             return Ok(());
         }
         for topic in &response.responses {
@@ -425,20 +426,20 @@ impl Consumer {
             let Some(name) = name else { continue };
             for data in &topic.partitions {
                 let key = (Arc::clone(&name), data.partition_index);
-                let Some(&asked) = fetched.asked.get(&key) else { continue };
-                if self.assigned.get(&key).is_some_and(|assigned| assigned.state() == asked) {
-                    let records = self.take_partition(&frame, key, data, asked.position).await?;
+                let Some(&requested) = fetched.requested.get(&key) else { continue };
+                if self.assigned.get(&key).is_some_and(|assigned| assigned.state() == requested) {
+                    let records = self.handle_partition(&frame, key, data, requested.position).await?;
                     self.ready.extend(records);
                 }
             }
         }
         if self.ready.len() == before {
-            self.quiet_nodes.insert(fetched.node);
+            self.idle_nodes.insert(fetched.node);
         }
         Ok(())
     }
 
-    async fn take_partition(
+    async fn handle_partition(
         &mut self,
         frame: &Arc<ResponseFrame<FetchRequest<'static>>>,
         key: Key,
@@ -461,17 +462,17 @@ impl Consumer {
         let fetched = records::Fetched { frame, key: &key, data, bytes, position };
         let records = PartitionRecords::new(&fetched, &self.options)?;
         assigned.position = records.next_offset();
-        let news = moved || assigned.position > position;
-        Ok(news.then_some(records))
+        let new_data = moved || assigned.position > position;
+        Ok(new_data.then_some(records))
     }
 
     async fn handle_error(&mut self, key: Key, code: i16, position: i64) -> Result<(), Error> {
         let error = Error::broker(format!("cannot read {}-{} at offset {position}", key.0, key.1), code, None);
         if error.code() == Some(ErrorCode::OffsetOutOfRange) {
-            let start = match self.options.out_of_range {
-                OutOfRange::Fail => return Err(error),
-                OutOfRange::Earliest => offsets::EARLIEST,
-                OutOfRange::Latest => offsets::LATEST,
+            let start = match self.options.offset_reset {
+                OffsetResetPolicy::Fail => return Err(error),
+                OffsetResetPolicy::Earliest => offsets::EARLIEST,
+                OffsetResetPolicy::Latest => offsets::LATEST,
             };
             let found = self.client.list_offset(&key.0, key.1, start, self.options.isolation).await?.0;
             self.set_position(key, found);
@@ -480,20 +481,20 @@ impl Consumer {
         if !error.is_retriable() {
             return Err(error);
         }
-        self.rest([&key]);
+        self.back_off_partitions([&key]);
         Ok(())
     }
 
     /// Backs off these partitions briefly and invalidates their cached leaders.
-    fn rest<'a>(&mut self, keys: impl IntoIterator<Item = &'a Key>) {
+    fn back_off_partitions<'a>(&mut self, keys: impl IntoIterator<Item = &'a Key>) {
         for key in keys {
-            self.client.forget_topic(&key.0);
+            self.client.invalidate_topic(&key.0);
             if let Some(assigned) = self.assigned.get_mut(key) {
-                assigned.retry_at = Some(Instant::now() + BACKOFF);
+                assigned.retry_at = Some(Instant::now() + INITIAL_BACKOFF);
             }
         }
         // The new leader may be a broker with a shared wait in progress.
-        self.waits.clear();
+        self.idle_waits.clear();
     }
 }
 
@@ -532,11 +533,11 @@ pub(crate) fn fetch_topics(
 
 /// Rotates the partition order on each turn. A broker fills its response in request order, so later partitions would
 /// starve while earlier ones have records (KIP-74).
-fn rotate(topics: &mut [FetchTopic<'_>], turn: usize) {
+fn rotate_partitions(topics: &mut [FetchTopic<'_>], rotation: usize) {
     let count = topics.len().max(1);
-    topics.rotate_left(turn % count);
+    topics.rotate_left(rotation % count);
     for FetchTopic { partitions, .. } in topics {
-        let first = turn / count % partitions.len();
+        let first = rotation / count % partitions.len();
         partitions.rotate_left(first);
     }
 }
@@ -560,17 +561,17 @@ pub(crate) fn fetch_request(
 
 pub(crate) async fn fetch(
     client: &Client,
-    lane: Lane,
+    pool: PoolId,
     node: i32,
     request: FetchRequest<'static>,
     wait: Duration,
 ) -> Result<ResponseFrame<FetchRequest<'static>>, Error> {
-    let channel = client.channel(lane, node).await?;
+    let channel = client.channel(pool, node).await?;
     let with_ids = request.topics.iter().all(|topic| topic.topic_id != Uuid::ZERO);
     // Version 4 is the first that supports record batch format 2. Version 13 and later use topic IDs (KIP-516).
     let version = channel.negotiate::<FetchRequest<'_>>(4..=if with_ids { i16::MAX } else { 12 })?;
     let timeout = client.options().channel.request_timeout + wait;
-    Ok(channel.send_within(&request, version, timeout).await?)
+    Ok(channel.send_with_timeout(&request, version, timeout).await?)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use std::borrow::Cow;
 
 /// First FindCoordinator version that takes a list of keys (KIP-699).
-const COORDINATOR_KEYS_FROM: i16 = 4;
+const BATCHED_KEYS_MIN_VERSION: i16 = 4;
 
 /// The coordinator type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Client {
         // Version 0 supports only groups.
         let version = channel.negotiate::<FindCoordinatorRequest<'_>>(i16::from(key_type)..=i16::MAX)?;
         let mut request = FindCoordinatorRequest { key_type, ..FindCoordinatorRequest::default() };
-        if version >= COORDINATOR_KEYS_FROM {
+        if version >= BATCHED_KEYS_MIN_VERSION {
             request.coordinator_keys.push(Cow::Borrowed(key));
         } else {
             request.key = Cow::Borrowed(key);
@@ -43,7 +43,7 @@ impl Client {
         };
         Error::check(format!("cannot find the coordinator of {kind} {key}"), code, message)?;
         if !self.metadata().brokers.contains_key(&node) {
-            self.refresh(Some(&[]), false).await?;
+            self.refresh_metadata(Some(&[]), false).await?;
         }
         Ok(node)
     }

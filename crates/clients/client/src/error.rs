@@ -7,38 +7,38 @@ use types::ErrorCode;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// No bootstrap server responded.
-    #[error("cannot reach any broker at {bootstrap}: {last}")]
+    #[error("cannot reach any broker at {bootstrap}: {last_error}")]
     Unreachable {
         /// The addresses tried.
         bootstrap: String,
         /// The error from the last address.
-        last: String,
+        last_error: String,
     },
     /// A broker is unreachable at its advertised address.
     #[error("{0}")]
-    Advertised(Advertised),
+    AdvertisedUnreachable(AdvertisedUnreachable),
     /// A connection failed.
     #[error(transparent)]
     Channel(#[from] ChannelError),
     /// A broker returned an error code.
-    #[error("{what}: {}{}", .code.name(), .message.as_ref().map(|text| format!(" ({text})")).unwrap_or_default())]
+    #[error("{context}: {}{}", .code.name(), .message.as_ref().map(|text| format!(" ({text})")).unwrap_or_default())]
     Broker {
         /// Description of the failed operation, such as `cannot create topic x`.
-        what: String,
+        context: String,
         /// The error code.
         code: ErrorCode,
         /// The broker's error message, if any.
         message: Option<String>,
     },
-    /// The operation timed out. `what` is the start of the message, such as `cannot create topic x`.
-    #[error("{what} within {millis} ms; the last error was: {last}")]
+    /// The operation timed out. `context` is the start of the message, such as `cannot create topic x`.
+    #[error("{context} within {millis} ms; the last error was: {last_error}")]
     Deadline {
         /// Description of the failed operation.
-        what: String,
+        context: String,
         /// The timeout in milliseconds.
         millis: u128,
         /// The last error.
-        last: String,
+        last_error: String,
     },
     /// Fetched records are corrupt.
     #[error("{topic}-{partition} has a damaged batch at offset {offset}: {reason}")]
@@ -60,37 +60,37 @@ pub enum Error {
 /// A broker's advertised address that is unreachable from this client.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
-    "{told_by} answers and says that broker {broker} is at {address}, which cannot be reached from here ({reason}): set advertised.listeners of \
+    "{metadata_source} answers and says that broker {broker} is at {address}, which cannot be reached from here ({reason}): set advertised.listeners of \
      that broker to an address that its clients can reach"
 )]
-pub struct Advertised {
+pub struct AdvertisedUnreachable {
     /// The broker's id.
     pub broker: i32,
     /// The advertised address.
     pub address: String,
     /// The address of the broker that returned the metadata.
-    pub told_by: String,
+    pub metadata_source: String,
     /// The operating system's error message.
     pub reason: String,
     /// Whether the broker is known to be running, so that only its address can be wrong.
-    pub is_certain: bool,
+    pub is_broker_running: bool,
 }
 
 impl Error {
     /// Creates an error from a broker's error code. A code unknown to Kafka 4.4 becomes UNKNOWN_SERVER_ERROR, with the
     /// number in the message.
-    pub(crate) fn broker(what: impl Into<String>, code: i16, message: Option<&str>) -> Error {
+    pub(crate) fn broker(context: impl Into<String>, code: i16, message: Option<&str>) -> Error {
         let known = ErrorCode::from_code(code);
         let message = match (known, message) {
             (None, _) => Some(format!("error code {code}")),
             (Some(_), message) => message.filter(|text| !text.is_empty()).map(str::to_owned),
         };
-        Error::Broker { what: what.into(), code: known.unwrap_or(ErrorCode::UnknownServerError), message }
+        Error::Broker { context: context.into(), code: known.unwrap_or(ErrorCode::UnknownServerError), message }
     }
 
     /// Returns `Ok` for code 0 and a broker error otherwise.
-    pub(crate) fn check(what: impl Into<String>, code: i16, message: Option<&str>) -> Result<(), Error> {
-        if code == 0 { Ok(()) } else { Err(Error::broker(what, code, message)) }
+    pub(crate) fn check(context: impl Into<String>, code: i16, message: Option<&str>) -> Result<(), Error> {
+        if code == 0 { Ok(()) } else { Err(Error::broker(context, code, message)) }
     }
 
     /// Returns the error code if this error came from a broker.
@@ -122,7 +122,7 @@ impl Error {
                     ChannelError::Connect { .. } | ChannelError::Closed { .. } | ChannelError::Timeout { .. }
                 )
             }
-            Error::Advertised(advertised) => !advertised.is_certain,
+            Error::AdvertisedUnreachable(advertised) => !advertised.is_broker_running,
             Error::Unreachable { .. } => true,
             Error::Deadline { .. } | Error::Corrupt { .. } | Error::Invalid(_) => false,
         }
@@ -137,8 +137,11 @@ mod tests {
     #[test]
     fn only_unsupported_version_channel_error_is_unsupported() {
         let (address, api) = (SocketAddr::from((Ipv4Addr::LOCALHOST, 9092)), "DescribeQuorum");
-        let (theirs, ours) = ("no version of it".to_owned(), "0 to 2".to_owned());
-        assert!(Error::from(ChannelError::UnsupportedVersion { address, api, theirs, ours }).is_unsupported());
+        let (broker_versions, client_versions) = ("no version of it".to_owned(), "0 to 2".to_owned());
+        assert!(
+            Error::from(ChannelError::UnsupportedVersion { address, api, broker_versions, client_versions })
+                .is_unsupported()
+        );
         assert!(!Error::from(ChannelError::Timeout { address, api, millis: 5 }).is_unsupported());
         assert!(!Error::broker("cannot describe the metadata quorum", 35, None).is_unsupported());
     }

@@ -3,7 +3,7 @@
 //! The only assignor is `range`, the Java client's first default. [`GroupConsumer::poll`] sends the heartbeats: if it
 //! is not called within the session timeout, the member loses its partitions and the next call reports that.
 
-use crate::admin::{Admin, CommittedOffset, Place};
+use crate::admin::{Admin, CommittedOffset, TopicPartition};
 use crate::client::Client;
 use crate::consumer::assignor::Range;
 use crate::consumer::membership::{Membership, MembershipOptions};
@@ -14,7 +14,7 @@ use tokio::time::{Duration, Instant};
 
 /// Configuration of a group consumer.
 #[derive(Clone, Debug)]
-pub struct GroupOptions {
+pub struct GroupConsumerOptions {
     /// `group.id`.
     pub group: String,
     /// The subscribed topics.
@@ -29,7 +29,7 @@ pub struct GroupOptions {
     pub consumer: ConsumerOptions,
 }
 
-impl Default for GroupOptions {
+impl Default for GroupConsumerOptions {
     fn default() -> Self {
         Self {
             group: String::new(),
@@ -45,7 +45,7 @@ impl Default for GroupOptions {
 /// The result of one poll.
 pub enum GroupConsumerEvent {
     /// These partitions were assigned, each with its starting offset.
-    Assigned(BTreeMap<Place, i64>),
+    Assigned(BTreeMap<TopicPartition, i64>),
     /// Records from the assigned partitions.
     Records(Vec<PartitionRecords>),
     /// The group is rebalancing. Offsets can still be committed before the next poll, which rejoins.
@@ -55,7 +55,7 @@ pub enum GroupConsumerEvent {
 /// A consumer that reads as a member of a group.
 pub struct GroupConsumer {
     client: Client,
-    options: GroupOptions,
+    options: GroupConsumerOptions,
     consumer: Consumer,
     membership: Membership,
     is_joined: bool,
@@ -64,7 +64,7 @@ pub struct GroupConsumer {
 impl GroupConsumer {
     /// Creates a consumer with dedicated connections on `client`. The first poll joins the group.
     #[must_use]
-    pub fn new(client: Client, options: GroupOptions) -> GroupConsumer {
+    pub fn new(client: Client, options: GroupConsumerOptions) -> GroupConsumer {
         let membership = MembershipOptions {
             group: options.group.clone(),
             topics: options.topics.clone(),
@@ -92,14 +92,14 @@ impl GroupConsumer {
             return Ok(GroupConsumerEvent::Assigned(assigned));
         }
         loop {
-            if Instant::now() >= self.membership.heartbeat_at() && !self.membership.heartbeat().await? {
+            if Instant::now() >= self.membership.next_heartbeat_at() && !self.membership.heartbeat().await? {
                 self.is_joined = false;
                 self.consumer.unassign_all();
                 return Ok(GroupConsumerEvent::Revoked);
             }
             tokio::select! {
                 polled = self.consumer.poll(), if !self.consumer.is_idle() => return Ok(GroupConsumerEvent::Records(polled?)),
-                () = tokio::time::sleep_until(self.membership.heartbeat_at()) => {}
+                () = tokio::time::sleep_until(self.membership.next_heartbeat_at()) => {}
             }
         }
     }
@@ -115,12 +115,12 @@ impl GroupConsumer {
     ///
     /// Returns ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID or REBALANCE_IN_PROGRESS if the partitions have been reassigned.
     /// Their new owners read the records again.
-    pub async fn commit(&self, offsets: &BTreeMap<Place, i64>) -> Result<(), Error> {
-        let committed = |(place, offset): (&Place, &i64)| {
-            (place.clone(), CommittedOffset { offset: *offset, leader_epoch: -1, metadata: String::new() })
+    pub async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Error> {
+        let committed = |(tp, offset): (&TopicPartition, &i64)| {
+            (tp.clone(), CommittedOffset { offset: *offset, leader_epoch: -1, metadata: String::new() })
         };
         let offsets = offsets.iter().map(committed).collect();
-        Admin::new(self.client.clone()).commit_offsets_as(&self.membership.metadata(), &offsets).await
+        Admin::new(self.client.clone()).commit_member_offsets(&self.membership.metadata(), &offsets).await
     }
 
     /// Leaves the group, so that other members need not wait for the session timeout.
@@ -133,20 +133,20 @@ impl GroupConsumer {
     }
 
     /// Joins the group and starts reading the assigned partitions.
-    async fn join(&mut self) -> Result<BTreeMap<Place, i64>, Error> {
+    async fn join(&mut self) -> Result<BTreeMap<TopicPartition, i64>, Error> {
         let assigned = self.membership.join().await?;
         let isolation = self.options.consumer.isolation;
         let committed = Admin::new(self.client.clone()).group_offsets(&self.options.group, isolation).await?;
-        let mut begins = BTreeMap::new();
+        let mut start_positions = BTreeMap::new();
         for (topic, partitions) in assigned.partitions {
             for partition in partitions {
-                let place = (topic.clone(), partition);
-                let start = committed.get(&place).map_or(self.options.start, |known| Start::Offset(known.offset));
+                let tp = (topic.clone(), partition);
+                let start = committed.get(&tp).map_or(self.options.start, |known| Start::Offset(known.offset));
                 let offset = self.consumer.assign(&topic, partition, start).await?;
-                begins.insert(place, offset);
+                start_positions.insert(tp, offset);
             }
         }
         self.is_joined = true;
-        Ok(begins)
+        Ok(start_positions)
     }
 }

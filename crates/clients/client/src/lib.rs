@@ -21,23 +21,24 @@ mod testing;
 pub use admin::plan;
 pub use admin::streams_reset::STORE_QUERIES_SUFFIX;
 pub use admin::{
-    Admin, ClusterDescription, CommittedOffset, Comparison, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym,
-    ControllerEndpoint, CreatedTopic, DelegationToken, Fault, FeatureLevel, GroupDescription, GroupExtras, GroupLag,
-    GroupMember, HangingTransaction, Health, ListedGroup, ListedTransaction, LogDirDescription, LogDirReplica,
-    NewTopic, NextRecord, Place, ProducerDescription, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment,
-    Refused, Rights, ShareOffset, SupportedApi, TransactionDescription,
+    Admin, AuthorizedOperations, ClusterDescription, ClusterHealth, CommittedOffset, ConfigEntry, ConfigResource,
+    ConfigSource, ConfigSynonym, ControllerEndpoint, CreatedTopic, DelegationToken, DescribeGroupOptions, FeatureLevel,
+    GroupDescription, GroupLag, GroupMember, HangingTransaction, HealthProblem, ListedGroup, ListedTransaction,
+    LogDirDescription, LogDirReplica, NewTopic, NextRecord, PartitionFailure, ProducerDescription, QuorumDescription,
+    QuorumReplica, QuotaEntity, Reassignment, ReplicaComparison, ShareOffset, SupportedApi, TopicPartition,
+    TransactionDescription,
 };
-pub use client::{Client, ClientOptions, Lane};
+pub use client::{Client, ClientOptions, PoolId};
 pub use consumer::{
-    Assignment, Assignor, Consumer, ConsumerOptions, GroupMetadata, Membership, MembershipOptions, OutOfRange,
+    Assignment, Assignor, Consumer, ConsumerOptions, GroupMetadata, Membership, MembershipOptions, OffsetResetPolicy,
     PartitionRecords, Start, StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask, Subscription,
 };
-pub use error::{Advertised, Error};
+pub use error::{AdvertisedUnreachable, Error};
 pub use fetch_types::Isolation;
-pub use group_consumer::{GroupConsumer, GroupConsumerEvent, GroupOptions};
+pub use group_consumer::{GroupConsumer, GroupConsumerEvent, GroupConsumerOptions};
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use producer::{
     Acks, Delivery, Producer, ProducerOptions, ProducerRecord, RecordMetadata, TransactionOptions, partition_for_key,
 };
-pub use share::{Fate, ShareConsumer, ShareOptions, ShareRecords};
-pub use state_topic::{Fold, StateTopic, read_state, read_to_end};
+pub use share::{AcknowledgeType, ShareConsumer, ShareConsumerOptions, ShareRecords};
+pub use state_topic::{ReplayState, StateTopic, read_state, read_to_end};

@@ -69,7 +69,7 @@ pub struct ClusterMetadata {
     /// The brokers, by id.
     pub brokers: BTreeMap<i32, BrokerNode>,
     /// The address of the broker that returned this metadata.
-    pub described_by: String,
+    pub source_address: String,
     /// The topics requested so far, by name.
     pub topics: BTreeMap<String, TopicMetadata>,
 }

@@ -12,7 +12,7 @@ mod partitioner;
 mod sender;
 mod transaction;
 
-use crate::admin::{CommittedOffset, Place};
+use crate::admin::{CommittedOffset, TopicPartition};
 use crate::client::Client;
 use crate::consumer::GroupMetadata;
 use crate::error::Error;
@@ -69,7 +69,7 @@ pub struct ProducerOptions {
     pub buffer_bytes: usize,
     /// `max.in.flight.requests.per.connection`, at most 5 (KIP-98). Without idempotence, only one batch per partition
     /// is in flight, to preserve ordering.
-    pub in_flight_max: usize,
+    pub max_in_flight: usize,
     /// `max.request.size`.
     pub request_bytes_max: usize,
     /// `delivery.timeout.ms`.
@@ -87,7 +87,7 @@ impl Default for ProducerOptions {
             compression: Compression::NONE,
             idempotent: true,
             buffer_bytes: 32 * 1024 * 1024,
-            in_flight_max: 5,
+            max_in_flight: 5,
             request_bytes_max: 1024 * 1024,
             delivery_timeout: Duration::from_secs(120),
             transactional: None,
@@ -141,7 +141,7 @@ impl Delivery {
     /// Fails if the record was not appended or its outcome is unknown.
     pub async fn wait(self) -> Result<RecordMetadata, Error> {
         let base = self.outcome.wait().await?;
-        Ok(self.place(base))
+        Ok(self.record_metadata(base))
     }
 
     /// Returns the outcome and its completion time without waiting, or `None` if it is still pending.
@@ -150,36 +150,36 @@ impl Delivery {
     ///
     /// See [`Delivery::wait`].
     #[must_use]
-    pub fn known(&self) -> Option<(Result<RecordMetadata, Error>, Instant)> {
+    pub fn try_result(&self) -> Option<(Result<RecordMetadata, Error>, Instant)> {
         let (base, since) = self.outcome.get()?;
-        Some((base.map(|base| self.place(base)), since))
+        Some((base.map(|base| self.record_metadata(base)), since))
     }
 
     /// Returns whether both records are in the same batch and therefore share an outcome.
     #[must_use]
-    pub fn is_with(&self, other: &Delivery) -> bool {
+    pub fn is_same_batch(&self, other: &Delivery) -> bool {
         Arc::ptr_eq(&self.outcome, &other.outcome)
     }
 
-    fn place(&self, base: i64) -> RecordMetadata {
+    fn record_metadata(&self, base: i64) -> RecordMetadata {
         RecordMetadata { partition: self.partition, offset: if base < 0 { -1 } else { base + self.index } }
     }
 }
 
 /// State that the producer's handle and its sender share.
-struct Shared {
+struct ProducerShared {
     accumulator: Mutex<Accumulator>,
     /// Wakes the sender when a batch is ready or the producer is closing.
-    work: Notify,
+    wake_sender: Notify,
     /// Wakes callers when buffer space is freed or all outstanding batches have completed.
-    progress: Notify,
+    wake_callers: Notify,
     transactions: Option<Arc<Transactions>>,
 }
 
 /// A Kafka producer. Requires a Tokio runtime.
 pub struct Producer {
     client: Client,
-    shared: Arc<Shared>,
+    shared: Arc<ProducerShared>,
 }
 
 impl Producer {
@@ -189,17 +189,17 @@ impl Producer {
     ///
     /// Fails if the options conflict or no producer ID can be obtained.
     pub async fn new(client: Client, mut options: ProducerOptions) -> Result<Producer, Error> {
-        if !(1..=5).contains(&options.in_flight_max) {
+        if !(1..=5).contains(&options.max_in_flight) {
             return Err(Error::Invalid(format!(
                 "max in-flight requests must be between 1 and 5, got {}",
-                options.in_flight_max
+                options.max_in_flight
             )));
         }
         options.idempotent &= options.acks == Acks::All;
         let transactions = match &options.transactional {
             Some(_) if !options.idempotent => {
-                let why = "transactions require acks=all and an idempotent producer";
-                return Err(Error::Invalid(why.to_owned()));
+                let reason = "transactions require acks=all and an idempotent producer";
+                return Err(Error::Invalid(reason.to_owned()));
             }
             Some(transactional) => Some(Arc::new(Transactions::start(&client, transactional.clone()).await?)),
             None => None,
@@ -211,10 +211,10 @@ impl Producer {
         };
         options.idempotent = id.is_some();
         let (producer_id, producer_epoch) = id.unwrap_or((ProducerId::NONE, ProducerEpoch::NONE));
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProducerShared {
             accumulator: Mutex::new(Accumulator::new(options.clone(), producer_id, producer_epoch)),
-            work: Notify::new(),
-            progress: Notify::new(),
+            wake_sender: Notify::new(),
+            wake_callers: Notify::new(),
             transactions,
         });
         let sender = Sender::new(client.clone(), Arc::clone(&shared), options);
@@ -232,33 +232,33 @@ impl Producer {
             transactions.join()?;
         }
         loop {
-            let progress = self.shared.progress.notified();
+            let progress = self.shared.wake_callers.notified();
             let mut unknown = false;
             {
                 let mut accumulator = self.shared.accumulator.lock();
                 match accumulator.append(topic, record.partition, &record.record())? {
-                    accumulator::RecordAppendResult::Taken { delivery, wake } => {
+                    accumulator::RecordAppendResult::Appended { delivery, wake_sender } => {
                         drop(accumulator);
-                        if wake {
-                            self.shared.work.notify_one();
+                        if wake_sender {
+                            self.shared.wake_sender.notify_one();
                         }
                         return Ok(delivery);
                     }
-                    accumulator::RecordAppendResult::Full => {}
+                    accumulator::RecordAppendResult::BufferFull => {}
                     accumulator::RecordAppendResult::Unknown => unknown = true,
                 }
             }
             if unknown {
                 let described = self.client.refresh_topic(topic, true).await?;
                 let count = described.partitions.len();
-                let is_there = |partition| usize::try_from(partition).is_ok_and(|index| index < count);
-                if let Some(partition) = record.partition.filter(|partition| !is_there(*partition)) {
-                    let why = format!("topic {topic} has {count} partitions, no partition {partition}");
-                    return Err(Error::Invalid(why));
+                let exists = |partition| usize::try_from(partition).is_ok_and(|index| index < count);
+                if let Some(partition) = record.partition.filter(|partition| !exists(*partition)) {
+                    let reason = format!("topic {topic} has {count} partitions, no partition {partition}");
+                    return Err(Error::Invalid(reason));
                 }
                 self.shared.accumulator.lock().set_partitions(topic, count)?;
             } else {
-                self.shared.work.notify_one();
+                self.shared.wake_sender.notify_one();
                 // Registered before the lock was taken, so progress in between is not missed.
                 progress.await;
             }
@@ -271,19 +271,19 @@ impl Producer {
     ///
     /// Returns the first error since the last flush.
     pub async fn flush(&self) -> Result<(), Error> {
-        self.settle().await;
+        self.wait_for_outstanding().await;
         self.shared.accumulator.lock().take_error().map_or(Ok(()), Err)
     }
 
     /// Waits until all records sent so far have succeeded or failed.
-    async fn settle(&self) {
+    async fn wait_for_outstanding(&self) {
         self.shared.accumulator.lock().flush();
-        self.shared.work.notify_one();
+        self.shared.wake_sender.notify_one();
         loop {
-            let progress = self.shared.progress.notified();
+            let progress = self.shared.wake_callers.notified();
             tokio::pin!(progress);
             progress.as_mut().enable();
-            if self.shared.accumulator.lock().outstanding() == 0 {
+            if self.shared.accumulator.lock().outstanding_batches() == 0 {
                 return;
             }
             progress.await;
@@ -295,7 +295,7 @@ impl Producer {
     /// # Errors
     ///
     /// Fails if the producer is not transactional or a transaction is already open.
-    pub fn begin(&self) -> Result<(), Error> {
+    pub fn begin_transaction(&self) -> Result<(), Error> {
         self.transactions()?.begin()
     }
 
@@ -308,7 +308,7 @@ impl Producer {
     pub async fn commit_offsets(
         &self,
         member: &GroupMetadata,
-        offsets: &BTreeMap<Place, CommittedOffset>,
+        offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<(), Error> {
         self.transactions()?.commit_offsets(member, offsets).await
     }
@@ -322,11 +322,11 @@ impl Producer {
     pub async fn commit(&self) -> Result<(), Error> {
         let transactions = self.transactions()?;
         self.flush().await?;
-        if let Some(error) = self.shared.accumulator.lock().broken() {
+        if let Some(error) = self.shared.accumulator.lock().fatal_error() {
             return Err(error.clone());
         }
         transactions.end(true).await?;
-        self.shared.accumulator.lock().go_on_as(transactions.producer());
+        self.shared.accumulator.lock().reset_after_transaction(transactions.producer());
         Ok(())
     }
 
@@ -337,15 +337,15 @@ impl Producer {
     /// Returns PRODUCER_FENCED if another producer has taken over the transactional ID. This producer is then unusable.
     pub async fn abort(&self) -> Result<(), Error> {
         let transactions = self.transactions()?;
-        let why = Error::Invalid("the transaction was aborted".to_owned());
-        let is_whole = self.shared.accumulator.lock().discard(&why);
-        self.settle().await;
+        let reason = Error::Invalid("the transaction was aborted".to_owned());
+        let is_complete = self.shared.accumulator.lock().discard_unsent(&reason);
+        self.wait_for_outstanding().await;
         transactions.end(false).await?;
-        if !is_whole && transactions.keeps_epoch() {
+        if !is_complete && transactions.needs_explicit_epoch_bump() {
             // The broker has a sequence gap in this epoch and would reject later batches.
             transactions.renew().await?;
         }
-        self.shared.accumulator.lock().go_on_as(transactions.producer());
+        self.shared.accumulator.lock().reset_after_transaction(transactions.producer());
         Ok(())
     }
 
@@ -356,8 +356,8 @@ impl Producer {
 
     /// Returns the number of records acknowledged so far.
     #[must_use]
-    pub fn acknowledged(&self) -> u64 {
-        self.shared.accumulator.lock().acknowledged()
+    pub fn acknowledged_count(&self) -> u64 {
+        self.shared.accumulator.lock().acknowledged_count()
     }
 }
 
@@ -366,7 +366,7 @@ impl Drop for Producer {
         // The sender sends the outstanding records and then exits. Callers that need the outcome must call `flush`
         // first.
         self.shared.accumulator.lock().close();
-        self.shared.work.notify_one();
+        self.shared.wake_sender.notify_one();
     }
 }
 

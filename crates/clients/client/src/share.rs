@@ -5,7 +5,7 @@
 
 mod records;
 
-use crate::client::{BACKOFF, Client, Lane, OwnedConnectionPool};
+use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use network::ResponseFrame;
@@ -24,16 +24,16 @@ use tokio::time::{Duration, Instant};
 use types::{ErrorCode, SeededRng, Uuid};
 
 /// The share session epochs that open and close a session.
-const FIRST: i32 = 0;
-const FINAL: i32 = -1;
+const INITIAL_EPOCH: i32 = 0;
+const FINAL_EPOCH: i32 = -1;
 /// First ShareFetch version with the record-limit acquire mode, in which a broker returns no more records than
 /// requested (KIP-1206).
-const RECORD_LIMIT_FROM: i16 = 2;
+const RECORD_LIMIT_MIN_VERSION: i16 = 2;
 const RECORD_LIMIT: i8 = 1;
 
 /// The acknowledge type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum AcknowledgeType {
     /// The records were processed successfully.
     Accepted,
     /// The records should be redelivered.
@@ -42,19 +42,19 @@ pub enum Fate {
     Rejected,
 }
 
-impl Fate {
+impl AcknowledgeType {
     fn code(self) -> i8 {
         match self {
-            Fate::Accepted => 1,
-            Fate::Released => 2,
-            Fate::Rejected => 3,
+            AcknowledgeType::Accepted => 1,
+            AcknowledgeType::Released => 2,
+            AcknowledgeType::Rejected => 3,
         }
     }
 }
 
 /// Configuration of a share consumer.
 #[derive(Clone, Debug)]
-pub struct ShareOptions {
+pub struct ShareConsumerOptions {
     /// `group.id`.
     pub group: String,
     /// The subscribed topics.
@@ -64,59 +64,59 @@ pub struct ShareOptions {
     /// `max.poll.records`.
     pub max_records: i32,
     /// Maximum decompressed size of a batch in bytes. Larger batches cause an error.
-    pub decompressed_bytes_max: usize,
+    pub max_decompressed_bytes: usize,
 }
 
-impl Default for ShareOptions {
+impl Default for ShareConsumerOptions {
     fn default() -> Self {
         Self {
             group: String::new(),
             topics: Vec::new(),
             max_wait: Duration::from_millis(500),
             max_records: 500,
-            decompressed_bytes_max: 256 * 1024 * 1024,
+            max_decompressed_bytes: 256 * 1024 * 1024,
         }
     }
 }
 
 /// A topic ID and a partition number.
-type Place = (Uuid, i32);
+type TopicIdPartition = (Uuid, i32);
 /// Acknowledgments: maps the first offset of a range to its last offset and acknowledge type.
-type AcknowledgedRanges = BTreeMap<i64, (i64, Fate)>;
+type AcknowledgedRanges = BTreeMap<i64, (i64, AcknowledgeType)>;
 
 /// The share session with one broker.
 #[derive(Debug, Default)]
 struct Session {
     /// Epoch of the next request.
     epoch: i32,
-    partitions: BTreeSet<Place>,
+    partitions: BTreeSet<TopicIdPartition>,
     /// Acknowledgments not yet sent to the broker.
-    said: BTreeMap<Place, AcknowledgedRanges>,
-    is_busy: bool,
+    pending_acks: BTreeMap<TopicIdPartition, AcknowledgedRanges>,
+    has_in_flight: bool,
     /// Whether the last response contained no records.
-    is_silent: bool,
+    is_idle: bool,
     retry_at: Option<Instant>,
 }
 
 /// A completed fetch.
 struct Fetched {
     node: i32,
-    partitions: BTreeSet<Place>,
+    partitions: BTreeSet<TopicIdPartition>,
     response: Result<ResponseFrame<ShareFetchRequest<'static>>, Error>,
 }
 
 /// A consumer that reads as a member of a share group.
 pub struct ShareConsumer {
     client: Client,
-    lane: OwnedConnectionPool,
-    options: ShareOptions,
+    pool: OwnedConnectionPool,
+    options: ShareConsumerOptions,
     member: String,
     epoch: i32,
-    heartbeat_at: Instant,
+    next_heartbeat_at: Instant,
     /// Whether the last heartbeat succeeded. If not, the next must be a full heartbeat, because only that makes the
     /// coordinator resend the assignment.
-    is_told: bool,
-    assigned: BTreeSet<Place>,
+    last_heartbeat_ok: bool,
+    assigned: BTreeSet<TopicIdPartition>,
     sessions: BTreeMap<i32, Session>,
     in_flight: JoinSet<Fetched>,
     ready: Vec<ShareRecords>,
@@ -125,17 +125,17 @@ pub struct ShareConsumer {
 impl ShareConsumer {
     /// Creates a consumer with dedicated connections on `client`. The first poll joins the group.
     #[must_use]
-    pub fn new(client: Client, options: ShareOptions) -> ShareConsumer {
+    pub fn new(client: Client, options: ShareConsumerOptions) -> ShareConsumer {
         // Member IDs only need to be unique. The hasher's keys are random values from the OS.
         let seed = RandomState::new().build_hasher().finish();
         ShareConsumer {
-            lane: client.new_lane(),
+            pool: client.new_pool(),
             client,
             options,
             member: Uuid::random(&mut SeededRng::new(seed)).to_string(),
             epoch: 0,
-            heartbeat_at: Instant::now(),
-            is_told: false,
+            next_heartbeat_at: Instant::now(),
+            last_heartbeat_ok: false,
             assigned: BTreeSet::new(),
             sessions: BTreeMap::new(),
             in_flight: JoinSet::new(),
@@ -148,8 +148,8 @@ impl ShareConsumer {
         self.options.max_records = records;
     }
 
-    fn what(&self, what: &str) -> String {
-        format!("cannot {what} share group {}", self.options.group)
+    fn error_context(&self, context: &str) -> String {
+        format!("cannot {context} share group {}", self.options.group)
     }
 
     /// Waits for records. An empty result means that no broker currently has any for this member. Acknowledge all
@@ -159,24 +159,24 @@ impl ShareConsumer {
     ///
     /// Fails if the coordinator rejects the member or a partition cannot be read.
     pub async fn poll(&mut self) -> Result<Vec<ShareRecords>, Error> {
-        self.sessions.values_mut().for_each(|session| session.is_silent = false);
+        self.sessions.values_mut().for_each(|session| session.is_idle = false);
         loop {
-            if Instant::now() >= self.heartbeat_at {
+            if Instant::now() >= self.next_heartbeat_at {
                 self.heartbeat().await?;
             }
             if !self.ready.is_empty() {
                 return Ok(std::mem::take(&mut self.ready));
             }
-            let asked = self.sessions.values().filter(|session| !session.partitions.is_empty());
-            if !self.assigned.is_empty() && asked.clone().count() > 0 && asked.into_iter().all(|one| one.is_silent) {
+            let active = self.sessions.values().filter(|session| !session.partitions.is_empty());
+            if !self.assigned.is_empty() && active.clone().count() > 0 && active.into_iter().all(|one| one.is_idle) {
                 return Ok(Vec::new());
             }
             self.start_fetches().await?;
-            let rests = self.sessions.values().filter_map(|session| session.retry_at).min();
-            let wake = self.heartbeat_at.min(rests.unwrap_or(self.heartbeat_at));
+            let backoff = self.sessions.values().filter_map(|session| session.retry_at).min();
+            let wake = self.next_heartbeat_at.min(backoff.unwrap_or(self.next_heartbeat_at));
             tokio::select! {
                 Some(fetched) = self.in_flight.join_next(), if !self.in_flight.is_empty() => {
-                    self.take(joined(fetched)?)?;
+                    self.handle_response(flatten_join_result(fetched)?)?;
                 }
                 () = tokio::time::sleep_until(wake) => {}
             }
@@ -184,20 +184,20 @@ impl ShareConsumer {
     }
 
     /// Acknowledges records. The acknowledgments are sent with the next poll or [`ShareConsumer::commit`].
-    pub fn acknowledge(&mut self, records: &ShareRecords, fate: Fate) {
-        for taken in &records.acquired {
-            self.say(records, taken.first, taken.last, fate);
+    pub fn acknowledge(&mut self, records: &ShareRecords, ack_type: AcknowledgeType) {
+        for range in &records.acquired {
+            self.queue_ack(records, range.first_offset, range.last_offset, ack_type);
         }
     }
 
     /// Acknowledges a single record. See [`ShareConsumer::acknowledge`].
-    pub fn acknowledge_one(&mut self, records: &ShareRecords, offset: i64, fate: Fate) {
-        self.say(records, offset, offset, fate);
+    pub fn acknowledge_one(&mut self, records: &ShareRecords, offset: i64, ack_type: AcknowledgeType) {
+        self.queue_ack(records, offset, offset, ack_type);
     }
 
-    fn say(&mut self, records: &ShareRecords, first: i64, last: i64, fate: Fate) {
+    fn queue_ack(&mut self, records: &ShareRecords, first: i64, last: i64, ack_type: AcknowledgeType) {
         let session = self.sessions.entry(records.node).or_default();
-        session.said.entry(records.place).or_default().insert(first, (last, fate));
+        session.pending_acks.entry(records.topic_id_partition).or_default().insert(first, (last, ack_type));
     }
 
     /// Sends the pending acknowledgments and waits until they are persisted.
@@ -206,15 +206,15 @@ impl ShareConsumer {
     ///
     /// Fails if a broker rejects them. The records are then redelivered.
     pub async fn commit(&mut self) -> Result<(), Error> {
-        self.settle().await?;
+        self.wait_for_fetches().await?;
         let nodes: Vec<i32> = self.sessions.keys().copied().collect();
         for node in nodes {
-            let Some(session) = self.sessions.get_mut(&node).filter(|session| !session.said.is_empty()) else {
+            let Some(session) = self.sessions.get_mut(&node).filter(|session| !session.pending_acks.is_empty()) else {
                 continue;
             };
-            let (epoch, said) = (session.epoch, std::mem::take(&mut session.said));
+            let (epoch, acks) = (session.epoch, std::mem::take(&mut session.pending_acks));
             session.epoch = next(epoch);
-            self.tell(node, epoch, said).await?;
+            self.send_acks(node, epoch, acks).await?;
         }
         Ok(())
     }
@@ -225,36 +225,41 @@ impl ShareConsumer {
     ///
     /// Fails if a broker cannot be reached or rejects the final acknowledgments.
     pub async fn leave(mut self) -> Result<(), Error> {
-        self.settle().await?;
+        self.wait_for_fetches().await?;
         let sessions = std::mem::take(&mut self.sessions);
-        let mut told = Ok(());
-        for (node, session) in sessions.into_iter().filter(|(_, session)| session.epoch != FIRST) {
-            let outcome = self.tell(node, FINAL, session.said).await;
-            told = told.and(outcome);
+        let mut result = Ok(());
+        for (node, session) in sessions.into_iter().filter(|(_, session)| session.epoch != INITIAL_EPOCH) {
+            let outcome = self.send_acks(node, FINAL_EPOCH, session.pending_acks).await;
+            result = result.and(outcome);
         }
         if self.epoch > 0 {
             let request = ShareGroupHeartbeatRequest { member_epoch: -1, ..self.heartbeat_request() };
-            self.beat(&request).await?;
+            self.send_heartbeat(&request).await?;
         }
-        told
+        result
     }
 
     /// Waits for in-flight fetches, since a session allows only one request at a time.
-    async fn settle(&mut self) -> Result<(), Error> {
+    async fn wait_for_fetches(&mut self) -> Result<(), Error> {
         while let Some(fetched) = self.in_flight.join_next().await {
-            self.take(joined(fetched)?)?;
+            self.handle_response(flatten_join_result(fetched)?)?;
         }
         Ok(())
     }
 
-    async fn tell(&self, node: i32, epoch: i32, said: BTreeMap<Place, AcknowledgedRanges>) -> Result<(), Error> {
+    async fn send_acks(
+        &self,
+        node: i32,
+        epoch: i32,
+        acks: BTreeMap<TopicIdPartition, AcknowledgedRanges>,
+    ) -> Result<(), Error> {
         let mut topics: Vec<share_acknowledge_request::AcknowledgeTopic> = Vec::new();
-        for ((topic_id, partition_index), said) in said {
+        for ((topic_id, partition_index), acks) in acks {
             let batches =
-                said.into_iter().map(|(first, (last, fate))| share_acknowledge_request::AcknowledgementBatch {
+                acks.into_iter().map(|(first, (last, ack_type))| share_acknowledge_request::AcknowledgementBatch {
                     first_offset: first,
                     last_offset: last,
-                    acknowledge_types: vec![fate.code()],
+                    acknowledge_types: vec![ack_type.code()],
                     ..share_acknowledge_request::AcknowledgementBatch::default()
                 });
             let partition = share_acknowledge_request::AcknowledgePartition {
@@ -278,13 +283,13 @@ impl ShareConsumer {
             topics,
             ..ShareAcknowledgeRequest::default()
         };
-        let what = self.what("acknowledge records of");
-        let channel = self.client.channel(*self.lane, node).await?;
+        let context = self.error_context("acknowledge records of");
+        let channel = self.client.channel(*self.pool, node).await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
-        Error::check(&*what, response.error_code, response.error_message.as_deref())?;
+        Error::check(&*context, response.error_code, response.error_message.as_deref())?;
         for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
-            Error::check(&*what, partition.error_code, partition.error_message.as_deref())?;
+            Error::check(&*context, partition.error_code, partition.error_message.as_deref())?;
         }
         Ok(())
     }
@@ -295,30 +300,30 @@ impl ShareConsumer {
             group_id: Cow::Owned(self.options.group.clone()),
             member_id: Cow::Owned(self.member.clone()),
             member_epoch: self.epoch,
-            subscribed_topic_names: (!self.is_told).then_some(topics),
+            subscribed_topic_names: (!self.last_heartbeat_ok).then_some(topics),
             ..ShareGroupHeartbeatRequest::default()
         }
     }
 
-    async fn beat(&mut self, request: &ShareGroupHeartbeatRequest<'static>) -> Result<(), Error> {
+    async fn send_heartbeat(&mut self, request: &ShareGroupHeartbeatRequest<'static>) -> Result<(), Error> {
         let node = self.client.coordinator(CoordinatorKind::Group, &self.options.group).await?;
-        let channel = self.client.channel(Lane::COMMON, node).await?;
-        self.is_told = false;
+        let channel = self.client.channel(PoolId::SHARED, node).await?;
+        self.last_heartbeat_ok = false;
         let frame = self.client.send(&channel, request).await?;
         let response = frame.decode()?;
-        Error::check(self.what("join"), response.error_code, response.error_message.as_deref())?;
-        (self.epoch, self.is_told) = (response.member_epoch, true);
+        Error::check(self.error_context("join"), response.error_code, response.error_message.as_deref())?;
+        (self.epoch, self.last_heartbeat_ok) = (response.member_epoch, true);
         let interval = Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(0));
-        self.heartbeat_at = Instant::now() + interval.max(BACKOFF);
+        self.next_heartbeat_at = Instant::now() + interval.max(INITIAL_BACKOFF);
         if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.into_iter();
-            let places =
+            let partitions =
                 topics.flat_map(|topic| topic.partitions.into_iter().map(move |index| (topic.topic_id, index)));
-            self.assigned = places.collect();
+            self.assigned = partitions.collect();
         }
         // The group's first member gets no assignment until the share coordinator has initialized the partitions.
         if self.assigned.is_empty() {
-            self.heartbeat_at = Instant::now() + BACKOFF;
+            self.next_heartbeat_at = Instant::now() + INITIAL_BACKOFF;
         }
         Ok(())
     }
@@ -326,7 +331,7 @@ impl ShareConsumer {
     /// Sends a heartbeat and updates the assignment.
     async fn heartbeat(&mut self) -> Result<(), Error> {
         let request = self.heartbeat_request();
-        match self.beat(&request).await {
+        match self.send_heartbeat(&request).await {
             Ok(()) => Ok(()),
             Err(error) => match error.code() {
                 Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) if self.epoch > 0 => {
@@ -335,7 +340,7 @@ impl ShareConsumer {
                 }
                 _ if error.is_retriable() => {
                     tracing::debug!(%error, "heartbeat failed; retrying");
-                    self.heartbeat_at = Instant::now() + BACKOFF;
+                    self.next_heartbeat_at = Instant::now() + INITIAL_BACKOFF;
                     Ok(())
                 }
                 _ => Err(error),
@@ -345,7 +350,7 @@ impl ShareConsumer {
 
     /// Sends a fetch to every leader that has none in flight.
     async fn start_fetches(&mut self) -> Result<(), Error> {
-        let mut by_node: BTreeMap<i32, BTreeSet<Place>> = BTreeMap::new();
+        let mut by_node: BTreeMap<i32, BTreeSet<TopicIdPartition>> = BTreeMap::new();
         for (id, index) in self.assigned.clone() {
             let known = self.client.metadata().topic_name(id).map(str::to_owned);
             let name = match known {
@@ -368,31 +373,31 @@ impl ShareConsumer {
         for node in nodes {
             let partitions = by_node.remove(&node).unwrap_or_default();
             let session = self.sessions.entry(node).or_default();
-            let rests = session.retry_at.is_some_and(|at| at > now);
-            let is_over = partitions.is_empty() && session.partitions.is_empty() && session.said.is_empty();
-            if !session.is_busy && !session.is_silent && !rests && !is_over {
+            let backoff = session.retry_at.is_some_and(|at| at > now);
+            let is_over = partitions.is_empty() && session.partitions.is_empty() && session.pending_acks.is_empty();
+            if !session.has_in_flight && !session.is_idle && !backoff && !is_over {
                 self.start_fetch(node, partitions);
             }
         }
         Ok(())
     }
 
-    fn start_fetch(&mut self, node: i32, partitions: BTreeSet<Place>) {
+    fn start_fetch(&mut self, node: i32, partitions: BTreeSet<TopicIdPartition>) {
         let Some(session) = self.sessions.get_mut(&node) else { return };
-        let is_first = session.epoch == FIRST;
-        let mut named: BTreeMap<Place, Vec<AcknowledgementBatch>> = BTreeMap::new();
-        for place in partitions.iter().filter(|place| is_first || !session.partitions.contains(place)) {
-            named.insert(*place, Vec::new());
+        let is_first = session.epoch == INITIAL_EPOCH;
+        let mut named: BTreeMap<TopicIdPartition, Vec<AcknowledgementBatch>> = BTreeMap::new();
+        for tp in partitions.iter().filter(|tp| is_first || !session.partitions.contains(tp)) {
+            named.insert(*tp, Vec::new());
         }
         // The request that opens a session cannot carry acknowledgments.
-        for (place, said) in std::mem::take(&mut session.said).into_iter().filter(|_| !is_first) {
-            let batches = said.into_iter().map(|(first, (last, fate))| AcknowledgementBatch {
+        for (tp, acks) in std::mem::take(&mut session.pending_acks).into_iter().filter(|_| !is_first) {
+            let batches = acks.into_iter().map(|(first, (last, ack_type))| AcknowledgementBatch {
                 first_offset: first,
                 last_offset: last,
-                acknowledge_types: vec![fate.code()],
+                acknowledge_types: vec![ack_type.code()],
                 ..AcknowledgementBatch::default()
             });
-            named.insert(place, batches.collect());
+            named.insert(tp, batches.collect());
         }
         let forgotten = session.partitions.difference(&partitions).filter(|_| !is_first);
         let forgotten: Vec<ForgottenTopic> = forgotten
@@ -423,35 +428,35 @@ impl ShareConsumer {
             forgotten_topics_data: forgotten,
             ..ShareFetchRequest::default()
         };
-        (session.is_busy, session.retry_at, session.partitions) = (true, None, partitions.clone());
+        (session.has_in_flight, session.retry_at, session.partitions) = (true, None, partitions.clone());
         session.epoch = next(session.epoch);
-        let (client, lane, wait) = (self.client.clone(), *self.lane, self.options.max_wait);
+        let (client, pool, wait) = (self.client.clone(), *self.pool, self.options.max_wait);
         self.in_flight.spawn(async move {
-            let response = fetch(&client, lane, node, request, wait).await;
+            let response = fetch(&client, pool, node, request, wait).await;
             Fetched { node, partitions, response }
         });
     }
 
     /// Processes a ShareFetch response.
-    fn take(&mut self, fetched: Fetched) -> Result<(), Error> {
-        let what = self.what("fetch as a member of");
+    fn handle_response(&mut self, fetched: Fetched) -> Result<(), Error> {
+        let context = self.error_context("fetch as a member of");
         let Some(session) = self.sessions.get_mut(&fetched.node) else { return Ok(()) };
-        session.is_busy = false;
-        let begin_again = |session: &mut Session, error: &Error| {
+        session.has_in_flight = false;
+        let reset_session = |session: &mut Session, error: &Error| {
             tracing::debug!(%error, "resetting the share session with node {}", fetched.node);
             // Unacknowledged records will be redelivered.
-            *session = Session { retry_at: Some(Instant::now() + BACKOFF), ..Session::default() };
+            *session = Session { retry_at: Some(Instant::now() + INITIAL_BACKOFF), ..Session::default() };
         };
         let frame = match fetched.response {
             Ok(frame) => Arc::new(frame),
             Err(error) if error.is_retriable() => {
-                begin_again(session, &error);
+                reset_session(session, &error);
                 return Ok(());
             }
             Err(error) => return Err(error),
         };
         let response = frame.decode()?;
-        if let Err(error) = Error::check(&*what, response.error_code, response.error_message.as_deref()) {
+        if let Err(error) = Error::check(&*context, response.error_code, response.error_message.as_deref()) {
             let is_lost = matches!(
                 error.code(),
                 Some(
@@ -463,38 +468,38 @@ impl ShareConsumer {
             if !is_lost && !error.is_retriable() {
                 return Err(error);
             }
-            begin_again(session, &error);
+            reset_session(session, &error);
             return Ok(());
         }
-        session.is_silent = true;
+        session.is_idle = true;
         for topic in &response.responses {
             let metadata = self.client.metadata();
             let Some(name) = metadata.topic_name(topic.topic_id) else { continue };
             for data in &topic.partitions {
-                let place = (topic.topic_id, data.partition_index);
-                let shown = format!("{name}-{}", data.partition_index);
+                let tp = (topic.topic_id, data.partition_index);
+                let label = format!("{name}-{}", data.partition_index);
                 let acknowledged = data.acknowledge_error_message.as_deref();
-                if let Err(error) = Error::check(&*what, data.acknowledge_error_code, acknowledged) {
-                    tracing::warn!(%error, partition = shown, "records were acknowledged too late and will be redelivered");
+                if let Err(error) = Error::check(&*context, data.acknowledge_error_code, acknowledged) {
+                    tracing::warn!(%error, partition = label, "records were acknowledged too late and will be redelivered");
                 }
-                if let Err(error) = Error::check(format!("{what}, {shown}"), data.error_code, None) {
+                if let Err(error) = Error::check(format!("{context}, {label}"), data.error_code, None) {
                     let is_moving =
                         matches!(error.code(), Some(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition));
                     if !is_moving && !error.is_retriable() {
                         return Err(error);
                     }
-                    self.client.forget_topic(name);
-                    (session.is_silent, session.retry_at) = (false, Some(Instant::now() + BACKOFF));
+                    self.client.invalidate_topic(name);
+                    (session.is_idle, session.retry_at) = (false, Some(Instant::now() + INITIAL_BACKOFF));
                 } else if !data.acquired_records.is_empty() {
-                    session.is_silent = false;
+                    session.is_idle = false;
                     let records =
-                        ShareRecords::new(&frame, fetched.node, place, name, data, self.options.decompressed_bytes_max);
+                        ShareRecords::new(&frame, fetched.node, tp, name, data, self.options.max_decompressed_bytes);
                     self.ready.push(records);
                 }
             }
         }
         // A fetch without partitions does not show that the broker has no records.
-        session.is_silent &= !fetched.partitions.is_empty();
+        session.is_idle &= !fetched.partitions.is_empty();
         Ok(())
     }
 }
@@ -503,30 +508,30 @@ fn next(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-fn joined(fetched: Result<Fetched, tokio::task::JoinError>) -> Result<Fetched, Error> {
+fn flatten_join_result(fetched: Result<Fetched, tokio::task::JoinError>) -> Result<Fetched, Error> {
     fetched.map_err(|error| Error::Invalid(format!("a fetch broke an invariant: {error}")))
 }
 
 async fn fetch(
     client: &Client,
-    lane: Lane,
+    pool: PoolId,
     node: i32,
     mut request: ShareFetchRequest<'static>,
     wait: Duration,
 ) -> Result<ResponseFrame<ShareFetchRequest<'static>>, Error> {
-    let channel = client.channel(lane, node).await?;
+    let channel = client.channel(pool, node).await?;
     let version = channel.negotiate::<ShareFetchRequest<'_>>(1..=i16::MAX)?;
-    if version >= RECORD_LIMIT_FROM {
+    if version >= RECORD_LIMIT_MIN_VERSION {
         request.share_acquire_mode = RECORD_LIMIT;
     }
     let timeout = client.options().channel.request_timeout + wait;
-    Ok(channel.send_within(&request, version, timeout).await?)
+    Ok(channel.send_with_timeout(&request, version, timeout).await?)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ShareConsumer, ShareOptions};
-    use crate::testing::{Fault, TOPIC, with_broker};
+    use super::{ShareConsumer, ShareConsumerOptions};
+    use crate::testing::{ProduceFault, TOPIC, with_broker};
     use std::collections::VecDeque;
     use types::ErrorCode;
 
@@ -534,15 +539,24 @@ mod tests {
     /// member that lost this response never read anything again.
     #[tokio::test]
     async fn sends_full_heartbeat_after_lost_response() {
-        let faults = [Fault::None, Fault::None, Fault::CloseAfter, Fault::Code(ErrorCode::GroupAuthorizationFailed)];
+        let faults = [
+            ProduceFault::None,
+            ProduceFault::None,
+            ProduceFault::CloseAfterAppend,
+            ProduceFault::Code(ErrorCode::GroupAuthorizationFailed),
+        ];
         with_broker(
             1,
             |state| state.faults = VecDeque::from(faults),
             async |client, broker| {
-                let options = ShareOptions { group: "g".into(), topics: vec![TOPIC.into()], ..ShareOptions::default() };
+                let options = ShareConsumerOptions {
+                    group: "g".into(),
+                    topics: vec![TOPIC.into()],
+                    ..ShareConsumerOptions::default()
+                };
                 assert!(ShareConsumer::new(client, options).poll().await.is_err(), "the last answer refuses");
                 let all = "all of itself";
-                assert_eq!(broker.state.borrow().asked, [all, "nothing new", "nothing new", all]);
+                assert_eq!(broker.state.borrow().coordinator_requests, [all, "nothing new", "nothing new", all]);
             },
         )
         .await;

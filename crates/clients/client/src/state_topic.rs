@@ -3,8 +3,8 @@
 //! each other with a shared transactional ID.
 
 use crate::{
-    Admin, Client, ConfigResource, Consumer, ConsumerOptions, Error, Isolation, NewTopic, OutOfRange, PartitionRecords,
-    Start,
+    Admin, Client, ConfigResource, Consumer, ConsumerOptions, Error, Isolation, NewTopic, OffsetResetPolicy,
+    PartitionRecords, Start,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,26 +19,26 @@ const REPLICATION_FACTOR: &str = "transaction.state.log.replication.factor";
 /// The replication factor for a client that may not read broker configs, if the cluster has that many brokers.
 const FALLBACK_REPLICATION_FACTOR: usize = 3;
 /// Backoff after an error.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// The ListOffsets timestamp for the end of a partition.
 const LATEST: i64 = -1;
 /// Number of recent offsets to remember, used to check whether a record whose response was lost was committed.
-const RECENT_MAX: usize = 4096;
+const MAX_RECENT_OFFSETS: usize = 4096;
 
 /// State that is built by replaying the topic's records.
-pub trait Fold {
+pub trait ReplayState {
     /// Clears the state because the topic was re-created.
-    fn begin_anew(&self);
+    fn reset(&self);
 
     /// Applies committed records and returns their offsets.
     ///
     /// # Errors
     ///
     /// Fails if the records cannot be decoded.
-    fn take(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, Error>;
+    fn apply(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, Error>;
 
     /// Called once the state has caught up with the topic, and again after every later poll.
-    fn on_read(&self) {}
+    fn on_caught_up(&self) {}
 }
 
 /// A state topic and this process's read position in it.
@@ -47,14 +47,14 @@ pub struct StateTopic {
     name: &'static str,
     /// The offset after the last applied record, or -1 until the topic has been read to the end once.
     position: watch::Sender<i64>,
-    recent: RefCell<BTreeSet<i64>>,
+    recent_offsets: RefCell<BTreeSet<i64>>,
 }
 
 impl StateTopic {
-    /// Creates the reader. Nothing is read until [`StateTopic::follow`] is called.
+    /// Creates the reader. Nothing is read until [`StateTopic::replay_forever`] is called.
     #[must_use]
     pub fn new(client: Client, name: &'static str) -> StateTopic {
-        StateTopic { client, name, position: watch::Sender::new(-1), recent: RefCell::default() }
+        StateTopic { client, name, position: watch::Sender::new(-1), recent_offsets: RefCell::default() }
     }
 
     /// Returns the client used to read the topic.
@@ -65,14 +65,14 @@ impl StateTopic {
 
     /// Subscribes to the offset after the last applied record, which changes with the state.
     #[must_use]
-    pub fn positions(&self) -> watch::Receiver<i64> {
+    pub fn watch_position(&self) -> watch::Receiver<i64> {
         self.position.subscribe()
     }
 
     /// Returns whether the record at `offset` was committed. Covers only the last few thousand records.
     #[must_use]
     pub fn has(&self, offset: i64) -> bool {
-        self.recent.borrow().contains(&offset)
+        self.recent_offsets.borrow().contains(&offset)
     }
 
     /// Returns the topic's last stable offset.
@@ -85,33 +85,33 @@ impl StateTopic {
     }
 
     /// Waits until all records before `end` are applied. With an `end` of 0, waits until the topic has been read to the
-    /// end once. Returns `false` if that takes longer than `patience`.
-    pub async fn wait_for(&self, end: i64, patience: Duration) -> bool {
+    /// end once. Returns `false` if that takes longer than `timeout`.
+    pub async fn wait_until_applied(&self, end: i64, timeout: Duration) -> bool {
         let mut position = self.position.subscribe();
-        tokio::time::timeout(patience, position.wait_for(|position| *position >= end)).await.is_ok()
+        tokio::time::timeout(timeout, position.wait_for(|position| *position >= end)).await.is_ok()
     }
 
     /// Creates the topic if it is missing, and then reads it forever.
-    pub async fn follow(&self, state: &impl Fold) {
+    pub async fn replay_forever(&self, state: &impl ReplayState) {
         let mut logged = String::new();
         loop {
             let Err(error) = self.read(state).await;
             if error.code() == Some(ErrorCode::OffsetOutOfRange) {
                 tracing::warn!("{} does not go on where it ended: it is read again from its beginning", self.name);
-                state.begin_anew();
+                state.reset();
                 self.position.send_replace(-1);
             } else if error.to_string() != logged {
                 tracing::warn!(topic = self.name, %error, "failed to create or read the topic; retrying");
                 logged = error.to_string();
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
-    async fn read(&self, state: &impl Fold) -> Result<Infallible, Error> {
-        self.make().await?;
-        let (isolation, out_of_range) = (Isolation::ReadCommitted, OutOfRange::Fail);
-        let options = ConsumerOptions { isolation, out_of_range, ..ConsumerOptions::default() };
+    async fn read(&self, state: &impl ReplayState) -> Result<Infallible, Error> {
+        self.create_if_missing().await?;
+        let (isolation, offset_reset) = (Isolation::ReadCommitted, OffsetResetPolicy::Fail);
+        let options = ConsumerOptions { isolation, offset_reset, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(self.client.clone(), options);
         let known = *self.position.borrow();
         let start = if known < 0 { Start::Earliest } else { Start::Offset(known) };
@@ -119,15 +119,15 @@ impl StateTopic {
         let end = self.end().await?;
         loop {
             if position >= end {
-                state.on_read();
+                state.on_caught_up();
                 self.position.send_replace(position);
             }
             for records in consumer.poll().await? {
-                let mut committed = state.take(&records)?;
+                let mut committed = state.apply(&records)?;
                 position = position.max(records.next_offset());
-                let mut recent = self.recent.borrow_mut();
+                let mut recent = self.recent_offsets.borrow_mut();
                 recent.append(&mut committed);
-                while recent.len() > RECENT_MAX {
+                while recent.len() > MAX_RECENT_OFFSETS {
                     recent.pop_first();
                 }
             }
@@ -135,7 +135,7 @@ impl StateTopic {
     }
 
     /// Creates the topic unless it exists.
-    async fn make(&self) -> Result<(), Error> {
+    async fn create_if_missing(&self) -> Result<(), Error> {
         let admin = Admin::new(self.client.clone());
         match admin.describe_topic(self.name).await {
             Ok(topic) if topic.partitions.len() == 1 => return Ok(()),

@@ -32,17 +32,17 @@ use types::ErrorCode;
 
 /// The fault to inject for one Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum ProduceFault {
     /// No fault.
     None,
     /// Respond with this code without appending.
     Code(ErrorCode),
     /// Close the connection before appending.
-    CloseBefore,
+    CloseBeforeAppend,
     /// Close the connection after appending.
-    CloseAfter,
+    CloseAfterAppend,
     /// Append but never respond.
-    Silence,
+    NoResponse,
 }
 
 #[derive(Clone, Default)]
@@ -62,22 +62,22 @@ pub(crate) struct Partition {
 pub(crate) struct State {
     pub(crate) partitions: Vec<Partition>,
     /// Faults for the next Produce requests, in order. Later requests succeed.
-    pub(crate) faults: VecDeque<Fault>,
+    pub(crate) faults: VecDeque<ProduceFault>,
     /// Number of upcoming fetches that close the connection instead of responding.
-    pub(crate) drop_fetches: usize,
-    pub(crate) fetches: usize,
+    pub(crate) fetches_to_drop: usize,
+    pub(crate) fetch_count: usize,
     /// The advertised address, if it differs from the listening address.
-    pub(crate) advertised: Option<SocketAddr>,
+    pub(crate) advertised_address: Option<SocketAddr>,
     /// The highest supported version by API key. Other APIs support all stable versions.
-    pub(crate) newest: BTreeMap<i16, i16>,
+    pub(crate) max_versions: BTreeMap<i16, i16>,
     /// Unsupported APIs.
-    pub(crate) missing: Vec<ApiKey>,
+    pub(crate) unsupported_apis: Vec<ApiKey>,
     pub(crate) versions_seen: BTreeMap<i16, i16>,
-    pub(crate) produces: usize,
+    pub(crate) produce_count: usize,
     /// The finalized level of `transaction.version`.
     pub(crate) transaction_version: i16,
     /// Descriptions of the requests that the coordinators received.
-    pub(crate) asked: Vec<String>,
+    pub(crate) coordinator_requests: Vec<String>,
     /// Epoch of the transactional producer.
     epoch: i16,
 }
@@ -92,7 +92,7 @@ pub(crate) const TOPIC: &str = "t";
 impl Broker {
     fn metadata(&self) -> MetadataResponse<'static> {
         let state = self.state.borrow();
-        let address = state.advertised.unwrap_or_else(|| self.address.borrow().expect("it listens"));
+        let address = state.advertised_address.unwrap_or_else(|| self.address.borrow().expect("it listens"));
         let partition = |(index, partition): (usize, &Partition)| MetadataResponsePartition {
             partition_index: index as i32,
             leader_id: if partition.is_leaderless { -1 } else { 1 + partition.leader_changes % 2 },
@@ -122,10 +122,10 @@ impl Broker {
 
     fn versions(&self) -> ApiVersionsResponse<'static> {
         let state = self.state.borrow();
-        let keys = ApiKey::ALL.iter().filter(|key| !state.missing.contains(key));
+        let keys = ApiKey::ALL.iter().filter(|key| !state.unsupported_apis.contains(key));
         let ranges = keys.filter_map(|key| {
             let stable = key.stable_versions()?;
-            let max_version = state.newest.get(&key.code()).copied().unwrap_or(*stable.end());
+            let max_version = state.max_versions.get(&key.code()).copied().unwrap_or(*stable.end());
             Some(ApiVersion { api_key: key.code(), min_version: *stable.start(), max_version, ..ApiVersion::default() })
         });
         let transactions = FinalizedFeatureKey {
@@ -173,21 +173,21 @@ impl Broker {
 
     fn produce(&self, request: &ProduceRequest<'_>) -> Result<ProduceResponse<'static>, &'static str> {
         let mut state = self.state.borrow_mut();
-        state.produces += 1;
-        let fault = state.faults.pop_front().unwrap_or(Fault::None);
-        if fault == Fault::CloseBefore {
+        state.produce_count += 1;
+        let fault = state.faults.pop_front().unwrap_or(ProduceFault::None);
+        if fault == ProduceFault::CloseBeforeAppend {
             return Err("before");
         }
         let mut responses = Vec::new();
         for topic in &request.topic_data {
-            let mut answers = Vec::new();
+            let mut results = Vec::new();
             for data in &topic.partition_data {
                 let Records::Bytes(bytes) = &data.records else { continue };
                 let result = match fault {
-                    Fault::Code(code) => Err(code),
+                    ProduceFault::Code(code) => Err(code),
                     _ => Broker::append(&mut state.partitions[data.index as usize], bytes),
                 };
-                answers.push(PartitionProduceResponse {
+                results.push(PartitionProduceResponse {
                     index: data.index,
                     error_code: result.err().map_or(0, ErrorCode::code),
                     base_offset: result.unwrap_or(-1),
@@ -197,11 +197,11 @@ impl Broker {
             let name = topic.name.to_string().into();
             responses.push(TopicProduceResponse {
                 name,
-                partition_responses: answers,
+                partition_responses: results,
                 ..TopicProduceResponse::default()
             });
         }
-        if matches!(fault, Fault::CloseAfter) {
+        if matches!(fault, ProduceFault::CloseAfterAppend) {
             Err("after")
         } else {
             Ok(ProduceResponse { responses, ..ProduceResponse::default() })
@@ -212,20 +212,20 @@ impl Broker {
         let state = self.state.borrow();
         let mut something = false;
         let responses = request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|asked| {
-                let partition = &state.partitions[asked.partition as usize];
+            let partitions = topic.partitions.iter().map(|requested| {
+                let partition = &state.partitions[requested.partition as usize];
                 let mut data = PartitionData {
-                    partition_index: asked.partition,
+                    partition_index: requested.partition,
                     high_watermark: partition.end,
                     last_stable_offset: partition.end,
                     aborted_transactions: Some(partition.aborted.clone()),
                     ..PartitionData::default()
                 };
-                if asked.fetch_offset < partition.start || asked.fetch_offset > partition.end {
+                if requested.fetch_offset < partition.start || requested.fetch_offset > partition.end {
                     data.error_code = ErrorCode::OffsetOutOfRange.code();
                     something = true;
                 } else {
-                    let bytes = partition.from(asked.fetch_offset, asked.partition_max_bytes as usize);
+                    let bytes = partition.read_from(requested.fetch_offset, requested.partition_max_bytes as usize);
                     something |= !bytes.is_empty();
                     data.records = Records::Bytes(bytes.into());
                 }
@@ -244,14 +244,14 @@ impl Broker {
 
     fn list_offsets(&self, request: &ListOffsetsRequest<'_>) -> ListOffsetsResponse<'static> {
         let state = self.state.borrow();
-        let answer = |asked: &protocol::messages::list_offsets_request::ListOffsetsPartition| {
-            let partition = &state.partitions[asked.partition_index as usize];
-            let offset = if asked.timestamp == -2 { partition.start } else { partition.end };
-            ListOffsetsPartitionResponse { partition_index: asked.partition_index, offset, ..Default::default() }
+        let response = |requested: &protocol::messages::list_offsets_request::ListOffsetsPartition| {
+            let partition = &state.partitions[requested.partition_index as usize];
+            let offset = if requested.timestamp == -2 { partition.start } else { partition.end };
+            ListOffsetsPartitionResponse { partition_index: requested.partition_index, offset, ..Default::default() }
         };
         let topic = |topic: &protocol::messages::list_offsets_request::ListOffsetsTopic<'_>| ListOffsetsTopicResponse {
             name: topic.name.to_string().into(),
-            partitions: topic.partitions.iter().map(answer).collect(),
+            partitions: topic.partitions.iter().map(response).collect(),
             ..Default::default()
         };
         ListOffsetsResponse { topics: request.topics.iter().map(topic).collect(), ..Default::default() }
@@ -270,7 +270,7 @@ impl Partition {
 
     /// Returns the batches starting with the one that contains `offset`. Like a broker, truncates at `bytes_max` but
     /// never within the first batch.
-    fn from(&self, offset: i64, bytes_max: usize) -> Vec<u8> {
+    fn read_from(&self, offset: i64, bytes_max: usize) -> Vec<u8> {
         let mut position = 0;
         for batch in Batches::new(&self.log) {
             let header = batch.expect("a batch").header;
@@ -303,61 +303,63 @@ struct BrokerService(Rc<Broker>);
 impl Service for BrokerService {
     type Session = ();
 
-    fn connected(&self, _: &Peer) {}
+    fn create_session(&self, _: &Peer) {}
 
     fn call(&self, _: &mut ConnContext<()>, bytes: &[u8]) -> Reply {
         let mut reader = Reader::new(bytes);
         let header = frame::decode_request_header(&mut reader).expect("a header");
         let (key, version, id) = (ApiKey::from_code(header.key).expect("a key"), header.version, header.correlation_id);
         self.0.state.borrow_mut().versions_seen.insert(header.key, version);
-        if key == ApiKey::ApiVersions && self.0.state.borrow().newest.get(&18).is_some_and(|newest| version > *newest) {
+        if key == ApiKey::ApiVersions
+            && self.0.state.borrow().max_versions.get(&18).is_some_and(|newest| version > *newest)
+        {
             let failed = ApiVersionsResponse { error_code: ErrorCode::UnsupportedVersion.code(), ..self.0.versions() };
-            return Reply::Now(encode(key, 0, id, &failed));
+            return Reply::Ready(encode(key, 0, id, &failed));
         }
         match key {
-            ApiKey::ApiVersions => Reply::Now(encode(key, version, id, &self.0.versions())),
-            ApiKey::Metadata => Reply::Now(encode(key, version, id, &self.0.metadata())),
+            ApiKey::ApiVersions => Reply::Ready(encode(key, version, id, &self.0.versions())),
+            ApiKey::Metadata => Reply::Ready(encode(key, version, id, &self.0.metadata())),
             ApiKey::ListOffsets => {
                 let request = ListOffsetsRequest::decode(&mut reader, version).expect("a request");
-                Reply::Now(encode(key, version, id, &self.0.list_offsets(&request)))
+                Reply::Ready(encode(key, version, id, &self.0.list_offsets(&request)))
             }
-            ApiKey::DescribeProducers => Reply::Now(encode(key, version, id, &self.0.producers())),
+            ApiKey::DescribeProducers => Reply::Ready(encode(key, version, id, &self.0.producers())),
             ApiKey::Produce => {
                 let request = ProduceRequest::decode(&mut reader, version).expect("a request");
-                let silent = self.0.state.borrow().faults.front() == Some(&Fault::Silence);
+                let no_response = self.0.state.borrow().faults.front() == Some(&ProduceFault::NoResponse);
                 match self.0.produce(&request) {
-                    Ok(_) if silent => Reply::Later(Box::pin(std::future::pending())),
-                    Ok(_) if request.acks == 0 => Reply::Nothing,
-                    Ok(response) => Reply::Now(encode(key, version, id, &response)),
-                    Err(why) => Reply::Close(why.to_owned()),
+                    Ok(_) if no_response => Reply::Deferred(Box::pin(std::future::pending())),
+                    Ok(_) if request.acks == 0 => Reply::NoResponse,
+                    Ok(response) => Reply::Ready(encode(key, version, id, &response)),
+                    Err(reason) => Reply::Close(reason.to_owned()),
                 }
             }
             ApiKey::Fetch => {
                 let mut state = self.0.state.borrow_mut();
-                state.fetches += 1;
-                if state.drop_fetches > 0 {
-                    state.drop_fetches -= 1;
+                state.fetch_count += 1;
+                if state.fetches_to_drop > 0 {
+                    state.fetches_to_drop -= 1;
                     return Reply::Close("told to".to_owned());
                 }
                 drop(state);
                 let request = FetchRequest::decode(&mut reader, version).expect("a request").into_owned();
-                answer_fetch(&self.0, request, version, id)
+                respond_to_fetch(&self.0, request, version, id)
             }
             other => {
-                let answer = self.0.coordinate(other, version, id, &mut reader);
-                answer.unwrap_or_else(|| Reply::Close(format!("{} is not served", other.name())))
+                let resp = self.0.handle_coordinator_request(other, version, id, &mut reader);
+                resp.unwrap_or_else(|| Reply::Close(format!("{} is not served", other.name())))
             }
         }
     }
 }
 
-fn answer_fetch(broker: &Rc<Broker>, request: FetchRequest<'static>, version: i16, id: i32) -> Reply {
+fn respond_to_fetch(broker: &Rc<Broker>, request: FetchRequest<'static>, version: i16, id: i32) -> Reply {
     let (response, something) = broker.fetch(&request);
     if something {
-        return Reply::Now(encode(ApiKey::Fetch, version, id, &response));
+        return Reply::Ready(encode(ApiKey::Fetch, version, id, &response));
     }
     let broker = Rc::clone(broker);
-    Reply::Later(Box::pin(async move {
+    Reply::Deferred(Box::pin(async move {
         tokio::time::sleep(tokio::time::Duration::from_millis(request.max_wait_ms as u64)).await;
         Some(encode(ApiKey::Fetch, version, id, &broker.fetch(&request).0))
     }))
@@ -387,9 +389,9 @@ pub(crate) async fn with_broker(
         let address = listener.local_addr().expect("bound");
         *broker.address.borrow_mut() = Some(address);
         let (_trigger, shutdown) = network::ShutdownTrigger::new();
-        let (acceptor, loops) = listener.spread(1);
-        let told = shutdown.clone();
-        tokio::task::spawn_local(async move { acceptor.run(told).await.expect("accepts") });
+        let (acceptor, loops) = listener.split(1);
+        let signal = shutdown.clone();
+        tokio::task::spawn_local(async move { acceptor.run(signal).await.expect("accepts") });
         for connection_loop in loops {
             tokio::task::spawn_local(connection_loop.run(Rc::new(BrokerService(Rc::clone(&broker))), shutdown.clone()));
         }

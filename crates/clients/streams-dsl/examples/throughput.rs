@@ -7,13 +7,13 @@
 
 use std::time::Duration;
 use thalweg_streams_dsl::{
-    GlobalStores, Headers, Incoming, MemoryStore, StateStore, StreamsBuilder, Task, TimeWindows, Topology,
+    GlobalStores, Headers, InputRecord, MemoryStore, StateStore, StreamsBuilder, Task, TimeWindows, Topology,
 };
 use types::{Offset, PartitionId, Timestamp};
 
 const KEYS: u64 = 100_000;
 
-fn define(builder: &StreamsBuilder, operation: &str) {
+fn build_topology(builder: &StreamsBuilder, operation: &str) {
     let events = builder.stream::<String, Vec<u8>>("events");
     match operation {
         "pass" => events.to("out"),
@@ -34,7 +34,7 @@ fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [operation, records] = &arguments[..] else { panic!("usage: throughput OPERATION RECORDS") };
     let records: u64 = records.parse().expect("RECORDS is a number");
-    let topology = Topology::build("app", |builder| define(builder, operation)).expect("a sound topology");
+    let topology = Topology::build("app", |builder| build_topology(builder, operation)).expect("a sound topology");
     let topic = |name: &str| topology.topics().iter().position(|topic| **topic == *name);
     let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
     let globals = GlobalStores::new(&topology, open);
@@ -46,7 +46,7 @@ fn main() {
         let key = format!("key-{:06}", number * 77_773 % KEYS);
         let timestamp = Timestamp(i64::try_from(number / 100).expect("a small number"));
         let (key, value, headers) = (Some(key.as_bytes()), Some(&value[..]), Headers::NONE);
-        let incoming = Incoming { offset: Offset::ZERO, timestamp, key, value, headers };
+        let incoming = InputRecord { offset: Offset::ZERO, timestamp, key, value, headers };
         task.process(&globals, topic, incoming, timestamp).expect("records that can be read");
         if number % 10_000 == 9_999 {
             task.flush(&globals, timestamp).expect("rows that can be read");

@@ -67,51 +67,51 @@ macro_rules! number {
 
 number!(i16 i32 i64 f32 f64);
 
-/// A [`Datum`] that may be null in Kafka: `T` is never null, and `Option<T>` is null when it is `None`.
+/// A [`Datum`] that may be null in Kafka: `TOPIC_T` is never null, and `Option<TOPIC_T>` is null when it is `None`.
 pub trait Value: Send + Sync + 'static {
     /// The non-null type.
-    type Some: Datum;
+    type NonNull: Datum;
 
     /// Returns a reference to the value, or `None` if it is null.
-    fn some(&self) -> Option<&Self::Some>;
+    fn as_non_null(&self) -> Option<&Self::NonNull>;
 
     /// Returns the value, or `None` if it is null.
-    fn into_some(self) -> Option<Self::Some>;
+    fn into_non_null(self) -> Option<Self::NonNull>;
 
     /// Converts a value read from a topic. Returns `None` if it is null and the type is not nullable.
-    fn from_topic(value: Option<Self::Some>) -> Option<Self>
+    fn from_nullable(value: Option<Self::NonNull>) -> Option<Self>
     where
         Self: Sized;
 }
 
 impl<T: Datum> Value for T {
-    type Some = T;
+    type NonNull = T;
 
-    fn some(&self) -> Option<&T> {
+    fn as_non_null(&self) -> Option<&T> {
         Some(self)
     }
 
-    fn into_some(self) -> Option<T> {
+    fn into_non_null(self) -> Option<T> {
         Some(self)
     }
 
-    fn from_topic(value: Option<T>) -> Option<T> {
+    fn from_nullable(value: Option<T>) -> Option<T> {
         value
     }
 }
 
 impl<T: Datum> Value for Option<T> {
-    type Some = T;
+    type NonNull = T;
 
-    fn some(&self) -> Option<&T> {
+    fn as_non_null(&self) -> Option<&T> {
         self.as_ref()
     }
 
-    fn into_some(self) -> Option<T> {
+    fn into_non_null(self) -> Option<T> {
         self
     }
 
-    fn from_topic(value: Option<T>) -> Option<Option<T>> {
+    fn from_nullable(value: Option<T>) -> Option<Option<T>> {
         Some(value)
     }
 }
@@ -128,7 +128,7 @@ pub(crate) trait KeyCodec<K>: Send + Sync {
 }
 
 /// The key encoding that a stream or table passes downstream.
-pub(crate) type Codec<K> = Arc<dyn KeyCodec<K>>;
+pub(crate) type SharedKeyCodec<K> = Arc<dyn KeyCodec<K>>;
 
 struct DefaultKeyCodec;
 
@@ -143,6 +143,6 @@ impl<K: Datum> KeyCodec<K> for DefaultKeyCodec {
 }
 
 /// Returns the codec of a type that has a single encoding.
-pub(crate) fn by_type<K: Datum>() -> Codec<K> {
+pub(crate) fn default_key_codec<K: Datum>() -> SharedKeyCodec<K> {
     Arc::new(DefaultKeyCodec)
 }

@@ -4,15 +4,15 @@
 //! process, and commits after each.
 
 use crate::datum::{Datum, DeserializationError, Value};
-use crate::fault::Fault;
+use crate::error::TaskError;
 use crate::murmur3::hash128;
 use crate::partition_group::PartitionGroup;
 use crate::record::Headers;
-use crate::runtime::source::Incoming;
+use crate::runtime::source::InputRecord;
 use crate::store::{MemoryStore, StateStore};
 use crate::task::{GlobalStores, Task};
 use crate::topology::Topology;
-use crate::window::{Windowed, split};
+use crate::window::{Windowed, split_windowed_key};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,17 +40,17 @@ pub struct TestDriver {
     partitions: i32,
     tasks: BTreeMap<(usize, PartitionId), Task>,
     /// The subtopology that reads each topic.
-    readers: BTreeMap<usize, usize>,
-    globals: GlobalStores,
-    waiting: PartitionGroup<Partition, (Offset, TestRecord)>,
-    ends: BTreeMap<Partition, Offset>,
+    subtopology_by_topic: BTreeMap<usize, usize>,
+    global_stores: GlobalStores,
+    pending_records: PartitionGroup<Partition, (Offset, TestRecord)>,
+    end_offsets: BTreeMap<Partition, Offset>,
     /// Output records not yet read by the test, in order.
-    written: BTreeMap<usize, Vec<TestRecord>>,
+    unread_output: BTreeMap<usize, Vec<TestRecord>>,
     /// All records written to the changelogs.
     changelogs: BTreeMap<Partition, Vec<TestRecord>>,
     now: Timestamp,
-    aborts: bool,
-    caches: bool,
+    abort_first_attempt: bool,
+    cache_enabled: bool,
 }
 
 impl TestDriver {
@@ -69,10 +69,10 @@ impl TestDriver {
     pub fn with_partitions(topology: &Arc<Topology>, partitions: i32) -> TestDriver {
         assert!(partitions > 0, "a topic has at least one partition, not {partitions}");
         let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
-        let globals = GlobalStores::new(topology, open);
-        let (mut tasks, mut readers) = (BTreeMap::new(), BTreeMap::new());
+        let global_stores = GlobalStores::new(topology, open);
+        let (mut tasks, mut subtopology_by_topic) = (BTreeMap::new(), BTreeMap::new());
         for (id, subtopology) in topology.subtopologies().iter().enumerate() {
-            readers.extend(subtopology.sources.iter().map(|&topic| (topic, id)));
+            subtopology_by_topic.extend(subtopology.sources.iter().map(|&topic| (topic, id)));
             for partition in (0..partitions).map(PartitionId).filter(|_| !subtopology.is_global) {
                 tasks.insert((id, partition), Task::new(topology, id, partition, &[], open));
             }
@@ -81,15 +81,15 @@ impl TestDriver {
             topology: topology.clone(),
             partitions,
             tasks,
-            readers,
-            globals,
-            waiting: PartitionGroup::default(),
-            ends: BTreeMap::new(),
-            written: BTreeMap::new(),
+            subtopology_by_topic,
+            global_stores,
+            pending_records: PartitionGroup::default(),
+            end_offsets: BTreeMap::new(),
+            unread_output: BTreeMap::new(),
             changelogs: BTreeMap::new(),
             now: Timestamp(0),
-            aborts: false,
-            caches: false,
+            abort_first_attempt: false,
+            cache_enabled: false,
         };
         driver.advance_wall_clock(Duration::ZERO).expect("nothing is due before the clock moves");
         driver
@@ -97,15 +97,15 @@ impl TestDriver {
 
     /// Enables the record cache: a changed table row is emitted once per input record, as an application with a cache
     /// emits it once per commit.
-    pub fn cache_changes(&mut self) {
-        self.tasks.values_mut().for_each(Task::cache_changes);
-        self.caches = true;
+    pub fn enable_record_cache(&mut self) {
+        self.tasks.values_mut().for_each(Task::enable_record_cache);
+        self.cache_enabled = true;
     }
 
     /// Makes the driver process each record twice and abort the first attempt, as after a failed transaction. The
     /// results should not change; they do if a processor keeps state outside its stores.
-    pub fn abort_first(&mut self) {
-        self.aborts = true;
+    pub fn abort_first_attempts(&mut self) {
+        self.abort_first_attempt = true;
     }
 
     /// Re-creates all tasks with empty stores and restores them from their changelogs, as after a move to another
@@ -114,24 +114,24 @@ impl TestDriver {
     /// # Errors
     ///
     /// Fails if a changelog cannot be decoded.
-    pub fn restart(&mut self) -> Result<(), Fault> {
+    pub fn restart(&mut self) -> Result<(), TaskError> {
         for (&(subtopology, partition), task) in &mut self.tasks {
             let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
             let mut restored = Task::new(&self.topology, subtopology, partition, task.committed_clocks(), open);
-            for (changelog, _) in task.changelogs() {
+            for (changelog, _) in task.changelog_offsets() {
                 let records = self.changelogs.get(&(changelog, partition)).into_iter().flatten();
                 for (offset, TestRecord { key, value, timestamp, headers }) in (0..).map(Offset).zip(records) {
                     let (key, value, timestamp) = (key.as_deref(), value.as_deref(), *timestamp);
-                    restored.restore(changelog, Incoming { offset, timestamp, key, value, headers })?;
+                    restored.restore(changelog, InputRecord { offset, timestamp, key, value, headers })?;
                 }
             }
-            restored.advance_wall_clock(&self.globals, self.now)?;
-            if self.caches {
-                restored.cache_changes();
+            restored.advance_wall_clock(&self.global_stores, self.now)?;
+            if self.cache_enabled {
+                restored.enable_record_cache();
             }
             *task = restored;
         }
-        self.tasks.keys().copied().collect::<Vec<_>>().into_iter().for_each(|task| self.keep(task));
+        self.tasks.keys().copied().collect::<Vec<_>>().into_iter().for_each(|task| self.commit_task(task));
         Ok(())
     }
 
@@ -140,11 +140,11 @@ impl TestDriver {
     /// # Panics
     ///
     /// Panics if the topology does not read the topic or cannot decode the record.
-    pub fn pipe<K: Value, V: Value>(&mut self, topic: &str, key: impl Into<K>, value: impl Into<V>, millis: i64) {
+    pub fn pipe_input<K: Value, V: Value>(&mut self, topic: &str, key: impl Into<K>, value: impl Into<V>, millis: i64) {
         let (key, value) = (encode(&key.into()), encode(&value.into()));
         let record = TestRecord { key, value, timestamp: Timestamp(millis), headers: Headers::default() };
-        if let Err(fault) = self.pipe_record(topic, record) {
-            panic!("{topic}: {fault}");
+        if let Err(error) = self.pipe_record(topic, record) {
+            panic!("{topic}: {error}");
         }
     }
 
@@ -157,11 +157,11 @@ impl TestDriver {
     /// # Panics
     ///
     /// Panics if the topology does not read the topic.
-    pub fn pipe_record(&mut self, topic: &str, record: TestRecord) -> Result<(), Fault> {
+    pub fn pipe_record(&mut self, topic: &str, record: TestRecord) -> Result<(), TaskError> {
         let id = self.topology.topics().iter().position(|name| **name == *topic);
-        let id = id.filter(|id| self.readers.contains_key(id));
+        let id = id.filter(|id| self.subtopology_by_topic.contains_key(id));
         self.append(id.unwrap_or_else(|| panic!("the topology does not read the topic {topic}")), None, record)?;
-        self.run()
+        self.process_pending()
     }
 
     /// Advances the wall clock and runs the punctuations that are due.
@@ -169,14 +169,14 @@ impl TestDriver {
     /// # Errors
     ///
     /// Fails if a processor fails.
-    pub fn advance_wall_clock(&mut self, by: Duration) -> Result<(), Fault> {
+    pub fn advance_wall_clock(&mut self, by: Duration) -> Result<(), TaskError> {
         self.now = self.now.plus_millis(crate::window::millis(by));
         for task in self.tasks.keys().copied().collect::<Vec<_>>() {
             let running = self.tasks.get_mut(&task).expect("tasks are never removed");
-            running.advance_wall_clock(&self.globals, self.now)?;
+            running.advance_wall_clock(&self.global_stores, self.now)?;
             self.commit(task)?;
         }
-        self.run()
+        self.process_pending()
     }
 
     /// Returns the keys and values written to a topic since it was last read.
@@ -197,8 +197,8 @@ impl TestDriver {
     /// Panics if they cannot be decoded as `K` and `V`.
     pub fn read_windowed<K: Datum, V: Value>(&mut self, topic: &str, size: Duration) -> Vec<(Windowed<K>, V)> {
         let windowed = |record: TestRecord| {
-            let (key, [start]) =
-                split(record.key.as_deref().unwrap_or_default()).unwrap_or_else(|why| panic!("{topic}: {why}"));
+            let (key, [start]) = split_windowed_key(record.key.as_deref().unwrap_or_default())
+                .unwrap_or_else(|reason| panic!("{topic}: {reason}"));
             let (key, start) = (decode(topic, Some(key)), Timestamp(start));
             let end = start.plus_millis(crate::window::millis(size));
             (Windowed { key, start, end }, decode(topic, record.value.as_deref()))
@@ -210,68 +210,68 @@ impl TestDriver {
     /// topics.
     pub fn read_records(&mut self, topic: &str) -> Vec<TestRecord> {
         let id = self.topology.topics().iter().position(|name| **name == *topic);
-        id.and_then(|id| self.written.remove(&id)).unwrap_or_default()
+        id.and_then(|id| self.unread_output.remove(&id)).unwrap_or_default()
     }
 
     /// Returns the sorted names of the topics that have unread records.
     #[must_use]
-    pub fn written_topics(&self) -> Vec<Arc<str>> {
+    pub fn topics_with_output(&self) -> Vec<Arc<str>> {
         let mut topics: Vec<Arc<str>> =
-            self.written.keys().map(|&topic| self.topology.topics()[topic].clone()).collect();
+            self.unread_output.keys().map(|&topic| self.topology.topics()[topic].clone()).collect();
         topics.sort();
         topics
     }
 
     /// Returns the number of records dropped because they were late or lacked a required key.
     #[must_use]
-    pub fn dropped(&self) -> u64 {
-        self.tasks.values().map(Task::dropped).sum::<u64>() + self.globals.dropped()
+    pub fn dropped_records(&self) -> u64 {
+        self.tasks.values().map(Task::dropped_records).sum::<u64>() + self.global_stores.dropped_records()
     }
 
-    fn append(&mut self, topic: usize, partition: Option<PartitionId>, record: TestRecord) -> Result<(), Fault> {
-        let partition = partition.unwrap_or_else(|| self.partition_of(record.key.as_deref()));
-        let end = self.ends.entry((topic, partition)).or_default();
+    fn append(&mut self, topic: usize, partition: Option<PartitionId>, record: TestRecord) -> Result<(), TaskError> {
+        let partition = partition.unwrap_or_else(|| self.partition_for_key(record.key.as_deref()));
+        let end = self.end_offsets.entry((topic, partition)).or_default();
         let offset = *end;
         *end = offset.plus(1);
         if self.topology.stores.iter().any(|store| store.changelog == topic) {
             self.changelogs.entry((topic, partition)).or_default().push(record);
-        } else if self.readers.contains_key(&topic) {
+        } else if self.subtopology_by_topic.contains_key(&topic) {
             let TestRecord { key, value, timestamp, headers } = &record;
             let (key, value, timestamp) = (key.as_deref(), value.as_deref(), *timestamp);
-            if !self.globals.process(topic, Incoming { offset, timestamp, key, value, headers }) {
-                let time = self.topology.time_of(topic, value, timestamp).map_err(Fault::Record)?;
-                self.waiting.add((topic, partition), time, (offset, record));
+            if !self.global_stores.process(topic, InputRecord { offset, timestamp, key, value, headers }) {
+                let time = self.topology.extract_timestamp(topic, value, timestamp).map_err(TaskError::Record)?;
+                self.pending_records.add((topic, partition), time, (offset, record));
             }
         }
         Ok(())
     }
 
     /// Chooses a partition. Any function of the key works, because the driver is the only producer.
-    fn partition_of(&self, key: Option<&[u8]>) -> PartitionId {
+    fn partition_for_key(&self, key: Option<&[u8]>) -> PartitionId {
         let hash = hash128(key.unwrap_or_default());
         PartitionId(i32::from(hash[0]) % self.partitions)
     }
 
-    fn run(&mut self) -> Result<(), Fault> {
-        while let Some(((topic, partition), timestamp, (offset, record))) = self.waiting.take_next() {
-            let id = (self.readers[&topic], partition);
+    fn process_pending(&mut self) -> Result<(), TaskError> {
+        while let Some(((topic, partition), timestamp, (offset, record))) = self.pending_records.take_next() {
+            let id = (self.subtopology_by_topic[&topic], partition);
             let task = self.tasks.get_mut(&id).expect("there is a task for each partition");
             let (key, value, headers) = (record.key.as_deref(), record.value.as_deref(), &record.headers);
-            let incoming = Incoming { offset, timestamp, key, value, headers };
-            if self.aborts {
-                task.process(&self.globals, topic, incoming, self.now)?;
+            let incoming = InputRecord { offset, timestamp, key, value, headers };
+            if self.abort_first_attempt {
+                task.process(&self.global_stores, topic, incoming, self.now)?;
                 task.abort();
             }
-            task.process(&self.globals, topic, incoming, self.now)?;
+            task.process(&self.global_stores, topic, incoming, self.now)?;
             self.commit(id)?;
         }
         Ok(())
     }
 
     /// Collects a task's output and commits its state.
-    fn commit(&mut self, id: (usize, PartitionId)) -> Result<(), Fault> {
+    fn commit(&mut self, id: (usize, PartitionId)) -> Result<(), TaskError> {
         let task = self.tasks.get_mut(&id).expect("tasks are never removed");
-        task.flush(&self.globals, self.now)?;
+        task.flush(&self.global_stores, self.now)?;
         let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
         let produced = task.output().records().map(|record| {
             let (key, value, headers) = (owned(record.key), owned(record.value), record.headers.clone());
@@ -280,22 +280,22 @@ impl TestDriver {
         let produced: Vec<_> = produced.collect();
         task.output().clear();
         for (topic, partition, record) in produced {
-            self.written.entry(topic).or_default().push(record.clone());
+            self.unread_output.entry(topic).or_default().push(record.clone());
             self.append(topic, partition, record)?;
         }
-        self.keep(id);
+        self.commit_task(id);
         Ok(())
     }
 
-    fn keep(&mut self, id: (usize, PartitionId)) {
-        let (ends, partition) = (&self.ends, id.1);
+    fn commit_task(&mut self, id: (usize, PartitionId)) {
+        let (ends, partition) = (&self.end_offsets, id.1);
         let task = self.tasks.get_mut(&id).expect("tasks are never removed");
         task.commit(|changelog| ends.get(&(changelog, partition)).copied().unwrap_or_default());
     }
 }
 
 fn encode(value: &impl Value) -> Option<Vec<u8>> {
-    value.some().map(|value| {
+    value.as_non_null().map(|value| {
         let mut bytes = Vec::new();
         value.encode(&mut bytes);
         bytes
@@ -303,8 +303,8 @@ fn encode(value: &impl Value) -> Option<Vec<u8>> {
 }
 
 fn decode<V: Value>(topic: &str, bytes: Option<&[u8]>) -> V {
-    let value = bytes.map(V::Some::decode).transpose();
-    let value =
-        value.and_then(|value| V::from_topic(value).ok_or_else(|| DeserializationError("unexpected null".to_owned())));
-    value.unwrap_or_else(|why| panic!("{topic}: {why}"))
+    let value = bytes.map(V::NonNull::decode).transpose();
+    let value = value
+        .and_then(|value| V::from_nullable(value).ok_or_else(|| DeserializationError("unexpected null".to_owned())));
+    value.unwrap_or_else(|reason| panic!("{topic}: {reason}"))
 }

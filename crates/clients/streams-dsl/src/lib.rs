@@ -27,10 +27,10 @@
 //! This crate never reads a clock, topic or file, and starts no threads. The application does that: it passes records
 //! to tasks and produces what they leave in their [`Output`].
 
+mod buffered;
 mod datum;
 mod driver;
-mod fault;
-mod held;
+mod error;
 mod murmur3;
 mod operators;
 mod output;
@@ -46,18 +46,18 @@ mod window;
 
 pub use datum::{Datum, DeserializationError, Key, Value};
 pub use driver::{TestDriver, TestRecord};
-pub use fault::Fault;
+pub use error::TaskError;
 pub use operators::builder::{Materialized, StreamsBuilder};
 pub use operators::cogroup::{CogroupedKStream, SessionWindowedCogroupedKStream, TimeWindowedCogroupedKStream};
 pub use operators::grouped::{KGroupedStream, KGroupedTable};
 pub use operators::kstream::{BranchedKStream, KStream};
 pub use operators::ktable::{GlobalKTable, KTable};
-pub use operators::lookup::Joined;
 pub use operators::processor::{KeyValueStore, Processor, ProcessorContext};
 pub use operators::raw::RawEvent;
+pub use operators::stream_table_join::Joined;
 pub use operators::suppress::Suppressed;
 pub use operators::windowed::{SessionWindowedKStream, TimeWindowedKStream, Windows};
-pub use output::{Output, Produced};
+pub use output::{Output, OutputRecord};
 pub use partition_group::PartitionGroup;
 pub use record::{Headers, Record};
 pub use row_map::Bytes;
@@ -65,8 +65,8 @@ pub use row_map::RowMap;
 pub use runtime::context::PunctuationType;
 pub use runtime::context::{Punctuation, Schedule};
 pub use runtime::graph::{Invalid, StoreKind};
-pub use runtime::source::Incoming;
-pub use store::{Changes, MemoryStore, Row, Scan, StateStore, overlay};
+pub use runtime::source::InputRecord;
+pub use store::{MemoryStore, Row, RowIter, StateStore, StoreChanges, overlay};
 pub use task::{GlobalStores, Task};
 pub use topology::{Store, Subtopology, Topology};
 pub use window::{EmitStrategy, JoinWindows, SessionWindows, SlidingWindows, TimeWindows, Windowed};

@@ -10,18 +10,18 @@ pub(crate) fn hash128(data: &[u8]) -> [u8; 16] {
     let blocks = data.chunks_exact(16);
     let tail = blocks.remainder();
     for block in blocks {
-        let (k1, k2) = words(block);
-        h1 = (h1 ^ first(k1)).rotate_left(27).wrapping_add(h2).wrapping_mul(5).wrapping_add(0x52dc_e729);
-        h2 = (h2 ^ second(k2)).rotate_left(31).wrapping_add(h1).wrapping_mul(5).wrapping_add(0x3849_5ab5);
+        let (k1, k2) = split_block(block);
+        h1 = (h1 ^ mix_k1(k1)).rotate_left(27).wrapping_add(h2).wrapping_mul(5).wrapping_add(0x52dc_e729);
+        h2 = (h2 ^ mix_k2(k2)).rotate_left(31).wrapping_add(h1).wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
     let mut last = [0; 16];
     last[..tail.len()].copy_from_slice(tail);
-    let (k1, k2) = words(&last);
+    let (k1, k2) = split_block(&last);
     let length = data.len() as u64;
-    (h1, h2) = (h1 ^ first(k1) ^ length, h2 ^ second(k2) ^ length);
+    (h1, h2) = (h1 ^ mix_k1(k1) ^ length, h2 ^ mix_k2(k2) ^ length);
     h1 = h1.wrapping_add(h2);
     h2 = h2.wrapping_add(h1);
-    (h1, h2) = (mix(h1), mix(h2));
+    (h1, h2) = (fmix64(h1), fmix64(h2));
     h1 = h1.wrapping_add(h2);
     h2 = h2.wrapping_add(h1);
     let mut hash = [0; 16];
@@ -30,20 +30,20 @@ pub(crate) fn hash128(data: &[u8]) -> [u8; 16] {
     hash
 }
 
-fn words(block: &[u8]) -> (u64, u64) {
+fn split_block(block: &[u8]) -> (u64, u64) {
     let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
     (word(&block[..8]), word(&block[8..]))
 }
 
-fn first(k: u64) -> u64 {
+fn mix_k1(k: u64) -> u64 {
     k.wrapping_mul(C1).rotate_left(31).wrapping_mul(C2)
 }
 
-fn second(k: u64) -> u64 {
+fn mix_k2(k: u64) -> u64 {
     k.wrapping_mul(C2).rotate_left(33).wrapping_mul(C1)
 }
 
-fn mix(mut k: u64) -> u64 {
+fn fmix64(mut k: u64) -> u64 {
     k = (k ^ k >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
     k = (k ^ k >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
     k ^ k >> 33

@@ -27,7 +27,7 @@ struct Entry {
 
 /// A record to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Produced<'a> {
+pub struct OutputRecord<'a> {
     /// The topic's index in [`crate::Topology::topics`].
     pub topic: usize,
     /// The partition, or `None` to partition by key.
@@ -53,8 +53,8 @@ pub(crate) struct Envelope<'a> {
 
 impl Output {
     /// Returns the records to write.
-    pub fn records(&self) -> impl ExactSizeIterator<Item = Produced<'_>> {
-        self.entries.iter().map(|entry| Produced {
+    pub fn records(&self) -> impl ExactSizeIterator<Item = OutputRecord<'_>> {
+        self.entries.iter().map(|entry| OutputRecord {
             topic: entry.topic,
             partition: entry.partition,
             key: entry.key.clone().map(|range| &self.bytes[range]),

@@ -26,7 +26,7 @@ impl<P: Ord + Copy, R> PartitionGroup<P, R> {
         let queue = self.queues.entry(partition).or_default();
         queue.push_back((timestamp, record));
         if queue.len() == 1 {
-            self.offer((timestamp, partition));
+            self.heap_push((timestamp, partition));
         }
     }
 
@@ -37,12 +37,12 @@ impl<P: Ord + Copy, R> PartitionGroup<P, R> {
         let (timestamp, record) = queue.pop_front()?;
         if let Some((head, _)) = queue.front() {
             let head = *head;
-            self.offer((head, partition));
+            self.heap_push((head, partition));
         }
         Some((partition, timestamp, record))
     }
 
-    fn offer(&mut self, head: (Timestamp, P)) {
+    fn heap_push(&mut self, head: (Timestamp, P)) {
         let mut at = self.heap.len();
         self.heap.push(head);
         while at > 0 && head.0 < self.heap[(at - 1) / 2].0 {

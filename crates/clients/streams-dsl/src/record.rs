@@ -49,7 +49,7 @@ impl<'a, K, V> Record<'a, K, V> {
 
     /// Returns this record with a different timestamp.
     #[must_use]
-    pub fn at(self, timestamp: Timestamp) -> Record<'a, K, V> {
+    pub fn with_timestamp(self, timestamp: Timestamp) -> Record<'a, K, V> {
         Record { timestamp, ..self }
     }
 }
@@ -64,7 +64,7 @@ pub(crate) struct Change<'a, K, V> {
     /// operators, as in Kafka Streams.
     pub(crate) old: Option<&'a V>,
     /// False for an out-of-order update of a versioned table, which does not change the latest row.
-    pub(crate) latest: bool,
+    pub(crate) is_latest: bool,
     pub(crate) timestamp: Timestamp,
     pub(crate) headers: &'a Headers,
 }
@@ -79,11 +79,11 @@ impl<K, V> Copy for Change<'_, K, V> {}
 
 impl<'a, K, V> Change<'a, K, V> {
     /// Returns a change of the same row with different values.
-    pub(crate) fn to<R>(self, new: Option<&'a R>, old: Option<&'a R>) -> Change<'a, K, R> {
-        Change { key: self.key, new, old, latest: self.latest, timestamp: self.timestamp, headers: self.headers }
+    pub(crate) fn with_values<R>(self, new: Option<&'a R>, old: Option<&'a R>) -> Change<'a, K, R> {
+        Change { key: self.key, new, old, is_latest: self.is_latest, timestamp: self.timestamp, headers: self.headers }
     }
 
-    pub(crate) fn at(self, timestamp: Timestamp) -> Change<'a, K, V> {
+    pub(crate) fn with_timestamp(self, timestamp: Timestamp) -> Change<'a, K, V> {
         Change { timestamp, ..self }
     }
 }

@@ -5,11 +5,11 @@
 
 use crate::datum::DeserializationError;
 use crate::operators::suppress;
-use crate::runtime::changelog_form::{ChangelogFormat, WindowChangelogFormat};
+use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
 use crate::runtime::graph::StoreSpec;
-use crate::runtime::state::{version, version_of};
+use crate::runtime::state::{encode_version, version};
 use crate::store::Rows;
-use crate::window::split;
+use crate::window::split_windowed_key;
 use types::Timestamp;
 
 /// Applies a changelog record.
@@ -22,42 +22,42 @@ pub(crate) fn restore(
     at: Timestamp,
 ) -> Result<(), DeserializationError> {
     let time = at.0.to_be_bytes();
-    match spec.form {
-        ChangelogFormat::Timed => put(rows, key, value, &time),
-        ChangelogFormat::Plain => put(rows, key, value, &[]),
-        ChangelogFormat::Versions { seen } => {
-            clocks[seen] = clocks[seen].max(at.0);
-            put(rows, &version(key, at), Some(&version_of(value)), &[]);
+    match spec.changelog_format {
+        ChangelogFormat::Timestamped => put_with_prefix(rows, key, value, &time),
+        ChangelogFormat::Plain => put_with_prefix(rows, key, value, &[]),
+        ChangelogFormat::Versions { observed_time_clock } => {
+            clocks[observed_time_clock] = clocks[observed_time_clock].max(at.0);
+            put_with_prefix(rows, &version(key, at), Some(&encode_version(value)), &[]);
         }
         ChangelogFormat::Segments(segments, form) => {
             let (key, time_of_row, rest) = match form {
                 WindowChangelogFormat::Sessions => {
-                    let (before, [end, start]) = split(key)?;
+                    let (before, [end, start]) = split_windowed_key(key)?;
                     (before, end, start.to_be_bytes().to_vec())
                 }
                 WindowChangelogFormat::Windows | WindowChangelogFormat::Events { .. } => {
                     let short = || DeserializationError("window key is too short: missing sequence number".to_owned());
-                    let (windowed, number) = key.split_last_chunk::<4>().ok_or_else(short)?;
-                    let (before, [start]) = split(windowed)?;
-                    (before, start, number.to_vec())
+                    let (windowed, sequence_clock) = key.split_last_chunk::<4>().ok_or_else(short)?;
+                    let (before, [start]) = split_windowed_key(windowed)?;
+                    (before, start, sequence_clock.to_vec())
                 }
             };
-            if let WindowChangelogFormat::Events { number } = form {
+            if let WindowChangelogFormat::Events { sequence_clock } = form {
                 let last = u32::from_be_bytes(rest[..].try_into().expect("a sequence number is 4 bytes"));
-                clocks[number] = i64::from(last);
+                clocks[sequence_clock] = i64::from(last);
             }
             if value.is_some() {
-                segments.see(clocks, time_of_row);
+                segments.observe_timestamp(clocks, time_of_row);
             }
             let before = if matches!(form, WindowChangelogFormat::Windows) { &time[..] } else { &[] };
-            put(rows, &segments.row(key, time_of_row, &rest), value, before);
+            put_with_prefix(rows, &segments.row(key, time_of_row, &rest), value, before);
         }
-        ChangelogFormat::HeldBack => suppress::restore(rows, key, value)?,
+        ChangelogFormat::SuppressionBuffer => suppress::restore(rows, key, value)?,
     }
     Ok(())
 }
 
-fn put(rows: &mut Rows, key: &[u8], value: Option<&[u8]>, before: &[u8]) {
+fn put_with_prefix(rows: &mut Rows, key: &[u8], value: Option<&[u8]>, before: &[u8]) {
     match value {
         Some(value) => rows.put(key, Some(&[before, value])),
         None => rows.put(key, None),

@@ -11,11 +11,11 @@ use std::ops::Bound;
 use std::sync::OnceLock;
 
 /// Size of a row's header, which holds the key length, value capacity and value length.
-const HEAD_BYTES: usize = 12;
+const HEADER_BYTES: usize = 12;
 /// The value length that marks a deleted row.
 const DELETED: u32 = u32::MAX;
 /// The value length that marks a row that outgrew its capacity and was moved later in the buffer.
-const MOVED: u32 = u32::MAX - 1;
+const MOVED_MARKER: u32 = u32::MAX - 1;
 /// Approximate memory use of one key in the sorted index.
 const SORTED_KEY_BYTES: usize = 96;
 
@@ -24,10 +24,10 @@ const SORTED_KEY_BYTES: usize = 96;
 pub struct RowMap {
     buffer: Vec<u8>,
     /// The offset of each row in the buffer.
-    starts: HashTable<usize>,
+    row_offsets: HashTable<usize>,
     /// Bytes of the buffer that moved rows have left behind.
-    unused: usize,
-    sorted: OnceLock<BTreeSet<Bytes>>,
+    unused_bytes: usize,
+    sorted_keys: OnceLock<BTreeSet<Bytes>>,
     hasher: RandomState,
 }
 
@@ -35,20 +35,20 @@ impl RowMap {
     /// Returns the number of rows, including deleted ones.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.starts.len()
+        self.row_offsets.len()
     }
 
     /// Returns whether the map has no rows.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.starts.is_empty()
+        self.row_offsets.is_empty()
     }
 
     /// Returns the approximate memory use in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        let sorted = self.sorted.get().map_or(0, BTreeSet::len);
-        self.buffer.len() + self.starts.allocation_size() + sorted * SORTED_KEY_BYTES
+        let sorted = self.sorted_keys.get().map_or(0, BTreeSet::len);
+        self.buffer.len() + self.row_offsets.allocation_size() + sorted * SORTED_KEY_BYTES
     }
 
     /// Returns a row's value: `None` if the key is not in the map, or `Some(None)` if the row is deleted.
@@ -57,34 +57,34 @@ impl RowMap {
         if self.is_empty() {
             return None;
         }
-        let start = self.starts.find(self.hasher.hash_one(key), |&start| key_at(&self.buffer, start) == key)?;
+        let start = self.row_offsets.find(self.hasher.hash_one(key), |&start| key_at(&self.buffer, start) == key)?;
         Some(row_at(&self.buffer, *start).1)
     }
 
     /// Sets the value of a row; `None` deletes it.
     pub fn insert(&mut self, key: &[u8], value: Option<&[u8]>) {
-        self.insert_joined(key, value.as_ref().map(std::slice::from_ref));
+        self.insert_parts(key, value.as_ref().map(std::slice::from_ref));
     }
 
     /// Sets a row's value to the concatenation of `parts`; `None` deletes it.
-    pub(crate) fn insert_joined(&mut self, key: &[u8], parts: Option<&[&[u8]]>) {
-        let RowMap { buffer, starts, unused, sorted, hasher } = self;
+    pub(crate) fn insert_parts(&mut self, key: &[u8], parts: Option<&[&[u8]]>) {
+        let RowMap { buffer, row_offsets, unused_bytes, sorted_keys, hasher } = self;
         let hash = hasher.hash_one(key);
-        let Some(start) = starts.find_mut(hash, |&start| key_at(buffer, start) == key) else {
+        let Some(start) = row_offsets.find_mut(hash, |&start| key_at(buffer, start) == key) else {
             let start = append(buffer, key, parts);
-            starts.insert_unique(hash, start, |&start| hasher.hash_one(key_at(buffer, start)));
-            if let Some(sorted) = sorted.get_mut() {
-                sorted.insert(Bytes::from_slice(key));
+            row_offsets.insert_unique(hash, start, |&start| hasher.hash_one(key_at(buffer, start)));
+            if let Some(sorted_keys) = sorted_keys.get_mut() {
+                sorted_keys.insert(Bytes::from_slice(key));
             }
             return;
         };
         if overwrite(buffer, *start, parts) {
             return;
         }
-        set_value_length(buffer, *start, MOVED);
-        *unused += end_of(buffer, *start) - *start;
+        set_value_length(buffer, *start, MOVED_MARKER);
+        *unused_bytes += row_end(buffer, *start) - *start;
         *start = append(buffer, key, parts);
-        if *unused > buffer.len() / 2 {
+        if *unused_bytes > buffer.len() / 2 {
             self.compact();
         }
     }
@@ -94,16 +94,18 @@ impl RowMap {
         let mut next = 0;
         let starts = std::iter::from_fn(move || {
             (next < self.buffer.len()).then(|| {
-                let end = end_of(&self.buffer, next);
+                let end = row_end(&self.buffer, next);
                 std::mem::replace(&mut next, end)
             })
         });
-        starts.filter(|&start| head(&self.buffer, start)[2] != MOVED).map(|start| row_at(&self.buffer, start))
+        starts
+            .filter(|&start| read_header(&self.buffer, start)[2] != MOVED_MARKER)
+            .map(|start| row_at(&self.buffer, start))
     }
 
     /// Iterates over the rows in key order, starting at `from`.
     pub fn range<'m>(&'m self, from: Bound<&[u8]>) -> impl Iterator<Item = (&'m [u8], Option<&'m [u8]>)> + use<'m> {
-        let sorted = self.sorted.get_or_init(|| self.iter().map(|(key, _)| Bytes::from_slice(key)).collect());
+        let sorted = self.sorted_keys.get_or_init(|| self.iter().map(|(key, _)| Bytes::from_slice(key)).collect());
         let keys = sorted.range::<[u8], _>((from, Bound::Unbounded));
         keys.map(|key| (&key[..], self.get(key).expect("each sorted key has a row")))
     }
@@ -111,43 +113,43 @@ impl RowMap {
     fn compact(&mut self) {
         let mut compact = RowMap::default();
         self.iter().for_each(|(key, value)| compact.insert(key, value));
-        *self = RowMap { sorted: std::mem::take(&mut self.sorted), ..compact };
+        *self = RowMap { sorted_keys: std::mem::take(&mut self.sorted_keys), ..compact };
     }
 }
 
-fn head(buffer: &[u8], start: usize) -> [u32; 3] {
-    let (lengths, _) = buffer[start..start + HEAD_BYTES].as_chunks();
+fn read_header(buffer: &[u8], start: usize) -> [u32; 3] {
+    let (lengths, _) = buffer[start..start + HEADER_BYTES].as_chunks();
     [lengths[0], lengths[1], lengths[2]].map(u32::from_ne_bytes)
 }
 
 fn key_at(buffer: &[u8], start: usize) -> &[u8] {
-    &buffer[start + HEAD_BYTES..][..head(buffer, start)[0] as usize]
+    &buffer[start + HEADER_BYTES..][..read_header(buffer, start)[0] as usize]
 }
 
 fn row_at(buffer: &[u8], start: usize) -> (&[u8], Option<&[u8]>) {
-    let [key, _, value] = head(buffer, start);
-    let (key, rest) = buffer[start + HEAD_BYTES..].split_at(key as usize);
+    let [key, _, value] = read_header(buffer, start);
+    let (key, rest) = buffer[start + HEADER_BYTES..].split_at(key as usize);
     (key, (value != DELETED).then(|| &rest[..value as usize]))
 }
 
-fn end_of(buffer: &[u8], start: usize) -> usize {
-    let [key, room, _] = head(buffer, start);
-    start + HEAD_BYTES + key as usize + room as usize
+fn row_end(buffer: &[u8], start: usize) -> usize {
+    let [key, capacity, _] = read_header(buffer, start);
+    start + HEADER_BYTES + key as usize + capacity as usize
 }
 
 fn set_value_length(buffer: &mut [u8], start: usize, length: u32) {
-    buffer[start + 8..start + HEAD_BYTES].copy_from_slice(&length.to_ne_bytes());
+    buffer[start + 8..start + HEADER_BYTES].copy_from_slice(&length.to_ne_bytes());
 }
 
-fn length_of(parts: &[&[u8]]) -> u32 {
+fn total_length(parts: &[&[u8]]) -> u32 {
     let length = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>());
-    length.ok().filter(|length| *length < MOVED).expect("a key or value is smaller than 4 GiB")
+    length.ok().filter(|length| *length < MOVED_MARKER).expect("a key or value is smaller than 4 GiB")
 }
 
 /// Appends a row to the buffer and returns its offset.
 fn append(buffer: &mut Vec<u8>, key: &[u8], parts: Option<&[&[u8]]>) -> usize {
-    let (start, length) = (buffer.len(), parts.map(length_of));
-    let head = [length_of(&[key]), length.unwrap_or(0), length.unwrap_or(DELETED)];
+    let (start, length) = (buffer.len(), parts.map(total_length));
+    let head = [total_length(&[key]), length.unwrap_or(0), length.unwrap_or(DELETED)];
     buffer.extend_from_slice(head.map(u32::to_ne_bytes).as_flattened());
     buffer.extend_from_slice(key);
     parts.unwrap_or_default().iter().for_each(|part| buffer.extend_from_slice(part));
@@ -156,12 +158,12 @@ fn append(buffer: &mut Vec<u8>, key: &[u8], parts: Option<&[&[u8]]>) -> usize {
 
 /// Overwrites a row's value in place. Returns `false` if the new value does not fit.
 fn overwrite(buffer: &mut [u8], start: usize, parts: Option<&[&[u8]]>) -> bool {
-    let ([key, room, _], length) = (head(buffer, start), parts.map(length_of));
-    if length.is_some_and(|length| length > room) {
+    let ([key, capacity, _], length) = (read_header(buffer, start), parts.map(total_length));
+    if length.is_some_and(|length| length > capacity) {
         return false;
     }
     set_value_length(buffer, start, length.unwrap_or(DELETED));
-    let mut at = start + HEAD_BYTES + key as usize;
+    let mut at = start + HEADER_BYTES + key as usize;
     for part in parts.unwrap_or_default() {
         buffer[at..at + part.len()].copy_from_slice(part);
         at += part.len();
@@ -190,8 +192,8 @@ mod tests {
             rows.insert(&key, value.as_deref());
             map.insert(key.clone(), value);
             if step >= 2_000 {
-                let wanted = map.range(key.clone()..).map(|(key, value)| (&key[..], value.as_deref()));
-                assert!(rows.range(Bound::Included(&key)).eq(wanted), "at step {step}");
+                let expected = map.range(key.clone()..).map(|(key, value)| (&key[..], value.as_deref()));
+                assert!(rows.range(Bound::Included(&key)).eq(expected), "at step {step}");
             }
         }
         let all: BTreeMap<_, _> = rows.iter().map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec))).collect();

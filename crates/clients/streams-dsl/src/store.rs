@@ -14,7 +14,7 @@ use types::Offset;
 pub type Row = (Vec<u8>, Vec<u8>);
 
 /// An iterator over rows in key order.
-pub type Scan<'a> = Box<dyn Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)> + 'a>;
+pub type RowIter<'a> = Box<dyn Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)> + 'a>;
 
 /// The committed state of one store of one task, in memory or on disk. Keys are ordered by their bytes.
 pub trait StateStore: Send {
@@ -22,10 +22,10 @@ pub trait StateStore: Send {
     fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>>;
 
     /// Iterates over the rows in key order, starting at `from`.
-    fn scan<'a>(&'a self, from: Bound<&[u8]>) -> Scan<'a>;
+    fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a>;
 
     /// Applies `changes` atomically. `changelog` is the offset of the first changelog record not yet in the store.
-    fn apply(&mut self, changes: Changes, changelog: Offset);
+    fn apply(&mut self, changes: StoreChanges, changelog: Offset);
 
     /// Returns the offset of the first changelog record not yet in this store.
     fn changelog(&self) -> Offset;
@@ -33,9 +33,9 @@ pub trait StateStore: Send {
 
 /// Changes of a store.
 #[derive(Debug, Default)]
-pub struct Changes {
+pub struct StoreChanges {
     /// All keys below this one are deleted, including those in `rows`.
-    pub floor: Vec<u8>,
+    pub deleted_below: Vec<u8>,
     /// The new values; `None` deletes.
     pub rows: RowMap,
 }
@@ -52,20 +52,20 @@ impl StateStore for MemoryStore {
         self.rows.get(key).map(|value| Cow::Borrowed(&value[..]))
     }
 
-    fn scan<'a>(&'a self, from: Bound<&[u8]>) -> Scan<'a> {
+    fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a> {
         let rows = self.rows.range::<[u8], _>((from, Bound::Unbounded));
         Box::new(rows.map(|(key, value)| (Cow::Borrowed(&key[..]), Cow::Borrowed(&value[..]))))
     }
 
-    fn apply(&mut self, changes: Changes, changelog: Offset) {
+    fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
         for (key, value) in changes.rows.iter() {
             match value {
                 Some(value) => self.rows.insert(Bytes::from_slice(key), Bytes::from_slice(value)),
                 None => self.rows.remove(key),
             };
         }
-        if self.rows.first_key_value().is_some_and(|(first, _)| first[..] < changes.floor[..]) {
-            self.rows = self.rows.split_off(&changes.floor[..]);
+        if self.rows.first_key_value().is_some_and(|(first, _)| first[..] < changes.deleted_below[..]) {
+            self.rows = self.rows.split_off(&changes.deleted_below[..]);
         }
         self.changelog = changelog;
     }
@@ -99,16 +99,16 @@ pub fn overlay<'a>(
 /// A store as operators see it: committed rows plus uncommitted changes.
 pub(crate) struct Rows {
     committed: Box<dyn StateStore>,
-    changes: Changes,
+    changes: StoreChanges,
 }
 
 impl Rows {
     pub(crate) fn new(committed: Box<dyn StateStore>) -> Rows {
-        Rows { committed, changes: Changes::default() }
+        Rows { committed, changes: StoreChanges::default() }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
-        if key < &self.changes.floor[..] {
+        if key < &self.changes.deleted_below[..] {
             return None;
         }
         match self.changes.rows.get(key) {
@@ -119,18 +119,18 @@ impl Rows {
 
     /// Sets the value of `key` to the concatenation of `parts`; `None` deletes it.
     pub(crate) fn put(&mut self, key: &[u8], parts: Option<&[&[u8]]>) {
-        self.changes.rows.insert_joined(key, parts);
+        self.changes.rows.insert_parts(key, parts);
     }
 
     /// Deletes all rows below `floor`. The floor never decreases.
-    pub(crate) fn forget_below(&mut self, floor: &[u8]) {
-        if floor > &self.changes.floor[..] {
-            self.changes.floor = floor.to_vec();
+    pub(crate) fn delete_below(&mut self, floor: &[u8]) {
+        if floor > &self.changes.deleted_below[..] {
+            self.changes.deleted_below = floor.to_vec();
         }
     }
 
     /// Returns the first row within the lower bound `from`.
-    pub(crate) fn first(&self, from: Bound<&[u8]>) -> Option<Row> {
+    pub(crate) fn first_from(&self, from: Bound<&[u8]>) -> Option<Row> {
         self.scan(from).next().map(|(key, value)| (key.into_owned(), value.into_owned()))
     }
 
@@ -144,7 +144,7 @@ impl Rows {
     }
 
     /// Returns the rows whose keys start with `prefix`, in order.
-    pub(crate) fn with_prefix(&self, prefix: &[u8]) -> Vec<Row> {
+    pub(crate) fn prefix_scan(&self, prefix: &[u8]) -> Vec<Row> {
         let rows = self.scan(Bound::Included(prefix)).take_while(|(key, _)| key.starts_with(prefix));
         rows.map(|(key, value)| (key.into_owned(), value.into_owned())).collect()
     }
@@ -152,17 +152,17 @@ impl Rows {
     /// Iterates over the rows starting at `from`, including uncommitted changes.
     pub(crate) fn scan(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Cow<'_, [u8]>, Cow<'_, [u8]>)> {
         let from = match from {
-            Bound::Included(key) | Bound::Excluded(key) if key < &self.changes.floor[..] => {
-                Bound::Included(&self.changes.floor[..])
+            Bound::Included(key) | Bound::Excluded(key) if key < &self.changes.deleted_below[..] => {
+                Bound::Included(&self.changes.deleted_below[..])
             }
-            Bound::Unbounded => Bound::Included(&self.changes.floor[..]),
+            Bound::Unbounded => Bound::Included(&self.changes.deleted_below[..]),
             from => from,
         };
         overlay(self.committed.scan(from), self.changes.rows.range(from))
     }
 
     /// Iterates over the keys changed since the last commit and their current values, starting at `from`.
-    pub(crate) fn changed(&self, from: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    pub(crate) fn uncommitted_from(&self, from: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.changes.rows.range(Bound::Included(from))
     }
 
@@ -172,13 +172,13 @@ impl Rows {
     }
 
     pub(crate) fn commit(&mut self, changelog: Offset) {
-        let floor = self.changes.floor.clone();
-        let changes = std::mem::replace(&mut self.changes, Changes { floor, rows: RowMap::default() });
+        let deleted_below = self.changes.deleted_below.clone();
+        let changes = std::mem::replace(&mut self.changes, StoreChanges { deleted_below, rows: RowMap::default() });
         self.committed.apply(changes, changelog);
     }
 
     pub(crate) fn abort(&mut self) {
-        self.changes = Changes::default();
+        self.changes = StoreChanges::default();
     }
 
     /// Returns the offset of the first changelog record not yet in the committed rows.
@@ -225,7 +225,7 @@ mod tests {
             }
             assert_eq!(rows.get(&key).as_deref(), map.get(&key).map(|value| &value[..]));
             let next = map.range::<[u8], _>((Bound::Excluded(&key[..]), Bound::Unbounded)).next();
-            assert_eq!(rows.first(Bound::Excluded(&key)), next.map(|(key, value)| (key.clone(), value.clone())));
+            assert_eq!(rows.first_from(Bound::Excluded(&key)), next.map(|(key, value)| (key.clone(), value.clone())));
         }
         let all: Vec<_> =
             rows.scan(Bound::Unbounded).map(|(key, value)| (key.into_owned(), value.into_owned())).collect();
@@ -239,7 +239,7 @@ mod tests {
             rows.put(&[key], Some(&[&[key]]));
         }
         rows.commit(Offset(1));
-        rows.forget_below(&[4]);
+        rows.delete_below(&[4]);
         rows.put(&[2], Some(&[b"late"]));
         let keys = |rows: &Rows| rows.scan(Bound::Unbounded).map(|(key, _)| key[0]).collect::<Vec<_>>();
         assert_eq!(keys(&rows), [4, 5, 6, 7, 8, 9]);

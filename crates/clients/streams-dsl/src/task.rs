@@ -6,14 +6,14 @@
 
 use crate::Topology;
 use crate::datum::DeserializationError;
-use crate::fault::Fault;
+use crate::error::TaskError;
 use crate::operators::suppress;
 use crate::output::Output;
 use crate::restore::restore;
-use crate::runtime::cache::{Cache, tell_all};
-use crate::runtime::context::{AnyOperator, Context, Origin, Punctuation, PunctuationType, STREAM_TIME};
+use crate::runtime::cache::{Cache, flush_all};
+use crate::runtime::context::{AnyOperator, Context, Punctuation, PunctuationType, RecordOrigin, STREAM_TIME};
 use crate::runtime::graph::{Role, ScheduledNode};
-use crate::runtime::source::{Incoming, Source};
+use crate::runtime::source::{InputRecord, Source};
 use crate::store::{Rows, StateStore};
 use crate::window::TIMESTAMP_MAX;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub struct GlobalStores {
     /// The store index for each topic.
     topics: BTreeMap<usize, usize>,
     pub(crate) stores: Vec<Option<Rows>>,
-    dropped: u64,
+    dropped_records: u64,
 }
 
 impl GlobalStores {
@@ -40,19 +40,19 @@ impl GlobalStores {
                 topics.insert(topic, store);
             }
         }
-        GlobalStores { topics, stores, dropped: 0 }
+        GlobalStores { topics, stores, dropped_records: 0 }
     }
 
     /// Applies a record from a global table's topic, identified by its index in [`Topology::topics`]. Returns `false`
     /// for any other topic.
-    pub fn process(&mut self, topic: usize, incoming: Incoming<'_>) -> bool {
+    pub fn process(&mut self, topic: usize, incoming: InputRecord<'_>) -> bool {
         let Some(&store) = self.topics.get(&topic) else { return false };
         let rows = self.stores[store].as_mut().expect("every global topic has a store");
         let time = incoming.timestamp.0.to_be_bytes();
         match (incoming.key, incoming.value) {
             (Some(key), Some(value)) => rows.put(key, Some(&[&time, value])),
             (Some(key), None) => rows.put(key, None),
-            (None, _) => self.dropped += 1,
+            (None, _) => self.dropped_records += 1,
         }
         rows.commit(Offset(incoming.offset.0 + 1));
         true
@@ -60,8 +60,8 @@ impl GlobalStores {
 
     /// Returns the number of records dropped because they had no key.
     #[must_use]
-    pub fn dropped(&self) -> u64 {
-        self.dropped
+    pub fn dropped_records(&self) -> u64 {
+        self.dropped_records
     }
 }
 
@@ -70,7 +70,7 @@ pub struct Task {
     topology: Arc<Topology>,
     subtopology: usize,
     partition: PartitionId,
-    slots: Vec<Option<AnyOperator>>,
+    operator_slots: Vec<Option<AnyOperator>>,
     /// Source operators by topic index.
     sources: Vec<Option<Box<dyn Source>>>,
     stores: Vec<Option<Rows>>,
@@ -78,7 +78,7 @@ pub struct Task {
     committed_clocks: Vec<i64>,
     output: Output,
     cache: Option<Cache>,
-    dropped: u64,
+    dropped_records: u64,
     committed_dropped: u64,
 }
 
@@ -95,19 +95,20 @@ impl Task {
         mut open: impl FnMut(&str) -> Box<dyn StateStore>,
     ) -> Task {
         // Ignore clocks that were saved by a different topology.
-        let clocks = if clocks.len() == topology.clocks { clocks.to_vec() } else { vec![-1; topology.clocks] };
+        let clocks =
+            if clocks.len() == topology.clock_count { clocks.to_vec() } else { vec![-1; topology.clock_count] };
         let mut task = Task {
             topology: topology.clone(),
             subtopology,
             partition,
-            slots: topology.nodes.iter().map(|_| None).collect(),
+            operator_slots: topology.nodes.iter().map(|_| None).collect(),
             sources: topology.topics.iter().map(|_| None).collect(),
             stores: topology.stores.iter().map(|_| None).collect(),
             committed_clocks: clocks.clone(),
             clocks,
             output: Output::default(),
             cache: None,
-            dropped: 0,
+            dropped_records: 0,
             committed_dropped: 0,
         };
         for id in topology.nodes_of(subtopology) {
@@ -115,16 +116,18 @@ impl Task {
                 task.stores[store].get_or_insert_with(|| Rows::new(open(&topology.stores[store].name)));
             }
         }
-        task.make_operators();
+        task.create_operators();
         task
     }
 
-    fn make_operators(&mut self) {
+    fn create_operators(&mut self) {
         for id in self.topology.nodes_of(self.subtopology) {
             let node = &self.topology.nodes[id];
             match &node.role {
-                Role::Source { topic, make } => self.sources[*topic] = Some(make(&node.children)),
-                Role::Processor(make) | Role::Sink { make, .. } => self.slots[id] = Some(make(&node.children)),
+                Role::Source { topic, factory } => self.sources[*topic] = Some(factory(&node.children)),
+                Role::Processor(factory) | Role::Sink { factory, .. } => {
+                    self.operator_slots[id] = Some(factory(&node.children))
+                }
                 Role::GlobalSource { .. } | Role::GlobalTable => {}
             }
         }
@@ -144,21 +147,22 @@ impl Task {
         &mut self,
         globals: &GlobalStores,
         topic: usize,
-        incoming: Incoming<'_>,
+        incoming: InputRecord<'_>,
         now: Timestamp,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), TaskError> {
         if !(Timestamp(0)..=TIMESTAMP_MAX).contains(&incoming.timestamp) {
-            let why = format!("its timestamp is {}, and has to be a time since 1970", incoming.timestamp.0);
-            return Err(Fault::Record(DeserializationError(why)));
+            let reason = format!("its timestamp is {}, and has to be a time since 1970", incoming.timestamp.0);
+            return Err(TaskError::Record(DeserializationError(reason)));
         }
-        let place = self.topology.source_of(topic);
-        let mut source = self.sources[place].take().expect("a task only receives records from its source topics");
+        let source_index = self.topology.source_index(topic);
+        let mut source =
+            self.sources[source_index].take().expect("a task only receives records from its source topics");
         let before = self.clocks[STREAM_TIME];
         self.clocks[STREAM_TIME] = before.max(incoming.timestamp.0);
-        let origin = Origin { topic: Some(topic), offset: incoming.offset };
-        let outcome = source.take(&mut self.context(globals, origin, now), incoming);
-        self.sources[place] = Some(source);
-        if let Err(Fault::Record(_)) = outcome {
+        let origin = RecordOrigin { topic: Some(topic), offset: incoming.offset };
+        let outcome = source.process(&mut self.context(globals, origin, now), incoming);
+        self.sources[source_index] = Some(source);
+        if let Err(TaskError::Record(_)) = outcome {
             self.clocks[STREAM_TIME] = before;
         }
         outcome?;
@@ -170,59 +174,64 @@ impl Task {
     /// # Errors
     ///
     /// Fails if a row that a processor needs cannot be decoded.
-    pub fn advance_wall_clock(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), Fault> {
+    pub fn advance_wall_clock(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), TaskError> {
         self.punctuate(globals, PunctuationType::WallClockTime, now, now)
     }
 
     fn punctuate(
         &mut self,
         globals: &GlobalStores,
-        by: PunctuationType,
+        time_type: PunctuationType,
         time: Timestamp,
         now: Timestamp,
-    ) -> Result<(), Fault> {
-        while let Some(slot) = self.due(by, time) {
-            let origin = Origin { topic: None, offset: Offset::NONE };
-            self.context(globals, origin, now).punctuate(slot, Punctuation { by, time })?;
+    ) -> Result<(), TaskError> {
+        while let Some(slot) = self.take_due_punctuation(time_type, time) {
+            let origin = RecordOrigin { topic: None, offset: Offset::NONE };
+            self.context(globals, origin, now).punctuate(slot, Punctuation { time_type, time })?;
         }
         Ok(())
     }
 
     /// Returns the node with the earliest due punctuation, if any, and reschedules it. Missed intervals are coalesced
     /// into one call.
-    fn due(&mut self, by: PunctuationType, now: Timestamp) -> Option<usize> {
+    fn take_due_punctuation(&mut self, by: PunctuationType, now: Timestamp) -> Option<usize> {
         let topology = &self.topology;
         let mine = topology.schedules.iter().filter(|scheduled| {
-            scheduled.schedule.by == by && topology.subtopology_of(scheduled.node) == self.subtopology
+            scheduled.schedule.time_type == by && topology.subtopology_of(scheduled.node) == self.subtopology
         });
         let mut first: Option<(i64, &ScheduledNode)> = None;
         for scheduled in mine {
             let next = &mut self.clocks[scheduled.next];
             if *next < 0 {
                 // As in Kafka Streams, stream-time schedules start at 0 and wall-clock schedules start now.
-                *next = if by == PunctuationType::StreamTime { 0 } else { now.0 + scheduled.schedule.every_ms };
+                *next = if by == PunctuationType::StreamTime { 0 } else { now.0 + scheduled.schedule.interval_ms };
             }
             if *next <= now.0 && first.is_none_or(|(at, _)| *next < at) {
                 first = Some((*next, scheduled));
             }
         }
         let (at, ScheduledNode { node, schedule, next }) = first?;
-        self.clocks[*next] = at + ((now.0 - at) / schedule.every_ms + 1) * schedule.every_ms;
+        self.clocks[*next] = at + ((now.0 - at) / schedule.interval_ms + 1) * schedule.interval_ms;
         Some(*node)
     }
 
-    fn context<'t>(&'t mut self, globals: &'t GlobalStores, origin: Origin, wall: Timestamp) -> Context<'t> {
+    fn context<'t>(
+        &'t mut self,
+        globals: &'t GlobalStores,
+        origin: RecordOrigin,
+        wall_clock: Timestamp,
+    ) -> Context<'t> {
         Context {
-            slots: &mut self.slots,
+            slots: &mut self.operator_slots,
             stores: &mut self.stores,
-            globals: &globals.stores,
+            global_stores: &globals.stores,
             clocks: &mut self.clocks,
             output: &mut self.output,
             cache: self.cache.as_mut(),
-            specs: &self.topology.stores,
-            dropped: &mut self.dropped,
+            store_specs: &self.topology.stores,
+            dropped_records: &mut self.dropped_records,
             partition: self.partition,
-            wall,
+            wall_clock,
             origin,
             topics: &self.topology.topics,
         }
@@ -234,13 +243,13 @@ impl Task {
     }
 
     /// Enables the record cache: only a row's latest change is emitted, and only in [`Task::flush`].
-    pub fn cache_changes(&mut self) {
+    pub fn enable_record_cache(&mut self) {
         self.cache.get_or_insert_default();
     }
 
     /// Returns the number of changed rows waiting for [`Task::flush`]. The application must bound this number.
     #[must_use]
-    pub fn cached_changes(&self) -> usize {
+    pub fn cached_change_count(&self) -> usize {
         self.cache.as_ref().map_or(0, Cache::len)
     }
 
@@ -256,9 +265,9 @@ impl Task {
     /// # Errors
     ///
     /// Fails if a required row cannot be decoded.
-    pub fn flush(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), Fault> {
-        let origin = Origin { topic: None, offset: Offset::NONE };
-        tell_all(&mut self.context(globals, origin, now))?;
+    pub fn flush(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), TaskError> {
+        let origin = RecordOrigin { topic: None, offset: Offset::NONE };
+        flush_all(&mut self.context(globals, origin, now))?;
         let Task { topology, stores, output, partition, .. } = self;
         for (spec, rows) in topology.stores.iter().zip(stores) {
             if let Some(rows) = rows {
@@ -276,22 +285,22 @@ impl Task {
             }
         }
         self.committed_clocks.clone_from(&self.clocks);
-        self.committed_dropped = self.dropped;
+        self.committed_dropped = self.dropped_records;
     }
 
     /// Discards all changes since the last commit.
     pub fn abort(&mut self) {
         self.stores.iter_mut().flatten().for_each(Rows::abort);
         self.clocks.clone_from(&self.committed_clocks);
-        self.dropped = self.committed_dropped;
+        self.dropped_records = self.committed_dropped;
         self.output.clear();
         self.cache.iter_mut().for_each(Cache::clear);
-        self.make_operators();
+        self.create_operators();
     }
 
     /// Returns the changelog of each store as its index in [`Topology::topics`], with the offset of the first record
     /// not yet in the store.
-    pub fn changelogs(&self) -> impl Iterator<Item = (usize, Offset)> {
+    pub fn changelog_offsets(&self) -> impl Iterator<Item = (usize, Offset)> {
         let stores = self.topology.stores.iter().zip(&self.stores);
         stores.filter_map(|(spec, rows)| Some((spec.changelog, rows.as_ref()?.changelog())))
     }
@@ -305,13 +314,13 @@ impl Task {
     /// # Panics
     ///
     /// Panics if the task has no store with this changelog.
-    pub fn restore(&mut self, changelog: usize, incoming: Incoming<'_>) -> Result<(), Fault> {
+    pub fn restore(&mut self, changelog: usize, incoming: InputRecord<'_>) -> Result<(), TaskError> {
         let mut stores = self.topology.stores.iter().zip(&mut self.stores);
         let (spec, rows) =
             stores.find(|(spec, _)| spec.changelog == changelog).expect("the changelog belongs to this task");
         let rows = rows.as_mut().expect("the changelog belongs to this task");
         let Some(key) = incoming.key else { return Ok(()) };
-        restore(spec, rows, &mut self.clocks, key, incoming.value, incoming.timestamp).map_err(Fault::Row)
+        restore(spec, rows, &mut self.clocks, key, incoming.value, incoming.timestamp).map_err(TaskError::Row)
     }
 
     /// Returns the timestamps that the operators track, as of the last commit. The application stores them with its
@@ -329,7 +338,7 @@ impl Task {
 
     /// Returns the number of records dropped because they were late or lacked a required key.
     #[must_use]
-    pub fn dropped(&self) -> u64 {
-        self.dropped
+    pub fn dropped_records(&self) -> u64 {
+        self.dropped_records
     }
 }

@@ -1,7 +1,7 @@
 //! A built topology: the sources, sinks and stores of its subtopologies, named as in Kafka Streams.
 
 use crate::datum::DeserializationError;
-use crate::operators::builder::name_of_pattern;
+use crate::operators::builder::pattern_topic_name;
 use crate::runtime::graph::{Graph, Invalid, Node, Role, ScheduledNode, StoreKind, StoreSpec, Topic};
 use crate::runtime::source::TimestampExtractor;
 use crate::{PunctuationType, StreamsBuilder};
@@ -20,14 +20,14 @@ pub struct Topology {
     groups: Vec<usize>,
     pub(crate) stores: Vec<StoreSpec>,
     pub(crate) topics: Vec<Arc<str>>,
-    undecorated: Vec<Topic>,
+    unprefixed_topics: Vec<Topic>,
     /// Source patterns by their index in `topics`.
     patterns: BTreeMap<usize, Regex>,
     /// Maps the index of each matched topic to the index of its pattern.
-    matched: BTreeMap<usize, usize>,
+    pattern_by_topic: BTreeMap<usize, usize>,
     /// Timestamp extractors by topic or pattern index.
     extractors: BTreeMap<usize, TimestampExtractor>,
-    pub(crate) clocks: usize,
+    pub(crate) clock_count: usize,
     copartitioned: Vec<BTreeSet<String>>,
 }
 
@@ -61,8 +61,8 @@ pub struct Store {
 impl Topology {
     /// Returns whether any processor has a wall-clock punctuation.
     #[must_use]
-    pub fn has_wall_clock(&self) -> bool {
-        self.schedules.iter().any(|scheduled| scheduled.schedule.by == PunctuationType::WallClockTime)
+    pub fn has_wall_clock_punctuation(&self) -> bool {
+        self.schedules.iter().any(|scheduled| scheduled.schedule.time_type == PunctuationType::WallClockTime)
     }
 
     /// Builds the topology that `define` describes. Internal topic names are prefixed with `application_id`.
@@ -82,29 +82,29 @@ impl Topology {
         };
         Ok(Arc::new(Topology {
             groups: group(&nodes),
-            extractors: place_extractors(&graph, &nodes)?,
+            extractors: resolve_extractors(&graph, &nodes)?,
             nodes: nodes.into(),
             schedules: schedules.into(),
             stores: graph.stores.clone(),
             topics: graph.topics.iter().map(decorate).collect(),
-            undecorated: graph.topics.clone(),
+            unprefixed_topics: graph.topics.clone(),
             patterns: graph.patterns.clone(),
-            matched: BTreeMap::new(),
-            clocks: graph.clocks,
+            pattern_by_topic: BTreeMap::new(),
+            clock_count: graph.clock_count,
             copartitioned: graph.copartitioned.clone(),
         }))
     }
 
     /// Returns a copy of this topology that also reads those of `names` that match its patterns.
     #[must_use]
-    pub fn with_topics<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Arc<Topology> {
+    pub fn with_matching_topics<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Arc<Topology> {
         let mut with = self.clone();
         for name in names {
-            let Some(pattern) = self.pattern_of(name) else { continue };
+            let Some(pattern) = self.matching_pattern(name) else { continue };
             if with.topics.iter().all(|known| **known != *name) {
-                with.matched.insert(with.topics.len(), pattern);
+                with.pattern_by_topic.insert(with.topics.len(), pattern);
                 with.topics.push(name.into());
-                with.undecorated.push(Topic { name: name.to_owned(), internal: false });
+                with.unprefixed_topics.push(Topic { name: name.to_owned(), internal: false });
             }
         }
         Arc::new(with)
@@ -117,17 +117,17 @@ impl Topology {
 
     /// Returns the indexes of the topics that an index stands for: the matches of a pattern, or else the topic itself.
     #[must_use]
-    pub fn topics_at(&self, place: usize) -> Vec<usize> {
-        if !self.patterns.contains_key(&place) {
-            return vec![place];
+    pub fn expand_pattern(&self, index: usize) -> Vec<usize> {
+        if !self.patterns.contains_key(&index) {
+            return vec![index];
         }
-        self.matched.iter().filter(|(_, pattern)| **pattern == place).map(|(topic, _)| *topic).collect()
+        self.pattern_by_topic.iter().filter(|(_, pattern)| **pattern == index).map(|(topic, _)| *topic).collect()
     }
 
     /// Returns the subtopology whose pattern matches `topic`, whether or not the topic is known to exist.
     #[must_use]
     pub fn subtopology_matching(&self, topic: &str) -> Option<usize> {
-        let pattern = self.pattern_of(topic)?;
+        let pattern = self.matching_pattern(topic)?;
         let reads = |node: &Node| matches!(node.role, Role::Source { topic, .. } if topic == pattern);
         self.nodes.iter().position(reads).map(|node| self.groups[node])
     }
@@ -138,25 +138,25 @@ impl Topology {
     /// # Errors
     ///
     /// Fails if the extractor cannot decode the value.
-    pub fn time_of(
+    pub fn extract_timestamp(
         &self,
         topic: usize,
         value: Option<&[u8]>,
         timestamp: Timestamp,
     ) -> Result<Timestamp, DeserializationError> {
-        match (self.extractors.get(&self.source_of(topic)), value) {
+        match (self.extractors.get(&self.source_index(topic)), value) {
             (Some(extract), Some(value)) => extract(value, timestamp),
             _ => Ok(timestamp),
         }
     }
 
-    fn pattern_of(&self, topic: &str) -> Option<usize> {
-        self.patterns.iter().find(|(_, pattern)| pattern.is_match(topic)).map(|(place, _)| *place)
+    fn matching_pattern(&self, topic: &str) -> Option<usize> {
+        self.patterns.iter().find(|(_, pattern)| pattern.is_match(topic)).map(|(index, _)| *index)
     }
 
     /// Returns the index that identifies a topic's source: that of its pattern, or else its own.
-    pub(crate) fn source_of(&self, topic: usize) -> usize {
-        self.matched.get(&topic).copied().unwrap_or(topic)
+    pub(crate) fn source_index(&self, topic: usize) -> usize {
+        self.pattern_by_topic.get(&topic).copied().unwrap_or(topic)
     }
 
     /// Returns the topic names by index. A pattern appears between slashes. [`Topology::subtopologies`] shows which
@@ -169,14 +169,14 @@ impl Topology {
     /// Returns whether the topic at this index is an internal topic of the application.
     #[must_use]
     pub fn is_internal(&self, topic: usize) -> bool {
-        self.undecorated[topic].internal
+        self.unprefixed_topics[topic].internal
     }
 
     /// Returns the number of clocks in a task; see [`Task::committed_clocks`](crate::Task::committed_clocks). The first
     /// one is the stream time.
     #[must_use]
-    pub fn clocks(&self) -> usize {
-        self.clocks
+    pub fn clock_count(&self) -> usize {
+        self.clock_count
     }
 
     /// Returns the subtopologies in ID order.
@@ -199,8 +199,8 @@ impl Topology {
             stores.extend(&node.stores);
             match &node.role {
                 Role::Source { topic, .. } => {
-                    topics.insert(&node.name, self.topics_at(*topic));
-                    found.sources.extend(self.topics_at(*topic));
+                    topics.insert(&node.name, self.expand_pattern(*topic));
+                    found.sources.extend(self.expand_pattern(*topic));
                 }
                 Role::GlobalSource { topic } => {
                     found.sources.push(*topic);
@@ -231,18 +231,18 @@ impl Topology {
     }
 }
 
-fn place_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, TimestampExtractor>, Invalid> {
+fn resolve_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, TimestampExtractor>, Invalid> {
     let sources =
         nodes.iter().filter_map(|node| if let Role::Source { topic, .. } = node.role { Some(topic) } else { None });
-    let place = |(name, extractor): (&String, &TimestampExtractor)| {
-        let names = [name.clone(), name_of_pattern(name)];
+    let index = |(name, extractor): (&String, &TimestampExtractor)| {
+        let names = [name.clone(), pattern_topic_name(name)];
         let found =
             sources.clone().find(|&topic| !graph.topics[topic].internal && names.contains(&graph.topics[topic].name));
         let unread =
             || Invalid(format!("{name} has a timestamp extractor, and no stream or table reads it; check the name"));
         Ok((found.ok_or_else(unread)?, extractor.clone()))
     };
-    graph.extractors.iter().map(place).collect()
+    graph.extractors.iter().map(index).collect()
 }
 
 fn check_stores(graph: &Graph) -> Result<(), Invalid> {
@@ -280,9 +280,9 @@ impl fmt::Display for Topology {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Topologies:")?;
         for (id, subtopology) in self.subtopologies().iter().enumerate() {
-            let what = if subtopology.is_global { " for global store (will not generate tasks)" } else { "" };
+            let suffix = if subtopology.is_global { " for global store (will not generate tasks)" } else { "" };
             let indent = if id == 0 { "   " } else { "  " };
-            writeln!(f, "{indent}Sub-topology: {id}{what}")?;
+            writeln!(f, "{indent}Sub-topology: {id}{suffix}")?;
             // Sort by the number of downstream nodes, largest first, and then by name.
             let mut nodes: Vec<usize> = self.nodes_of(id).collect();
             nodes.sort_by_key(|&node| (std::cmp::Reverse(self.size(node)), &self.nodes[node].name));
@@ -315,13 +315,15 @@ impl Topology {
                 writeln!(f, "    Source: {name} (topics: {})", &between_slashes[1..between_slashes.len() - 1])?;
             }
             Role::Source { topic, .. } | Role::GlobalSource { topic } => {
-                writeln!(f, "    Source: {name} (topics: [{}])", self.undecorated[*topic].name)?;
+                writeln!(f, "    Source: {name} (topics: [{}])", self.unprefixed_topics[*topic].name)?;
             }
             Role::Processor(_) | Role::GlobalTable => {
                 let stores: Vec<&str> = node.stores.iter().map(|&store| &self.stores[store].name[..]).collect();
                 writeln!(f, "    Processor: {name} (stores: [{}])", stores.join(", "))?;
             }
-            Role::Sink { topic, .. } => writeln!(f, "    Sink: {name} (topic: {})", self.undecorated[*topic].name)?,
+            Role::Sink { topic, .. } => {
+                writeln!(f, "    Sink: {name} (topic: {})", self.unprefixed_topics[*topic].name)?
+            }
         }
         if !matches!(node.role, Role::Sink { .. }) {
             writeln!(f, "      --> {}", names(&node.children))?;

@@ -1,6 +1,6 @@
 //! Window definitions and their grace periods.
 
-use crate::datum::{Codec, DeserializationError, KeyCodec};
+use crate::datum::{DeserializationError, KeyCodec, SharedKeyCodec};
 use std::time::Duration;
 use types::Timestamp;
 
@@ -59,7 +59,7 @@ impl TimeWindows {
     }
 
     /// Returns the start times of the windows that contain `time`, in order.
-    pub(crate) fn starts(self, time: i64) -> impl Iterator<Item = i64> {
+    pub(crate) fn window_starts(self, time: i64) -> impl Iterator<Item = i64> {
         let first = (time - self.size_ms + self.advance_ms).max(0) / self.advance_ms * self.advance_ms;
         (0..).map(move |n| first + n * self.advance_ms).take_while(move |&start| start <= time)
     }
@@ -113,7 +113,7 @@ pub struct JoinWindows {
     pub(crate) before_ms: i64,
     pub(crate) after_ms: i64,
     pub(crate) grace_ms: i64,
-    pub(crate) eager: bool,
+    pub(crate) emit_unmatched_eagerly: bool,
 }
 
 impl JoinWindows {
@@ -121,7 +121,7 @@ impl JoinWindows {
     #[must_use]
     pub fn of_time_difference(difference: Duration) -> JoinWindows {
         let ms = millis(difference);
-        JoinWindows { before_ms: ms, after_ms: ms, grace_ms: 0, eager: false }
+        JoinWindows { before_ms: ms, after_ms: ms, grace_ms: 0, emit_unmatched_eagerly: false }
     }
 
     /// Sets the grace period: late records are joined until stream time is `grace` past the end of their window.
@@ -146,9 +146,9 @@ impl JoinWindows {
     /// does this for the old `JoinWindows.of`, and ksqlDB for a join without GRACE PERIOD. The grace period becomes one
     /// day minus the window size.
     #[must_use]
-    pub fn eager(self) -> JoinWindows {
+    pub fn emit_unmatched_eagerly(self) -> JoinWindows {
         const DAY_MS: i64 = 24 * 60 * 60 * 1000;
-        JoinWindows { grace_ms: (DAY_MS - self.before_ms - self.after_ms).max(0), eager: true, ..self }
+        JoinWindows { grace_ms: (DAY_MS - self.before_ms - self.after_ms).max(0), emit_unmatched_eagerly: true, ..self }
     }
 
     /// Returns how long a record is retained for matching, in milliseconds.
@@ -179,7 +179,7 @@ pub(crate) fn millis(duration: Duration) -> i64 {
 
 /// The Kafka Streams format of a time-windowed key: key, start. The end is derived from the size.
 struct TimeWindowKeys<K> {
-    keys: Codec<K>,
+    keys: SharedKeyCodec<K>,
     size_ms: i64,
 }
 
@@ -190,14 +190,14 @@ impl<K> KeyCodec<Windowed<K>> for TimeWindowKeys<K> {
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<Windowed<K>, DeserializationError> {
-        let (key, [start]) = split(bytes)?;
+        let (key, [start]) = split_windowed_key(bytes)?;
         let end = Timestamp(start.saturating_add(self.size_ms));
         Ok(Windowed { key: self.keys.decode(key)?, start: Timestamp(start), end })
     }
 }
 
 /// The Kafka Streams format of a session key: key, end, start.
-struct SessionKeys<K>(Codec<K>);
+struct SessionKeys<K>(SharedKeyCodec<K>);
 
 impl<K> KeyCodec<Windowed<K>> for SessionKeys<K> {
     fn encode(&self, windowed: &Windowed<K>, bytes: &mut Vec<u8>) {
@@ -207,13 +207,13 @@ impl<K> KeyCodec<Windowed<K>> for SessionKeys<K> {
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<Windowed<K>, DeserializationError> {
-        let (key, [end, start]) = split(bytes)?;
+        let (key, [end, start]) = split_windowed_key(bytes)?;
         Ok(Windowed { key: self.0.decode(key)?, start: Timestamp(start), end: Timestamp(end) })
     }
 }
 
 /// Splits a windowed key into the key and the `N` timestamps that follow it.
-pub(crate) fn split<const N: usize>(bytes: &[u8]) -> Result<(&[u8], [i64; N]), DeserializationError> {
+pub(crate) fn split_windowed_key<const N: usize>(bytes: &[u8]) -> Result<(&[u8], [i64; N]), DeserializationError> {
     let short = || {
         DeserializationError(format!(
             "windowed key is too short: expected at least {} bytes, got {}",
@@ -229,10 +229,10 @@ pub(crate) fn split<const N: usize>(bytes: &[u8]) -> Result<(&[u8], [i64; N]), D
     Ok((key, numbers))
 }
 
-pub(crate) fn time_window_keys<K: 'static>(keys: Codec<K>, size_ms: i64) -> Codec<Windowed<K>> {
+pub(crate) fn time_window_keys<K: 'static>(keys: SharedKeyCodec<K>, size_ms: i64) -> SharedKeyCodec<Windowed<K>> {
     std::sync::Arc::new(TimeWindowKeys { keys, size_ms })
 }
 
-pub(crate) fn session_keys<K: 'static>(keys: Codec<K>) -> Codec<Windowed<K>> {
+pub(crate) fn session_keys<K: 'static>(keys: SharedKeyCodec<K>) -> SharedKeyCodec<Windowed<K>> {
     std::sync::Arc::new(SessionKeys(keys))
 }

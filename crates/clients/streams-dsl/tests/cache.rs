@@ -1,17 +1,17 @@
 //! A task with a record cache emits each row once per commit, no matter how many records changed it.
 
-use thalweg_streams_dsl::{GlobalStores, Headers, Incoming, MemoryStore, StateStore, Task, Topology};
+use thalweg_streams_dsl::{GlobalStores, Headers, InputRecord, MemoryStore, StateStore, Task, Topology};
 use types::{Offset, PartitionId, Timestamp};
 
-fn feed(task: &mut Task, globals: &GlobalStores, topology: &Topology, key: &str) {
+fn process_key(task: &mut Task, globals: &GlobalStores, topology: &Topology, key: &str) {
     let events = topology.topics().iter().position(|topic| **topic == *"events").expect("it is read");
     let (key, value, headers) = (Some(key.as_bytes()), Some(&b"value"[..]), Headers::NONE);
-    let incoming = Incoming { offset: Offset::ZERO, timestamp: Timestamp(1), key, value, headers };
+    let incoming = InputRecord { offset: Offset::ZERO, timestamp: Timestamp(1), key, value, headers };
     task.process(globals, events, incoming, Timestamp(1)).expect("it can be read");
 }
 
 /// Returns the topic and count of each output record.
-fn written(task: &mut Task, topology: &Topology) -> Vec<(String, i64)> {
+fn output_counts(task: &mut Task, topology: &Topology) -> Vec<(String, i64)> {
     let number = |value: Option<&[u8]>| value.and_then(|value| value.try_into().ok()).map_or(-1, i64::from_be_bytes);
     let records = task.output().records();
     let written = records.map(|record| (topology.topics()[record.topic].to_string(), number(record.value))).collect();
@@ -28,21 +28,21 @@ fn cached_row_is_emitted_once_per_commit() {
     let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
     let globals = GlobalStores::new(&topology, open);
     let mut task = Task::new(&topology, 0, PartitionId(0), &[], open);
-    task.cache_changes();
+    task.enable_record_cache();
     for key in ["a", "b", "a", "a"] {
-        feed(&mut task, &globals, &topology, key);
+        process_key(&mut task, &globals, &topology, key);
     }
-    assert_eq!((written(&mut task, &topology), task.cached_changes()), (vec![], 2));
+    assert_eq!((output_counts(&mut task, &topology), task.cached_change_count()), (vec![], 2));
     task.flush(&globals, Timestamp(1)).expect("rows that can be read");
     task.commit(|_| Offset::ZERO);
     let both = |count| [("app-counts-changelog".to_owned(), count), ("out".to_owned(), count)];
-    assert_eq!(written(&mut task, &topology), [both(1), both(3)].concat());
+    assert_eq!(output_counts(&mut task, &topology), [both(1), both(3)].concat());
     // An abort discards the cached changes.
-    feed(&mut task, &globals, &topology, "a");
+    process_key(&mut task, &globals, &topology, "a");
     task.abort();
     task.flush(&globals, Timestamp(1)).expect("rows that can be read");
-    assert_eq!(written(&mut task, &topology), []);
-    feed(&mut task, &globals, &topology, "a");
+    assert_eq!(output_counts(&mut task, &topology), []);
+    process_key(&mut task, &globals, &topology, "a");
     task.flush(&globals, Timestamp(1)).expect("rows that can be read");
-    assert_eq!(written(&mut task, &topology), both(4));
+    assert_eq!(output_counts(&mut task, &topology), both(4));
 }

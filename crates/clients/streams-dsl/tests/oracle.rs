@@ -11,9 +11,9 @@ use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Groups the records by topic, preserving their order.
-fn by_topic(answer: &Json, part: &str) -> BTreeMap<String, Vec<Json>> {
+fn group_by_topic(result: &Json, part: &str) -> BTreeMap<String, Vec<Json>> {
     let mut topics: BTreeMap<String, Vec<Json>> = BTreeMap::new();
-    for record in answer[part].as_array().into_iter().flatten() {
+    for record in result[part].as_array().into_iter().flatten() {
         let topic = record["t"].as_str().expect("each record has its topic");
         topics.entry(topic.to_owned()).or_default().push(record.clone());
     }
@@ -25,67 +25,68 @@ fn by_topic(answer: &Json, part: &str) -> BTreeMap<String, Vec<Json>> {
 }
 
 /// Parses the lines of a topology description. The names within a line are compared as a set.
-fn names(answer: &Json) -> Vec<(String, BTreeSet<String>)> {
-    let lines = answer["topology"].as_str().unwrap_or_default().lines().map(str::trim);
+fn names(result: &Json) -> Vec<(String, BTreeSet<String>)> {
+    let lines = result["topology"].as_str().unwrap_or_default().lines().map(str::trim);
     let parted = lines.filter(|line| !line.is_empty()).map(|line| {
-        let (what, names) = line.split_once("(stores: ").or_else(|| line.split_once(' ')).unwrap_or((line, ""));
-        (what.to_owned(), names.split(", ").map(|name| name.trim_matches(['[', ']', ')']).to_owned()).collect())
+        let (node, names) = line.split_once("(stores: ").or_else(|| line.split_once(' ')).unwrap_or((line, ""));
+        (node.to_owned(), names.split(", ").map(|name| name.trim_matches(['[', ']', ')']).to_owned()).collect())
     });
     parted.collect()
 }
 
 /// Checks every case against its expected result, and reports all differences together.
-fn judge(cases: &str, answers: &str, trouble: InjectedFault) -> usize {
+fn check_cases(cases: &str, expected_results: &str, fault: InjectedFault) -> usize {
     let mut differ = Vec::new();
-    for (case, answer) in cases.lines().zip(answers.lines()) {
-        let [case, want]: [Json; 2] = [case, answer].map(|line| serde_json::from_str(line).expect("a line is JSON"));
-        assert_eq!(case["id"], want["id"], "cases and answers have the same order");
-        let got = case::answer(&case, trouble);
+    for (case, result) in cases.lines().zip(expected_results.lines()) {
+        let [case, expected]: [Json; 2] =
+            [case, result].map(|line| serde_json::from_str(line).expect("a line is JSON"));
+        assert_eq!(case["id"], expected["id"], "cases and answers have the same order");
+        let got = case::run_case(&case, fault);
         for part in ["out", "internal"] {
-            let (want, got) = (by_topic(&want, part), by_topic(&got, part));
-            if want != got {
-                let topic = want.keys().chain(got.keys()).find(|topic| want.get(*topic) != got.get(*topic));
+            let (expected, got) = (group_by_topic(&expected, part), group_by_topic(&got, part));
+            if expected != got {
+                let topic = expected.keys().chain(got.keys()).find(|topic| expected.get(*topic) != got.get(*topic));
                 let topic = topic.expect("maps that differ do so in a topic");
-                let (want, got) = (want.get(topic), got.get(topic));
-                differ.push(format!("{}: {topic}\n  wanted {want:?}\n  got    {got:?}", case["id"]));
+                let (expected, got) = (expected.get(topic), got.get(topic));
+                differ.push(format!("{}: {topic}\n  wanted {expected:?}\n  got    {got:?}", case["id"]));
             }
         }
-        if want["topology"].is_string() && names(&want) != names(&got) {
-            differ.push(format!("{}: names\n{}\n{}", case["id"], want["topology"], got["topology"]));
+        if expected["topology"].is_string() && names(&expected) != names(&got) {
+            differ.push(format!("{}: names\n{}\n{}", case["id"], expected["topology"], got["topology"]));
         }
         // A restart resets the count of dropped records.
-        if trouble != InjectedFault::Restarts && want["dropped"] != got["dropped"] {
-            differ.push(format!("{}: dropped {}, not {}", case["id"], got["dropped"], want["dropped"]));
+        if fault != InjectedFault::Restarts && expected["dropped"] != got["dropped"] {
+            differ.push(format!("{}: dropped {}, not {}", case["id"], got["dropped"], expected["dropped"]));
         }
     }
     assert!(differ.is_empty(), "{} differences\n{}", differ.len(), differ.join("\n"));
-    assert_eq!(cases.lines().count(), answers.lines().count(), "each case has an answer");
+    assert_eq!(cases.lines().count(), expected_results.lines().count(), "each case has an answer");
     cases.lines().count()
 }
 
 const CASES: &str = include_str!("../testdata/cases.jsonl");
-const ANSWERS: &str = include_str!("../testdata/answers.jsonl");
+const EXPECTED: &str = include_str!("../testdata/answers.jsonl");
 const RANDOM_CASES: &str = include_str!("../testdata/random.jsonl");
-const RANDOM_ANSWERS: &str = include_str!("../testdata/random-answers.jsonl");
+const RANDOM_EXPECTED: &str = include_str!("../testdata/random-answers.jsonl");
 
 #[test]
 fn handwritten_cases_match_kafka_streams() {
-    assert!(judge(CASES, ANSWERS, InjectedFault::None) >= 70);
+    assert!(check_cases(CASES, EXPECTED, InjectedFault::None) >= 70);
 }
 
 #[test]
 fn random_cases_match_kafka_streams() {
-    assert_eq!(judge(RANDOM_CASES, RANDOM_ANSWERS, InjectedFault::None), 300);
+    assert_eq!(check_cases(RANDOM_CASES, RANDOM_EXPECTED, InjectedFault::None), 300);
 }
 
 #[test]
 fn aborted_transactions_do_not_change_results() {
-    judge(CASES, ANSWERS, InjectedFault::Aborts);
-    judge(RANDOM_CASES, RANDOM_ANSWERS, InjectedFault::Aborts);
+    check_cases(CASES, EXPECTED, InjectedFault::Aborts);
+    check_cases(RANDOM_CASES, RANDOM_EXPECTED, InjectedFault::Aborts);
 }
 
 #[test]
 fn restoring_stores_from_changelogs_does_not_change_results() {
-    judge(CASES, ANSWERS, InjectedFault::Restarts);
-    judge(RANDOM_CASES, RANDOM_ANSWERS, InjectedFault::Restarts);
+    check_cases(CASES, EXPECTED, InjectedFault::Restarts);
+    check_cases(RANDOM_CASES, RANDOM_EXPECTED, InjectedFault::Restarts);
 }

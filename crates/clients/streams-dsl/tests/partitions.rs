@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use thalweg_streams_dsl::{StreamsBuilder, TestDriver, Topology};
 
-fn rides(builder: &StreamsBuilder) {
+fn rides_topology(builder: &StreamsBuilder) {
     let drivers = builder.table::<String, String>("drivers");
     let cities = builder.table::<String, String>("cities");
     drivers
@@ -14,26 +14,26 @@ fn rides(builder: &StreamsBuilder) {
 }
 
 /// Returns the latest value of each key.
-fn latest<V: thalweg_streams_dsl::Value>(driver: &mut TestDriver, topic: &str) -> BTreeMap<String, V> {
+fn latest_values<V: thalweg_streams_dsl::Value>(driver: &mut TestDriver, topic: &str) -> BTreeMap<String, V> {
     driver.read::<String, V>(topic).into_iter().collect()
 }
 
 #[test]
 fn results_are_independent_of_partition_count() {
-    let topology = Topology::build("rides", rides).expect("a sound topology");
+    let topology = Topology::build("rides", rides_topology).expect("a sound topology");
     let results = [1, 7].map(|partitions| {
         let mut driver = TestDriver::with_partitions(&topology, partitions);
         for number in 0..200 {
             let (driver_id, city) = (format!("driver {}", number % 40), format!("city {}", number % 9));
-            driver.pipe::<String, String>("drivers", driver_id, city, number);
-            driver.pipe::<String, String>(
+            driver.pipe_input::<String, String>("drivers", driver_id, city, number);
+            driver.pipe_input::<String, String>(
                 "cities",
                 format!("city {}", number % 9),
                 format!("land {}", number % 4),
                 number,
             );
         }
-        (latest::<Option<String>>(&mut driver, "places"), latest::<Option<i64>>(&mut driver, "counts"))
+        (latest_values::<Option<String>>(&mut driver, "places"), latest_values::<Option<i64>>(&mut driver, "counts"))
     });
     assert_eq!(results[0].0.len(), 40);
     assert_eq!(results[0].1.values().flatten().sum::<i64>(), 40);

@@ -2,16 +2,16 @@
 //! restart tests would detect it too.
 
 use thalweg_streams_dsl::{
-    Fault, KeyValueStore, Processor, ProcessorContext, Record, StreamsBuilder, TestDriver, Topology,
+    KeyValueStore, Processor, ProcessorContext, Record, StreamsBuilder, TaskError, TestDriver, Topology,
 };
 
 /// Numbers all events, keeping the counter in a field or in a store.
-struct Numbering {
-    in_field: i64,
-    in_store: Option<KeyValueStore<String, i64>>,
+struct NumberingProcessor {
+    field_counter: i64,
+    store_counter: Option<KeyValueStore<String, i64>>,
 }
 
-impl Processor<String, String> for Numbering {
+impl Processor<String, String> for NumberingProcessor {
     type Key = Option<String>;
     type Value = i64;
 
@@ -19,42 +19,42 @@ impl Processor<String, String> for Numbering {
         &mut self,
         context: &mut ProcessorContext<'_, '_, Option<String>, i64>,
         record: Record<'_, String, String>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), TaskError> {
         let all = "all".to_owned();
-        let before = self.in_store.as_ref().map(|store| context.get(store, &all)).transpose()?;
-        let number = before.map_or(self.in_field, |number| number.unwrap_or(0)) + 1;
-        match &self.in_store {
+        let before = self.store_counter.as_ref().map(|store| context.get(store, &all)).transpose()?;
+        let number = before.map_or(self.field_counter, |number| number.unwrap_or(0)) + 1;
+        match &self.store_counter {
             Some(store) => context.put(store, &all, Some(&number)),
-            None => self.in_field = number,
+            None => self.field_counter = number,
         }
         context.forward(&record.key.cloned(), &number)
     }
 }
 
-fn numbers(has_store: bool, trouble: impl Fn(&mut TestDriver)) -> Vec<i64> {
+fn run_numbering(has_store: bool, inject_fault: impl Fn(&mut TestDriver)) -> Vec<i64> {
     let define = |builder: &StreamsBuilder| {
         let store = has_store.then(|| builder.key_value_store::<String, i64>("numbers"));
         let names: &[&str] = if has_store { &["numbers"] } else { &[] };
-        let make = move || Numbering { in_field: 0, in_store: store.clone() };
-        builder.stream::<String, String>("events").process(names, make).to("numbered");
+        let supplier = move || NumberingProcessor { field_counter: 0, store_counter: store.clone() };
+        builder.stream::<String, String>("events").process(names, supplier).to("numbered");
     };
     let mut driver = TestDriver::new(&Topology::build("app", define).expect("a sound topology"));
     for number in 0..3 {
-        trouble(&mut driver);
-        driver.pipe::<String, String>("events", "key", "value", number);
+        inject_fault(&mut driver);
+        driver.pipe_input::<String, String>("events", "key", "value", number);
     }
     driver.read::<String, i64>("numbered").into_iter().map(|(_, number)| number).collect()
 }
 
 #[test]
 fn store_state_survives_aborts_and_restarts() {
-    assert_eq!(numbers(true, TestDriver::abort_first), [1, 2, 3]);
-    assert_eq!(numbers(true, |driver| driver.restart().expect("a sound changelog")), [1, 2, 3]);
+    assert_eq!(run_numbering(true, TestDriver::abort_first_attempts), [1, 2, 3]);
+    assert_eq!(run_numbering(true, |driver| driver.restart().expect("a sound changelog")), [1, 2, 3]);
 }
 
 #[test]
 fn field_state_is_lost_on_abort_and_restart() {
-    assert_eq!(numbers(false, |_| ()), [1, 2, 3]);
-    assert_eq!(numbers(false, TestDriver::abort_first), [1, 1, 1]);
-    assert_eq!(numbers(false, |driver| driver.restart().expect("a sound changelog")), [1, 1, 1]);
+    assert_eq!(run_numbering(false, |_| ()), [1, 2, 3]);
+    assert_eq!(run_numbering(false, TestDriver::abort_first_attempts), [1, 1, 1]);
+    assert_eq!(run_numbering(false, |driver| driver.restart().expect("a sound changelog")), [1, 1, 1]);
 }

@@ -1,10 +1,12 @@
 //! Invalid records are rejected without affecting later records.
 
 use std::time::Duration;
-use thalweg_streams_dsl::{DeserializationError, Fault, StreamsBuilder, TestDriver, TestRecord, TimeWindows, Topology};
+use thalweg_streams_dsl::{
+    DeserializationError, StreamsBuilder, TaskError, TestDriver, TestRecord, TimeWindows, Topology,
+};
 use types::Timestamp;
 
-fn sums(builder: &StreamsBuilder) {
+fn sum_topology(builder: &StreamsBuilder) {
     // The maximum duration must not cause an overflow.
     let windows = TimeWindows::of_size(Duration::from_secs(1)).grace(Duration::MAX);
     let amounts = builder.stream::<String, i64>("amounts").group_by_key();
@@ -14,23 +16,23 @@ fn sums(builder: &StreamsBuilder) {
 fn pipe(driver: &mut TestDriver, value: Option<&[u8]>, timestamp: i64) -> Result<(), String> {
     let (key, value) = (Some(b"key".to_vec()), value.map(<[u8]>::to_vec));
     let record = TestRecord { key, value, timestamp: Timestamp(timestamp), ..TestRecord::default() };
-    driver.pipe_record("amounts", record).map_err(|fault| match fault {
-        Fault::Record(DeserializationError(why)) => why,
+    driver.pipe_record("amounts", record).map_err(|error| match error {
+        TaskError::Record(DeserializationError(reason)) => reason,
         other => panic!("no record is at fault: {other}"),
     })
 }
 
 #[test]
 fn undecodable_record_is_rejected_without_side_effects() {
-    let mut driver = TestDriver::new(&Topology::build("app", sums).expect("a sound topology"));
+    let mut driver = TestDriver::new(&Topology::build("app", sum_topology).expect("a sound topology"));
     let five = 5_i64.to_be_bytes();
     assert_eq!(pipe(&mut driver, Some(&five), 10), Ok(()));
     assert_eq!(pipe(&mut driver, Some(b"five"), 5000), Err("i64 has 8 bytes, not 4".to_owned()));
     let null = "the value is null; read the topic with values of type Option to see nulls";
     assert_eq!(pipe(&mut driver, None, 5000), Err(null.to_owned()));
     for timestamp in [-1, i64::MAX] {
-        let why = format!("its timestamp is {timestamp}, and has to be a time since 1970");
-        assert_eq!(pipe(&mut driver, Some(&five), timestamp), Err(why));
+        let reason = format!("its timestamp is {timestamp}, and has to be a time since 1970");
+        assert_eq!(pipe(&mut driver, Some(&five), timestamp), Err(reason));
     }
     assert_eq!(pipe(&mut driver, Some(&five), 11), Ok(()));
     let results = driver.read_windowed::<String, i64>("out", Duration::from_secs(1));

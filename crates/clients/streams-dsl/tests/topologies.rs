@@ -3,31 +3,31 @@
 use std::time::Duration;
 use thalweg_streams_dsl::{Invalid, StoreKind, StreamsBuilder, Topology};
 
-fn fault(define: impl FnOnce(&StreamsBuilder)) -> String {
-    let Err(Invalid(why)) = Topology::build("app", define) else { panic!("the topology was taken") };
-    why
+fn build_error(define: impl FnOnce(&StreamsBuilder)) -> String {
+    let Err(Invalid(reason)) = Topology::build("app", define) else { panic!("the topology was taken") };
+    reason
 }
 
 #[test]
 fn topic_cannot_be_both_stream_and_table() {
-    let why = fault(|builder| {
+    let reason = build_error(|builder| {
         builder.stream::<String, String>("rides").to("out");
         builder.table::<String, String>("rides").to_stream().to("rows");
     });
     assert_eq!(
-        why,
+        reason,
         "topic rides is read as a stream and as a table, or as two tables; read it once, and use that twice"
     );
 }
 
 #[test]
 fn duplicate_store_name_is_rejected() {
-    let why = fault(|builder| {
+    let reason = build_error(|builder| {
         let rides = builder.stream::<String, String>("rides").group_by_key();
         rides.count("rides").to_stream().to("a");
         rides.count("rides").to_stream().to("b");
     });
-    assert_eq!(why, "two stores are named rides; give one of them another name");
+    assert_eq!(reason, "two stores are named rides; give one of them another name");
 }
 
 #[test]
@@ -40,22 +40,23 @@ fn processor_with_unknown_store_is_rejected() {
             &mut self,
             _: &mut thalweg_streams_dsl::ProcessorContext<'_, '_, String, String>,
             _: thalweg_streams_dsl::Record<'_, String, String>,
-        ) -> Result<(), thalweg_streams_dsl::Fault> {
+        ) -> Result<(), thalweg_streams_dsl::TaskError> {
             Ok(())
         }
     }
-    let why = fault(|builder| builder.stream::<String, String>("rides").process(&["seen"], || NoopProcessor).to("out"));
-    assert_eq!(why, "KSTREAM-PROCESSOR-0000000001 wants the store seen, which was not made; make it first");
+    let reason =
+        build_error(|builder| builder.stream::<String, String>("rides").process(&["seen"], || NoopProcessor).to("out"));
+    assert_eq!(reason, "KSTREAM-PROCESSOR-0000000001 wants the store seen, which was not made; make it first");
 }
 
 #[test]
 fn join_grace_period_requires_versioned_table() {
-    let why = fault(|builder| {
+    let reason = build_error(|builder| {
         let table = builder.table::<String, String>("drivers");
         let rides = builder.stream::<String, String>("rides");
         rides.join_table(table.grace(Duration::from_secs(1)), |ride, driver| format!("{ride}{driver}")).to("out");
     });
-    assert!(why.ends_with("events can only wait for a versioned table whose history is as long"), "{why}");
+    assert!(reason.ends_with("events can only wait for a versioned table whose history is as long"), "{reason}");
 }
 
 #[test]
@@ -91,37 +92,37 @@ fn pattern_reads_matching_topics_not_named_in_topology() {
             .to("clicks-all");
     });
     let names = ["clicks-de", "old-clicks-de", "clicks-all", "clicks-fr"];
-    let topology = topology.expect("a sound topology").with_topics(names);
+    let topology = topology.expect("a sound topology").with_matching_topics(names);
     let read: Vec<&str> = topology.subtopologies()[0].sources.iter().map(|&topic| &*topology.topics()[topic]).collect();
     assert_eq!(read, ["clicks-de", "clicks-fr"]);
     assert_eq!(["clicks-it", "views"].map(|topic| topology.subtopology_matching(topic)), [Some(0), None]);
     assert!(topology.to_string().contains("Source: KSTREAM-SOURCE-0000000000 (topics: clicks-.*)\n"), "{topology}");
     let mut driver = thalweg_streams_dsl::TestDriver::new(&topology);
-    read.iter().for_each(|topic| driver.pipe::<String, String>(topic, "ann", "home", 0));
+    read.iter().for_each(|topic| driver.pipe_input::<String, String>(topic, "ann", "home", 0));
     assert_eq!(driver.read::<String, i64>("clicks-all"), [("ann".to_owned(), 1), ("ann".to_owned(), 2)]);
 }
 
 #[test]
 fn invalid_topic_pattern_is_rejected() {
     let built = Topology::build("app", |builder| builder.stream_matching::<String, String>("a)(b").to("out"));
-    assert!(built.is_err_and(|why| why.0.contains("no regular expression")));
+    assert!(built.is_err_and(|reason| reason.0.contains("no regular expression")));
 }
 
 #[test]
 fn timestamp_extractor_takes_time_from_value() {
     let topology = Topology::build("app", |builder| {
-        builder.timestamp_extractor("times-.*", |seconds: &i64, own| seconds * 1_000 + own);
+        builder.timestamp_extractor("times-.*", |seconds: &i64, record_time| seconds * 1_000 + record_time);
         builder.stream_matching::<String, Option<i64>>("times-.*").to("out");
     });
     let mut driver =
-        thalweg_streams_dsl::TestDriver::new(&topology.expect("a sound topology").with_topics(["times-1"]));
-    driver.pipe::<String, Option<i64>>("times-1", "a", 7, 1);
-    driver.pipe::<String, Option<i64>>("times-1", "a", None, 2);
+        thalweg_streams_dsl::TestDriver::new(&topology.expect("a sound topology").with_matching_topics(["times-1"]));
+    driver.pipe_input::<String, Option<i64>>("times-1", "a", 7, 1);
+    driver.pipe_input::<String, Option<i64>>("times-1", "a", None, 2);
     assert_eq!(driver.read_records("out").iter().map(|record| record.timestamp.0).collect::<Vec<_>>(), [7_001, 2]);
     for value in [vec![1], (-1_i64).to_be_bytes().to_vec()] {
         let record =
             thalweg_streams_dsl::TestRecord { value: Some(value), ..thalweg_streams_dsl::TestRecord::default() };
-        assert!(matches!(driver.pipe_record("times-1", record), Err(thalweg_streams_dsl::Fault::Record(_))));
+        assert!(matches!(driver.pipe_record("times-1", record), Err(thalweg_streams_dsl::TaskError::Record(_))));
     }
 }
 
@@ -131,5 +132,5 @@ fn timestamp_extractor_for_unread_topic_is_rejected() {
         builder.timestamp_extractor("out", |millis: &i64, _| *millis);
         builder.stream::<String, i64>("in").to("out");
     });
-    assert!(built.is_err_and(|why| why.0.contains("out has a timestamp extractor")));
+    assert!(built.is_err_and(|reason| reason.0.contains("out has a timestamp extractor")));
 }

@@ -4,9 +4,9 @@
 //! `cargo run --release --example eos -p thalweg-streams -- BOOTSTRAP`
 
 use thalweg_streams::dsl::{Materialized, StreamsBuilder};
-use thalweg_streams::{App, Error, GroupProtocol, Options};
+use thalweg_streams::{App, Error, GroupProtocol, StreamsOptions};
 
-fn eos(builder: &StreamsBuilder) {
+fn eos_topology(builder: &StreamsBuilder) {
     let data = builder.stream::<String, i32>("data");
     data.to("echo");
     let groups = data.group_by_key();
@@ -26,6 +26,10 @@ fn eos(builder: &StreamsBuilder) {
 async fn main() -> Result<(), Error> {
     let bootstrap = std::env::args().nth(1).ok_or_else(|| Error::Invalid("usage: eos BOOTSTRAP".to_owned()))?;
     // The verifier expects one result per record, and looks up the application as a consumer group.
-    let options = Options { cache_entries_max: 0, group_protocol: GroupProtocol::Classic, ..Options::at(&bootstrap) };
-    App::new("EosTest", eos, options)?.run().await
+    let options = StreamsOptions {
+        cache_entries_max: 0,
+        group_protocol: GroupProtocol::Classic,
+        ..StreamsOptions::with_bootstrap(&bootstrap)
+    };
+    App::new("EosTest", eos_topology, options)?.run().await
 }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 use thalweg_streams::dsl::{Datum, KStream, KTable, Key, Materialized, StreamsBuilder, TimeWindows, Windowed};
-use thalweg_streams::{App, Error, Guarantee, Options};
+use thalweg_streams::{App, Error, ProcessingGuarantee, StreamsOptions};
 
 /// Marks the end of a key's records. It is excluded from all results.
 const END: i32 = i32::MAX;
@@ -17,7 +17,7 @@ fn is_result<K: AsRef<str>>(key: Option<&K>) -> bool {
 }
 
 /// Writes windowed results with keys formatted as in Java.
-fn print<V: Datum>(table: &KTable<Windowed<String>, V>, topic: &str) {
+fn write_windowed<V: Datum>(table: &KTable<Windowed<String>, V>, topic: &str) {
     let results = table.to_stream().filter(|windowed, _| is_result(windowed.map(|windowed| &windowed.key)));
     let key = |windowed: Option<&Windowed<String>>| {
         windowed.map(|Windowed { key, start, end }| format!("[{key}@{}/{}]", start.0, end.0))
@@ -26,48 +26,48 @@ fn print<V: Datum>(table: &KTable<Windowed<String>, V>, topic: &str) {
 }
 
 /// Writes windowed results with their plain keys.
-fn unwindow<V: Datum>(table: &KTable<Windowed<String>, V>, topic: &str) {
+fn write_unwindowed<V: Datum>(table: &KTable<Windowed<String>, V>, topic: &str) {
     let results = table.to_stream().select_key(|windowed, _| windowed.map(|windowed| windowed.key.clone()));
     results.filter(|key, _| is_result(key)).to(topic);
 }
 
 /// Placeholder for the Java application's print operators. It keeps the generated store names identical, so that either
 /// application can resume where the other stopped.
-fn pass_over<K: Key, V: Send + Sync + 'static>(stream: &KStream<K, V>) {
+fn add_print_placeholder<K: Key, V: Send + Sync + 'static>(stream: &KStream<K, V>) {
     stream.for_each(|_, _| {});
 }
 
-fn smoke(builder: &StreamsBuilder) {
+fn smoke_topology(builder: &StreamsBuilder) {
     let source = builder.stream::<String, i32>("data");
     source.filter(|key, _| is_result(key)).to("echo");
     let data = source.filter(|_, value| *value != END);
-    pass_over(&data);
+    add_print_placeholder(&data);
     let data = data.group_by_key();
 
     let days = TimeWindows::of_size(DAY).grace(Duration::from_secs(60));
     let min = data.windowed_by(days).aggregate(|| i32::MAX, |_, value, least| least.min(*value), "uwin-min");
-    print(&min, "min-raw");
-    print(&min.suppress_until_window_closes(), "min-suppressed");
-    unwindow(&min, "min");
+    write_windowed(&min, "min-raw");
+    write_windowed(&min.suppress_until_window_closes(), "min-suppressed");
+    write_unwindowed(&min, "min");
 
     let hops = TimeWindows::of_size(Duration::from_secs(2)).grace(Duration::from_secs(30));
     let sums = data.windowed_by(hops.advance_by(Duration::from_secs(1)));
     let sums = sums.reduce(|left, right| left.wrapping_add(*right), Materialized::unnamed());
-    print(&sums, "sws-raw");
-    print(&sums.suppress_until_window_closes(), "sws-suppressed");
-    let min = builder.table_in::<String, i32>("min", "minStoreName");
-    pass_over(&min.to_stream());
+    write_windowed(&sums, "sws-raw");
+    write_windowed(&sums.suppress_until_window_closes(), "sws-suppressed");
+    let min = builder.materialized_table::<String, i32>("min", "minStoreName");
+    add_print_placeholder(&min.to_stream());
 
     let two_days = data.windowed_by(TimeWindows::of_size(DAY * 2));
-    unwindow(&two_days.aggregate(|| i32::MIN, |_, value, greatest| greatest.max(*value), "uwin-max"), "max");
-    let max = builder.table_in::<String, i32>("max", "maxStoreName");
-    pass_over(&max.to_stream());
-    unwindow(&two_days.aggregate(|| 0, |_, value, sum| sum + i64::from(*value), "win-sum"), "sum");
+    write_unwindowed(&two_days.aggregate(|| i32::MIN, |_, value, greatest| greatest.max(*value), "uwin-max"), "max");
+    let max = builder.materialized_table::<String, i32>("max", "maxStoreName");
+    add_print_placeholder(&max.to_stream());
+    write_unwindowed(&two_days.aggregate(|| 0, |_, value, sum| sum + i64::from(*value), "win-sum"), "sum");
     let sum = builder.table::<String, i64>("sum");
-    pass_over(&sum.to_stream());
-    unwindow(&two_days.count("uwin-cnt"), "cnt");
-    let count = builder.table_in::<String, i64>("cnt", "cntStoreName");
-    pass_over(&count.to_stream());
+    add_print_placeholder(&sum.to_stream());
+    write_unwindowed(&two_days.count("uwin-cnt"), "cnt");
+    let count = builder.materialized_table::<String, i64>("cnt", "cntStoreName");
+    add_print_placeholder(&count.to_stream());
 
     max.join(&min, |max, min| max - min).to_stream().filter(|key, _| is_result(key)).to("dif");
     let average = sum.join(&count, |sum, count| *sum as f64 / *count as f64);
@@ -83,8 +83,10 @@ async fn main() -> Result<(), Error> {
     let mut args = std::env::args().skip(1);
     let bootstrap = args.next().ok_or_else(|| Error::Invalid("usage: smoke BOOTSTRAP [at_least_once]".to_owned()))?;
     let guarantee = match args.next().as_deref() {
-        Some("at_least_once") => Guarantee::AtLeastOnce,
-        _ => Guarantee::ExactlyOnce,
+        Some("at_least_once") => ProcessingGuarantee::AtLeastOnce,
+        _ => ProcessingGuarantee::ExactlyOnce,
     };
-    App::new("SmokeTest", smoke, Options { guarantee, ..Options::at(&bootstrap) })?.run().await
+    App::new("SmokeTest", smoke_topology, StreamsOptions { guarantee, ..StreamsOptions::with_bootstrap(&bootstrap) })?
+        .run()
+        .await
 }

@@ -1,7 +1,7 @@
 //! Counts words: lines go in, and each word comes out with its count.
 
 use thalweg_streams::dsl::StreamsBuilder;
-use thalweg_streams::{App, Error, Options};
+use thalweg_streams::{App, Error, StreamsOptions};
 
 /// The topology.
 pub fn word_count(builder: &StreamsBuilder) {
@@ -12,5 +12,5 @@ pub fn word_count(builder: &StreamsBuilder) {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
-    App::new("word-count", word_count, Options::at("localhost:9092"))?.run().await
+    App::new("word-count", word_count, StreamsOptions::with_bootstrap("localhost:9092"))?.run().await
 }

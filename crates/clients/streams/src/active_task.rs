@@ -8,7 +8,9 @@ use record::RecordView;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use streams_dsl::{DeserializationError, Fault, GlobalStores, Headers, Incoming, PartitionGroup, Task, Topology};
+use streams_dsl::{
+    DeserializationError, GlobalStores, Headers, InputRecord, PartitionGroup, Task, TaskError, Topology,
+};
 use types::{Offset, Timestamp};
 
 /// Identifies an input record by its topic's index in [`Topology::topics`], its partition and its offset.
@@ -27,7 +29,7 @@ struct QueuedRecord {
     has_value: bool,
     headers: Headers,
     /// The timestamp extractor's error, if it failed.
-    timeless: Option<Box<DeserializationError>>,
+    timestamp_error: Option<Box<DeserializationError>>,
 }
 
 impl QueuedRecord {
@@ -42,27 +44,37 @@ impl QueuedRecord {
             bytes: bytes.into(),
             key: record.key.map(<[u8]>::len),
             has_value: record.value.is_some(),
-            headers: headers_of(record),
-            timeless: None,
+            headers: copy_headers(record),
+            timestamp_error: None,
         }
     }
 
-    fn into_dead_letter(self, topic: String, partition: i32, why: String, is_unreadable: bool) -> DeadLetter {
-        let Incoming { key, value, .. } = self.incoming(self.timestamp);
+    fn into_dead_letter(self, topic: String, partition: i32, reason: String, is_decode_error: bool) -> DeadLetter {
+        let InputRecord { key, value, .. } = self.as_input_record(self.timestamp);
         let (key, value) = (key.map(<[u8]>::to_vec), value.map(<[u8]>::to_vec));
         let (offset, timestamp_ms) = (self.offset, self.timestamp.0);
-        DeadLetter { is_unreadable, topic, partition, offset, timestamp_ms, key, value, headers: self.headers, why }
+        DeadLetter {
+            is_decode_error,
+            topic,
+            partition,
+            offset,
+            timestamp_ms,
+            key,
+            value,
+            headers: self.headers,
+            reason,
+        }
     }
 
-    fn incoming(&self, timestamp: Timestamp) -> Incoming<'_> {
+    fn as_input_record(&self, timestamp: Timestamp) -> InputRecord<'_> {
         let (key, value) = self.bytes.split_at(self.key.unwrap_or(0));
         let (key, value) = (self.key.map(|_| key), self.has_value.then_some(value));
-        Incoming { offset: Offset(self.offset), timestamp, key, value, headers: &self.headers }
+        InputRecord { offset: Offset(self.offset), timestamp, key, value, headers: &self.headers }
     }
 }
 
 /// Copies a record's headers. Most records have none.
-pub(crate) fn headers_of(record: &RecordView<'_>) -> Headers {
+pub(crate) fn copy_headers(record: &RecordView<'_>) -> Headers {
     let header =
         |(name, value): (std::borrow::Cow<'_, str>, Option<&[u8]>)| (name.into_owned(), value.map(<[u8]>::to_vec));
     Headers(record.headers().map(header).collect())
@@ -73,13 +85,13 @@ pub(crate) struct InputPartition {
     /// The topic's index in [`Topology::topics`].
     pub(crate) topic: usize,
     pub(crate) name: Arc<str>,
-    waiting: usize,
+    buffered_records: usize,
     /// Total size of the buffered keys and values in bytes.
-    waiting_bytes: usize,
+    buffered_bytes: usize,
     /// The offset after the last processed record.
     next: i64,
     /// The offset after the last fetched record.
-    read_to: i64,
+    fetch_position: i64,
     /// The group's committed offset, or 0 if there is none. A restart resumes here.
     pub(crate) committed: i64,
     /// Whether everything available on the broker has been fetched.
@@ -89,23 +101,33 @@ pub(crate) struct InputPartition {
 
 impl InputPartition {
     pub(crate) fn new(topic: usize, name: Arc<str>, position: i64, committed: i64) -> InputPartition {
-        let (next, read_to) = (position, position);
+        let (next, fetch_position) = (position, position);
         let (is_at_end, is_paused) = (false, false);
-        InputPartition { topic, name, waiting: 0, waiting_bytes: 0, next, read_to, committed, is_at_end, is_paused }
+        InputPartition {
+            topic,
+            name,
+            buffered_records: 0,
+            buffered_bytes: 0,
+            next,
+            fetch_position,
+            committed,
+            is_at_end,
+            is_paused,
+        }
     }
 
-    pub(crate) fn waiting(&self) -> usize {
-        self.waiting
+    pub(crate) fn buffered_records(&self) -> usize {
+        self.buffered_records
     }
 
-    pub(crate) fn waiting_bytes(&self) -> usize {
-        self.waiting_bytes
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes
     }
 
     /// Returns the offset to commit.
-    pub(crate) fn committable(&self) -> i64 {
+    pub(crate) fn committable_offset(&self) -> i64 {
         // The last record may be followed by a transaction marker, which the commit should skip.
-        if self.waiting == 0 { self.read_to } else { self.next }
+        if self.buffered_records == 0 { self.fetch_position } else { self.next }
     }
 }
 
@@ -115,89 +137,105 @@ pub(crate) struct ActiveTask {
     pub(crate) inputs: Vec<InputPartition>,
     queue: PartitionGroup<usize, QueuedRecord>,
     /// The end offset of each changelog at the last commit.
-    pub(crate) changelogs: BTreeMap<usize, Offset>,
+    pub(crate) changelog_end_offsets: BTreeMap<usize, Offset>,
     /// The last record sent to each changelog since the last commit.
-    pub(crate) sent: BTreeMap<usize, Delivery>,
+    pub(crate) last_changelog_sends: BTreeMap<usize, Delivery>,
     /// Whether the task has processed anything since the last commit.
     pub(crate) is_dirty: bool,
     /// Records that could not be decoded or processed and have not been handled yet.
-    pub(crate) dead: Vec<DeadLetter>,
+    pub(crate) dead_letters: Vec<DeadLetter>,
     /// The record most recently taken for processing.
-    pub(crate) last: Option<RecordPosition>,
+    pub(crate) last_processed: Option<RecordPosition>,
 }
 
 impl ActiveTask {
     pub(crate) fn new(id: TaskId, task: Task, inputs: Vec<InputPartition>) -> ActiveTask {
-        let changelogs = task.changelogs().collect();
-        let (queue, sent) = (PartitionGroup::default(), BTreeMap::new());
-        ActiveTask { id, task, inputs, queue, changelogs, sent, is_dirty: false, dead: Vec::new(), last: None }
+        let changelog_end_offsets = task.changelog_offsets().collect();
+        let (queue, last_changelog_sends) = (PartitionGroup::default(), BTreeMap::new());
+        ActiveTask {
+            id,
+            task,
+            inputs,
+            queue,
+            changelog_end_offsets,
+            last_changelog_sends,
+            is_dirty: false,
+            dead_letters: Vec::new(),
+            last_processed: None,
+        }
     }
 
     /// Queues records from one of the task's topics.
-    pub(crate) fn take(&mut self, topology: &Topology, topic: usize, records: &PartitionRecords) -> Result<(), Error> {
+    pub(crate) fn add_records(
+        &mut self,
+        topology: &Topology,
+        topic: usize,
+        records: &PartitionRecords,
+    ) -> Result<(), Error> {
         let Some(input) = self.inputs.iter_mut().find(|input| input.topic == topic) else { return Ok(()) };
         records.for_each(&mut |record| {
-            let time = topology.time_of(topic, record.value, record.timestamp);
-            let waiting = QueuedRecord { timeless: time.clone().err().map(Box::new), ..QueuedRecord::new(record) };
-            input.waiting += 1;
-            input.waiting_bytes += waiting.bytes.len();
+            let time = topology.extract_timestamp(topic, record.value, record.timestamp);
+            let waiting =
+                QueuedRecord { timestamp_error: time.clone().err().map(Box::new), ..QueuedRecord::new(record) };
+            input.buffered_records += 1;
+            input.buffered_bytes += waiting.bytes.len();
             self.queue.add(topic, time.unwrap_or(record.timestamp), waiting);
             ControlFlow::Continue(())
         })?;
-        input.read_to = records.next_offset();
+        input.fetch_position = records.next_offset();
         Ok(())
     }
 
     /// Returns whether the next record in timestamp order is known: every input has buffered records or is at its end
     /// (`max.task.idle.ms=0`).
     fn is_ready(&self) -> bool {
-        self.inputs.iter().all(|input| input.waiting > 0 || input.is_at_end)
+        self.inputs.iter().all(|input| input.buffered_records > 0 || input.is_at_end)
     }
 
     /// Returns whether a buffered record is ready to be processed.
-    pub(crate) fn has_work(&self) -> bool {
-        self.is_ready() && self.inputs.iter().any(|input| input.waiting > 0)
+    pub(crate) fn is_processable(&self) -> bool {
+        self.is_ready() && self.inputs.iter().any(|input| input.buffered_records > 0)
     }
 
     /// Returns whether the task has anything to process or commit.
-    pub(crate) fn is_at_work(&self) -> bool {
-        self.is_dirty || self.inputs.iter().any(|input| input.waiting > 0)
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_dirty || self.inputs.iter().any(|input| input.buffered_records > 0)
     }
 
     /// Processes up to `limit` records and returns how many it processed.
-    pub(crate) fn work(
+    pub(crate) fn process(
         &mut self,
         topology: &Topology,
         globals: &GlobalStores,
         now: Timestamp,
         limit: usize,
-        given_up: &FailedRecords,
+        skipped: &FailedRecords,
     ) -> Result<usize, Error> {
         let mut count = 0;
         while count < limit && self.is_ready() {
             let Some((topic, timestamp, record)) = self.queue.take_next() else { break };
             let (offset, bytes) = (record.offset, record.bytes.len());
-            let failure = given_up.get(self.last.insert((topic, self.id.partition, offset)));
-            let why = match (failure, &record.timeless) {
-                (Some(why), _) => Some(why.clone()),
-                (None, Some(why)) => Some(why.to_string()),
-                (None, None) => match self.task.process(globals, topic, record.incoming(timestamp), now) {
+            let failure = skipped.get(self.last_processed.insert((topic, self.id.partition, offset)));
+            let reason = match (failure, &record.timestamp_error) {
+                (Some(reason), _) => Some(reason.clone()),
+                (None, Some(reason)) => Some(reason.to_string()),
+                (None, None) => match self.task.process(globals, topic, record.as_input_record(timestamp), now) {
                     Ok(()) => None,
-                    Err(Fault::Record(why)) => Some(why.to_string()),
-                    Err(fault) => return Err(self.failed(fault)),
+                    Err(TaskError::Record(reason)) => Some(reason.to_string()),
+                    Err(error) => return Err(self.failed(error)),
                 },
             };
-            if let Some(why) = why {
+            if let Some(reason) = reason {
                 let topic = topology.topics()[topic].to_string();
-                self.dead.push(record.into_dead_letter(topic, self.id.partition, why, failure.is_none()));
+                self.dead_letters.push(record.into_dead_letter(topic, self.id.partition, reason, failure.is_none()));
             }
             let input = self
                 .inputs
                 .iter_mut()
                 .find(|input| input.topic == topic)
                 .expect("a queued record belongs to one of the task's inputs");
-            (input.next, input.waiting) = (offset + 1, input.waiting - 1);
-            input.waiting_bytes -= bytes;
+            (input.next, input.buffered_records) = (offset + 1, input.buffered_records - 1);
+            input.buffered_bytes -= bytes;
             count += 1;
         }
         self.is_dirty |= count > 0;
@@ -205,27 +243,29 @@ impl ActiveTask {
     }
 
     /// Returns whether this task has yet to process the given record.
-    pub(crate) fn has_ahead(&self, (topic, partition, offset): RecordPosition) -> bool {
-        let is_before = |input: &InputPartition| input.topic == topic && input.committable() <= offset;
+    pub(crate) fn has_yet_to_process(&self, (topic, partition, offset): RecordPosition) -> bool {
+        let is_before = |input: &InputPartition| input.topic == topic && input.committable_offset() <= offset;
         self.id.partition == partition && self.inputs.iter().any(is_before)
     }
 
-    pub(crate) fn failed(&self, fault: Fault) -> Error {
-        Error::Task { task: self.id, fault }
+    pub(crate) fn failed(&self, cause: TaskError) -> Error {
+        Error::Task { task: self.id, cause }
     }
 
     /// Commits the local state after a successful commit on the cluster.
-    pub(crate) fn keep(&mut self) {
-        for (changelog, delivery) in std::mem::take(&mut self.sent) {
+    pub(crate) fn commit_local_state(&mut self) {
+        for (changelog, delivery) in std::mem::take(&mut self.last_changelog_sends) {
             // The broker returns no offset for a duplicate batch. The store then replays those records after a restart,
             // which is harmless.
-            if let Some((Ok(at), _)) = delivery.known().filter(|(at, _)| at.as_ref().is_ok_and(|at| at.offset >= 0)) {
-                self.changelogs.insert(changelog, Offset(at.offset + 1));
+            if let Some((Ok(at), _)) =
+                delivery.try_result().filter(|(at, _)| at.as_ref().is_ok_and(|at| at.offset >= 0))
+            {
+                self.changelog_end_offsets.insert(changelog, Offset(at.offset + 1));
             }
         }
-        let ends = &self.changelogs;
+        let ends = &self.changelog_end_offsets;
         self.task.commit(|changelog| ends.get(&changelog).copied().unwrap_or_default());
-        self.inputs.iter_mut().for_each(|input| input.committed = input.committable());
+        self.inputs.iter_mut().for_each(|input| input.committed = input.committable_offset());
         self.is_dirty = false;
     }
 }

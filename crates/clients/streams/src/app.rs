@@ -1,17 +1,17 @@
 //! A streams application: its topology, its ID, and the setup needed before it runs.
 
 use crate::error::Error;
-use crate::layout::ResolvedTopology;
-use crate::options::{GroupProtocol, Options, StateOn};
+use crate::options::{GroupProtocol, StateStorage, StreamsOptions};
 use crate::patterns::PatternResolver;
+use crate::resolved_topology::ResolvedTopology;
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
-use crate::threads::{on_own_threads, on_this_thread};
+use crate::threads::{run_on_dedicated_threads, run_on_this_thread};
 use crate::topics;
-use crate::worker::Shared;
-use crate::worker::globals::GlobalTables;
+use crate::worker::AppShared;
+use crate::worker::global_tables::GlobalTables;
 use crate::worker::handle::Handle;
-use crate::worker::questions::RemoteQueryChannel;
+use crate::worker::remote_queries::RemoteQueryChannel;
 use client::{Admin, Client};
 use parking_lot::Mutex;
 use std::future::Future;
@@ -25,7 +25,7 @@ use tokio::sync::watch;
 pub struct App {
     application: String,
     topology: Arc<Topology>,
-    options: Options,
+    options: StreamsOptions,
     handle: Handle,
 }
 
@@ -36,7 +36,11 @@ impl App {
     /// # Errors
     ///
     /// Fails if the topology or the options are invalid.
-    pub fn new(application: &str, define: impl FnOnce(&StreamsBuilder), mut options: Options) -> Result<App, Error> {
+    pub fn new(
+        application: &str,
+        define: impl FnOnce(&StreamsBuilder),
+        mut options: StreamsOptions,
+    ) -> Result<App, Error> {
         options.check()?;
         let topology = Topology::build(application, define)?;
         options.group_protocol = options.group_protocol_for(&topology)?;
@@ -55,9 +59,9 @@ impl App {
     ///
     /// Returns any fatal error. Other instances with the same ID then take over the tasks.
     pub async fn run(self) -> Result<(), Error> {
-        let hear =
+        let listen =
             |kind| signal(kind).map_err(|error| Error::State(format!("failed to install signal handlers: {error}")));
-        let (mut terminate, mut interrupt) = (hear(SignalKind::terminate())?, hear(SignalKind::interrupt())?);
+        let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
         self.run_until(async move {
             tokio::select! {
                 _ = terminate.recv() => {}
@@ -74,7 +78,7 @@ impl App {
     /// See [`App::run`].
     pub async fn run_until(self, stop: impl Future<Output = ()>) -> Result<(), Error> {
         let client = Client::connect(&self.options.bootstrap, self.options.client.clone()).await?;
-        self.run_with(&client, stop, on_own_threads).await
+        self.run_with_restarts(&client, stop, run_on_dedicated_threads).await
     }
 
     /// Runs on the calling thread until `stop` completes, so that many applications can share one thread. Must be
@@ -83,22 +87,22 @@ impl App {
     /// # Errors
     ///
     /// See [`App::run`].
-    pub async fn run_beside_others(mut self, client: Client, stop: impl Future<Output = ()>) -> Result<(), Error> {
+    pub async fn run_on_current_thread(mut self, client: Client, stop: impl Future<Output = ()>) -> Result<(), Error> {
         // Classic group members space out their heartbeats, so even a thousand of them cost very little.
         if self.options.group_protocol == GroupProtocol::Auto {
             self.options.group_protocol = GroupProtocol::Classic;
         }
-        let run = async |shared, stopping| on_this_thread(shared, client.clone(), stopping).await;
-        self.run_with(&client, stop, run).await
+        let run = async |shared, stopping| run_on_this_thread(shared, client.clone(), stopping).await;
+        self.run_with_restarts(&client, stop, run).await
     }
 
     /// Calls `run`, which works until its second argument becomes true. Restarts it whenever the set of topics matching
     /// the patterns changes.
-    async fn run_with(
+    async fn run_with_restarts(
         &self,
         client: &Client,
         stop: impl Future<Output = ()>,
-        run: impl AsyncFn(Arc<Shared>, watch::Sender<bool>) -> Result<(), Error>,
+        run: impl AsyncFn(Arc<AppShared>, watch::Sender<bool>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let App { application, topology, options, handle } = self;
         let (patterns, state, mut stop) =
@@ -110,14 +114,14 @@ impl App {
                 shared = Box::pin(self.prepare(&patterns, &state)) => Arc::new(shared?),
                 () = &mut stop => return Ok(()),
             };
-            handle.begin(&shared);
+            handle.mark_started(&shared);
             let (running, stopping) = (shared.topology.clone(), watch::Sender::new(false));
             let mut work = pin!(run(shared, stopping.clone()));
             let is_last = tokio::select! {
                 biased;
                 end = &mut work => return end,
                 () = &mut stop => true,
-                () = patterns.changed(&running) => false,
+                () = patterns.wait_for_change(&running) => false,
             };
             stopping.send_replace(true);
             work.await?;
@@ -125,57 +129,60 @@ impl App {
                 return Ok(());
             }
             // A handle may keep the old stores open briefly, so they must have no pending writes.
-            state.stores.write_out();
+            state.stores.flush();
         }
     }
 
     /// Creates the missing internal topics and builds the shared state.
-    async fn prepare(&self, patterns: &PatternResolver<'_>, state: &State) -> Result<Shared, Error> {
+    async fn prepare(&self, patterns: &PatternResolver<'_>, state: &State) -> Result<AppShared, Error> {
         let (topology, client) = (patterns.resolve().await?, patterns.client);
-        let is_topic = |place: &usize| topology.patterns().all(|pattern| pattern != *place);
+        let is_topic = |index: &usize| topology.patterns().all(|pattern| pattern != *index);
         let topics: Vec<&str> =
             (0..topology.topics().len()).filter(is_topic).map(|at| &*topology.topics()[at]).collect();
         let known = client.refresh_topics(&topics).await?;
-        let layout = ResolvedTopology::new(&topology, |topic| {
+        let resolved = ResolvedTopology::new(&topology, |topic| {
             known.topics.get(topic).and_then(|topic| i32::try_from(topic.partitions.len()).ok())
         })?;
-        let sources = layout.readers.keys().filter(|topic| !topology.is_internal(**topic));
+        let sources = resolved.subtopology_by_source.keys().filter(|topic| !topology.is_internal(**topic));
         let inherited = known.replication_factor(sources.map(|topic| &*topology.topics()[*topic]));
         let replication_factor = self.options.replication_factor.or(inherited);
-        let options = Options { replication_factor, ..self.options.clone() };
-        Ok(Shared {
+        let options = StreamsOptions { replication_factor, ..self.options.clone() };
+        Ok(AppShared {
             application: self.application.clone(),
-            internal: topics::ensure(&Admin::new(client.clone()), &known, &layout.internal, &options).await?,
-            globals: GlobalTables::open(client, &topology, &layout, &state.stores, options.isolation()).await?,
+            internal: topics::ensure_topics(&Admin::new(client.clone()), &known, &resolved.internal, &options).await?,
+            globals: GlobalTables::open(client, &topology, &resolved, &state.stores, options.isolation()).await?,
             topology,
-            layout,
+            resolved,
             stores: state.stores.clone(),
-            running: Mutex::default(),
-            questions: options.answers_questions.then(RemoteQueryChannel::new),
+            running_tasks: Mutex::default(),
+            remote_queries: options.serve_remote_queries.then(RemoteQueryChannel::new),
             options,
             counters: self.handle.counters.clone(),
             is_paused: self.handle.is_paused(),
-            folder: state.folder.clone(),
+            state_dir: state.state_dir.clone(),
         })
     }
 
     fn open_state(&self) -> Result<State, Error> {
-        if let Some(home) = &self.options.home {
-            return Ok(State { stores: Arc::new(home.stores(&self.application)), folder: home.folder() });
+        if let Some(shared_dir) = &self.options.shared_state_dir {
+            return Ok(State {
+                stores: Arc::new(shared_dir.stores(&self.application)),
+                state_dir: shared_dir.state_dir(),
+            });
         }
-        let folder = StateDir::take(&self.options.state_dir, &self.application)?;
-        let stores = match self.options.state_on {
-            StateOn::Disk => Stores::on_disk(&folder.path().join("stores"), self.options.memory())?,
-            StateOn::Memory => Stores::in_memory(),
+        let dir = StateDir::lock_first_free(&self.options.state_dir, &self.application)?;
+        let stores = match self.options.state_storage {
+            StateStorage::Disk => Stores::on_disk(&dir.path().join("stores"), self.options.memory())?,
+            StateStorage::Memory => Stores::in_memory(),
         };
-        Ok(State { stores: Arc::new(stores), folder: Arc::new(folder) })
+        Ok(State { stores: Arc::new(stores), state_dir: Arc::new(dir) })
     }
 }
 
 /// The stores are declared first so that they are closed before their directory is unlocked.
 struct State {
     stores: Arc<Stores>,
-    folder: Arc<StateDir>,
+    state_dir: Arc<StateDir>,
 }
 
 #[cfg(test)]
@@ -191,7 +198,7 @@ mod tests {
     /// A node that runs SQL may host a thousand idle applications.
     #[test]
     fn embedded_application_future_is_small() {
-        let bytes = size(App::run_beside_others);
+        let bytes = size(App::run_on_current_thread);
         assert!(bytes <= 4 * 1024, "{bytes} bytes");
     }
 }

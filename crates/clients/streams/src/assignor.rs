@@ -6,7 +6,7 @@
 //! Each member sends the leader its process ID and the offsets of its local task state. The encoding differs from that
 //! of Kafka Streams. The assignor names differ too, so the coordinator rejects a group that mixes both.
 
-use crate::layout::ResolvedTopology;
+use crate::resolved_topology::ResolvedTopology;
 use crate::task_id::TaskId;
 use client::{Assignment, Assignor, Subscription};
 use std::cmp::Reverse;
@@ -23,12 +23,12 @@ pub(crate) type TaskOffsetSums = BTreeMap<TaskId, i64>;
 
 pub(crate) struct TaskAssignor {
     /// The source topics of each subtopology that has tasks.
-    sources: BTreeMap<usize, Vec<Arc<str>>>,
+    source_topics: BTreeMap<usize, Vec<Arc<str>>>,
     /// The sub-topologies with state.
-    stateful: BTreeSet<usize>,
+    stateful_subtopologies: BTreeSet<usize>,
     /// The number of standby replicas per stateful task.
     standbys: usize,
-    told: SubscriptionInfo,
+    subscription: SubscriptionInfo,
 }
 
 /// The subscription data that a member sends to the leader.
@@ -43,24 +43,25 @@ impl TaskAssignor {
         layout: &ResolvedTopology,
         names: &[Arc<str>],
         standbys: usize,
-        told: SubscriptionInfo,
+        subscription: SubscriptionInfo,
     ) -> TaskAssignor {
         let with_tasks = layout.subtopologies.iter().enumerate().filter(|(_, subtopology)| !subtopology.is_global);
-        let stateful = with_tasks.clone().filter(|(_, subtopology)| !subtopology.stores.is_empty()).map(|(id, _)| id);
-        let stateful = stateful.collect();
+        let stateful_subtopologies =
+            with_tasks.clone().filter(|(_, subtopology)| !subtopology.stores.is_empty()).map(|(id, _)| id);
+        let stateful_subtopologies = stateful_subtopologies.collect();
         let topics = |(id, subtopology): (usize, &streams_dsl::Subtopology)| {
             (id, subtopology.sources.iter().map(|&topic| names[topic].clone()).collect())
         };
-        TaskAssignor { sources: with_tasks.map(topics).collect(), stateful, standbys, told }
+        TaskAssignor { source_topics: with_tasks.map(topics).collect(), stateful_subtopologies, standbys, subscription }
     }
 
     fn tasks(&self, counts: &BTreeMap<String, i32>) -> Vec<TaskId> {
         let count = |topic: &Arc<str>| counts.get(&**topic).copied().unwrap_or(0);
-        let of = |(&subtopology, topics): (&usize, &Vec<Arc<str>>)| {
+        let tasks_for = |(&subtopology, topics): (&usize, &Vec<Arc<str>>)| {
             let partitions = topics.iter().map(count).max().unwrap_or(0);
             (0..partitions).map(move |partition| TaskId { subtopology, partition })
         };
-        let mut tasks: Vec<TaskId> = self.sources.iter().flat_map(of).collect();
+        let mut tasks: Vec<TaskId> = self.source_topics.iter().flat_map(tasks_for).collect();
         // Tasks of one subtopology have similar load, so interleave them to spread them across members.
         tasks.sort_by_key(|task| (task.partition, task.subtopology));
         tasks
@@ -70,7 +71,7 @@ impl TaskAssignor {
 /// A member's state during assignment.
 struct Member<'m> {
     id: &'m str,
-    told: SubscriptionInfo,
+    subscription: SubscriptionInfo,
     tasks: Vec<TaskId>,
     standbys: Vec<TaskId>,
 }
@@ -81,7 +82,7 @@ impl Assignor for TaskAssignor {
     }
 
     fn user_data(&self) -> Vec<u8> {
-        write(&self.told)
+        write(&self.subscription)
     }
 
     fn assign(
@@ -89,18 +90,18 @@ impl Assignor for TaskAssignor {
         members: &BTreeMap<String, Subscription>,
         counts: &BTreeMap<String, i32>,
     ) -> BTreeMap<String, Assignment> {
-        let member = |(id, told): (&'_ String, &Subscription)| (id.clone(), read(&told.user_data));
-        let told: Vec<(String, SubscriptionInfo)> = members.iter().map(member).collect();
-        let members = told.iter().map(|(id, told)| Member::new(id, told.clone()));
+        let member = |(id, subscription): (&'_ String, &Subscription)| (id.clone(), read(&subscription.user_data));
+        let subscription: Vec<(String, SubscriptionInfo)> = members.iter().map(member).collect();
+        let members = subscription.iter().map(|(id, subscription)| Member::new(id, subscription.clone()));
         let tasks = self.tasks(counts);
         let mut shared = share(members.collect(), &tasks);
-        for task in tasks.iter().filter(|task| self.stateful.contains(&task.subtopology)) {
-            copy(&mut shared, *task, self.standbys);
+        for task in tasks.iter().filter(|task| self.stateful_subtopologies.contains(&task.subtopology)) {
+            assign_standbys(&mut shared, *task, self.standbys);
         }
         let assignment = |member: Member<'_>| {
             let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
             for TaskId { subtopology, partition } in member.tasks {
-                let topics = &self.sources[&subtopology];
+                let topics = &self.source_topics[&subtopology];
                 let read = topics.iter().filter(|topic| counts.get(&***topic).is_some_and(|count| partition < *count));
                 read.for_each(|topic| partitions.entry(topic.to_string()).or_default().push(partition));
             }
@@ -113,8 +114,8 @@ impl Assignor for TaskAssignor {
 }
 
 impl<'m> Member<'m> {
-    fn new(id: &'m str, told: SubscriptionInfo) -> Member<'m> {
-        Member { id, told, tasks: Vec::new(), standbys: Vec::new() }
+    fn new(id: &'m str, subscription: SubscriptionInfo) -> Member<'m> {
+        Member { id, subscription, tasks: Vec::new(), standbys: Vec::new() }
     }
 }
 
@@ -134,12 +135,12 @@ fn share<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> 
     let mut larger = tasks.len() % members.len();
     let mut rest = Vec::new();
     for task in tasks {
-        let has_room = |member: &&mut Member<'_>| {
-            member.told.stored.contains_key(task)
+        let has_capacity = |member: &&mut Member<'_>| {
+            member.subscription.stored.contains_key(task)
                 && (member.tasks.len() < least || (member.tasks.len() == least && larger > 0))
         };
-        let holder = members.iter_mut().filter(has_room);
-        match holder.min_by_key(|member| (Reverse(member.told.stored[task]), member.tasks.len())) {
+        let holder = members.iter_mut().filter(has_capacity);
+        match holder.min_by_key(|member| (Reverse(member.subscription.stored[task]), member.tasks.len())) {
             Some(member) => {
                 larger -= usize::from(member.tasks.len() == least);
                 member.tasks.push(*task);
@@ -148,8 +149,9 @@ fn share<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> 
         }
     }
     for task in rest {
-        let alike = |member: &Member<'_>| member.tasks.iter().filter(|has| has.subtopology == task.subtopology).count();
-        let fewest = members.iter_mut().min_by_key(|member| (member.tasks.len(), alike(member)));
+        let same_subtopology =
+            |member: &Member<'_>| member.tasks.iter().filter(|has| has.subtopology == task.subtopology).count();
+        let fewest = members.iter_mut().min_by_key(|member| (member.tasks.len(), same_subtopology(member)));
         fewest.expect("the group has at least one member").tasks.push(task);
     }
     members
@@ -157,22 +159,22 @@ fn share<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> 
 
 /// Assigns a task's standby replicas to other processes, preferring the most up-to-date state and then the fewest
 /// standbys.
-fn copy(members: &mut [Member<'_>], task: TaskId, standbys: usize) {
+fn assign_standbys(members: &mut [Member<'_>], task: TaskId, standbys: usize) {
     let has = |member: &Member<'_>| member.tasks.contains(&task) || member.standbys.contains(&task);
     for _ in 0..standbys {
-        let taken: BTreeSet<Uuid> =
-            members.iter().filter(|member| has(member)).map(|member| member.told.process).collect();
-        let others = members.iter_mut().filter(|member| !taken.contains(&member.told.process));
-        let stored = |member: &Member<'_>| Reverse(member.told.stored.get(&task).copied());
+        let used_processes: BTreeSet<Uuid> =
+            members.iter().filter(|member| has(member)).map(|member| member.subscription.process).collect();
+        let others = members.iter_mut().filter(|member| !used_processes.contains(&member.subscription.process));
+        let stored = |member: &Member<'_>| Reverse(member.subscription.stored.get(&task).copied());
         let Some(member) = others.min_by_key(|member| (stored(member), member.standbys.len())) else { return };
         member.standbys.push(task);
     }
 }
 
-fn write(told: &SubscriptionInfo) -> Vec<u8> {
+fn write(subscription: &SubscriptionInfo) -> Vec<u8> {
     let mut bytes = vec![VERSION];
-    bytes.extend_from_slice(&told.process.to_bytes());
-    for (task, offset) in &told.stored {
+    bytes.extend_from_slice(&subscription.process.to_bytes());
+    for (task, offset) in &subscription.stored {
         let subtopology = i32::try_from(task.subtopology).unwrap_or(i32::MAX);
         bytes.extend_from_slice(&subtopology.to_be_bytes());
         bytes.extend_from_slice(&task.partition.to_be_bytes());
@@ -197,7 +199,7 @@ fn read(bytes: &[u8]) -> SubscriptionInfo {
 
 #[cfg(test)]
 mod tests {
-    use super::{Member, SubscriptionInfo, TaskId, copy, read, share, write};
+    use super::{Member, SubscriptionInfo, TaskId, assign_standbys, read, share, write};
     use types::Uuid;
 
     fn tasks(count: i32) -> Vec<TaskId> {
@@ -210,7 +212,7 @@ mod tests {
         Member::new(id, SubscriptionInfo { process, stored: stored.collect() })
     }
 
-    fn shared(members: Vec<Member<'_>>, count: i32) -> Vec<Vec<i32>> {
+    fn assigned_partitions(members: Vec<Member<'_>>, count: i32) -> Vec<Vec<i32>> {
         let shared = share(members, &tasks(count));
         shared.into_iter().map(|member| member.tasks.iter().map(|task| task.partition).collect()).collect()
     }
@@ -218,13 +220,13 @@ mod tests {
     #[test]
     fn tasks_are_assigned_to_members_with_their_state() {
         let members = vec![member("a", &[(1, 10), (3, 10)]), member("b", &[(0, 10), (2, 10), (3, 5)])];
-        assert_eq!(shared(members, 4), [vec![1, 3], vec![0, 2]]);
+        assert_eq!(assigned_partitions(members, 4), [vec![1, 3], vec![0, 2]]);
     }
 
     #[test]
     fn new_member_gets_its_share_with_minimal_movement() {
         let all: Vec<(i32, i64)> = (0..5).map(|partition| (partition, 7)).collect();
-        assert_eq!(shared(vec![member("a", &all), member("b", &[])], 5), [vec![0, 1, 2], vec![3, 4]]);
+        assert_eq!(assigned_partitions(vec![member("a", &all), member("b", &[])], 5), [vec![0, 1, 2], vec![3, 4]]);
     }
 
     #[test]
@@ -232,7 +234,7 @@ mod tests {
         for (count, members) in [(1, 3), (4, 3), (7, 3), (9, 4)] {
             let all: Vec<(i32, i64)> = (0..count).map(|partition| (partition, 1)).collect();
             let held = (0..members).map(|id| member("m", if id == 0 { &all } else { &[] })).collect();
-            let lengths: Vec<usize> = shared(held, count).iter().map(Vec::len).collect();
+            let lengths: Vec<usize> = assigned_partitions(held, count).iter().map(Vec::len).collect();
             let (most, least) = (lengths.iter().max().copied(), lengths.iter().min().copied());
             assert!(most <= least.map(|least| least + 1), "{lengths:?}");
             assert_eq!(lengths.iter().sum::<usize>(), count as usize);
@@ -245,19 +247,22 @@ mod tests {
         let mut members =
             share(vec![member("a", &[]), member("a", &[]), member("b", &[]), member("c", &[(0, 5)])], &[]);
         members[0].tasks = tasks(1);
-        copy(&mut members, tasks(1)[0], 1);
+        assign_standbys(&mut members, tasks(1)[0], 1);
         assert_eq!(members.iter().map(|member| member.standbys.len()).collect::<Vec<_>>(), [0, 0, 0, 1]);
-        copy(&mut members, tasks(1)[0], 5);
+        assign_standbys(&mut members, tasks(1)[0], 5);
         assert_eq!(members.iter().map(|member| member.standbys.len()).collect::<Vec<_>>(), [0, 0, 1, 1]);
     }
 
     #[test]
     fn user_data_round_trips_and_unknown_formats_are_ignored() {
-        let told =
+        let subscription =
             SubscriptionInfo { process: Uuid(7), stored: [(TaskId { subtopology: 2, partition: 7 }, 99)].into() };
-        assert_eq!(read(&write(&told)), told);
-        assert_eq!(read(&write(&told)[..20]), SubscriptionInfo { process: Uuid(7), ..SubscriptionInfo::default() });
-        for foreign in [&[][..], &[9, 1, 2, 3], &write(&told)[..9]] {
+        assert_eq!(read(&write(&subscription)), subscription);
+        assert_eq!(
+            read(&write(&subscription)[..20]),
+            SubscriptionInfo { process: Uuid(7), ..SubscriptionInfo::default() }
+        );
+        for foreign in [&[][..], &[9, 1, 2, 3], &write(&subscription)[..9]] {
             assert_eq!(read(foreign), SubscriptionInfo::default());
         }
     }

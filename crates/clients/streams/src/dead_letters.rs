@@ -10,7 +10,7 @@ use streams_dsl::Headers;
 
 /// The error policy for a record that cannot be decoded or processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum ErrorPolicy {
     /// Send the record to this topic (`errors.dead.letter.queue.topic.name`), which is created on first use. `None`
     /// means the application ID plus `-dead`.
     DeadLetter(Option<String>),
@@ -20,17 +20,17 @@ pub enum Fate {
     Stop,
 }
 
-impl Fate {
+impl ErrorPolicy {
     /// Returns the dead-letter topic, if the policy uses one.
     pub(crate) fn topic(&self, application: &str) -> Option<String> {
-        let Fate::DeadLetter(name) = self else { return None };
+        let ErrorPolicy::DeadLetter(name) = self else { return None };
         Some(name.clone().unwrap_or_else(|| format!("{application}-dead")))
     }
 }
 
 /// A record that could not be decoded or processed, with its origin and the reason.
 pub(crate) struct DeadLetter {
-    pub(crate) is_unreadable: bool,
+    pub(crate) is_decode_error: bool,
     pub(crate) topic: String,
     pub(crate) partition: i32,
     pub(crate) offset: i64,
@@ -38,7 +38,7 @@ pub(crate) struct DeadLetter {
     pub(crate) key: Option<Vec<u8>>,
     pub(crate) value: Option<Vec<u8>>,
     pub(crate) headers: Headers,
-    pub(crate) why: String,
+    pub(crate) reason: String,
 }
 
 impl DeadLetter {
@@ -46,18 +46,18 @@ impl DeadLetter {
     pub(crate) async fn send(&self, producer: &Producer, topic: &str) -> Result<(), Error> {
         let (partition, offset) = (self.partition.to_string(), self.offset.to_string());
         let reasons = [
-            ("__streams.errors.message", &self.why),
+            ("__streams.errors.message", &self.reason),
             ("__streams.errors.topic", &self.topic),
             ("__streams.errors.partition", &partition),
             ("__streams.errors.offset", &offset),
         ];
-        let own = self.headers.0.iter().map(|(key, value)| Header { key, value: value.as_deref() });
+        let original = self.headers.0.iter().map(|(key, value)| Header { key, value: value.as_deref() });
         let reasons = reasons.into_iter().map(|(key, value)| Header { key, value: Some(value.as_bytes()) });
-        let headers: Vec<Header<'_>> = own.chain(reasons).collect();
+        let headers: Vec<Header<'_>> = original.chain(reasons).collect();
         let (key, value) = (self.key.as_deref(), self.value.as_deref());
-        let letter =
+        let dead_letter =
             ProducerRecord { partition: None, key, value, headers: &headers, timestamp_ms: self.timestamp_ms.max(0) };
-        producer.send(topic, &letter).await?;
+        producer.send(topic, &dead_letter).await?;
         Ok(())
     }
 }

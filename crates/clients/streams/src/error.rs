@@ -1,7 +1,7 @@
 //! Application errors. Each displays as one sentence with the cause and the fix.
 
 use crate::task_id::TaskId;
-use streams_dsl::{Fault, Invalid};
+use streams_dsl::{Invalid, TaskError};
 use types::ErrorCode;
 
 /// An error of an application.
@@ -14,7 +14,7 @@ pub enum Error {
     #[error(transparent)]
     Client(#[from] client::Error),
     /// A record cannot be decoded, and the error policy is to stop.
-    #[error("{topic}-{partition} at offset {offset}: {why}")]
+    #[error("{topic}-{partition} at offset {offset}: {message}")]
     Record {
         /// The topic of the record.
         topic: String,
@@ -23,15 +23,15 @@ pub enum Error {
         /// The offset of the record.
         offset: i64,
         /// The reason.
-        why: String,
+        message: String,
     },
     /// A stored row cannot be decoded.
-    #[error("task {task}: {fault}")]
+    #[error("task {task}: {cause}")]
     Task {
         /// The task.
         task: TaskId,
         /// The reason.
-        fault: Fault,
+        cause: TaskError,
     },
     /// An operator panicked, and the application could not skip the record.
     #[error("task {task}: an operator panicked: {message}")]
@@ -43,7 +43,7 @@ pub enum Error {
     },
     /// The queried rows belong to a task that runs in another process or is not assigned yet.
     #[error("task {task} is running in another process or is being migrated")]
-    Elsewhere {
+    TaskNotLocal {
         /// The task that owns the rows.
         task: TaskId,
     },
@@ -57,10 +57,10 @@ pub enum Error {
 
 impl Error {
     /// Returns whether skipping a single record may resolve this error.
-    pub(crate) fn is_caused_by_a_record(&self) -> bool {
+    pub(crate) fn is_record_error(&self) -> bool {
         use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
         match self {
-            Error::Panic { .. } | Error::Task { fault: Fault::Result(_), .. } => true,
+            Error::Panic { .. } | Error::Task { cause: TaskError::Result(_), .. } => true,
             Error::Client(error) => {
                 matches!(error.code(), Some(InvalidRecord | InvalidTimestamp | MessageTooLarge | RecordListTooLarge))
             }
@@ -70,7 +70,7 @@ impl Error {
 
     /// Returns whether the application can resume from its last commit: it was fenced, its transaction was aborted, or
     /// a broker timed out.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub(crate) fn is_recoverable(&self) -> bool {
         use ErrorCode::{
             FencedInstanceId, FencedMemberEpoch, IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping,
             InvalidTxnState, OutOfOrderSequenceNumber, ProducerFenced, RebalanceInProgress, StaleMemberEpoch,

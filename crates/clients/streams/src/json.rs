@@ -43,7 +43,7 @@ mod tests {
         Json(vec![1, 2]).encode(&mut bytes);
         assert_eq!(bytes, b"[1,2]");
         assert_eq!(Json::<Vec<i32>>::decode(&bytes), Ok(Json(vec![1, 2])));
-        let refused = Json::<Vec<i32>>::decode(b"{}").expect_err("no list");
-        assert!(refused.to_string().contains("does not fit"), "{refused}");
+        let error = Json::<Vec<i32>>::decode(b"{}").expect_err("no list");
+        assert!(error.to_string().contains("does not fit"), "{error}");
     }
 }

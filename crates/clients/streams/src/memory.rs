@@ -40,7 +40,7 @@ impl Memory {
     }
 
     /// Returns the budget for buffered input records. Partitions that exceed it are paused.
-    pub(crate) fn waiting_bytes(self) -> usize {
+    pub(crate) fn input_buffer_bytes(self) -> usize {
         self.bytes_max / 16 / self.threads
     }
 

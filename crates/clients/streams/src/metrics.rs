@@ -13,7 +13,7 @@ pub struct Metrics {
     /// Records dropped because they were late or lacked a required key (`dropped-records-total`).
     pub dropped: u64,
     /// Records that could not be decoded.
-    pub unreadable: u64,
+    pub decode_errors: u64,
     /// Records skipped because their processing failed.
     pub failed: u64,
     /// Successful commits (`commit-total`).
@@ -29,7 +29,7 @@ pub struct Metrics {
 pub(crate) struct Counters {
     pub(crate) processed: Counter,
     pub(crate) dropped: Counter,
-    pub(crate) unreadable: Counter,
+    pub(crate) decode_errors: Counter,
     pub(crate) failed: Counter,
     pub(crate) commits: Counter,
     pub(crate) recoveries: Counter,
@@ -42,7 +42,7 @@ impl Counters {
             tasks,
             processed: self.processed.get(),
             dropped: self.dropped.get(),
-            unreadable: self.unreadable.get(),
+            decode_errors: self.decode_errors.get(),
             failed: self.failed.get(),
             commits: self.commits.get(),
             recoveries: self.recoveries.get(),

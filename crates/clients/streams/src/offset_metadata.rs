@@ -17,7 +17,7 @@ const COUNT: &str = "clocks";
 /// Encodes the clocks. The first one is the stream time.
 pub(crate) fn write(clocks: &[i64]) -> String {
     let set = clocks.iter().enumerate().skip(1).filter(|(_, clock)| **clock >= 0);
-    let mut numbers: Vec<(String, i64)> = set.map(|(place, clock)| (format!("{PREFIX}{place}"), *clock)).collect();
+    let mut numbers: Vec<(String, i64)> = set.map(|(index, clock)| (format!("{PREFIX}{index}"), *clock)).collect();
     if !numbers.is_empty() {
         numbers.push((COUNT.to_owned(), clocks.len() as i64));
     }
@@ -43,17 +43,17 @@ pub(crate) fn read(text: &str, count: usize) -> Vec<i64> {
     if let Some(first) = clocks.first_mut() {
         *first = i64::from_be_bytes(*time);
     }
-    let numbers = read_numbers(rest);
+    let numbers = decode_named_values(rest);
     if numbers.get(COUNT) == Some(&(count as i64)) {
-        for (place, clock) in clocks.iter_mut().enumerate().skip(1) {
-            *clock = numbers.get(&*format!("{PREFIX}{place}")).copied().unwrap_or(-1);
+        for (index, clock) in clocks.iter_mut().enumerate().skip(1) {
+            *clock = numbers.get(&*format!("{PREFIX}{index}")).copied().unwrap_or(-1);
         }
     }
     clocks
 }
 
 /// Decodes named numbers, stopping at the first corrupt entry.
-fn read_numbers(bytes: &[u8]) -> BTreeMap<&str, i64> {
+fn decode_named_values(bytes: &[u8]) -> BTreeMap<&str, i64> {
     let mut numbers = BTreeMap::new();
     let Some((_, mut rest)) = bytes.split_first_chunk::<4>() else { return numbers };
     while let Some((length, after)) = rest.split_first_chunk::<4>() {

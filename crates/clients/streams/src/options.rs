@@ -1,9 +1,9 @@
 //! Application configuration, using the Kafka Streams names for equivalent settings.
 
-use crate::dead_letters::Fate;
+use crate::dead_letters::ErrorPolicy;
 use crate::error::Error;
-use crate::home::Home;
 use crate::memory::{self, Memory};
+use crate::shared_state_dir::SharedStateDir;
 use client::{ClientOptions, Isolation, Start};
 use config::Properties;
 use network::ClientSecurity;
@@ -16,7 +16,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The processing guarantee (`processing.guarantee`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Guarantee {
+pub enum ProcessingGuarantee {
     /// Each record is processed exactly once: results, state and consumed offsets are committed in one transaction.
     #[default]
     ExactlyOnce,
@@ -28,7 +28,7 @@ pub enum Guarantee {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum GroupProtocol {
     /// Use a streams group if possible, and otherwise a classic group, logging the reason. A classic group is also used
-    /// if [`Options::standbys`] or [`Options::session_timeout`] is set, since a streams group takes these from its
+    /// if [`StreamsOptions::standby_replicas`] or [`StreamsOptions::session_timeout`] is set, since a streams group takes these from its
     /// group configs, and if the application has a source pattern or shares its thread with other applications.
     #[default]
     Auto,
@@ -40,7 +40,7 @@ pub enum GroupProtocol {
 
 /// Where task state is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum StateOn {
+pub enum StateStorage {
     /// On disk: a restart replays only the tail of the changelogs.
     #[default]
     Disk,
@@ -50,11 +50,11 @@ pub enum StateOn {
 
 /// Application configuration.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct StreamsOptions {
     /// `bootstrap.servers`.
     pub bootstrap: String,
     /// `processing.guarantee`.
-    pub guarantee: Guarantee,
+    pub guarantee: ProcessingGuarantee,
     /// `group.protocol`.
     pub group_protocol: GroupProtocol,
     /// `commit.interval.ms`: the minimum time between commits. The first record after an idle period is committed
@@ -66,11 +66,11 @@ pub struct Options {
     /// `num.stream.threads`.
     pub threads: usize,
     /// Where state is stored.
-    pub state_on: StateOn,
+    pub state_storage: StateStorage,
     /// `state.dir`. Several processes on one machine may share it.
     pub state_dir: PathBuf,
-    /// The shared state directory of a process with many applications. If set, `state_on` and `state_dir` are ignored.
-    pub home: Option<Home>,
+    /// The shared state directory of a process with many applications. If set, `state_storage` and `state_dir` are ignored.
+    pub shared_state_dir: Option<SharedStateDir>,
     /// `replication.factor` of the topics that the application creates. `None` uses the highest replication factor
     /// among its source topics. Kafka Streams uses the broker's default instead, which is often 1.
     pub replication_factor: Option<i16>,
@@ -87,34 +87,34 @@ pub struct Options {
     /// change of each. 0 emits every change.
     pub cache_entries_max: usize,
     /// `memory.max.bytes`: the total memory for rows and records across all stores and threads, at least 1 MiB. State
-    /// in [`StateOn::Memory`] is not included. The stores in a [`Home`] share the default limit.
+    /// in [`StateStorage::Memory`] is not included. The stores in a [`SharedStateDir`] share the default limit.
     pub memory_bytes_max: usize,
     /// The policy for a record that cannot be decoded (`deserialization.exception.handler`).
-    pub unreadable: Fate,
+    pub on_decode_error: ErrorPolicy,
     /// The policy for a record that makes an operator panic or whose result cannot be written
-    /// (`processing.exception.handler`). The record's state changes are rolled back. With [`Guarantee::AtLeastOnce`],
+    /// (`processing.exception.handler`). The record's state changes are rolled back. With [`ProcessingGuarantee::AtLeastOnce`],
     /// results and changes sent since the last commit remain and are produced again, as after a crash.
-    pub failed: Fate,
-    /// `store.questions.enable`: whether instances serve each other's [`crate::Handle::ask`] queries.
-    pub answers_questions: bool,
+    pub failed: ErrorPolicy,
+    /// `store.questions.enable`: whether instances serve each other's [`crate::Handle::query`] queries.
+    pub serve_remote_queries: bool,
     /// `num.standby.replicas`: how many other processes keep a replica of each task's state for immediate failover.
-    pub standbys: usize,
+    pub standby_replicas: usize,
     /// Connection options.
     pub client: ClientOptions,
 }
 
-impl Default for Options {
+impl Default for StreamsOptions {
     fn default() -> Self {
-        Options {
+        StreamsOptions {
             bootstrap: "localhost:9092".to_owned(),
-            guarantee: Guarantee::default(),
+            guarantee: ProcessingGuarantee::default(),
             group_protocol: GroupProtocol::default(),
             commit_interval: Duration::from_millis(100),
             purge_interval: Duration::from_secs(30),
             threads: 1,
-            state_on: StateOn::default(),
+            state_storage: StateStorage::default(),
             state_dir: std::env::temp_dir().join("thalweg-streams"),
-            home: None,
+            shared_state_dir: None,
             replication_factor: None,
             topic_configs: BTreeMap::new(),
             start: None,
@@ -122,33 +122,35 @@ impl Default for Options {
             session_timeout: SESSION_TIMEOUT,
             cache_entries_max: 10_000,
             memory_bytes_max: memory::DEFAULT_BYTES,
-            unreadable: Fate::DeadLetter(None),
-            failed: Fate::Stop,
-            answers_questions: false,
-            standbys: 0,
+            on_decode_error: ErrorPolicy::DeadLetter(None),
+            failed: ErrorPolicy::Stop,
+            serve_remote_queries: false,
+            standby_replicas: 0,
             client: ClientOptions::default(),
         }
     }
 }
 
-impl Options {
+impl StreamsOptions {
     /// Returns the default options with the given bootstrap servers.
     #[must_use]
-    pub fn at(bootstrap: &str) -> Options {
-        Options { bootstrap: bootstrap.to_owned(), ..Options::default() }
+    pub fn with_bootstrap(bootstrap: &str) -> StreamsOptions {
+        StreamsOptions { bootstrap: bootstrap.to_owned(), ..StreamsOptions::default() }
     }
 
     /// Reads the options from a Java properties file.
     ///
     /// # Errors
     ///
-    /// Fails if the file cannot be read. See also [`Options::from_properties`].
-    pub fn read(path: impl AsRef<Path>) -> Result<Options, Error> {
+    /// Fails if the file cannot be read. See also [`StreamsOptions::from_properties`].
+    pub fn read(path: impl AsRef<Path>) -> Result<StreamsOptions, Error> {
         let path = path.as_ref();
         let text = std::fs::read_to_string(path)
             .map_err(|error| Error::Invalid(format!("cannot read {}: {error}", path.display())))?;
         let properties = network::resolve_placeholders(&Properties::parse(&text));
-        Options::from_properties(&properties.map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?)
+        StreamsOptions::from_properties(
+            &properties.map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?,
+        )
     }
 
     /// Parses the configs of a Kafka Streams application, including TLS and SASL settings. Logs a warning for each
@@ -157,8 +159,8 @@ impl Options {
     /// # Errors
     ///
     /// Fails if a value is invalid or missing.
-    pub fn from_properties(properties: &Properties) -> Result<Options, Error> {
-        let mut options = Options::default();
+    pub fn from_properties(properties: &Properties) -> Result<StreamsOptions, Error> {
+        let mut options = StreamsOptions::default();
         for (name, value) in properties.iter() {
             config::check_resolved(name, value).map_err(|error| Error::Invalid(error.to_string()))?;
             options.set(name, value)?;
@@ -171,17 +173,17 @@ impl Options {
     /// Rejects invalid options.
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.memory_bytes_max < memory::BYTES_MIN {
-            let (given, least) = (self.memory_bytes_max, memory::BYTES_MIN);
-            return Err(Error::Invalid(format!("memory.max.bytes is {given}, and has to be at least {least}")));
+            let (configured, least) = (self.memory_bytes_max, memory::BYTES_MIN);
+            return Err(Error::Invalid(format!("memory.max.bytes is {configured}, and has to be at least {least}")));
         }
         Ok(())
     }
 
     /// Returns the group protocol that can run this topology with these options.
     pub(crate) fn group_protocol_for(&self, topology: &Topology) -> Result<GroupProtocol, Error> {
-        let why = if topology.patterns().next().is_some() {
+        let reason = if topology.patterns().next().is_some() {
             "streams groups do not support topic patterns"
-        } else if self.standbys > 0 {
+        } else if self.standby_replicas > 0 {
             "a streams group has its own streams.num.standby.replicas, and does not take num.standby.replicas"
         } else if self.session_timeout != SESSION_TIMEOUT {
             "a streams group has its own streams.session.timeout.ms, and does not take session.timeout.ms"
@@ -190,9 +192,9 @@ impl Options {
         };
         match self.group_protocol {
             GroupProtocol::Streams => {
-                return Err(Error::Invalid(format!("{why}; remove that setting or unset group.protocol")));
+                return Err(Error::Invalid(format!("{reason}; remove that setting or unset group.protocol")));
             }
-            GroupProtocol::Auto => tracing::info!("the group is using the classic protocol: {why}"),
+            GroupProtocol::Auto => tracing::info!("the group is using the classic protocol: {reason}"),
             GroupProtocol::Classic => {}
         }
         Ok(GroupProtocol::Classic)
@@ -204,36 +206,36 @@ impl Options {
 
     pub(crate) fn isolation(&self) -> Isolation {
         match self.guarantee {
-            Guarantee::ExactlyOnce => Isolation::ReadCommitted,
-            Guarantee::AtLeastOnce => Isolation::ReadUncommitted,
+            ProcessingGuarantee::ExactlyOnce => Isolation::ReadCommitted,
+            ProcessingGuarantee::AtLeastOnce => Isolation::ReadUncommitted,
         }
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        let wrong = |wanted: &str| Error::Invalid(format!("{name} is `{value}`, and has to be {wanted}"));
-        let number = || value.parse::<u64>().map_err(|_| wrong("a number"));
+        let invalid = |expected: &str| Error::Invalid(format!("{name} is `{value}`, and has to be {expected}"));
+        let number = || value.parse::<u64>().map_err(|_| invalid("a number"));
         match name {
             "bootstrap.servers" => value.clone_into(&mut self.bootstrap),
             "processing.guarantee" => {
                 self.guarantee = match value {
-                    "exactly_once_v2" | "exactly_once" => Guarantee::ExactlyOnce,
-                    "at_least_once" => Guarantee::AtLeastOnce,
-                    _ => return Err(wrong("exactly_once_v2 or at_least_once")),
+                    "exactly_once_v2" | "exactly_once" => ProcessingGuarantee::ExactlyOnce,
+                    "at_least_once" => ProcessingGuarantee::AtLeastOnce,
+                    _ => return Err(invalid("exactly_once_v2 or at_least_once")),
                 }
             }
             "group.protocol" => {
                 self.group_protocol = match &*value.to_lowercase() {
                     "streams" => GroupProtocol::Streams,
                     "classic" => GroupProtocol::Classic,
-                    _ => return Err(wrong("streams or classic")),
+                    _ => return Err(invalid("streams or classic")),
                 }
             }
             "commit.interval.ms" => self.commit_interval = Duration::from_millis(number()?),
             "repartition.purge.interval.ms" => self.purge_interval = Duration::from_millis(number()?),
-            "num.stream.threads" => self.threads = value.parse().map_err(|_| wrong("a number of threads"))?,
+            "num.stream.threads" => self.threads = value.parse().map_err(|_| invalid("a number of threads"))?,
             "state.dir" => self.state_dir = PathBuf::from(value),
             "replication.factor" => {
-                let factor: i16 = value.parse().map_err(|_| wrong("a number of replicas"))?;
+                let factor: i16 = value.parse().map_err(|_| invalid("a number of replicas"))?;
                 self.replication_factor = Some(factor).filter(|factor| *factor > 0);
             }
             "auto.offset.reset" => {
@@ -241,33 +243,39 @@ impl Options {
                     "earliest" => Some(Start::Earliest),
                     "latest" => Some(Start::Latest),
                     "none" => None,
-                    _ => return Err(wrong("earliest, latest or none")),
+                    _ => return Err(invalid("earliest, latest or none")),
                 }
             }
             "metadata.max.age.ms" => self.metadata_max_age = Duration::from_millis(number()?),
             "session.timeout.ms" => self.session_timeout = Duration::from_millis(number()?),
             "statestore.cache.max.bytes" if number()? == 0 => self.cache_entries_max = 0,
             "statestore.cache.max.entries" => {
-                self.cache_entries_max = value.parse().map_err(|_| wrong("a number of rows"))?;
+                self.cache_entries_max = value.parse().map_err(|_| invalid("a number of rows"))?;
             }
-            "memory.max.bytes" => self.memory_bytes_max = value.parse().map_err(|_| wrong("a number of bytes"))?,
-            "num.standby.replicas" => self.standbys = value.parse().map_err(|_| wrong("a number of replicas"))?,
-            "errors.dead.letter.queue.topic.name" => self.unreadable = Fate::DeadLetter(Some(value.to_owned())),
+            "memory.max.bytes" => self.memory_bytes_max = value.parse().map_err(|_| invalid("a number of bytes"))?,
+            "num.standby.replicas" => {
+                self.standby_replicas = value.parse().map_err(|_| invalid("a number of replicas"))?
+            }
+            "errors.dead.letter.queue.topic.name" => {
+                self.on_decode_error = ErrorPolicy::DeadLetter(Some(value.to_owned()))
+            }
             "deserialization.exception.handler" | "default.deserialization.exception.handler" => {
-                self.unreadable = match value.rsplit('.').next() {
-                    Some("LogAndFailExceptionHandler") => Fate::Stop,
-                    Some("LogAndContinueExceptionHandler") => Fate::Skip,
-                    _ => return Err(wrong("Kafka's LogAndFailExceptionHandler or LogAndContinueExceptionHandler")),
+                self.on_decode_error = match value.rsplit('.').next() {
+                    Some("LogAndFailExceptionHandler") => ErrorPolicy::Stop,
+                    Some("LogAndContinueExceptionHandler") => ErrorPolicy::Skip,
+                    _ => return Err(invalid("Kafka's LogAndFailExceptionHandler or LogAndContinueExceptionHandler")),
                 }
             }
             "processing.exception.handler" => {
                 self.failed = match value.rsplit('.').next() {
-                    Some("LogAndFailProcessingExceptionHandler") => Fate::Stop,
-                    Some("LogAndContinueProcessingExceptionHandler") => Fate::Skip,
-                    _ => return Err(wrong("Kafka's LogAndFail- or LogAndContinueProcessingExceptionHandler")),
+                    Some("LogAndFailProcessingExceptionHandler") => ErrorPolicy::Stop,
+                    Some("LogAndContinueProcessingExceptionHandler") => ErrorPolicy::Skip,
+                    _ => return Err(invalid("Kafka's LogAndFail- or LogAndContinueProcessingExceptionHandler")),
                 }
             }
-            "store.questions.enable" => self.answers_questions = value.parse().map_err(|_| wrong("true or false"))?,
+            "store.questions.enable" => {
+                self.serve_remote_queries = value.parse().map_err(|_| invalid("true or false"))?
+            }
             // Security settings are parsed together elsewhere.
             _ if ["security.", "sasl.", "ssl.", "config.providers"].iter().any(|prefix| name.starts_with(prefix)) => {}
             _ => match name.strip_prefix("topic.") {
@@ -283,7 +291,7 @@ impl Options {
 
 #[cfg(test)]
 mod tests {
-    use super::{GroupProtocol, Guarantee, Options, Topology};
+    use super::{GroupProtocol, ProcessingGuarantee, StreamsOptions, Topology};
     use config::Properties;
     use std::time::Duration;
 
@@ -293,8 +301,8 @@ mod tests {
                     replication.factor=-1\ntopic.min.insync.replicas=2\nstatestore.cache.max.bytes=0\n\
                     security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=org.apache.kafka.common.\
                     security.plain.PlainLoginModule required username=\"ann\" password=\"secret\";\n";
-        let options = Options::from_properties(&Properties::parse(text)).expect("options");
-        assert_eq!((&*options.bootstrap, options.guarantee), ("a:1,b:2", Guarantee::AtLeastOnce));
+        let options = StreamsOptions::from_properties(&Properties::parse(text)).expect("options");
+        assert_eq!((&*options.bootstrap, options.guarantee), ("a:1,b:2", ProcessingGuarantee::AtLeastOnce));
         assert_eq!((options.commit_interval, options.replication_factor), (Duration::from_millis(250), None));
         assert!(options.client.channel.security.is_some());
         assert_eq!((options.topic_configs["min.insync.replicas"].as_str(), options.cache_entries_max), ("2", 0));
@@ -305,18 +313,19 @@ mod tests {
         let plain = Topology::build("app", |builder| builder.stream::<String, String>("in").to("out"));
         let pattern = Topology::build("app", |builder| builder.stream_matching::<String, String>("in.*").to("out"));
         let (plain, pattern) = (plain.expect("a topology"), pattern.expect("a topology"));
-        assert_eq!(Options::default().group_protocol_for(&plain).ok(), Some(GroupProtocol::Auto));
+        assert_eq!(StreamsOptions::default().group_protocol_for(&plain).ok(), Some(GroupProtocol::Auto));
         for (text, topology, word) in [
             ("", &pattern, "pattern"),
             ("num.standby.replicas=1", &plain, "streams.num.standby.replicas"),
             ("session.timeout.ms=6000", &plain, "streams.session.timeout.ms"),
         ] {
             let protocol = |more: &str| {
-                Options::from_properties(&Properties::parse(&format!("{text}\n{more}")))?.group_protocol_for(topology)
+                StreamsOptions::from_properties(&Properties::parse(&format!("{text}\n{more}")))?
+                    .group_protocol_for(topology)
             };
             assert_eq!(protocol("").ok(), Some(GroupProtocol::Classic));
-            let refused = protocol("group.protocol=streams").expect_err("it is refused").to_string();
-            assert!(refused.contains(word), "{refused}");
+            let error = protocol("group.protocol=streams").expect_err("it is refused").to_string();
+            assert!(error.contains(word), "{error}");
         }
     }
 
@@ -325,8 +334,9 @@ mod tests {
         for (text, word) in
             [("security.protocol=SASL_NONE", "security.protocol"), ("commit.interval.ms=soon", "a number")]
         {
-            let refused = Options::from_properties(&Properties::parse(text)).expect_err("it is refused").to_string();
-            assert!(refused.contains(word), "{refused}");
+            let error =
+                StreamsOptions::from_properties(&Properties::parse(text)).expect_err("it is refused").to_string();
+            assert!(error.contains(word), "{error}");
         }
     }
 }

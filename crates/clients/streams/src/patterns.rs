@@ -3,8 +3,8 @@
 //! Tasks read a fixed set of topics. When the set changes, the application commits, leaves its group and restarts.
 
 use crate::error::Error;
-use crate::options::Options;
-use crate::worker::questions;
+use crate::options::StreamsOptions;
+use crate::worker::remote_queries;
 use client::Client;
 use std::sync::Arc;
 use streams_dsl::Topology;
@@ -13,7 +13,7 @@ use streams_dsl::Topology;
 pub(crate) struct PatternResolver<'a> {
     pub(crate) application: &'a str,
     pub(crate) topology: &'a Arc<Topology>,
-    pub(crate) options: &'a Options,
+    pub(crate) options: &'a StreamsOptions,
     pub(crate) client: &'a Client,
 }
 
@@ -24,8 +24,8 @@ impl PatternResolver<'_> {
             return Ok(self.topology.clone());
         }
         loop {
-            let found = self.look().await?;
-            let Some(unmatched) = found.patterns().find(|&pattern| found.topics_at(pattern).is_empty()) else {
+            let found = self.match_topics().await?;
+            let Some(unmatched) = found.patterns().find(|&pattern| found.expand_pattern(pattern).is_empty()) else {
                 return Ok(found);
             };
             tracing::warn!("{} is waiting for a topic that matches {}", self.application, found.topics()[unmatched]);
@@ -34,13 +34,13 @@ impl PatternResolver<'_> {
     }
 
     /// Waits until the matching topics differ from those that `running` reads. Never returns if there is no pattern.
-    pub(crate) async fn changed(&self, running: &Topology) {
+    pub(crate) async fn wait_for_change(&self, running: &Topology) {
         if self.topology.patterns().next().is_none() {
             return std::future::pending().await;
         }
         loop {
             tokio::time::sleep(self.options.metadata_max_age).await;
-            match Box::pin(self.look()).await {
+            match Box::pin(self.match_topics()).await {
                 Ok(found) if found.topics() == running.topics() => {}
                 Ok(_) => return tracing::info!("the topics matching the patterns of {} changed", self.application),
                 Err(error) => tracing::warn!(%error, "{} failed to check for new topics", self.application),
@@ -48,16 +48,15 @@ impl PatternResolver<'_> {
         }
     }
 
-    async fn look(&self) -> Result<Arc<Topology>, Error> {
+    async fn match_topics(&self) -> Result<Arc<Topology>, Error> {
         let cluster = self.client.refresh_all().await?;
         // Exclude the dead-letter topics, whose records would loop forever, and the query topic, which is not input.
         let [unreadable, failed] =
-            [&self.options.unreadable, &self.options.failed].map(|fate| fate.topic(self.application));
-        let own = [unreadable, failed, Some(questions::topic(self.application))];
-        let topics = cluster
-            .topics
-            .values()
-            .filter(|topic| !topic.internal && !own.iter().flatten().any(|own| *own == topic.name));
-        Ok(self.topology.with_topics(topics.map(|topic| &*topic.name)))
+            [&self.options.on_decode_error, &self.options.failed].map(|policy| policy.topic(self.application));
+        let app_topics = [unreadable, failed, Some(remote_queries::topic(self.application))];
+        let topics = cluster.topics.values().filter(|topic| {
+            !topic.internal && !app_topics.iter().flatten().any(|app_topics| *app_topics == topic.name)
+        });
+        Ok(self.topology.with_matching_topics(topics.map(|topic| &*topic.name)))
     }
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use types::{SeededRng, Uuid};
 
 /// Maximum number of processes of one application on one machine. More are assumed to be a mistake.
-const PROCESSES_MAX: usize = 1000;
+const MAX_PROCESSES: usize = 1000;
 
 pub(crate) struct StateDir {
     path: PathBuf,
@@ -21,8 +21,8 @@ pub(crate) struct StateDir {
 
 impl StateDir {
     /// Locks the first free state directory under `root`.
-    pub(crate) fn take(root: &Path, application: &str) -> Result<StateDir, Error> {
-        for number in 0..PROCESSES_MAX {
+    pub(crate) fn lock_first_free(root: &Path, application: &str) -> Result<StateDir, Error> {
+        for number in 0..MAX_PROCESSES {
             let path = root.join(application).join(number.to_string());
             let failed = |error: std::io::Error| {
                 Error::State(format!(
@@ -44,7 +44,7 @@ impl StateDir {
         }
         let root = root.join(application);
         Err(Error::State(format!(
-            "{PROCESSES_MAX} processes already store state in {}, which is the limit",
+            "{MAX_PROCESSES} processes already store state in {}, which is the limit",
             root.display()
         )))
     }
@@ -80,17 +80,17 @@ fn process_id(path: &Path) -> std::io::Result<Uuid> {
 #[cfg(test)]
 mod tests {
     use super::StateDir;
-    use test_util::Scratch;
+    use test_util::TempDir;
 
     #[test]
     fn each_process_locks_its_own_directory_and_reuses_it() {
-        let scratch = Scratch::new("state-dir");
-        let first = StateDir::take(&scratch, "app").expect("a folder");
-        let second = StateDir::take(&scratch, "app").expect("another one");
+        let scratch = TempDir::new("state-dir");
+        let first = StateDir::lock_first_free(&scratch, "app").expect("a folder");
+        let second = StateDir::lock_first_free(&scratch, "app").expect("another one");
         assert_ne!((first.path(), first.process()), (second.path(), second.process()));
         let (path, process) = (first.path().to_owned(), first.process());
         drop(first);
-        let again = StateDir::take(&scratch, "app").expect("the first one");
+        let again = StateDir::lock_first_free(&scratch, "app").expect("the first one");
         assert_eq!((again.path(), again.process()), (&*path, process));
     }
 }

@@ -16,7 +16,7 @@ use crate::task_id::TaskId;
 pub(crate) use disk::StateDatabase;
 use disk::{Disk, OpenStore};
 use parking_lot::Mutex;
-use shared::Shared;
+use shared::SharedStore;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -25,35 +25,35 @@ use streams_dsl::{MemoryStore, StateStore};
 use types::{Offset, Uuid};
 
 /// The first disk error.
-type Fault = Arc<OnceLock<String>>;
+type DiskErrorSlot = Arc<OnceLock<String>>;
 
 /// A task ID and a store name.
 type TaskStoreName = (TaskId, String);
 
 pub(crate) struct Stores {
-    on: StoreBackend,
-    fault: Fault,
+    backend: StoreBackend,
+    disk_error: DiskErrorSlot,
 }
 
 enum StoreBackend {
     Disk(Disk),
-    Memory(Mutex<BTreeMap<TaskStoreName, (Uuid, Shared<MemoryStore>)>>),
+    Memory(Mutex<BTreeMap<TaskStoreName, (Uuid, SharedStore<MemoryStore>)>>),
 }
 
 impl Stores {
     pub(crate) fn in_memory() -> Stores {
-        Stores { on: StoreBackend::Memory(Mutex::default()), fault: Fault::default() }
+        Stores { backend: StoreBackend::Memory(Mutex::default()), disk_error: DiskErrorSlot::default() }
     }
 
     /// Opens or creates the stores in a directory.
-    pub(crate) fn on_disk(folder: &Path, memory: Memory) -> Result<Stores, Error> {
-        Ok(Stores::within(StateDatabase::open(folder, memory)?, String::new()))
+    pub(crate) fn on_disk(dir: &Path, memory: Memory) -> Result<Stores, Error> {
+        Ok(Stores::in_shared_database(StateDatabase::open(dir, memory)?, String::new()))
     }
 
     /// Returns the stores with the given name prefix in a shared database.
-    pub(crate) fn within(files: StateDatabase, prefix: String) -> Stores {
-        let fault = Fault::default();
-        Stores { on: StoreBackend::Disk(Disk::new(files, prefix, &fault)), fault }
+    pub(crate) fn in_shared_database(files: StateDatabase, prefix: String) -> Stores {
+        let disk_error = DiskErrorSlot::default();
+        Stores { backend: StoreBackend::Disk(Disk::new(files, prefix, &disk_error)), disk_error }
     }
 
     /// Opens a store. It is empty unless it was filled from the changelog with this topic ID and is not ahead of the
@@ -65,15 +65,15 @@ impl Stores {
         changelog: Uuid,
         end: Offset,
     ) -> Result<Box<dyn StateStore>, Error> {
-        match &self.on {
+        match &self.backend {
             StoreBackend::Disk(disk) => Ok(Box::new(disk.store(&format!("{task}/{store}"), changelog, &[end])?)),
             StoreBackend::Memory(stores) => {
                 let mut stores = stores.lock();
-                let (id, kept) = stores.entry((task, store.to_owned())).or_default();
-                if *id != changelog || kept.changelog() > end {
-                    (*id, *kept) = (changelog, Shared::default());
+                let (id, existing) = stores.entry((task, store.to_owned())).or_default();
+                if *id != changelog || existing.changelog() > end {
+                    (*id, *existing) = (changelog, SharedStore::default());
                 }
-                Ok(Box::new(kept.clone()))
+                Ok(Box::new(existing.clone()))
             }
         }
     }
@@ -81,24 +81,24 @@ impl Stores {
     /// Opens a global table's store. It is empty unless it was filled from the topic with this ID and is not ahead of
     /// the partitions' end offsets, `ends`.
     pub(crate) fn open_global(&self, store: &str, topic: Uuid, ends: &[Offset]) -> Result<GlobalStore, Error> {
-        Ok(GlobalStore(match &self.on {
+        Ok(GlobalStore(match &self.backend {
             StoreBackend::Disk(disk) => {
                 GlobalStoreBackend::Disk(disk.store(&format!("global/{store}"), topic, ends)?)
             }
-            StoreBackend::Memory(_) => GlobalStoreBackend::Memory(Shared::default()),
+            StoreBackend::Memory(_) => GlobalStoreBackend::Memory(SharedStore::default()),
         }))
     }
 
     /// Flushes the stores' buffered changes to disk.
-    pub(crate) fn write_out(&self) {
-        if let StoreBackend::Disk(disk) = &self.on {
-            disk.write_out();
+    pub(crate) fn flush(&self) {
+        if let StoreBackend::Disk(disk) = &self.backend {
+            disk.flush();
         }
     }
 
     /// Returns the tasks that have local state, with the progress of each.
     pub(crate) fn stored(&self) -> Result<TaskOffsetSums, Error> {
-        match &self.on {
+        match &self.backend {
             StoreBackend::Disk(disk) => disk.stored(),
             StoreBackend::Memory(stores) => {
                 let mut stored = TaskOffsetSums::new();
@@ -112,18 +112,18 @@ impl Stores {
 
     /// Returns a committed row of a running task.
     pub(crate) fn read(&self, task: TaskId, store: &str, key: &[u8]) -> Option<Vec<u8>> {
-        match &self.on {
+        match &self.backend {
             StoreBackend::Disk(disk) => disk.read(&format!("{task}/{store}"), key),
             StoreBackend::Memory(stores) => {
-                let kept = stores.lock().get(&(task, store.to_owned())).map(|(_, store)| store.clone());
-                kept.and_then(|store| store.get(key).map(Cow::into_owned))
+                let existing = stores.lock().get(&(task, store.to_owned())).map(|(_, store)| store.clone());
+                existing.and_then(|store| store.get(key).map(Cow::into_owned))
             }
         }
     }
 
     /// Returns the first disk error, if any. No read after it can be trusted.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        self.fault.get().map_or(Ok(()), |why| Err(Error::State(why.clone())))
+        self.disk_error.get().map_or(Ok(()), |reason| Err(Error::State(reason.clone())))
     }
 }
 
@@ -132,14 +132,14 @@ pub(crate) struct GlobalStore(GlobalStoreBackend);
 
 enum GlobalStoreBackend {
     Disk(OpenStore),
-    Memory(Shared<MemoryStore>),
+    Memory(SharedStore<MemoryStore>),
 }
 
 impl GlobalStore {
     /// Returns the store for one partition's reader. It contains all rows and tracks that partition's offset.
-    pub(crate) fn of_partition(&self, partition: usize) -> Box<dyn StateStore> {
+    pub(crate) fn for_partition(&self, partition: usize) -> Box<dyn StateStore> {
         match &self.0 {
-            GlobalStoreBackend::Disk(store) => Box::new(store.of_partition(partition)),
+            GlobalStoreBackend::Disk(store) => Box::new(store.for_partition(partition)),
             GlobalStoreBackend::Memory(store) => Box::new(store.clone()),
         }
     }
@@ -147,7 +147,7 @@ impl GlobalStore {
     /// Returns the offset at which to resume reading a partition after the store is opened.
     pub(crate) fn offset(&self, partition: usize) -> Offset {
         match &self.0 {
-            GlobalStoreBackend::Disk(store) => store.of_partition(partition).changelog(),
+            GlobalStoreBackend::Disk(store) => store.for_partition(partition).changelog(),
             GlobalStoreBackend::Memory(_) => Offset(0),
         }
     }

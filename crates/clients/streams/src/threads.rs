@@ -3,7 +3,7 @@
 //! If any of them fails, all stop, since its tasks would fail elsewhere too.
 
 use crate::error::Error;
-use crate::worker::{Shared, Worker, globals, questions, stopped};
+use crate::worker::{AppShared, Worker, global_tables, remote_queries, wait_for_stop};
 use client::Client;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -17,9 +17,13 @@ enum ThreadRole {
 }
 
 /// Runs each part on its own thread and runtime, so that a long computation blocks nothing else.
-pub(crate) async fn on_own_threads(shared: Arc<Shared>, stopping: watch::Sender<bool>) -> Result<(), Error> {
+pub(crate) async fn run_on_dedicated_threads(
+    shared: Arc<AppShared>,
+    stopping: watch::Sender<bool>,
+) -> Result<(), Error> {
     let workers = (0..shared.options.threads.max(1)).map(ThreadRole::Worker);
-    let parts: Vec<ThreadRole> = workers.chain(has_background(&shared).then_some(ThreadRole::Background)).collect();
+    let parts: Vec<ThreadRole> =
+        workers.chain(has_background_work(&shared).then_some(ThreadRole::Background)).collect();
     let (ended, mut ends) = mpsc::channel(parts.len());
     let start = |part| start_thread(part, shared.clone(), stopping.subscribe(), ended.clone());
     let threads: Vec<JoinHandle<()>> = parts.into_iter().map(start).collect::<Result<_, _>>()?;
@@ -34,21 +38,21 @@ pub(crate) async fn on_own_threads(shared: Arc<Shared>, stopping: watch::Sender<
 }
 
 /// Runs one worker and the background work on the calling thread.
-pub(crate) async fn on_this_thread(
-    shared: Arc<Shared>,
+pub(crate) async fn run_on_this_thread(
+    shared: Arc<AppShared>,
     client: Client,
     stopping: watch::Sender<bool>,
 ) -> Result<(), Error> {
     let work = async {
-        let end = work(&shared, 0, client.clone(), stopping.subscribe()).await;
+        let end = run_worker(&shared, 0, client.clone(), stopping.subscribe()).await;
         stopping.send_replace(true);
         end
     };
     let follow = async {
-        if !has_background(&shared) {
+        if !has_background_work(&shared) {
             return Ok(());
         }
-        let end = Box::pin(background(&shared, client.clone(), stopping.subscribe())).await;
+        let end = Box::pin(run_background(&shared, client.clone(), stopping.subscribe())).await;
         stopping.send_replace(true);
         end
     };
@@ -58,9 +62,9 @@ pub(crate) async fn on_this_thread(
 
 fn start_thread(
     part: ThreadRole,
-    shared: Arc<Shared>,
+    shared: Arc<AppShared>,
     stop: watch::Receiver<bool>,
-    ended: mpsc::Sender<Result<(), Error>>,
+    exit_tx: mpsc::Sender<Result<(), Error>>,
 ) -> Result<JoinHandle<()>, Error> {
     let failed = |error: std::io::Error| Error::State(format!("cannot start a thread: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
@@ -69,13 +73,13 @@ fn start_thread(
         ThreadRole::Background => "streams-global".to_owned(),
     };
     let run = move || {
-        let mut report = ThreadExitGuard { ended, end: Err(Error::State("a thread panicked".to_owned())) };
+        let mut report = ThreadExitGuard { exit_tx, end: Err(Error::State("a thread panicked".to_owned())) };
         report.end = tokio::task::LocalSet::new().block_on(&runtime, async move {
             // Connections belong to the runtime of their thread.
             let client = Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;
             match part {
-                ThreadRole::Worker(number) => work(&shared, number, client, stop).await,
-                ThreadRole::Background => background(&shared, client, stop).await,
+                ThreadRole::Worker(number) => run_worker(&shared, number, client, stop).await,
+                ThreadRole::Background => run_background(&shared, client, stop).await,
             }
         });
     };
@@ -84,21 +88,21 @@ fn start_thread(
 
 /// Reports a thread's exit, even after a panic, so that the other threads stop too.
 struct ThreadExitGuard {
-    ended: mpsc::Sender<Result<(), Error>>,
+    exit_tx: mpsc::Sender<Result<(), Error>>,
     end: Result<(), Error>,
 }
 
 impl Drop for ThreadExitGuard {
     fn drop(&mut self) {
         // The channel has capacity for one message per thread.
-        if self.ended.try_send(self.end.clone()).is_err() {
+        if self.exit_tx.try_send(self.end.clone()).is_err() {
             tracing::debug!("the application has ended before one of its threads");
         }
     }
 }
 
-async fn work(
-    shared: &Arc<Shared>,
+async fn run_worker(
+    shared: &Arc<AppShared>,
     number: usize,
     client: Client,
     mut stop: watch::Receiver<bool>,
@@ -106,26 +110,26 @@ async fn work(
     let worker = tokio::select! {
         biased;
         worker = Box::pin(Worker::new(shared.clone(), number, client)) => worker?,
-        () = stopped(&mut stop) => return Ok(()),
+        () = wait_for_stop(&mut stop) => return Ok(()),
     };
     worker.run(stop).await
 }
 
-fn has_background(shared: &Shared) -> bool {
-    !shared.globals.is_empty() || shared.questions.is_some()
+fn has_background_work(shared: &AppShared) -> bool {
+    !shared.globals.is_empty() || shared.remote_queries.is_some()
 }
 
-async fn background(shared: &Shared, client: Client, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
-    let answer = async {
-        match &shared.questions {
-            Some(asked) => questions::serve(shared, asked, client.clone()).await,
+async fn run_background(shared: &AppShared, client: Client, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
+    let serve_queries = async {
+        match &shared.remote_queries {
+            Some(queries) => remote_queries::serve(shared, queries, client.clone()).await,
             None => std::future::pending().await,
         }
     };
     tokio::select! {
         biased;
-        () = stopped(&mut stop) => Ok(()),
-        never = globals::follow(shared, client.clone()), if !shared.globals.is_empty() => match never? {},
-        never = answer => match never {},
+        () = wait_for_stop(&mut stop) => Ok(()),
+        never = global_tables::update_forever(shared, client.clone()), if !shared.globals.is_empty() => match never? {},
+        never = serve_queries => match never {},
     }
 }

@@ -1,8 +1,8 @@
 //! Creates an application's internal topics and validates existing ones.
 
 use crate::error::Error;
-use crate::layout::InternalTopic;
-use crate::options::Options;
+use crate::options::StreamsOptions;
+use crate::resolved_topology::InternalTopic;
 use client::{Admin, Client, ClusterMetadata, NewTopic};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use types::{ErrorCode, Uuid};
 /// # Errors
 ///
 /// Fails if the cluster rejects the request or a topic's partition count does not match the topology.
-pub(crate) async fn ensure(
+pub(crate) async fn ensure_topics(
     admin: &Admin,
     known: &ClusterMetadata,
     topics: &[InternalTopic],
-    options: &Options,
+    options: &StreamsOptions,
 ) -> Result<BTreeMap<Arc<str>, Uuid>, Error> {
     let mut ids = BTreeMap::new();
     for topic in topics {
@@ -39,23 +39,23 @@ pub(crate) async fn ensure(
     Ok(ids)
 }
 
-async fn create(admin: &Admin, topic: &InternalTopic, options: &Options) -> Result<(Uuid, usize), Error> {
+async fn create(admin: &Admin, topic: &InternalTopic, options: &StreamsOptions) -> Result<(Uuid, usize), Error> {
     let new = NewTopic {
         name: topic.name.to_string(),
         partitions: Some(topic.partitions),
         replication_factor: options.replication_factor,
         assignments: BTreeMap::new(),
-        configs: topic.configs_with(&options.topic_configs),
+        configs: topic.configs_with_overrides(&options.topic_configs),
     };
-    create_once(admin, &new).await
+    create_if_missing(admin, &new).await
 }
 
 /// Creates a single-partition topic unless it exists.
-pub(crate) async fn ensure_single(
+pub(crate) async fn ensure_single_partition_topic(
     client: &Client,
     name: &str,
     configs: &[(&str, &str)],
-    options: &Options,
+    options: &StreamsOptions,
 ) -> Result<(), Error> {
     let new = NewTopic {
         name: name.to_owned(),
@@ -64,10 +64,10 @@ pub(crate) async fn ensure_single(
         assignments: BTreeMap::new(),
         configs: configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
     };
-    create_once(&Admin::new(client.clone()), &new).await.map(drop)
+    create_if_missing(&Admin::new(client.clone()), &new).await.map(drop)
 }
 
-async fn create_once(admin: &Admin, new: &NewTopic) -> Result<(Uuid, usize), Error> {
+async fn create_if_missing(admin: &Admin, new: &NewTopic) -> Result<(Uuid, usize), Error> {
     match admin.create_topic(new, false).await {
         Ok(_) => {}
         // Another instance created it first.
@@ -75,6 +75,6 @@ async fn create_once(admin: &Admin, new: &NewTopic) -> Result<(Uuid, usize), Err
         Err(error) => return Err(error.into()),
     }
     // Passing `true` waits for a topic that the broker does not know yet. The topic exists, so this creates nothing.
-    let made = admin.client().refresh_topic(&new.name, true).await?;
-    Ok((made.id, made.partitions.len()))
+    let created = admin.client().refresh_topic(&new.name, true).await?;
+    Ok((created.id, created.partitions.len()))
 }

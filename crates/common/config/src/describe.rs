@@ -1,9 +1,9 @@
 //! Builds DescribeConfigs responses: effective values with their sources and synonyms (KIP-226).
 
-use crate::listener_configs::row_behind_prefix;
-use crate::row::{Kind, Row, Update};
+use crate::listener_configs::prefixed_config_def;
+use crate::row::{ConfigType, Row, Update};
 use crate::synonyms::node_synonyms;
-use crate::values::scaled;
+use crate::values::to_topic_config_unit;
 use crate::{client_metrics_rows, group_rows, node_row, node_rows, topic_rows};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -55,12 +55,12 @@ pub struct ConfigEntry {
     /// All values in order of precedence, starting with the effective one.
     pub synonyms: Vec<Synonym>,
     /// The config type.
-    pub config_type: Kind,
+    pub config_type: ConfigType,
 }
 
 /// The layers that override a node's defaults, in order of precedence.
 #[derive(Clone, Copy, Debug)]
-pub struct Overrides<'a> {
+pub struct ConfigOverrides<'a> {
     /// Set dynamically for this broker.
     pub broker: &'a BTreeMap<String, String>,
     /// Set dynamically for all brokers.
@@ -69,7 +69,7 @@ pub struct Overrides<'a> {
     pub file: &'a BTreeMap<String, String>,
 }
 
-impl Overrides<'_> {
+impl ConfigOverrides<'_> {
     /// Returns the highest-precedence value set for `name`, if any.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
@@ -95,11 +95,11 @@ fn default_layer(name: &str) -> Option<(ConfigSource, Option<String>)> {
 
 /// Describes all configs of a topic.
 #[must_use]
-pub fn describe_topic(overrides: &BTreeMap<String, String>, node: Overrides<'_>) -> Vec<ConfigEntry> {
+pub fn describe_topic(overrides: &BTreeMap<String, String>, node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
     topic_rows().iter().map(|row| topic_entry(row, overrides, node)).collect()
 }
 
-fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: Overrides<'_>) -> ConfigEntry {
+fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: ConfigOverrides<'_>) -> ConfigEntry {
     let mut synonyms = Vec::new();
     if let Some(value) = overrides.get(row.name) {
         synonyms.push(Synonym { name: row.name.into(), value: Some(value.clone()), source: ConfigSource::Topic });
@@ -110,7 +110,7 @@ fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: Ov
     for name in first.into_iter().chain(fallbacks) {
         for (source, value) in node.layers(name) {
             if source == ConfigSource::Default && Some(name) != first {
-                hidden = hidden.or_else(|| value.as_deref().map(|value| scaled(name, value)));
+                hidden = hidden.or_else(|| value.as_deref().map(|value| to_topic_config_unit(name, value)));
             } else {
                 synonyms.push(Synonym { name: Cow::Borrowed(name), value, source });
             }
@@ -119,10 +119,10 @@ fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: Ov
     // Kafka lists explicitly set values before defaults, whichever name they are set under.
     synonyms.sort_by_key(|synonym| synonym.source == ConfigSource::Default);
     let (value, source) = match synonyms.first() {
-        Some(first) => (first.value.as_deref().map(|value| scaled(&first.name, value)), first.source),
+        Some(first) => (first.value.as_deref().map(|value| to_topic_config_unit(&first.name, value)), first.source),
         None => (hidden.or_else(|| row.default.map(str::to_owned)), ConfigSource::Default),
     };
-    let value = value.or_else(|| Some(String::new()).filter(|_| row.kind == Kind::List));
+    let value = value.or_else(|| Some(String::new()).filter(|_| row.config_type == ConfigType::List));
     let mut entry = entry(row, value, source, synonyms);
     entry.read_only = false;
     entry
@@ -130,7 +130,7 @@ fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: Ov
 
 /// Describes all configs of a broker.
 #[must_use]
-pub fn describe_broker(node: Overrides<'_>) -> Vec<ConfigEntry> {
+pub fn describe_broker(node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
     let throttles = crate::dynamic::ROWS.iter().filter(|row| node.get(row.name).is_some());
     node_rows()
         .iter()
@@ -145,14 +145,14 @@ pub fn describe_broker(node: Overrides<'_>) -> Vec<ConfigEntry> {
             };
             entry(row, value, source, synonyms)
         })
-        .chain(of_listeners(node.broker))
+        .chain(describe_listener_configs(node.broker))
         .collect()
 }
 
 /// Describes the listener-prefixed configs that were set dynamically.
-fn of_listeners(set: &BTreeMap<String, String>) -> impl Iterator<Item = ConfigEntry> {
+fn describe_listener_configs(set: &BTreeMap<String, String>) -> impl Iterator<Item = ConfigEntry> {
     set.iter().filter_map(|(name, value)| {
-        let (row, source) = (row_behind_prefix(name)?, ConfigSource::DynamicBroker);
+        let (row, source) = (prefixed_config_def(name)?, ConfigSource::DynamicBroker);
         let synonym = Synonym { name: Cow::Owned(name.clone()), value: Some(value.clone()), source };
         let entry = entry(row, Some(value.clone()), source, vec![synonym]);
         Some(ConfigEntry { name: Cow::Owned(name.clone()), read_only: false, ..entry })
@@ -161,14 +161,14 @@ fn of_listeners(set: &BTreeMap<String, String>) -> impl Iterator<Item = ConfigEn
 
 /// Describes all configs of a group: its own overrides, or else the broker's settings for that group type.
 #[must_use]
-pub fn describe_group(overrides: &BTreeMap<String, String>, node: Overrides<'_>) -> Vec<ConfigEntry> {
+pub fn describe_group(overrides: &BTreeMap<String, String>, node: ConfigOverrides<'_>) -> Vec<ConfigEntry> {
     let described = |row: &'static Row| {
-        let own = overrides.get(row.name).map(|value| Synonym {
+        let overridden = overrides.get(row.name).map(|value| Synonym {
             name: row.name.into(),
             value: Some(value.clone()),
             source: ConfigSource::Group,
         });
-        let synonyms: Vec<Synonym> = own.into_iter().chain(inherited_by_groups(row, node)).collect();
+        let synonyms: Vec<Synonym> = overridden.into_iter().chain(group_synonyms(row, node)).collect();
         let (value, source) = (synonyms[0].value.clone(), synonyms[0].source);
         ConfigEntry { read_only: false, ..entry(row, value, source, synonyms) }
     };
@@ -176,13 +176,14 @@ pub fn describe_group(overrides: &BTreeMap<String, String>, node: Overrides<'_>)
 }
 
 /// Returns the values that a group inherits for a config, in order of precedence. The last one is the default.
-fn inherited_by_groups(row: &'static Row, node: Overrides<'_>) -> impl Iterator<Item = Synonym> {
-    let behind = node_rows().iter().find(|node| is_for_groups(node.name, row.name));
+fn group_synonyms(row: &'static Row, node: ConfigOverrides<'_>) -> impl Iterator<Item = Synonym> {
+    let behind = node_rows().iter().find(|node| is_group_synonym(node.name, row.name));
     let mut layers = behind.map_or_else(Vec::new, |behind| node.layers(behind.name));
     if layers.last().is_none_or(|(source, _)| *source != ConfigSource::Default) {
         layers.push((ConfigSource::Default, None));
     }
-    let is_first_of_list = row.kind != Kind::List && behind.is_some_and(|behind| behind.kind == Kind::List);
+    let is_first_of_list =
+        row.config_type != ConfigType::List && behind.is_some_and(|behind| behind.config_type == ConfigType::List);
     layers.into_iter().map(move |(source, value)| {
         let value = value.as_deref().or(row.default);
         let value = if is_first_of_list { value.and_then(|all| all.split(',').next()) } else { value };
@@ -201,7 +202,7 @@ pub fn describe_client_metrics(set: &BTreeMap<String, String>) -> Vec<ConfigEntr
 }
 
 /// Returns whether the broker config `of_broker` provides the default for the group config `config`.
-fn is_for_groups(of_broker: &str, config: &str) -> bool {
+fn is_group_synonym(of_broker: &str, config: &str) -> bool {
     match config {
         "streams.assignor.name" => of_broker == "group.streams.assignors",
         _ => of_broker.strip_prefix("group.") == Some(config),
@@ -209,7 +210,7 @@ fn is_for_groups(of_broker: &str, config: &str) -> bool {
 }
 
 fn entry(row: &'static Row, value: Option<String>, source: ConfigSource, mut synonyms: Vec<Synonym>) -> ConfigEntry {
-    let is_sensitive = row.kind == Kind::Password;
+    let is_sensitive = row.config_type == ConfigType::Password;
     if is_sensitive {
         synonyms.iter_mut().for_each(|synonym| synonym.value = None);
     }
@@ -220,6 +221,6 @@ fn entry(row: &'static Row, value: Option<String>, source: ConfigSource, mut syn
         source,
         is_sensitive,
         synonyms,
-        config_type: row.kind,
+        config_type: row.config_type,
     }
 }

@@ -5,7 +5,7 @@
 
 /// Config names and descriptions, sorted by name.
 #[rustfmt::skip] // one line a config
-const TEXTS: &[(&str, &str)] = &[
+const DESCRIPTIONS: &[(&str, &str)] = &[
     ("add.partitions.to.txn.retry.backoff.max.ms", "The maximum backoff in ms before a broker retries adding a partition to a transaction."),
     ("add.partitions.to.txn.retry.backoff.ms", "The initial backoff in ms before a broker retries adding a partition to a transaction."),
     ("advertised.listeners", "The addresses advertised to clients and other nodes, if different from `listeners`: a comma-separated list of NAME://HOST:PORT."),
@@ -420,7 +420,7 @@ const TEXTS: &[(&str, &str)] = &[
     ("thalweg.group.lag.history", "Whether group lag is sampled every minute and retained for a month in the topic `__thalweg_group_lag`."),
     ("thalweg.insecure.listeners", "Whether listeners that require no password can bind to non-loopback addresses. If false, a node with such a listener refuses to start."),
     ("thalweg.metrics.listen", "HOST:PORT of the HTTP endpoint for metrics and health checks. Empty disables it."),
-    ("thalweg.metrics.series.max", "The maximum number of topic, partition and group series in the metrics. `thalweg_left_out_series` reports how many are omitted."),
+    ("thalweg.metrics.series.max", "The maximum number of topic, partition and group series in the metrics. `thalweg_dropped_series` reports how many are omitted."),
     ("thalweg.rest.proxy.listen", "HOST:PORT or https://HOST:PORT of the REST proxy. Empty disables it."),
     ("thalweg.schema.registry.listen", "HOST:PORT or https://HOST:PORT of the schema registry. Empty disables it."),
     ("thalweg.services.max.connections.per.ip", "The maximum number of concurrent requests from one IP address to one service port. Raise it behind a load balancer."),
@@ -431,8 +431,8 @@ const TEXTS: &[(&str, &str)] = &[
     ("thalweg.sql.state.dir", "The directory for the local state of SQL queries, which can be rebuilt from Kafka. Empty means `__cluster_metadata-0/sql` in the metadata log directory."),
     ("thalweg.ssl.kernel.enable", "Whether TLS listeners use kernel TLS (kTLS), so that segments are sent with zero copy. A connection is then closed when it would need new keys."),
     ("thalweg.threads", "The number of event loops that serve connections. 0 means one per core."),
-    ("thalweg.tiers.deleted.retention.ms", "The time in ms that a deleted topic's records remain in tiered storage, so that `thalweg topic undelete` can restore the topic. 0 deletes them immediately, as Kafka does."),
-    ("thalweg.tiers.origin", "The deleted topic whose tiered records this topic starts with. `thalweg topic undelete` sets it on the topic that it creates and removes it once the records are restored."),
+    ("thalweg.remote.log.deleted.topic.retention.ms", "The time in ms that a deleted topic's records remain in tiered storage, so that `thalweg topic undelete` can restore the topic. 0 deletes them immediately, as Kafka does."),
+    ("thalweg.remote.log.restore.source", "The deleted topic whose tiered records this topic starts with. `thalweg topic undelete` sets it on the topic that it creates and removes it once the records are restored."),
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "The interval in ms between checks for timed-out transactions."),
     ("transaction.max.timeout.ms", "The maximum transaction timeout in ms that a producer can request."),
     ("transaction.partition.verification.enable", "Whether a broker verifies with the coordinator that a transaction is open before appending its records."),
@@ -450,12 +450,12 @@ const TEXTS: &[(&str, &str)] = &[
 /// Returns the description of a config, or `None` for an unknown name.
 #[must_use]
 pub fn documentation(name: &str) -> Option<&'static str> {
-    TEXTS.binary_search_by_key(&name, |(known, _)| known).ok().map(|at| TEXTS[at].1)
+    DESCRIPTIONS.binary_search_by_key(&name, |(known, _)| known).ok().map(|at| DESCRIPTIONS[at].1)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{TEXTS, documentation};
+    use super::{DESCRIPTIONS, documentation};
     use crate::{client_metrics_rows, group_rows, node_rows, topic_rows};
     use std::collections::BTreeSet;
 
@@ -466,7 +466,7 @@ mod tests {
         for name in &names {
             assert!(documentation(name).is_some_and(|text| text.ends_with('.')), "{name} has no sentence");
         }
-        assert!(TEXTS.is_sorted_by_key(|(name, _)| *name) && TEXTS.len() == names.len());
+        assert!(DESCRIPTIONS.is_sorted_by_key(|(name, _)| *name) && DESCRIPTIONS.len() == names.len());
         assert_eq!(documentation("no.such.config"), None);
     }
 }

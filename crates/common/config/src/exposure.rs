@@ -7,44 +7,44 @@ use crate::values::Values;
 use std::net::IpAddr;
 
 /// The config that allows unauthenticated listeners on non-loopback addresses.
-const CONSENT: &str = "thalweg.insecure.listeners";
+const INSECURE_LISTENERS_CONFIG: &str = "thalweg.insecure.listeners";
 /// The config that requires client certificates.
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
-/// Rejects unauthenticated listeners that other machines can reach, unless [`CONSENT`] is set.
+/// Rejects unauthenticated listeners that other machines can reach, unless [`INSECURE_LISTENERS_CONFIG`] is set.
 pub(crate) fn check(
     values: &Values<'_>,
     listeners: &[Listener],
     of_listeners: &ListenerConfigs,
     errors: &mut Vec<String>,
 ) {
-    if values.flag(CONSENT) {
+    if values.get_bool(INSECURE_LISTENERS_CONFIG) {
         return;
     }
     for Listener { name, bind: Endpoint { host, port }, protocol, .. } in listeners {
-        let asks_for_certificates = || {
-            let own = of_listeners.get(&lookup_key(name, CLIENT_AUTH)).map(String::as_str);
-            own.or_else(|| values.text(CLIENT_AUTH)) == Some("required")
+        let requires_client_cert = || {
+            let setting = of_listeners.get(&lookup_key(name, CLIENT_AUTH)).map(String::as_str);
+            setting.or_else(|| values.get_or_default(CLIENT_AUTH)) == Some("required")
         };
-        let (is_protected, asks_for, fix) = match protocol {
+        let (is_protected, credential, fix) = match protocol {
             SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => (true, "", ""),
-            SecurityProtocol::Ssl => (asks_for_certificates(), "certificate", "set ssl.client.auth=required, "),
+            SecurityProtocol::Ssl => (requires_client_cert(), "certificate", "set ssl.client.auth=required, "),
             SecurityProtocol::Plaintext => (false, "password", ""),
         };
         if !is_protected && !is_loopback(host) {
             errors.push(format!(
-                "listener {name} is open to other machines ({}:{port}) and asks for no {asks_for}: {fix}bind it to \
-                 127.0.0.1, or set {CONSENT}=true if only machines that you trust can reach it",
+                "listener {name} is open to other machines ({}:{port}) and asks for no {credential}: {fix}bind it to \
+                 127.0.0.1, or set {INSECURE_LISTENERS_CONFIG}=true if only machines that you trust can reach it",
                 if host.is_empty() { "every address" } else { host }
             ));
         }
     }
-    let metrics = values.text("thalweg.metrics.listen").unwrap_or_default();
+    let metrics = values.get_or_default("thalweg.metrics.listen").unwrap_or_default();
     let host = metrics.rsplit_once(':').map_or(metrics, |(host, _)| host);
     if !metrics.is_empty() && !is_loopback(host.trim_start_matches('[').trim_end_matches(']')) {
         errors.push(format!(
             "thalweg.metrics.listen shows the names of topics and groups to other machines ({metrics}): bind it to \
-             127.0.0.1, or set {CONSENT}=true if only machines that you trust can reach it"
+             127.0.0.1, or set {INSECURE_LISTENERS_CONFIG}=true if only machines that you trust can reach it"
         ));
     }
 }
@@ -60,8 +60,8 @@ mod tests {
     use crate::{NodeConfig, Properties};
 
     fn errors(lines: &str) -> Vec<String> {
-        let alone = "process.roles=broker,controller\nnode.id=1\nlog.dirs=/d\n";
-        NodeConfig::from_properties(&Properties::parse(&format!("{alone}{lines}"))).err().unwrap_or_default()
+        let standalone = "process.roles=broker,controller\nnode.id=1\nlog.dirs=/d\n";
+        NodeConfig::from_properties(&Properties::parse(&format!("{standalone}{lines}"))).err().unwrap_or_default()
     }
 
     #[test]
@@ -69,15 +69,15 @@ mod tests {
         let open =
             ["PLAINTEXT://:9092", "PLAINTEXT://10.0.0.1:9092", "PLAINTEXT://[::]:1", "PLAINTEXT://one.example:1"];
         for listener in open {
-            let refused = errors(&format!("listeners={listener}"));
-            assert_eq!(refused.len(), 1, "{listener}: {refused:?}");
-            assert!(refused[0].contains("set thalweg.insecure.listeners=true"), "{refused:?}");
+            let rejected = errors(&format!("listeners={listener}"));
+            assert_eq!(rejected.len(), 1, "{listener}: {rejected:?}");
+            assert!(rejected[0].contains("set thalweg.insecure.listeners=true"), "{rejected:?}");
             assert_eq!(errors(&format!("listeners={listener}\nthalweg.insecure.listeners=true")), [""; 0]);
         }
         // Kafka's default listener binds to all addresses.
         assert_eq!(errors("").len(), 1);
-        for own in ["PLAINTEXT://127.0.0.1:9092", "PLAINTEXT://localhost:0", "PLAINTEXT://[::1]:1"] {
-            assert_eq!(errors(&format!("listeners={own}")), [""; 0], "{own}");
+        for setting in ["PLAINTEXT://127.0.0.1:9092", "PLAINTEXT://localhost:0", "PLAINTEXT://[::1]:1"] {
+            assert_eq!(errors(&format!("listeners={setting}")), [""; 0], "{setting}");
         }
     }
 
@@ -85,8 +85,8 @@ mod tests {
     fn sasl_and_mtls_listeners_may_be_exposed() {
         assert_eq!(errors("listeners=SASL_SSL://:9092"), [""; 0]);
         assert_eq!(errors("listeners=SASL_PLAINTEXT://:9092"), [""; 0]);
-        let refused = errors("listeners=SSL://:9092");
-        assert!(refused.len() == 1 && refused[0].contains("ssl.client.auth=required"), "{refused:?}");
+        let rejected = errors("listeners=SSL://:9092");
+        assert!(rejected.len() == 1 && rejected[0].contains("ssl.client.auth=required"), "{rejected:?}");
         assert_eq!(errors("listeners=SSL://:9092\nssl.client.auth=required"), [""; 0]);
         assert_eq!(errors("listeners=SSL://:9092\nlistener.name.ssl.ssl.client.auth=required"), [""; 0]);
         let weaker = "listeners=SSL://:9092\nssl.client.auth=required\nlistener.name.ssl.ssl.client.auth=requested";
@@ -95,12 +95,12 @@ mod tests {
 
     #[test]
     fn controller_and_metrics_ports_are_checked_for_exposure() {
-        let own = "listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://:2\ncontroller.listener.names=CONTROLLER\n\
+        let setting = "listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://:2\ncontroller.listener.names=CONTROLLER\n\
                    controller.quorum.voters=1@a:2\nthalweg.metrics.listen=";
         for (metrics, count) in [("127.0.0.1:3", 1), ("[::1]:3", 1), ("", 1), ("0.0.0.0:3", 2), (":3", 2)] {
-            let refused = errors(&format!("{own}{metrics}"));
-            assert_eq!(refused.len(), count, "{metrics}: {refused:?}");
-            assert!(refused[0].contains("listener CONTROLLER"), "{refused:?}");
+            let rejected = errors(&format!("{setting}{metrics}"));
+            assert_eq!(rejected.len(), count, "{metrics}: {rejected:?}");
+            assert!(rejected[0].contains("listener CONTROLLER"), "{rejected:?}");
         }
     }
 }

@@ -6,18 +6,18 @@ pub(crate) fn check(number: &dyn Fn(&str) -> Option<i64>, errors: &mut Vec<Strin
     let mut require = |low: &str, high: &str, strictly: bool| {
         let Some((is, at_most)) = number(low).zip(number(high)) else { return };
         if is > at_most || (strictly && is == at_most) {
-            let how = if strictly { "less than" } else { "at most" };
-            errors.push(format!("{low} is {is}: it must be {how} {high}, which is {at_most}"));
+            let relation = if strictly { "less than" } else { "at most" };
+            errors.push(format!("{low} is {is}: it must be {relation} {high}, which is {at_most}"));
         }
     };
     for row in crate::node::ROWS {
-        let Some((kind, what)) = row.name.strip_prefix("group.").and_then(|rest| rest.split_once(".min.")) else {
+        let Some((kind, suffix)) = row.name.strip_prefix("group.").and_then(|rest| rest.split_once(".min.")) else {
             continue;
         };
-        let (own, max) = (format!("group.{kind}.{what}"), format!("group.{kind}.max.{what}"));
+        let (value_key, max) = (format!("group.{kind}.{suffix}"), format!("group.{kind}.max.{suffix}"));
         require(row.name, &max, false);
-        require(row.name, &own, false);
-        require(&own, &max, false);
+        require(row.name, &value_key, false);
+        require(&value_key, &max, false);
     }
     for kind in ["consumer", "share", "streams"] {
         require(&format!("group.{kind}.heartbeat.interval.ms"), &format!("group.{kind}.session.timeout.ms"), true);

@@ -18,31 +18,31 @@ mod node_config;
 mod properties;
 mod providers;
 mod row;
-mod rules;
 mod synonyms;
-mod tiering;
+mod tiered_storage;
 mod topic;
 mod topic_config;
+mod validators;
 mod values;
 
 pub use describe::{
-    ConfigEntry, ConfigSource, Overrides, Synonym, describe_broker, describe_client_metrics, describe_group,
+    ConfigEntry, ConfigOverrides, ConfigSource, Synonym, describe_broker, describe_client_metrics, describe_group,
     describe_topic,
 };
 pub use docs::documentation;
-pub use list::{changed_list, words};
+pub use list::{append_or_subtract, list_items};
 pub use listener_configs::{check_listener_config, has_prefix as is_of_listener};
 pub use listeners::{Endpoint, Listener, SecurityProtocol};
-pub use node_config::{NodeConfig, ParsedConfig, QuorumVoter, Warning, broker_rows};
+pub use node_config::{ConfigWarning, NodeConfig, ParsedConfig, QuorumVoter, broker_rows};
 pub use properties::Properties;
 pub use providers::{ProviderError, ProviderSources, check_resolved, resolve_placeholders};
-pub use row::{ConfigSupport, Kind, Row, Update};
-pub use rules::client_patterns;
-pub use rules::{consumer_assignor_names, duration_ms};
+pub use row::{ConfigSupport, ConfigType, Row, Update};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
-pub use tiering::{Origin, TieredStorageConfig, validate_tiering};
+pub use tiered_storage::{RestoreOrigin, TieredStorageConfig, validate_tiered_storage};
 pub use topic_config::{CompressionType, Durability, RemoteLogConfig, TopicConfig, validate_topic};
-pub use values::Roles;
+pub use validators::parse_client_patterns;
+pub use validators::{consumer_assignor_names, duration_ms};
+pub use values::ProcessRoles;
 
 /// Returns the definition of a node config.
 #[must_use]
@@ -58,19 +58,19 @@ pub fn broker_row(name: &str) -> Option<&'static Row> {
 
 /// Returns the definition of a broker config whose name may have a listener prefix.
 #[must_use]
-pub fn changeable_row(name: &str) -> Option<&'static Row> {
-    broker_row(name).or_else(|| listener_configs::row_behind_prefix(name))
+pub fn broker_config_def(name: &str) -> Option<&'static Row> {
+    broker_row(name).or_else(|| listener_configs::prefixed_config_def(name))
 }
 
 /// Returns whether a broker config's value must be hidden. Unknown configs are treated as sensitive.
 #[must_use]
-pub fn is_secret(name: &str) -> bool {
-    changeable_row(name).is_none_or(|row| row.kind == Kind::Password)
+pub fn is_sensitive(name: &str) -> bool {
+    broker_config_def(name).is_none_or(|row| row.config_type == ConfigType::Password)
 }
 
 /// Returns whether a config belongs to a keystore or truststore. Kafka updates these only per listener.
 #[must_use]
-pub fn is_of_store(name: &str) -> bool {
+pub fn is_ssl_store_config(name: &str) -> bool {
     name.starts_with("ssl.keystore.") || name.starts_with("ssl.truststore.") || name == "ssl.key.password"
 }
 

@@ -4,11 +4,11 @@
 //! Kafka also accepts other configs with such a prefix and reports them as effective, but ignores them. Thalweg rejects
 //! them.
 
-use crate::list::words;
+use crate::list::list_items;
 use crate::listeners::Listener;
 use crate::node_row;
 use crate::properties::Properties;
-use crate::row::{ConfigSupport, Kind, Row};
+use crate::row::{ConfigSupport, ConfigType, Row};
 use crate::values::Values;
 use std::collections::BTreeMap;
 use types::ConfigError;
@@ -31,7 +31,7 @@ pub(crate) fn read(
     values: &Values<'_>,
     errors: &mut Vec<String>,
 ) -> ListenerConfigs {
-    let controllers = words(values.given("controller.listener.names").unwrap_or_default());
+    let controllers = list_items(values.get_explicit("controller.listener.names").unwrap_or_default());
     let mut names: Vec<String> = listeners.iter().map(|listener| listener.name.clone()).collect();
     names.extend(controllers.map(str::to_ascii_uppercase));
     // One listener's name, followed by a dot, may be a prefix of another's.
@@ -40,21 +40,24 @@ pub(crate) fn read(
     for (key, value) in properties.iter().filter(|(key, _)| has_prefix(key)) {
         match check(key, value, &names) {
             Ok(key) => drop(configs.insert(key, value.trim().to_owned())),
-            Err(why) => errors.push(why.into()),
+            Err(reason) => errors.push(reason.into()),
         }
     }
     configs
 }
 
 /// Returns whether a config has any effect with a listener prefix.
-fn is_heeded(name: &str) -> bool {
+fn supports_listener_prefix(name: &str) -> bool {
     name.starts_with("ssl.") || name.starts_with("sasl.") || name == "connections.max.reauth.ms"
 }
 
 /// Returns the definition of a listener-prefixed config, for any listener name.
-pub(crate) fn row_behind_prefix(key: &str) -> Option<&'static Row> {
+pub(crate) fn prefixed_config_def(key: &str) -> Option<&'static Row> {
     let rest = key.strip_prefix(PREFIX)?;
-    rest.match_indices('.').map(|(at, _)| &rest[at + 1..]).find(|name| is_heeded(name)).and_then(node_row)
+    rest.match_indices('.')
+        .map(|(at, _)| &rest[at + 1..])
+        .find(|name| supports_listener_prefix(name))
+        .and_then(node_row)
 }
 
 /// Validates a listener-prefixed config for a node with the given listeners.
@@ -77,18 +80,18 @@ fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigE
         listeners.iter().find_map(after).ok_or_else(|| format!("{key} does not match any configured listener"))?;
     // A mechanism name, which contains no dot, may follow the listener name.
     let name = match config.split_once('.') {
-        Some((_, name)) if !is_heeded(config) && !name.starts_with("ssl.") => name,
+        Some((_, name)) if !supports_listener_prefix(config) && !name.starts_with("ssl.") => name,
         _ => config,
     };
-    let Some(row) = node_row(name).filter(|_| is_heeded(name)) else {
+    let Some(row) = node_row(name).filter(|_| supports_listener_prefix(name)) else {
         return Err(format!(
             "{key} has no effect: with a listener's name there are ssl.*, sasl.* and connections.max.reauth.ms"
         )
         .into());
     };
     row.check(value)?;
-    if row.honoured == ConfigSupport::Protects {
-        check_protection(key, row, value)?;
+    if row.support == ConfigSupport::UnsafeToIgnore {
+        check_security_config(key, row, value)?;
     }
     Ok(lookup_key(&key[PREFIX.len()..key.len() - name.len() - 1], name))
 }
@@ -99,15 +102,15 @@ pub(crate) fn lookup_key(prefix: &str, name: &str) -> String {
 }
 
 /// Rejects a security setting that this node does not implement.
-pub(crate) fn check_protection(key: &str, row: &Row, value: &str) -> Result<(), ConfigError> {
+pub(crate) fn check_security_config(key: &str, row: &Row, value: &str) -> Result<(), ConfigError> {
     let value = value.trim();
     let is_kafkas = value.starts_with("org.apache.kafka.");
     let is_known =
-        KNOWN_CLASSES.iter().any(|(config, class)| *config == row.name && is_kafkas && value.ends_with(class));
+        BUILT_IN_CLASSES.iter().any(|(config, class)| *config == row.name && is_kafkas && value.ends_with(class));
     if value.is_empty() || Some(value) == row.default || value == "none" || is_known {
         return Ok(());
     }
-    if row.kind == Kind::Class {
+    if row.config_type == ConfigType::Class {
         return Err(format!(
             "{key} is set to {value}, but this node cannot load Java classes and would run without that plugin"
         )
@@ -118,7 +121,7 @@ pub(crate) fn check_protection(key: &str, row: &Row, value: &str) -> Result<(), 
 }
 
 /// Config names and suffixes of Java classes whose behavior is built into this node.
-pub(crate) const KNOWN_CLASSES: &[(&str, &str)] = &[
+pub(crate) const BUILT_IN_CLASSES: &[(&str, &str)] = &[
     ("sasl.client.callback.handler.class", ".SaslClientCallbackHandler"),
     ("sasl.login.callback.handler.class", ".OAuthBearerLoginCallbackHandler"),
     ("sasl.login.class", ".DefaultLogin"),

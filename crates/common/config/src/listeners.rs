@@ -2,8 +2,8 @@
 //!
 //! Listener configurations that Kafka rejects at startup are rejected here too, with all errors reported together.
 
-use crate::list::words;
-use crate::values::{Roles, Values};
+use crate::list::list_items;
+use crate::values::{ProcessRoles, Values};
 use std::net::IpAddr;
 use types::ConfigError;
 
@@ -92,26 +92,27 @@ pub struct Listener {
 
 /// Parses `NAME://host:port` and converts the name to upper case.
 fn endpoint(text: &str) -> Result<(String, Endpoint), ConfigError> {
-    let wrong = || format!("invalid listener `{text}`: expected NAME://HOST:PORT");
-    let (name, address) = text.split_once("://").ok_or_else(wrong)?;
-    let (host, port) = address.rsplit_once(':').ok_or_else(wrong)?;
-    let port = port.parse().map_err(|_| wrong())?;
+    let invalid = || format!("invalid listener `{text}`: expected NAME://HOST:PORT");
+    let (name, address) = text.split_once("://").ok_or_else(invalid)?;
+    let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
+    let port = port.parse().map_err(|_| invalid())?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     Ok((name.to_ascii_uppercase(), Endpoint { host: host.to_owned(), port }))
 }
 
 fn endpoints(list: &str, errors: &mut Vec<String>) -> Vec<(String, Endpoint)> {
-    let parsed = words(list).map(endpoint);
-    parsed.filter_map(|parsed| parsed.map_err(|why| errors.push(why.into())).ok()).collect()
+    let parsed = list_items(list).map(endpoint);
+    parsed.filter_map(|parsed| parsed.map_err(|reason| errors.push(reason.into())).ok()).collect()
 }
 
 /// Parses all listeners in configured order. Problems that prevent startup are added to `errors`.
-pub(crate) fn listeners(values: &Values<'_>, roles: Roles, errors: &mut Vec<String>) -> Vec<Listener> {
-    let binds = endpoints(values.text("listeners").unwrap_or_default(), errors);
-    let advertised = endpoints(values.given("advertised.listeners").unwrap_or_default(), errors);
-    let controllers: Vec<String> =
-        words(values.given("controller.listener.names").unwrap_or_default()).map(str::to_ascii_uppercase).collect();
-    let listeners = protected(values, binds, &advertised, &controllers, errors);
+pub(crate) fn listeners(values: &Values<'_>, roles: ProcessRoles, errors: &mut Vec<String>) -> Vec<Listener> {
+    let binds = endpoints(values.get_or_default("listeners").unwrap_or_default(), errors);
+    let advertised = endpoints(values.get_explicit("advertised.listeners").unwrap_or_default(), errors);
+    let controllers: Vec<String> = list_items(values.get_explicit("controller.listener.names").unwrap_or_default())
+        .map(str::to_ascii_uppercase)
+        .collect();
+    let listeners = build_listeners(values, binds, &advertised, &controllers, errors);
     if roles.controller && !(roles.broker && values.has_no_quorum()) {
         check_controllers(&listeners, &controllers, errors);
     }
@@ -143,18 +144,22 @@ pub(crate) fn listeners(values: &Values<'_>, roles: Roles, errors: &mut Vec<Stri
 }
 
 /// Returns the security protocol for a listener name, on this node or another.
-pub(crate) fn protocol_of(values: &Values<'_>, listener: &str, is_controller: bool) -> Option<SecurityProtocol> {
-    let map = values.text("listener.security.protocol.map").unwrap_or_default();
-    let mut pairs = words(map).filter_map(|pair| pair.split_once(':'));
+pub(crate) fn security_protocol_for(
+    values: &Values<'_>,
+    listener: &str,
+    is_controller: bool,
+) -> Option<SecurityProtocol> {
+    let map = values.get_or_default("listener.security.protocol.map").unwrap_or_default();
+    let mut pairs = list_items(map).filter_map(|pair| pair.split_once(':'));
     let named = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(listener));
     // If no map is configured, Kafka defaults a controller listener to PLAINTEXT.
-    let map_is_default = values.given("listener.security.protocol.map").is_none();
+    let map_is_default = values.get_explicit("listener.security.protocol.map").is_none();
     let protocol = named.map(|(_, protocol)| protocol.trim());
     protocol.or((map_is_default && is_controller).then_some("PLAINTEXT")).and_then(SecurityProtocol::parse)
 }
 
 /// Builds the listeners with their security protocols.
-fn protected(
+fn build_listeners(
     values: &Values<'_>,
     binds: Vec<(String, Endpoint)>,
     advertised: &[(String, Endpoint)],
@@ -164,15 +169,16 @@ fn protected(
     let mut listeners: Vec<Listener> = Vec::new();
     for (name, bind) in binds {
         let is_controller = controllers.contains(&name);
-        let Some(protocol) = protocol_of(values, &name, is_controller) else {
+        let Some(protocol) = security_protocol_for(values, &name, is_controller) else {
             errors.push(format!("listener {name} has no security protocol in listener.security.protocol.map"));
             continue;
         };
         if listeners.iter().any(|known| known.name == name) {
             errors.push(format!("listener {name} is named twice"));
         }
-        let told = advertised.iter().find(|(other, _)| *other == name).map(|(_, endpoint)| endpoint.clone());
-        let advertised = told.unwrap_or_else(|| bind.clone());
+        let advertised_match =
+            advertised.iter().find(|(other, _)| *other == name).map(|(_, endpoint)| endpoint.clone());
+        let advertised = advertised_match.unwrap_or_else(|| bind.clone());
         listeners.push(Listener { name, bind, advertised, protocol, is_controller });
     }
     listeners
@@ -236,19 +242,23 @@ fn check_inter_broker(
     errors: &mut Vec<String>,
 ) {
     let (named, protocol) =
-        (values.given("inter.broker.listener.name"), values.given("security.inter.broker.protocol"));
+        (values.get_explicit("inter.broker.listener.name"), values.get_explicit("security.inter.broker.protocol"));
     if named.is_some() && protocol.is_some() {
         errors
             .push("inter.broker.listener.name and security.inter.broker.protocol exclude each other: keep one".into());
         return;
     }
-    let (config, wanted) = match (named, protocol) {
+    let (config, expected) = match (named, protocol) {
         (Some(name), _) => ("inter.broker.listener.name", name.to_ascii_uppercase()),
         (None, Some(protocol)) => ("security.inter.broker.protocol", protocol.to_ascii_uppercase()),
         (None, None) => return,
     };
-    let told = |listener: &Listener| advertised.is_empty() || advertised.iter().any(|(name, _)| *name == listener.name);
-    if !listeners.iter().any(|listener| listener.name == wanted && !listener.is_controller && told(listener)) {
-        errors.push(format!("{config} is {wanted}, which is not a broker listener in advertised.listeners"));
+    let advertised_match =
+        |listener: &Listener| advertised.is_empty() || advertised.iter().any(|(name, _)| *name == listener.name);
+    if !listeners
+        .iter()
+        .any(|listener| listener.name == expected && !listener.is_controller && advertised_match(listener))
+    {
+        errors.push(format!("{config} is {expected}, which is not a broker listener in advertised.listeners"));
     }
 }

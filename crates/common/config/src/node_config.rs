@@ -1,12 +1,12 @@
 //! A node's typed configuration, parsed from `server.properties` and validated as a whole.
 
-use crate::list::{has_gap, words};
-use crate::listener_configs::{self, ListenerConfigs, check_protection, lookup_key};
-use crate::listeners::{Endpoint, Listener, SecurityProtocol, listeners, protocol_of};
+use crate::list::{has_empty_item, list_items};
+use crate::listener_configs::{self, ListenerConfigs, check_security_config, lookup_key};
+use crate::listeners::{Endpoint, Listener, SecurityProtocol, listeners, security_protocol_for};
 use crate::properties::Properties;
 use crate::row::{ConfigSupport, Row};
-use crate::tiering::{self, TieredStorageConfig};
-use crate::values::{Roles, Values};
+use crate::tiered_storage::{self, TieredStorageConfig};
+use crate::values::{ProcessRoles, Values};
 use crate::{exposure, group_bounds, node_row, node_rows, providers};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use types::ConfigError;
 
 /// A configuration warning for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Warning(pub String);
+pub struct ConfigWarning(pub String);
 
 /// A voter in `controller.quorum.voters`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct QuorumVoter {
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// process.roles.
-    pub roles: Roles,
+    pub roles: ProcessRoles,
     /// node.id.
     pub node_id: i32,
     /// All listeners, in configured order.
@@ -45,7 +45,7 @@ pub struct NodeConfig {
     /// Whether ACL authorization is enabled.
     pub has_authorizer: bool,
     /// Whether consumers are directed to a replica in their own rack (KIP-392).
-    pub reads_by_rack: bool,
+    pub rack_aware_fetch: bool,
     /// auto.create.topics.enable.
     pub auto_create_topics_enable: bool,
     /// delete.topic.enable.
@@ -74,11 +74,11 @@ pub struct NodeConfig {
     /// `thalweg.threads`. 0 means one per core.
     pub threads: usize,
     /// Tiered storage settings, if enabled.
-    pub tiering: Option<TieredStorageConfig>,
+    pub tiered_storage: Option<TieredStorageConfig>,
     /// All explicitly set values, as text.
     pub set: BTreeMap<String, String>,
     /// Per-listener configs.
-    of_listeners: ListenerConfigs,
+    listener_configs: ListenerConfigs,
 }
 
 /// A parsed configuration and its warnings.
@@ -87,7 +87,7 @@ pub struct ParsedConfig {
     /// The configuration.
     pub config: NodeConfig,
     /// Warnings for the operator.
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<ConfigWarning>,
 }
 
 impl NodeConfig {
@@ -101,27 +101,27 @@ impl NodeConfig {
         let mut errors = Vec::new();
         let mut warnings = Vec::new();
         let mut set = BTreeMap::new();
-        let plug_ins = tiering::prefixes(properties);
+        let plug_ins = tiered_storage::plugin_prefixes(properties);
         for key in &properties.duplicates {
-            warnings.push(Warning(format!("{key} is set more than once: using the last value")));
+            warnings.push(ConfigWarning(format!("{key} is set more than once: using the last value")));
         }
         for (key, value) in properties.iter() {
             if let Err(error) = providers::check_resolved(key, value) {
                 errors.push(error.to_string());
             } else if !plug_ins.iter().any(|prefix| key.starts_with(prefix)) && !providers::is_provider_config(key) {
-                check_one(key, value, &mut errors, &mut warnings);
+                check_property(key, value, &mut errors, &mut warnings);
             }
             if node_row(key).is_some() {
                 set.insert(key.to_owned(), value.trim().to_owned());
             }
         }
         let values = Values { set: &set };
-        let tiering = tiering::read(properties, &mut errors);
+        let tiering = tiered_storage::read(properties, &mut errors);
         match read(&values, properties) {
             Ok(mut config) if errors.is_empty() => {
                 // The legacy `broker.id` mirrors `node.id`, so that both are reported.
                 set.entry("broker.id".to_owned()).or_insert_with(|| config.node_id.to_string());
-                (config.set, config.tiering) = (set, tiering);
+                (config.set, config.tiered_storage) = (set, tiering);
                 Ok(ParsedConfig { config, warnings })
             }
             Ok(_) => Err(errors),
@@ -135,7 +135,7 @@ impl NodeConfig {
     /// Returns a config's value as text: the configured value, or else the default.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
-        Values { set: &self.set }.text(name)
+        Values { set: &self.set }.get_or_default(name)
     }
 
     /// Returns the value of an integer config.
@@ -145,7 +145,7 @@ impl NodeConfig {
     /// Panics if `name` has no integer value or default. That is a bug in the caller, since values are validated at
     /// startup.
     #[must_use]
-    pub fn number(&self, name: &str) -> i64 {
+    pub fn get_i64(&self, name: &str) -> i64 {
         let text = self.value(name).unwrap_or_else(|| panic!("{name} has no value"));
         text.parse().unwrap_or_else(|_| panic!("{name} is no whole number"))
     }
@@ -154,10 +154,10 @@ impl NodeConfig {
     /// `security.inter.broker.protocol`, or else the first client listener.
     #[must_use]
     pub fn inter_broker_listener(&self) -> &str {
-        let wanted = self.configured_inter_broker_listener();
+        let configured = self.configured_inter_broker_listener();
         let mut for_clients = self.listeners.iter().filter(|listener| !listener.is_controller).peekable();
         let first = for_clients.peek().map_or("", |listener| listener.name.as_str());
-        for_clients.find(|listener| listener.name.eq_ignore_ascii_case(wanted)).map_or(first, |found| &found.name)
+        for_clients.find(|listener| listener.name.eq_ignore_ascii_case(configured)).map_or(first, |found| &found.name)
     }
 
     /// Returns the configured name of the inter-broker listener, even on a controller that has no such listener.
@@ -173,39 +173,39 @@ impl NodeConfig {
     /// # Errors
     ///
     /// Returns a message for each invalid value and for each port that would be exposed without authentication.
-    pub fn with_dynamic<'a>(
+    pub fn with_dynamic_configs<'a>(
         &self,
         dynamic: impl Iterator<Item = (&'a str, &'a str)>,
     ) -> Result<NodeConfig, Vec<String>> {
-        let (mut config, mut own) = (self.clone(), Properties::default());
+        let (mut config, mut specific) = (self.clone(), Properties::default());
         for (name, value) in dynamic {
             providers::check_resolved(name, value).map_err(|error| vec![error.to_string()])?;
             if listener_configs::has_prefix(name) {
-                own.set(name, value);
+                specific.set(name, value);
             } else if name.starts_with("ssl.") || name.starts_with("sasl.") {
                 config.set.insert(name.to_owned(), value.trim().to_owned());
             }
         }
         let mut errors = Vec::new();
         let values = Values { set: &config.set };
-        let own = listener_configs::read(&own, &self.listeners, &values, &mut errors);
-        config.of_listeners.extend(own);
-        exposure::check(&values, &self.listeners, &config.of_listeners, &mut errors);
+        let specific = listener_configs::read(&specific, &self.listeners, &values, &mut errors);
+        config.listener_configs.extend(specific);
+        exposure::check(&values, &self.listeners, &config.listener_configs, &mut errors);
         if errors.is_empty() { Ok(config) } else { Err(errors) }
     }
 
     /// Returns a config for a listener: its own value, or else the node-wide value, or else the default.
     #[must_use]
     pub fn listener_value(&self, listener: &str, name: &str) -> Option<&str> {
-        let own = self.of_listeners.get(&lookup_key(listener, name));
-        own.map(String::as_str).or_else(|| self.value(name))
+        let specific = self.listener_configs.get(&lookup_key(listener, name));
+        specific.map(String::as_str).or_else(|| self.value(name))
     }
 
     /// Returns a config for a listener's SASL mechanism: its own value, or else the listener's.
     #[must_use]
     pub fn mechanism_value(&self, listener: &str, mechanism: &str, name: &str) -> Option<&str> {
-        let own = self.of_listeners.get(&lookup_key(&format!("{listener}.{mechanism}"), name));
-        own.map(String::as_str).or_else(|| self.listener_value(listener, name))
+        let specific = self.listener_configs.get(&lookup_key(&format!("{listener}.{mechanism}"), name));
+        specific.map(String::as_str).or_else(|| self.listener_value(listener, name))
     }
 
     /// Returns the TLS and SASL configs of a listener under their plain names, as a client of it would set them. With a
@@ -218,7 +218,8 @@ impl NodeConfig {
             None => self.listener_value(listener, name),
         };
         let names = broker_rows().iter().map(|row| row.name).filter(is_security);
-        let fixed = [("security.protocol", Some(self.protocol_of(listener).name())), ("sasl.mechanism", mechanism)];
+        let fixed =
+            [("security.protocol", Some(self.security_protocol_for(listener).name())), ("sasl.mechanism", mechanism)];
         let all = names.map(|name| (name, value(name))).chain(fixed);
         all.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))).collect()
     }
@@ -226,15 +227,16 @@ impl NodeConfig {
     /// Returns the name of the listener used to reach controllers. A broker-only node does not bind it.
     #[must_use]
     pub fn controller_listener(&self) -> Option<String> {
-        words(self.value("controller.listener.names")?).next().map(str::to_ascii_uppercase)
+        list_items(self.value("controller.listener.names")?).next().map(str::to_ascii_uppercase)
     }
 
     /// Returns the security protocol of the named listener, on this node or others.
     #[must_use]
-    pub fn protocol_of(&self, listener: &str) -> SecurityProtocol {
+    pub fn security_protocol_for(&self, listener: &str) -> SecurityProtocol {
         let is_controller = self.controller_listener().is_some_and(|name| name == listener);
         // A listener without a protocol was rejected at startup.
-        protocol_of(&Values { set: &self.set }, listener, is_controller).unwrap_or(SecurityProtocol::Plaintext)
+        security_protocol_for(&Values { set: &self.set }, listener, is_controller)
+            .unwrap_or(SecurityProtocol::Plaintext)
     }
 
     /// Returns the listener with this name.
@@ -251,23 +253,25 @@ pub fn broker_rows() -> &'static [Row] {
 }
 
 /// Prefixes under which listeners, plugins and clients have their own configs.
-const PREFIXES: &[&str] = &["listener.name.", "ssl.", "sasl.", "metric.", "confluent."];
+const PLUGIN_CONFIG_PREFIXES: &[&str] = &["listener.name.", "ssl.", "sasl.", "metric.", "confluent."];
 
-fn check_one(key: &str, value: &str, errors: &mut Vec<String>, warnings: &mut Vec<Warning>) {
+fn check_property(key: &str, value: &str, errors: &mut Vec<String>, warnings: &mut Vec<ConfigWarning>) {
     let Some(row) = node_row(key) else {
-        if !PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
-            warnings.push(Warning(format!("{key} is not a known Kafka 4.4 or Thalweg config: ignoring it")));
+        if !PLUGIN_CONFIG_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+            warnings.push(ConfigWarning(format!("{key} is not a known Kafka 4.4 or Thalweg config: ignoring it")));
         }
         return;
     };
-    if let Err(why) = row.check(value) {
-        errors.push(why.into());
+    if let Err(reason) = row.check(value) {
+        errors.push(reason.into());
     }
-    match row.honoured {
-        ConfigSupport::Yes => {}
-        ConfigSupport::Protects => errors.extend(check_protection(key, row, value).err().map(String::from)),
-        ConfigSupport::NotYet if Some(value.trim()) == row.default => {}
-        ConfigSupport::NotYet => warnings.push(Warning(format!("{key} is not honoured yet: it has no effect"))),
+    match row.support {
+        ConfigSupport::Implemented => {}
+        ConfigSupport::UnsafeToIgnore => errors.extend(check_security_config(key, row, value).err().map(String::from)),
+        ConfigSupport::Unimplemented if Some(value.trim()) == row.default => {}
+        ConfigSupport::Unimplemented => {
+            warnings.push(ConfigWarning(format!("{key} is not honoured yet: it has no effect")))
+        }
     }
 }
 
@@ -276,31 +280,31 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
     let roles = roles(values, &mut errors);
     let node_id = node_id(values, &mut errors);
     let listeners = listeners(values, roles, &mut errors);
-    let of_listeners = listener_configs::read(properties, &listeners, values, &mut errors);
-    exposure::check(values, &listeners, &of_listeners, &mut errors);
-    check_early(values, &listeners, &mut errors);
+    let listener_configs = listener_configs::read(properties, &listeners, values, &mut errors);
+    exposure::check(values, &listeners, &listener_configs, &mut errors);
+    check_early_start_listeners(values, &listeners, &mut errors);
     let quorum_voters = voters(values, &mut errors);
-    let is_alone = roles.broker && roles.controller && values.has_no_quorum();
-    if !is_alone
-        && values.given("controller.quorum.voters").is_none_or(|text| words(text).next().is_none())
-        && values.given("controller.quorum.bootstrap.servers").is_none()
+    let is_standalone = roles.broker && roles.controller && values.has_no_quorum();
+    if !is_standalone
+        && values.get_explicit("controller.quorum.voters").is_none_or(|text| list_items(text).next().is_none())
+        && values.get_explicit("controller.quorum.bootstrap.servers").is_none()
     {
         errors.push("one of controller.quorum.bootstrap.servers and controller.quorum.voters must be set".into());
     }
-    let dirs = values.given("log.dirs").or_else(|| values.text("log.dir")).unwrap_or_default();
-    let log_dirs: Vec<PathBuf> = words(dirs).map(PathBuf::from).collect();
+    let dirs = values.get_explicit("log.dirs").or_else(|| values.get_or_default("log.dir")).unwrap_or_default();
+    let log_dirs: Vec<PathBuf> = list_items(dirs).map(PathBuf::from).collect();
     if log_dirs.is_empty() {
         errors.push("log.dirs is empty: specify at least one data directory".into());
-    } else if has_gap(dirs) {
+    } else if has_empty_item(dirs) {
         errors.push("log.dirs contains an empty entry: remove it".into());
     }
-    errors.extend(misplaced(roles, node_id, &quorum_voters));
-    group_bounds::check(&|name| values.text(name)?.parse().ok(), &mut errors);
-    let (has_authorizer, reads_by_rack) = (has_authorizer(values, &mut errors), reads_by_rack(values, &mut errors));
+    errors.extend(voter_role_conflict(roles, node_id, &quorum_voters));
+    group_bounds::check(&|name| values.get_or_default(name)?.parse().ok(), &mut errors);
+    let (has_authorizer, reads_by_rack) = (has_authorizer(values, &mut errors), rack_aware_fetch(values, &mut errors));
     if !errors.is_empty() {
         return Err(errors);
     }
-    let size = |name: &str| usize::try_from(values.number(name)).unwrap_or(0);
+    let size = |name: &str| usize::try_from(values.get_i64(name)).unwrap_or(0);
     let request_bytes_max = size("socket.request.max.bytes");
     let request_memory_bytes = request_memory_bytes(size("queued.max.request.bytes"), request_bytes_max)
         .map_err(|error| vec![error.into()])?;
@@ -309,27 +313,27 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
         node_id,
         listeners,
         quorum_voters,
-        metadata_log_dir: values.given("metadata.log.dir").map_or_else(|| log_dirs[0].clone(), PathBuf::from),
+        metadata_log_dir: values.get_explicit("metadata.log.dir").map_or_else(|| log_dirs[0].clone(), PathBuf::from),
         log_dirs,
-        rack: values.given("broker.rack").map(str::to_owned),
+        rack: values.get_explicit("broker.rack").map(str::to_owned),
         has_authorizer,
-        reads_by_rack,
-        auto_create_topics_enable: values.flag("auto.create.topics.enable"),
-        delete_topic_enable: values.flag("delete.topic.enable"),
-        num_partitions: values.number("num.partitions") as i32,
-        default_replication_factor: values.number("default.replication.factor") as i16,
-        max_request_partition_size_limit: values.number("max.request.partition.size.limit") as i32,
+        rack_aware_fetch: reads_by_rack,
+        auto_create_topics_enable: values.get_bool("auto.create.topics.enable"),
+        delete_topic_enable: values.get_bool("delete.topic.enable"),
+        num_partitions: values.get_i64("num.partitions") as i32,
+        default_replication_factor: values.get_i64("default.replication.factor") as i16,
+        max_request_partition_size_limit: values.get_i64("max.request.partition.size.limit") as i32,
         request_bytes_max,
         request_memory_bytes,
         fetch_bytes_max: size("fetch.max.bytes"),
         fetch_session_slots: size("max.incremental.fetch.session.cache.slots"),
-        fsync: values.text("log.durability") != Some("pagecache"),
-        disk_reserve_bytes: values.number("thalweg.disk.reserve.bytes"),
-        metrics_listen: values.text("thalweg.metrics.listen").unwrap_or_default().to_owned(),
+        fsync: values.get_or_default("log.durability") != Some("pagecache"),
+        disk_reserve_bytes: values.get_i64("thalweg.disk.reserve.bytes"),
+        metrics_listen: values.get_or_default("thalweg.metrics.listen").unwrap_or_default().to_owned(),
         threads: size("thalweg.threads"),
         set: BTreeMap::new(),
-        tiering: None,
-        of_listeners,
+        tiered_storage: None,
+        listener_configs,
     })
 }
 
@@ -347,34 +351,37 @@ fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<u
 
 /// Returns whether an authorizer is configured. Kafka's `StandardAuthorizer` is built in; no other class can be loaded.
 fn has_authorizer(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
-    const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    match values.given("authorizer.class.name") {
+    const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    match values.get_explicit("authorizer.class.name") {
         None => false,
-        Some(STANDARD) => true,
+        Some(STANDARD_AUTHORIZER) => true,
         Some(other) => {
-            errors
-                .push(format!("authorizer.class.name is {other}, which cannot be run here: there is only {STANDARD}"));
+            errors.push(format!(
+                "authorizer.class.name is {other}, which cannot be run here: there is only {STANDARD_AUTHORIZER}"
+            ));
             true
         }
     }
 }
 
 /// Returns whether consumers are directed to a replica in their own rack.
-fn reads_by_rack(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
-    const BY_RACK: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+fn rack_aware_fetch(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
+    const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
     const LEADER: &str = "org.apache.kafka.common.replica.LeaderSelector";
-    match values.given("replica.selector.class") {
+    match values.get_explicit("replica.selector.class") {
         None | Some("" | LEADER) => false,
-        Some(BY_RACK) => true,
+        Some(RACK_AWARE_SELECTOR) => true,
         Some(other) => {
-            errors.push(format!("replica.selector.class is {other}: only {BY_RACK} and {LEADER} are supported"));
+            errors.push(format!(
+                "replica.selector.class is {other}: only {RACK_AWARE_SELECTOR} and {LEADER} are supported"
+            ));
             false
         }
     }
 }
 
 fn node_id(values: &Values<'_>, errors: &mut Vec<String>) -> i32 {
-    let (newer, older) = (values.given("node.id"), values.given("broker.id"));
+    let (newer, older) = (values.get_explicit("node.id"), values.get_explicit("broker.id"));
     if let (Some(newer), Some(older)) = (newer, older)
         && newer != older
     {
@@ -391,7 +398,7 @@ fn node_id(values: &Values<'_>, errors: &mut Vec<String>) -> i32 {
 
 /// Returns an error message if the roles contradict `controller.quorum.voters`. A static quorum identifies voters by ID
 /// alone, so it would count a broker with a voter's ID toward its majority.
-fn misplaced(roles: Roles, node_id: i32, voters: &[QuorumVoter]) -> Option<String> {
+fn voter_role_conflict(roles: ProcessRoles, node_id: i32, voters: &[QuorumVoter]) -> Option<String> {
     match (roles.controller, voters.iter().any(|voter| voter.node_id == node_id)) {
         (true, false) if !voters.is_empty() => {
             Some(format!("controller.quorum.voters has no voter {node_id}, and this node is a controller: add it"))
@@ -404,9 +411,9 @@ fn misplaced(roles: Roles, node_id: i32, voters: &[QuorumVoter]) -> Option<Strin
     }
 }
 
-fn roles(values: &Values<'_>, errors: &mut Vec<String>) -> Roles {
-    let named: Vec<_> = words(values.given("process.roles").unwrap_or_default()).collect();
-    let roles = Roles { broker: named.contains(&"broker"), controller: named.contains(&"controller") };
+fn roles(values: &Values<'_>, errors: &mut Vec<String>) -> ProcessRoles {
+    let named: Vec<_> = list_items(values.get_explicit("process.roles").unwrap_or_default()).collect();
+    let roles = ProcessRoles { broker: named.contains(&"broker"), controller: named.contains(&"controller") };
     if named.is_empty() {
         errors.push("process.roles is missing: set it to broker,controller for a single node".into());
     } else if let Some(other) = named.iter().find(|name| !["broker", "controller"].contains(name)) {
@@ -416,11 +423,11 @@ fn roles(values: &Values<'_>, errors: &mut Vec<String>) -> Roles {
 }
 
 /// Checks that every listener in `early.start.listeners` exists.
-fn check_early(values: &Values<'_>, listeners: &[Listener], errors: &mut Vec<String>) {
-    let controllers = || words(values.given("controller.listener.names").unwrap_or_default());
-    for name in words(values.given("early.start.listeners").unwrap_or_default()) {
-        let is_it = |known: &str| known.eq_ignore_ascii_case(name);
-        if !listeners.iter().any(|listener| is_it(&listener.name)) && !controllers().any(is_it) {
+fn check_early_start_listeners(values: &Values<'_>, listeners: &[Listener], errors: &mut Vec<String>) {
+    let controllers = || list_items(values.get_explicit("controller.listener.names").unwrap_or_default());
+    for name in list_items(values.get_explicit("early.start.listeners").unwrap_or_default()) {
+        let is_match = |known: &str| known.eq_ignore_ascii_case(name);
+        if !listeners.iter().any(|listener| is_match(&listener.name)) && !controllers().any(is_match) {
             errors.push(format!("early.start.listeners names {name}, and there is no such listener"));
         }
     }
@@ -428,7 +435,7 @@ fn check_early(values: &Values<'_>, listeners: &[Listener], errors: &mut Vec<Str
 
 fn voters(values: &Values<'_>, errors: &mut Vec<String>) -> Vec<QuorumVoter> {
     let mut voters = Vec::new();
-    for word in words(values.given("controller.quorum.voters").unwrap_or_default()) {
+    for word in list_items(values.get_explicit("controller.quorum.voters").unwrap_or_default()) {
         let parsed = word.split_once('@').and_then(|(id, address)| {
             let (host, port) = address.rsplit_once(':')?;
             let endpoint = Endpoint { host: host.to_owned(), port: port.parse().ok()? };

@@ -27,7 +27,7 @@ impl Properties {
                 let Some(next) = lines.next() else { break };
                 logical.push_str(next.trim_start());
             }
-            let (key, value) = split(&logical);
+            let (key, value) = split_key_value(&logical);
             if properties.values.insert(key.clone(), value).is_some() {
                 properties.duplicates.push(key);
             }
@@ -53,7 +53,7 @@ impl Properties {
 }
 
 /// Splits at the first `=`, `:` or white space that is not escaped, and resolves escapes.
-fn split(line: &str) -> (String, String) {
+fn split_key_value(line: &str) -> (String, String) {
     let mut escaped = false;
     let mut end = line.len();
     for (at, c) in line.char_indices() {

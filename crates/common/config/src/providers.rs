@@ -4,21 +4,21 @@
 //! with their `allowlist.pattern` and `allowed.paths` (KIP-993) parameters. Kafka leaves a placeholder that it cannot
 //! resolve as literal text, which can then become a password. Here that is an error.
 
-use crate::listener_configs::row_behind_prefix;
-use crate::{Kind, Properties, node_row, words};
+use crate::listener_configs::prefixed_config_def;
+use crate::{ConfigType, Properties, list_items, node_row};
 use regex::Regex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 /// The config that lists the providers. Their own configs have it as a prefix.
-const PROVIDERS: &str = "config.providers";
-const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+const PROVIDERS_CONFIG: &str = "config.providers";
+const PROVIDER_JAVA_PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
 /// Access to the environment variables and files that providers read.
 pub trait ProviderSources {
     /// Returns the value of an environment variable, or `None` if it is not set.
-    fn variable(&self, name: &str) -> Option<String>;
+    fn env_var(&self, name: &str) -> Option<String>;
 
     /// Returns the content of a text file.
     ///
@@ -59,7 +59,7 @@ pub fn resolve_placeholders(
     properties: &Properties,
     sources: &dyn ProviderSources,
 ) -> Result<Properties, ProviderError> {
-    let providers = providers(properties)?;
+    let providers = parse_providers(properties)?;
     let mut resolved = properties.clone();
     for (key, value) in properties.iter().filter(|(key, _)| !is_provider_config(key)) {
         let (mut text, mut rest) = (String::new(), value);
@@ -67,9 +67,11 @@ pub fn resolve_placeholders(
             text.push_str(before);
             match inner.split_once(':') {
                 Some((name, location)) => {
-                    let unknown = || format!("provider `{name}` is not listed in {PROVIDERS}");
+                    let unknown = || format!("provider `{name}` is not listed in {PROVIDERS_CONFIG}");
                     let found = providers.get(name).ok_or_else(unknown).and_then(|one| one.get(location, sources));
-                    text.push_str(&found.map_err(|why| error(key, format!("cannot resolve `${{{inner}}}`: {why}")))?);
+                    text.push_str(
+                        &found.map_err(|reason| error(key, format!("cannot resolve `${{{inner}}}`: {reason}")))?,
+                    );
                 }
                 None => text.push_str(&rest[before.len()..rest.len() - after.len()]),
             }
@@ -89,14 +91,14 @@ pub fn resolve_placeholders(
 /// # Errors
 /// Returns an error that names the config, but not its value.
 pub fn check_resolved(key: &str, value: &str) -> Result<(), ProviderError> {
-    let row = node_row(key).or_else(|| row_behind_prefix(key));
-    let is_secret = row.is_some_and(|row| row.kind == Kind::Password) || key.contains("secret");
+    let row = node_row(key).or_else(|| prefixed_config_def(key));
+    let is_secret = row.is_some_and(|row| row.config_type == ConfigType::Password) || key.contains("secret");
     let mut rest = value;
     while let Some((_, inner, after)) = next_placeholder(rest) {
         if is_secret || inner.contains(':') {
             let reason = format!(
                 "the value contains an unresolved placeholder. Placeholders work only in properties files, in the form \
-                 ${{provider:[path:]key}} with a provider from {PROVIDERS}"
+                 ${{provider:[path:]key}} with a provider from {PROVIDERS_CONFIG}"
             );
             return Err(error(key, reason));
         }
@@ -107,7 +109,7 @@ pub fn check_resolved(key: &str, value: &str) -> Result<(), ProviderError> {
 
 /// Returns whether `key` lists or configures providers.
 pub(crate) fn is_provider_config(key: &str) -> bool {
-    key.strip_prefix(PROVIDERS).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    key.strip_prefix(PROVIDERS_CONFIG).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 /// Splits `text` at its first `${...}` into the text before, between and after the braces.
@@ -121,20 +123,20 @@ fn error(config: &str, reason: String) -> ProviderError {
     ProviderError { config: config.to_owned(), reason }
 }
 
-fn providers(properties: &Properties) -> Result<BTreeMap<&str, Provider>, ProviderError> {
-    let (mut providers, mut used) = (BTreeMap::new(), vec![PROVIDERS.to_owned()]);
-    for name in words(properties.get(PROVIDERS).unwrap_or_default()) {
+fn parse_providers(properties: &Properties) -> Result<BTreeMap<&str, Provider>, ProviderError> {
+    let (mut providers, mut used) = (BTreeMap::new(), vec![PROVIDERS_CONFIG.to_owned()]);
+    for name in list_items(properties.get(PROVIDERS_CONFIG).unwrap_or_default()) {
         let mut setting = |suffix: &str| {
-            let key = format!("{PROVIDERS}.{name}.{suffix}");
+            let key = format!("{PROVIDERS_CONFIG}.{name}.{suffix}");
             used.push(key.clone());
             (properties.get(&key).map(str::trim), key)
         };
         let (class, class_key) = setting("class");
-        let provider = match class.and_then(|class| class.strip_prefix(PACKAGE)) {
+        let provider = match class.and_then(|class| class.strip_prefix(PROVIDER_JAVA_PACKAGE)) {
             Some("EnvVarConfigProvider") => {
                 let (pattern, key) = setting("param.allowlist.pattern");
                 let allowlist = pattern.map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose();
-                Provider::Env { allowlist: allowlist.map_err(|why| error(&key, why.to_string()))? }
+                Provider::Env { allowlist: allowlist.map_err(|message| error(&key, message.to_string()))? }
             }
             Some("FileConfigProvider") => Provider::File(AllowedPaths::parse(setting("param.allowed.paths"))?),
             Some("DirectoryConfigProvider") => {
@@ -142,7 +144,7 @@ fn providers(properties: &Properties) -> Result<BTreeMap<&str, Provider>, Provid
             }
             _ => {
                 let reason = format!(
-                    "must be {PACKAGE}EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider. Other \
+                    "must be {PROVIDER_JAVA_PACKAGE}EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider. Other \
                      providers are Java plugins, which Thalweg cannot load"
                 );
                 return Err(error(&class_key, reason));
@@ -151,7 +153,7 @@ fn providers(properties: &Properties) -> Result<BTreeMap<&str, Provider>, Provid
         providers.insert(name, provider);
     }
     match properties.iter().find(|(key, _)| is_provider_config(key) && !used.iter().any(|known| known == key)) {
-        Some((key, _)) => Err(error(key, format!("not a setting of any provider in {PROVIDERS}"))),
+        Some((key, _)) => Err(error(key, format!("not a setting of any provider in {PROVIDERS_CONFIG}"))),
         None => Ok(providers),
     }
 }
@@ -167,7 +169,7 @@ impl Provider {
             Provider::Env { allowlist: Some(allowlist) } if !allowlist.is_match(key) => {
                 Err("the variable does not match allowlist.pattern".to_owned())
             }
-            Provider::Env { .. } => sources.variable(key).ok_or_else(|| "the variable is not set".to_owned()),
+            Provider::Env { .. } => sources.env_var(key).ok_or_else(|| "the variable is not set".to_owned()),
             Provider::File(_) | Provider::Directory(_) if path.is_empty() => Err("the path is missing".to_owned()),
             Provider::File(allowed) => {
                 let file = Properties::parse(&allowed.read(Path::new(path), sources)?);
@@ -181,7 +183,7 @@ impl Provider {
 
 impl AllowedPaths {
     fn parse((list, key): (Option<&str>, String)) -> Result<AllowedPaths, ProviderError> {
-        let paths: Vec<PathBuf> = words(list.unwrap_or_default()).map(PathBuf::from).collect();
+        let paths: Vec<PathBuf> = list_items(list.unwrap_or_default()).map(PathBuf::from).collect();
         match paths.iter().find(|path| !path.is_absolute()) {
             Some(path) => Err(error(&key, format!("{} is not an absolute path", path.display()))),
             None => Ok(AllowedPaths(paths)),
@@ -189,8 +191,8 @@ impl AllowedPaths {
     }
 
     fn read(&self, path: &Path, sources: &dyn ProviderSources) -> Result<String, String> {
-        let goes_up = path.components().any(|component| component == std::path::Component::ParentDir);
-        if !self.0.is_empty() && (goes_up || !self.0.iter().any(|allowed| path.starts_with(allowed))) {
+        let has_parent_dir = path.components().any(|component| component == std::path::Component::ParentDir);
+        if !self.0.is_empty() && (has_parent_dir || !self.0.iter().any(|allowed| path.starts_with(allowed))) {
             return Err("the path is not in allowed.paths".to_owned());
         }
         sources.read(path).map_err(|error| format!("failed to read {}: {error}", path.display()))
@@ -202,7 +204,7 @@ mod tests {
     use super::{Path, Properties, ProviderSources, io, resolve_placeholders};
     use crate::NodeConfig;
 
-    const ALL: &str = "config.providers=env,file,dir\n\
+    const ALL_PROVIDERS: &str = "config.providers=env,file,dir\n\
         config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\n\
         config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
         config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider\n";
@@ -210,7 +212,7 @@ mod tests {
     struct FakeSources;
 
     impl ProviderSources for FakeSources {
-        fn variable(&self, name: &str) -> Option<String> {
+        fn env_var(&self, name: &str) -> Option<String> {
             (name == "PASSWORD").then(|| "from-env".to_owned())
         }
 
@@ -232,23 +234,26 @@ mod tests {
     #[test]
     fn env_file_and_directory_providers_resolve_placeholders() {
         let value = "a ${env:PASSWORD} ${file:/secrets/all.properties:password} ${dir:/secrets:password} z";
-        assert_eq!(resolve(ALL, "sasl.jaas.config", value).as_deref(), Ok("a from-env from-file from-directory z"));
+        assert_eq!(
+            resolve(ALL_PROVIDERS, "sasl.jaas.config", value).as_deref(),
+            Ok("a from-env from-file from-directory z")
+        );
         let rule = "RULE:^CN=(?<name>.*)$/${name}/";
-        assert_eq!(resolve(ALL, "ssl.principal.mapping.rules", rule).as_deref(), Ok(rule));
+        assert_eq!(resolve(ALL_PROVIDERS, "ssl.principal.mapping.rules", rule).as_deref(), Ok(rule));
     }
 
     #[test]
     fn unresolvable_placeholder_is_an_error() {
-        let only_x = format!("{ALL}config.providers.env.param.allowlist.pattern=PASS");
-        let only_etc = format!("{ALL}config.providers.dir.param.allowed.paths=/etc");
-        let misspelled = format!("{ALL}config.providers.dir.param.allowed.path=/etc");
+        let only_x = format!("{ALL_PROVIDERS}config.providers.env.param.allowlist.pattern=PASS");
+        let only_etc = format!("{ALL_PROVIDERS}config.providers.dir.param.allowed.paths=/etc");
+        let misspelled = format!("{ALL_PROVIDERS}config.providers.dir.param.allowed.path=/etc");
         for (providers, value, expected) in [
             ("", "${env:PASSWORD}", "provider `env` is not listed"),
-            (ALL, "${env:OTHER}", "the variable is not set"),
-            (ALL, "${file:/secrets/all.properties:other}", "no such key"),
-            (ALL, "${dir:/secrets:other}", "failed to read /secrets/other"),
-            (ALL, "${dir:/:secrets/password}", "must be a file name"),
-            (ALL, "${PASSWORD}", "unresolved placeholder"),
+            (ALL_PROVIDERS, "${env:OTHER}", "the variable is not set"),
+            (ALL_PROVIDERS, "${file:/secrets/all.properties:other}", "no such key"),
+            (ALL_PROVIDERS, "${dir:/secrets:other}", "failed to read /secrets/other"),
+            (ALL_PROVIDERS, "${dir:/:secrets/password}", "must be a file name"),
+            (ALL_PROVIDERS, "${PASSWORD}", "unresolved placeholder"),
             (&only_x, "${env:PASSWORD}", "allowlist.pattern"),
             (&only_etc, "${dir:/secrets:password}", "allowed.paths"),
             (&only_etc, "${dir:/etc/../secrets:password}", "allowed.paths"),
@@ -266,7 +271,7 @@ mod tests {
         let config = NodeConfig::from_properties(&Properties::parse(node)).expect("a valid config").config;
         let (key, value) = ("listener.name.plaintext.plain.sasl.jaas.config", "M required user_a=\"${env:A}\";");
         let in_file = NodeConfig::from_properties(&Properties::parse(&format!("{node}{key}={value}"))).err();
-        for errors in [in_file, config.with_dynamic([(key, value)].into_iter()).err()] {
+        for errors in [in_file, config.with_dynamic_configs([(key, value)].into_iter()).err()] {
             assert!(errors.expect("it is rejected")[0].contains("unresolved placeholder"));
         }
     }

@@ -1,13 +1,13 @@
 //! Config definitions and value validation.
 
-use crate::list::{has_gap, words};
-use crate::rules;
+use crate::list::{has_empty_item, list_items};
+use crate::validators;
 use types::ConfigError;
 
 /// The type of a config; the discriminant is its code in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
-pub enum Kind {
+pub enum ConfigType {
     /// true or false.
     Boolean = 1,
     /// Text.
@@ -43,11 +43,11 @@ pub enum Update {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSupport {
     /// Implemented.
-    Yes,
+    Implemented,
     /// Not implemented yet. Setting it causes a warning.
-    NotYet,
+    Unimplemented,
     /// Not implemented yet, and unsafe to ignore. Setting it is an error.
-    Protects,
+    UnsafeToIgnore,
 }
 
 /// The definition of one config.
@@ -56,15 +56,15 @@ pub struct Row {
     /// The config name.
     pub name: &'static str,
     /// The value type.
-    pub kind: Kind,
+    pub config_type: ConfigType,
     /// The default value, or `None` if it is null or the config is required.
     pub default: Option<&'static str>,
     /// The values that are allowed, in Kafka's notation: `[0,...]`, `[1,...,9] or -1`, `[a, b]`.
-    pub valid: &'static str,
+    pub valid_values: &'static str,
     /// The dynamic update mode.
     pub update: Update,
     /// Whether the config is implemented.
-    pub honoured: ConfigSupport,
+    pub support: ConfigSupport,
 }
 
 impl Row {
@@ -75,46 +75,46 @@ impl Row {
     /// Returns a message in Kafka's wording with the value, the config name and the problem.
     pub fn check(&self, value: &str) -> Result<(), ConfigError> {
         let value = value.trim();
-        let invalid = |why: &str| Err(format!("Invalid value {value} for configuration {}: {why}", self.name));
-        if let Err(why) = rules::check(self.name, value) {
-            return Ok(invalid(why)?);
+        let invalid = |reason: &str| Err(format!("Invalid value {value} for configuration {}: {reason}", self.name));
+        if let Err(reason) = validators::check(self.name, value) {
+            return Ok(invalid(reason)?);
         }
-        let number = match self.kind {
-            Kind::Boolean => {
+        let number = match self.config_type {
+            ConfigType::Boolean => {
                 let known = value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false");
                 return if known { Ok(()) } else { Ok(invalid("Expected value to be either true or false")?) };
             }
-            Kind::Int => value.parse::<i32>().ok().map(f64::from),
-            Kind::Short => value.parse::<i16>().ok().map(f64::from),
-            Kind::Long => value.parse::<i64>().ok().map(|number| number as f64),
-            Kind::Double => value.parse::<f64>().ok().filter(|number| number.is_finite()),
-            Kind::List => return self.check_words(value),
-            Kind::String | Kind::Class | Kind::Password => return self.check_text(value),
+            ConfigType::Int => value.parse::<i32>().ok().map(f64::from),
+            ConfigType::Short => value.parse::<i16>().ok().map(f64::from),
+            ConfigType::Long => value.parse::<i64>().ok().map(|number| number as f64),
+            ConfigType::Double => value.parse::<f64>().ok().filter(|number| number.is_finite()),
+            ConfigType::List => return self.validate_list(value),
+            ConfigType::String | ConfigType::Class | ConfigType::Password => return self.validate_string(value),
         };
         let Some(number) = number else {
             return Ok(invalid(&format!("Not a number of type {}", self.type_name()))?);
         };
-        Ok(self.check_range(number).or_else(|why| invalid(&why))?)
+        Ok(self.check_range(number).or_else(|reason| invalid(&reason))?)
     }
 
     /// Returns Kafka's name for the type.
     #[must_use]
     pub const fn type_name(&self) -> &'static str {
-        match self.kind {
-            Kind::Boolean => "BOOLEAN",
-            Kind::String => "STRING",
-            Kind::Int => "INT",
-            Kind::Short => "SHORT",
-            Kind::Long => "LONG",
-            Kind::Double => "DOUBLE",
-            Kind::List => "LIST",
-            Kind::Class => "CLASS",
-            Kind::Password => "PASSWORD",
+        match self.config_type {
+            ConfigType::Boolean => "BOOLEAN",
+            ConfigType::String => "STRING",
+            ConfigType::Int => "INT",
+            ConfigType::Short => "SHORT",
+            ConfigType::Long => "LONG",
+            ConfigType::Double => "DOUBLE",
+            ConfigType::List => "LIST",
+            ConfigType::Class => "CLASS",
+            ConfigType::Password => "PASSWORD",
         }
     }
 
     fn check_range(&self, number: f64) -> Result<(), ConfigError> {
-        let (range, or) = self.valid.split_once(" or ").unwrap_or((self.valid, ""));
+        let (range, or) = self.valid_values.split_once(" or ").unwrap_or((self.valid_values, ""));
         if or.parse() == Ok(number) {
             return Ok(());
         }
@@ -130,36 +130,38 @@ impl Row {
     }
 
     /// Returns the values that an `[a, b]` rule allows.
-    fn allowed(&self) -> Option<Vec<&'static str>> {
-        let (_, list) = self.valid.split_once('[')?;
+    fn allowed_values(&self) -> Option<Vec<&'static str>> {
+        let (_, list) = self.valid_values.split_once('[')?;
         let list = list.strip_suffix(']')?;
         (!list.contains(':')).then(|| list.split(", ").collect())
     }
 
-    fn check_text(&self, value: &str) -> Result<(), ConfigError> {
-        let why = match self.allowed() {
+    fn validate_string(&self, value: &str) -> Result<(), ConfigError> {
+        let reason = match self.allowed_values() {
             Some(allowed) => {
-                let any_case = self.valid.starts_with("(case insensitive)");
+                let any_case = self.valid_values.starts_with("(case insensitive)");
                 let fits = |word: &&str| if any_case { word.eq_ignore_ascii_case(value) } else { *word == value };
                 if allowed.iter().any(fits) {
                     return Ok(());
                 }
                 format!("String must be one of: {}", allowed.join(", "))
             }
-            None if self.valid == "non-empty string" && value.is_empty() => "String must be non-empty".to_owned(),
+            None if self.valid_values == "non-empty string" && value.is_empty() => {
+                "String must be non-empty".to_owned()
+            }
             None => return Ok(()),
         };
-        Err(format!("Invalid value {value} for configuration {}: {why}", self.name).into())
+        Err(format!("Invalid value {value} for configuration {}: {reason}", self.name).into())
     }
 
-    fn check_words(&self, value: &str) -> Result<(), ConfigError> {
-        let Some(allowed) = self.allowed() else { return Ok(()) };
-        if has_gap(value) {
+    fn validate_list(&self, value: &str) -> Result<(), ConfigError> {
+        let Some(allowed) = self.allowed_values() else { return Ok(()) };
+        if has_empty_item(value) {
             return Err(
                 format!("Invalid value {value} for configuration {}: a word of the list is empty", self.name).into()
             );
         }
-        for word in words(value) {
+        for word in list_items(value) {
             if !allowed.contains(&word) {
                 let list = allowed.join(", ");
                 return Err(format!(

@@ -1,11 +1,11 @@
 use crate::{
-    ConfigSource, Kind, NodeConfig, Overrides, Properties, TopicConfig, describe_group, describe_topic, node_row,
-    node_rows, topic_rows, validate_topic,
+    ConfigOverrides, ConfigSource, ConfigType, NodeConfig, Properties, TopicConfig, describe_group, describe_topic,
+    node_row, node_rows, topic_rows, validate_topic,
 };
 use std::collections::BTreeMap;
 
 /// `config/server.properties` from Kafka 4.4 without its comments, plus the one extra line that Thalweg needs.
-const SHIPPED: &str = "process.roles=broker,controller
+const KAFKA_SERVER_PROPERTIES: &str = "process.roles=broker,controller
 node.id=1
 controller.quorum.bootstrap.servers=localhost:9093
 listeners=PLAINTEXT://:9092,CONTROLLER://:9093
@@ -33,7 +33,8 @@ thalweg.insecure.listeners=true
 ";
 
 fn read(extra: &str) -> Result<NodeConfig, Vec<String>> {
-    NodeConfig::from_properties(&Properties::parse(&format!("{SHIPPED}{extra}"))).map(|startup| startup.config)
+    NodeConfig::from_properties(&Properties::parse(&format!("{KAFKA_SERVER_PROPERTIES}{extra}")))
+        .map(|startup| startup.config)
 }
 
 #[test]
@@ -42,7 +43,7 @@ fn parses_kafka_default_server_properties() {
     assert_eq!((config.node_id, config.listeners.len(), config.fsync), (1, 2, true));
     assert!(config.listener("CONTROLLER").unwrap().is_controller);
     assert_eq!(config.listener("PLAINTEXT").unwrap().advertised.host, "localhost");
-    assert_eq!(config.number("log.retention.hours"), 168);
+    assert_eq!(config.get_i64("log.retention.hours"), 168);
 }
 
 #[test]
@@ -58,7 +59,7 @@ fn unsupported_security_configs_fail_and_unknown_configs_warn() {
         assert!(read(unsafe_line).is_err(), "{unsafe_line}");
     }
     let startup = NodeConfig::from_properties(&Properties::parse(&format!(
-        "{SHIPPED}no.such.key=1\nreplica.fetch.backoff.ms=500\n"
+        "{KAFKA_SERVER_PROPERTIES}no.such.key=1\nreplica.fetch.backoff.ms=500\n"
     )))
     .unwrap();
     let warnings: Vec<_> = startup.warnings.iter().map(|warning| warning.0.as_str()).collect();
@@ -77,7 +78,7 @@ fn listener_prefixed_configs_take_precedence() {
     assert_eq!((location("PLAINTEXT"), location("CONTROLLER")), (Some("/own"), Some("/all")));
     let jaas = |mechanism| config.mechanism_value("PLAINTEXT", mechanism, "sasl.jaas.config");
     assert_eq!((jaas("SCRAM-SHA-256"), jaas("PLAIN")), (Some("scram"), Some("any")));
-    assert_eq!(config.protocol_of("CONTROLLER"), crate::SecurityProtocol::Plaintext);
+    assert_eq!(config.security_protocol_for("CONTROLLER"), crate::SecurityProtocol::Plaintext);
 }
 
 /// Observed in Kafka 4.4.0: `connections.max.reauth.ms` takes effect with a listener prefix, while these configs are
@@ -165,8 +166,8 @@ fn conflicting_listeners_and_ids_prevent_startup() {
 /// Regression test: such a node opened a port that the user had not configured.
 #[test]
 fn standalone_node_needs_no_controller_listener() {
-    let alone = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://localhost:9092\nlog.dirs=/d\n";
-    let read = |more: &str| NodeConfig::from_properties(&Properties::parse(&format!("{alone}{more}")));
+    let standalone = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://localhost:9092\nlog.dirs=/d\n";
+    let read = |more: &str| NodeConfig::from_properties(&Properties::parse(&format!("{standalone}{more}")));
     let config = read("").expect("a configuration").config;
     assert!(config.listeners.iter().all(|listener| !listener.is_controller));
     for (half, word) in [
@@ -214,11 +215,11 @@ fn assignors_are_accepted_by_name_or_kafka_class() {
     assert_eq!(read("range, uniform"), Ok(vec!["range", "uniform"]));
     assert_eq!(read(&class("Range")), Ok(vec!["range"]));
     assert_eq!(read(&format!("{},range", class("Uniform"))), Ok(vec!["uniform", "range"]));
-    for wrong in
+    for invalid in
         ["", "nosuch", "range,nosuch", "range,range", &format!("range,{}", class("Range")), "range,", &class("Sticky")]
     {
-        let why = read(wrong).unwrap_err();
-        assert!(why.contains("group.consumer.assignors"), "{wrong}: {why}");
+        let reason = read(invalid).unwrap_err();
+        assert!(reason.contains("group.consumer.assignors"), "{invalid}: {reason}");
     }
     assert!(read("com.example.Mine").unwrap_err().contains("name one of them or both"));
 }
@@ -235,7 +236,7 @@ fn request_memory_is_limited_by_default() {
 fn all_defaults_pass_validation() {
     for row in node_rows().iter().chain(topic_rows()) {
         if let Some(default) = row.default {
-            row.check(default).unwrap_or_else(|why| panic!("{why}"));
+            row.check(default).unwrap_or_else(|reason| panic!("{reason}"));
         }
     }
 }
@@ -280,7 +281,7 @@ fn described_topics_show_sources_and_synonyms() {
     let none = BTreeMap::new();
     let file = BTreeMap::from([("log.retention.hours".to_owned(), "3".to_owned())]);
     let overrides = BTreeMap::from([("segment.bytes".to_owned(), "2097152".to_owned())]);
-    let node = Overrides { broker: &none, default_broker: &none, file: &file };
+    let node = ConfigOverrides { broker: &none, default_broker: &none, file: &file };
     let entries = describe_topic(&overrides, node);
     let entry = |name: &str| entries.iter().find(|entry| entry.name == name).unwrap();
     assert_eq!(
@@ -295,23 +296,26 @@ fn described_topics_show_sources_and_synonyms() {
 
 #[test]
 fn topic_durability_overrides_node_default() {
-    let resolve = |node: &'static str, own: &[(&str, &str)]| {
-        let own = own.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        TopicConfig::resolve(&|name| (name == "log.durability" && !node.is_empty()).then(|| node.to_owned()), &own)
-            .unwrap()
-            .durability
+    let resolve = |node: &'static str, overrides: &[(&str, &str)]| {
+        let overrides = overrides.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        TopicConfig::resolve(
+            &|name| (name == "log.durability" && !node.is_empty()).then(|| node.to_owned()),
+            &overrides,
+        )
+        .unwrap()
+        .durability
     };
     assert_eq!(resolve("", &[]), crate::Durability::Fsync);
     assert_eq!(resolve("pagecache", &[]), crate::Durability::PageCache);
     assert_eq!(resolve("pagecache", &[("durability", "fsync")]), crate::Durability::Fsync);
-    let refused = crate::validate_topic(&[("durability".to_owned(), "never".to_owned())].into()).unwrap_err();
-    assert!(refused.contains("fsync, pagecache"), "{refused}");
+    let rejected = crate::validate_topic(&[("durability".to_owned(), "never".to_owned())].into()).unwrap_err();
+    assert!(rejected.contains("fsync, pagecache"), "{rejected}");
 }
 
 #[test]
 fn group_config_synonyms_name_the_broker_config() {
     let (none, file) = (BTreeMap::new(), BTreeMap::from([("group.streams.assignors".into(), "other,sticky".into())]));
-    let entries = describe_group(&none, Overrides { broker: &none, default_broker: &none, file: &file });
+    let entries = describe_group(&none, ConfigOverrides { broker: &none, default_broker: &none, file: &file });
     let synonym = |name: &str| {
         let entry = entries.iter().find(|entry| entry.name == name).unwrap();
         (&*entry.synonyms[0].name, entry.synonyms[0].value.as_deref())
@@ -325,7 +329,7 @@ fn group_config_synonyms_name_the_broker_config() {
 /// S45: a password is never exposed, wherever it was set, and unknown configs are treated as sensitive.
 #[test]
 fn s45_describe_configs_hides_secrets() {
-    let passwords: Vec<_> = crate::node_rows().iter().filter(|row| row.kind == Kind::Password).collect();
+    let passwords: Vec<_> = crate::node_rows().iter().filter(|row| row.config_type == ConfigType::Password).collect();
     assert!(passwords.len() > 5);
     let of_listener = "listener.name.clients.plain.sasl.jaas.config";
     let mut set: BTreeMap<String, String> =
@@ -334,12 +338,12 @@ fn s45_describe_configs_hides_secrets() {
     let none = BTreeMap::new();
     for layers in [(&set, &none, &none), (&none, &set, &none), (&none, &none, &set)] {
         let (broker, default_broker, file) = layers;
-        let described = crate::describe_broker(Overrides { broker, default_broker, file });
+        let described = crate::describe_broker(ConfigOverrides { broker, default_broker, file });
         assert!(!format!("{described:?}").contains("s3cret"));
         assert!(passwords.iter().all(|row| described.iter().any(|entry| entry.name == row.name && entry.is_sensitive)));
     }
-    assert!(["ssl.key.password", of_listener, "no.such.config"].into_iter().all(crate::is_secret));
-    assert!(!crate::is_secret("log.retention.ms") && !crate::is_secret("listener.name.a.ssl.client.auth"));
+    assert!(["ssl.key.password", of_listener, "no.such.config"].into_iter().all(crate::is_sensitive));
+    assert!(!crate::is_sensitive("log.retention.ms") && !crate::is_sensitive("listener.name.a.ssl.client.auth"));
 }
 
 /// The lookup is a binary search, so the rows must be sorted by name.
@@ -353,7 +357,7 @@ fn every_node_config_is_found_by_name() {
 fn group_config_synonyms_list_every_broker_layer() {
     use crate::ConfigSource::{Default, DynamicBroker, DynamicDefaultBroker, StaticBroker};
     let set = |value: &str| BTreeMap::from([("group.consumer.assignment.interval.ms".to_owned(), value.to_owned())]);
-    let node = Overrides { broker: &set("1"), default_broker: &set("2"), file: &set("3") };
+    let node = ConfigOverrides { broker: &set("1"), default_broker: &set("2"), file: &set("3") };
     let entries = describe_group(&BTreeMap::new(), node);
     let entry = entries.iter().find(|entry| entry.name == "consumer.assignment.interval.ms").unwrap();
     assert_eq!((entry.value.as_deref(), entry.source), (Some("1"), DynamicBroker));

@@ -1,10 +1,10 @@
 //! A topic's typed effective configuration. Its own overrides take precedence over the node's values, and those over
 //! Kafka's defaults.
 
-use crate::list::words;
+use crate::list::list_items;
 use crate::synonyms::node_synonyms;
-use crate::values::scaled;
-use crate::{Origin, topic_row};
+use crate::values::to_topic_config_unit;
+use crate::{RestoreOrigin, topic_row};
 use std::collections::BTreeMap;
 use types::ConfigError;
 
@@ -45,13 +45,13 @@ pub struct TopicConfig {
     /// max.message.bytes.
     pub message_bytes_max: usize,
     /// max.decompressed.message.bytes.
-    pub decompressed_bytes_max: usize,
+    pub max_decompressed_bytes: usize,
     /// message.timestamp.type is LogAppendTime.
     pub log_append_time: bool,
     /// message.timestamp.before.max.ms.
-    pub timestamp_before_ms_max: i64,
+    pub timestamp_before_max_ms: i64,
     /// message.timestamp.after.max.ms.
-    pub timestamp_after_ms_max: i64,
+    pub timestamp_after_max_ms: i64,
     /// min.insync.replicas.
     pub min_insync_replicas: i32,
     /// `retention.ms`. -1 means unlimited.
@@ -67,7 +67,7 @@ pub struct TopicConfig {
     /// index.interval.bytes.
     pub index_interval_bytes: u64,
     /// min.cleanable.dirty.ratio, in millionths.
-    pub min_cleanable_millionths: u64,
+    pub min_cleanable_ratio_ppm: u64,
     /// min.compaction.lag.ms.
     pub min_compaction_lag_ms: i64,
     /// max.compaction.lag.ms.
@@ -77,13 +77,13 @@ pub struct TopicConfig {
     /// file.delete.delay.ms.
     pub file_delete_delay_ms: i64,
     /// confluent.key.schema.validation.
-    pub keys_have_schemas: bool,
+    pub key_schema_validation: bool,
     /// confluent.value.schema.validation.
-    pub values_have_schemas: bool,
+    pub value_schema_validation: bool,
     /// The settings of tiered storage; `None` when the topic is not tiered.
-    pub tiers: Option<RemoteLogConfig>,
+    pub remote_log: Option<RemoteLogConfig>,
     /// `remote.log.delete.on.disable` for a topic that is not tiered: its remaining remote segments are deleted.
-    pub deletes_tiers: bool,
+    pub remote_delete_on_disable: bool,
 }
 
 /// A tiered topic's own settings.
@@ -94,13 +94,13 @@ pub struct RemoteLogConfig {
     /// `local.retention.bytes`. -1 means unlimited.
     pub local_retention_bytes: i64,
     /// Whether segments are uploaded: the inverse of `remote.log.copy.disable`.
-    pub copies: bool,
+    pub copy_enabled: bool,
     /// remote.copy.lag.ms; -1 for never.
     pub copy_lag_ms: i64,
     /// remote.copy.lag.bytes; -1 for never.
     pub copy_lag_bytes: i64,
-    /// `thalweg.tiers.origin`: the deleted topic that this one restores.
-    pub origin: Option<Origin>,
+    /// `thalweg.remote.log.restore.source`: the deleted topic that this one restores.
+    pub restore_origin: Option<RestoreOrigin>,
 }
 
 impl TopicConfig {
@@ -114,47 +114,50 @@ impl TopicConfig {
         overrides: &BTreeMap<String, String>,
     ) -> Result<TopicConfig, ConfigError> {
         let source = Source { node, overrides };
-        let policy = source.text("cleanup.policy");
-        let name = source.text("compression.type");
+        let policy = source.get_string("cleanup.policy");
+        let name = source.get_string("compression.type");
         let level = match name.as_str() {
-            "gzip" => Some(source.number("compression.gzip.level")?).filter(|level| *level >= 0),
-            "zstd" => Some(source.number("compression.zstd.level")?),
-            "lz4" => Some(source.number("compression.lz4.level")?),
+            "gzip" => Some(source.get_i64("compression.gzip.level")?).filter(|level| *level >= 0),
+            "zstd" => Some(source.get_i64("compression.zstd.level")?),
+            "lz4" => Some(source.get_i64("compression.lz4.level")?),
             _ => None,
         };
-        let size = |name: &str| source.number(name).map(|number| u64::try_from(number).unwrap_or(0));
+        let size = |name: &str| source.get_i64(name).map(|number| u64::try_from(number).unwrap_or(0));
         Ok(TopicConfig {
-            compact: words(&policy).any(|word| word == "compact"),
-            delete: words(&policy).any(|word| word == "delete"),
+            compact: list_items(&policy).any(|word| word == "compact"),
+            delete: list_items(&policy).any(|word| word == "delete"),
             compression: match name.as_str() {
                 "producer" => CompressionType::Producer,
                 _ => CompressionType::Codec { name, level: level.map(|level| level as i32) },
             },
-            durability: match source.text("durability").as_str() {
+            durability: match source.get_string("durability").as_str() {
                 "pagecache" => Durability::PageCache,
                 _ => Durability::Fsync,
             },
             message_bytes_max: size("max.message.bytes")? as usize,
-            decompressed_bytes_max: size("max.decompressed.message.bytes")? as usize,
-            log_append_time: source.text("message.timestamp.type") == "LogAppendTime",
-            timestamp_before_ms_max: source.number("message.timestamp.before.max.ms")?,
-            timestamp_after_ms_max: source.number("message.timestamp.after.max.ms")?,
-            min_insync_replicas: source.number("min.insync.replicas")? as i32,
-            retention_ms: source.number("retention.ms")?,
-            retention_bytes: source.number("retention.bytes")?,
+            max_decompressed_bytes: size("max.decompressed.message.bytes")? as usize,
+            log_append_time: source.get_string("message.timestamp.type") == "LogAppendTime",
+            timestamp_before_max_ms: source.get_i64("message.timestamp.before.max.ms")?,
+            timestamp_after_max_ms: source.get_i64("message.timestamp.after.max.ms")?,
+            min_insync_replicas: source.get_i64("min.insync.replicas")? as i32,
+            retention_ms: source.get_i64("retention.ms")?,
+            retention_bytes: source.get_i64("retention.bytes")?,
             segment_bytes: size("segment.bytes")?,
-            segment_ms: source.number("segment.ms")?,
+            segment_ms: source.get_i64("segment.ms")?,
             segment_index_bytes: size("segment.index.bytes")?,
             index_interval_bytes: size("index.interval.bytes")?,
-            min_cleanable_millionths: (source.ratio("min.cleanable.dirty.ratio")? * 1e6) as u64,
-            min_compaction_lag_ms: source.number("min.compaction.lag.ms")?,
-            max_compaction_lag_ms: source.number("max.compaction.lag.ms")?,
-            delete_retention_ms: source.number("delete.retention.ms")?,
-            file_delete_delay_ms: source.number("file.delete.delay.ms")?,
-            keys_have_schemas: source.text("confluent.key.schema.validation").eq_ignore_ascii_case("true"),
-            values_have_schemas: source.text("confluent.value.schema.validation").eq_ignore_ascii_case("true"),
-            tiers: if source.is_true("remote.storage.enable") { Some(source.tiers()?) } else { None },
-            deletes_tiers: source.is_true("remote.log.delete.on.disable") && !source.is_true("remote.storage.enable"),
+            min_cleanable_ratio_ppm: (source.get_f64("min.cleanable.dirty.ratio")? * 1e6) as u64,
+            min_compaction_lag_ms: source.get_i64("min.compaction.lag.ms")?,
+            max_compaction_lag_ms: source.get_i64("max.compaction.lag.ms")?,
+            delete_retention_ms: source.get_i64("delete.retention.ms")?,
+            file_delete_delay_ms: source.get_i64("file.delete.delay.ms")?,
+            key_schema_validation: source.get_string("confluent.key.schema.validation").eq_ignore_ascii_case("true"),
+            value_schema_validation: source
+                .get_string("confluent.value.schema.validation")
+                .eq_ignore_ascii_case("true"),
+            remote_log: if source.get_bool("remote.storage.enable") { Some(source.remote_log()?) } else { None },
+            remote_delete_on_disable: source.get_bool("remote.log.delete.on.disable")
+                && !source.get_bool("remote.storage.enable"),
         })
     }
 }
@@ -165,47 +168,47 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    fn text(&self, name: &str) -> String {
+    fn get_string(&self, name: &str) -> String {
         if let Some(value) = self.overrides.get(name) {
             return value.trim().to_owned();
         }
         for synonym in node_synonyms(name) {
             if let Some(value) = (self.node)(synonym) {
-                return scaled(synonym, &value);
+                return to_topic_config_unit(synonym, &value);
             }
         }
         topic_row(name).and_then(|row| row.default).unwrap_or_default().to_owned()
     }
 
-    fn is_true(&self, name: &str) -> bool {
-        self.text(name).eq_ignore_ascii_case("true")
+    fn get_bool(&self, name: &str) -> bool {
+        self.get_string(name).eq_ignore_ascii_case("true")
     }
 
     /// Returns a tiered topic's settings, replacing sentinel values with the configs they refer to.
-    fn tiers(&self) -> Result<RemoteLogConfig, ConfigError> {
-        let or = |name: &str, stands: i64, other: i64| {
-            self.number(name).map(|number| if number == stands { other } else { number })
+    fn remote_log(&self) -> Result<RemoteLogConfig, ConfigError> {
+        let or = |name: &str, sentinel: i64, other: i64| {
+            self.get_i64(name).map(|number| if number == sentinel { other } else { number })
         };
-        let local_retention_ms = or("local.retention.ms", -2, self.number("retention.ms")?)?;
-        let local_retention_bytes = or("local.retention.bytes", -2, self.number("retention.bytes")?)?;
-        let origin = self.text(Origin::CONFIG);
+        let local_retention_ms = or("local.retention.ms", -2, self.get_i64("retention.ms")?)?;
+        let local_retention_bytes = or("local.retention.bytes", -2, self.get_i64("retention.bytes")?)?;
+        let origin = self.get_string(RestoreOrigin::CONFIG);
         Ok(RemoteLogConfig {
             local_retention_ms,
             local_retention_bytes,
-            copies: !self.is_true("remote.log.copy.disable"),
+            copy_enabled: !self.get_bool("remote.log.copy.disable"),
             copy_lag_ms: or("remote.copy.lag.ms", -1, local_retention_ms)?,
             copy_lag_bytes: or("remote.copy.lag.bytes", -1, local_retention_bytes)?,
-            origin: (!origin.is_empty()).then(|| origin.parse()).transpose()?,
+            restore_origin: (!origin.is_empty()).then(|| origin.parse()).transpose()?,
         })
     }
 
-    fn ratio(&self, name: &str) -> Result<f64, ConfigError> {
-        let text = self.text(name);
+    fn get_f64(&self, name: &str) -> Result<f64, ConfigError> {
+        let text = self.get_string(name);
         text.parse().map_err(|_| format!("Invalid value {text} for configuration {name}: Not a number").into())
     }
 
-    fn number(&self, name: &str) -> Result<i64, ConfigError> {
-        let text = self.text(name);
+    fn get_i64(&self, name: &str) -> Result<i64, ConfigError> {
+        let text = self.get_string(name);
         text.parse().map_err(|_| format!("Invalid value {text} for configuration {name}: Not a whole number").into())
     }
 }

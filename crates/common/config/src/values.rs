@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// The roles of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Roles {
+pub struct ProcessRoles {
     /// Whether the node is a broker, which serves clients.
     pub broker: bool,
     /// Whether the node is a controller, which votes in the metadata quorum.
@@ -18,11 +18,11 @@ pub(crate) struct Values<'a> {
 }
 
 impl<'a> Values<'a> {
-    pub(crate) fn text(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn get_or_default(&self, name: &str) -> Option<&'a str> {
         self.set.get(name).map(String::as_str).or_else(|| node_row(name)?.default)
     }
 
-    pub(crate) fn given(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn get_explicit(&self, name: &str) -> Option<&'a str> {
         self.set.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
@@ -31,21 +31,21 @@ impl<'a> Values<'a> {
     /// configuration.
     pub(crate) fn has_no_quorum(&self) -> bool {
         let names = ["controller.listener.names", "controller.quorum.bootstrap.servers", "controller.quorum.voters"];
-        names.iter().all(|name| self.given(name).is_none())
+        names.iter().all(|name| self.get_explicit(name).is_none())
     }
 
     /// Returns an integer config, or 0 if it is invalid. Validation has already reported that error.
-    pub(crate) fn number(&self, name: &str) -> i64 {
-        self.text(name).and_then(|text| text.parse().ok()).unwrap_or(0)
+    pub(crate) fn get_i64(&self, name: &str) -> i64 {
+        self.get_or_default(name).and_then(|text| text.parse().ok()).unwrap_or(0)
     }
 
-    pub(crate) fn flag(&self, name: &str) -> bool {
-        self.text(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
+    pub(crate) fn get_bool(&self, name: &str) -> bool {
+        self.get_or_default(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 }
 
 /// Converts a node config's value to the unit of the topic config: hours and minutes become milliseconds.
-pub(crate) fn scaled(synonym: &str, value: &str) -> String {
+pub(crate) fn to_topic_config_unit(synonym: &str, value: &str) -> String {
     let factor = match synonym {
         _ if synonym.ends_with(".hours") => 3_600_000,
         _ if synonym.ends_with(".minutes") => 60_000,

@@ -4,8 +4,8 @@
 //! limits. A few more connections may be open, and when those run out too, the oldest idle one is closed. Idle
 //! connections therefore cannot close a port, and a client over a limit gets an error instead of a timeout.
 
+use crate::limit_error::LimitError;
 use crate::memory::MemoryBudget;
-use crate::rejected::Rejected;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -56,20 +56,20 @@ pub struct Connection(Rc<State>);
 struct State {
     address: IpAddr,
     listener: Weak<Connections>,
-    /// The number of live [`Busy`] guards.
+    /// The number of live [`BusyGuard`] guards.
     requests: Cell<usize>,
     /// Whether the current request is waiting for the body of a client that has not authenticated.
-    is_paused: Cell<bool>,
+    is_awaiting_body: Cell<bool>,
     /// When the connection is closed if it is still idle.
     idle_deadline: Cell<Instant>,
     /// When a write first blocked, if it is still blocked.
-    blocked_since: Cell<Option<Instant>>,
+    write_blocked_since: Cell<Option<Instant>>,
 }
 
 /// Keeps a connection busy until it is dropped.
-pub struct Busy(Connection);
+pub struct BusyGuard(Connection);
 
-impl Drop for Busy {
+impl Drop for BusyGuard {
     fn drop(&mut self) {
         let state = &self.0.0;
         state.requests.set(state.requests.get() - 1);
@@ -83,9 +83,9 @@ impl Connection {
             address,
             listener,
             requests: Cell::new(0),
-            is_paused: Cell::new(false),
+            is_awaiting_body: Cell::new(false),
             idle_deadline: Cell::new(Instant::now() + FIRST_REQUEST_TIMEOUT),
-            blocked_since: Cell::new(None),
+            write_blocked_since: Cell::new(None),
         }))
     }
 
@@ -97,33 +97,33 @@ impl Connection {
 
     /// Returns the address that limits apply to.
     pub(crate) fn group(&self) -> IpAddr {
-        group_of(self.0.address)
+        address_group(self.0.address)
     }
 
     /// Marks the connection as busy, for one request or for one session.
     ///
     /// # Errors
     /// Returns 429 if the client's address has too many busy connections, and 503 if the listener has.
-    pub fn start_work(&self) -> Result<Busy, Rejected> {
+    pub fn mark_busy(&self) -> Result<BusyGuard, LimitError> {
         if let Some(listener) = self.0.listener.upgrade() {
             listener.check_busy_limits(self.group())?;
         }
         self.0.requests.set(self.0.requests.get() + 1);
-        Ok(Busy(self.clone()))
+        Ok(BusyGuard(self.clone()))
     }
 
     /// Makes a busy connection count as idle, or as busy again.
     pub(crate) fn set_paused(&self, is_paused: bool) {
-        self.0.is_paused.set(is_paused);
+        self.0.is_awaiting_body.set(is_paused);
     }
 
     /// Records whether a write has made progress.
     pub(crate) fn record_write(&self, is_blocked: bool) {
-        match (is_blocked, self.0.blocked_since.get()) {
-            (true, None) => self.0.blocked_since.set(Some(Instant::now())),
+        match (is_blocked, self.0.write_blocked_since.get()) {
+            (true, None) => self.0.write_blocked_since.set(Some(Instant::now())),
             // The last bytes of a large response are written after its request has ended.
             (false, Some(_)) => {
-                self.0.blocked_since.set(None);
+                self.0.write_blocked_since.set(None);
                 self.0.idle_deadline.set(Instant::now() + IDLE_TIMEOUT);
             }
             _ => {}
@@ -131,17 +131,17 @@ impl Connection {
     }
 
     fn is_busy(&self) -> bool {
-        self.0.requests.get() > 0 && !self.0.is_paused.get()
+        self.0.requests.get() > 0 && !self.0.is_awaiting_body.get()
     }
 
     fn has_timed_out(&self, now: Instant) -> bool {
-        let is_stalled = self.0.blocked_since.get().is_some_and(|since| now >= since + WRITE_TIMEOUT);
+        let is_stalled = self.0.write_blocked_since.get().is_some_and(|since| now >= since + WRITE_TIMEOUT);
         is_stalled || (self.0.requests.get() == 0 && now >= self.0.idle_deadline.get())
     }
 }
 
 /// Returns the /64 network of an IPv6 address, because one host usually has all of it, and any other address unchanged.
-pub(crate) fn group_of(address: IpAddr) -> IpAddr {
+pub(crate) fn address_group(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V6(address) if !address.is_loopback() => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
         address => address,
@@ -154,13 +154,13 @@ impl Connections {
     }
 
     /// Makes room for a connection from `address`. Returns false if all connections that it could replace are busy.
-    pub(crate) fn make_room(&self, address: IpAddr) -> bool {
+    pub(crate) fn try_free_slot(&self, address: IpAddr) -> bool {
         self.open.borrow_mut().retain(|(task, _)| !task.is_finished());
         if self.count(|other| other.group() == address) >= self.limits.connections_per_address + SPARE_CONNECTIONS {
-            return self.evict(Some(address));
+            return self.evict_idle(Some(address));
         }
         let is_full = self.open.borrow().len() >= self.limits.connections + SPARE_CONNECTIONS;
-        !is_full || self.evict(None)
+        !is_full || self.evict_idle(None)
     }
 
     pub(crate) fn add(&self, task: AbortHandle, connection: Connection) {
@@ -169,7 +169,7 @@ impl Connections {
 
     /// Closes the oldest idle connection of `address`, or else of the address that has the most idle connections.
     /// Returns false if there is none.
-    pub(crate) fn evict(&self, address: Option<IpAddr>) -> bool {
+    pub(crate) fn evict_idle(&self, address: Option<IpAddr>) -> bool {
         let mut open = self.open.borrow_mut();
         let idle = || open.iter().enumerate().filter(|(_, (_, connection))| !connection.is_busy());
         let address = address.or_else(|| {
@@ -185,7 +185,7 @@ impl Connections {
         self.open.borrow().iter().filter(|(_, connection)| filter(connection)).count()
     }
 
-    fn check_busy_limits(&self, address: IpAddr) -> Result<(), Rejected> {
+    fn check_busy_limits(&self, address: IpAddr) -> Result<(), LimitError> {
         let Limits { connections, connections_per_address, .. } = self.limits;
         if self.open.borrow().len() <= connections.min(connections_per_address) {
             return Ok(());
@@ -193,10 +193,10 @@ impl Connections {
         if self.count(|other| other.is_busy() && other.group() == address) >= connections_per_address {
             let message =
                 format!("{address} already has {connections_per_address} active connections; close some and retry");
-            return Err(Rejected::new(429, message));
+            return Err(LimitError::new(429, message));
         }
         if self.count(Connection::is_busy) >= connections {
-            return Err(Rejected::new(
+            return Err(LimitError::new(
                 503,
                 format!("the server already has {connections} active connections; retry later"),
             ));

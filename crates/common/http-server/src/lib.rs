@@ -11,22 +11,22 @@
 
 mod body;
 mod connections;
+mod limit_error;
 mod listener;
 mod memory;
-mod rejected;
 mod request;
 mod response;
 mod server;
 mod service;
 mod stream;
 
-pub use body::{Body, Sender};
-pub use connections::{Busy, Connection, Limits};
+pub use body::{Body, BodySender};
+pub use connections::{BusyGuard, Connection, Limits};
+pub use limit_error::LimitError;
 pub use listener::{ListenError, Listener, ListenerOptions};
 pub use memory::MemoryBudget;
-pub use rejected::Rejected;
 pub use request::Request;
-pub use response::{Answer, EVENTS, Response};
+pub use response::{EVENTS, Response, ResponseWithHeaders};
 pub use server::{serve, serve_connection};
 pub use service::Service;
 pub use stream::Stream;

@@ -1,6 +1,6 @@
 //! The listening socket of a service.
 
-use crate::connections::{Connection, Connections, Limits, group_of};
+use crate::connections::{Connection, Connections, Limits, address_group};
 use crate::stream::Stream;
 use network::TlsServer;
 use socket2::{SockRef, TcpKeepalive};
@@ -24,11 +24,11 @@ pub struct ListenerOptions {
     /// The certificate for an `https://` address.
     pub tls: Option<Arc<TlsServer>>,
     /// Whether clients can authenticate.
-    pub users_log_in: bool,
+    pub has_authentication: bool,
     /// Whether the protocol protects passwords without TLS, as SCRAM does.
-    pub hides_passwords: bool,
+    pub protects_passwords: bool,
     /// Whether the operator allows other machines to connect without authentication.
-    pub may_be_insecure: bool,
+    pub allow_insecure: bool,
     /// The limits on connections and memory.
     pub limits: Limits,
 }
@@ -38,7 +38,7 @@ pub struct ListenerOptions {
 pub enum ListenError {
     /// The address has a scheme other than `http` or `https`.
     #[error("`{0}` is neither HOST:PORT nor https://HOST:PORT")]
-    Scheme(String),
+    UnsupportedScheme(String),
     /// The address is `https://`, and no certificate is configured.
     #[error("{0} requires a private key and a certificate, but none is configured")]
     NoCertificate(String),
@@ -77,18 +77,18 @@ impl Listener {
             ("http", _) => None,
             ("https", Some(tls)) => Some(Arc::clone(tls)),
             ("https", None) => return Err(ListenError::NoCertificate(address.to_owned())),
-            _ => return Err(ListenError::Scheme(address.to_owned())),
+            _ => return Err(ListenError::UnsupportedScheme(address.to_owned())),
         };
-        let resolved = resolve(authority.trim_end_matches('/'));
+        let resolved = resolve_address(authority.trim_end_matches('/'));
         let resolved = resolved.map_err(|error| ListenError::Address(address.to_owned(), error))?;
         let is_local = resolved.iter().all(|address| address.ip().is_loopback());
-        if !is_local && !options.users_log_in && !options.may_be_insecure {
+        if !is_local && !options.has_authentication && !options.allow_insecure {
             return Err(ListenError::Unauthenticated(address.to_owned()));
         }
         let socket = TcpListener::bind(resolved.as_slice());
         let listener = socket.and_then(|socket| Listener::from_socket(socket, tls, options.limits.clone()));
         let listener = listener.map_err(|error| ListenError::Bind(address.to_owned(), error))?;
-        if !is_local && options.users_log_in && !listener.is_secure() && !options.hides_passwords {
+        if !is_local && options.has_authentication && !listener.is_secure() && !options.protects_passwords {
             tracing::warn!(address, "passwords are sent in cleartext; use https:// unless a proxy terminates TLS");
         }
         Ok(listener)
@@ -145,12 +145,12 @@ impl Listener {
                 Ok((socket, client)) => (socket, client.ip().to_canonical()),
                 Err(error) => {
                     tracing::warn!(%error, listener = %self.address, "failed to accept a connection");
-                    connections.evict(None);
+                    connections.evict_idle(None);
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                     continue;
                 }
             };
-            if configure(&socket).is_err() || !connections.make_room(group_of(client)) {
+            if configure_socket(&socket).is_err() || !connections.try_free_slot(address_group(client)) {
                 continue;
             }
             let connection = Connection::new(client, Rc::downgrade(&connections));
@@ -167,7 +167,7 @@ impl Listener {
     }
 }
 
-fn configure(socket: &tokio::net::TcpStream) -> io::Result<()> {
+fn configure_socket(socket: &tokio::net::TcpStream) -> io::Result<()> {
     // Without TCP_NODELAY, each chunk of a response would wait for the acknowledgement of the previous one.
     socket.set_nodelay(true)?;
     SockRef::from(socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 6))
@@ -187,7 +187,7 @@ impl fmt::Display for Listener {
 }
 
 /// Resolves `HOST:PORT`. An empty host is handled here because some C libraries resolve it to nothing.
-pub(crate) fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+pub(crate) fn resolve_address(address: &str) -> io::Result<Vec<SocketAddr>> {
     match address.strip_prefix(':') {
         Some(port) => {
             let port = port.parse().map_err(|_| io::Error::other("the port must be a number from 0 to 65535"))?;

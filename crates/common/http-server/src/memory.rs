@@ -3,7 +3,7 @@
 //! One client can use at most a quarter of the budget, so that it cannot starve the others. Requests before login are
 //! not charged: their size and their number are bounded, and they must not use up the memory of real users.
 
-use crate::rejected::Rejected;
+use crate::limit_error::LimitError;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -46,19 +46,19 @@ impl MemoryBudget {
     }
 
     /// Checks that `owner` can reserve `bytes` more.
-    fn check(&self, usage: &Usage, owner: &Owner, bytes: usize) -> Result<(), Rejected> {
+    fn check(&self, usage: &Usage, owner: &Owner, bytes: usize) -> Result<(), LimitError> {
         let share = self.total_bytes / 4;
         if usage.by_owner.get(owner).copied().unwrap_or(0) + bytes > share {
             let message = format!(
                 "your requests and unread responses already use your share of the server's memory ({} MiB); retry later",
                 share >> 20
             );
-            return Err(Rejected::new(429, message));
+            return Err(LimitError::new(429, message));
         }
         // A response that is already built can exceed its owner's share. The excess must not lock out other clients.
         let within_shares = || usage.by_owner.values().map(|used| share.min(*used)).sum::<usize>();
         if usage.total + bytes > self.total_bytes && within_shares() + bytes > self.total_bytes {
-            return Err(Rejected::new(503, "the server has no memory left for requests; retry later"));
+            return Err(LimitError::new(503, "the server has no memory left for requests; retry later"));
         }
         Ok(())
     }
@@ -77,16 +77,16 @@ impl Reservation {
     }
 
     /// Returns an empty reservation of the same owner.
-    pub(crate) fn sibling(&self) -> Reservation {
+    pub(crate) fn new_empty(&self) -> Reservation {
         Reservation::new(Arc::clone(&self.budget), self.owner.clone())
     }
 
     /// Reserves `bytes` more.
-    pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), Rejected> {
+    pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), LimitError> {
         let share = self.budget.total_bytes / 4;
         if self.bytes + bytes > share {
             let message = format!("the request needs more than {} MiB of memory; send fewer values", share >> 20);
-            return Err(Rejected::new(413, message));
+            return Err(LimitError::new(413, message));
         }
         let mut usage = self.budget.usage.lock();
         self.budget.check(&usage, &self.owner, bytes)?;
@@ -96,7 +96,7 @@ impl Reservation {
     }
 
     /// Grows the reservation to at least `bytes`.
-    pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), Rejected> {
+    pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), LimitError> {
         if bytes > self.bytes { self.grow(bytes - self.bytes) } else { Ok(()) }
     }
 
@@ -129,7 +129,7 @@ impl Usage {
 
 /// Estimates the memory of `text` and of its JSON tree. Separators inside strings count too, because schemas are JSON
 /// documents in strings.
-pub(crate) fn parsed_size(text: &[u8]) -> usize {
+pub(crate) fn estimate_parsed_size(text: &[u8]) -> usize {
     let values = text.iter().filter(|byte| matches!(byte, b',' | b':' | b'[' | b'{')).count();
     2 * text.len() + values * JSON_VALUE_BYTES
 }

@@ -1,8 +1,8 @@
 //! HTTP requests, and the limits on their bodies.
 
 use crate::connections::Connection;
-use crate::memory::{MemoryBudget, Owner, Reservation, parsed_size};
-use crate::rejected::Rejected;
+use crate::limit_error::LimitError;
+use crate::memory::{MemoryBudget, Owner, Reservation, estimate_parsed_size};
 use crate::response::Response;
 use auth::{Credentials, Secret};
 use base64::Engine;
@@ -19,15 +19,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum body size before a client has authenticated. A login form fits.
-const ANONYMOUS_BODY_BYTES_MAX: usize = 16 << 10;
+const MAX_ANONYMOUS_BODY_BYTES: usize = 16 << 10;
 /// The maximum body size after that.
 const BODY_BYTES_MAX: usize = 16 << 20;
 /// The memory that every authenticated request is charged for its headers and its handler. This also limits the
 /// concurrent requests of one user, including those whose client has disconnected.
 pub(crate) const REQUEST_BYTES: usize = 256 << 10;
-/// How far a body may fall below [`BODY_BYTES_PER_SECOND_MIN`].
+/// How far a body may fall below [`MIN_BODY_BYTES_PER_SECOND`].
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-const BODY_BYTES_PER_SECOND_MIN: u32 = 4096;
+const MIN_BODY_BYTES_PER_SECOND: u32 = 4096;
 /// How long a streamed body may pause between chunks.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -40,7 +40,7 @@ pub struct Request {
     /// The part after `?`.
     pub query: String,
     /// The client's IP address.
-    pub from: IpAddr,
+    pub client_ip: IpAddr,
     /// Whether the connection uses TLS.
     pub is_secure: bool,
     pub(crate) headers: HeaderMap,
@@ -60,12 +60,12 @@ impl Request {
         is_secure: bool,
     ) -> Request {
         let (head, body) = request.into_parts();
-        let (from, connection_group) = (connection.address(), connection.group());
+        let (client_ip, connection_group) = (connection.address(), connection.group());
         Request {
             method: head.method.as_str().to_owned(),
             path: head.uri.path().to_owned(),
             query: head.uri.query().unwrap_or_default().to_owned(),
-            from,
+            client_ip,
             is_secure,
             headers: head.headers,
             body,
@@ -96,7 +96,7 @@ impl Request {
 
     /// Returns the `Last-Event-ID` header, which a client sends when it resumes an event stream.
     #[must_use]
-    pub fn last_event(&self) -> Option<&str> {
+    pub fn last_event_id(&self) -> Option<&str> {
         self.header("last-event-id")
     }
 
@@ -144,7 +144,7 @@ impl Request {
     ///
     /// # Errors
     /// Returns 429 if the client's other requests and unread responses use up its share of the memory budget.
-    pub fn set_authenticated(&mut self, user: Option<Arc<str>>) -> Result<(), Rejected> {
+    pub fn set_authenticated(&mut self, user: Option<Arc<str>>) -> Result<(), LimitError> {
         self.is_authenticated = true;
         if let Some(user) = user {
             *self.memory.borrow_mut() = Reservation::new(Arc::clone(&self.budget), Owner::User(user));
@@ -156,19 +156,19 @@ impl Request {
     ///
     /// # Errors
     /// Fails if the body is too large, arrives too slowly, or does not fit the memory budget.
-    pub async fn body(&mut self) -> Result<Bytes, Rejected> {
+    pub async fn body(&mut self) -> Result<Bytes, LimitError> {
         if self.body.is_end_stream() {
             return Ok(Bytes::new());
         }
         self.connection.set_paused(!self.is_authenticated);
-        let body = self.collect().await;
+        let body = self.collect_body().await;
         self.connection.set_paused(false);
         body
     }
 
-    async fn collect(&mut self) -> Result<Bytes, Rejected> {
-        let limit = if self.is_authenticated { BODY_BYTES_MAX } else { ANONYMOUS_BODY_BYTES_MAX };
-        let too_large = || Rejected::new(413, format!("the request body is larger than the limit of {limit} bytes"));
+    async fn collect_body(&mut self) -> Result<Bytes, LimitError> {
+        let limit = if self.is_authenticated { BODY_BYTES_MAX } else { MAX_ANONYMOUS_BODY_BYTES };
+        let too_large = || LimitError::new(413, format!("the request body is larger than the limit of {limit} bytes"));
         if self.body.size_hint().lower() > limit as u64 {
             return Err(too_large());
         }
@@ -178,7 +178,7 @@ impl Request {
                 return Err(too_large());
             }
             body.extend_from_slice(&chunk);
-            let earned = Duration::from_secs(chunk.len() as u64) / BODY_BYTES_PER_SECOND_MIN;
+            let earned = Duration::from_secs(chunk.len() as u64) / MIN_BODY_BYTES_PER_SECOND;
             deadline = (deadline + earned).min(Instant::now() + BODY_TIMEOUT);
         }
         Ok(Bytes::from(body))
@@ -189,24 +189,26 @@ impl Request {
     ///
     /// # Errors
     /// Fails if the client sends nothing for ten minutes, or if the chunk does not fit the memory budget.
-    pub async fn chunk(&mut self) -> Result<Option<Bytes>, Rejected> {
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, LimitError> {
         self.read_chunk(Instant::now() + STREAM_TIMEOUT).await
     }
 
     /// Returns the memory of all chunks so far to the budget, except for the bytes that are still `buffered`.
     pub fn release_chunks(&mut self, buffered: &[u8]) {
-        self.memory.borrow_mut().set(REQUEST_BYTES + parsed_size(buffered));
+        self.memory.borrow_mut().set(REQUEST_BYTES + estimate_parsed_size(buffered));
     }
 
-    async fn read_chunk(&mut self, deadline: Instant) -> Result<Option<Bytes>, Rejected> {
+    async fn read_chunk(&mut self, deadline: Instant) -> Result<Option<Bytes>, LimitError> {
         loop {
             let frame = tokio::time::timeout_at(deadline, self.body.frame()).await;
-            let frame = frame.map_err(|_| Rejected::new(408, "the request body arrived too slowly"))?.transpose();
-            let frame = frame.map_err(|error| Rejected::new(400, format!("failed to read the body: {error}")))?;
+            let frame = frame.map_err(|_| LimitError::new(408, "the request body arrived too slowly"))?.transpose();
+            let frame = frame.map_err(|error| LimitError::new(400, format!("failed to read the body: {error}")))?;
             match frame.map(hyper::body::Frame::into_data) {
                 None => return Ok(None),
                 Some(Ok(chunk)) if !self.is_authenticated => return Ok(Some(chunk)),
-                Some(Ok(chunk)) => return self.memory.borrow_mut().grow(parsed_size(&chunk)).map(|()| Some(chunk)),
+                Some(Ok(chunk)) => {
+                    return self.memory.borrow_mut().grow(estimate_parsed_size(&chunk)).map(|()| Some(chunk));
+                }
                 Some(Err(_trailers)) => {}
             }
         }
@@ -214,12 +216,12 @@ impl Request {
 
     /// Checks the `Host` and `Origin` headers to reject requests from other sites' pages. A public listener accepts any
     /// host name, and pages served from that same host.
-    pub(crate) fn is_proper(&self, is_for_others: bool) -> bool {
+    pub(crate) fn has_valid_host_and_origin(&self, is_for_others: bool) -> bool {
         let origin =
             self.header(ORIGIN.as_str()).map(|origin| origin.split_once("://").map_or(origin, |(_, host)| host));
         let is_own = |origin: &str| is_for_others && self.host() == Some(origin);
-        (is_for_others || self.host().is_none_or(names_this_machine))
-            && origin.is_none_or(|origin| names_this_machine(origin) || is_own(origin))
+        (is_for_others || self.host().is_none_or(is_loopback_host))
+            && origin.is_none_or(|origin| is_loopback_host(origin) || is_own(origin))
     }
 }
 
@@ -237,7 +239,7 @@ fn read_credentials(header: &str) -> Option<Credentials> {
 }
 
 /// Returns whether `host`, with or without a port, is a loopback name or address.
-pub(crate) fn names_this_machine(host: &str) -> bool {
+pub(crate) fn is_loopback_host(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
         None => host.rsplit_once(':').map_or(host, |(name, _)| name),

@@ -1,7 +1,7 @@
 //! HTTP responses.
 
 use crate::body::Body;
-use crate::rejected::Rejected;
+use crate::limit_error::LimitError;
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, VARY,
     WWW_AUTHENTICATE,
@@ -10,8 +10,8 @@ use hyper::header::{
 /// The content type of server-sent events. Pages served from this machine may read them across origins.
 pub const EVENTS: &str = "text/event-stream";
 
-impl From<Rejected> for Response {
-    fn from(rejected: Rejected) -> Response {
+impl From<LimitError> for Response {
+    fn from(rejected: LimitError) -> Response {
         Response::text(rejected.status, &rejected.message)
     }
 }
@@ -57,20 +57,20 @@ impl Response {
 }
 
 /// A response with additional headers, which replace the default ones.
-pub struct Answer {
+pub struct ResponseWithHeaders {
     /// The status and body.
     pub response: Response,
     /// Lowercase header names and their values. Headers with invalid values are omitted.
     pub headers: Vec<(&'static str, String)>,
 }
 
-impl From<Response> for Answer {
-    fn from(response: Response) -> Answer {
-        Answer { response, headers: Vec::new() }
+impl From<Response> for ResponseWithHeaders {
+    fn from(response: Response) -> ResponseWithHeaders {
+        ResponseWithHeaders { response, headers: Vec::new() }
     }
 }
 
-impl Answer {
+impl ResponseWithHeaders {
     pub(crate) fn into_hyper(self, origin: Option<HeaderValue>) -> hyper::Response<Body> {
         let mut response = self.response.into_hyper(origin);
         for (name, value) in self.headers {

@@ -1,12 +1,12 @@
 //! Serves HTTP/1.1 on the connections of a listener.
 
-use crate::body::{Body, PIECES_MAX};
-use crate::connections::{Busy, Connection, Limits};
+use crate::body::{Body, MAX_QUEUED_CHUNKS};
+use crate::connections::{BusyGuard, Connection, Limits};
+use crate::limit_error::LimitError;
 use crate::listener::Listener;
 use crate::memory::{MemoryBudget, Reservation};
-use crate::rejected::Rejected;
 use crate::request::Request;
-use crate::response::{Answer, Response};
+use crate::response::{Response, ResponseWithHeaders};
 use crate::stream::Stream;
 use bytes::Bytes;
 use hyper::body::{Frame, Incoming, SizeHint};
@@ -27,9 +27,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 const HEADER_BYTES_MAX: usize = 64 << 10;
 /// How long input is discarded before a connection is closed. Closing with unread input would reset the connection,
 /// and the client would not see why its request was rejected.
-const LINGER: Duration = Duration::from_secs(5);
+const CLOSE_LINGER: Duration = Duration::from_secs(5);
 /// Smaller responses fit a socket's send buffer, so they are not charged to the memory budget.
-const CHARGED_RESPONSE_BYTES_MIN: usize = 16 << 10;
+const MIN_CHARGED_RESPONSE_BYTES: usize = 16 << 10;
 
 /// The memory that a streamed response is charged for the records that its handler has fetched.
 const STREAM_BYTES: usize = 1 << 20;
@@ -43,7 +43,7 @@ struct Server<H> {
 }
 
 /// Passes every request to `handler`. Returns only if the listener cannot be used. Must run inside a `LocalSet`.
-pub async fn serve<F: Future<Output: Into<Answer>> + 'static>(
+pub async fn serve<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
     listener: Listener,
     handler: impl Fn(Request) -> F + 'static,
 ) -> io::Error {
@@ -52,11 +52,11 @@ pub async fn serve<F: Future<Output: Into<Answer>> + 'static>(
     let server = Rc::new(server);
     let serve_client = async move |mut stream: Stream| {
         if let Some(tls) = tls {
-            stream = stream.secured(&tls).await?;
+            stream = stream.upgrade_to_tls(&tls).await?;
         }
         let connection = stream.connection().clone();
         server.serve(&mut stream, connection).await.map_err(io::Error::other)?;
-        tokio::time::timeout(LINGER, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await?.map(drop)
+        tokio::time::timeout(CLOSE_LINGER, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await?.map(drop)
     };
     listener.accept_all(move |stream| serve_client.clone()(stream)).await
 }
@@ -65,7 +65,7 @@ pub async fn serve<F: Future<Output: Into<Answer>> + 'static>(
 ///
 /// # Errors
 /// Fails if the transport does, or if the client does not speak HTTP/1.1.
-pub async fn serve_connection<F: Future<Output: Into<Answer>> + 'static>(
+pub async fn serve_connection<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     handler: impl Fn(Request) -> F + 'static,
 ) -> Result<(), hyper::Error> {
@@ -73,12 +73,12 @@ pub async fn serve_connection<F: Future<Output: Into<Answer>> + 'static>(
     server.serve(stream, Connection::new(Ipv4Addr::LOCALHOST.into(), Weak::new())).await
 }
 
-impl<F: Future<Output: Into<Answer>>, H: Fn(Request) -> F> Server<H> {
+impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H> {
     async fn serve(&self, stream: impl AsyncRead + AsyncWrite + Unpin, connection: Connection) -> hyper::Result<()> {
         let connection = &connection;
         let service = service_fn(move |request| async move {
             let response = self.respond(request, connection).await.unwrap_or_else(|rejected| {
-                let response = Answer::from(Response::from(rejected)).into_hyper(None);
+                let response = ResponseWithHeaders::from(Response::from(rejected)).into_hyper(None);
                 response.map(|body| InFlightBody { body, stream_memory: None, _busy: None })
             });
             Ok::<_, Infallible>(response)
@@ -93,23 +93,23 @@ impl<F: Future<Output: Into<Answer>>, H: Fn(Request) -> F> Server<H> {
         &self,
         request: hyper::Request<Incoming>,
         connection: &Connection,
-    ) -> Result<hyper::Response<InFlightBody>, Rejected> {
-        let busy = connection.start_work()?;
+    ) -> Result<hyper::Response<InFlightBody>, LimitError> {
+        let busy = connection.mark_busy()?;
         let request = Request::new(request, connection.clone(), Arc::clone(&self.memory), self.is_secure);
         let (origin, memory) = (request.headers.get(ORIGIN).cloned(), Rc::clone(&request.memory));
-        let answer: Answer = match request.is_proper(self.allows_any_host) {
+        let reply: ResponseWithHeaders = match request.has_valid_host_and_origin(self.allows_any_host) {
             true => (self.handler)(request).await.into(),
             false => Response::text(403, "this listener only accepts the host names localhost and 127.0.0.1").into(),
         };
-        let (head, body) = answer.into_hyper(origin).into_parts();
-        let mut memory = memory.borrow().sibling();
+        let (head, body) = reply.into_hyper(origin).into_parts();
+        let mut memory = memory.borrow().new_empty();
         let (body, stream_memory) = match body {
-            Body::Whole(bytes) if bytes.len() >= CHARGED_RESPONSE_BYTES_MIN => {
+            Body::Full(bytes) if bytes.len() >= MIN_CHARGED_RESPONSE_BYTES => {
                 memory.set(bytes.len());
-                (Body::Whole(Bytes::from_owner(BudgetedBytes { bytes, _memory: memory })), None)
+                (Body::Full(Bytes::from_owner(BudgetedBytes { bytes, _memory: memory })), None)
             }
-            Body::Whole(_) => (body, None),
-            Body::Pieces(_) => (body, Some(memory.grow(STREAM_BYTES).map(|()| memory)?)),
+            Body::Full(_) => (body, None),
+            Body::Streamed(_) => (body, Some(memory.grow(STREAM_BYTES).map(|()| memory)?)),
         };
         Ok(hyper::Response::from_parts(head, InFlightBody { body, stream_memory, _busy: Some(busy) }))
     }
@@ -120,17 +120,20 @@ struct InFlightBody {
     body: Body,
     /// The memory of a streamed body. The stream is aborted if it outgrows the client's share.
     stream_memory: Option<Reservation>,
-    _busy: Option<Busy>,
+    _busy: Option<BusyGuard>,
 }
 
 impl hyper::body::Body for InFlightBody {
     type Data = Bytes;
-    type Error = Rejected;
+    type Error = LimitError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Rejected>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, LimitError>>> {
         let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(context)) else { return Poll::Ready(None) };
         // Chunks like this one may be queued, in the handler, in its fetched records, and in the write buffer.
-        let bytes = STREAM_BYTES + (PIECES_MAX + 3) * frame.data_ref().map_or(0, Bytes::len);
+        let bytes = STREAM_BYTES + (MAX_QUEUED_CHUNKS + 3) * frame.data_ref().map_or(0, Bytes::len);
         Poll::Ready(Some(self.stream_memory.as_mut().map_or(Ok(()), |memory| memory.grow_to(bytes)).map(|()| frame)))
     }
 

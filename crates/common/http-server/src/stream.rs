@@ -30,13 +30,13 @@ impl Stream {
     ///
     /// # Errors
     /// Fails if the handshake does.
-    pub async fn secured(self, tls: &TlsServer) -> io::Result<Stream> {
+    pub async fn upgrade_to_tls(self, tls: &TlsServer) -> io::Result<Stream> {
         let Either::Left(socket) = self.transport else { return Ok(self) };
-        tls.refresh();
+        tls.reload_if_changed();
         Ok(Stream { transport: Either::Right(Box::new(tls.accept(socket).await?)), connection: self.connection })
     }
 
-    fn recorded<T>(&self, write: Poll<T>) -> Poll<T> {
+    fn track_write<T>(&self, write: Poll<T>) -> Poll<T> {
         self.connection.record_write(write.is_pending());
         write
     }
@@ -62,7 +62,7 @@ impl AsyncWrite for Stream {
             Either::Left(socket) => Pin::new(socket).poll_write_vectored(cx, slices),
             Either::Right(socket) => Pin::new(socket).poll_write_vectored(cx, slices),
         };
-        self.recorded(write)
+        self.track_write(write)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -71,11 +71,11 @@ impl AsyncWrite for Stream {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flush = Pin::new(&mut self.transport).poll_flush(cx);
-        self.recorded(flush)
+        self.track_write(flush)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let shutdown = Pin::new(&mut self.transport).poll_shutdown(cx);
-        self.recorded(shutdown)
+        self.track_write(shutdown)
     }
 }

@@ -1,50 +1,50 @@
 mod limits;
 
 use super::{Listener, ListenerOptions, Response, serve};
-use crate::listener::resolve;
-use crate::request::names_this_machine;
+use crate::listener::resolve_address;
+use crate::request::is_loopback_host;
 use auth::Credentials;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 #[test]
 fn public_listener_requires_authentication_or_opt_in() {
-    let with_login = ListenerOptions { users_log_in: true, ..ListenerOptions::default() };
-    let on_purpose = ListenerOptions { may_be_insecure: true, ..ListenerOptions::default() };
-    let own = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("nobody else reaches it");
-    assert!(!own.is_public() && own.to_string().starts_with("http://127.0.0.1:"), "{own}");
+    let with_login = ListenerOptions { has_authentication: true, ..ListenerOptions::default() };
+    let on_purpose = ListenerOptions { allow_insecure: true, ..ListenerOptions::default() };
+    let loopback = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("nobody else reaches it");
+    assert!(!loopback.is_public() && loopback.to_string().starts_with("http://127.0.0.1:"), "{loopback}");
     for other in ["0.0.0.0:0", "[::]:0"] {
-        let refused = Listener::open(other, &ListenerOptions::default()).expect_err("others could connect").to_string();
-        assert!(refused.contains("use 127.0.0.1"), "{refused}");
-        for protection in [&with_login, &on_purpose] {
-            assert!(Listener::open(other, protection).expect("it is protected, or meant").is_public());
+        let error = Listener::open(other, &ListenerOptions::default()).expect_err("others could connect").to_string();
+        assert!(error.contains("use 127.0.0.1"), "{error}");
+        for options in [&with_login, &on_purpose] {
+            assert!(Listener::open(other, options).expect("it is protected, or meant").is_public());
         }
     }
-    for (wrong, why) in
+    for (invalid, reason) in
         [("nonsense", "not HOST:PORT"), ("ftp://[::1]:0", "neither"), ("https://[::1]:0", "certificate")]
     {
-        let refused = Listener::open(wrong, &with_login).expect_err(wrong).to_string();
-        assert!(refused.contains(why), "{refused}");
+        let error = Listener::open(invalid, &with_login).expect_err(invalid).to_string();
+        assert!(error.contains(reason), "{error}");
     }
 }
 
 #[test]
 fn loopback_hosts_are_recognized_with_or_without_port() {
-    for own in ["localhost", "LocalHost:8081", "127.0.0.1:8081", "127.9.9.9", "[::1]:8081"] {
-        assert!(names_this_machine(own), "{own}");
+    for loopback in ["localhost", "LocalHost:8081", "127.0.0.1:8081", "127.9.9.9", "[::1]:8081"] {
+        assert!(is_loopback_host(loopback), "{loopback}");
     }
     for other in ["example.com", "127.0.0.1.example.com:80", "localhost.example.com", "[2001:db8::1]:80", "null", ""] {
-        assert!(!names_this_machine(other), "{other}");
+        assert!(!is_loopback_host(other), "{other}");
     }
 }
 
-async fn ask(address: std::net::SocketAddr, headers: &str) -> String {
+async fn send_request(address: std::net::SocketAddr, headers: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("connects");
     let request = format!("POST /x?y=1 HTTP/1.1\r\n{headers}Content-Length: 2\r\nConnection: close\r\n\r\nhi");
     stream.write_all(request.as_bytes()).await.expect("asks");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("is answered");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("is answered");
+    response
 }
 
 /// In a DNS rebinding attack, a page whose name resolves to 127.0.0.1 sends its own name as the host.
@@ -54,11 +54,11 @@ async fn foreign_host_or_origin_is_rejected() {
     let address = listener.address();
     let echo = |mut request: super::Request| async move {
         match request.credentials() {
-            Err(refused) => return refused,
+            Err(error) => return error,
             Ok(Some(Credentials::Password { user, password, .. })) => {
-                return Response::text(200, &format!("{user} {}", password.reveal()));
+                return Response::text(200, &format!("{user} {}", password.expose_secret()));
             }
-            Ok(Some(Credentials::Bearer(token))) => return Response::text(200, token.reveal()),
+            Ok(Some(Credentials::Bearer(token))) => return Response::text(200, token.expose_secret()),
             Ok(None) => {}
         }
         let body = request.body().await.map(|body| String::from_utf8_lossy(&body).into_owned()).unwrap_or_default();
@@ -66,25 +66,25 @@ async fn foreign_host_or_origin_is_rejected() {
     };
     let test = async {
         tokio::task::spawn_local(serve(listener, echo));
-        let answer = ask(address, "Host: localhost:1\r\n").await;
-        assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("POST /x y=1 hi\n"), "{answer}");
-        let answer = ask(address, "Host: localhost\r\nAuthorization: Basic YWxpY2U6YTpi\r\n").await;
-        assert!(answer.ends_with("alice a:b\n"), "a password may have colons: {answer}");
-        let answer = ask(address, "Host: localhost\r\nAuthorization: Basic Og==\r\n").await;
-        assert!(answer.ends_with("hi\n"), "nobody is no user: {answer}");
-        let answer = ask(address, "Host: localhost\r\nAuthorization: Bearer x.y.z\r\n").await;
-        assert!(answer.ends_with("x.y.z\n"), "{answer}");
+        let response = send_request(address, "Host: localhost:1\r\n").await;
+        assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("POST /x y=1 hi\n"), "{response}");
+        let response = send_request(address, "Host: localhost\r\nAuthorization: Basic YWxpY2U6YTpi\r\n").await;
+        assert!(response.ends_with("alice a:b\n"), "a password may have colons: {response}");
+        let response = send_request(address, "Host: localhost\r\nAuthorization: Basic Og==\r\n").await;
+        assert!(response.ends_with("hi\n"), "nobody is no user: {response}");
+        let response = send_request(address, "Host: localhost\r\nAuthorization: Bearer x.y.z\r\n").await;
+        assert!(response.ends_with("x.y.z\n"), "{response}");
         for headers in ["Authorization: Digest x\r\n", "Authorization: Basic =\r\n", "Authorization: Basic YQ==\r\n"] {
-            let answer = ask(address, headers).await;
-            assert!(answer.starts_with("HTTP/1.1 401") && answer.contains("www-authenticate: Basic"), "{answer}");
+            let response = send_request(address, headers).await;
+            assert!(response.starts_with("HTTP/1.1 401") && response.contains("www-authenticate: Basic"), "{response}");
         }
         for headers in [
             "Host: evil.example\r\n",
             "Host: localhost\r\nOrigin: https://evil.example\r\n",
             "Host: localhost\r\nOrigin: null\r\n",
         ] {
-            let answer = ask(address, headers).await;
-            assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
+            let response = send_request(address, headers).await;
+            assert!(response.starts_with("HTTP/1.1 403"), "{response}");
         }
     };
     tokio::task::LocalSet::new().run_until(test).await;
@@ -93,9 +93,9 @@ async fn foreign_host_or_origin_is_rejected() {
 /// Regression test: the statically linked binary in a container resolved `:9404` to no address.
 #[test]
 fn empty_host_resolves_to_all_interfaces() {
-    let found = resolve(":9404").unwrap();
+    let found = resolve_address(":9404").unwrap();
     assert!(found.iter().all(|address| address.ip().is_unspecified() && address.port() == 9404), "{found:?}");
     assert_eq!(found.iter().map(|address| address.is_ipv4()).collect::<Vec<_>>(), [false, true]);
-    assert_eq!(resolve("127.0.0.1:80").unwrap(), ["127.0.0.1:80".parse().unwrap()]);
-    assert!(resolve(":many").is_err() && resolve("127.0.0.1").is_err());
+    assert_eq!(resolve_address("127.0.0.1:80").unwrap(), ["127.0.0.1:80".parse().unwrap()]);
+    assert!(resolve_address(":many").is_err() && resolve_address("127.0.0.1").is_err());
 }

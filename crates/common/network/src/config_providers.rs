@@ -7,7 +7,7 @@ use std::path::Path;
 struct SystemSources;
 
 impl ProviderSources for SystemSources {
-    fn variable(&self, name: &str) -> Option<String> {
+    fn env_var(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
     }
 

@@ -26,9 +26,9 @@ use tower_service::Service;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long [`fetch`] may take.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-const IDLE_CONNECTIONS_PER_HOST_MAX: usize = 16;
+const MAX_IDLE_CONNECTIONS_PER_HOST: usize = 16;
 /// The maximum size of an identity provider's response. A key takes a few hundred bytes.
-const PROVIDER_RESPONSE_BYTES_MAX: usize = 1 << 20;
+const MAX_PROVIDER_RESPONSE_BYTES: usize = 1 << 20;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -71,7 +71,7 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> HttpCl
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         let mut builder = Client::builder(TokioExecutor::new());
-        Self(builder.pool_max_idle_per_host(IDLE_CONNECTIONS_PER_HOST_MAX).build(Connector { tcp, tls }))
+        Self(builder.pool_max_idle_per_host(MAX_IDLE_CONNECTIONS_PER_HOST).build(Connector { tcp, tls }))
     }
 
     /// Sends a request with an absolute URL, and returns when the response's headers have arrived.
@@ -128,7 +128,7 @@ pub async fn fetch_from_provider(tls: &Arc<TlsClient>, url: &str, form: Option<F
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(body.to_owned()),
     };
-    let response = fetch(Some(Arc::clone(tls)), request?, PROVIDER_RESPONSE_BYTES_MAX).await?;
+    let response = fetch(Some(Arc::clone(tls)), request?, MAX_PROVIDER_RESPONSE_BYTES).await?;
     match response.status() {
         StatusCode::OK => Ok(response.into_body()),
         status => Err(HttpError::Status(status)),
@@ -203,7 +203,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     /// Returns the request that a server receives, and the body that the client decodes from `response`.
-    async fn exchange(response: &str, bytes_max: usize) -> (String, Result<bytes::Bytes, HttpError>) {
+    async fn round_trip(response: &str, bytes_max: usize) -> (String, Result<bytes::Bytes, HttpError>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let server = async {
@@ -222,7 +222,7 @@ mod tests {
     #[tokio::test]
     async fn sends_the_port_and_reads_a_chunked_response() {
         let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\n1\r\n}\r\n0\r\n\r\n";
-        let (request, body) = exchange(chunked, 2).await;
+        let (request, body) = round_trip(chunked, 2).await;
         assert_eq!(request, "GET /keys HTTP/1.1\r\nhost: 127.0.0.1:PORT\r\n\r\n");
         assert_eq!(body.unwrap(), "{}");
     }
@@ -230,7 +230,7 @@ mod tests {
     #[tokio::test]
     async fn s31_rejects_a_response_that_is_too_large_or_incomplete() {
         for response in ["HTTP/1.0 200 OK\r\n\r\n{ }", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{", "not HTTP"] {
-            assert!(matches!(exchange(response, 2).await.1, Err(HttpError::Transport(_))), "{response}");
+            assert!(matches!(round_trip(response, 2).await.1, Err(HttpError::Transport(_))), "{response}");
         }
     }
 }

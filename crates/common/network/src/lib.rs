@@ -16,8 +16,8 @@ mod options;
 mod outbound;
 mod pool;
 mod quotas;
-mod reply_memory;
 mod request_memory;
+mod response_memory;
 mod service;
 mod shutdown;
 mod timers;
@@ -31,16 +31,17 @@ pub use options::ListenerOptions;
 pub use outbound::channel::{
     Channel, ChannelError, ChannelOptions, InFlight, OnBehalfOf, RawInFlight, ResponseBody, ResponseFrame, VersionRange,
 };
-pub use outbound::client_security::{ClientSecurity, ConfigValues, UserLogin, random_bytes, random_text};
+pub use outbound::client_security::{ClientSecurity, ConfigValues, UserLoginConfig, random_bytes, random_hex};
 pub use outbound::peers::{
-    Address, Answered, Asked, Gone, Outbound, PeerError, PeerTransport, SocketPeerTransport, Watch,
+    Address, PeerError, PeerExited, PeerRequest, PeerTransport, PendingResponse, ResponseCallback, SocketPeerTransport,
+    WatchGuard,
 };
 pub use quotas::{ConnectionQuotas, QuotaLimits};
-pub use reply_memory::ResponseMemory;
 pub use request_memory::RequestMemory;
+pub use response_memory::ResponseMemory;
 pub use service::{
-    ClientSoftware, ConnContext, FileRange, FileSplice, Mute, NoObserver, Observer, OffloadedSend, OutgoingResponse,
-    Peer, PrefetchFuture, Reply, SendFile, Service, Undecided,
+    BlockingReply, ClientSoftware, ConnContext, ConnectionThrottle, FileRange, FileSplice, NoObserver, Observer,
+    OffloadedSend, OutgoingResponse, Peer, PrefetchFuture, Reply, SendFile, Service,
 };
 pub use shutdown::{Shutdown, ShutdownTrigger};
 pub use timers::TimerPool;

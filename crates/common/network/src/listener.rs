@@ -4,10 +4,10 @@
 //! are spread evenly.
 
 use crate::connection::{self, ConnectionResources};
-use crate::log_limit::{LogRateLimiter, safe};
+use crate::log_limit::{LogRateLimiter, sanitize};
 use crate::options::ListenerOptions;
 use crate::pool::BufferPool;
-use crate::quotas::Slot;
+use crate::quotas::ConnectionPermit;
 use crate::service::{Peer, Service};
 use crate::shutdown::Shutdown;
 use crate::transport::Transport;
@@ -24,20 +24,20 @@ use tokio::time::Duration;
 
 /// Capacity of the queue from the acceptor to one loop. When it is full, the acceptor waits and connections stay in the
 /// backlog.
-const HANDOVER_MAX: usize = 256;
+const ACCEPT_QUEUE_CAPACITY: usize = 256;
 /// Backoff after a failed accept (usually EMFILE), so that the acceptor does not spin.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Name prefix of the congestion control algorithms that pace with a kernel timer.
-const PACING: &[u8] = b"bbr";
+const PACED_ALGORITHM_PREFIX: &[u8] = b"bbr";
 /// A congestion control algorithm without pacing that every Linux kernel has.
-const UNPACED: &[u8] = b"reno";
+const UNPACED_ALGORITHM: &[u8] = b"reno";
 
 /// A bound socket.
 pub struct Listener {
     socket: std::net::TcpListener,
     options: Arc<ListenerOptions>,
-    /// The congestion control algorithm to restore for remote connections. See [`without_pacing`].
+    /// The congestion control algorithm to restore for remote connections. See [`disable_pacing`].
     congestion_control: Option<Arc<[u8]>>,
 }
 
@@ -49,7 +49,7 @@ impl Listener {
     /// Returns the error of bind(2) or listen(2).
     pub fn bind(address: SocketAddr, options: ListenerOptions) -> io::Result<Listener> {
         let listener = Listener::reserve(address, options)?;
-        listener.opener()?.listen()?;
+        listener.listen_handle()?.listen()?;
         Ok(listener)
     }
 
@@ -69,7 +69,7 @@ impl Listener {
             socket.set_recv_buffer_size(bytes)?;
         }
         socket.bind(&address.into())?;
-        let congestion_control = without_pacing(&socket);
+        let congestion_control = disable_pacing(&socket);
         Ok(Listener { socket: socket.into(), options: Arc::new(options), congestion_control })
     }
 
@@ -78,10 +78,12 @@ impl Listener {
     /// # Errors
     ///
     /// Returns the error of bind(2).
-    pub fn reserve_all(port: u16, options: ListenerOptions) -> io::Result<Listener> {
+    pub fn reserve_wildcard(port: u16, options: ListenerOptions) -> io::Result<Listener> {
         let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
         match Listener::reserve(both, options.clone()) {
-            Err(error) if lacks_ipv6(&error) => Listener::reserve((Ipv4Addr::UNSPECIFIED, port).into(), options),
+            Err(error) if is_ipv6_unavailable(&error) => {
+                Listener::reserve((Ipv4Addr::UNSPECIFIED, port).into(), options)
+            }
             bound => bound,
         }
     }
@@ -90,7 +92,7 @@ impl Listener {
     ///
     /// # Errors
     /// Returns the error of dup(2).
-    pub fn opener(&self) -> io::Result<ReservedSocket> {
+    pub fn listen_handle(&self) -> io::Result<ReservedSocket> {
         Ok(ReservedSocket { socket: self.socket.try_clone()?.into(), backlog: self.options.backlog.max(1) })
     }
 
@@ -109,10 +111,10 @@ impl Listener {
     ///
     /// Panics if `loops` is 0.
     #[must_use]
-    pub fn spread(self, loops: usize) -> (Acceptor, Vec<ConnectionLoop>) {
+    pub fn split(self, loops: usize) -> (Acceptor, Vec<ConnectionLoop>) {
         assert!(loops > 0, "at least one connection loop is required");
         let log = Arc::new(LogRateLimiter::new());
-        let (senders, receivers): (Vec<_>, Vec<_>) = (0..loops).map(|_| mpsc::channel(HANDOVER_MAX)).unzip();
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..loops).map(|_| mpsc::channel(ACCEPT_QUEUE_CAPACITY)).unzip();
         let connection_loop =
             |incoming| ConnectionLoop { incoming, options: Arc::clone(&self.options), log: Arc::clone(&log) };
         let loops = receivers.into_iter().map(connection_loop).collect();
@@ -141,7 +143,7 @@ impl ReservedSocket {
 struct AcceptedConnection {
     stream: std::net::TcpStream,
     peer: Peer,
-    slot: Slot,
+    slot: ConnectionPermit,
 }
 
 /// Accepts the connections of one listener.
@@ -157,22 +159,22 @@ pub struct Acceptor {
 /// no congestion, and a timer per segment costs three times as much as sending it (docs/internals/hot-path.md). A
 /// connection that has started pacing never stops, so this must be set before accepting. Returns the algorithm to
 /// restore for remote connections.
-fn without_pacing(socket: &socket2::Socket) -> Option<Arc<[u8]>> {
+fn disable_pacing(socket: &socket2::Socket) -> Option<Arc<[u8]>> {
     let name = socket.tcp_congestion().ok()?;
-    let name = name.split(|byte| *byte == 0).next().filter(|name| name.starts_with(PACING))?;
-    socket.set_tcp_congestion(UNPACED).ok().map(|()| Arc::from(name))
+    let name = name.split(|byte| *byte == 0).next().filter(|name| name.starts_with(PACED_ALGORITHM_PREFIX))?;
+    socket.set_tcp_congestion(UNPACED_ALGORITHM).ok().map(|()| Arc::from(name))
 }
 
 /// Returns whether an IPv6 socket failed because IPv6 is missing from the kernel or disabled. Other errors, such as a
 /// port in use, are reported.
-fn lacks_ipv6(error: &io::Error) -> bool {
+fn is_ipv6_unavailable(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let none = [Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL, Errno::PROTONOSUPPORT];
     error.raw_os_error().is_some_and(|raw| none.contains(&Errno::from_raw_os_error(raw)))
 }
 
 /// Converts an IPv4-mapped IPv6 address to IPv4.
-fn canonical(address: SocketAddr) -> SocketAddr {
+fn to_canonical_addr(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
@@ -190,34 +192,34 @@ impl Acceptor {
     pub async fn run(self, mut shutdown: Shutdown) -> io::Result<()> {
         let socket = TcpListener::from_std(self.socket.try_clone()?)?;
         let accepting = async {
-            let mut turn = 0_usize;
+            let mut loop_index = 0_usize;
             loop {
                 match socket.accept().await {
                     Ok((stream, remote)) => {
-                        if let Err(error) = self.hand_over(stream, remote, turn).await {
-                            self.warn(&format!("failed to set up a connection from {remote}: {error}"));
+                        if let Err(error) = self.dispatch(stream, remote, loop_index).await {
+                            self.warn_rate_limited(&format!("failed to set up a connection from {remote}: {error}"));
                         }
-                        turn = turn.wrapping_add(1);
+                        loop_index = loop_index.wrapping_add(1);
                     }
                     Err(error) => {
-                        self.warn(&format!("failed to accept a connection: {error}"));
-                        tokio::time::sleep(ACCEPT_RETRY).await;
+                        self.warn_rate_limited(&format!("failed to accept a connection: {error}"));
+                        tokio::time::sleep(ACCEPT_BACKOFF).await;
                     }
                 }
             }
         };
         tokio::select! {
             () = accepting => {}
-            _ = shutdown.begun() => {}
+            _ = shutdown.wait_started() => {}
         }
         Ok(())
     }
 
-    async fn hand_over(&self, stream: TcpStream, remote: SocketAddr, turn: usize) -> io::Result<()> {
-        let remote = canonical(remote);
+    async fn dispatch(&self, stream: TcpStream, remote: SocketAddr, loop_index: usize) -> io::Result<()> {
+        let remote = to_canonical_addr(remote);
         let Some(slot) = self.options.quotas.admit(remote).await else {
             self.options.observer.connection_refused(&self.options.name);
-            self.warn(&format!(
+            self.warn_rate_limited(&format!(
                 "closed a connection from {remote}: its address has max.connections.per.ip open already, or has begun more \
                  than its quota connection_creation_rate"
             ));
@@ -231,25 +233,25 @@ impl Acceptor {
         if let Some(bytes) = self.options.send_buffer_bytes {
             socket.set_send_buffer_size(bytes)?;
         }
-        let local = canonical(stream.local_addr()?);
+        let local = to_canonical_addr(stream.local_addr()?);
         if let Some(name) = self.congestion_control.as_ref().filter(|_| !is_local(remote, local))
             && let Err(error) = socket.set_tcp_congestion(name)
         {
             // The connection works without it, and a sandbox may allow no other algorithm.
-            self.warn(&format!(
+            self.warn_rate_limited(&format!(
                 "failed to set the system's congestion control on the connection from {remote}; continuing: {error}"
             ));
         }
         let listener = Arc::clone(&self.options.name);
         let peer = Peer { id: next_connection_id(), remote, local, listener, certificate: None };
-        let target = &self.loops[turn % self.loops.len()];
+        let target = &self.loops[loop_index % self.loops.len()];
         target
             .send(AcceptedConnection { stream, peer, slot })
             .await
             .map_err(|_| io::Error::other("the connection loop has stopped"))
     }
 
-    fn warn(&self, message: &str) {
+    fn warn_rate_limited(&self, message: &str) {
         if let Some(suppressed) = self.log.admit(tokio::time::Instant::now()) {
             tracing::warn!(listener = %self.options.name, suppressed, "{message}");
         }
@@ -274,14 +276,14 @@ impl ConnectionLoop {
     pub async fn run<S: Service>(mut self, service: Rc<S>, mut shutdown: Shutdown) {
         let pool = Rc::new(BufferPool::default());
         let mut tasks = JoinSet::new();
-        let told = shutdown.clone();
+        let signal = shutdown.clone();
         let deadline = loop {
             tokio::select! {
-                deadline = shutdown.begun() => break deadline,
+                deadline = shutdown.wait_started() => break deadline,
                 Some(ended) = tasks.join_next(), if !tasks.is_empty() => report(ended),
                 accepted = self.incoming.recv() => match accepted {
-                    Some(accepted) => self.start(accepted, &service, &pool, &told, &mut tasks),
-                    None => break shutdown.begun().await,
+                    Some(accepted) => self.start(accepted, &service, &pool, &signal, &mut tasks),
+                    None => break shutdown.wait_started().await,
                 },
             }
         };
@@ -325,8 +327,8 @@ impl ConnectionLoop {
                 return connection::run(Transport::Plain(stream), accepted.peer, wiring).await;
             };
             // Boxed so that the TLS futures do not enlarge every plaintext connection's future (S13).
-            if let Some(transport) = Box::pin(shake_hands(&tls, stream, &accepted.peer, &wiring)).await {
-                let peer = Peer { certificate: transport.certificate(), ..accepted.peer };
+            if let Some(transport) = Box::pin(tls_handshake(&tls, stream, &accepted.peer, &wiring)).await {
+                let peer = Peer { certificate: transport.peer_certificate(), ..accepted.peer };
                 Box::pin(connection::run(transport, peer, wiring)).await;
             }
         });
@@ -334,7 +336,7 @@ impl ConnectionLoop {
 }
 
 /// Runs the TLS handshake. Returns `None` if it fails or the node shuts down meanwhile.
-async fn shake_hands<S>(
+async fn tls_handshake<S>(
     tls: &TlsServer,
     stream: TcpStream,
     peer: &Peer,
@@ -343,7 +345,7 @@ async fn shake_hands<S>(
     let mut shutdown = wiring.shutdown.clone();
     let shaken = tokio::select! {
         shaken = tls.accept_transport(stream) => shaken,
-        _ = shutdown.begun() => return None,
+        _ = shutdown.wait_started() => return None,
     };
     match shaken {
         Ok(transport) => Some(transport),
@@ -354,7 +356,7 @@ async fn shake_hands<S>(
         }
         Err(error) => {
             if let Some(suppressed) = wiring.log.admit(tokio::time::Instant::now()) {
-                tracing::warn!(listener = %peer.listener, remote = %peer.remote, suppressed, "closed a connection: TLS failed: {}", safe(&error.to_string()));
+                tracing::warn!(listener = %peer.listener, remote = %peer.remote, suppressed, "closed a connection: TLS failed: {}", sanitize(&error.to_string()));
             }
             None
         }
@@ -372,11 +374,11 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
 /// Keeps a connection in the connection counts until its task ends for any reason.
 struct ConnectionGuard {
     options: Arc<ListenerOptions>,
-    _slot: Slot,
+    _slot: ConnectionPermit,
 }
 
 impl ConnectionGuard {
-    fn new(options: &Arc<ListenerOptions>, slot: Slot) -> Self {
+    fn new(options: &Arc<ListenerOptions>, slot: ConnectionPermit) -> Self {
         options.observer.connection_opened(&options.name);
         Self { options: Arc::clone(options), _slot: slot }
     }

@@ -6,7 +6,7 @@ use tokio::time::{Duration, Instant};
 const LINES_PER_WINDOW: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
 /// Maximum number of characters logged from a peer's text.
-const TEXT_CHARS_MAX: usize = 256;
+const MAX_TEXT_CHARS: usize = 256;
 
 #[derive(Debug)]
 struct Window {
@@ -41,8 +41,8 @@ impl LogRateLimiter {
 }
 
 /// Escapes and truncates text that may contain a peer's bytes, so that it is safe to log (S15).
-pub(crate) fn safe(text: &str) -> String {
-    text.chars().take(TEXT_CHARS_MAX).flat_map(char::escape_debug).collect()
+pub(crate) fn sanitize(text: &str) -> String {
+    text.chars().take(MAX_TEXT_CHARS).flat_map(char::escape_debug).collect()
 }
 
 #[cfg(test)]
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn s15_peer_text_is_escaped_and_truncated() {
-        assert_eq!(safe("a\nb\u{1b}[31m\0"), "a\\nb\\u{1b}[31m\\0");
-        assert_eq!(safe(&"x".repeat(40_000)).len(), TEXT_CHARS_MAX);
+        assert_eq!(sanitize("a\nb\u{1b}[31m\0"), "a\\nb\\u{1b}[31m\\0");
+        assert_eq!(sanitize(&"x".repeat(40_000)).len(), MAX_TEXT_CHARS);
     }
 }

@@ -1,8 +1,8 @@
 //! Options of a listener and its connections: the name, limits, and state shared with other listeners.
 
 use crate::quotas::ConnectionQuotas;
-use crate::reply_memory::ResponseMemory;
 use crate::request_memory::RequestMemory;
+use crate::response_memory::ResponseMemory;
 use crate::service::{NoObserver, Observer};
 use crate::transport::tls::TlsServer;
 use std::sync::Arc;
@@ -27,11 +27,11 @@ pub struct ListenerOptions {
     /// `connections.max.idle.ms`. `None` disables the timeout.
     pub idle_max: Option<Duration>,
     /// Maximum number of unsent responses per connection. Reading pauses at this limit.
-    pub pipeline_max: usize,
+    pub max_pipelined: usize,
     /// Maximum size of one connection's ready responses, in bytes. Reading pauses at this limit.
-    pub reply_bytes_max: usize,
+    pub max_response_bytes: usize,
     /// The memory for the ready responses of all connections, shared by the listeners of a node.
-    pub reply_memory: Arc<ResponseMemory>,
+    pub response_memory: Arc<ResponseMemory>,
     /// `socket.receive.buffer.bytes`; `None` (-1) lets the kernel tune it, which is twice as fast.
     pub receive_buffer_bytes: Option<usize>,
     /// `socket.send.buffer.bytes`; `None` (-1) lets the kernel tune it.
@@ -53,9 +53,9 @@ impl ListenerOptions {
             request_bytes_max: REQUEST_BYTES_MAX,
             request_memory: RequestMemory::new(2 * REQUEST_BYTES_MAX),
             idle_max: Some(Duration::from_secs(600)),
-            pipeline_max: 256,
-            reply_bytes_max: 1024 * 1024,
-            reply_memory: ResponseMemory::new(2 * REQUEST_BYTES_MAX),
+            max_pipelined: 256,
+            max_response_bytes: 1024 * 1024,
+            response_memory: ResponseMemory::new(2 * REQUEST_BYTES_MAX),
             receive_buffer_bytes: None,
             send_buffer_bytes: None,
             quotas,

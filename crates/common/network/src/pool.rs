@@ -7,19 +7,19 @@ use std::rc::Rc;
 /// The initial capacity of a buffer, in bytes.
 pub(crate) const BUFFER_BYTES: usize = 16 * 1024;
 /// Maximum capacity of a pooled buffer. Larger ones are freed.
-const POOLED_BUFFER_BYTES_MAX: usize = 1024 * 1024;
+const MAX_POOLED_BUFFER_BYTES: usize = 1024 * 1024;
 /// Maximum total capacity of the pool, in bytes.
-const POOL_BYTES_MAX: usize = 4 * 1024 * 1024;
+const MAX_POOL_BYTES: usize = 4 * 1024 * 1024;
 
 /// A source of read buffers.
 pub(crate) trait Pool {
     /// Whether frames are handed out in the buffer that received them.
-    const GIVES_BUFFERS_AWAY: bool = false;
+    const HANDS_OFF_BUFFERS: bool = false;
 
-    /// Returns an empty buffer with a capacity of [`BUFFER_BYTES`], or a larger idle one if `wanted` exceeds that.
-    fn take(&self, wanted: usize) -> Vec<u8>;
+    /// Returns an empty buffer with a capacity of [`BUFFER_BYTES`], or a larger idle one if `min_capacity` exceeds that.
+    fn acquire(&self, min_capacity: usize) -> Vec<u8>;
     /// Returns a buffer to the pool, discarding its content.
-    fn give(&self, buffer: Vec<u8>);
+    fn release(&self, buffer: Vec<u8>);
 }
 
 /// A pool that keeps nothing, for clients. They have few connections and hand out whole buffers as responses.
@@ -27,13 +27,13 @@ pub(crate) trait Pool {
 pub(crate) struct NoPool;
 
 impl Pool for NoPool {
-    const GIVES_BUFFERS_AWAY: bool = true;
+    const HANDS_OFF_BUFFERS: bool = true;
 
-    fn take(&self, _: usize) -> Vec<u8> {
+    fn acquire(&self, _: usize) -> Vec<u8> {
         Vec::with_capacity(BUFFER_BYTES)
     }
 
-    fn give(&self, _: Vec<u8>) {}
+    fn release(&self, _: Vec<u8>) {}
 }
 
 /// The idle buffers of one event loop.
@@ -50,9 +50,9 @@ struct Idle {
 
 impl Pool for Rc<BufferPool> {
     /// Returns the most recently used buffer of the size class, which is likely still in the CPU cache.
-    fn take(&self, wanted: usize) -> Vec<u8> {
+    fn acquire(&self, min_capacity: usize) -> Vec<u8> {
         let idle = &mut *self.0.borrow_mut();
-        let kind = if wanted > BUFFER_BYTES { &mut idle.large } else { &mut idle.small };
+        let kind = if min_capacity > BUFFER_BYTES { &mut idle.large } else { &mut idle.small };
         match kind.pop() {
             Some(buffer) => {
                 idle.bytes -= buffer.capacity();
@@ -62,10 +62,10 @@ impl Pool for Rc<BufferPool> {
         }
     }
 
-    fn give(&self, mut buffer: Vec<u8>) {
+    fn release(&self, mut buffer: Vec<u8>) {
         let idle = &mut *self.0.borrow_mut();
         let bytes = buffer.capacity();
-        if (BUFFER_BYTES..=POOLED_BUFFER_BYTES_MAX).contains(&bytes) && idle.bytes + bytes <= POOL_BYTES_MAX {
+        if (BUFFER_BYTES..=MAX_POOLED_BUFFER_BYTES).contains(&bytes) && idle.bytes + bytes <= MAX_POOL_BYTES {
             buffer.clear();
             idle.bytes += bytes;
             let kind = if bytes > BUFFER_BYTES { &mut idle.large } else { &mut idle.small };

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use types::Monotonic;
 
 /// Number of addresses with tracked creation rates at which idle addresses are evicted.
-const RATES_MAX: usize = 50_000;
+const MAX_TRACKED_IPS: usize = 50_000;
 
 /// The connection limits of a node.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct QuotaLimits {
     /// `max.connections`, across all listeners. Beyond it, accepted connections wait until another one closes.
     pub connections_max: usize,
     /// `max.connections.per.ip`. Further connections from that address are closed immediately.
-    pub connections_per_ip_max: usize,
+    pub max_connections_per_ip: usize,
     /// `max.connections.per.ip.overrides`, addresses already resolved.
     pub per_ip_overrides: BTreeMap<IpAddr, usize>,
     /// `max.connection.creation.rate`: beyond it, accepted connections wait.
@@ -38,7 +38,7 @@ impl Default for QuotaLimits {
     fn default() -> Self {
         Self {
             connections_max: i32::MAX as usize,
-            connections_per_ip_max: i32::MAX as usize,
+            max_connections_per_ip: i32::MAX as usize,
             per_ip_overrides: BTreeMap::new(),
             creation_rate_max: f64::INFINITY,
             creation_rates: Table::default(),
@@ -51,13 +51,13 @@ impl Default for QuotaLimits {
 #[derive(Debug)]
 pub struct ConnectionQuotas {
     limits: Mutex<QuotaLimits>,
-    counts: Mutex<Counts>,
-    closed: Notify,
-    began: Instant,
+    counts: Mutex<ConnectionCounts>,
+    slot_freed: Notify,
+    started_at: Instant,
 }
 
 #[derive(Debug, Default)]
-struct Counts {
+struct ConnectionCounts {
     total: usize,
     per_ip: BTreeMap<IpAddr, usize>,
     /// The connection creation rate in total, and for each address that has a quota.
@@ -69,14 +69,14 @@ impl ConnectionQuotas {
     /// Creates the quotas with no connections counted.
     #[must_use]
     pub fn new(limits: QuotaLimits) -> Arc<Self> {
-        let (limits, counts) = (Mutex::new(limits), Mutex::new(Counts::default()));
-        Arc::new(Self { limits, counts, closed: Notify::new(), began: Instant::now() })
+        let (limits, counts) = (Mutex::new(limits), Mutex::new(ConnectionCounts::default()));
+        Arc::new(Self { limits, counts, slot_freed: Notify::new(), started_at: Instant::now() })
     }
 
     /// Updates the limits, which are dynamic configs. Open connections stay open.
     pub fn set_limits(&self, limits: QuotaLimits) {
         *self.limits.lock() = limits;
-        self.closed.notify_waiters();
+        self.slot_freed.notify_waiters();
     }
 
     /// Returns the number of open connections.
@@ -87,17 +87,17 @@ impl ConnectionQuotas {
 
     /// Admits a connection from `remote`, waiting while the node is at its limit. Returns `None` if the address exceeds
     /// its own limit.
-    pub(crate) async fn admit(self: &Arc<Self>, remote: SocketAddr) -> Option<Slot> {
+    pub(crate) async fn admit(self: &Arc<Self>, remote: SocketAddr) -> Option<ConnectionPermit> {
         let ip = remote.ip().to_canonical();
         loop {
-            let closed = self.closed.notified();
+            let closed = self.slot_freed.notified();
             tokio::pin!(closed);
             closed.as_mut().enable();
             match self.try_admit(ip) {
-                Admission::Admitted => return Some(Slot { quotas: Arc::clone(self), ip }),
-                Admission::Refused => return None,
-                Admission::Full => closed.await,
-                Admission::Later(wait) => tokio::time::sleep(wait).await,
+                Admission::Admitted => return Some(ConnectionPermit { quotas: Arc::clone(self), ip }),
+                Admission::Rejected => return None,
+                Admission::NodeAtLimit => closed.await,
+                Admission::Throttled(wait) => tokio::time::sleep(wait).await,
             }
         }
     }
@@ -106,28 +106,28 @@ impl ConnectionQuotas {
         let limits = self.limits.lock();
         let mut counts = self.counts.lock();
         let from_ip = counts.per_ip.get(&ip).copied().unwrap_or(0);
-        if from_ip >= limits.per_ip_overrides.get(&ip).copied().unwrap_or(limits.connections_per_ip_max) {
-            return Admission::Refused;
+        if from_ip >= limits.per_ip_overrides.get(&ip).copied().unwrap_or(limits.max_connections_per_ip) {
+            return Admission::Rejected;
         }
-        let now = Monotonic(0).plus(self.began.elapsed());
-        let quota = limits.creation_rates.of_ip(&ip.to_string());
+        let now = Monotonic(0).plus(self.started_at.elapsed());
+        let quota = limits.creation_rates.ip_quota(&ip.to_string());
         if let Some(quota) = quota
-            && !counts.rate_of(now, limits.window, ip).excess(now, limits.window, quota).is_zero()
+            && !counts.creation_rate(now, limits.window, ip).throttle_time(now, limits.window, quota).is_zero()
         {
-            return Admission::Refused;
+            return Admission::Rejected;
         }
         if counts.total >= limits.connections_max {
-            return Admission::Full;
+            return Admission::NodeAtLimit;
         }
         if limits.creation_rate_max.is_finite() {
-            let wait = counts.rate.excess(now, limits.window, limits.creation_rate_max);
+            let wait = counts.rate.throttle_time(now, limits.window, limits.creation_rate_max);
             if !wait.is_zero() {
-                return Admission::Later(wait);
+                return Admission::Throttled(wait);
             }
             counts.rate.record(now, limits.window, 1.0);
         }
         if quota.is_some() {
-            counts.rate_of(now, limits.window, ip).record(now, limits.window, 1.0);
+            counts.creation_rate(now, limits.window, ip).record(now, limits.window, 1.0);
         }
         counts.total += 1;
         counts.per_ip.insert(ip, from_ip + 1);
@@ -135,9 +135,9 @@ impl ConnectionQuotas {
     }
 }
 
-impl Counts {
-    fn rate_of(&mut self, now: Monotonic, window: Window, ip: IpAddr) -> &mut Rate {
-        if self.rates.len() >= RATES_MAX {
+impl ConnectionCounts {
+    fn creation_rate(&mut self, now: Monotonic, window: Window, ip: IpAddr) -> &mut Rate {
+        if self.rates.len() >= MAX_TRACKED_IPS {
             self.rates.retain(|_, rate| !rate.is_idle(now, window));
         }
         self.rates.entry(ip).or_default()
@@ -146,19 +146,19 @@ impl Counts {
 
 enum Admission {
     Admitted,
-    Refused,
-    Full,
-    Later(Duration),
+    Rejected,
+    NodeAtLimit,
+    Throttled(Duration),
 }
 
 /// A counted connection. Dropping it releases the slot.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub(crate) struct ConnectionPermit {
     quotas: Arc<ConnectionQuotas>,
     ip: IpAddr,
 }
 
-impl Drop for Slot {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut counts = self.quotas.counts.lock();
         counts.total -= 1;
@@ -169,7 +169,7 @@ impl Drop for Slot {
             }
         }
         drop(counts);
-        self.quotas.closed.notify_waiters();
+        self.quotas.slot_freed.notify_waiters();
     }
 }
 

@@ -6,7 +6,7 @@
 //! [`SMALL_FRAME_BYTES`], and otherwise in arrival order.
 //!
 //! This cannot deadlock. While any connection waits, those that hold memory must keep receiving at a minimum rate or be
-//! closed (see `ReceiveBuffer::held_until`). If all holders are themselves waiting, the first may exceed the limit
+//! closed (see `ReceiveBuffer::memory_hold_deadline`). If all holders are themselves waiting, the first may exceed the limit
 //! until its frame is complete, one connection at a time. Total usage is therefore at most the limit, plus one frame,
 //! plus each connection's allowance.
 
@@ -28,40 +28,40 @@ pub struct RequestMemory {
     limit: usize,
     state: Mutex<State>,
     /// A copy of `state.waiting.len()` that can be read without the lock.
-    waiting: AtomicUsize,
+    waiter_count: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    used: usize,
+    used_bytes: usize,
     /// Number of connections that hold memory and are not waiting for more.
     active: usize,
-    waiting: BTreeMap<WaitQueuePosition, Waker>,
-    arrivals: u64,
+    waiter_count: BTreeMap<WaitQueuePosition, Waker>,
+    next_waiter_seq: u64,
 }
 
 impl RequestMemory {
     /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Arc<RequestMemory> {
-        Arc::new(RequestMemory { limit, state: Mutex::default(), waiting: AtomicUsize::new(0) })
+        Arc::new(RequestMemory { limit, state: Mutex::default(), waiter_count: AtomicUsize::new(0) })
     }
 
     /// Returns the bytes currently held by partially received requests.
     #[must_use]
-    pub fn used(&self) -> usize {
-        self.state.lock().used
+    pub fn used_bytes(&self) -> usize {
+        self.state.lock().used_bytes
     }
 
     /// Returns the number of connections that have stopped reading until memory is released.
     #[must_use]
-    pub fn waiting(&self) -> usize {
-        self.waiting.load(Ordering::Relaxed)
+    pub fn waiter_count(&self) -> usize {
+        self.waiter_count.load(Ordering::Relaxed)
     }
 
-    fn wake_first(&self, state: &State) {
-        self.waiting.store(state.waiting.len(), Ordering::Relaxed);
-        if let Some(first) = state.waiting.values().next() {
+    fn wake_first_waiter(&self, state: &State) {
+        self.waiter_count.store(state.waiter_count.len(), Ordering::Relaxed);
+        if let Some(first) = state.waiter_count.values().next() {
             first.wake_by_ref();
         }
     }
@@ -69,11 +69,11 @@ impl RequestMemory {
 
 /// The result of a request for more memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Grant {
+pub(crate) enum ReserveOutcome {
     /// The memory may be allocated.
-    Given,
+    Granted,
     /// The memory is not available now. A connection that chose to wait is woken when it should retry.
-    Refused,
+    Unavailable,
 }
 
 /// One connection's share of the request memory. Dropping it releases the memory.
@@ -83,13 +83,13 @@ pub(crate) struct RequestReservation {
     memory: Option<Arc<RequestMemory>>,
     bytes: usize,
     /// The position in the wait queue, while waiting.
-    place: Option<WaitQueuePosition>,
+    queue_position: Option<WaitQueuePosition>,
     /// Whether this connection may exceed the limit until its frame is complete.
-    finishing: bool,
+    may_exceed_limit: bool,
 }
 
 impl RequestReservation {
-    pub(crate) fn of(memory: &Arc<RequestMemory>) -> RequestReservation {
+    pub(crate) fn new(memory: &Arc<RequestMemory>) -> RequestReservation {
         RequestReservation { memory: Some(Arc::clone(memory)), ..RequestReservation::default() }
     }
 
@@ -100,87 +100,87 @@ impl RequestReservation {
 
     /// Returns whether this connection is in the wait queue.
     pub(crate) fn is_waiting(&self) -> bool {
-        self.place.is_some()
+        self.queue_position.is_some()
     }
 
     /// Returns whether any connection is in the wait queue.
-    pub(crate) fn is_wanted(&self) -> bool {
-        self.memory.as_ref().is_some_and(|memory| memory.waiting() > 0)
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.memory.as_ref().is_some_and(|memory| memory.waiter_count() > 0)
     }
 
     /// Requests a total of `bytes` for a frame of `frame` bytes. With `wait`, joins the wait queue if the memory is not
     /// available.
-    pub(crate) fn grow(&mut self, bytes: usize, frame: usize, wait: Option<&Context<'_>>) -> Grant {
-        let Some(memory) = self.memory.clone() else { return Grant::Given };
+    pub(crate) fn grow(&mut self, bytes: usize, frame: usize, wait: Option<&Context<'_>>) -> ReserveOutcome {
+        let Some(memory) = self.memory.clone() else { return ReserveOutcome::Granted };
         if bytes <= self.bytes {
-            return Grant::Given;
+            return ReserveOutcome::Granted;
         }
         let more = bytes - self.bytes;
         let state = &mut *memory.state.lock();
-        let place = self.place.unwrap_or((frame > SMALL_FRAME_BYTES, state.arrivals));
-        let is_first = state.waiting.keys().next().is_none_or(|first| place <= *first);
-        if self.finishing || (is_first && state.used.saturating_add(more) <= memory.limit) {
-            self.take(&memory, state, more);
-            return Grant::Given;
+        let position = self.queue_position.unwrap_or((frame > SMALL_FRAME_BYTES, state.next_waiter_seq));
+        let is_first = state.waiter_count.keys().next().is_none_or(|first| position <= *first);
+        if self.may_exceed_limit || (is_first && state.used_bytes.saturating_add(more) <= memory.limit) {
+            self.acquire(&memory, state, more);
+            return ReserveOutcome::Granted;
         }
-        let Some(cx) = wait else { return Grant::Refused };
-        if self.place.is_none() {
-            state.arrivals += 1;
+        let Some(cx) = wait else { return ReserveOutcome::Unavailable };
+        if self.queue_position.is_none() {
+            state.next_waiter_seq += 1;
             state.active -= usize::from(self.bytes > 0);
-            self.place = Some(place);
+            self.queue_position = Some(position);
         }
-        state.waiting.insert(place, cx.waker().clone());
+        state.waiter_count.insert(position, cx.waker().clone());
         if state.active > 0 {
-            memory.waiting.store(state.waiting.len(), Ordering::Relaxed);
-            return Grant::Refused;
+            memory.waiter_count.store(state.waiter_count.len(), Ordering::Relaxed);
+            return ReserveOutcome::Unavailable;
         }
         // All connections that hold memory wait, so none would ever release any.
-        if state.waiting.keys().next() == Some(&place) {
-            self.finishing = true;
-            self.take(&memory, state, more);
-            return Grant::Given;
+        if state.waiter_count.keys().next() == Some(&position) {
+            self.may_exceed_limit = true;
+            self.acquire(&memory, state, more);
+            return ReserveOutcome::Granted;
         }
-        memory.wake_first(state);
-        Grant::Refused
+        memory.wake_first_waiter(state);
+        ReserveOutcome::Unavailable
     }
 
-    fn take(&mut self, memory: &RequestMemory, state: &mut State, more: usize) {
-        if let Some(place) = self.place.take() {
-            state.waiting.remove(&place);
+    fn acquire(&mut self, memory: &RequestMemory, state: &mut State, more: usize) {
+        if let Some(position) = self.queue_position.take() {
+            state.waiter_count.remove(&position);
             state.active += 1;
         } else {
             state.active += usize::from(self.bytes == 0);
         }
         self.bytes += more;
-        state.used += more;
-        memory.wake_first(state);
+        state.used_bytes += more;
+        memory.wake_first_waiter(state);
     }
 
     /// Ends the permission to exceed the limit, which applied only to the completed frame.
-    pub(crate) fn frame_is_whole(&mut self) {
-        self.finishing = false;
+    pub(crate) fn on_frame_complete(&mut self) {
+        self.may_exceed_limit = false;
     }
 
     /// Releases the memory held beyond `bytes`.
     pub(crate) fn shrink(&mut self, bytes: usize) {
         let Some(memory) = self.memory.as_ref().filter(|_| bytes < self.bytes) else { return };
         let state = &mut *memory.state.lock();
-        state.used -= self.bytes - bytes;
-        state.active -= usize::from(bytes == 0 && self.place.is_none());
+        state.used_bytes -= self.bytes - bytes;
+        state.active -= usize::from(bytes == 0 && self.queue_position.is_none());
         self.bytes = bytes;
-        memory.wake_first(state);
+        memory.wake_first_waiter(state);
     }
 }
 
 impl Drop for RequestReservation {
     fn drop(&mut self) {
-        if let (Some(memory), Some(place)) = (&self.memory, self.place) {
+        if let (Some(memory), Some(position)) = (&self.memory, self.queue_position) {
             let state = &mut *memory.state.lock();
-            state.waiting.remove(&place);
+            state.waiter_count.remove(&position);
             // Count it as active again, since `shrink` below releases its memory.
             state.active += usize::from(self.bytes > 0);
-            self.place = None;
-            memory.wake_first(state);
+            self.queue_position = None;
+            memory.wake_first_waiter(state);
         }
         self.shrink(0);
     }

@@ -13,18 +13,18 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// Maximum quota throttle time for a connection. Its client will have timed out long before.
-const MUTED_MAX: Duration = Duration::from_secs(3_600);
+const MAX_THROTTLE_TIME: Duration = Duration::from_secs(3_600);
 
 /// A reply that is not ready yet. `None` closes the connection.
 pub type Pending = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
 
 /// A future that resolves to the reply for a frame that blocks later frames.
-pub type Undecided = Pin<Box<dyn Future<Output = Reply>>>;
+pub type BlockingReply = Pin<Box<dyn Future<Output = Reply>>>;
 
 /// A future that completes when a file range is in memory. It is kept until the range has been sent.
 pub type PrefetchFuture = Pin<Box<dyn Future<Output = ()>>>;
 
-/// A send that can be offloaded to another thread. See [`Service::aside`].
+/// A send that can be offloaded to another thread. See [`Service::offload_send`].
 pub type OffloadedSend = Box<dyn FnOnce() -> usize + Send>;
 
 /// Handles request frames. One instance serves all connections of one loop.
@@ -33,11 +33,11 @@ pub trait Service: 'static {
     type Session: 'static;
 
     /// Creates the session state for a newly accepted connection.
-    fn connected(&self, peer: &Peer) -> Self::Session;
+    fn create_session(&self, peer: &Peer) -> Self::Session;
 
     /// Handles one frame, without its size prefix. Called in frame order, one at a time per connection, and possibly
     /// before earlier replies are ready. Anything that must happen in request order must happen here, not in a
-    /// [`Reply::Later`].
+    /// [`Reply::Deferred`].
     fn call(&self, cx: &mut ConnContext<Self::Session>, frame: &[u8]) -> Reply;
 
     /// Returns the largest request that this connection may send now, if that is below the listener's limit. An
@@ -49,15 +49,15 @@ pub trait Service: 'static {
 
     /// Called before `len` bytes of a file at `position` are sent. When they may not be in memory, the returned future
     /// is awaited first, so that a cold read never blocks the loop (KAFKA-7504).
-    fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
+    fn prefetch(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
         let _ = (file, position, len);
         None
     }
 
-    /// Runs a large send of [`SendFile::held`] bytes on a thread with lower priority than the loops. The send never
+    /// Runs a large send of [`SendFile::bytes_in_memory`] bytes on a thread with lower priority than the loops. The send never
     /// blocks and returns the number of bytes sent. If this returns `None`, the send is not run and the loop sends in
     /// slices.
-    fn aside(&self, send: OffloadedSend) -> Option<JoinHandle<usize>> {
+    fn offload_send(&self, send: OffloadedSend) -> Option<JoinHandle<usize>> {
         drop(send);
         None
     }
@@ -90,12 +90,12 @@ pub struct ClientSoftware {
 /// Throttles a connection that has exceeded its quota (KIP-219). Requests that were already accepted still get
 /// responses.
 #[derive(Clone, Debug, Default)]
-pub struct Mute(Rc<Cell<Option<Instant>>>);
+pub struct ConnectionThrottle(Rc<Cell<Option<Instant>>>);
 
-impl Mute {
+impl ConnectionThrottle {
     /// Delays the connection's next frame by at least `wait` from now.
     pub fn extend(&self, wait: Duration) {
-        let until = Instant::now().checked_add(wait.min(MUTED_MAX));
+        let until = Instant::now().checked_add(wait.min(MAX_THROTTLE_TIME));
         self.0.set(self.0.get().max(until));
     }
 
@@ -120,26 +120,26 @@ pub struct ConnContext<S> {
     /// The service's state for this connection.
     pub session: S,
     /// The quota throttle.
-    pub mute: Mute,
-    /// Whether bytes of a later frame arrived with the current one. If so, the current frame's [`Reply::Later`] is
+    pub throttle: ConnectionThrottle,
+    /// Whether bytes of a later frame arrived with the current one. If so, the current frame's [`Reply::Deferred`] is
     /// polled a second time without a wakeup.
-    pub is_followed: bool,
+    pub has_next_frame: bool,
 }
 
 /// The service's reply to one frame.
 pub enum Reply {
     /// The response is ready.
-    Now(OutgoingResponse),
+    Ready(OutgoingResponse),
     /// The response will be ready later. The future is polled immediately, and again only after all earlier responses
     /// have been sent, so it must not block anything but its own connection. It is dropped when the connection closes.
-    Later(Pending),
+    Deferred(Pending),
     /// The reply is not known yet, and the connection's later frames depend on it: none is handled until it resolves.
     /// It must resolve quickly.
-    Undecided(Undecided),
+    BlockingReply(BlockingReply),
     /// The request has no reply (Produce with acks=0).
-    Nothing,
+    NoResponse,
     /// The response is ready, and the connection closes after it. The reason is logged.
-    Last(OutgoingResponse, String),
+    RespondAndClose(OutgoingResponse, String),
     /// Close the connection once every earlier reply is sent, and log this reason.
     Close(String),
 }
@@ -147,11 +147,11 @@ pub enum Reply {
 impl fmt::Debug for Reply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Reply::Now(outgoing) => f.debug_tuple("Now").field(outgoing).finish(),
-            Reply::Later(_) => f.write_str("Later"),
-            Reply::Undecided(_) => f.write_str("Undecided"),
-            Reply::Nothing => f.write_str("Nothing"),
-            Reply::Last(outgoing, reason) => f.debug_tuple("Last").field(outgoing).field(reason).finish(),
+            Reply::Ready(outgoing) => f.debug_tuple("Now").field(outgoing).finish(),
+            Reply::Deferred(_) => f.write_str("Later"),
+            Reply::BlockingReply(_) => f.write_str("Undecided"),
+            Reply::NoResponse => f.write_str("Nothing"),
+            Reply::RespondAndClose(outgoing, reason) => f.debug_tuple("Last").field(outgoing).field(reason).finish(),
             Reply::Close(reason) => f.debug_tuple("Close").field(reason).finish(),
         }
     }
@@ -162,14 +162,14 @@ impl fmt::Debug for Reply {
 pub struct OutgoingResponse {
     /// The bytes that are not in files, starting with the size prefix.
     pub bytes: Vec<u8>,
-    /// File ranges, in ascending order of [`FileSplice::at`].
+    /// File ranges, in ascending order of [`FileSplice::insert_at`].
     pub files: Vec<FileSplice>,
     /// Whether the response contains an error. This crate ignores it; services use it for metrics.
     pub has_error: bool,
     /// Whether the response goes to another node of the cluster, which is exempt from quota throttling.
-    pub is_for_node: bool,
+    pub is_inter_broker: bool,
     /// The offset of the throttle time field in `bytes`, if the response has one.
-    pub throttle_time_at: Option<usize>,
+    pub throttle_time_offset: Option<usize>,
 }
 
 impl OutgoingResponse {
@@ -180,23 +180,23 @@ impl OutgoingResponse {
     }
 
     /// Raises the response's throttle time to `wait`, unless it is already higher.
-    pub fn tell_throttle_time(&mut self, wait: Duration) {
-        let Some(field) = self.throttle_time_at.and_then(|at| self.bytes.get_mut(at..at + 4)) else { return };
-        let told = i32::from_be_bytes([field[0], field[1], field[2], field[3]]);
+    pub fn raise_throttle_time(&mut self, wait: Duration) {
+        let Some(field) = self.throttle_time_offset.and_then(|at| self.bytes.get_mut(at..at + 4)) else { return };
+        let current_ms = i32::from_be_bytes([field[0], field[1], field[2], field[3]]);
         let wait_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
-        field.copy_from_slice(&told.max(wait_ms).to_be_bytes());
+        field.copy_from_slice(&current_ms.max(wait_ms).to_be_bytes());
     }
 
     /// Returns the number of bytes that the response keeps in this process's memory.
-    pub(crate) fn held(&self) -> usize {
-        let held = self.files.iter().filter(|piece| piece.file.held(piece.position).is_some());
-        self.bytes.len() + held.map(|piece| piece.len).sum::<usize>()
+    pub(crate) fn bytes_in_memory(&self) -> usize {
+        let held = self.files.iter().filter(|splice| splice.file.bytes_in_memory(splice.position).is_some());
+        self.bytes.len() + held.map(|splice| splice.len).sum::<usize>()
     }
 
     /// Returns the size on the wire, in bytes.
     #[must_use]
     pub fn wire_len(&self) -> usize {
-        self.bytes.len() + self.files.iter().map(|piece| piece.len).sum::<usize>()
+        self.bytes.len() + self.files.iter().map(|splice| splice.len).sum::<usize>()
     }
 }
 
@@ -215,7 +215,7 @@ pub struct FileRange {
 #[derive(Debug)]
 pub struct FileSplice {
     /// The offset in [`OutgoingResponse::bytes`] at which the range is inserted.
-    pub at: usize,
+    pub insert_at: usize,
     /// The file.
     pub file: Arc<dyn SendFile>,
     /// The start of the range in the file.
@@ -233,7 +233,7 @@ pub trait SendFile: fmt::Debug + Send + Sync {
 
     /// Returns the contiguous bytes from `position` on that this process holds in memory, which can be sent directly.
     /// Returns `None` for an OS file.
-    fn held(&self, position: u64) -> Option<&[u8]> {
+    fn bytes_in_memory(&self, position: u64) -> Option<&[u8]> {
         let _ = position;
         None
     }
@@ -277,7 +277,7 @@ pub trait Observer: Send + Sync {
         let _ = listener;
     }
     /// Called when a connection stops reading to wait for request memory.
-    fn request_waits(&self) {}
+    fn request_memory_blocked(&self) {}
     /// Called when a connection is closed for sending or reading too slowly while holding memory that others need.
     fn slow_request_closed(&self) {}
     /// Called when bytes have been received.

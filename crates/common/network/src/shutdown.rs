@@ -20,14 +20,14 @@ impl ShutdownTrigger {
     }
 
     /// Stops accepting and reading. In-flight responses have `grace` to be sent.
-    pub fn begin(&self, grace: Duration) {
+    pub fn start(&self, grace: Duration) {
         self.0.send_replace(Some(Instant::now() + grace));
     }
 }
 
 impl Shutdown {
     /// Waits for shutdown to start and returns its deadline.
-    pub async fn begun(&mut self) -> Instant {
+    pub async fn wait_started(&mut self) -> Instant {
         match self.0.wait_for(Option::is_some).await {
             Ok(deadline) => deadline.unwrap_or_else(Instant::now),
             Err(_) => Instant::now(),
@@ -36,13 +36,13 @@ impl Shutdown {
 
     /// Returns whether shutdown has started.
     #[must_use]
-    pub fn has_begun(&self) -> bool {
-        self.has_changed() || self.0.borrow().is_some()
+    pub fn has_started(&self) -> bool {
+        self.has_unseen_start() || self.0.borrow().is_some()
     }
 
-    /// Returns whether shutdown has started and [`Shutdown::begun`] has not yet reported it on this value. Takes no
+    /// Returns whether shutdown has started and [`Shutdown::wait_started`] has not yet reported it on this value. Takes no
     /// lock.
-    pub(crate) fn has_changed(&self) -> bool {
+    pub(crate) fn has_unseen_start(&self) -> bool {
         self.0.has_changed().unwrap_or(true)
     }
 }

@@ -11,30 +11,30 @@ use std::task::{Context, Poll};
 use tokio::time::{Duration, Instant, Sleep};
 
 /// Maximum number of idle timers kept running. More concurrent waits than this occur only when each one is long.
-const KEPT_MAX: usize = 64;
+const MAX_IDLE_TIMERS: usize = 64;
 
 /// The timers of one loop. All waits must be polled on the same runtime.
 #[derive(Debug, Default)]
 pub struct TimerPool {
-    kept: RefCell<Vec<Pin<Box<Sleep>>>>,
+    idle: RefCell<Vec<Pin<Box<Sleep>>>>,
 }
 
 impl TimerPool {
     /// Waits up to `time` for `event`. Returns `None` on timeout.
-    pub async fn within<T>(&self, time: Duration, event: impl Future<Output = T>) -> Option<T> {
+    pub async fn timeout<T>(&self, time: Duration, event: impl Future<Output = T>) -> Option<T> {
         let deadline = Instant::now() + time;
         let mut event = pin!(event);
         let mut timer = None;
         poll_fn(|cx| match event.as_mut().poll(cx) {
             Poll::Ready(happened) => Poll::Ready(Some(happened)),
-            Poll::Pending => timer.get_or_insert_with(|| self.lend(deadline)).poll(cx).map(|()| None),
+            Poll::Pending => timer.get_or_insert_with(|| self.acquire(deadline)).poll(cx).map(|()| None),
         })
         .await
     }
 
-    fn lend(&self, deadline: Instant) -> TimerGuard<'_> {
-        let kept = self.kept.borrow_mut().pop();
-        let mut sleep = kept.unwrap_or_else(|| Box::pin(tokio::time::sleep_until(deadline)));
+    fn acquire(&self, deadline: Instant) -> TimerGuard<'_> {
+        let idle = self.idle.borrow_mut().pop();
+        let mut sleep = idle.unwrap_or_else(|| Box::pin(tokio::time::sleep_until(deadline)));
         if sleep.deadline() > deadline || sleep.is_elapsed() {
             sleep.as_mut().reset(deadline);
         }
@@ -65,9 +65,9 @@ impl TimerGuard<'_> {
 
 impl Drop for TimerGuard<'_> {
     fn drop(&mut self) {
-        let mut kept = self.timers.kept.borrow_mut();
-        if kept.len() < KEPT_MAX {
-            kept.extend(self.sleep.take());
+        let mut idle = self.timers.idle.borrow_mut();
+        if idle.len() < MAX_IDLE_TIMERS {
+            idle.extend(self.sleep.take());
         }
     }
 }

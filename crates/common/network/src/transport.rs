@@ -5,7 +5,7 @@
 
 pub(crate) mod tls;
 
-use crate::transport::tls::{KernelTls, ReadAheadSocket, certificate_of};
+use crate::transport::tls::{KernelTls, ReadAheadSocket, peer_certificate};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -36,16 +36,16 @@ impl Transport {
     }
 
     /// Returns the certificate that the peer presented.
-    pub(crate) fn certificate(&self) -> Option<Arc<[u8]>> {
+    pub(crate) fn peer_certificate(&self) -> Option<Arc<[u8]>> {
         match self {
             Transport::Plain(_) => None,
-            Transport::Tls(stream) => certificate_of(stream.get_ref().1),
-            Transport::Kernel(tls) => tls.certificate.clone(),
+            Transport::Tls(stream) => peer_certificate(stream.get_ref().1),
+            Transport::Kernel(tls) => tls.peer_certificate.clone(),
         }
     }
 
     /// Returns whether TLS records are buffered that the socket has not accepted yet.
-    pub(crate) fn holds_back(&self) -> bool {
+    pub(crate) fn has_buffered_output(&self) -> bool {
         match self {
             Transport::Plain(_) | Transport::Kernel(_) => false,
             Transport::Tls(stream) => stream.get_ref().1.wants_write(),
@@ -53,12 +53,12 @@ impl Transport {
     }
 
     /// Sends TLS's close_notify if the socket accepts it immediately.
-    pub(crate) fn say_goodbye(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn send_close_notify(&mut self, cx: &mut Context<'_>) {
         match self {
             Transport::Plain(_) => {}
             // A peer that does not receive it still sees the socket close.
             Transport::Tls(stream) => drop(Pin::new(&mut **stream).poll_shutdown(cx)),
-            Transport::Kernel(tls) => tls.say_goodbye(),
+            Transport::Kernel(tls) => tls.send_close_notify(),
         }
     }
 

@@ -4,7 +4,7 @@
 /// Group rebalance history. In a DescribeGroups or ConsumerGroupDescribe request, an empty value requests it. In a
 /// described group of the response, the value lists the recent rebalances as JSON, oldest first. A broker that omits it
 /// keeps no history.
-pub const GROUP_JOURNAL: u32 = 10_000;
+pub const REBALANCE_HISTORY: u32 = 10_000;
 
 /// Set, with an empty value, on a partition of a DescribeLogDirs response whose log is corrupt and will not be
 /// compacted until the next restart.

@@ -96,16 +96,16 @@ pub fn encode_request(
 ) -> Result<Vec<u8>, EncodeError> {
     let flexible = key.request_header_version(version) >= 2;
     let mut header = LengthSink::default();
-    put_request_header(&mut header, key, version, correlation_id, client_id, flexible)?;
+    write_request_header(&mut header, key, version, correlation_id, client_id, flexible)?;
     let size = header.len() + body.encoded_len(version)?;
     let mut writer = Writer { buf: Vec::with_capacity(4 + size), ..Writer::default() };
     writer.i32(i32::try_from(size).map_err(|_| EncodeError::TooLong(size))?);
-    put_request_header(&mut writer, key, version, correlation_id, client_id, flexible)?;
-    body.put(&mut writer, version)?;
+    write_request_header(&mut writer, key, version, correlation_id, client_id, flexible)?;
+    body.encode_to(&mut writer, version)?;
     Ok(writer.buf)
 }
 
-fn put_request_header<S: Sink>(
+fn write_request_header<S: Sink>(
     sink: &mut S,
     key: ApiKey,
     version: i16,
@@ -144,7 +144,7 @@ pub fn encode_response(
     if flexible {
         writer.uvarint(0);
     }
-    body.put(writer, version)
+    body.encode_to(writer, version)
 }
 
 /// Decodes a response header from a frame without its size prefix and returns the correlation ID, leaving `reader` at

@@ -9,7 +9,7 @@ mod records;
 mod tags;
 mod write;
 
-pub use read::{ARRAY_ELEMENTS_MAX, DecodeError, Reader, TAGGED_FIELDS_MAX};
+pub use read::{DecodeError, MAX_ARRAY_ELEMENTS, MAX_TAGGED_FIELDS, Reader};
 pub use records::Records;
 pub use tags::UnknownTags;
 pub use write::{EncodeError, LengthSink, Sink, Splice, Writer};
@@ -31,16 +31,16 @@ pub trait Encode {
     /// # Errors
     ///
     /// Fails if a field has a value that `version` cannot represent. See [`EncodeError`].
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError>;
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError>;
 
     /// Returns the number of bytes that [`Encode::encode`] will write, including spliced record bytes.
     ///
     /// # Errors
     ///
-    /// See [`Encode::put`].
+    /// See [`Encode::encode_to`].
     fn encoded_len(&self, version: i16) -> Result<usize, EncodeError> {
         let mut sink = LengthSink::default();
-        self.put(&mut sink, version)?;
+        self.encode_to(&mut sink, version)?;
         Ok(sink.len())
     }
 
@@ -48,10 +48,10 @@ pub trait Encode {
     ///
     /// # Errors
     ///
-    /// See [`Encode::put`]. `writer` is then unchanged.
+    /// See [`Encode::encode_to`]. `writer` is then unchanged.
     fn encode(&self, writer: &mut Writer, version: i16) -> Result<(), EncodeError> {
         writer.buf.reserve(self.encoded_len(version)?);
-        self.put(writer, version)
+        self.encode_to(writer, version)
     }
 }
 
@@ -64,7 +64,7 @@ pub trait Message {
     /// Newest version with a schema, even if it is not stable yet.
     const MAX_VERSION: i16;
     /// First version with compact forms and tagged fields (KIP-482).
-    const FLEXIBLE_FROM: Option<i16>;
+    const FIRST_FLEXIBLE_VERSION: Option<i16>;
 }
 
 /// A request type and its response type.
@@ -76,16 +76,16 @@ pub trait Request: Message {
 
     /// Builds the response in `version` that rejects the entire request. The error is set at the top level if the
     /// version has such a field, and otherwise on every item that the request names.
-    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static>;
+    fn error_response(&self, version: i16, error: &types::ApiError) -> Self::Response<'static>;
 
     /// Converts a response into one that does not borrow from its frame.
     fn owned(response: Self::Response<'_>) -> Self::Response<'static>;
 }
 
 /// A response that has a top-level error field in every version.
-pub trait Refusing {
+pub trait FromApiError {
     /// Creates a response that contains only this error.
-    fn refusing(refusal: &types::Refusal) -> Self;
+    fn from_error(error: &types::ApiError) -> Self;
 }
 
 /// A response message.

@@ -5,7 +5,7 @@ pub(crate) mod records;
 use crate::batch::records::{RecordIter, RecordView};
 use crate::compress::{Codec, CompressError, Scratch, decompress};
 use crate::crc::crc32c;
-use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM};
+use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START};
 use std::ops::ControlFlow;
 use types::{Offset, Timestamp};
 
@@ -27,7 +27,7 @@ impl<'a> BatchView<'a> {
         let header = BatchHeader::parse(bytes)?;
         match bytes.split_at_checked(header.size) {
             Some((bytes, rest)) => Ok((BatchView { header, bytes }, rest)),
-            None => Err(BatchError::Truncated { needed: header.size, left: bytes.len() }),
+            None => Err(BatchError::Truncated { needed: header.size, available: bytes.len() }),
         }
     }
 
@@ -47,15 +47,15 @@ impl<'a> BatchView<'a> {
     ///
     /// # Errors
     ///
-    /// Returns [`BatchError::Checksum`] on a mismatch.
+    /// Returns [`BatchError::ChecksumMismatch`] on a mismatch.
     pub fn verify_crc(&self) -> Result<(), BatchError> {
-        let computed = crc32c(&self.bytes[CRC_FROM..]);
+        let computed = crc32c(&self.bytes[CRC_COVERAGE_START..]);
         let stored = self.header.crc;
-        if computed == stored { Ok(()) } else { Err(BatchError::Checksum { stored, computed }) }
+        if computed == stored { Ok(()) } else { Err(BatchError::ChecksumMismatch { stored, computed }) }
     }
 
     /// Returns an iterator over the records. Compressed records are first decompressed into `scratch` and borrow from
-    /// it. To read many batches, keep a [`Scratch`] and use [`BatchView::records_in`]. To avoid holding a whole batch
+    /// it. To read many batches, keep a [`Scratch`] and use [`BatchView::records_with_scratch`]. To avoid holding a whole batch
     /// in memory, use [`BatchView::for_each_record`].
     ///
     /// # Errors
@@ -83,7 +83,11 @@ impl<'a> BatchView<'a> {
     /// # Errors
     ///
     /// See [`BatchView::records`].
-    pub fn records_in<'s>(&self, scratch: &'s mut Scratch, bytes_max: usize) -> Result<RecordIter<'s>, BatchError>
+    pub fn records_with_scratch<'s>(
+        &self,
+        scratch: &'s mut Scratch,
+        bytes_max: usize,
+    ) -> Result<RecordIter<'s>, BatchError>
     where
         'a: 's,
     {
@@ -114,7 +118,8 @@ impl<'a> BatchView<'a> {
         visit: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
     ) -> Result<(), BatchError> {
         let codec = self.header.codec().ok_or(CompressError::UnknownCodec)?;
-        let done = crate::batch::records::visit(&self.header, codec, self.payload(), scratch, record_bytes_max, visit);
+        let done =
+            crate::batch::records::visit_records(&self.header, codec, self.payload(), scratch, record_bytes_max, visit);
         scratch.trim();
         done
     }
@@ -125,15 +130,21 @@ impl<'a> BatchView<'a> {
     /// # Errors
     ///
     /// See [`BatchView::for_each_record`], except that keys, values and headers are skipped.
-    pub fn for_each_time(
+    pub fn for_each_timestamp(
         &self,
         scratch: &mut Scratch,
         record_bytes_max: usize,
         visit: impl FnMut(Timestamp, Offset) -> ControlFlow<()>,
     ) -> Result<(), BatchError> {
         let codec = self.header.codec().ok_or(CompressError::UnknownCodec)?;
-        let done =
-            crate::batch::records::visit_times(&self.header, codec, self.payload(), scratch, record_bytes_max, visit);
+        let done = crate::batch::records::visit_timestamps(
+            &self.header,
+            codec,
+            self.payload(),
+            scratch,
+            record_bytes_max,
+            visit,
+        );
         scratch.trim();
         done
     }
@@ -150,7 +161,7 @@ impl<'a> BatchView<'a> {
         record_bytes_max: usize,
     ) -> Result<Option<Offset>, BatchError> {
         let mut found = None;
-        self.for_each_time(scratch, record_bytes_max, |timestamp, offset| {
+        self.for_each_timestamp(scratch, record_bytes_max, |timestamp, offset| {
             if timestamp == self.header.max_timestamp {
                 found = Some(offset);
                 return ControlFlow::Break(());

@@ -2,7 +2,7 @@
 
 use crate::compress::{Codec, Compression, Scratch};
 use crate::crc::crc32c;
-use crate::header::{BATCH_OVERHEAD, BatchHeader, CRC_FROM, TimestampType, attribute};
+use crate::header::{BATCH_OVERHEAD, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute};
 use crate::varint::{len_i64, put_i32, put_i64};
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
@@ -134,7 +134,7 @@ impl BatchBuilder {
     }
 
     /// Sets a new producer epoch and base sequence, keeping the records (KIP-360).
-    pub fn renumber(&mut self, producer_epoch: ProducerEpoch, base_sequence: i32) {
+    pub fn set_producer_state(&mut self, producer_epoch: ProducerEpoch, base_sequence: i32) {
         self.options = BatchOptions { producer_epoch, base_sequence, ..self.options };
     }
 
@@ -165,14 +165,14 @@ impl BatchBuilder {
         self.count == 0
     }
 
-    /// Encodes the batch. To build many, keep a [`Scratch`] and use [`BatchBuilder::build_in`].
+    /// Encodes the batch. To build many, keep a [`Scratch`] and use [`BatchBuilder::build_with_scratch`].
     ///
     /// # Panics
     ///
     /// Panics if there are no records, since an empty batch cannot be appended.
     #[must_use]
     pub fn build(&self) -> Vec<u8> {
-        self.build_in(&mut Scratch::default())
+        self.build_with_scratch(&mut Scratch::default())
     }
 
     /// Encodes the batch, reusing compression contexts across batches.
@@ -181,11 +181,12 @@ impl BatchBuilder {
     ///
     /// See [`BatchBuilder::build`].
     #[must_use]
-    pub fn build_in(&self, scratch: &mut Scratch) -> Vec<u8> {
+    pub fn build_with_scratch(&self, scratch: &mut Scratch) -> Vec<u8> {
         assert!(self.count > 0, "a batch must contain at least one record");
         let options = &self.options;
-        let room = if options.compression.codec == Codec::None { self.records.len() } else { self.records.len() / 2 };
-        let mut bytes = Vec::with_capacity(BATCH_OVERHEAD + room);
+        let capacity =
+            if options.compression.codec == Codec::None { self.records.len() } else { self.records.len() / 2 };
+        let mut bytes = Vec::with_capacity(BATCH_OVERHEAD + capacity);
         bytes.resize(BATCH_OVERHEAD, 0);
         scratch.compress(options.compression, &self.records, &mut bytes);
         let mut attributes = options.compression.codec as i16;
@@ -207,7 +208,7 @@ impl BatchBuilder {
         };
         assert_eq!(header.timestamp_type(), TimestampType::CreateTime);
         bytes[..BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
-        header.crc = crc32c(&bytes[CRC_FROM..]);
+        header.crc = crc32c(&bytes[CRC_COVERAGE_START..]);
         bytes[..BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
         bytes
     }

@@ -17,7 +17,7 @@ use std::ops::RangeInclusive;
 
 /// Maximum total decompressed size of a batch's records, in bytes: the most a Java consumer can address. This bounds
 /// only CPU time, because the scan does not retain the records.
-pub const DECOMPRESSED_BATCH_BYTES_MAX: usize = i32::MAX as usize;
+pub const MAX_DECOMPRESSED_BATCH_BYTES: usize = i32::MAX as usize;
 
 /// Compression codec, stored in the low three bits of a batch's attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -101,7 +101,7 @@ impl Compression {
 
     /// Returns `codec` at its default level.
     #[must_use]
-    pub const fn of(codec: Codec) -> Compression {
+    pub const fn new(codec: Codec) -> Compression {
         Compression { codec, level: None }
     }
 

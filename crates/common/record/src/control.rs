@@ -222,10 +222,10 @@ impl LeaderChange {
                 if self.version >= 1 {
                     out.uuid(voter.directory_id);
                 }
-                out.no_tags();
+                out.write_empty_tags();
             }
         }
-        out.no_tags();
+        out.write_empty_tags();
         out.0
     }
 
@@ -270,7 +270,7 @@ impl SnapshotHeader {
         let mut out = FlexibleEncoder::default();
         out.i16(0);
         out.i64(self.last_contained_log_timestamp.0);
-        out.no_tags();
+        out.write_empty_tags();
         out.0
     }
 
@@ -313,7 +313,7 @@ impl KRaftVersion {
         let mut out = FlexibleEncoder::default();
         out.i16(0);
         out.i16(self.level);
-        out.no_tags();
+        out.write_empty_tags();
         out.0
     }
 
@@ -350,9 +350,9 @@ pub struct Voter {
     /// The voter's listener endpoints.
     pub endpoints: Vec<VoterEndpoint>,
     /// Lowest `kraft.version` that the voter supports.
-    pub kraft_version_min: i16,
+    pub min_kraft_version: i16,
     /// Highest `kraft.version` that the voter supports.
-    pub kraft_version_max: i16,
+    pub max_kraft_version: i16,
 }
 
 /// The value of a voters record, which replaces the voter set.
@@ -377,14 +377,14 @@ impl Voters {
                 out.string(&endpoint.name);
                 out.string(&endpoint.host);
                 out.i16(endpoint.port as i16);
-                out.no_tags();
+                out.write_empty_tags();
             }
-            out.i16(voter.kraft_version_min);
-            out.i16(voter.kraft_version_max);
-            out.no_tags();
-            out.no_tags();
+            out.i16(voter.min_kraft_version);
+            out.i16(voter.max_kraft_version);
+            out.write_empty_tags();
+            out.write_empty_tags();
         }
-        out.no_tags();
+        out.write_empty_tags();
         out.0
     }
 
@@ -408,10 +408,10 @@ impl Voters {
                 endpoints.push(VoterEndpoint { name: from.string()?, host: from.string()?, port: from.i16()? as u16 });
                 from.tags()?;
             }
-            let (kraft_version_min, kraft_version_max) = (from.i16()?, from.i16()?);
+            let (min_kraft_version, max_kraft_version) = (from.i16()?, from.i16()?);
             from.tags()?;
             from.tags()?;
-            voters.push(Voter { node, directory_id, endpoints, kraft_version_min, kraft_version_max });
+            voters.push(Voter { node, directory_id, endpoints, min_kraft_version, max_kraft_version });
         }
         Some(Voters { voters })
     }
@@ -446,7 +446,7 @@ impl FlexibleEncoder {
         self.count(text.len());
         self.0.extend_from_slice(text.as_bytes());
     }
-    fn no_tags(&mut self) {
+    fn write_empty_tags(&mut self) {
         self.0.push(0);
     }
 }
@@ -455,9 +455,9 @@ struct Cursor<'a>(&'a [u8]);
 
 impl<'a> Cursor<'a> {
     fn take(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(len)?;
+        let (head, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
-        Some(taken)
+        Some(head)
     }
     fn i16(&mut self) -> Option<i16> {
         Some(i16::from_be_bytes(self.take(2)?.try_into().ok()?))

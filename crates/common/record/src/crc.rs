@@ -5,18 +5,18 @@ use crc_fast::{CrcAlgorithm, Digest, checksum};
 /// Returns the CRC-32C of `bytes`.
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
-    narrow(checksum(CrcAlgorithm::Crc32Iscsi, bytes))
+    to_u32(checksum(CrcAlgorithm::Crc32Iscsi, bytes))
 }
 
 /// Returns the CRC-32C of `first` followed by `second`.
-pub(crate) fn crc32c_of_two(first: &[u8], second: &[u8]) -> u32 {
+pub(crate) fn crc32c_concat(first: &[u8], second: &[u8]) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(first);
     digest.update(second);
-    narrow(digest.finalize())
+    to_u32(digest.finalize())
 }
 
-fn narrow(sum: u64) -> u32 {
+fn to_u32(sum: u64) -> u32 {
     u32::try_from(sum).expect("a 32-bit checksum has 32 bits")
 }
 

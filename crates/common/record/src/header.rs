@@ -13,7 +13,7 @@ pub const BATCH_OVERHEAD: usize = 61;
 /// Bytes not counted by the length field: the base offset and the length itself.
 pub const LOG_OVERHEAD: usize = 12;
 /// Position of the first byte covered by the checksum.
-pub(crate) const CRC_FROM: usize = 21;
+pub(crate) const CRC_COVERAGE_START: usize = 21;
 const MAGIC: u8 = 2;
 
 pub(crate) mod attribute {
@@ -28,12 +28,12 @@ pub(crate) mod attribute {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The input is shorter than the batch or its header.
-    #[error("a batch of {needed} bytes is cut off after {left}")]
+    #[error("a batch of {needed} bytes is cut off after {available}")]
     Truncated {
         /// Bytes required, as far as known.
         needed: usize,
         /// Bytes available.
-        left: usize,
+        available: usize,
     },
     /// The length field is invalid.
     #[error("{0} is no length of a batch")]
@@ -43,19 +43,19 @@ pub enum BatchError {
     UnsupportedMagic(u8),
     /// The checksum does not match: the batch is corrupt.
     #[error("checksum mismatch: stored {stored:#010x}, computed {computed:#010x}")]
-    Checksum {
+    ChecksumMismatch {
         /// The checksum in the header.
         stored: u32,
         /// The checksum computed from the bytes.
         computed: u32,
     },
     /// A record or the record count is inconsistent with the batch.
-    #[error("record {index} is malformed: {what}")]
+    #[error("record {index} is malformed: {reason}")]
     Record {
         /// Zero-based index of the record in the batch.
         index: i32,
         /// Description of the problem.
-        what: &'static str,
+        reason: &'static str,
     },
     /// The records cannot be decompressed.
     #[error(transparent)]
@@ -107,7 +107,7 @@ impl BatchHeader {
     ///
     /// Fails if the input is too short, the length is invalid or the message format is not 2.
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
-        let short = BatchError::Truncated { needed: BATCH_OVERHEAD, left: bytes.len() };
+        let short = BatchError::Truncated { needed: BATCH_OVERHEAD, available: bytes.len() };
         let Some(length) = bytes.get(8..12) else { return Err(short) };
         let length = i32::from_be_bytes(length.try_into().expect("four bytes"));
         // The magic byte is at the same position in every format, so check it first.
@@ -118,10 +118,10 @@ impl BatchHeader {
         let size = usize::try_from(length).ok().and_then(|length| length.checked_add(LOG_OVERHEAD));
         let size = size.filter(|&size| size >= BATCH_OVERHEAD).ok_or(BatchError::InvalidLength(length))?;
         let Some(header) = bytes.first_chunk::<BATCH_OVERHEAD>() else { return Err(short) };
-        Ok(Self::from_fixed(header, size))
+        Ok(Self::from_header_bytes(header, size))
     }
 
-    fn from_fixed(h: &[u8; BATCH_OVERHEAD], size: usize) -> BatchHeader {
+    fn from_header_bytes(h: &[u8; BATCH_OVERHEAD], size: usize) -> BatchHeader {
         let i64_at = |at: usize| i64::from_be_bytes(h[at..at + 8].try_into().expect("eight bytes"));
         let i32_at = |at: usize| i32::from_be_bytes(h[at..at + 4].try_into().expect("four bytes"));
         let i16_at = |at: usize| i16::from_be_bytes(h[at..at + 2].try_into().expect("two bytes"));

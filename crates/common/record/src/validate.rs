@@ -16,15 +16,15 @@
 //! Checks that need more than the batch are done elsewhere: sequence and epoch against the log, and zstd against the
 //! request version.
 
-mod walk;
+mod scan;
 
 use crate::batch::BatchView;
-use crate::compress::{Codec, CompressError, Compression, DECOMPRESSED_BATCH_BYTES_MAX, Scratch};
-use crate::crc::crc32c_of_two;
-use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM, TimestampType, attribute};
+use crate::compress::{Codec, CompressError, Compression, MAX_DECOMPRESSED_BATCH_BYTES, Scratch};
+use crate::crc::crc32c_concat;
+use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute};
+use scan::{Limits, RecordScanError, ScannedRecord};
 use std::borrow::Cow;
 use types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
-use walk::{Limits, RecordScanError, ScannedRecord};
 
 /// The topic and broker settings that validation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,16 +32,16 @@ pub struct ProducePolicy {
     /// `max.message.bytes`: maximum size of a batch as stored, in bytes.
     pub batch_bytes_max: usize,
     /// `max.decompressed.message.bytes`: maximum decompressed size of one record in a compressed batch.
-    pub decompressed_bytes_max: usize,
-    /// Maximum decompressed size of the entire batch: [`DECOMPRESSED_BATCH_BYTES_MAX`] minus what earlier batches in
+    pub max_decompressed_record_bytes: usize,
+    /// Maximum decompressed size of the entire batch: [`MAX_DECOMPRESSED_BATCH_BYTES`] minus what earlier batches in
     /// the same request used. A request therefore cannot cause more decompression work than a single batch.
-    pub decompressed_total_max: usize,
+    pub max_decompressed_batch_bytes: usize,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
     /// `message.timestamp.before.max.ms`: how far in the past a create time may be.
-    pub timestamp_before_ms_max: i64,
+    pub timestamp_before_max_ms: i64,
     /// `message.timestamp.after.max.ms`: how far in the future a create time may be.
-    pub timestamp_after_ms_max: i64,
+    pub timestamp_after_max_ms: i64,
     /// `cleanup.policy` contains `compact`: every record needs a key.
     pub compacted: bool,
     /// `compression.type`. `None` stands for `producer`, which keeps the producer's codec.
@@ -52,7 +52,7 @@ pub struct ProducePolicy {
 
 /// The reason why a batch was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rejection {
+pub struct BatchRejection {
     /// The error code returned to the producer.
     pub code: ErrorCode,
     /// The error message returned to the producer.
@@ -61,7 +61,7 @@ pub struct Rejection {
     pub record_errors: Vec<(u32, String)>,
 }
 
-impl Rejection {
+impl BatchRejection {
     fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), record_errors: Vec::new() }
     }
@@ -71,10 +71,10 @@ impl Rejection {
     }
 }
 
-impl From<BatchError> for Rejection {
+impl From<BatchError> for BatchRejection {
     fn from(error: BatchError) -> Self {
         let code = match error {
-            BatchError::Checksum { .. } | BatchError::InvalidLength(_) => ErrorCode::CorruptMessage,
+            BatchError::ChecksumMismatch { .. } | BatchError::InvalidLength(_) => ErrorCode::CorruptMessage,
             // An unknown magic value indicates corruption; 0 and 1 come from clients older than Kafka 0.11.
             BatchError::UnsupportedMagic(magic) if magic > 1 => ErrorCode::CorruptMessage,
             // Kafka treats a truncated batch as a missing batch.
@@ -87,11 +87,11 @@ impl From<BatchError> for Rejection {
             BatchError::Compression(CompressError::Corrupt(_)) => ErrorCode::InvalidRecord,
             BatchError::Compression(CompressError::TooLarge(_)) => ErrorCode::MessageTooLarge,
         };
-        Rejection::new(code, error.to_string())
+        BatchRejection::new(code, error.to_string())
     }
 }
 
-impl From<CompressError> for Rejection {
+impl From<CompressError> for BatchRejection {
     fn from(error: CompressError) -> Self {
         BatchError::Compression(error).into()
     }
@@ -167,7 +167,7 @@ impl ValidBatch<'_> {
     pub fn internal(bytes: &[u8]) -> Result<ValidBatch<'_>, BatchError> {
         let (batch, rest) = BatchView::parse(bytes)?;
         if !rest.is_empty() {
-            return Err(BatchError::Truncated { needed: batch.header.size, left: bytes.len() });
+            return Err(BatchError::Truncated { needed: batch.header.size, available: bytes.len() });
         }
         batch.verify_crc()?;
         Ok(ValidBatch { header: batch.header, payload: Cow::Borrowed(batch.payload()) })
@@ -179,19 +179,19 @@ impl ValidBatch<'_> {
 ///
 /// # Errors
 ///
-/// Returns a [`Rejection`] if the batch is invalid. No part of a rejected batch may be appended.
+/// Returns a [`BatchRejection`] if the batch is invalid. No part of a rejected batch may be appended.
 pub fn validate<'a>(
     bytes: &'a [u8],
     policy: &ProducePolicy,
     scratch: &mut Scratch,
-) -> Result<ValidBatch<'a>, Rejection> {
+) -> Result<ValidBatch<'a>, BatchRejection> {
     let (batch, rest) = BatchView::parse(bytes)?;
     if !rest.is_empty() {
-        return Err(Rejection::invalid("a Produce request must contain exactly one record batch per partition"));
+        return Err(BatchRejection::invalid("a Produce request must contain exactly one record batch per partition"));
     }
     if batch.header.base_offset != Offset::ZERO {
-        let why = format!("the base offset of a produced batch must be 0, not {}", batch.header.base_offset);
-        return Err(Rejection::invalid(why));
+        let reason = format!("the base offset of a produced batch must be 0, not {}", batch.header.base_offset);
+        return Err(BatchRejection::invalid(reason));
     }
     if batch.header.size > policy.batch_bytes_max {
         return Err(too_large(batch.header.size, policy));
@@ -199,46 +199,46 @@ pub fn validate<'a>(
     batch.verify_crc()?;
     let codec = check_header(&batch.header)?;
     let done =
-        walk_records(&batch, codec, policy, scratch).and_then(|walked| finish(&batch, codec, walked, policy, scratch));
+        scan_records(&batch, codec, policy, scratch).and_then(|walked| finish(&batch, codec, walked, policy, scratch));
     scratch.trim();
     done
 }
 
-fn too_large(size: usize, policy: &ProducePolicy) -> Rejection {
-    let why = format!("the batch of {size} bytes exceeds max.message.bytes ({})", policy.batch_bytes_max);
-    Rejection::new(ErrorCode::MessageTooLarge, why)
+fn too_large(size: usize, policy: &ProducePolicy) -> BatchRejection {
+    let reason = format!("the batch of {size} bytes exceeds max.message.bytes ({})", policy.batch_bytes_max);
+    BatchRejection::new(ErrorCode::MessageTooLarge, reason)
 }
 
-fn check_header(header: &BatchHeader) -> Result<Codec, Rejection> {
+fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
     if header.is_control() {
-        return Err(Rejection::invalid("clients may not write control records"));
+        return Err(BatchRejection::invalid("clients may not write control records"));
     }
     if header.timestamp_type() == TimestampType::LogAppendTime {
-        return Err(Rejection::new(
+        return Err(BatchRejection::new(
             ErrorCode::InvalidTimestamp,
             "a producer may not set the timestamp type to LogAppendTime",
         ));
     }
     if header.has_delete_horizon() {
-        return Err(Rejection::invalid("a producer may not set a delete horizon"));
+        return Err(BatchRejection::invalid("a producer may not set a delete horizon"));
     }
     if header.record_count <= 0 || header.last_offset_delta != header.record_count - 1 {
-        let why = format!(
+        let reason = format!(
             "record count {} does not match last offset delta {}",
             header.record_count, header.last_offset_delta
         );
-        return Err(Rejection::invalid(why));
+        return Err(BatchRejection::invalid(reason));
     }
     if header.has_producer_id() {
         if header.base_sequence < 0 || header.producer_epoch.0 < 0 {
-            let why = format!(
+            let reason = format!(
                 "sequence {} or epoch {} of producer {} is negative",
                 header.base_sequence, header.producer_epoch, header.producer_id
             );
-            return Err(Rejection::invalid(why));
+            return Err(BatchRejection::invalid(reason));
         }
     } else if header.is_transactional() {
-        return Err(Rejection::invalid("a transactional batch requires a producer ID"));
+        return Err(BatchRejection::invalid("a transactional batch requires a producer ID"));
     }
     header.codec().ok_or_else(|| CompressError::UnknownCodec.into())
 }
@@ -250,12 +250,12 @@ struct RecordScanSummary {
     records_bytes: usize,
 }
 
-fn walk_records(
+fn scan_records(
     batch: &BatchView<'_>,
     codec: Codec,
     policy: &ProducePolicy,
     scratch: &mut Scratch,
-) -> Result<RecordScanSummary, Rejection> {
+) -> Result<RecordScanSummary, BatchRejection> {
     let mut checks = RecordValidator::new(policy);
     let base = batch.header.base_timestamp.0;
     // As in Kafka, timestamps below -1 (no timestamp) are ignored. This is a local rather than a field so that it stays
@@ -266,20 +266,21 @@ fn walk_records(
         let timestamp = base.wrapping_add(record.timestamp_delta);
         largest = largest.max(timestamp);
         if (needs_key && !record.has_key) || (!timestamps.contains(&timestamp) && timestamp != Timestamp::NONE.0) {
-            checks.fail(record.index, record.has_key, timestamp);
+            checks.add_record_error(record.index, record.has_key, timestamp);
         }
     };
     let (payload, count) = (batch.payload(), batch.header.record_count);
     let records_bytes = match codec {
         Codec::None => {
-            walk::slice(payload, count, check).map_err(malformed)?;
+            scan::scan_slice(payload, count, check).map_err(malformed)?;
             payload.len()
         }
         codec => {
-            let limits = Limits { record: policy.decompressed_bytes_max, total: policy.decompressed_total_max };
+            let limits =
+                Limits { record: policy.max_decompressed_record_bytes, total: policy.max_decompressed_batch_bytes };
             let source = scratch.contexts.reader(codec, payload, limits.total)?;
-            let (decompressed, walked) = walk::stream(source, limits, &mut scratch.window, count, &mut check);
-            scratch.decompressed = scratch.decompressed.saturating_add(decompressed);
+            let (decompressed, walked) = scan::stream(source, limits, &mut scratch.window, count, &mut check);
+            scratch.decompressed_bytes = scratch.decompressed_bytes.saturating_add(decompressed);
             walked.map_err(malformed)?;
             decompressed
         }
@@ -289,12 +290,12 @@ fn walk_records(
 }
 
 #[cold]
-fn malformed((index, fault): (i32, RecordScanError)) -> Rejection {
-    match fault {
-        RecordScanError::Malformed(what) => BatchError::Record { index, what }.into(),
+fn malformed((index, scan_error): (i32, RecordScanError)) -> BatchRejection {
+    match scan_error {
+        RecordScanError::Malformed(reason) => BatchError::Record { index, reason }.into(),
         RecordScanError::Compression(error) => error.into(),
         RecordScanError::RecordTooLarge(len) => {
-            Rejection::invalid(format!("record {index} of {len} bytes is over max.decompressed.message.bytes"))
+            BatchRejection::invalid(format!("record {index} of {len} bytes is over max.decompressed.message.bytes"))
         }
     }
 }
@@ -316,8 +317,8 @@ impl<'p> RecordValidator<'p> {
         let bounded = policy.timestamp_type == TimestampType::CreateTime;
         RecordValidator {
             policy,
-            timestamp_min: if bounded { policy.now.0.saturating_sub(policy.timestamp_before_ms_max) } else { i64::MIN },
-            timestamp_max: if bounded { policy.now.0.saturating_add(policy.timestamp_after_ms_max) } else { i64::MAX },
+            timestamp_min: if bounded { policy.now.0.saturating_sub(policy.timestamp_before_max_ms) } else { i64::MIN },
+            timestamp_max: if bounded { policy.now.0.saturating_add(policy.timestamp_after_max_ms) } else { i64::MAX },
             errors: Vec::new(),
             code: None,
         }
@@ -326,33 +327,33 @@ impl<'p> RecordValidator<'p> {
     /// Records one error per record; a missing key takes precedence, as in Kafka. The messages match Kafka's because
     /// applications match on them.
     #[cold]
-    fn fail(&mut self, index: i32, has_key: bool, timestamp: i64) {
-        let (code, why) = if self.policy.compacted && !has_key {
+    fn add_record_error(&mut self, index: i32, has_key: bool, timestamp: i64) {
+        let (code, reason) = if self.policy.compacted && !has_key {
             (ErrorCode::InvalidRecord, "Compacted topic cannot accept message without key".to_owned())
         } else {
             let (min, max) = (self.timestamp_min, self.timestamp_max);
-            let why = format!(
+            let reason = format!(
                 "Timestamp {timestamp} of message with offset {index} is out of range. The timestamp should be within [{min}, {max}]"
             );
-            (ErrorCode::InvalidTimestamp, why)
+            (ErrorCode::InvalidTimestamp, reason)
         };
         // A single bad timestamp makes INVALID_TIMESTAMP the code of the batch.
         if self.code != Some(ErrorCode::InvalidTimestamp) {
             self.code = Some(code);
         }
         if self.errors.len() < RECORD_ERRORS_MAX {
-            self.errors.push((u32::try_from(index).unwrap_or(0), why));
+            self.errors.push((u32::try_from(index).unwrap_or(0), reason));
         }
     }
 
-    fn finish(self) -> Result<(), Rejection> {
+    fn finish(self) -> Result<(), BatchRejection> {
         let Some(code) = self.code else { return Ok(()) };
-        let why = match code {
+        let reason = match code {
             ErrorCode::InvalidTimestamp => "invalid timestamp".to_owned(),
             _ => format!("{} record errors in total, the first of them: {}", self.errors.len(), self.errors[0].1),
         };
-        let message = format!("One or more records have been rejected due to {why}");
-        Err(Rejection { code, message, record_errors: self.errors })
+        let message = format!("One or more records have been rejected due to {reason}");
+        Err(BatchRejection { code, message, record_errors: self.errors })
     }
 }
 
@@ -362,7 +363,7 @@ fn finish<'a>(
     walked: RecordScanSummary,
     policy: &ProducePolicy,
     scratch: &mut Scratch,
-) -> Result<ValidBatch<'a>, Rejection> {
+) -> Result<ValidBatch<'a>, BatchRejection> {
     let mut header = batch.header;
     header.max_timestamp = walked.max_timestamp;
     if policy.timestamp_type == TimestampType::LogAppendTime {
@@ -378,7 +379,7 @@ fn finish<'a>(
         header.size = BATCH_OVERHEAD + payload.len();
     }
     if header != batch.header {
-        header.crc = crc32c_of_two(&header.to_bytes()[CRC_FROM..], &payload);
+        header.crc = crc32c_concat(&header.to_bytes()[CRC_COVERAGE_START..], &payload);
     }
     Ok(ValidBatch { header, payload })
 }
@@ -391,14 +392,14 @@ fn recompress(
     to: Compression,
     policy: &ProducePolicy,
     scratch: &mut Scratch,
-) -> Result<Vec<u8>, Rejection> {
+) -> Result<Vec<u8>, BatchRejection> {
     let mut out = Vec::new();
     // Two codecs are active at once and block codecs share a buffer, so the target codec needs its own contexts.
     let mut target = std::mem::take(&mut scratch.target);
     let mut writer = target.writer(to, Some(records_bytes), &mut out);
-    let mut source = scratch.contexts.reader(from, payload, DECOMPRESSED_BATCH_BYTES_MAX)?;
+    let mut source = scratch.contexts.reader(from, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
     let window = &mut scratch.window;
-    window.resize(walk::WINDOW, 0);
+    window.resize(scan::WINDOW, 0);
     loop {
         let n = source.read(window)?;
         if n == 0 {

@@ -31,7 +31,7 @@ pub(crate) fn get_i64(bytes: &[u8]) -> Option<(i64, usize)> {
     match *bytes {
         [a, ..] if a < 0x80 => Some((unzigzag(u64::from(a)), 1)),
         [a, b, ..] if b < 0x80 => Some((unzigzag(u64::from(a & 0x7f) | u64::from(b) << 7), 2)),
-        _ => get_long(bytes),
+        _ => get_i64_slow(bytes),
     }
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn get_i32(bytes: &[u8]) -> Option<(i32, usize)> {
 }
 
 #[inline(never)]
-fn get_long(bytes: &[u8]) -> Option<(i64, usize)> {
+fn get_i64_slow(bytes: &[u8]) -> Option<(i64, usize)> {
     let mut value = 0_u64;
     for (i, &byte) in bytes.iter().take(10).enumerate() {
         if i == 9 && byte > 1 {

@@ -1,6 +1,6 @@
 //! The catalog of Thalweg's own metrics.
 
-use crate::exported::EXPORTED;
+use crate::exporter_compat::EXPORTED;
 use crate::format::MetricKind;
 use std::fmt::Write;
 
@@ -26,7 +26,7 @@ macro_rules! catalog {
 }
 
 catalog! {
-    "thalweg_left_out_series" Gauge None, "Topic and group series omitted because their number exceeds thalweg.metrics.series.max.";
+    "thalweg_dropped_series" Gauge None, "Topic and group series omitted because their number exceeds thalweg.metrics.series.max.";
     "thalweg_requests_total" Counter Some("api"), "Requests completed, by API.";
     "thalweg_request_errors_total" Counter Some("api"), "Requests that returned an error or closed their connection, by API.";
     "thalweg_request_seconds" Histogram Some("api"), "Request latency from arrival to response, by API.";
@@ -34,7 +34,7 @@ catalog! {
     "thalweg_sent_bytes_total" Counter None, "Bytes sent on connections.";
     "thalweg_connections" Gauge None, "Open connections.";
     "thalweg_connections_total" Counter None, "Connections accepted.";
-    "thalweg_refused_connections_total" Counter None, "Connections rejected because a limit was reached.";
+    "thalweg_rejected_connections_total" Counter None, "Connections rejected because a limit was reached.";
     "thalweg_throttled_requests_total" Counter None, "Requests after which the client was throttled by a quota.";
     "thalweg_request_memory_bytes" Gauge None, "Memory held by partially received requests (queued.max.request.bytes).";
     "thalweg_waiting_requests" Gauge None, "Connections whose reads are paused until other connections release request memory.";
@@ -53,15 +53,15 @@ catalog! {
     "thalweg_compaction_read_bytes_total" Counter None, "Bytes read by compaction.";
     "thalweg_compaction_written_bytes_total" Counter None, "Bytes written by compaction.";
     "thalweg_uncleanable_partitions" Gauge None, "Partitions that cannot be compacted because their log is corrupt.";
-    "thalweg_tier_copied_segments_total" Counter None, "Segments uploaded to tiered storage.";
-    "thalweg_tier_copied_bytes_total" Counter None, "Bytes of segments uploaded to tiered storage.";
-    "thalweg_tier_deleted_segments_total" Counter None, "Segments deleted from tiered storage.";
-    "thalweg_tier_failures_total" Counter None, "Failed uploads and deletions in tiered storage. These are retried.";
-    "thalweg_tier_read_bytes_total" Counter None, "Bytes of record batches read from tiered storage for consumers.";
-    "thalweg_tier_read_failures_total" Counter None, "Failed reads from tiered storage.";
-    "thalweg_tier_size_bytes" Gauge None, "Bytes in tiered storage for the partitions that this node leads.";
-    "thalweg_tier_waiting_bytes" Gauge None, "Bytes of closed segments not yet uploaded to tiered storage, for the partitions that this node leads.";
-    "thalweg_led_partitions" Gauge None, "Partitions that this node leads.";
+    "thalweg_remote_copy_segments_total" Counter None, "Segments uploaded to tiered storage.";
+    "thalweg_remote_copy_bytes_total" Counter None, "Bytes of segments uploaded to tiered storage.";
+    "thalweg_remote_delete_segments_total" Counter None, "Segments deleted from tiered storage.";
+    "thalweg_remote_task_errors_total" Counter None, "Failed uploads and deletions in tiered storage. These are retried.";
+    "thalweg_remote_fetch_bytes_total" Counter None, "Bytes of record batches read from tiered storage for consumers.";
+    "thalweg_remote_fetch_errors_total" Counter None, "Failed reads from tiered storage.";
+    "thalweg_remote_log_size_bytes" Gauge None, "Bytes in tiered storage for the partitions that this node leads.";
+    "thalweg_remote_copy_lag_bytes" Gauge None, "Bytes of closed segments not yet uploaded to tiered storage, for the partitions that this node leads.";
+    "thalweg_leader_partitions" Gauge None, "Partitions that this node leads.";
     "thalweg_under_replicated_partitions" Gauge None, "Under-replicated partitions that this node leads.";
     "thalweg_under_min_isr_partitions" Gauge None, "Partitions that this node leads and that reject acks=all writes because too few replicas are in sync.";
     "thalweg_replica_lag_records" Gauge None, "Lag in records of the slowest follower of this node's partitions.";
@@ -111,10 +111,10 @@ catalog! {
 
 /// Renders two Markdown tables for the guide: Thalweg's own metrics, and those named after other exporters.
 #[must_use]
-pub fn markdown() -> [String; 2] {
-    let own = CATALOG.iter().map(|row| (row.name, row.kind, row.label.unwrap_or_default().to_owned(), row.help));
+pub fn render_markdown() -> [String; 2] {
+    let native = CATALOG.iter().map(|row| (row.name, row.kind, row.label.unwrap_or_default().to_owned(), row.help));
     let exported = EXPORTED.iter().map(|row| (row.name, row.kind, row.labels.join(", "), row.help));
-    [table(own), table(exported)]
+    [table(native), table(exported)]
 }
 
 fn table(rows: impl Iterator<Item = (&'static str, MetricKind, String, &'static str)>) -> String {

@@ -16,7 +16,7 @@ pub enum MetricKind {
 }
 
 /// Writes the `# HELP` and `# TYPE` lines that precede a metric's series.
-pub(crate) fn write_head(out: &mut String, name: &str, kind: MetricKind, help: &str) {
+pub(crate) fn write_metric_header(out: &mut String, name: &str, kind: MetricKind, help: &str) {
     let kind = format!("{kind:?}").to_lowercase();
     let head = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
     head.expect("writing to a string cannot fail");

@@ -5,20 +5,22 @@
 //! per request would be expensive.
 
 mod catalog;
-mod exported;
+mod exporter_compat;
 mod format;
 mod logs;
 mod metrics;
 mod otlp;
 mod stderr;
 
-pub use catalog::{CATALOG, MetricDefinition, markdown};
-pub use exported::{EXPORTED, ExportedMetric, Exposition, PushedLabels, PushedMetric, ServiceStatus};
+pub use catalog::{CATALOG, MetricDefinition, render_markdown};
+pub use exporter_compat::{
+    ClientMetricLabels, ClientMetricName, EXPORTED, ExportedMetric, PrometheusWriter, ServiceStatus,
+};
 pub use format::MetricKind;
-pub use logs::{ASKED_FOR, LogFormat, LogLevels, ROOT_LOGGER, change_log_levels, init_logs, shown};
+pub use logs::{LogFormat, LogLevels, ROOT_LOGGER, STATE_DUMP_TARGET, change_log_levels, init_logs, sanitize};
 pub use metrics::{
     CleanerMetrics, CoordinatorMetrics, Counter, Gauge, GroupMetrics, Histogram, LabeledGauge, Metrics, ReplicaMetrics,
     ShareMetrics, TieredStorageMetrics, TopicTraffic, TransactionMetrics,
 };
-pub use otlp::{Malformed, Point, read_points};
-pub use stderr::{defer_logs_of_this_thread, flush_logs};
+pub use otlp::{DataPoint, MalformedMetrics, read_points};
+pub use stderr::{enable_nonblocking_logging, flush_logs};

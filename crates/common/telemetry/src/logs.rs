@@ -42,9 +42,9 @@ const LOGGERS: &[&str] = &[
 pub const ROOT_LOGGER: &str = "root";
 /// Log target for explicitly requested output, such as the state dump after SIGQUIT. It is written regardless of the
 /// log levels.
-pub const ASKED_FOR: &str = "state";
+pub const STATE_DUMP_TARGET: &str = "state";
 /// Maximum number of loggers that can have their own level.
-const OWN_LEVELS_MAX: usize = 1000;
+const MAX_LEVEL_OVERRIDES: usize = 1000;
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,12 +59,12 @@ pub enum LogFormat {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLevels {
     root: LevelFilter,
-    own: BTreeMap<String, LevelFilter>,
+    overrides: BTreeMap<String, LevelFilter>,
 }
 
 impl Default for LogLevels {
     fn default() -> Self {
-        LogLevels { root: LevelFilter::INFO, own: BTreeMap::new() }
+        LogLevels { root: LevelFilter::INFO, overrides: BTreeMap::new() }
     }
 }
 
@@ -98,17 +98,21 @@ impl LogLevels {
             "debug" => LevelFilter::DEBUG,
             "trace" => LevelFilter::TRACE,
             _ => {
-                return Err(
-                    format!("`{}` is no log level: use off, error, warn, info, debug or trace", shown(level)).into()
-                );
+                return Err(format!(
+                    "`{}` is no log level: use off, error, warn, info, debug or trace",
+                    sanitize(level)
+                )
+                .into());
             }
         };
         if logger == ROOT_LOGGER {
             self.root = parsed;
-        } else if self.own.len() < OWN_LEVELS_MAX || self.own.contains_key(logger) {
-            self.own.insert(logger.to_owned(), parsed);
+        } else if self.overrides.len() < MAX_LEVEL_OVERRIDES || self.overrides.contains_key(logger) {
+            self.overrides.insert(logger.to_owned(), parsed);
         } else {
-            return Err(format!("at most {OWN_LEVELS_MAX} loggers can have a level override: remove some first").into());
+            return Err(
+                format!("at most {MAX_LEVEL_OVERRIDES} loggers can have a level override: remove some first").into()
+            );
         }
         Ok(())
     }
@@ -123,35 +127,35 @@ impl LogLevels {
             return Err("the root logger cannot be without a level: set it to another one".into());
         }
         check_logger(logger)?;
-        self.own.remove(logger);
+        self.overrides.remove(logger);
         Ok(())
     }
 
     /// Returns every logger with its effective level, using Kafka's level names.
     #[must_use]
-    pub fn all(&self) -> BTreeMap<String, &'static str> {
-        let known = LOGGERS.iter().map(|logger| (*logger).to_owned()).chain(self.own.keys().cloned());
+    pub fn effective_levels(&self) -> BTreeMap<String, &'static str> {
+        let known = LOGGERS.iter().map(|logger| (*logger).to_owned()).chain(self.overrides.keys().cloned());
         let levels = known.map(|logger| {
-            let level = name(self.of(&logger));
+            let level = name(self.effective_level(&logger));
             (logger, level)
         });
         levels.chain([(ROOT_LOGGER.to_owned(), name(self.root))]).collect()
     }
 
     /// Returns a logger's effective level: its own, or that of its nearest ancestor.
-    fn of(&self, logger: &str) -> LevelFilter {
+    fn effective_level(&self, logger: &str) -> LevelFilter {
         let around =
             |module: &str| logger.strip_prefix(module).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"));
-        let nearest = self.own.iter().filter(|(module, _)| around(module)).max_by_key(|(module, _)| module.len());
+        let nearest = self.overrides.iter().filter(|(module, _)| around(module)).max_by_key(|(module, _)| module.len());
         nearest.map_or(self.root, |(_, level)| *level)
     }
 
     fn filter(&self) -> Targets {
-        let always = (ASKED_FOR.to_owned(), LevelFilter::INFO);
+        let always = (STATE_DUMP_TARGET.to_owned(), LevelFilter::INFO);
         // Targets match by string prefix, so `thalweg` would otherwise set the level of `thalweg_client` too.
-        let known = LOGGERS.iter().map(|logger| (*logger).to_owned()).chain(self.own.keys().cloned());
-        let own = known.map(|logger| (logger.clone(), self.of(&logger)));
-        Targets::new().with_default(self.root).with_targets(own.chain([always]))
+        let known = LOGGERS.iter().map(|logger| (*logger).to_owned()).chain(self.overrides.keys().cloned());
+        let levels = known.map(|logger| (logger.clone(), self.effective_level(&logger)));
+        Targets::new().with_default(self.root).with_targets(levels.chain([always]))
     }
 }
 
@@ -159,7 +163,7 @@ impl LogLevels {
 impl std::fmt::Display for LogLevels {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.root)?;
-        self.own.iter().try_for_each(|(logger, level)| write!(f, ",{logger}={level}"))
+        self.overrides.iter().try_for_each(|(logger, level)| write!(f, ",{logger}={level}"))
     }
 }
 
@@ -168,8 +172,12 @@ fn check_logger(logger: &str) -> Result<(), ConfigError> {
     if logger == ROOT_LOGGER || LOGGERS.contains(&first) {
         return Ok(());
     }
-    Err(format!("there is no logger `{}`: use root, {}, or a module in one of them", shown(logger), LOGGERS.join(", "))
-        .into())
+    Err(format!(
+        "there is no logger `{}`: use root, {}, or a module in one of them",
+        sanitize(logger),
+        LOGGERS.join(", ")
+    )
+    .into())
 }
 
 /// Returns Kafka's name for `level`.
@@ -221,38 +229,38 @@ pub fn change_log_levels<T>(change: impl FnOnce(&mut LogLevels) -> T) -> T {
 
 /// Sanitizes untrusted text for display: truncates it to 64 characters and escapes it (S15).
 #[must_use]
-pub fn shown(text: &str) -> String {
+pub fn sanitize(text: &str) -> String {
     text.chars().take(64).flat_map(char::escape_debug).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{LOGGERS, LogLevels, shown};
+    use super::{LOGGERS, LogLevels, sanitize};
     use std::path::{Path, PathBuf};
 
     #[test]
     fn s15_untrusted_text_is_escaped_and_truncated() {
-        assert_eq!(shown("a\nb\u{1b}[31m\u{202e}"), "a\\nb\\u{1b}[31m\\u{202e}");
-        assert_eq!(shown(&"x".repeat(40_000)).len(), 64);
+        assert_eq!(sanitize("a\nb\u{1b}[31m\u{202e}"), "a\\nb\\u{1b}[31m\\u{202e}");
+        assert_eq!(sanitize(&"x".repeat(40_000)).len(), 64);
     }
 
     #[test]
     fn levels_parse_and_nearest_ancestor_applies() {
         let levels: LogLevels = "warn, thalweg_server=debug,thalweg_server::api=off".parse().expect("levels");
-        let all = levels.all();
+        let all = levels.effective_levels();
         let level = |logger: &str| all.get(logger).copied();
         assert_eq!((level("root"), level("thalweg_network")), (Some("WARN"), Some("WARN")));
         assert_eq!((level("thalweg_server"), level("thalweg_server::api")), (Some("DEBUG"), Some("FATAL")));
-        assert_eq!(super::name(levels.of("thalweg_server::api::fetch")), "FATAL");
-        assert_eq!(super::name(levels.of("thalweg_server::apis")), "DEBUG");
+        assert_eq!(super::name(levels.effective_level("thalweg_server::api::fetch")), "FATAL");
+        assert_eq!(super::name(levels.effective_level("thalweg_server::apis")), "DEBUG");
         assert_eq!("".parse(), Ok(LogLevels::default()));
     }
 
     #[test]
     fn unknown_level_or_logger_is_an_error() {
-        let why = |text: &str| text.parse::<LogLevels>().expect_err("it is wrong");
-        assert!(why("loud").contains("`loud` is no log level"));
-        assert!(why("sevrer=debug").contains("there is no logger `sevrer`: use root, thalweg"));
+        let reason = |text: &str| text.parse::<LogLevels>().expect_err("it is wrong");
+        assert!(reason("loud").contains("`loud` is no log level"));
+        assert!(reason("sevrer=debug").contains("there is no logger `sevrer`: use root, thalweg"));
         assert!(LogLevels::default().unset("root").is_err());
     }
 

@@ -3,19 +3,19 @@
 mod coordinator;
 mod groups;
 mod replicas;
-mod shares;
-mod tiers;
+mod share_groups;
+mod tiered_storage;
 mod transactions;
 
 pub use coordinator::CoordinatorMetrics;
 pub use groups::GroupMetrics;
 pub use replicas::ReplicaMetrics;
-pub use shares::ShareMetrics;
-pub use tiers::TieredStorageMetrics;
+pub use share_groups::ShareMetrics;
+pub use tiered_storage::TieredStorageMetrics;
 pub use transactions::TransactionMetrics;
 
 use crate::catalog::{CATALOG, MetricDefinition};
-use crate::format::write_head;
+use crate::format::write_metric_header;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Mutex;
@@ -23,12 +23,12 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Number of slots for per-API metrics, indexed by API key.
-const APIS: usize = 128;
+const API_KEY_SLOTS: usize = 128;
 /// The slot for requests with an unknown API key.
-const UNKNOWN: usize = APIS - 1;
+const UNKNOWN: usize = API_KEY_SLOTS - 1;
 
 /// Upper bounds of a histogram's buckets, in microseconds.
-const BOUNDS_US: [u64; 14] =
+const BUCKET_BOUNDS_US: [u64; 14] =
     [50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 500_000, 1_000_000, 5_000_000];
 
 /// A monotonically increasing counter.
@@ -84,7 +84,7 @@ impl LabeledGauge {
     fn render(&self, out: &mut String, metric: &str, label: &str) {
         let values = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         for (name, value) in &*values {
-            line(out, metric, &format!("{label}=\"{name}\""), value);
+            write_sample(out, metric, &format!("{label}=\"{name}\""), value);
         }
     }
 }
@@ -92,7 +92,7 @@ impl LabeledGauge {
 /// A histogram of durations.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    buckets: [AtomicU64; BOUNDS_US.len() + 1],
+    buckets: [AtomicU64; BUCKET_BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
 }
 
@@ -100,7 +100,7 @@ impl Histogram {
     /// Records a duration.
     pub fn observe(&self, duration: Duration) {
         let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        let bucket = BOUNDS_US.partition_point(|bound| *bound < us);
+        let bucket = BUCKET_BOUNDS_US.partition_point(|bound| *bound < us);
         self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
@@ -113,21 +113,26 @@ impl Histogram {
 
     fn render(&self, out: &mut String, name: &str, label: &str) {
         let mut total = 0;
-        for (bucket, bound) in self.buckets.iter().zip(BOUNDS_US.iter().map(Some).chain([None])) {
+        for (bucket, bound) in self.buckets.iter().zip(BUCKET_BOUNDS_US.iter().map(Some).chain([None])) {
             total += bucket.load(Ordering::Relaxed);
             let bound = bound.map_or("+Inf".to_owned(), |us| format!("{}", *us as f64 / 1e6));
-            line(out, &format!("{name}_bucket"), &format!("{label}{}le=\"{bound}\"", comma(label)), total);
+            write_sample(
+                out,
+                &format!("{name}_bucket"),
+                &format!("{label}{}le=\"{bound}\"", label_separator(label)),
+                total,
+            );
         }
-        line(out, &format!("{name}_sum"), label, self.sum_us.load(Ordering::Relaxed) as f64 / 1e6);
-        line(out, &format!("{name}_count"), label, total);
+        write_sample(out, &format!("{name}_sum"), label, self.sum_us.load(Ordering::Relaxed) as f64 / 1e6);
+        write_sample(out, &format!("{name}_count"), label, total);
     }
 }
 
-fn comma(label: &str) -> &'static str {
+fn label_separator(label: &str) -> &'static str {
     if label.is_empty() { "" } else { "," }
 }
 
-fn line(out: &mut String, name: &str, label: &str, value: impl std::fmt::Display) {
+fn write_sample(out: &mut String, name: &str, label: &str, value: impl std::fmt::Display) {
     let written =
         if label.is_empty() { writeln!(out, "{name} {value}") } else { writeln!(out, "{name}{{{label}}} {value}") };
     written.expect("writing to a string cannot fail");
@@ -137,13 +142,13 @@ fn line(out: &mut String, name: &str, label: &str, value: impl std::fmt::Display
 #[derive(Debug, Default)]
 pub struct CleanerMetrics {
     /// Logs compacted.
-    pub cleanings: Counter,
+    pub compactions: Counter,
     /// Bytes read.
     pub read_bytes: Counter,
     /// Bytes written.
     pub written_bytes: Counter,
     /// Partitions that cannot be compacted because their log is corrupt.
-    pub uncleanable: Gauge,
+    pub uncleanable_partitions: Gauge,
 }
 
 /// Produce and fetch traffic of one topic on this node.
@@ -165,7 +170,7 @@ pub struct TopicTraffic {
 #[derive(Debug)]
 pub struct Metrics {
     /// Topic and group series omitted because of the series limit.
-    pub left_out_series: Gauge,
+    pub omitted_series: Gauge,
     requests: Vec<Counter>,
     request_errors: Vec<Counter>,
     request_seconds: Vec<Histogram>,
@@ -178,15 +183,15 @@ pub struct Metrics {
     /// Connections accepted.
     pub accepted: Counter,
     /// Connections rejected because of a limit.
-    pub refused: Counter,
+    pub rejected_connections: Counter,
     /// Requests that were throttled by a quota.
-    pub throttled: Counter,
+    pub throttled_requests: Counter,
     /// Bytes of memory held by requests that are still being received.
     pub request_memory: Gauge,
     /// Connections waiting for request memory.
-    pub requests_waiting: Gauge,
+    pub memory_waiters: Gauge,
     /// Number of times a connection had to wait for request memory.
-    pub request_waits: Counter,
+    pub request_memory_waits: Counter,
     /// Slow connections closed because others were waiting for the memory they held.
     pub slow_requests_closed: Counter,
     /// Bytes of batches appended for producers.
@@ -196,7 +201,7 @@ pub struct Metrics {
     /// Bytes of batches sent to consumers.
     pub fetched_bytes: Counter,
     /// Group commits (batched disk syncs) performed.
-    pub commits: Counter,
+    pub group_commits: Counter,
     /// Duration of a group commit.
     pub commit_seconds: Histogram,
     /// Partitions on this node.
@@ -222,34 +227,34 @@ pub struct Metrics {
     /// The transaction coordinator's metrics.
     pub transactions: TransactionMetrics,
     /// Metrics of share groups.
-    pub shares: ShareMetrics,
+    pub share_groups: ShareMetrics,
     /// Replication, leadership and controller metrics.
     pub replicas: ReplicaMetrics,
     /// Tiered storage metrics.
-    pub tiers: TieredStorageMetrics,
+    pub tiered_storage: TieredStorageMetrics,
 }
 
 impl Default for Metrics {
     fn default() -> Self {
         Self {
-            left_out_series: Gauge::default(),
-            requests: (0..APIS).map(|_| Counter::default()).collect(),
-            request_errors: (0..APIS).map(|_| Counter::default()).collect(),
-            request_seconds: (0..APIS).map(|_| Histogram::default()).collect(),
+            omitted_series: Gauge::default(),
+            requests: (0..API_KEY_SLOTS).map(|_| Counter::default()).collect(),
+            request_errors: (0..API_KEY_SLOTS).map(|_| Counter::default()).collect(),
+            request_seconds: (0..API_KEY_SLOTS).map(|_| Histogram::default()).collect(),
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
             connections: Gauge::default(),
             accepted: Counter::default(),
-            refused: Counter::default(),
-            throttled: Counter::default(),
+            rejected_connections: Counter::default(),
+            throttled_requests: Counter::default(),
             request_memory: Gauge::default(),
-            requests_waiting: Gauge::default(),
-            request_waits: Counter::default(),
+            memory_waiters: Gauge::default(),
+            request_memory_waits: Counter::default(),
             slow_requests_closed: Counter::default(),
             produced_bytes: Counter::default(),
             produced_records: Counter::default(),
             fetched_bytes: Counter::default(),
-            commits: Counter::default(),
+            group_commits: Counter::default(),
             commit_seconds: Histogram::default(),
             partitions: Gauge::default(),
             log_size_bytes: Gauge::default(),
@@ -262,9 +267,9 @@ impl Default for Metrics {
             cleaner: CleanerMetrics::default(),
             groups: GroupMetrics::default(),
             transactions: TransactionMetrics::default(),
-            shares: ShareMetrics::default(),
+            share_groups: ShareMetrics::default(),
             replicas: ReplicaMetrics::default(),
-            tiers: TieredStorageMetrics::default(),
+            tiered_storage: TieredStorageMetrics::default(),
         }
     }
 }
@@ -272,10 +277,10 @@ impl Default for Metrics {
 impl Metrics {
     /// Records a request with the given API key, or `None` for an unknown API. All unknown APIs share one series, so
     /// clients cannot create new series or duplicate ones, which Prometheus rejects.
-    pub fn request(&self, api: Option<i16>, took: Duration, failed: bool) {
+    pub fn request(&self, api: Option<i16>, elapsed: Duration, failed: bool) {
         let at = api.and_then(|key| usize::try_from(key).ok()).filter(|at| *at < UNKNOWN).unwrap_or(UNKNOWN);
         self.requests[at].add(1);
-        self.request_seconds[at].observe(took);
+        self.request_seconds[at].observe(elapsed);
         if failed {
             self.request_errors[at].add(1);
         }
@@ -292,64 +297,66 @@ impl Metrics {
     pub fn render(&self, api: &dyn Fn(i16) -> Option<&'static str>) -> String {
         let mut out = String::new();
         for row in CATALOG {
-            write_head(&mut out, row.name, row.kind, row.help);
-            self.render_row(&mut out, row, api);
+            write_metric_header(&mut out, row.name, row.kind, row.help);
+            self.render_metric(&mut out, row, api);
         }
         out
     }
 
-    fn render_row(&self, out: &mut String, row: &MetricDefinition, api: &dyn Fn(i16) -> Option<&'static str>) {
+    fn render_metric(&self, out: &mut String, row: &MetricDefinition, api: &dyn Fn(i16) -> Option<&'static str>) {
         let mut by_api = |render: &dyn Fn(&mut String, usize, &str)| {
-            for at in (0..APIS).filter(|at| self.requests[*at].get() > 0) {
+            for at in (0..API_KEY_SLOTS).filter(|at| self.requests[*at].get() > 0) {
                 let name = i16::try_from(at).ok().and_then(api).filter(|_| at != UNKNOWN).unwrap_or("unknown");
                 render(out, at, &format!("api=\"{name}\""));
             }
         };
         match row.name {
-            "thalweg_requests_total" => by_api(&|out, at, label| line(out, row.name, label, self.requests[at].get())),
+            "thalweg_requests_total" => {
+                by_api(&|out, at, label| write_sample(out, row.name, label, self.requests[at].get()))
+            }
             "thalweg_request_errors_total" => {
-                by_api(&|out, at, label| line(out, row.name, label, self.request_errors[at].get()));
+                by_api(&|out, at, label| write_sample(out, row.name, label, self.request_errors[at].get()));
             }
             "thalweg_request_seconds" => {
                 by_api(&|out, at, label| self.request_seconds[at].render(out, row.name, label))
             }
             "thalweg_commit_seconds" => self.commit_seconds.render(out, row.name, ""),
-            "thalweg_startup_seconds" => line(out, row.name, "", self.startup_us.get() as f64 / 1e6),
-            _ if self.groups.render_row(out, row) || self.transactions.render_row(out, row) => {}
-            _ if self.shares.render_row(out, row) => {}
+            "thalweg_startup_seconds" => write_sample(out, row.name, "", self.startup_us.get() as f64 / 1e6),
+            _ if self.groups.render_metric(out, row) || self.transactions.render_metric(out, row) => {}
+            _ if self.share_groups.render_metric(out, row) => {}
             name => {
-                let value = self.replicas.value(name).or_else(|| self.tiers.value(name));
-                line(out, name, "", value.unwrap_or_else(|| self.number(name)));
+                let value = self.replicas.value(name).or_else(|| self.tiered_storage.value(name));
+                write_sample(out, name, "", value.unwrap_or_else(|| self.scalar_value(name)));
             }
         }
     }
 
-    fn number(&self, name: &str) -> i64 {
+    fn scalar_value(&self, name: &str) -> i64 {
         let counter = |counter: &Counter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
         match name {
-            "thalweg_left_out_series" => self.left_out_series.get(),
+            "thalweg_dropped_series" => self.omitted_series.get(),
             "thalweg_received_bytes_total" => counter(&self.received_bytes),
             "thalweg_sent_bytes_total" => counter(&self.sent_bytes),
             "thalweg_connections" => self.connections.get(),
             "thalweg_connections_total" => counter(&self.accepted),
-            "thalweg_refused_connections_total" => counter(&self.refused),
-            "thalweg_throttled_requests_total" => counter(&self.throttled),
+            "thalweg_rejected_connections_total" => counter(&self.rejected_connections),
+            "thalweg_throttled_requests_total" => counter(&self.throttled_requests),
             "thalweg_request_memory_bytes" => self.request_memory.get(),
-            "thalweg_waiting_requests" => self.requests_waiting.get(),
-            "thalweg_request_waits_total" => counter(&self.request_waits),
+            "thalweg_waiting_requests" => self.memory_waiters.get(),
+            "thalweg_request_waits_total" => counter(&self.request_memory_waits),
             "thalweg_slow_requests_closed_total" => counter(&self.slow_requests_closed),
             "thalweg_produced_bytes_total" => counter(&self.produced_bytes),
             "thalweg_produced_records_total" => counter(&self.produced_records),
             "thalweg_fetched_bytes_total" => counter(&self.fetched_bytes),
-            "thalweg_commits_total" => counter(&self.commits),
+            "thalweg_commits_total" => counter(&self.group_commits),
             "thalweg_partitions" => self.partitions.get(),
             "thalweg_log_size_bytes" => self.log_size_bytes.get(),
             "thalweg_offline_log_dirs" => self.offline_log_dirs.get(),
             "thalweg_full_log_dirs" => self.full_log_dirs.get(),
-            "thalweg_compactions_total" => counter(&self.cleaner.cleanings),
+            "thalweg_compactions_total" => counter(&self.cleaner.compactions),
             "thalweg_compaction_read_bytes_total" => counter(&self.cleaner.read_bytes),
             "thalweg_compaction_written_bytes_total" => counter(&self.cleaner.written_bytes),
-            "thalweg_uncleanable_partitions" => self.cleaner.uncleanable.get(),
+            "thalweg_uncleanable_partitions" => self.cleaner.uncleanable_partitions.get(),
             "thalweg_metadata_offset" => self.metadata_offset.get(),
             "thalweg_remaining_logs_to_recover" => self.remaining_logs_to_recover.get(),
             "thalweg_remaining_segments_to_recover" => self.remaining_segments_to_recover.get(),
@@ -389,25 +396,25 @@ mod tests {
             &metrics.received_bytes,
             &metrics.sent_bytes,
             &metrics.accepted,
-            &metrics.refused,
-            &metrics.throttled,
-            &metrics.request_waits,
+            &metrics.rejected_connections,
+            &metrics.throttled_requests,
+            &metrics.request_memory_waits,
             &metrics.slow_requests_closed,
             &metrics.produced_bytes,
             &metrics.produced_records,
             &metrics.fetched_bytes,
-            &metrics.commits,
-            &metrics.cleaner.cleanings,
+            &metrics.group_commits,
+            &metrics.cleaner.compactions,
             &metrics.cleaner.read_bytes,
             &metrics.cleaner.written_bytes,
         ] {
             counter.add(7);
         }
         for gauge in [
-            &metrics.left_out_series,
+            &metrics.omitted_series,
             &metrics.connections,
             &metrics.request_memory,
-            &metrics.requests_waiting,
+            &metrics.memory_waiters,
             &metrics.partitions,
             &metrics.log_size_bytes,
             &metrics.offline_log_dirs,
@@ -416,19 +423,19 @@ mod tests {
             &metrics.remaining_logs_to_recover,
             &metrics.remaining_segments_to_recover,
             &metrics.startup_us,
-            &metrics.cleaner.uncleanable,
+            &metrics.cleaner.uncleanable_partitions,
         ] {
             gauge.set(7);
         }
-        metrics.groups.move_all();
-        metrics.transactions.move_all();
-        metrics.shares.move_all();
-        metrics.replicas.move_all();
-        metrics.tiers.move_all();
+        metrics.groups.set_all_nonzero();
+        metrics.transactions.set_all_nonzero();
+        metrics.share_groups.set_all_nonzero();
+        metrics.replicas.set_all_nonzero();
+        metrics.tiered_storage.set_all_nonzero();
         let text = metrics.render(&|key| (key == 3).then_some("Metadata"));
         for row in CATALOG {
-            let shown = text.lines().any(|line| line.starts_with(row.name) && !line.ends_with(" 0"));
-            assert!(shown, "{} is not shown:\n{text}", row.name);
+            let is_rendered = text.lines().any(|line| line.starts_with(row.name) && !line.ends_with(" 0"));
+            assert!(is_rendered, "{} is not shown:\n{text}", row.name);
         }
         assert!(text.contains("thalweg_request_seconds_bucket{api=\"Metadata\",le=\"0.0001\"} 1"), "{text}");
         assert!(text.contains("thalweg_commit_seconds_bucket{le=\"5\"} 0"), "{text}");

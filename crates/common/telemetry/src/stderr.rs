@@ -1,7 +1,7 @@
 //! Writes log lines to standard error, without blocking the threads that must stay responsive.
 //!
 //! Standard error can be a full pipe or a file on a hung disk. Most threads write their lines directly, so that a crash
-//! loses none. A thread that has called [`defer_logs_of_this_thread`] queues its lines for a writer thread instead.
+//! loses none. A thread that has called [`enable_nonblocking_logging`] queues its lines for a writer thread instead.
 
 use std::cell::Cell;
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, Once, PoisonError};
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue { lines: Vec::new(), dropped: 0 });
-static QUEUED: Condvar = Condvar::new();
+static LINE_QUEUED: Condvar = Condvar::new();
 
 thread_local! {
     static IS_DEFERRED: Cell<bool> = const { Cell::new(false) };
@@ -28,7 +28,7 @@ fn queue() -> MutexGuard<'static, Queue> {
 }
 
 /// Makes logging on the calling thread non-blocking.
-pub fn defer_logs_of_this_thread() {
+pub fn enable_nonblocking_logging() {
     IS_DEFERRED.set(true);
 }
 
@@ -53,7 +53,7 @@ fn enqueue(line: &[u8]) {
         // Without this thread, queued lines are written before the next line of any other thread.
         let _optional = std::thread::Builder::new().name("log-writer".into()).spawn(|| {
             loop {
-                drop(QUEUED.wait_while(queue(), |queue| queue.lines.is_empty()));
+                drop(LINE_QUEUED.wait_while(queue(), |queue| queue.lines.is_empty()));
                 flush_logs();
             }
         });
@@ -64,7 +64,7 @@ fn enqueue(line: &[u8]) {
     } else {
         queue.dropped += 1;
     }
-    QUEUED.notify_one();
+    LINE_QUEUED.notify_one();
 }
 
 /// The destination of log lines. Each call of `write` receives one complete line.
@@ -89,15 +89,15 @@ impl Write for LogWriter {
 
 #[cfg(test)]
 mod tests {
-    use super::{LogWriter, QUEUE_BYTES_MAX, defer_logs_of_this_thread, write_queued};
+    use super::{LogWriter, QUEUE_BYTES_MAX, enable_nonblocking_logging, write_queued};
     use std::io::Write;
 
     #[test]
-    fn a_deferred_thread_logs_while_standard_error_is_blocked() {
+    fn nonblocking_thread_logs_while_stderr_is_blocked() {
         let _blocked = std::io::stderr().lock();
         let (done, is_done) = std::sync::mpsc::sync_channel(1);
         let thread = std::thread::Builder::new().spawn(move || {
-            defer_logs_of_this_thread();
+            enable_nonblocking_logging();
             for line in [&b"first\n"[..], &vec![b'x'; QUEUE_BYTES_MAX]] {
                 LogWriter.write_all(line).expect("the line is queued or dropped");
             }

@@ -126,7 +126,7 @@ pub struct TopicIdPartition {
 /// The log position that a response waits for: all records below an offset, as written by the leader of a given epoch.
 /// After a leader change, those offsets may hold different records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Awaited {
+pub struct AwaitedOffset {
     /// The offset after the last record.
     pub end: Offset,
     /// The epoch of the leader that wrote the records.

@@ -3,23 +3,23 @@
 //! This crate does no I/O, has no dependencies and is deliberately small: a type belongs here only if at least three
 //! crates in different layers need it. It knows nothing about wire or disk formats.
 
+mod api_error;
 mod clock;
 mod error_code;
 mod ids;
 mod message_error;
 mod negative_control;
-mod refusal;
 mod rng;
 mod uuid;
 
+pub use api_error::ApiError;
 pub use clock::{Clock, Monotonic, Timestamp};
 pub use error_code::ErrorCode;
 pub use ids::{
-    Awaited, BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicIdPartition,
+    AwaitedOffset, BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicIdPartition,
     TopicPartition,
 };
 pub use message_error::ConfigError;
 pub use negative_control::NegativeControl;
-pub use refusal::Refusal;
 pub use rng::SeededRng;
 pub use uuid::{ParseUuidError, Uuid};

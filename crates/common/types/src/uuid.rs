@@ -96,14 +96,14 @@ impl FromStr for Uuid {
     type Err = ParseUuidError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let refuse = || ParseUuidError(text.chars().take(64).collect());
+        let parse_error = || ParseUuidError(text.chars().take(64).collect());
         let digits = text.strip_suffix("==").unwrap_or(text).as_bytes();
         if digits.len() != 22 {
-            return Err(refuse());
+            return Err(parse_error());
         }
         let mut value = 0_u128;
         for (i, digit) in digits.iter().enumerate() {
-            let group = ALPHABET.iter().position(|c| c == digit).ok_or_else(refuse)? as u128;
+            let group = ALPHABET.iter().position(|c| c == digit).ok_or_else(parse_error)? as u128;
             value |= if i < 21 { group << (122 - 6 * i) } else { group >> 4 };
         }
         Ok(Uuid(value))

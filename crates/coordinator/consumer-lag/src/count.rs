@@ -1,6 +1,6 @@
 //! Computes a group's lag in one partition.
 
-use crate::walk::ReadableRecords;
+use crate::scan::ReadableRecords;
 use types::Timestamp;
 
 /// The offsets of a partition's log, according to its leader.
@@ -23,7 +23,7 @@ pub enum State {
     /// offset.
     NothingCommitted,
     /// A negative offset is committed. kafkajs does this to make consumers start at the beginning or end of the log.
-    ReaderDecides,
+    NegativeCommit,
     /// The committed offset is past the log end, so there is nothing to read until the log reaches it.
     PastEnd,
     /// The partition has no leader, or the leader did not respond.
@@ -37,7 +37,7 @@ impl State {
         match self {
             State::Committed => "committed",
             State::NothingCommitted => "nothing_committed",
-            State::ReaderDecides => "reader_decides",
+            State::NegativeCommit => "reader_decides",
             State::PastEnd => "past_end",
             State::Unreachable => "unreachable",
         }
@@ -53,25 +53,31 @@ pub struct Count {
     pub records: Option<u64>,
     /// Whether `records` is an upper bound: there were too many batches to scan, and some offsets are markers or were
     /// compacted.
-    pub at_most: bool,
+    pub is_upper_bound: bool,
     /// Offsets that were deleted before the group read them.
-    pub lost: u64,
+    pub deleted_unread: u64,
     /// Offsets after the start of the first open transaction, which cannot be read yet.
-    pub in_transactions: u64,
+    pub unstable_offsets: u64,
     /// The timestamp of the first unread record, if known.
-    pub oldest: Option<Timestamp>,
+    pub oldest_timestamp: Option<Timestamp>,
 }
 
 impl Count {
     /// The lag of an unreachable partition.
-    pub const UNREACHABLE: Count =
-        Count { state: State::Unreachable, records: None, at_most: false, lost: 0, in_transactions: 0, oldest: None };
+    pub const UNREACHABLE: Count = Count {
+        state: State::Unreachable,
+        records: None,
+        is_upper_bound: false,
+        deleted_unread: 0,
+        unstable_offsets: 0,
+        oldest_timestamp: None,
+    };
 
     /// Returns the time lag in ms: the age of the first unread record. Returns 0 if nothing is unread or the producer's
     /// clock is ahead of ours, and `None` if the lag is unknown.
     #[must_use]
-    pub fn waiting_ms(&self, now: Timestamp) -> Option<u64> {
-        match (self.records?, self.oldest) {
+    pub fn time_lag_ms(&self, now: Timestamp) -> Option<u64> {
+        match (self.records?, self.oldest_timestamp) {
             (0, _) => Some(0),
             (_, Some(oldest)) => Some(u64::try_from(now.0.saturating_sub(oldest.0)).unwrap_or(0)),
             (_, None) => None,
@@ -86,91 +92,94 @@ fn offsets(from: i64, to: i64) -> u64 {
 /// Returns the offset that a group reads next: its committed offset, or the log start offset if that is higher or
 /// nothing is committed.
 #[must_use]
-pub fn begin(committed: Option<i64>, log: &Log) -> i64 {
+pub fn next_read_offset(committed: Option<i64>, log: &Log) -> i64 {
     committed.unwrap_or(log.start).max(log.start)
 }
 
-/// Computes a group's lag. `readable` is the result of a [`crate::Walk`] starting at [`begin`]; without it, the offset
+/// Computes a group's lag. `readable` is the result of a [`crate::BatchScan`] starting at [`next_read_offset`]; without it, the offset
 /// difference is used as an upper bound. For a share group, `done` is the number of completed records after its start
 /// offset.
 #[must_use]
 pub fn count(committed: Option<i64>, log: &Log, readable: Option<&ReadableRecords>, done: u64) -> Count {
     let state = match committed {
         None => State::NothingCommitted,
-        Some(offset) if offset < 0 => State::ReaderDecides,
+        Some(offset) if offset < 0 => State::NegativeCommit,
         Some(offset) if offset > log.end => State::PastEnd,
         Some(_) => State::Committed,
     };
-    let from = begin(committed, log);
+    let from = next_read_offset(committed, log);
     let left = offsets(from, log.stable_end);
     let (records, at_most, oldest) = match readable {
         _ if left == 0 => (0, false, None),
-        Some(readable) => (readable.records.min(left), readable.at_most, readable.oldest),
+        Some(readable) => (readable.records.min(left), readable.is_upper_bound, readable.oldest_timestamp),
         None => (left, true, None),
     };
     let records = records.saturating_sub(done);
     Count {
         state,
         records: Some(records),
-        at_most: records > 0 && (at_most || state == State::ReaderDecides),
-        lost: committed.filter(|offset| *offset >= 0).map_or(0, |offset| offsets(offset, log.start)),
-        in_transactions: offsets(from.max(log.stable_end), log.end),
-        oldest: oldest.filter(|_| records > 0),
+        is_upper_bound: records > 0 && (at_most || state == State::NegativeCommit),
+        deleted_unread: committed.filter(|offset| *offset >= 0).map_or(0, |offset| offsets(offset, log.start)),
+        unstable_offsets: offsets(from.max(log.stable_end), log.end),
+        oldest_timestamp: oldest.filter(|_| records > 0),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Count, Log, State, begin, count};
-    use crate::walk::ReadableRecords;
+    use super::{Count, Log, State, count, next_read_offset};
+    use crate::scan::ReadableRecords;
     use types::Timestamp;
 
     const LOG: Log = Log { start: 0, stable_end: 100, end: 100 };
 
-    fn all(records: u64) -> ReadableRecords {
-        ReadableRecords { records, at_most: false, oldest: Some(Timestamp(5)) }
+    fn exact_records(records: u64) -> ReadableRecords {
+        ReadableRecords { records, is_upper_bound: false, oldest_timestamp: Some(Timestamp(5)) }
     }
 
     /// Returns the unread, lost and in-transaction counts.
-    fn numbers(count: Count) -> (Option<u64>, u64, u64) {
-        (count.records, count.lost, count.in_transactions)
+    fn lag_counts(count: Count) -> (Option<u64>, u64, u64) {
+        (count.records, count.deleted_unread, count.unstable_offsets)
     }
 
     #[test]
     fn lag_counts_only_readable_records() {
-        assert_eq!(numbers(count(Some(40), &LOG, Some(&all(60)), 0)), (Some(60), 0, 0));
-        let cut = Log { start: 80, ..LOG };
-        assert_eq!(begin(Some(50), &cut), 80);
-        assert_eq!(numbers(count(Some(50), &cut, Some(&all(20)), 0)), (Some(20), 30, 0));
+        assert_eq!(lag_counts(count(Some(40), &LOG, Some(&exact_records(60)), 0)), (Some(60), 0, 0));
+        let trimmed = Log { start: 80, ..LOG };
+        assert_eq!(next_read_offset(Some(50), &trimmed), 80);
+        assert_eq!(lag_counts(count(Some(50), &trimmed, Some(&exact_records(20)), 0)), (Some(20), 30, 0));
         let emptied = Log { start: 100, ..LOG };
-        assert_eq!(numbers(count(Some(50), &emptied, None, 0)), (Some(0), 50, 0));
+        assert_eq!(lag_counts(count(Some(50), &emptied, None, 0)), (Some(0), 50, 0));
         let open = Log { stable_end: 10, end: 40, start: 0 };
-        assert_eq!(numbers(count(Some(10), &open, None, 0)), (Some(0), 0, 30));
+        assert_eq!(lag_counts(count(Some(10), &open, None, 0)), (Some(0), 0, 30));
         // A `read_uncommitted` consumer has advanced past the last stable offset.
-        assert_eq!(numbers(count(Some(35), &open, None, 0)), (Some(0), 0, 5));
-        assert_eq!(numbers(count(None, &LOG, Some(&all(100)), 0)), (Some(100), 0, 0));
-        assert_eq!(numbers(count(Some(0), &LOG, Some(&all(100)), 30)), (Some(70), 0, 0), "a share group");
+        assert_eq!(lag_counts(count(Some(35), &open, None, 0)), (Some(0), 0, 5));
+        assert_eq!(lag_counts(count(None, &LOG, Some(&exact_records(100)), 0)), (Some(100), 0, 0));
+        assert_eq!(lag_counts(count(Some(0), &LOG, Some(&exact_records(100)), 30)), (Some(70), 0, 0), "a share group");
     }
 
     #[test]
     fn unusual_commits_get_own_state_and_no_negative_lag() {
         let past = count(Some(100), &Log { start: 0, stable_end: 10, end: 10 }, None, 0);
-        assert_eq!((past.state, numbers(past)), (State::PastEnd, (Some(0), 0, 0)));
+        assert_eq!((past.state, lag_counts(past)), (State::PastEnd, (Some(0), 0, 0)));
         for committed in [-1, -2, i64::MIN] {
-            let negative = count(Some(committed), &LOG, Some(&all(100)), 0);
-            assert_eq!((negative.state, negative.records, negative.at_most), (State::ReaderDecides, Some(100), true));
-            assert_eq!(negative.lost, 0);
+            let negative = count(Some(committed), &LOG, Some(&exact_records(100)), 0);
+            assert_eq!(
+                (negative.state, negative.records, negative.is_upper_bound),
+                (State::NegativeCommit, Some(100), true)
+            );
+            assert_eq!(negative.deleted_unread, 0);
         }
         assert_eq!(count(Some(i64::MAX), &LOG, None, u64::MAX).records, Some(0));
     }
 
     #[test]
     fn time_lag_is_age_of_first_unread_record() {
-        let behind = count(Some(40), &LOG, Some(&all(60)), 0);
-        assert_eq!(behind.waiting_ms(Timestamp(1_005)), Some(1_000));
-        assert_eq!(behind.waiting_ms(Timestamp(1)), Some(0), "the producer's clock is ahead");
-        assert_eq!(count(Some(100), &LOG, None, 0).waiting_ms(Timestamp(9)), Some(0));
-        assert_eq!(count(Some(40), &LOG, None, 0).waiting_ms(Timestamp(9)), None);
-        assert_eq!(Count::UNREACHABLE.waiting_ms(Timestamp(9)), None);
+        let behind = count(Some(40), &LOG, Some(&exact_records(60)), 0);
+        assert_eq!(behind.time_lag_ms(Timestamp(1_005)), Some(1_000));
+        assert_eq!(behind.time_lag_ms(Timestamp(1)), Some(0), "the producer's clock is ahead");
+        assert_eq!(count(Some(100), &LOG, None, 0).time_lag_ms(Timestamp(9)), Some(0));
+        assert_eq!(count(Some(40), &LOG, None, 0).time_lag_ms(Timestamp(9)), None);
+        assert_eq!(Count::UNREACHABLE.time_lag_ms(Timestamp(9)), None);
     }
 }

@@ -11,9 +11,9 @@
 mod chunk;
 mod view;
 
-use crate::trend::Measure;
-pub use chunk::{Chunk, Kind};
-pub use view::{Series, series};
+use crate::trend::LagMeasurement;
+pub use chunk::{Chunk, ChunkKind};
+pub use view::{LagSeries, build_series};
 
 use crate::count::Count;
 use crate::trend::Trend;
@@ -24,7 +24,7 @@ use types::Timestamp;
 /// Milliseconds per minute.
 pub const MINUTE_MS: i64 = 60_000;
 /// Number of recent minutes for which the group's total lag is kept unrounded.
-pub const RECENT_MAX: usize = 60;
+pub const MAX_RECENT_MINUTES: usize = 60;
 /// Maximum number of partitions for which a group keeps per-partition history. Larger groups keep only per-topic
 /// history.
 pub const PARTITIONS_MAX: usize = 10_000;
@@ -40,43 +40,43 @@ pub struct Record {
 
 /// The total lag of a topic or group, summed over its partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sum {
+pub struct TotalLag {
     /// The total record lag and the maximum time lag of the partitions.
-    pub measure: Measure,
+    pub lag: LagMeasurement,
     /// Whether the record lag is an upper bound.
-    pub at_most: bool,
+    pub is_upper_bound: bool,
     /// Offsets that were deleted before they were read.
-    pub lost: u64,
+    pub deleted_unread: u64,
     /// Offsets after the start of an open transaction.
-    pub in_transactions: u64,
+    pub unstable_offsets: u64,
     /// Number of unreachable partitions.
-    pub unreachable: usize,
+    pub unreachable_partitions: usize,
 }
 
-impl Sum {
+impl TotalLag {
     /// Adds a partition's lag.
     pub fn add(&mut self, count: &Count, now: Timestamp) {
-        self.unreachable += usize::from(count.records.is_none());
-        self.take(Measure { records: count.records, waiting_ms: count.waiting_ms(now) });
-        self.at_most |= count.at_most;
-        self.lost += count.lost;
-        self.in_transactions += count.in_transactions;
+        self.unreachable_partitions += usize::from(count.records.is_none());
+        self.accumulate(LagMeasurement { records: count.records, time_lag_ms: count.time_lag_ms(now) });
+        self.is_upper_bound |= count.is_upper_bound;
+        self.deleted_unread += count.deleted_unread;
+        self.unstable_offsets += count.unstable_offsets;
     }
 
     /// Adds another sum.
-    pub fn include(&mut self, other: &Sum) {
-        self.unreachable += other.unreachable;
-        self.take(other.measure);
-        self.at_most |= other.at_most;
-        self.lost += other.lost;
-        self.in_transactions += other.in_transactions;
+    pub fn include(&mut self, other: &TotalLag) {
+        self.unreachable_partitions += other.unreachable_partitions;
+        self.accumulate(other.lag);
+        self.is_upper_bound |= other.is_upper_bound;
+        self.deleted_unread += other.deleted_unread;
+        self.unstable_offsets += other.unstable_offsets;
     }
 
-    fn take(&mut self, measure: Measure) {
+    fn accumulate(&mut self, measure: LagMeasurement) {
         if let Some(records) = measure.records {
-            self.measure.records = Some(self.measure.records.unwrap_or(0).saturating_add(records));
+            self.lag.records = Some(self.lag.records.unwrap_or(0).saturating_add(records));
         }
-        self.measure.waiting_ms = self.measure.waiting_ms.max(measure.waiting_ms);
+        self.lag.time_lag_ms = self.lag.time_lag_ms.max(measure.time_lag_ms);
     }
 }
 
@@ -84,9 +84,9 @@ impl Sum {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
     /// The time when the sample was taken.
-    pub at: Timestamp,
+    pub sampled_at: Timestamp,
     /// Lag per topic.
-    pub topics: BTreeMap<Arc<str>, Sum>,
+    pub topics: BTreeMap<Arc<str>, TotalLag>,
 }
 
 /// The part of a group's lag history that its coordinator keeps in memory: the open chunks and the last hour of total
@@ -94,32 +94,32 @@ pub struct Sample {
 #[derive(Clone, Debug, Default)]
 pub struct GroupHistory {
     open: Vec<Chunk>,
-    recent: VecDeque<(i64, Measure)>,
-    last: Sample,
+    recent: VecDeque<(i64, LagMeasurement)>,
+    last_sample: Sample,
 }
 
 impl GroupHistory {
     /// Returns the minute that contains `at`, counted from the Unix epoch.
     #[must_use]
-    pub fn minute(at: Timestamp) -> i64 {
+    pub fn epoch_minute(at: Timestamp) -> i64 {
         at.0.div_euclid(MINUTE_MS)
     }
 
     /// Returns the most recent sample.
     #[must_use]
-    pub fn last(&self) -> &Sample {
-        &self.last
+    pub fn last_sample(&self) -> &Sample {
+        &self.last_sample
     }
 
     /// Returns the group's total lag for each sampled minute of the last hour, oldest first.
-    pub fn recent(&self) -> impl ExactSizeIterator<Item = &(i64, Measure)> {
+    pub fn recent(&self) -> impl ExactSizeIterator<Item = &(i64, LagMeasurement)> {
         self.recent.iter()
     }
 
     /// Returns the lag trend.
     #[must_use]
     pub fn trend(&self) -> Trend {
-        Trend::of(self.recent.iter().copied())
+        Trend::from_samples(self.recent.iter().copied())
     }
 
     /// Returns the chunks that are still being filled.
@@ -129,87 +129,87 @@ impl GroupHistory {
     }
 
     /// Records a sample, given as each topic's lag by partition index. Returns the chunks that are due to be written.
-    pub fn sample(&mut self, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<Count>>) -> Vec<Chunk> {
-        let minute = Self::minute(now);
-        let due = self.turn(minute);
+    pub fn record_sample(&mut self, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<Count>>) -> Vec<Chunk> {
+        let minute = Self::epoch_minute(now);
+        let due = self.roll_chunks(minute);
         let by_partition = topics.values().map(Vec::len).sum::<usize>() <= PARTITIONS_MAX;
-        let (mut whole, mut last) = (Sum::default(), Sample { at: now, topics: BTreeMap::new() });
+        let (mut total, mut last) = (TotalLag::default(), Sample { sampled_at: now, topics: BTreeMap::new() });
         for (topic, counts) in topics {
-            let mut sum = Sum::default();
+            let mut sum = TotalLag::default();
             counts.iter().for_each(|count| sum.add(count, now));
             for chunk in &mut self.open {
-                chunk.put_topic(minute, topic, sum.measure);
+                chunk.put_topic(minute, topic, sum.lag);
                 for (partition, count) in counts.iter().enumerate().filter(|_| by_partition) {
-                    let measure = Measure { records: count.records, waiting_ms: count.waiting_ms(now) };
+                    let measure = LagMeasurement { records: count.records, time_lag_ms: count.time_lag_ms(now) };
                     chunk.put_partition(minute, topic, partition, measure);
                 }
             }
-            whole.include(&sum);
+            total.include(&sum);
             last.topics.insert(Arc::clone(topic), sum);
         }
-        self.last = last;
-        self.note(minute, whole.measure);
+        self.last_sample = last;
+        self.push_recent(minute, total.lag);
         due
     }
 
     /// Starts new chunks for those whose period has ended, and returns the chunks to write. Both minute-resolution
     /// chunks are written whenever any chunk ends; the hour-resolution chunk is written once an hour.
-    fn turn(&mut self, minute: i64) -> Vec<Chunk> {
+    fn roll_chunks(&mut self, minute: i64) -> Vec<Chunk> {
         if self.open.is_empty() {
-            self.open = Kind::ALL.iter().map(|kind| Chunk::begin(*kind, minute)).collect();
+            self.open = ChunkKind::ALL.iter().map(|kind| Chunk::for_minute(*kind, minute)).collect();
             return Vec::new();
         }
-        let is_over = |chunk: &Chunk| !chunk.holds(minute);
-        let over: Vec<bool> = self.open.iter().map(is_over).collect();
-        let (beat, hour) = (over.iter().any(|over| *over), over[1..].iter().any(|over| *over));
-        let is_due = |kind: Kind| if kind == Kind::Hours { hour } else { beat };
+        let is_over = |chunk: &Chunk| !chunk.contains_minute(minute);
+        let ended: Vec<bool> = self.open.iter().map(is_over).collect();
+        let (any_ended, hour) = (ended.iter().any(|ended| *ended), ended[1..].iter().any(|ended| *ended));
+        let is_due = |kind: ChunkKind| if kind == ChunkKind::Hours { hour } else { any_ended };
         let due = self.open.iter().filter(|chunk| is_due(chunk.kind())).cloned().collect();
-        for (chunk, _) in self.open.iter_mut().zip(over).filter(|(_, over)| *over) {
-            *chunk = Chunk::begin(chunk.kind(), minute);
+        for (chunk, _) in self.open.iter_mut().zip(ended).filter(|(_, ended)| *ended) {
+            *chunk = Chunk::for_minute(chunk.kind(), minute);
         }
         due
     }
 
-    fn note(&mut self, minute: i64, measure: Measure) {
+    fn push_recent(&mut self, minute: i64, measure: LagMeasurement) {
         // Also drops samples from the future, in case the clock moved backward.
-        self.recent.retain(|(at, _)| *at < minute && *at > minute - RECENT_MAX as i64);
+        self.recent.retain(|(at, _)| *at < minute && *at > minute - MAX_RECENT_MINUTES as i64);
         self.recent.push_back((minute, measure));
     }
 
     /// Resumes from chunks that a previous coordinator wrote to the log. Chunks whose period has ended are only used to
     /// restore the last hour.
     pub fn resume(&mut self, chunks: &[Chunk], now: Timestamp) {
-        let minute = Self::minute(now);
+        let minute = Self::epoch_minute(now);
         if self.open.is_empty() {
-            self.open = Kind::ALL.iter().map(|kind| Chunk::begin(*kind, minute)).collect();
+            self.open = ChunkKind::ALL.iter().map(|kind| Chunk::for_minute(*kind, minute)).collect();
         }
         for open in &mut self.open {
             for chunk in chunks {
-                if chunk.is_of_time_of(open) {
+                if chunk.has_same_period(open) {
                     open.merge(chunk);
                 }
             }
         }
-        let known: BTreeMap<i64, Measure> = self.recent.iter().copied().collect();
-        let mut minutes: BTreeMap<i64, Sum> = BTreeMap::new();
-        for chunk in chunks.iter().filter(|chunk| chunk.kind() == Kind::TopicMinutes) {
+        let known: BTreeMap<i64, LagMeasurement> = self.recent.iter().copied().collect();
+        let mut minutes: BTreeMap<i64, TotalLag> = BTreeMap::new();
+        for chunk in chunks.iter().filter(|chunk| chunk.kind() == ChunkKind::TopicMinutes) {
             for (at, measure) in
-                chunk.topic_minutes().filter(|(at, _)| (minute - RECENT_MAX as i64 + 1..=minute).contains(at))
+                chunk.topic_minutes().filter(|(at, _)| (minute - MAX_RECENT_MINUTES as i64 + 1..=minute).contains(at))
             {
-                minutes.entry(at).or_default().take(measure);
+                minutes.entry(at).or_default().accumulate(measure);
             }
         }
-        let mut recent: BTreeMap<i64, Measure> = minutes.into_iter().map(|(at, sum)| (at, sum.measure)).collect();
+        let mut recent: BTreeMap<i64, LagMeasurement> = minutes.into_iter().map(|(at, sum)| (at, sum.lag)).collect();
         recent.extend(known);
         self.recent = recent.into_iter().collect();
     }
 }
 
 /// Returns the tombstones that delete a group's history.
-pub fn forget(group: &str) -> impl Iterator<Item = Record> {
-    Kind::ALL
-        .into_iter()
-        .flat_map(move |kind| (0..kind.slots()).map(move |slot| Record { key: kind.key(slot, group), value: None }))
+pub fn tombstones(group: &str) -> impl Iterator<Item = Record> {
+    ChunkKind::ALL.into_iter().flat_map(move |kind| {
+        (0..kind.retained_chunks()).map(move |slot| Record { key: kind.key(slot, group), value: None })
+    })
 }
 
 #[cfg(test)]

@@ -4,29 +4,29 @@
 //! 1%. Levels preserve order. Level 0 means "no value".
 
 /// Steps between a power of two and the next.
-const STEPS: u64 = 64;
-const STEP_BITS: u32 = STEPS.trailing_zeros();
+const STEPS_PER_POWER_OF_TWO: u64 = 64;
+const STEP_BITS: u32 = STEPS_PER_POWER_OF_TWO.trailing_zeros();
 
 /// Returns the level of `number`.
-pub(crate) fn of(number: Option<u64>) -> u16 {
+pub(crate) fn quantize(number: Option<u64>) -> u16 {
     let Some(number) = number else { return 0 };
-    let level = if number < STEPS {
+    let level = if number < STEPS_PER_POWER_OF_TWO {
         number
     } else {
         let shift = number.ilog2() - STEP_BITS;
-        STEPS * (u64::from(shift) + 1) + (number >> shift) - STEPS
+        STEPS_PER_POWER_OF_TWO * (u64::from(shift) + 1) + (number >> shift) - STEPS_PER_POWER_OF_TWO
     };
     u16::try_from(level + 1).expect("64 steps of 59 powers are fewer than 65,536")
 }
 
 /// Returns the midpoint of a level's range, or `None` for level 0.
-pub(crate) fn number(level: u16) -> Option<u64> {
+pub(crate) fn dequantize(level: u16) -> Option<u64> {
     let level = u64::from(level).checked_sub(1)?;
-    if level < STEPS {
+    if level < STEPS_PER_POWER_OF_TWO {
         return Some(level);
     }
-    let shift = u32::try_from(level / STEPS - 1).expect("small").min(63 - STEP_BITS);
-    let (floor, step) = ((STEPS + level % STEPS) << shift, 1_u64 << shift);
+    let shift = u32::try_from(level / STEPS_PER_POWER_OF_TWO - 1).expect("small").min(63 - STEP_BITS);
+    let (floor, step) = ((STEPS_PER_POWER_OF_TWO + level % STEPS_PER_POWER_OF_TWO) << shift, 1_u64 << shift);
     Some(floor + step / 2)
 }
 
@@ -40,16 +40,16 @@ pub(crate) fn write(levels: impl Iterator<Item = u16>, out: &mut Vec<u8>) {
             equal += 1;
             continue;
         }
-        write_equal(&mut equal, out);
-        write_number(u64::from((change << 1 ^ change >> 31) as u32), out);
+        write_run_length(&mut equal, out);
+        write_varint(u64::from((change << 1 ^ change >> 31) as u32), out);
     }
-    write_equal(&mut equal, out);
+    write_run_length(&mut equal, out);
 }
 
-fn write_equal(count: &mut u64, out: &mut Vec<u8>) {
+fn write_run_length(count: &mut u64, out: &mut Vec<u8>) {
     if *count > 0 {
         out.push(0);
-        write_number(std::mem::take(count), out);
+        write_varint(std::mem::take(count), out);
     }
 }
 
@@ -57,9 +57,9 @@ fn write_equal(count: &mut u64, out: &mut Vec<u8>) {
 pub(crate) fn read(bytes: &mut &[u8], levels: &mut [u16]) -> Option<()> {
     let (mut before, mut at) = (0_i32, 0);
     while at < levels.len() {
-        let change = read_number(bytes)?;
+        let change = read_varint(bytes)?;
         if change == 0 {
-            let equal = usize::try_from(read_number(bytes)?).ok()?;
+            let equal = usize::try_from(read_varint(bytes)?).ok()?;
             let end = at.checked_add(equal).filter(|end| *end <= levels.len() && equal > 0)?;
             levels[at..end].fill(u16::try_from(before).ok()?);
             at = end;
@@ -74,7 +74,7 @@ pub(crate) fn read(bytes: &mut &[u8], levels: &mut [u16]) -> Option<()> {
 }
 
 /// Writes an unsigned varint: seven bits per byte, least significant first.
-pub(crate) fn write_number(mut number: u64, out: &mut Vec<u8>) {
+pub(crate) fn write_varint(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;
@@ -82,7 +82,7 @@ pub(crate) fn write_number(mut number: u64, out: &mut Vec<u8>) {
     out.push(number as u8);
 }
 
-pub(crate) fn read_number(bytes: &mut &[u8]) -> Option<u64> {
+pub(crate) fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
         let (byte, rest) = bytes.split_first()?;
@@ -97,7 +97,7 @@ pub(crate) fn read_number(bytes: &mut &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{number, of, read, write};
+    use super::{dequantize, quantize, read, write};
 
     #[test]
     fn quantization_error_is_at_most_one_percent() {
@@ -105,23 +105,23 @@ mod tests {
         for shift in 0..64_u32 {
             for low in [0_u64, 1, 37, 63, 12_345] {
                 let exact = (1_u64 << shift).saturating_add(low << shift.saturating_sub(7));
-                let found = number(of(Some(exact))).expect("a number");
+                let found = dequantize(quantize(Some(exact))).expect("a number");
                 assert!(found.abs_diff(exact) as f64 <= exact as f64 / 100.0, "{exact}: {found}");
             }
-            assert!(of(Some(1 << shift)) > last, "in order");
-            last = of(Some(1 << shift));
+            assert!(quantize(Some(1 << shift)) > last, "in order");
+            last = quantize(Some(1 << shift));
         }
         assert_eq!(
-            (0..64).map(|exact| number(of(Some(exact)))).collect::<Vec<_>>(),
+            (0..64).map(|exact| dequantize(quantize(Some(exact)))).collect::<Vec<_>>(),
             (0..64).map(Some).collect::<Vec<_>>()
         );
-        assert_eq!((number(of(None)), of(None)), (None, 0));
-        assert!(number(of(Some(u64::MAX))).is_some());
+        assert_eq!((dequantize(quantize(None)), quantize(None)), (None, 0));
+        assert!(dequantize(quantize(Some(u64::MAX))).is_some());
     }
 
     #[test]
     fn levels_round_trip_in_at_most_two_bytes_each() {
-        let top = of(Some(u64::MAX));
+        let top = quantize(Some(u64::MAX));
         let series: [&[u16]; 5] =
             [&[0; 60], &[1, 1, 1, 5, 5, 2, 2], &[top, 0, top, 0, top], &[0, 0, 0, 7], &[top, top, 1]];
         for levels in series {

@@ -12,15 +12,15 @@
 
 pub mod count;
 pub mod history;
+pub mod lag_request;
 mod level;
-pub mod question;
 pub mod report;
+pub mod scan;
 pub mod trend;
-pub mod walk;
 
 pub use count::{Count, Log, State, count};
-pub use history::{Chunk, GroupHistory, Record, Series};
-pub use question::{Answer, Question};
-pub use trend::Measure;
+pub use history::{Chunk, GroupHistory, LagSeries, Record};
+pub use lag_request::{LagRequest, LagResponse};
+pub use scan::{BatchScan, ReadableRecords};
+pub use trend::LagMeasurement;
 pub use trend::Trend;
-pub use walk::{ReadableRecords, Walk};

@@ -1,24 +1,24 @@
 //! Derives a group's lag trend from the last few minutes of samples.
 
 /// Number of recent per-minute samples used.
-const MINUTES: usize = 10;
+const WINDOW_MINUTES: usize = 10;
 /// Minimum number of samples needed to report a trend.
-const SAMPLES_MIN: usize = 3;
+const MIN_SAMPLES: usize = 3;
 /// A group counts as keeping up if its oldest unread record is younger than this (ms). Allows for batching and commit
 /// delay.
-const KEEPS_UP_MS: u64 = 10_000;
+const KEEPING_UP_MAX_LAG_MS: u64 = 10_000;
 /// A group counts as stalled if its time lag grows at this fraction of real time or faster.
-const NOT_READING: f64 = 0.95;
+const STALLED_THRESHOLD: f64 = 0.95;
 /// Lag counts as steady if it changes by less than this fraction per minute.
-const STEADY: f64 = 0.002;
+const STEADY_THRESHOLD: f64 = 0.002;
 /// Longest catch-up estimate that is reported, in seconds. Estimates beyond a month are meaningless.
-const CAUGHT_UP_MAX_S: f64 = 31.0 * 24.0 * 3600.0;
+const MAX_CATCH_UP_SECS: f64 = 31.0 * 24.0 * 3600.0;
 
 /// The direction and rate of change of a group's lag.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Trend {
     /// The direction.
-    pub course: TrendDirection,
+    pub direction: TrendDirection,
     /// Growth of the record lag per minute. Negative if it is shrinking.
     pub records_per_minute: f64,
     /// Growth of the time lag, in seconds per minute.
@@ -33,7 +33,7 @@ pub enum TrendDirection {
     /// Nothing is left to read.
     CaughtUp,
     /// The unread records were written very recently.
-    KeepsUp,
+    KeepingUp,
     /// The lag is shrinking.
     CatchingUp {
         /// Estimated seconds until the lag reaches zero at the current rate.
@@ -44,7 +44,7 @@ pub enum TrendDirection {
     /// The lag is growing.
     FallingBehind,
     /// The group is not consuming at all.
-    NotReading,
+    Stalled,
 }
 
 impl TrendDirection {
@@ -54,11 +54,11 @@ impl TrendDirection {
         match self {
             TrendDirection::Unknown => "unknown",
             TrendDirection::CaughtUp => "caught_up",
-            TrendDirection::KeepsUp => "keeps_up",
+            TrendDirection::KeepingUp => "keeps_up",
             TrendDirection::CatchingUp { .. } => "catching_up",
             TrendDirection::Steady => "steady",
             TrendDirection::FallingBehind => "falling_behind",
-            TrendDirection::NotReading => "not_reading",
+            TrendDirection::Stalled => "not_reading",
         }
     }
 }
@@ -66,13 +66,13 @@ impl TrendDirection {
 impl Trend {
     /// Computes the trend from (minute, lag) samples, oldest first.
     #[must_use]
-    pub fn of(samples: impl DoubleEndedIterator<Item = (i64, Measure)>) -> Trend {
-        let mut last: Vec<(i64, Measure)> = samples.rev().take(MINUTES).collect();
+    pub fn from_samples(samples: impl DoubleEndedIterator<Item = (i64, LagMeasurement)>) -> Trend {
+        let mut last: Vec<(i64, LagMeasurement)> = samples.rev().take(WINDOW_MINUTES).collect();
         last.reverse();
         let records = slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.records? as f64))));
-        let seconds = slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.waiting_ms? as f64 / 1e3))));
-        let trend = |course| Trend {
-            course,
+        let seconds = slope(last.iter().filter_map(|(at, measure)| Some((*at, measure.time_lag_ms? as f64 / 1e3))));
+        let trend = |direction| Trend {
+            direction,
             records_per_minute: records.unwrap_or(0.0),
             seconds_per_minute: seconds.unwrap_or(0.0),
         };
@@ -81,14 +81,14 @@ impl Trend {
         let by_clock = seconds.unwrap_or(0.0);
         trend(if left == 0 {
             TrendDirection::CaughtUp
-        } else if newest.waiting_ms.is_some_and(|waiting| waiting < KEEPS_UP_MS) {
-            TrendDirection::KeepsUp
-        } else if by_clock >= 60.0 * NOT_READING {
-            TrendDirection::NotReading
-        } else if -by_records > left as f64 * STEADY {
+        } else if newest.time_lag_ms.is_some_and(|waiting| waiting < KEEPING_UP_MAX_LAG_MS) {
+            TrendDirection::KeepingUp
+        } else if by_clock >= 60.0 * STALLED_THRESHOLD {
+            TrendDirection::Stalled
+        } else if -by_records > left as f64 * STEADY_THRESHOLD {
             let seconds = left as f64 / -by_records * 60.0;
-            if seconds > CAUGHT_UP_MAX_S { TrendDirection::Steady } else { TrendDirection::CatchingUp { seconds } }
-        } else if by_clock >= 0.5 || (seconds.is_none() && by_records > left as f64 * STEADY) {
+            if seconds > MAX_CATCH_UP_SECS { TrendDirection::Steady } else { TrendDirection::CatchingUp { seconds } }
+        } else if by_clock >= 0.5 || (seconds.is_none() && by_records > left as f64 * STEADY_THRESHOLD) {
             TrendDirection::FallingBehind
         } else {
             TrendDirection::Steady
@@ -97,18 +97,18 @@ impl Trend {
 
     /// Describes the trend as a phrase that completes a sentence about the group.
     #[must_use]
-    pub fn text(&self) -> String {
-        match self.course {
+    pub fn describe(&self) -> String {
+        match self.direction {
             TrendDirection::Unknown => "is not known for long enough to say more".to_owned(),
             TrendDirection::CaughtUp => "has read everything".to_owned(),
-            TrendDirection::KeepsUp => "keeps up".to_owned(),
+            TrendDirection::KeepingUp => "keeps up".to_owned(),
             TrendDirection::CatchingUp { seconds } => format!("caught up in about {}", duration(seconds)),
             TrendDirection::Steady => "stays as far behind as it is".to_owned(),
             TrendDirection::FallingBehind if self.seconds_per_minute >= 0.5 => {
                 format!("falls behind by {:.0} s a minute", self.seconds_per_minute)
             }
             TrendDirection::FallingBehind => format!("falls behind by {:.0} records a minute", self.records_per_minute),
-            TrendDirection::NotReading => "reads nothing".to_owned(),
+            TrendDirection::Stalled => "reads nothing".to_owned(),
         }
     }
 }
@@ -133,43 +133,46 @@ fn slope(points: impl Iterator<Item = (i64, f64)>) -> Option<f64> {
         let from_mean = at(*minute) - mean_at;
         (sum.0 + from_mean * (number - mean), sum.1 + from_mean * from_mean)
     });
-    (points.len() >= SAMPLES_MIN && below > 0.0).then(|| above / below)
+    (points.len() >= MIN_SAMPLES && below > 0.0).then(|| above / below)
 }
 
 /// Record lag and time lag at one point in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Measure {
+pub struct LagMeasurement {
     /// Number of unread records, or `None` if unknown.
     pub records: Option<u64>,
     /// Age of the first unread record, in ms.
-    pub waiting_ms: Option<u64>,
+    pub time_lag_ms: Option<u64>,
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Trend, duration};
-    use crate::trend::Measure;
+    use crate::trend::LagMeasurement;
 
     /// Returns the trend text after ten minutes. Each argument is (initial value, change per minute).
-    fn after(records: (i64, i64), seconds: (i64, i64)) -> String {
+    fn trend_text(records: (i64, i64), seconds: (i64, i64)) -> String {
         let at = |(from, by): (i64, i64), minute: i64| u64::try_from(from + by * minute).ok();
         let sample = |minute: i64| {
-            (minute, Measure { records: at(records, minute), waiting_ms: at(seconds, minute).map(|s| s * 1_000) })
+            (
+                minute,
+                LagMeasurement { records: at(records, minute), time_lag_ms: at(seconds, minute).map(|s| s * 1_000) },
+            )
         };
-        Trend::of((0..10).map(sample)).text()
+        Trend::from_samples((0..10).map(sample)).describe()
     }
 
     #[test]
     fn trend_text_describes_each_direction() {
-        assert_eq!(after((2_100, -100), (600, -10)), "caught up in about 12 minutes");
-        assert_eq!(after((1_000, 50), (60, 3)), "falls behind by 3 s a minute");
-        assert_eq!(after((1_000, 0), (60, 60)), "reads nothing");
-        assert_eq!(after((1_000, 0), (60, 0)), "stays as far behind as it is");
-        assert_eq!(after((0, 0), (0, 0)), "has read everything");
-        assert_eq!(after((500, 10), (3, 0)), "keeps up");
-        assert_eq!(after((500, 10), (-1, 0)), "falls behind by 10 records a minute", "without times");
-        let two = [(0, Measure { records: Some(9), waiting_ms: Some(99_000) }); 2];
-        assert_eq!(Trend::of(two.into_iter()).text(), "is not known for long enough to say more");
+        assert_eq!(trend_text((2_100, -100), (600, -10)), "caught up in about 12 minutes");
+        assert_eq!(trend_text((1_000, 50), (60, 3)), "falls behind by 3 s a minute");
+        assert_eq!(trend_text((1_000, 0), (60, 60)), "reads nothing");
+        assert_eq!(trend_text((1_000, 0), (60, 0)), "stays as far behind as it is");
+        assert_eq!(trend_text((0, 0), (0, 0)), "has read everything");
+        assert_eq!(trend_text((500, 10), (3, 0)), "keeps up");
+        assert_eq!(trend_text((500, 10), (-1, 0)), "falls behind by 10 records a minute", "without times");
+        let two = [(0, LagMeasurement { records: Some(9), time_lag_ms: Some(99_000) }); 2];
+        assert_eq!(Trend::from_samples(two.into_iter()).describe(), "is not known for long enough to say more");
     }
 
     #[test]

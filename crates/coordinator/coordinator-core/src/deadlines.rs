@@ -19,7 +19,7 @@ impl<K> Default for Deadlines<K> {
 
 impl<K: Clone + Ord> Deadlines<K> {
     /// Schedules `key` for `at`, unless it already has an earlier deadline.
-    pub fn wake(&mut self, key: K, at: Monotonic) {
+    pub fn schedule(&mut self, key: K, at: Monotonic) {
         match self.by_key.get_mut(&key) {
             Some(known) if *known <= at => return,
             Some(known) => {
@@ -70,10 +70,10 @@ mod tests {
     #[test]
     fn earliest_deadline_wins_and_keys_pop_in_time_order() {
         let mut deadlines = Deadlines::default();
-        deadlines.wake("b", Monotonic(20));
-        deadlines.wake("a", Monotonic(30));
-        deadlines.wake("b", Monotonic(40));
-        deadlines.wake("a", Monotonic(10));
+        deadlines.schedule("b", Monotonic(20));
+        deadlines.schedule("a", Monotonic(30));
+        deadlines.schedule("b", Monotonic(40));
+        deadlines.schedule("a", Monotonic(10));
         assert_eq!((deadlines.len(), deadlines.next()), (2, Some(Monotonic(10))));
         assert_eq!(deadlines.pop_due(Monotonic(9)), None);
         assert_eq!(deadlines.pop_due(Monotonic(25)), Some("a"));

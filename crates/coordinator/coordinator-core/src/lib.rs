@@ -1,17 +1,17 @@
-//! The framework shared by all coordinators. A [`Machine`] derives its state by replaying the records of one partition
+//! The framework shared by all coordinators. A [`StateMachine`] derives its state by replaying the records of one partition
 //! of an internal topic, and a [`Shard`] is that partition's only writer.
 //!
 //! A request is processed in four steps:
 //!
-//! 1. A decision reads the state and produces records and responses ([`Shard::decide`]).
+//! 1. A decision reads the state and produces records and responses ([`Shard::run_operation`]).
 //! 2. The shard applies the records immediately and stages them.
 //! 3. The runtime appends them in batches ([`Shard::take_batch`], [`Shard::on_appended`]).
 //! 4. When the high watermark passes the records that a response depends on, the shard releases the response
-//!    ([`Shard::on_high_watermark`], [`Shard::take_releases`]).
+//!    ([`Shard::on_high_watermark`], [`Shard::take_ready_responses`]).
 //!
 //! A machine can write records inside a transaction that another coordinator ends, and can write transaction markers to
 //! its partition ([`Effects::append_in_transaction`], [`Effects::end_transaction`]). It can also request a post-commit
-//! action: external work that runs once a decision is committed ([`Effects::once_committed`]).
+//! action: external work that runs once a decision is committed ([`Effects::after_commit`]).
 //!
 //! Invariants:
 //!
@@ -30,10 +30,10 @@ mod shard;
 pub mod testing;
 
 pub use deadlines::Deadlines;
-pub use shard::{BatchKind, Release, Shard, StagedBatch};
+pub use shard::{BatchKind, ReadyResponse, Shard, StagedBatch};
 
 use std::fmt;
-use types::{Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
+use types::{ApiError, Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Identifies a request that is waiting for its response. Assigned by the runtime and unique within a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -53,9 +53,9 @@ pub type Transaction = (ProducerId, ProducerEpoch);
 
 /// The source of a record that is being applied. A transactional record takes effect only when its transaction commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum RecordOrigin {
     /// The machine has just produced the record.
-    Decided {
+    Live {
         /// The transaction that the record belongs to, if any.
         transaction: Option<Transaction>,
     },
@@ -68,19 +68,19 @@ pub enum Origin {
     },
 }
 
-impl Origin {
+impl RecordOrigin {
     /// Returns the transaction that the record belongs to, if any.
     #[must_use]
     pub fn transaction(self) -> Option<Transaction> {
         match self {
-            Origin::Decided { transaction } | Origin::Loaded { transaction, .. } => transaction,
+            RecordOrigin::Live { transaction } | RecordOrigin::Loaded { transaction, .. } => transaction,
         }
     }
 }
 
 /// The result of a transaction, as stored in its marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum TransactionOutcome {
     /// The transaction's records take effect.
     Commit,
     /// The transaction's records are discarded.
@@ -93,16 +93,16 @@ pub struct TransactionEnd {
     /// The producer ID and the marker's epoch: the transaction's epoch, or a later one that fences it.
     pub transaction: Transaction,
     /// Whether the transaction commits or aborts.
-    pub outcome: Outcome,
+    pub outcome: TransactionOutcome,
     /// The epoch of the transaction coordinator that ends the transaction.
     pub coordinator_epoch: i32,
 }
 
 /// A coordinator state machine, whose state is built by replaying records.
 ///
-/// [`Machine::apply`] is the only way to change durable state. Any other state (sessions, waiting members) is lost with
+/// [`StateMachine::apply`] is the only way to change durable state. Any other state (sessions, waiting members) is lost with
 /// the shard, and clients must be able to rebuild it.
-pub trait Machine {
+pub trait StateMachine {
     /// One state change, as stored in the log.
     type Record: Clone + fmt::Debug;
     /// The response to a waiting request.
@@ -110,19 +110,19 @@ pub trait Machine {
     /// Identifies a timer.
     type Timer: Clone + Ord + fmt::Debug;
     /// An external action to run once a decision is committed, or [`std::convert::Infallible`] if the machine has none.
-    /// Pending actions are lost with the shard, so [`Machine::on_loaded`] must request them again.
-    type Errand: fmt::Debug;
+    /// Pending actions are lost with the shard, so [`StateMachine::on_loaded`] must request them again.
+    type PostCommitAction: fmt::Debug;
 
     /// Applies one record. Must not fail: invalid records must be rejected earlier, by the decision or the log reader.
-    fn apply(&mut self, record: &Self::Record, origin: Origin);
+    fn apply(&mut self, record: &Self::Record, origin: RecordOrigin);
 
     /// Ends a transaction that wrote into this partition.
-    fn end_transaction(&mut self, producer: ProducerId, outcome: Outcome);
+    fn end_transaction(&mut self, producer: ProducerId, outcome: TransactionOutcome);
 
     /// Called when the log is fully replayed. Session timers start here.
     fn on_loaded(&mut self, now: Now, effects: &mut Effects<Self>);
 
-    /// Called when a timer set with [`Effects::wake`] fires. It may fire early if the machine has since extended the
+    /// Called when a timer set with [`Effects::schedule_timer`] fires. It may fire early if the machine has since extended the
     /// deadline; the machine then sets it again.
     fn on_timer(&mut self, now: Now, timer: &Self::Timer, effects: &mut Effects<Self>);
 
@@ -131,13 +131,13 @@ pub trait Machine {
 }
 
 /// The records, responses, timers and actions that a decision produced. None of them has been executed yet.
-pub struct Effects<M: Machine + ?Sized> {
+pub struct Effects<M: StateMachine + ?Sized> {
     pub(crate) changes: Vec<Change<M::Record>>,
     /// The number of changes at the end of each part.
-    pub(crate) parts: Vec<usize>,
-    pub(crate) replies: Vec<Release<M::Reply>>,
+    pub(crate) atomic_part_ends: Vec<usize>,
+    pub(crate) replies: Vec<ReadyResponse<M::Reply>>,
     pub(crate) timers: Vec<(M::Timer, Monotonic)>,
-    pub(crate) errands: Vec<M::Errand>,
+    pub(crate) actions: Vec<M::PostCommitAction>,
 }
 
 /// A record or transaction marker that a decision writes to the log.
@@ -155,13 +155,19 @@ impl<R> Change<R> {
     }
 }
 
-impl<M: Machine + ?Sized> Default for Effects<M> {
+impl<M: StateMachine + ?Sized> Default for Effects<M> {
     fn default() -> Self {
-        Self { changes: Vec::new(), parts: Vec::new(), replies: Vec::new(), timers: Vec::new(), errands: Vec::new() }
+        Self {
+            changes: Vec::new(),
+            atomic_part_ends: Vec::new(),
+            replies: Vec::new(),
+            timers: Vec::new(),
+            actions: Vec::new(),
+        }
     }
 }
 
-impl<M: Machine + ?Sized> Effects<M> {
+impl<M: StateMachine + ?Sized> Effects<M> {
     /// Appends a record; it is applied right after the decision.
     pub fn append(&mut self, record: M::Record) {
         self.changes.push(Change::Record { record, is_applied: false, transaction: None });
@@ -185,23 +191,23 @@ impl<M: Machine + ?Sized> Effects<M> {
 
     /// Ends an atomic part of the decision. Later records may go into a later batch, so a crash can lose them but keep
     /// the earlier ones. Without this call, all records of a decision go into one batch, however large.
-    pub fn end_part(&mut self) {
-        self.parts.push(self.changes.len());
+    pub fn end_atomic_part(&mut self) {
+        self.atomic_part_ends.push(self.changes.len());
     }
 
-    /// Schedules `errand` to run once everything staged or appended so far is committed.
-    pub fn once_committed(&mut self, errand: M::Errand) {
-        self.errands.push(errand);
+    /// Schedules `action` to run once everything staged or appended so far is committed.
+    pub fn after_commit(&mut self, action: M::PostCommitAction) {
+        self.actions.push(action);
     }
 
     /// Responds to a request once everything staged or appended so far is committed.
-    pub fn reply(&mut self, ticket: PendingRequestId, reply: Result<M::Reply, Refusal>) {
-        self.replies.push(Release { ticket, reply });
+    pub fn reply(&mut self, request_id: PendingRequestId, reply: Result<M::Reply, ApiError>) {
+        self.replies.push(ReadyResponse { request_id, reply });
     }
 
-    /// Schedules [`Machine::on_timer`] for `at` at the latest. If a timer is set several times, the earliest deadline
+    /// Schedules [`StateMachine::on_timer`] for `at` at the latest. If a timer is set several times, the earliest deadline
     /// wins.
-    pub fn wake(&mut self, timer: M::Timer, at: Monotonic) {
+    pub fn schedule_timer(&mut self, timer: M::Timer, at: Monotonic) {
         self.timers.push((timer, at));
     }
 
@@ -211,17 +217,17 @@ impl<M: Machine + ?Sized> Effects<M> {
     }
 
     /// Returns the post-commit actions so far, for tests.
-    pub fn errands(&self) -> &[M::Errand] {
-        &self.errands
+    pub fn actions(&self) -> &[M::PostCommitAction] {
+        &self.actions
     }
 
     /// Returns the responses so far, for tests.
-    pub fn replies(&self) -> &[Release<M::Reply>] {
+    pub fn replies(&self) -> &[ReadyResponse<M::Reply>] {
         &self.replies
     }
 }
 
-impl<M: Machine + ?Sized> fmt::Debug for Effects<M> {
+impl<M: StateMachine + ?Sized> fmt::Debug for Effects<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Effects")
             .field("records", &self.records().collect::<Vec<_>>())

@@ -1,21 +1,24 @@
 //! The only writer of one partition. Stages the machine's records and holds back responses until the records they
 //! depend on are committed.
 
-use crate::{Change, Deadlines, Effects, Machine, Now, Origin, Outcome, PendingRequestId, Transaction, TransactionEnd};
+use crate::{
+    Change, Deadlines, Effects, Now, PendingRequestId, RecordOrigin, StateMachine, Transaction, TransactionEnd,
+    TransactionOutcome,
+};
 use std::collections::VecDeque;
 use std::fmt;
-use types::{Monotonic, Offset, ProducerId, Refusal};
+use types::{ApiError, Monotonic, Offset, ProducerId};
 
 /// Maximum bytes of records per batch. Further records go into the next batch, unless they must be written atomically.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
 
 /// A response that is ready to be sent.
 #[derive(Debug)]
-pub struct Release<R> {
+pub struct ReadyResponse<R> {
     /// The request.
-    pub ticket: PendingRequestId,
+    pub request_id: PendingRequestId,
     /// The response.
-    pub reply: Result<R, Refusal>,
+    pub reply: Result<R, ApiError>,
 }
 
 /// The kind of records in a batch of the log.
@@ -44,7 +47,7 @@ enum ReleaseCondition {
     /// This many records, counted since the shard opened, must have been appended, and then committed.
     Staged(u64),
     /// This offset must be committed.
-    Until(Offset),
+    Committed(Offset),
 }
 
 /// A change that has been applied but not yet appended.
@@ -53,17 +56,17 @@ struct Staged<R> {
     record: Option<R>,
     kind: BatchKind,
     /// Whether this change completes an atomic part, so that a batch may end after it.
-    ends_part: bool,
+    ends_atomic_part: bool,
 }
 
 /// A response or action that waits for a commit.
-enum DeferredEvent<M: Machine> {
-    Reply(Release<M::Reply>),
-    Errand(M::Errand),
+enum DeferredEvent<M: StateMachine> {
+    Reply(ReadyResponse<M::Reply>),
+    Action(M::PostCommitAction),
 }
 
 /// A state machine with its staged records, held responses and timers.
-pub struct Shard<M: Machine> {
+pub struct Shard<M: StateMachine> {
     machine: M,
     timers: Deadlines<M::Timer>,
     staged: VecDeque<Staged<M::Record>>,
@@ -72,18 +75,18 @@ pub struct Shard<M: Machine> {
     appended_count: u64,
     /// Number of changes, since the shard opened, that may be appended without waiting for the previous batch to
     /// commit.
-    released_count: u64,
+    appendable_count: u64,
     /// Number of changes in the batch that was taken but not yet reported as appended.
-    taken: u64,
+    appending_count: u64,
     /// Held responses and actions, ordered by the position they wait for.
-    held: VecDeque<(ReleaseCondition, DeferredEvent<M>)>,
-    ready: Vec<Release<M::Reply>>,
-    errands: Vec<M::Errand>,
+    deferred: VecDeque<(ReleaseCondition, DeferredEvent<M>)>,
+    ready: Vec<ReadyResponse<M::Reply>>,
+    ready_actions: Vec<M::PostCommitAction>,
     log_end: Offset,
     high_watermark: Offset,
 }
 
-impl<M: Machine> Shard<M> {
+impl<M: StateMachine> Shard<M> {
     /// Creates a shard that has not replayed any records.
     pub fn new(machine: M) -> Self {
         Self {
@@ -92,23 +95,23 @@ impl<M: Machine> Shard<M> {
             staged: VecDeque::new(),
             staged_count: 0,
             appended_count: 0,
-            released_count: 0,
-            taken: 0,
-            held: VecDeque::new(),
+            appendable_count: 0,
+            appending_count: 0,
+            deferred: VecDeque::new(),
             ready: Vec::new(),
-            errands: Vec::new(),
+            ready_actions: Vec::new(),
             log_end: Offset::ZERO,
             high_watermark: Offset::ZERO,
         }
     }
 
     /// Replays a record from the log while loading.
-    pub fn load(&mut self, record: &M::Record, origin: Origin) {
+    pub fn load(&mut self, record: &M::Record, origin: RecordOrigin) {
         self.machine.apply(record, origin);
     }
 
     /// Replays a transaction marker from the log while loading.
-    pub fn load_transaction_end(&mut self, producer: ProducerId, outcome: Outcome) {
+    pub fn load_transaction_end(&mut self, producer: ProducerId, outcome: TransactionOutcome) {
         self.machine.end_transaction(producer, outcome);
     }
 
@@ -118,7 +121,7 @@ impl<M: Machine> Shard<M> {
         self.high_watermark = high_watermark;
         let mut effects = Effects::default();
         self.machine.on_loaded(now, &mut effects);
-        self.carry_out(effects);
+        self.apply_effects(effects);
     }
 
     /// Returns the machine for inspection. Its state may be uncommitted, so responses must go through
@@ -128,42 +131,46 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Runs a decision on the machine, then applies and stages its records.
-    pub fn decide<T>(&mut self, decide: impl FnOnce(&mut M, &mut Effects<M>) -> T) -> T {
+    pub fn run_operation<T>(&mut self, decide: impl FnOnce(&mut M, &mut Effects<M>) -> T) -> T {
         let mut effects = Effects::default();
-        let said = decide(&mut self.machine, &mut effects);
-        self.carry_out(effects);
-        said
+        let result = decide(&mut self.machine, &mut effects);
+        self.apply_effects(effects);
+        result
     }
 
-    fn carry_out(&mut self, effects: Effects<M>) {
-        let Effects { changes, parts, replies, timers, errands } = effects;
+    fn apply_effects(&mut self, effects: Effects<M>) {
+        let Effects { changes, atomic_part_ends, replies, timers, actions } = effects;
         let count = changes.len();
-        let mut parts = parts.into_iter().chain([count]).peekable();
+        let mut atomic_part_ends = atomic_part_ends.into_iter().chain([count]).peekable();
         for (at, change) in changes.into_iter().enumerate() {
             let (record, kind) = self.apply(change);
-            while parts.next_if(|end| *end <= at).is_some() {}
-            self.staged.push_back(Staged { record, kind, ends_part: parts.peek() == Some(&(at + 1)) });
+            while atomic_part_ends.next_if(|end| *end <= at).is_some() {}
+            self.staged.push_back(Staged {
+                record,
+                kind,
+                ends_atomic_part: atomic_part_ends.peek() == Some(&(at + 1)),
+            });
             self.staged_count += 1;
             // Transaction state is queried from the partition, so everything decided so far must be appended without
             // delay.
             if kind != BatchKind::Plain {
-                self.released_count = self.staged_count;
+                self.appendable_count = self.staged_count;
             }
         }
         for (timer, at) in timers {
-            self.timers.wake(timer, at);
+            self.timers.schedule(timer, at);
         }
-        let hold = if self.staged_count > self.appended_count {
+        let condition = if self.staged_count > self.appended_count {
             ReleaseCondition::Staged(self.staged_count)
         } else {
-            ReleaseCondition::Until(self.log_end)
+            ReleaseCondition::Committed(self.log_end)
         };
-        let all = replies.into_iter().map(DeferredEvent::Reply).chain(errands.into_iter().map(DeferredEvent::Errand));
+        let all = replies.into_iter().map(DeferredEvent::Reply).chain(actions.into_iter().map(DeferredEvent::Action));
         for held in all {
-            if hold == ReleaseCondition::Until(self.log_end) && self.log_end <= self.high_watermark {
+            if condition == ReleaseCondition::Committed(self.log_end) && self.log_end <= self.high_watermark {
                 self.release(held);
             } else {
-                self.held.push_back((hold, held));
+                self.deferred.push_back((condition, held));
             }
         }
     }
@@ -172,7 +179,7 @@ impl<M: Machine> Shard<M> {
         match change {
             Change::Record { record, is_applied, transaction } => {
                 if !is_applied {
-                    self.machine.apply(&record, Origin::Decided { transaction });
+                    self.machine.apply(&record, RecordOrigin::Live { transaction });
                 }
                 (Some(record), transaction.map_or(BatchKind::Plain, BatchKind::InTransaction))
             }
@@ -186,7 +193,7 @@ impl<M: Machine> Shard<M> {
     fn release(&mut self, held: DeferredEvent<M>) {
         match held {
             DeferredEvent::Reply(release) => self.ready.push(release),
-            DeferredEvent::Errand(errand) => self.errands.push(errand),
+            DeferredEvent::Action(action) => self.ready_actions.push(action),
         }
     }
 
@@ -195,7 +202,7 @@ impl<M: Machine> Shard<M> {
         while let Some(timer) = self.timers.pop_due(now.mono) {
             let mut effects = Effects::default();
             self.machine.on_timer(now, &timer, &mut effects);
-            self.carry_out(effects);
+            self.apply_effects(effects);
         }
     }
 
@@ -210,7 +217,7 @@ impl<M: Machine> Shard<M> {
     /// many requests, while an idle shard adds no delay. Transactional records never wait. A batch is written
     /// atomically, so it never ends inside a part of a decision.
     pub fn take_batch(&mut self) -> Option<StagedBatch<M::Record>> {
-        if self.taken > 0 {
+        if self.appending_count > 0 {
             return None;
         }
         let kind = self.staged.front()?.kind;
@@ -225,33 +232,33 @@ impl<M: Machine> Shard<M> {
             if bytes > BATCH_BYTES_MAX && count > 0 {
                 break;
             }
-            if staged.ends_part {
+            if staged.ends_atomic_part {
                 count = at + 1;
             }
         }
         if self.log_end <= self.high_watermark {
-            self.released_count = self.staged_count;
+            self.appendable_count = self.staged_count;
         }
-        if bytes <= BATCH_BYTES_MAX && self.appended_count >= self.released_count {
+        if bytes <= BATCH_BYTES_MAX && self.appended_count >= self.appendable_count {
             return None;
         }
-        self.taken = count as u64;
+        self.appending_count = count as u64;
         let records = self.staged.drain(..count).filter_map(|staged| staged.record).collect();
         Some(StagedBatch { records, kind })
     }
 
     /// Reports that the last taken batch was appended and the log now ends at `log_end`.
     pub fn on_appended(&mut self, log_end: Offset) {
-        self.appended_count += self.taken;
-        self.taken = 0;
+        self.appended_count += self.appending_count;
+        self.appending_count = 0;
         self.log_end = log_end;
-        for (hold, _) in &mut self.held {
-            match *hold {
+        for (condition, _) in &mut self.deferred {
+            match *condition {
                 ReleaseCondition::Staged(count) if count <= self.appended_count => {
-                    *hold = ReleaseCondition::Until(log_end)
+                    *condition = ReleaseCondition::Committed(log_end)
                 }
                 ReleaseCondition::Staged(_) => break,
-                ReleaseCondition::Until(_) => {}
+                ReleaseCondition::Committed(_) => {}
             }
         }
     }
@@ -259,42 +266,42 @@ impl<M: Machine> Shard<M> {
     /// Reports that the log is committed below `high_watermark`.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         self.high_watermark = self.high_watermark.max(high_watermark);
-        while let Some((ReleaseCondition::Until(offset), _)) = self.held.front() {
+        while let Some((ReleaseCondition::Committed(offset), _)) = self.deferred.front() {
             if *offset > self.high_watermark {
                 break;
             }
-            if let Some((_, held)) = self.held.pop_front() {
+            if let Some((_, held)) = self.deferred.pop_front() {
                 self.release(held);
             }
         }
     }
 
     /// Takes the responses that are ready to be sent.
-    pub fn take_releases(&mut self) -> Vec<Release<M::Reply>> {
+    pub fn take_ready_responses(&mut self) -> Vec<ReadyResponse<M::Reply>> {
         std::mem::take(&mut self.ready)
     }
 
     /// Takes the post-commit actions that are ready to run.
-    pub fn take_errands(&mut self) -> Vec<M::Errand> {
-        std::mem::take(&mut self.errands)
+    pub fn take_actions(&mut self) -> Vec<M::PostCommitAction> {
+        std::mem::take(&mut self.ready_actions)
     }
 
     /// Returns the number of changes that are applied but not yet in the log.
     pub fn staged(&self) -> usize {
-        self.staged.len() + usize::try_from(self.taken).unwrap_or(usize::MAX)
+        self.staged.len() + usize::try_from(self.appending_count).unwrap_or(usize::MAX)
     }
 
     /// Returns the number of responses and actions that wait for a commit.
-    pub fn held(&self) -> usize {
-        self.held.len()
+    pub fn deferred(&self) -> usize {
+        self.deferred.len()
     }
 }
 
-impl<M: Machine> fmt::Debug for Shard<M> {
+impl<M: StateMachine> fmt::Debug for Shard<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shard")
             .field("staged", &self.staged.len())
-            .field("held", &self.held.len())
+            .field("held", &self.deferred.len())
             .field("log_end", &self.log_end)
             .field("high_watermark", &self.high_watermark)
             .finish_non_exhaustive()

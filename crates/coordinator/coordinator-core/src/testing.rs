@@ -7,20 +7,20 @@
 //! - No due timer is left unfired.
 //! - Replaying the log produces the live machine's state.
 
-use crate::{BatchKind, Effects, Machine, Now, Origin, PendingRequestId, Shard, StagedBatch};
+use crate::{BatchKind, Effects, Now, PendingRequestId, RecordOrigin, Shard, StagedBatch, StateMachine};
 use std::collections::BTreeMap;
 use types::{Monotonic, Offset, SeededRng, Timestamp};
 
 /// Drives a machine in the test harness.
-pub trait Script {
+pub trait TestDriver {
     /// The machine under test.
-    type Machine: Machine;
+    type Machine: StateMachine;
 
     /// Creates a machine with empty state.
-    fn machine(&mut self) -> Self::Machine;
+    fn new_machine(&mut self) -> Self::Machine;
 
     /// Makes a random request, whose response must go to `ticket`.
-    fn act(
+    fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
         machine: &mut Self::Machine,
@@ -30,20 +30,24 @@ pub trait Script {
     );
 
     /// Receives a response.
-    fn hear(&mut self, ticket: PendingRequestId, reply: Result<<Self::Machine as Machine>::Reply, types::Refusal>);
+    fn on_response(
+        &mut self,
+        ticket: PendingRequestId,
+        reply: Result<<Self::Machine as StateMachine>::Reply, types::ApiError>,
+    );
 
     /// Receives a post-commit action. Everything decided before it is committed.
-    fn carry_out(&mut self, errand: <Self::Machine as Machine>::Errand);
+    fn on_action(&mut self, action: <Self::Machine as StateMachine>::PostCommitAction);
 
     /// Called after the shard is reloaded from its log. Waiting requests have failed and sessions start over.
-    fn restarted(&mut self);
+    fn on_restart(&mut self);
 
     /// Checks that a machine replayed from the log has the same state as the live one.
     ///
     /// # Errors
     ///
     /// Returns a description of the difference.
-    fn compare(&self, live: &Self::Machine, folded: &Self::Machine) -> Result<(), String>;
+    fn check_same_state(&self, live: &Self::Machine, folded: &Self::Machine) -> Result<(), String>;
 }
 
 struct Log<R> {
@@ -67,21 +71,23 @@ impl<R> Log<R> {
 /// # Panics
 ///
 /// Panics if a check fails. The message includes the seed and the step.
-pub fn play<S: Script>(script: &mut S, seed: u64, steps: usize) {
+pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) {
     let mut rng = SeededRng::new(seed);
     let mut log = Log { entries: Vec::new(), committed: 0 };
     let mut now = Now { mono: Monotonic(0), wall: Timestamp(1_700_000_000_000) };
-    let mut shard = Shard::new(script.machine());
+    let mut shard = Shard::new(script.new_machine());
     shard.open(now, Offset::ZERO, Offset::ZERO);
     // For each pending request, the number of records decided before it arrived.
     let mut open: BTreeMap<PendingRequestId, usize> = BTreeMap::new();
     for step in 0..steps {
-        let place = || format!("seed {seed}, step {step}");
+        let context = || format!("seed {seed}, step {step}");
         match rng.below(100) {
             0..70 => {
                 let ticket = PendingRequestId(step as u64);
                 open.insert(ticket, log.entries.len() + shard.staged());
-                shard.decide(|machine, effects| script.act(&mut rng, machine, now, ticket, effects));
+                shard.run_operation(|machine, effects| {
+                    script.send_random_request(&mut rng, machine, now, ticket, effects)
+                });
             }
             70..90 => {
                 log.committed = log.entries.len();
@@ -91,30 +97,35 @@ pub fn play<S: Script>(script: &mut S, seed: u64, steps: usize) {
                 let ms = 1 << rng.below(16);
                 now = Now { mono: now.mono.plus_millis(ms), wall: now.wall.plus_millis(ms) };
                 shard.tick(now);
-                assert!(shard.next_deadline().is_none_or(|at| at > now.mono), "{}: a deadline is left behind", place());
+                assert!(
+                    shard.next_deadline().is_none_or(|at| at > now.mono),
+                    "{}: a deadline is left behind",
+                    context()
+                );
             }
             _ => {
                 append_all(&mut shard, &mut log);
-                let folded = fold(script, &log, now);
-                if let Err(why) = script.compare(shard.machine(), folded.machine()) {
-                    panic!("{}: the log tells another state: {why}", place());
+                let folded = replay(script, &log, now);
+                if let Err(reason) = script.check_same_state(shard.machine(), folded.machine()) {
+                    panic!("{}: the log tells another state: {reason}", context());
                 }
                 shard = folded;
                 open.clear();
-                script.restarted();
+                script.on_restart();
             }
         }
         if let Some(batch) = shard.take_batch() {
             log.append(batch);
             shard.on_appended(offset(log.entries.len()));
         }
-        for release in shard.take_releases() {
-            let decided = open.remove(&release.ticket);
-            let decided = decided.unwrap_or_else(|| panic!("{}: {:?} is answered twice", place(), release.ticket));
-            assert!(decided <= log.committed, "{}: {:?} is answered before its time", place(), release.ticket);
-            script.hear(release.ticket, release.reply);
+        for release in shard.take_ready_responses() {
+            let decided = open.remove(&release.request_id);
+            let decided =
+                decided.unwrap_or_else(|| panic!("{}: {:?} is answered twice", context(), release.request_id));
+            assert!(decided <= log.committed, "{}: {:?} is answered before its time", context(), release.request_id);
+            script.on_response(release.request_id, release.reply);
         }
-        shard.take_errands().into_iter().for_each(|errand| script.carry_out(errand));
+        shard.take_actions().into_iter().for_each(|action| script.on_action(action));
     }
 }
 
@@ -122,7 +133,7 @@ fn offset(count: usize) -> Offset {
     Offset(i64::try_from(count).expect("few records"))
 }
 
-fn append_all<M: Machine>(shard: &mut Shard<M>, log: &mut Log<M::Record>) {
+fn append_all<M: StateMachine>(shard: &mut Shard<M>, log: &mut Log<M::Record>) {
     while shard.staged() > 0 {
         shard.on_high_watermark(offset(log.entries.len()));
         let batch = shard.take_batch().expect("what is staged can be taken when everything is committed");
@@ -132,16 +143,20 @@ fn append_all<M: Machine>(shard: &mut Shard<M>, log: &mut Log<M::Record>) {
     log.committed = log.entries.len();
 }
 
-fn fold<S: Script>(script: &mut S, log: &Log<<S::Machine as Machine>::Record>, now: Now) -> Shard<S::Machine> {
-    let mut shard = Shard::new(script.machine());
+fn replay<S: TestDriver>(
+    script: &mut S,
+    log: &Log<<S::Machine as StateMachine>::Record>,
+    now: Now,
+) -> Shard<S::Machine> {
+    let mut shard = Shard::new(script.new_machine());
     for (at, (record, kind)) in log.entries.iter().enumerate() {
         match (record, *kind) {
             (_, BatchKind::End(end)) => shard.load_transaction_end(end.transaction.0, end.outcome),
             (Some(record), BatchKind::InTransaction(transaction)) => {
-                shard.load(record, Origin::Loaded { offset: offset(at), transaction: Some(transaction) });
+                shard.load(record, RecordOrigin::Loaded { offset: offset(at), transaction: Some(transaction) });
             }
             (Some(record), BatchKind::Plain) => {
-                shard.load(record, Origin::Loaded { offset: offset(at), transaction: None });
+                shard.load(record, RecordOrigin::Loaded { offset: offset(at), transaction: None });
             }
             (None, _) => unreachable!("only a marker has no record"),
         }

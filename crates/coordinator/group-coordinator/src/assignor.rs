@@ -7,10 +7,10 @@
 //! Current assignments are not trusted: a partition held by two members ends up with one owner, and a nonexistent
 //! partition with none.
 
-mod levels;
+mod load_balancer;
 mod range;
 mod uniform;
-mod uniform_mixed;
+mod uniform_heterogeneous;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -107,7 +107,7 @@ impl AssignorKind {
         Ok(match self {
             Self::Range => range::assign(group),
             Self::Uniform if group.is_homogeneous => uniform::assign(group),
-            Self::Uniform => uniform_mixed::assign(group),
+            Self::Uniform => uniform_heterogeneous::assign(group),
         })
     }
 }

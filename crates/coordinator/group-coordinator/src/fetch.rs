@@ -1,7 +1,7 @@
 //! Handles OffsetFetch, one group at a time.
 
 use crate::groups::offsets::Committed;
-use crate::groups::share::no_offsets;
+use crate::groups::share::no_offsets_error;
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use coordinator_core::Effects;
 use protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
@@ -32,11 +32,11 @@ impl Groups {
             Some(Group::Streams(known, _)) => {
                 known.check_fetch(group, request.member_id.as_deref(), request.member_epoch)
             }
-            Some(Group::Share(..)) => Err(no_offsets(group)),
+            Some(Group::Share(..)) => Err(no_offsets_error(group)),
             Some(Group::Classic(_)) | None => Ok(()),
         };
-        if let Err(refusal) = checked {
-            effects.reply(cx.ticket, Err(refusal));
+        if let Err(error) = checked {
+            effects.reply(cx.request_id, Err(error));
             return;
         }
         let topics = match &request.topics {
@@ -48,7 +48,7 @@ impl Groups {
             topics,
             ..OffsetFetchResponseGroup::default()
         };
-        effects.reply(cx.ticket, Ok(Reply::OffsetFetch(response)));
+        effects.reply(cx.request_id, Ok(Reply::OffsetFetch(response)));
     }
 
     fn fetch_topic(
@@ -76,7 +76,7 @@ impl Groups {
     /// open transaction. A consumer that did not see them would restart from the beginning.
     fn fetch_all(&self, group: &str, require_stable: bool) -> Vec<OffsetFetchResponseTopics<'static>> {
         let mut topics: Vec<OffsetFetchResponseTopics<'static>> = Vec::new();
-        for (topic, partition) in self.offsets.places_of_group(group) {
+        for (topic, partition) in self.offsets.group_partitions(group) {
             let known = self.offsets.get(group, topic, partition);
             if known.is_none() && !require_stable {
                 continue;

@@ -2,22 +2,22 @@
 
 pub mod classic;
 pub mod consumer;
-pub(crate) mod counts;
 pub mod offsets;
 pub mod share;
+pub(crate) mod stats;
 pub(crate) mod step;
 pub mod streams;
 
 use crate::group_id::GroupId;
-use crate::groups::classic::{ClassicGroup, Step};
+use crate::groups::classic::{ClassicGroup, StepContext};
 use crate::groups::consumer::{ConsumerGroup, GroupConfigOverrides, Sessions, TopicHashes};
 use crate::groups::offsets::Offsets;
 use crate::groups::share::ShareGroup;
 use crate::groups::step::ReplayableGroup;
-use crate::groups::streams::{Live, StreamsGroup};
-use crate::journal::RebalanceHistories;
-use crate::{Activity, Record, Settings};
-use coordinator_core::{Effects, Machine, Now, Origin, Outcome, PendingRequestId};
+use crate::groups::streams::{SoftState, StreamsGroup};
+use crate::rebalance_history::RebalanceHistories;
+use crate::{EventCounters, Record, Settings};
+use coordinator_core::{Effects, Now, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome};
 use metadata::MetadataImage;
 use protocol::messages as m;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ pub struct RequestContext<'a> {
     /// The current time.
     pub now: Now,
     /// The handle for responding to the request.
-    pub ticket: PendingRequestId,
+    pub request_id: PendingRequestId,
     /// Version of the request.
     pub version: i16,
     /// The client ID from the request header, or empty if there is none.
@@ -49,9 +49,9 @@ pub enum Group {
     /// A consumer group, whose assignment the coordinator computes (KIP-848).
     Consumer(ConsumerGroup, Sessions),
     /// A streams group, whose members are assigned tasks of an application's topology (KIP-1071).
-    Streams(StreamsGroup, Live),
+    Streams(StreamsGroup, SoftState),
     /// A share group, whose members consume the same partitions cooperatively (KIP-932).
-    Share(ShareGroup, share::Live),
+    Share(ShareGroup, share::SoftState),
 }
 
 impl Group {
@@ -101,13 +101,13 @@ pub enum Reply {
     /// This shard's part of the ShareGroupDescribe response.
     ShareDescribe(Vec<m::share_group_describe_response::DescribedGroup<'static>>),
     /// The partitions for which a share group has state.
-    SharePlaces(share::PartitionsByTopicId),
+    SharePartitions(share::PartitionsByTopicId),
     /// The result of AlterShareGroupOffsets, to be sent once the share coordinator has accepted it.
-    ShareAltered(share::AlterOffsetsResult),
+    AlterShareOffsets(share::AlterOffsetsResult),
     /// The intermediate result of DeleteShareGroupOffsets, which now goes to the share coordinator.
     ShareDeleted(share::Deleted),
     /// The share groups being deleted, each with the partitions whose state the share coordinator must delete.
-    ShareDoomed(Vec<(String, share::PartitionsByTopicId)>),
+    DeletingShareGroups(Vec<(String, share::PartitionsByTopicId)>),
     /// This shard's part of the DeleteGroups response.
     Delete(Vec<m::delete_groups_response::DeletableGroupResult<'static>>),
     /// An empty response, used for transaction markers and topology description updates.
@@ -131,17 +131,17 @@ pub struct Groups {
     pub(crate) rng: SeededRng,
     pub(crate) groups: BTreeMap<GroupId, Group>,
     pub(crate) offsets: Offsets,
-    pub(crate) journal: RebalanceHistories,
-    pub(crate) activity: Activity,
-    pub(crate) hashes: TopicHashes,
-    own_configs: GroupConfigOverrides,
+    pub(crate) history: RebalanceHistories,
+    pub(crate) counters: EventCounters,
+    pub(crate) topic_hashes: TopicHashes,
+    config_overrides: GroupConfigOverrides,
     streams_configs: streams::Configs,
     share_configs: share::Configs,
     /// The metadata offset at which a topic was last created.
-    new_topics_at: i64,
+    last_new_topic_offset: i64,
     /// During log replay, the existing group whose offsets were read last. Saves a lookup for each of a commit's many
     /// offsets.
-    read_last: Option<Box<str>>,
+    last_replayed_group: Option<Box<str>>,
 }
 
 impl Groups {
@@ -149,18 +149,18 @@ impl Groups {
     #[must_use]
     pub fn new(settings: Arc<Settings>, image: MetadataImage, rng: SeededRng) -> Self {
         Self {
-            own_configs: GroupConfigOverrides::of_image(&image, settings.node_id),
-            streams_configs: streams::Configs::of_image(&image, &settings),
-            share_configs: share::Configs::of_image(&image, &settings),
+            config_overrides: GroupConfigOverrides::from_image(&image, settings.node_id),
+            streams_configs: streams::Configs::from_metadata(&image, &settings),
+            share_configs: share::Configs::from_image(&image, &settings),
             settings,
             rng,
             groups: BTreeMap::new(),
             offsets: Offsets::default(),
-            journal: RebalanceHistories::default(),
-            activity: Activity::default(),
-            hashes: TopicHashes::default(),
-            new_topics_at: image.provenance().offset.0,
-            read_last: None,
+            history: RebalanceHistories::default(),
+            counters: EventCounters::default(),
+            topic_hashes: TopicHashes::default(),
+            last_new_topic_offset: image.provenance().offset.0,
+            last_replayed_group: None,
             image,
         }
     }
@@ -184,8 +184,8 @@ impl Groups {
 
     /// Returns the groups' recent event history.
     #[must_use]
-    pub fn journal(&self) -> &RebalanceHistories {
-        &self.journal
+    pub fn history(&self) -> &RebalanceHistories {
+        &self.history
     }
 
     /// Applies a metadata update: deletes the offsets of deleted topics, and marks groups that use a changed topic for
@@ -201,40 +201,40 @@ impl Groups {
             .collect();
         let is_new = |id: &Uuid| image.topics().by_id(*id).is_some() && self.image.topics().by_id(*id).is_none();
         if topics.iter().any(is_new) {
-            self.new_topics_at = image.provenance().offset.0;
+            self.last_new_topic_offset = image.provenance().offset.0;
         }
-        self.own_configs = GroupConfigOverrides::of_image(&image, self.settings.node_id);
-        let streams_configs = streams::Configs::of_image(&image, &self.settings);
+        self.config_overrides = GroupConfigOverrides::from_image(&image, self.settings.node_id);
+        let streams_configs = streams::Configs::from_metadata(&image, &self.settings);
         let has_other_configs = streams_configs != self.streams_configs;
         self.streams_configs = streams_configs;
-        self.share_configs = share::Configs::of_image(&image, &self.settings);
+        self.share_configs = share::Configs::from_image(&image, &self.settings);
         self.image = image;
         if !deleted.is_empty() {
             let ids: Vec<Uuid> = deleted.iter().map(|(id, _)| *id).collect();
-            self.forget_share_topics(&ids, effects);
+            self.remove_share_topics(&ids, effects);
         }
         for (id, name) in deleted {
-            for record in self.offsets.tombstones_of_topic(id, &name) {
+            for record in self.offsets.topic_tombstones(id, &name) {
                 effects.append(record);
-                effects.end_part();
+                effects.end_atomic_part();
             }
         }
         if changed.is_empty() && !has_other_configs {
             return;
         }
-        changed.iter().for_each(|name| self.hashes.forget(name));
+        changed.iter().for_each(|name| self.topic_hashes.invalidate(name));
         for group in self.groups.values_mut() {
             match group {
                 Group::Consumer(group, sessions) if changed.iter().any(|name| group.is_subscribed_to(name)) => {
-                    sessions.on_topics();
+                    sessions.invalidate_hash();
                 }
                 Group::Streams(group, live)
                     if has_other_configs || changed.iter().any(|name| group.depends_on(name)) =>
                 {
-                    live.look_again();
+                    live.invalidate_topology();
                 }
                 Group::Share(group, live) if changed.iter().any(|name| group.is_subscribed_to(name)) => {
-                    live.on_topics();
+                    live.invalidate_hash();
                 }
                 Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {}
             }
@@ -242,21 +242,21 @@ impl Groups {
     }
 
     /// Returns a classic group and the context for operating on it.
-    pub(crate) fn classic_step<'a>(
+    pub(crate) fn classic_context<'a>(
         &'a mut self,
         id: &str,
         now: Now,
         effects: &'a mut Effects<Groups>,
-    ) -> Option<(&'a mut ClassicGroup, Step<'a>)> {
-        match shared_id_and_group(&mut self.groups, id)? {
+    ) -> Option<(&'a mut ClassicGroup, StepContext<'a>)> {
+        match get_id_and_group_mut(&mut self.groups, id)? {
             (id, Group::Classic(group)) => {
-                let step = Step {
+                let step = StepContext {
                     id,
                     now,
                     settings: &self.settings,
                     rng: &mut self.rng,
-                    journal: &mut self.journal,
-                    activity: &mut self.activity,
+                    history: &mut self.history,
+                    counters: &mut self.counters,
                     effects,
                 };
                 Some((group, step))
@@ -266,67 +266,67 @@ impl Groups {
     }
 
     /// Returns a consumer group and the context for operating on it.
-    pub(crate) fn consumer_step<'a>(
+    pub(crate) fn consumer_context<'a>(
         &'a mut self,
         id: &str,
         now: Now,
         effects: &'a mut Effects<Groups>,
-    ) -> Option<(&'a mut ConsumerGroup, &'a mut Sessions, consumer::Step<'a>)> {
-        let (id, Group::Consumer(group, sessions)) = shared_id_and_group(&mut self.groups, id)? else { return None };
-        let step = consumer::Step {
+    ) -> Option<(&'a mut ConsumerGroup, &'a mut Sessions, consumer::StepContext<'a>)> {
+        let (id, Group::Consumer(group, sessions)) = get_id_and_group_mut(&mut self.groups, id)? else { return None };
+        let step = consumer::StepContext {
             config: consumer::Config {
                 settings: &self.settings,
-                own: self.own_configs.of(&id),
-                new_topics_at: self.new_topics_at,
+                overrides: self.config_overrides.for_group(&id),
+                last_new_topic_offset: self.last_new_topic_offset,
             },
             id,
             now,
             image: &self.image,
-            hashes: &mut self.hashes,
-            journal: &mut self.journal,
-            activity: &mut self.activity,
+            topic_hashes: &mut self.topic_hashes,
+            rebalance_history: &mut self.history,
+            event_counters: &mut self.counters,
             effects,
         };
         Some((group, sessions, step))
     }
 
     /// Returns a streams group and the context for operating on it.
-    pub(crate) fn streams_step<'a>(
+    pub(crate) fn streams_context<'a>(
         &'a mut self,
         id: &str,
         now: Now,
         effects: &'a mut Effects<Groups>,
-    ) -> Option<(&'a mut StreamsGroup, &'a mut Live, streams::Step<'a>)> {
-        let (id, Group::Streams(group, live)) = shared_id_and_group(&mut self.groups, id)? else { return None };
-        let step = streams::Step {
-            config: self.streams_configs.of(&id),
+    ) -> Option<(&'a mut StreamsGroup, &'a mut SoftState, streams::StepContext<'a>)> {
+        let (id, Group::Streams(group, live)) = get_id_and_group_mut(&mut self.groups, id)? else { return None };
+        let step = streams::StepContext {
+            config: self.streams_configs.group_config(&id),
             id,
             now,
             image: &self.image,
-            hashes: &mut self.hashes,
-            journal: &mut self.journal,
-            activity: &mut self.activity,
+            topic_hashes: &mut self.topic_hashes,
+            rebalance_history: &mut self.history,
+            event_counters: &mut self.counters,
             effects,
         };
         Some((group, live, step))
     }
 
     /// Returns a share group and the context for operating on it.
-    pub(crate) fn share_step<'a>(
+    pub(crate) fn share_context<'a>(
         &'a mut self,
         id: &str,
         now: Now,
         effects: &'a mut Effects<Groups>,
-    ) -> Option<(&'a mut ShareGroup, &'a mut share::Live, share::Step<'a>)> {
-        let (id, Group::Share(group, live)) = shared_id_and_group(&mut self.groups, id)? else { return None };
-        let step = share::Step {
-            config: self.share_configs.of(&id),
+    ) -> Option<(&'a mut ShareGroup, &'a mut share::SoftState, share::StepContext<'a>)> {
+        let (id, Group::Share(group, live)) = get_id_and_group_mut(&mut self.groups, id)? else { return None };
+        let step = share::StepContext {
+            config: self.share_configs.for_group(&id),
             id,
             now,
             image: &self.image,
-            hashes: &mut self.hashes,
-            journal: &mut self.journal,
-            activity: &mut self.activity,
+            topic_hashes: &mut self.topic_hashes,
+            rebalance_history: &mut self.history,
+            event_counters: &mut self.counters,
             effects,
         };
         Some((group, live, step))
@@ -339,14 +339,14 @@ impl Groups {
 
     pub(crate) fn remove(&mut self, id: &str) {
         self.groups.remove(id);
-        self.journal.forget(id);
+        self.history.remove_group(id);
     }
 
     /// Applies a record of a group of type `G`. A tombstone never creates a group, and records in an unexpected order
     /// are tolerated.
-    fn apply_kept<G: ReplayableGroup>(&mut self, record: &Record) {
+    fn apply_group_record<G: ReplayableGroup>(&mut self, record: &Record) {
         let id = record.group();
-        match self.groups.get_mut(id).and_then(G::of) {
+        match self.groups.get_mut(id).and_then(G::downcast_mut) {
             Some(_) if G::is_removed_by(record) => self.remove(id),
             Some(group) => group.apply(record),
             None if record.is_tombstone() => {}
@@ -361,31 +361,31 @@ impl Groups {
         }
     }
 
-    fn ensure_classic(&mut self, id: &str, origin: Origin) {
-        let is_read = matches!(origin, Origin::Loaded { .. });
-        if is_read && self.read_last.as_deref() == Some(id) {
+    fn ensure_classic(&mut self, id: &str, origin: RecordOrigin) {
+        let is_read = matches!(origin, RecordOrigin::Loaded { .. });
+        if is_read && self.last_replayed_group.as_deref() == Some(id) {
             return;
         }
-        self.read_last = is_read.then(|| id.into());
+        self.last_replayed_group = is_read.then(|| id.into());
         if !self.groups.contains_key(id) {
-            self.groups.insert(Arc::from(id), Group::Classic(ClassicGroup::simple()));
+            self.groups.insert(Arc::from(id), Group::Classic(ClassicGroup::new_simple()));
         }
     }
 }
 
 /// Returns a group and its shared ID with a single lookup. A lookup is half the cost of a heartbeat.
-fn shared_id_and_group<'a>(groups: &'a mut BTreeMap<GroupId, Group>, id: &str) -> Option<(GroupId, &'a mut Group)> {
+fn get_id_and_group_mut<'a>(groups: &'a mut BTreeMap<GroupId, Group>, id: &str) -> Option<(GroupId, &'a mut Group)> {
     let (known, group) = groups.range_mut::<str, _>((Bound::Included(id), Bound::Unbounded)).next()?;
     (**known == *id).then(|| (Arc::clone(known), group))
 }
 
-impl Machine for Groups {
+impl StateMachine for Groups {
     type Record = Record;
     type Reply = Reply;
     type Timer = Timer;
-    type Errand = Infallible;
+    type PostCommitAction = Infallible;
 
-    fn apply(&mut self, record: &Record, origin: Origin) {
+    fn apply(&mut self, record: &Record, origin: RecordOrigin) {
         match record {
             Record::LegacyOffset(key, value) | Record::Offset(key, value) => {
                 if value.is_some() {
@@ -395,7 +395,7 @@ impl Machine for Groups {
             }
             Record::Classic(key, Some(value)) => {
                 let id = self.id(&key.group);
-                self.groups.insert(id, Group::Classic(ClassicGroup::loaded(value)));
+                self.groups.insert(id, Group::Classic(ClassicGroup::from_record(value)));
             }
             Record::Classic(key, None) => {
                 if matches!(self.groups.get(&*key.group), Some(Group::Classic(_))) {
@@ -408,38 +408,38 @@ impl Machine for Groups {
             | Record::ConsumerTarget(..)
             | Record::ConsumerTargetMember(..)
             | Record::ConsumerCurrent(..)
-            | Record::ConsumerRegex(..) => self.apply_kept::<ConsumerGroup>(record),
+            | Record::ConsumerRegex(..) => self.apply_group_record::<ConsumerGroup>(record),
             Record::Streams(..)
             | Record::StreamsMember(..)
             | Record::StreamsTarget(..)
             | Record::StreamsTargetMember(..)
             | Record::StreamsCurrent(..)
-            | Record::StreamsTopology(..) => self.apply_kept::<StreamsGroup>(record),
+            | Record::StreamsTopology(..) => self.apply_group_record::<StreamsGroup>(record),
             Record::Share(..)
             | Record::ShareMember(..)
             | Record::ShareTarget(..)
             | Record::ShareTargetMember(..)
             | Record::ShareCurrent(..)
-            | Record::ShareStates(..) => self.apply_kept::<ShareGroup>(record),
+            | Record::ShareStates(..) => self.apply_group_record::<ShareGroup>(record),
         }
-        self.read_last = None;
+        self.last_replayed_group = None;
     }
 
-    fn end_transaction(&mut self, producer: ProducerId, outcome: Outcome) {
+    fn end_transaction(&mut self, producer: ProducerId, outcome: TransactionOutcome) {
         self.offsets.end_transaction(producer, outcome);
     }
 
     fn on_loaded(&mut self, now: Now, effects: &mut Effects<Self>) {
-        self.read_last = None;
+        self.last_replayed_group = None;
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
-            if let Some((group, mut step)) = self.classic_step(&id, now, effects) {
+            if let Some((group, mut step)) = self.classic_context(&id, now, effects) {
                 classic::on_loaded(group, &mut step);
-            } else if let Some((group, sessions, mut step)) = self.consumer_step(&id, now, effects) {
+            } else if let Some((group, sessions, mut step)) = self.consumer_context(&id, now, effects) {
                 consumer::on_loaded(group, sessions, &mut step);
-            } else if let Some((group, live, mut step)) = self.streams_step(&id, now, effects) {
+            } else if let Some((group, live, mut step)) = self.streams_context(&id, now, effects) {
                 streams::on_loaded(group, live, &mut step);
-            } else if let Some((group, live, mut step)) = self.share_step(&id, now, effects) {
+            } else if let Some((group, live, mut step)) = self.share_context(&id, now, effects) {
                 share::on_loaded(group, live, &mut step);
             }
         }
@@ -453,7 +453,7 @@ impl Machine for Groups {
                 Some(Group::Streams(..)) => streams::on_timer(self, id, now, effects),
                 Some(Group::Share(..)) => share::on_timer(self, id, now, effects),
                 Some(Group::Classic(_)) | None => {
-                    if let Some((group, mut step)) = self.classic_step(id, now, effects) {
+                    if let Some((group, mut step)) = self.classic_context(id, now, effects) {
                         classic::on_timer(group, &mut step);
                     }
                 }

@@ -10,14 +10,14 @@
 //! This crate does no I/O and uses no threads or clocks.
 
 pub mod assignor;
-pub mod embedded;
+pub mod consumer_protocol;
 mod fetch;
 mod group_id;
 mod groups;
-pub mod journal;
+mod lag_view;
 mod list;
 mod membership;
-mod reading;
+pub mod rebalance_history;
 pub mod record;
 pub mod settings;
 #[cfg(test)]
@@ -25,13 +25,13 @@ mod testing;
 
 pub use group_id::GroupId;
 pub use groups::classic::ClassicGroup;
-pub use groups::consumer::regex::compile_names;
-pub use groups::consumer::{ConsumerGroup, Sight};
-pub use groups::counts::{Activity, Census};
+pub use groups::consumer::regex::compile_anchored;
+pub use groups::consumer::{ConsumerGroup, TopicAuthorizer};
+pub use groups::stats::{EventCounters, GroupCounts};
 pub use groups::{Group, Groups, Reply, RequestContext, Timer};
 pub use groups::{classic, consumer, offsets, share, streams};
+pub use lag_view::{ConsumedTopic, GroupLagView};
 pub use list::Filter;
-pub use reading::{ConsumedTopic, Reading};
 pub use record::Record;
 pub use settings::Settings;
 
@@ -43,7 +43,7 @@ use protocol::messages::leave_group_request::LeaveGroupRequest;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use protocol::messages::sync_group_request::SyncGroupRequest;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Requests of the classic protocol.
 impl Groups {
@@ -86,9 +86,9 @@ impl Groups {
 
     /// Restricts a group's regex subscriptions to the topics that the sender of a heartbeat is authorized to describe,
     /// as Kafka does.
-    pub fn see_as(&mut self, group: &str, sight: Sight) {
+    pub fn set_topic_filter(&mut self, group: &str, filter: TopicAuthorizer) {
         if let Some(Group::Consumer(_, sessions)) = self.groups.get_mut(group) {
-            sessions.see_as(sight);
+            sessions.set_topic_filter(filter);
         }
     }
 }
@@ -128,6 +128,6 @@ impl Groups {
 }
 
 /// Returns an error whose message is the name of `code`.
-pub(crate) fn refuse(code: ErrorCode) -> Refusal {
-    Refusal::new(code, code.name())
+pub(crate) fn error_from_code(code: ErrorCode) -> ApiError {
+    ApiError::new(code, code.name())
 }

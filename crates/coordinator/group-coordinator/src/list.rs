@@ -3,20 +3,20 @@
 use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, State};
 use crate::groups::offsets::Offsets;
 use crate::groups::{Group, Groups, Reply, RequestContext, share, streams};
-use crate::{ClassicGroup, refuse};
+use crate::{ClassicGroup, error_from_code};
 use coordinator_core::Effects;
-use protocol::extension::GROUP_JOURNAL;
+use protocol::extension::REBALANCE_HISTORY;
 use protocol::messages::delete_groups_response::DeletableGroupResult;
 use protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// First DescribeGroups version that returns GROUP_ID_NOT_FOUND for a missing group. Earlier versions only report the
 /// state `Dead`.
-const DESCRIBE_NOT_FOUND_FROM: i16 = 6;
+const DESCRIBE_NOT_FOUND_MIN_VERSION: i16 = 6;
 
 /// The ListGroups filter. Names are lowercase, and an empty list matches all groups.
 #[derive(Clone, Debug, Default)]
@@ -60,30 +60,31 @@ impl Groups {
                 ..ListedGroup::default()
             },
         });
-        let wanted = |list: &[String], name: &str| list.is_empty() || list.contains(&name.to_ascii_lowercase());
-        let listed = listed
-            .filter(|group| wanted(&filter.states, &group.group_state) && wanted(&filter.types, &group.group_type));
+        let matches_filter = |list: &[String], name: &str| list.is_empty() || list.contains(&name.to_ascii_lowercase());
+        let listed = listed.filter(|group| {
+            matches_filter(&filter.states, &group.group_state) && matches_filter(&filter.types, &group.group_type)
+        });
         let listed = listed.collect();
-        effects.reply(cx.ticket, Ok(Reply::List(listed)));
+        effects.reply(cx.request_id, Ok(Reply::List(listed)));
     }
 
-    /// Handles this shard's part of a DescribeGroups request. `with_journal` adds each group's recent rebalances in a
+    /// Handles this shard's part of a DescribeGroups request. `with_history` adds each group's recent rebalances in a
     /// Thalweg-specific tagged field. A group listed more than once is described only once, to bound the response size.
     pub fn describe(
         &mut self,
         cx: RequestContext<'_>,
         ids: &[&str],
-        with_journal: bool,
+        with_history: bool,
         effects: &mut Effects<Groups>,
     ) {
-        let mut told = BTreeSet::new();
-        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || told.insert(**id));
+        let mut seen = BTreeSet::new();
+        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
         let described = ids.map(|id| {
-            let why = match self.groups.get(*id) {
+            let reason = match self.groups.get(*id) {
                 Some(Group::Classic(group)) => {
                     let mut described = describe_classic(id, group);
-                    if with_journal {
-                        described.unknown_tags = UnknownTags::with(GROUP_JOURNAL, self.journal.json(id));
+                    if with_history {
+                        described.unknown_tags = UnknownTags::single(REBALANCE_HISTORY, self.history.json(id));
                     }
                     return described;
                 }
@@ -97,46 +98,46 @@ impl Groups {
                 group_state: Cow::Borrowed("Dead"),
                 ..DescribedGroup::default()
             };
-            if cx.version >= DESCRIBE_NOT_FOUND_FROM {
+            if cx.version >= DESCRIBE_NOT_FOUND_MIN_VERSION {
                 described.error_code = ErrorCode::GroupIdNotFound.code();
-                described.error_message = Some(Cow::Owned(why));
+                described.error_message = Some(Cow::Owned(reason));
             }
             described
         });
         let described = described.collect();
-        effects.reply(cx.ticket, Ok(Reply::Describe(described)));
+        effects.reply(cx.request_id, Ok(Reply::Describe(described)));
     }
 
     /// Handles this shard's part of a DeleteGroups request.
     pub fn delete(&mut self, cx: RequestContext<'_>, ids: &[&str], effects: &mut Effects<Groups>) {
         let results = ids.iter().map(|id| {
-            let deleted = self.delete_one(id, effects);
-            effects.end_part();
+            let deleted = self.try_delete_group(id, effects);
+            effects.end_atomic_part();
             DeletableGroupResult {
                 group_id: Cow::Owned((*id).to_owned()),
-                error_code: deleted.map_or_else(|refusal| refusal.code.code(), |()| 0),
+                error_code: deleted.map_or_else(|error| error.code.code(), |()| 0),
                 ..DeletableGroupResult::default()
             }
         });
         let results = results.collect();
-        effects.reply(cx.ticket, Ok(Reply::Delete(results)));
+        effects.reply(cx.request_id, Ok(Reply::Delete(results)));
     }
 
-    fn delete_one(&mut self, id: &str, effects: &mut Effects<Groups>) -> Result<(), Refusal> {
+    fn try_delete_group(&mut self, id: &str, effects: &mut Effects<Groups>) -> Result<(), ApiError> {
         match self.groups.get(id) {
             Some(Group::Classic(group)) => {
                 group.check_delete()?;
-                self.activity.offset_deletions += delete_offsets(&self.offsets, id, effects);
+                self.counters.offset_deletions += delete_offsets(&self.offsets, id, effects);
                 effects.append(ClassicGroup::tombstone(id));
                 Ok(())
             }
             Some(Group::Consumer(group, _)) if group.is_empty() => {
-                self.activity.offset_deletions += delete_offsets(&self.offsets, id, effects);
+                self.counters.offset_deletions += delete_offsets(&self.offsets, id, effects);
                 group.tombstones(id).into_iter().for_each(|record| effects.append(record));
                 Ok(())
             }
             Some(Group::Streams(group, _)) if group.is_empty() => {
-                self.activity.offset_deletions += delete_offsets(&self.offsets, id, effects);
+                self.counters.offset_deletions += delete_offsets(&self.offsets, id, effects);
                 group.tombstones(id).into_iter().for_each(|record| effects.append(record));
                 Ok(())
             }
@@ -144,15 +145,17 @@ impl Groups {
                 group.tombstones(id).into_iter().for_each(|record| effects.append(record));
                 Ok(())
             }
-            Some(Group::Consumer(..) | Group::Streams(..) | Group::Share(..)) => Err(refuse(ErrorCode::NonEmptyGroup)),
-            None => Err(refuse(ErrorCode::GroupIdNotFound)),
+            Some(Group::Consumer(..) | Group::Streams(..) | Group::Share(..)) => {
+                Err(error_from_code(ErrorCode::NonEmptyGroup))
+            }
+            None => Err(error_from_code(ErrorCode::GroupIdNotFound)),
         }
     }
 }
 
 /// Deletes all offsets of a group and returns their number.
 fn delete_offsets(offsets: &Offsets, id: &str, effects: &mut Effects<Groups>) -> u64 {
-    let records = offsets.tombstones_of_group(id);
+    let records = offsets.group_tombstones(id);
     let count = records.len() as u64;
     records.into_iter().for_each(|record| effects.append(record));
     count

@@ -2,7 +2,7 @@
 
 use crate::record::RECORD_BYTES_MAX;
 use std::borrow::Cow;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Approximate encoding overhead per topic name, in bytes.
 const NAME_BYTES: usize = 8;
@@ -10,21 +10,21 @@ const NAME_BYTES: usize = 8;
 const NAMES_BYTES_MAX: usize = RECORD_BYTES_MAX - (1 << 20);
 
 /// Returns whether a member's subscribed topic names fit in one record.
-pub(crate) fn names_fit(names: Option<&Vec<Cow<'_, str>>>) -> bool {
+pub(crate) fn names_fit_in_record(names: Option<&Vec<Cow<'_, str>>>) -> bool {
     names.into_iter().flatten().map(|name| NAME_BYTES + name.len()).sum::<usize>() <= NAMES_BYTES_MAX
 }
 
 /// Returns the error for a member ID that is not in the group.
-pub(crate) fn unknown_member(group: &str, member_id: &str) -> Refusal {
-    Refusal::new(ErrorCode::UnknownMemberId, format!("Member {member_id} is not a member of group {group}."))
+pub(crate) fn unknown_member(group: &str, member_id: &str) -> ApiError {
+    ApiError::new(ErrorCode::UnknownMemberId, format!("Member {member_id} is not a member of group {group}."))
 }
 
 /// Returns the error for a new member whose instance ID still belongs to `owner`.
-pub(crate) fn unreleased_instance(member_id: &str, instance: &str, owner: &str) -> Refusal {
-    let why = format!(
+pub(crate) fn unreleased_instance_error(member_id: &str, instance: &str, owner: &str) -> ApiError {
+    let reason = format!(
         "Static member {member_id} with instance id {instance} cannot join the group because the instance id is owned by {owner} member."
     );
-    Refusal::new(ErrorCode::UnreleasedInstanceId, why)
+    ApiError::new(ErrorCode::UnreleasedInstanceId, reason)
 }
 
 /// Checks that the member `found` for an instance ID has the given member ID, and returns it.
@@ -36,12 +36,12 @@ pub(crate) fn check_instance<'a, M>(
     found: Option<(&str, &'a M)>,
     member_id: &str,
     instance: &str,
-) -> Result<&'a M, Refusal> {
-    let unknown = || Refusal::new(ErrorCode::UnknownMemberId, format!("Instance id {instance} is unknown."));
+) -> Result<&'a M, ApiError> {
+    let unknown = || ApiError::new(ErrorCode::UnknownMemberId, format!("Instance id {instance} is unknown."));
     let (known, member) = found.ok_or_else(unknown)?;
     if known != member_id {
-        let why = format!("Static member {member_id} with instance id {instance} was fenced by member {known}.");
-        return Err(Refusal::new(ErrorCode::FencedInstanceId, why));
+        let reason = format!("Static member {member_id} with instance id {instance} was fenced by member {known}.");
+        return Err(ApiError::new(ErrorCode::FencedInstanceId, reason));
     }
     Ok(member)
 }
@@ -54,21 +54,21 @@ pub(crate) fn check_instance<'a, M>(
 /// Returns FENCED_MEMBER_EPOCH. `kind` is the group type used in the message, such as `consumer`.
 pub(crate) fn check_epoch(
     kind: &str,
-    said: i32,
+    received: i32,
     known: i32,
     previous: i32,
     has_only_its: impl FnOnce() -> bool,
-) -> Result<(), Refusal> {
-    let differs = match said {
+) -> Result<(), ApiError> {
+    let differs = match received {
         // A fenced member rejoins with epoch 0 and no assignment.
         0 => return Ok(()),
-        said if said == known => return Ok(()),
-        said if said > known => "greater",
-        said if said == previous && has_only_its() => return Ok(()),
+        received if received == known => return Ok(()),
+        received if received > known => "greater",
+        received if received == previous && has_only_its() => return Ok(()),
         _ => "smaller",
     };
-    let why = format!(
-        "The {kind} group member has a {differs} member epoch ({said}) than the one known by the group coordinator ({known}). The member must abandon all its partitions and rejoin."
+    let reason = format!(
+        "The {kind} group member has a {differs} member epoch ({received}) than the one known by the group coordinator ({known}). The member must abandon all its partitions and rejoin."
     );
-    Err(Refusal::new(ErrorCode::FencedMemberEpoch, why))
+    Err(ApiError::new(ErrorCode::FencedMemberEpoch, reason))
 }

@@ -25,24 +25,24 @@ pub(crate) use keys;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordError {
     /// The key has fewer than two bytes.
-    NoKind,
+    MissingType,
     /// A record type that this coordinator does not store, although another Kafka coordinator may.
-    OtherKind(i16),
+    UnknownType(i16),
     /// The bytes are invalid for their record type and version.
     Corrupt {
         /// The name of the message type.
         message: &'static str,
         /// The decoding error.
-        why: DecodeError,
+        cause: DecodeError,
     },
 }
 
 impl fmt::Display for RecordError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RecordError::NoKind => f.write_str("the key is too short to contain a record type"),
-            RecordError::OtherKind(kind) => write!(f, "records of type {kind} are not stored"),
-            RecordError::Corrupt { message, why } => write!(f, "{message} cannot be read: {why}"),
+            RecordError::MissingType => f.write_str("the key is too short to contain a record type"),
+            RecordError::UnknownType(kind) => write!(f, "records of type {kind} are not stored"),
+            RecordError::Corrupt { message, cause } => write!(f, "{message} cannot be read: {cause}"),
         }
     }
 }
@@ -83,10 +83,10 @@ macro_rules! records {
             pub fn encode(&self) -> (Vec<u8>, Option<Vec<u8>>) {
                 match self {
                     $(Record::$name(key, value) => (
-                        prefixed($kind, key, 0),
+                        encode_with_prefix($kind, key, 0),
                         value.as_ref().map(|$v| {
                             let version: i16 = $version;
-                            prefixed(version, $v, version)
+                            encode_with_prefix(version, $v, version)
                         }),
                     ),)*
                 }
@@ -114,7 +114,7 @@ macro_rules! records {
             /// See [`RecordError`].
             pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Record, RecordError> {
                 let mut reader = Reader::new(key);
-                let kind = reader.i16().map_err(|_| RecordError::NoKind)?;
+                let kind = reader.i16().map_err(|_| RecordError::MissingType)?;
                 match kind {
                     $($kind => {
                         let key: $key = $decode_key(&mut reader, Some(0))?;
@@ -124,7 +124,7 @@ macro_rules! records {
                         };
                         Ok(Record::$name(key, value))
                     })*
-                    other => Err(RecordError::OtherKind(other)),
+                    other => Err(RecordError::UnknownType(other)),
                 }
             }
         }
@@ -135,14 +135,17 @@ fn len(body: &impl Encode, version: i16) -> usize {
     body.encoded_len(version).expect("a record fits the version that it is written in")
 }
 
-fn prefixed(prefix: i16, body: &impl Encode, version: i16) -> Vec<u8> {
+fn encode_with_prefix(prefix: i16, body: &impl Encode, version: i16) -> Vec<u8> {
     let mut writer = Writer { buf: prefix.to_be_bytes().to_vec(), ..Writer::default() };
     body.encode(&mut writer, version).expect("a record fits the version that it is written in");
     writer.buf
 }
 
-fn plain<'a, T: Decode<'a> + Message>(reader: &mut Reader<'a>, version: Option<i16>) -> Result<T, RecordError> {
-    let corrupt = |why| RecordError::Corrupt { message: T::NAME, why };
+fn decode_message<'a, T: Decode<'a> + Message>(
+    reader: &mut Reader<'a>,
+    version: Option<i16>,
+) -> Result<T, RecordError> {
+    let corrupt = |cause| RecordError::Corrupt { message: T::NAME, cause };
     let version = match version {
         Some(version) => version,
         None => reader.i16().map_err(corrupt)?,
@@ -156,7 +159,7 @@ macro_rules! owned {
             reader: &mut Reader<'_>,
             version: Option<i16>,
         ) -> Result<m::$module::$message<'static>, RecordError> {
-            plain::<m::$module::$message<'_>>(reader, version).map(m::$module::$message::into_owned)
+            decode_message::<m::$module::$message<'_>>(reader, version).map(m::$module::$message::into_owned)
         })*
     };
 }
@@ -206,7 +209,7 @@ records! {
     /// A classic group with its members.
     2 Classic: m::group_metadata_key::GroupMetadataKey<'static>, m::group_metadata_value::GroupMetadataValue<'static>, classic_key, classic_value, |_value| 3, group;
     /// A consumer group's epoch.
-    3 Consumer: m::consumer_group_metadata_key::ConsumerGroupMetadataKey<'static>, m::consumer_group_metadata_value::ConsumerGroupMetadataValue, consumer_key, plain, |_value| 0, group_id;
+    3 Consumer: m::consumer_group_metadata_key::ConsumerGroupMetadataKey<'static>, m::consumer_group_metadata_value::ConsumerGroupMetadataValue, consumer_key, decode_message, |_value| 0, group_id;
     /// Metadata of the subscribed topics, as stored by Kafka before 4.1. Only tombstones are written.
     4 ConsumerPartitions: m::consumer_group_partition_metadata_key::ConsumerGroupPartitionMetadataKey<'static>,
         m::consumer_group_partition_metadata_value::ConsumerGroupPartitionMetadataValue<'static>, consumer_partition_key, consumer_partition_value, |_value| 0, group_id;
@@ -215,27 +218,27 @@ records! {
         m::consumer_group_member_metadata_value::ConsumerGroupMemberMetadataValue<'static>, consumer_member_key, consumer_member_value, |_value| 0, group_id;
     /// The epoch of a target assignment.
     6 ConsumerTarget: m::consumer_group_target_assignment_metadata_key::ConsumerGroupTargetAssignmentMetadataKey<'static>,
-        m::consumer_group_target_assignment_metadata_value::ConsumerGroupTargetAssignmentMetadataValue, consumer_target_key, plain, |_value| 0, group_id;
+        m::consumer_group_target_assignment_metadata_value::ConsumerGroupTargetAssignmentMetadataValue, consumer_target_key, decode_message, |_value| 0, group_id;
     /// A member's target assignment.
     7 ConsumerTargetMember: m::consumer_group_target_assignment_member_key::ConsumerGroupTargetAssignmentMemberKey<'static>,
-        m::consumer_group_target_assignment_member_value::ConsumerGroupTargetAssignmentMemberValue, consumer_target_member_key, plain, |_value| 0, group_id;
+        m::consumer_group_target_assignment_member_value::ConsumerGroupTargetAssignmentMemberValue, consumer_target_member_key, decode_message, |_value| 0, group_id;
     /// A member's assigned partitions and those pending revocation.
     8 ConsumerCurrent: m::consumer_group_current_member_assignment_key::ConsumerGroupCurrentMemberAssignmentKey<'static>,
-        m::consumer_group_current_member_assignment_value::ConsumerGroupCurrentMemberAssignmentValue, consumer_current_key, plain, |_value| 0, group_id;
+        m::consumer_group_current_member_assignment_value::ConsumerGroupCurrentMemberAssignmentValue, consumer_current_key, decode_message, |_value| 0, group_id;
     /// A share group's member and its subscription.
     10 ShareMember: m::share_group_member_metadata_key::ShareGroupMemberMetadataKey<'static>,
         m::share_group_member_metadata_value::ShareGroupMemberMetadataValue<'static>, share_member_key, share_member_value, |_value| 0, group_id;
     /// A share group's epoch.
-    11 Share: m::share_group_metadata_key::ShareGroupMetadataKey<'static>, m::share_group_metadata_value::ShareGroupMetadataValue, share_key, plain, |_value| 0, group_id;
+    11 Share: m::share_group_metadata_key::ShareGroupMetadataKey<'static>, m::share_group_metadata_value::ShareGroupMetadataValue, share_key, decode_message, |_value| 0, group_id;
     /// The epoch of a share group's target assignment.
     12 ShareTarget: m::share_group_target_assignment_metadata_key::ShareGroupTargetAssignmentMetadataKey<'static>,
-        m::share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue, share_target_key, plain, |_value| 0, group_id;
+        m::share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue, share_target_key, decode_message, |_value| 0, group_id;
     /// A share group member's target assignment.
     13 ShareTargetMember: m::share_group_target_assignment_member_key::ShareGroupTargetAssignmentMemberKey<'static>,
-        m::share_group_target_assignment_member_value::ShareGroupTargetAssignmentMemberValue, share_target_member_key, plain, |_value| 0, group_id;
+        m::share_group_target_assignment_member_value::ShareGroupTargetAssignmentMemberValue, share_target_member_key, decode_message, |_value| 0, group_id;
     /// A share group member's current assignment.
     14 ShareCurrent: m::share_group_current_member_assignment_key::ShareGroupCurrentMemberAssignmentKey<'static>,
-        m::share_group_current_member_assignment_value::ShareGroupCurrentMemberAssignmentValue, share_current_key, plain, |_value| 0, group_id;
+        m::share_group_current_member_assignment_value::ShareGroupCurrentMemberAssignmentValue, share_current_key, decode_message, |_value| 0, group_id;
     /// The partitions that have state in the share coordinator.
     15 ShareStates: m::share_group_state_partition_metadata_key::ShareGroupStatePartitionMetadataKey<'static>,
         m::share_group_state_partition_metadata_value::ShareGroupStatePartitionMetadataValue<'static>, share_states_key, share_states_value, |_value| 0, group_id;
@@ -249,7 +252,7 @@ records! {
         m::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue<'static>, streams_member_key, streams_member_value, |_value| 0, group_id;
     /// The epoch of a target assignment of tasks.
     20 StreamsTarget: m::streams_group_target_assignment_metadata_key::StreamsGroupTargetAssignmentMetadataKey<'static>,
-        m::streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue, streams_target_key, plain, |_value| 0, group_id;
+        m::streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue, streams_target_key, decode_message, |_value| 0, group_id;
     /// A streams group member's target assignment.
     21 StreamsTargetMember: m::streams_group_target_assignment_member_key::StreamsGroupTargetAssignmentMemberKey<'static>,
         m::streams_group_target_assignment_member_value::StreamsGroupTargetAssignmentMemberValue<'static>, streams_target_member_key, streams_target_member_value, |_value| 0, group_id;

@@ -29,7 +29,7 @@ pub struct Settings {
 
 /// A broker default and the bounds for a group's override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounded {
+pub struct BoundedConfig {
     /// The broker's default, in ms.
     pub default_ms: i32,
     /// The minimum that a group may set, in ms.
@@ -38,11 +38,11 @@ pub struct Bounded {
     pub max_ms: i32,
 }
 
-impl Bounded {
+impl BoundedConfig {
     /// Returns the group's override clamped to the bounds (KIP-1191), or the default.
     #[must_use]
-    pub fn effective(&self, own: Option<i32>) -> i32 {
-        own.map_or(self.default_ms, |own| own.max(self.min_ms).min(self.max_ms))
+    pub fn effective(&self, override_ms: Option<i32>) -> i32 {
+        override_ms.map_or(self.default_ms, |override_ms| override_ms.max(self.min_ms).min(self.max_ms))
     }
 }
 
@@ -89,11 +89,11 @@ impl MigrationPolicy {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerSettings {
     /// group.consumer.session.timeout.ms and its bounds.
-    pub session_timeout: Bounded,
+    pub session_timeout: BoundedConfig,
     /// group.consumer.heartbeat.interval.ms and its bounds.
-    pub heartbeat_interval: Bounded,
+    pub heartbeat_interval: BoundedConfig,
     /// group.consumer.assignment.interval.ms and its bounds.
-    pub assignment_interval: Bounded,
+    pub assignment_interval: BoundedConfig,
     /// group.consumer.max.size.
     pub size_max: usize,
     /// group.consumer.assignors, by name; the first is the default.
@@ -108,11 +108,11 @@ pub struct ConsumerSettings {
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsSettings {
     /// group.streams.session.timeout.ms and its bounds.
-    pub session_timeout: Bounded,
+    pub session_timeout: BoundedConfig,
     /// group.streams.heartbeat.interval.ms and its bounds.
-    pub heartbeat_interval: Bounded,
+    pub heartbeat_interval: BoundedConfig,
     /// group.streams.assignment.interval.ms and its bounds.
-    pub assignment_interval: Bounded,
+    pub assignment_interval: BoundedConfig,
     /// group.streams.initial.rebalance.delay.ms.
     pub initial_rebalance_delay_ms: i32,
     /// group.streams.max.size.
@@ -129,11 +129,11 @@ pub struct StreamsSettings {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShareSettings {
     /// group.share.session.timeout.ms and its bounds.
-    pub session_timeout: Bounded,
+    pub session_timeout: BoundedConfig,
     /// group.share.heartbeat.interval.ms and its bounds.
-    pub heartbeat_interval: Bounded,
+    pub heartbeat_interval: BoundedConfig,
     /// group.share.assignment.interval.ms and its bounds.
-    pub assignment_interval: Bounded,
+    pub assignment_interval: BoundedConfig,
     /// group.share.max.size.
     pub size_max: usize,
     /// Time in ms after which an unconfirmed state initialization is requested again from the share coordinator.
@@ -163,9 +163,9 @@ impl Default for ConsumerSettings {
     /// Kafka 4.4's defaults.
     fn default() -> Self {
         Self {
-            session_timeout: Bounded { default_ms: 45_000, min_ms: 45_000, max_ms: 60_000 },
-            heartbeat_interval: Bounded { default_ms: 5_000, min_ms: 5_000, max_ms: 15_000 },
-            assignment_interval: Bounded { default_ms: 1_000, min_ms: 0, max_ms: 15_000 },
+            session_timeout: BoundedConfig { default_ms: 45_000, min_ms: 45_000, max_ms: 60_000 },
+            heartbeat_interval: BoundedConfig { default_ms: 5_000, min_ms: 5_000, max_ms: 15_000 },
+            assignment_interval: BoundedConfig { default_ms: 1_000, min_ms: 0, max_ms: 15_000 },
             size_max: usize::MAX,
             assignors: vec!["uniform".to_owned(), "range".to_owned()],
             migration: MigrationPolicy::Bidirectional,

@@ -2,21 +2,21 @@
 //! responses.
 
 use crate::{Groups, Record, Reply, RequestContext, Settings};
-use coordinator_core::{Effects, Now, Origin, PendingRequestId, Shard};
+use coordinator_core::{Effects, Now, PendingRequestId, RecordOrigin, Shard};
 use metadata::MetadataImage;
 use protocol::messages as m;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::{ErrorCode, Monotonic, Offset, Refusal, SeededRng, Timestamp, Uuid};
+use types::{ApiError, ErrorCode, Monotonic, Offset, SeededRng, Timestamp, Uuid};
 
 /// A shard under test.
-pub(crate) struct World {
+pub(crate) struct Harness {
     pub(crate) shard: Shard<Groups>,
     pub(crate) now: Now,
     pub(crate) log: Vec<Record>,
-    replies: BTreeMap<u64, Result<Reply, Refusal>>,
-    next_ticket: u64,
+    replies: BTreeMap<u64, Result<Reply, ApiError>>,
+    next_request_id: u64,
     settings: Arc<Settings>,
     image: MetadataImage,
 }
@@ -38,7 +38,7 @@ pub(crate) struct TestHeartbeat {
 }
 
 /// Builds the heartbeat with which a member joins group `g` and subscribes to topic `t`.
-pub(crate) fn first_beat(member: &str) -> TestHeartbeat {
+pub(crate) fn join_heartbeat(member: &str) -> TestHeartbeat {
     TestHeartbeat {
         group: "g",
         member: member.to_owned(),
@@ -55,13 +55,13 @@ pub(crate) fn first_beat(member: &str) -> TestHeartbeat {
 }
 
 /// Builds a heartbeat without any changes.
-pub(crate) fn beats(member: &str, epoch: i32) -> TestHeartbeat {
-    TestHeartbeat { epoch, rebalance_ms: -1, topics: None, owned: None, ..first_beat(member) }
+pub(crate) fn plain_heartbeat(member: &str, epoch: i32) -> TestHeartbeat {
+    TestHeartbeat { epoch, rebalance_ms: -1, topics: None, owned: None, ..join_heartbeat(member) }
 }
 
 /// A simplified JoinGroup request.
 #[derive(Clone, Debug)]
-pub(crate) struct Joining {
+pub(crate) struct TestJoin {
     pub(crate) group: &'static str,
     pub(crate) member: String,
     pub(crate) instance: Option<&'static str>,
@@ -73,8 +73,8 @@ pub(crate) struct Joining {
 }
 
 /// Builds a JoinGroup for group `g` with one protocol, a 10 s session timeout and a 60 s rebalance timeout.
-pub(crate) fn joining(member: &str) -> Joining {
-    Joining {
+pub(crate) fn join_request(member: &str) -> TestJoin {
+    TestJoin {
         group: "g",
         member: member.to_owned(),
         instance: None,
@@ -86,7 +86,7 @@ pub(crate) fn joining(member: &str) -> Joining {
     }
 }
 
-impl World {
+impl Harness {
     pub(crate) fn new(settings: Settings) -> Self {
         Self::with_image(settings, MetadataImage::default())
     }
@@ -97,26 +97,26 @@ impl World {
         let mut shard = Shard::new(groups);
         let now = Now { mono: Monotonic(1), wall: Timestamp(1_000_000) };
         shard.open(now, Offset::ZERO, Offset::ZERO);
-        Self { shard, now, log: Vec::new(), replies: BTreeMap::new(), next_ticket: 1, settings, image }
+        Self { shard, now, log: Vec::new(), replies: BTreeMap::new(), next_request_id: 1, settings, image }
     }
 
     /// Publishes a metadata change that creates, changes or deletes `topics`.
-    pub(crate) fn publish(&mut self, change: impl FnOnce(&mut MetadataImage), topics: &[Uuid]) {
+    pub(crate) fn publish_metadata(&mut self, change: impl FnOnce(&mut MetadataImage), topics: &[Uuid]) {
         change(&mut self.image);
         let offset = Offset(self.image.provenance().offset.0 + 1);
-        self.image.set_provenance(metadata::Provenance { offset, ..self.image.provenance() });
+        self.image.set_provenance(metadata::MetadataProvenance { offset, ..self.image.provenance() });
         let (now, image) = (self.now, self.image.clone());
-        self.shard.decide(|groups, effects| groups.on_metadata(now, image, topics, effects));
+        self.shard.run_operation(|groups, effects| groups.on_metadata(now, image, topics, effects));
         self.commit();
     }
 
     /// Sends a ConsumerGroupHeartbeat and returns the response.
-    pub(crate) fn beat(
+    pub(crate) fn consumer_heartbeat(
         &mut self,
-        beat: &TestHeartbeat,
-    ) -> Result<m::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse<'static>, Refusal> {
+        heartbeat: &TestHeartbeat,
+    ) -> Result<m::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse<'static>, ApiError> {
         use m::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
-        let owned = beat.owned.as_ref().map(|owned| {
+        let owned = heartbeat.owned.as_ref().map(|owned| {
             let topics = owned.iter().map(|(topic_id, partitions)| TopicPartitions {
                 topic_id: *topic_id,
                 partitions: partitions.clone(),
@@ -125,42 +125,46 @@ impl World {
             topics.collect()
         });
         let request = ConsumerGroupHeartbeatRequest {
-            group_id: Cow::Borrowed(beat.group),
-            member_id: Cow::Borrowed(&beat.member),
-            member_epoch: beat.epoch,
-            instance_id: beat.instance.map(Cow::Borrowed),
-            rack_id: beat.rack.map(Cow::Borrowed),
-            rebalance_timeout_ms: beat.rebalance_ms,
-            subscribed_topic_names: beat.topics.as_ref().map(|names| names.iter().map(|n| Cow::Borrowed(*n)).collect()),
-            subscribed_topic_regex: beat.regex.map(Cow::Borrowed),
-            server_assignor: beat.assignor.map(Cow::Borrowed),
+            group_id: Cow::Borrowed(heartbeat.group),
+            member_id: Cow::Borrowed(&heartbeat.member),
+            member_epoch: heartbeat.epoch,
+            instance_id: heartbeat.instance.map(Cow::Borrowed),
+            rack_id: heartbeat.rack.map(Cow::Borrowed),
+            rebalance_timeout_ms: heartbeat.rebalance_ms,
+            subscribed_topic_names: heartbeat
+                .topics
+                .as_ref()
+                .map(|names| names.iter().map(|n| Cow::Borrowed(*n)).collect()),
+            subscribed_topic_regex: heartbeat.regex.map(Cow::Borrowed),
+            server_assignor: heartbeat.assignor.map(Cow::Borrowed),
             topic_partitions: owned,
             ..Default::default()
         };
-        let ticket = self.ask(beat.version, |groups, cx, effects| groups.consumer_heartbeat(cx, &request, effects));
-        match self.reply(ticket) {
+        let ticket = self
+            .send_request(heartbeat.version, |groups, cx, effects| groups.consumer_heartbeat(cx, &request, effects));
+        match self.take_reply(ticket) {
             Some(Ok(Reply::ConsumerHeartbeat(response))) => Ok(response),
-            Some(Err(refusal)) => Err(refusal),
+            Some(Err(error)) => Err(error),
             other => panic!("no answer to a heartbeat: {other:?}"),
         }
     }
 
     /// Runs a request and returns its ticket.
-    pub(crate) fn ask(
+    pub(crate) fn send_request(
         &mut self,
         version: i16,
         decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
     ) -> u64 {
-        let ticket = self.next_ticket;
-        self.next_ticket += 1;
+        let ticket = self.next_request_id;
+        self.next_request_id += 1;
         let cx = RequestContext {
             now: self.now,
-            ticket: PendingRequestId(ticket),
+            request_id: PendingRequestId(ticket),
             version,
             client_id: "client",
             client_host: "/127.0.0.1",
         };
-        self.shard.decide(|groups, effects| decide(groups, cx, effects));
+        self.shard.run_operation(|groups, effects| decide(groups, cx, effects));
         self.commit();
         ticket
     }
@@ -172,20 +176,20 @@ impl World {
             self.shard.on_appended(end);
             self.shard.on_high_watermark(end);
         }
-        for release in self.shard.take_releases() {
-            let again = self.replies.insert(release.ticket.0, release.reply);
-            assert!(again.is_none(), "{:?} is answered twice", release.ticket);
+        for release in self.shard.take_ready_responses() {
+            let again = self.replies.insert(release.request_id.0, release.reply);
+            assert!(again.is_none(), "{:?} is answered twice", release.request_id);
         }
     }
 
     /// Advances the clock, firing timers as they become due.
-    pub(crate) fn pass(&mut self, ms: i64) {
+    pub(crate) fn advance_ms(&mut self, ms: i64) {
         let end = self.now.mono.plus_millis(ms);
-        let began = self.now;
+        let start = self.now;
         loop {
             let next = self.shard.next_deadline().filter(|at| *at <= end).unwrap_or(end);
-            let passed = next.since(began.mono).as_millis();
-            let wall = began.wall.plus_millis(i64::try_from(passed).expect("short"));
+            let passed = next.since(start.mono).as_millis();
+            let wall = start.wall.plus_millis(i64::try_from(passed).expect("short"));
             self.now = Now { mono: next.max(self.now.mono), wall };
             self.shard.tick(self.now);
             self.commit();
@@ -196,11 +200,11 @@ impl World {
     }
 
     /// Takes the response for a ticket, if there is one.
-    pub(crate) fn reply(&mut self, ticket: u64) -> Option<Result<Reply, Refusal>> {
+    pub(crate) fn take_reply(&mut self, ticket: u64) -> Option<Result<Reply, ApiError>> {
         self.replies.remove(&ticket)
     }
 
-    pub(crate) fn waits(&self, ticket: u64) -> bool {
+    pub(crate) fn is_pending(&self, ticket: u64) -> bool {
         !self.replies.contains_key(&ticket)
     }
 
@@ -212,7 +216,7 @@ impl World {
             let (key, value) = record.encode();
             let record = Record::decode(&key, value.as_deref()).expect("what was written can be read");
             let offset = Offset(i64::try_from(at).expect("few"));
-            shard.load(&record, Origin::Loaded { offset, transaction: None });
+            shard.load(&record, RecordOrigin::Loaded { offset, transaction: None });
         }
         let end = Offset(i64::try_from(self.log.len()).expect("few"));
         shard.open(self.now, end, end);
@@ -221,7 +225,7 @@ impl World {
         self.commit();
     }
 
-    pub(crate) fn join(&mut self, joining: &Joining) -> u64 {
+    pub(crate) fn join(&mut self, joining: &TestJoin) -> u64 {
         let protocols =
             joining.protocols.iter().map(|(name, metadata)| m::join_group_request::JoinGroupRequestProtocol {
                 name: Cow::Borrowed(*name),
@@ -238,23 +242,23 @@ impl World {
             protocols: protocols.collect(),
             ..Default::default()
         };
-        self.ask(joining.version, |groups, cx, effects| groups.join(cx, &request, effects))
+        self.send_request(joining.version, |groups, cx, effects| groups.join(cx, &request, effects))
     }
 
     /// Takes a JoinGroup response. Panics if there is none.
-    pub(crate) fn joined(&mut self, ticket: u64) -> m::join_group_response::JoinGroupResponse<'static> {
-        match self.reply(ticket) {
+    pub(crate) fn join_response(&mut self, ticket: u64) -> m::join_group_response::JoinGroupResponse<'static> {
+        match self.take_reply(ticket) {
             Some(Ok(Reply::Join(response))) => response,
             other => panic!("no answer to a join: {other:?}"),
         }
     }
 
     /// Joins twice, as a client without a member ID must (KIP-394). Returns the member ID and the ticket.
-    pub(crate) fn join_new(&mut self, joining: &Joining) -> (String, u64) {
+    pub(crate) fn join_new(&mut self, joining: &TestJoin) -> (String, u64) {
         let first = self.join(joining);
-        let first = self.joined(first);
+        let first = self.join_response(first);
         assert_eq!(code(first.error_code), ErrorCode::MemberIdRequired);
-        let with_id = Joining { member: first.member_id.to_string(), ..joining.clone() };
+        let with_id = TestJoin { member: first.member_id.to_string(), ..joining.clone() };
         let ticket = self.join(&with_id);
         (with_id.member, ticket)
     }
@@ -266,8 +270,8 @@ impl World {
             member_id: member.into(),
             ..Default::default()
         };
-        let ticket = self.ask(2, |groups, cx, effects| groups.leave(cx, &request, effects));
-        match self.reply(ticket) {
+        let ticket = self.send_request(2, |groups, cx, effects| groups.leave(cx, &request, effects));
+        match self.take_reply(ticket) {
             Some(Ok(Reply::Leave(response))) => code(response.error_code),
             other => panic!("no answer to a leave: {other:?}"),
         }
@@ -286,12 +290,12 @@ impl World {
             assignments: assignments.collect(),
             ..Default::default()
         };
-        self.ask(5, |groups, cx, effects| groups.sync(cx, &request, effects))
+        self.send_request(5, |groups, cx, effects| groups.sync(cx, &request, effects))
     }
 
     /// Takes a SyncGroup response as an error code and assignment. Panics if there is none.
-    pub(crate) fn synced(&mut self, ticket: u64) -> (ErrorCode, Vec<u8>) {
-        match self.reply(ticket) {
+    pub(crate) fn sync_response(&mut self, ticket: u64) -> (ErrorCode, Vec<u8>) {
+        match self.take_reply(ticket) {
             Some(Ok(Reply::Sync(response))) => (code(response.error_code), response.assignment.to_vec()),
             other => panic!("no answer to a sync: {other:?}"),
         }
@@ -305,8 +309,8 @@ impl World {
             group_instance_id: instance.map(Cow::Borrowed),
             ..Default::default()
         };
-        let ticket = self.ask(4, |groups, cx, effects| groups.heartbeat(cx, &request, effects));
-        match self.reply(ticket) {
+        let ticket = self.send_request(4, |groups, cx, effects| groups.heartbeat(cx, &request, effects));
+        match self.take_reply(ticket) {
             Some(Ok(Reply::Heartbeat(response))) => code(response.error_code),
             other => panic!("no answer to a heartbeat: {other:?}"),
         }
@@ -324,8 +328,8 @@ impl World {
             members: members.collect(),
             ..Default::default()
         };
-        let ticket = self.ask(5, |groups, cx, effects| groups.leave(cx, &request, effects));
-        match self.reply(ticket) {
+        let ticket = self.send_request(5, |groups, cx, effects| groups.leave(cx, &request, effects));
+        match self.take_reply(ticket) {
             Some(Ok(Reply::Leave(response))) => response.members.iter().map(|member| code(member.error_code)).collect(),
             other => panic!("no answer to a leave: {other:?}"),
         }
@@ -345,11 +349,11 @@ impl World {
         partition: i32,
         offset: i64,
     ) -> ErrorCode {
-        self.commit_offset_of(version, member, None, generation, partition, offset)
+        self.commit_offset_as(version, member, None, generation, partition, offset)
     }
 
     /// Like `commit_offset_v`, with an optional instance ID.
-    pub(crate) fn commit_offset_of(
+    pub(crate) fn commit_offset_as(
         &mut self,
         version: i16,
         member: &str,
@@ -377,10 +381,10 @@ impl World {
             }],
             ..Default::default()
         };
-        let ticket = self.ask(version, |groups, cx, effects| groups.commit_offsets(cx, &request, effects));
-        match self.reply(ticket) {
+        let ticket = self.send_request(version, |groups, cx, effects| groups.commit_offsets(cx, &request, effects));
+        match self.take_reply(ticket) {
             Some(Ok(Reply::OffsetCommit(response))) => code(response.topics[0].partitions[0].error_code),
-            Some(Err(refusal)) => refusal.code,
+            Some(Err(error)) => error.code,
             other => panic!("no answer to a commit: {other:?}"),
         }
     }
@@ -394,18 +398,18 @@ impl World {
             topics: None,
             ..Default::default()
         };
-        let ticket = self.ask(9, |groups, cx, effects| groups.fetch_offsets(cx, &request, true, effects));
-        match self.reply(ticket) {
+        let ticket = self.send_request(9, |groups, cx, effects| groups.fetch_offsets(cx, &request, true, effects));
+        match self.take_reply(ticket) {
             Some(Ok(Reply::OffsetFetch(response))) => code(response.error_code),
-            Some(Err(refusal)) => refusal.code,
+            Some(Err(error)) => error.code,
             other => panic!("no answer to a fetch of offsets: {other:?}"),
         }
     }
 
     /// Deletes a group and returns the error code.
     pub(crate) fn delete(&mut self, group: &str) -> ErrorCode {
-        let ticket = self.ask(2, |groups, cx, effects| groups.delete(cx, &[group], effects));
-        match self.reply(ticket) {
+        let ticket = self.send_request(2, |groups, cx, effects| groups.delete(cx, &[group], effects));
+        match self.take_reply(ticket) {
             Some(Ok(Reply::Delete(results))) => code(results[0].error_code),
             other => panic!("no answer to a deletion: {other:?}"),
         }
@@ -416,23 +420,24 @@ impl World {
         &mut self,
         group: &str,
     ) -> m::consumer_group_describe_response::DescribedGroup<'static> {
-        let ticket = self.ask(1, |groups, cx, effects| groups.describe_consumers(cx, &[group], false, effects));
-        match self.reply(ticket) {
+        let ticket =
+            self.send_request(1, |groups, cx, effects| groups.describe_consumer_groups(cx, &[group], false, effects));
+        match self.take_reply(ticket) {
             Some(Ok(Reply::ConsumerDescribe(mut described))) => described.remove(0),
             other => panic!("no answer to a ConsumerGroupDescribe: {other:?}"),
         }
     }
 
     /// Sets a config. `kind` is the resource type: 4 for a broker, 32 for a group.
-    pub(crate) fn set_config(&mut self, kind: i8, of: &str, name: &str, value: &str) {
+    pub(crate) fn set_config(&mut self, kind: i8, resource: &str, name: &str, value: &str) {
         let record = m::config_record::ConfigRecord {
             resource_type: kind,
-            resource_name: Cow::Owned(of.to_owned()),
+            resource_name: Cow::Owned(resource.to_owned()),
             name: Cow::Owned(name.to_owned()),
             value: Some(Cow::Owned(value.to_owned())),
             ..Default::default()
         };
-        self.publish(|image| image.apply(&record.into(), &mut metadata::Changes::default()), &[]);
+        self.publish_metadata(|image| image.apply(&record.into(), &mut metadata::MetadataChanges::default()), &[]);
     }
 }
 

@@ -1,5 +1,5 @@
 //! The share coordinator. [`ShareStates`] holds the share-partition state stored in one partition of
-//! `__share_group_state`. It is a replicated state [`Machine`] that uses Kafka's record formats.
+//! `__share_group_state`. It is a replicated state [`StateMachine`] that uses Kafka's record formats.
 //!
 //! Writes are incremental and may arrive late or twice: for each record the highest delivery count wins, and the start
 //! offset only advances. A write from before the last leader change or reset is fenced by its epoch.
@@ -10,18 +10,18 @@ mod record;
 pub use record::Record;
 
 use crate::{Key, StateBatch};
-use coordinator_core::{Effects, Machine, Now, Origin, Outcome, PendingRequestId};
+use coordinator_core::{Effects, Now, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome};
 use metadata::MetadataImage;
 use protocol::messages::share_snapshot_value::ShareSnapshotValue;
 use protocol::messages::share_update_value::ShareUpdateValue;
-use record::{of_snapshot, of_update, to_snapshot, to_update};
+use record::{batch_from_snapshot, batch_from_update, batch_to_snapshot, batch_to_update};
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ErrorCode, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// The start offset of a share-partition that has none yet. Its leader determines where to start.
-pub const NO_START: i64 = -1;
+pub const UNINITIALIZED_START_OFFSET: i64 = -1;
 /// The delivery complete count while there is no start offset.
-const NO_COUNT: i32 = -1;
+const UNINITIALIZED_COMPLETE_COUNT: i32 = -1;
 
 /// The settings of a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,16 +39,16 @@ impl Default for Settings {
 
 /// The initial state of a new or reset share-partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Initial {
+pub struct InitialState {
     /// The state epoch. It increases with each reset and fences earlier writes.
     pub state_epoch: i32,
-    /// The start offset, or [`NO_START`] to let the leader determine it.
+    /// The start offset, or [`UNINITIALIZED_START_OFFSET`] to let the leader determine it.
     pub start: i64,
 }
 
 /// A state update from a partition leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct StateUpdate {
     /// The state epoch that the leader read.
     pub state_epoch: i32,
     /// The leader's epoch.
@@ -68,7 +68,7 @@ pub struct Summary {
     pub state_epoch: i32,
     /// The epoch of the leader that last read or wrote the state.
     pub leader_epoch: i32,
-    /// The first offset that is not complete, or [`NO_START`] if there is no start offset yet.
+    /// The first offset that is not complete, or [`UNINITIALIZED_START_OFFSET`] if there is no start offset yet.
     pub start: i64,
     /// The number of complete records after the start offset, or -1 if there is no start offset.
     pub complete_count: i32,
@@ -98,7 +98,7 @@ struct State {
     snapshot_epoch: i32,
     summary: Summary,
     /// The highest leader epoch seen. It is retained across resets.
-    leader_seen: i32,
+    highest_leader_epoch: i32,
     batches: Vec<StateBatch>,
     /// Updates since the last snapshot.
     updates: u32,
@@ -115,10 +115,15 @@ pub struct ShareStates {
 }
 
 /// The summary of a share-partition that has no state.
-const UNKNOWN: Summary = Summary { state_epoch: 0, leader_epoch: 0, start: NO_START, complete_count: NO_COUNT };
+const UNKNOWN: Summary = Summary {
+    state_epoch: 0,
+    leader_epoch: 0,
+    start: UNINITIALIZED_START_OFFSET,
+    complete_count: UNINITIALIZED_COMPLETE_COUNT,
+};
 
-fn invalid(why: &'static str) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, why)
+fn invalid(reason: &'static str) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, reason)
 }
 
 impl ShareStates {
@@ -142,32 +147,32 @@ impl ShareStates {
 
     /// Applies a metadata update and deletes the state of deleted topics.
     pub fn on_metadata(&mut self, image: MetadataImage, topics: &[Uuid], effects: &mut Effects<Self>) {
-        let is_gone = |id: &&Uuid| image.topics().by_id(**id).is_none();
-        let gone: BTreeSet<Uuid> = topics.iter().filter(is_gone).copied().collect();
+        let is_deleted = |id: &&Uuid| image.topics().by_id(**id).is_none();
+        let deleted: BTreeSet<Uuid> = topics.iter().filter(is_deleted).copied().collect();
         self.image = image;
-        if gone.is_empty() {
+        if deleted.is_empty() {
             return;
         }
-        for key in self.states.keys().filter(|key| gone.contains(&key.topic)) {
+        for key in self.states.keys().filter(|key| deleted.contains(&key.topic)) {
             effects.append(Record::Snapshot(key.clone(), None));
-            effects.end_part();
+            effects.end_atomic_part();
         }
     }
 
-    fn check_exists(&self, key: &Key) -> Result<(), Refusal> {
+    fn check_exists(&self, key: &Key) -> Result<(), ApiError> {
         let topic = self.image.topics().by_id(key.topic);
         if topic.is_some_and(|topic| topic.partition(key.partition).is_some()) {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition."))
+        Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition."))
     }
 
     /// Returns a share-partition's state, checking that it exists and that the leader epoch is not fenced.
-    fn led(&self, key: &Key, leader_epoch: i32, unknown: &'static str) -> Result<&State, Refusal> {
+    fn state_for_leader(&self, key: &Key, leader_epoch: i32, unknown: &'static str) -> Result<&State, ApiError> {
         let state = self.states.get(key).ok_or_else(|| invalid(unknown))?;
-        if leader_epoch < state.leader_seen {
-            let why = "The leader epoch in the request is older than the epoch on the broker.";
-            return Err(Refusal::new(ErrorCode::FencedLeaderEpoch, why));
+        if leader_epoch < state.highest_leader_epoch {
+            let reason = "The leader epoch in the request is older than the epoch on the broker.";
+            return Err(ApiError::new(ErrorCode::FencedLeaderEpoch, reason));
         }
         Ok(state)
     }
@@ -182,7 +187,7 @@ impl ShareStates {
         now: Now,
         ticket: PendingRequestId,
         key: &Key,
-        initial: Initial,
+        initial: InitialState,
         effects: &mut Effects<Self>,
     ) {
         let checked = check(key, None, Some(initial.state_epoch)).and_then(|()| {
@@ -193,7 +198,8 @@ impl ShareStates {
             Ok(known.map_or(0, |known| known.snapshot_epoch + 1))
         });
         let reply = checked.map(|snapshot_epoch| {
-            let complete_count = if initial.start == NO_START { NO_COUNT } else { 0 };
+            let complete_count =
+                if initial.start == UNINITIALIZED_START_OFFSET { UNINITIALIZED_COMPLETE_COUNT } else { 0 };
             let summary =
                 Summary { state_epoch: initial.state_epoch, leader_epoch: 0, start: initial.start, complete_count };
             effects.append(snapshot(now, key, snapshot_epoch, summary, &[]));
@@ -217,9 +223,10 @@ impl ShareStates {
         effects: &mut Effects<Self>,
     ) {
         let unknown = "Read operation on uninitialized share partition not allowed.";
-        let known = check(key, Some(leader_epoch), None).and_then(|()| self.led(key, leader_epoch, unknown));
+        let known =
+            check(key, Some(leader_epoch), None).and_then(|()| self.state_for_leader(key, leader_epoch, unknown));
         let read = known.and_then(|state| self.check_exists(key).map(|()| state)).map(|state| {
-            if state.leader_seen != leader_epoch {
+            if state.highest_leader_epoch != leader_epoch {
                 let summary = Summary { leader_epoch, ..state.summary };
                 effects.append(self.next(now, key, state, summary, &[]));
             }
@@ -239,13 +246,15 @@ impl ShareStates {
         now: Now,
         ticket: PendingRequestId,
         key: &Key,
-        written: &Written,
+        written: &StateUpdate,
         effects: &mut Effects<Self>,
     ) {
         let checked = check(key, Some(written.leader_epoch), Some(written.state_epoch)).and_then(|()| {
-            check_offsets(written.batches.iter().flat_map(|batch| [batch.first, batch.last]).chain([written.start]))?;
+            check_offsets(
+                written.batches.iter().flat_map(|batch| [batch.first_offset, batch.last_offset]).chain([written.start]),
+            )?;
             let unknown = "Write operation on uninitialized share partition not allowed.";
-            let state = self.led(key, written.leader_epoch, unknown)?;
+            let state = self.state_for_leader(key, written.leader_epoch, unknown)?;
             check_state_epoch(Some(state), written.state_epoch)?;
             self.check_exists(key).map(|()| state)
         });
@@ -293,14 +302,14 @@ impl ShareStates {
     /// Writes a new snapshot of every share-partition, so that the log before them can be deleted. The topic is not
     /// compacted: as in Kafka, the coordinator prunes it. Returns `false` and writes nothing if the log is too short to
     /// be worth pruning.
-    pub fn rewrite(&mut self, now: Now, effects: &mut Effects<Self>) -> bool {
-        if self.records < RECORDS_BEFORE_REWRITE.max(4 * self.states.len() as u64) {
+    pub fn snapshot_all(&mut self, now: Now, effects: &mut Effects<Self>) -> bool {
+        if self.records < MIN_RECORDS_TO_SNAPSHOT_ALL.max(4 * self.states.len() as u64) {
             return false;
         }
         self.records = 0;
         for (key, state) in &self.states {
             effects.append(snapshot(now, key, state.snapshot_epoch + 1, state.summary, &state.batches));
-            effects.end_part();
+            effects.end_atomic_part();
         }
         true
     }
@@ -308,7 +317,7 @@ impl ShareStates {
     /// Returns the record for a change: usually an update, and periodically a full snapshot.
     fn next(&self, now: Now, key: &Key, state: &State, summary: Summary, changed: &[StateBatch]) -> Record {
         if state.updates >= self.settings.updates_per_snapshot {
-            let batches = merge::merged(&state.batches, changed, summary.start);
+            let batches = merge::merge_batches(&state.batches, changed, summary.start);
             return snapshot(now, key, state.snapshot_epoch + 1, summary, &batches);
         }
         let value = ShareUpdateValue {
@@ -316,7 +325,7 @@ impl ShareStates {
             leader_epoch: summary.leader_epoch,
             start_offset: summary.start,
             delivery_complete_count: summary.complete_count,
-            state_batches: merge::merged(&[], changed, summary.start).iter().map(to_update).collect(),
+            state_batches: merge::merge_batches(&[], changed, summary.start).iter().map(batch_to_update).collect(),
             ..ShareUpdateValue::default()
         };
         Record::Update(key.clone(), value)
@@ -324,21 +333,21 @@ impl ShareStates {
 }
 
 /// Minimum number of log records before a rewrite is worthwhile.
-const RECORDS_BEFORE_REWRITE: u64 = 1_000;
+const MIN_RECORDS_TO_SNAPSHOT_ALL: u64 = 1_000;
 
 /// Rejects offsets that no log can reach. Sums and differences of the remaining ones cannot overflow.
 ///
 /// # Errors
 /// Returns INVALID_REQUEST for an offset beyond ±2^61.
-pub fn check_offsets(offsets: impl IntoIterator<Item = i64>) -> Result<(), Refusal> {
+pub fn check_offsets(offsets: impl IntoIterator<Item = i64>) -> Result<(), ApiError> {
     match offsets.into_iter().find(|offset| offset.unsigned_abs() > 1 << 61) {
-        Some(offset) => Err(Refusal::new(ErrorCode::InvalidRequest, format!("offset {offset} is out of range"))),
+        Some(offset) => Err(ApiError::new(ErrorCode::InvalidRequest, format!("offset {offset} is out of range"))),
         None => Ok(()),
     }
 }
 
 /// Validates the request fields, independent of the stored state.
-fn check(key: &Key, leader_epoch: Option<i32>, state_epoch: Option<i32>) -> Result<(), Refusal> {
+fn check(key: &Key, leader_epoch: Option<i32>, state_epoch: Option<i32>) -> Result<(), ApiError> {
     let is_negative = |epoch: Option<i32>| epoch.is_some_and(|epoch| epoch < 0);
     if key.partition < 0 {
         return Err(invalid("The partition id cannot be a negative number."));
@@ -352,12 +361,12 @@ fn check(key: &Key, leader_epoch: Option<i32>, state_epoch: Option<i32>) -> Resu
     Ok(())
 }
 
-fn check_state_epoch(known: Option<&State>, epoch: i32) -> Result<(), Refusal> {
+fn check_state_epoch(known: Option<&State>, epoch: i32) -> Result<(), ApiError> {
     if known.is_none_or(|known| known.summary.state_epoch <= epoch) {
         return Ok(());
     }
-    let why = "The share coordinator rejected the request because the share-group state epoch did not match.";
-    Err(Refusal::new(ErrorCode::FencedStateEpoch, why))
+    let reason = "The share coordinator rejected the request because the share-group state epoch did not match.";
+    Err(ApiError::new(ErrorCode::FencedStateEpoch, reason))
 }
 
 fn snapshot(now: Now, key: &Key, snapshot_epoch: i32, summary: Summary, batches: &[StateBatch]) -> Record {
@@ -369,24 +378,25 @@ fn snapshot(now: Now, key: &Key, snapshot_epoch: i32, summary: Summary, batches:
         delivery_complete_count: summary.complete_count,
         create_timestamp: now.wall.0,
         write_timestamp: now.wall.0,
-        state_batches: batches.iter().map(to_snapshot).collect(),
+        state_batches: batches.iter().map(batch_to_snapshot).collect(),
         ..ShareSnapshotValue::default()
     };
     Record::Snapshot(key.clone(), Some(value))
 }
 
-impl Machine for ShareStates {
+impl StateMachine for ShareStates {
     type Record = Record;
     type Reply = Reply;
     type Timer = std::convert::Infallible;
-    type Errand = std::convert::Infallible;
+    type PostCommitAction = std::convert::Infallible;
 
-    fn apply(&mut self, record: &Record, _: Origin) {
+    fn apply(&mut self, record: &Record, _: RecordOrigin) {
         self.records += 1;
         match record {
             Record::Snapshot(key, None) => drop(self.states.remove(key)),
             Record::Snapshot(key, Some(value)) => {
-                let leader_seen = self.states.get(key).map_or(0, |known| known.leader_seen).max(value.leader_epoch);
+                let highest_leader_epoch =
+                    self.states.get(key).map_or(0, |known| known.highest_leader_epoch).max(value.leader_epoch);
                 let state = State {
                     snapshot_epoch: value.snapshot_epoch,
                     summary: Summary {
@@ -395,8 +405,8 @@ impl Machine for ShareStates {
                         start: value.start_offset,
                         complete_count: value.delivery_complete_count,
                     },
-                    leader_seen,
-                    batches: value.state_batches.iter().map(of_snapshot).collect(),
+                    highest_leader_epoch,
+                    batches: value.state_batches.iter().map(batch_from_snapshot).collect(),
                     updates: 0,
                 };
                 self.states.insert(key.clone(), state);
@@ -405,7 +415,7 @@ impl Machine for ShareStates {
                 let state = self.states.entry(key.clone()).or_insert_with(|| State {
                     snapshot_epoch: value.snapshot_epoch,
                     summary: UNKNOWN,
-                    leader_seen: 0,
+                    highest_leader_epoch: 0,
                     batches: Vec::new(),
                     updates: 0,
                 });
@@ -418,16 +428,16 @@ impl Machine for ShareStates {
                     known.start = value.start_offset;
                 }
                 known.complete_count = value.delivery_complete_count;
-                state.leader_seen = state.leader_seen.max(value.leader_epoch);
-                let changed: Vec<StateBatch> = value.state_batches.iter().map(of_update).collect();
-                state.batches = merge::merged(&state.batches, &changed, known.start);
+                state.highest_leader_epoch = state.highest_leader_epoch.max(value.leader_epoch);
+                let changed: Vec<StateBatch> = value.state_batches.iter().map(batch_from_update).collect();
+                state.batches = merge::merge_batches(&state.batches, &changed, known.start);
                 state.updates += 1;
             }
         }
     }
 
     /// Does nothing. Clients cannot write to this topic, so it has no transactions.
-    fn end_transaction(&mut self, _: types::ProducerId, _: Outcome) {}
+    fn end_transaction(&mut self, _: types::ProducerId, _: TransactionOutcome) {}
 
     fn on_loaded(&mut self, _: Now, _: &mut Effects<Self>) {}
 

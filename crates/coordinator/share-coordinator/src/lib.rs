@@ -20,9 +20,9 @@ pub mod coordinator;
 pub mod partition;
 pub mod sessions;
 
-pub use coordinator::{Initial, Record, ShareStates, Summary, Written, check_offsets};
+pub use coordinator::{InitialState, Record, ShareStates, StateUpdate, Summary, check_offsets};
 pub use partition::{
-    Acknowledgement, AcquireMode, Acquired, DeadLetterRange, Limits, LogBatch, SharePartition, Wish, Write,
+    Acknowledgement, AcquireMode, AcquireRequest, Acquired, DeadLetterRange, Limits, LogBatch, SharePartition, Write,
 };
 pub use sessions::{Session, Sessions};
 
@@ -76,9 +76,9 @@ pub mod delivery_state {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateBatch {
     /// The first offset.
-    pub first: i64,
+    pub first_offset: i64,
     /// The last offset.
-    pub last: i64,
+    pub last_offset: i64,
     /// One of [`delivery_state`].
     pub state: i8,
     /// The delivery count.
@@ -93,8 +93,8 @@ mod tests {
     fn key_round_trips_through_text() {
         let key = Key { group: "a:b".into(), topic: types::Uuid(7), partition: 3 };
         assert_eq!(Key::parse(&key.to_string()), Some(key));
-        for wrong in ["", "a", "a:3", ":AAAAAAAAAAAAAAAAAAAABw:3", "a:AAAAAAAAAAAAAAAAAAAABw:x", "a:-:3"] {
-            assert_eq!(Key::parse(wrong), None, "{wrong}");
+        for invalid in ["", "a", "a:3", ":AAAAAAAAAAAAAAAAAAAABw:3", "a:AAAAAAAAAAAAAAAAAAAABw:x", "a:-:3"] {
+            assert_eq!(Key::parse(invalid), None, "{invalid}");
         }
     }
 }

@@ -19,16 +19,16 @@
 //! - Archiving to archived: the dead-letter write completes or is abandoned.
 //! - Available or acquired to archived: the offset has no record or belongs to an aborted transaction.
 //!
-//! An acknowledgement takes effect when it is persisted ([`SharePartition::settle`]). Lock expiry and a member leaving
+//! An acknowledgement takes effect when it is persisted ([`SharePartition::complete_write`]). Lock expiry and a member leaving
 //! take effect immediately; if that write is lost, a record is delivered one extra time.
 
 mod acknowledge;
 mod acquire;
-mod ordered;
+mod key_order;
 
 pub use acknowledge::Acknowledgement;
-pub use acquire::{AcquireMode, Acquired, LogBatch, Wish};
-pub use ordered::Keyed;
+pub use acquire::{AcquireMode, AcquireRequest, Acquired, LogBatch};
+pub use key_order::KeyedRecord;
 
 use crate::{StateBatch, delivery_state};
 use std::collections::BTreeMap;
@@ -41,25 +41,25 @@ pub struct Limits {
     /// `share.record.lock.duration.ms`.
     pub lock_ms: i32,
     /// `share.partition.max.record.locks`: the maximum number of records in flight.
-    pub locks_max: i64,
+    pub max_record_locks: i64,
     /// `share.delivery.count.limit`.
-    pub deliveries_max: i16,
+    pub max_deliveries: i16,
     /// `share.renew.acknowledge.enable`.
-    pub may_renew: bool,
+    pub renew_enabled: bool,
     /// Whether the group has a dead-letter topic.
-    pub has_dead_letters: bool,
+    pub has_dlq: bool,
 }
 
 /// A member's acquisition lock on records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct AcquisitionLock {
     member: Arc<str>,
-    until: Monotonic,
+    expires_at: Monotonic,
 }
 
 /// The state of records that are not acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
+enum DeliveryState {
     Available,
     Acknowledged,
     /// The records will not be redelivered and are being written to the dead-letter topic.
@@ -67,32 +67,33 @@ enum Outcome {
     Archived,
 }
 
-impl Outcome {
+impl DeliveryState {
     fn code(self) -> i8 {
         match self {
-            Outcome::Available => delivery_state::AVAILABLE,
-            Outcome::Acknowledged => delivery_state::ACKNOWLEDGED,
-            Outcome::Archiving => delivery_state::ARCHIVING,
-            Outcome::Archived => delivery_state::ARCHIVED,
+            DeliveryState::Available => delivery_state::AVAILABLE,
+            DeliveryState::Acknowledged => delivery_state::ACKNOWLEDGED,
+            DeliveryState::Archiving => delivery_state::ARCHIVING,
+            DeliveryState::Archived => delivery_state::ARCHIVED,
         }
     }
 
     fn from_code(code: i8) -> Option<Self> {
-        let all = [Outcome::Available, Outcome::Acknowledged, Outcome::Archiving, Outcome::Archived];
+        let all =
+            [DeliveryState::Available, DeliveryState::Acknowledged, DeliveryState::Archiving, DeliveryState::Archived];
         all.into_iter().find(|outcome| outcome.code() == code)
     }
 
     fn is_final(self) -> bool {
-        matches!(self, Outcome::Acknowledged | Outcome::Archived)
+        matches!(self, DeliveryState::Acknowledged | DeliveryState::Archived)
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
-    Is(Outcome),
-    Held(AcquisitionLock),
+    Is(DeliveryState),
+    Acquired(AcquisitionLock),
     /// The holder has acknowledged the records, and the write with this number is in flight.
-    Deciding(Outcome, AcquisitionLock, u64),
+    PendingWrite(DeliveryState, AcquisitionLock, u64),
 }
 
 /// A range of consecutive records with the same state.
@@ -103,17 +104,17 @@ struct InFlightRange {
     count: i16,
     state: State,
     /// The first and last offsets of the range in which these records were first acquired.
-    taken_with: (i64, i64),
+    original_range: (i64, i64),
 }
 
 impl InFlightRange {
-    fn is_free(&self) -> bool {
-        self.state == State::Is(Outcome::Available)
+    fn is_available(&self) -> bool {
+        self.state == State::Is(DeliveryState::Available)
     }
 
     /// Returns whether the records are complete, assuming that the in-flight write succeeds.
-    fn is_done(&self) -> bool {
-        matches!(self.state, State::Is(outcome) | State::Deciding(outcome, ..) if outcome.is_final())
+    fn is_complete(&self) -> bool {
+        matches!(self.state, State::Is(outcome) | State::PendingWrite(outcome, ..) if outcome.is_final())
     }
 }
 
@@ -133,7 +134,7 @@ pub struct DeadLetterRange {
 /// A state change that the share coordinator must persist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    number: u64,
+    write_id: u64,
     /// The first offset that is not complete.
     pub start: i64,
     /// The number of complete records after the start offset.
@@ -141,7 +142,7 @@ pub struct Write {
     /// The record ranges whose state has changed.
     pub batches: Vec<StateBatch>,
     /// The changed records that go to the dead-letter topic once this write is persisted.
-    pub dead: Vec<DeadLetterRange>,
+    pub dead_letters: Vec<DeadLetterRange>,
 }
 
 /// A partition leader's delivery state for one share group.
@@ -149,10 +150,10 @@ pub struct Write {
 pub struct SharePartition {
     start: i64,
     next: i64,
-    runs: BTreeMap<i64, InFlightRange>,
-    writes: u64,
+    ranges: BTreeMap<i64, InFlightRange>,
+    write_count: u64,
     /// A lower bound on the earliest lock expiry.
-    locked_until: Option<Monotonic>,
+    next_lock_expiry: Option<Monotonic>,
 }
 
 impl SharePartition {
@@ -163,19 +164,27 @@ impl SharePartition {
     ///
     /// Fails if the batches are inconsistent with each other or with the start offset.
     pub fn new(start: i64, batches: &[StateBatch]) -> Result<Self, String> {
-        let offsets = batches.iter().map(|batch| batch.last).chain([start]);
-        crate::check_offsets(offsets).map_err(|refusal| refusal.message.into_owned())?;
-        let mut partition = Self { start, next: start, runs: BTreeMap::new(), writes: 0, locked_until: None };
+        let offsets = batches.iter().map(|batch| batch.last_offset).chain([start]);
+        crate::check_offsets(offsets).map_err(|error| error.message.into_owned())?;
+        let mut partition =
+            Self { start, next: start, ranges: BTreeMap::new(), write_count: 0, next_lock_expiry: None };
         for batch in batches {
-            let StateBatch { first, last, state, count } = *batch;
-            let outcome = Outcome::from_code(state).filter(|_| first >= partition.next && last >= first);
+            let StateBatch { first_offset, last_offset, state, count } = *batch;
+            let outcome = DeliveryState::from_code(state)
+                .filter(|_| first_offset >= partition.next && last_offset >= first_offset);
             let outcome = outcome.ok_or_else(|| format!("{batch:?} cannot follow offset {}", partition.next))?;
-            partition
-                .runs
-                .insert(first, InFlightRange { last, count, state: State::Is(outcome), taken_with: (first, last) });
-            partition.next = last + 1;
+            partition.ranges.insert(
+                first_offset,
+                InFlightRange {
+                    last: last_offset,
+                    count,
+                    state: State::Is(outcome),
+                    original_range: (first_offset, last_offset),
+                },
+            );
+            partition.next = last_offset + 1;
         }
-        partition.advance();
+        partition.advance_start_offset();
         Ok(partition)
     }
 
@@ -187,62 +196,62 @@ impl SharePartition {
 
     /// Returns the records that are not yet known to have reached the dead-letter topic.
     #[must_use]
-    pub fn dying(&self, limits: &Limits) -> Vec<DeadLetterRange> {
-        let dying = self.runs.iter().filter(|(_, run)| run.state == State::Is(Outcome::Archiving));
-        let letters = dying.map(|(first, run)| DeadLetterRange {
+    pub fn pending_dead_letters(&self, limits: &Limits) -> Vec<DeadLetterRange> {
+        let dying = self.ranges.iter().filter(|(_, run)| run.state == State::Is(DeliveryState::Archiving));
+        let dead_letters = dying.map(|(first, run)| DeadLetterRange {
             first: *first,
             last: run.last,
             count: run.count,
-            is_rejected: run.count < limits.deliveries_max,
+            is_rejected: run.count < limits.max_deliveries,
         });
-        letters.collect()
+        dead_letters.collect()
     }
 
     /// Returns a lower bound on the earliest lock expiry.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        self.locked_until
+        self.next_lock_expiry
     }
 
     /// Returns the number of offsets from the start offset through the last delivered record.
     #[must_use]
-    pub fn in_flight(&self) -> i64 {
-        if self.runs.is_empty() { 0 } else { self.next - self.start }
+    pub fn in_flight_count(&self) -> i64 {
+        if self.ranges.is_empty() { 0 } else { self.next - self.start }
     }
 
     /// Advances the start offset to a new log start offset. Earlier records count as complete, even if a member holds
     /// them.
-    pub fn begin_at(&mut self, log_start: i64) {
+    pub fn advance_to_log_start(&mut self, log_start: i64) {
         if log_start <= self.start {
             return;
         }
-        self.cut(log_start);
-        self.runs = self.runs.split_off(&log_start);
+        self.split_range_at(log_start);
+        self.ranges = self.ranges.split_off(&log_start);
         self.start = log_start;
         self.next = self.next.max(log_start);
-        self.advance();
+        self.advance_start_offset();
     }
 
     /// Splits the run that contains `at`, if any, so that a run starts there.
-    fn cut(&mut self, at: i64) {
-        let Some((_, run)) = self.runs.range_mut(..at).next_back() else { return };
+    fn split_range_at(&mut self, at: i64) {
+        let Some((_, run)) = self.ranges.range_mut(..at).next_back() else { return };
         if run.last >= at {
             let tail = run.clone();
             run.last = at - 1;
-            self.runs.insert(at, tail);
+            self.ranges.insert(at, tail);
         }
     }
 
     /// Returns the runs from `first` to `last`, splitting those that cross the boundaries.
-    fn within(&mut self, first: i64, last: i64) -> impl Iterator<Item = (i64, &mut InFlightRange)> {
-        self.cut(first);
-        self.cut(last + 1);
-        self.runs.range_mut(first..=last).map(|(first, run)| (*first, run))
+    fn ranges_within(&mut self, first: i64, last: i64) -> impl Iterator<Item = (i64, &mut InFlightRange)> {
+        self.split_range_at(first);
+        self.split_range_at(last + 1);
+        self.ranges.range_mut(first..=last).map(|(first, run)| (*first, run))
     }
 
     /// Advances the start offset past complete records.
-    fn advance(&mut self) {
-        while let Some(entry) = self.runs.first_entry() {
+    fn advance_start_offset(&mut self) {
+        while let Some(entry) = self.ranges.first_entry() {
             let is_final = matches!(entry.get().state, State::Is(outcome) if outcome.is_final());
             if *entry.key() != self.start || !is_final {
                 return;
@@ -253,22 +262,28 @@ impl SharePartition {
 
     /// Returns the number of complete records at or after the start offset.
     fn complete_count(&self) -> i32 {
-        let done = self.runs.iter().filter(|(_, run)| run.is_done()).map(|(first, run)| run.last - first + 1);
+        let done = self.ranges.iter().filter(|(_, run)| run.is_complete()).map(|(first, run)| run.last - first + 1);
         i32::try_from(done.sum::<i64>()).unwrap_or(i32::MAX)
     }
 
-    fn write(&mut self, batches: Vec<StateBatch>, dead: Vec<DeadLetterRange>) -> Write {
-        self.writes += 1;
-        Write { number: self.writes, start: self.start, complete_count: self.complete_count(), batches, dead }
+    fn write(&mut self, batches: Vec<StateBatch>, dead_letters: Vec<DeadLetterRange>) -> Write {
+        self.write_count += 1;
+        Write {
+            write_id: self.write_count,
+            start: self.start,
+            complete_count: self.complete_count(),
+            batches,
+            dead_letters,
+        }
     }
 }
 
 /// Returns the state of a record that is released after `count` deliveries.
-fn given_back(count: i16, limits: &Limits) -> Outcome {
-    match (count >= limits.deliveries_max, limits.has_dead_letters) {
-        (false, _) => Outcome::Available,
-        (true, true) => Outcome::Archiving,
-        (true, false) => Outcome::Archived,
+fn state_after_release(count: i16, limits: &Limits) -> DeliveryState {
+    match (count >= limits.max_deliveries, limits.has_dlq) {
+        (false, _) => DeliveryState::Available,
+        (true, true) => DeliveryState::Archiving,
+        (true, false) => DeliveryState::Archived,
     }
 }
 

@@ -5,17 +5,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::{ErrorCode, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// The epoch that opens a session.
-pub const FIRST: i32 = 0;
+pub const INITIAL_EPOCH: i32 = 0;
 /// The epoch that closes a session.
-pub const FINAL: i32 = -1;
+pub const FINAL_EPOCH: i32 = -1;
 /// Maximum total number of partitions across all sessions.
 const PARTITIONS_MAX: usize = 1_000_000;
 
 /// A topic ID and partition index.
-pub type Place = (Uuid, i32);
+pub type TopicIdPartition = (Uuid, i32);
 
 /// A member's share session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Session {
     /// The epoch of the next request.
     epoch: i32,
     /// The session's partitions, in the order in which they were added.
-    pub partitions: Vec<Place>,
+    pub partitions: Vec<TopicIdPartition>,
     /// The connection that opened the session.
     pub connection: u64,
 }
@@ -36,16 +36,16 @@ pub struct Sessions {
     partitions: usize,
 }
 
-fn after(epoch: i32) -> i32 {
+fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-fn not_found() -> Refusal {
-    Refusal::new(ErrorCode::ShareSessionNotFound, "The share session was not found.")
+fn session_not_found() -> ApiError {
+    ApiError::new(ErrorCode::ShareSessionNotFound, "The share session was not found.")
 }
 
-fn invalid_epoch() -> Refusal {
-    Refusal::new(ErrorCode::InvalidShareSessionEpoch, "The share session epoch is invalid.")
+fn invalid_epoch() -> ApiError {
+    ApiError::new(ErrorCode::InvalidShareSessionEpoch, "The share session epoch is invalid.")
 }
 
 impl Sessions {
@@ -78,19 +78,19 @@ impl Sessions {
     /// # Errors
     ///
     /// Returns SHARE_SESSION_LIMIT_REACHED if there are too many sessions or partitions.
-    pub fn begin(
+    pub fn open(
         &mut self,
         group: &Arc<str>,
         member: &Arc<str>,
-        partitions: Vec<Place>,
+        partitions: Vec<TopicIdPartition>,
         connection: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         self.end(group, member);
         if self.len() >= self.sessions_max || self.partitions + partitions.len() > PARTITIONS_MAX {
-            let why = "The limit of share sessions has been reached.";
-            return Err(Refusal::new(ErrorCode::ShareSessionLimitReached, why));
+            let reason = "The limit of share sessions has been reached.";
+            return Err(ApiError::new(ErrorCode::ShareSessionLimitReached, reason));
         }
-        let mut session = Session { epoch: after(FIRST), partitions: Vec::new(), connection };
+        let mut session = Session { epoch: next_epoch(INITIAL_EPOCH), partitions: Vec::new(), connection };
         session.add(&partitions);
         self.partitions += session.partitions.len();
         self.groups.entry(Arc::clone(group)).or_default().insert(Arc::clone(member), session);
@@ -103,18 +103,19 @@ impl Sessions {
     /// # Errors
     ///
     /// Returns SHARE_SESSION_NOT_FOUND or INVALID_SHARE_SESSION_EPOCH.
-    pub fn count(&mut self, group: &str, member: &str, epoch: i32) -> Result<&mut Session, Refusal> {
-        if epoch == FIRST {
+    pub fn count(&mut self, group: &str, member: &str, epoch: i32) -> Result<&mut Session, ApiError> {
+        if epoch == INITIAL_EPOCH {
             return Err(invalid_epoch());
         }
-        let session = self.groups.get_mut(group).and_then(|members| members.get_mut(member)).ok_or_else(not_found)?;
-        if epoch == FINAL {
+        let session =
+            self.groups.get_mut(group).and_then(|members| members.get_mut(member)).ok_or_else(session_not_found)?;
+        if epoch == FINAL_EPOCH {
             return Ok(session);
         }
         if epoch != session.epoch {
             return Err(invalid_epoch());
         }
-        session.epoch = after(epoch);
+        session.epoch = next_epoch(epoch);
         Ok(session)
     }
 
@@ -123,22 +124,22 @@ impl Sessions {
     /// # Errors
     ///
     /// Returns SHARE_SESSION_NOT_FOUND or INVALID_SHARE_SESSION_EPOCH.
-    pub fn go_on(
+    pub fn update(
         &mut self,
         group: &str,
         member: &str,
         epoch: i32,
-        added: &[Place],
-        forgotten: &[Place],
-    ) -> Result<Vec<Place>, Refusal> {
-        let room = PARTITIONS_MAX.saturating_sub(self.partitions);
+        added: &[TopicIdPartition],
+        forgotten: &[TopicIdPartition],
+    ) -> Result<Vec<TopicIdPartition>, ApiError> {
+        let capacity = PARTITIONS_MAX.saturating_sub(self.partitions);
         let session = self.count(group, member, epoch)?;
         let before = session.partitions.len();
         if !forgotten.is_empty() {
-            let forgotten: std::collections::BTreeSet<&Place> = forgotten.iter().collect();
-            session.partitions.retain(|place| !forgotten.contains(place));
+            let forgotten: std::collections::BTreeSet<&TopicIdPartition> = forgotten.iter().collect();
+            session.partitions.retain(|partition| !forgotten.contains(partition));
         }
-        session.add(&added[..added.len().min(room)]);
+        session.add(&added[..added.len().min(capacity)]);
         let partitions = session.partitions.clone();
         self.partitions = self.partitions + partitions.len() - before;
         Ok(partitions)
@@ -156,34 +157,34 @@ impl Sessions {
     }
 
     /// Closes a member's session if it was opened on this connection.
-    pub fn end_with(&mut self, group: &str, member: &str, connection: u64) -> Option<Session> {
+    pub fn close_on_connection(&mut self, group: &str, member: &str, connection: u64) -> Option<Session> {
         let session = self.groups.get(group)?.get(member)?;
         if session.connection == connection { self.end(group, member) } else { None }
     }
 }
 
 impl Session {
-    fn add(&mut self, places: &[Place]) {
-        if places.is_empty() {
+    fn add(&mut self, partitions: &[TopicIdPartition]) {
+        if partitions.is_empty() {
             return;
         }
-        let mut known: std::collections::BTreeSet<Place> = self.partitions.iter().copied().collect();
-        self.partitions.extend(places.iter().filter(|place| known.insert(**place)));
+        let mut known: std::collections::BTreeSet<TopicIdPartition> = self.partitions.iter().copied().collect();
+        self.partitions.extend(partitions.iter().filter(|partition| known.insert(**partition)));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{FINAL, Place, Sessions};
+    use super::{FINAL_EPOCH, Sessions, TopicIdPartition};
     use std::sync::Arc;
-    use types::{ErrorCode, Refusal, Uuid};
+    use types::{ApiError, ErrorCode, Uuid};
 
-    fn place(index: i32) -> Place {
+    fn topic_partition(index: i32) -> TopicIdPartition {
         (Uuid(1), index)
     }
 
-    fn code<T>(result: Result<T, Refusal>) -> ErrorCode {
-        result.map_or_else(|refusal| refusal.code, |_| ErrorCode::None)
+    fn code<T>(result: Result<T, ApiError>) -> ErrorCode {
+        result.map_or_else(|error| error.code, |_| ErrorCode::None)
     }
 
     #[test]
@@ -191,13 +192,19 @@ mod tests {
         let mut sessions = Sessions::new(2);
         let (group, a): (Arc<str>, Arc<str>) = ("g".into(), "a".into());
         assert_eq!(code(sessions.count("g", "a", 1)), ErrorCode::ShareSessionNotFound);
-        assert_eq!(sessions.begin(&group, &a, vec![place(0), place(1), place(0)], 7), Ok(()));
+        assert_eq!(
+            sessions.open(&group, &a, vec![topic_partition(0), topic_partition(1), topic_partition(0)], 7),
+            Ok(())
+        );
         assert_eq!(code(sessions.count("g", "a", 2)), ErrorCode::InvalidShareSessionEpoch);
         assert_eq!(code(sessions.count("g", "a", 1)), ErrorCode::None);
-        assert_eq!(sessions.go_on("g", "a", 2, &[place(2)], &[place(0)]), Ok(vec![place(1), place(2)]));
-        assert_eq!(code(sessions.count("g", "a", FINAL)), ErrorCode::None);
-        assert_eq!(sessions.end_with("g", "a", 8), None, "another connection has it");
-        assert!(sessions.end_with("g", "a", 7).is_some());
+        assert_eq!(
+            sessions.update("g", "a", 2, &[topic_partition(2)], &[topic_partition(0)]),
+            Ok(vec![topic_partition(1), topic_partition(2)])
+        );
+        assert_eq!(code(sessions.count("g", "a", FINAL_EPOCH)), ErrorCode::None);
+        assert_eq!(sessions.close_on_connection("g", "a", 8), None, "another connection has it");
+        assert!(sessions.close_on_connection("g", "a", 7).is_some());
         assert!(!sessions.has_group("g"));
         assert_eq!(sessions.partitions, 0);
     }
@@ -206,8 +213,8 @@ mod tests {
     fn sessions_are_limited_and_one_per_member() {
         let mut sessions = Sessions::new(2);
         let group: Arc<str> = "g".into();
-        let mut begin = |member: &str| code(sessions.begin(&group, &member.into(), vec![place(0)], 0));
-        assert_eq!([begin("a"), begin("b"), begin("a")], [ErrorCode::None; 3]);
-        assert_eq!(begin("c"), ErrorCode::ShareSessionLimitReached);
+        let mut open = |member: &str| code(sessions.open(&group, &member.into(), vec![topic_partition(0)], 0));
+        assert_eq!([open("a"), open("b"), open("a")], [ErrorCode::None; 3]);
+        assert_eq!(open("c"), ErrorCode::ShareSessionLimitReached);
     }
 }

@@ -1,8 +1,8 @@
 //! The state of one transactional ID: its producer and its current transaction.
 
-use crate::waiting::WaitingTxnRequest;
+use crate::waiting_requests::WaitingTxnRequest;
 use crate::{Markers, TransactionalId};
-use coordinator_core::{Outcome, Transaction};
+use coordinator_core::{Transaction, TransactionOutcome};
 use protocol::messages::transaction_log_value::{PartitionsSchema, TransactionLogValue};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use types::{Monotonic, ProducerEpoch, ProducerId, Timestamp};
 
 /// The last usable epoch. From here on, a producer gets a new ID for its next transaction, so that one epoch always
 /// remains for fencing.
-const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
+const MAX_USABLE_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// The transaction state of a transactional ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,10 +64,10 @@ impl State {
     }
 
     /// Returns the outcome of the last transaction, if it has one.
-    pub(crate) fn outcome(self) -> Option<Outcome> {
+    pub(crate) fn outcome(self) -> Option<TransactionOutcome> {
         match self {
-            State::PrepareCommit | State::CompleteCommit => Some(Outcome::Commit),
-            State::PrepareAbort | State::CompleteAbort => Some(Outcome::Abort),
+            State::PrepareCommit | State::CompleteCommit => Some(TransactionOutcome::Commit),
+            State::PrepareAbort | State::CompleteAbort => Some(TransactionOutcome::Abort),
             State::Empty | State::Ongoing => None,
         }
     }
@@ -97,20 +97,20 @@ pub struct Entry {
     /// The partitions in the current transaction.
     pub partitions: Partitions,
     /// The time of the last update.
-    pub updated: Timestamp,
+    pub updated_at: Timestamp,
     /// When the transaction started, or `NONE` before the first transaction.
-    pub started: Timestamp,
+    pub started_at: Timestamp,
     /// The `transaction.version` that the client used in its last transaction.
     pub client_version: i16,
     /// The epoch before the last bump, which a client that missed the response still has. `NONE` if no client can have
     /// it. Not persisted.
     pub(crate) last_epoch: ProducerEpoch,
     /// The partitions whose marker write is not yet acknowledged.
-    pub(crate) untold: Partitions,
+    pub(crate) pending_markers: Partitions,
     /// When to retry the failed marker writes.
-    pub(crate) tells_at: Option<Monotonic>,
+    pub(crate) retry_markers_at: Option<Monotonic>,
     /// Requests that wait for the transaction to complete.
-    pub(crate) waiting: Vec<WaitingTxnRequest>,
+    pub(crate) waiting_requests: Vec<WaitingTxnRequest>,
 }
 
 impl Entry {
@@ -123,18 +123,18 @@ impl Entry {
             timeout_ms,
             state: State::Empty,
             partitions: Partitions::new(),
-            updated: now,
-            started: Timestamp::NONE,
+            updated_at: now,
+            started_at: Timestamp::NONE,
             client_version: 0,
             last_epoch: ProducerEpoch::NONE,
-            untold: Partitions::new(),
-            tells_at: None,
-            waiting: Vec::new(),
+            pending_markers: Partitions::new(),
+            retry_markers_at: None,
+            waiting_requests: Vec::new(),
         }
     }
 
     /// Restores an entry from a log record. Returns `None` if the state is unknown.
-    pub(crate) fn of_record(value: &TransactionLogValue<'_>) -> Option<Entry> {
+    pub(crate) fn from_record(value: &TransactionLogValue<'_>) -> Option<Entry> {
         let state = State::from_code(value.transaction_status)?;
         let partitions: Partitions = value
             .transaction_partitions
@@ -147,9 +147,9 @@ impl Entry {
             previous_id: ProducerId(value.previous_producer_id),
             next_id: ProducerId(value.next_producer_id),
             state,
-            started: Timestamp(value.transaction_start_timestamp_ms),
+            started_at: Timestamp(value.transaction_start_timestamp_ms),
             client_version: value.client_transaction_version,
-            untold: if state.is_prepared() { partitions.clone() } else { Partitions::new() },
+            pending_markers: if state.is_prepared() { partitions.clone() } else { Partitions::new() },
             partitions,
             ..Entry::new(
                 ProducerId(value.producer_id),
@@ -157,16 +157,16 @@ impl Entry {
                 Timestamp(value.transaction_last_update_timestamp_ms),
             )
         };
-        entry.last_epoch = entry.epoch_before();
+        entry.last_epoch = entry.epoch_before_end();
         Some(entry)
     }
 
     /// Derives from the persisted state the epoch that the client had before its transaction ended.
-    fn epoch_before(&self) -> ProducerEpoch {
+    fn epoch_before_end(&self) -> ProducerEpoch {
         let (id, epoch) = self.producer;
         match self.state.outcome() {
-            Some(_) if self.bumps() && epoch.0 > 0 => ProducerEpoch(epoch.0 - 1),
-            Some(_) if self.bumps() && id != self.previous_id => LAST_EPOCH,
+            Some(_) if self.bumps_epoch_on_end() && epoch.0 > 0 => ProducerEpoch(epoch.0 - 1),
+            Some(_) if self.bumps_epoch_on_end() && id != self.previous_id => MAX_USABLE_EPOCH,
             _ => ProducerEpoch::NONE,
         }
     }
@@ -184,8 +184,8 @@ impl Entry {
             transaction_timeout_ms: self.timeout_ms,
             transaction_status: self.state.code(),
             transaction_partitions: (self.state != State::Empty).then(|| partitions.collect()),
-            transaction_last_update_timestamp_ms: self.updated.0,
-            transaction_start_timestamp_ms: self.started.0,
+            transaction_last_update_timestamp_ms: self.updated_at.0,
+            transaction_start_timestamp_ms: self.started_at.0,
             ..TransactionLogValue::default()
         };
         if version == 0 {
@@ -200,13 +200,13 @@ impl Entry {
     }
 
     /// Returns whether every transaction end bumps the epoch (KIP-890).
-    pub(crate) fn bumps(&self) -> bool {
+    pub(crate) fn bumps_epoch_on_end(&self) -> bool {
         self.client_version >= 2
     }
 
     /// Returns whether the producer needs a new ID for its next transaction.
-    pub(crate) fn is_used_up(&self) -> bool {
-        is_used_up(self.producer.1)
+    pub(crate) fn is_epoch_exhausted(&self) -> bool {
+        is_epoch_exhausted(self.producer.1)
     }
 
     /// Returns the producer ID and epoch that the client uses now, or after the ending transaction.
@@ -216,7 +216,7 @@ impl Entry {
 
     /// Returns whether `producer` is starting its next transaction while the previous one's markers are still being
     /// written.
-    pub(crate) fn is_early(&self, producer: Transaction) -> bool {
+    pub(crate) fn is_next_txn_early(&self, producer: Transaction) -> bool {
         self.state.is_prepared() && producer == self.next_producer()
     }
 
@@ -233,17 +233,17 @@ impl Entry {
             transaction: self.producer,
             outcome,
             version: self.client_version,
-            partitions: self.untold.clone(),
+            partitions: self.pending_markers.clone(),
         })
     }
 
     /// Returns when the open transaction times out, if there is one.
     pub(crate) fn times_out_at(&self) -> Option<Timestamp> {
-        (self.state == State::Ongoing).then(|| self.started.plus_millis(i64::from(self.timeout_ms)))
+        (self.state == State::Ongoing).then(|| self.started_at.plus_millis(i64::from(self.timeout_ms)))
     }
 }
 
 /// Returns whether the epoch is exhausted, so that the producer needs a new ID.
-pub(crate) fn is_used_up(epoch: ProducerEpoch) -> bool {
-    epoch >= LAST_EPOCH
+pub(crate) fn is_epoch_exhausted(epoch: ProducerEpoch) -> bool {
+    epoch >= MAX_USABLE_EPOCH
 }

@@ -1,5 +1,5 @@
 //! The transaction coordinator. [`Transactions`] holds all transactional IDs of one `__transaction_state` partition. It
-//! is a replicated state [`Machine`] that uses Kafka's record formats.
+//! is a replicated state [`StateMachine`] that uses Kafka's record formats.
 //!
 //! A transaction starts when its first partition is added and ends in two phases: its outcome is committed to this log,
 //! then a marker is written to each of its partitions. No failure can change the outcome after the first phase.
@@ -28,16 +28,16 @@ mod init;
 mod list;
 mod partitions;
 mod record;
-mod waiting;
+mod waiting_requests;
 
 pub use entry::{Entry, Partitions, State};
 pub use list::Filter;
 pub use record::Record;
-pub use waiting::Add;
-pub use waiting::End;
-pub use waiting::Init;
+pub use waiting_requests::Add;
+pub use waiting_requests::End;
+pub use waiting_requests::Init;
 
-use coordinator_core::{Effects, Machine, Now, Origin, Outcome, Transaction};
+use coordinator_core::{Effects, Now, RecordOrigin, StateMachine, Transaction, TransactionOutcome};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ErrorCode, ProducerId};
@@ -65,7 +65,7 @@ impl Default for Settings {
 
 /// A response from the transaction coordinator.
 #[derive(Clone, Debug)]
-pub enum Reply {
+pub enum TxnReply {
     /// The InitProducerId or EndTxn response: the producer ID and epoch to use next.
     Producer(Transaction),
     /// The caller must retry the InitProducerId or EndTxn with an unused producer ID.
@@ -96,7 +96,7 @@ pub struct Markers {
     /// Producer id and epoch that the markers carry.
     pub transaction: Transaction,
     /// Whether the transaction commits or aborts.
-    pub outcome: Outcome,
+    pub outcome: TransactionOutcome,
     /// The transaction.version of the transaction.
     pub version: i16,
     /// Topics and partitions.
@@ -105,7 +105,7 @@ pub struct Markers {
 
 /// Event counters since they were last taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Activity {
+pub struct TxnCounters {
     /// Transactions committed.
     pub commits: u64,
     /// Transactions aborted for any reason.
@@ -114,11 +114,11 @@ pub struct Activity {
     pub timeouts: u64,
 }
 
-impl Activity {
-    fn count(&mut self, outcome: Outcome) {
+impl TxnCounters {
+    fn count(&mut self, outcome: TransactionOutcome) {
         match outcome {
-            Outcome::Commit => self.commits += 1,
-            Outcome::Abort => self.aborts += 1,
+            TransactionOutcome::Commit => self.commits += 1,
+            TransactionOutcome::Abort => self.aborts += 1,
         }
     }
 }
@@ -130,14 +130,14 @@ pub struct Transactions {
     /// The cluster's level of transaction.version.
     version: i16,
     entries: BTreeMap<TransactionalId, Entry>,
-    activity: Activity,
+    counters: TxnCounters,
 }
 
 impl Transactions {
     /// Creates an empty coordinator state for a cluster at the given `transaction.version`.
     #[must_use]
     pub fn new(settings: Settings, version: i16) -> Self {
-        Self { settings, version, entries: BTreeMap::new(), activity: Activity::default() }
+        Self { settings, version, entries: BTreeMap::new(), counters: TxnCounters::default() }
     }
 
     /// Updates the cluster's `transaction.version`.
@@ -151,16 +151,16 @@ impl Transactions {
     }
 
     /// Returns and resets the activity counters.
-    pub fn take_activity(&mut self) -> Activity {
-        std::mem::take(&mut self.activity)
+    pub fn take_counters(&mut self) -> TxnCounters {
+        std::mem::take(&mut self.counters)
     }
 
     /// Updates a transactional ID's entry and appends its record. Returns the entry's producer ID and epoch.
-    fn put(&mut self, id: &TransactionalId, entry: Entry, effects: &mut Effects<Transactions>) -> Transaction {
+    fn store_entry(&mut self, id: &TransactionalId, entry: Entry, effects: &mut Effects<Transactions>) -> Transaction {
         let producer = entry.producer;
         // A transaction that uses the KIP-890 protocol keeps version 1 after a downgrade. Version 0 would lose the next
         // producer ID, and the fact that the epoch was bumped.
-        let version = i16::from(self.version >= 1 || entry.bumps() || entry.next_id != ProducerId::NONE);
+        let version = i16::from(self.version >= 1 || entry.bumps_epoch_on_end() || entry.next_id != ProducerId::NONE);
         let record = Record { id: TransactionalId::clone(id), value: Some(entry.to_record(version)), version };
         self.entries.insert(TransactionalId::clone(id), entry);
         effects.append_applied(record);
@@ -168,45 +168,45 @@ impl Transactions {
     }
 
     /// Schedules the timeout of an open transaction.
-    fn watch(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+    fn schedule_timeout(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         // The start time is in the future if the clock was set back or the previous coordinator's clock was ahead.
-        entry.started = entry.started.min(now.wall);
+        entry.started_at = entry.started_at.min(now.wall);
         if let Some(at) = entry.times_out_at() {
             let left = at.millis_since(now.wall).max(0);
-            effects.wake(Timer::Id(TransactionalId::clone(id)), now.mono.plus_millis(left));
+            effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), now.mono.plus_millis(left));
         }
     }
 
-    fn look(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
-        self.refuse_late(now, id, effects);
+    fn process_deadlines(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+        self.reject_expired(now, id, effects);
         let Some(entry) = self.entries.get_mut(id) else { return };
         if entry.times_out_at().is_some_and(|at| at <= now.wall) {
-            self.activity.timeouts += 1;
+            self.counters.timeouts += 1;
             self.fence(now, id, effects);
             return;
         }
-        if entry.tells_at.is_some_and(|at| at <= now.mono) {
-            entry.tells_at = None;
-            entry.markers(id).into_iter().for_each(|markers| effects.once_committed(markers));
+        if entry.retry_markers_at.is_some_and(|at| at <= now.mono) {
+            entry.retry_markers_at = None;
+            entry.markers(id).into_iter().for_each(|markers| effects.after_commit(markers));
         }
         // Only the earliest deadline had a timer, so schedule the next one.
-        let again = entry.waiting.iter().map(|waiting| waiting.until).chain(entry.tells_at).min();
-        again.into_iter().for_each(|at| effects.wake(Timer::Id(TransactionalId::clone(id)), at));
-        self.watch(now, id, effects);
+        let again = entry.waiting_requests.iter().map(|waiting| waiting.deadline).chain(entry.retry_markers_at).min();
+        again.into_iter().for_each(|at| effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), at));
+        self.schedule_timeout(now, id, effects);
     }
 }
 
-impl Machine for Transactions {
+impl StateMachine for Transactions {
     type Record = Record;
-    type Reply = Reply;
+    type Reply = TxnReply;
     type Timer = Timer;
-    type Errand = Markers;
+    type PostCommitAction = Markers;
 
-    fn apply(&mut self, record: &Record, _: Origin) {
+    fn apply(&mut self, record: &Record, _: RecordOrigin) {
         match &record.value {
             // An entry with a state unknown to this version cannot be served, so the ID is treated as new.
-            Some(value) => match Entry::of_record(value) {
+            Some(value) => match Entry::from_record(value) {
                 Some(entry) => drop(self.entries.insert(TransactionalId::clone(&record.id), entry)),
                 None => drop(self.entries.remove(&record.id)),
             },
@@ -215,15 +215,15 @@ impl Machine for Transactions {
     }
 
     /// Does nothing. Records in this log are never transactional.
-    fn end_transaction(&mut self, _: ProducerId, _: Outcome) {}
+    fn end_transaction(&mut self, _: ProducerId, _: TransactionOutcome) {}
 
     fn on_loaded(&mut self, now: Now, effects: &mut Effects<Self>) {
         let ids: Vec<TransactionalId> = self.entries.keys().cloned().collect();
         for id in ids {
-            self.watch(now, &id, effects);
+            self.schedule_timeout(now, &id, effects);
             match self.entries[&id].markers(&id) {
                 Some(markers) if markers.partitions.is_empty() => self.complete(now, &id, effects),
-                Some(markers) => effects.once_committed(markers),
+                Some(markers) => effects.after_commit(markers),
                 None => {}
             }
         }
@@ -232,7 +232,7 @@ impl Machine for Transactions {
 
     fn on_timer(&mut self, now: Now, timer: &Timer, effects: &mut Effects<Self>) {
         match timer {
-            Timer::Id(id) => self.look(now, id, effects),
+            Timer::Id(id) => self.process_deadlines(now, id, effects),
             Timer::Expiry => self.expire(now, effects),
         }
     }

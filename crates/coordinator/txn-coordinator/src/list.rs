@@ -1,7 +1,7 @@
 //! Handles DescribeTransactions, ListTransactions (KIP-664) and the expiration of unused transactional IDs.
 
 use crate::entry::{Entry, State};
-use crate::{Record, Reply, Timer, TransactionalId, Transactions};
+use crate::{Record, Timer, TransactionalId, Transactions, TxnReply};
 use coordinator_core::{Effects, Now, PendingRequestId};
 use types::ProducerId;
 
@@ -13,18 +13,18 @@ pub struct Filter {
     /// The producer IDs to match.
     pub producers: Vec<ProducerId>,
     /// Matches only transactions that have been open for longer than this many ms.
-    pub open_for_ms: Option<i64>,
+    pub min_duration_ms: Option<i64>,
 }
 
 impl Filter {
-    fn admits(&self, now: Now, entry: &Entry) -> bool {
+    fn matches(&self, now: Now, entry: &Entry) -> bool {
         let is_long = |ms| {
             let is_open = entry.state == State::Ongoing || entry.state.is_prepared();
-            is_open && now.wall.millis_since(entry.started) > ms
+            is_open && now.wall.millis_since(entry.started_at) > ms
         };
         (self.states.is_empty() || self.states.contains(&entry.state))
             && (self.producers.is_empty() || self.producers.contains(&entry.producer.0))
-            && self.open_for_ms.is_none_or(is_long)
+            && self.min_duration_ms.is_none_or(is_long)
     }
 }
 
@@ -32,30 +32,30 @@ impl Transactions {
     /// Responds with a transactional ID's metadata, or `None` if it is unknown.
     pub fn describe(&self, ticket: PendingRequestId, id: &str, effects: &mut Effects<Transactions>) {
         let entry = self.entries.get(id).cloned();
-        effects.reply(ticket, Ok(Reply::Described(entry.map(Box::new))));
+        effects.reply(ticket, Ok(TxnReply::Described(entry.map(Box::new))));
     }
 
     /// Lists this shard's transactional ids.
     pub fn list(&self, now: Now, ticket: PendingRequestId, filter: &Filter, effects: &mut Effects<Transactions>) {
-        let admitted = self.entries.iter().filter(|(_, entry)| filter.admits(now, entry));
+        let admitted = self.entries.iter().filter(|(_, entry)| filter.matches(now, entry));
         let listed = admitted.map(|(id, entry)| (TransactionalId::clone(id), entry.producer.0, entry.state));
-        effects.reply(ticket, Ok(Reply::Listed(listed.collect())));
+        effects.reply(ticket, Ok(TxnReply::Listed(listed.collect())));
     }
 
     /// Deletes transactional IDs that have been idle for `transactional.id.expiration.ms`.
     pub(crate) fn expire(&mut self, now: Now, effects: &mut Effects<Transactions>) {
         let is_idle = |entry: &Entry| {
             !matches!(entry.state, State::Ongoing | State::PrepareCommit | State::PrepareAbort)
-                && now.wall.millis_since(entry.updated) >= self.settings.expiration_ms
+                && now.wall.millis_since(entry.updated_at) >= self.settings.expiration_ms
         };
         for (id, _) in self.entries.iter().filter(|(_, entry)| is_idle(entry)) {
             effects.append(Record { id: TransactionalId::clone(id), value: None, version: 0 });
-            effects.end_part();
+            effects.end_atomic_part();
         }
         self.schedule_expiry(now, effects);
     }
 
     pub(crate) fn schedule_expiry(&self, now: Now, effects: &mut Effects<Transactions>) {
-        effects.wake(Timer::Expiry, now.mono.plus_millis(self.settings.expiry_check_ms));
+        effects.schedule_timer(Timer::Expiry, now.mono.plus_millis(self.settings.expiry_check_ms));
     }
 }

@@ -1,15 +1,15 @@
 //! Handles AddPartitionsToTxn and AddOffsetsToTxn, which add partitions to a transaction.
 
 use crate::entry::{Entry, State};
-use crate::waiting::{Add, Request};
-use crate::{Reply, TransactionalId, Transactions};
+use crate::waiting_requests::{Add, Request};
+use crate::{TransactionalId, Transactions, TxnReply};
 use coordinator_core::{Effects, Now, PendingRequestId, Transaction};
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 impl Add {
     /// Returns whether the request comes from a partition leader, on behalf of a produced batch.
-    fn is_of_leader(&self) -> bool {
-        self.verifies || self.client_version >= 2
+    fn is_from_leader(&self) -> bool {
+        self.verify_only || self.client_version >= 2
     }
 }
 
@@ -21,39 +21,40 @@ impl Transactions {
     ///
     /// The response carries INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED or CONCURRENT_TRANSACTIONS.
     pub fn add(&mut self, now: Now, ticket: PendingRequestId, add: Add, effects: &mut Effects<Transactions>) {
-        if self.entries.get(&add.id).is_some_and(|entry| entry.is_early(add.producer)) {
+        if self.entries.get(&add.id).is_some_and(|entry| entry.is_next_txn_early(add.producer)) {
             let id = TransactionalId::clone(&add.id);
             return self.wait(now, ticket, &id, Request::Add(add), effects);
         }
-        let entry = match self.of_producer(&add.id, add.producer) {
-            Err(refusal) if add.is_of_leader() && self.is_behind(&add.id, add.producer) => {
-                let why = format!("another coordinator has newer state for this transactional ID: {}", refusal.message);
-                return effects.reply(ticket, Err(Refusal::new(ErrorCode::NotCoordinator, why)));
+        let entry = match self.validated_entry(&add.id, add.producer) {
+            Err(error) if add.is_from_leader() && self.is_stale_coordinator(&add.id, add.producer) => {
+                let reason =
+                    format!("another coordinator has newer state for this transactional ID: {}", error.message);
+                return effects.reply(ticket, Err(ApiError::new(ErrorCode::NotCoordinator, reason)));
             }
             Ok(entry) => entry,
-            Err(refusal) => return effects.reply(ticket, Err(refusal)),
+            Err(error) => return effects.reply(ticket, Err(error)),
         };
         let is_open = entry.state == State::Ongoing;
         let has = |(topic, partition): &(Box<str>, i32)| is_open && entry.has(topic, *partition);
         let known: Vec<bool> = add.partitions.iter().map(has).collect();
-        let codes = if add.verifies {
+        let codes = if add.verify_only {
             // The client aborts, and begins anew.
             let code = |known: &bool| if *known { ErrorCode::None } else { ErrorCode::TransactionAbortable };
             known.iter().map(code).collect()
         } else {
             if known.contains(&false) {
                 let entry = with_partitions(entry.clone(), now, &add);
-                self.put(&add.id, entry, effects);
-                self.watch(now, &add.id, effects);
+                self.store_entry(&add.id, entry, effects);
+                self.schedule_timeout(now, &add.id, effects);
             }
             vec![ErrorCode::None; add.partitions.len()]
         };
-        effects.reply(ticket, Ok(Reply::Partitions(codes)));
+        effects.reply(ticket, Ok(TxnReply::Partitions(codes)));
     }
 
     /// Returns whether only a newer coordinator can have issued this epoch, which means that this one has been replaced
     /// without knowing it yet. Kafka would needlessly fence the producer when a partition leader asks in this case.
-    fn is_behind(&self, id: &str, (producer_id, epoch): Transaction) -> bool {
+    fn is_stale_coordinator(&self, id: &str, (producer_id, epoch): Transaction) -> bool {
         let known = self.entries.get(id).map(Entry::next_producer);
         known.is_some_and(|(known_id, newest)| known_id == producer_id && epoch > newest)
     }
@@ -64,16 +65,16 @@ impl Transactions {
     ///
     /// Returns INVALID_PRODUCER_ID_MAPPING if the transactional ID is unknown or has another producer ID, or
     /// PRODUCER_FENCED if the epoch does not match.
-    fn of_producer(&self, id: &str, (producer_id, epoch): Transaction) -> Result<&Entry, Refusal> {
+    fn validated_entry(&self, id: &str, (producer_id, epoch): Transaction) -> Result<&Entry, ApiError> {
         let entry = self.entries.get(id).filter(|entry| entry.producer.0 == producer_id);
         let Some(entry) = entry else {
-            let why = format!("producer {producer_id} is not assigned to this transactional ID");
-            return Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, why));
+            let reason = format!("producer {producer_id} is not assigned to this transactional ID");
+            return Err(ApiError::new(ErrorCode::InvalidProducerIdMapping, reason));
         };
         // A producer ID's maximum epoch exists only to fence the previous one. No producer writes with it.
         if entry.producer.1 != epoch || entry.state.is_prepared() {
-            let why = format!("the current epoch of producer {producer_id} is {}, not {epoch}", entry.producer.1);
-            return Err(Refusal::new(ErrorCode::ProducerFenced, why));
+            let reason = format!("the current epoch of producer {producer_id} is {}, not {epoch}", entry.producer.1);
+            return Err(ApiError::new(ErrorCode::ProducerFenced, reason));
         }
         Ok(entry)
     }
@@ -81,14 +82,14 @@ impl Transactions {
 
 fn with_partitions(mut entry: Entry, now: Now, add: &Add) -> Entry {
     if entry.state != State::Ongoing {
-        entry.started = now.wall;
+        entry.started_at = now.wall;
         entry.partitions.clear();
     }
     for (topic, partition) in &add.partitions {
         entry.partitions.entry(topic.clone()).or_default().insert(*partition);
     }
     entry.state = State::Ongoing;
-    entry.updated = now.wall;
+    entry.updated_at = now.wall;
     entry.client_version = add.client_version;
     entry
 }

@@ -31,8 +31,8 @@ impl Record {
     #[must_use]
     pub fn encode(&self) -> (Vec<u8>, Option<Vec<u8>>) {
         let key = TransactionLogKey { transactional_id: Cow::Borrowed(&self.id) };
-        let value = self.value.as_ref().map(|value| prefixed(value, self.version));
-        (prefixed(&key, KEY_VERSION), value)
+        let value = self.value.as_ref().map(|value| encode_with_version(value, self.version));
+        (encode_with_version(&key, KEY_VERSION), value)
     }
 
     /// Decodes a key and its value. Returns `None` for a record type added by a later Kafka version.
@@ -60,7 +60,7 @@ impl Record {
     }
 }
 
-fn prefixed(body: &impl Encode, version: i16) -> Vec<u8> {
+fn encode_with_version(body: &impl Encode, version: i16) -> Vec<u8> {
     let mut writer = Writer { buf: version.to_be_bytes().to_vec(), ..Writer::default() };
     body.encode(&mut writer, version).expect("a record fits the version that it is written in");
     writer.buf

@@ -2,11 +2,11 @@
 //! the entire heap.
 
 use coordinator_core::{Effects, Now, PendingRequestId, Shard};
-use thalweg_txn_coordinator::{Add, Init, Reply, Settings, TransactionalId, Transactions};
+use thalweg_txn_coordinator::{Add, Init, Settings, TransactionalId, Transactions, TxnReply};
 use types::{Monotonic, Offset, ProducerId, Timestamp};
 
 #[global_allocator]
-static ALLOCATOR: counting_allocator::Counting = counting_allocator::Counting;
+static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::CountingAllocator;
 
 const IDS: i64 = 100_000;
 const BYTES_MAX: i64 = 1_024;
@@ -16,37 +16,42 @@ const NOW: Now = Now { mono: Monotonic(1), wall: Timestamp(1_000_000) };
 struct AutoCommitShard {
     shard: Shard<Transactions>,
     end: i64,
-    asked: u64,
+    request_count: u64,
 }
 
 impl AutoCommitShard {
-    fn ask(&mut self, decide: impl FnOnce(&mut Transactions, PendingRequestId, &mut Effects<Transactions>)) -> Reply {
-        self.asked += 1;
-        let ticket = PendingRequestId(self.asked);
-        self.shard.decide(|machine, effects| decide(machine, ticket, effects));
+    fn send_request(
+        &mut self,
+        decide: impl FnOnce(&mut Transactions, PendingRequestId, &mut Effects<Transactions>),
+    ) -> TxnReply {
+        self.request_count += 1;
+        let ticket = PendingRequestId(self.request_count);
+        self.shard.run_operation(|machine, effects| decide(machine, ticket, effects));
         while let Some(batch) = self.shard.take_batch() {
             self.end += i64::try_from(batch.records.len()).expect("few");
             self.shard.on_appended(Offset(self.end));
             self.shard.on_high_watermark(Offset(self.end));
         }
-        self.shard.take_releases().pop().expect("answered").reply.expect("not refused")
+        self.shard.take_ready_responses().pop().expect("answered").reply.expect("not refused")
     }
 }
 
 #[test]
 fn open_transaction_uses_at_most_one_kilobyte() {
-    let mut log = AutoCommitShard { shard: Shard::new(Transactions::new(Settings::default(), 2)), end: 0, asked: 0 };
+    let mut log =
+        AutoCommitShard { shard: Shard::new(Transactions::new(Settings::default(), 2)), end: 0, request_count: 0 };
     log.shard.open(NOW, Offset::ZERO, Offset::ZERO);
     let before = counting_allocator::live_bytes();
     for number in 0..IDS {
         let id: TransactionalId = format!("an-application-of-average-name-{number}").into();
-        let spare = Some(ProducerId(number));
-        let init = Init { id: TransactionalId::clone(&id), timeout_ms: 60_000, known: None, spare };
-        let reply = log.ask(|machine, ticket, effects| machine.init(NOW, ticket, init, effects));
-        let Reply::Producer(producer) = reply else { panic!("{reply:?}") };
+        let new_producer_id = Some(ProducerId(number));
+        let init =
+            Init { id: TransactionalId::clone(&id), timeout_ms: 60_000, current_producer: None, new_producer_id };
+        let reply = log.send_request(|machine, ticket, effects| machine.init(NOW, ticket, init, effects));
+        let TxnReply::Producer(producer) = reply else { panic!("{reply:?}") };
         let partitions = vec![("a-topic-of-average-name".into(), 7)];
-        let add = Add { id, producer, partitions, verifies: false, client_version: 2 };
-        log.ask(|machine, ticket, effects| machine.add(NOW, ticket, add, effects));
+        let add = Add { id, producer, partitions, verify_only: false, client_version: 2 };
+        log.send_request(|machine, ticket, effects| machine.add(NOW, ticket, add, effects));
     }
     let each = (counting_allocator::live_bytes() - before) / IDS;
     assert!(each <= BYTES_MAX, "{each} bytes for each of {IDS} ids");

@@ -1,6 +1,6 @@
 //! Creates and deletes ACLs (KIP-11, KIP-290).
 
-use crate::{Controller, Decision, VersionedRecord};
+use crate::{Controller, ControllerResult, VersionedRecord};
 use authorizer::{Acl, Filter, Operation, Pattern, Permission, ResourceType};
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
@@ -10,15 +10,15 @@ use protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAcl
 use protocol::messages::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ErrorCode, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// Maximum number of ACLs that one request may create or delete. All of them go into one batch of the metadata log.
-const CHANGES_MAX: usize = 10_000;
+const MAX_ACLS_PER_REQUEST: usize = 10_000;
 
 impl Controller {
     /// Handles CreateAcls. Creating an existing ACL succeeds and adds nothing.
     #[must_use]
-    pub fn create_acls(&mut self, request: &CreateAclsRequest<'_>) -> Decision<CreateAclsResponse<'static>> {
+    pub fn create_acls(&mut self, request: &CreateAclsRequest<'_>) -> ControllerResult<CreateAclsResponse<'static>> {
         let mut known: BTreeSet<Acl> = self.acls().into_values().collect();
         let mut records: Vec<VersionedRecord> = Vec::new();
         let results = request.creations.iter().map(|creation| {
@@ -26,34 +26,34 @@ impl Controller {
                 if known.contains(&acl) {
                     return Ok(());
                 }
-                if records.len() >= CHANGES_MAX {
-                    return Err(too_many());
+                if records.len() >= MAX_ACLS_PER_REQUEST {
+                    return Err(too_many_acls_error());
                 }
                 records.push((record(self.random_uuid(), &acl).into(), 0));
                 known.insert(acl);
                 Ok(())
             });
-            let refusal = added.err();
+            let error = added.err();
             AclCreationResult {
-                error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-                error_message: refusal.map(|refusal| refusal.message),
+                error_code: error.as_ref().map_or(0, |error| error.code.code()),
+                error_message: error.map(|error| error.message),
                 ..AclCreationResult::default()
             }
         });
         let results = results.collect();
-        Decision { records, reply: CreateAclsResponse { results, ..CreateAclsResponse::default() } }
+        ControllerResult { records, response: CreateAclsResponse { results, ..CreateAclsResponse::default() } }
     }
 
     /// Handles DeleteAcls. Each filter is matched independently against the ACLs that existed before the request.
     #[must_use]
-    pub fn delete_acls(&self, request: &DeleteAclsRequest<'_>) -> Decision<DeleteAclsResponse<'static>> {
+    pub fn delete_acls(&self, request: &DeleteAclsRequest<'_>) -> ControllerResult<DeleteAclsResponse<'static>> {
         let known = self.acls();
         let mut removed: BTreeSet<Uuid> = BTreeSet::new();
-        let filter_results = request.filters.iter().map(|asked| {
-            let selected = filter(asked).and_then(|filter| {
+        let filter_results = request.filters.iter().map(|requested| {
+            let selected = filter(requested).and_then(|filter| {
                 let found: Vec<_> = known.iter().filter(|(_, acl)| filter.has(acl)).collect();
                 let new = found.iter().filter(|(id, _)| !removed.contains(id)).count();
-                if removed.len() + new > CHANGES_MAX { Err(too_many()) } else { Ok(found) }
+                if removed.len() + new > MAX_ACLS_PER_REQUEST { Err(too_many_acls_error()) } else { Ok(found) }
             });
             match selected {
                 Ok(found) => {
@@ -61,9 +61,9 @@ impl Controller {
                     let matching_acls = found.into_iter().map(|(_, acl)| matching_acl(acl)).collect();
                     DeleteAclsFilterResult { matching_acls, ..DeleteAclsFilterResult::default() }
                 }
-                Err(refusal) => DeleteAclsFilterResult {
-                    error_code: refusal.code.code(),
-                    error_message: Some(refusal.message),
+                Err(error) => DeleteAclsFilterResult {
+                    error_code: error.code.code(),
+                    error_message: Some(error.message),
                     ..DeleteAclsFilterResult::default()
                 },
             }
@@ -71,7 +71,7 @@ impl Controller {
         let filter_results = filter_results.collect();
         let record = |id| (RemoveAccessControlEntryRecord { id, ..Default::default() }.into(), 0);
         let records = removed.into_iter().map(record).collect();
-        Decision { records, reply: DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() } }
+        ControllerResult { records, response: DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() } }
     }
 
     fn acls(&self) -> BTreeMap<Uuid, Acl> {
@@ -82,58 +82,61 @@ impl Controller {
         self.image.acls().filter_map(read).collect()
     }
 
-    fn new_acl(&self, asked: &AclCreation<'_>) -> Result<Acl, Refusal> {
-        let codes = [asked.resource_type, asked.resource_pattern_type, asked.operation, asked.permission_type];
-        let acl = Acl::from_codes(codes, &asked.resource_name, &asked.principal, &asked.host);
-        let acl = acl.ok_or_else(|| unsuitable(codes))?;
+    fn new_acl(&self, requested: &AclCreation<'_>) -> Result<Acl, ApiError> {
+        let codes =
+            [requested.resource_type, requested.resource_pattern_type, requested.operation, requested.permission_type];
+        let acl = Acl::from_codes(codes, &requested.resource_name, &requested.principal, &requested.host);
+        let acl = acl.ok_or_else(|| invalid_field_error(codes))?;
         acl.check()?;
-        if acl.has_host_range() && !self.version().has_host_ranges() {
-            let why = format!("The host {} is an address range, which requires metadata.version 4.4-IV1", acl.host);
-            return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
+        if acl.has_host_range() && !self.version().supports_acl_host_ranges() {
+            let reason = format!("The host {} is an address range, which requires metadata.version 4.4-IV1", acl.host);
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
         Ok(acl)
     }
 }
 
 /// Returns the error for the first field whose value is not valid in an ACL, such as the filter-only ANY or MATCH.
-fn unsuitable([kind, pattern, operation, permission]: [i8; 4]) -> Refusal {
+fn invalid_field_error([kind, pattern, operation, permission]: [i8; 4]) -> ApiError {
     let words = [
         (ResourceType::from_code(kind).is_none(), "resourceType", kind),
         (Pattern::from_code(pattern).is_none(), "patternType", pattern),
         (Operation::from_code(operation).is_none(), "operation", operation),
         (Permission::from_code(permission).is_none(), "permissionType", permission),
     ];
-    let wrong = words.into_iter().find(|(is_wrong, ..)| *is_wrong);
-    let (_, field, code) = wrong.expect("an invalid ACL has at least one unknown code");
+    let invalid = words.into_iter().find(|(is_invalid, ..)| *is_invalid);
+    let (_, field, code) = invalid.expect("an invalid ACL has at least one unknown code");
     let name = match code {
         1 => "ANY".to_owned(),
         2 => "MATCH".to_owned(),
         code => code.to_string(),
     };
-    Refusal::new(ErrorCode::InvalidRequest, format!("Invalid {field} {name}"))
+    ApiError::new(ErrorCode::InvalidRequest, format!("Invalid {field} {name}"))
 }
 
-fn too_many() -> Refusal {
-    let why = format!("a request can add or remove at most {CHANGES_MAX} ACLs: split it into several requests");
-    Refusal::new(ErrorCode::InvalidRequest, why)
+fn too_many_acls_error() -> ApiError {
+    let reason =
+        format!("a request can add or remove at most {MAX_ACLS_PER_REQUEST} ACLs: split it into several requests");
+    ApiError::new(ErrorCode::InvalidRequest, reason)
 }
 
-fn filter(asked: &DeleteAclsFilter<'_>) -> Result<Filter, Refusal> {
-    let codes = [asked.resource_type_filter, asked.pattern_type_filter, asked.operation, asked.permission_type];
+fn filter(requested: &DeleteAclsFilter<'_>) -> Result<Filter, ApiError> {
+    let codes =
+        [requested.resource_type_filter, requested.pattern_type_filter, requested.operation, requested.permission_type];
     let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(Box::from);
-    let texts = [&asked.resource_name_filter, &asked.principal_filter, &asked.host_filter].map(text);
-    let unknown = || Refusal::new(ErrorCode::InvalidRequest, "The filter contains an unknown element");
+    let texts = [&requested.resource_name_filter, &requested.principal_filter, &requested.host_filter].map(text);
+    let unknown = || ApiError::new(ErrorCode::InvalidRequest, "The filter contains an unknown element");
     Filter::from_codes(codes, texts).ok_or_else(unknown)
 }
 
 fn record(id: Uuid, acl: &Acl) -> AccessControlEntryRecord<'static> {
     AccessControlEntryRecord {
         id,
-        resource_type: acl.kind.code(),
-        resource_name: own(&acl.name),
+        resource_type: acl.resource_type.code(),
+        resource_name: owned_cow(&acl.name),
         pattern_type: acl.pattern.code(),
-        principal: own(&acl.principal),
-        host: own(&acl.host),
+        principal: owned_cow(&acl.principal),
+        host: owned_cow(&acl.host),
         operation: acl.operation.code(),
         permission_type: acl.permission.code(),
         ..AccessControlEntryRecord::default()
@@ -142,18 +145,18 @@ fn record(id: Uuid, acl: &Acl) -> AccessControlEntryRecord<'static> {
 
 fn matching_acl(acl: &Acl) -> DeleteAclsMatchingAcl<'static> {
     DeleteAclsMatchingAcl {
-        resource_type: acl.kind.code(),
-        resource_name: own(&acl.name),
+        resource_type: acl.resource_type.code(),
+        resource_name: owned_cow(&acl.name),
         pattern_type: acl.pattern.code(),
-        principal: own(&acl.principal),
-        host: own(&acl.host),
+        principal: owned_cow(&acl.principal),
+        host: owned_cow(&acl.host),
         operation: acl.operation.code(),
         permission_type: acl.permission.code(),
         ..DeleteAclsMatchingAcl::default()
     }
 }
 
-fn own(text: &str) -> Cow<'static, str> {
+fn owned_cow(text: &str) -> Cow<'static, str> {
     Cow::Owned(text.to_owned())
 }
 
@@ -193,7 +196,8 @@ mod tests {
                 ..AclCreation::default()
             };
             let request = CreateAclsRequest { creations: vec![creation], ..CreateAclsRequest::default() };
-            ErrorCode::from_code(controller.create_acls(&request).reply.results[0].error_code).expect("a known error")
+            ErrorCode::from_code(controller.create_acls(&request).response.results[0].error_code)
+                .expect("a known error")
         };
         assert_eq!(add(31, "10.0.0.0/8"), ErrorCode::UnsupportedVersion);
         assert_eq!(add(32, "10.0.0.0/8"), ErrorCode::None);

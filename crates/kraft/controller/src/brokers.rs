@@ -10,7 +10,7 @@
 //! - Any state to unregistered: UnregisterBroker.
 
 use crate::partition_change::PartitionChangeSpec;
-use crate::{Controller, Decision, VersionedRecord};
+use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{BrokerRegistration, MetadataImage, MetadataVersion, PartitionRegistration, TopicImage, is_online_dir};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -24,11 +24,11 @@ use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{BrokerEpoch, ErrorCode, Monotonic, NodeId, Offset, Refusal, Uuid};
+use types::{ApiError, BrokerEpoch, ErrorCode, Monotonic, NodeId, Offset, Uuid};
 
 /// Number of heartbeats that a broker may miss, whatever its interval. Apache Kafka brokers send one every 2 s, and
 /// Thalweg's session timeout is shorter than Kafka's.
-const HEARTBEATS_MISSED_MAX: i64 = 4;
+const MAX_MISSED_HEARTBEATS: i64 = 4;
 /// Upper bound on the estimated heartbeat interval, equal to Kafka's default. A longer gap is not treated as a regular
 /// interval.
 const HEARTBEAT_INTERVAL_MAX_MS: i64 = 2_000;
@@ -36,10 +36,13 @@ const HEARTBEAT_INTERVAL_MAX_MS: i64 = 2_000;
 /// Returns the response to a heartbeat that changes no metadata: that of an unfenced broker that has nothing to report.
 /// Returns `None` if [`Controller::heartbeat`] has to decide.
 #[must_use]
-pub fn routine_heartbeat(image: &MetadataImage, request: &BrokerHeartbeatRequest) -> Option<BrokerHeartbeatResponse> {
+pub fn no_op_heartbeat_response(
+    image: &MetadataImage,
+    request: &BrokerHeartbeatRequest,
+) -> Option<BrokerHeartbeatResponse> {
     let broker = image.broker(NodeId(request.broker_id))?;
     let cordoned = broker.record.cordoned_log_dirs.as_deref().unwrap_or_default();
-    let has_cordons = image.metadata_version().is_some_and(MetadataVersion::has_cordons);
+    let has_cordons = image.metadata_version().is_some_and(MetadataVersion::supports_cordoned_dirs);
     let is_routine = broker.epoch().0 == request.broker_epoch
         && request.current_metadata_offset >= request.broker_epoch
         && !(broker.is_fenced() || request.want_fence || request.want_shut_down)
@@ -61,13 +64,13 @@ impl Controller {
         now: Monotonic,
         request: &BrokerRegistrationRequest<'_>,
         log_end: Offset,
-    ) -> Result<Decision<BrokerRegistrationResponse>, Refusal> {
+    ) -> Result<ControllerResult<BrokerRegistrationResponse>, ApiError> {
         if request.cluster_id != self.settings.cluster_id {
-            let why = format!(
+            let reason = format!(
                 "cluster ID mismatch: expected {}, but the broker has {}",
                 self.settings.cluster_id, request.cluster_id
             );
-            return Err(Refusal::new(ErrorCode::InconsistentClusterId, why));
+            return Err(ApiError::new(ErrorCode::InconsistentClusterId, reason));
         }
         let node = NodeId(request.broker_id);
         match self.image.broker(node) {
@@ -77,17 +80,20 @@ impl Controller {
             {
                 // The response to an earlier request was lost.
                 let broker_epoch = known.epoch().0;
-                return Ok(Decision::only(BrokerRegistrationResponse { broker_epoch, ..Default::default() }));
+                return Ok(ControllerResult::response_only(BrokerRegistrationResponse {
+                    broker_epoch,
+                    ..Default::default()
+                }));
             }
             // A fenced broker's session is ignored: the broker has shut down or is known to be gone.
             Some(known) if !known.is_fenced() && self.sessions.get(&node).is_some_and(|until| *until > now) => {
-                let why = format!("broker {node} is already registered, and its session has not expired");
-                return Err(Refusal::new(ErrorCode::DuplicateBrokerRegistration, why));
+                let reason = format!("broker {node} is already registered, and its session has not expired");
+                return Err(ApiError::new(ErrorCode::DuplicateBrokerRegistration, reason));
             }
             _ => {}
         }
         self.check_features(request)?;
-        let mut records = self.end_earlier(request);
+        let mut records = self.fence_old_incarnation(request);
         let version = self.version();
         let record = RegisterBrokerRecord {
             broker_id: request.broker_id,
@@ -121,25 +127,25 @@ impl Controller {
         };
         let broker_epoch = record.broker_epoch;
         records.push((record.into(), version.register_broker_version()));
-        Ok(Decision { records, reply: BrokerRegistrationResponse { broker_epoch, ..Default::default() } })
+        Ok(ControllerResult { records, response: BrokerRegistrationResponse { broker_epoch, ..Default::default() } })
     }
 
     /// Returns whether no other broker is registered.
-    fn is_alone(&self, node: NodeId) -> bool {
+    fn is_only_broker(&self, node: NodeId) -> bool {
         self.image.brokers().all(|broker| broker.node() == node)
     }
 
     /// Returns the records that remove leadership from a broker's previous incarnation. After an unclean shutdown the
     /// broker may have lost the tail of its logs, so it is also removed from the eligible leader replicas (KIP-966).
     /// The only broker in a cluster keeps its state, because no other can take over.
-    fn end_earlier(&self, request: &BrokerRegistrationRequest<'_>) -> Vec<VersionedRecord> {
+    fn fence_old_incarnation(&self, request: &BrokerRegistrationRequest<'_>) -> Vec<VersionedRecord> {
         let node = NodeId(request.broker_id);
-        if self.is_alone(node) {
+        if self.is_only_broker(node) {
             return Vec::new();
         }
         // An unregistered ID may still be listed as an eligible leader replica, but the contents of its new disk are
         // unknown.
-        let Some(known) = self.image.broker(node) else { return self.without(&[node], &[node]) };
+        let Some(known) = self.image.broker(node) else { return self.handle_offline_brokers(&[node], &[node]) };
         let lossy = if known.epoch().0 == request.previous_broker_epoch { vec![] } else { vec![node] };
         if known.is_fenced() && lossy.is_empty() {
             return Vec::new();
@@ -148,13 +154,13 @@ impl Controller {
         if !known.is_fenced() {
             records.push(self.fencing_record(node, known.epoch(), 1));
         }
-        records.extend(self.without(&[node], &lossy));
+        records.extend(self.handle_offline_brokers(&[node], &lossy));
         records
     }
 
     /// Rejects a broker that does not support the cluster's finalized feature levels. The error lists all unsupported
     /// features.
-    fn check_features(&self, request: &BrokerRegistrationRequest<'_>) -> Result<(), Refusal> {
+    fn check_features(&self, request: &BrokerRegistrationRequest<'_>) -> Result<(), ApiError> {
         let (mut beyond, mut lowered) = (Vec::new(), String::new());
         for (name, level) in self.image.finalized_features() {
             let range = request.features.iter().find(|feature| feature.name == name);
@@ -167,23 +173,23 @@ impl Controller {
         if beyond.is_empty() {
             return Ok(());
         }
-        let why = format!(
+        let reason = format!(
             "broker {} does not support what the cluster has finalized: {}. Lower it with a broker that does: kafka-features.sh \
              --bootstrap-server HOST:PORT downgrade{lowered}",
             request.broker_id,
             beyond.join(", ")
         );
-        Err(Refusal::new(ErrorCode::UnsupportedVersion, why))
+        Err(ApiError::new(ErrorCode::UnsupportedVersion, reason))
     }
 
-    pub(crate) fn check_broker(&self, node: NodeId, epoch: BrokerEpoch) -> Result<(), Refusal> {
+    pub(crate) fn check_broker(&self, node: NodeId, epoch: BrokerEpoch) -> Result<(), ApiError> {
         match self.image.broker(node) {
             Some(broker) if broker.epoch() == epoch => Ok(()),
             Some(broker) => {
-                let why = format!("broker {node} has epoch {}, not {epoch}", broker.epoch());
-                Err(Refusal::new(ErrorCode::StaleBrokerEpoch, why))
+                let reason = format!("broker {node} has epoch {}, not {epoch}", broker.epoch());
+                Err(ApiError::new(ErrorCode::StaleBrokerEpoch, reason))
             }
-            None => Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, format!("broker {node} is not registered"))),
+            None => Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, format!("broker {node} is not registered"))),
         }
     }
 
@@ -203,29 +209,29 @@ impl Controller {
         now: Monotonic,
         request: &BrokerHeartbeatRequest,
         log_end: Offset,
-    ) -> Result<Decision<BrokerHeartbeatResponse>, Refusal> {
+    ) -> Result<ControllerResult<BrokerHeartbeatResponse>, ApiError> {
         let (node, epoch) = (NodeId(request.broker_id), BrokerEpoch(request.broker_epoch));
         self.check_broker(node, epoch)?;
         self.renew_session(node, now);
-        self.read_up_to.insert(node, request.current_metadata_offset);
+        self.metadata_offsets.insert(node, request.current_metadata_offset);
         let was_fenced = self.image.broker(node).is_some_and(BrokerRegistration::is_fenced);
         // The epoch is the offset of the registration.
         let is_caught_up = request.current_metadata_offset >= epoch.0;
-        let hands_over = request.want_shut_down && !was_fenced && !self.has_handed_over(node);
-        let wants_out = request.want_fence || request.want_shut_down;
-        let is_fenced = !hands_over && (wants_out || (was_fenced && !is_caught_up));
+        let hands_over = request.want_shut_down && !was_fenced && !self.is_shutdown_complete(node);
+        let wants_inactive = request.want_fence || request.want_shut_down;
+        let is_fenced = !hands_over && (wants_inactive || (was_fenced && !is_caught_up));
         let records = match (hands_over, is_fenced) {
-            (true, _) => self.hand_over(node, epoch, log_end),
+            (true, _) => self.start_controlled_shutdown(node, epoch, log_end),
             (_, true) => self.fence(node),
-            (_, false) => self.keep_serving(node, epoch, was_fenced, request),
+            (_, false) => self.unfence_and_update_dirs(node, epoch, was_fenced, request),
         };
-        let reply = BrokerHeartbeatResponse {
+        let response = BrokerHeartbeatResponse {
             is_caught_up,
             is_fenced,
             should_shut_down: request.want_shut_down && !hands_over,
             ..BrokerHeartbeatResponse::default()
         };
-        Ok(Decision { records, reply })
+        Ok(ControllerResult { records, response })
     }
 
     /// Extends a broker's session by a heartbeat that arrived at `received`. Changes no metadata.
@@ -236,39 +242,40 @@ impl Controller {
             self.renew_session(node, received);
             // A heartbeat that arrived before this controller took over must not shorten the session.
             self.sessions.entry(node).and_modify(|until| *until = before.max(*until));
-            self.read_up_to.insert(node, request.current_metadata_offset);
+            self.metadata_offsets.insert(node, request.current_metadata_offset);
         }
     }
 
     /// Renews a broker's session. The heartbeat interval is estimated as the shorter of the last two gaps, so that one
     /// late heartbeat does not lengthen the session.
     fn renew_session(&mut self, node: NodeId, now: Monotonic) {
-        let [earlier, last] = self.heard.get(&node).copied().unwrap_or([now; 2]);
-        self.heard.insert(node, [last, now]);
+        let [earlier, last] = self.heartbeat_times.get(&node).copied().unwrap_or([now; 2]);
+        self.heartbeat_times.insert(node, [last, now]);
         let interval = now.since(last).min(last.since(earlier));
         let interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX).min(HEARTBEAT_INTERVAL_MAX_MS);
-        let session_ms = self.settings.session_timeout_ms.max(HEARTBEATS_MISSED_MAX * interval_ms);
+        let session_ms = self.settings.session_timeout_ms.max(MAX_MISSED_HEARTBEATS * interval_ms);
         self.sessions.insert(node, now.plus_millis(session_ms));
     }
 
     /// Returns whether a broker's controlled shutdown is complete: all other unfenced brokers know the new leaders of
     /// its partitions, or there are no others.
-    fn has_handed_over(&self, node: NodeId) -> bool {
+    fn is_shutdown_complete(&self, node: NodeId) -> bool {
         let mut others = self.image.brokers().filter(|other| other.node() != node && !other.is_fenced()).peekable();
         if others.peek().is_none() {
             return true;
         }
         let is_leaving = self.image.broker(node).is_some_and(BrokerRegistration::is_shutting_down);
         // A controller that took over in the meantime does not know the handover offset and lets the broker shut down.
-        let told = self.leaving.get(&node).copied().unwrap_or(Offset::ZERO);
-        let has_read =
-            |other: &BrokerRegistration| self.read_up_to.get(&other.node()).is_some_and(|offset| *offset >= told.0);
+        let shutdown_offset = self.shutdown_offsets.get(&node).copied().unwrap_or(Offset::ZERO);
+        let has_read = |other: &BrokerRegistration| {
+            self.metadata_offsets.get(&other.node()).is_some_and(|offset| *offset >= shutdown_offset.0)
+        };
         is_leaving && others.all(has_read)
     }
 
     /// Returns the records that start a controlled shutdown and move the broker's leaderships, or none if it has
     /// already started.
-    fn hand_over(&mut self, node: NodeId, epoch: BrokerEpoch, log_end: Offset) -> Vec<VersionedRecord> {
+    fn start_controlled_shutdown(&mut self, node: NodeId, epoch: BrokerEpoch, log_end: Offset) -> Vec<VersionedRecord> {
         if self.image.broker(node).is_none_or(BrokerRegistration::is_shutting_down) {
             return Vec::new();
         }
@@ -279,14 +286,14 @@ impl Controller {
             ..BrokerRegistrationChangeRecord::default()
         };
         let mut records = vec![(record.into(), self.version().registration_change_version())];
-        records.extend(self.without(&[node], &[]));
-        self.leaving.insert(node, log_end.plus(records.len() as i64 - 1));
+        records.extend(self.handle_offline_brokers(&[node], &[]));
+        self.shutdown_offsets.insert(node, log_end.plus(records.len() as i64 - 1));
         records
     }
 
     /// Returns the records that unfence a broker, update its offline and cordoned log directories, and elect it where
     /// it can lead.
-    fn keep_serving(
+    fn unfence_and_update_dirs(
         &self,
         node: NodeId,
         epoch: BrokerEpoch,
@@ -312,7 +319,7 @@ impl Controller {
         // KIP-1066: no new replica is placed in a cordoned log directory.
         let known = broker.record.cordoned_log_dirs.as_deref().unwrap_or_default();
         if let Some(cordoned) = request.cordoned_log_dirs.as_ref().filter(|cordoned| cordoned[..] != *known)
-            && self.version().has_cordons()
+            && self.version().supports_cordoned_dirs()
         {
             let record = BrokerRegistrationChangeRecord {
                 broker_id: node.0,
@@ -325,7 +332,7 @@ impl Controller {
         // Run this even without a newly failed directory: a replica may have been assigned to one that was already
         // offline.
         if was_fenced || !offline.is_empty() {
-            records.extend(self.reconsider(node, |partition| {
+            records.extend(self.reevaluate_partitions(node, |partition| {
                 let directory = partition.directory_of(node);
                 !offline.contains(&directory) && is_online_dir(directory, &online)
             }));
@@ -339,48 +346,49 @@ impl Controller {
     pub fn fence(&self, node: NodeId) -> Vec<VersionedRecord> {
         let Some(broker) = self.image.broker(node).filter(|broker| !broker.is_fenced()) else { return Vec::new() };
         let mut records = vec![self.fencing_record(node, broker.epoch(), 1)];
-        records.extend(self.without(&[node], &[]));
+        records.extend(self.handle_offline_brokers(&[node], &[]));
         records
     }
 
     /// Starts broker sessions when this controller becomes active. It has received no heartbeats yet, so each broker
-    /// gets a full session. The exception is `own`, the broker in this process, whose previous incarnation must have
+    /// gets a full session. The exception is `local_node`, the broker in this process, whose previous incarnation must have
     /// ended.
     ///
     /// `predecessor` is the previous active controller's node and the time when the quorum last heard from it. The
     /// session of that node's broker starts at that time. Otherwise the election time would be added to the time needed
     /// to detect an unresponsive host.
-    pub fn begin_sessions(&mut self, now: Monotonic, own: NodeId, predecessor: Option<(NodeId, Monotonic)>) {
-        let begun = |node| predecessor.filter(|(last, _)| *last == node).map_or(now, |(_, heard_at)| heard_at);
-        let until = |node| begun(node).plus_millis(self.settings.session_timeout_ms);
-        let serving = self.image.brokers().filter(|broker| !broker.is_fenced() && broker.node() != own);
+    pub fn start_sessions(&mut self, now: Monotonic, local_node: NodeId, predecessor: Option<(NodeId, Monotonic)>) {
+        let started_at =
+            |node| predecessor.filter(|(last, _)| *last == node).map_or(now, |(_, last_contact)| last_contact);
+        let until = |node| started_at(node).plus_millis(self.settings.session_timeout_ms);
+        let serving = self.image.brokers().filter(|broker| !broker.is_fenced() && broker.node() != local_node);
         self.sessions = serving.map(|broker| (broker.node(), until(broker.node()))).collect();
-        self.heard.clear();
-        self.read_up_to.clear();
-        self.leaving.clear();
+        self.heartbeat_times.clear();
+        self.metadata_offsets.clear();
+        self.shutdown_offsets.clear();
     }
 
     /// Returns the records that fence the brokers whose session has expired, and those that have `exited` in the given
-    /// epoch. `own` is the broker in this controller's process, which needs no session.
+    /// epoch. `local_node` is the broker in this controller's process, which needs no session.
     #[must_use]
     pub fn fence_expired(
         &self,
         now: Monotonic,
-        own: NodeId,
+        local_node: NodeId,
         exited: &BTreeMap<NodeId, BrokerEpoch>,
     ) -> Vec<VersionedRecord> {
-        let is_expired = |node| node != own && self.sessions.get(&node).is_some_and(|until| *until <= now);
+        let is_expired = |node| node != local_node && self.sessions.get(&node).is_some_and(|until| *until <= now);
         let serving = self.image.brokers().filter(|broker| {
             !broker.is_fenced() && (is_expired(broker.node()) || exited.get(&broker.node()) == Some(&broker.epoch()))
         });
-        let gone: Vec<&BrokerRegistration> = serving.collect();
-        if gone.is_empty() {
+        let offline: Vec<&BrokerRegistration> = serving.collect();
+        if offline.is_empty() {
             return Vec::new();
         }
-        let nodes: Vec<NodeId> = gone.iter().map(|broker| broker.node()).collect();
-        let fencing = gone.into_iter().map(|broker| self.fencing_record(broker.node(), broker.epoch(), 1));
+        let nodes: Vec<NodeId> = offline.iter().map(|broker| broker.node()).collect();
+        let fencing = offline.into_iter().map(|broker| self.fencing_record(broker.node(), broker.epoch(), 1));
         // Remove them together. Otherwise each would still see the others in the ISR.
-        fencing.chain(self.without(&nodes, &[])).collect()
+        fencing.chain(self.handle_offline_brokers(&nodes, &[])).collect()
     }
 
     /// Handles UnregisterBroker, which permanently removes a broker.
@@ -391,20 +399,20 @@ impl Controller {
     pub fn unregister_broker(
         &self,
         request: &UnregisterBrokerRequest,
-    ) -> Result<Decision<UnregisterBrokerResponse<'static>>, Refusal> {
+    ) -> Result<ControllerResult<UnregisterBrokerResponse<'static>>, ApiError> {
         let node = NodeId(request.broker_id);
         let Some(broker) = self.image.broker(node) else {
-            let why = format!("Broker ID {node} is not currently registered");
-            return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, why));
+            let reason = format!("Broker ID {node} is not currently registered");
+            return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, reason));
         };
-        let mut records = self.without(&[node], &[]);
+        let mut records = self.handle_offline_brokers(&[node], &[]);
         let record = UnregisterBrokerRecord {
             broker_id: node.0,
             broker_epoch: broker.epoch().0,
             ..UnregisterBrokerRecord::default()
         };
         records.push((record.into(), 0));
-        Ok(Decision { records, reply: UnregisterBrokerResponse::default() })
+        Ok(ControllerResult { records, response: UnregisterBrokerResponse::default() })
     }
 
     fn fencing_record(&self, node: NodeId, epoch: BrokerEpoch, fenced: i8) -> VersionedRecord {
@@ -417,40 +425,46 @@ impl Controller {
         (record.into(), self.version().registration_change_version())
     }
 
-    /// Returns the partition changes for a broker that is unfenced or whose log directories changed. `is_here` returns
+    /// Returns the partition changes for a broker that is unfenced or whose log directories changed. `is_online` returns
     /// whether its replica of a partition is now online.
-    fn reconsider(&self, node: NodeId, is_here: impl Fn(&PartitionRegistration) -> bool) -> Vec<VersionedRecord> {
-        self.changed(|topic, partition| {
+    fn reevaluate_partitions(
+        &self,
+        node: NodeId,
+        is_online: impl Fn(&PartitionRegistration) -> bool,
+    ) -> Vec<VersionedRecord> {
+        self.change_partitions(|topic, partition| {
             if !partition.replicas.contains(&node) {
                 return None;
             }
-            let is_here = is_here(partition);
-            let gone = if is_here { Vec::new() } else { vec![node] };
-            let can_lead = |other| if other == node { is_here } else { self.can_lead(partition, other) };
+            let is_online = is_online(partition);
+            let offline = if is_online { Vec::new() } else { vec![node] };
+            let can_lead = |other| if other == node { is_online } else { self.can_lead(partition, other) };
             self.repartition(
                 topic,
                 partition,
-                PartitionChangeSpec { gone, elect: self.election(topic), ..PartitionChangeSpec::default() },
+                PartitionChangeSpec { offline, elect: self.election(topic), ..PartitionChangeSpec::default() },
                 can_lead,
             )
         })
     }
 
-    /// Returns the partition changes for brokers that go offline: new leaders and smaller ISRs. Brokers in `lossy` may
+    /// Returns the partition changes for brokers that go offline: new leaders and smaller ISRs. Brokers in `unclean_shutdown` may
     /// have lost committed records.
-    fn without(&self, gone: &[NodeId], lossy: &[NodeId]) -> Vec<VersionedRecord> {
-        self.changed(|topic, partition| {
-            if !partition.replicas.iter().any(|replica| gone.contains(replica)) {
+    fn handle_offline_brokers(&self, offline: &[NodeId], unclean_shutdown: &[NodeId]) -> Vec<VersionedRecord> {
+        self.change_partitions(|topic, partition| {
+            if !partition.replicas.iter().any(|replica| offline.contains(replica)) {
                 return None;
             }
-            let (gone_now, lossy, elect) = (gone.to_vec(), lossy.to_vec(), self.election(topic));
-            let wish = PartitionChangeSpec { gone: gone_now, lossy, elect, ..PartitionChangeSpec::default() };
-            self.repartition(topic, partition, wish, |node| !gone.contains(&node) && self.can_lead(partition, node))
+            let (now_offline, unclean_shutdown, elect) =
+                (offline.to_vec(), unclean_shutdown.to_vec(), self.election(topic));
+            let spec =
+                PartitionChangeSpec { offline: now_offline, unclean_shutdown, elect, ..PartitionChangeSpec::default() };
+            self.repartition(topic, partition, spec, |node| !offline.contains(&node) && self.can_lead(partition, node))
         })
     }
 
     /// Applies `change` to every partition and returns the resulting records.
-    fn changed(
+    fn change_partitions(
         &self,
         change: impl Fn(&TopicImage, &PartitionRegistration) -> Option<(PartitionRegistration, PartitionChangeRecord)>,
     ) -> Vec<VersionedRecord> {

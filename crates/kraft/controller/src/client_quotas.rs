@@ -1,6 +1,6 @@
 //! Alters client quotas (KIP-546), with the same validation as Kafka's controller.
 
-use crate::{Controller, Decision};
+use crate::{Controller, ControllerResult};
 use metadata::QuotaEntity;
 use protocol::messages::alter_client_quotas_request::{self as asked, AlterClientQuotasRequest};
 use protocol::messages::alter_client_quotas_response::{self as told, AlterClientQuotasResponse};
@@ -9,7 +9,7 @@ use quota::{EntityKind, Quota};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Tolerance for integer quota values, which the request carries as floating-point numbers.
 const EPSILON: f64 = 1e-6;
@@ -20,29 +20,32 @@ impl Controller {
     pub fn alter_client_quotas(
         &self,
         request: &AlterClientQuotasRequest<'_>,
-    ) -> Decision<AlterClientQuotasResponse<'static>> {
+    ) -> ControllerResult<AlterClientQuotasResponse<'static>> {
         let mut records = Vec::new();
         let entries = request.entries.iter().map(|entry| {
-            let refusal = match self.changed_quotas(entry) {
+            let error = match self.quota_records(entry) {
                 Ok(changed) => {
                     records.extend(changed.into_iter().filter(|_| !request.validate_only));
                     None
                 }
-                Err(refusal) => Some(refusal),
+                Err(error) => Some(error),
             };
             told::EntryData {
-                error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-                error_message: refusal.map(|refusal| refusal.message),
-                entity: in_order(entry.entity.iter().map(same).collect()),
+                error_code: error.as_ref().map_or(0, |error| error.code.code()),
+                error_message: error.map(|error| error.message),
+                entity: sort_entity(entry.entity.iter().map(to_response_entity).collect()),
                 ..told::EntryData::default()
             }
         });
         let entries = entries.collect();
         let records = records.into_iter().map(|record: ClientQuotaRecord<'static>| (record.into(), 0)).collect();
-        Decision { records, reply: AlterClientQuotasResponse { entries, ..AlterClientQuotasResponse::default() } }
+        ControllerResult {
+            records,
+            response: AlterClientQuotasResponse { entries, ..AlterClientQuotasResponse::default() },
+        }
     }
 
-    fn changed_quotas(&self, entry: &asked::EntryData<'_>) -> Result<Vec<ClientQuotaRecord<'static>>, Refusal> {
+    fn quota_records(&self, entry: &asked::EntryData<'_>) -> Result<Vec<ClientQuotaRecord<'static>>, ApiError> {
         let entity = entity(&entry.entity)?;
         let mut key: QuotaEntity = entity.iter().map(|(kind, name)| (kind.name().to_owned(), name.clone())).collect();
         key.sort();
@@ -57,7 +60,7 @@ impl Controller {
                 continue;
             }
             changed.push(ClientQuotaRecord {
-                entity: key.iter().map(recorded).collect(),
+                entity: key.iter().map(to_record_entity).collect(),
                 key: Cow::Owned(change.key.to_string()),
                 value: if change.remove { 0.0 } else { change.value },
                 remove: change.remove,
@@ -69,12 +72,12 @@ impl Controller {
 }
 
 /// Sorts an entity's components in the order that Kafka returns them.
-fn in_order(mut entity: Vec<told::EntityData<'static>>) -> Vec<told::EntityData<'static>> {
+fn sort_entity(mut entity: Vec<told::EntityData<'static>>) -> Vec<told::EntityData<'static>> {
     entity.sort_by_key(|part| ["client-id", "user", "ip"].iter().position(|kind| *kind == part.entity_type));
     entity
 }
 
-fn same(part: &asked::EntityData<'_>) -> told::EntityData<'static> {
+fn to_response_entity(part: &asked::EntityData<'_>) -> told::EntityData<'static> {
     told::EntityData {
         entity_type: Cow::Owned(part.entity_type.to_string()),
         entity_name: part.entity_name.as_deref().map(|name| Cow::Owned(name.to_owned())),
@@ -82,7 +85,7 @@ fn same(part: &asked::EntityData<'_>) -> told::EntityData<'static> {
     }
 }
 
-fn recorded((kind, name): &(String, Option<String>)) -> EntityData<'static> {
+fn to_record_entity((kind, name): &(String, Option<String>)) -> EntityData<'static> {
     EntityData {
         entity_type: Cow::Owned(kind.clone()),
         entity_name: name.clone().map(Cow::Owned),
@@ -90,14 +93,14 @@ fn recorded((kind, name): &(String, Option<String>)) -> EntityData<'static> {
     }
 }
 
-fn invalid<T>(why: impl Into<Cow<'static, str>>) -> Result<T, Refusal> {
-    Err(Refusal::new(ErrorCode::InvalidRequest, why))
+fn invalid<T>(reason: impl Into<Cow<'static, str>>) -> Result<T, ApiError> {
+    Err(ApiError::new(ErrorCode::InvalidRequest, reason))
 }
 
-fn entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, Refusal> {
+fn entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, ApiError> {
     let mut entity = quota::Entity::new();
     for part in parts {
-        let Some(kind) = EntityKind::named(&part.entity_type) else {
+        let Some(kind) = EntityKind::from_name(&part.entity_type) else {
             return invalid(format!("Unhandled client quota entity type: {}", part.entity_type));
         };
         if part.entity_name.as_deref() == Some("") {
@@ -116,18 +119,18 @@ fn entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, Refusal> {
     }
 }
 
-fn check_value(entity: &quota::Entity, key: &str, value: f64) -> Result<(), Refusal> {
+fn check_value(entity: &quota::Entity, key: &str, value: f64) -> Result<(), ApiError> {
     let is_of_ip = entity.contains_key(&EntityKind::Ip);
-    let quota = Quota::named(key).filter(|quota| (*quota == Quota::ConnectionCreationRate) == is_of_ip);
+    let quota = Quota::from_name(key).filter(|quota| (*quota == Quota::ConnectionCreationRate) == is_of_ip);
     let Some(quota) = quota else { return invalid(format!("Invalid configuration key {key}")) };
     if value.is_nan() || value <= 0.0 {
         return invalid(format!("Quota {key} must be greater than 0"));
     }
     let (max, kind) = if is_of_ip { (f64::from(i32::MAX), "an INT") } else { (i64::MAX as f64, "a LONG") };
-    if quota.is_whole() && value > max {
+    if quota.is_integer() && value > max {
         return invalid(format!("Proposed value for {key} is too large for {kind}."));
     }
-    if quota.is_whole() && (value - value.round()).abs() > EPSILON {
+    if quota.is_integer() && (value - value.round()).abs() > EPSILON {
         return invalid(format!("{key} cannot be a fractional value."));
     }
     Ok(())

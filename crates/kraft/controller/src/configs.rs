@@ -2,10 +2,11 @@
 
 use crate::dead_letters::{self, DeadLetterAuthor};
 use crate::internal_topics::InternalTopic;
-use crate::{Controller, Decision, VersionedRecord};
+use crate::{Controller, ControllerResult, VersionedRecord};
 use config::{
-    ConfigSupport, Kind, Origin, Row, Update, changeable_row, changed_list, check_listener_config, client_metrics_row,
-    group_row, is_of_listener, is_of_store, node_row, topic_row, validate_topic, words,
+    ConfigSupport, ConfigType, RestoreOrigin, Row, Update, append_or_subtract, broker_config_def,
+    check_listener_config, client_metrics_row, group_row, is_of_listener, is_ssl_store_config, list_items, node_row,
+    topic_row, validate_topic,
 };
 use metadata::{ELIGIBLE_REPLICAS, check_topic_name};
 use protocol::messages::alter_configs_request::AlterConfigsRequest;
@@ -16,9 +17,9 @@ use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfi
 use protocol::messages::incremental_alter_configs_response::{self, IncrementalAlterConfigsResponse};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ConfigError, ErrorCode, NodeId, Refusal};
+use types::{ApiError, ConfigError, ErrorCode, NodeId};
 
-mod kind {
+mod resource_type {
     pub(super) const TOPIC: i8 = 2;
     pub(super) const BROKER: i8 = 4;
     pub(super) const CLIENT_METRICS: i8 = 16;
@@ -38,7 +39,7 @@ const MIN_ISR: &str = "min.insync.replicas";
 
 /// Configs that Kafka can change dynamically but Thalweg reads only at startup. They are rejected, because accepting
 /// one would imply that it took effect.
-const AT_START: [&str; 4] =
+const STARTUP_ONLY_CONFIGS: [&str; 4] =
     ["config.providers", "listeners", "listener.security.protocol.map", "principal.builder.class"];
 
 impl Controller {
@@ -48,29 +49,29 @@ impl Controller {
         &self,
         request: &IncrementalAlterConfigsRequest<'_>,
         author: Option<&DeadLetterAuthor>,
-    ) -> Decision<IncrementalAlterConfigsResponse<'static>> {
+    ) -> ControllerResult<IncrementalAlterConfigsResponse<'static>> {
         let mut records = Vec::new();
-        let once = named_once(request.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
+        let once = unique_resources(request.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let responses = request.resources.iter().map(|resource| {
             let (kind, name) = (resource.resource_type, &*resource.resource_name);
             let changed = if once.contains(&(kind, name)) {
                 let changes = resource.configs.iter().map(|c| (&*c.name, c.config_operation, c.value.as_deref()));
-                self.changed_incrementally(kind, name, changes, author)
+                self.apply_incremental_ops(kind, name, changes, author)
             } else {
-                Err(twice())
+                Err(duplicate_resource_error())
             };
-            let refusal = self.keep(kind, name, changed, request.validate_only, &mut records);
+            let error = self.push_config_records(kind, name, changed, request.validate_only, &mut records);
             incremental_alter_configs_response::AlterConfigsResourceResponse {
-                error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-                error_message: refusal.map(|refusal| refusal.message),
+                error_code: error.as_ref().map_or(0, |error| error.code.code()),
+                error_message: error.map(|error| error.message),
                 resource_type: kind,
                 resource_name: Cow::Owned(name.to_owned()),
                 ..Default::default()
             }
         });
         let responses = responses.collect();
-        let reply = IncrementalAlterConfigsResponse { responses, ..IncrementalAlterConfigsResponse::default() };
-        Decision { records, reply }
+        let response = IncrementalAlterConfigsResponse { responses, ..IncrementalAlterConfigsResponse::default() };
+        ControllerResult { records, response }
     }
 
     /// Handles AlterConfigs, which replaces all configs of a resource.
@@ -79,49 +80,53 @@ impl Controller {
         &self,
         request: &AlterConfigsRequest<'_>,
         author: Option<&DeadLetterAuthor>,
-    ) -> Decision<AlterConfigsResponse<'static>> {
+    ) -> ControllerResult<AlterConfigsResponse<'static>> {
         let mut records = Vec::new();
-        let once = named_once(request.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
+        let once = unique_resources(request.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let responses = request.resources.iter().map(|resource| {
             let (kind, name) = (resource.resource_type, &*resource.resource_name);
-            let given = resource.configs.iter().map(|c| (&*c.name, c.value.as_deref()));
-            let changed = if once.contains(&(kind, name)) { replaced(given) } else { Err(twice()) };
+            let entries = resource.configs.iter().map(|c| (&*c.name, c.value.as_deref()));
+            let changed = if once.contains(&(kind, name)) {
+                replacement_values(entries)
+            } else {
+                Err(duplicate_resource_error())
+            };
             let changed = changed.and_then(|mut values| {
                 self.check_values(kind, name, &values)?;
                 self.set_author(&mut values, author);
                 Ok(values)
             });
-            let refusal = self.keep(kind, name, changed, request.validate_only, &mut records);
+            let error = self.push_config_records(kind, name, changed, request.validate_only, &mut records);
             alter_configs_response::AlterConfigsResourceResponse {
-                error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-                error_message: refusal.map(|refusal| refusal.message),
+                error_code: error.as_ref().map_or(0, |error| error.code.code()),
+                error_message: error.map(|error| error.message),
                 resource_type: kind,
                 resource_name: Cow::Owned(name.to_owned()),
                 ..Default::default()
             }
         });
         let responses = responses.collect();
-        Decision { records, reply: AlterConfigsResponse { responses, ..AlterConfigsResponse::default() } }
+        ControllerResult { records, response: AlterConfigsResponse { responses, ..AlterConfigsResponse::default() } }
     }
 
     fn current(&self, kind: i8, name: &str) -> Values {
         self.image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 
-    fn changed_incrementally<'a>(
+    fn apply_incremental_ops<'a>(
         &self,
         kind: i8,
         name: &str,
         changes: impl Iterator<Item = (&'a str, i8, Option<&'a str>)>,
         author: Option<&DeadLetterAuthor>,
-    ) -> Result<Values, Refusal> {
+    ) -> Result<Values, ApiError> {
         let mut values = self.current(kind, name);
-        let last_author = values.remove_entry(dead_letters::AUTHOR);
+        let last_author = values.remove_entry(dead_letters::DLQ_AUTHOR_CONFIG);
         let mut seen = BTreeSet::new();
         for (key, operation, value) in changes {
             if !seen.insert(key) {
-                let why = format!("Error due to duplicate config keys: {key}");
-                return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+                let reason = format!("Error due to duplicate config keys: {key}");
+                return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
             }
             self.change(kind, &mut values, key, operation, value)?;
         }
@@ -140,9 +145,9 @@ impl Controller {
         key: &str,
         operation: i8,
         value: Option<&str>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let needs_value =
-            || Refusal::new(ErrorCode::InvalidRequest, format!("Null value not supported for the operation on {key}"));
+            || ApiError::new(ErrorCode::InvalidRequest, format!("Null value not supported for the operation on {key}"));
         match operation {
             operation::SET => {
                 values.insert(key.to_owned(), value.ok_or_else(needs_value)?.to_owned());
@@ -151,53 +156,53 @@ impl Controller {
                 values.remove(key);
             }
             operation::APPEND | operation::SUBTRACT => {
-                let row = row(kind, key).filter(|row| row.kind == Kind::List).ok_or_else(|| {
-                    Refusal::new(
+                let row = row(kind, key).filter(|row| row.config_type == ConfigType::List).ok_or_else(|| {
+                    ApiError::new(
                         ErrorCode::InvalidConfig,
                         format!("Can't append to or subtract from {key}: it is no list."),
                     )
                 })?;
                 let default = row.default.unwrap_or_default().to_owned();
                 let now = values.get(key).cloned().unwrap_or(default);
-                let changed = changed_list(&now, value.ok_or_else(needs_value)?, operation == operation::APPEND);
+                let changed = append_or_subtract(&now, value.ok_or_else(needs_value)?, operation == operation::APPEND);
                 values.insert(key.to_owned(), changed);
             }
             other => {
-                let why = format!("Unknown operation type {other}");
-                return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+                let reason = format!("Unknown operation type {other}");
+                return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
             }
         }
         Ok(())
     }
 
-    fn check_values(&self, kind: i8, name: &str, values: &Values) -> Result<(), Refusal> {
-        let invalid = |why: String| Refusal::new(ErrorCode::InvalidConfig, why);
+    fn check_values(&self, kind: i8, name: &str, values: &Values) -> Result<(), ApiError> {
+        let invalid = |reason: String| ApiError::new(ErrorCode::InvalidConfig, reason);
         match kind {
-            kind::TOPIC if name.is_empty() => {
-                Err(Refusal::new(ErrorCode::InvalidRequest, "Default topic resources are not allowed."))
+            resource_type::TOPIC if name.is_empty() => {
+                Err(ApiError::new(ErrorCode::InvalidRequest, "Default topic resources are not allowed."))
             }
-            kind::TOPIC => {
-                check_topic_name(name).map_err(|why| Refusal::new(ErrorCode::InvalidTopicException, why))?;
+            resource_type::TOPIC => {
+                check_topic_name(name).map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
                 if self.image.topics().by_name(name).is_none() {
-                    let why = format!("The topic '{name}' does not exist.");
-                    return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, why));
+                    let reason = format!("The topic '{name}' does not exist.");
+                    return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason));
                 }
                 let before = self.current(kind, name);
-                let origin = values.get(Origin::CONFIG);
-                if origin.is_some() && origin != before.get(Origin::CONFIG) {
-                    return Err(invalid(format!("{} can only be set when a topic is created", Origin::CONFIG)));
+                let origin = values.get(RestoreOrigin::CONFIG);
+                if origin.is_some() && origin != before.get(RestoreOrigin::CONFIG) {
+                    return Err(invalid(format!("{} can only be set when a topic is created", RestoreOrigin::CONFIG)));
                 }
-                InternalTopic::named(name).map_or(Ok(()), |internal| internal.check_configs(&before, values))?;
+                InternalTopic::by_name(name).map_or(Ok(()), |internal| internal.check_configs(&before, values))?;
                 validate_topic(values)
-                    .and_then(|()| self.check_tiering(&before, values))
+                    .and_then(|()| self.check_tiered_storage(&before, values))
                     .map_err(|error| invalid(error.into()))
             }
-            kind::BROKER => self.check_broker_values(name, values),
-            kind::CLIENT_METRICS => check_client_metrics(name, values),
-            kind::GROUP if name.is_empty() => {
-                Err(Refusal::new(ErrorCode::InvalidRequest, "Default group resources are not allowed."))
+            resource_type::BROKER => self.check_broker_values(name, values),
+            resource_type::CLIENT_METRICS => check_client_metrics(name, values),
+            resource_type::GROUP if name.is_empty() => {
+                Err(ApiError::new(ErrorCode::InvalidRequest, "Default group resources are not allowed."))
             }
-            kind::GROUP => {
+            resource_type::GROUP => {
                 let unknown = values.keys().find(|key| group_row(key).is_none());
                 if let Some(key) = unknown {
                     return Err(invalid(format!("Unknown group config name: {key}")));
@@ -205,7 +210,7 @@ impl Controller {
                 let check = |(key, value): (&String, &String)| {
                     group_row(key).map_or(Ok(()), |row| row.check(value))?;
                     self.check_group_bounds(key, value)?;
-                    self.check_group_choice(key, value.trim())
+                    self.check_group_constraints(key, value.trim())
                 };
                 values
                     .iter()
@@ -214,18 +219,19 @@ impl Controller {
                     .map_err(|error| invalid(error.into()))
             }
             other => {
-                let why = format!("Configs of resource type {other} cannot be changed on this node.");
-                Err(Refusal::new(ErrorCode::InvalidRequest, why))
+                let reason = format!("Configs of resource type {other} cannot be changed on this node.");
+                Err(ApiError::new(ErrorCode::InvalidRequest, reason))
             }
         }
     }
 
     /// Validates a topic's tiered storage configs and the change from its current ones.
-    pub(crate) fn check_tiering(&self, before: &Values, topic: &Values) -> Result<(), ConfigError> {
-        let of_all =
-            |name: &str| self.image.configs(kind::BROKER, "").find(|(key, _)| *key == name).map(|(_, value)| value);
+    pub(crate) fn check_tiered_storage(&self, before: &Values, topic: &Values) -> Result<(), ConfigError> {
+        let of_all = |name: &str| {
+            self.image.configs(resource_type::BROKER, "").find(|(key, _)| *key == name).map(|(_, value)| value)
+        };
         let node = |name: &str| of_all(name).or_else(|| self.settings.node_configs.get(name).map(String::as_str));
-        config::validate_tiering(before, topic, &|name| node(name).map(str::to_owned))
+        config::validate_tiered_storage(before, topic, &|name| node(name).map(str::to_owned))
     }
 
     /// Checks that a group config, such as the session timeout or heartbeat interval, is within the broker's bounds
@@ -274,15 +280,16 @@ impl Controller {
     }
 
     /// Checks group configs whose broker-level constraints are not a min/max pair.
-    fn check_group_choice(&self, key: &str, value: &str) -> Result<(), ConfigError> {
+    fn check_group_constraints(&self, key: &str, value: &str) -> Result<(), ConfigError> {
         let node = |name: &str| self.node_config(name).unwrap_or_default();
         match key {
-            "streams.assignor.name" if !words(node("group.streams.assignors")).any(|known| known == value) => {
+            "streams.assignor.name" if !list_items(node("group.streams.assignors")).any(|known| known == value) => {
                 Err(format!("{key} must be one of group.streams.assignors: {}", node("group.streams.assignors")).into())
             }
             "streams.num.standby.replicas" => {
                 let max = node("group.streams.max.standby.replicas");
-                let fits = value.parse::<i64>().ok().zip(max.parse().ok()).is_none_or(|(asked, max)| asked <= max);
+                let fits =
+                    value.parse::<i64>().ok().zip(max.parse().ok()).is_none_or(|(requested, max)| requested <= max);
                 if fits {
                     Ok(())
                 } else {
@@ -293,71 +300,76 @@ impl Controller {
         }
     }
 
-    fn check_broker_values(&self, name: &str, values: &Values) -> Result<(), Refusal> {
+    fn check_broker_values(&self, name: &str, values: &Values) -> Result<(), ApiError> {
         if !name.is_empty() {
             let known = name.parse::<i32>().ok().filter(|id| self.image.broker(NodeId(*id)).is_some());
             if known.is_none() {
-                let why = format!("Broker '{name}' is not registered.");
-                return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+                let reason = format!("Broker '{name}' is not registered.");
+                return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
             }
         }
         check_update_modes(name, values)?;
-        let before = self.current(kind::BROKER, name);
+        let before = self.current(resource_type::BROKER, name);
         let mut changed = values.iter().filter(|(key, value)| before.get(*key) != Some(value));
         let resolved = changed.try_for_each(|(key, value)| config::check_resolved(key, value));
-        resolved.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        resolved.map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
         if self.image.feature(ELIGIBLE_REPLICAS) > 0 {
-            let is_known = self.image.configs(kind::BROKER, "").any(|(key, _)| key == MIN_ISR);
+            let is_known = self.image.configs(resource_type::BROKER, "").any(|(key, _)| key == MIN_ISR);
             let is_set = values.contains_key(MIN_ISR);
             let breaks_rule = if name.is_empty() { is_known && !is_set } else { is_set };
             if breaks_rule {
-                let why = format!(
+                let reason = format!(
                     "With {ELIGIBLE_REPLICAS} enabled, {MIN_ISR} must be set cluster-wide: it cannot be set per \
                      broker or removed."
                 );
-                return Err(Refusal::new(ErrorCode::InvalidConfig, why));
+                return Err(ApiError::new(ErrorCode::InvalidConfig, reason));
             }
         }
-        let listeners = self.listeners_of(name);
+        let listeners = self.listener_names(name);
         let check = |(key, value): (&String, &String)| match is_of_listener(key) {
             true => check_listener_config(key, value, &listeners),
             false => {
-                changeable_row(key).map_or(Ok(()), |row| row.check(value))?;
-                self.check_dynamic(name, key, value.trim())
+                broker_config_def(key).map_or(Ok(()), |row| row.check(value))?;
+                self.check_dynamic_config(name, key, value.trim())
             }
         };
-        values.iter().try_for_each(check).map_err(|why| Refusal::new(ErrorCode::InvalidRequest, why))
+        values.iter().try_for_each(check).map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
     }
 
     /// Returns the names of a broker's listeners and of the controller listeners.
-    fn listeners_of(&self, broker: &str) -> Vec<String> {
+    fn listener_names(&self, broker: &str) -> Vec<String> {
         let registered = broker.parse().ok().and_then(|id| self.image.broker(NodeId(id)));
-        let own = registered.into_iter().flat_map(|broker| &broker.record.end_points);
-        let controllers = words(self.node_config("controller.listener.names").unwrap_or_default());
-        own.map(|endpoint| endpoint.name.to_string()).chain(controllers.map(str::to_owned)).collect()
+        let endpoints = registered.into_iter().flat_map(|broker| &broker.record.end_points);
+        let controllers = list_items(self.node_config("controller.listener.names").unwrap_or_default());
+        endpoints.map(|endpoint| endpoint.name.to_string()).chain(controllers.map(str::to_owned)).collect()
     }
 
     /// Returns the record that clears eligible leader replicas when `min.insync.replicas` changes. Replicas are
     /// eligible because they left the ISR while it was too small to commit anything, which no longer holds under a
     /// different minimum (KIP-966).
-    fn without_eligible(&self, kind: i8, name: &str, key: &str) -> Option<VersionedRecord> {
-        let is_bound = key == MIN_ISR && matches!(kind, kind::TOPIC | kind::BROKER);
-        let topic_name = Cow::Owned(if kind == kind::TOPIC { name.to_owned() } else { String::new() });
+    fn clear_elr_record(&self, kind: i8, name: &str, key: &str) -> Option<VersionedRecord> {
+        let is_bound = key == MIN_ISR && matches!(kind, resource_type::TOPIC | resource_type::BROKER);
+        let topic_name = Cow::Owned(if kind == resource_type::TOPIC { name.to_owned() } else { String::new() });
         (is_bound && self.image.feature(ELIGIBLE_REPLICAS) > 0)
             .then(|| (ClearElrRecord { topic_name, ..ClearElrRecord::default() }.into(), 0))
     }
 
     /// Returns the records needed to enable [`ELIGIBLE_REPLICAS`]: they replace per-broker `min.insync.replicas` with
     /// one cluster-wide value.
-    pub(crate) fn one_min_isr(&self) -> Vec<VersionedRecord> {
+    pub(crate) fn cluster_min_isr_records(&self) -> Vec<VersionedRecord> {
         let record = |name: String, value: Option<String>| {
             let (resource_name, value) = (Cow::Owned(name), value.map(Cow::Owned));
             let name = Cow::Borrowed(MIN_ISR);
-            let record =
-                ConfigRecord { resource_type: kind::BROKER, resource_name, name, value, ..ConfigRecord::default() };
+            let record = ConfigRecord {
+                resource_type: resource_type::BROKER,
+                resource_name,
+                name,
+                value,
+                ..ConfigRecord::default()
+            };
             (record.into(), 0)
         };
-        let is_set = |name: &str| self.image.configs(kind::BROKER, name).any(|(key, _)| key == MIN_ISR);
+        let is_set = |name: &str| self.image.configs(resource_type::BROKER, name).any(|(key, _)| key == MIN_ISR);
         let named = self.image.brokers().map(|broker| broker.node().to_string()).filter(|name| is_set(name));
         let mut records: Vec<VersionedRecord> = named.map(|name| record(name, None)).collect();
         if !is_set("") {
@@ -367,17 +379,17 @@ impl Controller {
     }
 
     /// Appends the records that change the current values to `changed`, or returns the error that prevents the change.
-    fn keep(
+    fn push_config_records(
         &self,
         kind: i8,
         name: &str,
-        changed: Result<Values, Refusal>,
+        changed: Result<Values, ApiError>,
         validate_only: bool,
         records: &mut Vec<VersionedRecord>,
-    ) -> Option<Refusal> {
+    ) -> Option<ApiError> {
         let changed = match changed {
             Ok(changed) => changed,
-            Err(refusal) => return Some(refusal),
+            Err(error) => return Some(error),
         };
         if validate_only {
             return None;
@@ -394,7 +406,7 @@ impl Controller {
                     ..ConfigRecord::default()
                 };
                 records.push((record.into(), 0));
-                records.extend(self.without_eligible(kind, name, key));
+                records.extend(self.clear_elr_record(kind, name, key));
             }
         }
         None
@@ -402,8 +414,8 @@ impl Controller {
 }
 
 /// Validates a client metrics subscription (KIP-714).
-fn check_client_metrics(name: &str, values: &Values) -> Result<(), Refusal> {
-    let invalid = |why: String| Refusal::new(ErrorCode::InvalidRequest, why);
+fn check_client_metrics(name: &str, values: &Values) -> Result<(), ApiError> {
+    let invalid = |reason: String| ApiError::new(ErrorCode::InvalidRequest, reason);
     if name.is_empty() {
         return Err(invalid("Subscription name can't be empty".to_owned()));
     }
@@ -411,54 +423,56 @@ fn check_client_metrics(name: &str, values: &Values) -> Result<(), Refusal> {
         let row = client_metrics_row(key);
         let row = row.ok_or_else(|| invalid(format!("Unknown client metrics configuration: {key}")))?;
         // Kafka returns a different error code for a value of the wrong type.
-        let is_of_type = row.kind != Kind::Int || value.trim().parse::<i32>().is_ok();
+        let is_of_type = row.config_type != ConfigType::Int || value.trim().parse::<i32>().is_ok();
         let code = if is_of_type { ErrorCode::InvalidRequest } else { ErrorCode::InvalidConfig };
-        row.check(value).map_err(|why| Refusal::new(code, why))?;
+        row.check(value).map_err(|reason| ApiError::new(code, reason))?;
     }
     Ok(())
 }
 
 /// Returns the resources that appear exactly once in a request. Every occurrence of a duplicate is rejected.
-fn named_once<'a>(named: impl Iterator<Item = (i8, &'a str)>) -> BTreeSet<(i8, &'a str)> {
+fn unique_resources<'a>(named: impl Iterator<Item = (i8, &'a str)>) -> BTreeSet<(i8, &'a str)> {
     let mut counts: BTreeMap<(i8, &str), usize> = BTreeMap::new();
     named.for_each(|resource| *counts.entry(resource).or_default() += 1);
     counts.into_iter().filter(|(_, count)| *count == 1).map(|(resource, _)| resource).collect()
 }
 
 /// Checks each config's update mode: some are read-only and some can only be set per broker (KIP-226).
-fn check_update_modes(name: &str, values: &Values) -> Result<(), Refusal> {
-    let refuse = |why: &str, is_wrong: &dyn Fn(&str) -> bool| {
-        let wrong: Vec<&str> = values.keys().map(String::as_str).filter(|key| is_wrong(key)).collect();
-        if wrong.is_empty() {
+fn check_update_modes(name: &str, values: &Values) -> Result<(), ApiError> {
+    let reject = |reason: &str, is_invalid: &dyn Fn(&str) -> bool| {
+        let invalid_keys: Vec<&str> = values.keys().map(String::as_str).filter(|key| is_invalid(key)).collect();
+        if invalid_keys.is_empty() {
             return Ok(());
         }
-        Err(Refusal::new(
+        Err(ApiError::new(
             ErrorCode::InvalidRequest,
-            format!("Cannot update these configs {why}: [{}]", wrong.join(", ")),
+            format!("Cannot update these configs {reason}: [{}]", invalid_keys.join(", ")),
         ))
     };
     let is_fixed = |key: &str, row: &Row| {
-        (row.update == Update::ReadOnly && !is_of_listener(key)) || row.honoured == ConfigSupport::Protects
+        (row.update == Update::ReadOnly && !is_of_listener(key)) || row.support == ConfigSupport::UnsafeToIgnore
     };
-    refuse("dynamically", &|key| AT_START.contains(&key) || changeable_row(key).is_none_or(|row| is_fixed(key, row)))?;
-    refuse("but for one listener, as listener.name.NAME.CONFIG", &is_of_store)?;
+    reject("dynamically", &|key| {
+        STARTUP_ONLY_CONFIGS.contains(&key) || broker_config_def(key).is_none_or(|row| is_fixed(key, row))
+    })?;
+    reject("but for one listener, as listener.name.NAME.CONFIG", &is_ssl_store_config)?;
     let is_one_brokers =
-        |key: &str| is_of_listener(key) || changeable_row(key).is_some_and(|row| row.update == Update::PerBroker);
-    refuse("at default cluster level", &|key| name.is_empty() && is_one_brokers(key))
+        |key: &str| is_of_listener(key) || broker_config_def(key).is_some_and(|row| row.update == Update::PerBroker);
+    reject("at default cluster level", &|key| name.is_empty() && is_one_brokers(key))
 }
 
-fn twice() -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, "Each resource must appear at most once.")
+fn duplicate_resource_error() -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once.")
 }
 
 /// Collects the values that replace all configs of a resource, rejecting nulls and duplicates.
-fn replaced<'a>(given: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Result<Values, Refusal> {
-    let refuse = |why: String| Err(Refusal::new(ErrorCode::InvalidRequest, why));
+fn replacement_values<'a>(entries: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Result<Values, ApiError> {
+    let reject = |reason: String| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
     let mut values = Values::new();
-    for (key, value) in given {
-        let Some(value) = value else { return refuse(format!("Null value not supported for {key}")) };
+    for (key, value) in entries {
+        let Some(value) = value else { return reject(format!("Null value not supported for {key}")) };
         if values.insert(key.to_owned(), value.to_owned()).is_some() {
-            return refuse(format!("Error due to duplicate config keys: {key}"));
+            return reject(format!("Error due to duplicate config keys: {key}"));
         }
     }
     Ok(values)
@@ -466,10 +480,10 @@ fn replaced<'a>(given: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Resu
 
 fn row(kind: i8, key: &str) -> Option<&'static Row> {
     match kind {
-        kind::TOPIC => topic_row(key),
-        kind::BROKER => changeable_row(key),
-        kind::GROUP => group_row(key),
-        kind::CLIENT_METRICS => client_metrics_row(key),
+        resource_type::TOPIC => topic_row(key),
+        resource_type::BROKER => broker_config_def(key),
+        resource_type::GROUP => group_row(key),
+        resource_type::CLIENT_METRICS => client_metrics_row(key),
         _ => None,
     }
 }

@@ -1,7 +1,7 @@
 //! Controller registrations (KIP-919): each controller's endpoints and supported feature levels. They are stored in the
 //! log from `metadata.version` 3.7-IV0 on.
 
-use crate::{Controller, Decision, VersionedRecord};
+use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::MetadataVersion;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use protocol::messages::controller_registration_response::ControllerRegistrationResponse;
@@ -10,7 +10,7 @@ use protocol::messages::unregister_controller_record::UnregisterControllerRecord
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use protocol::messages::unregister_controller_response::UnregisterControllerResponse;
 use std::borrow::Cow;
-use types::{ErrorCode, NodeId, Refusal};
+use types::{ApiError, ErrorCode, NodeId};
 
 impl Controller {
     /// Handles ControllerRegistration. Remembers the registration and writes any registration records missing from the
@@ -18,10 +18,10 @@ impl Controller {
     pub fn register_controller(
         &mut self,
         request: &ControllerRegistrationRequest<'_>,
-    ) -> Decision<ControllerRegistrationResponse<'static>> {
+    ) -> ControllerResult<ControllerRegistrationResponse<'static>> {
         self.controllers.insert(NodeId(request.controller_id), record(request));
-        let records = self.missing_controllers(self.version());
-        Decision { records, reply: ControllerRegistrationResponse::default() }
+        let records = self.missing_registration_records(self.version());
+        ControllerResult { records, response: ControllerRegistrationResponse::default() }
     }
 
     /// Handles UnregisterController, which permanently removes a controller.
@@ -32,47 +32,47 @@ impl Controller {
     pub fn unregister_controller(
         &mut self,
         request: &UnregisterControllerRequest,
-    ) -> Result<Decision<UnregisterControllerResponse<'static>>, Refusal> {
+    ) -> Result<ControllerResult<UnregisterControllerResponse<'static>>, ApiError> {
         let node = NodeId(request.controller_id);
         if !self.version().has_controller_unregistration() {
-            let why = "unregistering a controller requires metadata.version 4.4-IV2 or later: upgrade it first";
-            return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
+            let reason = "unregistering a controller requires metadata.version 4.4-IV2 or later: upgrade it first";
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
         if self.image.controller(node).is_none() {
-            let why = format!("Controller ID {node} is not currently registered");
-            return Err(Refusal::new(ErrorCode::ControllerIdNotRegistered, why));
+            let reason = format!("Controller ID {node} is not currently registered");
+            return Err(ApiError::new(ErrorCode::ControllerIdNotRegistered, reason));
         }
         self.controllers.remove(&node);
         let record = UnregisterControllerRecord { controller_id: node.0, ..UnregisterControllerRecord::default() };
-        Ok(Decision { records: vec![(record.into(), 0)], reply: UnregisterControllerResponse::default() })
+        Ok(ControllerResult { records: vec![(record.into(), 0)], response: UnregisterControllerResponse::default() })
     }
 
     /// Returns the controller registration records that the log would be missing at `metadata.version` `version`.
-    pub(crate) fn missing_controllers(&self, version: MetadataVersion) -> Vec<VersionedRecord> {
-        let told = self.controllers.iter().filter(|_| version.has_controller_registration());
-        let missing = told.filter(|(node, record)| self.image.controller(**node) != Some(record));
+    pub(crate) fn missing_registration_records(&self, version: MetadataVersion) -> Vec<VersionedRecord> {
+        let registered = self.controllers.iter().filter(|_| version.has_controller_registration());
+        let missing = registered.filter(|(node, record)| self.image.controller(**node) != Some(record));
         missing.map(|(_, record)| (record.clone().into(), 0)).collect()
     }
 }
 
-fn record(own: &ControllerRegistrationRequest<'_>) -> RegisterControllerRecord<'static> {
-    let end_points = own.listeners.iter().map(|listener| ControllerEndpoint {
+fn record(request: &ControllerRegistrationRequest<'_>) -> RegisterControllerRecord<'static> {
+    let end_points = request.listeners.iter().map(|listener| ControllerEndpoint {
         name: Cow::Owned(listener.name.to_string()),
         host: Cow::Owned(listener.host.to_string()),
         port: listener.port,
         security_protocol: listener.security_protocol,
         ..ControllerEndpoint::default()
     });
-    let features = own.features.iter().map(|feature| ControllerFeature {
+    let features = request.features.iter().map(|feature| ControllerFeature {
         name: Cow::Owned(feature.name.to_string()),
         min_supported_version: feature.min_supported_version,
         max_supported_version: feature.max_supported_version,
         ..ControllerFeature::default()
     });
     RegisterControllerRecord {
-        controller_id: own.controller_id,
-        incarnation_id: own.incarnation_id,
-        zk_migration_ready: own.zk_migration_ready,
+        controller_id: request.controller_id,
+        incarnation_id: request.incarnation_id,
+        zk_migration_ready: request.zk_migration_ready,
         end_points: end_points.collect(),
         features: features.collect(),
         ..RegisterControllerRecord::default()

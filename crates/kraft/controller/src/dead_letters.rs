@@ -3,17 +3,17 @@
 //! Brokers write dead letters long after the request that configured them. They authorize each write as that user, who
 //! could otherwise use the broker to write to any dead-letter topic and to copy records of any topic.
 
-use crate::{Asked, Controller};
+use crate::{Controller, ControllerRequestContext};
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// The group config that names the dead-letter topic.
-pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub const DLQ_TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
 /// The prefix of the group configs for dead letters.
 pub(crate) const PREFIX: &str = "errors.deadletterqueue.";
 /// The group config that stores the author as `principal@host`. Clients can neither set nor describe it.
-pub(crate) const AUTHOR: &str = "thalweg.deadletterqueue.author";
+pub(crate) const DLQ_AUTHOR_CONFIG: &str = "thalweg.deadletterqueue.author";
 const GROUP: i8 = 32;
 
 /// The user who last changed the dead-letter configs of a group.
@@ -28,14 +28,14 @@ pub struct DeadLetterAuthor {
 impl DeadLetterAuthor {
     /// Returns the author for a group, or `None` if it was configured without an authorizer or by Apache Kafka.
     #[must_use]
-    pub fn of_group(image: &MetadataImage, group: &str) -> Option<DeadLetterAuthor> {
-        let (_, stored) = image.configs(GROUP, group).find(|(key, _)| *key == AUTHOR)?;
+    pub fn for_group(image: &MetadataImage, group: &str) -> Option<DeadLetterAuthor> {
+        let (_, stored) = image.configs(GROUP, group).find(|(key, _)| *key == DLQ_AUTHOR_CONFIG)?;
         let (principal, host) = stored.rsplit_once('@')?;
         Some(DeadLetterAuthor { principal: principal.to_owned(), host: host.parse().ok()? })
     }
 
-    pub(crate) fn of_request(asked: &Asked<'_>) -> Option<DeadLetterAuthor> {
-        Some(DeadLetterAuthor { principal: asked.by.to_owned(), host: asked.host? })
+    pub(crate) fn from_request(ctx: &ControllerRequestContext<'_>) -> Option<DeadLetterAuthor> {
+        Some(DeadLetterAuthor { principal: ctx.principal.to_owned(), host: ctx.host? })
     }
 }
 
@@ -43,9 +43,11 @@ impl Controller {
     /// Sets or removes the author in a group's configs, after a request has changed its dead-letter configs.
     pub(crate) fn set_author(&self, configs: &mut BTreeMap<String, String>, author: Option<&DeadLetterAuthor>) {
         let has_authorizer = self.settings.node_configs.get("authorizer.class.name").is_some_and(|set| !set.is_empty());
-        match author.filter(|_| has_authorizer && configs.contains_key(DEAD_LETTER_TOPIC)) {
-            Some(author) => configs.insert(AUTHOR.to_owned(), format!("{}@{}", author.principal, author.host)),
-            None => configs.remove(AUTHOR),
+        match author.filter(|_| has_authorizer && configs.contains_key(DLQ_TOPIC_CONFIG)) {
+            Some(author) => {
+                configs.insert(DLQ_AUTHOR_CONFIG.to_owned(), format!("{}@{}", author.principal, author.host))
+            }
+            None => configs.remove(DLQ_AUTHOR_CONFIG),
         };
     }
 }

@@ -1,17 +1,17 @@
 //! Tracks the log directory of each replica (KIP-858).
 
-use crate::{Controller, Decision, VersionedRecord};
+use crate::{Controller, ControllerResult, VersionedRecord};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::messages::assign_replicas_to_dirs_response::{self as answer, AssignReplicasToDirsResponse};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
-use types::{BrokerEpoch, ErrorCode, NodeId, Refusal, Uuid};
+use types::{ApiError, BrokerEpoch, ErrorCode, NodeId, Uuid};
 
 /// Assigns a log directory from `choose` to each new, unassigned replica of `node` in `records`.
 ///
 /// In KIP-858 the broker reports the directory after creating the replica. A broker in the controller's process can
 /// choose it immediately, so a restart never has to guess the location of an unreported replica.
-pub fn place_replicas(records: &mut [VersionedRecord], node: NodeId, mut choose: impl FnMut() -> Option<Uuid>) {
+pub fn assign_replica_dirs(records: &mut [VersionedRecord], node: NodeId, mut choose: impl FnMut() -> Option<Uuid>) {
     for (record, _) in records {
         let MetadataRecord::Partition(partition) = record else { continue };
         // Before `metadata.version` 3.7-IV2 the directory list is empty.
@@ -33,7 +33,7 @@ impl Controller {
     pub fn assign_directories(
         &self,
         request: &AssignReplicasToDirsRequest,
-    ) -> Result<Decision<AssignReplicasToDirsResponse>, Refusal> {
+    ) -> Result<ControllerResult<AssignReplicasToDirsResponse>, ApiError> {
         let node = NodeId(request.broker_id);
         self.check_broker(node, BrokerEpoch(request.broker_epoch))?;
         let mut records = Vec::new();
@@ -56,7 +56,7 @@ impl Controller {
             answer::DirectoryData { id: directory.id, topics: topics.collect(), ..Default::default() }
         });
         let directories = directories.collect();
-        Ok(Decision { records, reply: AssignReplicasToDirsResponse { directories, ..Default::default() } })
+        Ok(ControllerResult { records, response: AssignReplicasToDirsResponse { directories, ..Default::default() } })
     }
 
     /// Returns the record that assigns a replica of `node` to `directory`, if one is needed.

@@ -1,13 +1,13 @@
 //! Leader elections: ElectLeaders (KIP-460, KIP-183) and automatic leader rebalancing.
 
 use crate::partition_change::{LeaderElectionType, PartitionChangeSpec, change};
-use crate::{Controller, Decision, VersionedRecord};
+use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{ELIGIBLE_REPLICAS, PartitionRegistration, TopicImage};
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use protocol::messages::elect_leaders_response::{ElectLeadersResponse, PartitionResult, ReplicaElectionResult};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::borrow::Cow;
-use types::{ErrorCode, NodeId, Refusal};
+use types::{ApiError, ErrorCode, NodeId};
 
 /// Config resource types.
 const TOPIC_CONFIGS: i8 = 2;
@@ -15,26 +15,26 @@ const BROKER_CONFIGS: i8 = 4;
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 /// Maximum number of automatic leader elections per pass.
-const ELECTED_AT_ONCE: usize = 1_000;
+const MAX_ELECTIONS_PER_PASS: usize = 1_000;
 
 impl Controller {
     /// Handles ElectLeaders: elects preferred leaders, or runs unclean elections where no in-sync replica can lead.
     #[must_use]
-    pub fn elect_leaders(&self, request: &ElectLeadersRequest<'_>) -> Decision<ElectLeadersResponse<'static>> {
+    pub fn elect_leaders(&self, request: &ElectLeadersRequest<'_>) -> ControllerResult<ElectLeadersResponse<'static>> {
         let elect = match request.election_type {
             PREFERRED => LeaderElectionType::Preferred,
             UNCLEAN => LeaderElectionType::Unclean,
-            _ => return Decision::only(unknown_type(request)),
+            _ => return ControllerResult::response_only(unknown_type(request)),
         };
         let mut records = Vec::new();
         let mut results = Vec::new();
-        let mut add = |name: &str, results_of: Vec<(i32, Result<(), Refusal>)>| {
+        let mut add = |name: &str, results_of: Vec<(i32, Result<(), ApiError>)>| {
             let partition_result = results_of.into_iter().map(|(partition_id, result)| {
-                let refusal = result.err();
+                let error = result.err();
                 PartitionResult {
                     partition_id,
-                    error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-                    error_message: refusal.map(|refusal| refusal.message),
+                    error_code: error.as_ref().map_or(0, |error| error.code.code()),
+                    error_message: error.map(|error| error.message),
                     ..PartitionResult::default()
                 }
             });
@@ -43,51 +43,54 @@ impl Controller {
             results.push(ReplicaElectionResult { topic, partition_result, ..ReplicaElectionResult::default() });
         };
         match &request.topic_partitions {
-            Some(asked) => {
-                for one in asked {
+            Some(requested) => {
+                for one in requested {
                     let topic = self.image.topics().by_name(&one.topic);
                     let elected = one.partitions.iter();
-                    add(&one.topic, elected.map(|at| (*at, self.elected(topic, *at, elect, &mut records))).collect());
+                    add(
+                        &one.topic,
+                        elected.map(|at| (*at, self.elect_partition(topic, *at, elect, &mut records))).collect(),
+                    );
                 }
             }
             None => {
                 for topic in self.image.topics().iter() {
                     let all = topic.partitions_from(0);
-                    let elected = all.map(|(at, _)| (at, self.elected(Some(topic), at, elect, &mut records)));
+                    let elected = all.map(|(at, _)| (at, self.elect_partition(Some(topic), at, elect, &mut records)));
                     // A request for all partitions only reports those that needed an election.
-                    let is_told = |(_, result): &(i32, Result<(), Refusal>)| !matches!(result, Err(refusal) if refusal.code == ErrorCode::ElectionNotNeeded);
-                    let told: Vec<_> = elected.filter(is_told).collect();
-                    if !told.is_empty() {
-                        add(topic.name(), told);
+                    let is_reported = |(_, result): &(i32, Result<(), ApiError>)| !matches!(result, Err(error) if error.code == ErrorCode::ElectionNotNeeded);
+                    let reported: Vec<_> = elected.filter(is_reported).collect();
+                    if !reported.is_empty() {
+                        add(topic.name(), reported);
                     }
                 }
             }
         }
-        let reply = ElectLeadersResponse { replica_election_results: results, ..ElectLeadersResponse::default() };
-        Decision { records, reply }
+        let response = ElectLeadersResponse { replica_election_results: results, ..ElectLeadersResponse::default() };
+        ControllerResult { records, response }
     }
 
-    fn elected(
+    fn elect_partition(
         &self,
         topic: Option<&TopicImage>,
         index: i32,
         elect: LeaderElectionType,
         records: &mut Vec<VersionedRecord>,
-    ) -> Result<(), Refusal> {
-        let refuse = |code, why: &'static str| Err(Refusal::new(code, why));
+    ) -> Result<(), ApiError> {
+        let reject = |code, reason: &'static str| Err(ApiError::new(code, reason));
         let found = topic.and_then(|topic| Some((topic, topic.partition(index)?)));
         let Some((topic, partition)) = found else {
-            return refuse(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.");
+            return reject(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.");
         };
         let is_needed = match elect {
             LeaderElectionType::Preferred => partition.replicas.first() != Some(&partition.leader),
-            LeaderElectionType::Needed | LeaderElectionType::Unclean => partition.leader == NodeId::NONE,
+            LeaderElectionType::IfNeeded | LeaderElectionType::Unclean => partition.leader == NodeId::NONE,
         };
         if !is_needed {
-            return refuse(ErrorCode::ElectionNotNeeded, "Leader election not needed for topic partition.");
+            return reject(ErrorCode::ElectionNotNeeded, "Leader election not needed for topic partition.");
         }
-        let wish = PartitionChangeSpec { elect, ..PartitionChangeSpec::default() };
-        let changed = self.repartition(topic, partition, wish, |node| self.can_lead(partition, node));
+        let spec = PartitionChangeSpec { elect, ..PartitionChangeSpec::default() };
+        let changed = self.repartition(topic, partition, spec, |node| self.can_lead(partition, node));
         match changed {
             Some((_, record)) => {
                 let record = PartitionChangeRecord { partition_id: index, topic_id: topic.id(), ..record };
@@ -95,27 +98,28 @@ impl Controller {
                 Ok(())
             }
             None if elect == LeaderElectionType::Preferred => {
-                refuse(ErrorCode::PreferredLeaderNotAvailable, "The preferred leader was not available.")
+                reject(ErrorCode::PreferredLeaderNotAvailable, "The preferred leader was not available.")
             }
-            None => refuse(ErrorCode::EligibleLeadersNotAvailable, "No eligible leaders are available."),
+            None => reject(ErrorCode::EligibleLeadersNotAvailable, "No eligible leaders are available."),
         }
     }
 
     /// Returns the election type for a topic that needs a leader. `unclean.leader.election.enable` allows an
     /// out-of-sync replica to lead if no other can.
     pub(crate) fn election(&self, topic: &TopicImage) -> LeaderElectionType {
-        let is_enabled = self.topic_setting(topic, "unclean.leader.election.enable");
+        let is_enabled = self.effective_topic_config(topic, "unclean.leader.election.enable");
         if is_enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
             LeaderElectionType::Unclean
         } else {
-            LeaderElectionType::Needed
+            LeaderElectionType::IfNeeded
         }
     }
 
     /// Returns a topic's effective config: its own value, else the cluster-wide default, else the node's static config.
-    fn topic_setting(&self, topic: &TopicImage, key: &str) -> Option<&str> {
-        let set =
-            |kind: i8, of: &str| self.image.configs(kind, of).find(|(name, _)| *name == key).map(|(_, value)| value);
+    fn effective_topic_config(&self, topic: &TopicImage, key: &str) -> Option<&str> {
+        let set = |kind: i8, resource: &str| {
+            self.image.configs(kind, resource).find(|(name, _)| *name == key).map(|(_, value)| value)
+        };
         let file = || self.settings.node_configs.get(key).map(String::as_str);
         set(TOPIC_CONFIGS, topic.name()).or_else(|| set(BROKER_CONFIGS, "")).or_else(file)
     }
@@ -125,22 +129,22 @@ impl Controller {
         &self,
         topic: &TopicImage,
         partition: &PartitionRegistration,
-        wish: PartitionChangeSpec,
+        spec: PartitionChangeSpec,
         can_lead: impl Fn(NodeId) -> bool,
     ) -> Option<(PartitionRegistration, PartitionChangeRecord)> {
         let min_isr = || {
-            let set = self.topic_setting(topic, "min.insync.replicas");
+            let set = self.effective_topic_config(topic, "min.insync.replicas");
             set.and_then(|value| value.trim().parse().ok()).unwrap_or(1)
         };
         let min_isr = (self.image.feature(ELIGIBLE_REPLICAS) > 0 && self.version().has_elr()).then(min_isr);
-        change(partition, PartitionChangeSpec { min_isr, ..wish }, can_lead)
+        change(partition, PartitionChangeSpec { min_isr, ..spec }, can_lead)
     }
 
     /// Moves leadership back to preferred leaders (`auto.leader.rebalance.enable`), for a limited number of partitions
     /// per call.
     #[must_use]
-    pub fn balance(&self) -> Vec<VersionedRecord> {
-        self.elect_each(|_, partition| {
+    pub fn rebalance_leaders(&self) -> Vec<VersionedRecord> {
+        self.run_elections(|_, partition| {
             let is_displaced =
                 partition.leader != NodeId::NONE && partition.replicas.first() != Some(&partition.leader);
             is_displaced.then_some(LeaderElectionType::Preferred)
@@ -150,26 +154,26 @@ impl Controller {
     /// Runs unclean elections for leaderless partitions whose topic now allows them.
     #[must_use]
     pub fn elect_unclean(&self) -> Vec<VersionedRecord> {
-        self.elect_each(|topic, partition| {
+        self.run_elections(|topic, partition| {
             (partition.leader == NodeId::NONE && self.election(topic) == LeaderElectionType::Unclean)
                 .then_some(LeaderElectionType::Unclean)
         })
     }
 
-    /// Runs the elections that `wanted` selects and that are possible, at most [`ELECTED_AT_ONCE`].
-    fn elect_each(
+    /// Runs the elections that `select` selects and that are possible, at most [`MAX_ELECTIONS_PER_PASS`].
+    fn run_elections(
         &self,
-        wanted: impl Fn(&TopicImage, &PartitionRegistration) -> Option<LeaderElectionType>,
+        select: impl Fn(&TopicImage, &PartitionRegistration) -> Option<LeaderElectionType>,
     ) -> Vec<VersionedRecord> {
         let mut records = Vec::new();
         for topic in self.image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
-                if records.len() >= ELECTED_AT_ONCE {
+                if records.len() >= MAX_ELECTIONS_PER_PASS {
                     return records;
                 }
-                if let Some(elect) = wanted(topic, partition) {
+                if let Some(elect) = select(topic, partition) {
                     // An election that fails now is retried in a later pass.
-                    drop(self.elected(Some(topic), index, elect, &mut records));
+                    drop(self.elect_partition(Some(topic), index, elect, &mut records));
                 }
             }
         }
@@ -180,16 +184,16 @@ impl Controller {
 /// Builds the response for an unknown election type, which rejects the request and every listed partition.
 fn unknown_type(request: &ElectLeadersRequest<'_>) -> ElectLeadersResponse<'static> {
     let error_code = ErrorCode::InvalidRequest.code();
-    let why = format!("{} is no type of election: 0 is preferred, 1 is unclean", request.election_type);
-    let refused = |partition_id: &i32| PartitionResult {
+    let reason = format!("{} is no type of election: 0 is preferred, 1 is unclean", request.election_type);
+    let error_result = |partition_id: &i32| PartitionResult {
         partition_id: *partition_id,
         error_code,
-        error_message: Some(Cow::Owned(why.clone())),
+        error_message: Some(Cow::Owned(reason.clone())),
         ..PartitionResult::default()
     };
-    let topics = request.topic_partitions.iter().flatten().map(|asked| ReplicaElectionResult {
-        topic: Cow::Owned(asked.topic.to_string()),
-        partition_result: asked.partitions.iter().map(refused).collect(),
+    let topics = request.topic_partitions.iter().flatten().map(|requested| ReplicaElectionResult {
+        topic: Cow::Owned(requested.topic.to_string()),
+        partition_result: requested.partitions.iter().map(error_result).collect(),
         ..ReplicaElectionResult::default()
     });
     ElectLeadersResponse { error_code, replica_election_results: topics.collect(), ..ElectLeadersResponse::default() }

@@ -1,15 +1,15 @@
 //! Updates finalized feature levels (KIP-584, KIP-778).
 
-use crate::{Controller, Decision, VersionedRecord};
+use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{ELIGIBLE_REPLICAS, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, supported_feature};
 use protocol::messages::feature_level_record::FeatureLevelRecord;
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use protocol::messages::update_features_response::{UpdatableFeatureResult, UpdateFeaturesResponse};
 use std::borrow::Cow;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Kafka's prefix for the error message.
-const ALL_FAILED: &str = "The update failed for all features since the following feature had an error: ";
+const UPDATE_FAILED_PREFIX: &str = "The update failed for all features since the following feature had an error: ";
 
 /// The kind of downgrade that a request allows.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Controller {
         request: &UpdateFeaturesRequest<'_>,
         version: i16,
         kraft_version: i16,
-    ) -> Decision<UpdateFeaturesResponse<'static>> {
+    ) -> ControllerResult<UpdateFeaturesResponse<'static>> {
         let mut records: Vec<VersionedRecord> = Vec::new();
         let mut results = Vec::new();
         let mut first_error = None;
@@ -42,7 +42,7 @@ impl Controller {
                 Ok(()) if self.image.feature(&update.feature) == update.max_version_level => {}
                 Ok(()) if update.feature == KRAFT_VERSION => {}
                 Ok(()) => records.push((level_record(update), 0)),
-                Err(refusal) => first_error = first_error.or(Some(refusal)),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
             results.push(UpdatableFeatureResult {
                 feature: Cow::Owned(update.feature.to_string()),
@@ -54,17 +54,17 @@ impl Controller {
         if first_error.is_some() || request.validate_only {
             records.clear();
         } else {
-            records.extend(self.missing_controllers(next_version));
+            records.extend(self.missing_registration_records(next_version));
             let is_raised =
                 |update: &FeatureUpdateKey<'_>| update.feature == ELIGIBLE_REPLICAS && update.max_version_level > 0;
             if self.image.feature(ELIGIBLE_REPLICAS) == 0 && request.feature_updates.iter().any(is_raised) {
-                records.extend(self.one_min_isr());
+                records.extend(self.cluster_min_isr_records());
             }
         }
-        let reply = match first_error {
-            Some(refusal) => UpdateFeaturesResponse {
-                error_code: refusal.code.code(),
-                error_message: Some(Cow::Owned(format!("{ALL_FAILED}{}", refusal.message))),
+        let response = match first_error {
+            Some(error) => UpdateFeaturesResponse {
+                error_code: error.code.code(),
+                error_message: Some(Cow::Owned(format!("{UPDATE_FAILED_PREFIX}{}", error.message))),
                 ..UpdateFeaturesResponse::default()
             },
             None => UpdateFeaturesResponse {
@@ -73,12 +73,12 @@ impl Controller {
                 ..UpdateFeaturesResponse::default()
             },
         };
-        Decision { records, reply }
+        ControllerResult { records, response }
     }
 
-    fn check_update(&self, update: &FeatureUpdateKey<'_>, version: i16, kraft_version: i16) -> Result<(), Refusal> {
+    fn check_update(&self, update: &FeatureUpdateKey<'_>, version: i16, kraft_version: i16) -> Result<(), ApiError> {
         let name = &*update.feature;
-        let invalid = |why: String| Err(Refusal::new(ErrorCode::InvalidUpdateVersion, why));
+        let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, reason));
         let downgrade = match (version, update.upgrade_type) {
             (0, _) if update.allow_downgrade => Downgrade::Safe,
             (0, _) | (_, 1) => Downgrade::No,
@@ -114,7 +114,7 @@ impl Controller {
             ));
         }
         let versions = MetadataVersion::from_level(now).zip(MetadataVersion::from_level(level));
-        if name == METADATA_VERSION && versions.is_some_and(|(now, asked)| now.loses_records_at(asked)) {
+        if name == METADATA_VERSION && versions.is_some_and(|(now, requested)| now.is_lossy_downgrade(requested)) {
             return invalid(format!(
                 "Refusing to perform the requested downgrade of {name} because it might delete metadata information."
             ));
@@ -128,11 +128,11 @@ impl Controller {
         &self,
         update: &FeatureUpdateKey<'_>,
         next_version: MetadataVersion,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let (name, level) = (&*update.feature, update.max_version_level);
-        let invalid = |why: String| {
-            let why = format!("Invalid update version {level} for feature {name}. {why}");
-            Err(Refusal::new(ErrorCode::InvalidUpdateVersion, why))
+        let invalid = |reason: String| {
+            let reason = format!("Invalid update version {level} for feature {name}. {reason}");
+            Err(ApiError::new(ErrorCode::InvalidUpdateVersion, reason))
         };
         if name == ELIGIBLE_REPLICAS && level > 0 && !next_version.has_elr() {
             return invalid("It requires metadata.version 4.0-IV1 or later: upgrade that first.".into());

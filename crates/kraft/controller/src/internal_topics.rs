@@ -4,14 +4,15 @@
 //! and retention or a wrong cleanup policy deletes state that is still in use.
 
 use std::collections::BTreeMap;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 type Configs = BTreeMap<String, String>;
 
-const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
-const RETAINED: &[(&str, &str)] = &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+const COMPACTED_CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "compact")];
+const RETAIN_FOREVER_CONFIGS: &[(&str, &str)] =
+    &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 /// Configs that an internal topic may have only with this value.
-const FIXED_IF_SET: [(&str, &str); 5] = [
+const FIXED_CONFIGS: [(&str, &str); 5] = [
     ("durability", "fsync"),
     ("remote.storage.enable", "false"),
     ("unclean.leader.election.enable", "false"),
@@ -19,7 +20,7 @@ const FIXED_IF_SET: [(&str, &str); 5] = [
     ("confluent.value.schema.validation", "false"),
 ];
 /// Lower bounds: writers need batches of the default size, and a reader must reach a tombstone before it is removed.
-const AT_LEAST: [(&str, i64); 2] = [("max.message.bytes", 1 << 20), ("delete.retention.ms", 3_600_000)];
+const CONFIG_LOWER_BOUNDS: [(&str, i64); 2] = [("max.message.bytes", 1 << 20), ("delete.retention.ms", 3_600_000)];
 
 /// The rules for one internal topic.
 pub(crate) struct InternalTopic {
@@ -38,17 +39,17 @@ enum Owner {
 }
 
 const TOPICS: [InternalTopic; 6] = [
-    InternalTopic { name: "__consumer_offsets", required: COMPACTED, owner: Owner::Brokers },
-    InternalTopic { name: "__transaction_state", required: COMPACTED, owner: Owner::Brokers },
-    InternalTopic { name: "__share_group_state", required: RETAINED, owner: Owner::Brokers },
-    InternalTopic { name: "__remote_log_metadata", required: RETAINED, owner: Owner::Brokers },
-    InternalTopic { name: "_schemas", required: COMPACTED, owner: Owner::Service },
-    InternalTopic { name: "_thalweg_sql", required: COMPACTED, owner: Owner::Service },
+    InternalTopic { name: "__consumer_offsets", required: COMPACTED_CONFIGS, owner: Owner::Brokers },
+    InternalTopic { name: "__transaction_state", required: COMPACTED_CONFIGS, owner: Owner::Brokers },
+    InternalTopic { name: "__share_group_state", required: RETAIN_FOREVER_CONFIGS, owner: Owner::Brokers },
+    InternalTopic { name: "__remote_log_metadata", required: RETAIN_FOREVER_CONFIGS, owner: Owner::Brokers },
+    InternalTopic { name: "_schemas", required: COMPACTED_CONFIGS, owner: Owner::Service },
+    InternalTopic { name: "_thalweg_sql", required: COMPACTED_CONFIGS, owner: Owner::Service },
 ];
 
 impl InternalTopic {
     /// Returns the rules for a topic, or `None` if it is an ordinary one.
-    pub(crate) fn named(name: &str) -> Option<&'static InternalTopic> {
+    pub(crate) fn by_name(name: &str) -> Option<&'static InternalTopic> {
         TOPICS.iter().find(|topic| topic.name == name)
     }
 
@@ -58,7 +59,7 @@ impl InternalTopic {
     }
 
     /// Adds the required configs that a new topic does not set, and checks the others.
-    pub(crate) fn complete(&self, configs: &mut Configs) -> Result<(), Refusal> {
+    pub(crate) fn complete(&self, configs: &mut Configs) -> Result<(), ApiError> {
         for (key, value) in self.required {
             configs.entry((*key).to_owned()).or_insert_with(|| (*value).to_owned());
         }
@@ -66,19 +67,19 @@ impl InternalTopic {
     }
 
     /// Checks the configs that differ between `before` and `after`. A topic created by Kafka may lack required ones.
-    pub(crate) fn check_configs(&self, before: &Configs, after: &Configs) -> Result<(), Refusal> {
-        let fixed = FIXED_IF_SET.iter().filter(|(key, _)| after.contains_key(*key));
+    pub(crate) fn check_configs(&self, before: &Configs, after: &Configs) -> Result<(), ApiError> {
+        let fixed = FIXED_CONFIGS.iter().filter(|(key, _)| after.contains_key(*key));
         let changed = self.required.iter().chain(fixed).filter(|(key, _)| before.get(*key) != after.get(*key));
         for (key, value) in changed {
             if !after.get(*key).is_some_and(|set| set.trim().eq_ignore_ascii_case(value)) {
-                let why = format!("Internal topic {} must have {key}={value}, or it could lose state.", self.name);
-                return Err(Refusal::new(ErrorCode::InvalidConfig, why));
+                let reason = format!("Internal topic {} must have {key}={value}, or it could lose state.", self.name);
+                return Err(ApiError::new(ErrorCode::InvalidConfig, reason));
             }
         }
-        for (key, least) in AT_LEAST.into_iter().filter(|(key, _)| before.get(*key) != after.get(*key)) {
+        for (key, least) in CONFIG_LOWER_BOUNDS.into_iter().filter(|(key, _)| before.get(*key) != after.get(*key)) {
             if after.get(key).and_then(|set| set.trim().parse::<i64>().ok()).is_some_and(|set| set < least) {
-                let why = format!("Internal topic {} must have {key} of at least {least}.", self.name);
-                return Err(Refusal::new(ErrorCode::InvalidConfig, why));
+                let reason = format!("Internal topic {} must have {key} of at least {least}.", self.name);
+                return Err(ApiError::new(ErrorCode::InvalidConfig, reason));
             }
         }
         Ok(())
@@ -90,20 +91,20 @@ impl InternalTopic {
     }
 
     /// Returns the error for a request that would give the topic another partition count.
-    pub(crate) fn partition_count_error(&self) -> Refusal {
-        let why = match self.owner {
+    pub(crate) fn partition_count_error(&self) -> ApiError {
+        let reason = match self.owner {
             Owner::Brokers => "cannot get more partitions: existing state would no longer be found",
             Owner::Service => "must have exactly one partition",
         };
-        Refusal::new(ErrorCode::InvalidPartitions, format!("Internal topic {} {why}.", self.name))
+        ApiError::new(ErrorCode::InvalidPartitions, format!("Internal topic {} {reason}.", self.name))
     }
 
     /// Rejects the deletion of a topic that the brokers depend on.
-    pub(crate) fn check_deletion(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_deletion(&self) -> Result<(), ApiError> {
         if self.owner == Owner::Service {
             return Ok(());
         }
-        let why = format!("Internal topic {} cannot be deleted: the brokers store their state in it.", self.name);
-        Err(Refusal::new(ErrorCode::InvalidRequest, why))
+        let reason = format!("Internal topic {} cannot be deleted: the brokers store their state in it.", self.name);
+        Err(ApiError::new(ErrorCode::InvalidRequest, reason))
     }
 }

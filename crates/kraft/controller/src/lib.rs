@@ -6,16 +6,16 @@
 //! no clocks.
 
 mod acls;
+mod alter_partition;
 mod brokers;
 mod client_quotas;
 mod configs;
 mod controllers;
 mod dead_letters;
 mod directories;
-mod dynamic;
+mod dynamic_configs;
 mod elections;
 mod features;
-mod in_sync;
 mod internal_topics;
 mod partition_change;
 mod placement;
@@ -26,16 +26,16 @@ mod scram;
 mod tokens;
 mod topics;
 
-pub use brokers::routine_heartbeat;
-pub use dead_letters::{DEAD_LETTER_TOPIC, DeadLetterAuthor};
-pub use directories::place_replicas;
-pub use request_context::Asked;
+pub use brokers::no_op_heartbeat_response;
+pub use dead_letters::{DLQ_TOPIC_CONFIG, DeadLetterAuthor};
+pub use directories::assign_replica_dirs;
 pub use request_context::ChargeMutationQuota;
-pub use requests::{ControllerRequest, FREE};
+pub use request_context::ControllerRequestContext;
+pub use requests::{ControllerRequest, UNLIMITED_QUOTA};
 pub use scram::scram_record;
 pub use tokens::DelegationTokenConfig;
 
-use metadata::{Changes, ELIGIBLE_REPLICAS, METADATA_VERSION, MetadataImage, MetadataVersion};
+use metadata::{ELIGIBLE_REPLICAS, METADATA_VERSION, MetadataChanges, MetadataImage, MetadataVersion};
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
@@ -48,7 +48,7 @@ use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{BrokerEpoch, Monotonic, NodeId, Offset, Refusal, SeededRng, Uuid};
+use types::{ApiError, BrokerEpoch, Monotonic, NodeId, Offset, SeededRng, Uuid};
 
 /// Number of producer IDs allocated to a broker at a time.
 pub const PRODUCER_ID_BLOCK: i32 = 1_000;
@@ -58,18 +58,18 @@ pub type VersionedRecord = (MetadataRecord<'static>, i16);
 
 /// The result of handling a request: records to append atomically, and the response to send once they are committed.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Decision<R> {
+pub struct ControllerResult<R> {
     /// The records.
     pub records: Vec<VersionedRecord>,
     /// The response.
-    pub reply: R,
+    pub response: R,
 }
 
-impl<R> Decision<R> {
+impl<R> ControllerResult<R> {
     /// Creates a decision with a response and no records.
     #[must_use]
-    pub fn only(reply: R) -> Self {
-        Self { records: Vec::new(), reply }
+    pub fn response_only(response: R) -> Self {
+        Self { records: Vec::new(), response }
     }
 }
 
@@ -104,11 +104,11 @@ pub struct Controller {
     /// When each broker's session expires.
     sessions: BTreeMap<NodeId, Monotonic>,
     /// The arrival times of each broker's last two heartbeats.
-    heard: BTreeMap<NodeId, [Monotonic; 2]>,
+    heartbeat_times: BTreeMap<NodeId, [Monotonic; 2]>,
     /// The metadata offset that each broker reported in its last heartbeat.
-    read_up_to: BTreeMap<NodeId, i64>,
+    metadata_offsets: BTreeMap<NodeId, i64>,
     /// For each broker in controlled shutdown, the offset of the last record that hands over its partitions.
-    leaving: BTreeMap<NodeId, Offset>,
+    shutdown_offsets: BTreeMap<NodeId, Offset>,
     rng: SeededRng,
 }
 
@@ -116,15 +116,15 @@ impl Controller {
     /// Creates a controller with empty metadata.
     #[must_use]
     pub fn new(settings: Settings, rng: SeededRng) -> Self {
-        let (sessions, heard, read_up_to, leaving) = Default::default();
+        let (sessions, heartbeat_times, metadata_offsets, shutdown_offsets) = Default::default();
         Self {
             settings,
             image: MetadataImage::default(),
             controllers: BTreeMap::new(),
             sessions,
-            heard,
-            read_up_to,
-            leaving,
+            heartbeat_times,
+            metadata_offsets,
+            shutdown_offsets,
             rng,
         }
     }
@@ -137,7 +137,7 @@ impl Controller {
 
     /// Applies a record of the log.
     pub fn apply(&mut self, record: &MetadataRecord<'_>) {
-        self.image.apply(record, &mut Changes::default());
+        self.image.apply(record, &mut MetadataChanges::default());
     }
 
     /// Replaces the state with a snapshot's image. Controller registrations from an earlier term as leader are
@@ -154,7 +154,7 @@ impl Controller {
     /// Returns the records that a newly active controller writes first: an abort for a metadata transaction that its
     /// predecessor left open, and the bootstrap records if the log is empty.
     #[must_use]
-    pub fn activation(&self, bootstrap: &[VersionedRecord]) -> Vec<VersionedRecord> {
+    pub fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Vec<VersionedRecord> {
         let mut records: Vec<VersionedRecord> = Vec::new();
         if self.image.in_transaction() {
             let reason = Some(Cow::Borrowed("Controller failover"));
@@ -174,7 +174,7 @@ impl Controller {
         let level = level_of(METADATA_VERSION).and_then(MetadataVersion::from_level);
         let mut first = bootstrap.to_vec();
         if level_of(ELIGIBLE_REPLICAS).is_some_and(|level| level > 0) {
-            first.extend(self.one_min_isr());
+            first.extend(self.cluster_min_isr_records());
         }
         if level.is_none_or(MetadataVersion::has_transactions) {
             let name = Some(Cow::Borrowed("Bootstrap records"));
@@ -189,7 +189,7 @@ impl Controller {
 
     /// Returns a no-op record, which shows that the controller is alive.
     #[must_use]
-    pub fn no_op(&self) -> VersionedRecord {
+    pub fn no_op_record(&self) -> VersionedRecord {
         (NoOpRecord::default().into(), 0)
     }
 
@@ -201,12 +201,12 @@ impl Controller {
     pub fn allocate_producer_ids(
         &self,
         request: &AllocateProducerIdsRequest,
-    ) -> Result<Decision<AllocateProducerIdsResponse>, Refusal> {
+    ) -> Result<ControllerResult<AllocateProducerIdsResponse>, ApiError> {
         self.check_broker(NodeId(request.broker_id), BrokerEpoch(request.broker_epoch))?;
         let first = self.image.next_producer_id();
         let Some(next_producer_id) = first.checked_add(i64::from(PRODUCER_ID_BLOCK)) else {
-            let why = "producer IDs are exhausted";
-            return Err(Refusal::new(types::ErrorCode::UnknownServerError, why));
+            let reason = "producer IDs are exhausted";
+            return Err(ApiError::new(types::ErrorCode::UnknownServerError, reason));
         };
         let record = ProducerIdsRecord {
             broker_id: request.broker_id,
@@ -214,12 +214,12 @@ impl Controller {
             next_producer_id,
             ..ProducerIdsRecord::default()
         };
-        let reply = AllocateProducerIdsResponse {
+        let response = AllocateProducerIdsResponse {
             producer_id_start: first,
             producer_id_len: PRODUCER_ID_BLOCK,
             ..AllocateProducerIdsResponse::default()
         };
-        Ok(Decision { records: vec![(record.into(), 0)], reply })
+        Ok(ControllerResult { records: vec![(record.into(), 0)], response })
     }
 
     fn random_uuid(&mut self) -> Uuid {

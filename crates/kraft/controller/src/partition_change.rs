@@ -25,7 +25,7 @@ use types::{LeaderEpoch, NodeId, Uuid};
 pub(crate) enum LeaderElectionType {
     /// Keep the current leader, or elect the first replica that can lead.
     #[default]
-    Needed,
+    IfNeeded,
     /// Elect the first replica, if it can lead.
     Preferred,
     /// Elect an out-of-sync replica if no other can lead. It may lack committed records.
@@ -45,9 +45,9 @@ pub(crate) struct ReassignmentReplicas {
 pub(crate) struct PartitionChangeSpec {
     pub(crate) isr: Option<Vec<NodeId>>,
     /// Replicas that went offline and leave the ISR.
-    pub(crate) gone: Vec<NodeId>,
+    pub(crate) offline: Vec<NodeId>,
     /// Replicas that may have lost committed records and are no longer eligible to lead.
-    pub(crate) lossy: Vec<NodeId>,
+    pub(crate) unclean_shutdown: Vec<NodeId>,
     /// The topic's `min.insync.replicas`, if eligible leader replicas are enabled.
     pub(crate) min_isr: Option<usize>,
     pub(crate) replicas: Option<ReassignmentReplicas>,
@@ -58,20 +58,20 @@ pub(crate) struct PartitionChangeSpec {
 /// index), or `None` if nothing changes. `can_lead` returns whether a replica's broker and log directory are online.
 pub(crate) fn change(
     partition: &PartitionRegistration,
-    wish: PartitionChangeSpec,
+    spec: PartitionChangeSpec,
     can_lead: impl Fn(NodeId) -> bool,
 ) -> Option<(PartitionRegistration, PartitionChangeRecord)> {
     let mut next = partition.clone();
-    if let Some(isr) = &wish.isr {
+    if let Some(isr) = &spec.isr {
         next.isr.clone_from(isr);
         // A leader that requests an ISR change has recovered from its unclean election (KIP-704).
         next.leader_recovery_state = 0;
     }
-    let reached: Vec<NodeId> = next.isr.iter().copied().filter(|node| !wish.gone.contains(node)).collect();
-    if !reached.is_empty() || wish.min_isr.is_some() {
+    let reached: Vec<NodeId> = next.isr.iter().copied().filter(|node| !spec.offline.contains(node)).collect();
+    if !reached.is_empty() || spec.min_isr.is_some() {
         next.isr = reached;
     }
-    if let Some(replicas) = wish.replicas {
+    if let Some(replicas) = spec.replicas {
         // Before `metadata.version` 3.7-IV2, log directories are not recorded.
         let has_directories = !partition.directories.is_empty();
         next.directories = replicas.all.iter().filter(|_| has_directories).map(|(_, directory)| *directory).collect();
@@ -79,25 +79,25 @@ pub(crate) fn change(
         (next.adding, next.removing) = (replicas.adding, replicas.removing);
     }
     let ends = end_reassignment(&mut next);
-    keep_eligible(partition, &mut next, wish.min_isr, &wish.lossy);
-    elect(&mut next, wish.elect, can_lead);
-    if wish.min_isr.is_some() && next.leader == NodeId::NONE && partition.leader != NodeId::NONE {
+    update_elr(partition, &mut next, spec.min_isr, &spec.unclean_shutdown);
+    elect(&mut next, spec.elect, can_lead);
+    if spec.min_isr.is_some() && next.leader == NodeId::NONE && partition.leader != NodeId::NONE {
         next.last_known_elr = vec![partition.leader];
     }
     let drops = partition.replicas.iter().any(|node| !next.replicas.contains(node));
-    let record = difference(partition, &next, ends || drops);
+    let record = change_record(partition, &next, ends || drops);
     if record == PartitionChangeRecord::default() {
         return None;
     }
     next.partition_epoch = next.partition_epoch.saturating_add(1);
-    if record.leader != LEADER_STAYS {
+    if record.leader != NO_LEADER_CHANGE {
         next.leader_epoch = LeaderEpoch(next.leader_epoch.0.saturating_add(1));
     }
     Some((next, record))
 }
 
 /// Value of a change record's leader field that keeps both the leader and the leader epoch.
-const LEADER_STAYS: i32 = -2;
+const NO_LEADER_CHANGE: i32 = -2;
 
 /// Completes a reassignment once all adding replicas are in sync, and drops the removing replicas. Returns whether it
 /// completed now. As in Kafka, if the replication factor decreases, all remaining replicas must be in sync.
@@ -111,8 +111,8 @@ fn end_reassignment(next: &mut PartitionRegistration) -> bool {
     }
     let removing = std::mem::take(&mut next.removing);
     next.adding.clear();
-    let mut kept = next.replicas.iter().map(|node| stays(node, &removing));
-    next.directories.retain(|_| kept.next().unwrap_or(true));
+    let mut retained = next.replicas.iter().map(|node| stays(node, &removing));
+    next.directories.retain(|_| retained.next().unwrap_or(true));
     next.replicas.retain(|node| stays(node, &removing));
     next.isr.retain(|node| stays(node, &removing));
     true
@@ -120,7 +120,7 @@ fn end_reassignment(next: &mut PartitionRegistration) -> bool {
 
 /// Updates the eligible leader replicas: those that have left the ISR since it fell below `min.insync.replicas`, and so
 /// have all committed records.
-fn keep_eligible(
+fn update_elr(
     before: &PartitionRegistration,
     next: &mut PartitionRegistration,
     min_isr: Option<usize>,
@@ -148,11 +148,11 @@ fn keep_eligible(
     next.elr = elr;
 }
 
-fn elect(next: &mut PartitionRegistration, wanted: LeaderElectionType, can_lead: impl Fn(NodeId) -> bool) {
+fn elect(next: &mut PartitionRegistration, election: LeaderElectionType, can_lead: impl Fn(NodeId) -> bool) {
     let eligible = if next.isr.is_empty() { &next.elr } else { &next.isr };
     let is_eligible = |node: &NodeId| eligible.contains(node) && can_lead(*node);
     let preferred =
-        next.replicas.first().copied().filter(|node| wanted == LeaderElectionType::Preferred && is_eligible(node));
+        next.replicas.first().copied().filter(|node| election == LeaderElectionType::Preferred && is_eligible(node));
     let known = Some(next.leader).filter(is_eligible);
     let leader = preferred.or(known).or_else(|| next.replicas.iter().copied().find(is_eligible));
     if let Some(leader) = leader {
@@ -167,7 +167,7 @@ fn elect(next: &mut PartitionRegistration, wanted: LeaderElectionType, can_lead:
     // Committed records may have been lost. The last known leader probably has the most of them.
     let has_none = next.isr.is_empty() && next.elr.is_empty();
     let last = next.last_known_elr.first().copied().filter(|node| has_none && can_lead(*node));
-    let any = || next.replicas.iter().copied().find(|node| wanted == LeaderElectionType::Unclean && can_lead(*node));
+    let any = || next.replicas.iter().copied().find(|node| election == LeaderElectionType::Unclean && can_lead(*node));
     next.leader = last.or_else(any).unwrap_or(NodeId::NONE);
     if next.leader != NodeId::NONE {
         next.isr = vec![next.leader];
@@ -177,7 +177,7 @@ fn elect(next: &mut PartitionRegistration, wanted: LeaderElectionType, can_lead:
     }
 }
 
-fn difference(
+fn change_record(
     before: &PartitionRegistration,
     next: &PartitionRegistration,
     is_new_epoch: bool,
@@ -188,7 +188,7 @@ fn difference(
     let is_recovering = next.leader_recovery_state != before.leader_recovery_state;
     PartitionChangeRecord {
         isr: nodes(&before.isr, &next.isr),
-        leader: if next.leader != before.leader || is_new_epoch { next.leader.0 } else { LEADER_STAYS },
+        leader: if next.leader != before.leader || is_new_epoch { next.leader.0 } else { NO_LEADER_CHANGE },
         replicas: nodes(&before.replicas, &next.replicas),
         removing_replicas: nodes(&before.removing, &next.removing),
         adding_replicas: nodes(&before.adding, &next.adding),
@@ -229,11 +229,11 @@ mod tests {
     #[test]
     fn isr_shrink_keeps_leader_epoch_and_new_leader_bumps_it() {
         let before = partition(&[3, 1, 2], &[1, 2, 3], 1);
-        let wish = |node| PartitionChangeSpec { gone: nodes(&[node]), ..PartitionChangeSpec::default() };
-        let (next, record) = change(&before, wish(2), |node| node != NodeId(2)).unwrap();
+        let spec = |node| PartitionChangeSpec { offline: nodes(&[node]), ..PartitionChangeSpec::default() };
+        let (next, record) = change(&before, spec(2), |node| node != NodeId(2)).unwrap();
         assert_eq!((record.isr, record.leader), (Some(vec![1, 3]), -2));
         assert_eq!((next.leader_epoch, next.partition_epoch), (LeaderEpoch(4), 8));
-        let (next, record) = change(&before, wish(1), |node| node != NodeId(1)).unwrap();
+        let (next, record) = change(&before, spec(1), |node| node != NodeId(1)).unwrap();
         assert_eq!(record.leader, 3, "the first replica that can, not the first in sync");
         assert_eq!(next.leader_epoch, LeaderEpoch(5));
         assert_eq!(change(&before, PartitionChangeSpec::default(), |_| true), None);
@@ -242,10 +242,10 @@ mod tests {
     #[test]
     fn last_isr_member_stays_and_partition_goes_offline() {
         let before = partition(&[1, 2], &[1], 1);
-        let wish = || PartitionChangeSpec { gone: nodes(&[1]), ..PartitionChangeSpec::default() };
-        let (next, record) = change(&before, wish(), |node| node == NodeId(2)).unwrap();
+        let spec = || PartitionChangeSpec { offline: nodes(&[1]), ..PartitionChangeSpec::default() };
+        let (next, record) = change(&before, spec(), |node| node == NodeId(2)).unwrap();
         assert_eq!((record.isr, record.leader, next.leader), (None, -1, NodeId::NONE));
-        let unclean = PartitionChangeSpec { elect: LeaderElectionType::Unclean, ..wish() };
+        let unclean = PartitionChangeSpec { elect: LeaderElectionType::Unclean, ..spec() };
         let (next, record) = change(&before, unclean, |node| node == NodeId(2)).unwrap();
         assert_eq!((next.leader, next.isr, record.leader_recovery_state), (NodeId(2), nodes(&[2]), 1));
     }
@@ -253,13 +253,13 @@ mod tests {
     /// As observed in Kafka 4.4.0 with three replicas and `min.insync.replicas=2`.
     #[test]
     fn replicas_with_all_committed_records_stay_eligible() {
-        let gone =
-            |node| PartitionChangeSpec { gone: nodes(&[node]), min_isr: Some(2), ..PartitionChangeSpec::default() };
-        let (two, record) = change(&partition(&[1, 2, 3], &[1, 2, 3], 1), gone(3), |node| node.0 < 3).unwrap();
+        let offline =
+            |node| PartitionChangeSpec { offline: nodes(&[node]), min_isr: Some(2), ..PartitionChangeSpec::default() };
+        let (two, record) = change(&partition(&[1, 2, 3], &[1, 2, 3], 1), offline(3), |node| node.0 < 3).unwrap();
         assert_eq!((record.isr, record.eligible_leader_replicas), (Some(vec![1, 2]), None));
-        let (one, record) = change(&two, gone(2), |node| node.0 < 2).unwrap();
+        let (one, record) = change(&two, offline(2), |node| node.0 < 2).unwrap();
         assert_eq!((record.isr, record.eligible_leader_replicas), (Some(vec![1]), Some(vec![2])));
-        let (none, record) = change(&one, gone(1), |_| false).unwrap();
+        let (none, record) = change(&one, offline(1), |_| false).unwrap();
         assert_eq!((record.isr, record.leader, record.last_known_elr), (Some(vec![]), -1, Some(vec![1])));
         assert_eq!((&none.elr, &none.isr), (&nodes(&[1, 2]), &vec![]));
 
@@ -270,7 +270,7 @@ mod tests {
         assert_eq!(record.leader_recovery_state, -1, "nothing is lost");
 
         // After unclean shutdowns, only the last known leader may lead, and the election is marked as unclean.
-        let lossy = |node| PartitionChangeSpec { lossy: nodes(&[node]), ..back() };
+        let lossy = |node| PartitionChangeSpec { unclean_shutdown: nodes(&[node]), ..back() };
         let (none, _) = change(&none, lossy(2), |node| node == NodeId(2)).unwrap();
         let (none, _) = change(&none, lossy(1), |_| false).unwrap();
         assert_eq!(change(&none, back(), |node| node == NodeId(2)), None);
@@ -285,9 +285,9 @@ mod tests {
     #[test]
     fn preferred_leader_is_elected_when_available() {
         let before = partition(&[3, 1], &[1, 3], 1);
-        let wish = || PartitionChangeSpec { elect: LeaderElectionType::Preferred, ..PartitionChangeSpec::default() };
-        assert_eq!(change(&before, wish(), |_| true).unwrap().1.leader, 3);
-        assert_eq!(change(&before, wish(), |node| node != NodeId(3)), None);
+        let spec = || PartitionChangeSpec { elect: LeaderElectionType::Preferred, ..PartitionChangeSpec::default() };
+        assert_eq!(change(&before, spec(), |_| true).unwrap().1.leader, 3);
+        assert_eq!(change(&before, spec(), |node| node != NodeId(3)), None);
     }
 
     /// As observed in Kafka: the reassignment completes with the ISR change that includes all replicas, and the leader

@@ -10,33 +10,34 @@ pub(crate) struct UsableBroker {
     pub(crate) rack: Option<String>,
     /// Whether the broker is fenced or shutting down. Such a broker gets a replica only if no other broker or rack is
     /// left.
-    pub(crate) is_away: bool,
+    pub(crate) is_inactive: bool,
 }
 
 /// Assigns `factor` replicas to each of `partitions` partitions. The preferred leader is first, and is never fenced or
 /// shutting down.
 ///
 /// `factor` must not exceed the number of brokers, and at least one broker must be active.
-pub(crate) fn place(
+pub(crate) fn assign_replicas(
     usable: &[UsableBroker],
     partitions: usize,
     factor: usize,
     rng: &mut SeededRng,
 ) -> Vec<Vec<NodeId>> {
-    let ring = ring(usable);
-    let leaders: Vec<usize> = (0..ring.len()).filter(|at| !ring[*at].1.is_away).collect();
+    let ring = interleave_by_rack(usable);
+    let leaders: Vec<usize> = (0..ring.len()).filter(|at| !ring[*at].1.is_inactive).collect();
     let start = rng.below(leaders.len() as u64) as usize;
     let layouts: Vec<Vec<NodeId>> = leaders.iter().map(|leader| replicas(&ring, *leader, factor)).collect();
     layouts.iter().cycle().skip(start).take(partitions).cloned().collect()
 }
 
 /// Returns the brokers with their rack indexes, interleaved by rack.
-fn ring(usable: &[UsableBroker]) -> Vec<(usize, &UsableBroker)> {
+fn interleave_by_rack(usable: &[UsableBroker]) -> Vec<(usize, &UsableBroker)> {
     let mut racks: BTreeMap<Option<&str>, Vec<&UsableBroker>> = BTreeMap::new();
     for broker in usable {
         racks.entry(broker.rack.as_deref()).or_default().push(broker);
     }
-    let layer = |depth| racks.values().enumerate().filter_map(move |(rack, of)| Some((rack, *of.get(depth)?)));
+    let layer =
+        |depth| racks.values().enumerate().filter_map(move |(rack, members)| Some((rack, *members.get(depth)?)));
     (0..usable.len()).flat_map(layer).collect()
 }
 
@@ -46,7 +47,7 @@ fn replicas(ring: &[(usize, &UsableBroker)], leader: usize, factor: usize) -> Ve
     let mut left = [&ring[leader..], &ring[..leader]].concat();
     let mut in_rack = vec![0; ring.len()];
     let mut next = || {
-        let best = (0..left.len()).min_by_key(|at| (in_rack[left[*at].0], left[*at].1.is_away));
+        let best = (0..left.len()).min_by_key(|at| (in_rack[left[*at].0], left[*at].1.is_inactive));
         let (rack, broker) = left.remove(best.expect("there are as many brokers as replicas"));
         in_rack[rack] += 1;
         broker.node
@@ -56,7 +57,7 @@ fn replicas(ring: &[(usize, &UsableBroker)], leader: usize, factor: usize) -> Ve
 
 #[cfg(test)]
 mod tests {
-    use super::{UsableBroker, place};
+    use super::{UsableBroker, assign_replicas};
     use std::collections::BTreeSet;
     use types::{NodeId, SeededRng};
 
@@ -65,34 +66,34 @@ mod tests {
         let broker = |(rack, id): (char, i32)| UsableBroker {
             node: NodeId(id),
             rack: Some(rack.to_lowercase().to_string()),
-            is_away: rack.is_uppercase(),
+            is_inactive: rack.is_uppercase(),
         };
         racks.chars().zip(0..).map(broker).collect()
     }
 
     /// Returns the distinct three-replica assignments that placement produces.
-    fn layouts(racks: &str) -> Vec<Vec<i32>> {
-        let placed = place(&brokers(racks), 30, 3, &mut SeededRng::new(1));
-        let ids = placed.iter().map(|replicas| replicas.iter().map(|node| node.0).collect());
+    fn distinct_assignments(racks: &str) -> Vec<Vec<i32>> {
+        let assignments = assign_replicas(&brokers(racks), 30, 3, &mut SeededRng::new(1));
+        let ids = assignments.iter().map(|replicas| replicas.iter().map(|node| node.0).collect());
         ids.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     #[test]
     fn each_rack_gets_a_replica_despite_uneven_sizes() {
-        assert_eq!(layouts("aaabc"), [[0, 3, 4], [1, 3, 4], [2, 3, 4], [3, 4, 1], [4, 1, 3]]);
+        assert_eq!(distinct_assignments("aaabc"), [[0, 3, 4], [1, 3, 4], [2, 3, 4], [3, 4, 1], [4, 1, 3]]);
     }
 
     #[test]
     fn inactive_broker_is_used_only_if_no_broker_or_rack_is_left() {
-        assert_eq!(layouts("aAa"), [[0, 2, 1], [2, 0, 1]]);
-        assert_eq!(layouts("aAaa"), [[0, 2, 3], [2, 3, 0], [3, 0, 2]]);
-        assert!(layouts("aabbC").iter().all(|replicas| replicas[2] == 4));
+        assert_eq!(distinct_assignments("aAa"), [[0, 2, 1], [2, 0, 1]]);
+        assert_eq!(distinct_assignments("aAaa"), [[0, 2, 3], [2, 3, 0], [3, 0, 2]]);
+        assert!(distinct_assignments("aabbC").iter().all(|replicas| replicas[2] == 4));
     }
 
     #[test]
     fn replicas_are_distinct_and_racks_differ() {
         let usable = brokers("abcabc");
-        for replicas in place(&usable, 30, 3, &mut SeededRng::new(1)) {
+        for replicas in assign_replicas(&usable, 30, 3, &mut SeededRng::new(1)) {
             let nodes: BTreeSet<_> = replicas.iter().collect();
             let racks: BTreeSet<_> = replicas.iter().map(|node| node.0 % 3).collect();
             assert_eq!((nodes.len(), racks.len()), (3, 3), "{replicas:?}");
@@ -101,9 +102,9 @@ mod tests {
 
     #[test]
     fn leaders_are_spread_evenly() {
-        let placed = place(&brokers("aaaa"), 40, 2, &mut SeededRng::new(2));
+        let assignments = assign_replicas(&brokers("aaaa"), 40, 2, &mut SeededRng::new(2));
         for node in 0..4 {
-            assert_eq!(placed.iter().filter(|replicas| replicas[0] == NodeId(node)).count(), 10);
+            assert_eq!(assignments.iter().filter(|replicas| replicas[0] == NodeId(node)).count(), 10);
         }
     }
 }

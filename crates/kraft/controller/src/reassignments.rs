@@ -1,7 +1,7 @@
 //! Partition reassignment (KIP-455): AlterPartitionReassignments and ListPartitionReassignments.
 
 use crate::partition_change::{PartitionChangeSpec, ReassignmentReplicas};
-use crate::{Controller, Decision, VersionedRecord};
+use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{PartitionRegistration, TopicImage};
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition,
@@ -15,7 +15,7 @@ use protocol::messages::list_partition_reassignments_response::{
 };
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::borrow::Cow;
-use types::{ErrorCode, NodeId, Refusal, Uuid};
+use types::{ApiError, ErrorCode, NodeId, Uuid};
 
 impl Controller {
     /// Handles AlterPartitionReassignments, each partition independently.
@@ -23,22 +23,22 @@ impl Controller {
     pub fn alter_reassignments(
         &self,
         request: &AlterPartitionReassignmentsRequest<'_>,
-    ) -> Decision<AlterPartitionReassignmentsResponse<'static>> {
+    ) -> ControllerResult<AlterPartitionReassignmentsResponse<'static>> {
         let mut records = Vec::new();
-        let responses = request.topics.iter().map(|asked| {
-            let topic = self.image.topics().by_name(&asked.name);
-            let partitions = asked.partitions.iter().map(|partition| {
+        let responses = request.topics.iter().map(|requested| {
+            let topic = self.image.topics().by_name(&requested.name);
+            let partitions = requested.partitions.iter().map(|partition| {
                 let may_change_factor = request.allow_replication_factor_change;
-                let refusal = self.reassigned(topic, partition, may_change_factor, &mut records).err();
+                let error = self.reassign_partition(topic, partition, may_change_factor, &mut records).err();
                 ReassignablePartitionResponse {
                     partition_index: partition.partition_index,
-                    error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
-                    error_message: refusal.map(|refusal| refusal.message),
+                    error_code: error.as_ref().map_or(0, |error| error.code.code()),
+                    error_message: error.map(|error| error.message),
                     ..ReassignablePartitionResponse::default()
                 }
             });
             ReassignableTopicResponse {
-                name: Cow::Owned(asked.name.to_string()),
+                name: Cow::Owned(requested.name.to_string()),
                 partitions: partitions.collect(),
                 ..ReassignableTopicResponse::default()
             }
@@ -46,29 +46,30 @@ impl Controller {
         let responses: Vec<_> = responses.collect();
         // As in Kafka, the message is empty if the request has no topics, and null otherwise.
         let error_message = responses.is_empty().then_some(Cow::Borrowed(""));
-        Decision {
+        ControllerResult {
             records,
-            reply: AlterPartitionReassignmentsResponse { responses, error_message, ..Default::default() },
+            response: AlterPartitionReassignmentsResponse { responses, error_message, ..Default::default() },
         }
     }
 
-    fn reassigned(
+    fn reassign_partition(
         &self,
         topic: Option<&TopicImage>,
-        asked: &ReassignablePartition,
+        requested: &ReassignablePartition,
         may_change_factor: bool,
         records: &mut Vec<VersionedRecord>,
-    ) -> Result<(), Refusal> {
-        let found = topic.and_then(|topic| Some((topic, topic.partition(asked.partition_index)?)));
+    ) -> Result<(), ApiError> {
+        let found = topic.and_then(|topic| Some((topic, topic.partition(requested.partition_index)?)));
         let (topic, partition) = found.ok_or_else(|| {
-            Refusal::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
+            ApiError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
         })?;
-        let wish = match &asked.replicas {
-            Some(wanted) => self.moving(partition, &self.check_replicas(wanted)?, may_change_factor)?,
-            None => cancelled(partition)?,
+        let spec = match &requested.replicas {
+            Some(target) => self.start_reassignment(partition, &self.check_replicas(target)?, may_change_factor)?,
+            None => cancel_reassignment(partition)?,
         };
-        if let Some((_, record)) = self.repartition(topic, partition, wish, |node| self.can_lead(partition, node)) {
-            let record = PartitionChangeRecord { partition_id: asked.partition_index, topic_id: topic.id(), ..record };
+        if let Some((_, record)) = self.repartition(topic, partition, spec, |node| self.can_lead(partition, node)) {
+            let record =
+                PartitionChangeRecord { partition_id: requested.partition_index, topic_id: topic.id(), ..record };
             records.push((record.into(), self.version().partition_version()));
         }
         Ok(())
@@ -77,30 +78,31 @@ impl Controller {
     /// Builds the change that starts a reassignment. The target replicas come first, and the removing replicas stay
     /// until the others have caught up. A replica added by an unfinished reassignment also stays if it is already
     /// electable.
-    fn moving(
+    fn start_reassignment(
         &self,
         partition: &PartitionRegistration,
-        wanted: &[NodeId],
+        target: &[NodeId],
         may_change_factor: bool,
-    ) -> Result<PartitionChangeSpec, Refusal> {
-        let settled = settled(partition);
+    ) -> Result<PartitionChangeSpec, ApiError> {
+        let settled = original_replicas(partition);
         let factor = partition.replicas.iter().filter(|node| !partition.removing.contains(node)).count();
-        if wanted.len() != factor && !may_change_factor {
-            let why = format!("the reassignment would change the replication factor from {factor} to {}", wanted.len());
-            return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, why));
+        if target.len() != factor && !may_change_factor {
+            let reason =
+                format!("the reassignment would change the replication factor from {factor} to {}", target.len());
+            return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, reason));
         }
         let missing = |of: &[NodeId], from: &[NodeId]| -> Vec<NodeId> {
             of.iter().copied().filter(|node| !from.contains(node)).collect()
         };
         let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
-        let mut kept = partition.replicas.clone();
-        kept.retain(|node| settled.contains(node) || candidates.iter().any(|nodes| nodes.contains(node)));
-        let (adding, removing) = (missing(wanted, &settled), missing(&kept, wanted));
+        let mut retained = partition.replicas.clone();
+        retained.retain(|node| settled.contains(node) || candidates.iter().any(|nodes| nodes.contains(node)));
+        let (adding, removing) = (missing(target, &settled), missing(&retained, target));
         let directory = |node: NodeId| match partition.directory_of(node) {
             open if open.is_open_dir() => self.default_directory(node),
             known => known,
         };
-        let all = wanted.iter().chain(&removing).map(|node| (*node, directory(*node))).collect();
+        let all = target.iter().chain(&removing).map(|node| (*node, directory(*node))).collect();
         Ok(PartitionChangeSpec {
             replicas: Some(ReassignmentReplicas { all, adding, removing }),
             ..PartitionChangeSpec::default()
@@ -112,11 +114,11 @@ impl Controller {
     pub fn list_reassignments(
         &self,
         request: &ListPartitionReassignmentsRequest<'_>,
-    ) -> Decision<ListPartitionReassignmentsResponse<'static>> {
+    ) -> ControllerResult<ListPartitionReassignmentsResponse<'static>> {
         let mut topics = Vec::new();
-        let mut add = |topic: &TopicImage, is_asked: &dyn Fn(i32) -> bool| {
+        let mut add = |topic: &TopicImage, is_requested: &dyn Fn(i32) -> bool| {
             let moving = topic.partitions_from(0).filter(|(index, partition)| {
-                is_asked(*index) && !(partition.adding.is_empty() && partition.removing.is_empty())
+                is_requested(*index) && !(partition.adding.is_empty() && partition.removing.is_empty())
             });
             let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<i32>>();
             let partitions = moving.map(|(partition_index, partition)| OngoingPartitionReassignment {
@@ -134,8 +136,8 @@ impl Controller {
         };
         match &request.topics {
             None => self.image.topics().iter().for_each(|topic| add(topic, &|_| true)),
-            Some(asked) => {
-                for one in asked {
+            Some(requested) => {
+                for one in requested {
                     if let Some(topic) = self.image.topics().by_name(&one.name) {
                         add(topic, &|index| one.partition_indexes.contains(&index));
                     }
@@ -143,27 +145,31 @@ impl Controller {
             }
         }
         let error_message = None;
-        Decision::only(ListPartitionReassignmentsResponse { topics, error_message, ..Default::default() })
+        ControllerResult::response_only(ListPartitionReassignmentsResponse {
+            topics,
+            error_message,
+            ..Default::default()
+        })
     }
 }
 
 /// Returns the replicas from before the ongoing reassignment.
-fn settled(partition: &PartitionRegistration) -> Vec<NodeId> {
+fn original_replicas(partition: &PartitionRegistration) -> Vec<NodeId> {
     partition.replicas.iter().copied().filter(|node| !partition.adding.contains(node)).collect()
 }
 
 /// Builds the change that cancels a reassignment and restores the previous replicas.
-fn cancelled(partition: &PartitionRegistration) -> Result<PartitionChangeSpec, Refusal> {
+fn cancel_reassignment(partition: &PartitionRegistration) -> Result<PartitionChangeSpec, ApiError> {
     if partition.adding.is_empty() && partition.removing.is_empty() {
-        return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, "No partition reassignment is in progress."));
+        return Err(ApiError::new(ErrorCode::NoReassignmentInProgress, "No partition reassignment is in progress."));
     }
     let all: Vec<(NodeId, Uuid)> =
-        settled(partition).into_iter().map(|node| (node, partition.directory_of(node))).collect();
+        original_replicas(partition).into_iter().map(|node| (node, partition.directory_of(node))).collect();
     let is_left = |node: &NodeId| all.iter().any(|(left, _)| left == node);
     let isr: Vec<NodeId> = partition.isr.iter().copied().filter(is_left).collect();
     if isr.is_empty() {
-        let why = "cannot cancel the reassignment: none of the original replicas is in sync";
-        return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why));
+        let reason = "cannot cancel the reassignment: none of the original replicas is in sync";
+        return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
     }
     let replicas = Some(ReassignmentReplicas { all, adding: Vec::new(), removing: Vec::new() });
     Ok(PartitionChangeSpec { isr: Some(isr), replicas, ..PartitionChangeSpec::default() })

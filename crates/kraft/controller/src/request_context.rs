@@ -1,29 +1,29 @@
 //! The context of a request to the controller.
 
 use std::net::IpAddr;
-use types::{Monotonic, Offset, Refusal, Timestamp};
+use types::{ApiError, Monotonic, Offset, Timestamp};
 
 /// The inputs to a decision other than the request and the metadata.
 #[derive(Clone, Copy)]
-pub struct Asked<'a> {
+pub struct ControllerRequestContext<'a> {
     /// The request's API version.
     pub version: i16,
     /// The current monotonic time.
     pub now: Monotonic,
     /// The current wall-clock time.
-    pub wall: Timestamp,
+    pub wall_time: Timestamp,
     /// The offset that the decision's first record will get.
     pub log_end: Offset,
     /// The `kraft.version` level, which is not stored in any metadata record.
     pub kraft_version: i16,
     /// The requesting principal, such as `User:alice`. Empty for a request from a node.
-    pub by: &'a str,
+    pub principal: &'a str,
     /// The address of the client; `None` for a request from a node.
     pub host: Option<IpAddr>,
     /// Charges the controller mutation quota.
-    pub spend: ChargeMutationQuota<'a>,
+    pub charge_quota: ChargeMutationQuota<'a>,
 }
 
 /// Charges the mutation quota for a number of created or deleted partitions, or returns an error if the caller is
 /// throttled (KIP-599).
-pub type ChargeMutationQuota<'a> = &'a dyn Fn(usize) -> Result<(), Refusal>;
+pub type ChargeMutationQuota<'a> = &'a dyn Fn(usize) -> Result<(), ApiError>;

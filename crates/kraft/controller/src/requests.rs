@@ -1,8 +1,8 @@
 //! The Kafka protocol requests that the controller handles, whether they come from the local broker, clients or other
 //! nodes.
 
-use crate::request_context::{Asked, ChargeMutationQuota};
-use crate::{Controller, DeadLetterAuthor, Decision};
+use crate::request_context::{ChargeMutationQuota, ControllerRequestContext};
+use crate::{Controller, ControllerResult, DeadLetterAuthor};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use protocol::messages::alter_configs_request::AlterConfigsRequest;
@@ -28,10 +28,10 @@ use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::wire::Request;
-use types::Refusal;
+use types::ApiError;
 
 /// The unlimited quota used for requests from nodes.
-pub const FREE: ChargeMutationQuota<'static> = &|_| Ok(());
+pub const UNLIMITED_QUOTA: ChargeMutationQuota<'static> = &|_| Ok(());
 
 /// A request that the active controller handles.
 pub trait ControllerRequest: Request {
@@ -40,22 +40,22 @@ pub trait ControllerRequest: Request {
     /// # Errors
     ///
     /// Fails if the entire request is rejected.
-    fn decide(
+    fn handle(
         &self,
         controller: &mut Controller,
-        asked: &Asked<'_>,
-    ) -> Result<Decision<Self::Response<'static>>, Refusal>;
+        ctx: &ControllerRequestContext<'_>,
+    ) -> Result<ControllerResult<Self::Response<'static>>, ApiError>;
 }
 
 /// Implements `ControllerRequest` for each request type with the given handler.
 macro_rules! decided {
     ($($request:ty: |$this:ident, $controller:ident, $asked:ident| $decide:expr;)+) => {$(
         impl ControllerRequest for $request {
-            fn decide(
+            fn handle(
                 &self,
                 $controller: &mut Controller,
-                $asked: &Asked<'_>,
-            ) -> Result<Decision<Self::Response<'static>>, Refusal> {
+                $asked: &ControllerRequestContext<'_>,
+            ) -> Result<ControllerResult<Self::Response<'static>>, ApiError> {
                 let $this = self;
                 $decide
             }
@@ -64,16 +64,16 @@ macro_rules! decided {
 }
 
 decided! {
-    CreateTopicsRequest<'_>: |request, controller, asked| Ok(controller.create_topics(request, asked.spend));
-    CreatePartitionsRequest<'_>: |request, controller, asked| Ok(controller.create_partitions(request, asked.spend));
+    CreateTopicsRequest<'_>: |request, controller, asked| Ok(controller.create_topics(request, asked.charge_quota));
+    CreatePartitionsRequest<'_>: |request, controller, asked| Ok(controller.create_partitions(request, asked.charge_quota));
     DeleteTopicsRequest<'_>: |request, controller, asked| {
-        Ok(controller.delete_topics(request, asked.version, asked.spend))
+        Ok(controller.delete_topics(request, asked.version, asked.charge_quota))
     };
     AlterConfigsRequest<'_>: |request, controller, asked| {
-        Ok(controller.alter_configs(request, DeadLetterAuthor::of_request(asked).as_ref()))
+        Ok(controller.alter_configs(request, DeadLetterAuthor::from_request(asked).as_ref()))
     };
     IncrementalAlterConfigsRequest<'_>: |request, controller, asked| {
-        Ok(controller.incremental_alter_configs(request, DeadLetterAuthor::of_request(asked).as_ref()))
+        Ok(controller.incremental_alter_configs(request, DeadLetterAuthor::from_request(asked).as_ref()))
     };
     CreateAclsRequest<'_>: |request, controller, _asked| Ok(controller.create_acls(request));
     DeleteAclsRequest<'_>: |request, controller, _asked| Ok(controller.delete_acls(request));

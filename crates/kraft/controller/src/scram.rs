@@ -3,7 +3,7 @@
 //! The client sends a salted password, but the log stores only the derived keys needed to verify a login. Validation
 //! rules and error messages match Kafka's.
 
-use crate::{Controller, Decision, VersionedRecord};
+use crate::{Controller, ControllerResult, VersionedRecord};
 use auth::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -15,7 +15,7 @@ use protocol::messages::remove_user_scram_credential_record::RemoveUserScramCred
 use protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Returns the metadata record for a credential.
 #[must_use]
@@ -39,14 +39,14 @@ impl Controller {
     pub fn alter_scram_credentials(
         &self,
         request: &AlterUserScramCredentialsRequest<'_>,
-    ) -> Decision<AlterUserScramCredentialsResponse<'static>> {
-        let mut decided: BTreeMap<&str, Result<VersionedRecord, Refusal>> = BTreeMap::new();
+    ) -> ControllerResult<AlterUserScramCredentialsResponse<'static>> {
+        let mut decided: BTreeMap<&str, Result<VersionedRecord, ApiError>> = BTreeMap::new();
         let deletions = request.deletions.iter().map(|deletion| (&*deletion.name, self.delete_credential(deletion)));
         let upsertions = request.upsertions.iter().map(|upsertion| (&*upsertion.name, set_credential(upsertion)));
         for (user, outcome) in deletions.chain(upsertions) {
             let outcome = match decided.contains_key(user) {
                 false => outcome,
-                true => Err(Refusal::new(
+                true => Err(ApiError::new(
                     ErrorCode::DuplicateResource,
                     "A user credential cannot be altered twice in the same request",
                 )),
@@ -60,7 +60,7 @@ impl Controller {
                     records.push(record);
                     (ErrorCode::None, None)
                 }
-                Err(refusal) => (refusal.code, Some(Cow::Owned(refusal.message.to_string()))),
+                Err(error) => (error.code, Some(Cow::Owned(error.message.to_string()))),
             };
             results.push(AlterUserScramCredentialsResult {
                 user: Cow::Owned(user.to_owned()),
@@ -69,15 +69,15 @@ impl Controller {
                 ..AlterUserScramCredentialsResult::default()
             });
         }
-        let reply = AlterUserScramCredentialsResponse { results, ..AlterUserScramCredentialsResponse::default() };
-        Decision { records, reply }
+        let response = AlterUserScramCredentialsResponse { results, ..AlterUserScramCredentialsResponse::default() };
+        ControllerResult { records, response }
     }
 
-    fn delete_credential(&self, deletion: &ScramCredentialDeletion<'_>) -> Result<VersionedRecord, Refusal> {
+    fn delete_credential(&self, deletion: &ScramCredentialDeletion<'_>) -> Result<VersionedRecord, ApiError> {
         check(&deletion.name, deletion.mechanism)?;
         if self.image.scram_credential(deletion.mechanism, &deletion.name).is_none() {
-            let why = "Attempt to delete a user credential that does not exist";
-            return Err(Refusal::new(ErrorCode::ResourceNotFound, why));
+            let reason = "Attempt to delete a user credential that does not exist";
+            return Err(ApiError::new(ErrorCode::ResourceNotFound, reason));
         }
         let record = RemoveUserScramCredentialRecord {
             name: Cow::Owned(deletion.name.to_string()),
@@ -88,9 +88,9 @@ impl Controller {
     }
 }
 
-fn set_credential(upsertion: &ScramCredentialUpsertion<'_>) -> Result<VersionedRecord, Refusal> {
+fn set_credential(upsertion: &ScramCredentialUpsertion<'_>) -> Result<VersionedRecord, ApiError> {
     let hash = check(&upsertion.name, upsertion.mechanism)?;
-    let unacceptable = |why: &'static str| Refusal::new(ErrorCode::UnacceptableCredential, why);
+    let unacceptable = |reason: &'static str| ApiError::new(ErrorCode::UnacceptableCredential, reason);
     if upsertion.iterations < ITERATIONS_MIN {
         return Err(unacceptable("Too few iterations"));
     }
@@ -98,21 +98,21 @@ fn set_credential(upsertion: &ScramCredentialUpsertion<'_>) -> Result<VersionedR
         return Err(unacceptable("Too many iterations"));
     }
     let (salt, salted) = (upsertion.salt.to_vec(), &upsertion.salted_password);
-    let credential = ScramCredential::of_salted_password(hash, salted, salt, upsertion.iterations);
+    let credential = ScramCredential::from_salted_password(hash, salted, salt, upsertion.iterations);
     Ok(scram_record(&upsertion.name, hash, credential))
 }
 
-fn check(user: &str, mechanism: i8) -> Result<ScramHash, Refusal> {
+fn check(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
     if user.is_empty() {
-        return Err(Refusal::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
+        return Err(ApiError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }
     // S37: a user with one of these names would be mistaken for the wildcard or anonymous principal. Kafka allows
     // creating them.
     if ["*", "ANONYMOUS"].contains(&user) {
-        let why = format!("{user} is a reserved name and cannot be used to log in: choose another name");
-        return Err(Refusal::new(ErrorCode::UnacceptableCredential, why));
+        let reason = format!("{user} is a reserved name and cannot be used to log in: choose another name");
+        return Err(ApiError::new(ErrorCode::UnacceptableCredential, reason));
     }
-    let unknown = || Refusal::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism");
+    let unknown = || ApiError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism");
     ScramHash::from_code(mechanism).ok_or_else(unknown)
 }
 
@@ -153,7 +153,7 @@ mod tests {
     }
 
     /// Sends a request and applies its records. Returns each user's error code.
-    fn ask(
+    fn alter_credentials(
         controller: &mut Controller,
         deletions: Vec<ScramCredentialDeletion<'_>>,
         upsertions: Vec<ScramCredentialUpsertion<'_>>,
@@ -163,19 +163,25 @@ mod tests {
         let decision = controller.alter_scram_credentials(&request);
         decision.records.iter().for_each(|(record, _)| controller.apply(record));
         let code = |code| ErrorCode::from_code(code).expect("a known error");
-        decision.reply.results.iter().map(|result| (result.user.to_string(), code(result.error_code))).collect()
+        decision.response.results.iter().map(|result| (result.user.to_string(), code(result.error_code))).collect()
     }
 
     #[test]
     fn credential_is_created_and_deleted() {
         let mut controller = controller();
         let alice = |code| vec![("alice".to_owned(), code)];
-        assert_eq!(ask(&mut controller, vec![], vec![upsertion("alice", 1, 4096)]), alice(ErrorCode::None));
+        assert_eq!(
+            alter_credentials(&mut controller, vec![], vec![upsertion("alice", 1, 4096)]),
+            alice(ErrorCode::None)
+        );
         let credential = controller.image().scram_credential(1, "alice").expect("it was made");
         assert_eq!((credential.iterations, credential.stored_key.len()), (4096, 32));
         assert_ne!(*credential.stored_key, b"salted"[..], "the log does not keep what a client logs in with");
-        assert_eq!(ask(&mut controller, vec![deletion("alice", 2)], vec![]), alice(ErrorCode::ResourceNotFound));
-        assert_eq!(ask(&mut controller, vec![deletion("alice", 1)], vec![]), alice(ErrorCode::None));
+        assert_eq!(
+            alter_credentials(&mut controller, vec![deletion("alice", 2)], vec![]),
+            alice(ErrorCode::ResourceNotFound)
+        );
+        assert_eq!(alter_credentials(&mut controller, vec![deletion("alice", 1)], vec![]), alice(ErrorCode::None));
         assert!(controller.image().scram_credential(1, "alice").is_none());
     }
 
@@ -197,7 +203,10 @@ mod tests {
             ("other", ErrorCode::UnsupportedSaslMechanism),
             ("twice", ErrorCode::DuplicateResource),
         ];
-        assert_eq!(ask(&mut controller, vec![], upsertions), expected.map(|(user, code)| (user.to_owned(), code)));
+        assert_eq!(
+            alter_credentials(&mut controller, vec![], upsertions),
+            expected.map(|(user, code)| (user.to_owned(), code))
+        );
         assert_eq!(controller.image().scram_credentials().count(), 0);
     }
 
@@ -205,8 +214,8 @@ mod tests {
     #[test]
     fn s37_reserved_user_names_are_rejected() {
         for name in ["*", "ANONYMOUS"] {
-            let answer = ask(&mut controller(), vec![], vec![upsertion(name, 1, 4096)]);
-            assert_eq!(answer, [(name.to_owned(), ErrorCode::UnacceptableCredential)]);
+            let codes = alter_credentials(&mut controller(), vec![], vec![upsertion(name, 1, 4096)]);
+            assert_eq!(codes, [(name.to_owned(), ErrorCode::UnacceptableCredential)]);
         }
     }
 }

@@ -1,8 +1,8 @@
-mod in_sync;
+mod isr;
+mod kafka_errors;
 mod log_dirs;
-mod refusals;
 
-use crate::{Controller, Decision, Settings};
+use crate::{Controller, ControllerResult, Settings};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::assign_replicas_to_dirs_request::{self as assign, AssignReplicasToDirsRequest};
 use protocol::messages::begin_transaction_record::BeginTransactionRecord;
@@ -32,11 +32,11 @@ struct ControllerFixture {
 
 impl ControllerFixture {
     fn new(brokers: i32) -> ControllerFixture {
-        Self::with_file(brokers, &[])
+        Self::with_static_configs(brokers, &[])
     }
 
     /// Creates the fixture with the given static node configs.
-    fn with_file(brokers: i32, file: &[(&str, &str)]) -> ControllerFixture {
+    fn with_static_configs(brokers: i32, file: &[(&str, &str)]) -> ControllerFixture {
         let settings = Settings {
             node_id: types::NodeId(1),
             cluster_id: "c".into(),
@@ -53,8 +53,8 @@ impl ControllerFixture {
             feature_level: 33,
             ..FeatureLevelRecord::default()
         };
-        let records = rig.controller.activation(&[(level.into(), 0)]);
-        rig.commit(Decision { records, reply: () });
+        let records = rig.controller.activation_records(&[(level.into(), 0)]);
+        rig.commit(ControllerResult { records, response: () });
         for id in 1..=brokers {
             let request = registration(id);
             let decision = rig.controller.register_broker(Monotonic(0), &request, Offset(i64::from(id))).unwrap();
@@ -65,22 +65,22 @@ impl ControllerFixture {
         rig
     }
 
-    fn commit<R>(&mut self, decision: Decision<R>) -> R {
+    fn commit<R>(&mut self, decision: ControllerResult<R>) -> R {
         for (record, version) in &decision.records {
             record.encode_frame(*version).expect("records fit their version");
             self.controller.apply(record);
         }
         self.log.extend(decision.records);
-        decision.reply
+        decision.response
     }
 
     fn create(&mut self, topic: CreatableTopic<'_>) -> (ErrorCode, String) {
-        self.create_all(vec![topic], false).remove(0)
+        self.create_topics(vec![topic], false).remove(0)
     }
 
-    fn create_all(&mut self, topics: Vec<CreatableTopic<'_>>, validate_only: bool) -> Vec<(ErrorCode, String)> {
+    fn create_topics(&mut self, topics: Vec<CreatableTopic<'_>>, validate_only: bool) -> Vec<(ErrorCode, String)> {
         let request = CreateTopicsRequest { topics, validate_only, ..CreateTopicsRequest::default() };
-        let decision = self.controller.create_topics(&request, crate::FREE);
+        let decision = self.controller.create_topics(&request, crate::UNLIMITED_QUOTA);
         let reply = self.commit(decision);
         reply
             .topics
@@ -95,23 +95,23 @@ impl ControllerFixture {
 #[test]
 fn new_controller_aborts_open_metadata_transaction() {
     let mut rig = ControllerFixture::new(1);
-    rig.commit(Decision { records: vec![(BeginTransactionRecord::default().into(), 0)], reply: () });
+    rig.commit(ControllerResult { records: vec![(BeginTransactionRecord::default().into(), 0)], response: () });
     let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
     assert_eq!(rig.create(topic).0, ErrorCode::None);
-    let records = rig.controller.activation(&[]);
+    let records = rig.controller.activation_records(&[]);
     assert_eq!(records.len(), 1);
-    rig.commit(Decision { records, reply: () });
+    rig.commit(ControllerResult { records, response: () });
     assert!(rig.controller.image().topics().by_name("t").is_none());
-    assert!(rig.controller.activation(&[]).is_empty());
+    assert!(rig.controller.activation_records(&[]).is_empty());
 }
 
 #[test]
 fn reelected_controller_discards_old_registrations() {
     let request = |controller_id| ControllerRegistrationRequest { controller_id, ..Default::default() };
     let mut rig = ControllerFixture::new(1);
-    let without_it = rig.controller.image().clone();
+    let image_before = rig.controller.image().clone();
     assert_eq!(rig.controller.register_controller(&request(2)).records.len(), 1);
-    rig.controller.load(without_it);
+    rig.controller.load(image_before);
     assert_eq!(rig.controller.register_controller(&request(3)).records.len(), 1);
 }
 
@@ -162,9 +162,9 @@ fn topic(name: &str, partitions: i32, factor: i16) -> CreatableTopic<'_> {
 fn topics_are_created_with_defaults_and_directories() {
     let mut rig = ControllerFixture::new(1);
     assert_eq!(rig.create(topic("t", -1, -1)).0, ErrorCode::None);
-    let made = rig.controller.image().topics().by_name("t").unwrap();
-    assert_eq!(made.partition_count(), 2);
-    let partition = made.partition(1).unwrap();
+    let created = rig.controller.image().topics().by_name("t").unwrap();
+    assert_eq!(created.partition_count(), 2);
+    let partition = created.partition(1).unwrap();
     assert_eq!((partition.leader, partition.leader_epoch), (NodeId(1), LeaderEpoch(0)));
     assert_eq!(partition.directories, [Uuid(5_001)]);
 }
@@ -195,10 +195,10 @@ fn invalid_topics_are_rejected_with_kafka_error_codes() {
     ] {
         assert_eq!(rig.create(CreatableTopic { configs: vec![bad], ..topic("x", 1, 1) }).0, ErrorCode::InvalidConfig);
     }
-    let twice = rig.create_all(vec![topic("d", 1, 1), topic("d", 1, 1)], false);
+    let twice = rig.create_topics(vec![topic("d", 1, 1), topic("d", 1, 1)], false);
     assert_eq!(twice.iter().map(|(code, _)| *code).collect::<Vec<_>>(), [ErrorCode::InvalidRequest]);
     let before = rig.log.len();
-    assert_eq!(rig.create_all(vec![topic("v", 1, 1)], true)[0].0, ErrorCode::None);
+    assert_eq!(rig.create_topics(vec![topic("v", 1, 1)], true)[0].0, ErrorCode::None);
     assert_eq!(rig.log.len(), before, "validate-only leaves nothing");
 }
 
@@ -236,9 +236,10 @@ fn partitions_only_grow() {
             assignments: None,
             ..CreatePartitionsTopic::default()
         }];
-        let decision = rig
-            .controller
-            .create_partitions(&CreatePartitionsRequest { topics, ..CreatePartitionsRequest::default() }, crate::FREE);
+        let decision = rig.controller.create_partitions(
+            &CreatePartitionsRequest { topics, ..CreatePartitionsRequest::default() },
+            crate::UNLIMITED_QUOTA,
+        );
         assert_eq!(rig.commit(decision).results[0].error_code, code.code());
     }
     assert_eq!(rig.controller.image().topics().by_name("t").unwrap().partition_count(), 5);
@@ -253,7 +254,7 @@ fn recreated_topic_gets_a_new_id() {
         topic_names: vec![Cow::Borrowed("t"), Cow::Borrowed("gone")],
         ..DeleteTopicsRequest::default()
     };
-    let decision = rig.controller.delete_topics(&request, 5, crate::FREE);
+    let decision = rig.controller.delete_topics(&request, 5, crate::UNLIMITED_QUOTA);
     let codes: Vec<_> = rig.commit(decision).responses.iter().map(|r| r.error_code).collect();
     assert_eq!(codes, [0, ErrorCode::UnknownTopicOrPartition.code()]);
     rig.create(topic("t", 1, 1));
@@ -304,7 +305,7 @@ fn fenced_broker_loses_and_regains_leadership() {
         |rig: &ControllerFixture| rig.controller.image().topics().by_name("t").unwrap().partition(0).unwrap().clone();
     assert!(rig.controller.fence_expired(Monotonic(0).plus_millis(8_999), NodeId::NONE, &BTreeMap::new()).is_empty());
     let records = rig.controller.fence_expired(Monotonic(0).plus_millis(9_000), NodeId::NONE, &BTreeMap::new());
-    rig.commit(Decision { records, reply: () });
+    rig.commit(ControllerResult { records, response: () });
     assert_eq!(
         (leader(&rig).leader, leader(&rig).leader_epoch, leader(&rig).isr.clone()),
         (NodeId::NONE, LeaderEpoch(1), vec![NodeId(1)])
@@ -320,7 +321,7 @@ fn broker_is_unfenced_from_catch_up_until_shutdown() {
     let mut rig = ControllerFixture::new(1);
     let decision = rig.controller.register_broker(Monotonic(0), &registration(2), Offset(70)).unwrap();
     rig.commit(decision);
-    let mut beat = |current_metadata_offset: i64, want_fence: bool, want_shut_down: bool| {
+    let mut send_heartbeat = |current_metadata_offset: i64, want_fence: bool, want_shut_down: bool| {
         let request =
             BrokerHeartbeatRequest { current_metadata_offset, want_fence, want_shut_down, ..heartbeat(2, 70, &[]) };
         let decision = rig.controller.heartbeat(Monotonic(0), &request, Offset(0)).unwrap();
@@ -328,19 +329,19 @@ fn broker_is_unfenced_from_catch_up_until_shutdown() {
         assert_eq!(reply.is_fenced, rig.controller.image().broker(NodeId(2)).unwrap().is_fenced());
         (reply.is_caught_up, reply.is_fenced, reply.should_shut_down)
     };
-    assert_eq!(beat(69, false, false), (false, true, false));
-    assert_eq!(beat(70, true, false), (true, true, false));
-    assert_eq!(beat(70, false, false), (true, false, false));
-    assert_eq!(beat(71, false, true), (true, false, false), "its partitions get other leaders first");
-    assert_eq!(beat(71, false, true), (true, true, true));
+    assert_eq!(send_heartbeat(69, false, false), (false, true, false));
+    assert_eq!(send_heartbeat(70, true, false), (true, true, false));
+    assert_eq!(send_heartbeat(70, false, false), (true, false, false));
+    assert_eq!(send_heartbeat(71, false, true), (true, false, false), "its partitions get other leaders first");
+    assert_eq!(send_heartbeat(71, false, true), (true, true, true));
 }
 
 #[test]
 fn invalid_heartbeats_and_registrations_are_rejected() {
     let mut rig = ControllerFixture::new(1);
     for (id, epoch, code) in [(1, 99, ErrorCode::StaleBrokerEpoch), (7, 1, ErrorCode::BrokerIdNotRegistered)] {
-        let refused = rig.controller.heartbeat(Monotonic(0), &heartbeat(id, epoch, &[]), Offset(0));
-        assert_eq!(refused.unwrap_err().code, code);
+        let rejected = rig.controller.heartbeat(Monotonic(0), &heartbeat(id, epoch, &[]), Offset(0));
+        assert_eq!(rejected.unwrap_err().code, code);
     }
     let foreign = BrokerRegistrationRequest { cluster_id: Cow::Borrowed("other"), ..registration(2) };
     assert_eq!(
@@ -402,7 +403,7 @@ fn feature_level_updates_are_validated() {
 
 #[test]
 fn controller_registration_is_logged_from_3_7_iv0() {
-    let own = |incarnation: u128| RegisterControllerRecord {
+    let registration = |incarnation: u128| RegisterControllerRecord {
         controller_id: 1,
         incarnation_id: Uuid(incarnation),
         ..RegisterControllerRecord::default()
@@ -412,13 +413,13 @@ fn controller_registration_is_logged_from_3_7_iv0() {
         (FeatureLevelRecord { name, feature_level: level, ..FeatureLevelRecord::default() }.into(), 0)
     };
     let mut rig = ControllerFixture::new(1);
-    let say = |rig: &mut ControllerFixture, incarnation: u128| {
+    let register = |rig: &mut ControllerFixture, incarnation: u128| {
         let incarnation_id = Uuid(incarnation);
         let request = ControllerRegistrationRequest { controller_id: 1, incarnation_id, ..Default::default() };
         rig.controller.register_controller(&request).records
     };
-    rig.commit(Decision { records: vec![level(14)], reply: () });
-    assert_eq!(say(&mut rig, 7), []);
+    rig.commit(ControllerResult { records: vec![level(14)], response: () });
+    assert_eq!(register(&mut rig, 7), []);
     let raise = |to: i16, validate_only: bool| UpdateFeaturesRequest {
         feature_updates: vec![FeatureUpdateKey {
             feature: "metadata.version".into(),
@@ -431,11 +432,11 @@ fn controller_registration_is_logged_from_3_7_iv0() {
     };
     assert_eq!(rig.controller.update_features(&raise(15, true), 2, 1).records, []);
     let raised = rig.controller.update_features(&raise(15, false), 2, 1);
-    assert_eq!(raised.records, [level(15), (own(7).into(), 0)]);
+    assert_eq!(raised.records, [level(15), (registration(7).into(), 0)]);
     rig.commit(raised);
     assert_eq!(rig.controller.update_features(&raise(16, false), 2, 1).records, [level(16)], "it is there already");
-    assert_eq!(say(&mut rig, 7), []);
-    assert_eq!(say(&mut rig, 8), [(own(8).into(), 0)], "a new start");
+    assert_eq!(register(&mut rig, 7), []);
+    assert_eq!(register(&mut rig, 8), [(registration(8).into(), 0)], "a new start");
 }
 
 #[test]
@@ -444,7 +445,7 @@ fn replaying_the_log_gives_the_same_state() {
     rig.create(topic("a", 4, 2));
     rig.create(topic("b", 1, 1));
     let records = rig.controller.fence_expired(Monotonic(u64::MAX), NodeId::NONE, &BTreeMap::new());
-    rig.commit(Decision { records, reply: () });
+    rig.commit(ControllerResult { records, response: () });
     let settings = rig.controller.settings.clone();
     let mut fresh = Controller::new(settings, SeededRng::new(9));
     rig.log.iter().for_each(|(record, _)| fresh.apply(record));
@@ -461,8 +462,8 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
     let decision = rig.controller.heartbeat(Monotonic(0), &heartbeat(2, 50, &[]), Offset(0)).unwrap();
     rig.commit(decision);
     assert_eq!(rig.create(topic("t", 1, 2)).0, ErrorCode::None);
-    let made = rig.controller.image().topics().by_name("t").unwrap();
-    let (id, partition) = (made.id(), made.partition(0).unwrap());
+    let created = rig.controller.image().topics().by_name("t").unwrap();
+    let (id, partition) = (created.id(), created.partition(0).unwrap());
     // The value that an Apache Kafka 4.4.0 controller wrote.
     let open = partition.directory_of(NodeId(2)).to_string();
     assert_eq!(open, "AAAAAAAAAAAAAAAAAAAAAQ", "with several the broker chooses");
@@ -480,7 +481,7 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
         let request =
             AssignReplicasToDirsRequest { broker_id, broker_epoch, directories: vec![directory], ..Default::default() };
         let decision = rig.controller.assign_directories(&request).unwrap();
-        let topics = decision.reply.directories[0].topics.iter();
+        let topics = decision.response.directories[0].topics.iter();
         let codes: Vec<i16> =
             topics.flat_map(|topic| &topic.partitions).map(|partition| partition.error_code).collect();
         (decision, codes)

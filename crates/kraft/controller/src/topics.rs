@@ -1,9 +1,9 @@
 //! Creating and deleting topics and partitions.
 
 use crate::internal_topics::InternalTopic;
-use crate::placement::{UsableBroker, place};
-use crate::{ChargeMutationQuota, Controller, Decision, VersionedRecord};
-use config::{ConfigSource, Origin, Overrides, describe_topic, validate_topic};
+use crate::placement::{UsableBroker, assign_replicas};
+use crate::{ChargeMutationQuota, Controller, ControllerResult, VersionedRecord};
+use config::{ConfigOverrides, ConfigSource, RestoreOrigin, describe_topic, validate_topic};
 use metadata::{
     BrokerRegistration, PartitionRegistration, TopicImage, check_topic_name, has_collision, partition_record,
 };
@@ -18,10 +18,10 @@ use protocol::messages::remove_topic_record::RemoveTopicRecord;
 use protocol::messages::topic_record::TopicRecord;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Refusal, Uuid};
+use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 /// Maximum number of partitions that one request may create, so that its records fit in one batch of the metadata log.
-const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
+const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
 const TOPIC: i8 = 2;
 /// The topic of the metadata log itself.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -38,65 +38,71 @@ impl Controller {
         &mut self,
         request: &CreateTopicsRequest<'_>,
         spend: ChargeMutationQuota<'_>,
-    ) -> Decision<CreateTopicsResponse<'static>> {
+    ) -> ControllerResult<CreateTopicsResponse<'static>> {
         let mut seen = BTreeSet::new();
         let twice: BTreeSet<&str> =
             request.topics.iter().map(|t| &*t.name).filter(|name| !seen.insert(*name)).collect();
         let mut records = Vec::new();
-        let mut answered = BTreeSet::new();
+        let mut responded = BTreeSet::new();
         let mut topics = Vec::new();
-        let mut budget = PARTITIONS_PER_REQUEST_MAX;
+        let mut budget = MAX_PARTITIONS_PER_REQUEST;
         for topic in &request.topics {
-            if !answered.insert(&*topic.name) {
+            if !responded.insert(&*topic.name) {
                 continue;
             }
             let planned = if twice.contains(&*topic.name) {
-                Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
+                Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             } else {
                 self.plan_topic(topic, &mut budget)
             };
             let paid = planned.and_then(|plan| spend(plan.assignments.len()).map(|()| plan));
             topics.push(match paid {
-                Ok(plan) => self.topic_made(topic, plan, request.validate_only, &mut records),
-                Err(refusal) => refused_topic(&topic.name, refusal),
+                Ok(plan) => self.create_validated_topic(topic, plan, request.validate_only, &mut records),
+                Err(error) => creation_error_result(&topic.name, error),
             });
         }
-        Decision { records, reply: CreateTopicsResponse { topics, ..CreateTopicsResponse::default() } }
+        ControllerResult { records, response: CreateTopicsResponse { topics, ..CreateTopicsResponse::default() } }
     }
 
-    fn plan_topic(&mut self, topic: &CreatableTopic<'_>, budget: &mut usize) -> Result<ValidatedTopic, Refusal> {
-        check_topic_name(&topic.name).map_err(|why| Refusal::new(ErrorCode::InvalidTopicException, why))?;
+    fn plan_topic(&mut self, topic: &CreatableTopic<'_>, budget: &mut usize) -> Result<ValidatedTopic, ApiError> {
+        check_topic_name(&topic.name).map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
         if topic.name == METADATA_TOPIC {
-            let why = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
-            return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+            let reason = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
         if self.image.topics().by_name(&topic.name).is_some() {
-            return Err(Refusal::new(ErrorCode::TopicAlreadyExists, format!("Topic '{}' already exists.", topic.name)));
+            return Err(ApiError::new(
+                ErrorCode::TopicAlreadyExists,
+                format!("Topic '{}' already exists.", topic.name),
+            ));
         }
         if let Some(other) = self.image.topics().names().find(|other| has_collision(other, &topic.name)) {
-            let why = format!("Topic '{}' collides with existing topic: {other}", topic.name);
-            return Err(Refusal::new(ErrorCode::InvalidTopicException, why));
+            let reason = format!("Topic '{}' collides with existing topic: {other}", topic.name);
+            return Err(ApiError::new(ErrorCode::InvalidTopicException, reason));
         }
         if let Some(other) =
             InternalTopic::names().find(|other| *other != topic.name && has_collision(other, &topic.name))
         {
-            let why = format!("Topic '{}' collides with internal topic: {other}", topic.name);
-            return Err(Refusal::new(ErrorCode::InvalidTopicException, why));
+            let reason = format!("Topic '{}' collides with internal topic: {other}", topic.name);
+            return Err(ApiError::new(ErrorCode::InvalidTopicException, reason));
         }
         let mut configs = BTreeMap::new();
         for config in &topic.configs {
             let Some(value) = &config.value else {
-                let why = format!("Null value not supported for topic configs: {}", config.name);
-                return Err(Refusal::new(ErrorCode::InvalidConfig, why));
+                let reason = format!("Null value not supported for topic configs: {}", config.name);
+                return Err(ApiError::new(ErrorCode::InvalidConfig, reason));
             };
             configs.insert(config.name.to_string(), value.to_string());
         }
-        let internal = InternalTopic::named(&topic.name);
+        let internal = InternalTopic::by_name(&topic.name);
         internal.map_or(Ok(()), |internal| internal.complete(&mut configs))?;
-        let checked = validate_topic(&configs).and_then(|()| self.check_tiering(&BTreeMap::new(), &configs));
-        checked.map_err(|why| Refusal::new(ErrorCode::InvalidConfig, why))?;
-        let assignments =
-            if topic.assignments.is_empty() { self.automatic(topic, budget)? } else { self.manual(topic, budget)? };
+        let checked = validate_topic(&configs).and_then(|()| self.check_tiered_storage(&BTreeMap::new(), &configs));
+        checked.map_err(|reason| ApiError::new(ErrorCode::InvalidConfig, reason))?;
+        let assignments = if topic.assignments.is_empty() {
+            self.automatic_assignment(topic, budget)?
+        } else {
+            self.manual_assignment(topic, budget)?
+        };
         if let Some(internal) = internal
             && internal.partition_count().is_some_and(|count| usize::try_from(count) != Ok(assignments.len()))
         {
@@ -105,74 +111,78 @@ impl Controller {
         Ok(ValidatedTopic { assignments, configs })
     }
 
-    fn automatic(&mut self, topic: &CreatableTopic<'_>, budget: &mut usize) -> Result<Vec<Vec<NodeId>>, Refusal> {
-        let required = InternalTopic::named(&topic.name).and_then(InternalTopic::partition_count);
+    fn automatic_assignment(
+        &mut self,
+        topic: &CreatableTopic<'_>,
+        budget: &mut usize,
+    ) -> Result<Vec<Vec<NodeId>>, ApiError> {
+        let required = InternalTopic::by_name(&topic.name).and_then(InternalTopic::partition_count);
         let default = required.unwrap_or(self.settings.num_partitions);
         let partitions = if topic.num_partitions == -1 { default } else { topic.num_partitions };
         if partitions < 1 {
-            let why = "Number of partitions was set to an invalid non-positive value.";
-            return Err(Refusal::new(ErrorCode::InvalidPartitions, why));
+            let reason = "Number of partitions was set to an invalid non-positive value.";
+            return Err(ApiError::new(ErrorCode::InvalidPartitions, reason));
         }
         let factor = match topic.replication_factor {
             -1 => self.settings.default_replication_factor,
             factor => factor,
         };
         if factor < 1 {
-            let why = "Replication factor must be larger than 0, or -1 to use the default value.";
-            return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, why));
+            let reason = "Replication factor must be larger than 0, or -1 to use the default value.";
+            return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, reason));
         }
-        take(budget, partitions)?;
-        self.spread(partitions as usize, factor as usize)
+        charge_budget(budget, partitions)?;
+        self.place_partitions(partitions as usize, factor as usize)
     }
 
-    fn spread(&mut self, partitions: usize, factor: usize) -> Result<Vec<Vec<NodeId>>, Refusal> {
+    fn place_partitions(&mut self, partitions: usize, factor: usize) -> Result<Vec<Vec<NodeId>>, ApiError> {
         let usable = |broker: &BrokerRegistration| UsableBroker {
             node: broker.node(),
             rack: broker.record.rack.as_deref().map(str::to_owned),
-            is_away: broker.is_fenced() || broker.is_shutting_down(),
+            is_inactive: broker.is_fenced() || broker.is_shutting_down(),
         };
         let usable: Vec<UsableBroker> =
             self.image.brokers().filter(|broker| !broker.is_cordoned()).map(usable).collect();
-        let refuse = |why: &str| {
-            let why = format!("Unable to replicate the partition {factor} time(s): {why}");
-            Err(Refusal::new(ErrorCode::InvalidReplicationFactor, why))
+        let reject = |reason: &str| {
+            let reason = format!("Unable to replicate the partition {factor} time(s): {reason}");
+            Err(ApiError::new(ErrorCode::InvalidReplicationFactor, reason))
         };
         if factor > usable.len() {
-            return refuse(&format!(
+            return reject(&format!(
                 "The target replication factor of {factor} cannot be reached because only {} broker(s) are registered or some \
                  brokers have all their log directories cordoned.",
                 usable.len()
             ));
         }
-        if usable.iter().all(|broker| broker.is_away) {
-            return refuse("All brokers are currently fenced, or have all their log directories cordoned.");
+        if usable.iter().all(|broker| broker.is_inactive) {
+            return reject("All brokers are currently fenced, or have all their log directories cordoned.");
         }
-        Ok(place(&usable, partitions, factor, &mut self.rng))
+        Ok(assign_replicas(&usable, partitions, factor, &mut self.rng))
     }
 
-    fn manual(&self, topic: &CreatableTopic<'_>, budget: &mut usize) -> Result<Vec<Vec<NodeId>>, Refusal> {
+    fn manual_assignment(&self, topic: &CreatableTopic<'_>, budget: &mut usize) -> Result<Vec<Vec<NodeId>>, ApiError> {
         if topic.replication_factor != -1 || topic.num_partitions != -1 {
-            let why = "A manual partition assignment was specified, but numPartitions or replicationFactor was not set to -1.";
-            return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+            let reason = "A manual partition assignment was specified, but numPartitions or replicationFactor was not set to -1.";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
-        take(budget, i32::try_from(topic.assignments.len()).unwrap_or(i32::MAX))?;
+        charge_budget(budget, i32::try_from(topic.assignments.len()).unwrap_or(i32::MAX))?;
         let mut by_index = BTreeMap::new();
         for assignment in &topic.assignments {
             if by_index.insert(assignment.partition_index, self.check_replicas(&assignment.broker_ids)?).is_some() {
-                let why =
+                let reason =
                     format!("Found multiple manual partition assignments for partition {}", assignment.partition_index);
-                return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why));
+                return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
             }
         }
         if !by_index.keys().copied().eq(0..i32::try_from(by_index.len()).unwrap_or(i32::MAX)) {
-            let why = "partitions should be a consecutive 0-based integer sequence";
-            return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why));
+            let reason = "partitions should be a consecutive 0-based integer sequence";
+            return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
         }
         Ok(by_index.into_values().collect())
     }
 
-    pub(crate) fn check_replicas(&self, ids: &[i32]) -> Result<Vec<NodeId>, Refusal> {
-        let invalid = |why: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why));
+    pub(crate) fn check_replicas(&self, ids: &[i32]) -> Result<Vec<NodeId>, ApiError> {
+        let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
         if ids.is_empty() {
             return invalid("The manual partition assignment includes an empty replica list.".into());
         }
@@ -187,7 +197,7 @@ impl Controller {
                 ));
             }
         }
-        if !ids.iter().any(|id| self.image.may_be_in_sync(NodeId(*id), BrokerEpoch::NONE)) {
+        if !ids.iter().any(|id| self.image.is_isr_eligible(NodeId(*id), BrokerEpoch::NONE)) {
             return invalid(
                 "All brokers specified in the manual partition assignment are fenced or in controlled shutdown.".into(),
             );
@@ -195,7 +205,7 @@ impl Controller {
         Ok(ids.iter().copied().map(NodeId).collect())
     }
 
-    fn topic_made(
+    fn create_validated_topic(
         &mut self,
         topic: &CreatableTopic<'_>,
         plan: ValidatedTopic,
@@ -218,7 +228,7 @@ impl Controller {
                 (record.into(), 0)
             }));
             // A restored topic's records carry the leader epochs of the original topic.
-            let origin = plan.configs.get(Origin::CONFIG).and_then(|text| text.parse::<Origin>().ok());
+            let origin = plan.configs.get(RestoreOrigin::CONFIG).and_then(|text| text.parse::<RestoreOrigin>().ok());
             let epoch = origin.map_or(LeaderEpoch(0), |origin| origin.leader_epoch);
             let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(topic_id, index, replicas, epoch);
             records.extend(plan.assignments.iter().zip(0..).map(new));
@@ -275,7 +285,8 @@ impl Controller {
             self.image.configs(4, name).map(|(k, v)| (k.to_owned(), v.to_owned())).collect::<BTreeMap<_, _>>()
         };
         let (default_broker, broker) = (set(""), BTreeMap::new());
-        let node = Overrides { broker: &broker, default_broker: &default_broker, file: &self.settings.node_configs };
+        let node =
+            ConfigOverrides { broker: &broker, default_broker: &default_broker, file: &self.settings.node_configs };
         let entries = describe_topic(overrides, node).into_iter();
         entries
             .map(|entry| CreatableTopicConfigs {
@@ -299,13 +310,13 @@ impl Controller {
         request: &DeleteTopicsRequest<'_>,
         version: i16,
         spend: ChargeMutationQuota<'_>,
-    ) -> Decision<DeleteTopicsResponse<'static>> {
+    ) -> ControllerResult<DeleteTopicsResponse<'static>> {
         let named = request.topic_names.iter().map(|name| (Some(name.to_string()), Uuid::ZERO));
         let states = request.topics.iter().map(|t| (t.name.as_deref().map(str::to_owned), t.topic_id));
-        let asked: Vec<_> = if version < 6 { named.collect() } else { states.collect() };
+        let requested: Vec<_> = if version < 6 { named.collect() } else { states.collect() };
         // A duplicate entry, or a topic listed by both name and ID, is rejected with a single result.
         let (mut words, mut topics) = (BTreeMap::<_, usize>::new(), BTreeMap::<Uuid, usize>::new());
-        for (name, id) in &asked {
+        for (name, id) in &requested {
             *words.entry((name, id)).or_default() += 1;
             if let Ok((_, topic_id)) = self.find_topic(name.as_deref(), *id) {
                 *topics.entry(topic_id).or_default() += 1;
@@ -313,8 +324,8 @@ impl Controller {
         }
         let mut records = Vec::new();
         let mut responses = Vec::new();
-        let mut answered = BTreeSet::new();
-        for (name, id) in &asked {
+        let mut responded = BTreeSet::new();
+        for (name, id) in &requested {
             let found = self.find_topic(name.as_deref(), *id);
             let repeated = words[&(name, id)] > 1;
             let twofold = found.as_ref().is_ok_and(|(_, topic_id)| topics[topic_id] > 1);
@@ -322,53 +333,53 @@ impl Controller {
                 Ok((_, topic_id)) if twofold && !repeated => (None, *topic_id),
                 _ => (name.clone(), *id),
             };
-            if !answered.insert(key) {
+            if !responded.insert(key) {
                 continue;
             }
-            let twice = |why: &'static str| Refusal::new(ErrorCode::InvalidRequest, why);
+            let twice = |reason: &'static str| ApiError::new(ErrorCode::InvalidRequest, reason);
             responses.push(match found {
-                _ if repeated => refused_deletion(name.clone(), *id, twice("The topic is named twice.")),
+                _ if repeated => deletion_error_result(name.clone(), *id, twice("The topic is named twice.")),
                 Ok((topic, topic_id)) if twofold => {
-                    refused_deletion(Some(topic), topic_id, twice("The topic is named by its name and by its id."))
+                    deletion_error_result(Some(topic), topic_id, twice("The topic is named by its name and by its id."))
                 }
                 Ok(_) if !self.settings.delete_topic_enable => {
                     let code = if version < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
-                    refused_deletion(name.clone(), *id, Refusal::new(code, "Topic deletion is disabled."))
+                    deletion_error_result(name.clone(), *id, ApiError::new(code, "Topic deletion is disabled."))
                 }
                 Ok((topic, topic_id)) => {
                     let partitions = self.image.topics().by_id(topic_id).map_or(0, TopicImage::partition_count);
-                    let checked = InternalTopic::named(&topic).map_or(Ok(()), InternalTopic::check_deletion);
+                    let checked = InternalTopic::by_name(&topic).map_or(Ok(()), InternalTopic::check_deletion);
                     match checked.and_then(|()| spend(partitions)) {
                         Ok(()) => {
                             records.push((RemoveTopicRecord { topic_id, ..RemoveTopicRecord::default() }.into(), 0));
                             let name = Some(Cow::Owned(topic));
                             DeletableTopicResult { name, topic_id, ..DeletableTopicResult::default() }
                         }
-                        Err(refusal) => refused_deletion(name.clone(), *id, refusal),
+                        Err(error) => deletion_error_result(name.clone(), *id, error),
                     }
                 }
-                Err(refusal) => refused_deletion(name.clone(), *id, refusal),
+                Err(error) => deletion_error_result(name.clone(), *id, error),
             });
         }
-        Decision { records, reply: DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() } }
+        ControllerResult { records, response: DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() } }
     }
 
-    fn find_topic(&self, name: Option<&str>, id: Uuid) -> Result<(String, Uuid), Refusal> {
+    fn find_topic(&self, name: Option<&str>, id: Uuid) -> Result<(String, Uuid), ApiError> {
         let found = match name {
             Some(_) if id != Uuid::ZERO => {
-                return Err(Refusal::new(
+                return Err(ApiError::new(
                     ErrorCode::InvalidRequest,
                     "You may not specify both topic name and topic id.",
                 ));
             }
             Some(name) => self.image.topics().by_name(name),
             None if id == Uuid::ZERO => {
-                return Err(Refusal::new(ErrorCode::InvalidRequest, "Neither topic name nor id were specified."));
+                return Err(ApiError::new(ErrorCode::InvalidRequest, "Neither topic name nor id were specified."));
             }
             None => self.image.topics().by_id(id),
         };
         let missing = if name.is_some() { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::UnknownTopicId };
-        let topic = found.ok_or_else(|| Refusal::new(missing, "This server does not host this topic."))?;
+        let topic = found.ok_or_else(|| ApiError::new(missing, "This server does not host this topic."))?;
         Ok((topic.name().to_string(), topic.id()))
     }
 
@@ -377,17 +388,17 @@ impl Controller {
         &mut self,
         request: &CreatePartitionsRequest<'_>,
         spend: ChargeMutationQuota<'_>,
-    ) -> Decision<CreatePartitionsResponse<'static>> {
+    ) -> ControllerResult<CreatePartitionsResponse<'static>> {
         let mut seen = BTreeSet::new();
         let twice: BTreeSet<&str> =
             request.topics.iter().map(|t| &*t.name).filter(|name| !seen.insert(*name)).collect();
         let mut records = Vec::new();
-        let mut budget = PARTITIONS_PER_REQUEST_MAX;
+        let mut budget = MAX_PARTITIONS_PER_REQUEST;
         let mut results = Vec::new();
-        let mut answered = BTreeSet::new();
-        for topic in request.topics.iter().filter(|topic| answered.insert(&*topic.name)) {
+        let mut responded = BTreeSet::new();
+        for topic in request.topics.iter().filter(|topic| responded.insert(&*topic.name)) {
             let added = if twice.contains(&*topic.name) {
-                Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
+                Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
             } else {
                 self.add_partitions(topic, &mut budget)
             };
@@ -400,87 +411,90 @@ impl Controller {
                     }
                     CreatePartitionsTopicResult { name, ..CreatePartitionsTopicResult::default() }
                 }
-                Err(refusal) => CreatePartitionsTopicResult {
+                Err(error) => CreatePartitionsTopicResult {
                     name,
-                    error_code: refusal.code.code(),
-                    error_message: Some(refusal.message),
+                    error_code: error.code.code(),
+                    error_message: Some(error.message),
                     ..CreatePartitionsTopicResult::default()
                 },
             });
         }
-        Decision { records, reply: CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() } }
+        ControllerResult {
+            records,
+            response: CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() },
+        }
     }
 
     fn add_partitions(
         &mut self,
-        asked: &CreatePartitionsTopic<'_>,
+        requested: &CreatePartitionsTopic<'_>,
         budget: &mut usize,
-    ) -> Result<Vec<VersionedRecord>, Refusal> {
-        let (_, id) = self.find_topic(Some(&asked.name), Uuid::ZERO)?;
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let (_, id) = self.find_topic(Some(&requested.name), Uuid::ZERO)?;
         let topic = self.image.topics().by_id(id).expect("the topic was just found");
         let now = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
-        let invalid = |why: String| Err(Refusal::new(ErrorCode::InvalidPartitions, why));
-        if asked.count == now {
+        let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidPartitions, reason));
+        if requested.count == now {
             return invalid(format!("Topic already has {now} partition(s)."));
         }
-        if asked.count < now {
+        if requested.count < now {
             return invalid(format!(
                 "The topic {} currently has {now} partition(s); {} would not be an increase.",
-                asked.name, asked.count
+                requested.name, requested.count
             ));
         }
-        if let Some(internal) = InternalTopic::named(&asked.name) {
+        if let Some(internal) = InternalTopic::by_name(&requested.name) {
             return Err(internal.partition_count_error());
         }
         let factor = topic.partition(0).map_or(1, |first| first.replicas.len());
-        let more = asked.count - now;
-        take(budget, more)?;
-        let assignments = match &asked.assignments {
-            Some(given) if given.len() as i64 != i64::from(more) => {
-                let why = format!(
+        let more = requested.count - now;
+        charge_budget(budget, more)?;
+        let assignments = match &requested.assignments {
+            Some(manual) if manual.len() as i64 != i64::from(more) => {
+                let reason = format!(
                     "Attempted to add {more} additional partition(s), but only {} assignment(s) were specified.",
-                    given.len()
+                    manual.len()
                 );
-                return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why));
+                return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
             }
-            Some(given) => given.iter().map(|one| self.check_replicas(&one.broker_ids)).collect::<Result<_, _>>()?,
-            None => self.spread(more as usize, factor)?,
+            Some(manual) => manual.iter().map(|one| self.check_replicas(&one.broker_ids)).collect::<Result<_, _>>()?,
+            None => self.place_partitions(more as usize, factor)?,
         };
         let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(id, index, replicas, LeaderEpoch(0));
         Ok(assignments.iter().zip(now..).map(new).collect())
     }
 }
 
-fn take(budget: &mut usize, partitions: i32) -> Result<(), Refusal> {
+fn charge_budget(budget: &mut usize, partitions: i32) -> Result<(), ApiError> {
     match budget.checked_sub(usize::try_from(partitions).unwrap_or(usize::MAX)) {
         Some(left) => {
             *budget = left;
             Ok(())
         }
         None => {
-            let why = format!(
-                "Excessively large number of partitions per request: at most {PARTITIONS_PER_REQUEST_MAX} are made at once."
+            let reason = format!(
+                "Excessively large number of partitions per request: at most {MAX_PARTITIONS_PER_REQUEST} are made at once."
             );
-            Err(Refusal::new(ErrorCode::PolicyViolation, why))
+            Err(ApiError::new(ErrorCode::PolicyViolation, reason))
         }
     }
 }
 
-fn refused_deletion(name: Option<String>, topic_id: Uuid, refusal: Refusal) -> DeletableTopicResult<'static> {
+fn deletion_error_result(name: Option<String>, topic_id: Uuid, error: ApiError) -> DeletableTopicResult<'static> {
     DeletableTopicResult {
         name: name.map(Cow::Owned),
         topic_id,
-        error_code: refusal.code.code(),
-        error_message: Some(refusal.message),
+        error_code: error.code.code(),
+        error_message: Some(error.message),
         ..DeletableTopicResult::default()
     }
 }
 
-fn refused_topic(name: &str, refusal: Refusal) -> CreatableTopicResult<'static> {
+fn creation_error_result(name: &str, error: ApiError) -> CreatableTopicResult<'static> {
     CreatableTopicResult {
         name: Cow::Owned(name.to_owned()),
-        error_code: refusal.code.code(),
-        error_message: Some(refusal.message),
+        error_code: error.code.code(),
+        error_message: Some(error.message),
         ..CreatableTopicResult::default()
     }
 }

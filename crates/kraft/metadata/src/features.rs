@@ -80,7 +80,7 @@ const LEVELS: &[(i16, &str)] = &[
 ];
 
 /// The levels that added records or record fields that the previous level cannot write.
-const CHANGED_RECORDS: &[i16] = &[7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
+const METADATA_CHANGING_LEVELS: &[i16] = &[7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
 
 /// A level of metadata.version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -123,18 +123,18 @@ impl MetadataVersion {
 
     /// Returns whether ACL hosts may be address ranges.
     #[must_use]
-    pub const fn has_host_ranges(self) -> bool {
+    pub const fn supports_acl_host_ranges(self) -> bool {
         self.0 >= 32
     }
 
     /// Returns whether a downgrade to `older` could lose metadata.
     #[must_use]
-    pub fn loses_records_at(self, older: MetadataVersion) -> bool {
-        CHANGED_RECORDS.iter().any(|level| (older.0 + 1..=self.0).contains(level))
+    pub fn is_lossy_downgrade(self, older: MetadataVersion) -> bool {
+        METADATA_CHANGING_LEVELS.iter().any(|level| (older.0 + 1..=self.0).contains(level))
     }
 
     /// Returns the other features and levels that a new cluster at this version starts with.
-    pub fn first_features(self) -> impl Iterator<Item = (&'static str, i16)> {
+    pub fn initial_features(self) -> impl Iterator<Item = (&'static str, i16)> {
         let since = [
             (26, ELIGIBLE_REPLICAS, 1),
             (22, GROUP_VERSION, 1),
@@ -177,7 +177,7 @@ impl MetadataVersion {
 
     /// Returns whether log directories can be cordoned (KIP-1066).
     #[must_use]
-    pub const fn has_cordons(self) -> bool {
+    pub const fn supports_cordoned_dirs(self) -> bool {
         self.0 >= 30
     }
 
@@ -231,7 +231,7 @@ mod tests {
         }
         assert_eq!(MetadataVersion::from_name("4.0").unwrap().level(), 25);
         assert_eq!(MetadataVersion::from_name("4.1.2").unwrap().level(), 27);
-        let loses = |from, to| MetadataVersion(from).loses_records_at(MetadataVersion(to));
+        let loses = |from, to| MetadataVersion(from).is_lossy_downgrade(MetadataVersion(to));
         assert!(loses(33, 32) && loses(32, 31) && !loses(31, 30) && loses(31, 29) && !loses(29, 23) && !loses(20, 17));
         assert_eq!(MetadataVersion::from_name("9.9"), None);
         assert_eq!(MetadataVersion::from_level(34), None);

@@ -3,7 +3,7 @@
 pub(crate) mod changes;
 
 use crate::features::{METADATA_VERSION, MetadataVersion};
-use crate::image::changes::Changes;
+use crate::image::changes::MetadataChanges;
 use crate::topics::{PartitionRegistration, Topics};
 use imbl::OrdMap;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
@@ -21,7 +21,7 @@ use types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// The last record that an image contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Provenance {
+pub struct MetadataProvenance {
     /// The record's offset, or -1 if there is none.
     pub offset: Offset,
     /// The record's leader epoch.
@@ -91,7 +91,7 @@ pub type QuotaEntity = Vec<(String, Option<String>)>;
 /// The cluster's metadata as of a given record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MetadataImage {
-    pub(crate) provenance: Provenance,
+    pub(crate) provenance: MetadataProvenance,
     pub(crate) features: OrdMap<String, i16>,
     /// A `BTreeMap`, because brokers are few and every Metadata request iterates over them, which allocates in an
     /// `OrdMap`.
@@ -112,7 +112,11 @@ pub struct MetadataImage {
 impl Default for MetadataImage {
     fn default() -> Self {
         Self {
-            provenance: Provenance { offset: Offset::NONE, epoch: LeaderEpoch::NONE, timestamp: Timestamp::NONE },
+            provenance: MetadataProvenance {
+                offset: Offset::NONE,
+                epoch: LeaderEpoch::NONE,
+                timestamp: Timestamp::NONE,
+            },
             features: OrdMap::new(),
             brokers: Arc::default(),
             controllers: OrdMap::new(),
@@ -140,7 +144,7 @@ impl MetadataImage {
     /// Returns whether a replica is eligible for the ISR: its broker is neither fenced nor shutting down, and has the
     /// broker epoch that the leader expects. [`BrokerEpoch::NONE`] matches any epoch.
     #[must_use]
-    pub fn may_be_in_sync(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
+    pub fn is_isr_eligible(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
         self.broker(node).is_some_and(|broker| {
             let is_known = epoch == BrokerEpoch::NONE || broker.epoch() == epoch;
             is_known && !broker.is_fenced() && !broker.is_shutting_down()
@@ -149,12 +153,12 @@ impl MetadataImage {
 
     /// Returns the position of the last record in the image.
     #[must_use]
-    pub fn provenance(&self) -> Provenance {
+    pub fn provenance(&self) -> MetadataProvenance {
         self.provenance
     }
 
     /// Sets the position of the last applied record.
-    pub fn set_provenance(&mut self, provenance: Provenance) {
+    pub fn set_provenance(&mut self, provenance: MetadataProvenance) {
         self.provenance = provenance;
     }
 
@@ -276,7 +280,7 @@ impl MetadataImage {
     }
 
     /// Applies a record. Records inside a metadata transaction become visible only when it ends.
-    pub fn apply(&mut self, record: &MetadataRecord<'_>, changes: &mut Changes) {
+    pub fn apply(&mut self, record: &MetadataRecord<'_>, changes: &mut MetadataChanges) {
         match record {
             MetadataRecord::BeginTransaction(_) => self.transaction = Some(Vec::new()),
             MetadataRecord::AbortTransaction(_) => self.transaction = None,
@@ -298,7 +302,7 @@ impl MetadataImage {
         self.transaction.is_some()
     }
 
-    fn apply_one(&mut self, record: &MetadataRecord<'_>, changes: &mut Changes) {
+    fn apply_one(&mut self, record: &MetadataRecord<'_>, changes: &mut MetadataChanges) {
         match record {
             MetadataRecord::RegisterBroker(r) => {
                 changes.brokers.insert(NodeId(r.broker_id));
@@ -342,7 +346,7 @@ impl MetadataImage {
         }
     }
 
-    fn apply_topic_or_security(&mut self, record: &MetadataRecord<'_>, changes: &mut Changes) {
+    fn apply_topic_or_security(&mut self, record: &MetadataRecord<'_>, changes: &mut MetadataChanges) {
         match record {
             MetadataRecord::Topic(r) => {
                 changes.topics.insert(r.topic_id);
@@ -398,7 +402,7 @@ impl MetadataImage {
     fn change_broker(
         &mut self,
         id: i32,
-        changes: &mut Changes,
+        changes: &mut MetadataChanges,
         change: impl FnOnce(&mut RegisterBrokerRecord<'static>),
     ) {
         changes.brokers.insert(NodeId(id));
@@ -407,12 +411,12 @@ impl MetadataImage {
         }
     }
 
-    fn change_partition(&mut self, r: &PartitionChangeRecord, changes: &mut Changes) {
+    fn change_partition(&mut self, r: &PartitionChangeRecord, changes: &mut MetadataChanges) {
         changes.topics.insert(r.topic_id);
         let Some(partition) = self.topics.partition_mut(r.topic_id, r.partition_id) else { return };
         let nodes = |ids: &Vec<i32>| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-        let set = |target: &mut Vec<NodeId>, given: &Option<Vec<i32>>| {
-            if let Some(ids) = given {
+        let set = |target: &mut Vec<NodeId>, updated: &Option<Vec<i32>>| {
+            if let Some(ids) = updated {
                 *target = nodes(ids);
             }
         };
@@ -436,7 +440,7 @@ impl MetadataImage {
         partition.partition_epoch = partition.partition_epoch.saturating_add(1);
     }
 
-    fn clear_elr(&mut self, topic: &str, changes: &mut Changes) {
+    fn clear_elr(&mut self, topic: &str, changes: &mut MetadataChanges) {
         let ids: Vec<Uuid> =
             self.topics.iter().filter(|t| topic.is_empty() || **t.name() == *topic).map(|t| t.id()).collect();
         for id in ids {
@@ -473,19 +477,19 @@ impl MetadataImage {
     }
 
     fn set_quota(&mut self, entity: &[EntityData<'_>], key: &str, value: Option<f64>) {
-        let mut who: QuotaEntity =
+        let mut entity_key: QuotaEntity =
             entity.iter().map(|e| (e.entity_type.to_string(), e.entity_name.as_deref().map(str::to_owned))).collect();
-        who.sort();
-        let mut map = self.quotas.get(&who).cloned().unwrap_or_default();
+        entity_key.sort();
+        let mut map = self.quotas.get(&entity_key).cloned().unwrap_or_default();
         match value {
             // Stored as bits so that images compare exactly.
             Some(value) => map.insert(key.to_owned(), value.to_bits()),
             None => map.remove(key),
         };
         if map.is_empty() {
-            self.quotas.remove(&who)
+            self.quotas.remove(&entity_key)
         } else {
-            self.quotas.insert(who, map)
+            self.quotas.insert(entity_key, map)
         };
     }
 }

@@ -14,8 +14,8 @@ pub use features::{
     ELIGIBLE_REPLICAS, Feature, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SHARE_VERSION,
     STREAMS_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION, supported_feature,
 };
-pub use image::changes::Changes;
-pub use image::{BrokerRegistration, ConfigResource, MetadataImage, Provenance, QuotaEntity, is_online_dir};
+pub use image::changes::MetadataChanges;
+pub use image::{BrokerRegistration, ConfigResource, MetadataImage, MetadataProvenance, QuotaEntity, is_online_dir};
 pub use names::{check_topic_name, has_collision, is_internal_topic};
 pub use snapshot::partition_record;
 pub use topics::{PartitionRegistration, TopicImage, Topics};

@@ -1,7 +1,7 @@
 //! Kafka's rules for topic names.
 
 /// Maximum topic name length. The name plus a partition number and a suffix must fit in a file name.
-const LENGTH_MAX: usize = 249;
+const MAX_TOPIC_NAME_LENGTH: usize = 249;
 
 /// Topics that only brokers write to.
 const INTERNAL: &[&str] = &["__consumer_offsets", "__transaction_state", "__share_group_state"];
@@ -11,21 +11,21 @@ const INTERNAL: &[&str] = &["__consumer_offsets", "__transaction_state", "__shar
 /// # Errors
 /// Returns a message that describes why the name is invalid.
 pub fn check_topic_name(name: &str) -> Result<(), String> {
-    let shown: String = name.chars().take(LENGTH_MAX).collect::<String>().escape_debug().to_string();
+    let escaped: String = name.chars().take(MAX_TOPIC_NAME_LENGTH).collect::<String>().escape_debug().to_string();
     if name.is_empty() {
         return Err("Topic name is invalid: the empty string is not allowed".into());
     }
     if name == "." || name == ".." {
         return Err("Topic name is invalid: '.' and '..' are not allowed".into());
     }
-    if name.len() > LENGTH_MAX {
+    if name.len() > MAX_TOPIC_NAME_LENGTH {
         return Err(format!(
-            "Topic name is invalid: the length of '{shown}' is longer than the max allowed length {LENGTH_MAX}"
+            "Topic name is invalid: the length of '{escaped}' is longer than the max allowed length {MAX_TOPIC_NAME_LENGTH}"
         ));
     }
     if !name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-')) {
         return Err(format!(
-            "Topic name is invalid: '{shown}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
+            "Topic name is invalid: '{escaped}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
         ));
     }
     Ok(())

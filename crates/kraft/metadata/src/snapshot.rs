@@ -37,7 +37,7 @@ impl MetadataImage {
             if !version.has_directories() {
                 record.log_dirs.clear();
             }
-            if !version.has_cordons() {
+            if !version.supports_cordoned_dirs() {
                 record.cordoned_log_dirs = None;
             }
             out.push((record.into(), version.register_broker_version()));
@@ -60,13 +60,13 @@ impl MetadataImage {
                 (record.into(), 0)
             }));
         }
-        self.push_clients_and_security(&mut out);
+        self.push_client_and_security_records(&mut out);
         out
     }
 
-    fn push_clients_and_security(&self, out: &mut Vec<SnapshotRecord>) {
-        for (who, values) in &self.quotas {
-            let entity: Vec<_> = who
+    fn push_client_and_security_records(&self, out: &mut Vec<SnapshotRecord>) {
+        for (quota_entity, values) in &self.quotas {
+            let entity: Vec<_> = quota_entity
                 .iter()
                 .map(|(kind, name)| EntityData {
                     entity_type: Cow::Owned(kind.clone()),

@@ -19,9 +19,9 @@ pub fn feature_level(name: &str, feature_level: i16) -> VersionedRecord {
 
 /// Returns the records that set the initial feature levels for a new cluster of this release.
 #[must_use]
-pub fn first_levels(release: MetadataVersion) -> Vec<VersionedRecord> {
-    let own = std::iter::once((METADATA_VERSION, release.level()));
-    own.chain(release.first_features()).map(|(name, level)| feature_level(name, level)).collect()
+pub fn initial_feature_records(release: MetadataVersion) -> Vec<VersionedRecord> {
+    let metadata_version = std::iter::once((METADATA_VERSION, release.level()));
+    metadata_version.chain(release.initial_features()).map(|(name, level)| feature_level(name, level)).collect()
 }
 
 /// Writes a new cluster's bootstrap records to a log directory, including the voters of a dynamic quorum.
@@ -35,14 +35,14 @@ pub fn write_bootstrap(
     records: &[VersionedRecord],
     voters: Option<&Voters>,
 ) -> Result<(), DiskError> {
-    let folder = log_dir.join(METADATA_DIR);
-    disk.create_dir(&folder).map_err(DiskError::on("create", &folder))?;
-    disk.sync_dir(log_dir).map_err(DiskError::on("sync", log_dir))?;
-    let path = folder.join(SnapshotId::BOOTSTRAP.file_name());
+    let dir = log_dir.join(METADATA_DIR);
+    disk.create_dir(&dir).map_err(DiskError::context("create", &dir))?;
+    disk.sync_dir(log_dir).map_err(DiskError::context("sync", log_dir))?;
+    let path = dir.join(SnapshotId::BOOTSTRAP.file_name());
     let mut writer = SnapshotWriter::new(SnapshotId::BOOTSTRAP, now, now, voters);
     for (record, version) in records {
         let frame = record.encode_frame(*version).map_err(std::io::Error::other);
-        writer.append(&frame.map_err(DiskError::on("write", &path))?);
+        writer.append(&frame.map_err(DiskError::context("write", &path))?);
     }
-    disk.replace(&path, &writer.finish()).map_err(DiskError::on("write", &path))
+    disk.replace_atomically(&path, &writer.finish()).map_err(DiskError::context("write", &path))
 }

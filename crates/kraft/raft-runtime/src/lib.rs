@@ -11,48 +11,48 @@
 //! newly elected controller starts from those plus the uncommitted tail of its log.
 
 mod bootstrap;
-mod fit;
-mod link;
+mod config_check;
+mod controller_client;
+mod event_loop;
+mod handlers;
 mod load;
 mod nodes;
+mod peer_failures;
 mod publisher;
-mod serve;
 mod sessions;
 mod snapshot;
 mod state_lock;
 mod status;
-mod turns;
-mod unanswered;
 mod voters;
 mod wire;
 
-use crate::publisher::{CommittedEntries, Entry, Publisher};
+use crate::event_loop::{EventQueue, ResponseCallback};
+use crate::peer_failures::PeerFailures;
+use crate::publisher::{CommittedEntries, Entry, MetadataPublisher};
 use crate::sessions::SessionEvents;
 use crate::state_lock::{StateGuard, StateLock};
-use crate::turns::{Inbox, Respond};
-use crate::unanswered::Unanswered;
 use arc_swap::ArcSwap;
-use controller::{Controller, Decision, VersionedRecord};
+use controller::{Controller, ControllerResult, VersionedRecord};
 use log_dirs::{Commit, Committer};
-use metadata::{MetadataImage, Provenance};
+use metadata::{MetadataImage, MetadataProvenance};
 use network::PeerTransport;
-use partition_log::{Disk, DiskError, Log, PendingLogSync, WriteAhead};
+use partition_log::{Disk, DiskError, Log, PendingLogSync, WriteAheadLog};
 use protocol::metadata_record::MetadataRecord;
-use raft::{Input, Output, Quorum, RequestId};
+use raft::{Output, Quorum, RaftInput, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Notify;
-use types::{Awaited, Clock, ErrorCode, NodeId, Offset, Refusal, Timestamp, Uuid};
+use types::{ApiError, AwaitedOffset, Clock, ErrorCode, NodeId, Offset, Timestamp, Uuid};
 
-pub use bootstrap::{feature_level, first_levels, write_bootstrap};
+pub use bootstrap::{feature_level, initial_feature_records, write_bootstrap};
 pub use controller::scram_record;
-pub use link::{Asker, ControllerConnections, ControllerLink, Decided, LogDirAssigner};
-pub use load::{Found, Loaded, load};
+pub use controller_client::{ControllerClient, ControllerConnections, LogDirAssigner, PendingResponse, RequestCaller};
+pub use handlers::ResponseFuture;
+pub use load::{LoadedMetadata, MetadataDirState, load};
 pub use nodes::Nodes;
-pub use publisher::Subscriber;
-pub use serve::Later;
+pub use publisher::MetadataListener;
 pub use snapshot::SnapshotPolicy;
 pub use status::{ReplicaStatus, Status};
 
@@ -62,7 +62,7 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 pub const METADATA_DIR: &str = "__cluster_metadata-0";
 /// Empty marker file in the metadata log directory. It records that this disk has been a voter, so
 /// `controller.quorum.auto.join.enable` does not add it again.
-const JOINED: &str = "auto-joined";
+const AUTO_JOINED_FILE: &str = "auto-joined";
 /// The limit on one metadata record that a request causes, in bytes.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 /// The limit on all metadata records of one request, in bytes: the largest batch that Kafka's controller writes.
@@ -77,21 +77,21 @@ struct Inner {
     /// Records that are appended but not yet committed.
     pending: VecDeque<Entry>,
     /// Raft core outputs from [`MetadataQuorum::append`] that have not been executed yet.
-    deferred: Vec<Output>,
+    deferred_outputs: Vec<Output>,
     /// Whether the log is in the committer's queue.
-    queued: bool,
+    is_commit_queued: bool,
     /// Whether records were appended since the last sync ticket was taken.
-    unsynced: bool,
+    has_unsynced: bool,
     /// Bytes appended since the last snapshot.
-    unsnapshotted_bytes: u64,
-    last_snapshot: Timestamp,
+    bytes_since_snapshot: u64,
+    last_snapshot_at: Timestamp,
     /// Requests from other nodes that are awaiting a response.
-    asked: BTreeMap<RequestId, Respond>,
+    pending_responses: BTreeMap<RequestId, ResponseCallback>,
     next_request: u64,
     /// Addresses of the other nodes, and the identifiers sent in quorum messages.
     nodes: Nodes,
     /// The snapshot bytes fetched from the leader so far.
-    loading: Vec<u8>,
+    snapshot_buffer: Vec<u8>,
     /// Bootstrap records, which the leader of a new cluster writes first.
     bootstrap: Vec<VersionedRecord>,
 }
@@ -102,30 +102,30 @@ pub struct QuorumDependencies {
     pub committer: Arc<Committer>,
     /// The write-ahead log of the metadata directory. The metadata log does not write to it, but its own syncs are
     /// valid only while no sync has failed there.
-    pub write_ahead: Arc<WriteAhead>,
+    pub write_ahead: Arc<WriteAheadLog>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Connections to the other nodes.
     pub peers: Arc<dyn PeerTransport>,
     /// Separate connections for voter changes, whose responses can be slow and must not block replication.
-    pub errands: Arc<dyn PeerTransport>,
+    pub voter_change_peers: Arc<dyn PeerTransport>,
 }
 
 /// This node's handle to the metadata quorum.
 pub struct MetadataQuorum {
     /// Self-reference for the committer and for deferred responses.
-    me: Weak<MetadataQuorum>,
+    weak_self: Weak<MetadataQuorum>,
     inner: StateLock<Inner>,
     sessions: SessionEvents,
-    inbox: Inbox,
-    publisher: Publisher,
+    inbox: EventQueue,
+    publisher: MetadataPublisher,
     /// The state of the Raft core after its last step.
     status: ArcSwap<Status>,
     /// Notified when the leader in `status` changes or becomes unknown.
     leader_changed: Notify,
-    unanswered: Unanswered,
+    peer_failures: PeerFailures,
     failed: OnceLock<DiskError>,
-    around: QuorumDependencies,
+    deps: QuorumDependencies,
     node: NodeId,
     cluster_id: String,
     /// The ID of the metadata directory.
@@ -136,27 +136,30 @@ pub struct MetadataQuorum {
     dir: PathBuf,
 }
 
-fn storage_refusal(error: &DiskError) -> Refusal {
-    Refusal::new(ErrorCode::KafkaStorageError, format!("the metadata log is offline: {error}"))
+fn storage_error(error: &DiskError) -> ApiError {
+    ApiError::new(ErrorCode::KafkaStorageError, format!("the metadata log is offline: {error}"))
 }
 
 /// Encodes the records of one decision.
 ///
 /// # Errors
 /// Returns INVALID_REQUEST if a value does not fit its record, and POLICY_VIOLATION if the records are too large.
-fn encode(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>, Refusal> {
+fn encode(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>, ApiError> {
     let (mut frames, mut total) = (Vec::with_capacity(records.len()), 0);
     for (record, version) in records {
         let frame = record.encode_frame(*version).map_err(|error| {
-            Refusal::new(ErrorCode::InvalidRequest, format!("the change cannot be stored in the metadata log: {error}"))
+            ApiError::new(
+                ErrorCode::InvalidRequest,
+                format!("the change cannot be stored in the metadata log: {error}"),
+            )
         })?;
         total += if matches!(record, MetadataRecord::PartitionChange(_)) { 0 } else { frame.len() };
         if frame.len() > RECORD_BYTES_MAX || total > REQUEST_BYTES_MAX {
-            let why = format!(
+            let reason = format!(
                 "the change is too large for the metadata log (at most {RECORD_BYTES_MAX} bytes per record and \
                  {REQUEST_BYTES_MAX} per request); split it into smaller requests"
             );
-            return Err(Refusal::new(ErrorCode::PolicyViolation, why));
+            return Err(ApiError::new(ErrorCode::PolicyViolation, reason));
         }
         frames.push(frame);
     }
@@ -165,9 +168,9 @@ fn encode(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>, Refusal> {
 
 impl MetadataQuorum {
     /// Creates the quorum from the loaded state. `subscriber` is notified of metadata changes.
-    pub fn new(loaded: Loaded, around: QuorumDependencies, subscriber: Subscriber) -> Arc<Self> {
+    pub fn new(loaded: LoadedMetadata, deps: QuorumDependencies, subscriber: MetadataListener) -> Arc<Self> {
         let entries = loaded.uncommitted.into_iter().map(|(provenance, record)| Entry { provenance, record });
-        let status = Status::of(&loaded.quorum, loaded.node, &loaded.nodes);
+        let status = Status::from_quorum(&loaded.quorum, loaded.node, &loaded.nodes);
         let (cluster_id, directory_id) = (loaded.nodes.cluster_id.clone(), loaded.nodes.directory_id);
         let listener = loaded.nodes.listener.clone();
         let inner = Inner {
@@ -175,28 +178,28 @@ impl MetadataQuorum {
             log: loaded.log,
             controller: loaded.controller,
             pending: entries.collect(),
-            deferred: Vec::new(),
-            queued: false,
-            unsynced: false,
-            unsnapshotted_bytes: loaded.unsnapshotted_bytes,
-            last_snapshot: around.clock.wall(),
-            asked: BTreeMap::new(),
+            deferred_outputs: Vec::new(),
+            is_commit_queued: false,
+            has_unsynced: false,
+            bytes_since_snapshot: loaded.bytes_since_snapshot,
+            last_snapshot_at: deps.clock.wall(),
+            pending_responses: BTreeMap::new(),
             next_request: 0,
             nodes: loaded.nodes,
-            loading: Vec::new(),
+            snapshot_buffer: Vec::new(),
             bootstrap: loaded.bootstrap,
         };
         Arc::new_cyclic(|me| Self {
-            me: Weak::clone(me),
+            weak_self: Weak::clone(me),
             inner: StateLock::new(inner),
             sessions: SessionEvents::default(),
-            inbox: Inbox::default(),
-            publisher: Publisher::new(loaded.image, subscriber),
+            inbox: EventQueue::default(),
+            publisher: MetadataPublisher::new(loaded.image, subscriber),
             status: ArcSwap::from_pointee(status),
             leader_changed: Notify::new(),
-            unanswered: Unanswered::default(),
+            peer_failures: PeerFailures::default(),
             failed: OnceLock::new(),
-            around,
+            deps,
             node: loaded.node,
             cluster_id,
             directory_id,
@@ -210,23 +213,23 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// Returns an error if a disk operation fails.
-    pub fn begin(&self) -> Result<(), DiskError> {
+    pub fn start(&self) -> Result<(), DiskError> {
         let mut inner = self.inner.lock();
         self.sync(&mut inner)?;
         let end = inner.quorum.log_end();
-        self.step(&mut inner, Input::Durable(end))?;
-        self.step(&mut inner, Input::Tick)?;
-        self.enqueue(inner);
+        self.step(&mut inner, RaftInput::Durable(end))?;
+        self.step(&mut inner, RaftInput::Tick)?;
+        self.request_commit(inner);
         Ok(())
     }
 
-    /// Like [`MetadataQuorum::begin`], for a sole voter, which becomes leader immediately. Everything is synced and
+    /// Like [`MetadataQuorum::start`], for a sole voter, which becomes leader immediately. Everything is synced and
     /// published when this returns.
     ///
     /// # Errors
     /// Returns an error if a disk operation fails.
-    pub fn activate(&self) -> Result<(), DiskError> {
-        self.begin()?;
+    pub fn start_as_sole_voter(&self) -> Result<(), DiskError> {
+        self.start()?;
         let mut inner = self.inner.lock();
         // The snapshot's state is already committed, but is only published with the first commit.
         self.sync(&mut inner)?;
@@ -237,13 +240,13 @@ impl MetadataQuorum {
 
     /// Returns why this node knows no leader, based on each controller's last response, or `None` if it knows one. The
     /// error code is INCONSISTENT_CLUSTER_ID or NOT_CONTROLLER.
-    pub fn why_leaderless(&self) -> Option<Refusal> {
-        (self.status.load().leader == NodeId::NONE).then(|| self.unanswered.summary())
+    pub fn no_leader_error(&self) -> Option<ApiError> {
+        (self.status.load().leader == NodeId::NONE).then(|| self.peer_failures.summary())
     }
 
     /// Returns whether this node is the only voter, and so becomes leader as soon as it starts.
-    pub fn is_alone(&self) -> bool {
-        self.inner.lock().quorum.is_alone()
+    pub fn is_sole_voter(&self) -> bool {
+        self.inner.lock().quorum.is_sole_voter()
     }
 
     /// Returns whether another thread holds the quorum's state, for example during a slow disk call. While it does,
@@ -254,8 +257,8 @@ impl MetadataQuorum {
 
     /// Acquires the quorum lock for a controller decision. Fails if this node is not the active controller or the log
     /// has failed.
-    async fn lock_to_decide(&self) -> Result<StateGuard<'_, Inner>, Refusal> {
-        self.check_decides(self.is_active())?;
+    async fn lock_active_controller(&self) -> Result<StateGuard<'_, Inner>, ApiError> {
+        self.check_active_controller(self.is_active())?;
         Ok(self.inner.lock_async().await)
     }
 
@@ -264,25 +267,25 @@ impl MetadataQuorum {
     fn submit<R>(
         &self,
         mut inner: StateGuard<'_, Inner>,
-        decide: impl FnOnce(&mut Controller, Offset) -> Result<Decision<R>, Refusal>,
-    ) -> Result<(R, Awaited), Refusal> {
-        let reply = self.decide(&mut inner, decide)?;
+        decide: impl FnOnce(&mut Controller, Offset) -> Result<ControllerResult<R>, ApiError>,
+    ) -> Result<(R, AwaitedOffset), ApiError> {
+        let reply = self.run_controller(&mut inner, decide)?;
         // Even a response without records can depend on uncommitted records.
-        let awaited = Awaited { end: inner.quorum.log_end(), epoch: inner.quorum.epoch() };
-        self.enqueue(inner);
+        let awaited = AwaitedOffset { end: inner.quorum.log_end(), epoch: inner.quorum.epoch() };
+        self.request_commit(inner);
         Ok((reply, awaited))
     }
 
     /// Releases the lock, and requests the write and the commit of what was appended.
-    fn enqueue(&self, mut inner: StateGuard<'_, Inner>) {
-        let enqueue = inner.unsynced && !std::mem::replace(&mut inner.queued, true);
-        let has_deferred = !inner.deferred.is_empty();
+    fn request_commit(&self, mut inner: StateGuard<'_, Inner>) {
+        let enqueue = inner.has_unsynced && !std::mem::replace(&mut inner.is_commit_queued, true);
+        let has_deferred = !inner.deferred_outputs.is_empty();
         drop(inner);
         if has_deferred {
             self.inbox.wake();
         }
-        if enqueue && let Some(me) = self.me.upgrade() {
-            self.around.committer.enqueue(me as Arc<dyn Commit>);
+        if enqueue && let Some(me) = self.weak_self.upgrade() {
+            self.deps.committer.enqueue(me as Arc<dyn Commit>);
         }
     }
 
@@ -292,13 +295,13 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
-    pub fn try_append(&self, decide: impl FnOnce(&Controller) -> Vec<VersionedRecord>) -> Result<bool, Refusal> {
+    pub fn try_append(&self, decide: impl FnOnce(&Controller) -> Vec<VersionedRecord>) -> Result<bool, ApiError> {
         if !self.is_active() {
             return Ok(true);
         }
         let Some(inner) = self.inner.try_lock() else { return Ok(false) };
-        match self.submit(inner, |controller, _| Ok(Decision { records: decide(controller), reply: () })) {
-            Err(refusal) if refusal.code != ErrorCode::NotController => Err(refusal),
+        match self.submit(inner, |controller, _| Ok(ControllerResult { records: decide(controller), response: () })) {
+            Err(error) if error.code != ErrorCode::NotController => Err(error),
             _ => Ok(true),
         }
     }
@@ -312,54 +315,54 @@ impl MetadataQuorum {
     /// sole voter.
     fn submit_and_sync<R>(
         &self,
-        decide: impl FnOnce(&mut Controller, Offset) -> Result<Decision<R>, Refusal>,
-    ) -> Result<R, Refusal> {
+        decide: impl FnOnce(&mut Controller, Offset) -> Result<ControllerResult<R>, ApiError>,
+    ) -> Result<R, ApiError> {
         let mut inner = self.inner.lock();
-        let reply = self.decide(&mut inner, decide)?;
-        self.sync(&mut inner).map_err(|error| self.fail(&error))?;
+        let reply = self.run_controller(&mut inner, decide)?;
+        self.sync(&mut inner).map_err(|error| self.mark_failed(&error))?;
         drop(inner);
         self.publisher.publish();
         Ok(reply)
     }
 
-    fn decide<R>(
+    fn run_controller<R>(
         &self,
         inner: &mut Inner,
-        decide: impl FnOnce(&mut Controller, Offset) -> Result<Decision<R>, Refusal>,
-    ) -> Result<R, Refusal> {
-        self.check_decides(inner.quorum.is_leader())?;
+        decide: impl FnOnce(&mut Controller, Offset) -> Result<ControllerResult<R>, ApiError>,
+    ) -> Result<R, ApiError> {
+        self.check_active_controller(inner.quorum.is_leader())?;
         let end = inner.quorum.log_end();
         self.sessions.apply_heartbeats(&mut inner.controller);
         let decision = decide(&mut inner.controller, end)?;
         self.append(inner, &decision.records, &encode(&decision.records)?);
-        Ok(decision.reply)
+        Ok(decision.response)
     }
 
     /// Fails if the metadata log has failed or this node is not the leader.
-    fn check_decides(&self, leads: bool) -> Result<(), Refusal> {
+    fn check_active_controller(&self, leads: bool) -> Result<(), ApiError> {
         if let Some(error) = self.failed.get() {
-            return Err(storage_refusal(error));
+            return Err(storage_error(error));
         }
         if !leads {
-            let why = format!("node {} is not the active controller", self.node);
-            return Err(Refusal::new(ErrorCode::NotController, why));
+            let reason = format!("node {} is not the active controller", self.node);
+            return Err(ApiError::new(ErrorCode::NotController, reason));
         }
         Ok(())
     }
 
     /// Marks the metadata log as failed and fails every request that is waiting for it.
-    fn fail(&self, error: &DiskError) -> Refusal {
+    fn mark_failed(&self, error: &DiskError) -> ApiError {
         let first = self.failed.get_or_init(|| error.clone());
-        self.publisher.fail();
-        storage_refusal(first)
+        self.publisher.fail_waiters();
+        storage_error(first)
     }
 
     /// Waits until `awaited` is committed and published.
     ///
     /// # Errors
     /// Returns an error if the log fails first or another controller takes over.
-    pub async fn committed(&self, awaited: Awaited) -> Result<(), Refusal> {
-        self.publisher.reached(awaited).await
+    pub async fn committed(&self, awaited: AwaitedOffset) -> Result<(), ApiError> {
+        self.publisher.wait_for_commit(awaited).await
     }
 
     /// Returns the latest published metadata image.
@@ -369,8 +372,8 @@ impl MetadataQuorum {
 
     /// Like [`MetadataQuorum::image`], but avoids reference counting. Hold the result only briefly, and do not block or
     /// await while holding it.
-    pub fn borrowed_image(&self) -> impl Deref<Target = Arc<MetadataImage>> {
-        self.publisher.borrowed()
+    pub fn borrow_image(&self) -> impl Deref<Target = Arc<MetadataImage>> {
+        self.publisher.borrow_image()
     }
 
     /// Returns all metadata known to be committed, including changes that are still being published. May be slow.
@@ -378,7 +381,7 @@ impl MetadataQuorum {
     /// Partitions and coordinators are notified of a change before [`MetadataQuorum::image`] reflects it. Their threads
     /// must check this image before they treat a topic as deleted.
     pub fn committed_image(&self) -> MetadataImage {
-        self.publisher.latest()
+        self.publisher.latest_image()
     }
 
     /// Publishes everything committed so far. Returns false if there was nothing to publish.
@@ -401,13 +404,13 @@ impl MetadataQuorum {
         if records.is_empty() {
             return;
         }
-        let (now, epoch) = (self.around.clock.wall(), inner.quorum.epoch());
-        let last = inner.quorum.append(now, frames, &mut inner.deferred);
-        inner.unsynced = true;
+        let (now, epoch) = (self.deps.clock.wall(), inner.quorum.epoch());
+        let last = inner.quorum.append(now, frames, &mut inner.deferred_outputs);
+        inner.has_unsynced = true;
         let first = last.0 + 1 - records.len() as i64;
         for ((record, _), offset) in records.iter().zip(first..) {
             inner.controller.apply(record);
-            let provenance = Provenance { offset: Offset(offset), epoch, timestamp: now };
+            let provenance = MetadataProvenance { offset: Offset(offset), epoch, timestamp: now };
             inner.pending.push_back(Entry { provenance, record: record.clone() });
         }
     }
@@ -417,31 +420,31 @@ impl MetadataQuorum {
     /// Must be called before anything that can end leadership. Otherwise the former leader would treat its own records
     /// as fetched records and apply them twice.
     fn write_deferred(&self, inner: &mut Inner) -> Result<(), DiskError> {
-        let deferred = std::mem::take(&mut inner.deferred);
-        if deferred.is_empty() { Ok(()) } else { self.carry_out(inner, deferred) }
+        let deferred = std::mem::take(&mut inner.deferred_outputs);
+        if deferred.is_empty() { Ok(()) } else { self.execute_outputs(inner, deferred) }
     }
 
     /// Synchronously makes all appended records durable.
     fn sync(&self, inner: &mut Inner) -> Result<(), DiskError> {
         self.write_deferred(inner)?;
-        if let Some(ticket) = inner.log.ticket()? {
-            let write_ahead = Some(self.around.write_ahead.as_ref());
+        if let Some(ticket) = inner.log.prepare_sync()? {
+            let write_ahead = Some(self.deps.write_ahead.as_ref());
             partition_log::commit(self.disk.as_ref(), &self.dir, write_ahead, std::slice::from_ref(&ticket))?;
-            inner.unsynced = false;
-            self.durable(inner, &ticket)?;
+            inner.has_unsynced = false;
+            self.on_synced(inner, &ticket)?;
         }
         Ok(())
     }
 
-    fn durable(&self, inner: &mut Inner, ticket: &PendingLogSync) -> Result<(), DiskError> {
+    fn on_synced(&self, inner: &mut Inner, ticket: &PendingLogSync) -> Result<(), DiskError> {
         match inner.log.durable_end(ticket) {
-            Some(up_to) => self.step(inner, Input::Durable(up_to)),
+            Some(up_to) => self.step(inner, RaftInput::Durable(up_to)),
             None => Ok(()),
         }
     }
 
     /// Passes all records below `high_watermark` to the publisher.
-    fn hand_over(&self, inner: &mut Inner, high_watermark: Offset) {
+    fn enqueue_committed(&self, inner: &mut Inner, high_watermark: Offset) {
         let committed = inner.pending.partition_point(|entry| entry.provenance.offset < high_watermark);
         let is_all = committed == inner.pending.len();
         // If all are committed, move the whole buffer: startup reads megabytes, which should be neither copied nor
@@ -449,13 +452,13 @@ impl MetadataQuorum {
         let entries: Vec<Entry> =
             if is_all { std::mem::take(&mut inner.pending).into() } else { inner.pending.drain(..committed).collect() };
         let image = (is_all && inner.quorum.is_leader()).then(|| inner.controller.image().clone());
-        let up_to = Awaited { end: high_watermark, epoch: inner.quorum.epoch() };
-        self.publisher.hand_over(CommittedEntries { entries, up_to, image, is_snapshot: false });
+        let commit_position = AwaitedOffset { end: high_watermark, epoch: inner.quorum.epoch() };
+        self.publisher.enqueue(CommittedEntries { entries, commit_position, image, is_snapshot: false });
     }
 
     /// Returns the quorum state, as reported by DescribeQuorum.
     pub fn status(&self) -> Status {
-        self.status.load().at(self.node, self.around.clock.wall())
+        self.status.load().as_of(self.node, self.deps.clock.wall())
     }
 
     /// Returns the kraft.version level, which is 1 for a dynamic quorum.
@@ -467,9 +470,9 @@ impl MetadataQuorum {
     /// is capped at what truncation cannot remove, because the checkpoint is written later and must not exceed the log.
     pub fn recovery_point(&self) -> Offset {
         let inner = self.inner.lock();
-        match inner.quorum.is_alone() {
+        match inner.quorum.is_sole_voter() {
             true => inner.log.recovery_point(),
-            false => inner.log.recovery_point_for_cut(inner.quorum.high_watermark()),
+            false => inner.log.recovery_point_for_truncation(inner.quorum.high_watermark()),
         }
     }
 
@@ -484,13 +487,13 @@ impl MetadataQuorum {
     /// # Errors
     /// Returns the first disk error. A failed sync must never be retried.
     pub fn flush(&self) -> Result<(), DiskError> {
-        let Some(ticket) = self.inner.lock().log.flush_ticket()? else { return Ok(()) };
+        let Some(ticket) = self.inner.lock().log.start_flush()? else { return Ok(()) };
         let (disk, tickets) = (self.disk.as_ref(), std::slice::from_ref(&ticket));
         partition_log::flush_files(disk, &self.dir, tickets)?;
-        self.inner.lock().log.name_flushed(&ticket)?;
+        self.inner.lock().log.rename_flushed_files(&ticket)?;
         partition_log::flush_names(disk, &self.dir, tickets)?;
         // A concurrent group commit may have consumed an I/O error, in which case these syncs did not see it.
-        self.around.write_ahead.settle()?;
+        self.deps.write_ahead.wait_and_check()?;
         self.inner.lock().log.on_flushed(&ticket)
     }
 
@@ -498,27 +501,27 @@ impl MetadataQuorum {
     pub fn close(&self) -> Result<(), DiskError> {
         let mut inner = self.inner.lock();
         self.sync(&mut inner)?;
-        self.around.write_ahead.in_round(|| inner.log.close())
+        self.deps.write_ahead.run_commit(|| inner.log.close())
     }
 }
 
 impl Commit for MetadataQuorum {
-    fn ticket(&self, _: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
+    fn take_pending_sync(&self, _: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
         let mut inner = self.inner.lock();
         self.write_deferred(&mut inner)?;
-        (inner.queued, inner.unsynced) = (false, false);
-        inner.log.ticket()
+        (inner.is_commit_queued, inner.has_unsynced) = (false, false);
+        inner.log.prepare_sync()
     }
 
-    fn synced(self: Arc<Self>, ticket: &PendingLogSync) {
+    fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync) {
         let mut inner = self.inner.lock();
-        if let Err(error) = self.durable(&mut inner, ticket) {
-            self.fail(&error);
+        if let Err(error) = self.on_synced(&mut inner, ticket) {
+            self.mark_failed(&error);
         }
-        self.enqueue(inner);
+        self.request_commit(inner);
     }
 
     fn failed(&self, _: &Committer, error: &DiskError) {
-        self.fail(error);
+        self.mark_failed(error);
     }
 }

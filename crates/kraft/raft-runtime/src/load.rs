@@ -5,12 +5,13 @@ use crate::nodes::Nodes;
 use config::NodeConfig;
 use controller::{Controller, VersionedRecord};
 use log_dirs::RecoveryProgress;
-use metadata::{Changes, MetadataImage, Provenance};
+use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
 use network::Address;
 use partition_log::{Disk, DiskError, Log, LogConfig, LogError, LogOptions, OffsetCheckpoint, checkpoint_name};
 use protocol::metadata_record::MetadataRecord;
 use raft::{
-    ElectionState, EpochEnd, LogEpochs, Quorum, Settings, SnapshotId, SnapshotReader, Timing, VoterHistory, VoterSet,
+    ElectionState, EpochEnd, LogEpochs, Quorum, QuorumTimeouts, Settings, SnapshotId, SnapshotReader, VoterHistory,
+    VoterSet,
 };
 use record::Batches;
 use record::control::{ControlType, Voter, VoterEndpoint, Voters};
@@ -21,7 +22,7 @@ use std::time::Duration;
 use types::{LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
 
 /// Maximum decompressed size of a metadata log batch, in bytes.
-const DECOMPRESSED_MAX: usize = 64 << 20;
+const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 /// Number of bytes to read from the log at a time.
 const READ_BYTES: usize = 1 << 20;
 
@@ -35,7 +36,7 @@ pub struct Bootstrap {
 }
 
 /// The state loaded from the metadata log at startup.
-pub struct Loaded {
+pub struct LoadedMetadata {
     /// This node's ID.
     pub node: NodeId,
     /// The disk that holds the metadata directory.
@@ -53,9 +54,9 @@ pub struct Loaded {
     /// The snapshot's image.
     pub image: MetadataImage,
     /// Records after the snapshot. They are committed once a record of the new epoch is committed.
-    pub uncommitted: Vec<(Provenance, MetadataRecord<'static>)>,
+    pub uncommitted: Vec<(MetadataProvenance, MetadataRecord<'static>)>,
     /// Log bytes since the last snapshot.
-    pub unsnapshotted_bytes: u64,
+    pub bytes_since_snapshot: u64,
     /// Bootstrap records, written first if this node becomes the leader of a new cluster.
     pub bootstrap: Vec<VersionedRecord>,
     /// The voters of a static quorum at the last election that this node has seen.
@@ -63,7 +64,7 @@ pub struct Loaded {
 }
 
 fn read_file(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, LogError> {
-    Ok(disk.read(path).map_err(DiskError::on("read", path))?)
+    Ok(disk.read(path).map_err(DiskError::context("read", path))?)
 }
 
 fn read_snapshot(disk: &dyn Disk, path: &Path) -> Result<Option<SnapshotReader>, LogError> {
@@ -103,7 +104,7 @@ fn newest_snapshot(disk: &dyn Disk, dir: &Path) -> Result<Option<(SnapshotId, Pa
 
 /// The state of the metadata directory at startup.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct MetadataDirState {
     /// The ID of the cluster that the directory belongs to.
     pub cluster_id: String,
     /// The directory ID.
@@ -111,7 +112,7 @@ pub struct Found {
     /// The offset up to which the metadata log is known to be on disk.
     pub recovery_point: Offset,
     /// Whether the last shutdown was clean.
-    pub clean: bool,
+    pub clean_shutdown: bool,
 }
 
 /// The newest snapshot, or an empty image.
@@ -122,22 +123,26 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    fn newest(disk: &dyn Disk, dir: &Path) -> Result<Self, LogError> {
+    fn from_newest_snapshot(disk: &dyn Disk, dir: &Path) -> Result<Self, LogError> {
         let mut image = MetadataImage::default();
         let Some((id, path)) = newest_snapshot(disk, dir)? else { return Ok(Self { id: None, image, voters: None }) };
         let Some(reader) = read_snapshot(disk, &path)? else { return Ok(Self { id: None, image, voters: None }) };
         for (record, _) in frames(&path, &reader)? {
-            image.apply(&record, &mut Changes::default());
+            image.apply(&record, &mut MetadataChanges::default());
         }
         let offset = Offset(id.end_offset.0 - 1);
-        image.set_provenance(Provenance { offset, epoch: id.epoch, timestamp: reader.last_contained });
-        Ok(Self { id: Some(id), image, voters: voters_in(&reader) })
+        image.set_provenance(MetadataProvenance {
+            offset,
+            epoch: id.epoch,
+            timestamp: reader.last_contained_timestamp,
+        });
+        Ok(Self { id: Some(id), image, voters: snapshot_voters(&reader) })
     }
 }
 
 /// Returns the voters stored in a snapshot, or `None` for a static quorum.
-pub(crate) fn voters_in(snapshot: &SnapshotReader) -> Option<VoterSet> {
-    let voters = snapshot.voters.clone().map(VoterSet::dynamic)?;
+pub(crate) fn snapshot_voters(snapshot: &SnapshotReader) -> Option<VoterSet> {
+    let voters = snapshot.voters.clone().map(VoterSet::from_voters_record)?;
     Some(VoterSet { kraft_version: snapshot.kraft_version, ..voters }).filter(|voters| voters.kraft_version > 0)
 }
 
@@ -145,27 +150,27 @@ pub(crate) fn voters_in(snapshot: &SnapshotReader) -> Option<VoterSet> {
 pub fn load(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
-    found: &Found,
+    found: &MetadataDirState,
     controller: Controller,
     progress: &RecoveryProgress,
-) -> Result<Loaded, LogError> {
+) -> Result<LoadedMetadata, LogError> {
     let dir = config.metadata_log_dir.join(METADATA_DIR);
-    disk.create_dir(&dir).map_err(DiskError::on("create", &dir))?;
+    disk.create_dir(&dir).map_err(DiskError::context("create", &dir))?;
     let bootstrap = bootstrap(disk.as_ref(), &config.metadata_log_dir, &dir)?;
-    let Snapshot { id: newest, image, voters } = Snapshot::newest(disk.as_ref(), &dir)?;
+    let Snapshot { id: newest, image, voters } = Snapshot::from_newest_snapshot(disk.as_ref(), &dir)?;
     let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
     let mut log = open_log(disk, config, &dir, found, progress)?;
-    fit_to_snapshot(&mut log, newest, disk.as_ref(), &config.metadata_log_dir)?;
+    align_log_with_snapshot(&mut log, newest, disk.as_ref(), &config.metadata_log_dir)?;
     let mut settings = settings(config, found.directory_id, bootstrap.voters, &dir)?;
-    if settings.joins {
-        let joined = dir.join(super::JOINED);
-        settings.joins = disk.read(&joined).map_err(DiskError::on("read", &joined))?.is_none();
+    if settings.auto_join {
+        let joined = dir.join(super::AUTO_JOINED_FILE);
+        settings.auto_join = disk.read(&joined).map_err(DiskError::context("read", &joined))?.is_none();
     }
     let first = match voters {
         Some(voters) => VoterHistory::new(Offset(start.0 - 1), voters),
         None => VoterHistory::new(Offset::NONE, settings.voters.clone()),
     };
-    let mut replay = Replay { uncommitted: Vec::new(), voters: first };
+    let mut replay = LogReplay { uncommitted: Vec::new(), voters: first };
     replay.run(&mut log, start, &dir)?;
     if log.read_topic_id()?.is_none() {
         log.write_topic_id(Uuid::METADATA_TOPIC)?;
@@ -179,23 +184,23 @@ pub fn load(
         cluster_id: found.cluster_id.clone(),
         node,
         directory_id: found.directory_id,
-        listener: config::words(listeners).next().unwrap_or_default().to_uppercase(),
+        listener: config::list_items(listeners).next().unwrap_or_default().to_uppercase(),
         timeout: millis(config, "controller.quorum.request.timeout.ms"),
         voters: replay.voters.latest().clone(),
-        servers: servers(config),
-        met: BTreeMap::new(),
+        bootstrap_servers: bootstrap_servers(config),
+        discovered_leaders: BTreeMap::new(),
     };
-    let floor = floor(disk.as_ref(), &dir, &log, newest)?;
+    let floor = epoch_before_log_start(disk.as_ref(), &dir, &log, newest)?;
     let mut quorum = Quorum::new(settings, state, log_epochs(&log, floor), replay.voters);
     if let Some(newest) = newest {
         quorum.on_snapshot(newest, None);
     }
-    Ok(Loaded {
+    Ok(LoadedMetadata {
         node,
         disk: Arc::clone(disk),
         quorum,
         nodes,
-        unsnapshotted_bytes: log.size_bytes(),
+        bytes_since_snapshot: log.size_bytes(),
         log,
         controller,
         image,
@@ -207,7 +212,7 @@ pub fn load(
 }
 
 /// Removes the metadata log from the recovery point checkpoint. Required before a full truncation.
-pub(crate) fn forget_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
+pub(crate) fn remove_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
     let path = root.join(checkpoint_name::RECOVERY_POINT);
     let mut points = OffsetCheckpoint::load(disk, &path)?;
     if points.0.remove(&TopicPartition::new(METADATA_TOPIC, 0)).is_some() {
@@ -217,19 +222,24 @@ pub(crate) fn forget_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), 
 }
 
 /// Ensures that the metadata log in the log directory `root` continues from the end of the `newest` snapshot.
-fn fit_to_snapshot(log: &mut Log, newest: Option<SnapshotId>, disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
+fn align_log_with_snapshot(
+    log: &mut Log,
+    newest: Option<SnapshotId>,
+    disk: &dyn Disk,
+    root: &Path,
+) -> Result<(), LogError> {
     let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
     if newest.is_some_and(|id| is_superseded(log, id)) {
-        forget_recovery_point(disk, root)?;
+        remove_recovery_point(disk, root)?;
         log.truncate_fully(start)?;
     }
     if log.log_start() > start {
-        let what = format!(
+        let message = format!(
             "it begins at offset {}, and no snapshot holds what was before: the newest one ends at {start}; put the \
              .checkpoint files back from a copy",
             log.log_start()
         );
-        return Err(LogError::malformed(root.join(METADATA_DIR), what));
+        return Err(LogError::malformed(root.join(METADATA_DIR), message));
     }
     Ok(())
 }
@@ -247,30 +257,30 @@ fn open_log(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
     dir: &Path,
-    found: &Found,
+    found: &MetadataDirState,
     progress: &RecoveryProgress,
 ) -> Result<Log, LogError> {
-    let Found { recovery_point, clean, .. } = *found;
+    let MetadataDirState { recovery_point, clean_shutdown: had_clean_shutdown, .. } = *found;
     let log_config = LogConfig {
-        segment_bytes: u64::try_from(config.number("metadata.log.segment.bytes")).unwrap_or(1 << 30),
-        segment_ms: config.number("metadata.log.segment.ms"),
+        segment_bytes: u64::try_from(config.get_i64("metadata.log.segment.bytes")).unwrap_or(1 << 30),
+        segment_ms: config.get_i64("metadata.log.segment.ms"),
         delete: false,
         ..LogConfig::default()
     };
     let options = LogOptions {
-        folder: dir.into(),
+        partition_dir: dir.into(),
         config: log_config.into(),
         recovery_point,
         log_start: Offset::ZERO,
-        compacted_to: Offset::ZERO,
-        clean,
+        first_dirty_offset: Offset::ZERO,
+        had_clean_shutdown,
     };
-    if !clean {
-        progress.found(1);
+    if !had_clean_shutdown {
+        progress.add_logs(1);
     }
-    let (log, recovery) = Log::open_watched(Arc::clone(disk), options, progress)?;
-    if !clean {
-        progress.one_is_done(&recovery);
+    let (log, recovery) = Log::open_with_progress(Arc::clone(disk), options, progress)?;
+    if !had_clean_shutdown {
+        progress.record_log_done(&recovery);
     }
     if recovery.truncated_bytes > 0 {
         tracing::warn!(bytes = recovery.truncated_bytes, "cut a torn tail of the metadata log that was never synced");
@@ -278,12 +288,12 @@ fn open_log(
     Ok(log)
 }
 
-struct Replay {
-    uncommitted: Vec<(Provenance, MetadataRecord<'static>)>,
+struct LogReplay {
+    uncommitted: Vec<(MetadataProvenance, MetadataRecord<'static>)>,
     voters: VoterHistory,
 }
 
-impl Replay {
+impl LogReplay {
     fn run(&mut self, log: &mut Log, start: Offset, dir: &Path) -> Result<(), LogError> {
         let mut at = start;
         let mut scratch = Vec::new();
@@ -295,8 +305,9 @@ impl Replay {
             // The last batch of a slice may be incomplete; the next iteration reads it in full.
             for batch in Batches::new(&bytes).map_while(Result::ok) {
                 batch.verify_crc().map_err(|error| LogError::malformed(dir, error))?;
-                let records =
-                    batch.records(&mut scratch, DECOMPRESSED_MAX).map_err(|error| LogError::malformed(dir, error))?;
+                let records = batch
+                    .records(&mut scratch, MAX_DECOMPRESSED_BYTES)
+                    .map_err(|error| LogError::malformed(dir, error))?;
                 for record in records {
                     let record = record.map_err(|error| LogError::malformed(dir, error))?;
                     let value = record.value.unwrap_or_default();
@@ -305,14 +316,14 @@ impl Replay {
                     }
                     if batch.header.is_control() {
                         let kind = record.key.and_then(ControlType::from_key);
-                        let noted = self.voters.note(record.offset, kind, value);
-                        noted.map_err(|error| LogError::malformed(dir, error))?;
+                        let applied = self.voters.apply_control_record(record.offset, kind, value);
+                        applied.map_err(|error| LogError::malformed(dir, error))?;
                         continue;
                     }
                     let (decoded, _) =
                         MetadataRecord::decode_frame(value).map_err(|error| LogError::malformed(dir, error))?;
                     let decoded = decoded.into_owned();
-                    let provenance = Provenance {
+                    let provenance = MetadataProvenance {
                         offset: record.offset,
                         epoch: batch.header.leader_epoch,
                         timestamp: record.timestamp,
@@ -335,10 +346,15 @@ fn log_epochs(log: &Log, floor: EpochEnd) -> LogEpochs {
 
 /// Returns the epoch and end offset just before the log start. The epoch comes from the file name of the snapshot that
 /// precedes the log.
-fn floor(disk: &dyn Disk, dir: &Path, log: &Log, newest: Option<SnapshotId>) -> Result<EpochEnd, LogError> {
+fn epoch_before_log_start(
+    disk: &dyn Disk,
+    dir: &Path,
+    log: &Log,
+    newest: Option<SnapshotId>,
+) -> Result<EpochEnd, LogError> {
     let start = log.log_start();
     if start == Offset::ZERO {
-        return Ok(EpochEnd::NOTHING);
+        return Ok(EpochEnd::EMPTY);
     }
     let older = super::snapshot::ids(disk, dir)?.into_iter().rev().find(|id| id.end_offset <= start);
     // Without that snapshot, the log's first epoch is the best estimate: it started at or before the log start. A newer
@@ -349,15 +365,15 @@ fn floor(disk: &dyn Disk, dir: &Path, log: &Log, newest: Option<SnapshotId>) -> 
 }
 
 /// Returns the bootstrap addresses used to discover the quorum's leader.
-fn servers(config: &NodeConfig) -> Vec<Address> {
-    let given = config::words(config.value("controller.quorum.bootstrap.servers").unwrap_or_default());
-    let given = given.filter_map(|server| {
+fn bootstrap_servers(config: &NodeConfig) -> Vec<Address> {
+    let configured = config::list_items(config.value("controller.quorum.bootstrap.servers").unwrap_or_default());
+    let configured = configured.filter_map(|server| {
         let (host, port) = server.rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         Some(Address { host, port: port.parse().ok()? })
     });
     let voters = config.quorum_voters.iter().map(|voter| &voter.endpoint);
-    given.chain(voters.map(|endpoint| Address { host: endpoint.host.clone(), port: endpoint.port })).collect()
+    configured.chain(voters.map(|endpoint| Address { host: endpoint.host.clone(), port: endpoint.port })).collect()
 }
 
 /// Builds the Raft settings. The initial voters come from `format`, or else from `controller.quorum.voters`.
@@ -367,35 +383,35 @@ fn settings(
     formatted: Option<Voters>,
     dir: &Path,
 ) -> Result<Settings, LogError> {
-    let me = own_voter(config, directory_id);
+    let local = local_voter(config, directory_id);
     let named = config.quorum_voters.iter().map(|voter| {
         let (host, port) = (voter.endpoint.host.clone(), voter.endpoint.port);
         let endpoints = vec![VoterEndpoint { name: String::new(), host, port }];
         let node = NodeId(voter.node_id);
-        (node, Voter { node, directory_id: Uuid::ZERO, endpoints, ..me.clone() })
+        (node, Voter { node, directory_id: Uuid::ZERO, endpoints, ..local.clone() })
     });
     let voters = match formatted {
-        Some(formatted) => VoterSet::dynamic(formatted),
+        Some(formatted) => VoterSet::from_voters_record(formatted),
         None => VoterSet { kraft_version: 0, voters: named.collect() },
     };
-    let servers = servers(config).len();
+    let servers = bootstrap_servers(config).len();
     if voters.voters.is_empty() && servers == 0 {
-        let what = "there is no quorum: format with --standalone, or set controller.quorum.voters";
-        return Err(LogError::malformed(dir, what));
+        let message = "there is no quorum: format with --standalone, or set controller.quorum.voters";
+        return Err(LogError::malformed(dir, message));
     }
     let auto_join = config.value("controller.quorum.auto.join.enable") == Some("true");
     Ok(Settings {
-        seed: u64::from(me.node.0.unsigned_abs()),
-        me,
+        seed: u64::from(local.node.0.unsigned_abs()),
+        local,
         voters,
         bootstrap: (0..servers).map(Nodes::server).collect(),
-        joins: config.roles.controller && auto_join,
-        timing: timing(config),
+        auto_join: config.roles.controller && auto_join,
+        timeouts: raft_timeouts(config),
     })
 }
 
 /// Returns this node as a voter. Omits the endpoints if the configuration gives no address that other nodes can reach.
-fn own_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
+fn local_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
     let listeners = config.listeners.iter().filter(|listener| listener.is_controller);
     let mut endpoints: Vec<VoterEndpoint> = listeners
         .map(|listener| VoterEndpoint {
@@ -410,21 +426,21 @@ fn own_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
         endpoints.clear();
     }
     let levels = metadata::supported_feature(metadata::KRAFT_VERSION).expect("kraft.version is a feature");
-    let (kraft_version_min, kraft_version_max) = (levels.min, levels.max);
-    Voter { node: NodeId(config.node_id), directory_id, endpoints, kraft_version_min, kraft_version_max }
+    let (min_kraft_version, max_kraft_version) = (levels.min, levels.max);
+    Voter { node: NodeId(config.node_id), directory_id, endpoints, min_kraft_version, max_kraft_version }
 }
 
 /// Returns the configured Raft timeouts. The remaining ones have no Kafka config and use defaults.
-fn timing(config: &NodeConfig) -> Timing {
-    Timing {
+fn raft_timeouts(config: &NodeConfig) -> QuorumTimeouts {
+    QuorumTimeouts {
         election_timeout: millis(config, "controller.quorum.election.timeout.ms"),
         fetch_timeout: millis(config, "controller.quorum.fetch.timeout.ms"),
-        ..Timing::default()
+        ..QuorumTimeouts::default()
     }
 }
 
 fn millis(config: &NodeConfig, name: &str) -> Duration {
-    Duration::from_millis(u64::try_from(config.number(name)).unwrap_or(0))
+    Duration::from_millis(u64::try_from(config.get_i64(name)).unwrap_or(0))
 }
 
 fn election_state(disk: &dyn Disk, dir: &Path, last_epoch: LeaderEpoch) -> Result<ElectionState, LogError> {
@@ -442,7 +458,10 @@ fn election_state(disk: &dyn Disk, dir: &Path, last_epoch: LeaderEpoch) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use super::{METADATA_TOPIC, fit_to_snapshot, floor, forget_recovery_point, log_epochs, timing};
+    use super::{
+        METADATA_TOPIC, align_log_with_snapshot, epoch_before_log_start, log_epochs, raft_timeouts,
+        remove_recovery_point,
+    };
     use config::{NodeConfig, Properties};
     use partition_log::{Disk, FaultyMemDisk, Log, LogConfig, LogOptions, OffsetCheckpoint, checkpoint_name};
     use raft::{EpochEnd, SnapshotId};
@@ -455,11 +474,18 @@ mod tests {
     const DIR: &str = "/d/__cluster_metadata-0";
 
     /// Creates a metadata log that starts at `start`, with one record for each of `epochs`.
-    fn log_of(disk: &FaultyMemDisk, start: i64, epochs: &[i32]) -> Log {
+    fn log_with_epochs(disk: &FaultyMemDisk, start: i64, epochs: &[i32]) -> Log {
         disk.create_dir(Path::new("/d")).unwrap();
-        let [recovery_point, log_start, compacted_to] = [Offset::ZERO, Offset(start), Offset::ZERO];
-        let (folder, config) = (Path::new(DIR).into(), Arc::new(LogConfig::default()));
-        let options = LogOptions { folder, config, recovery_point, log_start, compacted_to, clean: false };
+        let [recovery_point, log_start, first_dirty_offset] = [Offset::ZERO, Offset(start), Offset::ZERO];
+        let (partition_dir, config) = (Path::new(DIR).into(), Arc::new(LogConfig::default()));
+        let options = LogOptions {
+            partition_dir,
+            config,
+            recovery_point,
+            log_start,
+            first_dirty_offset,
+            had_clean_shutdown: false,
+        };
         let mut log = Log::create(Arc::new(disk.clone()), options).unwrap();
         for (at, epoch) in (start..).zip(epochs) {
             let (base_offset, leader_epoch) = (Offset(at), LeaderEpoch(*epoch));
@@ -485,8 +511,8 @@ mod tests {
         ];
         for (epochs, expected) in cases {
             let disk = FaultyMemDisk::new(1);
-            let mut log = log_of(&disk, 0, epochs);
-            fit_to_snapshot(&mut log, Some(snapshot), &disk, Path::new("/d")).unwrap();
+            let mut log = log_with_epochs(&disk, 0, epochs);
+            align_log_with_snapshot(&mut log, Some(snapshot), &disk, Path::new("/d")).unwrap();
             assert_eq!((log.log_start().0, log.log_end().0), expected, "{epochs:?}");
         }
     }
@@ -496,25 +522,25 @@ mod tests {
     #[test]
     fn r14_epochs_between_log_start_and_latest_snapshot_are_known() {
         let (disk, dir) = (FaultyMemDisk::new(1), Path::new(DIR));
-        let log = log_of(&disk, 76, &[4, 6, 9, 12, 14]);
+        let log = log_with_epochs(&disk, 76, &[4, 6, 9, 12, 14]);
         let newest = SnapshotId { end_offset: Offset(80), epoch: LeaderEpoch(12) };
-        disk.replace(&dir.join(newest.file_name()), b"").unwrap();
-        let floor = floor(&disk, dir, &log, Some(newest)).unwrap();
+        disk.replace_atomically(&dir.join(newest.file_name()), b"").unwrap();
+        let floor = epoch_before_log_start(&disk, dir, &log, Some(newest)).unwrap();
         assert_eq!(floor, EpochEnd { epoch: LeaderEpoch(4), end: Offset(76) });
         let epochs = log_epochs(&log, floor);
-        assert_eq!(epochs.end_of(LeaderEpoch(6)), EpochEnd { epoch: LeaderEpoch(6), end: Offset(78) });
-        assert_eq!(epochs.end_of(LeaderEpoch(12)), EpochEnd { epoch: LeaderEpoch(12), end: Offset(80) });
+        assert_eq!(epochs.epoch_end(LeaderEpoch(6)), EpochEnd { epoch: LeaderEpoch(6), end: Offset(78) });
+        assert_eq!(epochs.epoch_end(LeaderEpoch(12)), EpochEnd { epoch: LeaderEpoch(12), end: Offset(80) });
     }
 
     #[test]
     fn only_the_metadata_log_recovery_point_is_removed() {
         let disk = FaultyMemDisk::new(1);
         let path = Path::new("/").join(checkpoint_name::RECOVERY_POINT);
-        forget_recovery_point(&disk, Path::new("/")).unwrap();
+        remove_recovery_point(&disk, Path::new("/")).unwrap();
         let (metadata, other) = (TopicPartition::new(METADATA_TOPIC, 0), TopicPartition::new("t", 0));
         let points = OffsetCheckpoint([(metadata, Offset(7)), (other.clone(), Offset(3))].into());
         points.store(&disk, &path).unwrap();
-        forget_recovery_point(&disk, Path::new("/")).unwrap();
+        remove_recovery_point(&disk, Path::new("/")).unwrap();
         let left = OffsetCheckpoint::load(&disk, &path).unwrap();
         assert_eq!(left, OffsetCheckpoint([(other, Offset(3))].into()));
     }
@@ -524,9 +550,9 @@ mod tests {
         let lines = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n\
                      controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=localhost:9093\nlog.dirs=/d\n";
         let read = |more: &str| {
-            timing(&NodeConfig::from_properties(&Properties::parse(&format!("{lines}{more}"))).unwrap().config)
+            raft_timeouts(&NodeConfig::from_properties(&Properties::parse(&format!("{lines}{more}"))).unwrap().config)
         };
-        assert_eq!(read(""), raft::Timing::default());
+        assert_eq!(read(""), raft::QuorumTimeouts::default());
         let set = read("controller.quorum.election.timeout.ms=1500\ncontroller.quorum.fetch.timeout.ms=7000");
         assert_eq!(set.election_timeout, Duration::from_millis(1_500));
         assert_eq!(set.fetch_timeout, Duration::from_millis(7_000));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use types::{NodeId, Uuid};
 
 /// Maximum number of cached leader addresses.
-const MET_MAX: usize = 64;
+const MAX_DISCOVERED_LEADERS: usize = 64;
 
 /// The identifiers and addresses that quorum messages need in addition to the Raft core's fields.
 #[derive(Clone, Debug)]
@@ -25,9 +25,9 @@ pub struct Nodes {
     /// The current voter set.
     pub(crate) voters: VoterSet,
     /// Bootstrap addresses, from `controller.quorum.bootstrap.servers`.
-    pub(crate) servers: Vec<Address>,
+    pub(crate) bootstrap_servers: Vec<Address>,
     /// Leader addresses reported by other nodes. They may be newer than the voters record.
-    pub(crate) met: BTreeMap<NodeId, Address>,
+    pub(crate) discovered_leaders: BTreeMap<NodeId, Address>,
 }
 
 impl Nodes {
@@ -39,14 +39,14 @@ impl Nodes {
     /// Returns the address of a node or bootstrap server, if known.
     pub(crate) fn address(&self, node: NodeId) -> Option<Address> {
         if let Ok(at) = usize::try_from(-2 - i64::from(node.0)) {
-            return self.servers.get(at).cloned();
+            return self.bootstrap_servers.get(at).cloned();
         }
         let named = || {
             let endpoints = &self.voters.voters.get(&node)?.endpoints;
             let endpoint = endpoints.iter().find(|one| one.name == self.listener).or(endpoints.first())?;
             Some(Address { host: endpoint.host.clone(), port: endpoint.port })
         };
-        self.met.get(&node).cloned().or_else(named)
+        self.discovered_leaders.get(&node).cloned().or_else(named)
     }
 
     /// Returns the ID of a voter's metadata directory.
@@ -55,24 +55,24 @@ impl Nodes {
     }
 
     /// Caches a leader's address. The cache is bounded because any peer can claim to be a leader.
-    pub(crate) fn meet(&mut self, node: NodeId, address: Address) {
-        if self.met.len() >= MET_MAX {
-            self.met.clear();
+    pub(crate) fn cache_leader_address(&mut self, node: NodeId, address: Address) {
+        if self.discovered_leaders.len() >= MAX_DISCOVERED_LEADERS {
+            self.discovered_leaders.clear();
         }
-        self.met.insert(node, address);
+        self.discovered_leaders.insert(node, address);
     }
 
     /// Updates the voter set, but keeps the addresses of removed voters. A removed leader continues to lead until the
     /// others have fetched the removal record from it.
-    pub(crate) fn follow(&mut self, voters: &VoterSet) {
+    pub(crate) fn update_voters(&mut self, voters: &VoterSet) {
         if self.voters == *voters {
             return;
         }
-        let is_gone = |node: &&NodeId| !voters.voters.contains_key(*node);
-        let gone = self.voters.voters.keys().filter(is_gone);
-        let gone: Vec<(NodeId, Address)> = gone.filter_map(|node| Some((*node, self.address(*node)?))).collect();
-        self.met.retain(|node, _| self.voters.voters.get(node) == voters.voters.get(node));
-        self.met.extend(gone);
+        let is_removed = |node: &&NodeId| !voters.voters.contains_key(*node);
+        let removed = self.voters.voters.keys().filter(is_removed);
+        let removed: Vec<(NodeId, Address)> = removed.filter_map(|node| Some((*node, self.address(*node)?))).collect();
+        self.discovered_leaders.retain(|node, _| self.voters.voters.get(node) == voters.voters.get(node));
+        self.discovered_leaders.extend(removed);
         self.voters.clone_from(voters);
     }
 }
@@ -94,8 +94,8 @@ mod tests {
             node: NodeId(1),
             directory_id: Uuid(7),
             endpoints: vec![endpoint("OTHER", 1), endpoint("CONTROLLER", 2)],
-            kraft_version_min: 0,
-            kraft_version_max: 1,
+            min_kraft_version: 0,
+            max_kraft_version: 1,
         };
         let mut nodes = Nodes {
             cluster_id: "c".into(),
@@ -104,14 +104,14 @@ mod tests {
             listener: "CONTROLLER".into(),
             timeout: Duration::ZERO,
             voters: VoterSet::default(),
-            servers: vec![address(9)],
-            met: [(NodeId(1), address(3))].into(),
+            bootstrap_servers: vec![address(9)],
+            discovered_leaders: [(NodeId(1), address(3))].into(),
         };
         assert_eq!(nodes.address(Nodes::server(0)), Some(address(9)));
         assert_eq!((nodes.address(Nodes::server(1)), nodes.address(NodeId(1))), (None, Some(address(3))));
-        nodes.follow(&VoterSet::dynamic(Voters { voters: vec![voter] }));
+        nodes.update_voters(&VoterSet::from_voters_record(Voters { voters: vec![voter] }));
         assert_eq!((nodes.address(NodeId(1)), nodes.directory_of(NodeId(1))), (Some(address(2)), Uuid(7)));
-        nodes.follow(&VoterSet::default());
+        nodes.update_voters(&VoterSet::default());
         assert_eq!(nodes.address(NodeId(1)), Some(address(2)), "it may lead until its removal is committed");
     }
 }

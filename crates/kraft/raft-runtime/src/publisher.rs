@@ -7,20 +7,20 @@
 //! consider itself the leader of partitions that other brokers lead.
 
 use arc_swap::ArcSwap;
-use metadata::{Changes, MetadataImage, Provenance};
+use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use protocol::metadata_record::MetadataRecord;
 use std::ops::Deref;
 use std::sync::Arc;
 use tokio::sync::watch;
-use types::{Awaited, ErrorCode, LeaderEpoch, Offset, Refusal};
+use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset};
 
 /// Callback invoked for every committed change, before the responses that depend on it are released.
-pub type Subscriber = Box<dyn Fn(&MetadataImage, &Changes) + Send + Sync>;
+pub type MetadataListener = Box<dyn Fn(&MetadataImage, &MetadataChanges) + Send + Sync>;
 
 /// A record of the log.
 pub(crate) struct Entry {
-    pub(crate) provenance: Provenance,
+    pub(crate) provenance: MetadataProvenance,
     pub(crate) record: MetadataRecord<'static>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct Entry {
 pub(crate) struct CommittedEntries {
     pub(crate) entries: Vec<Entry>,
     /// The high watermark that committed them, and its epoch.
-    pub(crate) up_to: Awaited,
+    pub(crate) commit_position: AwaitedOffset,
     /// An image of exactly the committed state, which replaces the one built by replay. It is either a snapshot's image
     /// or the controller's, so that controller and publisher share one registration per partition.
     pub(crate) image: Option<MetadataImage>,
@@ -39,12 +39,12 @@ pub(crate) struct CommittedEntries {
 /// The image of all committed records, and the changes that are not yet published.
 struct UnpublishedImage {
     image: MetadataImage,
-    changes: Changes,
-    up_to: Option<Awaited>,
+    changes: MetadataChanges,
+    commit_position: Option<AwaitedOffset>,
 }
 
 #[derive(Default)]
-struct Inbox {
+struct PublishQueue {
     /// Committed records awaiting publication. Bounded by the controller's decisions, each of which has a waiting
     /// request.
     committed: Vec<CommittedEntries>,
@@ -58,7 +58,7 @@ struct Inbox {
 /// The log position up to which responses are released.
 #[derive(Clone, Copy, Debug)]
 enum ReleasedPosition {
-    UpTo(Awaited),
+    UpTo(AwaitedOffset),
     /// The metadata log failed: nothing more is committed.
     Failed,
 }
@@ -66,13 +66,13 @@ enum ReleasedPosition {
 impl ReleasedPosition {
     /// Returns `Some(Ok(()))` if `awaited` is committed, an error if that can no longer be confirmed, and `None` while
     /// it is pending.
-    fn settles(self, awaited: Awaited) -> Option<Result<(), Refusal>> {
+    fn commit_result(self, awaited: AwaitedOffset) -> Option<Result<(), ApiError>> {
         match self {
-            ReleasedPosition::Failed => Some(Err(Refusal::new(
+            ReleasedPosition::Failed => Some(Err(ApiError::new(
                 ErrorCode::KafkaStorageError,
                 "the metadata log failed before the change was on disk",
             ))),
-            ReleasedPosition::UpTo(reached) if reached.epoch > awaited.epoch => Some(Err(Refusal::new(
+            ReleasedPosition::UpTo(reached) if reached.epoch > awaited.epoch => Some(Err(ApiError::new(
                 ErrorCode::NotController,
                 "the active controller changed while the change was in progress; it may still have taken effect",
             ))),
@@ -82,27 +82,31 @@ impl ReleasedPosition {
 }
 
 /// The published image and the changes waiting to be applied to it.
-pub(crate) struct Publisher {
-    inbox: Mutex<Inbox>,
-    woken: Condvar,
-    folded: Mutex<UnpublishedImage>,
+pub(crate) struct MetadataPublisher {
+    queue: Mutex<PublishQueue>,
+    wakeup: Condvar,
+    unpublished: Mutex<UnpublishedImage>,
     image: ArcSwap<MetadataImage>,
     /// Locked during notification, so that the subscriber sees changes one at a time.
-    subscriber: Mutex<Subscriber>,
-    released: watch::Sender<ReleasedPosition>,
+    listener: Mutex<MetadataListener>,
+    released_position: watch::Sender<ReleasedPosition>,
 }
 
-impl Publisher {
+impl MetadataPublisher {
     /// Creates a publisher from a snapshot's image. The subscriber receives it with the first change.
-    pub(crate) fn new(image: MetadataImage, subscriber: Subscriber) -> Self {
-        let none = Awaited { end: Offset::ZERO, epoch: LeaderEpoch::NONE };
+    pub(crate) fn new(image: MetadataImage, subscriber: MetadataListener) -> Self {
+        let none = AwaitedOffset { end: Offset::ZERO, epoch: LeaderEpoch::NONE };
         Self {
-            inbox: Mutex::default(),
-            woken: Condvar::new(),
-            folded: Mutex::new(UnpublishedImage { image: image.clone(), changes: Changes::default(), up_to: None }),
+            queue: Mutex::default(),
+            wakeup: Condvar::new(),
+            unpublished: Mutex::new(UnpublishedImage {
+                image: image.clone(),
+                changes: MetadataChanges::default(),
+                commit_position: None,
+            }),
             image: ArcSwap::from_pointee(image),
-            subscriber: Mutex::new(subscriber),
-            released: watch::Sender::new(ReleasedPosition::UpTo(none)),
+            listener: Mutex::new(subscriber),
+            released_position: watch::Sender::new(ReleasedPosition::UpTo(none)),
         }
     }
 
@@ -110,36 +114,36 @@ impl Publisher {
         self.image.load_full()
     }
 
-    pub(crate) fn borrowed(&self) -> impl Deref<Target = Arc<MetadataImage>> {
+    pub(crate) fn borrow_image(&self) -> impl Deref<Target = Arc<MetadataImage>> {
         self.image.load()
     }
 
     /// Queues committed records from the quorum.
-    pub(crate) fn hand_over(&self, committed: CommittedEntries) {
-        let mut inbox = self.inbox.lock();
+    pub(crate) fn enqueue(&self, committed: CommittedEntries) {
+        let mut inbox = self.queue.lock();
         inbox.committed.push(committed);
         inbox.is_new = true;
         drop(inbox);
-        self.woken.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Enables publication of committed records.
     pub(crate) fn open(&self) {
-        if !std::mem::replace(&mut self.inbox.lock().is_open, true) {
-            self.woken.notify_one();
+        if !std::mem::replace(&mut self.queue.lock().is_open, true) {
+            self.wakeup.notify_one();
         }
     }
 
     /// Returns the image of all records queued so far, including unpublished ones.
-    pub(crate) fn latest(&self) -> MetadataImage {
-        self.fold().image.clone()
+    pub(crate) fn latest_image(&self) -> MetadataImage {
+        self.apply_queued().image.clone()
     }
 
     /// Applies the queued records to the image.
-    fn fold(&self) -> MutexGuard<'_, UnpublishedImage> {
-        let mut folded = self.folded.lock();
-        let committed = std::mem::take(&mut self.inbox.lock().committed);
-        for CommittedEntries { entries, up_to, image: same, is_snapshot } in committed {
+    fn apply_queued(&self) -> MutexGuard<'_, UnpublishedImage> {
+        let mut folded = self.unpublished.lock();
+        let committed = std::mem::take(&mut self.queue.lock().committed);
+        for CommittedEntries { entries, commit_position, image: same, is_snapshot } in committed {
             let UnpublishedImage { image, changes, .. } = &mut *folded;
             for Entry { provenance, record } in entries {
                 image.apply(&record, changes);
@@ -147,7 +151,7 @@ impl Publisher {
             }
             match same {
                 Some(snapshot) if is_snapshot => {
-                    changes.extend(Changes::between(image, &snapshot));
+                    changes.extend(MetadataChanges::between(image, &snapshot));
                     *image = snapshot;
                 }
                 Some(same) => {
@@ -157,40 +161,40 @@ impl Publisher {
                 }
                 None => {}
             }
-            folded.up_to = Some(up_to);
+            folded.commit_position = Some(commit_position);
         }
         folded
     }
 
     /// Publishes the queued records. Returns false if there was nothing to publish.
     pub(crate) fn publish(&self) -> bool {
-        let subscriber = self.subscriber.lock();
+        let subscriber = self.listener.lock();
         {
-            let mut inbox = self.inbox.lock();
+            let mut inbox = self.queue.lock();
             if !inbox.is_open || !std::mem::take(&mut inbox.is_new) {
                 return false;
             }
         }
         let (image, changes, up_to) = {
-            let mut folded = self.fold();
-            let Some(up_to) = folded.up_to.take() else { return false };
+            let mut folded = self.apply_queued();
+            let Some(up_to) = folded.commit_position.take() else { return false };
             (folded.image.clone(), std::mem::take(&mut folded.changes), up_to)
         };
         subscriber(&image, &changes);
         self.image.store(Arc::new(image));
-        self.released.send_replace(ReleasedPosition::UpTo(up_to));
+        self.released_position.send_replace(ReleasedPosition::UpTo(up_to));
         true
     }
 
-    /// Runs the publisher thread's loop until [`Publisher::close`] is called.
+    /// Runs the publisher thread's loop until [`MetadataPublisher::close`] is called.
     pub(crate) fn run(&self) {
         loop {
-            let mut inbox = self.inbox.lock();
+            let mut inbox = self.queue.lock();
             while !inbox.is_new || !inbox.is_open {
                 if inbox.closing {
                     return;
                 }
-                self.woken.wait(&mut inbox);
+                self.wakeup.wait(&mut inbox);
             }
             drop(inbox);
             self.publish();
@@ -198,13 +202,13 @@ impl Publisher {
     }
 
     pub(crate) fn close(&self) {
-        self.inbox.lock().closing = true;
-        self.woken.notify_one();
+        self.queue.lock().closing = true;
+        self.wakeup.notify_one();
     }
 
     /// Fails the requests that wait for an earlier controller's decisions, after another controller takes over.
-    pub(crate) fn depose(&self, epoch: LeaderEpoch) {
-        self.released.send_if_modified(|released| match released {
+    pub(crate) fn fail_earlier_epochs(&self, epoch: LeaderEpoch) {
+        self.released_position.send_if_modified(|released| match released {
             ReleasedPosition::UpTo(reached) if reached.epoch < epoch => {
                 reached.epoch = epoch;
                 true
@@ -214,38 +218,38 @@ impl Publisher {
     }
 
     /// Fails all waiting requests.
-    pub(crate) fn fail(&self) {
-        self.released.send_replace(ReleasedPosition::Failed);
+    pub(crate) fn fail_waiters(&self) {
+        self.released_position.send_replace(ReleasedPosition::Failed);
     }
 
-    pub(crate) async fn reached(&self, awaited: Awaited) -> Result<(), Refusal> {
-        let mut released = self.released.subscribe();
-        let settled = released.wait_for(|released| released.settles(awaited).is_some()).await;
+    pub(crate) async fn wait_for_commit(&self, awaited: AwaitedOffset) -> Result<(), ApiError> {
+        let mut released = self.released_position.subscribe();
+        let settled = released.wait_for(|released| released.commit_result(awaited).is_some()).await;
         // The sender lives as long as `self`.
-        settled.ok().and_then(|released| released.settles(awaited)).unwrap_or(Ok(()))
+        settled.ok().and_then(|released| released.commit_result(awaited)).unwrap_or(Ok(()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::ReleasedPosition;
-    use types::{Awaited, ErrorCode, LeaderEpoch, Offset};
+    use types::{AwaitedOffset, ErrorCode, LeaderEpoch, Offset};
 
-    fn awaited(end: i64, epoch: i32) -> Awaited {
-        Awaited { end: Offset(end), epoch: LeaderEpoch(epoch) }
+    fn position(end: i64, epoch: i32) -> AwaitedOffset {
+        AwaitedOffset { end: Offset(end), epoch: LeaderEpoch(epoch) }
     }
 
     #[test]
     fn change_is_acknowledged_only_in_the_epoch_that_made_it() {
-        let settles = |reached, asked| {
-            let settled = ReleasedPosition::UpTo(reached).settles(asked);
-            settled.map(|done| done.map_err(|refusal| refusal.code))
+        let settles = |reached, requested| {
+            let settled = ReleasedPosition::UpTo(reached).commit_result(requested);
+            settled.map(|done| done.map_err(|error| error.code))
         };
-        assert_eq!(settles(awaited(7, 2), awaited(8, 2)), None);
-        assert_eq!(settles(awaited(8, 2), awaited(8, 2)), Some(Ok(())));
+        assert_eq!(settles(position(7, 2), position(8, 2)), None);
+        assert_eq!(settles(position(8, 2), position(8, 2)), Some(Ok(())));
         // Commits by an earlier controller do not confirm this controller's records.
-        assert_eq!(settles(awaited(7, 1), awaited(8, 2)), None);
+        assert_eq!(settles(position(7, 1), position(8, 2)), None);
         // The offset is reached, but another controller may have written different records there.
-        assert_eq!(settles(awaited(9, 3), awaited(8, 2)), Some(Err(ErrorCode::NotController)));
+        assert_eq!(settles(position(9, 3), position(8, 2)), Some(Err(ErrorCode::NotController)));
     }
 }

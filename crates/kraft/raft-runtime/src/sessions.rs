@@ -8,7 +8,7 @@ use controller::Controller;
 use parking_lot::Mutex;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::collections::BTreeMap;
-use types::{BrokerEpoch, Monotonic, NodeId, Refusal};
+use types::{ApiError, BrokerEpoch, Monotonic, NodeId};
 
 /// The events that the controller has not seen yet: at most one of each kind per registered broker.
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
-    pub fn fence_exited(&self, broker: NodeId, epoch: BrokerEpoch) -> Result<(), Refusal> {
+    pub fn fence_exited(&self, broker: NodeId, epoch: BrokerEpoch) -> Result<(), ApiError> {
         self.sessions.exited.lock().insert(broker, epoch);
         self.fence_brokers()
     }
@@ -44,13 +44,13 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
-    pub fn fence_brokers(&self) -> Result<(), Refusal> {
+    pub fn fence_brokers(&self) -> Result<(), ApiError> {
         if !self.is_active() {
             self.sessions.exited.lock().clear();
             return Ok(());
         }
         // Read the clock before applying heartbeats, so that one arriving in between is not treated as late.
-        let now = self.around.clock.monotonic();
+        let now = self.deps.clock.monotonic();
         let fence = |controller: &Controller| {
             let exited = std::mem::take(&mut *self.sessions.exited.lock());
             controller.fence_expired(now, self.node, &exited)

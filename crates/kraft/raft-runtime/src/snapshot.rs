@@ -3,7 +3,7 @@
 
 use super::{Inner, MetadataQuorum};
 use config::NodeConfig;
-use metadata::{MetadataImage, Provenance};
+use metadata::{MetadataImage, MetadataProvenance};
 use partition_log::{Disk, DiskError, LogError};
 use raft::{SnapshotId, SnapshotReader, SnapshotWriter};
 use std::path::Path;
@@ -13,9 +13,9 @@ use types::{Offset, Timestamp};
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotPolicy {
     /// `metadata.log.max.record.bytes.between.snapshots`.
-    bytes_between: u64,
+    interval_bytes: u64,
     /// `metadata.log.max.snapshot.interval.ms`; 0 disables time-based snapshots.
-    ms_between: i64,
+    interval_ms: i64,
     /// `metadata.max.retention.bytes`, for the log and snapshots combined; negative means unlimited.
     retention_bytes: i64,
     /// `metadata.max.retention.ms`; negative means unlimited.
@@ -24,26 +24,26 @@ pub struct SnapshotPolicy {
 
 impl SnapshotPolicy {
     /// Reads the policy from the node configuration.
-    pub fn of(config: &NodeConfig) -> SnapshotPolicy {
-        let bytes_between = config.number("metadata.log.max.record.bytes.between.snapshots");
+    pub fn from_config(config: &NodeConfig) -> SnapshotPolicy {
+        let bytes_between = config.get_i64("metadata.log.max.record.bytes.between.snapshots");
         SnapshotPolicy {
-            bytes_between: u64::try_from(bytes_between).unwrap_or(u64::MAX),
-            ms_between: config.number("metadata.log.max.snapshot.interval.ms"),
-            retention_bytes: config.number("metadata.max.retention.bytes"),
-            retention_ms: config.number("metadata.max.retention.ms"),
+            interval_bytes: u64::try_from(bytes_between).unwrap_or(u64::MAX),
+            interval_ms: config.get_i64("metadata.log.max.snapshot.interval.ms"),
+            retention_bytes: config.get_i64("metadata.max.retention.bytes"),
+            retention_ms: config.get_i64("metadata.max.retention.ms"),
         }
     }
 
     fn is_due(&self, inner: &Inner, now: Timestamp) -> bool {
-        let is_old = self.ms_between > 0 && now.millis_since(inner.last_snapshot) >= self.ms_between;
-        let is_large = inner.unsnapshotted_bytes >= self.bytes_between;
-        (is_old || is_large) && inner.unsnapshotted_bytes > 0
+        let is_old = self.interval_ms > 0 && now.millis_since(inner.last_snapshot_at) >= self.interval_ms;
+        let is_large = inner.bytes_since_snapshot >= self.interval_bytes;
+        (is_old || is_large) && inner.bytes_since_snapshot > 0
     }
 }
 
 /// Lists the log's snapshots, oldest first, excluding the bootstrap snapshot.
 pub(super) fn ids(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, DiskError> {
-    let names = disk.names(dir).map_err(DiskError::on("list", dir))?;
+    let names = disk.names(dir).map_err(DiskError::context("list", dir))?;
     let mut ids: Vec<SnapshotId> = names.iter().filter_map(|(name, _)| SnapshotId::parse(name)).collect();
     ids.retain(|id| *id != SnapshotId::BOOTSTRAP);
     ids.sort_unstable();
@@ -52,10 +52,10 @@ pub(super) fn ids(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, DiskEr
 
 /// Returns the snapshot ID for an image, or `None` in the middle of a metadata transaction (KIP-868). Such a snapshot
 /// would lack the transaction's earlier records, and a reader would treat the later ones as standalone changes.
-fn snapshot_of(image: &MetadataImage) -> Option<SnapshotId> {
-    let Provenance { offset, epoch, .. } = image.provenance();
-    let is_whole = offset != Offset::NONE && !image.in_transaction();
-    is_whole.then(|| SnapshotId { end_offset: offset.plus(1), epoch })
+fn snapshot_id_for(image: &MetadataImage) -> Option<SnapshotId> {
+    let MetadataProvenance { offset, epoch, .. } = image.provenance();
+    let is_complete = offset != Offset::NONE && !image.in_transaction();
+    is_complete.then(|| SnapshotId { end_offset: offset.plus(1), epoch })
 }
 
 /// A snapshot file and its size.
@@ -75,53 +75,54 @@ impl MetadataQuorum {
             if !policy.is_due(&inner, now) {
                 return Ok(());
             }
-            inner.unsnapshotted_bytes
+            inner.bytes_since_snapshot
         };
         let image = self.image();
-        let Some(id) = snapshot_of(&image) else { return Ok(()) };
+        let Some(id) = snapshot_id_for(&image) else { return Ok(()) };
         let provenance = image.provenance();
-        let voters = self.inner.lock().quorum.voter_history().at(id.end_offset).record();
+        let voters = self.inner.lock().quorum.voter_history().voters_at(id.end_offset).record();
         let mut writer = SnapshotWriter::new(id, provenance.timestamp, now, voters.as_ref());
         for (record, version) in image.to_records() {
             let frame = record.encode_frame(version).expect("an image's records fit their versions");
             writer.append(&frame);
         }
         let path = self.dir.join(id.file_name());
-        self.disk.replace(&path, &writer.finish()).map_err(DiskError::on("write", &path))?;
+        self.disk.replace_atomically(&path, &writer.finish()).map_err(DiskError::context("write", &path))?;
         let mut inner = self.inner.lock();
         // Records appended in the meantime count toward the next snapshot.
-        inner.unsnapshotted_bytes -= held_bytes;
-        inner.last_snapshot = now;
+        inner.bytes_since_snapshot -= held_bytes;
+        inner.last_snapshot_at = now;
         inner.quorum.on_snapshot(id, None);
         drop(inner);
-        self.retire(now, policy)
+        self.apply_retention(now, policy)
     }
 
     /// Deletes the oldest snapshot, and the segments covered by the next one, while the size or time limit is exceeded.
     /// The latest snapshot and the log after it are always retained, so the node can restart after any step.
-    fn retire(&self, now: Timestamp, policy: &SnapshotPolicy) -> Result<(), LogError> {
-        let mut kept = self.snapshots()?;
-        kept.reverse();
-        while let [.., next, oldest] = &kept[..] {
-            let bytes = self.inner.lock().log.size_bytes() + kept.iter().map(|kept| kept.bytes).sum::<u64>();
+    fn apply_retention(&self, now: Timestamp, policy: &SnapshotPolicy) -> Result<(), LogError> {
+        let mut retained = self.snapshots()?;
+        retained.reverse();
+        while let [.., next, oldest] = &retained[..] {
+            let bytes =
+                self.inner.lock().log.size_bytes() + retained.iter().map(|retained| retained.bytes).sum::<u64>();
             let is_too_much = u64::try_from(policy.retention_bytes).is_ok_and(|most| bytes > most);
             if !is_too_much && !self.is_too_old(oldest.id, now, policy)? {
                 break;
             }
             self.remove_log_below(now, next.id)?;
             let path = self.dir.join(oldest.id.file_name());
-            self.disk.remove_file(&path).map_err(DiskError::on("remove", &path))?;
-            kept.pop();
+            self.disk.remove_file(&path).map_err(DiskError::context("remove", &path))?;
+            retained.pop();
         }
         Ok(())
     }
 
     fn snapshots(&self) -> Result<Vec<RetainedSnapshot>, DiskError> {
-        let kept = ids(self.disk.as_ref(), &self.dir)?.into_iter().map(|id| {
+        let retained = ids(self.disk.as_ref(), &self.dir)?.into_iter().map(|id| {
             let path = self.dir.join(id.file_name());
-            Ok(RetainedSnapshot { id, bytes: self.disk.file_len(&path).map_err(DiskError::on("measure", &path))? })
+            Ok(RetainedSnapshot { id, bytes: self.disk.file_len(&path).map_err(DiskError::context("measure", &path))? })
         });
-        kept.collect()
+        retained.collect()
     }
 
     /// Returns whether a snapshot's last record is past the retention time. An unreadable snapshot counts as expired.
@@ -130,9 +131,9 @@ impl MetadataQuorum {
             return Ok(false);
         }
         let path = self.dir.join(id.file_name());
-        let bytes = self.disk.read(&path).map_err(DiskError::on("read", &path))?.unwrap_or_default();
+        let bytes = self.disk.read(&path).map_err(DiskError::context("read", &path))?.unwrap_or_default();
         match SnapshotReader::read(&bytes) {
-            Ok(reader) => Ok(now.millis_since(reader.last_contained) > policy.retention_ms),
+            Ok(reader) => Ok(now.millis_since(reader.last_contained_timestamp) > policy.retention_ms),
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "an old snapshot of the metadata cannot be read: it is removed");
                 Ok(true)
@@ -148,7 +149,8 @@ impl MetadataQuorum {
         let moved = inner.log.delete_records(snapshot.end_offset, high_watermark);
         moved.expect("a snapshot holds what is committed");
         inner.quorum.on_snapshot(snapshot, Some(snapshot));
-        let dropped = inner.log.retain(now, high_watermark).map_err(|error| LogError::malformed(&self.dir, error))?;
+        let dropped =
+            inner.log.apply_retention(now, high_watermark).map_err(|error| LogError::malformed(&self.dir, error))?;
         drop(inner);
         dropped.map_or(Ok(()), |deletion| Ok(deletion.remove(self.disk.as_ref())?))
     }
@@ -156,8 +158,8 @@ impl MetadataQuorum {
 
 #[cfg(test)]
 mod tests {
-    use super::snapshot_of;
-    use metadata::{Changes, MetadataImage, Provenance};
+    use super::snapshot_id_for;
+    use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
     use protocol::messages::begin_transaction_record::BeginTransactionRecord;
     use protocol::messages::end_transaction_record::EndTransactionRecord;
     use protocol::metadata_record::MetadataRecord;
@@ -166,12 +168,12 @@ mod tests {
     #[test]
     fn no_snapshot_inside_a_metadata_transaction() {
         let mut image = MetadataImage::default();
-        assert_eq!(snapshot_of(&image), None);
+        assert_eq!(snapshot_id_for(&image), None);
         let mut apply = |offset: i64, record: MetadataRecord<'static>| {
-            image.apply(&record, &mut Changes::default());
+            image.apply(&record, &mut MetadataChanges::default());
             let (offset, epoch, timestamp) = (Offset(offset), LeaderEpoch(1), Timestamp(0));
-            image.set_provenance(Provenance { offset, epoch, timestamp });
-            snapshot_of(&image).map(|id| id.end_offset)
+            image.set_provenance(MetadataProvenance { offset, epoch, timestamp });
+            snapshot_id_for(&image).map(|id| id.end_offset)
         };
         assert_eq!(apply(6, BeginTransactionRecord::default().into()), None);
         assert_eq!(apply(7, EndTransactionRecord::default().into()), Some(Offset(8)));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// How long a thread that must stay responsive waits for the lock. Covers a holder that is not waiting for the disk.
-const BRIEF: Duration = Duration::from_millis(2);
+const TRY_LOCK_TIMEOUT: Duration = Duration::from_millis(2);
 
 pub(crate) struct StateLock<T> {
     state: Mutex<T>,
@@ -34,9 +34,9 @@ impl<T> StateLock<T> {
         self.guard(self.state.lock())
     }
 
-    /// Returns `None` if the lock does not become free within [`BRIEF`].
+    /// Returns `None` if the lock does not become free within [`TRY_LOCK_TIMEOUT`].
     pub(crate) fn try_lock(&self) -> Option<StateGuard<'_, T>> {
-        self.state.try_lock_for(BRIEF).map(|state| self.guard(state))
+        self.state.try_lock_for(TRY_LOCK_TIMEOUT).map(|state| self.guard(state))
     }
 
     /// Waits for the lock without blocking the thread.

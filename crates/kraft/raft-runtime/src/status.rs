@@ -47,7 +47,7 @@ pub struct ReplicaStatus {
 }
 
 impl Status {
-    pub(crate) fn of(quorum: &Quorum, node: NodeId, nodes: &Nodes) -> Status {
+    pub(crate) fn from_quorum(quorum: &Quorum, node: NodeId, nodes: &Nodes) -> Status {
         let known: BTreeMap<NodeId, ReplicaState> = quorum.replicas().collect();
         let seen = |replica: NodeId, directory_id: Uuid, log_end_offset: Offset| {
             let state = known.get(&replica).filter(|state| state.directory_id == directory_id);
@@ -63,8 +63,8 @@ impl Status {
         let voters = quorum.voters().map(|(voter, state)| {
             let end = if voter == node { quorum.log_end() } else { state.durable_end };
             // A static quorum learns its voters' directory IDs only from their requests.
-            let told = known.get(&voter).map_or(state.directory_id, |told| told.directory_id);
-            seen(voter, if state.directory_id == Uuid::ZERO { told } else { state.directory_id }, end)
+            let reported = known.get(&voter).map_or(state.directory_id, |reported| reported.directory_id);
+            seen(voter, if state.directory_id == Uuid::ZERO { reported } else { state.directory_id }, end)
         });
         let observers = known.iter().filter(|(node, state)| !quorum.has_voter(**node, state.directory_id));
         let leader = quorum.leader();
@@ -74,7 +74,7 @@ impl Status {
             epoch: quorum.epoch(),
             kraft_version: quorum.voter_history().latest().kraft_version,
             high_watermark: quorum.high_watermark(),
-            log_start: quorum.log().floor().end,
+            log_start: quorum.log().before_start().end,
             log_end: quorum.log_end(),
             voters: voters.collect(),
             observers: observers.map(|(node, state)| seen(*node, state.directory_id, state.log_end)).collect(),
@@ -82,7 +82,7 @@ impl Status {
     }
 
     /// Returns the status as of `now`. The leader itself is always caught up.
-    pub(crate) fn at(&self, node: NodeId, now: Timestamp) -> Status {
+    pub(crate) fn as_of(&self, node: NodeId, now: Timestamp) -> Status {
         let mut status = self.clone();
         if status.leader == node {
             for voter in status.voters.iter_mut().filter(|voter| voter.node == node) {

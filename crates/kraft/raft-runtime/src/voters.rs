@@ -11,26 +11,26 @@ use protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use protocol::messages::update_raft_voter_request::UpdateRaftVoterRequest;
-use raft::{Request, Response, VoterChange, VoterOutcome};
+use raft::{Request, Response, VoterChange, VoterChangeOutcome};
 use record::control::{Voter, VoterEndpoint};
 use std::borrow::Cow;
 use std::time::Duration;
 use tokio::time::Instant;
-use types::{ErrorCode, NodeId, Refusal, Uuid};
+use types::{ApiError, ErrorCode, NodeId, Uuid};
 
 /// The first ApiVersions version that reports features with a minimum level of 0.
 const API_VERSIONS: i16 = 4;
 /// Timeout for changes whose request does not specify one.
 const CHANGE_MAX: Duration = Duration::from_secs(30);
 /// Backoff between retries of a blocked voter change.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 impl MetadataQuorum {
     /// Handles an AddRaftVoter request.
     ///
     /// # Errors
     /// Returns an error if the node is unreachable or already a voter, or the change is not committed in time.
-    pub async fn add_voter(&self, request: &AddRaftVoterRequest<'_>) -> Result<(), Refusal> {
+    pub async fn add_voter(&self, request: &AddRaftVoterRequest<'_>) -> Result<(), ApiError> {
         self.check_cluster(request.cluster_id.as_deref())?;
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let listeners = request.listeners.iter();
@@ -44,16 +44,17 @@ impl MetadataQuorum {
         let status = self.status();
         let is_known = status.voters.iter().any(|voter| voter.node.0 == request.voter_id);
         if status.kraft_version == 0 || is_known {
-            let outcome = if is_known { VoterOutcome::Duplicate } else { VoterOutcome::Static };
-            return Err(refusal(NodeId(request.voter_id), request.voter_directory_id, outcome));
+            let outcome = if is_known { VoterChangeOutcome::DuplicateVoter } else { VoterChangeOutcome::StaticQuorum };
+            return Err(voter_change_error(NodeId(request.voter_id), request.voter_directory_id, outcome));
         }
-        let (kraft_version_min, kraft_version_max) = self.call_back(request.voter_id, &endpoints, timeout).await?;
+        let (min_kraft_version, max_kraft_version) =
+            self.query_kraft_versions(request.voter_id, &endpoints, timeout).await?;
         let voter = Voter {
             node: NodeId(request.voter_id),
             directory_id: request.voter_directory_id,
             endpoints,
-            kraft_version_min,
-            kraft_version_max,
+            min_kraft_version,
+            max_kraft_version,
         };
         let ack_when_committed = request.ack_when_committed;
         self.change_voters(&VoterChange::Add { voter, ack_when_committed }, timeout).await
@@ -64,7 +65,7 @@ impl MetadataQuorum {
     /// # Errors
     /// Returns an error if there is no such voter, no reachable majority would remain, or the change is not committed
     /// in time.
-    pub async fn remove_voter(&self, request: &RemoveRaftVoterRequest<'_>) -> Result<(), Refusal> {
+    pub async fn remove_voter(&self, request: &RemoveRaftVoterRequest<'_>) -> Result<(), ApiError> {
         self.check_cluster(request.cluster_id.as_deref())?;
         let (node, directory_id) = (NodeId(request.voter_id), request.voter_directory_id);
         self.change_voters(&VoterChange::Remove { node, directory_id }, CHANGE_MAX).await
@@ -74,7 +75,7 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// Returns an error if there is no such voter, its leader epoch is stale, or the change is not committed in time.
-    pub async fn update_voter(&self, request: &UpdateRaftVoterRequest<'_>) -> Result<(), Refusal> {
+    pub async fn update_voter(&self, request: &UpdateRaftVoterRequest<'_>) -> Result<(), ApiError> {
         self.check_cluster(request.cluster_id.as_deref())?;
         let listeners = request.listeners.iter().map(|listener| VoterEndpoint {
             name: listener.name.to_string(),
@@ -85,8 +86,8 @@ impl MetadataQuorum {
             node: NodeId(request.voter_id),
             directory_id: request.voter_directory_id,
             endpoints: listeners.collect(),
-            kraft_version_min: request.k_raft_version_feature.min_supported_version,
-            kraft_version_max: request.k_raft_version_feature.max_supported_version,
+            min_kraft_version: request.k_raft_version_feature.min_supported_version,
+            max_kraft_version: request.k_raft_version_feature.max_supported_version,
         };
         let epoch = types::LeaderEpoch(request.current_leader_epoch);
         self.change_voters(&VoterChange::Update { epoch, voter }, CHANGE_MAX).await
@@ -96,31 +97,31 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// Returns an error if a voter has not reported its details yet, or the change is not committed in time.
-    pub async fn make_dynamic(&self) -> Result<(), Refusal> {
+    pub async fn upgrade_to_dynamic(&self) -> Result<(), ApiError> {
         self.change_voters(&VoterChange::Upgrade, CHANGE_MAX).await
     }
 
-    fn check_cluster(&self, cluster_id: Option<&str>) -> Result<(), Refusal> {
-        if self.is_of_cluster(cluster_id) {
+    fn check_cluster(&self, cluster_id: Option<&str>) -> Result<(), ApiError> {
+        if self.is_same_cluster(cluster_id) {
             return Ok(());
         }
-        let why = "The clusterId in the request does not match that found on the server";
-        Err(Refusal::new(ErrorCode::InconsistentClusterId, why))
+        let reason = "The clusterId in the request does not match that found on the server";
+        Err(ApiError::new(ErrorCode::InconsistentClusterId, reason))
     }
 
     /// Queries a new voter's supported kraft.version range, at the address that the other voters will use.
-    async fn call_back(
+    async fn query_kraft_versions(
         &self,
         voter: i32,
         endpoints: &[VoterEndpoint],
         timeout: Duration,
-    ) -> Result<(i16, i16), Refusal> {
+    ) -> Result<(i16, i16), ApiError> {
         let Some(endpoint) = endpoints.iter().find(|endpoint| endpoint.name == self.listener) else {
-            let why = format!(
+            let reason = format!(
                 "voter {voter} has no endpoint for listener {}: use this listener name on all controllers",
                 self.listener
             );
-            return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         };
         let address = Address { host: endpoint.host.clone(), port: endpoint.port };
         let request = ApiVersionsRequest {
@@ -128,50 +129,51 @@ impl MetadataQuorum {
             client_software_version: Cow::Borrowed(env!("CARGO_PKG_VERSION")),
             ..ApiVersionsRequest::default()
         };
-        let answer = self.around.errands.exchange(&address, &request, API_VERSIONS, timeout, |response| {
+        let resp = self.deps.voter_change_peers.send_request(&address, &request, API_VERSIONS, timeout, |response| {
             let found = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
             let votes = response.api_keys.iter().any(|api| ApiKey::from_code(api.api_key) == Some(ApiKey::Vote));
             (votes, found.map(|feature| (feature.min_version, feature.max_version)))
         });
-        let (votes, levels) = answer.await.map_err(|error| {
-            let why = format!(
+        let (votes, levels) = resp.await.map_err(|error| {
+            let reason = format!(
                 "voter {voter} is unreachable at {address}, which all controllers must be able to reach: {error}"
             );
-            Refusal::new(ErrorCode::RequestTimedOut, why)
+            ApiError::new(ErrorCode::RequestTimedOut, reason)
         })?;
         if !votes {
-            let why = format!("{address} is no listener of a controller: a voter needs `controller` in process.roles");
-            return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+            let reason =
+                format!("{address} is no listener of a controller: a voter needs `controller` in process.roles");
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
         levels.filter(|(_, max)| *max > 0).ok_or_else(|| {
-            let why = format!("the node at {address} does not run {KRAFT_VERSION} 1, which a voter needs");
-            Refusal::new(ErrorCode::InvalidRequest, why)
+            let reason = format!("the node at {address} does not run {KRAFT_VERSION} 1, which a voter needs");
+            ApiError::new(ErrorCode::InvalidRequest, reason)
         })
     }
 
     /// Submits a voter change to the Raft core, retrying until it succeeds, fails permanently or times out.
-    async fn change_voters(&self, change: &VoterChange, timeout: Duration) -> Result<(), Refusal> {
+    async fn change_voters(&self, change: &VoterChange, timeout: Duration) -> Result<(), ApiError> {
         let deadline = Instant::now() + timeout;
         loop {
-            let response = self.asked(NodeId::NONE, Request::ChangeVoters(change.clone()));
+            let response = self.enqueue_request(NodeId::NONE, Request::ChangeVoters(change.clone()));
             let outcome = match tokio::time::timeout_at(deadline, response).await {
                 Ok(Ok(Response::ChangeVoters(outcome))) => outcome,
-                Ok(_) => VoterOutcome::NotLeader,
+                Ok(_) => VoterChangeOutcome::NotLeader,
                 Err(_) => {
-                    let why = "the voter change was written but is not yet replicated to a majority; it may still take \
+                    let reason = "the voter change was written but is not yet replicated to a majority; it may still take \
                          effect";
-                    return Err(Refusal::new(ErrorCode::RequestTimedOut, why));
+                    return Err(ApiError::new(ErrorCode::RequestTimedOut, reason));
                 }
             };
-            let may_wait = matches!(outcome, VoterOutcome::Busy | VoterOutcome::Behind);
-            if outcome == VoterOutcome::Done {
+            let may_wait = matches!(outcome, VoterChangeOutcome::ChangePending | VoterChangeOutcome::NotCaughtUp);
+            if outcome == VoterChangeOutcome::Done {
                 return Ok(());
             }
-            if !may_wait || Instant::now() + PAUSE >= deadline {
+            if !may_wait || Instant::now() + RETRY_BACKOFF >= deadline {
                 let (node, directory) = subject(change);
-                return Err(refusal(node, directory, outcome));
+                return Err(voter_change_error(node, directory, outcome));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 }
@@ -186,42 +188,42 @@ fn subject(change: &VoterChange) -> (NodeId, Uuid) {
 }
 
 /// Converts a failed voter change to a Kafka error code and message.
-fn refusal(node: NodeId, directory: Uuid, outcome: VoterOutcome) -> Refusal {
-    let (code, why) = match outcome {
-        VoterOutcome::Done => unreachable!("a successful voter change is not an error"),
-        VoterOutcome::NotLeader => (
+fn voter_change_error(node: NodeId, directory: Uuid, outcome: VoterChangeOutcome) -> ApiError {
+    let (code, reason) = match outcome {
+        VoterChangeOutcome::Done => unreachable!("a successful voter change is not an error"),
+        VoterChangeOutcome::NotLeader => (
             ErrorCode::NotLeaderOrFollower,
             "this controller is not the quorum leader: send the request to the active controller".to_owned(),
         ),
-        VoterOutcome::Busy => {
+        VoterChangeOutcome::ChangePending => {
             (ErrorCode::RequestTimedOut, "an earlier change of the voters is not committed yet: ask again".to_owned())
         }
-        VoterOutcome::Behind => {
-            let why = format!(
+        VoterChangeOutcome::NotCaughtUp => {
+            let reason = format!(
                 "node {node} with directory {directory} does not copy the metadata, or is behind: start it, and ask again"
             );
-            (ErrorCode::RequestTimedOut, why)
+            (ErrorCode::RequestTimedOut, reason)
         }
-        VoterOutcome::Static => {
-            let why =
+        VoterChangeOutcome::StaticQuorum => {
+            let reason =
                 "the quorum is static: make it dynamic first, with kafka-features.sh upgrade --feature kraft.version=1";
-            (ErrorCode::UnsupportedVersion, why.to_owned())
+            (ErrorCode::UnsupportedVersion, reason.to_owned())
         }
-        VoterOutcome::Duplicate => (
+        VoterChangeOutcome::DuplicateVoter => (
             ErrorCode::DuplicateVoter,
             format!("voter {node} already exists: remove it first if its disk was replaced"),
         ),
-        VoterOutcome::Unknown => {
+        VoterChangeOutcome::Unknown => {
             (ErrorCode::VoterNotFound, format!("there is no voter {node} with directory {directory}"))
         }
-        VoterOutcome::NoMajority => {
-            let why = format!("removing voter {node} would leave the quorum without a reachable majority");
-            (ErrorCode::InvalidRequest, why)
+        VoterChangeOutcome::NoMajority => {
+            let reason = format!("removing voter {node} would leave the quorum without a reachable majority");
+            (ErrorCode::InvalidRequest, reason)
         }
-        VoterOutcome::Unprepared => {
-            let why = "a voter has not yet reported support for kraft.version 1: start all controllers and retry";
-            (ErrorCode::InvalidUpdateVersion, why.to_owned())
+        VoterChangeOutcome::VoterNotReady => {
+            let reason = "a voter has not yet reported support for kraft.version 1: start all controllers and retry";
+            (ErrorCode::InvalidUpdateVersion, reason.to_owned())
         }
     };
-    Refusal::new(code, why)
+    ApiError::new(code, reason)
 }

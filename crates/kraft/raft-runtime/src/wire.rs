@@ -4,7 +4,7 @@
 //! and the leader from a response; the error codes are for operators and other implementations.
 
 use crate::nodes::Nodes;
-use network::{Address, Outbound};
+use network::{Address, PeerRequest};
 use protocol::messages::add_raft_voter_request::{self as add, AddRaftVoterRequest};
 use protocol::messages::add_raft_voter_response::AddRaftVoterResponse;
 use protocol::messages::begin_quorum_epoch_request::{self as begin, BeginQuorumEpochRequest};
@@ -22,7 +22,7 @@ use protocol::messages::update_raft_voter_response::UpdateRaftVoterResponse;
 use protocol::messages::vote_request::{self as vote, VoteRequest};
 use protocol::messages::vote_response::VoteResponse;
 use protocol::wire::{Decode, Encode, Reader, Records, Request as ProtocolRequest};
-use raft::{EpochEnd, EpochResponse, Request, Response, SnapshotId, VoterChange, VoterOutcome};
+use raft::{EpochEnd, EpochResponse, Request, Response, SnapshotId, VoterChange, VoterChangeOutcome};
 use record::control::{Voter, VoterEndpoint};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -43,12 +43,12 @@ const FETCH_WAIT_MS: i32 = 500;
 /// Maximum number of record or snapshot bytes to request at a time.
 const BYTES_MAX: i32 = 1 << 20;
 
-const NONE: i16 = ErrorCode::None.code();
+const NO_ERROR: i16 = ErrorCode::None.code();
 const METADATA: Cow<'static, str> = Cow::Borrowed(crate::METADATA_TOPIC);
 
 /// The response type to expect for a request, with the context needed to decode it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum ResponseKind {
     Vote { pre_vote: bool },
     BeginQuorumEpoch,
     EndQuorumEpoch,
@@ -59,22 +59,24 @@ pub(crate) enum Kind {
 }
 
 /// Encodes a request and returns it with its expected response type.
-pub(crate) fn outbound(nodes: &Nodes, to: NodeId, request: &Request) -> (Outbound, Kind) {
+pub(crate) fn encode_request(nodes: &Nodes, to: NodeId, request: &Request) -> (PeerRequest, ResponseKind) {
     match request {
         Request::Vote(vote) => (
             encode(&vote_request(nodes, to, vote), VOTE_VERSION, nodes.timeout),
-            Kind::Vote { pre_vote: vote.pre_vote },
+            ResponseKind::Vote { pre_vote: vote.pre_vote },
         ),
-        Request::BeginQuorumEpoch { epoch } => {
-            (encode(&begin_request(nodes, to, *epoch), EPOCH_VERSION, nodes.timeout), Kind::BeginQuorumEpoch)
-        }
-        Request::EndQuorumEpoch { epoch, successors } => {
-            (encode(&end_request(nodes, *epoch, successors), EPOCH_VERSION, nodes.timeout), Kind::EndQuorumEpoch)
-        }
-        Request::Fetch(asked) => {
+        Request::BeginQuorumEpoch { epoch } => (
+            encode(&begin_epoch_request(nodes, to, *epoch), EPOCH_VERSION, nodes.timeout),
+            ResponseKind::BeginQuorumEpoch,
+        ),
+        Request::EndQuorumEpoch { epoch, successors } => (
+            encode(&end_request(nodes, *epoch, successors), EPOCH_VERSION, nodes.timeout),
+            ResponseKind::EndQuorumEpoch,
+        ),
+        Request::Fetch(fetch) => {
             let waits = Duration::from_millis(u64::from(FETCH_WAIT_MS.unsigned_abs()));
-            let encoded = encode(&fetch_request(nodes, asked), FETCH_VERSION, nodes.timeout + waits);
-            (encoded, Kind::Fetch { correlation: asked.correlation })
+            let encoded = encode(&fetch_request(nodes, fetch), FETCH_VERSION, nodes.timeout + waits);
+            (encoded, ResponseKind::Fetch { correlation: fetch.correlation })
         }
         Request::ChangeVoters(change) => voter_change(nodes, change),
     }
@@ -85,7 +87,7 @@ fn cluster_id(nodes: &Nodes) -> Option<Cow<'_, str>> {
 }
 
 /// Encodes a node's request to change its own voter entry.
-fn voter_change(nodes: &Nodes, change: &VoterChange) -> (Outbound, Kind) {
+fn voter_change(nodes: &Nodes, change: &VoterChange) -> (PeerRequest, ResponseKind) {
     match change {
         VoterChange::Add { voter, ack_when_committed } => {
             let listener = |endpoint: &VoterEndpoint| add::Listener {
@@ -103,7 +105,7 @@ fn voter_change(nodes: &Nodes, change: &VoterChange) -> (Outbound, Kind) {
                 ack_when_committed: *ack_when_committed,
                 ..AddRaftVoterRequest::default()
             };
-            (encode(&request, ADD_VERSION, CHANGE_TIMEOUT), Kind::AddVoter)
+            (encode(&request, ADD_VERSION, CHANGE_TIMEOUT), ResponseKind::AddVoter)
         }
         VoterChange::Remove { node, directory_id } => {
             let request = RemoveRaftVoterRequest {
@@ -112,10 +114,10 @@ fn voter_change(nodes: &Nodes, change: &VoterChange) -> (Outbound, Kind) {
                 voter_directory_id: *directory_id,
                 ..RemoveRaftVoterRequest::default()
             };
-            (encode(&request, 0, CHANGE_TIMEOUT), Kind::RemoveVoter)
+            (encode(&request, 0, CHANGE_TIMEOUT), ResponseKind::RemoveVoter)
         }
         VoterChange::Update { epoch, voter } => {
-            (encode(&update_request(nodes, *epoch, voter), 0, CHANGE_TIMEOUT), Kind::UpdateVoter)
+            (encode(&update_request(nodes, *epoch, voter), 0, CHANGE_TIMEOUT), ResponseKind::UpdateVoter)
         }
         VoterChange::Upgrade => unreachable!("a node never sends a quorum upgrade request to another one"),
     }
@@ -135,8 +137,8 @@ fn update_request<'a>(nodes: &'a Nodes, epoch: LeaderEpoch, voter: &Voter) -> Up
         voter_directory_id: voter.directory_id,
         listeners: voter.endpoints.iter().map(listener).collect(),
         k_raft_version_feature: update::KRaftVersionFeature {
-            min_supported_version: voter.kraft_version_min,
-            max_supported_version: voter.kraft_version_max,
+            min_supported_version: voter.min_kraft_version,
+            max_supported_version: voter.max_kraft_version,
             ..update::KRaftVersionFeature::default()
         },
         ..UpdateRaftVoterRequest::default()
@@ -149,8 +151,8 @@ fn vote_request<'a>(nodes: &'a Nodes, to: NodeId, vote: &raft::VoteRequest) -> V
         replica_id: nodes.node.0,
         replica_directory_id: vote.directory_id,
         voter_directory_id: vote.voter_directory_id,
-        last_offset_epoch: vote.last.epoch.0.max(0),
-        last_offset: vote.last.end.0,
+        last_offset_epoch: vote.log_end.epoch.0.max(0),
+        last_offset: vote.log_end.end.0,
         pre_vote: vote.pre_vote,
         ..vote::PartitionData::default()
     };
@@ -158,7 +160,7 @@ fn vote_request<'a>(nodes: &'a Nodes, to: NodeId, vote: &raft::VoteRequest) -> V
     VoteRequest { cluster_id: cluster_id(nodes), voter_id: to.0, topics: vec![topic], ..VoteRequest::default() }
 }
 
-fn begin_request(nodes: &Nodes, to: NodeId, epoch: LeaderEpoch) -> BeginQuorumEpochRequest<'_> {
+fn begin_epoch_request(nodes: &Nodes, to: NodeId, epoch: LeaderEpoch) -> BeginQuorumEpochRequest<'_> {
     let partition = begin::PartitionData {
         voter_directory_id: nodes.directory_of(to),
         leader_id: nodes.node.0,
@@ -166,7 +168,7 @@ fn begin_request(nodes: &Nodes, to: NodeId, epoch: LeaderEpoch) -> BeginQuorumEp
         ..begin::PartitionData::default()
     };
     let topic = begin::TopicData { topic_name: METADATA, partitions: vec![partition], ..Default::default() };
-    let own = nodes.address(nodes.node).map(|address| begin::LeaderEndpoint {
+    let local_endpoint = nodes.address(nodes.node).map(|address| begin::LeaderEndpoint {
         name: Cow::Borrowed(&nodes.listener),
         host: Cow::Owned(address.host),
         port: address.port,
@@ -176,7 +178,7 @@ fn begin_request(nodes: &Nodes, to: NodeId, epoch: LeaderEpoch) -> BeginQuorumEp
         cluster_id: cluster_id(nodes),
         voter_id: to.0,
         topics: vec![topic],
-        leader_endpoints: own.into_iter().collect(),
+        leader_endpoints: local_endpoint.into_iter().collect(),
         ..BeginQuorumEpochRequest::default()
     }
 }
@@ -197,13 +199,13 @@ fn end_request<'a>(nodes: &'a Nodes, epoch: LeaderEpoch, successors: &[NodeId]) 
     EndQuorumEpochRequest { cluster_id: cluster_id(nodes), topics: vec![topic], ..EndQuorumEpochRequest::default() }
 }
 
-fn fetch_request<'a>(nodes: &'a Nodes, asked: &raft::FetchRequest) -> FetchRequest<'a> {
+fn fetch_request<'a>(nodes: &'a Nodes, fetch: &raft::FetchRequest) -> FetchRequest<'a> {
     let partition = fetch::FetchPartition {
-        current_leader_epoch: asked.epoch.0,
-        fetch_offset: asked.last.end.0,
-        last_fetched_epoch: asked.last.epoch.0.max(0),
-        replica_directory_id: asked.directory_id,
-        high_watermark: asked.high_watermark.0,
+        current_leader_epoch: fetch.epoch.0,
+        fetch_offset: fetch.log_end.end.0,
+        last_fetched_epoch: fetch.log_end.epoch.0.max(0),
+        replica_directory_id: fetch.directory_id,
+        high_watermark: fetch.high_watermark.0,
         ..fetch::FetchPartition::default()
     };
     let topic = fetch::FetchTopic { topic_id: Uuid::METADATA_TOPIC, partitions: vec![partition], ..Default::default() };
@@ -218,8 +220,8 @@ fn fetch_request<'a>(nodes: &'a Nodes, asked: &raft::FetchRequest) -> FetchReque
     }
 }
 
-fn encode<R: ProtocolRequest + Encode>(request: &R, version: i16, timeout: Duration) -> Outbound {
-    Outbound::new(request, version, timeout).expect("the fields of the quorum's requests fit their version")
+fn encode<R: ProtocolRequest + Encode>(request: &R, version: i16, timeout: Duration) -> PeerRequest {
+    PeerRequest::new(request, version, timeout).expect("the fields of the quorum's requests fit their version")
 }
 
 /// Converts a wire node ID, where -1 means none.
@@ -228,72 +230,88 @@ fn node(id: i32) -> Option<NodeId> {
 }
 
 /// A leader and the address of its controller listener.
-type Met = (NodeId, Address);
+type LeaderAddress = (NodeId, Address);
 
 /// Pairs a response with the leader's address, if the response includes it.
-fn with_leader(response: Response, leader: i32, told: Option<(i32, &str, i64)>) -> Option<(Response, Option<Met>)> {
-    let met = told.filter(|(node, ..)| *node == leader).and_then(|(node, host, port)| {
+fn with_leader_address(
+    response: Response,
+    leader: i32,
+    endpoint: Option<(i32, &str, i64)>,
+) -> Option<(Response, Option<LeaderAddress>)> {
+    let leader_address = endpoint.filter(|(node, ..)| *node == leader).and_then(|(node, host, port)| {
         Some((NodeId(node), Address { host: host.to_owned(), port: u16::try_from(port).ok()? }))
     });
-    Some((response, met))
+    Some((response, leader_address))
 }
 
-impl Kind {
+impl ResponseKind {
     /// Returns the top-level error of a Vote or Fetch response. These are the two requests used for leader discovery.
-    pub(crate) fn refusal(self, body: &[u8]) -> Option<ErrorCode> {
+    pub(crate) fn top_level_error(self, body: &[u8]) -> Option<ErrorCode> {
         let mut reader = Reader::new(body);
         let code = match self {
-            Kind::Vote { .. } => VoteResponse::decode(&mut reader, VOTE_VERSION).map(|vote| vote.error_code),
-            Kind::Fetch { .. } => FetchResponse::decode(&mut reader, FETCH_VERSION).map(|fetch| fetch.error_code),
-            Kind::BeginQuorumEpoch | Kind::EndQuorumEpoch | Kind::AddVoter | Kind::RemoveVoter | Kind::UpdateVoter => {
+            ResponseKind::Vote { .. } => VoteResponse::decode(&mut reader, VOTE_VERSION).map(|vote| vote.error_code),
+            ResponseKind::Fetch { .. } => {
+                FetchResponse::decode(&mut reader, FETCH_VERSION).map(|fetch| fetch.error_code)
+            }
+            ResponseKind::BeginQuorumEpoch
+            | ResponseKind::EndQuorumEpoch
+            | ResponseKind::AddVoter
+            | ResponseKind::RemoveVoter
+            | ResponseKind::UpdateVoter => {
                 return None;
             }
         };
         match code {
-            Ok(NONE) => None,
+            Ok(NO_ERROR) => None,
             Ok(code) => Some(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
             Err(_) => Some(ErrorCode::CorruptMessage),
         }
     }
 
     /// Decodes a response body. Returns `None` if it is malformed or has no data for the metadata partition.
-    pub(crate) fn read(self, body: &[u8]) -> Option<(Response, Option<Met>)> {
+    pub(crate) fn read(self, body: &[u8]) -> Option<(Response, Option<LeaderAddress>)> {
         let mut reader = Reader::new(body);
         match self {
-            Kind::Vote { pre_vote } => {
+            ResponseKind::Vote { pre_vote } => {
                 let response = VoteResponse::decode(&mut reader, VOTE_VERSION).ok()?;
                 let one = response.topics.first()?.partitions.first()?;
-                let granted = one.vote_granted && one.error_code == NONE;
+                let granted = one.vote_granted && one.error_code == NO_ERROR;
                 let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node(one.leader_id));
                 let vote = Response::Vote(raft::VoteResponse { epoch, leader, granted, pre_vote });
-                let told = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader(vote, one.leader_id, told)
+                let endpoint = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
+                with_leader_address(vote, one.leader_id, endpoint)
             }
-            Kind::BeginQuorumEpoch => {
+            ResponseKind::BeginQuorumEpoch => {
                 let response = BeginQuorumEpochResponse::decode(&mut reader, EPOCH_VERSION).ok()?;
                 let one = response.topics.first()?.partitions.first()?;
                 let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node(one.leader_id));
-                let told = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader(Response::Epoch(EpochResponse { epoch, leader }), one.leader_id, told)
+                let endpoint = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
+                with_leader_address(Response::Epoch(EpochResponse { epoch, leader }), one.leader_id, endpoint)
             }
-            Kind::EndQuorumEpoch => {
+            ResponseKind::EndQuorumEpoch => {
                 let response = EndQuorumEpochResponse::decode(&mut reader, EPOCH_VERSION).ok()?;
                 let one = response.topics.first()?.partitions.first()?;
                 let (epoch, leader) = (LeaderEpoch(one.leader_epoch), node(one.leader_id));
-                let told = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader(Response::Epoch(EpochResponse { epoch, leader }), one.leader_id, told)
+                let endpoint = response.node_endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
+                with_leader_address(Response::Epoch(EpochResponse { epoch, leader }), one.leader_id, endpoint)
             }
-            Kind::Fetch { correlation } => {
+            ResponseKind::Fetch { correlation } => {
                 let response = FetchResponse::decode(&mut reader, FETCH_VERSION).ok()?;
                 let endpoints = response.node_endpoints;
                 let one = response.responses.into_iter().next()?.partitions.into_iter().next()?;
                 let leader = one.current_leader.leader_id;
-                let told = endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader(Response::Fetch(fetched(correlation, one)), leader, told)
+                let endpoint = endpoints.first().map(|at| (at.node_id, &*at.host, i64::from(at.port)));
+                with_leader_address(Response::Fetch(fetched(correlation, one)), leader, endpoint)
             }
-            Kind::AddVoter => outcome(AddRaftVoterResponse::decode(&mut reader, ADD_VERSION).ok()?.error_code),
-            Kind::RemoveVoter => outcome(RemoveRaftVoterResponse::decode(&mut reader, 0).ok()?.error_code),
-            Kind::UpdateVoter => outcome(UpdateRaftVoterResponse::decode(&mut reader, 0).ok()?.error_code),
+            ResponseKind::AddVoter => {
+                voter_change_response(AddRaftVoterResponse::decode(&mut reader, ADD_VERSION).ok()?.error_code)
+            }
+            ResponseKind::RemoveVoter => {
+                voter_change_response(RemoveRaftVoterResponse::decode(&mut reader, 0).ok()?.error_code)
+            }
+            ResponseKind::UpdateVoter => {
+                voter_change_response(UpdateRaftVoterResponse::decode(&mut reader, 0).ok()?.error_code)
+            }
         }
     }
 }
@@ -316,14 +334,19 @@ fn fetched(correlation: u64, one: PartitionData<'_>) -> raft::FetchResponse {
     }
 }
 
-/// Maps every error to `Busy`: the Raft core retries until the voter set is as requested.
-fn outcome(code: i16) -> Option<(Response, Option<Met>)> {
-    let outcome = if code == NONE { VoterOutcome::Done } else { VoterOutcome::Busy };
+/// Maps every error to `ChangePending`: the Raft core retries until the voter set is as requested.
+fn voter_change_response(code: i16) -> Option<(Response, Option<LeaderAddress>)> {
+    let outcome = if code == NO_ERROR { VoterChangeOutcome::Done } else { VoterChangeOutcome::ChangePending };
     Some((Response::ChangeVoters(outcome), None))
 }
 
 /// Builds a FetchSnapshot request for the bytes starting at `position`.
-pub(crate) fn snapshot_part(nodes: &Nodes, epoch: LeaderEpoch, id: SnapshotId, position: usize) -> Outbound {
+pub(crate) fn fetch_snapshot_request(
+    nodes: &Nodes,
+    epoch: LeaderEpoch,
+    id: SnapshotId,
+    position: usize,
+) -> PeerRequest {
     let partition = snapshot::PartitionSnapshot {
         current_leader_epoch: epoch.0,
         snapshot_id: snapshot::SnapshotId {
@@ -349,16 +372,16 @@ pub(crate) fn snapshot_part(nodes: &Nodes, epoch: LeaderEpoch, id: SnapshotId, p
 
 /// A chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct SnapshotChunk {
     /// Total size of the snapshot in bytes.
     pub(crate) size: usize,
     pub(crate) position: usize,
     pub(crate) bytes: Vec<u8>,
 }
 
-impl Part {
+impl SnapshotChunk {
     /// Decodes a FetchSnapshot response body. Returns `None` if it has no chunk.
-    pub(crate) fn read(body: &[u8]) -> Option<Part> {
+    pub(crate) fn read(body: &[u8]) -> Option<SnapshotChunk> {
         let response = FetchSnapshotResponse::decode(&mut Reader::new(body), SNAPSHOT_VERSION).ok()?;
         let one = response.topics.into_iter().next()?.partitions.into_iter().next()?;
         let bytes = match one.unaligned_records {
@@ -366,7 +389,11 @@ impl Part {
             Records::Null | Records::Spliced(_) => Vec::new(),
         };
         let (size, position) = (usize::try_from(one.size).ok()?, usize::try_from(one.position).ok()?);
-        (one.error_code == NONE && response.error_code == NONE).then_some(Part { size, position, bytes })
+        (one.error_code == NO_ERROR && response.error_code == NO_ERROR).then_some(SnapshotChunk {
+            size,
+            position,
+            bytes,
+        })
     }
 }
 

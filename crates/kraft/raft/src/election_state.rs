@@ -72,7 +72,7 @@ impl ElectionState {
     /// # Errors
     /// Returns an error if the text is not JSON, or a field is missing or out of range.
     pub fn from_json(text: &str) -> Result<ElectionState, QuorumStateError> {
-        let wrong = |what: &str| QuorumStateError(what.to_owned());
+        let invalid = |message: &str| QuorumStateError(message.to_owned());
         let map: Map<String, Value> =
             serde_json::from_str(text).map_err(|error| QuorumStateError(error.to_string()))?;
         let number = |key: &str| {
@@ -81,11 +81,11 @@ impl ElectionState {
         };
         let version = number("data_version")?;
         if !(0..=1).contains(&version) {
-            return Err(wrong("data_version must be 0 or 1"));
+            return Err(invalid("data_version must be 0 or 1"));
         }
         let node = |id: i32| (id >= 0).then_some(NodeId(id));
         let directory = map.get("votedDirectoryId").and_then(Value::as_str).unwrap_or("AAAAAAAAAAAAAAAAAAAAAA");
-        let directory: Uuid = directory.parse().map_err(|_| wrong("votedDirectoryId is not a valid ID"))?;
+        let directory: Uuid = directory.parse().map_err(|_| invalid("votedDirectoryId is not a valid ID"))?;
         let voters = map.get("currentVoters").and_then(Value::as_array);
         let voters = voters.into_iter().flatten().filter_map(|voter| voter.get("voterId")?.as_i64());
         Ok(ElectionState {

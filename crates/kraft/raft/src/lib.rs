@@ -21,8 +21,9 @@ mod voters;
 pub use election_state::{ElectionState, QuorumStateError, QuorumStateVersion};
 pub use log_epochs::{EpochEnd, LogEpochs};
 pub use message::{
-    EpochResponse, FetchRequest, FetchResponse, Request, Response, VoteRequest, VoteResponse, VoterChange, VoterOutcome,
+    EpochResponse, FetchRequest, FetchResponse, Request, Response, VoteRequest, VoteResponse, VoterChange,
+    VoterChangeOutcome,
 };
-pub use quorum::{Input, Output, Quorum, ReplicaState, RequestId, Settings, Timing, VoterState};
+pub use quorum::{Output, Quorum, QuorumTimeouts, RaftInput, ReplicaState, RequestId, Settings, VoterState};
 pub use snapshot::{SnapshotError, SnapshotId, SnapshotReader, SnapshotWriter};
 pub use voters::{VoterHistory, VoterSet};

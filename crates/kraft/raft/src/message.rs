@@ -42,7 +42,7 @@ pub enum Response {
     /// The leader's records, or the reason that there are none.
     Fetch(FetchResponse),
     /// The result of a voter change.
-    ChangeVoters(VoterOutcome),
+    ChangeVoters(VoterChangeOutcome),
 }
 
 /// A change to the voter set. Only one is in progress at a time (KIP-853).
@@ -76,25 +76,25 @@ pub enum VoterChange {
 
 /// The outcome of a [`VoterChange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VoterOutcome {
+pub enum VoterChangeOutcome {
     /// The voter set is as requested.
     Done,
     /// This node is not the leader. If it lost leadership during the change, the change may still take effect.
     NotLeader,
     /// An earlier change, or the leader's election, is not committed yet.
-    Busy,
+    ChangePending,
     /// The new voter has not caught up with the leader.
-    Behind,
+    NotCaughtUp,
     /// The quorum is static: kraft.version is 0.
-    Static,
+    StaticQuorum,
     /// A voter with this ID already exists.
-    Duplicate,
+    DuplicateVoter,
     /// There is no voter with this id and directory.
     Unknown,
     /// The remaining voters would not form a reachable majority, so nothing could be committed.
     NoMajority,
     /// A voter has not reported its directory ID, or does not support kraft.version 1.
-    Unprepared,
+    VoterNotReady,
 }
 
 /// A candidate's request for a vote or pre-vote.
@@ -108,7 +108,7 @@ pub struct VoteRequest {
     /// it may have lost its vote.
     pub voter_directory_id: Uuid,
     /// The last epoch and end offset of the candidate's log.
-    pub last: EpochEnd,
+    pub log_end: EpochEnd,
     /// Whether this is a pre-vote (KIP-996), which changes neither the epoch nor the vote.
     pub pre_vote: bool,
 }
@@ -146,7 +146,7 @@ pub struct FetchRequest {
     /// The replica's directory ID. The same node ID with a different directory is a different replica (KIP-853).
     pub directory_id: Uuid,
     /// The last epoch and end offset of the replica's log.
-    pub last: EpochEnd,
+    pub log_end: EpochEnd,
     /// The high watermark known to the replica. The leader responds immediately if its own is higher.
     pub high_watermark: Offset,
 }

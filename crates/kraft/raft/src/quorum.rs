@@ -7,12 +7,12 @@
 //!   own epoch is below it.
 //! - A replica truncates its log only where the leader reports that the logs diverge.
 //!
-//! `election` has the role transitions, `fetching` handles replication, and `membership` handles voter changes. The
+//! `election` has the role transitions, `replication` handles replication, and `membership` handles voter changes. The
 //! state machine does not store batches: the server reads the ones that an [`Output::RespondWithRecords`] requests.
 
 mod election;
-mod fetching;
 mod membership;
+mod replication;
 
 use crate::election_state::ElectionState;
 use crate::log_epochs::LogEpochs;
@@ -33,11 +33,11 @@ const REQUEST_EPOCH_MAX: i32 = i32::MAX / 2;
 const RESPONSE_EPOCH_MAX: i32 = i32::MAX / 4 * 3;
 
 /// Maximum number of delayed fetches on a leader, one per replica. Further fetches get an immediate response.
-const PARKED_MAX: usize = 1_000;
+const MAX_DELAYED_FETCHES: usize = 1_000;
 
 /// The timeouts of the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
+pub struct QuorumTimeouts {
     /// `controller.quorum.election.timeout.ms`. Random jitter of up to the same length is added, so that candidates
     /// rarely start at the same time.
     pub election_timeout: Duration,
@@ -45,32 +45,32 @@ pub struct Timing {
     /// long. A leader resigns if a majority has not fetched for 1.5 times this long.
     pub fetch_timeout: Duration,
     /// Time after which a request without a response is retried.
-    pub answer_timeout: Duration,
+    pub request_timeout: Duration,
     /// Maximum time that a leader delays a fetch when there is nothing new.
     pub fetch_wait: Duration,
     /// Backoff after an unusable response, before the next request.
-    pub pause: Duration,
+    pub retry_backoff: Duration,
     /// Delay between successive voters' elections once the leader is known to be gone, so that candidates rarely start
     /// at the same time.
-    pub succession: Duration,
+    pub election_stagger: Duration,
 }
 
-impl Timing {
+impl QuorumTimeouts {
     /// Returns how long after its last fetch the leader considers a voter alive.
-    fn voter_patience(&self) -> Duration {
+    fn voter_liveness_timeout(&self) -> Duration {
         self.fetch_timeout * 3 / 2
     }
 }
 
-impl Default for Timing {
+impl Default for QuorumTimeouts {
     fn default() -> Self {
         Self {
             election_timeout: Duration::from_millis(1_000),
             fetch_timeout: Duration::from_millis(2_000),
-            answer_timeout: Duration::from_millis(500),
+            request_timeout: Duration::from_millis(500),
             fetch_wait: Duration::from_millis(500),
-            pause: Duration::from_millis(50),
-            succession: Duration::from_millis(40),
+            retry_backoff: Duration::from_millis(50),
+            election_stagger: Duration::from_millis(40),
         }
     }
 }
@@ -80,7 +80,7 @@ impl Default for Timing {
 pub struct Settings {
     /// This node's ID, directory ID and endpoints, whether or not it is a voter. If the endpoints are empty, those in
     /// the voters record are left unchanged.
-    pub me: Voter,
+    pub local: Voter,
     /// The initial voters, from the configuration or from `format`. The log may override them.
     pub voters: VoterSet,
     /// Pseudo node IDs for the addresses in `controller.quorum.bootstrap.servers`. An observer that knows no voter uses
@@ -88,9 +88,9 @@ pub struct Settings {
     pub bootstrap: Vec<NodeId>,
     /// `controller.quorum.auto.join.enable`: a caught-up observer requests to become a voter (KIP-1186). False if the
     /// node has already been a voter with this disk.
-    pub joins: bool,
+    pub auto_join: bool,
     /// The timeouts.
-    pub timing: Timing,
+    pub timeouts: QuorumTimeouts,
     /// Seeds the random part of the election timeout. Nodes of one quorum need different seeds.
     pub seed: u64,
 }
@@ -133,16 +133,16 @@ pub enum Output {
     /// Append these batches to the log. Their offsets and epochs are set.
     Append(Vec<u8>),
     /// Truncate the log to this offset and sync it before the next action. A sync that started earlier must no longer
-    /// be reported as [`Input::Durable`].
+    /// be reported as [`RaftInput::Durable`].
     Truncate(Offset),
-    /// Send a request. Its response comes back as [`Input::Answered`].
-    Ask {
+    /// Send a request. Its response comes back as [`RaftInput::Response`].
+    SendRequest {
         /// The destination node.
         to: NodeId,
         /// The request.
         request: Request,
     },
-    /// Respond to a request received as [`Input::Asked`]. Each request gets exactly one response.
+    /// Respond to a request received as [`RaftInput::Request`]. Each request gets exactly one response.
     Respond {
         /// The request.
         request: RequestId,
@@ -158,8 +158,8 @@ pub enum Output {
         /// The response, with no records yet.
         response: FetchResponse,
     },
-    /// Fetch this snapshot from the leader, reset the log to start at its end offset, and report [`Input::Loaded`].
-    /// Report [`Input::NotLoaded`] on failure.
+    /// Fetch this snapshot from the leader, reset the log to start at its end offset, and report [`RaftInput::SnapshotLoaded`].
+    /// Report [`RaftInput::SnapshotFailed`] on failure.
     Load {
         /// The leader.
         from: NodeId,
@@ -172,11 +172,11 @@ pub enum Output {
 
 /// An event that the server reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Input {
+pub enum RaftInput {
     /// [`Quorum::next_deadline`] has been reached. An early tick is harmless.
     Tick,
     /// A request from another node.
-    Asked {
+    Request {
         /// The sender.
         from: NodeId,
         /// Echoed in the response. Must be unique among outstanding requests.
@@ -185,50 +185,50 @@ pub enum Input {
         request: Request,
     },
     /// A response from another node.
-    Answered {
+    Response {
         /// The sender.
         from: NodeId,
         /// The response.
         response: Response,
     },
     /// Nothing listens at the given node's address anymore, so its process has probably exited.
-    Gone(NodeId),
+    PeerExited(NodeId),
     /// A request to the given node failed without a response.
-    Unanswered(NodeId),
+    RequestFailed(NodeId),
     /// The local log is on disk up to this offset. Also reported once at startup, after the recovered log is synced.
     Durable(Offset),
     /// A snapshot chunk arrived from the leader.
-    Loading,
+    SnapshotProgress,
     /// The snapshot is loaded. The log is empty and starts at the snapshot's end offset.
-    Loaded {
+    SnapshotLoaded {
         /// The snapshot.
         snapshot: SnapshotId,
         /// The snapshot's voters; `None` for a static quorum, whose snapshots do not store them.
         voters: Option<VoterSet>,
     },
     /// The snapshot could not be loaded.
-    NotLoaded,
+    SnapshotFailed,
 }
 
 /// A bug that tests inject to verify that the simulation detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TestFault {
+enum InjectedBug {
     /// A vote is sent without being written to `quorum-state`.
     VoteNotPersisted,
     /// A leader commits records of earlier epochs before one of its own.
     CommitOfEarlierEpochs,
     /// The high watermark counts records that are not on disk.
-    UnsyncedCounts,
+    CountsUnsyncedRecords,
     /// A node grants pre-votes while its leader is still responding.
     PreVoteDespiteLeader,
     /// A leader sends records to a replica whose log has diverged.
     DivergenceIgnored,
     /// A leader starts a voter change before the previous one is committed.
-    ChangesOverlap,
+    OverlappingVoterChanges,
     /// A voter whose disk was replaced still votes.
-    NewDiskVotes,
+    ReplacedDiskVotes,
     /// A leader changes the voters before a record of its own epoch is committed.
-    EarlyChange,
+    EarlyVoterChange,
 }
 
 /// A node of the quorum.
@@ -249,19 +249,19 @@ pub struct Quorum {
     epoch_start: Offset,
     rng: SeededRng,
     now: Monotonic,
-    wall: Timestamp,
+    wall_time: Timestamp,
     correlation: u64,
     /// The number of leader discovery attempts so far.
-    searches: usize,
+    discovery_attempts: usize,
     /// Whether this observer must run for election. A candidate treats it as a voter, based on a record that this node
     /// lacks, but the candidate's log is behind this node's. Only this node can then win.
-    is_needed: bool,
+    must_campaign: bool,
     /// The last leader that responded to this node, and the time of the last message from it.
     last_leader: Option<(NodeId, Monotonic)>,
     /// The latest snapshot, for replicas whose log ends before the local log start offset.
     snapshot: Option<SnapshotId>,
     #[cfg(test)]
-    fault: Option<TestFault>,
+    injected_bug: Option<InjectedBug>,
 }
 
 impl Quorum {
@@ -273,23 +273,23 @@ impl Quorum {
             role: Role::Starting,
             durable_end: Offset::NONE,
             // A snapshot contains only committed records.
-            high_watermark: log.floor().end,
-            leader_high_watermark: log.floor().end,
-            snapshot: (log.floor().end > Offset::ZERO).then(|| log.floor().into()),
+            high_watermark: log.before_start().end,
+            leader_high_watermark: log.before_start().end,
+            snapshot: (log.before_start().end > Offset::ZERO).then(|| log.before_start().into()),
             epoch_start: log.log_end(),
             rng: SeededRng::new(settings.seed),
             now: Monotonic(0),
-            wall: Timestamp(0),
+            wall_time: Timestamp(0),
             correlation: 0,
-            searches: 0,
-            is_needed: false,
+            discovery_attempts: 0,
+            must_campaign: false,
             last_leader: None,
             settings,
             state,
             log,
             voters,
             #[cfg(test)]
-            fault: None,
+            injected_bug: None,
         };
         quorum.on_voters_changed();
         quorum
@@ -297,36 +297,36 @@ impl Quorum {
 
     /// Handles one event and appends the resulting actions to `out`. `wall` is used only as the timestamp of records
     /// that a leader writes.
-    pub fn step(&mut self, now: Monotonic, wall: Timestamp, input: Input, out: &mut Vec<Output>) {
+    pub fn step(&mut self, now: Monotonic, wall: Timestamp, input: RaftInput, out: &mut Vec<Output>) {
         self.now = self.now.max(now);
-        self.wall = wall;
-        if let (Input::Asked { from, .. } | Input::Answered { from, .. }, Some((leader, heard_at))) =
+        self.wall_time = wall;
+        if let (RaftInput::Request { from, .. } | RaftInput::Response { from, .. }, Some((leader, last_contact))) =
             (&input, &mut self.last_leader)
             && from == leader
         {
-            *heard_at = self.now;
+            *last_contact = self.now;
         }
         match input {
-            Input::Tick => self.on_tick(out),
-            Input::Asked { from, id, request } => self.on_asked(from, id, request, out),
-            Input::Answered { from, response } => self.on_answered(from, response, out),
-            Input::Gone(node) => self.on_gone(node, out),
-            Input::Unanswered(node) => self.on_unanswered(node),
-            Input::Durable(end) => self.on_durable(self.me(), end, out),
-            Input::Loading => self.on_loading(),
-            Input::Loaded { snapshot, voters } => self.on_loaded(snapshot, voters, out),
-            Input::NotLoaded => self.on_not_loaded(),
+            RaftInput::Tick => self.on_tick(out),
+            RaftInput::Request { from, id, request } => self.on_request(from, id, request, out),
+            RaftInput::Response { from, response } => self.on_response(from, response, out),
+            RaftInput::PeerExited(node) => self.on_peer_exited(node, out),
+            RaftInput::RequestFailed(node) => self.on_request_failed(node),
+            RaftInput::Durable(end) => self.on_durable(self.local(), end, out),
+            RaftInput::SnapshotProgress => self.on_snapshot_progress(),
+            RaftInput::SnapshotLoaded { snapshot, voters } => self.on_snapshot_loaded(snapshot, voters, out),
+            RaftInput::SnapshotFailed => self.on_snapshot_failed(),
         }
     }
 
-    fn on_asked(&mut self, from: NodeId, id: RequestId, request: Request, out: &mut Vec<Output>) {
+    fn on_request(&mut self, from: NodeId, id: RequestId, request: Request, out: &mut Vec<Output>) {
         match request {
-            Request::Vote(vote) if !self.is_plausible(vote.epoch, REQUEST_EPOCH_MAX) => {
+            Request::Vote(vote) if !self.is_acceptable_epoch(vote.epoch, REQUEST_EPOCH_MAX) => {
                 let (epoch, leader, pre_vote) = (self.state.epoch, self.leader(), vote.pre_vote);
                 let response = Response::Vote(VoteResponse { epoch, leader, granted: false, pre_vote });
                 out.push(Output::Respond { request: id, response });
             }
-            Request::BeginQuorumEpoch { epoch } if !self.is_plausible(epoch, REQUEST_EPOCH_MAX) => {
+            Request::BeginQuorumEpoch { epoch } if !self.is_acceptable_epoch(epoch, REQUEST_EPOCH_MAX) => {
                 self.respond_with_epoch(id, out);
             }
             Request::Vote(request) => self.on_vote(from, id, request, out),
@@ -343,24 +343,24 @@ impl Quorum {
         }
     }
 
-    fn on_answered(&mut self, from: NodeId, response: Response, out: &mut Vec<Output>) {
+    fn on_response(&mut self, from: NodeId, response: Response, out: &mut Vec<Output>) {
         match response {
             Response::Vote(VoteResponse { epoch, .. })
             | Response::Epoch(EpochResponse { epoch, .. })
             | Response::Fetch(FetchResponse { epoch, .. })
-                if !self.is_plausible(epoch, RESPONSE_EPOCH_MAX) =>
+                if !self.is_acceptable_epoch(epoch, RESPONSE_EPOCH_MAX) =>
             {
-                self.on_unanswered(from);
+                self.on_request_failed(from);
             }
             Response::Vote(response) => self.on_vote_response(from, response, out),
             Response::Epoch(response) => self.learn_leader(response.epoch, response.leader, out),
             Response::Fetch(response) => self.on_fetch_response(from, response, out),
-            Response::ChangeVoters(outcome) => self.on_voters_told(from, outcome),
+            Response::ChangeVoters(outcome) => self.on_voter_change_response(from, outcome),
         }
     }
 
     /// Returns whether this node may adopt a peer's epoch. Above `limit`, epochs advance only one at a time.
-    fn is_plausible(&self, epoch: LeaderEpoch, limit: i32) -> bool {
+    fn is_acceptable_epoch(&self, epoch: LeaderEpoch, limit: i32) -> bool {
         epoch.0 <= limit.max(self.state.epoch.0.saturating_add(1))
     }
 
@@ -369,21 +369,21 @@ impl Quorum {
         out.push(Output::Respond { request: id, response: Response::Epoch(response) });
     }
 
-    fn ask(to: NodeId, request: Request, out: &mut Vec<Output>) {
-        out.push(Output::Ask { to, request });
+    fn send_request(to: NodeId, request: Request, out: &mut Vec<Output>) {
+        out.push(Output::SendRequest { to, request });
     }
 
-    fn me(&self) -> NodeId {
-        self.settings.me.node
+    fn local(&self) -> NodeId {
+        self.settings.local.node
     }
 
     /// Returns the other voters.
     fn peers(&self) -> Vec<NodeId> {
-        self.voter_states.keys().copied().filter(|node| *node != self.me()).collect()
+        self.voter_states.keys().copied().filter(|node| *node != self.local()).collect()
     }
 
     fn has_peers(&self) -> bool {
-        self.voter_states.keys().any(|node| *node != self.me())
+        self.voter_states.keys().any(|node| *node != self.local())
     }
 
     fn majority(&self) -> usize {
@@ -391,17 +391,17 @@ impl Quorum {
     }
 
     fn is_voter(&self) -> bool {
-        self.has_voter(self.me(), self.settings.me.directory_id)
+        self.has_voter(self.local(), self.settings.local.directory_id)
     }
 
     #[cfg(test)]
-    fn has(&self, fault: TestFault) -> bool {
-        self.fault == Some(fault)
+    fn has(&self, bug: InjectedBug) -> bool {
+        self.injected_bug == Some(bug)
     }
 
     #[cfg(not(test))]
     #[expect(clippy::unused_self, reason = "only tests inject faults")]
-    const fn has(&self, _: TestFault) -> bool {
+    const fn has(&self, _: InjectedBug) -> bool {
         false
     }
 
@@ -415,7 +415,7 @@ impl Quorum {
     /// return itself.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.state.leader.filter(|leader| *leader != self.me() || self.is_leader())
+        self.state.leader.filter(|leader| *leader != self.local() || self.is_leader())
     }
 
     /// Returns the last leader that this node followed since startup, and when it last heard from it.
@@ -434,10 +434,10 @@ impl Quorum {
     /// high watermark last reported by its leader.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        let begun = self.log.start_of(self.state.epoch).is_some_and(|start| self.high_watermark > start);
+        let epoch_committed = self.log.epoch_start(self.state.epoch).is_some_and(|start| self.high_watermark > start);
         match &self.role {
-            Role::Leader { .. } => begun,
-            Role::Follower(_) => begun && self.high_watermark >= self.leader_high_watermark,
+            Role::Leader { .. } => epoch_committed,
+            Role::Follower(_) => epoch_committed && self.high_watermark >= self.leader_high_watermark,
             Role::Starting | Role::Unattached { .. } | Role::Campaigning { .. } | Role::Resigned { .. } => false,
         }
     }
@@ -466,8 +466,8 @@ impl Quorum {
         // A snapshot contains only committed records.
         self.high_watermark = self.high_watermark.max(newest.end_offset.min(self.log_end()));
         if let Some(floor) = floor {
-            self.log.trim(floor.into());
-            self.voters.trim(floor.end_offset);
+            self.log.advance_start(floor.into());
+            self.voters.prune_before(floor.end_offset);
         }
     }
 
@@ -479,7 +479,7 @@ impl Quorum {
 
     /// Returns whether this node is the only voter.
     #[must_use]
-    pub fn is_alone(&self) -> bool {
+    pub fn is_sole_voter(&self) -> bool {
         self.is_voter() && self.voter_states.len() == 1
     }
 
@@ -502,19 +502,19 @@ impl Quorum {
 
     /// Becomes a candidate in a new epoch, skipping the pre-vote. A sole voter does this in its first step.
     pub fn campaign(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        self.wall = now;
+        self.wall_time = now;
         self.become_candidate(out);
     }
 
-    fn lead(&mut self, out: &mut Vec<Output>) {
-        self.state.leader = Some(self.me());
+    fn start_leader_epoch(&mut self, out: &mut Vec<Output>) {
+        self.state.leader = Some(self.local());
         self.state.voted = None;
         out.push(Output::Persist(self.state.clone()));
         self.become_leader(out);
         self.epoch_start = self.log_end();
-        let mut batch = self.builder(true);
-        add_control(&mut batch, self.wall, ControlType::LeaderChange, &self.leader_change().encode());
-        if let Some(voters) = self.first_voters() {
+        let mut batch = self.batch_builder(true);
+        add_control(&mut batch, self.wall_time, ControlType::LeaderChange, &self.leader_change().encode());
+        if let Some(voters) = self.voters_to_write() {
             self.add_voters(&mut batch, voters);
         }
         self.append_batch(batch, out);
@@ -526,11 +526,11 @@ impl Quorum {
     fn leader_change(&self) -> LeaderChange {
         let voter = |node: &NodeId| LeaderVoter { node: *node, directory_id: Uuid::ZERO };
         let voters: Vec<LeaderVoter> = self.voter_states.keys().map(voter).collect();
-        let granting = voters.iter().copied().filter(|voter| voter.node == self.me()).collect();
-        LeaderChange { version: 0, leader: self.me(), voters, granting }
+        let granting = voters.iter().copied().filter(|voter| voter.node == self.local()).collect();
+        LeaderChange { version: 0, leader: self.local(), voters, granting }
     }
 
-    fn builder(&self, control: bool) -> BatchBuilder {
+    fn batch_builder(&self, control: bool) -> BatchBuilder {
         BatchBuilder::new(BatchOptions {
             base_offset: self.log_end(),
             leader_epoch: self.state.epoch,
@@ -549,21 +549,21 @@ impl Quorum {
     /// # Panics
     /// Panics if this node is not the leader or `values` is empty.
     pub fn append(&mut self, now: Timestamp, values: &[Vec<u8>], out: &mut Vec<Output>) -> Offset {
-        assert!(self.is_leader(), "node {} tried to append but is not the leader", self.me());
+        assert!(self.is_leader(), "node {} tried to append but is not the leader", self.local());
         assert!(!values.is_empty(), "a batch must contain at least one record");
-        let mut batch = self.builder(false);
+        let mut batch = self.batch_builder(false);
         for value in values {
             batch.append(&NewRecord { timestamp: now, key: None, value: Some(value), headers: &[] });
         }
         self.append_batch(batch, out);
-        self.respond_to_parked(out);
+        self.complete_ready_fetches(out);
         Offset(self.log_end().0 - 1)
     }
 
     /// Records that a voter's log is on disk up to `end`. The server reports this for the local node; other voters
     /// report it through their fetches.
     pub fn on_durable(&mut self, voter: NodeId, end: Offset, out: &mut Vec<Output>) {
-        if voter == self.me() {
+        if voter == self.local() {
             self.durable_end = self.durable_end.max(end.min(self.log_end()));
         }
         if let Some(state) = self.voter_states.get_mut(&voter) {
@@ -571,26 +571,26 @@ impl Quorum {
         }
         if self.is_leader() {
             self.advance_leader_high_watermark(out);
-        } else if voter == self.me() {
+        } else if voter == self.local() {
             self.advance_follower_high_watermark(out);
             self.fetch_when_durable(out);
         }
     }
 
     fn advance_leader_high_watermark(&mut self, out: &mut Vec<Output>) {
-        let me = self.me();
+        let me = self.local();
         let end_of = |(node, state): (&NodeId, &VoterState)| {
-            if *node == me && self.has(TestFault::UnsyncedCounts) { self.log_end() } else { state.durable_end }
+            if *node == me && self.has(InjectedBug::CountsUnsyncedRecords) { self.log_end() } else { state.durable_end }
         };
         let mut ends: Vec<Offset> = self.voter_states.iter().map(end_of).collect();
         ends.sort_unstable();
         // The offsets are sorted, so a majority of voters has reached this one.
         let committed = ends[(ends.len() - 1) / 2];
-        let has_own_record = committed > self.epoch_start || self.has(TestFault::CommitOfEarlierEpochs);
+        let has_own_record = committed > self.epoch_start || self.has(InjectedBug::CommitOfEarlierEpochs);
         if has_own_record && committed > self.high_watermark {
             self.high_watermark = committed;
             out.push(Output::HighWatermark(committed));
-            self.respond_to_parked(out);
+            self.complete_ready_fetches(out);
             self.on_voters_committed(out);
         }
     }

@@ -9,7 +9,7 @@ use types::{LeaderEpoch, Offset, Timestamp};
 /// Size in bytes at which a batch is closed.
 const BATCH_BYTES: usize = 1 << 20;
 /// Maximum decompressed size of a batch, in bytes.
-const DECOMPRESSED_MAX: usize = 64 << 20;
+const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 
 /// Identifies a snapshot by its last record. A snapshot covers all log records up to and including that one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +63,7 @@ pub enum SnapshotError {
     Control(#[from] MalformedControl),
     /// The footer is missing, so the snapshot is incomplete.
     #[error("the snapshot is incomplete: it has no footer")]
-    Unfinished,
+    MissingFooter,
 }
 
 /// Builds the bytes of a snapshot.
@@ -92,14 +92,14 @@ impl SnapshotWriter {
         writer
     }
 
-    fn builder(&self, control: bool) -> BatchBuilder {
+    fn batch_builder(&self, control: bool) -> BatchBuilder {
         let options =
             BatchOptions { base_offset: self.offset, leader_epoch: self.epoch, control, ..BatchOptions::default() };
         BatchBuilder::new(options)
     }
 
     fn control(&mut self, records: &[(ControlType, Vec<u8>)]) {
-        let mut batch = self.builder(true);
+        let mut batch = self.batch_builder(true);
         for (kind, value) in records {
             batch.append(&NewRecord { timestamp: self.now, key: Some(&kind.key()), value: Some(value), headers: &[] });
         }
@@ -113,7 +113,7 @@ impl SnapshotWriter {
 
     /// Adds a metadata record, encoded with its frame (type and version).
     pub fn append(&mut self, frame: &[u8]) {
-        let mut batch = self.open.take().unwrap_or_else(|| self.builder(false));
+        let mut batch = self.open.take().unwrap_or_else(|| self.batch_builder(false));
         batch.append(&NewRecord { timestamp: self.now, key: None, value: Some(frame), headers: &[] });
         if batch.uncompressed_size() >= BATCH_BYTES {
             self.close(batch);
@@ -137,7 +137,7 @@ impl SnapshotWriter {
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotReader {
     /// The append time of the last record that the snapshot covers.
-    pub last_contained: Timestamp,
+    pub last_contained_timestamp: Timestamp,
     /// The kraft.version level.
     pub kraft_version: i16,
     /// The voters of a dynamic quorum; `None` for a static one.
@@ -159,7 +159,7 @@ impl SnapshotReader {
             let batch = batch?;
             batch.verify_crc()?;
             let control = batch.header.is_control();
-            for record in batch.records(&mut scratch, DECOMPRESSED_MAX)? {
+            for record in batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES)? {
                 let record = record?;
                 let value = record.value.unwrap_or_default();
                 if !control {
@@ -168,7 +168,7 @@ impl SnapshotReader {
                 }
                 match record.key.and_then(ControlType::from_key) {
                     Some(ControlType::SnapshotHeader) => {
-                        reader.last_contained = SnapshotHeader::decode(value)?.last_contained_log_timestamp;
+                        reader.last_contained_timestamp = SnapshotHeader::decode(value)?.last_contained_log_timestamp;
                     }
                     Some(ControlType::KRaftVersion) => reader.kraft_version = KRaftVersion::decode(value)?.level,
                     Some(ControlType::KRaftVoters) => reader.voters = Some(Voters::decode(value)?),
@@ -177,7 +177,7 @@ impl SnapshotReader {
                 }
             }
         }
-        if finished { Ok(reader) } else { Err(SnapshotError::Unfinished) }
+        if finished { Ok(reader) } else { Err(SnapshotError::MissingFooter) }
     }
 }
 
@@ -196,17 +196,17 @@ mod tests {
         frames.iter().for_each(|frame| writer.append(frame));
         let bytes = writer.finish();
         let read = SnapshotReader::read(&bytes).unwrap();
-        assert_eq!((read.last_contained, read.kraft_version, read.voters), (Timestamp(8), 1, Some(voters)));
+        assert_eq!((read.last_contained_timestamp, read.kraft_version, read.voters), (Timestamp(8), 1, Some(voters)));
         assert_eq!(read.frames, frames);
         let footer = bytes.len() - 73;
         assert!(matches!(
             SnapshotReader::read(&bytes[..footer]),
-            Err(SnapshotError::Unfinished | SnapshotError::Batch(_))
+            Err(SnapshotError::MissingFooter | SnapshotError::Batch(_))
         ));
     }
 
     #[test]
-    fn names_are_kafkas() {
+    fn snapshot_file_names_match_kafka() {
         let id = SnapshotId { end_offset: Offset(12), epoch: LeaderEpoch(3) };
         assert_eq!(id.file_name(), "00000000000000000012-0000000003.checkpoint");
         assert_eq!(SnapshotId::parse(&id.file_name()), Some(id));

@@ -19,7 +19,7 @@ pub struct VoterSet {
 impl VoterSet {
     /// Creates a voter set from a VotersRecord.
     #[must_use]
-    pub fn dynamic(record: Voters) -> VoterSet {
+    pub fn from_voters_record(record: Voters) -> VoterSet {
         VoterSet { kraft_version: 1, voters: record.voters.into_iter().map(|voter| (voter.node, voter)).collect() }
     }
 
@@ -55,30 +55,30 @@ impl VoterHistory {
     }
 
     /// Returns the current voters and the offset of their record.
-    fn newest(&self) -> &(Offset, VoterSet) {
+    fn latest_entry(&self) -> &(Offset, VoterSet) {
         self.sets.last().expect("a voter history is never empty")
     }
 
     /// Returns the current voters.
     #[must_use]
     pub fn latest(&self) -> &VoterSet {
-        &self.newest().1
+        &self.latest_entry().1
     }
 
     /// Returns the offset of the current voters record, or [`Offset::NONE`] if it is not in any log.
     pub(crate) fn latest_offset(&self) -> Offset {
-        self.newest().0
+        self.latest_entry().0
     }
 
     /// Returns the voters after applying all records below `end`.
     #[must_use]
-    pub fn at(&self, end: Offset) -> &VoterSet {
+    pub fn voters_at(&self, end: Offset) -> &VoterSet {
         let known = self.sets.partition_point(|(offset, _)| *offset < end);
         &self.sets[known.saturating_sub(1)].1
     }
 
     /// Returns whether a record below `end` lists this node and directory ID as a voter.
-    pub(crate) fn has_had(&self, node: NodeId, directory_id: Uuid, end: Offset) -> bool {
+    pub(crate) fn was_voter(&self, node: NodeId, directory_id: Uuid, end: Offset) -> bool {
         let mut earlier = self.sets.iter().take_while(|(offset, _)| *offset < end);
         earlier.any(|(_, set)| set.voters.get(&node).is_some_and(|voter| voter.directory_id == directory_id))
     }
@@ -87,15 +87,21 @@ impl VoterHistory {
     ///
     /// # Errors
     /// Returns an error if a voters or kraft.version record is malformed.
-    pub fn note(&mut self, offset: Offset, kind: Option<ControlType>, value: &[u8]) -> Result<(), MalformedControl> {
+    pub fn apply_control_record(
+        &mut self,
+        offset: Offset,
+        kind: Option<ControlType>,
+        value: &[u8],
+    ) -> Result<(), MalformedControl> {
         let latest = self.latest();
         let next = match kind {
             Some(ControlType::KRaftVersion) => {
                 VoterSet { kraft_version: KRaftVersion::decode(value)?.level, voters: latest.voters.clone() }
             }
-            Some(ControlType::KRaftVoters) => {
-                VoterSet { kraft_version: latest.kraft_version.max(1), ..VoterSet::dynamic(Voters::decode(value)?) }
-            }
+            Some(ControlType::KRaftVoters) => VoterSet {
+                kraft_version: latest.kraft_version.max(1),
+                ..VoterSet::from_voters_record(Voters::decode(value)?)
+            },
             _ => return Ok(()),
         };
         self.push(offset, next);
@@ -113,12 +119,12 @@ impl VoterHistory {
 
     /// Rolls back the voter sets removed by a truncation to `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
-        let kept = self.sets.partition_point(|(offset, _)| *offset < end);
-        self.sets.truncate(kept.max(1));
+        let retained = self.sets.partition_point(|(offset, _)| *offset < end);
+        self.sets.truncate(retained.max(1));
     }
 
     /// Drops the voter sets that were superseded below `end`, where the log can no longer be truncated.
-    pub(crate) fn trim(&mut self, end: Offset) {
+    pub(crate) fn prune_before(&mut self, end: Offset) {
         let replaced = self.sets.partition_point(|(offset, _)| *offset < end).saturating_sub(1);
         self.sets.drain(..replaced);
     }
@@ -135,30 +141,32 @@ mod tests {
             node: NodeId(*id),
             directory_id: Uuid(*id as u128),
             endpoints: vec![],
-            kraft_version_min: 0,
-            kraft_version_max: 1,
+            min_kraft_version: 0,
+            max_kraft_version: 1,
         };
         Voters { voters: ids.iter().map(voter).collect() }
     }
 
     #[test]
     fn latest_voters_record_applies_until_truncated() {
-        let fixed = VoterSet { kraft_version: 0, ..VoterSet::dynamic(voters(&[1])) };
+        let fixed = VoterSet { kraft_version: 0, ..VoterSet::from_voters_record(voters(&[1])) };
         let mut history = VoterHistory::new(Offset::NONE, fixed.clone());
         assert_eq!((history.latest(), history.latest().record()), (&fixed, None));
-        let note = |history: &mut VoterHistory, at, ids: &[i32]| {
-            history.note(Offset(at), Some(ControlType::KRaftVoters), &voters(ids).encode()).unwrap();
+        let apply = |history: &mut VoterHistory, at, ids: &[i32]| {
+            history.apply_control_record(Offset(at), Some(ControlType::KRaftVoters), &voters(ids).encode()).unwrap();
         };
-        history.note(Offset(4), Some(ControlType::KRaftVersion), &KRaftVersion { level: 1 }.encode()).unwrap();
-        note(&mut history, 5, &[1]);
-        note(&mut history, 9, &[1, 2]);
+        history
+            .apply_control_record(Offset(4), Some(ControlType::KRaftVersion), &KRaftVersion { level: 1 }.encode())
+            .unwrap();
+        apply(&mut history, 5, &[1]);
+        apply(&mut history, 9, &[1, 2]);
         assert_eq!(history.latest().record(), Some(voters(&[1, 2])));
         assert!(history.latest().has(NodeId(2), Uuid(2)) && !history.latest().has(NodeId(2), Uuid(3)));
-        assert_eq!((history.at(Offset(4)), history.at(Offset(9)).record()), (&fixed, Some(voters(&[1]))));
+        assert_eq!((history.voters_at(Offset(4)), history.voters_at(Offset(9)).record()), (&fixed, Some(voters(&[1]))));
         history.truncate(Offset(9));
         assert_eq!(history.latest().record(), Some(voters(&[1])));
-        note(&mut history, 10, &[1, 3]);
-        history.trim(Offset(10));
+        apply(&mut history, 10, &[1, 3]);
+        history.prune_before(Offset(10));
         history.truncate(Offset(2));
         assert_eq!(history.latest().record(), Some(voters(&[1])), "what a snapshot holds is never undone");
     }

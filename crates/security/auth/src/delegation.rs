@@ -18,30 +18,30 @@ impl TokenKey {
     /// Creates a key from the config value.
     #[must_use]
     pub fn new(text: &Secret) -> Self {
-        Self(hmac::Key::new(hmac::HMAC_SHA512, text.reveal().as_bytes()))
+        Self(hmac::Key::new(hmac::HMAC_SHA512, text.expose_secret().as_bytes()))
     }
 
     /// Returns a token's HMAC. Anyone who has it can authenticate, and renew or expire the token.
     #[must_use]
-    pub fn sign(&self, token_id: &str) -> Vec<u8> {
+    pub fn token_hmac(&self, token_id: &str) -> Vec<u8> {
         hmac::sign(&self.0, token_id.as_bytes()).as_ref().to_vec()
     }
 
     /// Returns whether `secret` is the token's HMAC. Runs in constant time (S36).
     #[must_use]
-    pub fn is_of(&self, token_id: &str, secret: &[u8]) -> bool {
+    pub fn verify_hmac(&self, token_id: &str, secret: &[u8]) -> bool {
         hmac::verify(&self.0, token_id.as_bytes(), secret).is_ok()
     }
 
     /// Returns the token's server-side SCRAM credential. The password is the base64-encoded HMAC.
     #[must_use]
     pub fn credential(&self, hash: ScramHash, token_id: &str) -> ScramCredential {
-        let password = STANDARD.encode(self.sign(token_id));
+        let password = STANDARD.encode(self.token_hmac(token_id));
         // Any salt works as long as it is unique per token. No token ID starts with this prefix.
-        let mut salt = self.sign(&format!("salt:{token_id}"));
+        let mut salt = self.token_hmac(&format!("salt:{token_id}"));
         salt.truncate(SALT_BYTES);
         let rounds = u32::try_from(ITERATIONS_MIN).ok().and_then(NonZeroU32::new).expect("ITERATIONS_MIN is positive");
-        ScramCredential::of_password(hash, &password, salt, rounds)
+        ScramCredential::from_password(hash, &password, salt, rounds)
     }
 }
 
@@ -59,15 +59,17 @@ mod tests {
         let key = TokenKey::new(&Secret::new("key"));
         let id = "VQu355YwThyopxDDkP8twQ";
         let secret = "MqSesLqS76OOjRMua8cGYGFx76+UBmnbbNP1ky30HzaQWOZC3dyGz1re/8dbKZ2hRHvXX4AE7q/IugABIjVMBg==";
-        assert_eq!(STANDARD.encode(key.sign(id)), secret);
+        assert_eq!(STANDARD.encode(key.token_hmac(id)), secret);
     }
 
     #[test]
     fn s36_hmac_is_bound_to_one_token_and_one_key() {
         let key = TokenKey::new(&Secret::new("key"));
-        let secret = key.sign("one");
-        assert!(key.is_of("one", &secret));
-        assert!(!key.is_of("two", &secret) && !key.is_of("one", &secret[..63]) && !key.is_of("one", &[]));
-        assert!(!TokenKey::new(&Secret::new("kez")).is_of("one", &secret));
+        let secret = key.token_hmac("one");
+        assert!(key.verify_hmac("one", &secret));
+        assert!(
+            !key.verify_hmac("two", &secret) && !key.verify_hmac("one", &secret[..63]) && !key.verify_hmac("one", &[])
+        );
+        assert!(!TokenKey::new(&Secret::new("kez")).verify_hmac("one", &secret));
     }
 }

@@ -6,7 +6,7 @@ use x509_parser::nom::Parser;
 use x509_parser::prelude::{AttributeTypeAndValue, X509Certificate, X509CertificateParser, X509Name};
 
 /// Attributes that have a short name, keyed by object identifier.
-const KEYWORDS: &[(&[u8], &str)] = &[
+const ATTRIBUTE_SHORT_NAMES: &[(&[u8], &str)] = &[
     (&[0x55, 4, 3], "CN"),
     (&[0x55, 4, 6], "C"),
     (&[0x55, 4, 7], "L"),
@@ -18,12 +18,12 @@ const KEYWORDS: &[(&[u8], &str)] = &[
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
 ];
 /// Special characters that are escaped with a backslash.
-const ESCAPED: &str = ",=+<>#;\"\\";
+const ESCAPED_CHARS: &str = ",=+<>#;\"\\";
 
 /// Returns the subject of a DER certificate, or `None` if it cannot be parsed.
 #[must_use]
 pub fn subject(certificate: &[u8]) -> Option<String> {
-    render(parse(certificate)?.subject())
+    format_name(parse(certificate)?.subject())
 }
 
 /// Returns whether the subject of `issuer` is the issuer of `certificate`. Signatures are checked by rustls.
@@ -36,20 +36,20 @@ fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
 }
 
 /// Formats a name as Java does. The library's own format uses a different order and does not escape.
-fn render(name: &X509Name<'_>) -> Option<String> {
+fn format_name(name: &X509Name<'_>) -> Option<String> {
     let mut parts = Vec::new();
     for relative_name in name.iter() {
-        parts.push(relative_name.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
+        parts.push(relative_name.iter().map(format_attribute).collect::<Option<Vec<_>>>()?.join("+"));
     }
     parts.reverse();
     Some(parts.join(","))
 }
 
-fn attribute(pair: &AttributeTypeAndValue<'_>) -> Option<String> {
+fn format_attribute(pair: &AttributeTypeAndValue<'_>) -> Option<String> {
     let (oid, value) = (pair.attr_type(), pair.attr_value());
-    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid.as_bytes()).map(|(_, keyword)| *keyword);
+    let keyword = ATTRIBUTE_SHORT_NAMES.iter().find(|(known, _)| *known == oid.as_bytes()).map(|(_, keyword)| *keyword);
     let mut out = String::new();
-    match (keyword, text(value)) {
+    match (keyword, decode_string(value)) {
         (Some(keyword), Some(text)) => write_escaped(&mut out, keyword, &text),
         (keyword, _) => {
             let hex: String = value.to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -69,7 +69,7 @@ fn write_escaped(out: &mut String, keyword: &str, text: &str) {
     for c in inner.chars() {
         match c {
             '\0' => out.push_str("\\00"),
-            c if ESCAPED.contains(c) => out.extend(['\\', c]),
+            c if ESCAPED_CHARS.contains(c) => out.extend(['\\', c]),
             c => out.push(c),
         }
     }
@@ -77,7 +77,7 @@ fn write_escaped(out: &mut String, keyword: &str, text: &str) {
 }
 
 /// Decodes a value of one of the ASN.1 string types.
-fn text(value: &Any<'_>) -> Option<String> {
+fn decode_string(value: &Any<'_>) -> Option<String> {
     match value.tag() {
         Tag::Utf8String => String::from_utf8(value.data.to_vec()).ok(),
         Tag::TeletexString | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {
@@ -91,7 +91,7 @@ fn text(value: &Any<'_>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::render;
+    use super::format_name;
     use x509_parser::prelude::{FromDer, X509Name};
 
     fn bytes(hex: &str) -> Vec<u8> {
@@ -116,14 +116,14 @@ mod tests {
             ("300b3109300706035504031300", "CN="),
         ] {
             let der = bytes(encoded);
-            assert_eq!(render(&X509Name::from_der(&der).expect("a name").1).as_deref(), Some(name));
+            assert_eq!(format_name(&X509Name::from_der(&der).expect("a name").1).as_deref(), Some(name));
         }
     }
 
     #[test]
     fn malformed_certificate_has_no_subject() {
-        for wrong in [&[][..], &[0x30, 0], &[0x30, 2, 0x30, 0], b"-----BEGIN"] {
-            assert_eq!(super::subject(wrong), None);
+        for malformed in [&[][..], &[0x30, 0], &[0x30, 2, 0x30, 0], b"-----BEGIN"] {
+            assert_eq!(super::subject(malformed), None);
         }
     }
 }

@@ -22,7 +22,7 @@ impl fmt::Debug for LoginModule {
 impl LoginModule {
     /// Returns the class name without its package, such as `PlainLoginModule`.
     #[must_use]
-    pub fn simple_class(&self) -> &str {
+    pub fn simple_class_name(&self) -> &str {
         self.class.rsplit('.').next().unwrap_or_default()
     }
 
@@ -42,7 +42,7 @@ impl LoginModule {
 ///
 /// # Errors
 /// Returns a description of the syntax error. It omits the input, which may contain a password.
-pub fn login_module(text: &str) -> Result<LoginModule, ConfigError> {
+pub fn parse_login_module(text: &str) -> Result<LoginModule, ConfigError> {
     let mut words = JaasTokenizer(text);
     let class = words.next()?.filter(|word| !word.quoted).ok_or("no login module is specified")?.text;
     let flag = words.next()?.map(|word| word.text.to_ascii_lowercase()).unwrap_or_default();
@@ -55,8 +55,8 @@ pub fn login_module(text: &str) -> Result<LoginModule, ConfigError> {
         if name.is(";") {
             break;
         }
-        let is_given = words.next()?.is_some_and(|word| word.is("="));
-        let value = words.next()?.filter(|word| is_given && !word.is(";") && !word.is("="));
+        let has_equals = words.next()?.is_some_and(|word| word.is("="));
+        let value = words.next()?.filter(|word| has_equals && !word.is(";") && !word.is("="));
         let value = value.ok_or_else(|| format!("option {} has no value: expected NAME=\"VALUE\"", name.text))?;
         options.insert(name.text, value.text);
     }
@@ -74,8 +74,8 @@ struct JaasToken {
 }
 
 impl JaasToken {
-    fn is(&self, sign: &str) -> bool {
-        !self.quoted && self.text == sign
+    fn is(&self, symbol: &str) -> bool {
+        !self.quoted && self.text == symbol
     }
 }
 
@@ -89,10 +89,10 @@ impl JaasTokenizer<'_> {
         if first == '"' || first == '\'' {
             return self.quoted(first).map(Some);
         }
-        let is_sign = |c: char| c == '=' || c == ';';
-        let end = match is_sign(first) {
+        let is_symbol = |c: char| c == '=' || c == ';';
+        let end = match is_symbol(first) {
             true => 1,
-            false => self.0.find(|c: char| c.is_whitespace() || is_sign(c)).unwrap_or(self.0.len()),
+            false => self.0.find(|c: char| c.is_whitespace() || is_symbol(c)).unwrap_or(self.0.len()),
         };
         let (word, rest) = self.0.split_at(end);
         self.0 = rest;
@@ -124,23 +124,23 @@ impl JaasTokenizer<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::login_module;
+    use super::parse_login_module;
 
-    const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required\n  username=\"admin\" \
+    const PLAIN_JAAS_CONFIG: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required\n  username=\"admin\" \
                          password=\"a;b=\\\"c\\\\\"\n user_admin='x y' user_alice=bare ;\n";
 
     #[test]
     fn parses_example_from_kafka_documentation() {
-        let module = login_module(PLAIN).expect("it is in order");
-        assert_eq!(module.simple_class(), "PlainLoginModule");
+        let module = parse_login_module(PLAIN_JAAS_CONFIG).expect("it is in order");
+        assert_eq!(module.simple_class_name(), "PlainLoginModule");
         assert_eq!(module.option("password"), Some("a;b=\"c\\"));
         assert_eq!(module.users().collect::<Vec<_>>(), [("admin", "x y"), ("alice", "bare")]);
-        assert_eq!(login_module("C required;").expect("it is in order").options.len(), 0);
+        assert_eq!(parse_login_module("C required;").expect("it is in order").options.len(), 0);
     }
 
     #[test]
     fn syntax_errors_do_not_reveal_passwords() {
-        for (text, why) in [
+        for (text, reason) in [
             ("", "no login module"),
             ("C", "`required`"),
             ("C required", "semicolon"),
@@ -149,9 +149,9 @@ mod tests {
             ("C required password=;", "option password has no value"),
             ("C required; D required;", "more than one"),
         ] {
-            let told = login_module(text).expect_err("it is wrong");
-            assert!(told.contains(why) && !told.contains("s3cret"), "{text}: {told}");
+            let error = parse_login_module(text).expect_err("it is wrong");
+            assert!(error.contains(reason) && !error.contains("s3cret"), "{text}: {error}");
         }
-        assert!(!format!("{:?}", login_module(PLAIN)).contains("bare"));
+        assert!(!format!("{:?}", parse_login_module(PLAIN_JAAS_CONFIG)).contains("bare"));
     }
 }

@@ -89,13 +89,13 @@ impl KeyStore {
 /// Builds the certificate chain from `leaf`, using the issuers found in `others`.
 fn chain(leaf: Vec<u8>, others: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let mut chain = vec![leaf];
-    while let Some(above) = issuer_of(&chain[chain.len() - 1], others).filter(|above| !chain.contains(above)) {
+    while let Some(above) = find_issuer(&chain[chain.len() - 1], others).filter(|above| !chain.contains(above)) {
         chain.push(above.clone());
     }
     chain
 }
 
-fn issuer_of<'o>(certificate: &[u8], others: &'o [Vec<u8>]) -> Option<&'o Vec<u8>> {
+fn find_issuer<'o>(certificate: &[u8], others: &'o [Vec<u8>]) -> Option<&'o Vec<u8>> {
     others.iter().find(|other| is_issuer_of(other, certificate))
 }
 

@@ -12,13 +12,13 @@ pub struct MappingRules(Vec<Rule>);
 
 #[derive(Clone, Debug)]
 enum Rule {
-    AsItIs,
-    Replace { pattern: Regex, replacement: String, case: Case },
+    Unchanged,
+    Replace { pattern: Regex, replacement: String, case: CaseConversion },
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Case {
-    Kept,
+enum CaseConversion {
+    Preserve,
     Lower,
     Upper,
 }
@@ -42,7 +42,7 @@ impl MappingRules {
             };
         }
         if rules.is_empty() {
-            rules.push(Rule::AsItIs);
+            rules.push(Rule::Unchanged);
         }
         Ok(MappingRules(rules))
     }
@@ -51,13 +51,13 @@ impl MappingRules {
     #[must_use]
     pub fn apply(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
-            Rule::AsItIs => Some(name.to_owned()),
+            Rule::Unchanged => Some(name.to_owned()),
             Rule::Replace { pattern, replacement, case } => {
-                let mapped = replace(replacement, &pattern.captures(name)?);
+                let mapped = expand_replacement(replacement, &pattern.captures(name)?);
                 Some(match case {
-                    Case::Kept => mapped,
-                    Case::Lower => mapped.to_lowercase(),
-                    Case::Upper => mapped.to_uppercase(),
+                    CaseConversion::Preserve => mapped,
+                    CaseConversion::Lower => mapped.to_lowercase(),
+                    CaseConversion::Upper => mapped.to_uppercase(),
                 })
             }
         })
@@ -66,16 +66,17 @@ impl MappingRules {
 
 fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
-        return Ok((Rule::AsItIs, rest));
+        return Ok((Rule::Unchanged, rest));
     }
-    let wrong = || format!("`{text}` is neither DEFAULT nor RULE:PATTERN/REPLACEMENT/ with an optional L or U suffix");
-    let rule = text.strip_prefix("RULE:").ok_or_else(wrong)?;
-    let (pattern, rest) = until_slash(rule).ok_or_else(wrong)?;
-    let (replacement, rest) = until_slash(rest).ok_or_else(wrong)?;
+    let invalid =
+        || format!("`{text}` is neither DEFAULT nor RULE:PATTERN/REPLACEMENT/ with an optional L or U suffix");
+    let rule = text.strip_prefix("RULE:").ok_or_else(invalid)?;
+    let (pattern, rest) = split_at_slash(rule).ok_or_else(invalid)?;
+    let (replacement, rest) = split_at_slash(rest).ok_or_else(invalid)?;
     let (case, rest) = match rest.as_bytes().first() {
-        Some(b'L') => (Case::Lower, &rest[1..]),
-        Some(b'U') => (Case::Upper, &rest[1..]),
-        _ => (Case::Kept, rest),
+        Some(b'L') => (CaseConversion::Lower, &rest[1..]),
+        Some(b'U') => (CaseConversion::Upper, &rest[1..]),
+        _ => (CaseConversion::Preserve, rest),
     };
     // Java's regexes support more, such as lookahead, but can take unbounded time (S35).
     let compiled = Regex::new(&format!("^(?:{pattern})$"));
@@ -84,7 +85,7 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
 }
 
 /// Splits at the first unescaped slash.
-fn until_slash(text: &str) -> Option<(&str, &str)> {
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     let mut escaped = false;
     for (at, c) in text.char_indices() {
         match c {
@@ -99,7 +100,7 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
 
 /// Substitutes group references such as `$1`. As in Java, a reference takes as many digits as still form a valid group
 /// number.
-fn replace(replacement: &str, groups: &regex::Captures<'_>) -> String {
+fn expand_replacement(replacement: &str, groups: &regex::Captures<'_>) -> String {
     let mut out = String::new();
     let mut chars = replacement.chars().peekable();
     while let Some(c) = chars.next() {
@@ -127,7 +128,7 @@ fn replace(replacement: &str, groups: &regex::Captures<'_>) -> String {
 mod tests {
     use super::MappingRules;
 
-    fn mapped(rules: &str, name: &str) -> Option<String> {
+    fn map_name(rules: &str, name: &str) -> Option<String> {
         MappingRules::parse(rules).expect("the rules are in order").apply(name)
     }
 
@@ -136,7 +137,7 @@ mod tests {
     fn kip_371_example_rules() {
         let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/, RULE:^CN=(.*?),OU=(.*?),O=(.*?),L=(.*?),ST=(.*?),C=(.*?)$/$1@$2/L, \
                      RULE:^.*[Cc][Nn]=([a-zA-Z0-9.]*).*$/$1/L, DEFAULT";
-        let is = |name: &str, expected: &str| assert_eq!(mapped(rules, name).as_deref(), Some(expected), "{name}");
+        let is = |name: &str, expected: &str| assert_eq!(map_name(rules, name).as_deref(), Some(expected), "{name}");
         is("CN=serviceuser,OU=ServiceUsers,O=Unknown,L=Unknown,ST=Unknown,C=Unknown", "serviceuser");
         is("CN=adminUser,OU=Admin,O=Unknown,L=Unknown,ST=Unknown,C=Unknown", "adminuser@admin");
         is("OU=JavaEngineering,O=B,CN=kafka.Client", "kafka.client");
@@ -145,27 +146,27 @@ mod tests {
 
     #[test]
     fn name_without_a_matching_rule_is_not_mapped() {
-        assert_eq!(mapped("RULE:^CN=([^,]+)$/$1/U", "CN=a").as_deref(), Some("A"));
-        assert_eq!(mapped("RULE:^CN=([^,]+)$/$1/", "CN=a,O=b"), None);
-        assert_eq!(mapped("", "CN=a").as_deref(), Some("CN=a"));
-        assert_eq!(mapped(r"RULE:^CN=(.)(.*)$/$11\/\$$9/", "CN=ab").as_deref(), Some("a1/$"));
+        assert_eq!(map_name("RULE:^CN=([^,]+)$/$1/U", "CN=a").as_deref(), Some("A"));
+        assert_eq!(map_name("RULE:^CN=([^,]+)$/$1/", "CN=a,O=b"), None);
+        assert_eq!(map_name("", "CN=a").as_deref(), Some("CN=a"));
+        assert_eq!(map_name(r"RULE:^CN=(.)(.*)$/$11\/\$$9/", "CN=ab").as_deref(), Some("a1/$"));
     }
 
     /// S35: a pattern runs in linear time and must match the whole name.
     #[test]
     fn s35_crafted_name_neither_matches_nor_backtracks() {
-        assert_eq!(mapped("RULE:CN=admin/admin/", "CN=admin,OU=guests"), None);
-        assert_eq!(mapped("RULE:CN=admin/admin/", "O=x,CN=admin"), None);
+        assert_eq!(map_name("RULE:CN=admin/admin/", "CN=admin,OU=guests"), None);
+        assert_eq!(map_name("RULE:CN=admin/admin/", "O=x,CN=admin"), None);
         // A comma inside a value is escaped, so it does not end the value.
-        assert_eq!(mapped("RULE:^CN=([^,\\\\]+),OU=.*$/$1/", r"CN=admin\,OU=x,OU=y"), None);
+        assert_eq!(map_name("RULE:^CN=([^,\\\\]+),OU=.*$/$1/", r"CN=admin\,OU=x,OU=y"), None);
         let long = format!("CN={}!", "a".repeat(50_000));
-        assert_eq!(mapped("RULE:^CN=(a+)+$/$1/", &long), None);
+        assert_eq!(map_name("RULE:^CN=(a+)+$/$1/", &long), None);
     }
 
     #[test]
     fn invalid_rule_is_rejected() {
-        for wrong in ["RULE:a", "RULE:a/b", "RULE:(/b/", "default", "RULE:a/b/LL", "RULE:(?=a)/b/"] {
-            assert!(MappingRules::parse(wrong).is_err(), "{wrong}");
+        for invalid in ["RULE:a", "RULE:a/b", "RULE:(/b/", "default", "RULE:a/b/LL", "RULE:(?=a)/b/"] {
+            assert!(MappingRules::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -40,8 +40,8 @@ mod tests {
     fn message_requires_three_parts_and_a_password() {
         let parsed = Message { authorization_id: "", user: "alice", password: "pass word" };
         assert_eq!(parse(&message("alice", "pass word")), Ok(parsed));
-        for wrong in [&b""[..], b"alice", b"\0alice", b"\0alice\0", b"\0\0secret", b"\0a\0b\0c", b"\0\xff\0b"] {
-            assert!(parse(wrong).is_err(), "{wrong:?}");
+        for invalid in [&b""[..], b"alice", b"\0alice", b"\0alice\0", b"\0\0secret", b"\0a\0b\0c", b"\0\xff\0b"] {
+            assert!(parse(invalid).is_err(), "{invalid:?}");
         }
     }
 }

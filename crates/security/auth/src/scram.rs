@@ -15,7 +15,7 @@ pub const ITERATIONS_MIN: i32 = 4096;
 /// Maximum iteration count, as in Kafka. A higher count would only waste client CPU time.
 pub const ITERATIONS_MAX: i32 = 16384;
 /// The GS2 header for no channel binding and no authorization ID.
-const NO_BINDING: &str = "n,,";
+const GS2_HEADER_NO_BINDING: &str = "n,,";
 /// The extension that marks the username as a delegation token ID (KIP-48).
 const TOKEN_EXTENSION: &str = "tokenauth=true";
 
@@ -55,7 +55,7 @@ impl ScramHash {
         }
     }
 
-    fn sign(self, key: &[u8], text: &[u8]) -> Vec<u8> {
+    fn compute_hmac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
         hmac::sign(&hmac::Key::new(self.hmac(), key), text).as_ref().to_vec()
     }
 
@@ -102,26 +102,26 @@ impl std::fmt::Debug for ScramCredential {
 impl ScramCredential {
     /// Derives a credential from a password.
     #[must_use]
-    pub fn of_password(hash: ScramHash, password: &str, salt: Vec<u8>, iterations: NonZeroU32) -> Self {
+    pub fn from_password(hash: ScramHash, password: &str, salt: Vec<u8>, iterations: NonZeroU32) -> Self {
         let salted = hash.salted_password(password, &salt, iterations);
         let iterations = i32::try_from(iterations.get()).unwrap_or(i32::MAX);
-        Self::of_salted_password(hash, &salted, salt, iterations)
+        Self::from_salted_password(hash, &salted, salt, iterations)
     }
 
     /// Derives a credential from a salted password, which is what a client sends to change its password.
     #[must_use]
-    pub fn of_salted_password(hash: ScramHash, salted: &[u8], salt: Vec<u8>, iterations: i32) -> Self {
-        let stored_key = hash.digest(&hash.sign(salted, b"Client Key"));
-        Self { salt, stored_key, server_key: hash.sign(salted, b"Server Key"), iterations }
+    pub fn from_salted_password(hash: ScramHash, salted: &[u8], salt: Vec<u8>, iterations: i32) -> Self {
+        let stored_key = hash.digest(&hash.compute_hmac(salted, b"Client Key"));
+        Self { salt, stored_key, server_key: hash.compute_hmac(salted, b"Server Key"), iterations }
     }
 
     /// Returns a fake credential for an unknown user, which no password matches. The salt is stable per username, so an
     /// attacker cannot distinguish it from a real one (S29).
-    pub(crate) fn of_nobody(hash: ScramHash, user: &str, secret: &[u8]) -> Self {
-        let of = |what: &str| hash.sign(secret, format!("{what}:{user}").as_bytes());
-        let mut salt = of("salt");
+    pub(crate) fn for_unknown_user(hash: ScramHash, user: &str, secret: &[u8]) -> Self {
+        let derive = |label: &str| hash.compute_hmac(secret, format!("{label}:{user}").as_bytes());
+        let mut salt = derive("salt");
         salt.truncate(SALT_BYTES);
-        Self { salt, stored_key: of("stored key"), server_key: of("server key"), iterations: ITERATIONS_MIN }
+        Self { salt, stored_key: derive("stored key"), server_key: derive("server key"), iterations: ITERATIONS_MIN }
     }
 }
 
@@ -145,10 +145,10 @@ pub(crate) struct ClientFirst {
 impl ClientFirst {
     /// Parses the message of a client whose username is already known. Accepts the `y` flag, with which a client says
     /// that it supports channel binding but was not offered it.
-    pub(crate) fn parse_for(user: &str, message: &[u8]) -> Option<ClientFirst> {
+    pub(crate) fn parse_for_user(user: &str, message: &[u8]) -> Option<ClientFirst> {
         let text = std::str::from_utf8(message).ok()?;
         let bare = text.strip_prefix("n,,").or_else(|| text.strip_prefix("y,,"))?;
-        let nonce = bare.split(',').nth(1)?.strip_prefix("r=").filter(|nonce| is_nonce(nonce))?;
+        let nonce = bare.split(',').nth(1)?.strip_prefix("r=").filter(|nonce| is_valid_nonce(nonce))?;
         Some(ClientFirst {
             header: text[..text.len() - bare.len()].to_owned(),
             bare: bare.to_owned(),
@@ -169,7 +169,7 @@ impl ClientFirst {
         };
         let mut parts = bare.split(',');
         let user = unescape(parts.next()?.strip_prefix("n=")?)?;
-        let nonce = parts.next()?.strip_prefix("r=").filter(|nonce| is_nonce(nonce))?;
+        let nonce = parts.next()?.strip_prefix("r=").filter(|nonce| is_valid_nonce(nonce))?;
         if user.is_empty() {
             return None;
         }
@@ -181,20 +181,20 @@ impl ClientFirst {
 
 /// The server's state between its first and final messages.
 #[derive(Debug)]
-pub(crate) struct Challenge {
+pub(crate) struct ScramChallenge {
     hash: ScramHash,
     credential: ScramCredential,
-    first: ClientFirst,
+    client_first: ClientFirst,
     nonce: String,
     message: String,
 }
 
-impl Challenge {
+impl ScramChallenge {
     /// Creates the challenge for a client-first message. `nonce` must never be reused.
-    pub(crate) fn new(hash: ScramHash, credential: ScramCredential, first: ClientFirst, nonce: &str) -> Self {
-        let nonce = format!("{}{nonce}", first.nonce);
+    pub(crate) fn new(hash: ScramHash, credential: ScramCredential, client_first: ClientFirst, nonce: &str) -> Self {
+        let nonce = format!("{}{nonce}", client_first.nonce);
         let message = format!("r={nonce},s={},i={}", STANDARD.encode(&credential.salt), credential.iterations);
-        Self { hash, credential, first, nonce, message }
+        Self { hash, credential, client_first, nonce, message }
     }
 
     /// Returns the server-first message.
@@ -204,27 +204,27 @@ impl Challenge {
 
     /// Returns whether this is the client-final message of librdkafka before 2.6.1, which repeats a nonce. Kafka has
     /// rejected it since version 4 (CVE-2024-56128).
-    pub(crate) fn is_of_old_librdkafka(&self, message: &[u8]) -> bool {
-        let nonce = format!(",r={}{},", self.first.nonce, self.nonce);
+    pub(crate) fn is_from_old_librdkafka(&self, message: &[u8]) -> bool {
+        let nonce = format!(",r={}{},", self.client_first.nonce, self.nonce);
         std::str::from_utf8(message).is_ok_and(|text| text.contains(&nonce))
     }
 
     /// Verifies the client's proof and returns the server-final message.
-    pub(crate) fn finish(&self, message: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn verify_client_final(&self, message: &[u8]) -> Option<Vec<u8>> {
         let text = std::str::from_utf8(message).ok()?;
         let (without_proof, proof) = text.rsplit_once(",p=")?;
         let mut parts = without_proof.split(',');
         let binding = STANDARD.decode(parts.next()?.strip_prefix("c=")?).ok()?;
         let nonce = parts.next()?.strip_prefix("r=")?;
-        if binding != self.first.header.as_bytes() || nonce != self.nonce {
+        if binding != self.client_first.header.as_bytes() || nonce != self.nonce {
             return None;
         }
-        let signed = format!("{},{},{without_proof}", self.first.bare, self.message);
-        let signature = self.hash.sign(&self.credential.stored_key, signed.as_bytes());
+        let signed = format!("{},{},{without_proof}", self.client_first.bare, self.message);
+        let signature = self.hash.compute_hmac(&self.credential.stored_key, signed.as_bytes());
         let client_key = xor(&STANDARD.decode(proof).ok()?, &signature)?;
         let is_right: bool = self.hash.digest(&client_key).ct_eq(&self.credential.stored_key).into();
         is_right.then(|| {
-            let signature = self.hash.sign(&self.credential.server_key, signed.as_bytes());
+            let signature = self.hash.compute_hmac(&self.credential.server_key, signed.as_bytes());
             format!("v={}", STANDARD.encode(signature)).into_bytes()
         })
     }
@@ -238,25 +238,25 @@ pub(crate) struct Client {
     bare: String,
     nonce: String,
     /// The expected server-final message, set once the proof is sent.
-    expected: Option<String>,
+    expected_server_final: Option<String>,
 }
 
 impl Client {
     pub(crate) fn new(hash: ScramHash, user: &str, password: &crate::Secret, is_token: bool, nonce: &str) -> Self {
         let extension = if is_token { format!(",{TOKEN_EXTENSION}") } else { String::new() };
         let bare = format!("n={},r={nonce}{extension}", escape(user));
-        Self { hash, password: password.clone(), bare, nonce: nonce.to_owned(), expected: None }
+        Self { hash, password: password.clone(), bare, nonce: nonce.to_owned(), expected_server_final: None }
     }
 
-    pub(crate) fn first(&self) -> Vec<u8> {
-        format!("{NO_BINDING}{}", self.bare).into_bytes()
+    pub(crate) fn client_first(&self) -> Vec<u8> {
+        format!("{GS2_HEADER_NO_BINDING}{}", self.bare).into_bytes()
     }
 
     /// Responds to the server-first message, or verifies the server-final message, which needs no response.
     pub(crate) fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
         let text =
             std::str::from_utf8(message).map_err(|_| "the server's SCRAM message is not valid UTF-8".to_owned())?;
-        if let Some(expected) = &self.expected {
+        if let Some(expected) = &self.expected_server_final {
             return match text == expected {
                 true => Ok(None),
                 false => Err("it does not know the password either: this is not the server that it says it is".into()),
@@ -273,14 +273,15 @@ impl Client {
             )
             .into());
         }
-        let salted = self.hash.salted_password(self.password.reveal(), &salt, iterations);
-        let without_proof = format!("c={},r={nonce}", STANDARD.encode(NO_BINDING));
+        let salted = self.hash.salted_password(self.password.expose_secret(), &salt, iterations);
+        let without_proof = format!("c={},r={nonce}", STANDARD.encode(GS2_HEADER_NO_BINDING));
         let signed = format!("{},{text},{without_proof}", self.bare);
-        let client_key = self.hash.sign(&salted, b"Client Key");
-        let signature = self.hash.sign(&self.hash.digest(&client_key), signed.as_bytes());
+        let client_key = self.hash.compute_hmac(&salted, b"Client Key");
+        let signature = self.hash.compute_hmac(&self.hash.digest(&client_key), signed.as_bytes());
         let proof = xor(&client_key, &signature).expect("both are as long as the hash");
-        let server_key = self.hash.sign(&salted, b"Server Key");
-        self.expected = Some(format!("v={}", STANDARD.encode(self.hash.sign(&server_key, signed.as_bytes()))));
+        let server_key = self.hash.compute_hmac(&salted, b"Server Key");
+        self.expected_server_final =
+            Some(format!("v={}", STANDARD.encode(self.hash.compute_hmac(&server_key, signed.as_bytes()))));
         Ok(Some(format!("{without_proof},p={}", STANDARD.encode(proof)).into_bytes()))
     }
 
@@ -299,7 +300,7 @@ fn xor(left: &[u8], right: &[u8]) -> Option<Vec<u8>> {
     (left.len() == right.len()).then(|| left.iter().zip(right).map(|(left, right)| left ^ right).collect())
 }
 
-fn is_nonce(text: &str) -> bool {
+fn is_valid_nonce(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 

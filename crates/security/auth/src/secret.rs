@@ -16,7 +16,7 @@ impl Secret {
 
     /// Returns the secret text. Call this only where the value is actually needed.
     #[must_use]
-    pub fn reveal(&self) -> &str {
+    pub fn expose_secret(&self) -> &str {
         &self.0
     }
 }

@@ -2,13 +2,13 @@
 
 use crate::host::Host;
 use std::fmt;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// The resource name of the cluster.
 const CLUSTER_NAME: &str = "kafka-cluster";
 
 /// The wildcard principal, which matches all users.
-pub(crate) const EVERYBODY: &str = "User:*";
+pub(crate) const WILDCARD_PRINCIPAL: &str = "User:*";
 
 /// Defines an enum with Kafka's protocol codes and names.
 macro_rules! words {
@@ -143,7 +143,7 @@ impl ResourceType {
 
     /// Returns the error code for a denied operation on this resource type.
     #[must_use]
-    pub const fn denied(self) -> ErrorCode {
+    pub const fn denied_error_code(self) -> ErrorCode {
         match self {
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
@@ -158,37 +158,37 @@ impl ResourceType {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resource<'a> {
     /// The resource type.
-    pub kind: ResourceType,
+    pub resource_type: ResourceType,
     /// The resource name.
     pub name: &'a str,
 }
 
 impl<'a> Resource<'a> {
     /// The cluster.
-    pub const CLUSTER: Resource<'static> = Resource { kind: ResourceType::Cluster, name: CLUSTER_NAME };
+    pub const CLUSTER: Resource<'static> = Resource { resource_type: ResourceType::Cluster, name: CLUSTER_NAME };
 
     /// Returns a topic resource.
     #[must_use]
     pub const fn topic(name: &'a str) -> Self {
-        Self { kind: ResourceType::Topic, name }
+        Self { resource_type: ResourceType::Topic, name }
     }
 
     /// Returns a group resource.
     #[must_use]
     pub const fn group(name: &'a str) -> Self {
-        Self { kind: ResourceType::Group, name }
+        Self { resource_type: ResourceType::Group, name }
     }
 
     /// Returns a transactional ID resource.
     #[must_use]
     pub const fn transactional_id(name: &'a str) -> Self {
-        Self { kind: ResourceType::TransactionalId, name }
+        Self { resource_type: ResourceType::TransactionalId, name }
     }
 }
 
 impl fmt::Display for Resource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.kind, self.name)
+        write!(f, "{}:{}", self.resource_type, self.name)
     }
 }
 
@@ -196,7 +196,7 @@ impl fmt::Display for Resource<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Principal<'a> {
     /// The principal type: `User`, except for custom types.
-    pub kind: &'a str,
+    pub resource_type: &'a str,
     /// The user's name.
     pub name: &'a str,
 }
@@ -205,14 +205,14 @@ impl<'a> Principal<'a> {
     /// Parses `KIND:NAME`. The name may contain further colons.
     #[must_use]
     pub fn parse(text: &'a str) -> Option<Self> {
-        let (kind, name) = text.split_once(':')?;
-        Some(Self { kind, name })
+        let (resource_type, name) = text.split_once(':')?;
+        Some(Self { resource_type, name })
     }
 }
 
 impl fmt::Display for Principal<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.kind, self.name)
+        write!(f, "{}:{}", self.resource_type, self.name)
     }
 }
 
@@ -220,7 +220,7 @@ impl fmt::Display for Principal<'_> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Acl {
     /// The type of the resources.
-    pub kind: ResourceType,
+    pub resource_type: ResourceType,
     /// The resource name or prefix.
     pub name: Box<str>,
     /// Whether `name` is a literal or a prefix.
@@ -242,7 +242,7 @@ impl Acl {
     pub fn from_codes(codes: [i8; 4], name: &str, principal: &str, host: &str) -> Option<Self> {
         let [kind, pattern, operation, permission] = codes;
         Some(Self {
-            kind: ResourceType::from_code(kind)?,
+            resource_type: ResourceType::from_code(kind)?,
             name: name.into(),
             pattern: Pattern::from_code(pattern)?,
             principal: principal.into(),
@@ -256,9 +256,9 @@ impl Acl {
     ///
     /// # Errors
     /// Returns INVALID_REQUEST with the same message as Kafka's controller.
-    pub fn check(&self) -> Result<(), Refusal> {
-        let invalid = |why: String| Err(Refusal::new(ErrorCode::InvalidRequest, why));
-        if self.kind == ResourceType::Cluster && *self.name != *CLUSTER_NAME {
+    pub fn check(&self) -> Result<(), ApiError> {
+        let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+        if self.resource_type == ResourceType::Cluster && *self.name != *CLUSTER_NAME {
             return invalid(format!("The only valid name for the CLUSTER resource is {CLUSTER_NAME}"));
         }
         if self.name.is_empty() {
@@ -271,7 +271,7 @@ impl Acl {
                 self.principal
             ));
         }
-        Host::check(&self.host).map_err(|why| Refusal::new(ErrorCode::InvalidRequest, why))
+        Host::check(&self.host).map_err(|reason| ApiError::new(ErrorCode::InvalidRequest, reason))
     }
 
     /// Returns whether the host is a CIDR range, which Kafka supports from metadata.version 4.4-IV1.
@@ -282,14 +282,14 @@ impl Acl {
 
     /// Returns whether the host is not an address, a range or `*`. Kafka accepts such an ACL, but it never matches.
     #[must_use]
-    pub fn is_for_no_host(&self) -> bool {
-        matches!(Host::parse(&self.host), Host::Nowhere)
+    pub fn has_unmatchable_host(&self) -> bool {
+        matches!(Host::parse(&self.host), Host::Unmatchable)
     }
 }
 
 impl fmt::Display for Acl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Acl { kind, name, pattern, principal, host, operation, permission } = self;
-        write!(f, "{permission} {principal} from {host}: {operation} on {kind}:{pattern}:{name}")
+        let Acl { resource_type, name, pattern, principal, host, operation, permission } = self;
+        write!(f, "{permission} {principal} from {host}: {operation} on {resource_type}:{pattern}:{name}")
     }
 }

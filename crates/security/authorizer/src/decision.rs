@@ -1,7 +1,7 @@
 //! Authorization of a single action.
 
 use crate::acl::{Acl, Operation, Pattern, Permission, Principal, Resource, ResourceType};
-use crate::index::{Index, Rule};
+use crate::index::{AclRule, Index};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
@@ -20,7 +20,9 @@ impl SuperUsers {
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let entries = text.split(';').map(str::trim).filter(|entry| !entry.is_empty());
         let known = |entry: &str| match Principal::parse(entry) {
-            Some(principal) if !principal.kind.is_empty() && !principal.name.is_empty() => Ok(Box::from(entry)),
+            Some(principal) if !principal.resource_type.is_empty() && !principal.name.is_empty() => {
+                Ok(Box::from(entry))
+            }
             _ => Err(format!("invalid entry `{entry}` in super.users: expected KIND:NAME, such as User:admin")),
         };
         Ok(entries.map(known).collect::<Result<_, _>>().map(Self)?)
@@ -46,35 +48,37 @@ pub struct Action<'a> {
 
 /// The reason for an authorization result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Because<'a> {
+pub enum AuthorizationReason<'a> {
     /// The principal is in `super.users`.
     SuperUser,
     /// This ACL matched.
     Acl(&'a Acl),
     /// The resource has ACLs, but none allows the action.
-    NoneAllows,
+    NoAllowingAcl,
     /// There is no ACL for the resource: `allow.everyone.if.no.acl.found` decides.
-    NoAcl,
+    NoAclFound,
 }
 
-impl fmt::Display for Because<'_> {
+impl fmt::Display for AuthorizationReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Because::SuperUser => f.write_str("the principal is listed in super.users"),
-            Because::Acl(acl) => write!(f, "{acl}"),
-            Because::NoneAllows => f.write_str("the resource has ACLs, and none of them allows it"),
-            Because::NoAcl => f.write_str("the resource has no ACL, so allow.everyone.if.no.acl.found decides"),
+            AuthorizationReason::SuperUser => f.write_str("the principal is listed in super.users"),
+            AuthorizationReason::Acl(acl) => write!(f, "{acl}"),
+            AuthorizationReason::NoAllowingAcl => f.write_str("the resource has ACLs, and none of them allows it"),
+            AuthorizationReason::NoAclFound => {
+                f.write_str("the resource has no ACL, so allow.everyone.if.no.acl.found decides")
+            }
         }
     }
 }
 
 /// An authorization result and its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Verdict<'a> {
+pub struct AuthorizationResult<'a> {
     /// Whether the action is allowed.
     pub is_allowed: bool,
     /// The reason for the result.
-    pub because: Because<'a>,
+    pub reason: AuthorizationReason<'a>,
 }
 
 /// An immutable set of the cluster's ACLs, plus the node's authorizer configs. A change to the ACLs creates a new
@@ -82,76 +86,84 @@ pub struct Verdict<'a> {
 #[derive(Clone, Debug)]
 pub struct Authorizer {
     super_users: Arc<SuperUsers>,
-    everybody_if_no_acl: bool,
+    allow_if_no_acl: bool,
     by_type: BTreeMap<ResourceType, Index>,
 }
 
 impl Authorizer {
-    /// Creates an authorizer. `everybody_if_no_acl` is `allow.everyone.if.no.acl.found`.
+    /// Creates an authorizer. `allow_if_no_acl` is `allow.everyone.if.no.acl.found`.
     #[must_use]
-    pub fn new(super_users: Arc<SuperUsers>, everybody_if_no_acl: bool, acls: &[Arc<Acl>]) -> Self {
-        let of = |kind: &ResourceType| (*kind, Index::of(acls.iter().filter(|acl| acl.kind == *kind)));
-        Self { super_users, everybody_if_no_acl, by_type: ResourceType::ALL.iter().map(of).collect() }
+    pub fn new(super_users: Arc<SuperUsers>, allow_if_no_acl: bool, acls: &[Arc<Acl>]) -> Self {
+        let index_for =
+            |kind: &ResourceType| (*kind, Index::from_acls(acls.iter().filter(|acl| acl.resource_type == *kind)));
+        Self { super_users, allow_if_no_acl, by_type: ResourceType::ALL.iter().map(index_for).collect() }
     }
 
     /// Authorizes an action. A DENY ACL overrides every ALLOW ACL.
     #[must_use]
-    pub fn decide<'a>(&'a self, action: &Action<'a>) -> Verdict<'a> {
+    pub fn authorize<'a>(&'a self, action: &Action<'a>) -> AuthorizationResult<'a> {
         if self.super_users.has(action.principal) {
-            return Verdict { is_allowed: true, because: Because::SuperUser };
+            return AuthorizationResult { is_allowed: true, reason: AuthorizationReason::SuperUser };
         }
         let (mut has_acl, mut allowing) = (false, None);
-        for rules in self.by_type[&action.resource.kind].covering(action.resource.name) {
+        for rules in self.by_type[&action.resource.resource_type].matching_rules(action.resource.name) {
             has_acl = true;
-            for rule in rules.of(action.principal).filter(|rule| speaks_of(rule, action)) {
+            for rule in rules.rules_for(action.principal).filter(|rule| rule_matches(rule, action)) {
                 match rule.acl.permission {
                     Permission::Deny => {
-                        return Verdict { is_allowed: false, because: Because::Acl(&rule.acl) };
+                        return AuthorizationResult { is_allowed: false, reason: AuthorizationReason::Acl(&rule.acl) };
                     }
                     Permission::Allow => allowing = allowing.or(Some(&*rule.acl)),
                 }
             }
         }
         match allowing {
-            Some(acl) => Verdict { is_allowed: true, because: Because::Acl(acl) },
-            None if has_acl => Verdict { is_allowed: false, because: Because::NoneAllows },
-            None => Verdict { is_allowed: self.everybody_if_no_acl, because: Because::NoAcl },
+            Some(acl) => AuthorizationResult { is_allowed: true, reason: AuthorizationReason::Acl(acl) },
+            None if has_acl => AuthorizationResult { is_allowed: false, reason: AuthorizationReason::NoAllowingAcl },
+            None => AuthorizationResult { is_allowed: self.allow_if_no_acl, reason: AuthorizationReason::NoAclFound },
         }
     }
 
     /// Returns whether the principal may perform the operation on at least one resource of this type, existing or not
     /// (KIP-679). An idempotent producer must be able to write to some topic.
     #[must_use]
-    pub fn allows_any(&self, principal: Principal<'_>, host: IpAddr, operation: Operation, kind: ResourceType) -> bool {
+    pub fn allows_any(
+        &self,
+        principal: Principal<'_>,
+        host: IpAddr,
+        operation: Operation,
+        resource_type: ResourceType,
+    ) -> bool {
         // As in Kafka, a name that is unlikely to have an ACL probes the default result.
-        let nameless = Action { principal, host, operation, resource: Resource { kind, name: "hardcode" } };
-        self.decide(&nameless).is_allowed || self.by_type[&kind].allows_any(&nameless)
+        let nameless = Action { principal, host, operation, resource: Resource { resource_type, name: "hardcode" } };
+        self.authorize(&nameless).is_allowed || self.by_type[&resource_type].allows_any(&nameless)
     }
 
     /// Returns the authorized operations for a resource as a bit field of `1 << code` (KIP-430).
     #[must_use]
     pub fn operations(&self, principal: Principal<'_>, host: IpAddr, resource: Resource<'_>) -> i32 {
-        let all = resource.kind.operations().iter();
-        let allowed = all
-            .filter(|operation| self.decide(&Action { principal, host, operation: **operation, resource }).is_allowed);
+        let all = resource.resource_type.operations().iter();
+        let allowed = all.filter(|operation| {
+            self.authorize(&Action { principal, host, operation: **operation, resource }).is_allowed
+        });
         allowed.fold(0, |bits, operation| bits | (1 << operation.code()))
     }
 }
 
 /// Returns whether a rule that matches the action's principal and resource also matches its host and operation.
-fn speaks_of(rule: &Rule, action: &Action<'_>) -> bool {
+fn rule_matches(rule: &AclRule, action: &Action<'_>) -> bool {
     let acl = &rule.acl;
     let is_implied = acl.permission == Permission::Allow && implies(acl.operation, action.operation);
     (acl.operation == Operation::All || acl.operation == action.operation || is_implied) && rule.host.has(action.host)
 }
 
-/// Returns whether allowing `given` implies allowing `wanted`. DENY ACLs imply nothing.
-fn implies(given: Operation, wanted: Operation) -> bool {
-    match wanted {
+/// Returns whether allowing `granted` implies allowing `requested`. DENY ACLs imply nothing.
+fn implies(granted: Operation, requested: Operation) -> bool {
+    match requested {
         Operation::Describe => {
-            matches!(given, Operation::Read | Operation::Write | Operation::Delete | Operation::Alter)
+            matches!(granted, Operation::Read | Operation::Write | Operation::Delete | Operation::Alter)
         }
-        Operation::DescribeConfigs => given == Operation::AlterConfigs,
+        Operation::DescribeConfigs => granted == Operation::AlterConfigs,
         _ => false,
     }
 }
@@ -159,7 +171,11 @@ fn implies(given: Operation, wanted: Operation) -> bool {
 impl Index {
     /// Returns whether some ALLOW ACL is not overridden by DENY ACLs for all the names that it covers.
     fn allows_any(&self, action: &Action<'_>) -> bool {
-        let rules = self.all.of(action.principal).filter(|rule| is_exactly(rule, action)).map(|rule| &*rule.acl);
+        let rules = self
+            .all
+            .rules_for(action.principal)
+            .filter(|rule| rule_matches_exactly(rule, action))
+            .map(|rule| &*rule.acl);
         let (denials, permissions): (Vec<&Acl>, Vec<&Acl>) = rules.partition(|acl| acl.permission == Permission::Deny);
         let is_every = |acl: &Acl| acl.pattern == Pattern::Literal && *acl.name == *"*";
         if denials.iter().any(|acl| is_every(acl)) {
@@ -168,15 +184,15 @@ impl Index {
         let literal: BTreeSet<&str> = names(&denials, Pattern::Literal);
         let prefixed: BTreeSet<&str> = names(&denials, Pattern::Prefixed);
         permissions.into_iter().any(|acl| {
-            let is_taken_back = (acl.pattern == Pattern::Literal && literal.contains(&*acl.name))
+            let is_denied = (acl.pattern == Pattern::Literal && literal.contains(&*acl.name))
                 || prefixed.iter().any(|prefix| acl.name.starts_with(prefix));
-            is_every(acl) || !is_taken_back
+            is_every(acl) || !is_denied
         })
     }
 }
 
 /// Matches a rule's operation and host. Unlike normal authorization, no operation implies another.
-fn is_exactly(rule: &Rule, action: &Action<'_>) -> bool {
+fn rule_matches_exactly(rule: &AclRule, action: &Action<'_>) -> bool {
     let operation = rule.acl.operation;
     (operation == Operation::All || operation == action.operation) && rule.host.has(action.host)
 }

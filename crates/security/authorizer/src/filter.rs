@@ -10,7 +10,7 @@ pub enum PatternFilter {
     /// ACLs that apply to a resource with this name.
     Match,
     /// ACLs of this pattern type with exactly this name.
-    Only(Pattern),
+    Exact(Pattern),
 }
 
 impl PatternFilter {
@@ -20,7 +20,7 @@ impl PatternFilter {
         match code {
             1 => Some(PatternFilter::Any),
             2 => Some(PatternFilter::Match),
-            code => Pattern::from_code(code).map(PatternFilter::Only),
+            code => Pattern::from_code(code).map(PatternFilter::Exact),
         }
     }
 
@@ -30,7 +30,7 @@ impl PatternFilter {
         match self {
             PatternFilter::Any => 1,
             PatternFilter::Match => 2,
-            PatternFilter::Only(pattern) => pattern.code(),
+            PatternFilter::Exact(pattern) => pattern.code(),
         }
     }
 }
@@ -39,7 +39,7 @@ impl PatternFilter {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     /// The type of the resources.
-    pub kind: Option<ResourceType>,
+    pub resource_type: Option<ResourceType>,
     /// The resource name.
     pub name: Option<Box<str>>,
     /// How the name is compared.
@@ -56,8 +56,8 @@ pub struct Filter {
 
 impl Filter {
     /// Selects every ACL.
-    pub const EVERYTHING: Filter = Filter {
-        kind: None,
+    pub const MATCH_ALL: Filter = Filter {
+        resource_type: None,
         name: None,
         pattern: PatternFilter::Any,
         principal: None,
@@ -71,28 +71,28 @@ impl Filter {
     #[must_use]
     pub fn from_codes(codes: [i8; 4], [name, principal, host]: [Option<Box<str>>; 3]) -> Option<Self> {
         const ANY: i8 = 1;
-        fn any_or<T>(code: i8, word: fn(i8) -> Option<T>) -> Option<Option<T>> {
+        fn decode_filter_code<T>(code: i8, word: fn(i8) -> Option<T>) -> Option<Option<T>> {
             if code == ANY { Some(None) } else { word(code).map(Some) }
         }
         let [kind, pattern, operation, permission] = codes;
         Some(Self {
-            kind: any_or(kind, ResourceType::from_code)?,
+            resource_type: decode_filter_code(kind, ResourceType::from_code)?,
             name,
             pattern: PatternFilter::from_code(pattern)?,
             principal,
             host,
-            operation: any_or(operation, Operation::from_code)?,
-            permission: any_or(permission, Permission::from_code)?,
+            operation: decode_filter_code(operation, Operation::from_code)?,
+            permission: decode_filter_code(permission, Permission::from_code)?,
         })
     }
 
     /// Returns whether the filter matches this ACL.
     #[must_use]
     pub fn has(&self, acl: &Acl) -> bool {
-        fn is<T: PartialEq>(wanted: Option<&T>, value: &T) -> bool {
-            wanted.is_none_or(|wanted| wanted == value)
+        fn is<T: PartialEq>(expected: Option<&T>, value: &T) -> bool {
+            expected.is_none_or(|expected| expected == value)
         }
-        is(self.kind.as_ref(), &acl.kind)
+        is(self.resource_type.as_ref(), &acl.resource_type)
             && self.has_name(acl)
             && is(self.principal.as_ref(), &acl.principal)
             && is(self.host.as_ref(), &acl.host)
@@ -101,7 +101,7 @@ impl Filter {
     }
 
     fn has_name(&self, acl: &Acl) -> bool {
-        if let PatternFilter::Only(pattern) = self.pattern
+        if let PatternFilter::Exact(pattern) = self.pattern
             && pattern != acl.pattern
         {
             return false;
@@ -110,7 +110,7 @@ impl Filter {
         match (self.pattern, acl.pattern) {
             (PatternFilter::Match, Pattern::Literal) => *name == acl.name || *acl.name == *"*",
             (PatternFilter::Match, Pattern::Prefixed) => name.starts_with(&*acl.name),
-            (PatternFilter::Any | PatternFilter::Only(_), _) => *name == acl.name,
+            (PatternFilter::Any | PatternFilter::Exact(_), _) => *name == acl.name,
         }
     }
 }

@@ -7,42 +7,42 @@ use types::ConfigError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Host {
     /// `*`.
-    Every,
+    Wildcard,
     /// A single address.
-    One(IpAddr),
-    /// All addresses whose first `bits` are those of `base`; the other bits of `base` are zero.
+    Address(IpAddr),
+    /// All addresses whose first `prefix_len` are those of `base`; the other bits of `base` are zero.
     Range {
         /// The network address. An IPv4 address occupies the upper 32 bits.
         base: u128,
         /// The prefix length.
-        bits: u8,
+        prefix_len: u8,
         /// Whether these are IPv4 addresses.
         is_v4: bool,
     },
     /// A host name such as `localhost`. Kafka accepts it but compares it with addresses, so it never matches.
-    Nowhere,
+    Unmatchable,
 }
 
 impl Host {
     pub(crate) fn parse(text: &str) -> Host {
         if text == "*" {
-            return Host::Every;
+            return Host::Wildcard;
         }
         if let Some((address, bits)) = text.split_once('/') {
-            return range(address, bits).unwrap_or(Host::Nowhere);
+            return range(address, bits).unwrap_or(Host::Unmatchable);
         }
         match text.parse::<IpAddr>() {
             // As in Java, a client with an IPv4-mapped IPv6 address is identified by its IPv4 address.
-            Ok(address) if address.to_canonical() == address => Host::One(address),
-            _ => Host::Nowhere,
+            Ok(address) if address.to_canonical() == address => Host::Address(address),
+            _ => Host::Unmatchable,
         }
     }
 
     /// Rejects an empty host and malformed CIDR notation, as Kafka 4.4.0 does.
     pub(crate) fn check(text: &str) -> Result<(), ConfigError> {
         match Host::parse(text) {
-            Host::Nowhere if text.is_empty() => Err("Host pattern cannot be null or empty".into()),
-            Host::Nowhere if text.contains('/') => Err(format!(
+            Host::Unmatchable if text.is_empty() => Err("Host pattern cannot be null or empty".into()),
+            Host::Unmatchable if text.contains('/') => Err(format!(
                 "Invalid CIDR notation '{text}': a range of addresses is written as 10.0.0.0/8 or fd00::/8"
             )
             .into()),
@@ -53,23 +53,29 @@ impl Host {
     /// Returns whether this host matches `address`, which must be in canonical form.
     pub(crate) fn has(self, address: IpAddr) -> bool {
         match self {
-            Host::Every => true,
-            Host::One(one) => one == address,
-            Host::Range { base, bits, is_v4 } => is_v4 == address.is_ipv4() && masked(bits_of(address), bits) == base,
-            Host::Nowhere => false,
+            Host::Wildcard => true,
+            Host::Address(one) => one == address,
+            Host::Range { base, prefix_len, is_v4 } => {
+                is_v4 == address.is_ipv4() && masked(address_bits(address), prefix_len) == base
+            }
+            Host::Unmatchable => false,
         }
     }
 }
 
-fn range(address: &str, bits: &str) -> Option<Host> {
+fn range(address: &str, prefix_len: &str) -> Option<Host> {
     let address: IpAddr = address.parse().ok().filter(|address: &IpAddr| address.to_canonical() == *address)?;
-    let is_number = !bits.is_empty() && bits.bytes().all(|digit| digit.is_ascii_digit());
-    let bits: u8 = bits.parse().ok().filter(|_| is_number)?;
+    let is_number = !prefix_len.is_empty() && prefix_len.bytes().all(|digit| digit.is_ascii_digit());
+    let prefix_len: u8 = prefix_len.parse().ok().filter(|_| is_number)?;
     let is_v4 = address.is_ipv4();
-    (bits <= if is_v4 { 32 } else { 128 }).then(|| Host::Range { base: masked(bits_of(address), bits), bits, is_v4 })
+    (prefix_len <= if is_v4 { 32 } else { 128 }).then(|| Host::Range {
+        base: masked(address_bits(address), prefix_len),
+        prefix_len,
+        is_v4,
+    })
 }
 
-fn bits_of(address: IpAddr) -> u128 {
+fn address_bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
         IpAddr::V6(address) => address.to_bits(),
@@ -100,7 +106,7 @@ mod tests {
     #[test]
     fn kafka_4_4_0_accepts_hosts_that_never_match() {
         for host in ["localhost", "::ffff:127.0.0.1"] {
-            assert_eq!((Host::parse(host), Host::check(host)), (Host::Nowhere, Ok(())), "{host}");
+            assert_eq!((Host::parse(host), Host::check(host)), (Host::Unmatchable, Ok(())), "{host}");
         }
         for host in ["", "10.0.0.0/33", "10.0.0.0/", "10.0.0.0/+8", "a/8", "*/8", "::/129", "::ffff:10.0.0.0/104"] {
             assert!(Host::check(host).is_err(), "{host}");

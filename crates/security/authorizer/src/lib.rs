@@ -13,7 +13,7 @@ mod host;
 mod index;
 
 pub use acl::{Acl, Operation, Pattern, Permission, Principal, Resource, ResourceType};
-pub use decision::{Action, Authorizer, Because, SuperUsers, Verdict};
+pub use decision::{Action, AuthorizationReason, AuthorizationResult, Authorizer, SuperUsers};
 pub use filter::{Filter, PatternFilter};
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Tests the rules of Kafka's `StandardAuthorizer`, and compares the index with a linear scan of all ACLs.
 
 use crate::{
-    Acl, Action, Authorizer, Because, Filter, Operation, Pattern, PatternFilter, Permission, Principal, Resource,
-    ResourceType, SuperUsers,
+    Acl, Action, AuthorizationReason, Authorizer, Filter, Operation, Pattern, PatternFilter, Permission, Principal,
+    Resource, ResourceType, SuperUsers,
 };
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ fn acl(text: &str) -> Acl {
     let [permission, principal, operation, kind, name] = words[..] else { panic!("{text}") };
     let prefix = name.strip_suffix('*').filter(|prefix| !prefix.is_empty());
     Acl {
-        kind: *ResourceType::ALL.iter().find(|one| one.name().eq_ignore_ascii_case(kind)).expect("a type"),
+        resource_type: *ResourceType::ALL.iter().find(|one| one.name().eq_ignore_ascii_case(kind)).expect("a type"),
         name: prefix.unwrap_or(name).into(),
         pattern: if prefix.is_some() { Pattern::Prefixed } else { Pattern::Literal },
         principal: principal.into(),
@@ -27,18 +27,18 @@ fn acl(text: &str) -> Acl {
     }
 }
 
-fn with(acls: &[&str]) -> Authorizer {
-    of(&acls.iter().map(|text| acl(text)).collect::<Vec<_>>(), false)
+fn authorizer_with(acls: &[&str]) -> Authorizer {
+    build_authorizer(&acls.iter().map(|text| acl(text)).collect::<Vec<_>>(), false)
 }
 
-fn of(acls: &[Acl], everybody_if_no_acl: bool) -> Authorizer {
+fn build_authorizer(acls: &[Acl], allow_if_no_acl: bool) -> Authorizer {
     let supers = SuperUsers::parse("User:admin; User:CN=a,O=b").expect("sound super users");
-    Authorizer::new(Arc::new(supers), everybody_if_no_acl, &acls.iter().cloned().map(Arc::new).collect::<Vec<_>>())
+    Authorizer::new(Arc::new(supers), allow_if_no_acl, &acls.iter().cloned().map(Arc::new).collect::<Vec<_>>())
 }
 
-fn may(authorizer: &Authorizer, principal: &str, operation: Operation, topic: &str) -> bool {
+fn is_allowed(authorizer: &Authorizer, principal: &str, operation: Operation, topic: &str) -> bool {
     let principal = Principal::parse(principal).expect("a principal");
-    authorizer.decide(&Action { principal, host: HOST, operation, resource: Resource::topic(topic) }).is_allowed
+    authorizer.authorize(&Action { principal, host: HOST, operation, resource: Resource::topic(topic) }).is_allowed
 }
 
 #[test]
@@ -47,43 +47,49 @@ fn s38_deny_overrides_allow() {
     for denied in patterns {
         for allowed in patterns {
             let both = [format!("allow {ALICE} READ topic {allowed}"), format!("deny {ALICE} READ topic {denied}")];
-            let authorizer = with(&[&both[0], &both[1]]);
-            assert!(!may(&authorizer, ALICE, Operation::Read, "orders"), "{both:?}");
-            assert!(may(&with(&[&both[0]]), ALICE, Operation::Read, "orders"), "{both:?}");
+            let authorizer = authorizer_with(&[&both[0], &both[1]]);
+            assert!(!is_allowed(&authorizer, ALICE, Operation::Read, "orders"), "{both:?}");
+            assert!(is_allowed(&authorizer_with(&[&both[0]]), ALICE, Operation::Read, "orders"), "{both:?}");
         }
     }
-    let everybody = with(&["allow User:alice ALL topic orders", "deny User:* WRITE topic orders"]);
-    assert!(!may(&everybody, ALICE, Operation::Write, "orders") && may(&everybody, ALICE, Operation::Read, "orders"));
-    assert!(may(&everybody, "User:admin", Operation::Write, "orders"), "super users pass always");
+    let everyone = authorizer_with(&["allow User:alice ALL topic orders", "deny User:* WRITE topic orders"]);
+    assert!(
+        !is_allowed(&everyone, ALICE, Operation::Write, "orders")
+            && is_allowed(&everyone, ALICE, Operation::Read, "orders")
+    );
+    assert!(is_allowed(&everyone, "User:admin", Operation::Write, "orders"), "super users pass always");
 }
 
 #[test]
 fn allow_implies_describe_and_deny_implies_nothing() {
     for operation in ["READ", "WRITE", "DELETE", "ALTER", "ALL"] {
-        let allowed = with(&[&format!("allow {ALICE} {operation} topic orders")]);
-        assert!(may(&allowed, ALICE, Operation::Describe, "orders"), "{operation}");
+        let allowed = authorizer_with(&[&format!("allow {ALICE} {operation} topic orders")]);
+        assert!(is_allowed(&allowed, ALICE, Operation::Describe, "orders"), "{operation}");
     }
-    let allowed = with(&["allow User:alice ALTER_CONFIGS topic orders"]);
-    assert!(may(&allowed, ALICE, Operation::DescribeConfigs, "orders"));
-    assert!(!may(&allowed, ALICE, Operation::Describe, "orders"));
-    let denied = with(&["allow User:alice DESCRIBE topic orders", "deny User:alice READ topic orders"]);
-    assert!(may(&denied, ALICE, Operation::Describe, "orders"));
-    assert!(!may(&denied, ALICE, Operation::Read, "orders"));
+    let allowed = authorizer_with(&["allow User:alice ALTER_CONFIGS topic orders"]);
+    assert!(is_allowed(&allowed, ALICE, Operation::DescribeConfigs, "orders"));
+    assert!(!is_allowed(&allowed, ALICE, Operation::Describe, "orders"));
+    let denied = authorizer_with(&["allow User:alice DESCRIBE topic orders", "deny User:alice READ topic orders"]);
+    assert!(is_allowed(&denied, ALICE, Operation::Describe, "orders"));
+    assert!(!is_allowed(&denied, ALICE, Operation::Read, "orders"));
 }
 
 #[test]
 fn star_is_a_wildcard_only_in_literal_patterns() {
     let star = Acl { pattern: Pattern::Prefixed, ..acl("allow User:alice READ topic *") };
-    let authorizer = of(&[star], false);
-    assert!(!may(&authorizer, ALICE, Operation::Read, "orders") && may(&authorizer, ALICE, Operation::Read, "*s"));
+    let authorizer = build_authorizer(&[star], false);
+    assert!(
+        !is_allowed(&authorizer, ALICE, Operation::Read, "orders")
+            && is_allowed(&authorizer, ALICE, Operation::Read, "*s")
+    );
 }
 
 #[test]
 fn s40_allow_everyone_applies_only_to_resources_without_acls() {
     let acls = [acl("allow User:bob READ topic orders-*")];
-    for (everybody, open) in [(false, false), (true, true)] {
-        let authorizer = of(&acls, everybody);
-        assert_eq!(may(&authorizer, ALICE, Operation::Read, "rides"), open);
+    for (everyone, open) in [(false, false), (true, true)] {
+        let authorizer = build_authorizer(&acls, everyone);
+        assert_eq!(is_allowed(&authorizer, ALICE, Operation::Read, "rides"), open);
     }
 }
 
@@ -91,34 +97,38 @@ fn s40_allow_everyone_applies_only_to_resources_without_acls() {
 /// users the topics that it covers, and no other topics.
 #[test]
 fn kafka_4_4_0_acl_for_one_user_denies_all_others() {
-    let authorizer = of(&[acl("allow User:bob READ topic orders-*")], true);
-    assert!(!may(&authorizer, ALICE, Operation::Read, "orders-1") && may(&authorizer, ALICE, Operation::Read, "order"));
+    let authorizer = build_authorizer(&[acl("allow User:bob READ topic orders-*")], true);
+    assert!(
+        !is_allowed(&authorizer, ALICE, Operation::Read, "orders-1")
+            && is_allowed(&authorizer, ALICE, Operation::Read, "order")
+    );
 }
 
 #[test]
 fn s42_super_users_must_match_exactly() {
-    let authorizer = with(&[]);
-    assert!(may(&authorizer, "User:CN=a,O=b", Operation::Write, "t"), "commas are part of a name");
+    let authorizer = authorizer_with(&[]);
+    assert!(is_allowed(&authorizer, "User:CN=a,O=b", Operation::Write, "t"), "commas are part of a name");
     for other in ["user:admin", "User:Admin", "User:admin ", "Group:admin"] {
-        assert!(!may(&authorizer, other, Operation::Write, "t"), "{other}");
+        assert!(!is_allowed(&authorizer, other, Operation::Write, "t"), "{other}");
     }
-    for wrong in ["admin", "User:a;b", "User:", ":a"] {
-        assert!(SuperUsers::parse(wrong).is_err(), "{wrong}");
+    for invalid in ["admin", "User:a;b", "User:", ":a"] {
+        assert!(SuperUsers::parse(invalid).is_err(), "{invalid}");
     }
     assert_eq!(SuperUsers::parse(" User:a ;; User:b;"), SuperUsers::parse("User:a;User:b"));
 }
 
 #[test]
 fn client_host_must_match_the_acl() {
-    let authorizer = of(&[Acl { host: "10.0.0.0/8".into(), ..acl("allow User:alice READ topic orders") }], false);
+    let authorizer =
+        build_authorizer(&[Acl { host: "10.0.0.0/8".into(), ..acl("allow User:alice READ topic orders") }], false);
     let principal = Principal::parse(ALICE).expect("a principal");
     let decide = |host: &str| {
         let host = host.parse().expect("an address");
         let action = Action { principal, host, operation: Operation::Read, resource: Resource::topic("orders") };
-        authorizer.decide(&action)
+        authorizer.authorize(&action)
     };
     assert!(decide("10.1.2.3").is_allowed);
-    assert_eq!(decide("11.1.2.3").because, Because::NoneAllows);
+    assert_eq!(decide("11.1.2.3").reason, AuthorizationReason::NoAllowingAcl);
 }
 
 /// Observed in Kafka 4.4.0: an ACL for `localhost` is accepted but never matches. `thalweg acl` warns about this.
@@ -126,7 +136,7 @@ fn client_host_must_match_the_acl() {
 fn kafka_4_4_0_acl_with_host_name_never_matches() {
     let of_host = |host: &str| Acl { host: host.into(), ..acl("allow User:alice READ topic rides") };
     for (host, expected) in [("localhost", true), ("::ffff:127.0.0.1", true), ("127.0.0.1", false), ("*", false)] {
-        assert_eq!(of_host(host).is_for_no_host(), expected, "{host}");
+        assert_eq!(of_host(host).has_unmatchable_host(), expected, "{host}");
     }
 }
 
@@ -134,7 +144,7 @@ fn kafka_4_4_0_acl_with_host_name_never_matches() {
 fn idempotent_producer_needs_write_access_to_some_topic() {
     let any = |acls: &[&str]| {
         let principal = Principal::parse(ALICE).expect("a principal");
-        with(acls).allows_any(principal, HOST, Operation::Write, ResourceType::Topic)
+        authorizer_with(acls).allows_any(principal, HOST, Operation::Write, ResourceType::Topic)
     };
     assert!(!any(&[]) && !any(&["allow User:alice READ topic a"]) && any(&["allow User:alice WRITE topic a"]));
     assert!(!any(&["allow User:alice WRITE topic a", "deny User:alice WRITE topic a"]));
@@ -147,12 +157,15 @@ fn idempotent_producer_needs_write_access_to_some_topic() {
 #[test]
 fn authorized_operations_depend_on_resource_type() {
     let principal = |text| Principal::parse(text).expect("a principal");
-    let authorizer = with(&["allow User:alice ALTER topic orders"]);
-    let of = |who, resource| authorizer.operations(principal(who), HOST, resource);
-    assert_eq!(of(ALICE, Resource::topic("orders")), (1 << 7) | (1 << 8));
-    assert_eq!(of("User:admin", Resource::topic("orders")), 3576);
-    assert_eq!(of("User:admin", Resource::CLUSTER), 8096);
-    assert_eq!(of("User:admin", Resource::group("g")), (1 << 3) | (1 << 6) | (1 << 8) | (1 << 10) | (1 << 11));
+    let authorizer = authorizer_with(&["allow User:alice ALTER topic orders"]);
+    let operations_for = |user, resource| authorizer.operations(principal(user), HOST, resource);
+    assert_eq!(operations_for(ALICE, Resource::topic("orders")), (1 << 7) | (1 << 8));
+    assert_eq!(operations_for("User:admin", Resource::topic("orders")), 3576);
+    assert_eq!(operations_for("User:admin", Resource::CLUSTER), 8096);
+    assert_eq!(
+        operations_for("User:admin", Resource::group("g")),
+        (1 << 3) | (1 << 6) | (1 << 8) | (1 << 10) | (1 << 11)
+    );
 }
 
 #[test]
@@ -162,37 +175,37 @@ fn filters_match_as_in_kafka() {
         .map(|name| acl(&format!("allow {ALICE} READ topic {name}")))
         .collect();
     let selected = |pattern, name: &str| {
-        let filter = Filter { name: Some(name.into()), pattern, ..Filter::EVERYTHING };
+        let filter = Filter { name: Some(name.into()), pattern, ..Filter::MATCH_ALL };
         acls.iter().filter(|acl| filter.has(acl)).map(|acl| &*acl.name).collect::<Vec<_>>()
     };
     assert_eq!(selected(PatternFilter::Match, "orders"), ["orders", "ord", "*"]);
     assert_eq!(selected(PatternFilter::Any, "ord"), ["ord"]);
-    assert_eq!(selected(PatternFilter::Only(Pattern::Literal), "ord"), [""; 0]);
-    assert_eq!(selected(PatternFilter::Only(Pattern::Literal), "*"), ["*"]);
+    assert_eq!(selected(PatternFilter::Exact(Pattern::Literal), "ord"), [""; 0]);
+    assert_eq!(selected(PatternFilter::Exact(Pattern::Literal), "*"), ["*"]);
     let ranged = Acl { host: "10.0.0.0/8".into(), ..acls[0].clone() };
-    let by_host = |host: &str| Filter { host: Some(host.into()), ..Filter::EVERYTHING }.has(&ranged);
+    let by_host = |host: &str| Filter { host: Some(host.into()), ..Filter::MATCH_ALL }.has(&ranged);
     assert!(by_host("10.0.0.0/8") && !by_host("10.1.2.3"), "hosts are compared as text");
 }
 
 #[test]
 fn new_acls_are_validated() {
-    let sound = acl("allow User:alice READ topic orders");
-    assert_eq!(sound.check(), Ok(()));
-    let refused = [
-        Acl { name: "".into(), ..sound.clone() },
-        Acl { principal: "alice".into(), ..sound.clone() },
-        Acl { kind: ResourceType::Cluster, ..sound.clone() },
-        Acl { host: "10.0.0.0/99".into(), ..sound },
+    let valid = acl("allow User:alice READ topic orders");
+    assert_eq!(valid.check(), Ok(()));
+    let rejected = [
+        Acl { name: "".into(), ..valid.clone() },
+        Acl { principal: "alice".into(), ..valid.clone() },
+        Acl { resource_type: ResourceType::Cluster, ..valid.clone() },
+        Acl { host: "10.0.0.0/99".into(), ..valid },
     ];
-    for acl in refused {
+    for acl in rejected {
         assert!(acl.check().is_err(), "{acl}");
     }
 }
 
-/// Reference implementation of `Authorizer::decide` that scans every ACL.
-fn slowly(acls: &[Acl], action: &Action<'_>) -> bool {
+/// Reference implementation of `Authorizer::authorize` that scans every ACL.
+fn authorize_by_scan(acls: &[Acl], action: &Action<'_>) -> bool {
     let covers = |acl: &&Acl| {
-        acl.kind == action.resource.kind
+        acl.resource_type == action.resource.resource_type
             && match acl.pattern {
                 Pattern::Literal => *acl.name == *action.resource.name || *acl.name == *"*",
                 Pattern::Prefixed => action.resource.name.starts_with(&*acl.name),
@@ -221,17 +234,21 @@ fn index_agrees_with_linear_scan() {
             .map(|name| {
                 let name = any(&["", "", "", "", "", "*"]).to_owned() + name;
                 let name = if name.starts_with('*') { "*".to_owned() } else { name + any(&["", "*"]) };
-                let (permission, who) =
+                let (permission, user) =
                     (any(&["allow", "allow", "allow", "deny"]), any(&[ALICE, "User:bob", "User:*"]));
-                acl(&format!("{permission} {who} {} topic {name}", any(&["READ", "WRITE", "ALL"])))
+                acl(&format!("{permission} {user} {} topic {name}", any(&["READ", "WRITE", "ALL"])))
             })
             .collect();
-        let authorizer = of(&acls, false);
+        let authorizer = build_authorizer(&acls, false);
         for name in &names {
             let principal = Principal::parse(ALICE).expect("a principal");
             let action = Action { principal, host: HOST, operation: Operation::Read, resource: Resource::topic(name) };
-            assert_eq!(authorizer.decide(&action).is_allowed, slowly(&acls, &action), "{name} under {acls:?}");
-            allowed += usize::from(authorizer.decide(&action).is_allowed);
+            assert_eq!(
+                authorizer.authorize(&action).is_allowed,
+                authorize_by_scan(&acls, &action),
+                "{name} under {acls:?}"
+            );
+            allowed += usize::from(authorizer.authorize(&action).is_allowed);
         }
     }
     assert!((2_000..10_000).contains(&allowed), "{allowed} of 12,000 allowed: the cases say too little");

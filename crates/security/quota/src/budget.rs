@@ -9,58 +9,58 @@ use std::time::Duration;
 use types::Monotonic;
 
 /// The most that an active client can accumulate: one second's worth.
-const AT_HAND: Duration = Duration::from_secs(1);
+const MAX_BALANCE_SPAN: Duration = Duration::from_secs(1);
 /// The fraction of the refill that repays a loan, so that ten seconds' worth is repaid within a minute.
-const REPAID: f64 = 1.0 / 6.0;
+const REPAYMENT_FRACTION: f64 = 1.0 / 6.0;
 
 /// A client's budget, in the unit of its quota.
 #[derive(Clone, Copy, Debug)]
-pub struct Budget {
+pub struct QuotaBudget {
     /// The available balance. The client is throttled while it is negative.
-    at_hand: f64,
+    balance: f64,
     /// The amount that one large request may borrow. Only an idle client regains it.
-    credit: f64,
+    burst_credit: f64,
     /// The amount borrowed and not yet repaid.
-    loan: f64,
-    filled: Monotonic,
+    borrowed: f64,
+    last_refill: Monotonic,
     /// The estimated time at which the budget is full again.
     full_at: Monotonic,
 }
 
-impl Budget {
+impl QuotaBudget {
     /// Creates the budget of a new client, whose balance and credit total `span` worth of quota.
     #[must_use]
-    pub fn full(now: Monotonic, span: Duration, quota: f64) -> Self {
-        let (most, credit) = limits(span, quota);
-        Self { at_hand: most, credit, loan: 0.0, filled: now, full_at: now }
+    pub fn new_full(now: Monotonic, span: Duration, quota: f64) -> Self {
+        let (most, burst_credit) = limits(span, quota);
+        Self { balance: most, burst_credit, borrowed: 0.0, last_refill: now, full_at: now }
     }
 
     /// Spends an amount of any size and returns the throttle time.
     pub fn spend(&mut self, now: Monotonic, span: Duration, quota: f64, amount: f64) -> Duration {
         let (most, credit_max) = limits(span, quota);
-        self.earn(quota * now.since(self.filled).as_secs_f64(), most, credit_max);
-        self.filled = now;
-        self.at_hand -= amount;
-        if self.at_hand < 0.0 && amount > most {
-            let borrowed = std::mem::take(&mut self.credit).min(-self.at_hand);
-            self.loan += borrowed;
-            self.at_hand += borrowed;
+        self.refill(quota * now.since(self.last_refill).as_secs_f64(), most, credit_max);
+        self.last_refill = now;
+        self.balance -= amount;
+        if self.balance < 0.0 && amount > most {
+            let borrowed = std::mem::take(&mut self.burst_credit).min(-self.balance);
+            self.borrowed += borrowed;
+            self.balance += borrowed;
         }
-        let missing = (most - self.at_hand) + (credit_max - self.credit) + self.loan;
+        let missing = (most - self.balance) + (credit_max - self.burst_credit) + self.borrowed;
         self.full_at = now.plus(seconds(missing / quota));
-        if self.at_hand >= 0.0 { Duration::ZERO } else { seconds(-self.at_hand / quota) }
+        if self.balance >= 0.0 { Duration::ZERO } else { seconds(-self.balance / quota) }
     }
 
-    fn earn(&mut self, earned: f64, most: f64, credit_max: f64) {
-        let repaid = self.loan.min(earned * REPAID);
-        self.loan -= repaid;
-        self.at_hand += earned - repaid;
+    fn refill(&mut self, earned: f64, most: f64, credit_max: f64) {
+        let repaid = self.borrowed.min(earned * REPAYMENT_FRACTION);
+        self.borrowed -= repaid;
+        self.balance += earned - repaid;
         // Surplus comes from idling. It first repays the loan, then restores the credit.
-        let spare = (self.at_hand - most).max(0.0);
-        self.at_hand -= spare;
-        let repaid = self.loan.min(spare);
-        self.loan -= repaid;
-        self.credit = (self.credit + spare - repaid).min(credit_max);
+        let spare = (self.balance - most).max(0.0);
+        self.balance -= spare;
+        let repaid = self.borrowed.min(spare);
+        self.borrowed -= repaid;
+        self.burst_credit = (self.burst_credit + spare - repaid).min(credit_max);
     }
 
     /// Returns whether the budget is full, and so equivalent to a new one.
@@ -72,7 +72,7 @@ impl Budget {
 
 /// Returns the maximum balance and the maximum credit.
 fn limits(span: Duration, quota: f64) -> (f64, f64) {
-    let at_hand = AT_HAND.min(span);
+    let at_hand = MAX_BALANCE_SPAN.min(span);
     (quota * at_hand.as_secs_f64(), quota * (span - at_hand).as_secs_f64())
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn seconds(seconds: f64) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use super::Budget;
+    use super::QuotaBudget;
     use std::time::Duration;
     use types::Monotonic;
 
@@ -95,16 +95,16 @@ mod tests {
     }
 
     /// Returns the bytes sent in each second by a client that sends `amount` whenever it is not throttled. The client
-    /// idles for `rests_ms` starting at `rests_at`.
-    fn sent(amount: f64, rests_at: i64, rests_ms: i64) -> Vec<f64> {
-        let (mut budget, mut now_ms, mut sums) = (Budget::full(at(0), SPAN, QUOTA), 0, vec![0.0; 400]);
+    /// idles for `idle_ms` starting at `idle_at`.
+    fn bytes_sent_per_second(amount: f64, idle_at: i64, idle_ms: i64) -> Vec<f64> {
+        let (mut budget, mut now_ms, mut sums) = (QuotaBudget::new_full(at(0), SPAN, QUOTA), 0, vec![0.0; 400]);
         while let Some(sum) = sums.get_mut(usize::try_from(now_ms / 1_000).expect("a second")) {
             *sum += amount;
             let wait = budget.spend(at(now_ms), SPAN, QUOTA, amount);
             let before = now_ms;
             now_ms += 1 + i64::try_from(wait.as_millis()).expect("a short wait");
-            if before < rests_at && now_ms >= rests_at {
-                now_ms += rests_ms;
+            if before < idle_at && now_ms >= idle_at {
+                now_ms += idle_ms;
             }
         }
         sums
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn throughput_matches_quota_in_every_minute() {
         for amount in [10.0, 300.0, 1_000.0] {
-            let sums = sent(amount, i64::MAX, 0);
+            let sums = bytes_sent_per_second(amount, i64::MAX, 0);
             for (from, minute) in sums.windows(60).enumerate() {
                 let sum: f64 = minute.iter().sum();
                 assert!((57_000.0..=63_000.0).contains(&sum), "{sum} in the minute from {from}, by {amount}");
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn burst_is_repaid_within_a_minute() {
         for amount in [3_000.0, 5_000.0, 10_000.0] {
-            let sum: f64 = sent(amount, i64::MAX, 0)[..60].iter().sum();
+            let sum: f64 = bytes_sent_per_second(amount, i64::MAX, 0)[..60].iter().sum();
             assert!((60_000.0 - amount..=60_000.0 + amount).contains(&sum), "{sum} by {amount}");
         }
     }
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn idling_does_not_raise_the_per_minute_throughput() {
         for rest_ms in [3_000, 12_000, 90_000] {
-            let sums = sent(100.0, 100_000, rest_ms);
+            let sums = bytes_sent_per_second(100.0, 100_000, rest_ms);
             let most = sums.windows(60).map(|minute| minute.iter().sum::<f64>()).fold(0.0, f64::max);
             assert!(most <= 63_000.0, "{most} in a minute after a rest of {rest_ms} ms");
         }
@@ -145,7 +145,7 @@ mod tests {
     /// Observed in Kafka 4.4.0: at 1,000 bytes per second, one request of 100,122 bytes is throttled for 90,122 ms.
     #[test]
     fn kafka_4_4_0_large_request_gets_a_ten_second_burst() {
-        let mut budget = Budget::full(at(0), SPAN, QUOTA);
+        let mut budget = QuotaBudget::new_full(at(0), SPAN, QUOTA);
         assert_eq!(budget.spend(at(0), SPAN, QUOTA, 100_122.0).as_millis(), 90_122);
         // The credit can be used once, and is regained by idling.
         assert_eq!(budget.spend(at(91_000), SPAN, QUOTA, 2_000.0).as_secs(), 10);
@@ -154,14 +154,14 @@ mod tests {
 
     #[test]
     fn zero_quota_throttles_indefinitely() {
-        let mut budget = Budget::full(at(0), SPAN, 0.0);
+        let mut budget = QuotaBudget::new_full(at(0), SPAN, 0.0);
         assert_eq!(budget.spend(at(0), SPAN, 0.0, 1.0), Duration::MAX);
         assert_eq!(budget.spend(at(1_000), SPAN, 10.0, 0.0), Duration::ZERO);
     }
 
     #[test]
     fn budget_is_full_again_after_complete_refill() {
-        let mut budget = Budget::full(at(0), SPAN, QUOTA);
+        let mut budget = QuotaBudget::new_full(at(0), SPAN, QUOTA);
         assert!(budget.spend(at(0), SPAN, QUOTA, 10_000.0).is_zero());
         assert_eq!(budget.spend(at(0), SPAN, QUOTA, 500.0).as_millis(), 500);
         assert!(!budget.is_full(at(19_000)) && budget.is_full(at(20_000)));

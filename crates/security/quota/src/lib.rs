@@ -6,14 +6,14 @@
 //!
 //! This crate does no I/O; the caller provides the time and the locking.
 
-mod bucket;
 mod budget;
 mod meters;
 mod rate;
 mod table;
+mod token_bucket;
 
-pub use bucket::Bucket;
-pub use budget::Budget;
+pub use budget::QuotaBudget;
 pub use meters::QuotaMeters;
 pub use rate::{Rate, Window};
 pub use table::{Entity, EntityKind, Limit, Quota, QuotaScope, Table};
+pub use token_bucket::TokenBucket;

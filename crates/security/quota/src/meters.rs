@@ -1,18 +1,18 @@
 //! Usage meters that are compared with quotas. Clients that share a quota share one meter.
 
-use crate::bucket::Bucket;
-use crate::budget::Budget;
+use crate::budget::QuotaBudget;
 use crate::rate::Window;
 use crate::table::{Limit, Quota, QuotaScope, Table};
+use crate::token_bucket::TokenBucket;
 use std::collections::HashMap;
 use std::time::Duration;
 use types::Monotonic;
 
 /// Maximum number of meters. Further clients share a single meter, so using many client IDs gains nothing (S47).
-const METERS_MAX: usize = 50_000;
+const MAX_METERS: usize = 50_000;
 
 /// The key of the overflow meter, shared by all clients beyond the limit.
-const TOO_MANY: QuotaScope = QuotaScope { user: None, client_id: None };
+const OVERFLOW_SCOPE: QuotaScope = QuotaScope { user: None, client_id: None };
 
 /// The quota meters of a node.
 #[derive(Debug)]
@@ -20,16 +20,22 @@ pub struct QuotaMeters {
     table: Table,
     window: Window,
     /// The window for the controller mutation quota.
-    window_of_changes: Window,
-    rates: HashMap<(Quota, QuotaScope), Budget>,
-    buckets: HashMap<QuotaScope, Bucket>,
+    mutation_window: Window,
+    budgets: HashMap<(Quota, QuotaScope), QuotaBudget>,
+    mutation_buckets: HashMap<QuotaScope, TokenBucket>,
 }
 
 impl QuotaMeters {
     /// Creates empty meters.
     #[must_use]
-    pub fn new(window: Window, window_of_changes: Window) -> Self {
-        Self { table: Table::default(), window, window_of_changes, rates: HashMap::new(), buckets: HashMap::new() }
+    pub fn new(window: Window, mutation_window: Window) -> Self {
+        Self {
+            table: Table::default(),
+            window,
+            mutation_window,
+            budgets: HashMap::new(),
+            mutation_buckets: HashMap::new(),
+        }
     }
 
     /// Replaces the quotas. Recorded usage is kept, so a quota change does not reset it.
@@ -39,65 +45,65 @@ impl QuotaMeters {
 
     /// Records a client's usage and returns its throttle time.
     pub fn record(&mut self, now: Monotonic, quota: Quota, user: &str, client_id: &str, amount: f64) -> Duration {
-        let Some(limit) = self.table.of_client(quota, user, client_id) else { return Duration::ZERO };
-        let key = (quota, limit.shared_by);
-        if self.rates.len() >= METERS_MAX && !self.rates.contains_key(&key) {
-            self.rates.retain(|_, budget| !budget.is_full(now));
+        let Some(limit) = self.table.client_quota(quota, user, client_id) else { return Duration::ZERO };
+        let key = (quota, limit.scope);
+        if self.budgets.len() >= MAX_METERS && !self.budgets.contains_key(&key) {
+            self.budgets.retain(|_, budget| !budget.is_full(now));
         }
-        let is_full = self.rates.len() >= METERS_MAX && !self.rates.contains_key(&key);
+        let is_full = self.budgets.len() >= MAX_METERS && !self.budgets.contains_key(&key);
         // As in Kafka, the current sample does not count yet.
-        let span = self.window.full().saturating_sub(self.window.sample());
-        let budget = self.rates.entry(if is_full { (quota, TOO_MANY) } else { key });
-        let budget = budget.or_insert_with(|| Budget::full(now, span, limit.quota));
+        let span = self.window.duration().saturating_sub(self.window.sample_duration());
+        let budget = self.budgets.entry(if is_full { (quota, OVERFLOW_SCOPE) } else { key });
+        let budget = budget.or_insert_with(|| QuotaBudget::new_full(now, span, limit.quota));
         let wait = budget.spend(now, span, limit.quota, amount);
         // Request time is only an estimate on a busy machine, so the throttle time is capped. Kafka caps it at one
         // sample, with the result that a client whose lookups take half a second is never held to its quota.
-        if quota == Quota::RequestPercentage { wait.min(self.window.full()) } else { wait }
+        if quota == Quota::RequestPercentage { wait.min(self.window.duration()) } else { wait }
     }
 
     /// Returns a client's quota per second, or `None` if it is unlimited.
     #[must_use]
-    pub fn each_second(&self, quota: Quota, user: &str, client_id: &str) -> Option<f64> {
-        self.table.of_client(quota, user, client_id).map(|limit| limit.quota)
+    pub fn quota_per_second(&self, quota: Quota, user: &str, client_id: &str) -> Option<f64> {
+        self.table.client_quota(quota, user, client_id).map(|limit| limit.quota)
     }
 
-    /// Returns how long a client must wait before its next controller mutation. Call [`QuotaMeters::take_mutations`]
+    /// Returns how long a client must wait before its next controller mutation. Call [`QuotaMeters::record_mutations`]
     /// only when this is zero.
-    pub fn mutation_debt(&mut self, now: Monotonic, user: &str, client_id: &str) -> Duration {
-        self.bucket(now, user, client_id, |bucket, span, quota| bucket.debt(now, span, quota))
+    pub fn mutation_throttle_time(&mut self, now: Monotonic, user: &str, client_id: &str) -> Duration {
+        self.mutation_bucket(now, user, client_id, |bucket, span, quota| bucket.throttle_time(now, span, quota))
     }
 
     /// Records created or deleted partitions and returns the throttle time.
-    pub fn take_mutations(&mut self, now: Monotonic, user: &str, client_id: &str, partitions: f64) -> Duration {
-        self.bucket(now, user, client_id, |bucket, span, quota| {
-            bucket.debt(now, span, quota);
-            bucket.take(partitions);
-            bucket.debt(now, span, quota)
+    pub fn record_mutations(&mut self, now: Monotonic, user: &str, client_id: &str, partitions: f64) -> Duration {
+        self.mutation_bucket(now, user, client_id, |bucket, span, quota| {
+            bucket.throttle_time(now, span, quota);
+            bucket.consume(partitions);
+            bucket.throttle_time(now, span, quota)
         })
     }
 
-    fn bucket(
+    fn mutation_bucket(
         &mut self,
         now: Monotonic,
         user: &str,
         client_id: &str,
-        with: impl FnOnce(&mut Bucket, Duration, f64) -> Duration,
+        with: impl FnOnce(&mut TokenBucket, Duration, f64) -> Duration,
     ) -> Duration {
-        let limit = self.table.of_client(Quota::ControllerMutationRate, user, client_id);
-        let Some(Limit { quota, shared_by }) = limit else { return Duration::ZERO };
-        if self.buckets.len() >= METERS_MAX && !self.buckets.contains_key(&shared_by) {
-            self.buckets.retain(|_, bucket| !bucket.is_full(now));
+        let limit = self.table.client_quota(Quota::ControllerMutationRate, user, client_id);
+        let Some(Limit { quota, scope }) = limit else { return Duration::ZERO };
+        if self.mutation_buckets.len() >= MAX_METERS && !self.mutation_buckets.contains_key(&scope) {
+            self.mutation_buckets.retain(|_, bucket| !bucket.is_full(now));
         }
-        let is_full = self.buckets.len() >= METERS_MAX && !self.buckets.contains_key(&shared_by);
-        let bucket = self.buckets.entry(if is_full { TOO_MANY } else { shared_by });
-        let span = self.window_of_changes.full();
-        with(bucket.or_insert_with(|| Bucket::full(now, span, quota)), span, quota)
+        let is_full = self.mutation_buckets.len() >= MAX_METERS && !self.mutation_buckets.contains_key(&scope);
+        let bucket = self.mutation_buckets.entry(if is_full { OVERFLOW_SCOPE } else { scope });
+        let span = self.mutation_window.duration();
+        with(bucket.or_insert_with(|| TokenBucket::new_full(now, span, quota)), span, quota)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{METERS_MAX, QuotaMeters};
+    use super::{MAX_METERS, QuotaMeters};
     use crate::{Entity, EntityKind, Quota, Table, Window};
     use types::Monotonic;
 
@@ -124,7 +130,7 @@ mod tests {
     /// Observed in Kafka 4.4.0: with `producer_byte_rate=1000`, one request of 100,122 bytes is throttled for 90,122
     /// ms.
     #[test]
-    fn kafka_4_4_0_one_large_request_is_worth_minutes() {
+    fn kafka_4_4_0_one_large_request_throttles_for_minutes() {
         let mut meters = meters(&[(EntityKind::User, Some("ann"))]);
         let wait = meters.record(Monotonic(0), Quota::ProducerByteRate, "ann", "one", 10_012.2);
         assert_eq!(wait.as_millis(), 90_122);
@@ -134,13 +140,13 @@ mod tests {
     fn s47_meter_count_is_bounded_and_overflow_is_still_throttled() {
         let mut meters = meters(&[(EntityKind::ClientId, None)]);
         let mut waits = 0;
-        for client in 0..METERS_MAX + 10 {
+        for client in 0..MAX_METERS + 10 {
             let wait = meters.record(Monotonic(0), Quota::ProducerByteRate, "ann", &client.to_string(), 600.0);
             waits += usize::from(!wait.is_zero());
         }
-        assert_eq!((meters.rates.len(), waits), (METERS_MAX + 1, 9), "those who found no room share one count");
+        assert_eq!((meters.budgets.len(), waits), (MAX_METERS + 1, 9), "those who found no room share one count");
         meters.record(Monotonic(0).plus_millis(120_000), Quota::ProducerByteRate, "ann", "later", 1.0);
-        assert_eq!(meters.rates.len(), 1, "what is long past is forgotten");
+        assert_eq!(meters.budgets.len(), 1, "what is long past is forgotten");
     }
 
     #[test]
@@ -149,11 +155,14 @@ mod tests {
         table.set(&[(EntityKind::ClientId, None)].into_iter().collect(), "controller_mutation_rate", 1.0);
         let mut meters = QuotaMeters::new(WINDOW, WINDOW);
         meters.set_table(table);
-        for client in 0..METERS_MAX {
-            meters.take_mutations(Monotonic(0), "ann", &client.to_string(), 1.0);
+        for client in 0..MAX_METERS {
+            meters.record_mutations(Monotonic(0), "ann", &client.to_string(), 1.0);
         }
         let later = Monotonic(0).plus_millis(120_000);
-        assert!(!meters.take_mutations(later, "ann", "busy", 100.0).is_zero());
-        assert!(meters.mutation_debt(later, "ann", "quiet").is_zero(), "throttled for another client's mutations");
+        assert!(!meters.record_mutations(later, "ann", "busy", 100.0).is_zero());
+        assert!(
+            meters.mutation_throttle_time(later, "ann", "quiet").is_zero(),
+            "throttled for another client's mutations"
+        );
     }
 }

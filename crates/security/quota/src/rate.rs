@@ -14,19 +14,19 @@ pub struct Window {
 }
 
 impl Window {
-    fn full_ms(self) -> i64 {
+    fn window_ms(self) -> i64 {
         i64::from(self.samples) * i64::from(self.sample_ms)
     }
 
     /// Returns the length of one sample.
     #[must_use]
-    pub fn sample(self) -> Duration {
+    pub fn sample_duration(self) -> Duration {
         Duration::from_millis(u64::from(self.sample_ms))
     }
 
     /// Returns the length of the whole window.
     #[must_use]
-    pub fn full(self) -> Duration {
+    pub fn duration(self) -> Duration {
         Duration::from_millis(u64::from(self.samples) * u64::from(self.sample_ms))
     }
 }
@@ -41,43 +41,43 @@ pub struct Rate {
 impl Rate {
     /// Records an amount.
     pub fn record(&mut self, now: Monotonic, window: Window, amount: f64) {
-        self.forget(now, window);
+        self.purge_old_samples(now, window);
         match self.samples.back_mut() {
-            Some((began, sum)) if age_ms(now, *began) < i64::from(window.sample_ms) => *sum += amount,
+            Some((started_at, sum)) if age_ms(now, *started_at) < i64::from(window.sample_ms) => *sum += amount,
             _ => self.samples.push_back((now, amount)),
         }
     }
 
     /// Returns how long to wait until the rate drops to `quota` per second. This is not capped at the window length:
     /// one request can be worth minutes.
-    pub fn excess(&mut self, now: Monotonic, window: Window, quota: f64) -> Duration {
-        self.forget(now, window);
-        let Some((began, _)) = self.samples.front() else { return Duration::ZERO };
+    pub fn throttle_time(&mut self, now: Monotonic, window: Window, quota: f64) -> Duration {
+        self.purge_old_samples(now, window);
+        let Some((started_at, _)) = self.samples.front() else { return Duration::ZERO };
         let sum: f64 = self.samples.iter().map(|(_, sum)| sum).sum();
-        let seconds = measured_ms(age_ms(now, *began), window) as f64 / 1e3;
+        let seconds = effective_window_ms(age_ms(now, *started_at), window) as f64 / 1e3;
         Duration::try_from_secs_f64((sum / quota - seconds).max(0.0)).unwrap_or(Duration::MAX)
     }
 
     /// Returns whether nothing was recorded within the window.
     pub fn is_idle(&mut self, now: Monotonic, window: Window) -> bool {
-        self.forget(now, window);
+        self.purge_old_samples(now, window);
         self.samples.is_empty()
     }
 
-    fn forget(&mut self, now: Monotonic, window: Window) {
-        while self.samples.front().is_some_and(|(began, _)| age_ms(now, *began) >= window.full_ms()) {
+    fn purge_old_samples(&mut self, now: Monotonic, window: Window) {
+        while self.samples.front().is_some_and(|(started_at, _)| age_ms(now, *started_at) >= window.window_ms()) {
             self.samples.pop_front();
         }
     }
 }
 
-fn age_ms(now: Monotonic, began: Monotonic) -> i64 {
-    i64::try_from(now.since(began).as_millis()).unwrap_or(i64::MAX)
+fn age_ms(now: Monotonic, started_at: Monotonic) -> i64 {
+    i64::try_from(now.since(started_at).as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Returns the time by which the sum is divided. It is at least the length of all completed samples; otherwise a
 /// client's first request would look like a spike.
-fn measured_ms(elapsed_ms: i64, window: Window) -> i64 {
+fn effective_window_ms(elapsed_ms: i64, window: Window) -> i64 {
     let sample_ms = i64::from(window.sample_ms).max(1);
     let missing = (i64::from(window.samples) - 1 - elapsed_ms / sample_ms).max(0);
     (elapsed_ms + missing * sample_ms).max(sample_ms)
@@ -98,10 +98,10 @@ mod tests {
     /// Observed in Kafka 4.4.0: with `producer_byte_rate=1000`, one request of 100,122 bytes is throttled for 90,122
     /// ms.
     #[test]
-    fn kafka_4_4_0_one_large_request_is_worth_minutes() {
+    fn kafka_4_4_0_one_large_request_throttles_for_minutes() {
         let mut rate = Rate::default();
         rate.record(at(0), WINDOW, 100_122.0);
-        assert_eq!(rate.excess(at(0), WINDOW, 1_000.0).as_millis(), 90_122);
+        assert_eq!(rate.throttle_time(at(0), WINDOW, 1_000.0).as_millis(), 90_122);
         assert!(rate.is_idle(at(11_000), WINDOW));
     }
 
@@ -113,7 +113,7 @@ mod tests {
             while now_ms < 60_000 {
                 rate.record(at(now_ms), WINDOW, request);
                 sum += request;
-                let wait = rate.excess(at(now_ms), WINDOW, 1_000.0);
+                let wait = rate.throttle_time(at(now_ms), WINDOW, 1_000.0);
                 now_ms += 1 + i64::try_from(wait.as_millis()).expect("a short wait");
             }
             // The first ten seconds' worth may be sent as a burst.
@@ -124,8 +124,8 @@ mod tests {
     #[test]
     fn zero_quota_throttles_indefinitely() {
         let mut rate = Rate::default();
-        assert_eq!(rate.excess(at(0), WINDOW, 0.0), Duration::ZERO);
+        assert_eq!(rate.throttle_time(at(0), WINDOW, 0.0), Duration::ZERO);
         rate.record(at(0), WINDOW, 1.0);
-        assert_eq!(rate.excess(at(0), WINDOW, 0.0), Duration::MAX);
+        assert_eq!(rate.throttle_time(at(0), WINDOW, 0.0), Duration::MAX);
     }
 }

@@ -41,13 +41,13 @@ impl Quota {
 
     /// Returns the quota type for a config name.
     #[must_use]
-    pub fn named(name: &str) -> Option<Quota> {
+    pub fn from_name(name: &str) -> Option<Quota> {
         Quota::ALL.into_iter().find(|quota| quota.name() == name)
     }
 
     /// Returns whether the quota's value must be an integer.
     #[must_use]
-    pub const fn is_whole(self) -> bool {
+    pub const fn is_integer(self) -> bool {
         !matches!(self, Quota::RequestPercentage | Quota::ControllerMutationRate)
     }
 }
@@ -79,7 +79,7 @@ impl EntityKind {
 
     /// Returns the entity type with the given name.
     #[must_use]
-    pub fn named(name: &str) -> Option<EntityKind> {
+    pub fn from_name(name: &str) -> Option<EntityKind> {
         EntityKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
@@ -102,7 +102,7 @@ pub struct Limit {
     /// The allowed rate per second.
     pub quota: f64,
     /// The clients that share this quota.
-    pub shared_by: QuotaScope,
+    pub scope: QuotaScope,
 }
 
 /// All quotas of a cluster.
@@ -112,7 +112,7 @@ pub struct Table(BTreeMap<Quota, BTreeMap<Entity, f64>>);
 impl Table {
     /// Sets a quota. Unknown config names are ignored.
     pub fn set(&mut self, entity: &Entity, config: &str, value: f64) {
-        if let Some(quota) = Quota::named(config) {
+        if let Some(quota) = Quota::from_name(config) {
             self.0.entry(quota).or_default().insert(entity.clone(), value);
         }
     }
@@ -125,7 +125,7 @@ impl Table {
 
     /// Returns the quota for a client. The most specific user match wins, then the most specific client ID match.
     #[must_use]
-    pub fn of_client(&self, quota: Quota, user: &str, client_id: &str) -> Option<Limit> {
+    pub fn client_quota(&self, quota: Quota, user: &str, client_id: &str) -> Option<Limit> {
         let all = self.0.get(&quota)?;
         let (named_user, named_client) = (Some(Some(user)), Some(Some(client_id)));
         let default = Some(None);
@@ -143,18 +143,18 @@ impl Table {
             let part = |kind: EntityKind, name: Option<Option<&str>>| name.map(|name| (kind, name.map(str::to_owned)));
             let entity = part(EntityKind::User, of_user).into_iter().chain(part(EntityKind::ClientId, of_client));
             let quota = *all.get(&entity.collect::<Entity>())?;
-            let shared_by =
+            let scope =
                 QuotaScope { user: of_user.map(|_| user.into()), client_id: of_client.map(|_| client_id.into()) };
-            Some(Limit { quota, shared_by })
+            Some(Limit { quota, scope })
         })
     }
 
     /// Returns the connection creation rate quota for an IP address.
     #[must_use]
-    pub fn of_ip(&self, ip: &str) -> Option<f64> {
+    pub fn ip_quota(&self, ip: &str) -> Option<f64> {
         let all = self.0.get(&Quota::ConnectionCreationRate)?;
-        let of = |name: Option<&str>| all.get(&Entity::from([(EntityKind::Ip, name.map(str::to_owned))])).copied();
-        of(Some(ip)).or_else(|| of(None))
+        let lookup = |name: Option<&str>| all.get(&Entity::from([(EntityKind::Ip, name.map(str::to_owned))])).copied();
+        lookup(Some(ip)).or_else(|| lookup(None))
     }
 }
 
@@ -168,7 +168,7 @@ mod tests {
     }
 
     /// Kafka's precedence order, from most to least specific.
-    const ORDER: [(Option<&str>, Option<&str>); 8] = [
+    const PRECEDENCE: [(Option<&str>, Option<&str>); 8] = [
         (Some("ann"), Some("app")),
         (Some("ann"), Some("*")),
         (Some("ann"), None),
@@ -181,15 +181,15 @@ mod tests {
 
     #[test]
     fn most_specific_quota_applies() {
-        for (first, (user, client_id)) in ORDER.iter().enumerate() {
+        for (first, (user, client_id)) in PRECEDENCE.iter().enumerate() {
             let mut table = Table::default();
-            for (at, (user, client_id)) in ORDER.iter().enumerate().skip(first) {
+            for (at, (user, client_id)) in PRECEDENCE.iter().enumerate().skip(first) {
                 table.set(&entity(*user, *client_id), "producer_byte_rate", at as f64);
             }
-            let limit = table.of_client(Quota::ProducerByteRate, "ann", "app").expect("a quota");
+            let limit = table.client_quota(Quota::ProducerByteRate, "ann", "app").expect("a quota");
             assert_eq!(limit.quota, first as f64);
             let shared = QuotaScope { user: user.map(|_| "ann".into()), client_id: client_id.map(|_| "app".into()) };
-            assert_eq!(limit.shared_by, shared, "{user:?} {client_id:?}");
+            assert_eq!(limit.scope, shared, "{user:?} {client_id:?}");
         }
     }
 
@@ -199,17 +199,17 @@ mod tests {
         let mut table = Table::default();
         table.set(&entity(Some("ann"), None), "consumer_byte_rate", 1.0);
         table.set(&entity(Some("*"), Some("app")), "consumer_byte_rate", 2.0);
-        let quota = |user| table.of_client(Quota::ConsumerByteRate, user, "app").map(|limit| limit.quota);
+        let quota = |user| table.client_quota(Quota::ConsumerByteRate, user, "app").map(|limit| limit.quota);
         assert_eq!((quota("ann"), quota("bob")), (Some(1.0), Some(2.0)));
-        assert_eq!(table.of_client(Quota::ProducerByteRate, "ann", "app"), None);
+        assert_eq!(table.client_quota(Quota::ProducerByteRate, "ann", "app"), None);
     }
 
     #[test]
     fn ip_quota_falls_back_to_the_default() {
         let mut table = Table::default();
-        assert_eq!(table.of_ip("10.0.0.1"), None);
+        assert_eq!(table.ip_quota("10.0.0.1"), None);
         table.set(&Entity::from([(EntityKind::Ip, None)]), "connection_creation_rate", 5.0);
         table.set(&Entity::from([(EntityKind::Ip, Some("10.0.0.1".to_owned()))]), "connection_creation_rate", 1.0);
-        assert_eq!((table.of_ip("10.0.0.1"), table.of_ip("10.0.0.2")), (Some(1.0), Some(5.0)));
+        assert_eq!((table.ip_quota("10.0.0.1"), table.ip_quota("10.0.0.2")), (Some(1.0), Some(5.0)));
     }
 }

@@ -1,54 +1,54 @@
 //! Static assets, served exactly as written, with no build step or external fetches. Any path that is not an asset
 //! returns the application page, whose script does the routing.
 
-use http_server::{Answer, Body, Request, Response};
+use http_server::{Body, Request, Response, ResponseWithHeaders};
 
 /// An embedded static file.
 struct Asset {
     path: &'static str,
     content_type: &'static str,
-    text: &'static str,
+    content: &'static str,
 }
 
 macro_rules! assets {
     ($($path:literal: $content_type:expr,)+) => {
-        &[$(Asset { path: $path, content_type: $content_type, text: include_str!(concat!("../assets/", $path)) },)+]
+        &[$(Asset { path: $path, content_type: $content_type, content: include_str!(concat!("../assets/", $path)) },)+]
     };
 }
 
-const SCRIPT: &str = "text/javascript; charset=utf-8";
+const JAVASCRIPT_CONTENT_TYPE: &str = "text/javascript; charset=utf-8";
 const PAGE: &str = "text/html; charset=utf-8";
 /// The HTML file that is served for every page.
-const SHELL: &str = "index.html";
+const INDEX_PAGE: &str = "index.html";
 
 const ASSETS: &[Asset] = assets! {
     "index.html": PAGE,
     "icon.svg": "image/svg+xml",
     "console.css": "text/css; charset=utf-8",
-    "main.js": SCRIPT,
-    "dom.js": SCRIPT,
-    "ask.js": SCRIPT,
-    "words.js": SCRIPT,
-    "chart.js": SCRIPT,
-    "overview.js": SCRIPT,
-    "topics.js": SCRIPT,
-    "topic.js": SCRIPT,
-    "record.js": SCRIPT,
-    "groups.js": SCRIPT,
-    "group.js": SCRIPT,
-    "cluster.js": SCRIPT,
-    "access.js": SCRIPT,
-    "sql.js": SCRIPT,
+    "main.js": JAVASCRIPT_CONTENT_TYPE,
+    "dom.js": JAVASCRIPT_CONTENT_TYPE,
+    "ask.js": JAVASCRIPT_CONTENT_TYPE,
+    "words.js": JAVASCRIPT_CONTENT_TYPE,
+    "chart.js": JAVASCRIPT_CONTENT_TYPE,
+    "overview.js": JAVASCRIPT_CONTENT_TYPE,
+    "topics.js": JAVASCRIPT_CONTENT_TYPE,
+    "topic.js": JAVASCRIPT_CONTENT_TYPE,
+    "record.js": JAVASCRIPT_CONTENT_TYPE,
+    "groups.js": JAVASCRIPT_CONTENT_TYPE,
+    "group.js": JAVASCRIPT_CONTENT_TYPE,
+    "cluster.js": JAVASCRIPT_CONTENT_TYPE,
+    "access.js": JAVASCRIPT_CONTENT_TYPE,
+    "sql.js": JAVASCRIPT_CONTENT_TYPE,
 };
 
-pub(crate) fn answer(request: &Request) -> Answer {
+pub(crate) fn serve_asset(request: &Request) -> ResponseWithHeaders {
     let found = request.path.strip_prefix("/assets/").map(|path| ASSETS.iter().find(|asset| asset.path == path));
     let asset = match found {
         Some(None) => return Response::text(404, "there is no such file").into(),
         Some(Some(asset)) => asset,
-        None => ASSETS.iter().find(|asset| asset.path == SHELL).expect("the asset table contains the main page"),
+        None => ASSETS.iter().find(|asset| asset.path == INDEX_PAGE).expect("the asset table contains the main page"),
     };
-    let tag = format!("\"{:08x}\"", record::crc32c(asset.text.as_bytes()));
+    let tag = format!("\"{:08x}\"", record::crc32c(asset.content.as_bytes()));
     // The browser revalidates on every load, so an upgraded binary never runs with stale scripts.
     let headers = vec![("cache-control", "no-cache".to_owned()), ("etag", tag.clone())];
     let response = match request.header("if-none-match") {
@@ -56,20 +56,20 @@ pub(crate) fn answer(request: &Request) -> Answer {
         _ => Response {
             status: 200,
             content_type: Some(asset.content_type.to_owned()),
-            body: Body::from_static(asset.text),
+            body: Body::from_static(asset.content),
         },
     };
-    Answer { response, headers }
+    ResponseWithHeaders { response, headers }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ASSETS, SHELL};
+    use super::{ASSETS, INDEX_PAGE};
 
     /// Limits the total size of a page with all of its assets.
     #[test]
     fn total_asset_size_is_bounded() {
-        let bytes: usize = ASSETS.iter().map(|asset| asset.text.len()).sum();
+        let bytes: usize = ASSETS.iter().map(|asset| asset.content.len()).sum();
         assert!(bytes <= 150 * 1024, "{bytes} bytes");
     }
 
@@ -77,14 +77,14 @@ mod tests {
     #[test]
     fn assets_have_no_inline_code_or_external_urls() {
         for asset in ASSETS {
-            let others = asset.text.replace("http://www.w3.org/", "");
+            let others = asset.content.replace("http://www.w3.org/", "");
             assert!(!others.contains("http://") && !others.contains("https://"), "{}", asset.path);
-            assert!(!asset.text.contains("innerHTML") && !asset.text.contains("eval("), "{}", asset.path);
+            assert!(!asset.content.contains("innerHTML") && !asset.content.contains("eval("), "{}", asset.path);
         }
-        let shell = ASSETS.iter().find(|asset| asset.path == SHELL).expect("the shell").text;
+        let shell = ASSETS.iter().find(|asset| asset.path == INDEX_PAGE).expect("the shell").content;
         assert!(!shell.contains("<style") && !shell.contains("style=") && !shell.contains("onclick"));
         for asset in ASSETS.iter().filter(|asset| asset.path.ends_with(".js")) {
-            let is_named = |other: &super::Asset| other.text.contains(&format!("/{}\"", asset.path));
+            let is_named = |other: &super::Asset| other.content.contains(&format!("/{}\"", asset.path));
             assert!(ASSETS.iter().any(is_named), "{} is not loaded with the page", asset.path);
         }
     }

@@ -1,7 +1,7 @@
 //! Reads the audit log of the console's own node, newest lines first. Other nodes' audit logs are not available.
 
 use crate::query::Query;
-use crate::reply::{Failure, HandlerResult, ok};
+use crate::response::{HandlerResult, HttpError, ok};
 use crate::{Service, UserContext};
 use authorizer::Operation;
 use serde_json::{Value, json};
@@ -11,21 +11,24 @@ use std::path::Path;
 
 /// Maximum number of bytes to read from the end of the file.
 const BYTES_MAX: u64 = 4 << 20;
-const LINES: usize = 500;
+const MAX_LINES: usize = 500;
 
-pub(crate) async fn show(service: &Service, desk: &UserContext, query: &Query) -> HandlerResult {
-    let path = service.settings.audit.as_deref().ok_or_else(|| {
-        Failure::new(404, "there is no audit log here: set `thalweg.audit.log` on a node and open that node's console")
+pub(crate) async fn get_audit_log(service: &Service, ctx: &UserContext, query: &Query) -> HandlerResult {
+    let path = service.settings.audit_log_path.as_deref().ok_or_else(|| {
+        HttpError::new(
+            404,
+            "there is no audit log here: set `thalweg.audit.log` on a node and open that node's console",
+        )
     })?;
     // The audit log reveals as much about other users as the ACLs do.
-    if !desk.admin.rights_on_cluster().await?.allow(Operation::Describe) {
-        return Err(Failure::new(403, format!("{} is not authorized to DESCRIBE the cluster", desk.user)));
+    if !ctx.admin.cluster_permissions().await?.allow(Operation::Describe) {
+        return Err(HttpError::new(403, format!("{} is not authorized to DESCRIBE the cluster", ctx.user)));
     }
     let text = query.get("text").unwrap_or_default().to_lowercase();
-    let limit = query.read::<usize>("limit")?.unwrap_or(LINES).min(LINES);
+    let limit = query.read::<usize>("limit")?.unwrap_or(MAX_LINES).min(MAX_LINES);
     let end = read_end(path, BYTES_MAX)
-        .map_err(|error| Failure::new(503, format!("the audit log {} cannot be read: {error}", path.display())))?;
-    Ok(ok(&json!({"lines": newest(&end, &text, limit)})))
+        .map_err(|error| HttpError::new(503, format!("the audit log {} cannot be read: {error}", path.display())))?;
+    Ok(ok(&json!({"lines": newest_matching_lines(&end, &text, limit)})))
 }
 
 /// Reads the tail of a file, starting at a line boundary.
@@ -36,31 +39,34 @@ fn read_end(path: &Path, bytes_max: u64) -> io::Result<String> {
     file.seek(SeekFrom::Start(from.saturating_sub(1)))?;
     let mut bytes = Vec::new();
     file.take(bytes_max + 1).read_to_end(&mut bytes)?;
-    let begin =
+    let start =
         if from == 0 { 0 } else { bytes.iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |at| at + 1) };
-    Ok(String::from_utf8_lossy(&bytes[begin..]).into_owned())
+    Ok(String::from_utf8_lossy(&bytes[start..]).into_owned())
 }
 
 /// Returns the newest lines that contain `text`, which must be lowercase. Skips a partially written line.
-fn newest(lines: &str, text: &str, limit: usize) -> Vec<Value> {
+fn newest_matching_lines(lines: &str, text: &str, limit: usize) -> Vec<Value> {
     let found = lines.lines().rev().filter(|line| text.is_empty() || line.to_lowercase().contains(text));
     found.filter_map(|line| serde_json::from_str(line).ok()).take(limit).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{newest, read_end};
+    use super::{newest_matching_lines, read_end};
     use serde_json::json;
 
     #[test]
     fn returns_complete_lines_newest_first() {
-        let folder = test_util::Scratch::new("audit-log");
-        let path = folder.join("audit.log");
+        let dir = test_util::TempDir::new("audit-log");
+        let path = dir.join("audit.log");
         std::fs::write(&path, "{\"n\":1}\n{\"n\":2}\n{\"n\":3}\n{\"n\"").expect("a file");
-        let read = |bytes_max| newest(&read_end(&path, bytes_max).expect("it is there"), "", 10);
+        let read = |bytes_max| newest_matching_lines(&read_end(&path, bytes_max).expect("it is there"), "", 10);
         assert_eq!(read(1_000), [json!({"n": 3}), json!({"n": 2}), json!({"n": 1})]);
         // The 4 trailing bytes plus one 8-byte line, and one byte fewer or more.
         assert_eq!([11, 12, 13].map(|bytes_max| read(bytes_max).len()), [0, 1, 1]);
-        assert_eq!(newest("{\"user\":\"Alice\"}\n{\"user\":\"Bo\"}\n", "alice", 10), [json!({"user": "Alice"})]);
+        assert_eq!(
+            newest_matching_lines("{\"user\":\"Alice\"}\n{\"user\":\"Bo\"}\n", "alice", 10),
+            [json!({"user": "Alice"})]
+        );
     }
 }

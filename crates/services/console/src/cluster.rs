@@ -2,16 +2,16 @@
 
 use crate::UserContext;
 use crate::query::Query;
-use crate::reply::{self, Failure, HandlerResult, ok};
-use client::plan::{Move, balanced, drained};
+use crate::response::{self, HandlerResult, HttpError, ok};
+use client::plan::{PlannedReassignment, plan_balance, plan_drain};
 use client::{Admin, BrokerNode, Error, LogDirDescription, QuorumDescription, QuorumReplica};
 use serde_json::{Value, json};
 
 /// Maximum number of health problems to list individually.
-const FAULTS_MAX: usize = 200;
+const MAX_LISTED_PROBLEMS: usize = 200;
 
-pub(crate) async fn show(desk: &UserContext) -> HandlerResult {
-    let admin = &desk.admin;
+pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
+    let admin = &ctx.admin;
     let described = admin.describe_cluster().await?;
     let mut brokers = Vec::new();
     for (node, is_fenced) in &described.brokers {
@@ -30,24 +30,24 @@ pub(crate) async fn show(desk: &UserContext) -> HandlerResult {
     Ok(ok(&json!({
         "id": described.cluster_id,
         "brokers": brokers,
-        "quorum": or_why_not(admin.describe_quorum().await.map(|found| quorum(&found))),
-        "faults": or_why_not(admin.health().await.map(|health| faults(&health))),
-        "moves": or_why_not(moves),
-        "features": or_why_not(features),
+        "quorum": value_or_error(admin.describe_quorum().await.map(|found| quorum(&found))),
+        "faults": value_or_error(admin.check_health().await.map(|health| health_problems(&health))),
+        "moves": value_or_error(moves),
+        "features": value_or_error(features),
     })))
 }
 
 /// Returns a reassignment plan that either drains the broker `drain` or balances replicas evenly.
-pub(crate) async fn plan(desk: &UserContext, query: &Query) -> HandlerResult {
-    let (spots, brokers) = desk.admin.places().await?;
+pub(crate) async fn plan(ctx: &UserContext, query: &Query) -> HandlerResult {
+    let (assignments, brokers) = ctx.admin.replica_assignments().await?;
     let moves = match query.read::<i32>("drain")? {
-        Some(broker) => drained(&spots, &brokers, broker).map_err(|why| Failure::new(422, why))?,
-        None => balanced(&spots, &brokers),
+        Some(broker) => plan_drain(&assignments, &brokers, broker).map_err(|reason| HttpError::new(422, reason))?,
+        None => plan_balance(&assignments, &brokers),
     };
-    let one = |one: &Move| {
-        let copies = one.to.iter().filter(|broker| !one.from.replicas.contains(broker)).count();
+    let one = |one: &PlannedReassignment| {
+        let copies = one.target_replicas.iter().filter(|broker| !one.current.replicas.contains(broker)).count();
         json!({
-            "topic": one.from.topic, "partition": one.from.partition, "from": one.from.replicas, "to": one.to,
+            "topic": one.current.topic, "partition": one.current.partition, "from": one.current.replicas, "to": one.target_replicas,
             "copies": copies,
         })
     };
@@ -55,22 +55,23 @@ pub(crate) async fn plan(desk: &UserContext, query: &Query) -> HandlerResult {
 }
 
 /// Reassigns partitions to the replicas in `to`. A null `to` cancels a reassignment in progress.
-pub(crate) async fn carry_out(desk: &UserContext, body: &Value) -> HandlerResult {
-    let wrong = || Failure::wrong("`moves` must be a list of {\"topic\": .., \"partition\": .., \"to\": [..]}");
-    let number = |value: &Value| value.as_i64().and_then(|number| i32::try_from(number).ok()).ok_or_else(wrong);
+pub(crate) async fn execute_reassignment(ctx: &UserContext, body: &Value) -> HandlerResult {
+    let invalid =
+        || HttpError::bad_request("`moves` must be a list of {\"topic\": .., \"partition\": .., \"to\": [..]}");
+    let number = |value: &Value| value.as_i64().and_then(|number| i32::try_from(number).ok()).ok_or_else(invalid);
     let mut moves = Vec::new();
-    for one in body["moves"].as_array().ok_or_else(wrong)? {
+    for one in body["moves"].as_array().ok_or_else(invalid)? {
         let to = match &one["to"] {
             Value::Null => None,
-            to => Some(to.as_array().ok_or_else(wrong)?.iter().map(number).collect::<Result<Vec<i32>, _>>()?),
+            to => Some(to.as_array().ok_or_else(invalid)?.iter().map(number).collect::<Result<Vec<i32>, _>>()?),
         };
-        moves.push((one["topic"].as_str().ok_or_else(wrong)?.to_owned(), number(&one["partition"])?, to));
+        moves.push((one["topic"].as_str().ok_or_else(invalid)?.to_owned(), number(&one["partition"])?, to));
     }
-    let refused = desk.admin.reassign(&moves).await?;
-    if let Some(first) = refused.first() {
-        return Err(Failure::new(
+    let rejected = ctx.admin.reassign(&moves).await?;
+    if let Some(first) = rejected.first() {
+        return Err(HttpError::new(
             422,
-            format!("{} of {} reassignments were rejected: {}", refused.len(), moves.len(), first.error),
+            format!("{} of {} reassignments were rejected: {}", rejected.len(), moves.len(), first.error),
         ));
     }
     Ok(ok(&json!({"moved": moves.len()})))
@@ -78,7 +79,7 @@ pub(crate) async fn carry_out(desk: &UserContext, body: &Value) -> HandlerResult
 
 /// Returns one section of a response, or its error message in its place, for example if the user is not authorized to
 /// see it.
-pub(crate) fn or_why_not(part: Result<Value, Error>) -> Value {
+pub(crate) fn value_or_error(part: Result<Value, Error>) -> Value {
     part.unwrap_or_else(|error| json!({"why_not": error.to_string()}))
 }
 
@@ -87,7 +88,7 @@ async fn broker(admin: &Admin, node: &BrokerNode, is_fenced: bool, controller: i
         true => json!({"why_not": "the broker is fenced and does not serve requests"}),
         false => {
             let dirs = admin.describe_log_dirs(node.id).await;
-            or_why_not(dirs.map(|dirs| dirs.iter().map(log_dir).collect()))
+            value_or_error(dirs.map(|dirs| dirs.iter().map(log_dir).collect()))
         }
     };
     json!({
@@ -111,22 +112,23 @@ fn quorum(found: &QuorumDescription) -> Value {
     let replica = |replica: &QuorumReplica| {
         let known = replica.last_caught_up_ms > 0 && newest > 0;
         json!({
-            "node": replica.node_id, "end": reply::integer(replica.log_end_offset),
+            "node": replica.node_id, "end": response::json_integer(replica.log_end_offset),
             "behind_ms": known.then(|| (newest - replica.last_caught_up_ms).max(0)),
         })
     };
     json!({
         "leader": (found.leader_id >= 0).then_some(found.leader_id), "epoch": found.leader_epoch,
-        "committed": reply::integer(found.high_watermark),
+        "committed": response::json_integer(found.high_watermark),
         "voters": found.voters.iter().map(replica).collect::<Vec<_>>(),
         "observers": found.observers.iter().map(replica).collect::<Vec<_>>(),
     })
 }
 
-fn faults(health: &client::Health) -> Value {
-    let fault = |fault: &client::Fault| json!({"about": fault.about, "why": fault.why, "cure": fault.cure});
+fn health_problems(health: &client::ClusterHealth) -> Value {
+    let problem =
+        |problem: &client::HealthProblem| json!({"about": problem.subject, "why": problem.reason, "cure": problem.fix});
     json!({
-        "all": health.faults.len(), "told": health.faults.iter().take(FAULTS_MAX).map(fault).collect::<Vec<_>>(),
+        "all": health.problems.len(), "told": health.problems.iter().take(MAX_LISTED_PROBLEMS).map(problem).collect::<Vec<_>>(),
         "brokers": health.brokers, "topics": health.topics, "partitions": health.partitions,
     })
 }

@@ -1,13 +1,13 @@
 //! Topic configs: each value, its source, and the value that would apply without it.
 
 use crate::UserContext;
-use crate::reply::{Failure, HandlerResult, ok};
+use crate::response::{HandlerResult, HttpError, ok};
 use client::{ConfigEntry, ConfigResource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-pub(crate) async fn show(desk: &UserContext, topic: &str) -> HandlerResult {
-    let entries = desk.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await?;
+pub(crate) async fn get_configs(ctx: &UserContext, topic: &str) -> HandlerResult {
+    let entries = ctx.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await?;
     Ok(ok(&json!({"configs": entries.iter().map(config).collect::<Vec<_>>()})))
 }
 
@@ -18,13 +18,13 @@ fn config(entry: &ConfigEntry) -> Value {
         "name": entry.name,
         "value": entry.value,
         "is_default": entry.source.is_default(),
-        "set_by": set_by(entry),
+        "set_by": source_label(entry),
         "otherwise": otherwise.and_then(|synonym| synonym.value.as_deref()),
         "is_secret": entry.sensitive,
     })
 }
 
-fn set_by(entry: &ConfigEntry) -> &'static str {
+fn source_label(entry: &ConfigEntry) -> &'static str {
     match entry.source.name() {
         "DYNAMIC_TOPIC_CONFIG" => "this topic",
         "DYNAMIC_BROKER_CONFIG" | "STATIC_BROKER_CONFIG" => "the broker",
@@ -35,15 +35,15 @@ fn set_by(entry: &ConfigEntry) -> &'static str {
 }
 
 /// Sets configs by name. A null value resets a config to its default.
-pub(crate) async fn set(desk: &UserContext, topic: &str, body: &Value) -> HandlerResult {
+pub(crate) async fn set(ctx: &UserContext, topic: &str, body: &Value) -> HandlerResult {
     let changes =
-        body.as_object().ok_or_else(|| Failure::wrong("configs must be a JSON object of names and values"))?;
+        body.as_object().ok_or_else(|| HttpError::bad_request("configs must be a JSON object of names and values"))?;
     let change = |(name, value): (&String, &Value)| match value {
         Value::Null => Ok((name.clone(), None)),
         Value::String(text) => Ok((name.clone(), Some(text.clone()))),
-        other => Err(Failure::wrong(format!("the value of {name} must be a string or null, not {other}"))),
+        other => Err(HttpError::bad_request(format!("the value of {name} must be a string or null, not {other}"))),
     };
     let changes: BTreeMap<String, Option<String>> = changes.iter().map(change).collect::<Result<_, _>>()?;
-    desk.admin.alter_configs(&ConfigResource::Topic(topic.to_owned()), &changes).await?;
-    show(desk, topic).await
+    ctx.admin.alter_configs(&ConfigResource::Topic(topic.to_owned()), &changes).await?;
+    get_configs(ctx, topic).await
 }

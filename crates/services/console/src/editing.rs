@@ -1,6 +1,6 @@
 //! Converts schema-encoded keys and values to editable JSON and back.
 
-use schema_formats::avro::Form;
+use schema_formats::avro::JsonForm;
 use schema_formats::data::Reader;
 use schema_formats::{Invalid, Schema, wire};
 use serde_json::Value;
@@ -10,31 +10,36 @@ use serde_json::Value;
 pub(crate) struct EditableJson {
     pub(crate) text: String,
     /// Whether the JSON is lossless. Protobuf JSON omits fields that are not in the schema.
-    pub(crate) is_whole: bool,
+    pub(crate) is_lossless: bool,
 }
 
 /// Converts a key or value to editable JSON. Returns `None` if it references no schema. `header` is the record header
 /// that identifies the schema, if there is one.
-pub(crate) fn editable(reader: &mut Reader, bytes: &[u8], header: Option<&[u8]>) -> Option<EditableJson> {
-    let (schema, data) = reader.split(bytes, header).ok()??;
+pub(crate) fn to_editable_json(reader: &mut Reader, bytes: &[u8], header: Option<&[u8]>) -> Option<EditableJson> {
+    let (schema, data) = reader.split_schema_and_payload(bytes, header).ok()??;
     if let Schema::Json(_) = &*schema {
-        return Some(EditableJson { text: String::from_utf8(data).ok()?, is_whole: true });
+        return Some(EditableJson { text: String::from_utf8(data).ok()?, is_lossless: true });
     }
-    let exact = schema.decode(&data, Form::Exact).ok()?;
+    let exact = schema.decode(&data, JsonForm::HumanReadableTagged).ok()?;
     let becomes_the_same =
-        |json: &Value| encode(&schema, &data, json).is_ok_and(|again| is_same(&schema, &data, &again));
+        |json: &Value| encode(&schema, &data, json).is_ok_and(|again| is_same_data(&schema, &data, &again));
     // Unions are easier to read without type names, provided that each value fits only one branch.
-    let plain = schema.decode(&data, Form::People).ok().filter(becomes_the_same);
-    let is_whole = plain.is_some() || becomes_the_same(&exact);
-    Some(EditableJson { text: plain.unwrap_or(exact).to_string(), is_whole })
+    let plain = schema.decode(&data, JsonForm::HumanReadable).ok().filter(becomes_the_same);
+    let is_lossless = plain.is_some() || becomes_the_same(&exact);
+    Some(EditableJson { text: plain.unwrap_or(exact).to_string(), is_lossless })
 }
 
 /// Encodes edited JSON with the schema that the original bytes `like` reference.
 ///
 /// # Errors
 /// Returns the reason that the text does not match the schema.
-pub(crate) fn rewrite(reader: &mut Reader, text: &str, like: &[u8], header: Option<&[u8]>) -> Result<Vec<u8>, String> {
-    let named = reader.split(like, header).map_err(|Invalid(why)| why)?;
+pub(crate) fn encode_edited_json(
+    reader: &mut Reader,
+    text: &str,
+    like: &[u8],
+    header: Option<&[u8]>,
+) -> Result<Vec<u8>, String> {
+    let named = reader.split_schema_and_payload(like, header).map_err(|Invalid(reason)| reason)?;
     let (schema, data) = named.ok_or("the original record names no schema that is registered")?;
     let json: Value = serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
     let encoded = match &*schema {
@@ -42,11 +47,11 @@ pub(crate) fn rewrite(reader: &mut Reader, text: &str, like: &[u8], header: Opti
         Schema::Json(schema) => schema.validate(&json).map(|()| text.as_bytes().to_vec()),
         _ => encode(&schema, &data, &json),
     };
-    let encoded = encoded.map_err(|Invalid(why)| why)?;
-    match (header, wire::unframe(like)) {
+    let encoded = encoded.map_err(|Invalid(reason)| reason)?;
+    match (header, wire::split_schema_id(like)) {
         (None, Some((id, _))) => Ok(wire::frame(id, &encoded)),
         // The header also identifies the message type.
-        _ => Ok(match (&*schema, wire::take_indexes(&encoded)) {
+        _ => Ok(match (&*schema, wire::read_message_indexes(&encoded)) {
             (Schema::Protobuf(_), Some((_, message))) => message.to_vec(),
             _ => encoded,
         }),
@@ -57,17 +62,17 @@ pub(crate) fn rewrite(reader: &mut Reader, text: &str, like: &[u8], header: Opti
 fn encode(schema: &Schema, like: &[u8], json: &Value) -> Result<Vec<u8>, Invalid> {
     match schema {
         Schema::Protobuf(schema) => {
-            let (place, _) =
-                wire::take_indexes(like).ok_or_else(|| Invalid("it has no Protobuf message index".to_owned()))?;
-            Ok([wire::indexes(&place), schema.encode(&place, json)?].concat())
+            let (indexes, _) = wire::read_message_indexes(like)
+                .ok_or_else(|| Invalid("it has no Protobuf message index".to_owned()))?;
+            Ok([wire::indexes(&indexes), schema.encode(&indexes, json)?].concat())
         }
-        Schema::Avro(_) | Schema::Json(_) => schema.encode(json, Form::People),
+        Schema::Avro(_) | Schema::Json(_) => schema.encode(json, JsonForm::HumanReadable),
     }
 }
 
 /// Returns whether two encodings hold the same data, ignoring the order of map entries.
-fn is_same(schema: &Schema, one: &[u8], other: &[u8]) -> bool {
-    let exact = |data| schema.decode(data, Form::Avro);
+fn is_same_data(schema: &Schema, one: &[u8], other: &[u8]) -> bool {
+    let exact = |data| schema.decode(data, JsonForm::Avro);
     // Unknown fields do not appear in JSON, but they change the encoded length.
     let has_unknown = matches!(schema, Schema::Protobuf(_)) && one.len() != other.len();
     one == other || (!has_unknown && exact(one).is_ok_and(|one| exact(other) == Ok(one)))
@@ -75,8 +80,8 @@ fn is_same(schema: &Schema, one: &[u8], other: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{editable, encode, is_same, rewrite};
-    use schema_formats::avro::Form;
+    use super::{encode, encode_edited_json, is_same_data, to_editable_json};
+    use schema_formats::avro::JsonForm;
     use schema_formats::data::Reader;
     use schema_formats::registry::State;
     use schema_formats::{Schema, SchemaType, wire};
@@ -100,15 +105,15 @@ mod tests {
         let mut reader = reader(SchemaType::Avro, AVRO);
         let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("a schema");
         let record = json!({"id": 9_007_199_254_740_993_i64, "note": "a", "tags": {"x": 1, "y": 2}});
-        let bytes = wire::frame(7, &schema.encode(&record, Form::People).expect("it fits"));
-        let shown = editable(&mut reader, &bytes, None).expect("it names a schema");
-        assert!(shown.is_whole && shown.text.contains("9007199254740993") && shown.text.contains(r#""note":"a""#));
-        assert_eq!(rewrite(&mut reader, &shown.text, &bytes, None), Ok(bytes.clone()));
-        let edited = rewrite(&mut reader, &shown.text.replace("993", "995"), &bytes, None).expect("it fits");
-        let again = schema.decode(&edited[5..], Form::People).expect("Avro");
+        let bytes = wire::frame(7, &schema.encode(&record, JsonForm::HumanReadable).expect("it fits"));
+        let json = to_editable_json(&mut reader, &bytes, None).expect("it names a schema");
+        assert!(json.is_lossless && json.text.contains("9007199254740993") && json.text.contains(r#""note":"a""#));
+        assert_eq!(encode_edited_json(&mut reader, &json.text, &bytes, None), Ok(bytes.clone()));
+        let edited = encode_edited_json(&mut reader, &json.text.replace("993", "995"), &bytes, None).expect("it fits");
+        let again = schema.decode(&edited[5..], JsonForm::HumanReadable).expect("Avro");
         assert_eq!((again["id"].as_i64(), again["note"].as_str()), (Some(9_007_199_254_740_995), Some("a")));
-        assert!(rewrite(&mut reader, r#"{"id":"x"}"#, &bytes, None).is_err());
-        assert!(rewrite(&mut reader, "{}", b"no schema", None).is_err());
+        assert!(encode_edited_json(&mut reader, r#"{"id":"x"}"#, &bytes, None).is_err());
+        assert!(encode_edited_json(&mut reader, "{}", b"no schema", None).is_err());
     }
 
     #[test]
@@ -116,10 +121,10 @@ mod tests {
         let mut reader = reader(SchemaType::Avro, AVRO);
         let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("a schema");
         let record = json!({"id": 1, "note": {"bytes": "a"}, "tags": {}});
-        let bytes = wire::frame(7, &schema.encode(&record, Form::People).expect("it fits"));
-        let shown = editable(&mut reader, &bytes, None).expect("it names a schema");
-        assert!(shown.is_whole && shown.text.contains(r#"{"bytes":"a"}"#), "{}", shown.text);
-        assert_eq!(rewrite(&mut reader, &shown.text, &bytes, None), Ok(bytes));
+        let bytes = wire::frame(7, &schema.encode(&record, JsonForm::HumanReadable).expect("it fits"));
+        let json = to_editable_json(&mut reader, &bytes, None).expect("it names a schema");
+        assert!(json.is_lossless && json.text.contains(r#"{"bytes":"a"}"#), "{}", json.text);
+        assert_eq!(encode_edited_json(&mut reader, &json.text, &bytes, None), Ok(bytes));
     }
 
     #[test]
@@ -129,9 +134,9 @@ mod tests {
         // The second message with b = 5, then the same message with an unknown field 9.
         let known = wire::frame(7, &[wire::indexes(&[1]), vec![0x10, 5]].concat());
         let unknown = [known.clone(), vec![0x48, 1]].concat();
-        assert!(editable(&mut reader, &known, None).expect("a message").is_whole);
-        assert!(!editable(&mut reader, &unknown, None).expect("a message").is_whole);
-        let edited = rewrite(&mut reader, r#"{"b":"6"}"#, &known, None);
+        assert!(to_editable_json(&mut reader, &known, None).expect("a message").is_lossless);
+        assert!(!to_editable_json(&mut reader, &unknown, None).expect("a message").is_lossless);
+        let edited = encode_edited_json(&mut reader, r#"{"b":"6"}"#, &known, None);
         assert_eq!(edited, Ok([&known[..known.len() - 1], &[6]].concat()));
     }
 
@@ -139,6 +144,6 @@ mod tests {
     fn different_data_is_detected() {
         let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("a schema");
         let data = |id: i64| encode(&schema, &[], &json!({"id": id, "note": null, "tags": {}})).expect("it fits");
-        assert!(is_same(&schema, &data(1), &data(1)) && !is_same(&schema, &data(1), &data(2)));
+        assert!(is_same_data(&schema, &data(1), &data(1)) && !is_same_data(&schema, &data(1), &data(2)));
     }
 }

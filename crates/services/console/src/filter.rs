@@ -5,15 +5,15 @@
 
 mod parse;
 
-use crate::json::{self, Step};
-use crate::number::Number;
+use crate::decimal::Decimal;
+use crate::json::{self, PathStep};
 use memchr::memchr;
 use memchr::memmem::Finder;
 use regex::bytes::Regex;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-pub(crate) use parse::Refused;
+pub(crate) use parse::SyntaxError;
 
 /// Record headers in order. Names may repeat.
 pub(crate) type Headers = Vec<(String, Option<Vec<u8>>)>;
@@ -47,8 +47,8 @@ enum Expression {
 /// The part of a record that a test applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Operand {
-    Key(Vec<Step>),
-    Value(Vec<Step>),
+    Key(Vec<PathStep>),
+    Value(Vec<PathStep>),
     Header(String),
     /// Key, value and headers.
     Anywhere,
@@ -86,7 +86,7 @@ enum Compare {
 
 impl Filter {
     /// Parses an expression.
-    pub(crate) fn parse(text: &str) -> Result<Filter, Refused> {
+    pub(crate) fn parse(text: &str) -> Result<Filter, SyntaxError> {
         parse::parse(text).map(Filter)
     }
 
@@ -105,13 +105,13 @@ impl Filter {
         Filter(Expression::All(filters.into_iter().map(|filter| filter.0).collect()))
     }
 
-    pub(crate) fn chooses(&self, record: &DecodedRecord<'_>) -> bool {
-        self.0.holds(record)
+    pub(crate) fn matches(&self, record: &DecodedRecord<'_>) -> bool {
+        self.0.evaluate(record)
     }
 
     /// Returns a substring that every matching record must contain, if there is one.
-    pub(crate) fn needle(&self) -> Option<SubstringPrefilter> {
-        self.0.needle()
+    pub(crate) fn prefilter(&self) -> Option<SubstringPrefilter> {
+        self.0.prefilter()
     }
 }
 
@@ -132,21 +132,21 @@ impl SubstringPrefilter {
 }
 
 impl Expression {
-    fn holds(&self, record: &DecodedRecord<'_>) -> bool {
+    fn evaluate(&self, record: &DecodedRecord<'_>) -> bool {
         match self {
-            Expression::All(all) => all.iter().all(|one| one.holds(record)),
-            Expression::Any(any) => any.iter().any(|one| one.holds(record)),
-            Expression::Not(inner) => !inner.holds(record),
+            Expression::All(all) => all.iter().all(|one| one.evaluate(record)),
+            Expression::Any(any) => any.iter().any(|one| one.evaluate(record)),
+            Expression::Not(inner) => !inner.evaluate(record),
             Expression::Test(operand, test) => operand.passes(record, test),
         }
     }
 
-    fn needle(&self) -> Option<SubstringPrefilter> {
+    fn prefilter(&self) -> Option<SubstringPrefilter> {
         match self {
-            Expression::All(all) => all.iter().find_map(Expression::needle),
+            Expression::All(all) => all.iter().find_map(Expression::prefilter),
             Expression::Any(_) | Expression::Not(_) => None,
-            Expression::Test(Operand::Key(path) | Operand::Value(path), test) if path.is_empty() => test.needle(),
-            Expression::Test(Operand::Header(_) | Operand::Anywhere, test) => test.needle(),
+            Expression::Test(Operand::Key(path) | Operand::Value(path), test) if path.is_empty() => test.prefilter(),
+            Expression::Test(Operand::Header(_) | Operand::Anywhere, test) => test.prefilter(),
             Expression::Test(..) => None,
         }
     }
@@ -155,14 +155,14 @@ impl Expression {
 impl Operand {
     fn passes(&self, record: &DecodedRecord<'_>, test: &Test) -> bool {
         match self {
-            Operand::Key(path) => at_path(record.key.as_deref(), path, test),
-            Operand::Value(path) => at_path(record.value.as_deref(), path, test),
+            Operand::Key(path) => passes_at_path(record.key.as_deref(), path, test),
+            Operand::Value(path) => passes_at_path(record.value.as_deref(), path, test),
             Operand::Header(name) => {
                 let headers = (record.headers)();
                 let mut named = headers.iter().filter(|(known, _)| known == name).peekable();
                 match named.peek() {
-                    None => test.passes_without(),
-                    Some(_) => named.any(|(_, value)| at_path(value.as_deref(), &[], test)),
+                    None => test.passes_if_missing(),
+                    Some(_) => named.any(|(_, value)| passes_at_path(value.as_deref(), &[], test)),
                 }
             }
             Operand::Anywhere => {
@@ -181,29 +181,29 @@ impl Operand {
     }
 }
 
-fn at_path(bytes: Option<&[u8]>, path: &[Step], test: &Test) -> bool {
-    let Some(bytes) = bytes else { return test.passes_without() };
+fn passes_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Test) -> bool {
+    let Some(bytes) = bytes else { return test.passes_if_missing() };
     if path.is_empty() {
         return match test {
             // A binary integer is compared by its numeric value.
-            Test::Compare(..) => test.passes(plain(bytes).as_bytes()),
+            Test::Compare(..) => test.passes(to_plain_text(bytes).as_bytes()),
             _ => test.passes(bytes),
         };
     }
-    let (mut is_there, mut passes) = (false, false);
+    let (mut exists, mut passes) = (false, false);
     json::select(bytes, path, &mut |found| {
-        is_there = true;
+        exists = true;
         passes |= match found {
-            b"null" => test.passes_without(),
+            b"null" => test.passes_if_missing(),
             found => test.passes(json::text(found).as_bytes()),
         };
     });
-    if is_there { passes } else { test.passes_without() }
+    if exists { passes } else { test.passes_if_missing() }
 }
 
 /// Converts a whole key, value or header to text. JSON strings lose their quotes, and integers from Kafka's serializers
 /// become decimal digits.
-pub(crate) fn plain(bytes: &[u8]) -> Cow<'_, str> {
+pub(crate) fn to_plain_text(bytes: &[u8]) -> Cow<'_, str> {
     match (integer(bytes), bytes) {
         (Some(number), _) => Cow::Owned(number.to_string()),
         (None, [b'"', .., b'"']) => json::text(bytes),
@@ -228,7 +228,7 @@ impl Test {
     }
 
     /// Returns a substring that a whole key, value or header must contain to pass this test.
-    fn needle(&self) -> Option<SubstringPrefilter> {
+    fn prefilter(&self) -> Option<SubstringPrefilter> {
         match self {
             Test::Contains(finder) => Some(SubstringPrefilter { finder: (**finder).clone(), may_be_escaped: false }),
             // A number has several textual forms, and may also be binary.
@@ -244,38 +244,39 @@ impl Test {
             Test::IsNull => false,
             Test::Contains(finder) => finder.find(text).is_some(),
             Test::Matches(pattern) => pattern.is_match(text),
-            Test::Compare(how, with) => how.holds(with.compare(text)),
+            Test::Compare(op, with) => op.evaluate(with.compare(text)),
         }
     }
 
     fn passes_integer(&self, number: i64) -> bool {
         match self {
-            Test::Compare(how, Literal { integer: Some(with), .. }) => how.holds(number.cmp(with)),
+            Test::Compare(op, Literal { integer: Some(with), .. }) => op.evaluate(number.cmp(with)),
             _ => self.passes(number.to_string().as_bytes()),
         }
     }
 
     /// Returns whether a missing or null value passes.
-    fn passes_without(&self) -> bool {
+    fn passes_if_missing(&self) -> bool {
         matches!(self, Test::IsNull | Test::Compare(Compare::NotEqual, _))
     }
 }
 
 impl Literal {
     fn new(text: &str) -> Literal {
-        let is_number = Number::parse(text).is_some();
+        let is_number = Decimal::parse(text).is_some();
         Literal { text: text.to_owned(), is_number, integer: text.parse().ok().filter(|_| is_number) }
     }
 
     /// Compares `text` with this literal, and returns the ordering of `text`.
     fn compare(&self, text: &[u8]) -> Ordering {
-        let as_numbers = || Some(Number::parse(std::str::from_utf8(text).ok()?)?.compare(&Number::parse(&self.text)?));
+        let as_numbers =
+            || Some(Decimal::parse(std::str::from_utf8(text).ok()?)?.compare(&Decimal::parse(&self.text)?));
         self.is_number.then(as_numbers).flatten().unwrap_or_else(|| text.cmp(self.text.as_bytes()))
     }
 }
 
 impl Compare {
-    fn holds(self, order: Ordering) -> bool {
+    fn evaluate(self, order: Ordering) -> bool {
         match self {
             Compare::Equal => order.is_eq(),
             Compare::NotEqual => order.is_ne(),

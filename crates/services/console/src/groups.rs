@@ -1,15 +1,15 @@
 //! Group pages: the list of groups with their lag, and one group's members, offsets and rebalances.
 
-use crate::lags::read;
+use crate::consumer_lag::read;
 use crate::query::Query;
-use crate::reply::{Failure, HandlerResult, ok};
-use crate::{UserContext, lags, produce};
-use client::{GroupDescription, GroupExtras, ListedGroup, Place};
+use crate::response::{HandlerResult, HttpError, ok};
+use crate::{UserContext, consumer_lag, produce};
+use client::{DescribeGroupOptions, GroupDescription, ListedGroup, TopicPartition};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-pub(crate) async fn list(desk: &UserContext) -> HandlerResult {
-    let groups = lags::groups(desk).await?;
+pub(crate) async fn list(ctx: &UserContext) -> HandlerResult {
+    let groups = consumer_lag::groups(ctx).await?;
     let group = |(group, lag): &(ListedGroup, Option<Value>)| {
         json!({
             "id": group.id, "type": group.group_type, "state": group.state, "protocol": group.protocol_type, "lag": lag,
@@ -18,13 +18,13 @@ pub(crate) async fn list(desk: &UserContext) -> HandlerResult {
     Ok(ok(&json!({"groups": groups.iter().map(group).collect::<Vec<_>>()})))
 }
 
-pub(crate) async fn show(desk: &UserContext, group: &str, query: &Query) -> HandlerResult {
+pub(crate) async fn get_group(ctx: &UserContext, group: &str, query: &Query) -> HandlerResult {
     let options = json!({"since_ms": query.read::<u64>("since")?.unwrap_or(0), "topic": query.get("topic")});
-    let extras = GroupExtras { journal: true, lag: Some(options.to_string()) };
-    let found = desk.admin.describe_group_with(group, &extras).await?;
+    let extras = DescribeGroupOptions { rebalance_history: true, lag: Some(options.to_string()) };
+    let found = ctx.admin.describe_group_with(group, &extras).await?;
     let lag = match &found.lag {
         Some(counted) => read(counted)?,
-        None => lags::partitions(desk, group, &owners(&found), produce::now()).await?,
+        None => consumer_lag::partitions(ctx, group, &owners(&found), produce::now_ms()).await?,
     };
     let member = |member: &client::GroupMember| {
         json!({
@@ -40,12 +40,12 @@ pub(crate) async fn show(desk: &UserContext, group: &str, query: &Query) -> Hand
         "coordinator": found.coordinator,
         "members": found.members.iter().map(member).collect::<Vec<_>>(),
         "lag": lag,
-        "rebalances": journal(&found)?,
+        "rebalances": rebalance_history(&found)?,
     })))
 }
 
 /// Maps each partition to the member that it is assigned to.
-fn owners(group: &GroupDescription) -> BTreeMap<Place, String> {
+fn owners(group: &GroupDescription) -> BTreeMap<TopicPartition, String> {
     let mut owners = BTreeMap::new();
     for member in &group.members {
         for (topic, partitions) in member.assignment.iter().flatten() {
@@ -56,16 +56,16 @@ fn owners(group: &GroupDescription) -> BTreeMap<Place, String> {
 }
 
 /// Returns the recent rebalances, newest first, or null if the coordinator keeps no history, as in Apache Kafka.
-fn journal(group: &GroupDescription) -> Result<Value, Failure> {
-    let Some(json) = &group.journal else { return Ok(Value::Null) };
-    let mut journal = read(json)?;
-    if let Some(rebalances) = journal.as_array_mut() {
+fn rebalance_history(group: &GroupDescription) -> Result<Value, HttpError> {
+    let Some(json) = &group.rebalance_history else { return Ok(Value::Null) };
+    let mut history = read(json)?;
+    if let Some(rebalances) = history.as_array_mut() {
         rebalances.reverse();
     }
-    Ok(journal)
+    Ok(history)
 }
 
-pub(crate) async fn delete(desk: &UserContext, group: &str) -> HandlerResult {
-    desk.admin.delete_group(group).await?;
+pub(crate) async fn delete(ctx: &UserContext, group: &str) -> HandlerResult {
+    ctx.admin.delete_group(group).await?;
     Ok(ok(&json!({})))
 }

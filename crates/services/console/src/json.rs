@@ -7,23 +7,23 @@ use memchr::memchr2;
 use std::borrow::Cow;
 
 /// Maximum nesting depth. Deeper arrays and objects are not searched.
-const DEPTH_MAX: usize = 128;
+const MAX_DEPTH: usize = 128;
 
 /// One step of a JSON path.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum PathStep {
     Field(String),
     Index(usize),
 }
 
 /// Calls `visit` with the text of each value at `path`. If the path does not index an array along the way, all of its
 /// elements are searched.
-pub(crate) fn select<'a>(json: &'a [u8], path: &[Step], visit: &mut impl FnMut(&'a [u8])) {
-    walk(json, path, visit, DEPTH_MAX);
+pub(crate) fn select<'a>(json: &'a [u8], path: &[PathStep], visit: &mut impl FnMut(&'a [u8])) {
+    walk(json, path, visit, MAX_DEPTH);
 }
 
 /// Returns the first value at `path`.
-pub(crate) fn first<'a>(json: &'a [u8], path: &[Step]) -> Option<&'a [u8]> {
+pub(crate) fn find_first<'a>(json: &'a [u8], path: &[PathStep]) -> Option<&'a [u8]> {
     let mut found = None;
     select(json, path, &mut |value| found = found.or(Some(value)));
     found
@@ -31,7 +31,7 @@ pub(crate) fn first<'a>(json: &'a [u8], path: &[Step]) -> Option<&'a [u8]> {
 
 /// Returns the first value of a top-level field.
 pub(crate) fn field<'a>(json: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    first(json, &[Step::Field(name.to_owned())])
+    find_first(json, &[PathStep::Field(name.to_owned())])
 }
 
 /// Unquotes and unescapes a JSON string. Returns any other value unchanged.
@@ -45,8 +45,8 @@ pub(crate) fn text(value: &[u8]) -> Cow<'_, str> {
     }
 }
 
-fn walk<'a>(json: &'a [u8], path: &[Step], visit: &mut impl FnMut(&'a [u8]), depth: usize) -> Option<()> {
-    let mut cursor = Cursor { text: json, at: 0 };
+fn walk<'a>(json: &'a [u8], path: &[PathStep], visit: &mut impl FnMut(&'a [u8]), depth: usize) -> Option<()> {
+    let mut cursor = Cursor { text: json, position: 0 };
     let first = cursor.peek()?;
     let Some((step, rest)) = path.split_first() else {
         visit(cursor.value()?);
@@ -54,17 +54,17 @@ fn walk<'a>(json: &'a [u8], path: &[Step], visit: &mut impl FnMut(&'a [u8]), dep
     };
     let depth = depth.checked_sub(1)?;
     match (first, step) {
-        (b'{', Step::Field(name)) => cursor.fields(&mut |key, value| {
+        (b'{', PathStep::Field(name)) => cursor.fields(&mut |key, value| {
             if is_name(key, name) {
                 walk(value, rest, visit, depth);
             }
         }),
-        (b'[', Step::Index(index)) => cursor.elements(&mut |at, element| {
+        (b'[', PathStep::Index(index)) => cursor.visit_elements(&mut |at, element| {
             if at == *index {
                 walk(element, rest, visit, depth);
             }
         }),
-        (b'[', Step::Field(_)) => cursor.elements(&mut |_, element| {
+        (b'[', PathStep::Field(_)) => cursor.visit_elements(&mut |_, element| {
             walk(element, path, visit, depth);
         }),
         _ => Some(()),
@@ -81,57 +81,57 @@ fn is_name(key: &[u8], name: &str) -> bool {
 
 struct Cursor<'a> {
     text: &'a [u8],
-    at: usize,
+    position: usize,
 }
 
 impl<'a> Cursor<'a> {
     /// Skips whitespace and returns the next byte.
     fn peek(&mut self) -> Option<u8> {
-        while self.text.get(self.at)?.is_ascii_whitespace() {
-            self.at += 1;
+        while self.text.get(self.position)?.is_ascii_whitespace() {
+            self.position += 1;
         }
-        self.text.get(self.at).copied()
+        self.text.get(self.position).copied()
     }
 
     fn expect(&mut self, byte: u8) -> Option<()> {
-        (self.peek()? == byte).then(|| self.at += 1)
+        (self.peek()? == byte).then(|| self.position += 1)
     }
 
     /// Consumes a string and returns its raw contents.
     fn string(&mut self) -> Option<&'a [u8]> {
         self.expect(b'"')?;
-        let begin = self.at;
+        let start = self.position;
         loop {
-            self.at += memchr2(b'"', b'\\', self.text.get(self.at..)?)?;
-            if self.text[self.at] == b'"' {
-                self.at += 1;
-                return Some(&self.text[begin..self.at - 1]);
+            self.position += memchr2(b'"', b'\\', self.text.get(self.position..)?)?;
+            if self.text[self.position] == b'"' {
+                self.position += 1;
+                return Some(&self.text[start..self.position - 1]);
             }
             // The escaped character may be a quote.
-            self.at += 2;
+            self.position += 2;
         }
     }
 
     /// Consumes a value and returns its text.
     fn value(&mut self) -> Option<&'a [u8]> {
         let first = self.peek()?;
-        let begin = self.at;
+        let start = self.position;
         match first {
             b'"' => drop(self.string()?),
             b'{' | b'[' => self.skip_nested()?,
             _ => {
                 let is_end = |byte: &u8| matches!(byte, b',' | b']' | b'}') || byte.is_ascii_whitespace();
-                let rest = &self.text[self.at..];
-                self.at += rest.iter().position(is_end).unwrap_or(rest.len());
+                let rest = &self.text[self.position..];
+                self.position += rest.iter().position(is_end).unwrap_or(rest.len());
             }
         }
-        (self.at > begin).then(|| &self.text[begin..self.at])
+        (self.position > start).then(|| &self.text[start..self.position])
     }
 
     fn skip_nested(&mut self) -> Option<()> {
         let mut open = 0_usize;
         loop {
-            match self.text.get(self.at)? {
+            match self.text.get(self.position)? {
                 b'"' => {
                     self.string()?;
                     continue;
@@ -140,7 +140,7 @@ impl<'a> Cursor<'a> {
                 b'}' | b']' => open -= 1,
                 _ => {}
             }
-            self.at += 1;
+            self.position += 1;
             if open == 0 {
                 return Some(());
             }
@@ -154,20 +154,20 @@ impl<'a> Cursor<'a> {
             self.expect(b':')?;
             visit(key, self.value()?);
             if self.peek()? == b',' {
-                self.at += 1;
+                self.position += 1;
             }
         }
         Some(())
     }
 
-    fn elements(&mut self, visit: &mut dyn FnMut(usize, &'a [u8])) -> Option<()> {
+    fn visit_elements(&mut self, visit: &mut dyn FnMut(usize, &'a [u8])) -> Option<()> {
         self.expect(b'[')?;
         let mut at = 0;
         while self.peek()? != b']' {
             visit(at, self.value()?);
             at += 1;
             if self.peek()? == b',' {
-                self.at += 1;
+                self.position += 1;
             }
         }
         Some(())
@@ -176,27 +176,27 @@ impl<'a> Cursor<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Step, field, select, text};
+    use super::{PathStep, field, select, text};
 
-    fn found(json: &str, path: &[Step]) -> Vec<String> {
+    fn find_all(json: &str, path: &[PathStep]) -> Vec<String> {
         let mut all = Vec::new();
         select(json.as_bytes(), path, &mut |value| all.push(String::from_utf8_lossy(value).into_owned()));
         all
     }
 
-    fn name(name: &str) -> Step {
-        Step::Field(name.to_owned())
+    fn name(name: &str) -> PathStep {
+        PathStep::Field(name.to_owned())
     }
 
     #[test]
     fn values_are_returned_verbatim() {
         let json = r#" {"a" : 1.10, "b":{"a":[1,{"c":"x\"}"},{"c":null}]}, "a":2} "#;
-        assert_eq!(found(json, &[name("a")]), ["1.10", "2"], "a name may stand there twice");
-        assert_eq!(found(json, &[name("b"), name("a"), name("c")]), [r#""x\"}""#, "null"], "of all elements");
-        assert_eq!(found(json, &[name("b"), name("a"), Step::Index(0)]), ["1"]);
-        assert_eq!(found(json, &[name("b"), name("a"), Step::Index(3)]), [""; 0]);
-        assert_eq!(found("[]", &[name("a")]), [""; 0]);
-        assert_eq!(found(" 12345678901234567890.10 ", &[]), ["12345678901234567890.10"]);
+        assert_eq!(find_all(json, &[name("a")]), ["1.10", "2"], "a name may stand there twice");
+        assert_eq!(find_all(json, &[name("b"), name("a"), name("c")]), [r#""x\"}""#, "null"], "of all elements");
+        assert_eq!(find_all(json, &[name("b"), name("a"), PathStep::Index(0)]), ["1"]);
+        assert_eq!(find_all(json, &[name("b"), name("a"), PathStep::Index(3)]), [""; 0]);
+        assert_eq!(find_all("[]", &[name("a")]), [""; 0]);
+        assert_eq!(find_all(" 12345678901234567890.10 ", &[]), ["12345678901234567890.10"]);
         assert_eq!(text(br#""a\u0062""#), "ab");
     }
 
@@ -208,28 +208,32 @@ mod tests {
     /// Masking relies on this scan, so it must find every field that a JSON parser finds.
     #[test]
     fn finds_every_field_that_a_json_parser_finds() {
-        fn all(value: &serde_json::Value, path: &mut Vec<Step>, found: &mut Vec<(Vec<Step>, String)>) {
+        fn collect_paths(
+            value: &serde_json::Value,
+            path: &mut Vec<PathStep>,
+            found: &mut Vec<(Vec<PathStep>, String)>,
+        ) {
             found.push((path.clone(), value.to_string()));
             if let Some(fields) = value.as_object() {
                 for (field, inner) in fields {
                     path.push(name(field));
-                    all(inner, path, found);
+                    collect_paths(inner, path, found);
                     path.pop();
                 }
             }
             for (at, inner) in value.as_array().into_iter().flatten().enumerate() {
-                path.push(Step::Index(at));
-                all(inner, path, found);
+                path.push(PathStep::Index(at));
+                collect_paths(inner, path, found);
                 path.pop();
             }
         }
         let json = r#" { "a\\" : [ [], {}, [{"b\"": -1.5e3 , "": "x,]}\\\""}], null ] , "\u00eb\/" :{"c":{"d":true}},"e":"\\"} "#;
-        let (mut places, value) = (Vec::new(), serde_json::from_str(json).expect("JSON"));
-        all(&value, &mut Vec::new(), &mut places);
-        assert_eq!(places.len(), 13);
-        for (path, text) in places {
+        let (mut paths, value) = (Vec::new(), serde_json::from_str(json).expect("JSON"));
+        collect_paths(&value, &mut Vec::new(), &mut paths);
+        assert_eq!(paths.len(), 13);
+        for (path, text) in paths {
             let read: Vec<serde_json::Value> =
-                self::found(json, &path).iter().map(|text| serde_json::from_str(text).expect("JSON")).collect();
+                self::find_all(json, &path).iter().map(|text| serde_json::from_str(text).expect("JSON")).collect();
             assert_eq!(read.iter().map(ToString::to_string).collect::<Vec<_>>(), [text], "{path:?}");
         }
     }
@@ -237,11 +241,11 @@ mod tests {
     #[test]
     fn malformed_json_ends_the_scan() {
         for json in ["", "{", r#"{"a"#, r#"{"a":"#, r#"{"a":"\"#, "[1", "{]", r#"{"a" 1}"#, "[,]", "[}]"] {
-            assert_eq!(found(json, &[name("a"), name("b")]), [""; 0], "{json}");
+            assert_eq!(find_all(json, &[name("a"), name("b")]), [""; 0], "{json}");
         }
         let deep = "[".repeat(1_000_000);
-        assert_eq!(found(&deep, &[name("a")]), [""; 0]);
+        assert_eq!(find_all(&deep, &[name("a")]), [""; 0]);
         let closed = format!("{}{}", "[".repeat(10_000), "]".repeat(10_000));
-        assert_eq!(found(&closed, &[name("a")]), [""; 0], "the stack is not filled");
+        assert_eq!(find_all(&closed, &[name("a")]), [""; 0], "the stack is not filled");
     }
 }

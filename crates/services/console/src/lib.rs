@@ -9,38 +9,38 @@ mod assets;
 mod audit;
 mod cluster;
 mod configs;
+mod consumer_lag;
+mod dead_letters;
+mod decimal;
 mod editing;
 mod filter;
 mod groups;
 mod json;
-mod lags;
-mod letters;
 mod login;
 mod mask;
-mod moves;
-mod number;
+mod offset_reset;
 mod oidc;
 mod overview;
 mod produce;
 mod query;
 mod records;
-mod reply;
+mod render;
+mod response;
+mod scan;
 mod search;
 mod session;
-mod shown;
 mod sql;
 mod topics;
-mod walk;
 
 use client::{Admin, Client, ClientOptions, Producer};
-use http_server::{Answer, Listener, Request, Response};
+use http_server::{Listener, Request, Response, ResponseWithHeaders};
 pub use mask::Masks;
-pub use oidc::Oidc;
-use reply::Failure;
+pub use oidc::OidcConfig;
+use response::HttpError;
 use schema_formats::data::Reader;
-use schema_registry::{AuthConfig, Cluster, Logins, User, Users};
+use schema_registry::{AuthConfig, Cluster, LoginConfig, User, Users};
 use session::Sessions;
-pub use sql::{Answering, Asked, Sql};
+pub use sql::{Sql, SqlRequest, StatementFuture};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -52,15 +52,15 @@ use tokio::time::Instant;
 
 const SERVICE: &str = "thalweg-console";
 /// Timeout for cluster requests. A user is waiting for the page, and sees an error after this time.
-const PATIENCE: Duration = Duration::from_secs(8);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long loaded schemas are cached.
-const SCHEMAS_HOLD: Duration = Duration::from_secs(5);
+const SCHEMA_CACHE_TTL: Duration = Duration::from_secs(5);
 /// Kafka's ListOffsets timestamps for the start and end of a log.
-pub(crate) const EARLIEST: i64 = -2;
-pub(crate) const LATEST: i64 = -1;
+pub(crate) const EARLIEST_TIMESTAMP: i64 = -2;
+pub(crate) const LATEST_TIMESTAMP: i64 = -1;
 /// Security headers sent with every response. They block external scripts and styles, framing by other pages, and
 /// injection of text as code.
-const HEADERS: [(&str, &str); 6] = [
+const SECURITY_HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
@@ -82,11 +82,11 @@ pub struct Settings {
     /// Fields that are masked for all users.
     pub masks: Masks,
     /// The audit log of the console's own node.
-    pub audit: Option<PathBuf>,
+    pub audit_log_path: Option<PathBuf>,
     /// The SQL engine. Without one, there is no SQL page.
     pub sql: Option<Arc<dyn Sql>>,
     /// The OIDC identity provider for logins. The brokers must accept its tokens.
-    pub oidc: Option<Arc<Oidc>>,
+    pub oidc: Option<Arc<OidcConfig>>,
     /// The console's external base URL, if it differs from the one in requests.
     pub url: Option<String>,
 }
@@ -98,35 +98,35 @@ pub async fn serve(
     auth_config: AuthConfig,
     settings: Settings,
 ) -> std::io::Error {
-    let takes_passwords = auth_config.logins.as_ref().is_some_and(Logins::take_passwords);
+    let accepts_passwords = auth_config.login_config.as_ref().is_some_and(LoginConfig::accepts_passwords);
     let service = Rc::new(Service {
         users: Users::new(SERVICE, "Console", auth_config, listener.is_public()),
-        takes_passwords,
+        accepts_passwords,
         cluster,
-        own: OnceCell::new(),
+        service_client: OnceCell::new(),
         sessions: RefCell::default(),
-        logins: oidc::Logins::default(),
-        desks: RefCell::default(),
+        pending_logins: oidc::PendingLogins::default(),
+        user_contexts: RefCell::default(),
         reader: RefCell::default(),
         schemas_read: Cell::new(None),
         has_schemas: Cell::new(false),
         settings,
     });
-    http_server::serve(listener, move |request| answer(Rc::clone(&service), request)).await
+    http_server::serve(listener, move |request| handle_request(Rc::clone(&service), request)).await
 }
 
 /// State shared by all users.
 pub(crate) struct Service {
     users: Users,
-    takes_passwords: bool,
+    accepts_passwords: bool,
     cluster: Cluster,
     /// The console's own client. Connected lazily, so the console can start before the cluster is up.
-    own: OnceCell<Client>,
+    service_client: OnceCell<Client>,
     sessions: RefCell<Sessions>,
     /// OIDC logins in progress.
-    logins: oidc::Logins,
+    pending_logins: oidc::PendingLogins,
     /// Per-user state, keyed by login.
-    desks: RefCell<BTreeMap<String, Rc<UserContext>>>,
+    user_contexts: RefCell<BTreeMap<String, Rc<UserContext>>>,
     /// The decoder for schema-encoded records.
     reader: RefCell<Reader>,
     schemas_read: Cell<Option<Instant>>,
@@ -141,14 +141,14 @@ pub(crate) struct UserContext {
     pub(crate) client: Client,
     pub(crate) admin: Admin,
     /// Cached offset-based lag, which costs one request per group.
-    lags: RefCell<Option<(Instant, Rc<lags::Lags>)>>,
+    lag_cache: RefCell<Option<(Instant, Rc<consumer_lag::LagsByGroup>)>>,
     /// Created when the user first produces a record.
     producer: OnceCell<Producer>,
 }
 
 impl Service {
     /// Returns the console's own client, which has the permissions of users who need not log in.
-    async fn own(&self) -> Result<&Client, Failure> {
+    async fn service_client(&self) -> Result<&Client, HttpError> {
         let connect = async || {
             let security = self.cluster.security.clone();
             let channel = network::ChannelOptions {
@@ -156,38 +156,39 @@ impl Service {
                 security,
                 ..network::ChannelOptions::default()
             };
-            Client::connect(&self.cluster.bootstrap, ClientOptions { channel, api_timeout: PATIENCE }).await
+            Client::connect(&self.cluster.bootstrap, ClientOptions { channel, api_timeout: REQUEST_TIMEOUT }).await
         };
-        self.own.get_or_try_init(connect).await.map_err(Failure::from)
+        self.service_client.get_or_try_init(connect).await.map_err(HttpError::from)
     }
 
     /// Returns the user's connection and cached state, which last as long as the login.
-    pub(crate) async fn desk(&self, user: Rc<User>) -> Result<Rc<UserContext>, Failure> {
+    pub(crate) async fn user_context(&self, user: Rc<User>) -> Result<Rc<UserContext>, HttpError> {
         let name = user.key().to_owned();
-        let known = self.desks.borrow().get(&name).filter(|desk| Rc::ptr_eq(&desk.user, &user)).map(Rc::clone);
-        if let Some(desk) = known {
-            return Ok(desk);
+        let known = self.user_contexts.borrow().get(&name).filter(|ctx| Rc::ptr_eq(&ctx.user, &user)).map(Rc::clone);
+        if let Some(ctx) = known {
+            return Ok(ctx);
         }
         let client = match user.client() {
             Some(client) => client.clone(),
-            None => self.own().await?.clone(),
+            None => self.service_client().await?.clone(),
         };
-        let mut desks = self.desks.borrow_mut();
+        let mut desks = self.user_contexts.borrow_mut();
         // Drop inactive users, which only this map still references.
-        desks.retain(|_, desk| Rc::strong_count(&desk.user) > 1);
+        desks.retain(|_, ctx| Rc::strong_count(&ctx.user) > 1);
         let admin = Admin::new(client.clone());
-        let desk = Rc::new(UserContext { user, client, admin, lags: RefCell::default(), producer: OnceCell::new() });
-        desks.insert(name, Rc::clone(&desk));
-        Ok(desk)
+        let ctx =
+            Rc::new(UserContext { user, client, admin, lag_cache: RefCell::default(), producer: OnceCell::new() });
+        desks.insert(name, Rc::clone(&ctx));
+        Ok(ctx)
     }
 
     /// Reloads the schemas, unless they were loaded recently.
-    pub(crate) async fn learn_schemas(&self) {
-        if self.schemas_read.get().is_some_and(|read| read.elapsed() < SCHEMAS_HOLD) {
+    pub(crate) async fn refresh_schemas(&self) {
+        if self.schemas_read.get().is_some_and(|read| read.elapsed() < SCHEMA_CACHE_TTL) {
             return;
         }
-        let read = match self.own().await {
-            Ok(client) => schema_registry::load(client).await.map_err(Failure::from),
+        let read = match self.service_client().await {
+            Ok(client) => schema_registry::load(client).await.map_err(HttpError::from),
             Err(failure) => Err(failure),
         };
         self.schemas_read.set(Some(Instant::now()));
@@ -205,7 +206,7 @@ impl Service {
 }
 
 impl UserContext {
-    pub(crate) async fn producer(&self) -> Result<&Producer, Failure> {
+    pub(crate) async fn producer(&self) -> Result<&Producer, HttpError> {
         // Disable idempotence: a rejected record would leave a gap in the sequence numbers and fail the producer.
         let options =
             client::ProducerOptions { linger: Duration::ZERO, idempotent: false, ..client::ProducerOptions::default() };
@@ -213,24 +214,24 @@ impl UserContext {
     }
 }
 
-async fn answer(service: Rc<Service>, request: Request) -> Answer {
+async fn handle_request(service: Rc<Service>, request: Request) -> ResponseWithHeaders {
     let path = schema_formats::rest::segments(&request.path);
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
-    let mut answer = match path.split_first() {
-        Some((&"api", rest)) => api::answer(&service, rest, request).await,
+    let mut response = match path.split_first() {
+        Some((&"api", rest)) => api::handle_request(&service, rest, request).await,
         _ if request.method != "GET" && request.method != "HEAD" => {
             Response::text(405, "pages only support GET and HEAD").into()
         }
-        _ => assets::answer(&request),
+        _ => assets::serve_asset(&request),
     };
-    let is_set = |name: &str, answer: &Answer| answer.headers.iter().any(|(known, _)| *known == name);
-    for (name, value) in HEADERS {
-        if !is_set(name, &answer) {
-            answer.headers.push((name, value.to_owned()));
+    let is_set = |name: &str, response: &ResponseWithHeaders| response.headers.iter().any(|(known, _)| *known == name);
+    for (name, value) in SECURITY_HEADERS {
+        if !is_set(name, &response) {
+            response.headers.push((name, value.to_owned()));
         }
     }
-    if !is_set("cache-control", &answer) {
-        answer.headers.push(("cache-control", "no-store".to_owned()));
+    if !is_set("cache-control", &response) {
+        response.headers.push(("cache-control", "no-store".to_owned()));
     }
-    answer
+    response
 }

@@ -3,30 +3,30 @@
 //! This module does no I/O. Masking happens before any other processing, including searches, so that a search cannot
 //! guess masked values. If a field must be masked but the data is not JSON, all of it is masked.
 
-use crate::json::{self, Step};
+use crate::json::{self, PathStep};
 use std::borrow::Cow;
 use types::ConfigError;
 
 /// The placeholder for masked data, which is also valid JSON.
-const HIDDEN: &[u8] = b"\"(hidden)\"";
+const MASK_PLACEHOLDER: &[u8] = b"\"(hidden)\"";
 
 /// The part of a record that a rule masks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
-    Key(Vec<Step>),
-    Value(Vec<Step>),
+enum RecordPart {
+    Key(Vec<PathStep>),
+    Value(Vec<PathStep>),
     Header(String),
 }
 
 /// All masking rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Masks(Vec<(String, Part)>);
+pub struct Masks(Vec<(String, RecordPart)>);
 
 /// The masking rules for one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TopicMasks {
-    key: Vec<Vec<Step>>,
-    value: Vec<Vec<Step>>,
+    key: Vec<Vec<PathStep>>,
+    value: Vec<Vec<PathStep>>,
     headers: Vec<String>,
 }
 
@@ -36,21 +36,21 @@ impl Masks {
     /// # Errors
     /// Returns an error with the expected syntax if the rule is malformed.
     pub fn add(&mut self, rule: &str) -> Result<(), ConfigError> {
-        let wrong = || {
+        let invalid = || {
             format!(
                 "invalid rule `{rule}`: expected TOPIC:value.FIELD, TOPIC:key or TOPIC:header.NAME; TOPIC may end in *"
             )
         };
-        let (topic, place) = rule.rsplit_once(':').filter(|(topic, _)| !topic.is_empty()).ok_or_else(wrong)?;
-        let (part, path) = place.split_once('.').unwrap_or((place, ""));
-        let has_gap = place.split('.').any(str::is_empty);
-        let steps = || path.split('.').filter(|name| !name.is_empty()).map(|name| Step::Field(name.to_owned()));
+        let (topic, target) = rule.rsplit_once(':').filter(|(topic, _)| !topic.is_empty()).ok_or_else(invalid)?;
+        let (part, path) = target.split_once('.').unwrap_or((target, ""));
+        let has_gap = target.split('.').any(str::is_empty);
+        let steps = || path.split('.').filter(|name| !name.is_empty()).map(|name| PathStep::Field(name.to_owned()));
         let part = match part {
-            _ if has_gap => return Err(wrong().into()),
-            "key" => Part::Key(steps().collect()),
-            "value" => Part::Value(steps().collect()),
-            "header" if !path.is_empty() => Part::Header(path.to_owned()),
-            _ => return Err(wrong().into()),
+            _ if has_gap => return Err(invalid().into()),
+            "key" => RecordPart::Key(steps().collect()),
+            "value" => RecordPart::Value(steps().collect()),
+            "header" if !path.is_empty() => RecordPart::Header(path.to_owned()),
+            _ => return Err(invalid().into()),
         };
         self.0.push((topic.to_owned(), part));
         Ok(())
@@ -58,24 +58,24 @@ impl Masks {
 
     /// Returns whether any rule applies to the topic.
     #[must_use]
-    pub fn hide_some_of(&self, topic: &str) -> bool {
-        !self.of(topic).is_empty()
+    pub fn applies_to(&self, topic: &str) -> bool {
+        !self.for_topic(topic).is_empty()
     }
 
-    pub(crate) fn of(&self, topic: &str) -> TopicMasks {
-        let mut of = TopicMasks::default();
-        let is_meant = |pattern: &str| match pattern.strip_suffix('*') {
+    pub(crate) fn for_topic(&self, topic: &str) -> TopicMasks {
+        let mut topic_masks = TopicMasks::default();
+        let matches_topic = |pattern: &str| match pattern.strip_suffix('*') {
             Some(prefix) => topic.starts_with(prefix),
             None => topic == pattern,
         };
-        for (_, part) in self.0.iter().filter(|(pattern, _)| is_meant(pattern)) {
+        for (_, part) in self.0.iter().filter(|(pattern, _)| matches_topic(pattern)) {
             match part {
-                Part::Key(path) => of.key.push(path.clone()),
-                Part::Value(path) => of.value.push(path.clone()),
-                Part::Header(name) => of.headers.push(name.clone()),
+                RecordPart::Key(path) => topic_masks.key.push(path.clone()),
+                RecordPart::Value(path) => topic_masks.value.push(path.clone()),
+                RecordPart::Header(name) => topic_masks.headers.push(name.clone()),
             }
         }
-        of
+        topic_masks
     }
 }
 
@@ -84,58 +84,58 @@ impl TopicMasks {
         *self == TopicMasks::default()
     }
 
-    pub(crate) fn hides_key(&self) -> bool {
+    pub(crate) fn masks_key(&self) -> bool {
         !self.key.is_empty()
     }
 
-    pub(crate) fn hides_value(&self) -> bool {
+    pub(crate) fn masks_value(&self) -> bool {
         !self.value.is_empty()
     }
 
     pub(crate) fn key<'a>(&self, bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
-        hide(&self.key, bytes)
+        mask_paths(&self.key, bytes)
     }
 
     pub(crate) fn value<'a>(&self, bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
-        hide(&self.value, bytes)
+        mask_paths(&self.value, bytes)
     }
 
     pub(crate) fn header<'a>(&self, name: &str, bytes: &'a [u8]) -> Cow<'a, [u8]> {
         let is_hidden = self.headers.iter().any(|hidden| hidden == name);
-        Cow::Borrowed(if is_hidden { HIDDEN } else { bytes })
+        Cow::Borrowed(if is_hidden { MASK_PLACEHOLDER } else { bytes })
     }
 }
 
-fn hide<'a>(paths: &[Vec<Step>], bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
+fn mask_paths<'a>(paths: &[Vec<PathStep>], bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
     if paths.is_empty() {
         return bytes;
     }
-    let is_whole = paths.iter().any(Vec::is_empty);
-    if is_whole || serde_json::from_slice::<serde_json::Value>(&bytes).is_err() {
-        return Cow::Borrowed(HIDDEN);
+    let masks_all = paths.iter().any(Vec::is_empty);
+    if masks_all || serde_json::from_slice::<serde_json::Value>(&bytes).is_err() {
+        return Cow::Borrowed(MASK_PLACEHOLDER);
     }
-    let mut places = Vec::new();
+    let mut ranges = Vec::new();
     for path in paths {
         json::select(&bytes, path, &mut |found| {
-            let begin = found.as_ptr() as usize - bytes.as_ptr() as usize;
-            places.push((begin, begin + found.len()));
+            let start = found.as_ptr() as usize - bytes.as_ptr() as usize;
+            ranges.push((start, start + found.len()));
         });
     }
-    if places.is_empty() {
+    if ranges.is_empty() {
         return bytes;
     }
-    places.sort_unstable();
-    let (mut shown, mut at) = (Vec::with_capacity(bytes.len()), 0);
-    for (begin, end) in places {
+    ranges.sort_unstable();
+    let (mut masked, mut at) = (Vec::with_capacity(bytes.len()), 0);
+    for (start, end) in ranges {
         // A field nested in a masked field is already masked.
-        if begin >= at {
-            shown.extend_from_slice(&bytes[at..begin]);
-            shown.extend_from_slice(HIDDEN);
+        if start >= at {
+            masked.extend_from_slice(&bytes[at..start]);
+            masked.extend_from_slice(MASK_PLACEHOLDER);
             at = end;
         }
     }
-    shown.extend_from_slice(&bytes[at..]);
-    Cow::Owned(shown)
+    masked.extend_from_slice(&bytes[at..]);
+    Cow::Owned(masked)
 }
 
 #[cfg(test)]
@@ -151,10 +151,11 @@ mod tests {
 
     #[test]
     fn fields_are_masked_in_every_position() {
-        let of = masks(&["customers:value.card", "cust*:value.who.email", "customers:header.user"]).of("customers");
+        let topic_masks =
+            masks(&["customers:value.card", "cust*:value.who.email", "customers:header.user"]).for_topic("customers");
         let hidden = |json: &str| {
-            let shown = of.value(Cow::Owned(json.as_bytes().to_vec()));
-            String::from_utf8(shown.into_owned()).expect("text")
+            let masked = topic_masks.value(Cow::Owned(json.as_bytes().to_vec()));
+            String::from_utf8(masked.into_owned()).expect("text")
         };
         assert_eq!(hidden(r#"{"a":1.10,"card":4242}"#), r#"{"a":1.10,"card":"(hidden)"}"#);
         assert_eq!(hidden(r#"{"card":1,"c\u0061rd":2}"#), r#"{"card":"(hidden)","c\u0061rd":"(hidden)"}"#);
@@ -164,16 +165,19 @@ mod tests {
         );
         assert_eq!(hidden(r#"{"card":1} {"card":2}"#), r#""(hidden)""#, "it is no JSON");
         assert_eq!(hidden("card=4242"), r#""(hidden)""#);
-        assert_eq!(&*of.header("user", b"me"), br#""(hidden)""#);
-        assert_eq!((&*of.header("trace", b"1"), &*of.key(Cow::Borrowed(b"k"))), (&b"1"[..], &b"k"[..]));
-        assert!(masks(&["customers:value.card"]).of("other").is_empty());
+        assert_eq!(&*topic_masks.header("user", b"me"), br#""(hidden)""#);
+        assert_eq!(
+            (&*topic_masks.header("trace", b"1"), &*topic_masks.key(Cow::Borrowed(b"k"))),
+            (&b"1"[..], &b"k"[..])
+        );
+        assert!(masks(&["customers:value.card"]).for_topic("other").is_empty());
     }
 
     #[test]
     fn masking_a_value_also_masks_its_fields() {
-        let of = masks(&["t:value", "t:value.a", "t:key.a.b", "t:key.a"]).of("t");
-        assert_eq!(&*of.value(Cow::Borrowed(br#"{"a":1}"#)), br#""(hidden)""#);
-        assert_eq!(&*of.key(Cow::Borrowed(br#"{"a":{"b":1}}"#)), br#"{"a":"(hidden)"}"#);
+        let topic_masks = masks(&["t:value", "t:value.a", "t:key.a.b", "t:key.a"]).for_topic("t");
+        assert_eq!(&*topic_masks.value(Cow::Borrowed(br#"{"a":1}"#)), br#""(hidden)""#);
+        assert_eq!(&*topic_masks.key(Cow::Borrowed(br#"{"a":{"b":1}}"#)), br#"{"a":"(hidden)"}"#);
     }
 
     #[test]

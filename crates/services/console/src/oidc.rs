@@ -10,13 +10,13 @@
 //!
 //! The console does not validate tokens. The brokers determine their validity and principal, as for any client.
 
-use crate::reply::Failure;
-use auth::{Secret, claimed_user};
+use crate::response::HttpError;
+use auth::{Secret, unverified_user};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
-use network::{Form, TlsClient, fetch_from_provider, random_text};
+use network::{Form, TlsClient, fetch_from_provider, random_hex};
 use ring::digest::{SHA256, digest};
-use schema_formats::rest::encoded;
+use schema_formats::rest::percent_encode;
 use serde_json::Value;
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
@@ -25,28 +25,28 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The callback path that the provider redirects browsers to.
-pub(crate) const RETURN: &str = "/api/login/done";
+pub(crate) const CALLBACK_PATH: &str = "/api/login/done";
 /// The cookie that holds a login's state. The callback is a cross-site redirect, so `SameSite=Strict` would withhold
 /// it.
-pub(crate) const COOKIE: &str = "thalweg-console-login";
+pub(crate) const STATE_COOKIE: &str = "thalweg-console-login";
 /// Time limit for a login, long enough for users to find their second factor.
-const LOGIN_MAX: Duration = Duration::from_secs(10 * 60);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of pending logins. Unauthenticated clients can start them.
-const BEGUN_MAX: usize = 1_000;
+const MAX_PENDING_LOGINS: usize = 1_000;
 /// The assumed token lifetime if the provider does not specify one.
-const HOLDS: Duration = Duration::from_secs(5 * 60);
+const DEFAULT_TOKEN_LIFETIME: Duration = Duration::from_secs(5 * 60);
 /// How long before expiry a token is refreshed, so that no request uses an expired one.
-const RENEWED_BEFORE: Duration = Duration::from_secs(30);
+const REFRESH_MARGIN: Duration = Duration::from_secs(30);
 
 /// An identity provider and the console's client registration with it.
 #[derive(Debug)]
-pub struct Oidc {
+pub struct OidcConfig {
     /// The issuer URL, under which the discovery document is published.
     pub issuer: String,
     /// The console's client ID.
     pub client: String,
     /// The client secret; empty for a public client.
-    pub secret: Secret,
+    pub client_secret: Secret,
     /// The scopes to request in addition to `openid`.
     pub scope: String,
     /// The TLS client for connections to the provider.
@@ -79,11 +79,11 @@ impl Endpoints {
 
 /// A pending login that is waiting for the callback.
 struct PendingLogin {
-    verifier: String,
+    code_verifier: String,
     nonce: String,
     /// The page that the user originally requested.
-    then: String,
-    at: Instant,
+    return_to: String,
+    started_at: Instant,
 }
 
 /// A user's token for the cluster, with its refresh token if there is one.
@@ -97,31 +97,31 @@ pub(crate) struct Token {
 #[derive(Clone, Debug)]
 pub(crate) struct TokenRenewal {
     token: Secret,
-    due: Instant,
+    due_at: Instant,
 }
 
 impl TokenRenewal {
     pub(crate) fn is_due(&self, now: Instant) -> bool {
-        now >= self.due
+        now >= self.due_at
     }
 }
 
 /// The logins in progress.
 #[derive(Default)]
-pub(crate) struct Logins {
+pub(crate) struct PendingLogins {
     endpoints: OnceCell<Endpoints>,
     /// Pending logins, keyed by their `state` parameter.
-    begun: RefCell<HashMap<String, PendingLogin>>,
+    pending: RefCell<HashMap<String, PendingLogin>>,
 }
 
-impl Logins {
+impl PendingLogins {
     /// Starts a login. Returns its state and the provider's authorization URL.
-    pub(crate) async fn begin(&self, oidc: &Oidc, back: &str, then: &str) -> Result<(String, String), Failure> {
+    pub(crate) async fn start(&self, oidc: &OidcConfig, back: &str, then: &str) -> Result<(String, String), HttpError> {
         let endpoints = self.endpoints(oidc).await?;
-        let (state, nonce, verifier) = (random_text(), random_text(), random_text() + &random_text());
-        let challenge = BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, verifier.as_bytes()));
+        let (state, nonce, code_verifier) = (random_hex(), random_hex(), random_hex() + &random_hex());
+        let challenge = BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, code_verifier.as_bytes()));
         let scope = format!("openid {}", oidc.scope);
-        let question = form(&[
+        let question = encode_form(&[
             ("response_type", "code"),
             ("client_id", &oidc.client),
             ("redirect_uri", back),
@@ -131,16 +131,19 @@ impl Logins {
             ("code_challenge", &challenge),
             ("code_challenge_method", "S256"),
         ]);
-        let sign = if endpoints.authorization.contains('?') { '&' } else { '?' };
-        let page = format!("{}{sign}{question}", endpoints.authorization);
+        let separator = if endpoints.authorization.contains('?') { '&' } else { '?' };
+        let page = format!("{}{separator}{question}", endpoints.authorization);
         let now = Instant::now();
-        let mut begun = self.begun.borrow_mut();
-        begun.retain(|_, login| now.duration_since(login.at) < LOGIN_MAX);
-        if begun.len() >= BEGUN_MAX {
-            let oldest = begun.iter().min_by_key(|(_, login)| login.at).map(|(state, _)| state.clone());
-            oldest.and_then(|state| begun.remove(&state));
+        let mut pending = self.pending.borrow_mut();
+        pending.retain(|_, login| now.duration_since(login.started_at) < LOGIN_TIMEOUT);
+        if pending.len() >= MAX_PENDING_LOGINS {
+            let oldest = pending.iter().min_by_key(|(_, login)| login.started_at).map(|(state, _)| state.clone());
+            oldest.and_then(|state| pending.remove(&state));
         }
-        begun.insert(state.clone(), PendingLogin { verifier, nonce, then: own_page(then).to_owned(), at: now });
+        pending.insert(
+            state.clone(),
+            PendingLogin { code_verifier, nonce, return_to: local_path_or_root(then).to_owned(), started_at: now },
+        );
         Ok((state, page))
     }
 
@@ -148,44 +151,45 @@ impl Logins {
     /// page.
     pub(crate) async fn end(
         &self,
-        oidc: &Oidc,
+        oidc: &OidcConfig,
         back: &str,
         state: &str,
         code: &str,
-    ) -> Result<(Token, String), Failure> {
-        let begun = self.begun.borrow_mut().remove(state).filter(|login| login.at.elapsed() < LOGIN_MAX);
-        let begun = begun.ok_or_else(|| Failure::new(403, "this login has expired: log in again"))?;
-        let body = form(&[
+    ) -> Result<(Token, String), HttpError> {
+        let pending =
+            self.pending.borrow_mut().remove(state).filter(|login| login.started_at.elapsed() < LOGIN_TIMEOUT);
+        let pending = pending.ok_or_else(|| HttpError::new(403, "this login has expired: log in again"))?;
+        let body = encode_form(&[
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", back),
             ("client_id", &oidc.client),
-            ("code_verifier", &begun.verifier),
+            ("code_verifier", &pending.code_verifier),
         ]);
-        let answer = self.ask(oidc, &body).await?;
+        let response = self.request_token(oidc, &body).await?;
         // The ID token came directly from the provider over TLS, so its signature need not be checked (OpenID Connect,
         // 3.1.3.7).
-        let id = answer["id_token"].as_str().unwrap_or_default();
-        if claimed_user(id, "nonce").as_deref() != Some(begun.nonce.as_str()) {
-            return Err(Failure::new(
+        let id = response["id_token"].as_str().unwrap_or_default();
+        if unverified_user(id, "nonce").as_deref() != Some(pending.nonce.as_str()) {
+            return Err(HttpError::new(
                 502,
                 "the identity provider's response is for a different login (nonce mismatch)",
             ));
         }
-        Ok((token(&answer, None)?, begun.then))
+        Ok((token(&response, None)?, pending.return_to))
     }
 
     /// Exchanges a refresh token for a new token.
-    pub(crate) async fn renew(&self, oidc: &Oidc, renewal: &TokenRenewal) -> Result<Token, Failure> {
-        let body = form(&[
+    pub(crate) async fn renew(&self, oidc: &OidcConfig, renewal: &TokenRenewal) -> Result<Token, HttpError> {
+        let body = encode_form(&[
             ("grant_type", "refresh_token"),
-            ("refresh_token", renewal.token.reveal()),
+            ("refresh_token", renewal.token.expose_secret()),
             ("client_id", &oidc.client),
         ]);
-        token(&self.ask(oidc, &body).await?, Some(&renewal.token))
+        token(&self.request_token(oidc, &body).await?, Some(&renewal.token))
     }
 
-    async fn endpoints(&self, oidc: &Oidc) -> Result<&Endpoints, Failure> {
+    async fn endpoints(&self, oidc: &OidcConfig) -> Result<&Endpoints, HttpError> {
         if let Some(known) = self.endpoints.get() {
             return Ok(known);
         }
@@ -193,54 +197,58 @@ impl Logins {
         let url = format!("{issuer}/.well-known/openid-configuration");
         let document = fetch_from_provider(&oidc.tls, &url, None).await.map_err(|error| error.to_string());
         let found = document.and_then(|document| Endpoints::read(&document, issuer));
-        let found =
-            found.map_err(|why| Failure::new(502, format!("login with {issuer} is currently unavailable: {why}")))?;
+        let found = found
+            .map_err(|reason| HttpError::new(502, format!("login with {issuer} is currently unavailable: {reason}")))?;
         Ok(self.endpoints.get_or_init(|| found))
     }
 
-    async fn ask(&self, oidc: &Oidc, body: &str) -> Result<Value, Failure> {
+    async fn request_token(&self, oidc: &OidcConfig, body: &str) -> Result<Value, HttpError> {
         let endpoints = self.endpoints(oidc).await?;
         // RFC 6749, section 2.3.1: the client ID and secret are URL-encoded before they are joined.
-        let login = format!("{}:{}", encoded(&oidc.client), encoded(oidc.secret.reveal()));
+        let login = format!("{}:{}", percent_encode(&oidc.client), percent_encode(oidc.client_secret.expose_secret()));
         let authorization = format!("Basic {}", BASE64_STANDARD.encode(login));
-        let answer =
+        let response =
             fetch_from_provider(&oidc.tls, &endpoints.token, Some(Form { authorization: &authorization, body })).await;
-        let answer = answer
-            .map_err(|why| Failure::new(502, format!("failed to get a token from the identity provider: {why}")))?;
-        serde_json::from_slice(&answer)
-            .map_err(|_| Failure::new(502, "the identity provider's response is not valid JSON"))
+        let response = response.map_err(|reason| {
+            HttpError::new(502, format!("failed to get a token from the identity provider: {reason}"))
+        })?;
+        serde_json::from_slice(&response)
+            .map_err(|_| HttpError::new(502, "the identity provider's response is not valid JSON"))
     }
 }
 
 /// Selects the token for the brokers: the access token if it is a JWT, or else the ID token. Some providers issue no
 /// new refresh token, in which case `before` is reused.
-fn token(answer: &Value, before: Option<&Secret>) -> Result<Token, Failure> {
-    let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
+fn token(response: &Value, before: Option<&Secret>) -> Result<Token, HttpError> {
+    let text = |name: &str| response[name].as_str().filter(|text| !text.is_empty());
     let is_readable = |token: &&str| token.split('.').count() == 3;
     let token = text("access_token").filter(is_readable).or_else(|| text("id_token"));
     let token =
-        token.ok_or_else(|| Failure::new(502, "the identity provider returned no token that brokers can read"))?;
-    let holds = answer["expires_in"].as_u64().map_or(HOLDS, Duration::from_secs).saturating_sub(RENEWED_BEFORE);
+        token.ok_or_else(|| HttpError::new(502, "the identity provider returned no token that brokers can read"))?;
+    let lifetime = response["expires_in"]
+        .as_u64()
+        .map_or(DEFAULT_TOKEN_LIFETIME, Duration::from_secs)
+        .saturating_sub(REFRESH_MARGIN);
     let next = text("refresh_token").map(Secret::new).or_else(|| before.cloned());
-    let renewal = next.map(|token| TokenRenewal { token, due: Instant::now() + holds });
+    let renewal = next.map(|token| TokenRenewal { token, due_at: Instant::now() + lifetime });
     Ok(Token { token: Secret::new(token), renewal })
 }
 
 /// Returns `then` if it is a local path, and `/` otherwise, to prevent open redirects.
-fn own_page(then: &str) -> &str {
+fn local_path_or_root(then: &str) -> &str {
     let is_own = then.starts_with('/')
         && !then.starts_with("//")
         && then.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_own { then } else { "/" }
 }
 
-fn form(fields: &[(&str, &str)]) -> String {
-    fields.iter().map(|(name, value)| format!("{name}={}", encoded(value))).collect::<Vec<_>>().join("&")
+fn encode_form(fields: &[(&str, &str)]) -> String {
+    fields.iter().map(|(name, value)| format!("{name}={}", percent_encode(value))).collect::<Vec<_>>().join("&")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Endpoints, encoded, own_page, token};
+    use super::{Endpoints, local_path_or_root, percent_encode, token};
     use serde_json::json;
 
     #[test]
@@ -258,18 +266,19 @@ mod tests {
 
     #[test]
     fn login_redirects_only_to_console_pages() {
-        assert_eq!(own_page("/topics/rides?find=a"), "/topics/rides?find=a");
+        assert_eq!(local_path_or_root("/topics/rides?find=a"), "/topics/rides?find=a");
         for other in ["", "//other.example", "/\\other.example", "https://other.example", "/a\r\nb", "topics"] {
-            assert_eq!(own_page(other), "/", "{other}");
+            assert_eq!(local_path_or_root(other), "/", "{other}");
         }
     }
 
     #[test]
     fn id_token_is_used_if_access_token_is_opaque() {
-        let of = |answer| token(&answer, None).map(|token| token.token.reveal().to_owned()).map_err(|_| ());
-        assert_eq!(of(json!({"access_token": "a.b.c", "id_token": "d.e.f"})), Ok("a.b.c".to_owned()));
-        assert_eq!(of(json!({"access_token": "opaque", "id_token": "d.e.f"})), Ok("d.e.f".to_owned()));
-        assert_eq!(of(json!({"access_token": ""})), Err(()));
-        assert_eq!(encoded("a b&c=\u{eb}"), "a%20b%26c%3D%C3%AB");
+        let token_from =
+            |response| token(&response, None).map(|token| token.token.expose_secret().to_owned()).map_err(|_| ());
+        assert_eq!(token_from(json!({"access_token": "a.b.c", "id_token": "d.e.f"})), Ok("a.b.c".to_owned()));
+        assert_eq!(token_from(json!({"access_token": "opaque", "id_token": "d.e.f"})), Ok("d.e.f".to_owned()));
+        assert_eq!(token_from(json!({"access_token": ""})), Err(()));
+        assert_eq!(percent_encode("a b&c=\u{eb}"), "a%20b%26c%3D%C3%AB");
     }
 }

@@ -1,70 +1,75 @@
 //! Overview page: problems that need attention, each with its next step, and the size of the cluster.
 
-use crate::reply::{HandlerResult, ok};
-use crate::{UserContext, cluster, lags};
-use client::{Error, Fault, Health};
+use crate::response::{HandlerResult, ok};
+use crate::{UserContext, cluster, consumer_lag};
+use client::{ClusterHealth, Error, HealthProblem};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// A disk is reported when its free fraction drops below this.
-const FREE_SHARE_MIN: f64 = 0.1;
+const MIN_FREE_DISK_RATIO: f64 = 0.1;
 /// Maximum number of partitions with the same problem to list individually. More are grouped.
-const TOLD_ALONE_MAX: usize = 3;
+const MAX_LISTED_PARTITIONS: usize = 3;
 
-pub(crate) async fn show(desk: &UserContext) -> HandlerResult {
-    let health = desk.admin.health().await;
+pub(crate) async fn get_overview(ctx: &UserContext) -> HandlerResult {
+    let health = ctx.admin.check_health().await;
     if let Err(error) = &health
         && error.is_retriable()
     {
         // Fail immediately if the cluster is unreachable, because every further request would wait just as long.
         return Err(error.clone().into());
     }
-    let mut notes = match &health {
-        Ok(health) => faults(health),
+    let mut notices = match &health {
+        Ok(health) => health_notices(health),
         Err(_) => Vec::new(),
     };
-    let (of_disks, disk_used) = disks(desk).await?;
-    notes.extend(of_disks);
-    let groups = lags::groups(desk).await?;
-    notes.extend(groups.iter().filter_map(|(group, lag)| reader(&group.id, &group.state, lag.as_ref()?)));
+    let (of_disks, disk_used) = disk_notices(ctx).await?;
+    notices.extend(of_disks);
+    let groups = consumer_lag::groups(ctx).await?;
+    notices.extend(groups.iter().filter_map(|(group, lag)| reader(&group.id, &group.state, lag.as_ref()?)));
     let sizes =
         health.map(|found| json!({"brokers": found.brokers, "topics": found.topics, "partitions": found.partitions}));
     Ok(ok(
-        &json!({"notes": notes, "sizes": cluster::or_why_not(sizes), "groups": groups.len(), "disk_used": disk_used}),
+        &json!({"notes": notices, "sizes": cluster::value_or_error(sizes), "groups": groups.len(), "disk_used": disk_used}),
     ))
 }
 
-fn note(weight: &str, about: &str, text: String, next: String, page: String) -> Value {
-    json!({"weight": weight, "about": about, "text": text, "next": next, "page": page})
+fn notice(weight: &str, subject: &str, text: String, next: String, page: String) -> Value {
+    json!({"weight": weight, "about": subject, "text": text, "next": next, "page": page})
 }
 
 /// Returns the cluster's health problems. Many partitions with the same cause become one note.
-fn faults(health: &Health) -> Vec<Value> {
-    let mut by_cause: BTreeMap<(&str, &str), Vec<&Fault>> = BTreeMap::new();
-    health.faults.iter().for_each(|fault| by_cause.entry((&fault.why, &fault.cure)).or_default().push(fault));
-    let mut notes = Vec::new();
-    for ((why, cure), faults) in by_cause {
+fn health_notices(health: &ClusterHealth) -> Vec<Value> {
+    let mut by_cause: BTreeMap<(&str, &str), Vec<&HealthProblem>> = BTreeMap::new();
+    health
+        .problems
+        .iter()
+        .for_each(|problem| by_cause.entry((&problem.reason, &problem.fix)).or_default().push(problem));
+    let mut notices = Vec::new();
+    for ((reason, remedy), faults) in by_cause {
         let page = || "/cluster".to_owned();
-        if faults.len() <= TOLD_ALONE_MAX {
-            notes.extend(
-                faults.iter().map(|fault| note("error", &fault.about, why.to_owned(), cure.to_owned(), page())),
+        if faults.len() <= MAX_LISTED_PARTITIONS {
+            notices.extend(
+                faults
+                    .iter()
+                    .map(|problem| notice("error", &problem.subject, reason.to_owned(), remedy.to_owned(), page())),
             );
         } else {
-            let about = format!("{} and {} more", faults[0].about, faults.len() - 1);
-            notes.push(note("error", &about, why.to_owned(), cure.to_owned(), page()));
+            let subject = format!("{} and {} more", faults[0].subject, faults.len() - 1);
+            notices.push(notice("error", &subject, reason.to_owned(), remedy.to_owned(), page()));
         }
     }
-    notes
+    notices
 }
 
 /// Returns notes on disks that need attention, and the used fraction of the fullest disk, from 0 to 1.
-async fn disks(desk: &UserContext) -> Result<(Vec<Value>, Option<f64>), Error> {
-    let (mut notes, mut fullest) = (Vec::new(), None);
-    let brokers: Vec<i32> = desk.client.metadata().brokers.keys().copied().collect();
+async fn disk_notices(ctx: &UserContext) -> Result<(Vec<Value>, Option<f64>), Error> {
+    let (mut notices, mut fullest) = (Vec::new(), None);
+    let brokers: Vec<i32> = ctx.client.metadata().brokers.keys().copied().collect();
     for broker in brokers {
         // The health check already reports unreachable brokers.
-        for dir in desk.admin.describe_log_dirs(broker).await.unwrap_or_default() {
-            let about = format!("broker {broker}");
+        for dir in ctx.admin.describe_log_dirs(broker).await.unwrap_or_default() {
+            let subject = format!("broker {broker}");
             let page = "/cluster".to_owned();
             if dir.total_bytes > 0 {
                 let used = 1.0 - dir.usable_bytes.max(0) as f64 / dir.total_bytes as f64;
@@ -72,26 +77,33 @@ async fn disks(desk: &UserContext) -> Result<(Vec<Value>, Option<f64>), Error> {
             }
             if let Some(error) = &dir.error {
                 let text = format!("has an offline log dir {}: {error}", dir.path);
-                notes.push(note("error", &about, text, "check the disk, then restart the broker".to_owned(), page));
-            } else if dir.total_bytes > 0 && (dir.usable_bytes as f64) < dir.total_bytes as f64 * FREE_SHARE_MIN {
+                notices.push(notice(
+                    "error",
+                    &subject,
+                    text,
+                    "check the disk, then restart the broker".to_owned(),
+                    page,
+                ));
+            } else if dir.total_bytes > 0 && (dir.usable_bytes as f64) < dir.total_bytes as f64 * MIN_FREE_DISK_RATIO {
                 let percent = dir.usable_bytes.max(0).saturating_mul(100) / dir.total_bytes;
                 let text = format!("has {percent}% free disk space for {}", dir.path);
                 let next = "delete topics, shorten their retention, or add a disk".to_owned();
-                notes.push(note("warning", &about, text, next, page));
+                notices.push(notice("warning", &subject, text, next, page));
             }
         }
     }
-    Ok((notes, fullest))
+    Ok((notices, fullest))
 }
 
 /// Returns a note if a group needs attention: it has lag and no members, or its lag is growing.
 fn reader(group: &str, state: &str, lag: &Value) -> Option<Value> {
     let records = lag["records"].as_i64().filter(|records| *records > 0)?;
     let page = format!("/groups/{group}");
-    let how_many = if lag["at_most"] == true { format!("up to {}", grouped(records)) } else { grouped(records) };
+    let count_text =
+        if lag["at_most"] == true { format!("up to {}", format_thousands(records)) } else { format_thousands(records) };
     if state.eq_ignore_ascii_case("empty") {
-        let text = format!("has {how_many} records to read, and no member that reads them");
-        return Some(note(
+        let text = format!("has {count_text} records to read, and no member that reads them");
+        return Some(notice(
             "warning",
             group,
             text,
@@ -100,14 +112,16 @@ fn reader(group: &str, state: &str, lag: &Value) -> Option<Value> {
         ));
     }
     (lag["trend"]["state"] == "falling_behind").then(|| {
-        let text =
-            format!("has {how_many} records to read, and {}", lag["trend"]["text"].as_str().unwrap_or("falls behind"));
-        note("warning", group, text, "check which partition and member have the most lag".to_owned(), page)
+        let text = format!(
+            "has {count_text} records to read, and {}",
+            lag["trend"]["text"].as_str().unwrap_or("falls behind")
+        );
+        notice("warning", group, text, "check which partition and member have the most lag".to_owned(), page)
     })
 }
 
 /// Formats a number with thousands separators, as in `1,234,567`.
-fn grouped(number: i64) -> String {
+fn format_thousands(number: i64) -> String {
     let digits = number.to_string();
     let first = digits.len() % 3;
     let (first, rest) = digits.split_at(first);
@@ -117,32 +131,35 @@ fn grouped(number: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{faults, grouped, reader};
-    use client::{Fault, Health};
+    use super::{format_thousands, health_notices, reader};
+    use client::{ClusterHealth, HealthProblem};
     use serde_json::json;
 
     #[test]
     fn partitions_with_the_same_cause_share_one_note() {
-        let fault = |number: usize| Fault {
-            about: format!("rides-{number}"),
-            why: "lacks a replica in sync: broker 3 does not serve".to_owned(),
-            cure: "start broker 3".to_owned(),
+        let problem = |number: usize| HealthProblem {
+            subject: format!("rides-{number}"),
+            reason: "lacks a replica in sync: broker 3 does not serve".to_owned(),
+            fix: "start broker 3".to_owned(),
         };
-        let health = |count| Health {
-            faults: (0..count).map(fault).collect(),
+        let health = |count| ClusterHealth {
+            problems: (0..count).map(problem).collect(),
             brokers: 2,
             topics: 1,
             partitions: count,
             quorum: None,
         };
-        assert_eq!(faults(&health(3)).len(), 3);
-        let told = faults(&health(100));
-        assert_eq!((told.len(), told[0]["about"].as_str()), (1, Some("rides-0 and 99 more")));
+        assert_eq!(health_notices(&health(3)).len(), 3);
+        let notices = health_notices(&health(100));
+        assert_eq!((notices.len(), notices[0]["about"].as_str()), (1, Some("rides-0 and 99 more")));
     }
 
     #[test]
     fn numbers_have_thousands_separators() {
-        assert_eq!([7, 123, 1_234, 123_456, 1_234_567].map(grouped), ["7", "123", "1,234", "123,456", "1,234,567"]);
+        assert_eq!(
+            [7, 123, 1_234, 123_456, 1_234_567].map(format_thousands),
+            ["7", "123", "1,234", "123,456", "1,234,567"]
+        );
     }
 
     #[test]
@@ -156,7 +173,7 @@ mod tests {
                 .expect("text")
                 .contains("no member")
         );
-        let told = reader("g", "Stable", &lag(5, "falling_behind")).expect("told");
-        assert_eq!(told["text"], "has 5 records to read, and falls behind by 3 s a minute");
+        let notices = reader("g", "Stable", &lag(5, "falling_behind")).expect("told");
+        assert_eq!(notices["text"], "has 5 records to read, and falls behind by 3 s a minute");
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! Unedited parts keep their exact bytes, because the original is reread here and never passes through the browser.
 
+use crate::dead_letters::{self, DeadLetterOrigin};
 use crate::filter::Headers;
-use crate::letters::{self, DeadLetterOrigin};
 use crate::records::{OwnedRecord, PartitionAndOffset, read};
-use crate::reply::{self, Failure, HandlerResult, ok};
+use crate::response::{self, HandlerResult, HttpError, ok};
 use crate::{Service, UserContext, editing};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -16,67 +16,79 @@ use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of dead-letter records in one redrive request.
-const LETTERS_MAX: usize = 5_000;
+const MAX_REDRIVE_RECORDS: usize = 5_000;
 const FIELDS: [&str; 6] = ["like", "partition", "timestamp", "key", "value", "headers"];
 
 /// Produces one record.
-pub(crate) async fn write(service: &Service, desk: &UserContext, topic: &str, body: &Value) -> HandlerResult {
-    let fields = body.as_object().ok_or_else(|| Failure::wrong("a record must be a JSON object"))?;
+pub(crate) async fn write(service: &Service, ctx: &UserContext, topic: &str, body: &Value) -> HandlerResult {
+    let fields = body.as_object().ok_or_else(|| HttpError::bad_request("a record must be a JSON object"))?;
     if let Some(unknown) = fields.keys().find(|name| !FIELDS.contains(&name.as_str())) {
-        return Err(Failure::wrong(format!("a record has no `{unknown}` field; valid fields: {}", FIELDS.join(", "))));
+        return Err(HttpError::bad_request(format!(
+            "a record has no `{unknown}` field; valid fields: {}",
+            FIELDS.join(", ")
+        )));
     }
     let like = match &body["like"] {
         Value::Null => None,
-        like => Some(original(service, desk, like).await?),
+        like => Some(read_original(service, ctx, like).await?),
     };
     if ["key", "value"].iter().any(|part| body[part]["json"].is_string()) {
-        service.learn_schemas().await;
+        service.refresh_schemas().await;
     }
-    let key = part(service, "key", wire::KEY_HEADER, fields, like.as_ref().map(|like| (&like.key, like)))?;
-    let value = part(service, "value", wire::VALUE_HEADER, fields, like.as_ref().map(|like| (&like.value, like)))?;
+    let key =
+        key_or_value_bytes(service, "key", wire::KEY_HEADER, fields, like.as_ref().map(|like| (&like.key, like)))?;
+    let value = key_or_value_bytes(
+        service,
+        "value",
+        wire::VALUE_HEADER,
+        fields,
+        like.as_ref().map(|like| (&like.value, like)),
+    )?;
     let headers = match fields.get("headers") {
-        Some(given) => headers(given)?,
+        Some(input) => parse_headers(input)?,
         None => like.map(|like| like.headers).unwrap_or_default(),
     };
     let number = |name: &str| match &body[name] {
         Value::Null => Ok(None),
-        given => given.as_i64().map(Some).ok_or_else(|| Failure::wrong(format!("`{name}` is no number: {given}"))),
+        input => {
+            input.as_i64().map(Some).ok_or_else(|| HttpError::bad_request(format!("`{name}` is no number: {input}")))
+        }
     };
     let partition = number("partition")?.map(i32::try_from).transpose();
-    let partition = partition.map_err(|_| Failure::wrong("there is no such partition"))?;
-    let timestamp = number("timestamp")?.unwrap_or_else(now);
-    let written = send(desk, topic, partition, &OwnedRecord { timestamp, key, value, headers }).await?;
-    Ok(ok(&json!({"partition": written.partition, "offset": reply::integer(written.offset)})))
+    let partition = partition.map_err(|_| HttpError::bad_request("there is no such partition"))?;
+    let timestamp = number("timestamp")?.unwrap_or_else(now_ms);
+    let written = send(ctx, topic, partition, &OwnedRecord { timestamp, key, value, headers }).await?;
+    Ok(ok(&json!({"partition": written.partition, "offset": response::json_integer(written.offset)})))
 }
 
 /// Returns the bytes of a key or value, from the request or else from the original record. `{"json": ".."}` is encoded
 /// with the original's schema; `schema` is the name of the header that may identify it.
-fn part(
+fn key_or_value_bytes(
     service: &Service,
     name: &str,
     schema: &str,
     fields: &Map<String, Value>,
     like: Option<(&Option<Vec<u8>>, &OwnedRecord)>,
-) -> Result<Option<Vec<u8>>, Failure> {
-    let Some(given) = fields.get(name) else { return Ok(like.and_then(|(bytes, _)| bytes.clone())) };
-    let Some(text) = given["json"].as_str() else { return bytes(name, given) };
+) -> Result<Option<Vec<u8>>, HttpError> {
+    let Some(input) = fields.get(name) else { return Ok(like.and_then(|(bytes, _)| bytes.clone())) };
+    let Some(text) = input["json"].as_str() else { return bytes(name, input) };
     let original = like.and_then(|(bytes, record)| Some((bytes.as_deref()?, record)));
     let (original, record) = original.ok_or_else(|| {
-        Failure::wrong(format!(
+        HttpError::bad_request(format!(
             "`{name}` as JSON uses the original record's schema: set `like` to a record that has a {name}"
         ))
     })?;
     let header = record.headers.iter().find(|(known, _)| known == schema).and_then(|(_, value)| value.as_deref());
-    let rewritten = editing::rewrite(&mut service.reader.borrow_mut(), text, original, header);
-    rewritten.map(Some).map_err(|why| Failure::new(422, format!("the {name} does not fit its schema: {why}")))
+    let rewritten = editing::encode_edited_json(&mut service.reader.borrow_mut(), text, original, header);
+    rewritten.map(Some).map_err(|reason| HttpError::new(422, format!("the {name} does not fit its schema: {reason}")))
 }
 
 async fn send(
-    desk: &UserContext,
+    ctx: &UserContext,
     topic: &str,
     partition: Option<i32>,
     record: &OwnedRecord,
-) -> Result<client::RecordMetadata, Failure> {
+) -> Result<client::RecordMetadata, HttpError> {
     let headers: Vec<Header<'_>> =
         record.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
     let record = ProducerRecord {
@@ -87,157 +99,163 @@ async fn send(
         timestamp_ms: record.timestamp,
     };
     // An unknown topic is probably a typo, and the broker would auto-create it.
-    desk.admin.describe_topic(topic).await?;
-    Ok(desk.producer().await?.send(topic, &record).await?.wait().await?)
+    ctx.admin.describe_topic(topic).await?;
+    Ok(ctx.producer().await?.send(topic, &record).await?.wait().await?)
 }
 
 /// Reads the original record that `like` identifies as `{topic, partition, offset}`.
-async fn original(service: &Service, desk: &UserContext, like: &Value) -> Result<OwnedRecord, Failure> {
-    let wrong = || Failure::wrong("`like` must identify a record by topic, partition and offset");
-    let topic = like["topic"].as_str().ok_or_else(wrong)?;
-    let spot = spot(&like["partition"], &like["offset"]).ok_or_else(wrong)?;
-    if !service.settings.masks.of(topic).is_empty() {
+async fn read_original(service: &Service, ctx: &UserContext, like: &Value) -> Result<OwnedRecord, HttpError> {
+    let invalid = || HttpError::bad_request("`like` must identify a record by topic, partition and offset");
+    let topic = like["topic"].as_str().ok_or_else(invalid)?;
+    let position = parse_position(&like["partition"], &like["offset"]).ok_or_else(invalid)?;
+    if !service.settings.masks.for_topic(topic).is_empty() {
         // A copy in another topic would expose the masked fields.
-        return Err(Failure::new(403, format!("{topic} has masked fields, so its records cannot be copied")));
+        return Err(HttpError::new(403, format!("{topic} has masked fields, so its records cannot be copied")));
     }
-    let found = read(desk, topic, &BTreeSet::from([spot])).await?.remove(&spot);
-    found.ok_or_else(|| Failure::new(404, format!("{topic}-{} has no record at offset {}", spot.0, spot.1)))
+    let found = read(ctx, topic, &BTreeSet::from([position])).await?.remove(&position);
+    found.ok_or_else(|| HttpError::new(404, format!("{topic}-{} has no record at offset {}", position.0, position.1)))
 }
 
-fn spot(partition: &Value, offset: &Value) -> Option<PartitionAndOffset> {
+fn parse_position(partition: &Value, offset: &Value) -> Option<PartitionAndOffset> {
     let partition = i32::try_from(partition.as_i64()?).ok()?;
     let offset = offset.as_i64().or_else(|| offset.as_str()?.parse().ok())?;
     Some((partition, offset))
 }
 
 /// Decodes `{"text": ".."}`, `{"base64": ".."}`, or null. Null means no bytes, which differs from the text `null`.
-fn bytes(name: &str, given: &Value) -> Result<Option<Vec<u8>>, Failure> {
-    let wrong = || Failure::wrong(format!("`{name}` is null, {{\"text\": ..}} or {{\"base64\": ..}}"));
-    match (given, given["text"].as_str(), given["base64"].as_str()) {
+fn bytes(name: &str, input: &Value) -> Result<Option<Vec<u8>>, HttpError> {
+    let invalid = || HttpError::bad_request(format!("`{name}` is null, {{\"text\": ..}} or {{\"base64\": ..}}"));
+    match (input, input["text"].as_str(), input["base64"].as_str()) {
         (Value::Null, ..) => Ok(None),
         (_, Some(text), None) => Ok(Some(text.as_bytes().to_vec())),
-        (_, None, Some(encoded)) => BASE64_STANDARD.decode(encoded).map(Some).map_err(|_| wrong()),
-        _ => Err(wrong()),
+        (_, None, Some(encoded)) => BASE64_STANDARD.decode(encoded).map(Some).map_err(|_| invalid()),
+        _ => Err(invalid()),
     }
 }
 
-fn headers(given: &Value) -> Result<Headers, Failure> {
-    let wrong = || Failure::wrong("`headers` must be a list of {\"name\": .., \"value\": ..}");
+fn parse_headers(input: &Value) -> Result<Headers, HttpError> {
+    let invalid = || HttpError::bad_request("`headers` must be a list of {\"name\": .., \"value\": ..}");
     let header = |header: &Value| {
-        let name = header["name"].as_str().ok_or_else(wrong)?;
+        let name = header["name"].as_str().ok_or_else(invalid)?;
         Ok((name.to_owned(), bytes("value of a header", &header["value"])?))
     };
-    given.as_array().ok_or_else(wrong)?.iter().map(header).collect()
+    input.as_array().ok_or_else(invalid)?.iter().map(header).collect()
 }
 
 /// Redrives dead-letter records to their source topics. Without `execute`, only reports the destinations.
-pub(crate) async fn redrive(service: &Service, desk: &UserContext, topic: &str, body: &Value) -> HandlerResult {
-    let wrong = || Failure::wrong("`records` must be a list of {\"partition\": .., \"offset\": ..}");
-    let records = body["records"].as_array().ok_or_else(wrong)?;
-    if records.len() > LETTERS_MAX {
-        return Err(Failure::wrong(format!(
-            "at most {LETTERS_MAX} records can be sent back per request, got {}",
+pub(crate) async fn redrive(service: &Service, ctx: &UserContext, topic: &str, body: &Value) -> HandlerResult {
+    let invalid = || HttpError::bad_request("`records` must be a list of {\"partition\": .., \"offset\": ..}");
+    let records = body["records"].as_array().ok_or_else(invalid)?;
+    if records.len() > MAX_REDRIVE_RECORDS {
+        return Err(HttpError::bad_request(format!(
+            "at most {MAX_REDRIVE_RECORDS} records can be sent back per request, got {}",
             records.len()
         )));
     }
-    let spots = records.iter().map(|one| spot(&one["partition"], &one["offset"]).ok_or_else(wrong));
-    let spots: BTreeSet<PartitionAndOffset> = spots.collect::<Result<_, _>>()?;
-    let letters = read(desk, topic, &spots).await?;
+    let positions = records.iter().map(|one| parse_position(&one["partition"], &one["offset"]).ok_or_else(invalid));
+    let positions: BTreeSet<PartitionAndOffset> = positions.collect::<Result<_, _>>()?;
+    let dead_letters = read(ctx, topic, &positions).await?;
     let executes = body["execute"] == true;
-    let (mut told, mut sent) = (Vec::new(), 0);
-    for spot in &spots {
-        let outcome = match letters.get(spot) {
-            None => Err(Failure::new(404, "the record no longer exists")),
-            Some(letter) => one(service, desk, topic, letter, executes).await,
+    let (mut results, mut sent) = (Vec::new(), 0);
+    for position in &positions {
+        let outcome = match dead_letters.get(position) {
+            None => Err(HttpError::new(404, "the record no longer exists")),
+            Some(dead_letter) => redrive_one(service, ctx, topic, dead_letter, executes).await,
         };
         sent += usize::from(executes && outcome.is_ok());
-        let (to, why) = match &outcome {
+        let (to, reason) = match &outcome {
             Ok((topic, partition, offset)) => {
-                (json!({"topic": topic, "partition": partition, "offset": offset.map(reply::integer)}), None)
+                (json!({"topic": topic, "partition": partition, "offset": offset.map(response::json_integer)}), None)
             }
             Err(failure) => (Value::Null, Some(failure.message())),
         };
-        told.push(json!({"partition": spot.0, "offset": reply::integer(spot.1), "to": to, "why_not": why}));
+        results.push(
+            json!({"partition": position.0, "offset": response::json_integer(position.1), "to": to, "why_not": reason}),
+        );
     }
-    Ok(ok(&json!({"records": told, "sent": sent})))
+    Ok(ok(&json!({"records": results, "sent": sent})))
 }
 
 /// Redrives one record. Returns the destination topic and partition, and the new offset if it was produced.
-async fn one(
+async fn redrive_one(
     service: &Service,
-    desk: &UserContext,
+    ctx: &UserContext,
     topic: &str,
-    letter: &OwnedRecord,
+    dead_letter: &OwnedRecord,
     executes: bool,
-) -> Result<(String, Option<i32>, Option<i64>), Failure> {
-    let none = || Failure::new(422, "its headers do not say where it came from");
-    let origin = letters::origin(&letter.headers).ok_or_else(none)?;
+) -> Result<(String, Option<i32>, Option<i64>), HttpError> {
+    let none = || HttpError::new(422, "its headers do not say where it came from");
+    let origin = dead_letters::origin(&dead_letter.headers).ok_or_else(none)?;
     let masks = &service.settings.masks;
-    if !masks.of(topic).is_empty() && masks.of(&origin.topic).is_empty() {
-        let why = format!("{topic} has masked fields that would be visible in {}", origin.topic);
-        return Err(Failure::new(403, why));
+    if !masks.for_topic(topic).is_empty() && masks.for_topic(&origin.topic).is_empty() {
+        let reason = format!("{topic} has masked fields that would be visible in {}", origin.topic);
+        return Err(HttpError::new(403, reason));
     }
-    let partitions = desk.admin.describe_topic(&origin.topic).await?.partitions.len();
+    let partitions = ctx.admin.describe_topic(&origin.topic).await?.partitions.len();
     // If the source partition no longer exists, partition by key.
-    let is_there = |partition: &i32| usize::try_from(*partition).is_ok_and(|number| number < partitions);
-    let partition = origin.partition.filter(is_there);
-    let record = restored(desk, letter, &origin).await?;
+    let exists = |partition: &i32| usize::try_from(*partition).is_ok_and(|number| number < partitions);
+    let partition = origin.partition.filter(exists);
+    let record = restore_original(ctx, dead_letter, &origin).await?;
     if !executes {
         return Ok((origin.topic, partition, None));
     }
-    let written = send(desk, &origin.topic, partition, &record).await?;
+    let written = send(ctx, &origin.topic, partition, &record).await?;
     Ok((origin.topic, Some(written.partition), Some(written.offset)))
 }
 
 /// Reconstructs the record as it was before it failed.
-async fn restored(desk: &UserContext, letter: &OwnedRecord, origin: &DeadLetterOrigin) -> Result<OwnedRecord, Failure> {
+async fn restore_original(
+    ctx: &UserContext,
+    dead_letter: &OwnedRecord,
+    origin: &DeadLetterOrigin,
+) -> Result<OwnedRecord, HttpError> {
     if origin.needs_original() {
         let (Some(partition), Some(offset)) = (origin.partition, origin.offset) else {
-            return Err(Failure::new(422, "its headers do not identify the original record"));
+            return Err(HttpError::new(422, "its headers do not identify the original record"));
         };
-        let spot = (partition, offset);
+        let position = (partition, offset);
         let found: BTreeMap<PartitionAndOffset, OwnedRecord> =
-            read(desk, &origin.topic, &BTreeSet::from([spot])).await?;
-        let gone = || Failure::new(404, format!("{}-{partition} has no offset {offset} any more", origin.topic));
-        return found.into_values().next().ok_or_else(gone);
+            read(ctx, &origin.topic, &BTreeSet::from([position])).await?;
+        let not_found = || HttpError::new(404, format!("{}-{partition} has no offset {offset} any more", origin.topic));
+        return found.into_values().next().ok_or_else(not_found);
     }
     Ok(OwnedRecord {
-        timestamp: origin.timestamp.unwrap_or(letter.timestamp),
-        headers: letters::own_headers(&letter.headers),
-        ..letter.clone()
+        timestamp: origin.timestamp.unwrap_or(dead_letter.timestamp),
+        headers: dead_letters::original_headers(&dead_letter.headers),
+        ..dead_letter.clone()
     })
 }
 
 #[expect(clippy::disallowed_methods, reason = "the console is an edge: a record without a time gets the present one")]
-pub(crate) fn now() -> i64 {
+pub(crate) fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{bytes, headers};
+    use super::{bytes, parse_headers};
     use serde_json::json;
 
     #[test]
     fn tombstone_differs_from_text() {
-        let of = |given| bytes("value", &given).expect("bytes");
-        assert_eq!(of(json!(null)), None);
-        assert_eq!(of(json!({"text": "null"})), Some(b"null".to_vec()));
-        assert_eq!(of(json!({"text": ""})), Some(Vec::new()));
-        assert_eq!(of(json!({"base64": "AP8="})), Some(vec![0, 255]));
-        for wrong in
+        let parse = |input| bytes("value", &input).expect("bytes");
+        assert_eq!(parse(json!(null)), None);
+        assert_eq!(parse(json!({"text": "null"})), Some(b"null".to_vec()));
+        assert_eq!(parse(json!({"text": ""})), Some(Vec::new()));
+        assert_eq!(parse(json!({"base64": "AP8="})), Some(vec![0, 255]));
+        for invalid in
             [json!("text"), json!({}), json!({"text": "a", "base64": "AA=="}), json!({"base64": "?"}), json!(5)]
         {
-            assert!(bytes("value", &wrong).is_err(), "{wrong}");
+            assert!(bytes("value", &invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
     fn headers_are_a_list() {
-        let given = json!([{"name": "a", "value": {"text": "1"}}, {"name": "a", "value": null}, {"name": ""}]);
-        let read = headers(&given).expect("headers");
+        let input = json!([{"name": "a", "value": {"text": "1"}}, {"name": "a", "value": null}, {"name": ""}]);
+        let read = parse_headers(&input).expect("headers");
         assert_eq!(read, [("a".to_owned(), Some(b"1".to_vec())), ("a".to_owned(), None), (String::new(), None)]);
-        assert!(headers(&json!({"a": "1"})).is_err() && headers(&json!([{"value": null}])).is_err());
+        assert!(parse_headers(&json!({"a": "1"})).is_err() && parse_headers(&json!([{"value": null}])).is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! Parsing of query strings and request bodies.
 
-use crate::reply::Failure;
+use crate::response::HttpError;
 use http_server::Request;
 use serde_json::Value;
 use std::str::FromStr;
@@ -19,14 +19,14 @@ impl Query {
     }
 
     /// Returns all values of a repeated parameter.
-    pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn get_all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
     /// Parses a parameter with `FromStr`.
-    pub(crate) fn read<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
-        let wrong = |value: &str| Failure::wrong(format!("`{name}` cannot be `{value}`"));
-        self.get(name).map(|value| value.parse().map_err(|_| wrong(value))).transpose()
+    pub(crate) fn read<T: FromStr>(&self, name: &str) -> Result<Option<T>, HttpError> {
+        let invalid = |value: &str| HttpError::bad_request(format!("`{name}` cannot be `{value}`"));
+        self.get(name).map(|value| value.parse().map_err(|_| invalid(value))).transpose()
     }
 
     pub(crate) fn is_set(&self, name: &str) -> bool {
@@ -35,13 +35,13 @@ impl Query {
 }
 
 /// Parses the request body as JSON. Returns `null` if the body is empty.
-pub(crate) async fn body(request: &mut Request) -> Result<Value, Failure> {
+pub(crate) async fn body(request: &mut Request) -> Result<Value, HttpError> {
     let bytes = request.body().await?;
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
     serde_json::from_slice(&bytes)
-        .map_err(|error| Failure::wrong(format!("the request body is not valid JSON: {error}")))
+        .map_err(|error| HttpError::bad_request(format!("the request body is not valid JSON: {error}")))
 }
 
 #[cfg(test)]
@@ -52,7 +52,7 @@ mod tests {
     fn names_and_values_are_decoded() {
         let query = Query::parse("where=value.a+%3E+1%2B1&topic=a&topic=b%26c&empty=&n=7&live=false&x");
         assert_eq!(query.get("where"), Some("value.a > 1+1"));
-        assert_eq!(query.all("topic").collect::<Vec<_>>(), ["a", "b&c"]);
+        assert_eq!(query.get_all("topic").collect::<Vec<_>>(), ["a", "b&c"]);
         assert_eq!((query.get("empty"), query.read::<i64>("n").expect("a number")), (None, Some(7)));
         assert!(!query.is_set("live") && query.is_set("n") && query.read::<i64>("where").is_err());
     }

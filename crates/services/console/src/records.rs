@@ -1,9 +1,9 @@
 //! Reads individual records in full, by partition and offset.
 
 use crate::filter::Headers;
-use crate::reply::{self, Failure, HandlerResult, ok};
-use crate::shown::{Part, RecordRenderer, header, kind};
-use crate::{PATIENCE, Service, UserContext, editing, letters};
+use crate::render::{DecodedField, RecordRenderer, header, payload_label};
+use crate::response::{self, HandlerResult, HttpError, ok};
+use crate::{REQUEST_TIMEOUT, Service, UserContext, dead_letters, editing};
 use client::{Consumer, ConsumerOptions, Start};
 use record::RecordView;
 use schema_formats::wire;
@@ -26,7 +26,7 @@ pub(crate) struct OwnedRecord {
 }
 
 impl OwnedRecord {
-    fn of(record: &RecordView<'_>) -> OwnedRecord {
+    fn from_view(record: &RecordView<'_>) -> OwnedRecord {
         let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
         let headers = record.headers().map(|(name, value)| (name.into_owned(), owned(value)));
         OwnedRecord {
@@ -38,56 +38,56 @@ impl OwnedRecord {
     }
 }
 
-pub(crate) fn place(partition: &str, offset: &str) -> Result<PartitionAndOffset, Failure> {
-    let wrong = || Failure::wrong(format!("`{partition}/{offset}` is not a valid partition and offset"));
-    Ok((partition.parse().map_err(|_| wrong())?, offset.parse().map_err(|_| wrong())?))
+pub(crate) fn parse_position(partition: &str, offset: &str) -> Result<PartitionAndOffset, HttpError> {
+    let invalid = || HttpError::bad_request(format!("`{partition}/{offset}` is not a valid partition and offset"));
+    Ok((partition.parse().map_err(|_| invalid())?, offset.parse().map_err(|_| invalid())?))
 }
 
 /// Reads the records at the given positions. Deleted or nonexistent records are omitted.
 pub(crate) async fn read(
-    desk: &UserContext,
+    ctx: &UserContext,
     topic: &str,
-    spots: &BTreeSet<PartitionAndOffset>,
-) -> Result<BTreeMap<PartitionAndOffset, OwnedRecord>, Failure> {
+    positions: &BTreeSet<PartitionAndOffset>,
+) -> Result<BTreeMap<PartitionAndOffset, OwnedRecord>, HttpError> {
     let mut found = BTreeMap::new();
-    visit(desk, topic, spots, &mut |partition, record| {
-        found.insert((partition, record.offset.0), OwnedRecord::of(record));
+    visit_records(ctx, topic, positions, &mut |partition, record| {
+        found.insert((partition, record.offset.0), OwnedRecord::from_view(record));
     })
     .await?;
     Ok(found)
 }
 
 /// Calls `see` with each record at the given positions, partition by partition.
-async fn visit(
-    desk: &UserContext,
+async fn visit_records(
+    ctx: &UserContext,
     topic: &str,
-    spots: &BTreeSet<PartitionAndOffset>,
+    positions: &BTreeSet<PartitionAndOffset>,
     see: &mut dyn FnMut(i32, &RecordView<'_>),
-) -> Result<(), Failure> {
+) -> Result<(), HttpError> {
     // Do not wait: a missing record will not arrive later.
     let options = ConsumerOptions {
         max_wait: Duration::ZERO,
         partition_bytes: 256 << 10,
-        out_of_range: client::OutOfRange::Earliest,
+        offset_reset: client::OffsetResetPolicy::Earliest,
         ..ConsumerOptions::default()
     };
-    let mut consumer = Consumer::new(desk.client.clone(), options);
+    let mut consumer = Consumer::new(ctx.client.clone(), options);
     let mut left: BTreeMap<i32, BTreeSet<i64>> = BTreeMap::new();
-    for (partition, offset) in spots {
+    for (partition, offset) in positions {
         left.entry(*partition).or_default().insert(*offset);
     }
     let mut ends = BTreeMap::new();
     for (partition, offsets) in &mut left {
-        let (begin, end) = desk.client.offset_range(topic, *partition, client::Isolation::ReadUncommitted).await?;
-        offsets.retain(|offset| (begin..end).contains(offset));
+        let (start, end) = ctx.client.offset_range(topic, *partition, client::Isolation::ReadUncommitted).await?;
+        offsets.retain(|offset| (start..end).contains(offset));
         ends.insert(*partition, end);
         if let Some(first) = offsets.first() {
             consumer.assign(topic, *partition, Start::Offset(*first)).await?;
         }
     }
-    let late = |_| Failure::new(503, format!("timed out fetching records from {topic}"));
+    let late = |_| HttpError::new(503, format!("timed out fetching records from {topic}"));
     while !consumer.is_idle() {
-        for records in timeout(PATIENCE, consumer.poll()).await.map_err(late)?? {
+        for records in timeout(REQUEST_TIMEOUT, consumer.poll()).await.map_err(late)?? {
             let Some(offsets) = left.get_mut(&records.partition) else { continue };
             records.for_each(&mut |record| {
                 if offsets.remove(&record.offset.0) {
@@ -107,57 +107,57 @@ async fn visit(
 }
 
 /// Responds with a record's position, its full bytes, and their decoded form.
-pub(crate) async fn show(
+pub(crate) async fn get_record(
     service: &Service,
-    desk: &UserContext,
+    ctx: &UserContext,
     topic: &str,
-    spot: PartitionAndOffset,
+    position: PartitionAndOffset,
 ) -> HandlerResult {
-    service.learn_schemas().await;
-    let lens = RecordRenderer { masks: service.settings.masks.of(topic), reader: &service.reader };
-    let mut shown = None;
-    visit(desk, topic, &BTreeSet::from([spot]), &mut |partition, record| {
-        shown = Some(whole(&lens, partition, record));
+    service.refresh_schemas().await;
+    let renderer = RecordRenderer { masks: service.settings.masks.for_topic(topic), reader: &service.reader };
+    let mut rendered = None;
+    visit_records(ctx, topic, &BTreeSet::from([position]), &mut |partition, record| {
+        rendered = Some(render_full_record(&renderer, partition, record));
     })
     .await?;
-    let gone = || Failure::new(404, format!("{topic}-{} has no record at offset {}", spot.0, spot.1));
-    shown.as_ref().map(ok).ok_or_else(gone)
+    let not_found = || HttpError::new(404, format!("{topic}-{} has no record at offset {}", position.0, position.1));
+    rendered.as_ref().map(ok).ok_or_else(not_found)
 }
 
-fn whole(lens: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> Value {
-    let (key, value) = (lens.key(record), lens.value(record));
-    let raw_key = record.key.filter(|_| !lens.masks.hides_key());
-    let raw_value = record.value.filter(|_| !lens.masks.hides_value());
-    let part = |part: &Part<'_>, raw: Option<&[u8]>, schema: &str| {
-        let mut shown = part.whole(raw);
-        let editable =
-            raw.and_then(|raw| editing::editable(&mut lens.reader.borrow_mut(), raw, header(record, schema)));
+fn render_full_record(renderer: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> Value {
+    let (key, value) = (renderer.key(record), renderer.value(record));
+    let raw_key = record.key.filter(|_| !renderer.masks.masks_key());
+    let raw_value = record.value.filter(|_| !renderer.masks.masks_value());
+    let part = |part: &DecodedField<'_>, raw: Option<&[u8]>, schema: &str| {
+        let mut rendered = part.full_view(raw);
+        let editable = raw
+            .and_then(|raw| editing::to_editable_json(&mut renderer.reader.borrow_mut(), raw, header(record, schema)));
         if let Some(editable) = editable {
-            shown["edit"] = json!({"text": editable.text, "is_whole": editable.is_whole});
+            rendered["edit"] = json!({"text": editable.text, "is_whole": editable.is_lossless});
         }
-        shown
+        rendered
     };
-    let headers = lens.headers(record);
-    let origin = letters::origin(&headers).map(|origin| {
+    let headers = renderer.headers(record);
+    let origin = dead_letters::origin(&headers).map(|origin| {
         json!({
-            "by": origin.by, "topic": origin.topic, "partition": origin.partition,
-            "offset": origin.offset.map(reply::integer), "reason": origin.reason,
+            "by": origin.framework, "topic": origin.topic, "partition": origin.partition,
+            "offset": origin.offset.map(response::json_integer), "reason": origin.reason,
         })
     });
     let header = |(name, value): &(String, Option<Vec<u8>>)| {
-        let whole = |value: &Vec<u8>| Part::plain(Cow::Borrowed(value)).whole(Some(value));
-        json!({"name": name, "value": value.as_ref().map(whole)})
+        let full_view = |value: &Vec<u8>| DecodedField::without_schema(Cow::Borrowed(value)).full_view(Some(value));
+        json!({"name": name, "value": value.as_ref().map(full_view)})
     };
     json!({
         "partition": partition,
-        "offset": reply::integer(record.offset.0),
-        "timestamp": reply::integer(record.timestamp.0),
+        "offset": response::json_integer(record.offset.0),
+        "timestamp": response::json_integer(record.timestamp.0),
         "key": key.as_ref().map(|key| part(key, raw_key, wire::KEY_HEADER)),
         "value": value.as_ref().map(|value| part(value, raw_value, wire::VALUE_HEADER)),
-        "kind": value.as_ref().and_then(kind),
+        "kind": value.as_ref().and_then(payload_label),
         "headers": headers.iter().map(header).collect::<Vec<_>>(),
         "bytes": record.size(),
-        "has_hidden": !lens.masks.is_empty(),
+        "has_hidden": !renderer.masks.is_empty(),
         "dead_letter": origin,
     })
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The session cookie. Scripts cannot read it, and it is not sent on cross-site requests.
-pub(crate) const COOKIE: &str = "thalweg-console";
+pub(crate) const SESSION_COOKIE: &str = "thalweg-console";
 /// Idle time after which a session expires.
 const IDLE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 const SESSIONS_MAX: usize = 10_000;
@@ -22,28 +22,28 @@ pub(crate) struct Sessions(HashMap<String, Session>);
 
 struct Session {
     credentials: Credentials,
-    used: Instant,
+    last_used: Instant,
     /// The refresh token, for sessions from an identity provider.
     renewal: Option<TokenRenewal>,
 }
 
 impl Sessions {
     /// Creates a session and returns its ID. Evicts the least recently used session if the limit is reached.
-    pub(crate) fn begin(&mut self, now: Instant, credentials: Credentials, renewal: Option<TokenRenewal>) -> String {
-        self.0.retain(|_, session| now.duration_since(session.used) < IDLE_MAX);
+    pub(crate) fn create(&mut self, now: Instant, credentials: Credentials, renewal: Option<TokenRenewal>) -> String {
+        self.0.retain(|_, session| now.duration_since(session.last_used) < IDLE_MAX);
         if self.0.len() >= SESSIONS_MAX {
-            let oldest = self.0.iter().min_by_key(|(_, session)| session.used).map(|(name, _)| name.clone());
+            let oldest = self.0.iter().min_by_key(|(_, session)| session.last_used).map(|(name, _)| name.clone());
             oldest.and_then(|name| self.0.remove(&name));
         }
-        let name = network::random_text();
-        self.0.insert(name.clone(), Session { credentials, used: now, renewal });
+        let name = network::random_hex();
+        self.0.insert(name.clone(), Session { credentials, last_used: now, renewal });
         name
     }
 
     /// Returns the session's credentials and marks it as used.
     pub(crate) fn credentials(&mut self, now: Instant, name: &str) -> Option<Credentials> {
-        let session = self.0.get_mut(name).filter(|session| now.duration_since(session.used) < IDLE_MAX)?;
-        session.used = now;
+        let session = self.0.get_mut(name).filter(|session| now.duration_since(session.last_used) < IDLE_MAX)?;
+        session.last_used = now;
         Some(session.credentials.clone())
     }
 
@@ -54,7 +54,7 @@ impl Sessions {
     }
 
     /// Replaces the session's token after a refresh.
-    pub(crate) fn renewed(&mut self, name: &str, next: Token) {
+    pub(crate) fn replace_token(&mut self, name: &str, next: Token) {
         if let Some(session) = self.0.get_mut(name) {
             session.credentials = Credentials::Bearer(next.token);
             session.renewal = next.renewal;
@@ -67,18 +67,18 @@ impl Sessions {
 }
 
 /// Returns the header that sets the session cookie, or clears it if `name` is `None`.
-pub(crate) fn cookie(name: Option<&str>, is_secure: bool) -> (&'static str, String) {
+pub(crate) fn set_cookie_header(name: Option<&str>, is_secure: bool) -> (&'static str, String) {
     let age = if name.is_some() { IDLE_MAX.as_secs() } else { 0 };
     // With `Secure`, the browser never sends the cookie in cleartext, even if it is directed to a plaintext port.
     let secure = if is_secure { "; Secure" } else { "" };
     let name = name.unwrap_or_default();
-    let value = format!("{COOKIE}={name}; Path=/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");
+    let value = format!("{SESSION_COOKIE}={name}; Path=/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");
     ("set-cookie", value)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{IDLE_MAX, Sessions, cookie};
+    use super::{IDLE_MAX, Sessions, set_cookie_header};
     use auth::{Credentials, Secret};
     use std::time::Duration;
     use tokio::time::Instant;
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn idle_session_expires() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
-        let name = sessions.begin(now, alice(), None);
+        let name = sessions.create(now, alice(), None);
         let later = now + IDLE_MAX - Duration::from_secs(1);
         assert_eq!(sessions.credentials(later, &name), Some(alice()));
         let used = later + IDLE_MAX - Duration::from_secs(1);
@@ -103,12 +103,12 @@ mod tests {
     #[test]
     fn session_ids_are_random_and_cookie_is_http_only() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
-        let mut begin = || sessions.begin(now, alice(), None);
-        let (one, other) = (begin(), begin());
+        let mut create = || sessions.create(now, alice(), None);
+        let (one, other) = (create(), create());
         assert!(one != other && one.len() >= 32, "{one}");
-        let (_, header) = cookie(Some(&one), true);
+        let (_, header) = set_cookie_header(Some(&one), true);
         assert!(header.contains("HttpOnly") && header.contains("SameSite=Strict; Secure"), "{header}");
-        let (_, header) = cookie(None, false);
+        let (_, header) = set_cookie_header(None, false);
         assert!(header.contains("Max-Age=0") && !header.contains("Secure"), "{header}");
     }
 }

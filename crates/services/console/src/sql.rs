@@ -3,16 +3,16 @@
 use crate::Service;
 use crate::mask::Masks;
 use crate::query::Query;
-use crate::reply::{Failure, HandlerResult, LINES};
+use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
 use auth::Credentials;
-use http_server::{Body, Response, Sender};
+use http_server::{Body, BodySender, Response};
 use serde_json::json;
 use std::fmt;
 use std::net::IpAddr;
 use std::pin::Pin;
 
 /// A SQL statement and the user who submitted it.
-pub struct Asked {
+pub struct SqlRequest {
     /// The user, such as `User:alice`.
     pub principal: String,
     /// The user's credentials, which the console has verified. `None` for an anonymous user.
@@ -26,31 +26,36 @@ pub struct Asked {
 }
 
 /// A running statement. The user sees the message of its error.
-pub type Answering = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
+pub type StatementFuture = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
 
 /// Executes statements and streams JSON lines: `{"columns": [..]}`, then `{"row": [..]}` with a string for each column.
 pub trait Sql: Send + Sync + fmt::Debug {
     /// Starts executing a statement. Stops early if the client disconnects.
-    fn answer(&self, asked: Asked, lines: Sender) -> Answering;
+    fn execute(&self, request: SqlRequest, lines: BodySender) -> StatementFuture;
 }
 
-pub(crate) fn answer(
+pub(crate) fn execute(
     service: &Service,
     principal: String,
     credentials: Option<Credentials>,
     host: IpAddr,
     query: &Query,
 ) -> HandlerResult {
-    let none = || Failure::new(501, "SQL is not available: install the thalweg-sql executable next to thalweg");
+    let none = || HttpError::new(501, "SQL is not available: install the thalweg-sql executable next to thalweg");
     let sql = service.settings.sql.as_ref().ok_or_else(none)?;
-    let statement = query.get("statement").ok_or_else(|| Failure::wrong("`statement` is missing"))?;
-    let asked =
-        Asked { principal, credentials, host, statement: statement.to_owned(), masks: service.settings.masks.clone() };
-    let (lines, body) = Body::in_pieces();
-    let answering = sql.answer(asked, lines.clone());
+    let statement = query.get("statement").ok_or_else(|| HttpError::bad_request("`statement` is missing"))?;
+    let request = SqlRequest {
+        principal,
+        credentials,
+        host,
+        statement: statement.to_owned(),
+        masks: service.settings.masks.clone(),
+    };
+    let (lines, body) = Body::streamed();
+    let answering = sql.execute(request, lines.clone());
     tokio::task::spawn_local(async move {
         let last = tokio::select! {
-            answered = answering => match answered {
+            result = answering => match result {
                 Ok(()) => json!({"end": {}}),
                 Err(error) => json!({"trouble": error.to_string()}),
             },
@@ -60,5 +65,5 @@ pub(crate) fn answer(
         // Ignore the error if the client has disconnected.
         drop(lines.send(format!("{last}\n").into()).await);
     });
-    Ok(Response { status: 200, content_type: Some(LINES.to_owned()), body }.into())
+    Ok(Response { status: 200, content_type: Some(NDJSON_CONTENT_TYPE.to_owned()), body }.into())
 }

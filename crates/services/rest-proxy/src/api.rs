@@ -1,6 +1,6 @@
 //! The proxy's endpoints and OpenAPI document. Endpoints that are not listed here are not served.
 
-use schema_formats::openapi::{Call, document as describe};
+use schema_formats::openapi::{Endpoint, build_document as describe};
 use serde_json::{Value, json};
 
 pub(crate) const V2: &str = "application/vnd.kafka.v2+json";
@@ -8,7 +8,7 @@ const JSON: &str = "application/json";
 const V2_JSON: &[&str] = &[V2];
 const V3_JSON: &[&str] = &[JSON];
 /// Content types for the v2 embedded formats, in which keys and values share one format.
-const EMBEDDED: &[&str] = &[
+const EMBEDDED_CONTENT_TYPES: &[&str] = &[
     "application/vnd.kafka.binary.v2+json",
     "application/vnd.kafka.json.v2+json",
     "application/vnd.kafka.avro.v2+json",
@@ -20,89 +20,89 @@ const EMBEDDED: &[&str] = &[
 const ACL: &[&str] =
     &["resource_type", "resource_name", "pattern_type", "principal", "host", "operation", "permission"];
 
-const fn v2(method: &'static str, path: &'static str, summary: &'static str) -> Call {
-    Call::new(method, path, summary)
+const fn v2(method: &'static str, path: &'static str, summary: &'static str) -> Endpoint {
+    Endpoint::new(method, path, summary)
 }
 
-const fn v3(method: &'static str, path: &'static str, summary: &'static str) -> Call {
-    Call::new(method, path, summary)
+const fn v3(method: &'static str, path: &'static str, summary: &'static str) -> Endpoint {
+    Endpoint::new(method, path, summary)
 }
 
 #[rustfmt::skip] // one line a call
-pub(crate) const CALLS: &[Call] = &[
-    v2("GET", "/", "Checks that the proxy is running").answer("Anything", V2_JSON),
-    v2("GET", "/brokers", "Lists broker IDs").answer("Anything", V2_JSON),
-    v2("GET", "/topics", "Lists topics").answer("Names", V2_JSON),
-    v2("GET", "/topics/{topic}", "Shows a topic").answer("Anything", V2_JSON),
-    v2("POST", "/topics/{topic}", "Writes records").body("Records", EMBEDDED).answer("Offsets", V2_JSON),
-    v2("GET", "/topics/{topic}/partitions", "Lists partitions").answer("Anything", V2_JSON),
-    v2("GET", "/topics/{topic}/partitions/{partition}", "Shows a partition").answer("Anything", V2_JSON),
-    v2("POST", "/topics/{topic}/partitions/{partition}", "Writes records to one partition").body("Records", EMBEDDED).answer("Offsets", V2_JSON),
-    v2("GET", "/topics/{topic}/partitions/{partition}/offsets", "Shows a partition's start and end offsets").answer("Anything", V2_JSON),
-    v2("POST", "/consumers/{group}", "Makes a consumer").body("Consumer", V2_JSON).answer("Anything", V2_JSON),
+pub(crate) const ENDPOINTS: &[Endpoint] = &[
+    v2("GET", "/", "Checks that the proxy is running").response("Anything", V2_JSON),
+    v2("GET", "/brokers", "Lists broker IDs").response("Anything", V2_JSON),
+    v2("GET", "/topics", "Lists topics").response("Names", V2_JSON),
+    v2("GET", "/topics/{topic}", "Shows a topic").response("Anything", V2_JSON),
+    v2("POST", "/topics/{topic}", "Writes records").body("Records", EMBEDDED_CONTENT_TYPES).response("Offsets", V2_JSON),
+    v2("GET", "/topics/{topic}/partitions", "Lists partitions").response("Anything", V2_JSON),
+    v2("GET", "/topics/{topic}/partitions/{partition}", "Shows a partition").response("Anything", V2_JSON),
+    v2("POST", "/topics/{topic}/partitions/{partition}", "Writes records to one partition").body("Records", EMBEDDED_CONTENT_TYPES).response("Offsets", V2_JSON),
+    v2("GET", "/topics/{topic}/partitions/{partition}/offsets", "Shows a partition's start and end offsets").response("Anything", V2_JSON),
+    v2("POST", "/consumers/{group}", "Makes a consumer").body("Consumer", V2_JSON).response("Anything", V2_JSON),
     v2("DELETE", "/consumers/{group}/instances/{instance}", "Ends a consumer"),
-    v2("GET", "/consumers/{group}/instances/{instance}/records", "Reads records").query(&["timeout:integer", "max_bytes:integer"]).answer("Anything", EMBEDDED),
-    v2("GET", "/consumers/{group}/instances/{instance}/subscription", "Shows the subscribed topics").answer("Anything", V2_JSON),
+    v2("GET", "/consumers/{group}/instances/{instance}/records", "Reads records").query(&["timeout:integer", "max_bytes:integer"]).response("Anything", EMBEDDED_CONTENT_TYPES),
+    v2("GET", "/consumers/{group}/instances/{instance}/subscription", "Shows the subscribed topics").response("Anything", V2_JSON),
     v2("POST", "/consumers/{group}/instances/{instance}/subscription", "Subscribes to topics").body("Subscription", V2_JSON),
     v2("DELETE", "/consumers/{group}/instances/{instance}/subscription", "Ends the subscription"),
-    v2("GET", "/consumers/{group}/instances/{instance}/assignments", "Shows the assigned partitions").answer("Partitions", V2_JSON),
+    v2("GET", "/consumers/{group}/instances/{instance}/assignments", "Shows the assigned partitions").response("Partitions", V2_JSON),
     v2("POST", "/consumers/{group}/instances/{instance}/assignments", "Assigns partitions to the consumer").body("Partitions", V2_JSON),
     v2("POST", "/consumers/{group}/instances/{instance}/positions", "Seeks to the given offsets").body("Places", V2_JSON),
     v2("POST", "/consumers/{group}/instances/{instance}/positions/beginning", "Seeks to the beginning of partitions").body("Partitions", V2_JSON),
     v2("POST", "/consumers/{group}/instances/{instance}/positions/end", "Seeks to the end of partitions").body("Partitions", V2_JSON),
-    v2("GET", "/consumers/{group}/instances/{instance}/offsets", "Shows committed offsets").answer("Places", V2_JSON),
-    v2("POST", "/consumers/{group}/instances/{instance}/offsets", "Commits the given offsets, or all consumed offsets if there is no body").body("Places", V2_JSON).answer("Anything", V2_JSON),
-    v3("GET", "/v3/clusters", "Lists clusters (always one)").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}", "Shows the cluster").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/brokers", "Lists brokers").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}", "Shows a broker").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}/configs", "Lists the configs of a broker").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}/configs/{name}", "Shows a config of a broker").answer("Resource", V3_JSON),
+    v2("GET", "/consumers/{group}/instances/{instance}/offsets", "Shows committed offsets").response("Places", V2_JSON),
+    v2("POST", "/consumers/{group}/instances/{instance}/offsets", "Commits the given offsets, or all consumed offsets if there is no body").body("Places", V2_JSON).response("Anything", V2_JSON),
+    v3("GET", "/v3/clusters", "Lists clusters (always one)").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}", "Shows the cluster").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/brokers", "Lists brokers").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}", "Shows a broker").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}/configs", "Lists the configs of a broker").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}/configs/{name}", "Shows a config of a broker").response("Resource", V3_JSON),
     v3("PUT", "/v3/clusters/{cluster}/brokers/{broker}/configs/{name}", "Sets a config of a broker").body("Value", V3_JSON),
     v3("DELETE", "/v3/clusters/{cluster}/brokers/{broker}/configs/{name}", "Gives a config of a broker its default"),
-    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}/partition-replicas", "Lists the replicas of a broker").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/broker-configs", "Lists the configs that are set for all brokers").answer("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/brokers/{broker}/partition-replicas", "Lists the replicas of a broker").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/broker-configs", "Lists the configs that are set for all brokers").response("Resource", V3_JSON),
     v3("POST", "/v3/clusters/{cluster}/broker-configs:alter", "Alters cluster-wide broker configs in a batch").body("Anything", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/broker-configs/{name}", "Shows a cluster-wide broker config").answer("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/broker-configs/{name}", "Shows a cluster-wide broker config").response("Resource", V3_JSON),
     v3("PUT", "/v3/clusters/{cluster}/broker-configs/{name}", "Sets a cluster-wide broker config").body("Value", V3_JSON),
     v3("DELETE", "/v3/clusters/{cluster}/broker-configs/{name}", "Resets a cluster-wide broker config to its default"),
-    v3("GET", "/v3/clusters/{cluster}/acls", "Lists ACLs").query(ACL).answer("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/acls", "Lists ACLs").query(ACL).response("Resource", V3_JSON),
     v3("POST", "/v3/clusters/{cluster}/acls", "Adds an ACL").body("Acl", V3_JSON),
-    v3("DELETE", "/v3/clusters/{cluster}/acls", "Deletes the ACLs that match the given attributes").query(ACL).answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics", "Lists topics").answer("Resource", V3_JSON),
-    v3("POST", "/v3/clusters/{cluster}/topics", "Makes a topic").body("Topic", V3_JSON).answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}", "Shows a topic").answer("Resource", V3_JSON),
-    v3("PATCH", "/v3/clusters/{cluster}/topics/{topic}", "Adds more partitions to a topic").body("Topic", V3_JSON).answer("Resource", V3_JSON),
+    v3("DELETE", "/v3/clusters/{cluster}/acls", "Deletes the ACLs that match the given attributes").query(ACL).response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/topics", "Lists topics").response("Resource", V3_JSON),
+    v3("POST", "/v3/clusters/{cluster}/topics", "Makes a topic").body("Topic", V3_JSON).response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/topics/{topic}", "Shows a topic").response("Resource", V3_JSON),
+    v3("PATCH", "/v3/clusters/{cluster}/topics/{topic}", "Adds more partitions to a topic").body("Topic", V3_JSON).response("Resource", V3_JSON),
     v3("DELETE", "/v3/clusters/{cluster}/topics/{topic}", "Deletes a topic"),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/records", "Streams a topic as server-sent events, one per record").query(&["from", "partition:integer"]).answer("Event", &[http_server::EVENTS]),
-    v3("POST", "/v3/clusters/{cluster}/topics/{topic}/records", "Produces records from a streamed request body, one JSON object per record").body("Record", V3_JSON).answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/configs", "Lists the configs of a topic").answer("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/records", "Streams a topic as server-sent events, one per record").query(&["from", "partition:integer"]).response("Event", &[http_server::EVENTS]),
+    v3("POST", "/v3/clusters/{cluster}/topics/{topic}/records", "Produces records from a streamed request body, one JSON object per record").body("Record", V3_JSON).response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/configs", "Lists the configs of a topic").response("Resource", V3_JSON),
     v3("POST", "/v3/clusters/{cluster}/topics/{topic}/configs:alter", "Changes configs of a topic together").body("Anything", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", "Shows a config of a topic").answer("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", "Shows a config of a topic").response("Resource", V3_JSON),
     v3("PUT", "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", "Sets a config of a topic").body("Value", V3_JSON),
     v3("DELETE", "/v3/clusters/{cluster}/topics/{topic}/configs/{name}", "Gives a config of a topic its default"),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions", "Lists partitions").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}", "Shows a partition").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas", "Lists replicas").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas/{broker}", "Shows a replica").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/reassignment", "Shows replica reassignments; use `-` for all topics or all partitions").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups", "Lists groups").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}", "Shows a group").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lags", "Lists a consumer group's lag").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lags/{topic}/partitions/{partition}", "Shows a consumer group's lag for a partition").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lag-summary", "Shows a consumer group's maximum and total lag").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers", "Lists the members of a group").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}", "Shows a member of a group").answer("Resource", V3_JSON),
-    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}/assignments", "Lists the partitions assigned to a member").answer("Resource", V3_JSON),
-    v3("GET", "/openapi.json", "Shows this document").answer("Anything", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions", "Lists partitions").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}", "Shows a partition").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas", "Lists replicas").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/replicas/{broker}", "Shows a replica").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/topics/{topic}/partitions/{partition}/reassignment", "Shows replica reassignments; use `-` for all topics or all partitions").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/consumer-groups", "Lists groups").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}", "Shows a group").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lags", "Lists a consumer group's lag").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lags/{topic}/partitions/{partition}", "Shows a consumer group's lag for a partition").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/lag-summary", "Shows a consumer group's maximum and total lag").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers", "Lists the members of a group").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}", "Shows a member of a group").response("Resource", V3_JSON),
+    v3("GET", "/v3/clusters/{cluster}/consumer-groups/{group}/consumers/{consumer}/assignments", "Lists the partitions assigned to a member").response("Resource", V3_JSON),
+    v3("GET", "/openapi.json", "Shows this document").response("Anything", V3_JSON),
 ];
 
-pub(crate) fn document() -> Value {
+pub(crate) fn openapi_document() -> Value {
     let (text, number, flag) = (json!({"type": "string"}), json!({"type": "integer"}), json!({"type": "boolean"}));
     let object = |fields: Value| json!({"type": "object", "properties": fields});
-    let list = |of: Value| json!({"type": "array", "items": of});
-    let place = object(json!({"topic": text, "partition": number}));
-    let placed = object(json!({"topic": text, "partition": number, "offset": number, "metadata": text}));
+    let list = |items: Value| json!({"type": "array", "items": items});
+    let topic_partition = object(json!({"topic": text, "partition": number}));
+    let position = object(json!({"topic": text, "partition": number, "offset": number, "metadata": text}));
     let entity = object(json!({
         "type": {"type": "string", "enum": ["BINARY", "STRING", "JSON", "AVRO", "JSONSCHEMA", "PROTOBUF"]}, "data": {},
         "subject": text, "schema": text, "schema_id": number, "schema_version": number,
@@ -125,8 +125,8 @@ pub(crate) fn document() -> Value {
         })),
         "Subscription": object(json!({"topics": list(text.clone())})),
         "Acl": object(ACL.iter().map(|name| ((*name).to_owned(), text.clone())).collect()),
-        "Partitions": object(json!({"partitions": list(place)})),
-        "Places": object(json!({"offsets": list(placed)})),
+        "Partitions": object(json!({"partitions": list(topic_partition)})),
+        "Places": object(json!({"offsets": list(position)})),
         "Resource": object(json!({"kind": text, "metadata": {"type": "object"}, "data": list(json!({"type": "object"}))})),
         "Value": object(json!({"value": text})),
         "Topic": object(json!({
@@ -141,5 +141,5 @@ pub(crate) fn document() -> Value {
     });
     let description =
         "Access the records, topics and groups of a Kafka cluster through the Confluent REST Proxy API, v2 and v3.";
-    describe("Thalweg REST proxy", description, CALLS, &schemas)
+    describe("Thalweg REST proxy", description, ENDPOINTS, &schemas)
 }

@@ -4,11 +4,11 @@
 //! completion even if its client disconnects, because a member that abandons a join would stall the group.
 
 use crate::Proxy;
-use crate::entity::{Format, UNREADABLE};
-use crate::reply::{Failure, Reply};
+use crate::entity::{Format, UNREADABLE_RECORD_CODE};
+use crate::reply::{ProxyError, Reply};
 use client::{
-    CommittedOffset, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent, GroupOptions, Isolation, OutOfRange,
-    PartitionRecords, Place, Start,
+    CommittedOffset, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, Isolation,
+    OffsetResetPolicy, PartitionRecords, Start, TopicPartition,
 };
 use schema_formats::wire;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// Idle time after which a consumer instance is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(300);
-const CONSUMERS_MAX: usize = 1000;
+const MAX_CONSUMERS: usize = 1000;
 /// Default wait time of a request for records.
 const WAIT: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(300);
@@ -53,21 +53,21 @@ struct Settings {
     format: Format,
     start: Start,
     /// Whether auto-commit is enabled: each request for records commits those returned before.
-    commits: bool,
+    auto_commit: bool,
     min_bytes: i32,
     wait: Duration,
 }
 
 impl CreateConsumerRequest {
-    pub(crate) fn read(body: &Value) -> Result<CreateConsumerRequest, Failure> {
-        crate::reply::only(body, &SETTINGS)?;
+    pub(crate) fn read(body: &Value) -> Result<CreateConsumerRequest, ProxyError> {
+        crate::reply::check_known_fields(body, &SETTINGS)?;
         let text = |name: &str| body.get(name).and_then(Value::as_str);
         let invalid = |name: &str, value: &str, rule: &str| {
-            let what = format!("Invalid value {value} for configuration {name}: {rule}");
-            Failure::new(42204, format!("Invalid consumer configuration: {what}"))
+            let message = format!("Invalid value {value} for configuration {name}: {rule}");
+            ProxyError::new(42204, format!("Invalid consumer configuration: {message}"))
         };
         // Numbers and booleans may be given as strings or as JSON values.
-        let plain = |name: &str| body.get(name).and_then(crate::reply::text);
+        let plain = |name: &str| body.get(name).and_then(crate::reply::scalar_to_string);
         let number = |name: &str, least: i32| match plain(name) {
             None => Ok(None),
             Some(value) => match value.parse::<i32>() {
@@ -76,13 +76,13 @@ impl CreateConsumerRequest {
             },
         };
         let format = text("format").map_or(Some(Format::Binary), Format::parse);
-        let format = format.ok_or_else(|| Failure::new(400, "Invalid format type."))?;
+        let format = format.ok_or_else(|| ProxyError::new(400, "Invalid format type."))?;
         let start = match text("auto.offset.reset") {
             None | Some("latest") => Start::Latest,
             Some("earliest") => Start::Earliest,
             Some(other) => return Err(invalid("auto.offset.reset", other, "must be earliest or latest")),
         };
-        let commits = match plain("auto.commit.enable").as_deref() {
+        let auto_commit = match plain("auto.commit.enable").as_deref() {
             None | Some("false") => false,
             Some("true") => true,
             Some(other) => return Err(invalid("auto.commit.enable", other, "must be true or false")),
@@ -90,7 +90,7 @@ impl CreateConsumerRequest {
         let min_bytes = number("fetch.min.bytes", -1)?.map_or(1, |bytes| bytes.clamp(1, FETCH_BYTES_MAX));
         let wait =
             number("consumer.request.timeout.ms", 0)?.map_or(WAIT, |millis| Duration::from_millis(millis as u64));
-        let settings = Settings { format, start, commits, min_bytes, wait };
+        let settings = Settings { format, start, auto_commit, min_bytes, wait };
         Ok(CreateConsumerRequest { name: text("name").or(text("id")).map(str::to_owned), settings })
     }
 }
@@ -101,19 +101,19 @@ pub(crate) struct InstanceRequest<'a> {
     pub(crate) path: &'a [&'a str],
     pub(crate) query: &'a str,
     pub(crate) body: &'a Value,
-    pub(crate) wanted: Option<Format>,
+    pub(crate) accept_format: Option<Format>,
 }
 
 #[derive(Default)]
-pub(crate) struct Consumers {
-    all: RefCell<BTreeMap<(String, String), InstanceEntry>>,
+pub(crate) struct ConsumerInstances {
+    instances: RefCell<BTreeMap<(String, String), InstanceEntry>>,
     /// Counter for generated instance names.
-    named: Cell<u64>,
+    name_counter: Cell<u64>,
 }
 
 struct InstanceEntry {
     instance: Rc<Mutex<Instance>>,
-    asked_at: Instant,
+    last_used: Instant,
 }
 
 enum Reader {
@@ -122,7 +122,7 @@ enum Reader {
     /// Manually assigned partitions.
     Assigned(Box<Consumer>),
     /// Subscribed but not a group member. The next request for records joins the group.
-    Outside(Box<GroupConsumer>, Vec<String>),
+    NotJoined(Box<GroupConsumer>, Vec<String>),
     /// A group member subscribed to these topics.
     Member(Box<GroupConsumer>, Vec<String>),
     /// Waiting for an assignment. The join can outlast a request's timeout and must not be canceled.
@@ -135,7 +135,7 @@ impl Reader {
     /// Starts joining the group if the consumer is subscribed but not a member.
     fn join(&mut self) {
         *self = match std::mem::replace(self, Reader::Idle) {
-            Reader::Outside(mut member, topics) => {
+            Reader::NotJoined(mut member, topics) => {
                 let joining = tokio::task::spawn_local(async move {
                     let polled = member.poll().await;
                     (member, polled)
@@ -148,17 +148,17 @@ impl Reader {
 
     fn topics(&self) -> &[String] {
         match self {
-            Reader::Outside(_, topics) | Reader::Member(_, topics) | Reader::Joining(_, topics) => topics,
+            Reader::NotJoined(_, topics) | Reader::Member(_, topics) | Reader::Joining(_, topics) => topics,
             Reader::Idle | Reader::Assigned(_) => &[],
         }
     }
 
     /// Polls until `deadline`. Returns `None` on timeout.
-    async fn poll(&mut self, deadline: Instant) -> Result<Option<GroupConsumerEvent>, Failure> {
+    async fn poll(&mut self, deadline: Instant) -> Result<Option<GroupConsumerEvent>, ProxyError> {
         self.join();
         let (joined, topics) = match self {
-            Reader::Idle | Reader::Outside(..) => {
-                return Err(Failure::new(500, "the consumer has no subscription and no assignment"));
+            Reader::Idle | Reader::NotJoined(..) => {
+                return Err(ProxyError::new(500, "the consumer has no subscription and no assignment"));
             }
             Reader::Assigned(consumer) => {
                 let polled = timeout_at(deadline, consumer.poll()).await.ok().transpose()?;
@@ -169,7 +169,7 @@ impl Reader {
                 if let Some(GroupConsumerEvent::Revoked) = polled {
                     let topics = std::mem::take(topics);
                     if let Reader::Member(member, _) = std::mem::replace(self, Reader::Idle) {
-                        *self = Reader::Outside(member, topics);
+                        *self = Reader::NotJoined(member, topics);
                     }
                 }
                 return Ok(polled);
@@ -180,15 +180,15 @@ impl Reader {
             },
         };
         *self = Reader::Idle;
-        let (member, polled) = joined.map_err(|error| Failure::new(500, format!("the consumer failed: {error}")))?;
-        *self = if polled.is_ok() { Reader::Member(member, topics) } else { Reader::Outside(member, topics) };
+        let (member, polled) = joined.map_err(|error| ProxyError::new(500, format!("the consumer failed: {error}")))?;
+        *self = if polled.is_ok() { Reader::Member(member, topics) } else { Reader::NotJoined(member, topics) };
         Ok(Some(polled?))
     }
 
     /// Stops consuming. A group member leaves its group.
-    async fn stop(self) -> Result<(), Failure> {
+    async fn stop(self) -> Result<(), ProxyError> {
         match self {
-            Reader::Outside(member, _) | Reader::Member(member, _) => Ok(member.leave().await?),
+            Reader::NotJoined(member, _) | Reader::Member(member, _) => Ok(member.leave().await?),
             Reader::Joining(joining, _) => {
                 tokio::task::spawn_local(async move {
                     let Ok((member, _)) = joining.await else { return };
@@ -208,140 +208,142 @@ struct Instance {
     settings: Settings,
     reader: Reader,
     /// The assigned partitions.
-    places: Vec<Place>,
+    partitions: Vec<TopicPartition>,
     /// Records that were fetched but not yet returned to the client.
-    held: VecDeque<Held>,
+    buffered: VecDeque<BufferedRecord>,
     /// The offset after the last returned record, by partition.
-    read: BTreeMap<Place, i64>,
+    read: BTreeMap<TopicPartition, i64>,
 }
 
 /// A buffered record. Its key and value are each paired with the header that may identify their schema.
-struct Held {
-    place: Place,
+struct BufferedRecord {
+    topic_partition: TopicPartition,
     offset: i64,
     key: (Option<Vec<u8>>, Option<Vec<u8>>),
     value: (Option<Vec<u8>>, Option<Vec<u8>>),
 }
 
-impl Consumers {
+impl ConsumerInstances {
     /// Drops idle instances. A dropped member leaves its group when its session times out.
-    fn forget_idle(&self) {
-        self.all.borrow_mut().retain(|_, kept| kept.asked_at.elapsed() < IDLE_MAX);
+    fn evict_idle(&self) {
+        self.instances.borrow_mut().retain(|_, entry| entry.last_used.elapsed() < IDLE_MAX);
     }
 
-    pub(crate) fn make(&self, group: &str, new: &CreateConsumerRequest) -> Result<String, Failure> {
-        self.forget_idle();
-        let mut all = self.all.borrow_mut();
+    pub(crate) fn create(&self, group: &str, new: &CreateConsumerRequest) -> Result<String, ProxyError> {
+        self.evict_idle();
+        let mut all = self.instances.borrow_mut();
         let name = new.name.clone().unwrap_or_else(|| {
-            self.named.set(self.named.get() + 1);
-            format!("rest-consumer-{}-{}", crate::produce::now().seconds, self.named.get())
+            self.name_counter.set(self.name_counter.get() + 1);
+            format!("rest-consumer-{}-{}", crate::produce::now().seconds, self.name_counter.get())
         });
         let key = (group.to_owned(), name.clone());
         if all.contains_key(&key) {
-            let what = "Consumer with specified consumer ID already exists in the specified consumer group.";
-            return Err(Failure::new(40902, what));
+            let message = "Consumer with specified consumer ID already exists in the specified consumer group.";
+            return Err(ProxyError::new(40902, message));
         }
-        if all.len() >= CONSUMERS_MAX {
-            return Err(Failure::new(
+        if all.len() >= MAX_CONSUMERS {
+            return Err(ProxyError::new(
                 429,
-                format!("the proxy has reached its limit of {CONSUMERS_MAX} consumers: delete unused ones"),
+                format!("the proxy has reached its limit of {MAX_CONSUMERS} consumers: delete unused ones"),
             ));
         }
         let instance = Instance {
             group: group.to_owned(),
             settings: new.settings,
             reader: Reader::Idle,
-            places: Vec::new(),
-            held: VecDeque::new(),
+            partitions: Vec::new(),
+            buffered: VecDeque::new(),
             read: BTreeMap::new(),
         };
-        all.insert(key, InstanceEntry { instance: Rc::new(Mutex::new(instance)), asked_at: Instant::now() });
+        all.insert(key, InstanceEntry { instance: Rc::new(Mutex::new(instance)), last_used: Instant::now() });
         Ok(name)
     }
 
-    pub(crate) async fn answer(
+    pub(crate) async fn handle_request(
         &self,
         proxy: &Proxy,
         group: &str,
         name: &str,
-        asked: &InstanceRequest<'_>,
-    ) -> Result<Reply, Failure> {
-        self.forget_idle();
+        request: &InstanceRequest<'_>,
+    ) -> Result<Reply, ProxyError> {
+        self.evict_idle();
         let key = (group.to_owned(), name.to_owned());
-        let unknown = || Failure::new(40403, "Consumer instance not found.");
+        let unknown = || ProxyError::new(40403, "Consumer instance not found.");
         let instance = {
-            let mut all = self.all.borrow_mut();
-            let kept = all.get_mut(&key).ok_or_else(unknown)?;
-            kept.asked_at = Instant::now();
-            Rc::clone(&kept.instance)
+            let mut all = self.instances.borrow_mut();
+            let entry = all.get_mut(&key).ok_or_else(unknown)?;
+            entry.last_used = Instant::now();
+            Rc::clone(&entry.instance)
         };
-        if asked.method == "DELETE" && asked.path.is_empty() {
-            self.all.borrow_mut().remove(&key);
+        if request.method == "DELETE" && request.path.is_empty() {
+            self.instances.borrow_mut().remove(&key);
             let mut instance = instance.lock().await;
-            instance.commit_by_itself(proxy).await?;
-            return instance.stop().await.map(|()| Reply::done());
+            instance.maybe_auto_commit(proxy).await?;
+            return instance.stop().await.map(|()| Reply::no_content());
         }
-        instance.lock().await.answer(proxy, asked).await
+        instance.lock().await.handle_request(proxy, request).await
     }
 }
 
 impl Instance {
-    async fn stop(&mut self) -> Result<(), Failure> {
+    async fn stop(&mut self) -> Result<(), ProxyError> {
         self.read.clear();
-        self.held.clear();
-        self.places.clear();
+        self.buffered.clear();
+        self.partitions.clear();
         std::mem::replace(&mut self.reader, Reader::Idle).stop().await
     }
 
-    async fn answer(&mut self, proxy: &Proxy, asked: &InstanceRequest<'_>) -> Result<Reply, Failure> {
-        match (asked.method, asked.path) {
-            ("GET", ["records"]) => self.records(proxy, asked).await,
-            ("POST", ["subscription"]) => self.subscribe(proxy, asked.body).await,
+    async fn handle_request(&mut self, proxy: &Proxy, request: &InstanceRequest<'_>) -> Result<Reply, ProxyError> {
+        match (request.method, request.path) {
+            ("GET", ["records"]) => self.records(proxy, request).await,
+            ("POST", ["subscription"]) => self.subscribe(proxy, request.body).await,
             ("GET", ["subscription"]) => Ok(Reply::ok(json!({"topics": self.reader.topics()}))),
-            ("DELETE", ["subscription"]) => self.stop().await.map(|()| Reply::done()),
-            ("POST", ["assignments"]) => self.assign(proxy, places(asked.body, "partitions")?).await,
+            ("DELETE", ["subscription"]) => self.stop().await.map(|()| Reply::no_content()),
+            ("POST", ["assignments"]) => self.assign(proxy, partitions(request.body, "partitions")?).await,
             ("GET", ["assignments"]) => {
-                let places =
-                    self.places.iter().map(|(topic, partition)| json!({"topic": topic, "partition": partition}));
-                Ok(Reply::ok(json!({"partitions": places.collect::<Vec<_>>()})))
+                let assigned =
+                    self.partitions.iter().map(|(topic, partition)| json!({"topic": topic, "partition": partition}));
+                Ok(Reply::ok(json!({"partitions": assigned.collect::<Vec<_>>()})))
             }
             ("POST", ["positions"]) => {
-                for (place, offset) in offsets(asked.body)? {
-                    self.seek(place, Start::Offset(offset)).await?;
+                for (tp, offset) in offsets(request.body)? {
+                    self.seek(tp, Start::Offset(offset)).await?;
                 }
-                Ok(Reply::done())
+                Ok(Reply::no_content())
             }
             ("POST", ["positions", end @ ("beginning" | "end")]) => {
                 let start = if *end == "end" { Start::Latest } else { Start::Earliest };
-                for place in places(asked.body, "partitions")? {
-                    self.seek(place, start).await?;
+                for tp in partitions(request.body, "partitions")? {
+                    self.seek(tp, start).await?;
                 }
-                Ok(Reply::done())
+                Ok(Reply::no_content())
             }
-            ("POST", ["offsets"]) => self.commit(proxy, asked.body).await,
-            ("GET", ["offsets"]) => self.committed(proxy, asked.body).await,
-            (_, ["records" | "subscription" | "assignments" | "positions" | "offsets"]) => Err(Failure::wrong_method()),
-            _ => Err(Failure::not_found()),
+            ("POST", ["offsets"]) => self.commit(proxy, request.body).await,
+            ("GET", ["offsets"]) => self.committed(proxy, request.body).await,
+            (_, ["records" | "subscription" | "assignments" | "positions" | "offsets"]) => {
+                Err(ProxyError::method_not_allowed())
+            }
+            _ => Err(ProxyError::not_found()),
         }
     }
 
-    async fn subscribe(&mut self, proxy: &Proxy, body: &Value) -> Result<Reply, Failure> {
+    async fn subscribe(&mut self, proxy: &Proxy, body: &Value) -> Result<Reply, ProxyError> {
         if let Reader::Assigned(..) = self.reader {
-            return Err(exclusive());
+            return Err(mutually_exclusive_error());
         }
         let topics = match (body.get("topics"), body.get("topic_pattern")) {
             (Some(Value::Array(topics)), None) => {
                 topics.iter().map(|topic| topic.as_str().map(str::to_owned)).collect()
             }
             (None, Some(_)) => {
-                return Err(Failure::new(42204, "topic_pattern is not supported: list the topics to subscribe to"));
+                return Err(ProxyError::new(42204, "topic_pattern is not supported: list the topics to subscribe to"));
             }
             _ => None,
         };
-        let topics: Vec<String> = topics.ok_or_else(|| Failure::new(422, "topics must be a list of names"))?;
+        let topics: Vec<String> = topics.ok_or_else(|| ProxyError::new(422, "topics must be a list of names"))?;
         self.stop().await?;
         if !topics.is_empty() {
-            let options = GroupOptions {
+            let options = GroupConsumerOptions {
                 group: self.group.clone(),
                 topics: topics.clone(),
                 start: self.settings.start,
@@ -350,87 +352,88 @@ impl Instance {
                 rebalance_timeout: IDLE_MAX,
                 consumer: self.settings.consumer(),
             };
-            self.reader = Reader::Outside(Box::new(GroupConsumer::new(proxy.client.clone(), options)), topics);
+            self.reader = Reader::NotJoined(Box::new(GroupConsumer::new(proxy.client.clone(), options)), topics);
         }
-        Ok(Reply::done())
+        Ok(Reply::no_content())
     }
 
-    async fn assign(&mut self, proxy: &Proxy, places: Vec<Place>) -> Result<Reply, Failure> {
+    async fn assign(&mut self, proxy: &Proxy, partitions: Vec<TopicPartition>) -> Result<Reply, ProxyError> {
         if !self.reader.topics().is_empty() {
-            return Err(exclusive());
+            return Err(mutually_exclusive_error());
         }
         let committed = proxy.admin.group_offsets(&self.group, Isolation::ReadUncommitted).await?;
         let mut consumer = Consumer::new(proxy.client.clone(), self.settings.consumer());
-        for place in &places {
-            let start = committed.get(place).map_or(self.settings.start, |committed| Start::Offset(committed.offset));
-            consumer.assign(&place.0, place.1, start).await?;
+        for tp in &partitions {
+            let start = committed.get(tp).map_or(self.settings.start, |committed| Start::Offset(committed.offset));
+            consumer.assign(&tp.0, tp.1, start).await?;
         }
         self.stop().await?;
-        if !places.is_empty() {
-            (self.reader, self.places) = (Reader::Assigned(Box::new(consumer)), places);
+        if !partitions.is_empty() {
+            (self.reader, self.partitions) = (Reader::Assigned(Box::new(consumer)), partitions);
         }
-        Ok(Reply::done())
+        Ok(Reply::no_content())
     }
 
-    async fn seek(&mut self, place: Place, start: Start) -> Result<(), Failure> {
-        let illegal = |why: String| Failure::new(40903, format!("Illegal state: {why}"));
+    async fn seek(&mut self, tp: TopicPartition, start: Start) -> Result<(), ProxyError> {
+        let illegal = |reason: String| ProxyError::new(40903, format!("Illegal state: {reason}"));
         match &mut self.reader {
-            Reader::Assigned(consumer) if self.places.contains(&place) => {
-                consumer.assign(&place.0, place.1, start).await?;
-                self.read.remove(&place);
-                self.held.retain(|held| held.place != place);
+            Reader::Assigned(consumer) if self.partitions.contains(&tp) => {
+                consumer.assign(&tp.0, tp.1, start).await?;
+                self.read.remove(&tp);
+                self.buffered.retain(|held| held.topic_partition != tp);
                 Ok(())
             }
             Reader::Idle | Reader::Assigned(_) => {
-                Err(illegal(format!("No current assignment for partition {}-{}", place.0, place.1)))
+                Err(illegal(format!("No current assignment for partition {}-{}", tp.0, tp.1)))
             }
-            Reader::Outside(..) | Reader::Member(..) | Reader::Joining(..) => {
+            Reader::NotJoined(..) | Reader::Member(..) | Reader::Joining(..) => {
                 Err(illegal("seeking is supported only with a manual assignment, not with a subscription".to_owned()))
             }
         }
     }
 
-    async fn records(&mut self, proxy: &Proxy, asked: &InstanceRequest<'_>) -> Result<Reply, Failure> {
-        if asked.wanted.is_some_and(|wanted| wanted != self.settings.format) {
-            let what = "The requested embedded data format does not match the deserializer for this consumer instance";
-            return Err(Failure::new(40601, what));
+    async fn records(&mut self, proxy: &Proxy, request: &InstanceRequest<'_>) -> Result<Reply, ProxyError> {
+        if request.accept_format.is_some_and(|requested| requested != self.settings.format) {
+            let message =
+                "The requested embedded data format does not match the deserializer for this consumer instance";
+            return Err(ProxyError::new(40601, message));
         }
         // As in Confluent's REST Proxy, a negative value means unset.
-        let number = |name: &str| -> Result<Option<u64>, Failure> {
-            let value = asked.query.split('&').find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
+        let number = |name: &str| -> Result<Option<u64>, ProxyError> {
+            let value = request.query.split('&').find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
             let number = value.map(str::parse::<i64>).transpose();
-            let number = number.map_err(|_| Failure::new(400, format!("`{name}` is not a number")))?;
+            let number = number.map_err(|_| ProxyError::new(400, format!("`{name}` is not a number")))?;
             Ok(number.and_then(|number| u64::try_from(number).ok()))
         };
         let wait = number("timeout")?.map_or(self.settings.wait, Duration::from_millis).min(WAIT_MAX);
         let bytes_max = number("max_bytes")?.and_then(|bytes| usize::try_from(bytes).ok());
-        self.commit_by_itself(proxy).await?;
+        self.maybe_auto_commit(proxy).await?;
         let deadline = Instant::now() + wait;
-        while self.held.is_empty() {
+        while self.buffered.is_empty() {
             match self.reader.poll(deadline).await? {
                 None => break,
                 Some(GroupConsumerEvent::Records(records)) => {
-                    records.iter().try_for_each(|records| self.hold(records))?
+                    records.iter().try_for_each(|records| self.buffer_records(records))?
                 }
-                Some(GroupConsumerEvent::Assigned(places)) => self.places = places.into_keys().collect(),
+                Some(GroupConsumerEvent::Assigned(partitions)) => self.partitions = partitions.into_keys().collect(),
                 Some(GroupConsumerEvent::Revoked) => {
                     self.read.clear();
-                    self.places.clear();
+                    self.partitions.clear();
                 }
             }
         }
-        self.hand_out(proxy, bytes_max.unwrap_or(BYTES_MAX).min(BYTES_MAX)).await
+        self.respond_with_records(proxy, bytes_max.unwrap_or(BYTES_MAX).min(BYTES_MAX)).await
     }
 
-    fn hold(&mut self, records: &PartitionRecords) -> Result<(), Failure> {
-        let place = (records.topic.to_string(), records.partition);
+    fn buffer_records(&mut self, records: &PartitionRecords) -> Result<(), ProxyError> {
+        let tp = (records.topic.to_string(), records.partition);
         records.for_each(&mut |record| {
             let header = |name: &str| {
                 let found = record.headers().find(|(key, _)| key == name);
                 found.and_then(|(_, value)| value.map(<[u8]>::to_vec))
             };
-            self.held.push_back(Held {
-                place: place.clone(),
+            self.buffered.push_back(BufferedRecord {
+                topic_partition: tp.clone(),
                 offset: record.offset.0,
                 key: (record.key.map(<[u8]>::to_vec), header(wire::KEY_HEADER)),
                 value: (record.value.map(<[u8]>::to_vec), header(wire::VALUE_HEADER)),
@@ -442,71 +445,71 @@ impl Instance {
 
     /// Responds with buffered records. An undecodable record ends the response, is reported as an error in the next
     /// one, and is then skipped.
-    async fn hand_out(&mut self, proxy: &Proxy, bytes_max: usize) -> Result<Reply, Failure> {
+    async fn respond_with_records(&mut self, proxy: &Proxy, bytes_max: usize) -> Result<Reply, ProxyError> {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        while let Some(held) = self.held.pop_front() {
+        while let Some(held) = self.buffered.pop_front() {
             let size = held.key.0.as_ref().map_or(0, Vec::len) + held.value.0.as_ref().map_or(0, Vec::len);
             if !found.is_empty() && bytes + size > bytes_max {
-                self.held.push_front(held);
+                self.buffered.push_front(held);
                 break;
             }
             match self.decode(proxy, &held).await {
                 Ok(decoded) => found.push(decoded),
                 Err(_) if !found.is_empty() => {
-                    self.held.push_front(held);
+                    self.buffered.push_front(held);
                     break;
                 }
                 Err(failure) => {
                     match failure.code() {
-                        UNREADABLE => drop(self.read.insert(held.place, held.offset + 1)),
+                        UNREADABLE_RECORD_CODE => drop(self.read.insert(held.topic_partition, held.offset + 1)),
                         // The schemas are unavailable, so keep the record for a later request.
-                        _ => self.held.push_front(held),
+                        _ => self.buffered.push_front(held),
                     }
                     return Err(failure);
                 }
             }
-            self.read.insert(held.place, held.offset + 1);
+            self.read.insert(held.topic_partition, held.offset + 1);
             bytes += size;
         }
         Ok(Reply::ok(Value::Array(found)))
     }
 
-    async fn decode(&self, proxy: &Proxy, held: &Held) -> Result<Value, Failure> {
+    async fn decode(&self, proxy: &Proxy, held: &BufferedRecord) -> Result<Value, ProxyError> {
         let key = proxy.decode(self.settings.format, held.key.0.as_deref(), held.key.1.as_deref()).await?;
         let value = proxy.decode(self.settings.format, held.value.0.as_deref(), held.value.1.as_deref()).await?;
-        let (topic, partition) = &held.place;
+        let (topic, partition) = &held.topic_partition;
         Ok(json!({"topic": topic, "key": key, "value": value, "partition": partition, "offset": held.offset}))
     }
 
     /// Commits the returned records if auto-commit is enabled.
-    async fn commit_by_itself(&mut self, proxy: &Proxy) -> Result<(), Failure> {
-        if self.settings.commits { self.commit(proxy, &Value::Null).await.map(drop) } else { Ok(()) }
+    async fn maybe_auto_commit(&mut self, proxy: &Proxy) -> Result<(), ProxyError> {
+        if self.settings.auto_commit { self.commit(proxy, &Value::Null).await.map(drop) } else { Ok(()) }
     }
 
     /// Commits the returned records, or the offsets in `body`, which identify the last consumed records.
-    async fn commit(&mut self, proxy: &Proxy, body: &Value) -> Result<Reply, Failure> {
+    async fn commit(&mut self, proxy: &Proxy, body: &Value) -> Result<Reply, ProxyError> {
         let read = match body {
             Value::Null => self.read.clone(),
-            body => offsets(body)?.into_iter().map(|(place, offset)| (place, offset + 1)).collect(),
+            body => offsets(body)?.into_iter().map(|(tp, offset)| (tp, offset + 1)).collect(),
         };
         match &self.reader {
             _ if read.is_empty() => {}
             Reader::Member(member, _) => member.commit(&read).await?,
             _ => {
                 let committed =
-                    |(place, offset)| (place, CommittedOffset { offset, leader_epoch: -1, metadata: String::new() });
+                    |(tp, offset)| (tp, CommittedOffset { offset, leader_epoch: -1, metadata: String::new() });
                 proxy.admin.commit_group_offsets(&self.group, &read.into_iter().map(committed).collect()).await?;
             }
         }
         Ok(Reply::ok(json!([])))
     }
 
-    async fn committed(&self, proxy: &Proxy, body: &Value) -> Result<Reply, Failure> {
+    async fn committed(&self, proxy: &Proxy, body: &Value) -> Result<Reply, ProxyError> {
         let committed = proxy.admin.group_offsets(&self.group, Isolation::ReadUncommitted).await?;
-        let wanted = places(body, "partitions")?;
-        let offsets = wanted.into_iter().filter_map(|place| {
-            let known = committed.get(&place)?;
-            Some(json!({"topic": place.0, "partition": place.1, "offset": known.offset, "metadata": known.metadata}))
+        let requested = partitions(body, "partitions")?;
+        let offsets = requested.into_iter().filter_map(|tp| {
+            let known = committed.get(&tp)?;
+            Some(json!({"topic": tp.0, "partition": tp.1, "offset": known.offset, "metadata": known.metadata}))
         });
         Ok(Reply::ok(json!({"offsets": offsets.collect::<Vec<_>>()})))
     }
@@ -515,7 +518,11 @@ impl Instance {
 impl Settings {
     fn consumer(&self) -> ConsumerOptions {
         ConsumerOptions {
-            out_of_range: if self.start == Start::Latest { OutOfRange::Latest } else { OutOfRange::Earliest },
+            offset_reset: if self.start == Start::Latest {
+                OffsetResetPolicy::Latest
+            } else {
+                OffsetResetPolicy::Earliest
+            },
             min_bytes: self.min_bytes,
             max_bytes: FETCH_BYTES_MAX,
             ..ConsumerOptions::default()
@@ -523,24 +530,24 @@ impl Settings {
     }
 }
 
-fn exclusive() -> Failure {
-    Failure::new(40903, "Illegal state: Subscription to topics, partitions and pattern are mutually exclusive")
+fn mutually_exclusive_error() -> ProxyError {
+    ProxyError::new(40903, "Illegal state: Subscription to topics, partitions and pattern are mutually exclusive")
 }
 
-fn place(json: &Value) -> Result<Place, Failure> {
+fn topic_partition(json: &Value) -> Result<TopicPartition, ProxyError> {
     let partition = json.get("partition").and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok());
-    let place = json.get("topic").and_then(Value::as_str).map(str::to_owned).zip(partition);
-    place.ok_or_else(|| Failure::new(422, "a partition has a `topic` and a `partition`"))
+    let tp = json.get("topic").and_then(Value::as_str).map(str::to_owned).zip(partition);
+    tp.ok_or_else(|| ProxyError::new(422, "a partition has a `topic` and a `partition`"))
 }
 
-fn places(body: &Value, name: &str) -> Result<Vec<Place>, Failure> {
-    body.get(name).and_then(Value::as_array).into_iter().flatten().map(place).collect()
+fn partitions(body: &Value, name: &str) -> Result<Vec<TopicPartition>, ProxyError> {
+    body.get(name).and_then(Value::as_array).into_iter().flatten().map(topic_partition).collect()
 }
 
-fn offsets(body: &Value) -> Result<Vec<(Place, i64)>, Failure> {
+fn offsets(body: &Value) -> Result<Vec<(TopicPartition, i64)>, ProxyError> {
     let offset = |json: &Value| {
         let offset = json.get("offset").and_then(Value::as_i64);
-        Ok((place(json)?, offset.ok_or_else(|| Failure::new(422, "an offset is missing"))?))
+        Ok((topic_partition(json)?, offset.ok_or_else(|| ProxyError::new(422, "an offset is missing"))?))
     };
     body.get("offsets").and_then(Value::as_array).into_iter().flatten().map(offset).collect()
 }

@@ -1,14 +1,14 @@
 //! Converts keys and values between JSON and bytes.
 
 use crate::Proxy;
-use crate::reply::Failure;
+use crate::reply::ProxyError;
 use authorizer::Operation;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use schema_formats::avro::Form;
+use schema_formats::avro::JsonForm;
 use schema_formats::data::Reader;
 use schema_formats::registry::{Change, NewSchema, State, VersionSelector};
-use schema_formats::rest::Needed;
+use schema_formats::rest::RequiredPermission;
 use schema_formats::{Schema, SchemaType, wire};
 use serde_json::{Value, json};
 use std::net::IpAddr;
@@ -17,10 +17,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The error code for a record that is not in its consumer's format.
-pub(crate) const UNREADABLE: u32 = 50002;
+pub(crate) const UNREADABLE_RECORD_CODE: u32 = 50002;
 
 /// Minimum interval between schema reloads triggered by bytes that may not be schema-encoded at all.
-const SCHEMAS_HOLD: Duration = Duration::from_secs(1);
+const MIN_SCHEMA_RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How record data is embedded in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,22 +56,25 @@ impl Format {
     }
 
     /// Encodes data in a schemaless format. JSON `null` yields no bytes.
-    pub(crate) fn encode(self, data: &Value) -> Result<Option<Vec<u8>>, Failure> {
-        let wrong = |what: &str| Failure::new(400, format!("Bad Request: data={data} is not {what}."));
+    pub(crate) fn encode(self, data: &Value) -> Result<Option<Vec<u8>>, ProxyError> {
+        let invalid =
+            |description: &str| ProxyError::new(400, format!("Bad Request: data={data} is not {description}."));
         Ok(match (self, data) {
             (_, Value::Null) => None,
             (Format::Json, data) => Some(data.to_string().into_bytes()),
             (Format::Text, Value::String(text)) => Some(text.clone().into_bytes()),
             (Format::Text, other) => Some(other.to_string().into_bytes()),
-            (_, Value::String(text)) => Some(BASE64_STANDARD.decode(text).map_err(|_| wrong("a valid base64 string"))?),
-            _ => return Err(wrong("a base64 string")),
+            (_, Value::String(text)) => {
+                Some(BASE64_STANDARD.decode(text).map_err(|_| invalid("a valid base64 string"))?)
+            }
+            _ => return Err(invalid("a base64 string")),
         })
     }
 }
 
 /// A resolved schema for encoding data.
 #[derive(Clone)]
-pub(crate) struct Known {
+pub(crate) struct ResolvedSchema {
     pub(crate) subject: String,
     pub(crate) id: i32,
     pub(crate) version: i32,
@@ -79,14 +82,16 @@ pub(crate) struct Known {
     pub(crate) schema: Arc<Schema>,
 }
 
-impl Known {
+impl ResolvedSchema {
     /// Encodes data and prefixes it with the schema ID.
-    pub(crate) fn encode(&self, data: &Value) -> Result<Option<Vec<u8>>, Failure> {
+    pub(crate) fn encode(&self, data: &Value) -> Result<Option<Vec<u8>>, ProxyError> {
         if data.is_null() {
             return Ok(None);
         }
-        let written =
-            self.schema.encode(data, Form::Avro).map_err(|why| Failure::new(400, format!("Bad Request: {why}")))?;
+        let written = self
+            .schema
+            .encode(data, JsonForm::Avro)
+            .map_err(|reason| ProxyError::new(400, format!("Bad Request: {reason}")))?;
         Ok(Some(wire::frame(self.id, &written)))
     }
 }
@@ -102,10 +107,16 @@ pub(crate) struct SchemaSelector<'a> {
     pub(crate) version: Option<i32>,
 }
 
-fn known(state: &State, subject: &str, which: VersionSelector) -> Result<Known, Failure> {
+fn lookup_schema(state: &State, subject: &str, which: VersionSelector) -> Result<ResolvedSchema, ProxyError> {
     let version = state.version(subject, which, false)?;
     let schema = Arc::new(state.schema(version)?);
-    Ok(Known { subject: subject.to_owned(), id: version.id, version: version.version, kind: version.kind, schema })
+    Ok(ResolvedSchema {
+        subject: subject.to_owned(),
+        id: version.id,
+        version: version.version,
+        kind: version.kind,
+        schema,
+    })
 }
 
 impl Proxy {
@@ -114,47 +125,47 @@ impl Proxy {
         &self,
         from: IpAddr,
         subject: &str,
-        wanted: &SchemaSelector<'_>,
-    ) -> Result<Known, Failure> {
+        selector: &SchemaSelector<'_>,
+    ) -> Result<ResolvedSchema, ProxyError> {
         let schemas = self.schemas().await;
-        let subject = wanted.subject.unwrap_or(subject).to_owned();
-        let operation = if wanted.text.is_some() { Operation::Write } else { Operation::Describe };
+        let subject = selector.subject.unwrap_or(subject).to_owned();
+        let operation = if selector.text.is_some() { Operation::Write } else { Operation::Describe };
         let state = schemas.read().await?;
-        let mut needed = Needed::on_subject(&state, operation, &subject);
-        if let (None, Some(id)) = (wanted.text, wanted.id) {
-            needed.extend(Needed::on_any(&state.subjects_with(id, Some(&subject))));
+        let mut needed = RequiredPermission::on_subject(&state, operation, &subject);
+        if let (None, Some(id)) = (selector.text, selector.id) {
+            needed.extend(RequiredPermission::on_any_subject(&state.subjects_with_id(id, Some(&subject))));
         }
         self.user.check(from, &needed).await?;
-        if let Some(text) = wanted.text {
-            let kind = wanted.kind.unwrap_or(SchemaType::Avro);
+        if let Some(text) = selector.text {
+            let kind = selector.kind.unwrap_or(SchemaType::Avro);
             let schema =
                 NewSchema { text: text.to_owned(), kind: Some(kind.name().to_owned()), ..NewSchema::default() };
             if state.parse(kind, text, &[]).is_err() {
-                let what = format!("Error when parsing raw schema. format = {}, schema = {text}", kind.name());
-                return Err(Failure::new(42205, format!("Invalid schema: {what}")));
+                let description = format!("Error when parsing raw schema. format = {}, schema = {text}", kind.name());
+                return Err(ProxyError::new(42205, format!("Invalid schema: {description}")));
             }
             // The schema is usually registered already, so avoid the write.
             if state.look_up(&subject, &schema, false, false).is_err() {
                 let change = Change::Register { subject: subject.clone(), schema: schema.clone(), normalize: false };
-                let refused = |why: schema_formats::registry::Refusal| {
-                    Failure::new(
+                let to_error = |reason: schema_formats::registry::RegistryError| {
+                    ProxyError::new(
                         42207,
-                        format!("Error serializing message. Error when registering schema. {}", why.message),
+                        format!("Error serializing message. Error when registering schema. {}", reason.message),
                     )
                 };
-                schemas.change(change).await.map_err(refused)?;
+                schemas.change(change).await.map_err(to_error)?;
             }
             let state = schemas.read().await?;
             let found = state.look_up(&subject, &schema, false, false)?;
             let version = found["version"].as_i64().and_then(|version| i32::try_from(version).ok());
-            return known(&state, &subject, version.map_or(VersionSelector::Latest, VersionSelector::Number));
+            return lookup_schema(&state, &subject, version.map_or(VersionSelector::Latest, VersionSelector::Number));
         }
-        if let Some(id) = wanted.id {
-            let version = state.by_id(id, Some(&subject))?;
+        if let Some(id) = selector.id {
+            let version = state.schema_by_id(id, Some(&subject))?;
             let schema = Arc::new(state.schema(version)?);
-            return Ok(Known { subject, id, version: version.version, kind: version.kind, schema });
+            return Ok(ResolvedSchema { subject, id, version: version.version, kind: version.kind, schema });
         }
-        known(&state, &subject, wanted.version.map_or(VersionSelector::Latest, VersionSelector::Number))
+        lookup_schema(&state, &subject, selector.version.map_or(VersionSelector::Latest, VersionSelector::Number))
     }
 
     /// Decodes a key or value to JSON in a consumer's format.
@@ -163,61 +174,66 @@ impl Proxy {
         format: Format,
         bytes: Option<&[u8]>,
         header: Option<&[u8]>,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, ProxyError> {
         let Some(bytes) = bytes else { return Ok(Value::Null) };
-        let unreadable = |why: String| {
-            Failure::new(UNREADABLE, format!("Kafka error: a record cannot be read as {}: {why}", format.name()))
+        let unreadable = |reason: String| {
+            ProxyError::new(
+                UNREADABLE_RECORD_CODE,
+                format!("Kafka error: a record cannot be read as {}: {reason}", format.name()),
+            )
         };
         match format {
             Format::Binary => Ok(json!(BASE64_STANDARD.encode(bytes))),
             Format::Text => Ok(json!(String::from_utf8_lossy(bytes))),
             Format::Json => serde_json::from_slice(bytes).map_err(|error| unreadable(error.to_string())),
             Format::Schema(_) => {
-                let mut reader = self.known.reader.lock().await;
-                let found = match reader.split(bytes, header) {
+                let mut reader = self.shared.reader.lock().await;
+                let found = match reader.split_schema_and_payload(bytes, header) {
                     Ok(Some(found)) => found,
                     // The schema may be newer than the cached state.
                     Ok(None) | Err(_) => {
                         *reader = Reader::new(self.schemas().await.read().await?);
-                        let found = reader.split(bytes, header).map_err(|why| unreadable(why.0))?;
+                        let found =
+                            reader.split_schema_and_payload(bytes, header).map_err(|reason| unreadable(reason.0))?;
                         found.ok_or_else(|| unreadable("it names no schema".to_owned()))?
                     }
                 };
                 let (schema, data) = found;
-                schema.decode(&data, Form::Avro).map_err(|why| unreadable(why.0))
+                schema.decode(&data, JsonForm::Avro).map_err(|reason| unreadable(reason.0))
             }
         }
     }
 
     /// Decodes a key or value in its detected format, in the form that v3 produce accepts. `newest` is the time of the
     /// last schema reload; an unknown schema may be newer than that.
-    pub(crate) async fn show(
+    pub(crate) async fn decode_to_json(
         &self,
         bytes: Option<&[u8]>,
         header: Option<&[u8]>,
         newest: &mut Option<Instant>,
     ) -> Value {
         let Some(bytes) = bytes else { return Value::Null };
-        let shown = |format: Format, data: Value| json!({"type": format.name(), "data": data});
-        if header.is_some() || wire::unframe(bytes).is_some() {
-            let mut reader = self.known.reader.lock().await;
-            let mut found = reader.split(bytes, header).ok().flatten();
-            if found.is_none() && newest.is_none_or(|read| read.elapsed() >= SCHEMAS_HOLD) {
+        let to_json = |format: Format, data: Value| json!({"type": format.name(), "data": data});
+        if header.is_some() || wire::split_schema_id(bytes).is_some() {
+            let mut reader = self.shared.reader.lock().await;
+            let mut found = reader.split_schema_and_payload(bytes, header).ok().flatten();
+            if found.is_none() && newest.is_none_or(|read| read.elapsed() >= MIN_SCHEMA_RELOAD_INTERVAL) {
                 *newest = Some(Instant::now());
                 if let Ok(state) = self.schemas().await.read().await {
                     *reader = Reader::new(state);
-                    found = reader.split(bytes, header).ok().flatten();
+                    found = reader.split_schema_and_payload(bytes, header).ok().flatten();
                 }
             }
-            let read = found.and_then(|(schema, data)| Some((schema.kind(), schema.decode(&data, Form::Avro).ok()?)));
+            let read =
+                found.and_then(|(schema, data)| Some((schema.kind(), schema.decode(&data, JsonForm::Avro).ok()?)));
             if let Some((kind, data)) = read {
-                return shown(Format::Schema(kind), data);
+                return to_json(Format::Schema(kind), data);
             }
         }
         match (serde_json::from_slice(bytes), std::str::from_utf8(bytes)) {
-            (Ok(json), _) => shown(Format::Json, json),
-            (_, Ok(text)) => shown(Format::Text, json!(text)),
-            _ => shown(Format::Binary, json!(BASE64_STANDARD.encode(bytes))),
+            (Ok(json), _) => to_json(Format::Json, json),
+            (_, Ok(text)) => to_json(Format::Text, json!(text)),
+            _ => to_json(Format::Binary, json!(BASE64_STANDARD.encode(bytes))),
         }
     }
 }

@@ -4,9 +4,9 @@
 //! sends the last ID that it received.
 
 use crate::Proxy;
-use crate::reply::{Failure, Reply, number};
-use client::{Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords, Start};
-use http_server::{Body, EVENTS, Request, Response, Sender};
+use crate::reply::{ProxyError, Reply, parse_number_param};
+use client::{Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
+use http_server::{Body, BodySender, EVENTS, Request, Response};
 use record::RecordView;
 use schema_formats::wire;
 use serde_json::{Value, json};
@@ -17,14 +17,14 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// Maximum time without output. A disconnected client is only detected by writing to it.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Starts streaming a topic. Returns an error response immediately if the topic cannot be read.
-pub(crate) async fn follow(proxy: Rc<Proxy>, topic: &str, request: &Request) -> Response {
+pub(crate) async fn stream_topic(proxy: Rc<Proxy>, topic: &str, request: &Request) -> Response {
     match TopicTailer::new(&proxy, topic, request).await {
         Err(failure) => Reply::from(failure).into_response(),
         Ok(mut follower) => {
-            let (events, body) = Body::in_pieces();
+            let (events, body) = Body::streamed();
             tokio::task::spawn_local(async move { follower.run(&proxy, &events).await });
             Response { status: 200, content_type: Some(EVENTS.to_owned()), body }
         }
@@ -39,7 +39,7 @@ struct TopicTailer {
 }
 
 /// An owned copy of a record that is waiting to be sent.
-struct Held {
+struct BufferedRecord {
     partition: i32,
     offset: i64,
     timestamp: i64,
@@ -48,7 +48,7 @@ struct Held {
 }
 
 impl TopicTailer {
-    async fn new(proxy: &Proxy, topic: &str, request: &Request) -> Result<TopicTailer, Failure> {
+    async fn new(proxy: &Proxy, topic: &str, request: &Request) -> Result<TopicTailer, ProxyError> {
         let query = |name: &str| {
             request
                 .query
@@ -56,22 +56,23 @@ impl TopicTailer {
                 .find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
                 .filter(|v| !v.is_empty())
         };
-        let wanted = number::<i32>("partition", query("partition"))?;
+        let requested = parse_number_param::<i32>("partition", query("partition"))?;
         let start = match query("from") {
             None | Some("end") => Start::Latest,
             Some("beginning") => Start::Earliest,
-            offset => Start::Offset(number("from", offset)?.unwrap_or_default()),
+            offset => Start::Offset(parse_number_param("from", offset)?.unwrap_or_default()),
         };
-        let seen = request.last_event().map(positions).unwrap_or_default();
+        let seen = request.last_event_id().map(positions).unwrap_or_default();
         let described = proxy.admin.describe_topic(topic).await?;
         let partitions = described.partitions.iter().map(|partition| partition.partition);
-        let partitions: Vec<i32> = partitions.filter(|partition| wanted.is_none_or(|one| one == *partition)).collect();
+        let partitions: Vec<i32> =
+            partitions.filter(|partition| requested.is_none_or(|one| one == *partition)).collect();
         if partitions.is_empty() {
-            return Err(Failure::new(40402, "Partition not found."));
+            return Err(ProxyError::new(40402, "Partition not found."));
         }
         let options = ConsumerOptions {
             isolation: Isolation::ReadCommitted,
-            out_of_range: OutOfRange::Earliest,
+            offset_reset: OffsetResetPolicy::Earliest,
             ..ConsumerOptions::default()
         };
         let mut consumer = Consumer::new(proxy.client.clone(), options);
@@ -84,55 +85,58 @@ impl TopicTailer {
     }
 
     /// Streams events. Returns `None` when the client disconnects.
-    async fn run(&mut self, proxy: &Proxy, events: &Sender) -> Option<()> {
+    async fn run(&mut self, proxy: &Proxy, events: &BodySender) -> Option<()> {
         // Tell the client immediately that it is connected.
         events.send(": following\n\n".into()).await.ok()?;
         loop {
-            match timeout(SILENCE_MAX, self.consumer.poll()).await {
+            match timeout(KEEPALIVE_INTERVAL, self.consumer.poll()).await {
                 Err(_) => events.send(":\n\n".into()).await.ok()?,
                 Ok(Ok(found)) => {
                     for records in found {
-                        self.tell(proxy, &records, events).await?;
+                        self.send_records(proxy, &records, events).await?;
                     }
                 }
                 Ok(Err(error)) => {
-                    let failure = Failure::from(error).json();
+                    let failure = ProxyError::from(error).json();
                     return events.send(format!("event: error\ndata: {failure}\n\n").into()).await.ok();
                 }
             }
         }
     }
 
-    async fn tell(&mut self, proxy: &Proxy, records: &PartitionRecords, events: &Sender) -> Option<()> {
+    async fn send_records(&mut self, proxy: &Proxy, records: &PartitionRecords, events: &BodySender) -> Option<()> {
         let mut held = Vec::new();
         let read = records.for_each(&mut |record| {
-            held.push(Held::new(records.partition, record));
+            held.push(BufferedRecord::new(records.partition, record));
             ControlFlow::Continue(())
         });
         for record in held {
             self.positions.insert(record.partition, record.offset + 1);
-            let key = proxy.show(record.key.0.as_deref(), record.key.1.as_deref(), &mut self.schemas_read).await;
-            let value = proxy.show(record.value.0.as_deref(), record.value.1.as_deref(), &mut self.schemas_read).await;
+            let key =
+                proxy.decode_to_json(record.key.0.as_deref(), record.key.1.as_deref(), &mut self.schemas_read).await;
+            let value = proxy
+                .decode_to_json(record.value.0.as_deref(), record.value.1.as_deref(), &mut self.schemas_read)
+                .await;
             let data = json!({"partition_id": record.partition, "offset": record.offset, "timestamp": record.timestamp,
                 "key": key, "value": value});
             events.send(event(&self.positions, &data).into()).await.ok()?;
         }
         if let Err(error) = read {
             // The rest of the batch is permanently unreadable.
-            let failure = Failure::from(error).json();
+            let failure = ProxyError::from(error).json();
             events.send(format!("event: error\ndata: {failure}\n\n").into()).await.ok()?;
         }
         Some(())
     }
 }
 
-impl Held {
-    fn new(partition: i32, record: &RecordView<'_>) -> Held {
+impl BufferedRecord {
+    fn new(partition: i32, record: &RecordView<'_>) -> BufferedRecord {
         let header = |name: &str| {
             let found = record.headers().find(|(key, _)| key == name);
             found.and_then(|(_, value)| value.map(<[u8]>::to_vec))
         };
-        Held {
+        BufferedRecord {
             partition,
             offset: record.offset.0,
             timestamp: record.timestamp.0,

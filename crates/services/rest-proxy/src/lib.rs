@@ -14,11 +14,11 @@ mod v2;
 mod v3;
 
 use client::{Admin, BrokerNode, Client, Producer, ProducerOptions};
-use consumers::Consumers;
+use consumers::ConsumerInstances;
 use http_server::{Listener, Request, Response};
-use reply::{Failure, Reply};
+use reply::{ProxyError, Reply};
 use schema_formats::data::Reader;
-use schema_formats::openapi::{Served, served};
+use schema_formats::openapi::{EndpointMatch, match_endpoint};
 use schema_registry::{AuthConfig, Cluster, Schemas, User, Users};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -32,14 +32,14 @@ pub async fn serve(listener: Listener, cluster: Cluster, auth_config: AuthConfig
     let address = listener.address().to_string();
     let users = Users::new(SERVICE, "RestProxy", auth_config, listener.is_public());
     let client = schema_registry::connect(cluster, SERVICE).await;
-    let known = Rc::new(Known { client, schemas: OnceCell::new(), reader: Mutex::default(), address });
-    let service = Rc::new(Service { users, known, proxies: RefCell::default() });
-    http_server::serve(listener, move |request| answer(Rc::clone(&service), request)).await
+    let shared = Rc::new(SharedState { client, schemas: OnceCell::new(), reader: Mutex::default(), address });
+    let service = Rc::new(Service { users, shared, proxies: RefCell::default() });
+    http_server::serve(listener, move |request| handle_request(Rc::clone(&service), request)).await
 }
 
 struct Service {
     users: Users,
-    known: Rc<Known>,
+    shared: Rc<SharedState>,
     /// Per-user proxies, keyed by login.
     proxies: RefCell<BTreeMap<String, Rc<Proxy>>>,
 }
@@ -53,14 +53,14 @@ impl Service {
         }
         // Drop inactive users, which only this map still references.
         proxies.retain(|_, proxy| Rc::strong_count(&proxy.user) > 1);
-        let client = user.client().unwrap_or(&self.known.client).clone();
+        let client = user.client().unwrap_or(&self.shared.client).clone();
         let proxy = Rc::new(Proxy {
             admin: Admin::new(client.clone()),
             client,
-            known: Rc::clone(&self.known),
+            shared: Rc::clone(&self.shared),
             user,
             producer: OnceCell::new(),
-            consumers: Consumers::default(),
+            consumers: ConsumerInstances::default(),
         });
         proxies.insert(name, Rc::clone(&proxy));
         proxy
@@ -68,7 +68,7 @@ impl Service {
 }
 
 /// State shared by all users.
-struct Known {
+struct SharedState {
     client: Client,
     /// Loaded when the first record with a schema is seen.
     schemas: OnceCell<Schemas>,
@@ -81,25 +81,25 @@ struct Known {
 pub(crate) struct Proxy {
     client: Client,
     admin: Admin,
-    known: Rc<Known>,
+    shared: Rc<SharedState>,
     user: Rc<User>,
     /// Created when the first record is produced.
     producer: OnceCell<Producer>,
-    consumers: Consumers,
+    consumers: ConsumerInstances,
 }
 
 impl Proxy {
-    async fn producer(&self) -> Result<&Producer, Failure> {
+    async fn producer(&self) -> Result<&Producer, ProxyError> {
         // Many clients share this producer. Disable idempotence, so that one rejected record does not fail it.
         let options = ProducerOptions { linger: Duration::ZERO, idempotent: false, ..ProducerOptions::default() };
         Ok(self.producer.get_or_try_init(|| Producer::new(self.client.clone(), options)).await?)
     }
 
     async fn schemas(&self) -> &Schemas {
-        self.known.schemas.get_or_init(async || Schemas::open(self.known.client.clone())).await
+        self.shared.schemas.get_or_init(async || Schemas::open(self.shared.client.clone())).await
     }
 
-    async fn brokers(&self) -> Result<Vec<BrokerNode>, Failure> {
+    async fn brokers(&self) -> Result<Vec<BrokerNode>, ProxyError> {
         let described = self.admin.describe_cluster().await?;
         Ok(described.brokers.into_iter().filter(|(_, is_fenced)| !is_fenced).map(|(broker, _)| broker).collect())
     }
@@ -110,45 +110,45 @@ impl Proxy {
 
     /// Returns the proxy's base URL as seen by the client.
     fn base(&self, request: &Request) -> String {
-        request.base(&self.known.address)
+        request.base(&self.shared.address)
     }
 }
 
 /// Handles a request to completion, even if its client disconnects; see [`consumers`].
-async fn answer(service: Rc<Service>, mut request: Request) -> Response {
-    let user = match schema_registry::user_of(&service.users, &mut request).await {
+async fn handle_request(service: Rc<Service>, mut request: Request) -> Response {
+    let user = match schema_registry::authenticate_request(&service.users, &mut request).await {
         Ok(user) => user,
         Err(response) => return response,
     };
-    let answered = tokio::task::spawn_local(route(service.proxy(user), request)).await;
-    answered.unwrap_or_else(|error| {
-        Reply::from(Failure::new(500, format!("internal proxy error: {error}"))).into_response()
+    let result = tokio::task::spawn_local(route(service.proxy(user), request)).await;
+    result.unwrap_or_else(|error| {
+        Reply::from(ProxyError::new(500, format!("internal proxy error: {error}"))).into_response()
     })
 }
 
 async fn route(proxy: Rc<Proxy>, mut request: Request) -> Response {
     let path: Vec<String> = schema_formats::rest::segments(&request.path);
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
-    let refused = |failure: Failure| {
+    let error_response = |failure: ProxyError| {
         let reply = Reply::from(failure);
         let content_type = if path.first() == Some(&"v3") { reply.content_type } else { api::V2 };
         Reply { content_type, ..reply }.into_response()
     };
-    match served(api::CALLS, &request.method, &path) {
-        Served::Yes => {}
-        Served::WrongMethod => return refused(Failure::wrong_method()),
-        Served::NotFound => return refused(Failure::not_found()),
+    match match_endpoint(api::ENDPOINTS, &request.method, &path) {
+        EndpointMatch::Found => {}
+        EndpointMatch::WrongMethod => return error_response(ProxyError::method_not_allowed()),
+        EndpointMatch::NotFound => return error_response(ProxyError::not_found()),
     }
     if path == ["openapi.json"] {
-        return Reply::ok(api::document()).into_response();
+        return Reply::ok(api::openapi_document()).into_response();
     }
     if let ["v3", rest @ ..] = path.as_slice() {
         if let ["clusters", cluster, "topics", topic, "records"] = rest {
-            let is_here = *cluster == proxy.cluster();
+            let is_this_cluster = *cluster == proxy.cluster();
             match request.method.as_str() {
-                "POST" | "GET" if !is_here => return Reply::from(Failure::not_found()).into_response(),
+                "POST" | "GET" if !is_this_cluster => return Reply::from(ProxyError::not_found()).into_response(),
                 "POST" => return produce::stream(proxy, (*topic).to_owned(), request),
-                "GET" => return events::follow(proxy, topic, &request).await,
+                "GET" => return events::stream_topic(proxy, topic, &request).await,
                 _ => {}
             }
         }
@@ -157,8 +157,8 @@ async fn route(proxy: Rc<Proxy>, mut request: Request) -> Response {
             Ok(body) => body,
             Err(rejected) => return rejected.into(),
         };
-        let call = v3::Call { proxy: &proxy, base, method: &request.method, query: &request.query, body: &body };
+        let call = v3::V3Request { proxy: &proxy, base, method: &request.method, query: &request.query, body: &body };
         return call.route(rest).await.unwrap_or_else(Reply::from).into_response();
     }
-    v2::answer(&proxy, &path, request).await.into_response()
+    v2::handle_request(&proxy, &path, request).await.into_response()
 }

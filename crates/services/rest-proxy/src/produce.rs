@@ -4,12 +4,12 @@
 //! The HTTP status is always 200. Each record's outcome is in its own response object.
 
 use crate::Proxy;
-use crate::entity::{Format, Known, SchemaSelector};
-use crate::reply::{Failure, JSON, only};
+use crate::entity::{Format, ResolvedSchema, SchemaSelector};
+use crate::reply::{JSON, ProxyError, check_known_fields};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::{Delivery, ProducerRecord};
-use http_server::{Body, Request, Response, Sender};
+use http_server::{Body, BodySender, Request, Response};
 use record::Header;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use std::rc::Rc;
 /// Maximum size of one JSON object, in bytes.
 const OBJECT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum number of records with a pending response.
-const WAITING_MAX: usize = 1000;
+const MAX_PENDING_RECORDS: usize = 1000;
 /// The attributes of a record.
 const RECORD: [&str; 5] = ["partition_id", "headers", "key", "value", "timestamp"];
 /// The attributes of a key or a value.
@@ -27,10 +27,11 @@ const ENTITY: [&str; 6] = ["type", "data", "subject", "schema", "schema_id", "sc
 
 /// Starts streaming responses while the request body is still arriving.
 pub(crate) fn stream(proxy: Rc<Proxy>, topic: String, mut request: Request) -> Response {
-    let (answers, body) = Body::in_pieces();
+    let (responses, body) = Body::streamed();
     tokio::task::spawn_local(async move {
-        let (schemas, waiting) = (BTreeMap::new(), Vec::new());
-        let mut stream = ProduceStream { proxy: &proxy, from: request.from, topic: &topic, schemas, waiting, answers };
+        let (schemas, pending) = (BTreeMap::new(), Vec::new());
+        let mut stream =
+            ProduceStream { proxy: &proxy, client_ip: request.client_ip, topic: &topic, schemas, pending, responses };
         stream.run(&mut request).await;
     });
     Response { status: 200, content_type: Some(JSON.to_owned()), body }
@@ -38,18 +39,18 @@ pub(crate) fn stream(proxy: Rc<Proxy>, topic: String, mut request: Request) -> R
 
 /// A sent record and the fields of its response.
 struct PendingProduce {
-    delivery: Result<Delivery, Failure>,
-    answer: Map<String, Value>,
+    delivery: Result<Delivery, ProxyError>,
+    response: Map<String, Value>,
 }
 
 struct ProduceStream<'a> {
     proxy: &'a Proxy,
-    from: IpAddr,
+    client_ip: IpAddr,
     topic: &'a str,
     /// Resolved schemas, keyed by the request fields that identify them.
-    schemas: BTreeMap<String, Known>,
-    waiting: Vec<PendingProduce>,
-    answers: Sender,
+    schemas: BTreeMap<String, ResolvedSchema>,
+    pending: Vec<PendingProduce>,
+    responses: BodySender,
 }
 
 impl ProduceStream<'_> {
@@ -59,7 +60,9 @@ impl ProduceStream<'_> {
         loop {
             let chunk = match request.chunk().await {
                 Ok(chunk) => chunk,
-                Err(rejected) => return self.say(Failure::new(rejected.status.into(), rejected.message).json()).await,
+                Err(rejected) => {
+                    return self.send_response(ProxyError::new(rejected.status.into(), rejected.message).json()).await;
+                }
             };
             let is_end = chunk.is_none();
             let chunk = chunk.unwrap_or_default();
@@ -68,14 +71,16 @@ impl ProduceStream<'_> {
             if !is_end && !chunk.contains(&b'}') && held.len() < OBJECT_BYTES_MAX {
                 continue;
             }
-            let (objects, taken, wrong) = read(&held, is_end);
-            held.drain(..taken);
+            let (objects, consumed, error) = read(&held, is_end);
+            held.drain(..consumed);
             for object in objects {
-                self.take(&object).await?;
+                self.process_object(&object).await?;
             }
-            if let Some(why) = wrong {
+            if let Some(reason) = error {
                 self.flush().await?;
-                return self.say(Failure::new(400, format!("the body is not JSON: {why}")).json()).await;
+                return self
+                    .send_response(ProxyError::new(400, format!("the body is not JSON: {reason}")).json())
+                    .await;
             }
             self.flush().await?;
             request.release_chunks(&held);
@@ -85,39 +90,41 @@ impl ProduceStream<'_> {
         }
     }
 
-    async fn take(&mut self, object: &Value) -> Option<()> {
+    async fn process_object(&mut self, object: &Value) -> Option<()> {
         let sent = self
             .send(object)
             .await
-            .unwrap_or_else(|failure| PendingProduce { delivery: Err(failure), answer: Map::new() });
-        self.waiting.push(sent);
-        if self.waiting.len() >= WAITING_MAX { self.flush().await } else { Some(()) }
+            .unwrap_or_else(|failure| PendingProduce { delivery: Err(failure), response: Map::new() });
+        self.pending.push(sent);
+        if self.pending.len() >= MAX_PENDING_RECORDS { self.flush().await } else { Some(()) }
     }
 
-    async fn send(&mut self, object: &Value) -> Result<PendingProduce, Failure> {
-        only(object, &RECORD)?;
+    async fn send(&mut self, object: &Value) -> Result<PendingProduce, ProxyError> {
+        check_known_fields(object, &RECORD)?;
         let partition = match object.get("partition_id") {
             None | Some(Value::Null) => None,
-            Some(number) => {
-                Some(number.as_i64().and_then(|n| i32::try_from(n).ok()).ok_or_else(|| wrong("partition_id"))?)
-            }
+            Some(number) => Some(
+                number.as_i64().and_then(|n| i32::try_from(n).ok()).ok_or_else(|| wrong_type_error("partition_id"))?,
+            ),
         };
         let time = match object.get("timestamp") {
             None | Some(Value::Null) => now(),
-            Some(Value::String(text)) => text.parse::<prost_types::Timestamp>().map_err(|_| wrong("timestamp"))?,
+            Some(Value::String(text)) => {
+                text.parse::<prost_types::Timestamp>().map_err(|_| wrong_type_error("timestamp"))?
+            }
             Some(other) => {
-                let millis = other.as_i64().ok_or_else(|| wrong("timestamp"))?;
+                let millis = other.as_i64().ok_or_else(|| wrong_type_error("timestamp"))?;
                 prost_types::Timestamp {
                     seconds: millis.div_euclid(1000),
                     nanos: (millis.rem_euclid(1000) * 1_000_000) as i32,
                 }
             }
         };
-        let mut answer = Map::new();
-        answer.insert("timestamp".to_owned(), json!(time.to_string()));
-        let key = self.encode(object, "key", &mut answer).await?;
-        let value = self.encode(object, "value", &mut answer).await?;
-        let headers = headers(object)?;
+        let mut response = Map::new();
+        response.insert("timestamp".to_owned(), json!(time.to_string()));
+        let key = self.encode(object, "key", &mut response).await?;
+        let value = self.encode(object, "value", &mut response).await?;
+        let headers = parse_headers(object)?;
         let headers: Vec<Header<'_>> =
             headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
         let record = ProducerRecord {
@@ -128,12 +135,12 @@ impl ProduceStream<'_> {
             timestamp_ms: time.seconds * 1000 + i64::from(time.nanos / 1_000_000),
         };
         let delivery = self.proxy.producer().await?.send(self.topic, &record).await;
-        let is_there = |partition| self.proxy.client.metadata().partition(self.topic, partition).is_some();
+        let exists = |partition| self.proxy.client.metadata().partition(self.topic, partition).is_some();
         let unknown = |error: client::Error| match &error {
-            client::Error::Invalid(why) if !partition.is_none_or(is_there) => Failure::new(40401, why.clone()),
-            _ => Failure::from(error),
+            client::Error::Invalid(reason) if !partition.is_none_or(exists) => ProxyError::new(40401, reason.clone()),
+            _ => ProxyError::from(error),
         };
-        Ok(PendingProduce { delivery: delivery.map_err(unknown), answer })
+        Ok(PendingProduce { delivery: delivery.map_err(unknown), response })
     }
 
     /// Encodes the key or value, and adds its description to the response.
@@ -141,22 +148,22 @@ impl ProduceStream<'_> {
         &mut self,
         object: &Value,
         part: &str,
-        answer: &mut Map<String, Value>,
-    ) -> Result<Option<Vec<u8>>, Failure> {
+        response: &mut Map<String, Value>,
+    ) -> Result<Option<Vec<u8>>, ProxyError> {
         let Some(entity) = object.get(part).filter(|entity| !entity.is_null()) else { return Ok(None) };
-        only(entity, &ENTITY)?;
+        check_known_fields(entity, &ENTITY)?;
         let text = |name: &str| entity.get(name).and_then(Value::as_str);
         let number =
             |name: &str| entity.get(name).and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok());
         let format = match text("type") {
             Some(name) => Some(Format::parse(name).ok_or_else(|| {
                 let all = "BINARY, AVRO, JSON, JSONSCHEMA, PROTOBUF, STRING";
-                Failure::new(400, format!("there is no type {name}: expected one of [{all}]"))
+                ProxyError::new(400, format!("there is no type {name}: expected one of [{all}]"))
             })?),
             None => None,
         };
         let data = entity.get("data").unwrap_or(&Value::Null);
-        let (bytes, mut said) = match format {
+        let (bytes, mut info) = match format {
             Some(format @ (Format::Binary | Format::Text | Format::Json)) => {
                 (format.encode(data)?, json!({"type": format.name()}))
             }
@@ -169,52 +176,52 @@ impl ProduceStream<'_> {
                 }
                 let named = format!("{part}{named}");
                 if !self.schemas.contains_key(&named) {
-                    let wanted = SchemaSelector {
+                    let selector = SchemaSelector {
                         kind,
                         subject: text("subject"),
                         text: text("schema"),
                         id: number("schema_id"),
                         version: number("schema_version"),
                     };
-                    let known = self.proxy.schema(self.from, &format!("{}-{part}", self.topic), &wanted).await?;
+                    let known = self.proxy.schema(self.client_ip, &format!("{}-{part}", self.topic), &selector).await?;
                     self.schemas.insert(named.clone(), known);
                 }
                 let known = &self.schemas[&named];
                 let format = Format::Schema(known.kind);
-                let said = json!({"type": format.name(), "subject": known.subject, "schema_id": known.id, "schema_version": known.version});
-                (known.encode(data)?, said)
+                let info = json!({"type": format.name(), "subject": known.subject, "schema_id": known.id, "schema_version": known.version});
+                (known.encode(data)?, info)
             }
         };
-        said["size"] = json!(bytes.as_ref().map_or(0, Vec::len));
-        answer.insert(part.to_owned(), said);
+        info["size"] = json!(bytes.as_ref().map_or(0, Vec::len));
+        response.insert(part.to_owned(), info);
         Ok(bytes)
     }
 
     /// Sends the pending responses in record order.
     async fn flush(&mut self) -> Option<()> {
-        for sent in std::mem::take(&mut self.waiting) {
-            let placed = match sent.delivery {
-                Ok(delivery) => delivery.wait().await.map_err(Failure::from),
+        for sent in std::mem::take(&mut self.pending) {
+            let result = match sent.delivery {
+                Ok(delivery) => delivery.wait().await.map_err(ProxyError::from),
                 Err(failure) => Err(failure),
             };
-            let answer = match placed {
+            let response = match result {
                 Err(failure) => failure.json(),
-                Ok(place) => {
-                    let mut answer = json!({"error_code": 200, "cluster_id": self.proxy.cluster(), "topic_name": self.topic,
-                        "partition_id": place.partition, "offset": place.offset});
-                    if let Some(fields) = answer.as_object_mut() {
-                        fields.extend(sent.answer);
+                Ok(metadata) => {
+                    let mut response = json!({"error_code": 200, "cluster_id": self.proxy.cluster(), "topic_name": self.topic,
+                        "partition_id": metadata.partition, "offset": metadata.offset});
+                    if let Some(fields) = response.as_object_mut() {
+                        fields.extend(sent.response);
                     }
-                    answer
+                    response
                 }
             };
-            self.say(answer).await?;
+            self.send_response(response).await?;
         }
         Some(())
     }
 
-    async fn say(&mut self, answer: Value) -> Option<()> {
-        self.answers.send(format!("{answer}\r\n").into()).await.ok()
+    async fn send_response(&mut self, response: Value) -> Option<()> {
+        self.responses.send(format!("{response}\r\n").into()).await.ok()
     }
 }
 
@@ -222,36 +229,36 @@ impl ProduceStream<'_> {
 /// incomplete last object is not an error unless `is_end` is set or it is too large.
 fn read(held: &[u8], is_end: bool) -> (Vec<Value>, usize, Option<String>) {
     let mut objects = serde_json::Deserializer::from_slice(held).into_iter::<Value>();
-    let (mut read, mut taken) = (Vec::new(), 0);
+    let (mut read, mut consumed) = (Vec::new(), 0);
     loop {
         match objects.next() {
             Some(Ok(object)) => {
-                taken = objects.byte_offset();
+                consumed = objects.byte_offset();
                 read.push(object);
             }
-            Some(Err(error)) if error.is_eof() && !is_end && held.len() - taken < OBJECT_BYTES_MAX => {
-                return (read, taken, None);
+            Some(Err(error)) if error.is_eof() && !is_end && held.len() - consumed < OBJECT_BYTES_MAX => {
+                return (read, consumed, None);
             }
-            Some(Err(error)) => return (read, taken, Some(error.to_string())),
-            None => return (read, taken, None),
+            Some(Err(error)) => return (read, consumed, Some(error.to_string())),
+            None => return (read, consumed, None),
         }
     }
 }
 
-fn wrong(name: &str) -> Failure {
-    Failure::new(400, format!("`{name}` has a value of the wrong type"))
+fn wrong_type_error(name: &str) -> ProxyError {
+    ProxyError::new(400, format!("`{name}` has a value of the wrong type"))
 }
 
 type Headers = Vec<(String, Option<Vec<u8>>)>;
 
-fn headers(object: &Value) -> Result<Headers, Failure> {
+fn parse_headers(object: &Value) -> Result<Headers, ProxyError> {
     let header = |header: &Value| {
-        let name = header.get("name").and_then(Value::as_str).ok_or_else(|| wrong("headers"))?;
+        let name = header.get("name").and_then(Value::as_str).ok_or_else(|| wrong_type_error("headers"))?;
         let value = match header.get("value") {
             None | Some(Value::Null) => None,
             Some(text) => {
                 let decoded = text.as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
-                Some(decoded.ok_or_else(|| wrong("headers"))?)
+                Some(decoded.ok_or_else(|| wrong_type_error("headers"))?)
             }
         };
         Ok((name.to_owned(), value))
@@ -275,9 +282,9 @@ mod tests {
     fn objects_are_parsed_as_soon_as_they_are_complete() {
         let held = br#"{"a": 1}{"a": 2} {"a": "#;
         assert_eq!(read(held, false), (vec![json!({"a": 1}), json!({"a": 2})], 16, None));
-        let (objects, taken, wrong) = read(held, true);
-        assert_eq!((objects.len(), taken, wrong.is_some()), (2, 16, true), "the body ended inside an object");
-        let (objects, _, wrong) = read(br#"{"a": 1} x {"a": 2}"#, false);
-        assert_eq!((objects.len(), wrong.is_some()), (1, true), "nothing is taken after a mistake");
+        let (objects, consumed, error) = read(held, true);
+        assert_eq!((objects.len(), consumed, error.is_some()), (2, 16, true), "the body ended inside an object");
+        let (objects, _, error) = read(br#"{"a": 1} x {"a": 2}"#, false);
+        assert_eq!((objects.len(), error.is_some()), (1, true), "nothing is taken after a mistake");
     }
 }

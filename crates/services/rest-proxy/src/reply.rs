@@ -2,7 +2,7 @@
 
 use client::Error;
 use http_server::{Body, Response};
-use schema_formats::registry::Refusal;
+use schema_formats::registry::RegistryError;
 use serde_json::{Value, json};
 use types::ErrorCode;
 
@@ -21,7 +21,7 @@ impl Reply {
         Reply { status: 200, content_type: JSON, json }
     }
 
-    pub(crate) fn done() -> Reply {
+    pub(crate) fn no_content() -> Reply {
         Reply { status: 204, content_type: JSON, json: Value::Null }
     }
 
@@ -34,27 +34,27 @@ impl Reply {
     }
 }
 
-impl From<Failure> for Reply {
-    fn from(failure: Failure) -> Reply {
+impl From<ProxyError> for Reply {
+    fn from(failure: ProxyError) -> Reply {
         Reply { status: failure.status(), content_type: JSON, json: failure.json() }
     }
 }
 
 /// An API error. The first three digits of its code are the HTTP status.
 #[derive(Clone, Debug)]
-pub(crate) struct Failure(Refusal);
+pub(crate) struct ProxyError(RegistryError);
 
-impl Failure {
-    pub(crate) fn new(code: u32, message: impl Into<String>) -> Failure {
-        Failure(Refusal::new(code, message))
+impl ProxyError {
+    pub(crate) fn new(code: u32, message: impl Into<String>) -> ProxyError {
+        ProxyError(RegistryError::new(code, message))
     }
 
-    pub(crate) fn not_found() -> Failure {
-        Failure::new(404, "HTTP 404 Not Found")
+    pub(crate) fn not_found() -> ProxyError {
+        ProxyError::new(404, "HTTP 404 Not Found")
     }
 
-    pub(crate) fn wrong_method() -> Failure {
-        Failure::new(405, "HTTP 405 Method Not Allowed")
+    pub(crate) fn method_not_allowed() -> ProxyError {
+        ProxyError::new(405, "HTTP 405 Method Not Allowed")
     }
 
     pub(crate) fn code(&self) -> u32 {
@@ -70,17 +70,17 @@ impl Failure {
     }
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Failure {
-        Failure(refusal)
+impl From<RegistryError> for ProxyError {
+    fn from(error: RegistryError) -> ProxyError {
+        ProxyError(error)
     }
 }
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Failure {
+impl From<Error> for ProxyError {
+    fn from(error: Error) -> ProxyError {
         let code = match (&error, error.code()) {
             (_, Some(ErrorCode::UnknownTopicOrPartition)) => {
-                return Failure::new(40403, "This server does not host this topic-partition.");
+                return ProxyError::new(40403, "This server does not host this topic-partition.");
             }
             (_, Some(ErrorCode::TopicAlreadyExists)) => 40002,
             (_, Some(ErrorCode::InvalidTopicException)) => 42206,
@@ -97,23 +97,23 @@ impl From<Error> for Failure {
             _ => 50002,
         };
         match error {
-            Error::Broker { message: Some(message), .. } if !message.is_empty() => Failure::new(code, message),
-            error => Failure::new(code, error.to_string()),
+            Error::Broker { message: Some(message), .. } if !message.is_empty() => ProxyError::new(code, message),
+            error => ProxyError::new(code, error.to_string()),
         }
     }
 }
 
 /// Rejects JSON that is not an object, or has an unknown field that would otherwise be ignored.
-pub(crate) fn only(json: &Value, known: &[&str]) -> Result<(), Failure> {
-    let fields = json.as_object().ok_or_else(|| Failure::new(400, format!("{json} is not an object")))?;
+pub(crate) fn check_known_fields(json: &Value, known: &[&str]) -> Result<(), ProxyError> {
+    let fields = json.as_object().ok_or_else(|| ProxyError::new(400, format!("{json} is not an object")))?;
     match fields.keys().find(|name| !known.contains(&name.as_str())) {
-        Some(name) => Err(Failure::new(400, format!("Unrecognized field \"{name}\", not marked as ignorable"))),
+        Some(name) => Err(ProxyError::new(400, format!("Unrecognized field \"{name}\", not marked as ignorable"))),
         None => Ok(()),
     }
 }
 
 /// Converts a setting given as a string, number or boolean to a string.
-pub(crate) fn text(value: &Value) -> Option<String> {
+pub(crate) fn scalar_to_string(value: &Value) -> Option<String> {
     match value {
         Value::Null => None,
         Value::String(text) => Some(text.clone()),
@@ -122,7 +122,11 @@ pub(crate) fn text(value: &Value) -> Option<String> {
 }
 
 /// Parses a numeric query parameter.
-pub(crate) fn number<T: std::str::FromStr>(name: &str, value: Option<&str>) -> Result<Option<T>, Failure> {
+pub(crate) fn parse_number_param<T: std::str::FromStr>(
+    name: &str,
+    value: Option<&str>,
+) -> Result<Option<T>, ProxyError> {
     let number = value.map(str::parse).transpose();
-    number.map_err(|_| Failure::new(400, format!("`{name}` is {}, and has to be a number", value.unwrap_or_default())))
+    number
+        .map_err(|_| ProxyError::new(400, format!("`{name}` is {}, and has to be a number", value.unwrap_or_default())))
 }

@@ -3,8 +3,8 @@
 use crate::Proxy;
 use crate::api::V2;
 use crate::consumers::CreateConsumerRequest;
-use crate::entity::{Format, Known, SchemaSelector};
-use crate::reply::{Failure, JSON, Reply, only};
+use crate::entity::{Format, ResolvedSchema, SchemaSelector};
+use crate::reply::{JSON, ProxyError, Reply, check_known_fields};
 use client::{Delivery, Isolation, PartitionMetadata, ProducerRecord, TopicMetadata};
 use http_server::Request;
 use schema_formats::SchemaType;
@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use std::net::IpAddr;
 
 /// The content types of records.
-const EMBEDDED: [(&str, Format); 5] = [
+const EMBEDDED_FORMATS: [(&str, Format); 5] = [
     ("application/vnd.kafka.binary.v2+json", Format::Binary),
     ("application/vnd.kafka.json.v2+json", Format::Json),
     ("application/vnd.kafka.avro.v2+json", Format::Schema(SchemaType::Avro)),
@@ -25,46 +25,46 @@ const PRODUCE: [&str; 5] = ["records", "key_schema", "key_schema_id", "value_sch
 /// The attributes of a record.
 const RECORD: [&str; 3] = ["key", "value", "partition"];
 
-type Routed = Result<Reply, Failure>;
+type HandlerResult = Result<Reply, ProxyError>;
 
 /// A request, with its body.
-struct Call<'a> {
+struct V2Request<'a> {
     proxy: &'a Proxy,
     base: String,
-    from: IpAddr,
+    client_ip: IpAddr,
     method: String,
     query: String,
     /// The embedded format of the request body.
-    sent: Option<Format>,
+    body_format: Option<Format>,
     /// The content type and embedded format requested for the response.
-    wanted: Option<(&'static str, Format)>,
+    accept: Option<(&'static str, Format)>,
     body: Vec<u8>,
 }
 
-pub(crate) async fn answer(proxy: &Proxy, path: &[&str], mut request: Request) -> Reply {
+pub(crate) async fn handle_request(proxy: &Proxy, path: &[&str], mut request: Request) -> Reply {
     let bare = |text: Option<&str>| text.and_then(|text| text.split(';').next()).unwrap_or_default().trim().to_owned();
     let (sent, accept) = (bare(request.content_type()), request.accept().unwrap_or_default().to_owned());
-    let embedded = |name: &str| EMBEDDED.iter().find(|(known, _)| *known == name).copied();
-    let (base, from) = (proxy.base(&request), request.from);
+    let embedded = |name: &str| EMBEDDED_FORMATS.iter().find(|(known, _)| *known == name).copied();
+    let (base, client_ip) = (proxy.base(&request), request.client_ip);
     let body = match request.body().await {
         Ok(body) => body.to_vec(),
-        Err(rejected) => return Failure::new(rejected.status.into(), rejected.message).into(),
+        Err(rejected) => return ProxyError::new(rejected.status.into(), rejected.message).into(),
     };
     if !body.is_empty() && !sent.is_empty() && sent != V2 && embedded(&sent).is_none() {
-        return Failure::new(415, "HTTP 415 Unsupported Media Type").into();
+        return ProxyError::new(415, "HTTP 415 Unsupported Media Type").into();
     }
-    let call = Call {
+    let call = V2Request {
         proxy,
         base,
-        from,
+        client_ip,
         method: request.method.clone(),
         query: request.query.clone(),
-        sent: embedded(&sent).map(|(_, format)| format),
-        wanted: accept.split(',').find_map(|name| embedded(&bare(Some(name)))),
+        body_format: embedded(&sent).map(|(_, format)| format),
+        accept: accept.split(',').find_map(|name| embedded(&bare(Some(name)))),
         body,
     };
     let reads_records = matches!(path, ["consumers", _, "instances", _, "records"]);
-    let content_type = call.wanted.filter(|_| reads_records).map_or(V2, |(name, _)| name);
+    let content_type = call.accept.filter(|_| reads_records).map_or(V2, |(name, _)| name);
     let mut reply = call.route(path).await.unwrap_or_else(Reply::from);
     if reply.content_type == JSON {
         reply.content_type = content_type;
@@ -72,8 +72,8 @@ pub(crate) async fn answer(proxy: &Proxy, path: &[&str], mut request: Request) -
     reply
 }
 
-impl Call<'_> {
-    async fn route(&self, path: &[&str]) -> Routed {
+impl V2Request<'_> {
+    async fn route(&self, path: &[&str]) -> HandlerResult {
         let admin = &self.proxy.admin;
         match (self.method.as_str(), path) {
             ("GET", []) => Ok(Reply::ok(json!({}))),
@@ -98,41 +98,44 @@ impl Call<'_> {
             }
             ("POST", ["topics", name]) => self.produce(name, None).await,
             ("POST", ["topics", name, "partitions", number]) => {
-                self.produce(name, Some(number.parse().map_err(|_| Failure::not_found())?)).await
+                self.produce(name, Some(number.parse().map_err(|_| ProxyError::not_found())?)).await
             }
             ("POST", ["consumers", group]) => {
                 let new = CreateConsumerRequest::read(&self.json()?)?;
-                let name = self.proxy.consumers.make(group, &new)?;
+                let name = self.proxy.consumers.create(group, &new)?;
                 let uri = format!("{}/consumers/{group}/instances/{name}", self.base);
                 Ok(Reply::ok(json!({"instance_id": name, "base_uri": uri})))
             }
             (method, ["consumers", group, "instances", name, rest @ ..]) => {
                 let body = if self.body.is_empty() { Value::Null } else { self.json()? };
-                let asked = crate::consumers::InstanceRequest {
+                let request = crate::consumers::InstanceRequest {
                     method,
                     path: rest,
                     query: &self.query,
                     body: &body,
-                    wanted: self.wanted.map(|(_, format)| format),
+                    accept_format: self.accept.map(|(_, format)| format),
                 };
-                self.proxy.consumers.answer(self.proxy, group, name, &asked).await
+                self.proxy.consumers.handle_request(self.proxy, group, name, &request).await
             }
-            (_, [] | ["brokers" | "topics"] | ["topics", _] | ["consumers", _]) => Err(Failure::wrong_method()),
-            _ => Err(Failure::not_found()),
+            (_, [] | ["brokers" | "topics"] | ["topics", _] | ["consumers", _]) => {
+                Err(ProxyError::method_not_allowed())
+            }
+            _ => Err(ProxyError::not_found()),
         }
     }
 
-    fn json(&self) -> Result<Value, Failure> {
+    fn json(&self) -> Result<Value, ProxyError> {
         if self.body.is_empty() {
-            return Err(Failure::new(422, "the body must not be null (was null)"));
+            return Err(ProxyError::new(422, "the body must not be null (was null)"));
         }
-        serde_json::from_slice(&self.body).map_err(|error| Failure::new(400, format!("the body is not JSON: {error}")))
+        serde_json::from_slice(&self.body)
+            .map_err(|error| ProxyError::new(400, format!("the body is not JSON: {error}")))
     }
 
-    async fn partitions(&self, topic: &TopicMetadata, path: &[&str]) -> Routed {
+    async fn partitions(&self, topic: &TopicMetadata, path: &[&str]) -> HandlerResult {
         let find = |number: &str| {
             let found = topic.partitions.iter().find(|partition| partition.partition.to_string() == number);
-            found.ok_or_else(|| Failure::new(40402, "Partition not found."))
+            found.ok_or_else(|| ProxyError::new(40402, "Partition not found."))
         };
         Ok(Reply::ok(match path {
             [] => topic.partitions.iter().map(partition).collect(),
@@ -142,13 +145,13 @@ impl Call<'_> {
                 let range = self.proxy.client.offset_range(&topic.name, number, Isolation::ReadUncommitted).await?;
                 json!({"beginning_offset": range.0, "end_offset": range.1})
             }
-            _ => return Err(Failure::not_found()),
+            _ => return Err(ProxyError::not_found()),
         }))
     }
 
     /// Resolves the key or value schema, if the format needs one.
-    async fn schema(&self, body: &Value, topic: &str, part: &str) -> Result<Option<Known>, Failure> {
-        let Some(Format::Schema(kind)) = self.sent else { return Ok(None) };
+    async fn schema(&self, body: &Value, topic: &str, part: &str) -> Result<Option<ResolvedSchema>, ProxyError> {
+        let Some(Format::Schema(kind)) = self.body_format else { return Ok(None) };
         let mut records = body["records"].as_array().into_iter().flatten();
         let is_needed = records.any(|record| record.get(part).is_some_and(|data| !data.is_null()));
         let text = body.get(format!("{part}_schema")).and_then(Value::as_str);
@@ -156,23 +159,26 @@ impl Call<'_> {
         match (text, id) {
             (None, None) if is_needed => {
                 let code = if part == "key" { 42201 } else { 42202 };
-                Err(Failure::new(code, format!("Request includes {part}s but does not include {part} schema")))
+                Err(ProxyError::new(code, format!("Request includes {part}s but does not include {part} schema")))
             }
             (None, None) => Ok(None),
             _ => {
-                let wanted = SchemaSelector { kind: Some(kind), text, id, ..SchemaSelector::default() };
-                self.proxy.schema(self.from, &format!("{topic}-{part}"), &wanted).await.map(Some)
+                let selector = SchemaSelector { kind: Some(kind), text, id, ..SchemaSelector::default() };
+                self.proxy.schema(self.client_ip, &format!("{topic}-{part}"), &selector).await.map(Some)
             }
         }
     }
 
-    async fn produce(&self, topic: &str, partition: Option<i32>) -> Routed {
+    async fn produce(&self, topic: &str, partition: Option<i32>) -> HandlerResult {
         let body = self.json()?;
-        only(&body, &PRODUCE)?;
+        check_known_fields(&body, &PRODUCE)?;
         let records = body["records"].as_array().filter(|records| !records.is_empty());
-        let records = records.ok_or_else(|| Failure::new(422, "records must not be empty (was [])"))?;
+        let records = records.ok_or_else(|| ProxyError::new(422, "records must not be empty (was [])"))?;
         let (key, value) = (self.schema(&body, topic, "key").await?, self.schema(&body, topic, "value").await?);
-        let encode = |schema: &Option<Known>, data: &Value| match (schema, self.sent.unwrap_or(Format::Binary)) {
+        let encode = |schema: &Option<ResolvedSchema>, data: &Value| match (
+            schema,
+            self.body_format.unwrap_or(Format::Binary),
+        ) {
             (Some(schema), _) => schema.encode(data),
             (None, Format::Schema(_)) => Ok(None),
             (None, format) => format.encode(data),
@@ -180,22 +186,22 @@ impl Call<'_> {
         // Encode all records before sending any, so that one invalid record fails the whole request.
         let mut ready = Vec::with_capacity(records.len());
         for record in records {
-            only(record, &RECORD)?;
-            let of = |name: &str| record.get(name).unwrap_or(&Value::Null);
-            let own = match of("partition") {
+            check_known_fields(record, &RECORD)?;
+            let field = |name: &str| record.get(name).unwrap_or(&Value::Null);
+            let record_partition = match field("partition") {
                 Value::Null => None,
                 number => Some(
                     number
                         .as_i64()
                         .and_then(|number| i32::try_from(number).ok())
-                        .ok_or_else(|| Failure::new(400, format!("{number} is not a valid partition number")))?,
+                        .ok_or_else(|| ProxyError::new(400, format!("{number} is not a valid partition number")))?,
                 ),
             };
-            ready.push((partition.or(own), encode(&key, of("key"))?, encode(&value, of("value"))?));
+            ready.push((partition.or(record_partition), encode(&key, field("key"))?, encode(&value, field("value"))?));
         }
         let producer = self.proxy.producer().await?;
         let now = crate::produce::now();
-        let mut sent: Vec<Result<Delivery, Failure>> = Vec::with_capacity(ready.len());
+        let mut sent: Vec<Result<Delivery, ProxyError>> = Vec::with_capacity(ready.len());
         for (partition, key, value) in &ready {
             let record = ProducerRecord {
                 partition: *partition,
@@ -204,23 +210,23 @@ impl Call<'_> {
                 timestamp_ms: now.seconds * 1000 + i64::from(now.nanos / 1_000_000),
                 ..ProducerRecord::default()
             };
-            sent.push(producer.send(topic, &record).await.map_err(Failure::from));
+            sent.push(producer.send(topic, &record).await.map_err(ProxyError::from));
         }
         let mut offsets = Vec::with_capacity(sent.len());
         for delivery in sent {
-            let placed = match delivery {
-                Ok(delivery) => delivery.wait().await.map_err(Failure::from),
+            let result = match delivery {
+                Ok(delivery) => delivery.wait().await.map_err(ProxyError::from),
                 Err(failure) => Err(failure),
             };
-            offsets.push(match placed {
-                Ok(place) => json!({"partition": place.partition, "offset": place.offset, "error_code": null, "error": null}),
+            offsets.push(match result {
+                Ok(metadata) => json!({"partition": metadata.partition, "offset": metadata.offset, "error_code": null, "error": null}),
                 Err(failure) => {
                     let json = failure.json();
                     json!({"partition": null, "offset": null, "error_code": json["error_code"], "error": json["message"]})
                 }
             });
         }
-        let id = |schema: Option<Known>| schema.map(|schema| schema.id);
+        let id = |schema: Option<ResolvedSchema>| schema.map(|schema| schema.id);
         Ok(Reply::ok(json!({"offsets": offsets, "key_schema_id": id(key), "value_schema_id": id(value)})))
     }
 }

@@ -8,8 +8,8 @@
 use record::{BatchBuilder, BatchOptions, BatchView, Codec, Compression, NewRecord, Scratch};
 use std::ops::ControlFlow;
 use thalweg_schema_formats::registry::{Change, NewSchema, State};
-use thalweg_schema_formats::rest::{Outcome, Request, respond};
-use thalweg_schema_formats::{judge, wire};
+use thalweg_schema_formats::rest::{Request, RouteOutcome, respond};
+use thalweg_schema_formats::{schema_id_validator, wire};
 use types::Timestamp;
 
 /// Records per batch.
@@ -18,14 +18,14 @@ const SCHEMAS: usize = 10_000;
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [what, count] = &arguments[..] else { panic!("usage: cost check|check-lz4|check-zstd|load|look-up COUNT") };
+    let [mode, count] = &arguments[..] else { panic!("usage: cost check|check-lz4|check-zstd|load|look-up COUNT") };
     let count: usize = count.parse().expect("COUNT is a number");
-    match what.as_str() {
+    match mode.as_str() {
         "check" => check(count, Compression::NONE),
-        "check-lz4" => check(count, Compression::of(Codec::Lz4)),
-        "check-zstd" => check(count, Compression::of(Codec::Zstd)),
+        "check-lz4" => check(count, Compression::new(Codec::Lz4)),
+        "check-zstd" => check(count, Compression::new(Codec::Zstd)),
         "load" => {
-            let records = registered(SCHEMAS.min(count)).1;
+            let records = register_subjects(SCHEMAS.min(count)).1;
             let mut state = State::default();
             for (key, value) in records.iter().cycle().take(count) {
                 state.apply(key.as_bytes(), value.as_deref().map(str::as_bytes), Timestamp(1));
@@ -33,12 +33,14 @@ fn main() {
             println!("{count} schemas, {} ids", state.highest_id(None));
         }
         "look-up" => {
-            let state = registered(SCHEMAS).0;
+            let state = register_subjects(SCHEMAS).0;
             let mut bytes = 0;
             for number in 0..count {
                 let path = format!("/schemas/ids/{}", number * 7 % SCHEMAS + 1);
                 let request = Request { method: "GET", path: &path, ..Request::default() };
-                let Outcome::Answer(response) = respond(&state, "cluster", &request) else { panic!("nothing changes") };
+                let RouteOutcome::Respond(response) = respond(&state, "cluster", &request) else {
+                    panic!("nothing changes")
+                };
                 assert_eq!(response.status, 200);
                 bytes += response.body.len();
             }
@@ -51,7 +53,7 @@ fn main() {
 type Records = Vec<(String, Option<String>)>;
 
 /// Registers `count` subjects with one schema each. Returns the state and the resulting records.
-fn registered(count: usize) -> (State, Records) {
+fn register_subjects(count: usize) -> (State, Records) {
     let (mut state, mut records) = (State::default(), Records::new());
     for number in 0..count {
         let fields: Vec<String> = (0..10)
@@ -60,7 +62,7 @@ fn registered(count: usize) -> (State, Records) {
         let text = format!("{{\"type\":\"record\",\"name\":\"R\",\"fields\":[{}]}}", fields.join(","));
         let schema = NewSchema { text, ..NewSchema::default() };
         let change = Change::Register { subject: format!("topic-{number}-value"), schema, normalize: false };
-        for record in state.decide(&change).expect("a schema").records {
+        for record in state.plan_change(&change).expect("a schema").records {
             state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
             records.push((record.key, record.value));
         }
@@ -69,7 +71,7 @@ fn registered(count: usize) -> (State, Records) {
 }
 
 fn check(count: usize, compression: Compression) {
-    let state = registered(SCHEMAS).0;
+    let state = register_subjects(SCHEMAS).0;
     let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
     let value = wire::frame(7_001, &[b'x'; 95]);
     for number in 0..BATCH as i64 {
@@ -77,14 +79,14 @@ fn check(count: usize, compression: Compression) {
     }
     let bytes = builder.build();
     let (batch, _) = BatchView::parse(&bytes).expect("a batch");
-    let (mut scratch, mut refused) = (Scratch::default(), 0);
+    let (mut scratch, mut rejected) = (Scratch::default(), 0);
     for _ in 0..count / BATCH {
-        let mut judge = judge(state.clone(), "topic-7000", (false, true));
+        let mut validator = schema_id_validator(state.clone(), "topic-7000", (false, true));
         let visit = |record: &record::RecordView<'_>| {
-            refused += usize::from(judge(record).is_some());
+            rejected += usize::from(validator(record).is_some());
             ControlFlow::Continue(())
         };
         batch.for_each_record(&mut scratch, 1 << 20, visit).expect("records");
     }
-    println!("{count} records, {refused} refused");
+    println!("{count} records, {rejected} refused");
 }

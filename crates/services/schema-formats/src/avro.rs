@@ -9,27 +9,27 @@ mod compatibility;
 mod decimal;
 mod decode;
 mod encode;
-mod logical;
+mod logical_type;
 mod parse;
 mod print;
 mod resolve;
 mod value;
 
 use crate::parsing::{Import, Invalid};
-pub(crate) use compatibility::differences;
+pub(crate) use compatibility::find_incompatibilities;
 use serde_json::{Map, Value as Json};
-pub use value::{Form, Value};
+pub use value::{JsonForm, Value};
 
 /// Maximum nesting depth of values. Each level of a recursive type takes only one byte, so data alone could overflow
 /// the stack.
-const DEPTH_MAX: usize = 100;
+const MAX_DEPTH: usize = 100;
 
 /// An Avro schema, with its own named types and those of its references.
 #[derive(Clone, Debug)]
 pub struct Schema {
     names: Vec<Named>,
     /// The number of leading entries in `names` that come from references.
-    imported: usize,
+    imported_count: usize,
     root: Node,
 }
 
@@ -88,7 +88,7 @@ struct Field {
 /// The name of a type, with its namespace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Name {
-    space: Option<String>,
+    namespace: Option<String>,
     name: String,
 }
 
@@ -96,20 +96,20 @@ impl Name {
     /// Parses a name within the namespace `space`. A dotted name specifies its own namespace.
     fn new(text: &str, space: Option<&str>) -> Name {
         match text.rsplit_once('.') {
-            Some((space, name)) => Name { space: some(space), name: name.to_owned() },
-            None => Name { space: space.and_then(some), name: text.to_owned() },
+            Some((space, name)) => Name { namespace: non_empty(space), name: name.to_owned() },
+            None => Name { namespace: space.and_then(non_empty), name: text.to_owned() },
         }
     }
 
-    fn full(&self) -> String {
-        match &self.space {
+    fn full_name(&self) -> String {
+        match &self.namespace {
             Some(space) => format!("{space}.{}", self.name),
             None => self.name.clone(),
         }
     }
 }
 
-fn some(text: &str) -> Option<String> {
+fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
@@ -124,19 +124,19 @@ impl Schema {
 
     /// Returns the schema as Avro's Java library prints it, which is the form that registries store.
     #[must_use]
-    pub fn text(&self) -> String {
-        print::print(self, print::Style::Kept)
+    pub fn to_text(&self) -> String {
+        print::print(self, print::Style::Registered)
     }
 
     /// Returns the schema text with custom attributes sorted by name.
     #[must_use]
-    pub fn normalized(&self) -> String {
+    pub fn to_normalized_text(&self) -> String {
         print::print(self, print::Style::Normalized)
     }
 
     /// Returns the schema text with each referenced type inlined at its first use.
     #[must_use]
-    pub fn resolved(&self) -> String {
+    pub fn to_resolved_text(&self) -> String {
         print::print(self, print::Style::Resolved)
     }
 
@@ -161,13 +161,13 @@ impl Schema {
     ///
     /// # Errors
     /// Returns an error if the JSON does not match the schema.
-    pub fn encode(&self, json: &Json, form: Form) -> Result<Vec<u8>, Invalid> {
+    pub fn encode(&self, json: &Json, form: JsonForm) -> Result<Vec<u8>, Invalid> {
         encode::encode(self, json, form)
     }
 
     /// Converts a value to JSON.
     #[must_use]
-    pub fn to_json(&self, value: &Value, form: Form) -> Json {
+    pub fn to_json(&self, value: &Value, form: JsonForm) -> Json {
         value::to_json(self, &self.root, value, form)
     }
 
@@ -193,7 +193,7 @@ impl Node {
             Kind::Array(_) => "array".to_owned(),
             Kind::Map(_) => "map".to_owned(),
             Kind::Union(_) => "union".to_owned(),
-            Kind::Named(index) => schema.names[*index].name.full(),
+            Kind::Named(index) => schema.names[*index].name.full_name(),
         }
     }
 }

@@ -10,7 +10,7 @@ mod validate;
 
 use crate::parsing::{Import, Invalid};
 use crate::text;
-pub(crate) use compatibility::differences;
+pub(crate) use compatibility::find_incompatibilities;
 use serde_json::Value as Json;
 
 /// A schema, with the documents that it refers to.
@@ -49,13 +49,13 @@ impl Schema {
 
     /// Returns the text without whitespace, preserving attribute order.
     #[must_use]
-    pub fn text(&self) -> String {
+    pub fn to_json_text(&self) -> String {
         self.print(false)
     }
 
     /// Returns the text with attributes sorted by name.
     #[must_use]
-    pub fn normalized(&self) -> String {
+    pub fn to_normalized_json(&self) -> String {
         self.print(true)
     }
 

@@ -7,8 +7,8 @@
 pub mod avro;
 pub mod data;
 mod difference;
+mod id_validation;
 pub mod json;
-mod judge;
 pub mod openapi;
 mod parsing;
 pub mod protobuf;
@@ -18,7 +18,7 @@ mod schema;
 mod text;
 pub mod wire;
 
-pub use difference::{Difference, Roles};
-pub use judge::{Judge, judge};
+pub use difference::{Difference, RoleLabels};
+pub use id_validation::{SchemaIdValidator, schema_id_validator};
 pub use parsing::{Import, Invalid};
 pub use schema::{Schema, SchemaType};

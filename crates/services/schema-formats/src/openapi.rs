@@ -5,7 +5,7 @@ use serde_json::{Map, Value as Json, json};
 
 /// An API endpoint.
 #[derive(Clone, Copy, Debug)]
-pub struct Call {
+pub struct Endpoint {
     method: &'static str,
     /// The path template, with parameter names in braces.
     path: &'static str,
@@ -15,37 +15,37 @@ pub struct Call {
     /// The request body's schema and accepted content types.
     body: Option<(&'static str, &'static [&'static str])>,
     /// The response's schema and content types; `None` if it has no body.
-    answer: Option<(&'static str, &'static [&'static str])>,
+    response: Option<(&'static str, &'static [&'static str])>,
 }
 
-impl Call {
+impl Endpoint {
     /// Creates an endpoint with no query parameters, request body or response body.
     #[must_use]
-    pub const fn new(method: &'static str, path: &'static str, summary: &'static str) -> Call {
-        Call { method, path, summary, query: &[], body: None, answer: None }
+    pub const fn new(method: &'static str, path: &'static str, summary: &'static str) -> Endpoint {
+        Endpoint { method, path, summary, query: &[], body: None, response: None }
     }
 
     /// Sets the query parameters, such as `deleted:boolean`.
     #[must_use]
-    pub const fn query(self, query: &'static [&'static str]) -> Call {
-        Call { query, ..self }
+    pub const fn query(self, query: &'static [&'static str]) -> Endpoint {
+        Endpoint { query, ..self }
     }
 
     /// Sets the request body's schema and content types.
     #[must_use]
-    pub const fn body(self, schema: &'static str, types: &'static [&'static str]) -> Call {
-        Call { body: Some((schema, types)), ..self }
+    pub const fn body(self, schema: &'static str, types: &'static [&'static str]) -> Endpoint {
+        Endpoint { body: Some((schema, types)), ..self }
     }
 
     /// Sets the response's schema and content types.
     #[must_use]
-    pub const fn answer(self, schema: &'static str, types: &'static [&'static str]) -> Call {
-        Call { answer: Some((schema, types)), ..self }
+    pub const fn response(self, schema: &'static str, types: &'static [&'static str]) -> Endpoint {
+        Endpoint { response: Some((schema, types)), ..self }
     }
 
     /// Returns the method and path.
     #[must_use]
-    pub fn place(&self) -> (&'static str, &'static str) {
+    pub fn method_and_path(&self) -> (&'static str, &'static str) {
         (self.method, self.path)
     }
 
@@ -55,12 +55,13 @@ impl Call {
 
     fn has_path(&self, path: &[&str]) -> bool {
         let mut parts = self.path.split('/').filter(|part| !part.is_empty());
-        let is_same = path.iter().all(|given| parts.next().is_some_and(|part| part.starts_with('{') || part == *given));
+        let is_same =
+            path.iter().all(|segment| parts.next().is_some_and(|part| part.starts_with('{') || part == *segment));
         is_same && parts.next().is_none()
     }
 
     fn describe(&self) -> Json {
-        let parameter = |name: &str, place: &str, kind: &str| json!({"name": name, "in": place, "required": place == "path", "schema": {"type": kind}});
+        let parameter = |name: &str, location: &str, kind: &str| json!({"name": name, "in": location, "required": location == "path", "schema": {"type": kind}});
         let in_query = self.query.iter().map(|word| {
             let (name, kind) = word.split_once(':').unwrap_or((word, "string"));
             parameter(name, "query", kind)
@@ -70,8 +71,8 @@ impl Call {
             let schema = json!({"schema": {"$ref": format!("#/components/schemas/{schema}")}});
             Json::Object(types.iter().map(|kind| ((*kind).to_owned(), schema.clone())).collect())
         };
-        let done = match self.answer {
-            Some(answer) => ("200", json!({"description": "The answer", "content": content(answer)})),
+        let done = match self.response {
+            Some(response) => ("200", json!({"description": "The answer", "content": content(response)})),
             None => ("204", json!({"description": "Done"})),
         };
         let mut call = json!({
@@ -95,9 +96,9 @@ impl Call {
 
 /// The result of an endpoint lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Served {
+pub enum EndpointMatch {
     /// The endpoint exists.
-    Yes,
+    Found,
     /// The path exists, but not with this method.
     WrongMethod,
     /// There is no such path.
@@ -106,20 +107,20 @@ pub enum Served {
 
 /// Looks up an endpoint by method and path.
 #[must_use]
-pub fn served(calls: &[Call], method: &str, path: &[&str]) -> Served {
-    let mut served = Served::NotFound;
+pub fn match_endpoint(calls: &[Endpoint], method: &str, path: &[&str]) -> EndpointMatch {
+    let mut served = EndpointMatch::NotFound;
     for call in calls.iter().filter(|call| call.has_path(path)) {
         if call.method == method {
-            return Served::Yes;
+            return EndpointMatch::Found;
         }
-        served = Served::WrongMethod;
+        served = EndpointMatch::WrongMethod;
     }
     served
 }
 
 /// Builds an API's OpenAPI document. `schemas` holds the schemas that the endpoints refer to, and must include `Error`.
 #[must_use]
-pub fn document(title: &str, description: &str, calls: &[Call], schemas: &Json) -> Json {
+pub fn build_document(title: &str, description: &str, calls: &[Endpoint], schemas: &Json) -> Json {
     let mut paths = Map::new();
     for call in calls {
         let path = paths.entry(call.path.to_owned()).or_insert_with(|| json!({}));
@@ -141,27 +142,27 @@ pub fn document(title: &str, description: &str, calls: &[Call], schemas: &Json) 
 
 #[cfg(test)]
 mod tests {
-    use super::{Call, Served, document, served};
+    use super::{Endpoint, EndpointMatch, build_document, match_endpoint};
     use serde_json::json;
 
-    const CALLS: [Call; 3] = [
-        Call::new("GET", "/things/{id}", "One").query(&["deep:boolean"]).answer("Thing", &["application/json"]),
-        Call::new("DELETE", "/things/{id}", "Forget it"),
-        Call::new("GET", "/", "Nothing"),
+    const ENDPOINTS: [Endpoint; 3] = [
+        Endpoint::new("GET", "/things/{id}", "One").query(&["deep:boolean"]).response("Thing", &["application/json"]),
+        Endpoint::new("DELETE", "/things/{id}", "Forget it"),
+        Endpoint::new("GET", "/", "Nothing"),
     ];
 
     #[test]
     fn endpoint_is_found_by_path_and_method() {
-        assert_eq!(served(&CALLS, "GET", &["things", "7"]), Served::Yes);
-        assert_eq!(served(&CALLS, "PUT", &["things", "7"]), Served::WrongMethod);
-        assert_eq!(served(&CALLS, "GET", &["things"]), Served::NotFound);
-        assert_eq!(served(&CALLS, "GET", &["things", "7", "8"]), Served::NotFound);
-        assert_eq!(served(&CALLS, "GET", &[]), Served::Yes);
+        assert_eq!(match_endpoint(&ENDPOINTS, "GET", &["things", "7"]), EndpointMatch::Found);
+        assert_eq!(match_endpoint(&ENDPOINTS, "PUT", &["things", "7"]), EndpointMatch::WrongMethod);
+        assert_eq!(match_endpoint(&ENDPOINTS, "GET", &["things"]), EndpointMatch::NotFound);
+        assert_eq!(match_endpoint(&ENDPOINTS, "GET", &["things", "7", "8"]), EndpointMatch::NotFound);
+        assert_eq!(match_endpoint(&ENDPOINTS, "GET", &[]), EndpointMatch::Found);
     }
 
     #[test]
     fn endpoints_with_the_same_path_are_grouped() {
-        let document = document("Things", "", &CALLS, &json!({"Thing": {}, "Error": {}}));
+        let document = build_document("Things", "", &ENDPOINTS, &json!({"Thing": {}, "Error": {}}));
         let one = &document["paths"]["/things/{id}"];
         assert_eq!(one["get"]["operationId"], "get_things_id");
         assert_eq!(

@@ -5,27 +5,27 @@
 
 mod compatibility;
 mod describe;
-mod known;
 mod print;
+mod well_known;
 
 use crate::parsing::{Import, Invalid};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as STANDARD;
-pub(crate) use compatibility::differences;
+pub(crate) use compatibility::find_incompatibilities;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor};
 use prost_types::FileDescriptorProto;
 use serde_json::Value as Json;
 
 /// The file name of the schema itself in the descriptor pool.
-const OWN: &str = "default";
+const ROOT_FILE_NAME: &str = "default";
 
 /// A schema, with all that it imports.
 #[derive(Clone, Debug)]
 pub struct Schema {
     /// The file as written, with unresolved names.
     file: FileDescriptorProto,
-    own: FileDescriptor,
+    root_file: FileDescriptor,
 }
 
 impl Schema {
@@ -37,35 +37,36 @@ impl Schema {
     /// # Errors
     /// Returns an error if the text is not a valid Protobuf schema or a type is undefined.
     pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Invalid> {
-        let file = read(source, OWN)?;
+        let file = read(source, ROOT_FILE_NAME)?;
         let mut pool = DescriptorPool::global();
         let mut earlier = Vec::new();
-        for import in imports.iter().filter(|import| import.name != OWN) {
+        for import in imports.iter().filter(|import| import.name != ROOT_FILE_NAME) {
             add(&mut pool, read(&import.text, &import.name)?, &earlier)?;
             earlier.push(import.name.clone());
         }
         add(&mut pool, file.clone(), &earlier)?;
-        let own = pool.get_file_by_name(OWN).ok_or_else(|| Invalid("the schema is empty".to_owned()))?;
-        Ok(Schema { file, own })
+        let root_file =
+            pool.get_file_by_name(ROOT_FILE_NAME).ok_or_else(|| Invalid("the schema is empty".to_owned()))?;
+        Ok(Schema { file, root_file })
     }
 
     /// Returns the text as Confluent Schema Registry stores it.
     #[must_use]
-    pub fn text(&self) -> String {
+    pub fn to_proto_text(&self) -> String {
         print::print(&self.file)
     }
 
     /// Returns the text with fields sorted by number, imports and options sorted by name, and fully qualified type
     /// names.
     #[must_use]
-    pub fn normalized(&self) -> String {
-        print::print(&describe::normalized(&self.file, self.own.file_descriptor_proto()))
+    pub fn to_normalized_proto(&self) -> String {
+        print::print(&describe::normalized(&self.file, self.root_file.file_descriptor_proto()))
     }
 
     /// Returns the base64 FileDescriptorProto, which Confluent's clients request with `format=serialized`.
     #[must_use]
-    pub fn serialized(&self) -> String {
-        let described = describe::described(&self.file, self.own.file_descriptor_proto());
+    pub fn to_serialized(&self) -> String {
+        let described = describe::described(&self.file, self.root_file.file_descriptor_proto());
         STANDARD.encode(described.encode_to_vec())
     }
 
@@ -73,7 +74,7 @@ impl Schema {
     #[must_use]
     pub fn message(&self, indexes: &[usize]) -> Option<MessageDescriptor> {
         let (first, rest) = indexes.split_first()?;
-        let top = self.own.messages().nth(*first)?;
+        let top = self.root_file.messages().nth(*first)?;
         // Skip map entry messages, which exist in the descriptor but not in the text.
         rest.iter().try_fold(top, |message, index| message.child_messages().filter(|m| !m.is_map_entry()).nth(*index))
     }
@@ -81,7 +82,7 @@ impl Schema {
     /// Returns the indexes of the message with this name, with or without its package.
     #[must_use]
     pub fn indexes(&self, name: &str) -> Option<Vec<usize>> {
-        let messages = self.own.messages().enumerate().map(|(index, message)| (vec![index], message));
+        let messages = self.root_file.messages().enumerate().map(|(index, message)| (vec![index], message));
         let mut left: Vec<(Vec<usize>, MessageDescriptor)> = messages.collect();
         while let Some((indexes, message)) = left.pop() {
             let full = message.full_name();
@@ -129,11 +130,11 @@ fn read(source: &str, name: &str) -> Result<FileDescriptorProto, Invalid> {
         let file = FileDescriptorProto::decode(bytes.as_slice()).map_err(|error| Invalid(error.to_string()))?;
         return Ok(FileDescriptorProto { name: Some(name.to_owned()), source_code_info: None, ..file });
     }
-    protox_parse::parse(name, source).map_err(|error| Invalid(format!("{error}{}", place(&error, source))))
+    protox_parse::parse(name, source).map_err(|error| Invalid(format!("{error}{}", error_position(&error, source))))
 }
 
 /// Formats an error's line and column, as compilers do.
-fn place(error: &protox_parse::ParseError, source: &str) -> String {
+fn error_position(error: &protox_parse::ParseError, source: &str) -> String {
     let Some(offset) = error.span().map(|span| span.start).filter(|offset| source.is_char_boundary(*offset)) else {
         return String::new();
     };
@@ -145,10 +146,10 @@ fn place(error: &protox_parse::ParseError, source: &str) -> String {
 
 /// Adds a file to the pool. It can use all earlier files, regardless of the names that it imports.
 fn add(pool: &mut DescriptorPool, mut file: FileDescriptorProto, earlier: &[String]) -> Result<(), Invalid> {
-    let wanted = std::mem::take(&mut file.dependency);
-    for path in wanted.iter().chain(earlier) {
+    let dependencies = std::mem::take(&mut file.dependency);
+    for path in dependencies.iter().chain(earlier) {
         if pool.get_file_by_name(path).is_none()
-            && let Some(text) = known::text(path)
+            && let Some(text) = well_known::file_text(path)
         {
             add(pool, read(text, path)?, &[])?;
         }

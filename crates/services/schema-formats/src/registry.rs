@@ -1,16 +1,16 @@
 //! Schema registry state, built by replaying Confluent's `_schemas` topic, and the changes that requests make to it.
 //!
-//! [`State::apply`] is the only mutation. [`State::decide`] returns the records that implement a change, and the
+//! [`State::apply`] is the only mutation. [`State::plan_change`] returns the records that implement a change, and the
 //! response to send once they are written. Both are pure, so every node that has read the topic reaches the same
 //! decision.
 
 mod associations;
 mod compatibility;
 mod delete;
+mod error;
 mod guid;
 mod metadata;
 mod record;
-mod refusal;
 mod register;
 mod settings;
 mod state;
@@ -20,15 +20,15 @@ mod view;
 
 pub use associations::NewAssociation;
 pub use compatibility::{Conflict, Level};
+pub use error::RegistryError;
 pub use guid::Guid;
 pub use metadata::Metadata;
 pub use record::Record;
-pub use refusal::Refusal;
-pub use register::{NewSchema, Registered};
+pub use register::{CanonicalSchema, NewSchema};
 pub use settings::Mode;
 pub use state::{Reference, State, Version, VersionSelector};
-pub use subject::{ALL_CONTEXTS, DEFAULT_CONTEXT, context_of, in_context, is_context, topic_of};
-pub use view::{Format, ListFilter, Named};
+pub use subject::{ALL_CONTEXTS, DEFAULT_CONTEXT, context_of, is_context, qualify, topic_of};
+pub use view::{Format, ListFilter, SchemaWithIds};
 
 use serde_json::{Map, Value as Json};
 
@@ -100,7 +100,7 @@ pub enum Change {
         /// The resource type to match, if any.
         resource_type: Option<String>,
         /// The association types to remove, `key` or `value`; all if empty.
-        kinds: Vec<String>,
+        association_types: Vec<String>,
     },
     /// Adds or removes a schema's tags, creating a new version.
     Tag {
@@ -115,11 +115,11 @@ pub enum Change {
 
 /// The records that implement a change, and the response to send once they are written.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Decision {
+pub struct ChangePlan {
     /// The records to write together; empty if nothing changes.
     pub records: Vec<Record>,
     /// The REST response body; `null` for no body.
-    pub reply: Json,
+    pub response: Json,
 }
 
 impl State {
@@ -127,7 +127,7 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if the change is rejected.
-    pub fn decide(&self, change: &Change) -> Result<Decision, Refusal> {
+    pub fn plan_change(&self, change: &Change) -> Result<ChangePlan, RegistryError> {
         match change {
             Change::Register { subject, schema, normalize } => self.register(subject, schema, *normalize),
             Change::DeleteVersion { subject, version, permanent } => self.delete_version(subject, *version, *permanent),
@@ -138,8 +138,8 @@ impl State {
             Change::DeleteMode { subject } => self.delete_mode(subject.as_deref()),
             Change::DeleteContext { context } => self.delete_context(context),
             Change::Associate(association) => self.associate(association),
-            Change::Dissociate { resource, resource_type, kinds } => {
-                Ok(self.dissociate(resource, resource_type.as_deref(), kinds))
+            Change::Dissociate { resource, resource_type, association_types } => {
+                Ok(self.dissociate(resource, resource_type.as_deref(), association_types))
             }
             Change::Tag { subject, version, tags } => self.tag(subject, *version, tags),
         }

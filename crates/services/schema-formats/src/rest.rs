@@ -4,25 +4,25 @@
 //! the same endpoint applied to that context's subjects.
 
 mod api;
+mod permissions;
 mod request;
-mod rights;
 
-use crate::openapi::{Served, served};
+use crate::openapi::{EndpointMatch, match_endpoint};
 use crate::registry::{
-    Change, Format, ListFilter, NewAssociation, NewSchema, Refusal, State, Version, VersionSelector, in_context,
+    Change, Format, ListFilter, NewAssociation, NewSchema, RegistryError, State, Version, VersionSelector, qualify,
 };
-pub use crate::text::{decoded, encoded};
+pub use crate::text::{percent_decode, percent_encode};
+pub use permissions::{AclResource, RequiredPermission};
 use request::{ParsedRequest, V1};
 pub use request::{Request, Response, segments};
-pub use rights::{Needed, Of};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
 
 /// The outcome of routing a request.
 #[derive(Debug)]
-pub enum Outcome {
+pub enum RouteOutcome {
     /// The response is ready.
-    Answer(Response),
+    Respond(Response),
     /// The request makes a change. Once it is written, pass the result to [`Pending::finish`].
     Change(Change, Pending),
 }
@@ -33,56 +33,58 @@ pub struct Pending {
     content_type: &'static str,
     /// The schema, if the client sent it in base64. It is echoed back, because Confluent's Python client treats the
     /// response's text as what it sent.
-    sent: Option<String>,
+    base64_schema: Option<String>,
 }
 
 impl Pending {
     /// Builds the response from the result of the change.
     #[must_use]
-    pub fn finish(self, changed: Result<Json, Refusal>) -> Response {
+    pub fn finish(self, changed: Result<Json, RegistryError>) -> Response {
         match changed {
             Ok(Json::Null) => Response { status: 204, content_type: None, body: String::new() },
             Ok(mut reply) => {
-                if let (Some(sent), Some(schema)) = (self.sent, reply.get_mut("schema")) {
+                if let (Some(sent), Some(schema)) = (self.base64_schema, reply.get_mut("schema")) {
                     *schema = Json::from(sent);
                 }
                 Response::json(200, self.content_type, &reply)
             }
-            Err(refusal) => Response::refusal(self.content_type, &refusal),
+            Err(error) => Response::from_error(self.content_type, &error),
         }
     }
 }
 
 /// Handles a request against a registry state. `cluster` is the Kafka cluster ID.
 #[must_use]
-pub fn respond(state: &State, cluster: &str, request: &Request<'_>) -> Outcome {
-    let asked = match ParsedRequest::read(request) {
-        Ok(asked) => asked,
-        Err(response) => return Outcome::Answer(response),
+pub fn respond(state: &State, cluster: &str, request: &Request<'_>) -> RouteOutcome {
+    let parsed = match ParsedRequest::read(request) {
+        Ok(parsed) => parsed,
+        Err(response) => return RouteOutcome::Respond(response),
     };
-    let segments: Vec<&str> = asked.path.iter().map(String::as_str).collect();
+    let segments: Vec<&str> = parsed.path.iter().map(String::as_str).collect();
     let (context, path) = split_context(&segments);
-    let router = Router { state, cluster, asked: &asked, context };
-    let routed = match served(api::CALLS, asked.method, path) {
-        Served::Yes => router.route(path),
-        Served::WrongMethod => Err(Failure::WrongMethod),
-        Served::NotFound => Err(Failure::NotFound),
+    let router = Router { state, cluster, request: &parsed, context };
+    let routed = match match_endpoint(api::ENDPOINTS, parsed.method, path) {
+        EndpointMatch::Found => router.route(path),
+        EndpointMatch::WrongMethod => Err(RouteError::MethodNotAllowed),
+        EndpointMatch::NotFound => Err(RouteError::NotFound),
     };
     match routed {
-        Ok(Reply::Json(json)) => Outcome::Answer(Response::json(200, asked.content_type, &json)),
+        Ok(Reply::Json(json)) => RouteOutcome::Respond(Response::json(200, parsed.content_type, &json)),
         Ok(Reply::Text(body)) => {
-            Outcome::Answer(Response { status: 200, content_type: Some(asked.content_type), body })
+            RouteOutcome::Respond(Response { status: 200, content_type: Some(parsed.content_type), body })
         }
         Ok(Reply::Change(change)) => {
-            let sent = match &change {
+            let base64_schema = match &change {
                 Change::Register { schema, .. } => Some(schema.text.clone()).filter(|_| is_serialized(schema)),
                 _ => None,
             };
-            Outcome::Change(change, Pending { content_type: asked.content_type, sent })
+            RouteOutcome::Change(change, Pending { content_type: parsed.content_type, base64_schema })
         }
-        Err(Failure::Refused(refusal)) => Outcome::Answer(Response::refusal(asked.content_type, &refusal)),
-        Err(Failure::NotFound) => Outcome::Answer(Response::plain(404, "HTTP 404 Not Found")),
-        Err(Failure::WrongMethod) => Outcome::Answer(Response::plain(405, "HTTP 405 Method Not Allowed")),
+        Err(RouteError::Rejected(error)) => RouteOutcome::Respond(Response::from_error(parsed.content_type, &error)),
+        Err(RouteError::NotFound) => RouteOutcome::Respond(Response::http_error(404, "HTTP 404 Not Found")),
+        Err(RouteError::MethodNotAllowed) => {
+            RouteOutcome::Respond(Response::http_error(405, "HTTP 405 Method Not Allowed"))
+        }
     }
 }
 
@@ -105,26 +107,26 @@ enum Reply {
     Change(Change),
 }
 
-enum Failure {
-    Refused(Refusal),
+enum RouteError {
+    Rejected(RegistryError),
     /// There is no such path.
     NotFound,
     /// The path exists, but not with this method.
-    WrongMethod,
+    MethodNotAllowed,
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Failure {
-        Failure::Refused(refusal)
+impl From<RegistryError> for RouteError {
+    fn from(error: RegistryError) -> RouteError {
+        RouteError::Rejected(error)
     }
 }
 
-type RouteResult = Result<Reply, Failure>;
+type RouteResult = Result<Reply, RouteError>;
 
 struct Router<'a> {
     state: &'a State,
     cluster: &'a str,
-    asked: &'a ParsedRequest<'a>,
+    request: &'a ParsedRequest<'a>,
     /// The context that the path names.
     context: Option<&'a str>,
 }
@@ -132,158 +134,169 @@ struct Router<'a> {
 impl Router<'_> {
     fn route(&self, path: &[&str]) -> RouteResult {
         match path {
-            [] => self.only("GET", || Ok(json!({}))),
-            ["subjects"] => self.only("GET", || Ok(self.state.subjects_json(&self.selection()?))),
-            ["subjects", subject, rest @ ..] => self.subject(&self.named(subject), rest),
+            [] => self.require_method("GET", || Ok(json!({}))),
+            ["subjects"] => self.require_method("GET", || Ok(self.state.subjects_json(&self.list_filter()?))),
+            ["subjects", subject, rest @ ..] => self.subject(&self.qualify(subject), rest),
             ["schemas", rest @ ..] => self.schemas(rest),
-            ["contexts"] => self.only("GET", || Ok(self.state.contexts_json())),
-            ["contexts", context] => match self.asked.method {
+            ["contexts"] => self.require_method("GET", || Ok(self.state.contexts_json())),
+            ["contexts", context] => match self.request.method {
                 "DELETE" => Ok(Reply::Change(Change::DeleteContext { context: (*context).to_owned() })),
-                _ => Err(Failure::WrongMethod),
+                _ => Err(RouteError::MethodNotAllowed),
             },
-            ["compatibility", "subjects", subject, "versions", rest @ ..] => self.test(&self.named(subject), rest),
-            ["config", rest @ ..] if rest.len() <= 1 => self.config(rest.first().map(|subject| self.named(subject))),
-            ["mode", rest @ ..] if rest.len() <= 1 => self.mode(rest.first().map(|subject| self.named(subject))),
-            ["associations", rest @ ..] => self.associations(rest),
-            ["v1", "metadata", "id"] => self.only("GET", || {
+            ["compatibility", "subjects", subject, "versions", rest @ ..] => self.test(&self.qualify(subject), rest),
+            ["config", rest @ ..] if rest.len() <= 1 => self.config(rest.first().map(|subject| self.qualify(subject))),
+            ["mode", rest @ ..] if rest.len() <= 1 => self.mode(rest.first().map(|subject| self.qualify(subject))),
+            ["associations", rest @ ..] => self.route_associations(rest),
+            ["v1", "metadata", "id"] => self.require_method("GET", || {
                 let clusters = json!({"kafka-cluster": self.cluster, "schema-registry-cluster": "schema-registry"});
                 Ok(json!({"scope": {"path": [], "clusters": clusters}}))
             }),
-            ["openapi.json"] => self.only("GET", || Ok(api::document())),
-            ["v1", "metadata", "deployment"] => self.only("GET", || Ok(json!({"attributes": []}))),
-            _ => Err(Failure::NotFound),
+            ["openapi.json"] => self.require_method("GET", || Ok(api::openapi_document())),
+            ["v1", "metadata", "deployment"] => self.require_method("GET", || Ok(json!({"attributes": []}))),
+            _ => Err(RouteError::NotFound),
         }
     }
 
-    fn only(&self, method: &str, reply: impl FnOnce() -> Result<Json, Refusal>) -> RouteResult {
-        match self.asked.method == method {
+    fn require_method(&self, method: &str, reply: impl FnOnce() -> Result<Json, RegistryError>) -> RouteResult {
+        match self.request.method == method {
             true => Ok(Reply::Json(reply()?)),
-            false => Err(Failure::WrongMethod),
+            false => Err(RouteError::MethodNotAllowed),
         }
     }
 
     /// Qualifies a subject with the context in the path.
-    fn named(&self, subject: &str) -> String {
-        in_context(self.context.unwrap_or_default(), subject)
+    fn qualify(&self, subject: &str) -> String {
+        qualify(self.context.unwrap_or_default(), subject)
     }
 
-    fn selection(&self) -> Result<ListFilter, Refusal> {
-        let asked = self.asked;
-        let prefix = asked.query("subjectPrefix");
+    fn list_filter(&self) -> Result<ListFilter, RegistryError> {
+        let parsed = self.request;
+        let prefix = parsed.query("subjectPrefix");
         let prefix = match self.context {
             Some(context) => Some(format!(":{}:{}", context.trim_matches(':'), prefix.unwrap_or_default())),
             None => prefix.map(str::to_owned),
         };
         Ok(ListFilter {
             prefix,
-            deleted: asked.flag("deleted"),
-            deleted_only: asked.flag("deletedOnly"),
-            latest_only: asked.flag("latestOnly"),
-            offset: asked.number("offset")?.unwrap_or(0),
-            limit: asked.number("limit")?,
+            deleted: parsed.bool_param("deleted"),
+            deleted_only: parsed.bool_param("deletedOnly"),
+            latest_only: parsed.bool_param("latestOnly"),
+            offset: parsed.number_param("offset")?.unwrap_or(0),
+            limit: parsed.number_param("limit")?,
         })
     }
 
     fn format(&self) -> Format {
-        match self.asked.query("format") {
+        match self.request.query("format") {
             Some("resolved") => Format::Resolved,
             Some("serialized") => Format::Serialized,
-            _ => Format::Kept,
+            _ => Format::Stored,
         }
     }
 
     fn subject(&self, subject: &str, path: &[&str]) -> RouteResult {
-        let (state, asked) = (self.state, self.asked);
+        let (state, parsed) = (self.state, self.request);
         let owned = || subject.to_owned();
-        match (asked.method, path) {
+        match (parsed.method, path) {
             ("POST", []) => {
-                let schema = NewSchema::from_json(&asked.body("lookUpSchemaUnderSubject")?)?;
-                Ok(Reply::Json(state.look_up(subject, &schema, asked.flag("normalize"), asked.flag("deleted"))?))
+                let schema = NewSchema::from_json(&parsed.body("lookUpSchemaUnderSubject")?)?;
+                Ok(Reply::Json(state.look_up(
+                    subject,
+                    &schema,
+                    parsed.bool_param("normalize"),
+                    parsed.bool_param("deleted"),
+                )?))
             }
             ("DELETE", []) => {
-                Ok(Reply::Change(Change::DeleteSubject { subject: owned(), permanent: asked.flag("permanent") }))
+                Ok(Reply::Change(Change::DeleteSubject { subject: owned(), permanent: parsed.bool_param("permanent") }))
             }
-            ("GET", ["versions"]) => Ok(Reply::Json(state.versions_json(subject, &self.selection()?)?)),
+            ("GET", ["versions"]) => Ok(Reply::Json(state.versions_json(subject, &self.list_filter()?)?)),
             ("POST", ["versions"]) => {
-                let schema = NewSchema::from_json(&asked.body("register")?)?;
-                Ok(Reply::Change(Change::Register { subject: owned(), schema, normalize: asked.flag("normalize") }))
+                let schema = NewSchema::from_json(&parsed.body("register")?)?;
+                Ok(Reply::Change(Change::Register {
+                    subject: owned(),
+                    schema,
+                    normalize: parsed.bool_param("normalize"),
+                }))
             }
             ("GET", ["metadata"]) => {
-                let values = asked.queries("value").map(str::to_owned).map(Some).chain(std::iter::repeat(None));
-                let wanted: Vec<_> = asked.queries("key").map(str::to_owned).zip(values).collect();
-                let version = state.latest_with(subject, &wanted, asked.flag("deleted"))?;
+                let values = parsed.queries("value").map(str::to_owned).map(Some).chain(std::iter::repeat(None));
+                let properties: Vec<_> = parsed.queries("key").map(str::to_owned).zip(values).collect();
+                let version = state.latest_with_metadata(subject, &properties, parsed.bool_param("deleted"))?;
                 Ok(Reply::Json(state.version_json(version, self.format())?))
             }
             (_, ["versions", version, rest @ ..]) => self.version(subject, VersionSelector::parse(version)?, rest),
-            (_, [] | ["versions" | "metadata"]) => Err(Failure::WrongMethod),
-            _ => Err(Failure::NotFound),
+            (_, [] | ["versions" | "metadata"]) => Err(RouteError::MethodNotAllowed),
+            _ => Err(RouteError::NotFound),
         }
     }
 
     fn version(&self, subject: &str, which: VersionSelector, path: &[&str]) -> RouteResult {
-        let asked = self.asked;
-        let find = || self.state.version(subject, which, asked.flag("deleted"));
-        match (asked.method, path) {
+        let parsed = self.request;
+        let find = || self.state.version(subject, which, parsed.bool_param("deleted"));
+        match (parsed.method, path) {
             ("GET", []) => Ok(Reply::Json(self.state.version_json(find()?, self.format())?)),
-            ("GET", ["schema"]) => Ok(Reply::Text(self.state.text_as(find()?, self.format())?.into_owned())),
-            ("GET", ["referencedby"]) => Ok(Reply::Json(json!(self.state.referrers(find()?, asked.flag("deleted"))))),
+            ("GET", ["schema"]) => Ok(Reply::Text(self.state.text_in_format(find()?, self.format())?.into_owned())),
+            ("GET", ["referencedby"]) => {
+                Ok(Reply::Json(json!(self.state.referrers(find()?, parsed.bool_param("deleted")))))
+            }
             ("DELETE", []) => {
-                let (subject, permanent) = (subject.to_owned(), asked.flag("permanent"));
+                let (subject, permanent) = (subject.to_owned(), parsed.bool_param("permanent"));
                 Ok(Reply::Change(Change::DeleteVersion { subject, version: which, permanent }))
             }
             ("POST", ["tags"]) => {
-                let tags = asked.object("tags")?;
+                let tags = parsed.object("tags")?;
                 Ok(Reply::Change(Change::Tag { subject: subject.to_owned(), version: which, tags }))
             }
-            (_, [] | ["schema" | "referencedby" | "tags"]) => Err(Failure::WrongMethod),
-            _ => Err(Failure::NotFound),
+            (_, [] | ["schema" | "referencedby" | "tags"]) => Err(RouteError::MethodNotAllowed),
+            _ => Err(RouteError::NotFound),
         }
     }
 
     fn schemas(&self, path: &[&str]) -> RouteResult {
-        let (state, asked) = (self.state, self.asked);
+        let (state, parsed) = (self.state, self.request);
         match path {
-            [] => self.only("GET", || match asked.query("ruleType") {
+            [] => self.require_method("GET", || match parsed.query("ruleType") {
                 // Rules are not supported, so no schema has any.
                 Some(_) => Ok(json!([])),
-                None => Ok(state.schemas_json(&self.selection()?)),
+                None => Ok(state.schemas_json(&self.list_filter()?)),
             }),
-            ["types"] => self.only("GET", || Ok(json!(["JSON", "PROTOBUF", "AVRO"]))),
+            ["types"] => self.require_method("GET", || Ok(json!(["JSON", "PROTOBUF", "AVRO"]))),
             ["ids", id, rest @ ..] => {
-                let id = id.parse().map_err(|_| Refusal::new(404, "HTTP 404 Not Found"))?;
-                let subject = asked.query("subject").map(|subject| self.named(subject));
-                let subject = subject.or_else(|| self.context.map(|_| self.named("")));
+                let id = id.parse().map_err(|_| RegistryError::new(404, "HTTP 404 Not Found"))?;
+                let subject = parsed.query("subject").map(|subject| self.qualify(subject));
+                let subject = subject.or_else(|| self.context.map(|_| self.qualify("")));
                 self.id(id, subject.as_deref(), rest)
             }
-            ["guids", guid] if asked.method == "GET" => {
-                let found = state.by_guid(guid)?.0;
-                Ok(Reply::Text(state.version_text(found, self.format(), &["subject", "version", "id"])?))
+            ["guids", guid] if parsed.method == "GET" => {
+                let found = state.schema_by_guid(guid)?.0;
+                Ok(Reply::Text(state.serialize_version(found, self.format(), &["subject", "version", "id"])?))
             }
-            ["guids", guid, "ids"] => self.only("GET", || {
-                let ids = state.by_guid(guid)?.1;
+            ["guids", guid, "ids"] => self.require_method("GET", || {
+                let ids = state.schema_by_guid(guid)?.1;
                 Ok(ids.into_iter().map(|(context, id)| json!({"context": context, "id": id})).collect())
             }),
-            _ => Err(Failure::NotFound),
+            _ => Err(RouteError::NotFound),
         }
     }
 
     fn id(&self, id: i32, subject: Option<&str>, path: &[&str]) -> RouteResult {
-        let (state, asked) = (self.state, self.asked);
-        if asked.method != "GET" {
-            return Err(Failure::WrongMethod);
+        let (state, parsed) = (self.state, self.request);
+        if parsed.method != "GET" {
+            return Err(RouteError::MethodNotAllowed);
         }
-        let version = || -> Result<&Arc<Version>, Refusal> { state.by_id(id, subject) };
-        let uses = || state.uses(id, subject, asked.flag("deleted"));
+        let version = || -> Result<&Arc<Version>, RegistryError> { state.schema_by_id(id, subject) };
+        let uses = || state.id_usages(id, subject, parsed.bool_param("deleted"));
         Ok(match path {
             [] => {
-                let mut text = state.version_text(version()?, self.format(), &["id"])?;
-                if asked.flag("fetchMaxId") {
+                let mut text = state.serialize_version(version()?, self.format(), &["id"])?;
+                if parsed.bool_param("fetchMaxId") {
                     text.truncate(text.len() - 1);
                     text.push_str(&format!(",\"maxId\":{}}}", state.highest_id(subject)));
                 }
                 Reply::Text(text)
             }
-            ["schema"] => Reply::Text(state.text_as(version()?, self.format())?.into_owned()),
+            ["schema"] => Reply::Text(state.text_in_format(version()?, self.format())?.into_owned()),
             ["subjects"] => {
                 let mut subjects: Vec<String> = uses()?.into_iter().map(|(subject, _)| subject).collect();
                 subjects.dedup();
@@ -293,63 +306,63 @@ impl Router<'_> {
                 let uses = uses()?.into_iter();
                 Reply::Json(uses.map(|(subject, version)| json!({"subject": subject, "version": version})).collect())
             }
-            _ => return Err(Failure::NotFound),
+            _ => return Err(RouteError::NotFound),
         })
     }
 
     fn test(&self, subject: &str, path: &[&str]) -> RouteResult {
-        let asked = self.asked;
-        let which = match (asked.method, path) {
+        let parsed = self.request;
+        let which = match (parsed.method, path) {
             ("POST", []) => None,
             ("POST", [version]) => Some(VersionSelector::parse(version)?),
-            (_, [] | [_]) => return Err(Failure::WrongMethod),
-            _ => return Err(Failure::NotFound),
+            (_, [] | [_]) => return Err(RouteError::MethodNotAllowed),
+            _ => return Err(RouteError::NotFound),
         };
-        let schema = NewSchema::from_json(&asked.body("testCompatibilityBySubjectName")?)?;
-        let conflict = self.state.conflict(subject, which, &schema, asked.flag("normalize"))?;
+        let schema = NewSchema::from_json(&parsed.body("testCompatibilityBySubjectName")?)?;
+        let conflict = self.state.test_compatibility(subject, which, &schema, parsed.bool_param("normalize"))?;
         let mut json = json!({"is_compatible": conflict.is_none()});
-        if asked.flag("verbose") {
+        if parsed.bool_param("verbose") {
             json["messages"] = json!(conflict.map(|conflict| conflict.messages()).unwrap_or_default());
         }
         Ok(Reply::Json(json))
     }
 
     fn config(&self, subject: Option<String>) -> RouteResult {
-        let asked = self.asked;
-        Ok(match asked.method {
-            "GET" => Reply::Json(self.state.config_json(level(&subject), asked.flag("defaultToGlobal"))?),
-            "PUT" => Reply::Change(Change::SetConfig { subject, config: asked.object("updateSubjectLevelConfig")? }),
+        let parsed = self.request;
+        Ok(match parsed.method {
+            "GET" => Reply::Json(self.state.config_json(level(&subject), parsed.bool_param("defaultToGlobal"))?),
+            "PUT" => Reply::Change(Change::SetConfig { subject, config: parsed.object("updateSubjectLevelConfig")? }),
             "DELETE" => Reply::Change(Change::DeleteConfig { subject }),
-            _ => return Err(Failure::WrongMethod),
+            _ => return Err(RouteError::MethodNotAllowed),
         })
     }
 
     fn mode(&self, subject: Option<String>) -> RouteResult {
-        let asked = self.asked;
-        Ok(match asked.method {
-            "GET" => Reply::Json(self.state.mode_json(level(&subject), asked.flag("defaultToGlobal"))?),
+        let parsed = self.request;
+        Ok(match parsed.method {
+            "GET" => Reply::Json(self.state.mode_json(level(&subject), parsed.bool_param("defaultToGlobal"))?),
             "PUT" => {
-                let body = asked.object("updateMode")?;
+                let body = parsed.object("updateMode")?;
                 let mode = body.get("mode").and_then(Json::as_str).unwrap_or_default().to_owned();
-                Reply::Change(Change::SetMode { subject, mode, force: asked.flag("force") })
+                Reply::Change(Change::SetMode { subject, mode, force: parsed.bool_param("force") })
             }
             "DELETE" => Reply::Change(Change::DeleteMode { subject }),
-            _ => return Err(Failure::WrongMethod),
+            _ => return Err(RouteError::MethodNotAllowed),
         })
     }
 
-    fn associations(&self, path: &[&str]) -> RouteResult {
-        let asked = self.asked;
-        let kinds: Vec<String> = asked.queries("associationType").map(str::to_owned).collect();
-        let kind = asked.query("resourceType");
+    fn route_associations(&self, path: &[&str]) -> RouteResult {
+        let parsed = self.request;
+        let association_types: Vec<String> = parsed.queries("associationType").map(str::to_owned).collect();
+        let kind = parsed.query("resourceType");
         let list = |by: &[(&str, &str)]| {
             let kind = kind.map(|kind| ("resourceType", kind));
             let by: Vec<(&str, &str)> = by.iter().copied().chain(kind).collect();
-            Reply::Json(self.state.associations_json(&by, &kinds))
+            Reply::Json(self.state.associations_json(&by, &association_types))
         };
-        Ok(match (asked.method, path) {
+        Ok(match (parsed.method, path) {
             ("POST" | "PUT", []) => {
-                Reply::Change(Change::Associate(NewAssociation::from_json(&asked.body("createAssociation")?)?))
+                Reply::Change(Change::Associate(NewAssociation::from_json(&parsed.body("createAssociation")?)?))
             }
             ("GET", ["subjects", subject]) => list(&[("subject", subject)]),
             ("GET", ["resources", namespace, name]) => {
@@ -359,10 +372,10 @@ impl Router<'_> {
             ("DELETE", ["resources", id]) => Reply::Change(Change::Dissociate {
                 resource: (*id).to_owned(),
                 resource_type: kind.map(str::to_owned),
-                kinds,
+                association_types,
             }),
-            (_, [] | ["subjects" | "resources", _] | ["resources", _, _]) => return Err(Failure::WrongMethod),
-            _ => return Err(Failure::NotFound),
+            (_, [] | ["subjects" | "resources", _] | ["resources", _, _]) => return Err(RouteError::MethodNotAllowed),
+            _ => return Err(RouteError::NotFound),
         })
     }
 }

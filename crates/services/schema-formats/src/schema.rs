@@ -1,6 +1,6 @@
 //! A schema of any of the three formats.
 
-use crate::difference::{Difference, Roles};
+use crate::difference::{Difference, RoleLabels};
 use crate::parsing::{Import, Invalid};
 use crate::{avro, json, protobuf};
 
@@ -72,9 +72,9 @@ impl Schema {
     #[must_use]
     pub fn text(&self) -> String {
         match self {
-            Schema::Avro(schema) => schema.text(),
-            Schema::Json(schema) => schema.text(),
-            Schema::Protobuf(schema) => schema.text(),
+            Schema::Avro(schema) => schema.to_text(),
+            Schema::Json(schema) => schema.to_json_text(),
+            Schema::Protobuf(schema) => schema.to_proto_text(),
         }
     }
 
@@ -82,20 +82,22 @@ impl Schema {
     #[must_use]
     pub fn normalized(&self) -> String {
         match self {
-            Schema::Avro(schema) => schema.normalized(),
-            Schema::Json(schema) => schema.normalized(),
-            Schema::Protobuf(schema) => schema.normalized(),
+            Schema::Avro(schema) => schema.to_normalized_text(),
+            Schema::Json(schema) => schema.to_normalized_json(),
+            Schema::Protobuf(schema) => schema.to_normalized_proto(),
         }
     }
 
     /// Returns the reasons that this schema cannot read everything that `writer` allows; empty if it can. Returns
     /// `None` if the schema types differ.
     #[must_use]
-    pub fn differences(&self, writer: &Schema, roles: Roles) -> Option<Vec<Difference>> {
+    pub fn incompatibilities(&self, writer: &Schema, roles: RoleLabels) -> Option<Vec<Difference>> {
         match (self, writer) {
-            (Schema::Avro(reader), Schema::Avro(writer)) => Some(avro::differences(reader, writer, roles)),
-            (Schema::Json(reader), Schema::Json(writer)) => Some(json::differences(reader, writer, roles)),
-            (Schema::Protobuf(reader), Schema::Protobuf(writer)) => Some(protobuf::differences(reader, writer, roles)),
+            (Schema::Avro(reader), Schema::Avro(writer)) => Some(avro::find_incompatibilities(reader, writer, roles)),
+            (Schema::Json(reader), Schema::Json(writer)) => Some(json::find_incompatibilities(reader, writer, roles)),
+            (Schema::Protobuf(reader), Schema::Protobuf(writer)) => {
+                Some(protobuf::find_incompatibilities(reader, writer, roles))
+            }
             _ => None,
         }
     }

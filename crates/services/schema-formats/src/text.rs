@@ -6,7 +6,9 @@ use serde_json::Value as Json;
 /// Writes JSON without whitespace, formatting numbers as Java does.
 pub(crate) fn json(out: &mut String, value: &Json, is_sorted: bool) {
     match value {
-        Json::Number(number) if number.is_f64() => out.push_str(&java_double(number.as_f64().unwrap_or_default())),
+        Json::Number(number) if number.is_f64() => {
+            out.push_str(&format_java_double(number.as_f64().unwrap_or_default()))
+        }
         Json::Array(items) => {
             out.push('[');
             for (index, item) in items.iter().enumerate() {
@@ -34,7 +36,7 @@ pub(crate) fn json(out: &mut String, value: &Json, is_sorted: bool) {
 }
 
 /// Formats a double as Java does: `1.0`, `0.001`, `1.0E-4`, `1.0E7`.
-fn java_double(number: f64) -> String {
+fn format_java_double(number: f64) -> String {
     let size = number.abs();
     if size == 0.0 || (1e-3..1e7).contains(&size) {
         return format!("{number:?}");
@@ -47,15 +49,15 @@ fn java_double(number: f64) -> String {
 
 /// Decodes a percent-encoded URL component. Invalid UTF-8 is replaced.
 #[must_use]
-pub fn decoded(text: &str) -> String {
+pub fn percent_decode(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 /// Percent-encodes everything but the unreserved characters of RFC 3986.
 #[must_use]
-pub fn encoded(text: &str) -> String {
-    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-    percent_encoding::utf8_percent_encode(text, RESERVED).to_string()
+pub fn percent_encode(text: &str) -> String {
+    const PERCENT_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    percent_encoding::utf8_percent_encode(text, PERCENT_ENCODE_SET).to_string()
 }
 
 #[cfg(test)]
@@ -65,7 +67,7 @@ mod tests {
         for (number, text) in
             [(1.0, "1.0"), (-0.5, "-0.5"), (0.001, "0.001"), (1e-4, "1.0E-4"), (1e7, "1.0E7"), (1.25e39, "1.25E39")]
         {
-            assert_eq!(super::java_double(number), text);
+            assert_eq!(super::format_java_double(number), text);
         }
     }
 }

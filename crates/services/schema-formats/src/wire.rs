@@ -9,7 +9,7 @@ pub const KEY_HEADER: &str = "__key_schema_id";
 
 /// Splits framed data into its schema ID and payload. The frame is a zero byte followed by a four-byte ID.
 #[must_use]
-pub fn unframe(bytes: &[u8]) -> Option<(i32, &[u8])> {
+pub fn split_schema_id(bytes: &[u8]) -> Option<(i32, &[u8])> {
     let (head, data) = bytes.split_first_chunk::<5>()?;
     let [0, id @ ..] = *head else { return None };
     Some((i32::from_be_bytes(id), data))
@@ -23,7 +23,7 @@ pub fn frame(id: i32, data: &[u8]) -> Vec<u8> {
 
 /// Splits a header value into its GUID and the Protobuf message indexes that follow.
 #[must_use]
-pub fn unframe_header(bytes: &[u8]) -> Option<(Guid, &[u8])> {
+pub fn split_header_guid(bytes: &[u8]) -> Option<(Guid, &[u8])> {
     let (head, rest) = bytes.split_first_chunk::<17>()?;
     let [1, guid @ ..] = *head else { return None };
     Some((Guid(u128::from_be_bytes(guid)), rest))
@@ -32,15 +32,15 @@ pub fn unframe_header(bytes: &[u8]) -> Option<(Guid, &[u8])> {
 /// Reads Protobuf message indexes: a count followed by the indexes, all as zigzag varints. A single zero means the
 /// first message.
 #[must_use]
-pub fn take_indexes(bytes: &[u8]) -> Option<(Vec<usize>, &[u8])> {
-    let (count, mut rest) = take_varint(bytes)?;
+pub fn read_message_indexes(bytes: &[u8]) -> Option<(Vec<usize>, &[u8])> {
+    let (count, mut rest) = read_varint(bytes)?;
     if count == 0 {
         return Some((vec![0], rest));
     }
     let mut indexes = Vec::new();
     // Each index takes at least one byte, so a bogus count fails at the end of the input.
     for _ in 0..count {
-        let (index, after) = take_varint(rest)?;
+        let (index, after) = read_varint(rest)?;
         indexes.push(index);
         rest = after;
     }
@@ -65,7 +65,7 @@ pub fn indexes(indexes: &[usize]) -> Vec<u8> {
     out
 }
 
-fn take_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
+fn read_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let mut value = 0_u64;
     for (index, byte) in bytes.iter().enumerate().take(5) {
         value |= u64::from(byte & 0x7f) << (7 * index);
@@ -80,32 +80,32 @@ fn take_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
 
 #[cfg(test)]
 mod tests {
-    use super::{frame, indexes, take_indexes, unframe};
+    use super::{frame, indexes, read_message_indexes, split_schema_id};
 
     #[test]
     fn message_indexes_match_confluent_clients() {
-        for (place, bytes) in [
+        for (path, bytes) in [
             (&[0][..], &[0][..]),
             (&[1], &[2, 2]),
             (&[1, 0], &[4, 2, 0]),
             (&[1, 1], &[4, 2, 2]),
             (&[100], &[2, 200, 1]),
         ] {
-            assert_eq!(indexes(place), bytes);
-            assert_eq!(take_indexes(&[bytes, b"x"].concat()), Some((place.to_vec(), &b"x"[..])));
+            assert_eq!(indexes(path), bytes);
+            assert_eq!(read_message_indexes(&[bytes, b"x"].concat()), Some((path.to_vec(), &b"x"[..])));
         }
-        for wrong in
+        for invalid in
             [&[][..], &[2], &[1], &[3, 0], &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff], &[0xfe, 0xff, 0xff, 0xff, 0x0f]]
         {
-            assert_eq!(take_indexes(wrong), None, "{wrong:?}");
+            assert_eq!(read_message_indexes(invalid), None, "{invalid:?}");
         }
     }
 
     #[test]
     fn schema_id_prefix_round_trips() {
         assert_eq!(frame(5, &[10]), [0, 0, 0, 0, 5, 10]);
-        assert_eq!(unframe(&[0, 0, 0, 0, 5, 10]), Some((5, &[10][..])));
-        assert_eq!(unframe(&[0, 0, 0, 5]), None);
-        assert_eq!(unframe(b"{\"a\":1}"), None);
+        assert_eq!(split_schema_id(&[0, 0, 0, 0, 5, 10]), Some((5, &[10][..])));
+        assert_eq!(split_schema_id(&[0, 0, 0, 5]), None);
+        assert_eq!(split_schema_id(b"{\"a\":1}"), None);
     }
 }

@@ -2,57 +2,58 @@
 //! dedicated thread, started on first use, keeps it up to date.
 
 use crate::topic::Topic;
-use crate::topic::writer::PATIENCE;
+use crate::topic::writer::REQUEST_TIMEOUT;
 use crate::{Cluster, connect};
-use schema_formats::registry::{Refusal, State};
-use schema_formats::{Judge, judge};
+use schema_formats::registry::{RegistryError, State};
+use schema_formats::{SchemaIdValidator, schema_id_validator};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 
 /// Maximum number of requests waiting for the cache to catch up.
-const ASKING_MAX: usize = 1_000;
+const MAX_PENDING_REQUESTS: usize = 1_000;
 
-type Reply = oneshot::Sender<Result<(), Refusal>>;
+type CatchUpSender = oneshot::Sender<Result<(), RegistryError>>;
 
 /// The schema cache.
 pub struct Follower {
     cluster: Cluster,
-    running: OnceLock<Running>,
+    worker: OnceLock<CacheWorker>,
 }
 
-struct Running {
+struct CacheWorker {
     state: Arc<Mutex<State>>,
     /// The request queue. Dropping it stops the thread.
-    asks: mpsc::Sender<Reply>,
+    requests: mpsc::Sender<CatchUpSender>,
 }
 
 impl Follower {
     /// Creates the cache. It does not connect until first use.
     #[must_use]
     pub fn new(cluster: Cluster) -> Follower {
-        Follower { cluster, running: OnceLock::new() }
+        Follower { cluster, worker: OnceLock::new() }
     }
 
-    fn running(&self) -> &Running {
-        self.running.get_or_init(|| {
-            let (asks, asked) = mpsc::channel(ASKING_MAX);
+    fn worker(&self) -> &CacheWorker {
+        self.worker.get_or_init(|| {
+            let (requests, request_rx) = mpsc::channel(MAX_PENDING_REQUESTS);
             let (state, cluster) = (Arc::<Mutex<State>>::default(), self.cluster.clone());
             let copy = Arc::clone(&state);
-            let started = std::thread::Builder::new().name("schemas".to_owned()).spawn(|| run(cluster, copy, asked));
+            let started =
+                std::thread::Builder::new().name("schemas".to_owned()).spawn(|| run(cluster, copy, request_rx));
             if let Err(error) = started {
                 // Every request will then fail with an error.
                 tracing::error!(%error, "failed to spawn the schema reader thread");
             }
-            Running { state, asks }
+            CacheWorker { state, requests }
         })
     }
 
     /// Returns a validator for a topic whose keys, values or both must reference a schema.
-    pub fn judge(&self, topic: &str, parts: (bool, bool)) -> Judge {
-        let state = self.running().state.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        judge(state, topic, parts)
+    pub fn validator(&self, topic: &str, parts: (bool, bool)) -> SchemaIdValidator {
+        let state = self.worker().state.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        schema_id_validator(state, topic, parts)
     }
 
     /// Returns the current schemas, blocking the calling thread until the cache has caught up.
@@ -60,29 +61,29 @@ impl Follower {
     /// # Errors
     /// Returns an error if the schemas cannot be read.
     pub fn read(&self) -> Result<State, String> {
-        let (asks, (reply, answer)) = (&self.running().asks, oneshot::channel());
-        asks.try_send(reply).map_err(|_| "too many pending schema reads".to_owned())?;
+        let (requests, (reply, reply_rx)) = (&self.worker().requests, oneshot::channel());
+        requests.try_send(reply).map_err(|_| "too many pending schema reads".to_owned())?;
         // Wait on another thread, because the caller may be in an async runtime, which forbids blocking.
-        let waited = std::thread::scope(|scope| scope.spawn(|| answer.blocking_recv()).join());
+        let waited = std::thread::scope(|scope| scope.spawn(|| reply_rx.blocking_recv()).join());
         match waited {
-            Ok(Ok(read)) => read.map_err(|refusal| refusal.message)?,
+            Ok(Ok(read)) => read.map_err(|error| error.message)?,
             _ => return Err("the schema reader is not running".to_owned()),
         }
-        Ok(self.running().state.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Ok(self.worker().state.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
     /// Waits until the cache has every schema that was registered before this call.
     pub fn catch_up(&self) -> impl Future<Output = Result<(), String>> + 'static {
-        let asks = self.running().asks.clone();
+        let requests = self.worker().requests.clone();
         async move {
-            let (reply, answer) = oneshot::channel();
-            let asked = async {
+            let (reply, reply_rx) = oneshot::channel();
+            let request_rx = async {
                 // If the thread has exited, the request is dropped and the receiver reports it.
-                drop(asks.send(reply).await);
-                answer.await
+                drop(requests.send(reply).await);
+                reply_rx.await
             };
-            match tokio::time::timeout(PATIENCE, asked).await {
-                Ok(Ok(read)) => read.map_err(|refusal| refusal.message),
+            match tokio::time::timeout(REQUEST_TIMEOUT, request_rx).await {
+                Ok(Ok(read)) => read.map_err(|error| error.message),
                 Ok(Err(_)) => Err("the schema reader is not running".to_owned()),
                 Err(_) => Err("timed out reading schemas".to_owned()),
             }
@@ -90,24 +91,24 @@ impl Follower {
     }
 }
 
-fn run(cluster: Cluster, copy: Arc<Mutex<State>>, asked: mpsc::Receiver<Reply>) {
+fn run(cluster: Cluster, copy: Arc<Mutex<State>>, request_rx: mpsc::Receiver<CatchUpSender>) {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => LocalSet::new().block_on(&runtime, follow(cluster, copy, asked)),
+        Ok(runtime) => LocalSet::new().block_on(&runtime, follow(cluster, copy, request_rx)),
         Err(error) => tracing::error!(%error, "failed to start the schema reader's runtime"),
     }
 }
 
-async fn follow(cluster: Cluster, copy: Arc<Mutex<State>>, mut asked: mpsc::Receiver<Reply>) {
+async fn follow(cluster: Cluster, copy: Arc<Mutex<State>>, mut request_rx: mpsc::Receiver<CatchUpSender>) {
     let topic = Topic::open(connect(cluster, "thalweg-schemas").await);
     let publish = |topic: &Rc<Topic>| *copy.lock().unwrap_or_else(PoisonError::into_inner) = topic.state();
-    let mut positions = topic.positions();
+    let mut positions = topic.watch_position();
     loop {
         tokio::select! {
-            ask = asked.recv() => {
-                let Some(first) = ask else { return };
+            request = request_rx.recv() => {
+                let Some(first) = request else { return };
                 let mut waiting = vec![first];
-                waiting.extend(std::iter::from_fn(|| asked.try_recv().ok()));
-                let read = async { topic.wait_until_read().await?; topic.catch_up().await }.await;
+                waiting.extend(std::iter::from_fn(|| request_rx.try_recv().ok()));
+                let read = async { topic.wait_until_loaded().await?; topic.catch_up().await }.await;
                 publish(&topic);
                 // Some callers may have timed out.
                 waiting.into_iter().for_each(|reply| drop(reply.send(read.clone())));

@@ -5,19 +5,19 @@
 //! all earlier ones, and an ID is assigned only once despite failures. The decisions themselves are made in the
 //! `schema-formats` crate.
 
-mod answers;
 mod follower;
+mod response_cache;
 mod topic;
 mod users;
 
 use crate::topic::writer;
-use answers::ResponseCache;
 use client::{Client, ClientOptions};
 pub use follower::Follower;
 use http_server::{Listener, Request, Response};
 use network::ClientSecurity;
-use schema_formats::registry::{Change, Refusal, State};
-use schema_formats::rest::{self, Needed, Outcome};
+use response_cache::ResponseCache;
+use schema_formats::registry::{Change, RegistryError, State};
+use schema_formats::rest::{self, RequiredPermission, RouteOutcome};
 use serde_json::Value as Json;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -25,7 +25,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use topic::Topic;
 pub use topic::load;
-pub use users::{Anonymous, Audit, AuthConfig, Decided, Logins, User, Users, user_of};
+pub use users::{
+    AnonymousPolicy, AuditCallback, AuthConfig, AuthzDecision, LoginConfig, User, Users, authenticate_request,
+};
 
 /// Backoff between attempts to connect to the cluster.
 const RETRY: Duration = Duration::from_millis(250);
@@ -54,8 +56,8 @@ impl Schemas {
     ///
     /// # Errors
     /// Returns an error if the `_schemas` topic cannot be read.
-    pub async fn read(&self) -> Result<State, Refusal> {
-        self.0.wait_until_read().await?;
+    pub async fn read(&self) -> Result<State, RegistryError> {
+        self.0.wait_until_loaded().await?;
         self.0.catch_up().await?;
         Ok(self.0.state())
     }
@@ -64,20 +66,20 @@ impl Schemas {
     ///
     /// # Errors
     /// Returns an error if the change is rejected or cannot be written.
-    pub async fn change(&self, change: Change) -> Result<Json, Refusal> {
-        self.0.wait_until_read().await?;
+    pub async fn change(&self, change: Change) -> Result<Json, RegistryError> {
+        self.0.wait_until_loaded().await?;
         self.0.change(change).await
     }
 
     /// Applies changes in order, batching many into one transaction. A rejected change does not affect the others.
-    pub async fn change_all(&self, changes: Vec<Change>) -> Vec<Result<Json, Refusal>> {
+    pub async fn apply_changes(&self, changes: Vec<Change>) -> Vec<Result<Json, RegistryError>> {
         let mut waiting = Vec::with_capacity(changes.len());
         for change in changes {
-            waiting.push(self.0.ask(change).await);
+            waiting.push(self.0.enqueue(change).await);
         }
         let mut replies = Vec::with_capacity(waiting.len());
-        for answer in waiting {
-            replies.push(topic::answered(answer).await);
+        for pending in waiting {
+            replies.push(topic::await_response(pending).await);
         }
         replies
     }
@@ -88,7 +90,7 @@ pub async fn serve(listener: Listener, cluster: Cluster, auth_config: AuthConfig
     const SERVICE: &str = "thalweg-schema-registry";
     let users = Rc::new(Users::new(SERVICE, "SchemaRegistry", auth_config, listener.is_public()));
     let topic = Topic::open(connect(cluster, SERVICE).await);
-    http_server::serve(listener, move |request| answer(Rc::clone(&topic), Rc::clone(&users), request)).await
+    http_server::serve(listener, move |request| handle_request(Rc::clone(&topic), Rc::clone(&users), request)).await
 }
 
 /// Connects to a cluster, retrying until it is available.
@@ -105,14 +107,14 @@ pub async fn connect(cluster: Cluster, client_id: &str) -> Client {
 pub async fn connect_with(cluster: Cluster, channel: network::ChannelOptions) -> Client {
     let Cluster { bootstrap, security } = cluster;
     let channel = network::ChannelOptions { security, ..channel };
-    let options = ClientOptions { channel, api_timeout: writer::PATIENCE };
+    let options = ClientOptions { channel, api_timeout: writer::REQUEST_TIMEOUT };
     let client_id = options.channel.client_id.clone();
-    let mut is_told = false;
+    let mut logged = false;
     loop {
         match Client::connect(&bootstrap, options.clone()).await {
             Ok(client) => return client,
             Err(error) => {
-                if !std::mem::replace(&mut is_told, true) {
+                if !std::mem::replace(&mut logged, true) {
                     tracing::info!(%error, "{client_id} is waiting to connect to the cluster");
                 }
                 tokio::time::sleep(RETRY).await;
@@ -121,21 +123,21 @@ pub async fn connect_with(cluster: Cluster, channel: network::ChannelOptions) ->
     }
 }
 
-async fn answer(topic: Rc<Topic>, users: Rc<Users>, mut request: Request) -> Response {
-    let user = match user_of(&users, &mut request).await {
+async fn handle_request(topic: Rc<Topic>, users: Rc<Users>, mut request: Request) -> Response {
+    let user = match authenticate_request(&users, &mut request).await {
         Ok(user) => user,
         Err(response) => return response,
     };
     // A user without a client has the service's permissions.
     let key = ResponseCache::key(&request).filter(|_| user.client().is_none());
-    if let Some(known) = key.as_deref().and_then(|key| topic.answers.find(key)) {
+    if let Some(known) = key.as_deref().and_then(|key| topic.response_cache.find(key)) {
         return known;
     }
     let body = match request.body().await {
         Ok(body) => body,
         Err(rejected) => return rejected.into(),
     };
-    let asked = rest::Request {
+    let rest_request = rest::Request {
         method: &request.method,
         path: &request.path,
         query: &request.query,
@@ -143,49 +145,50 @@ async fn answer(topic: Rc<Topic>, users: Rc<Users>, mut request: Request) -> Res
         accept: request.accept(),
         body: &body,
     };
-    let response = match answer_from(&topic, &user, request.from, &asked).await {
+    let response = match handle_rest_request(&topic, &user, request.client_ip, &rest_request).await {
         Ok(response) => response,
-        Err(refusal) => rest::Response::refusal(rest::CONTENT_TYPE, &refusal),
+        Err(error) => rest::Response::from_error(rest::CONTENT_TYPE, &error),
     };
     let body = http_server::Body::from(response.body);
     let response = Response { status: response.status, content_type: response.content_type.map(str::to_owned), body };
     if let Some(key) = key {
         // There is no await between the lookup and this point, so the schemas are unchanged.
-        topic.answers.keep(key, &response);
+        topic.response_cache.insert(key, &response);
     }
     response
 }
 
-async fn answer_from(
+async fn handle_rest_request(
     topic: &Rc<Topic>,
     user: &User,
     from: IpAddr,
-    asked: &rest::Request<'_>,
-) -> Result<rest::Response, Refusal> {
-    topic.wait_until_read().await?;
+    rest_request: &rest::Request<'_>,
+) -> Result<rest::Response, RegistryError> {
+    topic.wait_until_loaded().await?;
     let respond = async || {
         // A request is authorized against the state that answers it, because aliases and IDs can change.
         let state = topic.state();
         if user.client().is_some() {
-            user.check(from, &Needed::for_path(&state, asked)).await?;
-            user.check(from, &Needed::for_body(&state, asked)).await?;
+            user.check(from, &RequiredPermission::for_path(&state, rest_request)).await?;
+            user.check(from, &RequiredPermission::for_body(&state, rest_request)).await?;
         }
-        Ok(rest::respond(&state, &topic.cluster(), asked))
+        Ok(rest::respond(&state, &topic.cluster(), rest_request))
     };
     let mut outcome = respond().await?;
-    if matches!(&outcome, Outcome::Answer(response) if response.status == 404 && response.content_type.is_some()) {
+    if matches!(&outcome, RouteOutcome::Respond(response) if response.status == 404 && response.content_type.is_some())
+    {
         // Another registry may have written it a moment ago.
         topic.catch_up().await?;
         outcome = respond().await?;
     }
     match outcome {
-        Outcome::Answer(response) => Ok(response),
-        Outcome::Change(change, pending) => {
+        RouteOutcome::Respond(response) => Ok(response),
+        RouteOutcome::Change(change, pending) => {
             // Most producers register a schema that already exists, which needs no write.
-            let known = topic.state().decide(&change).ok().filter(|decision| decision.records.is_empty());
+            let known = topic.state().plan_change(&change).ok().filter(|decision| decision.records.is_empty());
             let is_registration = matches!(change, Change::Register { .. });
             match known.filter(|_| is_registration) {
-                Some(decision) => Ok(pending.finish(Ok(decision.reply))),
+                Some(decision) => Ok(pending.finish(Ok(decision.response))),
                 None => Ok(pending.finish(topic.change(change).await)),
             }
         }

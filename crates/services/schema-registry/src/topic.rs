@@ -2,10 +2,10 @@
 
 pub(crate) mod writer;
 
-use crate::answers::ResponseCache;
-use crate::topic::writer::{PATIENCE, QueuedChange};
-use client::{Client, Error, Fold, PartitionRecords, StateTopic, read_state};
-use schema_formats::registry::{Change, Refusal, State};
+use crate::response_cache::ResponseCache;
+use crate::topic::writer::{QueuedChange, REQUEST_TIMEOUT};
+use client::{Client, Error, PartitionRecords, ReplayState, StateTopic, read_state};
+use schema_formats::registry::{Change, RegistryError, State};
 use serde_json::Value as Json;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use types::Timestamp;
 /// The topic name that Confluent uses, so that either registry can continue from the other's data.
 pub(crate) const TOPIC: &str = "_schemas";
 /// Maximum number of changes waiting to be written.
-const CHANGES_MAX: usize = 1024;
+const MAX_QUEUED_CHANGES: usize = 1024;
 
 /// Reads a cluster's schemas once. Returns an empty state if the topic does not exist.
 ///
@@ -43,33 +43,33 @@ fn apply(records: &PartitionRecords, state: &mut State) -> Result<BTreeSet<i64>,
 }
 
 /// The pending response to a queued change.
-pub(crate) type Answer = oneshot::Receiver<Result<Json, Refusal>>;
+pub(crate) type PendingResponse = oneshot::Receiver<Result<Json, RegistryError>>;
 
-pub(crate) async fn answered(answer: Answer) -> Result<Json, Refusal> {
-    answer.await.unwrap_or_else(|_| Err(Refusal::new(50001, "the registry is stopping")))
+pub(crate) async fn await_response(pending: PendingResponse) -> Result<Json, RegistryError> {
+    pending.await.unwrap_or_else(|_| Err(RegistryError::new(50001, "the registry is stopping")))
 }
 
 pub(crate) struct Topic {
     log: StateTopic,
     state: RefCell<State>,
     /// Cached responses for the current state.
-    pub(crate) answers: ResponseCache,
+    pub(crate) response_cache: ResponseCache,
     changes: mpsc::Sender<QueuedChange>,
 }
 
 impl Topic {
     /// Starts the tasks that consume the topic and write changes.
     pub(crate) fn open(client: Client) -> Rc<Topic> {
-        let (changes, asks) = mpsc::channel(CHANGES_MAX);
+        let (changes, change_rx) = mpsc::channel(MAX_QUEUED_CHANGES);
         let topic = Rc::new(Topic {
             log: StateTopic::new(client, TOPIC),
             state: RefCell::default(),
-            answers: ResponseCache::default(),
+            response_cache: ResponseCache::default(),
             changes,
         });
         let followed = Rc::clone(&topic);
-        tokio::task::spawn_local(async move { followed.log.follow(&*followed).await });
-        tokio::task::spawn_local(writer::run(Rc::clone(&topic), asks));
+        tokio::task::spawn_local(async move { followed.log.replay_forever(&*followed).await });
+        tokio::task::spawn_local(writer::run(Rc::clone(&topic), change_rx));
         topic
     }
 
@@ -87,8 +87,8 @@ impl Topic {
     }
 
     /// Returns a receiver of the read position, which is notified as the state changes.
-    pub(crate) fn positions(&self) -> watch::Receiver<i64> {
-        self.log.positions()
+    pub(crate) fn watch_position(&self) -> watch::Receiver<i64> {
+        self.log.watch_position()
     }
 
     /// Returns whether the record at this offset was committed.
@@ -97,64 +97,65 @@ impl Topic {
     }
 
     /// Waits until the initial read of the topic is complete.
-    pub(crate) async fn wait_until_read(&self) -> Result<(), Refusal> {
-        self.wait_for(0).await
+    pub(crate) async fn wait_until_loaded(&self) -> Result<(), RegistryError> {
+        self.wait_for_offset(0).await
     }
 
     /// Waits until all records before `end` are applied.
-    pub(crate) async fn wait_for(&self, end: i64) -> Result<(), Refusal> {
-        let late = || Refusal::new(50003, format!("{TOPIC} cannot be read: check the registry's log and try again"));
-        self.log.wait_for(end, PATIENCE).await.then_some(()).ok_or_else(late)
+    pub(crate) async fn wait_for_offset(&self, end: i64) -> Result<(), RegistryError> {
+        let late =
+            || RegistryError::new(50003, format!("{TOPIC} cannot be read: check the registry's log and try again"));
+        self.log.wait_until_applied(end, REQUEST_TIMEOUT).await.then_some(()).ok_or_else(late)
     }
 
     /// Waits until everything that any registry has written is applied.
-    pub(crate) async fn catch_up(&self) -> Result<(), Refusal> {
+    pub(crate) async fn catch_up(&self) -> Result<(), RegistryError> {
         let end = self.log.end().await;
-        let end = end.map_err(|error| Refusal::new(50003, format!("{TOPIC} cannot be read: {error}")))?;
-        self.wait_for(end).await
+        let end = end.map_err(|error| RegistryError::new(50003, format!("{TOPIC} cannot be read: {error}")))?;
+        self.wait_for_offset(end).await
     }
 
     /// Submits a change and waits for its result.
-    pub(crate) async fn change(&self, change: Change) -> Result<Json, Refusal> {
-        answered(self.ask(change).await).await
+    pub(crate) async fn change(&self, change: Change) -> Result<Json, RegistryError> {
+        await_response(self.enqueue(change).await).await
     }
 
     /// Queues a change for the writer.
-    pub(crate) async fn ask(&self, change: Change) -> Answer {
-        let (reply, answer) = oneshot::channel();
+    pub(crate) async fn enqueue(&self, change: Change) -> PendingResponse {
+        let (reply, pending) = oneshot::channel();
         // If the writer has exited, the change is dropped and the receiver reports it.
         drop(self.changes.send(QueuedChange { change, reply }).await);
-        answer
+        pending
     }
 }
 
-impl Fold for Topic {
-    fn begin_anew(&self) {
+impl ReplayState for Topic {
+    fn reset(&self) {
         *self.state.borrow_mut() = State::default();
-        self.answers.forget();
+        self.response_cache.clear();
     }
 
-    fn take(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, Error> {
+    fn apply(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, Error> {
         let mut state = self.state.borrow_mut();
         let committed = apply(records, &mut state)?;
-        reserve(records, &committed, &mut state);
-        self.answers.forget();
+        reserve_uncommitted_ids(records, &committed, &mut state);
+        self.response_cache.clear();
         Ok(committed)
     }
 }
 
 /// Reserves the IDs in records that were written but never committed. Confluent Schema Registry reads those records
 /// too, and would treat another schema with the same ID as an error.
-fn reserve(records: &PartitionRecords, committed: &BTreeSet<i64>, state: &mut State) {
+fn reserve_uncommitted_ids(records: &PartitionRecords, committed: &BTreeSet<i64>, state: &mut State) {
     let mut scratch = Vec::new();
     for batch in record::Batches::new(records.bytes()).map_while(Result::ok) {
         if !batch.header.is_transactional() || batch.header.is_control() {
             continue;
         }
-        let Ok(all) = batch.records(&mut scratch, record::DECOMPRESSED_BATCH_BYTES_MAX) else { continue };
+        let Ok(all) = batch.records(&mut scratch, record::MAX_DECOMPRESSED_BATCH_BYTES) else { continue };
         for record in all.flatten().filter(|record| !committed.contains(&record.offset.0)) {
             if let (Some(key), Some(value)) = (record.key, record.value) {
-                state.reserve(key, value);
+                state.reserve_id(key, value);
             }
         }
     }

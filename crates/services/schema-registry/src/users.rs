@@ -2,13 +2,13 @@
 //! same permissions as in the cluster. The cluster is queried for both, so nothing has to be configured twice.
 
 use crate::Cluster;
-use auth::{Credentials, claimed_user};
+use auth::{Credentials, unverified_user};
 use authorizer::{Operation, Resource};
-use client::{Admin, Client, ClientOptions, Rights};
+use client::{Admin, AuthorizedOperations, Client, ClientOptions};
 use http_server::Request;
-use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, OnBehalfOf, UserLogin};
-use schema_formats::registry::Refusal;
-use schema_formats::rest::{Needed, Of};
+use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, OnBehalfOf, UserLoginConfig};
+use schema_formats::registry::RegistryError;
+use schema_formats::rest::{AclResource, RequiredPermission};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,42 +19,42 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long verified credentials are cached. After that they are revalidated, in case the password has changed.
-const PASSWORD_HOLDS: Duration = Duration::from_secs(60);
+const CREDENTIALS_TTL: Duration = Duration::from_secs(60);
 /// How long a user's permissions are cached.
-const RIGHTS_HOLD: Duration = Duration::from_secs(5);
+const PERMISSIONS_TTL: Duration = Duration::from_secs(5);
 /// Maximum number of cached users.
 const USERS_MAX: usize = 1_000;
-const RIGHTS_MAX: usize = 10_000;
+const MAX_CACHED_PERMISSIONS: usize = 10_000;
 /// The number of trailing token characters used to distinguish tokens.
-const TAIL: usize = 16;
+const TOKEN_SUFFIX_LEN: usize = 16;
 
 /// How a service authenticates its users, and how it connects to the cluster for them.
 #[derive(Clone)]
 pub struct AuthConfig {
     /// The permissions of requests without credentials.
-    pub anonymous: Anonymous,
+    pub anonymous: AnonymousPolicy,
     /// How credentials are verified. If `None`, they are ignored.
-    pub logins: Option<Logins>,
+    pub login_config: Option<LoginConfig>,
     /// The node's own connection, for a service that a node has started. With it, requests are authorized for the
     /// user's real address. Without it, the brokers see the address of the service.
     pub node: Option<Cluster>,
     /// Callback for each authorization decision.
-    pub audit: Option<Audit>,
+    pub audit: Option<AuditCallback>,
 }
 
 impl AuthConfig {
     /// Creates a configuration without logins.
     #[must_use]
-    pub fn open(anonymous: Anonymous) -> AuthConfig {
-        AuthConfig { anonymous, logins: None, node: None, audit: None }
+    pub fn open(anonymous: AnonymousPolicy) -> AuthConfig {
+        AuthConfig { anonymous, login_config: None, node: None, audit: None }
     }
 }
 
 /// How requests without credentials are treated.
 #[derive(Clone)]
-pub enum Anonymous {
+pub enum AnonymousPolicy {
     /// Reject them.
-    Refused,
+    Rejected,
     /// Give them the permissions of an unauthenticated client.
     Client(Cluster),
     /// Give them the service's own permissions.
@@ -63,20 +63,20 @@ pub enum Anonymous {
 
 /// The SASL listener that verifies users' credentials.
 #[derive(Clone)]
-pub struct Logins {
+pub struct LoginConfig {
     /// The listener's addresses.
     pub bootstrap: String,
     /// The listener's mechanisms. A login tries each one that matches its credentials.
-    pub ways: Vec<UserLogin>,
+    pub mechanisms: Vec<UserLoginConfig>,
     /// The token claim that holds the username.
     pub subject_claim: String,
 }
 
-impl Logins {
+impl LoginConfig {
     /// Returns whether any mechanism accepts a password, which is what human users have.
     #[must_use]
-    pub fn take_passwords(&self) -> bool {
-        self.ways.iter().any(UserLogin::is_by_password)
+    pub fn accepts_passwords(&self) -> bool {
+        self.mechanisms.iter().any(UserLoginConfig::uses_password)
     }
 
     /// Returns the claimed, unverified username.
@@ -84,7 +84,9 @@ impl Logins {
         match credentials {
             Credentials::Password { user, .. } => user.clone(),
             // The cluster rejects a malformed token.
-            Credentials::Bearer(token) => claimed_user(token.reveal(), &self.subject_claim).unwrap_or_default(),
+            Credentials::Bearer(token) => {
+                unverified_user(token.expose_secret(), &self.subject_claim).unwrap_or_default()
+            }
         }
     }
 
@@ -94,11 +96,11 @@ impl Logins {
             Credentials::Password { user, .. } => user.clone(),
             Credentials::Bearer(token) => {
                 // Use only the end of the signature, which is useless to an attacker.
-                let token = token.reveal();
+                let token = token.expose_secret();
                 format!(
                     "{} {}",
                     self.name(credentials),
-                    token.get(token.len().saturating_sub(TAIL)..).unwrap_or_default()
+                    token.get(token.len().saturating_sub(TOKEN_SUFFIX_LEN)..).unwrap_or_default()
                 )
             }
         }
@@ -106,17 +108,17 @@ impl Logins {
 }
 
 /// A callback that receives authorization decisions.
-pub type Audit = Arc<dyn Fn(&Decided<'_>) + Send + Sync>;
+pub type AuditCallback = Arc<dyn Fn(&AuthzDecision<'_>) + Send + Sync>;
 
 /// An authorization decision.
 #[derive(Clone, Copy, Debug)]
-pub struct Decided<'a> {
+pub struct AuthzDecision<'a> {
     /// The service's name in the audit log.
     pub api: &'static str,
     /// The user's principal, such as `User:alice`.
     pub principal: &'a str,
     /// The client's address.
-    pub from: IpAddr,
+    pub client_ip: IpAddr,
     /// The requested operation.
     pub operation: Operation,
     /// The target resource.
@@ -131,12 +133,12 @@ pub struct Users {
     api: &'static str,
     auth_config: AuthConfig,
     /// Cached users, keyed by [`User::key`].
-    known: RefCell<BTreeMap<String, Known>>,
+    cache: RefCell<BTreeMap<String, CachedUser>>,
 }
 
-struct Known {
+struct CachedUser {
     credentials: Option<Credentials>,
-    shown: Instant,
+    verified_at: Instant,
     user: Rc<User>,
 }
 
@@ -145,55 +147,58 @@ impl Users {
     /// service `is_public` and the cluster has logins, anonymous requests are rejected.
     #[must_use]
     pub fn new(service: &'static str, api: &'static str, auth_config: AuthConfig, is_public: bool) -> Users {
-        let is_open = !is_public || auth_config.logins.is_none();
-        let anonymous = if is_open { auth_config.anonymous } else { Anonymous::Refused };
-        Users { service, api, auth_config: AuthConfig { anonymous, ..auth_config }, known: RefCell::default() }
+        let is_open = !is_public || auth_config.login_config.is_none();
+        let anonymous = if is_open { auth_config.anonymous } else { AnonymousPolicy::Rejected };
+        Users { service, api, auth_config: AuthConfig { anonymous, ..auth_config }, cache: RefCell::default() }
     }
 
     /// Authenticates a request that came from `host`, and returns its user.
     ///
     /// # Errors
     /// Returns 401 for invalid credentials, and 503 if the cluster cannot verify them.
-    pub async fn find(&self, credentials: Option<Credentials>, host: IpAddr) -> Result<Rc<User>, Refusal> {
-        let credentials = credentials.filter(|_| self.auth_config.logins.is_some());
-        let login = self.auth_config.logins.as_ref().zip(credentials.as_ref());
+    pub async fn find(&self, credentials: Option<Credentials>, host: IpAddr) -> Result<Rc<User>, RegistryError> {
+        let credentials = credentials.filter(|_| self.auth_config.login_config.is_some());
+        let login = self.auth_config.login_config.as_ref().zip(credentials.as_ref());
         let mut key = login.map(|(logins, credentials)| logins.key(credentials)).unwrap_or_default();
         if self.auth_config.node.is_some() {
             key = format!("{host} {key}");
         }
         let remembered = |fresh: bool| {
-            let known = self.known.borrow();
+            let known = self.cache.borrow();
             let found = known.get(&key).filter(|known| known.credentials == credentials);
-            let holds = |known: &&Known| !fresh || credentials.is_none() || known.shown.elapsed() < PASSWORD_HOLDS;
-            found.filter(holds).map(|known| Rc::clone(&known.user))
+            let is_valid =
+                |known: &&CachedUser| !fresh || credentials.is_none() || known.verified_at.elapsed() < CREDENTIALS_TTL;
+            found.filter(is_valid).map(|known| Rc::clone(&known.user))
         };
         if let Some(user) = remembered(true) {
             return Ok(user);
         }
         let cluster = match (login, &self.auth_config.anonymous) {
-            (Some((logins, credentials)), _) => self.show(logins, credentials).await.map(Some),
-            (None, Anonymous::Refused) => Err(Refusal::new(401, "log in with a name and a password of the cluster")),
-            (None, Anonymous::Client(cluster)) => Ok(Some(cluster.clone())),
-            (None, Anonymous::Trusted) => Ok(None),
+            (Some((logins, credentials)), _) => self.verify_credentials(logins, credentials).await.map(Some),
+            (None, AnonymousPolicy::Rejected) => {
+                Err(RegistryError::new(401, "log in with a name and a password of the cluster"))
+            }
+            (None, AnonymousPolicy::Client(cluster)) => Ok(Some(cluster.clone())),
+            (None, AnonymousPolicy::Trusted) => Ok(None),
         };
-        if cluster.as_ref().is_err_and(|refusal| refusal.code == 401) && remembered(false).is_some() {
-            self.known.borrow_mut().remove(&key);
+        if cluster.as_ref().is_err_and(|error| error.code == 401) && remembered(false).is_some() {
+            self.cache.borrow_mut().remove(&key);
         }
         let user = match (cluster?, remembered(false)) {
             (_, Some(user)) => user,
             (cluster, None) => {
-                let name = login.map_or_else(|| "ANONYMOUS".to_owned(), |(logins, given)| logins.name(given));
+                let name = login.map_or_else(|| "ANONYMOUS".to_owned(), |(logins, creds)| logins.name(creds));
                 let user = self.connect(cluster, &name, host, key.clone()).await?;
                 // Concurrent requests share the user that the first of them created.
                 remembered(false).unwrap_or_else(|| Rc::new(user))
             }
         };
-        let mut known = self.known.borrow_mut();
+        let mut known = self.cache.borrow_mut();
         if known.len() >= USERS_MAX {
-            known.retain(|_, known| known.shown.elapsed() < PASSWORD_HOLDS);
+            known.retain(|_, known| known.verified_at.elapsed() < CREDENTIALS_TTL);
         }
         if known.len() < USERS_MAX {
-            known.insert(key, Known { credentials, shown: Instant::now(), user: Rc::clone(&user) });
+            known.insert(key, CachedUser { credentials, verified_at: Instant::now(), user: Rc::clone(&user) });
         }
         Ok(user)
     }
@@ -203,10 +208,17 @@ impl Users {
     }
 
     /// Creates a user whose requests are authorized by `login`, or by the service's own login if there is none.
-    async fn connect(&self, login: Option<Cluster>, name: &str, host: IpAddr, key: String) -> Result<User, Refusal> {
-        let unreachable = |error| Refusal::new(50302, format!("the cluster cannot be reached: {error}"));
+    async fn connect(
+        &self,
+        login: Option<Cluster>,
+        name: &str,
+        host: IpAddr,
+        key: String,
+    ) -> Result<User, RegistryError> {
+        let unreachable = |error| RegistryError::new(50302, format!("the cluster cannot be reached: {error}"));
         let connect = async |bootstrap: &str, channel| {
-            Client::connect(bootstrap, ClientOptions { channel, api_timeout: crate::topic::writer::PATIENCE }).await
+            Client::connect(bootstrap, ClientOptions { channel, api_timeout: crate::topic::writer::REQUEST_TIMEOUT })
+                .await
         };
         let mut principal = format!("User:{name}");
         let client = match (login, &self.auth_config.node) {
@@ -224,26 +236,33 @@ impl Users {
             }
         };
         let audit = self.auth_config.audit.clone();
-        let account = (name != "ANONYMOUS").then(|| Arc::from(&*principal));
-        Ok(User { principal, account, key, client, rights: RefCell::default(), api: self.api, audit })
+        let memory_account = (name != "ANONYMOUS").then(|| Arc::from(&*principal));
+        Ok(User { principal, memory_account, key, client, permissions: RefCell::default(), api: self.api, audit })
     }
 
     /// Verifies credentials by logging in to the cluster. Returns the connection settings that worked.
-    async fn show(&self, logins: &Logins, credentials: &Credentials) -> Result<Cluster, Refusal> {
-        let unavailable = |why: String| Refusal::new(50302, format!("authentication is currently unavailable: {why}"));
+    async fn verify_credentials(
+        &self,
+        logins: &LoginConfig,
+        credentials: &Credentials,
+    ) -> Result<Cluster, RegistryError> {
+        let unavailable =
+            |message: String| RegistryError::new(50302, format!("authentication is currently unavailable: {message}"));
         let is_password = matches!(credentials, Credentials::Password { .. });
-        let what = if is_password { "a name and a password" } else { "a token" };
-        let mut last = Refusal::new(401, format!("the cluster does not support authentication with {what}"));
-        for way in logins.ways.iter().filter(|way| way.is_by_password() == is_password) {
-            let channel = self.channel(way.of(credentials).map_err(|error| unavailable(error.into()))?);
+        let credential_kind = if is_password { "a name and a password" } else { "a token" };
+        let mut last =
+            RegistryError::new(401, format!("the cluster does not support authentication with {credential_kind}"));
+        for mechanism in logins.mechanisms.iter().filter(|mechanism| mechanism.uses_password() == is_password) {
+            let channel =
+                self.channel(mechanism.for_credentials(credentials).map_err(|error| unavailable(error.into()))?);
             for address in logins.bootstrap.split(',') {
                 match Channel::connect(address.trim(), channel.clone()).await {
                     Ok(_) => return Ok(Cluster { bootstrap: logins.bootstrap.clone(), security: channel.security }),
-                    Err(ChannelError::Refused { reason, .. }) => {
+                    Err(ChannelError::AuthenticationFailed { reason, .. }) => {
                         tracing::debug!(%reason, "HTTP login rejected");
-                        last = Refusal::new(
+                        last = RegistryError::new(
                             401,
-                            format!("authentication failed: the cluster knows no user with such {what}"),
+                            format!("authentication failed: the cluster knows no user with such {credential_kind}"),
                         );
                         break;
                     }
@@ -259,13 +278,13 @@ impl Users {
 pub struct User {
     principal: String,
     /// The name that the memory of requests is charged to. `None` for an anonymous user.
-    account: Option<Arc<str>>,
+    memory_account: Option<Arc<str>>,
     key: String,
     /// The user's client; `None` if the user has the service's permissions.
     client: Option<Client>,
-    rights: RefCell<BTreeMap<Of, (Rights, Instant)>>,
+    permissions: RefCell<BTreeMap<AclResource, (AuthorizedOperations, Instant)>>,
     api: &'static str,
-    audit: Option<Audit>,
+    audit: Option<AuditCallback>,
 }
 
 impl fmt::Display for User {
@@ -279,8 +298,8 @@ impl User {
     ///
     /// # Errors
     /// See [`Request::set_authenticated`].
-    pub fn admit(&self, request: &mut Request) -> Result<(), http_server::Rejected> {
-        request.set_authenticated(self.account.clone())
+    pub fn apply_request_limits(&self, request: &mut Request) -> Result<(), http_server::LimitError> {
+        request.set_authenticated(self.memory_account.clone())
     }
 
     /// Returns the key that uniquely identifies this login.
@@ -300,60 +319,70 @@ impl User {
     ///
     /// # Errors
     /// Returns 403 for the first permission that is missing, and 503 if the cluster is unreachable.
-    pub async fn check(&self, from: IpAddr, needed: &[Needed]) -> Result<(), Refusal> {
+    pub async fn check(&self, from: IpAddr, needed: &[RequiredPermission]) -> Result<(), RegistryError> {
         for one in needed {
-            self.check_one(from, one).await?;
+            self.check_permission(from, one).await?;
         }
         Ok(())
     }
 
-    async fn check_one(&self, from: IpAddr, needed: &Needed) -> Result<(), Refusal> {
+    async fn check_permission(&self, client_ip: IpAddr, needed: &RequiredPermission) -> Result<(), RegistryError> {
         let Some(client) = &self.client else { return Ok(()) };
-        self.learn(client, &needed.any_of).await?;
+        self.fetch_permissions(client, &needed.any_of).await?;
         let is_allowed = {
-            let rights = self.rights.borrow();
-            let allows = |of: &Of| rights.get(of).is_some_and(|(rights, _)| rights.allow(needed.operation));
+            let permissions = self.permissions.borrow();
+            let allows = |target: &AclResource| {
+                permissions.get(target).is_some_and(|(permissions, _)| permissions.allow(needed.operation))
+            };
             needed.any_of.iter().any(allows)
         };
         let resource = match needed.any_of.first() {
-            Some(Of::Topic(name)) => Resource::topic(name),
-            Some(Of::Cluster) | None => Resource::CLUSTER,
+            Some(AclResource::Topic(name)) => Resource::topic(name),
+            Some(AclResource::Cluster) | None => Resource::CLUSTER,
         };
         let (api, principal, operation) = (self.api, &*self.principal, needed.operation);
-        let decided = Decided { api, principal, from, operation, resource, is_allowed };
+        let decided = AuthzDecision { api, principal, client_ip, operation, resource, is_allowed };
         self.audit.iter().for_each(|audit| audit(&decided));
         match is_allowed {
             true => Ok(()),
-            false => Err(Refusal::new(40301, format!("{self} is not authorized to {} {resource}", needed.operation))),
+            false => {
+                Err(RegistryError::new(40301, format!("{self} is not authorized to {} {resource}", needed.operation)))
+            }
         }
     }
 
-    async fn learn(&self, client: &Client, of: &[Of]) -> Result<(), Refusal> {
-        let is_open = |of: &&Of| self.rights.borrow().get(of).is_none_or(|(_, asked)| asked.elapsed() >= RIGHTS_HOLD);
-        let open: Vec<&Of> = of.iter().filter(is_open).collect();
+    async fn fetch_permissions(&self, client: &Client, resource: &[AclResource]) -> Result<(), RegistryError> {
+        let is_open = |resource: &&AclResource| {
+            self.permissions
+                .borrow()
+                .get(resource)
+                .is_none_or(|(_, fetched_at)| fetched_at.elapsed() >= PERMISSIONS_TTL)
+        };
+        let open: Vec<&AclResource> = resource.iter().filter(is_open).collect();
         let topics: Vec<&str> = open
             .iter()
-            .filter_map(|of| match of {
-                Of::Topic(name) => Some(name.as_str()),
-                Of::Cluster => None,
+            .filter_map(|resource| match resource {
+                AclResource::Topic(name) => Some(name.as_str()),
+                AclResource::Cluster => None,
             })
             .collect();
         let (admin, now) = (Admin::new(client.clone()), Instant::now());
-        let failed =
-            |error: client::Error| Refusal::new(50302, format!("failed to look up the user's permissions: {error}"));
+        let failed = |error: client::Error| {
+            RegistryError::new(50302, format!("failed to look up the user's permissions: {error}"))
+        };
         let mut learned = Vec::new();
         if !topics.is_empty() {
-            let rights = admin.rights_on_topics(&topics).await.map_err(failed)?;
-            learned.extend(topics.iter().map(|name| Of::Topic((*name).to_owned())).zip(rights));
+            let permissions = admin.topic_permissions(&topics).await.map_err(failed)?;
+            learned.extend(topics.iter().map(|name| AclResource::Topic((*name).to_owned())).zip(permissions));
         }
-        if open.contains(&&Of::Cluster) {
-            learned.push((Of::Cluster, admin.rights_on_cluster().await.map_err(failed)?));
+        if open.contains(&&AclResource::Cluster) {
+            learned.push((AclResource::Cluster, admin.cluster_permissions().await.map_err(failed)?));
         }
-        let mut rights = self.rights.borrow_mut();
-        if rights.len() + learned.len() > RIGHTS_MAX {
-            rights.clear();
+        let mut permissions = self.permissions.borrow_mut();
+        if permissions.len() + learned.len() > MAX_CACHED_PERMISSIONS {
+            permissions.clear();
         }
-        rights.extend(learned.into_iter().map(|(of, right)| (of, (right, now))));
+        permissions.extend(learned.into_iter().map(|(resource, right)| (resource, (right, now))));
         Ok(())
     }
 }
@@ -362,12 +391,12 @@ impl User {
 ///
 /// # Errors
 /// Returns the response for invalid credentials, or for a user over the memory budget.
-pub async fn user_of(users: &Users, request: &mut Request) -> Result<Rc<User>, http_server::Response> {
-    let user = users.find(request.credentials()?, request.from).await.map_err(|refusal| {
-        let refused = schema_formats::rest::Response::refusal("application/json", &refusal);
-        let (status, content_type) = (refused.status, refused.content_type.map(str::to_owned));
-        http_server::Response { status, content_type, body: http_server::Body::from(refused.body) }
+pub async fn authenticate_request(users: &Users, request: &mut Request) -> Result<Rc<User>, http_server::Response> {
+    let user = users.find(request.credentials()?, request.client_ip).await.map_err(|error| {
+        let error_response = schema_formats::rest::Response::from_error("application/json", &error);
+        let (status, content_type) = (error_response.status, error_response.content_type.map(str::to_owned));
+        http_server::Response { status, content_type, body: http_server::Body::from(error_response.body) }
     })?;
-    user.admit(request)?;
+    user.apply_request_limits(request)?;
     Ok(user)
 }

@@ -1,8 +1,8 @@
 //! How a service reaches its cluster and authenticates its users, as data that can be sent to another process.
 
 use auth::Mechanism;
-use network::{ClientSecurity, TlsServer, TlsSettings, UserLogin};
-use schema_registry::{Anonymous, AuthConfig, Cluster, Logins};
+use network::{ClientSecurity, TlsServer, TlsSettings, UserLoginConfig};
+use schema_registry::{AnonymousPolicy, AuthConfig, Cluster, LoginConfig};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub enum AnonymousAccess {
 
 /// The SASL listener that verifies users' credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LoginAccess {
+pub struct LoginSettings {
     /// The listener.
     pub endpoint: Endpoint,
     /// The names of the listener's SASL mechanisms.
@@ -45,7 +45,7 @@ pub struct ClusterAccess {
     /// The permissions of requests without credentials.
     pub anonymous: AnonymousAccess,
     /// Where users log in, if they can.
-    pub logins: Option<LoginAccess>,
+    pub logins: Option<LoginSettings>,
     /// Whether the service connects as a node of a cluster with an authorizer, and so can act on behalf of users.
     pub acts_for_users: bool,
     /// The `ssl.*` configuration for `https://` listeners. May contain secrets.
@@ -84,15 +84,15 @@ impl ClusterAccess {
     /// Fails if a setting is invalid or a key store cannot be read.
     pub fn auth_config(&self) -> Result<AuthConfig, AccessError> {
         let anonymous = match &self.anonymous {
-            AnonymousAccess::Rejected => Anonymous::Refused,
+            AnonymousAccess::Rejected => AnonymousPolicy::Rejected,
             AnonymousAccess::Listener(address) => {
-                Anonymous::Client(Cluster { bootstrap: address.clone(), security: None })
+                AnonymousPolicy::Client(Cluster { bootstrap: address.clone(), security: None })
             }
-            AnonymousAccess::Trusted => Anonymous::Trusted,
+            AnonymousAccess::Trusted => AnonymousPolicy::Trusted,
         };
-        let logins = self.logins.as_ref().map(LoginAccess::logins).transpose()?;
+        let login_config = self.logins.as_ref().map(LoginSettings::to_login_config).transpose()?;
         let node = self.acts_for_users.then(|| self.cluster()).transpose()?;
-        Ok(AuthConfig { anonymous, logins, node, audit: None })
+        Ok(AuthConfig { anonymous, login_config, node, audit: None })
     }
 
     /// Loads the certificate for `https://` listeners, if there is one.
@@ -105,16 +105,16 @@ impl ClusterAccess {
     }
 }
 
-impl LoginAccess {
-    fn logins(&self) -> Result<Logins, AccessError> {
+impl LoginSettings {
+    fn to_login_config(&self) -> Result<LoginConfig, AccessError> {
         let properties = self.endpoint.properties.clone();
         let claim = properties.get("sasl.oauthbearer.sub.claim.name").filter(|claim| !claim.is_empty());
         let subject_claim = claim.map_or("sub", String::as_str).to_owned();
         let lookup = Arc::new(move |name: &str| properties.get(name).cloned());
-        let mut ways = Vec::new();
+        let mut mechanisms = Vec::new();
         for name in &self.mechanisms {
-            ways.push(UserLogin::new(Mechanism::parse(name).map_err(invalid)?, lookup.clone()));
+            mechanisms.push(UserLoginConfig::new(Mechanism::parse(name).map_err(invalid)?, lookup.clone()));
         }
-        Ok(Logins { bootstrap: self.endpoint.bootstrap.clone(), ways, subject_claim })
+        Ok(LoginConfig { bootstrap: self.endpoint.bootstrap.clone(), mechanisms, subject_claim })
     }
 }

@@ -2,13 +2,13 @@
 
 use crate::access::AccessError;
 use crate::limits::{exit_with_parent, limit_memory};
-use crate::protocol::{Call, Hello, LaunchConfig, NodeApi, OwnedAction, Port, StoredCredential, VERSION, send};
+use crate::protocol::{Hello, LaunchConfig, NodeApi, NodeCall, OwnedAction, Port, StoredCredential, VERSION, send};
 use auth::{ScramCredential, ScramHash};
 use authorizer::{Action, Principal};
 use http_server::{Limits, Listener, MemoryBudget};
 use parking_lot::Mutex;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use schema_registry::{AuthConfig, Decided};
+use schema_registry::{AuthConfig, AuthzDecision};
 use serde::de::DeserializeOwned;
 use std::io::{self, BufRead, BufReader, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -89,9 +89,10 @@ impl Child {
         let mut config = self.launch.access.auth_config()?;
         if self.launch.is_audited {
             let node = Arc::clone(&self.node);
-            config.audit = Some(Arc::new(move |decided: &Decided<'_>| {
-                let Decided { api, principal, from: host, operation, resource, is_allowed } = *decided;
-                let principal = Principal::parse(principal).unwrap_or(Principal { kind: "User", name: principal });
+            config.audit = Some(Arc::new(move |decided: &AuthzDecision<'_>| {
+                let AuthzDecision { api, principal, client_ip: host, operation, resource, is_allowed } = *decided;
+                let principal =
+                    Principal::parse(principal).unwrap_or(Principal { resource_type: "User", name: principal });
                 node.audit(api, &Action { principal, host, operation, resource }, is_allowed);
             }));
         }
@@ -105,11 +106,11 @@ pub struct NodeLink(Mutex<BufReader<UnixStream>>);
 impl NodeLink {
     /// Reports that this process serves its ports.
     pub fn report_ready(&self) {
-        self.call(&Call::Ready)
+        self.call(&NodeCall::Ready)
     }
 
     /// Calls the node. Exits the process if the node is gone, because no authorization decision is safe without it.
-    fn call<T: DeserializeOwned>(&self, call: &Call) -> T {
+    fn call<T: DeserializeOwned>(&self, call: &NodeCall) -> T {
         let mut socket = self.0.lock();
         send(socket.get_ref(), call).and_then(|()| receive(&mut socket)).unwrap_or_else(|_| std::process::exit(1))
     }
@@ -118,14 +119,14 @@ impl NodeLink {
 impl NodeApi for NodeLink {
     fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
         is_valid_name(action.resource.name)
-            && self.call(&Call::Authorize { api: api.map(str::to_owned), action: OwnedAction::new(action) })
+            && self.call(&NodeCall::Authorize { api: api.map(str::to_owned), action: OwnedAction::new(action) })
     }
 
     fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
         let name = action.resource.name;
         let resource =
             authorizer::Resource { name: &name[..name.floor_char_boundary(NAME_BYTES_MAX)], ..action.resource };
-        self.call(&Call::Audit {
+        self.call(&NodeCall::Audit {
             api: api.to_owned(),
             action: OwnedAction::new(&Action { resource, ..*action }),
             is_allowed,
@@ -133,7 +134,7 @@ impl NodeApi for NodeLink {
     }
 
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
-        let call = Call::ScramCredential { is_sha512: hash == ScramHash::Sha512, user: user.to_owned() };
+        let call = NodeCall::ScramCredential { is_sha512: hash == ScramHash::Sha512, user: user.to_owned() };
         let stored = is_valid_name(user).then(|| self.call::<Option<StoredCredential>>(&call))??;
         let StoredCredential { salt, stored_key, server_key, iterations } = stored;
         Some(ScramCredential { salt, stored_key, server_key, iterations })

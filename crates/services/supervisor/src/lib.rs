@@ -19,7 +19,7 @@ mod limits;
 mod protocol;
 mod supervisor;
 
-pub use access::{AccessError, AnonymousAccess, ClusterAccess, Endpoint, LoginAccess};
+pub use access::{AccessError, AnonymousAccess, ClusterAccess, Endpoint, LoginSettings};
 pub use child::{AttachError, Child, NodeLink};
 pub use limits::{exit_with_parent, limit_memory};
 pub use protocol::{LaunchConfig, NodeApi, Port};

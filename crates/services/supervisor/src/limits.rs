@@ -30,11 +30,11 @@ pub fn limit_memory(bytes_max: usize) -> io::Result<()> {
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "1000") {
         tracing::debug!(%error, "failed to raise the OOM score");
     }
-    anonymous_bytes("self")?;
+    anonymous_rss_bytes("self")?;
     let watch = move || {
         loop {
             // Reading fails while the process has no free file descriptor.
-            if anonymous_bytes("self").is_ok_and(|bytes| bytes > bytes_max) {
+            if anonymous_rss_bytes("self").is_ok_and(|bytes| bytes > bytes_max) {
                 // Logging could block on a full pipe. The parent reports the exit status.
                 std::process::exit(OUT_OF_MEMORY_STATUS);
             }
@@ -45,7 +45,7 @@ pub fn limit_memory(bytes_max: usize) -> io::Result<()> {
 }
 
 /// Returns a process's anonymous (not file-backed) resident memory. `process` is a PID or `self`.
-pub(crate) fn anonymous_bytes(process: impl std::fmt::Display) -> io::Result<usize> {
+pub(crate) fn anonymous_rss_bytes(process: impl std::fmt::Display) -> io::Result<usize> {
     let statm = std::fs::read_to_string(format!("/proc/{process}/statm"))?;
     let pages = |field| statm.split(' ').nth(field).and_then(|pages| pages.parse::<usize>().ok());
     let (resident, shared) = pages(1).zip(pages(2)).ok_or(io::ErrorKind::InvalidData)?;

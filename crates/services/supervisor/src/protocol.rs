@@ -11,7 +11,7 @@ use std::net::IpAddr;
 /// The release of this executable.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The maximum size of a call from a child.
-pub(crate) const CALL_BYTES_MAX: usize = 1 << 20;
+pub(crate) const MAX_CALL_BYTES: usize = 1 << 20;
 
 /// A port that a child serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ pub trait NodeApi: Send + Sync {
 
 /// A call from a child. Each gets one response.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Call {
+pub(crate) enum NodeCall {
     /// The child serves its ports. The response is `null`.
     Ready,
     /// The response is a boolean.
@@ -100,13 +100,14 @@ impl OwnedAction {
             principal: action.principal.to_string(),
             host: action.host,
             operation: action.operation.code(),
-            resource_type: action.resource.kind.code(),
+            resource_type: action.resource.resource_type.code(),
             resource_name: action.resource.name.to_owned(),
         }
     }
 
-    pub(crate) fn borrow(&self) -> Option<Action<'_>> {
-        let resource = Resource { kind: ResourceType::from_code(self.resource_type)?, name: &self.resource_name };
+    pub(crate) fn as_action(&self) -> Option<Action<'_>> {
+        let resource =
+            Resource { resource_type: ResourceType::from_code(self.resource_type)?, name: &self.resource_name };
         let (principal, operation) = (Principal::parse(&self.principal)?, Operation::from_code(self.operation)?);
         Some(Action { principal, host: self.host, operation, resource })
     }

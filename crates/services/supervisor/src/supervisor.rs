@@ -8,9 +8,9 @@
 //! | backing off | the back-off ends | starting |
 //! | any | the [`Supervisor`] is dropped: SIGTERM, then SIGKILL after [`STOP_TIMEOUT`] | stopped |
 
-use crate::limits::{OUT_OF_MEMORY_STATUS, anonymous_bytes};
+use crate::limits::{OUT_OF_MEMORY_STATUS, anonymous_rss_bytes};
 use crate::protocol::{
-    CALL_BYTES_MAX, Call, Hello, LaunchConfig, NodeApi, Port, PortSpec, StoredCredential, VERSION, send,
+    Hello, LaunchConfig, MAX_CALL_BYTES, NodeApi, NodeCall, Port, PortSpec, StoredCredential, VERSION, send,
 };
 use auth::ScramHash;
 use http_server::Listener;
@@ -31,9 +31,9 @@ use std::time::{Duration, Instant};
 use telemetry::ServiceStatus;
 
 /// The backoff before the first restart. It doubles with each further failure.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// The maximum backoff. After a child has run this long, the backoff resets to [`BACKOFF_MIN`].
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+/// The maximum backoff. After a child has run this long, the backoff resets to [`MIN_BACKOFF`].
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// How long a child may take to stop. SQL queries commit in this time.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the configuration is checked for changes.
@@ -50,7 +50,7 @@ pub struct ProcessSpec {
     /// The ports that the process serves.
     pub listeners: Vec<(Port, Listener)>,
     /// Returns the current configuration of the process.
-    pub launch: Box<dyn Fn() -> LaunchConfig + Send>,
+    pub launch_config: Box<dyn Fn() -> LaunchConfig + Send>,
     /// Handles calls from the process. `None` denies every authorization request.
     pub node: Option<Arc<dyn NodeApi>>,
 }
@@ -92,8 +92,9 @@ impl Supervisor {
     /// Fails if the supervising thread cannot be spawned.
     pub fn start(spec: ProcessSpec) -> io::Result<Supervisor> {
         let shared = Arc::new(Shared { name: spec.name, state: Mutex::default(), changed: Condvar::new() });
-        let own = Arc::clone(&shared);
-        let thread = std::thread::Builder::new().name("supervisor".to_owned()).spawn(move || own.supervise(&spec))?;
+        let thread_shared = Arc::clone(&shared);
+        let thread =
+            std::thread::Builder::new().name("supervisor".to_owned()).spawn(move || thread_shared.supervise(&spec))?;
         Ok(Supervisor { shared, thread: Some(thread) })
     }
 
@@ -109,7 +110,7 @@ impl Supervisor {
                 pid,
                 is_up: state.is_up,
                 restarts: state.restarts,
-                memory_bytes: pid.and_then(|pid| anonymous_bytes(pid).ok()).unwrap_or(0),
+                memory_bytes: pid.and_then(|pid| anonymous_rss_bytes(pid).ok()).unwrap_or(0),
                 last_failure: state.last_failure.clone(),
             }
         })
@@ -137,13 +138,13 @@ impl Drop for Supervisor {
 impl Shared {
     #[expect(clippy::disallowed_methods, reason = "child processes run in real time, and never in the simulator")]
     fn supervise(&self, spec: &ProcessSpec) {
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = MIN_BACKOFF;
         loop {
             let started = Instant::now();
             let served = self.run_child(spec);
             let reason = self.reap(served);
-            if started.elapsed() >= BACKOFF_MAX {
-                backoff = BACKOFF_MIN;
+            if started.elapsed() >= MAX_BACKOFF {
+                backoff = MIN_BACKOFF;
             }
             let mut state = self.state.lock();
             if state.is_stopping {
@@ -155,7 +156,7 @@ impl Shared {
             });
             self.changed.wait_while_for(&mut state, |state| !state.is_stopping, backoff);
             state.restarts += 1;
-            backoff = BACKOFF_MAX.min(2 * backoff);
+            backoff = MAX_BACKOFF.min(2 * backoff);
         }
     }
 
@@ -177,7 +178,7 @@ impl Shared {
         }
         // `command` holds the child's end of the socket, which would hide the child's exit.
         drop(command);
-        let launch = (spec.launch)();
+        let launch = (spec.launch_config)();
         send_hello(&socket, launch.clone(), &spec.listeners)?;
         self.handle_calls(&socket, spec, &launch)
     }
@@ -187,12 +188,12 @@ impl Shared {
         let (mut reader, mut line) = (BufReader::new(socket), Vec::new());
         let (mut polled, mut stop_deadline) = (Instant::now(), None);
         loop {
-            match reader.by_ref().take((CALL_BYTES_MAX - line.len()) as u64).read_until(b'\n', &mut line) {
+            match reader.by_ref().take((MAX_CALL_BYTES - line.len()) as u64).read_until(b'\n', &mut line) {
                 Ok(_) if line.ends_with(b"\n") => {
                     self.respond(socket, spec.node.as_deref(), serde_json::from_slice(&line)?)?;
                     line.clear();
                 }
-                Ok(_) if line.len() == CALL_BYTES_MAX => return Err(io::Error::other("a call is too large")),
+                Ok(_) if line.len() == MAX_CALL_BYTES => return Err(io::Error::other("a call is too large")),
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
@@ -203,7 +204,7 @@ impl Shared {
             polled = Instant::now();
             match stop_deadline {
                 Some(deadline) if polled >= deadline => return Err(io::Error::other("it did not stop in time")),
-                None if (spec.launch)() != *launch => {
+                None if (spec.launch_config)() != *launch => {
                     tracing::info!(service = self.name, "security settings changed; restarting the service process");
                     self.state.lock().signal(Signal::TERM);
                     stop_deadline = Some(polled + STOP_TIMEOUT);
@@ -213,23 +214,23 @@ impl Shared {
         }
     }
 
-    fn respond(&self, socket: &UnixStream, node: Option<&dyn NodeApi>, call: Call) -> io::Result<()> {
+    fn respond(&self, socket: &UnixStream, node: Option<&dyn NodeApi>, call: NodeCall) -> io::Result<()> {
         match call {
-            Call::Ready => {
+            NodeCall::Ready => {
                 self.state.lock().is_up = true;
                 send(socket, &())
             }
-            Call::Authorize { api, action } => {
-                let asked = node.zip(action.borrow());
-                send(socket, &asked.is_some_and(|(node, action)| node.authorize(api.as_deref(), &action)))
+            NodeCall::Authorize { api, action } => {
+                let request = node.zip(action.as_action());
+                send(socket, &request.is_some_and(|(node, action)| node.authorize(api.as_deref(), &action)))
             }
-            Call::Audit { api, action, is_allowed } => {
-                if let Some((node, action)) = node.zip(action.borrow()) {
+            NodeCall::Audit { api, action, is_allowed } => {
+                if let Some((node, action)) = node.zip(action.as_action()) {
                     node.audit(&api, &action, is_allowed);
                 }
                 send(socket, &())
             }
-            Call::ScramCredential { is_sha512, user } => {
+            NodeCall::ScramCredential { is_sha512, user } => {
                 let hash = if is_sha512 { ScramHash::Sha512 } else { ScramHash::Sha256 };
                 let found = node.and_then(|node| node.scram_credential(hash, &user));
                 let stored = found.map(|auth::ScramCredential { salt, stored_key, server_key, iterations }| {

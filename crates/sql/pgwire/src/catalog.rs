@@ -2,18 +2,18 @@
 // tidy: table, because each system table's columns are listed here once
 
 use crate::datum::Datum;
-use crate::types::{ALL, Kind};
+use crate::types::{ALL, PgType};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The OID of `pg_class` itself.
-pub(crate) const PG_CLASS: i64 = 1259;
+pub(crate) const PG_CLASS_OID: i64 = 1259;
 
 /// Each system table's name and columns, with abbreviated types. Numbers: `i` is `int4`, `h` is `int2`, `l` is `int8`,
 /// `f` is `float4`, `o` is `oid`, `x` is `xid`. Strings: `n` is `name`, `t` is `text`, `v` is `varchar`, `c` is
 /// `"char"`, `e` is `pg_node_tree`. Also, `b` is `bool`, `p` is `regproc` and `z` is `timestamptz`. Other types are
 /// spelled out.
-const TABLES: &[(&str, &str)] = &[
+const SYSTEM_TABLES: &[(&str, &str)] = &[
     (
         "pg_class",
         "oid:o relname:n relnamespace:o reltype:o reloftype:o relowner:o relam:o relfilenode:o reltablespace:o relpages:i reltuples:f relallvisible:i reltoastrelid:o relhasindex:b relisshared:b relpersistence:c relkind:c relnatts:h relchecks:h relhasrules:b relhastriggers:b relhassubclass:b relrowsecurity:b relforcerowsecurity:b relispopulated:b relreplident:c relispartition:b relrewrite:o relfrozenxid:x relminmxid:x relacl:aclitem[] reloptions:text[] relpartbound:e",
@@ -206,13 +206,13 @@ pub fn setting(name: &str) -> Option<&'static str> {
 }
 
 /// OIDs of the schemas, the only user and the only database.
-pub(crate) const PG_CATALOG: i64 = 11;
-pub(crate) const PUBLIC: i64 = 2200;
+pub(crate) const PG_CATALOG_OID: i64 = 11;
+pub(crate) const PUBLIC_SCHEMA_OID: i64 = 2200;
 const INFORMATION_SCHEMA: i64 = 13_000;
 const OWNER: i64 = 10;
-const DATABASE: i64 = 16_383;
+const DATABASE_OID: i64 = 16_383;
 /// The first OID of user objects.
-const FIRST: i64 = 16_384;
+const FIRST_USER_OID: i64 = 16_384;
 /// The name of the only user.
 pub(crate) const USER: &str = "thalweg";
 
@@ -222,7 +222,7 @@ pub struct Relation {
     /// The relation name.
     pub name: String,
     /// The columns, with key columns first.
-    pub columns: Vec<(String, Kind)>,
+    pub columns: Vec<(String, PgType)>,
     /// The number of primary key columns; 0 if there is no key.
     pub keys: usize,
     /// The defining statement, if the relation is a view.
@@ -242,13 +242,13 @@ impl Relation {
 
 fn oid_of(name: &str) -> i64 {
     let hash = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    FIRST + i64::from(hash >> 2)
+    FIRST_USER_OID + i64::from(hash >> 2)
 }
 
 /// Rows with named columns.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
-    pub(crate) columns: Vec<(String, Kind)>,
+    pub(crate) columns: Vec<(String, PgType)>,
     pub(crate) rows: Vec<Vec<Datum>>,
 }
 
@@ -261,36 +261,36 @@ pub struct Catalog {
     tables: BTreeMap<&'static str, Arc<Table>>,
 }
 
-fn kind_of(short: &str) -> Kind {
+fn type_from_abbreviation(short: &str) -> PgType {
     match short {
-        "i" => Kind::INT4,
-        "h" => Kind::INT2,
-        "o" => Kind::OID,
-        "b" => Kind::BOOL,
-        "c" => Kind::CHAR,
-        "n" => Kind::NAME,
-        "t" => Kind::TEXT,
-        "v" => Kind::VARCHAR,
-        "e" => Kind::NODE_TREE,
-        "p" => Kind::REGPROC,
-        "x" => Kind::XID,
-        "l" => Kind::INT8,
-        "f" => Kind::FLOAT4,
-        "z" => Kind::TIMESTAMPTZ,
-        other => Kind::named(other).unwrap_or(Kind::TEXT),
+        "i" => PgType::INT4,
+        "h" => PgType::INT2,
+        "o" => PgType::OID,
+        "b" => PgType::BOOL,
+        "c" => PgType::CHAR,
+        "n" => PgType::NAME,
+        "t" => PgType::TEXT,
+        "v" => PgType::VARCHAR,
+        "e" => PgType::NODE_TREE,
+        "p" => PgType::REGPROC,
+        "x" => PgType::XID,
+        "l" => PgType::INT8,
+        "f" => PgType::FLOAT4,
+        "z" => PgType::TIMESTAMPTZ,
+        other => PgType::from_name(other).unwrap_or(PgType::TEXT),
     }
 }
 
 impl Table {
     /// Adds a row. Unlisted columns get their type's empty value.
     fn add(&mut self, values: &[(&str, Datum)]) {
-        let value = |(name, of): &(String, Kind)| match values.iter().find(|(known, _)| known == name) {
+        let value = |(name, ty): &(String, PgType)| match values.iter().find(|(known, _)| known == name) {
             Some((_, value)) => value.clone(),
-            None => match *of {
-                Kind::BOOL => Datum::Bool(false),
-                Kind::CHAR => Datum::text(""),
-                Kind::REGPROC => Datum::Named(0, "-".into()),
-                of if of.is_number() => Datum::Int(0),
+            None => match *ty {
+                PgType::BOOL => Datum::Bool(false),
+                PgType::CHAR => Datum::text(""),
+                PgType::REGPROC => Datum::NamedOid(0, "-".into()),
+                ty if ty.is_number() => Datum::Int(0),
                 _ => Datum::Null,
             },
         };
@@ -313,12 +313,12 @@ impl Catalog {
     pub fn new(relations: Vec<Relation>, database: &str, version: &str) -> Catalog {
         let table = |(name, columns): &(&'static str, &str)| {
             let column = |column: &str| {
-                let (name, of) = column.split_once(':').expect("each column has a type");
-                (name.to_owned(), kind_of(of))
+                let (name, ty) = column.split_once(':').expect("each column has a type");
+                (name.to_owned(), type_from_abbreviation(ty))
             };
             (*name, Table { columns: columns.split(' ').map(column).collect(), rows: Vec::new() })
         };
-        let mut tables: BTreeMap<&'static str, Table> = TABLES.iter().map(table).collect();
+        let mut tables: BTreeMap<&'static str, Table> = SYSTEM_TABLES.iter().map(table).collect();
         let mut fill = SystemTableBuilder { tables: &mut tables, database };
         fill.server();
         fill.types();
@@ -329,7 +329,7 @@ impl Catalog {
 
     /// Returns the name of the relation that a scan reads.
     #[must_use]
-    pub fn name_of(&self, scan: &crate::Scan) -> &str {
+    pub fn relation_name(&self, scan: &crate::Scan) -> &str {
         &self.relations[scan.relation].name
     }
 
@@ -344,61 +344,64 @@ impl Catalog {
 
     /// Looks up a user relation and returns its index.
     pub(crate) fn relation(&self, schema: Option<&str>, name: &str) -> Option<usize> {
-        let is_here = schema.is_none_or(|schema| schema == "public");
-        self.relations.iter().position(|relation| is_here && relation.name == name)
+        let is_public = schema.is_none_or(|schema| schema == "public");
+        self.relations.iter().position(|relation| is_public && relation.name == name)
     }
 
     /// Resolves an object given by OID or by name to both.
-    pub(crate) fn named(&self, value: &Datum, of: Kind) -> Option<Datum> {
-        let (table, name, number) = match of {
-            Kind::REGCLASS => ("pg_class", "relname", "oid"),
-            Kind::REGNAMESPACE => ("pg_namespace", "nspname", "oid"),
-            Kind::REGTYPE => ("pg_type", "typname", "oid"),
+    pub(crate) fn resolve_object(&self, value: &Datum, ty: PgType) -> Option<Datum> {
+        let (table, name, number) = match ty {
+            PgType::REGCLASS => ("pg_class", "relname", "oid"),
+            PgType::REGNAMESPACE => ("pg_namespace", "nspname", "oid"),
+            PgType::REGTYPE => ("pg_type", "typname", "oid"),
             _ => {
                 return Some(match value {
-                    Datum::Text(name) => Datum::Named(0, name.rsplit('.').next().unwrap_or(name).into()),
+                    Datum::Text(name) => Datum::NamedOid(0, name.rsplit('.').next().unwrap_or(name).into()),
                     Datum::Int(number) => {
-                        Datum::Named(*number, if *number == 0 { "-".into() } else { number.to_string().into() })
+                        Datum::NamedOid(*number, if *number == 0 { "-".into() } else { number.to_string().into() })
                     }
                     other => other.clone(),
                 });
             }
         };
         let table = &self.tables[table];
-        let place =
-            |wanted: &str| table.columns.iter().position(|(name, _)| name == wanted).expect("it is in the table");
-        let (name, number) = (place(name), place(number));
-        let wanted = match value {
+        let column_index =
+            |target: &str| table.columns.iter().position(|(name, _)| name == target).expect("it is in the table");
+        let (name, number) = (column_index(name), column_index(number));
+        let target = match value {
             Datum::Text(text) => match text.parse() {
                 Ok(number) => Datum::Int(number),
                 Err(_) => {
                     let last = text.rsplit('.').next().unwrap_or(text).trim_matches('"');
-                    let known =
-                        if of == Kind::REGTYPE { Kind::named(last).and_then(Kind::row).map(|row| row.1) } else { None };
-                    text_of_name(known.unwrap_or(last))
+                    let known = if ty == PgType::REGTYPE {
+                        PgType::from_name(last).and_then(PgType::row).map(|row| row.1)
+                    } else {
+                        None
+                    };
+                    name_datum(known.unwrap_or(last))
                 }
             },
-            Datum::Named(number, _) => Datum::Int(*number),
+            Datum::NamedOid(number, _) => Datum::Int(*number),
             other => other.clone(),
         };
-        let is_it = |row: &&Vec<Datum>| row[if matches!(wanted, Datum::Int(_)) { number } else { name }] == wanted;
-        let found = table.rows.iter().find(is_it);
-        match (found, &wanted) {
+        let is_match = |row: &&Vec<Datum>| row[if matches!(target, Datum::Int(_)) { number } else { name }] == target;
+        let found = table.rows.iter().find(is_match);
+        match (found, &target) {
             (Some(row), _) => {
                 let oid = row[number].as_int()?;
                 let name =
-                    if of == Kind::REGTYPE { Kind(u32::try_from(oid).ok()?).name() } else { row[name].to_text() };
-                Some(Datum::Named(oid, name.into()))
+                    if ty == PgType::REGTYPE { PgType(u32::try_from(oid).ok()?).name() } else { row[name].to_text() };
+                Some(Datum::NamedOid(oid, name.into()))
             }
             // An unknown OID is displayed as a number.
-            (None, Datum::Int(0)) => Some(Datum::Named(0, "-".into())),
-            (None, Datum::Int(number)) => Some(Datum::Named(*number, number.to_string().into())),
+            (None, Datum::Int(0)) => Some(Datum::NamedOid(0, "-".into())),
+            (None, Datum::Int(number)) => Some(Datum::NamedOid(*number, number.to_string().into())),
             (None, _) => None,
         }
     }
 }
 
-fn text_of_name(name: &str) -> Datum {
+fn name_datum(name: &str) -> Datum {
     Datum::text(name)
 }
 
@@ -415,14 +418,16 @@ impl SystemTableBuilder<'_> {
 
     fn server(&mut self) {
         let database = text(self.database);
-        for (oid, name) in [(PG_CATALOG, "pg_catalog"), (PUBLIC, "public"), (INFORMATION_SCHEMA, "information_schema")]
+        for (oid, name) in
+            [(PG_CATALOG_OID, "pg_catalog"), (PUBLIC_SCHEMA_OID, "public"), (INFORMATION_SCHEMA, "information_schema")]
         {
             self.add("pg_namespace", &[("oid", int(oid)), ("nspname", text(name)), ("nspowner", int(OWNER))]);
             let names = [("catalog_name", database.clone()), ("schema_name", text(name)), ("schema_owner", text(USER))];
             self.add("information_schema.schemata", &names);
         }
         let collation = [("datcollate", text("C.UTF-8")), ("datctype", text("C.UTF-8")), ("datlocprovider", text("c"))];
-        let named = [("oid", int(DATABASE + 1)), ("datname", database), ("datdba", int(OWNER)), ("encoding", int(6))];
+        let named =
+            [("oid", int(DATABASE_OID + 1)), ("datname", database), ("datdba", int(OWNER)), ("encoding", int(6))];
         let open = [("datallowconn", Datum::Bool(true)), ("datconnlimit", int(-1)), ("dattablespace", int(1663))];
         self.add("pg_database", &[&named[..], &collation, &open].concat());
         for (oid, name, kind) in [(2, "heap", "t"), (403, "btree", "i")] {
@@ -433,11 +438,11 @@ impl SystemTableBuilder<'_> {
         }
         self.add(
             "pg_collation",
-            &[("oid", int(100)), ("collname", text("default")), ("collnamespace", int(PG_CATALOG))],
+            &[("oid", int(100)), ("collname", text("default")), ("collnamespace", int(PG_CATALOG_OID))],
         );
-        let rights = ["rolinherit", "rolcanlogin"].map(|name| (name, Datum::Bool(true)));
+        let role_flags = ["rolinherit", "rolcanlogin"].map(|name| (name, Datum::Bool(true)));
         let role = [("rolname", text(USER)), ("oid", int(OWNER)), ("rolconnlimit", int(-1))];
-        self.add("pg_roles", &[&role[..], &rights].concat());
+        self.add("pg_roles", &[&role[..], &role_flags].concat());
         self.add("pg_user", &[("usename", text(USER)), ("usesysid", int(OWNER))]);
         for (name, value) in SETTINGS {
             let values = [
@@ -453,10 +458,10 @@ impl SystemTableBuilder<'_> {
     fn types(&mut self) {
         for (oid, name, size, array, category, _) in ALL.iter().copied() {
             let pseudo = category == 'P' || category == 'X';
-            let procedure = |suffix: &str| Datum::Named(i64::from(oid), format!("{name}{suffix}").into());
+            let procedure = |suffix: &str| Datum::NamedOid(i64::from(oid), format!("{name}{suffix}").into());
             let common = |size: i16, kind: &str, category: char| {
                 vec![
-                    ("typnamespace", int(PG_CATALOG)),
+                    ("typnamespace", int(PG_CATALOG_OID)),
                     ("typowner", int(OWNER)),
                     ("typlen", int(size)),
                     ("typtype", text(kind)),
@@ -468,18 +473,18 @@ impl SystemTableBuilder<'_> {
                     ("typstorage", text("p")),
                 ]
             };
-            let mut own = common(size, if pseudo { "p" } else { "b" }, category);
-            own.extend([("oid", int(oid)), ("typname", text(name)), ("typarray", int(array))]);
-            own.extend([("typinput", procedure("in")), ("typoutput", procedure("out"))]);
-            own.extend([("typreceive", procedure("recv")), ("typsend", procedure("send"))]);
-            self.add("pg_type", &own);
+            let mut fields = common(size, if pseudo { "p" } else { "b" }, category);
+            fields.extend([("oid", int(oid)), ("typname", text(name)), ("typarray", int(array))]);
+            fields.extend([("typinput", procedure("in")), ("typoutput", procedure("out"))]);
+            fields.extend([("typreceive", procedure("recv")), ("typsend", procedure("send"))]);
+            self.add("pg_type", &fields);
             if array != 0 {
-                let mut own = common(-1, "b", 'A');
-                own.extend([("oid", int(array)), ("typname", text(&format!("_{name}"))), ("typelem", int(oid))]);
-                let procedure = |name: &str| Datum::Named(750, name.into());
-                own.extend([("typinput", procedure("array_in")), ("typoutput", procedure("array_out"))]);
-                own.extend([("typreceive", procedure("array_recv")), ("typsend", procedure("array_send"))]);
-                self.add("pg_type", &own);
+                let mut fields = common(-1, "b", 'A');
+                fields.extend([("oid", int(array)), ("typname", text(&format!("_{name}"))), ("typelem", int(oid))]);
+                let procedure = |name: &str| Datum::NamedOid(750, name.into());
+                fields.extend([("typinput", procedure("array_in")), ("typoutput", procedure("array_out"))]);
+                fields.extend([("typreceive", procedure("array_recv")), ("typsend", procedure("array_send"))]);
+                self.add("pg_type", &fields);
             }
         }
     }
@@ -491,7 +496,7 @@ impl SystemTableBuilder<'_> {
             vec![
                 ("oid", int(oid)),
                 ("relname", text(name)),
-                ("relnamespace", int(PUBLIC)),
+                ("relnamespace", int(PUBLIC_SCHEMA_OID)),
                 ("relowner", int(OWNER)),
                 (
                     "relam",
@@ -511,9 +516,9 @@ impl SystemTableBuilder<'_> {
                 ("relreplident", text("d")),
             ]
         };
-        let mut own = class(oid, name, if is_view { "v" } else { "r" }, relation.columns.len());
-        own.extend([("relhasindex", Datum::Bool(index.is_some())), ("relhasrules", Datum::Bool(is_view))]);
-        self.add("pg_class", &own);
+        let mut fields = class(oid, name, if is_view { "v" } else { "r" }, relation.columns.len());
+        fields.extend([("relhasindex", Datum::Bool(index.is_some())), ("relhasrules", Datum::Bool(is_view))]);
+        self.add("pg_class", &fields);
         if let Some(index) = &index {
             self.add("pg_class", &class(oid_of(index), index, "i", relation.keys));
             self.key(relation, index);
@@ -547,21 +552,29 @@ impl SystemTableBuilder<'_> {
                 &[("relid", int(oid)), ("schemaname", text("public")), ("relname", text(name))],
             );
         }
-        for (at, (column, of)) in (1_i64..).zip(&relation.columns) {
+        for (at, (column, ty)) in (1_i64..).zip(&relation.columns) {
             let is_key = index.is_some() && at <= relation.keys as i64;
-            self.column(relation, at, column, *of, is_key, &table);
+            self.column(relation, at, column, *ty, is_key, &table);
         }
     }
 
-    fn column(&mut self, relation: &Relation, at: i64, column: &str, of: Kind, is_key: bool, table: &[(&str, Datum)]) {
+    fn column(
+        &mut self,
+        relation: &Relation,
+        at: i64,
+        column: &str,
+        ty: PgType,
+        is_key: bool,
+        table: &[(&str, Datum)],
+    ) {
         self.add(
             "pg_attribute",
             &[
                 ("attrelid", int(relation.oid())),
                 ("attname", text(column)),
-                ("atttypid", int(of.0)),
+                ("atttypid", int(ty.0)),
                 ("attstattarget", int(-1)),
-                ("attlen", int(of.size())),
+                ("attlen", int(ty.size())),
                 ("attnum", int(at)),
                 ("atttypmod", int(-1)),
                 ("attnotnull", Datum::Bool(is_key)),
@@ -570,14 +583,14 @@ impl SystemTableBuilder<'_> {
             ],
         );
         let yes_or_no = |yes: bool| text(if yes { "YES" } else { "NO" });
-        let own = [
+        let fields = [
             ("column_name", text(column)),
             ("ordinal_position", int(at)),
             ("is_nullable", yes_or_no(!is_key)),
-            ("data_type", text(&of.name())),
+            ("data_type", text(&ty.name())),
             ("udt_catalog", text(self.database)),
             ("udt_schema", text("pg_catalog")),
-            ("udt_name", text(of.row().map_or("text", |row| row.1))),
+            ("udt_name", text(ty.row().map_or("text", |row| row.1))),
             ("dtd_identifier", text(&at.to_string())),
             ("is_self_referencing", text("NO")),
             ("is_identity", text("NO")),
@@ -588,21 +601,21 @@ impl SystemTableBuilder<'_> {
         let size = |bits: i32| {
             [("numeric_precision", int(bits)), ("numeric_precision_radix", int(2)), ("numeric_scale", int(0))]
         };
-        let precision = match of {
-            Kind::INT2 => Some(size(16)),
-            Kind::INT4 => Some(size(32)),
-            Kind::INT8 => Some(size(64)),
+        let precision = match ty {
+            PgType::INT2 => Some(size(16)),
+            PgType::INT4 => Some(size(32)),
+            PgType::INT8 => Some(size(64)),
             _ => None,
         };
         let precision: Vec<(&str, Datum)> = precision.into_iter().flatten().collect();
-        self.add("information_schema.columns", &[table, &own, &precision].concat());
+        self.add("information_schema.columns", &[table, &fields, &precision].concat());
     }
 
     /// Adds the rows that describe a table's primary key.
     fn key(&mut self, relation: &Relation, index: &str) {
         let (oid, index_oid) = (relation.oid(), oid_of(index));
-        let places: Arc<[Datum]> = (1..=relation.keys as i64).map(Datum::Int).collect();
-        let zeros: Arc<[Datum]> = places.iter().map(|_| Datum::Int(0)).collect();
+        let key_positions: Arc<[Datum]> = (1..=relation.keys as i64).map(Datum::Int).collect();
+        let zeros: Arc<[Datum]> = key_positions.iter().map(|_| Datum::Int(0)).collect();
         let yes = |name| (name, Datum::Bool(true));
         self.add(
             "pg_index",
@@ -611,7 +624,7 @@ impl SystemTableBuilder<'_> {
                 ("indrelid", int(oid)),
                 ("indnatts", int(relation.keys as i64)),
                 ("indnkeyatts", int(relation.keys as i64)),
-                ("indkey", Datum::Array(places.clone())),
+                ("indkey", Datum::Array(key_positions.clone())),
                 ("indoption", Datum::Array(zeros.clone())),
                 ("indclass", Datum::Array(zeros.clone())),
                 ("indcollation", Datum::Array(zeros)),
@@ -628,19 +641,19 @@ impl SystemTableBuilder<'_> {
             &[
                 ("oid", int(index_oid + 1)),
                 ("conname", text(index)),
-                ("connamespace", int(PUBLIC)),
+                ("connamespace", int(PUBLIC_SCHEMA_OID)),
                 ("contype", text("p")),
                 ("conrelid", int(oid)),
                 ("conindid", int(index_oid)),
-                ("conkey", Datum::Array(places)),
+                ("conkey", Datum::Array(key_positions)),
                 yes("convalidated"),
                 yes("conislocal"),
             ],
         );
         let names = ["constraint_catalog", "table_catalog"].map(|name| (name, text(self.database)));
         let schemas = ["constraint_schema", "table_schema"].map(|name| (name, text("public")));
-        let own = [("constraint_name", text(index)), ("table_name", text(&relation.name))];
-        let common = [&names[..], &schemas, &own].concat();
+        let fields = [("constraint_name", text(index)), ("table_name", text(&relation.name))];
+        let common = [&names[..], &schemas, &fields].concat();
         let kind = [("constraint_type", text("PRIMARY KEY")), ("is_deferrable", text("NO")), ("enforced", text("YES"))];
         self.add("information_schema.table_constraints", &[&common[..], &kind].concat());
         for (at, (column, _)) in (1_i64..).zip(relation.columns.iter().take(relation.keys)) {

@@ -1,6 +1,6 @@
 //! SQL values and their Postgres text and binary formats.
 
-use crate::types::Kind;
+use crate::types::PgType;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -33,14 +33,14 @@ pub enum Datum {
     /// A record with named fields.
     Record(Arc<[(&'static str, Datum)]>),
     /// An object's OID and name.
-    Named(i64, Arc<str>),
+    NamedOid(i64, Arc<str>),
 }
 
 /// Days from the Unix epoch to the Postgres epoch, 2000-01-01.
 const EPOCH: i32 = 10_957;
-const DAY: i64 = 86_400_000_000;
+const MICROS_PER_DAY: i64 = 86_400_000_000;
 /// Maximum number of digits after the decimal point.
-pub(crate) const SCALE_MAX: u32 = 1000;
+pub(crate) const MAX_SCALE: u32 = 1000;
 
 impl Datum {
     /// Creates a text value.
@@ -50,12 +50,12 @@ impl Datum {
 
     /// Parses a decimal number. Returns `None` if it is malformed or has too many digits.
     #[must_use]
-    pub fn numeric(text: &str) -> Option<Datum> {
+    pub fn parse_numeric(text: &str) -> Option<Datum> {
         let (sign, digits) = text.strip_prefix('-').map_or((1, text.trim_start_matches('+')), |digits| (-1, digits));
-        let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-        let all = format!("{whole}{fraction}");
+        let (int_part, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+        let all = format!("{int_part}{fraction}");
         let is_number =
-            !all.is_empty() && fraction.len() <= SCALE_MAX as usize && all.bytes().all(|byte| byte.is_ascii_digit());
+            !all.is_empty() && fraction.len() <= MAX_SCALE as usize && all.bytes().all(|byte| byte.is_ascii_digit());
         is_number
             .then(|| all.parse::<i128>().ok())
             .flatten()
@@ -64,13 +64,13 @@ impl Datum {
 
     /// Casts the value to another type. Returns `None` if that type cannot represent it.
     #[must_use]
-    pub fn converted(&self, to: Kind) -> Option<Datum> {
+    pub fn try_convert(&self, to: PgType) -> Option<Datum> {
         self.cast(to)
     }
 
     /// Returns the length in bytes of a text or binary value, and 0 for other values.
     #[must_use]
-    pub fn text_bytes(&self) -> usize {
+    pub fn byte_len(&self) -> usize {
         match self {
             Datum::Text(text) => text.len(),
             Datum::Bytes(bytes) => bytes.len(),
@@ -84,13 +84,13 @@ impl Datum {
             + match self {
                 Datum::Array(items) => items.iter().map(Datum::memory_bytes).sum(),
                 Datum::Record(fields) => fields.iter().map(|(_, value)| value.memory_bytes()).sum(),
-                other => other.text_bytes(),
+                other => other.byte_len(),
             }
     }
 
     /// Formats the value as a SQL literal.
     #[must_use]
-    pub fn literal(&self) -> String {
+    pub fn to_literal(&self) -> String {
         match self {
             Datum::Null => "NULL".to_owned(),
             Datum::Int(_) | Datum::Numeric(..) => self.to_text(),
@@ -104,7 +104,7 @@ impl Datum {
 
     pub(crate) fn as_int(&self) -> Option<i64> {
         match self {
-            Datum::Int(number) | Datum::Named(number, _) => Some(*number),
+            Datum::Int(number) | Datum::NamedOid(number, _) => Some(*number),
             Datum::Float(number) => Some(number.round() as i64),
             Datum::Numeric(unscaled, scale) => i64::try_from(unscaled / 10_i128.checked_pow(*scale)?).ok(),
             Datum::Text(text) => text.trim().parse().ok(),
@@ -124,22 +124,23 @@ impl Datum {
     pub(crate) fn compare(&self, other: &Datum) -> Option<Ordering> {
         Some(match (self, other) {
             (Datum::Null, _) | (_, Datum::Null) => return None,
-            (Datum::Int(a) | Datum::Named(a, _), Datum::Int(b) | Datum::Named(b, _)) => a.cmp(b),
+            (Datum::Int(a) | Datum::NamedOid(a, _), Datum::Int(b) | Datum::NamedOid(b, _)) => a.cmp(b),
             (Datum::Text(a), Datum::Text(b)) => a.cmp(b),
-            (Datum::Named(_, a), Datum::Text(b)) | (Datum::Text(a), Datum::Named(_, b)) => a.cmp(b),
+            (Datum::NamedOid(_, a), Datum::Text(b)) | (Datum::Text(a), Datum::NamedOid(_, b)) => a.cmp(b),
             (Datum::Bool(a), Datum::Bool(b)) => a.cmp(b),
             (Datum::Bytes(a), Datum::Bytes(b)) => a.cmp(b),
             (Datum::Date(a), Datum::Date(b)) => a.cmp(b),
             (Datum::Time(a), Datum::Time(b)) | (Datum::Timestamp(a), Datum::Timestamp(b)) => a.cmp(b),
-            (Datum::Date(days), Datum::Timestamp(at)) => i64::from(*days).saturating_mul(DAY).cmp(at),
-            (Datum::Timestamp(at), Datum::Date(days)) => at.cmp(&i64::from(*days).saturating_mul(DAY)),
+            (Datum::Date(days), Datum::Timestamp(at)) => i64::from(*days).saturating_mul(MICROS_PER_DAY).cmp(at),
+            (Datum::Timestamp(at), Datum::Date(days)) => at.cmp(&i64::from(*days).saturating_mul(MICROS_PER_DAY)),
             (Datum::Numeric(a, s), Datum::Numeric(b, t)) if s == t => a.cmp(b),
             (Datum::Array(a), Datum::Array(b)) => {
-                let first = a.iter().zip(b.iter()).map(|(a, b)| order(a, b)).find(|order| order.is_ne());
+                let first = a.iter().zip(b.iter()).map(|(a, b)| cmp_nulls_last(a, b)).find(|order| order.is_ne());
                 first.unwrap_or_else(|| a.len().cmp(&b.len()))
             }
             (Datum::Record(a), Datum::Record(b)) => {
-                let first = a.iter().zip(b.iter()).map(|((_, a), (_, b))| order(a, b)).find(|order| order.is_ne());
+                let first =
+                    a.iter().zip(b.iter()).map(|((_, a), (_, b))| cmp_nulls_last(a, b)).find(|order| order.is_ne());
                 first.unwrap_or(Ordering::Equal)
             }
             _ => self.as_float()?.partial_cmp(&other.as_float()?)?,
@@ -147,7 +148,7 @@ impl Datum {
     }
 
     /// Casts the value to another type. Returns `None` if that type cannot represent it.
-    pub(crate) fn cast(&self, to: Kind) -> Option<Datum> {
+    pub(crate) fn cast(&self, to: PgType) -> Option<Datum> {
         if let (Some(item), Datum::Array(items)) = (to.item(), self) {
             return items
                 .iter()
@@ -158,20 +159,20 @@ impl Datum {
         Some(match (self, to) {
             (Datum::Null, _) => Datum::Null,
             (Datum::Text(text), to) => return read(text, to),
-            (value, to) if to.is_text() || to == Kind::JSON => Datum::text(value.to_text()),
-            (Datum::Named(number, _), to) if to.is_number() => Datum::Int(*number),
-            (value, Kind::INT2 | Kind::INT4 | Kind::INT8 | Kind::OID | Kind::XID) => match value {
+            (value, to) if to.is_text() || to == PgType::JSON => Datum::text(value.to_text()),
+            (Datum::NamedOid(number, _), to) if to.is_number() => Datum::Int(*number),
+            (value, PgType::INT2 | PgType::INT4 | PgType::INT8 | PgType::OID | PgType::XID) => match value {
                 Datum::Bool(value) => Datum::Int(i64::from(*value)),
                 other => Datum::Int(other.as_int()?),
             },
-            (value, Kind::FLOAT4 | Kind::FLOAT8) => Datum::Float(value.as_float()?),
-            (Datum::Int(number), Kind::NUMERIC) => Datum::Numeric(i128::from(*number), 0),
-            (Datum::Float(number), Kind::NUMERIC) => Datum::numeric(&number.to_string())?,
-            (Datum::Int(number), Kind::BOOL) => Datum::Bool(*number != 0),
-            (Datum::Timestamp(at), Kind::DATE) => Datum::Date(i32::try_from(at.div_euclid(DAY)).ok()?),
-            (Datum::Timestamp(at), Kind::TIME) => Datum::Time(at.rem_euclid(DAY)),
-            (Datum::Date(days), Kind::TIMESTAMP | Kind::TIMESTAMPTZ) => {
-                Datum::Timestamp(i64::from(*days).checked_mul(DAY)?)
+            (value, PgType::FLOAT4 | PgType::FLOAT8) => Datum::Float(value.as_float()?),
+            (Datum::Int(number), PgType::NUMERIC) => Datum::Numeric(i128::from(*number), 0),
+            (Datum::Float(number), PgType::NUMERIC) => Datum::parse_numeric(&number.to_string())?,
+            (Datum::Int(number), PgType::BOOL) => Datum::Bool(*number != 0),
+            (Datum::Timestamp(at), PgType::DATE) => Datum::Date(i32::try_from(at.div_euclid(MICROS_PER_DAY)).ok()?),
+            (Datum::Timestamp(at), PgType::TIME) => Datum::Time(at.rem_euclid(MICROS_PER_DAY)),
+            (Datum::Date(days), PgType::TIMESTAMP | PgType::TIMESTAMPTZ) => {
+                Datum::Timestamp(i64::from(*days).checked_mul(MICROS_PER_DAY)?)
             }
             (value, _) => value.clone(),
         })
@@ -181,23 +182,25 @@ impl Datum {
     pub(crate) fn to_text(&self) -> String {
         match self {
             Datum::Null => String::new(),
-            Datum::Text(text) | Datum::Named(_, text) => text.to_string(),
+            Datum::Text(text) | Datum::NamedOid(_, text) => text.to_string(),
             Datum::Bool(value) => if *value { "t" } else { "f" }.to_owned(),
             Datum::Int(number) => number.to_string(),
             Datum::Float(number) if number.is_infinite() => {
                 format!("{}Infinity", if *number < 0.0 { "-" } else { "" })
             }
             Datum::Float(number) => number.to_string(),
-            Datum::Numeric(unscaled, scale) => digits_of(*unscaled, *scale),
+            Datum::Numeric(unscaled, scale) => format_decimal(*unscaled, *scale),
             Datum::Bytes(bytes) => format!("\\x{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
             Datum::Date(days) => date(i64::from(*days)),
             Datum::Time(micros) => time(*micros),
-            Datum::Timestamp(micros) => format!("{} {}+00", date(micros.div_euclid(DAY)), time(micros.rem_euclid(DAY))),
+            Datum::Timestamp(micros) => {
+                format!("{} {}+00", date(micros.div_euclid(MICROS_PER_DAY)), time(micros.rem_euclid(MICROS_PER_DAY)))
+            }
             Datum::Array(items) => {
                 let item = |item: &Datum| match item {
                     Datum::Null => "NULL".to_owned(),
                     Datum::Array(_) => item.to_text(),
-                    other => quoted(&other.to_text()),
+                    other => quote_array_element(&other.to_text()),
                 };
                 format!("{{{}}}", items.iter().map(item).collect::<Vec<_>>().join(","))
             }
@@ -209,47 +212,49 @@ impl Datum {
     }
 
     /// Encodes the value in the Postgres binary format of a type.
-    pub(crate) fn to_bytes(&self, of: Kind) -> Vec<u8> {
-        if let (Some(item), Datum::Array(items)) = (of.item(), self) {
+    pub(crate) fn to_binary(&self, ty: PgType) -> Vec<u8> {
+        if let (Some(item), Datum::Array(items)) = (ty.item(), self) {
             return array_bytes(items, item);
         }
-        match (self, of) {
-            (value, Kind::INT2) => (value.as_int().unwrap_or(0) as i16).to_be_bytes().to_vec(),
-            (value, Kind::INT8) => value.as_int().unwrap_or(0).to_be_bytes().to_vec(),
-            (value, Kind::FLOAT8) => value.as_float().unwrap_or(0.0).to_be_bytes().to_vec(),
-            (value, Kind::FLOAT4) => (value.as_float().unwrap_or(0.0) as f32).to_be_bytes().to_vec(),
+        match (self, ty) {
+            (value, PgType::INT2) => (value.as_int().unwrap_or(0) as i16).to_be_bytes().to_vec(),
+            (value, PgType::INT8) => value.as_int().unwrap_or(0).to_be_bytes().to_vec(),
+            (value, PgType::FLOAT8) => value.as_float().unwrap_or(0.0).to_be_bytes().to_vec(),
+            (value, PgType::FLOAT4) => (value.as_float().unwrap_or(0.0) as f32).to_be_bytes().to_vec(),
             (Datum::Bool(value), _) => vec![u8::from(*value)],
-            (Datum::Int(number) | Datum::Named(number, _), Kind::INT4 | Kind::OID | Kind::XID) => {
+            (Datum::Int(number) | Datum::NamedOid(number, _), PgType::INT4 | PgType::OID | PgType::XID) => {
                 (*number as u32).to_be_bytes().to_vec()
             }
-            (Datum::Named(number, _), of) if of.is_reg() => (*number as u32).to_be_bytes().to_vec(),
+            (Datum::NamedOid(number, _), ty) if ty.is_oid_alias() => (*number as u32).to_be_bytes().to_vec(),
             (Datum::Bytes(bytes), _) => bytes.to_vec(),
             (Datum::Date(days), _) => days.saturating_sub(EPOCH).to_be_bytes().to_vec(),
             (Datum::Time(micros), _) => micros.to_be_bytes().to_vec(),
-            (Datum::Timestamp(micros), _) => micros.saturating_sub(i64::from(EPOCH) * DAY).to_be_bytes().to_vec(),
-            (value, Kind::NUMERIC) => numeric_bytes(&value.to_text()),
+            (Datum::Timestamp(micros), _) => {
+                micros.saturating_sub(i64::from(EPOCH) * MICROS_PER_DAY).to_be_bytes().to_vec()
+            }
+            (value, PgType::NUMERIC) => encode_numeric(&value.to_text()),
             (value, _) => value.to_text().into_bytes(),
         }
     }
 }
 
 /// Compares any two values, with `NULL` last.
-pub(crate) fn order(a: &Datum, b: &Datum) -> Ordering {
+pub(crate) fn cmp_nulls_last(a: &Datum, b: &Datum) -> Ordering {
     match (a.is_null(), b.is_null()) {
         (false, false) => a.compare(b).unwrap_or(Ordering::Equal),
         (a, b) => a.cmp(&b),
     }
 }
 
-fn digits_of(unscaled: i128, scale: u32) -> String {
+fn format_decimal(unscaled: i128, scale: u32) -> String {
     let digits = format!("{:0>width$}", unscaled.unsigned_abs(), width = scale as usize + 1);
-    let (whole, fraction) = digits.split_at(digits.len() - scale as usize);
+    let (int_part, fraction) = digits.split_at(digits.len() - scale as usize);
     let dot = if fraction.is_empty() { "" } else { "." };
-    format!("{}{whole}{dot}{fraction}", if unscaled < 0 { "-" } else { "" })
+    format!("{}{int_part}{dot}{fraction}", if unscaled < 0 { "-" } else { "" })
 }
 
 /// Quotes an array element if necessary.
-fn quoted(text: &str) -> String {
+fn quote_array_element(text: &str) -> String {
     let is_plain = !text.is_empty()
         && !text.eq_ignore_ascii_case("null")
         && !text.contains(|c: char| c.is_whitespace() || "{},\"\\".contains(c));
@@ -257,9 +262,9 @@ fn quoted(text: &str) -> String {
 }
 
 /// Parses text as a value of the given type.
-pub(crate) fn read(text: &str, of: Kind) -> Option<Datum> {
-    if let Some(item) = of.item() {
-        let items = if matches!(of, Kind::INT2VECTOR | Kind::OIDVECTOR) {
+pub(crate) fn read(text: &str, ty: PgType) -> Option<Datum> {
+    if let Some(item) = ty.item() {
+        let items = if matches!(ty, PgType::INT2VECTOR | PgType::OIDVECTOR) {
             text.split_whitespace().map(|item| Some(item.to_owned())).collect()
         } else {
             array_items(text)?
@@ -268,21 +273,21 @@ pub(crate) fn read(text: &str, of: Kind) -> Option<Datum> {
         return items.into_iter().map(read).collect::<Option<Vec<_>>>().map(|items| Datum::Array(items.into()));
     }
     let trimmed = text.trim();
-    Some(match of {
-        Kind::BOOL => match trimmed.to_lowercase().as_str() {
+    Some(match ty {
+        PgType::BOOL => match trimmed.to_lowercase().as_str() {
             "t" | "true" | "yes" | "on" | "1" => Datum::Bool(true),
             "f" | "false" | "no" | "off" | "0" => Datum::Bool(false),
             _ => return None,
         },
-        Kind::INT2 | Kind::INT4 | Kind::INT8 | Kind::OID | Kind::XID => Datum::Int(trimmed.parse().ok()?),
-        Kind::FLOAT4 | Kind::FLOAT8 => Datum::Float(trimmed.parse().ok()?),
-        Kind::NUMERIC => {
-            Datum::numeric(trimmed).or_else(|| Datum::numeric(&trimmed.parse::<f64>().ok()?.to_string()))?
+        PgType::INT2 | PgType::INT4 | PgType::INT8 | PgType::OID | PgType::XID => Datum::Int(trimmed.parse().ok()?),
+        PgType::FLOAT4 | PgType::FLOAT8 => Datum::Float(trimmed.parse().ok()?),
+        PgType::NUMERIC => {
+            Datum::parse_numeric(trimmed).or_else(|| Datum::parse_numeric(&trimmed.parse::<f64>().ok()?.to_string()))?
         }
-        Kind::DATE => Datum::Date(read_date(trimmed)?),
-        Kind::TIMESTAMP | Kind::TIMESTAMPTZ => Datum::Timestamp(read_timestamp(trimmed)?),
-        Kind::TIME => Datum::Time(read_time(trimmed)?),
-        Kind::BYTEA => {
+        PgType::DATE => Datum::Date(read_date(trimmed)?),
+        PgType::TIMESTAMP | PgType::TIMESTAMPTZ => Datum::Timestamp(read_timestamp(trimmed)?),
+        PgType::TIME => Datum::Time(read_time(trimmed)?),
+        PgType::BYTEA => {
             let hex = trimmed.strip_prefix("\\x")?;
             let byte = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
             Datum::Bytes((0..hex.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?.into())
@@ -295,14 +300,14 @@ pub(crate) fn read(text: &str, of: Kind) -> Option<Datum> {
 fn array_items(text: &str) -> Option<Vec<Option<String>>> {
     let inner = text.trim().strip_prefix('{')?.strip_suffix('}')?;
     let (mut items, mut item, mut is_quoted, mut was_quoted) = (Vec::new(), String::new(), false, false);
-    let mut letters = inner.chars();
+    let mut chars = inner.chars();
     let end = |item: &mut String, was_quoted: &mut bool| {
         let (text, quoted) = (std::mem::take(item), std::mem::take(was_quoted));
         if !quoted && text.eq_ignore_ascii_case("null") { None } else { Some(text) }
     };
-    while let Some(letter) = letters.next() {
-        match letter {
-            '\\' => item.extend(letters.next()),
+    while let Some(ch) = chars.next() {
+        match ch {
+            '\\' => item.extend(chars.next()),
             '"' => {
                 is_quoted = !is_quoted;
                 was_quoted = true;
@@ -352,7 +357,7 @@ fn read_timestamp(text: &str) -> Option<i64> {
             if zone.starts_with('-') { -minutes } else { minutes }
         }
     };
-    Some(i64::from(read_date(day)?) * DAY + read_time(clock.trim())? - minutes * 60_000_000)
+    Some(i64::from(read_date(day)?) * MICROS_PER_DAY + read_time(clock.trim())? - minutes * 60_000_000)
 }
 
 /// Formats a Gregorian date, using Howard Hinnant's `civil_from_days`.
@@ -372,10 +377,10 @@ fn time(micros: i64) -> String {
     if rest == 0 { clock } else { format!("{clock}.{rest:06}").trim_end_matches('0').to_owned() }
 }
 
-fn array_bytes(items: &[Datum], of: Kind) -> Vec<u8> {
+fn array_bytes(items: &[Datum], ty: PgType) -> Vec<u8> {
     let has_null = items.iter().any(Datum::is_null);
     let dimensions: i32 = if items.is_empty() { 0 } else { 1 };
-    let mut bytes = [dimensions, i32::from(has_null), of.0 as i32].map(i32::to_be_bytes).concat();
+    let mut bytes = [dimensions, i32::from(has_null), ty.0 as i32].map(i32::to_be_bytes).concat();
     if dimensions > 0 {
         bytes.extend([items.len() as i32, 1].map(i32::to_be_bytes).concat());
     }
@@ -383,7 +388,7 @@ fn array_bytes(items: &[Datum], of: Kind) -> Vec<u8> {
         if item.is_null() {
             bytes.extend((-1_i32).to_be_bytes());
         } else {
-            let item = item.to_bytes(of);
+            let item = item.to_binary(ty);
             bytes.extend((item.len() as i32).to_be_bytes());
             bytes.extend(item);
         }
@@ -391,18 +396,18 @@ fn array_bytes(items: &[Datum], of: Kind) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a decimal as a binary `numeric`, in groups of four digits.
-fn numeric_bytes(digits: &str) -> Vec<u8> {
+/// Encodes a decimal as a binary `parse_numeric`, in groups of four digits.
+fn encode_numeric(digits: &str) -> Vec<u8> {
     let (is_negative, digits) = digits.strip_prefix('-').map_or((false, digits), |digits| (true, digits));
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let filled = format!("{whole:0>width$}{fraction}", width = whole.len().next_multiple_of(4));
+    let (int_part, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let filled = format!("{int_part:0>width$}{fraction}", width = int_part.len().next_multiple_of(4));
     let filled = format!("{filled:0<width$}", width = filled.len().next_multiple_of(4));
     let mut groups: Vec<i16> = filled
         .as_bytes()
         .chunks(4)
         .map(|four| four.iter().fold(0, |n, digit| n * 10 + i16::from(digit.saturating_sub(b'0'))))
         .collect();
-    let mut weight = whole.len().div_ceil(4) as i16 - 1;
+    let mut weight = int_part.len().div_ceil(4) as i16 - 1;
     while groups.first() == Some(&0) {
         groups.remove(0);
         weight -= 1;
@@ -415,63 +420,64 @@ fn numeric_bytes(digits: &str) -> Vec<u8> {
     head.iter().chain(&groups).flat_map(|number| number.to_be_bytes()).collect()
 }
 
-/// Decodes a binary `numeric` to decimal text. Returns `None` if it is malformed or not finite.
-fn digits(value: &[u8]) -> Option<String> {
+/// Decodes a binary `parse_numeric` to decimal text. Returns `None` if it is malformed or not finite.
+fn decode_numeric(value: &[u8]) -> Option<String> {
     let words: Vec<i16> =
         value.chunks(2).map(|two| two.try_into().map(i16::from_be_bytes).ok()).collect::<Option<_>>()?;
     let [count, weight, sign, scale, groups @ ..] = words.as_slice() else { return None };
     let (weight, scale) = (i32::from(*weight), usize::try_from(*scale).ok()?);
-    let is_sound =
+    let is_valid =
         groups.len() == usize::try_from(*count).ok()? && groups.iter().all(|four| (0..10_000).contains(four));
-    if !is_sound || ![0, 0x4000].contains(sign) {
+    if !is_valid || ![0, 0x4000].contains(sign) {
         return None;
     }
     let four = |at: i32| usize::try_from(at).ok().and_then(|at| groups.get(at)).copied().unwrap_or(0);
-    let text = |places: std::ops::RangeInclusive<i32>| places.map(|at| format!("{:04}", four(at))).collect::<String>();
-    let whole = text(0..=weight);
+    let text =
+        |positions: std::ops::RangeInclusive<i32>| positions.map(|at| format!("{:04}", four(at))).collect::<String>();
+    let int_part = text(0..=weight);
     let fraction = text(weight + 1..=weight + scale.div_ceil(4) as i32);
     let (sign, dot) = (if *sign == 0 { "" } else { "-" }, if scale == 0 { "" } else { "." });
-    Some(format!("{sign}{:0>1}{dot}{}", whole.trim_start_matches('0'), &fraction[..scale]))
+    Some(format!("{sign}{:0>1}{dot}{}", int_part.trim_start_matches('0'), &fraction[..scale]))
 }
 
 /// Converts a parameter from binary format to text.
-fn from_bytes(value: &[u8], of: Kind) -> Option<String> {
+fn binary_to_text(value: &[u8], ty: PgType) -> Option<String> {
     let int = || match value.len() {
         2 => Some(i64::from(i16::from_be_bytes(value.try_into().ok()?))),
-        4 if of == Kind::OID => Some(i64::from(u32::from_be_bytes(value.try_into().ok()?))),
+        4 if ty == PgType::OID => Some(i64::from(u32::from_be_bytes(value.try_into().ok()?))),
         4 => Some(i64::from(i32::from_be_bytes(value.try_into().ok()?))),
         8 => Some(i64::from_be_bytes(value.try_into().ok()?)),
         _ => None,
     };
-    if let Some(item) = of.item() {
-        return array_from_bytes(value, item);
+    if let Some(item) = ty.item() {
+        return binary_array_to_text(value, item);
     }
-    Some(match of {
-        Kind::BOOL => if value == [0] { "f" } else { "t" }.to_owned(),
-        Kind::INT2 | Kind::INT4 | Kind::INT8 | Kind::OID => int()?.to_string(),
-        Kind::FLOAT4 => format!("{:e}", f32::from_be_bytes(value.try_into().ok()?)),
-        Kind::FLOAT8 => format!("{:e}", f64::from_be_bytes(value.try_into().ok()?)),
-        Kind::NUMERIC => digits(value)?,
-        Kind::DATE => date(i64::from(i32::try_from(int()?).ok()?) + i64::from(EPOCH)),
-        Kind::TIMESTAMP | Kind::TIMESTAMPTZ => {
-            let micros = int()?.checked_add(i64::from(EPOCH) * DAY)?;
-            format!("{}T{}", date(micros.div_euclid(DAY)), time(micros.rem_euclid(DAY)))
+    Some(match ty {
+        PgType::BOOL => if value == [0] { "f" } else { "t" }.to_owned(),
+        PgType::INT2 | PgType::INT4 | PgType::INT8 | PgType::OID => int()?.to_string(),
+        PgType::FLOAT4 => format!("{:e}", f32::from_be_bytes(value.try_into().ok()?)),
+        PgType::FLOAT8 => format!("{:e}", f64::from_be_bytes(value.try_into().ok()?)),
+        PgType::NUMERIC => decode_numeric(value)?,
+        PgType::DATE => date(i64::from(i32::try_from(int()?).ok()?) + i64::from(EPOCH)),
+        PgType::TIMESTAMP | PgType::TIMESTAMPTZ => {
+            let micros = int()?.checked_add(i64::from(EPOCH) * MICROS_PER_DAY)?;
+            format!("{}T{}", date(micros.div_euclid(MICROS_PER_DAY)), time(micros.rem_euclid(MICROS_PER_DAY)))
         }
-        Kind::BYTEA => Datum::Bytes(value.into()).to_text(),
-        Kind(0) | Kind::TEXT | Kind::VARCHAR | Kind::NAME | Kind::JSON | Kind::UNKNOWN | Kind::CHAR => {
+        PgType::BYTEA => Datum::Bytes(value.into()).to_text(),
+        PgType(0) | PgType::TEXT | PgType::VARCHAR | PgType::NAME | PgType::JSON | PgType::UNKNOWN | PgType::CHAR => {
             std::str::from_utf8(value).ok()?.to_owned()
         }
         _ => return None,
     })
 }
 
-fn array_from_bytes(value: &[u8], item: Kind) -> Option<String> {
+fn binary_array_to_text(value: &[u8], item: PgType) -> Option<String> {
     let word = |at: usize| Some(i32::from_be_bytes(value.get(at..at + 4)?.try_into().ok()?));
     if word(0)? == 0 {
         return Some("{}".to_owned());
     }
     let (count, mut at, mut items) = (usize::try_from(word(12)?).ok()?, 20, Vec::new());
-    // A short binary `numeric` can expand to thousands of digits.
+    // A short binary `parse_numeric` can expand to thousands of digits.
     let mut bytes_left = crate::MESSAGE_BYTES_MAX;
     for _ in 0..count {
         let length = word(at)?;
@@ -480,7 +486,7 @@ fn array_from_bytes(value: &[u8], item: Kind) -> Option<String> {
             items.push("NULL".to_owned());
             continue;
         };
-        let text = quoted(&from_bytes(value.get(at..at + length)?, item)?);
+        let text = quote_array_element(&binary_to_text(value.get(at..at + length)?, item)?);
         bytes_left = bytes_left.checked_sub(text.len())?;
         items.push(text);
         at += length;
@@ -489,25 +495,25 @@ fn array_from_bytes(value: &[u8], item: Kind) -> Option<String> {
 }
 
 /// Formats a parameter as a SQL literal. Returns `None` for an unsupported binary format.
-pub(crate) fn literal(value: Option<&[u8]>, kind: u32, is_binary: bool) -> Option<String> {
+pub(crate) fn to_literal(value: Option<&[u8]>, kind: u32, is_binary: bool) -> Option<String> {
     let Some(value) = value else { return Some("NULL".to_owned()) };
-    let of = Kind(kind);
-    let text = if is_binary { from_bytes(value, of)? } else { std::str::from_utf8(value).ok()?.to_owned() };
-    if of == Kind::BOOL {
+    let ty = PgType(kind);
+    let text = if is_binary { binary_to_text(value, ty)? } else { std::str::from_utf8(value).ok()?.to_owned() };
+    if ty == PgType::BOOL {
         return Some(if matches!(text.as_str(), "t" | "true" | "1") { "TRUE" } else { "FALSE" }.to_owned());
     }
     let is_plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
-    let is_number = of.is_number() && of != Kind::OID;
+    let is_number = ty.is_number() && ty != PgType::OID;
     Some(if is_number && is_plain { text } else { format!("'{}'", text.replace('\'', "''")) })
 }
 
 /// Returns a placeholder literal of a type, for describing a statement's columns before its parameters are bound.
-pub(crate) fn example(kind: u32) -> String {
-    match Kind(kind) {
-        Kind::BOOL => "TRUE",
-        Kind::DATE | Kind::TIMESTAMP | Kind::TIMESTAMPTZ => "'1970-01-01'",
-        of if of.is_number() => "0",
-        of if of.item().is_some() => "'{}'",
+pub(crate) fn placeholder_literal(kind: u32) -> String {
+    match PgType(kind) {
+        PgType::BOOL => "TRUE",
+        PgType::DATE | PgType::TIMESTAMP | PgType::TIMESTAMPTZ => "'1970-01-01'",
+        ty if ty.is_number() => "0",
+        ty if ty.item().is_some() => "'{}'",
         _ => "'0'",
     }
     .to_owned()
@@ -515,39 +521,39 @@ pub(crate) fn example(kind: u32) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Datum, date, digits, literal, numeric_bytes, read, time};
-    use crate::types::Kind;
+    use super::{Datum, date, decode_numeric, encode_numeric, read, time, to_literal};
+    use crate::types::PgType;
 
     #[test]
     fn text_and_binary_formats_round_trip() {
         assert_eq!([0, 11_016, -1].map(date), ["1970-01-01", "2000-02-29", "1969-12-31"]);
         assert_eq!(time(3_600_050_000), "01:00:00.05");
-        assert_eq!(numeric_bytes("-12345.67"), [0, 3, 0, 1, 0x40, 0, 0, 2, 0, 1, 0x09, 0x29, 0x1a, 0x2c]);
+        assert_eq!(encode_numeric("-12345.67"), [0, 3, 0, 1, 0x40, 0, 0, 2, 0, 1, 0x09, 0x29, 0x1a, 0x2c]);
         for text in ["-12345.67", "0.00", "0.00012", "10000", "7"] {
-            assert_eq!(digits(&numeric_bytes(text)).as_deref(), Some(text));
-            assert_eq!(Datum::numeric(text).expect("a number").to_text(), text);
+            assert_eq!(decode_numeric(&encode_numeric(text)).as_deref(), Some(text));
+            assert_eq!(Datum::parse_numeric(text).expect("a number").to_text(), text);
         }
-        assert_eq!([&[0, 0][..], &[0, 9, 0, 0, 0, 0, 0, 0]].map(digits), [None, None]);
-        assert_eq!(numeric_bytes("0.00"), [0, 0, 0, 0, 0, 0, 0, 2]);
-        for (text, of) in [
-            ("2026-12-01 00:00:01.5+00", Kind::TIMESTAMPTZ),
-            ("{1,NULL,3}", Kind::INT4.array()),
-            ("{\"a b\",c,\"\"}", Kind::TEXT.array()),
-            ("\\x00ff", Kind::BYTEA),
+        assert_eq!([&[0, 0][..], &[0, 9, 0, 0, 0, 0, 0, 0]].map(decode_numeric), [None, None]);
+        assert_eq!(encode_numeric("0.00"), [0, 0, 0, 0, 0, 0, 0, 2]);
+        for (text, ty) in [
+            ("2026-12-01 00:00:01.5+00", PgType::TIMESTAMPTZ),
+            ("{1,NULL,3}", PgType::INT4.array()),
+            ("{\"a b\",c,\"\"}", PgType::TEXT.array()),
+            ("\\x00ff", PgType::BYTEA),
         ] {
-            assert_eq!(read(text, of).expect("a value").to_text(), text);
+            assert_eq!(read(text, ty).expect("a value").to_text(), text);
         }
-        assert_eq!(read("2026-12-01T02:00+02", Kind::TIMESTAMPTZ), read("2026-12-01", Kind::TIMESTAMPTZ));
+        assert_eq!(read("2026-12-01T02:00+02", PgType::TIMESTAMPTZ), read("2026-12-01", PgType::TIMESTAMPTZ));
     }
 
     #[test]
     fn parameters_become_sql_literals() {
-        assert_eq!(literal(Some(b"it's"), 25, false).as_deref(), Some("'it''s'"));
-        assert_eq!(literal(Some(&[0, 0, 0, 7]), 23, true).as_deref(), Some("7"));
-        assert_eq!(literal(Some(b"1; DROP"), 23, false).as_deref(), Some("'1; DROP'"));
-        assert_eq!(literal(None, 0, false).as_deref(), Some("NULL"));
-        assert_eq!(literal(Some(&[1]), 600, true), None);
+        assert_eq!(to_literal(Some(b"it's"), 25, false).as_deref(), Some("'it''s'"));
+        assert_eq!(to_literal(Some(&[0, 0, 0, 7]), 23, true).as_deref(), Some("7"));
+        assert_eq!(to_literal(Some(b"1; DROP"), 23, false).as_deref(), Some("'1; DROP'"));
+        assert_eq!(to_literal(None, 0, false).as_deref(), Some("NULL"));
+        assert_eq!(to_literal(Some(&[1]), 600, true), None);
         let array = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 23, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 9];
-        assert_eq!(literal(Some(&array), 1007, true).as_deref(), Some("'{9}'"));
+        assert_eq!(to_literal(Some(&array), 1007, true).as_deref(), Some("'{9}'"));
     }
 }

@@ -8,14 +8,14 @@ mod expr;
 mod functions;
 mod limits;
 mod names;
+mod row_sources;
 mod scalar;
 mod select;
-mod sets;
 
 use crate::catalog::{Catalog, Scan};
 use crate::datum::Datum;
-use crate::types::Kind;
-use limits::Budget;
+use crate::types::PgType;
+use limits::WorkBudget;
 use select::Compiler;
 use sqlparser::ast::{SetExpr, Statement};
 use sqlparser::dialect::PostgreSqlDialect;
@@ -27,22 +27,22 @@ use std::rc::Rc;
 /// A query error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Refusal {
+pub struct PgError {
     /// The SQLSTATE code.
     pub code: &'static str,
     /// The error message.
     pub message: String,
 }
 
-pub(crate) type Result<T> = std::result::Result<T, Refusal>;
+pub(crate) type Result<T> = std::result::Result<T, PgError>;
 
-pub(crate) fn refuse<T>(code: &'static str, message: impl Into<String>) -> Result<T> {
-    Err(Refusal { code, message: message.into() })
+pub(crate) fn reject<T>(code: &'static str, message: impl Into<String>) -> Result<T> {
+    Err(PgError { code, message: message.into() })
 }
 
 /// Returns the error for a Postgres feature that is not supported.
-pub(crate) fn unsupported<T>(what: impl Into<String>) -> Result<T> {
-    refuse("0A000", what)
+pub(crate) fn unsupported<T>(feature: impl Into<String>) -> Result<T> {
+    reject("0A000", feature)
 }
 
 /// The data for one query execution, including the rows of each scan in order.
@@ -50,8 +50,8 @@ pub(crate) struct ExecutionData<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) scans: Vec<Rows>,
     /// The rows that each recursive query produced in its last iteration.
-    pub(crate) working: RefCell<Vec<Rows>>,
-    pub(crate) budget: Budget,
+    pub(crate) working_tables: RefCell<Vec<Rows>>,
+    pub(crate) budget: WorkBudget,
 }
 
 pub(crate) type Row = Vec<Datum>;
@@ -64,45 +64,45 @@ pub(crate) struct Env<'a> {
     /// The rows of the current group.
     pub(crate) group: Option<&'a [Row]>,
     /// The window function values for the current row.
-    pub(crate) numbers: &'a [i64],
+    pub(crate) window_values: &'a [i64],
     pub(crate) outer: Option<&'a Env<'a>>,
 }
 
 impl Env<'_> {
     /// Returns a context at the same query level with a different row.
     pub(crate) fn with_row<'b>(&'b self, row: &'b [Datum]) -> Env<'b> {
-        Env { data: self.data, row, group: None, numbers: &[], outer: self.outer }
+        Env { data: self.data, row, group: None, window_values: &[], outer: self.outer }
     }
 
     /// Returns the context for a subquery, with this row as its outer row.
-    pub(crate) fn within<'b>(&'b self) -> Env<'b> {
-        Env { data: self.data, row: &[], group: None, numbers: &[], outer: Some(self) }
+    pub(crate) fn subquery_env<'b>(&'b self) -> Env<'b> {
+        Env { data: self.data, row: &[], group: None, window_values: &[], outer: Some(self) }
     }
 }
 
-pub(crate) type Run = Rc<dyn Fn(&Env<'_>) -> Result<Datum>>;
+pub(crate) type EvalFn = Rc<dyn Fn(&Env<'_>) -> Result<Datum>>;
 
 /// A compiled expression.
 #[derive(Clone)]
 pub(crate) struct CompiledExpr {
-    pub(crate) of: Kind,
+    pub(crate) ty: PgType,
     /// The value, if it is constant across rows.
     pub(crate) constant: Option<Datum>,
     /// Whether the expression is set-returning: it yields an array whose elements become rows.
     pub(crate) is_set: bool,
     /// For a parameter, the cell that receives its inferred type.
-    pub(crate) parameter: Option<Rc<Cell<Kind>>>,
-    pub(crate) run: Run,
+    pub(crate) parameter: Option<Rc<Cell<PgType>>>,
+    pub(crate) run: EvalFn,
 }
 
 impl CompiledExpr {
-    pub(crate) fn new(of: Kind, run: impl Fn(&Env<'_>) -> Result<Datum> + 'static) -> CompiledExpr {
-        CompiledExpr { of, constant: None, is_set: false, parameter: None, run: Rc::new(run) }
+    pub(crate) fn new(ty: PgType, run: impl Fn(&Env<'_>) -> Result<Datum> + 'static) -> CompiledExpr {
+        CompiledExpr { ty, constant: None, is_set: false, parameter: None, run: Rc::new(run) }
     }
 
-    pub(crate) fn constant(of: Kind, value: Datum) -> CompiledExpr {
+    pub(crate) fn constant(ty: PgType, value: Datum) -> CompiledExpr {
         let known = value.clone();
-        CompiledExpr { constant: Some(value), ..CompiledExpr::new(of, move |_| Ok(known.clone())) }
+        CompiledExpr { constant: Some(value), ..CompiledExpr::new(ty, move |_| Ok(known.clone())) }
     }
 
     pub(crate) fn value(&self, env: &Env<'_>) -> Result<Datum> {
@@ -118,19 +118,19 @@ impl CompiledExpr {
 
 /// A column that expressions can refer to.
 #[derive(Clone, Debug)]
-pub(crate) struct Named {
+pub(crate) struct ScopeColumn {
     pub(crate) table: String,
     pub(crate) name: String,
-    pub(crate) of: Kind,
+    pub(crate) ty: PgType,
 }
 
 /// A plan node that produces rows.
 pub(crate) struct Node {
-    pub(crate) columns: Vec<Named>,
-    pub(crate) run: RunRows,
+    pub(crate) columns: Vec<ScopeColumn>,
+    pub(crate) run: RowsFn,
 }
 
-pub(crate) type RunRows = Rc<dyn Fn(&Env<'_>) -> Result<Rows>>;
+pub(crate) type RowsFn = Rc<dyn Fn(&Env<'_>) -> Result<Rows>>;
 
 /// A query that is ready to run.
 pub struct Query {
@@ -141,10 +141,10 @@ pub struct Query {
 /// Parses Postgres-dialect SQL. Returns `None` if it is valid but not a single query.
 fn parse(text: &str) -> Result<Option<sqlparser::ast::Query>> {
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
-    let tokens = tokens.or_else(|error| refuse("42601", error.to_string()))?;
+    let tokens = tokens.or_else(|error| reject("42601", error.to_string()))?;
     limits::check_tokens(&tokens)?;
     let statements = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens).parse_statements();
-    let statements = statements.or_else(|error| refuse("42601", error.to_string()))?;
+    let statements = statements.or_else(|error| reject("42601", error.to_string()))?;
     match <[Statement; 1]>::try_from(statements) {
         Ok([Statement::Query(query)]) if !matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_)) => {
             Ok(Some(*query))
@@ -158,8 +158,8 @@ impl Query {
     ///
     /// # Errors
     /// Returns an error if the text is not a valid query or refers to something that does not exist.
-    pub fn new(text: &str, catalog: &Catalog) -> std::result::Result<Query, Refusal> {
-        let Some(query) = parse(text)? else { return refuse("0A000", "only SELECT is supported here") };
+    pub fn new(text: &str, catalog: &Catalog) -> std::result::Result<Query, PgError> {
+        let Some(query) = parse(text)? else { return reject("0A000", "only SELECT is supported here") };
         let mut compiler = Compiler::new(catalog);
         let node = compiler.query(&query, None)?;
         Ok(Query { node, scans: compiler.scans })
@@ -169,14 +169,18 @@ impl Query {
     ///
     /// # Errors
     /// See [`Query::new`].
-    pub fn parameters(text: &str, declared: &[Kind], catalog: &Catalog) -> std::result::Result<Vec<Kind>, Refusal> {
-        let Some(query) = parse(text)? else { return refuse("0A000", "only SELECT is supported here") };
+    pub fn infer_parameter_types(
+        text: &str,
+        declared: &[PgType],
+        catalog: &Catalog,
+    ) -> std::result::Result<Vec<PgType>, PgError> {
+        let Some(query) = parse(text)? else { return reject("0A000", "only SELECT is supported here") };
         let mut compiler = Compiler::new(catalog);
-        let slot = |of: &Kind| Rc::new(Cell::new(if of.0 == 0 { Kind::UNKNOWN } else { *of }));
+        let slot = |ty: &PgType| Rc::new(Cell::new(if ty.0 == 0 { PgType::UNKNOWN } else { *ty }));
         compiler.parameters = declared.iter().map(slot).collect();
         compiler.query(&query, None)?;
-        let known = |of: Kind| if of == Kind::UNKNOWN { Kind::TEXT } else { of };
-        Ok(compiler.parameters.iter().map(|of| known(of.get())).collect())
+        let known = |ty: PgType| if ty == PgType::UNKNOWN { PgType::TEXT } else { ty };
+        Ok(compiler.parameters.iter().map(|ty| known(ty.get())).collect())
     }
 
     /// Returns the scans of user relations that the query needs.
@@ -187,19 +191,19 @@ impl Query {
 
     /// Returns the result columns.
     #[must_use]
-    pub fn columns(&self) -> Vec<(String, Kind)> {
-        let known = |of: Kind| if of == Kind::UNKNOWN { Kind::TEXT } else { of };
-        self.node.columns.iter().map(|column| (column.name.clone(), known(column.of))).collect()
+    pub fn columns(&self) -> Vec<(String, PgType)> {
+        let known = |ty: PgType| if ty == PgType::UNKNOWN { PgType::TEXT } else { ty };
+        self.node.columns.iter().map(|column| (column.name.clone(), known(column.ty))).collect()
     }
 
     /// Runs the query. `scans` holds the rows of the user relations, in the order of [`Query::scans`].
     ///
     /// # Errors
     /// Returns an error if evaluation fails, for example on an invalid cast.
-    pub fn run(&self, catalog: &Catalog, scans: Vec<Vec<Vec<Datum>>>) -> std::result::Result<Vec<Vec<Datum>>, Refusal> {
+    pub fn run(&self, catalog: &Catalog, scans: Vec<Vec<Vec<Datum>>>) -> std::result::Result<Vec<Vec<Datum>>, PgError> {
         let scans = scans.into_iter().map(Rc::new).collect();
-        let data = ExecutionData { catalog, scans, working: RefCell::default(), budget: Budget::default() };
-        let env = Env { data: &data, row: &[], group: None, numbers: &[], outer: None };
+        let data = ExecutionData { catalog, scans, working_tables: RefCell::default(), budget: WorkBudget::default() };
+        let env = Env { data: &data, row: &[], group: None, window_values: &[], outer: None };
         let rows = (self.node.run)(&env)?;
         // The caller serializes the rows, which copies every shared value.
         rows.iter().flatten().try_for_each(|value| data.budget.charge(value.memory_bytes()))?;

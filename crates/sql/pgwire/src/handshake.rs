@@ -3,8 +3,8 @@
 //! Only a successful [`Handshake`] creates a [`Connection`], so an unauthenticated client cannot run a statement.
 
 use crate::messages::{Reader, Writer, take_message, write_error};
-use crate::{Broken, Connection, Key};
-use auth::{CredentialStore, ScramHash, ServerLogin, Step};
+use crate::{Connection, Key, ProtocolError};
+use auth::{CredentialStore, SaslServer, SaslStep, ScramHash};
 
 /// Codes that take the place of the protocol version in the first message.
 const SSL_REQUEST: i32 = 80_877_103;
@@ -29,16 +29,16 @@ pub struct Handshake<'a> {
 struct Login<'a> {
     accounts: &'a dyn CredentialStore,
     user: String,
-    exchange: ServerLogin,
+    exchange: SaslServer,
     has_started: bool,
 }
 
 /// The state of a handshake after some input.
-pub enum Progress<'a> {
+pub enum HandshakeStep<'a> {
     /// More input is needed.
     Pending(Handshake<'a>),
     /// Send the output, then continue over TLS.
-    Encrypt(Handshake<'a>),
+    StartTls(Handshake<'a>),
     /// The client cancels the statement of the connection with this key. Close this connection.
     Cancel(Key),
     /// Authentication failed. Send the output and close the connection.
@@ -58,49 +58,49 @@ impl<'a> Handshake<'a> {
     /// Processes bytes from the client, and appends the response to `output`.
     ///
     /// # Errors
-    /// Returns [`Broken`] if the client violates the protocol.
-    pub fn receive(mut self, bytes: &[u8], output: &mut Vec<u8>) -> Result<Progress<'a>, Broken> {
+    /// Returns [`ProtocolError`] if the client violates the protocol.
+    pub fn receive(mut self, bytes: &[u8], output: &mut Vec<u8>) -> Result<HandshakeStep<'a>, ProtocolError> {
         self.input.extend_from_slice(bytes);
         while let Some((kind, body)) = take_message(&mut self.input, self.login.is_some(), MESSAGE_BYTES_MAX)? {
             let progress = match self.login.take() {
                 None => self.start(&mut Reader(&body), output)?,
                 Some(login) if kind == b'p' => self.authenticate(login, &mut Reader(&body), output)?,
-                Some(_) => return Err(Broken("the client must authenticate first")),
+                Some(_) => return Err(ProtocolError("the client must authenticate first")),
             };
-            let Progress::Pending(next) = progress else { return Ok(progress) };
+            let HandshakeStep::Pending(next) = progress else { return Ok(progress) };
             self = next;
         }
-        Ok(Progress::Pending(self))
+        Ok(HandshakeStep::Pending(self))
     }
 
-    fn start(mut self, body: &mut Reader<'_>, output: &mut Vec<u8>) -> Result<Progress<'a>, Broken> {
+    fn start(mut self, body: &mut Reader<'_>, output: &mut Vec<u8>) -> Result<HandshakeStep<'a>, ProtocolError> {
         match body.int32()? {
             SSL_REQUEST if std::mem::take(&mut self.offers_tls) => {
                 if !self.input.is_empty() {
-                    return Err(Broken("received unencrypted data after SSL request"));
+                    return Err(ProtocolError("received unencrypted data after SSL request"));
                 }
                 output.push(b'S');
-                return Ok(Progress::Encrypt(self));
+                return Ok(HandshakeStep::StartTls(self));
             }
             SSL_REQUEST | GSS_REQUEST => output.push(b'N'),
-            CANCEL_REQUEST => return Ok(Progress::Cancel((body.int32()?, body.int32()?))),
+            CANCEL_REQUEST => return Ok(HandshakeStep::Cancel((body.int32()?, body.int32()?))),
             version if version >> 16 == 3 => {
                 let Some(accounts) = self.accounts else { return Ok(self.accept(None)) };
                 let mut user = "";
                 loop {
-                    match body.text()? {
+                    match body.cstring()? {
                         "" => break,
-                        "user" => user = body.text()?,
-                        _ => drop(body.text()?),
+                        "user" => user = body.cstring()?,
+                        _ => drop(body.cstring()?),
                     }
                 }
-                let exchange = ServerLogin::of_user(ScramHash::Sha256, user);
+                let exchange = SaslServer::scram_for_user(ScramHash::Sha256, user);
                 self.login = Some(Box::new(Login { accounts, user: user.to_owned(), exchange, has_started: false }));
                 write_authentication(output, 10, format!("{SCRAM}\0\0").as_bytes());
             }
-            _ => return Err(Broken("only protocol version 3 is supported")),
+            _ => return Err(ProtocolError("only protocol version 3 is supported")),
         }
-        Ok(Progress::Pending(self))
+        Ok(HandshakeStep::Pending(self))
     }
 
     fn authenticate(
@@ -108,35 +108,35 @@ impl<'a> Handshake<'a> {
         mut login: Box<Login<'a>>,
         body: &mut Reader<'_>,
         output: &mut Vec<u8>,
-    ) -> Result<Progress<'a>, Broken> {
+    ) -> Result<HandshakeStep<'a>, ProtocolError> {
         let mut message = body.0;
         if !std::mem::replace(&mut login.has_started, true) {
-            if body.text()? != SCRAM {
-                return Err(Broken("only SCRAM-SHA-256 authentication is supported"));
+            if body.cstring()? != SCRAM {
+                return Err(ProtocolError("only SCRAM-SHA-256 authentication is supported"));
             }
-            let length =
-                usize::try_from(body.int32()?).map_err(|_| Broken("a login must include an initial SASL response"))?;
+            let length = usize::try_from(body.int32()?)
+                .map_err(|_| ProtocolError("a login must include an initial SASL response"))?;
             message = body.bytes(length)?;
         }
         Ok(match login.exchange.step(message, login.accounts) {
-            Ok(Step::Continue(challenge)) => {
+            Ok(SaslStep::Continue(challenge)) => {
                 write_authentication(output, 11, &challenge);
                 self.login = Some(login);
-                Progress::Pending(self)
+                HandshakeStep::Pending(self)
             }
-            Ok(Step::Done(proof, authenticated)) => {
-                write_authentication(output, 12, &proof);
+            Ok(SaslStep::Done(server_final, authenticated)) => {
+                write_authentication(output, 12, &server_final);
                 self.accept(Some(authenticated.user))
             }
             Err(_) => {
                 let message = format!("password authentication failed for user \"{}\"", login.user);
                 write_error(output, "28P01", &message, None);
-                Progress::Rejected
+                HandshakeStep::Rejected
             }
         })
     }
 
-    fn accept(self, user: Option<String>) -> Progress<'a> {
+    fn accept(self, user: Option<String>) -> HandshakeStep<'a> {
         let mut connection = Connection::new(user, self.input);
         let output = connection.output();
         write_authentication(output, 0, &[]);
@@ -150,8 +150,8 @@ impl<'a> Handshake<'a> {
             ("standard_conforming_strings", "on"),
         ] {
             Writer::message(output, b'S', |to| {
-                to.text(name);
-                to.text(value);
+                to.cstring(name);
+                to.cstring(value);
             });
         }
         Writer::message(output, b'K', |to| {
@@ -159,7 +159,7 @@ impl<'a> Handshake<'a> {
             to.int32(self.key.1);
         });
         connection.ready();
-        Progress::Ready(Box::new(connection))
+        HandshakeStep::Ready(Box::new(connection))
     }
 }
 

@@ -15,28 +15,28 @@ mod types;
 pub use catalog::Scan;
 pub use catalog::{Catalog, Relation, setting};
 pub use datum::Datum;
-pub use dialect::{Query, Refusal};
-pub use handshake::{Handshake, Progress};
+pub use dialect::{PgError, Query};
+pub use handshake::{Handshake, HandshakeStep};
 use messages::{Reader, Writer, take_message, write_error};
 use std::collections::{BTreeMap, VecDeque};
-pub use types::Kind;
+pub use types::PgType;
 
 /// The size limit for a message, and for a statement with its parameters filled in, in bytes.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// The limit on the text of a connection's prepared statements and portals, in bytes.
-const KEPT_TEXT_BYTES_MAX: usize = 16 << 20;
+const MAX_STATEMENT_TEXT_BYTES: usize = 16 << 20;
 
 /// The limit on unfetched rows in a connection's portals and cursors, in bytes. Above it, no new ones can be opened.
-const KEPT_ROWS_BYTES_MAX: usize = 256 << 20;
+const MAX_BUFFERED_ROW_BYTES: usize = 256 << 20;
 
 /// Maximum number of prepared statements, and of portals, per connection.
-const KEPT_MAX: usize = 1000;
+const MAX_STATEMENTS_OR_PORTALS: usize = 1000;
 
 /// A protocol violation that closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Broken(&'static str);
+pub struct ProtocolError(&'static str);
 
 /// A column of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub struct Column {
     /// The column name.
     pub name: String,
     /// The column type.
-    pub kind: Kind,
+    pub ty: PgType,
 }
 
 /// A client request that the caller must handle.
@@ -52,27 +52,27 @@ pub struct Column {
 pub enum FrontendRequest {
     /// Run these statements in order. Respond to each with [`Connection::columns`], [`Connection::row`] and
     /// [`Connection::complete`], or fail the rest with [`Connection::refuse`]. Finish with [`Connection::ready`].
-    Script(String),
-    /// Report a statement's parameter types with [`Connection::parameters`]. Nonzero types are already known.
-    Parameters(String, Vec<Kind>),
-    /// Report a statement's columns with [`Connection::columns`], or call [`Connection::no_columns`] if it returns no
+    SimpleQuery(String),
+    /// Report a statement's parameter types with [`Connection::parameter_types`]. Nonzero types are already known.
+    DescribeParameters(String, Vec<PgType>),
+    /// Report a statement's columns with [`Connection::columns`], or call [`Connection::send_no_data`] if it returns no
     /// rows.
     Describe(String),
     /// Run a statement and send its rows, without the column description, then call [`Connection::complete`].
-    Run(String),
+    Execute(String),
 }
 
 enum Phase {
-    Talk,
+    Ready,
     /// After an error, all messages are discarded until the next Sync.
     Skip,
-    Ended,
+    Terminated,
 }
 
 struct Statement {
     text: String,
     /// The parameter type OIDs, as far as they are known.
-    parameters: Vec<u32>,
+    parameter_types: Vec<u32>,
 }
 
 struct Portal {
@@ -94,7 +94,7 @@ struct Cursor {
     bytes: usize,
 }
 
-/// The output format of `COPY`.
+/// The output format of `COPY_RECORD_CONFIG`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyFormat {
     /// Tab-separated values.
@@ -118,7 +118,7 @@ pub struct Connection {
     statements: BTreeMap<String, Statement>,
     portals: BTreeMap<String, Portal>,
     /// The running portal and its row limit; `None` for a simple query.
-    running: Option<(String, usize)>,
+    running_portal: Option<(String, usize)>,
     /// The statement whose parameters are being described.
     described: Option<String>,
     in_transaction: bool,
@@ -132,12 +132,12 @@ impl Connection {
         Connection {
             user,
             cursors: BTreeMap::new(),
-            phase: Phase::Talk,
+            phase: Phase::Ready,
             input,
             output: Vec::new(),
             statements: BTreeMap::new(),
             portals: BTreeMap::new(),
-            running: None,
+            running_portal: None,
             described: None,
             in_transaction: false,
         }
@@ -161,8 +161,8 @@ impl Connection {
 
     /// Returns whether the client has sent Terminate.
     #[must_use]
-    pub fn is_ended(&self) -> bool {
-        matches!(self.phase, Phase::Ended)
+    pub fn is_terminated(&self) -> bool {
+        matches!(self.phase, Phase::Terminated)
     }
 
     /// Sets whether a transaction is open, as reported by the next [`Connection::ready`].
@@ -174,24 +174,24 @@ impl Connection {
     ///
     /// # Errors
     /// Returns an error if the client violates the protocol.
-    pub fn next_demand(&mut self) -> Result<Option<FrontendRequest>, Broken> {
+    pub fn next_request(&mut self) -> Result<Option<FrontendRequest>, ProtocolError> {
         loop {
-            if let Phase::Ended = self.phase {
+            if let Phase::Terminated = self.phase {
                 return Ok(None);
             }
             let Some((kind, body)) = take_message(&mut self.input, true, MESSAGE_BYTES_MAX)? else { return Ok(None) };
-            let demand = self.take(kind, &mut Reader(&body))?;
+            let demand = self.handle_message(kind, &mut Reader(&body))?;
             if demand.is_some() {
                 return Ok(demand);
             }
         }
     }
 
-    fn take(&mut self, kind: u8, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, Broken> {
+    fn handle_message(&mut self, kind: u8, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
         match (kind, &mut self.phase) {
-            (b'X', _) => self.phase = Phase::Ended,
+            (b'X', _) => self.phase = Phase::Terminated,
             (b'S', _) => {
-                self.phase = Phase::Talk;
+                self.phase = Phase::Ready;
                 if !self.in_transaction {
                     self.portals.clear();
                 }
@@ -199,24 +199,26 @@ impl Connection {
             }
             (_, Phase::Skip) => {}
             (b'Q', _) => {
-                self.running = None;
-                return Ok(Some(FrontendRequest::Script(body.text()?.to_owned())));
+                self.running_portal = None;
+                return Ok(Some(FrontendRequest::SimpleQuery(body.cstring()?.to_owned())));
             }
             (b'P', _) => {
-                let (name, text) = (body.text()?.to_owned(), body.text()?.to_owned());
-                let parameters = body.list(|body| Ok(body.int32()? as u32))?;
-                if self.statements.len() >= KEPT_MAX || self.kept_text_bytes() > KEPT_TEXT_BYTES_MAX {
-                    self.refuse("53400", "too many prepared statements (limit: 1,000 or 16 MiB); close some", None);
+                let (name, text) = (body.cstring()?.to_owned(), body.cstring()?.to_owned());
+                let parameter_types = body.list(|body| Ok(body.int32()? as u32))?;
+                if self.statements.len() >= MAX_STATEMENTS_OR_PORTALS
+                    || self.statement_text_bytes() > MAX_STATEMENT_TEXT_BYTES
+                {
+                    self.send_error("53400", "too many prepared statements (limit: 1,000 or 16 MiB); close some", None);
                     return Ok(None);
                 }
-                self.statements.insert(name, Statement { text, parameters });
+                self.statements.insert(name, Statement { text, parameter_types });
                 Writer::message(&mut self.output, b'1', |_| {});
             }
             (b'B', _) => self.bind(body)?,
             (b'D', _) => return self.describe(body),
             (b'E', _) => return self.execute(body),
             (b'C', _) => {
-                let (kind, name) = (body.byte()?, body.text()?);
+                let (kind, name) = (body.byte()?, body.cstring()?);
                 if kind == b'S' {
                     drop(self.statements.remove(name))
                 } else {
@@ -225,43 +227,44 @@ impl Connection {
                 Writer::message(&mut self.output, b'3', |_| {});
             }
             (b'H', _) => {}
-            _ => self.refuse("0A000", "unsupported message type", None),
+            _ => self.send_error("0A000", "unsupported message type", None),
         }
         Ok(None)
     }
 
     /// Completes a statement with a command tag such as `SELECT 3`.
     pub fn complete(&mut self, tag: &str) {
-        let Some((name, most)) = self.running.clone() else {
-            return Writer::message(&mut self.output, b'C', |to| to.text(tag));
+        let Some((name, most)) = self.running_portal.clone() else {
+            return Writer::message(&mut self.output, b'C', |to| to.cstring(tag));
         };
         if let Some(portal) = self.portals.get_mut(&name) {
             portal.tag = Some(tag.to_owned());
         }
-        self.hand_out(&name, most);
+        self.send_portal_rows(&name, most);
     }
 
     /// Opens a cursor over `rows`.
     ///
     /// # Errors
     /// Fails if the connection already has too many open cursors or unfetched rows.
-    pub fn declare(&mut self, name: &str, columns: Vec<Column>, rows: Vec<Vec<Datum>>) -> Result<(), Refusal> {
-        self.check_kept_rows()?;
+    pub fn declare_cursor(&mut self, name: &str, columns: Vec<Column>, rows: Vec<Vec<Datum>>) -> Result<(), PgError> {
+        self.check_buffered_rows()?;
         let bytes = name.len() + rows.iter().flatten().map(Datum::memory_bytes).sum::<usize>();
         self.cursors.insert(name.to_owned(), Cursor { columns, rows: rows.into(), bytes });
         Ok(())
     }
 
-    fn check_kept_rows(&self) -> Result<(), Refusal> {
+    fn check_buffered_rows(&self) -> Result<(), PgError> {
         let sizes = self.portals.values().map(|portal| portal.bytes).chain(self.cursors.values().map(|one| one.bytes));
-        if self.cursors.len() >= KEPT_MAX || sizes.sum::<usize>() > KEPT_ROWS_BYTES_MAX {
-            return dialect::refuse("53400", "too many open cursors (limit: 1,000 or 256 MiB of rows); close some");
+        if self.cursors.len() >= MAX_STATEMENTS_OR_PORTALS || sizes.sum::<usize>() > MAX_BUFFERED_ROW_BYTES {
+            return dialect::reject("53400", "too many open cursors (limit: 1,000 or 256 MiB of rows); close some");
         }
         Ok(())
     }
 
-    fn kept_text_bytes(&self) -> usize {
-        let statements = self.statements.iter().map(|(name, one)| name.len() + one.text.len() + one.parameters.len());
+    fn statement_text_bytes(&self) -> usize {
+        let statements =
+            self.statements.iter().map(|(name, one)| name.len() + one.text.len() + one.parameter_types.len());
         statements.chain(self.portals.iter().map(|(name, portal)| name.len() + portal.text.len())).sum()
     }
 
@@ -283,13 +286,13 @@ impl Connection {
     }
 
     /// Sends the response to an empty query.
-    pub fn complete_nothing(&mut self) {
+    pub fn send_empty_query(&mut self) {
         Writer::message(&mut self.output, b'I', |_| {});
     }
 
-    /// Fails a statement with an error. `place` is the position of the offending character, counted from 1.
-    pub fn refuse(&mut self, code: &str, message: &str, place: Option<usize>) {
-        write_error(&mut self.output, code, message, place);
+    /// Fails a statement with an error. `position` is the position of the offending character, counted from 1.
+    pub fn send_error(&mut self, code: &str, message: &str, position: Option<usize>) {
+        write_error(&mut self.output, code, message, position);
         // An error aborts the transaction, which closes its portals.
         self.portals.clear();
         self.cursors.clear();
@@ -298,7 +301,7 @@ impl Connection {
 
     /// Sends ReadyForQuery, which ends a simple query and clears any error state.
     pub fn ready(&mut self) {
-        self.phase = Phase::Talk;
+        self.phase = Phase::Ready;
         let state = if self.in_transaction { b'T' } else { b'I' };
         Writer::message(&mut self.output, b'Z', |to| to.byte(state));
     }

@@ -1,6 +1,6 @@
 //! Encoding and decoding of protocol messages.
 
-use crate::Broken;
+use crate::ProtocolError;
 
 /// Removes the next message from `input`, if it is complete, and returns its type and body. Startup messages have no
 /// type byte; 0 is returned for them.
@@ -8,12 +8,12 @@ pub(crate) fn take_message(
     input: &mut Vec<u8>,
     has_type: bool,
     bytes_max: usize,
-) -> Result<Option<(u8, Vec<u8>)>, Broken> {
+) -> Result<Option<(u8, Vec<u8>)>, ProtocolError> {
     let start = usize::from(has_type);
     let Some(length) = input.get(start..).and_then(<[u8]>::first_chunk) else { return Ok(None) };
     let length = u32::from_be_bytes(*length) as usize;
     if !(4..=bytes_max).contains(&length) {
-        return Err(Broken("invalid message length, or the client is using a different protocol"));
+        return Err(ProtocolError("invalid message length, or the client is using a different protocol"));
     }
     let Some(body) = input.get(start + 4..start + length) else { return Ok(None) };
     let message = (if has_type { input[0] } else { 0 }, body.to_vec());
@@ -28,7 +28,7 @@ pub(crate) fn write_error(output: &mut Vec<u8>, code: &str, message: &str, posit
     Writer::message(output, b'E', |to| {
         for (kind, text) in fields.into_iter().chain(position.as_deref().map(|position| (b'P', position))) {
             to.byte(kind);
-            to.text(text);
+            to.cstring(text);
         }
         to.byte(0);
     });
@@ -38,30 +38,30 @@ pub(crate) fn write_error(output: &mut Vec<u8>, code: &str, message: &str, posit
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
-    pub(crate) fn bytes(&mut self, length: usize) -> Result<&'a [u8], Broken> {
+    pub(crate) fn bytes(&mut self, length: usize) -> Result<&'a [u8], ProtocolError> {
         let (bytes, rest) =
-            self.0.split_at_checked(length).ok_or(Broken("a message is shorter than its contents require"))?;
+            self.0.split_at_checked(length).ok_or(ProtocolError("a message is shorter than its contents require"))?;
         self.0 = rest;
         Ok(bytes)
     }
 
-    pub(crate) fn byte(&mut self) -> Result<u8, Broken> {
+    pub(crate) fn byte(&mut self) -> Result<u8, ProtocolError> {
         Ok(self.bytes(1)?[0])
     }
 
-    pub(crate) fn int16(&mut self) -> Result<i16, Broken> {
+    pub(crate) fn int16(&mut self) -> Result<i16, ProtocolError> {
         Ok(i16::from_be_bytes([self.byte()?, self.byte()?]))
     }
 
-    pub(crate) fn int32(&mut self) -> Result<i32, Broken> {
+    pub(crate) fn int32(&mut self) -> Result<i32, ProtocolError> {
         let bytes = self.bytes(4)?;
         Ok(i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
     }
 
     /// Reads a null-terminated string.
-    pub(crate) fn text(&mut self) -> Result<&'a str, Broken> {
-        let end = self.0.iter().position(|byte| *byte == 0).ok_or(Broken("a string has no ending null byte"))?;
-        let text = std::str::from_utf8(self.bytes(end)?).map_err(|_| Broken("a string is not valid UTF-8"))?;
+    pub(crate) fn cstring(&mut self) -> Result<&'a str, ProtocolError> {
+        let end = self.0.iter().position(|byte| *byte == 0).ok_or(ProtocolError("a string has no ending null byte"))?;
+        let text = std::str::from_utf8(self.bytes(end)?).map_err(|_| ProtocolError("a string is not valid UTF-8"))?;
         self.byte()?;
         Ok(text)
     }
@@ -69,8 +69,8 @@ impl<'a> Reader<'a> {
     /// Reads a count-prefixed list.
     pub(crate) fn list<T>(
         &mut self,
-        mut item: impl FnMut(&mut Reader<'a>) -> Result<T, Broken>,
-    ) -> Result<Vec<T>, Broken> {
+        mut item: impl FnMut(&mut Reader<'a>) -> Result<T, ProtocolError>,
+    ) -> Result<Vec<T>, ProtocolError> {
         (0..self.int16()?).map(|_| item(self)).collect()
     }
 }
@@ -101,7 +101,7 @@ impl Writer<'_> {
         self.0.extend_from_slice(&number.to_be_bytes());
     }
 
-    pub(crate) fn text(&mut self, text: &str) {
+    pub(crate) fn cstring(&mut self, text: &str) {
         self.0.extend(text.bytes().filter(|byte| *byte != 0));
         self.0.push(0);
     }

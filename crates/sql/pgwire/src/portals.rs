@@ -2,33 +2,35 @@
 
 use crate::messages::{Reader, Writer};
 use crate::{
-    Broken, Connection, FrontendRequest, KEPT_MAX, KEPT_TEXT_BYTES_MAX, Kind, MESSAGE_BYTES_MAX, Portal, Statement,
-    datum,
+    Connection, FrontendRequest, MAX_STATEMENT_TEXT_BYTES, MAX_STATEMENTS_OR_PORTALS, MESSAGE_BYTES_MAX, PgType,
+    Portal, ProtocolError, Statement, datum,
 };
 use std::collections::VecDeque;
 
 /// Maximum number of parameters that a message can describe.
-const PARAMETERS_MAX: usize = i16::MAX as usize;
+const MAX_PARAMETERS: usize = i16::MAX as usize;
 
 impl Connection {
-    pub(super) fn bind(&mut self, body: &mut Reader<'_>) -> Result<(), Broken> {
-        let (portal, statement) = (body.text()?.to_owned(), body.text()?);
+    pub(super) fn bind(&mut self, body: &mut Reader<'_>) -> Result<(), ProtocolError> {
+        let (portal, statement) = (body.cstring()?.to_owned(), body.cstring()?);
         let formats = body.list(Reader::int16)?;
         let values = body.list(|body| match body.int32()? {
             -1 => Ok(None),
-            length => body.bytes(usize::try_from(length).map_err(|_| Broken("invalid parameter length"))?).map(Some),
+            length => {
+                body.bytes(usize::try_from(length).map_err(|_| ProtocolError("invalid parameter length"))?).map(Some)
+            }
         })?;
         let results = body.list(Reader::int16)?;
-        let Some(Statement { text, parameters }) = self.statements.get(statement) else {
-            self.refuse("26000", "there is no prepared statement with this name", None);
+        let Some(Statement { text, parameter_types }) = self.statements.get(statement) else {
+            self.send_error("26000", "there is no prepared statement with this name", None);
             return Ok(());
         };
         let (mut literals, mut bytes) = (Vec::new(), 0);
         for (at, value) in values.iter().enumerate() {
             let is_binary = formats.get(at).or(formats.first().filter(|_| formats.len() == 1)) == Some(&1);
-            let kind = parameters.get(at).copied().unwrap_or(0);
-            let Some(literal) = datum::literal(*value, kind, is_binary) else {
-                self.refuse("22P03", "a parameter value is invalid for its type; send it as text", None);
+            let kind = parameter_types.get(at).copied().unwrap_or(0);
+            let Some(literal) = datum::to_literal(*value, kind, is_binary) else {
+                self.send_error("22P03", "a parameter value is invalid for its type; send it as text", None);
                 return Ok(());
             };
             bytes += literal.len();
@@ -37,13 +39,13 @@ impl Connection {
                 break;
             }
         }
-        let text = with_parameters(text, |number| literals.get(number).cloned());
+        let text = substitute_parameters(text, |number| literals.get(number).cloned());
         let Some(text) = text.filter(|_| bytes <= MESSAGE_BYTES_MAX) else {
-            self.refuse("54000", "the statement with its parameters is larger than 1 MiB", None);
+            self.send_error("54000", "the statement with its parameters is larger than 1 MiB", None);
             return Ok(());
         };
-        if self.portals.len() >= KEPT_MAX || self.kept_text_bytes() > KEPT_TEXT_BYTES_MAX {
-            self.refuse("53400", "too many open portals (limit: 1,000 or 16 MiB); close some", None);
+        if self.portals.len() >= MAX_STATEMENTS_OR_PORTALS || self.statement_text_bytes() > MAX_STATEMENT_TEXT_BYTES {
+            self.send_error("53400", "too many open portals (limit: 1,000 or 16 MiB); close some", None);
             return Ok(());
         }
         let rows = VecDeque::new();
@@ -52,71 +54,72 @@ impl Connection {
         Ok(())
     }
 
-    pub(super) fn describe(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, Broken> {
-        let (kind, name) = (body.byte()?, body.text()?);
+    pub(super) fn describe(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
+        let (kind, name) = (body.byte()?, body.cstring()?);
         if kind == b'P' {
             let Some(portal) = self.portals.get(name) else {
                 match self.cursor_columns(name) {
                     Some(columns) => self.columns(&columns),
-                    None => self.refuse("34000", "there is no portal with this name", None),
+                    None => self.send_error("34000", "there is no portal with this name", None),
                 }
                 return Ok(None);
             };
-            self.running = Some((name.to_owned(), 0));
+            self.running_portal = Some((name.to_owned(), 0));
             return Ok(Some(FrontendRequest::Describe(portal.text.clone())));
         }
-        let Some(Statement { text, parameters }) = self.statements.get(name) else {
-            self.refuse("26000", "there is no prepared statement with this name", None);
+        let Some(Statement { text, parameter_types }) = self.statements.get(name) else {
+            self.send_error("26000", "there is no prepared statement with this name", None);
             return Ok(None);
         };
-        let count = parameters_in(text).max(parameters.len());
-        if count > PARAMETERS_MAX {
-            self.refuse("54023", &format!("a statement can have at most {PARAMETERS_MAX} parameters"), None);
+        let count = parameter_count(text).max(parameter_types.len());
+        if count > MAX_PARAMETERS {
+            self.send_error("54023", &format!("a statement can have at most {MAX_PARAMETERS} parameters"), None);
             return Ok(None);
         }
-        let kinds = (0..count).map(|at| Kind(parameters.get(at).copied().unwrap_or(0))).collect();
-        let demand = FrontendRequest::Parameters(text.clone(), kinds);
-        self.running = None;
+        let kinds = (0..count).map(|at| PgType(parameter_types.get(at).copied().unwrap_or(0))).collect();
+        let demand = FrontendRequest::DescribeParameters(text.clone(), kinds);
+        self.running_portal = None;
         self.described = Some(name.to_owned());
         Ok(Some(demand))
     }
 
     /// Sends the parameter types, and returns the statement text whose columns must be described next. It uses
     /// placeholder values, since the columns do not depend on them.
-    pub fn parameters(&mut self, kinds: &[Kind]) -> String {
+    pub fn describe_parameters(&mut self, kinds: &[PgType]) -> String {
         Writer::message(&mut self.output, b't', |to| {
             to.int16(kinds.len() as i16);
             kinds.iter().for_each(|kind| to.int32(kind.0 as i32));
         });
         let described = self.described.take().and_then(|name| self.statements.get_mut(&name));
         let Some(statement) = described else { return String::new() };
-        statement.parameters = kinds.iter().map(|kind| kind.0).collect();
-        let filled = with_parameters(&statement.text, |at| kinds.get(at).map(|kind| datum::example(kind.0)));
+        statement.parameter_types = kinds.iter().map(|kind| kind.0).collect();
+        let filled =
+            substitute_parameters(&statement.text, |at| kinds.get(at).map(|kind| datum::placeholder_literal(kind.0)));
         filled.unwrap_or_else(|| statement.text.clone())
     }
 
-    pub(super) fn execute(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, Broken> {
-        let (name, most) = (body.text()?.to_owned(), usize::try_from(body.int32()?).unwrap_or(0));
+    pub(super) fn execute(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, ProtocolError> {
+        let (name, most) = (body.cstring()?.to_owned(), usize::try_from(body.int32()?).unwrap_or(0));
         let Some(portal) = self.portals.get(&name) else {
-            self.refuse("34000", "there is no portal with this name", None);
+            self.send_error("34000", "there is no portal with this name", None);
             return Ok(None);
         };
         let most = if most == 0 { usize::MAX } else { most };
         if portal.tag.is_some() {
-            self.hand_out(&name, most);
+            self.send_portal_rows(&name, most);
             return Ok(None);
         }
         let text = portal.text.clone();
-        if let Err(refusal) = self.check_kept_rows() {
-            self.refuse(refusal.code, &refusal.message, None);
+        if let Err(error) = self.check_buffered_rows() {
+            self.send_error(error.code, &error.message, None);
             return Ok(None);
         }
-        self.running = Some((name, most));
-        Ok(Some(FrontendRequest::Run(text)))
+        self.running_portal = Some((name, most));
+        Ok(Some(FrontendRequest::Execute(text)))
     }
 
     /// Sends a portal's next rows, followed by CommandComplete or PortalSuspended.
-    pub(super) fn hand_out(&mut self, name: &str, most: usize) {
+    pub(super) fn send_portal_rows(&mut self, name: &str, most: usize) {
         let Some(portal) = self.portals.get_mut(name) else { return };
         // A client that receives exactly as many rows as it requested executes the portal again.
         let is_full = portal.rows.len() >= most;
@@ -125,26 +128,26 @@ impl Connection {
             self.output.extend_from_slice(&row);
         }
         match &portal.tag {
-            Some(tag) if !is_full => Writer::message(&mut self.output, b'C', |to| to.text(tag)),
+            Some(tag) if !is_full => Writer::message(&mut self.output, b'C', |to| to.cstring(tag)),
             _ => Writer::message(&mut self.output, b's', |_| {}),
         }
     }
 }
 
 /// Replaces each `$1` outside of quotes with its literal. Returns `None` if the result is too large.
-pub(super) fn with_parameters(text: &str, literal: impl Fn(usize) -> Option<String>) -> Option<String> {
-    let (mut made, mut rest, mut quote) = (String::new(), text, None);
-    while let Some(letter) = rest.chars().next() {
-        rest = &rest[letter.len_utf8()..];
+pub(super) fn substitute_parameters(text: &str, literal: impl Fn(usize) -> Option<String>) -> Option<String> {
+    let (mut output, mut rest, mut quote) = (String::new(), text, None);
+    while let Some(ch) = rest.chars().next() {
+        rest = &rest[ch.len_utf8()..];
         match quote {
-            Some(open) if open == letter => quote = None,
-            None if letter == '\'' || letter == '"' => quote = Some(letter),
-            None if letter == '$' => {
+            Some(open) if open == ch => quote = None,
+            None if ch == '\'' || ch == '"' => quote = Some(ch),
+            None if ch == '$' => {
                 let digits = rest.len() - rest.trim_start_matches(|digit: char| digit.is_ascii_digit()).len();
                 let number = rest[..digits].parse::<usize>().ok().and_then(|number| number.checked_sub(1));
                 if let Some(literal) = number.and_then(&literal) {
-                    made.push_str(&literal);
-                    if made.len() > MESSAGE_BYTES_MAX {
+                    output.push_str(&literal);
+                    if output.len() > MESSAGE_BYTES_MAX {
                         return None;
                     }
                     rest = &rest[digits..];
@@ -153,15 +156,15 @@ pub(super) fn with_parameters(text: &str, literal: impl Fn(usize) -> Option<Stri
             }
             _ => {}
         }
-        made.push(letter);
+        output.push(ch);
     }
-    Some(made)
+    Some(output)
 }
 
 /// Returns the highest parameter number in the text.
-fn parameters_in(text: &str) -> usize {
+fn parameter_count(text: &str) -> usize {
     let most = std::cell::Cell::new(0);
-    with_parameters(text, |number| {
+    substitute_parameters(text, |number| {
         most.set(most.get().max(number + 1));
         None
     });

@@ -1,36 +1,36 @@
-//! Encodes column descriptions and rows, as individual messages or as `COPY` output.
+//! Encodes column descriptions and rows, as individual messages or as `COPY_RECORD_CONFIG` output.
 
 use crate::messages::Writer;
-use crate::{Column, Connection, CopyFormat, Datum, Kind};
+use crate::{Column, Connection, CopyFormat, Datum, PgType};
 
 impl Connection {
     /// Sends the column description (RowDescription).
     pub fn columns(&mut self, columns: &[Column]) {
-        let portal = self.running.as_ref().and_then(|(name, _)| self.portals.get(name));
+        let portal = self.running_portal.as_ref().and_then(|(name, _)| self.portals.get(name));
         let formats = portal.map(|portal| portal.formats.as_slice()).unwrap_or_default();
         Writer::message(&mut self.output, b'T', |to| {
             to.int16(columns.len() as i16);
-            for (at, Column { name, kind }) in columns.iter().enumerate() {
-                to.text(name);
+            for (at, Column { name, ty }) in columns.iter().enumerate() {
+                to.cstring(name);
                 to.int32(0);
                 to.int16(0);
-                to.int32(kind.0 as i32);
-                to.int16(kind.size());
+                to.int32(ty.0 as i32);
+                to.int16(ty.size());
                 to.int32(-1);
-                to.int16(format_of(formats, at));
+                to.int16(format_code(formats, at));
             }
         });
     }
 
     /// Reports that a statement returns no rows (NoData).
-    pub fn no_columns(&mut self) {
+    pub fn send_no_data(&mut self) {
         Writer::message(&mut self.output, b'n', |_| {});
     }
 
     /// Buffers a row until it is sent, and returns its encoded size in bytes.
     pub fn row(&mut self, row: &[Datum], columns: &[Column]) -> usize {
         let before = self.output.len();
-        let Some((name, _)) = &self.running else {
+        let Some((name, _)) = &self.running_portal else {
             write_row(row, columns, &[], &mut self.output);
             return self.output.len() - before;
         };
@@ -44,7 +44,7 @@ impl Connection {
     }
 
     /// Sends all rows as `COPY .. TO STDOUT` does, and completes the statement.
-    pub fn copy(&mut self, columns: &[Column], rows: &[Vec<Datum>], format: CopyFormat) {
+    pub fn send_copy_out(&mut self, columns: &[Column], rows: &[Vec<Datum>], format: CopyFormat) {
         let is_binary = format == CopyFormat::Binary;
         Writer::message(&mut self.output, b'H', |to| {
             to.byte(u8::from(is_binary));
@@ -60,9 +60,9 @@ impl Connection {
             Writer::message(&mut self.output, b'd', |to| match format {
                 CopyFormat::Binary => {
                     to.int16(row.len() as i16);
-                    row.iter().zip(columns).for_each(|(value, column)| write_value(value, column.kind, true, to));
+                    row.iter().zip(columns).for_each(|(value, column)| write_value(value, column.ty, true, to));
                 }
-                CopyFormat::Text | CopyFormat::Csv => to.raw(copied_line(row, format).as_bytes()),
+                CopyFormat::Text | CopyFormat::Csv => to.raw(format_copy_line(row, format).as_bytes()),
             });
         }
         if is_binary {
@@ -70,7 +70,7 @@ impl Connection {
         }
         Writer::message(&mut self.output, b'c', |_| {});
         let tag = format!("COPY {}", rows.len());
-        Writer::message(&mut self.output, b'C', |to| to.text(&tag));
+        Writer::message(&mut self.output, b'C', |to| to.cstring(&tag));
     }
 }
 
@@ -78,13 +78,13 @@ fn write_row(row: &[Datum], columns: &[Column], formats: &[i16], to: &mut Vec<u8
     Writer::message(to, b'D', |to| {
         to.int16(row.len() as i16);
         for (at, (value, column)) in row.iter().zip(columns).enumerate() {
-            write_value(value, column.kind, format_of(formats, at) == 1, to);
+            write_value(value, column.ty, format_code(formats, at) == 1, to);
         }
     });
 }
 
-/// Formats a `COPY` row as text or CSV.
-fn copied_line(row: &[Datum], format: CopyFormat) -> String {
+/// Formats a `COPY_RECORD_CONFIG` row as text or CSV.
+fn format_copy_line(row: &[Datum], format: CopyFormat) -> String {
     let value = |value: &Datum| match (value, format) {
         (Datum::Null, CopyFormat::Csv) => String::new(),
         (Datum::Null, _) => "\\N".to_owned(),
@@ -101,21 +101,21 @@ fn copied_line(row: &[Datum], format: CopyFormat) -> String {
     values.join(if format == CopyFormat::Csv { "," } else { "\t" }) + "\n"
 }
 
-fn write_value(value: &Datum, of: Kind, is_binary: bool, to: &mut Writer<'_>) {
+fn write_value(value: &Datum, ty: PgType, is_binary: bool, to: &mut Writer<'_>) {
     match (value, is_binary) {
         (Datum::Null, _) => to.int32(-1),
-        (value, true) => to.value(&value.to_bytes(of)),
-        (Datum::Array(items), false) if matches!(of, Kind::INT2VECTOR | Kind::OIDVECTOR) => {
+        (value, true) => to.value(&value.to_binary(ty)),
+        (Datum::Array(items), false) if matches!(ty, PgType::INT2VECTOR | PgType::OIDVECTOR) => {
             to.value(items.iter().map(Datum::to_text).collect::<Vec<_>>().join(" ").as_bytes());
         }
-        (Datum::Timestamp(_), false) if of == Kind::TIMESTAMP => {
+        (Datum::Timestamp(_), false) if ty == PgType::TIMESTAMP => {
             to.value(value.to_text().trim_end_matches("+00").as_bytes())
         }
         (value, false) => to.value(value.to_text().as_bytes()),
     }
 }
 
-fn format_of(formats: &[i16], at: usize) -> i16 {
+fn format_code(formats: &[i16], at: usize) -> i16 {
     match formats {
         [one] => *one,
         several => several.get(at).copied().unwrap_or(0),

@@ -1,6 +1,6 @@
-use crate::portals::with_parameters;
-use crate::{Catalog, Column, Connection, Datum, FrontendRequest, Handshake, Kind, Progress, Query};
-use auth::{BearerToken, ClientLogin, CredentialStore, Credentials, Mechanism, ScramCredential, ScramHash, Secret};
+use crate::portals::substitute_parameters;
+use crate::{Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query};
+use auth::{BearerToken, CredentialStore, Credentials, Mechanism, SaslClient, ScramCredential, ScramHash, Secret};
 use std::num::NonZeroU32;
 
 fn message(kind: u8, body: &[u8]) -> Vec<u8> {
@@ -13,7 +13,7 @@ const STARTUP: &[u8] = b"\0\0\0\x12\0\x03\0\0user\0ann\0\0";
 fn connected() -> Connection {
     let mut output = Vec::new();
     let progress = Handshake::new((1, 0), None, false).receive(&[&SSL_REQUEST, STARTUP].concat(), &mut output);
-    let Ok(Progress::Ready(mut connection)) = progress else { panic!("no login is required") };
+    let Ok(HandshakeStep::Ready(mut connection)) = progress else { panic!("no login is required") };
     assert_eq!(output, b"N");
     assert!(connection.output().starts_with(b"R") && connection.output().ends_with(b"Z\0\0\0\x05I"));
     connection.output().clear();
@@ -24,13 +24,13 @@ fn connected() -> Connection {
 fn simple_query_returns_rows() {
     let mut connection = connected();
     connection.receive(&message(b'Q', b"SELECT 1\0"));
-    assert_eq!(connection.next_demand(), Ok(Some(FrontendRequest::Script("SELECT 1".to_owned()))));
-    connection.columns(&[Column { name: "n".to_owned(), kind: Kind::INT4 }]);
-    connection.row(&[Datum::Int(1)], &[Column { name: "n".to_owned(), kind: Kind::INT4 }]);
+    assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::SimpleQuery("SELECT 1".to_owned()))));
+    connection.columns(&[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
+    connection.row(&[Datum::Int(1)], &[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
     connection.complete("SELECT 1");
     connection.ready();
-    let wanted = [message(b'D', b"\0\x01\0\0\0\x011"), message(b'C', b"SELECT 1\0"), message(b'Z', b"I")].concat();
-    assert!(connection.output().ends_with(&wanted));
+    let expected = [message(b'D', b"\0\x01\0\0\0\x011"), message(b'C', b"SELECT 1\0"), message(b'Z', b"I")].concat();
+    assert!(connection.output().ends_with(&expected));
 }
 
 #[test]
@@ -39,17 +39,17 @@ fn parameters_are_substituted_and_rows_are_paged() {
     connection.receive(&message(b'P', b"s\0SELECT $1, '$1'\0\0\0"));
     connection.receive(&message(b'B', b"p\0s\0\0\0\0\x01\0\0\0\x03a'b\0\x01\0\x01"));
     connection.receive(&message(b'E', b"p\0\0\0\0\x01"));
-    assert_eq!(connection.next_demand(), Ok(Some(FrontendRequest::Run("SELECT 'a''b', '$1'".to_owned()))));
+    assert_eq!(connection.next_request(), Ok(Some(FrontendRequest::Execute("SELECT 'a''b', '$1'".to_owned()))));
     connection.output().clear();
     for number in 1..=2 {
-        connection.row(&[Datum::Int(number)], &[Column { name: "n".to_owned(), kind: Kind::INT4 }]);
+        connection.row(&[Datum::Int(number)], &[Column { name: "n".to_owned(), ty: PgType::INT4 }]);
     }
     connection.complete("SELECT 2");
     let first = message(b'D', &[0, 1, 0, 0, 0, 4, 0, 0, 0, 1]);
     assert_eq!(*connection.output(), [first, message(b's', b"")].concat());
     connection.output().clear();
     connection.receive(&message(b'E', b"p\0\0\0\0\0"));
-    assert_eq!(connection.next_demand(), Ok(None));
+    assert_eq!(connection.next_request(), Ok(None));
     assert!(connection.output().ends_with(&message(b'C', b"SELECT 2\0")));
 }
 
@@ -59,12 +59,12 @@ fn messages_after_an_error_are_skipped_until_sync() {
     connection.receive(&message(b'E', b"none\0\0\0\0\0"));
     connection.receive(&message(b'P', b"\0SELECT 1\0\0\0"));
     connection.receive(&message(b'S', b""));
-    assert_eq!(connection.next_demand(), Ok(None));
+    assert_eq!(connection.next_request(), Ok(None));
     let kinds = connection.output().clone();
     assert!(kinds.starts_with(b"E") && kinds.ends_with(&message(b'Z', b"I")) && !kinds.contains(&b'1'));
 }
 
-/// One user, `ann`, with the password `secret`.
+/// One user, `ann`, with the password `node_secret`.
 struct SingleUserAccounts;
 
 impl CredentialStore for SingleUserAccounts {
@@ -73,44 +73,44 @@ impl CredentialStore for SingleUserAccounts {
     }
     fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
         let iterations = NonZeroU32::new(4096).expect("not zero");
-        (user == "ann").then(|| ScramCredential::of_password(hash, "secret", b"salt".to_vec(), iterations))
+        (user == "ann").then(|| ScramCredential::from_password(hash, "secret", b"salt".to_vec(), iterations))
     }
     fn delegation_token(&self, _: ScramHash, _: &str) -> Option<(String, ScramCredential, i64)> {
         None
     }
-    fn bearer(&self, _: &str) -> Result<BearerToken, auth::AuthError> {
+    fn validate_bearer_token(&self, _: &str) -> Result<BearerToken, auth::AuthError> {
         Err("no tokens".into())
     }
-    fn nonce(&self) -> String {
+    fn new_nonce(&self) -> String {
         "server".to_owned()
     }
-    fn secret(&self) -> &[u8] {
+    fn node_secret(&self) -> &[u8] {
         b"node"
     }
 }
 
 fn pending<'a>(handshake: Handshake<'a>, bytes: &[u8]) -> (Handshake<'a>, Vec<u8>) {
     let mut output = Vec::new();
-    let Ok(Progress::Pending(next)) = handshake.receive(bytes, &mut output) else { panic!("the handshake ended") };
+    let Ok(HandshakeStep::Pending(next)) = handshake.receive(bytes, &mut output) else { panic!("the handshake ended") };
     (next, output)
 }
 
-fn log_in(password: &str) -> Progress<'static> {
+fn log_in(password: &str) -> HandshakeStep<'static> {
     let credentials = Credentials::Password { user: "ann".into(), password: Secret::new(password), is_token: false };
-    let mut client = ClientLogin::new(Mechanism::Scram(ScramHash::Sha256), &credentials, "client").expect("a login");
+    let mut client = SaslClient::new(Mechanism::Scram(ScramHash::Sha256), &credentials, "client").expect("a login");
     let (handshake, offer) = pending(Handshake::new((1, 0), Some(&SingleUserAccounts), false), STARTUP);
     assert_eq!(offer, message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"));
-    let first = client.first();
+    let first = client.first_message();
     let first = [&b"SCRAM-SHA-256\0"[..], &(first.len() as u32).to_be_bytes(), &first].concat();
     let (handshake, challenge) = pending(handshake, &message(b'p', &first));
-    let proof = client.respond(&challenge[9..]).expect("a valid challenge").expect("a proof");
-    handshake.receive(&message(b'p', &proof), &mut Vec::new()).expect("a valid message")
+    let client_final = client.respond(&challenge[9..]).expect("a valid challenge").expect("a proof");
+    handshake.receive(&message(b'p', &client_final), &mut Vec::new()).expect("a valid message")
 }
 
 #[test]
 fn only_the_right_password_creates_a_connection() {
-    assert!(matches!(log_in("secret"), Progress::Ready(connection) if connection.user() == Some("ann")));
-    assert!(matches!(log_in("guess"), Progress::Rejected));
+    assert!(matches!(log_in("secret"), HandshakeStep::Ready(connection) if connection.user() == Some("ann")));
+    assert!(matches!(log_in("guess"), HandshakeStep::Rejected));
     for kind in *b"QSPX" {
         let (handshake, _) = pending(Handshake::new((1, 0), Some(&SingleUserAccounts), false), STARTUP);
         assert!(handshake.receive(&message(kind, b"\0"), &mut Vec::new()).is_err(), "{}", char::from(kind));
@@ -121,7 +121,7 @@ fn only_the_right_password_creates_a_connection() {
 fn client_can_request_tls_only_once() {
     let mut output = Vec::new();
     let progress = Handshake::new((1, 0), None, true).receive(&SSL_REQUEST, &mut output);
-    let Ok(Progress::Encrypt(handshake)) = progress else { panic!("TLS is offered") };
+    let Ok(HandshakeStep::StartTls(handshake)) = progress else { panic!("TLS is offered") };
     assert_eq!((output, pending(handshake, &SSL_REQUEST).1), (b"S".to_vec(), b"N".to_vec()));
     // Bytes received in cleartext must not be treated as encrypted.
     assert!(Handshake::new((1, 0), None, true).receive(&[&SSL_REQUEST[..], &[0]].concat(), &mut Vec::new()).is_err());
@@ -134,21 +134,21 @@ fn another_protocol_is_rejected() {
 
 #[test]
 fn parameter_numbers_and_sizes_are_limited() {
-    assert_eq!(with_parameters("a $2 $1", |at| Some(at.to_string())).as_deref(), Some("a 1 0"));
-    assert_eq!(with_parameters("$1 $1 $1", |_| Some("x".repeat(400_000))), None);
+    assert_eq!(substitute_parameters("a $2 $1", |at| Some(at.to_string())).as_deref(), Some("a 1 0"));
+    assert_eq!(substitute_parameters("$1 $1 $1", |_| Some("x".repeat(400_000))), None);
     let mut connection = connected();
     connection.receive(&message(b'P', b"\0SELECT $40000\0\0\0"));
     connection.receive(&message(b'D', b"S\0"));
-    assert_eq!(connection.next_demand(), Ok(None));
+    assert_eq!(connection.next_request(), Ok(None));
     assert!(String::from_utf8_lossy(connection.output()).contains("54023"));
 }
 
 /// Runs a query on a stack of the size that the service has. Returns the row count or the error code.
-fn outcome(text: String) -> Result<usize, &'static str> {
+fn run_query(text: String) -> Result<usize, &'static str> {
     let run = move || {
         let catalog = Catalog::new(Vec::new(), "test", "test");
         let rows = Query::new(&text, &catalog).and_then(|query| query.run(&catalog, Vec::new()));
-        rows.map(|rows| rows.len()).map_err(|refusal| refusal.code)
+        rows.map(|rows| rows.len()).map_err(|error| error.code)
     };
     std::thread::Builder::new().stack_size(8 << 20).spawn(run).expect("a thread").join().expect("no panic")
 }
@@ -168,11 +168,11 @@ fn nesting_is_accepted_up_to_its_limit_and_rejected_beyond() {
         &chained,
     ];
     for shape in shapes {
-        let outcomes = [30, 100, 190, 390, 500].map(|count| outcome(shape(count)));
+        let outcomes = [30, 100, 190, 390, 500].map(|count| run_query(shape(count)));
         assert!(outcomes.iter().all(|outcome| matches!(outcome, Ok(1) | Err("54001"))), "{}: {outcomes:?}", shape(2));
         assert_eq!((outcomes[0], outcomes[4]), (Ok(1), Err("54001")), "{}", shape(2));
     }
-    assert_eq!(outcome(format!("SELECT 1 WHERE 1 IN (1{})", ", 2".repeat(10_000))), Ok(1), "a list is flat");
+    assert_eq!(run_query(format!("SELECT 1 WHERE 1 IN (1{})", ", 2".repeat(10_000))), Ok(1), "a list is flat");
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn values_and_arguments_are_limited() {
         ("SELECT replace('a')", Err("42883")),
         ("VALUES (1, 2), (1)", Err("42601")),
     ] {
-        assert_eq!(outcome(text.to_owned()), expected, "{text}");
+        assert_eq!(run_query(text.to_owned()), expected, "{text}");
     }
 }
 

@@ -2,12 +2,12 @@
 
 /// A type, identified by its OID in `pg_type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kind(pub u32);
+pub struct PgType(pub u32);
 
 macro_rules! kinds {
     ($($name:ident $oid:literal $what:literal,)*) => {
-        impl Kind {
-            $(#[doc = $what] pub const $name: Kind = Kind($oid);)*
+        impl PgType {
+            $(#[doc = $what] pub const $name: PgType = PgType($oid);)*
         }
     };
 }
@@ -86,7 +86,7 @@ pub(crate) const ALL: &[Row] = &[
     (4089, "regnamespace", 4, 4090, 'N', "regnamespace"),
 ];
 
-impl Kind {
+impl PgType {
     pub(crate) fn row(self) -> Option<&'static Row> {
         ALL.iter().find(|row| row.0 == self.0)
     }
@@ -97,21 +97,21 @@ impl Kind {
     }
 
     /// Returns the array type whose elements have this type.
-    pub(crate) fn array(self) -> Kind {
-        self.row().map_or(Kind(1009), |row| Kind(if row.3 == 0 { 1009 } else { row.3 }))
+    pub(crate) fn array(self) -> PgType {
+        self.row().map_or(PgType(1009), |row| PgType(if row.3 == 0 { 1009 } else { row.3 }))
     }
 
     /// Returns the element type of an array type.
-    pub(crate) fn item(self) -> Option<Kind> {
+    pub(crate) fn item(self) -> Option<PgType> {
         match self {
-            Kind::INT2VECTOR => Some(Kind::INT2),
-            Kind::OIDVECTOR => Some(Kind::OID),
-            Kind(oid) => ALL.iter().find(|row| row.3 == oid && oid != 0).map(|row| Kind(row.0)),
+            PgType::INT2VECTOR => Some(PgType::INT2),
+            PgType::OIDVECTOR => Some(PgType::OID),
+            PgType(oid) => ALL.iter().find(|row| row.3 == oid && oid != 0).map(|row| PgType(row.0)),
         }
     }
 
     /// Looks up a type by its `pg_type` name or its SQL name.
-    pub(crate) fn named(name: &str) -> Option<Kind> {
+    pub(crate) fn from_name(name: &str) -> Option<PgType> {
         let name = match name {
             "int" | "serial" => "int4",
             "bigserial" => "int8",
@@ -121,14 +121,14 @@ impl Kind {
             "regprocedure" => "regproc",
             // Domains of the information schema.
             "sql_identifier" | "cardinal_number" | "character_data" | "yes_or_no" | "time_stamp" => {
-                return Some(if name == "cardinal_number" { Kind::INT4 } else { Kind::NAME });
+                return Some(if name == "cardinal_number" { PgType::INT4 } else { PgType::NAME });
             }
             other => other,
         };
         if let Some(item) = name.strip_suffix("[]").or_else(|| name.strip_prefix('_')) {
-            return Kind::named(item).map(Kind::array);
+            return PgType::from_name(item).map(PgType::array);
         }
-        ALL.iter().find(|row| row.1 == name || row.5 == name).map(|row| Kind(row.0))
+        ALL.iter().find(|row| row.1 == name || row.5 == name).map(|row| PgType(row.0))
     }
 
     /// Returns the display name.
@@ -141,18 +141,25 @@ impl Kind {
     }
 
     pub(crate) fn is_text(self) -> bool {
-        matches!(self, Kind::TEXT | Kind::NAME | Kind::VARCHAR | Kind::CHAR | Kind::UNKNOWN | Kind(1042))
+        matches!(self, PgType::TEXT | PgType::NAME | PgType::VARCHAR | PgType::CHAR | PgType::UNKNOWN | PgType(1042))
     }
 
     pub(crate) fn is_number(self) -> bool {
         matches!(
             self,
-            Kind::INT2 | Kind::INT4 | Kind::INT8 | Kind::OID | Kind::FLOAT4 | Kind::FLOAT8 | Kind::NUMERIC | Kind::XID
+            PgType::INT2
+                | PgType::INT4
+                | PgType::INT8
+                | PgType::OID
+                | PgType::FLOAT4
+                | PgType::FLOAT8
+                | PgType::NUMERIC
+                | PgType::XID
         )
     }
 
     /// Returns whether this is an OID alias type, such as `regclass`.
-    pub(crate) fn is_reg(self) -> bool {
-        matches!(self, Kind::REGCLASS | Kind::REGTYPE | Kind::REGPROC | Kind::REGNAMESPACE)
+    pub(crate) fn is_oid_alias(self) -> bool {
+        matches!(self, PgType::REGCLASS | PgType::REGTYPE | PgType::REGPROC | PgType::REGNAMESPACE)
     }
 }

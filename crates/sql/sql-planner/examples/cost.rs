@@ -5,8 +5,8 @@
 //! without SQL. The operation is `pass`, `filter`, `count` or `window` over 100-byte values, or `json` to count JSON
 //! objects.
 
-use streams_dsl::{GlobalStores, Incoming, MemoryStore, StateStore, Task};
-use thalweg_sql_planner::{Catalog, Headers, Outcome};
+use streams_dsl::{GlobalStores, InputRecord, MemoryStore, StateStore, Task};
+use thalweg_sql_planner::{Catalog, Headers, StatementOutcome};
 use types::{Offset, PartitionId, Timestamp};
 
 const KEYS: u64 = 100_000;
@@ -30,7 +30,7 @@ fn main() {
         "CREATE STREAM events (k STRING KEY, v STRING) WITH (KAFKA_TOPIC = 'events', VALUE_FORMAT = '{format}')"
     );
     catalog.execute(&events).expect("a sound statement");
-    let Ok(Outcome::Persistent(query)) = catalog.execute(query) else { panic!("a sound query") };
+    let Ok(StatementOutcome::Persistent(query)) = catalog.execute(query) else { panic!("a sound query") };
     let topology = query.topology("app").expect("a sound topology");
     let events = topology.topics().iter().position(|topic| **topic == *"events").expect("it is read");
     let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
@@ -43,7 +43,7 @@ fn main() {
         let key = format!("key-{:06}", number * 77_773 % KEYS);
         let timestamp = Timestamp(i64::try_from(number / 100).expect("a small number"));
         let (key, value, headers) = (Some(key.as_bytes()), Some(value.as_bytes()), Headers::NONE);
-        let incoming = Incoming { offset: Offset::ZERO, timestamp, key, value, headers };
+        let incoming = InputRecord { offset: Offset::ZERO, timestamp, key, value, headers };
         task.process(&globals, events, incoming, timestamp).expect("records that can be read");
         if number % 10_000 == 9_999 {
             task.flush(&globals, timestamp).expect("rows that can be read");

@@ -13,7 +13,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use streams_dsl::{Headers, TestDriver, TestRecord};
 use thalweg_sql_planner::{
-    Answer, Catalog, InsertedRecord, Outcome, Persistent, SchemaToRegister, Source, TestRegistry, Type, Windowing,
+    Catalog, InsertedRecord, PersistentQuery, SchemaToRegister, Source, StatementOutcome, TestRegistry, TransientQuery,
+    Type, Windowing,
 };
 
 #[derive(Deserialize)]
@@ -99,17 +100,21 @@ fn registry(case: &Case<'_>) -> std::result::Result<TestRegistry, schema_formats
         };
         let id = facts[format!("{side}_schema_id")].as_i64().and_then(|id| i32::try_from(id).ok());
         let schema = SchemaToRegister { subject: format!("{topic}-{side}"), kind, text };
-        registry.register(&schema, id.or_else(|| named_id(case, topic, side)))?;
+        registry.register(&schema, id.or_else(|| expected_schema_id(case, topic, side)))?;
     }
     Ok(registry)
 }
 
 /// Returns the schema ID that a topic's statement expects. Most cases do not list it separately.
-fn named_id(case: &Case<'_>, topic: &str, side: &str) -> Option<i32> {
+fn expected_schema_id(case: &Case<'_>, topic: &str, side: &str) -> Option<i32> {
     let topic = regex::escape(topic);
-    let about = regex::Regex::new(&format!(r"(?i)kafka_topic *= *'{topic}'|CREATE \w+ {topic} ")).expect("a pattern");
+    let topic_regex =
+        regex::Regex::new(&format!(r"(?i)kafka_topic *= *'{topic}'|CREATE \w+ {topic} ")).expect("a pattern");
     let id = regex::Regex::new(&format!(r"(?i){side}_schema_id *= *'?(\d+)")).expect("a pattern");
-    case.sql.iter().filter(|statement| about.is_match(statement)).find_map(|one| id.captures(one)?[1].parse().ok())
+    case.sql
+        .iter()
+        .filter(|statement| topic_regex.is_match(statement))
+        .find_map(|one| id.captures(one)?[1].parse().ok())
 }
 
 #[expect(clippy::disallowed_methods, reason = "UNIX_TIMESTAMP() gives the time")]
@@ -142,23 +147,23 @@ fn run(case: &Case<'_>) -> Result {
     let (mut queries, mut selects, mut expected) = (Vec::new(), Vec::new(), Vec::new());
     let (mut topics, mut written) = (Topics::default(), Vec::new());
     for (at, text) in case.sql.iter().enumerate() {
-        for (_, statement) in thalweg_sql_planner::statements(text) {
+        for (_, statement) in thalweg_sql_planner::split_statements(text) {
             let outcome = catalog.execute(statement);
             for source in catalog.sources() {
-                registry.register_absent(source).expect("the schemas of columns are valid");
+                registry.register_if_absent(source).expect("the schemas of columns are valid");
             }
             match outcome {
-                Ok(Outcome::Persistent(query)) => queries.push((at, query)),
-                Ok(Outcome::Answer(answer)) => selects.push((at, answer)),
-                Ok(Outcome::Insert(InsertedRecord { topic, key, value, timestamp })) => {
+                Ok(StatementOutcome::Persistent(query)) => queries.push((at, query)),
+                Ok(StatementOutcome::Transient(select_query)) => selects.push((at, select_query)),
+                Ok(StatementOutcome::Insert(InsertedRecord { topic, key, value, timestamp })) => {
                     let timestamp = types::Timestamp(timestamp.unwrap_or(0));
                     written.push(topic.clone());
                     topics.push(&topic, at, TestRecord { key, value, timestamp, ..TestRecord::default() });
                 }
-                Ok(Outcome::Expect(record)) => expected.push((at, record)),
+                Ok(StatementOutcome::Expect(record)) => expected.push((at, record)),
                 Ok(_) => {}
-                Err(refused) => {
-                    let (error, unsupported) = (Some(refused.message), refused.unsupported);
+                Err(err) => {
+                    let (error, unsupported) = (Some(err.message), err.unsupported);
                     return Result { error, at, unsupported, ..Result::default() };
                 }
             }
@@ -170,17 +175,18 @@ fn run(case: &Case<'_>) -> Result {
             topics.push(&input.t, case.sql.len() + at, encode(input, source));
         }
     }
-    for (place, (at, query)) in queries.iter().enumerate() {
-        let makes = |query: &Persistent| query.kind != "INSERTQUERY";
-        let is_same =
-            |(_, other): &&(usize, Arc<Persistent>)| makes(query) && makes(other) && other.into.name == query.into.name;
+    for (index, (at, query)) in queries.iter().enumerate() {
+        let makes = |query: &PersistentQuery| query.kind != "INSERTQUERY";
+        let is_same = |(_, other): &&(usize, Arc<PersistentQuery>)| {
+            makes(query) && makes(other) && other.into.name == query.into.name
+        };
         // A replacement query resumes where the replaced one stopped.
-        let begin = queries[..place].iter().find(is_same).map_or(0, |_| *at);
-        let end = queries[place + 1..].iter().find(is_same).map_or(usize::MAX, |(at, _)| *at);
-        topics.follow(query, begin..end);
+        let start = queries[..index].iter().find(is_same).map_or(0, |_| *at);
+        let end = queries[index + 1..].iter().find(is_same).map_or(usize::MAX, |(at, _)| *at);
+        topics.feed_query(query, start..end);
         written.push(query.into.topic.clone());
     }
-    if let Some((topic, at, record)) = topics.unexpected(&expected).into_iter().next() {
+    if let Some((topic, at, record)) = topics.find_mismatches(&expected).into_iter().next() {
         return Result { error: Some(format!("{topic} has {record:?}")), at, ..Result::default() };
     }
     written.sort();
@@ -188,16 +194,16 @@ fn run(case: &Case<'_>) -> Result {
     let records = written.iter().filter_map(|topic| Some((topic, by_topic(topic)?, topics.0.get(topic)?)));
     let out = records
         .flat_map(|(topic, source, records)| records.iter().map(move |(_, record)| decode(topic, source, record)));
-    let shown = |source: &Source| SourceDescription {
+    let formatted = |source: &Source| SourceDescription {
         kind: if source.is_table { "TABLE" } else { "STREAM" },
         schema: source.schema(),
     };
-    let sources = catalog.sources().map(|source| (source.name.clone(), shown(source))).collect();
-    let mut answers: Vec<Option<QueryOutput>> = case.sql.iter().map(|_| None).collect();
-    for (at, answer) in &selects {
-        answers[*at] = Some(topics.answer(answer));
+    let sources = catalog.sources().map(|source| (source.name.clone(), formatted(source))).collect();
+    let mut query_outputs: Vec<Option<QueryOutput>> = case.sql.iter().map(|_| None).collect();
+    for (at, select_query) in &selects {
+        query_outputs[*at] = Some(topics.run_select(select_query));
     }
-    Result { out: out.collect(), sources, answers, ..Result::default() }
+    Result { out: out.collect(), sources, answers: query_outputs, ..Result::default() }
 }
 
 impl Topics {
@@ -206,20 +212,20 @@ impl Topics {
     }
 
     /// Feeds a query the input records in the range `part`, and stores its output.
-    fn follow(&mut self, query: &Persistent, part: Range<usize>) {
+    fn feed_query(&mut self, query: &PersistentQuery, part: Range<usize>) {
         let mut driver = TestDriver::new(&query.topology("judge").expect("a plan that was accepted can be built"));
-        let records = self.ordered(&query.topics()).into_iter();
+        let records = self.records_in_order(&query.topics()).into_iter();
         for (topic, number, record) in records.filter(|(_, number, _)| part.contains(number)) {
             driver.pipe_record(&topic, record).expect("a query reads all records");
             driver
                 .read_records(&query.into.topic)
                 .into_iter()
-                .for_each(|made| self.push(&query.into.topic, number, made));
+                .for_each(|output| self.push(&query.into.topic, number, output));
         }
     }
 
     /// Returns the records of these topics in arrival order.
-    fn ordered(&self, topics: &[String]) -> Vec<(String, usize, TestRecord)> {
+    fn records_in_order(&self, topics: &[String]) -> Vec<(String, usize, TestRecord)> {
         let records = topics.iter().filter_map(|topic| Some((topic, self.0.get(topic)?)));
         let mut all: Vec<(String, usize, TestRecord)> = records
             .flat_map(|(topic, records)| {
@@ -231,58 +237,62 @@ impl Topics {
     }
 
     /// Compares the topics with the expected records in order, and returns the mismatches.
-    fn unexpected(&self, expected: &[(usize, InsertedRecord)]) -> Vec<(String, usize, Option<TestRecord>)> {
+    fn find_mismatches(&self, expected: &[(usize, InsertedRecord)]) -> Vec<(String, usize, Option<TestRecord>)> {
         let mut next: HashMap<&str, usize> = HashMap::new();
-        let mut wrong = Vec::new();
-        for (at, wanted) in expected {
-            let next = next.entry(&wanted.topic).or_default();
-            let found = self.0.get(&wanted.topic).and_then(|records| records.get(*next)).map(|(_, record)| record);
+        let mut mismatches = Vec::new();
+        for (at, expected_record) in expected {
+            let next = next.entry(&expected_record.topic).or_default();
+            let found =
+                self.0.get(&expected_record.topic).and_then(|records| records.get(*next)).map(|(_, record)| record);
             *next += 1;
             let is_same = |found: &TestRecord| {
-                let is_then = wanted.timestamp.is_none_or(|timestamp| timestamp == found.timestamp.0);
-                found.key == wanted.key && found.value == wanted.value && is_then
+                let is_then = expected_record.timestamp.is_none_or(|timestamp| timestamp == found.timestamp.0);
+                found.key == expected_record.key && found.value == expected_record.value && is_then
             };
             if !found.is_some_and(is_same) {
-                wrong.push((wanted.topic.clone(), *at, found.cloned()));
+                mismatches.push((expected_record.topic.clone(), *at, found.cloned()));
             }
         }
-        wrong
+        mismatches
     }
 
-    fn answer(&self, answer: &Answer) -> QueryOutput {
-        let mut driver = TestDriver::new(&answer.topology().expect("a plan that was accepted can be built"));
-        for (topic, _, record) in self.ordered(&answer.topics()) {
+    fn run_select(&self, select_query: &TransientQuery) -> QueryOutput {
+        let mut driver = TestDriver::new(&select_query.topology().expect("a plan that was accepted can be built"));
+        for (topic, _, record) in self.records_in_order(&select_query.topics()) {
             driver.pipe_record(&topic, record).expect("a query reads all records");
         }
-        let found = driver.read_records(Answer::TOPIC).into_iter();
+        let found = driver.read_records(TransientQuery::TOPIC).into_iter();
         let found = found.filter_map(|TestRecord { key, value, timestamp, .. }| {
-            answer.read(Answer::TOPIC, key.as_deref(), value.as_deref(), timestamp)
+            select_query.read(TransientQuery::TOPIC, key.as_deref(), value.as_deref(), timestamp)
         });
-        let rows = if answer.follows {
+        let rows = if select_query.is_push {
             let rows = found.filter_map(|found| found.row.map(|row| row.0));
-            rows.take(answer.limit().unwrap_or(usize::MAX)).collect()
+            rows.take(select_query.limit().unwrap_or(usize::MAX)).collect()
         } else {
-            answer.finish(found.collect())
+            select_query.final_rows(found.collect())
         };
-        let end =
-            if answer.limit().is_some_and(|limit| rows.len() == limit) { "Limit Reached" } else { "Query Completed" };
+        let end = if select_query.limit().is_some_and(|limit| rows.len() == limit) {
+            "Limit Reached"
+        } else {
+            "Query Completed"
+        };
         let cells = |row: &Vec<thalweg_sql_planner::Value>| {
-            answer
+            select_query
                 .columns
                 .iter()
                 .zip(row)
-                .map(|((_, of), value)| raw(thalweg_sql_planner::to_json(value, of)))
+                .map(|((_, ty), value)| raw_json(thalweg_sql_planner::to_json(value, ty)))
                 .collect()
         };
-        let column = |((name, of), is_key): (&(String, Type), &bool)| {
-            format!("`{name}` {of}{}", if *is_key && !answer.follows { " KEY" } else { "" })
+        let column = |((name, ty), is_key): (&(String, Type), &bool)| {
+            format!("`{name}` {ty}{}", if *is_key && !select_query.is_push { " KEY" } else { "" })
         };
-        let schema: Vec<String> = answer.columns.iter().zip(&answer.keys).map(column).collect();
+        let schema: Vec<String> = select_query.columns.iter().zip(&select_query.keys).map(column).collect();
         QueryOutput { schema: schema.join(", "), rows: rows.iter().map(cells).collect(), end }
     }
 }
 
-fn raw(json: String) -> Box<RawValue> {
+fn raw_json(json: String) -> Box<RawValue> {
     RawValue::from_string(json).expect("values are written as JSON")
 }
 
@@ -317,11 +327,11 @@ fn decode(topic: &str, source: &Source, record: &TestRecord) -> Output {
         });
     }
     let base64 = |value: &Vec<u8>| {
-        let shown =
+        let formatted =
             thalweg_sql_planner::to_json(&thalweg_sql_planner::Value::Bytes(value.as_slice().into()), &Type::Bytes);
-        shown.trim_matches('"').to_owned()
+        formatted.trim_matches('"').to_owned()
     };
-    let json = |text: Option<String>| raw(text.unwrap_or_else(|| "null".to_owned()));
+    let json = |text: Option<String>| raw_json(text.unwrap_or_else(|| "null".to_owned()));
     Output {
         t: topic.to_owned(),
         k: json(key.and_then(|key| source.key_to_json(&key))),

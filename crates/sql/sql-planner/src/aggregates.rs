@@ -4,14 +4,14 @@
 //! also work on tables, whose rows change.
 
 use crate::decimal::Decimal;
-use crate::error::{Result, refuse};
-use crate::expr::{Expr, Kind as Node};
-use crate::functions::forms;
+use crate::error::{Result, reject};
+use crate::expr::{Expr, ExprKind as Node};
+use crate::functions::overloads;
 use crate::types::Type;
 use crate::value::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum AggregateKind {
     Count,
     CountDistinct,
     Sum,
@@ -31,7 +31,7 @@ enum Kind {
     Histogram,
     Earliest,
     Latest,
-    Top {
+    TopK {
         is_distinct: bool,
     },
 }
@@ -40,36 +40,78 @@ enum Kind {
 #[derive(Debug)]
 pub(crate) struct Aggregate {
     pub(crate) name: &'static str,
-    pub(crate) forms: &'static str,
-    pub(crate) what: &'static str,
-    kind: Kind,
+    pub(crate) overloads: &'static str,
+    pub(crate) description: &'static str,
+    kind: AggregateKind,
     /// Whether the aggregate can retract a row that has changed.
-    pub(crate) undoes: bool,
+    pub(crate) can_retract: bool,
 }
 
-const fn of(name: &'static str, forms: &'static str, what: &'static str, kind: Kind, undoes: bool) -> Aggregate {
-    Aggregate { name, forms, what, kind, undoes }
+const fn aggregate(
+    name: &'static str,
+    overloads: &'static str,
+    description: &'static str,
+    kind: AggregateKind,
+    can_retract: bool,
+) -> Aggregate {
+    Aggregate { name, overloads, description, kind, can_retract }
 }
 
 pub(crate) static ALL: &[Aggregate] = &[
-    of("COUNT", "T? -> BIGINT", "the number of rows, or of non-NULL values", Kind::Count, true),
-    of("COUNT_DISTINCT", "T -> BIGINT", "the number of distinct values", Kind::CountDistinct, true),
-    of("SUM", "N -> N", "the sum", Kind::Sum, true),
-    of("SUM_LIST", "ARRAY<N> -> N", "the sum of all array elements", Kind::SumList, true),
-    of("AVG", "N -> DOUBLE", "the mean", Kind::Average, true),
-    of("STDDEV_SAMP", "N -> DOUBLE", "the sample variance", Kind::Deviation { is_root: false }, true),
-    of("STDDEV_SAMPLE", "N -> DOUBLE", "the sample standard deviation", Kind::Deviation { is_root: true }, true),
-    of("CORRELATION", "DOUBLE, DOUBLE -> DOUBLE", "the Pearson correlation coefficient", Kind::Correlation, true),
-    of("MIN", "T -> T", "the least", Kind::Min, false),
-    of("MAX", "T -> T", "the greatest", Kind::Max, false),
-    of("ATTR", "T -> T", "the common value, if all values are equal", Kind::Attribute, true),
-    of("COLLECT_LIST", "T -> ARRAY<T>", "an array of all values", Kind::Collect { is_set: false }, true),
-    of("COLLECT_SET", "T -> ARRAY<T>", "an array of the distinct values", Kind::Collect { is_set: true }, false),
-    of("HISTOGRAM", "STRING -> MAP<STRING, BIGINT>", "the count of each distinct value", Kind::Histogram, true),
-    of("EARLIEST_BY_OFFSET", "T -> T", "the first value, or the first N values", Kind::Earliest, false),
-    of("LATEST_BY_OFFSET", "T -> T", "the last value, or the last N values", Kind::Latest, false),
-    of("TOPK", "T, U.. -> ARRAY<T>", "the K largest values", Kind::Top { is_distinct: false }, false),
-    of("TOPKDISTINCT", "T -> ARRAY<T>", "the K largest distinct values", Kind::Top { is_distinct: true }, false),
+    aggregate("COUNT", "T? -> BIGINT", "the number of rows, or of non-NULL values", AggregateKind::Count, true),
+    aggregate("COUNT_DISTINCT", "T -> BIGINT", "the number of distinct values", AggregateKind::CountDistinct, true),
+    aggregate("SUM", "N -> N", "the sum", AggregateKind::Sum, true),
+    aggregate("SUM_LIST", "ARRAY<N> -> N", "the sum of all array elements", AggregateKind::SumList, true),
+    aggregate("AVG", "N -> DOUBLE", "the mean", AggregateKind::Average, true),
+    aggregate("STDDEV_SAMP", "N -> DOUBLE", "the sample variance", AggregateKind::Deviation { is_root: false }, true),
+    aggregate(
+        "STDDEV_SAMPLE",
+        "N -> DOUBLE",
+        "the sample standard deviation",
+        AggregateKind::Deviation { is_root: true },
+        true,
+    ),
+    aggregate(
+        "CORRELATION",
+        "DOUBLE, DOUBLE -> DOUBLE",
+        "the Pearson correlation coefficient",
+        AggregateKind::Correlation,
+        true,
+    ),
+    aggregate("MIN", "T -> T", "the least", AggregateKind::Min, false),
+    aggregate("MAX", "T -> T", "the greatest", AggregateKind::Max, false),
+    aggregate("ATTR", "T -> T", "the common value, if all values are equal", AggregateKind::Attribute, true),
+    aggregate(
+        "COLLECT_LIST",
+        "T -> ARRAY<T>",
+        "an array of all values",
+        AggregateKind::Collect { is_set: false },
+        true,
+    ),
+    aggregate(
+        "COLLECT_SET",
+        "T -> ARRAY<T>",
+        "an array of the distinct values",
+        AggregateKind::Collect { is_set: true },
+        false,
+    ),
+    aggregate(
+        "HISTOGRAM",
+        "STRING -> MAP<STRING, BIGINT>",
+        "the count of each distinct value",
+        AggregateKind::Histogram,
+        true,
+    ),
+    aggregate("EARLIEST_BY_OFFSET", "T -> T", "the first value, or the first N values", AggregateKind::Earliest, false),
+    aggregate("LATEST_BY_OFFSET", "T -> T", "the last value, or the last N values", AggregateKind::Latest, false),
+    aggregate("TOPK", "T, U.. -> ARRAY<T>", "the K largest values", AggregateKind::TopK { is_distinct: false }, false),
+    aggregate(
+        "TOPKDISTINCT",
+        "T -> ARRAY<T>",
+        "the K largest distinct values",
+        AggregateKind::TopK { is_distinct: true },
+        false,
+    ),
 ];
 
 /// `COUNT`.
@@ -84,28 +126,28 @@ const ITEMS_MAX: usize = 1000;
 
 /// A call of an aggregate function.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Call {
-    kind: Kind,
+pub(crate) struct AggregateCall {
+    kind: AggregateKind,
     pub(crate) arguments: Vec<Expr>,
     /// Maximum length of the result array; `None` if the result is a single value.
     limit: Option<usize>,
     ignores_null: bool,
-    pub(crate) of: Type,
+    pub(crate) input_type: Type,
 }
 
 /// Returns the value of a literal argument.
-fn constant(argument: &Expr) -> Option<&Value> {
+fn literal_value(argument: &Expr) -> Option<&Value> {
     match &argument.kind {
         Node::Literal(value) => Some(value),
         _ => None,
     }
 }
 
-impl Call {
+impl AggregateCall {
     /// Describes the function and its argument types, which determine the layout of its state.
     pub(crate) fn describe(&self) -> String {
         let name = ALL.iter().find(|aggregate| aggregate.kind == self.kind).map_or("", |aggregate| aggregate.name);
-        let arguments: Vec<String> = self.arguments.iter().map(|argument| argument.of.to_string()).collect();
+        let arguments: Vec<String> = self.arguments.iter().map(|argument| argument.ty.to_string()).collect();
         let limit = self.limit.map(|limit| format!(" of {limit}")).unwrap_or_default();
         format!("{name}({}){limit}", arguments.join(", "))
     }
@@ -117,15 +159,15 @@ impl Call {
         aggregate: &'static Aggregate,
         mut arguments: Vec<Expr>,
         limits: impl Fn(&str) -> Option<usize>,
-    ) -> Result<Call> {
+    ) -> Result<AggregateCall> {
         let (mut limit, mut ignores_null) = (None, true);
-        if let Kind::Earliest | Kind::Latest = aggregate.kind {
+        if let AggregateKind::Earliest | AggregateKind::Latest = aggregate.kind {
             while arguments.len() > 1 {
-                match arguments.pop().as_ref().and_then(constant) {
+                match arguments.pop().as_ref().and_then(literal_value) {
                     Some(Value::Boolean(ignores)) => ignores_null = *ignores,
                     Some(Value::Int(count)) if *count > 0 => limit = Some(*count as usize),
                     _ => {
-                        return refuse(
+                        return reject(
                             at,
                             format!(
                                 "after the value, {} takes only a positive count and an ignore-NULLs flag",
@@ -136,11 +178,11 @@ impl Call {
                 }
             }
         }
-        if let Kind::Top { .. } = aggregate.kind {
-            match arguments.pop().as_ref().and_then(constant) {
+        if let AggregateKind::TopK { .. } = aggregate.kind {
+            match arguments.pop().as_ref().and_then(literal_value) {
                 Some(Value::Int(count)) if *count > 0 && !arguments.is_empty() => limit = Some(*count as usize),
                 _ => {
-                    return refuse(
+                    return reject(
                         at,
                         format!(
                             "the last argument of {} must be a positive count: {}(price, 3)",
@@ -150,51 +192,54 @@ impl Call {
                 }
             }
         }
-        if let Kind::Collect { .. } = aggregate.kind {
+        if let AggregateKind::Collect { .. } = aggregate.kind {
             limit = Some(limits(aggregate.name).unwrap_or(ITEMS_MAX));
         }
-        let types: Vec<Type> = arguments.iter().map(|argument| argument.of.clone()).collect();
-        let Some(signature) = forms::best(aggregate.forms, &types) else {
+        let types: Vec<Type> = arguments.iter().map(|argument| argument.ty.clone()).collect();
+        let Some(signature) = overloads::best_overload(aggregate.overloads, &types) else {
             let types: Vec<String> = types.iter().map(Type::to_string).collect();
-            let takes = aggregate.forms.split("->").next().unwrap_or_default().trim();
-            return refuse(at, format!("{} does not take ({}); it takes {takes}", aggregate.name, types.join(", ")));
+            let takes = aggregate.overloads.split("->").next().unwrap_or_default().trim();
+            return reject(at, format!("{} does not take ({}); it takes {takes}", aggregate.name, types.join(", ")));
         };
         if signature.result == Type::Null {
-            return refuse(at, format!("{} needs a value that has a type", aggregate.name));
+            return reject(at, format!("{} needs a value that has a type", aggregate.name));
         }
-        let of = match (aggregate.kind, limit) {
-            (Kind::Earliest | Kind::Latest, Some(_)) => Type::array(signature.result),
-            (Kind::Top { .. }, _) if arguments.len() > 1 => {
+        let ty = match (aggregate.kind, limit) {
+            (AggregateKind::Earliest | AggregateKind::Latest, Some(_)) => Type::array(signature.result),
+            (AggregateKind::TopK { .. }, _) if arguments.len() > 1 => {
                 let name = |at: usize| if at == 0 { "sort_col".to_owned() } else { format!("col{}", at - 1) };
-                let fields = types.iter().enumerate().map(|(at, of)| (name(at), of.clone()));
+                let fields = types.iter().enumerate().map(|(at, ty)| (name(at), ty.clone()));
                 Type::array(Type::Struct(fields.collect()))
             }
             _ => signature.result,
         };
-        let cast = |(argument, to): (Expr, Type)| match argument.of == to {
+        let cast = |(argument, to): (Expr, Type)| match argument.ty == to {
             true => argument,
-            false => Expr { kind: Node::Cast(Box::new(argument)), of: to },
+            false => Expr { kind: Node::Cast(Box::new(argument)), ty: to },
         };
         let arguments = arguments.into_iter().zip(signature.arguments).map(cast).collect();
-        Ok(Call { kind: aggregate.kind, arguments, limit, ignores_null, of })
+        Ok(AggregateCall { kind: aggregate.kind, arguments, limit, ignores_null, input_type: ty })
     }
 
     /// Returns the initial state.
     pub(crate) fn start(&self) -> Value {
         match self.kind {
-            Kind::Count => Value::BigInt(0),
-            Kind::Sum | Kind::SumList => match &self.of {
+            AggregateKind::Count => Value::BigInt(0),
+            AggregateKind::Sum | AggregateKind::SumList => match &self.input_type {
                 Type::Int => Value::Int(0),
                 Type::BigInt => Value::BigInt(0),
                 Type::Decimal(_, scale) => Value::decimal(Decimal { unscaled: 0, scale: *scale }),
                 _ => Value::Double(0.0),
             },
-            Kind::Average => numbers(&[0.0; 2]),
-            Kind::Deviation { .. } => numbers(&[0.0; 3]),
-            Kind::Correlation => numbers(&[0.0; 6]),
-            Kind::Min | Kind::Max => Value::Null,
-            Kind::Attribute | Kind::Histogram | Kind::CountDistinct => Value::Map([].into()),
-            Kind::Collect { .. } | Kind::Earliest | Kind::Latest | Kind::Top { .. } => Value::Array([].into()),
+            AggregateKind::Average => double_array(&[0.0; 2]),
+            AggregateKind::Deviation { .. } => double_array(&[0.0; 3]),
+            AggregateKind::Correlation => double_array(&[0.0; 6]),
+            AggregateKind::Min | AggregateKind::Max => Value::Null,
+            AggregateKind::Attribute | AggregateKind::Histogram | AggregateKind::CountDistinct => Value::Map([].into()),
+            AggregateKind::Collect { .. }
+            | AggregateKind::Earliest
+            | AggregateKind::Latest
+            | AggregateKind::TopK { .. } => Value::Array([].into()),
         }
     }
 
@@ -204,7 +249,7 @@ impl Call {
     }
 
     /// Retracts a row from the state.
-    pub(crate) fn undo(&self, state: &mut Value, row: &[Value]) {
+    pub(crate) fn retract(&self, state: &mut Value, row: &[Value]) {
         self.change(state, row, -1);
     }
 
@@ -217,25 +262,27 @@ impl Call {
         };
         let value = first.value(row);
         match (self.kind, &mut *state) {
-            (Kind::Count, Value::BigInt(count)) => *count += if value.is_null() { 0 } else { sign },
-            (Kind::Sum, state) => sum(state, &value, sign),
-            (Kind::SumList, state) => {
+            (AggregateKind::Count, Value::BigInt(count)) => *count += if value.is_null() { 0 } else { sign },
+            (AggregateKind::Sum, state) => update_sum(state, &value, sign),
+            (AggregateKind::SumList, state) => {
                 if let Value::Array(items) = &value {
-                    items.iter().for_each(|item| sum(state, item, sign));
+                    items.iter().for_each(|item| update_sum(state, item, sign));
                 }
             }
-            (Kind::Average, _) => moments(state, value.as_f64(), sign, |x| [1.0, x]),
-            (Kind::Deviation { .. }, _) => moments(state, value.as_f64(), sign, |x| [1.0, x, x * x]),
-            (Kind::Correlation, _) => {
+            (AggregateKind::Average, _) => update_moments(state, value.as_f64(), sign, |x| [1.0, x]),
+            (AggregateKind::Deviation { .. }, _) => update_moments(state, value.as_f64(), sign, |x| [1.0, x, x * x]),
+            (AggregateKind::Correlation, _) => {
                 let other = self.arguments[1].value(row).as_f64();
                 let pair = value.as_f64().zip(other);
-                moments(state, pair, sign, |(x, y)| [1.0, x, y, x * x, y * y, x * y]);
+                update_moments(state, pair, sign, |(x, y)| [1.0, x, y, x * x, y * y, x * y]);
             }
-            (Kind::Min, state) if !value.is_null() && (state.is_null() || value < *state) => *state = value,
-            (Kind::Max, state) if !value.is_null() && (state.is_null() || value > *state) => *state = value,
-            (Kind::CountDistinct | Kind::Histogram, _) if value.is_null() => {}
-            (Kind::Attribute | Kind::CountDistinct | Kind::Histogram, _) => count(state, value, sign),
-            (Kind::Collect { is_set }, Value::Array(items)) => {
+            (AggregateKind::Min, state) if !value.is_null() && (state.is_null() || value < *state) => *state = value,
+            (AggregateKind::Max, state) if !value.is_null() && (state.is_null() || value > *state) => *state = value,
+            (AggregateKind::CountDistinct | AggregateKind::Histogram, _) if value.is_null() => {}
+            (AggregateKind::Attribute | AggregateKind::CountDistinct | AggregateKind::Histogram, _) => {
+                count(state, value, sign)
+            }
+            (AggregateKind::Collect { is_set }, Value::Array(items)) => {
                 let known = items.iter().rposition(|item| *item == value);
                 match (sign, known) {
                     (-1, Some(at)) => {
@@ -253,20 +300,22 @@ impl Call {
                     _ => {}
                 }
             }
-            (Kind::Earliest | Kind::Latest, Value::Array(items)) if !(value.is_null() && self.ignores_null) => {
-                let wanted = self.limit.unwrap_or(1);
-                if items.len() < wanted {
+            (AggregateKind::Earliest | AggregateKind::Latest, Value::Array(items))
+                if !(value.is_null() && self.ignores_null) =>
+            {
+                let max_items = self.limit.unwrap_or(1);
+                if items.len() < max_items {
                     *state = [&items[..], &[value]].concat().into();
-                } else if self.kind == Kind::Latest {
+                } else if self.kind == AggregateKind::Latest {
                     *state = [&items[1..], &[value]].concat().into();
                 }
             }
-            (Kind::Top { .. }, Value::Array(items)) if !value.is_null() => {
+            (AggregateKind::TopK { .. }, Value::Array(items)) if !value.is_null() => {
                 let item = match self.arguments.len() {
                     1 => value,
                     _ => Value::Struct(self.arguments.iter().map(|argument| argument.value(row)).collect()),
                 };
-                if let Some(items) = self.with_top(items, item) {
+                if let Some(items) = self.insert_top_k(items, item) {
                     *state = items.into();
                 }
             }
@@ -275,14 +324,14 @@ impl Call {
     }
 
     /// Returns the top items with `item` inserted, or `None` if it does not qualify.
-    fn with_top(&self, items: &[Value], item: Value) -> Option<Vec<Value>> {
+    fn insert_top_k(&self, items: &[Value], item: Value) -> Option<Vec<Value>> {
         let rank = |item: &Value| match item {
             Value::Struct(fields) if self.arguments.len() > 1 => fields[0].clone(),
             other => other.clone(),
         };
-        let own = rank(&item);
-        let at = items.partition_point(|known| rank(known) >= own);
-        let is_known = self.kind == Kind::Top { is_distinct: true } && items.contains(&item);
+        let item_rank = rank(&item);
+        let at = items.partition_point(|known| rank(known) >= item_rank);
+        let is_known = self.kind == AggregateKind::TopK { is_distinct: true } && items.contains(&item);
         if is_known || at >= self.limit.unwrap_or(1) {
             return None;
         }
@@ -295,32 +344,40 @@ impl Call {
     /// Merges two states, as when two session windows merge. `a` is the earlier one.
     pub(crate) fn merge(&self, a: Value, b: Value) -> Value {
         match (self.kind, a, b) {
-            (Kind::Count, Value::BigInt(a), Value::BigInt(b)) => Value::BigInt(a + b),
-            (Kind::Sum | Kind::SumList, mut a, b) => {
-                sum(&mut a, &b, 1);
+            (AggregateKind::Count, Value::BigInt(a), Value::BigInt(b)) => Value::BigInt(a + b),
+            (AggregateKind::Sum | AggregateKind::SumList, mut a, b) => {
+                update_sum(&mut a, &b, 1);
                 a
             }
-            (Kind::Average | Kind::Deviation { .. } | Kind::Correlation, Value::Array(a), Value::Array(b)) => {
+            (
+                AggregateKind::Average | AggregateKind::Deviation { .. } | AggregateKind::Correlation,
+                Value::Array(a),
+                Value::Array(b),
+            ) => {
                 let sum =
                     |(a, b): (&Value, &Value)| Value::Double(a.as_f64().unwrap_or(0.0) + b.as_f64().unwrap_or(0.0));
                 a.iter().zip(b.iter()).map(sum).collect::<Vec<_>>().into()
             }
-            (Kind::Min, a, b) if !a.is_null() && !b.is_null() => a.min(b),
-            (Kind::Min | Kind::Max, a, b) => a.max(b),
-            (Kind::Attribute | Kind::Histogram | Kind::CountDistinct, mut a, Value::Map(pairs)) => {
+            (AggregateKind::Min, a, b) if !a.is_null() && !b.is_null() => a.min(b),
+            (AggregateKind::Min | AggregateKind::Max, a, b) => a.max(b),
+            (
+                AggregateKind::Attribute | AggregateKind::Histogram | AggregateKind::CountDistinct,
+                mut a,
+                Value::Map(pairs),
+            ) => {
                 pairs.iter().for_each(|(value, times)| count(&mut a, value.clone(), times.as_i64().unwrap_or(0)));
                 a
             }
-            (Kind::Top { .. }, Value::Array(a), Value::Array(b)) => {
-                let all = b.iter().fold(a.to_vec(), |all, item| self.with_top(&all, item.clone()).unwrap_or(all));
+            (AggregateKind::TopK { .. }, Value::Array(a), Value::Array(b)) => {
+                let all = b.iter().fold(a.to_vec(), |all, item| self.insert_top_k(&all, item.clone()).unwrap_or(all));
                 all.into()
             }
             (kind, Value::Array(a), Value::Array(b)) => {
-                let is_set = kind == Kind::Collect { is_set: true };
+                let is_set = kind == AggregateKind::Collect { is_set: true };
                 let mut all = a.to_vec();
                 all.extend(b.iter().filter(|item| !is_set || !a.contains(item)).cloned());
                 let limit = self.limit.unwrap_or(1);
-                if kind == Kind::Latest && all.len() > limit {
+                if kind == AggregateKind::Latest && all.len() > limit {
                     all.drain(..all.len() - limit);
                 }
                 all.truncate(limit);
@@ -337,29 +394,29 @@ impl Call {
             _ => Vec::new(),
         };
         match (self.kind, state) {
-            (Kind::Average, _) => match parts[..] {
+            (AggregateKind::Average, _) => match parts[..] {
                 [count, sum] if count > 0.0 => Value::Double(sum / count),
                 _ => Value::Double(0.0),
             },
-            (Kind::Deviation { is_root }, _) => match parts[..] {
+            (AggregateKind::Deviation { is_root }, _) => match parts[..] {
                 [count, sum, squares] if count > 1.0 => {
                     let variance = ((squares - sum * sum / count) / (count - 1.0)).max(0.0);
                     Value::Double(if is_root { variance.sqrt() } else { variance })
                 }
                 _ => Value::Double(0.0),
             },
-            (Kind::Correlation, _) => match parts[..] {
+            (AggregateKind::Correlation, _) => match parts[..] {
                 [n, x, y, xx, yy, xy] => {
                     Value::Double((n * xy - x * y) / ((n * xx - x * x).sqrt() * (n * yy - y * y).sqrt()))
                 }
                 _ => Value::Double(f64::NAN),
             },
-            (Kind::Attribute, Value::Map(pairs)) => match &pairs[..] {
+            (AggregateKind::Attribute, Value::Map(pairs)) => match &pairs[..] {
                 [(value, _)] => value.clone(),
                 _ => Value::Null,
             },
-            (Kind::CountDistinct, Value::Map(pairs)) => Value::BigInt(pairs.len() as i64),
-            (Kind::Earliest | Kind::Latest, Value::Array(items)) if self.limit.is_none() => {
+            (AggregateKind::CountDistinct, Value::Map(pairs)) => Value::BigInt(pairs.len() as i64),
+            (AggregateKind::Earliest | AggregateKind::Latest, Value::Array(items)) if self.limit.is_none() => {
                 items.first().cloned().unwrap_or_default()
             }
             _ => state.clone(),
@@ -367,11 +424,11 @@ impl Call {
     }
 }
 
-fn numbers(parts: &[f64]) -> Value {
+fn double_array(parts: &[f64]) -> Value {
     parts.iter().map(|part| Value::Double(*part)).collect::<Vec<_>>().into()
 }
 
-fn sum(state: &mut Value, value: &Value, sign: i64) {
+fn update_sum(state: &mut Value, value: &Value, sign: i64) {
     match (&mut *state, value) {
         (Value::Int(sum), Value::Int(number)) => *sum = sum.wrapping_add(number.wrapping_mul(sign as i32)),
         (Value::BigInt(sum), Value::BigInt(number)) => *sum = sum.wrapping_add(number.wrapping_mul(sign)),
@@ -385,10 +442,10 @@ fn sum(state: &mut Value, value: &Value, sign: i64) {
 }
 
 /// Adds the powers of a value to their running sums.
-fn moments<T, const N: usize>(state: &mut Value, value: Option<T>, sign: i64, powers: impl Fn(T) -> [f64; N]) {
+fn update_moments<T, const N: usize>(state: &mut Value, value: Option<T>, sign: i64, powers: impl Fn(T) -> [f64; N]) {
     let (Value::Array(parts), Some(value)) = (&*state, value) else { return };
     let changed = parts.iter().zip(powers(value)).map(|(part, more)| part.as_f64().unwrap_or(0.0) + more * sign as f64);
-    *state = numbers(&changed.collect::<Vec<_>>());
+    *state = double_array(&changed.collect::<Vec<_>>());
 }
 
 /// Adjusts a value's count, and removes the value when the count reaches zero.

@@ -6,13 +6,13 @@ use crate::types::Type;
 use crate::value::Value;
 use std::time::Duration;
 
-mod parts;
+mod visit;
 
 /// An expression and its position in the text.
 #[derive(Clone, Debug)]
 pub(crate) struct Expression {
-    pub(crate) at: usize,
-    pub(crate) kind: Kind,
+    pub(crate) pos: usize,
+    pub(crate) kind: ExpressionKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(crate) enum Binary {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum ExpressionKind {
     Null,
     Boolean(bool),
     Int(i32),
@@ -79,7 +79,7 @@ pub(crate) enum Kind {
     Case {
         operand: Option<Box<Expression>>,
         whens: Vec<(Expression, Expression)>,
-        otherwise: Option<Box<Expression>>,
+        else_result: Option<Box<Expression>>,
     },
     Cast(Box<Expression>, TypeName),
     Index(Box<Expression>, Box<Expression>),
@@ -90,7 +90,7 @@ pub(crate) enum Kind {
     /// A subquery used as a value or a list.
     Query(Box<Select>),
     /// The evaluated result of a subquery.
-    Known(Vec<Value>, Type),
+    SubqueryResult(Vec<Value>, Type),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,13 +105,13 @@ pub(crate) enum Role {
 #[derive(Clone, Debug)]
 pub(crate) struct ColumnDefinition {
     pub(crate) name: Name,
-    pub(crate) of: TypeName,
+    pub(crate) ty: TypeName,
     pub(crate) role: Role,
 }
 
 /// `name = value` in `WITH (..)`.
 #[derive(Clone, Debug)]
-pub(crate) struct Setting {
+pub(crate) struct WithOption {
     pub(crate) name: Name,
     pub(crate) value: String,
 }
@@ -119,14 +119,14 @@ pub(crate) struct Setting {
 #[derive(Clone, Debug)]
 pub(crate) enum Item {
     All,
-    AllOf(Name),
+    QualifiedWildcard(Name),
     /// `struct->*`.
     Fields(Expression),
     Value(Expression, Option<Name>),
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct From {
+pub(crate) struct FromClause {
     /// The source name; empty for a `SELECT` without `FROM`.
     pub(crate) name: Name,
     pub(crate) alias: Option<Name>,
@@ -136,13 +136,13 @@ pub(crate) struct From {
     pub(crate) is_latest: bool,
 }
 
-impl From {
-    pub(crate) fn source(name: Name) -> From {
-        From { name, alias: None, queries: Vec::new(), is_latest: false }
+impl FromClause {
+    pub(crate) fn source(name: Name) -> FromClause {
+        FromClause { name, alias: None, queries: Vec::new(), is_latest: false }
     }
 
-    pub(crate) fn queries(name: Name, queries: Vec<Select>) -> From {
-        From { queries, ..From::source(name) }
+    pub(crate) fn queries(name: Name, queries: Vec<Select>) -> FromClause {
+        FromClause { queries, ..FromClause::source(name) }
     }
 }
 
@@ -163,15 +163,15 @@ pub(crate) struct Within {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Join {
-    pub(crate) at: usize,
+    pub(crate) pos: usize,
     pub(crate) kind: JoinKind,
-    pub(crate) with: From,
+    pub(crate) source: FromClause,
     pub(crate) within: Option<Within>,
     pub(crate) on: Expression,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum WindowKind {
     Tumbling(Duration),
     Hopping(Duration, Duration),
     Session(Duration),
@@ -179,8 +179,8 @@ pub(crate) enum Shape {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Window {
-    pub(crate) at: usize,
-    pub(crate) shape: Shape,
+    pub(crate) pos: usize,
+    pub(crate) window_kind: WindowKind,
     pub(crate) grace: Option<Duration>,
     pub(crate) retention: Option<Duration>,
 }
@@ -193,10 +193,10 @@ pub(crate) enum Emit {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Select {
-    pub(crate) at: usize,
+    pub(crate) pos: usize,
     pub(crate) items: Vec<(usize, Item)>,
     pub(crate) distinct: bool,
-    pub(crate) from: From,
+    pub(crate) from: FromClause,
     pub(crate) joins: Vec<Join>,
     pub(crate) window: Option<Window>,
     pub(crate) filter: Option<Expression>,
@@ -209,9 +209,9 @@ pub(crate) struct Select {
 }
 
 impl Select {
-    pub(crate) fn new(at: usize, items: Vec<(usize, Item)>, from: From) -> Select {
+    pub(crate) fn new(pos: usize, items: Vec<(usize, Item)>, from: FromClause) -> Select {
         Select {
-            at,
+            pos,
             items,
             distinct: false,
             from,
@@ -236,20 +236,20 @@ pub(crate) struct Create {
     pub(crate) or_replace: bool,
     pub(crate) if_not_exists: bool,
     pub(crate) read_only: bool,
-    pub(crate) settings: Vec<Setting>,
+    pub(crate) settings: Vec<WithOption>,
 }
 
 /// An `ASSERT` statement in a test script.
 #[derive(Clone, Debug)]
 pub(crate) enum Assert {
     Values { name: Name, columns: Vec<Name>, values: Vec<Expression> },
-    Source { name: Name, is_table: bool, columns: Vec<ColumnDefinition>, settings: Vec<Setting> },
+    Source { name: Name, is_table: bool, columns: Vec<ColumnDefinition>, settings: Vec<WithOption> },
     Topic { name: Name },
 }
 
 /// A control command for a running query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Steer {
+pub enum QueryControl {
     /// Stops the query permanently and deletes its state.
     Terminate,
     /// Pauses the query.
@@ -282,7 +282,7 @@ pub(crate) enum Statement {
     CreateType {
         name: Name,
         if_not_exists: bool,
-        of: TypeName,
+        ty: TypeName,
     },
     DropType {
         name: Name,
@@ -293,7 +293,7 @@ pub(crate) enum Statement {
     Define(String, String),
     Undefine(String),
     Show {
-        what: Name,
+        object_type: Name,
     },
     Describe {
         name: Name,
@@ -303,7 +303,7 @@ pub(crate) enum Statement {
     /// `EXPLAIN` of a running query.
     ExplainQuery(Name),
     /// Terminates, pauses or resumes a query, or all queries if `None`.
-    Steer(Steer, Option<Name>),
+    QueryControl(QueryControl, Option<Name>),
     Select(Box<Select>),
     Print {
         topic: Name,

@@ -19,26 +19,29 @@ pub(crate) fn is_castable(from: &Type, to: &Type) -> bool {
         (Type::Array(a), Type::Array(b)) => is_castable(a, b),
         (Type::Map(k1, v1), Type::Map(k2, v2)) => is_castable(k1, k2) && is_castable(v1, v2),
         (Type::Struct(a), Type::Struct(b)) => {
-            let of = |name| a.iter().find(|(known, _)| known == name).map(|(_, of)| of);
-            b.iter().all(|(name, to)| of(name).is_none_or(|from| is_castable(from, to)))
+            let ty = |name| a.iter().find(|(known, _)| known == name).map(|(_, ty)| ty);
+            b.iter().all(|(name, to)| ty(name).is_none_or(|from| is_castable(from, to)))
         }
         _ => false,
     }
 }
 
 /// Returns whether `from` converts to `to` implicitly, as when a number widens.
-pub(crate) fn is_implicit(from: &Type, to: &Type) -> bool {
+pub(crate) fn is_implicit_cast(from: &Type, to: &Type) -> bool {
     match (from, to) {
         (a, b) if a == b => true,
         (Type::Null, _) => true,
         (Type::Int, Type::BigInt) | (Type::Date, Type::Timestamp) => true,
         (Type::Decimal(p1, s1), Type::Decimal(p2, s2)) => s1 <= s2 && p1 - s1 <= p2 - s2,
-        (from, Type::Decimal(precision, scale)) => from.digits().is_some_and(|(digits, _)| digits <= precision - scale),
+        (from, Type::Decimal(precision, scale)) => {
+            from.precision_and_scale().is_some_and(|(digits, _)| digits <= precision - scale)
+        }
         (from, Type::Double) => from.is_number(),
-        (Type::Array(a), Type::Array(b)) => is_implicit(a, b),
-        (Type::Map(k1, v1), Type::Map(k2, v2)) => is_implicit(k1, k2) && is_implicit(v1, v2),
+        (Type::Array(a), Type::Array(b)) => is_implicit_cast(a, b),
+        (Type::Map(k1, v1), Type::Map(k2, v2)) => is_implicit_cast(k1, k2) && is_implicit_cast(v1, v2),
         (Type::Struct(a), Type::Struct(b)) => {
-            let into = |name: &String, from: &Type| b.iter().any(|(known, to)| known == name && is_implicit(from, to));
+            let into =
+                |name: &String, from: &Type| b.iter().any(|(known, to)| known == name && is_implicit_cast(from, to));
             a.iter().all(|(name, from)| into(name, from))
         }
         _ => false,
@@ -53,19 +56,19 @@ pub(crate) fn cast(value: &Value, from: &Type, to: &Type) -> Option<Value> {
     Some(match (value, to) {
         (_, to) if from == to => value.clone(),
         (_, Type::String) => {
-            let mut shown = String::new();
-            show(value, from, &mut shown)?;
-            Value::from(shown)
+            let mut formatted = String::new();
+            write_value_text(value, from, &mut formatted)?;
+            Value::from(formatted)
         }
         (Value::Text(text), to) => return read(text, to),
         (Value::Int(number), Type::BigInt) => Value::BigInt(i64::from(*number)),
         (_, Type::Double) => Value::Double(value.as_f64()?),
-        (Value::Decimal(number), Type::Int) => Value::Int(number.to_whole() as i32),
-        (Value::Decimal(number), Type::BigInt) => Value::BigInt(number.to_whole() as i64),
+        (Value::Decimal(number), Type::Int) => Value::Int(number.integer_part() as i32),
+        (Value::Decimal(number), Type::BigInt) => Value::BigInt(number.integer_part() as i64),
         (Value::Double(number), Type::Int) => Value::Int(*number as i32),
         (_, Type::Int) => Value::Int(value.as_i64()? as i32),
         (_, Type::BigInt) => Value::BigInt(value.as_i64()?),
-        (_, Type::Decimal(precision, scale)) => Value::decimal(to_decimal(value)?.fit(*precision, *scale)?),
+        (_, Type::Decimal(precision, scale)) => Value::decimal(to_decimal(value)?.round_to_type(*precision, *scale)?),
         (Value::Timestamp(millis), Type::Date) => Value::Date(i32::try_from(millis.div_euclid(86_400_000)).ok()?),
         (Value::Timestamp(millis), Type::Time) => Value::Time(i32::try_from(millis.rem_euclid(86_400_000)).ok()?),
         (Value::Date(days), Type::Timestamp) => Value::Timestamp(i64::from(*days) * 86_400_000),
@@ -104,17 +107,17 @@ pub(crate) fn read(text: &str, to: &Type) -> Option<Value> {
     let trimmed = text.trim();
     Some(match to {
         Type::String => Value::text(text),
-        Type::Boolean => Value::Boolean(read_boolean(trimmed)?),
+        Type::Boolean => Value::Boolean(parse_boolean(trimmed)?),
         Type::Int => match trimmed.parse() {
             Ok(number) => Value::Int(number),
-            Err(_) => Value::Int(i32::try_from(Decimal::parse(trimmed)?.to_whole()).ok()?),
+            Err(_) => Value::Int(i32::try_from(Decimal::parse(trimmed)?.integer_part()).ok()?),
         },
         Type::BigInt => match trimmed.parse() {
             Ok(number) => Value::BigInt(number),
-            Err(_) => Value::BigInt(i64::try_from(Decimal::parse(trimmed)?.to_whole()).ok()?),
+            Err(_) => Value::BigInt(i64::try_from(Decimal::parse(trimmed)?.integer_part()).ok()?),
         },
         Type::Double => Value::Double(trimmed.parse().ok()?),
-        Type::Decimal(precision, scale) => Value::decimal(Decimal::parse(trimmed)?.fit(*precision, *scale)?),
+        Type::Decimal(precision, scale) => Value::decimal(Decimal::parse(trimmed)?.round_to_type(*precision, *scale)?),
         Type::Bytes => Value::Bytes(crate::encoding::read_base64(trimmed)?.into()),
         Type::Date => Value::Date(time::read_date(trimmed)?),
         Type::Time => Value::Time(time::read_time(trimmed)?),
@@ -124,43 +127,43 @@ pub(crate) fn read(text: &str, to: &Type) -> Option<Value> {
 }
 
 /// Parses `true`, `yes`, `false`, `no`, or any prefix of them.
-pub(crate) fn read_boolean(text: &str) -> Option<bool> {
+pub(crate) fn parse_boolean(text: &str) -> Option<bool> {
     let lower = text.to_ascii_lowercase();
-    let begins = |words: [&str; 2]| !lower.is_empty() && words.iter().any(|word| word.starts_with(&lower));
+    let is_prefix_of = |words: [&str; 2]| !lower.is_empty() && words.iter().any(|word| word.starts_with(&lower));
     match () {
-        () if begins(["true", "yes"]) => Some(true),
-        () if begins(["false", "no"]) => Some(false),
+        () if is_prefix_of(["true", "yes"]) => Some(true),
+        () if is_prefix_of(["false", "no"]) => Some(false),
         () => None,
     }
 }
 
 /// Formats a value as text.
-pub(crate) fn text_of(value: &Value, of: &Type) -> String {
-    let mut shown = String::new();
-    match show(value, of, &mut shown) {
-        Some(()) => shown,
+pub(crate) fn format_value(value: &Value, ty: &Type) -> String {
+    let mut formatted = String::new();
+    match write_value_text(value, ty, &mut formatted) {
+        Some(()) => formatted,
         None => "NULL".to_owned(),
     }
 }
 
-fn show(value: &Value, of: &Type, to: &mut String) -> Option<()> {
-    match (value, of) {
+fn write_value_text(value: &Value, ty: &Type, to: &mut String) -> Option<()> {
+    match (value, ty) {
         (Value::Null, _) => to.push_str("null"),
         (Value::Boolean(value), _) => to.push_str(if *value { "true" } else { "false" }),
         (Value::Int(number), _) => write!(to, "{number}").ok()?,
         (Value::BigInt(number), _) => write!(to, "{number}").ok()?,
-        (Value::Double(number), _) => to.push_str(&double_text(*number)),
+        (Value::Double(number), _) => to.push_str(&format_double(*number)),
         (Value::Decimal(number), _) => write!(to, "{number}").ok()?,
         (Value::Text(text), _) => to.push_str(text),
         (Value::Bytes(bytes), _) => to.push_str(&crate::encoding::base64(bytes)),
-        (Value::Date(days), _) => to.push_str(&time::date_text(*days)?),
-        (Value::Time(millis), _) => to.push_str(&time::time_text(*millis)),
-        (Value::Timestamp(millis), _) => to.push_str(&time::timestamp_text(*millis)?),
-        (Value::Array(items), Type::Array(of)) => {
+        (Value::Date(days), _) => to.push_str(&time::format_date(*days)?),
+        (Value::Time(millis), _) => to.push_str(&time::format_time(*millis)),
+        (Value::Timestamp(millis), _) => to.push_str(&time::format_timestamp(*millis)?),
+        (Value::Array(items), Type::Array(ty)) => {
             to.push('[');
             for (at, item) in items.iter().enumerate() {
                 to.push_str(if at > 0 { ", " } else { "" });
-                show(item, of, to)?;
+                write_value_text(item, ty, to)?;
             }
             to.push(']');
         }
@@ -168,18 +171,18 @@ fn show(value: &Value, of: &Type, to: &mut String) -> Option<()> {
             to.push('{');
             for (at, (key, value)) in pairs.iter().enumerate() {
                 to.push_str(if at > 0 { ", " } else { "" });
-                show(key, key_of, to)?;
+                write_value_text(key, key_of, to)?;
                 to.push('=');
-                show(value, value_of, to)?;
+                write_value_text(value, value_of, to)?;
             }
             to.push('}');
         }
         (Value::Struct(values), Type::Struct(fields)) => {
             to.push_str("Struct{");
             let set = fields.iter().zip(values.iter()).filter(|(_, value)| !value.is_null());
-            for (at, ((name, of), value)) in set.enumerate() {
+            for (at, ((name, ty), value)) in set.enumerate() {
                 write!(to, "{}{name}=", if at > 0 { "," } else { "" }).ok()?;
-                show(value, of, to)?;
+                write_value_text(value, ty, to)?;
             }
             to.push('}');
         }
@@ -189,7 +192,7 @@ fn show(value: &Value, of: &Type, to: &mut String) -> Option<()> {
 }
 
 /// Formats a double as Java does, such as `1.0` or `1.0E10`, with no more digits than needed.
-pub(crate) fn double_text(number: f64) -> String {
+pub(crate) fn format_double(number: f64) -> String {
     if !number.is_finite() {
         return if number.is_nan() {
             "NaN"
@@ -210,22 +213,22 @@ pub(crate) fn double_text(number: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{cast, double_text, read_boolean};
+    use super::{cast, format_double, parse_boolean};
     use crate::types::Type;
     use crate::value::Value;
 
     #[test]
     fn values_are_cast_to_text() {
-        let of = Type::Struct(vec![("A".to_owned(), Type::Int), ("B".to_owned(), Type::array(Type::Int))].into());
+        let ty = Type::Struct(vec![("A".to_owned(), Type::Int), ("B".to_owned(), Type::array(Type::Int))].into());
         let value = Value::Struct(vec![1.into(), Value::from(vec![1.into(), Value::Null])].into());
-        assert_eq!(cast(&value, &of, &Type::String), Some("Struct{A=1,B=[1, null]}".into()));
-        assert_eq!([0.1, 1e10, 12.5e-5, 3.0].map(double_text), ["0.1", "1.0E10", "1.25E-4", "3.0"]);
+        assert_eq!(cast(&value, &ty, &Type::String), Some("Struct{A=1,B=[1, null]}".into()));
+        assert_eq!([0.1, 1e10, 12.5e-5, 3.0].map(format_double), ["0.1", "1.0E10", "1.25E-4", "3.0"]);
     }
 
     #[test]
     fn text_is_cast_to_values() {
         assert_eq!(cast(&"12.7".into(), &Type::String, &Type::Int), Some(12.into()));
         assert_eq!(cast(&"x".into(), &Type::String, &Type::Int), None);
-        assert_eq!(["tr", "N", "maybe"].map(read_boolean), [Some(true), Some(false), None]);
+        assert_eq!(["tr", "N", "maybe"].map(parse_boolean), [Some(true), Some(false), None]);
     }
 }

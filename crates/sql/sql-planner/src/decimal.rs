@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::fmt;
 
 /// Maximum number of digits.
-pub(crate) const DIGITS_MAX: u32 = 38;
+pub(crate) const MAX_PRECISION: u32 = 38;
 
 /// `unscaled / 10^scale`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,15 +35,15 @@ fn divide(number: i128, by: i128, rounding: Rounding) -> i128 {
         return quotient;
     }
     let is_negative = (number < 0) != (by < 0);
-    let away = if is_negative { quotient - 1 } else { quotient + 1 };
-    let is_away = match rounding {
+    let away_from_zero = if is_negative { quotient - 1 } else { quotient + 1 };
+    let rounds_away = match rounding {
         Rounding::Down => false,
         Rounding::Floor => is_negative,
         Rounding::Ceiling => !is_negative,
         Rounding::HalfUp => rest.unsigned_abs() >= by.unsigned_abs() - rest.unsigned_abs(),
         Rounding::HalfDown => rest.unsigned_abs() > by.unsigned_abs() - rest.unsigned_abs(),
     };
-    if is_away { away } else { quotient }
+    if rounds_away { away_from_zero } else { quotient }
 }
 
 impl Decimal {
@@ -58,12 +58,12 @@ impl Decimal {
             b'+' => (false, &mantissa[1..]),
             _ => (false, mantissa),
         };
-        let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-        if whole.is_empty() && fraction.is_empty() {
+        let (int_part, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+        if int_part.is_empty() && fraction.is_empty() {
             return None;
         }
         let mut unscaled = 0i128;
-        for digit in whole.bytes().chain(fraction.bytes()) {
+        for digit in int_part.bytes().chain(fraction.bytes()) {
             let digit = digit.is_ascii_digit().then(|| i128::from(digit - b'0'))?;
             unscaled = unscaled.checked_mul(10)?.checked_add(digit)?;
         }
@@ -75,11 +75,11 @@ impl Decimal {
             unscaled: if is_negative { -unscaled } else { unscaled },
             scale: u32::try_from(scale).unwrap_or(0),
         };
-        (number.digits() <= DIGITS_MAX && number.scale <= DIGITS_MAX).then_some(number)
+        (number.precision() <= MAX_PRECISION && number.scale <= MAX_PRECISION).then_some(number)
     }
 
     /// Returns the precision, which is at least the scale.
-    pub(crate) fn digits(&self) -> u32 {
+    pub(crate) fn precision(&self) -> u32 {
         let digits = self.unscaled.unsigned_abs().checked_ilog10().map_or(1, |log| log + 1);
         digits.max(self.scale)
     }
@@ -98,20 +98,20 @@ impl Decimal {
     }
 
     /// Rounds the number to a decimal type. Returns `None` if it has too many integer digits.
-    pub(crate) fn fit(&self, precision: u32, scale: u32) -> Option<Decimal> {
+    pub(crate) fn round_to_type(&self, precision: u32, scale: u32) -> Option<Decimal> {
         let number = self.with_scale(scale, Rounding::HalfUp)?;
         (number.unscaled.unsigned_abs() < power_of_ten(precision)?.unsigned_abs()).then_some(number)
     }
 
     /// Rescales both numbers to a common scale.
-    fn aligned(&self, other: &Decimal) -> Option<(i128, i128, u32)> {
+    fn align_scales(&self, other: &Decimal) -> Option<(i128, i128, u32)> {
         let scale = self.scale.max(other.scale);
         let at = |number: &Decimal| Some(number.with_scale(scale, Rounding::Down)?.unscaled);
         Some((at(self)?, at(other)?, scale))
     }
 
     pub(crate) fn add(&self, other: &Decimal) -> Option<Decimal> {
-        let (a, b, scale) = self.aligned(other)?;
+        let (a, b, scale) = self.align_scales(other)?;
         Some(Decimal { unscaled: a.checked_add(b)?, scale })
     }
 
@@ -149,12 +149,12 @@ impl Decimal {
     }
 
     pub(crate) fn remainder(&self, by: &Decimal) -> Option<Decimal> {
-        let (a, b, scale) = self.aligned(by)?;
+        let (a, b, scale) = self.align_scales(by)?;
         Some(Decimal { unscaled: a.checked_rem(b)?, scale })
     }
 
     pub(crate) fn compare(&self, other: &Decimal) -> Ordering {
-        match self.aligned(other) {
+        match self.align_scales(other) {
             Some((a, b, _)) => a.cmp(&b),
             None => self.to_f64().total_cmp(&other.to_f64()),
         }
@@ -166,8 +166,8 @@ impl Decimal {
     }
 
     /// Returns the integer part.
-    pub(crate) fn to_whole(self) -> i128 {
-        self.with_scale(0, Rounding::Down).map_or(0, |whole| whole.unscaled)
+    pub(crate) fn integer_part(self) -> i128 {
+        self.with_scale(0, Rounding::Down).map_or(0, |int_part| int_part.unscaled)
     }
 }
 
@@ -182,8 +182,8 @@ impl fmt::Display for Decimal {
         let scale = self.scale as usize;
         let sign = if self.unscaled < 0 { "-" } else { "" };
         let digits = format!("{:0width$}", self.unscaled.unsigned_abs(), width = scale + 1);
-        let (whole, fraction) = digits.split_at(digits.len() - scale);
-        if fraction.is_empty() { write!(f, "{sign}{whole}") } else { write!(f, "{sign}{whole}.{fraction}") }
+        let (int_part, fraction) = digits.split_at(digits.len() - scale);
+        if fraction.is_empty() { write!(f, "{sign}{int_part}") } else { write!(f, "{sign}{int_part}.{fraction}") }
     }
 }
 
@@ -213,6 +213,6 @@ mod tests {
         assert_eq!(number("1").divide(&number("0.0"), 2), None);
         assert_eq!(number("2.345").with_scale(2, Rounding::HalfUp), Some(number("2.35")));
         assert_eq!(number("-2.345").with_scale(2, Rounding::Floor), Some(number("-2.35")));
-        assert_eq!(number("123.4").fit(3, 1), None);
+        assert_eq!(number("123.4").round_to_type(3, 1), None);
     }
 }

@@ -22,12 +22,12 @@ pub(crate) fn read_base64(text: &str) -> Option<Vec<u8>> {
 }
 
 /// Encodes bytes as hexadecimal digits.
-pub(crate) fn hex(bytes: &[u8]) -> String {
+pub(crate) fn encode_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Decodes hexadecimal digits. Also accepts `X'..'`, and a `0x` prefix with an optional leading zero.
-pub(crate) fn read_hex(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn decode_hex(text: &str) -> Option<Vec<u8>> {
     let inner = text.strip_prefix("X'").or_else(|| text.strip_prefix("x'")).and_then(|text| text.strip_suffix('\''));
     let digits = match text.strip_prefix("0x") {
         Some(digits) if digits.len() % 2 == 1 => format!("0{digits}"),
@@ -48,23 +48,23 @@ pub(crate) fn md5(bytes: &[u8]) -> [u8; 16] {
 
 #[cfg(test)]
 mod tests {
-    use super::{base64, hex, md5, read_base64, read_hex};
+    use super::{base64, decode_hex, encode_hex, md5, read_base64};
 
     #[test]
     fn md5_digests() {
-        assert_eq!(hex(&md5(b"")), "d41d8cd98f00b204e9800998ecf8427e");
-        assert_eq!(hex(&md5(b"message digest")), "f96b697d7cb7938d525a2f31aaf161d0");
-        assert_eq!(hex(&md5(&[b'1'; 60])).len(), 32);
+        assert_eq!(encode_hex(&md5(b"")), "d41d8cd98f00b204e9800998ecf8427e");
+        assert_eq!(encode_hex(&md5(b"message digest")), "f96b697d7cb7938d525a2f31aaf161d0");
+        assert_eq!(encode_hex(&md5(&[b'1'; 60])).len(), 32);
     }
 
     #[test]
-    fn there_and_back() {
+    fn encodings_round_trip() {
         for (bytes, text) in [("", ""), ("a", "YQ=="), ("ab", "YWI="), ("abc", "YWJj")] {
             assert_eq!(base64(bytes.as_bytes()), text);
             assert_eq!(read_base64(text).as_deref(), Some(bytes.as_bytes()));
         }
-        assert_eq!(read_hex(&hex(b"az")).as_deref(), Some(&b"az"[..]));
-        assert_eq!(read_hex("X'6A'").as_deref(), Some(&b"j"[..]));
-        assert_eq!(read_hex("xy"), None);
+        assert_eq!(decode_hex(&encode_hex(b"az")).as_deref(), Some(&b"az"[..]));
+        assert_eq!(decode_hex("X'6A'").as_deref(), Some(&b"j"[..]));
+        assert_eq!(decode_hex("xy"), None);
     }
 }

@@ -5,58 +5,58 @@ use std::fmt;
 /// A statement error, with its position in the statement's text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Refused {
+pub struct SqlError {
     /// The error message, including what to write instead.
     pub message: String,
     /// The byte offset in the text.
-    pub at: usize,
+    pub pos: usize,
     /// Whether the statement is valid but not implemented yet.
     pub unsupported: bool,
     /// The name of an unknown stream or table. A topic with this name may exist.
-    pub missing: Option<String>,
+    pub missing_source: Option<String>,
 }
 
 /// The result of an operation that can fail with a statement error.
-pub type Result<T> = std::result::Result<T, Refused>;
+pub type Result<T> = std::result::Result<T, SqlError>;
 
 /// Returns an error at a position in the text.
-pub(crate) fn refuse<T>(at: usize, message: impl Into<String>) -> Result<T> {
-    Err(Refused::new(at, message))
+pub(crate) fn reject<T>(at: usize, message: impl Into<String>) -> Result<T> {
+    Err(SqlError::new(at, message))
 }
 
-impl Refused {
-    pub(crate) fn new(at: usize, message: impl Into<String>) -> Refused {
-        Refused { message: message.into(), at, unsupported: false, missing: None }
+impl SqlError {
+    pub(crate) fn new(pos: usize, message: impl Into<String>) -> SqlError {
+        SqlError { message: message.into(), pos, unsupported: false, missing_source: None }
     }
 
     /// Creates an error for a valid but unimplemented feature.
-    pub(crate) fn unsupported(at: usize, message: impl Into<String>) -> Refused {
-        Refused { message: message.into(), at, unsupported: true, missing: None }
+    pub(crate) fn unsupported(pos: usize, message: impl Into<String>) -> SqlError {
+        SqlError { message: message.into(), pos, unsupported: true, missing_source: None }
     }
 
     /// Formats the error with the line that it points at. `text` is the rejected statement.
     #[must_use]
-    pub fn in_text<'a>(&'a self, text: &'a str) -> ErrorWithSource<'a> {
-        ErrorWithSource { refused: self, text }
+    pub fn with_source<'a>(&'a self, text: &'a str) -> ErrorWithSource<'a> {
+        ErrorWithSource { error: self, text }
     }
 }
 
 /// An error with its statement text. Displays the line, the column and a caret.
 pub struct ErrorWithSource<'a> {
-    refused: &'a Refused,
+    error: &'a SqlError,
     text: &'a str,
 }
 
 impl fmt::Display for ErrorWithSource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut at = self.refused.at.min(self.text.len());
+        let mut at = self.error.pos.min(self.text.len());
         while !self.text.is_char_boundary(at) {
             at -= 1;
         }
         let start = self.text[..at].rfind('\n').map_or(0, |newline| newline + 1);
         let end = self.text[at..].find('\n').map_or(self.text.len(), |newline| at + newline);
         let (number, column) = (self.text[..at].matches('\n').count() + 1, self.text[start..at].chars().count());
-        let (line, message) = (&self.text[start..end], &self.refused.message);
+        let (line, message) = (&self.text[start..end], &self.error.message);
         write!(f, "line {number}:{}: {message}\n  {line}\n  {:column$}^", column + 1, "")
     }
 }
@@ -68,12 +68,12 @@ impl fmt::Display for ErrorWithSource<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::Refused;
+    use super::SqlError;
 
     #[test]
     fn error_shows_line_column_and_caret() {
-        let refused = Refused::new(10, "there is no column b");
-        let shown = refused.in_text("SELECT a,\n b\nFROM t").to_string();
-        assert_eq!(shown, "line 2:1: there is no column b\n   b\n  ^");
+        let error = SqlError::new(10, "there is no column b");
+        let formatted = error.with_source("SELECT a,\n b\nFROM t").to_string();
+        assert_eq!(formatted, "line 2:1: there is no column b\n   b\n  ^");
     }
 }

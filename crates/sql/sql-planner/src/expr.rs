@@ -4,9 +4,9 @@ pub(crate) mod lambda;
 
 use crate::cast::cast;
 use crate::decimal::Decimal;
-use crate::error::{Result, refuse};
+use crate::error::{Result, reject};
 use crate::functions::Function;
-use crate::limits::{Budget, VALUE_BYTES_MAX, size};
+use crate::limits::{EvalBudget, VALUE_BYTES_MAX, size};
 use crate::types::Type;
 use crate::value::Value;
 use std::borrow::Cow;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 pub(crate) struct Scope<'a> {
     pub(crate) row: &'a [Value],
     pub(crate) locals: &'a [Value],
-    pub(crate) budget: &'a Budget,
+    pub(crate) budget: &'a EvalBudget,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(crate) enum Arithmetic {
 
 /// A higher-order function over an array or a map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Walk {
+pub(crate) enum HigherOrder {
     Transform,
     Filter,
     Reduce,
@@ -61,12 +61,12 @@ impl PartialEq for Clock {
 /// An expression and its type.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Expr {
-    pub(crate) kind: Kind,
-    pub(crate) of: Type,
+    pub(crate) kind: ExprKind,
+    pub(crate) ty: Type,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Kind {
+pub(crate) enum ExprKind {
     Literal(Value),
     Column(usize),
     Local(usize),
@@ -82,7 +82,7 @@ pub(crate) enum Kind {
     Concat(Box<Expr>, Box<Expr>),
     In(Box<Expr>, Vec<Expr>),
     /// Whether the value is in this sorted list.
-    Among(Box<Expr>, Arc<[Value]>),
+    InSorted(Box<Expr>, Arc<[Value]>),
     Like(Box<Expr>, Box<Expr>, Option<char>),
     Case(Vec<(Expr, Expr)>, Option<Box<Expr>>),
     Cast(Box<Expr>),
@@ -98,40 +98,40 @@ pub(crate) enum Kind {
     /// A value serialized as JSON.
     Json(Box<Expr>),
     /// A higher-order function, with its collection and initial value, and its lambda bodies.
-    Walk(Walk, Vec<Expr>, Vec<Expr>),
+    HigherOrder(HigherOrder, Vec<Expr>, Vec<Expr>),
 }
 
 /// Calls `$look` on each child expression, borrowed in the same way as `$kind`.
 macro_rules! visit_parts {
     ($kind:expr, $look:ident) => {
         match $kind {
-            Kind::Literal(_) | Kind::Column(_) | Kind::Local(_) | Kind::Now(_) => {}
-            Kind::Compare(_, a, b)
-            | Kind::Distinct(a, b)
-            | Kind::And(a, b)
-            | Kind::Or(a, b)
-            | Kind::Arithmetic(_, a, b)
-            | Kind::Concat(a, b)
-            | Kind::Item(a, b)
-            | Kind::Entry(a, b)
-            | Kind::Like(a, b, _) => {
+            ExprKind::Literal(_) | ExprKind::Column(_) | ExprKind::Local(_) | ExprKind::Now(_) => {}
+            ExprKind::Compare(_, a, b)
+            | ExprKind::Distinct(a, b)
+            | ExprKind::And(a, b)
+            | ExprKind::Or(a, b)
+            | ExprKind::Arithmetic(_, a, b)
+            | ExprKind::Concat(a, b)
+            | ExprKind::Item(a, b)
+            | ExprKind::Entry(a, b)
+            | ExprKind::Like(a, b, _) => {
                 $look(a);
                 $look(b);
             }
-            Kind::Not(a)
-            | Kind::IsNull(a)
-            | Kind::Negate(a)
-            | Kind::Cast(a)
-            | Kind::Field(a, _)
-            | Kind::Json(a)
-            | Kind::Among(a, _) => $look(a),
-            Kind::In(value, list) => {
+            ExprKind::Not(a)
+            | ExprKind::IsNull(a)
+            | ExprKind::Negate(a)
+            | ExprKind::Cast(a)
+            | ExprKind::Field(a, _)
+            | ExprKind::Json(a)
+            | ExprKind::InSorted(a, _) => $look(a),
+            ExprKind::In(value, list) => {
                 $look(value);
                 for item in list {
                     $look(item);
                 }
             }
-            Kind::Case(whens, otherwise) => {
+            ExprKind::Case(whens, otherwise) => {
                 for (when, then) in whens {
                     $look(when);
                     $look(then);
@@ -140,18 +140,18 @@ macro_rules! visit_parts {
                     $look(otherwise);
                 }
             }
-            Kind::Array(items) | Kind::Struct(items) | Kind::Call(_, items) => {
+            ExprKind::Array(items) | ExprKind::Struct(items) | ExprKind::Call(_, items) => {
                 for item in items {
                     $look(item);
                 }
             }
-            Kind::Map(pairs) => {
+            ExprKind::Map(pairs) => {
                 for (key, value) in pairs {
                     $look(key);
                     $look(value);
                 }
             }
-            Kind::Walk(_, values, lambdas) => {
+            ExprKind::HigherOrder(_, values, lambdas) => {
                 for value in values {
                     $look(value);
                 }
@@ -164,35 +164,35 @@ macro_rules! visit_parts {
 }
 
 impl Expr {
-    pub(crate) fn column(at: usize, of: Type) -> Expr {
-        Expr { kind: Kind::Column(at), of }
+    pub(crate) fn column(at: usize, ty: Type) -> Expr {
+        Expr { kind: ExprKind::Column(at), ty }
     }
 
-    pub(crate) fn literal(value: Value, of: Type) -> Expr {
-        Expr { kind: Kind::Literal(value), of }
+    pub(crate) fn literal(value: Value, ty: Type) -> Expr {
+        Expr { kind: ExprKind::Literal(value), ty }
     }
 
     /// Returns the column index if the expression is a plain column reference.
     pub(crate) fn as_column(&self) -> Option<usize> {
         match self.kind {
-            Kind::Column(at) => Some(at),
+            ExprKind::Column(at) => Some(at),
             _ => None,
         }
     }
 
-    /// Returns the value for a row, or `NULL` if it cannot be computed or exceeds the [`Budget`].
+    /// Returns the value for a row, or `NULL` if it cannot be computed or exceeds the [`EvalBudget`].
     pub(crate) fn value(&self, row: &[Value]) -> Value {
-        self.within_budget(row).unwrap_or_default()
+        self.eval_within_budget(row).unwrap_or_default()
     }
 
     /// Returns the value of an expression that reads no column. `at` is the position for the error.
-    pub(crate) fn constant(&self, at: usize) -> Result<Value> {
-        let too_large = || refuse(at, format!("this value is too large; the limit is {} MiB", VALUE_BYTES_MAX >> 20));
-        self.within_budget(&[]).map_or_else(too_large, Ok)
+    pub(crate) fn eval_constant(&self, at: usize) -> Result<Value> {
+        let too_large = || reject(at, format!("this value is too large; the limit is {} MiB", VALUE_BYTES_MAX >> 20));
+        self.eval_within_budget(&[]).map_or_else(too_large, Ok)
     }
 
-    fn within_budget(&self, row: &[Value]) -> Option<Value> {
-        let budget = Budget::default();
+    fn eval_within_budget(&self, row: &[Value]) -> Option<Value> {
+        let budget = EvalBudget::default();
         let value = self.eval(Scope { row, locals: &[], budget: &budget }).into_owned();
         (!budget.is_exceeded()).then_some(value)
     }
@@ -205,149 +205,151 @@ impl Expr {
     /// Returns the number of operators.
     pub(crate) fn size(&self) -> usize {
         let mut size = 1;
-        self.each_part(&mut |part| size += part.size());
+        self.for_each_child(&mut |part| size += part.size());
         size
     }
 
-    /// Calls `look` with each column that is used.
-    pub(crate) fn each_column(&self, look: &mut dyn FnMut(usize)) {
-        if let Kind::Column(at) = self.kind {
-            look(at);
+    /// Calls `visit` with each column that is used.
+    pub(crate) fn for_each_column(&self, visit: &mut dyn FnMut(usize)) {
+        if let ExprKind::Column(at) = self.kind {
+            visit(at);
         }
-        self.each_part(&mut |part| part.each_column(look));
+        self.for_each_child(&mut |part| part.for_each_column(visit));
     }
 
-    fn each_part(&self, look: &mut dyn FnMut(&Expr)) {
-        visit_parts!(&self.kind, look);
+    fn for_each_child(&self, visit: &mut dyn FnMut(&Expr)) {
+        visit_parts!(&self.kind, visit);
     }
 
     /// Returns the expression with its column indexes shifted by `by`.
-    pub(crate) fn shifted(mut self, by: usize) -> Expr {
-        fn shift(one: &mut Expr, by: usize) {
-            if let Kind::Column(at) = &mut one.kind {
+    pub(crate) fn with_shifted_columns(mut self, by: usize) -> Expr {
+        fn shift_columns(one: &mut Expr, by: usize) {
+            if let ExprKind::Column(at) = &mut one.kind {
                 *at += by;
             }
-            one.each_part_mut(&mut |part| shift(part, by));
+            one.for_each_child_mut(&mut |part| shift_columns(part, by));
         }
-        shift(&mut self, by);
+        shift_columns(&mut self, by);
         self
     }
 
-    fn each_part_mut(&mut self, look: &mut dyn FnMut(&mut Expr)) {
-        visit_parts!(&mut self.kind, look);
+    fn for_each_child_mut(&mut self, visit: &mut dyn FnMut(&mut Expr)) {
+        visit_parts!(&mut self.kind, visit);
     }
 
     pub(crate) fn eval<'a>(&'a self, scope: Scope<'a>) -> Cow<'a, Value> {
         Cow::Owned(match &self.kind {
-            Kind::Literal(value) => return Cow::Borrowed(value),
-            Kind::Column(at) => return Cow::Borrowed(&scope.row[*at]),
-            Kind::Local(at) => return Cow::Borrowed(&scope.locals[*at]),
-            Kind::Compare(comparison, a, b) => Value::Boolean(compare(*comparison, &a.eval(scope), &b.eval(scope))),
-            Kind::Distinct(a, b) => Value::Boolean(a.eval(scope) != b.eval(scope)),
-            Kind::And(a, b) => return both(a, b, scope, false),
-            Kind::Or(a, b) => return both(a, b, scope, true),
-            Kind::Not(a) => match *a.eval(scope) {
+            ExprKind::Literal(value) => return Cow::Borrowed(value),
+            ExprKind::Column(at) => return Cow::Borrowed(&scope.row[*at]),
+            ExprKind::Local(at) => return Cow::Borrowed(&scope.locals[*at]),
+            ExprKind::Compare(comparison, a, b) => Value::Boolean(compare(*comparison, &a.eval(scope), &b.eval(scope))),
+            ExprKind::Distinct(a, b) => Value::Boolean(a.eval(scope) != b.eval(scope)),
+            ExprKind::And(a, b) => return eval_and_or(a, b, scope, false),
+            ExprKind::Or(a, b) => return eval_and_or(a, b, scope, true),
+            ExprKind::Not(a) => match *a.eval(scope) {
                 Value::Boolean(value) => Value::Boolean(!value),
                 _ => Value::Null,
             },
-            Kind::IsNull(a) => Value::Boolean(a.eval(scope).is_null()),
-            Kind::Arithmetic(operator, a, b) => {
-                arithmetic(*operator, &a.eval(scope), &b.eval(scope), &self.of).unwrap_or_default()
+            ExprKind::IsNull(a) => Value::Boolean(a.eval(scope).is_null()),
+            ExprKind::Arithmetic(operator, a, b) => {
+                arithmetic(*operator, &a.eval(scope), &b.eval(scope), &self.ty).unwrap_or_default()
             }
-            Kind::Negate(a) => match &*a.eval(scope) {
+            ExprKind::Negate(a) => match &*a.eval(scope) {
                 Value::Int(number) => Value::Int(number.wrapping_neg()),
                 Value::BigInt(number) => Value::BigInt(number.wrapping_neg()),
                 Value::Double(number) => Value::Double(-number),
                 Value::Decimal(number) => Value::decimal(Decimal { unscaled: -number.unscaled, scale: number.scale }),
                 _ => Value::Null,
             },
-            Kind::In(value, list) => {
+            ExprKind::In(value, list) => {
                 let value = value.eval(scope);
                 Value::Boolean(list.iter().any(|item| compare(Comparison::Equal, &value, &item.eval(scope))))
             }
-            Kind::Among(value, all) => {
+            ExprKind::InSorted(value, all) => {
                 let value = value.eval(scope);
                 Value::Boolean(!value.is_null() && all.binary_search(&value).is_ok())
             }
-            Kind::Like(value, pattern, escape) => match (&*value.eval(scope), &*pattern.eval(scope)) {
-                (Value::Text(text), Value::Text(pattern)) => Value::Boolean(is_like(text, pattern, *escape)),
+            ExprKind::Like(value, pattern, escape) => match (&*value.eval(scope), &*pattern.eval(scope)) {
+                (Value::Text(text), Value::Text(pattern)) => Value::Boolean(matches_like(text, pattern, *escape)),
                 _ => Value::Boolean(false),
             },
-            Kind::Case(whens, otherwise) => {
+            ExprKind::Case(whens, otherwise) => {
                 let found = whens.iter().find(|(when, _)| when.eval(scope).is_true()).map(|(_, then)| then);
                 return found.or(otherwise.as_deref()).map_or(Cow::Owned(Value::Null), |result| result.eval(scope));
             }
-            Kind::Field(a, at) => match a.eval(scope) {
+            ExprKind::Field(a, at) => match a.eval(scope) {
                 Cow::Borrowed(Value::Struct(fields)) => {
                     return fields.get(*at).map_or(Cow::Owned(Value::Null), Cow::Borrowed);
                 }
                 Cow::Owned(Value::Struct(fields)) => fields.get(*at).cloned().unwrap_or_default(),
                 _ => Value::Null,
             },
-            _ => scope.budget.create(&self.of, || self.make(scope)),
+            _ => scope.budget.create(&self.ty, || self.eval_owned(scope)),
         })
     }
 
     /// Evaluates the expression kinds that always create a new value.
-    fn make(&self, scope: Scope<'_>) -> Value {
+    fn eval_owned(&self, scope: Scope<'_>) -> Value {
         match &self.kind {
-            Kind::Concat(a, b) => concat(&a.eval(scope), &b.eval(scope)),
-            Kind::Cast(a) => match a.eval(scope) {
+            ExprKind::Concat(a, b) => concat(&a.eval(scope), &b.eval(scope)),
+            ExprKind::Cast(a) => match a.eval(scope) {
                 // A cast can add fields to every struct of an array.
-                value if scope.budget.allows(size(&value, &self.of, VALUE_BYTES_MAX)) => {
-                    cast(&value, &a.of, &self.of).unwrap_or_default()
+                value if scope.budget.try_allocate(size(&value, &self.ty, VALUE_BYTES_MAX)) => {
+                    cast(&value, &a.ty, &self.ty).unwrap_or_default()
                 }
                 _ => Value::Null,
             },
-            Kind::Item(array, index) => match (&*array.eval(scope), index.eval(scope).as_i64()) {
+            ExprKind::Item(array, index) => match (&*array.eval(scope), index.eval(scope).as_i64()) {
                 (Value::Array(items), Some(index)) => {
                     let at = if index < 0 { items.len() as i64 + index } else { index - 1 };
                     usize::try_from(at).ok().and_then(|at| items.get(at)).cloned().unwrap_or_default()
                 }
                 _ => Value::Null,
             },
-            Kind::Entry(map, key) => match (&*map.eval(scope), &*key.eval(scope)) {
+            ExprKind::Entry(map, key) => match (&*map.eval(scope), &*key.eval(scope)) {
                 (Value::Map(pairs), key) => {
                     let found = pairs.binary_search_by(|(known, _)| known.cmp(key));
                     found.map_or(Value::Null, |at| pairs[at].1.clone())
                 }
                 _ => Value::Null,
             },
-            Kind::Array(items) => Value::Array(all(items, scope).into()),
-            Kind::Struct(items) => Value::Struct(all(items, scope).into()),
-            Kind::Map(pairs) => Value::map(
+            ExprKind::Array(items) => Value::Array(eval_all(items, scope).into()),
+            ExprKind::Struct(items) => Value::Struct(eval_all(items, scope).into()),
+            ExprKind::Map(pairs) => Value::map(
                 pairs.iter().map(|(key, value)| (key.eval(scope).into_owned(), value.eval(scope).into_owned())),
             ),
-            Kind::Call(function, arguments) => {
-                let arguments = all(arguments, scope);
-                let has_null = !function.takes_null && arguments.iter().any(Value::is_null);
-                if has_null || !scope.budget.allows((function.result_bytes)(&arguments)) {
+            ExprKind::Call(function, arguments) => {
+                let arguments = eval_all(arguments, scope);
+                let has_null = !function.accepts_null && arguments.iter().any(Value::is_null);
+                if has_null || !scope.budget.try_allocate((function.result_bytes)(&arguments)) {
                     return Value::Null;
                 }
-                (function.run)(&arguments, &self.of).unwrap_or_default()
+                (function.run)(&arguments, &self.ty).unwrap_or_default()
             }
-            Kind::Now(Clock(now)) => match self.of {
+            ExprKind::Now(Clock(now)) => match self.ty {
                 Type::Int => Value::Int(now().div_euclid(86_400_000) as i32),
                 Type::Timestamp => Value::Timestamp(now()),
                 _ => Value::BigInt(now()),
             },
-            Kind::Json(a) => {
+            ExprKind::Json(a) => {
                 let mut text = String::new();
-                crate::json::write(&a.eval(scope), &a.of, crate::json::TimeFormat::Text, &mut text);
+                crate::json::write(&a.eval(scope), &a.ty, crate::json::TimeFormat::Text, &mut text);
                 text.into()
             }
-            Kind::Walk(walk, values, lambdas) => crate::expr::lambda::walk(*walk, &all(values, scope), lambdas, scope),
+            ExprKind::HigherOrder(walk, values, lambdas) => {
+                crate::expr::lambda::eval_higher_order(*walk, &eval_all(values, scope), lambdas, scope)
+            }
             _ => unreachable!("other kinds are evaluated inline"),
         }
     }
 }
 
-fn all(parts: &[Expr], scope: Scope<'_>) -> Vec<Value> {
+fn eval_all(parts: &[Expr], scope: Scope<'_>) -> Vec<Value> {
     parts.iter().map(|part| part.eval(scope).into_owned()).collect()
 }
 
-/// Evaluates `AND` if `decisive` is false, and `OR` if it is true.
-fn both<'a>(a: &'a Expr, b: &'a Expr, scope: Scope<'a>, decisive: bool) -> Cow<'a, Value> {
+/// Evaluates `PREC_AND` if `decisive` is false, and `PREC_OR` if it is true.
+fn eval_and_or<'a>(a: &'a Expr, b: &'a Expr, scope: Scope<'a>, decisive: bool) -> Cow<'a, Value> {
     let is_decided = |value: &Value| matches!(value, Value::Boolean(value) if *value == decisive);
     let first = a.eval(scope);
     if is_decided(&first) {
@@ -379,7 +381,7 @@ pub(crate) fn compare(comparison: Comparison, a: &Value, b: &Value) -> bool {
 }
 
 /// Evaluates an arithmetic operator. Returns `None` on division by zero, or if the result does not fit its type.
-fn arithmetic(operator: Arithmetic, a: &Value, b: &Value, of: &Type) -> Option<Value> {
+fn arithmetic(operator: Arithmetic, a: &Value, b: &Value, ty: &Type) -> Option<Value> {
     Some(match (a, b) {
         (Value::Int(a), Value::Int(b)) => Value::Int(match operator {
             Arithmetic::Add => a.wrapping_add(*b),
@@ -406,7 +408,7 @@ fn arithmetic(operator: Arithmetic, a: &Value, b: &Value, of: &Type) -> Option<V
         }),
         (Value::Null, _) | (_, Value::Null) => Value::Null,
         _ => {
-            let Type::Decimal(precision, scale) = *of else { return None };
+            let Type::Decimal(precision, scale) = *ty else { return None };
             let (a, b) = (crate::cast::to_decimal(a)?, crate::cast::to_decimal(b)?);
             let number = match operator {
                 Arithmetic::Add => a.add(&b),
@@ -415,7 +417,7 @@ fn arithmetic(operator: Arithmetic, a: &Value, b: &Value, of: &Type) -> Option<V
                 Arithmetic::Divide => a.divide(&b, scale),
                 Arithmetic::Remainder => a.remainder(&b),
             };
-            Value::decimal(number?.fit(precision, scale)?)
+            Value::decimal(number?.round_to_type(precision, scale)?)
         }
     })
 }
@@ -429,7 +431,7 @@ fn concat(a: &Value, b: &Value) -> Value {
 }
 
 /// Evaluates `LIKE`, where `%` matches any string and `_` any character.
-pub(crate) fn is_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
+pub(crate) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
     let mut pattern = pattern.chars();
     let (mut text, mut retry) = (text.chars(), None);
     loop {
@@ -440,9 +442,9 @@ pub(crate) fn is_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
                 continue;
             }
             Some('_') if escape != Some('_') => text.next().is_some(),
-            Some(letter) => {
-                let wanted = if escape == Some(letter) { pattern.next().unwrap_or(letter) } else { letter };
-                text.next() == Some(wanted)
+            Some(ch) => {
+                let expected = if escape == Some(ch) { pattern.next().unwrap_or(ch) } else { ch };
+                text.next() == Some(expected)
             }
             None => text.as_str().is_empty(),
         };
@@ -462,16 +464,16 @@ pub(crate) fn is_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::is_like;
+    use super::matches_like;
 
     #[test]
     fn like() {
         let tests =
             [("abc", "a%", true), ("abc", "%b%", true), ("abc", "_b_", true), ("abc", "%b", false), ("", "%", true)];
-        for (text, pattern, wanted) in tests {
-            assert_eq!(is_like(text, pattern, None), wanted, "{text} LIKE {pattern}");
+        for (text, pattern, expected) in tests {
+            assert_eq!(matches_like(text, pattern, None), expected, "{text} LIKE {pattern}");
         }
-        assert!(is_like("50%", "50!%", Some('!')) && !is_like("500", "50!%", Some('!')));
-        assert!(is_like("aXbXb", "a%Xb", None));
+        assert!(matches_like("50%", "50!%", Some('!')) && !matches_like("500", "50!%", Some('!')));
+        assert!(matches_like("aXbXb", "a%Xb", None));
     }
 }

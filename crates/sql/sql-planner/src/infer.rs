@@ -1,9 +1,9 @@
 //! Infers the columns of an undeclared topic from sample records.
 
 use crate::ast::Role;
-use crate::formats::{Case, Format, Layout, Registry, SchemaOptions, Side};
+use crate::formats::{Format, KeyOrValue, Layout, NameCase, Registry, SchemaOptions};
 use crate::json::Reader;
-use crate::source::{Declared, PSEUDO, Source};
+use crate::source::{DeclaredColumn, PSEUDO_COLUMNS, Source};
 use crate::types::Type;
 
 /// The key and value of a sample record.
@@ -14,17 +14,22 @@ pub type Sample<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 pub(crate) fn source(name: &str, topic: &str, samples: &[Sample<'_>], registry: Option<&Registry>) -> Source {
     let values: Vec<&[u8]> = samples.iter().filter_map(|(_, value)| *value).collect();
     let keys: Vec<&[u8]> = samples.iter().filter_map(|(key, _)| *key).collect();
-    let registered = registry.and_then(|registry| by_schemas(registry, &values));
+    let registered = registry.and_then(|registry| infer_from_schemas(registry, &values));
     // Numeric keys also start with a zero byte, like the magic byte, so query the registry only if the values use it.
-    let registered_key = registry.filter(|_| registered.is_some()).and_then(|registry| by_schemas(registry, &keys));
+    let registered_key =
+        registry.filter(|_| registered.is_some()).and_then(|registry| infer_from_schemas(registry, &keys));
     let mut value = value_layout(registered, &values);
-    value.columns.retain(|(name, _)| !PSEUDO.contains(&name.as_str()));
+    value.columns.retain(|(name, _)| !PSEUDO_COLUMNS.contains(&name.as_str()));
     let key = key_layout(registered_key, &keys, &value);
     value.columns.retain(|(name, _)| key.columns.iter().all(|(of_key, _)| of_key != name));
     let with_schemas =
-        |layout: Layout, side: Side| layout.with_schemas(registry, side.subject(topic), SchemaOptions::default());
+        |layout: Layout, side: KeyOrValue| layout.with_schemas(registry, side.subject(topic), SchemaOptions::default());
     let declared = |role: Role| {
-        move |(name, of): &(String, Type)| Declared { name: name.clone(), of: of.clone(), role: role.clone() }
+        move |(name, ty): &(String, Type)| DeclaredColumn {
+            name: name.clone(),
+            data_type: ty.clone(),
+            role: role.clone(),
+        }
     };
     let of_key = key.columns.iter().map(declared(Role::Key));
     Source {
@@ -34,8 +39,8 @@ pub(crate) fn source(name: &str, topic: &str, samples: &[Sample<'_>], registry: 
         topic_settings: crate::TopicSettings::default(),
         is_read_only: false,
         columns: of_key.chain(value.columns.iter().map(declared(Role::Value))).collect(),
-        key: with_schemas(key, Side::Key),
-        value: with_schemas(value, Side::Value),
+        key: with_schemas(key, KeyOrValue::Key),
+        value: with_schemas(value, KeyOrValue::Value),
         window: None,
         time: None,
     }
@@ -45,31 +50,31 @@ pub(crate) fn source(name: &str, topic: &str, samples: &[Sample<'_>], registry: 
 fn key_layout(registered: Option<(Format, Type)>, keys: &[&[u8]], value: &Layout) -> Layout {
     let name = if value.columns.iter().any(|(name, _)| name == "KEY") { "ROWKEY" } else { "KEY" };
     match registered.unwrap_or_else(|| (Format::Kafka, key_type(keys))) {
-        (format, _) if keys.is_empty() => Layout::of_keys(format, Vec::new()),
-        (format, Type::Struct(fields)) if format.always_wraps() => Layout::of_keys(format, fields.to_vec()),
-        (format, of) => Layout::of_keys(format, vec![(name.to_owned(), of)]),
+        (format, _) if keys.is_empty() => Layout::for_keys(format, Vec::new()),
+        (format, Type::Struct(fields)) if format.always_wraps() => Layout::for_keys(format, fields.to_vec()),
+        (format, ty) => Layout::for_keys(format, vec![(name.to_owned(), ty)]),
     }
 }
 
 fn value_layout(registered: Option<(Format, Type)>, values: &[&[u8]]) -> Layout {
-    let single = |of: Type| vec![("VALUE".to_owned(), of)];
-    match registered.or_else(|| Some((Format::Json, Type::Struct(fields_of(values)?.into())))) {
+    let single = |ty: Type| vec![("VALUE".to_owned(), ty)];
+    match registered.or_else(|| Some((Format::Json, Type::Struct(infer_fields(values)?.into())))) {
         Some((format, Type::Struct(fields))) => Layout::new(format, fields.to_vec(), true),
-        Some((format, of)) => Layout::new(format, single(of), false),
+        Some((format, ty)) => Layout::new(format, single(ty), false),
         None => Layout::new(Format::Kafka, single(text_or_bytes(values)), true),
     }
 }
 
 /// Returns the format and common type of the samples, or `None` unless each refers to a registered schema.
-fn by_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format, Type)> {
+fn infer_from_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format, Type)> {
     let read: Vec<_> = samples.iter().map(|sample| registry.read(sample)).collect::<Option<_>>()?;
     let format = read.first()?.0.format();
-    let types = read.iter().map(|(codec, _)| codec.shape.to_type(Case::Upper));
-    let of = types.reduce(|all, of| of.common(&all).unwrap_or(all))?;
+    let types = read.iter().map(|(codec, _)| codec.shape.to_type(NameCase::Upper));
+    let ty = types.reduce(|all, ty| ty.common_supertype(&all).unwrap_or(all))?;
     // A JSON Schema need not list the properties of its objects.
     let texts: Vec<&[u8]> = read.iter().map(|(_, text)| text.as_bytes()).collect();
-    let unlisted = (format == "JSON_SR" && !matches!(of, Type::Struct(_))).then(|| fields_of(&texts)).flatten();
-    Some((Format::WithSchema(format), unlisted.map_or(of, |fields| Type::Struct(fields.into()))))
+    let unlisted = (format == "JSON_SR" && !matches!(ty, Type::Struct(_))).then(|| infer_fields(&texts)).flatten();
+    Some((Format::WithSchema(format), unlisted.map_or(ty, |fields| Type::Struct(fields.into()))))
 }
 
 fn text_or_bytes(samples: &[&[u8]]) -> Type {
@@ -79,8 +84,7 @@ fn text_or_bytes(samples: &[&[u8]]) -> Type {
 /// Infers the key type: a string if the keys are printable, else a number as written by Kafka's serializers, else
 /// bytes.
 fn key_type(keys: &[&[u8]]) -> Type {
-    let is_text =
-        |key: &&[u8]| std::str::from_utf8(key).is_ok_and(|key| !key.contains(|letter: char| letter.is_control()));
+    let is_text = |key: &&[u8]| std::str::from_utf8(key).is_ok_and(|key| !key.contains(|ch: char| ch.is_control()));
     match () {
         () if keys.iter().all(is_text) => Type::String,
         () if keys.iter().all(|key| key.len() == 4) => Type::Int,
@@ -90,27 +94,27 @@ fn key_type(keys: &[&[u8]]) -> Type {
 }
 
 /// Returns the merged fields of all samples, or `None` unless they are JSON objects with fields.
-fn fields_of(samples: &[&[u8]]) -> Option<Vec<(String, Type)>> {
-    let mut of = Type::Null;
+fn infer_fields(samples: &[&[u8]]) -> Option<Vec<(String, Type)>> {
+    let mut ty = Type::Null;
     for sample in samples {
         let mut reader = Reader::new(std::str::from_utf8(sample).ok()?);
         if reader.peek() != b'{' {
             return None;
         }
-        of = of.common(&type_of(&mut reader, 0)?).unwrap_or(of);
+        ty = ty.common_supertype(&infer_type(&mut reader, 0)?).unwrap_or(ty);
     }
-    match of {
+    match ty {
         Type::Struct(fields) if !fields.is_empty() => Some(fields.to_vec()),
         _ => None,
     }
 }
 
 /// Maximum nesting depth. Deeper values are inferred as strings.
-const DEPTH_MAX: u32 = 8;
+const MAX_DEPTH: u32 = 8;
 
-fn type_of(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
+fn infer_type(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
     let first = reader.peek();
-    if !matches!(first, b'{' | b'[') || depth == DEPTH_MAX {
+    if !matches!(first, b'{' | b'[') || depth == MAX_DEPTH {
         let raw = reader.skip().ok()?;
         return Some(match first {
             b'n' => Type::Null,
@@ -121,22 +125,22 @@ fn type_of(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
         });
     }
     // Values with conflicting or unknown types are read as strings.
-    let known = |of: Type| if of == Type::Null { Type::String } else { of };
+    let known = |ty: Type| if ty == Type::Null { Type::String } else { ty };
     if first == b'[' {
-        let mut of = Type::Null;
+        let mut ty = Type::Null;
         let read = reader.array(|reader| {
-            let item = type_of(reader, depth + 1).ok_or(crate::json::InvalidJson)?;
-            of = of.common(&item).unwrap_or(Type::String);
+            let item = infer_type(reader, depth + 1).ok_or(crate::json::InvalidJson)?;
+            ty = ty.common_supertype(&item).unwrap_or(Type::String);
             Ok(())
         });
-        return read.ok().map(|()| Type::array(known(of)));
+        return read.ok().map(|()| Type::array(known(ty)));
     }
     let mut fields: Vec<(String, Type)> = Vec::new();
     let read = reader.object(|name, reader| {
-        let of = known(type_of(reader, depth + 1).ok_or(crate::json::InvalidJson)?);
+        let ty = known(infer_type(reader, depth + 1).ok_or(crate::json::InvalidJson)?);
         let name = name.to_uppercase();
         if !fields.iter().any(|(known, _)| *known == name) {
-            fields.push((name, of));
+            fields.push((name, ty));
         }
         Ok(())
     });
@@ -151,9 +155,9 @@ mod tests {
     fn columns_are_inferred_from_samples() {
         let value = br#"{"city": "Ulm", "n": 3, "at": {"x": 1.5}, "tags": ["a"], "none": null}"#;
         let found = source("RIDES", "rides", &[(Some(b"k1"), Some(value)), (Some(b"k2"), Some(br#"{"n": 1}"#))], None);
-        let wanted =
+        let expected =
             "`KEY` STRING KEY, `CITY` STRING, `N` BIGINT, `AT` STRUCT<`X` DOUBLE>, `TAGS` ARRAY<STRING>, `NONE` STRING";
-        let mut columns: Vec<&str> = wanted.split(", ").collect();
+        let mut columns: Vec<&str> = expected.split(", ").collect();
         columns.sort_unstable();
         let schema = found.schema();
         let mut guessed: Vec<&str> = schema.split(", ").collect();

@@ -1,6 +1,6 @@
 //! JSON reader and writer driven by column types. Values that no column needs are skipped.
 
-use crate::cast::{double_text, text_of};
+use crate::cast::{format_double, format_value};
 use crate::encoding::{base64, read_base64};
 use crate::types::Type;
 use crate::value::Value;
@@ -9,7 +9,7 @@ use std::borrow::Cow;
 /// A cursor over JSON text.
 pub(crate) struct Reader<'a> {
     text: &'a str,
-    at: usize,
+    pos: usize,
 }
 
 /// Error for input that is not valid JSON or not of the expected type.
@@ -20,72 +20,72 @@ type Result<T> = std::result::Result<T, InvalidJson>;
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(text: &'a str) -> Reader<'a> {
-        Reader { text, at: 0 }
+        Reader { text, pos: 0 }
     }
 
     /// Skips whitespace and returns the next byte without consuming it, or 0 at the end.
     pub(crate) fn peek(&mut self) -> u8 {
         let bytes = self.text.as_bytes();
-        while matches!(bytes.get(self.at), Some(b' ' | b'\n' | b'\r' | b'\t')) {
-            self.at += 1;
+        while matches!(bytes.get(self.pos), Some(b' ' | b'\n' | b'\r' | b'\t')) {
+            self.pos += 1;
         }
-        bytes.get(self.at).copied().unwrap_or(0)
+        bytes.get(self.pos).copied().unwrap_or(0)
     }
 
     fn eat(&mut self, byte: u8) -> bool {
         let is = self.peek() == byte;
-        self.at += usize::from(is);
+        self.pos += usize::from(is);
         is
     }
 
     pub(crate) fn is_at_end(&mut self) -> bool {
-        self.peek() == 0 && self.at >= self.text.len()
+        self.peek() == 0 && self.pos >= self.text.len()
     }
 
     /// Skips a value and returns its raw text.
     pub(crate) fn skip(&mut self) -> Result<&'a str> {
         self.peek();
-        let start = self.at;
+        let start = self.pos;
         let bytes = self.text.as_bytes();
         let mut depth = 0;
         loop {
             match self.peek() {
                 b'"' => {
-                    self.skip_text()?;
+                    self.skip_string()?;
                 }
                 b'{' | b'[' => {
                     depth += 1;
-                    self.at += 1;
+                    self.pos += 1;
                     continue;
                 }
                 b'}' | b']' if depth > 0 => {
                     depth -= 1;
-                    self.at += 1;
+                    self.pos += 1;
                 }
                 b',' | b':' if depth > 0 => {
-                    self.at += 1;
+                    self.pos += 1;
                     continue;
                 }
                 _ => {
-                    let length = bytes[self.at..]
+                    let length = bytes[self.pos..]
                         .iter()
                         .take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte))
                         .count();
                     if length == 0 {
                         return Err(InvalidJson);
                     }
-                    self.at += length;
+                    self.pos += length;
                 }
             }
             if depth == 0 {
-                return Ok(&self.text[start..self.at]);
+                return Ok(&self.text[start..self.pos]);
             }
         }
     }
 
     /// Skips a quoted string and returns its raw contents and whether they contain escapes.
-    fn skip_text(&mut self) -> Result<(&'a str, bool)> {
-        let start = self.at + 1;
+    fn skip_string(&mut self) -> Result<(&'a str, bool)> {
+        let start = self.pos + 1;
         let (bytes, mut at, mut has_escapes) = (self.text.as_bytes(), start, false);
         loop {
             match bytes.get(at) {
@@ -98,7 +98,7 @@ impl<'a> Reader<'a> {
                 None => return Err(InvalidJson),
             }
         }
-        self.at = at + 1;
+        self.pos = at + 1;
         self.text.get(start..at).map(|inner| (inner, has_escapes)).ok_or(InvalidJson)
     }
 
@@ -107,7 +107,7 @@ impl<'a> Reader<'a> {
         if self.peek() != b'"' {
             return Err(InvalidJson);
         }
-        match self.skip_text()? {
+        match self.skip_string()? {
             (inner, false) => Ok(Cow::Borrowed(inner)),
             (inner, true) => unescape(inner).map(Cow::Owned),
         }
@@ -153,13 +153,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the next value as type `of`.
-    pub(crate) fn value(&mut self, of: &Type) -> Result<Value> {
+    /// Reads the next value as type `ty`.
+    pub(crate) fn value(&mut self, ty: &Type) -> Result<Value> {
         let first = self.peek();
         if first == b'n' {
             return if self.skip()? == "null" { Ok(Value::Null) } else { Err(InvalidJson) };
         }
-        Ok(match of {
+        Ok(match ty {
             Type::String if first == b'"' => Value::Text(self.string()?.into()),
             Type::String => match self.skip()? {
                 raw if first == b'{' || first == b'[' => Value::text(compact(raw)),
@@ -168,13 +168,13 @@ impl<'a> Reader<'a> {
             Type::Boolean => match self.skip()? {
                 "true" => Value::Boolean(true),
                 "false" => Value::Boolean(false),
-                raw => Value::Boolean(crate::cast::read_boolean(raw.trim_matches('"')).ok_or(InvalidJson)?),
+                raw => Value::Boolean(crate::cast::parse_boolean(raw.trim_matches('"')).ok_or(InvalidJson)?),
             },
             Type::Bytes => Value::Bytes(read_base64(&self.string()?).ok_or(InvalidJson)?.into()),
-            Type::Array(of) => {
+            Type::Array(ty) => {
                 let mut items = Vec::new();
                 self.array(|reader| {
-                    items.push(reader.value(of)?);
+                    items.push(reader.value(ty)?);
                     Ok(())
                 })?;
                 Value::Array(items.into())
@@ -191,7 +191,7 @@ impl<'a> Reader<'a> {
             Type::Struct(fields) => {
                 let mut values = vec![Value::Null; fields.len()];
                 self.fields(
-                    fields.iter().map(|(name, of)| (name.as_str(), of)),
+                    fields.iter().map(|(name, ty)| (name.as_str(), ty)),
                     |_| true,
                     |at, value| values[at] = value,
                 )?;
@@ -201,7 +201,7 @@ impl<'a> Reader<'a> {
                 self.skip()?;
                 Value::Null
             }
-            _ => number(self.skip()?, of).ok_or(InvalidJson)?,
+            _ => parse_number(self.skip()?, ty).ok_or(InvalidJson)?,
         })
     }
 
@@ -218,19 +218,19 @@ impl<'a> Reader<'a> {
         Ok(Value::map(pairs))
     }
 
-    /// Reads the object fields selected by `wants`, matching names case-insensitively.
+    /// Reads the object fields selected by `is_needed`, matching names case-insensitively.
     pub(crate) fn fields<'t>(
         &mut self,
         fields: impl Iterator<Item = (&'t str, &'t Type)> + Clone,
-        wants: impl Fn(usize) -> bool,
+        is_needed: impl Fn(usize) -> bool,
         mut found: impl FnMut(usize, Value),
     ) -> Result<()> {
         self.object(|name, reader| {
             let exact = fields.clone().position(|(known, _)| known == name);
             let at = exact.or_else(|| fields.clone().position(|(known, _)| known.eq_ignore_ascii_case(name)));
-            let field = at.filter(|at| wants(*at)).and_then(|at| fields.clone().nth(at).map(|(_, of)| (at, of)));
+            let field = at.filter(|at| is_needed(*at)).and_then(|at| fields.clone().nth(at).map(|(_, ty)| (at, ty)));
             match field {
-                Some((at, of)) => found(at, reader.value(of)?),
+                Some((at, ty)) => found(at, reader.value(ty)?),
                 None => drop(reader.skip()?),
             }
             Ok(())
@@ -239,48 +239,48 @@ impl<'a> Reader<'a> {
 }
 
 /// Parses a number, which may be quoted. Dates and times are also encoded as numbers.
-fn number(raw: &str, of: &Type) -> Option<Value> {
+fn parse_number(raw: &str, ty: &Type) -> Option<Value> {
     let text = raw.trim_matches('"');
-    Some(match of {
+    Some(match ty {
         Type::Date => Value::Date(text.parse().ok()?),
         Type::Time => Value::Time(text.parse().ok()?),
         Type::Timestamp => Value::Timestamp(text.parse().ok()?),
         Type::Double => Value::Double(text.parse().ok()?),
         _ if text.is_empty() || text == "true" || text == "false" => return None,
-        _ => crate::cast::read(text, of)?,
+        _ => crate::cast::read(text, ty)?,
     })
 }
 
 fn unescape(inner: &str) -> Result<String> {
-    let (mut text, mut letters) = (String::with_capacity(inner.len()), inner.chars());
-    while let Some(letter) = letters.next() {
-        if letter != '\\' {
-            text.push(letter);
+    let (mut text, mut chars) = (String::with_capacity(inner.len()), inner.chars());
+    while let Some(ch) = chars.next() {
+        if ch != '\\' {
+            text.push(ch);
             continue;
         }
-        let unit = |letters: &mut std::str::Chars<'_>| {
-            let digits = letters.as_str().get(..4).and_then(|digits| u16::from_str_radix(digits, 16).ok());
+        let unit = |chars: &mut std::str::Chars<'_>| {
+            let digits = chars.as_str().get(..4).and_then(|digits| u16::from_str_radix(digits, 16).ok());
             let digits = digits.ok_or(InvalidJson);
-            letters.nth(3);
+            chars.nth(3);
             digits
         };
-        text.push(match letters.next() {
+        text.push(match chars.next() {
             Some('n') => '\n',
             Some('t') => '\t',
             Some('r') => '\r',
             Some('b') => '\u{8}',
             Some('f') => '\u{c}',
             Some('u') => {
-                let first = unit(&mut letters)?;
-                let has_second = (0xd800..0xdc00).contains(&first) && letters.as_str().starts_with("\\u");
+                let first = unit(&mut chars)?;
+                let has_second = (0xd800..0xdc00).contains(&first) && chars.as_str().starts_with("\\u");
                 let second = if has_second {
-                    letters.nth(1);
-                    Some(unit(&mut letters)?)
+                    chars.nth(1);
+                    Some(unit(&mut chars)?)
                 } else {
                     None
                 };
                 let units = std::iter::once(first).chain(second);
-                char::decode_utf16(units).next().and_then(|letter| letter.ok()).unwrap_or('\u{fffd}')
+                char::decode_utf16(units).next().and_then(|ch| ch.ok()).unwrap_or('\u{fffd}')
             }
             Some(other) => other,
             None => return Err(InvalidJson),
@@ -292,22 +292,22 @@ fn unescape(inner: &str) -> Result<String> {
 /// Removes insignificant whitespace from JSON.
 pub(crate) fn compact(raw: &str) -> String {
     let (mut text, mut is_quoted, mut is_escaped) = (String::with_capacity(raw.len()), false, false);
-    for letter in raw.chars() {
-        if !is_quoted && letter.is_ascii_whitespace() {
+    for ch in raw.chars() {
+        if !is_quoted && ch.is_ascii_whitespace() {
             continue;
         }
-        is_quoted ^= letter == '"' && !is_escaped;
-        is_escaped = is_quoted && letter == '\\' && !is_escaped;
-        text.push(letter);
+        is_quoted ^= ch == '"' && !is_escaped;
+        is_escaped = is_quoted && ch == '\\' && !is_escaped;
+        text.push(ch);
     }
     text
 }
 
 /// Writes a quoted, escaped JSON string.
-pub(crate) fn write_text(text: &str, to: &mut String) {
+pub(crate) fn write_string(text: &str, to: &mut String) {
     to.push('"');
     let mut rest = text;
-    while let Some(at) = rest.find(|letter: char| letter == '"' || letter == '\\' || letter < ' ') {
+    while let Some(at) = rest.find(|ch: char| ch == '"' || ch == '\\' || ch < ' ') {
         to.push_str(&rest[..at]);
         match rest.as_bytes()[at] {
             b'"' => to.push_str("\\\""),
@@ -332,41 +332,41 @@ pub(crate) enum TimeFormat {
     Text,
 }
 
-/// Writes a value of type `of` as JSON.
-pub(crate) fn write(value: &Value, of: &Type, times: TimeFormat, to: &mut String) {
-    match (value, of) {
+/// Writes a value of type `ty` as JSON.
+pub(crate) fn write(value: &Value, ty: &Type, times: TimeFormat, to: &mut String) {
+    match (value, ty) {
         (Value::Null, _) => to.push_str("null"),
         (Value::Boolean(value), _) => to.push_str(if *value { "true" } else { "false" }),
         (Value::Date(_) | Value::Time(_) | Value::Timestamp(_), _) if times == TimeFormat::Text => {
-            write_text(&text_of(value, of), to);
+            write_string(&format_value(value, ty), to);
         }
         (Value::Int(number) | Value::Date(number) | Value::Time(number), _) => to.push_str(&number.to_string()),
         (Value::BigInt(number) | Value::Timestamp(number), _) => to.push_str(&number.to_string()),
-        (Value::Double(number), _) if number.is_finite() => to.push_str(&double_text(*number)),
-        (Value::Double(number), _) => write_text(&double_text(*number), to),
+        (Value::Double(number), _) if number.is_finite() => to.push_str(&format_double(*number)),
+        (Value::Double(number), _) => write_string(&format_double(*number), to),
         (Value::Decimal(number), _) => to.push_str(&number.to_string()),
-        (Value::Text(text), _) => write_text(text, to),
-        (Value::Bytes(bytes), _) => write_text(&base64(bytes), to),
-        (Value::Array(items), Type::Array(of)) => {
+        (Value::Text(text), _) => write_string(text, to),
+        (Value::Bytes(bytes), _) => write_string(&base64(bytes), to),
+        (Value::Array(items), Type::Array(ty)) => {
             to.push('[');
             for (at, item) in items.iter().enumerate() {
                 to.push_str(if at > 0 { "," } else { "" });
-                write(item, of, times, to);
+                write(item, ty, times, to);
             }
             to.push(']');
         }
-        (Value::Map(pairs), Type::Map(key_of, of)) => {
+        (Value::Map(pairs), Type::Map(key_of, ty)) => {
             to.push('{');
             for (at, (key, value)) in pairs.iter().enumerate() {
                 to.push_str(if at > 0 { "," } else { "" });
-                write_text(&text_of(key, key_of), to);
+                write_string(&format_value(key, key_of), to);
                 to.push(':');
-                write(value, of, times, to);
+                write(value, ty, times, to);
             }
             to.push('}');
         }
         (Value::Struct(values), Type::Struct(fields)) => {
-            write_object(fields.iter().map(|(name, of)| (name.as_str(), of)).zip(values.iter()), times, to);
+            write_object(fields.iter().map(|(name, ty)| (name.as_str(), ty)).zip(values.iter()), times, to);
         }
         _ => to.push_str("null"),
     }
@@ -379,11 +379,11 @@ pub(crate) fn write_object<'a>(
     to: &mut String,
 ) {
     to.push('{');
-    for (at, ((name, of), value)) in fields.enumerate() {
+    for (at, ((name, ty), value)) in fields.enumerate() {
         to.push_str(if at > 0 { "," } else { "" });
-        write_text(name, to);
+        write_string(name, to);
         to.push(':');
-        write(value, of, times, to);
+        write(value, ty, times, to);
     }
     to.push('}');
 }
@@ -393,20 +393,20 @@ mod tests {
     use super::{InvalidJson, Reader, TimeFormat, compact, write};
     use crate::types::Type;
 
-    fn read(text: &str, of: &Type) -> Option<String> {
+    fn read(text: &str, ty: &Type) -> Option<String> {
         let mut reader = Reader::new(text);
-        let value = reader.value(of).ok().filter(|_| reader.is_at_end())?;
+        let value = reader.value(ty).ok().filter(|_| reader.is_at_end())?;
         let mut written = String::new();
-        write(&value, of, TimeFormat::Numbers, &mut written);
+        write(&value, ty, TimeFormat::Numbers, &mut written);
         Some(written)
     }
 
     #[test]
     fn values_are_coerced_to_column_types() {
-        let of = Type::Struct(vec![("A".to_owned(), Type::Int), ("B".to_owned(), Type::array(Type::String))].into());
+        let ty = Type::Struct(vec![("A".to_owned(), Type::Int), ("B".to_owned(), Type::array(Type::String))].into());
         let text = r#" { "b" : [ "x\n\u00e9\ud83d\ude00", 1, {"c" : [ 2 ]}, null ], "other": {"a": [1]}, "a": "7" } "#;
-        let wanted = r#"{"A":7,"B":["x\né😀","1","{\"c\":[2]}",null]}"#;
-        assert_eq!(read(text, &of).as_deref(), Some(wanted));
+        let expected = r#"{"A":7,"B":["x\né😀","1","{\"c\":[2]}",null]}"#;
+        assert_eq!(read(text, &ty).as_deref(), Some(expected));
         assert_eq!(read("1.50", &Type::Decimal(4, 2)).as_deref(), Some("1.50"));
         assert_eq!(read("tru", &Type::Boolean).as_deref(), Some("true"));
     }
@@ -414,8 +414,8 @@ mod tests {
     #[test]
     fn invalid_json_is_rejected() {
         for text in ["", "{", "[1", "\"a", "{\"a\" 1}", "{\"a\":}", "[,]", "\"\\u12\""] {
-            let of = if text.starts_with('"') { Type::String } else { Type::Struct(vec![].into()) };
-            assert_eq!(read(text, &of), None, "{text}");
+            let ty = if text.starts_with('"') { Type::String } else { Type::Struct(vec![].into()) };
+            assert_eq!(read(text, &ty), None, "{text}");
         }
         assert_eq!(Reader::new("}").skip(), Err(InvalidJson));
         assert_eq!(compact("{ \"a b\" : 1 }"), "{\"a b\":1}");

@@ -1,12 +1,12 @@
 //! SQL lexer: splits text into tokens.
 
-use crate::error::{Result, refuse};
-use crate::limits::SUBSTITUTED_BYTES_MAX;
+use crate::error::{Result, reject};
+use crate::limits::MAX_SUBSTITUTED_BYTES;
 use std::collections::BTreeMap;
 
 /// The kinds of tokens.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Kind {
+pub(crate) enum TokenType {
     /// A keyword or unquoted identifier, in uppercase.
     Word(String),
     /// A quoted identifier, with its case preserved.
@@ -28,8 +28,8 @@ pub(crate) enum Kind {
 /// A token and its byte offset in the input.
 #[derive(Clone, Debug)]
 pub(crate) struct Token {
-    pub(crate) kind: Kind,
-    pub(crate) at: usize,
+    pub(crate) kind: TokenType,
+    pub(crate) pos: usize,
 }
 
 const SYMBOLS: [&str; 28] = [
@@ -37,51 +37,51 @@ const SYMBOLS: [&str; 28] = [
     "+", "-", "*", "/", "%", ":", "?",
 ];
 
-/// Tokenizes `text`. The last token is [`Kind::End`].
+/// Tokenizes `text`. The last token is [`TokenType::End`].
 pub(crate) fn tokens(text: &str) -> Result<Vec<Token>> {
     let mut tokens = Vec::new();
-    let mut at = 0;
+    let mut pos = 0;
     loop {
-        at = skip_blanks(text, at)?;
-        let Some(first) = text[at..].chars().next() else { break };
-        let (kind, end) = token(text, at, first)?;
-        tokens.push(Token { kind, at });
-        at = end;
+        pos = skip_whitespace(text, pos)?;
+        let Some(first) = text[pos..].chars().next() else { break };
+        let (kind, end) = token(text, pos, first)?;
+        tokens.push(Token { kind, pos });
+        pos = end;
     }
-    tokens.push(Token { kind: Kind::End, at });
+    tokens.push(Token { kind: TokenType::End, pos });
     Ok(tokens)
 }
 
-fn token(text: &str, at: usize, first: char) -> Result<(Kind, usize)> {
+fn token(text: &str, at: usize, first: char) -> Result<(TokenType, usize)> {
     match first {
-        '\'' => quoted(text, at, '\'', "a text").map(|(text, end)| (Kind::Text(text), end)),
-        '`' | '"' => quoted(text, at, first, "a name").map(|(name, end)| (Kind::Quoted(name), end)),
-        '0'..='9' => Ok(number(text, at)),
-        '.' if text[at + 1..].starts_with(|next: char| next.is_ascii_digit()) => Ok(number(text, at)),
-        _ if is_letter(first) => {
-            let end = end_of(text, at, is_part_of_word);
-            Ok((Kind::Word(text[at..end].to_uppercase()), end))
+        '\'' => read_quoted(text, at, '\'', "a text").map(|(text, end)| (TokenType::Text(text), end)),
+        '`' | '"' => read_quoted(text, at, first, "a name").map(|(name, end)| (TokenType::Quoted(name), end)),
+        '0'..='9' => Ok(read_number(text, at)),
+        '.' if text[at + 1..].starts_with(|next: char| next.is_ascii_digit()) => Ok(read_number(text, at)),
+        _ if is_word_start(first) => {
+            let end = scan_while(text, at, is_word_char);
+            Ok((TokenType::Word(text[at..end].to_uppercase()), end))
         }
         _ => match SYMBOLS.iter().find(|symbol| text[at..].starts_with(**symbol)) {
-            Some(symbol) => Ok((Kind::Symbol(symbol), at + symbol.len())),
-            None => refuse(at, format!("unexpected character {first:?}")),
+            Some(symbol) => Ok((TokenType::Symbol(symbol), at + symbol.len())),
+            None => reject(at, format!("unexpected character {first:?}")),
         },
     }
 }
 
-fn is_letter(letter: char) -> bool {
-    letter.is_alphabetic() || letter == '_' || letter == '@'
+fn is_word_start(ch: char) -> bool {
+    ch.is_alphabetic() || ch == '_' || ch == '@'
 }
 
-fn is_part_of_word(letter: char) -> bool {
-    letter.is_alphanumeric() || letter == '_' || letter == '@' || letter == '$'
+fn is_word_char(ch: char) -> bool {
+    ch.is_alphanumeric() || ch == '_' || ch == '@' || ch == '$'
 }
 
-fn end_of(text: &str, at: usize, is_in: impl Fn(char) -> bool) -> usize {
-    text[at..].find(|letter| !is_in(letter)).map_or(text.len(), |length| at + length)
+fn scan_while(text: &str, at: usize, is_in: impl Fn(char) -> bool) -> usize {
+    text[at..].find(|ch| !is_in(ch)).map_or(text.len(), |length| at + length)
 }
 
-fn skip_blanks(text: &str, mut at: usize) -> Result<usize> {
+fn skip_whitespace(text: &str, mut at: usize) -> Result<usize> {
     loop {
         let rest = &text[at..];
         let blanks = rest.len() - rest.trim_start().len();
@@ -92,7 +92,7 @@ fn skip_blanks(text: &str, mut at: usize) -> Result<usize> {
         } else if rest.starts_with("/*") {
             match rest.find("*/") {
                 Some(length) => at += length + 2,
-                None => return refuse(at, "this comment has no end; close it with */"),
+                None => return reject(at, "this comment has no end; close it with */"),
             }
         } else {
             return Ok(at);
@@ -101,11 +101,11 @@ fn skip_blanks(text: &str, mut at: usize) -> Result<usize> {
 }
 
 /// Reads a quoted string, in which a quote is escaped by doubling it.
-fn quoted(text: &str, start: usize, quote: char, what: &str) -> Result<(String, usize)> {
+fn read_quoted(text: &str, start: usize, quote: char, token_name: &str) -> Result<(String, usize)> {
     let (mut found, mut at) = (String::new(), start + 1);
     loop {
         let Some(length) = text[at..].find(quote) else {
-            return refuse(start, format!("{what} begins here and has no end; write {quote} where it ends"));
+            return reject(start, format!("{token_name} begins here and has no end; write {quote} where it ends"));
         };
         found.push_str(&text[at..at + length]);
         at += length + 1;
@@ -118,27 +118,27 @@ fn quoted(text: &str, start: usize, quote: char, what: &str) -> Result<(String, 
 }
 
 /// Reads a number, or an identifier that starts with digits.
-fn number(text: &str, at: usize) -> (Kind, usize) {
-    let digits = |at: usize| end_of(text, at, |letter| letter.is_ascii_digit());
-    let whole = digits(at);
-    let mut end = whole;
-    if text[whole..].starts_with('.') {
-        end = digits(whole + 1);
+fn read_number(text: &str, at: usize) -> (TokenType, usize) {
+    let digits = |at: usize| scan_while(text, at, |ch| ch.is_ascii_digit());
+    let int_end = digits(at);
+    let mut end = int_end;
+    if text[int_end..].starts_with('.') {
+        end = digits(int_end + 1);
     }
     let mut rest = text[end..].chars();
     if matches!(rest.next(), Some('e' | 'E')) {
         let sign = usize::from(matches!(rest.next(), Some('+' | '-')));
         let after = digits(end + 1 + sign);
-        if after > end + 1 + sign && !text[after..].starts_with(is_part_of_word) {
-            return (Kind::Float(text[at..after].to_owned()), after);
+        if after > end + 1 + sign && !text[after..].starts_with(is_word_char) {
+            return (TokenType::Float(text[at..after].to_owned()), after);
         }
     }
-    if end == whole && text[whole..].starts_with(is_part_of_word) {
-        let end = end_of(text, at, is_part_of_word);
-        return (Kind::Word(text[at..end].to_uppercase()), end);
+    if end == int_end && text[int_end..].starts_with(is_word_char) {
+        let end = scan_while(text, at, is_word_char);
+        return (TokenType::Word(text[at..end].to_uppercase()), end);
     }
     let found = text[at..end].to_owned();
-    (if end == whole { Kind::Integer(found) } else { Kind::Decimal(found) }, end)
+    (if end == int_end { TokenType::Integer(found) } else { TokenType::Decimal(found) }, end)
 }
 
 /// Replaces each `${name}` with the variable's value.
@@ -149,13 +149,13 @@ pub(crate) fn substitute(text: &str, variables: &BTreeMap<String, String>) -> Re
         let name = &text[start + 2..end];
         let found = variables.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         let Some((_, value)) = found else {
-            return refuse(start, format!("there is no variable {name}; define it first with DEFINE {name} = '..';"));
+            return reject(start, format!("there is no variable {name}; define it first with DEFINE {name} = '..';"));
         };
         done.push_str(&text[at..start]);
         done.push_str(value);
         at = end + 1;
-        if done.len() > at + SUBSTITUTED_BYTES_MAX {
-            return refuse(start, format!("variables can add at most {SUBSTITUTED_BYTES_MAX} bytes to a statement"));
+        if done.len() > at + MAX_SUBSTITUTED_BYTES {
+            return reject(start, format!("variables can add at most {MAX_SUBSTITUTED_BYTES} bytes to a statement"));
         }
     }
     done.push_str(&text[at..]);
@@ -164,19 +164,28 @@ pub(crate) fn substitute(text: &str, variables: &BTreeMap<String, String>) -> Re
 
 #[cfg(test)]
 mod tests {
-    use super::{Kind, substitute, tokens};
+    use super::{TokenType, substitute, tokens};
 
-    fn kinds(text: &str) -> Vec<Kind> {
+    fn kinds(text: &str) -> Vec<TokenType> {
         tokens(text).expect("tokens").into_iter().map(|token| token.kind).collect()
     }
 
     #[test]
     fn tokenizes_words_numbers_and_strings() {
-        let word = |text: &str| Kind::Word(text.to_owned());
-        assert_eq!(kinds("a1 1R /* x */ 12 -- y"), [word("A1"), word("1R"), Kind::Integer("12".into()), Kind::End]);
-        assert_eq!(kinds("1.5 1E3"), [Kind::Decimal("1.5".into()), Kind::Float("1E3".into()), Kind::End]);
-        assert_eq!(kinds("'it''s' `a b`"), [Kind::Text("it's".into()), Kind::Quoted("a b".into()), Kind::End]);
-        assert_eq!(kinds("a->b"), [word("A"), Kind::Symbol("->"), word("B"), Kind::End]);
+        let word = |text: &str| TokenType::Word(text.to_owned());
+        assert_eq!(
+            kinds("a1 1R /* x */ 12 -- y"),
+            [word("A1"), word("1R"), TokenType::Integer("12".into()), TokenType::End]
+        );
+        assert_eq!(
+            kinds("1.5 1E3"),
+            [TokenType::Decimal("1.5".into()), TokenType::Float("1E3".into()), TokenType::End]
+        );
+        assert_eq!(
+            kinds("'it''s' `a b`"),
+            [TokenType::Text("it's".into()), TokenType::Quoted("a b".into()), TokenType::End]
+        );
+        assert_eq!(kinds("a->b"), [word("A"), TokenType::Symbol("->"), word("B"), TokenType::End]);
         assert!(tokens("'open").is_err());
     }
 

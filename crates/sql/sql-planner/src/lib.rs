@@ -34,25 +34,25 @@ mod json;
 mod lexer;
 mod limits;
 mod names;
-mod needed;
 mod parser;
 mod planner;
 mod pratt;
+mod pushdown;
 mod select;
 mod source;
 mod time;
 mod types;
 mod value;
 
-pub use ast::Steer;
+pub use ast::QueryControl;
 pub use error::FormatError;
-pub use error::{ErrorWithSource, Refused};
+pub use error::{ErrorWithSource, SqlError};
 pub use formats::{Format, SchemaToRegister, Schemas, TestRegistry};
 pub use infer::Sample;
-pub use needed::Needed;
-pub use planner::catalog::{About, Catalog, InsertedRecord, Outcome, is_change, statements};
+pub use planner::catalog::{Catalog, InsertedRecord, ListingKind, StatementOutcome, is_change, split_statements};
 pub use planner::local::{Event, Local};
-pub use planner::query::{Answer, Found, Persistent};
+pub use planner::query::{PersistentQuery, ResultUpdate, TransientQuery};
+pub use pushdown::ReadFilter;
 pub use source::{Source, TopicSettings, Windowing};
 pub use streams_dsl::Headers;
 pub use types::Type;
@@ -60,28 +60,28 @@ pub use value::{Row, Value};
 
 /// Formats a value as JSON. Dates and times are written as numbers, as in topics.
 #[must_use]
-pub fn to_json(value: &Value, of: &Type) -> String {
+pub fn to_json(value: &Value, ty: &Type) -> String {
     let mut text = String::new();
-    json::write(value, of, json::TimeFormat::Numbers, &mut text);
+    json::write(value, ty, json::TimeFormat::Numbers, &mut text);
     text
 }
 
 /// Formats a value as JSON, with dates and times as human-readable text.
 #[must_use]
-pub fn to_readable_json(value: &Value, of: &Type) -> String {
+pub fn to_readable_json(value: &Value, ty: &Type) -> String {
     let mut text = String::new();
-    json::write(value, of, json::TimeFormat::Text, &mut text);
+    json::write(value, ty, json::TimeFormat::Text, &mut text);
     text
 }
 
 /// Formats a value as human-readable text.
 #[must_use]
-pub fn to_text(value: &Value, of: &Type) -> String {
-    if let Value::Null = value { "NULL".to_owned() } else { cast::text_of(value, of) }
+pub fn to_text(value: &Value, ty: &Type) -> String {
+    if let Value::Null = value { "NULL".to_owned() } else { cast::format_value(value, ty) }
 }
 
-/// Parses JSON into a value of type `of`.
+/// Parses JSON into a value of type `ty`.
 #[must_use]
-pub fn from_json(json: &str, of: &Type) -> Option<Value> {
-    json::Reader::new(json).value(of).ok()
+pub fn from_json(json: &str, ty: &Type) -> Option<Value> {
+    json::Reader::new(json).value(ty).ok()
 }

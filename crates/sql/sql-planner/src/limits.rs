@@ -2,32 +2,32 @@
 //!
 //! A short statement can describe a huge type, expression or value, because each of them can contain another one twice.
 
-use crate::error::{Result, refuse};
+use crate::error::{Result, reject};
 use crate::types::Type;
 use crate::value::Value;
 use std::cell::Cell;
 
 /// Maximum nesting depth of a type, after named types are resolved.
-const TYPE_DEPTH_MAX: usize = 64;
+const MAX_TYPE_DEPTH: usize = 64;
 /// Maximum size of a type: its number of nodes plus the bytes of its field names.
 const TYPE_SIZE_MAX: usize = 256 << 10;
 /// Maximum number of operators that one expression compiles to.
 pub(crate) const EXPRESSION_SIZE_MAX: usize = 200_000;
 /// Maximum number of bytes that variable substitution adds to a statement.
-pub(crate) const SUBSTITUTED_BYTES_MAX: usize = 1 << 20;
+pub(crate) const MAX_SUBSTITUTED_BYTES: usize = 1 << 20;
 /// Maximum size in bytes of the values that one evaluation of an expression holds at a time.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Maximum total size in bytes of the values that one evaluation creates. Bounds the running time of nested lambdas.
-const WORK_MAX: u64 = 4 << 30;
+const MAX_WORK_BYTES: u64 = 4 << 30;
 /// Work charged for each value in addition to its size.
 const WORK_PER_VALUE: u64 = 256;
 
 /// Checks the depth and size of a type. `at` is the position for the error.
-pub(crate) fn check_type(at: usize, of: &Type) -> Result<()> {
-    fn visit(of: &Type, depth: usize, left: &mut usize) -> Option<()> {
+pub(crate) fn check_type(at: usize, ty: &Type) -> Result<()> {
+    fn visit(ty: &Type, depth: usize, left: &mut usize) -> Option<()> {
         *left = left.checked_sub(1)?;
         let depth = depth.checked_sub(1)?;
-        match of {
+        match ty {
             Type::Array(item) => visit(item, depth, left),
             Type::Map(key, value) => visit(key, depth, left).and_then(|()| visit(value, depth, left)),
             Type::Struct(fields) => fields.iter().try_for_each(|(name, field)| {
@@ -38,42 +38,42 @@ pub(crate) fn check_type(at: usize, of: &Type) -> Result<()> {
         }
     }
     let mut left = TYPE_SIZE_MAX;
-    if visit(of, TYPE_DEPTH_MAX, &mut left).is_some() {
+    if visit(ty, MAX_TYPE_DEPTH, &mut left).is_some() {
         return Ok(());
     }
-    let limits = format!("{TYPE_DEPTH_MAX} levels of nesting and {} KiB", TYPE_SIZE_MAX >> 10);
-    refuse(at, format!("this type is too large; the limits are {limits}"))
+    let limits = format!("{MAX_TYPE_DEPTH} levels of nesting and {} KiB", TYPE_SIZE_MAX >> 10);
+    reject(at, format!("this type is too large; the limits are {limits}"))
 }
 
 /// The memory and work that one evaluation of an expression has used.
 #[derive(Default)]
-pub(crate) struct Budget {
+pub(crate) struct EvalBudget {
     memory: Cell<usize>,
     work: Cell<u64>,
 }
 
-impl Budget {
+impl EvalBudget {
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.work.get() > WORK_MAX
+        self.work.get() > MAX_WORK_BYTES
     }
 
     /// Returns whether a value of `bytes` can be created. If not, the budget is exceeded from then on.
-    pub(crate) fn allows(&self, bytes: usize) -> bool {
+    pub(crate) fn try_allocate(&self, bytes: usize) -> bool {
         if self.memory.get().saturating_add(bytes) > VALUE_BYTES_MAX {
             self.work.set(u64::MAX);
         }
         !self.is_exceeded()
     }
 
-    /// Creates a value of type `of` and charges it. Returns `NULL` if the budget is exceeded.
-    pub(crate) fn create(&self, of: &Type, create: impl FnOnce() -> Value) -> Value {
+    /// Creates a value of type `ty` and charges it. Returns `NULL` if the budget is exceeded.
+    pub(crate) fn create(&self, ty: &Type, create: impl FnOnce() -> Value) -> Value {
         if self.is_exceeded() {
             return Value::Null;
         }
-        let value = self.temporarily(create);
-        let size = size(&value, of, VALUE_BYTES_MAX);
+        let value = self.with_scoped_memory(create);
+        let size = size(&value, ty, VALUE_BYTES_MAX);
         self.work.set(self.work.get().saturating_add(size as u64 + WORK_PER_VALUE));
-        if !self.allows(size) {
+        if !self.try_allocate(size) {
             return Value::Null;
         }
         self.memory.set(self.memory.get() + size);
@@ -81,7 +81,7 @@ impl Budget {
     }
 
     /// Runs `work`, and releases the memory that it has charged.
-    pub(crate) fn temporarily<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn with_scoped_memory<T>(&self, work: impl FnOnce() -> T) -> T {
         let before = self.memory.get();
         let done = work();
         self.memory.set(before);
@@ -89,24 +89,24 @@ impl Budget {
     }
 }
 
-/// Returns the bytes that `value` takes as type `of`, counting shared parts each time and field names once per struct.
+/// Returns the bytes that `value` takes as type `ty`, counting shared parts each time and field names once per struct.
 /// Stops counting above `limit`.
-pub(crate) fn size(value: &Value, of: &Type, limit: usize) -> usize {
+pub(crate) fn size(value: &Value, ty: &Type, limit: usize) -> usize {
     let mut total = 0;
-    let mut add = |bytes: usize, part: &Value, of: &Type| {
-        total += size_of::<Value>() + bytes + size(part, of, limit.saturating_sub(total));
+    let mut add = |bytes: usize, part: &Value, ty: &Type| {
+        total += size_of::<Value>() + bytes + size(part, ty, limit.saturating_sub(total));
         total <= limit
     };
-    let _is_complete = match (value, of) {
+    let _is_complete = match (value, ty) {
         (Value::Text(text), _) => return text.len(),
         (Value::Bytes(bytes), _) => return bytes.len(),
-        (Value::Array(items), Type::Array(of)) => items.iter().all(|item| add(0, item, of)),
+        (Value::Array(items), Type::Array(ty)) => items.iter().all(|item| add(0, item, ty)),
         (Value::Map(pairs), Type::Map(keys, values)) => {
             pairs.iter().all(|(key, value)| add(0, key, keys) && add(0, value, values))
         }
         (Value::Struct(values), Type::Struct(fields)) => {
             let mut fields = fields.iter().enumerate();
-            fields.all(|(at, (name, of))| add(name.len(), values.get(at).unwrap_or(&Value::Null), of))
+            fields.all(|(at, (name, ty))| add(name.len(), values.get(at).unwrap_or(&Value::Null), ty))
         }
         _ => true,
     };
@@ -115,7 +115,7 @@ pub(crate) fn size(value: &Value, of: &Type, limit: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Catalog, Outcome, Value};
+    use crate::{Catalog, StatementOutcome, Value};
 
     /// Returns `leaf` wrapped `times` times in `pattern`, where `#` stands for the inner text.
     fn nested(pattern: &str, leaf: &str, times: usize) -> String {
@@ -124,7 +124,7 @@ mod tests {
 
     fn select(expression: &str) -> Result<Value, String> {
         match Catalog::new(|| 0).execute(&format!("SELECT {expression};")) {
-            Ok(Outcome::Row { mut row, .. }) => Ok(row.remove(0)),
+            Ok(StatementOutcome::Row { mut row, .. }) => Ok(row.remove(0)),
             Ok(_) => panic!("a SELECT without FROM returns a row"),
             Err(error) => Err(error.to_string()),
         }

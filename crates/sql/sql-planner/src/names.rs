@@ -4,7 +4,7 @@
 #[derive(Clone, Debug)]
 pub(crate) struct Name {
     pub(crate) text: String,
-    pub(crate) at: usize,
+    pub(crate) position: usize,
 }
 
 /// An unresolved type, which may refer to a user-defined type.

@@ -1,44 +1,44 @@
 //! Pratt parser for expressions.
 
-use crate::ast::{Binary, Expression, Kind};
+use crate::ast::{Binary, Expression, ExpressionKind};
 use crate::decimal::Decimal;
-use crate::error::{Result, refuse};
+use crate::error::{Result, reject};
 use crate::lexer;
 use crate::parser::Parser;
 
 /// Maximum height of an expression tree. In a chain of operators, each one adds a level.
-const HEIGHT_MAX: u32 = 200;
+const MAX_HEIGHT: u32 = 200;
 
 /// Operator precedence, from lowest to highest.
-const OR: u8 = 1;
-const AND: u8 = 2;
-const NOT: u8 = 3;
-const COMPARE: u8 = 4;
-const CONCAT: u8 = 5;
+const PREC_OR: u8 = 1;
+const PREC_AND: u8 = 2;
+const PREC_NOT: u8 = 3;
+const PREC_COMPARE: u8 = 4;
+const PREC_CONCAT: u8 = 5;
 const ADD: u8 = 6;
-const MULTIPLY: u8 = 7;
-const SIGN: u8 = 8;
+const PREC_MULTIPLY: u8 = 7;
+const PREC_SIGN: u8 = 8;
 
-fn binary(token: &lexer::Kind) -> Option<(Binary, u8)> {
+fn binary_operator(token: &lexer::TokenType) -> Option<(Binary, u8)> {
     Some(match token {
-        lexer::Kind::Word(word) => match word.as_str() {
-            "OR" => (Binary::Or, OR),
-            "AND" => (Binary::And, AND),
+        lexer::TokenType::Word(word) => match word.as_str() {
+            "OR" => (Binary::Or, PREC_OR),
+            "AND" => (Binary::And, PREC_AND),
             _ => return None,
         },
-        lexer::Kind::Symbol(symbol) => match *symbol {
-            "=" => (Binary::Equal, COMPARE),
-            "<>" | "!=" => (Binary::NotEqual, COMPARE),
-            "<" => (Binary::Less, COMPARE),
-            "<=" => (Binary::LessOrEqual, COMPARE),
-            ">" => (Binary::Greater, COMPARE),
-            ">=" => (Binary::GreaterOrEqual, COMPARE),
-            "||" => (Binary::Concat, CONCAT),
+        lexer::TokenType::Symbol(symbol) => match *symbol {
+            "=" => (Binary::Equal, PREC_COMPARE),
+            "<>" | "!=" => (Binary::NotEqual, PREC_COMPARE),
+            "<" => (Binary::Less, PREC_COMPARE),
+            "<=" => (Binary::LessOrEqual, PREC_COMPARE),
+            ">" => (Binary::Greater, PREC_COMPARE),
+            ">=" => (Binary::GreaterOrEqual, PREC_COMPARE),
+            "||" => (Binary::Concat, PREC_CONCAT),
             "+" => (Binary::Add, ADD),
             "-" => (Binary::Subtract, ADD),
-            "*" => (Binary::Multiply, MULTIPLY),
-            "/" => (Binary::Divide, MULTIPLY),
-            "%" => (Binary::Remainder, MULTIPLY),
+            "*" => (Binary::Multiply, PREC_MULTIPLY),
+            "/" => (Binary::Divide, PREC_MULTIPLY),
+            "%" => (Binary::Remainder, PREC_MULTIPLY),
             _ => return None,
         },
         _ => return None,
@@ -48,31 +48,35 @@ fn binary(token: &lexer::Kind) -> Option<(Binary, u8)> {
 impl Parser {
     /// Parses an expression.
     pub(crate) fn expression(&mut self) -> Result<Expression> {
-        self.bound(0)
+        self.parse_with_precedence(0)
     }
 
-    /// Parses an expression whose operators have a higher precedence than `over`.
-    fn bound(&mut self, over: u8) -> Result<Expression> {
-        self.deeper()?;
+    /// Parses an expression whose operators have a higher precedence than `min_precedence`.
+    fn parse_with_precedence(&mut self, min_precedence: u8) -> Result<Expression> {
+        self.enter_nested()?;
         let outer = std::mem::take(&mut self.height);
         let mut left = self.prefix()?;
         loop {
-            self.higher()?;
-            if over < COMPARE
+            self.increment_height()?;
+            if min_precedence < PREC_COMPARE
                 && let Some(test) = self.test(&left)?
             {
                 left = test;
                 continue;
             }
-            let Some((operator, strength)) = binary(self.kind()).filter(|(_, strength)| *strength > over) else {
+            let Some((operator, strength)) =
+                binary_operator(self.peek()).filter(|(_, strength)| *strength > min_precedence)
+            else {
                 break;
             };
-            let at = self.at();
+            let pos = self.token_pos();
             self.advance();
-            let right = self.bound(strength)?;
+            let right = self.parse_with_precedence(strength)?;
             left = match operator {
-                Binary::And | Binary::Or => self.conditions(operator, strength, vec![(at, left), (at, right)])?,
-                _ => Expression { at, kind: Kind::Binary(operator, Box::new(left), Box::new(right)) },
+                Binary::And | Binary::Or => {
+                    self.parse_logical_chain(operator, strength, vec![(pos, left), (pos, right)])?
+                }
+                _ => Expression { pos, kind: ExpressionKind::Binary(operator, Box::new(left), Box::new(right)) },
             };
         }
         self.height = self.height.max(outer);
@@ -81,198 +85,212 @@ impl Parser {
     }
 
     /// Records that the expression parsed so far is nested one level deeper, and checks the height limit.
-    fn higher(&mut self) -> Result<()> {
+    fn increment_height(&mut self) -> Result<()> {
         self.height += 1;
-        match self.height > HEIGHT_MAX {
-            true => refuse(self.at(), "this expression is too long; split it into several columns or queries"),
+        match self.height > MAX_HEIGHT {
+            true => reject(self.token_pos(), "this expression is too long; split it into several columns or queries"),
             false => Ok(()),
         }
     }
 
-    /// Parses the rest of an `AND` or `OR` chain into a balanced tree, because generated SQL can contain thousands of
+    /// Parses the rest of an `PREC_AND` or `PREC_OR` chain into a balanced tree, because generated SQL can contain thousands of
     /// conditions.
-    fn conditions(&mut self, operator: Binary, strength: u8, mut all: Vec<(usize, Expression)>) -> Result<Expression> {
-        while binary(self.kind()).is_some_and(|(next, _)| next == operator) {
-            let at = self.at();
+    fn parse_logical_chain(
+        &mut self,
+        operator: Binary,
+        strength: u8,
+        mut all: Vec<(usize, Expression)>,
+    ) -> Result<Expression> {
+        while binary_operator(self.peek()).is_some_and(|(next, _)| next == operator) {
+            let pos = self.token_pos();
             self.advance();
-            all.push((at, self.bound(strength)?));
+            all.push((pos, self.parse_with_precedence(strength)?));
         }
-        fn halved(operator: Binary, mut all: Vec<(usize, Expression)>) -> Expression {
+        fn balanced_tree(operator: Binary, mut all: Vec<(usize, Expression)>) -> Expression {
             let right = all.split_off(all.len().div_ceil(2));
             match right.first() {
-                Some(&(at, _)) => {
-                    let [left, right] = [all, right].map(|side| Box::new(halved(operator, side)));
-                    Expression { at, kind: Kind::Binary(operator, left, right) }
+                Some(&(pos, _)) => {
+                    let [left, right] = [all, right].map(|side| Box::new(balanced_tree(operator, side)));
+                    Expression { pos, kind: ExpressionKind::Binary(operator, left, right) }
                 }
                 None => all.pop().expect("an operator chain has at least one operand").1,
             }
         }
         self.height += all.len().ilog2();
-        Ok(halved(operator, all))
+        Ok(balanced_tree(operator, all))
     }
 
     fn prefix(&mut self) -> Result<Expression> {
-        let at = self.at();
-        if self.word("NOT") {
-            return Ok(Expression { at, kind: Kind::Not(Box::new(self.bound(NOT)?)) });
+        let pos = self.token_pos();
+        if self.eat_word("NOT") {
+            return Ok(Expression { pos, kind: ExpressionKind::Not(Box::new(self.parse_with_precedence(PREC_NOT)?)) });
         }
-        if self.symbol("-") {
-            if let lexer::Kind::Integer(_) | lexer::Kind::Decimal(_) | lexer::Kind::Float(_) = self.kind() {
-                let kind = self.number("-")?;
-                return self.suffix(Expression { at, kind });
+        if self.eat_symbol("-") {
+            if let lexer::TokenType::Integer(_) | lexer::TokenType::Decimal(_) | lexer::TokenType::Float(_) =
+                self.peek()
+            {
+                let kind = self.parse_number("-")?;
+                return self.suffix(Expression { pos, kind });
             }
-            return Ok(Expression { at, kind: Kind::Negate(Box::new(self.bound(SIGN)?)) });
+            return Ok(Expression {
+                pos,
+                kind: ExpressionKind::Negate(Box::new(self.parse_with_precedence(PREC_SIGN)?)),
+            });
         }
-        if self.symbol("+") {
-            return self.bound(SIGN);
+        if self.eat_symbol("+") {
+            return self.parse_with_precedence(PREC_SIGN);
         }
-        let value = self.primary()?;
+        let value = self.parse_primary()?;
         self.suffix(value)
     }
 
-    /// Parses a `BETWEEN`, `IN`, `LIKE` or `IS` predicate, if one follows.
+    /// Parses a `BETWEEN`, `INBOUND_RULE`, `LIKE` or `IS` predicate, if one follows.
     fn test(&mut self, left: &Expression) -> Result<Option<Expression>> {
-        let at = self.at();
+        let pos = self.token_pos();
         let value = || Box::new(left.clone());
-        if self.word("IS") {
-            let is_not = self.word("NOT");
-            let kind = if self.word("NULL") {
-                Kind::IsNull(value())
-            } else if self.words(&["DISTINCT", "FROM"]) {
-                let other = Box::new(self.bound(COMPARE)?);
+        if self.eat_word("IS") {
+            let is_not = self.eat_word("NOT");
+            let kind = if self.eat_word("NULL") {
+                ExpressionKind::IsNull(value())
+            } else if self.eat_words(&["DISTINCT", "FROM"]) {
+                let other = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
                 let operator = if is_not { Binary::NotDistinct } else { Binary::Distinct };
-                return Ok(Some(Expression { at, kind: Kind::Binary(operator, value(), other) }));
+                return Ok(Some(Expression { pos, kind: ExpressionKind::Binary(operator, value(), other) }));
             } else {
-                return self.wanted("NULL or DISTINCT FROM");
+                return self.expected("NULL or DISTINCT FROM");
             };
-            return Ok(Some(negated(Expression { at, kind }, is_not)));
+            return Ok(Some(negate_if(Expression { pos, kind }, is_not)));
         }
-        let is_not = self.is_word("NOT") && ["BETWEEN", "IN", "LIKE"].iter().any(|word| self.is_word_after(1, word));
+        let is_not = self.is_word("NOT") && ["BETWEEN", "IN", "LIKE"].iter().any(|word| self.is_nth_word(1, word));
         if is_not {
             self.advance();
         }
-        let kind = if self.word("BETWEEN") {
-            let low = Box::new(self.bound(COMPARE)?);
-            self.need_word("AND")?;
-            Kind::Between { value: value(), low, high: Box::new(self.bound(COMPARE)?) }
-        } else if self.word("IN") {
-            let list = match self.query_in_brackets()? {
+        let kind = if self.eat_word("BETWEEN") {
+            let low = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
+            self.expect_word("AND")?;
+            ExpressionKind::Between { value: value(), low, high: Box::new(self.parse_with_precedence(PREC_COMPARE)?) }
+        } else if self.eat_word("IN") {
+            let list = match self.parse_subquery()? {
                 Some(query) => vec![query],
-                None => self.in_brackets(Parser::expression)?,
+                None => self.parenthesized_list(Parser::expression)?,
             };
             if list.is_empty() {
-                return refuse(at, "IN requires at least one value, as in IN (1, 2)");
+                return reject(pos, "IN requires at least one value, as in IN (1, 2)");
             }
-            Kind::In { value: value(), list }
-        } else if self.word("LIKE") {
-            let pattern = Box::new(self.bound(COMPARE)?);
-            let escape = match self.word("ESCAPE") {
-                true => Some(self.escape()?),
+            ExpressionKind::In { value: value(), list }
+        } else if self.eat_word("LIKE") {
+            let pattern = Box::new(self.parse_with_precedence(PREC_COMPARE)?);
+            let escape = match self.eat_word("ESCAPE") {
+                true => Some(self.parse_escape()?),
                 false => None,
             };
-            Kind::Like { value: value(), pattern, escape }
+            ExpressionKind::Like { value: value(), pattern, escape }
         } else {
             return Ok(None);
         };
-        Ok(Some(negated(Expression { at, kind }, is_not)))
+        Ok(Some(negate_if(Expression { pos, kind }, is_not)))
     }
 
-    fn escape(&mut self) -> Result<char> {
-        let at = self.at();
-        let text = self.text("the escape character")?;
-        let mut letters = text.chars();
-        match (letters.next(), letters.next()) {
-            (Some(letter), None) => Ok(letter),
-            _ => refuse(at, "ESCAPE must be a single character"),
+    fn parse_escape(&mut self) -> Result<char> {
+        let at = self.token_pos();
+        let text = self.expect_string("the escape character")?;
+        let mut chars = text.chars();
+        match (chars.next(), chars.next()) {
+            (Some(ch), None) => Ok(ch),
+            _ => reject(at, "ESCAPE must be a single character"),
         }
     }
 
     /// Parses indexing, field access and `::type` casts after a value.
     fn suffix(&mut self, mut value: Expression) -> Result<Expression> {
         loop {
-            let at = self.at();
-            self.higher()?;
-            let kind = if self.symbol("[") {
+            let pos = self.token_pos();
+            self.increment_height()?;
+            let kind = if self.eat_symbol("[") {
                 let index = self.expression()?;
-                self.need_symbol("]")?;
-                Kind::Index(Box::new(value), Box::new(index))
-            } else if self.is_symbol("->") && *self.kind_after(1) != lexer::Kind::Symbol("*") {
+                self.expect_symbol("]")?;
+                ExpressionKind::Index(Box::new(value), Box::new(index))
+            } else if self.is_symbol("->") && *self.peek_nth(1) != lexer::TokenType::Symbol("*") {
                 self.advance();
-                Kind::Field(Box::new(value), self.field()?)
-            } else if self.symbol("::") {
-                Kind::Cast(Box::new(value), self.type_name()?)
+                ExpressionKind::Field(Box::new(value), self.field()?)
+            } else if self.eat_symbol("::") {
+                ExpressionKind::Cast(Box::new(value), self.type_name()?)
             } else {
                 break;
             };
-            value = Expression { at, kind };
+            value = Expression { pos, kind };
         }
         Ok(value)
     }
 
     /// Parses `(SELECT ..)`, if it comes next.
-    fn query_in_brackets(&mut self) -> Result<Option<Expression>> {
-        let at = self.at();
-        let is_query = ["SELECT", "WITH"].iter().any(|word| self.is_word_after(1, word));
+    fn parse_subquery(&mut self) -> Result<Option<Expression>> {
+        let pos = self.token_pos();
+        let is_query = ["SELECT", "WITH"].iter().any(|word| self.is_nth_word(1, word));
         if !self.is_symbol("(") || !is_query {
             return Ok(None);
         }
         self.advance();
         let query = self.query()?;
-        self.need_symbol(")")?;
-        Ok(Some(Expression { at, kind: Kind::Query(Box::new(query)) }))
+        self.expect_symbol(")")?;
+        Ok(Some(Expression { pos, kind: ExpressionKind::Query(Box::new(query)) }))
     }
 
     /// Parses a field name, which may be a keyword.
     fn field(&mut self) -> Result<String> {
-        match self.kind().clone() {
-            lexer::Kind::Word(name) | lexer::Kind::Quoted(name) => {
+        match self.peek().clone() {
+            lexer::TokenType::Word(name) | lexer::TokenType::Quoted(name) => {
                 self.advance();
                 Ok(name)
             }
-            _ => self.wanted("a field name"),
+            _ => self.expected("a field name"),
         }
     }
 
-    fn primary(&mut self) -> Result<Expression> {
-        let at = self.at();
-        let kind = match self.kind().clone() {
-            lexer::Kind::Integer(_) | lexer::Kind::Decimal(_) | lexer::Kind::Float(_) => self.number("")?,
-            lexer::Kind::Text(text) => {
-                self.advance();
-                Kind::Text(text)
+    fn parse_primary(&mut self) -> Result<Expression> {
+        let pos = self.token_pos();
+        let kind = match self.peek().clone() {
+            lexer::TokenType::Integer(_) | lexer::TokenType::Decimal(_) | lexer::TokenType::Float(_) => {
+                self.parse_number("")?
             }
-            lexer::Kind::Symbol("(") => match self.lambda_in_brackets() {
-                None if ["SELECT", "WITH"].iter().any(|word| self.is_word_after(1, word)) => {
-                    return self.query_in_brackets()?.map_or_else(|| self.wanted("a value"), Ok);
+            lexer::TokenType::Text(text) => {
+                self.advance();
+                ExpressionKind::Text(text)
+            }
+            lexer::TokenType::Symbol("(") => match self.parse_lambda_params() {
+                None if ["SELECT", "WITH"].iter().any(|word| self.is_nth_word(1, word)) => {
+                    return self.parse_subquery()?.map_or_else(|| self.expected("a value"), Ok);
                 }
-                Some(names) => Kind::Lambda { names, body: Box::new(self.expression()?) },
+                Some(names) => ExpressionKind::Lambda { names, body: Box::new(self.expression()?) },
                 None => {
                     self.advance();
                     let inner = self.expression()?;
-                    self.need_symbol(")")?;
+                    self.expect_symbol(")")?;
                     return Ok(inner);
                 }
             },
-            lexer::Kind::Word(word) => match self.keyword(&word)? {
+            lexer::TokenType::Word(word) => match self.parse_keyword_expr(&word)? {
                 Some(kind) => kind,
-                None => self.named()?,
+                None => self.parse_identifier_expr()?,
             },
-            lexer::Kind::Quoted(_) => self.named()?,
-            _ => return self.wanted("a value"),
+            lexer::TokenType::Quoted(_) => self.parse_identifier_expr()?,
+            _ => return self.expected("a value"),
         };
-        Ok(Expression { at, kind })
+        Ok(Expression { pos, kind })
     }
 
     /// Parses the lambda parameters `(x, y) =>`. Consumes nothing if something else comes next.
-    fn lambda_in_brackets(&mut self) -> Option<Vec<String>> {
+    fn parse_lambda_params(&mut self) -> Option<Vec<String>> {
         let (mut names, mut at) = (Vec::new(), 1);
         loop {
-            let (lexer::Kind::Word(name) | lexer::Kind::Quoted(name)) = self.kind_after(at) else { return None };
+            let (lexer::TokenType::Word(name) | lexer::TokenType::Quoted(name)) = self.peek_nth(at) else {
+                return None;
+            };
             names.push(name.clone());
             at += 2;
-            match self.kind_after(at - 1) {
-                lexer::Kind::Symbol(",") => {}
-                lexer::Kind::Symbol(")") if *self.kind_after(at) == lexer::Kind::Symbol("=>") => break,
+            match self.peek_nth(at - 1) {
+                lexer::TokenType::Symbol(",") => {}
+                lexer::TokenType::Symbol(")") if *self.peek_nth(at) == lexer::TokenType::Symbol("=>") => break,
                 _ => return None,
             }
         }
@@ -281,52 +299,52 @@ impl Parser {
     }
 
     /// Parses an expression that starts with a keyword.
-    fn keyword(&mut self, word: &str) -> Result<Option<Kind>> {
-        let next = self.kind_after(1).clone();
-        let opens = |symbol| next == lexer::Kind::Symbol(symbol);
+    fn parse_keyword_expr(&mut self, word: &str) -> Result<Option<ExpressionKind>> {
+        let next = self.peek_nth(1).clone();
+        let opens = |symbol| next == lexer::TokenType::Symbol(symbol);
         Ok(Some(match word {
             "NULL" | "TRUE" | "FALSE" => {
                 self.advance();
-                if word == "NULL" { Kind::Null } else { Kind::Boolean(word == "TRUE") }
+                if word == "NULL" { ExpressionKind::Null } else { ExpressionKind::Boolean(word == "TRUE") }
             }
             "CASE" => {
                 self.advance();
-                self.case()?
+                self.parse_case()?
             }
             "CAST" => {
                 self.advance();
-                self.need_symbol("(")?;
+                self.expect_symbol("(")?;
                 let value = Box::new(self.expression()?);
-                self.need_word("AS")?;
+                self.expect_word("AS")?;
                 let to = self.type_name()?;
-                self.need_symbol(")")?;
-                Kind::Cast(value, to)
+                self.expect_symbol(")")?;
+                ExpressionKind::Cast(value, to)
             }
             "ARRAY" if opens("[") => {
                 self.advance();
                 self.advance();
                 let mut items = Vec::new();
-                while !self.symbol("]") {
+                while !self.eat_symbol("]") {
                     if !items.is_empty() {
-                        self.need_symbol(",")?;
+                        self.expect_symbol(",")?;
                     }
                     items.push(self.expression()?);
                 }
-                Kind::Array(items)
+                ExpressionKind::Array(items)
             }
             "MAP" if opens("(") => {
                 self.advance();
-                Kind::Map(self.in_brackets(|parser| {
+                ExpressionKind::Map(self.parenthesized_list(|parser| {
                     let key = parser.expression()?;
-                    parser.need_symbol(":=")?;
+                    parser.expect_symbol(":=")?;
                     Ok((key, parser.expression()?))
                 })?)
             }
             "STRUCT" if opens("(") => {
                 self.advance();
-                Kind::Struct(self.in_brackets(|parser| {
+                ExpressionKind::Struct(self.parenthesized_list(|parser| {
                     let name = parser.field()?;
-                    parser.need_symbol(":=")?;
+                    parser.expect_symbol(":=")?;
                     Ok((name, parser.expression()?))
                 })?)
             }
@@ -334,86 +352,86 @@ impl Parser {
         }))
     }
 
-    fn case(&mut self) -> Result<Kind> {
+    fn parse_case(&mut self) -> Result<ExpressionKind> {
         let operand = if self.is_word("WHEN") { None } else { Some(Box::new(self.expression()?)) };
         let mut whens = Vec::new();
-        while self.word("WHEN") {
+        while self.eat_word("WHEN") {
             let when = self.expression()?;
-            self.need_word("THEN")?;
+            self.expect_word("THEN")?;
             whens.push((when, self.expression()?));
         }
         if whens.is_empty() {
-            return self.wanted("WHEN");
+            return self.expected("WHEN");
         }
-        let otherwise = if self.word("ELSE") { Some(Box::new(self.expression()?)) } else { None };
-        self.need_word("END")?;
-        Ok(Kind::Case { operand, whens, otherwise })
+        let else_result = if self.eat_word("ELSE") { Some(Box::new(self.expression()?)) } else { None };
+        self.expect_word("END")?;
+        Ok(ExpressionKind::Case { operand, whens, else_result })
     }
 
     /// Parses a column reference, a function call or a single-parameter lambda.
-    fn named(&mut self) -> Result<Kind> {
-        if *self.kind_after(1) == lexer::Kind::Symbol("(") {
+    fn parse_identifier_expr(&mut self) -> Result<ExpressionKind> {
+        if *self.peek_nth(1) == lexer::TokenType::Symbol("(") {
             let name = self.field()?;
-            return self.call(name);
+            return self.parse_call(name);
         }
         let name = self.name("a value")?.text;
-        if self.symbol("=>") {
-            return Ok(Kind::Lambda { names: vec![name], body: Box::new(self.expression()?) });
+        if self.eat_symbol("=>") {
+            return Ok(ExpressionKind::Lambda { names: vec![name], body: Box::new(self.expression()?) });
         }
         if self.is_symbol(".") {
             self.advance();
-            return Ok(Kind::Column { table: Some(name), name: self.field()? });
+            return Ok(ExpressionKind::Column { table: Some(name), name: self.field()? });
         }
-        Ok(Kind::Column { table: None, name })
+        Ok(ExpressionKind::Column { table: None, name })
     }
 
-    fn call(&mut self, name: String) -> Result<Kind> {
-        if *self.kind_after(1) == lexer::Kind::Symbol("*") && *self.kind_after(2) == lexer::Kind::Symbol(")") {
+    fn parse_call(&mut self, name: String) -> Result<ExpressionKind> {
+        if *self.peek_nth(1) == lexer::TokenType::Symbol("*") && *self.peek_nth(2) == lexer::TokenType::Symbol(")") {
             (0..3).for_each(|_| drop(self.advance()));
-            return Ok(Kind::Call { name, arguments: Vec::new(), star: true });
+            return Ok(ExpressionKind::Call { name, arguments: Vec::new(), star: true });
         }
         let mut is_distinct = false;
-        let arguments = self.in_brackets(|parser| {
-            is_distinct |= parser.word("DISTINCT");
+        let arguments = self.parenthesized_list(|parser| {
+            is_distinct |= parser.eat_word("DISTINCT");
             parser.expression()
         })?;
         let name = if is_distinct { format!("{name}_DISTINCT") } else { name };
-        Ok(Kind::Call { name, arguments, star: false })
+        Ok(ExpressionKind::Call { name, arguments, star: false })
     }
 
-    fn number(&mut self, sign: &str) -> Result<Kind> {
-        let at = self.at();
+    fn parse_number(&mut self, sign: &str) -> Result<ExpressionKind> {
+        let at = self.token_pos();
         Ok(match self.advance() {
-            lexer::Kind::Integer(digits) => match format!("{sign}{digits}").parse::<i64>() {
-                Ok(number) => i32::try_from(number).map_or(Kind::BigInt(number), Kind::Int),
+            lexer::TokenType::Integer(digits) => match format!("{sign}{digits}").parse::<i64>() {
+                Ok(number) => i32::try_from(number).map_or(ExpressionKind::BigInt(number), ExpressionKind::Int),
                 Err(_) => {
-                    return refuse(at, "this is too large for a BIGINT; write it as 'text' or with a decimal point");
+                    return reject(at, "this is too large for a BIGINT; write it as 'text' or with a decimal point");
                 }
             },
-            lexer::Kind::Decimal(digits) => match Decimal::parse(&format!("{sign}{digits}")) {
-                Some(number) => Kind::Decimal(number),
-                None => return refuse(at, "a DECIMAL has at most 38 digits"),
+            lexer::TokenType::Decimal(digits) => match Decimal::parse(&format!("{sign}{digits}")) {
+                Some(number) => ExpressionKind::Decimal(number),
+                None => return reject(at, "a DECIMAL has at most 38 digits"),
             },
-            lexer::Kind::Float(digits) => match format!("{sign}{digits}").parse::<f64>() {
-                Ok(number) if number.is_finite() => Kind::Double(number),
-                _ => return refuse(at, "this is too large for a DOUBLE"),
+            lexer::TokenType::Float(digits) => match format!("{sign}{digits}").parse::<f64>() {
+                Ok(number) if number.is_finite() => ExpressionKind::Double(number),
+                _ => return reject(at, "this is too large for a DOUBLE"),
             },
-            _ => return self.wanted("a number"),
+            _ => return self.expected("a number"),
         })
     }
 
     /// Parses a parenthesized list with at least one comma, such as `(a, b)` after `GROUP BY`.
-    pub(crate) fn list_in_brackets(&mut self) -> Result<Option<Vec<Expression>>> {
+    pub(crate) fn parse_tuple(&mut self) -> Result<Option<Vec<Expression>>> {
         if !self.is_symbol("(") {
             return Ok(None);
         }
         let (mut depth, mut at, mut has_comma) = (0, 0, false);
         loop {
-            match self.kind_after(at) {
-                lexer::Kind::Symbol("(" | "[") => depth += 1,
-                lexer::Kind::Symbol(")" | "]") => depth -= 1,
-                lexer::Kind::Symbol(",") if depth == 1 => has_comma = true,
-                lexer::Kind::End => return Ok(None),
+            match self.peek_nth(at) {
+                lexer::TokenType::Symbol("(" | "[") => depth += 1,
+                lexer::TokenType::Symbol(")" | "]") => depth -= 1,
+                lexer::TokenType::Symbol(",") if depth == 1 => has_comma = true,
+                lexer::TokenType::End => return Ok(None),
                 _ => {}
             }
             at += 1;
@@ -421,10 +439,10 @@ impl Parser {
                 break;
             }
         }
-        if has_comma { self.in_brackets(Parser::expression).map(Some) } else { Ok(None) }
+        if has_comma { self.parenthesized_list(Parser::expression).map(Some) } else { Ok(None) }
     }
 }
 
-fn negated(test: Expression, is_not: bool) -> Expression {
-    if is_not { Expression { at: test.at, kind: Kind::Not(Box::new(test)) } } else { test }
+fn negate_if(test: Expression, is_not: bool) -> Expression {
+    if is_not { Expression { pos: test.pos, kind: ExpressionKind::Not(Box::new(test)) } } else { test }
 }

@@ -1,21 +1,21 @@
 //! Streams and tables: topics with declared columns.
 
-use crate::ast::{ColumnDefinition, Create, Role, Setting};
-use crate::compile::{Column, Part, UserDefinedTypes};
-use crate::error::{Result, refuse};
-use crate::formats::{Format, Layout, Registry, Side};
+use crate::ast::{ColumnDefinition, Create, Role, WithOption};
+use crate::compile::{Column, ColumnRole, UserDefinedTypes};
+use crate::error::{Result, reject};
+use crate::formats::{Format, KeyOrValue, Layout, Registry};
 use crate::time::Pattern;
-use crate::types::{Type, quoted};
+use crate::types::{Type, quote_identifier};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-mod registered;
+mod schema_inference;
 
-pub(crate) use registered::Subject;
+pub(crate) use schema_inference::Subject;
 
 /// Names of the pseudo columns that the engine provides.
-pub(crate) const PSEUDO: [&str; 5] = ["ROWTIME", "ROWPARTITION", "ROWOFFSET", "WINDOWSTART", "WINDOWEND"];
+pub(crate) const PSEUDO_COLUMNS: [&str; 5] = ["ROWTIME", "ROWPARTITION", "ROWOFFSET", "WINDOWSTART", "WINDOWEND"];
 
 /// How windows are encoded in a topic's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,9 +28,9 @@ pub enum Windowing {
 
 /// A declared column.
 #[derive(Clone, Debug)]
-pub(crate) struct Declared {
+pub(crate) struct DeclaredColumn {
     pub(crate) name: String,
-    pub(crate) of: Type,
+    pub(crate) data_type: Type,
     pub(crate) role: Role,
 }
 
@@ -67,7 +67,7 @@ pub struct Source {
     pub topic_settings: TopicSettings,
     /// Whether this was declared with `CREATE SOURCE`, so that SQL statements cannot write to it.
     pub is_read_only: bool,
-    pub(crate) columns: Vec<Declared>,
+    pub(crate) columns: Vec<DeclaredColumn>,
     pub(crate) key: Layout,
     pub(crate) value: Layout,
     pub(crate) window: Option<Windowing>,
@@ -79,7 +79,7 @@ impl Source {
     #[must_use]
     pub fn schema(&self) -> String {
         let mut text = String::new();
-        for Declared { name, of, role } in &self.columns {
+        for DeclaredColumn { name, data_type, role } in &self.columns {
             let role = match role {
                 Role::Key | Role::PrimaryKey => " KEY".to_owned(),
                 Role::Headers => " HEADERS".to_owned(),
@@ -87,7 +87,7 @@ impl Source {
                 Role::Value => String::new(),
             };
             let comma = if text.is_empty() { "" } else { ", " };
-            write!(text, "{comma}`{name}` {of}{role}").expect("a String takes all");
+            write!(text, "{comma}`{name}` {data_type}{role}").expect("a String takes all");
         }
         text
     }
@@ -95,7 +95,7 @@ impl Source {
     /// Returns the name and type of each column, and whether it is part of the key.
     pub fn fields(&self) -> impl Iterator<Item = (&str, &Type, bool)> {
         let is_key = |role: &Role| matches!(role, Role::Key | Role::PrimaryKey);
-        self.columns.iter().map(move |column| (column.name.as_str(), &column.of, is_key(&column.role)))
+        self.columns.iter().map(move |column| (column.name.as_str(), &column.data_type, is_key(&column.role)))
     }
 
     /// Returns whether any column is read from record headers.
@@ -113,7 +113,7 @@ impl Source {
     /// Returns a statement that recreates this stream or table, independent of session settings.
     #[must_use]
     pub fn declaration(&self) -> String {
-        let column = |Declared { name, of, role }: &Declared| {
+        let column = |DeclaredColumn { name, data_type, role }: &DeclaredColumn| {
             let role = match role {
                 Role::Key | Role::PrimaryKey if self.is_table => " PRIMARY KEY".to_owned(),
                 Role::Key | Role::PrimaryKey => " KEY".to_owned(),
@@ -121,14 +121,19 @@ impl Source {
                 Role::Header(header) => format!(" HEADER('{}')", header.replace('\'', "''")),
                 Role::Value => String::new(),
             };
-            format!("{} {of}{role}", quoted(name))
+            format!("{} {data_type}{role}", quote_identifier(name))
         };
         let columns: Vec<String> = self.columns.iter().map(column).collect();
         let options: Vec<String> =
             self.options().map(|(name, value)| format!("{name} = '{}'", value.replace('\'', "''"))).collect();
         let (source, kind) =
             (if self.is_read_only { "SOURCE " } else { "" }, if self.is_table { "TABLE" } else { "STREAM" });
-        format!("CREATE {source}{kind} {} ({}) WITH ({})", quoted(&self.name), columns.join(", "), options.join(", "))
+        format!(
+            "CREATE {source}{kind} {} ({}) WITH ({})",
+            quote_identifier(&self.name),
+            columns.join(", "),
+            options.join(", ")
+        )
     }
 
     /// Returns the options for the `WITH (..)` clause.
@@ -137,10 +142,10 @@ impl Source {
             Format::Delimited(',') => None,
             Format::Delimited('\t') => Some("TAB".to_owned()),
             Format::Delimited(' ') => Some("SPACE".to_owned()),
-            Format::Delimited(letter) => Some(letter.to_string()),
+            Format::Delimited(ch) => Some(ch.to_string()),
             _ => None,
         };
-        let says_wrapped =
+        let states_wrapping =
             self.value.columns.len() == 1 && (self.value.format == Format::Json || !self.value.is_wrapped);
         let window = self.window.map(|window| match window {
             Windowing::Session => ("SESSION", None),
@@ -152,7 +157,7 @@ impl Source {
             ("KEY_DELIMITER", delimiter(self.key.format)),
             ("VALUE_FORMAT", Some(self.value.format.name().to_owned())),
             ("VALUE_DELIMITER", delimiter(self.value.format)),
-            ("WRAP_SINGLE_VALUE", says_wrapped.then(|| self.value.is_wrapped.to_string())),
+            ("WRAP_SINGLE_VALUE", states_wrapping.then(|| self.value.is_wrapped.to_string())),
             ("PARTITIONS", self.topic_settings.partitions.map(|partitions| partitions.to_string())),
             ("REPLICAS", self.topic_settings.replicas.map(|replicas| replicas.to_string())),
             ("RETENTION_MS", self.topic_settings.retention_ms.map(|millis| millis.to_string())),
@@ -162,13 +167,13 @@ impl Source {
             ("WINDOW_SIZE", window.and_then(|(_, size)| size)),
         ]
         .into_iter()
-        .chain(schema_options(Side::Key, &self.key))
-        .chain(schema_options(Side::Value, &self.value))
+        .chain(schema_options(KeyOrValue::Key, &self.key))
+        .chain(schema_options(KeyOrValue::Value, &self.value))
         .filter_map(|(name, value)| Some((name, value?)))
     }
 
     /// Returns the writer schemas for keys and values, where the format needs one.
-    pub fn written_schemas(&self) -> impl Iterator<Item = &crate::SchemaToRegister> {
+    pub fn writer_schemas(&self) -> impl Iterator<Item = &crate::SchemaToRegister> {
         self.key.schema().into_iter().chain(self.value.schema())
     }
 
@@ -182,47 +187,52 @@ impl Source {
     /// itself.
     #[must_use]
     pub fn key_from_json(&self, json: &str) -> Option<Vec<u8>> {
-        self.key.bytes_of_json(json)
+        self.key.json_to_bytes(json)
     }
 
     /// Serializes a value given as JSON. For `DELIMITED`, a JSON string is used as the line itself.
     #[must_use]
     pub fn value_from_json(&self, json: &str) -> Option<Vec<u8>> {
-        self.value.bytes_of_json(json)
+        self.value.json_to_bytes(json)
     }
 
     /// Converts a serialized key, without its window suffix, to JSON.
     #[must_use]
     pub fn key_to_json(&self, key: &[u8]) -> Option<String> {
-        self.key.json_of_bytes(key)
+        self.key.bytes_to_json(key)
     }
 
     /// Converts a serialized value to JSON.
     #[must_use]
     pub fn value_to_json(&self, value: &[u8]) -> Option<String> {
-        self.value.json_of_bytes(value)
+        self.value.bytes_to_json(value)
     }
 
     /// Returns the columns of a query's input row: the declared columns followed by the pseudo columns.
     pub(crate) fn row(&self, alias: &str) -> Vec<Column> {
-        let column = |name: &str, of: Type, part| Column { table: alias.to_owned(), name: name.to_owned(), of, part };
+        let column = |name: &str, sql_type: Type, role| Column {
+            table: alias.to_owned(),
+            name: name.to_owned(),
+            sql_type,
+            role,
+        };
         let mut columns: Vec<Column> = self
             .columns
             .iter()
             .map(|declared| {
-                let part = match declared.role {
-                    Role::Key | Role::PrimaryKey => Part::Key,
-                    Role::Value => Part::Value,
-                    Role::Headers | Role::Header(_) => Part::Header,
+                let role = match declared.role {
+                    Role::Key | Role::PrimaryKey => ColumnRole::Key,
+                    Role::Value => ColumnRole::Value,
+                    Role::Headers | Role::Header(_) => ColumnRole::Header,
                 };
-                column(&declared.name, declared.of.clone(), part)
+                column(&declared.name, declared.data_type.clone(), role)
             })
             .collect();
-        columns.push(column(PSEUDO[0], Type::BigInt, Part::Time));
-        columns.push(column(PSEUDO[1], Type::Int, Part::Pseudo));
-        columns.push(column(PSEUDO[2], Type::BigInt, Part::Pseudo));
+        columns.push(column(PSEUDO_COLUMNS[0], Type::BigInt, ColumnRole::Time));
+        columns.push(column(PSEUDO_COLUMNS[1], Type::Int, ColumnRole::Pseudo));
+        columns.push(column(PSEUDO_COLUMNS[2], Type::BigInt, ColumnRole::Pseudo));
         if self.window.is_some() {
-            columns.extend(PSEUDO[3..].iter().map(|name| column(name, Type::BigInt, Part::Time)));
+            columns.extend(PSEUDO_COLUMNS[3..].iter().map(|name| column(name, Type::BigInt, ColumnRole::Time)));
         }
         columns
     }
@@ -234,20 +244,20 @@ impl Source {
 }
 
 /// Returns the schema options for keys or values, with `None` for those that are unset.
-fn schema_options(side: Side, layout: &Layout) -> impl Iterator<Item = (&'static str, Option<String>)> {
+fn schema_options(side: KeyOrValue, layout: &Layout) -> impl Iterator<Item = (&'static str, Option<String>)> {
     let options = layout.schemas.as_ref().map(|schemas| schemas.options.clone()).unwrap_or_default();
-    let nulls = options.has_wrappers.then(|| "WRAPPER".to_owned());
+    let nulls = options.uses_wrapper_types.then(|| "WRAPPER".to_owned());
     side.schema_options().into_iter().zip([options.id.map(|id| id.to_string()), options.full_name, nulls])
 }
 
 /// The options of `WITH (..)`.
 #[derive(Debug, Default)]
-pub(crate) struct Options {
-    all: BTreeMap<String, (usize, String)>,
-    pub(crate) at: usize,
+pub(crate) struct WithOptions {
+    entries: BTreeMap<String, (usize, String)>,
+    pub(crate) pos: usize,
 }
 
-const KNOWN: [&str; 20] = [
+const KNOWN_OPTIONS: [&str; 20] = [
     "KAFKA_TOPIC",
     "FORMAT",
     "KEY_FORMAT",
@@ -270,57 +280,57 @@ const KNOWN: [&str; 20] = [
     "VALUE_PROTOBUF_NULLABLE_REPRESENTATION",
 ];
 
-impl Options {
-    pub(crate) fn new(at: usize, settings: &[Setting]) -> Result<Options> {
-        let mut all = BTreeMap::new();
-        for Setting { name, value } in settings {
-            if !KNOWN.contains(&name.text.as_str()) {
-                let near = crate::compile::nearest(&name.text, &KNOWN);
-                return refuse(name.at, format!("there is no option {}{near}", name.text));
+impl WithOptions {
+    pub(crate) fn new(pos: usize, settings: &[WithOption]) -> Result<WithOptions> {
+        let mut entries = BTreeMap::new();
+        for WithOption { name, value } in settings {
+            if !KNOWN_OPTIONS.contains(&name.text.as_str()) {
+                let near = crate::compile::suggest_name(&name.text, &KNOWN_OPTIONS);
+                return reject(name.position, format!("there is no option {}{near}", name.text));
             }
-            if all.insert(name.text.clone(), (name.at, value.clone())).is_some() {
-                return refuse(name.at, format!("{} is there twice", name.text));
+            if entries.insert(name.text.clone(), (name.position, value.clone())).is_some() {
+                return reject(name.position, format!("{} is there twice", name.text));
             }
         }
         for one in ["KEY_FORMAT", "VALUE_FORMAT"] {
-            if all.contains_key("FORMAT")
-                && let Some((at, _)) = all.get(one)
+            if entries.contains_key("FORMAT")
+                && let Some((pos, _)) = entries.get(one)
             {
-                return refuse(*at, format!("FORMAT sets both the key and value formats; remove FORMAT or {one}"));
+                return reject(*pos, format!("FORMAT sets both the key and value formats; remove FORMAT or {one}"));
             }
         }
-        Ok(Options { all, at })
+        Ok(WithOptions { entries, pos })
     }
 
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
-        self.all.get(name).map(|(_, value)| value.as_str())
+        self.entries.get(name).map(|(_, value)| value.as_str())
     }
 
-    pub(crate) fn place(&self, name: &str) -> usize {
-        self.all.get(name).map_or(self.at, |(at, _)| *at)
+    pub(crate) fn position_of(&self, name: &str) -> usize {
+        self.entries.get(name).map_or(self.pos, |(at, _)| *at)
     }
 
     pub(crate) fn number(&self, name: &str) -> Result<Option<i32>> {
-        let Some((at, value)) = self.all.get(name) else { return Ok(None) };
+        let Some((at, value)) = self.entries.get(name) else { return Ok(None) };
         match value.parse() {
             Ok(number) if number > 0 => Ok(Some(number)),
-            _ => refuse(*at, format!("{name} must be a positive whole number, not {value}")),
+            _ => reject(*at, format!("{name} must be a positive whole number, not {value}")),
         }
     }
 
     /// Parses the options that describe the topic. Retention does not apply to a topic that `is_compacted`.
     pub(crate) fn topic_settings(&self, is_compacted: bool) -> Result<TopicSettings> {
         let Ok(replicas) = self.number("REPLICAS")?.map(i16::try_from).transpose() else {
-            return refuse(self.place("REPLICAS"), format!("REPLICAS must be at most {}", i16::MAX));
+            return reject(self.position_of("REPLICAS"), format!("REPLICAS must be at most {}", i16::MAX));
         };
-        let retention_ms = match self.all.get("RETENTION_MS").map(|(at, value)| (*at, value, value.parse())) {
+        let retention_ms = match self.entries.get("RETENTION_MS").map(|(at, value)| (*at, value, value.parse())) {
             None => None,
             Some((at, ..)) if is_compacted => {
-                return refuse(at, "RETENTION_MS does not apply to a table without windows: its topic is compacted");
+                return reject(at, "RETENTION_MS does not apply to a table without windows: its topic is compacted");
             }
             Some((_, _, Ok(millis @ (-1 | 1..)))) => Some(millis),
             Some((at, value, _)) => {
-                return refuse(at, format!("RETENTION_MS must be a positive number or -1, not {value}"));
+                return reject(at, format!("RETENTION_MS must be a positive number or -1, not {value}"));
             }
         };
         Ok(TopicSettings { partitions: self.number("PARTITIONS")?, replicas, retention_ms })
@@ -328,99 +338,99 @@ impl Options {
 
     /// Returns the key or value format, or `None` if the statement specifies none.
     pub(crate) fn format(&self, is_key: bool) -> Result<Option<Format>> {
-        let (own, delimiter) =
+        let (format_option, delimiter) =
             if is_key { ("KEY_FORMAT", "KEY_DELIMITER") } else { ("VALUE_FORMAT", "VALUE_DELIMITER") };
-        let Some((at, name)) = self.all.get(own).or_else(|| self.all.get("FORMAT")) else {
+        let Some((at, name)) = self.entries.get(format_option).or_else(|| self.entries.get("FORMAT")) else {
             return Ok(None);
         };
-        Ok(Some(self.delimited(Format::named(*at, name)?, delimiter)?))
+        Ok(Some(self.apply_delimiter(Format::from_name(*at, name)?, delimiter)?))
     }
 
     /// Applies the delimiter from the `WITH` clause to `format`.
-    pub(crate) fn delimited(&self, format: Format, option: &str) -> Result<Format> {
-        let Some((at, value)) = self.all.get(option) else { return Ok(format) };
+    pub(crate) fn apply_delimiter(&self, format: Format, option: &str) -> Result<Format> {
+        let Some((at, value)) = self.entries.get(option) else { return Ok(format) };
         if !matches!(format, Format::Delimited(_)) {
-            return refuse(*at, format!("format {} has no delimiter; remove {option}", format.name()));
+            return reject(*at, format!("format {} has no delimiter; remove {option}", format.name()));
         }
-        let mut letters = value.chars();
-        match (value.to_uppercase().as_str(), letters.next(), letters.next()) {
+        let mut chars = value.chars();
+        match (value.to_uppercase().as_str(), chars.next(), chars.next()) {
             ("TAB", ..) => Ok(Format::Delimited('\t')),
             ("SPACE", ..) => Ok(Format::Delimited(' ')),
-            (_, Some(letter), None) if !letter.is_whitespace() => Ok(Format::Delimited(letter)),
-            _ => refuse(*at, format!("{option} must be a single character, 'TAB' or 'SPACE'")),
+            (_, Some(ch), None) if !ch.is_whitespace() => Ok(Format::Delimited(ch)),
+            _ => reject(*at, format!("{option} must be a single character, 'TAB' or 'SPACE'")),
         }
     }
 
     /// Parses `WRAP_SINGLE_VALUE`, rejecting it where it does not apply.
-    pub(crate) fn wrapped(&self, format: Format, columns: usize) -> Result<Option<bool>> {
-        let Some((at, value)) = self.all.get("WRAP_SINGLE_VALUE") else { return Ok(None) };
+    pub(crate) fn wrap_single_value(&self, format: Format, columns: usize) -> Result<Option<bool>> {
+        let Some((at, value)) = self.entries.get("WRAP_SINGLE_VALUE") else { return Ok(None) };
         if columns != 1 {
-            return refuse(*at, "WRAP_SINGLE_VALUE requires exactly one value column; remove it");
+            return reject(*at, "WRAP_SINGLE_VALUE requires exactly one value column; remove it");
         }
         let Ok(is_wrapped) = value.to_lowercase().parse::<bool>() else {
-            return refuse(*at, "WRAP_SINGLE_VALUE must be true or false");
+            return reject(*at, "WRAP_SINGLE_VALUE must be true or false");
         };
         if !is_wrapped && format.always_wraps() {
-            return refuse(
+            return reject(
                 *at,
                 format!("{} always wraps values in a message; remove WRAP_SINGLE_VALUE", format.name()),
             );
         }
         if is_wrapped && !matches!(format, Format::Json | Format::WithSchema(_)) {
-            return refuse(*at, format!("{} does not support wrapped values; remove WRAP_SINGLE_VALUE", format.name()));
+            return reject(*at, format!("{} does not support wrapped values; remove WRAP_SINGLE_VALUE", format.name()));
         }
         Ok(Some(is_wrapped))
     }
 
     fn window(&self) -> Result<Option<Windowing>> {
-        let size = self.all.get("WINDOW_SIZE");
-        let Some((at, kind)) = self.all.get("WINDOW_TYPE") else {
+        let size = self.entries.get("WINDOW_SIZE");
+        let Some((at, kind)) = self.entries.get("WINDOW_TYPE") else {
             return match size {
-                Some((at, _)) => refuse(*at, "WINDOW_SIZE needs a WINDOW_TYPE: 'TUMBLING' or 'HOPPING'"),
+                Some((at, _)) => reject(*at, "WINDOW_SIZE needs a WINDOW_TYPE: 'TUMBLING' or 'HOPPING'"),
                 None => Ok(None),
             };
         };
         match (kind.to_uppercase().as_str(), size) {
             ("SESSION", None) => Ok(Some(Windowing::Session)),
-            ("SESSION", Some((at, _))) => refuse(*at, "session windows have no size; remove WINDOW_SIZE"),
+            ("SESSION", Some((at, _))) => reject(*at, "session windows have no size; remove WINDOW_SIZE"),
             ("TUMBLING" | "HOPPING", Some((at, size))) => {
                 let mut parser = crate::parser::Parser::new(size)?;
                 match parser.duration() {
                     Ok(size) => Ok(Some(Windowing::Time(size))),
-                    Err(_) => refuse(*at, format!("WINDOW_SIZE must be a duration such as '30 SECONDS', not '{size}'")),
+                    Err(_) => reject(*at, format!("WINDOW_SIZE must be a duration such as '30 SECONDS', not '{size}'")),
                 }
             }
             ("TUMBLING" | "HOPPING", None) => {
-                refuse(*at, "this window type requires a size, for example WINDOW_SIZE = '1 HOUR'")
+                reject(*at, "this window type requires a size, for example WINDOW_SIZE = '1 HOUR'")
             }
-            _ => refuse(*at, "WINDOW_TYPE must be 'TUMBLING', 'HOPPING' or 'SESSION'"),
+            _ => reject(*at, "WINDOW_TYPE must be 'TUMBLING', 'HOPPING' or 'SESSION'"),
         }
     }
 
     /// Parses the timestamp options. The timestamp column must be one of `columns`.
-    pub(crate) fn time(&self, columns: &[Declared]) -> Result<Option<TimeColumn>> {
-        let Some((at, name)) = self.all.get("TIMESTAMP") else {
-            return match self.all.get("TIMESTAMP_FORMAT") {
-                Some((at, _)) => refuse(*at, "TIMESTAMP_FORMAT requires the TIMESTAMP option, which names the column"),
+    pub(crate) fn time(&self, columns: &[DeclaredColumn]) -> Result<Option<TimeColumn>> {
+        let Some((at, name)) = self.entries.get("TIMESTAMP") else {
+            return match self.entries.get("TIMESTAMP_FORMAT") {
+                Some((at, _)) => reject(*at, "TIMESTAMP_FORMAT requires the TIMESTAMP option, which names the column"),
                 None => Ok(None),
             };
         };
         let name = name.trim_matches('`');
         let found = columns.iter().find(|column| column.name.eq_ignore_ascii_case(name));
-        let Some(Declared { name, of, .. }) = found else {
-            return refuse(*at, format!("invalid TIMESTAMP option: there is no column {name}"));
+        let Some(DeclaredColumn { name, data_type, .. }) = found else {
+            return reject(*at, format!("invalid TIMESTAMP option: there is no column {name}"));
         };
-        let pattern = match self.all.get("TIMESTAMP_FORMAT") {
+        let pattern = match self.entries.get("TIMESTAMP_FORMAT") {
             Some((at, pattern)) => match Pattern::new(pattern) {
                 Ok(pattern) => Some(pattern),
-                Err(why) => return refuse(*at, why),
+                Err(reason) => return reject(*at, reason),
             },
             None => None,
         };
-        let fits = matches!((of, &pattern), (Type::BigInt | Type::Timestamp, None) | (Type::String, Some(_)));
+        let fits = matches!((data_type, &pattern), (Type::BigInt | Type::Timestamp, None) | (Type::String, Some(_)));
         if !fits {
-            let wanted = "the timestamp column must be BIGINT, TIMESTAMP, or STRING with a TIMESTAMP_FORMAT";
-            return refuse(*at, format!("{wanted}; {name} is {of}"));
+            let expected = "the timestamp column must be BIGINT, TIMESTAMP, or STRING with a TIMESTAMP_FORMAT";
+            return reject(*at, format!("{expected}; {name} is {data_type}"));
         }
         Ok(Some(TimeColumn { name: name.clone(), pattern, format: self.text("TIMESTAMP_FORMAT").map(str::to_owned) }))
     }
@@ -441,54 +451,54 @@ impl FormatDefaults {
     /// Returns a topic's key and value layouts. Fails if the formats cannot represent the columns.
     pub(crate) fn layouts(
         &self,
-        options: &Options,
+        options: &WithOptions,
         topic: &str,
         key_format: Format,
         value_format: Format,
-        columns: &[Declared],
+        columns: &[DeclaredColumn],
     ) -> Result<(Layout, Layout)> {
-        let with_schemas = |layout: Layout, side: Side| {
+        let with_schemas = |layout: Layout, side: KeyOrValue| {
             let schema = options.schema(side, layout.format)?;
             let layout = layout.with_schemas(self.registry.as_ref(), side.subject(topic), schema);
-            layout.check(options.at, side == Side::Key).map(|()| layout)
+            layout.check(options.pos, side == KeyOrValue::Key).map(|()| layout)
         };
-        let values = of_role(columns, &Role::Value);
-        let wraps_one = options.wrapped(value_format, values.len())?.unwrap_or(self.is_wrapped);
-        let key = with_schemas(Layout::of_keys(key_format, of_role(columns, &Role::Key)), Side::Key)?;
-        Ok((key, with_schemas(Layout::new(value_format, values, wraps_one), Side::Value)?))
+        let values = columns_with_role(columns, &Role::Value);
+        let wraps_one = options.wrap_single_value(value_format, values.len())?.unwrap_or(self.is_wrapped);
+        let key = with_schemas(Layout::for_keys(key_format, columns_with_role(columns, &Role::Key)), KeyOrValue::Key)?;
+        Ok((key, with_schemas(Layout::new(value_format, values, wraps_one), KeyOrValue::Value)?))
     }
 
     /// Returns the registry if its schemas should be used to complete and validate the statement.
-    pub(crate) fn registry_to_ask(&self) -> Option<&Registry> {
+    pub(crate) fn registry_for_inference(&self) -> Option<&Registry> {
         self.registry.as_ref().filter(|_| !self.is_restored)
     }
 }
 
 /// Resolves and validates declared columns, and orders key columns first.
-pub(crate) fn declared(
+pub(crate) fn resolve_columns(
     columns: &[ColumnDefinition],
     is_table: bool,
     types: &UserDefinedTypes,
-) -> Result<Vec<Declared>> {
-    let mut found: Vec<Declared> = Vec::new();
-    for ColumnDefinition { name, of, role } in columns {
-        let of = Type::resolve(of, types)?;
-        crate::limits::check_type(name.at, &of)?;
+) -> Result<Vec<DeclaredColumn>> {
+    let mut found: Vec<DeclaredColumn> = Vec::new();
+    for ColumnDefinition { name, ty: data_type, role } in columns {
+        let data_type = Type::resolve(data_type, types)?;
+        crate::limits::check_type(name.position, &data_type)?;
         if found.iter().any(|known| known.name == name.text) {
-            return refuse(name.at, format!("the column {} is there twice", name.text));
+            return reject(name.position, format!("the column {} is there twice", name.text));
         }
-        if PSEUDO.contains(&name.text.as_str()) {
-            return refuse(name.at, format!("{} is a reserved pseudocolumn name; use another name", name.text));
+        if PSEUDO_COLUMNS.contains(&name.text.as_str()) {
+            return reject(name.position, format!("{} is a reserved pseudocolumn name; use another name", name.text));
         }
         let role = match (role, is_table) {
-            (Role::Key, true) => return refuse(name.at, "a table uses PRIMARY KEY, not KEY"),
+            (Role::Key, true) => return reject(name.position, "a table uses PRIMARY KEY, not KEY"),
             (Role::PrimaryKey, false) => {
-                return refuse(name.at, "a stream's key is not unique; use KEY, not PRIMARY KEY");
+                return reject(name.position, "a stream's key is not unique; use KEY, not PRIMARY KEY");
             }
             (Role::PrimaryKey, true) => Role::Key,
             (other, _) => other.clone(),
         };
-        let wanted = match role {
+        let expected = match role {
             Role::Headers => {
                 let fields = vec![("KEY".to_owned(), Type::String), ("VALUE".to_owned(), Type::Bytes)];
                 Some(Type::array(Type::Struct(fields.into())))
@@ -496,21 +506,21 @@ pub(crate) fn declared(
             Role::Header(_) => Some(Type::Bytes),
             _ => None,
         };
-        if let Some(wanted) = wanted.filter(|wanted| *wanted != of) {
-            return refuse(name.at, format!("this column must be {wanted}, not {of}"));
+        if let Some(expected) = expected.filter(|expected| *expected != data_type) {
+            return reject(name.position, format!("this column must be {expected}, not {data_type}"));
         }
-        found.push(Declared { name: name.text.clone(), of, role });
+        found.push(DeclaredColumn { name: name.text.clone(), data_type, role });
     }
     found.sort_by_key(|column| column.role != Role::Key);
     Ok(found)
 }
 
 /// Returns the names and types of the columns with the given role.
-pub(crate) fn of_role(columns: &[Declared], role: &Role) -> Vec<(String, Type)> {
+pub(crate) fn columns_with_role(columns: &[DeclaredColumn], role: &Role) -> Vec<(String, Type)> {
     columns
         .iter()
         .filter(|column| column.role == *role)
-        .map(|column| (column.name.clone(), column.of.clone()))
+        .map(|column| (column.name.clone(), column.data_type.clone()))
         .collect()
 }
 
@@ -522,39 +532,39 @@ pub(crate) fn create(
     defaults: FormatDefaults,
 ) -> Result<Source> {
     let name = &create.name;
-    let options = Options::new(name.at, &create.settings)?;
+    let options = WithOptions::new(name.position, &create.settings)?;
     let Some(topic) = options.text("KAFKA_TOPIC") else {
-        return refuse(
-            name.at,
+        return reject(
+            name.position,
             format!("specify the topic that {} reads: WITH (KAFKA_TOPIC = 'orders', ..)", name.text),
         );
     };
-    let mut columns = declared(columns, create.is_table, types)?;
+    let mut columns = resolve_columns(columns, create.is_table, types)?;
     let key_format = match options.format(true)? {
-        Some(format) => format.served(options.at, defaults.registry.is_some())?,
-        None => options.delimited(defaults.key, "KEY_DELIMITER")?,
+        Some(format) => format.check_registry(options.pos, defaults.registry.is_some())?,
+        None => options.apply_delimiter(defaults.key, "KEY_DELIMITER")?,
     };
     let value_format = match (options.format(false)?, defaults.value) {
-        (Some(format), _) => format.served(options.at, defaults.registry.is_some())?,
-        (None, Some(format)) => options.delimited(format, "VALUE_DELIMITER")?,
-        (None, None) => return refuse(name.at, "specify the value format: WITH (VALUE_FORMAT = 'JSON', ..)"),
+        (Some(format), _) => format.check_registry(options.pos, defaults.registry.is_some())?,
+        (None, Some(format)) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
+        (None, None) => return reject(name.position, "specify the value format: WITH (VALUE_FORMAT = 'JSON', ..)"),
     };
-    if let Some(registry) = defaults.registry_to_ask() {
-        for (side, format) in [(Side::Key, key_format), (Side::Value, value_format)] {
-            Subject { registry, options: &options, topic, side, format }.infer(&mut columns)?;
+    if let Some(registry) = defaults.registry_for_inference() {
+        for (side, format) in [(KeyOrValue::Key, key_format), (KeyOrValue::Value, value_format)] {
+            Subject { registry, options: &options, topic, side, format }.infer_columns(&mut columns)?;
         }
     }
-    let (keys, values) = (of_role(&columns, &Role::Key), of_role(&columns, &Role::Value));
+    let (keys, values) = (columns_with_role(&columns, &Role::Key), columns_with_role(&columns, &Role::Value));
     if values.is_empty() && value_format != Format::None && keys.is_empty() {
-        return refuse(name.at, format!("write the columns: {} (id INT KEY, name STRING)", name.text));
+        return reject(name.position, format!("write the columns: {} (id INT KEY, name STRING)", name.text));
     }
     if create.is_table && keys.is_empty() {
-        return refuse(name.at, "a table needs a PRIMARY KEY: write (id INT PRIMARY KEY, ..)");
+        return reject(name.position, "a table needs a PRIMARY KEY: write (id INT PRIMARY KEY, ..)");
     }
     let (key, value) = defaults.layouts(&options, topic, key_format, value_format, &columns)?;
     let window = options.window()?;
     if window.is_some() && key.columns.is_empty() {
-        return refuse(name.at, "a windowed source requires a KEY column: the window is part of the key");
+        return reject(name.position, "a windowed source requires a KEY column: the window is part of the key");
     }
     Ok(Source {
         name: name.text.clone(),

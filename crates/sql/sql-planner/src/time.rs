@@ -4,7 +4,7 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
 
-const DAY: i64 = 86_400_000;
+const MS_PER_DAY: i64 = 86_400_000;
 const MONTHS: [&str; 12] = [
     "January",
     "February",
@@ -21,7 +21,7 @@ const MONTHS: [&str; 12] = [
 ];
 const WEEKDAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
 /// Time zone abbreviations that are still in use, with the zones they refer to.
-const SHORT_ZONES: [(&str, &str); 11] = [
+const ZONE_ABBREVIATIONS: [(&str, &str); 11] = [
     ("PST", "America/Los_Angeles"),
     ("PDT", "America/Los_Angeles"),
     ("MST", "America/Denver"),
@@ -36,34 +36,34 @@ const SHORT_ZONES: [(&str, &str); 11] = [
 ];
 
 /// Converts epoch milliseconds to a UTC date and time.
-pub(crate) fn civil(millis: i64) -> Option<DateTime> {
+pub(crate) fn to_utc_datetime(millis: i64) -> Option<DateTime> {
     Some(TimeZone::UTC.to_datetime(Timestamp::from_millisecond(millis).ok()?))
 }
 
-fn from_civil(at: DateTime, offset_s: i64) -> Option<i64> {
+fn to_epoch_ms(at: DateTime, offset_s: i64) -> Option<i64> {
     Some(TimeZone::UTC.to_timestamp(at).ok()?.as_millisecond() - offset_s * 1000)
 }
 
 /// Converts days since the Unix epoch to a date.
 pub(crate) fn date(days: i32) -> Option<Date> {
-    Some(civil(i64::from(days) * DAY)?.date())
+    Some(to_utc_datetime(i64::from(days) * MS_PER_DAY)?.date())
 }
 
 /// Converts a date to days since the Unix epoch.
-pub(crate) fn days(date: Date) -> Option<i32> {
-    i32::try_from(from_civil(date.to_datetime(Time::midnight()), 0)?.div_euclid(DAY)).ok()
+pub(crate) fn epoch_days(date: Date) -> Option<i32> {
+    i32::try_from(to_epoch_ms(date.to_datetime(Time::midnight()), 0)?.div_euclid(MS_PER_DAY)).ok()
 }
 
-pub(crate) fn timestamp_text(millis: i64) -> Option<String> {
-    let at = civil(millis)?;
+pub(crate) fn format_timestamp(millis: i64) -> Option<String> {
+    let at = to_utc_datetime(millis)?;
     Some(format!("{}T{}.{:03}", at.date(), at.time().strftime("%H:%M:%S"), at.millisecond()))
 }
 
-pub(crate) fn date_text(days: i32) -> Option<String> {
+pub(crate) fn format_date(days: i32) -> Option<String> {
     Some(date(days)?.to_string())
 }
 
-pub(crate) fn time_text(millis: i32) -> String {
+pub(crate) fn format_time(millis: i32) -> String {
     let (seconds, rest) = (millis / 1000, millis % 1000);
     let (hours, minutes, seconds) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
     match (seconds, rest) {
@@ -89,11 +89,11 @@ pub(crate) fn read_timestamp(text: &str) -> Option<i64> {
     };
     let offset = if zone.is_empty() { 0 } else { read_offset(zone)? };
     let date = Date::new(year, month, day).ok()?;
-    from_civil(date.to_datetime(if time.is_empty() { Time::midnight() } else { read_clock(time)? }), offset)
+    to_epoch_ms(date.to_datetime(if time.is_empty() { Time::midnight() } else { read_clock(time)? }), offset)
 }
 
 pub(crate) fn read_date(text: &str) -> Option<i32> {
-    i32::try_from(read_timestamp(text)?.div_euclid(DAY)).ok()
+    i32::try_from(read_timestamp(text)?.div_euclid(MS_PER_DAY)).ok()
 }
 
 pub(crate) fn read_time(text: &str) -> Option<i32> {
@@ -133,7 +133,7 @@ fn read_offset(text: &str) -> Option<i64> {
 
 /// Looks up a time zone by name, abbreviation or offset.
 pub(crate) fn zone(name: &str) -> Option<TimeZone> {
-    let short = SHORT_ZONES.iter().find(|(short, _)| *short == name).map_or(name, |(_, zone)| *zone);
+    let short = ZONE_ABBREVIATIONS.iter().find(|(short, _)| *short == name).map_or(name, |(_, zone)| *zone);
     let bare = short.strip_prefix("UTC").or_else(|| short.strip_prefix("GMT")).unwrap_or(short);
     if bare.is_empty() {
         return Some(TimeZone::UTC);
@@ -146,19 +146,19 @@ pub(crate) fn zone(name: &str) -> Option<TimeZone> {
 
 /// Converts a local time in zone `from` to the local time of the same instant in zone `to`.
 pub(crate) fn convert_zone(millis: i64, from: &TimeZone, to: &TimeZone) -> Option<i64> {
-    let moment = from.to_timestamp(civil(millis)?).ok()?;
-    from_civil(to.to_datetime(moment), 0)
+    let moment = from.to_timestamp(to_utc_datetime(millis)?).ok()?;
+    to_epoch_ms(to.to_datetime(moment), 0)
 }
 
 /// A date and time pattern in the syntax of Java's `DateTimeFormatter`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Pattern(Vec<Part>);
+pub(crate) struct Pattern(Vec<PatternPart>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+enum PatternPart {
     Text(String),
     Field(char, usize),
-    Optional(Vec<Part>),
+    Optional(Vec<PatternPart>),
 }
 
 /// The fields parsed from the input.
@@ -169,7 +169,7 @@ struct Fields {
     day: Option<i64>,
     day_of_year: Option<i64>,
     hour: Option<i64>,
-    is_afternoon: Option<bool>,
+    is_pm: Option<bool>,
     minute: i64,
     second: i64,
     nanos: i64,
@@ -179,47 +179,45 @@ struct Fields {
 
 impl Pattern {
     pub(crate) fn new(text: &str) -> Result<Pattern, String> {
-        let mut letters = text.chars().peekable();
+        let mut chars = text.chars().peekable();
         let mut open = vec![Vec::new()];
-        while let Some(letter) = letters.next() {
-            let part = match letter {
+        while let Some(ch) = chars.next() {
+            let part = match ch {
                 '\'' => {
                     let mut quoted = String::new();
                     loop {
-                        match letters.next() {
-                            Some('\'') if letters.peek() == Some(&'\'') => quoted.extend(letters.next()),
+                        match chars.next() {
+                            Some('\'') if chars.peek() == Some(&'\'') => quoted.extend(chars.next()),
                             Some('\'') => break,
                             Some(other) => quoted.push(other),
                             None => return Err(format!("the quote in the pattern {text:?} has no end")),
                         }
                     }
-                    Part::Text(if quoted.is_empty() { "'".to_owned() } else { quoted })
+                    PatternPart::Text(if quoted.is_empty() { "'".to_owned() } else { quoted })
                 }
                 '[' => {
                     open.push(Vec::new());
                     continue;
                 }
-                ']' if open.len() > 1 => Part::Optional(open.pop().unwrap_or_default()),
+                ']' if open.len() > 1 => PatternPart::Optional(open.pop().unwrap_or_default()),
                 'a'..='z' | 'A'..='Z' => {
-                    if !"yuMLdDEeaHhKkmsSnzZXxVOG".contains(letter) {
-                        return Err(format!(
-                            "{letter} is not valid in a pattern for dates; put literal text in 'quotes'"
-                        ));
+                    if !"yuMLdDEeaHhKkmsSnzZXxVOG".contains(ch) {
+                        return Err(format!("{ch} is not valid in a pattern for dates; put literal text in 'quotes'"));
                     }
                     let mut count = 1;
-                    while letters.next_if_eq(&letter).is_some() {
+                    while chars.next_if_eq(&ch).is_some() {
                         count += 1;
                     }
-                    Part::Field(letter, count)
+                    PatternPart::Field(ch, count)
                 }
-                other => Part::Text(other.to_string()),
+                other => PatternPart::Text(other.to_string()),
             };
             if let Some(parts) = open.last_mut() {
                 parts.push(part);
             }
         }
         let parts = open.into_iter().reduce(|mut all, rest| {
-            all.push(Part::Optional(rest));
+            all.push(PatternPart::Optional(rest));
             all
         });
         Ok(Pattern(parts.unwrap_or_default()))
@@ -253,7 +251,7 @@ impl Pattern {
                 Date::new(year, part(fields.month)?, part(fields.day)?).ok()?
             }
         };
-        let hour = match (fields.hour.unwrap_or(0), fields.is_afternoon) {
+        let hour = match (fields.hour.unwrap_or(0), fields.is_pm) {
             (hour, None) => hour % 24,
             (hour, Some(is_afternoon)) => hour % 12 + if is_afternoon { 12 } else { 0 },
         };
@@ -265,29 +263,29 @@ impl Pattern {
         );
         let at = date.to_datetime(time.ok()?);
         let millis = match fields.offset_s {
-            Some(offset) => from_civil(at, offset)?,
+            Some(offset) => to_epoch_ms(at, offset)?,
             None => fields.zone.as_ref().unwrap_or(zone).to_timestamp(at).ok()?.as_millisecond(),
         };
         Some((millis, rest))
     }
 }
 
-fn write_parts(parts: &[Part], at: DateTime, offset_s: i64, zone: &str, text: &mut String) {
+fn write_parts(parts: &[PatternPart], at: DateTime, offset_s: i64, zone: &str, text: &mut String) {
     for part in parts {
         match part {
-            Part::Text(literal) => text.push_str(literal),
-            Part::Optional(parts) => write_parts(parts, at, offset_s, zone, text),
-            Part::Field(letter, count) => text.push_str(&field_text(*letter, *count, at, offset_s, zone)),
+            PatternPart::Text(literal) => text.push_str(literal),
+            PatternPart::Optional(parts) => write_parts(parts, at, offset_s, zone, text),
+            PatternPart::Field(ch, count) => text.push_str(&format_field(*ch, *count, at, offset_s, zone)),
         }
     }
 }
 
-fn field_text(letter: char, count: usize, at: DateTime, offset_s: i64, zone: &str) -> String {
+fn format_field(ch: char, count: usize, at: DateTime, offset_s: i64, zone: &str) -> String {
     let number = |number: i64| format!("{number:0count$}");
     let name = |name: &str| if count > 3 { name.to_owned() } else { name[..3].to_owned() };
     let hour = i64::from(at.hour());
     let weekday = at.weekday().to_monday_zero_offset();
-    match letter {
+    match ch {
         'y' | 'u' if count == 2 => format!("{:02}", at.year().rem_euclid(100)),
         'y' | 'u' => number(i64::from(at.year())),
         'M' | 'L' if count > 2 => name(MONTHS[usize::from(at.month().unsigned_abs()) - 1]),
@@ -307,11 +305,11 @@ fn field_text(letter: char, count: usize, at: DateTime, offset_s: i64, zone: &st
         'n' => number(i64::from(at.subsec_nanosecond())),
         'G' => if at.year() > 0 { "AD" } else { "BC" }.to_owned(),
         'z' | 'V' => zone.to_owned(),
-        _ if letter == 'X' && offset_s == 0 => "Z".to_owned(),
+        _ if ch == 'X' && offset_s == 0 => "Z".to_owned(),
         _ => {
             let (sign, minutes) = (if offset_s < 0 { '-' } else { '+' }, offset_s.abs() / 60);
-            let colon = if count == 3 && letter != 'Z' || count == 5 { ":" } else { "" };
-            match (letter, count) {
+            let colon = if count == 3 && ch != 'Z' || count == 5 { ":" } else { "" };
+            match (ch, count) {
                 ('X' | 'x', 1) if minutes % 60 == 0 => format!("{sign}{:02}", minutes / 60),
                 _ => format!("{sign}{:02}{colon}{:02}", minutes / 60, minutes % 60),
             }
@@ -319,35 +317,35 @@ fn field_text(letter: char, count: usize, at: DateTime, offset_s: i64, zone: &st
     }
 }
 
-fn read_parts(parts: &[Part], rest: &mut &str, fields: &mut Fields) -> Option<()> {
+fn read_parts(parts: &[PatternPart], rest: &mut &str, fields: &mut Fields) -> Option<()> {
     for (at, part) in parts.iter().enumerate() {
         match part {
-            Part::Text(literal) => *rest = rest.strip_prefix(literal.as_str())?,
-            Part::Optional(parts) => {
+            PatternPart::Text(literal) => *rest = rest.strip_prefix(literal.as_str())?,
+            PatternPart::Optional(parts) => {
                 let (mut tried, mut found) = (*rest, fields.clone());
                 if read_parts(parts, &mut tried, &mut found).is_some() {
                     (*rest, *fields) = (tried, found);
                 }
             }
-            Part::Field(letter, count) => {
+            PatternPart::Field(ch, count) => {
                 let is_fixed =
-                    matches!(parts.get(at + 1), Some(Part::Field(next, _)) if "yuMdDHhKkmsSn".contains(*next));
-                read_field(*letter, *count, is_fixed, rest, fields)?;
+                    matches!(parts.get(at + 1), Some(PatternPart::Field(next, _)) if "yuMdDHhKkmsSn".contains(*next));
+                read_field(*ch, *count, is_fixed, rest, fields)?;
             }
         }
     }
     Some(())
 }
 
-fn read_field(letter: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &mut Fields) -> Option<()> {
-    match letter {
+fn read_field(ch: char, count: usize, is_fixed: bool, rest: &mut &str, fields: &mut Fields) -> Option<()> {
+    match ch {
         'M' | 'L' if count > 2 => {
             fields.month = Some(read_name(&MONTHS, count, rest)? as i64 + 1);
             return Some(());
         }
         'E' => return read_name(&WEEKDAYS, count, rest).map(|_| ()),
         'a' => {
-            fields.is_afternoon = Some(read_name(&["AM", "PM"], 4, rest)? == 1);
+            fields.is_pm = Some(read_name(&["AM", "PM"], 4, rest)? == 1);
             return Some(());
         }
         'G' => return read_name(&["BC", "AD"], 4, rest).map(|_| ()),
@@ -358,8 +356,8 @@ fn read_field(letter: char, count: usize, is_fixed: bool, rest: &mut &str, field
             return Some(());
         }
         'Z' | 'X' | 'x' | 'O' => {
-            let is_part = |letter: char| letter.is_ascii_digit() || ":+-Zz".contains(letter);
-            let end = rest.find(|letter| !is_part(letter)).unwrap_or(rest.len());
+            let is_part = |ch: char| ch.is_ascii_digit() || ":+-Zz".contains(ch);
+            let end = rest.find(|ch| !is_part(ch)).unwrap_or(rest.len());
             fields.offset_s = Some(read_offset(&rest[..end])?);
             *rest = &rest[end..];
             return Some(());
@@ -367,14 +365,14 @@ fn read_field(letter: char, count: usize, is_fixed: bool, rest: &mut &str, field
         _ => {}
     }
     let digits = rest.len() - rest.trim_start_matches(|digit: char| digit.is_ascii_digit()).len();
-    let most = if is_fixed || letter == 'S' || count == 2 { count } else { 19 };
+    let most = if is_fixed || ch == 'S' || count == 2 { count } else { 19 };
     let end = digits.min(most);
     if end == 0 || end < count && (is_fixed || count > 1) {
         return None;
     }
     let number: i64 = rest[..end].parse().ok()?;
     *rest = &rest[end..];
-    match letter {
+    match ch {
         'y' | 'u' => fields.year = Some(if count == 2 { 2000 + number } else { number }),
         'M' | 'L' => fields.month = Some(number),
         'd' => fields.day = Some(number),
@@ -394,26 +392,26 @@ fn read_field(letter: char, count: usize, is_fixed: bool, rest: &mut &str, field
 fn read_name(names: &[&str], count: usize, rest: &mut &str) -> Option<usize> {
     names.iter().position(|name| {
         let length = if count > 3 { name.len() } else { 3 };
-        let is_here = rest.get(..length).is_some_and(|text| text.eq_ignore_ascii_case(&name[..length]));
-        if is_here {
+        let is_match = rest.get(..length).is_some_and(|text| text.eq_ignore_ascii_case(&name[..length]));
+        if is_match {
             *rest = &rest[length..];
         }
-        is_here
+        is_match
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Pattern, convert_zone, read_timestamp, time_text, timestamp_text, zone};
+    use super::{Pattern, convert_zone, format_time, format_timestamp, read_timestamp, zone};
     use jiff::tz::TimeZone;
 
     #[test]
     fn iso_8601_is_formatted_and_parsed() {
-        assert_eq!(timestamp_text(10).as_deref(), Some("1970-01-01T00:00:00.010"));
+        assert_eq!(format_timestamp(10).as_deref(), Some("1970-01-01T00:00:00.010"));
         assert_eq!(read_timestamp("1970-01-02"), Some(86_400_000));
         assert_eq!(read_timestamp("1970-01-01T01:00:00+0030"), Some(1_800_000));
         assert_eq!(read_timestamp("1970-13-01"), None);
-        assert_eq!(time_text(3_600_010), "01:00:00.010");
+        assert_eq!(format_time(3_600_010), "01:00:00.010");
     }
 
     #[test]

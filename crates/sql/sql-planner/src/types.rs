@@ -1,7 +1,7 @@
 //! The types of columns and expressions.
 
-use crate::decimal::DIGITS_MAX;
-use crate::error::{Result, refuse};
+use crate::decimal::MAX_PRECISION;
+use crate::error::{Result, reject};
 use crate::names::{Name, TypeName};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -41,8 +41,8 @@ pub enum Type {
 }
 
 impl Type {
-    pub(crate) fn array(of: Type) -> Type {
-        Type::Array(Arc::new(of))
+    pub(crate) fn array(ty: Type) -> Type {
+        Type::Array(Arc::new(ty))
     }
 
     pub(crate) fn map(key: Type, value: Type) -> Type {
@@ -63,7 +63,7 @@ impl Type {
     }
 
     /// Returns the precision and scale of a decimal or integer type.
-    pub(crate) fn digits(&self) -> Option<(u32, u32)> {
+    pub(crate) fn precision_and_scale(&self) -> Option<(u32, u32)> {
         match self {
             Type::Int => Some((10, 0)),
             Type::BigInt => Some((19, 0)),
@@ -73,24 +73,24 @@ impl Type {
     }
 
     /// Returns the common supertype of both types, if there is one.
-    pub(crate) fn common(&self, other: &Type) -> Option<Type> {
+    pub(crate) fn common_supertype(&self, other: &Type) -> Option<Type> {
         Some(match (self, other) {
             (a, b) if a == b => a.clone(),
-            (Type::Null, of) | (of, Type::Null) => of.clone(),
-            (Type::Double, of) | (of, Type::Double) if of.is_number() => Type::Double,
+            (Type::Null, ty) | (ty, Type::Null) => ty.clone(),
+            (Type::Double, ty) | (ty, Type::Double) if ty.is_number() => Type::Double,
             (Type::Int, Type::BigInt) | (Type::BigInt, Type::Int) => Type::BigInt,
             (a, b) if a.is_number() && b.is_number() => {
-                let ((p1, s1), (p2, s2)) = (a.digits()?, b.digits()?);
+                let ((p1, s1), (p2, s2)) = (a.precision_and_scale()?, b.precision_and_scale()?);
                 decimal((p1 - s1).max(p2 - s2) + s1.max(s2), s1.max(s2))
             }
-            (Type::Array(a), Type::Array(b)) => Type::array(a.common(b)?),
-            (Type::Map(k1, v1), Type::Map(k2, v2)) => Type::map(k1.common(k2)?, v1.common(v2)?),
+            (Type::Array(a), Type::Array(b)) => Type::array(a.common_supertype(b)?),
+            (Type::Map(k1, v1), Type::Map(k2, v2)) => Type::map(k1.common_supertype(k2)?, v1.common_supertype(v2)?),
             (Type::Struct(a), Type::Struct(b)) => {
                 let mut fields = b.to_vec();
-                for (name, of) in a.iter() {
+                for (name, ty) in a.iter() {
                     match fields.iter_mut().find(|(known, _)| known == name) {
-                        Some((_, known)) => *known = of.common(known)?,
-                        None => fields.push((name.clone(), of.clone())),
+                        Some((_, known)) => *known = ty.common_supertype(known)?,
+                        None => fields.push((name.clone(), ty.clone())),
                     }
                 }
                 Type::Struct(fields.into())
@@ -99,27 +99,27 @@ impl Type {
         })
     }
 
-    /// Resolves a type name. `own` contains the user-defined types.
-    pub(crate) fn resolve(name: &TypeName, own: &BTreeMap<String, Type>) -> Result<Type> {
+    /// Resolves a type name. `user_types` contains the user-defined types.
+    pub(crate) fn resolve(name: &TypeName, user_types: &BTreeMap<String, Type>) -> Result<Type> {
         Ok(match name {
-            TypeName::Named(name) => return Type::named(name, own),
+            TypeName::Named(name) => return Type::resolve_named(name, user_types),
             TypeName::Decimal(name, precision, scale) => {
-                if *precision == 0 || *precision > DIGITS_MAX || scale > precision {
+                if *precision == 0 || *precision > MAX_PRECISION || scale > precision {
                     let rule = "DECIMAL precision must be 1 to 38, and scale must not exceed it: DECIMAL(10, 2)";
-                    return refuse(name.at, rule);
+                    return reject(name.position, rule);
                 }
                 Type::Decimal(*precision, *scale)
             }
-            TypeName::Array(of) => Type::array(Type::resolve(of, own)?),
-            TypeName::Map(key, value) => Type::map(Type::resolve(key, own)?, Type::resolve(value, own)?),
+            TypeName::Array(ty) => Type::array(Type::resolve(ty, user_types)?),
+            TypeName::Map(key, value) => Type::map(Type::resolve(key, user_types)?, Type::resolve(value, user_types)?),
             TypeName::Struct(fields) => {
-                let fields = fields.iter().map(|(name, of)| Ok((name.clone(), Type::resolve(of, own)?)));
+                let fields = fields.iter().map(|(name, ty)| Ok((name.clone(), Type::resolve(ty, user_types)?)));
                 Type::Struct(fields.collect::<Result<Vec<_>>>()?.into())
             }
         })
     }
 
-    fn named(name: &Name, own: &BTreeMap<String, Type>) -> Result<Type> {
+    fn resolve_named(name: &Name, user_types: &BTreeMap<String, Type>) -> Result<Type> {
         Ok(match name.text.as_str() {
             "BOOLEAN" => Type::Boolean,
             "INT" | "INTEGER" => Type::Int,
@@ -130,12 +130,12 @@ impl Type {
             "DATE" => Type::Date,
             "TIME" => Type::Time,
             "TIMESTAMP" => Type::Timestamp,
-            "DECIMAL" => return refuse(name.at, "DECIMAL requires a precision, for example DECIMAL(10, 2)"),
-            text => match own.get(text) {
-                Some(of) => of.clone(),
+            "DECIMAL" => return reject(name.position, "DECIMAL requires a precision, for example DECIMAL(10, 2)"),
+            text => match user_types.get(text) {
+                Some(ty) => ty.clone(),
                 None => {
-                    return refuse(
-                        name.at,
+                    return reject(
+                        name.position,
                         format!("there is no type {text}; create it with CREATE TYPE {text} AS .."),
                     );
                 }
@@ -146,8 +146,8 @@ impl Type {
 
 /// Returns a decimal type. If the precision exceeds the maximum, it is reduced and the scale is kept.
 pub(crate) fn decimal(precision: u32, scale: u32) -> Type {
-    let scale = scale.min(DIGITS_MAX);
-    Type::Decimal(precision.clamp(scale.max(1), DIGITS_MAX), scale)
+    let scale = scale.min(MAX_PRECISION);
+    Type::Decimal(precision.clamp(scale.max(1), MAX_PRECISION), scale)
 }
 
 impl fmt::Display for Type {
@@ -163,12 +163,12 @@ impl fmt::Display for Type {
             Type::Date => write!(f, "DATE"),
             Type::Time => write!(f, "TIME"),
             Type::Timestamp => write!(f, "TIMESTAMP"),
-            Type::Array(of) => write!(f, "ARRAY<{of}>"),
+            Type::Array(ty) => write!(f, "ARRAY<{ty}>"),
             Type::Map(key, value) => write!(f, "MAP<{key}, {value}>"),
             Type::Struct(fields) => {
                 write!(f, "STRUCT<")?;
-                for (at, (name, of)) in fields.iter().enumerate() {
-                    write!(f, "{}{} {of}", if at > 0 { ", " } else { "" }, crate::types::quoted(name))?;
+                for (at, (name, ty)) in fields.iter().enumerate() {
+                    write!(f, "{}{} {ty}", if at > 0 { ", " } else { "" }, crate::types::quote_identifier(name))?;
                 }
                 write!(f, ">")
             }
@@ -178,6 +178,6 @@ impl fmt::Display for Type {
 }
 
 /// Quotes an identifier, so that its case is preserved.
-pub(crate) fn quoted(name: &str) -> String {
+pub(crate) fn quote_identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }

@@ -78,7 +78,7 @@ impl Value {
             Value::Int(number) | Value::Date(number) | Value::Time(number) => Some(i64::from(*number)),
             Value::BigInt(number) | Value::Timestamp(number) => Some(*number),
             Value::Double(number) => Some(*number as i64),
-            Value::Decimal(number) => i64::try_from(number.to_whole()).ok(),
+            Value::Decimal(number) => i64::try_from(number.integer_part()).ok(),
             _ => None,
         }
     }
@@ -92,7 +92,7 @@ impl Value {
         }
     }
 
-    fn rank(&self) -> u8 {
+    fn variant_rank(&self) -> u8 {
         match self {
             Value::Null => 0,
             Value::Boolean(_) => 1,
@@ -127,7 +127,7 @@ impl Ord for Value {
             (Value::Bytes(a), Value::Bytes(b)) => a.cmp(b),
             (Value::Array(a), Value::Array(b)) | (Value::Struct(a), Value::Struct(b)) => a.cmp(b),
             (Value::Map(a), Value::Map(b)) => a.cmp(b),
-            _ => self.rank().cmp(&other.rank()),
+            _ => self.variant_rank().cmp(&other.variant_rank()),
         }
     }
 }
@@ -200,18 +200,18 @@ pub struct Row(pub Vec<Value>);
 
 impl Datum for Row {
     fn encode(&self, bytes: &mut Vec<u8>) {
-        length(self.0.len(), bytes);
+        write_length(self.0.len(), bytes);
         self.0.iter().for_each(|value| write(value, bytes));
     }
 
     fn decode(mut bytes: &[u8]) -> Result<Row, DeserializationError> {
-        let row = read_all(&mut bytes, read).filter(|_| bytes.is_empty());
+        let row = read_list(&mut bytes, read).filter(|_| bytes.is_empty());
         row.map(Row).ok_or_else(|| DeserializationError("these bytes are no row of a query's".to_owned()))
     }
 }
 
 /// Writes a varint: seven bits per byte, least significant first.
-fn length(mut length: usize, bytes: &mut Vec<u8>) {
+fn write_length(mut length: usize, bytes: &mut Vec<u8>) {
     while length >= 0x80 {
         bytes.push(length as u8 | 0x80);
         length >>= 7;
@@ -220,9 +220,9 @@ fn length(mut length: usize, bytes: &mut Vec<u8>) {
 }
 
 fn write(value: &Value, bytes: &mut Vec<u8>) {
-    bytes.push(value.rank());
+    bytes.push(value.variant_rank());
     let mut block = |block: &[u8]| {
-        length(block.len(), bytes);
+        write_length(block.len(), bytes);
         bytes.extend_from_slice(block);
     };
     match value {
@@ -240,11 +240,11 @@ fn write(value: &Value, bytes: &mut Vec<u8>) {
         Value::Text(text) => block(text.as_bytes()),
         Value::Bytes(found) => block(found),
         Value::Array(items) | Value::Struct(items) => {
-            length(items.len(), bytes);
+            write_length(items.len(), bytes);
             items.iter().for_each(|item| write(item, bytes));
         }
         Value::Map(pairs) => {
-            length(pairs.len(), bytes);
+            write_length(pairs.len(), bytes);
             for (key, value) in pairs.iter() {
                 write(key, bytes);
                 write(value, bytes);
@@ -253,7 +253,7 @@ fn write(value: &Value, bytes: &mut Vec<u8>) {
     }
 }
 
-fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+fn take_array<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     let (first, rest) = bytes.split_first_chunk()?;
     *bytes = rest;
     Some(*first)
@@ -262,7 +262,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 fn read_length(bytes: &mut &[u8]) -> Option<usize> {
     let (mut length, mut shift) = (0usize, 0);
     loop {
-        let [byte] = take(bytes)?;
+        let [byte] = take_array(bytes)?;
         length |= usize::from(byte & 0x7f).checked_shl(shift)?;
         shift += 7;
         if byte < 0x80 {
@@ -278,7 +278,7 @@ fn read_block<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(block)
 }
 
-fn read_all<T>(bytes: &mut &[u8], mut one: impl FnMut(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
+fn read_list<T>(bytes: &mut &[u8], mut one: impl FnMut(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
     let count = read_length(bytes)?;
     // Each item takes at least one byte, so a corrupt count cannot cause a large allocation.
     let mut all = Vec::with_capacity(count.min(bytes.len()));
@@ -289,25 +289,25 @@ fn read_all<T>(bytes: &mut &[u8], mut one: impl FnMut(&mut &[u8]) -> Option<T>) 
 }
 
 fn read(bytes: &mut &[u8]) -> Option<Value> {
-    let [rank] = take(bytes)?;
+    let [rank] = take_array(bytes)?;
     Some(match rank {
         0 => Value::Null,
-        1 => Value::Boolean(take::<1>(bytes)? != [0]),
-        2 => Value::Int(i32::from_be_bytes(take(bytes)?)),
-        3 => Value::BigInt(i64::from_be_bytes(take(bytes)?)),
-        4 => Value::Double(f64::from_be_bytes(take(bytes)?)),
+        1 => Value::Boolean(take_array::<1>(bytes)? != [0]),
+        2 => Value::Int(i32::from_be_bytes(take_array(bytes)?)),
+        3 => Value::BigInt(i64::from_be_bytes(take_array(bytes)?)),
+        4 => Value::Double(f64::from_be_bytes(take_array(bytes)?)),
         5 => {
-            let [scale] = take(bytes)?;
-            Value::decimal(Decimal { unscaled: i128::from_be_bytes(take(bytes)?), scale: u32::from(scale) })
+            let [scale] = take_array(bytes)?;
+            Value::decimal(Decimal { unscaled: i128::from_be_bytes(take_array(bytes)?), scale: u32::from(scale) })
         }
         6 => Value::text(std::str::from_utf8(read_block(bytes)?).ok()?),
         7 => Value::Bytes(read_block(bytes)?.into()),
-        8 => Value::Date(i32::from_be_bytes(take(bytes)?)),
-        9 => Value::Time(i32::from_be_bytes(take(bytes)?)),
-        10 => Value::Timestamp(i64::from_be_bytes(take(bytes)?)),
-        11 => Value::Array(read_all(bytes, read)?.into()),
-        12 => Value::Map(read_all(bytes, |bytes| Some((read(bytes)?, read(bytes)?)))?.into()),
-        13 => Value::Struct(read_all(bytes, read)?.into()),
+        8 => Value::Date(i32::from_be_bytes(take_array(bytes)?)),
+        9 => Value::Time(i32::from_be_bytes(take_array(bytes)?)),
+        10 => Value::Timestamp(i64::from_be_bytes(take_array(bytes)?)),
+        11 => Value::Array(read_list(bytes, read)?.into()),
+        12 => Value::Map(read_list(bytes, |bytes| Some((read(bytes)?, read(bytes)?)))?.into()),
+        13 => Value::Struct(read_list(bytes, read)?.into()),
         _ => return None,
     })
 }

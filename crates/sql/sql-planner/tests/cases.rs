@@ -14,7 +14,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use streams_dsl::{TestDriver, TestRecord};
-use thalweg_sql_planner::{Answer, Catalog, Outcome, Persistent, SchemaToRegister, TestRegistry, Windowing};
+use thalweg_sql_planner::{
+    Catalog, PersistentQuery, SchemaToRegister, StatementOutcome, TestRegistry, TransientQuery, Windowing,
+};
 
 /// A record in a test case: topic, key, value and timestamp.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,10 +36,10 @@ impl CaseRecord {
 
 #[derive(Default)]
 struct Case {
-    queries: Vec<Arc<Persistent>>,
-    answer: Option<Arc<Answer>>,
+    queries: Vec<Arc<PersistentQuery>>,
+    transient_query: Option<Arc<TransientQuery>>,
     input: Vec<CaseRecord>,
-    wanted: Vec<CaseRecord>,
+    expected: Vec<CaseRecord>,
     rows: Vec<String>,
 }
 
@@ -57,11 +59,11 @@ impl Case {
     fn run(name: &str, text: &str) {
         let registry = Arc::new(TestRegistry::default());
         let mut catalog = Catalog::new(|| 0).with_schemas(registry.clone());
-        let (mut case, mut statement, mut refusal) = (Case::default(), String::new(), None::<String>);
+        let (mut case, mut statement, mut rejection) = (Case::default(), String::new(), None::<String>);
         for line in text.lines().chain([""]) {
             match line.split_at_checked(2) {
                 Some(("< ", rest)) => case.input.push(CaseRecord::read(rest)),
-                Some(("> ", rest)) => case.wanted.push(CaseRecord::read(rest)),
+                Some(("> ", rest)) => case.expected.push(CaseRecord::read(rest)),
                 Some(("? ", rest)) => case.rows.push(rest.to_owned()),
                 Some(("= ", rest)) => register(&registry, rest),
                 Some((": ", rest)) => {
@@ -73,24 +75,25 @@ impl Case {
                     );
                 }
                 Some(("! ", rest)) => {
-                    let found = refusal.take().unwrap_or_else(|| panic!("{name}: nothing was refused before {rest:?}"));
+                    let found =
+                        rejection.take().unwrap_or_else(|| panic!("{name}: nothing was refused before {rest:?}"));
                     assert!(found.contains(rest), "{name}: {found:?} does not say {rest:?}");
                 }
                 _ => statement = format!("{statement}{line}\n"),
             }
             if statement.trim_end().ends_with(';') {
-                assert_eq!(refusal, None, "{name}: refused");
+                assert_eq!(rejection, None, "{name}: refused");
                 match catalog.execute(&statement) {
-                    Ok(Outcome::Persistent(query)) => case.queries.push(query),
-                    Ok(Outcome::Answer(answer)) => case.answer = Some(answer),
+                    Ok(StatementOutcome::Persistent(query)) => case.queries.push(query),
+                    Ok(StatementOutcome::Transient(transient)) => case.transient_query = Some(transient),
                     Ok(_) => {}
-                    Err(refused) => refusal = Some(refused.in_text(&statement).to_string()),
+                    Err(error) => rejection = Some(error.with_source(&statement).to_string()),
                 }
-                catalog.sources().for_each(|source| registry.register_absent(source).expect("a valid schema"));
+                catalog.sources().for_each(|source| registry.register_if_absent(source).expect("a valid schema"));
                 statement.clear();
             }
         }
-        assert_eq!(refusal, None, "{name}: refused");
+        assert_eq!(rejection, None, "{name}: refused");
         case.check(name, &catalog);
     }
 
@@ -98,7 +101,7 @@ impl Case {
         for source in catalog.sources() {
             let declaration = source.declaration();
             let mut again = Catalog::new(|| 0).with_schemas(Arc::new(TestRegistry::default()));
-            again.restore(&declaration).unwrap_or_else(|why| panic!("{name}: {}", why.in_text(&declaration)));
+            again.restore(&declaration).unwrap_or_else(|reason| panic!("{name}: {}", reason.with_source(&declaration)));
             let again = again.source(&source.name).map(|again| format!("{again:?}"));
             assert_eq!(again, Some(format!("{source:?}")), "{name}: {declaration}");
         }
@@ -117,13 +120,13 @@ impl Case {
             self.input.iter().map(|line| (line.0.clone(), record(line))).collect();
         let mut written: BTreeMap<String, Vec<CaseRecord>> = BTreeMap::new();
         for query in &self.queries {
-            let (into, mut made) = (&query.into, Vec::new());
+            let (into, mut produced) = (&query.into, Vec::new());
             let mut driver = TestDriver::new(&query.topology("case").expect("a query can be built"));
             for (topic, record) in topics.iter().filter(|(topic, _)| query.topics().contains(topic)) {
                 driver.pipe_record(topic, record.clone()).expect("a query reads the records");
-                made.extend(driver.read_records(&into.topic));
+                produced.extend(driver.read_records(&into.topic));
             }
-            for record in made {
+            for record in produced {
                 // Strip the window suffix from the key.
                 let window = match into.windowing() {
                     Some(Windowing::Session) => 16,
@@ -138,38 +141,38 @@ impl Case {
                 topics.push((into.topic.clone(), record));
             }
         }
-        let mut wanted: BTreeMap<String, Vec<CaseRecord>> = BTreeMap::new();
-        self.wanted.into_iter().for_each(|line| wanted.entry(line.0.clone()).or_default().push(line));
-        written.retain(|topic, _| wanted.contains_key(topic));
-        assert_eq!(written, wanted, "{name}");
-        if let Some(answer) = self.answer {
-            assert_eq!(rows(&answer, &topics), self.rows, "{name}");
+        let mut expected: BTreeMap<String, Vec<CaseRecord>> = BTreeMap::new();
+        self.expected.into_iter().for_each(|line| expected.entry(line.0.clone()).or_default().push(line));
+        written.retain(|topic, _| expected.contains_key(topic));
+        assert_eq!(written, expected, "{name}");
+        if let Some(transient) = self.transient_query {
+            assert_eq!(rows(&transient, &topics), self.rows, "{name}");
         }
     }
 }
 
-fn rows(answer: &Answer, topics: &[(String, TestRecord)]) -> Vec<String> {
-    let shown = |row: Vec<thalweg_sql_planner::Value>| {
-        let cells = answer.columns.iter().zip(&row).map(|((_, of), value)| thalweg_sql_planner::to_json(value, of));
+fn rows(transient: &TransientQuery, topics: &[(String, TestRecord)]) -> Vec<String> {
+    let format_row = |row: Vec<thalweg_sql_planner::Value>| {
+        let cells = transient.columns.iter().zip(&row).map(|((_, ty), value)| thalweg_sql_planner::to_json(value, ty));
         cells.collect::<Vec<_>>().join(" ")
     };
-    values(answer, topics).into_iter().map(shown).collect()
+    values(transient, topics).into_iter().map(format_row).collect()
 }
 
-fn values(answer: &Answer, topics: &[(String, TestRecord)]) -> Vec<Vec<thalweg_sql_planner::Value>> {
-    if !answer.inner().is_empty() {
-        let inner = answer.inner().iter().map(|inner| values(inner, topics)).collect();
-        return values(&answer.knowing(inner).expect("one row stands for a value"), topics);
+fn values(transient: &TransientQuery, topics: &[(String, TestRecord)]) -> Vec<Vec<thalweg_sql_planner::Value>> {
+    if !transient.inner().is_empty() {
+        let inner = transient.inner().iter().map(|inner| values(inner, topics)).collect();
+        return values(&transient.with_subquery_results(inner).expect("one row stands for a value"), topics);
     }
-    let mut driver = TestDriver::new(&answer.topology().expect("a query can be built"));
-    for (topic, record) in topics.iter().filter(|(topic, _)| answer.topics().contains(topic)) {
+    let mut driver = TestDriver::new(&transient.topology().expect("a query can be built"));
+    for (topic, record) in topics.iter().filter(|(topic, _)| transient.topics().contains(topic)) {
         driver.pipe_record(topic, record.clone()).expect("a query reads the records");
     }
-    let found = driver.read_records(Answer::TOPIC).into_iter();
+    let found = driver.read_records(TransientQuery::TOPIC).into_iter();
     let found = found.filter_map(|TestRecord { key, value, timestamp, .. }| {
-        answer.read(Answer::TOPIC, key.as_deref(), value.as_deref(), timestamp)
+        transient.read(TransientQuery::TOPIC, key.as_deref(), value.as_deref(), timestamp)
     });
-    answer.finish(found.collect())
+    transient.final_rows(found.collect())
 }
 
 #[test]
@@ -215,12 +218,12 @@ fn deeply_nested_statements_are_rejected() {
         ("CREATE TYPE t AS ", "ARRAY<", "INT"),
         ("", "EXPLAIN ", "SELECT 1"),
     ] {
-        let refused = catalog.execute(&format!("{before}{}{after}", part.repeat(BYTES / part.len())));
-        assert!(refused.is_err(), "{before}{part}..");
+        let error = catalog.execute(&format!("{before}{}{after}", part.repeat(BYTES / part.len())));
+        assert!(error.is_err(), "{before}{part}..");
     }
     let nested = format!("SELECT a FROM {}s{}", "(SELECT a FROM ".repeat(90), ")".repeat(90));
     let conditions = format!("SELECT a FROM s WHERE a = 0{}", " OR a = 1".repeat(5_000));
     for allowed in [nested, conditions, format!("SELECT {chain}")] {
-        catalog.execute(&allowed).unwrap_or_else(|why| panic!("{why}"));
+        catalog.execute(&allowed).unwrap_or_else(|reason| panic!("{reason}"));
     }
 }

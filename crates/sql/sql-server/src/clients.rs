@@ -5,36 +5,36 @@
 //! a catalog in the Postgres dialect, as are queries that Thalweg's SQL does not support.
 
 mod login;
+mod session_statements;
 mod tables;
-mod words;
 
 use crate::error::Error;
 use crate::permissions::User;
 use crate::session::Session;
 use auth::CredentialStore;
-use http_server::{Busy, Limits, Listener, Rejected, Stream};
+use http_server::{BusyGuard, LimitError, Limits, Listener, Stream};
 use login::HandshakeOutcome;
 use network::TlsServer;
-use pgwire::{Catalog, Column, Connection, Datum, FrontendRequest, Key, Kind};
-use sql_planner::Outcome;
+use pgwire::{Catalog, Column, Connection, Datum, FrontendRequest, Key, PgType};
+use session_statements::StatementWords;
+use sql_planner::StatementOutcome;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
-use tables::{Declared, Table};
+use tables::{CatalogVersion, Table};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
-use words::StatementWords;
 
 /// The maximum number of sessions, as `max_connections` defaults to in PostgreSQL.
 const SESSIONS_MAX: usize = 100;
 
 /// The maximum size of the results that one query message may buffer before its next statement runs.
-const SCRIPT_OUTPUT_BYTES_MAX: usize = 64 << 20;
+const MAX_SCRIPT_OUTPUT_BYTES: usize = 64 << 20;
 /// The maximum input that is buffered while a statement runs.
-const PIPELINED_BYTES_MAX: usize = 1 << 20;
+const MAX_PIPELINED_BYTES: usize = 1 << 20;
 
 /// Returns the limits for a Postgres listener. One address can use at most half of the sessions.
 #[must_use]
@@ -60,7 +60,7 @@ struct OpenSession {
 
 /// Serves Postgres clients. With `accounts` they must authenticate, and with `tls` they can request TLS. Returns only
 /// if the listener cannot be used. Must run inside a `LocalSet`.
-pub async fn answer_postgres(
+pub async fn serve_postgres(
     listener: Listener,
     session: Session,
     accounts: Option<Arc<dyn CredentialStore + Send + Sync>>,
@@ -72,14 +72,18 @@ pub async fn answer_postgres(
 
 impl Server {
     /// Checks the limits on sessions: of the user, of the client's address, and of the port.
-    fn admit(&self, stream: &Stream, user: Option<&str>) -> Result<Busy, Rejected> {
+    fn admit_session(&self, stream: &Stream, user: Option<&str>) -> Result<BusyGuard, LimitError> {
         let mut sessions = self.sessions.borrow_mut();
         sessions.retain(|_, session| session.cancel.strong_count() > 0);
-        let own = sessions.values().filter(|session| user.is_some() && session.user.as_deref() == user).count();
-        if own >= SESSIONS_MAX / 2 {
-            return Err(Rejected { status: 429, message: format!("you already have {own} sessions; close one") });
+        let user_sessions =
+            sessions.values().filter(|session| user.is_some() && session.user.as_deref() == user).count();
+        if user_sessions >= SESSIONS_MAX / 2 {
+            return Err(LimitError {
+                status: 429,
+                message: format!("you already have {user_sessions} sessions; close one"),
+            });
         }
-        stream.connection().start_work()
+        stream.connection().mark_busy()
     }
 
     async fn serve(self: Rc<Self>, stream: Stream) -> io::Result<()> {
@@ -90,11 +94,11 @@ impl Server {
         let accounts = self.accounts.as_deref().map(|accounts| accounts as &dyn CredentialStore);
         match login::open(stream, key, accounts, self.tls.clone()).await? {
             HandshakeOutcome::Session(mut stream, mut connection) => {
-                let _busy = match self.admit(&stream, connection.user()) {
+                let _busy = match self.admit_session(&stream, connection.user()) {
                     Ok(busy) => busy,
                     Err(rejected) => {
                         connection.output().clear();
-                        connection.refuse("53300", &rejected.message, None);
+                        connection.send_error("53300", &rejected.message, None);
                         return stream.write_all(connection.output()).await;
                     }
                 };
@@ -121,7 +125,7 @@ impl Server {
 struct Client {
     session: Session,
     /// The cached Postgres catalog, with the declarations it was built from.
-    catalog: Option<(Declared, Rc<Catalog>)>,
+    catalog: Option<(CatalogVersion, Rc<Catalog>)>,
     /// `statement_timeout`.
     timeout: Option<Duration>,
 }
@@ -131,12 +135,12 @@ enum StatementResult {
     Rows(Table),
     /// No rows, only the command tag.
     Done(&'static str),
-    Copied(Table, pgwire::CopyFormat),
+    CopyOut(Table, pgwire::CopyFormat),
 }
 
 /// Buffers the client's next messages while a statement runs, and returns when the client disconnects.
 async fn read_until_closed(stream: &mut Stream, pipelined: &mut Vec<u8>) -> io::Result<()> {
-    while pipelined.len() < PIPELINED_BYTES_MAX {
+    while pipelined.len() < MAX_PIPELINED_BYTES {
         if stream.read_buf(pipelined).await? == 0 {
             return Ok(());
         }
@@ -148,16 +152,16 @@ impl Client {
     async fn serve(mut self, mut stream: Stream, mut connection: Connection, cancelled: &Notify) -> io::Result<()> {
         let (mut bytes, mut pipelined) = (vec![0; 16 * 1024], Vec::new());
         loop {
-            while let Some(demand) = connection.next_demand().map_err(io::Error::other)? {
-                let is_script = matches!(demand, FrontendRequest::Script(_));
+            while let Some(demand) = connection.next_request().map_err(io::Error::other)? {
+                let is_script = matches!(demand, FrontendRequest::SimpleQuery(_));
                 let is_cancelled = tokio::select! {
                     biased;
-                    () = self.meet(demand, &mut connection) => false,
+                    () = self.handle_request(demand, &mut connection) => false,
                     () = cancelled.notified() => true,
                     closed = read_until_closed(&mut stream, &mut pipelined) => return closed,
                 };
                 if is_cancelled {
-                    connection.refuse("57014", "canceling statement due to user request", None);
+                    connection.send_error("57014", "canceling statement due to user request", None);
                     if is_script {
                         connection.ready();
                     }
@@ -165,11 +169,11 @@ impl Client {
                 stream.write_all(&std::mem::take(connection.output())).await?;
             }
             stream.write_all(&std::mem::take(connection.output())).await?;
-            if !pipelined.is_empty() && !connection.is_ended() {
+            if !pipelined.is_empty() && !connection.is_terminated() {
                 connection.receive(&std::mem::take(&mut pipelined));
                 continue;
             }
-            let length = if connection.is_ended() { 0 } else { stream.read(&mut bytes).await? };
+            let length = if connection.is_terminated() { 0 } else { stream.read(&mut bytes).await? };
             if length == 0 {
                 return Ok(());
             }
@@ -177,61 +181,61 @@ impl Client {
         }
     }
 
-    async fn meet(&mut self, demand: FrontendRequest, connection: &mut Connection) {
+    async fn handle_request(&mut self, demand: FrontendRequest, connection: &mut Connection) {
         match demand {
-            FrontendRequest::Script(text) => {
-                let statements = sql_planner::statements(&text);
+            FrontendRequest::SimpleQuery(text) => {
+                let statements = sql_planner::split_statements(&text);
                 if statements.is_empty() {
-                    connection.complete_nothing();
+                    connection.send_empty_query();
                 }
                 for (_, statement) in statements {
-                    if connection.output().len() > SCRIPT_OUTPUT_BYTES_MAX {
+                    if connection.output().len() > MAX_SCRIPT_OUTPUT_BYTES {
                         let message = "the results of one query message exceed 64 MiB; send its statements separately";
-                        connection.refuse("54000", message, None);
+                        connection.send_error("54000", message, None);
                         break;
                     }
-                    if !self.answer(statement, true, connection).await {
+                    if !self.run_and_respond(statement, true, connection).await {
                         break;
                     }
                 }
                 connection.ready();
             }
-            FrontendRequest::Run(text) => {
-                if sql_planner::statements(&text).is_empty() {
-                    connection.complete_nothing();
+            FrontendRequest::Execute(text) => {
+                if sql_planner::split_statements(&text).is_empty() {
+                    connection.send_empty_query();
                 } else {
-                    self.answer(&text, false, connection).await;
+                    self.run_and_respond(&text, false, connection).await;
                 }
             }
-            FrontendRequest::Parameters(text, kinds) => {
-                let kinds = self.parameters(&text, &kinds).await;
-                let text = connection.parameters(&kinds);
-                Box::pin(self.meet(FrontendRequest::Describe(text), connection)).await;
+            FrontendRequest::DescribeParameters(text, kinds) => {
+                let kinds = self.infer_parameter_types(&text, &kinds).await;
+                let text = connection.describe_parameters(&kinds);
+                Box::pin(self.handle_request(FrontendRequest::Describe(text), connection)).await;
             }
             FrontendRequest::Describe(text) => match self.describe(&text, connection).await {
                 Ok(Some(columns)) => connection.columns(&columns),
-                Ok(None) => connection.no_columns(),
-                Err(refused) => refuse(connection, &refused, &text),
+                Ok(None) => connection.send_no_data(),
+                Err(error) => report_error(connection, &error, &text),
             },
         }
     }
 
     /// Runs a statement and sends its result. Returns false if it failed.
-    async fn answer(&mut self, text: &str, mut with_columns: bool, connection: &mut Connection) -> bool {
-        if with_columns && StatementWords::new(text).slept().is_some() {
+    async fn run_and_respond(&mut self, text: &str, mut with_columns: bool, connection: &mut Connection) -> bool {
+        if with_columns && StatementWords::new(text).parse_sleep().is_some() {
             // Send the row description first, so that clients that cancel the sleep have already received it.
-            connection.columns(&[Column { name: "pg_sleep".to_owned(), kind: Kind::VOID }]);
+            connection.columns(&[Column { name: "pg_sleep".to_owned(), ty: PgType::VOID }]);
             with_columns = false;
         }
         let timeout = self.timeout;
         let work = self.run(text, connection);
-        let answered = match timeout {
+        let result = match timeout {
             Some(timeout) => tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| {
-                Err(Refused::Postgres("57014", "canceling statement due to statement timeout".to_owned()))
+                Err(StatementError::Postgres("57014", "canceling statement due to statement timeout".to_owned()))
             }),
             None => work.await,
         };
-        match answered {
+        match result {
             Ok(StatementResult::Rows(Table { columns, rows, tag })) => {
                 if with_columns {
                     connection.columns(&columns);
@@ -242,33 +246,34 @@ impl Client {
                 connection.complete(&format!("{tag} {}", rows.len()));
             }
             Ok(StatementResult::Done(tag)) => connection.complete(tag),
-            Ok(StatementResult::Copied(Table { columns, rows, .. }, format)) => {
-                connection.copy(&columns, &rows, format)
+            Ok(StatementResult::CopyOut(Table { columns, rows, .. }, format)) => {
+                connection.send_copy_out(&columns, &rows, format)
             }
-            Err(refused) => {
-                refuse(connection, &refused, text);
+            Err(error) => {
+                report_error(connection, &error, text);
                 return false;
             }
         }
         true
     }
 
-    async fn run(&mut self, text: &str, connection: &mut Connection) -> Result<StatementResult, Refused> {
+    async fn run(&mut self, text: &str, connection: &mut Connection) -> Result<StatementResult, StatementError> {
         let words = StatementWords::new(text);
-        if let Some(tag) = words.courtesy() {
+        if let Some(tag) = words.session_command_tag() {
             match tag {
                 "BEGIN" | "START TRANSACTION" => connection.set_transaction(true),
                 "COMMIT" | "ROLLBACK" => {
-                    let goes_on = text.to_uppercase().contains(" TO ");
-                    connection.set_transaction(goes_on);
-                    if !goes_on {
+                    let has_to_clause = text.to_uppercase().contains(" TO ");
+                    connection.set_transaction(has_to_clause);
+                    if !has_to_clause {
                         connection.close(None);
                     }
                 }
                 "SET" => {
                     if let Some(value) = words.timeout() {
-                        let invalid = || Refused::Postgres("22023", format!("invalid statement_timeout: {value}"));
-                        let timeout = words::parse_timeout(&value).ok_or_else(invalid)?;
+                        let invalid =
+                            || StatementError::Postgres("22023", format!("invalid statement_timeout: {value}"));
+                        let timeout = session_statements::parse_timeout(&value).ok_or_else(invalid)?;
                         self.timeout = (!timeout.is_zero()).then_some(timeout);
                     }
                 }
@@ -276,73 +281,75 @@ impl Client {
             }
             return Ok(StatementResult::Done(tag));
         }
-        if let Some((name, query)) = words.declared() {
+        if let Some((name, query)) = words.parse_declare() {
             let Table { columns, rows, .. } = self.table(query).await?;
-            connection.declare(&name, columns, rows)?;
+            connection.declare_cursor(&name, columns, rows)?;
             return Ok(StatementResult::Done("DECLARE CURSOR"));
         }
         if let Some((name, count)) = words.fetched() {
-            let Some(columns) = connection.cursor_columns(&name) else { return no_cursor(&name) };
+            let Some(columns) = connection.cursor_columns(&name) else { return cursor_not_found(&name) };
             let rows = connection.fetch(&name, count);
             return Ok(StatementResult::Rows(Table { columns, rows, tag: "FETCH" }));
         }
-        if let Some(name) = words.closed() {
+        if let Some(name) = words.parse_close() {
             connection.close(name.as_deref());
             return Ok(StatementResult::Done(if name.is_some() { "CLOSE CURSOR" } else { "CLOSE CURSOR ALL" }));
         }
-        if let Some((query, format)) = words.copied() {
-            return Ok(StatementResult::Copied(self.table(query).await?, format));
+        if let Some((query, format)) = words.parse_copy() {
+            return Ok(StatementResult::CopyOut(self.table(query).await?, format));
         }
-        if let Some(time) = words.slept() {
+        if let Some(time) = words.parse_sleep() {
             tokio::time::sleep(time).await;
         }
-        if let Some((name, value)) = words.shown() {
-            let columns = vec![Column { name, kind: Kind::TEXT }];
+        if let Some((name, value)) = words.parse_show() {
+            let columns = vec![Column { name, ty: PgType::TEXT }];
             return Ok(StatementResult::Rows(Table { columns, rows: vec![vec![Datum::text(value)]], tag: "SHOW" }));
         }
         if words.is_query() {
             return self.table(text).await.map(StatementResult::Rows);
         }
-        let read_only = || Error::said("the Postgres port is read-only; run this statement with `thalweg sql`").into();
+        let read_only = || Error::other("the Postgres port is read-only; run this statement with `thalweg sql`").into();
         if sql_planner::is_change(&self.session.catalog.substitute(text).map_err(Error::from)?) {
             return Err(read_only());
         }
         match self.session.execute(text).await? {
-            Outcome::Table { columns, rows, .. } => {
+            StatementOutcome::Table { columns, rows, .. } => {
                 let columns =
-                    columns.iter().map(|name| Column { name: name.to_lowercase(), kind: Kind::TEXT }).collect();
+                    columns.iter().map(|name| Column { name: name.to_lowercase(), ty: PgType::TEXT }).collect();
                 let rows = rows.iter().map(|row| row.iter().map(|cell| Datum::text(cell.as_str())).collect()).collect();
                 Ok(StatementResult::Rows(Table { columns, rows, tag: "SELECT" }))
             }
-            Outcome::Done(_) => Ok(StatementResult::Done("SET")),
+            StatementOutcome::Done(_) => Ok(StatementResult::Done("SET")),
             _ => Err(read_only()),
         }
     }
 
     /// Returns a statement's result columns, or `None` if it returns no rows.
-    async fn describe(&mut self, text: &str, connection: &Connection) -> Result<Option<Vec<Column>>, Refused> {
+    async fn describe(&mut self, text: &str, connection: &Connection) -> Result<Option<Vec<Column>>, StatementError> {
         let words = StatementWords::new(text);
-        let is_silent = words.courtesy().is_some()
-            || words.declared().is_some()
-            || words.closed().is_some()
-            || words.copied().is_some()
-            || sql_planner::statements(text).is_empty();
-        if is_silent {
+        let returns_no_rows = words.session_command_tag().is_some()
+            || words.parse_declare().is_some()
+            || words.parse_close().is_some()
+            || words.parse_copy().is_some()
+            || sql_planner::split_statements(text).is_empty();
+        if returns_no_rows {
             return Ok(None);
         }
         if let Some((name, _)) = words.fetched() {
-            return connection.cursor_columns(&name).map_or_else(|| no_cursor(&name), |columns| Ok(Some(columns)));
+            return connection
+                .cursor_columns(&name)
+                .map_or_else(|| cursor_not_found(&name), |columns| Ok(Some(columns)));
         }
-        if let Some((name, _)) = words.shown() {
-            return Ok(Some(vec![Column { name, kind: Kind::TEXT }]));
+        if let Some((name, _)) = words.parse_show() {
+            return Ok(Some(vec![Column { name, ty: PgType::TEXT }]));
         }
         if words.is_query() {
             return self.columns(text).await.map(Some);
         }
         // Execute on a clone of the session, so that describing a statement has no side effects.
         match self.session.clone().execute(text).await? {
-            Outcome::Table { columns, .. } => {
-                Ok(Some(columns.iter().map(|name| Column { name: name.to_lowercase(), kind: Kind::TEXT }).collect()))
+            StatementOutcome::Table { columns, .. } => {
+                Ok(Some(columns.iter().map(|name| Column { name: name.to_lowercase(), ty: PgType::TEXT }).collect()))
             }
             _ => Ok(None),
         }
@@ -350,36 +357,38 @@ impl Client {
 }
 
 /// The error of a failed statement.
-enum Refused {
+enum StatementError {
     /// An error with a Postgres SQLSTATE code.
     Postgres(&'static str, String),
-    Ours(Error),
+    Engine(Error),
 }
 
-impl From<Error> for Refused {
-    fn from(error: Error) -> Refused {
-        Refused::Ours(error)
+impl From<Error> for StatementError {
+    fn from(error: Error) -> StatementError {
+        StatementError::Engine(error)
     }
 }
 
-impl From<pgwire::Refusal> for Refused {
-    fn from(refusal: pgwire::Refusal) -> Refused {
-        Refused::Postgres(refusal.code, refusal.message)
+impl From<pgwire::PgError> for StatementError {
+    fn from(error: pgwire::PgError) -> StatementError {
+        StatementError::Postgres(error.code, error.message)
     }
 }
 
-fn no_cursor<T>(name: &str) -> Result<T, Refused> {
-    Err(Refused::Postgres("34000", format!("cursor \"{name}\" does not exist")))
+fn cursor_not_found<T>(name: &str) -> Result<T, StatementError> {
+    Err(StatementError::Postgres("34000", format!("cursor \"{name}\" does not exist")))
 }
 
-fn refuse(connection: &mut Connection, refused: &Refused, text: &str) {
-    match refused {
-        Refused::Postgres(code, message) => connection.refuse(code, message, None),
-        Refused::Ours(Error::Refused(refused)) => {
-            let place = text.get(..refused.at).map(|before| before.chars().count() + 1);
-            connection.refuse(if refused.unsupported { "0A000" } else { "42601" }, &refused.message, place);
+fn report_error(connection: &mut Connection, err: &StatementError, text: &str) {
+    match err {
+        StatementError::Postgres(code, message) => connection.send_error(code, message, None),
+        StatementError::Engine(Error::InvalidStatement(err)) => {
+            let position = text.get(..err.pos).map(|before| before.chars().count() + 1);
+            connection.send_error(if err.unsupported { "0A000" } else { "42601" }, &err.message, position);
         }
-        Refused::Ours(Error::Forbidden(why)) => connection.refuse("42501", &format!("permission denied: {why}"), None),
-        Refused::Ours(error) => connection.refuse("58000", &error.to_string(), None),
+        StatementError::Engine(Error::Forbidden(reason)) => {
+            connection.send_error("42501", &format!("permission denied: {reason}"), None)
+        }
+        StatementError::Engine(error) => connection.send_error("58000", &error.to_string(), None),
     }
 }

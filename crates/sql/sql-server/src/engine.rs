@@ -1,38 +1,38 @@
 //! The SQL engine of a node: runs the cluster's persistent queries and materializes tables for key lookups.
 
-use crate::copies::MaterializedTables;
 use crate::error::Error;
-use crate::feed::Patience;
-use crate::kept::StoredQuery;
+use crate::feed::QueryTimeouts;
+use crate::materialized::MaterializedTables;
 use crate::permissions::Authorizer;
-use crate::registered::Registered;
-use crate::running::Queries;
+use crate::query_runner::Queries;
+use crate::registry::BuiltInRegistry;
 use crate::session::{EngineLink, Session};
-use crate::shared::{EngineRequest, Shared};
+use crate::shared::{EngineRequest, EngineShared};
 use crate::statements::CommandTopic;
+use crate::stored_state::StoredQuery;
 use crate::threads::QueryThreadPool;
 use crate::time::now_millis;
 use client::Client;
 use parking_lot::Mutex;
 use schema_registry::Cluster;
-use sql_planner::{Catalog, Steer};
+use sql_planner::{Catalog, QueryControl};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use streams::{Home, Options};
+use streams::{SharedStateDir, StreamsOptions};
 use tokio::sync::{mpsc, watch};
 
 /// Maximum number of queued statements.
-const ASKING_MAX: usize = 100;
+const MAX_QUEUED_STATEMENTS: usize = 100;
 /// Timeouts for a transient query that is waiting for a topic's records.
-const PATIENCE: Patience = Patience { silence_max: Duration::from_secs(30), following: None };
+const QUERY_TIMEOUTS: QueryTimeouts = QueryTimeouts { stall_timeout: Duration::from_secs(30), push_idle_timeout: None };
 
 /// A running SQL engine. Dropping it stops the engine.
 pub struct Engine {
-    shared: Arc<Shared>,
-    asks: mpsc::Sender<EngineRequest>,
+    shared: Arc<EngineShared>,
+    requests: mpsc::Sender<EngineRequest>,
     /// The worker threads, which are joined on drop.
     _threads: QueryThreadPool,
 }
@@ -40,43 +40,43 @@ pub struct Engine {
 /// A handle for creating engine sessions on any thread.
 #[derive(Clone)]
 pub struct Entry {
-    shared: Arc<Shared>,
-    asks: mpsc::Sender<EngineRequest>,
+    shared: Arc<EngineShared>,
+    requests: mpsc::Sender<EngineRequest>,
 }
 
 impl Engine {
-    /// Starts running a cluster's persistent queries. The cluster need not be up yet. `folder` stores state that is
+    /// Starts running a cluster's persistent queries. The cluster need not be up yet. `dir` stores state that is
     /// reused after a restart. Without an `authorizer`, every user has the permissions of the `cluster` connection.
     ///
     /// # Errors
     ///
     /// Fails if the state directory cannot be used or a thread cannot be spawned.
-    pub fn start(cluster: Cluster, folder: &Path, authorizer: Option<Arc<dyn Authorizer>>) -> Result<Engine, Error> {
-        let home = Home::open(folder)?;
+    pub fn start(cluster: Cluster, dir: &Path, authorizer: Option<Arc<dyn Authorizer>>) -> Result<Engine, Error> {
+        let state_dir = SharedStateDir::open(dir)?;
         let count = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads = QueryThreadPool::start(count, &cluster).map_err(Error::said)?;
-        let mut options = Options::at(&cluster.bootstrap);
+        let threads = QueryThreadPool::start(count, &cluster).map_err(Error::other)?;
+        let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
         options.client.channel.security = cluster.security.clone();
-        options.home = Some(home.clone());
-        let queries = Queries::of_engine(threads.spawner(), options);
-        let shared = Arc::new(Shared {
-            copies: MaterializedTables::new(home, threads.spawner(), threads.stopped())?,
-            registered: Arc::new(Registered::new(cluster.clone())),
+        options.shared_state_dir = Some(state_dir.clone());
+        let queries = Queries::for_engine(threads.spawner(), options);
+        let shared = Arc::new(EngineShared {
+            materialized: MaterializedTables::new(state_dir, threads.spawner(), threads.stop_signal())?,
+            registry: Arc::new(BuiltInRegistry::new(cluster.clone())),
             authorizer,
             cluster,
-            kept: watch::Sender::new(None),
+            stored_state: watch::Sender::new(None),
             states: Mutex::default(),
         });
-        let (asks, asked) = mpsc::channel(ASKING_MAX);
-        let (seen, stopped) = (Arc::clone(&shared), threads.stopped());
-        threads.spawner().try_spawn(move |client| keep(client, seen, queries, asked, stopped));
-        Ok(Engine { shared, asks, _threads: threads })
+        let (requests, request_rx) = mpsc::channel(MAX_QUEUED_STATEMENTS);
+        let (seen, stopped) = (Arc::clone(&shared), threads.stop_signal());
+        threads.spawner().try_spawn(move |client| run_engine_loop(client, seen, queries, request_rx, stopped));
+        Ok(Engine { shared, requests, _threads: threads })
     }
 
     /// Returns a handle for creating sessions on other threads.
     #[must_use]
     pub fn entry(&self) -> Entry {
-        Entry { shared: Arc::clone(&self.shared), asks: self.asks.clone() }
+        Entry { shared: Arc::clone(&self.shared), requests: self.requests.clone() }
     }
 }
 
@@ -85,14 +85,19 @@ impl Entry {
     #[must_use]
     pub fn session(&self, client: Client) -> Session {
         let catalog = Catalog::new(now_millis).with_schemas(self.shared.schemas());
-        let (shared, asks) = (Arc::clone(&self.shared), self.asks.clone());
-        Session::of_engine(client, catalog, PATIENCE, EngineLink { shared, asks, known: None, version: 0 })
+        let (shared, request_tx) = (Arc::clone(&self.shared), self.requests.clone());
+        Session::for_engine(
+            client,
+            catalog,
+            QUERY_TIMEOUTS,
+            EngineLink { shared, request_tx, cached_state: None, version: 0 },
+        )
     }
 
     /// Returns whether the command topic has been loaded.
     #[must_use]
     pub fn is_read(&self) -> bool {
-        self.shared.kept.borrow().is_some()
+        self.shared.stored_state.borrow().is_some()
     }
 
     /// Returns the cluster that the engine is connected to.
@@ -103,34 +108,34 @@ impl Entry {
 }
 
 /// Keeps the running queries in sync with the command topic, and handles statements that change it.
-async fn keep(
+async fn run_engine_loop(
     client: Client,
-    shared: Arc<Shared>,
+    shared: Arc<EngineShared>,
     mut queries: Queries,
-    mut asks: mpsc::Receiver<EngineRequest>,
+    mut requests: mpsc::Receiver<EngineRequest>,
     mut stopped: watch::Receiver<bool>,
 ) {
     let statements = CommandTopic::new(client, Arc::clone(&shared));
-    let mut positions = statements.positions();
+    let mut positions = statements.watch_position();
     let mut running = BTreeMap::new();
     let work = async {
-        let following = tokio::task::spawn_local(Rc::clone(&statements).follow());
+        let following = tokio::task::spawn_local(Rc::clone(&statements).consume());
         loop {
             tokio::select! {
                 moved = positions.changed() => if moved.is_err() { break },
-                ask = asks.recv() => {
-                    let Some(ask) = ask else { break };
-                    let changed = statements.change(&ask).await;
+                request = requests.recv() => {
+                    let Some(request) = request else { break };
+                    let changed = statements.change(&request).await;
                     if changed.is_ok() {
-                        adjust(&shared, &mut queries, &mut running).await;
+                        reconcile_queries(&shared, &mut queries, &mut running).await;
                     }
                     // Ignore the error if the client has disconnected.
-                    drop(ask.reply.send(changed));
+                    drop(request.reply.send(changed));
                     continue;
                 }
             }
             if *positions.borrow_and_update() >= 0 {
-                adjust(&shared, &mut queries, &mut running).await;
+                reconcile_queries(&shared, &mut queries, &mut running).await;
             }
         }
         following.abort();
@@ -146,22 +151,26 @@ async fn keep(
 
 /// Starts, pauses, resumes and terminates queries to match the stored ones. `running` holds the definitions that were
 /// last applied.
-async fn adjust(shared: &Shared, queries: &mut Queries, running: &mut BTreeMap<String, Arc<StoredQuery>>) {
-    let kept = shared.kept().await;
-    let gone: Vec<String> = running.keys().filter(|id| !kept.queries.contains_key(*id)).cloned().collect();
-    for id in gone {
+async fn reconcile_queries(
+    shared: &EngineShared,
+    queries: &mut Queries,
+    running: &mut BTreeMap<String, Arc<StoredQuery>>,
+) {
+    let stored = shared.stored_state().await;
+    let removed: Vec<String> = running.keys().filter(|id| !stored.queries.contains_key(*id)).cloned().collect();
+    for id in removed {
         running.remove(&id);
-        queries.forget(&id).await;
+        queries.purge(&id).await;
     }
-    for (id, query) in &kept.queries {
+    for (id, query) in &stored.queries {
         let known = running.get(id);
         if known.is_some_and(|known| Arc::ptr_eq(known, query) || **known == **query) {
             continue;
         }
-        let is_steered = known.is_some_and(|known| known.paused(query.is_paused) == **query);
+        let is_steered = known.is_some_and(|known| known.with_paused(query.is_paused) == **query);
         if is_steered && queries.has(id) {
-            let what = if query.is_paused { Steer::Pause } else { Steer::Resume };
-            if let Err(error) = queries.steer(what, Some(id)).await {
+            let action = if query.is_paused { QueryControl::Pause } else { QueryControl::Resume };
+            if let Err(error) = queries.control(action, Some(id)).await {
                 tracing::warn!(%error, "failed to pause or resume query {id}");
             }
         } else {
@@ -170,9 +179,9 @@ async fn adjust(shared: &Shared, queries: &mut Queries, running: &mut BTreeMap<S
             match query.plan(&shared.schemas()) {
                 Ok(plan) => {
                     let author = query.author.clone().and_then(|author| shared.permissions(author));
-                    queries.start_as(author, id, &query.application, plan, query.is_paused).await;
+                    queries.start_as_user(author, id, &query.application, plan, query.is_paused).await;
                 }
-                Err(error) => queries.refuse(id, &query.application, &error),
+                Err(error) => queries.record_start_failure(id, &query.application, &error),
             }
         }
         running.insert(id.clone(), Arc::clone(query));

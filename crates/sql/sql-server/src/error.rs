@@ -1,13 +1,13 @@
 //! User-facing errors of statements and queries.
 
-use sql_planner::Refused;
+use sql_planner::SqlError;
 
 /// An error of a statement or a query.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// The statement is invalid at some position in its text.
     #[error(transparent)]
-    Refused(#[from] Refused),
+    InvalidStatement(#[from] SqlError),
     /// The cluster returned an error or is unreachable.
     #[error(transparent)]
     Client(#[from] client::Error),
@@ -19,20 +19,20 @@ pub enum Error {
     Forbidden(String),
     /// Any other error, with its message.
     #[error("{0}")]
-    Said(String),
+    Other(String),
     /// The client has disconnected.
     #[error("the client is not reading the rows any more")]
-    Gone,
+    Disconnected,
 }
 
 impl Error {
-    pub(crate) fn said(sentence: impl ToString) -> Error {
-        Error::Said(sentence.to_string())
+    pub(crate) fn other(sentence: impl ToString) -> Error {
+        Error::Other(sentence.to_string())
     }
 }
 
 impl From<sql_planner::FormatError> for Error {
     fn from(error: sql_planner::FormatError) -> Error {
-        Error::said(error)
+        Error::other(error)
     }
 }

@@ -7,7 +7,7 @@
 use crate::error::Error;
 use client::{Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start, TopicMetadata};
 use record::RecordView;
-use sql_planner::{Answer, Event, Found, Headers, Local, Needed, Value};
+use sql_planner::{Event, Headers, Local, ReadFilter, ResultUpdate, TransientQuery, Value};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio::time::{Duration, timeout};
 use types::Timestamp;
 
 /// Number of recent records per partition that are sampled to infer a topic's columns.
-const SAMPLES: i64 = 50;
+const SAMPLES_PER_PARTITION: i64 = 50;
 
 /// Receives the rows of a transient query.
 pub trait Sink {
@@ -40,11 +40,11 @@ pub trait Sink {
 
 /// Timeouts for a transient query that is waiting for records.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct QueryTimeouts {
     /// The query fails if a topic has unread records but delivers none for this long.
-    pub silence_max: Duration,
+    pub stall_timeout: Duration,
     /// A push query ends after being idle for this long. `None` means no limit.
-    pub following: Option<Duration>,
+    pub push_idle_timeout: Option<Duration>,
 }
 
 /// Read state of one partition.
@@ -55,7 +55,7 @@ struct PartitionReadState {
     /// The end offset when the query started, or the query's upper offset bound.
     end: i64,
     is_at_end: bool,
-    waiting: usize,
+    buffered_count: usize,
 }
 
 /// A record buffered for the timestamp-ordered merge.
@@ -67,14 +67,14 @@ struct Owned {
 }
 
 pub(crate) struct TransientQueryFeed<'a> {
-    answer: &'a Arc<Answer>,
+    query: &'a Arc<TransientQuery>,
     consumer: Consumer,
     local: Local,
-    numbers: BTreeMap<(Arc<str>, i32), usize>,
-    places: Vec<PartitionReadState>,
+    partition_indexes: BTreeMap<(Arc<str>, i32), usize>,
+    partitions: Vec<PartitionReadState>,
     group: PartitionGroup<usize, Owned>,
-    is_merged: bool,
-    found: Vec<Found>,
+    merges_by_timestamp: bool,
+    results: Vec<ResultUpdate>,
 }
 
 fn headers_of(record: &RecordView<'_>) -> Headers {
@@ -82,10 +82,10 @@ fn headers_of(record: &RecordView<'_>) -> Headers {
 }
 
 /// Returns the keys and values of a topic's most recent records.
-pub(crate) async fn newest(
+pub(crate) async fn sample_latest(
     client: &Client,
     topic: &TopicMetadata,
-    patience: Duration,
+    timeouts: Duration,
 ) -> Result<Vec<(Option<Vec<u8>>, Option<Vec<u8>>)>, Error> {
     let options = ConsumerOptions { partition_bytes: 128 * 1024, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);
@@ -93,14 +93,16 @@ pub(crate) async fn newest(
     for partition in &topic.partitions {
         let (start, end) = client.offset_range(&topic.name, partition.partition, Isolation::ReadUncommitted).await?;
         if start < end {
-            consumer.assign(&topic.name, partition.partition, Start::Offset(start.max(end - SAMPLES))).await?;
+            consumer
+                .assign(&topic.name, partition.partition, Start::Offset(start.max(end - SAMPLES_PER_PARTITION)))
+                .await?;
             ends.insert(partition.partition, end);
         }
     }
     let mut samples = Vec::new();
     while !ends.is_empty() {
         let polled =
-            timeout(patience, consumer.poll()).await.map_err(|_| Error::said("timed out waiting for records"))??;
+            timeout(timeouts, consumer.poll()).await.map_err(|_| Error::other("timed out waiting for records"))??;
         for records in polled {
             records.for_each(&mut |record| {
                 samples.push((record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec)));
@@ -119,84 +121,102 @@ impl<'a> TransientQueryFeed<'a> {
     /// Looks up the start and end offsets of the query's topics and assigns their partitions.
     pub(crate) async fn new(
         client: &Client,
-        answer: &'a Arc<Answer>,
+        query: &'a Arc<TransientQuery>,
         starts_late: bool,
     ) -> Result<TransientQueryFeed<'a>, Error> {
-        let local = Local::new(answer).map_err(Error::said)?;
+        let local = Local::new(query).map_err(Error::other)?;
         // Persistent queries write transactionally, and aborted records must not be visible.
         let isolation = Isolation::ReadCommitted;
         let options = ConsumerOptions { isolation, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client.clone(), options);
-        let (mut numbers, mut places) = (BTreeMap::new(), Vec::new());
-        let (topics, needs) = (answer.topics(), answer.needs());
-        let needed = needs.first().filter(|_| needs.len() == 1 && !answer.follows);
+        let (mut partition_indexes, mut partitions) = (BTreeMap::new(), Vec::new());
+        let (topics, needs) = (query.topics(), query.read_filters());
+        let needed = needs.first().filter(|_| needs.len() == 1 && !query.is_push);
         for name in &topics {
             let Some(topic) = local.topic(name) else { continue };
             for partition in client.refresh_topic(name, false).await?.partitions {
                 let partition = partition.partition;
                 let (start, end) = match needed {
-                    Some(needed) => range_of(client, name, partition, needed).await?,
+                    Some(needed) => offset_range(client, name, partition, needed).await?,
                     None => client.offset_range(name, partition, isolation).await?,
                 };
-                let start = if starts_late && !answer.only_looks_up(name) { end } else { start };
-                if start < end || answer.follows {
+                let start = if starts_late && !query.is_lookup_only(name) { end } else { start };
+                if start < end || query.is_push {
                     consumer.assign(name, partition, Start::Offset(start)).await?;
-                    numbers.insert((Arc::from(name.as_str()), partition), places.len());
-                    places.push(PartitionReadState { topic, partition, end, is_at_end: start >= end, waiting: 0 });
+                    partition_indexes.insert((Arc::from(name.as_str()), partition), partitions.len());
+                    partitions.push(PartitionReadState {
+                        topic,
+                        partition,
+                        end,
+                        is_at_end: start >= end,
+                        buffered_count: 0,
+                    });
                 }
             }
         }
-        let (group, is_merged) = (PartitionGroup::default(), topics.len() > 1);
-        Ok(TransientQueryFeed { answer, consumer, local, numbers, places, group, is_merged, found: Vec::new() })
+        let (group, merges_by_timestamp) = (PartitionGroup::default(), topics.len() > 1);
+        Ok(TransientQueryFeed {
+            query,
+            consumer,
+            local,
+            partition_indexes,
+            partitions,
+            group,
+            merges_by_timestamp,
+            results: Vec::new(),
+        })
     }
 
     /// Reads to the end offsets, or indefinitely for a push query, and passes the results to `rows`.
-    pub(crate) async fn run(mut self, rows: &mut impl Sink, patience: Patience) -> Result<(), Error> {
-        let limit = self.answer.limit().unwrap_or(usize::MAX);
-        let is_immediate = self.answer.is_immediate();
+    pub(crate) async fn run(mut self, rows: &mut impl Sink, timeouts: QueryTimeouts) -> Result<(), Error> {
+        let limit = self.query.limit().unwrap_or(usize::MAX);
+        let is_immediate = self.query.can_stream_results();
         while !(self.consumer.is_idle() || is_immediate && rows.count() >= limit) {
-            let silence_max = if self.answer.follows { patience.following } else { Some(patience.silence_max) };
+            let silence_max =
+                if self.query.is_push { timeouts.push_idle_timeout } else { Some(timeouts.stall_timeout) };
             let polled = match silence_max {
                 Some(max) => match timeout(max, self.consumer.poll()).await {
                     Ok(polled) => polled?,
-                    Err(_) if self.answer.follows => break,
+                    Err(_) if self.query.is_push => break,
                     Err(_) => {
-                        return Err(Error::said(format!("timed out: no records received for {} s", max.as_secs())));
+                        return Err(Error::other(format!("timed out: no records received for {} s", max.as_secs())));
                     }
                 },
                 None => self.consumer.poll().await?,
             };
             for records in &polled {
-                self.take(records)?;
+                self.process_records(records)?;
             }
-            self.merge()?;
+            self.process_in_time_order()?;
             if is_immediate {
-                show(&mut self.found, rows, limit)?;
+                emit_results(&mut self.results, rows, limit)?;
                 // Deliver rows as soon as they arrive.
                 rows.flush().await?;
             }
         }
-        let found = &mut self.found;
-        self.local.finish(&mut |result| found.push(result)).map_err(Error::said)?;
+        let found = &mut self.results;
+        self.local.flush(&mut |result| found.push(result)).map_err(Error::other)?;
         if is_immediate {
-            return show(&mut self.found, rows, limit);
+            return emit_results(&mut self.results, rows, limit);
         }
-        self.answer.finish(self.found).iter().try_for_each(|row| rows.push(row))
+        self.query.final_rows(self.results).iter().try_for_each(|row| rows.push(row))
     }
 
-    fn take(&mut self, records: &PartitionRecords) -> Result<(), Error> {
-        let Some(&number) = self.numbers.get(&(records.topic.clone(), records.partition)) else { return Ok(()) };
-        let TransientQueryFeed { local, places, group, found, is_merged, answer, .. } = self;
-        let place = &mut places[number];
+    fn process_records(&mut self, records: &PartitionRecords) -> Result<(), Error> {
+        let Some(&number) = self.partition_indexes.get(&(records.topic.clone(), records.partition)) else {
+            return Ok(());
+        };
+        let TransientQueryFeed { local, partitions, group, results, merges_by_timestamp, query, .. } = self;
+        let state = &mut partitions[number];
         let (mut next, mut failed) = (records.next_offset(), None);
         let (no_headers, mut headers) = (Headers::default(), Headers::default());
         records.for_each(&mut |record| {
-            if !answer.follows && record.offset.0 >= place.end {
+            if !query.is_push && record.offset.0 >= state.end {
                 next = record.offset.0;
                 return ControlFlow::Break(());
             }
-            if *is_merged {
-                place.waiting += 1;
+            if *merges_by_timestamp {
+                state.buffered_count += 1;
                 let (key, value) = (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec));
                 group.add(
                     number,
@@ -212,51 +232,51 @@ impl<'a> TransientQueryFeed<'a> {
                 &no_headers
             };
             let event = Event {
-                partition: place.partition,
+                partition: state.partition,
                 offset: record.offset.0,
                 timestamp: record.timestamp.0,
                 key: record.key,
                 value: record.value,
                 headers,
             };
-            match local.take(place.topic, &event, &mut |result| found.push(result)) {
+            match local.process_event(state.topic, &event, &mut |result| results.push(result)) {
                 Ok(()) => ControlFlow::Continue(()),
-                Err(fault) => {
-                    failed = Some(fault);
+                Err(error) => {
+                    failed = Some(error);
                     ControlFlow::Break(())
                 }
             }
         })?;
-        place.is_at_end |= next >= place.end;
-        if place.is_at_end && !answer.follows {
+        state.is_at_end |= next >= state.end;
+        if state.is_at_end && !query.is_push {
             self.consumer.unassign(&records.topic, records.partition);
         }
-        failed.map_or(Ok(()), |fault| Err(Error::said(fault)))
+        failed.map_or(Ok(()), |error| Err(Error::other(error)))
     }
 
     /// Processes buffered records for as long as no partition can still deliver an earlier one.
-    fn merge(&mut self) -> Result<(), Error> {
-        while self.places.iter().all(|place| place.waiting > 0 || place.is_at_end) {
+    fn process_in_time_order(&mut self) -> Result<(), Error> {
+        while self.partitions.iter().all(|state| state.buffered_count > 0 || state.is_at_end) {
             let Some((number, Timestamp(timestamp), record)) = self.group.take_next() else { break };
-            let place = &mut self.places[number];
-            place.waiting -= 1;
+            let state = &mut self.partitions[number];
+            state.buffered_count -= 1;
             let Owned { offset, key, value, headers } = &record;
-            let (partition, key, value) = (place.partition, key.as_deref(), value.as_deref());
+            let (partition, key, value) = (state.partition, key.as_deref(), value.as_deref());
             let event = Event { partition, offset: *offset, timestamp, key, value, headers };
-            let found = &mut self.found;
-            self.local.take(place.topic, &event, &mut |result| found.push(result)).map_err(Error::said)?;
+            let found = &mut self.results;
+            self.local.process_event(state.topic, &event, &mut |result| found.push(result)).map_err(Error::other)?;
         }
         Ok(())
     }
 }
 
 /// Returns the offset range of a partition that a query needs.
-async fn range_of(client: &Client, topic: &str, partition: i32, needed: &Needed) -> Result<(i64, i64), Error> {
-    if needed.partition.is_some_and(|wanted| wanted != partition) {
+async fn offset_range(client: &Client, topic: &str, partition: i32, needed: &ReadFilter) -> Result<(i64, i64), Error> {
+    if needed.partition.is_some_and(|required| required != partition) {
         return Ok((0, 0));
     }
     let (mut start, end) = client.offset_range(topic, partition, Isolation::ReadCommitted).await?;
-    if let Some(since) = needed.since {
+    if let Some(since) = needed.min_timestamp_ms {
         start = match client.list_offset(topic, partition, since, Isolation::ReadCommitted).await?.0 {
             // No record is that recent.
             -1 => end,
@@ -266,7 +286,7 @@ async fn range_of(client: &Client, topic: &str, partition: i32, needed: &Needed)
     Ok((start.max(needed.offsets.start), end.min(needed.offsets.end)))
 }
 
-fn show(found: &mut Vec<Found>, rows: &mut impl Sink, limit: usize) -> Result<(), Error> {
+fn emit_results(found: &mut Vec<ResultUpdate>, rows: &mut impl Sink, limit: usize) -> Result<(), Error> {
     for result in found.drain(..) {
         if let Some(row) = result.row
             && rows.count() < limit

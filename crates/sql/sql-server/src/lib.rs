@@ -7,31 +7,31 @@
 //! The cluster's command topic is the only authoritative state. Rows on local disk are copies that can be deleted.
 
 mod clients;
-mod copies;
 mod engine;
 mod error;
 mod feed;
-mod kept;
+mod idle;
+mod materialized;
 mod permissions;
-mod registered;
-mod rest;
-mod running;
+mod query_runner;
+mod registry;
 mod session;
 mod shared;
 mod statements;
+mod stored_state;
 mod threads;
 mod time;
 mod topics;
 
-pub use clients::{answer_postgres, postgres_limits};
+pub use clients::{postgres_limits, serve_postgres};
 pub use engine::{Engine, Entry};
 pub use error::Error;
-pub use feed::{Patience, Sink};
-pub use kept::{StoredQuery, TOPIC};
+pub use feed::{QueryTimeouts, Sink};
+pub use idle::serve;
 pub use permissions::{Authorizer, User};
-pub use registered::{Registered, RemoteRegistry};
-pub use rest::serve;
-pub use running::{Listed, Queries, State};
+pub use query_runner::{Listed, Queries, State};
+pub use registry::{BuiltInRegistry, RemoteRegistry};
 pub use session::Session;
-pub use shared::Changed;
-pub use statements::kept_queries;
+pub use shared::CommandResult;
+pub use statements::read_stored_queries;
+pub use stored_state::{StoredQuery, TOPIC};

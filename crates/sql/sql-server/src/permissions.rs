@@ -4,13 +4,13 @@
 //! statement is executed, and every few seconds while a persistent query runs.
 
 use crate::error::Error;
-use crate::registered::Registered;
+use crate::registry::BuiltInRegistry;
 use authorizer::{Operation, Resource};
 use parking_lot::Mutex;
 use schema_formats::Schema;
-use schema_formats::rest::{Needed, Of};
+use schema_formats::rest::{AclResource, RequiredPermission};
 use serde::{Deserialize, Serialize};
-use sql_planner::{Catalog, FormatError, Persistent, SchemaToRegister, Schemas};
+use sql_planner::{Catalog, FormatError, PersistentQuery, SchemaToRegister, Schemas};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -43,7 +43,7 @@ pub trait Authorizer: Send + Sync {
 pub(crate) struct Permissions {
     pub(crate) user: User,
     pub(crate) authorizer: Arc<dyn Authorizer>,
-    pub(crate) schemas: Arc<Registered>,
+    pub(crate) schemas: Arc<BuiltInRegistry>,
 }
 
 impl Permissions {
@@ -69,21 +69,23 @@ impl Permissions {
     }
 
     /// Requires READ on the query's sources and WRITE on its result topic.
-    pub(crate) fn require_to_run(&self, query: &Persistent) -> Result<(), Error> {
+    pub(crate) fn require_to_run(&self, query: &PersistentQuery) -> Result<(), Error> {
         self.require_read(&query.topics())?;
         self.require(Operation::Write, Resource::topic(&query.into.topic))
     }
 
     /// Requires what the schema registry would require for an operation on `subject`.
     pub(crate) fn require_on_subject(&self, operation: Operation, subject: &str) -> Result<(), Error> {
-        let state = self.schemas.state().map_err(|error| Error::Said(error.into()))?;
-        Needed::on_subject(&state, operation, subject).iter().try_for_each(|needed| self.require_needed(needed))
+        let state = self.schemas.state().map_err(|error| Error::Other(error.into()))?;
+        RequiredPermission::on_subject(&state, operation, subject)
+            .iter()
+            .try_for_each(|needed| self.require_registry_permission(needed))
     }
 
-    fn require_needed(&self, needed: &Needed) -> Result<(), Error> {
-        let choices = needed.any_of.iter().map(|of| match of {
-            Of::Topic(name) => (needed.operation, Resource::topic(name)),
-            Of::Cluster => (needed.operation, Resource::CLUSTER),
+    fn require_registry_permission(&self, needed: &RequiredPermission) -> Result<(), Error> {
+        let choices = needed.any_of.iter().map(|resource| match resource {
+            AclResource::Topic(name) => (needed.operation, Resource::topic(name)),
+            AclResource::Cluster => (needed.operation, Resource::CLUSTER),
         });
         self.require_any(&choices.collect::<Vec<_>>())
     }
@@ -93,9 +95,10 @@ impl Permissions {
     pub(crate) fn restrict(&self, catalog: &mut Catalog) -> BTreeSet<String> {
         let schemas = UserSchemas { permissions: self.clone(), readable: Mutex::default() };
         *catalog = catalog.clone().with_schemas(Arc::new(schemas));
-        let hidden = catalog.sources().filter(|of| !self.allows(Operation::Describe, Resource::topic(&of.topic)));
+        let hidden =
+            catalog.sources().filter(|resource| !self.allows(Operation::Describe, Resource::topic(&resource.topic)));
         let hidden: BTreeSet<String> = hidden.map(|source| source.name.clone()).collect();
-        hidden.iter().for_each(|name| catalog.forget_source(name));
+        hidden.iter().for_each(|name| catalog.remove_source(name));
         hidden
     }
 }
@@ -114,13 +117,13 @@ impl UserSchemas {
 }
 
 impl Schemas for UserSchemas {
-    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
-        let Some(schema) = self.permissions.schemas.by_id(id)? else { return Ok(None) };
+    fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
+        let Some(schema) = self.permissions.schemas.schema_by_id(id)? else { return Ok(None) };
         let readable = match self.readable.lock().entry(id) {
             Entry::Occupied(known) => known.get().clone(),
             Entry::Vacant(unknown) => {
-                let needed = Needed::on_resolved_schema(&self.permissions.schemas.state()?, id);
-                let allowed = needed.iter().try_for_each(|needed| self.permissions.require_needed(needed));
+                let needed = RequiredPermission::on_resolved_schema(&self.permissions.schemas.state()?, id);
+                let allowed = needed.iter().try_for_each(|needed| self.permissions.require_registry_permission(needed));
                 unknown.insert(Ok(allowed.map_err(|error| error.to_string())?)).clone()
             }
         };
@@ -132,8 +135,8 @@ impl Schemas for UserSchemas {
         self.permissions.schemas.latest_id(subject)
     }
 
-    fn id_of(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError> {
+    fn lookup_id(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError> {
         self.require_subject(&schema.subject)?;
-        self.permissions.schemas.id_of(schema)
+        self.permissions.schemas.lookup_id(schema)
     }
 }

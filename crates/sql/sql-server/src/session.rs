@@ -1,29 +1,30 @@
 //! SQL sessions: execute one user's statements in order and run transient queries.
 
-use crate::copies::MaterializedTables;
 use crate::error::Error;
-use crate::feed::{self, Patience, Sink, TransientQueryFeed};
-use crate::kept::{Kept, StoredQuery};
+use crate::feed::{self, QueryTimeouts, Sink, TransientQueryFeed};
+use crate::materialized::MaterializedTables;
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
-use crate::registered::{Registrar, RemoteRegistry};
-use crate::running::State;
-use crate::shared::{Changed, EngineRequest, Shared};
+use crate::query_runner::State;
+use crate::registry::{Registrar, RemoteRegistry};
+use crate::shared::{CommandResult, EngineRequest, EngineShared};
+use crate::stored_state::{StoredQuery, StoredState};
 use crate::time::now_millis;
 use crate::topics::Topics;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, Producer, ProducerOptions, ProducerRecord, TopicMetadata};
 use sql_planner::{
-    Answer, Catalog, Event, Headers, InsertedRecord, Local, Needed, Outcome, Persistent, Source, TopicSettings, Value,
+    Catalog, Event, Headers, InsertedRecord, Local, PersistentQuery, ReadFilter, Source, StatementOutcome,
+    TopicSettings, TransientQuery, Value,
 };
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use streams::{Copied, TableReplica};
+use streams::{TableReplica, TableRow};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 /// Timeout for fetching the sample records from which a topic's columns are inferred.
-const GUESSING_MAX: Duration = Duration::from_secs(10);
+const INFERENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One user's declarations and settings. A session must stay on the runtime of its client.
 #[derive(Clone)]
@@ -33,7 +34,7 @@ pub struct Session {
     /// The Kafka client used on behalf of the user.
     pub client: Client,
     /// Timeouts for transient queries.
-    pub patience: Patience,
+    pub timeouts: QueryTimeouts,
     engine: Option<EngineLink>,
     /// `None` if `client` alone limits what the user can do.
     permissions: Option<Permissions>,
@@ -47,10 +48,10 @@ const INNER_ROWS_MAX: usize = 1_000_000;
 /// A session's link to its engine.
 #[derive(Clone)]
 pub(crate) struct EngineLink {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) asks: mpsc::Sender<EngineRequest>,
+    pub(crate) shared: Arc<EngineShared>,
+    pub(crate) request_tx: mpsc::Sender<EngineRequest>,
     /// The state that the session's catalog was built from, and when it was built.
-    pub(crate) known: Option<(Arc<Kept>, Instant)>,
+    pub(crate) cached_state: Option<(Arc<StoredState>, Instant)>,
     /// Incremented whenever the session's declarations are refreshed.
     pub(crate) version: u64,
 }
@@ -58,8 +59,8 @@ pub(crate) struct EngineLink {
 impl Session {
     /// Creates a standalone session, whose declarations exist only in this process.
     #[must_use]
-    pub fn new(client: Client, catalog: Catalog, patience: Patience) -> Session {
-        Session { catalog, client, patience, engine: None, permissions: None, registry: None }
+    pub fn new(client: Client, catalog: Catalog, timeouts: QueryTimeouts) -> Session {
+        Session { catalog, client, timeouts, engine: None, permissions: None, registry: None }
     }
 
     /// Uses a remote schema registry for the streams and tables declared from now on.
@@ -74,8 +75,8 @@ impl Session {
         Topics { client: &self.client, registrar, permissions: self.permissions.as_ref() }
     }
 
-    pub(crate) fn of_engine(client: Client, catalog: Catalog, patience: Patience, engine: EngineLink) -> Session {
-        Session { catalog, client, patience, engine: Some(engine), permissions: None, registry: None }
+    pub(crate) fn for_engine(client: Client, catalog: Catalog, timeouts: QueryTimeouts, engine: EngineLink) -> Session {
+        Session { catalog, client, timeouts, engine: Some(engine), permissions: None, registry: None }
     }
 
     /// Returns the cluster's persistent queries that the user may see, with their states.
@@ -93,13 +94,14 @@ impl Session {
     /// # Errors
     ///
     /// Fails if the statement is rejected or a request to the cluster fails.
-    pub async fn execute(&mut self, statement: &str) -> Result<Outcome, Error> {
+    pub async fn execute(&mut self, statement: &str) -> Result<StatementOutcome, Error> {
         self.refresh().await;
         loop {
             match self.catalog.execute(statement) {
-                Err(refused) => match &refused.missing {
-                    Some(name) if guess(&mut self.catalog, &self.client, self.permissions.as_ref(), name).await? => {}
-                    _ => return Err(refused.into()),
+                Err(error) => match &error.missing_source {
+                    Some(name)
+                        if infer_stream(&mut self.catalog, &self.client, self.permissions.as_ref(), name).await? => {}
+                    _ => return Err(error.into()),
                 },
                 outcome => return Ok(outcome?),
             }
@@ -109,16 +111,16 @@ impl Session {
     /// Updates the catalog with the declarations made by other sessions.
     pub(crate) async fn refresh(&mut self) {
         let Some(engine) = &mut self.engine else { return };
-        let kept = engine.shared.kept().await;
-        let holds = |since: &Instant| self.permissions.is_none() || since.elapsed() < RECHECK_INTERVAL;
-        if engine.known.as_ref().is_some_and(|(known, since)| Arc::ptr_eq(known, &kept) && holds(since)) {
+        let stored = engine.shared.stored_state().await;
+        let is_fresh = |since: &Instant| self.permissions.is_none() || since.elapsed() < RECHECK_INTERVAL;
+        if engine.cached_state.as_ref().is_some_and(|(known, since)| Arc::ptr_eq(known, &stored) && is_fresh(since)) {
             return;
         }
-        self.catalog = kept.catalog.with_settings_of(&self.catalog);
+        self.catalog = stored.catalog.with_settings_of(&self.catalog);
         if let Some(permissions) = &self.permissions {
             permissions.restrict(&mut self.catalog);
         }
-        engine.known = Some((kept, Instant::now()));
+        engine.cached_state = Some((stored, Instant::now()));
         engine.version += 1;
     }
 
@@ -131,14 +133,14 @@ impl Session {
     pub(crate) fn for_user(mut self, user: User) -> Session {
         if let Some(engine) = &mut self.engine {
             self.permissions = engine.shared.permissions(user);
-            engine.known = None;
+            engine.cached_state = None;
         }
         self
     }
 
     /// Requires READ on every topic of a query.
-    pub(crate) fn authorize(&self, answer: &Answer) -> Result<(), Error> {
-        self.permissions.as_ref().map_or(Ok(()), |permissions| permissions.require_read(&answer.topics()))
+    pub(crate) fn authorize(&self, query: &TransientQuery) -> Result<(), Error> {
+        self.permissions.as_ref().map_or(Ok(()), |permissions| permissions.require_read(&query.topics()))
     }
 
     /// Submits a statement that changes the cluster's SQL state to the engine.
@@ -146,14 +148,14 @@ impl Session {
     /// # Errors
     ///
     /// Fails if the statement is rejected or the session has no engine.
-    pub async fn change(&self, statement: &str) -> Result<Changed, Error> {
-        let stopping = || Error::said("the engine is stopping");
-        let engine = self.engine.as_ref().ok_or_else(|| Error::said("only a SQL engine can persist statements"))?;
-        let (reply, answer) = oneshot::channel();
+    pub async fn change(&self, statement: &str) -> Result<CommandResult, Error> {
+        let stopping = || Error::other("the engine is stopping");
+        let engine = self.engine.as_ref().ok_or_else(|| Error::other("only a SQL engine can persist statements"))?;
+        let (reply, query) = oneshot::channel();
         let (session, permissions) = (self.catalog.clone(), self.permissions.clone());
-        let ask = EngineRequest { statement: statement.to_owned(), session, permissions, reply };
-        engine.asks.send(ask).await.map_err(|_| stopping())?;
-        answer.await.map_err(|_| stopping())?
+        let request = EngineRequest { statement: statement.to_owned(), session, permissions, reply };
+        engine.request_tx.send(request).await.map_err(|_| stopping())?;
+        query.await.map_err(|_| stopping())?
     }
 
     /// Runs a transient query and passes its rows to `rows`.
@@ -161,47 +163,53 @@ impl Session {
     /// # Errors
     ///
     /// Fails if the topics cannot be read or the sink stops accepting rows.
-    pub async fn answer(&self, answer: &Arc<Answer>, rows: &mut impl Sink) -> Result<(), Error> {
-        self.authorize(answer)?;
-        self.answer_closed(&self.close(answer).await?, rows).await
+    pub async fn run_query(&self, query: &Arc<TransientQuery>, rows: &mut impl Sink) -> Result<(), Error> {
+        self.authorize(query)?;
+        self.run_resolved_query(&self.close(query).await?, rows).await
     }
 
     /// Evaluates the subqueries of a query and substitutes their rows.
-    fn close<'a>(&'a self, answer: &'a Arc<Answer>) -> Pin<Box<dyn Future<Output = Result<Arc<Answer>, Error>> + 'a>> {
+    fn close<'a>(
+        &'a self,
+        query: &'a Arc<TransientQuery>,
+    ) -> Pin<Box<dyn Future<Output = Result<Arc<TransientQuery>, Error>> + 'a>> {
         Box::pin(async move {
-            if answer.inner().is_empty() {
-                return Ok(Arc::clone(answer));
+            if query.inner().is_empty() {
+                return Ok(Arc::clone(query));
             }
             let mut known = Vec::new();
-            for inner in answer.inner() {
+            for inner in query.inner() {
                 let mut rows = SubqueryRows(Vec::new());
-                self.answer_closed(&self.close(inner).await?, &mut rows).await?;
+                self.run_resolved_query(&self.close(inner).await?, &mut rows).await?;
                 known.push(rows.0);
             }
-            Ok(Arc::new(answer.knowing(known)?))
+            Ok(Arc::new(query.with_subquery_results(known)?))
         })
     }
 
-    async fn answer_closed(&self, answer: &Arc<Answer>, rows: &mut impl Sink) -> Result<(), Error> {
-        if let Some((copy, needed)) = self.copy_for(answer).await? {
-            look_up(answer, &needed, &copy, rows)?;
+    async fn run_resolved_query(&self, query: &Arc<TransientQuery>, rows: &mut impl Sink) -> Result<(), Error> {
+        if let Some((copy, needed)) = self.materialized_table_for(query).await? {
+            lookup_key(query, &needed, &copy, rows)?;
         } else {
-            let starts_late = self.catalog.setting("auto.offset.reset") == Some("latest") && answer.follows;
-            TransientQueryFeed::new(&self.client, answer, starts_late).await?.run(rows, self.patience).await?;
+            let starts_late = self.catalog.setting("auto.offset.reset") == Some("latest") && query.is_push;
+            TransientQueryFeed::new(&self.client, query, starts_late).await?.run(rows, self.timeouts).await?;
         }
         rows.flush().await
     }
 
     /// Returns the materialized table that can serve the query, if it is a key lookup.
-    async fn copy_for(&self, answer: &Answer) -> Result<Option<(Arc<TableReplica>, Needed)>, Error> {
-        let Some(engine) = self.engine.as_ref().filter(|_| !answer.follows) else { return Ok(None) };
-        let [needed] = &answer.needs()[..] else { return Ok(None) };
+    async fn materialized_table_for(
+        &self,
+        query: &TransientQuery,
+    ) -> Result<Option<(Arc<TableReplica>, ReadFilter)>, Error> {
+        let Some(engine) = self.engine.as_ref().filter(|_| !query.is_push) else { return Ok(None) };
+        let [needed] = &query.read_filters()[..] else { return Ok(None) };
         let table = &needed.source;
         if needed.keys.is_none() || !table.is_table || table.has_headers() {
             return Ok(None);
         }
-        let copies: &MaterializedTables = &engine.shared.copies;
-        Ok(copies.of(table).await?.map(|copy| (copy, needed.clone())))
+        let copies: &MaterializedTables = &engine.shared.materialized;
+        Ok(copies.get_or_materialize(table).await?.map(|copy| (copy, needed.clone())))
     }
 
     /// Plans `PRINT` as a push query over a topic, and returns it with the session to run it in.
@@ -209,26 +217,26 @@ impl Session {
     /// # Errors
     ///
     /// Fails if the topic does not exist.
-    pub async fn print(
+    pub async fn plan_print(
         &self,
         topic: &str,
         from_beginning: bool,
         limit: Option<usize>,
-    ) -> Result<(Session, Arc<Answer>), Error> {
+    ) -> Result<(Session, Arc<TransientQuery>), Error> {
         let mut session = Session { engine: None, ..self.clone() };
         let found = find_topic(&self.client, topic).await?;
-        let found = found.ok_or_else(|| Error::said(format!("there is no topic {topic}; SHOW TOPICS lists them")))?;
+        let found = found.ok_or_else(|| Error::other(format!("there is no topic {topic}; SHOW TOPICS lists them")))?;
         let topic = &found.name;
-        let samples = feed::newest(&self.client, &found, GUESSING_MAX).await?;
+        let samples = feed::sample_latest(&self.client, &found, INFERENCE_TIMEOUT).await?;
         let samples: Vec<sql_planner::Sample<'_>> =
             samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
-        session.catalog.guess(topic, topic, &samples)?;
+        session.catalog.infer_stream(topic, topic, &samples)?;
         session.catalog.set("auto.offset.reset", if from_beginning { "earliest" } else { "latest" });
         let limit = limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
         let query = format!("SELECT ROWTIME, ROWPARTITION, ROWOFFSET, * FROM `{topic}` EMIT CHANGES{limit}");
         match session.catalog.execute(&query)? {
-            Outcome::Answer(answer) => Ok((session, answer)),
-            _ => Err(Error::said("internal error: SELECT did not return a result set")),
+            StatementOutcome::Transient(transient) => Ok((session, transient)),
+            _ => Err(Error::other("internal error: SELECT did not return a result set")),
         }
     }
 
@@ -255,11 +263,11 @@ impl Session {
     /// # Errors
     ///
     /// Fails if the cluster rejects the request.
-    pub async fn make_topic(&self, source: &Source) -> Result<(), Error> {
+    pub async fn prepare_topic(&self, source: &Source) -> Result<(), Error> {
         if source.topic_settings == TopicSettings::default() {
             return Ok(());
         }
-        self.topics().prepare_declared(source).await
+        self.topics().prepare_source_topic(source).await
     }
 
     /// Creates a query's output topic, by default with as many partitions as its largest source.
@@ -267,8 +275,8 @@ impl Session {
     /// # Errors
     ///
     /// Fails if the cluster rejects the request or a source topic does not exist.
-    pub async fn make_written_topic(&self, query: &Persistent) -> Result<(), Error> {
-        self.topics().prepare_result(query).await
+    pub async fn create_output_topic(&self, query: &PersistentQuery) -> Result<(), Error> {
+        self.topics().prepare_result_topic(query).await
     }
 }
 
@@ -278,7 +286,7 @@ struct SubqueryRows(Vec<Vec<Value>>);
 impl Sink for SubqueryRows {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         if self.0.len() == INNER_ROWS_MAX {
-            return Err(Error::said(format!(
+            return Err(Error::other(format!(
                 "a query used as a list returned more than {INNER_ROWS_MAX} rows; use JOIN (SELECT ..) q ON .."
             )));
         }
@@ -305,7 +313,7 @@ async fn find_topic(client: &Client, name: &str) -> Result<Option<TopicMetadata>
 
 /// Declares a stream over a topic, inferring columns from its most recent records. Returns false if there is no such
 /// topic.
-pub(crate) async fn guess(
+pub(crate) async fn infer_stream(
     catalog: &mut Catalog,
     client: &Client,
     permissions: Option<&Permissions>,
@@ -318,22 +326,27 @@ pub(crate) async fn guess(
         }
         permissions.require(Operation::Read, Resource::topic(&topic.name))?;
     }
-    let samples = feed::newest(client, &topic, GUESSING_MAX).await?;
+    let samples = feed::sample_latest(client, &topic, INFERENCE_TIMEOUT).await?;
     if samples.is_empty() {
-        return Err(Error::said(format!("cannot infer columns: {} has no records", topic.name)));
+        return Err(Error::other(format!("cannot infer columns: {} has no records", topic.name)));
     }
     let samples: Vec<sql_planner::Sample<'_>> =
         samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
-    catalog.guess(name, &topic.name, &samples)?;
+    catalog.infer_stream(name, &topic.name, &samples)?;
     Ok(true)
 }
 
 /// Serves a key lookup from a materialized table.
-fn look_up(answer: &Arc<Answer>, needed: &Needed, copy: &TableReplica, rows: &mut impl Sink) -> Result<(), Error> {
-    let mut local = Local::new(answer).map_err(Error::said)?;
+fn lookup_key(
+    query: &Arc<TransientQuery>,
+    needed: &ReadFilter,
+    copy: &TableReplica,
+    rows: &mut impl Sink,
+) -> Result<(), Error> {
+    let mut local = Local::new(query).map_err(Error::other)?;
     let topic = local.topic(&needed.source.topic).expect("the query reads this topic");
     let (mut found, headers) = (Vec::new(), Headers::default());
-    let mut take = |row: &Copied| {
+    let mut take = |row: &TableRow| {
         let event = Event {
             partition: row.partition,
             offset: row.offset,
@@ -342,11 +355,11 @@ fn look_up(answer: &Arc<Answer>, needed: &Needed, copy: &TableReplica, rows: &mu
             value: Some(&row.value),
             headers: &headers,
         };
-        local.take(topic, &event, &mut |result| found.push(result)).map_err(Error::said)
+        local.process_event(topic, &event, &mut |result| found.push(result)).map_err(Error::other)
     };
     for key in needed.keys.iter().flatten() {
         copy.rows(key, needed.source.window_bytes()).iter().try_for_each(&mut take)?;
     }
-    local.finish(&mut |result| found.push(result)).map_err(Error::said)?;
-    answer.finish(found).iter().try_for_each(|row| rows.push(row))
+    local.flush(&mut |result| found.push(result)).map_err(Error::other)?;
+    query.final_rows(found).iter().try_for_each(|row| rows.push(row))
 }

@@ -1,11 +1,11 @@
 //! The state that the threads of an engine share, and the requests to change it.
 
-use crate::copies::MaterializedTables;
 use crate::error::Error;
-use crate::kept::{Kept, StoredQuery};
+use crate::materialized::MaterializedTables;
 use crate::permissions::{Authorizer, Permissions, User};
-use crate::registered::Registered;
-use crate::running::State;
+use crate::query_runner::State;
+use crate::registry::BuiltInRegistry;
+use crate::stored_state::{StoredQuery, StoredState};
 use parking_lot::Mutex;
 use schema_registry::Cluster;
 use sql_planner::{Catalog, Schemas};
@@ -19,12 +19,12 @@ pub(crate) struct EngineRequest {
     /// The submitting session's catalog, which supplies its settings.
     pub(crate) session: Catalog,
     pub(crate) permissions: Option<Permissions>,
-    pub(crate) reply: oneshot::Sender<Result<Changed, Error>>,
+    pub(crate) reply: oneshot::Sender<Result<CommandResult, Error>>,
 }
 
 /// The result of a statement that changed the cluster's SQL state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Changed {
+pub struct CommandResult {
     /// The command ID in ksqlDB's format, such as `stream/RIDES/create`.
     pub command: String,
     /// A status message for the user.
@@ -32,50 +32,51 @@ pub struct Changed {
     /// The ID of the query that was started, if any.
     pub query: Option<String>,
     /// The command sequence number, which increases with each change.
-    pub number: i64,
+    pub sequence_number: i64,
 }
 
 /// Engine state shared by all threads.
-pub(crate) struct Shared {
+pub(crate) struct EngineShared {
     pub(crate) cluster: Cluster,
-    pub(crate) copies: MaterializedTables,
-    pub(crate) registered: Arc<Registered>,
+    pub(crate) materialized: MaterializedTables,
+    pub(crate) registry: Arc<BuiltInRegistry>,
     pub(crate) authorizer: Option<Arc<dyn Authorizer>>,
     /// The replayed command topic. `None` until it has been loaded.
-    pub(crate) kept: watch::Sender<Option<Arc<Kept>>>,
+    pub(crate) stored_state: watch::Sender<Option<Arc<StoredState>>>,
     pub(crate) states: Mutex<BTreeMap<String, watch::Receiver<State>>>,
 }
 
-impl Shared {
+impl EngineShared {
     pub(crate) fn schemas(&self) -> Arc<dyn Schemas> {
-        Arc::clone(&self.registered) as Arc<dyn Schemas>
+        Arc::clone(&self.registry) as Arc<dyn Schemas>
     }
 
     /// Returns the permissions of `user`, or `None` if the cluster has no authorizer.
     pub(crate) fn permissions(&self, user: User) -> Option<Permissions> {
-        Some(Permissions { user, authorizer: self.authorizer.clone()?, schemas: Arc::clone(&self.registered) })
+        Some(Permissions { user, authorizer: self.authorizer.clone()?, schemas: Arc::clone(&self.registry) })
     }
 
-    pub(crate) fn publish(&self, kept: &Kept) {
-        self.copies.retain(|declaration| kept.catalog.sources().any(|source| source.declaration() == declaration));
-        self.kept.send_replace(Some(Arc::new(kept.clone())));
+    pub(crate) fn publish(&self, stored: &StoredState) {
+        self.materialized
+            .retain(|declaration| stored.catalog.sources().any(|source| source.declaration() == declaration));
+        self.stored_state.send_replace(Some(Arc::new(stored.clone())));
     }
 
     /// Returns the replayed command topic, waiting until it has been loaded.
-    pub(crate) async fn kept(&self) -> Arc<Kept> {
-        let mut kept = self.kept.subscribe();
-        let read = kept.wait_for(Option::is_some).await.map(|kept| kept.clone());
+    pub(crate) async fn stored_state(&self) -> Arc<StoredState> {
+        let mut stored = self.stored_state.subscribe();
+        let read = stored.wait_for(Option::is_some).await.map(|stored| stored.clone());
         read.ok().flatten().expect("the sender is alive and the awaited value is set")
     }
 
     /// Returns the persistent queries, each with its state in this process.
     pub(crate) async fn queries(&self) -> Vec<(Arc<StoredQuery>, State)> {
-        let kept = self.kept().await;
+        let stored = self.stored_state().await;
         let states = self.states.lock();
         let state = |query: &Arc<StoredQuery>| {
-            let own = if query.is_paused { State::Paused } else { State::Running };
-            states.get(&query.id).map_or(own, |state| state.borrow().clone())
+            let initial_state = if query.is_paused { State::Paused } else { State::Running };
+            states.get(&query.id).map_or(initial_state, |state| state.borrow().clone())
         };
-        kept.queries.values().map(|query| (Arc::clone(query), state(query))).collect()
+        stored.queries.values().map(|query| (Arc::clone(query), state(query))).collect()
     }
 }

@@ -4,17 +4,17 @@
 //! transactional ID, which fences all other writers, and reads the topic to its end. Each statement is therefore
 //! validated against all earlier ones, as in the schema registry.
 
-mod decide;
+mod plan_change;
 
 use crate::error::Error;
-use crate::kept::{Kept, Record, StoredQuery, TOPIC};
-use crate::shared::{Changed, EngineRequest, Shared};
+use crate::shared::{CommandResult, EngineRequest, EngineShared};
+use crate::stored_state::{Record, StoredQuery, StoredState, TOPIC};
 use crate::time::now_millis;
 use client::{
-    Admin, Client, Fold, PartitionRecords, Producer, ProducerOptions, ProducerRecord, StateTopic, TransactionOptions,
-    read_state,
+    Admin, Client, PartitionRecords, Producer, ProducerOptions, ProducerRecord, ReplayState, StateTopic,
+    TransactionOptions, read_state,
 };
-use decide::PlannedChange;
+use plan_change::PlannedChange;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -25,37 +25,37 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Timeout for a statement, regardless of the cluster's health.
-const PATIENCE: Duration = Duration::from_secs(20);
-const PAUSE: Duration = Duration::from_millis(100);
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Transactional ID shared by all engines of a cluster.
 const TRANSACTIONAL_ID: &str = "thalweg-sql";
 
 /// The reason why a change was not applied.
 enum Failed {
     /// A permanent failure.
-    Refused(Error),
+    Permanent(Error),
     /// A retriable failure: another engine fenced this one, or the cluster was unavailable.
-    Interrupted(Error),
+    Retriable(Error),
 }
 
 impl<E: Into<Error>> From<E> for Failed {
     fn from(error: E) -> Failed {
-        Failed::Refused(error.into())
+        Failed::Permanent(error.into())
     }
 }
 
 pub(crate) struct CommandTopic {
     log: StateTopic,
-    shared: Arc<Shared>,
-    state: RefCell<Kept>,
+    shared: Arc<EngineShared>,
+    state: RefCell<StoredState>,
     /// The transactional producer, reused until another engine fences it.
     producer: RefCell<Option<Rc<Producer>>>,
 }
 
 impl CommandTopic {
-    pub(crate) fn new(client: Client, shared: Arc<Shared>) -> Rc<CommandTopic> {
+    pub(crate) fn new(client: Client, shared: Arc<EngineShared>) -> Rc<CommandTopic> {
         Rc::new(CommandTopic {
-            state: RefCell::new(Kept::new(shared.schemas())),
+            state: RefCell::new(StoredState::new(shared.schemas())),
             log: StateTopic::new(client, TOPIC),
             shared,
             producer: RefCell::default(),
@@ -63,70 +63,74 @@ impl CommandTopic {
     }
 
     /// Returns a receiver for the read position, which changes whenever the state does.
-    pub(crate) fn positions(&self) -> watch::Receiver<i64> {
-        self.log.positions()
+    pub(crate) fn watch_position(&self) -> watch::Receiver<i64> {
+        self.log.watch_position()
     }
 
     /// Consumes the command topic indefinitely.
-    pub(crate) async fn follow(self: Rc<Self>) {
-        self.log.follow(&*self).await;
+    pub(crate) async fn consume(self: Rc<Self>) {
+        self.log.replay_forever(&*self).await;
     }
 
-    async fn wait_for(&self, end: i64) -> Result<(), Failed> {
-        let late = || Failed::Refused(Error::said(format!("{TOPIC} cannot be read: check the log and try again")));
-        self.log.wait_for(end, PATIENCE).await.then_some(()).ok_or_else(late)
+    async fn wait_for_offset(&self, end: i64) -> Result<(), Failed> {
+        let late = || Failed::Permanent(Error::other(format!("{TOPIC} cannot be read: check the log and try again")));
+        self.log.wait_until_applied(end, STATEMENT_TIMEOUT).await.then_some(()).ok_or_else(late)
     }
 
     /// Applies a statement, retrying until the timeout if it is interrupted.
-    pub(crate) async fn change(&self, ask: &EngineRequest) -> Result<Changed, Error> {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) async fn change(&self, request: &EngineRequest) -> Result<CommandResult, Error> {
+        let deadline = Instant::now() + STATEMENT_TIMEOUT;
         let mut unsure = None;
         loop {
-            match self.attempt(ask, &mut unsure).await {
+            match self.try_apply(request, &mut unsure).await {
                 Ok(changed) => return Ok(changed),
-                Err(Failed::Interrupted(error)) if Instant::now() < deadline => {
+                Err(Failed::Retriable(error)) if Instant::now() < deadline => {
                     tracing::debug!(%error, "statement interrupted; retrying");
                     self.producer.replace(None);
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                 }
-                Err(Failed::Refused(error) | Failed::Interrupted(error)) => return Err(error),
+                Err(Failed::Permanent(error) | Failed::Retriable(error)) => return Err(error),
             }
         }
     }
 
     /// Makes one attempt to apply a statement. `unsure` holds the offset and response of an earlier write whose commit
     /// was not acknowledged.
-    async fn attempt(&self, ask: &EngineRequest, unsure: &mut Option<(i64, Changed)>) -> Result<Changed, Failed> {
-        self.wait_for(0).await?;
-        let producer = self.take_over().await.map_err(|error| Failed::Interrupted(error.into()))?;
-        let end = self.log.end().await.map_err(|error| Failed::Interrupted(error.into()))?;
-        self.wait_for(end).await?;
-        if let Some((offset, changed)) = unsure.take()
+    async fn try_apply(
+        &self,
+        request: &EngineRequest,
+        unsure: &mut Option<(i64, CommandResult)>,
+    ) -> Result<CommandResult, Failed> {
+        self.wait_for_offset(0).await?;
+        let producer = self.acquire_producer().await.map_err(|error| Failed::Retriable(error.into()))?;
+        let end = self.log.end().await.map_err(|error| Failed::Retriable(error.into()))?;
+        self.wait_for_offset(end).await?;
+        if let Some((offset, result)) = unsure.take()
             && self.log.has(offset)
         {
-            return Ok(changed);
+            return Ok(result);
         }
-        let kept = self.state.borrow().clone();
-        let PlannedChange { records, changed, topic_gone } = self.decide(&kept, ask, end).await?;
+        let stored = self.state.borrow().clone();
+        let PlannedChange { records, result, topic_to_delete } = self.plan_change(&stored, request, end).await?;
         if !records.is_empty() {
-            let written = write(&producer, &records, |offset| *unsure = Some((offset, changed.clone()))).await;
-            let last = written.map_err(|error| Failed::Interrupted(error.into()))?;
-            self.wait_for(last + 1).await?;
+            let written = write(&producer, &records, |offset| *unsure = Some((offset, result.clone()))).await;
+            let last = written.map_err(|error| Failed::Retriable(error.into()))?;
+            self.wait_for_offset(last + 1).await?;
         }
-        if let Some(topic) = topic_gone {
+        if let Some(topic) = topic_to_delete {
             Admin::new(self.log.client().clone()).delete_topic(&topic).await?;
         }
-        Ok(changed)
+        Ok(result)
     }
 
-    async fn take_over(&self) -> Result<Rc<Producer>, client::Error> {
+    async fn acquire_producer(&self) -> Result<Rc<Producer>, client::Error> {
         if let Some(producer) = &*self.producer.borrow() {
             return Ok(Rc::clone(producer));
         }
-        let transactional = TransactionOptions { id: TRANSACTIONAL_ID.to_owned(), timeout: PATIENCE };
+        let transactional = TransactionOptions { id: TRANSACTIONAL_ID.to_owned(), timeout: STATEMENT_TIMEOUT };
         let options = ProducerOptions {
             linger: Duration::ZERO,
-            delivery_timeout: PATIENCE,
+            delivery_timeout: STATEMENT_TIMEOUT,
             transactional: Some(transactional),
             ..ProducerOptions::default()
         };
@@ -136,12 +140,12 @@ impl CommandTopic {
     }
 }
 
-impl Fold for CommandTopic {
-    fn begin_anew(&self) {
-        *self.state.borrow_mut() = Kept::new(self.shared.schemas());
+impl ReplayState for CommandTopic {
+    fn reset(&self) {
+        *self.state.borrow_mut() = StoredState::new(self.shared.schemas());
     }
 
-    fn take(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, client::Error> {
+    fn apply(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, client::Error> {
         let (mut state, mut committed) = (self.state.borrow_mut(), BTreeSet::new());
         records.for_each(&mut |record| {
             if let Some(key) = record.key {
@@ -153,7 +157,7 @@ impl Fold for CommandTopic {
         Ok(committed)
     }
 
-    fn on_read(&self) {
+    fn on_caught_up(&self) {
         self.shared.publish(&self.state.borrow());
     }
 }
@@ -161,7 +165,7 @@ impl Fold for CommandTopic {
 /// Writes records in one transaction and returns the offset of the last one. Calls `sent` with that offset before
 /// committing.
 async fn write(producer: &Producer, records: &[Record], sent: impl FnOnce(i64)) -> Result<i64, client::Error> {
-    producer.begin()?;
+    producer.begin_transaction()?;
     let mut last = None;
     for (key, value) in records {
         let record = ProducerRecord {
@@ -185,7 +189,7 @@ async fn write(producer: &Producer, records: &[Record], sent: impl FnOnce(i64)) 
 /// # Errors
 ///
 /// Fails if the topic cannot be read.
-pub async fn kept_queries(client: &Client) -> Result<Vec<StoredQuery>, client::Error> {
+pub async fn read_stored_queries(client: &Client) -> Result<Vec<StoredQuery>, client::Error> {
     let mut queries = BTreeMap::new();
     let mut take = |records: &PartitionRecords| {
         records.for_each(&mut |record| {

@@ -12,10 +12,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, LocalSet};
 
 /// Maximum number of jobs queued while a thread's client is still connecting.
-const WAITING_MAX: usize = 1_000;
+const MAX_QUEUED_JOBS: usize = 1_000;
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Maximum time for jobs to finish at shutdown.
-const ENDING_MAX: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Job = Box<dyn FnOnce(Client) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
@@ -52,7 +52,7 @@ impl Spawner {
         let least = self.0.iter().min_by_key(|queue| queue.count.load(Ordering::Relaxed));
         let Queue { jobs, count } = least.expect("there is at least one thread");
         count.fetch_add(1, Ordering::Relaxed);
-        let done = Done(Arc::clone(count));
+        let done = JobGuard(Arc::clone(count));
         let job = move |client: Client| -> Pin<Box<dyn Future<Output = ()>>> {
             Box::pin(async move {
                 job(client).await;
@@ -64,9 +64,9 @@ impl Spawner {
 }
 
 /// Guard that decrements the job count when a job finishes or is canceled.
-struct Done(Arc<AtomicUsize>);
+struct JobGuard(Arc<AtomicUsize>);
 
-impl Drop for Done {
+impl Drop for JobGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -84,7 +84,7 @@ impl QueryThreadPool {
         let stop = watch::Sender::new(false);
         let (mut queues, mut threads) = (Vec::new(), Vec::new());
         for _ in 0..count.max(1) {
-            let (jobs, waiting) = mpsc::channel(WAITING_MAX);
+            let (jobs, waiting) = mpsc::channel(MAX_QUEUED_JOBS);
             queues.push(Queue { jobs, count: Arc::default() });
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let (cluster, stopped) = (cluster.clone(), stop.subscribe());
@@ -99,7 +99,7 @@ impl QueryThreadPool {
     }
 
     /// Returns a receiver that becomes true when the threads must stop.
-    pub(crate) fn stopped(&self) -> watch::Receiver<bool> {
+    pub(crate) fn stop_signal(&self) -> watch::Receiver<bool> {
         self.stop.subscribe()
     }
 }
@@ -141,7 +141,7 @@ async fn run(cluster: Cluster, mut jobs: mpsc::Receiver<Job>, mut stop: watch::R
             report(ended);
         }
     };
-    if tokio::time::timeout(ENDING_MAX, rest).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, rest).await.is_err() {
         tracing::warn!("timed out stopping queries; other instances resume from the last commit");
     }
 }

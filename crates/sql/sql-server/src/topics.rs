@@ -2,10 +2,10 @@
 
 use crate::error::Error;
 use crate::permissions::Permissions;
-use crate::registered::Registrar;
+use crate::registry::Registrar;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, ClusterMetadata, ConfigResource, NewTopic};
-use sql_planner::{Persistent, Source, TopicSettings};
+use sql_planner::{PersistentQuery, Source, TopicSettings};
 
 /// Prepares topics for statements.
 pub(crate) struct Topics<'a> {
@@ -17,7 +17,7 @@ pub(crate) struct Topics<'a> {
 
 impl Topics<'_> {
     /// Prepares the topic of `CREATE STREAM` or `CREATE TABLE`. Without `PARTITIONS` it must exist already.
-    pub(crate) async fn prepare_declared(&self, source: &Source) -> Result<(), Error> {
+    pub(crate) async fn prepare_source_topic(&self, source: &Source) -> Result<(), Error> {
         let (name, is_owned) = (&source.topic, source.topic_settings.partitions.is_some());
         if let Some(permissions) = self.permissions {
             let topic = Resource::topic(name);
@@ -25,14 +25,14 @@ impl Topics<'_> {
         }
         let metadata = self.client.refresh_topics(&[name]).await?;
         if !is_owned && !metadata.topics.contains_key(name) {
-            return Err(Error::said(format!("there is no topic {name}; add PARTITIONS = 1 to create it")));
+            return Err(Error::other(format!("there is no topic {name}; add PARTITIONS = 1 to create it")));
         }
         if is_owned {
             self.authorize_schemas(source)?;
         }
-        self.ensure(&metadata, source, TopicSettings::default()).await?;
+        self.ensure_topic(&metadata, source, TopicSettings::default()).await?;
         // A statement without PARTITIONS only describes what other applications write.
-        for schema in source.written_schemas().filter(|_| is_owned) {
+        for schema in source.writer_schemas().filter(|_| is_owned) {
             self.registrar.register_if_absent(schema).await?;
         }
         Ok(())
@@ -40,20 +40,20 @@ impl Topics<'_> {
 
     /// Prepares the result topic of a query. It inherits the highest partition count and replication factor of the
     /// sources, unless the statement sets them.
-    pub(crate) async fn prepare_result(&self, query: &Persistent) -> Result<(), Error> {
+    pub(crate) async fn prepare_result_topic(&self, query: &PersistentQuery) -> Result<(), Error> {
         self.permissions.map_or(Ok(()), |permissions| permissions.require_to_run(query))?;
         self.authorize_schemas(&query.into)?;
         let sources = query.topics();
         let names: Vec<&str> = sources.iter().chain([&query.into.topic]).map(String::as_str).collect();
         let metadata = self.client.refresh_topics(&names).await?;
         if let Some(missing) = sources.iter().find(|name| !metadata.topics.contains_key(*name)) {
-            return Err(Error::said(format!("there is no topic {missing}, which this query reads; create it first")));
+            return Err(Error::other(format!("there is no topic {missing}, which this query reads; create it first")));
         }
         let is_insert = query.kind == "INSERTQUERY";
         if !is_insert || !metadata.topics.contains_key(&query.into.topic) {
-            self.ensure(&metadata, &query.into, settings_of(&metadata, &sources)).await?;
+            self.ensure_topic(&metadata, &query.into, max_topic_settings(&metadata, &sources)).await?;
         }
-        for schema in query.into.written_schemas() {
+        for schema in query.into.writer_schemas() {
             match is_insert {
                 true => self.registrar.register_if_absent(schema).await?,
                 false => self.registrar.register(schema).await?,
@@ -64,14 +64,19 @@ impl Topics<'_> {
 
     fn authorize_schemas(&self, source: &Source) -> Result<(), Error> {
         let Some(permissions) = self.permissions else { return Ok(()) };
-        source.written_schemas().try_for_each(|one| permissions.require_on_subject(Operation::Write, &one.subject))
+        source.writer_schemas().try_for_each(|one| permissions.require_on_subject(Operation::Write, &one.subject))
     }
 
     /// Creates the topic of `source`, or checks that the existing one has the settings that the statement names.
-    async fn ensure(&self, metadata: &ClusterMetadata, source: &Source, inherited: TopicSettings) -> Result<(), Error> {
-        let (name, wanted) = (&source.topic, source.topic_settings);
+    async fn ensure_topic(
+        &self,
+        metadata: &ClusterMetadata,
+        source: &Source,
+        inherited: TopicSettings,
+    ) -> Result<(), Error> {
+        let (name, requested) = (&source.topic, source.topic_settings);
         if metadata.topics.contains_key(name) {
-            return self.check_existing(metadata, name, wanted).await;
+            return self.check_existing(metadata, name, requested).await;
         }
         if let Some(permissions) = self.permissions {
             let create = [Resource::topic(name), Resource::CLUSTER].map(|resource| (Operation::Create, resource));
@@ -79,11 +84,11 @@ impl Topics<'_> {
         }
         let is_compacted = source.is_table && source.windowing().is_none();
         let policy = is_compacted.then(|| ("cleanup.policy".to_owned(), "compact".to_owned()));
-        let retention = wanted.retention_ms.map(|millis| ("retention.ms".to_owned(), millis.to_string()));
+        let retention = requested.retention_ms.map(|millis| ("retention.ms".to_owned(), millis.to_string()));
         let topic = NewTopic {
             name: name.clone(),
-            partitions: wanted.partitions.or(inherited.partitions),
-            replication_factor: wanted.replicas.or(inherited.replicas),
+            partitions: requested.partitions.or(inherited.partitions),
+            replication_factor: requested.replicas.or(inherited.replicas),
             configs: policy.into_iter().chain(retention).collect(),
             ..NewTopic::default()
         };
@@ -91,9 +96,14 @@ impl Topics<'_> {
         Ok(())
     }
 
-    async fn check_existing(&self, metadata: &ClusterMetadata, name: &str, wanted: TopicSettings) -> Result<(), Error> {
-        let mut actual = settings_of(metadata, &[name.to_owned()]);
-        if wanted.retention_ms.is_some() {
+    async fn check_existing(
+        &self,
+        metadata: &ClusterMetadata,
+        name: &str,
+        requested: TopicSettings,
+    ) -> Result<(), Error> {
+        let mut actual = max_topic_settings(metadata, &[name.to_owned()]);
+        if requested.retention_ms.is_some() {
             if let Some(permissions) = self.permissions {
                 permissions.require(Operation::DescribeConfigs, Resource::topic(name))?;
             }
@@ -102,14 +112,14 @@ impl Topics<'_> {
             let retention = configs.into_iter().find(|config| config.name == "retention.ms");
             actual.retention_ms = retention.and_then(|config| config.value?.parse().ok());
         }
-        for (option, wanted, actual) in [
-            ("PARTITIONS", wanted.partitions.map(i64::from), actual.partitions.map(i64::from)),
-            ("REPLICAS", wanted.replicas.map(i64::from), actual.replicas.map(i64::from)),
-            ("RETENTION_MS", wanted.retention_ms, actual.retention_ms),
+        for (option, requested, actual) in [
+            ("PARTITIONS", requested.partitions.map(i64::from), actual.partitions.map(i64::from)),
+            ("REPLICAS", requested.replicas.map(i64::from), actual.replicas.map(i64::from)),
+            ("RETENTION_MS", requested.retention_ms, actual.retention_ms),
         ] {
-            if let Some((wanted, actual)) = wanted.zip(actual).filter(|(wanted, actual)| wanted != actual) {
-                return Err(Error::said(format!(
-                    "topic {name} already exists with {option} = {actual}, not {wanted}; \
+            if let Some((requested, actual)) = requested.zip(actual).filter(|(requested, actual)| requested != actual) {
+                return Err(Error::other(format!(
+                    "topic {name} already exists with {option} = {actual}, not {requested}; \
                      remove {option} from the statement or change the topic"
                 )));
             }
@@ -119,7 +129,7 @@ impl Topics<'_> {
 }
 
 /// Returns the highest partition count and replication factor among `topics`.
-fn settings_of(metadata: &ClusterMetadata, topics: &[String]) -> TopicSettings {
+fn max_topic_settings(metadata: &ClusterMetadata, topics: &[String]) -> TopicSettings {
     let partitions = topics.iter().filter_map(|name| metadata.topics.get(name)).map(|topic| topic.partitions.len());
     TopicSettings {
         partitions: partitions.max().and_then(|count| i32::try_from(count).ok()),

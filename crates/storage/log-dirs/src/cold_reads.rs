@@ -16,9 +16,9 @@ use tokio::sync::Notify;
 
 /// Maximum bytes of prefetched data kept in the page cache per node. Allows for several readers, so that one that
 /// closely follows another finds the data cached.
-const BROUGHT_BYTES_MAX: usize = 64 << 20;
+const MAX_PREFETCHED_BYTES: usize = 64 << 20;
 /// Maximum number of prefetched ranges tracked, regardless of their size, because each keeps its file open.
-const BROUGHT_RANGES_MAX: usize = 256;
+const MAX_PREFETCHED_RANGES: usize = 256;
 
 struct PrefetchRange {
     file: Arc<dyn SendFile>,
@@ -45,14 +45,14 @@ struct PrefetchedRanges {
 #[derive(Default)]
 pub struct ColdReads {
     queue: Mutex<Queue>,
-    woken: Condvar,
-    brought: Mutex<PrefetchedRanges>,
+    wakeup: Condvar,
+    prefetched: Mutex<PrefetchedRanges>,
 }
 
 /// Future that completes when its range has been read. The range is not evicted while this exists.
 struct RangeReadFuture {
     notified: Pin<Box<dyn Future<Output = ()>>>,
-    _keeps: Arc<Notify>,
+    _pin_guard: Arc<Notify>,
 }
 
 impl Future for RangeReadFuture {
@@ -66,7 +66,7 @@ impl Future for RangeReadFuture {
 impl ColdReads {
     /// Queues a range and returns a future that completes when it has been read. Returns `None` during shutdown, in
     /// which case the connection reads the range itself.
-    pub fn bring(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
+    pub fn prefetch(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
         let done = Arc::new(Notify::new());
         let range = PrefetchRange { file: Arc::clone(file), position, len, done: Arc::clone(&done) };
         let mut queue = self.queue.lock();
@@ -75,9 +75,12 @@ impl ColdReads {
         }
         queue.ranges.push_back(range);
         drop(queue);
-        self.woken.notify_one();
-        let keeps = Arc::clone(&done);
-        Some(Box::pin(RangeReadFuture { notified: Box::pin(async move { done.notified().await }), _keeps: keeps }))
+        self.wakeup.notify_one();
+        let pin_guard = Arc::clone(&done);
+        Some(Box::pin(RangeReadFuture {
+            notified: Box::pin(async move { done.notified().await }),
+            _pin_guard: pin_guard,
+        }))
     }
 
     /// Reads ranges until [`ColdReads::close`] is called. This is the main loop of a reader thread.
@@ -97,22 +100,22 @@ impl ColdReads {
     fn read(&self, range: PrefetchRange) {
         range.file.read_ahead(range.position, range.len);
         range.done.notify_one();
-        let mut brought = self.brought.lock();
-        brought.bytes += range.len;
-        brought.ranges.push_back(range);
-        let least = brought.ranges.len().saturating_sub(BROUGHT_RANGES_MAX);
-        let behind = brought.take(BROUGHT_BYTES_MAX, least);
-        drop(brought);
-        behind.iter().for_each(PrefetchRange::drop_behind);
+        let mut prefetched = self.prefetched.lock();
+        prefetched.bytes += range.len;
+        prefetched.ranges.push_back(range);
+        let least = prefetched.ranges.len().saturating_sub(MAX_PREFETCHED_RANGES);
+        let behind = prefetched.remove_oldest(MAX_PREFETCHED_BYTES, least);
+        drop(prefetched);
+        behind.iter().for_each(PrefetchRange::evict_from_page_cache);
     }
 
     /// Evicts every range that is not waiting to be sent, which releases the files that those ranges keep open.
-    pub fn let_go(&self) {
-        let mut brought = self.brought.lock();
-        let all = brought.ranges.len();
-        let behind = brought.take(0, all);
-        drop(brought);
-        behind.iter().for_each(PrefetchRange::drop_behind);
+    pub fn evict_unused(&self) {
+        let mut prefetched = self.prefetched.lock();
+        let all = prefetched.ranges.len();
+        let behind = prefetched.remove_oldest(0, all);
+        drop(prefetched);
+        behind.iter().for_each(PrefetchRange::evict_from_page_cache);
     }
 
     fn next(&self) -> Option<PrefetchRange> {
@@ -124,23 +127,23 @@ impl ColdReads {
             if queue.closed {
                 return None;
             }
-            self.woken.wait(&mut queue);
+            self.wakeup.wait(&mut queue);
         }
     }
 
     /// Makes every [`ColdReads::run`] return once the queue is empty.
     pub fn close(&self) {
         self.queue.lock().closed = true;
-        self.woken.notify_all();
+        self.wakeup.notify_all();
     }
 }
 
 impl PrefetchRange {
-    fn is_to_be_sent(&self) -> bool {
+    fn is_awaiting_send(&self) -> bool {
         Arc::strong_count(&self.done) > 1
     }
 
-    fn drop_behind(&self) {
+    fn evict_from_page_cache(&self) {
         self.file.drop_behind(self.position, self.len);
     }
 }
@@ -148,27 +151,27 @@ impl PrefetchRange {
 impl PrefetchedRanges {
     /// Removes the oldest ranges until at most `bytes_max` bytes remain and at least `least` ranges have been examined.
     /// Ranges that are waiting to be sent move to the back of the queue instead.
-    fn take(&mut self, bytes_max: usize, least: usize) -> Vec<PrefetchRange> {
-        let mut taken = Vec::new();
-        for looked_at in 0..self.ranges.len() {
-            if self.bytes <= bytes_max && looked_at >= least {
+    fn remove_oldest(&mut self, bytes_max: usize, least: usize) -> Vec<PrefetchRange> {
+        let mut removed = Vec::new();
+        for examined in 0..self.ranges.len() {
+            if self.bytes <= bytes_max && examined >= least {
                 break;
             }
             let Some(range) = self.ranges.pop_front() else { break };
-            if range.is_to_be_sent() {
+            if range.is_awaiting_send() {
                 self.ranges.push_back(range);
             } else {
                 self.bytes -= range.len;
-                taken.push(range);
+                removed.push(range);
             }
         }
-        taken
+        removed
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BROUGHT_BYTES_MAX, ColdReads};
+    use super::{ColdReads, MAX_PREFETCHED_BYTES};
     use network::SendFile;
     use parking_lot::Mutex;
     use std::io;
@@ -179,7 +182,7 @@ mod tests {
 
     #[derive(Debug, Default)]
     struct UncachedFile {
-        read_to: AtomicU64,
+        read_end: AtomicU64,
         dropped: Mutex<Vec<u64>>,
     }
 
@@ -188,10 +191,10 @@ mod tests {
             None
         }
         fn is_in_memory(&self, position: u64, len: usize) -> bool {
-            position + len as u64 <= self.read_to.load(Ordering::Acquire)
+            position + len as u64 <= self.read_end.load(Ordering::Acquire)
         }
         fn read_ahead(&self, position: u64, len: usize) {
-            self.read_to.store(position + len as u64, Ordering::Release);
+            self.read_end.store(position + len as u64, Ordering::Release);
         }
         fn drop_behind(&self, position: u64, _: usize) {
             self.dropped.lock().push(position);
@@ -205,7 +208,7 @@ mod tests {
     fn range_is_read_before_wait_completes() {
         let (reads, file) = (ColdReads::default(), Arc::new(UncachedFile::default()));
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
-        let mut waits: Vec<_> = (0..3).map(|at| reads.bring(&sent, at * 100, 100).unwrap()).collect();
+        let mut waits: Vec<_> = (0..3).map(|at| reads.prefetch(&sent, at * 100, 100).unwrap()).collect();
         let mut cx = Context::from_waker(Waker::noop());
         assert!(waits.iter_mut().all(|wait| wait.as_mut().poll(&mut cx).is_pending()));
         assert!(!file.is_in_memory(0, 300));
@@ -213,32 +216,32 @@ mod tests {
         reads.run();
         assert!(waits.iter_mut().all(|wait| matches!(wait.as_mut().poll(&mut cx), Poll::Ready(()))));
         assert!(file.is_in_memory(0, 300));
-        assert!(reads.bring(&sent, 0, 1).is_none(), "nobody reads any more");
+        assert!(reads.prefetch(&sent, 0, 1).is_none(), "nobody reads any more");
     }
 
     #[test]
     fn oldest_ranges_are_evicted_unless_waiting_to_be_sent() {
         let (reads, file) = (ColdReads::default(), Arc::new(UncachedFile::default()));
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
-        let range = BROUGHT_BYTES_MAX / 4;
-        let bring = |at: usize| {
-            let wait = reads.bring(&sent, (at * range) as u64, range).unwrap();
+        let range = MAX_PREFETCHED_BYTES / 4;
+        let prefetch = |at: usize| {
+            let wait = reads.prefetch(&sent, (at * range) as u64, range).unwrap();
             assert!(reads.read_one());
             wait
         };
-        let slow = bring(0);
-        (1..4).for_each(|at| drop(bring(at)));
+        let slow = prefetch(0);
+        (1..4).for_each(|at| drop(prefetch(at)));
         assert!(file.dropped.lock().is_empty(), "as much as may stay");
-        (4..6).for_each(|at| drop(bring(at)));
+        (4..6).for_each(|at| drop(prefetch(at)));
         assert_eq!(
             *file.dropped.lock(),
             [1, 2].map(|at| at * range as u64),
             "the oldest but the one that a connection waits with"
         );
         drop(slow);
-        reads.let_go();
+        reads.evict_unused();
         assert_eq!(file.dropped.lock().len(), 6);
-        reads.let_go();
+        reads.evict_unused();
         assert_eq!(file.dropped.lock().len(), 6, "once");
     }
 }

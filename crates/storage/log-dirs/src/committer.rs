@@ -18,9 +18,9 @@ use types::{Clock, Monotonic};
 /// delay, an `acks=all` commit could have to wait for tens of megabytes of `acks=1` data to be synced.
 pub const LAG_MS_MAX: i64 = 10;
 
-/// [`Committer::commit_here`] commits on the calling thread only while rounds take at most this long. With slower
+/// [`Committer::commit_inline`] commits on the calling thread only while rounds take at most this long. With slower
 /// syncs, the two context switches that it saves are negligible.
-const QUICK_ROUND: Duration = Duration::from_millis(2);
+const MAX_INLINE_COMMIT_TIME: Duration = Duration::from_millis(2);
 
 /// A participant in group commit, such as a partition with unsynced data in this log directory.
 ///
@@ -28,14 +28,14 @@ const QUICK_ROUND: Duration = Duration::from_millis(2);
 /// so that the partition can ignore the committer of its previous directory.
 pub trait Commit: Send + Sync {
     /// Clears the "queued" flag and returns what must be synced, or `None` if there is nothing.
-    fn ticket(&self, of: &Committer) -> Result<Option<PendingLogSync>, DiskError>;
+    fn take_pending_sync(&self, committer: &Committer) -> Result<Option<PendingLogSync>, DiskError>;
     /// Called when everything up to the ticket's end is durable.
-    fn synced(self: Arc<Self>, ticket: &PendingLogSync);
+    fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync);
     /// Called when the disk has failed. The replica must be treated as having lost everything since the last successful
     /// sync.
-    fn failed(&self, of: &Committer, error: &DiskError);
-    /// Called when the time `at` that was passed to [`Committer::remind`] is reached.
-    fn reminded(self: Arc<Self>, at: Monotonic) {
+    fn failed(&self, committer: &Committer, error: &DiskError);
+    /// Called when the time `at` that was passed to [`Committer::set_timer`] is reached.
+    fn on_timer(self: Arc<Self>, at: Monotonic) {
         let _ = at;
     }
 }
@@ -43,48 +43,53 @@ pub trait Commit: Send + Sync {
 #[derive(Default)]
 struct Queue {
     dirty: Vec<Arc<dyn Commit>>,
-    /// See [`Committer::is_awaited`].
-    is_awaited: bool,
-    /// Members that no request waits for. They are committed at `due`.
-    later: Vec<Arc<dyn Commit>>,
-    due: Option<Monotonic>,
-    /// Pending timers, each a few milliseconds long. See [`Committer::remind`].
-    reminders: Vec<(Monotonic, Arc<dyn Commit>)>,
-    /// Whether a round is in progress. `is_put_off` is set while the committer thread waits for it to end.
-    is_busy: bool,
-    is_put_off: bool,
+    /// See [`Committer::has_waiters`].
+    has_waiters: bool,
+    /// Members that no request waits for. They are committed at `deferred_deadline`.
+    deferred: Vec<Arc<dyn Commit>>,
+    deferred_deadline: Option<Monotonic>,
+    /// Pending timers, each a few milliseconds long. See [`Committer::set_timer`].
+    timers: Vec<(Monotonic, Arc<dyn Commit>)>,
+    /// Whether a round is in progress. `is_thread_waiting` is set while the committer thread waits for it to end.
+    is_committing: bool,
+    is_thread_waiting: bool,
     /// Duration of the last round.
-    last_round: Duration,
+    last_commit_duration: Duration,
     closing: bool,
-    /// The first disk error of the log directory. `is_told` is set once it has been reported.
-    broken: Option<DiskError>,
-    is_told: bool,
+    /// The first disk error of the log directory. `is_failure_reported` is set once it has been reported.
+    failure: Option<DiskError>,
+    is_failure_reported: bool,
 }
 
 /// One group commit. Its steps are separate so that the simulator can interleave other events.
-pub struct Round {
+pub struct GroupCommit {
     members: Vec<Arc<dyn Commit>>,
-    /// Indexes of the members that have data to sync, parallel to `tickets`.
+    /// Indexes of the members that have data to sync, parallel to `pending_syncs`.
     dirty: Vec<usize>,
-    tickets: Vec<PendingLogSync>,
+    pending_syncs: Vec<PendingLogSync>,
     /// The disk error that prevents any further sync.
     error: Option<DiskError>,
-    began: Monotonic,
+    started_at: Monotonic,
 }
 
-impl Round {
+impl GroupCommit {
     /// Collects the sync tickets of all members.
-    fn collect(of: &Committer, members: Vec<Arc<dyn Commit>>, error: Option<DiskError>, began: Monotonic) -> Round {
-        let mut round = Round { members, dirty: Vec::new(), tickets: Vec::new(), error, began };
+    fn collect(
+        committer: &Committer,
+        members: Vec<Arc<dyn Commit>>,
+        error: Option<DiskError>,
+        started_at: Monotonic,
+    ) -> GroupCommit {
+        let mut round = GroupCommit { members, dirty: Vec::new(), pending_syncs: Vec::new(), error, started_at };
         for at in 0..round.members.len() {
             if round.error.is_some() {
                 break;
             }
-            match round.members[at].ticket(of) {
+            match round.members[at].take_pending_sync(committer) {
                 Ok(None) => {}
                 Ok(Some(ticket)) => {
                     round.dirty.push(at);
-                    round.tickets.push(ticket);
+                    round.pending_syncs.push(ticket);
                 }
                 Err(error) => round.error = Some(error),
             }
@@ -95,7 +100,7 @@ impl Round {
     /// Syncs all tickets, unless an error has already occurred.
     pub fn sync(&mut self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>) {
         if self.error.is_none() {
-            self.error = sync(&self.tickets).err();
+            self.error = sync(&self.pending_syncs).err();
         }
     }
 }
@@ -103,25 +108,25 @@ impl Round {
 impl Queue {
     /// Returns whether there are members to commit or a failure to report.
     fn has_work(&self, now: Monotonic) -> bool {
-        !self.dirty.is_empty() || (self.broken.is_some() && !self.is_told) || self.is_late(now)
+        !self.dirty.is_empty() || (self.failure.is_some() && !self.is_failure_reported) || self.is_deferred_due(now)
     }
 
     /// Returns whether the deferred members are due.
-    fn is_late(&self, now: Monotonic) -> bool {
-        self.due.is_some_and(|due| due <= now || self.closing || self.broken.is_some())
+    fn is_deferred_due(&self, now: Monotonic) -> bool {
+        self.deferred_deadline.is_some_and(|due| due <= now || self.closing || self.failure.is_some())
     }
 
     /// Returns the earliest deadline of a reminder or deferred commit.
-    fn next_due(&self) -> Option<Monotonic> {
-        self.reminders.iter().map(|(at, _)| *at).chain(self.due).min()
+    fn next_deadline(&self) -> Option<Monotonic> {
+        self.timers.iter().map(|(at, _)| *at).chain(self.deferred_deadline).min()
     }
 
-    fn take(&mut self, now: Monotonic) -> Vec<Arc<dyn Commit>> {
+    fn take_members(&mut self, now: Monotonic) -> Vec<Arc<dyn Commit>> {
         let mut members = std::mem::take(&mut self.dirty);
-        self.is_awaited = false;
-        if self.is_late(now) {
-            members.append(&mut self.later);
-            self.due = None;
+        self.has_waiters = false;
+        if self.is_deferred_due(now) {
+            members.append(&mut self.deferred);
+            self.deferred_deadline = None;
         }
         members
     }
@@ -130,28 +135,28 @@ impl Queue {
 /// The group commit queue of one log directory, and the loop that drains it. Appends add their partition to the queue.
 pub struct Committer {
     queue: Mutex<Queue>,
-    woken: Condvar,
+    wakeup: Condvar,
     clock: Arc<dyn Clock>,
 }
 
 impl Committer {
     /// Creates an idle committer. The caller must run it on a thread.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { queue: Mutex::default(), woken: Condvar::new(), clock }
+        Self { queue: Mutex::default(), wakeup: Condvar::new(), clock }
     }
 
     /// Queues `member` to be synced within [`LAG_MS_MAX`], for data that no request waits for. The caller tracks a
     /// "queued" flag as for [`Committer::enqueue`].
-    pub fn enqueue_later(&self, member: Arc<dyn Commit>) {
+    pub fn enqueue_deferred(&self, member: Arc<dyn Commit>) {
         let mut queue = self.queue.lock();
-        queue.later.push(member);
-        let is_first = queue.due.is_none();
+        queue.deferred.push(member);
+        let is_first = queue.deferred_deadline.is_none();
         if is_first {
-            queue.due = Some(self.clock.monotonic().plus_millis(LAG_MS_MAX));
+            queue.deferred_deadline = Some(self.clock.monotonic().plus_millis(LAG_MS_MAX));
         }
         drop(queue);
         if is_first {
-            self.woken.notify_one();
+            self.wakeup.notify_one();
         }
     }
 
@@ -167,19 +172,19 @@ impl Committer {
 
     /// Queues a member like [`Committer::enqueue`], but for a commit that no request waits for, such as that of a
     /// follower that is catching up.
-    pub fn enqueue_unawaited(&self, member: Arc<dyn Commit>) {
+    pub fn enqueue_background(&self, member: Arc<dyn Commit>) {
         self.push(vec![member], false);
     }
 
     /// Returns whether a request is waiting for the next round. If so, background work should let the current round
     /// finish soon.
-    pub fn is_awaited(&self) -> bool {
-        self.queue.lock().is_awaited
+    pub fn has_waiters(&self) -> bool {
+        self.queue.lock().has_waiters
     }
 
     fn push(&self, members: Vec<Arc<dyn Commit>>, is_awaited: bool) {
         let mut queue = self.queue.lock();
-        queue.is_awaited |= is_awaited && !members.is_empty();
+        queue.has_waiters |= is_awaited && !members.is_empty();
         let wake = queue.dirty.is_empty();
         if wake {
             queue.dirty = members;
@@ -188,20 +193,20 @@ impl Committer {
         }
         drop(queue);
         if wake {
-            self.woken.notify_one();
+            self.wakeup.notify_one();
         }
     }
 
     /// Commits `members` on the calling thread if no round is in progress and the last round was fast. Otherwise
     /// behaves like [`Committer::enqueue_all`]. `sync` and `lost` are as for [`Committer::run`].
-    pub fn commit_here(
+    pub fn commit_inline(
         &self,
         members: Vec<Arc<dyn Commit>>,
         sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>,
         lost: &dyn Fn(&DiskError),
     ) {
         let mut queue = self.queue.lock();
-        if queue.is_busy || queue.last_round > QUICK_ROUND {
+        if queue.is_committing || queue.last_commit_duration > MAX_INLINE_COMMIT_TIME {
             drop(queue);
             return self.enqueue_all(members);
         }
@@ -210,16 +215,16 @@ impl Committer {
         self.commit(sync, lost);
     }
 
-    /// Schedules a call to [`Commit::reminded`] at `at`, or after the round that is in progress at that time. Replaces
+    /// Schedules a call to [`Commit::on_timer`] at `at`, or after the round that is in progress at that time. Replaces
     /// the member's previous reminder, which would wake the committer needlessly.
-    pub fn remind(&self, at: Monotonic, member: Arc<dyn Commit>) {
+    pub fn set_timer(&self, at: Monotonic, member: Arc<dyn Commit>) {
         let mut queue = self.queue.lock();
-        let is_first = queue.next_due().is_none_or(|due| at < due);
-        queue.reminders.retain(|(_, known)| !Arc::ptr_eq(known, &member));
-        queue.reminders.push((at, member));
+        let is_first = queue.next_deadline().is_none_or(|due| at < due);
+        queue.timers.retain(|(_, known)| !Arc::ptr_eq(known, &member));
+        queue.timers.push((at, member));
         drop(queue);
         if is_first {
-            self.woken.notify_one();
+            self.wakeup.notify_one();
         }
     }
 
@@ -230,23 +235,23 @@ impl Committer {
 
     /// Reports a log directory failure that occurred elsewhere, such as in a write. Nothing in the directory is
     /// committed afterward.
-    pub fn break_with(&self, error: &DiskError) {
-        self.queue.lock().broken.get_or_insert_with(|| error.clone());
-        self.woken.notify_one();
+    pub fn report_failure(&self, error: &DiskError) {
+        self.queue.lock().failure.get_or_insert_with(|| error.clone());
+        self.wakeup.notify_one();
     }
 
     /// Makes [`Committer::run`] return once its queue is empty.
     pub fn close(&self) {
         self.queue.lock().closing = true;
-        self.woken.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Drops all queued members without committing them, which breaks their reference cycle with the committer.
     pub fn abandon(&self) {
         let mut queue = self.queue.lock();
-        let waiting = (std::mem::take(&mut queue.dirty), std::mem::take(&mut queue.later));
-        let reminders = std::mem::take(&mut queue.reminders);
-        queue.due = None;
+        let waiting = (std::mem::take(&mut queue.dirty), std::mem::take(&mut queue.deferred));
+        let reminders = std::mem::take(&mut queue.timers);
+        queue.deferred_deadline = None;
         drop(queue);
         drop((waiting, reminders));
     }
@@ -262,9 +267,9 @@ impl Committer {
     }
 
     fn commit(&self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
-        if let Some(mut round) = self.begin() {
+        if let Some(mut round) = self.start_commit() {
             round.sync(sync);
-            self.finish(round, lost);
+            self.finish_commit(round, lost);
         }
     }
 
@@ -272,60 +277,60 @@ impl Committer {
     fn wait(&self) -> bool {
         let mut queue = self.queue.lock();
         loop {
-            let (now, due) = (self.now(), queue.next_due());
-            if queue.is_busy {
-                queue.is_put_off = true;
-                self.woken.wait(&mut queue);
+            let (now, due) = (self.now(), queue.next_deadline());
+            if queue.is_committing {
+                queue.is_thread_waiting = true;
+                self.wakeup.wait(&mut queue);
             } else if queue.has_work(now) || due.is_some_and(|due| due <= now || queue.closing) {
                 return true;
             } else if queue.closing {
                 return false;
             } else if let Some(due) = due {
-                let _timed_out = self.woken.wait_for(&mut queue, due.since(now));
+                let _timed_out = self.wakeup.wait_for(&mut queue, due.since(now));
             } else {
-                self.woken.wait(&mut queue);
+                self.wakeup.wait(&mut queue);
             }
         }
     }
 
     /// Starts the next round. Returns `None` if there is nothing to commit or another round is in progress.
-    pub fn begin(&self) -> Option<Round> {
+    pub fn start_commit(&self) -> Option<GroupCommit> {
         let (mut queue, now) = (self.queue.lock(), self.now());
         let is_closing = queue.closing;
-        let due: Vec<_> = queue.reminders.extract_if(.., |(at, _)| *at <= now || is_closing).collect();
+        let due: Vec<_> = queue.timers.extract_if(.., |(at, _)| *at <= now || is_closing).collect();
         if !due.is_empty() {
-            MutexGuard::unlocked(&mut queue, || due.into_iter().for_each(|(at, member)| member.reminded(at)));
+            MutexGuard::unlocked(&mut queue, || due.into_iter().for_each(|(at, member)| member.on_timer(at)));
         }
-        if queue.is_busy || !queue.has_work(now) {
+        if queue.is_committing || !queue.has_work(now) {
             return None;
         }
-        queue.is_busy = true;
-        let (members, broken) = (queue.take(now), queue.broken.clone());
+        queue.is_committing = true;
+        let (members, broken) = (queue.take_members(now), queue.failure.clone());
         drop(queue);
-        Some(Round::collect(self, members, broken, now))
+        Some(GroupCommit::collect(self, members, broken, now))
     }
 
     /// Ends a round and notifies its members of success or failure.
-    pub fn finish(&self, round: Round, lost: &dyn Fn(&DiskError)) {
-        let (broken, is_told) = {
+    pub fn finish_commit(&self, round: GroupCommit, lost: &dyn Fn(&DiskError)) {
+        let (broken, was_reported) = {
             let mut queue = self.queue.lock();
             if let Some(error) = round.error {
-                queue.broken.get_or_insert(error);
+                queue.failure.get_or_insert(error);
             }
-            (queue.is_busy, queue.last_round) = (false, self.now().since(round.began));
-            if std::mem::take(&mut queue.is_put_off) {
-                self.woken.notify_one();
+            (queue.is_committing, queue.last_commit_duration) = (false, self.now().since(round.started_at));
+            if std::mem::take(&mut queue.is_thread_waiting) {
+                self.wakeup.notify_one();
             }
-            let is_broken = queue.broken.is_some();
-            (queue.broken.clone(), std::mem::replace(&mut queue.is_told, is_broken))
+            let is_broken = queue.failure.is_some();
+            (queue.failure.clone(), std::mem::replace(&mut queue.is_failure_reported, is_broken))
         };
         // An error from elsewhere also fails the round, because syncs that succeed after an error cannot be trusted.
         let Some(error) = broken else {
-            let synced = round.dirty.iter().zip(&round.tickets);
-            synced.for_each(|(at, ticket)| Arc::clone(&round.members[*at]).synced(ticket));
+            let synced = round.dirty.iter().zip(&round.pending_syncs);
+            synced.for_each(|(at, ticket)| Arc::clone(&round.members[*at]).on_sync_complete(ticket));
             return;
         };
-        if !is_told {
+        if !was_reported {
             lost(&error);
         }
         round.members.iter().for_each(|member| member.failed(self, &error));

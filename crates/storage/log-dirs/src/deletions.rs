@@ -12,39 +12,39 @@ use types::{Clock, Monotonic};
 pub struct PendingDeletions {
     clock: Arc<dyn Clock>,
     /// Pending deletions, each with its due time.
-    waiting: Mutex<Vec<(Monotonic, Deletion)>>,
+    pending: Mutex<Vec<(Monotonic, Deletion)>>,
 }
 
 impl PendingDeletions {
     /// Creates an empty queue.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, waiting: Mutex::default() }
+        Self { clock, pending: Mutex::default() }
     }
 
     /// Schedules the removal of files that were just renamed for deletion.
     pub fn add(&self, deletion: Deletion) {
         let due = self.clock.monotonic().plus_millis(deletion.delay_ms);
-        self.waiting.lock().push((due, deletion));
+        self.pending.lock().push((due, deletion));
     }
 
     /// Returns whether no deletions are pending.
     pub fn is_empty(&self) -> bool {
-        self.waiting.lock().is_empty()
+        self.pending.lock().is_empty()
     }
 
     /// Removes the due deletions from `dir`.
     ///
     /// While the disk is full, also removes everything that no consumer is reading, because producers are rejected
-    /// until space is freed and are told to delete data. Does not block [`PendingDeletions::add`]. If `goes_on` returns
+    /// until space is freed and are told to delete data. Does not block [`PendingDeletions::add`]. If `should_continue` returns
     /// false, the remaining deletions are left for the next start.
-    pub fn remove_due(&self, dir: &LogDir, has_room: bool, goes_on: &dyn Fn() -> bool) {
+    pub fn remove_due(&self, dir: &LogDir, has_space: bool, should_continue: &dyn Fn() -> bool) {
         let now = self.clock.monotonic();
-        let is_due = |(due, deletion): &mut (Monotonic, Deletion)| *due <= now || (!has_room && !deletion.is_read());
-        let due: Vec<_> = self.waiting.lock().extract_if(.., is_due).collect();
+        let is_due = |(due, deletion): &mut (Monotonic, Deletion)| *due <= now || (!has_space && !deletion.is_read());
+        let due: Vec<_> = self.pending.lock().extract_if(.., is_due).collect();
         // No sync between removals: the next commit of a partition persists those done by then, and the next start
         // repeats any that are lost in a crash.
         for (_, deletion) in due {
-            if !goes_on() {
+            if !should_continue() {
                 return;
             }
             if let Err(error) = deletion.remove(dir.disk().as_ref()) {

@@ -8,90 +8,90 @@ use tokio::sync::oneshot;
 
 /// The pending tasks of a flusher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct FlushTasks {
     /// Reclaim space in the write-ahead file.
-    pub retire: bool,
+    pub reclaim_wal: bool,
     /// Advance and checkpoint the recovery points.
     pub checkpoint: bool,
     /// Checkpoint the log start offsets, for requests that are waiting for it.
-    pub log_starts: bool,
+    pub checkpoint_log_starts: bool,
     /// Flush the logs whose closed segments must be on disk before they can be compacted or uploaded.
-    pub closed_segments: bool,
+    pub flush_closed_segments: bool,
     closing: bool,
 }
 
 /// The pending flush requests of one log directory.
 #[derive(Default)]
 pub struct Flusher {
-    wanted: Mutex<Wanted>,
-    woken: Condvar,
+    pending: Mutex<FlushTasks>,
+    wakeup: Condvar,
     /// Requests waiting for the log start offset checkpoint. Bounded by the number of requests in flight.
-    waiting: Mutex<Vec<oneshot::Sender<bool>>>,
+    waiters: Mutex<Vec<oneshot::Sender<bool>>>,
 }
 
 impl Flusher {
     /// Requests that space in the write-ahead file be reclaimed.
-    pub fn want_retire(&self) {
-        self.wanted.lock().retire = true;
-        self.woken.notify_one();
+    pub fn request_wal_reclaim(&self) {
+        self.pending.lock().reclaim_wal = true;
+        self.wakeup.notify_one();
     }
 
     /// Requests a recovery point checkpoint.
-    pub fn want_checkpoint(&self) {
-        self.wanted.lock().checkpoint = true;
-        self.woken.notify_one();
+    pub fn request_checkpoint(&self) {
+        self.pending.lock().checkpoint = true;
+        self.wakeup.notify_one();
     }
 
-    /// Requests [`Wanted::closed_segments`].
-    pub fn want_closed_segments(&self) {
-        self.wanted.lock().closed_segments = true;
-        self.woken.notify_one();
+    /// Requests [`FlushTasks::flush_closed_segments`].
+    pub fn request_segment_flush(&self) {
+        self.pending.lock().flush_closed_segments = true;
+        self.wakeup.notify_one();
     }
 
     /// Requests a log start offset checkpoint. The receiver reports whether it was written, because DeleteRecords must
     /// move the log start offset durably or not at all.
-    pub fn want_log_starts(&self) -> oneshot::Receiver<bool> {
+    pub fn request_log_start_checkpoint(&self) -> oneshot::Receiver<bool> {
         let (sender, receiver) = oneshot::channel();
-        self.waiting.lock().push(sender);
-        self.wanted.lock().log_starts = true;
-        self.woken.notify_one();
+        self.waiters.lock().push(sender);
+        self.pending.lock().checkpoint_log_starts = true;
+        self.wakeup.notify_one();
         receiver
     }
 
     /// Makes [`Flusher::run`] return. Pending tasks are left to the shutdown sequence.
     pub fn close(&self) {
-        self.wanted.lock().closing = true;
-        self.woken.notify_one();
+        self.pending.lock().closing = true;
+        self.wakeup.notify_one();
     }
 
     /// Passes pending tasks to `carry_out` until [`Flusher::close`] is called. This is the main loop of the flusher
     /// thread. `carry_out` returns whether it succeeded.
-    pub fn run(&self, carry_out: impl Fn(Wanted) -> bool) {
+    pub fn run(&self, carry_out: impl Fn(FlushTasks) -> bool) {
         loop {
-            let wanted = {
-                let mut wanted = self.wanted.lock();
-                while *wanted == Wanted::default() {
-                    self.woken.wait(&mut wanted);
+            let tasks = {
+                let mut tasks = self.pending.lock();
+                while *tasks == FlushTasks::default() {
+                    self.wakeup.wait(&mut tasks);
                 }
-                if wanted.closing {
+                if tasks.closing {
                     return;
                 }
-                std::mem::take(&mut *wanted)
+                std::mem::take(&mut *tasks)
             };
-            self.turn(wanted, &carry_out);
+            self.run_tasks(tasks, &carry_out);
         }
     }
 
     /// Runs one iteration on the calling thread, passing the pending tasks to `carry_out`.
-    pub fn step(&self, carry_out: impl Fn(Wanted) -> bool) {
-        let wanted = std::mem::take(&mut *self.wanted.lock());
-        self.turn(wanted, &carry_out);
+    pub fn step(&self, carry_out: impl Fn(FlushTasks) -> bool) {
+        let tasks = std::mem::take(&mut *self.pending.lock());
+        self.run_tasks(tasks, &carry_out);
     }
 
-    fn turn(&self, wanted: Wanted, carry_out: &impl Fn(Wanted) -> bool) {
+    fn run_tasks(&self, tasks: FlushTasks, carry_out: &impl Fn(FlushTasks) -> bool) {
         // Take the waiters before the log start offsets are read; later ones are answered by the next iteration.
-        let waiting = std::mem::take(&mut *self.waiting.lock());
-        let done = carry_out(wanted);
+        let waiting = std::mem::take(&mut *self.waiters.lock());
+        let done = carry_out(tasks);
         for waiter in waiting {
             let _unheard = waiter.send(done);
         }

@@ -10,14 +10,14 @@ mod deletions;
 mod flusher;
 mod log_dir;
 mod recovery;
-mod room;
 mod send_file;
+mod space_budget;
 
 pub use cold_reads::ColdReads;
-pub use committer::{Commit, Committer, LAG_MS_MAX, Round};
+pub use committer::{Commit, Committer, GroupCommit, LAG_MS_MAX};
 pub use deletions::PendingDeletions;
-pub use flusher::{Flusher, Wanted};
+pub use flusher::{FlushTasks, Flusher};
 pub use log_dir::LogDirHandle;
 pub use recovery::RecoveryProgress;
-pub use room::DiskSpaceBudget;
 pub use send_file::SegmentFile;
+pub use space_budget::DiskSpaceBudget;

@@ -3,7 +3,7 @@
 use crate::{Committer, DiskSpaceBudget, Flusher, PendingDeletions};
 use parking_lot::Mutex;
 use partition_log::{
-    DiskError, DiskSpace, LogDir, LogError, OffsetCheckpoint, WriteAhead, WriteAheadKey, checkpoint_name,
+    DiskError, DiskSpace, LogDir, LogError, OffsetCheckpoint, WriteAheadKey, WriteAheadLog, checkpoint_name,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,25 +20,25 @@ pub struct LogDirHandle {
     /// The group committer, which makes acknowledged records durable.
     pub committer: Arc<Committer>,
     /// The write-ahead file, which makes small appends durable before their segments are synced.
-    pub write_ahead: Arc<WriteAhead>,
+    pub write_ahead: Arc<WriteAheadLog>,
     /// The flusher, which syncs segments in the background.
     pub flusher: Arc<Flusher>,
     /// Deleted segments and partitions awaiting removal.
     pub deletions: PendingDeletions,
     /// Free space tracker for the directory's disk.
-    pub room: Arc<DiskSpaceBudget>,
+    pub space_budget: Arc<DiskSpaceBudget>,
     offline: AtomicBool,
     /// Called when the directory goes offline. Set once the directory has partitions.
     on_offline: OnceLock<OnOffline>,
     /// For each checkpoint file, the removed partitions that it may still list. This lock is held while a checkpoint is
     /// built and written.
-    gone: Mutex<BTreeMap<&'static str, BTreeSet<TopicPartition>>>,
+    removed_partitions: Mutex<BTreeMap<&'static str, BTreeSet<TopicPartition>>>,
     /// Partitions that are, or were, in the cleaner's checkpoint.
-    compacted: Mutex<BTreeSet<TopicPartition>>,
+    compacted_partitions: Mutex<BTreeSet<TopicPartition>>,
 }
 
 /// Checkpoint files whose entries the next start applies to any partition with a matching name.
-const BELIEVED: [&str; 4] = [
+const NAME_KEYED_CHECKPOINTS: [&str; 4] = [
     checkpoint_name::RECOVERY_POINT,
     checkpoint_name::HIGH_WATERMARK,
     checkpoint_name::LOG_START,
@@ -48,9 +48,9 @@ const BELIEVED: [&str; 4] = [
 impl LogDirHandle {
     /// Creates the handle for `dir` and its `write_ahead` file. `reserve_bytes` of disk space are withheld from
     /// producers.
-    pub fn new(dir: LogDir, clock: Arc<dyn Clock>, write_ahead: WriteAhead, reserve_bytes: i64) -> Self {
+    pub fn new(dir: LogDir, clock: Arc<dyn Clock>, write_ahead: WriteAheadLog, reserve_bytes: i64) -> Self {
         Self {
-            room: Arc::new(DiskSpaceBudget::new(reserve_bytes)),
+            space_budget: Arc::new(DiskSpaceBudget::new(reserve_bytes)),
             write_ahead: Arc::new(write_ahead),
             flusher: Arc::default(),
             deletions: PendingDeletions::new(Arc::clone(&clock)),
@@ -58,8 +58,8 @@ impl LogDirHandle {
             committer: Arc::new(Committer::new(clock)),
             offline: AtomicBool::new(false),
             on_offline: OnceLock::new(),
-            gone: Mutex::default(),
-            compacted: Mutex::default(),
+            removed_partitions: Mutex::default(),
+            compacted_partitions: Mutex::default(),
         }
     }
 
@@ -68,94 +68,101 @@ impl LogDirHandle {
     /// handle.
     pub fn abandon(&self) {
         self.committer.abandon();
-        self.dir.release();
+        self.dir.release_lock();
     }
 
     /// Records that a partition was removed but may still be listed in the checkpoint files. Call this after removing
     /// it from the node's partitions.
-    pub fn note_gone(&self, tp: &TopicPartition) {
-        let mut gone = self.gone.lock();
-        let was_compacted = self.compacted.lock().contains(tp);
-        for name in BELIEVED.into_iter().filter(|name| was_compacted || *name != checkpoint_name::CLEANER) {
-            gone.entry(name).or_default().insert(tp.clone());
+    pub fn record_removed(&self, tp: &TopicPartition) {
+        let mut removed = self.removed_partitions.lock();
+        let was_compacted = self.compacted_partitions.lock().contains(tp);
+        for name in NAME_KEYED_CHECKPOINTS.into_iter().filter(|name| was_compacted || *name != checkpoint_name::CLEANER)
+        {
+            removed.entry(name).or_default().insert(tp.clone());
         }
     }
 
     /// Records that the cleaner's checkpoint lists these partitions, or is about to.
-    pub fn note_compacted<'a>(&self, all: impl Iterator<Item = &'a TopicPartition>) {
-        self.compacted.lock().extend(all.cloned());
+    pub fn record_compacted<'a>(&self, all: impl Iterator<Item = &'a TopicPartition>) {
+        self.compacted_partitions.lock().extend(all.cloned());
     }
 
     /// Purges all removed partitions from the checkpoint files before partition `tp` is recreated.
     ///
     /// Otherwise the new log would inherit the old one's recovery point, which makes a torn tail look like corruption;
     /// its log start offset, which hides records; and its high watermark, which exposes uncommitted records.
-    pub fn forget_gone(&self, tp: &TopicPartition) -> Result<(), LogError> {
-        let mut all_gone = self.gone.lock();
-        for name in BELIEVED {
+    pub fn purge_removed(&self, tp: &TopicPartition) -> Result<(), LogError> {
+        let mut all_removed = self.removed_partitions.lock();
+        for name in NAME_KEYED_CHECKPOINTS {
             // Purge all at once, or recreating a topic with ten thousand partitions would rewrite the file that many
             // times.
-            let Some(gone) = all_gone.get(name).filter(|gone| gone.contains(tp)) else { continue };
+            let Some(removed) = all_removed.get(name).filter(|removed| removed.contains(tp)) else { continue };
             let mut checkpoint = OffsetCheckpoint::load(self.dir.disk().as_ref(), &self.dir.path().join(name))?;
-            let told = checkpoint.0.len();
-            checkpoint.0.retain(|tp, _| !gone.contains(tp));
-            if checkpoint.0.len() < told {
+            let len_before = checkpoint.0.len();
+            checkpoint.0.retain(|tp, _| !removed.contains(tp));
+            if checkpoint.0.len() < len_before {
                 self.dir.store_checkpoint(name, &checkpoint)?;
             }
-            all_gone.remove(name);
+            all_removed.remove(name);
         }
         Ok(())
     }
 
     /// Invalidates the write-ahead entries of a partition that has left this directory. The partition may return with
     /// the same directory name and topic ID, and crash recovery must not replay the old records into it.
-    pub fn forget_written_ahead(&self, tp: &TopicPartition, topic_id: Uuid) -> Result<(), DiskError> {
-        self.write_ahead.cut(&WriteAheadKey { folder: tp.to_string().into(), topic_id }, Offset::ZERO, 0)
+    pub fn invalidate_write_ahead(&self, tp: &TopicPartition, topic_id: Uuid) -> Result<(), DiskError> {
+        self.write_ahead.record_truncation(
+            &WriteAheadKey { dir_name: tp.to_string().into(), topic_id },
+            Offset::ZERO,
+            0,
+        )
     }
 
-    /// Builds a checkpoint of the current partitions with `make` and writes it.
+    /// Builds a checkpoint of the current partitions with `build` and writes it.
     pub fn store_checkpoint(
         &self,
         name: &str,
-        make: impl FnOnce() -> OffsetCheckpoint,
+        build: impl FnOnce() -> OffsetCheckpoint,
     ) -> Result<OffsetCheckpoint, DiskError> {
         self.write_ahead.check()?;
-        let mut gone = self.gone.lock();
-        let checkpoint = make();
+        let mut removed = self.removed_partitions.lock();
+        let checkpoint = build();
         self.dir.store_checkpoint(name, &checkpoint)?;
-        gone.remove(name);
+        removed.remove(name);
         Ok(checkpoint)
     }
 
     /// Checks that the directory still exists, and measures the space available to producers.
-    pub fn measure(&self) {
-        if let Err(error) = self.dir.check_present() {
+    pub fn measure_free_space(&self) {
+        if let Err(error) = self.dir.check_exists() {
             return self.fail(&error);
         }
-        let Some(space) = self.space().filter(|space| self.room.measure(space.usable_bytes)) else { return };
+        let Some(space) = self.disk_space().filter(|space| self.space_budget.update(space.usable_bytes)) else {
+            return;
+        };
         let (dir, usable_bytes) = (self.dir.path().display(), space.usable_bytes);
-        if self.room.is_full() {
+        if self.space_budget.is_full() {
             tracing::error!(%dir, usable_bytes, "the disk is nearly full: producers are refused until there is room");
         } else {
             tracing::info!(%dir, usable_bytes, "the disk has room again: accepting produce requests");
         }
     }
 
-    /// Registers `tell` to be called when the directory goes offline. Only the first registration takes effect.
-    pub fn on_offline(&self, tell: impl Fn(&DiskError) + Send + Sync + 'static) {
-        self.on_offline.get_or_init(|| Box::new(tell));
+    /// Registers `callback` to be called when the directory goes offline. Only the first registration takes effect.
+    pub fn on_offline(&self, callback: impl Fn(&DiskError) + Send + Sync + 'static) {
+        self.on_offline.get_or_init(|| Box::new(callback));
     }
 
     /// Reports a failure to persist data in this directory. Nothing in it is committed afterward, and the committer
     /// takes it offline.
     pub fn fail(&self, error: &DiskError) {
-        self.write_ahead.fail(error);
-        self.committer.break_with(error);
+        self.write_ahead.mark_failed(error);
+        self.committer.report_failure(error);
     }
 
     /// Passes through the result of an operation on the directory's contents. A disk error takes the whole log
     /// directory offline.
-    pub fn failing<T>(&self, done: Result<T, impl Into<LogError>>) -> Result<T, LogError> {
+    pub fn fail_on_disk_error<T>(&self, done: Result<T, impl Into<LogError>>) -> Result<T, LogError> {
         done.map_err(Into::into).inspect_err(|error| {
             if let LogError::Disk(error) = error {
                 self.fail(error);
@@ -174,19 +181,19 @@ impl LogDirHandle {
         self.offline.store(true, Ordering::Release);
         let dir = self.dir.path().display();
         tracing::error!(%dir, %error, "the log dir is offline, with all partitions in it, until the node is started again");
-        if let Some(tell) = self.on_offline.get() {
-            tell(error);
+        if let Some(callback) = self.on_offline.get() {
+            callback(error);
         }
     }
 
     /// Marks the directory as offline at startup, before it has any partitions.
     pub fn fail_at_start(&self, error: &DiskError) {
         self.offline.store(true, Ordering::Release);
-        self.committer.break_with(error);
+        self.committer.report_failure(error);
     }
 
     /// Returns the disk's total and usable space, or `None` if it cannot be determined.
-    pub fn space(&self) -> Option<DiskSpace> {
+    pub fn disk_space(&self) -> Option<DiskSpace> {
         self.dir.disk().space(self.dir.path()).ok()
     }
 }

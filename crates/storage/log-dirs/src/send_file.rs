@@ -11,7 +11,7 @@ pub struct SegmentFile {
     /// The reader, which keeps the file open but does not prevent its removal.
     pub file: SegmentReader,
     /// Position from which the data was written recently and is assumed to be in the page cache.
-    pub recent_from: u64,
+    pub cached_from: u64,
 }
 
 impl SendFile for SegmentFile {
@@ -21,17 +21,17 @@ impl SendFile for SegmentFile {
 
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
         // Do not wait for a removed file: sending it fails immediately.
-        position >= self.recent_from || self.file.get().is_none_or(|file| file.is_in_memory(position, len))
+        position >= self.cached_from || self.file.get().is_none_or(|file| file.is_in_memory(position, len))
     }
 
     fn read_ahead(&self, position: u64, len: usize) {
         // On error, the connection reads the range itself and reports the error if it recurs.
-        let _met_again = self.file.get().map(|file| file.read_ahead(position, len));
+        let _ignored = self.file.get().map(|file| file.read_ahead(position, len));
     }
 
     fn drop_behind(&self, position: u64, len: usize) {
         if let Some(file) = self.file.get() {
-            file.drop_behind(position, len);
+            file.evict_from_cache(position, len);
         }
     }
 

@@ -34,8 +34,8 @@ impl OffsetCheckpoint {
         let mut offsets = BTreeMap::new();
         for [topic, partition, offset] in read::<3>(disk, path)? {
             let (Ok(partition), Ok(offset)) = (partition.parse(), offset.parse()) else {
-                let what = "a partition or offset is not a number".into();
-                return Err(LogError::Malformed { path: path.to_owned(), what });
+                let reason = "a partition or offset is not a number".into();
+                return Err(LogError::Malformed { path: path.to_owned(), reason });
             };
             offsets.insert(TopicPartition::new(topic.as_str(), partition), Offset(offset));
         }
@@ -52,7 +52,7 @@ impl OffsetCheckpoint {
         for (tp, offset) in &self.0 {
             lines.add(format_args!("{} {} {offset}", tp.topic, tp.partition));
         }
-        disk.replace(path, lines.finish().as_bytes()).map_err(DiskError::on("write", path))
+        disk.replace_atomically(path, lines.finish().as_bytes()).map_err(DiskError::context("write", path))
     }
 }
 
@@ -84,27 +84,27 @@ impl CheckpointBuilder {
 /// A missing or empty file has no lines. Kafka creates the file empty and later replaces it whole, so an empty file is
 /// never the result of a torn write.
 pub(crate) fn read<const WORDS: usize>(disk: &dyn Disk, path: &Path) -> Result<Vec<[String; WORDS]>, LogError> {
-    let Some(bytes) = disk.read(path).map_err(DiskError::on("read", path))? else { return Ok(Vec::new()) };
-    let wrong = |what: &str| LogError::Malformed { path: path.to_owned(), what: what.to_owned() };
+    let Some(bytes) = disk.read(path).map_err(DiskError::context("read", path))? else { return Ok(Vec::new()) };
+    let malformed = |reason: &str| LogError::Malformed { path: path.to_owned(), reason: reason.to_owned() };
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
-    let text = String::from_utf8(bytes).map_err(|_| wrong("the file is not valid UTF-8"))?;
+    let text = String::from_utf8(bytes).map_err(|_| malformed("the file is not valid UTF-8"))?;
     let mut lines = text.lines();
     if lines.next() != Some("0") {
-        return Err(wrong("unsupported version (expected 0)"));
+        return Err(malformed("unsupported version (expected 0)"));
     }
     let count: usize = lines
         .next()
         .and_then(|line| line.parse().ok())
-        .ok_or_else(|| wrong("the entry count is missing or invalid"))?;
+        .ok_or_else(|| malformed("the entry count is missing or invalid"))?;
     let mut rows = Vec::new();
     for line in lines {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        rows.push(words.try_into().map_err(|_| wrong("a line has the wrong number of fields"))?);
+        rows.push(words.try_into().map_err(|_| malformed("a line has the wrong number of fields"))?);
     }
     if rows.len() != count {
-        return Err(wrong("the number of entries does not match the declared count"));
+        return Err(malformed("the number of entries does not match the declared count"));
     }
     Ok(rows)
 }
@@ -117,7 +117,7 @@ mod tests {
     use types::{Offset, TopicPartition};
 
     #[test]
-    fn the_file_is_kafkas() {
+    fn file_format_matches_kafka() {
         let disk = FaultyMemDisk::new(1);
         let path = Path::new("/").join(checkpoint_name::HIGH_WATERMARK);
         let mut checkpoint = OffsetCheckpoint::default();

@@ -3,8 +3,8 @@
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
-use crate::ticket::{PendingLogFlush, PendingLogSync};
-use crate::write_ahead::{WriteAhead, end_of_slice};
+use crate::pending_sync::{PendingLogFlush, PendingLogSync};
+use crate::write_ahead::{WriteAheadLog, end_of_slice};
 use std::path::{Path, PathBuf};
 
 /// Maximum number of dirty files that are synced directly instead of through the write-ahead file, unless the round is
@@ -12,15 +12,15 @@ use std::path::{Path, PathBuf};
 const FILES_MAX: usize = 2;
 /// In a busy log directory, a round of up to this many bytes uses the write-ahead file even for a single segment,
 /// because syncing a growing segment must also write its length.
-const SMALL_ROUND_BYTES_MAX: u64 = 128 << 10;
+const MAX_SMALL_COMMIT_BYTES: u64 = 128 << 10;
 /// Maximum number of files or directories synced individually when the write-ahead file cannot be used. Beyond this,
 /// the whole file system is synced.
-const SYNCS_MAX: usize = 8;
+const MAX_INDIVIDUAL_SYNCS: usize = 8;
 /// Maximum average bytes per segment for a round to use the write-ahead file. Larger rounds are limited by device
 /// throughput, so writing the data twice costs more than a sync.
-const BYTES_PER_FILE_MAX: u64 = 256 << 10;
+const MAX_WAL_BYTES_PER_FILE: u64 = 256 << 10;
 /// Maximum number of newly appended bytes that a write-back follows, so that its round ends.
-const GROWTH_BYTES_MAX: u64 = 16 << 20;
+const MAX_GROWTH_BYTES: u64 = 16 << 20;
 
 /// How a round was made durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,12 +44,12 @@ pub enum Committed {
 pub fn commit(
     disk: &dyn Disk,
     root: &Path,
-    write_ahead: Option<&WriteAhead>,
+    write_ahead: Option<&WriteAheadLog>,
     tickets: &[PendingLogSync],
 ) -> Result<Committed, DiskError> {
     let round = || make_durable(disk, root, write_ahead, tickets);
     match write_ahead {
-        Some(write_ahead) => write_ahead.in_round(round),
+        Some(write_ahead) => write_ahead.run_commit(round),
         None => round(),
     }
 }
@@ -57,46 +57,46 @@ pub fn commit(
 fn make_durable(
     disk: &dyn Disk,
     root: &Path,
-    write_ahead: Option<&WriteAhead>,
+    write_ahead: Option<&WriteAheadLog>,
     tickets: &[PendingLogSync],
 ) -> Result<Committed, DiskError> {
     let dirs: Vec<&PathBuf> = distinct(tickets.iter().flat_map(|ticket| &ticket.dirs));
     let writes: usize = tickets.iter().map(|ticket| ticket.writes.len()).sum();
-    if dirs.len() > SYNCS_MAX {
+    if dirs.len() > MAX_INDIVIDUAL_SYNCS {
         return sync_filesystem(disk, root);
     }
-    let mut how = Committed::Nothing;
+    let mut method = Committed::Nothing;
     if let Some(write_ahead) = write_ahead
-        && is_worth_it(write_ahead, tickets)
+        && should_use_wal(write_ahead, tickets)
         && write_ahead.append(tickets)?
     {
         sync_each(disk, root, tickets.iter().filter(|ticket| ticket.key.is_none()))?;
-        how = Committed::WriteAhead;
-    } else if writes > SYNCS_MAX {
+        method = Committed::WriteAhead;
+    } else if writes > MAX_INDIVIDUAL_SYNCS {
         return sync_filesystem(disk, root);
     } else if writes > 0 {
         sync_each(disk, root, tickets.iter())?;
-        how = Committed::Files;
+        method = Committed::Files;
     }
     for dir in dirs {
-        sync_folder(disk, dir)?;
-        how = if how == Committed::Nothing { Committed::Files } else { how };
+        sync_partition_dir(disk, dir)?;
+        method = if method == Committed::Nothing { Committed::Files } else { method };
     }
-    Ok(how)
+    Ok(method)
 }
 
-fn is_worth_it(write_ahead: &WriteAhead, tickets: &[PendingLogSync]) -> bool {
+fn should_use_wal(write_ahead: &WriteAheadLog, tickets: &[PendingLogSync]) -> bool {
     let (mut files, mut bytes) = (0, 0);
     for write in tickets.iter().filter(|ticket| ticket.key.is_some()).flat_map(|ticket| &ticket.writes) {
         files += 1;
-        bytes += write.to - write.from;
+        bytes += write.end - write.start;
     }
     let is_cheaper = match files {
         0 => false,
-        1..=FILES_MAX => bytes <= SMALL_ROUND_BYTES_MAX && write_ahead.is_busy(),
-        _ => bytes <= files as u64 * BYTES_PER_FILE_MAX,
+        1..=FILES_MAX => bytes <= MAX_SMALL_COMMIT_BYTES && write_ahead.is_busy(),
+        _ => bytes <= files as u64 * MAX_WAL_BYTES_PER_FILE,
     };
-    is_cheaper && bytes <= write_ahead.round_bytes_max()
+    is_cheaper && bytes <= write_ahead.max_commit_bytes()
 }
 
 fn distinct<'a>(dirs: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf> {
@@ -114,11 +114,11 @@ fn sync_each<'a>(
     for ticket in tickets {
         for write in &ticket.writes {
             if let Some(file) = write.file(disk, root, ticket.key.as_ref())? {
-                if ticket.gives_way {
-                    write_back_growing(file.as_ref(), write.from, write.to)
-                        .map_err(DiskError::on("write back a file in", root))?;
+                if ticket.is_low_priority {
+                    write_back_growing(file.as_ref(), write.start, write.end)
+                        .map_err(DiskError::context("write back a file in", root))?;
                 }
-                file.sync_data().map_err(DiskError::on("sync a file in", root))?;
+                file.sync_data().map_err(DiskError::context("sync a file in", root))?;
             }
         }
     }
@@ -128,15 +128,15 @@ fn sync_each<'a>(
 /// Writes back a range like [`write_back`], but keeps the next slice in flight so that the device does not idle between
 /// slices. Also covers bytes appended in the meantime, which the following sync would otherwise write in one piece.
 fn write_back_growing(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::io::Result<()> {
-    let end_max = end + GROWTH_BYTES_MAX;
-    file.begin_write_back(from, end_of_slice(from, end) - from)?;
+    let end_max = end + MAX_GROWTH_BYTES;
+    file.start_write_back(from, end_of_slice(from, end) - from)?;
     while from < end {
         let to = end_of_slice(from, end);
         if to == end {
             end = file.len()?.min(end_max);
         }
         if to < end {
-            file.begin_write_back(to, end_of_slice(to, end) - to)?;
+            file.start_write_back(to, end_of_slice(to, end) - to)?;
         }
         file.write_back(from, to - from)?;
         from = to;
@@ -145,11 +145,11 @@ fn write_back_growing(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::
 }
 
 fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<Committed, DiskError> {
-    disk.sync_filesystem(root).map_err(DiskError::on("sync the file system of", root))?;
+    disk.sync_filesystem(root).map_err(DiskError::context("sync the file system of", root))?;
     Ok(Committed::FileSystem)
 }
 
-/// Performs the first half of a flush: syncs the files of all tickets. Afterward, call [`crate::Log::name_flushed`] on
+/// Performs the first half of a flush: syncs the files of all tickets. Afterward, call [`crate::Log::rename_flushed_files`] on
 /// each log.
 ///
 /// # Errors
@@ -157,7 +157,7 @@ fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<Committed, DiskError>
 /// Returns the first disk error. A failed sync must not be retried.
 pub fn flush_files(disk: &dyn Disk, root: &Path, tickets: &[PendingLogFlush]) -> Result<(), DiskError> {
     let files: Vec<&PathBuf> = tickets.iter().flat_map(|ticket| &ticket.files).collect();
-    sync_named(disk, root, &files)
+    sync_paths(disk, root, &files)
 }
 
 /// Makes the contents and lengths of files in the log directory `root` durable. Many files are covered by one file
@@ -167,19 +167,19 @@ pub fn flush_files(disk: &dyn Disk, root: &Path, tickets: &[PendingLogFlush]) ->
 ///
 /// Returns the first disk error. A failed sync must not be retried.
 pub fn sync_files(disk: &dyn Disk, root: &Path, files: &[PathBuf]) -> Result<(), DiskError> {
-    sync_named(disk, root, &files.iter().collect::<Vec<_>>())
+    sync_paths(disk, root, &files.iter().collect::<Vec<_>>())
 }
 
-fn sync_named(disk: &dyn Disk, root: &Path, files: &[&PathBuf]) -> Result<(), DiskError> {
-    if files.len() > SYNCS_MAX {
+fn sync_paths(disk: &dyn Disk, root: &Path, files: &[&PathBuf]) -> Result<(), DiskError> {
+    if files.len() > MAX_INDIVIDUAL_SYNCS {
         return sync_filesystem(disk, root).map(drop);
     }
     for path in files {
         match disk.open(path, OpenMode::Read) {
-            Ok(file) => file.sync_data().map_err(DiskError::on("sync", path))?,
+            Ok(file) => file.sync_data().map_err(DiskError::context("sync", path))?,
             // Retention or a deletion removed the file in the meantime, so its data is no longer needed.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            Err(error) => return Err(DiskError::on("open", path)(error)),
+            Err(error) => return Err(DiskError::context("open", path)(error)),
         }
     }
     Ok(())
@@ -192,18 +192,18 @@ fn sync_named(disk: &dyn Disk, root: &Path, files: &[&PathBuf]) -> Result<(), Di
 /// Returns the first disk error. A failed sync must not be retried.
 pub fn flush_names(disk: &dyn Disk, root: &Path, tickets: &[PendingLogFlush]) -> Result<(), DiskError> {
     let dirs = distinct(tickets.iter().flat_map(|ticket| &ticket.dirs));
-    if dirs.len() > SYNCS_MAX {
+    if dirs.len() > MAX_INDIVIDUAL_SYNCS {
         return sync_filesystem(disk, root).map(drop);
     }
-    dirs.iter().try_for_each(|dir| sync_folder(disk, dir))
+    dirs.iter().try_for_each(|dir| sync_partition_dir(disk, dir))
 }
 
 /// Syncs a partition directory. A missing directory is not an error: it was renamed when its topic was deleted, so its
 /// contents no longer matter.
-fn sync_folder(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+fn sync_partition_dir(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     match disk.sync_dir(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(DiskError::on("sync the directory", dir)(error))
+            Err(DiskError::context("sync the directory", dir)(error))
         }
         _ => Ok(()),
     }

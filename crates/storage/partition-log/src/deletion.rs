@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// Open files that a log has released for removal.
 #[derive(Debug, Default)]
-pub struct GivenUp(pub(crate) Vec<Arc<OpenFile>>);
+pub struct ReleasedFiles(pub(crate) Vec<Arc<OpenFile>>);
 
 /// Renamed files or a renamed directory awaiting removal.
 #[derive(Debug)]
@@ -20,20 +20,20 @@ pub struct Deletion {
     pub paths: Vec<PathBuf>,
     /// Delay before removal, in milliseconds.
     pub delay_ms: i64,
-    is_folder: bool,
-    files: GivenUp,
+    is_dir: bool,
+    files: ReleasedFiles,
 }
 
 impl Deletion {
     /// Creates the deletion of segment files.
-    pub(crate) fn of_files(paths: Vec<PathBuf>, files: GivenUp, delay_ms: i64) -> Deletion {
-        Deletion { paths, delay_ms, is_folder: false, files }
+    pub(crate) fn for_files(paths: Vec<PathBuf>, files: ReleasedFiles, delay_ms: i64) -> Deletion {
+        Deletion { paths, delay_ms, is_dir: false, files }
     }
 
     /// Creates the deletion of a partition directory and its contents. `files` are the files that its log had open.
     #[must_use]
-    pub fn of_folder(path: PathBuf, files: GivenUp, delay_ms: i64) -> Deletion {
-        Deletion { paths: vec![path], delay_ms, is_folder: true, files }
+    pub fn for_dir(path: PathBuf, files: ReleasedFiles, delay_ms: i64) -> Deletion {
+        Deletion { paths: vec![path], delay_ms, is_dir: true, files }
     }
 
     /// Returns whether any of the files is currently being read.
@@ -48,13 +48,13 @@ impl Deletion {
     ///
     /// Returns the first disk error. The remaining paths are still removed.
     pub fn remove(&self, disk: &dyn Disk) -> Result<(), DiskError> {
-        self.files.0.iter().for_each(|file| file.revoke());
+        self.files.0.iter().for_each(|file| file.force_close());
         let mut failed = None;
         for path in &self.paths {
-            let removed = if self.is_folder { disk.remove_dir_all(path) } else { disk.remove_file(path) };
+            let removed = if self.is_dir { disk.remove_dir_all(path) } else { disk.remove_file(path) };
             match removed {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    failed.get_or_insert(DiskError::on("remove", path)(error));
+                    failed.get_or_insert(DiskError::context("remove", path)(error));
                 }
                 _ => {}
             }

@@ -3,14 +3,14 @@
 use crate::checkpoint::{OffsetCheckpoint, checkpoint_name};
 use crate::disk::{Disk, DiskLock};
 use crate::error::{DiskError, LogError};
-use crate::folder::Folder;
+use crate::partition_dir::PartitionDirPath;
 use crate::write_ahead::{WalReplayStats, replay};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use types::{TopicPartition, Uuid};
 
-const META: &str = "meta.properties";
-const CLEAN: &str = ".kafka_cleanshutdown";
+const META_PROPERTIES_FILE: &str = "meta.properties";
+const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 const LOCK: &str = ".lock";
 
 /// The identity of a log directory, stored in `meta.properties` (version 1).
@@ -67,10 +67,10 @@ impl MetaProperties {
     ///
     /// Fails on a disk error or if the file is malformed.
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<MetaProperties>, LogError> {
-        let path = dir.join(META);
-        let Some(bytes) = disk.read(&path).map_err(DiskError::on("read", &path))? else { return Ok(None) };
+        let path = dir.join(META_PROPERTIES_FILE);
+        let Some(bytes) = disk.read(&path).map_err(DiskError::context("read", &path))? else { return Ok(None) };
         let parsed = MetaProperties::parse(&String::from_utf8_lossy(&bytes));
-        parsed.map(Some).map_err(|what| LogError::Malformed { path, what })
+        parsed.map(Some).map_err(|reason| LogError::Malformed { path, reason })
     }
 
     /// Writes the file to a log directory.
@@ -79,8 +79,8 @@ impl MetaProperties {
     ///
     /// Fails on a disk error.
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-        let path = dir.join(META);
-        disk.replace(&path, self.to_text().as_bytes()).map_err(DiskError::on("write", &path))
+        let path = dir.join(META_PROPERTIES_FILE);
+        disk.replace_atomically(&path, self.to_text().as_bytes()).map_err(DiskError::context("write", &path))
     }
 }
 
@@ -106,7 +106,7 @@ pub enum PartitionDir {
 
 /// Directories that a file system creates at its root, which is often used as a log directory. They contain no user
 /// data.
-const OF_THE_FILE_SYSTEM: [&str; 1] = ["lost+found"];
+const SYSTEM_DIRS: [&str; 1] = ["lost+found"];
 
 /// Returns whether a directory has no user content and can therefore become a log directory. A missing directory counts
 /// as blank.
@@ -114,11 +114,11 @@ const OF_THE_FILE_SYSTEM: [&str; 1] = ["lost+found"];
 /// # Errors
 ///
 /// Fails on a disk error.
-pub fn is_blank(disk: &dyn Disk, path: &Path) -> Result<bool, DiskError> {
+pub fn is_empty_dir(disk: &dyn Disk, path: &Path) -> Result<bool, DiskError> {
     match disk.names(path) {
-        Ok(names) => Ok(names.iter().all(|(name, _)| OF_THE_FILE_SYSTEM.contains(&name.as_str()))),
+        Ok(names) => Ok(names.iter().all(|(name, _)| SYSTEM_DIRS.contains(&name.as_str()))),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(true),
-        Err(error) => Err(DiskError::on("list", path)(error)),
+        Err(error) => Err(DiskError::context("list", path)(error)),
     }
 }
 
@@ -150,15 +150,15 @@ pub fn parse_partition_dir(name: &str) -> Option<PartitionDir> {
 #[derive(Clone, Debug)]
 pub struct LogDirState {
     /// The clean shutdown marker, which must be removed before the first write.
-    pub clean: Option<CleanShutdown>,
+    pub clean_shutdown: Option<CleanShutdown>,
     /// Recovery points by partition.
     pub recovery_points: OffsetCheckpoint,
     /// High watermarks by partition.
     pub high_watermarks: OffsetCheckpoint,
     /// Log start offsets by partition.
-    pub log_starts: OffsetCheckpoint,
+    pub log_start_offsets: OffsetCheckpoint,
     /// Cleaner checkpoints by partition: the offset up to which each log is compacted.
-    pub compacted: OffsetCheckpoint,
+    pub cleaner_offsets: OffsetCheckpoint,
     /// Partition directories with their names.
     pub partitions: Vec<(String, PartitionDir)>,
     /// Unrecognized directories, which are left untouched. Excludes those created by the file system.
@@ -186,31 +186,31 @@ impl LogDir {
         let meta = MetaProperties::load(disk.as_ref(), path)?;
         let meta = meta.ok_or_else(|| LogError::NotFormatted(path.to_owned()))?;
         let lock_path = path.join(LOCK);
-        let lock = disk.lock(&lock_path).map_err(DiskError::on("lock", &lock_path))?;
+        let lock = disk.lock(&lock_path).map_err(DiskError::context("lock", &lock_path))?;
         let lock = Mutex::new(Some(lock.ok_or_else(|| LogError::InUse(path.to_owned()))?));
-        disk.watch_filesystem(path).map_err(DiskError::on("open", path))?;
+        disk.track_write_errors(path).map_err(DiskError::context("open", path))?;
         let checkpoint = |name: &str| OffsetCheckpoint::load(disk.as_ref(), &path.join(name));
         let mut state = LogDirState {
-            clean: read_clean(disk.as_ref(), path)?,
+            clean_shutdown: read_clean_shutdown(disk.as_ref(), path)?,
             recovery_points: checkpoint(checkpoint_name::RECOVERY_POINT)?,
             high_watermarks: checkpoint(checkpoint_name::HIGH_WATERMARK)?,
-            log_starts: checkpoint(checkpoint_name::LOG_START)?,
-            compacted: checkpoint(checkpoint_name::CLEANER)?,
+            log_start_offsets: checkpoint(checkpoint_name::LOG_START)?,
+            cleaner_offsets: checkpoint(checkpoint_name::CLEANER)?,
             partitions: Vec::new(),
             unknown: Vec::new(),
         };
-        let names = disk.names(path).map_err(DiskError::on("list", path))?;
-        let folders: Vec<String> = names.into_iter().filter(|(_, is_dir)| *is_dir).map(|(name, _)| name).collect();
+        let names = disk.names(path).map_err(DiskError::context("list", path))?;
+        let dirs: Vec<String> = names.into_iter().filter(|(_, is_dir)| *is_dir).map(|(name, _)| name).collect();
         // A killed process leaves its unsynced data in the page cache. Recovery and consumers would see that data, but
         // a power loss could still discard it, so make it durable before it is read. Sync the whole file system,
         // because the dirty files are unknown.
-        if state.clean.is_none() && !folders.is_empty() {
-            disk.sync_filesystem(path).map_err(DiskError::on("sync the file system of", path))?;
+        if state.clean_shutdown.is_none() && !dirs.is_empty() {
+            disk.sync_filesystem(path).map_err(DiskError::context("sync the file system of", path))?;
         }
-        for name in folders {
+        for name in dirs {
             match parse_partition_dir(&name) {
                 Some(partition) => state.partitions.push((name, partition)),
-                None if OF_THE_FILE_SYSTEM.contains(&name.as_str()) => {}
+                None if SYSTEM_DIRS.contains(&name.as_str()) => {}
                 None => state.unknown.push(name),
             }
         }
@@ -220,14 +220,14 @@ impl LogDir {
     /// Creates a placeholder for a log directory that could not be opened. It is not locked, has no directory ID and
     /// must not be accessed.
     #[must_use]
-    pub fn unopened(disk: Arc<dyn Disk>, path: &Path, cluster_id: &str, node_id: i32) -> LogDir {
+    pub fn offline_placeholder(disk: Arc<dyn Disk>, path: &Path, cluster_id: &str, node_id: i32) -> LogDir {
         let meta = MetaProperties { cluster_id: cluster_id.to_owned(), node_id, directory_id: None };
         LogDir { disk, path: Arc::from(path), meta, lock: Mutex::default() }
     }
 
     /// Releases the directory lock for another process, or another node in this process. The directory must not be
     /// accessed afterward.
-    pub fn release(&self) {
+    pub fn release_lock(&self) {
         self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
@@ -237,7 +237,7 @@ impl LogDir {
     /// # Errors
     ///
     /// Fails on a disk error or if the write-ahead file is corrupt.
-    pub fn recover(&self) -> Result<WalReplayStats, LogError> {
+    pub fn replay_wal(&self) -> Result<WalReplayStats, LogError> {
         replay(self.disk.as_ref(), &self.path)
     }
 
@@ -247,7 +247,7 @@ impl LogDir {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn drop_write_ahead(&self) -> Result<bool, DiskError> {
+    pub fn remove_stale_wal(&self) -> Result<bool, DiskError> {
         crate::write_ahead::remove(self.disk.as_ref(), &self.path)
     }
 
@@ -259,14 +259,14 @@ impl LogDir {
 
     /// Returns the subdirectory of a partition.
     #[must_use]
-    pub fn folder(&self, tp: &TopicPartition) -> Folder {
-        Folder::new(&self.path, &tp.to_string())
+    pub fn partition_dir(&self, tp: &TopicPartition) -> PartitionDirPath {
+        PartitionDirPath::new(&self.path, &tp.to_string())
     }
 
     /// Returns the subdirectory with the given name.
     #[must_use]
-    pub fn folder_named(&self, name: &str) -> Folder {
-        Folder::new(&self.path, name)
+    pub fn subdir(&self, name: &str) -> PartitionDirPath {
+        PartitionDirPath::new(&self.path, name)
     }
 
     /// Returns the contents of `meta.properties`.
@@ -297,11 +297,11 @@ impl LogDir {
     ///
     /// Fails on a disk error.
     pub fn mark_in_use(&self) -> Result<(), DiskError> {
-        let path = self.path.join(CLEAN);
+        let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         match self.disk.remove_file(&path) {
-            Ok(()) => self.disk.sync_dir(&self.path).map_err(DiskError::on("sync", &self.path)),
+            Ok(()) => self.disk.sync_dir(&self.path).map_err(DiskError::context("sync", &self.path)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(DiskError::on("remove", &path)(error)),
+            Err(error) => Err(DiskError::context("remove", &path)(error)),
         }
     }
 
@@ -310,10 +310,10 @@ impl LogDir {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn mark_clean(&self, marker: CleanShutdown) -> Result<(), DiskError> {
-        let path = self.path.join(CLEAN);
+    pub fn mark_clean_shutdown(&self, marker: CleanShutdown) -> Result<(), DiskError> {
+        let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         let text = serde_json::json!({ "version": 0, "brokerEpoch": marker.broker_epoch }).to_string();
-        self.disk.replace(&path, text.as_bytes()).map_err(DiskError::on("write", &path))
+        self.disk.replace_atomically(&path, text.as_bytes()).map_err(DiskError::context("write", &path))
     }
 
     /// Writes one of the offset checkpoints; see [`checkpoint_name`].
@@ -331,9 +331,9 @@ impl LogDir {
     /// # Errors
     ///
     /// Fails if `meta.properties` is missing or cannot be accessed.
-    pub fn check_present(&self) -> Result<(), DiskError> {
-        let meta = self.path.join(META);
-        self.disk.file_len(&meta).map(drop).map_err(DiskError::on("find", &meta))
+    pub fn check_exists(&self) -> Result<(), DiskError> {
+        let meta = self.path.join(META_PROPERTIES_FILE);
+        self.disk.file_len(&meta).map(drop).map_err(DiskError::context("find", &meta))
     }
 
     /// Returns whether the directory of partition `tp` exists.
@@ -341,29 +341,29 @@ impl LogDir {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn has_folder(&self, tp: &TopicPartition) -> Result<bool, DiskError> {
-        let path = self.folder(tp).path();
+    pub fn has_partition_dir(&self, tp: &TopicPartition) -> Result<bool, DiskError> {
+        let path = self.partition_dir(tp).path();
         match self.disk.names(&path) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(DiskError::on("list", &path)(error)),
+            Err(error) => Err(DiskError::context("list", &path)(error)),
         }
     }
 
-    /// Renames a partition directory and returns its new path. `why` is the suffix: `delete` for removal, or `stray`
+    /// Renames a partition directory and returns its new path. `reason` is the suffix: `delete` for removal, or `stray`
     /// for a partition that belongs to no topic. `unique` makes the name unique. The rename is durable after
     /// [`LogDir::sync_names`].
     ///
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn rename_aside(&self, tp: &TopicPartition, unique: Uuid, why: &str) -> Result<PathBuf, DiskError> {
-        let from = self.folder(tp).path();
-        let suffix = format!("-{}.{:032x}-{why}", tp.partition, unique.0);
+    pub fn rename_with_suffix(&self, tp: &TopicPartition, unique: Uuid, reason: &str) -> Result<PathBuf, DiskError> {
+        let from = self.partition_dir(tp).path();
+        let suffix = format!("-{}.{:032x}-{reason}", tp.partition, unique.0);
         // Directory names are limited to 255 bytes, so truncate a long topic name as Kafka does.
         let topic = &tp.topic[..tp.topic.len().min(255 - suffix.len())];
         let to = self.path.join(format!("{topic}{suffix}"));
-        self.disk.rename(&from, &to).map_err(DiskError::on("rename", &from))?;
+        self.disk.rename(&from, &to).map_err(DiskError::context("rename", &from))?;
         Ok(to)
     }
 
@@ -373,13 +373,13 @@ impl LogDir {
     ///
     /// Fails on a disk error.
     pub fn sync_names(&self) -> Result<(), DiskError> {
-        self.disk.sync_dir(&self.path).map_err(DiskError::on("sync", &self.path))
+        self.disk.sync_dir(&self.path).map_err(DiskError::context("sync", &self.path))
     }
 }
 
-fn read_clean(disk: &dyn Disk, dir: &Path) -> Result<Option<CleanShutdown>, LogError> {
-    let path = dir.join(CLEAN);
-    let Some(bytes) = disk.read(&path).map_err(DiskError::on("read", &path))? else { return Ok(None) };
+fn read_clean_shutdown(disk: &dyn Disk, dir: &Path) -> Result<Option<CleanShutdown>, LogError> {
+    let path = dir.join(CLEAN_SHUTDOWN_FILE);
+    let Some(bytes) = disk.read(&path).map_err(DiskError::context("read", &path))? else { return Ok(None) };
     // Kafka before 4.0 left the file empty, in which case only its presence matters.
     let json: Option<serde_json::Value> = serde_json::from_slice(&bytes).ok();
     let broker_epoch = json.and_then(|json| json.get("brokerEpoch")?.as_i64()).unwrap_or(-1);

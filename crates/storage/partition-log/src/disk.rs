@@ -120,13 +120,13 @@ pub trait DiskFile: Send + Sync + Debug {
     /// # Errors
     ///
     /// Fails in the same cases as [`DiskFile::write_back`].
-    fn begin_write_back(&self, position: u64, len: u64) -> io::Result<()> {
+    fn start_write_back(&self, position: u64, len: u64) -> io::Result<()> {
         let _ = (position, len);
         Ok(())
     }
     /// Advises that a range will not be read again soon, so that it does not evict other pages from the page cache. Has
     /// no effect on systems without such advice. Up to 2 MiB before the range may also be dropped.
-    fn drop_behind(&self, position: u64, len: usize) {
+    fn evict_from_cache(&self, position: u64, len: usize) {
         let _ = (position, len);
     }
     /// Drops the file's clean pages from the page cache, so that the next read returns what is on the device. After a
@@ -157,7 +157,7 @@ pub trait Disk: Send + Sync + Debug {
     ///
     /// Returns any I/O error.
     fn open_segment(&self, path: &Path, mode: OpenMode) -> io::Result<SegmentReader> {
-        self.open(path, mode).map(first_reader)
+        self.open(path, mode).map(new_segment_reader)
     }
     /// Creates a directory and any missing parents. Succeeds if it already exists.
     ///
@@ -231,7 +231,7 @@ pub trait Disk: Send + Sync + Debug {
     /// # Errors
     ///
     /// Returns any I/O error.
-    fn watch_filesystem(&self, path: &Path) -> io::Result<()> {
+    fn track_write_errors(&self, path: &Path) -> io::Result<()> {
         let _ = path;
         Ok(())
     }
@@ -272,8 +272,8 @@ pub trait Disk: Send + Sync + Debug {
     /// # Errors
     ///
     /// Returns any I/O error.
-    fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let folder = path.parent().ok_or_else(|| io::Error::other("a file has a folder"))?;
+    fn replace_atomically(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        let dir = path.parent().ok_or_else(|| io::Error::other("a file has a folder"))?;
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
@@ -281,22 +281,22 @@ pub trait Disk: Send + Sync + Debug {
         file.write_all_at(&[bytes], 0)?;
         file.sync_data()?;
         self.rename(&temporary, path)?;
-        self.sync_dir(folder)
+        self.sync_dir(dir)
     }
 }
 
 /// Returns a reader for a newly opened file.
-fn first_reader(file: Arc<dyn DiskFile>) -> SegmentReader {
+fn new_segment_reader(file: Arc<dyn DiskFile>) -> SegmentReader {
     OpenFile::new(file).read().expect("a newly opened file is not shared yet")
 }
 
 /// Maximum number of buffers per write: a header, a payload and a few more. Additional buffers go into the next write.
-const SLICES_MAX: usize = 4;
+const MAX_IO_SLICES: usize = 4;
 
 /// Returns I/O slices for at most `take` bytes of `bufs`, skipping the first `skip` bytes. Does not allocate, because
 /// every append calls it.
-fn slices<'a>(bufs: &[&'a [u8]], mut skip: usize, mut take: usize) -> ([IoSlice<'a>; SLICES_MAX], usize) {
-    let mut out = [IoSlice::new(&[]); SLICES_MAX];
+fn io_slices<'a>(bufs: &[&'a [u8]], mut skip: usize, mut take: usize) -> ([IoSlice<'a>; MAX_IO_SLICES], usize) {
+    let mut out = [IoSlice::new(&[]); MAX_IO_SLICES];
     let mut count = 0;
     for buf in bufs {
         let from = skip.min(buf.len());
@@ -307,7 +307,7 @@ fn slices<'a>(bufs: &[&'a [u8]], mut skip: usize, mut take: usize) -> ([IoSlice<
             take -= len;
             count += 1;
         }
-        if count == SLICES_MAX {
+        if count == MAX_IO_SLICES {
             break;
         }
     }

@@ -24,9 +24,9 @@ pub struct LeaderEpochs {
 
 /// Name of the checkpoint file in a partition directory.
 pub(crate) const FILE: &str = "leader-epoch-checkpoint";
-/// Name of the temporary file. Differs from the one that [`Disk::replace`] uses, so that the two writes cannot
+/// Name of the temporary file. Differs from the one that [`Disk::replace_atomically`] uses, so that the two writes cannot
 /// interfere.
-const BESIDE: &str = "leader-epoch-checkpoint.new.tmp";
+const TEMP_FILE: &str = "leader-epoch-checkpoint.new.tmp";
 
 impl LeaderEpochs {
     /// Reads the checkpoint file from a partition directory. A missing file is treated as empty.
@@ -40,7 +40,7 @@ impl LeaderEpochs {
         for [epoch, start] in checkpoint::read::<2>(disk, &path)? {
             let entry = (epoch.parse(), start.parse());
             let (Ok(epoch), Ok(start)) = entry else {
-                return Err(LogError::Malformed { path, what: "an epoch or offset is not a number".into() });
+                return Err(LogError::Malformed { path, reason: "an epoch or offset is not a number".into() });
             };
             epochs.assign(LeaderEpoch(epoch), Offset(start));
         }
@@ -54,7 +54,7 @@ impl LeaderEpochs {
     /// Fails on a disk error.
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         let path: PathBuf = dir.join(FILE);
-        disk.replace(&path, self.to_text().as_bytes()).map_err(DiskError::on("write", &path))
+        disk.replace_atomically(&path, self.to_text().as_bytes()).map_err(DiskError::context("write", &path))
     }
 
     pub(crate) fn to_text(&self) -> String {
@@ -67,17 +67,17 @@ impl LeaderEpochs {
 
     /// Writes the checkpoint to a temporary file and returns its path. This is the first step of
     /// [`LeaderEpochs::store`], split out so that the files of many logs can be synced together.
-    pub(crate) fn store_beside(&self, disk: &dyn Disk, dir: &Path) -> Result<PathBuf, DiskError> {
-        let path = dir.join(BESIDE);
-        let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::on("create", &path))?;
-        file.write_all_at(&[self.to_text().as_bytes()], 0).map_err(DiskError::on("write", &path))?;
+    pub(crate) fn write_temp_file(&self, disk: &dyn Disk, dir: &Path) -> Result<PathBuf, DiskError> {
+        let path = dir.join(TEMP_FILE);
+        let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
+        file.write_all_at(&[self.to_text().as_bytes()], 0).map_err(DiskError::context("write", &path))?;
         Ok(path)
     }
 
     /// Renames the synced temporary file over the checkpoint file. The caller must then sync the directory.
-    pub(crate) fn take_place(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-        let path = dir.join(BESIDE);
-        disk.rename(&path, &dir.join(FILE)).map_err(DiskError::on("rename", &path))
+    pub(crate) fn rename_temp_file(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+        let path = dir.join(TEMP_FILE);
+        disk.rename(&path, &dir.join(FILE)).map_err(DiskError::context("rename", &path))
     }
 
     /// Records that `epoch` starts at `start`, dropping any conflicting entries. Returns true if this added an entry.
@@ -106,7 +106,7 @@ impl LeaderEpochs {
 
     /// Returns the epoch in which `offset` was, or would be, appended.
     #[must_use]
-    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.entries.iter().rev().find(|entry| entry.start <= offset).map(|entry| entry.epoch)
     }
 
@@ -114,7 +114,7 @@ impl LeaderEpochs {
     /// entries, it is returned with the start offset of the first one. Returns `None` if there are no entries, or
     /// `epoch` is negative or newer than the latest.
     #[must_use]
-    pub fn end_of(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
+    pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
         let latest = self.latest()?;
         if epoch == latest {
             return Some((latest, log_end));
@@ -131,7 +131,7 @@ impl LeaderEpochs {
     }
 
     /// Removes the entries that start at or after `end`. Returns true if any were removed.
-    pub fn truncate_end(&mut self, end: Offset) -> bool {
+    pub fn truncate_from_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start < end);
         before != self.entries.len()
@@ -139,7 +139,7 @@ impl LeaderEpochs {
 
     /// Removes the entries before `start`, except the one that contains it, which is moved up to `start`. Returns true
     /// if anything changed.
-    pub fn truncate_start(&mut self, start: Offset) -> bool {
+    pub fn truncate_from_start(&mut self, start: Offset) -> bool {
         let covering = self.entries.iter().rposition(|entry| entry.start <= start);
         let Some(at) = covering else { return false };
         if at == 0 && self.entries[0].start == start {

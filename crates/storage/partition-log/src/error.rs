@@ -18,12 +18,15 @@ pub struct DiskError {
 
 impl DiskError {
     /// Returns a `map_err` closure that attaches the action and path to an I/O error.
-    pub fn on<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(std::io::Error) -> DiskError + use<'a> {
+    pub fn context<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(std::io::Error) -> DiskError + use<'a> {
         move |source| DiskError { action, path: path.to_owned(), source: Arc::new(source) }
     }
 
-    /// Works like [`DiskError::on`], but builds the path lazily so that hot paths do not allocate.
-    pub(crate) fn at(action: &'static str, path: impl FnOnce() -> PathBuf) -> impl FnOnce(std::io::Error) -> DiskError {
+    /// Works like [`DiskError::context`], but builds the path lazily so that hot paths do not allocate.
+    pub(crate) fn with_context(
+        action: &'static str,
+        path: impl FnOnce() -> PathBuf,
+    ) -> impl FnOnce(std::io::Error) -> DiskError {
         move |source| DiskError { action, path: path(), source: Arc::new(source) }
     }
 }
@@ -35,22 +38,22 @@ pub enum LogError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Data below the recovery point is corrupt. It was synced earlier, so it is reported rather than truncated.
-    #[error("{path} is corrupt at byte {position}, in data that was already synced: {what}", path = path.display())]
+    #[error("{path} is corrupt at byte {position}, in data that was already synced: {reason}", path = path.display())]
     Corrupt {
         /// The corrupt file.
         path: PathBuf,
         /// The byte position of the corruption.
         position: u64,
         /// A description of the corruption.
-        what: String,
+        reason: String,
     },
     /// A text file in the log directory is malformed.
-    #[error("{path} is malformed: {what}", path = path.display())]
+    #[error("{path} is malformed: {reason}", path = path.display())]
     Malformed {
         /// The malformed file.
         path: PathBuf,
         /// What is wrong and how to fix it.
-        what: String,
+        reason: String,
     },
     /// The log directory has no `meta.properties`.
     #[error("the log dir {path} is not formatted: run `thalweg storage format`", path = .0.display())]
@@ -61,9 +64,9 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Creates an error for a malformed file. `what` describes the problem and how to fix it.
-    pub fn malformed(path: impl Into<PathBuf>, what: impl std::fmt::Display) -> LogError {
-        LogError::Malformed { path: path.into(), what: what.to_string() }
+    /// Creates an error for a malformed file. `reason` describes the problem and how to fix it.
+    pub fn malformed(path: impl Into<PathBuf>, reason: impl std::fmt::Display) -> LogError {
+        LogError::Malformed { path: path.into(), reason: reason.to_string() }
     }
 
     /// Converts this into a failure that takes only this log directory offline.
@@ -74,9 +77,9 @@ impl LogError {
     /// # Errors
     ///
     /// Returns `self` if it is not a log directory failure.
-    pub fn into_dir_fault(self) -> Result<DiskError, LogError> {
-        let unreadable = |path: &Path, what: String| {
-            let source = Arc::new(std::io::Error::new(std::io::ErrorKind::InvalidData, what));
+    pub fn into_dir_failure(self) -> Result<DiskError, LogError> {
+        let unreadable = |path: &Path, reason: String| {
+            let source = Arc::new(std::io::Error::new(std::io::ErrorKind::InvalidData, reason));
             Ok(DiskError { action: "read", path: path.to_owned(), source })
         };
         match &self {
@@ -98,25 +101,25 @@ pub enum AppendError {
     Producer(#[from] crate::ProducerStateError),
     /// Earlier batches that are needed to validate this one are corrupt.
     #[error("the producer's earlier batches in the log are corrupt: {0}")]
-    Damaged(record::BatchError),
+    CorruptLog(record::BatchError),
     /// A replicated batch does not start at the log end offset.
-    #[error("a batch at offset {got} cannot follow the log's end at {expected}")]
+    #[error("a batch at offset {actual} cannot follow the log's end at {expected}")]
     NotContiguous {
         /// The log end offset.
         expected: Offset,
         /// The batch's base offset.
-        got: Offset,
+        actual: Offset,
     },
     /// The bytes are not a valid record batch.
     #[error("the batch is malformed: {0}")]
     Malformed(#[from] record::BatchError),
     /// The batch's leader epoch is older than the log's.
-    #[error("epoch {got} is older than the log's, {current}")]
+    #[error("epoch {actual} is older than the log's, {current}")]
     StaleEpoch {
         /// The log's latest leader epoch.
         current: LeaderEpoch,
         /// The batch's leader epoch.
-        got: LeaderEpoch,
+        actual: LeaderEpoch,
     },
 }
 

@@ -15,7 +15,7 @@ pub(crate) fn path(dir: &Path, base: Offset, suffix: &str) -> PathBuf {
 
 /// Parses a segment file name into its base offset and suffix.
 #[must_use]
-pub fn offset_of_file(name: &str) -> Option<(Offset, &str)> {
+pub fn parse_file_name(name: &str) -> Option<(Offset, &str)> {
     let (digits, suffix) = name.split_once('.')?;
     (digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit())).then_some(())?;
     Some((Offset(digits.parse().ok()?), suffix))

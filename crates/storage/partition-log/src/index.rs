@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use types::{Offset, ProducerId, Timestamp};
 
 /// Number of entries buffered before a write, and read at a time. Equals one page of offset index entries.
-const TAIL_MAX: usize = 512;
+const PAGE_ENTRIES: usize = 512;
 /// Size in bytes of the largest page, that of the time index.
-const PAGE_BYTES_MAX: usize = TAIL_MAX * 12;
+const PAGE_BYTES_MAX: usize = PAGE_ENTRIES * 12;
 
 /// An entry of a sparse index.
 pub(crate) trait IndexEntry: Copy {
@@ -21,7 +21,7 @@ pub(crate) trait IndexEntry: Copy {
     const SIZE: usize;
     /// Returns the value by which entries are ordered and looked up.
     fn key(self) -> i64;
-    fn put(self, out: &mut Vec<u8>);
+    fn encode(self, out: &mut Vec<u8>);
     fn get(bytes: &[u8]) -> Self;
 }
 
@@ -61,7 +61,7 @@ impl IndexEntry for OffsetEntry {
     fn key(self) -> i64 {
         i64::from(self.relative_offset)
     }
-    fn put(self, out: &mut Vec<u8>) {
+    fn encode(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.relative_offset.to_be_bytes());
         out.extend_from_slice(&self.position.to_be_bytes());
     }
@@ -76,7 +76,7 @@ impl IndexEntry for TimeEntry {
     fn key(self) -> i64 {
         self.timestamp.0
     }
-    fn put(self, out: &mut Vec<u8>) {
+    fn encode(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.timestamp.0.to_be_bytes());
         out.extend_from_slice(&self.relative_offset.to_be_bytes());
     }
@@ -92,7 +92,7 @@ impl TxnEntry {
     /// Size of an entry in bytes.
     pub const SIZE: usize = 34;
 
-    pub(crate) fn put(self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&[0, 0]);
         for number in [self.producer_id.0, self.first_offset.0, self.last_offset.0, self.last_stable_offset.0] {
             out.extend_from_slice(&number.to_be_bytes());
@@ -100,7 +100,7 @@ impl TxnEntry {
     }
 
     /// Parses the entries of a file, ignoring an incomplete last entry.
-    pub fn all(bytes: &[u8]) -> impl Iterator<Item = TxnEntry> {
+    pub fn parse_all(bytes: &[u8]) -> impl Iterator<Item = TxnEntry> {
         bytes.chunks_exact(Self::SIZE).map(|entry| {
             let number = |at: usize| i64::from_be_bytes(entry[at..at + 8].try_into().expect("eight bytes"));
             TxnEntry {
@@ -119,8 +119,8 @@ impl OffsetEntry {
 
     /// Parses the entries of a file, ignoring the trailing zeros of a preallocated file.
     #[must_use]
-    pub fn all(bytes: &[u8]) -> Vec<OffsetEntry> {
-        ascending(bytes.chunks_exact(Self::SIZE).map(Self::get))
+    pub fn parse_all(bytes: &[u8]) -> Vec<OffsetEntry> {
+        ascending_entries(bytes.chunks_exact(Self::SIZE).map(Self::get))
     }
 }
 
@@ -130,31 +130,31 @@ impl TimeEntry {
 
     /// Parses the entries of a file, ignoring the trailing zeros of a preallocated file.
     #[must_use]
-    pub fn all(bytes: &[u8]) -> Vec<TimeEntry> {
-        ascending(bytes.chunks_exact(Self::SIZE).map(Self::get))
+    pub fn parse_all(bytes: &[u8]) -> Vec<TimeEntry> {
+        ascending_entries(bytes.chunks_exact(Self::SIZE).map(Self::get))
     }
 }
 
-fn ascending<E: IndexEntry>(entries: impl Iterator<Item = E>) -> Vec<E> {
-    let mut kept: Vec<E> = Vec::new();
+fn ascending_entries<E: IndexEntry>(entries: impl Iterator<Item = E>) -> Vec<E> {
+    let mut retained: Vec<E> = Vec::new();
     for entry in entries {
-        if kept.last().is_some_and(|last| entry.key() <= last.key()) {
+        if retained.last().is_some_and(|last| entry.key() <= last.key()) {
             break;
         }
-        kept.push(entry);
+        retained.push(entry);
     }
-    kept
+    retained
 }
 
-fn shorter() -> std::io::Error {
+fn truncated_index_error() -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::UnexpectedEof, "the index file is shorter than expected")
 }
 
 /// A sparse index, consisting of the entries on disk and those still buffered.
 #[derive(Clone, Debug)]
 pub(crate) struct Index<E> {
-    on_disk: usize,
-    tail: Vec<E>,
+    entries_on_disk: usize,
+    buffered: Vec<E>,
     last: Option<E>,
     /// The last index page read from disk. Boxed because most idle logs have none.
     page: Option<Box<Page<E>>>,
@@ -163,7 +163,7 @@ pub(crate) struct Index<E> {
 /// Consecutive entries read from disk, starting at index `from`.
 #[derive(Clone, Debug)]
 struct Page<E> {
-    from: usize,
+    first_index: usize,
     entries: Vec<E>,
 }
 
@@ -180,69 +180,70 @@ enum PageSearchResult<E> {
 impl<E: IndexEntry> Index<E> {
     /// Creates an empty index.
     pub(crate) fn empty() -> Self {
-        Self { on_disk: 0, tail: Vec::new(), last: None, page: None }
+        Self { entries_on_disk: 0, buffered: Vec::new(), last: None, page: None }
     }
 
     /// Opens an index file of `len` bytes and reads its last entry. Returns `None` if the file cannot be trusted.
     pub(crate) fn load(disk: &dyn Disk, path: &Path, len: u64) -> Result<Option<Self>, DiskError> {
-        let on_disk = usize::try_from(len).unwrap_or(usize::MAX) / E::SIZE;
+        let entries_on_disk = usize::try_from(len).unwrap_or(usize::MAX) / E::SIZE;
         if !len.is_multiple_of(E::SIZE as u64) {
             return Ok(None);
         }
-        let mut index = Self { on_disk, ..Self::empty() };
-        if on_disk > 0 {
-            index.last = Some(index.read_entry(disk, path, on_disk - 1)?);
+        let mut index = Self { entries_on_disk, ..Self::empty() };
+        if entries_on_disk > 0 {
+            index.last = Some(index.read_entry(disk, path, entries_on_disk - 1)?);
         }
         // A file that was preallocated and never trimmed ends in zeros.
-        let trusted = index.last.is_none_or(|last| last.key() > 0 || on_disk == 1);
+        let trusted = index.last.is_none_or(|last| last.key() > 0 || entries_on_disk == 1);
         Ok(trusted.then_some(index))
     }
 
-    /// Loads the leading entries of a `len`-byte file for which `holds` is true. All such entries must precede the
+    /// Loads the leading entries of a `len`-byte file for which `predicate` is true. All such entries must precede the
     /// others. The trailing zeros of a preallocated file are not entries.
     pub(crate) fn load_while(
         disk: &dyn Disk,
         path: &Path,
         len: u64,
-        holds: impl Fn(E) -> bool,
+        predicate: impl Fn(E) -> bool,
     ) -> Result<Self, DiskError> {
-        let file = disk.open(path, OpenMode::Read).map_err(DiskError::on("open", path))?;
+        let file = disk.open(path, OpenMode::Read).map_err(DiskError::context("open", path))?;
         let (mut low, mut high) = (0, usize::try_from(len).unwrap_or(usize::MAX) / E::SIZE);
         let mut index = Self::empty();
         while low < high {
             let middle = usize::midpoint(low, high);
-            let entry = Self::read_entry_of(file.as_ref(), path, middle)?;
-            if holds(entry) && (middle == 0 || entry.key() > 0) {
+            let entry = Self::read_entry_from(file.as_ref(), path, middle)?;
+            if predicate(entry) && (middle == 0 || entry.key() > 0) {
                 low = middle + 1;
                 index.last = Some(entry);
             } else {
                 high = middle;
             }
         }
-        index.on_disk = low;
+        index.entries_on_disk = low;
         Ok(index)
     }
 
     /// Truncates the file, currently `len` bytes long, to the loaded entries.
-    pub(crate) fn cut_file(&self, disk: &dyn Disk, path: &Path, len: u64) -> Result<(), DiskError> {
-        let kept = (self.on_disk * E::SIZE) as u64;
-        if kept == len {
+    pub(crate) fn truncate_file(&self, disk: &dyn Disk, path: &Path, len: u64) -> Result<(), DiskError> {
+        let retained = (self.entries_on_disk * E::SIZE) as u64;
+        if retained == len {
             return Ok(());
         }
-        let file = disk.open(path, OpenMode::Write).map_err(DiskError::on("open", path))?;
-        file.set_len(kept).map_err(DiskError::on("cut", path))
+        let file = disk.open(path, OpenMode::Write).map_err(DiskError::context("open", path))?;
+        file.set_len(retained).map_err(DiskError::context("cut", path))
     }
 
     fn read_entry(&self, disk: &dyn Disk, path: &Path, at: usize) -> Result<E, DiskError> {
-        let file = disk.open(path, OpenMode::Read).map_err(DiskError::on("open", path))?;
-        Self::read_entry_of(file.as_ref(), path, at)
+        let file = disk.open(path, OpenMode::Read).map_err(DiskError::context("open", path))?;
+        Self::read_entry_from(file.as_ref(), path, at)
     }
 
-    fn read_entry_of(file: &dyn DiskFile, path: &Path, at: usize) -> Result<E, DiskError> {
+    fn read_entry_from(file: &dyn DiskFile, path: &Path, at: usize) -> Result<E, DiskError> {
         let mut bytes = [0_u8; 16];
-        let read = file.read_at(&mut bytes[..E::SIZE], (at * E::SIZE) as u64).map_err(DiskError::on("read", path))?;
+        let read =
+            file.read_at(&mut bytes[..E::SIZE], (at * E::SIZE) as u64).map_err(DiskError::context("read", path))?;
         if read < E::SIZE {
-            return Err(DiskError::on("read", path)(shorter()));
+            return Err(DiskError::context("read", path)(truncated_index_error()));
         }
         Ok(E::get(&bytes))
     }
@@ -253,7 +254,7 @@ impl<E: IndexEntry> Index<E> {
 
     /// Returns the size of the index in bytes, including buffered entries.
     pub(crate) fn bytes(&self) -> u64 {
-        ((self.on_disk + self.tail.len()) * E::SIZE) as u64
+        ((self.entries_on_disk + self.buffered.len()) * E::SIZE) as u64
     }
 
     /// Appends an entry if its key is greater than the last one's.
@@ -266,22 +267,23 @@ impl<E: IndexEntry> Index<E> {
         if self.last.is_some_and(|last| entry.key() <= last.key()) {
             return Ok(());
         }
-        self.tail.push(entry);
+        self.buffered.push(entry);
         self.last = Some(entry);
-        if self.tail.len() >= TAIL_MAX { self.flush(disk, &path()) } else { Ok(()) }
+        if self.buffered.len() >= PAGE_ENTRIES { self.flush(disk, &path()) } else { Ok(()) }
     }
 
     /// Writes the buffered entries. Does not sync the file, because the index is rebuilt after a crash.
     pub(crate) fn flush(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
-        if self.tail.is_empty() {
+        if self.buffered.is_empty() {
             return Ok(());
         }
-        let mut bytes = Vec::with_capacity(self.tail.len() * E::SIZE);
-        self.tail.iter().for_each(|entry| entry.put(&mut bytes));
-        let file = disk.open(path, OpenMode::Write).map_err(DiskError::on("open", path))?;
-        file.write_all_at(&[&bytes], (self.on_disk * E::SIZE) as u64).map_err(DiskError::on("write", path))?;
-        self.on_disk += self.tail.len();
-        self.tail = Vec::new();
+        let mut bytes = Vec::with_capacity(self.buffered.len() * E::SIZE);
+        self.buffered.iter().for_each(|entry| entry.encode(&mut bytes));
+        let file = disk.open(path, OpenMode::Write).map_err(DiskError::context("open", path))?;
+        file.write_all_at(&[&bytes], (self.entries_on_disk * E::SIZE) as u64)
+            .map_err(DiskError::context("write", path))?;
+        self.entries_on_disk += self.buffered.len();
+        self.buffered = Vec::new();
         Ok(())
     }
 
@@ -295,91 +297,95 @@ impl<E: IndexEntry> Index<E> {
         self.floor_by(disk, path, |entry| entry.key() <= key)
     }
 
-    /// Returns the last of the leading entries for which `holds` is true.
+    /// Returns the last of the leading entries for which `predicate` is true.
     pub(crate) fn floor_by(
         &mut self,
         disk: &dyn Disk,
         path: impl FnOnce() -> PathBuf,
-        holds: impl Fn(E) -> bool,
+        predicate: impl Fn(E) -> bool,
     ) -> Result<Option<E>, DiskError> {
-        let in_tail = self.tail.partition_point(|entry| holds(*entry));
+        let in_tail = self.buffered.partition_point(|entry| predicate(*entry));
         if in_tail > 0 {
-            return Ok(Some(self.tail[in_tail - 1]));
+            return Ok(Some(self.buffered[in_tail - 1]));
         }
         if let Some(last) = self.last
-            && self.tail.is_empty()
-            && holds(last)
+            && self.buffered.is_empty()
+            && predicate(last)
         {
             return Ok(Some(last));
         }
-        if self.on_disk == 0 {
+        if self.entries_on_disk == 0 {
             return Ok(None);
         }
-        match self.in_page(&holds) {
+        match self.search_page(&predicate) {
             PageSearchResult::Found(entry) => return Ok(Some(entry)),
-            PageSearchResult::Before if self.page.as_ref().is_some_and(|page| page.from == 0) => return Ok(None),
+            PageSearchResult::Before if self.page.as_ref().is_some_and(|page| page.first_index == 0) => {
+                return Ok(None);
+            }
             PageSearchResult::Before | PageSearchResult::After => {}
         }
         let path = &path();
-        let file = disk.open(path, OpenMode::Read).map_err(DiskError::on("open", path))?;
+        let file = disk.open(path, OpenMode::Read).map_err(DiskError::context("open", path))?;
         // Most lookups that miss the cached page continue on the next one.
-        if let (PageSearchResult::After, Some(page)) = (self.in_page(&holds), &self.page) {
-            let next = page.from + page.entries.len() - 1;
+        if let (PageSearchResult::After, Some(page)) = (self.search_page(&predicate), &self.page) {
+            let next = page.first_index + page.entries.len() - 1;
             self.load_page(file.as_ref(), path, next)?;
-            if let PageSearchResult::Found(entry) = self.in_page(&holds) {
+            if let PageSearchResult::Found(entry) = self.search_page(&predicate) {
                 return Ok(Some(entry));
             }
         }
-        let (mut low, mut high) = (0, self.on_disk.div_ceil(TAIL_MAX));
+        let (mut low, mut high) = (0, self.entries_on_disk.div_ceil(PAGE_ENTRIES));
         while low < high {
             let middle = usize::midpoint(low, high);
-            if holds(Self::read_entry_of(file.as_ref(), path, middle * TAIL_MAX)?) {
+            if predicate(Self::read_entry_from(file.as_ref(), path, middle * PAGE_ENTRIES)?) {
                 low = middle + 1;
             } else {
                 high = middle;
             }
         }
-        let entries = self.load_page(file.as_ref(), path, low.saturating_sub(1) * TAIL_MAX)?;
-        let found = entries.partition_point(|entry| holds(*entry));
+        let entries = self.load_page(file.as_ref(), path, low.saturating_sub(1) * PAGE_ENTRIES)?;
+        let found = entries.partition_point(|entry| predicate(*entry));
         Ok(found.checked_sub(1).map(|at| entries[at]))
     }
 
     /// Returns the last entry before `key` and its successor, if both are in memory.
-    pub(crate) fn known_around(&self, key: i64) -> Option<(E, E)> {
+    pub(crate) fn cached_neighbors(&self, key: i64) -> Option<(E, E)> {
         let page = self.page.as_deref().map_or(&[][..], |page| &page.entries);
-        [self.tail.as_slice(), page].into_iter().find_map(|entries| {
+        [self.buffered.as_slice(), page].into_iter().find_map(|entries| {
             let at = entries.partition_point(|entry| entry.key() < key);
             Some((*entries.get(at.checked_sub(1)?)?, *entries.get(at)?))
         })
     }
 
-    fn in_page(&self, holds: &impl Fn(E) -> bool) -> PageSearchResult<E> {
+    fn search_page(&self, predicate: &impl Fn(E) -> bool) -> PageSearchResult<E> {
         let Some(page) = &self.page else { return PageSearchResult::Before };
-        let Page { from, entries } = page.as_ref();
-        let found = entries.partition_point(|entry| holds(*entry));
+        let Page { first_index, entries } = page.as_ref();
+        let found = entries.partition_point(|entry| predicate(*entry));
         match found.checked_sub(1) {
             None => PageSearchResult::Before,
-            Some(at) if found < entries.len() || from + found == self.on_disk => PageSearchResult::Found(entries[at]),
+            Some(at) if found < entries.len() || first_index + found == self.entries_on_disk => {
+                PageSearchResult::Found(entries[at])
+            }
             Some(_) => PageSearchResult::After,
         }
     }
 
-    fn load_page(&mut self, file: &dyn DiskFile, path: &Path, from: usize) -> Result<&[E], DiskError> {
+    fn load_page(&mut self, file: &dyn DiskFile, path: &Path, first_index: usize) -> Result<&[E], DiskError> {
         let mut bytes = [0_u8; PAGE_BYTES_MAX];
-        let want = &mut bytes[..(self.on_disk - from).min(TAIL_MAX) * E::SIZE];
-        let read = file.read_at(want, (from * E::SIZE) as u64).map_err(DiskError::on("read", path))?;
-        if read < want.len() {
-            return Err(DiskError::on("read", path)(shorter()));
+        let buf = &mut bytes[..(self.entries_on_disk - first_index).min(PAGE_ENTRIES) * E::SIZE];
+        let read = file.read_at(buf, (first_index * E::SIZE) as u64).map_err(DiskError::context("read", path))?;
+        if read < buf.len() {
+            return Err(DiskError::context("read", path)(truncated_index_error()));
         }
-        let page = self.page.get_or_insert_with(|| Box::new(Page { from, entries: Vec::new() }));
-        page.from = from;
+        let page = self.page.get_or_insert_with(|| Box::new(Page { first_index, entries: Vec::new() }));
+        page.first_index = first_index;
         page.entries.clear();
-        page.entries.extend(want.chunks_exact(E::SIZE).map(E::get));
+        page.entries.extend(buf.chunks_exact(E::SIZE).map(E::get));
         Ok(&page.entries)
     }
 
     /// Drops the cached page.
-    pub(crate) fn release(&mut self) {
+    pub(crate) fn drop_cached_page(&mut self) {
         self.page = None;
     }
 
@@ -390,21 +396,24 @@ impl<E: IndexEntry> Index<E> {
         path: &Path,
         beyond: impl Fn(E) -> bool,
     ) -> Result<(), DiskError> {
-        self.release();
-        while self.tail.last().is_some_and(|entry| beyond(*entry)) {
-            self.tail.pop();
+        self.drop_cached_page();
+        while self.buffered.last().is_some_and(|entry| beyond(*entry)) {
+            self.buffered.pop();
         }
-        let kept = self.on_disk;
-        while self.tail.is_empty() && self.on_disk > 0 && beyond(self.read_entry(disk, path, self.on_disk - 1)?) {
-            self.on_disk -= 1;
+        let retained = self.entries_on_disk;
+        while self.buffered.is_empty()
+            && self.entries_on_disk > 0
+            && beyond(self.read_entry(disk, path, self.entries_on_disk - 1)?)
+        {
+            self.entries_on_disk -= 1;
         }
-        if self.on_disk < kept {
-            let file = disk.open(path, OpenMode::Write).map_err(DiskError::on("open", path))?;
-            file.set_len((self.on_disk * E::SIZE) as u64).map_err(DiskError::on("cut", path))?;
+        if self.entries_on_disk < retained {
+            let file = disk.open(path, OpenMode::Write).map_err(DiskError::context("open", path))?;
+            file.set_len((self.entries_on_disk * E::SIZE) as u64).map_err(DiskError::context("cut", path))?;
         }
-        self.last = match self.tail.last() {
+        self.last = match self.buffered.last() {
             Some(entry) => Some(*entry),
-            None if self.on_disk > 0 => Some(self.read_entry(disk, path, self.on_disk - 1)?),
+            None if self.entries_on_disk > 0 => Some(self.read_entry(disk, path, self.entries_on_disk - 1)?),
             None => None,
         };
         Ok(())

@@ -9,8 +9,9 @@
 //! This crate spawns no threads, reads no clock, and does all I/O through a [`Disk`]. It handles record batches and
 //! knows nothing about producers' or consumers' connections.
 
+mod batch_scan;
 mod checkpoint;
-mod clean;
+mod cleaner;
 mod commit;
 mod deletion;
 mod dir;
@@ -18,41 +19,40 @@ mod disk;
 mod epochs;
 mod error;
 mod file_names;
-mod folder;
 mod index;
 mod log;
 mod log_config;
 mod mem_disk;
 mod open_files;
+mod partition_dir;
+mod pending_sync;
 mod producers;
 mod segment;
-mod sound;
-mod ticket;
 mod topic_id;
 mod write_ahead;
 
 pub use checkpoint::{OffsetCheckpoint, checkpoint_name};
-pub use clean::{CleanLimits, CleanedSegment, CleaningPlan, CleaningStats, CompactionRun, Pace};
+pub use cleaner::{CleanedSegment, CleaningPlan, CleaningStats, CompactionRun, CompactionThrottle, KeyMapConfig};
 pub use commit::{Committed, commit, flush_files, flush_names, sync_files};
-pub use deletion::{Deletion, GivenUp};
-pub use dir::{CleanShutdown, LogDir, LogDirState, MetaProperties, PartitionDir, is_blank, parse_partition_dir};
+pub use deletion::{Deletion, ReleasedFiles};
+pub use dir::{CleanShutdown, LogDir, LogDirState, MetaProperties, PartitionDir, is_empty_dir, parse_partition_dir};
 pub use disk::{
     Disk, DiskFile, DiskFileWrapper, DiskLock, DiskSpace, DiskWrapper, Entry, OpenFile, OpenMode, RealDisk,
     SegmentReader, segments_open_max,
 };
 pub use epochs::{EpochEntry, LeaderEpochs};
 pub use error::{AppendError, DiskError, LogError, ReadError};
-pub use file_names::offset_of_file;
-pub use folder::Folder;
+pub use file_names::parse_file_name;
 pub use index::{OffsetEntry, TimeEntry, TxnEntry};
 pub use log::{
-    Appended, ClosedSegment, Dirt, FoundTimestamp, Log, LogOptions, Recovery, RecoveryWatch, SegmentFiles,
-    SegmentIndexes, Slice, is_moved, unmark_moved,
+    AppendInfo, CleanableStats, ClosedSegment, FoundTimestamp, Log, LogOptions, Recovery, RecoveryListener,
+    SegmentFiles, SegmentIndexes, SegmentSlice, has_move_marker, remove_move_marker,
 };
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};
-pub use open_files::BoundedDisk;
+pub use open_files::FileLimitedDisk;
+pub use partition_dir::PartitionDirPath;
+pub use pending_sync::{PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey};
 pub use producers::{ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard};
-pub use ticket::{PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey};
 pub use topic_id::{Owner, owner, topic_id};
-pub use write_ahead::{AREA_BYTES, PASSED_BY_FILE, WRITE_AHEAD_FILE, WalReplayStats, WriteAhead, replay};
+pub use write_ahead::{AREA_BYTES, STALE_WAL_FILE, WRITE_AHEAD_FILE, WalReplayStats, WriteAheadLog, replay};

@@ -8,48 +8,48 @@
 //! - Corruption below the recovery point is reported, never truncated.
 
 mod aborted;
-mod clean;
-mod copied;
-mod cut;
+mod compaction;
 mod files;
 mod flush;
-mod newest;
+mod follower_append;
+mod future_replica;
+mod max_timestamp;
 mod open;
+mod producer_recovery;
 mod read;
 mod recover;
-mod reload;
-mod retain;
-mod successor;
+mod retention;
 mod swap;
 mod tiered;
+mod truncate;
 mod window;
 
 use crate::TxnEntry;
 use crate::disk::Disk;
 use crate::epochs::LeaderEpochs;
 use crate::error::{AppendError, DiskError, LogError};
-use crate::folder::Folder;
 use crate::log_config::LogConfig;
+use crate::partition_dir::PartitionDirPath;
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::{Segment, Write};
-use crate::write_ahead::WriteAhead;
+use crate::write_ahead::WriteAheadLog;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, TimestampType, ValidBatch};
 use std::path::PathBuf;
 use std::sync::Arc;
 use types::{LeaderEpoch, Monotonic, Offset, Timestamp, Uuid};
 
-pub use clean::Dirt;
-pub use read::{FoundTimestamp, Slice};
-pub use recover::{Recovery, RecoveryWatch};
-pub use successor::{is_moved, unmark_moved};
-pub(crate) use swap::SWAP;
+pub use compaction::CleanableStats;
+pub use future_replica::{has_move_marker, remove_move_marker};
+pub use read::{FoundTimestamp, SegmentSlice};
+pub use recover::{Recovery, RecoveryListener};
+pub(crate) use swap::SWAP_SUFFIX;
 pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
 
 /// Options for opening a log.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
     /// The partition directory.
-    pub folder: Folder,
+    pub partition_dir: PartitionDirPath,
     /// The log configuration, shared with the topic's other logs.
     pub config: Arc<LogConfig>,
     /// The offset up to which the log is known to be on disk.
@@ -58,14 +58,14 @@ pub struct LogOptions {
     pub log_start: Offset,
     /// The offset below which the log has been compacted, regardless of the topic's current cleanup policy. 0 if it
     /// never was.
-    pub compacted_to: Offset,
+    pub first_dirty_offset: Offset,
     /// Whether the log directory was shut down cleanly, so that no recovery scan is needed.
-    pub clean: bool,
+    pub had_clean_shutdown: bool,
 }
 
 /// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendInfo {
     /// Offset of the batch's first record.
     pub first_offset: Offset,
     /// Offset of the batch's last record.
@@ -75,14 +75,14 @@ pub struct Appended {
     /// The log start offset.
     pub log_start_offset: Offset,
     /// Whether the batch duplicates one already in the log, in which case nothing was written.
-    pub duplicate: bool,
+    pub is_duplicate: bool,
 }
 
 /// The log of one partition.
 #[derive(Debug)]
 pub struct Log {
     disk: Arc<dyn Disk>,
-    folder: Folder,
+    partition_dir: PartitionDirPath,
     config: Arc<LogConfig>,
     /// The segments in offset order. Never empty; the last one is the active segment.
     segments: Vec<Segment>,
@@ -91,38 +91,38 @@ pub struct Log {
     /// The log start offset if the first records exist only in tiered storage. Always below `log_start`.
     tiered_start: Option<Offset>,
     /// The offset up to which the log has been uploaded to tiered storage; see `tiered`.
-    tiered_to: Offset,
+    remote_end_offset: Offset,
     log_end: Offset,
     recovery_point: Offset,
-    /// The first dirty offset for compaction. See [`LogOptions::compacted_to`].
-    compacted_to: Offset,
+    /// The first dirty offset for compaction. See [`LogOptions::first_dirty_offset`].
+    first_dirty_offset: Offset,
     producers: ProducerStates,
     epochs: LeaderEpochs,
     /// Index and snapshot files that the next flush must sync, because they are trusted below the recovery point. Each
     /// is identified by base offset and suffix.
-    unsynced: Vec<(Offset, &'static str)>,
+    unsynced_files: Vec<(Offset, &'static str)>,
     /// Whether the partition directory has unsynced entries for segments or for the file that identifies their topic.
-    names_dirty: bool,
+    dir_entries_dirty: bool,
     /// Whether the partition directory was created but its entry in the log directory is not synced yet.
-    folder_is_new: bool,
+    dir_is_new: bool,
     /// Whether the leader epoch checkpoint lacks an epoch that has records. It is written by the next flush; until
     /// then, recovery rebuilds the epochs from the batches.
     epochs_dirty: bool,
     /// Whether the latest leader epoch has no records yet.
     epoch_pending: bool,
     /// Whether anything was written since the log was opened or last flushed.
-    touched: bool,
+    has_unflushed_writes: bool,
     /// Whether the log was flushed since it was opened or closed. A flush omits files that only a close writes.
-    unclosed: bool,
+    needs_close: bool,
     /// Offset of the producer snapshot written by the last flush. The next flush replaces it.
     flushed_snapshot: Option<Offset>,
     /// Truncation counter. A sync that started before a truncation does not cover records appended after it.
-    cuts: u64,
+    truncation_count: u64,
     /// The write-ahead file that can make appends durable before the segments are synced, and the topic ID to tag them
     /// with.
-    write_ahead: Option<(Arc<WriteAhead>, Uuid)>,
-    /// Cached search for the maximum timestamp since the log start offset moved; see `newest`.
-    walked: Option<Box<newest::StartSegmentScan>>,
+    write_ahead: Option<(Arc<WriteAheadLog>, Uuid)>,
+    /// Cached search for the maximum timestamp since the log start offset moved; see `max_timestamp`.
+    max_timestamp_scan: Option<Box<max_timestamp::StartSegmentScan>>,
     /// The error that took the log offline.
     offline: Option<Box<DiskError>>,
 }
@@ -130,8 +130,8 @@ pub struct Log {
 impl Log {
     /// Returns the partition directory.
     #[must_use]
-    pub fn folder(&self) -> &Folder {
-        &self.folder
+    pub fn partition_dir(&self) -> &PartitionDirPath {
+        &self.partition_dir
     }
 
     /// Returns the log start offset: the first offset readable locally or from tiered storage.
@@ -175,7 +175,7 @@ impl Log {
         self.config = config.into();
         if !self.config.tiered {
             // Without tiered storage, the log consists only of its local segments.
-            (self.tiered_start, self.tiered_to) = (None, Offset::ZERO);
+            (self.tiered_start, self.remote_end_offset) = (None, Offset::ZERO);
         }
     }
 
@@ -204,7 +204,7 @@ impl Log {
     }
 
     /// Takes the log offline because of a disk failure detected elsewhere.
-    pub fn fail(&mut self, error: DiskError) {
+    pub fn mark_offline(&mut self, error: DiskError) {
         self.offline.get_or_insert_with(|| Box::new(error));
     }
 
@@ -218,13 +218,13 @@ impl Log {
         now: Timestamp,
         batch: &ValidBatch<'_>,
         epoch: LeaderEpoch,
-    ) -> Result<Appended, AppendError> {
-        self.append_as_leader(now, batch, epoch, Write::Through)
+    ) -> Result<AppendInfo, AppendError> {
+        self.append_as_leader(now, batch, epoch, Write::Immediate)
     }
 
     /// Appends like [`Log::append`], but may buffer the batch in memory until the log is read or a sync ticket is
     /// taken, so that many small batches cost one write. Acknowledge the batch only after its commit or
-    /// [`Log::write_out`].
+    /// [`Log::write_buffered`].
     ///
     /// # Errors
     ///
@@ -234,14 +234,14 @@ impl Log {
         now: Timestamp,
         batch: &ValidBatch<'_>,
         epoch: LeaderEpoch,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         self.append_as_leader(now, batch, epoch, Write::Buffered)
     }
 
     /// Returns whether batches from [`Log::append_buffered`] are still buffered.
     #[must_use]
     pub fn has_buffered(&self) -> bool {
-        self.segments.last().is_some_and(|segment| !segment.unwritten().is_empty())
+        self.segments.last().is_some_and(|segment| !segment.buffered().is_empty())
     }
 
     /// Writes the batches buffered by [`Log::append_buffered`].
@@ -249,9 +249,11 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error, which takes the log offline.
-    pub fn write_out(&mut self) -> Result<(), DiskError> {
+    pub fn write_buffered(&mut self) -> Result<(), DiskError> {
         let segment = self.segments.last_mut().expect("a log has a segment");
-        segment.write_out(self.disk.as_ref(), &self.folder).inspect_err(|error| self.fail(error.clone()))
+        segment
+            .write_buffered(self.disk.as_ref(), &self.partition_dir)
+            .inspect_err(|error| self.mark_offline(error.clone()))
     }
 
     fn append_as_leader(
@@ -260,31 +262,31 @@ impl Log {
         batch: &ValidBatch<'_>,
         epoch: LeaderEpoch,
         write: Write,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         self.check_online()?;
         if let Some(repeated) = self.check_producer(batch.header())? {
-            if write == Write::Through {
-                self.write_out().map_err(AppendError::Offline)?;
+            if write == Write::Immediate {
+                self.write_buffered().map_err(AppendError::Offline)?;
             }
-            self.producers.on_repeated(batch.header().producer_id, now);
-            return Ok(Appended {
+            self.producers.on_duplicate(batch.header().producer_id, now);
+            return Ok(AppendInfo {
                 first_offset: repeated.first_offset,
                 last_offset: repeated.last_offset,
                 log_append_time: append_time(batch.header(), repeated.timestamp),
                 log_start_offset: self.log_start(),
-                duplicate: true,
+                is_duplicate: true,
             });
         }
         let first_offset = self.log_end;
         let stamped = batch.stamp(first_offset, epoch);
         let header = BatchHeader { base_offset: first_offset, leader_epoch: epoch, ..*batch.header() };
         self.write(now, &[&stamped, batch.payload()], &header, write)?;
-        Ok(Appended {
+        Ok(AppendInfo {
             first_offset,
             last_offset: header.last_offset(),
             log_append_time: append_time(&header, header.max_timestamp),
             log_start_offset: self.log_start(),
-            duplicate: false,
+            is_duplicate: false,
         })
     }
 
@@ -302,13 +304,13 @@ impl Log {
         header: &BatchHeader,
         write: Write,
     ) -> Result<(), AppendError> {
-        self.or_offline(|log| log.write_or_fail(now, bytes, header, write))
+        self.offline_on_error(|log| log.write_or_fail(now, bytes, header, write))
     }
 
     /// Runs one step of an append, and takes the log offline if it fails.
-    fn or_offline<T>(&mut self, step: impl FnOnce(&mut Log) -> Result<T, DiskError>) -> Result<T, AppendError> {
+    fn offline_on_error<T>(&mut self, step: impl FnOnce(&mut Log) -> Result<T, DiskError>) -> Result<T, AppendError> {
         step(self).map_err(|error| {
-            self.fail(error.clone());
+            self.mark_offline(error.clone());
             AppendError::Offline(error)
         })
     }
@@ -320,10 +322,10 @@ impl Log {
         header: &BatchHeader,
         write: Write,
     ) -> Result<(), DiskError> {
-        if self.must_roll(now, header)? {
+        if self.should_roll(now, header)? {
             self.roll_at(self.log_end)?;
         }
-        if header.base_offset > self.log_end && !self.active().segment.can_hold(header.last_offset()) {
+        if header.base_offset > self.log_end && !self.active().segment.can_hold_offset(header.last_offset()) {
             // Compaction on the leader left a gap that exceeds a segment's 32-bit relative offsets.
             self.roll_at(header.base_offset)?;
         }
@@ -331,17 +333,29 @@ impl Log {
         // batch.
         let is_new = self.epochs.assign(header.leader_epoch, header.base_offset);
         self.epochs_dirty |= std::mem::take(&mut self.epoch_pending) || is_new;
-        self.touched = true;
+        self.has_unflushed_writes = true;
         let segment = self.segments.last_mut().expect("a log has a segment");
-        segment.begun_by(now);
-        segment.append(self.disk.as_ref(), &self.folder, bytes, write, header, self.config.index_interval_bytes)?;
+        segment.init_first_append_time(now);
+        segment.append(
+            self.disk.as_ref(),
+            &self.partition_dir,
+            bytes,
+            write,
+            header,
+            self.config.index_interval_bytes,
+        )?;
         self.log_end = header.next_offset();
-        self.note_producer(header, bytes, now)
+        self.update_producer_state(header, bytes, now)
     }
 
     /// Applies a written batch to the producer state, and adds an abort to the transaction index.
-    fn note_producer(&mut self, header: &BatchHeader, bytes: &[&[u8]], now: Timestamp) -> Result<(), DiskError> {
-        match self.fold_producer(header, bytes, now) {
+    fn update_producer_state(
+        &mut self,
+        header: &BatchHeader,
+        bytes: &[&[u8]],
+        now: Timestamp,
+    ) -> Result<(), DiskError> {
+        match self.apply_producer_batch(header, bytes, now) {
             Some(aborted) => self.append_aborted(self.segments.len() - 1, aborted),
             None => Ok(()),
         }
@@ -349,14 +363,15 @@ impl Log {
 
     /// Applies a batch appended at `now` to the producer state, and returns the transaction that it aborts, if any.
     /// `bytes` is read only for markers.
-    fn fold_producer(&mut self, header: &BatchHeader, bytes: &[&[u8]], now: Timestamp) -> Option<TxnEntry> {
+    fn apply_producer_batch(&mut self, header: &BatchHeader, bytes: &[&[u8]], now: Timestamp) -> Option<TxnEntry> {
         if !header.has_producer_id() {
             return None;
         }
         let marker = if header.is_control() { read_marker(header, bytes) } else { None };
         let first_offset = self.producers.apply(header, marker, now)?;
         let (_, commits) = marker?;
-        let last_stable_offset = self.producers.first_unstable(header.next_offset()).unwrap_or(header.next_offset());
+        let last_stable_offset =
+            self.producers.first_unstable_offset(header.next_offset()).unwrap_or(header.next_offset());
         let aborted = TxnEntry {
             producer_id: header.producer_id,
             first_offset,
@@ -367,13 +382,13 @@ impl Log {
     }
 
     fn active(&mut self) -> ActiveSegment<'_> {
-        let folder = &self.folder;
+        let partition_dir = &self.partition_dir;
         let segment = self.segments.last_mut().expect("a log has a segment");
-        ActiveSegment { segment, folder }
+        ActiveSegment { segment, partition_dir }
     }
 
-    fn must_roll(&mut self, now: Timestamp, header: &BatchHeader) -> Result<bool, DiskError> {
-        let Self { disk, folder, config, segments, .. } = self;
+    fn should_roll(&mut self, now: Timestamp, header: &BatchHeader) -> Result<bool, DiskError> {
+        let Self { disk, partition_dir, config, segments, .. } = self;
         let segment = segments.last_mut().expect("a log has a segment");
         if segment.size == 0 {
             return Ok(false);
@@ -381,21 +396,21 @@ impl Log {
         // Reserve room for the final time index entry written on roll. Kafka maps at most `segment.index.bytes` and
         // fails to start if the active segment's index is larger.
         if segment.size + header.size as u64 > config.segment_bytes
-            || !segment.can_hold(header.last_offset())
+            || !segment.can_hold_offset(header.last_offset())
             || segment.offsets.bytes() + 8 > config.segment_index_bytes
-            || segment.times.bytes() + 2 * 12 > config.segment_index_bytes
+            || segment.time_index.bytes() + 2 * 12 > config.segment_index_bytes
         {
             return Ok(true);
         }
-        let first = segment.first_timestamp(disk.as_ref(), folder).map_err(|error| match error {
+        let first = segment.first_timestamp(disk.as_ref(), partition_dir).map_err(|error| match error {
             crate::ReadError::Disk(error) => error,
-            other => DiskError::on("read", &folder.path())(std::io::Error::other(other.to_string())),
+            other => DiskError::context("read", &partition_dir.path())(std::io::Error::other(other.to_string())),
         })?;
         // Measure age by record timestamps, so that copying in old records does not roll a segment for each. Use the
         // clock if the records have no timestamps.
         let age = match first.filter(|first| first.0 >= 0) {
             Some(first) => header.max_timestamp.millis_since(first),
-            None => now.millis_since(segment.begun_by(now)),
+            None => now.millis_since(segment.init_first_append_time(now)),
         };
         Ok(age > config.segment_ms)
     }
@@ -411,54 +426,54 @@ impl Log {
         }
         let rolled = self.roll_at(self.log_end);
         if let Err(error) = &rolled {
-            self.fail(error.clone());
+            self.mark_offline(error.clone());
         }
         rolled
     }
 
     fn roll_at(&mut self, base: Offset) -> Result<(), DiskError> {
-        self.touched = true;
-        let (disk, may_have_holes) = (Arc::clone(&self.disk), self.may_lack_records_before(base));
-        let ActiveSegment { segment, folder } = self.active();
-        segment.flush_indexes(disk.as_ref(), folder, true)?;
+        self.has_unflushed_writes = true;
+        let (disk, may_have_holes) = (Arc::clone(&self.disk), self.may_have_gap_before(base));
+        let ActiveSegment { segment, partition_dir } = self.active();
+        segment.flush_indexes(disk.as_ref(), partition_dir, true)?;
         let rolled = segment.base;
         if may_have_holes {
             // If a power loss kept the next segment but lost the tail of this one, recovery could not distinguish that
             // gap from one left by compaction. So sync this segment before creating the next.
-            let synced = segment.file(disk.as_ref(), folder)?.sync_data();
-            synced.map_err(DiskError::at("sync", || folder.file(rolled, "log")))?;
+            let synced = segment.file(disk.as_ref(), partition_dir)?.sync_data();
+            synced.map_err(DiskError::with_context("sync", || partition_dir.file(rolled, "log")))?;
         }
         self.store_producers(base)?;
-        self.sync_indexes_of(rolled);
-        let segment = Segment::create(disk.as_ref(), &self.folder, base)?;
+        self.schedule_index_sync(rolled);
+        let segment = Segment::create(disk.as_ref(), &self.partition_dir, base)?;
         self.segments.push(segment);
-        self.names_dirty = true;
+        self.dir_entries_dirty = true;
         Ok(())
     }
 
     /// Schedules a segment's indexes to be synced by the next flush, because they are trusted once the recovery point
     /// passes the segment.
-    fn sync_indexes_of(&mut self, base: Offset) {
+    fn schedule_index_sync(&mut self, base: Offset) {
         for suffix in ["index", "timeindex"] {
-            self.sync_with_flush(base, suffix);
+            self.schedule_sync(base, suffix);
         }
     }
 
     /// Schedules a file to be synced by the next flush. Files are tracked by name, because an idle log holds no
     /// descriptors.
-    fn sync_with_flush(&mut self, base: Offset, suffix: &'static str) {
-        if !self.unsynced.contains(&(base, suffix)) {
-            self.unsynced.push((base, suffix));
+    fn schedule_sync(&mut self, base: Offset, suffix: &'static str) {
+        if !self.unsynced_files.contains(&(base, suffix)) {
+            self.unsynced_files.push((base, suffix));
         }
     }
 
     /// Writes a snapshot of the producer state before `offset`. Like Kafka, writes one even if the state is empty.
     fn store_producers(&mut self, offset: Offset) -> Result<(), DiskError> {
-        let file_path = self.folder.file(offset, SNAPSHOT);
+        let file_path = self.partition_dir.file(offset, SNAPSHOT);
         let file =
-            self.disk.open(&file_path, crate::OpenMode::Truncate).map_err(DiskError::on("create", &file_path))?;
-        file.write_all_at(&[&self.producers.to_snapshot()], 0).map_err(DiskError::on("write", &file_path))?;
-        self.sync_with_flush(offset, SNAPSHOT);
+            self.disk.open(&file_path, crate::OpenMode::Truncate).map_err(DiskError::context("create", &file_path))?;
+        file.write_all_at(&[&self.producers.to_snapshot()], 0).map_err(DiskError::context("write", &file_path))?;
+        self.schedule_sync(offset, SNAPSHOT);
         Ok(())
     }
 
@@ -474,20 +489,20 @@ impl Log {
 
     /// Closes the file descriptors of segments with no unsynced data.
     pub fn release_files(&mut self) {
-        self.segments.iter_mut().for_each(Segment::release);
+        self.segments.iter_mut().for_each(Segment::release_resources);
     }
 
     /// Records that `epoch` starts at the log end offset. The entry is persisted only with the epoch's first record,
     /// because an empty epoch carries no information.
-    pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
+    pub fn start_epoch(&mut self, epoch: LeaderEpoch) {
         self.epoch_pending |= self.epochs.assign(epoch, self.log_end);
     }
 
     /// Removes the latest epoch if it has no records. A leader that becomes a follower may still receive records from
     /// an earlier epoch.
-    pub fn forget_empty_epoch(&mut self) {
+    pub fn remove_empty_epoch(&mut self) {
         if std::mem::take(&mut self.epoch_pending) {
-            self.epochs.truncate_end(self.log_end);
+            self.epochs.truncate_from_end(self.log_end);
         }
     }
 }
@@ -495,7 +510,7 @@ impl Log {
 /// The active segment and its partition directory.
 struct ActiveSegment<'l> {
     segment: &'l mut Segment,
-    folder: &'l Folder,
+    partition_dir: &'l PartitionDirPath,
 }
 
 /// Returns `newest` as the append time if the batch uses `LogAppendTime`.
@@ -508,9 +523,9 @@ fn append_time(header: &BatchHeader, newest: Timestamp) -> Timestamp {
 
 /// Returns a transaction marker's coordinator epoch and whether it is a commit.
 fn read_marker(header: &BatchHeader, bytes: &[&[u8]]) -> Option<(i32, bool)> {
-    let whole: Vec<u8> = bytes.concat();
-    assert!(whole.len() >= BATCH_OVERHEAD);
-    let (mut view, _) = BatchView::parse(&whole).ok()?;
+    let joined: Vec<u8> = bytes.concat();
+    assert!(joined.len() >= BATCH_OVERHEAD);
+    let (mut view, _) = BatchView::parse(&joined).ok()?;
     view.header = *header;
     let mut scratch = Vec::new();
     let record = view.records(&mut scratch, 1 << 20).ok()?.next()?.ok()?;
@@ -524,8 +539,8 @@ fn read_marker(header: &BatchHeader, bytes: &[&[u8]]) -> Option<(i32, bool)> {
 }
 
 /// Creates a corruption error.
-fn corrupt(path: PathBuf, position: u64, what: impl std::fmt::Display) -> LogError {
-    LogError::Corrupt { path, position, what: what.to_string() }
+fn corruption_error(path: PathBuf, position: u64, reason: impl std::fmt::Display) -> LogError {
+    LogError::Corrupt { path, position, reason: reason.to_string() }
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub struct LogConfig {
     /// Whether `cleanup.policy` contains `compact`, in which case offsets may have gaps.
     pub compact: bool,
     /// `min.cleanable.dirty.ratio`, in millionths.
-    pub min_cleanable_millionths: u64,
+    pub min_cleanable_ratio_ppm: u64,
     /// `min.compaction.lag.ms`.
     pub min_compaction_lag_ms: i64,
     /// `max.compaction.lag.ms`.
@@ -35,7 +35,7 @@ pub struct LogConfig {
     pub producer_id_expiration_ms: i64,
     /// `max.decompressed.message.bytes`: the maximum size of one record of a compressed batch during a timestamp
     /// lookup.
-    pub decompressed_bytes_max: usize,
+    pub max_decompressed_bytes: usize,
     /// Safety checks to disable. Used only by negative controls in tests.
     pub disabled_checks: DisabledSafetyChecks,
 }
@@ -53,13 +53,13 @@ impl Default for LogConfig {
             tiered: false,
             delete: true,
             compact: false,
-            min_cleanable_millionths: 500_000,
+            min_cleanable_ratio_ppm: 500_000,
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
             delete_retention_ms: 86_400_000,
             file_delete_delay_ms: 60_000,
             producer_id_expiration_ms: 86_400_000,
-            decompressed_bytes_max: i32::MAX as usize - 8,
+            max_decompressed_bytes: i32::MAX as usize - 8,
             disabled_checks: DisabledSafetyChecks::default(),
         }
     }

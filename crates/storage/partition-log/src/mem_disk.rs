@@ -10,7 +10,7 @@ mod names;
 
 use crate::disk::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode};
 use file::File;
-use names::{DirectoryTree, Node, missing};
+use names::{DirectoryTree, Node, not_found_error};
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -19,12 +19,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use types::{SeededRng, Timestamp};
 
 /// Free space of a disk without a limit, in bytes.
-const ROOM: u64 = 1 << 39;
+const DEFAULT_FREE_BYTES: u64 = 1 << 39;
 
 /// An in-memory file system with fault injection.
 #[derive(Clone, Debug)]
 pub struct FaultyMemDisk {
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<DiskState>>,
 }
 
 /// A fault that affects one operation.
@@ -41,86 +41,86 @@ pub enum DiskFault {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct DiskState {
     rng: SeededRng,
     files: Vec<File>,
     names: DirectoryTree,
     locked: BTreeSet<PathBuf>,
     /// Number of operations left before every write and sync fails. `None` means never.
-    fails_after: Option<u64>,
+    ops_until_failure: Option<u64>,
     /// Pending faults, each with the number of matching operations to allow before it triggers.
     faults: Vec<(DiskFault, u64)>,
     /// Number of faults triggered so far.
-    struck: u64,
+    faults_triggered: u64,
     /// Number of writes, syncs and directory changes so far.
     operations: u64,
     /// Number of reads so far.
     reads: u64,
     /// Value of `operations` at which a power loss is simulated.
-    cut_at: Option<u64>,
+    power_loss_at: Option<u64>,
     /// The disk state left by that power loss.
-    cut: Option<FaultyMemDisk>,
+    crashed_disk: Option<FaultyMemDisk>,
     /// Free space in bytes.
-    room: u64,
+    free_bytes: u64,
     /// The modification time assigned to written files.
     now: Timestamp,
 }
 
 #[derive(Debug)]
 struct MemFile {
-    number: usize,
-    shared: Arc<Mutex<Shared>>,
+    inode: usize,
+    shared: Arc<Mutex<DiskState>>,
 }
 
 #[derive(Debug)]
 struct MemLock {
     path: PathBuf,
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<DiskState>>,
 }
 
 impl DiskLock for MemLock {}
 
 impl Drop for MemLock {
     fn drop(&mut self) {
-        hold(&self.shared).locked.remove(&self.path);
+        lock_unpoisoned(&self.shared).locked.remove(&self.path);
     }
 }
 
 /// Locks a mutex, ignoring poisoning, which only means that a test has already failed.
-fn hold<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_unpoisoned<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn eio(what: &str) -> io::Error {
-    io::Error::other(format!("{what}: input/output error"))
+fn eio(operation: &str) -> io::Error {
+    io::Error::other(format!("{operation}: input/output error"))
 }
 
-impl Shared {
-    fn new(seed: u64) -> Shared {
-        Shared {
+impl DiskState {
+    fn new(seed: u64) -> DiskState {
+        DiskState {
             rng: SeededRng::new(seed),
             files: Vec::new(),
             names: DirectoryTree::new(),
             locked: BTreeSet::new(),
-            fails_after: None,
+            ops_until_failure: None,
             faults: Vec::new(),
-            struck: 0,
+            faults_triggered: 0,
             operations: 0,
             reads: 0,
-            cut_at: None,
-            cut: None,
-            room: ROOM,
+            power_loss_at: None,
+            crashed_disk: None,
+            free_bytes: DEFAULT_FREE_BYTES,
             now: Timestamp::default(),
         }
     }
 
     /// Counts a write or sync, and returns an error if the disk has failed.
-    fn touch(&mut self) -> io::Result<()> {
-        if self.cut_at == Some(self.operations) {
-            self.cut = Some(self.after_power_cut());
+    fn count_operation(&mut self) -> io::Result<()> {
+        if self.power_loss_at == Some(self.operations) {
+            self.crashed_disk = Some(self.after_power_loss());
         }
         self.operations += 1;
-        match &mut self.fails_after {
+        match &mut self.ops_until_failure {
             Some(0) => Err(io::Error::other("the disk has failed")),
             Some(left) => {
                 *left -= 1;
@@ -131,53 +131,53 @@ impl Shared {
     }
 
     /// Returns the fault that triggers on this operation, if any. The operation matches all of `kinds`.
-    fn strikes(&mut self, kinds: &[DiskFault]) -> Option<DiskFault> {
-        let mut struck = None;
+    fn take_triggered_fault(&mut self, kinds: &[DiskFault]) -> Option<DiskFault> {
+        let mut triggered = None;
         self.faults.retain_mut(|(kind, left)| {
             if !kinds.contains(kind) {
                 return true;
             }
-            if *left == 0 && struck.is_none() {
-                struck = Some(*kind);
+            if *left == 0 && triggered.is_none() {
+                triggered = Some(*kind);
                 return false;
             }
             *left = left.saturating_sub(1);
             true
         });
-        self.struck += u64::from(struck.is_some());
-        struck
+        self.faults_triggered += u64::from(triggered.is_some());
+        triggered
     }
 
-    fn after_power_cut(&mut self) -> FaultyMemDisk {
-        let mut after = Shared::new(self.rng.next_u64());
+    fn after_power_loss(&mut self) -> FaultyMemDisk {
+        let mut after = DiskState::new(self.rng.next_u64());
         let sector = if self.rng.below(2) == 0 { 512 } else { 4_096 };
-        let (files, kept) = (&self.files, &mut after.files);
-        after.names = self.names.after_power_cut(&mut self.rng, &mut |rng, number| {
-            kept.push(File::synced_with(files[number].after_power_cut(rng, sector), files[number].modified));
-            kept.len() - 1
+        let (files, surviving) = (&self.files, &mut after.files);
+        after.names = self.names.after_power_loss(&mut self.rng, &mut |rng, number| {
+            surviving.push(File::new_synced(files[number].after_power_loss(rng, sector), files[number].modified));
+            surviving.len() - 1
         });
         FaultyMemDisk { shared: Arc::new(Mutex::new(after)) }
     }
 
     fn write(&mut self, number: usize, bufs: &[&[u8]], position: u64) -> io::Result<()> {
-        self.touch()?;
+        self.count_operation()?;
         let at = usize::try_from(position).map_err(io::Error::other)?;
         let bytes = bufs.concat();
-        let fault = self.strikes(&[DiskFault::Write, DiskFault::ShortWrite]);
-        let grows = ((at + bytes.len()) as u64).saturating_sub(self.files[number].live.len() as u64);
-        let is_full = grows > self.room;
+        let fault = self.take_triggered_fault(&[DiskFault::Write, DiskFault::ShortWrite]);
+        let grows = ((at + bytes.len()) as u64).saturating_sub(self.files[number].cached.len() as u64);
+        let is_full = grows > self.free_bytes;
         let written = match fault {
             Some(DiskFault::Write) => 0,
             Some(_) => self.rng.below(bytes.len() as u64 + 1) as usize,
-            None if is_full => bytes.len() - usize::try_from(grows - self.room).unwrap_or(0).min(bytes.len()),
+            None if is_full => bytes.len() - usize::try_from(grows - self.free_bytes).unwrap_or(0).min(bytes.len()),
             None => bytes.len(),
         };
         if written > 0 {
             self.files[number].write(at, &bytes[..written]);
             self.files[number].modified = self.now;
         }
-        self.room -= grows.min(self.room);
-        self.struck += u64::from(is_full && fault.is_none());
+        self.free_bytes -= grows.min(self.free_bytes);
+        self.faults_triggered += u64::from(is_full && fault.is_none());
         match fault {
             Some(_) => Err(eio("write")),
             None if is_full => Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device")),
@@ -186,9 +186,9 @@ impl Shared {
     }
 
     fn sync(&mut self, number: usize) -> io::Result<()> {
-        self.touch()?;
-        if self.strikes(&[DiskFault::Sync]).is_some() {
-            let Shared { files, rng, .. } = self;
+        self.count_operation()?;
+        if self.take_triggered_fault(&[DiskFault::Sync]).is_some() {
+            let DiskState { files, rng, .. } = self;
             files[number].fail_sync(rng);
             return Err(eio("sync"));
         }
@@ -200,76 +200,76 @@ impl Shared {
 impl FaultyMemDisk {
     /// Returns the number of references to the disk, from clones and open files.
     #[cfg(test)]
-    pub(crate) fn holders(&self) -> usize {
+    pub(crate) fn ref_count(&self) -> usize {
         Arc::strong_count(&self.shared)
     }
 
     /// Creates an empty disk.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self { shared: Arc::new(Mutex::new(Shared::new(seed))) }
+        Self { shared: Arc::new(Mutex::new(DiskState::new(seed))) }
     }
 
     /// Lets `operations` more writes and syncs succeed and fails all later ones. `None` clears the failure.
     pub fn fail_after(&self, operations: Option<u64>) {
-        hold(&self.shared).fails_after = operations;
+        lock_unpoisoned(&self.shared).ops_until_failure = operations;
     }
 
     /// Injects `fault` once, after `operations` more matching operations.
     pub fn inject(&self, fault: DiskFault, operations: u64) {
-        hold(&self.shared).faults.push((fault, operations));
+        lock_unpoisoned(&self.shared).faults.push((fault, operations));
     }
 
     /// Removes the faults that have not triggered yet.
     pub fn clear_faults(&self) {
-        hold(&self.shared).faults.clear();
+        lock_unpoisoned(&self.shared).faults.clear();
     }
 
     /// Returns the number of faults triggered so far.
     #[must_use]
-    pub fn faults_struck(&self) -> u64 {
-        hold(&self.shared).struck
+    pub fn faults_triggered(&self) -> u64 {
+        lock_unpoisoned(&self.shared).faults_triggered
     }
 
     /// Limits the free space to `bytes`. `None` removes the limit.
-    pub fn limit_room(&self, bytes: Option<u64>) {
-        hold(&self.shared).room = bytes.unwrap_or(ROOM);
+    pub fn limit_free_space(&self, bytes: Option<u64>) {
+        lock_unpoisoned(&self.shared).free_bytes = bytes.unwrap_or(DEFAULT_FREE_BYTES);
     }
 
     /// Sets the modification time for subsequent writes.
     pub fn set_time(&self, now: Timestamp) {
-        hold(&self.shared).now = now;
+        lock_unpoisoned(&self.shared).now = now;
     }
 
     /// Schedules a power loss after `operations` more operations. Code that uses this disk is unaffected;
-    /// [`FaultyMemDisk::take_cut`] returns the state that the power loss left.
-    pub fn cut_power_after(&self, operations: u64) {
-        let mut shared = hold(&self.shared);
-        shared.cut_at = Some(shared.operations + operations);
+    /// [`FaultyMemDisk::take_crashed_disk`] returns the state that the power loss left.
+    pub fn schedule_power_loss(&self, operations: u64) {
+        let mut shared = lock_unpoisoned(&self.shared);
+        shared.power_loss_at = Some(shared.operations + operations);
     }
 
     /// Returns the disk state left by the scheduled power loss, if it has occurred.
     #[must_use]
-    pub fn take_cut(&self) -> Option<FaultyMemDisk> {
-        hold(&self.shared).cut.take()
+    pub fn take_crashed_disk(&self) -> Option<FaultyMemDisk> {
+        lock_unpoisoned(&self.shared).crashed_disk.take()
     }
 
     /// Returns the number of writes, syncs and directory changes so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
-        hold(&self.shared).operations
+        lock_unpoisoned(&self.shared).operations
     }
 
     /// Returns the number of reads so far.
     #[must_use]
     pub fn reads(&self) -> u64 {
-        hold(&self.shared).reads
+        lock_unpoisoned(&self.shared).reads
     }
 
     /// Returns the disk as it would be after a power loss now: everything synced, plus an arbitrary part of the rest.
     #[must_use]
     pub fn crash(&self) -> FaultyMemDisk {
-        hold(&self.shared).after_power_cut()
+        lock_unpoisoned(&self.shared).after_power_loss()
     }
 
     /// Silently replaces a file's contents, as a failing disk would.
@@ -278,9 +278,9 @@ impl FaultyMemDisk {
     ///
     /// Panics if the file does not exist.
     pub fn overwrite(&self, path: &Path, bytes: &[u8]) {
-        let mut shared = hold(&self.shared);
+        let mut shared = lock_unpoisoned(&self.shared);
         let Some(Node::File(number)) = shared.names.get(path) else { panic!("{} does not exist", path.display()) };
-        shared.files[number] = File::synced_with(bytes.to_vec(), shared.now);
+        shared.files[number] = File::new_synced(bytes.to_vec(), shared.now);
     }
 
     /// Flips one bit of a file, in both its cached and its durable contents.
@@ -289,20 +289,20 @@ impl FaultyMemDisk {
     ///
     /// Panics if the file does not exist.
     pub fn flip_bit(&self, path: &Path, at: usize, bit: u32) {
-        let mut shared = hold(&self.shared);
+        let mut shared = lock_unpoisoned(&self.shared);
         let Some(Node::File(number)) = shared.names.get(path) else { panic!("{} does not exist", path.display()) };
-        shared.files[number].flip(at, bit);
+        shared.files[number].flip_bit(at, bit);
     }
 }
 
 impl DiskFile for MemFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        let mut shared = hold(&self.shared);
-        if shared.strikes(&[DiskFault::Read]).is_some() {
+        let mut shared = lock_unpoisoned(&self.shared);
+        if shared.take_triggered_fault(&[DiskFault::Read]).is_some() {
             return Err(eio("read"));
         }
         shared.reads += 1;
-        let live = &shared.files[self.number].live;
+        let live = &shared.files[self.inode].cached;
         let from = usize::try_from(position).map_err(io::Error::other)?.min(live.len());
         let len = buf.len().min(live.len() - from);
         buf[..len].copy_from_slice(&live[from..from + len]);
@@ -310,28 +310,28 @@ impl DiskFile for MemFile {
     }
 
     fn write_all_at(&self, bufs: &[&[u8]], position: u64) -> io::Result<()> {
-        hold(&self.shared).write(self.number, bufs, position)
+        lock_unpoisoned(&self.shared).write(self.inode, bufs, position)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        hold(&self.shared).sync(self.number)
+        lock_unpoisoned(&self.shared).sync(self.inode)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let mut shared = hold(&self.shared);
-        shared.touch()?;
-        let Shared { files, now, .. } = &mut *shared;
-        files[self.number].set_len(usize::try_from(len).map_err(io::Error::other)?);
-        files[self.number].modified = *now;
+        let mut shared = lock_unpoisoned(&self.shared);
+        shared.count_operation()?;
+        let DiskState { files, now, .. } = &mut *shared;
+        files[self.inode].set_len(usize::try_from(len).map_err(io::Error::other)?);
+        files[self.inode].modified = *now;
         Ok(())
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(hold(&self.shared).files[self.number].live.len() as u64)
+        Ok(lock_unpoisoned(&self.shared).files[self.inode].cached.len() as u64)
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        hold(&self.shared).files[self.number].drop_cache();
+        lock_unpoisoned(&self.shared).files[self.inode].drop_cache();
         Ok(())
     }
 
@@ -342,81 +342,81 @@ impl DiskFile for MemFile {
 
 impl Disk for FaultyMemDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let mut shared = hold(&self.shared);
-        let number = match shared.names.get(path) {
-            Some(Node::File(number)) => number,
+        let mut shared = lock_unpoisoned(&self.shared);
+        let inode = match shared.names.get(path) {
+            Some(Node::File(inode)) => inode,
             Some(Node::Dir(_)) => return Err(io::Error::other(format!("{} is a directory", path.display()))),
-            None if matches!(mode, OpenMode::Read | OpenMode::Existing) => return Err(missing(path)),
+            None if matches!(mode, OpenMode::Read | OpenMode::Existing) => return Err(not_found_error(path)),
             None => {
-                shared.names.has_folder_of(path)?;
-                shared.touch()?;
-                let number = shared.files.len();
+                shared.names.check_parent_exists(path)?;
+                shared.count_operation()?;
+                let inode = shared.files.len();
                 shared.files.push(File::default());
-                shared.names.put(path, Node::File(number))?;
-                number
+                shared.names.put(path, Node::File(inode))?;
+                inode
             }
         };
-        if mode == OpenMode::Truncate && !shared.files[number].live.is_empty() {
-            shared.files[number].set_len(0);
+        if mode == OpenMode::Truncate && !shared.files[inode].cached.is_empty() {
+            shared.files[inode].set_len(0);
         }
-        Ok(Arc::new(MemFile { number, shared: Arc::clone(&self.shared) }))
+        Ok(Arc::new(MemFile { inode, shared: Arc::clone(&self.shared) }))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        let mut shared = hold(&self.shared);
-        shared.touch()?;
+        let mut shared = lock_unpoisoned(&self.shared);
+        shared.count_operation()?;
         shared.names.create_dir(path)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
-        let shared = hold(&self.shared);
+        let shared = lock_unpoisoned(&self.shared);
         let entry = |(name, node): (&String, &Node)| match node {
             Node::Dir(_) => Entry { name: name.clone(), is_dir: true, len: 0 },
             Node::File(number) => {
-                Entry { name: name.clone(), is_dir: false, len: shared.files[*number].live.len() as u64 }
+                Entry { name: name.clone(), is_dir: false, len: shared.files[*number].cached.len() as u64 }
             }
         };
         Ok(shared.names.list(path)?.iter().map(entry).collect())
     }
 
     fn modified(&self, path: &Path) -> io::Result<Timestamp> {
-        let shared = hold(&self.shared);
+        let shared = lock_unpoisoned(&self.shared);
         match shared.names.get(path) {
             Some(Node::File(number)) => Ok(shared.files[number].modified),
             Some(Node::Dir(_)) => Err(io::Error::other(format!("{} is a directory", path.display()))),
-            None => Err(missing(path)),
+            None => Err(not_found_error(path)),
         }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut shared = hold(&self.shared);
-        shared.touch()?;
+        let mut shared = lock_unpoisoned(&self.shared);
+        shared.count_operation()?;
         shared.names.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let mut shared = hold(&self.shared);
-        shared.touch()?;
+        let mut shared = lock_unpoisoned(&self.shared);
+        shared.count_operation()?;
         shared.names.remove_file(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut shared = hold(&self.shared);
-        shared.touch()?;
+        let mut shared = lock_unpoisoned(&self.shared);
+        shared.count_operation()?;
         shared.names.remove_dir_all(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let mut shared = hold(&self.shared);
-        shared.touch()?;
+        let mut shared = lock_unpoisoned(&self.shared);
+        shared.count_operation()?;
         shared.names.sync(path)
     }
 
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        let mut shared = hold(&self.shared);
-        shared.touch()?;
-        let fails = shared.strikes(&[DiskFault::Sync]).is_some();
-        let Shared { files, rng, names, .. } = &mut *shared;
+        let mut shared = lock_unpoisoned(&self.shared);
+        shared.count_operation()?;
+        let fails = shared.take_triggered_fault(&[DiskFault::Sync]).is_some();
+        let DiskState { files, rng, names, .. } = &mut *shared;
         if fails {
             // Fail only the files under this directory. A real kernel would also report the error to a later sync of a
             // file in another directory, but this disk reports each error once.
@@ -429,11 +429,11 @@ impl Disk for FaultyMemDisk {
     }
 
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
-        Ok(DiskSpace { total_bytes: ROOM * 2, usable_bytes: hold(&self.shared).room })
+        Ok(DiskSpace { total_bytes: DEFAULT_FREE_BYTES * 2, usable_bytes: lock_unpoisoned(&self.shared).free_bytes })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
-        let mut shared = hold(&self.shared);
+        let mut shared = lock_unpoisoned(&self.shared);
         if !shared.locked.insert(path.to_owned()) {
             return Ok(None);
         }

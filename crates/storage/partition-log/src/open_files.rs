@@ -16,32 +16,32 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Locks a mutex. Poisoning is ignored, because the guarded state is always consistent.
-fn hold<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_unpoisoned<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
     lock.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug, Default)]
 struct ClockEvictionRing {
     files: Vec<Weak<OpenFile>>,
-    hand: usize,
+    clock_hand: usize,
 }
 
 impl ClockEvictionRing {
     /// Returns whether the file at the clock hand can be evicted or is already closed.
-    fn is_spare(&self) -> bool {
-        self.files[self.hand].upgrade().is_none_or(|file| file.is_closed() || !file.take_use())
+    fn is_evictable(&self) -> bool {
+        self.files[self.clock_hand].upgrade().is_none_or(|file| file.is_closed() || !file.take_accessed())
     }
 }
 
 /// A disk that limits the number of open segments. Segments that are being read or synced may exceed the limit.
 #[derive(Debug)]
-pub struct BoundedDisk {
+pub struct FileLimitedDisk {
     disk: Arc<dyn Disk>,
     files_max: usize,
     clock: Mutex<ClockEvictionRing>,
 }
 
-impl BoundedDisk {
+impl FileLimitedDisk {
     /// Wraps `disk` with a limit of `files_max` open segments (at least one).
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, files_max: usize) -> Self {
@@ -50,21 +50,21 @@ impl BoundedDisk {
 
     fn admit(&self, file: &Arc<OpenFile>) {
         let file = Arc::downgrade(file);
-        let mut clock = hold(&self.clock);
+        let mut clock = lock_unpoisoned(&self.clock);
         if clock.files.len() < self.files_max {
             clock.files.push(file);
             return;
         }
         // Sweep at most once: a cleared use flag is set again only if a log accesses the file in the meantime.
         for _ in 0..clock.files.len() {
-            if clock.is_spare() {
+            if clock.is_evictable() {
                 break;
             }
-            clock.hand = (clock.hand + 1) % clock.files.len();
+            clock.clock_hand = (clock.clock_hand + 1) % clock.files.len();
         }
-        let at = clock.hand;
+        let at = clock.clock_hand;
         let closed = std::mem::replace(&mut clock.files[at], file);
-        clock.hand = (at + 1) % clock.files.len();
+        clock.clock_hand = (at + 1) % clock.files.len();
         drop(clock);
         if let Some(closed) = closed.upgrade() {
             closed.close();
@@ -72,13 +72,13 @@ impl BoundedDisk {
     }
 }
 
-impl DiskWrapper for BoundedDisk {
+impl DiskWrapper for FileLimitedDisk {
     fn target(&self) -> &dyn Disk {
         self.disk.as_ref()
     }
     fn open_segment(&self, path: &Path, mode: OpenMode) -> io::Result<SegmentReader> {
         let reader = self.disk.open_segment(path, mode)?;
-        self.admit(reader.shared());
+        self.admit(reader.shared_file());
         Ok(reader)
     }
 }

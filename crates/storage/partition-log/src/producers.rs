@@ -10,7 +10,7 @@ mod transactions;
 
 use record::BatchHeader;
 use std::collections::{BTreeMap, VecDeque};
-use types::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
+use types::{ApiError, ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 pub(crate) use snapshot::SUFFIX as SNAPSHOT;
 pub use transactions::TxnVerificationGuard;
@@ -34,7 +34,7 @@ pub struct ProducerBatch {
 }
 
 impl ProducerBatch {
-    fn of(header: &BatchHeader) -> Self {
+    fn from_header(header: &BatchHeader) -> Self {
         Self {
             first_sequence: header.base_sequence,
             last_sequence: header.last_sequence(),
@@ -55,7 +55,7 @@ pub struct ProducerEntry {
     /// Timestamp of the producer's last write, by the producer's clock.
     pub last_timestamp: Timestamp,
     /// Time of the producer's last activity, by the broker's clock.
-    pub(crate) last_heard: Timestamp,
+    pub(crate) last_active: Timestamp,
     /// Epoch of the coordinator that wrote the producer's last marker, or -1 if there is none.
     pub coordinator_epoch: i32,
     /// First offset of the producer's open transaction.
@@ -66,7 +66,7 @@ pub struct ProducerEntry {
     idle_since: Option<Monotonic>,
     /// Whether the entry came from a snapshot, which keeps only the last batch, so that the log may hold more of the
     /// window.
-    pub(crate) is_partial: bool,
+    pub(crate) has_partial_window: bool,
 }
 
 impl ProducerEntry {
@@ -75,12 +75,12 @@ impl ProducerEntry {
             epoch,
             batches: VecDeque::new(),
             last_timestamp: Timestamp::NONE,
-            last_heard: Timestamp::NONE,
+            last_active: Timestamp::NONE,
             coordinator_epoch: -1,
             txn_first_offset: None,
             last_marker: transactions::LastMarker::default(),
             idle_since: None,
-            is_partial: false,
+            has_partial_window: false,
         }
     }
 
@@ -95,24 +95,24 @@ impl ProducerEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerStateError {
     /// The producer is fenced: a newer producer epoch has written to the log.
-    #[error("epoch {got} of producer {id} is older than {current}, which has written since")]
+    #[error("epoch {actual} of producer {id} is older than {current}, which has written since")]
     Fenced {
         /// The producer ID.
         id: ProducerId,
         /// The current producer epoch.
         current: ProducerEpoch,
         /// The batch's producer epoch.
-        got: ProducerEpoch,
+        actual: ProducerEpoch,
     },
     /// There is a sequence gap before this batch, or it is an old batch that is no longer tracked.
-    #[error("out-of-order sequence {got} from producer {id}; the last sequence was {last}")]
+    #[error("out-of-order sequence {actual} from producer {id}; the last sequence was {last_sequence}")]
     OutOfOrder {
         /// The producer ID.
         id: ProducerId,
         /// Sequence number of the producer's last record.
-        last: i32,
+        last_sequence: i32,
         /// The batch's base sequence.
-        got: i32,
+        actual: i32,
     },
     /// The batch is transactional, but the coordinator knows of no open transaction that includes this partition.
     #[error("producer {id} has no open transaction that includes this partition")]
@@ -127,20 +127,20 @@ pub enum ProducerStateError {
         id: ProducerId,
     },
     /// The coordinator is fenced: a newer coordinator has written a marker for this producer.
-    #[error("epoch {got} of the coordinator of producer {id} is older than {current}, which has written since")]
+    #[error("epoch {actual} of the coordinator of producer {id} is older than {current}, which has written since")]
     CoordinatorFenced {
         /// The producer ID.
         id: ProducerId,
         /// The current coordinator epoch.
         current: i32,
         /// The marker's coordinator epoch.
-        got: i32,
+        actual: i32,
     },
 }
 
-impl From<ProducerStateError> for Refusal {
-    fn from(refusal: ProducerStateError) -> Self {
-        let code = match refusal {
+impl From<ProducerStateError> for ApiError {
+    fn from(error: ProducerStateError) -> Self {
+        let code = match error {
             ProducerStateError::Fenced { .. } => ErrorCode::InvalidProducerEpoch,
             ProducerStateError::OutOfOrder { .. } => ErrorCode::OutOfOrderSequenceNumber,
             ProducerStateError::NoTransaction { .. } | ProducerStateError::NotTransactional { .. } => {
@@ -148,7 +148,7 @@ impl From<ProducerStateError> for Refusal {
             }
             ProducerStateError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         };
-        Refusal::new(code, refusal.to_string())
+        ApiError::new(code, error.to_string())
     }
 }
 
@@ -160,14 +160,14 @@ pub struct ProducerStates {
     open: BTreeMap<Offset, ProducerId>,
     /// Completed transactions whose marker is not yet below the high watermark, as a map from first offset to marker
     /// offset.
-    ended: BTreeMap<Offset, Offset>,
+    unreplicated_txns: BTreeMap<Offset, Offset>,
 }
 
 impl ProducerStates {
     /// Returns the producers whose batches are all before `offset`, which a log starting there cannot learn about by
     /// replay.
     #[must_use]
-    pub fn before(&self, offset: Offset) -> ProducerStates {
+    pub fn producers_before(&self, offset: Offset) -> ProducerStates {
         let is_before = |(_, entry): &(&ProducerId, &ProducerEntry)| {
             entry.batches.back().is_some_and(|last| last.last_offset < offset)
                 && entry.txn_first_offset.is_none_or(|first| first < offset)
@@ -175,7 +175,7 @@ impl ProducerStates {
         let producers: BTreeMap<_, _> =
             self.producers.iter().filter(is_before).map(|(id, entry)| (*id, entry.clone())).collect();
         let open = producers.iter().filter_map(|(id, entry)| Some((entry.txn_first_offset?, *id))).collect();
-        ProducerStates { producers, open, ended: BTreeMap::new() }
+        ProducerStates { producers, open, unreplicated_txns: BTreeMap::new() }
     }
 
     /// Validates a batch's producer epoch and sequence number.
@@ -191,26 +191,30 @@ impl ProducerStates {
         let Some(entry) = self.producers.get(&header.producer_id) else { return Ok(None) };
         let id = header.producer_id;
         if header.producer_epoch < entry.epoch {
-            return Err(ProducerStateError::Fenced { id, current: entry.epoch, got: header.producer_epoch });
+            return Err(ProducerStateError::Fenced { id, current: entry.epoch, actual: header.producer_epoch });
         }
         if entry.txn_first_offset.is_some() && !header.is_transactional() {
             return Err(ProducerStateError::NotTransactional { id });
         }
-        let got = header.base_sequence;
+        let actual = header.base_sequence;
         if header.producer_epoch > entry.epoch {
-            let starts_anew = got == 0 || entry.epoch.0 < 0;
-            return if starts_anew { Ok(None) } else { Err(ProducerStateError::OutOfOrder { id, last: -1, got }) };
+            let is_sequence_reset = actual == 0 || entry.epoch.0 < 0;
+            return if is_sequence_reset {
+                Ok(None)
+            } else {
+                Err(ProducerStateError::OutOfOrder { id, last_sequence: -1, actual })
+            };
         }
         let last_sequence = header.last_sequence();
         let repeats = |batch: &&ProducerBatch| {
-            batch.last_sequence == last_sequence && (batch.first_sequence == got || batch.first_sequence == -1)
+            batch.last_sequence == last_sequence && (batch.first_sequence == actual || batch.first_sequence == -1)
         };
         if let Some(batch) = entry.batches.iter().find(repeats) {
             return Ok(Some(*batch));
         }
         let last = entry.last_sequence();
-        let follows = i64::from(got) == i64::from(last) + 1 || (got == 0 && last == i32::MAX);
-        if follows { Ok(None) } else { Err(ProducerStateError::OutOfOrder { id, last, got }) }
+        let follows = i64::from(actual) == i64::from(last) + 1 || (actual == 0 && last == i32::MAX);
+        if follows { Ok(None) } else { Err(ProducerStateError::OutOfOrder { id, last_sequence: last, actual }) }
     }
 
     /// Applies a batch that was appended at `now`. For a transaction marker, `marker` holds the coordinator epoch and
@@ -224,24 +228,24 @@ impl ProducerStates {
         if header.producer_epoch != entry.epoch {
             entry.epoch = header.producer_epoch;
             entry.batches.clear();
-            entry.is_partial = false;
+            entry.has_partial_window = false;
         }
         entry.last_timestamp = header.max_timestamp;
-        entry.last_heard = now;
+        entry.last_active = now;
         entry.idle_since = None;
         if let Some((coordinator_epoch, _)) = marker {
             entry.coordinator_epoch = coordinator_epoch;
             entry.last_marker = transactions::LastMarker(Some(header.base_offset));
             let first = entry.txn_first_offset.take()?;
             self.open.remove(&first);
-            self.ended.insert(first, header.last_offset());
+            self.unreplicated_txns.insert(first, header.last_offset());
             return Some(first);
         }
         if entry.batches.len() == BATCHES_MAX {
             entry.batches.pop_front();
         }
-        entry.batches.push_back(ProducerBatch::of(header));
-        entry.is_partial &= entry.batches.len() < BATCHES_MAX;
+        entry.batches.push_back(ProducerBatch::from_header(header));
+        entry.has_partial_window &= entry.batches.len() < BATCHES_MAX;
         if header.is_transactional() && entry.txn_first_offset.is_none() {
             entry.txn_first_offset = Some(header.base_offset);
             self.open.insert(header.base_offset, header.producer_id);
@@ -252,8 +256,9 @@ impl ProducerStates {
     /// Returns the first unstable offset: the start of the earliest transaction that is open or whose marker is at or
     /// above `high_watermark`.
     #[must_use]
-    pub fn first_unstable(&self, high_watermark: Offset) -> Option<Offset> {
-        let ended = self.ended.iter().find(|(_, marker)| **marker >= high_watermark).map(|(first, _)| *first);
+    pub fn first_unstable_offset(&self, high_watermark: Offset) -> Option<Offset> {
+        let ended =
+            self.unreplicated_txns.iter().find(|(_, marker)| **marker >= high_watermark).map(|(first, _)| *first);
         let open = self.open.keys().next().copied();
         open.into_iter().chain(ended).min()
     }
@@ -266,15 +271,15 @@ impl ProducerStates {
 
     /// Drops completed transactions whose marker is below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
-        if !self.ended.is_empty() {
-            self.ended.retain(|_, marker| *marker >= high_watermark);
+        if !self.unreplicated_txns.is_empty() {
+            self.unreplicated_txns.retain(|_, marker| *marker >= high_watermark);
         }
     }
 
     /// Records a duplicate batch as producer activity.
-    pub(crate) fn on_repeated(&mut self, id: ProducerId, now: Timestamp) {
+    pub(crate) fn on_duplicate(&mut self, id: ProducerId, now: Timestamp) {
         if let Some(entry) = self.producers.get_mut(&id) {
-            entry.last_heard = now;
+            entry.last_active = now;
             entry.idle_since = None;
         }
     }
@@ -295,8 +300,8 @@ impl ProducerStates {
 
     /// For a producer with an incomplete window, returns its epoch, the first known offset and the number of missing
     /// batches.
-    pub(crate) fn partial(&self, id: ProducerId) -> Option<(ProducerEpoch, Offset, usize)> {
-        let entry = self.producers.get(&id).filter(|entry| entry.is_partial)?;
+    pub(crate) fn partial_window(&self, id: ProducerId) -> Option<(ProducerEpoch, Offset, usize)> {
+        let entry = self.producers.get(&id).filter(|entry| entry.has_partial_window)?;
         let first = entry.batches.front()?;
         Some((entry.epoch, first.first_offset, BATCHES_MAX.saturating_sub(entry.batches.len())))
     }
@@ -304,9 +309,9 @@ impl ProducerStates {
     /// Completes a producer's window with the batches that precede the known ones, given oldest first.
     pub(crate) fn complete(&mut self, id: ProducerId, earlier: impl DoubleEndedIterator<Item = BatchHeader>) {
         let Some(entry) = self.producers.get_mut(&id) else { return };
-        entry.is_partial = false;
+        entry.has_partial_window = false;
         for header in earlier.rev() {
-            entry.batches.push_front(ProducerBatch::of(&header));
+            entry.batches.push_front(ProducerBatch::from_header(&header));
         }
     }
 

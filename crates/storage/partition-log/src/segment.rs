@@ -5,39 +5,39 @@
 
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, SegmentReader};
 use crate::error::{DiskError, ReadError};
-use crate::folder::Folder;
 use crate::index::{Index, OffsetEntry, TimeEntry};
-use crate::ticket::UnsyncedWrite;
+use crate::partition_dir::PartitionDirPath;
+use crate::pending_sync::UnsyncedWrite;
 use record::{BATCH_OVERHEAD, BatchError, BatchHeader};
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
 /// Read size in bytes when scanning for a batch.
-const SCAN: usize = 4 * 1024;
+const SCAN_BYTES: usize = 4 * 1024;
 /// Index entries at least this many bytes apart correspond to one batch each, unless the index interval is larger.
-const LARGE: u64 = 4 * SCAN as u64;
+const LARGE_BATCH_BYTES: u64 = 4 * SCAN_BYTES as u64;
 
 /// Number of bytes at the end of the log that are assumed to be in the page cache.
-const RECENT_BYTES: u64 = 4 << 20;
+const CACHED_TAIL_BYTES: u64 = 4 << 20;
 
 /// Maximum size of a buffered batch. Copying a larger one costs more than writing it separately.
-const BUFFERED_BATCH_BYTES_MAX: usize = 16 << 10;
+const MAX_BUFFERED_BATCH_BYTES: usize = 16 << 10;
 /// Maximum size of the write buffer in bytes.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Initial buffer capacity, in batches the size of the first. Producers have five batches in flight, and the first is
 /// usually written immediately.
-const BUFFERED_BATCHES_USUAL: usize = 4;
+const INITIAL_BUFFER_BATCHES: usize = 4;
 
 /// When the bytes of an append are written to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Write {
     /// Before the append returns. A small batch is written together with the buffered ones.
-    Through,
+    Immediate,
     /// No later than the next read or sync, together with the batches that follow.
     Buffered,
-    /// By [`Segment::write_last`], or never after [`Segment::fail`]. The caller must call one of the two before any
+    /// By [`Segment::write_deferred`], or never after [`Segment::mark_write_failed`]. The caller must call one of the two before any
     /// other use of the file.
-    ByCaller,
+    Deferred,
 }
 
 /// A batch header and its position in a segment.
@@ -58,12 +58,12 @@ struct BufferedBatches {
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) base: Offset,
-    /// Size in bytes of all complete batches, in the `.log` file and in `unwritten`.
+    /// Size in bytes of all complete batches, in the `.log` file and in `buffered`.
     pub(crate) size: u64,
     /// Buffered batches, written before any other use of the file. Boxed because few segments have any.
-    unwritten: Option<Box<BufferedBatches>>,
+    buffered: Option<Box<BufferedBatches>>,
     pub(crate) offsets: Index<OffsetEntry>,
-    pub(crate) times: Index<TimeEntry>,
+    pub(crate) time_index: Index<TimeEntry>,
     bytes_since_index: u64,
     /// The largest timestamp and the last offset of its batch. `None` until computed, for a segment loaded from a
     /// directory listing.
@@ -71,34 +71,34 @@ pub(crate) struct Segment {
     /// Max timestamp of the first batch, from which the segment's age is measured.
     first_timestamp: Option<Timestamp>,
     /// Time of this process's first append, used for the age if the first batch has no timestamp. `NONE` until then.
-    begun: Timestamp,
+    first_append_time: Timestamp,
     file: Option<Arc<OpenFile>>,
     /// Position of the first batch appended since the segment was opened, or `u64::MAX` if there is none.
-    appended_from: u64,
+    first_append_position: u64,
     /// Position of the first byte not yet covered by a sync ticket.
-    dirty_from: Option<u64>,
+    first_dirty_position: Option<u64>,
     /// Whether bytes were written since the last flush.
     pub(crate) is_unflushed: bool,
     /// Whether a `.txnindex` file may exist. Most logs have no transactions, so their fetches skip the lookup.
     pub(crate) has_aborted: bool,
 }
 
-/// Returns [`Segment::can_hold`] for a segment with base offset `base`.
-pub(crate) fn is_in_reach(base: Offset, offset: Offset) -> bool {
+/// Returns [`Segment::can_hold_offset`] for a segment with base offset `base`.
+pub(crate) fn fits_relative_offset(base: Offset, offset: Offset) -> bool {
     offset.0.checked_sub(base.0).is_some_and(|relative| (0..=i64::from(i32::MAX)).contains(&relative))
 }
 
 impl Segment {
     /// Creates an empty segment. All its files are created immediately, so that Kafka can find them.
-    pub(crate) fn create(disk: &dyn Disk, folder: &Folder, base: Offset) -> Result<Segment, DiskError> {
-        let log = folder.file(base, "log");
-        let file = disk.open_segment(&log, OpenMode::Truncate).map_err(DiskError::on("create", &log))?;
+    pub(crate) fn create(disk: &dyn Disk, dir: &PartitionDirPath, base: Offset) -> Result<Segment, DiskError> {
+        let log = dir.file(base, "log");
+        let file = disk.open_segment(&log, OpenMode::Truncate).map_err(DiskError::context("create", &log))?;
         for suffix in ["index", "timeindex"] {
-            let index = folder.file(base, suffix);
-            disk.open(&index, OpenMode::Truncate).map_err(DiskError::on("create", &index))?;
+            let index = dir.file(base, suffix);
+            disk.open(&index, OpenMode::Truncate).map_err(DiskError::context("create", &index))?;
         }
         Ok(Segment {
-            file: Some(Arc::clone(file.shared())),
+            file: Some(Arc::clone(file.shared_file())),
             max_timestamp: Some((Timestamp::NONE, base)),
             ..Segment::listed(base, 0)
         })
@@ -109,84 +109,84 @@ impl Segment {
         Segment {
             base,
             size,
-            unwritten: None,
+            buffered: None,
             offsets: Index::empty(),
-            times: Index::empty(),
+            time_index: Index::empty(),
             bytes_since_index: 0,
             max_timestamp: None,
             first_timestamp: None,
-            begun: Timestamp::NONE,
+            first_append_time: Timestamp::NONE,
             file: None,
-            appended_from: u64::MAX,
-            dirty_from: None,
+            first_append_position: u64::MAX,
+            first_dirty_position: None,
             is_unflushed: false,
             has_aborted: false,
         }
     }
 
     /// Returns the file, for work that finishes before the next operation on the log.
-    pub(crate) fn file(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<Arc<dyn DiskFile>, DiskError> {
-        self.write_out(disk, folder)?;
-        self.descriptor(disk, folder)
+    pub(crate) fn file(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<Arc<dyn DiskFile>, DiskError> {
+        self.write_buffered(disk, dir)?;
+        self.get_or_open_file(disk, dir)
     }
 
     /// Writes the buffered batches to the file. After a failure, every later call returns the same error, so a failure
     /// during a read also fails the next commit and takes the log directory offline.
-    pub(crate) fn write_out(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<(), DiskError> {
-        let Some(unwritten) = &self.unwritten else { return Ok(()) };
+    pub(crate) fn write_buffered(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<(), DiskError> {
+        let Some(unwritten) = &self.buffered else { return Ok(()) };
         if let Some(failure) = &unwritten.failure {
             return Err(failure.clone());
         }
-        let file = self.descriptor(disk, folder)?;
-        let bytes = self.unwritten();
+        let file = self.get_or_open_file(disk, dir)?;
+        let bytes = self.buffered();
         let written = file.write_all_at(&[bytes], self.size - bytes.len() as u64);
-        let written = written.map_err(DiskError::at("append to", || folder.file(self.base, "log")));
+        let written = written.map_err(DiskError::with_context("append to", || dir.file(self.base, "log")));
         match &written {
-            Ok(()) => self.unwritten = None,
-            Err(error) => self.fail(error.clone()),
+            Ok(()) => self.buffered = None,
+            Err(error) => self.mark_write_failed(error.clone()),
         }
         written
     }
 
     /// Records that the last batches could not be written. Every later use of the file returns `error`.
-    pub(crate) fn fail(&mut self, error: DiskError) {
-        self.unwritten.get_or_insert_default().failure = Some(error);
+    pub(crate) fn mark_write_failed(&mut self, error: DiskError) {
+        self.buffered.get_or_insert_default().failure = Some(error);
     }
 
     /// Returns the buffered batches.
-    pub(crate) fn unwritten(&self) -> &[u8] {
-        self.unwritten.as_deref().map_or(&[], |unwritten| &unwritten.bytes)
+    pub(crate) fn buffered(&self) -> &[u8] {
+        self.buffered.as_deref().map_or(&[], |unwritten| &unwritten.bytes)
     }
 
-    fn descriptor(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<Arc<dyn DiskFile>, DiskError> {
+    fn get_or_open_file(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<Arc<dyn DiskFile>, DiskError> {
         match self.file.as_ref().and_then(|file| file.get()) {
             Some(file) => Ok(file),
-            None => Ok(self.open(disk, folder)?.get().expect("a newly opened file is not shared yet")),
+            None => Ok(self.open(disk, dir)?.get().expect("a newly opened file is not shared yet")),
         }
     }
 
     /// Returns a reader that stays usable during other operations on the log.
-    pub(crate) fn reader(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<SegmentReader, DiskError> {
-        self.write_out(disk, folder)?;
+    pub(crate) fn reader(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<SegmentReader, DiskError> {
+        self.write_buffered(disk, dir)?;
         match self.file.as_ref().and_then(OpenFile::read) {
             Some(reader) => Ok(reader),
-            None => self.open(disk, folder),
+            None => self.open(disk, dir),
         }
     }
 
-    fn open(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<SegmentReader, DiskError> {
-        let log = folder.file(self.base, "log");
+    fn open(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<SegmentReader, DiskError> {
+        let log = dir.file(self.base, "log");
         // Never create the file here: if the topic was recreated, this directory now belongs to another log.
-        let reader = disk.open_segment(&log, OpenMode::Existing).map_err(DiskError::on("open", &log))?;
-        self.file = Some(Arc::clone(reader.shared()));
+        let reader = disk.open_segment(&log, OpenMode::Existing).map_err(DiskError::context("open", &log))?;
+        self.file = Some(Arc::clone(reader.shared_file()));
         Ok(reader)
     }
 
     /// Releases the file and the cached index pages. They are loaded again on demand.
-    pub(crate) fn release(&mut self) {
-        self.offsets.release();
-        self.times.release();
-        if self.dirty_from.is_none() {
+    pub(crate) fn release_resources(&mut self) {
+        self.offsets.drop_cached_page();
+        self.time_index.drop_cached_page();
+        if self.first_dirty_position.is_none() {
             self.file.iter().for_each(|file| file.close());
             // Keep the handle until the file's readers have closed it, because the segment may be deleted before then.
             self.file = self.file.take().filter(|file| !file.is_closed());
@@ -195,92 +195,97 @@ impl Segment {
 
     /// Takes the file of a deleted segment and discards its buffered batches.
     pub(crate) fn take_file(&mut self) -> Option<Arc<OpenFile>> {
-        self.unwritten = None;
+        self.buffered = None;
         self.file.take()
     }
 
     /// Takes the byte range not yet covered by a sync ticket. The ticket normally holds no descriptor of its own,
-    /// because a round can cover ten thousand logs. With `keeps` it does, for callers that cannot reopen the file.
-    pub(crate) fn take_dirty(
+    /// because a round can cover ten thousand logs. With `keeps_open` it does, for callers that cannot reopen the file.
+    pub(crate) fn take_unsynced_range(
         &mut self,
         disk: &dyn Disk,
-        folder: &Folder,
-        keeps: bool,
+        dir: &PartitionDirPath,
+        keeps_open: bool,
     ) -> Result<Option<UnsyncedWrite>, DiskError> {
-        self.write_out(disk, folder)?;
-        let Some(from) = self.dirty_from.take().filter(|from| *from < self.size) else { return Ok(None) };
+        self.write_buffered(disk, dir)?;
+        let Some(start) = self.first_dirty_position.take().filter(|start| *start < self.size) else { return Ok(None) };
         let file = match &self.file {
-            Some(open) if !keeps => Arc::clone(open),
-            _ => OpenFile::new(self.file(disk, folder)?),
+            Some(open) if !keeps_open => Arc::clone(open),
+            _ => OpenFile::new(self.file(disk, dir)?),
         };
-        Ok(Some(UnsyncedWrite { file, base: self.base, from, to: self.size }))
+        Ok(Some(UnsyncedWrite { file, base: self.base, start, end: self.size }))
     }
 
     /// Appends a batch.
     pub(crate) fn append(
         &mut self,
         disk: &dyn Disk,
-        folder: &Folder,
+        dir: &PartitionDirPath,
         bytes: &[&[u8]],
         write: Write,
         header: &BatchHeader,
         index_interval: u64,
     ) -> Result<(), DiskError> {
-        self.know_max_timestamp(disk, folder)?;
+        self.load_max_timestamp(disk, dir)?;
         // Write the first batch after a commit immediately. It is often the only one, and the committer would otherwise
         // do the writes of all partitions sequentially.
-        let may_wait = write == Write::Buffered && self.dirty_from.is_some();
-        let ends_buffer = write == Write::Through && !self.unwritten().is_empty();
-        let is_buffered = (may_wait || ends_buffer) && header.size <= BUFFERED_BATCH_BYTES_MAX;
-        if !is_buffered || self.unwritten().len() + header.size > BUFFER_BYTES_MAX {
-            self.write_out(disk, folder)?;
+        let may_wait = write == Write::Buffered && self.first_dirty_position.is_some();
+        let ends_buffer = write == Write::Immediate && !self.buffered().is_empty();
+        let is_buffered = (may_wait || ends_buffer) && header.size <= MAX_BUFFERED_BATCH_BYTES;
+        if !is_buffered || self.buffered().len() + header.size > BUFFER_BYTES_MAX {
+            self.write_buffered(disk, dir)?;
         }
         // Mark the segment dirty first, because a failed write may have written part of the data.
-        self.dirty_from.get_or_insert(self.size);
+        self.first_dirty_position.get_or_insert(self.size);
         self.is_unflushed = true;
-        self.appended_from = self.appended_from.min(self.size);
+        self.first_append_position = self.first_append_position.min(self.size);
         if is_buffered {
-            let unwritten = self.unwritten.get_or_insert_default();
+            let unwritten = self.buffered.get_or_insert_default();
             if unwritten.bytes.is_empty() {
-                unwritten.bytes.reserve(BUFFERED_BATCHES_USUAL * header.size);
+                unwritten.bytes.reserve(INITIAL_BUFFER_BATCHES * header.size);
             }
-            bytes.iter().for_each(|piece| unwritten.bytes.extend_from_slice(piece));
-        } else if write != Write::ByCaller {
-            let written = self.descriptor(disk, folder)?.write_all_at(bytes, self.size);
-            written.map_err(DiskError::at("append to", || folder.file(self.base, "log")))?;
+            bytes.iter().for_each(|chunk| unwritten.bytes.extend_from_slice(chunk));
+        } else if write != Write::Deferred {
+            let written = self.get_or_open_file(disk, dir)?.write_all_at(bytes, self.size);
+            written.map_err(DiskError::with_context("append to", || dir.file(self.base, "log")))?;
         }
-        self.note(disk, folder, header, self.size, index_interval)?;
+        self.update_indexes(disk, dir, header, self.size, index_interval)?;
         self.size += header.size as u64;
-        if ends_buffer { self.write_out(disk, folder) } else { Ok(()) }
+        if ends_buffer { self.write_buffered(disk, dir) } else { Ok(()) }
     }
 
-    /// Writes the batches appended with [`Write::ByCaller`]. `bytes` must contain all of them.
-    pub(crate) fn write_last(&mut self, disk: &dyn Disk, folder: &Folder, bytes: &[u8]) -> Result<(), DiskError> {
-        let written = self.descriptor(disk, folder)?.write_all_at(&[bytes], self.size - bytes.len() as u64);
-        written.map_err(DiskError::at("append to", || folder.file(self.base, "log")))
+    /// Writes the batches appended with [`Write::Deferred`]. `bytes` must contain all of them.
+    pub(crate) fn write_deferred(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        bytes: &[u8],
+    ) -> Result<(), DiskError> {
+        let written = self.get_or_open_file(disk, dir)?.write_all_at(&[bytes], self.size - bytes.len() as u64);
+        written.map_err(DiskError::with_context("append to", || dir.file(self.base, "log")))
     }
 
     /// Returns the time of this process's first append to the segment, recording `now` if there was none.
-    pub(crate) fn begun_by(&mut self, now: Timestamp) -> Timestamp {
-        if self.begun == Timestamp::NONE {
-            self.begun = now;
+    pub(crate) fn init_first_append_time(&mut self, now: Timestamp) -> Timestamp {
+        if self.first_append_time == Timestamp::NONE {
+            self.first_append_time = now;
         }
-        self.begun
+        self.first_append_time
     }
 
     /// Returns the position from which data is recent enough to be in the page cache. This covers at most the last few
     /// MiB of the active segment.
-    pub(crate) fn recent_from(&self, is_active: bool) -> u64 {
-        let appended = if is_active { self.appended_from } else { u64::MAX };
-        appended.max(self.size.saturating_sub(RECENT_BYTES))
+    pub(crate) fn cached_from_position(&self, is_active: bool) -> u64 {
+        let appended = if is_active { self.first_append_position } else { u64::MAX };
+        appended.max(self.size.saturating_sub(CACHED_TAIL_BYTES))
     }
 
     /// Updates the indexes for a batch at `position`. As in Kafka, adds an entry once more than the index interval has
     /// been written.
-    pub(crate) fn note(
+    pub(crate) fn update_indexes(
         &mut self,
         disk: &dyn Disk,
-        folder: &Folder,
+        dir: &PartitionDirPath,
         header: &BatchHeader,
         position: u64,
         index_interval: u64,
@@ -291,91 +296,102 @@ impl Segment {
             self.max_timestamp = Some((header.max_timestamp, header.last_offset()));
         }
         if self.bytes_since_index > index_interval {
-            let relative_offset = self.relative(header.last_offset());
+            let relative_offset = self.relative_offset(header.last_offset());
             let position = i32::try_from(position).expect("a segment is smaller than 2 GiB");
             let entry = OffsetEntry { relative_offset, position };
-            self.offsets.append(disk, || folder.file(self.base, "index"), entry)?;
-            self.note_time(disk, folder)?;
+            self.offsets.append(disk, || dir.file(self.base, "index"), entry)?;
+            self.append_time_entry(disk, dir)?;
             self.bytes_since_index = 0;
         }
         self.bytes_since_index += header.size as u64;
         Ok(())
     }
 
-    fn note_time(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<(), DiskError> {
+    fn append_time_entry(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<(), DiskError> {
         let Some((timestamp, offset)) = self.max_timestamp else { return Ok(()) };
         if timestamp.0 < 0 {
             return Ok(());
         }
-        let entry = TimeEntry { timestamp, relative_offset: self.relative(offset) };
-        self.times.append(disk, || folder.file(self.base, "timeindex"), entry)
+        let entry = TimeEntry { timestamp, relative_offset: self.relative_offset(offset) };
+        self.time_index.append(disk, || dir.file(self.base, "timeindex"), entry)
     }
 
     /// Writes the buffered batches and both indexes. `last` adds the final time index entry of a rolled or closed
     /// segment.
-    pub(crate) fn flush_indexes(&mut self, disk: &dyn Disk, folder: &Folder, last: bool) -> Result<(), DiskError> {
-        self.write_out(disk, folder)?;
+    pub(crate) fn flush_indexes(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        last: bool,
+    ) -> Result<(), DiskError> {
+        self.write_buffered(disk, dir)?;
         if last {
-            self.note_time(disk, folder)?;
+            self.append_time_entry(disk, dir)?;
         }
-        self.offsets.flush(disk, &folder.file(self.base, "index"))?;
-        self.times.flush(disk, &folder.file(self.base, "timeindex"))
+        self.offsets.flush(disk, &dir.file(self.base, "index"))?;
+        self.time_index.flush(disk, &dir.file(self.base, "timeindex"))
     }
 
     /// Converts a relative offset from an index entry to an absolute offset.
-    pub(crate) fn at(&self, relative: i32) -> Offset {
+    pub(crate) fn absolute_offset(&self, relative: i32) -> Offset {
         Offset(self.base.0.saturating_add(relative.into()))
     }
 
-    fn relative(&self, offset: Offset) -> i32 {
+    fn relative_offset(&self, offset: Offset) -> i32 {
         i32::try_from(offset.0 - self.base.0).expect("a segment rolls before its relative offsets exceed 32 bits")
     }
 
     /// Returns whether `offset` fits in a 32-bit offset relative to the base offset.
-    pub(crate) fn can_hold(&self, offset: Offset) -> bool {
-        is_in_reach(self.base, offset)
+    pub(crate) fn can_hold_offset(&self, offset: Offset) -> bool {
+        fits_relative_offset(self.base, offset)
     }
 
     /// Reads the batch header at `position`. Returns `None` at the end of the segment.
-    fn header_at(&mut self, disk: &dyn Disk, folder: &Folder, position: u64) -> Result<Option<BatchHeader>, ReadError> {
+    fn header_at(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        position: u64,
+    ) -> Result<Option<BatchHeader>, ReadError> {
         if position >= self.size {
             return Ok(None);
         }
         let mut raw = [0_u8; BATCH_OVERHEAD];
-        let file = self.file(disk, folder)?;
-        let read = file.read_at(&mut raw, position).map_err(DiskError::at("read", || folder.file(self.base, "log")))?;
-        Ok(Some(self.whole(position, BatchHeader::parse(&raw[..read])?)?))
+        let file = self.file(disk, dir)?;
+        let read =
+            file.read_at(&mut raw, position).map_err(DiskError::with_context("read", || dir.file(self.base, "log")))?;
+        Ok(Some(self.check_batch_bounds(position, BatchHeader::parse(&raw[..read])?)?))
     }
 
     /// Checks that the batch ends within the segment, so that a corrupt length cannot cause a huge allocation.
-    fn whole(&self, position: u64, header: BatchHeader) -> Result<BatchHeader, ReadError> {
-        let left = self.size - position;
-        if header.size as u64 <= left {
+    fn check_batch_bounds(&self, position: u64, header: BatchHeader) -> Result<BatchHeader, ReadError> {
+        let available = self.size - position;
+        if header.size as u64 <= available {
             return Ok(header);
         }
-        let left = usize::try_from(left).unwrap_or(usize::MAX);
-        Err(BatchError::Truncated { needed: header.size, left }.into())
+        let available = usize::try_from(available).unwrap_or(usize::MAX);
+        Err(BatchError::Truncated { needed: header.size, available }.into())
     }
 
-    /// Returns the first batch from position `from` onward for which `wanted` is true.
+    /// Returns the first batch from position `from` onward for which `predicate` is true.
     pub(crate) fn scan(
         &mut self,
         disk: &dyn Disk,
-        folder: &Folder,
+        dir: &PartitionDirPath,
         from: u64,
-        wanted: impl FnMut(&BatchHeader) -> bool,
+        predicate: impl FnMut(&BatchHeader) -> bool,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        self.scan_through(&mut [0; SCAN], disk, folder, from, wanted)
+        self.scan_with_buffer(&mut [0; SCAN_BYTES], disk, dir, from, predicate)
     }
 
     /// Works like [`Segment::scan`], but reads through `window`, which must be large enough for a batch header.
-    fn scan_through(
+    fn scan_with_buffer(
         &mut self,
         window: &mut [u8],
         disk: &dyn Disk,
-        folder: &Folder,
+        dir: &PartitionDirPath,
         from: u64,
-        mut wanted: impl FnMut(&BatchHeader) -> bool,
+        mut predicate: impl FnMut(&BatchHeader) -> bool,
     ) -> Result<Option<LocatedBatch>, ReadError> {
         let mut position = from;
         let (mut start, mut len) = (position, 0_usize);
@@ -385,21 +401,21 @@ impl Segment {
             }
             let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
             if inside.saturating_add(BATCH_OVERHEAD) > len {
-                let want = usize::try_from(self.size - position).unwrap_or(usize::MAX).min(window.len());
-                let file = self.file(disk, folder)?;
-                let read = file.read_at(&mut window[..want], position);
-                len = read.map_err(DiskError::at("read", || folder.file(self.base, "log")))?;
+                let read_len = usize::try_from(self.size - position).unwrap_or(usize::MAX).min(window.len());
+                let file = self.file(disk, dir)?;
+                let read = file.read_at(&mut window[..read_len], position);
+                len = read.map_err(DiskError::with_context("read", || dir.file(self.base, "log")))?;
                 start = position;
             }
             let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
-            let header = self.whole(position, BatchHeader::parse(&window[inside..len])?)?;
+            let header = self.check_batch_bounds(position, BatchHeader::parse(&window[inside..len])?)?;
             // Consumers verify the CRC of what they receive, but a header whose last offset is too low would make reads
             // skip the batch.
             let offsets = header.last_offset().0 - header.base_offset.0 + 1;
             if offsets < i64::from(header.record_count) {
-                return Err(ReadError::Corrupt(BatchError::Record { index: 0, what: "more records than offsets" }));
+                return Err(ReadError::Corrupt(BatchError::Record { index: 0, reason: "more records than offsets" }));
             }
-            if wanted(&header) {
+            if predicate(&header) {
                 return Ok(Some(LocatedBatch { position, header }));
             }
             position += header.size as u64;
@@ -410,32 +426,32 @@ impl Segment {
     pub(crate) fn locate(
         &mut self,
         disk: &dyn Disk,
-        folder: &Folder,
+        dir: &PartitionDirPath,
         offset: Offset,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        if let Some(found) = self.locate_large(disk, folder, offset)? {
+        if let Some(found) = self.locate_large_batch(disk, dir, offset)? {
             return Ok(Some(found));
         }
-        self.search(disk, folder, offset, |header| header.last_offset() >= offset)
+        self.search(disk, dir, offset, |header| header.last_offset() >= offset)
     }
 
     /// Fast path for large batches, where each index entry covers one batch, so the preceding batch need not be read.
     /// Trusts the index entry only if it points to exactly that batch.
-    fn locate_large(
+    fn locate_large_batch(
         &mut self,
         disk: &dyn Disk,
-        folder: &Folder,
+        dir: &PartitionDirPath,
         offset: Offset,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        let Some((before, entry)) = self.offsets.known_around(offset.0 - self.base.0) else { return Ok(None) };
+        let Some((before, entry)) = self.offsets.cached_neighbors(offset.0 - self.base.0) else { return Ok(None) };
         let (Ok(from), Ok(position)) = (u64::try_from(before.position), u64::try_from(entry.position)) else {
             return Ok(None);
         };
-        if position.saturating_sub(from) < LARGE {
+        if position.saturating_sub(from) < LARGE_BATCH_BYTES {
             return Ok(None);
         }
         let last = Offset(self.base.0 + i64::from(entry.relative_offset));
-        match self.scan_through(&mut [0; BATCH_OVERHEAD], disk, folder, position, |_| true) {
+        match self.scan_with_buffer(&mut [0; BATCH_OVERHEAD], disk, dir, position, |_| true) {
             Ok(found) => {
                 Ok(found.filter(|batch| batch.header.base_offset <= offset && batch.header.last_offset() == last))
             }
@@ -444,74 +460,88 @@ impl Segment {
         }
     }
 
-    /// Returns the first batch for which `wanted` is true, which must not precede the batch that contains `offset`.
+    /// Returns the first batch for which `predicate` is true, which must not precede the batch that contains `offset`.
     ///
     /// Indexes have no checksum, and trusting a corrupt one would skip records. The index is therefore used only if it
     /// points to a batch that starts at or before `offset`; otherwise the segment is scanned from its start.
     fn search(
         &mut self,
         disk: &dyn Disk,
-        folder: &Folder,
+        dir: &PartitionDirPath,
         offset: Offset,
-        wanted: impl Fn(&BatchHeader) -> bool,
+        predicate: impl Fn(&BatchHeader) -> bool,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        let from = self.position_before(disk, folder, offset)?;
+        let from = self.position_before(disk, dir, offset)?;
         let mut first = None;
-        let found = self.scan(disk, folder, from, |header| {
-            let begins = *first.get_or_insert(header.base_offset);
-            begins > offset || wanted(header)
+        let found = self.scan(disk, dir, from, |header| {
+            let base_offset = *first.get_or_insert(header.base_offset);
+            base_offset > offset || predicate(header)
         });
         match found {
             Err(ReadError::Disk(error)) => Err(error.into()),
-            Ok(found) if from == 0 || first.is_some_and(|begins| begins <= offset) => Ok(found),
+            Ok(found) if from == 0 || first.is_some_and(|base_offset| base_offset <= offset) => Ok(found),
             Err(error) if from == 0 => Err(error),
-            _ => self.scan(disk, folder, 0, wanted),
+            _ => self.scan(disk, dir, 0, predicate),
         }
     }
 
     /// Returns the position of the first batch whose base offset is at least `offset`, or the segment size if there is
     /// none.
-    pub(crate) fn end_before(&mut self, disk: &dyn Disk, folder: &Folder, offset: Offset) -> Result<u64, ReadError> {
-        let found = self.search(disk, folder, offset, |header| header.base_offset >= offset)?;
+    pub(crate) fn end_position_before(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        offset: Offset,
+    ) -> Result<u64, ReadError> {
+        let found = self.search(disk, dir, offset, |header| header.base_offset >= offset)?;
         Ok(found.map_or(self.size, |found| found.position))
     }
 
-    fn position_before(&mut self, disk: &dyn Disk, folder: &Folder, offset: Offset) -> Result<u64, DiskError> {
+    fn position_before(&mut self, disk: &dyn Disk, dir: &PartitionDirPath, offset: Offset) -> Result<u64, DiskError> {
         let base = self.base;
-        let entry = self.offsets.floor(disk, || folder.file(base, "index"), offset.0 - base.0)?;
+        let entry = self.offsets.floor(disk, || dir.file(base, "index"), offset.0 - base.0)?;
         Ok(entry.map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0)))
     }
 
     /// Returns the position of the last indexed batch at or before `position`, or 0 if there is none.
-    pub(crate) fn batch_before(&mut self, disk: &dyn Disk, folder: &Folder, position: u64) -> Result<u64, DiskError> {
-        let begin = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0);
+    pub(crate) fn indexed_position_before(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        position: u64,
+    ) -> Result<u64, DiskError> {
+        let position_of = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0);
         let base = self.base;
-        let entry = self.offsets.floor_by(disk, || folder.file(base, "index"), |entry| begin(entry) <= position)?;
-        Ok(entry.map_or(0, begin))
+        let entry = self.offsets.floor_by(disk, || dir.file(base, "index"), |entry| position_of(entry) <= position)?;
+        Ok(entry.map_or(0, position_of))
     }
 
     /// Ensures that the segment's largest timestamp is loaded, so that new batches can be compared with it.
-    fn know_max_timestamp(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<(), DiskError> {
-        match self.max_timestamp(disk, folder) {
+    fn load_max_timestamp(&mut self, disk: &dyn Disk, dir: &PartitionDirPath) -> Result<(), DiskError> {
+        match self.max_timestamp(disk, dir) {
             Ok(_) => Ok(()),
             Err(ReadError::Disk(error)) => Err(error),
-            Err(other) => {
-                Err(DiskError::at("read", || folder.file(self.base, "log"))(std::io::Error::other(other.to_string())))
-            }
+            Err(other) => Err(DiskError::with_context("read", || dir.file(self.base, "log"))(std::io::Error::other(
+                other.to_string(),
+            ))),
         }
     }
 
     /// Returns the largest timestamp and the last offset of its batch. The timestamp is `NONE` for an empty segment.
-    pub(crate) fn max_timestamp(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<(Timestamp, Offset), ReadError> {
+    pub(crate) fn max_timestamp(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<(Timestamp, Offset), ReadError> {
         if let Some(known) = self.max_timestamp {
             return Ok(known);
         }
-        let mut max = self.times.last().map_or((Timestamp::NONE, self.base), |entry| {
+        let mut max = self.time_index.last().map_or((Timestamp::NONE, self.base), |entry| {
             (entry.timestamp, Offset(self.base.0 + i64::from(entry.relative_offset)))
         });
         let from = self.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
         let mut position = from;
-        while let Some(header) = self.header_at(disk, folder, position)? {
+        while let Some(header) = self.header_at(disk, dir, position)? {
             if header.max_timestamp > max.0 {
                 max = (header.max_timestamp, header.last_offset());
             }
@@ -523,74 +553,83 @@ impl Segment {
 
     /// Returns the time from which a segment's age is measured: its largest timestamp, or its modification time if the
     /// records have no timestamps.
-    pub(crate) fn newest(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<Timestamp, ReadError> {
-        let (newest, _) = self.max_timestamp(disk, folder)?;
+    pub(crate) fn largest_timestamp(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<Timestamp, ReadError> {
+        let (newest, _) = self.max_timestamp(disk, dir)?;
         if newest.0 >= 0 {
             return Ok(newest);
         }
-        let log = folder.file(self.base, "log");
-        Ok(disk.modified(&log).map_err(DiskError::on("look at", &log))?)
+        let log = dir.file(self.base, "log");
+        Ok(disk.modified(&log).map_err(DiskError::context("look at", &log))?)
     }
 
     /// Returns the max timestamp of the first batch, or `None` for an empty segment.
-    pub(crate) fn first_timestamp(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<Option<Timestamp>, ReadError> {
+    pub(crate) fn first_timestamp(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+    ) -> Result<Option<Timestamp>, ReadError> {
         if self.first_timestamp.is_none() {
-            self.first_timestamp = self.header_at(disk, folder, 0)?.map(|header| header.max_timestamp);
+            self.first_timestamp = self.header_at(disk, dir, 0)?.map(|header| header.max_timestamp);
         }
         Ok(self.first_timestamp)
     }
 
     /// Returns the first batch whose max timestamp is at least `time`.
-    pub(crate) fn locate_time(
+    pub(crate) fn locate_by_timestamp(
         &mut self,
         disk: &dyn Disk,
-        folder: &Folder,
+        dir: &PartitionDirPath,
         time: Timestamp,
     ) -> Result<Option<LocatedBatch>, ReadError> {
         // An entry with a timestamp of at most `time - 1` guarantees that everything up to it is older than `time`.
         let base = self.base;
-        let entry = self.times.floor(disk, || folder.file(base, "timeindex"), time.0.saturating_sub(1))?;
+        let entry = self.time_index.floor(disk, || dir.file(base, "timeindex"), time.0.saturating_sub(1))?;
         let mut position = 0;
         if let Some(entry) = entry {
             let offset = Offset(self.base.0 + i64::from(entry.relative_offset));
             // As with the offset index, verify that the batch matches the entry.
-            if let Some(batch) = self.locate(disk, folder, offset)?
+            if let Some(batch) = self.locate(disk, dir, offset)?
                 && batch.header.max_timestamp == entry.timestamp
             {
                 position = batch.position;
             }
         }
-        self.scan(disk, folder, position, |header| header.max_timestamp >= time)
+        self.scan(disk, dir, position, |header| header.max_timestamp >= time)
     }
 
     /// Resumes indexing as if all batches up to `header`, the batch of the last index entry, had been processed.
-    pub(crate) fn go_on_after(&mut self, header: &BatchHeader, newest: (Timestamp, Offset)) {
+    pub(crate) fn resume_indexing_after(&mut self, header: &BatchHeader, newest: (Timestamp, Offset)) {
         self.max_timestamp = Some(newest);
         self.bytes_since_index = header.size as u64;
     }
 
     /// Restores the number of bytes since the last index entry, which appends need after a clean start.
-    pub(crate) fn resume(&mut self) {
+    pub(crate) fn restore_bytes_since_index(&mut self) {
         let indexed = self.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
         self.bytes_since_index = self.size.saturating_sub(indexed);
     }
 
     /// Truncates the segment to `size` bytes, which must be a batch boundary, and removes the later index entries.
-    pub(crate) fn truncate(&mut self, disk: &dyn Disk, folder: &Folder, size: u64) -> Result<(), DiskError> {
-        let log = folder.file(self.base, "log");
-        let file = self.file(disk, folder)?;
-        file.set_len(size).map_err(DiskError::on("cut", &log))?;
-        self.dirty_from = self.dirty_from.filter(|from| *from < size);
+    pub(crate) fn truncate(&mut self, disk: &dyn Disk, dir: &PartitionDirPath, size: u64) -> Result<(), DiskError> {
+        let log = dir.file(self.base, "log");
+        let file = self.file(disk, dir)?;
+        file.set_len(size).map_err(DiskError::context("cut", &log))?;
+        self.first_dirty_position = self.first_dirty_position.filter(|from| *from < size);
         self.is_unflushed = true;
         self.size = size;
-        self.appended_from = if self.appended_from < size { self.appended_from } else { u64::MAX };
+        self.first_append_position =
+            if self.first_append_position < size { self.first_append_position } else { u64::MAX };
         let beyond = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0) >= size;
-        self.offsets.truncate(disk, &folder.file(self.base, "index"), beyond)?;
+        self.offsets.truncate(disk, &dir.file(self.base, "index"), beyond)?;
         let last = self.offsets.last().map_or(-1, |entry| entry.relative_offset);
-        self.times.truncate(disk, &folder.file(self.base, "timeindex"), |entry| entry.relative_offset > last)?;
+        self.time_index.truncate(disk, &dir.file(self.base, "timeindex"), |entry| entry.relative_offset > last)?;
         self.max_timestamp = None;
         self.first_timestamp = None;
-        self.resume();
+        self.restore_bytes_since_index();
         Ok(())
     }
 }

@@ -11,13 +11,13 @@ use types::Uuid;
 /// Name of the file in a partition directory.
 pub(crate) const FILE: &str = "partition.metadata";
 /// Maximum number of differing bytes for the file to count as corrupt rather than as another topic's.
-const DAMAGED_BYTES_MAX: usize = 2;
+const MAX_CORRUPT_BYTES: usize = 2;
 
 /// The topic that owns a partition directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     /// The expected topic.
-    Asked,
+    Expected,
     /// No topic yet: the file or the directory is missing.
     None,
     /// Another topic, such as a deleted one with the same name.
@@ -25,11 +25,11 @@ pub enum Owner {
 }
 
 /// Returns the contents of the file for topic `id`.
-pub(crate) fn text(id: Uuid) -> String {
+pub(crate) fn file_contents(id: Uuid) -> String {
     format!("version: 0\ntopic_id: {id}")
 }
 
-fn id_of(text: &str) -> Option<Uuid> {
+fn parse_topic_id(text: &str) -> Option<Uuid> {
     text.lines().find_map(|line| line.strip_prefix("topic_id: ")).and_then(|id| id.trim().parse().ok())
 }
 
@@ -38,11 +38,11 @@ fn id_of(text: &str) -> Option<Uuid> {
 /// # Errors
 ///
 /// Fails on a disk error or if the file contains no topic ID.
-pub fn topic_id(disk: &dyn Disk, folder: &Path) -> Result<Option<Uuid>, LogError> {
-    let file = folder.join(FILE);
-    let Some(bytes) = disk.read(&file).map_err(DiskError::on("read", &file))? else { return Ok(None) };
-    let malformed = LogError::Malformed { path: file, what: "topic_id is missing".into() };
-    id_of(&String::from_utf8_lossy(&bytes)).map(Some).ok_or(malformed)
+pub fn topic_id(disk: &dyn Disk, dir: &Path) -> Result<Option<Uuid>, LogError> {
+    let file = dir.join(FILE);
+    let Some(bytes) = disk.read(&file).map_err(DiskError::context("read", &file))? else { return Ok(None) };
+    let malformed = LogError::Malformed { path: file, reason: "topic_id is missing".into() };
+    parse_topic_id(&String::from_utf8_lossy(&bytes)).map(Some).ok_or(malformed)
 }
 
 /// Determines whether the directory belongs to topic `id`.
@@ -50,41 +50,41 @@ pub fn topic_id(disk: &dyn Disk, folder: &Path) -> Result<Option<Uuid>, LogError
 /// # Errors
 ///
 /// Fails on a disk error or if the file is corrupt, in which case the message states the expected contents.
-pub fn owner(disk: &dyn Disk, folder: &Path, id: Uuid) -> Result<Owner, LogError> {
-    let file = folder.join(FILE);
-    let Some(bytes) = disk.read(&file).map_err(DiskError::on("read", &file))? else { return Ok(Owner::None) };
-    let found = id_of(&String::from_utf8_lossy(&bytes));
+pub fn owner(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Owner, LogError> {
+    let file = dir.join(FILE);
+    let Some(bytes) = disk.read(&file).map_err(DiskError::context("read", &file))? else { return Ok(Owner::None) };
+    let found = parse_topic_id(&String::from_utf8_lossy(&bytes));
     if found == Some(id) {
-        return Ok(Owner::Asked);
+        return Ok(Owner::Expected);
     }
-    let what = match found {
-        Some(found) if !is_damaged(&bytes, id) => return Ok(Owner::Other(found)),
+    let reason = match found {
+        Some(found) if !is_corrupt(&bytes, id) => return Ok(Owner::Other(found)),
         Some(found) => format!(
             "it contains topic id {found}, which is {id} with a flipped bit (random ids are never this similar)"
         ),
         None => "topic_id is missing".to_owned(),
     };
-    let what = format!(
-        "{what}. The records in this directory are untouched. If it belongs to the topic with id {id}, set `topic_id: \
+    let reason = format!(
+        "{reason}. The records in this directory are untouched. If it belongs to the topic with id {id}, set `topic_id: \
          {id}` in the file and restart the node"
     );
-    Err(LogError::Malformed { path: file, what })
+    Err(LogError::Malformed { path: file, reason })
 }
 
 /// Returns whether the file differs from that of topic `id` in only a few bytes.
-pub(crate) fn is_damaged(bytes: &[u8], id: Uuid) -> bool {
-    let (found, wanted) = (bytes.trim_ascii_end(), text(id));
-    let differ = || found.iter().zip(wanted.as_bytes()).filter(|(found, wanted)| found != wanted).count();
-    found.len() == wanted.len() && (1..=DAMAGED_BYTES_MAX).contains(&differ())
+pub(crate) fn is_corrupt(bytes: &[u8], id: Uuid) -> bool {
+    let (found, expected) = (bytes.trim_ascii_end(), file_contents(id));
+    let differ = || found.iter().zip(expected.as_bytes()).filter(|(found, expected)| found != expected).count();
+    found.len() == expected.len() && (1..=MAX_CORRUPT_BYTES).contains(&differ())
 }
 
 /// Works like [`owner`] for a caller that knows that the directory belonged to topic `id`: a slightly corrupt file
 /// counts as that topic's.
-pub(crate) fn owner_known(disk: &dyn Disk, folder: &Path, id: Uuid) -> Result<Owner, LogError> {
-    match owner(disk, folder, id) {
-        Err(LogError::Malformed { path, what }) => {
-            let bytes = disk.read(&path).map_err(DiskError::on("read", &path))?.unwrap_or_default();
-            if is_damaged(&bytes, id) { Ok(Owner::Asked) } else { Err(LogError::Malformed { path, what }) }
+pub(crate) fn owner_allowing_corruption(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<Owner, LogError> {
+    match owner(disk, dir, id) {
+        Err(LogError::Malformed { path, reason }) => {
+            let bytes = disk.read(&path).map_err(DiskError::context("read", &path))?.unwrap_or_default();
+            if is_corrupt(&bytes, id) { Ok(Owner::Expected) } else { Err(LogError::Malformed { path, reason }) }
         }
         known => known,
     }
@@ -92,33 +92,33 @@ pub(crate) fn owner_known(disk: &dyn Disk, folder: &Path, id: Uuid) -> Result<Ow
 
 #[cfg(test)]
 mod tests {
-    use super::{Owner, owner, text};
+    use super::{Owner, file_contents, owner};
     use crate::{Disk, FaultyMemDisk, LogError, OpenMode};
     use std::path::Path;
     use types::{SeededRng, Uuid};
 
     fn owner_of(bytes: &[u8], id: Uuid) -> Result<Owner, LogError> {
         let disk = FaultyMemDisk::new(1);
-        let folder = Path::new("/d/t-0");
-        disk.create_dir(folder).unwrap();
-        disk.open(&folder.join("partition.metadata"), OpenMode::Truncate).unwrap().write_all_at(&[bytes], 0).unwrap();
-        owner(&disk, folder, id)
+        let dir = Path::new("/d/t-0");
+        disk.create_dir(dir).unwrap();
+        disk.open(&dir.join("partition.metadata"), OpenMode::Truncate).unwrap().write_all_at(&[bytes], 0).unwrap();
+        owner(&disk, dir, id)
     }
 
     #[test]
     fn bit_flip_is_not_mistaken_for_another_topic() {
         let id = Uuid(0x1f0e_2d3c_4b5a_6978_8796_a5b4_c3d2_e1f0);
-        let whole = text(id).into_bytes();
-        assert_eq!(owner_of(&whole, id).unwrap(), Owner::Asked);
-        for at in 0..whole.len() {
+        let intact = file_contents(id).into_bytes();
+        assert_eq!(owner_of(&intact, id).unwrap(), Owner::Expected);
+        for at in 0..intact.len() {
             for bit in 0..8 {
-                let mut turned = whole.clone();
+                let mut turned = intact.clone();
                 turned[at] ^= 1 << bit;
                 match owner_of(&turned, id) {
                     // The flip is in an ignored part of the file, or in the unused bits of the last digit.
-                    Ok(Owner::Asked) => {}
-                    Err(LogError::Malformed { what, .. }) => {
-                        assert!(what.contains(&format!("`topic_id: {id}`")), "{what}")
+                    Ok(Owner::Expected) => {}
+                    Err(LogError::Malformed { reason, .. }) => {
+                        assert!(reason.contains(&format!("`topic_id: {id}`")), "{reason}")
                     }
                     other => panic!("byte {at} bit {bit}: {other:?}"),
                 }
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn other_topic_is_distinguished_from_corruption() {
         let (id, other) = (Uuid::random(&mut SeededRng::new(1)), Uuid::random(&mut SeededRng::new(2)));
-        assert_eq!(owner_of(text(other).as_bytes(), id).unwrap(), Owner::Other(other));
+        assert_eq!(owner_of(file_contents(other).as_bytes(), id).unwrap(), Owner::Other(other));
         assert_eq!(owner(&FaultyMemDisk::new(1), Path::new("/d/t-0"), id).unwrap(), Owner::None);
     }
 }

@@ -27,14 +27,14 @@
 //! if no sync has failed.
 
 mod block;
-mod live;
-mod place;
+mod live_blocks;
 mod replay;
+mod restore;
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
-use crate::ticket::{PendingLogSync, WriteAheadKey};
-use block::{SLOTS_AT, WalControlRecord, put_bytes, put_cut, put_follows, seal};
+use crate::pending_sync::{PendingLogSync, WriteAheadKey};
+use block::{CONTROL_SLOT_POSITIONS, WalControlRecord, put_data_record, put_prev_block_count, put_truncation, seal};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,7 +42,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use types::{Monotonic, Offset, SeededRng};
 
-pub use replay::{PASSED_BY_FILE, WalReplayStats, replay};
+pub use replay::{STALE_WAL_FILE, WalReplayStats, replay};
 
 /// Name of the write-ahead file in a log directory. Kafka ignores it, because it reads only directories and its own
 /// files.
@@ -53,7 +53,7 @@ pub const AREA_BYTES: u64 = 64 << 20;
 /// Alignment of blocks and control slots, so that no page with durable data is rewritten.
 const ALIGN: u64 = 4_096;
 /// Position of the first area.
-const AREAS_AT: u64 = 2 * ALIGN;
+const FIRST_AREA_POSITION: u64 = 2 * ALIGN;
 /// Step size in which the file is extended with zeros ahead of the blocks. A write that does not change the file's
 /// length needs no journal commit.
 const GROW_BYTES: u64 = 1 << 20;
@@ -62,7 +62,7 @@ static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
 /// Bytes of each area reserved for truncation records.
 const RESERVE_BYTES: u64 = 16 * ALIGN;
 /// Maximum capacity of a round's buffer that is kept for reuse.
-const BUFFER_KEPT_BYTES: usize = 4 << 20;
+const MAX_REUSED_BUFFER_BYTES: usize = 4 << 20;
 /// Maximum number of segments that are synced individually.
 const FILES_MAX: usize = 8;
 /// Number of consecutive rounds, each starting within [`BUSY_GAP`] of the previous one, after which a log directory
@@ -74,75 +74,75 @@ const BUSY_GAP: Duration = Duration::from_millis(8);
 
 /// The write-ahead file of a log directory. The committer appends rounds to it, and retiring can run concurrently.
 #[derive(Debug)]
-pub struct WriteAhead {
+pub struct WriteAheadLog {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     area_bytes: u64,
     inner: Mutex<Inner>,
     /// Held while segments are synced, so that only one retirement runs at a time.
-    retiring: Mutex<()>,
+    retire_lock: Mutex<()>,
     /// Held while a round syncs, until any error is recorded.
-    rounds: Mutex<()>,
+    commit_lock: Mutex<()>,
     /// Number of truncations of any log in this directory. Changes only while `inner` is locked.
-    cuts: AtomicU64,
+    truncation_count: AtomicU64,
 }
 
 #[derive(Debug)]
 struct Inner {
     file: Option<Arc<dyn DiskFile>>,
     /// Position up to which the file has been written, including padding.
-    grown_to: u64,
+    allocated_bytes: u64,
     control: WalControlRecord,
-    active: Area,
+    active: WalArea,
     /// The area whose segments are being synced.
-    retired: Option<Area>,
+    retiring_area: Option<WalArea>,
     buffer: Vec<u8>,
     /// Start time of the last round, and the number of consecutive closely spaced rounds.
-    pace: (Monotonic, u32),
+    commit_streak: (Monotonic, u32),
     /// The first error, after which nothing is appended or synced.
     failed: Option<DiskError>,
 }
 
 /// State of one of the file's two areas.
 #[derive(Debug)]
-struct Area {
+struct WalArea {
     index: u64,
     generation: u64,
     /// Block count of the previous generation.
-    follows: u64,
+    prev_block_count: u64,
     /// Number of blocks written so far.
-    blocks: u64,
+    block_count: u64,
     /// Position of the next block, relative to the start of the area.
     end: u64,
     /// Segments that have data in this area and may not be synced yet.
     segments: BTreeSet<(Arc<str>, Offset)>,
 }
 
-impl Area {
+impl WalArea {
     fn new(index: u64, generation: u64) -> Self {
-        Self { index, generation, follows: 0, blocks: 0, end: 0, segments: BTreeSet::new() }
+        Self { index, generation, prev_block_count: 0, block_count: 0, end: 0, segments: BTreeSet::new() }
     }
 
     /// Returns the other area, initialized for the next generation.
     fn next(&self) -> Self {
-        Self { follows: self.blocks, ..Self::new(1 - self.index, self.generation + 1) }
+        Self { prev_block_count: self.block_count, ..Self::new(1 - self.index, self.generation + 1) }
     }
 
     /// Starts an empty block, reusing `buffer`.
-    fn begin_block(&self, buffer: Vec<u8>) -> Vec<u8> {
-        let mut buffer = block::begin(buffer);
-        if self.blocks == 0 && self.follows > 0 {
-            put_follows(&mut buffer, self.follows);
+    fn start_block(&self, buffer: Vec<u8>) -> Vec<u8> {
+        let mut buffer = block::start(buffer);
+        if self.block_count == 0 && self.prev_block_count > 0 {
+            put_prev_block_count(&mut buffer, self.prev_block_count);
         }
         buffer
     }
 
-    fn holds(&self, folder: &Arc<str>) -> bool {
-        self.segments.range((Arc::clone(folder), Offset::ZERO)..).next().is_some_and(|(known, _)| known == folder)
+    fn has_data_for(&self, dir: &Arc<str>) -> bool {
+        self.segments.range((Arc::clone(dir), Offset::ZERO)..).next().is_some_and(|(known, _)| known == dir)
     }
 }
 
-impl WriteAhead {
+impl WriteAheadLog {
     /// Creates the write-ahead file state for log directory `root`. Any existing file must already have been replayed.
     /// The first generation number is drawn from `rng`, so that producers cannot craft bytes that look like a block.
     #[must_use]
@@ -150,18 +150,18 @@ impl WriteAhead {
         Self::with_area_bytes(disk, root, rng, AREA_BYTES)
     }
 
-    /// Works like [`WriteAhead::new`], with a custom area size.
+    /// Works like [`WriteAheadLog::new`], with a custom area size.
     #[must_use]
     pub fn with_area_bytes(disk: Arc<dyn Disk>, root: &Path, rng: &mut SeededRng, area_bytes: u64) -> Self {
-        let live_from = rng.next_u64() >> 1;
+        let first_live_generation = rng.next_u64() >> 1;
         let inner = Inner {
             file: None,
-            grown_to: 0,
-            control: WalControlRecord { sequence: 0, live_from, area_bytes },
-            active: Area::new(0, live_from),
-            retired: None,
+            allocated_bytes: 0,
+            control: WalControlRecord { sequence: 0, first_live_generation, area_bytes },
+            active: WalArea::new(0, first_live_generation),
+            retiring_area: None,
             buffer: Vec::new(),
-            pace: (Monotonic::default(), 0),
+            commit_streak: (Monotonic::default(), 0),
             failed: None,
         };
         Self {
@@ -169,9 +169,9 @@ impl WriteAhead {
             root: root.to_owned(),
             area_bytes,
             inner: Mutex::new(inner),
-            retiring: Mutex::new(()),
-            rounds: Mutex::new(()),
-            cuts: AtomicU64::new(0),
+            retire_lock: Mutex::new(()),
+            commit_lock: Mutex::new(()),
+            truncation_count: AtomicU64::new(0),
         }
     }
 
@@ -199,7 +199,7 @@ impl WriteAhead {
     }
 
     /// Records a sync failure in the log directory. Nothing is appended or synced afterward.
-    pub fn fail(&self, error: &DiskError) {
+    pub fn mark_failed(&self, error: &DiskError) {
         self.lock().failed.get_or_insert_with(|| error.clone());
     }
 
@@ -212,14 +212,14 @@ impl WriteAhead {
         self.lock().failed.clone().map_or(Ok(()), Err)
     }
 
-    /// Waits for the round in progress to report its result, and then runs [`WriteAhead::check`]. A thread that synced
+    /// Waits for the round in progress to report its result, and then runs [`WriteAheadLog::check`]. A thread that synced
     /// concurrently with a round uses this to verify that its own sync can be trusted.
     ///
     /// # Errors
     ///
-    /// Fails in the same cases as [`WriteAhead::check`].
-    pub fn settle(&self) -> Result<(), DiskError> {
-        drop(self.rounds.lock().unwrap_or_else(PoisonError::into_inner));
+    /// Fails in the same cases as [`WriteAheadLog::check`].
+    pub fn wait_and_check(&self) -> Result<(), DiskError> {
+        drop(self.commit_lock.lock().unwrap_or_else(PoisonError::into_inner));
         self.check()
     }
 
@@ -228,34 +228,34 @@ impl WriteAhead {
     ///
     /// # Errors
     ///
-    /// Returns the error of `sync`, or fails as [`WriteAhead::check`] does.
-    pub fn in_round<T>(&self, sync: impl FnOnce() -> Result<T, DiskError>) -> Result<T, DiskError> {
-        let _under_way = self.rounds.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Returns the error of `sync`, or fails as [`WriteAheadLog::check`] does.
+    pub fn run_commit<T>(&self, sync: impl FnOnce() -> Result<T, DiskError>) -> Result<T, DiskError> {
+        let _guard = self.commit_lock.lock().unwrap_or_else(PoisonError::into_inner);
         self.check()?;
         let done = sync();
         if let Err(error) = &done {
-            self.fail(error);
+            self.mark_failed(error);
         }
         self.check()?;
         done
     }
 
     /// Records the start of a round in the log directory, whether or not it uses this file.
-    pub fn on_round(&self, now: Monotonic) {
+    pub fn on_commit_start(&self, now: Monotonic) {
         let mut inner = self.lock();
-        let (last, in_a_row) = inner.pace;
-        inner.pace = (now, if now.since(last) <= BUSY_GAP { in_a_row.saturating_add(1) } else { 1 });
+        let (last, in_a_row) = inner.commit_streak;
+        inner.commit_streak = (now, if now.since(last) <= BUSY_GAP { in_a_row.saturating_add(1) } else { 1 });
     }
 
     /// Returns whether rounds are following each other closely. A mostly idle log directory gains little from this
     /// file, and without it the segments alone hold all durable data.
     pub(crate) fn is_busy(&self) -> bool {
-        self.lock().pace.1 >= BUSY_ROUNDS
+        self.lock().commit_streak.1 >= BUSY_ROUNDS
     }
 
     /// Returns the maximum round size in bytes, which is guaranteed to fit in an empty area.
     #[must_use]
-    pub fn round_bytes_max(&self) -> u64 {
+    pub fn max_commit_bytes(&self) -> u64 {
         self.area_bytes / 4
     }
 
@@ -272,12 +272,12 @@ impl WriteAhead {
     fn append_to(&self, inner: &mut Inner, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
         // A ticket from before a truncation may cover bytes that were removed or replaced, and replay must not restore
         // those.
-        if tickets.iter().any(|ticket| ticket.key.is_some() && ticket.dir_cuts != self.cuts()) {
+        if tickets.iter().any(|ticket| ticket.key.is_some() && ticket.dir_truncation_count != self.truncation_count()) {
             return Ok(false);
         }
-        let mut buffer = inner.active.begin_block(std::mem::take(&mut inner.buffer));
+        let mut buffer = inner.active.start_block(std::mem::take(&mut inner.buffer));
         let writes = tickets.iter().filter(|ticket| ticket.key.is_some()).flat_map(|ticket| &ticket.writes);
-        let size: u64 = writes.map(|write| write.to - write.from).sum();
+        let size: u64 = writes.map(|write| write.end - write.start).sum();
         if inner.active.end + size + RESERVE_BYTES > self.area_bytes {
             inner.buffer = buffer;
             return Ok(false);
@@ -286,8 +286,8 @@ impl WriteAhead {
             let Some(key) = &ticket.key else { continue };
             for write in &ticket.writes {
                 if let Some(file) = write.file(self.disk.as_ref(), &self.root, Some(key))? {
-                    let put = put_bytes(&mut buffer, key, write, file.as_ref());
-                    put.map_err(DiskError::on("read a segment in", &self.root))?;
+                    let put = put_data_record(&mut buffer, key, write, file.as_ref());
+                    put.map_err(DiskError::context("read a segment in", &self.root))?;
                 }
             }
         }
@@ -298,11 +298,11 @@ impl WriteAhead {
         self.write_block(inner, &mut buffer)?;
         for ticket in tickets {
             let Some(key) = &ticket.key else { continue };
-            let segments = ticket.writes.iter().map(|write| (Arc::clone(&key.folder), write.base));
+            let segments = ticket.writes.iter().map(|write| (Arc::clone(&key.dir_name), write.base));
             inner.active.segments.extend(segments);
         }
         buffer.clear();
-        if buffer.capacity() <= BUFFER_KEPT_BYTES {
+        if buffer.capacity() <= MAX_REUSED_BUFFER_BYTES {
             inner.buffer = buffer;
         }
         Ok(true)
@@ -314,14 +314,14 @@ impl WriteAhead {
 
     fn write_block(&self, inner: &mut Inner, buffer: &mut [u8]) -> Result<(), DiskError> {
         let file = self.file(inner)?;
-        seal(buffer, inner.active.generation, inner.active.blocks);
+        seal(buffer, inner.active.generation, inner.active.block_count);
         let len = self.block_bytes(buffer.len());
-        let position = AREAS_AT + inner.active.index * self.area_bytes + inner.active.end;
-        let area_end = AREAS_AT + (inner.active.index + 1) * self.area_bytes;
+        let position = FIRST_AREA_POSITION + inner.active.index * self.area_bytes + inner.active.end;
+        let area_end = FIRST_AREA_POSITION + (inner.active.index + 1) * self.area_bytes;
         let mut padded = len;
-        if position + len > inner.grown_to {
+        if position + len > inner.allocated_bytes {
             padded = (position + len).next_multiple_of(GROW_BYTES).min(area_end) - position;
-            inner.grown_to = position + padded;
+            inner.allocated_bytes = position + padded;
         }
         let zeros = usize::try_from(padded).unwrap_or(0).saturating_sub(buffer.len());
         let written = if zeros <= ZEROS.len() {
@@ -330,10 +330,10 @@ impl WriteAhead {
             let padding = (0..zeros).step_by(ZEROS.len()).map(|done| &ZEROS[..ZEROS.len().min(zeros - done)]);
             file.write_all_at(&std::iter::once(&*buffer).chain(padding).collect::<Vec<_>>(), position)
         };
-        written.map_err(DiskError::at("write", || self.path()))?;
-        file.sync_data().map_err(DiskError::at("sync", || self.path()))?;
+        written.map_err(DiskError::with_context("write", || self.path()))?;
+        file.sync_data().map_err(DiskError::with_context("sync", || self.path()))?;
         inner.active.end += len;
-        inner.active.blocks += 1;
+        inner.active.block_count += 1;
         Ok(())
     }
 
@@ -342,15 +342,15 @@ impl WriteAhead {
             return Ok(Arc::clone(file));
         }
         let path = self.path();
-        let file = self.disk.open(&path, OpenMode::Truncate).map_err(DiskError::on("create", &path))?;
+        let file = self.disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
         // The area size must be durable before any block is.
         inner.control.sequence += 1;
-        let slot = inner.control.slot();
-        for at in SLOTS_AT {
-            file.write_all_at(&[&slot], at).map_err(DiskError::on("write", &path))?;
+        let slot = inner.control.encode();
+        for at in CONTROL_SLOT_POSITIONS {
+            file.write_all_at(&[&slot], at).map_err(DiskError::context("write", &path))?;
         }
-        file.sync_data().map_err(DiskError::on("sync", &path))?;
-        self.disk.sync_dir(&self.root).map_err(DiskError::on("sync", &self.root))?;
+        file.sync_data().map_err(DiskError::context("sync", &path))?;
+        self.disk.sync_dir(&self.root).map_err(DiskError::context("sync", &self.root))?;
         inner.file = Some(Arc::clone(&file));
         Ok(file)
     }
@@ -363,18 +363,25 @@ impl WriteAhead {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn cut(&self, key: &WriteAheadKey, base: Offset, position: u64) -> Result<(), DiskError> {
-        self.unless_failed(|this, inner| this.cut_in(inner, key, base, position))
+    pub fn record_truncation(&self, key: &WriteAheadKey, base: Offset, position: u64) -> Result<(), DiskError> {
+        self.unless_failed(|this, inner| this.record_truncation_locked(inner, key, base, position))
     }
 
-    fn cut_in(&self, inner: &mut Inner, key: &WriteAheadKey, base: Offset, position: u64) -> Result<(), DiskError> {
-        self.cuts.fetch_add(1, Ordering::AcqRel);
-        let is_known = inner.active.holds(&key.folder) || inner.retired.as_ref().is_some_and(|a| a.holds(&key.folder));
+    fn record_truncation_locked(
+        &self,
+        inner: &mut Inner,
+        key: &WriteAheadKey,
+        base: Offset,
+        position: u64,
+    ) -> Result<(), DiskError> {
+        self.truncation_count.fetch_add(1, Ordering::AcqRel);
+        let is_known = inner.active.has_data_for(&key.dir_name)
+            || inner.retiring_area.as_ref().is_some_and(|a| a.has_data_for(&key.dir_name));
         if !is_known {
             return Ok(());
         }
-        let mut buffer = inner.active.begin_block(Vec::new());
-        put_cut(&mut buffer, key, base, position);
+        let mut buffer = inner.active.start_block(Vec::new());
+        put_truncation(&mut buffer, key, base, position);
         if inner.active.end + self.block_bytes(buffer.len()) > self.area_bytes {
             // Reached only if a burst of truncations fills the reserve.
             return self.retire_all(inner);
@@ -382,20 +389,20 @@ impl WriteAhead {
         self.write_block(inner, &mut buffer)
     }
 
-    /// See [`PendingLogSync::dir_cuts`].
-    pub(crate) fn cuts(&self) -> u64 {
-        self.cuts.load(Ordering::Acquire)
+    /// See [`PendingLogSync::dir_truncation_count`].
+    pub(crate) fn truncation_count(&self) -> u64 {
+        self.truncation_count.load(Ordering::Acquire)
     }
 
     /// Returns whether the active area is full enough that retiring should start, so that rounds keep finding space.
     #[must_use]
-    pub fn is_filling(&self) -> bool {
+    pub fn should_retire(&self) -> bool {
         self.lock().active.end >= self.area_bytes / 2
     }
 
     /// Treats the area's segments as already synced. Used as a negative control.
     #[cfg(test)]
-    fn forget_segments(&self) {
+    fn assume_segments_synced(&self) {
         self.lock().active.segments.clear();
     }
 
@@ -403,7 +410,7 @@ impl WriteAhead {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let inner = self.lock();
-        inner.active.blocks == 0 && inner.retired.is_none()
+        inner.active.block_count == 0 && inner.retiring_area.is_none()
     }
 
     /// Syncs the segments that have data in the active area and frees that area. Rounds continue in the other area
@@ -412,52 +419,55 @@ impl WriteAhead {
     /// # Errors
     ///
     /// Fails on a disk error, which must not be retried.
-    pub fn retire(&self) -> Result<bool, DiskError> {
-        let _one_at_a_time = self.retiring.lock().unwrap_or_else(PoisonError::into_inner);
-        let begun = self.unless_failed(|_, inner| {
-            if inner.active.blocks == 0 {
+    pub fn retire_area(&self) -> Result<bool, DiskError> {
+        let _one_at_a_time = self.retire_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let started = self.unless_failed(|_, inner| {
+            if inner.active.block_count == 0 {
                 return Ok(None);
             }
             inner.buffer = Vec::new();
             let next = inner.active.next();
             let full = std::mem::replace(&mut inner.active, next);
             let found = (full.generation, full.segments.clone());
-            inner.retired = Some(full);
+            inner.retiring_area = Some(full);
             Ok(Some(found))
         })?;
-        let Some((generation, segments)) = begun else { return Ok(false) };
-        let synced = self.sync_segments(&segments).and_then(|()| self.settle());
+        let Some((generation, segments)) = started else { return Ok(false) };
+        let synced = self.sync_segments(&segments).and_then(|()| self.wait_and_check());
         self.unless_failed(|this, inner| {
             synced?;
             // A truncation may have retired everything in the meantime.
-            if inner.retired.as_ref().is_some_and(|area| area.generation == generation) {
+            if inner.retiring_area.as_ref().is_some_and(|area| area.generation == generation) {
                 this.write_control(inner, generation + 1)?;
-                inner.retired = None;
+                inner.retiring_area = None;
             }
             Ok(true)
         })
     }
 
     fn retire_all(&self, inner: &mut Inner) -> Result<(), DiskError> {
-        self.disk.sync_filesystem(&self.root).map_err(DiskError::on("sync the file system of", &self.root))?;
+        self.disk.sync_filesystem(&self.root).map_err(DiskError::context("sync the file system of", &self.root))?;
         let generation = inner.active.generation + 1;
         self.write_control(inner, generation)?;
         inner.active = inner.active.next();
-        inner.retired = None;
+        inner.retiring_area = None;
         Ok(())
     }
 
     fn sync_segments(&self, segments: &BTreeSet<(Arc<str>, Offset)>) -> Result<(), DiskError> {
         if segments.len() > FILES_MAX {
-            return self.disk.sync_filesystem(&self.root).map_err(DiskError::on("sync the file system of", &self.root));
+            return self
+                .disk
+                .sync_filesystem(&self.root)
+                .map_err(DiskError::context("sync the file system of", &self.root));
         }
-        for (folder, base) in segments {
-            let path = crate::file_names::path(&self.root.join(&**folder), *base, "log");
+        for (dir, base) in segments {
+            let path = crate::file_names::path(&self.root.join(&**dir), *base, "log");
             match self.disk.open(&path, OpenMode::Read) {
-                Ok(file) => self.sync_segment(file.as_ref()).map_err(DiskError::on("sync", &path))?,
+                Ok(file) => self.sync_segment(file.as_ref()).map_err(DiskError::context("sync", &path))?,
                 // The segment was deleted in the meantime, so its data is no longer needed.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                Err(error) => return Err(DiskError::on("open", &path)(error)),
+                Err(error) => return Err(DiskError::context("open", &path)(error)),
             }
         }
         Ok(())
@@ -474,13 +484,13 @@ impl WriteAhead {
         let path = self.path();
         let file = self.file(inner)?;
         inner.control.sequence += 1;
-        inner.control.live_from = live_from;
-        let slot = inner.control.slot();
+        inner.control.first_live_generation = live_from;
+        let slot = inner.control.encode();
         // Write the slots one at a time, so that a power loss can tear only one. Afterward, the duplicate protects
         // against a bit flip.
-        for at in SLOTS_AT {
-            file.write_all_at(&[&slot], at).map_err(DiskError::on("write", &path))?;
-            file.sync_data().map_err(DiskError::on("sync", &path))?;
+        for at in CONTROL_SLOT_POSITIONS {
+            file.write_all_at(&[&slot], at).map_err(DiskError::context("write", &path))?;
+            file.sync_data().map_err(DiskError::context("sync", &path))?;
         }
         Ok(())
     }
@@ -494,11 +504,11 @@ impl WriteAhead {
         self.unless_failed(|this, inner| {
             inner.file = None;
             remove(this.disk.as_ref(), &this.root)?;
-            let live_from = inner.active.generation + 1;
-            inner.grown_to = 0;
-            inner.control = WalControlRecord { sequence: 0, live_from, area_bytes: this.area_bytes };
-            inner.active = Area::new(0, live_from);
-            inner.retired = None;
+            let first_live_generation = inner.active.generation + 1;
+            inner.allocated_bytes = 0;
+            inner.control = WalControlRecord { sequence: 0, first_live_generation, area_bytes: this.area_bytes };
+            inner.active = WalArea::new(0, first_live_generation);
+            inner.retiring_area = None;
             Ok(())
         })
     }
@@ -509,11 +519,11 @@ pub(crate) fn remove(disk: &dyn Disk, root: &Path) -> Result<bool, DiskError> {
     let path = root.join(WRITE_AHEAD_FILE);
     match disk.remove_file(&path) {
         Ok(()) => {
-            disk.sync_dir(root).map_err(DiskError::on("sync", root))?;
+            disk.sync_dir(root).map_err(DiskError::context("sync", root))?;
             Ok(true)
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(DiskError::on("remove", &path)(error)),
+        Err(error) => Err(DiskError::context("remove", &path)(error)),
     }
 }
 

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use thalweg_partition_log::{
-    CleanLimits, CompactionRun, Disk, FaultyMemDisk, Log, LogConfig, LogOptions, OpenMode, Pace,
+    CompactionRun, CompactionThrottle, Disk, FaultyMemDisk, KeyMapConfig, Log, LogConfig, LogOptions, OpenMode,
 };
 use types::{LeaderEpoch, Monotonic, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
 const GOLDEN: &str = include_str!("golden/cleaned-by-kafka.txt");
-const FOLDER: &str = "/d/t-0";
+const PARTITION_DIR: &str = "/d/t-0";
 /// Start time of the recording's clock. Each record advances it by one millisecond.
-const BEGAN: i64 = 1_767_225_600_000;
+const START_TIME_MS: i64 = 1_767_225_600_000;
 const DAY_MS: i64 = 86_400_000;
 
 type Files = BTreeMap<String, Vec<u8>>;
@@ -52,7 +52,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 }
 
 fn config(case: &Case) -> LogConfig {
-    let mut config = LogConfig { compact: true, delete: false, min_cleanable_millionths: 0, ..LogConfig::default() };
+    let mut config = LogConfig { compact: true, delete: false, min_cleanable_ratio_ppm: 0, ..LogConfig::default() };
     for setting in case.config.split(' ') {
         let (name, value) = setting.split_once('=').expect("NAME=VALUE");
         match name {
@@ -69,18 +69,18 @@ fn config(case: &Case) -> LogConfig {
 
 fn open(files: &Files, config: &LogConfig) -> (Arc<FaultyMemDisk>, Log) {
     let disk = Arc::new(FaultyMemDisk::new(1));
-    disk.create_dir(Path::new(FOLDER)).expect("a disk in memory");
+    disk.create_dir(Path::new(PARTITION_DIR)).expect("a disk in memory");
     for (name, bytes) in files {
-        let file = disk.open(&Path::new(FOLDER).join(name), OpenMode::Truncate).expect("a disk in memory");
+        let file = disk.open(&Path::new(PARTITION_DIR).join(name), OpenMode::Truncate).expect("a disk in memory");
         file.write_all_at(&[bytes], 0).expect("a disk in memory");
     }
     let options = LogOptions {
-        folder: Path::new(FOLDER).into(),
+        partition_dir: Path::new(PARTITION_DIR).into(),
         config: Arc::new(config.clone()),
         recovery_point: Offset::ZERO,
         log_start: Offset::ZERO,
-        compacted_to: Offset::ZERO,
-        clean: true,
+        first_dirty_offset: Offset::ZERO,
+        had_clean_shutdown: true,
     };
     let (log, _) = Log::open(Arc::clone(&disk) as Arc<dyn Disk>, options).expect("a log");
     (disk, log)
@@ -88,19 +88,19 @@ fn open(files: &Files, config: &LogConfig) -> (Arc<FaultyMemDisk>, Log) {
 
 /// Returns all files of the partition directory, sorted by name.
 fn files(disk: &FaultyMemDisk) -> Files {
-    let entries = disk.list(Path::new(FOLDER)).expect("a disk in memory").into_iter();
-    let read = |name: &str| disk.read(&Path::new(FOLDER).join(name)).expect("a disk in memory").expect("a file");
+    let entries = disk.list(Path::new(PARTITION_DIR)).expect("a disk in memory").into_iter();
+    let read = |name: &str| disk.read(&Path::new(PARTITION_DIR).join(name)).expect("a disk in memory").expect("a file");
     entries.map(|entry| (entry.name.clone(), read(&entry.name))).collect()
 }
 
 /// Formats segments and transaction indexes for comparison. Compressed batches are compared by their records, because
 /// their bytes depend on the compressor.
-fn shown(files: &Files) -> BTreeMap<String, Vec<String>> {
-    let is_shown = |name: &&String| name.ends_with(".log") || name.ends_with(".txnindex");
-    files.keys().filter(is_shown).map(|name| (name.clone(), shown_file(name, &files[name]))).collect()
+fn format_files(files: &Files) -> BTreeMap<String, Vec<String>> {
+    let is_compared = |name: &&String| name.ends_with(".log") || name.ends_with(".txnindex");
+    files.keys().filter(is_compared).map(|name| (name.clone(), format_file(name, &files[name]))).collect()
 }
 
-fn shown_file(name: &str, bytes: &[u8]) -> Vec<String> {
+fn format_file(name: &str, bytes: &[u8]) -> Vec<String> {
     if name.ends_with(".txnindex") {
         return vec![format!("{bytes:?}")];
     }
@@ -137,31 +137,31 @@ fn append_new(log: &mut Log, cleaned: &Files) {
 
 struct NoThrottle;
 
-impl Pace for NoThrottle {
-    fn at_disk(&self) {}
-    fn rest(&self, _bytes: u64) {}
+impl CompactionThrottle for NoThrottle {
+    fn before_disk_io(&self) {}
+    fn maybe_throttle(&self, _bytes: u64) {}
 }
 
 fn clean(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool {
     let end = log.log_end();
-    let bound = log.producers().first_unstable(end).unwrap_or(end);
-    if log.dirt(now, bound).expect("a disk in memory").is_none() {
+    let bound = log.producers().first_unstable_offset(end).unwrap_or(end);
+    if log.cleanable_stats(now, bound).expect("a disk in memory").is_none() {
         return false;
     }
     let plan = log.plan_cleaning(now, bound).expect("a disk in memory").expect("it is dirty");
-    let limits = CleanLimits { map_bytes_max: 1 << 16, secret: (1, 2) };
-    let mut cleaning = CompactionRun::begin(Arc::clone(disk) as Arc<dyn Disk>, plan.clone(), limits, &NoThrottle)
+    let limits = KeyMapConfig { map_bytes_max: 1 << 16, hash_seed: (1, 2) };
+    let mut cleaning = CompactionRun::start(Arc::clone(disk) as Arc<dyn Disk>, plan.clone(), limits, &NoThrottle)
         .expect("a disk in memory");
     while let Some(segment) = cleaning.next_segment().expect("a disk in memory") {
-        let old = log.take_cleaned(&plan, segment).expect("a disk in memory").expect("nothing has changed");
+        let old = log.swap_in_cleaned(&plan, segment).expect("a disk in memory").expect("nothing has changed");
         old.remove(disk.as_ref()).expect("a disk in memory");
     }
-    log.set_compacted_to(cleaning.clean_to());
+    log.set_cleaner_offset(cleaning.cleaned_end_offset());
     true
 }
 
 /// Returns the number after `name=` in a step.
-fn number(step: &str, name: &str) -> i64 {
+fn parse_step_param(step: &str, name: &str) -> i64 {
     let found = step.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
     found.unwrap_or_else(|| panic!("{name} in {step}")).parse().expect("a number")
 }
@@ -181,33 +181,33 @@ fn compaction_output_matches_kafka() {
             let (before, after) = (&case.stages[stage], &case.stages[stage + 1]);
             let config = config(&case);
             let (disk, mut log) = open(before, &config);
-            let uncleanable = Offset(number(step, "uncleanable"));
-            let came_since = stage > 0 && !step.ends_with("nothing");
+            let uncleanable = Offset(parse_step_param(step, "uncleanable"));
+            let has_new_records = stage > 0 && !step.ends_with("nothing");
             stage += 1;
             // Records that were appended after the previous compaction and removed by this one cannot be reconstructed.
-            if came_since && log.log_end() != uncleanable {
+            if has_new_records && log.log_end() != uncleanable {
                 continue;
             }
-            if came_since {
+            if has_new_records {
                 append_new(&mut log, after);
             }
-            log.set_compacted_to(Offset(number(step, "dirty")));
+            log.set_cleaner_offset(Offset(parse_step_param(step, "dirty")));
             // The log with the offset gap has only three records.
             let records = if case.name == "offset-gap" { 3 } else { log.log_end().0 };
             if waited >= DAY_MS {
                 [0, DAY_MS + 1].iter().for_each(|ms| log.expire_producers(Monotonic(0).plus_millis(*ms)));
             }
-            let now = Timestamp(BEGAN + waited + records);
-            let place = format!("{}, cleaning {stage}", case.name);
-            assert_eq!(clean(&disk, &mut log, now), !step.ends_with("nothing"), "{place}");
+            let now = Timestamp(START_TIME_MS + waited + records);
+            let context = format!("{}, cleaning {stage}", case.name);
+            assert_eq!(clean(&disk, &mut log, now), !step.ends_with("nothing"), "{context}");
             if config.delete {
                 let end = log.log_end();
-                log.retain(now, end)
+                log.apply_retention(now, end)
                     .expect("a disk in memory")
                     .iter()
                     .for_each(|old| old.remove(disk.as_ref()).expect("a disk in memory"));
             }
-            assert_eq!(shown(&files(&disk)), shown(after), "{place}");
+            assert_eq!(format_files(&files(&disk)), format_files(after), "{context}");
             cleanings += 1;
         }
     }
@@ -215,10 +215,11 @@ fn compaction_output_matches_kafka() {
 }
 
 /// Creates a log of small segments with plain records and transactions, about half of which are aborted.
-fn written(seed: u64) -> (Arc<FaultyMemDisk>, Log, BTreeMap<Vec<u8>, Vec<u8>>) {
+fn sample_log(seed: u64) -> (Arc<FaultyMemDisk>, Log, BTreeMap<Vec<u8>, Vec<u8>>) {
     let disk = Arc::new(FaultyMemDisk::new(seed));
     disk.create_dir(Path::new("/d")).expect("a disk in memory");
-    let mut log = Log::create(Arc::clone(&disk) as Arc<dyn Disk>, small(Offset::ZERO)).expect("a disk in memory");
+    let mut log =
+        Log::create(Arc::clone(&disk) as Arc<dyn Disk>, small_segment_options(Offset::ZERO)).expect("a disk in memory");
     let (mut rng, mut newest) = (SeededRng::new(seed), BTreeMap::new());
     for number in 0..60_i64 {
         let (key, value) = (vec![b'a' + rng.below(6) as u8], number.to_string().into_bytes());
@@ -250,15 +251,15 @@ fn written(seed: u64) -> (Arc<FaultyMemDisk>, Log, BTreeMap<Vec<u8>, Vec<u8>>) {
     (disk, log, newest)
 }
 
-fn small(recovery_point: Offset) -> LogOptions {
+fn small_segment_options(recovery_point: Offset) -> LogOptions {
     let config = LogConfig { compact: true, delete: false, segment_bytes: 600, ..LogConfig::default() };
     LogOptions {
-        folder: Path::new(FOLDER).into(),
-        config: Arc::new(LogConfig { index_interval_bytes: 100, min_cleanable_millionths: 0, ..config }),
+        partition_dir: Path::new(PARTITION_DIR).into(),
+        config: Arc::new(LogConfig { index_interval_bytes: 100, min_cleanable_ratio_ppm: 0, ..config }),
         recovery_point,
         log_start: Offset::ZERO,
-        compacted_to: Offset::ZERO,
-        clean: false,
+        first_dirty_offset: Offset::ZERO,
+        had_clean_shutdown: false,
     }
 }
 
@@ -298,21 +299,21 @@ fn read_all(log: &mut Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
 /// indefinitely.
 #[test]
 fn tombstone_stays_until_log_is_dirty_again() {
-    let (disk, mut log, _) = written(1);
+    let (disk, mut log, _) = sample_log(1);
     let mut deletion = BatchBuilder::new(BatchOptions::default());
     deletion.append(&NewRecord { timestamp: Timestamp(60), key: Some(b"a"), ..NewRecord::default() });
     append(&mut log, &deletion.build());
-    (0..20).for_each(|_| append(&mut log, &filler()));
+    (0..20).for_each(|_| append(&mut log, &filler_batch()));
     assert!(clean(&disk, &mut log, Timestamp(1_000)));
     let much_later = Timestamp(1_000 + 400 * DAY_MS);
     assert!(!clean(&disk, &mut log, much_later), "nothing is new");
-    (0..20).for_each(|_| append(&mut log, &filler()));
+    (0..20).for_each(|_| append(&mut log, &filler_batch()));
     let before = log.size_bytes();
     assert!(clean(&disk, &mut log, much_later) && log.size_bytes() < before);
 }
 
 /// Returns a record with a separate key, used to fill segments.
-fn filler() -> Vec<u8> {
+fn filler_batch() -> Vec<u8> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     batch.append(&NewRecord { key: Some(b"filler"), value: Some(&[b'.'; 200]), ..NewRecord::default() });
     batch.build()
@@ -320,23 +321,24 @@ fn filler() -> Vec<u8> {
 
 #[test]
 fn i15_power_loss_during_compaction_loses_no_latest_value() {
-    let mut cuts = 0;
+    let mut power_losses = 0;
     for seed in 0..6 {
         for operations in 0.. {
-            let (disk, mut log, newest) = written(seed);
+            let (disk, mut log, newest) = sample_log(seed);
             let recovery_point = log.recovery_point();
             assert_eq!(read_all(&mut log), newest, "before the cleaning");
-            disk.cut_power_after(operations);
+            disk.schedule_power_loss(operations);
             assert!(clean(&disk, &mut log, Timestamp(1_000)));
             let before = log.size_bytes();
             assert_eq!(read_all(&mut log), newest, "seed {seed}: after the cleaning");
-            let Some(left) = disk.take_cut() else { break };
+            let Some(left) = disk.take_crashed_disk() else { break };
             let left: Arc<dyn Disk> = Arc::new(left);
-            let (mut again, _) = Log::open(Arc::clone(&left), small(recovery_point)).expect("a disk in memory");
+            let (mut again, _) =
+                Log::open(Arc::clone(&left), small_segment_options(recovery_point)).expect("a disk in memory");
             assert_eq!(read_all(&mut again), newest, "seed {seed}, a cut after {operations} operations");
             assert!(again.size_bytes() >= before, "nothing is gone that the cleaning has left");
-            cuts += 1;
+            power_losses += 1;
         }
     }
-    assert!(cuts > 300, "{cuts} cuts");
+    assert!(power_losses > 300, "{power_losses} cuts");
 }

@@ -13,13 +13,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use thalweg_partition_log::{
     Disk, FaultyMemDisk, Log, LogConfig, LogDir, LogDirState, LogOptions, OpenMode, PartitionDir, ProducerStates,
-    Recovery, TxnEntry, offset_of_file,
+    Recovery, TxnEntry, parse_file_name,
 };
 use types::{Offset, Timestamp};
 
 const TOPICS: [&str; 6] = ["codecs", "compacted", "epochs", "rolled", "trimmed", "txn"];
 
-fn golden() -> PathBuf {
+fn golden_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
 }
 
@@ -39,7 +39,7 @@ fn load(disk: &FaultyMemDisk, from: &Path, to: &Path) {
 
 fn data() -> (FaultyMemDisk, LogDirState) {
     let disk = FaultyMemDisk::new(1);
-    load(&disk, &golden().join("data"), Path::new("/d"));
+    load(&disk, &golden_dir().join("data"), Path::new("/d"));
     let (_, state) = LogDir::open(Arc::new(disk.clone()), Path::new("/d")).unwrap();
     (disk, state)
 }
@@ -59,17 +59,17 @@ fn config(topic: &str) -> LogConfig {
     LogConfig { index_interval_bytes, compact: topic == "compacted", ..LogConfig::default() }
 }
 
-fn open(disk: &FaultyMemDisk, state: &LogDirState, topic: &str, clean: bool) -> (Log, Recovery) {
+fn open(disk: &FaultyMemDisk, state: &LogDirState, topic: &str, had_clean_shutdown: bool) -> (Log, Recovery) {
     let tp = types::TopicPartition::new(topic, 0);
-    let log_start = state.log_starts.0.get(&tp).copied().unwrap_or(Offset::ZERO);
-    let recovery_point = if clean { state.recovery_points.0[&tp] } else { Offset::ZERO };
+    let log_start = state.log_start_offsets.0.get(&tp).copied().unwrap_or(Offset::ZERO);
+    let recovery_point = if had_clean_shutdown { state.recovery_points.0[&tp] } else { Offset::ZERO };
     let options = LogOptions {
-        folder: dir(topic).into(),
+        partition_dir: dir(topic).into(),
         config: config(topic).into(),
         recovery_point,
         log_start,
-        compacted_to: Offset::ZERO,
-        clean,
+        first_dirty_offset: Offset::ZERO,
+        had_clean_shutdown,
     };
     Log::open(Arc::new(disk.clone()), options).unwrap()
 }
@@ -79,18 +79,18 @@ fn open(disk: &FaultyMemDisk, state: &LogDirState, topic: &str, clean: bool) -> 
 struct Expected {
     start: i64,
     end: i64,
-    newest: (i64, i64),
+    max_timestamp: (i64, i64),
     /// Offset, timestamp, leader epoch, key and value.
     records: Vec<(i64, i64, i32, String)>,
     /// Each queried timestamp with the offset and timestamp found, or -1 if there was none.
-    times: Vec<(i64, i64, i64)>,
+    timestamp_lookups: Vec<(i64, i64, i64)>,
     producers: Vec<(i64, i16, i32)>,
 }
 
 fn expected() -> BTreeMap<String, Expected> {
     let mut all = BTreeMap::new();
     let mut topic = String::new();
-    for line in fs::read_to_string(golden().join("expected.txt")).unwrap().lines() {
+    for line in fs::read_to_string(golden_dir().join("expected.txt")).unwrap().lines() {
         let words: Vec<&str> = line.split(' ').collect();
         let number = |at: usize| words[at].parse::<i64>().unwrap();
         if words[0] == "partition" {
@@ -100,9 +100,9 @@ fn expected() -> BTreeMap<String, Expected> {
         }
         let known = all.get_mut(&topic).unwrap();
         match words[0] {
-            "newest" => known.newest = (number(1), number(2)),
+            "newest" => known.max_timestamp = (number(1), number(2)),
             "record" => known.records.push((number(1), number(2), number(3) as i32, words[4..].join(" "))),
-            "time" => known.times.push((number(1), number(2), number(3))),
+            "time" => known.timestamp_lookups.push((number(1), number(2), number(3))),
             "producer" => known.producers.push((number(1), number(2) as i16, number(3) as i32)),
             other => panic!("{other}"),
         }
@@ -138,7 +138,7 @@ fn read(log: &mut Log, from: i64) -> Vec<(i64, i64, i32, String)> {
     records
 }
 
-fn expect_answers(log: &mut Log, topic: &str, known: &Expected) {
+fn assert_matches_kafka(log: &mut Log, topic: &str, known: &Expected) {
     assert_eq!((log.log_start().0, log.log_end().0), (known.start, known.end), "{topic}");
     assert_eq!(read(log, known.start), known.records, "{topic}");
     for from in known.start..known.end {
@@ -152,24 +152,24 @@ fn expect_answers(log: &mut Log, topic: &str, known: &Expected) {
         );
     }
     for (offset, _, epoch, _) in &known.records {
-        assert_eq!(log.epochs().epoch_of(Offset(*offset)).unwrap().0, *epoch, "{topic} {offset}");
+        assert_eq!(log.epochs().epoch_for_offset(Offset(*offset)).unwrap().0, *epoch, "{topic} {offset}");
     }
-    for (time, offset, timestamp) in &known.times {
-        let found = log.offset_for_time(Timestamp(*time)).unwrap();
+    for (time, offset, timestamp) in &known.timestamp_lookups {
+        let found = log.offset_for_timestamp(Timestamp(*time)).unwrap();
         let found = found.map_or((-1, -1), |found| (found.offset.0, found.timestamp.0));
         assert_eq!(found, (*offset, *timestamp), "{topic} at {time}");
     }
     let newest = log.max_timestamp().unwrap().unwrap();
-    assert_eq!((newest.offset.0, newest.timestamp.0), known.newest, "{topic}");
+    assert_eq!((newest.offset.0, newest.timestamp.0), known.max_timestamp, "{topic}");
 }
 
 /// Returns the producers in each snapshot, as printed by Kafka's dump tool.
 fn dumped_producers() -> BTreeMap<(String, i64), Vec<[i64; 8]>> {
     let mut all: BTreeMap<(String, i64), Vec<[i64; 8]>> = BTreeMap::new();
-    for line in fs::read_to_string(golden().join("dumped.txt")).unwrap().lines() {
+    for line in fs::read_to_string(golden_dir().join("dumped.txt")).unwrap().lines() {
         let (file, line) = line.split_once(' ').unwrap();
-        let Some((folder, name)) = file.trim_start_matches("data/").split_once('/') else { panic!("{file}") };
-        let Some((offset, "snapshot")) = offset_of_file(name) else { continue };
+        let Some((dir, name)) = file.trim_start_matches("data/").split_once('/') else { panic!("{file}") };
+        let Some((offset, "snapshot")) = parse_file_name(name) else { continue };
         let value = |name: &str| {
             let word = line.split_once(&format!("{name}: ")).unwrap().1.split(' ').next().unwrap();
             if word == "OptionalLong.empty" {
@@ -185,7 +185,7 @@ fn dumped_producers() -> BTreeMap<(String, i64), Vec<[i64; 8]>> {
             // These fields are absent for a producer with no batch in its current epoch.
             if line.contains(name) { value(name) } else { -1 }
         }));
-        all.entry((folder.trim_end_matches("-0").to_owned(), offset.0)).or_default().push(row);
+        all.entry((dir.trim_end_matches("-0").to_owned(), offset.0)).or_default().push(row);
     }
     all
 }
@@ -210,7 +210,7 @@ fn rows(states: &ProducerStates) -> Vec<[i64; 8]> {
 #[test]
 fn kafka_log_dir_is_loaded() {
     let (_, state) = data();
-    assert!(state.clean.unwrap().broker_epoch > 0);
+    assert!(state.clean_shutdown.unwrap().broker_epoch > 0);
     let live = |name: &(String, PartitionDir)| matches!(&name.1, PartitionDir::Live(tp) if name.0 == tp.to_string());
     assert_eq!(state.partitions.iter().filter(|partition| live(partition)).count(), TOPICS.len());
     assert!(state.partitions.iter().any(|(_, dir)| matches!(dir, PartitionDir::Deleted(tp) if &*tp.topic == "gone")));
@@ -229,7 +229,7 @@ fn clean_start_scans_nothing_and_matches_kafka() {
     for topic in TOPICS {
         let (mut log, recovery) = open(&disk, &state, topic, true);
         assert_eq!(recovery, Recovery::default(), "{topic}");
-        expect_answers(&mut log, topic, &known[topic]);
+        assert_matches_kafka(&mut log, topic, &known[topic]);
         assert!(log.read_topic_id().unwrap().is_some());
     }
 }
@@ -242,7 +242,7 @@ fn unclean_start_matches_kafka() {
         let (mut log, recovery) = open(&disk, &state, topic, false);
         assert_eq!(recovery.truncated_bytes, 0, "{topic}");
         assert_eq!(recovery.rebuilt_segments, log.segment_count(), "{topic}");
-        expect_answers(&mut log, topic, &known[topic]);
+        assert_matches_kafka(&mut log, topic, &known[topic]);
     }
 }
 
@@ -252,11 +252,11 @@ fn producer_snapshots_match_kafka_dump() {
     let (disk, _) = data();
     for topic in TOPICS {
         for entry in disk.list(&dir(topic)).unwrap() {
-            let Some((offset, "snapshot")) = offset_of_file(&entry.name) else { continue };
+            let Some((offset, "snapshot")) = parse_file_name(&entry.name) else { continue };
             let bytes = disk.read(&dir(topic).join(&entry.name)).unwrap().unwrap();
             let states = ProducerStates::from_snapshot(&bytes).unwrap();
-            let said = dumped.get(&(topic.to_owned(), offset.0)).cloned().unwrap_or_default();
-            assert_eq!(rows(&states), said, "{topic} {offset}");
+            let expected = dumped.get(&(topic.to_owned(), offset.0)).cloned().unwrap_or_default();
+            assert_eq!(rows(&states), expected, "{topic} {offset}");
             assert_eq!(states.to_snapshot(), bytes, "{topic} {offset}: what we write is what Kafka wrote");
         }
     }
@@ -319,21 +319,21 @@ fn rebuilt_indexes_are_byte_identical_to_kafka() {
 
 #[test]
 fn aborted_transactions_are_found() {
-    let dumped = fs::read_to_string(golden().join("dumped.txt")).unwrap();
+    let dumped = fs::read_to_string(golden_dir().join("dumped.txt")).unwrap();
     let lines: Vec<&str> = dumped.lines().filter(|line| line.contains(".txnindex ")).collect();
     for clean in [true, false] {
         let (disk, state) = data();
         let (mut log, _) = open(&disk, &state, "txn", clean);
         let end = log.log_end();
         let found = log.aborted(Offset::ZERO, end).unwrap();
-        let shown = |entry: &TxnEntry| {
+        let format_entry = |entry: &TxnEntry| {
             format!(
                 "producerId: {} firstOffset: {} lastOffset: {} lastStableOffset: {}",
                 entry.producer_id, entry.first_offset, entry.last_offset, entry.last_stable_offset
             )
         };
         assert_eq!(found.len(), lines.len());
-        found.iter().zip(&lines).for_each(|(entry, line)| assert!(line.ends_with(&shown(entry)), "{line}"));
+        found.iter().zip(&lines).for_each(|(entry, line)| assert!(line.ends_with(&format_entry(entry)), "{line}"));
         log.truncate_to(Offset(30)).unwrap();
         assert_eq!(log.aborted(Offset::ZERO, end).unwrap(), found[..2], "what was cut off is not aborted any more");
     }

@@ -5,19 +5,19 @@
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
 use std::sync::Arc;
-use test_util::Scratch;
+use test_util::TempDir;
 use thalweg_partition_log::{Log, LogConfig, LogOptions, RealDisk};
 use types::{LeaderEpoch, Offset, Timestamp};
 
 #[global_allocator]
-static ALLOCATOR: counting_allocator::Counting = counting_allocator::Counting;
+static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::CountingAllocator;
 
 const ROUNDS: i64 = 2_000;
 
-fn allocations(work: impl FnOnce()) -> u64 {
-    let before = counting_allocator::of_this_thread();
+fn count_allocations(work: impl FnOnce()) -> u64 {
+    let before = counting_allocator::thread_allocations();
     work();
-    counting_allocator::of_this_thread() - before
+    counting_allocator::thread_allocations() - before
 }
 
 fn append(log: &mut Log, batch: &[u8], rounds: i64) {
@@ -29,14 +29,14 @@ fn append(log: &mut Log, batch: &[u8], rounds: i64) {
 
 #[test]
 fn warm_log_does_not_allocate_per_append_or_read() {
-    let dir = Scratch::within(Path::new(env!("CARGO_TARGET_TMPDIR")), "steady-state");
+    let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), "steady-state");
     let options = LogOptions {
-        folder: dir.join("t-0").into(),
+        partition_dir: dir.join("t-0").into(),
         config: LogConfig::default().into(),
         recovery_point: Offset::ZERO,
         log_start: Offset::ZERO,
-        compacted_to: Offset::ZERO,
-        clean: false,
+        first_dirty_offset: Offset::ZERO,
+        had_clean_shutdown: false,
     };
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for _ in 0..10 {
@@ -46,8 +46,8 @@ fn warm_log_does_not_allocate_per_append_or_read() {
     let batch = builder.build();
     let mut log = Log::create(Arc::new(RealDisk::new()), options).unwrap();
     append(&mut log, &batch, ROUNDS);
-    let appending = allocations(|| append(&mut log, &batch, ROUNDS));
-    let reading = allocations(|| {
+    let appending = count_allocations(|| append(&mut log, &batch, ROUNDS));
+    let reading = count_allocations(|| {
         for at in 0..ROUNDS {
             let slice = log.read(Offset(at * 10), log.log_end(), 4_096, true).unwrap();
             assert!(slice.len > 0);

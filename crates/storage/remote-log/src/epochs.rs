@@ -22,16 +22,16 @@ impl LeaderEpochHistory {
 
     /// Returns the epoch in which the record at `offset` was appended.
     #[must_use]
-    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.0.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch)
     }
 
     /// Returns the epochs of the records from `first` to `last` in the form used by segment metadata, where the first
     /// epoch starts at `first`.
     #[must_use]
-    pub fn between(&self, first: Offset, last: Offset) -> Vec<(LeaderEpoch, Offset)> {
+    pub fn epochs_between(&self, first: Offset, last: Offset) -> Vec<(LeaderEpoch, Offset)> {
         let mut found: Vec<(LeaderEpoch, Offset)> =
-            self.epoch_of(first).map(|epoch| (epoch, first)).into_iter().collect();
+            self.epoch_for_offset(first).map(|epoch| (epoch, first)).into_iter().collect();
         found.extend(self.0.iter().filter(|(_, start)| *start > first && *start <= last));
         found
     }
@@ -40,11 +40,11 @@ impl LeaderEpochHistory {
     #[must_use]
     pub fn has(&self, segment: &RemoteSegment) -> bool {
         let Some((_, known_from)) = self.0.first() else { return false };
-        let from = segment.first.max(*known_from);
-        if from > segment.last {
+        let from = segment.first_offset.max(*known_from);
+        if from > segment.last_offset {
             return false;
         }
-        let of_segment = LeaderEpochHistory(segment.epochs.clone()).between(from, segment.last);
-        of_segment == self.between(from, segment.last)
+        let of_segment = LeaderEpochHistory(segment.epochs.clone()).epochs_between(from, segment.last_offset);
+        of_segment == self.epochs_between(from, segment.last_offset)
     }
 }

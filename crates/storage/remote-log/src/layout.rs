@@ -9,10 +9,10 @@ mod indexes;
 mod manifest;
 mod names;
 
-pub use chunks::{ChunkIndex, open_chunk, seal_chunk};
+pub use chunks::{ChunkIndex, compress_chunk, open_chunk};
 pub use indexes::{IndexKind, Indexes};
 pub use manifest::{Encryption, Manifest};
-pub use names::{object_key, reference};
+pub use names::{object_key, reference_metadata};
 
 /// Suffixes of a segment's objects, in upload order.
 pub const SUFFIXES: [&str; 3] = [LOG, INDEXES, MANIFEST];

@@ -9,23 +9,23 @@
 //!
 //! This crate does no I/O: the server reads the log, and the `remote-storage` crate accesses the objects.
 
-mod blueprint;
-mod census;
 mod epochs;
 pub mod layout;
 mod murmur2;
+mod orphans;
 mod plan;
 mod records;
 mod remote_log;
 mod segment;
+mod topic_definition;
 
-pub use blueprint::TopicDefinition;
-pub use census::Census;
 pub use epochs::LeaderEpochHistory;
+pub use orphans::OrphanDetector;
 pub use plan::{LocalLog, LocalSegment, Plan, TieringPolicy, plan};
-pub use records::{DeletionState, Event, Place, RemoteMetadataError, decode, encode, metadata_partition};
+pub use records::{DeletionState, Event, RemoteMetadataError, TopicIdPartition, decode, encode, metadata_partition};
 pub use remote_log::RemoteLog;
 pub use segment::{RemoteSegment, SegmentState};
+pub use topic_definition::TopicDefinition;
 
 /// The internal topic that records which segments are in remote storage.
 pub const METADATA_TOPIC: &str = "__remote_log_metadata";

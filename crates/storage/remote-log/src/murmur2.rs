@@ -2,14 +2,14 @@
 //! of `__remote_log_metadata`.
 
 const SEED: u32 = 0x9747_b28c;
-const M: u32 = 0x5bd1_e995;
+const MULTIPLIER: u32 = 0x5bd1_e995;
 
 /// Hashes the big-endian bytes of `number`.
 pub(crate) fn murmur2(number: u32) -> u32 {
     // The algorithm reads words in little-endian order.
-    let k = number.swap_bytes().wrapping_mul(M);
-    let k = (k ^ (k >> 24)).wrapping_mul(M);
-    let hash = (SEED ^ 4).wrapping_mul(M) ^ k;
-    let hash = (hash ^ (hash >> 13)).wrapping_mul(M);
+    let k = number.swap_bytes().wrapping_mul(MULTIPLIER);
+    let k = (k ^ (k >> 24)).wrapping_mul(MULTIPLIER);
+    let hash = (SEED ^ 4).wrapping_mul(MULTIPLIER) ^ k;
+    let hash = (hash ^ (hash >> 13)).wrapping_mul(MULTIPLIER);
     hash ^ (hash >> 15)
 }

@@ -11,19 +11,19 @@ use types::{NodeId, Offset, Timestamp, Uuid};
 
 /// Time in milliseconds for which another node's upload may still be in progress. Deleting it earlier would lose no
 /// data, but would leave objects that no metadata record refers to.
-const ABANDONED_MS: i64 = 600_000;
+const UPLOAD_ABANDON_TIMEOUT_MS: i64 = 600_000;
 
 /// A topic's retention and upload settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TieringPolicy {
     /// Whether `cleanup.policy` contains `delete`.
-    pub deletes: bool,
+    pub delete_enabled: bool,
     /// `retention.ms`. -1 means no time limit.
     pub retention_ms: i64,
     /// `retention.bytes`. -1 means no size limit.
     pub retention_bytes: i64,
     /// Whether new segments are uploaded; the negation of `remote.log.copy.disable`.
-    pub copies: bool,
+    pub copy_enabled: bool,
     /// `remote.copy.lag.ms`, or the local retention time if that config is -1 (KIP-1241).
     pub copy_lag_ms: i64,
     /// `remote.copy.lag.bytes`, or the local retention size if that config is -1.
@@ -34,9 +34,9 @@ pub struct TieringPolicy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalSegment {
     /// The first offset.
-    pub first: Offset,
+    pub first_offset: Offset,
     /// The last offset (inclusive).
-    pub last: Offset,
+    pub last_offset: Offset,
     /// Size of the segment file in bytes.
     pub bytes: u64,
     /// The largest record timestamp.
@@ -55,7 +55,7 @@ pub struct LocalLog {
     /// Total size of all local segments in bytes.
     pub bytes: u64,
     /// The leader epoch history from the log start offset onward.
-    pub lineage: LeaderEpochHistory,
+    pub epoch_history: LeaderEpochHistory,
 }
 
 /// The actions to take, in field order.
@@ -66,36 +66,41 @@ pub struct Plan {
     /// IDs of the remote segments to delete.
     pub deletions: Vec<Uuid>,
     /// The segment to upload.
-    pub copy: Option<LocalSegment>,
+    pub upload: Option<LocalSegment>,
 }
 
 /// Plans the next actions for a partition that node `me` leads and that has no upload in progress.
 #[must_use]
 pub fn plan(now: Timestamp, me: NodeId, policy: &TieringPolicy, local: &LocalLog, remote: &RemoteLog) -> Plan {
-    let cover = remote.cover(local.log_start, &local.lineage);
-    let log_start = retained_start(now, policy, local, &cover);
+    let cover = remote.covering_segments(local.log_start, &local.epoch_history);
+    let log_start = log_start_after_retention(now, policy, local, &cover);
     Plan {
         log_start,
         deletions: deletions(now, me, local, remote, &cover),
-        copy: to_copy(now, policy, local, remote, log_start),
+        upload: next_upload(now, policy, local, remote, log_start),
     }
 }
 
 /// Returns the log start offset after applying retention to the remote and local segments together.
-fn retained_start(now: Timestamp, policy: &TieringPolicy, local: &LocalLog, cover: &[&RemoteSegment]) -> Offset {
-    if !policy.deletes {
+fn log_start_after_retention(
+    now: Timestamp,
+    policy: &TieringPolicy,
+    local: &LocalLog,
+    cover: &[&RemoteSegment],
+) -> Offset {
+    if !policy.delete_enabled {
         return local.log_start;
     }
-    let below = cover.iter().filter(|segment| segment.first < local.local_start);
+    let below = cover.iter().filter(|segment| segment.first_offset < local.local_start);
     let below =
         below.map(|segment| (segment.end().min(local.local_start), u64::from(segment.bytes), segment.max_timestamp));
-    let here = local.segments.iter().map(|one| (Offset(one.last.0 + 1), one.bytes, one.max_timestamp));
-    let mut surplus = u64::try_from(policy.retention_bytes).map_or(0, |kept| {
+    let local_segments = local.segments.iter().map(|one| (Offset(one.last_offset.0 + 1), one.bytes, one.max_timestamp));
+    let mut surplus = u64::try_from(policy.retention_bytes).map_or(0, |retention_bytes| {
         let all = local.bytes + below.clone().map(|(_, bytes, _)| bytes).sum::<u64>();
-        all.saturating_sub(kept)
+        all.saturating_sub(retention_bytes)
     });
     let mut start = local.log_start;
-    for (end, bytes, newest) in below.chain(here) {
+    for (end, bytes, newest) in below.chain(local_segments) {
         // As for local retention, the size limit deletes only segments that fit entirely in the excess.
         let is_surplus = surplus > 0 && surplus >= bytes;
         let is_old = policy.retention_ms >= 0 && now.millis_since(newest) > policy.retention_ms;
@@ -113,7 +118,7 @@ fn deletions(now: Timestamp, me: NodeId, local: &LocalLog, remote: &RemoteLog, c
     let needed: BTreeSet<Uuid> = cover.iter().map(|segment| segment.id).collect();
     let is_to_go = |segment: &&RemoteSegment| {
         let is_abandoned = segment.broker == me && segment.state == SegmentState::CopyStarted;
-        let is_settled = is_abandoned || now.millis_since(segment.changed) > ABANDONED_MS;
+        let is_settled = is_abandoned || now.millis_since(segment.updated_at) > UPLOAD_ABANDON_TIMEOUT_MS;
         let is_superfluous = !needed.contains(&segment.id) && segment.end() <= covered_to;
         segment.state == SegmentState::DeleteStarted
             || segment.end() <= local.log_start
@@ -123,22 +128,22 @@ fn deletions(now: Timestamp, me: NodeId, local: &LocalLog, remote: &RemoteLog, c
 }
 
 /// Returns the first segment missing from remote storage, if its upload is due.
-fn to_copy(
+fn next_upload(
     now: Timestamp,
     policy: &TieringPolicy,
     local: &LocalLog,
     remote: &RemoteLog,
     log_start: Offset,
 ) -> Option<LocalSegment> {
-    let covered_to = remote.covered_to(local.local_start.max(local.log_start), &local.lineage).max(log_start);
-    let at = local.segments.iter().position(|segment| segment.last >= covered_to)?;
+    let covered_to = remote.contiguous_end(local.local_start.max(local.log_start), &local.epoch_history).max(log_start);
+    let at = local.segments.iter().position(|segment| segment.last_offset >= covered_to)?;
     let segment = local.segments[at];
     let newer: u64 = local.bytes.saturating_sub(local.segments[..=at].iter().map(|one| one.bytes).sum());
     let is_due = policy.copy_lag_ms == 0
         || policy.copy_lag_bytes == 0
         || (policy.copy_lag_ms > 0 && now.millis_since(segment.max_timestamp) >= policy.copy_lag_ms)
         || u64::try_from(policy.copy_lag_bytes).is_ok_and(|lag| newer >= lag);
-    (policy.copies && is_due).then_some(segment)
+    (policy.copy_enabled && is_due).then_some(segment)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ const PARTITION_DELETION: u32 = 2;
 
 /// The topic partition that a metadata record refers to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct TopicIdPartition {
     /// The topic name.
     pub topic: String,
     /// The topic ID.
@@ -32,15 +32,15 @@ pub struct Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A segment upload has started, in state `CopyStarted`.
-    Begun(RemoteSegment),
+    SegmentAdded(RemoteSegment),
     /// A remote segment has changed state.
-    Changed {
+    SegmentUpdated {
         /// The remote segment ID.
         id: Uuid,
         /// The broker that reported the change.
         broker: NodeId,
         /// The event time, by that broker's clock.
-        at: Timestamp,
+        event_time: Timestamp,
         /// Custom metadata from the plugin that uploaded the segment.
         custom_metadata: Option<Box<[u8]>>,
         /// The new state.
@@ -51,7 +51,7 @@ pub enum Event {
         /// The broker that reported the deletion.
         broker: NodeId,
         /// The event time, by that broker's clock.
-        at: Timestamp,
+        event_time: Timestamp,
         /// Progress of deleting the partition's remote segments.
         state: DeletionState,
     },
@@ -109,47 +109,47 @@ pub fn metadata_partition(topic_id: Uuid, partition: i32, partitions: i32) -> i3
 /// Panics if the custom metadata or the topic name is longer than Kafka's format allows. Both are validated when they
 /// are accepted.
 #[must_use]
-pub fn encode(place: &Place, event: &Event) -> Vec<u8> {
+pub fn encode(tp: &TopicIdPartition, event: &Event) -> Vec<u8> {
     let mut writer = Writer::default();
     let written = match event {
-        Event::Begun(segment) => {
+        Event::SegmentAdded(segment) => {
             writer.buf.extend_from_slice(&[FRAME_VERSION as u8, SEGMENT as u8, 0]);
-            segment_record(place, segment).encode(&mut writer, 0)
+            segment_record(tp, segment).encode(&mut writer, 0)
         }
-        Event::Changed { id, broker, at, custom_metadata, state } => {
+        Event::SegmentUpdated { id, broker, event_time, custom_metadata, state } => {
             writer.buf.extend_from_slice(&[FRAME_VERSION as u8, UPDATE as u8, 0]);
-            let of = update::TopicIdPartitionEntry {
-                name: Cow::Borrowed(&place.topic),
-                id: place.topic_id,
-                partition: place.partition,
+            let entry = update::TopicIdPartitionEntry {
+                name: Cow::Borrowed(&tp.topic),
+                id: tp.topic_id,
+                partition: tp.partition,
                 ..Default::default()
             };
             let record = update::RemoteLogSegmentMetadataUpdateRecord {
                 remote_log_segment_id: update::RemoteLogSegmentIdEntry {
-                    topic_id_partition: of,
+                    topic_id_partition: entry,
                     id: *id,
                     ..Default::default()
                 },
                 broker_id: broker.0,
-                event_timestamp_ms: at.0,
+                event_timestamp_ms: event_time.0,
                 custom_metadata: custom_metadata.as_deref().map(Cow::Borrowed),
                 remote_log_segment_state: *state as i8,
                 ..Default::default()
             };
             record.encode(&mut writer, 0)
         }
-        Event::Deleted { broker, at, state } => {
+        Event::Deleted { broker, event_time, state } => {
             writer.buf.extend_from_slice(&[FRAME_VERSION as u8, PARTITION_DELETION as u8, 0]);
             let topic_id_partition = deletion::TopicIdPartitionEntry {
-                name: Cow::Borrowed(&place.topic),
-                id: place.topic_id,
-                partition: place.partition,
+                name: Cow::Borrowed(&tp.topic),
+                id: tp.topic_id,
+                partition: tp.partition,
                 ..Default::default()
             };
             let record = deletion::RemotePartitionDeleteMetadataRecord {
                 topic_id_partition,
                 broker_id: broker.0,
-                event_timestamp_ms: at.0,
+                event_timestamp_ms: event_time.0,
                 remote_partition_delete_state: *state as i8,
                 ..Default::default()
             };
@@ -160,11 +160,14 @@ pub fn encode(place: &Place, event: &Event) -> Vec<u8> {
     writer.buf
 }
 
-fn segment_record<'a>(place: &'a Place, segment: &'a RemoteSegment) -> metadata::RemoteLogSegmentMetadataRecord<'a> {
-    let of = metadata::TopicIdPartitionEntry {
-        name: Cow::Borrowed(&place.topic),
-        id: place.topic_id,
-        partition: place.partition,
+fn segment_record<'a>(
+    tp: &'a TopicIdPartition,
+    segment: &'a RemoteSegment,
+) -> metadata::RemoteLogSegmentMetadataRecord<'a> {
+    let entry = metadata::TopicIdPartitionEntry {
+        name: Cow::Borrowed(&tp.topic),
+        id: tp.topic_id,
+        partition: tp.partition,
         ..Default::default()
     };
     let epoch = |(epoch, offset): &(LeaderEpoch, Offset)| metadata::SegmentLeaderEpochEntry {
@@ -174,15 +177,15 @@ fn segment_record<'a>(place: &'a Place, segment: &'a RemoteSegment) -> metadata:
     };
     metadata::RemoteLogSegmentMetadataRecord {
         remote_log_segment_id: metadata::RemoteLogSegmentIdEntry {
-            topic_id_partition: of,
+            topic_id_partition: entry,
             id: segment.id,
             ..Default::default()
         },
-        start_offset: segment.first.0,
-        end_offset: segment.last.0,
+        start_offset: segment.first_offset.0,
+        end_offset: segment.last_offset.0,
         broker_id: segment.broker.0,
         max_timestamp_ms: segment.max_timestamp.0,
-        event_timestamp_ms: segment.changed.0,
+        event_timestamp_ms: segment.updated_at.0,
         segment_leader_epochs: segment.epochs.iter().map(epoch).collect(),
         segment_size_in_bytes: i32::try_from(segment.bytes).unwrap_or(i32::MAX),
         custom_metadata: segment.custom_metadata.as_deref().map(Cow::Borrowed),
@@ -197,39 +200,39 @@ fn segment_record<'a>(place: &'a Place, segment: &'a RemoteSegment) -> metadata:
 /// # Errors
 ///
 /// See [`RemoteMetadataError`].
-pub fn decode(value: &[u8]) -> Result<(Place, Event), RemoteMetadataError> {
+pub fn decode(value: &[u8]) -> Result<(TopicIdPartition, Event), RemoteMetadataError> {
     let mut reader = Reader::new(value);
     let (frame, kind, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
     match (frame, kind, version) {
         (FRAME_VERSION, SEGMENT, 0) => {
             let record = metadata::RemoteLogSegmentMetadataRecord::decode(&mut reader, 0)?;
-            let of = &record.remote_log_segment_id.topic_id_partition;
-            let place = Place { topic: of.name.to_string(), topic_id: of.id, partition: of.partition };
-            Ok((place, Event::Begun(segment(&record)?)))
+            let entry = &record.remote_log_segment_id.topic_id_partition;
+            let tp = TopicIdPartition { topic: entry.name.to_string(), topic_id: entry.id, partition: entry.partition };
+            Ok((tp, Event::SegmentAdded(segment(&record)?)))
         }
         (FRAME_VERSION, UPDATE, 0) => {
             let record = update::RemoteLogSegmentMetadataUpdateRecord::decode(&mut reader, 0)?;
-            let of = &record.remote_log_segment_id.topic_id_partition;
-            let place = Place { topic: of.name.to_string(), topic_id: of.id, partition: of.partition };
-            let changed = Event::Changed {
+            let entry = &record.remote_log_segment_id.topic_id_partition;
+            let tp = TopicIdPartition { topic: entry.name.to_string(), topic_id: entry.id, partition: entry.partition };
+            let changed = Event::SegmentUpdated {
                 id: record.remote_log_segment_id.id,
                 broker: NodeId(record.broker_id),
-                at: Timestamp(record.event_timestamp_ms),
-                custom_metadata: record.custom_metadata.map(|note| note.into_owned().into()),
+                event_time: Timestamp(record.event_timestamp_ms),
+                custom_metadata: record.custom_metadata.map(|metadata| metadata.into_owned().into()),
                 state: state(record.remote_log_segment_state)?,
             };
-            Ok((place, changed))
+            Ok((tp, changed))
         }
         (FRAME_VERSION, PARTITION_DELETION, 0) => {
             let record = deletion::RemotePartitionDeleteMetadataRecord::decode(&mut reader, 0)?;
-            let of = &record.topic_id_partition;
-            let place = Place { topic: of.name.to_string(), topic_id: of.id, partition: of.partition };
+            let entry = &record.topic_id_partition;
+            let tp = TopicIdPartition { topic: entry.name.to_string(), topic_id: entry.id, partition: entry.partition };
             let states = [DeletionState::Marked, DeletionState::Started, DeletionState::Finished];
             let code = record.remote_partition_delete_state;
             let state =
                 states.into_iter().find(|state| *state as i8 == code).ok_or(RemoteMetadataError::State(code))?;
-            let (broker, at) = (NodeId(record.broker_id), Timestamp(record.event_timestamp_ms));
-            Ok((place, Event::Deleted { broker, at, state }))
+            let (broker, event_time) = (NodeId(record.broker_id), Timestamp(record.event_timestamp_ms));
+            Ok((tp, Event::Deleted { broker, event_time, state }))
         }
         _ => Err(RemoteMetadataError::Unknown { frame, kind, version }),
     }
@@ -243,11 +246,11 @@ fn segment(record: &metadata::RemoteLogSegmentMetadataRecord<'_>) -> Result<Remo
     let epochs = record.segment_leader_epochs.iter();
     Ok(RemoteSegment {
         id: record.remote_log_segment_id.id,
-        first: Offset(record.start_offset),
-        last: Offset(record.end_offset),
+        first_offset: Offset(record.start_offset),
+        last_offset: Offset(record.end_offset),
         broker: NodeId(record.broker_id),
         max_timestamp: Timestamp(record.max_timestamp_ms),
-        changed: Timestamp(record.event_timestamp_ms),
+        updated_at: Timestamp(record.event_timestamp_ms),
         epochs: epochs.map(|entry| (LeaderEpoch(entry.leader_epoch), Offset(entry.offset))).collect(),
         bytes: u32::try_from(record.segment_size_in_bytes).unwrap_or(0),
         custom_metadata: record.custom_metadata.as_deref().map(Into::into),

@@ -31,15 +31,15 @@ pub struct RemoteSegment {
     /// The remote segment ID. Each upload attempt gets a new one.
     pub id: Uuid,
     /// The first offset.
-    pub first: Offset,
+    pub first_offset: Offset,
     /// The last offset (inclusive).
-    pub last: Offset,
+    pub last_offset: Offset,
     /// The broker that uploaded the segment or last changed its state.
     pub broker: NodeId,
     /// The largest record timestamp.
     pub max_timestamp: Timestamp,
     /// Time of the last state change, by that broker's clock.
-    pub changed: Timestamp,
+    pub updated_at: Timestamp,
     /// The leader epochs of the segment's records. The first starts at the segment's first offset.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// Size of the segment file in bytes.
@@ -56,12 +56,12 @@ impl RemoteSegment {
     /// Returns the offset after the segment's last one.
     #[must_use]
     pub fn end(&self) -> Offset {
-        Offset(self.last.0.saturating_add(1))
+        Offset(self.last_offset.0.saturating_add(1))
     }
 
     /// Returns whether the segment contains `offset`.
     #[must_use]
     pub fn contains(&self, offset: Offset) -> bool {
-        (self.first..=self.last).contains(&offset)
+        (self.first_offset..=self.last_offset).contains(&offset)
     }
 }

@@ -6,7 +6,7 @@
 //! arguments are configs such as `chunk.size=1024`.
 
 use remote_log::layout::Indexes;
-use remote_log::{Place, RemoteSegment, SegmentState};
+use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -32,8 +32,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let pairs = text.lines().filter_map(|line| line.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     };
-    let about = pairs(&std::fs::read_to_string(files.join("segment.properties"))?);
-    let text = |name: &str| about.get(name).cloned().ok_or_else(|| format!("segment.properties has no {name}"));
+    let properties = pairs(&std::fs::read_to_string(files.join("segment.properties"))?);
+    let text = |name: &str| properties.get(name).cloned().ok_or_else(|| format!("segment.properties has no {name}"));
     let number = |name: &str| -> Result<i64, Box<dyn std::error::Error>> { Ok(text(name)?.parse()?) };
     let log = std::fs::read(files.join("segment.log"))?;
     let mut epochs = Vec::new();
@@ -41,15 +41,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let (epoch, offset) = entry.split_once(':').ok_or("an epoch is EPOCH:OFFSET")?;
         epochs.push((LeaderEpoch(epoch.parse()?), Offset(offset.parse()?)));
     }
-    let place =
-        Place { topic: text("topic")?, topic_id: text("topic.id")?.parse()?, partition: text("partition")?.parse()? };
+    let tp = TopicIdPartition {
+        topic: text("topic")?,
+        topic_id: text("topic.id")?.parse()?,
+        partition: text("partition")?.parse()?,
+    };
     let segment = RemoteSegment {
         id: text("segment.id")?.parse()?,
-        first: Offset(number("start")?),
-        last: Offset(number("end")?),
+        first_offset: Offset(number("start")?),
+        last_offset: Offset(number("end")?),
         broker: NodeId(1),
         max_timestamp: Timestamp(number("max.timestamp")?),
-        changed: Timestamp(number("copied.at")?),
+        updated_at: Timestamp(number("copied.at")?),
         epochs,
         bytes: u32::try_from(log.len())?,
         custom_metadata: None,
@@ -58,7 +61,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     let indexes = Indexes {
         offsets: std::fs::read(files.join("segment.index"))?,
-        times: std::fs::read(files.join("segment.timeindex"))?,
+        timestamp_index: std::fs::read(files.join("segment.timeindex"))?,
         producers: std::fs::read(files.join("segment.snapshot"))?,
         epochs: std::fs::read(files.join("leader-epoch-checkpoint"))?,
         aborted: Some(std::fs::read(files.join("segment.txnindex"))?),
@@ -68,6 +71,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     set.insert("storage.root".to_owned(), out.clone());
     let store = Store::open(StoreSettings::read(&|name| set.get(name).cloned())?)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(store.put((&place, &segment), &File(log), &indexes, u64::MAX))?;
+    runtime.block_on(store.upload_segment((&tp, &segment), &File(log), &indexes, u64::MAX))?;
     Ok(())
 }

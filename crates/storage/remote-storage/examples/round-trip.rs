@@ -7,11 +7,11 @@
 
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use remote_log::layout::Indexes;
-use remote_log::{Place, RemoteSegment, SegmentState};
+use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use thalweg_remote_storage::{Copied, Reader, Source, Store, StoreSettings};
+use thalweg_remote_storage::{Reader, RemoteSegmentRef, Source, Store, StoreSettings};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// Enough batches to need a multipart upload.
@@ -29,7 +29,7 @@ impl Source for File {
     }
 }
 
-fn segment() -> (Copied, File) {
+fn segment() -> (RemoteSegmentRef, File) {
     let mut file = Vec::new();
     for offset in 0..BATCHES {
         let base_offset = Offset(offset);
@@ -40,19 +40,19 @@ fn segment() -> (Copied, File) {
     }
     let segment = RemoteSegment {
         id: Uuid(1 << 100),
-        first: Offset(0),
-        last: Offset(BATCHES - 1),
+        first_offset: Offset(0),
+        last_offset: Offset(BATCHES - 1),
         broker: NodeId(1),
         max_timestamp: Timestamp(BATCHES - 1),
-        changed: Timestamp(0),
+        updated_at: Timestamp(0),
         epochs: vec![(LeaderEpoch(0), Offset(0))],
         bytes: file.len() as u32,
         custom_metadata: None,
         state: SegmentState::CopyFinished,
         has_aborted: false,
     };
-    let place = Place { topic: "round-trip".to_owned(), topic_id: Uuid(1 << 99), partition: 0 };
-    (Copied { place: Arc::new(place), segment: Arc::new(segment) }, File(file))
+    let tp = TopicIdPartition { topic: "round-trip".to_owned(), topic_id: Uuid(1 << 99), partition: 0 };
+    (RemoteSegmentRef { topic_partition: Arc::new(tp), segment: Arc::new(segment) }, File(file))
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -63,10 +63,10 @@ async fn main() -> Result<(), String> {
         .collect();
     let store = Arc::new(Store::open(StoreSettings::read(&|name| configs.get(name).cloned())?)?);
     let (copied, file) = segment();
-    let of = (&*copied.place, &*copied.segment);
-    let indexes = Indexes { offsets: vec![0; 8], times: vec![0; 12], ..Indexes::default() };
-    let failed = |fault: thalweg_remote_storage::Fault| fault.to_string();
-    store.put(of, &file, &indexes, u64::MAX).await.map_err(failed)?;
+    let segment_ref = (&*copied.topic_partition, &*copied.segment);
+    let indexes = Indexes { offsets: vec![0; 8], timestamp_index: vec![0; 12], ..Indexes::default() };
+    let failed = |error: thalweg_remote_storage::RemoteStorageError| error.to_string();
+    store.upload_segment(segment_ref, &file, &indexes, u64::MAX).await.map_err(failed)?;
     let records = Reader::new(Arc::clone(&store)).read(&copied, Offset(0), file.0.len(), true).await.map_err(failed)?;
     let mut read = vec![0; records.len()];
     let len = records.read_at(0, &mut read);
@@ -74,7 +74,7 @@ async fn main() -> Result<(), String> {
         return Err(format!("{len} bytes were read, and they are not the {} that were copied", file.0.len()));
     }
     let objects = store.list().await.map_err(failed)?;
-    store.delete(of.0, of.1).await.map_err(failed)?;
+    store.delete(segment_ref.0, segment_ref.1).await.map_err(failed)?;
     let left = store.list().await.map_err(failed)?;
     println!("copied and read {len} bytes; {} objects, {} after their deletion", objects.len(), left.len());
     Ok(())

@@ -14,7 +14,7 @@ use std::time::Duration;
 use types::ConfigError;
 
 /// Maximum number of retries after a transient failure.
-const RETRIES: usize = 3;
+const MAX_RETRIES: usize = 3;
 
 /// Opens a backend without sending any request. `timeout` covers a request and all its retries.
 ///
@@ -22,20 +22,20 @@ const RETRIES: usize = 3;
 ///
 /// Fails if the directory cannot be created or the settings are inconsistent.
 pub(crate) fn open(backend: &Backend, timeout: Duration) -> Result<Arc<dyn ObjectStore>, ConfigError> {
-    let retry = RetryConfig { max_retries: RETRIES, retry_timeout: timeout, backoff: BackoffConfig::default() };
+    let retry = RetryConfig { max_retries: MAX_RETRIES, retry_timeout: timeout, backoff: BackoffConfig::default() };
     match backend {
-        Backend::Folder(path) => folder(path),
+        Backend::FileSystem(path) => open_local_dir(path),
         Backend::S3 { .. } => s3(backend, retry),
-        Backend::Azure { .. } => azure(backend, retry),
-        Backend::Google { .. } => google(backend, retry),
+        Backend::Azure { .. } => open_azure(backend, retry),
+        Backend::Google { .. } => open_gcs(backend, retry),
     }
 }
 
-fn folder(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
+fn open_local_dir(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     std::fs::create_dir_all(path).map_err(|error| format!("{} cannot be made: {error}", path.display()))?;
-    let folder = LocalFileSystem::new_with_prefix(path).map_err(|error| error.to_string())?;
+    let dir = LocalFileSystem::new_with_prefix(path).map_err(|error| error.to_string())?;
     // Local segments are removed once they are uploaded, so the upload must be durable.
-    Ok(Arc::new(folder.with_fsync(true).with_automatic_cleanup(true)))
+    Ok(Arc::new(dir.with_fsync(true).with_automatic_cleanup(true)))
 }
 
 fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
@@ -69,8 +69,8 @@ fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, Con
     Ok(Arc::new(builder.build().map_err(|error| error.to_string())?))
 }
 
-fn azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
-    let Backend::Azure { container, account, key, sas, endpoint } = backend else {
+fn open_azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
+    let Backend::Azure { container, account, key, sas_token, endpoint } = backend else {
         unreachable!("called only for the Azure backend");
     };
     let mut builder = MicrosoftAzureBuilder::from_env()
@@ -83,8 +83,8 @@ fn azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, 
     if let Some(key) = key {
         builder = builder.with_access_key(&key.0);
     }
-    if let Some(sas) = sas {
-        builder = builder.with_config(AzureConfigKey::SasKey, &sas.0);
+    if let Some(sas_token) = sas_token {
+        builder = builder.with_config(AzureConfigKey::SasKey, &sas_token.0);
     }
     if let Some(endpoint) = endpoint {
         builder = builder.with_allow_http(endpoint.starts_with("http://")).with_endpoint(endpoint.clone());
@@ -92,17 +92,17 @@ fn azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, 
     Ok(Arc::new(builder.build().map_err(|error| error.to_string())?))
 }
 
-fn google(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
+fn open_gcs(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let Backend::Google { bucket, credentials, endpoint } = backend else {
         unreachable!("called only for the Google backend");
     };
     let mut builder = match credentials {
         // Default credential sources: the environment, the file written by Google's tools, or the instance.
-        GoogleCredentials::Usual => GoogleCloudStorageBuilder::from_env(),
-        GoogleCredentials::Json(text) => with_json(&text.0)?,
+        GoogleCredentials::ApplicationDefault => GoogleCloudStorageBuilder::from_env(),
+        GoogleCredentials::Json(text) => gcs_builder_from_json(&text.0)?,
         GoogleCredentials::File(path) => {
             let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
-            with_json(&text)?
+            gcs_builder_from_json(&text)?
         }
     };
     builder =
@@ -114,7 +114,7 @@ fn google(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>,
 }
 
 /// Creates a builder from JSON credentials: a service account key or a bare access token.
-fn with_json(text: &str) -> Result<GoogleCloudStorageBuilder, ConfigError> {
+fn gcs_builder_from_json(text: &str) -> Result<GoogleCloudStorageBuilder, ConfigError> {
     let json: serde_json::Value =
         serde_json::from_str(text).map_err(|error| format!("the Google credentials are not valid JSON: {error}"))?;
     let builder = GoogleCloudStorageBuilder::new();

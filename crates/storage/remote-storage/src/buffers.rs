@@ -8,27 +8,27 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// Maximum number of spare buffers. Additional ones are freed.
-const SPARE_MAX: usize = 2;
+const MAX_SPARE_BUFFERS: usize = 2;
 /// Minimum size of a pooled buffer. The allocator handles smaller ones well.
-pub(crate) const KEPT_FROM_BYTES: usize = 256 << 10;
+pub(crate) const MIN_POOLED_BYTES: usize = 256 << 10;
 
 /// The buffer pool of a store.
 #[derive(Debug, Default)]
-pub(crate) struct Buffers(Mutex<Vec<Vec<u8>>>);
+pub(crate) struct BufferPool(Mutex<Vec<Vec<u8>>>);
 
 /// A buffer that returns to the pool when its last slice is dropped.
 struct PooledBuffer {
     bytes: Vec<u8>,
-    home: Arc<Buffers>,
+    pool: Arc<BufferPool>,
 }
 
-impl Buffers {
+impl BufferPool {
     /// Returns a buffer of `len` bytes, which may contain stale data.
     pub(crate) fn take(&self, len: usize) -> Vec<u8> {
         let mut spare = self.0.lock();
         // Accept a larger buffer: a segment's last chunk is shorter, and a new buffer for it would displace a full-size
         // one from the pool.
-        let fits = spare.iter().position(|buffer| len >= KEPT_FROM_BYTES && buffer.capacity() >= len);
+        let fits = spare.iter().position(|buffer| len >= MIN_POOLED_BYTES && buffer.capacity() >= len);
         let Some(mut buffer) = fits.map(|at| spare.remove(at)) else { return vec![0; len] };
         buffer.resize(len, 0);
         buffer
@@ -36,10 +36,10 @@ impl Buffers {
 
     /// Converts a filled buffer to shared bytes. A large buffer returns to the pool when they are dropped.
     pub(crate) fn share(self: &Arc<Self>, bytes: Vec<u8>) -> Bytes {
-        if bytes.len() < KEPT_FROM_BYTES {
+        if bytes.len() < MIN_POOLED_BYTES {
             return Bytes::from(bytes);
         }
-        Bytes::from_owner(PooledBuffer { bytes, home: Arc::clone(self) })
+        Bytes::from_owner(PooledBuffer { bytes, pool: Arc::clone(self) })
     }
 }
 
@@ -51,9 +51,9 @@ impl AsRef<[u8]> for PooledBuffer {
 
 impl Drop for PooledBuffer {
     fn drop(&mut self) {
-        let mut spare = self.home.0.lock();
+        let mut spare = self.pool.0.lock();
         // Drop the oldest buffer, whose size may never be requested again.
-        if spare.len() == SPARE_MAX {
+        if spare.len() == MAX_SPARE_BUFFERS {
             spare.remove(0);
         }
         spare.push(std::mem::take(&mut self.bytes));
@@ -62,21 +62,21 @@ impl Drop for PooledBuffer {
 
 #[cfg(test)]
 mod tests {
-    use super::{Buffers, KEPT_FROM_BYTES, SPARE_MAX};
+    use super::{BufferPool, MAX_SPARE_BUFFERS, MIN_POOLED_BYTES};
     use std::sync::Arc;
 
     #[test]
     fn buffer_is_reused_after_last_slice_is_dropped() {
-        let buffers = Arc::new(Buffers::default());
-        let part = buffers.share(vec![7; KEPT_FROM_BYTES]).slice(5..10);
-        assert_eq!(buffers.take(KEPT_FROM_BYTES)[0], 0, "it is still read");
+        let buffers = Arc::new(BufferPool::default());
+        let part = buffers.share(vec![7; MIN_POOLED_BYTES]).slice(5..10);
+        assert_eq!(buffers.take(MIN_POOLED_BYTES)[0], 0, "it is still read");
         drop(part);
         assert_eq!(buffers.take(100)[0], 0, "a small read would hold all of it");
-        assert_eq!(buffers.take(KEPT_FROM_BYTES), vec![7; KEPT_FROM_BYTES]);
-        drop(buffers.share(vec![7; 4 * KEPT_FROM_BYTES]));
-        drop(buffers.share(buffers.take(KEPT_FROM_BYTES)));
-        assert_eq!(buffers.take(4 * KEPT_FROM_BYTES)[0], 7, "a short chunk has used it in between");
-        (0..5).for_each(|_| drop(buffers.share(vec![7; KEPT_FROM_BYTES])));
-        assert_eq!(buffers.0.lock().len(), SPARE_MAX);
+        assert_eq!(buffers.take(MIN_POOLED_BYTES), vec![7; MIN_POOLED_BYTES]);
+        drop(buffers.share(vec![7; 4 * MIN_POOLED_BYTES]));
+        drop(buffers.share(buffers.take(MIN_POOLED_BYTES)));
+        assert_eq!(buffers.take(4 * MIN_POOLED_BYTES)[0], 7, "a short chunk has used it in between");
+        (0..5).for_each(|_| drop(buffers.share(vec![7; MIN_POOLED_BYTES])));
+        assert_eq!(buffers.0.lock().len(), MAX_SPARE_BUFFERS);
     }
 }

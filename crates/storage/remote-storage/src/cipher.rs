@@ -17,18 +17,18 @@ use std::sync::Arc;
 use types::ConfigError;
 
 /// Encryption overhead in bytes per chunk and index: a leading nonce and a trailing tag.
-pub(crate) const ADDED_BYTES: u64 = (NONCE_LEN + 16) as u64;
+pub(crate) const OVERHEAD_BYTES: u64 = (NONCE_LEN + 16) as u64;
 /// Size in bytes of a segment's additional authenticated data.
 const AAD_BYTES: usize = 32;
 /// Maximum number of cached data keys. Decrypting one takes about a millisecond.
-const CIPHERS_MAX: usize = 1_000;
+const MAX_CACHED_CIPHERS: usize = 1_000;
 
 /// The key pairs of a node.
 #[derive(Debug)]
 pub(crate) struct Keys {
     /// ID of the key pair for new uploads, or `None` if they are not encrypted.
     active: Option<String>,
-    pairs: BTreeMap<String, RsaKeyPair>,
+    key_pairs: BTreeMap<String, RsaKeyPair>,
     ciphers: Cache<String, Arc<Cipher>>,
     random: SystemRandom,
 }
@@ -60,9 +60,9 @@ impl Keys {
     /// Fails with the path of a file that cannot be read or contains no valid key.
     pub(crate) fn load(settings: &EncryptionSettings) -> Result<Keys, ConfigError> {
         let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()));
-        let mut pairs = BTreeMap::new();
-        for files in &settings.pairs {
-            let (public, private) = (&files.public, &files.private);
+        let mut key_pairs = BTreeMap::new();
+        for files in &settings.key_pairs {
+            let (public, private) = (&files.public_key_path, &files.private_key_path);
             let pair = RsaKeyPair {
                 public: PublicKey::from_public_key_pem(&read(public)?).map_err(|error| {
                     format!("{} is not a PEM-encoded RSA public key (X.509): {error}", public.display())
@@ -71,10 +71,10 @@ impl Keys {
                     format!("{} is not a PEM-encoded RSA private key (PKCS#8): {error}", private.display())
                 })?,
             };
-            pairs.insert(files.id.clone(), pair);
+            key_pairs.insert(files.id.clone(), pair);
         }
         let active = settings.active.clone();
-        Ok(Keys { active, pairs, ciphers: Cache::new(CIPHERS_MAX), random: SystemRandom::new() })
+        Ok(Keys { active, key_pairs, ciphers: Cache::new(MAX_CACHED_CIPHERS), random: SystemRandom::new() })
     }
 
     /// Generates a data key for a segment and returns its manifest entry and cipher, or `None` if encryption is
@@ -83,8 +83,8 @@ impl Keys {
     /// # Errors
     ///
     /// Fails if the system's random number generator fails or the data key cannot be encrypted.
-    pub(crate) fn begin(&self) -> Result<Option<(Encryption, Cipher)>, String> {
-        let Some((id, pair)) = self.active.as_ref().and_then(|id| self.pairs.get_key_value(id)) else {
+    pub(crate) fn generate_data_key(&self) -> Result<Option<(Encryption, Cipher)>, String> {
+        let Some((id, pair)) = self.active.as_ref().and_then(|id| self.key_pairs.get_key_value(id)) else {
             return Ok(None);
         };
         let (mut key, mut aad) = ([0; 32], vec![0; AAD_BYTES]);
@@ -102,19 +102,20 @@ impl Keys {
     ///
     /// Returns [`ObjectDecodeError::Encrypted`] if this node lacks the key pair. Also fails if the manifest is corrupt.
     pub(crate) async fn open(&self, encryption: &Encryption) -> Result<Arc<Cipher>, ObjectDecodeError> {
-        let cell = self.ciphers.slot(&encryption.data_key, 1);
-        cell.get_or_try_init(async || self.unwrap(encryption).map(Arc::new)).await.cloned()
+        let cell = self.ciphers.get_or_insert(&encryption.data_key, 1);
+        cell.get_or_try_init(async || self.unwrap_data_key(encryption).map(Arc::new)).await.cloned()
     }
 
-    fn unwrap(&self, encryption: &Encryption) -> Result<Cipher, ObjectDecodeError> {
-        let wrong = |what: &dyn std::fmt::Display| ObjectDecodeError::Manifest(format!("its key: {what}"));
-        let (id, wrapped) = encryption.data_key.split_once(':').ok_or_else(|| wrong(&"the key pair id is missing"))?;
-        let pair = self.pairs.get(id).ok_or_else(|| ObjectDecodeError::Encrypted(id.to_owned()))?;
-        let wrapped = STANDARD.decode(wrapped).map_err(|error| wrong(&error))?;
-        let aad = STANDARD.decode(&encryption.aad).map_err(|error| wrong(&error))?;
+    fn unwrap_data_key(&self, encryption: &Encryption) -> Result<Cipher, ObjectDecodeError> {
+        let invalid = |reason: &dyn std::fmt::Display| ObjectDecodeError::Manifest(format!("its key: {reason}"));
+        let (id, wrapped) =
+            encryption.data_key.split_once(':').ok_or_else(|| invalid(&"the key pair id is missing"))?;
+        let pair = self.key_pairs.get(id).ok_or_else(|| ObjectDecodeError::Encrypted(id.to_owned()))?;
+        let wrapped = STANDARD.decode(wrapped).map_err(|error| invalid(&error))?;
+        let aad = STANDARD.decode(&encryption.aad).map_err(|error| invalid(&error))?;
         let key = pair.private.oaep_decrypt::<Sha3_512>(&wrapped);
-        let key = key.map_err(|_| wrong(&format!("cannot be decrypted with this node's key pair {id}")))?;
-        Cipher::new(&key, aad).ok_or_else(|| wrong(&format!("length is {} bytes, expected 32", key.len())))
+        let key = key.map_err(|_| invalid(&format!("cannot be decrypted with this node's key pair {id}")))?;
+        Cipher::new(&key, aad).ok_or_else(|| invalid(&format!("length is {} bytes, expected 32", key.len())))
     }
 }
 
@@ -129,13 +130,13 @@ impl Cipher {
     /// # Errors
     ///
     /// Fails if the system's random number generator fails.
-    pub(crate) fn seal(&self, plain: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn encrypt(&self, plain: &[u8]) -> Result<Vec<u8>, String> {
         if plain.is_empty() {
             return Ok(Vec::new());
         }
         let mut nonce = [0; NONCE_LEN];
         self.random.fill(&mut nonce).map_err(|_| "the system random number generator failed".to_owned())?;
-        let mut sealed = Vec::with_capacity(plain.len() + ADDED_BYTES as usize);
+        let mut sealed = Vec::with_capacity(plain.len() + OVERHEAD_BYTES as usize);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
         let tag = self.key.seal_in_place_separate_tag(
@@ -147,7 +148,7 @@ impl Cipher {
         Ok(sealed)
     }
 
-    /// Decrypts the output of [`Cipher::seal`].
+    /// Decrypts the output of [`Cipher::encrypt`].
     ///
     /// # Errors
     ///

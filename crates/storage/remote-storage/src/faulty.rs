@@ -22,48 +22,48 @@ use types::SeededRng;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreFaults {
     /// Percentage of requests that are rejected.
-    pub refused: u64,
+    pub reject_percent: u64,
     /// Percentage of requests that are executed but return an error.
-    pub unanswered: u64,
-    /// Percentage of requests that are delayed by up to `slow_ms_max`.
-    pub slow: u64,
+    pub lost_response_percent: u64,
+    /// Percentage of requests that are delayed by up to `max_delay_ms`.
+    pub slow_percent: u64,
     /// Maximum delay of a slow request, in milliseconds.
-    pub slow_ms_max: u64,
+    pub max_delay_ms: u64,
     /// Percentage of writes that are acknowledged but not stored. No node can tolerate this; it is only for negative
     /// controls.
-    pub forgotten: u64,
+    pub lost_write_percent: u64,
 }
 
 /// An in-memory object store with fault injection. Clones share the same store.
 #[derive(Clone, Debug)]
 pub struct FaultyMemStore {
     objects: Arc<InMemory>,
-    chance: Arc<Mutex<StoreFaultInjector>>,
+    injector: Arc<Mutex<StoreFaultInjector>>,
 }
 
 #[derive(Debug)]
 struct StoreFaultInjector {
     rng: SeededRng,
     faults: StoreFaults,
-    struck: u64,
+    faults_triggered: u64,
 }
 
 /// The injected outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
-    Answered,
-    Refused,
-    Unanswered,
+enum InjectedOutcome {
+    Success,
+    Rejected,
+    ResponseLost,
 }
 
-impl Fate {
+impl InjectedOutcome {
     fn error() -> Error {
         Error::Generic { store: "memory", source: "injected failure".into() }
     }
 
     /// Returns the response for a request that was executed.
-    fn answer<T>(self, done: Result<T>) -> Result<T> {
-        if self == Fate::Answered { done } else { Err(Fate::error()) }
+    fn into_response<T>(self, done: Result<T>) -> Result<T> {
+        if self == InjectedOutcome::Success { done } else { Err(InjectedOutcome::error()) }
     }
 }
 
@@ -71,19 +71,20 @@ impl FaultyMemStore {
     /// Creates an empty store with no faults.
     #[must_use]
     pub fn new(seed: u64) -> FaultyMemStore {
-        let chance = StoreFaultInjector { rng: SeededRng::new(seed), faults: StoreFaults::default(), struck: 0 };
-        FaultyMemStore { objects: Arc::default(), chance: Arc::new(Mutex::new(chance)) }
+        let chance =
+            StoreFaultInjector { rng: SeededRng::new(seed), faults: StoreFaults::default(), faults_triggered: 0 };
+        FaultyMemStore { objects: Arc::default(), injector: Arc::new(Mutex::new(chance)) }
     }
 
     /// Sets the fault rates for subsequent requests.
     pub fn set_faults(&self, faults: StoreFaults) {
-        self.chance.lock().faults = faults;
+        self.injector.lock().faults = faults;
     }
 
     /// Returns the number of injected failures so far.
     #[must_use]
-    pub fn faults_struck(&self) -> u64 {
-        self.chance.lock().struck
+    pub fn faults_triggered(&self) -> u64 {
+        self.injector.lock().faults_triggered
     }
 
     /// Returns the keys of all objects, sorted.
@@ -94,29 +95,29 @@ impl FaultyMemStore {
         all.into_iter().flatten().map(|object| object.location.to_string()).collect()
     }
 
-    async fn fate(&self) -> Result<Fate> {
-        let (fate, pause_ms) = {
-            let mut chance = self.chance.lock();
-            let StoreFaults { refused, unanswered, slow, slow_ms_max, .. } = chance.faults;
-            let pause_ms = if chance.rng.below(100) < slow { chance.rng.below(slow_ms_max.max(1)) } else { 0 };
+    async fn next_outcome(&self) -> Result<InjectedOutcome> {
+        let (outcome, pause_ms) = {
+            let mut chance = self.injector.lock();
+            let StoreFaults { reject_percent, lost_response_percent, slow_percent, max_delay_ms, .. } = chance.faults;
+            let pause_ms = if chance.rng.below(100) < slow_percent { chance.rng.below(max_delay_ms.max(1)) } else { 0 };
             let drawn = chance.rng.below(100);
-            let fate = match drawn {
-                _ if drawn < refused => Fate::Refused,
-                _ if drawn < refused + unanswered => Fate::Unanswered,
-                _ => Fate::Answered,
+            let outcome = match drawn {
+                _ if drawn < reject_percent => InjectedOutcome::Rejected,
+                _ if drawn < reject_percent + lost_response_percent => InjectedOutcome::ResponseLost,
+                _ => InjectedOutcome::Success,
             };
-            chance.struck += u64::from(fate != Fate::Answered);
-            (fate, pause_ms)
+            chance.faults_triggered += u64::from(outcome != InjectedOutcome::Success);
+            (outcome, pause_ms)
         };
         if pause_ms > 0 {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
-        if fate == Fate::Refused { Err(Fate::error()) } else { Ok(fate) }
+        if outcome == InjectedOutcome::Rejected { Err(InjectedOutcome::error()) } else { Ok(outcome) }
     }
 
-    fn forgets(&self) -> bool {
-        let mut chance = self.chance.lock();
-        let forgotten = chance.faults.forgotten;
+    fn should_drop_write(&self) -> bool {
+        let mut chance = self.injector.lock();
+        let forgotten = chance.faults.lost_write_percent;
         forgotten > 0 && chance.rng.below(100) < forgotten
     }
 }
@@ -130,23 +131,23 @@ impl fmt::Display for FaultyMemStore {
 #[async_trait]
 impl ObjectStore for FaultyMemStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        let fate = self.fate().await?;
+        let outcome = self.next_outcome().await?;
         let done = self.objects.put_opts(location, payload, options).await;
-        if self.forgets() {
-            drop(self.objects.delete_stream(one(location)).next().await);
+        if self.should_drop_write() {
+            drop(self.objects.delete_stream(single_path_stream(location)).next().await);
         }
-        fate.answer(done)
+        outcome.into_response(done)
     }
 
     async fn put_multipart_opts(&self, at: &Path, options: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
-        let fate = self.fate().await?;
+        let outcome = self.next_outcome().await?;
         let upload = self.objects.put_multipart_opts(at, options).await?;
-        fate.answer(Ok(Box::new(Upload { upload, store: self.clone() })))
+        outcome.into_response(Ok(Box::new(FaultyUpload { upload, store: self.clone() })))
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        let fate = self.fate().await?;
-        fate.answer(self.objects.get_opts(location, options).await)
+        let outcome = self.next_outcome().await?;
+        outcome.into_response(self.objects.get_opts(location, options).await)
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
@@ -155,9 +156,9 @@ impl ObjectStore for FaultyMemStore {
             let store = store.clone();
             async move {
                 let location = location?;
-                let fate = store.fate().await?;
-                let done = store.objects.delete_stream(one(&location)).next().await;
-                fate.answer(done.unwrap_or(Ok(location)))
+                let outcome = store.next_outcome().await?;
+                let done = store.objects.delete_stream(single_path_stream(&location)).next().await;
+                outcome.into_response(done.unwrap_or(Ok(location)))
             }
         };
         locations.then(delete).boxed()
@@ -172,36 +173,36 @@ impl ObjectStore for FaultyMemStore {
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
-        let fate = self.fate().await?;
-        fate.answer(self.objects.copy_opts(from, to, options).await)
+        let outcome = self.next_outcome().await?;
+        outcome.into_response(self.objects.copy_opts(from, to, options).await)
     }
 }
 
-fn one(location: &Path) -> BoxStream<'static, Result<Path>> {
+fn single_path_stream(location: &Path) -> BoxStream<'static, Result<Path>> {
     futures_util::stream::iter([Ok(location.clone())]).boxed()
 }
 
 /// A multipart upload. The object does not exist until the upload is complete.
 #[derive(Debug)]
-struct Upload {
+struct FaultyUpload {
     upload: Box<dyn MultipartUpload>,
     store: FaultyMemStore,
 }
 
 #[async_trait]
-impl MultipartUpload for Upload {
+impl MultipartUpload for FaultyUpload {
     fn put_part(&mut self, data: PutPayload) -> UploadPart {
         let (part, store) = (self.upload.put_part(data), self.store.clone());
-        async move { store.fate().await?.answer(part.await) }.boxed()
+        async move { store.next_outcome().await?.into_response(part.await) }.boxed()
     }
 
     async fn complete(&mut self) -> Result<PutResult> {
-        let fate = self.store.fate().await?;
-        fate.answer(self.upload.complete().await)
+        let outcome = self.store.next_outcome().await?;
+        outcome.into_response(self.upload.complete().await)
     }
 
     async fn abort(&mut self) -> Result<()> {
-        let fate = self.store.fate().await?;
-        fate.answer(self.upload.abort().await)
+        let outcome = self.store.next_outcome().await?;
+        outcome.into_response(self.upload.abort().await)
     }
 }

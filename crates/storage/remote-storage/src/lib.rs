@@ -8,8 +8,8 @@ mod backends;
 mod buffers;
 mod cache;
 mod cipher;
+mod direct_io;
 mod faulty;
-mod folder;
 mod http;
 mod reader;
 mod settings;
@@ -17,6 +17,6 @@ mod store;
 
 pub use faulty::{FaultyMemStore, StoreFaults};
 pub use object_store::ObjectStore;
-pub use reader::{Copied, Reader, Records, TimestampLookupResult};
+pub use reader::{Reader, Records, RemoteSegmentRef, TimestampLookupResult};
 pub use settings::{Backend, EncryptionSettings, GoogleCredentials, KeyFiles, Secret, StoreSettings};
-pub use store::{Fault, Source, Store};
+pub use store::{RemoteStorageError, Source, Store};

@@ -4,38 +4,39 @@
 //! continues after its reader is gone, so the client's next fetch finds the data cached.
 
 use crate::cache::{Cache, EvictionPriority};
-use crate::store::{Fault, Store};
+use crate::store::{RemoteStorageError, Store};
 use bytes::Bytes;
 use partition_log::TxnEntry;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, Scratch, TimestampType};
 use remote_log::layout::{self, IndexKind, Manifest, ObjectDecodeError};
-use remote_log::{Place, RemoteSegment};
+use remote_log::{RemoteSegment, TopicIdPartition};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Timestamp, Uuid};
 
 /// Maximum number of cached manifests. Each takes a few hundred bytes, or more if its chunks are compressed.
-const MANIFESTS_MAX: usize = 1_000;
+const MAX_CACHED_MANIFESTS: usize = 1_000;
 /// Maximum size of an index. Kafka's `segment.index.bytes` defaults to 10 MiB.
 const INDEX_BYTES_MAX: u64 = 256 << 20;
 
 /// A remote segment to read.
 #[derive(Clone, Debug)]
-pub struct Copied {
+pub struct RemoteSegmentRef {
     /// The segment's partition.
-    pub place: Arc<Place>,
+    pub topic_partition: Arc<TopicIdPartition>,
     /// The segment's metadata.
     pub segment: Arc<RemoteSegment>,
 }
 
-impl Copied {
-    fn of(&self) -> (&Place, &RemoteSegment) {
-        (&self.place, &self.segment)
+impl RemoteSegmentRef {
+    fn as_parts(&self) -> (&TopicIdPartition, &RemoteSegment) {
+        (&self.topic_partition, &self.segment)
     }
 
-    fn damaged(&self, what: impl std::fmt::Display) -> Fault {
-        let key = format!("segment {} of {}-{}", self.segment.id, self.place.topic, self.place.partition);
-        Fault::Damaged { key, source: ObjectDecodeError::Chunk(what.to_string()) }
+    fn corruption_error(&self, reason: impl std::fmt::Display) -> RemoteStorageError {
+        let key =
+            format!("segment {} of {}-{}", self.segment.id, self.topic_partition.topic, self.topic_partition.partition);
+        RemoteStorageError::Corrupt { key, source: ObjectDecodeError::Chunk(reason.to_string()) }
     }
 }
 
@@ -58,12 +59,12 @@ impl Records {
 
     /// Returns the contiguous bytes that start at `position`, or an empty slice at the end.
     #[must_use]
-    pub fn piece(&self, mut position: usize) -> &[u8] {
-        for piece in &self.0 {
-            if let Some(rest) = piece.get(position..).filter(|rest| !rest.is_empty()) {
+    pub fn slice_at(&self, mut position: usize) -> &[u8] {
+        for slice in &self.0 {
+            if let Some(rest) = slice.get(position..).filter(|rest| !rest.is_empty()) {
                 return rest;
             }
-            position -= piece.len();
+            position -= slice.len();
         }
         &[]
     }
@@ -72,9 +73,9 @@ impl Records {
     #[must_use]
     pub fn read_at(&self, position: usize, buffer: &mut [u8]) -> usize {
         let (mut skip, mut filled) = (position, 0);
-        for piece in &self.0 {
-            let rest = piece.get(skip..).unwrap_or_default();
-            skip = skip.saturating_sub(piece.len());
+        for slice in &self.0 {
+            let rest = slice.get(skip..).unwrap_or_default();
+            skip = skip.saturating_sub(slice.len());
             let len = rest.len().min(buffer.len() - filled);
             buffer[filled..filled + len].copy_from_slice(&rest[..len]);
             filled += len;
@@ -105,26 +106,26 @@ enum SegmentPart {
 pub struct Reader {
     store: Arc<Store>,
     manifests: Cache<Uuid, Arc<Manifest>>,
-    pieces: Cache<(Uuid, SegmentPart), Bytes>,
+    part_cache: Cache<(Uuid, SegmentPart), Bytes>,
 }
 
 impl Reader {
     /// Creates a reader for `store`, with the cache size from its settings.
     #[must_use]
     pub fn new(store: Arc<Store>) -> Arc<Reader> {
-        let pieces = Cache::new(store.settings().cache_bytes);
-        Arc::new(Reader { store, manifests: Cache::new(MANIFESTS_MAX), pieces })
+        let part_cache = Cache::new(store.settings().cache_bytes);
+        Arc::new(Reader { store, manifests: Cache::new(MAX_CACHED_MANIFESTS), part_cache })
     }
 
     /// Returns the size of the cache in bytes.
     #[must_use]
     pub fn cached_bytes(&self) -> usize {
-        self.pieces.bytes()
+        self.part_cache.bytes()
     }
 
-    async fn manifest(&self, copied: &Copied) -> Result<Arc<Manifest>, Fault> {
-        let cell = self.manifests.slot(&copied.segment.id, 1);
-        let load = || async { self.store.manifest(&copied.place, &copied.segment).await.map(Arc::new) };
+    async fn manifest(&self, copied: &RemoteSegmentRef) -> Result<Arc<Manifest>, RemoteStorageError> {
+        let cell = self.manifests.get_or_insert(&copied.segment.id, 1);
+        let load = || async { self.store.manifest(&copied.topic_partition, &copied.segment).await.map(Arc::new) };
         cell.get_or_try_init(load).await.cloned()
     }
 
@@ -133,38 +134,53 @@ impl Reader {
     /// # Errors
     ///
     /// Fails if a request to the object store fails.
-    pub async fn index(&self, copied: &Copied, kind: IndexKind) -> Result<Bytes, Fault> {
+    pub async fn index(&self, copied: &RemoteSegmentRef, kind: IndexKind) -> Result<Bytes, RemoteStorageError> {
         let manifest = self.manifest(copied).await?;
         let Some(range) = manifest.index(kind) else { return Ok(Bytes::new()) };
         let len = range.end - range.start;
         if len > INDEX_BYTES_MAX {
-            return Err(copied.damaged(format!("invalid index size: {len} bytes")));
+            return Err(copied.corruption_error(format!("invalid index size: {len} bytes")));
         }
         let cell = self
-            .pieces
-            .slot(&(copied.segment.id, SegmentPart::Index(kind)), usize::try_from(len).unwrap_or(usize::MAX));
-        cell.get_or_try_init(|| self.store.part(copied.of(), &manifest, layout::INDEXES, range)).await.cloned()
+            .part_cache
+            .get_or_insert(&(copied.segment.id, SegmentPart::Index(kind)), usize::try_from(len).unwrap_or(usize::MAX));
+        cell.get_or_try_init(|| self.store.fetch_part(copied.as_parts(), &manifest, layout::INDEXES, range))
+            .await
+            .cloned()
     }
 
-    async fn chunk(&self, copied: &Copied, manifest: &Manifest, at: u64) -> Result<Bytes, Fault> {
-        let cell = self.pieces.slot(&(copied.segment.id, SegmentPart::Chunk(at)), chunk_len(manifest, at));
+    async fn chunk(
+        &self,
+        copied: &RemoteSegmentRef,
+        manifest: &Manifest,
+        at: u64,
+    ) -> Result<Bytes, RemoteStorageError> {
+        let cell = self.part_cache.get_or_insert(&(copied.segment.id, SegmentPart::Chunk(at)), chunk_len(manifest, at));
         cell.get_or_try_init(|| self.load_chunk(copied, manifest, at)).await.cloned()
     }
 
-    async fn load_chunk(&self, copied: &Copied, manifest: &Manifest, at: u64) -> Result<Bytes, Fault> {
-        let stored = self.store.part(copied.of(), manifest, layout::LOG, manifest.chunks.stored(at)).await?;
+    async fn load_chunk(
+        &self,
+        copied: &RemoteSegmentRef,
+        manifest: &Manifest,
+        at: u64,
+    ) -> Result<Bytes, RemoteStorageError> {
+        let stored =
+            self.store.fetch_part(copied.as_parts(), manifest, layout::LOG, manifest.chunks.stored(at)).await?;
         if !manifest.is_compressed {
             return Ok(stored);
         }
-        layout::open_chunk(&stored, chunk_len(manifest, at)).map(Bytes::from).map_err(|error| copied.damaged(error))
+        layout::open_chunk(&stored, chunk_len(manifest, at))
+            .map(Bytes::from)
+            .map_err(|error| copied.corruption_error(error))
     }
 
     /// Prefetches the chunks after `last`, up to the configured size and as far as the cache has room.
-    fn read_ahead(self: &Arc<Self>, copied: &Copied, manifest: &Arc<Manifest>, last: u64) {
-        let ahead = self.store.settings().read_ahead_bytes.div_ceil(manifest.chunks.chunk_bytes);
-        for at in (last + 1..manifest.chunks.count()).take(usize::try_from(ahead).unwrap_or(0)) {
+    fn read_ahead(self: &Arc<Self>, copied: &RemoteSegmentRef, manifest: &Arc<Manifest>, last: u64) {
+        let prefetch_count = self.store.settings().read_ahead_bytes.div_ceil(manifest.chunks.chunk_bytes);
+        for at in (last + 1..manifest.chunks.count()).take(usize::try_from(prefetch_count).unwrap_or(0)) {
             let key = (copied.segment.id, SegmentPart::Chunk(at));
-            let Some(cell) = self.pieces.slot_ahead(&key, chunk_len(manifest, at)) else { continue };
+            let Some(cell) = self.part_cache.reserve_for_prefetch(&key, chunk_len(manifest, at)) else { continue };
             let (reader, copied, manifest) = (Arc::clone(self), copied.clone(), Arc::clone(manifest));
             tokio::spawn(async move {
                 if let Err(error) = cell.get_or_try_init(|| reader.load_chunk(&copied, &manifest, at)).await {
@@ -176,16 +192,23 @@ impl Reader {
 
     /// Marks the chunks of the reader's previous fetch as spent. Keeps those of this fetch unless the segment ends,
     /// because the next fetch may start with a batch that is partial here.
-    fn spend(&self, copied: &Copied, manifest: &Manifest, read: Range<u64>) {
+    fn mark_consumed(&self, copied: &RemoteSegmentRef, manifest: &Manifest, read: Range<u64>) {
         let chunks = &manifest.chunks;
-        let first = chunks.at(read.start.saturating_sub(read.end - read.start)).saturating_sub(1);
-        let end = if read.end == chunks.file_bytes { chunks.count() } else { chunks.at(read.start) };
-        (first..end)
-            .for_each(|at| self.pieces.lower(&(copied.segment.id, SegmentPart::Chunk(at)), EvictionPriority::Spent));
+        let first = chunks.chunk_at(read.start.saturating_sub(read.end - read.start)).saturating_sub(1);
+        let end = if read.end == chunks.file_bytes { chunks.count() } else { chunks.chunk_at(read.start) };
+        (first..end).for_each(|at| {
+            self.part_cache.lower_priority(&(copied.segment.id, SegmentPart::Chunk(at)), EvictionPriority::Consumed)
+        });
     }
 
     /// Reads `len` bytes of the segment file, or fewer at its end.
-    async fn bytes(&self, copied: &Copied, manifest: &Manifest, position: u64, len: usize) -> Result<Records, Fault> {
+    async fn bytes(
+        &self,
+        copied: &RemoteSegmentRef,
+        manifest: &Manifest,
+        position: u64,
+        len: usize,
+    ) -> Result<Records, RemoteStorageError> {
         let mut records = Records::default();
         self.append(copied, manifest, position, len, &mut records).await.map(|()| records)
     }
@@ -194,25 +217,26 @@ impl Reader {
     /// failed chunk.
     async fn append(
         &self,
-        copied: &Copied,
+        copied: &RemoteSegmentRef,
         manifest: &Manifest,
         position: u64,
         len: usize,
-        Records(pieces): &mut Records,
-    ) -> Result<(), Fault> {
+        Records(parts): &mut Records,
+    ) -> Result<(), RemoteStorageError> {
         let end = manifest.chunks.file_bytes.min(position.saturating_add(len as u64));
         let mut from = position;
         while from < end {
-            let at = manifest.chunks.at(from);
-            let part = manifest.chunks.part(at);
+            let at = manifest.chunks.chunk_at(from);
+            let part = manifest.chunks.original_range(at);
             let chunk = self.chunk(copied, manifest, at).await?;
             let to = end.min(part.end);
-            let piece = (from - part.start) as usize..(to - part.start) as usize;
+            let slice = (from - part.start) as usize..(to - part.start) as usize;
             // A slice keeps its whole chunk in memory for as long as the client takes to read it, so copy small ones.
-            let is_large = piece.len() * 2 > chunk.len();
-            pieces.push(if is_large { chunk.slice(piece) } else { Bytes::copy_from_slice(&chunk[piece]) });
+            let is_large = slice.len() * 2 > chunk.len();
+            parts.push(if is_large { chunk.slice(slice) } else { Bytes::copy_from_slice(&chunk[slice]) });
             if to == part.end {
-                self.pieces.lower(&(copied.segment.id, SegmentPart::Chunk(at)), EvictionPriority::Passed);
+                self.part_cache
+                    .lower_priority(&(copied.segment.id, SegmentPart::Chunk(at)), EvictionPriority::ReadToEnd);
             }
             from = to;
         }
@@ -221,23 +245,28 @@ impl Reader {
 
     /// Reads the batch header at `position` and checks that the batch ends within the segment. Returns `None` at the
     /// end of the segment.
-    async fn header(&self, copied: &Copied, manifest: &Manifest, position: u64) -> Result<Option<BatchHeader>, Fault> {
+    async fn header(
+        &self,
+        copied: &RemoteSegmentRef,
+        manifest: &Manifest,
+        position: u64,
+    ) -> Result<Option<BatchHeader>, RemoteStorageError> {
         if position >= manifest.chunks.file_bytes {
             return Ok(None);
         }
         let mut raw = [0; BATCH_OVERHEAD];
         let read = self.bytes(copied, manifest, position, raw.len()).await?.read_at(0, &mut raw);
-        let header = BatchHeader::parse(&raw[..read]).map_err(|error| copied.damaged(error))?;
+        let header = BatchHeader::parse(&raw[..read]).map_err(|error| copied.corruption_error(error))?;
         if position + header.size as u64 > manifest.chunks.file_bytes {
-            return Err(copied.damaged("its last batch is cut off"));
+            return Err(copied.corruption_error("its last batch is cut off"));
         }
         Ok(Some(header))
     }
 
     /// Returns a position from which a scan finds the record at `offset`.
-    async fn position_before(&self, copied: &Copied, offset: Offset) -> Result<u64, Fault> {
+    async fn position_before(&self, copied: &RemoteSegmentRef, offset: Offset) -> Result<u64, RemoteStorageError> {
         let index = self.index(copied, IndexKind::Offsets).await?;
-        let relative = offset.0.saturating_sub(copied.segment.first.0);
+        let relative = offset.0.saturating_sub(copied.segment.first_offset.0);
         let (entries, _) = index.as_chunks::<8>();
         let int = |bytes: &[u8]| bytes.iter().fold(0_i64, |number, byte| (number << 8) | i64::from(*byte));
         let after = entries.partition_point(|entry| int(&entry[..4]) <= relative);
@@ -252,16 +281,17 @@ impl Reader {
     /// Fails on an object store error or corruption within the first batch. A later failure only shortens the result.
     pub async fn read(
         self: &Arc<Self>,
-        copied: &Copied,
+        copied: &RemoteSegmentRef,
         from: Offset,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Result<Records, Fault> {
+    ) -> Result<Records, RemoteStorageError> {
         let manifest = self.manifest(copied).await?;
         let mut position = self.position_before(copied, from).await?;
         let first = loop {
             let header = self.header(copied, &manifest, position).await?;
-            let header = header.ok_or_else(|| copied.damaged(format!("it lacks the record at offset {from}")))?;
+            let header =
+                header.ok_or_else(|| copied.corruption_error(format!("it lacks the record at offset {from}")))?;
             if header.last_offset() >= from {
                 break header;
             }
@@ -273,13 +303,13 @@ impl Reader {
         }
         let mut records = Records::default();
         match self.append(copied, &manifest, position, len, &mut records).await {
-            Err(fault) if records.len() < first.size => return Err(fault),
-            Err(fault) => tracing::debug!(%fault, "remote read ended early; the next read retries the chunk"),
+            Err(error) if records.len() < first.size => return Err(error),
+            Err(error) => tracing::debug!(%error, "remote read ended early; the next read retries the chunk"),
             Ok(()) => {}
         }
         let last = (position + records.len() as u64).saturating_sub(1);
-        self.spend(copied, &manifest, position..position + records.len() as u64);
-        self.read_ahead(copied, &manifest, manifest.chunks.at(last));
+        self.mark_consumed(copied, &manifest, position..position + records.len() as u64);
+        self.read_ahead(copied, &manifest, manifest.chunks.chunk_at(last));
         Ok(records)
     }
 
@@ -290,25 +320,25 @@ impl Reader {
     /// Fails on an object store error or corruption. A record larger than `record_bytes_max` counts as corruption.
     pub async fn find_time(
         &self,
-        copied: &Copied,
+        copied: &RemoteSegmentRef,
         time: Timestamp,
         from: Offset,
         record_bytes_max: usize,
-    ) -> Result<Option<TimestampLookupResult>, Fault> {
+    ) -> Result<Option<TimestampLookupResult>, RemoteStorageError> {
         let manifest = self.manifest(copied).await?;
-        let times = self.index(copied, IndexKind::Times).await?;
+        let times = self.index(copied, IndexKind::Timestamp).await?;
         let (entries, _) = times.as_chunks::<12>();
         let long = |bytes: &[u8]| bytes.iter().fold(0_i64, |number, byte| (number << 8) | i64::from(*byte));
         let after = entries.partition_point(|entry| long(&entry[..8]) < time.0);
         let before = after.checked_sub(1).map_or(0, |at| long(&entries[at][8..]));
-        let start = from.max(Offset(copied.segment.first.0 + before));
+        let start = from.max(Offset(copied.segment.first_offset.0 + before));
         let mut position = self.position_before(copied, start).await?;
         while let Some(header) = self.header(copied, &manifest, position).await? {
             if header.max_timestamp >= time && header.last_offset() >= from {
                 let mut batch = vec![0; header.size];
                 let read = self.bytes(copied, &manifest, position, header.size).await?.read_at(0, &mut batch);
-                let found = first_at(&batch[..read], time, from, record_bytes_max);
-                if let Some(found) = found.map_err(|error| copied.damaged(error))? {
+                let found = find_record_by_timestamp(&batch[..read], time, from, record_bytes_max);
+                if let Some(found) = found.map_err(|error| copied.corruption_error(error))? {
                     return Ok(Some(found));
                 }
             }
@@ -325,16 +355,16 @@ impl Reader {
     /// Fails if a request to the object store fails.
     pub async fn aborted(
         &self,
-        copied: &Copied,
+        copied: &RemoteSegmentRef,
         from: Offset,
         upper: Offset,
         found: &mut Vec<TxnEntry>,
-    ) -> Result<bool, Fault> {
+    ) -> Result<bool, RemoteStorageError> {
         if !copied.segment.has_aborted {
             return Ok(false);
         }
         let index = self.index(copied, IndexKind::Aborted).await?;
-        for entry in TxnEntry::all(&index) {
+        for entry in TxnEntry::parse_all(&index) {
             if entry.last_offset >= from && entry.first_offset < upper {
                 found.push(entry);
             }
@@ -347,12 +377,12 @@ impl Reader {
 }
 
 fn chunk_len(manifest: &Manifest, at: u64) -> usize {
-    let part = manifest.chunks.part(at);
+    let part = manifest.chunks.original_range(at);
     usize::try_from(part.end - part.start).unwrap_or(usize::MAX)
 }
 
 /// Returns the first record of a batch with a timestamp at or after `time` and an offset at or after `from`.
-fn first_at(
+fn find_record_by_timestamp(
     batch: &[u8],
     time: Timestamp,
     from: Offset,
@@ -365,7 +395,7 @@ fn first_at(
         return Ok(Some(TimestampLookupResult { timestamp: header.max_timestamp, offset: header.base_offset, epoch }));
     }
     let mut found = None;
-    view.for_each_time(&mut Scratch::default(), record_bytes_max, |timestamp, offset| {
+    view.for_each_timestamp(&mut Scratch::default(), record_bytes_max, |timestamp, offset| {
         if timestamp >= time && offset >= from {
             found = Some(TimestampLookupResult { timestamp, offset, epoch });
             return ControlFlow::Break(());

@@ -9,16 +9,16 @@ const CHUNK_BYTES: u64 = 4 << 20;
 /// Default `fetch.chunk.cache.size`.
 const CACHE_BYTES: usize = 48 << 20;
 /// Default `fetch.chunk.cache.prefetch.max.size`.
-const READ_AHEAD_BYTES: u64 = 8 << 20;
+const DEFAULT_READ_AHEAD_BYTES: u64 = 8 << 20;
 /// Default and minimum part size of a multipart upload. S3 accepts a part below the minimum only as the last one.
-const PART_BYTES: u64 = 8 << 20;
-const PART_BYTES_MIN: u64 = 5 << 20;
+const DEFAULT_PART_BYTES: u64 = 8 << 20;
+const MIN_PART_BYTES: u64 = 5 << 20;
 
 /// The type and location of an object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backend {
     /// A directory, which must be shared by all nodes of the cluster.
-    Folder(PathBuf),
+    FileSystem(PathBuf),
     /// Amazon S3 or a compatible service.
     S3 {
         /// The bucket.
@@ -43,7 +43,7 @@ pub enum Backend {
         /// The account key. If both this and the SAS token are absent, the default credential sources are used.
         key: Option<Secret>,
         /// A SAS token.
-        sas: Option<Secret>,
+        sas_token: Option<Secret>,
         /// Custom endpoint URL, for a service other than Azure.
         endpoint: Option<String>,
     },
@@ -62,7 +62,7 @@ pub enum Backend {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GoogleCredentials {
     /// The default sources: the environment, the file written by Google's tools, or the instance.
-    Usual,
+    ApplicationDefault,
     /// A service account key, or a JSON object with an `access_token`.
     Json(Secret),
     /// A file that contains a service account key or an access token.
@@ -75,7 +75,7 @@ pub struct EncryptionSettings {
     /// ID of the key pair for new uploads, or `None` if they are not encrypted.
     pub active: Option<String>,
     /// All key pairs of this node, including those needed to read older segments.
-    pub pairs: Vec<KeyFiles>,
+    pub key_pairs: Vec<KeyFiles>,
 }
 
 /// The PEM files of an RSA key pair.
@@ -84,9 +84,9 @@ pub struct KeyFiles {
     /// The key pair ID, which manifests refer to.
     pub id: String,
     /// Path of the public key, in X.509 format.
-    pub public: PathBuf,
+    pub public_key_path: PathBuf,
     /// Path of the private key, in PKCS#8 format.
-    pub private: PathBuf,
+    pub private_key_path: PathBuf,
 }
 
 /// A string that is redacted in debug output.
@@ -109,9 +109,9 @@ pub struct StoreSettings {
     /// `chunk.size`.
     pub chunk_bytes: u64,
     /// `compression.enabled`.
-    pub compresses: bool,
+    pub compression_enabled: bool,
     /// `compression.heuristic.enabled`: skips compression if the producer has already compressed the records.
-    pub only_plain: bool,
+    pub skip_if_compressed: bool,
     /// `storage.s3.multipart.upload.part.size`, or the equivalent config of another backend.
     pub part_bytes: u64,
     /// `encryption.enabled` and the key pairs.
@@ -125,17 +125,17 @@ pub struct StoreSettings {
 impl StoreSettings {
     /// Returns the default settings for a directory backend.
     #[must_use]
-    pub fn folder(path: impl Into<PathBuf>) -> StoreSettings {
+    pub fn for_dir(path: impl Into<PathBuf>) -> StoreSettings {
         StoreSettings {
-            backend: Backend::Folder(path.into()),
+            backend: Backend::FileSystem(path.into()),
             prefix: String::new(),
             chunk_bytes: CHUNK_BYTES,
-            compresses: false,
-            only_plain: false,
-            part_bytes: PART_BYTES,
+            compression_enabled: false,
+            skip_if_compressed: false,
+            part_bytes: DEFAULT_PART_BYTES,
             encryption: None,
             cache_bytes: CACHE_BYTES,
-            read_ahead_bytes: READ_AHEAD_BYTES,
+            read_ahead_bytes: DEFAULT_READ_AHEAD_BYTES,
         }
     }
 
@@ -154,7 +154,7 @@ impl StoreSettings {
         let part_config = match &backend {
             Backend::Azure { .. } => "storage.azure.upload.block.size",
             Backend::Google { .. } => "storage.gcs.resumable.upload.chunk.size",
-            Backend::Folder(_) | Backend::S3 { .. } => "storage.s3.multipart.upload.part.size",
+            Backend::FileSystem(_) | Backend::S3 { .. } => "storage.s3.multipart.upload.part.size",
         };
         let number = |name: &str, default: u64, least: u64| match value(name) {
             None => Ok(default),
@@ -174,19 +174,19 @@ impl StoreSettings {
             backend,
             prefix: value("key.prefix").unwrap_or_default(),
             chunk_bytes: number("chunk.size", CHUNK_BYTES, 1)?,
-            compresses: is_true(&value, "compression.enabled")?,
-            only_plain: is_true(&value, "compression.heuristic.enabled")?,
-            part_bytes: number(part_config, PART_BYTES, PART_BYTES_MIN)?,
+            compression_enabled: parse_bool(&value, "compression.enabled")?,
+            skip_if_compressed: parse_bool(&value, "compression.heuristic.enabled")?,
+            part_bytes: number(part_config, DEFAULT_PART_BYTES, MIN_PART_BYTES)?,
             encryption: encryption(&value)?,
             cache_bytes,
-            read_ahead_bytes: number("fetch.chunk.cache.prefetch.max.size", READ_AHEAD_BYTES, 0)?,
+            read_ahead_bytes: number("fetch.chunk.cache.prefetch.max.size", DEFAULT_READ_AHEAD_BYTES, 0)?,
         })
     }
 }
 
 type Value<'v> = dyn Fn(&str) -> Option<String> + 'v;
 
-fn is_true(value: &Value<'_>, name: &str) -> Result<bool, ConfigError> {
+fn parse_bool(value: &Value<'_>, name: &str) -> Result<bool, ConfigError> {
     match value(name).map(|text| text.to_ascii_lowercase()).as_deref() {
         None | Some("false") => Ok(false),
         Some("true") => Ok(true),
@@ -199,7 +199,7 @@ fn backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
         |name: &str| value(name).ok_or_else(|| format!("{name} is required: there is no remote store without it"));
     let class = needed("storage.backend.class")?;
     match class.rsplit('.').next().unwrap_or_default() {
-        "FileSystemStorage" => Ok(Backend::Folder(needed("storage.root")?.into())),
+        "FileSystemStorage" => Ok(Backend::FileSystem(needed("storage.root")?.into())),
         "S3Storage" => {
             let key = match (value("storage.aws.access.key.id"), value("storage.aws.secret.access.key")) {
                 (Some(id), Some(secret)) => Some((id, Secret(secret))),
@@ -210,18 +210,18 @@ fn backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
                 bucket: needed("storage.s3.bucket.name")?,
                 region: value("storage.s3.region"),
                 endpoint: value("storage.s3.endpoint.url"),
-                path_style: is_true(value, "storage.s3.path.style.access.enabled")?,
+                path_style: parse_bool(value, "storage.s3.path.style.access.enabled")?,
                 key,
                 token: value("storage.aws.session.token").map(Secret),
             })
         }
-        "AzureBlobStorage" => azure(value),
+        "AzureBlobStorage" => parse_azure(value),
         "GcsStorage" => {
             let [json, path] = ["storage.gcs.credentials.json", "storage.gcs.credentials.path"].map(value);
-            let credentials = match (json, path, is_true(value, "storage.gcs.credentials.default")?) {
+            let credentials = match (json, path, parse_bool(value, "storage.gcs.credentials.default")?) {
                 (Some(json), None, false) => GoogleCredentials::Json(Secret(json)),
                 (None, Some(path), false) => GoogleCredentials::File(path.into()),
-                (None, None, _) => GoogleCredentials::Usual,
+                (None, None, _) => GoogleCredentials::ApplicationDefault,
                 _ => return Err("only one of storage.gcs.credentials.json, .path and .default can be set".into()),
             };
             let bucket = needed("storage.gcs.bucket.name")?;
@@ -233,15 +233,15 @@ fn backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
     }
 }
 
-fn azure(value: &Value<'_>) -> Result<Backend, ConfigError> {
+fn parse_azure(value: &Value<'_>) -> Result<Backend, ConfigError> {
     let container = value("storage.azure.container.name")
         .ok_or("storage.azure.container.name is missing: without it there is no store")?;
     let [mut account, mut key, mut endpoint, mut sas] = ["account.name", "account.key", "endpoint.url", "sas.token"]
         .map(|name| value(&format!("storage.azure.{name}")));
     if let Some(connection) = value("storage.azure.connection.string") {
         if account.is_some() || key.is_some() || endpoint.is_some() {
-            let why = "it already specifies the account, key and endpoint";
-            return Err(format!("storage.azure.connection.string stands alone: {why}").into());
+            let reason = "it already specifies the account, key and endpoint";
+            return Err(format!("storage.azure.connection.string stands alone: {reason}").into());
         }
         let part = |name: &str| {
             let parts = connection.split(';').filter_map(|part| part.split_once('='));
@@ -250,30 +250,34 @@ fn azure(value: &Value<'_>) -> Result<Backend, ConfigError> {
         (account, key, endpoint) = (part("AccountName"), part("AccountKey"), part("BlobEndpoint"));
         sas = part("SharedAccessSignature").or(sas);
     }
-    Ok(Backend::Azure { container, account, key: key.map(Secret), sas: sas.map(Secret), endpoint })
+    Ok(Backend::Azure { container, account, key: key.map(Secret), sas_token: sas.map(Secret), endpoint })
 }
 
 /// Parses the key pairs. They can be configured without `encryption.enabled`, to read segments that were encrypted
 /// earlier.
 fn encryption(value: &Value<'_>) -> Result<Option<EncryptionSettings>, ConfigError> {
-    let is_on = is_true(value, "encryption.enabled")?;
+    let is_on = parse_bool(value, "encryption.enabled")?;
     let ids = value("encryption.key.pairs").unwrap_or_default();
     let ids: Vec<&str> = ids.split(',').map(str::trim).filter(|id| !id.is_empty()).collect();
     let file = |id: &str, which: &str| {
         let name = format!("encryption.key.pairs.{id}.{which}.key.file");
         value(&name).map(PathBuf::from).ok_or_else(|| format!("{name} is missing: set it to the path of the key file"))
     };
-    let pairs = ids
-        .iter()
-        .map(|id| Ok(KeyFiles { id: (*id).to_owned(), public: file(id, "public")?, private: file(id, "private")? }));
-    let pairs = pairs.collect::<Result<Vec<_>, ConfigError>>()?;
+    let key_pairs = ids.iter().map(|id| {
+        Ok(KeyFiles {
+            id: (*id).to_owned(),
+            public_key_path: file(id, "public")?,
+            private_key_path: file(id, "private")?,
+        })
+    });
+    let key_pairs = key_pairs.collect::<Result<Vec<_>, ConfigError>>()?;
     let active = match value("encryption.key.pair.id").filter(|_| is_on) {
         Some(id) if ids.contains(&id.as_str()) => Some(id),
         Some(id) => return Err(format!("encryption.key.pair.id={id} is none of encryption.key.pairs").into()),
         None if is_on => return Err("encryption.key.pair.id is missing: it says which key pair is used".into()),
         None => None,
     };
-    Ok((!pairs.is_empty()).then_some(EncryptionSettings { active, pairs }))
+    Ok((!key_pairs.is_empty()).then_some(EncryptionSettings { active, key_pairs }))
 }
 
 #[cfg(test)]
@@ -310,28 +314,28 @@ mod tests {
         let google =
             read("storage.backend.class=GcsStorage storage.gcs.bucket.name=b storage.gcs.credentials.path=/k").unwrap();
         assert!(matches!(google.backend, Backend::Google { credentials: super::GoogleCredentials::File(_), .. }));
-        let folder = read("storage.backend.class=FileSystemStorage storage.root=/tiers").unwrap();
-        assert_eq!(folder, StoreSettings::folder(Path::new("/tiers")));
+        let dir = read("storage.backend.class=FileSystemStorage storage.root=/tiers").unwrap();
+        assert_eq!(dir, StoreSettings::for_dir(Path::new("/tiers")));
     }
 
     #[test]
     fn invalid_config_error_names_the_config() {
-        let folder = "storage.backend.class=FileSystemStorage storage.root=/t";
+        let dir = "storage.backend.class=FileSystemStorage storage.root=/t";
         for (text, named) in [
             ("", "storage.backend.class"),
             ("storage.backend.class=a.B", "a.B"),
             ("storage.backend.class=S3Storage", "storage.s3.bucket.name"),
             ("storage.backend.class=S3Storage storage.s3.bucket.name=b storage.aws.access.key.id=i", "secret"),
-            (&format!("{folder} encryption.enabled=true"), "encryption.key.pair.id"),
-            (&format!("{folder} encryption.enabled=true encryption.key.pair.id=k"), "none of"),
-            (&format!("{folder} encryption.key.pairs=k"), "encryption.key.pairs.k.public.key.file"),
+            (&format!("{dir} encryption.enabled=true"), "encryption.key.pair.id"),
+            (&format!("{dir} encryption.enabled=true encryption.key.pair.id=k"), "none of"),
+            (&format!("{dir} encryption.key.pairs=k"), "encryption.key.pairs.k.public.key.file"),
             ("storage.backend.class=AzureBlobStorage", "storage.azure.container.name"),
             ("storage.backend.class=GcsStorage", "storage.gcs.bucket.name"),
-            (&format!("{folder} chunk.size=0"), "chunk.size"),
-            (&format!("{folder} compression.enabled=maybe"), "maybe"),
+            (&format!("{dir} chunk.size=0"), "chunk.size"),
+            (&format!("{dir} compression.enabled=maybe"), "maybe"),
         ] {
-            let why = read(text).unwrap_err();
-            assert!(why.contains(named), "{text}: {why}");
+            let reason = read(text).unwrap_err();
+            assert!(reason.contains(named), "{text}: {reason}");
         }
     }
 }

@@ -18,31 +18,31 @@ thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
 }
 /// Bytes currently allocated.
-static LIVE: AtomicI64 = AtomicI64::new(0);
+static LIVE_BYTES: AtomicI64 = AtomicI64::new(0);
 
 /// A wrapper around the system allocator that counts allocations.
 #[derive(Debug)]
-pub struct Counting;
+pub struct CountingAllocator;
 
 /// Returns the number of allocations and reallocations by this thread so far.
 #[must_use]
-pub fn of_this_thread() -> u64 {
+pub fn thread_allocations() -> u64 {
     ALLOCATIONS.get()
 }
 
 /// Returns the heap bytes currently allocated by all threads.
 #[must_use]
 pub fn live_bytes() -> i64 {
-    LIVE.load(Ordering::Relaxed)
+    LIVE_BYTES.load(Ordering::Relaxed)
 }
 
 /// Updates the live byte count. The casts cannot overflow, because no layout is larger than `isize::MAX`.
 fn count(more: usize, less: usize) {
-    LIVE.fetch_add(more as i64 - less as i64, Ordering::Relaxed);
+    LIVE_BYTES.fetch_add(more as i64 - less as i64, Ordering::Relaxed);
 }
 
 // SAFETY: every call is forwarded to the system allocator with the same arguments, and the counters do not allocate.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         count(layout.size(), 0);

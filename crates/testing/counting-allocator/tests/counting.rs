@@ -4,35 +4,35 @@
 use std::hint::black_box;
 
 #[global_allocator]
-static ALLOCATOR: thalweg_counting_allocator::Counting = thalweg_counting_allocator::Counting;
+static ALLOCATOR: thalweg_counting_allocator::CountingAllocator = thalweg_counting_allocator::CountingAllocator;
 
 const BYTES: usize = 1 << 24;
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "another thread's allocations are told apart")]
 fn counts_allocations_per_thread_and_live_bytes() {
-    let (calls, live) = (thalweg_counting_allocator::of_this_thread(), thalweg_counting_allocator::live_bytes());
+    let (calls, live) = (thalweg_counting_allocator::thread_allocations(), thalweg_counting_allocator::live_bytes());
     let mut bytes: Vec<u8> = black_box(Vec::with_capacity(BYTES));
-    assert_eq!(thalweg_counting_allocator::of_this_thread() - calls, 1);
-    assert_held(live, BYTES);
+    assert_eq!(thalweg_counting_allocator::thread_allocations() - calls, 1);
+    assert_live_bytes_delta(live, BYTES);
     bytes.reserve_exact(2 * BYTES);
     black_box(&mut bytes);
-    assert_eq!(thalweg_counting_allocator::of_this_thread() - calls, 2, "a block that grows");
-    assert_held(live, 2 * BYTES);
+    assert_eq!(thalweg_counting_allocator::thread_allocations() - calls, 2, "a block that grows");
+    assert_live_bytes_delta(live, 2 * BYTES);
     drop(bytes);
-    assert_eq!(thalweg_counting_allocator::of_this_thread() - calls, 2, "freeing is none");
-    assert_held(live, 0);
-    let calls = thalweg_counting_allocator::of_this_thread();
+    assert_eq!(thalweg_counting_allocator::thread_allocations() - calls, 2, "freeing is none");
+    assert_live_bytes_delta(live, 0);
+    let calls = thalweg_counting_allocator::thread_allocations();
     let many = || (0..1_000).map(|_| black_box(vec![7_u8; BYTES / 1_000])).collect::<Vec<_>>();
     let held = std::thread::spawn(many).join();
-    assert!(thalweg_counting_allocator::of_this_thread() - calls < 100, "those of another thread are its own");
-    assert_held(live, BYTES);
+    assert!(thalweg_counting_allocator::thread_allocations() - calls < 100, "those of another thread are its own");
+    assert_live_bytes_delta(live, BYTES);
     drop(held);
 }
 
 /// Asserts the change in live bytes, with a tolerance for memory held by the test's own threads.
 #[track_caller]
-fn assert_held(before: i64, bytes: usize) {
+fn assert_live_bytes_delta(before: i64, bytes: usize) {
     let held = thalweg_counting_allocator::live_bytes() - before;
     let bytes = i64::try_from(bytes).expect("a length");
     assert!((held - bytes).abs() < 1 << 20, "{held} bytes are held, not {bytes}");

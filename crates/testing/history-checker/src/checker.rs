@@ -12,26 +12,26 @@
 //!   each input record exactly once.
 
 mod commits;
-mod ends;
+mod end_offsets;
 mod logs;
-mod placed;
 mod topics;
 pub(crate) mod transactions;
+mod uniqueness;
 
-use crate::events::{Acks, Event, Outcome, Span, Tick};
+use crate::events::{Acks, Event, ProduceOutcome, Span, Tick};
 use std::fmt;
 
 /// The kinds of anomalies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum AnomalyKind {
     /// An acknowledged record is missing.
-    Lost,
+    LostWrite,
     /// A record that a consumer has seen is now missing.
-    Vanished,
+    LostAfterRead,
     /// An offset held different records at different times.
-    Changed,
+    InconsistentOffset,
     /// A record that no producer wrote, or that was altered.
-    Foreign,
+    UnexpectedRecord,
     /// A record is present more than once.
     Duplicate,
     /// A producer's records are not in the order in which it sent them.
@@ -41,51 +41,51 @@ pub enum Kind {
     /// An idempotent producer's first records in the partition are missing although a later one is present.
     FirstSkipped,
     /// A record is not at its acknowledged offset.
-    Moved,
+    WrongOffset,
     /// An offset has no record.
-    Hole,
+    OffsetGap,
     /// A consumer received a record above the high watermark.
     BeyondHighWatermark,
     /// A log end offset decreased, or is below an acknowledged offset.
-    EndRegressed,
+    EndOffsetRegressed,
     /// A group's committed offset decreased, or an acknowledged commit was lost.
     CommitRegressed,
     /// A group's committed offset is one that no client committed.
-    CommitForeign,
+    UnexpectedCommit,
     /// A created topic is missing.
     TopicLost,
     /// A topic exists although it was deleted or never created.
-    TopicForeign,
+    UnexpectedTopic,
     /// A valid client request was rejected.
-    Refused,
+    UnexpectedError,
     /// A `read_committed` consumer received a record of an aborted transaction.
     AbortedRead,
     /// Only some records of a transaction are visible.
-    Torn,
+    PartialTransaction,
 }
 
 /// One detected anomaly.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Anomaly {
     /// The kind of anomaly.
-    pub kind: Kind,
+    pub kind: AnomalyKind,
     /// A description of where and how it occurred.
-    pub what: String,
+    pub description: String,
 }
 
 impl fmt::Display for Anomaly {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(to, "{:?}: {}", self.kind, self.what)
+        write!(to, "{:?}: {}", self.kind, self.description)
     }
 }
 
 /// The result of a check: the anomalies found, and statistics about the history.
 #[derive(Debug, Default)]
-pub struct Verdict {
-    /// The anomalies found. Beyond [`ANOMALIES_MAX`] of one kind, they are only counted.
+pub struct CheckReport {
+    /// The anomalies found. Beyond [`MAX_ANOMALIES_PER_KIND`] of one kind, they are only counted.
     pub anomalies: Vec<Anomaly>,
     /// Total number of anomalies omitted from the list.
-    pub left_out: usize,
+    pub omitted_anomalies: usize,
     /// Number of records acknowledged with `acks=all`.
     pub acked_all: u64,
     /// Number of records acknowledged with `acks=1`.
@@ -95,56 +95,56 @@ pub struct Verdict {
     /// Number of duplicated records.
     pub duplicated: u64,
     /// Number of `acks=1` records lost in a power loss, which is allowed.
-    pub given_up: u64,
+    pub allowed_losses: u64,
     /// Number of acknowledged offset commits.
     pub commits: u64,
 }
 
 /// Maximum number of anomalies of one kind that are reported individually.
-const ANOMALIES_MAX: usize = 5;
+const MAX_ANOMALIES_PER_KIND: usize = 5;
 
-impl Verdict {
-    fn add(&mut self, kind: Kind, what: impl FnOnce() -> String) {
-        if self.anomalies.iter().filter(|anomaly| anomaly.kind == kind).count() < ANOMALIES_MAX {
-            self.anomalies.push(Anomaly { kind, what: what() });
+impl CheckReport {
+    fn add(&mut self, kind: AnomalyKind, description: impl FnOnce() -> String) {
+        if self.anomalies.iter().filter(|anomaly| anomaly.kind == kind).count() < MAX_ANOMALIES_PER_KIND {
+            self.anomalies.push(Anomaly { kind, description: description() });
         } else {
-            self.left_out += 1;
+            self.omitted_anomalies += 1;
         }
     }
 
     /// Returns whether an anomaly of this kind was found.
-    pub fn has(&self, kind: Kind) -> bool {
+    pub fn has(&self, kind: AnomalyKind) -> bool {
         self.anomalies.iter().any(|anomaly| anomaly.kind == kind)
     }
 }
 
 /// Checks the history of a single node.
-pub fn check(history: &[Event]) -> Verdict {
-    judge(history, false)
+pub fn check(history: &[Event]) -> CheckReport {
+    check_history(history, false)
 }
 
 /// Checks the history of a cluster. Here a fetch may report a lower high watermark than an earlier one, because a new
 /// leader learns it from its followers and a deposed leader keeps responding until it learns of the change.
-pub fn check_cluster(history: &[Event]) -> Verdict {
-    judge(history, true)
+pub fn check_cluster(history: &[Event]) -> CheckReport {
+    check_history(history, true)
 }
 
-fn judge(history: &[Event], is_cluster: bool) -> Verdict {
-    let mut verdict = Verdict::default();
-    let history = &before_cuts(history);
-    count(history, &mut verdict);
-    placed::check(history, &mut verdict);
-    logs::check(history, &mut verdict);
-    ends::check(history, is_cluster, &mut verdict);
-    commits::check(history, &mut verdict);
-    topics::check(history, &mut verdict);
+fn check_history(history: &[Event], is_cluster: bool) -> CheckReport {
+    let mut report = CheckReport::default();
+    let history = &drop_power_loss_responses(history);
+    count(history, &mut report);
+    uniqueness::check(history, &mut report);
+    logs::check(history, &mut report);
+    end_offsets::check(history, is_cluster, &mut report);
+    commits::check(history, &mut report);
+    topics::check(history, &mut report);
     for event in history {
-        if let Event::Refused { partition, what, .. } = event {
-            verdict.add(Kind::Refused, || format!("partition {partition}: {what}"));
+        if let Event::Rejected { partition, description, .. } = event {
+            report.add(AnomalyKind::UnexpectedError, || format!("partition {partition}: {description}"));
         }
     }
-    verdict.anomalies.sort();
-    verdict
+    report.anomalies.sort();
+    report
 }
 
 /// Returns the history without the responses received during a simulated power loss, which no real client would have
@@ -152,54 +152,59 @@ fn judge(history: &[Event], is_cluster: bool) -> Verdict {
 ///
 /// Such responses are unreliable: the system call that cuts the power takes a moment, and an `fdatasync` in progress
 /// may return 0 even though its blocks are then lost.
-fn before_cuts(history: &[Event]) -> Vec<Event> {
-    let cuts: Vec<Span> =
-        history.iter().filter_map(|event| if let Event::PowerCut(span) = event { Some(*span) } else { None }).collect();
-    let in_cut = |span: &Span| cuts.iter().any(|cut| cut.invoked < span.completed && span.completed < cut.completed);
+fn drop_power_loss_responses(history: &[Event]) -> Vec<Event> {
+    let power_losses: Vec<Span> = history
+        .iter()
+        .filter_map(|event| if let Event::PowerLoss(span) = event { Some(*span) } else { None })
+        .collect();
+    let in_power_loss =
+        |span: &Span| power_losses.iter().any(|loss| loss.invoked < span.completed && span.completed < loss.completed);
     let never = |span: &mut Span| span.completed = Tick::MAX;
-    let mut kept = Vec::with_capacity(history.len());
+    let mut retained = Vec::with_capacity(history.len());
     for event in history {
         let mut event = event.clone();
         match &mut event {
-            Event::Sent { span, outcome, .. } if in_cut(span) => {
+            Event::Produced { span, outcome, .. } if in_power_loss(span) => {
                 never(span);
-                *outcome = Outcome::Unknown;
+                *outcome = ProduceOutcome::Unknown;
             }
-            Event::Commit { span, acked, .. } | Event::Topic { span, acked, .. } if in_cut(span) => {
+            Event::Commit { span, acked, .. } | Event::Topic { span, acked, .. } if in_power_loss(span) => {
                 never(span);
                 *acked = false;
             }
             Event::Read { span, .. }
-            | Event::Latest { span, .. }
+            | Event::LatestOffset { span, .. }
             | Event::Committed { span, .. }
             | Event::Topics { span, .. }
-            | Event::Refused { span, .. }
-                if in_cut(span) =>
+            | Event::Rejected { span, .. }
+                if in_power_loss(span) =>
             {
                 continue;
             }
             _ => {}
         }
-        kept.push(event);
+        retained.push(event);
     }
-    kept
+    retained
 }
 
-fn count(history: &[Event], verdict: &mut Verdict) {
+fn count(history: &[Event], report: &mut CheckReport) {
     for event in history {
         match event {
-            Event::Sent { count, acks: Acks::All, outcome: Outcome::Acked { .. }, .. } => verdict.acked_all += count,
-            Event::Sent { count, acks: Acks::Leader, outcome: Outcome::Acked { .. }, .. } => {
-                verdict.acked_leader += count;
+            Event::Produced { count, acks: Acks::All, outcome: ProduceOutcome::Acked { .. }, .. } => {
+                report.acked_all += count
             }
-            Event::Commit { acked: true, .. } => verdict.commits += 1,
+            Event::Produced { count, acks: Acks::Leader, outcome: ProduceOutcome::Acked { .. }, .. } => {
+                report.acked_leader += count;
+            }
+            Event::Commit { acked: true, .. } => report.commits += 1,
             _ => {}
         }
     }
 }
 
 /// Returns the offset `n` records after `base`.
-fn after(base: i64, n: u64) -> i64 {
+fn offset_after(base: i64, n: u64) -> i64 {
     base.saturating_add(i64::try_from(n).unwrap_or(i64::MAX))
 }
 

@@ -13,15 +13,15 @@ pub struct Value {
 }
 
 /// The producer index for values that no test producer wrote.
-pub const FOREIGN: u32 = u32::MAX;
+pub const UNKNOWN_PRODUCER: u32 = u32::MAX;
 
 /// Consecutive records of one producer with consecutive counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Run {
+pub struct RecordRun {
     /// The offset of the first record.
     pub offset: i64,
     /// The value of the first record.
-    pub first: Value,
+    pub first_value: Value,
     /// The number of records.
     pub count: u64,
 }
@@ -51,7 +51,7 @@ pub enum Acks {
 
 /// The outcome of producing a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ProduceOutcome {
     /// The broker acknowledged the batch and returned its base offset.
     Acked {
         /// Offset of the first record.
@@ -64,21 +64,21 @@ pub enum Outcome {
 /// A client operation or an injected fault.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// A produced batch of `count` values starting at `first`. A batch with an unknown outcome may be recorded again
+    /// A produced batch of `count` values starting at `first_value`. A batch with an unknown outcome may be recorded again
     /// once it is acknowledged.
-    Sent {
+    Produced {
         /// The interval from the first send attempt to the response.
         span: Span,
         /// The destination partition.
         partition: i32,
         /// The first value in the batch.
-        first: Value,
+        first_value: Value,
         /// The number of values in the batch.
         count: u64,
         /// The requested acknowledgement level.
         acks: Acks,
         /// The outcome of the request.
-        outcome: Outcome,
+        outcome: ProduceOutcome,
     },
     /// A consumer's fetch.
     Read {
@@ -89,7 +89,7 @@ pub enum Event {
         /// The high watermark in the Fetch response.
         high_watermark: i64,
         /// The records that were read.
-        runs: Vec<Run>,
+        runs: Vec<RecordRun>,
     },
     /// The complete log of a partition, read while no producer was writing.
     Log {
@@ -102,10 +102,10 @@ pub enum Event {
         /// The log end offset (exclusive).
         end: i64,
         /// All records in the log.
-        runs: Vec<Run>,
+        runs: Vec<RecordRun>,
     },
     /// A ListOffsets request for the latest offset.
-    Latest {
+    LatestOffset {
         /// The interval of the request.
         span: Span,
         /// The queried partition.
@@ -156,16 +156,16 @@ pub enum Event {
         names: Vec<String>,
     },
     /// An error code that a correct node never returns to a well-behaved client.
-    Refused {
+    Rejected {
         /// The interval of the request.
         span: Span,
         /// The affected partition.
         partition: i32,
         /// The request type and the Kafka error code.
-        what: String,
+        description: String,
     },
     /// A simulated power loss in this interval: data that was not on disk at its start is lost. Responses received
     /// during the interval do not count as acknowledgements, because the node kept running without its disk, which
     /// cannot happen in a real power loss.
-    PowerCut(Span),
+    PowerLoss(Span),
 }

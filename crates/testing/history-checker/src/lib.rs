@@ -6,6 +6,8 @@
 mod checker;
 mod events;
 
-pub use checker::transactions::{ObservedTxnOutcome, Transaction, TransactionHistory, Visible, check_transactions};
-pub use checker::{Anomaly, Kind, Verdict, check, check_cluster};
-pub use events::{Acks, Event, FOREIGN, Outcome, Run, Span, Tick, Value};
+pub use checker::transactions::{
+    ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord, check_transactions,
+};
+pub use checker::{Anomaly, AnomalyKind, CheckReport, check, check_cluster};
+pub use events::{Acks, Event, ProduceOutcome, RecordRun, Span, Tick, UNKNOWN_PRODUCER, Value};

@@ -4,13 +4,13 @@
 //! Requests use the simulated network and timers use the simulated clock. State is stored in a real directory, because
 //! the library's database cannot use the simulated disk.
 
-mod witness;
+mod verifier;
 
-use crate::controls::Control;
-use crate::machine::FOR_CLIENTS;
+use crate::machine::CLIENT_PORT;
 use crate::machine::peers::{ProcessTransport, SimNetwork};
-use crate::model::Seen;
-use crate::options::{Options, RngSubsystem, generator};
+use crate::model::EventCounts;
+use crate::negative_controls::Control;
+use crate::options::{Options, RngSubsystem, subsystem_rng};
 use crate::trace::Trace;
 use client::{Client, ClientOptions};
 use std::cell::RefCell;
@@ -22,21 +22,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Waker};
 use std::time::Duration;
 use streams::dsl::StreamsBuilder;
-use streams::{App, GroupProtocol, Guarantee, Handle, StateOn};
+use streams::{App, GroupProtocol, Handle, ProcessingGuarantee, StateStorage};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
 use types::{SeededRng, Uuid};
-use witness::{COUNTS, STORE, WORDS, WordCountVerifier};
+use verifier::{COUNTS_TOPIC, STORE, WORDS_TOPIC, WordCountVerifier};
 
 const NAME: &str = "counter";
 const INSTANCES: usize = 2;
 /// The machine number of the first instance, higher than that of any node. The verifier uses the preceding number.
 const FIRST_MACHINE: usize = 20;
 /// The backoff between attempts to reach the cluster.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 fn count_words(builder: &StreamsBuilder) {
-    builder.stream::<String, String>(WORDS).group_by(|_, word| word.clone()).count(STORE).to_stream().to(COUNTS);
+    builder
+        .stream::<String, String>(WORDS_TOPIC)
+        .group_by(|_, word| word.clone())
+        .count(STORE)
+        .to_stream()
+        .to(COUNTS_TOPIC);
 }
 
 /// A simulated process and its result. Dropping it kills the process.
@@ -50,25 +55,25 @@ struct Process<T> {
 }
 
 impl<T: 'static> Process<T> {
-    /// Connects to the cluster, retrying until it responds, and then runs `program`.
+    /// Connects to the cluster, retrying until it responds, and then runs `main_fn`.
     fn start<F: Future<Output = T> + 'static>(
         between: &SimNetwork,
         machine: usize,
-        program: impl FnOnce(Client, watch::Receiver<bool>) -> F + 'static,
+        main_fn: impl FnOnce(Client, watch::Receiver<bool>) -> F + 'static,
     ) -> Process<T> {
         let (tasks, result, alive) = (LocalSet::new(), Rc::new(RefCell::new(None)), Arc::new(()));
         let mut options = ClientOptions::default();
-        options.channel.peers =
-            Some(Arc::new(ProcessTransport { way: between.program(machine), process: Arc::downgrade(&alive) }));
+        options.channel.peer_transport =
+            Some(Arc::new(ProcessTransport { inner: between.app_transport(machine), process: Arc::downgrade(&alive) }));
         let ((stop, stops), ended) = (watch::channel(false), Rc::clone(&result));
         tasks.spawn_local(async move {
             let client = loop {
-                match Client::connect(&format!("127.0.0.1:{FOR_CLIENTS}"), options.clone()).await {
+                match Client::connect(&format!("127.0.0.1:{CLIENT_PORT}"), options.clone()).await {
                     Ok(client) => break client,
-                    Err(_) => tokio::time::sleep(PAUSE).await,
+                    Err(_) => tokio::time::sleep(RETRY_BACKOFF).await,
                 }
             };
-            ended.replace(Some(program(client, stops).await));
+            ended.replace(Some(main_fn(client, stops).await));
         });
         Process { tasks, result, stop, _alive: alive }
     }
@@ -83,14 +88,14 @@ impl<T: 'static> Process<T> {
 /// A machine that the application runs on.
 struct Instance {
     process: Option<Process<Result<(), streams::Error>>>,
-    folder: PathBuf,
+    state_dir: PathBuf,
 }
 
 impl Drop for Instance {
     fn drop(&mut self) {
         self.process = None;
         // A leftover directory is harmless: later runs remove it first.
-        drop(std::fs::remove_dir_all(&self.folder));
+        drop(std::fs::remove_dir_all(&self.state_dir));
     }
 }
 
@@ -98,58 +103,58 @@ impl Instance {
     /// Creates a machine with an empty disk. Writes a seeded process ID, because the library would otherwise generate
     /// one from system randomness.
     fn new(rng: &mut SeededRng) -> Instance {
-        static MADE: AtomicU64 = AtomicU64::new(0);
-        let name = format!("thalweg-sim-{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
-        let folder = std::env::temp_dir().join(name);
-        drop(std::fs::remove_dir_all(&folder));
-        let own = folder.join(NAME).join("0");
-        let written = std::fs::create_dir_all(&own)
-            .and_then(|()| std::fs::write(own.join("process"), Uuid::random(rng).to_string()));
+        static NEXT_DIR_ID: AtomicU64 = AtomicU64::new(0);
+        let name = format!("thalweg-sim-{}-{}", std::process::id(), NEXT_DIR_ID.fetch_add(1, Ordering::Relaxed));
+        let state_dir = std::env::temp_dir().join(name);
+        drop(std::fs::remove_dir_all(&state_dir));
+        let instance_dir = state_dir.join(NAME).join("0");
+        let written = std::fs::create_dir_all(&instance_dir)
+            .and_then(|()| std::fs::write(instance_dir.join("process"), Uuid::random(rng).to_string()));
         written.expect("a temporary folder can be written");
-        Instance { process: None, folder }
+        Instance { process: None, state_dir }
     }
 }
 
 /// The application instances and the verifier that checks their results.
 pub(crate) struct Application {
     rng: SeededRng,
-    options: streams::Options,
+    options: streams::StreamsOptions,
     instances: Vec<Instance>,
     /// The handle of the instance that was started last.
     handle: Rc<RefCell<Option<Handle>>>,
-    witness: Process<Result<u64, String>>,
+    verifier: Process<Result<u64, String>>,
     has_topics: watch::Receiver<bool>,
     is_verified: bool,
 }
 
 impl Application {
     pub(crate) fn new(run: &Options, between: &SimNetwork) -> Application {
-        let mut rng = generator(run.seed, RngSubsystem::Application);
-        let mut options = streams::Options {
+        let mut rng = subsystem_rng(run.seed, RngSubsystem::Application);
+        let mut options = streams::StreamsOptions {
             commit_interval: Duration::from_millis(rng.below(300)),
             cache_entries_max: if rng.below(2) == 0 { 0 } else { 100 },
-            state_on: if rng.below(4) == 0 { StateOn::Disk } else { StateOn::Memory },
+            state_storage: if rng.below(4) == 0 { StateStorage::Disk } else { StateStorage::Memory },
             group_protocol: GroupProtocol::Streams,
-            answers_questions: true,
-            ..streams::Options::default()
+            serve_remote_queries: true,
+            ..streams::StreamsOptions::default()
         };
         if run.seed % 2 == 1 {
-            (options.group_protocol, options.standbys) = (GroupProtocol::Classic, rng.below(2) as usize);
+            (options.group_protocol, options.standby_replicas) = (GroupProtocol::Classic, rng.below(2) as usize);
             options.session_timeout = Duration::from_secs(3);
         }
-        if run.control == Some(Control::OffsetsCommittedApart) {
-            options.guarantee = Guarantee::AtLeastOnce;
+        if run.control == Some(Control::OffsetsCommittedSeparately) {
+            options.guarantee = ProcessingGuarantee::AtLeastOnce;
         }
-        let (handle, (made, has_topics)) = (Rc::default(), watch::channel(false));
+        let (handle, (topics_created, has_topics)) = (Rc::default(), watch::channel(false));
         let witness = WordCountVerifier {
             rng: SeededRng::new(rng.next_u64()),
             handle: Rc::clone(&handle),
-            has_topics: made,
+            has_topics: topics_created,
             expects_every_count: options.cache_entries_max == 0,
         };
         Application {
             instances: (0..INSTANCES).map(|_| Instance::new(&mut rng)).collect(),
-            witness: Process::start(between, FIRST_MACHINE - 1, |client, stop| witness.run(client, stop)),
+            verifier: Process::start(between, FIRST_MACHINE - 1, |client, stop| witness.run(client, stop)),
             rng,
             options,
             handle,
@@ -159,8 +164,12 @@ impl Application {
     }
 
     /// Polls all processes. Instances that have exited are restarted after a random delay.
-    pub(crate) async fn take_turn(&mut self, between: &mut SimNetwork, seen: &mut Seen) -> Result<(), String> {
-        if let Some(counted) = self.witness.poll() {
+    pub(crate) async fn poll_processes(
+        &mut self,
+        between: &mut SimNetwork,
+        seen: &mut EventCounts,
+    ) -> Result<(), String> {
+        if let Some(counted) = self.verifier.poll() {
             seen.counted += counted?;
             self.is_verified = true;
         }
@@ -168,7 +177,7 @@ impl Application {
             match self.instances[at].process.as_mut().map(Process::poll) {
                 None if *self.has_topics.borrow() && self.rng.below(50) == 0 => self.start(at, between),
                 None | Some(None) => {}
-                Some(Some(Err(error))) if !is_of_an_absent_cluster(&error) => {
+                Some(Some(Err(error))) if !is_cluster_unreachable(&error) => {
                     return Err(format!("an instance of the application has ended: {error}"));
                 }
                 Some(Some(_)) => self.kill(at, between),
@@ -180,46 +189,47 @@ impl Application {
     }
 
     fn start(&mut self, at: usize, between: &SimNetwork) {
-        let options = streams::Options { state_dir: self.instances[at].folder.clone(), ..self.options.clone() };
+        let options =
+            streams::StreamsOptions { state_dir: self.instances[at].state_dir.clone(), ..self.options.clone() };
         let app = App::new(NAME, count_words, options).expect("the topology is sound");
         self.handle.replace(Some(app.handle()));
-        let program = async |client, mut stop: watch::Receiver<bool>| {
-            app.run_beside_others(client, async { drop(stop.wait_for(|stop| *stop).await) }).await
+        let main_fn = async |client, mut stop: watch::Receiver<bool>| {
+            app.run_on_current_thread(client, async { drop(stop.wait_for(|stop| *stop).await) }).await
         };
-        self.instances[at].process = Some(Process::start(between, FIRST_MACHINE + at, program));
+        self.instances[at].process = Some(Process::start(between, FIRST_MACHINE + at, main_fn));
     }
 
     /// Kills an instance. Requests that it has already sent may still arrive.
     fn kill(&mut self, at: usize, between: &mut SimNetwork) {
         self.instances[at].process = None;
-        between.ended(FIRST_MACHINE + at, false);
+        between.on_process_exit(FIRST_MACHINE + at, false);
     }
 
     /// Picks a random instance and stops it gracefully, kills it, or replaces it with one on a new machine.
-    pub(crate) fn end_an_instance(&mut self, between: &mut SimNetwork, trace: &mut Trace) {
-        let (at, how) = (self.rng.below(INSTANCES as u64) as usize, self.rng.below(6));
-        trace.note("end of an instance", [at as i64, how.cast_signed(), 0, 0]);
+    pub(crate) fn stop_random_instance(&mut self, between: &mut SimNetwork, trace: &mut Trace) {
+        let (at, stop_mode) = (self.rng.below(INSTANCES as u64) as usize, self.rng.below(6));
+        trace.record("end of an instance", [at as i64, stop_mode.cast_signed(), 0, 0]);
         match &self.instances[at].process {
-            Some(process) if how == 0 => drop(process.stop.send_replace(true)),
+            Some(process) if stop_mode == 0 => drop(process.stop.send_replace(true)),
             _ => self.kill(at, between),
         }
-        if how == 1 {
+        if stop_mode == 1 {
             self.instances[at] = Instance::new(&mut self.rng);
         }
     }
 
     /// Stops producing input and starts verifying the results.
     pub(crate) fn finish_input(&self) {
-        self.witness.stop.send_replace(true);
+        self.verifier.stop.send_replace(true);
     }
 
-    pub(crate) fn waits_for(&self) -> Option<String> {
+    pub(crate) fn pending_work(&self) -> Option<String> {
         (!self.is_verified).then(|| "the application has not counted all words".to_owned())
     }
 }
 
 /// Returns whether an instance may exit with this error: the cluster was unreachable during startup or shutdown.
-fn is_of_an_absent_cluster(error: &streams::Error) -> bool {
+fn is_cluster_unreachable(error: &streams::Error) -> bool {
     let streams::Error::Client(error) = error else { return false };
-    error.is_retriable() || matches!(error, client::Error::Deadline { .. } | client::Error::Advertised(_))
+    error.is_retriable() || matches!(error, client::Error::Deadline { .. } | client::Error::AdvertisedUnreachable(_))
 }

@@ -2,25 +2,25 @@
 //! disconnects.
 
 mod admin;
-mod auditor;
+mod committed_reader;
 mod consumer;
 mod member;
-mod mover;
 mod producer;
-mod sharer;
-mod teller;
+mod replica_mover;
+mod share_consumer;
+mod txn_producer;
 
 pub(crate) use admin::Admin;
-pub(crate) use auditor::{ReadCommittedConsumer, committed, committed_fetch};
-pub(crate) use consumer::{Consumer, plain_fetch, read};
+pub(crate) use committed_reader::{ReadCommittedConsumer, committed, committed_fetch};
+pub(crate) use consumer::{Consumer, read, sessionless_fetch};
 pub(crate) use member::{Member, SimOffsetCommitter, fetch_offsets};
-pub(crate) use mover::Mover;
 pub(crate) use producer::Producer;
-pub(crate) use sharer::{SHARE_GROUP, SimShareConsumer};
-pub(crate) use teller::SimTxnProducer;
+pub(crate) use replica_mover::SimReplicaMover;
+pub(crate) use share_consumer::{SHARE_GROUP, SimShareConsumer};
+pub(crate) use txn_producer::SimTxnProducer;
 
-use crate::controls::Control;
 use crate::model::Model;
+use crate::negative_controls::Control;
 use protocol::frame;
 use protocol::wire::{Decode, Encode, Reader, Request};
 use std::collections::VecDeque;
@@ -30,17 +30,17 @@ use types::{ErrorCode, Monotonic, SeededRng, Timestamp};
 pub(crate) const STATIC_TOPICS: [&str; 2] = ["alpha", "beta"];
 
 /// The indexes of the clients that use the transactional ledger topic.
-pub(crate) const BOOKKEEPERS: [usize; 3] = [9, 10, 11];
+pub(crate) const LEDGER_CLIENTS: [usize; 3] = [9, 10, 11];
 
 /// The index of the admin client.
 pub(crate) const ADMIN: usize = 0;
 /// How long a client waits for a response before it closes its connection, in milliseconds.
-const PATIENCE_MS: i64 = 60_000;
+const REQUEST_TIMEOUT_MS: i64 = 60_000;
 
 /// The parts of the simulation that a client may use while it acts.
 pub(crate) struct SimClientContext<'a> {
     pub(crate) now: Monotonic,
-    pub(crate) wall: Timestamp,
+    pub(crate) wall_time: Timestamp,
     pub(crate) step: u64,
     pub(crate) model: &'a mut Model,
     /// Frames to send, each with whether it expects a response.
@@ -50,7 +50,7 @@ pub(crate) struct SimClientContext<'a> {
     /// Whether the run is ending, so that clients start no new operations.
     pub(crate) is_ending: bool,
     /// Whether a disk fault has occurred in this run, which may delay responses.
-    pub(crate) is_troubled: bool,
+    pub(crate) had_disk_fault: bool,
     /// Whether there are several nodes. Leaders and coordinators can then move, and a node's metadata may be stale.
     pub(crate) is_cluster: bool,
     /// Whether topics use tiered storage.
@@ -64,13 +64,13 @@ pub(crate) trait Client {
     /// Gives the client a chance to send requests.
     fn act(&mut self, cx: &mut SimClientContext<'_>);
     /// Handles the next response. `frame` excludes the size prefix.
-    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]);
+    fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]);
     /// Handles a closed connection. All pending responses are lost.
-    fn disconnected(&mut self, cx: &mut SimClientContext<'_>);
+    fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>);
     /// Describes what the client is still waiting for, if anything. Called at the end of the run.
-    fn waits_for(&self) -> Option<String>;
+    fn pending_work(&self) -> Option<String>;
     /// Returns whether the model stays valid if a request from this client arrives after its connection has closed.
-    fn may_be_late(&self) -> bool {
+    fn tolerates_late_requests(&self) -> bool {
         true
     }
 }
@@ -87,31 +87,31 @@ impl<T> InFlightRequests<T> {
         Self { name, correlation: 0, waiting: VecDeque::new() }
     }
 
-    /// Sends a request. `what` is returned along with its response.
-    fn send<R: Request + Encode>(&mut self, cx: &mut SimClientContext<'_>, version: i16, request: &R, what: T) {
-        self.put(cx, version, request, true);
-        self.waiting.push_back((self.correlation, version, cx.now, what));
+    /// Sends a request. `context` is returned along with its response.
+    fn send<R: Request + Encode>(&mut self, cx: &mut SimClientContext<'_>, version: i16, request: &R, context: T) {
+        self.enqueue(cx, version, request, true);
+        self.waiting.push_back((self.correlation, version, cx.now, context));
     }
 
     /// Sends a request that has no response.
-    fn send_only<R: Request + Encode>(&mut self, cx: &mut SimClientContext<'_>, version: i16, request: &R) {
-        self.put(cx, version, request, false);
+    fn send_without_response<R: Request + Encode>(&mut self, cx: &mut SimClientContext<'_>, version: i16, request: &R) {
+        self.enqueue(cx, version, request, false);
     }
 
-    fn put<R: Request + Encode>(
+    fn enqueue<R: Request + Encode>(
         &mut self,
         cx: &mut SimClientContext<'_>,
         version: i16,
         request: &R,
-        is_answered: bool,
+        expects_response: bool,
     ) {
         self.correlation += 1;
         let frame = frame::encode_request(R::KEY, version, self.correlation, Some(&self.name), request);
-        cx.outbox.push((frame.expect("the simulator's requests fit their versions"), is_answered));
+        cx.outbox.push((frame.expect("the simulator's requests fit their versions"), expects_response));
     }
 
     fn next(&mut self) -> Option<(i16, T)> {
-        self.waiting.pop_front().map(|(_, version, _, what)| (version, what))
+        self.waiting.pop_front().map(|(_, version, _, context)| (version, context))
     }
 
     fn len(&self) -> usize {
@@ -120,27 +120,27 @@ impl<T> InFlightRequests<T> {
 
     /// Removes and returns the context of all in-flight requests.
     fn drain(&mut self) -> Vec<T> {
-        self.waiting.drain(..).map(|(.., what)| what).collect()
+        self.waiting.drain(..).map(|(.., context)| context).collect()
     }
 
     /// Closes the connection if the oldest request has timed out. This is a violation unless a disk has failed.
-    fn check_patience(&self, cx: &mut SimClientContext<'_>) {
+    fn check_timeout(&self, cx: &mut SimClientContext<'_>) {
         if let Some((correlation, _, since, _)) = self.waiting.front()
-            && cx.now > since.plus_millis(PATIENCE_MS)
+            && cx.now > since.plus_millis(REQUEST_TIMEOUT_MS)
         {
             cx.disconnect = true;
-            if !cx.is_troubled && !cx.model.is_damaged {
-                cx.model.breach(format!("{} waits for reply {correlation} for a minute", self.name));
+            if !cx.had_disk_fault && !cx.model.is_corrupt {
+                cx.model.violation(format!("{} waits for reply {correlation} for a minute", self.name));
             }
         }
     }
 }
 
 /// Returns whether an error only means that another node leads the partition, or that this node's metadata is stale.
-fn is_elsewhere(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -> bool {
+fn is_stale_metadata_error(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -> bool {
     // A replica that was moving to a failed log directory has no leader until the metadata shows that it stays in
     // place. Disk faults are only counted when the machine stops; until then, an offline partition indicates one.
-    let seen = &cx.model.seen;
+    let seen = &cx.model.counts;
     let was_moving = seen.dir_moves > 0 && (seen.disk_faults > 0 || seen.offline > 0);
     if was_moving && code == Some(ErrorCode::NotLeaderOrFollower) {
         return true;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use types::{Clock, Monotonic, Timestamp};
 
 /// 2026-01-01T00:00:00Z.
-const BEGIN_MS: i64 = 1_767_225_600_000;
+const START_TIME_MS: i64 = 1_767_225_600_000;
 
 /// The clock of a simulated machine, or of all clients.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct SimClock {
 
 impl SimClock {
     /// Returns a clock that shares this clock's true time but has its own skew.
-    pub(crate) fn beside(&self) -> SimClock {
+    pub(crate) fn with_own_skew(&self) -> SimClock {
         SimClock { nanos: Arc::clone(&self.nanos), skew_ms: AtomicI64::new(0) }
     }
 
@@ -29,7 +29,7 @@ impl SimClock {
     }
 
     /// Sets the wall clock's offset from true time.
-    pub(crate) fn skew(&self, millis: i64) {
+    pub(crate) fn set_skew(&self, millis: i64) {
         self.skew_ms.store(millis, Ordering::Relaxed);
     }
 
@@ -41,7 +41,7 @@ impl SimClock {
 impl Clock for SimClock {
     fn wall(&self) -> Timestamp {
         let since = i64::try_from(self.nanos.load(Ordering::Relaxed) / 1_000_000).unwrap_or(i64::MAX);
-        Timestamp(BEGIN_MS + since + self.skew_ms())
+        Timestamp(START_TIME_MS + since + self.skew_ms())
     }
 
     fn monotonic(&self) -> Monotonic {

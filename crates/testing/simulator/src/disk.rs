@@ -20,7 +20,7 @@ pub(crate) enum FakeSyncMode {
 #[derive(Debug)]
 pub(crate) struct FakeSyncDisk {
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) lie: FakeSyncMode,
+    pub(crate) mode: FakeSyncMode,
 }
 
 #[derive(Debug)]
@@ -44,12 +44,12 @@ impl DiskWrapper for FakeSyncDisk {
         self.disk.as_ref()
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(FakeSyncFile(self.disk.open(path, mode)?, self.lie)))
+        Ok(Arc::new(FakeSyncFile(self.disk.open(path, mode)?, self.mode)))
     }
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        if self.lie == FakeSyncMode::SyncDir { Ok(()) } else { self.disk.sync_dir(path) }
+        if self.mode == FakeSyncMode::SyncDir { Ok(()) } else { self.disk.sync_dir(path) }
     }
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        if self.lie == FakeSyncMode::Sync { Ok(()) } else { self.disk.sync_filesystem(path) }
+        if self.mode == FakeSyncMode::Sync { Ok(()) } else { self.disk.sync_filesystem(path) }
     }
 }

@@ -6,24 +6,26 @@
 //! seed gives the same trace.
 
 mod application;
-mod caught;
+mod client_connections;
 mod clients;
 mod clock;
-mod controls;
+mod connection;
+mod detection;
 mod disk;
-mod link;
 mod machine;
 mod model;
+mod negative_controls;
 mod options;
-mod routes;
 mod shrink;
 mod topics;
 mod trace;
 mod world;
 
-pub use caught::caught_by;
-pub use controls::{CLUSTER_CONTROLS, CONTROLS, Control, STREAMS_CONTROLS, TIER_CONTROLS};
-pub use model::{BRANCHES, RiskyScenario, ScenarioCounts, Seen};
+pub use detection::find_detecting_seed;
+pub use model::{ALL_SCENARIOS, EventCounts, RiskyScenario, ScenarioCounts};
+pub use negative_controls::{
+    CLUSTER_CONTROLS, Control, SINGLE_NODE_CONTROLS, STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS,
+};
 pub use options::{Faults, Options};
 pub use shrink::shrink;
-pub use world::{Outcome, run};
+pub use world::{RunOutcome, run};

@@ -3,11 +3,11 @@
 pub(crate) mod peers;
 
 use crate::clock::SimClock;
-use crate::controls::Control;
 use crate::disk::FakeSyncDisk;
 use crate::machine::peers::ProcessTransport;
 use crate::model::LOCK_MS;
-use crate::options::{Options, RngSubsystem, numbered};
+use crate::negative_controls::Control;
+use crate::options::{Options, RngSubsystem, instance_rng};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
@@ -19,17 +19,17 @@ use types::{Clock, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// The size in bytes of one half of a write-ahead file in a cluster. Small, so that it occasionally fills up.
-const WRITE_AHEAD_BYTES: u64 = 1 << 20;
-/// The ports of the first machine. Each further machine's ports are [`PORTS`] higher.
-pub(crate) const FOR_CLIENTS: u16 = 9092;
-const FOR_CONTROLLERS: u16 = 9093;
-const PORTS: u16 = 10;
+const WAL_AREA_BYTES: u64 = 1 << 20;
+/// The ports of the first machine. Each further machine's ports are [`PORT_STRIDE`] higher.
+pub(crate) const CLIENT_PORT: u16 = 9092;
+const CONTROLLER_PORT: u16 = 9093;
+const PORT_STRIDE: u16 = 10;
 
 /// The stage of a log directory's group commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GroupCommitStage {
     Idle,
-    Begun,
+    Started,
     Synced,
 }
 
@@ -41,24 +41,24 @@ pub(crate) struct Machine {
     pub(crate) was_wiped: bool,
     pub(crate) node: Option<SteppedNode>,
     /// The group commit stage of each log directory of the running node.
-    pub(crate) stages: Vec<GroupCommitStage>,
+    pub(crate) commit_stages: Vec<GroupCommitStage>,
     /// The number of disk faults that had occurred when the node started.
-    pub(crate) struck_before: u64,
+    pub(crate) disk_faults_at_start: u64,
     /// Whether the machine is powered off. It then sends nothing, not even a connection refusal.
-    pub(crate) is_dark: bool,
+    pub(crate) is_powered_off: bool,
     /// The deadline for waiting on other nodes, if a controlled shutdown is in progress.
-    pub(crate) leaves_until: Option<Monotonic>,
+    pub(crate) shutdown_deadline: Option<Monotonic>,
     pub(crate) clock: Arc<SimClock>,
-    is_alone: bool,
+    is_standalone: bool,
     properties: Properties,
-    lanes: PeerConnections,
-    seeds: SeededRng,
+    peer_connections: PeerConnections,
+    seed_rng: SeededRng,
     control: Option<Control>,
     /// Whether the node was started without one of its log directories, which is intact.
-    pub(crate) is_without_dir: bool,
-    absences: SeededRng,
+    pub(crate) is_missing_log_dir: bool,
+    missing_dir_rng: SeededRng,
     /// The object store and connections for tiered storage.
-    tiers: Option<TieredStorageDeps>,
+    tiered_storage_deps: Option<TieredStorageDeps>,
     /// A liveness token that is dropped when the process exits.
     process: Arc<()>,
 }
@@ -69,87 +69,90 @@ impl Machine {
         options: &Options,
         at: usize,
         clock: Arc<SimClock>,
-        lanes: PeerConnections,
-        tiers: Option<TieredStorageDeps>,
+        peer_connections: PeerConnections,
+        tiered_storage_deps: Option<TieredStorageDeps>,
     ) -> Result<Machine, String> {
-        let generator = |subject| numbered(options.seed, subject, at as u64);
+        let generator = |subject| instance_rng(options.seed, subject, at as u64);
         let disk = FaultyMemDisk::new(generator(RngSubsystem::Disk).next_u64());
         let mut rng = generator(RngSubsystem::Configuration);
         let dirs: &[&str] = if rng.below(3) == 0 { &["/d1", "/d2"] } else { &["/d1"] };
-        let is_founder = options.nodes == 1 || (options.is_founded() && at == options.controllers().start);
+        let is_founder = options.nodes == 1 || (options.has_dynamic_quorum() && at == options.controllers().start);
         let directory = format(&disk, dirs, clock.wall(), at, is_founder, &mut rng)?;
         let mut properties = properties(dirs, options, &mut rng);
-        set_place(&mut properties, at, options);
+        set_roles_and_listeners(&mut properties, at, options);
         Ok(Machine {
             disk,
             directory,
             was_wiped: false,
             node: None,
-            stages: Vec::new(),
-            struck_before: 0,
-            is_dark: false,
-            leaves_until: None,
-            is_alone: options.nodes == 1,
+            commit_stages: Vec::new(),
+            disk_faults_at_start: 0,
+            is_powered_off: false,
+            shutdown_deadline: None,
+            is_standalone: options.nodes == 1,
             properties,
-            lanes,
+            peer_connections,
             clock,
-            seeds: generator(RngSubsystem::Node),
+            seed_rng: generator(RngSubsystem::Node),
             control: options.control,
-            is_without_dir: false,
-            absences: generator(RngSubsystem::Absences),
-            tiers,
+            is_missing_log_dir: false,
+            missing_dir_rng: generator(RngSubsystem::MissingLogDirs),
+            tiered_storage_deps,
             process: Arc::default(),
         })
     }
 
     /// Returns the controller listener port of a machine.
     pub(crate) fn controller_port(at: usize) -> u16 {
-        FOR_CONTROLLERS + PORTS * u16::try_from(at).unwrap_or(0)
+        CONTROLLER_PORT + PORT_STRIDE * u16::try_from(at).unwrap_or(0)
     }
 
     /// Returns the index of the machine that listens on `port`.
-    pub(crate) fn at_port(port: u16) -> usize {
-        usize::from((port - FOR_CLIENTS) / PORTS)
+    pub(crate) fn index_for_port(port: u16) -> usize {
+        usize::from((port - CLIENT_PORT) / PORT_STRIDE)
     }
 
     /// Starts the node. If `may_leave_out` is set, occasionally omits its last log directory.
     pub(crate) fn start(&mut self, may_leave_out: bool) -> Result<(), String> {
         let mut properties = self.properties.clone();
         let dirs = properties.get("log.dirs").unwrap_or_default().to_owned();
-        self.is_without_dir = false;
-        if let Some((kept, _)) = dirs.rsplit_once(',').filter(|_| may_leave_out && self.absences.below(4) == 0) {
-            properties.set("log.dirs", kept);
-            self.is_without_dir = true;
+        self.is_missing_log_dir = false;
+        if let Some((remaining, _)) =
+            dirs.rsplit_once(',').filter(|_| may_leave_out && self.missing_dir_rng.below(4) == 0)
+        {
+            properties.set("log.dirs", remaining);
+            self.is_missing_log_dir = true;
         }
         let startup = NodeConfig::from_properties(&properties).map_err(|errors| errors.join("; "))?;
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
-        let disk: Arc<dyn Disk> = match self.control.and_then(Control::lie) {
-            Some(lie) => Arc::new(FakeSyncDisk { disk, lie }),
+        let disk: Arc<dyn Disk> = match self.control.and_then(Control::fake_sync_mode) {
+            Some(mode) => Arc::new(FakeSyncDisk { disk, mode }),
             None => disk,
         };
-        if self.control == Some(Control::VoteForgotten) {
-            forget_vote(&self.disk).map_err(|error| error.to_string())?;
+        if self.control == Some(Control::VoteNotPersisted) {
+            erase_vote(&self.disk).map_err(|error| error.to_string())?;
         }
         self.process = Arc::default();
-        let tiers = self.tiers.clone().map(|TieredStorageDeps { objects, peers: way }| {
-            let peers = Arc::new(ProcessTransport { way, process: Arc::downgrade(&self.process) });
-            TieredStorageDeps { objects, peers }
-        });
+        let tiered_storage =
+            self.tiered_storage_deps.clone().map(|TieredStorageDeps { object_store, transport: inner }| {
+                let transport = Arc::new(ProcessTransport { inner, process: Arc::downgrade(&self.process) });
+                TieredStorageDeps { object_store, transport }
+            });
         let environment = Environment {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             disk,
             network: Network::Frames,
             workers: Arc::new(SequentialExecutor),
-            lanes: Some(self.lanes.clone()),
-            tiers,
-            seed: self.seeds.next_u64(),
-            write_ahead_bytes: if self.is_alone { partition_log::AREA_BYTES } else { WRITE_AHEAD_BYTES },
+            peer_connections: Some(self.peer_connections.clone()),
+            tiered_storage,
+            seed: self.seed_rng.next_u64(),
+            write_ahead_bytes: if self.is_standalone { partition_log::AREA_BYTES } else { WAL_AREA_BYTES },
             disabled_checks: self.control.map(Control::disabled_checks).unwrap_or_default(),
             release_memory: |_| {},
         };
         let node = SteppedNode::start(startup.config, &environment).map_err(|error| error.to_string())?;
-        self.stages = vec![GroupCommitStage::Idle; node.log_dirs()];
-        (self.is_dark, self.leaves_until) = (false, None);
+        self.commit_stages = vec![GroupCommitStage::Idle; node.log_dirs()];
+        (self.is_powered_off, self.shutdown_deadline) = (false, None);
         self.node = Some(node);
         Ok(())
     }
@@ -164,19 +167,19 @@ impl Machine {
     }
 
     /// Returns whether a disk fault has occurred since the node started.
-    pub(crate) fn is_troubled(&self) -> bool {
-        self.disk.faults_struck() > self.struck_before
+    pub(crate) fn had_disk_fault(&self) -> bool {
+        self.disk.faults_triggered() > self.disk_faults_at_start
     }
 
     /// Runs one of the three stages of a log directory's group commit. Returns the new stage, or `None` if there is
     /// nothing to commit.
     pub(crate) fn commit(&mut self, dir: usize) -> Option<GroupCommitStage> {
         let node = self.node.as_mut()?;
-        let stage = &mut self.stages[dir];
+        let stage = &mut self.commit_stages[dir];
         *stage = match *stage {
-            GroupCommitStage::Idle if node.begin_commit(dir) => GroupCommitStage::Begun,
+            GroupCommitStage::Idle if node.begin_commit(dir) => GroupCommitStage::Started,
             GroupCommitStage::Idle => return None,
-            GroupCommitStage::Begun => {
+            GroupCommitStage::Started => {
                 node.sync_commit(dir);
                 GroupCommitStage::Synced
             }
@@ -192,22 +195,22 @@ impl Machine {
     pub(crate) fn kill(&mut self) {
         self.node = None;
         self.process = Arc::default();
-        self.leaves_until = None;
+        self.shutdown_deadline = None;
     }
 
     /// Simulates a power loss. `left` is the disk state that survives.
-    pub(crate) fn power_cut(&mut self, left: FaultyMemDisk) {
+    pub(crate) fn power_loss(&mut self, left: FaultyMemDisk) {
         self.kill();
-        self.is_dark = true;
+        self.is_powered_off = true;
         self.disk = left;
     }
 
     /// Kills the process and replaces the disk with an empty one, formatted to join the cluster.
-    pub(crate) fn wipe(&mut self, at: usize) -> Result<(), String> {
+    pub(crate) fn wipe_disk(&mut self, at: usize) -> Result<(), String> {
         self.kill();
-        self.disk = FaultyMemDisk::new(self.seeds.next_u64());
+        self.disk = FaultyMemDisk::new(self.seed_rng.next_u64());
         let dirs: Vec<&str> = self.properties.get("log.dirs").unwrap_or_default().split(',').collect();
-        self.directory = format(&self.disk, &dirs, self.clock.wall(), at, false, &mut self.seeds)?;
+        self.directory = format(&self.disk, &dirs, self.clock.wall(), at, false, &mut self.seed_rng)?;
         self.was_wiped = true;
         Ok(())
     }
@@ -223,14 +226,14 @@ impl Machine {
 }
 
 /// Erases a node's vote and known leader for its current epoch.
-fn forget_vote(disk: &FaultyMemDisk) -> std::io::Result<()> {
+fn erase_vote(disk: &FaultyMemDisk) -> std::io::Result<()> {
     let path = Path::new("/d1").join(raft_runtime::METADATA_DIR).join("quorum-state");
     let Some(text) = disk.read(&path)? else { return Ok(()) };
     let state = raft::ElectionState::from_json(&String::from_utf8_lossy(&text)).map_err(std::io::Error::other)?;
     let forgetful = raft::ElectionState { voted: None, leader: None, ..state };
     let is_static = !forgetful.static_voters.is_empty();
     let layout = if is_static { raft::QuorumStateVersion::Static } else { raft::QuorumStateVersion::Dynamic };
-    disk.replace(&path, forgetful.to_json(layout).as_bytes())
+    disk.replace_atomically(&path, forgetful.to_json(layout).as_bytes())
 }
 
 /// Returns a configuration with small limits, so that segment rolls, snapshots, retention and checkpoints occur in
@@ -269,7 +272,7 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
     if options.control == Some(Control::ElrIgnored) {
         properties.set("unclean.leader.election.enable", "true");
     }
-    if options.tiers {
+    if options.tiered_storage {
         for (name, value) in [
             ("remote.log.storage.system.enable", "true".to_owned()),
             // Placeholders: the object store itself is injected.
@@ -279,7 +282,7 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
             ("rlmm.config.remote.log.metadata.topic.num.partitions", between(1, 3)),
             ("rlmm.config.remote.log.metadata.topic.replication.factor", options.brokers().len().to_string()),
             ("remote.log.manager.task.interval.ms", between(20, 500)),
-            ("thalweg.tiers.deleted.retention.ms", between(0, 3_600_000)),
+            ("thalweg.remote.log.deleted.topic.retention.ms", between(0, 3_600_000)),
         ] {
             properties.set(name, value);
         }
@@ -307,9 +310,9 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
 
 /// Sets the node's roles and listeners and, in a cluster, the controller addresses. Clusters use short timeouts, so
 /// that elections occur in every run.
-fn set_place(properties: &mut Properties, at: usize, options: &Options) {
+fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Options) {
     let controllers = Machine::controller_port(at);
-    let clients = controllers - FOR_CONTROLLERS + FOR_CLIENTS;
+    let clients = controllers - CONTROLLER_PORT + CLIENT_PORT;
     properties.set("node.id", (at + 1).to_string());
     let roles = [
         options.brokers().contains(&at).then(|| ("broker", format!("PLAINTEXT://127.0.0.1:{clients}"))),
@@ -322,7 +325,7 @@ fn set_place(properties: &mut Properties, at: usize, options: &Options) {
         return properties.set("controller.quorum.bootstrap.servers", format!("127.0.0.1:{controllers}"));
     }
     let address = |at: usize| format!("127.0.0.1:{}", Machine::controller_port(at));
-    if options.is_founded() {
+    if options.has_dynamic_quorum() {
         let all: Vec<String> = options.controllers().map(address).collect();
         properties.set("controller.quorum.bootstrap.servers", all.join(","));
         properties.set("controller.quorum.auto.join.enable", "true");
@@ -373,11 +376,11 @@ fn format(
                 node: NodeId(node_id),
                 directory_id,
                 endpoints: vec![endpoint],
-                kraft_version_min: 0,
-                kraft_version_max: 1,
+                min_kraft_version: 0,
+                max_kraft_version: 1,
             };
             let voters = is_founder.then(|| Voters { voters: vec![voter] });
-            let levels = raft_runtime::first_levels(MetadataVersion::LATEST);
+            let levels = raft_runtime::initial_feature_records(MetadataVersion::LATEST);
             let written = raft_runtime::write_bootstrap(disk, dir, now, &levels, voters.as_ref());
             written.map_err(|error| error.to_string())?;
         }

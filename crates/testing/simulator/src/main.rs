@@ -4,26 +4,27 @@
 use std::process::ExitCode;
 use std::time::Instant;
 use thalweg_simulator::{
-    CLUSTER_CONTROLS, CONTROLS, Control, Options, STREAMS_CONTROLS, TIER_CONTROLS, caught_by, run, shrink,
+    CLUSTER_CONTROLS, Control, Options, SINGLE_NODE_CONTROLS, STREAMS_CONTROLS, TIERED_STORAGE_CONTROLS,
+    find_detecting_seed, run, shrink,
 };
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 struct Args {
-    first: u64,
+    first_seed: u64,
     seeds: u64,
     steps: Option<u64>,
     controls: bool,
-    whole: bool,
-    all: bool,
+    no_shrink: bool,
+    keep_going: bool,
     /// Inject disk errors in every run, regardless of the seed.
     disk_errors: bool,
     nodes: u64,
     /// Give nodes different process roles. The seed determines the number of nodes.
-    roles: bool,
+    split_roles: bool,
     /// Enable tiered storage.
-    tiers: bool,
+    tiered_storage: bool,
     /// Run a streams application instead of the simulated clients.
     streams: bool,
     /// The only negative control to run.
@@ -39,23 +40,23 @@ impl Args {
     }
 
     fn is_cluster(&self) -> bool {
-        self.nodes > 1 || self.roles
+        self.nodes > 1 || self.split_roles
     }
 }
 
 fn parse() -> Result<Args, String> {
-    let (controls, whole, all, disk_errors) = (false, false, false, false);
+    let (controls, no_shrink, keep_going, disk_errors) = (false, false, false, false);
     let mut args = Args {
-        first: 0,
+        first_seed: 0,
         seeds: 100,
         steps: None,
         controls,
-        whole,
-        all,
+        no_shrink,
+        keep_going,
         disk_errors,
         nodes: 1,
-        roles: false,
-        tiers: false,
+        split_roles: false,
+        tiered_storage: false,
         streams: false,
         control: None,
         logs: None,
@@ -67,19 +68,19 @@ fn parse() -> Result<Args, String> {
             value.parse::<u64>().map_err(|error| format!("{word} {value}: {error}"))
         };
         match word.as_str() {
-            "--seed" => (args.first, args.seeds) = (number()?, 1),
-            "--first" => args.first = number()?,
+            "--seed" => (args.first_seed, args.seeds) = (number()?, 1),
+            "--first" => args.first_seed = number()?,
             "--seeds" => args.seeds = number()?,
             "--steps" => args.steps = Some(number()?),
             "--logs" => args.logs = Some(words.next().ok_or("--logs needs a partition")?),
             "--control" => args.control = Some(words.next().ok_or("--control needs a name")?),
             "--nodes" => args.nodes = number()?,
-            "--roles" => args.roles = true,
-            "--tiers" => args.tiers = true,
+            "--roles" => args.split_roles = true,
+            "--tiers" => args.tiered_storage = true,
             "--streams" => args.streams = true,
             "--controls" => args.controls = true,
-            "--no-shrink" => args.whole = true,
-            "--all" => args.all = true,
+            "--no-shrink" => args.no_shrink = true,
+            "--all" => args.keep_going = true,
             "--disk-errors" => args.disk_errors = true,
             "--log" => {
                 let levels = std::env::var("THALWEG_LOG").unwrap_or_default().parse()?;
@@ -91,7 +92,7 @@ fn parse() -> Result<Args, String> {
             }
         }
     }
-    if args.roles && (args.nodes > 1 || args.tiers || args.streams || args.controls) {
+    if args.split_roles && (args.nodes > 1 || args.tiered_storage || args.streams || args.controls) {
         return Err("--roles has clusters of its own: leave out --nodes, --tiers, --streams and --controls".to_owned());
     }
     Ok(args)
@@ -100,8 +101,8 @@ fn parse() -> Result<Args, String> {
 fn main() -> ExitCode {
     match parse().and_then(|args| if args.controls { controls(&args) } else { seeds(&args) }) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("sim: {why}");
+        Err(reason) => {
+            eprintln!("sim: {reason}");
             ExitCode::FAILURE
         }
     }
@@ -109,13 +110,13 @@ fn main() -> ExitCode {
 
 #[expect(clippy::disallowed_methods, reason = "the time that a run took is told, nothing depends on it")]
 fn seeds(args: &Args) -> Result<(), String> {
-    let began = Instant::now();
+    let started = Instant::now();
     let (mut steps, mut breaches) = (0, 0);
-    let mut seen = thalweg_simulator::Seen::default();
-    for seed in args.first..args.first + args.seeds {
+    let mut seen = thalweg_simulator::EventCounts::default();
+    for seed in args.first_seed..args.first_seed + args.seeds {
         let mut options = match args.nodes {
-            _ if args.roles => Options::with_roles(seed, args.steps()),
-            nodes if args.tiers => Options::tiered(seed, args.steps(), nodes as usize),
+            _ if args.split_roles => Options::with_split_roles(seed, args.steps()),
+            nodes if args.tiered_storage => Options::tiered(seed, args.steps(), nodes as usize),
             nodes if args.streams => Options::streams(seed, args.steps(), nodes as usize),
             1 => Options::new(seed, args.steps()),
             nodes => Options::cluster(seed, args.steps(), nodes as usize),
@@ -124,12 +125,12 @@ fn seeds(args: &Args) -> Result<(), String> {
         options.logs.clone_from(&args.logs);
         let outcome = run(&options);
         steps += outcome.steps;
-        seen.add(&outcome.seen);
-        if args.all && outcome.breach.is_some() {
+        seen.add(&outcome.counts);
+        if args.keep_going && outcome.violation.is_some() {
             breaches += 1;
-            println!("seed {seed}, step {}: {}", outcome.steps, outcome.breach.unwrap_or_default());
-        } else if outcome.breach.is_some() {
-            let (options, outcome) = if args.whole { (options, outcome) } else { shrink(&options, outcome) };
+            println!("seed {seed}, step {}: {}", outcome.steps, outcome.violation.unwrap_or_default());
+        } else if outcome.violation.is_some() {
+            let (options, outcome) = if args.no_shrink { (options, outcome) } else { shrink(&options, outcome) };
             println!("{}{}", outcome.trace, outcome.logs);
             println!(
                 "seed {seed}: steps {}, clients {:#011b}, {:?}",
@@ -137,29 +138,29 @@ fn seeds(args: &Args) -> Result<(), String> {
                 options.clients & 0x1ff,
                 options.faults
             );
-            return Err(format!("seed {seed}, step {}: {}", outcome.steps, outcome.breach.unwrap_or_default()));
+            return Err(format!("seed {seed}, step {}: {}", outcome.steps, outcome.violation.unwrap_or_default()));
         }
         if args.seeds == 1 {
             println!("{}hash {:016x}", outcome.trace, outcome.hash);
         }
     }
-    let took = began.elapsed().as_secs_f64();
-    let rate = steps as f64 / took.max(1e-9);
-    println!("{} seeds, {steps} steps, {took:.1} s, {rate:.0} steps/s", args.seeds);
+    let elapsed_secs = started.elapsed().as_secs_f64();
+    let rate = steps as f64 / elapsed_secs.max(1e-9);
+    println!("{} seeds, {steps} steps, {elapsed_secs:.1} s, {rate:.0} steps/s", args.seeds);
     println!("{seen:?}");
     if args.is_cluster() {
-        thalweg_simulator::BRANCHES
+        thalweg_simulator::ALL_SCENARIOS
             .iter()
-            .for_each(|branch| println!("{:>9} times {branch:?}", seen.reached.count(*branch)));
+            .for_each(|branch| println!("{:>9} times {branch:?}", seen.scenarios.count(*branch)));
     }
     if breaches == 0 { Ok(()) } else { Err(format!("{breaches} of {} seeds have failed", args.seeds)) }
 }
 
 fn controls(args: &Args) -> Result<(), String> {
     let controls: &[Control] = match args.nodes {
-        _ if args.tiers => &TIER_CONTROLS,
+        _ if args.tiered_storage => &TIERED_STORAGE_CONTROLS,
         _ if args.streams => &STREAMS_CONTROLS,
-        1 => &CONTROLS,
+        1 => &SINGLE_NODE_CONTROLS,
         _ => &CLUSTER_CONTROLS,
     };
     let mut missed = Vec::new();
@@ -168,9 +169,9 @@ fn controls(args: &Args) -> Result<(), String> {
         .copied()
         .filter(|control| args.control.as_ref().is_none_or(|name| format!("{control:?}") == *name))
     {
-        match caught_by(control, args.first..args.first + args.seeds, args.steps()) {
+        match find_detecting_seed(control, args.first_seed..args.first_seed + args.seeds, args.steps()) {
             Some((seed, outcome)) => {
-                println!("{control:?}: seed {seed}, step {}: {}", outcome.steps, outcome.breach.unwrap_or_default());
+                println!("{control:?}: seed {seed}, step {}: {}", outcome.steps, outcome.violation.unwrap_or_default());
             }
             None => missed.push(format!("{control:?} was not caught within {} seeds", args.seeds)),
         }

@@ -1,19 +1,19 @@
 //! The options of a run. Everything else is derived from the seed. Each subsystem has its own random generator, so that
 //! disabling one affects the others as little as possible.
 
-use crate::controls::Control;
+use crate::negative_controls::Control;
 use std::ops::Range;
 use types::SeededRng;
 
 /// Cluster layouts: the numbers of broker-only, combined and controller-only nodes. There are five, so that each layout
 /// combines with every choice made by the seed modulo 2, 3, 4 and 8.
-const LAYOUTS: [(usize, usize, usize); 5] = [(3, 0, 3), (3, 0, 1), (2, 1, 0), (2, 1, 2), (1, 2, 1)];
+const CLUSTER_LAYOUTS: [(usize, usize, usize); 5] = [(3, 0, 3), (3, 0, 1), (2, 1, 0), (2, 1, 2), (1, 2, 1)];
 
 /// The faults that may be injected in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Faults {
     /// Power losses, at any disk operation.
-    pub power_cuts: bool,
+    pub power_losses: bool,
     /// Process kills. Written data remains in the page cache.
     pub kills: bool,
     /// Clean shutdowns and restarts.
@@ -25,21 +25,21 @@ pub struct Faults {
     /// Bit flips on disk.
     pub bit_flips: bool,
     /// Restarts without one of several log directories, which stays intact and returns later.
-    pub absences: bool,
+    pub missing_log_dirs: bool,
 }
 
 impl Faults {
     /// Picks the faults for a run. Almost all runs have restarts, disconnects and power losses; few have disk faults.
-    fn of(rng: &mut SeededRng) -> Faults {
+    fn random(rng: &mut SeededRng) -> Faults {
         let kind = rng.below(20);
         Faults {
-            power_cuts: kind != 0,
+            power_losses: kind != 0,
             kills: kind != 1,
             restarts: kind != 2,
             disconnects: kind != 3,
             disk_errors: kind >= 16,
             bit_flips: kind == 15,
-            absences: true,
+            missing_log_dirs: true,
         }
     }
 }
@@ -54,15 +54,15 @@ pub struct Options {
     /// The number of nodes.
     pub nodes: usize,
     /// The number of broker-only nodes, which come first.
-    pub brokers_alone: usize,
+    pub broker_only_nodes: usize,
     /// The number of controller-only nodes, which come last. The nodes in between have both roles.
-    pub controllers_alone: usize,
+    pub controller_only_nodes: usize,
     /// Faults that may happen.
     pub faults: Faults,
     /// A bitmask of the enabled clients.
     pub clients: u32,
     /// Whether topics use tiered storage, with an object store that occasionally fails.
-    pub tiers: bool,
+    pub tiered_storage: bool,
     /// Whether a streams application runs against the cluster.
     pub streams: bool,
     /// The negative control: a safety measure to disable.
@@ -81,17 +81,17 @@ impl Options {
     /// Returns the options for a single-node run.
     #[must_use]
     pub fn new(seed: u64, steps: u64) -> Options {
-        let faults = Faults::of(&mut generator(seed, RngSubsystem::Faults));
-        let clients = clients_of(seed);
+        let faults = Faults::random(&mut subsystem_rng(seed, RngSubsystem::Faults));
+        let clients = client_mask(seed);
         Options {
             seed,
             steps,
             nodes: 1,
-            brokers_alone: 0,
-            controllers_alone: 0,
+            broker_only_nodes: 0,
+            controller_only_nodes: 0,
             faults,
             clients,
-            tiers: false,
+            tiered_storage: false,
             streams: false,
             control: None,
             logs: None,
@@ -101,29 +101,30 @@ impl Options {
     /// Returns the options for a cluster run. Faults that permanently damage a disk are left to single-node runs.
     #[must_use]
     pub fn cluster(seed: u64, steps: u64, nodes: usize) -> Options {
-        let clients = if seed % 8 == 3 { u32::MAX } else { clients_of(0) };
+        let clients = if seed % 8 == 3 { u32::MAX } else { client_mask(0) };
         let mut options = Options { nodes, clients, ..Options::new(seed, steps) };
-        (options.faults.bit_flips, options.faults.absences) = (false, false);
+        (options.faults.bit_flips, options.faults.missing_log_dirs) = (false, false);
         options
     }
 
     /// Returns the options for a run with three brokers, in which some or all nodes have a single role. The seed picks
     /// one of five layouts.
     #[must_use]
-    pub fn with_roles(seed: u64, steps: u64) -> Options {
-        let (brokers_alone, both, controllers_alone) = LAYOUTS[(seed % LAYOUTS.len() as u64) as usize];
-        let nodes = brokers_alone + both + controllers_alone;
-        Options { brokers_alone, controllers_alone, ..Options::cluster(seed, steps, nodes) }
+    pub fn with_split_roles(seed: u64, steps: u64) -> Options {
+        let (broker_only_nodes, both, controller_only_nodes) =
+            CLUSTER_LAYOUTS[(seed % CLUSTER_LAYOUTS.len() as u64) as usize];
+        let nodes = broker_only_nodes + both + controller_only_nodes;
+        Options { broker_only_nodes, controller_only_nodes, ..Options::cluster(seed, steps, nodes) }
     }
 
     /// Returns the options for a run with tiered storage. Faults that permanently damage a disk are left to other runs.
     #[must_use]
     pub fn tiered(seed: u64, steps: u64, nodes: usize) -> Options {
         let options = if nodes == 1 { Options::new(seed, steps) } else { Options::cluster(seed, steps, nodes) };
-        let mut options = Options { tiers: true, ..options };
-        (options.faults.bit_flips, options.faults.absences) = (false, false);
+        let mut options = Options { tiered_storage: true, ..options };
+        (options.faults.bit_flips, options.faults.missing_log_dirs) = (false, false);
         // Replicas of tiered topics cannot be moved between log dirs.
-        options.clients &= !(1 << MOVER);
+        options.clients &= !(1 << REPLICA_MOVER_CLIENT);
         options
     }
 
@@ -135,17 +136,17 @@ impl Options {
 
     /// Returns the indexes of the machines that run a broker.
     pub(crate) fn brokers(&self) -> Range<usize> {
-        0..self.nodes - self.controllers_alone
+        0..self.nodes - self.controller_only_nodes
     }
 
     /// Returns the indexes of the machines that run a controller.
     pub(crate) fn controllers(&self) -> Range<usize> {
-        self.brokers_alone..self.nodes
+        self.broker_only_nodes..self.nodes
     }
 
     /// Returns whether the quorum is dynamic: the first controller starts as the only voter and the others join it.
     /// True for a third of the clusters; the rest have a static voter set.
-    pub(crate) fn is_founded(&self) -> bool {
+    pub(crate) fn has_dynamic_quorum(&self) -> bool {
         self.nodes > 1 && self.seed % 3 == 2
     }
 
@@ -157,15 +158,15 @@ impl Options {
 
     /// Returns whether disks are replaced by empty ones. True for half of the clusters with a dynamic quorum; in the
     /// other half, an operator removes voters. Combining both could permanently cost the quorum its majority.
-    pub(crate) fn has_wipes(&self) -> bool {
-        self.is_founded() && self.seed % 2 == 1
+    pub(crate) fn has_disk_wipes(&self) -> bool {
+        self.has_dynamic_quorum() && self.seed % 2 == 1
     }
 }
 
 /// Returns the bitmask of enabled clients. The share group is slow to consume all its records, so it only takes part in
 /// every fourth single-node run and every eighth cluster run.
-fn clients_of(seed: u64) -> u32 {
-    let sharers = SHARERS.into_iter().fold(0, |mask, client| mask | 1 << client);
+fn client_mask(seed: u64) -> u32 {
+    let sharers = SHARE_CLIENTS.into_iter().fold(0, |mask, client| mask | 1 << client);
     if seed % 4 == 3 { u32::MAX } else { !sharers }
 }
 
@@ -182,7 +183,7 @@ pub(crate) enum RngSubsystem {
     /// The clients, each with a numbered generator.
     Client,
     /// Restarts without one of the log directories.
-    Absences = 100,
+    MissingLogDirs = 100,
     /// The object store for tiered storage.
     Store,
     /// The streams application.
@@ -190,17 +191,17 @@ pub(crate) enum RngSubsystem {
 }
 
 /// Returns the random generator of a subsystem.
-pub(crate) fn generator(seed: u64, subject: RngSubsystem) -> SeededRng {
-    numbered(seed, subject, 0)
+pub(crate) fn subsystem_rng(seed: u64, subject: RngSubsystem) -> SeededRng {
+    instance_rng(seed, subject, 0)
 }
 
 /// Returns the random generator of instance `number` of a subsystem.
-pub(crate) fn numbered(seed: u64, subject: RngSubsystem, number: u64) -> SeededRng {
+pub(crate) fn instance_rng(seed: u64, subject: RngSubsystem, number: u64) -> SeededRng {
     SeededRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ (((subject as u64) << 32) + number))
 }
 
 /// The index of the client that moves replicas.
-pub(crate) const MOVER: usize = 12;
+pub(crate) const REPLICA_MOVER_CLIENT: usize = 12;
 
 /// The client indexes of the share group members.
-pub(crate) const SHARERS: [usize; 2] = [13, 14];
+pub(crate) const SHARE_CLIENTS: [usize; 2] = [13, 14];

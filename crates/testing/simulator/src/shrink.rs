@@ -1,23 +1,23 @@
 //! Minimizes a failing run by removing steps, clients and faults while it still fails.
 
 use crate::options::{Faults, Options};
-use crate::world::{Outcome, run};
+use crate::world::{RunOutcome, run};
 
 /// The maximum number of runs spent on shrinking.
-const RUNS_MAX: u32 = 60;
+const MAX_RUNS: u32 = 60;
 
 /// Returns the smallest failing run found, with its outcome. `options` must describe a failing run.
 #[must_use]
-pub fn shrink(options: &Options, outcome: Outcome) -> (Options, Outcome) {
+pub fn shrink(options: &Options, outcome: RunOutcome) -> (Options, RunOutcome) {
     let mut best = (Options { steps: outcome.steps.min(options.steps), ..options.clone() }, outcome);
     let mut runs = 0;
-    let mut attempt = |candidate: Options, best: &mut (Options, Outcome)| {
-        if runs == RUNS_MAX {
+    let mut attempt = |candidate: Options, best: &mut (Options, RunOutcome)| {
+        if runs == MAX_RUNS {
             return false;
         }
         runs += 1;
         let outcome = run(&candidate);
-        let fails = outcome.breach.is_some();
+        let fails = outcome.violation.is_some();
         if fails {
             *best = (candidate, outcome);
         }
@@ -27,29 +27,29 @@ pub fn shrink(options: &Options, outcome: Outcome) -> (Options, Outcome) {
         let clients = best.0.clients & !(1 << client);
         attempt(Options { clients, ..best.0.clone() }, &mut best);
     }
-    for leave_out in LEAVE_OUT {
+    for leave_out in FAULT_DISABLERS {
         let mut faults = best.0.faults;
         leave_out(&mut faults);
         if faults != best.0.faults {
             attempt(Options { faults, ..best.0.clone() }, &mut best);
         }
     }
-    let mut cut = best.0.steps / 2;
-    while cut > 0 {
-        let steps = best.0.steps.saturating_sub(cut);
+    let mut steps_to_remove = best.0.steps / 2;
+    while steps_to_remove > 0 {
+        let steps = best.0.steps.saturating_sub(steps_to_remove);
         if steps == 0 || !attempt(Options { steps, ..best.0.clone() }, &mut best) {
-            cut /= 2;
+            steps_to_remove /= 2;
         }
     }
     best
 }
 
-const LEAVE_OUT: [fn(&mut Faults); 7] = [
-    |faults| faults.absences = false,
+const FAULT_DISABLERS: [fn(&mut Faults); 7] = [
+    |faults| faults.missing_log_dirs = false,
     |faults| faults.bit_flips = false,
     |faults| faults.disk_errors = false,
     |faults| faults.disconnects = false,
     |faults| faults.kills = false,
     |faults| faults.restarts = false,
-    |faults| faults.power_cuts = false,
+    |faults| faults.power_losses = false,
 ];

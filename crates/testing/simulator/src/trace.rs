@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt::Write;
 
 /// The number of recent events to keep.
-const KEPT: usize = 200;
+const MAX_RECENT_EVENTS: usize = 200;
 
 /// An event: its step, name and arguments.
 type Event = (u64, &'static str, [i64; 4]);
@@ -14,12 +14,12 @@ type Event = (u64, &'static str, [i64; 4]);
 pub(crate) struct Trace {
     hash: u64,
     step: u64,
-    last: VecDeque<Event>,
+    recent_events: VecDeque<Event>,
 }
 
 impl Trace {
     pub(crate) fn new() -> Trace {
-        Trace { hash: 0xcbf2_9ce4_8422_2325, step: 0, last: VecDeque::with_capacity(KEPT) }
+        Trace { hash: 0xcbf2_9ce4_8422_2325, step: 0, recent_events: VecDeque::with_capacity(MAX_RECENT_EVENTS) }
     }
 
     /// Starts a new step.
@@ -32,30 +32,30 @@ impl Trace {
     }
 
     /// Records an event.
-    pub(crate) fn note(&mut self, name: &'static str, numbers: [i64; 4]) {
+    pub(crate) fn record(&mut self, name: &'static str, numbers: [i64; 4]) {
         for byte in name.bytes() {
-            self.mix(u64::from(byte));
+            self.hash_word(u64::from(byte));
         }
         for number in numbers {
-            self.mix(number.cast_unsigned());
+            self.hash_word(number.cast_unsigned());
         }
-        if self.last.len() == KEPT {
-            self.last.pop_front();
+        if self.recent_events.len() == MAX_RECENT_EVENTS {
+            self.recent_events.pop_front();
         }
-        self.last.push_back((self.step, name, numbers));
+        self.recent_events.push_back((self.step, name, numbers));
     }
 
     /// Adds bytes to the hash without recording an event.
-    pub(crate) fn absorb(&mut self, bytes: &[u8]) {
+    pub(crate) fn hash_bytes(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);
-            self.mix(u64::from_le_bytes(word));
+            self.hash_word(u64::from_le_bytes(word));
         }
     }
 
     /// Mixes a word into the hash (FNV-1a, one word at a time).
-    fn mix(&mut self, word: u64) {
+    fn hash_word(&mut self, word: u64) {
         self.hash = (self.hash ^ word).wrapping_mul(0x0000_0100_0000_01b3);
         self.hash ^= self.hash >> 29;
     }
@@ -65,9 +65,9 @@ impl Trace {
     }
 
     /// Formats the most recent events, one per line.
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn format_recent(&self) -> String {
         let mut text = String::new();
-        for (step, name, numbers) in &self.last {
+        for (step, name, numbers) in &self.recent_events {
             let last = numbers.iter().rposition(|number| *number != 0).map_or(0, |at| at + 1);
             let written = writeln!(text, "{step:>7}  {name} {:?}", &numbers[..last]);
             written.expect("writing to a string cannot fail");

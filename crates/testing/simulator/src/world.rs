@@ -1,33 +1,33 @@
 //! The simulated world: machines, clients, the network, and the scheduler that picks each next event.
 
 mod actions;
-mod books;
 mod cluster;
-mod ending;
 mod faults;
-mod late;
+mod late_requests;
+mod ledger;
 mod logs;
-mod shares;
-mod sights;
-mod tiers;
+mod observations;
+mod phases;
+mod share_group;
+mod tiered_storage;
 
 use crate::application::Application;
+use crate::client_connections::ClientConnections;
 use crate::clients::{
-    Admin, BOOKKEEPERS, Client, Consumer, Member, Mover, Producer, ReadCommittedConsumer, SimOffsetCommitter,
-    SimShareConsumer, SimTxnProducer,
+    Admin, Client, Consumer, LEDGER_CLIENTS, Member, Producer, ReadCommittedConsumer, SimOffsetCommitter,
+    SimReplicaMover, SimShareConsumer, SimTxnProducer,
 };
 use crate::clock::SimClock;
-use crate::controls::Control;
-use crate::link::SimConnection;
+use crate::connection::SimConnection;
 use crate::machine::Machine;
 use crate::machine::peers::{SimNetwork, StandaloneNetwork};
-use crate::model::{Key, Model, Seen};
-use crate::options::{MOVER, Options, RngSubsystem, SHARERS, generator, numbered};
-use crate::routes::ClientConnections;
+use crate::model::{EventCounts, Key, Model};
+use crate::negative_controls::Control;
+use crate::options::{Options, REPLICA_MOVER_CLIENT, RngSubsystem, SHARE_CLIENTS, instance_rng, subsystem_rng};
 use crate::trace::Trace;
+use observations::{NodeObservation, NodeObservations};
 use remote_storage::FaultyMemStore;
 use server::TieredStorageDeps;
-use sights::{NodeObservation, NodeObservations};
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -35,17 +35,17 @@ use std::time::Duration;
 use types::{LeaderEpoch, NodeId, SeededRng};
 
 /// The maximum number of closed connections whose frames can still arrive. More would only slow the run down.
-const ORPHANS_MAX: usize = 8;
+const MAX_ABANDONED_CONNECTIONS: usize = 8;
 
 /// The average number of steps between faults on a single node.
-const FAULT_STEPS: u64 = 200;
+const STEPS_PER_FAULT: u64 = 200;
 /// The average number of steps between faults in a cluster, selected by seed. A cluster takes longer to recover, and
 /// some bugs only appear when it is not given that time.
-const CLUSTER_FAULT_STEPS: [u64; 4] = [300, 1_000, 2_000, 2_000];
+const CLUSTER_STEPS_PER_FAULT: [u64; 4] = [300, 1_000, 2_000, 2_000];
 
 /// The result of a run.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct RunOutcome {
     /// The seed of the run.
     pub seed: u64,
     /// The number of steps executed.
@@ -53,13 +53,13 @@ pub struct Outcome {
     /// The hash of all events.
     pub hash: u64,
     /// The violated invariant, if any.
-    pub breach: Option<String>,
+    pub violation: Option<String>,
     /// The last events.
     pub trace: String,
     /// The replica state changes and batches of the partition selected in the options.
     pub logs: String,
     /// Counts of events in the run.
-    pub seen: Seen,
+    pub counts: EventCounts,
 }
 
 struct World {
@@ -68,32 +68,32 @@ struct World {
     clock: SimClock,
     machines: Vec<Machine>,
     /// The network between the nodes.
-    between: SimNetwork,
+    peer_network: SimNetwork,
     /// The object store for tiered storage.
     store: Option<FaultyMemStore>,
     application: Option<Application>,
     model: Model,
-    sights: NodeObservations,
+    observations: NodeObservations,
     trace: Trace,
-    changes: logs::ReplicaChangeLog,
-    scheduler: SeededRng,
+    replica_changes: logs::ReplicaChangeLog,
+    scheduler_rng: SeededRng,
     time: SeededRng,
     network: SeededRng,
     clients: Vec<Box<dyn Client>>,
     /// The connections of each client.
-    routes: Vec<ClientConnections>,
+    connections: Vec<ClientConnections>,
     /// The latest leader epoch and leader of each partition that each client has seen.
-    heard: BTreeMap<(usize, Key), (LeaderEpoch, NodeId)>,
+    known_leaders: BTreeMap<(usize, Key), (LeaderEpoch, NodeId)>,
     /// The machine that each metadata-changing client contacted last.
-    last_asked: BTreeMap<usize, usize>,
+    last_contacted: BTreeMap<usize, usize>,
     /// Connections that their clients have abandoned, with their nodes.
-    orphans: Vec<(usize, SimConnection)>,
+    abandoned: Vec<(usize, SimConnection)>,
     /// Whether frames sent by clients are currently discarded.
-    is_mute: bool,
+    drops_client_frames: bool,
     is_ending: bool,
     /// Whether the run cannot continue: corruption prevents the node from starting, or a partition depends on a wiped
     /// disk.
-    is_over: bool,
+    cannot_continue: bool,
 }
 
 /// Runs one simulation to completion.
@@ -102,21 +102,21 @@ struct World {
 ///
 /// Panics if the tokio runtime, which uses neither sockets nor threads, cannot be created.
 #[must_use]
-pub fn run(options: &Options) -> Outcome {
+pub fn run(options: &Options) -> RunOutcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("a runtime without sockets can be made");
     let mut world = match World::new(options) {
         Ok(world) => world,
-        Err(what) => {
-            let breach = Some(format!("the world cannot be made: {what}"));
-            return Outcome {
+        Err(reason) => {
+            let violation = Some(format!("the world cannot be made: {reason}"));
+            return RunOutcome {
                 seed: options.seed,
                 steps: 0,
                 hash: 0,
-                breach,
+                violation,
                 trace: String::new(),
                 logs: String::new(),
-                seen: Seen::default(),
+                counts: EventCounts::default(),
             };
         }
     };
@@ -124,21 +124,22 @@ pub fn run(options: &Options) -> Outcome {
         runtime.block_on(tokio::task::unconstrained(world.run()));
     }));
     if let Err(panic) = ran {
-        let said = panic.downcast_ref::<String>().cloned();
-        let said = said.or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).to_owned())).unwrap_or_default();
-        world.model.breach_in_any_case(format!("the node broke an invariant of its own: {said}"));
+        let message = panic.downcast_ref::<String>().cloned();
+        let message =
+            message.or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned())).unwrap_or_default();
+        world.model.force_violation(format!("the node broke an invariant of its own: {message}"));
     }
-    world.model.seen.revived = world.model.logs.values().filter(|log| log.has_revived).count() as u64;
-    let outcome = Outcome {
+    world.model.counts.reappended = world.model.logs.values().filter(|log| log.has_reappended).count() as u64;
+    let outcome = RunOutcome {
         seed: options.seed,
         steps: world.trace.steps(),
         hash: world.trace.hash(),
-        breach: world.model.breached().map(str::to_owned),
-        trace: world.trace.text(),
+        violation: world.model.first_violation().map(str::to_owned),
+        trace: world.trace.format_recent(),
         logs: options.logs.as_deref().map_or_else(String::new, |partition| {
-            world.model.branches.quorum_told() + &world.changes.text + &world.logs_of(partition)
+            world.model.scenarios.format_quorum_log() + &world.replica_changes.text + &world.format_logs(partition)
         }),
-        seen: world.model.seen,
+        counts: world.model.counts,
     };
     // Futures hold timers, which must be dropped inside the runtime.
     let _within = runtime.enter();
@@ -147,7 +148,7 @@ pub fn run(options: &Options) -> Outcome {
 }
 
 fn clients(options: &Options) -> Vec<Box<dyn Client>> {
-    let rng = |number: usize| numbered(options.seed, RngSubsystem::Client, number as u64);
+    let rng = |number: usize| instance_rng(options.seed, RngSubsystem::Client, number as u64);
     let mut all: Vec<Box<dyn Client>> = vec![Box::new(Admin::new(rng(0)))];
     for number in 1..4 {
         all.push(Box::new(Producer::new(number, options, rng(number))));
@@ -159,13 +160,13 @@ fn clients(options: &Options) -> Vec<Box<dyn Client>> {
         all.push(Box::new(Member::new(number, rng(number))));
     }
     all.push(Box::new(SimOffsetCommitter::new(8, rng(8))));
-    let [first, second, reader] = BOOKKEEPERS;
+    let [first, second, reader] = LEDGER_CLIENTS;
     for number in [first, second] {
         all.push(Box::new(SimTxnProducer::new(number, rng(number))));
     }
     all.push(Box::new(ReadCommittedConsumer::new(reader, rng(reader))));
-    all.push(Box::new(Mover::new(options.brokers().len(), rng(MOVER))));
-    for number in SHARERS {
+    all.push(Box::new(SimReplicaMover::new(options.brokers().len(), rng(REPLICA_MOVER_CLIENT))));
+    for number in SHARE_CLIENTS {
         all.push(Box::new(SimShareConsumer::new(number, rng(number))));
     }
     all
@@ -174,47 +175,54 @@ fn clients(options: &Options) -> Vec<Box<dyn Client>> {
 impl World {
     fn new(options: &Options) -> Result<World, String> {
         let clock = SimClock::default();
-        let between = SimNetwork::new(options.control);
-        let store = options.tiers.then(|| {
-            let store = FaultyMemStore::new(generator(options.seed, RngSubsystem::Store).next_u64());
+        let peer_network = SimNetwork::new(options.control);
+        let store = options.tiered_storage.then(|| {
+            let store = FaultyMemStore::new(subsystem_rng(options.seed, RngSubsystem::Store).next_u64());
             store.set_faults(Control::store_faults(options.control));
             store
         });
         let machines = (0..options.nodes).map(|at| {
-            let lanes = if options.nodes == 1 { StandaloneNetwork::lanes() } else { between.lanes(at) };
-            let outside = |store| TieredStorageDeps { objects: Arc::new(store), peers: between.tiers(at) };
-            Machine::new(options, at, Arc::new(clock.beside()), lanes, store.clone().map(outside))
+            let connections = if options.nodes == 1 {
+                StandaloneNetwork::peer_connections()
+            } else {
+                peer_network.peer_connections(at)
+            };
+            let outside = |store| TieredStorageDeps {
+                object_store: Arc::new(store),
+                transport: peer_network.remote_metadata_transport(at),
+            };
+            Machine::new(options, at, Arc::new(clock.with_own_skew()), connections, store.clone().map(outside))
         });
         let machines = machines.collect::<Result<Vec<_>, String>>()?;
         let clients = clients(options);
         Ok(World {
-            routes: clients.iter().map(|_| ClientConnections::default()).collect(),
+            connections: clients.iter().map(|_| ClientConnections::default()).collect(),
             clients,
-            application: options.streams.then(|| Application::new(options, &between)),
+            application: options.streams.then(|| Application::new(options, &peer_network)),
             machines,
-            between,
+            peer_network,
             store,
             clock,
             model: Model::new(options.nodes),
-            sights: NodeObservations::new(options.nodes),
+            observations: NodeObservations::new(options.nodes),
             trace: Trace::new(),
-            changes: logs::ReplicaChangeLog::default(),
-            scheduler: generator(options.seed, RngSubsystem::Scheduler),
-            time: generator(options.seed, RngSubsystem::Clock),
-            network: generator(options.seed, RngSubsystem::Network),
-            heard: BTreeMap::new(),
-            last_asked: BTreeMap::new(),
-            orphans: Vec::new(),
-            is_mute: false,
+            replica_changes: logs::ReplicaChangeLog::default(),
+            scheduler_rng: subsystem_rng(options.seed, RngSubsystem::Scheduler),
+            time: subsystem_rng(options.seed, RngSubsystem::Clock),
+            network: subsystem_rng(options.seed, RngSubsystem::Network),
+            known_leaders: BTreeMap::new(),
+            last_contacted: BTreeMap::new(),
+            abandoned: Vec::new(),
+            drops_client_frames: false,
             is_ending: false,
-            is_over: false,
+            cannot_continue: false,
             options: options.clone(),
         })
     }
 
     async fn run(&mut self) {
         (0..self.machines.len()).for_each(|at| self.start(at));
-        self.prepare().await;
+        self.create_static_topics().await;
         while self.trace.steps() < self.options.steps && !self.is_finished() {
             self.step().await;
         }
@@ -224,7 +232,7 @@ impl World {
     }
 
     fn is_finished(&self) -> bool {
-        self.is_over || self.model.breached().is_some()
+        self.cannot_continue || self.model.first_violation().is_some()
     }
 
     fn is_cluster(&self) -> bool {
@@ -236,17 +244,17 @@ impl World {
         self.is_cluster() || self.store.is_some() || self.options.streams
     }
 
-    fn takes_part(&self, client: usize) -> bool {
+    fn is_client_enabled(&self, client: usize) -> bool {
         self.options.clients & (1 << client) != 0
     }
 
     /// Returns whether the nodes have background tasks in addition to their connections.
     fn has_tasks(&self) -> bool {
-        self.has_messages() || self.shares_records()
+        self.has_messages() || self.has_share_clients()
     }
 
     /// Returns the machines whose nodes are running.
-    fn running(&self) -> impl Iterator<Item = usize> {
+    fn running_nodes(&self) -> impl Iterator<Item = usize> {
         (0..self.machines.len()).filter(|at| self.machines[*at].node.is_some())
     }
 
@@ -254,77 +262,78 @@ impl World {
     async fn step(&mut self) {
         self.trace.step();
         let is_slow = self.is_cluster() || self.options.streams;
-        let fault_in = if is_slow { CLUSTER_FAULT_STEPS[self.options.seed as usize % 4] } else { FAULT_STEPS };
-        if !self.is_ending && self.scheduler.below(fault_in) == 0 {
-            self.fault().await;
-        } else if let Some(action) = self.choose() {
-            self.carry_out(action).await;
+        let steps_per_fault =
+            if is_slow { CLUSTER_STEPS_PER_FAULT[self.options.seed as usize % 4] } else { STEPS_PER_FAULT };
+        if !self.is_ending && self.scheduler_rng.below(steps_per_fault) == 0 {
+            self.inject_random_fault().await;
+        } else if let Some(action) = self.choose_action() {
+            self.execute(action).await;
         }
-        self.carry_messages();
-        self.look();
+        self.poll_peer_network();
+        self.check_invariants();
     }
 
     /// Advances time, usually by a small amount. Large jumps are rare in a cluster, where they make nodes appear
     /// unresponsive.
-    async fn advance(&mut self) {
+    async fn advance_time(&mut self) {
         let kinds = if self.is_cluster() || self.options.streams { 600 } else { 40 };
         let millis = match self.time.below(kinds) {
             0 => 100 + self.time.below(2_000),
             1..=6 => 10 + self.time.below(100),
             _ => 1 + self.time.below(10),
         };
-        self.pass(millis).await;
+        self.advance_by(millis).await;
     }
 
-    async fn pass(&mut self, millis: u64) {
-        self.trace.note("advance", [millis.cast_signed(), 0, 0, 0]);
+    async fn advance_by(&mut self, millis: u64) {
+        self.trace.record("advance", [millis.cast_signed(), 0, 0, 0]);
         self.clock.advance(millis);
         tokio::time::advance(Duration::from_millis(millis)).await;
     }
 
     /// Applies any power loss that occurred during the step, then checks the invariants of the running nodes.
-    fn look(&mut self) {
+    fn check_invariants(&mut self) {
         for at in 0..self.machines.len() {
-            if let Some(left) = self.machines[at].disk.take_cut() {
-                self.trace.note("power cut within", [at as i64, 0, 0, 0]);
-                self.power_cut(at, left);
+            if let Some(left) = self.machines[at].disk.take_crashed_disk() {
+                self.trace.record("power cut within", [at as i64, 0, 0, 0]);
+                self.power_loss(at, left);
             }
         }
-        let is_due = self.sights.renew(&self.machines);
-        (0..self.machines.len()).for_each(|at| self.look_at(at, is_due));
+        let is_due = self.observations.renew(&self.machines);
+        (0..self.machines.len()).for_each(|at| self.check_node(at, is_due));
         if self.is_cluster() && is_due {
-            self.model.look_at_confirmed();
+            self.model.check_acked_durability();
         }
     }
 
     /// Checks one node. Cross-node checks only run if `is_due`.
-    fn look_at(&mut self, at: usize, is_due: bool) {
+    fn check_node(&mut self, at: usize, is_due: bool) {
         let machine = &self.machines[at];
-        let Some((node, sight)) = machine.node.as_ref().zip(self.sights.of(at)) else { return };
-        let NodeObservation { views, quorum, snapshot_end, .. } = sight;
+        let Some((node, observation)) = machine.node.as_ref().zip(self.observations.for_machine(at)) else { return };
+        let NodeObservation { views, quorum, snapshot_end, .. } = observation;
         if let Some(named) = &self.options.logs {
-            self.changes.look(named, self.trace.steps(), at, views);
+            self.replica_changes.record_changes(named, self.trace.steps(), at, views);
         }
         match self.machines.len() {
-            1 => self.model.look_inside(views),
+            1 => self.model.check_node_state(views),
             _ if !is_due => {}
             _ => {
-                self.model.look_at_replicas(at, views, quorum);
-                self.model.look_at_committed(types::NodeId(at as i32 + 1), views, quorum.clone(), *snapshot_end);
-                self.model.look_at_candidate(at, node, views, machine.was_wiped.then_some(machine.directory));
-                self.model.branches.look_at_metadata(at, node.metadata());
+                self.model.check_replicas(at, views, quorum);
+                self.model.check_committed(types::NodeId(at as i32 + 1), views, quorum.clone(), *snapshot_end);
+                self.model.check_leader_candidate(at, node, views, machine.was_wiped.then_some(machine.directory));
+                self.model.scenarios.observe_metadata(at, node.metadata());
             }
         }
         let is_offline = views.iter().any(|view| view.is_offline);
         if is_offline {
-            self.model.seen.offline = 1;
+            self.model.counts.offline = 1;
         }
-        if let Some(reason) = node.halted() {
-            self.model.breach_in_any_case(format!("node {} halts: {reason}", at + 1));
+        if let Some(reason) = node.halt_reason() {
+            self.model.force_violation(format!("node {} halts: {reason}", at + 1));
         }
         let failed = node.failed();
-        if (is_offline || failed.is_some()) && machine.disk.faults_struck() == 0 && !self.model.is_damaged {
-            self.model.breach(format!("a log dir is offline though the disk did nothing wrong: {failed:?}"));
+        if (is_offline || failed.is_some()) && machine.disk.faults_triggered() == 0 && !self.model.is_corrupt {
+            self.model.violation(format!("a log dir is offline though the disk did nothing wrong: {failed:?}"));
         }
     }
 }

@@ -1,24 +1,24 @@
 //! Unit tests for parts of the model. The modules are included here because unit tests in the library would compile all
 //! of it a second time.
 
+#[path = "../src/model/clock_jumps.rs"]
+mod clock_jumps;
 #[path = "../src/model/committed.rs"]
 mod committed;
 #[path = "../src/model/groups.rs"]
 mod groups;
-#[path = "../src/model/jumps.rs"]
-mod jumps;
+#[path = "../src/model/history.rs"]
+mod history;
 #[path = "../src/model/log.rs"]
 #[expect(dead_code, reason = "the runs use the rest")]
 mod log;
-#[path = "../src/model/transcript.rs"]
-mod transcript;
 
+use clock_jumps::ClockJumps;
 use committed::Committed;
 use groups::Groups;
-use jumps::ClockJumps;
+use history::{HistoryRecorder, Source};
 use log::LogModel;
 use raft_runtime::{ReplicaStatus, Status};
-use transcript::{HistoryRecorder, Source};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// A topic ID and partition index, as in the model.
@@ -29,52 +29,52 @@ const SNAPSHOT_END: Offset = Offset(20);
 #[test]
 fn reverted_forward_clock_jump_counts_but_backward_jump_does_not() {
     let mut jumps = ClockJumps::default();
-    [-20, 30, 0, -40].into_iter().for_each(|skew| jumps.note(skew..=skew));
-    let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.most_gained_ms(count)).collect();
+    [-20, 30, 0, -40].into_iter().for_each(|skew| jumps.record(skew..=skew));
+    let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.max_forward_jump_ms(count)).collect();
     assert_eq!(gained, [50, 50, 0, 0, 0]);
 }
 
 #[test]
 fn clock_gain_includes_skew_between_nodes() {
     let mut jumps = ClockJumps::default();
-    [-20..=0, 0..=30, 0..=0].into_iter().for_each(|skews| jumps.note(skews));
-    let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.most_gained_ms(count)).collect();
+    [-20..=0, 0..=30, 0..=0].into_iter().for_each(|skews| jumps.record(skews));
+    let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.max_forward_jump_ms(count)).collect();
     assert_eq!(gained, [50, 50, 30, 0]);
 }
 
 #[test]
 fn negative_control_detects_lost_duplicated_and_reordered_records() {
-    let judged = |records: &[(i64, u64)]| {
+    let check = |records: &[(i64, u64)]| {
         let mut transcript = HistoryRecorder::default();
         [7, 8, 9].into_iter().for_each(|value| transcript.write(value, Source::Producer(0, 1)));
         transcript.write(6, Source::Record(6));
-        transcript.confirm(0, 7);
+        transcript.record_ack(0, 7);
         transcript.read(transcript.now(), 1, &[(0, 7)]);
-        transcript.judge(0, records)
+        transcript.check_history(0, records)
     };
-    assert_eq!(judged(&[(0, 7), (1, 6), (2, 8)]), Ok(1));
-    assert!(judged(&[]).unwrap_err().contains("Lost"));
-    assert!(judged(&[(0, 7), (1, 7)]).unwrap_err().contains("Duplicate"));
-    assert!(judged(&[(0, 7), (1, 9)]).unwrap_err().contains("Skipped"));
-    assert!(judged(&[(0, 7), (1, 9), (2, 8)]).unwrap_err().contains("Reordered"));
+    assert_eq!(check(&[(0, 7), (1, 6), (2, 8)]), Ok(1));
+    assert!(check(&[]).unwrap_err().contains("Lost"));
+    assert!(check(&[(0, 7), (1, 7)]).unwrap_err().contains("Duplicate"));
+    assert!(check(&[(0, 7), (1, 9)]).unwrap_err().contains("Skipped"));
+    assert!(check(&[(0, 7), (1, 9), (2, 8)]).unwrap_err().contains("Reordered"));
 }
 
 #[test]
 fn i12_duplicate_is_allowed_only_after_full_replica_truncation() {
-    for (begun_anew_at, is_excused) in [(0, false), (23, false), (24, true)] {
+    for (full_truncation_offset, is_excused) in [(0, false), (23, false), (24, true)] {
         let mut log = LogModel::new(false, true);
         log.write(7, (1, 0), 0, true);
-        assert_eq!(log.confirm(23, &[7]), Ok(()));
-        log.begun_anew_at = begun_anew_at;
-        assert_eq!((log.confirm(71, &[7]).is_ok(), log.has_revived), (is_excused, is_excused));
+        assert_eq!(log.on_acked_all(23, &[7]), Ok(()));
+        log.full_truncation_offset = full_truncation_offset;
+        assert_eq!((log.on_acked_all(71, &[7]).is_ok(), log.has_reappended), (is_excused, is_excused));
     }
 }
 
 #[test]
 fn i5_detects_committed_record_with_conflicting_epoch() {
     let mut committed = Committed::default();
-    let looks = [(6, 0), (20, 1), (20, 0), (23, 0), (10, 2), (16, 0)];
-    let found = looks.map(|(end, epoch)| committed.look_at_replica((Uuid(1), 0), Offset(end), LeaderEpoch(epoch)));
+    let observations = [(6, 0), (20, 1), (20, 0), (23, 0), (10, 2), (16, 0)];
+    let found = observations.map(|(end, epoch)| committed.check_replica((Uuid(1), 0), Offset(end), LeaderEpoch(epoch)));
     assert_eq!(found.map(|found| found.is_ok()), [true, true, false, false, false, true]);
 }
 
@@ -103,7 +103,7 @@ fn status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
 
 #[test]
 fn i9_detects_each_quorum_violation() {
-    for (node, next, breach) in [
+    for (node, next, violation) in [
         (1, status(0, 5, 9), "goes back"),
         (1, status(1, 4, 9), "goes back"),
         (1, status(1, 6, 9), "commits 6"),
@@ -112,31 +112,34 @@ fn i9_detects_each_quorum_violation() {
         (1, Status { log_start: Offset(20), ..status(1, 20, 20) }, "has loaded a snapshot"),
     ] {
         let mut committed = Committed::default();
-        assert_eq!(committed.look_at_quorum(NodeId(2), status(1, 0, 5), SNAPSHOT_END), Ok(false));
-        assert_eq!(committed.look_at_quorum(NodeId(1), status(1, 5, 9), SNAPSHOT_END), Ok(false));
-        let found = committed.look_at_quorum(NodeId(node), next, SNAPSHOT_END);
-        assert!(found.as_ref().is_err_and(|what| what.contains(breach)), "{found:?}");
+        assert_eq!(committed.check_quorum(NodeId(2), status(1, 0, 5), SNAPSHOT_END), Ok(false));
+        assert_eq!(committed.check_quorum(NodeId(1), status(1, 5, 9), SNAPSHOT_END), Ok(false));
+        let found = committed.check_quorum(NodeId(node), next, SNAPSHOT_END);
+        assert!(found.as_ref().is_err_and(|message| message.contains(violation)), "{found:?}");
     }
 }
 
 #[test]
 fn truncation_is_reported_and_restart_may_reset_high_watermark() {
     let mut committed = Committed::default();
-    assert_eq!(committed.look_at_quorum(NodeId(3), status(1, 5, 9), SNAPSHOT_END), Ok(false));
-    assert_eq!(committed.look_at_quorum(NodeId(3), status(2, 5, 7), SNAPSHOT_END), Ok(true));
-    committed.ended(NodeId(3));
-    assert_eq!(committed.look_at_quorum(NodeId(3), status(2, 0, 6), SNAPSHOT_END), Ok(false));
+    assert_eq!(committed.check_quorum(NodeId(3), status(1, 5, 9), SNAPSHOT_END), Ok(false));
+    assert_eq!(committed.check_quorum(NodeId(3), status(2, 5, 7), SNAPSHOT_END), Ok(true));
+    committed.on_node_exit(NodeId(3));
+    assert_eq!(committed.check_quorum(NodeId(3), status(2, 0, 6), SNAPSHOT_END), Ok(false));
 }
 
 #[test]
 fn i14_detects_each_group_violation() {
     let mut groups = Groups::default();
-    let (kept, tag) = groups.ask("crew", "alpha", 0, 7, 1);
-    let (refused, refused_tag) = groups.ask("crew", "alpha", 0, 9, 2);
-    groups.confirm(&kept, 3);
-    groups.refuse(&refused);
-    assert_eq!([6, 7].map(|log_end| groups.look_at_leader("alpha", 0, log_end).is_ok()), [false, true]);
-    let reads = [(7, &*tag), (9, &*refused_tag), (-1, "")];
+    let (accepted, tag) = groups.on_commit_sent("crew", "alpha", 0, 7, 1);
+    let (rejected, rejected_tag) = groups.on_commit_sent("crew", "alpha", 0, 9, 2);
+    groups.on_commit_acked(&accepted, 3);
+    groups.on_commit_rejected(&rejected);
+    assert_eq!([6, 7].map(|log_end| groups.check_against_log_end("alpha", 0, log_end).is_ok()), [false, true]);
+    let reads = [(7, &*tag), (9, &*rejected_tag), (-1, "")];
     assert_eq!(reads.map(|found| groups.read("crew", "alpha", 0, found, 4).is_ok()), [true, false, false]);
-    assert_eq!(["a", "a", "b"].map(|member| groups.own("crew", 1, 0, member).is_ok()), [true, true, false]);
+    assert_eq!(
+        ["a", "a", "b"].map(|member| groups.record_assignment("crew", 1, 0, member).is_ok()),
+        [true, true, false]
+    );
 }

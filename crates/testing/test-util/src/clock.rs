@@ -4,7 +4,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 
 /// A guard that keeps the clock paused until it is dropped.
 #[derive(Debug)]
-pub struct StoppedClock {
+pub struct PausedClockGuard {
     /// The blocking task runs until this sender is dropped.
     _running: SyncSender<()>,
 }
@@ -21,17 +21,17 @@ pub struct StoppedClock {
 /// Panics if called outside a current-thread runtime, or if the clock is already paused.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "no work is done there: it exists, which is all that tokio looks at")]
-pub fn stop_clock() -> StoppedClock {
+pub fn pause_clock() -> PausedClockGuard {
     tokio::time::pause();
     let (running, ended) = sync_channel::<()>(0);
     // Nothing is ever sent: the task exits when the sender is dropped.
     drop(tokio::task::spawn_blocking(move || ended.recv()));
-    StoppedClock { _running: running }
+    PausedClockGuard { _running: running }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::stop_clock;
+    use super::pause_clock;
     use std::io::Write;
     use std::net::TcpListener;
     use tokio::io::AsyncReadExt;
@@ -39,7 +39,7 @@ mod tests {
 
     #[tokio::test]
     async fn timeout_does_not_fire_while_waiting_for_slow_peer() {
-        let _clock = stop_clock();
+        let _clock = pause_clock();
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback");
         let address = listener.local_addr().expect("bound");
         let peer = std::thread::Builder::new().spawn(move || {
@@ -56,9 +56,9 @@ mod tests {
 
     #[tokio::test]
     async fn stopped_clock_advances_by_requested_duration() {
-        let _clock = stop_clock();
-        let begun = Instant::now();
+        let _clock = pause_clock();
+        let started = Instant::now();
         advance(Duration::from_secs(5)).await;
-        assert_eq!(begun.elapsed(), Duration::from_secs(5));
+        assert_eq!(started.elapsed(), Duration::from_secs(5));
     }
 }

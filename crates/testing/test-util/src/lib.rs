@@ -6,9 +6,9 @@
 mod clock;
 mod manual_clock;
 mod port;
-mod scratch;
+mod temp_dir;
 
-pub use clock::{StoppedClock, stop_clock};
+pub use clock::{PausedClockGuard, pause_clock};
 pub use manual_clock::ManualClock;
 pub use port::ReservedPort;
-pub use scratch::Scratch;
+pub use temp_dir::TempDir;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use types::{Clock, Monotonic, Timestamp};
 
 /// The initial wall-clock time, in September 2026.
-const BEGIN_MS: i64 = 1_790_000_000_000;
+const START_TIME_MS: i64 = 1_790_000_000_000;
 
 /// A clock that only moves when advanced. Monotonic time starts at 0.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ impl ManualClock {
 
 impl Clock for ManualClock {
     fn wall(&self) -> Timestamp {
-        Timestamp(BEGIN_MS.saturating_add_unsigned(self.0.load(Ordering::Relaxed)))
+        Timestamp(START_TIME_MS.saturating_add_unsigned(self.0.load(Ordering::Relaxed)))
     }
 
     fn monotonic(&self) -> Monotonic {

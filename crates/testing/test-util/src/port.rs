@@ -54,8 +54,8 @@ mod tests {
             TcpStream::connect(port.address()).expect("connects");
             drop(listener);
             assert_eq!(refused(), ErrorKind::ConnectionRefused);
-            let stranger = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-            assert!(stranger.bind(&port.address().into()).is_err(), "a search for a port passes it over");
+            let other_socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+            assert!(other_socket.bind(&port.address().into()).is_err(), "a search for a port passes it over");
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Round-trips a large amount of real text through kcat and compares the bytes.
 
-use crate::text;
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::peers;
+use crate::sample_text;
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::external_tools;
+use conformance::harness::ScenarioContext;
 use conformance::process::{now, run};
-use conformance::rig::ScenarioContext;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 const TEXT_MIB: u64 = 64;
 const DEADLINE: Duration = Duration::from_secs(600);
 
-pub(super) fn text_through_kcat(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let kcat = peers::kcat()?;
+pub(super) fn kcat_round_trips_large_text(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let kcat = external_tools::kcat()?;
     let mib = std::env::var("THALWEG_CONFORMANCE_TEXT_MIB").ok().and_then(|mib| mib.parse().ok()).unwrap_or(TEXT_MIB);
-    let (sent, back) = (scene.path("sent.txt"), scene.path("back.txt"));
-    let lines = text::write(&sent, mib << 20)?;
-    let node = scene.plan()?.start(scene)?;
+    let (sent, back) = (context.path("sent.txt"), context.path("back.txt"));
+    let lines = sample_text::write(&sent, mib << 20)?;
+    let node = context.plan()?.start(context)?;
     let started = now();
     let mut produce = Command::new(&kcat);
     produce.args([
@@ -35,25 +35,25 @@ pub(super) fn text_through_kcat(scene: &ScenarioContext<'_>) -> Result<(), Fault
         "enable.idempotence=true",
         "-l",
     ]);
-    run(produce.arg(&sent), DEADLINE).during("kcat produces")?;
+    run(produce.arg(&sent), DEADLINE).context("kcat produces")?;
     let produced = now();
     // kcat's output does not fit in memory, so a shell redirects it to the file.
     let mut consume = Command::new("sh");
     consume.args(["-c", "exec \"$0\" \"$@\" >\"$BACK\""]).env("BACK", &back).arg(&kcat);
     consume.args(["-C", "-b", &node.address, "-t", "text", "-p", "0", "-o", "beginning", "-e", "-q"]);
-    run(&mut consume, DEADLINE).during("kcat consumes")?;
+    run(&mut consume, DEADLINE).context("kcat consumes")?;
     let consumed = now();
-    let (want, got) = (sha256(&sent)?, sha256(&back)?);
-    ensure(want == got, || format!("{mib} MiB came back as {got}, sent was {want}"))?;
+    let (expected, got) = (sha256(&sent)?, sha256(&back)?);
+    ensure(expected == got, || format!("{mib} MiB came back as {got}, sent was {expected}"))?;
     let rate = |from: Instant, to: Instant| mib as f64 / (to - from).as_secs_f64();
     let (produced_rate, consumed_rate) = (rate(started, produced), rate(produced, consumed));
-    scene.figure(&format!(
+    context.report_measurement(&format!(
         "{lines} lines, {mib} MiB, sha256 {got}; kcat produced {produced_rate:.0} MiB/s, consumed {consumed_rate:.0} MiB/s"
     ));
     node.stop()
 }
 
-fn sha256(path: &Path) -> Result<String, Fault> {
-    let said = run(Command::new("sha256sum").arg(path), DEADLINE)?.text();
-    Ok(said.split_whitespace().next().unwrap_or_default().to_owned())
+fn sha256(path: &Path) -> Result<String, TestError> {
+    let output = run(Command::new("sha256sum").arg(path), DEADLINE)?.stdout_text();
+    Ok(output.split_whitespace().next().unwrap_or_default().to_owned())
 }

@@ -2,11 +2,11 @@
 //! protocol.
 
 use super::{group_commands, record_commands, transaction_commands};
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
-use conformance::node::{Kind, Node};
-use conformance::peers;
-use conformance::process::{CLIENT_DEADLINE, Running, Said, Signal, now, run, run_any};
-use conformance::rig::ScenarioContext;
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::external_tools;
+use conformance::harness::ScenarioContext;
+use conformance::node::{BrokerKind, Node};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, CommandOutput, Signal, now, run, run_unchecked};
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -20,187 +20,198 @@ const DEMO_DEADLINE: Duration = Duration::from_secs(300);
 const SCREEN_LINES: usize = 18;
 
 /// Returns the `thalweg` binary. Skips if it is not built and the scenarios are being validated against Kafka.
-pub(super) fn program(scene: &ScenarioContext<'_>) -> Result<PathBuf, Fault> {
-    match peers::thalweg() {
-        Err(_) if scene.rig.target == Kind::Kafka => Err(Fault::Skipped("`thalweg` is not built".to_owned())),
-        program => program,
+pub(super) fn binary(context: &ScenarioContext<'_>) -> Result<PathBuf, TestError> {
+    match external_tools::thalweg() {
+        Err(_) if context.harness.target == BrokerKind::Kafka => {
+            Err(TestError::Skipped("`thalweg` is not built".to_owned()))
+        }
+        exe => exe,
     }
 }
 
-pub(super) fn against_kafka(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    against(scene, Kind::Kafka)
+pub(super) fn cli_against_kafka(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    check_cli_against(context, BrokerKind::Kafka)
 }
 
-pub(super) fn against_the_node(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    against(scene, scene.rig.target)
+pub(super) fn cli_against_target(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    check_cli_against(context, context.harness.target)
 }
 
 /// The `thalweg` CLI, configured for one broker.
 pub(super) struct Cli {
-    pub(super) program: PathBuf,
+    pub(super) binary: PathBuf,
     /// The bootstrap address.
     pub(super) address: String,
 }
 
 impl Cli {
     /// Returns the CLI for a running broker.
-    pub(super) fn of(scene: &ScenarioContext<'_>, node: &Node) -> Result<Cli, Fault> {
-        Ok(Cli { program: program(scene)?, address: node.address.clone() })
+    pub(super) fn for_node(context: &ScenarioContext<'_>, node: &Node) -> Result<Cli, TestError> {
+        Ok(Cli { binary: binary(context)?, address: node.address.clone() })
     }
 
     pub(super) fn command(&self, words: &[&str]) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = Command::new(&self.binary);
         command.args(words).env("THALWEG_BOOTSTRAP", &self.address);
         command
     }
 
-    pub(super) fn text(&self, words: &[&str]) -> Result<String, Fault> {
-        run(&mut self.command(words), CLIENT_DEADLINE).map(|said| said.text())
+    pub(super) fn stdout(&self, words: &[&str]) -> Result<String, TestError> {
+        run(&mut self.command(words), CLIENT_DEADLINE).map(|output| output.stdout_text())
     }
 
-    pub(super) fn fed(&self, words: &[&str], stdin: &Path) -> Result<Said, Fault> {
-        let stdin = File::open(stdin).during(stdin.display())?;
+    pub(super) fn run_with_stdin(&self, words: &[&str], stdin: &Path) -> Result<CommandOutput, TestError> {
+        let stdin = File::open(stdin).context(stdin.display())?;
         run(self.command(words).stdin(stdin), CLIENT_DEADLINE)
     }
 
     /// Runs a command that must fail with one line on stderr and nothing on stdout.
-    pub(super) fn refused(&self, words: &[&str]) -> Result<(), Fault> {
-        let said = run_any(&mut self.command(words), CLIENT_DEADLINE)?;
-        let shown = || {
-            format!("thalweg {}: {}; stdout {:?}, stderr {:?}", words.join(" "), said.status, said.text(), said.stderr)
+    pub(super) fn expect_failure(&self, words: &[&str]) -> Result<(), TestError> {
+        let output = run_unchecked(&mut self.command(words), CLIENT_DEADLINE)?;
+        let describe = || {
+            format!(
+                "thalweg {}: {}; stdout {:?}, stderr {:?}",
+                words.join(" "),
+                output.status,
+                output.stdout_text(),
+                output.stderr
+            )
         };
-        let one_sentence = said.stderr.trim().lines().count() == 1;
-        ensure(!said.status.success() && said.stdout.is_empty() && one_sentence, shown)
+        let one_sentence = output.stderr.trim().lines().count() == 1;
+        ensure(!output.status.success() && output.stdout.is_empty() && one_sentence, describe)
     }
 }
 
-pub(super) fn contains(text: &str, parts: &[&str]) -> Result<(), Fault> {
+pub(super) fn ensure_contains(text: &str, parts: &[&str]) -> Result<(), TestError> {
     parts.iter().try_for_each(|part| ensure(text.contains(part), || format!("no `{part}` in: {text}")))
 }
 
-fn against(scene: &ScenarioContext<'_>, kind: Kind) -> Result<(), Fault> {
-    let program = program(scene)?;
-    let node = scene.plan_of(kind)?.with("group.initial.rebalance.delay.ms", "100").start(scene)?;
-    let cli = Cli { program, address: node.address.clone() };
-    record_commands::looks(&cli)?;
-    cli.text(&["topic", "create", "rides", "--partitions", "3"])?;
-    contains(&cli.text(&["topic", "list"])?, &["rides"])?;
-    contains(&cli.text(&["topic", "describe", "rides"])?, &["rides", "3"])?;
-    contains(&cli.text(&["topic", "list", "--output", "json"])?, &["\"rides\""])?;
-    cli.refused(&["topic", "create", "rides"])?;
-    cli.refused(&["topic", "describe", "absent"])?;
+fn check_cli_against(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<(), TestError> {
+    let exe = binary(context)?;
+    let node = context.plan_for(kind)?.with("group.initial.rebalance.delay.ms", "100").start(context)?;
+    let cli = Cli { binary: exe, address: node.address.clone() };
+    record_commands::check_read_only_commands(&cli)?;
+    cli.stdout(&["topic", "create", "rides", "--partitions", "3"])?;
+    ensure_contains(&cli.stdout(&["topic", "list"])?, &["rides"])?;
+    ensure_contains(&cli.stdout(&["topic", "describe", "rides"])?, &["rides", "3"])?;
+    ensure_contains(&cli.stdout(&["topic", "list", "--output", "json"])?, &["\"rides\""])?;
+    cli.expect_failure(&["topic", "create", "rides"])?;
+    cli.expect_failure(&["topic", "describe", "absent"])?;
 
-    let lines = scene.path("lines.txt");
-    let want: Vec<String> = (0..2_000).map(|number| format!("key-{}\tline {number}", number % 13)).collect();
-    std::fs::write(&lines, want.join("\n") + "\n").during(lines.display())?;
-    cli.fed(&["produce", "rides", "--key-separator", "\\t"], &lines)?;
+    let lines = context.path("lines.txt");
+    let expected: Vec<String> = (0..2_000).map(|number| format!("key-{}\tline {number}", number % 13)).collect();
+    std::fs::write(&lines, expected.join("\n") + "\n").context(lines.display())?;
+    cli.run_with_stdin(&["produce", "rides", "--key-separator", "\\t"], &lines)?;
     // Records are only ordered within each of the three partitions, so sort before comparing.
     let sorted = |text: &str| {
         let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
         lines.sort();
         lines
     };
-    let got = cli.text(&["consume", "rides", "--from", "earliest", "--count", "2000", "--print-key"])?;
-    ensure(sorted(&got) == sorted(&want.join("\n")), || format!("other lines came back: {got}"))?;
+    let got = cli.stdout(&["consume", "rides", "--from", "earliest", "--count", "2000", "--print-key"])?;
+    ensure(sorted(&got) == sorted(&expected.join("\n")), || format!("other lines came back: {got}"))?;
 
-    cli.text(&["config", "set", "--topic", "rides", "retention.ms=123456"])?;
-    contains(&cli.text(&["config", "get", "--topic", "rides"])?, &["retention.ms", "123456"])?;
-    contains(&cli.text(&["cluster", "describe"])?, &[&node.address])?;
-    contains(&cli.text(&["cluster", "health"])?, &["healthy", "1 brokers"])?;
-    contains(&cli.text(&["cluster", "balance"])?, &["nothing has to move"])?;
-    contains(&cli.text(&["cluster", "moves"])?, &["nothing is being moved"])?;
-    contains(&cli.text(&["cluster", "elect", "--topic", "rides"])?, &["has the leader"])?;
-    cli.refused(&["cluster", "drain", "1"])?;
-    let demo = cli.text(&["demo", "--once", "--records", "50000", "--topic", "demo", "--bootstrap", &node.address])?;
-    ensure(verified(&demo) == 50_000, || format!("the demo's 50,000 records: {demo}"))?;
-    cli.text(&["topic", "delete", "rides"])?;
-    cli.refused(&["topic", "describe", "rides"])?;
-    record_commands::work(scene, &cli)?;
-    group_commands::work(scene, &cli, kind)?;
-    transaction_commands::work(scene, &cli)?;
+    cli.stdout(&["config", "set", "--topic", "rides", "retention.ms=123456"])?;
+    ensure_contains(&cli.stdout(&["config", "get", "--topic", "rides"])?, &["retention.ms", "123456"])?;
+    ensure_contains(&cli.stdout(&["cluster", "describe"])?, &[&node.address])?;
+    ensure_contains(&cli.stdout(&["cluster", "health"])?, &["healthy", "1 brokers"])?;
+    ensure_contains(&cli.stdout(&["cluster", "balance"])?, &["nothing has to move"])?;
+    ensure_contains(&cli.stdout(&["cluster", "moves"])?, &["nothing is being moved"])?;
+    ensure_contains(&cli.stdout(&["cluster", "elect", "--topic", "rides"])?, &["has the leader"])?;
+    cli.expect_failure(&["cluster", "drain", "1"])?;
+    let demo =
+        cli.stdout(&["demo", "--once", "--records", "50000", "--topic", "demo", "--bootstrap", &node.address])?;
+    ensure(parse_verified_count(&demo) == 50_000, || format!("the demo's 50,000 records: {demo}"))?;
+    cli.stdout(&["topic", "delete", "rides"])?;
+    cli.expect_failure(&["topic", "describe", "rides"])?;
+    record_commands::check_record_commands(context, &cli)?;
+    group_commands::check_group_commands(context, &cli, kind)?;
+    transaction_commands::check_transaction_commands(context, &cli)?;
     node.stop()
 }
 
 /// `thalweg demo --once` exits on its own after verifying every record.
-pub(super) fn demo(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let program = program(scene)?;
-    let mut command = Command::new(program);
-    command.args(["demo", "--nodes", "1", "--once"]).current_dir(&scene.folder);
-    let said = run(&mut command, DEMO_DEADLINE)?.text();
-    let count = verified(&said);
-    scene.figure(&said.lines().rev().take(3).collect::<Vec<_>>().join("; "));
-    ensure(count >= 1_000_000, || format!("no `verified N records` of a million in: {said}"))
+pub(super) fn demo(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let exe = binary(context)?;
+    let mut command = Command::new(exe);
+    command.args(["demo", "--nodes", "1", "--once"]).current_dir(&context.dir);
+    let output = run(&mut command, DEMO_DEADLINE)?.stdout_text();
+    let count = parse_verified_count(&output);
+    context.report_measurement(&output.lines().rev().take(3).collect::<Vec<_>>().join("; "));
+    ensure(count >= 1_000_000, || format!("no `verified N records` of a million in: {output}"))
 }
 
 /// `thalweg demo` kills a node under load and loses no records. Its output fits on one screen.
-pub(super) fn demo_of_several_nodes(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let program = program(scene)?;
-    let mut command = Command::new(program);
-    command.args(["demo", "--once"]).current_dir(&scene.folder).env("TMPDIR", &scene.folder);
-    let said = run(&mut command, DEMO_DEADLINE)?.text();
-    scene.figure(said.lines().last().unwrap_or_default());
-    ensure(verified(&said) == 1_000_000, || format!("no million of verified records in: {said}"))?;
-    contains(
-        &said,
+pub(super) fn multi_node_demo(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let exe = binary(context)?;
+    let mut command = Command::new(exe);
+    command.args(["demo", "--once"]).current_dir(&context.dir).env("TMPDIR", &context.dir);
+    let output = run(&mut command, DEMO_DEADLINE)?.stdout_text();
+    context.report_measurement(output.lines().last().unwrap_or_default());
+    ensure(parse_verified_count(&output) == 1_000_000, || format!("no million of verified records in: {output}"))?;
+    ensure_contains(
+        &output,
         &["3 nodes serve", "one ride   ", "was killed after", "nothing is lost", "a second consumer joined"],
     )?;
-    ensure(said.lines().count() <= SCREEN_LINES, || format!("more than a screen: {said}"))?;
-    let left = std::fs::read_dir(&scene.folder).during(scene.folder.display())?;
+    ensure(output.lines().count() <= SCREEN_LINES, || format!("more than a screen: {output}"))?;
+    let left = std::fs::read_dir(&context.dir).context(context.dir.display())?;
     let left: Vec<_> = left.flatten().filter(|entry| entry.path().is_dir()).collect();
     ensure(left.is_empty(), || format!("folders of the demo are left: {left:?}"))
 }
 
 /// `thalweg demo --surge --once` and its SQL variant compute prices on their own node and verify them.
-pub(super) fn demo_of_surge_pricing(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let program = program(scene)?;
+pub(super) fn surge_pricing_demo(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let exe = binary(context)?;
     for (form, word) in [("--surge", "free drivers"), ("--sql", "FROM LATEST(demand) d LEFT JOIN supply s")] {
-        let mut command = Command::new(&program);
-        command.args(["demo", form, "--once"]).current_dir(&scene.folder).env("TMPDIR", &scene.folder);
-        let said = run(&mut command, DEMO_DEADLINE)?.text();
-        scene.figure(said.lines().last().unwrap_or_default());
-        contains(&said, &[word, "free drivers", "each counted once"])?;
+        let mut command = Command::new(&exe);
+        command.args(["demo", form, "--once"]).current_dir(&context.dir).env("TMPDIR", &context.dir);
+        let output = run(&mut command, DEMO_DEADLINE)?.stdout_text();
+        context.report_measurement(output.lines().last().unwrap_or_default());
+        ensure_contains(&output, &[word, "free drivers", "each counted once"])?;
     }
     Ok(())
 }
 
 /// Ctrl-C during a demo exits with a short message and leaves no files behind.
-pub(super) fn demo_is_stopped(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let program = program(scene)?;
-    let folder = scene.path("tmp");
-    std::fs::create_dir(&folder).during(folder.display())?;
-    let mut command = Command::new(program);
-    command.args(["demo", "--nodes", "1", "--once", "--records", "100000000"]).env("TMPDIR", &folder);
-    let demo = Running::start(&mut command, &scene.path("demo.log"))?;
-    let streams = || Some(std::fs::read_dir(&folder).ok()?.next()?.ok()?.path().join("rides-0").exists());
+pub(super) fn demo_exits_on_ctrl_c(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let exe = binary(context)?;
+    let dir = context.path("tmp");
+    std::fs::create_dir(&dir).context(dir.display())?;
+    let mut command = Command::new(exe);
+    command.args(["demo", "--nodes", "1", "--once", "--records", "100000000"]).env("TMPDIR", &dir);
+    let demo = ChildProcess::start(&mut command, &context.path("demo.log"))?;
+    let streams = || Some(std::fs::read_dir(&dir).ok()?.next()?.ok()?.path().join("rides-0").exists());
     let until = now() + CLIENT_DEADLINE;
     while streams() != Some(true) {
-        ensure(now() < until && !demo.has_ended(), || format!("the demo makes no topic; it said: {}", demo.said()))?;
+        ensure(now() < until && !demo.has_exited(), || {
+            format!("the demo makes no topic; it said: {}", demo.output_text())
+        })?;
         std::thread::yield_now();
     }
-    let status = demo.end_by(Signal::INT, CLIENT_DEADLINE)?;
+    let status = demo.terminate_with(Signal::INT, CLIENT_DEADLINE)?;
     ensure(status.code() == Some(1), || format!("the demo's end by a signal: {status}"))?;
-    let left = std::fs::read_dir(&folder).during(folder.display())?.count();
-    ensure(left == 0, || format!("{left} folders are left in {}", folder.display()))
+    let left = std::fs::read_dir(&dir).context(dir.display())?.count();
+    ensure(left == 0, || format!("{left} folders are left in {}", dir.display()))
 }
 
 /// `consume --follow | head -1` exits even though no second record ever arrives.
-pub(super) fn follower_ends(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let program = program(scene)?;
-    let node = scene.plan()?.start(scene)?;
-    let cli = Cli { program, address: node.address.clone() };
-    let line = scene.path("line.txt");
-    std::fs::write(&line, "only\n").during(line.display())?;
-    cli.fed(&["produce", "rides"], &line)?;
+pub(super) fn consume_follow_exits_on_closed_pipe(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let exe = binary(context)?;
+    let node = context.plan()?.start(context)?;
+    let cli = Cli { binary: exe, address: node.address.clone() };
+    let line = context.path("line.txt");
+    std::fs::write(&line, "only\n").context(line.display())?;
+    cli.run_with_stdin(&["produce", "rides"], &line)?;
     let mut follower = cli.command(&["consume", "rides", "--follow"]);
-    let mut follower = follower.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().during("a follower")?;
+    let mut follower = follower.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context("a follower")?;
     let mut first = String::new();
     if let Some(stdout) = follower.stdout.take() {
-        BufReader::new(stdout).read_line(&mut first).during("its first line")?;
+        BufReader::new(stdout).read_line(&mut first).context("its first line")?;
     }
     ensure(first == "only\n", || format!("its first line is {first:?}"))?;
     let until = now() + CLIENT_DEADLINE;
     loop {
-        if let Some(status) = follower.try_wait().during("its end")? {
+        if let Some(status) = follower.try_wait().context("its end")? {
             ensure(status.success(), || format!("its end: {status}"))?;
             return node.stop();
         }
@@ -213,15 +224,15 @@ pub(super) fn follower_ends(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
 }
 
 /// Every termination signal causes a clean shutdown that needs no recovery. SIGHUP comes from a closed terminal.
-pub(super) fn signals(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let program = program(scene)?;
+pub(super) fn signals_cause_clean_shutdown(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let exe = binary(context)?;
     for (number, signal) in [Signal::TERM, Signal::INT, Signal::HUP].into_iter().enumerate() {
-        let data = scene.path(&format!("data-{number}"));
-        let mut command = Command::new(&program);
+        let data = context.path(&format!("data-{number}"));
+        let mut command = Command::new(&exe);
         command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(&data);
-        let node = Running::start(&mut command, &scene.path("node.log"))?;
+        let node = ChildProcess::start(&mut command, &context.path("node.log"))?;
         node.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(()))?;
-        let status = node.end_by(signal, CLIENT_DEADLINE)?;
+        let status = node.terminate_with(signal, CLIENT_DEADLINE)?;
         ensure(status.success(), || format!("the end by {signal:?}: {status}"))?;
         let marker = data.join(".kafka_cleanshutdown");
         ensure(marker.exists(), || format!("after {signal:?} there is no {}", marker.display()))?;
@@ -230,19 +241,19 @@ pub(super) fn signals(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
 }
 
 /// Parses N from `verified N records`, with or without thousands separators. Returns 0 if it is absent.
-fn verified(said: &str) -> u64 {
+fn parse_verified_count(output: &str) -> u64 {
     let number =
         |line: &str| Some(line.split_once("verified ")?.1.split_once(" records")?.0.replace([',', ' ', '_'], ""));
-    said.lines().filter_map(number).find_map(|digits| digits.parse().ok()).unwrap_or(0)
+    output.lines().filter_map(number).find_map(|digits| digits.parse().ok()).unwrap_or(0)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::verified;
+    use super::parse_verified_count;
 
     #[test]
     fn demo_verified_count_is_parsed() {
-        assert_eq!(verified("read 3 s\nverified 1,000,000 records in 12 s\n"), 1_000_000);
-        assert_eq!(verified("verified nothing\n"), 0);
+        assert_eq!(parse_verified_count("read 3 s\nverified 1,000,000 records in 12 s\n"), 1_000_000);
+        assert_eq!(parse_verified_count("verified nothing\n"), 0);
     }
 }

@@ -1,12 +1,12 @@
 //! Tests the console's pages in Chromium against a real node. `THALWEG_CONSOLE_PICTURES` sets a directory for the
 //! guide's screenshots.
 
-use super::commands::program;
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
-use conformance::node::{Kind, Plan};
-use conformance::peers;
-use conformance::process::{CLIENT_DEADLINE, Running, run};
-use conformance::rig::ScenarioContext;
+use super::commands::binary;
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::external_tools;
+use conformance::harness::ScenarioContext;
+use conformance::node::{BrokerKind, Plan};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
 use std::fmt::Write;
 use std::path::Path;
 use std::process::Command;
@@ -14,46 +14,46 @@ use std::time::Duration;
 
 /// The timeout for all pages together.
 const PAGES_DEADLINE: Duration = Duration::from_secs(300);
-const RIDES: usize = 400;
+const RIDE_RECORDS: usize = 400;
 
 /// Exercises every page as a user would, and checks that it is accessible to screen readers and reports an unreachable
 /// cluster.
-pub(super) fn pages_in_a_browser(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    if scene.rig.target == Kind::Kafka {
-        return Err(Fault::Skipped("Apache Kafka has no console".to_owned()));
+pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    if context.harness.target == BrokerKind::Kafka {
+        return Err(TestError::Skipped("Apache Kafka has no console".to_owned()));
     }
-    peers::debian("chromium", "--version")?;
-    let (program, script) = (program(scene)?, peers::browser_script("console.mjs")?);
-    let (console, alone) = (super::observe::free(scene)?, super::observe::free(scene)?);
-    let mut command = Command::new(&program);
+    external_tools::debian_binary("chromium", "--version")?;
+    let (exe, script) = (binary(context)?, external_tools::browser_script("console.mjs")?);
+    let (console, standalone) = (super::metrics::reserve_address(context)?, super::metrics::reserve_address(context)?);
+    let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--console", &console]);
-    let node = Running::start(command.current_dir(&scene.folder), &scene.path("node.log"))?;
+    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
     let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-    fill(scene, &program, &address)?;
-    let mut command = Command::new(&program);
-    command.args(["console", "--listen", &alone, "--bootstrap-server", &address]);
+    create_test_data(context, &exe, &address)?;
+    let mut command = Command::new(&exe);
+    command.args(["console", "--listen", &standalone, "--bootstrap-server", &address]);
     command.args(["--console-read-only", "--console-hide", "rides:value.driver"]);
-    let other = Running::start(&mut command, &scene.path("console.log"))?;
+    let other = ChildProcess::start(&mut command, &context.path("console.log"))?;
     other.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
 
-    let secured = super::observe::free(scene)?;
-    let (issuer, provider) = provider(scene, &program)?;
-    let with_users = with_logins(scene, &program, &secured, &issuer)?;
+    let secured = super::metrics::reserve_address(context)?;
+    let (issuer, provider) = start_identity_provider(context, &exe)?;
+    let with_users = start_node_with_auth(context, &exe, &secured, &issuer)?;
 
-    let several = super::observe::free(scene)?;
-    let mut nodes = several_nodes(scene, &program, &several)?;
+    let several = super::metrics::reserve_address(context)?;
+    let mut nodes = start_cluster(context, &exe, &several)?;
 
     let mut command = Command::new("node");
-    let consoles = [&console, &alone, &secured, &several].map(|address| format!("http://{address}"));
+    let consoles = [&console, &standalone, &secured, &several].map(|address| format!("http://{address}"));
     command.arg(script).args(consoles).arg(&issuer);
     command.args(std::env::var_os("THALWEG_CONSOLE_PICTURES"));
-    let browser = Running::start(&mut command, &scene.path("browser.log"))?;
-    let reached = |wanted: &str| {
-        let line = |line: &str| (line == wanted || line == "failed").then(|| line == wanted);
+    let browser = ChildProcess::start(&mut command, &context.path("browser.log"))?;
+    let reached = |expected: &str| {
+        let line = |line: &str| (line == expected || line == "failed").then(|| line == expected);
         browser.await_line(PAGES_DEADLINE, line)
     };
     if reached("sees three nodes")? {
-        nodes.pop().map_or(Ok(()), Running::kill)?;
+        nodes.pop().map_or(Ok(()), ChildProcess::kill)?;
     }
     if reached("sees one node")? {
         node.kill()?;
@@ -61,9 +61,9 @@ pub(super) fn pages_in_a_browser(scene: &ScenarioContext<'_>) -> Result<(), Faul
     let end = |line: &str| matches!(line, "done" | "failed").then(|| line == "done");
     let is_done = browser.await_line(PAGES_DEADLINE, end)?;
     ensure(is_done, || {
-        browser.said().lines().filter(|line| !line.starts_with("looked")).collect::<Vec<_>>().join("\n")
+        browser.output_text().lines().filter(|line| !line.starts_with("looked")).collect::<Vec<_>>().join("\n")
     })?;
-    nodes.into_iter().try_for_each(Running::kill)?;
+    nodes.into_iter().try_for_each(ChildProcess::kill)?;
     with_users.kill()?;
     provider.kill()?;
     let status = other.terminate(CLIENT_DEADLINE)?;
@@ -71,40 +71,45 @@ pub(super) fn pages_in_a_browser(scene: &ScenarioContext<'_>) -> Result<(), Faul
 }
 
 /// Starts three nodes with a topic replicated to all of them. The first node serves a console.
-fn several_nodes(scene: &ScenarioContext<'_>, program: &Path, console: &str) -> Result<Vec<Running>, Fault> {
-    let plans: Result<Vec<Plan>, Fault> = (0..3).map(|_| scene.plan_of(Kind::Thalweg)).collect();
-    let mut plans = Plan::together(plans?);
-    let first = plans.remove(0).started_with(&["--console", console]);
+fn start_cluster(context: &ScenarioContext<'_>, binary: &Path, console: &str) -> Result<Vec<ChildProcess>, TestError> {
+    let plans: Result<Vec<Plan>, TestError> = (0..3).map(|_| context.plan_for(BrokerKind::Thalweg)).collect();
+    let mut plans = Plan::static_cluster(plans?);
+    let first = plans.remove(0).with_args(&["--console", console]);
     plans.insert(0, first);
-    plans.iter().try_for_each(|plan| plan.format(scene, &[]))?;
-    let nodes: Result<Vec<Running>, Fault> = plans.iter().map(|plan| plan.launch(scene)).collect();
+    plans.iter().try_for_each(|plan| plan.format(context, &[]))?;
+    let nodes: Result<Vec<ChildProcess>, TestError> = plans.iter().map(|plan| plan.launch(context)).collect();
     let nodes = nodes?;
-    let addresses: Result<Vec<String>, Fault> =
+    let addresses: Result<Vec<String>, TestError> =
         plans.iter().zip(&nodes).map(|(plan, node)| plan.await_ready(node)).collect();
-    let mut create = Command::new(program);
+    let mut create = Command::new(binary);
     create.args(["topic", "create", "copies", "--partitions", "3", "--replication-factor", "3"]);
     run(create.args(["-b", &addresses?.join(",")]), CLIENT_DEADLINE)?;
     Ok(nodes)
 }
 
 /// Starts an identity provider that authenticates everyone as carol. Returns its URL and process.
-fn provider(scene: &ScenarioContext<'_>, program: &Path) -> Result<(String, Running), Fault> {
-    let papers = scene.path("papers");
-    let mut init = Command::new(program);
-    run(init.args(["security", "init", "--host", "localhost", "--dir"]).arg(&papers), CLIENT_DEADLINE)?;
-    std::fs::write(papers.join("secret"), "a secret\n").during("the secret of the console")?;
-    let port = scene.port().to_string();
+fn start_identity_provider(context: &ScenarioContext<'_>, binary: &Path) -> Result<(String, ChildProcess), TestError> {
+    let certs_dir = context.path("papers");
+    let mut init = Command::new(binary);
+    run(init.args(["security", "init", "--host", "localhost", "--dir"]).arg(&certs_dir), CLIENT_DEADLINE)?;
+    std::fs::write(certs_dir.join("secret"), "a secret\n").context("the secret of the console")?;
+    let port = context.port().to_string();
     let mut command = Command::new("node");
-    command.arg(peers::browser_script("provider.mjs")?).arg(&papers).arg(&port);
-    let provider = Running::start(&mut command, &scene.path("provider.log"))?;
+    command.arg(external_tools::browser_script("provider.mjs")?).arg(&certs_dir).arg(&port);
+    let provider = ChildProcess::start(&mut command, &context.path("provider.log"))?;
     provider.await_line(CLIENT_DEADLINE, |line| (line == "ready").then_some(()))?;
     Ok((format!("https://localhost:{port}"), provider))
 }
 
 /// Starts a node that authenticates users with passwords or with tokens from `issuer`.
-fn with_logins(scene: &ScenarioContext<'_>, program: &Path, console: &str, issuer: &str) -> Result<Running, Fault> {
-    let paper = |name: &str| scene.path("papers").join(name).display().to_string();
-    let mut command = Command::new(program);
+fn start_node_with_auth(
+    context: &ScenarioContext<'_>,
+    binary: &Path,
+    console: &str,
+    issuer: &str,
+) -> Result<ChildProcess, TestError> {
+    let paper = |name: &str| context.path("papers").join(name).display().to_string();
+    let mut command = Command::new(binary);
     command.args(["server", "--data", "secured", "--console", console, "--console-oidc", issuer]);
     command.args(["--console-oidc-client", "console", "--console-oidc-secret", &paper("secret")]);
     command.args(["--console-oidc-ca", &paper("ca.pem")]);
@@ -116,17 +121,17 @@ fn with_logins(scene: &ScenarioContext<'_>, program: &Path, console: &str, issue
         format!("sasl.oauthbearer.expected.issuer={issuer}"),
         "sasl.oauthbearer.expected.audience=kafka".to_owned(),
     ];
-    for config in super::http::with_users().iter().chain(&tokens) {
+    for config in super::http::user_configs().iter().chain(&tokens) {
         command.args(["--set", config]);
     }
-    let node = Running::start(command.current_dir(&scene.folder), &scene.path("secured.log"))?;
+    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("secured.log"))?;
     node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
     Ok(node)
 }
 
 /// The headers, with JSON values, of dead-letter records from `orders`, in the formats of Connect, Spring, Kafka
 /// Streams and share groups. Share group dead letters omit the original record's headers.
-const LETTERS: [&[(&str, &str)]; 4] = [
+const DEAD_LETTER_HEADERS: [&[(&str, &str)]; 4] = [
     &[("trace", "\"7\""), ("__connect.errors.topic", "\"orders\""), ("__connect.errors.partition", "\"0\"")],
     &[
         ("trace", "\"7\""),
@@ -139,14 +144,14 @@ const LETTERS: [&[(&str, &str)]; 4] = [
 ];
 
 /// Creates test data: rides, a group that has consumed some of them, and dead-letter records.
-fn fill(scene: &ScenarioContext<'_>, program: &Path, address: &str) -> Result<(), Fault> {
-    let thalweg = |args: &[&str]| run(Command::new(program).args(args).args(["-b", address]), CLIENT_DEADLINE);
+fn create_test_data(context: &ScenarioContext<'_>, binary: &Path, address: &str) -> Result<(), TestError> {
+    let thalweg = |args: &[&str]| run(Command::new(binary).args(args).args(["-b", address]), CLIENT_DEADLINE);
     thalweg(&["topic", "create", "rides", "--partitions", "4"])?;
     thalweg(&["topic", "create", "orders", "--partitions", "3", "--config", "retention.ms=86400000"])?;
     thalweg(&["topic", "create", "orders-dlt", "--partitions", "1"])?;
     let cities = ["lagos", "nairobi", "accra", "kigali"];
     let mut lines = String::new();
-    for ride in 0..RIDES {
+    for ride in 0..RIDE_RECORDS {
         let (city, id) = (cities[ride % cities.len()], 9_007_199_254_740_993 + ride);
         let (km, driver) = (ride % 23, ["Ada", "Kofi", "Zo\u{eb}"][ride % 3]);
         // Writing to a string cannot fail.
@@ -157,18 +162,18 @@ fn fill(scene: &ScenarioContext<'_>, program: &Path, address: &str) -> Result<()
         );
     }
     let write = |name: &str, text: &str| {
-        let path = scene.path(name);
-        std::fs::write(&path, text).map_err(|error| Fault::Failed(format!("{name}: {error}")))?;
-        Ok::<_, Fault>(path.display().to_string())
+        let path = context.path(name);
+        std::fs::write(&path, text).map_err(|error| TestError::Failed(format!("{name}: {error}")))?;
+        Ok::<_, TestError>(path.display().to_string())
     };
     thalweg(&["produce", "rides", &write("rides", &lines)?, "--key-separator", "\\t"])?;
     let lost = write("lost", "a lost order\n")?;
     thalweg(&["produce", "orders", &lost, "--partition", "2", "--header", "trace=7"])?;
     let header = |(key, value): &(&str, &str)| format!("{{\"key\":\"{key}\",\"value\":{value}}}");
-    let letters = LETTERS.map(|headers| {
+    let dead_letters = DEAD_LETTER_HEADERS.map(|headers| {
         let headers: Vec<String> = headers.iter().map(header).collect();
         format!("{{\"value\":\"a lost order\",\"headers\":[{}]}}\n", headers.join(","))
     });
-    thalweg(&["produce", "orders-dlt", &write("letters", &letters.concat())?, "--input", "json"])?;
+    thalweg(&["produce", "orders-dlt", &write("letters", &dead_letters.concat())?, "--input", "json"])?;
     thalweg(&["group", "reset-offsets", "pricing", "--topic", "rides", "--to-offset", "10", "--execute"]).map(drop)
 }

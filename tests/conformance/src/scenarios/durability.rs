@@ -1,14 +1,14 @@
 //! Tests the topic config `durability` and the broker config `log.durability`: how they are described, and whether
 //! acks=all waits for fsync.
 
-use super::admin::{ask, contains, refused};
-use super::attacks::requests::{produce, wall_ms};
-use super::observe::{free, get, sample};
-use conformance::fault::{ErrorContext, Fault, ensure};
+use super::admin::{ensure_contains, expect_tool_failure, run_admin_tool};
+use super::attacks::requests::{now_ms, produce};
+use super::metrics::{get, reserve_address, sum_samples};
+use conformance::batch_builder::{HandcraftedBatch, record};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
 use conformance::java::Java;
-use conformance::made_batch::{HandcraftedBatch, record};
-use conformance::node::Kind;
-use conformance::rig::ScenarioContext;
+use conformance::node::BrokerKind;
 use conformance::wire::connect;
 
 /// The number of sequential acks=all requests.
@@ -16,12 +16,12 @@ const REQUESTS: u32 = 60;
 
 /// Returns the number of group commits that the requests to `topic` caused. The node's own records cause some too, but
 /// far fewer.
-fn rounds(address: &str, metrics: &str, topic: &str) -> Result<f64, Fault> {
-    let so_far = || Ok::<_, Fault>(sample(&get(metrics, "/metrics")?.1, &["thalweg_commits_total"]));
+fn count_group_commits(address: &str, metrics: &str, topic: &str) -> Result<f64, TestError> {
+    let so_far = || Ok::<_, TestError>(sum_samples(&get(metrics, "/metrics")?.1, &["thalweg_commits_total"]));
     let before = so_far()?;
     let mut stream = connect(address)?;
     for _ in 0..REQUESTS {
-        let batch = HandcraftedBatch::of(wall_ms(), &[record(0, None, Some(b"v"))]).bytes();
+        let batch = HandcraftedBatch::new(now_ms(), &[record(0, None, Some(b"v"))]).bytes();
         let (code, _) = produce(&mut stream, topic, -1, &batch)?;
         ensure(code == 0, || format!("a record for {topic} was refused with {code}"))?;
     }
@@ -29,9 +29,9 @@ fn rounds(address: &str, metrics: &str, topic: &str) -> Result<f64, Fault> {
 }
 
 /// Checks for each topic whether acks=all waits for fsync.
-fn expect(address: &str, metrics: &str, topics: &[(&str, bool)]) -> Result<(), Fault> {
+fn check_fsync_behavior(address: &str, metrics: &str, topics: &[(&str, bool)]) -> Result<(), TestError> {
     for (topic, waits) in topics {
-        let rounds = rounds(address, metrics, topic)?;
+        let rounds = count_group_commits(address, metrics, topic)?;
         let each = rounds >= f64::from(REQUESTS);
         let few = rounds < f64::from(REQUESTS / 2);
         ensure(if *waits { each } else { few }, || {
@@ -42,55 +42,61 @@ fn expect(address: &str, metrics: &str, topics: &[(&str, bool)]) -> Result<(), F
 }
 
 /// Returns all configs of a topic as printed by `kafka-configs`.
-fn described(java: &mut Java, at: &str, topic: &str) -> Result<String, Fault> {
-    ask(java, at, "ConfigCommand", &["--entity-type", "topics", "--entity-name", topic, "--describe", "--all"])
+fn described(java: &mut Java, at: &str, topic: &str) -> Result<String, TestError> {
+    run_admin_tool(
+        java,
+        at,
+        "ConfigCommand",
+        &["--entity-type", "topics", "--entity-name", topic, "--describe", "--all"],
+    )
 }
 
-fn alter(java: &mut Java, at: &str, topic: &str, words: &[&str]) -> Result<(), Fault> {
+fn alter(java: &mut Java, at: &str, topic: &str, words: &[&str]) -> Result<(), TestError> {
     let entity = ["--entity-type", "topics", "--entity-name", topic, "--alter"];
-    ask(java, at, "ConfigCommand", &[&entity[..], words].concat()).map(drop)
+    run_admin_tool(java, at, "ConfigCommand", &[&entity[..], words].concat()).map(drop)
 }
 
-pub(super) fn is_in_force(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    if scene.rig.target == Kind::Kafka {
-        return Err(Fault::Skipped("Kafka has no durability".to_owned()));
+pub(super) fn config_is_enforced(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    if context.harness.target == BrokerKind::Kafka {
+        return Err(TestError::Skipped("Kafka has no durability".to_owned()));
     }
-    let free = free(scene)?;
-    let plan = scene.plan()?.with("thalweg.metrics.listen", &free);
+    let free = reserve_address(context)?;
+    let plan = context.plan()?.with("thalweg.metrics.listen", &free);
     // The node's default is fsync.
-    let node = plan.start(scene)?;
+    let node = plan.start(context)?;
     let at = node.address.clone();
-    scene.java(|java| {
+    context.java(|java| {
         java.peer(&["create", &at, "plain", "1", "1"])?;
         java.peer(&["create", &at, "kept", "1", "1", "durability=fsync"])?;
         java.peer(&["create", &at, "cached", "1", "1", "durability=pagecache"])?;
-        contains(&described(java, &at, "plain")?, &["durability=fsync", "DEFAULT_CONFIG:log.durability=fsync"])?;
-        contains(
+        ensure_contains(&described(java, &at, "plain")?, &["durability=fsync", "DEFAULT_CONFIG:log.durability=fsync"])?;
+        ensure_contains(
             &described(java, &at, "cached")?,
             &["durability=pagecache", "DYNAMIC_TOPIC_CONFIG:durability=pagecache"],
         )?;
-        let wrong =
+        let invalid =
             ["--entity-type", "topics", "--entity-name", "plain", "--alter", "--add-config", "durability=never"];
-        refused(java, &at, "ConfigCommand", &wrong, &["InvalidConfigurationException", "durability"])
+        expect_tool_failure(java, &at, "ConfigCommand", &invalid, &["InvalidConfigurationException", "durability"])
     })?;
-    expect(&at, &free, &[("plain", true), ("kept", true), ("cached", false)]).during("as created")?;
-    scene.java(|java| {
+    check_fsync_behavior(&at, &free, &[("plain", true), ("kept", true), ("cached", false)]).context("as created")?;
+    context.java(|java| {
         alter(java, &at, "plain", &["--add-config", "durability=pagecache"])?;
         alter(java, &at, "cached", &["--delete-config", "durability"])
     })?;
-    expect(&at, &free, &[("plain", false), ("kept", true), ("cached", true)]).during("as altered")?;
-    scene.java(|java| alter(java, &at, "plain", &["--delete-config", "durability"]))?;
+    check_fsync_behavior(&at, &free, &[("plain", false), ("kept", true), ("cached", true)]).context("as altered")?;
+    context.java(|java| alter(java, &at, "plain", &["--delete-config", "durability"]))?;
     node.stop()?;
-    let node = plan.with("log.durability", "pagecache").start(scene)?;
+    let node = plan.with("log.durability", "pagecache").start(context)?;
     let at = node.address.clone();
-    scene.java(|java| {
-        contains(
+    context.java(|java| {
+        ensure_contains(
             &described(java, &at, "plain")?,
             &["durability=pagecache", "STATIC_BROKER_CONFIG:log.durability=pagecache"],
         )?;
         let broker = ["--entity-type", "brokers", "--entity-name", "1", "--describe", "--all"];
-        contains(&ask(java, &at, "ConfigCommand", &broker)?, &["log.durability=pagecache"])
+        ensure_contains(&run_admin_tool(java, &at, "ConfigCommand", &broker)?, &["log.durability=pagecache"])
     })?;
-    expect(&at, &free, &[("plain", false), ("kept", true), ("cached", false)]).during("as the node's default")?;
+    check_fsync_behavior(&at, &free, &[("plain", false), ("kept", true), ("cached", false)])
+        .context("as the node's default")?;
     node.stop()
 }

@@ -1,17 +1,17 @@
 //! Runs every example in every command's help, as a user would paste it into a shell.
 
-use super::commands::program;
-use super::guide::AUTHORIZER;
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
-use conformance::node::Kind;
-use conformance::process::{CLIENT_DEADLINE, Running, run, run_any, tail};
-use conformance::rig::ScenarioContext;
+use super::commands::binary;
+use super::guide::AUTHORIZER_CONFIGS;
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::harness::ScenarioContext;
+use conformance::node::BrokerKind;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, run, run_unchecked, tail};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Commands that create the topics and groups that the examples use. They are rerun after any example that may have
 /// deleted them.
-const THERE: [&str; 10] = [
+const SETUP_COMMANDS: [&str; 10] = [
     "thalweg topic create rides orders load copy users test-1 -p 2 --if-not-exists",
     "thalweg config set --topic rides retention.ms=-1 --unset retention.bytes",
     "thalweg config set --topic users cleanup.policy=delete",
@@ -24,27 +24,27 @@ const THERE: [&str; 10] = [
     r#"sed 's/"Ride"/"Ride","doc":"by car"/' ride.avsc | thalweg schema register rides-value - -t avro"#,
 ];
 /// The error returned to unauthenticated clients.
-const NO_LOGIN: &str = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
+const UNAUTHENTICATED_ERROR: &str = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
 /// Examples that need a different cluster, with the error expected from this single-node cluster without
 /// authentication.
-const REFUSED: [(&str, &str); 12] = [
+const EXPECTED_FAILURES: [(&str, &str); 12] = [
     ("thalweg cluster drain 3", "there is no broker 3"),
     ("thalweg cluster drain 3 --execute", "there is no broker 3"),
     ("thalweg topic undelete rides", "there is a topic rides"),
     ("thalweg cluster unregister 3", "BROKER_ID_NOT_REGISTERED"),
     ("thalweg cluster add-controller 4", "node 4 does not copy the metadata"),
     ("thalweg cluster remove-controller 4", "there is no voter 4"),
-    ("thalweg token create", NO_LOGIN),
-    ("thalweg token create --renewer bob --lifetime 7d > job.properties", NO_LOGIN),
-    ("thalweg token list", NO_LOGIN),
-    ("thalweg token list --owner alice", NO_LOGIN),
-    ("thalweg token renew 6rhYFzCBSuSLQh4KGWsYhQ --for 12h", NO_LOGIN),
-    ("thalweg token end 6rhYFzCBSuSLQh4KGWsYhQ", NO_LOGIN),
+    ("thalweg token create", UNAUTHENTICATED_ERROR),
+    ("thalweg token create --renewer bob --lifetime 7d > job.properties", UNAUTHENTICATED_ERROR),
+    ("thalweg token list", UNAUTHENTICATED_ERROR),
+    ("thalweg token list --owner alice", UNAUTHENTICATED_ERROR),
+    ("thalweg token renew 6rhYFzCBSuSLQh4KGWsYhQ --for 12h", UNAUTHENTICATED_ERROR),
+    ("thalweg token end 6rhYFzCBSuSLQh4KGWsYhQ", UNAUTHENTICATED_ERROR),
 ];
 
 /// A working directory and environment with `thalweg` on the `PATH`.
 struct Shell {
-    folder: PathBuf,
+    dir: PathBuf,
     path: String,
     address: String,
 }
@@ -52,19 +52,19 @@ struct Shell {
 impl Shell {
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new("sh");
-        command.args(["-c", line]).current_dir(&self.folder);
-        command.env("PATH", &self.path).env("HOME", &self.folder).env("TMPDIR", &self.folder);
+        command.args(["-c", line]).current_dir(&self.dir);
+        command.env("PATH", &self.path).env("HOME", &self.dir).env("TMPDIR", &self.dir);
         command.env_remove("XDG_CONFIG_HOME").env("THALWEG_BOOTSTRAP", &self.address);
         command
     }
 
-    fn text(&self, line: &str) -> Result<String, Fault> {
-        run(&mut self.command(line), CLIENT_DEADLINE).map(|said| said.text())
+    fn stdout(&self, line: &str) -> Result<String, TestError> {
+        run(&mut self.command(line), CLIENT_DEADLINE).map(|output| output.stdout_text())
     }
 
     /// Returns the examples of a command and all its subcommands, in help order.
-    fn examples(&self, command: &str) -> Result<Vec<String>, Fault> {
-        let help = self.text(&format!("{command} --help"))?;
+    fn examples(&self, command: &str) -> Result<Vec<String>, TestError> {
+        let help = self.stdout(&format!("{command} --help"))?;
         let section = |heading: &'static str| {
             let lines = help.lines().skip_while(move |line| *line != heading).skip(1);
             lines.take_while(|line| line.starts_with("  ")).filter_map(|line| line.strip_prefix("  "))
@@ -80,60 +80,60 @@ impl Shell {
 
 /// Runs all examples: first those that need a cluster, then those that read the stopped node's files, then those that
 /// start a server.
-pub(super) fn work(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    if scene.rig.target == Kind::Kafka {
-        return Err(Fault::Skipped("examples are about Thalweg's own program".to_owned()));
+pub(super) fn help_examples_run(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    if context.harness.target == BrokerKind::Kafka {
+        return Err(TestError::Skipped("examples are about Thalweg's own program".to_owned()));
     }
-    let program = program(scene)?;
-    let mut plan = scene.plan()?.with("group.initial.rebalance.delay.ms", "0");
-    for setting in AUTHORIZER {
+    let exe = binary(context)?;
+    let mut plan = context.plan()?.with("group.initial.rebalance.delay.ms", "0");
+    for setting in AUTHORIZER_CONFIGS {
         let (name, value) = setting.split_once('=').expect("a name and a value");
         plan = plan.with(name, value);
     }
-    let node = plan.start(scene)?;
-    let folder = program.parent().unwrap_or(Path::new("/")).display().to_string();
-    let path = format!("{folder}:{}", std::env::var("PATH").unwrap_or_default());
-    let shell = Shell { folder: scene.folder.clone(), path, address: node.address.clone() };
+    let node = plan.start(context)?;
+    let dir = exe.parent().unwrap_or(Path::new("/")).display().to_string();
+    let path = format!("{dir}:{}", std::env::var("PATH").unwrap_or_default());
+    let shell = Shell { dir: context.dir.clone(), path, address: node.address.clone() };
     let examples = shell.examples("thalweg")?;
     ensure(examples.len() > 70, || format!("only {} examples were found", examples.len()))?;
     let is_of_files = |line: &str| line.starts_with("thalweg storage") || line.contains("server.properties");
-    let (of_nodes, of_clients): (Vec<String>, Vec<String>) = examples.into_iter().partition(|line| serves(line));
+    let (of_nodes, of_clients): (Vec<String>, Vec<String>) = examples.into_iter().partition(|line| starts_server(line));
     let (of_files, of_clients): (Vec<String>, Vec<String>) = of_clients.into_iter().partition(|line| is_of_files(line));
-    let seed = THERE.join(" && ");
+    let seed = SETUP_COMMANDS.join(" && ");
     let mut is_ready = false;
     for example in &of_clients {
         if !is_ready {
-            shell.text(&seed).during(format!("making ready for `{example}`"))?;
+            shell.stdout(&seed).context(format!("making ready for `{example}`"))?;
         }
-        try_one(&shell, example)?;
-        is_ready = leaves_data_alone(example);
+        run_example(&shell, example)?;
+        is_ready = preserves_test_data(example);
     }
-    write_configuration(scene, &shell)?;
+    write_configuration(context, &shell)?;
     for example in of_files.iter().filter(|line| line.contains("server.properties")) {
-        try_one(&shell, example)?;
+        run_example(&shell, example)?;
     }
     node.stop()?;
-    let data = shell.folder.join("thalweg-data");
-    std::os::unix::fs::symlink(&plan.data, &data).during(data.display())?;
+    let data = shell.dir.join("thalweg-data");
+    std::os::unix::fs::symlink(&plan.data, &data).context(data.display())?;
     for example in of_files.iter().filter(|line| !line.contains("server.properties")) {
-        try_one(&shell, example)?;
+        run_example(&shell, example)?;
     }
-    of_nodes.iter().try_for_each(|example| try_node(scene, &shell, example))
+    of_nodes.iter().try_for_each(|example| run_server_example(context, &shell, example))
 }
 
-/// Returns whether an example is known to preserve everything that [`THERE`] creates.
-fn leaves_data_alone(example: &str) -> bool {
-    const WORDS: [&str; 8] = ["list", "describe", "get", "cluster", "token", "user", "acl", "security"];
-    example.split(' ').skip(1).take(2).any(|word| WORDS.contains(&word))
+/// Returns whether an example is known to preserve everything that [`SETUP_COMMANDS`] creates.
+fn preserves_test_data(example: &str) -> bool {
+    const SAFE_SUBCOMMANDS: [&str; 8] = ["list", "describe", "get", "cluster", "token", "user", "acl", "security"];
+    example.split(' ').skip(1).take(2).any(|word| SAFE_SUBCOMMANDS.contains(&word))
 }
 
 /// Returns whether an example runs until it is stopped.
-fn serves(example: &str) -> bool {
+fn starts_server(example: &str) -> bool {
     let commands = ["server", "schema-registry", "rest-proxy", "console", "sql-server"];
     commands.iter().any(|command| example.starts_with(&format!("thalweg {command}")))
 }
 
-fn try_one(shell: &Shell, example: &str) -> Result<(), Fault> {
+fn run_example(shell: &Shell, example: &str) -> Result<(), TestError> {
     let mut line = example.to_owned();
     if example.contains("topic create") {
         line = format!("thalweg topic delete rides orders users --if-exists && {line}");
@@ -142,45 +142,46 @@ fn try_one(shell: &Shell, example: &str) -> Result<(), Fault> {
         line = format!("rm -rf security && {line}");
     }
     if example.contains(" payments") {
-        let ids = shell.text("thalweg transaction list -o json")?;
+        let ids = shell.stdout("thalweg transaction list -o json")?;
         let id = ids.split("\"transactional_id\":\"").nth(1).and_then(|rest| rest.split('"').next());
         line = line.replace("payments", id.unwrap_or("no id"));
     }
-    let said = run_any(&mut shell.command(&line), CLIENT_DEADLINE)?;
-    let refusal = REFUSED.iter().find(|(refused, _)| *refused == example).map(|(_, refusal)| *refusal);
-    match (said.status.success(), refusal) {
+    let output = run_unchecked(&mut shell.command(&line), CLIENT_DEADLINE)?;
+    let expected_error =
+        EXPECTED_FAILURES.iter().find(|(failing, _)| *failing == example).map(|(_, expected_error)| *expected_error);
+    match (output.status.success(), expected_error) {
         (true, None) => Ok(()),
-        (false, Some(refusal)) if said.stderr.contains(refusal) => Ok(()),
+        (false, Some(expected_error)) if output.stderr.contains(expected_error) => Ok(()),
         _ => fail(format!(
             "`{example}`: {}; stdout: {}; stderr: {}",
-            said.status,
-            tail(&said.text()),
-            tail(&said.stderr)
+            output.status,
+            tail(&output.stdout_text()),
+            tail(&output.stderr)
         )),
     }
 }
 
 /// Writes the `server.properties` that the examples use, for an unformatted node.
-fn write_configuration(scene: &ScenarioContext<'_>, shell: &Shell) -> Result<(), Fault> {
-    let (port, controller) = (scene.port(), scene.port());
+fn write_configuration(context: &ScenarioContext<'_>, shell: &Shell) -> Result<(), TestError> {
+    let (port, controller) = (context.port(), context.port());
     let text = format!(
         "process.roles=broker,controller\nnode.id=1\nlog.dirs={}/formatted\ncontroller.listener.names=CONTROLLER\n\
          listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
          controller.quorum.bootstrap.servers=127.0.0.1:{controller}\n\
          offsets.topic.replication.factor=1\ntransaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n",
-        shell.folder.display()
+        shell.dir.display()
     );
-    let file = shell.folder.join("server.properties");
-    std::fs::write(&file, text).during(file.display())
+    let file = shell.dir.join("server.properties");
+    std::fs::write(&file, text).context(file.display())
 }
 
 /// Runs an example that starts a server, then stops it. Its default ports are replaced, because they may be in use.
-fn try_node(scene: &ScenarioContext<'_>, shell: &Shell, example: &str) -> Result<(), Fault> {
+fn run_server_example(context: &ScenarioContext<'_>, shell: &Shell, example: &str) -> Result<(), TestError> {
     const PORTS: [&str; 5] = [":9092", ":8080", ":8081", ":8082", ":8088"];
-    let line = PORTS.iter().fold(example.to_owned(), |line, port| line.replace(port, &format!(":{}", scene.port())));
+    let line = PORTS.iter().fold(example.to_owned(), |line, port| line.replace(port, &format!(":{}", context.port())));
     let line = format!("exec {line}");
-    let node = Running::start(&mut shell.command(&line), &scene.path("example.log"))?;
-    node.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(())).during(example)?;
+    let node = ChildProcess::start(&mut shell.command(&line), &context.path("example.log"))?;
+    node.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(())).context(example)?;
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("`{example}` ended with {status}"))
 }

@@ -1,14 +1,14 @@
 //! Runs the same workload on Apache Kafka and on Thalweg, then compares their files: segments, indexes, producer
 //! snapshots, checkpoints and the metadata log, decoded by Kafka's own tool. They must match except for IDs, timestamps
-//! and the differences in [`WANTED`].
+//! and the differences in [`KNOWN_DIFFERENCES`].
 //!
 //! Records are sent one at a time, so that both brokers receive the same batches.
 
-use super::disk::without_complaint;
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::node::{Kind, Plan};
+use super::disk::ensure_no_dump_errors;
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::node::{BrokerKind, Plan};
 use conformance::process::{CLIENT_DEADLINE, now};
-use conformance::rig::ScenarioContext;
 use conformance::table_peer::TablePeer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -17,31 +17,32 @@ use std::path::Path;
 /// The decoded lines of each file.
 type Files = BTreeMap<String, Vec<String>>;
 
-const ITSELF: &str =
+const SELF_REGISTRATION_REASON: &str =
     "who registers tells of the features that it supports, which are fewer, and of its own host and ports";
 const SHARE_LEVEL: &str =
     "payload: {\"type\":\"FEATURE_LEVEL_RECORD\",\"version\":0,\"data\":{\"name\":\"share.version\"";
 const STREAMS_LEVEL: &str =
     "payload: {\"type\":\"FEATURE_LEVEL_RECORD\",\"version\":0,\"data\":{\"name\":\"streams.version\"";
-const GROUPS_TO_COME: &str =
+const PENDING_GROUPS_REASON: &str =
     "share groups and streams groups are not served yet, so a new cluster does not begin with them";
-const EPOCH_AT_FIRST_BATCH: &str = "Kafka notes an epoch when it begins to lead, this node with the first batch of it";
+const EPOCH_AT_FIRST_BATCH_REASON: &str =
+    "Kafka notes an epoch when it begins to lead, this node with the first batch of it";
 
 /// Intentional differences: a file name suffix, a line prefix (empty for the whole file), and the reason. Matching
 /// lines are ignored on both sides.
-const WANTED: &[(&str, &str, &str)] = &[
+const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[
     ("cleaner-offset-checkpoint", "", "nothing is compacted yet, so there is nothing to note about it"),
     (
         "cut-0/leader-epoch-checkpoint",
         "0 ",
         "epochs begin where the first segment does: a crash could take the log's start back to it",
     ),
-    ("the metadata's snapshot", "payload: {\"type\":\"REGISTER_BROKER_RECORD\"", ITSELF),
-    ("the metadata's snapshot", "payload: {\"type\":\"REGISTER_CONTROLLER_RECORD\"", ITSELF),
-    ("the metadata's snapshot", SHARE_LEVEL, GROUPS_TO_COME),
-    ("the metadata's snapshot", STREAMS_LEVEL, GROUPS_TO_COME),
-    ("cut-1/leader-epoch-checkpoint", "", EPOCH_AT_FIRST_BATCH),
-    ("cut-2/leader-epoch-checkpoint", "", EPOCH_AT_FIRST_BATCH),
+    ("the metadata's snapshot", "payload: {\"type\":\"REGISTER_BROKER_RECORD\"", SELF_REGISTRATION_REASON),
+    ("the metadata's snapshot", "payload: {\"type\":\"REGISTER_CONTROLLER_RECORD\"", SELF_REGISTRATION_REASON),
+    ("the metadata's snapshot", SHARE_LEVEL, PENDING_GROUPS_REASON),
+    ("the metadata's snapshot", STREAMS_LEVEL, PENDING_GROUPS_REASON),
+    ("cut-1/leader-epoch-checkpoint", "", EPOCH_AT_FIRST_BATCH_REASON),
+    ("cut-2/leader-epoch-checkpoint", "", EPOCH_AT_FIRST_BATCH_REASON),
 ];
 
 /// Small segments and a dense index, so that there is something to compare.
@@ -73,42 +74,44 @@ const WORKLOAD: &[&str] = &[
 /// The directory prefixes of the topics that are not deleted.
 const TOPICS: [&str; 4] = ["plain-", "codecs-", "idempotent-", "cut-"];
 
-pub(super) fn same_workload(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let (kafkas, ours) = (written(scene, Kind::Kafka)?, written(scene, scene.rig.target)?);
+pub(super) fn same_workload_writes_same_files(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let (kafkas, ours) = (run_workload(context, BrokerKind::Kafka)?, run_workload(context, context.harness.target)?);
     let seen = |(file, part, _): &&(&str, &str, &str)| {
-        let here = |files: &Files| files.iter().any(|(name, lines)| is_wanted_of(name, lines, file, part));
-        here(&kafkas) || here(&ours)
+        let occurs =
+            |files: &Files| files.iter().any(|(name, lines)| matches_known_difference(name, lines, file, part));
+        occurs(&kafkas) || occurs(&ours)
     };
-    let stale: Vec<_> = WANTED.iter().filter(|wanted| !seen(wanted)).map(|(file, _, _)| file).collect();
+    let stale: Vec<_> =
+        KNOWN_DIFFERENCES.iter().filter(|difference| !seen(difference)).map(|(file, _, _)| file).collect();
     ensure(stale.is_empty(), || format!("these differences are no more, take them off the list: {stale:?}"))?;
-    let differ = compared(&without_wanted(&kafkas), &without_wanted(&ours));
+    let differ = describe_differences(&without_known_differences(&kafkas), &without_known_differences(&ours));
     ensure(differ.is_empty(), || format!("{} files differ:\n    {}", differ.len(), differ.join("\n    ")))?;
     let lines: usize = ours.values().map(Vec::len).sum();
     // Guard against a vacuous comparison.
     for part in ["plain-0/00000000000000000003.log", ".timeindex", "idempotent-0/00000000000000000003.snapshot"] {
         ensure(ours.keys().any(|name| name.contains(part)), || format!("no {part}: {:?}", ours.keys()))?;
     }
-    scene.figure(&format!("{} files with {lines} lines alike", ours.len()));
+    context.report_measurement(&format!("{} files with {lines} lines alike", ours.len()));
     Ok(())
 }
 
-fn is_wanted_of(name: &str, lines: &[String], file: &str, part: &str) -> bool {
+fn matches_known_difference(name: &str, lines: &[String], file: &str, part: &str) -> bool {
     name.ends_with(file) && (part.is_empty() || lines.iter().any(|line| line.starts_with(part)))
 }
 
-fn without_wanted(files: &Files) -> Files {
-    let mut kept = files.clone();
-    for (file, part, _) in WANTED {
-        kept.retain(|name, _| !(part.is_empty() && name.ends_with(file)));
-        for (_, lines) in kept.iter_mut().filter(|(name, _)| name.ends_with(file)) {
+fn without_known_differences(files: &Files) -> Files {
+    let mut filtered = files.clone();
+    for (file, part, _) in KNOWN_DIFFERENCES {
+        filtered.retain(|name, _| !(part.is_empty() && name.ends_with(file)));
+        for (_, lines) in filtered.iter_mut().filter(|(name, _)| name.ends_with(file)) {
             lines.retain(|line| !line.starts_with(part));
         }
     }
-    kept
+    filtered
 }
 
 /// Describes every file that differs, with its first differing line.
-fn compared(kafkas: &Files, ours: &Files) -> Vec<String> {
+fn describe_differences(kafkas: &Files, ours: &Files) -> Vec<String> {
     let mut differ = Vec::new();
     for name in kafkas.keys().chain(ours.keys()).collect::<BTreeSet<_>>() {
         match (kafkas.get(name), ours.get(name)) {
@@ -121,8 +124,8 @@ fn compared(kafkas: &Files, ours: &Files) -> Vec<String> {
                 differ.push(format!("{name}, line {}:\n      Kafka {kafkas}\n      ours  {ours}", at + 1));
             }
             (kafkas, _) => {
-                let whose = if kafkas.is_some() { "Kafka" } else { "the node" };
-                differ.push(format!("{name} is only written by {whose}"));
+                let owner = if kafkas.is_some() { "Kafka" } else { "the node" };
+                differ.push(format!("{name} is only written by {owner}"));
             }
         }
     }
@@ -130,55 +133,55 @@ fn compared(kafkas: &Files, ours: &Files) -> Vec<String> {
 }
 
 /// Runs the workload on a fresh broker and returns its decoded files.
-fn written(scene: &ScenarioContext<'_>, kind: Kind) -> Result<Files, Fault> {
-    let plan = scene.plan_of(kind)?.configured();
-    plan.format(scene, &[])?;
+fn run_workload(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<Files, TestError> {
+    let plan = context.plan_for(kind)?.use_config_file();
+    plan.format(context, &[])?;
     // Take a metadata snapshot after every change.
     let plan = plan.with("metadata.log.max.record.bytes.between.snapshots", "1");
     let started = unix_ms()?;
-    let node = plan.start(scene)?;
-    let mut java = TablePeer::start("java", &node.address, &[], &scene.folder)?;
+    let node = plan.start(context)?;
+    let mut java = TablePeer::start("java", &node.address, &[], &context.dir)?;
     for command in WORKLOAD {
-        let said = java.ask(command)?;
-        let refused = said.iter().any(|line| line.starts_with("error ") || line.starts_with("failed "));
-        ensure(!refused, || format!("`{command}` on {kind:?}: {said:?}"))?;
-        if said == ["created"] {
+        let output = java.run_command(command)?;
+        let failed = output.iter().any(|line| line.starts_with("error ") || line.starts_with("failed "));
+        ensure(!failed, || format!("`{command}` on {kind:?}: {output:?}"))?;
+        if output == ["created"] {
             crate::table::await_leaders(command, [&node.address])?;
         }
     }
     drop(java);
     // Read the snapshot before stopping, because shutdown changes the leaders.
-    let snapshot = whole_snapshot(scene, &plan)?;
+    let snapshot = await_final_snapshot(context, &plan)?;
     node.stop()?;
-    let mut files = files(scene, &plan)?;
-    let noted = if kind == Kind::Kafka { RECORDS_DATED } else { started..=unix_ms()? };
+    let mut files = files(context, &plan)?;
+    let time_range = if kind == BrokerKind::Kafka { RECORD_TIMESTAMP_RANGE } else { started..=unix_ms()? };
     for (name, lines) in files.iter_mut().filter(|(name, _)| name.ends_with(".snapshot")) {
-        lines.iter_mut().try_for_each(|line| take_times(line, &noted)).during(name)?;
+        lines.iter_mut().try_for_each(|line| mask_timestamps(line, &time_range)).context(name)?;
     }
     files.insert("the metadata's snapshot".to_owned(), snapshot);
     Ok(files)
 }
 
 /// The range of record timestamps in the workload, in milliseconds.
-const RECORDS_DATED: RangeInclusive<u64> = 1_700_000_000_000..=1_700_000_010_000;
+const RECORD_TIMESTAMP_RANGE: RangeInclusive<u64> = 1_700_000_000_000..=1_700_000_010_000;
 /// The labels that precede timestamps in a producer snapshot dump.
-const TIMES: [&str; 2] = ["lastTimestamp: ", " timestamp: "];
+const TIMESTAMP_LABELS: [&str; 2] = ["lastTimestamp: ", " timestamp: "];
 
-fn unix_ms() -> Result<u64, Fault> {
-    let now = std::time::UNIX_EPOCH.elapsed().map_err(|error| Fault::Failed(format!("the clock: {error}")))?;
+fn unix_ms() -> Result<u64, TestError> {
+    let now = std::time::UNIX_EPOCH.elapsed().map_err(|error| TestError::Failed(format!("the clock: {error}")))?;
     Ok(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Masks the timestamps in a producer's line, after checking that each is within `noted`. Kafka stores the timestamp of
+/// Masks the timestamps in a producer's line, after checking that each is within `time_range`. Kafka stores the timestamp of
 /// the producer's last record. Thalweg stores the time at which it received that record, so it does not expire
 /// producers of old records.
-fn take_times(line: &mut String, noted: &RangeInclusive<u64>) -> Result<(), Fault> {
-    for name in TIMES {
+fn mask_timestamps(line: &mut String, time_range: &RangeInclusive<u64>) -> Result<(), TestError> {
+    for name in TIMESTAMP_LABELS {
         let Some(at) = line.find(name).map(|at| at + name.len()) else { continue };
         let len = line[at..].find(' ').unwrap_or(line.len() - at);
         let time = line[at..at + len].parse::<u64>();
-        ensure(time.as_ref().is_ok_and(|time| noted.contains(time)), || {
-            format!("{time:?} is not in {noted:?}: {line}")
+        ensure(time.as_ref().is_ok_and(|time| time_range.contains(time)), || {
+            format!("{time:?} is not in {time_range:?}: {line}")
         })?;
         line.replace_range(at..at + len, "<time>");
     }
@@ -186,12 +189,12 @@ fn take_times(line: &mut String, noted: &RangeInclusive<u64>) -> Result<(), Faul
 }
 
 /// Waits for a snapshot that covers the whole workload, whose last change deletes a topic.
-fn whole_snapshot(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
+fn await_final_snapshot(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, TestError> {
     let until = now() + CLIENT_DEADLINE;
     loop {
-        let holds = |what: &str, records: &[String]| records.iter().any(|record| record.contains(what));
-        let records = snapshot(scene, plan)?;
-        if holds("\"name\":\"cut\"", &records) && !holds("\"name\":\"gone\"", &records) {
+        let contains = |needle: &str, records: &[String]| records.iter().any(|record| record.contains(needle));
+        let records = snapshot(context, plan)?;
+        if contains("\"name\":\"cut\"", &records) && !contains("\"name\":\"gone\"", &records) {
             return Ok(records);
         }
         ensure(now() < until, || format!("no snapshot of the metadata with the whole workload: {records:?}"))?;
@@ -199,38 +202,38 @@ fn whole_snapshot(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String
 }
 
 /// Returns the records of the newest metadata snapshot.
-fn snapshot(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
+fn snapshot(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, TestError> {
     let snapshots = super::disk::files(&plan.data, "__cluster_metadata-0", ".checkpoint")?;
     let Some(newest) = snapshots.last() else { return Ok(Vec::new()) };
-    let mut records = dumped(scene, newest, &["--cluster-metadata-decoder"])?;
+    let mut records = dump_masked(context, newest, &["--cluster-metadata-decoder"])?;
     records.retain(|line| line.starts_with("payload: "));
     // The order of topics is unspecified.
     records.sort();
     Ok(records)
 }
 
-fn files(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Files, Fault> {
+fn files(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Files, TestError> {
     let mut files = Files::new();
-    for folder in std::fs::read_dir(&plan.data).during(plan.data.display())? {
-        let folder = folder.during(plan.data.display())?.path();
-        let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        if !folder.is_dir() {
-            files.extend(text(&folder, &name)?.map(|lines| (name, lines)));
+    for dir in std::fs::read_dir(&plan.data).context(plan.data.display())? {
+        let dir = dir.context(plan.data.display())?.path();
+        let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        if !dir.is_dir() {
+            files.extend(read_masked_text(&dir, &name)?.map(|lines| (name, lines)));
         } else if TOPICS.iter().any(|topic| name.starts_with(topic)) {
-            for file in std::fs::read_dir(&folder).during(folder.display())? {
-                let path = file.during(folder.display())?.path();
+            for file in std::fs::read_dir(&dir).context(dir.display())? {
+                let path = file.context(dir.display())?.path();
                 let name = format!("{name}/{}", path.file_name().unwrap_or_default().to_string_lossy());
                 let lines = if name.ends_with(".log") || name.ends_with("index") || name.ends_with(".snapshot") {
-                    Some(dumped(scene, &path, &["--deep-iteration"])?)
+                    Some(dump_masked(context, &path, &["--deep-iteration"])?)
                 } else {
-                    text(&path, &name)?
+                    read_masked_text(&path, &name)?
                 };
                 files.extend(lines.map(|lines| (name, lines)));
             }
         }
     }
     let metadata = plan.data.join("__cluster_metadata-0/00000000000000000000.log");
-    let records = dumped(scene, &metadata, &["--cluster-metadata-decoder"])?;
+    let records = dump_masked(context, &metadata, &["--cluster-metadata-decoder"])?;
     let of_topics = |line: &&String| {
         ["\"TOPIC_RECORD\"", "\"PARTITION_RECORD\"", "\"CONFIG_RECORD\"", "\"REMOVE_TOPIC_RECORD\""]
             .iter()
@@ -244,17 +247,17 @@ fn files(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Files, Fault> {
 }
 
 /// Returns a text file's lines with IDs masked, sorted if their order comes from a map. Returns `None` for other files.
-fn text(path: &Path, name: &str) -> Result<Option<Vec<String>>, Fault> {
+fn read_masked_text(path: &Path, name: &str) -> Result<Option<Vec<String>>, TestError> {
     let known = ["checkpoint", "partition.metadata", "meta.properties", ".kafka_cleanshutdown"];
     if !known.iter().any(|known| name.ends_with(known)) {
         return Ok(None);
     }
-    let text = std::fs::read_to_string(path).during(path.display())?;
+    let text = std::fs::read_to_string(path).context(path.display())?;
     let is_map = !name.contains('/');
     // The log directory's checkpoints also list internal topics, whose end offsets depend on when the broker was
     // stopped.
     let internal = |line: &&str| is_map && line.starts_with("__");
-    let mut lines: Vec<String> = text.lines().filter(|line| !internal(line)).map(without_ids).collect();
+    let mut lines: Vec<String> = text.lines().filter(|line| !internal(line)).map(mask_ids).collect();
     if is_map {
         lines.retain(|line| !line.starts_with('#') && line.parse::<u32>().is_err());
         lines.sort();
@@ -263,16 +266,16 @@ fn text(path: &Path, name: &str) -> Result<Option<Vec<String>>, Fault> {
 }
 
 /// Returns the DumpLogSegments output for a file, with its path and IDs masked.
-fn dumped(scene: &ScenarioContext<'_>, path: &Path, options: &[&str]) -> Result<Vec<String>, Fault> {
+fn dump_masked(context: &ScenarioContext<'_>, path: &Path, options: &[&str]) -> Result<Vec<String>, TestError> {
     let file = path.display().to_string();
-    let said = scene.java(|java| java.tool("DumpLogSegments", &[options, &["--files", &file]].concat()))?;
-    without_complaint(&file, &said)?;
-    let lines = said.lines().filter(|line| !line.starts_with("Dumping ") && !line.is_empty());
-    Ok(lines.map(|line| without_ids(&line.replace(&file, "it"))).collect())
+    let output = context.java(|java| java.run_tool("DumpLogSegments", &[options, &["--files", &file]].concat()))?;
+    ensure_no_dump_errors(&file, &output)?;
+    let lines = output.lines().filter(|line| !line.starts_with("Dumping ") && !line.is_empty());
+    Ok(lines.map(|line| mask_ids(&line.replace(&file, "it"))).collect())
 }
 
 /// The labels of values that vary between runs.
-const VARYING: &[&str] = &[
+const VARYING_LABELS: &[&str] = &[
     "topic_id: ",
     "\"topicId\":\"",
     "directory.id=",
@@ -284,10 +287,10 @@ const VARYING: &[&str] = &[
     "\"port\":",
 ];
 
-fn without_ids(line: &str) -> String {
+fn mask_ids(line: &str) -> String {
     // Drop the offset and append time before a metadata record, which vary between runs.
     let mut out = line.find(" payload: ").map_or(line, |at| &line[at + 1..]).to_owned();
-    for name in VARYING {
+    for name in VARYING_LABELS {
         if let Some(at) = out.find(name).map(|at| at + name.len()) {
             let len = out[at..].find(['"', ',', '}', ' ']).unwrap_or(out.len() - at);
             out.replace_range(at..at + len, "<id>");
@@ -298,16 +301,16 @@ fn without_ids(line: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Files, RECORDS_DATED, compared, take_times, without_ids};
+    use super::{Files, RECORD_TIMESTAMP_RANGE, describe_differences, mask_ids, mask_timestamps};
 
     #[test]
     fn producer_timestamps_are_validated_before_masking() {
         let line = |time: &str| format!("producerId: 0 lastTimestamp: {time} lastOffset: 0 timestamp: {time}");
         let mut good = line("1700000001000");
-        assert!(take_times(&mut good, &RECORDS_DATED).is_ok());
+        assert!(mask_timestamps(&mut good, &RECORD_TIMESTAMP_RANGE).is_ok());
         assert_eq!(good, line("<time>"));
-        assert!(take_times(&mut line("1800000000000"), &RECORDS_DATED).is_err());
-        assert!(take_times(&mut line("-1"), &RECORDS_DATED).is_err());
+        assert!(mask_timestamps(&mut line("1800000000000"), &RECORD_TIMESTAMP_RANGE).is_err());
+        assert!(mask_timestamps(&mut line("-1"), &RECORD_TIMESTAMP_RANGE).is_err());
     }
 
     #[test]
@@ -318,20 +321,23 @@ mod tests {
                 .map(|(name, lines)| (name.to_owned(), lines.into_iter().map(str::to_owned).collect()))
                 .collect()
         };
-        assert!(compared(&files("b"), &files("b")).is_empty());
+        assert!(describe_differences(&files("b"), &files("b")).is_empty());
         let mut changed = files("b");
         changed.insert("a".to_owned(), vec!["1".to_owned(), "x".to_owned()]);
-        assert_eq!(compared(&files("b"), &changed), ["a, line 2:\n      Kafka 2\n      ours  x"]);
-        assert_eq!(compared(&files("b"), &files("c")), ["b is only written by Kafka", "c is only written by the node"]);
+        assert_eq!(describe_differences(&files("b"), &changed), ["a, line 2:\n      Kafka 2\n      ours  x"]);
+        assert_eq!(
+            describe_differences(&files("b"), &files("c")),
+            ["b is only written by Kafka", "c is only written by the node"]
+        );
     }
 
     #[test]
     fn only_ids_are_masked() {
-        assert_eq!(without_ids("topic_id: abc_-1"), "topic_id: <id>");
+        assert_eq!(mask_ids("topic_id: abc_-1"), "topic_id: <id>");
         assert_eq!(
-            without_ids("| offset: 5 CreateTime: 1 payload: {\"topicId\":\"x\",\"a\":1}"),
+            mask_ids("| offset: 5 CreateTime: 1 payload: {\"topicId\":\"x\",\"a\":1}"),
             "payload: {\"topicId\":\"<id>\",\"a\":1}"
         );
-        assert_eq!(without_ids("baseOffset: 3 lastOffset: 3 crc: 77"), "baseOffset: 3 lastOffset: 3 crc: 77");
+        assert_eq!(mask_ids("baseOffset: 3 lastOffset: 3 crc: 77"), "baseOffset: 3 lastOffset: 3 crc: 77");
     }
 }

@@ -3,34 +3,34 @@
 use super::admin::GROUPS_TOOL;
 use super::{disk, groups};
 use crate::members::{Member, java};
-use conformance::fault::{ErrorContext, Fault, ensure};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
 use conformance::java::Java;
-use conformance::node::{Kind, Plan};
-use conformance::rig::ScenarioContext;
+use conformance::node::{BrokerKind, Plan};
 
-pub(super) fn contains(text: &str, parts: &[&str]) -> Result<(), Fault> {
+pub(super) fn ensure_contains(text: &str, parts: &[&str]) -> Result<(), TestError> {
     parts.iter().try_for_each(|part| ensure(text.contains(part), || format!("no `{part}` in:\n{text}")))
 }
 
 /// Runs the same group script on both brokers. Kafka's decoder must print the same records, apart from timestamps, IDs
 /// and batching.
-pub(super) fn records_are_kafkas(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let mut said = Vec::new();
-    for kind in [Kind::Kafka, scene.rig.target] {
-        let plan = scene
-            .plan_of(kind)?
+pub(super) fn offsets_records_match_kafka(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let mut output = Vec::new();
+    for kind in [BrokerKind::Kafka, context.harness.target] {
+        let plan = context
+            .plan_for(kind)?
             .with("group.initial.rebalance.delay.ms", "100")
             .with("offsets.topic.num.partitions", "1")
             .with("group.consumer.min.heartbeat.interval.ms", "100")
             .with("group.consumer.heartbeat.interval.ms", "100")
             // Target assignment computation must not depend on timing.
             .with("group.consumer.assignment.interval.ms", "0");
-        let node = plan.start(scene)?;
-        scene.java(|java| java.peer(&["group-script", &node.address]))?;
+        let node = plan.start(context)?;
+        context.java(|java| java.peer(&["group-script", &node.address]))?;
         node.stop()?;
-        said.push(decoded(scene, &plan)?);
+        output.push(decode_offsets_topic(context, &plan)?);
     }
-    let [kafkas, ours] = &said[..] else { return Err(Fault::Failed("two dumps are wanted".to_owned())) };
+    let [kafkas, ours] = &output[..] else { return Err(TestError::Failed("two dumps are wanted".to_owned())) };
     for (number, (kafkas, ours)) in kafkas.iter().zip(ours).enumerate() {
         ensure(kafkas == ours, || format!("record {number}: Kafka writes\n    {kafkas}\n  and the node\n    {ours}"))?;
     }
@@ -38,42 +38,44 @@ pub(super) fn records_are_kafkas(scene: &ScenarioContext<'_>) -> Result<(), Faul
     ensure(kafkas.len() == ours.len(), || format!("{} records and {}; {}", kafkas.len(), ours.len(), dump()))?;
     let all = kafkas.join("\n");
     ensure(kafkas.len() >= 15, dump)?;
-    contains(&all, &["<DELETE>", "static-one", "\"first\"", "\"classicMemberMetadata\":{"])?;
+    ensure_contains(&all, &["<DELETE>", "static-one", "\"first\"", "\"classicMemberMetadata\":{"])?;
     // Expect group metadata, offsets, and every consumer group record type that is currently written.
     for kind in ["1", "2", "3", "5", "6", "7", "8", "16"] {
-        contains(&all, &[&format!("{{\"type\":\"{kind}\"")])?;
+        ensure_contains(&all, &[&format!("{{\"type\":\"{kind}\"")])?;
     }
-    scene.figure(&format!("{} records alike", ours.len()));
+    context.report_measurement(&format!("{} records alike", ours.len()));
     Ok(())
 }
 
 /// Returns the records of `__consumer_offsets` as printed by Kafka's decoder, with run-specific values masked.
-fn decoded(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
+fn decode_offsets_topic(context: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, TestError> {
     let logs = disk::files(&plan.data, "__consumer_offsets-", ".log")?;
     let mut records: Vec<String> = Vec::new();
     for log in logs {
         let log = log.display().to_string();
-        let dumped = scene.java(|java| java.tool("DumpLogSegments", &["--offsets-decoder", "--files", &log]))?;
-        disk::without_complaint(&log, &dumped)?;
+        let dumped = context.java(|java| java.run_tool("DumpLogSegments", &["--offsets-decoder", "--files", &log]))?;
+        disk::ensure_no_dump_errors(&log, &dumped)?;
         // Drop the sequence, which is the position in the batch. Kafka prints it even though these batches have no
         // producer.
         let lines = dumped.lines().filter_map(|line| line.strip_prefix("| offset: ")?.split_once(" headerKeys: "));
         records.extend(lines.map(|(head, record)| {
             let head = head.split_once(' ').map_or("", |(_offset, head)| head);
-            normalised(&format!("{} {record}", head.split(" sequence: ").next().unwrap_or_default()))
+            normalize(&format!("{} {record}", head.split(" sequence: ").next().unwrap_or_default()))
         }));
     }
-    records.retain(|line| !waits_on(line));
+    records.retain(|line| !is_repeated_waiting_heartbeat(line));
     // During a migration, the order of heartbeats depends on timing, so for that group only compare the order within
     // each record type. Also drop the records of members that wait for unreleased partitions, which are written only if
     // the member heartbeats in the meantime.
     let (mut migration, mut records): (Vec<String>, Vec<String>) =
         records.into_iter().partition(|line| line.contains(MIGRATION));
-    migration.retain(|line| !line.contains(WAITS));
-    migration.sort_by(|a, b| kind(a).cmp(&kind(b)));
+    migration.retain(|line| !line.contains(UNRELEASED_STATE));
+    migration.sort_by(|a, b| record_type(a).cmp(&record_type(b)));
     records.append(&mut migration);
     // Target assignments and member removals are written per member, in hash map order.
-    let is_one_kind = |a: &String, b: &String| kind(a).is_some_and(|of| OF_MEMBERS.contains(&of)) && kind(a) == kind(b);
+    let is_one_kind = |a: &String, b: &String| {
+        record_type(a).is_some_and(|found| MEMBER_RECORD_TYPES.contains(&found)) && record_type(a) == record_type(b)
+    };
     records.chunk_by_mut(is_one_kind).for_each(<[String]>::sort_unstable);
     Ok(records)
 }
@@ -82,28 +84,28 @@ fn decoded(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, Faul
 const MIGRATION: &str = ":\"migrating\"";
 
 /// `UNRELEASED_PARTITIONS` in a member's current assignment.
-const WAITS: &str = "\"state\":2";
+const UNRELEASED_STATE: &str = "\"state\":2";
 
 /// Returns whether a record comes from a repeated heartbeat of a member that is waiting for unreleased partitions.
 /// Unlike the first such record, these depend on heartbeat timing.
-fn waits_on(line: &str) -> bool {
+fn is_repeated_waiting_heartbeat(line: &str) -> bool {
     let epoch = line.split_once("\"memberEpoch\":").and_then(|(_, rest)| rest.split(',').next());
-    epoch.is_some_and(|epoch| line.contains(&format!("\"previousMemberEpoch\":{epoch},{WAITS}")))
+    epoch.is_some_and(|epoch| line.contains(&format!("\"previousMemberEpoch\":{epoch},{UNRELEASED_STATE}")))
 }
 
 /// The record types written consecutively for several members: subscription, target assignment and current assignment.
-const OF_MEMBERS: [&str; 3] = ["5", "7", "8"];
+const MEMBER_RECORD_TYPES: [&str; 3] = ["5", "7", "8"];
 
 /// Returns the record type from a decoded key.
-fn kind(line: &str) -> Option<&str> {
+fn record_type(line: &str) -> Option<&str> {
     line.split_once("key: {\"type\":\"")?.1.split('"').next()
 }
 
 /// Replaces timestamps with T and IDs with I, and sorts a group's members, which Kafka writes in hash map order.
-fn normalised(line: &str) -> String {
+fn normalize(line: &str) -> String {
     let mut out = String::new();
     let mut rest = line;
-    while let Some(at) = next_varying(rest) {
+    while let Some(at) = find_timestamp_or_id(rest) {
         let (before, after) = rest.split_at(at.0);
         out.push_str(before);
         out.push_str(at.2);
@@ -111,14 +113,14 @@ fn normalised(line: &str) -> String {
     }
     out.push_str(rest);
     let Some((head, tail)) = out.split_once("\"members\":[") else { return out };
-    let (mut members, tail) = elements(tail);
+    let (mut members, tail) = split_json_array(tail);
     members.sort_unstable();
     format!("{head}\"members\":[{}{tail}", members.join(","))
 }
 
 /// Splits a JSON array, starting after its opening bracket, into its elements and the text from its closing bracket on.
 /// These records contain no strings with brackets.
-fn elements(text: &str) -> (Vec<&str>, &str) {
+fn split_json_array(text: &str) -> (Vec<&str>, &str) {
     let (mut elements, mut from, mut depth) = (Vec::new(), 0, 0);
     for (at, byte) in text.bytes().enumerate() {
         match byte {
@@ -139,7 +141,7 @@ fn elements(text: &str) -> (Vec<&str>, &str) {
 }
 
 /// Returns the position, length and replacement of the next timestamp or ID.
-fn next_varying(text: &str) -> Option<(usize, usize, &'static str)> {
+fn find_timestamp_or_id(text: &str) -> Option<(usize, usize, &'static str)> {
     // A hash may be negative, and its sign is as random as its digits. The -1 of an absent timestamp is too short to
     // match.
     let number = |at: usize| {
@@ -171,73 +173,82 @@ fn is_uuid(bytes: &[u8]) -> bool {
     })
 }
 
-fn ask(java: &mut Java, address: &str, args: &[&str]) -> Result<String, Fault> {
-    java.tool(GROUPS_TOOL, &[&["--bootstrap-server", address], args].concat())
+fn run_groups_tool(java: &mut Java, address: &str, args: &[&str]) -> Result<String, TestError> {
+    java.run_tool(GROUPS_TOOL, &[&["--bootstrap-server", address], args].concat())
 }
 
 /// Tests `kafka-consumer-groups`: list, describe, reset-offsets, delete-offsets and delete.
-pub(super) fn tool(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = groups::plan(scene)?.start(scene)?;
-    scene.java(|java| {
+pub(super) fn consumer_groups_tool(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = groups::plan(context)?.start(context)?;
+    context.java(|java| {
         java.peer(&["create", &node.address, "t", "2", "1"])?;
         java.peer(&["produce-rich", &node.address, "t", "2", "1000", "none"])
     })?;
     for (flavour, group_type, assignor) in
         [("java-range", "Classic", "range"), ("java-consumer", "Consumer", "uniform")]
     {
-        tool_on(scene, &node.address, flavour, [group_type, assignor]).during(flavour)?;
+        check_tool_with_client(context, &node.address, flavour, [group_type, assignor]).context(flavour)?;
     }
     node.stop()
 }
 
 /// Runs the tool on the group `readers` with a member of the given client, and finally deletes the group.
-fn tool_on(scene: &ScenarioContext<'_>, at: &str, flavour: &'static str, kind: [&str; 2]) -> Result<(), Fault> {
+fn check_tool_with_client(
+    context: &ScenarioContext<'_>,
+    at: &str,
+    flavour: &'static str,
+    kind: [&str; 2],
+) -> Result<(), TestError> {
     let [group_type, assignor] = kind;
-    let member = Member::start(scene, &java(flavour), (at, "readers", "t"), 1, &[])?;
+    let member = Member::start(context, &java(flavour), (at, "readers", "t"), 1, &[])?;
     let ends = [(0, 500), (1, 500)].into();
-    member.until(scene, "commit of the end", |lines| crate::members::has_reached(lines, &ends).then_some(()))?;
-    scene.java(|java| {
-        let listed = ask(java, at, &["--list", "--state", "--type"])?;
-        ensure(listed.lines().any(|line| words(line) == ["readers", group_type, "Stable"]), || listed.clone())?;
-        ensure(ask(java, at, &["--list", "--state", "Empty"])?.lines().all(|line| !line.contains("readers")), || {
-            "a group with members is listed as empty".to_owned()
-        })?;
-        let described = ask(java, at, &["--describe", "--group", "readers"])?;
-        let row = described.lines().map(words).find(|row| row.get(1..3) == Some(&["t", "1"]));
-        let row = row.ok_or_else(|| Fault::Failed(described.clone()))?;
-        ensure(row[3..6] == ["500", "500", "0"], || described.clone())?;
-        let members = ask(java, at, &["--describe", "--group", "readers", "--members", "--verbose"])?;
-        contains(&members, &["readers-1", "/127.0.0.1", "t:0,1"]).or_else(|_| contains(&members, &["t(0,1)"]))?;
-        let state = ask(java, at, &["--describe", "--group", "readers", "--state"])?;
-        contains(&state, &[assignor, "Stable"])?;
-        refused(java, at, &["--delete", "--group", "readers"], "GroupNotEmptyException")?;
-        let reset = ["--reset-offsets", "--group", "readers", "--topic", "t", "--to-earliest", "--execute"];
-        let answer = java.tool_any(GROUPS_TOOL, None, &[&["--bootstrap-server", at], &reset[..]].concat())?;
-        contains(&format!("{}{}", answer.stdout, answer.stderr), &["is inactive", "Stable"])
+    member.wait_until(context, "commit of the end", |lines| {
+        crate::members::has_committed_to_end(lines, &ends).then_some(())
     })?;
-    member.leave(scene)?;
-    scene.java(|java| resets(java, at))
+    context.java(|java| {
+        let listed = run_groups_tool(java, at, &["--list", "--state", "--type"])?;
+        ensure(listed.lines().any(|line| words(line) == ["readers", group_type, "Stable"]), || listed.clone())?;
+        ensure(
+            run_groups_tool(java, at, &["--list", "--state", "Empty"])?.lines().all(|line| !line.contains("readers")),
+            || "a group with members is listed as empty".to_owned(),
+        )?;
+        let described = run_groups_tool(java, at, &["--describe", "--group", "readers"])?;
+        let row = described.lines().map(words).find(|row| row.get(1..3) == Some(&["t", "1"]));
+        let row = row.ok_or_else(|| TestError::Failed(described.clone()))?;
+        ensure(row[3..6] == ["500", "500", "0"], || described.clone())?;
+        let members = run_groups_tool(java, at, &["--describe", "--group", "readers", "--members", "--verbose"])?;
+        ensure_contains(&members, &["readers-1", "/127.0.0.1", "t:0,1"])
+            .or_else(|_| ensure_contains(&members, &["t(0,1)"]))?;
+        let state = run_groups_tool(java, at, &["--describe", "--group", "readers", "--state"])?;
+        ensure_contains(&state, &[assignor, "Stable"])?;
+        expect_tool_failure(java, at, &["--delete", "--group", "readers"], "GroupNotEmptyException")?;
+        let reset = ["--reset-offsets", "--group", "readers", "--topic", "t", "--to-earliest", "--execute"];
+        let output = java.run_tool_unchecked(GROUPS_TOOL, None, &[&["--bootstrap-server", at], &reset[..]].concat())?;
+        ensure_contains(&format!("{}{}", output.stdout, output.stderr), &["is inactive", "Stable"])
+    })?;
+    member.leave(context)?;
+    context.java(|java| check_offset_resets(java, at))
 }
 
 pub(super) fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
-fn refused(java: &mut Java, address: &str, args: &[&str], why: &str) -> Result<(), Fault> {
-    let answer = java.tool_any(GROUPS_TOOL, None, &[&["--bootstrap-server", address], args].concat())?;
-    contains(&format!("{}{}", answer.stdout, answer.stderr), &[why]).during(args.join(" "))
+fn expect_tool_failure(java: &mut Java, address: &str, args: &[&str], reason: &str) -> Result<(), TestError> {
+    let output = java.run_tool_unchecked(GROUPS_TOOL, None, &[&["--bootstrap-server", address], args].concat())?;
+    ensure_contains(&format!("{}{}", output.stdout, output.stderr), &[reason]).context(args.join(" "))
 }
 
 /// Resets an empty group's offsets with each strategy, deletes them, and then deletes the group.
-fn resets(java: &mut Java, at: &str) -> Result<(), Fault> {
-    let reset = |java: &mut Java, how: &[&str], want: &str| {
-        let args = [&["--reset-offsets", "--group", "readers", "--topic", "t:0", "--execute"], how].concat();
-        let said = ask(java, at, &args)?;
-        let moved = said.lines().any(|line| words(line) == ["readers", "t", "0", want]);
-        ensure(moved, || format!("{how:?} to {want}: {said}"))?;
-        let described = ask(java, at, &["--describe", "--group", "readers", "--offsets"])?;
-        let is_there = described.lines().any(|line| words(line).get(..4) == Some(&["readers", "t", "0", want]));
-        ensure(is_there, || format!("after {how:?}: {described}"))
+fn check_offset_resets(java: &mut Java, at: &str) -> Result<(), TestError> {
+    let reset = |java: &mut Java, strategy: &[&str], expected: &str| {
+        let args = [&["--reset-offsets", "--group", "readers", "--topic", "t:0", "--execute"], strategy].concat();
+        let output = run_groups_tool(java, at, &args)?;
+        let moved = output.lines().any(|line| words(line) == ["readers", "t", "0", expected]);
+        ensure(moved, || format!("{strategy:?} to {expected}: {output}"))?;
+        let described = run_groups_tool(java, at, &["--describe", "--group", "readers", "--offsets"])?;
+        let found = described.lines().any(|line| words(line).get(..4) == Some(&["readers", "t", "0", expected]));
+        ensure(found, || format!("after {strategy:?}: {described}"))
     };
     reset(java, &["--to-earliest"], "0")?;
     reset(java, &["--to-latest"], "500")?;
@@ -246,36 +257,36 @@ fn resets(java: &mut Java, at: &str) -> Result<(), Fault> {
     // Record `i` of partition 0 is at offset `i / 2` and has timestamp `1700000000000 + 10 * i`. This is the time of
     // record 200.
     reset(java, &["--to-datetime", "2023-11-14T22:13:22.000+00:00"], "100")?;
-    let deleted = ask(java, at, &["--delete-offsets", "--group", "readers", "--topic", "t:1"])?;
-    contains(&deleted, &["Successful"])?;
-    let described = ask(java, at, &["--describe", "--group", "readers", "--offsets"])?;
+    let deleted = run_groups_tool(java, at, &["--delete-offsets", "--group", "readers", "--topic", "t:1"])?;
+    ensure_contains(&deleted, &["Successful"])?;
+    let described = run_groups_tool(java, at, &["--describe", "--group", "readers", "--offsets"])?;
     let still =
         described.lines().any(|line| words(line).get(..3) == Some(&["readers", "t", "1"]) && words(line)[3] != "-");
     ensure(!still, || format!("a deleted offset is there: {described}"))?;
-    ask(java, at, &["--delete", "--group", "readers"])?;
-    let left = ask(java, at, &["--list"])?;
+    run_groups_tool(java, at, &["--delete", "--group", "readers"])?;
+    let left = run_groups_tool(java, at, &["--list"])?;
     ensure(!left.contains("readers"), || format!("a deleted group is listed: {left}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{normalised, waits_on};
+    use super::{is_repeated_waiting_heartbeat, normalize};
 
     #[test]
     fn timestamps_and_ids_are_masked() {
         let line = r#"0 CreateTime: 1790 key: {"group":"g"} payload: {"commitTimestamp":1790,"expireTimestamp":-1,"topicId":"abc_-1"}"#;
-        let want =
+        let expected =
             r#"0 CreateTime: T key: {"group":"g"} payload: {"commitTimestamp":T,"expireTimestamp":-1,"topicId":"I"}"#;
-        assert_eq!(normalised(line), want);
+        assert_eq!(normalize(line), expected);
         // An ID may itself start with the placeholder letter.
-        assert_eq!(normalised(r#"{"topicId":"I042W2uEToKgiPnbgu9xAA"}"#), r#"{"topicId":"I"}"#);
+        assert_eq!(normalize(r#"{"topicId":"I042W2uEToKgiPnbgu9xAA"}"#), r#"{"topicId":"I"}"#);
         let ids = "one-0b1f7f2e-1111-2222-3333-444455556666 two-0b1f7f2e-1111-2222-3333-444455556666";
-        assert_eq!(normalised(ids), "one-I two-I");
+        assert_eq!(normalize(ids), "one-I two-I");
         let modern =
             r#"{"memberId":"abcdefghijklmnopqrstuv","metadataHash":-12345,"version":"0","data":{"version":7}}"#;
-        assert_eq!(normalised(modern), r#"{"memberId":"I","metadataHash":T,"version":"0","data":{"version":T}}"#);
-        assert_eq!(super::kind(r#"x key: {"type":"16","data":{}}"#), Some("16"));
-        let members = |order: &str| normalised(&format!(r#"{{"members":[{order}],"x":1}}"#));
+        assert_eq!(normalize(modern), r#"{"memberId":"I","metadataHash":T,"version":"0","data":{"version":T}}"#);
+        assert_eq!(super::record_type(r#"x key: {"type":"16","data":{}}"#), Some("16"));
+        let members = |order: &str| normalize(&format!(r#"{{"members":[{order}],"x":1}}"#));
         assert_eq!(members(r#"{"b":[1,[2]]},{"a":{"c":[]}}"#), r#"{"members":[{"a":{"c":[]}},{"b":[1,[2]]}],"x":1}"#);
         assert_eq!(members(""), r#"{"members":[],"x":1}"#);
     }
@@ -287,7 +298,10 @@ mod tests {
                 r#"payload: {{"memberEpoch":3,"previousMemberEpoch":{previous},"state":{state},"assignedPartitions":[]}}"#
             )
         };
-        let kept = [line(0, 2), line(3, 0), line(30, 2), "key: {}".to_owned()];
-        assert!(waits_on(&line(3, 2)) && !kept.iter().any(|line| waits_on(line)));
+        let retained = [line(0, 2), line(3, 0), line(30, 2), "key: {}".to_owned()];
+        assert!(
+            is_repeated_waiting_heartbeat(&line(3, 2))
+                && !retained.iter().any(|line| is_repeated_waiting_heartbeat(line))
+        );
     }
 }

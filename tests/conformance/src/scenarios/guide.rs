@@ -4,14 +4,14 @@
 mod cluster;
 mod queries;
 
-use super::commands::program;
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
-use conformance::guide::{Block, blocks};
-use conformance::java::{QUICK_FLAGS, java};
-use conformance::node::Kind;
-use conformance::peers;
-use conformance::process::{CLIENT_DEADLINE, Running, run};
-use conformance::rig::{ScenarioContext, workspace};
+use super::commands::binary;
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::external_tools;
+use conformance::guide::{Block, code_blocks};
+use conformance::harness::{ScenarioContext, workspace_root};
+use conformance::java::{FAST_STARTUP_FLAGS, java};
+use conformance::node::BrokerKind;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -35,20 +35,20 @@ const PAGES: [&str; 15] = [
     "migrate-node.md",
 ];
 /// Configs that make the reader a super user, so that the pages on ACLs can be followed.
-pub(super) const AUTHORIZER: [&str; 2] =
+pub(super) const AUTHORIZER_CONFIGS: [&str; 2] =
     ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"];
 /// A page that runs its own node, starting at its `sh node` block.
 const SECURITY: &str = "security.md";
 /// A page whose commands are for three machines.
 const CLUSTER: &str = "cluster.md";
 /// Kinds of blocks that need a dedicated machine. `cargo xtask package --try` runs them on a fresh Debian.
-const ELSEWHERE: [&str; 3] = ["sh debian", "sh upgrade", "sh source"];
+const DEDICATED_HOST_BLOCKS: [&str; 3] = ["sh debian", "sh upgrade", "sh source"];
 /// Kinds of blocks that are shown and not run.
-const SHOWN: [&str; 3] = ["text", "properties", "csharp"];
+const DISPLAY_ONLY_BLOCKS: [&str; 3] = ["text", "properties", "csharp"];
 
 /// A simulated reader, with the node addresses that replace those in the pages.
 struct Reader<'s> {
-    scene: &'s ScenarioContext<'s>,
+    ctx: &'s ScenarioContext<'s>,
     path: String,
     address: String,
     metrics: String,
@@ -57,20 +57,20 @@ struct Reader<'s> {
     sql: String,
 }
 
-pub(super) fn works_when_copied(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    if scene.rig.target == Kind::Kafka {
-        return Err(Fault::Skipped("this is about Thalweg's own guide".to_owned()));
+pub(super) fn examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), TestError> {
+    if ctx.harness.target == BrokerKind::Kafka {
+        return Err(TestError::Skipped("this is about Thalweg's own guide".to_owned()));
     }
-    all_pages_are_read()?;
-    let bin = scene.path("bin");
-    std::fs::create_dir(&bin).during(bin.display())?;
-    let program = std::path::absolute(program(scene)?).during("the program's path")?;
-    std::os::unix::fs::symlink(&program, bin.join("thalweg")).during("thalweg")?;
+    check_all_pages_covered()?;
+    let bin = ctx.path("bin");
+    std::fs::create_dir(&bin).context(bin.display())?;
+    let exe = std::path::absolute(binary(ctx)?).context("the program's path")?;
+    std::os::unix::fs::symlink(&exe, bin.join("thalweg")).context("thalweg")?;
     let archive = ["-czf", "thalweg-0.1.0-linux-amd64.tar.gz", "-C", "bin", "thalweg"];
-    conformance::process::run(Command::new("tar").args(archive).current_dir(&scene.folder), CLIENT_DEADLINE)?;
-    let free = || super::observe::free(scene);
+    conformance::process::run(Command::new("tar").args(archive).current_dir(&ctx.dir), CLIENT_DEADLINE)?;
+    let free = || super::metrics::reserve_address(ctx);
     let (metrics, registry, proxy, sql) = (free()?, free()?, free()?, free()?);
-    let mut command = Command::new(&program);
+    let mut command = Command::new(&exe);
     command.args(["server", "--data", "thalweg-data", "--listen", "127.0.0.1:0", "--set"]);
     command.arg(format!("thalweg.metrics.listen={metrics}")).args([
         "--schema-registry",
@@ -80,62 +80,62 @@ pub(super) fn works_when_copied(scene: &ScenarioContext<'_>) -> Result<(), Fault
         "--sql",
         &sql,
     ]);
-    command.current_dir(&scene.folder);
-    for setting in AUTHORIZER {
+    command.current_dir(&ctx.dir);
+    for setting in AUTHORIZER_CONFIGS {
         command.args(["--set", setting]);
     }
-    let node = Running::start(&mut command, &scene.path("node.log"))?;
+    let node = ChildProcess::start(&mut command, &ctx.path("node.log"))?;
     let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
-    let reader = Reader { scene, path, address, metrics, registry, proxy, sql };
+    let reader = Reader { ctx, path, address, metrics, registry, proxy, sql };
     for page in PAGES {
-        for block in blocks(page)? {
-            reader.copy(&block).map_err(|fault| fault.during(&block.place))?;
+        for block in code_blocks(page)? {
+            reader.run_block(&block).map_err(|error| error.context(&block.location))?;
         }
     }
-    queries::count_once_when_killed(&reader)?;
+    queries::check_exactly_once_after_kill(&reader)?;
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("the end of the node: {status}"))?;
-    cluster::works_when_copied(&reader)
+    cluster::run_cluster_page(&reader)
 }
 
 /// Runs the security page. Its node listens on the default port, which a test must not use, so the port is rewritten.
-pub(super) fn security_works_when_copied(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    if scene.rig.target == Kind::Kafka {
-        return Err(Fault::Skipped("this is about Thalweg's own guide".to_owned()));
+pub(super) fn security_examples_run_verbatim(ctx: &ScenarioContext<'_>) -> Result<(), TestError> {
+    if ctx.harness.target == BrokerKind::Kafka {
+        return Err(TestError::Skipped("this is about Thalweg's own guide".to_owned()));
     }
-    let bin = scene.path("bin");
-    std::fs::create_dir(&bin).during(bin.display())?;
-    let program = std::path::absolute(program(scene)?).during("the program's path")?;
-    std::os::unix::fs::symlink(&program, bin.join("thalweg")).during("thalweg")?;
+    let bin = ctx.path("bin");
+    std::fs::create_dir(&bin).context(bin.display())?;
+    let exe = std::path::absolute(binary(ctx)?).context("the program's path")?;
+    std::os::unix::fs::symlink(&exe, bin.join("thalweg")).context("thalweg")?;
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
-    let port = scene.port().to_string();
+    let port = ctx.port().to_string();
     let (address, none) = (format!("localhost:{port}"), String::new);
-    let reader = Reader { scene, path, address, metrics: none(), registry: none(), proxy: none(), sql: none() };
+    let reader = Reader { ctx, path, address, metrics: none(), registry: none(), proxy: none(), sql: none() };
     let mut node = None;
-    for block in blocks(SECURITY)? {
-        match block.kind.as_str() {
-            "sh node" => node = Some(reader.start(&block.text).map_err(|fault| fault.during(&block.place))?),
-            _ => reader.copy(&block).map_err(|fault| fault.during(&block.place))?,
+    for block in code_blocks(SECURITY)? {
+        match block.info_string.as_str() {
+            "sh node" => node = Some(reader.start(&block.text).map_err(|error| error.context(&block.location))?),
+            _ => reader.run_block(&block).map_err(|error| error.context(&block.location))?,
         }
-        let folder = scene.path("security");
-        for file in std::fs::read_dir(&folder).during(folder.display())?.flatten().map(|entry| entry.path()) {
-            let text = std::fs::read_to_string(&file).during(file.display())?;
+        let dir = ctx.path("security");
+        for file in std::fs::read_dir(&dir).context(dir.display())?.flatten().map(|entry| entry.path()) {
+            let text = std::fs::read_to_string(&file).context(file.display())?;
             if text.contains(":9092") {
-                std::fs::write(&file, text.replace(":9092", &format!(":{port}"))).during(file.display())?;
+                std::fs::write(&file, text.replace(":9092", &format!(":{port}"))).context(file.display())?;
             }
         }
     }
-    let node = node.ok_or_else(|| Fault::Failed(format!("{SECURITY} starts no node")))?;
+    let node = node.ok_or_else(|| TestError::Failed(format!("{SECURITY} starts no node")))?;
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("the end of the node: {status}"))
 }
 
 /// Checks that no page with commands is left untested.
-fn all_pages_are_read() -> Result<(), Fault> {
-    let folder = workspace().join("docs/book");
+fn check_all_pages_covered() -> Result<(), TestError> {
+    let dir = workspace_root().join("docs/book");
     let mut others = BTreeSet::new();
-    for entry in std::fs::read_dir(&folder).during(folder.display())?.flatten() {
+    for entry in std::fs::read_dir(&dir).context(dir.display())?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         // Skip the image directories.
         if !name.ends_with(".md") {
@@ -144,7 +144,7 @@ fn all_pages_are_read() -> Result<(), Fault> {
         if !PAGES.contains(&&*name)
             && name != SECURITY
             && name != CLUSTER
-            && blocks(&name)?.iter().any(|block| block.kind.starts_with("sh"))
+            && code_blocks(&name)?.iter().any(|block| block.info_string.starts_with("sh"))
         {
             others.insert(name);
         }
@@ -153,74 +153,74 @@ fn all_pages_are_read() -> Result<(), Fault> {
 }
 
 impl Reader<'_> {
-    fn copy(&self, block: &Block) -> Result<(), Fault> {
+    fn run_block(&self, block: &Block) -> Result<(), TestError> {
         let text = block.text.replace("localhost:9092", &self.address).replace("127.0.0.1:9404", &self.metrics);
         let text = text.replace("127.0.0.1:8081", &self.registry).replace("127.0.0.1:8082", &self.proxy);
         let text = text.replace("127.0.0.1:8088", &self.sql);
-        let kind = block.kind.as_str();
+        let kind = block.info_string.as_str();
         match kind {
-            "sh" => self.shell(&text).map(drop),
-            "sql" => self.shell(&format!("thalweg sql <<'END'\n{text}END\n")).map(drop),
-            "sh here" => self.serve(&text),
-            "java" => self.say_lagos(kind, peers::kafka_jars(), |jars| {
+            "sh" => self.run_shell(&text).map(drop),
+            "sql" => self.run_shell(&format!("thalweg sql <<'END'\n{text}END\n")).map(drop),
+            "sh here" => self.start_and_stop_node(&text),
+            "java" => self.run_sample_program(kind, external_tools::kafka_jars(), |jars| {
                 let file = self.write("Rides.java", &text)?;
-                let mut command = java(jars, None, QUICK_FLAGS);
+                let mut command = java(jars, None, FAST_STARTUP_FLAGS);
                 command.arg(file);
                 Ok(command)
             }),
-            "python" => self.say_lagos(kind, peers::python(), |python| {
+            "python" => self.run_sample_program(kind, external_tools::python(), |python| {
                 let mut command = Command::new(python);
                 command.arg(self.write("rides.py", &text)?);
                 Ok(command)
             }),
-            "go" => self.say_lagos(kind, peers::go("franz"), |_| {
-                let manifests = peers::manifests().join("go");
+            "go" => self.run_sample_program(kind, external_tools::go_binary("franz"), |_| {
+                let manifests = external_tools::manifests_dir().join("go");
                 for name in ["go.mod", "go.sum"] {
-                    std::fs::copy(manifests.join(name), self.scene.path(name)).during(name)?;
+                    std::fs::copy(manifests.join(name), self.ctx.path(name)).context(name)?;
                 }
                 let file = self.write("rides.go", &text)?;
                 let mut command = Command::new("go");
-                command.args(["run", "-mod=mod"]).args(peers::GO_FLAGS).arg(file);
+                command.args(["run", "-mod=mod"]).args(external_tools::GO_FLAGS).arg(file);
                 Ok(command)
             }),
-            "js" => self.say_lagos(kind, peers::node_script("zstd.mjs"), |zstd| {
+            "js" => self.run_sample_program(kind, external_tools::node_script("zstd.mjs"), |zstd| {
                 // Write the script next to the packages, where Node looks for them.
                 let file = zstd.with_file_name(format!("guide-{}.mjs", std::process::id()));
-                std::fs::write(&file, &text).during(file.display())?;
+                std::fs::write(&file, &text).context(file.display())?;
                 let mut command = Command::new("node");
                 command.arg("--import").arg(zstd).arg(file);
                 Ok(command)
             }),
-            kind if ELSEWHERE.contains(&kind) || SHOWN.contains(&kind) => Ok(()),
+            kind if DEDICATED_HOST_BLOCKS.contains(&kind) || DISPLAY_ONLY_BLOCKS.contains(&kind) => Ok(()),
             other => fail(format!("no test knows blocks of the kind `{other}`")),
         }
     }
 
-    fn write(&self, name: &str, text: &str) -> Result<PathBuf, Fault> {
-        let path = self.scene.path(name);
-        std::fs::write(&path, text).during(path.display())?;
+    fn write(&self, name: &str, text: &str) -> Result<PathBuf, TestError> {
+        let path = self.ctx.path(name);
+        std::fs::write(&path, text).context(path.display())?;
         Ok(path)
     }
 
     fn command(&self, mut command: Command) -> Command {
-        command.current_dir(&self.scene.folder).env("PATH", &self.path).env("THALWEG_BOOTSTRAP", &self.address);
+        command.current_dir(&self.ctx.dir).env("PATH", &self.path).env("THALWEG_BOOTSTRAP", &self.address);
         command
     }
 
-    fn shell(&self, text: &str) -> Result<String, Fault> {
-        run(&mut self.command(strict_shell(text)), CLIENT_DEADLINE).map(|said| said.text())
+    fn run_shell(&self, text: &str) -> Result<String, TestError> {
+        run(&mut self.command(strict_shell(text)), CLIENT_DEADLINE).map(|output| output.stdout_text())
     }
 
-    fn start(&self, text: &str) -> Result<Running, Fault> {
+    fn start(&self, text: &str) -> Result<ChildProcess, TestError> {
         let mut shell = Command::new("bash");
         shell.args(["-c", &format!("exec {text}")]);
-        let node = Running::start(&mut self.command(shell), &self.scene.path("own.log"))?;
+        let node = ChildProcess::start(&mut self.command(shell), &self.ctx.path("own.log"))?;
         node.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(()))?;
         Ok(node)
     }
 
     /// Starts and stops the reader's own node, on a free port.
-    fn serve(&self, text: &str) -> Result<(), Fault> {
+    fn start_and_stop_node(&self, text: &str) -> Result<(), TestError> {
         let text = text.trim().trim_start_matches("./");
         let node = self.start(&format!("{text} --listen 127.0.0.1:0"))?;
         let status = node.terminate(CLIENT_DEADLINE)?;
@@ -228,15 +228,15 @@ impl Reader<'_> {
     }
 
     /// Runs a sample program that produces a ride from Lagos and prints what it consumes.
-    fn say_lagos(
+    fn run_sample_program(
         &self,
         language: &str,
-        peer: Result<PathBuf, Fault>,
-        command: impl FnOnce(&Path) -> Result<Command, Fault>,
-    ) -> Result<(), Fault> {
-        let Some(peer) = self.scene.peer(language, peer)? else { return Ok(()) };
-        let said = run(&mut self.command(command(&peer)?), CLIENT_DEADLINE)?.text();
-        ensure(said.contains("Lagos") && said.contains("120"), || format!("no ride in what it says: {said}"))
+        peer: Result<PathBuf, TestError>,
+        command: impl FnOnce(&Path) -> Result<Command, TestError>,
+    ) -> Result<(), TestError> {
+        let Some(peer) = self.ctx.peer(language, peer)? else { return Ok(()) };
+        let output = run(&mut self.command(command(&peer)?), CLIENT_DEADLINE)?.stdout_text();
+        ensure(output.contains("Lagos") && output.contains("120"), || format!("no ride in what it says: {output}"))
     }
 }
 

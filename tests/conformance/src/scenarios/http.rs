@@ -1,53 +1,55 @@
 //! Scenarios for the HTTP services, including operations that outlive the request that started them.
 
-use super::commands::program;
-use super::login::{VALIDATOR, provider};
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
-use conformance::node::Kind;
-use conformance::peers;
-use conformance::process::{CLIENT_DEADLINE, Running, run, run_any};
-use conformance::rig::ScenarioContext;
+use super::authentication::{OAUTH_VALIDATOR_CLASS, create_key_and_token};
+use super::commands::binary;
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::external_tools;
+use conformance::harness::ScenarioContext;
+use conformance::node::BrokerKind;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, run, run_unchecked};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 
 /// The maximum number of polls, each of 100 ms. A member takes 500 ms to join its group.
-const ASKED_MAX: usize = 100;
+const MAX_POLLS: usize = 100;
 
 /// A REST consumer joins its group even though each request times out first, and records can be produced to a topic
 /// that was deleted and re-created.
-pub(super) fn outlasts_its_requests(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    if scene.rig.target == Kind::Kafka {
-        return Err(Fault::Skipped("Apache Kafka has no REST proxy".to_owned()));
+pub(super) fn operations_outlive_requests(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    if context.harness.target == BrokerKind::Kafka {
+        return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
     }
-    let (program, proxy) = (program(scene)?, super::observe::free(scene)?);
-    let mut command = Command::new(&program);
+    let (exe, proxy) = (binary(context)?, super::metrics::reserve_address(context)?);
+    let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0", "--rest-proxy", &proxy]);
     command.args(["--set", "group.initial.rebalance.delay.ms=500"]);
-    let node = Running::start(command.current_dir(&scene.folder), &scene.path("node.log"))?;
+    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
     let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-    let ask = |path: &str, kind: &str, body: &str| {
+    let request = |path: &str, kind: &str, body: &str| {
         let mut command = Command::new("curl");
         command.args(["-sSf", &format!("http://{proxy}{path}")]);
         if !body.is_empty() {
             command.args(["-H", &format!("Content-Type: application/vnd.kafka.{kind}"), "-d", body]);
         }
-        run(&mut command, CLIENT_DEADLINE).map(|said| said.text())
+        run(&mut command, CLIENT_DEADLINE).map(|output| output.stdout_text())
     };
     for value in [1, 2] {
-        let said = ask("/topics/rides", "json.v2+json", &format!(r#"{{"records":[{{"value":{value}}}]}}"#))?;
-        ensure(said.contains(r#""offset":0,"error_code":null"#), || format!("the first record of a topic: {said}"))?;
+        let output = request("/topics/rides", "json.v2+json", &format!(r#"{{"records":[{{"value":{value}}}]}}"#))?;
+        ensure(output.contains(r#""offset":0,"error_code":null"#), || {
+            format!("the first record of a topic: {output}")
+        })?;
         if value == 1 {
-            run(Command::new(&program).args(["topic", "delete", "rides", "-b", &address]), CLIENT_DEADLINE)?;
+            run(Command::new(&exe).args(["topic", "delete", "rides", "-b", &address]), CLIENT_DEADLINE)?;
         }
     }
-    ask("/consumers/web", "v2+json", r#"{"name":"one","format":"json","auto.offset.reset":"earliest"}"#)?;
-    ask("/consumers/web/instances/one/subscription", "v2+json", r#"{"topics":["rides"]}"#)?;
-    for _ in 0..ASKED_MAX {
-        let said = ask("/consumers/web/instances/one/records?timeout=100", "", "")?;
-        if said != "[]" {
-            let whole = r#"[{"topic":"rides","key":null,"value":2,"partition":0,"offset":0}]"#;
-            ensure(said == whole, || format!("the records are {said}"))?;
+    request("/consumers/web", "v2+json", r#"{"name":"one","format":"json","auto.offset.reset":"earliest"}"#)?;
+    request("/consumers/web/instances/one/subscription", "v2+json", r#"{"topics":["rides"]}"#)?;
+    for _ in 0..MAX_POLLS {
+        let output = request("/consumers/web/instances/one/records?timeout=100", "", "")?;
+        if output != "[]" {
+            let expected = r#"[{"topic":"rides","key":null,"value":2,"partition":0,"offset":0}]"#;
+            ensure(output == expected, || format!("the records are {output}"))?;
             let status = node.terminate(CLIENT_DEADLINE)?;
             return ensure(status.success(), || format!("the end of the node: {status}"));
         }
@@ -56,10 +58,10 @@ pub(super) fn outlasts_its_requests(scene: &ScenarioContext<'_>) -> Result<(), F
 }
 
 /// The login module for PLAIN in JAAS configs.
-const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
 /// Returns the configs of a node with the users admin (a super user) and alice.
-pub(super) fn with_users() -> [String; 8] {
+pub(super) fn user_configs() -> [String; 8] {
     let users = r#"username="admin" password="a:dmin" user_admin="a:dmin" user_alice="ali""#;
     [
         "listeners=SASL_PLAINTEXT://127.0.0.1:0",
@@ -69,7 +71,7 @@ pub(super) fn with_users() -> [String; 8] {
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users=User:admin",
         "thalweg.audit.log=audit.log",
-        &format!("listener.name.sasl_plaintext.plain.sasl.jaas.config={PLAIN} {users};"),
+        &format!("listener.name.sasl_plaintext.plain.sasl.jaas.config={PLAIN_LOGIN_MODULE} {users};"),
     ]
     .map(str::to_owned)
 }
@@ -78,7 +80,7 @@ pub(super) fn with_users() -> [String; 8] {
 type TypedBody = Option<(&'static str, &'static str)>;
 
 /// Console requests: the user, path, body and expected status.
-const CONSOLE: [(&str, &str, TypedBody, &str); 7] = [
+const CONSOLE_REQUESTS: [(&str, &str, TypedBody, &str); 7] = [
     ("", "/topics", None, "200"),
     ("", "/api/topics", None, "401"),
     ("alice:wrong", "/api/topics", None, "401"),
@@ -91,7 +93,13 @@ const CONSOLE: [(&str, &str, TypedBody, &str); 7] = [
 
 /// Returns the HTTP status of a request to a service whose certificate is signed by `ca`. `user` is either a name and
 /// password, or `Bearer` and a token.
-fn status_of(user: &str, address: &str, path: &str, body: Option<(&str, &str)>, ca: &Path) -> Result<String, Fault> {
+fn http_status(
+    user: &str,
+    address: &str,
+    path: &str,
+    body: Option<(&str, &str)>,
+    ca: &Path,
+) -> Result<String, TestError> {
     let mut command = Command::new("curl");
     command.args(["-s", "-o", "/dev/null", "-w", "%{http_code}", &format!("{address}{path}"), "--cacert"]).arg(ca);
     if user.starts_with("Bearer ") {
@@ -103,41 +111,41 @@ fn status_of(user: &str, address: &str, path: &str, body: Option<(&str, &str)>, 
         command.args(["-H", &format!("Content-Type: {kind}"), "-d", body]);
     }
     // Without a response, curl fails and prints 000.
-    run_any(&mut command, CLIENT_DEADLINE).map(|said| said.text())
+    run_unchecked(&mut command, CLIENT_DEADLINE).map(|output| output.stdout_text())
 }
 
 /// Returns the configs for a key store or trust store in a PEM file.
-fn pem(store: &str, file: &Path) -> String {
+fn pem_store_configs(store: &str, file: &Path) -> String {
     format!("ssl.{store}.type=PEM\nssl.{store}.location={}\n", file.display())
 }
 
 /// Connects to the Postgres port over TLS as a user who has no password there, and expects authentication to fail.
-fn turned_away_by_postgres(scene: &ScenarioContext<'_>, port: u16, ca: &Path) -> Result<(), Fault> {
-    let Some(psql) = scene.peer("psql", peers::psql())? else { return Ok(()) };
+fn check_postgres_auth_fails(context: &ScenarioContext<'_>, port: u16, ca: &Path) -> Result<(), TestError> {
+    let Some(psql) = context.peer("psql", external_tools::psql())? else { return Ok(()) };
     let mut psql = Command::new(psql);
     psql.args(["-h", "localhost", "-p", &port.to_string(), "-U", "alice", "-c", "SELECT 1"]);
     psql.env("PGPASSWORD", "ali").env("PGSSLMODE", "verify-full").env("PGSSLROOTCERT", ca);
-    let said = run_any(&mut psql, CLIENT_DEADLINE)?.stderr;
-    ensure(said.contains("password authentication failed"), || format!("a stranger with TLS hears: {said}"))
+    let output = run_unchecked(&mut psql, CLIENT_DEADLINE)?.stderr;
+    ensure(output.contains("password authentication failed"), || format!("a stranger with TLS hears: {output}"))
 }
 
 /// Starts a node with users, TLS and all HTTP services. Returns its process and address.
-fn protected_node(
-    scene: &ScenarioContext<'_>,
+fn start_secure_node(
+    context: &ScenarioContext<'_>,
     services: [&str; 3],
     postgres: u16,
     (ca, key): (&Path, &Path),
-) -> Result<(Running, String), Fault> {
-    let mut command = Command::new(program(scene)?);
+) -> Result<(ChildProcess, String), TestError> {
+    let mut command = Command::new(binary(context)?);
     let [registry, proxy, console] = services;
     command.args(["server", "--data", "data", "--schema-registry", registry, "--rest-proxy", proxy]);
-    command.args(["--sql", &format!("https://localhost:{}", scene.port())]);
+    command.args(["--sql", &format!("https://localhost:{}", context.port())]);
     command.args(["--postgres", &format!("localhost:{postgres}")]);
     command.args(["--console", console]);
-    for config in pem("keystore", key).lines().chain(pem("truststore", ca).lines()) {
+    for config in pem_store_configs("keystore", key).lines().chain(pem_store_configs("truststore", ca).lines()) {
         command.args(["--set", config]);
     }
-    for config in with_users() {
+    for config in user_configs() {
         let config = config.replace("SASL_PLAINTEXT", "SASL_SSL").replace("sasl_plaintext", "sasl_ssl");
         let config = config.replace("mechanisms=PLAIN", "mechanisms=PLAIN,OAUTHBEARER");
         command.args(["--set", &config.replace("127.0.0.1", "localhost")]);
@@ -145,46 +153,46 @@ fn protected_node(
     for config in [
         "listener.name.sasl_ssl.oauthbearer.sasl.jaas.config=\
          org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
-        &format!("listener.name.sasl_ssl.oauthbearer.sasl.server.callback.handler.class={VALIDATOR}"),
-        &format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", scene.path("keys.json").display()),
+        &format!("listener.name.sasl_ssl.oauthbearer.sasl.server.callback.handler.class={OAUTH_VALIDATOR_CLASS}"),
+        &format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", context.path("keys.json").display()),
         "sasl.oauthbearer.expected.audience=kafka",
         "sasl.oauthbearer.expected.issuer=https://id.example",
     ] {
         command.args(["--set", config]);
     }
-    let node = Running::start(command.current_dir(&scene.folder), &scene.path("node.log"))?;
+    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
     let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
     Ok((node, address.replace("127.0.0.1", "localhost")))
 }
 
 /// The HTTP services use the cluster's users: passwords are checked, ACLs apply, and actions are audited. They share
 /// the brokers' TLS settings, and a replaced certificate applies to the next connection.
-pub(super) fn has_the_clusters_users(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    if scene.rig.target == Kind::Kafka {
-        return Err(Fault::Skipped("Apache Kafka has no REST proxy".to_owned()));
+pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    if context.harness.target == BrokerKind::Kafka {
+        return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
     }
-    let program = program(scene)?;
-    let [registry, proxy, console] = [(); 3].map(|()| format!("https://localhost:{}", scene.port()));
-    let [papers, others] = ["papers", "others"].map(|name| scene.path(name));
-    for folder in [&papers, &others] {
-        let mut init = Command::new(&program);
-        run(init.args(["security", "init", "--host", "localhost", "--dir"]).arg(folder), CLIENT_DEADLINE)?;
+    let exe = binary(context)?;
+    let [registry, proxy, console] = [(); 3].map(|()| format!("https://localhost:{}", context.port()));
+    let [certs_dir, others] = ["papers", "others"].map(|name| context.path(name));
+    for dir in [&certs_dir, &others] {
+        let mut init = Command::new(&exe);
+        run(init.args(["security", "init", "--host", "localhost", "--dir"]).arg(dir), CLIENT_DEADLINE)?;
     }
-    let (ca, key) = (papers.join("ca.pem"), papers.join("node-1.pem"));
-    let token = format!("Bearer {}", provider(&scene.path("keys.json"))?);
-    let forged = format!("Bearer {}", provider(&scene.path("forged.json"))?);
-    let postgres = scene.port();
-    let (node, address) = protected_node(scene, [&registry, &proxy, &console], postgres, (&ca, &key))?;
-    turned_away_by_postgres(scene, postgres, &ca)?;
-    let admin = scene.path("admin.properties");
+    let (ca, key) = (certs_dir.join("ca.pem"), certs_dir.join("node-1.pem"));
+    let token = format!("Bearer {}", create_key_and_token(&context.path("keys.json"))?);
+    let forged = format!("Bearer {}", create_key_and_token(&context.path("forged.json"))?);
+    let postgres = context.port();
+    let (node, address) = start_secure_node(context, [&registry, &proxy, &console], postgres, (&ca, &key))?;
+    check_postgres_auth_fails(context, postgres, &ca)?;
+    let admin = context.path("admin.properties");
     let lines = format!(
         "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n{}\
-         sasl.jaas.config={PLAIN} username=\"admin\" password=\"a:dmin\";\n",
-        pem("truststore", &ca)
+         sasl.jaas.config={PLAIN_LOGIN_MODULE} username=\"admin\" password=\"a:dmin\";\n",
+        pem_store_configs("truststore", &ca)
     );
-    std::fs::write(&admin, lines).during("the client's configuration")?;
+    std::fs::write(&admin, lines).context("the client's configuration")?;
     let thalweg = |words: &[&str]| {
-        let mut command = Command::new(&program);
+        let mut command = Command::new(&exe);
         command.args(words).args(["-b", &address, "--command-config"]).arg(&admin);
         run(&mut command, CLIENT_DEADLINE).map(drop)
     };
@@ -213,43 +221,45 @@ pub(super) fn has_the_clusters_users(scene: &ScenarioContext<'_>) -> Result<(), 
         ("admin:a:dmin", &proxy, "/topics/fares", records, "200"),
     ]
     .into_iter()
-    .chain(CONSOLE.map(|(user, path, body, status)| (user, &console, path, body, status)))
+    .chain(CONSOLE_REQUESTS.map(|(user, path, body, status)| (user, &console, path, body, status)))
     {
-        let said = status_of(user, address, path, body, &ca)?;
-        ensure(said == status, || format!("{user} at {address}{path}: {said}, and not {status}"))?;
+        let output = http_status(user, address, path, body, &ca)?;
+        ensure(output == status, || format!("{user} at {address}{path}: {output}, and not {status}"))?;
     }
     let new_ca = others.join("ca.pem");
-    ensure(status_of("", &registry, "/", None, &new_ca)? == "000", || "a stranger has signed".to_owned())?;
-    std::fs::copy(others.join("node-1.pem"), &key).during("another certificate")?;
-    let said = status_of("", &registry, "/", None, &new_ca)?;
-    ensure(said == "401", || format!("the replaced certificate: {said}"))?;
+    ensure(http_status("", &registry, "/", None, &new_ca)? == "000", || "a stranger has signed".to_owned())?;
+    std::fs::copy(others.join("node-1.pem"), &key).context("another certificate")?;
+    let output = http_status("", &registry, "/", None, &new_ca)?;
+    ensure(output == "401", || format!("the replaced certificate: {output}"))?;
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("the end of the node: {status}"))?;
-    tells_of_a_refusal(&scene.path("audit.log"))
+    check_denial_audited(&context.path("audit.log"))
 }
 
-fn tells_of_a_refusal(audit: &Path) -> Result<(), Fault> {
-    let audit = std::fs::read_to_string(audit).during("the audit log")?;
+fn check_denial_audited(audit: &Path) -> Result<(), TestError> {
+    let audit = std::fs::read_to_string(audit).context("the audit log")?;
     let words = ["User:alice", "SchemaRegistry", "WRITE", "fares", "\"allowed\":false"];
-    let is_told = |line: &str| words.iter().all(|word| line.contains(word));
-    ensure(audit.lines().any(is_told), || format!("the audit log lacks a refusal: {audit}"))
+    let is_logged = |line: &str| words.iter().all(|word| line.contains(word));
+    ensure(audit.lines().any(is_logged), || format!("the audit log lacks a refusal: {audit}"))
 }
 
 /// A web page can stream a topic as server-sent events and resume where it left off. Each service's OpenAPI document
 /// describes only what it serves.
-pub(super) fn events_and_documents(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    if scene.rig.target == Kind::Kafka {
-        return Err(Fault::Skipped("Apache Kafka has no REST proxy".to_owned()));
+pub(super) fn sse_and_openapi(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    if context.harness.target == BrokerKind::Kafka {
+        return Err(TestError::Skipped("Apache Kafka has no REST proxy".to_owned()));
     }
-    let (program, registry, proxy) = (program(scene)?, super::observe::free(scene)?, super::observe::free(scene)?);
-    let mut command = Command::new(&program);
+    let (exe, registry, proxy) =
+        (binary(context)?, super::metrics::reserve_address(context)?, super::metrics::reserve_address(context)?);
+    let mut command = Command::new(&exe);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]);
     command.args(["--schema-registry", &registry, "--rest-proxy", &proxy]);
-    let node = Running::start(command.current_dir(&scene.folder), &scene.path("node.log"))?;
+    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
     let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-    let curl =
-        |words: &[&str]| run(Command::new("curl").arg("-s").args(words), CLIENT_DEADLINE).map(|said| said.text());
-    run(Command::new(&program).args(["topic", "create", "rides", "-p", "1", "-b", &address]), CLIENT_DEADLINE)?;
+    let curl = |words: &[&str]| {
+        run(Command::new("curl").arg("-s").args(words), CLIENT_DEADLINE).map(|output| output.stdout_text())
+    };
+    run(Command::new(&exe).args(["topic", "create", "rides", "-p", "1", "-b", &address]), CLIENT_DEADLINE)?;
     let clusters = json(curl(&[&format!("http://{proxy}/v3/clusters")])?.as_bytes())?;
     let cluster = clusters["data"][0]["cluster_id"].as_str().unwrap_or_default().to_owned();
     let topic = format!("http://{proxy}/v3/clusters/{cluster}/topics/rides/records");
@@ -261,44 +271,48 @@ pub(super) fn events_and_documents(scene: &ScenarioContext<'_>) -> Result<(), Fa
     let follow = |name: &str, words: &[&str]| {
         let mut command = Command::new("curl");
         command.args(["-sN", "-H", "Origin: http://localhost:3000", "-D", "-"]).args(words);
-        Running::start(&mut command, &scene.path(name))
+        ChildProcess::start(&mut command, &context.path(name))
     };
-    let event = |from: &Running, id: &str| {
+    let event = |from: &ChildProcess, id: &str| {
         from.await_line(CLIENT_DEADLINE, |line| (line == format!("id: {id}")).then_some(()))?;
         from.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("data: ").map(str::to_owned))
     };
     let first = follow("first.log", &[&format!("{topic}?from=beginning")])?;
     let data = event(&first, "0:1")?;
-    let wanted = r#""key":{"type":"STRING","data":"lagos"},"value":{"type":"JSON","data":1}}"#;
-    ensure(data.ends_with(wanted), || format!("an event has {data}"))?;
-    let said = first.said().to_ascii_lowercase();
-    ensure(said.contains("access-control-allow-origin: http://localhost:3000"), || said)?;
-    first.strike()?;
+    let expected = r#""key":{"type":"STRING","data":"lagos"},"value":{"type":"JSON","data":1}}"#;
+    ensure(data.ends_with(expected), || format!("an event has {data}"))?;
+    let output = first.output_text().to_ascii_lowercase();
+    ensure(output.contains("access-control-allow-origin: http://localhost:3000"), || output)?;
+    first.send_sigkill()?;
     send(r#"{"type": "AVRO", "schema": "\"int\"", "data": 2}"#)?;
     let second = follow("second.log", &["-H", "Last-Event-ID: 0:1", &topic])?;
     let data = event(&second, "0:2")?;
     let is_next = data.contains(r#""offset":1,"#) && data.ends_with(r#""value":{"type":"AVRO","data":2}}"#);
     ensure(is_next, || format!("the next event has {data}"))?;
-    second.strike()?;
-    documents(scene, &registry, (&proxy, &cluster))?;
+    second.send_sigkill()?;
+    check_openapi_documents(context, &registry, (&proxy, &cluster))?;
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("the end of the node: {status}"))
 }
 
 /// Checks that a standard OpenAPI validator accepts both documents, and that every operation in the proxy's document is
 /// served.
-fn documents(scene: &ScenarioContext<'_>, registry: &str, (proxy, cluster): (&str, &str)) -> Result<(), Fault> {
-    let python = peers::python()?;
+fn check_openapi_documents(
+    context: &ScenarioContext<'_>,
+    registry: &str,
+    (proxy, cluster): (&str, &str),
+) -> Result<(), TestError> {
+    let python = external_tools::python()?;
     for address in [registry, proxy] {
-        let path = scene.path("openapi.json");
+        let path = context.path("openapi.json");
         run(
             Command::new("curl").args(["-sf", "-o"]).arg(&path).arg(format!("http://{address}/openapi.json")),
             CLIENT_DEADLINE,
         )?;
         run(Command::new(&python).args(["-m", "openapi_spec_validator"]).arg(&path), CLIENT_DEADLINE)
-            .during(format!("the document of {address}"))?;
+            .context(format!("the document of {address}"))?;
     }
-    let document = std::fs::read(scene.path("openapi.json")).during("the proxy's document")?;
+    let document = std::fs::read(context.path("openapi.json")).context("the proxy's document")?;
     let document = json(&document)?;
     for (path, methods) in document["paths"].as_object().into_iter().flatten() {
         for method in methods.as_object().into_iter().flatten().map(|(method, _)| method.to_ascii_uppercase()) {
@@ -310,14 +324,14 @@ fn documents(scene: &ScenarioContext<'_>, registry: &str, (proxy, cluster): (&st
             let path = path.replace("{broker}", "1").replace(['{', '}'], "");
             let mut command = Command::new("curl");
             command.args(["-s", "-X", &method, &format!("http://{proxy}{path}")]);
-            let said = run(&mut command, CLIENT_DEADLINE)?.text();
-            let is_unknown = said.contains("HTTP 405");
-            ensure(!is_unknown, || format!("{method} {path} is described and not served: {said}"))?;
+            let output = run(&mut command, CLIENT_DEADLINE)?.stdout_text();
+            let is_unknown = output.contains("HTTP 405");
+            ensure(!is_unknown, || format!("{method} {path} is described and not served: {output}"))?;
         }
     }
     Ok(())
 }
 
-fn json(text: &[u8]) -> Result<Value, Fault> {
-    serde_json::from_slice(text).map_err(std::io::Error::from).during("an answer as JSON")
+fn json(text: &[u8]) -> Result<Value, TestError> {
+    serde_json::from_slice(text).map_err(std::io::Error::from).context("an answer as JSON")
 }

@@ -1,122 +1,128 @@
 //! Client and operator limits: small fetches, long-poll fetches, large batches, and too many or idle connections.
 
-use crate::text;
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::peers;
-use conformance::process::{CLIENT_DEADLINE, Running, now, run, run_any};
-use conformance::rig::ScenarioContext;
+use crate::sample_text;
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::external_tools;
+use conformance::harness::ScenarioContext;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, now, run, run_unchecked};
 use conformance::wire::{api_versions, connect, expect_close};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 /// Builds `kcat -b ADDRESS -t TOPIC -p 0` with the `further` arguments.
-fn kcat(kcat: &Path, address: &str, topic: &str, further: &[&str]) -> Command {
+fn kcat_command(kcat: &Path, address: &str, topic: &str, further: &[&str]) -> Command {
     let mut command = Command::new(kcat);
     command.args(["-b", address, "-t", topic, "-p", "0"]).args(further);
     command
 }
 
-fn text_file(scene: &ScenarioContext<'_>, name: &str, bytes: u64) -> Result<PathBuf, Fault> {
-    let path = scene.path(name);
-    text::write(&path, bytes).map(|_| path)
+fn text_file(context: &ScenarioContext<'_>, name: &str, bytes: u64) -> Result<PathBuf, TestError> {
+    let path = context.path(name);
+    sample_text::write(&path, bytes).map(|_| path)
 }
 
 /// A batch larger than the fetch size limit is still returned. Otherwise a consumer would be stuck forever.
-pub(super) fn small_fetches(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let program = peers::kcat()?;
-    let node = scene.plan()?.start(scene)?;
-    let file = text_file(scene, "lines.txt", 300_000)?;
+pub(super) fn batch_larger_than_fetch_limit(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let binary = external_tools::kcat()?;
+    let node = context.plan()?.start(context)?;
+    let file = text_file(context, "lines.txt", 300_000)?;
     let produce = ["-P", "-z", "gzip", "-X", "linger.ms=100", "-l", &file.display().to_string()];
-    run(&mut kcat(&program, &node.address, "t", &produce), CLIENT_DEADLINE)?;
+    run(&mut kcat_command(&binary, &node.address, "t", &produce), CLIENT_DEADLINE)?;
     let consume = ["-C", "-o", "beginning", "-e", "-q", "-X", "fetch.message.max.bytes=100"];
-    let got = run(&mut kcat(&program, &node.address, "t", &consume), CLIENT_DEADLINE)?.stdout;
-    let want = std::fs::read(&file).during(file.display())?;
-    ensure(got == want, || format!("{} bytes came back of {}", got.len(), want.len()))?;
+    let got = run(&mut kcat_command(&binary, &node.address, "t", &consume), CLIENT_DEADLINE)?.stdout;
+    let expected = std::fs::read(&file).context(file.display())?;
+    ensure(got == expected, || format!("{} bytes came back of {}", got.len(), expected.len()))?;
     node.stop()
 }
 
 /// A node limited to 500 open files shuts down cleanly with 150 dirty partitions, because it flushes them, with several
 /// files each, in groups.
-pub(super) fn descriptors(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let (program, thalweg) = (peers::kcat()?, peers::thalweg()?);
+pub(super) fn shutdown_with_low_fd_limit(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let (binary, thalweg) = (external_tools::kcat()?, external_tools::thalweg()?);
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -n 500; exec \"$0\" \"$@\""]).arg(&thalweg);
-    command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(scene.path("data"));
-    let node = Running::start(&mut command, &scene.path("node.log"))?;
+    command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(context.path("data"));
+    let node = ChildProcess::start(&mut command, &context.path("node.log"))?;
     let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
     let create = ["topic", "create", "t", "--partitions", "150", "--bootstrap", &address];
     run(Command::new(&thalweg).args(create), CLIENT_DEADLINE)?;
-    let file = scene.path("lines.txt");
-    std::fs::write(&file, "a line\n".repeat(3_000)).during(file.display())?;
+    let file = context.path("lines.txt");
+    std::fs::write(&file, "a line\n".repeat(3_000)).context(file.display())?;
     let produce = ["-P", "-b", &address, "-t", "t", "-X", "sticky.partitioning.linger.ms=0", "-l"];
-    run(Command::new(&program).args(produce).arg(&file), CLIENT_DEADLINE)?;
+    run(Command::new(&binary).args(produce).arg(&file), CLIENT_DEADLINE)?;
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("SIGTERM ended it with {status}"))
 }
 
 /// A fetch at the log end with a wait of minutes returns as soon as a record arrives.
-pub(super) fn waiting_fetch(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let program = peers::kcat()?;
-    let node = scene.plan()?.start(scene)?;
-    let first = scene.path("first.txt");
-    std::fs::write(&first, "first\n").during(first.display())?;
+pub(super) fn long_poll_fetch(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let binary = external_tools::kcat()?;
+    let node = context.plan()?.start(context)?;
+    let first = context.path("first.txt");
+    std::fs::write(&first, "first\n").context(first.display())?;
     let produce = |file: &Path| {
-        run(&mut kcat(&program, &node.address, "t", &["-P", "-l", &file.display().to_string()]), CLIENT_DEADLINE)
+        run(&mut kcat_command(&binary, &node.address, "t", &["-P", "-l", &file.display().to_string()]), CLIENT_DEADLINE)
     };
     produce(&first)?;
     let wait = ["-C", "-o", "beginning", "-u", "-X", "fetch.wait.max.ms=290000", "-X", "socket.timeout.ms=300000"];
-    let consumer = Running::start(&mut kcat(&program, &node.address, "t", &wait), &scene.path("consumer.log"))?;
+    let consumer =
+        ChildProcess::start(&mut kcat_command(&binary, &node.address, "t", &wait), &context.path("consumer.log"))?;
     // From here on, the consumer fetches at the log end.
     consumer.await_line(CLIENT_DEADLINE, |line| (line == "first").then_some(()))?;
-    let second = scene.path("second.txt");
-    std::fs::write(&second, "second\n").during(second.display())?;
+    let second = context.path("second.txt");
+    std::fs::write(&second, "second\n").context(second.display())?;
     let sent = now();
     produce(&second)?;
     consumer
         .await_line(Duration::from_secs(200), |line| (line == "second").then_some(()))
-        .during("a fetch that may wait for 290 s")?;
-    scene.figure(&format!("a new kcat's record reached a waiting kcat in {} ms", (now() - sent).as_millis()));
+        .context("a fetch that may wait for 290 s")?;
+    context.report_measurement(&format!(
+        "a new kcat's record reached a waiting kcat in {} ms",
+        (now() - sent).as_millis()
+    ));
     consumer.kill()?;
     node.stop()
 }
 
 /// A large batch is rejected or accepted according to the topic's `max.message.bytes`.
-pub(super) fn oversized_batch(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let program = peers::kcat()?;
-    let node = scene.plan()?.start(scene)?;
-    let large = scene.path("large.txt");
-    std::fs::write(&large, "x".repeat(2_000_000)).during(large.display())?;
-    scene.java(|java| {
+pub(super) fn oversized_batch(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let binary = external_tools::kcat()?;
+    let node = context.plan()?.start(context)?;
+    let large = context.path("large.txt");
+    std::fs::write(&large, "x".repeat(2_000_000)).context(large.display())?;
+    context.java(|java| {
         java.peer(&["create", &node.address, "small", "1", "1"])?;
         java.peer(&["create", &node.address, "large", "1", "1", "max.message.bytes=4194304"])
     })?;
     let produce = ["-P", "-z", "none", "-X", "message.max.bytes=4000000", &large.display().to_string()];
-    let said = run_any(&mut kcat(&program, &node.address, "small", &produce), CLIENT_DEADLINE)?;
-    ensure(said.stderr.contains("Message size too large"), || format!("2 MB into a topic for 1 MB: {}", said.stderr))?;
-    run(&mut kcat(&program, &node.address, "large", &produce), CLIENT_DEADLINE)?;
+    let output = run_unchecked(&mut kcat_command(&binary, &node.address, "small", &produce), CLIENT_DEADLINE)?;
+    ensure(output.stderr.contains("Message size too large"), || {
+        format!("2 MB into a topic for 1 MB: {}", output.stderr)
+    })?;
+    run(&mut kcat_command(&binary, &node.address, "large", &produce), CLIENT_DEADLINE)?;
     let consume = ["-C", "-o", "beginning", "-e", "-q"];
-    let got = run(&mut kcat(&program, &node.address, "large", &consume), CLIENT_DEADLINE)?.stdout;
+    let got = run(&mut kcat_command(&binary, &node.address, "large", &consume), CLIENT_DEADLINE)?.stdout;
     ensure(got.len() == 2_000_001, || format!("{} bytes came back", got.len()))?;
     node.stop()
 }
 
 /// `connections.max.idle.ms` closes an idle connection but not an active one.
-pub(super) fn idle_connections(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+pub(super) fn idle_connections(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let idle_max = Duration::from_secs(2);
-    let node = scene.plan()?.with("connections.max.idle.ms", "2000").start(scene)?;
+    let node = context.plan()?.with("connections.max.idle.ms", "2000").start(context)?;
     let (mut idle, mut busy) = (connect(&node.address)?, connect(&node.address)?);
     api_versions(&mut idle)?;
     let pause = Duration::from_millis(300);
-    idle.set_read_timeout(Some(pause)).during("read timeout")?;
-    let (until, mut asked) = (now() + CLIENT_DEADLINE, now());
+    idle.set_read_timeout(Some(pause)).context("read timeout")?;
+    let (until, mut last_request) = (now() + CLIENT_DEADLINE, now());
     // While the idle connection is open, its read timeout paces the requests on the active one.
     while expect_close(&mut idle).is_err() {
         ensure(now() < until, || "an idle connection stays open".to_owned())?;
-        let before = std::mem::replace(&mut asked, now());
-        if let Err(fault) = api_versions(&mut busy) {
+        let before = std::mem::replace(&mut last_request, now());
+        if let Err(error) = api_versions(&mut busy) {
             // On a loaded machine, the pause may have exceeded the idle timeout.
-            ensure(now() - before >= idle_max, || format!("a connection that is in use: {fault:?}"))?;
+            ensure(now() - before >= idle_max, || format!("a connection that is in use: {error:?}"))?;
             busy = connect(&node.address)?;
         }
     }
@@ -124,8 +130,8 @@ pub(super) fn idle_connections(scene: &ScenarioContext<'_>) -> Result<(), Fault>
 }
 
 /// `max.connections.per.ip` rejects excess connections, keeps existing ones, and frees slots when connections close.
-pub(super) fn connections_per_ip(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = scene.plan()?.with("max.connections.per.ip", "20").start(scene)?;
+pub(super) fn connections_per_ip(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = context.plan()?.with("max.connections.per.ip", "20").start(context)?;
     let mut open = Vec::new();
     for _ in 0..40 {
         let mut stream = connect(&node.address)?;
@@ -135,7 +141,7 @@ pub(super) fn connections_per_ip(scene: &ScenarioContext<'_>) -> Result<(), Faul
     }
     // Kafka counts its own connections between broker and controller, too.
     ensure((10..=20).contains(&open.len()), || format!("{} of 40 connections are served, 20 may be", open.len()))?;
-    api_versions(&mut open[0]).during("the first connection")?;
+    api_versions(&mut open[0]).context("the first connection")?;
     open.clear();
     let until = now() + CLIENT_DEADLINE;
     while connect(&node.address).and_then(|mut stream| api_versions(&mut stream)).is_err() {

@@ -5,11 +5,11 @@
 //! another partitioner. As a control, all clients must pass the same rows through a fault-free proxy.
 
 use super::table;
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::harness::ScenarioContext;
 use conformance::node::Node;
 use conformance::proxy::{Proxy, ProxyFault};
-use conformance::rig::ScenarioContext;
-use conformance::table_peer::{FAMILIES, TablePeer};
+use conformance::table_peer::{CLIENT_FAMILIES, TablePeer};
 use conformance::wire;
 use std::io::Write;
 use std::net::TcpStream;
@@ -19,9 +19,9 @@ const HEARTBEAT: i16 = 12;
 const OFFSET_COMMIT: i16 = 8;
 const ILLEGAL_GENERATION: i16 = 22;
 
-const HEADERS: &str = "nulls_and_headers";
+const HEADERS_ROW: &str = "nulls_and_headers";
 const IDEMPOTENT: &str = "idempotent";
-const COMMITTING: &str = "a_group_goes_on_where_it_committed";
+const COMMIT_ROW: &str = "a_group_goes_on_where_it_committed";
 
 /// The result of a row for each client.
 type ClientResults = Vec<(&'static str, Result<(), String>)>;
@@ -34,184 +34,196 @@ struct ProxiedNode {
 }
 
 impl ProxiedNode {
-    fn start(scene: &ScenarioContext<'_>, mutant: ProxyFault) -> Result<ProxiedNode, Fault> {
-        let port = scene.port();
-        let plan = table::plan(scene.plan()?).behind_a_proxy(port);
-        plan.format(scene, &[])?;
-        let node = plan.start(scene)?;
+    fn start(context: &ScenarioContext<'_>, mutant: ProxyFault) -> Result<ProxiedNode, TestError> {
+        let port = context.port();
+        let plan = table::plan(context.plan()?).behind_proxy(port);
+        plan.format(context, &[])?;
+        let node = plan.start(context)?;
         let proxy = Proxy::start(port, &node.address, mutant)?;
         Ok(ProxiedNode { node, proxy, data: plan.data })
     }
 
     /// Starts the available peers of the given client families.
-    fn peers(
+    fn start_clients(
         &self,
-        scene: &ScenarioContext<'_>,
+        context: &ScenarioContext<'_>,
         families: &[&'static str],
         settings: &[&str],
-    ) -> Result<Vec<TablePeer>, Fault> {
+    ) -> Result<Vec<TablePeer>, TestError> {
         let mut peers = Vec::new();
         for family in families {
-            let peer = TablePeer::start(family, &self.proxy.address, settings, &scene.folder);
-            peers.extend(scene.peer(family, peer)?);
+            let peer = TablePeer::start(family, &self.proxy.address, settings, &context.dir);
+            peers.extend(context.peer(family, peer)?);
         }
         ensure(!peers.is_empty(), || "no client can be had".to_owned())?;
         Ok(peers)
     }
 
     /// Runs a row with each peer and returns the results.
-    fn row(&self, name: &str, peers: &mut [TablePeer]) -> Result<ClientResults, Fault> {
+    fn row(&self, name: &str, peers: &mut [TablePeer]) -> Result<ClientResults, TestError> {
         let rows = table::rows()?;
         let row = rows.iter().find(|row| row.name == name);
-        let row = row.ok_or_else(|| Fault::Failed(format!("the table has no row {name}")))?;
+        let row = row.ok_or_else(|| TestError::Failed(format!("the table has no row {name}")))?;
         // Skip clients that do not support the row.
         let peers = peers.iter_mut().filter(|peer| row.limit(peer.family).is_none()).collect::<Vec<_>>();
         let count = peers.len();
         // Run concurrently, because the clients spend time waiting for the broker and retrying.
         let done = std::thread::scope(|scope| {
-            let run =
-                |peer: &mut TablePeer| (peer.family, row.run(peer, &crate::table::TargetNodes::alone(&self.data)));
+            let run = |peer: &mut TablePeer| {
+                (peer.family, row.run(peer, &crate::table::TargetNodes::single_node(&self.data)))
+            };
             let threads: Vec<_> = peers.into_iter().map(|peer| scope.spawn(move || run(peer))).collect();
             threads.into_iter().filter_map(|thread| thread.join().ok()).collect::<Vec<_>>()
         });
         ensure(done.len() == count, || "a peer's thread is lost".to_owned())?;
-        let told = |result| match result {
+        let describe = |result| match result {
             Ok(()) => Ok(()),
-            Err(Fault::Failed(why) | Fault::Skipped(why)) => Err(why),
+            Err(TestError::Failed(reason) | TestError::Skipped(reason)) => Err(reason),
         };
-        Ok(done.into_iter().map(|(family, result)| (family, told(result))).collect())
+        Ok(done.into_iter().map(|(family, result)| (family, describe(result))).collect())
     }
 
     /// Checks that the row passes with every peer.
-    fn passed(&self, row: &str, peers: &mut [TablePeer]) -> Result<(), Fault> {
+    fn expect_row_passes(&self, row: &str, peers: &mut [TablePeer]) -> Result<(), TestError> {
         for (family, result) in self.row(row, peers)? {
-            result.map_err(Fault::Failed).during(format!("{row} by {family} through the proxy"))?;
+            result.map_err(TestError::Failed).context(format!("{row} by {family} through the proxy"))?;
         }
         Ok(())
     }
 
     /// Checks that the row fails for every family, with a message that contains all of `intended`.
-    fn caught(
+    fn expect_row_fails(
         &self,
-        scene: &ScenarioContext<'_>,
+        context: &ScenarioContext<'_>,
         row: &str,
         families: &[&'static str],
         intended: &[&str],
-    ) -> Result<(), Fault> {
-        caught(row, &self.row(row, &mut self.peers(scene, families, &[])?)?, intended)
+    ) -> Result<(), TestError> {
+        expect_row_fails(row, &self.row(row, &mut self.start_clients(context, families, &[])?)?, intended)
     }
 }
 
-fn caught(row: &str, ran: &ClientResults, intended: &[&str]) -> Result<(), Fault> {
+fn expect_row_fails(row: &str, ran: &ClientResults, intended: &[&str]) -> Result<(), TestError> {
     ensure(!ran.is_empty(), || format!("no client can do {row}"))?;
     for (family, result) in ran {
-        let Err(why) = result else { return fail(format!("{row} by {family} passed on a broken broker")) };
-        let holds = intended.iter().all(|part| why.contains(part));
-        ensure(holds, || format!("{row} by {family} failed for another reason than {intended:?}: {why}"))?;
+        let Err(reason) = result else { return fail(format!("{row} by {family} passed on a broken broker")) };
+        let matches = intended.iter().all(|part| reason.contains(part));
+        ensure(matches, || format!("{row} by {family} failed for another reason than {intended:?}: {reason}"))?;
     }
     Ok(())
 }
 
 /// The control case: without a fault, the same rows pass through the same proxy.
-pub(super) fn honest(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::Honest)?;
-    let mut peers = broken.peers(scene, FAMILIES, &[])?;
+pub(super) fn no_fault(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::NoFault)?;
+    let mut peers = broken.start_clients(context, CLIENT_FAMILIES, &[])?;
     for row in
-        ["from_an_offset", "acks_of_all", "keys_choose_partitions_as_murmur2_does", HEADERS, IDEMPOTENT, COMMITTING]
+        ["from_an_offset", "acks_of_all", "keys_choose_partitions_as_murmur2_does", HEADERS_ROW, IDEMPOTENT, COMMIT_ROW]
     {
-        broken.passed(row, &mut peers)?;
+        broken.expect_row_passes(row, &mut peers)?;
     }
     generation(&broken)?;
     broken.node.stop()
 }
 
 /// The control for the forgotten producers mutant: responses are also dropped, but retries are deduplicated.
-pub(super) fn lost_answers(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::LostAnswers)?;
-    let mut peers = broken.peers(scene, FAMILIES, &[])?;
-    broken.passed(IDEMPOTENT, &mut peers)?;
+pub(super) fn lost_responses(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::LostResponses)?;
+    let mut peers = broken.start_clients(context, CLIENT_FAMILIES, &[])?;
+    broken.expect_row_passes(IDEMPOTENT, &mut peers)?;
     broken.node.stop()
 }
 
-pub(super) fn forgotten_producers(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::ForgottenProducers)?;
-    broken.caught(scene, IDEMPOTENT, FAMILIES, &["`send", "line 1: `sent 0 1` where `sent 0 0`"])?;
+pub(super) fn stripped_producer_ids(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::StrippedProducerIds)?;
+    broken.expect_row_fails(context, IDEMPOTENT, CLIENT_FAMILIES, &["`send", "line 1: `sent 0 1` where `sent 0 0`"])?;
     broken.node.stop()
 }
 
-pub(super) fn changed_timestamps(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::ChangedTimestamps)?;
+pub(super) fn shifted_timestamps(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::ShiftedTimestamps)?;
     let intended = ["`read", "line 1: `record 0 0 key=~ value=a ts=1700000000002 ", "value=a ts=1700000000001 "];
-    broken.caught(scene, "from_an_offset", FAMILIES, &intended)?;
+    broken.expect_row_fails(context, "from_an_offset", CLIENT_FAMILIES, &intended)?;
     broken.node.stop()
 }
 
-pub(super) fn dropped_headers(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::DroppedHeaders)?;
+pub(super) fn dropped_headers(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::DroppedHeaders)?;
     let intended = ["`read", "line 4: `record 0 3 ", "headers=` where `record 0 3 ", "headers=a:1,b:`"];
-    broken.caught(scene, HEADERS, FAMILIES, &intended)?;
+    broken.expect_row_fails(context, HEADERS_ROW, CLIENT_FAMILIES, &intended)?;
     broken.node.stop()
 }
 
 /// The first fetched records come from partition 0.
-pub(super) fn foreign_records(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::ForeignRecords)?;
+pub(super) fn replayed_records(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::ReplayedRecords)?;
     let intended = ["`read $t 1 ", "line 1: `record 1 0 key=~ value=a ", "where `record 1 0 key=~ value=b "];
-    broken.caught(scene, IDEMPOTENT, FAMILIES, &intended)?;
+    broken.expect_row_fails(context, IDEMPOTENT, CLIENT_FAMILIES, &intended)?;
     broken.node.stop()
 }
 
-pub(super) fn lost_commit(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::LostCommit)?;
+pub(super) fn lost_commit(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::LostCommit)?;
     let intended = ["`committed", "`committed 0 2` where `committed 0 3`"];
-    broken.caught(scene, COMMITTING, FAMILIES, &intended)?;
+    broken.expect_row_fails(context, COMMIT_ROW, CLIENT_FAMILIES, &intended)?;
     broken.node.stop()
 }
 
 /// The Node client is excluded because it does not verify CRCs.
-pub(super) fn wrong_crc(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::WrongCrc)?;
+pub(super) fn wrong_crc(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::WrongCrc)?;
     let families = ["java", "librdkafka", "go", "kafka-python"];
-    broken.caught(scene, "from_an_offset", &families, &["`read", "`error CORRUPT_MESSAGE` where `record 0 0 "])?;
+    broken.expect_row_fails(
+        context,
+        "from_an_offset",
+        &families,
+        &["`read", "`error CORRUPT_MESSAGE` where `record 0 0 "],
+    )?;
     broken.node.stop()
 }
 
-pub(super) fn lost_batch(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::LostBatch)?;
+pub(super) fn lost_batch(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::LostBatch)?;
     let intended = ["`read", "line 2: `record 0 2 ", "where `record 0 1 "];
-    broken.caught(scene, "from_an_offset", FAMILIES, &intended)?;
+    broken.expect_row_fails(context, "from_an_offset", CLIENT_FAMILIES, &intended)?;
     broken.node.stop()
 }
 
-pub(super) fn doubled_batch(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::DoubledBatch)?;
-    broken.caught(scene, "acks_of_all", FAMILIES, &["`send", "line 2: `sent 0 2` where `sent 0 1`"])?;
+pub(super) fn duplicated_batch(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::DuplicatedBatch)?;
+    broken.expect_row_fails(
+        context,
+        "acks_of_all",
+        CLIENT_FAMILIES,
+        &["`send", "line 2: `sent 0 2` where `sent 0 1`"],
+    )?;
     broken.node.stop()
 }
 
-pub(super) fn off_by_one(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::OffByOne)?;
+pub(super) fn offsets_off_by_one(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::OffsetsOffByOne)?;
     let intended = ["`read", "line 1: `record 0 1 key=~ value=a ", "where `record 0 0 key=~ value=a "];
-    broken.caught(scene, "from_an_offset", FAMILIES, &intended)?;
+    broken.expect_row_fails(context, "from_an_offset", CLIENT_FAMILIES, &intended)?;
     broken.node.stop()
 }
 
 /// librdkafka's default partitioner uses CRC-32, and the Node client's handles the sign of murmur2 differently.
-pub(super) fn wrong_hash(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::Honest)?;
+pub(super) fn wrong_partitioner_hash(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::NoFault)?;
     let row = "keys_choose_partitions_as_murmur2_does";
-    let mut peers = broken.peers(scene, &["librdkafka"], &["partitioner=consistent_random"])?;
-    peers.extend(broken.peers(scene, &["node"], &["partitioner=default"])?);
+    let mut peers = broken.start_clients(context, &["librdkafka"], &["partitioner=consistent_random"])?;
+    peers.extend(broken.start_clients(context, &["node"], &["partitioner=default"])?);
     let ran = broken.row(row, &mut peers)?;
-    caught(row, &ran, &["`send", "`sent ", "where `sent "])?;
+    expect_row_fails(row, &ran, &["`send", "`sent ", "where `sent "])?;
     broken.node.stop()
 }
 
-pub(super) fn stale_generation(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let broken = ProxiedNode::start(scene, ProxyFault::StaleGeneration)?;
+pub(super) fn stale_generation(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let broken = ProxiedNode::start(context, ProxyFault::StaleGeneration)?;
     match generation(&broken) {
-        Err(Fault::Failed(why)) if why.contains("a commit of generation 1 in generation 2 is answered with 0") => {}
-        Err(fault) => return Err(fault.during("it was caught for another reason")),
+        Err(TestError::Failed(reason))
+            if reason.contains("a commit of generation 1 in generation 2 is answered with 0") => {}
+        Err(error) => return Err(error.context("it was caught for another reason")),
         Ok(()) => return fail("a commit of an older generation passed for the current one's"),
     }
     broken.node.stop()
@@ -219,7 +231,7 @@ pub(super) fn stale_generation(scene: &ScenarioContext<'_>) -> Result<(), Fault>
 
 /// Joins a member twice, then checks that a commit and a heartbeat from the first generation are rejected in the
 /// second.
-fn generation(broken: &ProxiedNode) -> Result<(), Fault> {
+fn generation(broken: &ProxiedNode) -> Result<(), TestError> {
     let mut stream = wire::connect(&broken.proxy.address)?;
     let text = |text: &str| {
         let mut out = i16::try_from(text.len()).unwrap_or(i16::MAX).to_be_bytes().to_vec();
@@ -240,22 +252,22 @@ fn generation(broken: &ProxiedNode) -> Result<(), Fault> {
     // The only topic that is certain to exist.
     commit.extend(text("__consumer_offsets"));
     commit.extend([0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 5, 0xFF, 0xFF]);
-    let answer = ask(&mut stream, HEARTBEAT, 0, &member)?;
-    let code = i16::from_be_bytes([answer[0], answer[1]]);
+    let response = send_request(&mut stream, HEARTBEAT, 0, &member)?;
+    let code = i16::from_be_bytes([response[0], response[1]]);
     ensure(code == ILLEGAL_GENERATION, || {
         format!("a heartbeat of generation 1 in generation 2 is answered with {code}")
     })?;
-    let answer = ask(&mut stream, OFFSET_COMMIT, 2, &commit)?;
-    let code = answer.last_chunk::<2>().map_or(-1, |code| i16::from_be_bytes(*code));
+    let response = send_request(&mut stream, OFFSET_COMMIT, 2, &commit)?;
+    let code = response.last_chunk::<2>().map_or(-1, |code| i16::from_be_bytes(*code));
     ensure(code == ILLEGAL_GENERATION, || format!("a commit of generation 1 in generation 2 is answered with {code}"))
 }
 
 /// Sends JoinGroup v2 and SyncGroup v0 as the only member, waiting for the coordinator if needed. Returns the
 /// generation and member ID.
-fn join(stream: &mut TcpStream, member: &str) -> Result<(i32, String), Fault> {
+fn join(stream: &mut TcpStream, member: &str) -> Result<(i32, String), TestError> {
     let text = |text: &str| [&i16::try_from(text.len()).unwrap_or(0).to_be_bytes()[..], text.as_bytes()].concat();
     // FindCoordinator creates the offsets topic, which the group coordinator needs.
-    while ask(stream, 10, 0, &text("generations"))?.get(..2) != Some(&[0, 0]) {}
+    while send_request(stream, 10, 0, &text("generations"))?.get(..2) != Some(&[0, 0]) {}
     // Group, session and rebalance timeouts, member ID, protocol type, and one protocol. Its metadata differs each
     // time, which triggers a rebalance.
     let mut body = text("generations");
@@ -267,33 +279,33 @@ fn join(stream: &mut TcpStream, member: &str) -> Result<(i32, String), Fault> {
     body.extend(text("mine"));
     body.extend(i32::try_from(member.len()).unwrap_or(0).to_be_bytes());
     body.extend(member.as_bytes());
-    let mut answer = ask(stream, 11, 2, &body)?;
-    while answer.get(4..6) == Some(&[0, 14]) || answer.get(4..6) == Some(&[0, 16]) {
-        answer = ask(stream, 11, 2, &body)?;
+    let mut response = send_request(stream, 11, 2, &body)?;
+    while response.get(4..6) == Some(&[0, 14]) || response.get(4..6) == Some(&[0, 16]) {
+        response = send_request(stream, 11, 2, &body)?;
     }
     // Throttle time, error code, generation, protocol, leader, member.
-    ensure(answer.get(4..6) == Some(&[0, 0]), || format!("JoinGroup: {answer:?}"))?;
-    let int = |at: usize| i32::from_be_bytes([answer[at], answer[at + 1], answer[at + 2], answer[at + 3]]);
+    ensure(response.get(4..6) == Some(&[0, 0]), || format!("JoinGroup: {response:?}"))?;
+    let int = |at: usize| i32::from_be_bytes([response[at], response[at + 1], response[at + 2], response[at + 3]]);
     let generation = int(6);
     let mut at = 10;
     let mut word = || {
-        let len = usize::from(answer[at]) << 8 | usize::from(answer[at + 1]);
+        let len = usize::from(response[at]) << 8 | usize::from(response[at + 1]);
         at += 2 + len;
-        String::from_utf8_lossy(&answer[at - len..at]).into_owned()
+        String::from_utf8_lossy(&response[at - len..at]).into_owned()
     };
     let (_, _, member) = (word(), word(), word());
     let mut sync = text("generations");
     sync.extend(generation.to_be_bytes());
     sync.extend(text(&member));
     sync.extend([0, 0, 0, 0]);
-    ask(stream, 14, 0, &sync)?;
+    send_request(stream, 14, 0, &sync)?;
     Ok((generation, member))
 }
 
 /// Sends a request and returns the response body after the correlation ID.
-fn ask(stream: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Result<Vec<u8>, Fault> {
-    stream.write_all(&wire::frame(key, version, 3, body)).during(format!("sending API {key}"))?;
-    let frame = wire::read_frame(stream).during(format!("API {key}"))?;
+fn send_request(stream: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Result<Vec<u8>, TestError> {
+    stream.write_all(&wire::frame(key, version, 3, body)).context(format!("sending API {key}"))?;
+    let frame = wire::read_frame(stream).context(format!("API {key}"))?;
     ensure(frame.len() >= 6, || format!("API {key}: an answer of {} bytes", frame.len()))?;
     Ok(frame[4..].to_vec())
 }

@@ -1,136 +1,139 @@
 //! Manual operator tasks, and what the commands and the node's log report about them.
 
-use super::commands::{Cli, contains, program};
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::node::{Kind, Node};
-use conformance::process::{CLIENT_DEADLINE, Running, Signal, now, run, run_any};
-use conformance::rig::ScenarioContext;
+use super::commands::{Cli, binary, ensure_contains};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::node::{BrokerKind, Node};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, now, run, run_unchecked};
 use conformance::wire;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Skips the scenario when Kafka is under test, because it only applies to Thalweg.
-fn only_thalweg(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    match scene.rig.target {
-        Kind::Kafka => Err(Fault::Skipped("this is about Thalweg's own program".to_owned())),
-        Kind::Thalweg => Ok(()),
+fn skip_unless_thalweg(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    match context.harness.target {
+        BrokerKind::Kafka => Err(TestError::Skipped("this is about Thalweg's own program".to_owned())),
+        BrokerKind::Thalweg => Ok(()),
     }
 }
 
 /// Writes a file with one line.
-fn line_file(scene: &ScenarioContext<'_>, line: &str) -> Result<PathBuf, Fault> {
-    let path = scene.path("line.txt");
-    std::fs::write(&path, format!("{line}\n")).during(path.display())?;
+fn write_one_line_file(context: &ScenarioContext<'_>, line: &str) -> Result<PathBuf, TestError> {
+    let path = context.path("line.txt");
+    std::fs::write(&path, format!("{line}\n")).context(path.display())?;
     Ok(path)
 }
 
 /// Regression test: `consume --follow --timeout` never exited.
-pub(super) fn follower_ends_in_silence(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = scene.plan()?.start(scene)?;
-    let cli = Cli::of(scene, &node)?;
-    cli.fed(&["produce", "rides"], &line_file(scene, "only")?)?;
-    let said = cli.text(&["consume", "rides", "--follow", "--timeout", "1"])?;
-    ensure(said == "only\n", || format!("a follower said {said:?}"))?;
+pub(super) fn consume_follow_times_out(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = context.plan()?.start(context)?;
+    let cli = Cli::for_node(context, &node)?;
+    cli.run_with_stdin(&["produce", "rides"], &write_one_line_file(context, "only")?)?;
+    let output = cli.stdout(&["consume", "rides", "--follow", "--timeout", "1"])?;
+    ensure(output == "only\n", || format!("a follower said {output:?}"))?;
     node.stop()?;
     // The time that a member takes to join does not count toward the timeout.
-    let node = scene.plan()?.with("group.initial.rebalance.delay.ms", "3000").start(scene)?;
-    let cli = Cli::of(scene, &node)?;
-    cli.fed(&["produce", "walks"], &line_file(scene, "only")?)?;
-    let said = cli.text(&["consume", "walks", "--follow", "--timeout", "2", "--group", "g", "--from", "earliest"])?;
-    ensure(said == "only\n", || format!("a member said {said:?}"))?;
+    let node = context.plan()?.with("group.initial.rebalance.delay.ms", "3000").start(context)?;
+    let cli = Cli::for_node(context, &node)?;
+    cli.run_with_stdin(&["produce", "walks"], &write_one_line_file(context, "only")?)?;
+    let output =
+        cli.stdout(&["consume", "walks", "--follow", "--timeout", "2", "--group", "g", "--from", "earliest"])?;
+    ensure(output == "only\n", || format!("a member said {output:?}"))?;
     node.stop()
 }
 
 /// Regression test: the demo's hints named a binary that was not on the `PATH`.
-pub(super) fn hints_of_the_demo(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let program = program(scene)?;
+pub(super) fn demo_hints_are_runnable(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let exe = binary(context)?;
     // Use a path with spaces, which a shell would split.
-    let folder = scene.path("a folder of mine");
-    std::fs::create_dir(&folder).during(folder.display())?;
-    let copy = folder.join("thalweg");
-    std::fs::copy(&program, &copy).during(copy.display())?;
+    let dir = context.path("a folder of mine");
+    std::fs::create_dir(&dir).context(dir.display())?;
+    let copy = dir.join("thalweg");
+    std::fs::copy(&exe, &copy).context(copy.display())?;
     let mut command = Command::new(&copy);
-    command.args(["demo", "--records", "5000", "--listen", "127.0.0.1:0"]).env("TMPDIR", &folder);
-    let demo = Running::start(&mut command, &scene.path("demo.log"))?;
+    command.args(["demo", "--records", "5000", "--listen", "127.0.0.1:0"]).env("TMPDIR", &dir);
+    let demo = ChildProcess::start(&mut command, &context.path("demo.log"))?;
     demo.await_line(CLIENT_DEADLINE, |line| line.starts_with("ready ").then_some(()))?;
-    let said = demo.said();
-    let hints: Vec<&str> = said.lines().filter(|line| line.starts_with("  ")).map(str::trim).collect();
-    ensure(hints.len() >= 3, || format!("few hints in: {said}"))?;
+    let output = demo.output_text();
+    let hints: Vec<&str> = output.lines().filter(|line| line.starts_with("  ")).map(str::trim).collect();
+    ensure(hints.len() >= 3, || format!("few hints in: {output}"))?;
     for hint in hints {
-        let said = run(Command::new("sh").args(["-c", hint]).current_dir("/"), CLIENT_DEADLINE)?.text();
+        let output = run(Command::new("sh").args(["-c", hint]).current_dir("/"), CLIENT_DEADLINE)?.stdout_text();
         let lines = if hint.contains("consume") || hint.contains("kcat") { 5 } else { 0 };
-        ensure(said.lines().count() >= lines, || format!("`{hint}` prints: {said}"))?;
+        ensure(output.lines().count() >= lines, || format!("`{hint}` prints: {output}"))?;
     }
     let status = demo.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("the demo's end: {status}"))
 }
 
 /// Regression test: the demo's records had timestamps from weeks ago, and the next retention check deleted them.
-pub(super) fn records_of_the_demo(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    only_thalweg(scene)?;
-    let node = scene.plan()?.with("log.retention.check.interval.ms", "100").start(scene)?;
-    let cli = Cli::of(scene, &node)?;
-    cli.text(&["demo", "--once", "--records", "5000", "--bootstrap", &node.address])?;
-    cli.text(&["topic", "create", "witness", "--partitions", "1", "--config", "retention.ms=1"])?;
+pub(super) fn demo_records_survive_retention(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    skip_unless_thalweg(context)?;
+    let node = context.plan()?.with("log.retention.check.interval.ms", "100").start(context)?;
+    let cli = Cli::for_node(context, &node)?;
+    cli.stdout(&["demo", "--once", "--records", "5000", "--bootstrap", &node.address])?;
+    cli.stdout(&["topic", "create", "witness", "--partitions", "1", "--config", "retention.ms=1"])?;
     // Wait for two retention checks. The first may have examined the demo's topic before its records were there.
     for _ in 0..2 {
-        cli.fed(&["produce", "witness"], &line_file(scene, "old at once")?)?;
+        cli.run_with_stdin(&["produce", "witness"], &write_one_line_file(context, "old at once")?)?;
         let until = now() + CLIENT_DEADLINE;
-        while !cli.text(&["consume", "witness"])?.is_empty() {
+        while !cli.stdout(&["consume", "witness"])?.is_empty() {
             ensure(now() < until, || "a record that is too old is never deleted".to_owned())?;
         }
     }
-    let left = cli.text(&["consume", "rides"])?.lines().count();
+    let left = cli.stdout(&["consume", "rides"])?.lines().count();
     ensure(left == 5000, || format!("{left} of the demo's 5000 records are left"))?;
     node.stop()
 }
 
 /// Regression test: `topic create` warned about configs that have no effect, but `config set` did not.
-pub(super) fn configs_without_effect(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    only_thalweg(scene)?;
-    let node = scene.plan()?.start(scene)?;
-    let cli = Cli::of(scene, &node)?;
-    cli.text(&["topic", "create", "rides"])?;
-    for (words, told) in [
+pub(super) fn warns_about_no_op_configs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    skip_unless_thalweg(context)?;
+    let node = context.plan()?.start(context)?;
+    let cli = Cli::for_node(context, &node)?;
+    cli.stdout(&["topic", "create", "rides"])?;
+    for (words, expected) in [
         (&["--topic", "rides", "preallocate=true"][..], "preallocate is not honoured yet"),
         (&["--topic", "rides", "retention.ms=100000"], ""),
         (&["--broker", "default", "log.cleaner.threads=2"], "log.cleaner.threads is not honoured yet"),
     ] {
-        let said = run(&mut cli.command(&[&["config", "set"], words].concat()), CLIENT_DEADLINE)?.stderr;
-        ensure(said.contains(told) && said.is_empty() == told.is_empty(), || format!("config set {words:?}: {said}"))?;
+        let output = run(&mut cli.command(&[&["config", "set"], words].concat()), CLIENT_DEADLINE)?.stderr;
+        ensure(output.contains(expected) && output.is_empty() == expected.is_empty(), || {
+            format!("config set {words:?}: {output}")
+        })?;
     }
     node.stop()
 }
 
 /// Regression test: a single node also opened the next port, for a controller listener that no node uses. A data
 /// directory from a node with such a listener must start without it.
-pub(super) fn one_port(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    only_thalweg(scene)?;
-    let before = scene.plan()?.configured();
-    before.format(scene, &[])?;
-    let node = before.start(scene)?;
-    ensure(listening(&node)? == 2, || "a node with a listener for its controller opens two ports".to_owned())?;
+pub(super) fn single_node_opens_one_port(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    skip_unless_thalweg(context)?;
+    let before = context.plan()?.use_config_file();
+    before.format(context, &[])?;
+    let node = before.start(context)?;
+    ensure(node_port_count(&node)? == 2, || "a node with a listener for its controller opens two ports".to_owned())?;
     node.stop()?;
-    let program = program(scene)?;
-    for data in [before.data.clone(), scene.path("new")] {
-        let node = CustomArgsNode::start(scene, &program, &data, &[])?;
-        let ports = listening_ports(node.running.pid())?;
+    let exe = binary(context)?;
+    for data in [before.data.clone(), context.path("new")] {
+        let node = CustomArgsNode::start(context, &exe, &data, &[])?;
+        let ports = listening_port_count(node.process.pid())?;
         ensure(ports == 1, || format!("{ports} ports are open on {}", data.display()))?;
-        Cli { program: program.clone(), address: node.address.clone() }.text(&["topic", "create", "rides"])?;
+        Cli { binary: exe.clone(), address: node.address.clone() }.stdout(&["topic", "create", "rides"])?;
         node.stop()?;
     }
     Ok(())
 }
 
-fn listening(node: &Node) -> Result<usize, Fault> {
-    listening_ports(node.running.pid())
+fn node_port_count(node: &Node) -> Result<usize, TestError> {
+    listening_port_count(node.child.pid())
 }
 
 /// Returns the number of TCP sockets that a process listens on.
-fn listening_ports(pid: u32) -> Result<usize, Fault> {
-    let folder = format!("/proc/{pid}/fd");
+fn listening_port_count(pid: u32) -> Result<usize, TestError> {
+    let dir = format!("/proc/{pid}/fd");
     let mut inodes = Vec::new();
-    for entry in std::fs::read_dir(&folder).during(&folder)? {
+    for entry in std::fs::read_dir(&dir).context(&dir)? {
         // A descriptor may be closed during the listing.
         let target = entry.ok().and_then(|entry| std::fs::read_link(entry.path()).ok()).unwrap_or_default();
         let target = target.to_string_lossy().into_owned();
@@ -139,10 +142,11 @@ fn listening_ports(pid: u32) -> Result<usize, Fault> {
     let mut count = 0;
     for table in ["tcp", "tcp6"] {
         let path = format!("/proc/{pid}/net/{table}");
-        let text = std::fs::read_to_string(&path).during(&path)?;
+        let text = std::fs::read_to_string(&path).context(&path)?;
         let is_ours = |line: &str| {
             let words: Vec<&str> = line.split_whitespace().collect();
-            words.get(3) == Some(&"0A") && words.get(9).is_some_and(|inode| inodes.iter().any(|own| own == inode))
+            words.get(3) == Some(&"0A")
+                && words.get(9).is_some_and(|inode| inodes.iter().any(|candidate| candidate == inode))
         };
         count += text.lines().filter(|line| is_ours(line)).count();
     }
@@ -151,91 +155,97 @@ fn listening_ports(pid: u32) -> Result<usize, Fault> {
 
 /// A node started with explicit arguments instead of a [`Plan`].
 struct CustomArgsNode {
-    running: Running,
+    process: ChildProcess,
     address: String,
 }
 
 impl CustomArgsNode {
     fn start(
-        scene: &ScenarioContext<'_>,
-        program: &Path,
+        context: &ScenarioContext<'_>,
+        binary: &Path,
         data: &Path,
         further: &[&str],
-    ) -> Result<CustomArgsNode, Fault> {
-        let mut command = Command::new(program);
+    ) -> Result<CustomArgsNode, TestError> {
+        let mut command = Command::new(binary);
         command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(data).args(further);
-        let running = Running::start(&mut command, &scene.path("own.log"))?;
-        let address = running.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-        Ok(CustomArgsNode { running, address })
+        let process = ChildProcess::start(&mut command, &context.path("own.log"))?;
+        let address = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+        Ok(CustomArgsNode { process, address })
     }
 
-    fn stop(self) -> Result<(), Fault> {
-        let status = self.running.terminate(CLIENT_DEADLINE)?;
+    fn stop(self) -> Result<(), TestError> {
+        let status = self.process.terminate(CLIENT_DEADLINE)?;
         ensure(status.success(), || format!("the end of a node: {status}"))
     }
 }
 
 /// Regression test: with a wrong advertised address, commands hung for 30 seconds and then reported only the address.
-pub(super) fn advertised_address(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    only_thalweg(scene)?;
-    let node = scene.plan()?.with("advertised.listeners", "PLAINTEXT://nowhere.invalid:9092").start(scene)?;
-    let cli = Cli::of(scene, &node)?;
-    let line = line_file(scene, "x")?;
+pub(super) fn wrong_advertised_address(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    skip_unless_thalweg(context)?;
+    let node = context.plan()?.with("advertised.listeners", "PLAINTEXT://nowhere.invalid:9092").start(context)?;
+    let cli = Cli::for_node(context, &node)?;
+    let line = write_one_line_file(context, "x")?;
     for words in [&["topic", "create", "rides"][..], &["produce", "rides", &line.display().to_string()]] {
-        let said = run_any(&mut cli.command(words), CLIENT_DEADLINE)?;
-        ensure(!said.status.success(), || format!("{words:?} reached nowhere"))?;
+        let output = run_unchecked(&mut cli.command(words), CLIENT_DEADLINE)?;
+        ensure(!output.status.success(), || format!("{words:?} reached nowhere"))?;
         let parts = [&*node.address, "broker 1 is at nowhere.invalid:9092", "set advertised.listeners"];
-        contains(&said.stderr, &parts)?;
-        ensure(!said.stderr.contains("within"), || format!("it was tried until the time was up: {}", said.stderr))?;
+        ensure_contains(&output.stderr, &parts)?;
+        ensure(!output.stderr.contains("within"), || format!("it was tried until the time was up: {}", output.stderr))?;
     }
     node.stop()
 }
 
 /// Regression test: log levels could only be set through the environment at startup.
-pub(super) fn log_levels(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    only_thalweg(scene)?;
-    let program = program(scene)?;
+pub(super) fn dynamic_log_levels(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    skip_unless_thalweg(context)?;
+    let exe = binary(context)?;
     let flags = ["--log-level", "off,thalweg_server=debug", "--log-format", "json"];
-    let node = CustomArgsNode::start(scene, &program, &scene.path("data"), &flags)?;
-    let cli = Cli { program, address: node.address.clone() };
-    let get = || cli.text(&["config", "get", "--broker-loggers", "1", "--all", "--output", "json"]);
-    contains(&get()?, &["\"name\":\"root\",\"value\":\"FATAL\"", "\"name\":\"thalweg_server\",\"value\":\"DEBUG\""])?;
-    cli.text(&["config", "set", "--broker-loggers", "1", "root=info", "thalweg_server=WARN"])?;
-    contains(&get()?, &["\"name\":\"root\",\"value\":\"INFO\"", "\"name\":\"thalweg_server\",\"value\":\"WARN\""])?;
-    cli.refused(&["config", "set", "--broker-loggers", "1", "sevrer=INFO"])?;
+    let node = CustomArgsNode::start(context, &exe, &context.path("data"), &flags)?;
+    let cli = Cli { binary: exe, address: node.address.clone() };
+    let get = || cli.stdout(&["config", "get", "--broker-loggers", "1", "--all", "--output", "json"]);
+    ensure_contains(
+        &get()?,
+        &["\"name\":\"root\",\"value\":\"FATAL\"", "\"name\":\"thalweg_server\",\"value\":\"DEBUG\""],
+    )?;
+    cli.stdout(&["config", "set", "--broker-loggers", "1", "root=info", "thalweg_server=WARN"])?;
+    ensure_contains(
+        &get()?,
+        &["\"name\":\"root\",\"value\":\"INFO\"", "\"name\":\"thalweg_server\",\"value\":\"WARN\""],
+    )?;
+    cli.expect_failure(&["config", "set", "--broker-loggers", "1", "sevrer=INFO"])?;
     let args = ["--bootstrap-server", &node.address, "--entity-type", "broker-loggers", "--entity-name", "1"];
     let alter = ["--alter", "--delete-config", "thalweg_server"];
-    scene.java(|java| java.tool("ConfigCommand", &[&args[..], &alter].concat()))?;
-    contains(&get()?, &["\"name\":\"thalweg_server\",\"value\":\"INFO\""])?;
-    cli.text(&["topic", "create", "rides"])?;
-    node.running.await_line(CLIENT_DEADLINE, |line| (line.starts_with('{') && line.contains("rides")).then_some(()))?;
+    context.java(|java| java.run_tool("ConfigCommand", &[&args[..], &alter].concat()))?;
+    ensure_contains(&get()?, &["\"name\":\"thalweg_server\",\"value\":\"INFO\""])?;
+    cli.stdout(&["topic", "create", "rides"])?;
+    node.process.await_line(CLIENT_DEADLINE, |line| (line.starts_with('{') && line.contains("rides")).then_some(()))?;
     node.stop()
 }
 
 /// Regression test: SIGQUIT, which Kafka users send for a thread dump, terminated the node.
-pub(super) fn sigquit(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    only_thalweg(scene)?;
-    let program = program(scene)?;
-    let node = CustomArgsNode::start(scene, &program, &scene.path("data"), &["--log-level", "warn"])?;
-    let cli = Cli { program, address: node.address.clone() };
-    cli.text(&["topic", "create", "rides", "--partitions", "3"])?;
+pub(super) fn sigquit_does_not_terminate(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    skip_unless_thalweg(context)?;
+    let exe = binary(context)?;
+    let node = CustomArgsNode::start(context, &exe, &context.path("data"), &["--log-level", "warn"])?;
+    let cli = Cli { binary: exe, address: node.address.clone() };
+    cli.stdout(&["topic", "create", "rides", "--partitions", "3"])?;
     for _ in 0..2 {
-        node.running.send(Signal::QUIT)?;
+        node.process.send(Signal::QUIT)?;
     }
     for part in ["listener PLAINTEXT", "partitions: 3", "log dir", "memory", "groups"] {
-        node.running.await_line(CLIENT_DEADLINE, |line| line.contains(part).then_some(()))?;
+        node.process.await_line(CLIENT_DEADLINE, |line| line.contains(part).then_some(()))?;
     }
     wire::api_versions(&mut wire::connect(&node.address)?)?;
     node.stop()
 }
 
 /// Regression test: the log did not report topic changes, config changes or retention.
-pub(super) fn log_of_changes(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    only_thalweg(scene)?;
-    let node = scene.plan()?.with("log.retention.check.interval.ms", "100").start(scene)?;
-    let cli = Cli::of(scene, &node)?;
-    let line = line_file(scene, "old at once")?;
-    for (words, told) in [
+pub(super) fn changes_are_logged(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    skip_unless_thalweg(context)?;
+    let node = context.plan()?.with("log.retention.check.interval.ms", "100").start(context)?;
+    let cli = Cli::for_node(context, &node)?;
+    let line = write_one_line_file(context, "old at once")?;
+    for (words, expected) in [
         (&["topic", "create", "rides", "--partitions", "2"][..], "topic rides is made, with 2 partitions"),
         (&["topic", "alter", "rides", "--partitions", "3"], "topic rides has 3 partitions now"),
         (&["config", "set", "--topic", "rides", "retention.ms=1"], "retention.ms of topic rides is set to 1"),
@@ -246,11 +256,12 @@ pub(super) fn log_of_changes(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
         (&["produce", "rides", &line.display().to_string()], "old records are deleted"),
         (&["topic", "delete", "rides"], "topic rides is deleted"),
     ] {
-        cli.text(words)?;
+        cli.stdout(words)?;
         // Retention is time-based, so its log line names no client.
-        let is_told =
-            |line: &str| line.contains(told) && (words[0] == "produce" || line.contains("thalweg-cli at 127.0.0.1"));
-        node.running.await_line(CLIENT_DEADLINE, |line| is_told(line).then_some(()))?;
+        let is_logged = |line: &str| {
+            line.contains(expected) && (words[0] == "produce" || line.contains("thalweg-cli at 127.0.0.1"))
+        };
+        node.child.await_line(CLIENT_DEADLINE, |line| is_logged(line).then_some(()))?;
     }
     node.stop()
 }

@@ -1,10 +1,10 @@
 //! A node's services authorize each request as the user and the host that it came from.
 
-use super::commands::program;
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::node::Kind;
-use conformance::process::{CLIENT_DEADLINE, Running, run, until};
-use conformance::rig::ScenarioContext;
+use super::commands::binary;
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::node::BrokerKind;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::Command;
@@ -12,13 +12,13 @@ use std::process::Command;
 const ADMIN: &str = "admin:a:dmin";
 const ALICE: &str = "alice:ali";
 /// The address that requests come from. The node connects to itself from 127.0.0.1.
-const HOME: &str = "127.0.0.2";
-const ELSEWHERE: &str = "127.0.0.3";
+const CLIENT_HOST: &str = "127.0.0.2";
+const OTHER_HOST: &str = "127.0.0.3";
 
-/// A node with an authorizer, the topics `rides` and `fares`, and all HTTP services.
+/// A node with an authorizer, the topics `expected_records` and `fares`, and all HTTP services.
 struct Node {
-    program: PathBuf,
-    process: Running,
+    binary_path: PathBuf,
+    process: ChildProcess,
     bootstrap: String,
     dir: PathBuf,
     registry: String,
@@ -27,56 +27,67 @@ struct Node {
 }
 
 impl Node {
-    fn start(scene: &ScenarioContext<'_>) -> Result<Node, Fault> {
-        if scene.rig.target == Kind::Kafka {
-            return Err(Fault::Skipped("Apache Kafka has no HTTP services".to_owned()));
+    fn start(context: &ScenarioContext<'_>) -> Result<Node, TestError> {
+        if context.harness.target == BrokerKind::Kafka {
+            return Err(TestError::Skipped("Apache Kafka has no HTTP services".to_owned()));
         }
-        let program = program(scene)?;
-        let [registry, proxy, sql] = [(); 3].map(|()| format!("127.0.0.1:{}", scene.port()));
-        let mut command = Command::new(&program);
+        let binary_path = binary(context)?;
+        let [registry, proxy, sql] = [(); 3].map(|()| format!("127.0.0.1:{}", context.port()));
+        let mut command = Command::new(&binary_path);
         command.args(["server", "--data", "data", "--schema-registry", &registry, "--rest-proxy", &proxy]);
         command.args(["--sql", &sql, "--set", "group.initial.rebalance.delay.ms=0"]);
-        command.args(super::http::with_users().iter().flat_map(|config| ["--set", config]));
-        let process = Running::start(command.current_dir(&scene.folder), &scene.path("node.log"))?;
+        command.args(super::http::user_configs().iter().flat_map(|config| ["--set", config]));
+        let process = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
         let bootstrap = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
         let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
             org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"a:dmin\";\n";
-        std::fs::write(scene.path("admin.properties"), login).during("the client's configuration")?;
-        let node = Node { program, process, bootstrap, dir: scene.folder.clone(), registry, proxy, sql };
+        std::fs::write(context.path("admin.properties"), login).context("the client's configuration")?;
+        let node = Node { binary_path, process, bootstrap, dir: context.dir.clone(), registry, proxy, sql };
         node.admin("topic create rides fares")?;
         Ok(node)
     }
 
     /// Runs a CLI command as the super user.
-    fn admin(&self, words: &str) -> Result<String, Fault> {
-        let mut command = Command::new(&self.program);
+    fn admin(&self, words: &str) -> Result<String, TestError> {
+        let mut command = Command::new(&self.binary_path);
         command.args(words.split(' ')).args(["-b", &self.bootstrap, "--command-config", "admin.properties"]);
-        run(command.current_dir(&self.dir), CLIENT_DEADLINE).map(|said| said.text())
+        run(command.current_dir(&self.dir), CLIENT_DEADLINE).map(|output| output.stdout_text())
     }
 
     /// Sends `METHOD ADDRESS/PATH` from `host`, checks the status, and returns the body.
-    fn expect(&self, status: u16, (user, host): (&str, &str), line: &str, body: &Value) -> Result<String, Fault> {
+    fn expect_status(
+        &self,
+        status: u16,
+        (user, host): (&str, &str),
+        line: &str,
+        body: &Value,
+    ) -> Result<String, TestError> {
         let (method, url) = line.split_once(' ').unwrap_or(("GET", line));
         let mut command = Command::new("curl");
         command.args(["-sS", "-w", "%{http_code}", "--interface", host, "-u", user, "-X", method, url]);
         if !body.is_null() {
             command.args(["-H", "Content-Type: application/json", "-d", &body.to_string()]);
         }
-        let response = run(&mut command, CLIENT_DEADLINE)?.text();
+        let response = run(&mut command, CLIENT_DEADLINE)?.stdout_text();
         let is_expected = response.ends_with(&status.to_string());
         ensure(is_expected, || format!("{user} at {host}: {line} {body}: expected {status}, got {response}"))?;
         Ok(response)
     }
 
-    fn sql(&self, status: u16, user: &str, statement: &str) -> Result<String, Fault> {
-        self.expect(status, (user, HOME), &format!("POST {}/ksql", self.sql), &json!({ "ksql": statement }))
+    fn sql(&self, status: u16, user: &str, statement: &str) -> Result<String, TestError> {
+        self.expect_status(
+            status,
+            (user, CLIENT_HOST),
+            &format!("POST {}/ksql", self.sql),
+            &json!({ "ksql": statement }),
+        )
     }
 
     /// Stops the node, and checks that for each list of words the audit log has a denial that contains them all.
-    fn stop_and_audit(self, denials: &[&[&str]]) -> Result<(), Fault> {
+    fn stop_and_check_audit_log(self, denials: &[&[&str]]) -> Result<(), TestError> {
         let status = self.process.terminate(CLIENT_DEADLINE)?;
         ensure(status.success(), || format!("the node exited with {status}"))?;
-        let audit = std::fs::read_to_string(self.dir.join("audit.log")).during("the audit log")?;
+        let audit = std::fs::read_to_string(self.dir.join("audit.log")).context("the audit log")?;
         denials.iter().try_for_each(|words| {
             let matches = |line: &str| words.iter().chain(&["\"allowed\":false"]).all(|word| line.contains(word));
             ensure(audit.lines().any(matches), || format!("the audit log has no denial with {words:?}: {audit}"))
@@ -84,24 +95,25 @@ impl Node {
     }
 }
 
-pub(super) fn of_hosts(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = Node::start(scene)?;
-    node.admin(&format!("acl allow alice produce --topic rides --host {HOME}"))?;
+pub(super) fn host_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = Node::start(context)?;
+    node.admin(&format!("acl allow alice produce --topic rides --host {CLIENT_HOST}"))?;
     node.admin("acl allow alice produce --topic fares --host 127.0.0.1")?;
     let schema = json!({ "schema": "\"string\"" });
-    for (host, topic, status) in [(HOME, "rides", 200), (ELSEWHERE, "rides", 403), (HOME, "fares", 403)] {
-        node.expect(status, (ALICE, host), &format!("{}/topics/{topic}/partitions", node.proxy), &Value::Null)?;
+    for (host, topic, status) in [(CLIENT_HOST, "rides", 200), (OTHER_HOST, "rides", 403), (CLIENT_HOST, "fares", 403)]
+    {
+        node.expect_status(status, (ALICE, host), &format!("{}/topics/{topic}/partitions", node.proxy), &Value::Null)?;
         let register = format!("POST {}/subjects/{topic}-value/versions", node.registry);
-        node.expect(status, (ALICE, host), &register, &schema)?;
+        node.expect_status(status, (ALICE, host), &register, &schema)?;
     }
-    node.stop_and_audit(&[
-        &["User:alice", ELSEWHERE, "rest-proxy", "TOPIC:rides"],
-        &["User:alice", HOME, "TOPIC:fares"],
+    node.stop_and_check_audit_log(&[
+        &["User:alice", OTHER_HOST, "rest-proxy", "TOPIC:rides"],
+        &["User:alice", CLIENT_HOST, "TOPIC:fares"],
     ])
 }
 
-pub(super) fn of_schemas(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = Node::start(scene)?;
+pub(super) fn schema_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = Node::start(context)?;
     node.admin("acl allow alice all --topic rides")?;
     let secret = json!({ "schema": r#"{"type":"fixed","name":"Secret","size":4}"# });
     let reference = json!([{ "name": "Secret", "subject": "fares-value", "version": 1 }]);
@@ -124,23 +136,23 @@ pub(super) fn of_schemas(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
         (403, ALICE, "DELETE", "subjects/rides-key", Value::Null),
         (200, ALICE, "POST", "subjects/rides-value/versions", json!({ "schema": "\"int\"" })),
     ] {
-        node.expect(status, (user, HOME), &format!("{method} {}/{path}", node.registry), &body)?;
+        node.expect_status(status, (user, CLIENT_HOST), &format!("{method} {}/{path}", node.registry), &body)?;
     }
     // SQL must not reveal a schema either: not by its ID, and not through a reference.
     let record = r#"{"type":"record","name":"Ride","fields":[{"name":"secret","type":"Secret"}]}"#;
     let register = format!("POST {}/subjects/rides-Ride/versions", node.registry);
     node.admin("acl allow alice describe --topic rides-Ride")?;
-    node.expect(200, (ADMIN, HOME), &register, &json!({ "schema": record, "references": reference }))?;
+    node.expect_status(200, (ADMIN, CLIENT_HOST), &register, &json!({ "schema": record, "references": reference }))?;
     for id in [1, 3] {
         let options = format!("KAFKA_TOPIC='rides', VALUE_FORMAT='AVRO', VALUE_SCHEMA_ID={id}");
         let response = node.sql(400, ALICE, &format!("CREATE STREAM s WITH ({options});"))?;
         ensure(response.contains("not authorized"), || format!("schema {id}: {response}"))?;
     }
-    node.stop_and_audit(&[&["User:alice", "SchemaRegistry", "DELETE", "TOPIC:fares"]])
+    node.stop_and_check_audit_log(&[&["User:alice", "SchemaRegistry", "DELETE", "TOPIC:fares"]])
 }
 
-pub(super) fn of_queries(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = Node::start(scene)?;
+pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = Node::start(context)?;
     let declare = |name: &str| format!("CREATE STREAM {name} (n INT) WITH (KAFKA_TOPIC='{name}', FORMAT='JSON');");
     let copy = |from: &str, to: &str| format!("CREATE STREAM {to} WITH (KAFKA_TOPIC='{to}') AS SELECT * FROM {from};");
     node.admin("acl allow alice read --topic rides")?;
@@ -172,31 +184,36 @@ pub(super) fn of_queries(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let listed = node.sql(200, ALICE, "SHOW QUERIES; SHOW STREAMS;")?;
     ensure(listed.contains("CSAS_MINE") && !listed.contains("HIDDEN"), || format!("alice sees {listed}"))?;
     let records = format!("POST {}/v3/clusters/{}/topics/_thalweg_sql/records", node.proxy, cluster_id(&node)?);
-    let forged = node.expect(200, (ALICE, HOME), &records, &json!({ "value": { "type": "STRING", "data": "x" } }))?;
+    let forged = node.expect_status(
+        200,
+        (ALICE, CLIENT_HOST),
+        &records,
+        &json!({ "value": { "type": "STRING", "data": "x" } }),
+    )?;
     ensure(forged.contains("403"), || format!("alice wrote to the statements: {forged}"))?;
 
     let await_state = |state: &str| {
         let has_state = || Ok(node.sql(200, ALICE, "SHOW QUERIES;")?.contains(state).then_some(()));
-        until(CLIENT_DEADLINE, || format!("the query is not in state {state}"), has_state)
+        poll_until(CLIENT_DEADLINE, || format!("the query is not in state {state}"), has_state)
     };
     await_state("RUNNING")?;
     node.admin("acl deny alice read --topic rides")?;
     await_state("ERROR")?;
     node.sql(200, ALICE, "DROP STREAM mine;")?;
-    node.stop_and_audit(&[
-        &["User:alice", HOME, "\"Sql\"", "READ", "TOPIC:rides"],
+    node.stop_and_check_audit_log(&[
+        &["User:alice", CLIENT_HOST, "\"Sql\"", "READ", "TOPIC:rides"],
         &["User:alice", "CREATE", "uncreated"],
     ])
 }
 
-fn cluster_id(node: &Node) -> Result<String, Fault> {
-    let info = node.expect(200, (ALICE, HOME), &format!("{}/info", node.sql), &Value::Null)?;
+fn cluster_id(node: &Node) -> Result<String, TestError> {
+    let info = node.expect_status(200, (ALICE, CLIENT_HOST), &format!("{}/info", node.sql), &Value::Null)?;
     let info: Value = serde_json::from_str(info.trim_end_matches("200")).unwrap_or_default();
     Ok(info["KsqlServerInfo"]["kafkaClusterId"].as_str().unwrap_or_default().to_owned())
 }
 
-pub(super) fn topic_options_apply(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = Node::start(scene)?;
+pub(super) fn topic_options_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = Node::start(context)?;
     let declare = |topic: &str, options: &str| {
         format!("CREATE STREAM s (n INT) WITH (KAFKA_TOPIC='{topic}', FORMAT='JSON', {options});")
     };
@@ -212,5 +229,5 @@ pub(super) fn topic_options_apply(scene: &ScenarioContext<'_>) -> Result<(), Fau
     node.sql(200, ADMIN, &declare("new", "PARTITIONS=2, REPLICAS=1, RETENTION_MS=123456"))?;
     let described = node.admin("topic describe new")?;
     ensure(described.contains("123456"), || format!("the topic lacks its retention: {described}"))?;
-    node.stop_and_audit(&[])
+    node.stop_and_check_audit_log(&[])
 }

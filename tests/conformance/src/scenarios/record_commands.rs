@@ -1,9 +1,9 @@
-//! Tests `thalweg produce`, `consume`, `topic offsets`, `trim` and `bench` against Kafka and Thalweg.
+//! Tests `thalweg produce`, `consume`, `topic offsets`, `trim` and `check_bench` against Kafka and Thalweg.
 
-use super::commands::{Cli, contains};
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::process::{CLIENT_DEADLINE, Running, Signal, run, run_any};
-use conformance::rig::ScenarioContext;
+use super::commands::{Cli, ensure_contains};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, run, run_unchecked};
 use std::path::PathBuf;
 
 /// Records that plain text lines cannot represent: binary data, a tombstone, and repeated or null headers.
@@ -13,129 +13,139 @@ const RECORDS: &str = r#"{"topic":"one","partition":0,"offset":0,"timestamp":170
 {"topic":"one","partition":0,"offset":1,"timestamp":1700000000003,"key":"","value":"","headers":[{"key":"n","value":""}]}
 "#;
 
-pub(super) fn work(scene: &ScenarioContext<'_>, cli: &Cli) -> Result<(), Fault> {
-    round_trip(scene, cli).during("records as JSON")?;
-    places(scene, cli).during("places in topics")?;
-    groups(scene, cli).during("consuming as a group")?;
-    bench(cli).during("bench")
+pub(super) fn check_record_commands(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
+    round_trip(context, cli).context("records as JSON")?;
+    check_start_positions(context, cli).context("places in topics")?;
+    groups(context, cli).context("consuming as a group")?;
+    check_bench(cli).context("bench")
 }
 
-fn file(scene: &ScenarioContext<'_>, name: &str, text: &str) -> Result<PathBuf, Fault> {
-    let path = scene.path(name);
-    std::fs::write(&path, text).during(path.display())?;
+fn file(context: &ScenarioContext<'_>, name: &str, text: &str) -> Result<PathBuf, TestError> {
+    let path = context.path(name);
+    std::fs::write(&path, text).context(path.display())?;
     Ok(path)
 }
 
-fn sorted(text: &str) -> Vec<String> {
+fn sorted_lines(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
     lines.sort();
     lines
 }
 
 /// Feeds the output of `consume` into `produce`, and checks that the copy is identical.
-fn round_trip(scene: &ScenarioContext<'_>, cli: &Cli) -> Result<(), Fault> {
-    cli.text(&["topic", "create", "one", "two", "-p", "2"])?;
-    let back = |topic: &str| cli.text(&["consume", topic, "-o", "json"]);
-    let copy = |topic: &str, from: &PathBuf| cli.fed(&["produce", topic, "-i", "json", "-p", "same"], from);
-    copy("one", &file(scene, "one.json", RECORDS)?)?;
+fn round_trip(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
+    cli.stdout(&["topic", "create", "one", "two", "-p", "2"])?;
+    let back = |topic: &str| cli.stdout(&["consume", topic, "-o", "json"]);
+    let copy = |topic: &str, from: &PathBuf| cli.run_with_stdin(&["produce", topic, "-i", "json", "-p", "same"], from);
+    copy("one", &file(context, "one.json", RECORDS)?)?;
     let first = back("one")?;
-    ensure(sorted(&first) == sorted(RECORDS), || format!("other records came back: {first}"))?;
-    copy("two", &file(scene, "two.json", &first)?)?;
+    ensure(sorted_lines(&first) == sorted_lines(RECORDS), || format!("other records came back: {first}"))?;
+    copy("two", &file(context, "two.json", &first)?)?;
     let second = back("two")?;
-    ensure(sorted(&second) == sorted(&first.replace("\"one\"", "\"two\"")), || format!("the copy differs: {second}"))?;
-    let slip = file(scene, "slip.json", "{\"value\":\"a\"}\n{\"valeu\":\"a\"}\n")?;
-    let refused = run_any(cli.command(&["produce", "two", "-i", "json"]).arg(&slip), CLIENT_DEADLINE)?;
-    ensure(!refused.status.success(), || "a slip is sent".to_owned())?;
-    contains(&refused.stderr, &["line 2", "`value`"])
+    ensure(sorted_lines(&second) == sorted_lines(&first.replace("\"one\"", "\"two\"")), || {
+        format!("the copy differs: {second}")
+    })?;
+    let slip = file(context, "slip.json", "{\"value\":\"a\"}\n{\"valeu\":\"a\"}\n")?;
+    let rejected = run_unchecked(cli.command(&["produce", "two", "-i", "json"]).arg(&slip), CLIENT_DEADLINE)?;
+    ensure(!rejected.status.success(), || "a slip is sent".to_owned())?;
+    ensure_contains(&rejected.stderr, &["line 2", "`value`"])
 }
 
 /// Tests multiple topics, a pattern, headers, and the different ways to specify a start position.
-fn places(scene: &ScenarioContext<'_>, cli: &Cli) -> Result<(), Fault> {
-    cli.text(&["topic", "create", "days", "-p", "1"])?;
+fn check_start_positions(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
+    cli.stdout(&["topic", "create", "days", "-p", "1"])?;
     let day = |day: u32| {
         format!("{{\"value\":\"day {day}\",\"timestamp\":{}}}\n", 1_700_000_000_000_u64 + u64::from(day) * 86_400_000)
     };
     let days: String = (0..10).map(day).collect();
-    cli.fed(&["produce", "days", "-i", "json", "-H", "source=meter"], &file(scene, "days.json", &days)?)?;
+    cli.run_with_stdin(&["produce", "days", "-i", "json", "-H", "source=meter"], &file(context, "days.json", &days)?)?;
     for (from, first) in [("7", 7), ("-2", 8), ("@1700345600000", 4), ("2023-11-18T22:13:20Z", 4), ("30000d", 0)] {
-        let read = cli.text(&["consume", "days", "--from", from, "-n", "1", "-H"])?;
+        let read = cli.stdout(&["consume", "days", "--from", from, "-n", "1", "-H"])?;
         ensure(read == format!("source=meter\tday {first}\n"), || format!("--from {from} begins with {read:?}"))?;
     }
-    let both = cli.text(&["consume", "d.*s", "one", "--format", "%t\\n"])?;
+    let both = cli.stdout(&["consume", "d.*s", "one", "--format", "%t\\n"])?;
     ensure(both.matches("days").count() == 10 && both.matches("one").count() == 4, || format!("two topics: {both}"))?;
-    cli.refused(&["consume", "nothing.*"])?;
-    contains(&cli.text(&["topic", "offsets", "days", "--at", "2023-11-18"])?, &["OFFSET", "days   0          4"])?;
-    cli.refused(&["topic", "trim", "days", "--before", "11"])?;
-    let trimmed = cli.text(&["topic", "trim", "days", "--before", "2023-11-18", "-o", "json"])?;
-    contains(&trimmed, &["\"start\":4,\"deleted_offsets\":4"])?;
-    let described = cli.text(&["topic", "describe", "days", "-o", "json"])?;
-    contains(&described, &["\"start\":4,\"end\":10,\"bytes\":", "\"records_per_second\":0.0"])?;
-    contains(&cli.text(&["topic", "describe", "days"])?, &["6 offsets", "records/s", "SIZE"])?;
-    cli.text(&["topic", "delete", "da.*"])?;
-    cli.refused(&["topic", "describe", "days"])
+    cli.expect_failure(&["consume", "nothing.*"])?;
+    ensure_contains(
+        &cli.stdout(&["topic", "offsets", "days", "--at", "2023-11-18"])?,
+        &["OFFSET", "days   0          4"],
+    )?;
+    cli.expect_failure(&["topic", "trim", "days", "--before", "11"])?;
+    let trimmed = cli.stdout(&["topic", "trim", "days", "--before", "2023-11-18", "-o", "json"])?;
+    ensure_contains(&trimmed, &["\"start\":4,\"deleted_offsets\":4"])?;
+    let described = cli.stdout(&["topic", "describe", "days", "-o", "json"])?;
+    ensure_contains(&described, &["\"start\":4,\"end\":10,\"bytes\":", "\"records_per_second\":0.0"])?;
+    ensure_contains(&cli.stdout(&["topic", "describe", "days"])?, &["6 offsets", "records/s", "SIZE"])?;
+    cli.stdout(&["topic", "delete", "da.*"])?;
+    cli.expect_failure(&["topic", "describe", "days"])
 }
 
 /// A group resumes after the last printed record, both with one member and with two.
-fn groups(scene: &ScenarioContext<'_>, cli: &Cli) -> Result<(), Fault> {
-    cli.text(&["topic", "create", "turns", "-p", "2"])?;
+fn groups(context: &ScenarioContext<'_>, cli: &Cli) -> Result<(), TestError> {
+    cli.stdout(&["topic", "create", "turns", "-p", "2"])?;
     let records = |from: u32| {
         (from..from + 4)
             .map(|number| format!("{{\"value\":\"{number}\",\"partition\":{}}}\n", number % 2))
             .collect::<String>()
     };
-    let send =
-        |from| cli.fed(&["produce", "turns", "-i", "json", "-p", "same"], &file(scene, "turns.json", &records(from))?);
+    let send = |from| {
+        cli.run_with_stdin(
+            &["produce", "turns", "-i", "json", "-p", "same"],
+            &file(context, "turns.json", &records(from))?,
+        )
+    };
     send(0)?;
-    let turn = |more: &[&str]| cli.text(&[&["consume", "turns", "-g", "turns"], more].concat());
-    let read = [turn(&["-n", "1"])?, turn(&["-n", "1"])?, turn(&[])?].concat();
-    ensure(sorted(&read) == ["0", "1", "2", "3"], || format!("in turns they read {read:?}"))?;
-    ensure(turn(&[])?.is_empty(), || "the group reads records again".to_owned())?;
+    let consume_in_group = |more: &[&str]| cli.stdout(&[&["consume", "turns", "-g", "turns"], more].concat());
+    let read = [consume_in_group(&["-n", "1"])?, consume_in_group(&["-n", "1"])?, consume_in_group(&[])?].concat();
+    ensure(sorted_lines(&read) == ["0", "1", "2", "3"], || format!("in turns they read {read:?}"))?;
+    ensure(consume_in_group(&[])?.is_empty(), || "the group reads records again".to_owned())?;
     let follow = |name: &str| {
         let mut command = cli.command(&["consume", "turns", "-g", "turns", "-F", "--format", "%p %s\\n", "-v"]);
-        Running::start(&mut command, &scene.path(name))
+        ChildProcess::start(&mut command, &context.path(name))
     };
     let first = follow("first.log")?;
     send(4)?;
     for value in 4..8 {
         let line = format!("{} {value}", value % 2);
-        first.await_line(CLIENT_DEADLINE, |said| (said == line).then_some(()))?;
+        first.await_line(CLIENT_DEADLINE, |output| (output == line).then_some(()))?;
     }
     // The second member takes over one of the partitions, and nothing is read twice.
     let second = follow("second.log")?;
     let shared = || {
-        let described = cli.text(&["group", "describe", "turns", "-o", "json"])?;
+        let described = cli.stdout(&["group", "describe", "turns", "-o", "json"])?;
         Ok((described.matches("\"partitions\":{\"turns\":[").count() == 2).then_some(()))
     };
-    conformance::process::until(CLIENT_DEADLINE, || "two members do not share the partitions".to_owned(), shared)?;
+    conformance::process::poll_until(CLIENT_DEADLINE, || "two members do not share the partitions".to_owned(), shared)?;
     send(8)?;
-    let has =
-        |running: &Running, value: u32| running.said().lines().any(|line| line == format!("{} {value}", value % 2));
-    let all_there = || Ok((8..12).all(|value| has(&first, value) || has(&second, value)).then_some(()));
-    conformance::process::until(CLIENT_DEADLINE, || "records are missing".to_owned(), all_there)?;
+    let has = |running: &ChildProcess, value: u32| {
+        running.output_text().lines().any(|line| line == format!("{} {value}", value % 2))
+    };
+    let all_consumed = || Ok((8..12).all(|value| has(&first, value) || has(&second, value)).then_some(()));
+    conformance::process::poll_until(CLIENT_DEADLINE, || "records are missing".to_owned(), all_consumed)?;
     ensure((8..12).all(|value| has(&first, value) != has(&second, value)), || "both read the same record".to_owned())?;
     for member in [first, second] {
-        let status = member.end_by(Signal::INT, CLIENT_DEADLINE)?;
+        let status = member.terminate_with(Signal::INT, CLIENT_DEADLINE)?;
         ensure(status.success(), || format!("a member's end: {status}"))?;
     }
-    ensure(turn(&[])?.is_empty(), || "what was printed is not committed at the end".to_owned())
+    ensure(consume_in_group(&[])?.is_empty(), || "what was printed is not committed at the end".to_owned())
 }
 
-fn bench(cli: &Cli) -> Result<(), Fault> {
-    cli.text(&["topic", "create", "load", "-p", "1"])?;
-    let sent = cli.text(&["bench", "produce", "load", "-n", "3000", "-s", "100", "-r", "30000", "-o", "json"])?;
-    contains(&sent, &["\"records\":3000,\"bytes\":300000", "\"latency_ms\":{\"50%\":"])?;
-    contains(&cli.text(&["bench", "consume", "load"])?, &["3,000 records, 293.0 KiB in "])?;
-    contains(
-        &cli.text(&["bench", "latency", "load", "-n", "20"])?,
+fn check_bench(cli: &Cli) -> Result<(), TestError> {
+    cli.stdout(&["topic", "create", "load", "-p", "1"])?;
+    let sent = cli.stdout(&["bench", "produce", "load", "-n", "3000", "-s", "100", "-r", "30000", "-o", "json"])?;
+    ensure_contains(&sent, &["\"records\":3000,\"bytes\":300000", "\"latency_ms\":{\"50%\":"])?;
+    ensure_contains(&cli.stdout(&["bench", "consume", "load"])?, &["3,000 records, 293.0 KiB in "])?;
+    ensure_contains(
+        &cli.stdout(&["bench", "latency", "load", "-n", "20"])?,
         &["20 records", "from producer to consumer in ms: 50% "],
     )
 }
 
 /// Tests read-only commands and the hints for common usage mistakes.
-pub(super) fn looks(cli: &Cli) -> Result<(), Fault> {
+pub(super) fn check_read_only_commands(cli: &Cli) -> Result<(), TestError> {
     let nothing = run(&mut cli.command(&["topic", "list"]), CLIENT_DEADLINE)?;
-    ensure(nothing.stdout.is_empty(), || format!("an empty list prints {}", nothing.text()))?;
-    contains(&nothing.stderr, &["thalweg topic create NAME"])?;
+    ensure(nothing.stdout.is_empty(), || format!("an empty list prints {}", nothing.stdout_text()))?;
+    ensure_contains(&nothing.stderr, &["thalweg topic create NAME"])?;
     for (words, parts) in [
         (&["cluster", "log-dirs"][..], &["online", "FREE"][..]),
         (&["cluster", "quorum"], &["leader 1", "LAST FETCH"]),
@@ -144,15 +154,15 @@ pub(super) fn looks(cli: &Cli) -> Result<(), Fault> {
         (&["cluster", "api-versions"], &["broker 1", "Produce", "ApiVersions"]),
         (&["--brokers", &cli.address, "topic", "ls", "--json"], &[]),
     ] {
-        contains(&cli.text(words)?, parts).during(words.join(" "))?;
+        ensure_contains(&cli.stdout(words)?, parts).context(words.join(" "))?;
     }
     for (words, right) in [
         (&["topic", "--list"][..], "`thalweg topic list`"),
         (&["kafka-topics.sh", "--list"], "`thalweg topic`"),
         (&["topic", "list", "-X", "prod"], "prod=HOST:PORT"),
     ] {
-        cli.refused(words)?;
-        contains(&run_any(&mut cli.command(words), CLIENT_DEADLINE)?.stderr, &[right])?;
+        cli.expect_failure(words)?;
+        ensure_contains(&run_unchecked(&mut cli.command(words), CLIENT_DEADLINE)?.stderr, &[right])?;
     }
-    contains(&cli.text(&["doctor"])?, &[]).during("doctor")
+    ensure_contains(&cli.stdout(&["doctor"])?, &[]).context("doctor")
 }

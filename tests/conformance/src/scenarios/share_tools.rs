@@ -1,32 +1,32 @@
 //! Tests Kafka's console share consumer and `kafka-share-groups`. The expectations are those of Kafka 4.4.0: the
 //! scenario passes with `THALWEG_CONFORMANCE_TARGET=kafka`.
 
-use super::group_tools::{contains, words};
+use super::group_tools::{ensure_contains, words};
 use super::table;
-use conformance::fault::{Fault, ensure};
+use conformance::error::{TestError, ensure};
+use conformance::harness::ScenarioContext;
 use conformance::java::Java;
-use conformance::process::until;
-use conformance::rig::ScenarioContext;
+use conformance::process::poll_until;
 use conformance::table_peer::TablePeer;
 use std::time::Duration;
 
 /// How long a tool is retried.
 const DEADLINE: Duration = Duration::from_secs(60);
-const TOOL: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
-const CONSOLE: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
+const SHARE_GROUPS_TOOL: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
+const CONSOLE_SHARE_CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
 
-pub(super) fn work(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = table::plan(scene.plan()?).start(scene)?;
-    let mut peer = TablePeer::start("librdkafka", &node.address, &[], &scene.folder)?;
-    let mut order = |command: &str, answer: &str| {
-        let said = peer.ask(command)?;
-        ensure(said == [answer], || format!("`{command}`: {said:?}"))
+pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = table::plan(context.plan()?).start(context)?;
+    let mut peer = TablePeer::start("librdkafka", &node.address, &[], &context.dir)?;
+    let mut order = |command: &str, response: &str| {
+        let output = peer.run_command(command)?;
+        ensure(output == [response], || format!("`{command}`: {output:?}"))
     };
     order("create jobs 1", "created")?;
     order("rules workers share.auto.offset.reset=earliest", "altered")?;
     order("batch jobs 3 job", "filled 3")?;
-    scene.java(|java| {
-        let mut tools = Tools { java, address: &node.address };
+    context.java(|java| {
+        let mut tools = ShareGroupTools { java, address: &node.address };
         tools.consume(&["--release"], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
         tools.await_row(&["--describe", "--group", "workers", "--state"], &["Empty", "0"])?;
         tools.reset(&["--to-earliest"], "0")?;
@@ -38,52 +38,60 @@ pub(super) fn work(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
         order("share one workers jobs", "joined")?;
         tools.await_row(&["--list", "--state"], &["workers", "Stable"])?;
         tools.await_row(&["--describe", "--group", "workers", "--members"], &["rdkafka", "1", "jobs:0"])?;
-        contains(&tools.said(&["--delete", "--group", "workers"])?, &["not EMPTY"])?;
+        ensure_contains(&tools.run_tool(&["--delete", "--group", "workers"])?, &["not EMPTY"])?;
         order("part one", "left")?;
         tools.await_row(&["--list", "--state"], &["workers", "Empty"])?;
         tools.reset(&["--to-latest"], "3")?;
         tools.reset(&["--to-datetime", "2023-11-14T22:13:22.000+00:00"], "0")?;
         tools.await_row(&["--delete-offsets", "--group", "workers", "--topic", "jobs"], &["jobs", "Successful"])?;
-        contains(&tools.said(&["--describe", "--group", "workers"])?, &["has no offset information"])?;
-        contains(&tools.said(&["--delete", "--group", "workers"])?, &["was successful"])?;
-        let left = tools.said(&["--list"])?;
+        ensure_contains(&tools.run_tool(&["--describe", "--group", "workers"])?, &["has no offset information"])?;
+        ensure_contains(&tools.run_tool(&["--delete", "--group", "workers"])?, &["was successful"])?;
+        let left = tools.run_tool(&["--list"])?;
         ensure(!left.contains("workers"), || format!("a deleted group is listed: {left}"))
     })?;
     node.stop()
 }
 
-struct Tools<'a> {
+struct ShareGroupTools<'a> {
     java: &'a mut Java,
     address: &'a str,
 }
 
-impl Tools<'_> {
+impl ShareGroupTools<'_> {
     /// Runs the tool and returns all its output, whether or not it succeeds.
-    fn said(&mut self, args: &[&str]) -> Result<String, Fault> {
-        let answer = self.java.tool_any(TOOL, None, &[&["--bootstrap-server", self.address], args].concat())?;
-        Ok(answer.stdout + &answer.stderr)
+    fn run_tool(&mut self, args: &[&str]) -> Result<String, TestError> {
+        let response = self.java.run_tool_unchecked(
+            SHARE_GROUPS_TOOL,
+            None,
+            &[&["--bootstrap-server", self.address], args].concat(),
+        )?;
+        Ok(response.stdout + &response.stderr)
     }
 
     /// Repeats the tool until an output line ends with the words in `row`.
-    fn await_row(&mut self, args: &[&str], row: &[&str]) -> Result<(), Fault> {
+    fn await_row(&mut self, args: &[&str], row: &[&str]) -> Result<(), TestError> {
         let last = std::cell::RefCell::new(String::new());
         let missing = || format!("{args:?} prints no {row:?}:\n{}", last.borrow());
-        until(DEADLINE, missing, || {
-            last.replace(self.said(args)?);
+        poll_until(DEADLINE, missing, || {
+            last.replace(self.run_tool(args)?);
             Ok(last.borrow().lines().any(|line| words(line).ends_with(row)).then_some(()))
         })
     }
 
-    fn reset(&mut self, how: &[&str], offset: &str) -> Result<(), Fault> {
-        let args = [&["--reset-offsets", "--group", "workers", "--topic", "jobs", "--execute"], how].concat();
+    fn reset(&mut self, options: &[&str], offset: &str) -> Result<(), TestError> {
+        let args = [&["--reset-offsets", "--group", "workers", "--topic", "jobs", "--execute"], options].concat();
         self.await_row(&args, &["workers", "jobs", "0", offset])
     }
 
     /// Reads three records with the console consumer.
-    fn consume(&mut self, further: &[&str], expected: &str) -> Result<(), Fault> {
-        let what = ["--bootstrap-server", self.address, "--group", "workers", "--topic", "jobs", "--max-messages", "3"];
-        let how = ["--formatter-property", "print.offset=true", "--formatter-property", "print.delivery=true"];
-        let read = self.java.tool(CONSOLE, &[&what[..], &how, &["--timeout-ms", "30000"], further].concat())?;
+    fn consume(&mut self, further: &[&str], expected: &str) -> Result<(), TestError> {
+        let base_args =
+            ["--bootstrap-server", self.address, "--group", "workers", "--topic", "jobs", "--max-messages", "3"];
+        let options = ["--formatter-property", "print.offset=true", "--formatter-property", "print.delivery=true"];
+        let read = self.java.run_tool(
+            CONSOLE_SHARE_CONSUMER,
+            &[&base_args[..], &options, &["--timeout-ms", "30000"], further].concat(),
+        )?;
         ensure(words(&read) == words(expected), || format!("the console consumer printed:\n{read}"))
     }
 }

@@ -1,11 +1,11 @@
 //! A node runs its services in child processes. Their failures never reach the broker, and they never outlive it.
 
-use super::commands::program;
-use super::observe::{free, get};
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::node::Kind;
-use conformance::process::{CLIENT_DEADLINE, Running, run, run_any, signal, until};
-use conformance::rig::ScenarioContext;
+use super::commands::binary;
+use super::metrics::{get, reserve_address};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::node::BrokerKind;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run, run_unchecked, signal};
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -14,47 +14,48 @@ use std::process::Command;
 
 /// A node with a schema registry and SQL, both enabled by configs instead of flags.
 struct Node {
-    program: PathBuf,
-    process: Running,
+    binary: PathBuf,
+    process: ChildProcess,
     bootstrap: String,
     metrics: String,
     registry: String,
     sql: String,
 }
 
-fn server(scene: &ScenarioContext<'_>, configs: &[&str]) -> Result<Command, Fault> {
-    if scene.rig.target == Kind::Kafka {
-        return Err(Fault::Skipped("Apache Kafka has no service processes".to_owned()));
+fn server(context: &ScenarioContext<'_>, configs: &[&str]) -> Result<Command, TestError> {
+    if context.harness.target == BrokerKind::Kafka {
+        return Err(TestError::Skipped("Apache Kafka has no service processes".to_owned()));
     }
-    let mut command = Command::new(program(scene)?);
-    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]).current_dir(&scene.folder);
+    let mut command = Command::new(binary(context)?);
+    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]).current_dir(&context.dir);
     command.args(configs.iter().flat_map(|config| ["--set", config]));
     Ok(command)
 }
 
 impl Node {
-    fn start(scene: &ScenarioContext<'_>, config: &str) -> Result<Node, Fault> {
-        let (metrics, registry, sql) = (free(scene)?, free(scene)?, free(scene)?);
+    fn start(context: &ScenarioContext<'_>, config: &str) -> Result<Node, TestError> {
+        let (metrics, registry, sql) =
+            (reserve_address(context)?, reserve_address(context)?, reserve_address(context)?);
         let configs = [
             &format!("thalweg.metrics.listen={metrics}"),
             &format!("thalweg.schema.registry.listen={registry}"),
             &format!("thalweg.sql.listen={sql}"),
             config,
         ];
-        let process = Running::start(&mut server(scene, &configs)?, &scene.path("node.log"))?;
+        let process = ChildProcess::start(&mut server(context, &configs)?, &context.path("node.log"))?;
         let bootstrap = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-        Ok(Node { program: program(scene)?, process, bootstrap, metrics, registry, sql })
+        Ok(Node { binary: binary(context)?, process, bootstrap, metrics, registry, sql })
     }
 
     fn command(&self, words: &str) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = Command::new(&self.binary);
         command.args(words.split(' ')).args(["-b", &self.bootstrap]);
         command
     }
 
     /// Waits until `service` is up with the given restart count. Returns its PID and its line in the health report.
-    fn await_up(&self, service: &str, restarts: u32) -> Result<(u32, String), Fault> {
-        until(
+    fn await_up(&self, service: &str, restarts: u32) -> Result<(u32, String), TestError> {
+        poll_until(
             CLIENT_DEADLINE,
             || format!("{service} is not up after {restarts} restarts"),
             || {
@@ -69,7 +70,7 @@ impl Node {
         )
     }
 
-    fn check_services(&self) -> Result<(), Fault> {
+    fn check_services(&self) -> Result<(), TestError> {
         for (address, path) in [(&self.registry, "/subjects"), (&self.sql, "/info")] {
             let (status, body) = get(address, path)?;
             ensure(status.contains(" 200 "), || format!("{path}: {status} {body}"))?;
@@ -78,23 +79,25 @@ impl Node {
     }
 
     /// Starts a producer whose standard input stays open until the file `done` exists.
-    fn start_producer(&self, scene: &ScenarioContext<'_>) -> Result<Running, Fault> {
+    fn start_producer(&self, context: &ScenarioContext<'_>) -> Result<ChildProcess, TestError> {
         run(&mut self.command("topic create pulse"), CLIENT_DEADLINE)?;
         let script =
             r#"(until [ -e done ]; do echo x; sleep 0.02; done; echo last) | tee sent | "$0" produce pulse -b "$1""#;
         let mut command = Command::new("sh");
-        command.args(["-c", script]).arg(&self.program).arg(&self.bootstrap).current_dir(&scene.folder);
-        Running::start(&mut command, &scene.path("producer.log"))
+        command.args(["-c", script]).arg(&self.binary).arg(&self.bootstrap).current_dir(&context.dir);
+        ChildProcess::start(&mut command, &context.path("producer.log"))
     }
 
     /// Stops the producer, and checks that the topic has exactly its records.
-    fn check_producer(&self, scene: &ScenarioContext<'_>, producer: &Running) -> Result<(), Fault> {
-        std::fs::write(scene.path("done"), "").during("done")?;
-        producer.await_end(CLIENT_DEADLINE)?;
-        let sent = std::fs::read_to_string(scene.path("sent")).during("sent")?;
+    fn check_producer(&self, context: &ScenarioContext<'_>, producer: &ChildProcess) -> Result<(), TestError> {
+        std::fs::write(context.path("done"), "").context("done")?;
+        producer.await_exit(CLIENT_DEADLINE)?;
+        let sent = std::fs::read_to_string(context.path("sent")).context("sent")?;
         let count = sent.lines().count();
         let read = run(&mut self.command(&format!("consume pulse --from earliest --count {count}")), CLIENT_DEADLINE)?;
-        ensure(read.text().trim() == sent.trim(), || format!("{count} records were sent; {}", producer.said()))
+        ensure(read.stdout_text().trim() == sent.trim(), || {
+            format!("{count} records were sent; {}", producer.output_text())
+        })
     }
 }
 
@@ -103,9 +106,9 @@ fn is_running(pid: u32) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-pub(super) fn restart_and_end(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = Node::start(scene, "num.partitions=1")?;
-    let producer = node.start_producer(scene)?;
+pub(super) fn services_restart_and_exit_with_node(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = Node::start(context, "num.partitions=1")?;
+    let producer = node.start_producer(context)?;
     for restarts in 0..3 {
         for service in ["services", "sql"] {
             signal(node.await_up(service, restarts)?.0, Signal::KILL)?;
@@ -113,70 +116,70 @@ pub(super) fn restart_and_end(scene: &ScenarioContext<'_>) -> Result<(), Fault> 
             node.check_services()?;
         }
     }
-    node.check_producer(scene, &producer)?;
+    node.check_producer(context, &producer)?;
     let (_, metrics) = get(&node.metrics, "/metrics")?;
     for series in [r#"thalweg_service_up{service="sql"} 1"#, r#"thalweg_service_restarts_total{service="sql"} 3"#] {
         ensure(metrics.contains(series), || format!("/metrics lacks {series}"))?;
     }
-    ensure(scene.path("data/__cluster_metadata-0/sql").is_dir(), || "SQL state is not in the data dir".to_owned())?;
+    ensure(context.path("data/__cluster_metadata-0/sql").is_dir(), || "SQL state is not in the data dir".to_owned())?;
     let children = [node.await_up("services", 3)?.0, node.await_up("sql", 3)?.0];
     // Signal only the node, not its process group.
     signal(node.process.pid(), Signal::KILL)?;
-    until(
+    poll_until(
         CLIENT_DEADLINE,
         || "a service outlived its node".to_owned(),
         || Ok((!children.into_iter().any(is_running)).then_some(())),
     )?;
     // The node starts again on a log directory with SQL state in it, and a clean stop waits for its children.
-    let node = Node::start(scene, "num.partitions=1")?;
+    let node = Node::start(context, "num.partitions=1")?;
     let children = [node.await_up("services", 0)?.0, node.await_up("sql", 0)?.0];
     let status = node.process.terminate(CLIENT_DEADLINE)?;
     ensure(status.success() && !children.into_iter().any(is_running), || format!("the node ended with {status}"))
 }
 
-pub(super) fn memory_limit(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = Node::start(scene, "thalweg.sql.memory.max.bytes=67108864")?;
-    let producer = node.start_producer(scene)?;
+pub(super) fn memory_limit(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = Node::start(context, "thalweg.sql.memory.max.bytes=67108864")?;
+    let producer = node.start_producer(context)?;
     let padding = "x".repeat(50_000);
     let rows: String = (0..2_000).map(|index| format!("{{\"k\": \"{index}{padding}\"}}\n")).collect();
-    std::fs::write(scene.path("rows"), rows).during("rows")?;
+    std::fs::write(context.path("rows"), rows).context("rows")?;
     run(&mut node.command("topic create wide"), CLIENT_DEADLINE)?;
-    run(node.command("produce wide").arg(scene.path("rows")), CLIENT_DEADLINE)?;
+    run(node.command("produce wide").arg(context.path("rows")), CLIENT_DEADLINE)?;
     node.await_up("sql", 0)?;
     let query = r#"{"ksql": "SELECT k, COUNT(*) AS n FROM wide GROUP BY k;"}"#;
     let curl = ["-sS", "-o", "/dev/null", "-d", query, &format!("http://{}/query", node.sql)];
-    run_any(Command::new("curl").args(curl), CLIENT_DEADLINE)?;
+    run_unchecked(Command::new("curl").args(curl), CLIENT_DEADLINE)?;
     let (_, report) = node.await_up("sql", 1)?;
     ensure(report.ends_with("last exit: memory limit exceeded"), || report.clone())?;
     node.await_up("services", 0)?;
     node.check_services()?;
-    node.check_producer(scene, &producer)
+    node.check_producer(context, &producer)
 }
 
-pub(super) fn wrong_settings(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").during("a port")?;
-    let taken = format!("thalweg.rest.proxy.listen={}", taken.local_addr().during("a port")?);
+pub(super) fn invalid_service_configs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let occupied = std::net::TcpListener::bind("127.0.0.1:0").context("a port")?;
+    let occupied = format!("thalweg.rest.proxy.listen={}", occupied.local_addr().context("a port")?);
     for (configs, message) in [
-        (&[&*taken][..], "cannot listen on"),
+        (&[&*occupied][..], "cannot listen on"),
         (&["thalweg.console.listen=0.0.0.0:0"], "without authentication"),
         (&["thalweg.console.listen=127.0.0.1:0", "thalweg.console.hide=rides"], "thalweg.console.hide"),
         (&["thalweg.sql.postgres.listen=127.0.0.1:0"], "needs thalweg.sql.listen"),
         (&["thalweg.sql.listen=127.0.0.1:0", "thalweg.sql.state.dir=/dev/null/sql"], "set thalweg.sql.state.dir"),
     ] {
-        let failure = run(&mut server(scene, configs)?, CLIENT_DEADLINE).err().map(|fault| format!("{fault:?}"));
+        let failure = run(&mut server(context, configs)?, CLIENT_DEADLINE).err().map(|error| format!("{error:?}"));
         ensure(failure.as_ref().is_some_and(|text| text.contains(message)), || format!("{configs:?}: {failure:?}"))?;
     }
     Ok(())
 }
 
 /// Starts a Postgres session. Returns `None` if the server has too many.
-fn postgres_session(address: &str) -> Result<Option<TcpStream>, Fault> {
+fn postgres_session(address: &str) -> Result<Option<TcpStream>, TestError> {
     let mut stream = conformance::wire::connect(address)?;
-    stream.write_all(b"\0\0\0\x10\0\x03\0\0user\0a\0\0").during("the startup message")?;
+    stream.write_all(b"\0\0\0\x10\0\x03\0\0user\0a\0\0").context("the startup message")?;
     let mut response = Vec::new();
     while !response.ends_with(b"Z\0\0\0\x05I") {
         let mut byte = [0];
-        if stream.read(&mut byte).during("the startup response")? == 0 {
+        if stream.read(&mut byte).context("the startup response")? == 0 {
             let text = String::from_utf8_lossy(&response);
             return ensure(text.contains("53300"), || format!("the session failed: {text}")).map(|()| None);
         }
@@ -185,18 +188,18 @@ fn postgres_session(address: &str) -> Result<Option<TcpStream>, Fault> {
     Ok(Some(stream))
 }
 
-pub(super) fn postgres_sessions(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let address = free(scene)?;
-    let _node = Node::start(scene, &format!("thalweg.sql.postgres.listen={address}"))?;
+pub(super) fn postgres_sessions(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let address = reserve_address(context)?;
+    let _node = Node::start(context, &format!("thalweg.sql.postgres.listen={address}"))?;
     let query = b"SELECT pg_sleep(3600)\0";
     let message = [&b"Q"[..], &(query.len() as u32 + 4).to_be_bytes(), query].concat();
     let mut sessions = Vec::new();
     while let Some(mut session) = postgres_session(&address)?.filter(|_| sessions.len() <= 50) {
-        session.write_all(&message).during("a query")?;
+        session.write_all(&message).context("a query")?;
         sessions.push(session);
     }
     ensure(sessions.len() == 50, || format!("one address got {} sessions", sessions.len()))?;
     drop(sessions);
-    until(CLIENT_DEADLINE, || "the sessions of dead clients stay open".to_owned(), || postgres_session(&address))?;
+    poll_until(CLIENT_DEADLINE, || "the sessions of dead clients stay open".to_owned(), || postgres_session(&address))?;
     Ok(())
 }

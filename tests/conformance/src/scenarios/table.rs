@@ -4,46 +4,49 @@
 //! If the target is Kafka and `THALWEG_CONFORMANCE_RECORD` is set, Kafka's responses to its Java client are recorded as
 //! the expectations.
 
-use crate::table::{FILES, Row, TargetNodes, parse, written};
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
-use conformance::node::{Kind, Node, Plan};
-use conformance::process::{Running, now};
-use conformance::rig::{ScenarioContext, workspace};
-use conformance::table_peer::{FAMILIES, FURTHER, TablePeer};
+use crate::table::{FILES, Row, TargetNodes, parse, serialize_rows};
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::harness::{ScenarioContext, workspace_root};
+use conformance::node::{BrokerKind, Node, Plan};
+use conformance::process::{ChildProcess, now};
+use conformance::table_peer::{CLIENT_FAMILIES, EXTRA_FAMILIES, TablePeer};
 use conformance::wire;
 use std::path::PathBuf;
 
 /// The result of a row for one client.
-pub(crate) enum Outcome {
+pub(crate) enum RowOutcome {
     /// The output matched the expectation.
-    Same,
+    Matched,
     /// The client does not support the row, for the given reason.
-    Limited(String),
+    UnsupportedByClient(String),
     /// The broker does not support the API that the row needs.
-    NotServed,
+    UnsupportedByBroker,
     /// The output differed from the expectation.
-    Different(String),
+    Mismatched(String),
 }
 
 /// The outcome for each row and client.
-pub(crate) type Outcomes = Vec<(String, &'static str, Outcome)>;
+pub(crate) type Outcomes = Vec<(String, &'static str, RowOutcome)>;
 
-pub(super) fn every_row(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+pub(super) fn run_all_rows(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if let Ok(nodes) = std::env::var("THALWEG_CONFORMANCE_NODES") {
-        return on_a_cluster(
-            scene,
-            nodes.parse().map_err(|_| Fault::Failed(format!("{nodes} is no number of nodes")))?,
+        return run_on_cluster(
+            context,
+            nodes.parse().map_err(|_| TestError::Failed(format!("{nodes} is no number of nodes")))?,
         );
     }
-    let plan = plan(scene.plan()?);
-    let node = plan.start(scene)?;
+    let plan = plan(context.plan()?);
+    let node = plan.start(context)?;
     if std::env::var_os("THALWEG_CONFORMANCE_RECORD").is_some() {
-        return record(scene, &plan, &node);
+        return record(context, &plan, &node);
     }
-    let outcomes = outcomes(scene, plan.kind, &node.address, &TargetNodes::alone(&plan.data))?;
-    judge(scene, &outcomes)?;
-    let everyone = FAMILIES.iter().chain(FURTHER).all(|family| outcomes.iter().any(|(_, of, _)| of == family));
-    if everyone && plan.kind == Kind::Thalweg {
+    let outcomes = collect_outcomes(context, plan.kind, &node.address, &TargetNodes::single_node(&plan.data))?;
+    check_outcomes(context, &outcomes)?;
+    let everyone = CLIENT_FAMILIES
+        .iter()
+        .chain(EXTRA_FAMILIES)
+        .all(|family| outcomes.iter().any(|(_, client, _)| client == family));
+    if everyone && plan.kind == BrokerKind::Thalweg {
         crate::diff::check_page(&rows()?, &outcomes)?;
     }
     node.stop()
@@ -51,32 +54,33 @@ pub(super) fn every_row(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
 
 /// Runs the table on a cluster. Every topic, including the internal ones, has a replica on each node, and a majority
 /// must be in sync.
-fn on_a_cluster(scene: &ScenarioContext<'_>, nodes: usize) -> Result<(), Fault> {
+fn run_on_cluster(context: &ScenarioContext<'_>, nodes: usize) -> Result<(), TestError> {
     let replicated = |plan: Plan| {
         let topics = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"];
         let plan = plan.with("min.insync.replicas", &(nodes / 2 + 1).to_string());
         topics.iter().fold(plan, |plan, topic| plan.with(&format!("{topic}.replication.factor"), &nodes.to_string()))
     };
-    let plans: Result<Vec<Plan>, Fault> = (0..nodes).map(|_| scene.plan().map(plan).map(replicated)).collect();
-    let (plans, running) = Plan::start_together(plans?, scene)?;
+    let plans: Result<Vec<Plan>, TestError> = (0..nodes).map(|_| context.plan().map(plan).map(replicated)).collect();
+    let (plans, running) = Plan::start_cluster(plans?, context)?;
     let [first, others @ ..] = &plans[..] else { return fail("a cluster has at least one node") };
-    let site = TargetNodes { data: first.data.clone(), others: others.iter().map(Plan::address).collect() };
-    judge(scene, &outcomes(scene, first.kind, &first.address(), &site)?)?;
-    running.into_iter().try_for_each(Running::kill)
+    let site = TargetNodes { data: first.data.clone(), other_addresses: others.iter().map(Plan::address).collect() };
+    check_outcomes(context, &collect_outcomes(context, first.kind, &first.address(), &site)?)?;
+    running.into_iter().try_for_each(ChildProcess::kill)
 }
 
-fn judge(scene: &ScenarioContext<'_>, outcomes: &Outcomes) -> Result<(), Fault> {
-    let count = |wanted: fn(&Outcome) -> bool| outcomes.iter().filter(|(_, _, outcome)| wanted(outcome)).count();
-    scene.figure(&format!(
+fn check_outcomes(context: &ScenarioContext<'_>, outcomes: &Outcomes) -> Result<(), TestError> {
+    let count =
+        |predicate: fn(&RowOutcome) -> bool| outcomes.iter().filter(|(_, _, outcome)| predicate(outcome)).count();
+    context.report_measurement(&format!(
         "{} rows by clients as expected, {} beyond a client, {} of an API that is not served",
-        count(|outcome| matches!(outcome, Outcome::Same)),
-        count(|outcome| matches!(outcome, Outcome::Limited(_))),
-        count(|outcome| matches!(outcome, Outcome::NotServed)),
+        count(|outcome| matches!(outcome, RowOutcome::Matched)),
+        count(|outcome| matches!(outcome, RowOutcome::UnsupportedByClient(_))),
+        count(|outcome| matches!(outcome, RowOutcome::UnsupportedByBroker)),
     ));
     let failed: Vec<String> = outcomes
         .iter()
         .filter_map(|(row, family, outcome)| match outcome {
-            Outcome::Different(why) => Some(format!("{row} by {family}: {why}")),
+            RowOutcome::Mismatched(reason) => Some(format!("{row} by {family}: {reason}")),
             _ => None,
         })
         .collect();
@@ -100,35 +104,38 @@ pub(crate) fn plan(plan: Plan) -> Plan {
 }
 
 /// Runs every row with every available client, then has each client read the shared rows written by the others.
-pub(crate) fn outcomes(
-    scene: &ScenarioContext<'_>,
-    kind: Kind,
+pub(crate) fn collect_outcomes(
+    context: &ScenarioContext<'_>,
+    kind: BrokerKind,
     address: &str,
     site: &TargetNodes,
-) -> Result<Outcomes, Fault> {
+) -> Result<Outcomes, TestError> {
     let rows = rows()?;
     let served: Vec<i16> = wire::api_versions(&mut wire::connect(address)?)?.iter().map(|(key, _, _)| *key).collect();
-    let folder = scene.path(&format!("{kind:?}"));
-    std::fs::create_dir_all(&folder).during(folder.display())?;
+    let dir = context.path(&format!("{kind:?}"));
+    std::fs::create_dir_all(&dir).context(dir.display())?;
     let mut peers = Vec::new();
-    for family in FAMILIES.iter().chain(FURTHER) {
-        peers.extend(scene.peer(family, TablePeer::start(family, address, &[], &folder))?);
+    for family in CLIENT_FAMILIES.iter().chain(EXTRA_FAMILIES) {
+        peers.extend(context.peer(family, TablePeer::start(family, address, &[], &dir))?);
     }
     ensure(!peers.is_empty(), || "no client can be had".to_owned())?;
     let writers: Vec<&'static str> = peers.iter().map(|peer| peer.family).collect();
-    let mut outcomes = at_once(&mut peers, |peer| {
-        let mine = rows.iter().filter(|row| row.is_for(peer.family));
-        mine.map(|row| (row.name.clone(), peer.family, outcome(row, peer, &served, site))).collect()
+    let mut outcomes = run_concurrently(&mut peers, |peer| {
+        let mine = rows.iter().filter(|row| row.applies_to(peer.family));
+        mine.map(|row| (row.name.clone(), peer.family, run_row(row, peer, &served, site))).collect()
     })?;
-    outcomes.extend(at_once(&mut peers, |peer| {
-        let shared = rows.iter().filter(|row| row.shared && row.is_for(peer.family));
-        shared.flat_map(|row| read_of_others(row, peer, &writers, site)).collect()
+    outcomes.extend(run_concurrently(&mut peers, |peer| {
+        let shared = rows.iter().filter(|row| row.is_cross_client && row.applies_to(peer.family));
+        shared.flat_map(|row| read_other_clients_topics(row, peer, &writers, site)).collect()
     })?);
     Ok(outcomes)
 }
 
 /// Runs `work` for each peer on its own thread.
-fn at_once(peers: &mut [TablePeer], work: impl Fn(&mut TablePeer) -> Outcomes + Sync) -> Result<Outcomes, Fault> {
+fn run_concurrently(
+    peers: &mut [TablePeer],
+    work: impl Fn(&mut TablePeer) -> Outcomes + Sync,
+) -> Result<Outcomes, TestError> {
     let work = &work;
     let done = std::thread::scope(|scope| {
         let threads: Vec<_> = peers.iter_mut().map(|peer| scope.spawn(move || work(peer))).collect();
@@ -136,77 +143,83 @@ fn at_once(peers: &mut [TablePeer], work: impl Fn(&mut TablePeer) -> Outcomes + 
     });
     let mut all = Vec::new();
     for outcomes in done {
-        all.extend(outcomes.map_err(|_| Fault::Failed("the thread of a peer panicked".to_owned()))?);
+        all.extend(outcomes.map_err(|_| TestError::Failed("the thread of a peer panicked".to_owned()))?);
     }
     Ok(all)
 }
 
-fn outcome(row: &Row, peer: &mut TablePeer, served: &[i16], site: &TargetNodes) -> Outcome {
-    if row.needs.is_some_and(|key| !served.contains(&key)) {
-        return Outcome::NotServed;
+fn run_row(row: &Row, peer: &mut TablePeer, served: &[i16], site: &TargetNodes) -> RowOutcome {
+    if row.required_api_key.is_some_and(|key| !served.contains(&key)) {
+        return RowOutcome::UnsupportedByBroker;
     }
     let started = now();
     let outcome = match row.limit(peer.family) {
-        Some(why) => Outcome::Limited(why.to_owned()),
-        None => of(row.run(peer, site)),
+        Some(reason) => RowOutcome::UnsupportedByClient(reason.to_owned()),
+        None => to_outcome(row.run(peer, site)),
     };
     if std::env::var_os("THALWEG_CONFORMANCE_VERBOSE").is_some() {
-        let took = (now() - started).as_millis();
-        let what = match &outcome {
-            Outcome::Different(why) | Outcome::Limited(why) => why.as_str(),
-            Outcome::Same | Outcome::NotServed => "ok",
+        let elapsed_ms = (now() - started).as_millis();
+        let summary = match &outcome {
+            RowOutcome::Mismatched(reason) | RowOutcome::UnsupportedByClient(reason) => reason.as_str(),
+            RowOutcome::Matched | RowOutcome::UnsupportedByBroker => "ok",
         };
-        println!("row {} by {} in {took} ms: {what}", row.name, peer.family);
+        println!("row {} by {} in {elapsed_ms} ms: {summary}", row.name, peer.family);
     }
     outcome
 }
 
-fn of(ran: Result<(), Fault>) -> Outcome {
+fn to_outcome(ran: Result<(), TestError>) -> RowOutcome {
     match ran {
-        Ok(()) => Outcome::Same,
-        Err(Fault::Failed(why) | Fault::Skipped(why)) => Outcome::Different(why),
+        Ok(()) => RowOutcome::Matched,
+        Err(TestError::Failed(reason) | TestError::Skipped(reason)) => RowOutcome::Mismatched(reason),
     }
 }
 
-fn read_of_others(row: &Row, reader: &mut TablePeer, writers: &[&'static str], site: &TargetNodes) -> Outcomes {
+fn read_other_clients_topics(
+    row: &Row,
+    reader: &mut TablePeer,
+    writers: &[&'static str],
+    site: &TargetNodes,
+) -> Outcomes {
     let mut outcomes = Outcomes::new();
     let family = reader.family;
-    let wrote = |writer: &&&str| **writer != family && row.is_for(writer) && row.limit(writer).is_none();
+    let wrote = |writer: &&&str| **writer != family && row.applies_to(writer) && row.limit(writer).is_none();
     for writer in writers.iter().filter(wrote) {
         let outcome = match row.limit(&format!("{family}<{writer}")) {
-            Some(why) => Outcome::Limited(why.to_owned()),
-            None => of(row.read_by(reader, writer, site)),
+            Some(reason) => RowOutcome::UnsupportedByClient(reason.to_owned()),
+            None => to_outcome(row.check_read_by(reader, writer, site)),
         };
         outcomes.push((format!("{} written by {writer}", row.name), family, outcome));
     }
     outcomes
 }
 
-fn folder() -> PathBuf {
-    workspace().join("tests/conformance/table")
+fn table_dir() -> PathBuf {
+    workspace_root().join("tests/conformance/table")
 }
 
 /// Parses the rows of all table files.
-pub(crate) fn rows() -> Result<Vec<Row>, Fault> {
+pub(crate) fn rows() -> Result<Vec<Row>, TestError> {
     let mut rows = Vec::new();
     for file in FILES {
-        let path = folder().join(file);
-        rows.extend(parse(&std::fs::read_to_string(&path).during(path.display())?).during(file)?);
+        let path = table_dir().join(file);
+        rows.extend(parse(&std::fs::read_to_string(&path).context(path.display())?).context(file)?);
     }
     Ok(rows)
 }
 
-fn record(scene: &ScenarioContext<'_>, plan: &Plan, node: &Node) -> Result<(), Fault> {
-    if plan.kind != Kind::Kafka {
+fn record(context: &ScenarioContext<'_>, plan: &Plan, node: &Node) -> Result<(), TestError> {
+    if plan.kind != BrokerKind::Kafka {
         return fail("expectations are recorded from Kafka: THALWEG_CONFORMANCE_TARGET=kafka");
     }
-    let mut java = TablePeer::start("java", &node.address, &[], &scene.folder)?;
+    let mut java = TablePeer::start("java", &node.address, &[], &context.dir)?;
     for file in FILES {
-        let path = folder().join(file);
-        let mut rows = parse(&std::fs::read_to_string(&path).during(path.display())?).during(file)?;
-        rows.iter_mut()
-            .try_for_each(|row| row.record(&mut java, &TargetNodes::alone(&plan.data)).during(row.name.clone()))?;
-        std::fs::write(&path, written(&rows)).during(path.display())?;
+        let path = table_dir().join(file);
+        let mut rows = parse(&std::fs::read_to_string(&path).context(path.display())?).context(file)?;
+        rows.iter_mut().try_for_each(|row| {
+            row.record(&mut java, &TargetNodes::single_node(&plan.data)).context(row.name.clone())
+        })?;
+        std::fs::write(&path, serialize_rows(&rows)).context(path.display())?;
     }
     Ok(())
 }

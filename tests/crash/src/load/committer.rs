@@ -1,9 +1,9 @@
 //! A standalone offset committer. Its offsets only increase, and it fetches them after every commit.
 
-use super::{Cast, Client, TOPIC, World};
+use super::{Cast, Client, SharedState, TOPIC};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
-use conformance::fault::Fault;
+use conformance::error::TestError;
 use history_checker::{Event, Span, Tick};
 
 /// The maximum number of partitions that a group commits.
@@ -20,26 +20,37 @@ impl OffsetCommitClient {
         OffsetCommitClient { group, partitions: (0..cast.partitions.min(PARTITIONS_MAX)).collect(), next: 1 }
     }
 
-    fn commit(&mut self, connection: &mut Connection, world: &World, events: &mut Vec<Event>) -> Result<(), Fault> {
+    fn commit(
+        &mut self,
+        connection: &mut Connection,
+        world: &SharedState,
+        events: &mut Vec<Event>,
+    ) -> Result<(), TestError> {
         let (group, offset) = (self.group, self.next);
         self.next += 1;
         let offsets: Vec<(i32, i64)> = self.partitions.iter().map(|partition| (*partition, offset)).collect();
         let invoked = world.tick();
-        let answer =
-            connection.send(&messages::commit(&name(group), TOPIC, &offsets)).and_then(|()| world.answer(connection));
+        let response = connection
+            .send(&messages::commit(&name(group), TOPIC, &offsets))
+            .and_then(|()| world.receive_response(connection));
         let completed = world.tick();
-        let codes = answer.as_deref().ok().and_then(|body| messages::committed(body).ok()).unwrap_or_default();
+        let codes = response.as_deref().ok().and_then(|body| messages::committed(body).ok()).unwrap_or_default();
         for partition in &self.partitions {
-            let acked = codes.iter().any(|(of, code)| of == partition && *code == 0);
+            let acked = codes.iter().any(|(index, code)| index == partition && *code == 0);
             let span = Span { invoked, completed: if acked { completed } else { Tick::MAX } };
             events.push(Event::Commit { span, group, partition: *partition, offset, acked });
         }
-        answer.map(|_| ())
+        response.map(|_| ())
     }
 
-    fn look(&self, connection: &mut Connection, world: &World, events: &mut Vec<Event>) -> Result<(), Fault> {
+    fn fetch_offsets(
+        &self,
+        connection: &mut Connection,
+        world: &SharedState,
+        events: &mut Vec<Event>,
+    ) -> Result<(), TestError> {
         let request = messages::offsets(&name(self.group), TOPIC, &self.partitions);
-        let (span, body) = world.timed(connection, &request)?;
+        let (span, body) = world.send_timed(connection, &request)?;
         for (partition, (error, offset)) in messages::offsets_read(&body)? {
             if error == 0 {
                 events.push(Event::Committed { span, group: self.group, partition, offset });
@@ -54,18 +65,23 @@ fn name(group: u32) -> String {
 }
 
 impl Client for OffsetCommitClient {
-    fn work(&mut self, connection: &mut Connection, world: &World, events: &mut Vec<Event>) -> Result<(), Fault> {
+    fn run(
+        &mut self,
+        connection: &mut Connection,
+        world: &SharedState,
+        events: &mut Vec<Event>,
+    ) -> Result<(), TestError> {
         while world.gate.is_open() && !world.is_draining() {
             let found = connection.call(&messages::find_coordinator(&name(self.group)))?;
-            if messages::coordinator_found(&found)?.0 == 0 {
-                self.look(connection, world, events)?;
+            if messages::parse_find_coordinator(&found)?.0 == 0 {
+                self.fetch_offsets(connection, world, events)?;
                 self.commit(connection, world, events)?;
             }
         }
         Ok(())
     }
 
-    fn settle(&mut self, _world: &World, _events: &mut Vec<Event>) {}
+    fn abandon_in_flight(&mut self, _world: &SharedState, _events: &mut Vec<Event>) {}
 
     fn is_done(&self) -> bool {
         true

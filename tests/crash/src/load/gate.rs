@@ -6,7 +6,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The maximum time that a throttled client waits.
-const PACE: Duration = Duration::from_millis(50);
+const MAX_THROTTLE_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 struct State {
@@ -14,38 +14,38 @@ struct State {
     address: Option<String>,
     /// The number of times that the gate has been opened.
     generation: u64,
-    over: bool,
+    is_shut_down: bool,
     /// Whether clients are blocked from entering even though the gate is open.
-    barred: bool,
-    working: usize,
+    is_blocked: bool,
+    active_clients: usize,
     /// Idle clients that have no unacknowledged requests.
-    done: BTreeSet<usize>,
+    idle_clients: BTreeSet<usize>,
     acked: u64,
     /// For stall reports: how often each client has entered and, unless it is inside, why it last left.
-    visits: BTreeMap<usize, (u64, Option<String>)>,
+    entry_stats: BTreeMap<usize, (u64, Option<String>)>,
 }
 
 /// Synchronizes the clients with the harness.
-pub(super) struct Gate {
+pub(super) struct ClientGate {
     state: Mutex<State>,
     changed: Condvar,
     clients: usize,
 }
 
-impl Gate {
-    pub(super) fn new(clients: usize) -> Gate {
-        Gate { state: Mutex::default(), changed: Condvar::new(), clients }
+impl ClientGate {
+    pub(super) fn new(clients: usize) -> ClientGate {
+        ClientGate { state: Mutex::default(), changed: Condvar::new(), clients }
     }
 
-    fn hold(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until `holds` is true. Returns `false` at the deadline.
-    fn wait(&self, deadline: Duration, holds: impl Fn(&State) -> bool) -> bool {
+    /// Waits until `condition` is true. Returns `false` at the deadline.
+    fn wait(&self, deadline: Duration, condition: impl Fn(&State) -> bool) -> bool {
         let until = now() + deadline;
-        let mut state = self.hold();
-        while !holds(&state) {
+        let mut state = self.lock();
+        while !condition(&state) {
             let left = until.saturating_duration_since(now());
             if left.is_zero() {
                 return false;
@@ -57,18 +57,18 @@ impl Gate {
 
     /// Waits until the gate is open with a generation after `last`. Returns `None` when the load is shut down.
     pub(super) fn enter(&self, client: usize, last: u64) -> Option<(u64, String)> {
-        let mut state = self.hold();
+        let mut state = self.lock();
         loop {
-            if state.over {
+            if state.is_shut_down {
                 return None;
             }
-            if !state.barred
+            if !state.is_blocked
                 && state.generation > last
                 && let Some(address) = state.address.clone()
             {
-                state.working += 1;
-                state.done.remove(&client);
-                let visits = state.visits.entry(client).or_default();
+                state.active_clients += 1;
+                state.idle_clients.remove(&client);
+                let visits = state.entry_stats.entry(client).or_default();
                 *visits = (visits.0 + 1, None);
                 return Some((state.generation, address));
             }
@@ -77,80 +77,80 @@ impl Gate {
     }
 
     /// Blocks or unblocks entry. Clients already inside continue.
-    pub(super) fn bar(&self, barred: bool) {
-        self.hold().barred = barred;
+    pub(super) fn set_blocked(&self, barred: bool) {
+        self.lock().is_blocked = barred;
         self.changed.notify_all();
     }
 
-    /// Marks a client as idle for the reason `why`.
-    pub(super) fn leave(&self, client: usize, done: bool, why: String) {
-        let mut state = self.hold();
-        state.visits.entry(client).or_default().1 = Some(why);
-        state.working -= 1;
+    /// Marks a client as idle for the reason `reason`.
+    pub(super) fn leave(&self, client: usize, done: bool, reason: String) {
+        let mut state = self.lock();
+        state.entry_stats.entry(client).or_default().1 = Some(reason);
+        state.active_clients -= 1;
         if done {
-            state.done.insert(client);
+            state.idle_clients.insert(client);
         }
         self.changed.notify_all();
     }
 
     /// Returns one line per client that says whether it is working, or why it is idle.
     pub(super) fn report(&self) -> Vec<String> {
-        let line = |(client, (visits, why)): (&usize, &(u64, Option<String>))| match why {
-            Some(why) => format!("client {client} rests after connection {visits}: {why}"),
+        let line = |(client, (visits, reason)): (&usize, &(u64, Option<String>))| match reason {
+            Some(reason) => format!("client {client} rests after connection {visits}: {reason}"),
             None => format!("client {client} works on connection {visits}"),
         };
-        self.hold().visits.iter().map(line).collect()
+        self.lock().entry_stats.iter().map(line).collect()
     }
 
     /// Returns the number of records acknowledged so far.
     pub(super) fn acked_so_far(&self) -> u64 {
-        self.hold().acked
+        self.lock().acked
     }
 
     /// Returns whether clients may continue.
     pub(super) fn is_open(&self) -> bool {
-        let state = self.hold();
-        state.address.is_some() && !state.over
+        let state = self.lock();
+        state.address.is_some() && !state.is_shut_down
     }
 
     /// Counts records acknowledged with acks=all.
     pub(super) fn acked(&self, records: u64) {
-        self.hold().acked += records;
+        self.lock().acked += records;
         self.changed.notify_all();
     }
 
     /// Throttles a client to the pace of the others: waits briefly, or until `records` more records are acknowledged.
-    pub(super) fn pace(&self, records: u64) {
-        let target = self.hold().acked + records;
-        self.wait(PACE, |state| state.acked >= target || state.address.is_none() || state.over);
+    pub(super) fn throttle(&self, records: u64) {
+        let target = self.lock().acked + records;
+        self.wait(MAX_THROTTLE_WAIT, |state| state.acked >= target || state.address.is_none() || state.is_shut_down);
     }
 
     pub(super) fn open(&self, address: &str) {
-        let mut state = self.hold();
+        let mut state = self.lock();
         state.address = Some(address.to_owned());
         state.generation += 1;
         self.changed.notify_all();
     }
 
     pub(super) fn close(&self, deadline: Duration) -> bool {
-        self.hold().address = None;
+        self.lock().address = None;
         self.changed.notify_all();
-        self.wait(deadline, |state| state.working == 0)
+        self.wait(deadline, |state| state.active_clients == 0)
     }
 
     pub(super) fn await_acks(&self, more: u64, deadline: Duration) -> bool {
-        let target = self.hold().acked + more;
+        let target = self.lock().acked + more;
         self.wait(deadline, |state| state.acked >= target)
     }
 
     /// Waits until every client is idle with no unacknowledged requests.
     pub(super) fn await_idle(&self, deadline: Duration) -> bool {
         let clients = self.clients;
-        self.wait(deadline, |state| state.working == 0 && state.done.len() >= clients)
+        self.wait(deadline, |state| state.active_clients == 0 && state.idle_clients.len() >= clients)
     }
 
     pub(super) fn end(&self) {
-        self.hold().over = true;
+        self.lock().is_shut_down = true;
         self.changed.notify_all();
     }
 }

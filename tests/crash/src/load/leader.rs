@@ -1,33 +1,34 @@
 //! Leader discovery for the topic's only partition in a cluster.
 
-use super::{TOPIC, World};
+use super::{SharedState, TOPIC};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
-use conformance::fault::{Fault, fail};
+use conformance::error::{TestError, fail};
 use std::time::Duration;
 
 /// The timeout for an unresponsive node. Requests already sent may still arrive there.
-const PATIENCE: Duration = Duration::from_secs(1);
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Queries the nodes in turn until one names a leader that accepts a connection. Fails when the gate closes.
-pub(super) fn connect(world: &World, addresses: &str) -> Result<Connection, Fault> {
+pub(super) fn connect(world: &SharedState, addresses: &str) -> Result<Connection, TestError> {
     let nodes: Vec<&str> = addresses.split(',').collect();
     while world.gate.is_open() {
         // A node may be down, or name a leader that is. If that persists, the harness notices because nothing is
         // acknowledged.
-        if let Ok(connection) = connect_as_told(&nodes, nodes[world.tick() as usize % nodes.len()]) {
+        if let Ok(connection) = connect_to_reported_leader(&nodes, nodes[world.tick() as usize % nodes.len()]) {
             return Ok(connection);
         }
-        world.gate.pace(1);
+        world.gate.throttle(1);
     }
     fail("the gate is closed")
 }
 
-fn connect_as_told(nodes: &[&str], asked: &str) -> Result<Connection, Fault> {
-    let topics = messages::topics(&Connection::open_within(asked, PATIENCE)?.call(&messages::metadata())?)?;
-    let placed = topics.iter().find(|(name, _)| name == TOPIC).and_then(|(_, placed)| placed.first());
-    match placed.and_then(|placed| nodes.get(usize::try_from(placed.leader - 1).ok()?)) {
-        Some(leader) => Connection::open_within(leader, PATIENCE),
+fn connect_to_reported_leader(nodes: &[&str], bootstrap: &str) -> Result<Connection, TestError> {
+    let topics =
+        messages::topics(&Connection::open_with_timeout(bootstrap, NODE_TIMEOUT)?.call(&messages::metadata())?)?;
+    let metadata = topics.iter().find(|(name, _)| name == TOPIC).and_then(|(_, metadata)| metadata.first());
+    match metadata.and_then(|metadata| nodes.get(usize::try_from(metadata.leader - 1).ok()?)) {
+        Some(leader) => Connection::open_with_timeout(leader, NODE_TIMEOUT),
         None => fail("there is no leader"),
     }
 }

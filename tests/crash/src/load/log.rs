@@ -1,12 +1,12 @@
 //! Reads the full state of an idle node: every log from start to end, and the topic list.
 
-use super::{Load, STORAGE_ERROR, TOPIC, TRANSIENT, World, topics};
+use super::{Load, RETRIABLE_ERRORS, STORAGE_ERROR, SharedState, TOPIC, topics};
 use crate::wire::batch;
 use crate::wire::connection::Connection;
 use crate::wire::messages;
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
+use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::process::now;
-use history_checker::{Event, Outcome, Run, Span};
+use history_checker::{Event, ProduceOutcome, RecordRun, Span};
 use std::time::Duration;
 
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
@@ -15,41 +15,41 @@ const END_DEADLINE: Duration = Duration::from_secs(15);
 
 /// The state of the node that is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum At {
+pub enum NodeState {
     /// The node was just started, so its log end offsets are final.
     Start,
     /// The node was just written to. Records acknowledged with acks=1 only become visible once they are on disk, which
     /// may take a moment.
-    Rest,
+    AfterWrites,
     /// The node has an offline log directory, whose logs are skipped.
-    Half,
+    LogDirOffline,
 }
 
 /// Reads every log and adds it to `load`'s history.
-pub fn read_log(load: &mut Load, address: &str, at: At) -> Result<(), Fault> {
-    let world = std::sync::Arc::clone(&load.world);
+pub fn read_log(load: &mut Load, address: &str, at: NodeState) -> Result<(), TestError> {
+    let world = std::sync::Arc::clone(&load.shared);
     let mut connection = Connection::open(address)?;
     for partition in 0..world.cast.partitions {
-        let due = if at == At::Rest { promised_end(load.history(), partition) } else { 0 };
-        let read = read_partition(&world, &mut connection, partition, due).during(format!("partition {partition}"))?;
-        ensure(at == At::Half || read.is_some(), || format!("partition {partition} is offline"))?;
+        let due = if at == NodeState::AfterWrites { acked_end_offset(load.history(), partition) } else { 0 };
+        let read = read_partition(&world, &mut connection, partition, due).context(format!("partition {partition}"))?;
+        ensure(at == NodeState::LogDirOffline || read.is_some(), || format!("partition {partition} is offline"))?;
         if let Some(read) = read {
-            load.note(read);
+            load.record_event(read);
         }
     }
-    load.note(topics::list(&mut connection, &world)?);
+    load.record_event(topics::list(&mut connection, &world)?);
     Ok(())
 }
 
 /// Returns the end offset of a partition's records acknowledged since the last power loss.
-fn promised_end(history: &[Event], partition: i32) -> i64 {
-    let cut = history
+fn acked_end_offset(history: &[Event], partition: i32) -> i64 {
+    let last_power_loss = history
         .iter()
-        .filter_map(|event| if let Event::PowerCut(span) = event { Some(span.completed) } else { None })
+        .filter_map(|event| if let Event::PowerLoss(span) = event { Some(span.completed) } else { None })
         .max();
     let end = |event: &Event| match event {
-        Event::Sent { span, partition: of, count, outcome: Outcome::Acked { base }, .. }
-            if *of == partition && Some(span.completed) > cut =>
+        Event::Produced { span, partition: sent_partition, count, outcome: ProduceOutcome::Acked { base }, .. }
+            if *sent_partition == partition && Some(span.completed) > last_power_loss =>
         {
             Some(base + i64::try_from(*count).unwrap_or(0))
         }
@@ -59,17 +59,17 @@ fn promised_end(history: &[Event], partition: i32) -> i64 {
 }
 
 fn read_partition(
-    world: &World,
+    world: &SharedState,
     connection: &mut Connection,
     partition: i32,
     due: i64,
-) -> Result<Option<Event>, Fault> {
+) -> Result<Option<Event>, TestError> {
     let invoked = world.tick();
-    let Some(latest) = latest(connection, partition, due)? else { return Ok(None) };
-    let start = messages::listed(&connection.call(&messages::earliest(TOPIC, &[partition]))?)?;
+    let Some(latest) = latest_offset(connection, partition, due)? else { return Ok(None) };
+    let start = messages::listed(&connection.call(&messages::list_earliest_offsets(TOPIC, &[partition]))?)?;
     let Some((_, (0, start))) = start.first().copied() else { return fail(format!("ListOffsets: {start:?}")) };
     let mut at = start;
-    let mut runs: Vec<Run> = Vec::new();
+    let mut runs: Vec<RecordRun> = Vec::new();
     loop {
         let request = messages::fetch(TOPIC, &[(partition, at)], 0, PARTITION_BYTES_MAX);
         let mut fetched = messages::fetched(&connection.call(&request)?)?;
@@ -79,7 +79,7 @@ fn read_partition(
             return Ok(None);
         }
         ensure(fetched.error == 0, || format!("reading at {at}: error {}", fetched.error))?;
-        let read = batch::read(&fetched.records, at, partition, world.cast.extra_max)?;
+        let read = batch::read(&fetched.records, at, partition, world.cast.max_padding_bytes)?;
         let end = read.last().map_or(at, |run| run.offset + i64::try_from(run.count).unwrap_or(0));
         runs.extend(read);
         if at >= fetched.high_watermark || end == at {
@@ -93,16 +93,16 @@ fn read_partition(
 
 /// Returns the latest offset, or `None` if the log directory is offline. Records acknowledged with acks=1 may only
 /// become visible once they are on disk, so an offset below `due` is only accepted at the deadline.
-fn latest(connection: &mut Connection, partition: i32, due: i64) -> Result<Option<i64>, Fault> {
+fn latest_offset(connection: &mut Connection, partition: i32, due: i64) -> Result<Option<i64>, TestError> {
     let until = now() + END_DEADLINE;
     loop {
-        let listed = messages::listed(&connection.call(&messages::latest(TOPIC, &[partition]))?)?;
+        let listed = messages::listed(&connection.call(&messages::list_latest_offsets(TOPIC, &[partition]))?)?;
         match listed.first() {
             Some((_, (0, offset))) if *offset < due && now() < until => std::thread::yield_now(),
             Some((_, (0, offset))) => return Ok(Some(*offset)),
             Some((_, (STORAGE_ERROR, _))) => return Ok(None),
-            Some((_, (error, _))) if TRANSIENT.contains(error) && now() < until => {}
-            other => return Err(Fault::Failed(format!("ListOffsets: {other:?}"))),
+            Some((_, (error, _))) if RETRIABLE_ERRORS.contains(error) && now() < until => {}
+            other => return Err(TestError::Failed(format!("ListOffsets: {other:?}"))),
         }
     }
 }

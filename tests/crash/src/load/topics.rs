@@ -1,17 +1,17 @@
 //! Creates topics and deletes older ones, so that crashes also hit metadata log writes, directory creation and
 //! directory renames.
 
-use super::{Client, EXTRA, World};
+use super::{CHURN_TOPIC_PREFIX, Client, SharedState};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
-use conformance::fault::Fault;
+use conformance::error::TestError;
 use history_checker::{Event, Span, Tick};
 
 /// The number of topics that exist at a time.
-const KEPT: u64 = 6;
+const LIVE_TOPICS: u64 = 6;
 
 /// The number of records acknowledged between topic creations, so that the produce load dominates.
-const RECORDS_BETWEEN: u64 = 2_000;
+const RECORDS_PER_TOPIC_CREATION: u64 = 2_000;
 
 #[derive(Default)]
 pub(super) struct Topics {
@@ -19,52 +19,60 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    fn ask(
+    fn send_request(
         &self,
         (name, deleted): (String, bool),
         request: &Request,
         connection: &mut Connection,
-        world: &World,
+        world: &SharedState,
         events: &mut Vec<Event>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), TestError> {
         let invoked = world.tick();
-        let answer = connection.send(request).and_then(|()| world.answer(connection));
+        let response = connection.send(request).and_then(|()| world.receive_response(connection));
         let completed = world.tick();
-        let done = answer.as_deref().ok().and_then(|body| messages::topics_done(body, !deleted).ok());
+        let done = response.as_deref().ok().and_then(|body| messages::parse_topic_results(body, !deleted).ok());
         let acked = done.is_some_and(|done| done.iter().all(|(_, error)| *error == 0));
         let span = Span { invoked, completed: if acked { completed } else { Tick::MAX } };
         events.push(Event::Topic { span, name, deleted, acked });
-        answer.map(|_| ())
+        response.map(|_| ())
     }
 }
 
 /// Lists the node's topics that this client created.
-pub(super) fn list(connection: &mut Connection, world: &World) -> Result<Event, Fault> {
-    let (span, body) = world.timed(connection, &messages::metadata())?;
-    let names =
-        messages::topics(&body)?.into_iter().map(|(name, _)| name).filter(|name| name.starts_with(EXTRA)).collect();
+pub(super) fn list(connection: &mut Connection, world: &SharedState) -> Result<Event, TestError> {
+    let (span, body) = world.send_timed(connection, &messages::metadata())?;
+    let names = messages::topics(&body)?
+        .into_iter()
+        .map(|(name, _)| name)
+        .filter(|name| name.starts_with(CHURN_TOPIC_PREFIX))
+        .collect();
     Ok(Event::Topics { span, names })
 }
 
 impl Client for Topics {
-    fn work(&mut self, connection: &mut Connection, world: &World, events: &mut Vec<Event>) -> Result<(), Fault> {
+    fn run(
+        &mut self,
+        connection: &mut Connection,
+        world: &SharedState,
+        events: &mut Vec<Event>,
+    ) -> Result<(), TestError> {
         while world.gate.is_open() && !world.is_draining() {
-            let name = format!("{EXTRA}{}", self.next);
+            let name = format!("{CHURN_TOPIC_PREFIX}{}", self.next);
             self.next += 1;
             let create = messages::create_topic(&name, 2, 1, &[]);
-            self.ask((name, false), &create, connection, world, events)?;
-            if self.next > KEPT {
-                let old = format!("{EXTRA}{}", self.next - 1 - KEPT);
+            self.send_request((name, false), &create, connection, world, events)?;
+            if self.next > LIVE_TOPICS {
+                let old = format!("{CHURN_TOPIC_PREFIX}{}", self.next - 1 - LIVE_TOPICS);
                 let delete = messages::delete_topic(&old);
-                self.ask((old, true), &delete, connection, world, events)?;
+                self.send_request((old, true), &delete, connection, world, events)?;
             }
             events.push(list(connection, world)?);
-            world.gate.pace(RECORDS_BETWEEN);
+            world.gate.throttle(RECORDS_PER_TOPIC_CREATION);
         }
         Ok(())
     }
 
-    fn settle(&mut self, _world: &World, _events: &mut Vec<Event>) {}
+    fn abandon_in_flight(&mut self, _world: &SharedState, _events: &mut Vec<Event>) {}
 
     fn is_done(&self) -> bool {
         true

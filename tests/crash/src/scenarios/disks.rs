@@ -3,44 +3,49 @@
 //! in Kafka, a node exits if its metadata directory fails.
 
 use crate::Options;
-use crate::load::{At, Cast, Load, STORAGE_ERROR, TOPIC, read_log};
+use crate::load::{Cast, Load, NodeState, STORAGE_ERROR, TOPIC, read_log};
 use crate::node::{Node, Plan};
 use crate::strace;
-use crate::volume::{Cut, Memory, Volume};
-use crate::wire::batch::{PLAIN, build};
+use crate::volume::{Memory, PowerLossMode, Volume};
+use crate::wire::batch::{NON_IDEMPOTENT, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
-use conformance::process::{CLIENT_DEADLINE, Running, now};
-use conformance::rig::ScenarioContext;
-use history_checker::{Event, Outcome, Span, Value, check};
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::harness::ScenarioContext;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, now};
+use history_checker::{Event, ProduceOutcome, Span, Value, check};
 use std::path::{Path, PathBuf};
 
 /// The number of records acknowledged before and after the fault.
-const SOME: u64 = 1_500;
+const RECORDS_PER_PHASE: u64 = 1_500;
 /// The sizes in MiB of the tmpfs that backs the overcommitted disk image, and of the image.
-const LYING_MIB: (u64, u64) = (48, 512);
+const OVERCOMMITTED_DISK_MIB: (u64, u64) = (48, 512);
 /// The log directory that no scenario deliberately fails.
-const HEALTHY: &str = "healthy";
+const HEALTHY_DIR: &str = "healthy";
 /// The thread that syncs the failing log directory.
-const SECOND_COMMITTER: &str = "committer-1";
+const FAILING_DIR_SYNC_THREAD: &str = "committer-1";
 
 /// A node with two log dirs, of which one will fail.
 struct TwoLogDirNode {
     node: Option<Node>,
     load: Load,
     plan: Plan,
-    failing: PathBuf,
+    failing_dir: PathBuf,
 }
 
 impl TwoLogDirNode {
     /// Starts the node. `metadata` is the metadata log directory: one of the two log directories, or a third.
-    fn start(scene: &ScenarioContext<'_>, failing: &Path, metadata: &Path, cast: Cast) -> Result<TwoLogDirNode, Fault> {
-        let healthy = scene.path(HEALTHY);
+    fn start(
+        context: &ScenarioContext<'_>,
+        failing: &Path,
+        metadata: &Path,
+        cast: Cast,
+    ) -> Result<TwoLogDirNode, TestError> {
+        let healthy = context.path(HEALTHY_DIR);
         for dir in [&healthy, &failing.to_owned()] {
-            std::fs::create_dir_all(dir).during(dir.display())?;
+            std::fs::create_dir_all(dir).context(dir.display())?;
         }
-        let plan = Plan::new(&[healthy, failing.to_owned()], &scene.path("node.log"))
+        let plan = Plan::new(&[healthy, failing.to_owned()], &context.path("node.log"))
             .with("metadata.log.dir", metadata.display())
             // Do not write no-op records to an idle metadata log.
             .with("metadata.max.idle.interval.ms", 0)
@@ -49,18 +54,18 @@ impl TwoLogDirNode {
         let node = plan.start()?;
         let load = Load::start(cast, 1)?;
         load.create_topic(&node.address, &[("retention.ms", "-1")])?;
-        Ok(TwoLogDirNode { node: Some(node), load, plan, failing: failing.to_owned() })
+        Ok(TwoLogDirNode { node: Some(node), load, plan, failing_dir: failing.to_owned() })
     }
 
-    fn node(&self) -> Result<&Node, Fault> {
+    fn node(&self) -> Result<&Node, TestError> {
         self.node.as_ref().map_or_else(|| fail("the node is down"), Ok)
     }
 
     /// Returns the partitions in a log directory.
-    fn partitions_in(dir: &Path) -> Result<Vec<i32>, Fault> {
+    fn partitions_in(dir: &Path) -> Result<Vec<i32>, TestError> {
         let mut found = Vec::new();
-        for entry in std::fs::read_dir(dir).during(dir.display())? {
-            let name = entry.during(dir.display())?.file_name().to_string_lossy().into_owned();
+        for entry in std::fs::read_dir(dir).context(dir.display())? {
+            let name = entry.context(dir.display())?.file_name().to_string_lossy().into_owned();
             found.extend(name.strip_prefix(&format!("{TOPIC}-")).and_then(|number| number.parse::<i32>().ok()));
         }
         Ok(found)
@@ -68,10 +73,10 @@ impl TwoLogDirNode {
 
     /// Checks that partitions in the healthy directory keep working, and that the failed ones reject both Fetch and
     /// Produce.
-    fn only_one_dir_failed(&self, failed: &[i32]) -> Result<(), Fault> {
+    fn check_only_one_dir_failed(&self, failed: &[i32]) -> Result<(), TestError> {
         let node = self.node()?;
-        self.load.await_acks(SOME, CLIENT_DEADLINE).map_err(|fault| {
-            fault.during(format!("{}\n    the partitions beside {failed:?} after the fault", node.report()))
+        self.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE).map_err(|err| {
+            err.context(format!("{}\n    the partitions beside {failed:?} after the fault", node.report()))
         })?;
         let mut connection = Connection::open(&node.address)?;
         for partition in 0..self.load.cast().partitions {
@@ -82,9 +87,9 @@ impl TwoLogDirNode {
             ensure(error == due, || format!("a fetch of partition {partition} has error {error}, not {due}"))?;
             if is_failed {
                 // No load client writes this value, so the checker would find it if it were accepted.
-                let batch = build(Value { producer: 1_000, counter: 0 }, 1, partition, 0, PLAIN);
+                let batch = build(Value { producer: 1_000, counter: 0 }, 1, partition, 0, NON_IDEMPOTENT);
                 let body = connection.call(&messages::produce(TOPIC, -1, &[(partition, batch)]))?;
-                let produced = messages::produced(&body)?;
+                let produced = messages::parse_produce_response(&body)?;
                 let error = produced.first().map_or(-1, |(_, (error, _))| *error);
                 ensure(error == STORAGE_ERROR, || format!("a Produce to partition {partition} has error {error}"))?;
             }
@@ -93,16 +98,22 @@ impl TwoLogDirNode {
     }
 
     /// Starts the load and makes one of a thread's next system calls fail. Returns the tracer, which writes to `trace`.
-    fn inject_under_load(&self, thread: &str, call: &str, error: &str, trace: &Path) -> Result<Running, Fault> {
+    fn inject_under_load(
+        &self,
+        thread: &str,
+        call: &str,
+        error: &str,
+        trace: &Path,
+    ) -> Result<ChildProcess, TestError> {
         self.load.open(&self.node()?.address);
-        self.load.await_acks(SOME, CLIENT_DEADLINE)?;
-        let threads = strace::threads(self.node()?.running.pid(), thread)?;
+        self.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
+        let threads = strace::threads(self.node()?.process.pid(), thread)?;
         let Some(victim) = threads.last() else { return fail(format!("no thread is called {thread}")) };
         strace::inject(*victim, call, error, 10, trace)
     }
 
     /// Waits until the failed directory's partitions return a storage error.
-    fn await_failure(&self, failed: &[i32]) -> Result<(), Fault> {
+    fn await_failure(&self, failed: &[i32]) -> Result<(), TestError> {
         let until = now() + CLIENT_DEADLINE;
         let mut connection = Connection::open(&self.node()?.address)?;
         for partition in failed {
@@ -118,66 +129,66 @@ impl TwoLogDirNode {
         Ok(())
     }
 
-    fn kill(&mut self) -> Result<(), Fault> {
+    fn kill(&mut self) -> Result<(), TestError> {
         self.node.take().map_or(Ok(()), Node::kill)?;
         self.load.close()
     }
 
     /// Restarts the node and checks that nothing is lost, also after the pending batches are acknowledged. A power loss
     /// applies only to the `failed` partitions.
-    fn recovers(mut self, failed: &[i32]) -> Result<(), Fault> {
+    fn check_recovery(mut self, failed: &[i32]) -> Result<(), TestError> {
         let node = self.plan.start()?;
-        read_log(&mut self.load, &node.address, At::Start)?;
-        self.sound(failed, "after the restart")?;
+        read_log(&mut self.load, &node.address, NodeState::Start)?;
+        self.check_history(failed, "after the restart")?;
         self.load.open(&node.address);
         self.load.drain()?;
-        read_log(&mut self.load, &node.address, At::Rest)?;
-        self.sound(failed, "after the rest was acked")?;
+        read_log(&mut self.load, &node.address, NodeState::AfterWrites)?;
+        self.check_history(failed, "after the rest was acked")?;
         node.stop()?;
         self.plan.verify()
     }
 
-    fn sound(&self, failed: &[i32], when: &str) -> Result<(), Fault> {
-        let (cut, whole): (Vec<Event>, Vec<Event>) =
-            self.load.history().iter().cloned().partition(|event| is_of(event, failed));
-        sound(&cut, when)?;
-        sound(&whole, when)
+    fn check_history(&self, failed: &[i32], when: &str) -> Result<(), TestError> {
+        let (affected, unaffected): (Vec<Event>, Vec<Event>) =
+            self.load.history().iter().cloned().partition(|event| affects_partitions(event, failed));
+        check_history(&affected, when)?;
+        check_history(&unaffected, when)
     }
 }
 
-fn sound(history: &[Event], when: &str) -> Result<(), Fault> {
-    let verdict = check(history);
-    ensure(verdict.anomalies.is_empty(), || {
-        let all: Vec<String> = verdict.anomalies.iter().map(ToString::to_string).collect();
+fn check_history(history: &[Event], when: &str) -> Result<(), TestError> {
+    let result = check(history);
+    ensure(result.anomalies.is_empty(), || {
+        let all: Vec<String> = result.anomalies.iter().map(ToString::to_string).collect();
         format!("{when}: {}", all.join("\n    "))
     })
 }
 
 fn cast() -> Cast {
     // No groups or extra topics, because the test cannot control which directory their partitions are in.
-    Cast { idempotent: 2, plain: 1, readers: 1, groups: 0, topics: false, ..Cast::default() }
+    Cast { idempotent: 2, non_idempotent: 1, consumers: 1, groups: 0, topics: false, ..Cast::default() }
 }
 
 /// One log directory's disk loses power while the node is running, so every further access fails.
-pub(super) fn dead(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(), Fault> {
-    let volume = Volume::ext4(&scene.folder, "volume", 256, "")?;
-    let mut pair = TwoLogDirNode::start(scene, &volume.mounted.join("data"), &scene.path(HEALTHY), cast())?;
+pub(super) fn disk_loses_power(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
+    let volume = Volume::ext4(&context.dir, "volume", 256, "")?;
+    let mut pair = TwoLogDirNode::start(context, &volume.mount_point.join("data"), &context.path(HEALTHY_DIR), cast())?;
     pair.load.open(&pair.node()?.address);
-    pair.load.await_acks(SOME, CLIENT_DEADLINE)?;
-    let failed = TwoLogDirNode::partitions_in(&pair.failing)?;
+    pair.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
+    let failed = TwoLogDirNode::partitions_in(&pair.failing_dir)?;
     ensure(failed.len() == 2, || format!("partitions {failed:?} are in the log dir that fails"))?;
-    let invoked = pair.load.world.tick();
-    pair.load.deafen();
-    volume.cut(Cut::JournalLost, &[])?;
+    let invoked = pair.load.shared.tick();
+    pair.load.discard_responses();
+    volume.cut_power(PowerLossMode::JournalLost, &[])?;
     pair.await_failure(&failed)?;
-    pair.load.hear();
-    pair.only_one_dir_failed(&failed)?;
+    pair.load.accept_responses();
+    pair.check_only_one_dir_failed(&failed)?;
     pair.kill()?;
     // Until this point, a client may have read a response sent before the node noticed the failure.
-    let span = Span { invoked, completed: pair.load.world.tick() };
-    pair.load.note(Event::PowerCut(span));
+    let span = Span { invoked, completed: pair.load.shared.tick() };
+    pair.load.record_event(Event::PowerLoss(span));
     volume.remount()?;
-    pair.recovers(&failed)
+    pair.check_recovery(&failed)
 }
 
 /// Uses a disk image larger than its backing memory, so that fsync really fails and a retry would falsely succeed.
@@ -186,22 +197,25 @@ pub(super) fn dead(scene: &ScenarioContext<'_>, _options: &Options) -> Result<()
 /// The failed directory's content is not checked after the restart. On such a device, ext4 was observed to lose blocks
 /// for which fdatasync had returned 0, without any error on that file. Tracing showed that the extents of synced blocks
 /// were unwritten again after the next mount.
-pub(super) fn lying(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(), Fault> {
-    let memory = Memory::new(&scene.folder, "memory", LYING_MIB.0)?;
-    let image = memory.mounted.join("volume.img");
-    let volume = Volume::on(image, &scene.folder, "volume", LYING_MIB.1, "")?;
-    let large = Cast { extra_max: 16_000, ..cast() };
-    let mut pair = TwoLogDirNode::start(scene, &volume.mounted.join("data"), &scene.path(HEALTHY), large)?;
+pub(super) fn fsync_fails_on_overcommitted_disk(
+    context: &ScenarioContext<'_>,
+    _options: &Options,
+) -> Result<(), TestError> {
+    let memory = Memory::new(&context.dir, "memory", OVERCOMMITTED_DISK_MIB.0)?;
+    let image = memory.mount_point.join("volume.img");
+    let volume = Volume::from_image(image, &context.dir, "volume", OVERCOMMITTED_DISK_MIB.1, "")?;
+    let large = Cast { max_padding_bytes: 16_000, ..cast() };
+    let mut pair = TwoLogDirNode::start(context, &volume.mount_point.join("data"), &context.path(HEALTHY_DIR), large)?;
     pair.load.open(&pair.node()?.address);
     pair.load.await_acks(100, CLIENT_DEADLINE)?;
-    let failed = TwoLogDirNode::partitions_in(&pair.failing)?;
+    let failed = TwoLogDirNode::partitions_in(&pair.failing_dir)?;
     pair.await_failure(&failed)?;
-    memory.resize(LYING_MIB.1 * 2)?;
-    let failed_at = pair.load.world.tick();
-    pair.only_one_dir_failed(&failed)?;
+    memory.resize(OVERCOMMITTED_DISK_MIB.1 * 2)?;
+    let failed_at = pair.load.shared.tick();
+    pair.check_only_one_dir_failed(&failed)?;
     pair.kill()?;
     let confirmed = pair.load.history().iter().find(|event| match event {
-        Event::Sent { span, partition, outcome: Outcome::Acked { .. }, .. } => {
+        Event::Produced { span, partition, outcome: ProduceOutcome::Acked { .. }, .. } => {
             failed.contains(partition) && span.invoked > failed_at
         }
         _ => false,
@@ -209,49 +223,56 @@ pub(super) fn lying(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(
     ensure(confirmed.is_none(), || format!("confirmed after the dir had failed: {confirmed:?}"))?;
     volume.remount()?;
     let node = pair.plan.start()?;
-    read_log(&mut pair.load, &node.address, At::Half)?;
-    let healthy: Vec<Event> = pair.load.history().iter().filter(|event| !is_of(event, &failed)).cloned().collect();
-    sound(&healthy, "in the healthy dir after the restart")?;
+    read_log(&mut pair.load, &node.address, NodeState::LogDirOffline)?;
+    let healthy: Vec<Event> =
+        pair.load.history().iter().filter(|event| !affects_partitions(event, &failed)).cloned().collect();
+    check_history(&healthy, "in the healthy dir after the restart")?;
     node.kill()
 }
 
 /// Returns whether an event concerns one of these partitions. Power losses always do.
-fn is_of(event: &Event, partitions: &[i32]) -> bool {
+fn affects_partitions(event: &Event, partitions: &[i32]) -> bool {
     match event {
-        Event::Sent { partition, .. }
+        Event::Produced { partition, .. }
         | Event::Read { partition, .. }
         | Event::Log { partition, .. }
-        | Event::Latest { partition, .. }
-        | Event::Refused { partition, .. } => partitions.contains(partition),
-        Event::PowerCut(_) => true,
+        | Event::LatestOffset { partition, .. }
+        | Event::Rejected { partition, .. } => partitions.contains(partition),
+        Event::PowerLoss(_) => true,
         Event::Commit { .. } | Event::Committed { .. } | Event::Topic { .. } | Event::Topics { .. } => false,
     }
 }
 
 /// One system call of one thread fails once, so a retry by the node would have succeeded.
-pub(super) fn injected(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(), Fault> {
+pub(super) fn syscall_fails_once(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
     // Two dirty segments are synced individually; six go through the write-ahead file.
     let faults = [
-        (SECOND_COMMITTER, "fdatasync", "EIO", 4),
-        (SECOND_COMMITTER, "fdatasync", "ENOSPC", 12),
-        (SECOND_COMMITTER, "pwritev", "EIO", 12),
+        (FAILING_DIR_SYNC_THREAD, "fdatasync", "EIO", 4),
+        (FAILING_DIR_SYNC_THREAD, "fdatasync", "ENOSPC", 12),
+        (FAILING_DIR_SYNC_THREAD, "pwritev", "EIO", 12),
         ("loop", "pwritev", "EIO", 4),
         ("loop", "pwritev", "ENOSPC", 4),
     ];
     for (thread, call, error, partitions) in faults {
-        inject(scene, thread, call, error, partitions)
-            .during(format!("{call} by {thread} fails with {error}, {partitions} partitions"))?;
+        check_injected_failure(context, thread, call, error, partitions)
+            .context(format!("{call} by {thread} fails with {error}, {partitions} partitions"))?;
     }
     Ok(())
 }
 
-fn inject(scene: &ScenarioContext<'_>, thread: &str, call: &str, error: &str, partitions: i32) -> Result<(), Fault> {
-    let failing = scene.path(&format!("failing-{thread}-{call}-{error}"));
+fn check_injected_failure(
+    context: &ScenarioContext<'_>,
+    thread: &str,
+    call: &str,
+    error: &str,
+    partitions: i32,
+) -> Result<(), TestError> {
+    let failing = context.path(&format!("failing-{thread}-{call}-{error}"));
     // An event loop writes to both log directories, so either may fail. Keep the metadata elsewhere, or the node would
     // exit.
-    let metadata = scene.path("metadata");
-    let mut pair = TwoLogDirNode::start(scene, &failing, &metadata, Cast { partitions, ..cast() })?;
-    let trace = scene.path(&format!("{thread}-{call}-{error}.strace"));
+    let metadata = context.path("metadata");
+    let mut pair = TwoLogDirNode::start(context, &failing, &metadata, Cast { partitions, ..cast() })?;
+    let trace = context.path(&format!("{thread}-{call}-{error}.strace"));
     let tracer = pair.inject_under_load(thread, call, error, &trace)?;
     let at = strace::await_injected(&trace, CLIENT_DEADLINE)?;
     let dirs: Vec<PathBuf> = pair.plan.dirs.clone();
@@ -259,33 +280,33 @@ fn inject(scene: &ScenarioContext<'_>, thread: &str, call: &str, error: &str, pa
     let Some(hit) = hit else { return fail(format!("the call that failed is of no log dir: {at}")) };
     let failed = TwoLogDirNode::partitions_in(hit)?;
     pair.await_failure(&failed)?;
-    pair.only_one_dir_failed(&failed)?;
+    pair.check_only_one_dir_failed(&failed)?;
     // Nothing in the failed directory may be synced again, and a file whose write failed may not be written again.
     // Writes to other files there may continue until the committer learns of the failure, but they are never synced and
     // so never acknowledged.
-    let after = strace::after_injected(&trace)?;
+    let after = strace::lines_after_injection(&trace)?;
     let file = at.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |(file, _)| file);
-    let place = if thread == SECOND_COMMITTER { hit.display().to_string() } else { file.to_owned() };
-    let again = after.iter().find(|line| line.contains(&place));
+    let location = if thread == FAILING_DIR_SYNC_THREAD { hit.display().to_string() } else { file.to_owned() };
+    let again = after.iter().find(|line| line.contains(&location));
     ensure(again.is_none(), || format!("{} after {at}", again.cloned().unwrap_or_default()))?;
     tracer.kill()?;
     pair.kill()?;
-    pair.recovers(&failed)?;
+    pair.check_recovery(&failed)?;
     for dir in dirs.iter().chain([&metadata]) {
-        std::fs::remove_dir_all(dir).during(dir.display())?;
+        std::fs::remove_dir_all(dir).context(dir.display())?;
     }
     Ok(())
 }
 
 /// If a partition's sync fails in the directory that also holds the metadata log, the node exits and reports why.
-pub(super) fn beside_metadata(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(), Fault> {
-    let failing = scene.path("failing");
-    let mut pair = TwoLogDirNode::start(scene, &failing, &failing, cast())?;
-    let tracer = pair.inject_under_load(SECOND_COMMITTER, "fdatasync", "EIO", &scene.path("sync.strace"))?;
-    let running = &pair.node()?.running;
+pub(super) fn metadata_dir_failure_exits(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
+    let failing = context.path("failing");
+    let mut pair = TwoLogDirNode::start(context, &failing, &failing, cast())?;
+    let tracer = pair.inject_under_load(FAILING_DIR_SYNC_THREAD, "fdatasync", "EIO", &context.path("sync.strace"))?;
+    let running = &pair.node()?.process;
     running.await_line(CLIENT_DEADLINE, |line| line.starts_with("thalweg: the metadata log failed").then_some(()))?;
-    running.await_end(CLIENT_DEADLINE)?;
+    running.await_exit(CLIENT_DEADLINE)?;
     tracer.kill()?;
     pair.kill()?;
-    pair.recovers(&[])
+    pair.check_recovery(&[])
 }

@@ -4,16 +4,16 @@
 //! partition, followed by bytes derived from these. A value therefore identifies its producer and shows whether it was
 //! corrupted.
 
-use conformance::fault::{Fault, ensure, fail};
-use history_checker::{FOREIGN, Run, Value};
+use conformance::error::{TestError, ensure, fail};
+use history_checker::{RecordRun, UNKNOWN_PRODUCER, Value};
 
 /// The size of the batch header in bytes.
-pub const OVERHEAD: usize = 61;
+pub const BATCH_HEADER_BYTES: usize = 61;
 /// The position of the CRC. The next constant is the first byte that it covers.
-const CRC_AT: usize = 17;
-const CRC_FROM: usize = 21;
+const CRC_POS: usize = 17;
+const CRC_DATA_START: usize = 21;
 /// The size of a value's identifier: producer, partition and counter.
-const VALUE_HEAD: usize = 16;
+const VALUE_ID_BYTES: usize = 16;
 
 /// The producer fields of a batch header.
 #[derive(Clone, Copy, Debug)]
@@ -27,15 +27,16 @@ pub struct Producer {
 }
 
 /// A producer without idempotence.
-pub const PLAIN: Producer = Producer { id: -1, epoch: -1, sequence: -1 };
+pub const NON_IDEMPOTENT: Producer = Producer { id: -1, epoch: -1, sequence: -1 };
 
 /// Encodes a value: its identifier and partition, followed by 0 to `extra_max` derived bytes.
 pub fn value_bytes(value: Value, partition: i32, extra_max: u64) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(VALUE_HEAD + 8);
+    let mut bytes = Vec::with_capacity(VALUE_ID_BYTES + 8);
     bytes.extend_from_slice(&value.producer.to_be_bytes());
     bytes.extend_from_slice(&partition.to_be_bytes());
     bytes.extend_from_slice(&value.counter.to_be_bytes());
-    let mut state = mix(u64::from(value.producer) << 32 ^ u64::from(partition.unsigned_abs()) ^ value.counter << 8);
+    let mut state =
+        splitmix64(u64::from(value.producer) << 32 ^ u64::from(partition.unsigned_abs()) ^ value.counter << 8);
     let extra = if extra_max == 0 { 0 } else { state % (extra_max + 1) };
     for _ in 0..extra {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -44,16 +45,16 @@ pub fn value_bytes(value: Value, partition: i32, extra_max: u64) -> Vec<u8> {
     bytes
 }
 
-fn mix(mut x: u64) -> u64 {
+fn splitmix64(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)
 }
 
-/// Decodes a value. The producer is `FOREIGN` if the bytes are corrupt or not from this harness.
+/// Decodes a value. The producer is `UNKNOWN_PRODUCER` if the bytes are corrupt or not from this harness.
 fn name(bytes: &[u8], partition: i32, extra_max: u64) -> Value {
-    let foreign = Value { producer: FOREIGN, counter: 0 };
-    let Some(head) = bytes.get(..VALUE_HEAD) else { return foreign };
+    let foreign = Value { producer: UNKNOWN_PRODUCER, counter: 0 };
+    let Some(head) = bytes.get(..VALUE_ID_BYTES) else { return foreign };
     let word = |at: usize| u32::from_be_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
     let value = Value { producer: word(0), counter: u64::from(word(8)) << 32 | u64::from(word(12)) };
     if value_bytes(value, partition, extra_max) == bytes { value } else { foreign }
@@ -77,7 +78,7 @@ pub fn build(first: Value, count: u64, partition: i32, extra_max: u64, producer:
     }
     let mut bytes = vec![0; 8];
     let int = |n: usize| i32::try_from(n).unwrap_or(i32::MAX).to_be_bytes();
-    bytes.extend_from_slice(&int(OVERHEAD - 12 + records.len()));
+    bytes.extend_from_slice(&int(BATCH_HEADER_BYTES - 12 + records.len()));
     bytes.extend_from_slice(&(-1_i32).to_be_bytes());
     bytes.push(2);
     bytes.extend_from_slice(&[0; 4]);
@@ -92,23 +93,23 @@ pub fn build(first: Value, count: u64, partition: i32, extra_max: u64, producer:
     bytes.extend_from_slice(&producer.sequence.to_be_bytes());
     bytes.extend_from_slice(&int(usize::try_from(count).unwrap_or(0)));
     bytes.extend_from_slice(&records);
-    seal(&mut bytes);
+    write_crc(&mut bytes);
     bytes
 }
 
 /// Computes and writes a batch's CRC.
-pub fn seal(batch: &mut [u8]) {
-    let crc = crc32c::crc32c(&batch[CRC_FROM..]);
-    batch[CRC_AT..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
+pub fn write_crc(batch: &mut [u8]) {
+    let crc = crc32c::crc32c(&batch[CRC_DATA_START..]);
+    batch[CRC_POS..CRC_DATA_START].copy_from_slice(&crc.to_be_bytes());
 }
 
 /// Splits `bytes` into complete batches, ignoring a partial batch at the end.
 pub fn split(bytes: &[u8]) -> Vec<&[u8]> {
     let mut batches = Vec::new();
     let mut rest = bytes;
-    while rest.len() > OVERHEAD {
+    while rest.len() > BATCH_HEADER_BYTES {
         let len = 12 + u32::from_be_bytes([rest[8], rest[9], rest[10], rest[11]]) as usize;
-        let Some((batch, after)) = rest.split_at_checked(len.max(OVERHEAD)) else { break };
+        let Some((batch, after)) = rest.split_at_checked(len.max(BATCH_HEADER_BYTES)) else { break };
         batches.push(batch);
         rest = after;
     }
@@ -123,8 +124,8 @@ pub fn base_offset(batch: &[u8]) -> i64 {
 }
 
 /// Reads the records of all complete batches from offset `from` on, merged into runs. Fails on an invalid CRC.
-pub fn read(bytes: &[u8], from: i64, partition: i32, extra_max: u64) -> Result<Vec<Run>, Fault> {
-    let mut runs: Vec<Run> = Vec::new();
+pub fn read(bytes: &[u8], from: i64, partition: i32, extra_max: u64) -> Result<Vec<RecordRun>, TestError> {
+    let mut runs: Vec<RecordRun> = Vec::new();
     for batch in split(bytes) {
         for record in records(batch)?.iter().filter(|record| record.offset >= from) {
             join(&mut runs, record.offset, name(record.value, partition, extra_max));
@@ -145,30 +146,32 @@ pub struct Record<'a> {
 }
 
 /// Parses the records of one complete batch. Fails on an invalid CRC.
-pub fn records(batch: &[u8]) -> Result<Vec<Record<'_>>, Fault> {
+pub fn records(batch: &[u8]) -> Result<Vec<Record<'_>>, TestError> {
     let base = base_offset(batch);
-    let crc = u32::from_be_bytes([batch[CRC_AT], batch[CRC_AT + 1], batch[CRC_AT + 2], batch[CRC_AT + 3]]);
-    ensure(crc == crc32c::crc32c(&batch[CRC_FROM..]), || format!("the batch at offset {base} has a wrong checksum"))?;
+    let crc = u32::from_be_bytes([batch[CRC_POS], batch[CRC_POS + 1], batch[CRC_POS + 2], batch[CRC_POS + 3]]);
+    ensure(crc == crc32c::crc32c(&batch[CRC_DATA_START..]), || {
+        format!("the batch at offset {base} has a wrong checksum")
+    })?;
     ensure(batch[22] & 7 == 0, || format!("the batch at offset {base} is compressed"))?;
     let count = u32::from_be_bytes([batch[57], batch[58], batch[59], batch[60]]);
-    let mut rest = &batch[OVERHEAD..];
+    let mut rest = &batch[BATCH_HEADER_BYTES..];
     (0..i64::from(count)).map(|n| record(&mut rest, base + n)).collect()
 }
 
 /// Appends a record to `runs`, extending the last run if possible.
-pub fn join(runs: &mut Vec<Run>, offset: i64, value: Value) {
+pub fn join(runs: &mut Vec<RecordRun>, offset: i64, value: Value) {
     if let Some(last) = runs.last_mut()
-        && last.first.producer == value.producer
-        && last.first.counter + last.count == value.counter
+        && last.first_value.producer == value.producer
+        && last.first_value.counter + last.count == value.counter
         && last.offset + i64::try_from(last.count).unwrap_or(0) == offset
     {
         last.count += 1;
     } else {
-        runs.push(Run { offset, first: value, count: 1 });
+        runs.push(RecordRun { offset, first_value: value, count: 1 });
     }
 }
 
-fn record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, Fault> {
+fn record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, TestError> {
     let len = varint(rest)?;
     let Some((mut record, after)) = rest.split_at_checked(len) else {
         return fail(format!("the record at offset {offset} is cut off"));
@@ -177,10 +180,11 @@ fn record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, Fault> {
     record = record.get(1..).unwrap_or_default();
     varint(&mut record)?;
     varint(&mut record)?;
-    let mut bytes = |what: &str| -> Result<&[u8], Fault> {
+    let mut bytes = |field: &str| -> Result<&[u8], TestError> {
         let len = varint(&mut record)?;
         let split = record.split_at_checked(len);
-        let (bytes, after) = split.ok_or_else(|| Fault::Failed(format!("the {what} at offset {offset} is cut off")))?;
+        let (bytes, after) =
+            split.ok_or_else(|| TestError::Failed(format!("the {field} at offset {offset} is cut off")))?;
         record = after;
         Ok(bytes)
     };
@@ -188,7 +192,7 @@ fn record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, Fault> {
 }
 
 /// Reads a zigzag varint. Returns 0 for a negative value, because only null lengths are negative here.
-fn varint(bytes: &mut &[u8]) -> Result<usize, Fault> {
+fn varint(bytes: &mut &[u8]) -> Result<usize, TestError> {
     let (mut value, mut shift) = (0_u64, 0);
     loop {
         let Some((byte, rest)) = bytes.split_first() else { return fail("a varint is cut off") };
@@ -215,31 +219,34 @@ fn put_varint(bytes: &mut Vec<u8>, value: i64) {
 
 #[cfg(test)]
 mod tests {
-    use super::{FOREIGN, PLAIN, Run, Value, build, read, seal, split};
+    use super::{NON_IDEMPOTENT, RecordRun, UNKNOWN_PRODUCER, Value, build, read, split, write_crc};
 
-    const FIRST: Value = Value { producer: 3, counter: 250 };
+    const FIRST_VALUE: Value = Value { producer: 3, counter: 250 };
 
     #[test]
     fn built_batches_round_trip_and_runs_merge() {
-        let mut bytes = build(FIRST, 4, 7, 100, PLAIN);
-        let mut next = build(Value { counter: 254, ..FIRST }, 2, 7, 100, PLAIN);
+        let mut bytes = build(FIRST_VALUE, 4, 7, 100, NON_IDEMPOTENT);
+        let mut next = build(Value { counter: 254, ..FIRST_VALUE }, 2, 7, 100, NON_IDEMPOTENT);
         next[7] = 4;
         bytes.extend(next);
         assert_eq!(split(&bytes).len(), 2);
-        assert_eq!(read(&bytes, 0, 7, 100).expect("sound"), [Run { offset: 0, first: FIRST, count: 6 }]);
+        assert_eq!(
+            read(&bytes, 0, 7, 100).expect("sound"),
+            [RecordRun { offset: 0, first_value: FIRST_VALUE, count: 6 }]
+        );
         let part = read(&bytes[..bytes.len() - 1], 2, 7, 100).expect("sound");
-        assert_eq!(part, [Run { offset: 2, first: Value { counter: 252, ..FIRST }, count: 2 }]);
+        assert_eq!(part, [RecordRun { offset: 2, first_value: Value { counter: 252, ..FIRST_VALUE }, count: 2 }]);
     }
 
     #[test]
-    fn changed_value_is_foreign_and_invalid_crc_fails() {
-        let mut bytes = build(FIRST, 1, 7, 100, PLAIN);
+    fn modified_value_is_unrecognized_and_invalid_crc_fails() {
+        let mut bytes = build(FIRST_VALUE, 1, 7, 100, NON_IDEMPOTENT);
         let last = bytes.len() - 3;
         bytes[last] ^= 1;
         assert!(read(&bytes, 0, 7, 100).is_err());
-        seal(&mut bytes);
-        assert_eq!(read(&bytes, 0, 7, 100).expect("sealed")[0].first.producer, FOREIGN);
-        let elsewhere = build(FIRST, 1, 7, 100, PLAIN);
-        assert_eq!(read(&elsewhere, 0, 8, 100).expect("sound")[0].first.producer, FOREIGN);
+        write_crc(&mut bytes);
+        assert_eq!(read(&bytes, 0, 7, 100).expect("sealed")[0].first_value.producer, UNKNOWN_PRODUCER);
+        let elsewhere = build(FIRST_VALUE, 1, 7, 100, NON_IDEMPOTENT);
+        assert_eq!(read(&elsewhere, 0, 8, 100).expect("sound")[0].first_value.producer, UNKNOWN_PRODUCER);
     }
 }

@@ -1,6 +1,6 @@
 //! Encodes and decodes Kafka's big-endian primitive types. Lengths are validated before use.
 
-use conformance::fault::{Fault, fail};
+use conformance::error::{TestError, fail};
 
 /// Writes a request's body.
 #[derive(Debug, Default)]
@@ -64,56 +64,59 @@ impl<'a> Decoder<'a> {
     }
 
     /// Reads the next `len` bytes.
-    pub fn take(&mut self, len: usize) -> Result<&'a [u8], Fault> {
+    pub fn take(&mut self, len: usize) -> Result<&'a [u8], TestError> {
         match self.rest.split_at_checked(len) {
-            Some((taken, rest)) => {
+            Some((head, rest)) => {
                 self.rest = rest;
-                Ok(taken)
+                Ok(head)
             }
             None => fail(format!("a response ends {} bytes early", len - self.rest.len())),
         }
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], TestError> {
         let mut bytes = [0; N];
         bytes.copy_from_slice(self.take(N)?);
         Ok(bytes)
     }
 
     /// Reads an int8.
-    pub fn i8(&mut self) -> Result<i8, Fault> {
+    pub fn i8(&mut self) -> Result<i8, TestError> {
         self.array().map(i8::from_be_bytes)
     }
 
     /// Reads an int16.
-    pub fn i16(&mut self) -> Result<i16, Fault> {
+    pub fn i16(&mut self) -> Result<i16, TestError> {
         self.array().map(i16::from_be_bytes)
     }
 
     /// Reads an int32.
-    pub fn i32(&mut self) -> Result<i32, Fault> {
+    pub fn i32(&mut self) -> Result<i32, TestError> {
         self.array().map(i32::from_be_bytes)
     }
 
     /// Reads an int64.
-    pub fn i64(&mut self) -> Result<i64, Fault> {
+    pub fn i64(&mut self) -> Result<i64, TestError> {
         self.array().map(i64::from_be_bytes)
     }
 
     /// Reads a string. Null is returned as empty.
-    pub fn string(&mut self) -> Result<String, Fault> {
+    pub fn string(&mut self) -> Result<String, TestError> {
         let len = usize::try_from(self.i16()?).unwrap_or(0);
         Ok(String::from_utf8_lossy(self.take(len)?).into_owned())
     }
 
     /// Reads a byte string. Null is returned as empty.
-    pub fn bytes(&mut self) -> Result<&'a [u8], Fault> {
+    pub fn bytes(&mut self) -> Result<&'a [u8], TestError> {
         let len = usize::try_from(self.i32()?).unwrap_or(0);
         self.take(len)
     }
 
     /// Reads every element of an array. Null is returned as empty.
-    pub fn each<T>(&mut self, mut read: impl FnMut(&mut Decoder<'a>) -> Result<T, Fault>) -> Result<Vec<T>, Fault> {
+    pub fn read_array<T>(
+        &mut self,
+        mut read: impl FnMut(&mut Decoder<'a>) -> Result<T, TestError>,
+    ) -> Result<Vec<T>, TestError> {
         let len = self.i32()?.max(0);
         (0..len).map(|_| read(self)).collect()
     }

@@ -2,7 +2,7 @@
 
 use super::codec::{Decoder, Encoder};
 use super::connection::Request;
-use conformance::fault::Fault;
+use conformance::error::TestError;
 
 /// The request timeout in milliseconds. No request here is expected to reach it.
 const TIMEOUT_MS: i32 = 60_000;
@@ -17,11 +17,11 @@ fn request(key: i16, version: i16, body: Encoder) -> Request {
 /// Parses the partitions of all topics in a response, as pairs of the index and the result of `read`.
 fn partitions<T>(
     from: &mut Decoder<'_>,
-    mut read: impl FnMut(&mut Decoder<'_>) -> Result<T, Fault>,
-) -> Result<Vec<PerPartition<T>>, Fault> {
-    let topics = from.each(|from| {
+    mut read: impl FnMut(&mut Decoder<'_>) -> Result<T, TestError>,
+) -> Result<Vec<PerPartition<T>>, TestError> {
+    let topics = from.read_array(|from| {
         from.string()?;
-        from.each(|from| Ok((from.i32()?, read(from)?)))
+        from.read_array(|from| Ok((from.i32()?, read(from)?)))
     })?;
     Ok(topics.into_iter().flatten().collect())
 }
@@ -37,12 +37,12 @@ pub fn produce(topic: &str, acks: i16, batches: &[PerPartition<Vec<u8>>]) -> Req
 }
 
 /// Parses a Produce response into each partition's error code and base offset.
-pub fn produced(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, Fault> {
+pub fn parse_produce_response(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
     partitions(&mut Decoder::new(body), |from| {
         let (error, base) = (from.i16()?, from.i64()?);
         from.i64()?;
         from.i64()?;
-        from.each(|from| {
+        from.read_array(|from| {
             from.i32()?;
             from.string()
         })?;
@@ -53,16 +53,22 @@ pub fn produced(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, Fault> {
 
 /// Builds a sessionless Fetch v11 for the given partitions and offsets.
 pub fn fetch(topic: &str, from: &[PerPartition<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
-    fetch_as(0, topic, from, wait_ms, partition_bytes_max)
+    fetch_with_isolation(0, topic, from, wait_ms, partition_bytes_max)
 }
 
 /// Like [`fetch`], with `read_committed` isolation: it reads up to the last stable offset and lists aborted
 /// transactions.
 pub fn fetch_committed(topic: &str, from: &[PerPartition<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
-    fetch_as(1, topic, from, wait_ms, partition_bytes_max)
+    fetch_with_isolation(1, topic, from, wait_ms, partition_bytes_max)
 }
 
-fn fetch_as(isolation: i8, topic: &str, from: &[PerPartition<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
+fn fetch_with_isolation(
+    isolation: i8,
+    topic: &str,
+    from: &[PerPartition<i64>],
+    wait_ms: i32,
+    partition_bytes_max: i32,
+) -> Request {
     let mut to = Encoder::default();
     to.i32(-1).i32(wait_ms).i32(1).i32(32 << 20).i8(isolation).i32(0).i32(-1).len(1).string(topic).len(from.len());
     for (partition, offset) in from {
@@ -88,40 +94,40 @@ pub struct Fetched {
 }
 
 /// Parses the partitions of a Fetch response.
-pub fn fetched(body: &[u8]) -> Result<Vec<PerPartition<Fetched>>, Fault> {
+pub fn fetched(body: &[u8]) -> Result<Vec<PerPartition<Fetched>>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     from.i16()?;
     from.i32()?;
     partitions(&mut from, |from| {
         let (error, high_watermark, stable, _log_start) = (from.i16()?, from.i64()?, from.i64()?, from.i64()?);
-        let aborted = from.each(|from| Ok((from.i64()?, from.i64()?)))?;
+        let aborted = from.read_array(|from| Ok((from.i64()?, from.i64()?)))?;
         from.i32()?;
         Ok(Fetched { error, high_watermark, stable, aborted, records: from.bytes()?.to_vec() })
     })
 }
 
 /// Builds a ListOffsets v2 for the latest offset of the given partitions.
-pub fn latest(topic: &str, of: &[i32]) -> Request {
-    list_offsets(topic, of, -1)
+pub fn list_latest_offsets(topic: &str, indexes: &[i32]) -> Request {
+    list_offsets(topic, indexes, -1)
 }
 
 /// Builds a ListOffsets v2 for the earliest offset of the given partitions.
-pub fn earliest(topic: &str, of: &[i32]) -> Request {
-    list_offsets(topic, of, -2)
+pub fn list_earliest_offsets(topic: &str, indexes: &[i32]) -> Request {
+    list_offsets(topic, indexes, -2)
 }
 
-fn list_offsets(topic: &str, of: &[i32], time: i64) -> Request {
+fn list_offsets(topic: &str, indexes: &[i32], time: i64) -> Request {
     let mut to = Encoder::default();
-    to.i32(-1).i8(0).len(1).string(topic).len(of.len());
-    for partition in of {
+    to.i32(-1).i8(0).len(1).string(topic).len(indexes.len());
+    for partition in indexes {
         to.i32(*partition).i64(time);
     }
     request(2, 2, to)
 }
 
 /// Parses a ListOffsets response into each partition's error code and offset.
-pub fn listed(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, Fault> {
+pub fn listed(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     partitions(&mut from, |from| {
@@ -142,17 +148,17 @@ pub fn commit(group: &str, topic: &str, offsets: &[PerPartition<i64>]) -> Reques
 }
 
 /// Parses an OffsetCommit response into each partition's error code.
-pub fn committed(body: &[u8]) -> Result<Vec<PerPartition<i16>>, Fault> {
+pub fn committed(body: &[u8]) -> Result<Vec<PerPartition<i16>>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     partitions(&mut from, |from| from.i16())
 }
 
 /// Builds an OffsetFetch v3.
-pub fn offsets(group: &str, topic: &str, of: &[i32]) -> Request {
+pub fn offsets(group: &str, topic: &str, indexes: &[i32]) -> Request {
     let mut to = Encoder::default();
-    to.string(group).len(1).string(topic).len(of.len());
-    for partition in of {
+    to.string(group).len(1).string(topic).len(indexes.len());
+    for partition in indexes {
         to.i32(*partition);
     }
     request(9, 3, to)
@@ -160,7 +166,7 @@ pub fn offsets(group: &str, topic: &str, of: &[i32]) -> Request {
 
 /// Parses an OffsetFetch response into each partition's error code and committed offset, which is -1 if there is none.
 /// A top-level error is applied to every partition.
-pub fn offsets_read(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, Fault> {
+pub fn offsets_read(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     let mut read = partitions(&mut from, |from| {
@@ -177,22 +183,22 @@ pub fn offsets_read(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, Fault>
 
 /// Builds a FindCoordinator v1 for a group. The first such request creates `__consumer_offsets`.
 pub fn find_coordinator(group: &str) -> Request {
-    find_coordinator_of(0, group)
+    find_coordinator_by_type(0, group)
 }
 
 /// Builds a FindCoordinator v1 for a transactional ID.
 pub fn find_transaction_coordinator(id: &str) -> Request {
-    find_coordinator_of(1, id)
+    find_coordinator_by_type(1, id)
 }
 
-fn find_coordinator_of(kind: i8, key: &str) -> Request {
+fn find_coordinator_by_type(kind: i8, key: &str) -> Request {
     let mut to = Encoder::default();
     to.string(key).i8(kind);
     request(10, 1, to)
 }
 
 /// Parses a FindCoordinator response into its error code and node ID.
-pub fn coordinator_found(body: &[u8]) -> Result<(i16, i32), Fault> {
+pub fn parse_find_coordinator(body: &[u8]) -> Result<(i16, i32), TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     let error = from.i16()?;
@@ -208,7 +214,7 @@ pub fn init_producer_id() -> Request {
 }
 
 /// Parses an InitProducerId response into its error code, producer ID and epoch.
-pub fn producer_id(body: &[u8]) -> Result<(i16, i64, i16), Fault> {
+pub fn producer_id(body: &[u8]) -> Result<(i16, i64, i16), TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     Ok((from.i16()?, from.i64()?, from.i16()?))
@@ -226,10 +232,10 @@ pub fn create_topic(topic: &str, partitions: i32, replicas: i16, configs: &[(&st
 }
 
 /// Parses the error codes of a CreateTopics v4 or DeleteTopics v3 response.
-pub fn topics_done(body: &[u8], with_message: bool) -> Result<Vec<(String, i16)>, Fault> {
+pub fn parse_topic_results(body: &[u8], with_message: bool) -> Result<Vec<(String, i16)>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
-    from.each(|from| {
+    from.read_array(|from| {
         let done = (from.string()?, from.i16()?);
         if with_message {
             from.string()?;
@@ -257,7 +263,7 @@ pub fn delete_records(topic: &str, below: &[PerPartition<i64>]) -> Request {
 }
 
 /// Parses a DeleteRecords response into each partition's error code and low watermark.
-pub fn records_deleted(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, Fault> {
+pub fn records_deleted(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
     partitions(&mut from, |from| {
@@ -275,7 +281,7 @@ pub fn metadata() -> Request {
 
 /// A partition in a Metadata response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Placed {
+pub struct PartitionMetadata {
     /// The partition index.
     pub partition: i32,
     /// The leader's node ID, or -1 for none.
@@ -285,10 +291,10 @@ pub struct Placed {
 }
 
 /// Parses a Metadata response into each topic's name and partitions.
-pub fn topics(body: &[u8]) -> Result<Vec<(String, Vec<Placed>)>, Fault> {
+pub fn topics(body: &[u8]) -> Result<Vec<(String, Vec<PartitionMetadata>)>, TestError> {
     let mut from = Decoder::new(body);
     from.i32()?;
-    from.each(|from| {
+    from.read_array(|from| {
         from.i32()?;
         from.string()?;
         from.i32()?;
@@ -296,15 +302,15 @@ pub fn topics(body: &[u8]) -> Result<Vec<(String, Vec<Placed>)>, Fault> {
     })?;
     from.string()?;
     from.i32()?;
-    from.each(|from| {
+    from.read_array(|from| {
         from.i16()?;
         let name = from.string()?;
         from.i8()?;
-        let partitions = from.each(|from| {
+        let partitions = from.read_array(|from| {
             from.i16()?;
             let (partition, leader) = (from.i32()?, from.i32()?);
-            let mut count = || from.each(|from| from.i32()).map(|ids| ids.len());
-            Ok(Placed { partition, leader, replicas: (count()?, count()?) })
+            let mut count = || from.read_array(|from| from.i32()).map(|ids| ids.len());
+            Ok(PartitionMetadata { partition, leader, replicas: (count()?, count()?) })
         })?;
         Ok((name, partitions))
     })

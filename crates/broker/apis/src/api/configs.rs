@@ -11,7 +11,7 @@ use describe_configs::resource;
 
 /// Returns the resource whose ACLs govern a config resource. Broker and client metrics configs belong to the cluster
 /// resource.
-fn with_rights(kind: i8, name: &str) -> Resource<'_> {
+fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
     match kind {
         resource::TOPIC => Resource::topic(name),
         resource::GROUP => Resource::group(name),

@@ -1,12 +1,12 @@
 //! Request dispatch: checks that the listener serves the API, decodes the body and calls the handler.
 //!
-//! An API is served and advertised if and only if [`handler`] has an entry for it. Any other API closes the connection,
+//! An API is served and advertised if and only if [`handler_for`] has an entry for it. Any other API closes the connection,
 //! as in Kafka.
 
-use crate::api::refusals;
-use crate::authentication::login;
-use crate::request::answer::ReplyTo;
+use crate::api::error_responses;
+use crate::authentication::sasl;
 use crate::request::caller::Caller;
+use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
 use crate::{Broker, api};
 use authorizer::{Operation, Resource};
@@ -21,7 +21,7 @@ use protocol::messages::controller_registration_request::ControllerRegistrationR
 use protocol::wire::{Decode, Reader, Request, Response};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use types::{Monotonic, Refusal};
+use types::{ApiError, Monotonic};
 
 /// Decodes and handles the body of one API's request. There is no connection if another broker forwarded the request. A
 /// request that is rejected before it is handled returns its reply as the error.
@@ -30,64 +30,69 @@ type OptionalConnection<'a> = Option<&'a mut ConnContext<Session>>;
 
 /// Returns the APIs served on client listeners, with their versions, ordered by key.
 #[must_use]
-pub fn served_apis() -> Vec<(ApiKey, RangeInclusive<i16>)> {
-    let served = ApiKey::ALL.iter().filter(|key| is_served_on(**key, false));
-    served.filter_map(|key| Some((*key, served_versions(*key)?))).collect()
+pub fn supported_apis() -> Vec<(ApiKey, RangeInclusive<i16>)> {
+    let served = ApiKey::ALL.iter().filter(|key| is_enabled_on_listener(**key, false));
+    served.filter_map(|key| Some((*key, supported_versions(*key)?))).collect()
 }
 
 /// Returns whether `key` is served on a listener of this kind.
-pub(crate) fn is_served_on(key: ApiKey, controller_listener: bool) -> bool {
+pub(crate) fn is_enabled_on_listener(key: ApiKey, controller_listener: bool) -> bool {
     let belongs = if controller_listener { key.on_controller() } else { key.on_broker() };
-    belongs && handler(key).is_some()
+    belongs && handler_for(key).is_some()
 }
 
 /// Returns the served versions of `key`: all of Kafka's stable ones.
-pub(crate) fn served_versions(key: ApiKey) -> Option<RangeInclusive<i16>> {
+pub(crate) fn supported_versions(key: ApiKey) -> Option<RangeInclusive<i16>> {
     key.stable_versions()
 }
 
 /// Handles one request frame, without its length prefix, that arrived at `now`.
-pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &[u8], now: Monotonic) -> Reply {
-    if cx.session.login().is_some_and(|login| login.takes_bare_messages()) {
-        return login::bare_message(broker, cx, bytes);
+pub(crate) fn handle_request(
+    broker: &Arc<Broker>,
+    cx: &mut ConnContext<Session>,
+    bytes: &[u8],
+    now: Monotonic,
+) -> Reply {
+    if cx.session.sasl().is_some_and(|login| login.expects_raw_token()) {
+        return sasl::handle_raw_token(broker, cx, bytes);
     }
     let mut reader = Reader::new(bytes);
     let header = match frame::decode_request_header(&mut reader) {
         Ok(header) => header,
         Err(HeaderError::UnsupportedVersion { key, correlation_id, .. }) if key == ApiKey::ApiVersions.code() => {
-            return api::cluster::api_versions::unsupported(correlation_id);
+            return api::cluster::api_versions::unsupported_version_reply(correlation_id);
         }
         Err(error) => return Reply::Close(error.to_string()),
     };
     let Some(key) = ApiKey::from_code(header.key) else {
         return Reply::Close(format!("API key {} does not exist", header.key));
     };
-    if let Err(why) = cx.session.admit(key, now) {
-        return Reply::Close(why.into());
+    if let Err(reason) = cx.session.check_request_allowed(key, now) {
+        return Reply::Close(reason.into());
     }
     let to = ReplyTo { key, version: header.version, correlation_id: header.correlation_id };
-    let handler = handler(key).filter(|_| is_served_on(key, cx.session.is_on_controller_listener()));
+    let handler = handler_for(key).filter(|_| is_enabled_on_listener(key, cx.session.is_on_controller_listener()));
     let Some(handler) = handler else {
         return Reply::Close(format!("{} is not served on listener {}", key.name(), cx.peer.listener));
     };
-    if !served_versions(key).is_some_and(|versions| versions.contains(&header.version)) {
+    if !supported_versions(key).is_some_and(|versions| versions.contains(&header.version)) {
         if key == ApiKey::ApiVersions {
-            return api::cluster::api_versions::unsupported(header.correlation_id);
+            return api::cluster::api_versions::unsupported_version_reply(header.correlation_id);
         }
         return Reply::Close(format!("{} version {} is not served", key.name(), header.version));
     }
-    if !broker.context.has_begun() && !cx.session.is_on_controller_listener() {
+    if !broker.context.was_ever_unfenced() && !cx.session.is_on_controller_listener() {
         return Reply::Close(
             "the broker does not serve requests yet: it is still catching up with the cluster".to_owned(),
         );
     }
-    let caller = cx.session.caller(header.client_id.as_deref(), to).followed(cx.is_followed);
+    let caller = cx.session.caller(header.client_id.as_deref(), to).with_next_request(cx.has_next_frame);
     handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|reply| reply)
 }
 
 /// Handles a request from another broker's envelope. `body` starts after the request header.
-pub(crate) fn serve(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>) -> Reply {
-    match handler(caller.key()).filter(|_| is_served_on(caller.key(), true)) {
+pub(crate) fn handle_forwarded(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>) -> Reply {
+    match handler_for(caller.key()).filter(|_| is_enabled_on_listener(caller.key(), true)) {
         Some(handler) => handler(broker, caller, None, body).unwrap_or_else(|reply| reply),
         None => Reply::Close(format!("{} is not served", caller.key().name())),
     }
@@ -99,14 +104,14 @@ where
     T: Request + Decode<'a>,
     T::Response<'static>: Response,
 {
-    decode_or(caller, body, |request: &T, refusal| request.refused(caller.version(), refusal))
+    decode_with_error_response(caller, body, |request: &T, error| request.error_response(caller.version(), error))
 }
 
 /// Decodes like [`decode`], with a custom response for an unauthorized caller.
-fn decode_or<'a, T>(
+fn decode_with_error_response<'a, T>(
     caller: &Caller,
     body: &mut Reader<'a>,
-    refused: impl Fn(&T, &Refusal) -> T::Response<'static>,
+    error_response: impl Fn(&T, &ApiError) -> T::Response<'static>,
 ) -> Result<T, Reply>
 where
     T: Request + Decode<'a>,
@@ -115,15 +120,17 @@ where
     let (name, version) = (caller.key().name(), caller.version());
     let request = T::decode(body, version)
         .map_err(|error| Reply::Close(format!("{name} v{version} request cannot be decoded: {error}")))?;
-    match cluster_right(caller.key()).map_or(Ok(()), |operation| caller.check(operation, Resource::CLUSTER)) {
+    match required_cluster_operation(caller.key())
+        .map_or(Ok(()), |operation| caller.check(operation, Resource::CLUSTER))
+    {
         Ok(()) => Ok(request),
-        Err(refusal) => Err(caller.now(&refused(&request, &refusal))),
+        Err(api_error) => Err(caller.reply_now(&error_response(&request, &api_error))),
     }
 }
 
 /// Returns the cluster operation that an API as a whole requires. ACLs on topics, groups and other resources are
 /// checked by the handlers.
-fn cluster_right(key: ApiKey) -> Option<Operation> {
+fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
     use ApiKey as Key;
     let operation = match key {
         Key::DescribeAcls
@@ -166,13 +173,13 @@ fn cluster_right(key: ApiKey) -> Option<Operation> {
 }
 
 /// Returns the request's connection. Fails for a forwarded request, which has none.
-fn own<'a>(cx: OptionalConnection<'a>) -> Result<&'a mut ConnContext<Session>, Reply> {
+fn require_connection<'a>(cx: OptionalConnection<'a>) -> Result<&'a mut ConnContext<Session>, Reply> {
     cx.ok_or_else(|| Reply::Close("a connection-specific request cannot be forwarded by another broker".to_owned()))
 }
 
 /// Returns the handler for an API. This is the only list of served APIs.
 #[rustfmt::skip] // a table reads better with one line an API
-fn handler(key: ApiKey) -> Option<Handler> {
+fn handler_for(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
         ApiKey::Produce => |broker, caller, _, body| Ok(api::records::produce::handle(broker, caller, &decode(caller, body)?)),
         ApiKey::Fetch => |broker, caller, _, body| Ok(match caller.is_on_controller_listener() {
@@ -180,22 +187,22 @@ fn handler(key: ApiKey) -> Option<Handler> {
                 let request = decode(caller, body)?;
                 match caller.check(Operation::ClusterAction, Resource::CLUSTER) {
                     Ok(()) => api::nodes::fetch(&broker.context, caller, &request),
-                    Err(refusal) => caller.refuse(&request, &refusal),
+                    Err(error) => caller.reply_error(&request, &error),
                 }
             }
             false => api::records::fetch::handle(broker, caller, &decode(caller, body)?),
         }),
         ApiKey::ListOffsets => |broker, caller, _, body| Ok(api::records::list_offsets::handle(broker, caller, decode(caller, body)?)),
         ApiKey::Metadata => |broker, caller, cx, body| Ok(api::topics::metadata::handle(broker, caller, cx.map(|cx| &cx.client), decode(caller, body)?)),
-        ApiKey::ApiVersions => |broker, caller, cx, body| Ok(api::cluster::api_versions::handle(&broker.context, caller, own(cx)?, &decode(caller, body)?)),
+        ApiKey::ApiVersions => |broker, caller, cx, body| Ok(api::cluster::api_versions::handle(&broker.context, caller, require_connection(cx)?, &decode(caller, body)?)),
         ApiKey::DescribeAcls => |broker, caller, _, body| Ok(api::cluster::acls::describe(&broker.context, caller, &decode(caller, body)?)),
         ApiKey::CreateAcls => |broker, caller, _, body| Ok(api::cluster::acls::create(&broker.context, caller, decode(caller, body)?)),
         ApiKey::DeleteAcls => |broker, caller, _, body| Ok(api::cluster::acls::delete(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::DescribeClientQuotas => |broker, caller, _, body| Ok(api::cluster::client_quotas::describe(&broker.context, caller, &decode_or(caller, body, refusals::describe_quotas)?)),
+        ApiKey::DescribeClientQuotas => |broker, caller, _, body| Ok(api::cluster::client_quotas::describe(&broker.context, caller, &decode_with_error_response(caller, body, error_responses::describe_quotas)?)),
         ApiKey::AlterClientQuotas => |broker, caller, _, body| Ok(api::cluster::client_quotas::alter(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::SaslHandshake => |broker, caller, cx, body| Ok(login::handshake(broker, caller, own(cx)?, &decode(caller, body)?)),
-        ApiKey::SaslAuthenticate => |broker, caller, cx, body| Ok(login::authenticate(broker, caller, own(cx)?, &decode(caller, body)?)),
-        ApiKey::DescribeUserScramCredentials => |broker, caller, _, body| Ok(api::cluster::scram::describe(&broker.context, caller, &decode_or(caller, body, refusals::describe_scram)?)),
+        ApiKey::SaslHandshake => |broker, caller, cx, body| Ok(sasl::handshake(broker, caller, require_connection(cx)?, &decode(caller, body)?)),
+        ApiKey::SaslAuthenticate => |broker, caller, cx, body| Ok(sasl::authenticate(broker, caller, require_connection(cx)?, &decode(caller, body)?)),
+        ApiKey::DescribeUserScramCredentials => |broker, caller, _, body| Ok(api::cluster::scram::describe(&broker.context, caller, &decode_with_error_response(caller, body, error_responses::describe_scram)?)),
         ApiKey::AlterUserScramCredentials => |broker, caller, _, body| Ok(api::cluster::scram::alter(&broker.context, caller, decode(caller, body)?)),
         ApiKey::CreateDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::create(broker, caller, decode(caller, body)?)),
         ApiKey::RenewDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::renew(broker, caller, decode(caller, body)?)),
@@ -203,7 +210,7 @@ fn handler(key: ApiKey) -> Option<Handler> {
         ApiKey::DescribeDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::describe(broker, caller, &decode(caller, body)?)),
         ApiKey::CreateTopics => |broker, caller, _, body| Ok(api::topics::create_topics::handle(&broker.context, caller, decode(caller, body)?)),
         ApiKey::DeleteTopics => |broker, caller, _, body| Ok(api::topics::delete_topics::handle(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::DeleteRecords => |broker, caller, _, body| Ok(api::records::delete_records::handle(&broker.manager, caller, decode(caller, body)?)),
+        ApiKey::DeleteRecords => |broker, caller, _, body| Ok(api::records::delete_records::handle(&broker.replica_manager, caller, decode(caller, body)?)),
         ApiKey::InitProducerId => |broker, caller, _, body| Ok(api::transactions::init_producer_id::handle(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::AddPartitionsToTxn => |broker, caller, _, body| Ok(api::transactions::add_partitions::handle(broker, caller, &decode(caller, body)?)),
         ApiKey::AddOffsetsToTxn => |broker, caller, _, body| Ok(api::transactions::add_partitions::handle_offsets(broker, caller, &decode(caller, body)?)),
@@ -211,23 +218,23 @@ fn handler(key: ApiKey) -> Option<Handler> {
         ApiKey::WriteTxnMarkers => |broker, caller, _, body| Ok(api::transactions::write_markers::handle(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::DescribeTransactions => |broker, caller, _, body| Ok(api::transactions::describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::ListTransactions => |broker, caller, _, body| Ok(api::transactions::describe::handle_list(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::OffsetForLeaderEpoch => |broker, caller, _, body| Ok(api::records::offset_for_leader_epoch::handle(&broker.manager, caller, &decode(caller, body)?)),
+        ApiKey::OffsetForLeaderEpoch => |broker, caller, _, body| Ok(api::records::offset_for_leader_epoch::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
         ApiKey::DescribeConfigs => |broker, caller, _, body| Ok(api::configs::describe_configs::handle(&broker.context, caller, &decode(caller, body)?)),
         ApiKey::AlterConfigs => |broker, caller, _, body| Ok(api::configs::alter_configs::handle_legacy(broker, caller, decode(caller, body)?)),
-        ApiKey::DescribeLogDirs => |broker, caller, _, body| Ok(api::cluster::describe_log_dirs::handle(&broker.manager, caller, &decode(caller, body)?)),
-        ApiKey::AlterReplicaLogDirs => |broker, caller, _, body| Ok(api::cluster::alter_log_dirs::handle(&broker.manager, caller, &decode(caller, body)?)),
+        ApiKey::DescribeLogDirs => |broker, caller, _, body| Ok(api::cluster::describe_log_dirs::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
+        ApiKey::AlterReplicaLogDirs => |broker, caller, _, body| Ok(api::cluster::alter_log_dirs::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
         ApiKey::CreatePartitions => |broker, caller, _, body| Ok(api::topics::create_partitions::handle(&broker.context, caller, decode(caller, body)?)),
         ApiKey::IncrementalAlterConfigs => |broker, caller, _, body| Ok(api::configs::alter_configs::handle_incremental(broker, caller, decode(caller, body)?)),
         ApiKey::DescribeQuorum => |broker, caller, _, body| Ok(api::cluster::describe_quorum::handle(&broker.context, caller, decode(caller, body)?)),
         ApiKey::UpdateFeatures => |broker, caller, _, body| Ok(api::cluster::update_features::handle(&broker.context, caller, decode(caller, body)?)),
         ApiKey::DescribeCluster => |broker, caller, _, body| Ok(api::cluster::describe_cluster::handle(&broker.context, caller, &decode(caller, body)?)),
-        ApiKey::DescribeProducers => |broker, caller, _, body| Ok(api::records::describe_producers::handle(&broker.manager, caller, &decode(caller, body)?)),
+        ApiKey::DescribeProducers => |broker, caller, _, body| Ok(api::records::describe_producers::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
         ApiKey::ListConfigResources => |broker, caller, _, body| Ok(api::configs::list_config_resources::handle(&broker.context, caller, &decode(caller, body)?)),
-        ApiKey::GetTelemetrySubscriptions => |broker, caller, cx, body| Ok(api::cluster::client_metrics::subscriptions(broker, caller, &own(cx)?.client, &decode(caller, body)?)),
-        ApiKey::PushTelemetry => |broker, caller, cx, body| Ok(api::cluster::client_metrics::push(broker, caller, &own(cx)?.client, &decode(caller, body)?)),
+        ApiKey::GetTelemetrySubscriptions => |broker, caller, cx, body| Ok(api::cluster::client_metrics::subscriptions(broker, caller, &require_connection(cx)?.client, &decode(caller, body)?)),
+        ApiKey::PushTelemetry => |broker, caller, cx, body| Ok(api::cluster::client_metrics::push(broker, caller, &require_connection(cx)?.client, &decode(caller, body)?)),
         ApiKey::DescribeTopicPartitions => |broker, caller, _, body| Ok(api::topics::describe_topic_partitions::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::ElectLeaders => |broker, caller, _, body| Ok(api::topics::elect_leaders::handle(&broker.context, caller, decode_or(caller, body, |request, refusal| refusals::elect_leaders(request, caller.version(), refusal))?)),
-        ApiKey::AlterPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::alter(&broker.context, caller, decode_or(caller, body, refusals::alter_reassignments)?)),
+        ApiKey::ElectLeaders => |broker, caller, _, body| Ok(api::topics::elect_leaders::handle(&broker.context, caller, decode_with_error_response(caller, body, |request, error| error_responses::elect_leaders(request, caller.version(), error))?)),
+        ApiKey::AlterPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::alter(&broker.context, caller, decode_with_error_response(caller, body, error_responses::alter_reassignments)?)),
         ApiKey::ListPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::list(&broker.context, caller, decode(caller, body)?)),
         ApiKey::UnregisterBroker => |broker, caller, _, body| Ok(api::cluster::unregister::broker(&broker.context, caller, decode(caller, body)?)),
         ApiKey::UnregisterController => |broker, caller, _, body| Ok(api::cluster::unregister::controller(&broker.context, caller, decode(caller, body)?)),
@@ -245,12 +252,12 @@ fn node_handler(key: ApiKey) -> Option<Handler> {
         ApiKey::BeginQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::begin_quorum_epoch(&broker.context, caller, &decode(caller, body)?)),
         ApiKey::EndQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::end_quorum_epoch(&broker.context, caller, &decode(caller, body)?)),
         ApiKey::FetchSnapshot => |broker, caller, _, body| Ok(api::nodes::fetch_snapshot(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::AlterPartition => |broker, caller, _, body| Ok(api::nodes::decide(&broker.context, caller, decode::<AlterPartitionRequest>(caller, body)?)),
-        ApiKey::BrokerRegistration => |broker, caller, _, body| Ok(api::nodes::decide(&broker.context, caller, decode::<BrokerRegistrationRequest<'_>>(caller, body)?.into_owned())),
+        ApiKey::AlterPartition => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AlterPartitionRequest>(caller, body)?)),
+        ApiKey::BrokerRegistration => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<BrokerRegistrationRequest<'_>>(caller, body)?.into_owned())),
         ApiKey::BrokerHeartbeat => |broker, caller, _, body| Ok(api::nodes::heartbeat(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::AllocateProducerIds => |broker, caller, _, body| Ok(api::nodes::decide(&broker.context, caller, decode::<AllocateProducerIdsRequest>(caller, body)?)),
-        ApiKey::ControllerRegistration => |broker, caller, _, body| Ok(api::nodes::decide(&broker.context, caller, decode::<ControllerRegistrationRequest<'_>>(caller, body)?.into_owned())),
-        ApiKey::AssignReplicasToDirs => |broker, caller, _, body| Ok(api::nodes::decide(&broker.context, caller, decode::<AssignReplicasToDirsRequest>(caller, body)?)),
+        ApiKey::AllocateProducerIds => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AllocateProducerIdsRequest>(caller, body)?)),
+        ApiKey::ControllerRegistration => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<ControllerRegistrationRequest<'_>>(caller, body)?.into_owned())),
+        ApiKey::AssignReplicasToDirs => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AssignReplicasToDirsRequest>(caller, body)?)),
         ApiKey::AddRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::add(&broker.context, caller, decode(caller, body)?)),
         ApiKey::RemoveRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::remove(&broker.context, caller, decode(caller, body)?)),
         ApiKey::UpdateRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::update(&broker.context, caller, decode(caller, body)?)),
@@ -279,18 +286,18 @@ fn group_handler(key: ApiKey) -> Option<Handler> {
         ApiKey::StreamsGroupDescribe => |broker, caller, _, body| Ok(api::groups::streams_group_describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::StreamsGroupTopologyDescriptionUpdate => |broker, caller, _, body| Ok(api::groups::streams_topology_description::handle(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::OffsetDelete => |broker, caller, _, body| Ok(api::groups::offset_delete::handle(&broker.coordinators, caller, decode(caller, body)?)),
-        ApiKey::ShareGroupHeartbeat => |broker, caller, _, body| Ok(api::shares::heartbeat::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::ShareGroupDescribe => |broker, caller, _, body| Ok(api::shares::describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::ShareFetch => |broker, caller, cx, body| Ok(api::shares::fetch::handle(broker, caller, own(cx)?, &decode(caller, body)?)),
-        ApiKey::ShareAcknowledge => |broker, caller, _, body| Ok(api::shares::acknowledge::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::InitializeShareGroupState => |broker, caller, _, body| Ok(api::shares::states::initialize(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::ReadShareGroupState => |broker, caller, _, body| Ok(api::shares::states::read(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::WriteShareGroupState => |broker, caller, _, body| Ok(api::shares::states::write(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::DeleteShareGroupState => |broker, caller, _, body| Ok(api::shares::states::delete(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::ReadShareGroupStateSummary => |broker, caller, _, body| Ok(api::shares::states::summary(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::DescribeShareGroupOffsets => |broker, caller, _, body| Ok(api::shares::offsets::describe(broker, caller, decode(caller, body)?)),
-        ApiKey::AlterShareGroupOffsets => |broker, caller, _, body| Ok(api::shares::offsets::alter(broker, caller, decode(caller, body)?)),
-        ApiKey::DeleteShareGroupOffsets => |broker, caller, _, body| Ok(api::shares::offsets::delete(broker, caller, decode(caller, body)?)),
+        ApiKey::ShareGroupHeartbeat => |broker, caller, _, body| Ok(api::share_groups::heartbeat::handle(broker, caller, &decode(caller, body)?)),
+        ApiKey::ShareGroupDescribe => |broker, caller, _, body| Ok(api::share_groups::describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::ShareFetch => |broker, caller, cx, body| Ok(api::share_groups::fetch::handle(broker, caller, require_connection(cx)?, &decode(caller, body)?)),
+        ApiKey::ShareAcknowledge => |broker, caller, _, body| Ok(api::share_groups::acknowledge::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::InitializeShareGroupState => |broker, caller, _, body| Ok(api::share_groups::states::initialize(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::ReadShareGroupState => |broker, caller, _, body| Ok(api::share_groups::states::read(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::WriteShareGroupState => |broker, caller, _, body| Ok(api::share_groups::states::write(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::DeleteShareGroupState => |broker, caller, _, body| Ok(api::share_groups::states::delete(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::ReadShareGroupStateSummary => |broker, caller, _, body| Ok(api::share_groups::states::summary(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::DescribeShareGroupOffsets => |broker, caller, _, body| Ok(api::share_groups::offsets::describe(broker, caller, decode(caller, body)?)),
+        ApiKey::AlterShareGroupOffsets => |broker, caller, _, body| Ok(api::share_groups::offsets::alter(broker, caller, decode(caller, body)?)),
+        ApiKey::DeleteShareGroupOffsets => |broker, caller, _, body| Ok(api::share_groups::offsets::delete(broker, caller, decode(caller, body)?)),
         ApiKey::TxnOffsetCommit => |broker, caller, _, body| Ok(api::groups::txn_offset_commit::handle(&broker.coordinators, caller, decode(caller, body)?)),
         _ => return None,
     };

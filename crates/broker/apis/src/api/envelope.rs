@@ -3,18 +3,18 @@
 
 use crate::Broker;
 use crate::api::dispatch;
-use crate::request::answer::{ReplyTo, awaited};
 use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal};
+use crate::request::reply_to::{ReplyTo, await_response};
 use network::Reply;
 use protocol::messages::default_principal_data::DefaultPrincipalData;
 use protocol::messages::envelope_request::EnvelopeRequest;
 use protocol::messages::envelope_response::EnvelopeResponse;
-use protocol::wire::{Decode, DecodeError, Encode, Reader, Refusing, Request, Writer};
+use protocol::wire::{Decode, DecodeError, Encode, FromApiError, Reader, Request, Writer};
 use protocol::{ApiKey, frame};
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// The length of a frame's size prefix. An envelope contains frames without it.
 const SIZE: usize = 4;
@@ -25,17 +25,17 @@ const PRINCIPAL_VERSION: i16 = 0;
 ///
 /// # Errors
 /// Fails if the request cannot be encoded in this version.
-pub(crate) fn seal<R: Request + Encode>(
+pub(crate) fn wrap_request<R: Request + Encode>(
     caller: &Caller,
     version: i16,
     request: &R,
-) -> Result<EnvelopeRequest<'static>, Refusal> {
-    let unwritten = |error| Refusal::new(ErrorCode::InvalidRequest, format!("failed to forward the request: {error}"));
+) -> Result<EnvelopeRequest<'static>, ApiError> {
+    let unwritten = |error| ApiError::new(ErrorCode::InvalidRequest, format!("failed to forward the request: {error}"));
     let sealed = frame::encode_request(R::KEY, version, 0, Some(caller.client_id()), request).map_err(unwritten)?;
     let principal = DefaultPrincipalData {
-        type_: Cow::Borrowed(caller.principal().kind),
+        type_: Cow::Borrowed(caller.principal().resource_type),
         name: Cow::Borrowed(caller.principal().name),
-        token_authenticated: caller.identity().proof == AuthenticationMethod::Token,
+        token_authenticated: caller.identity().auth_method == AuthenticationMethod::Token,
         ..DefaultPrincipalData::default()
     };
     let mut writer = Writer { buf: PRINCIPAL_VERSION.to_be_bytes().to_vec(), ..Writer::default() };
@@ -56,16 +56,19 @@ pub(crate) fn seal<R: Request + Encode>(
 ///
 /// # Errors
 /// Returns the controller's error if it did not process the request.
-pub(crate) fn unseal<R: Request>(version: i16, answer: &EnvelopeResponse<'_>) -> Result<R::Response<'static>, Refusal> {
-    let code = ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError);
-    let Some(response) = answer.response_data.as_deref().filter(|_| code == ErrorCode::None) else {
-        return Err(Refusal::new(code, "the active controller did not take the request"));
+pub(crate) fn unwrap_response<R: Request>(
+    version: i16,
+    resp: &EnvelopeResponse<'_>,
+) -> Result<R::Response<'static>, ApiError> {
+    let code = ErrorCode::from_code(resp.error_code).unwrap_or(ErrorCode::UnknownServerError);
+    let Some(response) = resp.response_data.as_deref().filter(|_| code == ErrorCode::None) else {
+        return Err(ApiError::new(code, "the active controller did not take the request"));
     };
     let mut reader = Reader::new(response);
     let response = frame::decode_response_header(&mut reader, R::KEY, version)
         .and_then(|_| R::Response::decode(&mut reader, version));
     let unreadable = |error| {
-        Refusal::new(ErrorCode::UnknownServerError, format!("failed to decode the controller's response: {error}"))
+        ApiError::new(ErrorCode::UnknownServerError, format!("failed to decode the controller's response: {error}"))
     };
     response.map(R::owned).map_err(unreadable)
 }
@@ -74,25 +77,26 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRe
     match open(broker, caller, request) {
         Ok(reply) => {
             let caller = caller.clone();
-            Reply::Later(Box::pin(async move {
-                let answer = awaited(&caller, reply).await?;
-                let response_data = Some(Cow::Borrowed(&answer.bytes[SIZE..]));
-                caller.later(&EnvelopeResponse { response_data, ..EnvelopeResponse::default() })
+            Reply::Deferred(Box::pin(async move {
+                let response = await_response(&caller, reply).await?;
+                let response_data = Some(Cow::Borrowed(&response.bytes[SIZE..]));
+                caller.encode_delayed(&EnvelopeResponse { response_data, ..EnvelopeResponse::default() })
             }))
         }
-        Err(refusal) => caller.now(&EnvelopeResponse::refusing(&refusal)),
+        Err(error) => caller.reply_now(&EnvelopeResponse::from_error(&error)),
     }
 }
 
 /// Executes the request in an envelope.
-fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Result<Reply, Refusal> {
-    if !broker.context.controller.is_here() {
-        return Err(Refusal::new(ErrorCode::NotController, "this node is not the active controller"));
+fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Result<Reply, ApiError> {
+    if !broker.context.controller.is_local() {
+        return Err(ApiError::new(ErrorCode::NotController, "this node is not the active controller"));
     }
-    let invalid = |why: &'static str| Refusal::new(ErrorCode::InvalidRequest, why);
+    let invalid = |reason: &'static str| ApiError::new(ErrorCode::InvalidRequest, reason);
     let unreadable =
-        |_| Refusal::new(ErrorCode::PrincipalDeserializationFailure, "the envelope has no valid principal");
-    let (principal, proof) = principal(request.request_principal.as_deref().unwrap_or_default()).map_err(unreadable)?;
+        |_| ApiError::new(ErrorCode::PrincipalDeserializationFailure, "the envelope has no valid principal");
+    let (principal, auth_method) =
+        principal(request.request_principal.as_deref().unwrap_or_default()).map_err(unreadable)?;
     let address =
         address(&request.client_host_address).ok_or_else(|| invalid("the envelope has no valid client address"))?;
     let mut reader = Reader::new(&request.request_data);
@@ -102,7 +106,7 @@ fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) ->
     let key = key.ok_or_else(|| invalid("requests of this kind cannot be forwarded"))?;
     let identity = Identity {
         principal,
-        proof,
+        auth_method,
         client_id: header.client_id.as_deref().unwrap_or_default().to_owned(),
         host: format!("/{address}"),
         address,
@@ -110,7 +114,7 @@ fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) ->
         is_controller_listener: true,
     };
     let to = ReplyTo { key, version: header.version, correlation_id: header.correlation_id };
-    Ok(dispatch::serve(broker, &caller.instead(identity, to), &mut reader))
+    Ok(dispatch::handle_forwarded(broker, &caller.for_embedded_request(identity, to), &mut reader))
 }
 
 /// Decodes the forwarded principal. The other broker has authenticated the client, as far as its listener requires.
@@ -118,8 +122,9 @@ fn principal(bytes: &[u8]) -> Result<(Principal, AuthenticationMethod), DecodeEr
     let mut reader = Reader::new(bytes);
     let version = reader.i16()?;
     let principal = DefaultPrincipalData::decode(&mut reader, version)?;
-    let proof = if principal.token_authenticated { AuthenticationMethod::Token } else { AuthenticationMethod::Own };
-    Ok((Principal::new(principal.type_.into_owned(), principal.name.into_owned()), proof))
+    let auth_method =
+        if principal.token_authenticated { AuthenticationMethod::Token } else { AuthenticationMethod::UserCredentials };
+    Ok((Principal::new(principal.type_.into_owned(), principal.name.into_owned()), auth_method))
 }
 
 fn address(bytes: &[u8]) -> Option<IpAddr> {

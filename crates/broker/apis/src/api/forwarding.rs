@@ -2,102 +2,104 @@
 
 use crate::api::envelope;
 use crate::request::caller::Caller;
-use crate::request::changes;
+use crate::request::change_logging;
 use controller::ControllerRequest;
 use metadata::MetadataImage;
 use node_context::NodeContext;
 use protocol::wire::{Encode, Request, Response};
-use raft_runtime::Asker;
+use raft_runtime::RequestCaller;
 use std::time::Duration;
 use tokio::time::Instant;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// The retry backoff while a controller is being elected.
-const ELECTION_PAUSE: Duration = Duration::from_millis(20);
+const ELECTION_BACKOFF: Duration = Duration::from_millis(20);
 /// A change with at least this many records uses a lot of temporary memory, which is released afterward.
-const MANY_RECORDS: usize = 256;
+const LARGE_CHANGE_RECORDS: usize = 256;
 
 /// Sends a caller's request to the controller and waits until the result is committed and published. Each change is
 /// logged.
-pub(crate) async fn ask_controller<R>(
+pub(crate) async fn send_to_controller<R>(
     context: &NodeContext,
     caller: &Caller,
     timeout_ms: i32,
     version: i16,
     request: &R,
-) -> Result<R::Response<'static>, Refusal>
+) -> Result<R::Response<'static>, ApiError>
 where
     R: ControllerRequest + Encode,
     R::Response<'static>: Response,
 {
     if timeout_ms <= 0 {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::RequestTimedOut,
             "the request timeout is zero or negative; nothing was changed",
         ));
     }
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    if !context.controller.is_here() {
-        return ask_elsewhere(context, caller, version, request, timeout).await;
+    if !context.controller.is_local() {
+        return forward_with_retry(context, caller, version, request, timeout).await;
     }
     let now = context.clock.monotonic();
     let principal = caller.principal().to_string();
-    let spend = |partitions| caller.throttle().spend(caller, now, partitions);
-    let by = Asker { principal: &principal, host: Some(caller.address()), spend: &spend };
+    let spend = |partitions| caller.throttle().charge_mutations(caller, now, partitions);
+    let by = RequestCaller { principal: &principal, host: Some(caller.address()), charge_quota: &spend };
     let mut changed = Vec::new();
-    let see = |before: &MetadataImage, records: &[_]| changed = changes::sentences(before, records);
+    let see = |before: &MetadataImage, records: &[_]| changed = change_logging::describe_changes(before, records);
     let deadline = Instant::now() + timeout;
-    let decided = tokio::time::timeout_at(deadline, context.controller.ask_and_see(by, version, request, see)).await;
+    let decided =
+        tokio::time::timeout_at(deadline, context.controller.submit_and_inspect(by, version, request, see)).await;
     let busy = |_| {
-        Refusal::new(
+        ApiError::new(
             ErrorCode::RequestTimedOut,
             "timed out while the controller was waiting for its disk; nothing was changed",
         )
     };
     let (reply, decided) = decided.map_err(busy)??;
-    changes::log(caller, &changed);
+    change_logging::log(caller, &changed);
     let committed = tokio::time::timeout_at(deadline, context.controller.committed(decided)).await;
-    if decided.records >= MANY_RECORDS {
+    if decided.records >= LARGE_CHANGE_RECORDS {
         (context.release_memory)(true);
     }
     match committed {
         Ok(committed) => committed.map(|()| reply),
         Err(_) => {
-            let why = "the change was accepted but not committed within the request timeout; it may still take effect";
-            Err(Refusal::new(ErrorCode::RequestTimedOut, why))
+            let reason =
+                "the change was accepted but not committed within the request timeout; it may still take effect";
+            Err(ApiError::new(ErrorCode::RequestTimedOut, reason))
         }
     }
 }
 
 /// Forwards a caller's request to the active controller, retrying while there is none, so that clients do not notice an
 /// election.
-pub(crate) async fn ask_elsewhere<R>(
+pub(crate) async fn forward_with_retry<R>(
     context: &NodeContext,
     caller: &Caller,
     version: i16,
     request: &R,
     timeout: Duration,
-) -> Result<R::Response<'static>, Refusal>
+) -> Result<R::Response<'static>, ApiError>
 where
     R: Request + Encode,
     R::Response<'static>: Response,
 {
     // Requests from other nodes are not forwarded: those nodes find the controller themselves.
     if caller.is_on_controller_listener() {
-        return Err(Refusal::new(ErrorCode::NotController, "this node is not the active controller"));
+        return Err(ApiError::new(ErrorCode::NotController, "this node is not the active controller"));
     }
     let deadline = Instant::now() + timeout;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        let answer = forward(context, caller, version, request, left).await;
-        let is_undecided = match &answer {
+        let resp = forward(context, caller, version, request, left).await;
+        let is_undecided = match &resp {
             Ok(response) => response.any_error(|code| code == ErrorCode::NotController.code()),
-            Err(refusal) => refusal.code == ErrorCode::NotController,
+            Err(error) => error.code == ErrorCode::NotController,
         };
-        if !is_undecided || Instant::now() + ELECTION_PAUSE >= deadline {
-            return answer;
+        if !is_undecided || Instant::now() + ELECTION_BACKOFF >= deadline {
+            return resp;
         }
-        tokio::time::sleep(ELECTION_PAUSE).await;
+        tokio::time::sleep(ELECTION_BACKOFF).await;
     }
 }
 
@@ -108,13 +110,13 @@ async fn forward<R>(
     version: i16,
     request: &R,
     timeout: Duration,
-) -> Result<R::Response<'static>, Refusal>
+) -> Result<R::Response<'static>, ApiError>
 where
     R: Request + Encode,
 {
     if caller.is_node() {
         return context.controller.forward(version, request, timeout).await;
     }
-    let envelope = envelope::seal(caller, version, request)?;
-    envelope::unseal::<R>(version, &context.controller.forward(0, &envelope, timeout).await?)
+    let envelope = envelope::wrap_request(caller, version, request)?;
+    envelope::unwrap_response::<R>(version, &context.controller.forward(0, &envelope, timeout).await?)
 }

@@ -24,7 +24,7 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::{Answer, GroupCoordinator};
+use coordinator_runtime::coordinators::{GroupCoordinator, ReplyReceiver};
 use group_coordinator::{Groups, RequestContext};
 use network::Reply;
 use partition::partition::Partition;
@@ -33,23 +33,23 @@ use protocol::wire::Response;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use tokio::sync::oneshot::error::TryRecvError;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// A shard's reply, or the reason there is none.
-pub(super) type Outcome = Result<group_coordinator::Reply, Refusal>;
+pub(super) type ShardResult = Result<group_coordinator::Reply, ApiError>;
 
 /// Checks that the KIP-848 consumer protocol is enabled: finalized in the cluster and not disabled in the node's
 /// config.
-fn consumer_protocol(coordinators: &Coordinators) -> Result<(), Refusal> {
+fn consumer_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
     if coordinators.group_protocols.consumer && coordinators.context.image().feature(metadata::GROUP_VERSION) >= 1 {
         return Ok(());
     }
-    let why = "the consumer protocol needs group.version 1, and consumer in group.coordinator.rebalance.protocols";
-    Err(Refusal::new(ErrorCode::UnsupportedVersion, why))
+    let reason = "the consumer protocol needs group.version 1, and consumer in group.coordinator.rebalance.protocols";
+    Err(ApiError::new(ErrorCode::UnsupportedVersion, reason))
 }
 
 /// Splits groups into those on which the caller may perform `operation` and the rest, with their errors.
-pub(super) fn split<'a>(
+pub(super) fn split_by_authorization<'a>(
     caller: &Caller,
     operation: Operation,
     ids: impl Iterator<Item = &'a str>,
@@ -58,7 +58,7 @@ pub(super) fn split<'a>(
     for id in ids {
         match caller.check(operation, Resource::group(id)) {
             Ok(()) => allowed.push(id),
-            Err(refusal) => denied.push((id, refusal.code)),
+            Err(error) => denied.push((id, error.code)),
         }
     }
     (allowed, denied)
@@ -66,21 +66,21 @@ pub(super) fn split<'a>(
 
 /// Checks that the KIP-1071 streams protocol is enabled: finalized in the cluster and not disabled in the node's
 /// config.
-fn streams_protocol(coordinators: &Coordinators) -> Result<(), Refusal> {
+fn streams_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
     if coordinators.group_protocols.streams && coordinators.context.image().feature(metadata::STREAMS_VERSION) >= 1 {
         return Ok(());
     }
-    let why = "the streams protocol needs streams.version 1, and streams in group.coordinator.rebalance.protocols";
-    Err(Refusal::new(ErrorCode::UnsupportedVersion, why))
+    let reason = "the streams protocol needs streams.version 1, and streams in group.coordinator.rebalance.protocols";
+    Err(ApiError::new(ErrorCode::UnsupportedVersion, reason))
 }
 
-fn gone() -> Refusal {
-    Refusal::new(ErrorCode::NotCoordinator, "the coordinator moved while the request was pending")
+fn not_coordinator_error() -> ApiError {
+    ApiError::new(ErrorCode::NotCoordinator, "the coordinator moved while the request was pending")
 }
 
 /// Maps each key to the index of its group of equal keys, numbered in order of first appearance. Avoids quadratic time,
 /// since a client may list a million keys.
-fn places<K: Ord>(keys: impl Iterator<Item = K>) -> Vec<usize> {
+fn group_indexes<K: Ord>(keys: impl Iterator<Item = K>) -> Vec<usize> {
     let mut first: BTreeMap<K, usize> = BTreeMap::new();
     keys.map(|key| {
         let next = first.len();
@@ -90,91 +90,91 @@ fn places<K: Ord>(keys: impl Iterator<Item = K>) -> Vec<usize> {
 }
 
 /// Returns the error for a shard reply that does not match its request, which violates an invariant.
-pub(super) fn mismatch() -> Refusal {
-    Refusal::new(ErrorCode::UnknownServerError, "the coordinator returned the response to another request")
+pub(super) fn unexpected_reply_error() -> ApiError {
+    ApiError::new(ErrorCode::UnknownServerError, "the coordinator returned the response to another request")
 }
 
 /// Runs an operation on the shard of `group` and replies with the response that `respond` builds from the result.
-pub(super) fn ask_group<R: Response>(
+pub(super) fn run_on_group<R: Response>(
     coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
     decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
-    respond: impl FnOnce(Outcome) -> R + 'static,
+    respond: impl FnOnce(ShardResult) -> R + 'static,
 ) -> Reply {
-    match decided(coordinators, caller, group, decide) {
-        Ok(outcome) => caller.now(&respond(outcome)),
-        Err(answer) => {
+    match run_or_defer(coordinators, caller, group, decide) {
+        Ok(outcome) => caller.reply_now(&respond(outcome)),
+        Err(pending) => {
             let caller = caller.clone();
-            Reply::Later(Box::pin(async move { caller.later(&respond(outcome_of(answer).await)) }))
+            Reply::Deferred(Box::pin(async move { caller.encode_delayed(&respond(await_reply(pending).await)) }))
         }
     }
 }
 
-/// Works like [`ask_group`], but calls `respond` even if the client has disconnected, because the group relies on the
+/// Works like [`run_on_group`], but calls `respond` even if the client has disconnected, because the group relies on the
 /// work that it starts.
-pub(super) fn ask_group_for_good<R: Response + 'static>(
+pub(super) fn run_on_group_detached<R: Response + 'static>(
     coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
     decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
-    respond: impl FnOnce(Outcome) -> R + 'static,
+    respond: impl FnOnce(ShardResult) -> R + 'static,
 ) -> Reply {
-    match decided(coordinators, caller, group, decide) {
-        Ok(outcome) => caller.now(&respond(outcome)),
-        Err(answer) => {
-            let response = tokio::task::spawn_local(async move { respond(outcome_of(answer).await) });
+    match run_or_defer(coordinators, caller, group, decide) {
+        Ok(outcome) => caller.reply_now(&respond(outcome)),
+        Err(pending) => {
+            let response = tokio::task::spawn_local(async move { respond(await_reply(pending).await) });
             let caller = caller.clone();
-            Reply::Later(Box::pin(async move { caller.later(&response.await.ok()?) }))
+            Reply::Deferred(Box::pin(async move { caller.encode_delayed(&response.await.ok()?) }))
         }
     }
 }
 
 /// Runs an operation and returns its result, or as `Err` the pending reply that arrives once it is committed.
-fn decided(
+fn run_or_defer(
     coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
     decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
-) -> Result<Outcome, Answer<Groups>> {
-    let asked = GroupCoordinator::shard_of(&coordinators.context.image(), group).and_then(|index| {
+) -> Result<ShardResult, ReplyReceiver<Groups>> {
+    let submitted = GroupCoordinator::partition_for(&coordinators.context.image(), group).and_then(|index| {
         let check = |partition: &Partition| check_writable(caller, partition);
         let decide = |groups: &mut Groups, now, ticket, effects: &mut Effects<Groups>, ()| {
-            decide(groups, caller.in_group(now, ticket), effects);
+            decide(groups, caller.group_request_context(now, ticket), effects);
         };
-        coordinators.groups.ask_if(index, check, decide, None)
+        coordinators.groups.submit_if(index, check, decide, None)
     });
-    match asked {
-        Ok(mut answer) => match answer.try_recv() {
+    match submitted {
+        Ok(mut pending) => match pending.try_recv() {
             Ok(outcome) => Ok(outcome),
-            Err(TryRecvError::Closed) => Ok(Err(gone())),
-            Err(TryRecvError::Empty) => Err(answer),
+            Err(TryRecvError::Closed) => Ok(Err(not_coordinator_error())),
+            Err(TryRecvError::Empty) => Err(pending),
         },
-        Err(refusal) => Ok(Err(refusal)),
+        Err(error) => Ok(Err(error)),
     }
 }
 
 /// Rejects an offset commit while the ISR is too small. Its append would fail and force a reload of all groups in the
 /// partition, and consumers keep committing.
-fn check_writable(caller: &Caller, partition: &Partition) -> Result<(), Refusal> {
+fn check_writable(caller: &Caller, partition: &Partition) -> Result<(), ApiError> {
     if caller.key() != ApiKey::OffsetCommit {
         return Ok(());
     }
-    partition.check_min_isr().map_err(|refusal| Refusal::new(ErrorCode::CoordinatorNotAvailable, refusal.message))
+    partition.check_min_isr().map_err(|error| ApiError::new(ErrorCode::CoordinatorNotAvailable, error.message))
 }
 
-async fn outcome_of(answer: Answer<Groups>) -> Outcome {
-    answer.await.unwrap_or_else(|_| Err(gone()))
+async fn await_reply(pending: ReplyReceiver<Groups>) -> ShardResult {
+    pending.await.unwrap_or_else(|_| Err(not_coordinator_error()))
 }
 
 /// Waits for a shard's reply, or returns the error from submitting the request.
-pub(super) async fn settled(asked: Result<Answer<Groups>, Refusal>) -> Outcome {
-    outcome_of(asked?).await
+pub(super) async fn await_submitted(submitted: Result<ReplyReceiver<Groups>, ApiError>) -> ShardResult {
+    await_reply(submitted?).await
 }
 
 /// Runs one operation per shard for all of its groups, and merges the results. `parts` extracts the results from a
 /// shard's reply, and `failed` builds the result for each group whose shard fails.
-pub(super) fn ask_shards<'a, T: 'static>(
+pub(super) fn run_on_shards<'a, T: 'static>(
     coordinators: &Coordinators,
     caller: &Caller,
     ids: impl Iterator<Item = &'a str>,
@@ -183,42 +183,42 @@ pub(super) fn ask_shards<'a, T: 'static>(
     failed: fn(&str, ErrorCode) -> T,
 ) -> Pin<Box<dyn Future<Output = Vec<T>>>> {
     let image = coordinators.context.image();
-    let (mut shards, mut said): (BTreeMap<i32, Vec<&str>>, Vec<T>) = Default::default();
+    let (mut shards, mut results): (BTreeMap<i32, Vec<&str>>, Vec<T>) = Default::default();
     for id in ids {
-        match GroupCoordinator::shard_of(&image, id) {
+        match GroupCoordinator::partition_for(&image, id) {
             Ok(index) => shards.entry(index).or_default().push(id),
-            Err(refusal) => said.push(failed(id, refusal.code)),
+            Err(error) => results.push(failed(id, error.code)),
         }
     }
-    let ask = |(index, ids): (i32, Vec<&str>)| {
-        let answer = coordinators.groups.ask(index, |groups, now, ticket, effects| {
-            decide(groups, caller.in_group(now, ticket), &ids, effects);
+    let submit = |(index, ids): (i32, Vec<&str>)| {
+        let pending = coordinators.groups.submit(index, |groups, now, ticket, effects| {
+            decide(groups, caller.group_request_context(now, ticket), &ids, effects);
         });
-        (ids.into_iter().map(str::to_owned).collect::<Vec<_>>(), answer)
+        (ids.into_iter().map(str::to_owned).collect::<Vec<_>>(), pending)
     };
-    let asked: Vec<_> = shards.into_iter().map(ask).collect();
+    let submitted: Vec<_> = shards.into_iter().map(submit).collect();
     Box::pin(async move {
-        for (ids, answer) in asked {
-            let code = match settled(answer).await.map(parts) {
+        for (ids, pending) in submitted {
+            let code = match await_submitted(pending).await.map(parts) {
                 Ok(Some(parts)) => {
-                    said.extend(parts);
+                    results.extend(parts);
                     continue;
                 }
-                Ok(None) => mismatch().code,
-                Err(refusal) => refusal.code,
+                Ok(None) => unexpected_reply_error().code,
+                Err(error) => error.code,
             };
-            said.extend(ids.iter().map(|id| failed(id, code)));
+            results.extend(ids.iter().map(|id| failed(id, code)));
         }
-        said
+        results
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::places;
+    use super::group_indexes;
 
     #[test]
     fn equal_keys_map_to_the_same_index() {
-        assert_eq!(places(["a", "b", "a", "c", "b"].into_iter()), [0, 1, 0, 2, 1]);
+        assert_eq!(group_indexes(["a", "b", "a", "c", "b"].into_iter()), [0, 1, 0, 2, 1]);
     }
 }

@@ -16,41 +16,41 @@ use protocol::messages::fetch_snapshot_response as snapshot;
 use protocol::messages::vote_request::VoteRequest;
 use protocol::messages::vote_response as voted;
 use protocol::wire::Response;
-use raft_runtime::Decided;
+use raft_runtime::PendingResponse;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// The first Fetch version that identifies topics by ID.
-const IDS_SINCE: i16 = 13;
+const TOPIC_IDS_MIN_VERSION: i16 = 13;
 /// How long another node's request waits for its result to be committed. Nodes retry sooner than this.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(30);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Handles another node's request on this node's controller. It is never forwarded: the sender finds the active
 /// controller itself.
-pub(crate) fn decide<R>(context: &Arc<NodeContext>, caller: &Caller, request: R) -> Reply
+pub(crate) fn handle_on_controller<R>(context: &Arc<NodeContext>, caller: &Caller, request: R) -> Reply
 where
     R: ControllerRequest + 'static,
     R::Response<'static>: Response,
 {
     let (context, caller) = (Arc::clone(context), caller.clone());
     let mut deciding = Box::pin(async move {
-        let decided = context.controller.ask(caller.version(), &request).await;
+        let decided = context.controller.submit_local(caller.version(), &request).await;
         reply_when_committed(context, caller, request, decided)
     });
     // While the controller is busy, later requests on the connection wait, so that all are processed in order.
     match deciding.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(reply) => reply,
-        Poll::Pending => Reply::Undecided(deciding),
+        Poll::Pending => Reply::BlockingReply(deciding),
     }
 }
 
 /// Handles BrokerHeartbeat (KIP-631).
 pub(crate) fn heartbeat(context: &Arc<NodeContext>, caller: &Caller, request: BrokerHeartbeatRequest) -> Reply {
     match context.controller.receive_heartbeat(&request) {
-        Some(response) => caller.now(&response),
-        None => decide(context, caller, request),
+        Some(response) => caller.reply_now(&response),
+        None => handle_on_controller(context, caller, request),
     }
 }
 
@@ -58,44 +58,44 @@ fn reply_when_committed<R>(
     context: Arc<NodeContext>,
     caller: Caller,
     request: R,
-    decided: Result<(R::Response<'static>, Decided), Refusal>,
+    decided: Result<(R::Response<'static>, PendingResponse), ApiError>,
 ) -> Reply
 where
     R: ControllerRequest + 'static,
     R::Response<'static>: Response,
 {
-    Reply::Later(Box::pin(async move {
+    Reply::Deferred(Box::pin(async move {
         let outcome = match decided {
             Ok((reply, decided)) => {
-                let committed = tokio::time::timeout(COMMIT_PATIENCE, context.controller.committed(decided)).await;
+                let committed = tokio::time::timeout(COMMIT_TIMEOUT, context.controller.committed(decided)).await;
                 let late = || {
-                    Refusal::new(
+                    ApiError::new(
                         ErrorCode::RequestTimedOut,
                         "timed out waiting for a quorum majority to commit the change",
                     )
                 };
                 committed.unwrap_or_else(|_| Err(late())).map(|()| reply)
             }
-            Err(refusal) => Err(refusal),
+            Err(error) => Err(error),
         };
-        caller.later(&outcome.unwrap_or_else(|refusal| request.refused(caller.version(), &refusal)))
+        caller.encode_delayed(&outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error)))
     }))
 }
 
 /// Handles Vote (KIP-595, KIP-996).
 pub(crate) fn vote(context: &Arc<NodeContext>, caller: &Caller, request: &VoteRequest<'_>) -> Reply {
-    let (answer, context, caller) = (context.quorum.vote(request), Arc::clone(context), caller.clone());
-    Reply::Later(Box::pin(async move {
-        let mut answer = answer.await;
+    let (response, context, caller) = (context.quorum.vote(request), Arc::clone(context), caller.clone());
+    Reply::Deferred(Box::pin(async move {
+        let mut response = response.await;
         if caller.version() >= 1 {
-            answer.node_endpoints = leader(&context, |node_id, host, port| voted::NodeEndpoint {
+            response.node_endpoints = leader(&context, |node_id, host, port| voted::NodeEndpoint {
                 node_id,
                 host,
                 port,
                 ..voted::NodeEndpoint::default()
             });
         }
-        caller.later(&answer)
+        caller.encode_delayed(&response)
     }))
 }
 
@@ -105,18 +105,18 @@ pub(crate) fn begin_quorum_epoch(
     caller: &Caller,
     request: &BeginQuorumEpochRequest<'_>,
 ) -> Reply {
-    let (answer, context, caller) = (context.quorum.begin_quorum_epoch(request), Arc::clone(context), caller.clone());
-    Reply::Later(Box::pin(async move {
-        let mut answer = answer.await;
+    let (response, context, caller) = (context.quorum.begin_quorum_epoch(request), Arc::clone(context), caller.clone());
+    Reply::Deferred(Box::pin(async move {
+        let mut response = response.await;
         if caller.version() >= 1 {
-            answer.node_endpoints = leader(&context, |node_id, host, port| begun::NodeEndpoint {
+            response.node_endpoints = leader(&context, |node_id, host, port| begun::NodeEndpoint {
                 node_id,
                 host,
                 port,
                 ..begun::NodeEndpoint::default()
             });
         }
-        caller.later(&answer)
+        caller.encode_delayed(&response)
     }))
 }
 
@@ -126,59 +126,59 @@ pub(crate) fn end_quorum_epoch(
     caller: &Caller,
     request: &EndQuorumEpochRequest<'_>,
 ) -> Reply {
-    let (answer, context, caller) = (context.quorum.end_quorum_epoch(request), Arc::clone(context), caller.clone());
-    Reply::Later(Box::pin(async move {
-        let mut answer = answer.await;
+    let (response, context, caller) = (context.quorum.end_quorum_epoch(request), Arc::clone(context), caller.clone());
+    Reply::Deferred(Box::pin(async move {
+        let mut response = response.await;
         if caller.version() >= 1 {
-            answer.node_endpoints = leader(&context, |node_id, host, port| ended::NodeEndpoint {
+            response.node_endpoints = leader(&context, |node_id, host, port| ended::NodeEndpoint {
                 node_id,
                 host,
                 port,
                 ..ended::NodeEndpoint::default()
             });
         }
-        caller.later(&answer)
+        caller.encode_delayed(&response)
     }))
 }
 
 /// Handles a Fetch of the metadata log.
 pub(crate) fn fetch(context: &Arc<NodeContext>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
-    let answer = context.quorum.fetch(request, caller.version() >= IDS_SINCE);
+    let response = context.quorum.fetch(request, caller.version() >= TOPIC_IDS_MIN_VERSION);
     let (context, caller) = (Arc::clone(context), caller.clone());
-    Reply::Later(Box::pin(async move {
-        let mut answer = answer.await;
+    Reply::Deferred(Box::pin(async move {
+        let mut response = response.await;
         if caller.version() >= 16 {
-            answer.node_endpoints = leader(&context, |node_id, host, port| fetched::NodeEndpoint {
+            response.node_endpoints = leader(&context, |node_id, host, port| fetched::NodeEndpoint {
                 node_id,
                 host,
                 port: i32::from(port),
                 ..fetched::NodeEndpoint::default()
             });
         }
-        caller.later(&answer)
+        caller.encode_delayed(&response)
     }))
 }
 
 /// Handles FetchSnapshot (KIP-630).
 pub(crate) fn fetch_snapshot(context: &Arc<NodeContext>, caller: &Caller, request: FetchSnapshotRequest<'_>) -> Reply {
-    let (answer, context, caller) =
+    let (response, context, caller) =
         (context.quorum.fetch_snapshot(request.into_owned()), Arc::clone(context), caller.clone());
-    Reply::Later(Box::pin(async move {
-        let mut answer = answer.await;
+    Reply::Deferred(Box::pin(async move {
+        let mut response = response.await;
         if caller.version() >= 1 {
-            answer.node_endpoints = leader(&context, |node_id, host, port| snapshot::NodeEndpoint {
+            response.node_endpoints = leader(&context, |node_id, host, port| snapshot::NodeEndpoint {
                 node_id,
                 host,
                 port,
                 ..snapshot::NodeEndpoint::default()
             });
         }
-        caller.later(&answer)
+        caller.encode_delayed(&response)
     }))
 }
 
-/// Returns the quorum leader's endpoint, if known, as the message type that `make` builds.
-fn leader<T>(context: &NodeContext, make: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T) -> Vec<T> {
+/// Returns the quorum leader's endpoint, if known, as the message type that `build` builds.
+fn leader<T>(context: &NodeContext, build: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T) -> Vec<T> {
     let known = context.quorum.leader_endpoint();
-    known.map(|(node, host, port)| make(node.0, host, port)).into_iter().collect()
+    known.map(|(node, host, port)| build(node.0, host, port)).into_iter().collect()
 }

@@ -20,11 +20,11 @@ use std::sync::Arc;
 const MOVE_TIMEOUT_MS: i32 = 30_000;
 
 /// Asks the controller to move leaders or replicas.
-fn ask_to_move<R>(context: &Arc<NodeContext>, caller: &Caller, timeout_ms: i32, request: R) -> Reply
+fn forward_move_request<R>(context: &Arc<NodeContext>, caller: &Caller, timeout_ms: i32, request: R) -> Reply
 where
     R: ControllerRequest + Encode + 'static,
     R::Response<'static>: Response,
 {
     let timeout_ms = if timeout_ms > 0 { timeout_ms } else { MOVE_TIMEOUT_MS };
-    crate::api::ask_controller(context, caller, timeout_ms, request)
+    crate::api::reply_via_controller(context, caller, timeout_ms, request)
 }

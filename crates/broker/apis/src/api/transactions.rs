@@ -1,24 +1,24 @@
 //! The transaction coordinator APIs, and the requests that partitions and groups send to it.
 
+pub(crate) mod add_or_verify;
 pub(crate) mod add_partitions;
 pub(crate) mod describe;
 pub(crate) mod end_txn;
 pub(crate) mod init_producer_id;
-pub(crate) mod membership;
 pub(crate) mod write_markers;
 
 use coordinator_core::{Effects, Now, PendingRequestId};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::TransactionCoordinator;
 use txn_coordinator::Transactions;
-use types::{ErrorCode, ProducerId, Refusal};
+use types::{ApiError, ErrorCode, ProducerId};
 
 /// The first version of these requests whose clients understand PRODUCER_FENCED. Older ones get INVALID_PRODUCER_EPOCH
 /// instead (KIP-588).
-const FENCED_SINCE: i16 = 2;
+const PRODUCER_FENCED_MIN_VERSION: i16 = 2;
 
 /// Maps an error to one that a client of this version understands.
-fn understood(code: ErrorCode, version: i16, fenced_since: i16) -> ErrorCode {
+fn error_for_version(code: ErrorCode, version: i16, fenced_since: i16) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced if version < fenced_since => ErrorCode::InvalidProducerEpoch,
         code => code,
@@ -29,41 +29,43 @@ fn understood(code: ErrorCode, version: i16, fenced_since: i16) -> ErrorCode {
 ///
 /// # Errors
 /// Returns the shard's error, or NOT_COORDINATOR or COORDINATOR_LOAD_IN_PROGRESS if the shard is unavailable.
-async fn ask(
+async fn run_on_shard(
     coordinators: &Coordinators,
     id: &str,
     decide: impl FnOnce(&mut Transactions, Now, PendingRequestId, &mut Effects<Transactions>),
-) -> Result<txn_coordinator::Reply, Refusal> {
-    let index = TransactionCoordinator::shard_of(&coordinators.context.image(), id)?;
-    let gone = |_| Refusal::new(ErrorCode::NotCoordinator, "the coordinator moved while the request was pending");
-    coordinators.transactions.ask(index, decide)?.await.map_err(gone)?
+) -> Result<txn_coordinator::TxnReply, ApiError> {
+    let index = TransactionCoordinator::partition_for(&coordinators.context.image(), id)?;
+    let not_coordinator =
+        |_| ApiError::new(ErrorCode::NotCoordinator, "the coordinator moved while the request was pending");
+    coordinators.transactions.submit(index, decide)?.await.map_err(not_coordinator)?
 }
 
 /// Works like [`ask`], and retries with a new producer ID if the shard needs one.
-async fn ask_with_spare(
+async fn run_with_producer_id(
     coordinators: &Coordinators,
     id: &str,
     decide: impl Fn(&mut Transactions, Option<ProducerId>, Now, PendingRequestId, &mut Effects<Transactions>),
-) -> Result<txn_coordinator::Reply, Refusal> {
-    let reply = ask(coordinators, id, |all, now, ticket, effects| decide(all, None, now, ticket, effects)).await?;
-    if !matches!(reply, txn_coordinator::Reply::NeedsProducerId) {
+) -> Result<txn_coordinator::TxnReply, ApiError> {
+    let reply =
+        run_on_shard(coordinators, id, |all, now, ticket, effects| decide(all, None, now, ticket, effects)).await?;
+    if !matches!(reply, txn_coordinator::TxnReply::NeedsProducerId) {
         return Ok(reply);
     }
     let spare = match coordinators.producer_ids.next_cached() {
         Some(spare) => spare,
         None => coordinators.next_producer_id().await?,
     };
-    ask(coordinators, id, |all, now, ticket, effects| decide(all, Some(spare), now, ticket, effects)).await
+    run_on_shard(coordinators, id, |all, now, ticket, effects| decide(all, Some(spare), now, ticket, effects)).await
 }
 
 /// Returns the error for a shard reply that does not match its request, which violates an invariant.
-fn mismatch() -> Refusal {
-    Refusal::new(ErrorCode::UnknownServerError, "the coordinator returned the response to another request")
+fn unexpected_reply_error() -> ApiError {
+    ApiError::new(ErrorCode::UnknownServerError, "the coordinator returned the response to another request")
 }
 
-fn check_id(id: &str) -> Result<(), Refusal> {
+fn check_id(id: &str) -> Result<(), ApiError> {
     if id.is_empty() {
-        return Err(Refusal::new(ErrorCode::InvalidRequest, "transactional ID must not be empty"));
+        return Err(ApiError::new(ErrorCode::InvalidRequest, "transactional ID must not be empty"));
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! A listener's OAuth identity provider: its token validation rules and its signing keys, which are reloaded when they
 //! change.
 
-use auth::{BearerRules, BearerToken, KeySet, Mechanism, login_module};
+use auth::{BearerToken, BearerValidator, KeySet, Mechanism, parse_login_module};
 use config::NodeConfig;
 use network::{TlsClient, TlsSettings, fetch_from_provider};
 use parking_lot::Mutex;
@@ -14,17 +14,17 @@ use types::ConfigError;
 
 /// The minimum interval between key refreshes triggered by a token with an unknown key. Unauthenticated clients can
 /// send such tokens too.
-const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(60);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The rules and keys used to validate tokens.
 #[derive(Debug)]
 pub(super) struct OauthTokenValidator {
-    rules: BearerRules,
+    rules: BearerValidator,
     source: Source,
     /// The signing keys; `None` until an HTTPS provider has responded.
     keys: Mutex<Option<Arc<KeySet>>>,
     /// Set when a token failed validation, which may mean that a key is missing.
-    lacks_one: AtomicBool,
+    may_be_missing_key: AtomicBool,
 }
 
 /// The source of the signing keys.
@@ -33,7 +33,7 @@ enum Source {
     /// A file that another process updates, and its modification time when the keys were loaded.
     File(PathBuf, Mutex<Option<SystemTime>>),
     /// The provider's URL, with the refresh interval and the time of the last request.
-    Https { url: String, tls: Arc<TlsClient>, every: Duration, asked: Mutex<Option<Instant>> },
+    Https { url: String, tls: Arc<TlsClient>, refresh_interval: Duration, last_fetch: Mutex<Option<Instant>> },
 }
 
 impl OauthTokenValidator {
@@ -46,7 +46,7 @@ impl OauthTokenValidator {
             rules: rules(&value)?,
             source: source(&value)?,
             keys: Mutex::default(),
-            lacks_one: AtomicBool::default(),
+            may_be_missing_key: AtomicBool::default(),
         };
         // A missing file stays missing. An HTTPS provider may be slow or restarting, so only `refresh` contacts it.
         if matches!(provider.source, Source::File(..)) {
@@ -65,13 +65,14 @@ impl OauthTokenValidator {
     }
 
     /// Reloads the keys if that is due. Blocks until the provider responds or times out.
-    pub(super) fn refresh(&self) {
+    pub(super) fn refresh_keys(&self) {
         let is_due = match &self.source {
-            Source::File(path, changed) => changed_at(path) != *changed.lock(),
-            Source::Https { every, asked, .. } => {
-                let lacks_one = self.lacks_one.load(Ordering::Relaxed) || self.keys.lock().is_none();
-                let after = if lacks_one { ASKED_AGAIN_AFTER.min(*every) } else { *every };
-                asked.lock().is_none_or(|asked| asked.elapsed() >= after)
+            Source::File(path, changed) => modified_time(path) != *changed.lock(),
+            Source::Https { refresh_interval, last_fetch, .. } => {
+                let may_be_missing_key = self.may_be_missing_key.load(Ordering::Relaxed) || self.keys.lock().is_none();
+                let after =
+                    if may_be_missing_key { MIN_REFRESH_INTERVAL.min(*refresh_interval) } else { *refresh_interval };
+                last_fetch.lock().is_none_or(|last_fetch| last_fetch.elapsed() >= after)
             }
         };
         if !is_due {
@@ -84,23 +85,23 @@ impl OauthTokenValidator {
     }
 
     fn read(&self) -> Result<(), ConfigError> {
-        let wrong = |why: String| format!("sasl.oauthbearer.jwks.endpoint.url: {why}");
-        self.lacks_one.store(false, Ordering::Relaxed);
+        let config_error = |reason: String| format!("sasl.oauthbearer.jwks.endpoint.url: {reason}");
+        self.may_be_missing_key.store(false, Ordering::Relaxed);
         let text = match &self.source {
             Source::File(path, changed) => {
-                *changed.lock() = changed_at(path);
-                std::fs::read(path).map_err(|error| wrong(format!("{}: {error}", path.display())))?
+                *changed.lock() = modified_time(path);
+                std::fs::read(path).map_err(|error| config_error(format!("{}: {error}", path.display())))?
             }
-            Source::Https { url, tls, asked, .. } => {
-                *asked.lock() = Some(Instant::now());
-                tls.refresh();
+            Source::Https { url, tls, last_fetch, .. } => {
+                *last_fetch.lock() = Some(Instant::now());
+                tls.reload_if_changed();
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                let runtime = runtime.map_err(|error| wrong(error.to_string()))?;
+                let runtime = runtime.map_err(|error| config_error(error.to_string()))?;
                 let keys = runtime.block_on(fetch_from_provider(tls, url, None));
-                keys.map_err(|error| wrong(error.to_string()))?.to_vec()
+                keys.map_err(|error| config_error(error.to_string()))?.to_vec()
             }
         };
-        *self.keys.lock() = Some(Arc::new(KeySet::parse(&text).map_err(|error| wrong(error.into()))?));
+        *self.keys.lock() = Some(Arc::new(KeySet::parse(&text).map_err(|error| config_error(error.into()))?));
         Ok(())
     }
 
@@ -108,15 +109,15 @@ impl OauthTokenValidator {
         let keys = self.keys.lock().clone().ok_or("the OAuth provider's signing keys have not been loaded yet")?;
         let checked = self.rules.check(token, &keys, now_ms);
         if checked.is_err() {
-            self.lacks_one.store(true, Ordering::Relaxed);
+            self.may_be_missing_key.store(true, Ordering::Relaxed);
         }
         checked
     }
 }
 
-fn rules<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<BearerRules, ConfigError> {
+fn rules<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<BearerValidator, ConfigError> {
     let list = value("sasl.oauthbearer.expected.audience").unwrap_or_default();
-    let audiences: Vec<String> = config::words(list).map(str::to_owned).collect();
+    let audiences: Vec<String> = config::list_items(list).map(str::to_owned).collect();
     let issuer = value("sasl.oauthbearer.expected.issuer").map(str::to_owned);
     let allows = |name: &str| value(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
     // A provider signs tokens for many applications. Without an audience check, a token for another one would be
@@ -128,7 +129,7 @@ fn rules<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<BearerRules, Con
         return Err("OAUTHBEARER would take tokens of any issuer: set sasl.oauthbearer.expected.issuer, or sasl.oauthbearer.allow.unverified.issuer=true".into());
     }
     let skew = value("sasl.oauthbearer.clock.skew.seconds").and_then(|seconds| seconds.parse().ok());
-    Ok(BearerRules {
+    Ok(BearerValidator {
         audiences,
         issuer,
         clock_skew_seconds: skew.unwrap_or(30),
@@ -145,18 +146,18 @@ fn source<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<Source, ConfigE
         return Err("OAUTHBEARER needs its provider's keys: set sasl.oauthbearer.jwks.endpoint.url to https://HOST/PATH or file:///PATH".into());
     }
     // As in Kafka, the JAAS options configure the trust store. Without any, the default trusted roots are used.
-    let module = value("sasl.jaas.config").map(login_module).transpose();
-    let module = module.map_err(|why| format!("sasl.jaas.config: {why}"))?;
+    let module = value("sasl.jaas.config").map(parse_login_module).transpose();
+    let module = module.map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
     let settings = TlsSettings::read(&|name| Some(module.as_ref()?.option(name)?.to_owned()))?;
     let every = value("sasl.oauthbearer.jwks.endpoint.refresh.ms").and_then(|millis| millis.parse().ok());
     Ok(Source::Https {
         url: url.to_owned(),
         tls: Arc::new(TlsClient::new(settings)?),
-        every: Duration::from_millis(every.unwrap_or(3_600_000)),
-        asked: Mutex::default(),
+        refresh_interval: Duration::from_millis(every.unwrap_or(3_600_000)),
+        last_fetch: Mutex::default(),
     })
 }
 
-fn changed_at(path: &Path) -> Option<SystemTime> {
+fn modified_time(path: &Path) -> Option<SystemTime> {
     std::fs::metadata(path).ok()?.modified().ok()
 }

@@ -8,7 +8,7 @@
 //! The file is reopened for each write, so it can be rotated simply by renaming it.
 
 use crate::request::caller::Caller;
-use authorizer::{Operation, Resource, Verdict};
+use authorizer::{AuthorizationResult, Operation, Resource};
 use config::NodeConfig;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -23,40 +23,40 @@ use std::sync::Arc;
 use types::{Clock, ConfigError, Timestamp};
 
 /// The window within which identical entries are merged, in ms.
-const REPEATS_MS: i64 = 60_000;
+const DEDUP_WINDOW_MS: i64 = 60_000;
 /// The maximum number of distinct entries tracked for merging. Further entries are written every time.
-const REMEMBERED_MAX: usize = 20_000;
+const MAX_DEDUP_ENTRIES: usize = 20_000;
 /// The maximum bytes of lines buffered for writing.
-const WAITING_BYTES_MAX: usize = 4 << 20;
+const MAX_BUFFERED_BYTES: usize = 4 << 20;
 
 /// The audit log of a node.
 #[derive(Default)]
-pub struct Audit(Option<EnabledAuditLog>);
+pub struct AuditLog(Option<EnabledAuditLog>);
 
 struct EnabledAuditLog {
     path: PathBuf,
-    with_changes: bool,
-    with_reads: bool,
-    hashes: RandomState,
+    logs_changes: bool,
+    logs_reads: bool,
+    hasher: RandomState,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    waiting: Vec<u8>,
-    lost: u64,
-    remembered: HashMap<u64, RecentAuditLine>,
+    buffer: Vec<u8>,
+    dropped_lines: u64,
+    recent_lines: HashMap<u64, RecentAuditLine>,
 }
 
 /// A line that was written, and the number of repeats since.
 struct RecentAuditLine {
-    at: Timestamp,
+    written_at: Timestamp,
     line: Value,
-    repeats: u64,
+    repeat_count: u64,
 }
 
-impl Audit {
+impl AuditLog {
     /// Creates the audit log from the node's config.
     ///
     /// # Errors
@@ -71,9 +71,9 @@ impl Audit {
         let allowed = config.value("thalweg.audit.log.allowed").unwrap_or_default();
         let audit = EnabledAuditLog {
             path: PathBuf::from(path),
-            with_changes: allowed != "none",
-            with_reads: allowed == "all",
-            hashes: RandomState::new(),
+            logs_changes: allowed != "none",
+            logs_reads: allowed == "all",
+            hasher: RandomState::new(),
             clock: Arc::clone(clock),
             state: Mutex::default(),
         };
@@ -82,9 +82,15 @@ impl Audit {
     }
 
     /// Records an authorization decision.
-    pub(crate) fn tell(&self, caller: &Caller, operation: Operation, resource: Resource<'_>, verdict: &Verdict<'_>) {
-        let Some(on) = self.0.as_ref().filter(|on| on.wants(operation, verdict.is_allowed)) else { return };
-        on.tell(&Decision {
+    pub(crate) fn record(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+        resource: Resource<'_>,
+        result: &AuthorizationResult<'_>,
+    ) {
+        let Some(on) = self.0.as_ref().filter(|on| on.should_log(operation, result.is_allowed)) else { return };
+        on.record(&AuditEvent {
             principal: caller.principal(),
             host: caller.address(),
             client_id: caller.client_id(),
@@ -92,15 +98,15 @@ impl Audit {
             api: caller.key().name(),
             operation,
             resource,
-            is_allowed: verdict.is_allowed,
-            because: &verdict.because,
+            is_allowed: result.is_allowed,
+            decision_reason: &result.reason,
         });
     }
 
     /// Records a decision made outside of a Kafka request, such as by another service in this process.
-    pub fn tell_of(&self, decision: &Decision<'_>) {
-        if let Some(on) = self.0.as_ref().filter(|on| on.wants(decision.operation, decision.is_allowed)) {
-            on.tell(decision);
+    pub fn record_external(&self, decision: &AuditEvent<'_>) {
+        if let Some(on) = self.0.as_ref().filter(|on| on.should_log(decision.operation, decision.is_allowed)) {
+            on.record(decision);
         }
     }
 
@@ -114,7 +120,7 @@ impl Audit {
 }
 
 /// An authorization decision as recorded in the audit log.
-pub struct Decision<'a> {
+pub struct AuditEvent<'a> {
     /// The user.
     pub principal: authorizer::Principal<'a>,
     /// The client's IP address.
@@ -132,32 +138,34 @@ pub struct Decision<'a> {
     /// Whether the operation was allowed.
     pub is_allowed: bool,
     /// The reason for the decision.
-    pub because: &'a dyn fmt::Display,
+    pub decision_reason: &'a dyn fmt::Display,
 }
 
 impl EnabledAuditLog {
-    fn wants(&self, operation: Operation, is_allowed: bool) -> bool {
+    fn should_log(&self, operation: Operation, is_allowed: bool) -> bool {
         match operation {
             _ if !is_allowed => true,
-            Operation::Read | Operation::Write | Operation::Describe | Operation::DescribeConfigs => self.with_reads,
+            Operation::Read | Operation::Write | Operation::Describe | Operation::DescribeConfigs => self.logs_reads,
             // Treat these like reads, because broker heartbeats are routine.
-            Operation::ClusterAction => self.with_reads,
-            _ => self.with_changes,
+            Operation::ClusterAction => self.logs_reads,
+            _ => self.logs_changes,
         }
     }
 
-    fn tell(&self, decision: &Decision<'_>) {
-        let Decision { principal, host, client_id, listener, api, operation, resource, is_allowed, because } = decision;
-        let kind = (principal.kind, principal.name, host, api, operation, resource.kind, resource.name);
-        let kind = self.hashes.hash_one((kind, is_allowed));
+    fn record(&self, decision: &AuditEvent<'_>) {
+        let AuditEvent { principal, host, client_id, listener, api, operation, resource, is_allowed, decision_reason } =
+            decision;
+        let kind =
+            (principal.resource_type, principal.name, host, api, operation, resource.resource_type, resource.name);
+        let kind = self.hasher.hash_one((kind, is_allowed));
         let mut state = self.state.lock();
-        if let Some(known) = state.remembered.get_mut(&kind) {
-            known.repeats += 1;
+        if let Some(known) = state.recent_lines.get_mut(&kind) {
+            known.repeat_count += 1;
             return;
         }
-        let at = self.clock.wall();
+        let written_at = self.clock.wall();
         let line = json!({
-            "timestamp": at.0,
+            "timestamp": written_at.0,
             "principal": principal.to_string(),
             "host": host.to_string(),
             "client_id": client_id,
@@ -166,11 +174,11 @@ impl EnabledAuditLog {
             "operation": operation.name(),
             "resource": resource.to_string(),
             "allowed": is_allowed,
-            "because": because.to_string(),
+            "reason": decision_reason.to_string(),
         });
         state.add(&line);
-        if state.remembered.len() < REMEMBERED_MAX {
-            state.remembered.insert(kind, RecentAuditLine { at, line, repeats: 0 });
+        if state.recent_lines.len() < MAX_DEDUP_ENTRIES {
+            state.recent_lines.insert(kind, RecentAuditLine { written_at, line, repeat_count: 0 });
         }
     }
 
@@ -178,20 +186,20 @@ impl EnabledAuditLog {
         let now = self.clock.wall();
         let waiting = {
             let mut state = self.state.lock();
-            let is_over = |known: &RecentAuditLine| stops || now.millis_since(known.at) >= REPEATS_MS;
-            let over: Vec<_> = state.remembered.extract_if(|_, known| is_over(known)).collect();
-            for (_, mut known) in over {
-                if known.repeats > 0 {
+            let is_over = |known: &RecentAuditLine| stops || now.millis_since(known.written_at) >= DEDUP_WINDOW_MS;
+            let expired: Vec<_> = state.recent_lines.extract_if(|_, known| is_over(known)).collect();
+            for (_, mut known) in expired {
+                if known.repeat_count > 0 {
                     known.line["timestamp"] = now.0.into();
-                    known.line["repeats"] = known.repeats.into();
+                    known.line["repeats"] = known.repeat_count.into();
                     state.add(&known.line);
                 }
             }
-            if state.lost > 0 && state.waiting.is_empty() {
-                let lost = std::mem::take(&mut state.lost);
+            if state.dropped_lines > 0 && state.buffer.is_empty() {
+                let lost = std::mem::take(&mut state.dropped_lines);
                 state.add(&json!({ "timestamp": now.0, "lost_lines": lost }));
             }
-            std::mem::take(&mut state.waiting)
+            std::mem::take(&mut state.buffer)
         };
         if waiting.is_empty() {
             return;
@@ -199,8 +207,8 @@ impl EnabledAuditLog {
         if let Err(error) = self.write(&waiting) {
             tracing::error!(%error, path = %self.path.display(), "the audit log cannot be written; buffering its entries");
             let mut state = self.state.lock();
-            let since = std::mem::replace(&mut state.waiting, waiting);
-            state.waiting.extend(since);
+            let since = std::mem::replace(&mut state.buffer, waiting);
+            state.buffer.extend(since);
         }
     }
 
@@ -212,11 +220,11 @@ impl EnabledAuditLog {
 impl State {
     fn add(&mut self, line: &Value) {
         let line = line.to_string();
-        if self.waiting.len() + line.len() >= WAITING_BYTES_MAX {
-            self.lost += 1;
+        if self.buffer.len() + line.len() >= MAX_BUFFERED_BYTES {
+            self.dropped_lines += 1;
             return;
         }
-        self.waiting.extend_from_slice(line.as_bytes());
-        self.waiting.push(b'\n');
+        self.buffer.extend_from_slice(line.as_bytes());
+        self.buffer.push(b'\n');
     }
 }

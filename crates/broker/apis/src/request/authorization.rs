@@ -3,15 +3,15 @@
 //! The cluster's ACLs arrive with the metadata. A request that changes them gets its response once this node has
 //! applied the change.
 
-use crate::request::audit::{Audit, Decision};
+use crate::request::audit::{AuditEvent, AuditLog};
 use crate::request::caller::{Caller, Identity};
 use arc_swap::ArcSwap;
-use authorizer::{Acl, Action, Authorizer, Operation, Resource, ResourceType, SuperUsers, Verdict};
+use authorizer::{Acl, Action, AuthorizationResult, Authorizer, Operation, Resource, ResourceType, SuperUsers};
 use config::NodeConfig;
-use group_coordinator::Sight;
+use group_coordinator::TopicAuthorizer;
 use metadata::MetadataImage;
 use std::sync::Arc;
-use types::{Clock, ConfigError, Refusal, Uuid};
+use types::{ApiError, Clock, ConfigError, Uuid};
 
 /// The topic that stores SQL statements.
 const SQL_TOPIC: &str = "_thalweg_sql";
@@ -22,12 +22,12 @@ pub struct Authorization {
     /// The authorizer; `None` if every operation is allowed.
     authorizer: Option<AuthorizerState>,
     /// The audit log.
-    pub audit: Audit,
+    pub audit: AuditLog,
 }
 
 struct AuthorizerState {
     super_users: Arc<SuperUsers>,
-    everybody_if_no_acl: bool,
+    allow_everyone_if_no_acl: bool,
     current: ArcSwap<Authorizer>,
 }
 
@@ -39,40 +39,40 @@ impl Authorization {
     pub fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
         let authorizer = if config.has_authorizer {
             let super_users = Arc::new(SuperUsers::parse(config.value("super.users").unwrap_or_default())?);
-            let everybody_if_no_acl = config.value("allow.everyone.if.no.acl.found") == Some("true");
-            let current = Authorizer::new(Arc::clone(&super_users), everybody_if_no_acl, &[]);
-            Some(AuthorizerState { super_users, everybody_if_no_acl, current: ArcSwap::from_pointee(current) })
+            let allow_everyone_if_no_acl = config.value("allow.everyone.if.no.acl.found") == Some("true");
+            let current = Authorizer::new(Arc::clone(&super_users), allow_everyone_if_no_acl, &[]);
+            Some(AuthorizerState { super_users, allow_everyone_if_no_acl, current: ArcSwap::from_pointee(current) })
         } else {
             None
         };
-        Ok(Self { authorizer, audit: Audit::new(config, clock)? })
+        Ok(Self { authorizer, audit: AuditLog::new(config, clock)? })
     }
 
     /// Applies the cluster's current ACLs.
-    pub fn publish(&self, image: &MetadataImage) {
-        let Some(kept) = &self.authorizer else { return };
+    pub fn on_metadata_update(&self, image: &MetadataImage) {
+        let Some(state) = &self.authorizer else { return };
         let acls = image.acls().filter_map(|r| {
             let codes = [r.resource_type, r.pattern_type, r.operation, r.permission_type];
             Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host).map(Arc::new)
         });
         let acls: Vec<Arc<Acl>> = acls.collect();
-        let next = Authorizer::new(Arc::clone(&kept.super_users), kept.everybody_if_no_acl, &acls);
-        kept.current.store(Arc::new(next));
+        let next = Authorizer::new(Arc::clone(&state.super_users), state.allow_everyone_if_no_acl, &acls);
+        state.current.store(Arc::new(next));
     }
 
     /// Returns whether `action` is allowed.
     pub fn allow(&self, action: &Action<'_>) -> bool {
-        self.authorizer.as_ref().is_none_or(|kept| verdict(&kept.current.load(), action).is_allowed)
+        self.authorizer.as_ref().is_none_or(|state| authorize_action(&state.current.load(), action).is_allowed)
     }
 
     /// Authorizes work that the broker does for a user outside of a request, and records it in the audit log as `api`.
     pub fn authorize_deferred(&self, api: &str, action: &Action<'_>) -> bool {
-        let Some(kept) = &self.authorizer else { return true };
-        let current = kept.current.load();
-        let Verdict { is_allowed, because } = verdict(&current, action);
+        let Some(state) = &self.authorizer else { return true };
+        let current = state.current.load();
+        let AuthorizationResult { is_allowed, reason: decision_reason } = authorize_action(&current, action);
         let Action { principal, host, operation, resource } = *action;
-        let (client_id, listener, because) = ("", "", &because);
-        self.audit.tell_of(&Decision {
+        let (client_id, listener, decision_reason) = ("", "", &decision_reason);
+        self.audit.record_external(&AuditEvent {
             principal,
             host,
             client_id,
@@ -81,110 +81,112 @@ impl Authorization {
             operation,
             resource,
             is_allowed,
-            because,
+            decision_reason,
         });
         is_allowed
     }
 
-    fn may_know(&self, identity: &Identity, topic: &str) -> bool {
-        let (principal, host) = (identity.principal.borrowed(), identity.address);
+    fn can_describe_topic(&self, identity: &Identity, topic: &str) -> bool {
+        let (principal, host) = (identity.principal.as_borrowed(), identity.address);
         self.allow(&Action { principal, host, operation: Operation::Describe, resource: Resource::topic(topic) })
     }
 }
 
 impl Caller {
     /// Returns whether an authorizer is configured, so that operations can be denied.
-    pub(crate) fn is_judged(&self) -> bool {
-        self.rights().authorizer.is_some()
+    pub(crate) fn has_authorizer(&self) -> bool {
+        self.authorization().authorizer.is_some()
     }
 
     /// Checks that the caller may perform `operation` on `resource`, and records the decision in the audit log.
     ///
     /// # Errors
     /// Returns the authorization error for the resource type. It is the same whether or not the resource exists (S39).
-    pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Refusal> {
-        let Some(kept) = &self.rights().authorizer else { return Ok(()) };
-        let current = kept.current.load();
-        let verdict = decide(&current, self, operation, resource);
-        self.rights().audit.tell(self, operation, resource, &verdict);
-        if verdict.is_allowed { Ok(()) } else { Err(denied(self, operation, resource)) }
+    pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ApiError> {
+        let Some(state) = &self.authorization().authorizer else { return Ok(()) };
+        let current = state.current.load();
+        let result = authorize_caller(&current, self, operation, resource);
+        self.authorization().audit.record(self, operation, resource, &result);
+        if result.is_allowed { Ok(()) } else { Err(authorization_error(self, operation, resource)) }
     }
 
     /// Checks like [`Caller::check`] for a topic identified by ID. An unknown ID passes, and is left for the handler to
     /// report.
-    pub(crate) fn check_topic_id(&self, operation: Operation, image: &MetadataImage, id: Uuid) -> Result<(), Refusal> {
+    pub(crate) fn check_topic_id(&self, operation: Operation, image: &MetadataImage, id: Uuid) -> Result<(), ApiError> {
         match image.topics().by_id(id) {
-            Some(topic) if self.is_judged() => self.check(operation, Resource::topic(topic.name())),
+            Some(topic) if self.has_authorizer() => self.check(operation, Resource::topic(topic.name())),
             _ => Ok(()),
         }
     }
 
     /// Returns whether the caller may see a resource that it did not request by name. Listings omit the rest. Denials
     /// are not recorded in the audit log.
-    pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        let Some(kept) = &self.rights().authorizer else { return true };
-        decide(&kept.current.load(), self, operation, resource).is_allowed
+    pub(crate) fn is_authorized(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        let Some(state) = &self.authorization().authorizer else { return true };
+        authorize_caller(&state.current.load(), self, operation, resource).is_allowed
     }
 
     /// Returns whether the caller may describe a topic.
-    pub(crate) fn may_describe(&self, topic: &str) -> bool {
-        self.may(Operation::Describe, Resource::topic(topic))
+    pub(crate) fn can_describe(&self, topic: &str) -> bool {
+        self.is_authorized(Operation::Describe, Resource::topic(topic))
     }
 
     /// Returns whether the caller may perform `operation` on at least one resource of a type (KIP-679).
-    pub(crate) fn may_any(&self, operation: Operation, kind: ResourceType) -> bool {
-        let Some(kept) = &self.rights().authorizer else { return true };
-        kept.current.load().allows_any(self.principal(), self.address(), operation, kind)
+    pub(crate) fn is_authorized_for_any(&self, operation: Operation, kind: ResourceType) -> bool {
+        let Some(state) = &self.authorization().authorizer else { return true };
+        state.current.load().allows_any(self.principal(), self.address(), operation, kind)
     }
 
     /// Returns a filter for the topics that the caller may describe, for use after the request. `None` means all
     /// topics.
-    pub(crate) fn sight(&self) -> Option<Sight> {
-        self.is_judged().then(|| {
-            let (rights, identity) = (Arc::clone(self.rights()), Arc::clone(self.identity()));
-            Sight(Arc::new(move |topic| rights.may_know(&identity, topic)))
+    pub(crate) fn topic_filter(&self) -> Option<TopicAuthorizer> {
+        self.has_authorizer().then(|| {
+            let (authorization, identity) = (Arc::clone(self.authorization()), Arc::clone(self.identity()));
+            TopicAuthorizer(Arc::new(move |topic| authorization.can_describe_topic(&identity, topic)))
         })
     }
 
     /// Returns the caller's authorized operations on a resource, as a bit set of operation codes (KIP-430).
     pub(crate) fn operations(&self, resource: Resource<'_>) -> i32 {
-        match &self.rights().authorizer {
-            Some(kept) => kept.current.load().operations(self.principal(), self.address(), resource),
-            None => resource.kind.operations().iter().fold(0, |bits, operation| bits | (1 << operation.code())),
+        match &self.authorization().authorizer {
+            Some(state) => state.current.load().operations(self.principal(), self.address(), resource),
+            None => {
+                resource.resource_type.operations().iter().fold(0, |bits, operation| bits | (1 << operation.code()))
+            }
         }
     }
 
     /// Returns the caller's authorized operations on the cluster. As in Kafka, there are none if it may not describe
     /// the cluster.
     pub(crate) fn cluster_operations(&self) -> i32 {
-        if self.may(Operation::Describe, Resource::CLUSTER) { self.operations(Resource::CLUSTER) } else { 0 }
+        if self.is_authorized(Operation::Describe, Resource::CLUSTER) { self.operations(Resource::CLUSTER) } else { 0 }
     }
 }
 
-fn decide<'a>(
+fn authorize_caller<'a>(
     authorizer: &'a Authorizer,
     caller: &'a Caller,
     operation: Operation,
     resource: Resource<'a>,
-) -> Verdict<'a> {
-    verdict(authorizer, &Action { principal: caller.principal(), host: caller.address(), operation, resource })
+) -> AuthorizationResult<'a> {
+    authorize_action(authorizer, &Action { principal: caller.principal(), host: caller.address(), operation, resource })
 }
 
-fn verdict<'a>(authorizer: &'a Authorizer, action: &Action<'a>) -> Verdict<'a> {
-    let verdict = authorizer.decide(action);
+fn authorize_action<'a>(authorizer: &'a Authorizer, action: &Action<'a>) -> AuthorizationResult<'a> {
+    let result = authorizer.authorize(action);
     // Records of this topic name the user that a persistent query runs as, so a writer could act as any user.
-    if verdict.is_allowed && action.operation == Operation::Write && action.resource == Resource::topic(SQL_TOPIC) {
-        return authorizer.decide(&Action {
+    if result.is_allowed && action.operation == Operation::Write && action.resource == Resource::topic(SQL_TOPIC) {
+        return authorizer.authorize(&Action {
             operation: Operation::ClusterAction,
             resource: Resource::CLUSTER,
             ..*action
         });
     }
-    verdict
+    result
 }
 
-fn denied(caller: &Caller, operation: Operation, resource: Resource<'_>) -> Refusal {
-    let name = telemetry::shown(resource.name);
-    let why = format!("{} is not authorized to {operation} {}:{name}", caller.principal(), resource.kind);
-    Refusal::new(resource.kind.denied(), why)
+fn authorization_error(caller: &Caller, operation: Operation, resource: Resource<'_>) -> ApiError {
+    let name = telemetry::sanitize(resource.name);
+    let reason = format!("{} is not authorized to {operation} {}:{name}", caller.principal(), resource.resource_type);
+    ApiError::new(resource.resource_type.denied_error_code(), reason)
 }

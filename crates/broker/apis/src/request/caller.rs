@@ -3,9 +3,9 @@
 //! The identity comes from the connection. A request that another broker forwards in an Envelope (KIP-590) has the
 //! identity given in the envelope.
 
-use crate::request::answer::ReplyTo;
 use crate::request::authorization::Authorization;
-use crate::request::session::LoopShared;
+use crate::request::reply_to::ReplyTo;
+use crate::request::session::EventLoopState;
 use coordinator_core::{Now, PendingRequestId};
 use group_coordinator::RequestContext;
 use network::{FileRange, OutgoingResponse, ProtocolError, Reply, TimerPool};
@@ -23,34 +23,35 @@ use std::sync::Arc;
 /// A principal as used in ACLs and quotas, such as `User:alice`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
-    kind: Cow<'static, str>,
+    principal_type: Cow<'static, str>,
     name: Cow<'static, str>,
 }
 
 impl Principal {
     pub(crate) fn new(kind: String, name: String) -> Self {
-        Self { kind: Cow::Owned(kind), name: Cow::Owned(name) }
+        Self { principal_type: Cow::Owned(kind), name: Cow::Owned(name) }
     }
 
     /// Kafka's name for all clients of a listener without authentication.
-    pub(crate) const ANONYMOUS: Principal = Principal { kind: Cow::Borrowed("User"), name: Cow::Borrowed("ANONYMOUS") };
+    pub(crate) const ANONYMOUS: Principal =
+        Principal { principal_type: Cow::Borrowed("User"), name: Cow::Borrowed("ANONYMOUS") };
 }
 
 impl Principal {
     /// Returns the borrowed form used by the authorizer and by quotas.
-    pub(crate) fn borrowed(&self) -> authorizer::Principal<'_> {
-        authorizer::Principal { kind: &self.kind, name: &self.name }
+    pub(crate) fn as_borrowed(&self) -> authorizer::Principal<'_> {
+        authorizer::Principal { resource_type: &self.principal_type, name: &self.name }
     }
 
     /// Creates the principal of an authenticated user.
     pub fn user(name: String) -> Principal {
-        Principal { kind: Cow::Borrowed("User"), name: Cow::Owned(name) }
+        Principal { principal_type: Cow::Borrowed("User"), name: Cow::Owned(name) }
     }
 }
 
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.kind, self.name)
+        write!(f, "{}:{}", self.principal_type, self.name)
     }
 }
 
@@ -63,14 +64,14 @@ pub(crate) enum AuthenticationMethod {
     /// A delegation token, which another user may have created on the client's behalf.
     Token,
     /// The user's own credentials: a password, a certificate or an identity provider.
-    Own,
+    UserCredentials,
 }
 
 /// The part of a caller that stays the same from one request of a connection to the next.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub principal: Principal,
-    pub(crate) proof: AuthenticationMethod,
+    pub(crate) auth_method: AuthenticationMethod,
     /// The `client.id`; empty if the client sends none.
     pub client_id: String,
     /// The client's address in the format Kafka uses for group members, such as `/127.0.0.1`.
@@ -87,41 +88,41 @@ pub struct Identity {
 #[derive(Clone, Debug)]
 pub struct Caller {
     identity: Arc<Identity>,
-    to: ReplyTo,
-    of_loop: Rc<LoopShared>,
+    reply_to: ReplyTo,
+    loop_shared: Rc<EventLoopState>,
     is_node: bool,
-    is_followed: bool,
+    has_next_request: bool,
 }
 
 impl Caller {
-    pub(crate) fn new(identity: Arc<Identity>, to: ReplyTo, of_loop: Rc<LoopShared>) -> Self {
-        Self { identity, to, of_loop, is_node: false, is_followed: false }
+    pub(crate) fn new(identity: Arc<Identity>, reply_to: ReplyTo, loop_shared: Rc<EventLoopState>) -> Self {
+        Self { identity, reply_to, loop_shared, is_node: false, has_next_request: false }
     }
 
     /// Records whether the connection's next request has started to arrive.
-    pub(crate) fn followed(self, is_followed: bool) -> Caller {
-        Caller { is_followed, ..self }
+    pub(crate) fn with_next_request(self, has_next_request: bool) -> Caller {
+        Caller { has_next_request, ..self }
     }
 
-    /// See [`network::ConnContext::is_followed`].
-    pub fn is_followed(&self) -> bool {
-        self.is_followed
+    /// See [`network::ConnContext::has_next_request`].
+    pub fn has_next_request(&self) -> bool {
+        self.has_next_request
     }
 
     /// Records a produce to `partition` and predicts whether the next request produces to it too.
-    pub(crate) fn expects_more_for(&self, partition: &Arc<Partition>) -> bool {
-        self.of_loop.produces_again(partition) && self.is_followed
+    pub(crate) fn predicts_repeat_produce(&self, partition: &Arc<Partition>) -> bool {
+        self.loop_shared.track_repeat_produce(partition) && self.has_next_request
     }
 
     /// Returns a caller that represents the node itself, for work that this request triggers but that is not done on
     /// the client's behalf.
-    pub(crate) fn of_node(&self) -> Caller {
+    pub(crate) fn as_internal(&self) -> Caller {
         Caller { is_node: true, ..self.clone() }
     }
 
     /// Returns the caller for a request embedded in this one.
-    pub(crate) fn instead(&self, identity: Identity, to: ReplyTo) -> Caller {
-        Caller::new(Arc::new(identity), to, Rc::clone(&self.of_loop))
+    pub(crate) fn for_embedded_request(&self, identity: Identity, to: ReplyTo) -> Caller {
+        Caller::new(Arc::new(identity), to, Rc::clone(&self.loop_shared))
     }
 
     /// Returns whether the caller is the node itself rather than a client.
@@ -135,7 +136,7 @@ impl Caller {
 
     /// Returns the principal that ACLs and quotas apply to.
     pub fn principal(&self) -> authorizer::Principal<'_> {
-        self.identity.principal.borrowed()
+        self.identity.principal.as_borrowed()
     }
 
     /// Returns the client's IP address.
@@ -158,27 +159,27 @@ impl Caller {
 
     /// Returns the request's API key.
     pub fn key(&self) -> ApiKey {
-        self.to.key
+        self.reply_to.key
     }
 
     /// Returns the API version of the request and its response.
     pub(crate) fn version(&self) -> i16 {
-        self.to.version
+        self.reply_to.version
     }
 
     /// Returns the request context for a group coordinator shard.
-    pub(crate) fn in_group(&self, now: Now, ticket: PendingRequestId) -> RequestContext<'_> {
+    pub(crate) fn group_request_context(&self, now: Now, request_id: PendingRequestId) -> RequestContext<'_> {
         let Identity { client_id, host, .. } = &*self.identity;
-        RequestContext { now, ticket, version: self.version(), client_id, client_host: host }
+        RequestContext { now, request_id, version: self.version(), client_id, client_host: host }
     }
 
     /// Encodes `response` as an immediate reply.
-    pub fn now(&self, response: &impl Response) -> Reply {
-        self.to.now(response)
+    pub fn reply_now(&self, response: &impl Response) -> Reply {
+        self.reply_to.reply_now(response)
     }
 
     /// Encodes the response to a delayed request. `None` closes the connection.
-    pub(crate) fn later(&self, response: &impl Response) -> Option<OutgoingResponse> {
+    pub(crate) fn encode_delayed(&self, response: &impl Response) -> Option<OutgoingResponse> {
         let encoded = self.encode(response, Vec::new());
         encoded.inspect_err(|reason| tracing::error!(%reason, caller = %self, "failed to encode a response")).ok()
     }
@@ -189,25 +190,25 @@ impl Caller {
         response: &impl Response,
         files: Vec<FileRange>,
     ) -> Result<OutgoingResponse, ProtocolError> {
-        self.to.encode(response, files)
+        self.reply_to.encode(response, files)
     }
 
     /// Returns an error response for the entire `request`.
-    pub(crate) fn refuse<R: Request>(&self, request: &R, refusal: &types::Refusal) -> Reply
+    pub(crate) fn reply_error<R: Request>(&self, request: &R, error: &types::ApiError) -> Reply
     where
         R::Response<'static>: Response,
     {
-        self.now(&request.refused(self.version(), refusal))
+        self.reply_now(&request.error_response(self.version(), error))
     }
 
     /// Returns the event loop's scratch buffers for record validation.
     pub(crate) fn scratch(&self) -> RefMut<'_, Scratch> {
-        self.of_loop.scratch()
+        self.loop_shared.scratch()
     }
 
     /// Returns the authorizer used by [`Caller::check`] and related methods.
-    pub fn rights(&self) -> &Arc<Authorization> {
-        self.of_loop.rights()
+    pub fn authorization(&self) -> &Arc<Authorization> {
+        self.loop_shared.authorization()
     }
 
     /// Returns the caller's identity, which outlives the request.
@@ -217,14 +218,14 @@ impl Caller {
 
     /// Returns the event loop's timers for delayed requests.
     pub(crate) fn timers(&self) -> &TimerPool {
-        self.of_loop.timers()
+        self.loop_shared.timers()
     }
 }
 
 impl Caller {
     /// Returns the node's client quotas.
     pub(crate) fn throttle(&self) -> &crate::request::throttle::Throttle {
-        &self.of_loop.throttle
+        &self.loop_shared.throttle
     }
 }
 
@@ -233,6 +234,6 @@ impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Identity { principal, client_id, host, .. } = &*self.identity;
         let client = if client_id.is_empty() { "a client" } else { client_id };
-        write!(f, "{principal} ({} at {})", telemetry::shown(client), host.trim_start_matches('/'))
+        write!(f, "{principal} ({} at {})", telemetry::sanitize(client), host.trim_start_matches('/'))
     }
 }

@@ -6,14 +6,14 @@ use std::fmt::Debug;
 use std::pin::Pin;
 
 /// A record validator. Returns the reason to reject a record, or `None` if it references a schema of its topic.
-pub type Judge = Box<dyn FnMut(&RecordView<'_>) -> Option<String>>;
+pub type RecordValidator = Box<dyn FnMut(&RecordView<'_>) -> Option<String>>;
 
 /// This node's view of the schemas in the cluster's schema registry.
 pub trait RecordSchemas: Debug + Send + Sync {
     /// Returns a validator for the records of one batch. `parts` specifies whether keys and values, respectively, must
     /// reference a schema.
-    fn judge(&self, topic: &str, parts: (bool, bool)) -> Judge;
+    fn record_validator(&self, topic: &str, parts: (bool, bool)) -> RecordValidator;
 
     /// Loads all schemas registered so far. Fails with an error message if they cannot be read.
-    fn catch_up(&self) -> Pin<Box<dyn Future<Output = Result<(), String>>>>;
+    fn refresh(&self) -> Pin<Box<dyn Future<Output = Result<(), String>>>>;
 }

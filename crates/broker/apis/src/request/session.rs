@@ -1,9 +1,9 @@
 //! Per-connection state, and the state shared by all connections of an event loop.
 
-use crate::request::answer::ReplyTo;
 use crate::request::authorization::Authorization;
 use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal};
-use crate::request::login::SaslSessionState;
+use crate::request::reply_to::ReplyTo;
+use crate::request::sasl_state::SaslSessionState;
 use crate::request::throttle::Throttle;
 use coordinator_runtime::Coordinators;
 use network::{ProtocolError, TimerPool};
@@ -18,35 +18,35 @@ use std::sync::Arc;
 use types::Monotonic;
 
 /// State shared by the connections of one event loop.
-pub struct LoopShared {
+pub struct EventLoopState {
     scratch: RefCell<Scratch>,
     timers: TimerPool,
-    rights: Arc<Authorization>,
+    authorization: Arc<Authorization>,
     pub(super) throttle: Arc<Throttle>,
     /// The memory address of the partition last produced to. Used only for comparison.
-    last_produced: Cell<usize>,
+    last_produced_partition: Cell<usize>,
 }
 
-impl fmt::Debug for LoopShared {
+impl fmt::Debug for EventLoopState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LoopShared").finish_non_exhaustive()
     }
 }
 
-impl LoopShared {
-    pub(crate) fn new(rights: Arc<Authorization>, throttle: Arc<Throttle>) -> Self {
+impl EventLoopState {
+    pub(crate) fn new(authorization: Arc<Authorization>, throttle: Arc<Throttle>) -> Self {
         Self {
             scratch: RefCell::default(),
             timers: TimerPool::default(),
-            rights,
+            authorization,
             throttle,
-            last_produced: Cell::new(0),
+            last_produced_partition: Cell::new(0),
         }
     }
 
     /// Returns the authorizer for all callers.
-    pub fn rights(&self) -> &Arc<Authorization> {
-        &self.rights
+    pub fn authorization(&self) -> &Arc<Authorization> {
+        &self.authorization
     }
 
     /// Returns the event loop's scratch buffers for record validation.
@@ -55,9 +55,9 @@ impl LoopShared {
     }
 
     /// Records a produce to `partition` and returns whether the event loop's previous produce went to it too.
-    pub(crate) fn produces_again(&self, partition: &Arc<Partition>) -> bool {
+    pub(crate) fn track_repeat_produce(&self, partition: &Arc<Partition>) -> bool {
         let address = Arc::as_ptr(partition).addr();
-        self.last_produced.replace(address) == address
+        self.last_produced_partition.replace(address) == address
     }
 
     /// Returns the event loop's timers for delayed requests.
@@ -71,12 +71,12 @@ impl LoopShared {
 pub struct Session {
     identity: Arc<Identity>,
     /// The SASL state, if the listener requires authentication.
-    login: Option<Box<SaslSessionState>>,
+    sasl: Option<Box<SaslSessionState>>,
     /// The reason to reject every request: the client certificate maps to no principal.
-    refusal: Option<Box<str>>,
+    rejection_reason: Option<Box<str>>,
     /// The share group members that fetch on this connection.
-    shares: Option<Box<coordinator_runtime::shares::Connection>>,
-    of_loop: Rc<LoopShared>,
+    share_members: Option<Box<coordinator_runtime::share_partitions::Connection>>,
+    loop_shared: Rc<EventLoopState>,
 }
 
 impl Session {
@@ -84,68 +84,72 @@ impl Session {
         listener: Arc<str>,
         is_controller_listener: bool,
         remote: IpAddr,
-        of_loop: Rc<LoopShared>,
+        loop_shared: Rc<EventLoopState>,
     ) -> Self {
         let identity = Identity {
             principal: Principal::ANONYMOUS,
-            proof: AuthenticationMethod::None,
+            auth_method: AuthenticationMethod::None,
             client_id: String::new(),
             host: format!("/{remote}"),
             address: remote.to_canonical(),
             listener,
             is_controller_listener,
         };
-        Self { identity: Arc::new(identity), login: None, refusal: None, shares: None, of_loop }
+        Self { identity: Arc::new(identity), sasl: None, rejection_reason: None, share_members: None, loop_shared }
     }
 
     /// Requires authentication before any other request is served.
-    pub(crate) fn require_login(&mut self) {
-        self.login = Some(Box::default());
+    pub(crate) fn require_authentication(&mut self) {
+        self.sasl = Some(Box::default());
     }
 
     /// Returns the SASL state, if the listener requires authentication.
-    pub(crate) fn login(&mut self) -> Option<&mut SaslSessionState> {
-        self.login.as_deref_mut()
+    pub(crate) fn sasl(&mut self) -> Option<&mut SaslSessionState> {
+        self.sasl.as_deref_mut()
     }
 
     /// Rejects all requests with the given reason.
-    pub(crate) fn refuse(&mut self, why: String) {
-        self.refusal = Some(why.into_boxed_str());
+    pub(crate) fn reject_all(&mut self, reason: String) {
+        self.rejection_reason = Some(reason.into_boxed_str());
     }
 
     /// Attributes all further requests on the connection to `principal`.
-    pub(crate) fn become_user(&mut self, principal: Principal, proof: AuthenticationMethod) {
+    pub(crate) fn set_principal(&mut self, principal: Principal, auth_method: AuthenticationMethod) {
         let identity = Arc::make_mut(&mut self.identity);
-        (identity.principal, identity.proof) = (principal, proof);
+        (identity.principal, identity.auth_method) = (principal, auth_method);
     }
 
     /// Authorizes all further requests as `principal` at `address`. Such a connection cannot create delegation tokens.
-    pub(crate) fn act_for(&mut self, principal: Principal, address: IpAddr) {
-        self.become_user(principal, AuthenticationMethod::Token);
+    pub(crate) fn impersonate(&mut self, principal: Principal, address: IpAddr) {
+        self.set_principal(principal, AuthenticationMethod::Token);
         let identity = Arc::make_mut(&mut self.identity);
         (identity.address, identity.host) = (address.to_canonical(), format!("/{}", address.to_canonical()));
     }
 
     /// Returns whether the connection still has to authenticate.
-    pub(crate) fn is_stranger(&self) -> bool {
-        self.login.as_ref().is_some_and(|login| !login.is_done())
+    pub(crate) fn needs_authentication(&self) -> bool {
+        self.sasl.as_ref().is_some_and(|login| !login.is_authenticated())
     }
 
     /// Checks whether a request may be served now.
     ///
     /// # Errors
     /// Returns the reason to close the connection instead.
-    pub(crate) fn admit(&self, key: ApiKey, now: Monotonic) -> Result<(), ProtocolError> {
-        match (&self.refusal, &self.login) {
-            (Some(why), _) => Err(why.to_string().into()),
-            (None, Some(login)) => login.admit(key, now),
+    pub(crate) fn check_request_allowed(&self, key: ApiKey, now: Monotonic) -> Result<(), ProtocolError> {
+        match (&self.rejection_reason, &self.sasl) {
+            (Some(reason), _) => Err(reason.to_string().into()),
+            (None, Some(login)) => login.check_request_allowed(key, now),
             (None, None) => Ok(()),
         }
     }
 
     /// Returns the share group members that fetch on this connection.
-    pub fn shares(&mut self, coordinators: &Arc<Coordinators>) -> &mut coordinator_runtime::shares::Connection {
-        self.shares.get_or_insert_with(|| Box::new(coordinator_runtime::shares::Connection::new(coordinators)))
+    pub fn share_members(
+        &mut self,
+        coordinators: &Arc<Coordinators>,
+    ) -> &mut coordinator_runtime::share_partitions::Connection {
+        self.share_members
+            .get_or_insert_with(|| Box::new(coordinator_runtime::share_partitions::Connection::new(coordinators)))
     }
 
     /// Returns whether the connection was accepted by a controller listener.
@@ -165,7 +169,7 @@ impl Session {
         if self.identity.client_id != client_id {
             client_id.clone_into(&mut Arc::make_mut(&mut self.identity).client_id);
         }
-        Caller::new(Arc::clone(&self.identity), to, Rc::clone(&self.of_loop))
+        Caller::new(Arc::clone(&self.identity), to, Rc::clone(&self.loop_shared))
     }
 }
 
@@ -175,8 +179,8 @@ mod tests {
     use super::Session;
     use crate::Arc;
     use crate::Throttle;
-    use crate::request::answer::ReplyTo;
-    use crate::request::session::LoopShared;
+    use crate::request::reply_to::ReplyTo;
+    use crate::request::session::EventLoopState;
     use std::rc::Rc;
 
     #[test]
@@ -184,7 +188,7 @@ mod tests {
         let to = ReplyTo { key: ApiKey::Fetch, version: 11, correlation_id: 7 };
         let file = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\nlog.dirs=/d\n";
         let config = config::NodeConfig::from_properties(&config::Properties::parse(file)).expect("valid").config;
-        let shared = LoopShared::new(Arc::default(), Arc::new(Throttle::new(&config)));
+        let shared = EventLoopState::new(Arc::default(), Arc::new(Throttle::new(&config)));
         let mut session = Session::new("PLAINTEXT".into(), false, [127, 0, 0, 1].into(), Rc::new(shared));
         let (first, second) = (session.caller(Some("one"), to), session.caller(None, to));
         assert_eq!(first.to_string(), "User:ANONYMOUS (one at 127.0.0.1)");

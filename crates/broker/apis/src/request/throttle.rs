@@ -8,7 +8,7 @@ use crate::Broker;
 use crate::request::caller::{Caller, Identity};
 use config::NodeConfig;
 use metadata::MetadataImage;
-use network::{Mute, OutgoingResponse, Reply};
+use network::{ConnectionThrottle, OutgoingResponse, Reply};
 use node_context::quota_window;
 use parking_lot::Mutex;
 use protocol::ApiKey;
@@ -17,16 +17,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use types::{ErrorCode, Monotonic, Refusal};
+use types::{ApiError, ErrorCode, Monotonic};
 
 /// The APIs whose partitions count against `controller_mutation_rate`, each with the first version whose clients handle
 /// a quota error (KIP-599). Older versions are only throttled afterward.
-const MUTATIONS: [(ApiKey, i16); 3] =
+const CONTROLLER_MUTATION_APIS: [(ApiKey, i16); 3] =
     [(ApiKey::CreateTopics, 6), (ApiKey::DeleteTopics, 5), (ApiKey::CreatePartitions, 3)];
 
 /// Client quotas and their usage on this node.
 pub struct Throttle {
-    is_on: AtomicBool,
+    is_enabled: AtomicBool,
     meters: Mutex<QuotaMeters>,
 }
 
@@ -34,7 +34,7 @@ pub struct Throttle {
 pub fn table(image: &MetadataImage) -> Table {
     let mut table = Table::default();
     for entity in image.quota_entities() {
-        let parts = entity.iter().map(|(kind, name)| Some((EntityKind::named(kind)?, name.clone())));
+        let parts = entity.iter().map(|(kind, name)| Some((EntityKind::from_name(kind)?, name.clone())));
         // An entity type known only to another version matches no client here.
         let Some(parts) = parts.collect::<Option<Entity>>() else { continue };
         image.quotas_of(entity).for_each(|(name, value)| table.set(&parts, name, value));
@@ -46,28 +46,28 @@ impl Throttle {
     /// Creates a throttle with no quotas.
     pub fn new(config: &NodeConfig) -> Self {
         let meters = QuotaMeters::new(quota_window(config, ""), quota_window(config, "controller."));
-        Self { is_on: AtomicBool::new(false), meters: Mutex::new(meters) }
+        Self { is_enabled: AtomicBool::new(false), meters: Mutex::new(meters) }
     }
 
     /// Applies the quotas in `image`.
-    pub fn publish(&self, image: &MetadataImage) {
-        self.is_on.store(image.quota_entities().next().is_some(), Ordering::Release);
+    pub fn on_metadata_update(&self, image: &MetadataImage) {
+        self.is_enabled.store(image.quota_entities().next().is_some(), Ordering::Release);
         self.meters.lock().set_table(table(image));
     }
 
     /// Returns whether any quota is configured.
-    pub(crate) fn is_on(&self) -> bool {
-        self.is_on.load(Ordering::Acquire)
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Acquire)
     }
 
     /// Returns the maximum record bytes for one response to a consumer: one second of its quota. More would throttle
     /// the consumer for several seconds after each response.
-    pub(crate) fn answer_bytes_max(&self, caller: &Caller) -> usize {
-        if !self.is_on() {
+    pub(crate) fn max_response_bytes(&self, caller: &Caller) -> usize {
+        if !self.is_enabled() {
             return usize::MAX;
         }
         let (user, client_id) = (caller.principal().name, caller.client_id());
-        let each_second = self.meters.lock().each_second(Quota::ConsumerByteRate, user, client_id);
+        let each_second = self.meters.lock().quota_per_second(Quota::ConsumerByteRate, user, client_id);
         each_second.map_or(usize::MAX, |bytes| bytes as usize)
     }
 
@@ -76,19 +76,19 @@ impl Throttle {
     ///
     /// # Errors
     /// Returns THROTTLING_QUOTA_EXCEEDED, and charges nothing, if earlier mutations have exhausted the quota.
-    pub(crate) fn spend(&self, caller: &Caller, now: Monotonic, partitions: usize) -> Result<(), Refusal> {
-        if !self.is_on() || caller.is_node() {
+    pub(crate) fn charge_mutations(&self, caller: &Caller, now: Monotonic, partitions: usize) -> Result<(), ApiError> {
+        if !self.is_enabled() || caller.is_node() {
             return Ok(());
         }
         let (user, client_id) = (caller.principal().name, caller.client_id());
         let mut meters = self.meters.lock();
-        let wait = meters.mutation_debt(now, user, client_id);
+        let wait = meters.mutation_throttle_time(now, user, client_id);
         let knows = |(key, since): &(ApiKey, i16)| *key == caller.key() && caller.version() >= *since;
-        if !wait.is_zero() && MUTATIONS.iter().any(knows) {
-            let why = format!("controller_mutation_rate quota exceeded; throttled for {} ms", wait.as_millis());
-            return Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, why));
+        if !wait.is_zero() && CONTROLLER_MUTATION_APIS.iter().any(knows) {
+            let reason = format!("controller_mutation_rate quota exceeded; throttled for {} ms", wait.as_millis());
+            return Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, reason));
         }
-        meters.take_mutations(now, user, client_id, partitions as f64);
+        meters.record_mutations(now, user, client_id, partitions as f64);
         Ok(())
     }
 }
@@ -97,92 +97,94 @@ impl Throttle {
 pub(crate) struct QuotaUsage {
     pub broker: Arc<Broker>,
     pub(crate) identity: Arc<Identity>,
-    pub mute: Mute,
+    pub mute: ConnectionThrottle,
     pub key: ApiKey,
     /// The throttle time for the bytes of a Produce request, measured from their arrival.
-    pub(crate) for_produced: Duration,
+    pub(crate) produce_throttle_time: Duration,
     /// The time the request has occupied its event loop.
-    pub work: Duration,
+    pub busy_time: Duration,
 }
 
 impl QuotaUsage {
     /// Charges the bytes of a Produce request on arrival. Its response waits for the disk, and until then the
     /// connection's next requests would be accepted over the quota.
-    pub(crate) fn count_produced(&mut self, now: Monotonic, bytes: usize) {
-        let (user, client_id) = (self.identity.principal.borrowed().name, self.identity.client_id.as_str());
+    pub(crate) fn charge_produced_bytes(&mut self, now: Monotonic, bytes: usize) {
+        let (user, client_id) = (self.identity.principal.as_borrowed().name, self.identity.client_id.as_str());
         let meters = &self.broker.throttle.meters;
-        self.for_produced = meters.lock().record(now, Quota::ProducerByteRate, user, client_id, bytes as f64);
-        if !self.for_produced.is_zero() {
-            self.mute.extend(self.for_produced);
+        self.produce_throttle_time = meters.lock().record(now, Quota::ProducerByteRate, user, client_id, bytes as f64);
+        if !self.produce_throttle_time.is_zero() {
+            self.mute.extend(self.produce_throttle_time);
         }
     }
 
     /// Charges the request once its response is ready, and throttles the client accordingly.
-    pub(crate) fn to(mut self, reply: Reply) -> Reply {
+    pub(crate) fn apply_to(mut self, reply: Reply) -> Reply {
         match reply {
-            Reply::Now(mut outgoing) => {
-                self.settle(Some(&mut outgoing));
-                Reply::Now(outgoing)
+            Reply::Ready(mut outgoing) => {
+                self.charge_and_throttle(Some(&mut outgoing));
+                Reply::Ready(outgoing)
             }
-            Reply::Nothing => {
-                self.settle(None);
-                Reply::Nothing
+            Reply::NoResponse => {
+                self.charge_and_throttle(None);
+                Reply::NoResponse
             }
-            Reply::Later(pending) => Reply::Later(Box::pin(async move {
-                let mut answer = self.timed(pending).await;
-                if let Some(outgoing) = &mut answer {
-                    self.settle(Some(outgoing));
+            Reply::Deferred(pending) => Reply::Deferred(Box::pin(async move {
+                let mut response = self.track_busy_time(pending).await;
+                if let Some(outgoing) = &mut response {
+                    self.charge_and_throttle(Some(outgoing));
                 }
-                answer
+                response
             })),
-            Reply::Undecided(undecided) => Reply::Undecided(Box::pin(async move {
-                let reply = self.timed(undecided).await;
-                self.to(reply)
+            Reply::BlockingReply(undecided) => Reply::BlockingReply(Box::pin(async move {
+                let reply = self.track_busy_time(undecided).await;
+                self.apply_to(reply)
             })),
             // The connection is closing, so there is no client left to throttle.
-            last @ (Reply::Last(..) | Reply::Close(_)) => last,
+            last @ (Reply::RespondAndClose(..) | Reply::Close(_)) => last,
         }
     }
 
-    async fn timed<T>(&mut self, mut work: Pin<Box<dyn Future<Output = T>>>) -> T {
+    async fn track_busy_time<T>(&mut self, mut work: Pin<Box<dyn Future<Output = T>>>) -> T {
         let clock = Arc::clone(&self.broker.context.clock);
         std::future::poll_fn(|cx| {
-            let began = clock.monotonic();
+            let started = clock.monotonic();
             let polled = work.as_mut().poll(cx);
-            self.work += clock.monotonic().since(began);
+            self.busy_time += clock.monotonic().since(started);
             polled
         })
         .await
     }
 
-    fn settle(&self, answer: Option<&mut OutgoingResponse>) {
-        if answer.as_ref().is_some_and(|answer| answer.is_for_node) {
+    fn charge_and_throttle(&self, response: Option<&mut OutgoingResponse>) {
+        if response.as_ref().is_some_and(|response| response.is_inter_broker) {
             return;
         }
         let now = self.broker.context.clock.monotonic();
-        let (user, client_id) = (self.identity.principal.borrowed().name, self.identity.client_id.as_str());
+        let (user, client_id) = (self.identity.principal.as_borrowed().name, self.identity.client_id.as_str());
         let mut meters = self.broker.throttle.meters.lock();
         let mut count = |quota, amount| meters.record(now, quota, user, client_id, amount);
-        let for_time = count(Quota::RequestPercentage, self.work.as_secs_f64() * 100.0);
+        let for_time = count(Quota::RequestPercentage, self.busy_time.as_secs_f64() * 100.0);
         let for_rest = match self.key {
             ApiKey::Fetch | ApiKey::ShareFetch => {
-                count(Quota::ConsumerByteRate, answer.as_ref().map_or(0, |answer| answer.wire_len()) as f64)
+                count(Quota::ConsumerByteRate, response.as_ref().map_or(0, |response| response.wire_len()) as f64)
             }
-            key if MUTATIONS.iter().any(|(mutation, _)| *mutation == key) => meters.mutation_debt(now, user, client_id),
+            key if CONTROLLER_MUTATION_APIS.iter().any(|(mutation, _)| *mutation == key) => {
+                meters.mutation_throttle_time(now, user, client_id)
+            }
             _ => Duration::ZERO,
         };
         drop(meters);
         let wait = for_time.max(for_rest);
-        let told = wait.max(self.for_produced);
-        if told.is_zero() {
+        let throttle_time = wait.max(self.produce_throttle_time);
+        if throttle_time.is_zero() {
             return;
         }
-        self.broker.context.metrics.throttled.add(1);
+        self.broker.context.metrics.throttled_requests.add(1);
         if !wait.is_zero() {
             self.mute.extend(wait);
         }
-        if let Some(answer) = answer {
-            answer.tell_throttle_time(told);
+        if let Some(response) = response {
+            response.raise_throttle_time(throttle_time);
         }
     }
 }

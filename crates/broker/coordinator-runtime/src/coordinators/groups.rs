@@ -1,11 +1,11 @@
 //! The group coordinator: [`group_coordinator::Groups`] on `__consumer_offsets`.
 
-use super::{Coordinator, Driver, HostedStateMachine};
+use super::{Coordinator, CoordinatorWaker, HostedStateMachine};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
-use group_coordinator::settings::{Bounded, ConsumerSettings, MigrationPolicy, ShareSettings, StreamsSettings};
-use group_coordinator::{Census, Groups, Record, Settings};
+use group_coordinator::settings::{BoundedConfig, ConsumerSettings, MigrationPolicy, ShareSettings, StreamsSettings};
+use group_coordinator::{GroupCounts, Groups, Record, Settings};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ impl HostedStateMachine for Groups {
         match Record::decode(key, value) {
             Ok(record) => Ok(Some(record)),
             // A record type from a later Kafka version.
-            Err(group_coordinator::record::RecordError::OtherKind(_)) => Ok(None),
+            Err(group_coordinator::record::RecordError::UnknownType(_)) => Ok(None),
             Err(error) => Err(error.to_string().into()),
         }
     }
@@ -38,8 +38,8 @@ impl HostedStateMachine for Groups {
         &metrics.groups.coordinator
     }
 
-    fn tell(&mut self, metrics: &Metrics) {
-        let (done, metrics) = (self.take_activity(), &metrics.groups);
+    fn flush_metrics(&mut self, metrics: &Metrics) {
+        let (done, metrics) = (self.take_counters(), &metrics.groups);
         metrics.classic_rebalances.add(done.classic_rebalances);
         metrics.consumer_rebalances.add(done.consumer_rebalances);
         metrics.streams_rebalances.add(done.streams_rebalances);
@@ -55,49 +55,49 @@ pub type GroupCoordinator = Coordinator<Groups>;
 
 impl GroupCoordinator {
     /// Creates the group coordinator with the given settings.
-    pub fn for_groups(
+    pub fn new_group_coordinator(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
         metrics: Arc<Metrics>,
         settings: Settings,
         rng: SeededRng,
-        driver: &Arc<Driver>,
+        driver: &Arc<CoordinatorWaker>,
     ) -> Arc<Self> {
         let (settings, rng) = (Arc::new(settings), Mutex::new(rng));
-        let make = move |image: &MetadataImage| {
+        let factory = move |image: &MetadataImage| {
             let seed = rng.lock().next_u64();
             Groups::new(Arc::clone(&settings), image.clone(), SeededRng::new(seed))
         };
-        Coordinator::new(clock, partitions, metrics, Box::new(make), driver)
+        Coordinator::new(clock, partitions, metrics, Box::new(factory), driver)
     }
 
     /// Updates the group metrics. Scans every group.
-    pub fn measure(&self) {
-        let census = self.census();
+    pub fn update_metrics(&self) {
+        let counts = self.count_by_state();
         let metrics = &self.metrics.groups;
-        census.classic.into_iter().for_each(|(state, count)| metrics.classic_groups.set(state, count));
-        census.consumer.into_iter().for_each(|(state, count)| metrics.consumer_groups.set(state, count));
-        census.streams.into_iter().for_each(|(state, count)| metrics.streams_groups.set(state, count));
-        census.share.into_iter().for_each(|(state, count)| metrics.share_groups.set(state, count));
-        metrics.offsets.set(i64::try_from(census.offsets).unwrap_or(i64::MAX));
+        counts.classic.into_iter().for_each(|(state, count)| metrics.classic_groups.set(state, count));
+        counts.consumer.into_iter().for_each(|(state, count)| metrics.consumer_groups.set(state, count));
+        counts.streams.into_iter().for_each(|(state, count)| metrics.streams_groups.set(state, count));
+        counts.share.into_iter().for_each(|(state, count)| metrics.share_groups.set(state, count));
+        metrics.offsets.set(i64::try_from(counts.offsets).unwrap_or(i64::MAX));
     }
 
     /// Returns the number of groups in each state. Scans every group.
-    pub fn census(&self) -> Census {
-        let mut census = Census::default();
-        self.look(|groups| groups.count(&mut census));
-        census
+    pub fn count_by_state(&self) -> GroupCounts {
+        let mut counts = GroupCounts::default();
+        self.collect_metrics(|groups| groups.count(&mut counts));
+        counts
     }
 }
 
 /// Extracts the group coordinator settings from the node config.
 pub fn group_settings(config: &NodeConfig) -> Settings {
-    let ms = |name: &str| i32::try_from(config.number(name)).unwrap_or(i32::MAX);
-    let count = |name: &str| usize::try_from(config.number(name)).unwrap_or(usize::MAX);
-    let bounded = |kind: &str, what: &str| Bounded {
-        default_ms: ms(&format!("group.{kind}.{what}.ms")),
-        min_ms: ms(&format!("group.{kind}.min.{what}.ms")),
-        max_ms: ms(&format!("group.{kind}.max.{what}.ms")),
+    let ms = |name: &str| i32::try_from(config.get_i64(name)).unwrap_or(i32::MAX);
+    let count = |name: &str| usize::try_from(config.get_i64(name)).unwrap_or(usize::MAX);
+    let bounded = |kind: &str, setting: &str| BoundedConfig {
+        default_ms: ms(&format!("group.{kind}.{setting}.ms")),
+        min_ms: ms(&format!("group.{kind}.min.{setting}.ms")),
+        max_ms: ms(&format!("group.{kind}.max.{setting}.ms")),
     };
     let text = |name: &str| config.value(name).unwrap_or_default().to_owned();
     Settings {
@@ -107,8 +107,8 @@ pub fn group_settings(config: &NodeConfig) -> Settings {
         classic_initial_rebalance_delay_ms: ms("group.initial.rebalance.delay.ms"),
         classic_size_max: count("group.max.size"),
         offset_metadata_max: count("offset.metadata.max.bytes"),
-        offsets_retention_ms: config.number("offsets.retention.minutes").saturating_mul(60_000),
-        offsets_retention_check_ms: config.number("offsets.retention.check.interval.ms"),
+        offsets_retention_ms: config.get_i64("offsets.retention.minutes").saturating_mul(60_000),
+        offsets_retention_check_ms: config.get_i64("offsets.retention.check.interval.ms"),
         consumer: ConsumerSettings {
             session_timeout: bounded("consumer", "session.timeout"),
             heartbeat_interval: bounded("consumer", "heartbeat.interval"),
@@ -127,7 +127,9 @@ pub fn group_settings(config: &NodeConfig) -> Settings {
             size_max: count("group.streams.max.size"),
             standby_replicas: ms("group.streams.num.standby.replicas"),
             standby_replicas_max: ms("group.streams.max.standby.replicas"),
-            rack_tags: config::words(&text("group.streams.rack.aware.assignment.tags")).map(str::to_owned).collect(),
+            rack_tags: config::list_items(&text("group.streams.rack.aware.assignment.tags"))
+                .map(str::to_owned)
+                .collect(),
         },
         share: ShareSettings {
             session_timeout: bounded("share", "session.timeout"),

@@ -1,39 +1,39 @@
 //! Hosts one shard on its partition: the lock, the pending requests, and appending batches to the log.
 
-use super::{Answer, HostedStateMachine, Outbox, load};
-use coordinator_core::{BatchKind, Effects, Machine, Now, PendingRequestId, Shard, StagedBatch};
+use super::{HostedStateMachine, PostCommitQueue, ReplyReceiver, load};
+use coordinator_core::{BatchKind, Effects, Now, PendingRequestId, Shard, StagedBatch, StateMachine};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
-use partition::partition::{Observer, Partition, Signal, end_batch};
+use partition::partition::{HighWatermarkListener, Partition, Signal, end_batch};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use telemetry::Metrics;
 use tokio::sync::oneshot;
-use types::{Clock, ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Uuid};
+use types::{ApiError, Clock, ErrorCode, LeaderEpoch, Monotonic, Offset, Uuid};
 
 /// A request that waits for its reply.
-struct ReplyWaiter<M: Machine> {
-    sender: oneshot::Sender<Result<M::Reply, Refusal>>,
-    told: Option<Arc<Signal>>,
+struct ReplyWaiter<M: StateMachine> {
+    sender: oneshot::Sender<Result<M::Reply, ApiError>>,
+    signal: Option<Arc<Signal>>,
 }
 
-type ReadyReplies<M> = Vec<(ReplyWaiter<M>, Result<<M as Machine>::Reply, Refusal>)>;
+type ReadyReplies<M> = Vec<(ReplyWaiter<M>, Result<<M as StateMachine>::Reply, ApiError>)>;
 
 /// The maximum number of batches whose commit latency is measured concurrently. Further batches are not measured.
-const TIMED_BATCHES_MAX: usize = 64;
+const MAX_TIMED_BATCHES: usize = 64;
 
 /// The delay before the second reload after consecutive failed appends, ms. It doubles up to the maximum.
 const RELOAD_BACKOFF_MS: i64 = 100;
-const RELOAD_BACKOFF_MAX_MS: i64 = 2_000;
+const MAX_RELOAD_BACKOFF_MS: i64 = 2_000;
 /// How often a shard with an expired timer checks whether its ISR is large enough again, ms.
 const MIN_ISR_CHECK_MS: i64 = 250;
 
 /// The shard states reported in metrics.
 pub(super) const STATES: [&str; 3] = ["loading", "active", "closed"];
 
-enum Phase<M: HostedStateMachine> {
+enum ShardState<M: HostedStateMachine> {
     /// Waiting to be loaded by the coordinator thread, no earlier than this time.
     Loading(Monotonic),
     Open(Box<Shard<M>>),
@@ -42,9 +42,9 @@ enum Phase<M: HostedStateMachine> {
 }
 
 struct Inner<M: HostedStateMachine> {
-    phase: Phase<M>,
-    waiting: BTreeMap<PendingRequestId, ReplyWaiter<M>>,
-    next_ticket: u64,
+    state: ShardState<M>,
+    pending_requests: BTreeMap<PendingRequestId, ReplyWaiter<M>>,
+    next_request_id: u64,
     /// The end offset and append time of each uncommitted batch.
     uncommitted: VecDeque<(Offset, Monotonic)>,
     /// The delay before the next reload, ms. It is 0 unless the last append failed.
@@ -75,33 +75,33 @@ pub(super) struct ShardRuntime<M: HostedStateMachine> {
     inner: Mutex<Inner<M>>,
     /// Pending metadata. It has its own lock, taken after `inner`, so that publishing metadata never waits for the
     /// state machine.
-    untold: Mutex<PendingMetadataUpdate>,
-    outbox: Arc<Outbox<M>>,
+    pending_metadata: Mutex<PendingMetadataUpdate>,
+    action_queue: Arc<PostCommitQueue<M>>,
     /// The shard's next deadline, readable without the lock; `u64::MAX` if there is none.
     deadline: AtomicU64,
 }
 
-fn answer<M: HostedStateMachine>(released: ReadyReplies<M>) {
-    for (asker, reply) in released {
+fn send_replies<M: HostedStateMachine>(released: ReadyReplies<M>) {
+    for (waiter, reply) in released {
         // A client that has disconnected needs no reply.
-        drop(asker.sender.send(reply));
-        asker.told.iter().for_each(|signal| signal.tell());
+        drop(waiter.sender.send(reply));
+        waiter.signal.iter().for_each(|signal| signal.notify_one());
     }
 }
 
 impl<M: HostedStateMachine> Inner<M> {
     /// Fails all pending requests with the same error.
-    fn refuse_all(&mut self, refusal: &Refusal) -> ReadyReplies<M> {
-        std::mem::take(&mut self.waiting).into_values().map(|asker| (asker, Err(refusal.clone()))).collect()
+    fn fail_pending(&mut self, error: &ApiError) -> ReadyReplies<M> {
+        std::mem::take(&mut self.pending_requests).into_values().map(|waiter| (waiter, Err(error.clone()))).collect()
     }
 
     /// Flushes the state machine's counters to the metrics, drops it and enters `phase`.
-    fn end(&mut self, phase: Phase<M>, metrics: &Metrics) {
-        if let Phase::Open(shard) = &mut self.phase {
-            shard.decide(|machine, _| machine.tell(metrics));
+    fn end(&mut self, phase: ShardState<M>, metrics: &Metrics) {
+        if let ShardState::Open(shard) = &mut self.state {
+            shard.run_operation(|machine, _| machine.flush_metrics(metrics));
         }
         self.uncommitted.clear();
-        self.phase = phase;
+        self.state = phase;
     }
 }
 
@@ -111,18 +111,32 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
         epoch: LeaderEpoch,
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
-        outbox: Arc<Outbox<M>>,
+        action_queue: Arc<PostCommitQueue<M>>,
         image: MetadataImage,
     ) -> Arc<Self> {
-        let (waiting, uncommitted) = Default::default();
-        let inner =
-            Inner { phase: Phase::Loading(Monotonic(0)), waiting, next_ticket: 0, uncommitted, reload_backoff_ms: 0 };
+        let (pending_requests, uncommitted) = Default::default();
+        let inner = Inner {
+            state: ShardState::Loading(Monotonic(0)),
+            pending_requests,
+            next_request_id: 0,
+            uncommitted,
+            reload_backoff_ms: 0,
+        };
         let deadline = AtomicU64::new(u64::MAX);
-        let untold = Mutex::new(PendingMetadataUpdate { image, topics: Vec::new(), is_new: false });
-        Arc::new(Self { partition, epoch, clock, metrics, inner: Mutex::new(inner), untold, outbox, deadline })
+        let pending_metadata = Mutex::new(PendingMetadataUpdate { image, topics: Vec::new(), is_new: false });
+        Arc::new(Self {
+            partition,
+            epoch,
+            clock,
+            metrics,
+            inner: Mutex::new(inner),
+            pending_metadata,
+            action_queue,
+            deadline,
+        })
     }
 
-    pub(super) fn is_of(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
+    pub(super) fn matches_partition(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
         Arc::ptr_eq(&self.partition, partition) && self.epoch == epoch
     }
 
@@ -130,97 +144,99 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
         Some(Monotonic(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
     }
 
-    pub(super) fn wants_loading(&self) -> bool {
-        matches!(self.inner.lock().phase, Phase::Loading(at) if at <= self.clock.monotonic())
+    pub(super) fn is_load_due(&self) -> bool {
+        matches!(self.inner.lock().state, ShardState::Loading(at) if at <= self.clock.monotonic())
     }
 
-    /// Queues a metadata change for [`ShardRuntime::follow_metadata`]. `topics` were created, changed or deleted.
-    pub(super) fn note_metadata(&self, image: &MetadataImage, topics: impl Iterator<Item = Uuid>) {
-        let mut untold = self.untold.lock();
+    /// Queues a metadata change for [`ShardRuntime::apply_metadata`]. `topics` were created, changed or deleted.
+    pub(super) fn queue_metadata(&self, image: &MetadataImage, topics: impl Iterator<Item = Uuid>) {
+        let mut untold = self.pending_metadata.lock();
         (untold.image, untold.is_new) = (image.clone(), true);
         untold.topics.extend(topics);
     }
 
     /// Applies the queued metadata changes to the state machine. Called by the coordinator thread, or by a request that
     /// arrives first: its client may already have had a change acknowledged and must not be served from older metadata.
-    pub(super) fn follow_metadata(&self, now: Now) {
-        if !self.untold.lock().is_new {
+    pub(super) fn apply_metadata(&self, now: Now) {
+        if !self.pending_metadata.lock().is_new {
             return;
         }
-        self.step(now, |machine, now, effects| {
+        self.run_operation(now, |machine, now, effects| {
             // The changes are taken under the shard's lock, so a request that finds none pending is processed after
             // them.
-            let (image, topics) = self.untold.lock().take();
+            let (image, topics) = self.pending_metadata.lock().take();
             machine.on_metadata(now, &image, &topics, effects);
         });
     }
 
     /// Creates a state machine from the latest metadata, replays the log into it and opens the shard. The lock is not
     /// held during replay.
-    pub(super) fn load(&self, make: impl FnOnce(&MetadataImage) -> M, now: Now) {
-        let (image, _) = self.untold.lock().take();
-        let mut shard = Box::new(Shard::new(make(&image)));
-        match load::fold(&self.partition, &mut shard) {
+    pub(super) fn load(&self, factory: impl FnOnce(&MetadataImage) -> M, now: Now) {
+        let (image, _) = self.pending_metadata.lock().take();
+        let mut shard = Box::new(Shard::new(factory(&image)));
+        match load::replay(&self.partition, &mut shard) {
             Ok(log_end) => {
                 shard.open(now, log_end, self.committed());
-                let took = self.clock.monotonic().since(now.mono);
-                M::coordinator_metrics(&self.metrics).load_seconds.observe(took);
+                let elapsed = self.clock.monotonic().since(now.mono);
+                M::coordinator_metrics(&self.metrics).load_seconds.observe(elapsed);
                 let mut inner = self.inner.lock();
-                if matches!(inner.phase, Phase::Loading(_)) {
+                if matches!(inner.state, ShardState::Loading(_)) {
                     // Read the high watermark again: updates were not delivered while the shard was loading.
                     shard.on_high_watermark(self.committed());
-                    inner.phase = Phase::Open(shard);
+                    inner.state = ShardState::Open(shard);
                 }
-                let released = self.pump(&mut inner, now);
+                let released = self.append_and_collect(&mut inner, now);
                 drop(inner);
-                answer::<M>(released);
+                send_replies::<M>(released);
             }
-            Err(why) => {
-                tracing::error!(partition = %self.partition.tp, %why, "failed to load coordinator state");
-                self.close(&Refusal::new(ErrorCode::NotCoordinator, why));
+            Err(reason) => {
+                tracing::error!(partition = %self.partition.tp, %reason, "failed to load coordinator state");
+                self.close(&ApiError::new(ErrorCode::NotCoordinator, reason));
             }
         }
     }
 
     /// Runs a request on the state machine, provided that `check` passes on the partition.
-    pub(super) fn ask<T>(
+    pub(super) fn submit<T>(
         &self,
         now: Now,
-        check: impl FnOnce(&Partition) -> Result<T, Refusal>,
+        check: impl FnOnce(&Partition) -> Result<T, ApiError>,
         decide: impl FnOnce(&mut M, Now, PendingRequestId, &mut Effects<M>, T),
-        told: Option<Arc<Signal>>,
-    ) -> Result<Answer<M>, Refusal> {
-        self.follow_metadata(now);
+        signal: Option<Arc<Signal>>,
+    ) -> Result<ReplyReceiver<M>, ApiError> {
+        self.apply_metadata(now);
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.inner.lock();
-        let ticket = PendingRequestId(inner.next_ticket);
-        match &mut inner.phase {
-            Phase::Open(shard) => {
+        let ticket = PendingRequestId(inner.next_request_id);
+        match &mut inner.state {
+            ShardState::Open(shard) => {
                 let found = check(&self.partition)?;
-                shard.decide(|machine, effects| decide(machine, now, ticket, effects, found));
+                shard.run_operation(|machine, effects| decide(machine, now, ticket, effects, found));
             }
-            Phase::Loading(_) => {
-                let why = format!("{} is still loading", self.partition.tp);
-                return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, why));
+            ShardState::Loading(_) => {
+                let reason = format!("{} is still loading", self.partition.tp);
+                return Err(ApiError::new(ErrorCode::CoordinatorLoadInProgress, reason));
             }
-            Phase::Closed => return Err(Refusal::new(ErrorCode::NotCoordinator, "the coordinator has shut down")),
+            ShardState::Closed => {
+                return Err(ApiError::new(ErrorCode::NotCoordinator, "the coordinator has shut down"));
+            }
         }
-        inner.next_ticket += 1;
-        inner.waiting.insert(ticket, ReplyWaiter { sender, told });
-        let released = self.pump(&mut inner, now);
+        inner.next_request_id += 1;
+        inner.pending_requests.insert(ticket, ReplyWaiter { sender, signal });
+        let released = self.append_and_collect(&mut inner, now);
         drop(inner);
-        answer::<M>(released);
+        send_replies::<M>(released);
         Ok(receiver)
     }
 
     /// Runs an operation that has no reply on the state machine.
-    pub(super) fn step(&self, now: Now, decide: impl FnOnce(&mut M, Now, &mut Effects<M>)) {
+    pub(super) fn run_operation(&self, now: Now, decide: impl FnOnce(&mut M, Now, &mut Effects<M>)) {
         let mut inner = self.inner.lock();
-        if let Phase::Open(shard) = &mut inner.phase {
-            shard.decide(|machine, effects| decide(machine, now, effects));
-            let released = self.pump(&mut inner, now);
+        if let ShardState::Open(shard) = &mut inner.state {
+            shard.run_operation(|machine, effects| decide(machine, now, effects));
+            let released = self.append_and_collect(&mut inner, now);
             drop(inner);
-            answer::<M>(released);
+            send_replies::<M>(released);
         }
     }
 
@@ -231,56 +247,56 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
             return;
         }
         let mut inner = self.inner.lock();
-        if let Phase::Open(shard) = &mut inner.phase {
+        if let ShardState::Open(shard) = &mut inner.state {
             if self.partition.check_min_isr().is_err() {
                 return self.deadline.store(now.mono.plus_millis(MIN_ISR_CHECK_MS).0, Ordering::Release);
             }
             shard.tick(now);
-            let released = self.pump(&mut inner, now);
+            let released = self.append_and_collect(&mut inner, now);
             drop(inner);
-            answer::<M>(released);
+            send_replies::<M>(released);
         }
     }
 
     /// Appends the staged batches and collects the replies that can be sent.
-    fn pump(&self, inner: &mut Inner<M>, now: Now) -> ReadyReplies<M> {
-        let Phase::Open(shard) = &mut inner.phase else { return Vec::new() };
+    fn append_and_collect(&self, inner: &mut Inner<M>, now: Now) -> ReadyReplies<M> {
+        let ShardState::Open(shard) = &mut inner.state else { return Vec::new() };
         while let Some(batch) = shard.take_batch() {
-            let began = self.clock.monotonic();
+            let started = self.clock.monotonic();
             let appended = self.partition.append_internal(&encode::<M>(&batch, now), now.wall);
             let ended = self.clock.monotonic();
-            M::coordinator_metrics(&self.metrics).append_seconds.observe(ended.since(began));
+            M::coordinator_metrics(&self.metrics).append_seconds.observe(ended.since(started));
             match appended {
                 Ok(log_end) => {
                     shard.on_appended(log_end);
                     inner.reload_backoff_ms = 0;
-                    if inner.uncommitted.len() < TIMED_BATCHES_MAX {
+                    if inner.uncommitted.len() < MAX_TIMED_BATCHES {
                         inner.uncommitted.push_back((log_end, ended));
                     }
                 }
-                Err(refusal) => return self.fail(inner, now, &refusal),
+                Err(error) => return self.on_append_failure(inner, now, &error),
             }
             let high_watermark = self.committed();
             shard.on_high_watermark(high_watermark);
-            self.time_commits(&mut inner.uncommitted, high_watermark);
+            self.record_commit_latency(&mut inner.uncommitted, high_watermark);
         }
         self.deadline.store(shard.next_deadline().map_or(u64::MAX, |at| at.0), Ordering::Release);
-        self.outbox.put(self.partition.tp.partition.0, self.epoch, shard.take_errands());
-        let releases = shard.take_releases();
-        let waiting = &mut inner.waiting;
+        self.action_queue.push(self.partition.tp.partition.0, self.epoch, shard.take_actions());
+        let releases = shard.take_ready_responses();
+        let waiting = &mut inner.pending_requests;
         releases
             .into_iter()
-            .filter_map(|release| waiting.remove(&release.ticket).map(|asker| (asker, release.reply)))
+            .filter_map(|release| waiting.remove(&release.request_id).map(|waiter| (waiter, release.reply)))
             .collect()
     }
 
     /// Returns the offset up to which this shard's records are committed. A leader change reaches the partition first,
     /// and from then on nothing more is known to be committed. Pending requests fail when the shard closes.
     fn committed(&self) -> Offset {
-        self.partition.high_watermark_in(self.epoch).unwrap_or(Offset::ZERO)
+        self.partition.high_watermark_in_epoch(self.epoch).unwrap_or(Offset::ZERO)
     }
 
-    fn time_commits(&self, uncommitted: &mut VecDeque<(Offset, Monotonic)>, high_watermark: Offset) {
+    fn record_commit_latency(&self, uncommitted: &mut VecDeque<(Offset, Monotonic)>, high_watermark: Offset) {
         while let Some((_, since)) = uncommitted.pop_front_if(|(end, _)| *end <= high_watermark) {
             M::coordinator_metrics(&self.metrics).commit_seconds.observe(self.clock.monotonic().since(since));
         }
@@ -288,74 +304,74 @@ impl<M: HostedStateMachine> ShardRuntime<M> {
 
     /// Handles a failed append. The state machine is now ahead of its log, so it is discarded and reloaded, with
     /// back-off while appends keep failing. Waiting requests get a retriable error.
-    fn fail(&self, inner: &mut Inner<M>, now: Now, refusal: &Refusal) -> ReadyReplies<M> {
+    fn on_append_failure(&self, inner: &mut Inner<M>, now: Now, error: &ApiError) -> ReadyReplies<M> {
         // A leader change reaches the partition before its coordinator.
-        if refusal.code == ErrorCode::NotLeaderOrFollower || inner.reload_backoff_ms > 0 {
-            tracing::debug!(partition = %self.partition.tp, %refusal, "coordinator append failed");
+        if error.code == ErrorCode::NotLeaderOrFollower || inner.reload_backoff_ms > 0 {
+            tracing::debug!(partition = %self.partition.tp, %error, "coordinator append failed");
         } else {
-            tracing::error!(partition = %self.partition.tp, %refusal, "coordinator append failed; reloading its state");
+            tracing::error!(partition = %self.partition.tp, %error, "coordinator append failed; reloading its state");
         }
         let reload_at = now.mono.plus_millis(inner.reload_backoff_ms);
-        inner.reload_backoff_ms = (2 * inner.reload_backoff_ms).clamp(RELOAD_BACKOFF_MS, RELOAD_BACKOFF_MAX_MS);
-        let is_over = refusal.code == ErrorCode::KafkaStorageError;
-        inner.end(if is_over { Phase::Closed } else { Phase::Loading(reload_at) }, &self.metrics);
+        inner.reload_backoff_ms = (2 * inner.reload_backoff_ms).clamp(RELOAD_BACKOFF_MS, MAX_RELOAD_BACKOFF_MS);
+        let is_over = error.code == ErrorCode::KafkaStorageError;
+        inner.end(if is_over { ShardState::Closed } else { ShardState::Loading(reload_at) }, &self.metrics);
         self.deadline.store(if is_over { u64::MAX } else { reload_at.0 }, Ordering::Release);
-        let code = match refusal.code {
+        let code = match error.code {
             ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
             _ => ErrorCode::CoordinatorNotAvailable,
         };
-        inner.refuse_all(&Refusal::new(code, refusal.message.clone()))
+        inner.fail_pending(&ApiError::new(code, error.message.clone()))
     }
 
     /// Calls `see` with the state machine, if it is loaded.
-    pub(super) fn see(&self, see: impl FnOnce(&M)) {
-        if let Phase::Open(shard) = &self.inner.lock().phase {
+    pub(super) fn with_state_machine(&self, see: impl FnOnce(&M)) {
+        if let ShardState::Open(shard) = &self.inner.lock().state {
             see(shard.machine());
         }
     }
 
     /// Calls `see` with the state machine and flushes its counters to the metrics. Returns the shard's state (one of
     /// [`STATES`]) and the number of pending requests.
-    pub(super) fn look(&self, see: impl FnOnce(&M)) -> (&'static str, usize) {
+    pub(super) fn collect_metrics(&self, see: impl FnOnce(&M)) -> (&'static str, usize) {
         let mut inner = self.inner.lock();
-        let state = match &mut inner.phase {
-            Phase::Loading(_) => STATES[0],
-            Phase::Open(shard) => {
-                shard.decide(|machine, _| machine.tell(&self.metrics));
+        let state = match &mut inner.state {
+            ShardState::Loading(_) => STATES[0],
+            ShardState::Open(shard) => {
+                shard.run_operation(|machine, _| machine.flush_metrics(&self.metrics));
                 see(shard.machine());
                 STATES[1]
             }
-            Phase::Closed => STATES[2],
+            ShardState::Closed => STATES[2],
         };
-        (state, inner.waiting.len())
+        (state, inner.pending_requests.len())
     }
 
     /// Closes the shard to new requests and fails the pending ones.
-    pub(super) fn close(&self, refusal: &Refusal) {
+    pub(super) fn close(&self, error: &ApiError) {
         let mut inner = self.inner.lock();
-        inner.end(Phase::Closed, &self.metrics);
+        inner.end(ShardState::Closed, &self.metrics);
         self.deadline.store(u64::MAX, Ordering::Release);
-        let released = inner.refuse_all(refusal);
+        let released = inner.fail_pending(error);
         drop(inner);
-        answer::<M>(released);
+        send_replies::<M>(released);
     }
 }
 
-impl<M: HostedStateMachine> Observer for ShardRuntime<M> {
+impl<M: HostedStateMachine> HighWatermarkListener for ShardRuntime<M> {
     fn high_watermark(&self, offset: Offset) {
         let now = Now { mono: self.clock.monotonic(), wall: self.clock.wall() };
         let mut inner = self.inner.lock();
-        if let Phase::Open(shard) = &mut inner.phase {
+        if let ShardState::Open(shard) = &mut inner.state {
             shard.on_high_watermark(offset);
-            self.time_commits(&mut inner.uncommitted, offset);
-            let released = self.pump(&mut inner, now);
+            self.record_commit_latency(&mut inner.uncommitted, offset);
+            let released = self.append_and_collect(&mut inner, now);
             drop(inner);
-            answer::<M>(released);
+            send_replies::<M>(released);
         }
     }
 
     fn failed(&self) {
-        self.close(&Refusal::new(ErrorCode::NotCoordinator, "the coordinator's log dir has failed"));
+        self.close(&ApiError::new(ErrorCode::NotCoordinator, "the coordinator's log dir has failed"));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::HostedStateMachine;
 use crate::error::InternalTopicError;
-use coordinator_core::{Origin, Outcome, Shard};
+use coordinator_core::{RecordOrigin, Shard, TransactionOutcome};
 use partition::partition::Partition;
 use record::control::{ControlType, EndTxnMarker};
 use record::{BatchView, Batches, Scratch};
@@ -15,7 +15,7 @@ const READ_BYTES: usize = 1 << 20;
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// Replays the entire log and returns the log end offset.
-pub(super) fn fold<M: HostedStateMachine>(
+pub(super) fn replay<M: HostedStateMachine>(
     partition: &Partition,
     shard: &mut Shard<M>,
 ) -> Result<Offset, InternalTopicError> {
@@ -23,7 +23,7 @@ pub(super) fn fold<M: HostedStateMachine>(
     let mut at = partition.log_start_offset();
     let mut scratch = Scratch::default();
     while at < end {
-        let bytes = partition.read_own(at, READ_BYTES).map_err(|refusal| refusal.to_string())?;
+        let bytes = partition.read_internal(at, READ_BYTES).map_err(|api_error| api_error.to_string())?;
         // Compaction may have removed all records at the last offsets.
         if bytes.is_empty() {
             break;
@@ -33,7 +33,7 @@ pub(super) fn fold<M: HostedStateMachine>(
         for batch in Batches::new(&bytes).map_while(Result::ok) {
             batch.verify_crc().map_err(|error| format!("at offset {at}: {error}"))?;
             if batch.header.last_offset() >= at {
-                fold_batch(&batch, &mut scratch, shard).map_err(|error| format!("at offset {at}: {error}"))?;
+                replay_batch(&batch, &mut scratch, shard).map_err(|error| format!("at offset {at}: {error}"))?;
             }
             at = batch.header.next_offset();
         }
@@ -44,13 +44,13 @@ pub(super) fn fold<M: HostedStateMachine>(
     Ok(end)
 }
 
-fn fold_batch<M: HostedStateMachine>(
+fn replay_batch<M: HostedStateMachine>(
     batch: &BatchView<'_>,
     scratch: &mut Scratch,
     shard: &mut Shard<M>,
 ) -> Result<(), InternalTopicError> {
     let header = &batch.header;
-    let mut wrong = None;
+    let mut first_error = None;
     let is_control = header.is_control();
     let transaction = header.is_transactional().then_some((header.producer_id, header.producer_epoch));
     batch
@@ -58,8 +58,8 @@ fn fold_batch<M: HostedStateMachine>(
             let key = record.key.unwrap_or_default();
             if is_control {
                 let outcome = match ControlType::from_key(key) {
-                    Some(ControlType::Commit) => Outcome::Commit,
-                    Some(ControlType::Abort) => Outcome::Abort,
+                    Some(ControlType::Commit) => TransactionOutcome::Commit,
+                    Some(ControlType::Abort) => TransactionOutcome::Abort,
                     _ => return ControlFlow::Continue(()),
                 };
                 if EndTxnMarker::decode(record.value.unwrap_or_default()).is_some() {
@@ -68,15 +68,15 @@ fn fold_batch<M: HostedStateMachine>(
                 return ControlFlow::Continue(());
             }
             match M::decode(key, record.value) {
-                Ok(Some(decoded)) => shard.load(&decoded, Origin::Loaded { offset: record.offset, transaction }),
+                Ok(Some(decoded)) => shard.load(&decoded, RecordOrigin::Loaded { offset: record.offset, transaction }),
                 Ok(None) => {}
-                Err(why) => {
-                    wrong = Some(format!("the record at {}: {why}", record.offset));
+                Err(reason) => {
+                    first_error = Some(format!("the record at {}: {reason}", record.offset));
                     return ControlFlow::Break(());
                 }
             }
             ControlFlow::Continue(())
         })
         .map_err(|error| error.to_string())?;
-    wrong.map_or(Ok(()), |error| Err(error.into()))
+    first_error.map_or(Ok(()), |error| Err(error.into()))
 }

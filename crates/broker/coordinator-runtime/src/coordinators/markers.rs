@@ -4,11 +4,11 @@
 //! to the partitions that this node leads, with one commit per iteration, and sends WriteTxnMarkers to the other
 //! leaders. The shard retries any partition whose marker could not be written.
 
-use super::Errand;
+use super::QueuedAction;
 use crate::Coordinators;
-use coordinator_core::{Outcome, Transaction, TransactionEnd};
+use coordinator_core::{Transaction, TransactionEnd, TransactionOutcome};
 use group_coordinator::Groups;
-use network::{Address, Outbound};
+use network::{Address, PeerRequest};
 use parking_lot::Mutex;
 use partition::partition::{CommitGroup, Partition, Signal};
 use protocol::messages::write_txn_markers_request::{
@@ -23,7 +23,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot::error::TryRecvError;
 use txn_coordinator::{Partitions, TransactionalId, Transactions};
-use types::{Awaited, ErrorCode, NodeId, Refusal};
+use types::{ApiError, AwaitedOffset, ErrorCode, NodeId};
 
 /// The WriteTxnMarkers version sent to other nodes: the first that carries a marker's `transaction.version` (KIP-1228).
 const WRITE_MARKERS_VERSION: i16 = 2;
@@ -35,7 +35,7 @@ pub struct Marker {
     /// The transaction and its outcome.
     pub end: TransactionEnd,
     /// Whether the marker's producer epoch is higher than the transaction's (KIP-890).
-    pub raised: bool,
+    pub is_epoch_bumped: bool,
     /// The topic name.
     pub topic: Box<str>,
     /// The partition index.
@@ -44,9 +44,9 @@ pub struct Marker {
 
 /// A marker that is written but not yet committed.
 enum UncommittedMarker {
-    Partition(Arc<Partition>, Awaited),
+    Partition(Arc<Partition>, AwaitedOffset),
     /// A marker for `__consumer_offsets`, which is written through the group coordinator.
-    Groups(super::Answer<Groups>),
+    Groups(super::ReplyReceiver<Groups>),
 }
 
 /// Markers being written to this node's partitions.
@@ -57,14 +57,14 @@ pub struct LocalMarkerWrites {
 }
 
 impl LocalMarkerWrites {
-    /// Writes `markers`. Use [`LocalMarkerWrites::settle`] to wait for them to be committed.
-    pub fn begin(coordinators: &Coordinators, markers: &[Marker], signal: &Arc<Signal>) -> LocalMarkerWrites {
+    /// Writes `markers`. Use [`LocalMarkerWrites::poll_complete`] to wait for them to be committed.
+    pub fn start(coordinators: &Coordinators, markers: &[Marker], signal: &Arc<Signal>) -> LocalMarkerWrites {
         let mut writing = LocalMarkerWrites { open: Vec::new(), codes: vec![ErrorCode::None; markers.len()] };
         for (at, marker) in markers.iter().enumerate() {
             match write(coordinators, marker, signal) {
                 Ok(Some(waits)) => writing.open.push((at, waits)),
                 Ok(None) => {}
-                Err(refusal) => writing.codes[at] = refusal.code,
+                Err(error) => writing.codes[at] = error.code,
             }
         }
         writing
@@ -72,8 +72,8 @@ impl LocalMarkerWrites {
 
     /// Returns whether every marker is committed or has failed. If not, `signal` is notified when it is worth checking
     /// again.
-    pub fn settle(&mut self, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
-        signal.expect(self.open.len());
+    pub fn poll_complete(&mut self, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
+        signal.wake_after(self.open.len());
         let codes = &mut self.codes;
         self.open.retain_mut(|(at, waits)| {
             let outcome = match waits {
@@ -81,17 +81,17 @@ impl LocalMarkerWrites {
                     match partition.wait_committed(*awaited, signal, group) {
                         Ok(false) => return true,
                         Ok(true) => Ok(()),
-                        Err(refusal) => Err(refusal.code),
+                        Err(error) => Err(error.code),
                     }
                 }
-                UncommittedMarker::Groups(answer) => match answer.try_recv() {
+                UncommittedMarker::Groups(reply) => match reply.try_recv() {
                     Err(TryRecvError::Empty) => return true,
-                    Ok(outcome) => outcome.map(drop).map_err(|refusal| refusal.code),
+                    Ok(outcome) => outcome.map(drop).map_err(|error| error.code),
                     Err(TryRecvError::Closed) => Err(ErrorCode::NotLeaderOrFollower),
                 },
             };
             codes[*at] = outcome.err().unwrap_or(ErrorCode::None);
-            signal.tell();
+            signal.notify_one();
             false
         });
         self.open.is_empty()
@@ -108,23 +108,23 @@ fn write(
     coordinators: &Coordinators,
     marker: &Marker,
     signal: &Arc<Signal>,
-) -> Result<Option<UncommittedMarker>, Refusal> {
-    let Marker { end, raised, topic, partition } = marker;
+) -> Result<Option<UncommittedMarker>, ApiError> {
+    let Marker { end, is_epoch_bumped, topic, partition } = marker;
     if **topic != *<Groups as super::HostedStateMachine>::TOPIC {
-        let partition = coordinators.manager.partition_by_name(topic, *partition)?;
-        let awaited = partition.append_marker(*end, *raised, coordinators.context.clock.wall())?;
+        let partition = coordinators.replica_manager.partition_by_name(topic, *partition)?;
+        let awaited = partition.append_marker(*end, *is_epoch_bumped, coordinators.context.clock.wall())?;
         return Ok(awaited.map(|awaited| UncommittedMarker::Partition(partition, awaited)));
     }
-    let answer = coordinators.groups.ask_if(
+    let reply = coordinators.groups.submit_if(
         *partition,
-        |partition| partition.needs_marker(*end, *raised),
+        |partition| partition.needs_marker(*end, *is_epoch_bumped),
         |groups, _, ticket, effects, is_needed| match is_needed {
             true => groups.write_marker(ticket, *end, effects),
             false => effects.reply(ticket, Ok(group_coordinator::Reply::Done)),
         },
         Some(Arc::clone(signal)),
     );
-    Ok(Some(UncommittedMarker::Groups(answer?)))
+    Ok(Some(UncommittedMarker::Groups(reply?)))
 }
 
 /// Identifies the transaction whose markers are being written, and the shard to report to.
@@ -138,34 +138,34 @@ struct MarkerTransaction {
 impl MarkerTransaction {
     /// Reports to the shard which partitions' markers were written and which failed.
     fn report(&self, coordinators: &Coordinators, outcome: impl Iterator<Item = (Box<str>, i32, ErrorCode)>) {
-        let (mut told, mut failed) = (Partitions::new(), Partitions::new());
+        let (mut written, mut failed) = (Partitions::new(), Partitions::new());
         for (topic, partition, code) in outcome {
-            tracing::debug!(id = %telemetry::shown(&self.id), %topic, partition, ?code, "transaction marker write finished");
+            tracing::debug!(id = %telemetry::sanitize(&self.id), %topic, partition, ?code, "transaction marker write finished");
             let list = match code {
-                ErrorCode::None => &mut told,
+                ErrorCode::None => &mut written,
                 // The producer has since been fenced on that partition, so the transaction is no longer open there.
                 ErrorCode::InvalidProducerEpoch => {
-                    tracing::warn!(id = %telemetry::shown(&self.id), %topic, partition, "transaction ended before its marker arrived");
-                    &mut told
+                    tracing::warn!(id = %telemetry::sanitize(&self.id), %topic, partition, "transaction ended before its marker arrived");
+                    &mut written
                 }
                 _ => &mut failed,
             };
             list.entry(topic).or_default().insert(partition);
         }
-        coordinators.transactions.step(self.index, |transactions, now, effects| {
-            transactions.on_markers_written(now, &self.id, self.transaction, &told, &failed, effects);
+        coordinators.transactions.run_operation(self.index, |transactions, now, effects| {
+            transactions.on_markers_written(now, &self.id, self.transaction, &written, &failed, effects);
         });
     }
 }
 
 /// One transaction's uncommitted markers in this node's partitions.
 struct InFlightTxnMarkers {
-    about: MarkerTransaction,
+    transaction: MarkerTransaction,
     partitions: Vec<(Box<str>, i32)>,
-    writing: LocalMarkerWrites,
+    writes: LocalMarkerWrites,
     signal: Arc<Signal>,
     /// Set when the markers should be checked again.
-    is_due: Arc<AtomicBool>,
+    needs_poll: Arc<AtomicBool>,
 }
 
 /// The transactions whose markers are in flight.
@@ -176,37 +176,38 @@ pub struct PendingTxnMarkers(Mutex<Vec<InFlightTxnMarkers>>);
 type RemoteMarkersByLeader = BTreeMap<NodeId, Vec<(MarkerTransaction, WritableTxnMarker<'static>)>>;
 
 /// Runs one iteration: starts the marker writes that shards have requested and reports those that completed.
-pub fn go_on(coordinators: &Arc<Coordinators>) {
+pub fn run_once(coordinators: &Arc<Coordinators>) {
     let mut open = coordinators.pending_markers.0.lock();
     let mut elsewhere = RemoteMarkersByLeader::new();
-    for errand in coordinators.transactions.take_errands() {
-        open.extend(tell(coordinators, errand, &mut elsewhere));
+    for action in coordinators.transactions.take_actions() {
+        open.extend(dispatch_markers(coordinators, action, &mut elsewhere));
     }
     let mut group = CommitGroup::default();
-    let is_done = |telling: &mut InFlightTxnMarkers| {
-        telling.is_due.swap(false, Ordering::AcqRel) && telling.writing.settle(&telling.signal, &mut group)
+    let is_done = |in_flight: &mut InFlightTxnMarkers| {
+        in_flight.needs_poll.swap(false, Ordering::AcqRel)
+            && in_flight.writes.poll_complete(&in_flight.signal, &mut group)
     };
     let done: Vec<InFlightTxnMarkers> = open.extract_if(.., is_done).collect();
     drop((open, group));
-    for InFlightTxnMarkers { about, partitions, writing, .. } in done {
-        let codes = writing.codes().into_iter();
-        about
+    for InFlightTxnMarkers { transaction, partitions, writes, .. } in done {
+        let codes = writes.codes().into_iter();
+        transaction
             .report(coordinators, partitions.into_iter().zip(codes).map(|((topic, index), code)| (topic, index, code)));
     }
-    elsewhere.into_iter().for_each(|(node, markers)| ask(coordinators, node, markers));
+    elsewhere.into_iter().for_each(|(node, markers)| send_markers(coordinators, node, markers));
 }
 
 /// Writes one transaction's markers to local partitions and adds the rest to `elsewhere`.
-fn tell(
+fn dispatch_markers(
     coordinators: &Arc<Coordinators>,
-    errand: Errand<Transactions>,
+    action: QueuedAction<Transactions>,
     elsewhere: &mut RemoteMarkersByLeader,
 ) -> Option<InFlightTxnMarkers> {
-    let Errand { index, epoch, what: markers } = errand;
-    let about = MarkerTransaction { index, id: markers.id, transaction: markers.transaction };
+    let QueuedAction { index, epoch, action: markers } = action;
+    let txn = MarkerTransaction { index, id: markers.id, transaction: markers.transaction };
     let end = TransactionEnd { transaction: markers.transaction, outcome: markers.outcome, coordinator_epoch: epoch.0 };
     let image = coordinators.context.image();
-    let mut own = Vec::new();
+    let mut local = Vec::new();
     let mut settled = Vec::new();
     let mut others: BTreeMap<NodeId, BTreeMap<Box<str>, Vec<i32>>> = BTreeMap::new();
     for (topic, partitions) in markers.partitions {
@@ -219,18 +220,18 @@ fn tell(
                 }
                 None => settled.push((topic.clone(), partition, ErrorCode::UnknownTopicOrPartition)),
                 Some(NodeId::NONE) => settled.push((topic.clone(), partition, ErrorCode::LeaderNotAvailable)),
-                Some(leader) if leader == coordinators.context.node_id => own.push((topic.clone(), partition)),
+                Some(leader) if leader == coordinators.context.node_id => local.push((topic.clone(), partition)),
                 Some(leader) => others.entry(leader).or_default().entry(topic.clone()).or_default().push(partition),
             }
         }
     }
     for (node, topics) in others {
-        elsewhere.entry(node).or_default().push((about.clone(), marker(end, markers.version, topics)));
+        elsewhere.entry(node).or_default().push((txn.clone(), marker(end, markers.version, topics)));
     }
     if !settled.is_empty() {
-        about.report(coordinators, settled.into_iter());
+        txn.report(coordinators, settled.into_iter());
     }
-    (!own.is_empty()).then(|| write_own(coordinators, about, end, markers.version >= 2, own))
+    (!local.is_empty()).then(|| write_local(coordinators, txn, end, markers.version >= 2, local))
 }
 
 /// Returns whether a partition missing from the published metadata was deleted. It may instead have been created by the
@@ -245,23 +246,27 @@ fn is_deleted(coordinators: &Coordinators, topic: &str, partition: i32) -> bool 
         .is_none_or(|topic| topic.partition(partition).is_none())
 }
 
-fn write_own(
+fn write_local(
     coordinators: &Arc<Coordinators>,
-    about: MarkerTransaction,
+    transaction: MarkerTransaction,
     end: TransactionEnd,
-    raised: bool,
+    is_epoch_bumped: bool,
     partitions: Vec<(Box<str>, i32)>,
 ) -> InFlightTxnMarkers {
-    let is_due = Arc::new(AtomicBool::new(true));
-    let (due, driver) = (Arc::clone(&is_due), Arc::clone(&coordinators.driver));
-    let signal = Arc::new(Signal::calling(move || {
+    let needs_poll = Arc::new(AtomicBool::new(true));
+    let (due, driver) = (Arc::clone(&needs_poll), Arc::clone(&coordinators.waker));
+    let signal = Arc::new(Signal::with_callback(move || {
         due.store(true, Ordering::Release);
         driver.wake_now();
     }));
-    let markers =
-        partitions.iter().map(|(topic, partition)| Marker { end, raised, topic: topic.clone(), partition: *partition });
-    let writing = LocalMarkerWrites::begin(coordinators, &markers.collect::<Vec<_>>(), &signal);
-    InFlightTxnMarkers { about, partitions, writing, signal, is_due }
+    let markers = partitions.iter().map(|(topic, partition)| Marker {
+        end,
+        is_epoch_bumped,
+        topic: topic.clone(),
+        partition: *partition,
+    });
+    let writes = LocalMarkerWrites::start(coordinators, &markers.collect::<Vec<_>>(), &signal);
+    InFlightTxnMarkers { transaction, partitions, writes, signal, needs_poll }
 }
 
 fn marker(end: TransactionEnd, version: i16, topics: BTreeMap<Box<str>, Vec<i32>>) -> WritableTxnMarker<'static> {
@@ -273,7 +278,7 @@ fn marker(end: TransactionEnd, version: i16, topics: BTreeMap<Box<str>, Vec<i32>
     WritableTxnMarker {
         producer_id: end.transaction.0.0,
         producer_epoch: end.transaction.1.0,
-        transaction_result: end.outcome == Outcome::Commit,
+        transaction_result: end.outcome == TransactionOutcome::Commit,
         topics: topics.collect(),
         coordinator_epoch: end.coordinator_epoch,
         transaction_version: i8::try_from(version).unwrap_or(0),
@@ -282,54 +287,61 @@ fn marker(end: TransactionEnd, version: i16, topics: BTreeMap<Box<str>, Vec<i32>
 }
 
 /// Sends WriteTxnMarkers to another node for the partitions that it leads.
-fn ask(coordinators: &Arc<Coordinators>, node: NodeId, markers: Vec<(MarkerTransaction, WritableTxnMarker<'static>)>) {
-    let (about, markers): (Vec<MarkerTransaction>, Vec<_>) = markers.into_iter().unzip();
-    let asked: Vec<Vec<(Box<str>, i32)>> = markers.iter().map(partitions_of).collect();
-    let answered = {
+fn send_markers(
+    coordinators: &Arc<Coordinators>,
+    node: NodeId,
+    markers: Vec<(MarkerTransaction, WritableTxnMarker<'static>)>,
+) {
+    let (txn, markers): (Vec<MarkerTransaction>, Vec<_>) = markers.into_iter().unzip();
+    let requested: Vec<Vec<(Box<str>, i32)>> = markers.iter().map(marker_partitions).collect();
+    let result = {
         let coordinators = Arc::downgrade(coordinators);
-        move |response: Option<WriteTxnMarkersResponse<'_>>| report_all(&coordinators, about, asked, response.as_ref())
+        move |response: Option<WriteTxnMarkersResponse<'_>>| {
+            report_results(&coordinators, txn, requested, response.as_ref())
+        }
     };
     let image = coordinators.context.image();
     let address = image.broker(node).and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
     let request = WriteTxnMarkersRequest { markers, ..WriteTxnMarkersRequest::default() };
-    let outbound = Outbound::new(&request, WRITE_MARKERS_VERSION, WRITE_MARKERS_TIMEOUT).ok();
-    let (Some((host, port)), Some(outbound)) = (address, outbound) else { return answered(None) };
+    let outbound = PeerRequest::new(&request, WRITE_MARKERS_VERSION, WRITE_MARKERS_TIMEOUT).ok();
+    let (Some((host, port)), Some(outbound)) = (address, outbound) else { return result(None) };
     let address = Address { host: host.to_owned(), port };
-    coordinators.context.lanes.markers.ask(
+    coordinators.context.peers.markers.send(
         &address,
         outbound,
         Box::new(move |outcome| match outcome {
             Ok(body) => {
-                answered(WriteTxnMarkersResponse::decode(&mut Reader::new(&body), WRITE_MARKERS_VERSION).ok());
+                result(WriteTxnMarkersResponse::decode(&mut Reader::new(&body), WRITE_MARKERS_VERSION).ok());
             }
-            Err(_) => answered(None),
+            Err(_) => result(None),
         }),
     );
 }
 
-fn partitions_of(marker: &WritableTxnMarker<'_>) -> Vec<(Box<str>, i32)> {
+fn marker_partitions(marker: &WritableTxnMarker<'_>) -> Vec<(Box<str>, i32)> {
     let topics = marker.topics.iter();
     topics.flat_map(|topic| topic.partition_indexes.iter().map(|index| (Box::from(&*topic.name), *index))).collect()
 }
 
 /// Reports another node's result for each partition. A partition missing from the response counts as failed.
-fn report_all(
+fn report_results(
     coordinators: &Weak<Coordinators>,
-    about: Vec<MarkerTransaction>,
-    asked: Vec<Vec<(Box<str>, i32)>>,
+    txn: Vec<MarkerTransaction>,
+    requested: Vec<Vec<(Box<str>, i32)>>,
     response: Option<&WriteTxnMarkersResponse<'_>>,
 ) {
     let Some(coordinators) = coordinators.upgrade() else { return };
-    for (about, asked) in about.into_iter().zip(asked) {
-        let said = response.iter().flat_map(|response| &response.markers);
-        let said = said.filter(|marker| marker.producer_id == about.transaction.0.0).flat_map(|marker| &marker.topics);
-        let codes: BTreeMap<(&str, i32), i16> = said
+    for (txn, requested) in txn.into_iter().zip(requested) {
+        let results = response.iter().flat_map(|response| &response.markers);
+        let results =
+            results.filter(|marker| marker.producer_id == txn.transaction.0.0).flat_map(|marker| &marker.topics);
+        let codes: BTreeMap<(&str, i32), i16> = results
             .flat_map(|topic| topic.partitions.iter().map(|one| ((&*topic.name, one.partition_index), one.error_code)))
             .collect();
-        let outcome = asked.into_iter().map(|(topic, index)| {
+        let outcome = requested.into_iter().map(|(topic, index)| {
             let code = codes.get(&(&*topic, index)).and_then(|code| ErrorCode::from_code(*code));
             (topic, index, code.unwrap_or(ErrorCode::NetworkException))
         });
-        about.report(&coordinators, outcome);
+        txn.report(&coordinators, outcome);
     }
 }

@@ -8,19 +8,19 @@ use types::ProducerId;
 /// The unused remainder of the current block.
 #[derive(Debug, Default)]
 pub struct ProducerIds {
-    rest: Mutex<Range<i64>>,
+    remaining: Mutex<Range<i64>>,
 }
 
 impl ProducerIds {
     /// Returns the next ID of the block, or `None` if the block is exhausted.
     pub fn next_cached(&self) -> Option<ProducerId> {
-        self.rest.lock().next().map(ProducerId)
+        self.remaining.lock().next().map(ProducerId)
     }
 
     /// Switches to `block` and returns its first ID. If a concurrent request also obtained a block, the remainder of
     /// that one is discarded: IDs are plentiful, and none may be assigned twice.
     pub(crate) fn refill(&self, block: Range<i64>) -> Option<ProducerId> {
-        let mut rest = self.rest.lock();
+        let mut rest = self.remaining.lock();
         *rest = block;
         rest.next().map(ProducerId)
     }

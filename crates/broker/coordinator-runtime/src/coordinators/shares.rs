@@ -1,6 +1,6 @@
 //! The share coordinator: [`share_coordinator::ShareStates`] on `__share_group_state`.
 
-use super::{Coordinator, Driver, HostedStateMachine};
+use super::{Coordinator, CoordinatorWaker, HostedStateMachine};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
@@ -28,11 +28,11 @@ impl HostedStateMachine for ShareStates {
     }
 
     fn coordinator_metrics(metrics: &Metrics) -> &CoordinatorMetrics {
-        &metrics.shares.coordinator
+        &metrics.share_groups.coordinator
     }
 
     /// Does nothing: the share coordinator has no counters.
-    fn tell(&mut self, _: &Metrics) {}
+    fn flush_metrics(&mut self, _: &Metrics) {}
 }
 
 /// The share coordinator of this node.
@@ -40,25 +40,25 @@ pub type ShareCoordinator = Coordinator<ShareStates>;
 
 impl ShareCoordinator {
     /// Creates the share coordinator with the given settings.
-    pub fn for_shares(
+    pub fn new_share_coordinator(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
         metrics: Arc<Metrics>,
         settings: Settings,
-        driver: &Arc<Driver>,
+        driver: &Arc<CoordinatorWaker>,
     ) -> Arc<Self> {
-        let make = move |image: &MetadataImage| ShareStates::new(settings, image.clone());
-        Coordinator::new(clock, partitions, metrics, Box::new(make), driver)
+        let factory = move |image: &MetadataImage| ShareStates::new(settings, image.clone());
+        Coordinator::new(clock, partitions, metrics, Box::new(factory), driver)
     }
 
     /// Updates the shard metrics.
-    pub fn measure(&self) {
-        self.look(|_| {});
+    pub fn update_share_metrics(&self) {
+        self.collect_metrics(|_| {});
     }
 }
 
 /// Extracts the share coordinator settings from the node config.
 pub fn share_settings(config: &NodeConfig) -> Settings {
-    let updates = config.number("share.coordinator.snapshot.update.records.per.snapshot");
+    let updates = config.get_i64("share.coordinator.snapshot.update.records.per.snapshot");
     Settings { updates_per_snapshot: u32::try_from(updates).unwrap_or(0) }
 }

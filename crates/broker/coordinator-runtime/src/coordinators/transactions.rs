@@ -1,6 +1,6 @@
 //! The transaction coordinator: [`txn_coordinator::Transactions`] on `__transaction_state`.
 
-use super::{Coordinator, Driver, HostedStateMachine};
+use super::{Coordinator, CoordinatorWaker, HostedStateMachine};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
@@ -31,8 +31,8 @@ impl HostedStateMachine for Transactions {
         &metrics.transactions.coordinator
     }
 
-    fn tell(&mut self, metrics: &Metrics) {
-        let (done, metrics) = (self.take_activity(), &metrics.transactions);
+    fn flush_metrics(&mut self, metrics: &Metrics) {
+        let (done, metrics) = (self.take_counters(), &metrics.transactions);
         metrics.commits.add(done.commits);
         metrics.aborts.add(done.aborts);
         metrics.timeouts.add(done.timeouts);
@@ -44,40 +44,40 @@ pub type TransactionCoordinator = Coordinator<Transactions>;
 
 impl TransactionCoordinator {
     /// Creates the transaction coordinator with the given settings.
-    pub fn for_transactions(
+    pub fn new_txn_coordinator(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
         metrics: Arc<Metrics>,
         settings: Settings,
-        driver: &Arc<Driver>,
+        driver: &Arc<CoordinatorWaker>,
     ) -> Arc<Self> {
-        let make = move |image: &MetadataImage| Transactions::new(settings, image.feature(TRANSACTION_VERSION));
-        Coordinator::new(clock, partitions, metrics, Box::new(make), driver)
+        let factory = move |image: &MetadataImage| Transactions::new(settings, image.feature(TRANSACTION_VERSION));
+        Coordinator::new(clock, partitions, metrics, Box::new(factory), driver)
     }
 
     /// Returns the number of transactional IDs in each state. Scans all of them.
-    pub fn census(&self) -> BTreeMap<&'static str, u64> {
-        let mut census: BTreeMap<&'static str, u64> = State::ALL.map(|state| (state.name(), 0)).into();
-        self.look(|transactions| {
+    pub fn count_txns_by_state(&self) -> BTreeMap<&'static str, u64> {
+        let mut counts: BTreeMap<&'static str, u64> = State::ALL.map(|state| (state.name(), 0)).into();
+        self.collect_metrics(|transactions| {
             for (_, entry) in transactions.entries() {
-                *census.entry(entry.state.name()).or_default() += 1;
+                *counts.entry(entry.state.name()).or_default() += 1;
             }
         });
-        census
+        counts
     }
 
     /// Updates the transaction metrics.
-    pub fn measure(&self) {
+    pub fn update_txn_metrics(&self) {
         let metrics = Arc::clone(&self.metrics);
-        self.census().into_iter().for_each(|(state, count)| metrics.transactions.ids.set(state, count));
+        self.count_txns_by_state().into_iter().for_each(|(state, count)| metrics.transactions.ids.set(state, count));
     }
 }
 
 /// Extracts the transaction coordinator settings from the node config.
 pub fn transaction_settings(config: &NodeConfig) -> Settings {
     Settings {
-        timeout_ms_max: i32::try_from(config.number("transaction.max.timeout.ms")).unwrap_or(i32::MAX),
-        expiration_ms: config.number("transactional.id.expiration.ms"),
-        expiry_check_ms: config.number("transaction.remove.expired.transaction.cleanup.interval.ms"),
+        timeout_ms_max: i32::try_from(config.get_i64("transaction.max.timeout.ms")).unwrap_or(i32::MAX),
+        expiration_ms: config.get_i64("transactional.id.expiration.ms"),
+        expiry_check_ms: config.get_i64("transaction.remove.expired.transaction.cleanup.interval.ms"),
     }
 }

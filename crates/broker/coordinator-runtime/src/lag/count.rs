@@ -3,12 +3,12 @@
 use super::leader;
 use crate::Coordinators;
 use crate::coordinators::GroupCoordinator;
-use crate::shares::persister;
-use consumer_lag::question::OFFSETS_MAX;
-use consumer_lag::{Answer, Count, Log, Question};
-use group_coordinator::Reading;
-use group_coordinator::journal::Owners;
-use network::{Outbound, ResponseBody};
+use crate::share_partitions::persister;
+use consumer_lag::lag_request::OFFSETS_MAX;
+use consumer_lag::{Count, LagRequest, LagResponse, Log};
+use group_coordinator::GroupLagView;
+use group_coordinator::rebalance_history::Owners;
+use network::{PeerRequest, ResponseBody};
 use node_context::YieldBudget;
 use protocol::extension::GROUP_LAG;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -29,13 +29,13 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const VERSION: i16 = 9;
 const CONSUMER: i32 = -1;
 const READ_COMMITTED: i8 = 1;
-const LATEST: i64 = -1;
+const LATEST_TIMESTAMP: i64 = -1;
 /// Sentinel for no committed offset: lag is counted from the log start offset.
-const NO_COMMIT: i64 = -1;
+const NO_COMMITTED_OFFSET: i64 = -1;
 
 /// A group's position and lag in one partition.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct GroupPartitionLag {
     /// The group ID.
     pub group: Arc<str>,
     /// The topic name.
@@ -47,124 +47,133 @@ pub struct Place {
     pub committed: Option<i64>,
     is_share: bool,
     /// The number of records after the start offset that a share group has completed.
-    done: u64,
+    completed_records: u64,
     /// The state of the partition's log, if its leader has reported it.
     pub log: Option<Log>,
     /// The lag.
     pub count: Count,
 }
 
-/// Returns the groups that this node coordinates and that match `wanted`, sorted by ID.
-pub fn groups(coordinators: &Coordinators, wanted: impl Fn(&str) -> bool) -> Vec<(Arc<str>, Reading)> {
+/// Returns the groups that this node coordinates and that match `filter`, sorted by ID.
+pub fn groups(coordinators: &Coordinators, filter: impl Fn(&str) -> bool) -> Vec<(Arc<str>, GroupLagView)> {
     let mut found = Vec::new();
-    coordinators.groups.see(|_, groups| {
-        let wanted = groups.ids().filter(|id| wanted(id));
-        found.extend(wanted.filter_map(|id| Some((Arc::clone(id), groups.reading(id)?))));
+    coordinators.groups.for_each_shard(|_, groups| {
+        let filter = groups.ids().filter(|id| filter(id));
+        found.extend(filter.filter_map(|id| Some((Arc::clone(id), groups.lag_view(id)?))));
     });
     found.sort_by(|(one, _), (other, _)| one.cmp(other));
     found
 }
 
 /// Returns a group that this node coordinates, and the member assigned to each partition.
-pub(super) fn group(coordinators: &Coordinators, id: &str) -> Option<(Reading, Owners)> {
-    let index = GroupCoordinator::shard_of(&coordinators.context.quorum.borrowed_image(), id).ok()?;
+pub(super) fn group(coordinators: &Coordinators, id: &str) -> Option<(GroupLagView, Owners)> {
+    let index = GroupCoordinator::partition_for(&coordinators.context.quorum.borrow_image(), id).ok()?;
     let mut found = None;
-    coordinators.groups.see_one(index, |groups| found = groups.reading(id).map(|reading| (reading, groups.owners(id))));
+    coordinators
+        .groups
+        .with_shard(index, |groups| found = groups.lag_view(id).map(|reading| (reading, groups.owners(id))));
     found
 }
 
 /// Returns the partitions that a group consumes, with their lag not yet computed.
-pub fn places<'a>(id: &'a Arc<str>, reading: &'a Reading) -> impl Iterator<Item = Place> + 'a {
+pub fn consumed_partitions<'a>(
+    id: &'a Arc<str>,
+    reading: &'a GroupLagView,
+) -> impl Iterator<Item = GroupPartitionLag> + 'a {
     reading.topics.iter().flat_map(move |topic| {
-        topic.partitions.iter().map(move |partition| Place {
+        topic.partitions.iter().map(move |partition| GroupPartitionLag {
             group: Arc::clone(id),
             topic: Arc::clone(&topic.name),
             id: topic.id,
             partition: *partition,
             committed: topic.committed.get(partition).copied(),
             is_share: reading.group_type == "share",
-            done: 0,
+            completed_records: 0,
             log: None,
             count: Count::UNREACHABLE,
         })
     })
 }
 
-/// Computes the lag for all `places`. `is_exact` takes longer and is meant for describing a single group.
-pub async fn count(coordinators: &Arc<Coordinators>, places: &mut [Place], is_exact: bool) {
-    for place in places.iter_mut().filter(|place| place.is_share) {
-        ask_share_coordinator(coordinators, place).await;
+/// Computes the lag for all `entries`. `exact_timestamp` takes longer and is meant for describing a single group.
+pub async fn count(coordinators: &Arc<Coordinators>, entries: &mut [GroupPartitionLag], exact_timestamp: bool) {
+    for entry in entries.iter_mut().filter(|entry| entry.is_share) {
+        fetch_share_position(coordinators, entry).await;
     }
-    let mut elsewhere: BTreeMap<NodeId, Vec<&mut Place>> = BTreeMap::new();
+    let mut elsewhere: BTreeMap<NodeId, Vec<&mut GroupPartitionLag>> = BTreeMap::new();
     // Groups at the same offset share one log scan, as they do with a remote leader.
-    let mut here: BTreeMap<(Uuid, i32, i64), Option<Answer>> = BTreeMap::new();
-    let mut pace = YieldBudget::new(&coordinators.context.clock);
-    for place in places {
-        pace.give_way().await;
-        match coordinators.context.leader_of(place.id, &place.topic, place.partition) {
+    let mut local_results: BTreeMap<(Uuid, i32, i64), Option<LagResponse>> = BTreeMap::new();
+    let mut budget = YieldBudget::new(&coordinators.context.clock);
+    for entry in entries {
+        budget.yield_if_needed().await;
+        match coordinators.context.partition_leader(entry.id, &entry.topic, entry.partition) {
             Some((leader, _)) if leader == coordinators.context.node_id => {
-                let offset = place.committed.unwrap_or(NO_COMMIT);
-                let answer = here.entry((place.id, place.partition, offset)).or_insert_with(|| {
-                    let partition = coordinators.manager.partitions.get(place.id, place.partition)?;
+                let offset = entry.committed.unwrap_or(NO_COMMITTED_OFFSET);
+                let result = local_results.entry((entry.id, entry.partition, offset)).or_insert_with(|| {
+                    let partition = coordinators.replica_manager.partitions.get(entry.id, entry.partition)?;
                     // This fails if the leader has just changed. The partition is then reported as unreachable.
-                    leader::answer(&partition, &Question { is_exact, offsets: vec![offset] }).ok()
+                    leader::handle_lag_query(&partition, &LagRequest { exact_timestamp, offsets: vec![offset] }).ok()
                 });
-                answer.iter().for_each(|answer| place.take(answer, 0));
+                result.iter().for_each(|result| entry.apply_response(result, 0));
             }
-            Some((leader, _)) if leader != NodeId::NONE => elsewhere.entry(leader).or_default().push(place),
+            Some((leader, _)) if leader != NodeId::NONE => elsewhere.entry(leader).or_default().push(entry),
             Some(_) | None => {}
         }
     }
-    ask_leaders(coordinators, elsewhere, is_exact).await;
+    query_leaders(coordinators, elsewhere, exact_timestamp).await;
 }
 
-impl Place {
-    fn take(&mut self, answer: &Answer, at: usize) {
-        self.log = Some(answer.log);
-        self.count = consumer_lag::count(self.committed, &answer.log, answer.readable.get(at), self.done);
+impl GroupPartitionLag {
+    fn apply_response(&mut self, result: &LagResponse, at: usize) {
+        self.log = Some(result.log);
+        self.count = consumer_lag::count(self.committed, &result.log, result.readable.get(at), self.completed_records);
     }
 }
 
 /// Fetches a share group's position: its first unfinished record, and how many later records are complete.
-async fn ask_share_coordinator(coordinators: &Arc<Coordinators>, place: &mut Place) {
-    let key = Key { group: Arc::clone(&place.group), topic: place.id, partition: place.partition };
-    match persister::ask_summary(coordinators, &key).await {
+async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut GroupPartitionLag) {
+    let key = Key { group: Arc::clone(&entry.group), topic: entry.id, partition: entry.partition };
+    match persister::read_summary(coordinators, &key).await {
         Ok(Said::Summary(summary)) if summary.start >= 0 => {
-            place.committed = Some(summary.start);
-            place.done = u64::try_from(summary.complete_count).unwrap_or(0);
+            entry.committed = Some(summary.start);
+            entry.completed_records = u64::try_from(summary.complete_count).unwrap_or(0);
         }
         // No member has consumed from this partition yet.
         Ok(_) => {}
-        Err(refusal) => tracing::debug!(share = %key, %refusal, "failed to read the state summary of a share group"),
+        Err(error) => tracing::debug!(share = %key, %error, "failed to read the state summary of a share group"),
     }
 }
 
 /// The entries to query, by partition and then by offset.
-type LagQueriesByPartition<'p> = BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut Place>>>;
+type LagQueriesByPartition<'p> = BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut GroupPartitionLag>>>;
 
 /// Sends each leader one request for all its partitions, concurrently. Repeats if a partition has more offsets than fit
 /// in one query.
-async fn ask_leaders(coordinators: &Coordinators, mut elsewhere: BTreeMap<NodeId, Vec<&mut Place>>, is_exact: bool) {
+async fn query_leaders(
+    coordinators: &Coordinators,
+    mut elsewhere: BTreeMap<NodeId, Vec<&mut GroupPartitionLag>>,
+    is_exact: bool,
+) {
     while !elsewhere.is_empty() {
-        let (mut answers, mut left) = (Vec::new(), BTreeMap::<NodeId, Vec<&mut Place>>::new());
-        for (leader, places) in elsewhere {
-            let mut asked = LagQueriesByPartition::new();
-            for place in places {
-                let offsets = asked.entry((Arc::clone(&place.topic), place.partition)).or_default();
-                let offset = place.committed.unwrap_or(NO_COMMIT);
+        let (mut responses, mut left) = (Vec::new(), BTreeMap::<NodeId, Vec<&mut GroupPartitionLag>>::new());
+        for (leader, entries) in elsewhere {
+            let mut queries = LagQueriesByPartition::new();
+            for entry in entries {
+                let offsets = queries.entry((Arc::clone(&entry.topic), entry.partition)).or_default();
+                let offset = entry.committed.unwrap_or(NO_COMMITTED_OFFSET);
                 if offsets.len() < OFFSETS_MAX || offsets.contains_key(&offset) {
-                    offsets.entry(offset).or_default().push(place);
+                    offsets.entry(offset).or_default().push(entry);
                 } else {
-                    left.entry(leader).or_default().push(place);
+                    left.entry(leader).or_default().push(entry);
                 }
             }
-            if let Some(answer) = send(coordinators, leader, &asked, is_exact) {
-                answers.push((leader, asked, answer));
+            if let Some(result) = send(coordinators, leader, &queries, is_exact) {
+                responses.push((leader, queries, result));
             }
         }
-        for (leader, asked, answer) in answers {
-            match answer.await {
-                Ok(Ok(body)) => take(&body, asked),
+        for (leader, queries, result) in responses {
+            match result.await {
+                Ok(Ok(body)) => apply_response(&body, queries),
                 Ok(Err(error)) => {
                     tracing::debug!(%leader, %error, "group lag is unknown: no response from the partition leader");
                 }
@@ -181,17 +190,17 @@ type PendingPeerResponse = oneshot::Receiver<Result<ResponseBody, network::PeerE
 fn send(
     coordinators: &Coordinators,
     leader: NodeId,
-    asked: &LagQueriesByPartition<'_>,
-    is_exact: bool,
+    queries: &LagQueriesByPartition<'_>,
+    exact_timestamp: bool,
 ) -> Option<PendingPeerResponse> {
-    let address = coordinators.context.address_of(leader)?;
+    let address = coordinators.context.broker_address(leader)?;
     let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
-    for ((topic, partition), offsets) in asked {
-        let question = Question { is_exact, offsets: offsets.keys().copied().collect() };
+    for ((topic, partition), offsets) in queries {
+        let question = LagRequest { exact_timestamp, offsets: offsets.keys().copied().collect() };
         let partition = ListOffsetsPartition {
             partition_index: *partition,
-            timestamp: LATEST,
-            unknown_tags: UnknownTags::with(GROUP_LAG, question.encode()),
+            timestamp: LATEST_TIMESTAMP,
+            unknown_tags: UnknownTags::single(GROUP_LAG, question.encode()),
             ..ListOffsetsPartition::default()
         };
         match topics.last_mut().filter(|last| *last.name == **topic) {
@@ -210,27 +219,27 @@ fn send(
         ..ListOffsetsRequest::default()
     };
     let outbound =
-        Outbound::new(&request, VERSION, TIMEOUT).expect("topic names can be encoded in this request version");
-    let (answered, answer) = oneshot::channel();
+        PeerRequest::new(&request, VERSION, TIMEOUT).expect("topic names can be encoded in this request version");
+    let (tx, result) = oneshot::channel();
     // The receiver may have been dropped.
-    coordinators.context.lanes.observation.ask(&address, outbound, Box::new(|outcome| drop(answered.send(outcome))));
-    Some(answer)
+    coordinators.context.peers.metrics_queries.send(&address, outbound, Box::new(|outcome| drop(tx.send(outcome))));
+    Some(result)
 }
 
 /// Applies a leader's response. An Apache Kafka leader reports only its end offset, which gives an upper bound on the
 /// lag.
-fn take(body: &[u8], mut asked: LagQueriesByPartition<'_>) {
+fn apply_response(body: &[u8], mut queries: LagQueriesByPartition<'_>) {
     let Ok(response) = ListOffsetsResponse::decode(&mut Reader::new(body), VERSION) else { return };
     for topic in response.topics {
         let name: Arc<str> = (*topic.name).into();
         for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
-            let Some(offsets) = asked.remove(&(Arc::clone(&name), one.partition_index)) else { continue };
-            let told = one.unknown_tags.get(GROUP_LAG).and_then(Answer::decode);
+            let Some(offsets) = queries.remove(&(Arc::clone(&name), one.partition_index)) else { continue };
+            let reported = one.unknown_tags.get(GROUP_LAG).and_then(LagResponse::decode);
             let only_end =
-                || Answer { log: Log { start: 0, stable_end: one.offset, end: one.offset }, readable: Vec::new() };
-            let answer = told.unwrap_or_else(only_end);
-            for (at, places) in offsets.into_values().enumerate() {
-                places.into_iter().for_each(|place| place.take(&answer, at));
+                || LagResponse { log: Log { start: 0, stable_end: one.offset, end: one.offset }, readable: Vec::new() };
+            let result = reported.unwrap_or_else(only_end);
+            for (at, entries) in offsets.into_values().enumerate() {
+                entries.into_iter().for_each(|entry| entry.apply_response(&result, at));
             }
         }
     }

@@ -41,7 +41,7 @@ const CONFIGS: [(&str, &str); 4] = [
 ];
 
 /// Returns whether the history topic exists.
-pub(super) fn exists(image: &MetadataImage) -> bool {
+pub(super) fn topic_exists(image: &MetadataImage) -> bool {
     image.topics().by_name(TOPIC).is_some()
 }
 
@@ -70,8 +70,8 @@ pub(super) async fn create(coordinators: &Coordinators) -> Result<(), InternalTo
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    let asked = coordinators.context.controller.ask_wherever(CREATE_TOPICS_VERSION, &request, TIMEOUT).await;
-    let response = asked.map_err(|refusal| refusal.to_string())?;
+    let result = coordinators.context.controller.send_request(CREATE_TOPICS_VERSION, &request, TIMEOUT).await;
+    let response = result.map_err(|error| error.to_string())?;
     let Some(topic) = response.topics.first() else { return Err("the controller returned an empty response".into()) };
     match ErrorCode::from_code(topic.error_code) {
         // Another node may have created it first.
@@ -82,7 +82,7 @@ pub(super) async fn create(coordinators: &Coordinators) -> Result<(), InternalTo
 
 /// Returns the leader of a partition, or `None` if the partition does not exist.
 fn leader(coordinators: &Coordinators, index: i32) -> Option<NodeId> {
-    coordinators.context.leader_of(types::Uuid::ZERO, TOPIC, index).map(|(leader, _)| leader)
+    coordinators.context.partition_leader(types::Uuid::ZERO, TOPIC, index).map(|(leader, _)| leader)
 }
 
 /// Writes records to a partition.
@@ -95,18 +95,18 @@ pub(super) async fn write(
     while !rest.is_empty() {
         let mut bytes = 0;
         let mut fits = |record: &Record| {
-            let room = bytes < BATCH_BYTES;
+            let has_capacity = bytes < BATCH_BYTES;
             bytes += record.key.len() + record.value.as_ref().map_or(0, Vec::len);
-            room
+            has_capacity
         };
         let (batch, after) = rest.split_at(rest.iter().take_while(|record| fits(record)).count().max(1));
         rest = after;
-        append(coordinators, index, batch_of(coordinators, batch)).await?;
+        append(coordinators, index, encode_batch(coordinators, batch)).await?;
     }
     Ok(())
 }
 
-fn batch_of(coordinators: &Coordinators, records: &[Record]) -> Vec<u8> {
+fn encode_batch(coordinators: &Coordinators, records: &[Record]) -> Vec<u8> {
     let compression = Compression { codec: Codec::Zstd, level: None };
     let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
     let timestamp = coordinators.context.clock.wall();
@@ -119,21 +119,27 @@ fn batch_of(coordinators: &Coordinators, records: &[Record]) -> Vec<u8> {
 async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Result<(), InternalTopicError> {
     let leader = leader(coordinators, index).ok_or("there is no such partition")?;
     if leader == coordinators.context.node_id {
-        let partition = coordinators.manager.partition_by_name(TOPIC, index).map_err(|refusal| refusal.to_string())?;
+        let partition =
+            coordinators.replica_manager.partition_by_name(TOPIC, index).map_err(|api_error| api_error.to_string())?;
         let appended = partition.append_internal(&batch, coordinators.context.clock.wall());
-        return Ok(appended.map(drop).map_err(|refusal| refusal.to_string())?);
+        return Ok(appended.map(drop).map_err(|api_error| api_error.to_string())?);
     }
-    let address = coordinators.context.address_of(leader).ok_or("the partition leader is unreachable")?;
+    let address = coordinators.context.broker_address(leader).ok_or("the partition leader is unreachable")?;
     let records = Records::Bytes(batch.into());
     let data = PartitionProduceData { index, records, ..PartitionProduceData::default() };
     let topic = TopicProduceData { name: TOPIC.into(), partition_data: vec![data], ..TopicProduceData::default() };
     let request = ProduceRequest { acks: 1, timeout_ms: 5_000, topic_data: vec![topic], ..ProduceRequest::default() };
-    let asked =
-        coordinators.context.lanes.observation.exchange(&address, &request, PRODUCE_VERSION, TIMEOUT, |response| {
-            let mut answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-            answers.next().map(|one| one.error_code)
-        });
-    match asked.await.map_err(|error| error.to_string())? {
+    let result = coordinators.context.peers.metrics_queries.send_request(
+        &address,
+        &request,
+        PRODUCE_VERSION,
+        TIMEOUT,
+        |response| {
+            let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+            results.next().map(|one| one.error_code)
+        },
+    );
+    match result.await.map_err(|error| error.to_string())? {
         Some(0) => Ok(()),
         code => Err(format!("the partition leader returned error code {code:?}").into()),
     }
@@ -148,19 +154,19 @@ pub(super) async fn read(
     index: i32,
     see: &mut KeyValueVisitor<'_>,
 ) -> Result<(), InternalTopicError> {
-    let (mut at, mut scratch, mut pace) =
+    let (mut at, mut scratch, mut budget) =
         (Offset(0), Scratch::default(), YieldBudget::new(&coordinators.context.clock));
     loop {
-        let bytes = read_some(coordinators, index, &mut at).await?;
+        let bytes = read_next(coordinators, index, &mut at).await?;
         let before = at;
         for batch in Batches::new(&bytes).map_while(Result::ok) {
             at = batch.header.next_offset();
-            let shown = batch.for_each_record(&mut scratch, RECORD_BYTES_MAX, |record| {
+            let visited = batch.for_each_record(&mut scratch, RECORD_BYTES_MAX, |record| {
                 see(record.key.unwrap_or_default(), record.value);
                 ControlFlow::Continue(())
             });
-            shown.map_err(|error| format!("{TOPIC}-{index} at offset {before}: {error}"))?;
-            pace.give_way().await;
+            visited.map_err(|error| format!("{TOPIC}-{index} at offset {before}: {error}"))?;
+            budget.yield_if_needed().await;
         }
         if at == before {
             return Ok(());
@@ -169,35 +175,41 @@ pub(super) async fn read(
 }
 
 /// Reads some bytes starting at `at`; empty at the log end. If the log starts later, reads from the log start offset.
-async fn read_some(coordinators: &Coordinators, index: i32, at: &mut Offset) -> Result<Vec<u8>, InternalTopicError> {
+async fn read_next(coordinators: &Coordinators, index: i32, at: &mut Offset) -> Result<Vec<u8>, InternalTopicError> {
     let leader = leader(coordinators, index).ok_or("there is no such partition")?;
     if leader == coordinators.context.node_id {
-        let partition = coordinators.manager.partition_by_name(TOPIC, index).map_err(|refusal| refusal.to_string())?;
+        let partition =
+            coordinators.replica_manager.partition_by_name(TOPIC, index).map_err(|api_error| api_error.to_string())?;
         *at = partition.log_start_offset().max(*at);
         if *at >= partition.log_end() {
             return Ok(Vec::new());
         }
-        return Ok(partition.read_own(*at, READ_BYTES).map_err(|refusal| refusal.to_string())?);
+        return Ok(partition.read_internal(*at, READ_BYTES).map_err(|api_error| api_error.to_string())?);
     }
-    let address = coordinators.context.address_of(leader).ok_or("the partition leader is unreachable")?;
-    let wanted = FetchPartition {
+    let address = coordinators.context.broker_address(leader).ok_or("the partition leader is unreachable")?;
+    let fetch_partition = FetchPartition {
         partition: index,
         fetch_offset: at.0,
         partition_max_bytes: READ_BYTES as i32,
         ..FetchPartition::default()
     };
-    let topic = FetchTopic { topic: TOPIC.into(), partitions: vec![wanted], ..FetchTopic::default() };
+    let topic = FetchTopic { topic: TOPIC.into(), partitions: vec![fetch_partition], ..FetchTopic::default() };
     let request = FetchRequest { max_bytes: READ_BYTES as i32, topics: vec![topic], ..FetchRequest::default() };
-    let asked =
-        coordinators.context.lanes.observation.exchange(&address, &request, FETCH_VERSION, TIMEOUT, |response| {
-            let mut answers = response.responses.into_iter().flat_map(|topic| topic.partitions);
-            answers.next().map(|one| {
+    let result = coordinators.context.peers.metrics_queries.send_request(
+        &address,
+        &request,
+        FETCH_VERSION,
+        TIMEOUT,
+        |response| {
+            let mut results = response.responses.into_iter().flat_map(|topic| topic.partitions);
+            results.next().map(|one| {
                 let bytes = if let Records::Bytes(bytes) = &one.records { bytes.to_vec() } else { Vec::new() };
                 (one.error_code, bytes)
             })
-        });
-    match asked.await.map_err(|error| error.to_string())? {
+        },
+    );
+    match result.await.map_err(|error| error.to_string())? {
         Some((0, bytes)) => Ok(bytes),
-        answer => Err(format!("the partition leader returned error code {:?}", answer.map(|(code, _)| code)).into()),
+        other => Err(format!("the partition leader returned error code {:?}", other.map(|(code, _)| code)).into()),
     }
 }

@@ -3,12 +3,12 @@
 //! Groups are staggered across the minute so that a thousand of them do not cause a load spike. History records
 //! overwrite existing ones, so a shard's log is read before any of its groups is sampled.
 
-use super::count::Place;
+use super::count::GroupPartitionLag;
 use super::{count, log};
 use crate::Coordinators;
-use consumer_lag::history::{MINUTE_MS, forget};
+use consumer_lag::history::{MINUTE_MS, tombstones};
 use consumer_lag::{Chunk, Count, GroupHistory, Record};
-use group_coordinator::Reading;
+use group_coordinator::GroupLagView;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,18 +17,18 @@ use tokio::sync::oneshot;
 use types::Timestamp;
 
 /// How often the sampler checks which groups are due.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of groups sampled per iteration. The rest are sampled a second later.
-const GROUPS_A_TURN: usize = 500;
+const MAX_GROUPS_PER_ITERATION: usize = 500;
 /// The maximum number of failed attempts to read a shard's log. After that, its groups are sampled as if they had no
 /// history.
-const READS_MAX: u32 = 60;
+const MAX_READ_ATTEMPTS: u32 = 60;
 /// The maximum number of records buffered for unavailable partitions. The oldest are dropped first.
-const UNWRITTEN_MAX: usize = 10_000;
+const MAX_BUFFERED_RECORDS: usize = 10_000;
 /// The time allowed for flushing buffered records on shutdown.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 /// The part of each minute over which groups are spread. The margin keeps a late sample out of the next minute.
-const TURNS_MS: i64 = 50_000;
+const STAGGER_WINDOW_MS: i64 = 50_000;
 
 /// The histories of the groups that this node coordinates.
 #[derive(Default)]
@@ -39,7 +39,7 @@ struct State {
     /// The shards of `__consumer_offsets` on this node.
     shards: BTreeMap<i32, Shard>,
     /// The records waiting to be written, each with its partition.
-    unwritten: VecDeque<(i32, Record)>,
+    buffered_records: VecDeque<(i32, Record)>,
 }
 
 #[derive(Default)]
@@ -48,19 +48,19 @@ struct Shard {
     /// Whether the log has been read, so that groups continue their stored history.
     is_read: bool,
     /// The number of failed attempts to read the log.
-    failures: u32,
+    read_failures: u32,
 }
 
 /// A group that is due to be sampled.
 struct GroupToSample {
     shard: i32,
     id: Arc<str>,
-    reading: Reading,
+    consumption: GroupLagView,
 }
 
 impl GroupLagHistories {
     /// Calls `see` with a group's history, if this node has one.
-    pub(super) fn see<T>(&self, group: &str, see: impl FnOnce(&GroupHistory) -> T) -> Option<T> {
+    pub(super) fn with_history<T>(&self, group: &str, see: impl FnOnce(&GroupHistory) -> T) -> Option<T> {
         let state = self.0.lock();
         state.shards.values().find_map(|shard| shard.groups.get(group)).map(see)
     }
@@ -70,8 +70,8 @@ impl GroupLagHistories {
 pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) {
     let sampling = async {
         loop {
-            tokio::time::sleep(LOOK).await;
-            turn(&coordinators).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            sample_due_groups(&coordinators).await;
         }
     };
     tokio::select! {
@@ -79,8 +79,8 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
         _ = ended => {}
     }
     // If nothing was written yet, do not create the topic just for a few minutes of history.
-    if log::exists(&coordinators.context.image()) {
-        coordinators.histories.0.lock().close(|_| true);
+    if log::topic_exists(&coordinators.context.image()) {
+        coordinators.lag_histories.0.lock().close(|_| true);
         if tokio::time::timeout(FLUSH_MAX, write(&coordinators)).await.is_err() {
             tracing::warn!("timed out writing the last minutes of group lag history during shutdown");
         }
@@ -88,57 +88,60 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
 }
 
 /// Samples the groups that are due and writes the chunks that are full.
-async fn turn(coordinators: &Arc<Coordinators>) {
+async fn sample_due_groups(coordinators: &Arc<Coordinators>) {
     let now = coordinators.context.clock.wall();
-    let (due, unread) = coordinators.histories.0.lock().look(coordinators, now);
+    let (due, unread) = coordinators.lag_histories.0.lock().find_due(coordinators, now);
     for shard in unread {
-        resume(coordinators, shard, now).await;
+        load_history(coordinators, shard, now).await;
     }
-    let mut places: Vec<Place> = due.iter().flat_map(|due| count::places(&due.id, &due.reading)).collect();
-    count::count(coordinators, &mut places, false).await;
+    let mut entries: Vec<GroupPartitionLag> =
+        due.iter().flat_map(|due| count::consumed_partitions(&due.id, &due.consumption)).collect();
+    count::count(coordinators, &mut entries, false).await;
     let mut counts: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Vec<Count>>> = BTreeMap::new();
-    for place in places {
-        counts.entry(place.group).or_default().entry(place.topic).or_default().push(place.count);
+    for entry in entries {
+        counts.entry(entry.group).or_default().entry(entry.topic).or_default().push(entry.count);
     }
     {
-        let mut state = coordinators.histories.0.lock();
+        let mut state = coordinators.lag_histories.0.lock();
         due.iter().for_each(|due| state.sample(due, now, &counts.remove(&due.id).unwrap_or_default()));
     }
     write(coordinators).await;
 }
 
 /// Returns a group's most recent scheduled sample time. Groups are spread over the minute by a hash of their ID.
-fn turn_of(id: &str, now: Timestamp) -> i64 {
+fn last_sample_time(id: &str, now: Timestamp) -> i64 {
     // FNV-1a also spreads names that differ only in their last characters.
     let hash =
         id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
-    let place = (hash % TURNS_MS.unsigned_abs()).cast_signed();
-    (now.0 - place).div_euclid(MINUTE_MS) * MINUTE_MS + place
+    let entry = (hash % STAGGER_WINDOW_MS.unsigned_abs()).cast_signed();
+    (now.0 - entry).div_euclid(MINUTE_MS) * MINUTE_MS + entry
 }
 
 impl State {
     /// Returns the groups that are due and the shards whose log must be read. Closes groups and shards that are no
     /// longer on this node.
-    fn look(&mut self, coordinators: &Coordinators, now: Timestamp) -> (Vec<GroupToSample>, Vec<i32>) {
-        let (mut due, mut here) = (Vec::new(), BTreeSet::new());
-        coordinators.groups.see(|index, groups| {
-            here.insert(index);
+    fn find_due(&mut self, coordinators: &Coordinators, now: Timestamp) -> (Vec<GroupToSample>, Vec<i32>) {
+        let (mut due, mut local_groups) = (Vec::new(), BTreeSet::new());
+        coordinators.groups.for_each_shard(|index, groups| {
+            local_groups.insert(index);
             let shard = self.shards.entry(index).or_default();
             for (id, _) in shard.groups.extract_if(.., |id, _| groups.group(id).is_none()) {
-                self.unwritten.extend(forget(&id).map(|record| (index, record)));
+                self.buffered_records.extend(tombstones(&id).map(|record| (index, record)));
             }
             for id in groups.ids() {
-                let last = shard.groups.get(id).map(|history| history.last().at);
-                if due.len() < GROUPS_A_TURN && last.is_none_or(|last| last.0 < turn_of(id, now) || last > now) {
-                    due.extend(groups.reading(id).map(|reading| GroupToSample {
+                let last = shard.groups.get(id).map(|history| history.last_sample().sampled_at);
+                if due.len() < MAX_GROUPS_PER_ITERATION
+                    && last.is_none_or(|last| last.0 < last_sample_time(id, now) || last > now)
+                {
+                    due.extend(groups.lag_view(id).map(|consumption| GroupToSample {
                         shard: index,
                         id: Arc::clone(id),
-                        reading,
+                        consumption,
                     }));
                 }
             }
         });
-        self.close(|index| !here.contains(&index));
+        self.close(|index| !local_groups.contains(&index));
         let unread = self.shards.iter().filter(|(_, shard)| !shard.is_read).map(|(index, _)| *index);
         (due, unread.collect())
     }
@@ -147,7 +150,7 @@ impl State {
     fn close(&mut self, is_over: impl Fn(i32) -> bool) {
         for (index, shard) in self.shards.extract_if(.., |index, _| is_over(*index)) {
             for (id, history) in shard.groups {
-                self.unwritten.extend(history.open().iter().map(|chunk| (index, chunk.record(&id))));
+                self.buffered_records.extend(history.open().iter().map(|chunk| (index, chunk.record(&id))));
             }
         }
     }
@@ -156,23 +159,23 @@ impl State {
         // Until the log has been read, a sample would overwrite the stored history.
         let Some(shard) = self.shards.get_mut(&due.shard).filter(|shard| shard.is_read) else { return };
         let history = shard.groups.entry(Arc::clone(&due.id)).or_default();
-        let chunks = history.sample(now, topics);
-        self.unwritten.extend(chunks.iter().map(|chunk| (due.shard, chunk.record(&due.id))));
+        let chunks = history.record_sample(now, topics);
+        self.buffered_records.extend(chunks.iter().map(|chunk| (due.shard, chunk.record(&due.id))));
     }
 }
 
 /// Loads the stored chunks of a shard's groups so that their history continues.
-async fn resume(coordinators: &Coordinators, index: i32, now: Timestamp) {
+async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
     let mut records: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
-    if log::exists(&coordinators.context.quorum.committed_image()) {
+    if log::topic_exists(&coordinators.context.quorum.committed_image()) {
         let mut see = |key: &[u8], value: Option<&[u8]>| drop(records.insert(key.to_vec(), value.map(<[u8]>::to_vec)));
-        if let Err(why) = log::read(coordinators, index, &mut see).await {
-            tracing::debug!(index, %why, "failed to read group lag history");
-            let mut state = coordinators.histories.0.lock();
+        if let Err(reason) = log::read(coordinators, index, &mut see).await {
+            tracing::debug!(index, %reason, "failed to read group lag history");
+            let mut state = coordinators.lag_histories.0.lock();
             let Some(shard) = state.shards.get_mut(&index) else { return };
-            shard.failures += 1;
-            if shard.failures >= READS_MAX {
-                tracing::warn!(index, %why, "failed to read group lag history; starting a new history");
+            shard.read_failures += 1;
+            if shard.read_failures >= MAX_READ_ATTEMPTS {
+                tracing::warn!(index, %reason, "failed to read group lag history; starting a new history");
                 shard.is_read = true;
             }
             return;
@@ -185,9 +188,9 @@ async fn resume(coordinators: &Coordinators, index: i32, now: Timestamp) {
         }
     }
     let mut known: Option<BTreeSet<Arc<str>>> = None;
-    coordinators.groups.see_one(index, |groups| known = Some(groups.ids().cloned().collect()));
-    let mut state = coordinators.histories.0.lock();
-    let State { shards, unwritten } = &mut *state;
+    coordinators.groups.with_shard(index, |groups| known = Some(groups.ids().cloned().collect()));
+    let mut state = coordinators.lag_histories.0.lock();
+    let State { shards, buffered_records } = &mut *state;
     // If the shard has moved in the meantime, its groups are unknown and must not be treated as deleted.
     let Some((shard, known)) = shards.get_mut(&index).zip(known) else { return };
     shard.is_read = true;
@@ -195,45 +198,45 @@ async fn resume(coordinators: &Coordinators, index: i32, now: Timestamp) {
         match known.get(id) {
             Some(id) => shard.groups.entry(Arc::clone(id)).or_default().resume(&chunks, now),
             // The group was deleted while no node was sampling it.
-            None => unwritten.extend(forget(id).map(|record| (index, record))),
+            None => buffered_records.extend(tombstones(id).map(|record| (index, record))),
         }
     }
 }
 
 /// Writes the pending records. Those that a partition rejects are retried in the next iteration.
 async fn write(coordinators: &Coordinators) {
-    let unwritten = std::mem::take(&mut coordinators.histories.0.lock().unwritten);
+    let unwritten = std::mem::take(&mut coordinators.lag_histories.0.lock().buffered_records);
     if unwritten.is_empty() {
         return;
     }
-    if !log::exists(&coordinators.context.image()) {
+    if !log::topic_exists(&coordinators.context.image()) {
         // If nothing was ever written, tombstones are unnecessary.
         if unwritten.iter().all(|(_, record)| record.value.is_none()) {
             return;
         }
-        if let Err(why) = log::create(coordinators).await {
-            tracing::warn!(%why, "failed to create the group lag history topic");
+        if let Err(reason) = log::create(coordinators).await {
+            tracing::warn!(%reason, "failed to create the group lag history topic");
         }
     }
     let mut by_shard: BTreeMap<i32, Vec<Record>> = BTreeMap::new();
     unwritten.into_iter().for_each(|(shard, record)| by_shard.entry(shard).or_default().push(record));
     for (shard, records) in by_shard {
-        if let Err(why) = log::write(coordinators, shard, &records).await {
-            tracing::debug!(shard, %why, "group lag history cannot be written");
-            let mut state = coordinators.histories.0.lock();
+        if let Err(reason) = log::write(coordinators, shard, &records).await {
+            tracing::debug!(shard, %reason, "group lag history cannot be written");
+            let mut state = coordinators.lag_histories.0.lock();
             // Requeue ahead of newer samples, because the later record for a key wins.
-            records.into_iter().rev().for_each(|record| state.unwritten.push_front((shard, record)));
-            let excess = state.unwritten.len().saturating_sub(UNWRITTEN_MAX);
-            state.unwritten.drain(..excess);
+            records.into_iter().rev().for_each(|record| state.buffered_records.push_front((shard, record)));
+            let excess = state.buffered_records.len().saturating_sub(MAX_BUFFERED_RECORDS);
+            state.buffered_records.drain(..excess);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::TURNS_MS;
+    use super::STAGGER_WINDOW_MS;
     use super::Timestamp;
-    use super::turn_of;
+    use super::last_sample_time;
     use std::collections::BTreeSet;
 
     #[test]
@@ -241,11 +244,12 @@ mod tests {
         let now = 1_766_448_000_000;
         let ids: Vec<String> = (0..1_000).map(|at| format!("group-{at}")).collect();
         let seconds: BTreeSet<i64> =
-            ids.iter().map(|id| turn_of(id, Timestamp(now)).rem_euclid(60_000) / 1_000).collect();
-        assert!(seconds.len() > 40 && seconds.iter().all(|second| *second < TURNS_MS / 1_000), "{seconds:?}");
+            ids.iter().map(|id| last_sample_time(id, Timestamp(now)).rem_euclid(60_000) / 1_000).collect();
+        assert!(seconds.len() > 40 && seconds.iter().all(|second| *second < STAGGER_WINDOW_MS / 1_000), "{seconds:?}");
         for id in &ids {
-            let turns: BTreeSet<i64> = (0..600).map(|second| turn_of(id, Timestamp(now + second * 1_000))).collect();
-            assert_eq!(turns.len(), 11, "{id}");
+            let sample_times: BTreeSet<i64> =
+                (0..600).map(|second| last_sample_time(id, Timestamp(now + second * 1_000))).collect();
+            assert_eq!(sample_times.len(), 11, "{id}");
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Appending to a partition: checking produced batches and requesting their commit.
 
-use super::{CommitQueueStatus, Event, Partition, State, offline, wake};
+use super::{CommitQueueStatus, Event, Partition, State, offline, wake_all};
 use config::CompressionType;
-use coordinator_core::{Outcome, Transaction, TransactionEnd};
-use partition_log::{AppendError, Appended, Log, ProducerStateError, TxnVerificationGuard};
+use coordinator_core::{Transaction, TransactionEnd, TransactionOutcome};
+use partition_log::{AppendError, AppendInfo, Log, ProducerStateError, TxnVerificationGuard};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
-use record::{Codec, Compression, DECOMPRESSED_BATCH_BYTES_MAX, ProducePolicy, TimestampType, ValidBatch};
+use record::{Codec, Compression, MAX_DECOMPRESSED_BATCH_BYTES, ProducePolicy, TimestampType, ValidBatch};
 use std::sync::Arc;
-use types::{Awaited, ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
+use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset, Timestamp};
 
 /// Specifies who requests the commit of records appended with acks=all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,29 +17,34 @@ pub(super) enum CommitRequester {
     /// The caller, once it has appended all its batches: see [`super::CommitGroup`].
     Caller,
     /// Like [`CommitRequester::Caller`], but the caller also requests the write of records with acks=1: see
-    /// [`Partition::write_out`].
-    CallerWhoWrites,
+    /// [`Partition::write_buffered`].
+    CallerWithWrite,
 }
 
 /// A batch that was appended.
 #[derive(Clone, Copy, Debug)]
-pub struct Written {
+pub struct AppendOutcome {
     /// The batch's position in the log.
-    pub appended: Appended,
+    pub appended: AppendInfo,
     /// The records that must be committed to acknowledge the batch with acks=all; `None` if they already are.
-    pub awaited: Option<Awaited>,
+    pub awaited_records: Option<AwaitedOffset>,
     /// Whether earlier records are still uncommitted.
-    pub is_queued: bool,
+    pub has_earlier_uncommitted: bool,
     /// Whether the log's last batches are still buffered and not yet in its file.
     pub is_buffered: bool,
 }
 
-impl Written {
-    fn new(appended: Appended, epoch: LeaderEpoch, state: &State) -> Written {
+impl AppendOutcome {
+    fn new(appended: AppendInfo, epoch: LeaderEpoch, state: &State) -> AppendOutcome {
         let (high_watermark, is_buffered) = (state.replica.high_watermark(), state.log.has_buffered());
-        let awaited = Awaited { end: appended.last_offset.plus(1), epoch };
-        let is_queued = appended.first_offset > high_watermark;
-        Written { appended, awaited: (awaited.end > high_watermark).then_some(awaited), is_queued, is_buffered }
+        let awaited = AwaitedOffset { end: appended.last_offset.plus(1), epoch };
+        let has_earlier_uncommitted = appended.first_offset > high_watermark;
+        AppendOutcome {
+            appended,
+            awaited_records: (awaited.end > high_watermark).then_some(awaited),
+            has_earlier_uncommitted,
+            is_buffered,
+        }
     }
 }
 
@@ -49,15 +54,15 @@ impl Partition {
         let config = self.config.load();
         ProducePolicy {
             batch_bytes_max: config.message_bytes_max,
-            decompressed_bytes_max: config.decompressed_bytes_max,
-            decompressed_total_max: DECOMPRESSED_BATCH_BYTES_MAX,
+            max_decompressed_record_bytes: config.max_decompressed_bytes,
+            max_decompressed_batch_bytes: MAX_DECOMPRESSED_BATCH_BYTES,
             timestamp_type: if config.log_append_time {
                 TimestampType::LogAppendTime
             } else {
                 TimestampType::CreateTime
             },
-            timestamp_before_ms_max: config.timestamp_before_ms_max,
-            timestamp_after_ms_max: config.timestamp_after_ms_max,
+            timestamp_before_max_ms: config.timestamp_before_max_ms,
+            timestamp_after_max_ms: config.timestamp_after_max_ms,
             compacted: config.compact,
             compression: compression(&config.compression),
             now,
@@ -65,14 +70,14 @@ impl Partition {
     }
 
     /// Returns the maximum decompressed size of one record in a compressed batch, in bytes.
-    pub fn decompressed_bytes_max(&self) -> usize {
-        self.config.load().decompressed_bytes_max
+    pub fn max_decompressed_bytes(&self) -> usize {
+        self.config.load().max_decompressed_bytes
     }
 
     /// Returns whether keys and values, respectively, must reference a schema.
-    pub fn wants_schemas(&self) -> (bool, bool) {
+    pub fn requires_schemas(&self) -> (bool, bool) {
         let config = self.config.load();
-        (config.keys_have_schemas, config.values_have_schemas)
+        (config.key_schema_validation, config.value_schema_validation)
     }
 
     /// Returns `Some` if the transaction must be verified with its coordinator before it may write here, or `None` if
@@ -84,7 +89,7 @@ impl Partition {
         &self,
         (id, epoch): Transaction,
         own_epoch: bool,
-    ) -> Result<Option<TxnVerificationGuard>, Refusal> {
+    ) -> Result<Option<TxnVerificationGuard>, ApiError> {
         let state = self.lock();
         state.check(LeaderEpoch::NONE)?;
         Ok(state.log.producers().new_transaction(id, epoch, own_epoch)?)
@@ -94,21 +99,21 @@ impl Partition {
     ///
     /// # Errors
     /// Returns INVALID_TXN_STATE if the transaction has ended since.
-    pub fn admit_transaction(
+    pub fn accept_verified_txn(
         &self,
         (id, epoch): Transaction,
         new: Option<TxnVerificationGuard>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let state = self.lock();
         state.check(LeaderEpoch::NONE)?;
-        Ok(state.log.producers().admit(id, epoch, new)?)
+        Ok(state.log.producers().verify_transaction(id, epoch, new)?)
     }
 
     /// Returns whether a coordinator shard must write this marker; see [`Partition::append_marker`].
     ///
     /// # Errors
     /// Fails if the marker has a stale producer or coordinator epoch.
-    pub fn needs_marker(&self, end: TransactionEnd, raised: bool) -> Result<bool, Refusal> {
+    pub fn needs_marker(&self, end: TransactionEnd, raised: bool) -> Result<bool, ApiError> {
         let (id, epoch) = end.transaction;
         let state = self.lock();
         Ok(state.log.producers().check_marker(id, epoch, end.coordinator_epoch, raised)?)
@@ -123,24 +128,28 @@ impl Partition {
         acks: i16,
         new: Option<TxnVerificationGuard>,
         now: Timestamp,
-    ) -> Result<Written, Refusal> {
+    ) -> Result<AppendOutcome, ApiError> {
         self.append_for_producer(batch, acks, CommitRequester::Caller, new, now)
     }
 
     /// Appends like [`Partition::append_produced`] with acks=all, and also requests the commit.
-    pub fn append_and_commit(self: &Arc<Self>, batch: &ValidBatch<'_>, now: Timestamp) -> Result<Written, Refusal> {
+    pub fn append_and_commit(
+        self: &Arc<Self>,
+        batch: &ValidBatch<'_>,
+        now: Timestamp,
+    ) -> Result<AppendOutcome, ApiError> {
         self.append_for_producer(batch, -1, CommitRequester::Append, None, now)
     }
 
     /// Appends like [`Partition::append_produced`] with acks=1, when more batches are about to follow. If
-    /// [`Written::is_buffered`] is set, the batch must not be acknowledged before [`Partition::write_out`].
-    pub fn append_followed(
+    /// [`AppendOutcome::is_buffered`] is set, the batch must not be acknowledged before [`Partition::write_buffered`].
+    pub fn append_buffered(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
         new: Option<TxnVerificationGuard>,
         now: Timestamp,
-    ) -> Result<Written, Refusal> {
-        self.append_for_producer(batch, 1, CommitRequester::CallerWhoWrites, new, now)
+    ) -> Result<AppendOutcome, ApiError> {
+        self.append_for_producer(batch, 1, CommitRequester::CallerWithWrite, new, now)
     }
 
     /// Writes the buffered batches to the log's file.
@@ -148,16 +157,16 @@ impl Partition {
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if this write or an earlier one failed, and the log directory goes offline. Also
     /// fails if the partition was deleted along with its buffer.
-    pub fn write_out(&self) -> Result<(), Refusal> {
+    pub fn write_buffered(&self) -> Result<(), ApiError> {
         let mut state = self.lock();
         state.check_exists()?;
         let written = match state.log.offline() {
             Some(error) => Err(error.clone()),
-            None => state.log.write_out(),
+            None => state.log.write_buffered(),
         };
         drop(state);
         written.map_err(|error| {
-            self.home.load().committer.break_with(&error);
+            self.dir_context.load().committer.report_failure(&error);
             offline(&error)
         })
     }
@@ -166,16 +175,16 @@ impl Partition {
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
         acks: i16,
-        asks: CommitRequester,
+        requester: CommitRequester,
         new: Option<TxnVerificationGuard>,
         now: Timestamp,
-    ) -> Result<Written, Refusal> {
-        self.home.load().room.take(batch.header().size)?;
+    ) -> Result<AppendOutcome, ApiError> {
+        self.dir_context.load().disk_space.claim(batch.header().size)?;
         let check = |log: &Log| match batch.header().is_transactional() {
             true => log.producers().check_transaction(batch.header(), new),
             false => Ok(()),
         };
-        self.append(batch, acks, asks, check, now)
+        self.append(batch, acks, requester, check, now)
     }
 
     /// Appends a transaction marker, unless the log already has it. Returns the records that still have to be
@@ -188,7 +197,7 @@ impl Partition {
         end: TransactionEnd,
         raised: bool,
         now: Timestamp,
-    ) -> Result<Option<Awaited>, Refusal> {
+    ) -> Result<Option<AwaitedOffset>, ApiError> {
         let TransactionEnd { transaction: (id, epoch), coordinator_epoch, .. } = end;
         let bytes = end_batch(end, now);
         let mut is_repeated = false;
@@ -197,16 +206,16 @@ impl Partition {
             if is_repeated { Err(ProducerStateError::NoTransaction { id }) } else { Ok(()) }
         };
         match self.append(&internal(&bytes)?, -1, CommitRequester::Caller, check, now) {
-            Ok(written) => Ok(written.awaited),
+            Ok(written) => Ok(written.awaited_records),
             Err(_) if is_repeated => Ok(self.uncommitted_end()),
-            Err(refusal) => Err(refusal),
+            Err(error) => Err(error),
         }
     }
 
     /// Returns the log end, if part of the log is uncommitted.
-    fn uncommitted_end(&self) -> Option<Awaited> {
+    fn uncommitted_end(&self) -> Option<AwaitedOffset> {
         let state = self.lock();
-        let awaited = Awaited { end: state.log.log_end(), epoch: state.replica.leader().1 };
+        let awaited = AwaitedOffset { end: state.log.log_end(), epoch: state.replica.leader().1 };
         (awaited.end > state.replica.high_watermark()).then_some(awaited)
     }
 
@@ -215,24 +224,25 @@ impl Partition {
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
         acks: i16,
-        asks: CommitRequester,
+        requester: CommitRequester,
         check: impl FnOnce(&Log) -> Result<(), ProducerStateError>,
         now: Timestamp,
-    ) -> Result<Written, Refusal> {
+    ) -> Result<AppendOutcome, ApiError> {
         let config = self.config.load();
         let mut state = self.lock();
         state.check(LeaderEpoch::NONE)?;
         check(&state.log)?;
         if acks == -1 {
-            state.replica.check_in_sync()?;
+            state.replica.check_min_isr()?;
         }
         if batch.size() as u64 > config.segment_bytes {
-            let why = format!("batch size of {} bytes exceeds segment.bytes ({})", batch.size(), config.segment_bytes);
-            return Err(Refusal::new(ErrorCode::RecordListTooLarge, why));
+            let reason =
+                format!("batch size of {} bytes exceeds segment.bytes ({})", batch.size(), config.segment_bytes);
+            return Err(ApiError::new(ErrorCode::RecordListTooLarge, reason));
         }
         let (_, epoch) = state.replica.leader();
         // With `pagecache` durability a record counts as soon as it is appended, so it must be in the file by then.
-        let appended = match (acks == -1 || asks == CommitRequester::CallerWhoWrites) && state.replica.is_fsync() {
+        let appended = match (acks == -1 || requester == CommitRequester::CallerWithWrite) && state.replica.is_fsync() {
             true => state.log.append_buffered(now, batch, epoch),
             false => state.log.append(now, batch, epoch),
         };
@@ -241,45 +251,45 @@ impl Partition {
             Err(error) => {
                 drop(state);
                 if let AppendError::Offline(error) = &error {
-                    self.home.load().committer.break_with(error);
+                    self.dir_context.load().committer.report_failure(error);
                 }
-                return Err(append_refusal(error));
+                return Err(map_append_error(error));
             }
         };
-        if appended.duplicate {
-            let epoch = state.log.epochs().epoch_of(appended.last_offset).unwrap_or(epoch);
-            return Ok(Written::new(appended, epoch, &state));
+        if appended.is_duplicate {
+            let epoch = state.log.epochs().epoch_for_offset(appended.last_offset).unwrap_or(epoch);
+            return Ok(AppendOutcome::new(appended, epoch, &state));
         }
         let end = state.log.log_end();
         // The observer is not notified here: it reads the high watermark after each of its own appends.
-        let mut woken = if state.replica.on_appended(end) { state.woken() } else { Vec::new() };
-        if !state.is_gathering() {
-            woken.extend(state.followers());
+        let mut woken = if state.replica.on_appended(end) { state.wakeups() } else { Vec::new() };
+        if !state.is_delaying_commit() {
+            woken.extend(state.take_follower_waiters());
         }
-        let written = Written::new(appended, epoch, &state);
-        let has_reader = state.readers.iter().any(|(_, event)| *event == Event::Visible);
-        let is_waited_for = acks == -1 || !state.commits.is_empty() || has_reader;
-        let enqueue = match asks {
-            CommitRequester::Caller if acks == -1 => CommitQueueStatus::No,
-            _ => state.queue(if is_waited_for { CommitQueueStatus::Now } else { CommitQueueStatus::Later }),
+        let written = AppendOutcome::new(appended, epoch, &state);
+        let has_reader = state.event_waiters.iter().any(|(_, event)| *event == Event::RecordsVisible);
+        let is_waited_for = acks == -1 || !state.commit_waiters.is_empty() || has_reader;
+        let enqueue = match requester {
+            CommitRequester::Caller if acks == -1 => CommitQueueStatus::NotQueued,
+            _ => state.queue(if is_waited_for { CommitQueueStatus::Immediate } else { CommitQueueStatus::Deferred }),
         };
         drop(state);
-        self.enqueue(enqueue);
-        wake(woken);
+        self.enqueue_commit(enqueue);
+        wake_all(woken);
         Ok(written)
     }
 
     /// Appends a batch that the node itself produced and returns the new log end offset. Fails like a produce with
     /// acks=all.
-    pub fn append_internal(self: &Arc<Self>, bytes: &[u8], now: Timestamp) -> Result<Offset, Refusal> {
+    pub fn append_internal(self: &Arc<Self>, bytes: &[u8], now: Timestamp) -> Result<Offset, ApiError> {
         let written = self.append(&internal(bytes)?, -1, CommitRequester::Append, |_| Ok(()), now)?;
         Ok(written.appended.last_offset.plus(1))
     }
 }
 
-fn internal(bytes: &[u8]) -> Result<ValidBatch<'_>, Refusal> {
+fn internal(bytes: &[u8]) -> Result<ValidBatch<'_>, ApiError> {
     ValidBatch::internal(bytes).map_err(|error| {
-        Refusal::new(ErrorCode::UnknownServerError, format!("invalid batch from the node's own writer: {error}"))
+        ApiError::new(ErrorCode::UnknownServerError, format!("invalid batch from the node's own writer: {error}"))
     })
 }
 
@@ -287,20 +297,20 @@ fn internal(bytes: &[u8]) -> Result<ValidBatch<'_>, Refusal> {
 pub fn end_batch(end: TransactionEnd, now: Timestamp) -> Vec<u8> {
     let marker = EndTxnMarker { coordinator_epoch: end.coordinator_epoch };
     let record = match end.outcome {
-        Outcome::Commit => ControlRecord::Commit(marker),
-        Outcome::Abort => ControlRecord::Abort(marker),
+        TransactionOutcome::Commit => ControlRecord::Commit(marker),
+        TransactionOutcome::Abort => ControlRecord::Abort(marker),
     };
     let (id, epoch) = end.transaction;
     end_txn_batch(id, epoch, now, &record)
 }
 
-pub(super) fn append_refusal(error: AppendError) -> Refusal {
+pub(super) fn map_append_error(error: AppendError) -> ApiError {
     match error {
         AppendError::Offline(error) => offline(&error),
-        AppendError::Producer(refusal) => refusal.into(),
+        AppendError::Producer(api_error) => api_error.into(),
         // A retry must not get UNKNOWN_SERVER_ERROR, which makes clients reset their sequence numbers.
-        damaged @ AppendError::Damaged(_) => Refusal::new(ErrorCode::KafkaStorageError, damaged.to_string()),
-        other => Refusal::new(ErrorCode::UnknownServerError, other.to_string()),
+        damaged @ AppendError::CorruptLog(_) => ApiError::new(ErrorCode::KafkaStorageError, damaged.to_string()),
+        other => ApiError::new(ErrorCode::UnknownServerError, other.to_string()),
     }
 }
 

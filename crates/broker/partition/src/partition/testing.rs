@@ -1,11 +1,11 @@
 //! Partitions on an in-memory disk, for the tests of this crate and its dependents.
 
-use crate::partition::{Home, Partition, log_config};
+use crate::partition::{LogDirContext, Partition, log_config};
 use config::TopicConfig;
 use log_dirs::{Committer, DiskSpaceBudget};
 use partition_log::{FaultyMemDisk, Log, LogOptions, commit};
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use replication::{Decision, Replica};
+use replication::{LeaderAndIsr, Replica};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,22 +16,22 @@ use types::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};
 pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {
     let topic = Arc::new(TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("a valid fixture"));
     let options = LogOptions {
-        folder: Path::new("/d").join(format!("t-{index}")).into(),
+        partition_dir: Path::new("/d").join(format!("t-{index}")).into(),
         config: log_config(&topic, 86_400_000).into(),
         recovery_point: Offset::ZERO,
         log_start: Offset::ZERO,
-        compacted_to: Offset::ZERO,
-        clean: false,
+        first_dirty_offset: Offset::ZERO,
+        had_clean_shutdown: false,
     };
     let log = Log::create(Arc::new(disk.clone()), options).expect("a valid fixture");
     let replica = Replica::new(NodeId(1), true, Offset::ZERO, Offset::ZERO);
-    let home = Arc::new(Home {
+    let dir_context = Arc::new(LogDirContext {
         dir: 0,
         committer: Arc::clone(committer),
         flusher: Arc::default(),
-        room: Arc::new(DiskSpaceBudget::new(0)),
+        disk_space: Arc::new(DiskSpaceBudget::new(0)),
     });
-    let partition = Partition::new(TopicPartition::new("t", index), home, log, replica, topic, Arc::default());
+    let partition = Partition::new(TopicPartition::new("t", index), dir_context, log, replica, topic, Arc::default());
     let partition = Arc::new(partition);
     elect(&partition, 1, 0, (1, 1));
     partition
@@ -39,14 +39,14 @@ pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -
 
 /// Simulates a leader election with the given epoch, replica count and ISR size.
 pub(crate) fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replicas, isr): (i32, i32)) {
-    let decision = Decision {
+    let decision = LeaderAndIsr {
         leader: NodeId(leader),
         leader_epoch: LeaderEpoch(epoch),
         partition_epoch: partition.lock().replica.partition_epoch() + 1,
         replicas: (1..=replicas).map(NodeId).collect(),
         isr: (1..=isr).map(NodeId).collect(),
     };
-    partition.follow(Monotonic(0), &decision, &ReplicaMetrics::default());
+    partition.apply_leader_and_isr(Monotonic(0), &decision, &ReplicaMetrics::default());
 }
 
 /// Makes node 2 the leader without any of this log's records. It commits one record of its own, which this replica
@@ -54,20 +54,20 @@ pub(crate) fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replic
 pub fn replace_log(partition: &Arc<Partition>) {
     let epoch = LeaderEpoch(1);
     elect(partition, 2, epoch.0, (2, 2));
-    let to = partition.prepare_cut(epoch, (LeaderEpoch(0), Offset::ZERO)).expect("a valid fixture");
-    partition.cut(epoch, to).expect("a valid fixture");
+    let to = partition.prepare_truncation(epoch, (LeaderEpoch(0), Offset::ZERO)).expect("a valid fixture");
+    partition.truncate_to(epoch, to).expect("a valid fixture");
     let mut copied = batch();
     // The leader epoch follows the base offset and the length, outside of the checksum.
     copied[12..16].copy_from_slice(&epoch.0.to_be_bytes());
-    partition.append_copied(epoch, &copied, Offset(1), Offset::ZERO, Timestamp(0)).expect("a valid fixture");
+    partition.append_as_follower(epoch, &copied, Offset(1), Offset::ZERO, Timestamp(0)).expect("a valid fixture");
 }
 
 /// Runs the committer until its queue is empty. A commit failure fails all partitions, as a log directory's handle
 /// does.
-pub fn settle(disk: &FaultyMemDisk, committer: &Committer, all: &[Arc<Partition>]) {
+pub fn drain_commits(disk: &FaultyMemDisk, committer: &Committer, all: &[Arc<Partition>]) {
     committer.close();
     committer.run(&|tickets| commit(disk, Path::new("/d"), None, tickets).map(drop), &|error| {
-        all.iter().for_each(|partition| partition.fail(error));
+        all.iter().for_each(|partition| partition.mark_offline(error));
     });
 }
 

@@ -1,8 +1,8 @@
-mod gather;
+mod commit_batching;
 
 use super::append::CommitRequester;
 use super::{CommitGroup, Event, Partition, Signal, log_config};
-use crate::partition::testing::{batch, elect, partition, replace_log, settle};
+use crate::partition::testing::{batch, drain_commits, elect, partition, replace_log};
 use config::TopicConfig;
 use log_dirs::{Commit, Committer, LAG_MS_MAX};
 use partition_log::{Disk, DiskError, FaultyMemDisk, OffsetCheckpoint, commit};
@@ -13,34 +13,34 @@ use std::path::Path;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 use test_util::ManualClock;
-use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp};
+use types::{AwaitedOffset, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp};
 
 fn use_page_cache(partition: &Arc<Partition>) {
-    let own = BTreeMap::from([("durability".to_owned(), "pagecache".to_owned())]);
-    let topic = Arc::new(TopicConfig::resolve(&|_| None, &own).unwrap());
+    let overrides = BTreeMap::from([("durability".to_owned(), "pagecache".to_owned())]);
+    let topic = Arc::new(TopicConfig::resolve(&|_| None, &overrides).unwrap());
     partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
 }
 
 #[test]
 fn append_errors_never_reset_idempotent_producer_sequences() {
-    use super::append::append_refusal;
+    use super::append::map_append_error;
     use partition_log::{AppendError, ProducerStateError};
-    let damaged = || AppendError::Damaged(record::BatchError::InvalidLength(-1));
+    let damaged = || AppendError::CorruptLog(record::BatchError::InvalidLength(-1));
     let fenced = ProducerStateError::Fenced {
         id: types::ProducerId(7),
         current: types::ProducerEpoch(2),
-        got: types::ProducerEpoch(1),
+        actual: types::ProducerEpoch(1),
     };
-    let gap = ProducerStateError::OutOfOrder { id: types::ProducerId(7), last: 5, got: 9 };
+    let gap = ProducerStateError::OutOfOrder { id: types::ProducerId(7), last_sequence: 5, actual: 9 };
     for error in [damaged(), AppendError::Producer(fenced), AppendError::Producer(gap)] {
-        assert_ne!(append_refusal(error).code, ErrorCode::UnknownServerError);
+        assert_ne!(map_append_error(error).code, ErrorCode::UnknownServerError);
     }
-    assert_eq!(append_refusal(damaged()).code, ErrorCode::KafkaStorageError);
+    assert_eq!(map_append_error(damaged()).code, ErrorCode::KafkaStorageError);
 }
 
 /// Returns the records below offset `end`, as written by the first leader.
-fn below(end: i64) -> Awaited {
-    Awaited { end: Offset(end), epoch: LeaderEpoch(0) }
+fn records_below(end: i64) -> AwaitedOffset {
+    AwaitedOffset { end: Offset(end), epoch: LeaderEpoch(0) }
 }
 
 #[test]
@@ -50,12 +50,12 @@ fn batch_is_acknowledged_only_if_it_survives_leader_change() {
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let partition = partition(&disk, &committer, 0);
     partition.append_internal(&batch(), Timestamp(0)).unwrap();
-    assert!(round(&disk, &committer));
+    assert!(run_group_commit(&disk, &committer));
     elect(&partition, 1, 2, (1, 1));
     partition.append_internal(&batch(), Timestamp(0)).unwrap();
-    assert!(round(&disk, &committer));
-    assert_eq!(partition.is_committed(below(1)), Ok(true), "it survived the change of leaders");
-    for lost in [below(2), below(3)] {
+    assert!(run_group_commit(&disk, &committer));
+    assert_eq!(partition.is_committed(records_below(1)), Ok(true), "it survived the change of leaders");
+    for lost in [records_below(2), records_below(3)] {
         assert_eq!(partition.is_committed(lost).unwrap_err().code, ErrorCode::NotLeaderOrFollower, "{lost:?}");
     }
 }
@@ -67,7 +67,7 @@ fn delete_records_before_truncation_spares_replacement_records() {
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let partition = partition(&disk, &committer, 0);
     partition.append_internal(&batch(), Timestamp(0)).unwrap();
-    assert!(round(&disk, &committer));
+    assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.delete_records(None), Ok(Offset(1)));
     replace_log(&partition);
     assert_eq!(partition.checkpoints().log_start, Offset::ZERO);
@@ -80,14 +80,14 @@ fn failed_append_takes_all_partitions_in_log_dir_offline() {
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let all = [partition(&disk, &committer, 0), partition(&disk, &committer, 1)];
     disk.fail_after(Some(0));
-    let refused = all[0].append_internal(&batch(), Timestamp(0)).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::KafkaStorageError);
+    let error = all[0].append_internal(&batch(), Timestamp(0)).unwrap_err();
+    assert_eq!(error.code, ErrorCode::KafkaStorageError);
     // The disk works again, but it is unknown what it lost in the meantime.
     disk.fail_after(None);
-    settle(&disk, &committer, &all);
+    drain_commits(&disk, &committer, &all);
     for partition in &all {
-        let refused = partition.append_internal(&batch(), Timestamp(0)).unwrap_err();
-        assert_eq!(refused.code, ErrorCode::KafkaStorageError);
+        let error = partition.append_internal(&batch(), Timestamp(0)).unwrap_err();
+        assert_eq!(error.code, ErrorCode::KafkaStorageError);
         assert_eq!(partition.high_watermark(), Offset::ZERO);
     }
 }
@@ -100,12 +100,12 @@ fn records_of_failed_sync_never_become_visible() {
     let all = [partition(&disk, &committer, 0), partition(&disk, &committer, 1)];
     assert_eq!(all[0].append_internal(&batch(), Timestamp(0)).unwrap(), Offset(1));
     disk.fail_after(Some(0));
-    settle(&disk, &committer, &all);
+    drain_commits(&disk, &committer, &all);
     disk.fail_after(None);
     committer.enqueue(Arc::clone(&all[0]) as Arc<dyn Commit>);
-    settle(&disk, &committer, &all);
+    drain_commits(&disk, &committer, &all);
     assert_eq!(all[0].high_watermark(), Offset::ZERO);
-    assert_eq!(all[0].is_committed(below(1)).unwrap_err().code, ErrorCode::KafkaStorageError);
+    assert_eq!(all[0].is_committed(records_below(1)).unwrap_err().code, ErrorCode::KafkaStorageError);
     assert_eq!(all[1].append_internal(&batch(), Timestamp(0)).unwrap_err().code, ErrorCode::KafkaStorageError);
 }
 
@@ -117,13 +117,14 @@ fn deleted_records_remain_until_log_start_is_checkpointed() {
     let all = [partition(&disk, &committer, 0)];
     all[0].append_internal(&batch(), Timestamp(0)).unwrap();
     assert_eq!(all[0].delete_records(Some(Offset(1))).unwrap_err().code, ErrorCode::OffsetOutOfRange);
-    settle(&disk, &committer, &all);
+    drain_commits(&disk, &committer, &all);
     assert_eq!(all[0].delete_records(Some(Offset(1))).unwrap(), Offset(1));
     // A crash here would restore the old log start offset, so the new one is not visible yet.
     assert_eq!(all[0].log_start_offset(), Offset::ZERO);
     assert_eq!(all[0].checkpoints().log_start, Offset(1));
-    let kept = all[0].log_start_kept(0, &OffsetCheckpoint(BTreeMap::from([(all[0].tp.clone(), Offset(1))])));
-    assert!(kept.is_none(), "a few bytes are not worth a new segment");
+    let retained =
+        all[0].on_log_start_checkpointed(0, &OffsetCheckpoint(BTreeMap::from([(all[0].tp.clone(), Offset(1))])));
+    assert!(retained.is_none(), "a few bytes are not worth a new segment");
     assert_eq!(all[0].log_start_offset(), Offset(1));
 }
 
@@ -135,12 +136,12 @@ fn maintenance_does_not_roll_segment_for_old_timestamps() {
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let all = [partition(&disk, &committer, 0)];
-    let kept = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
-    let topic = Arc::new(TopicConfig::resolve(&|_| None, &kept).unwrap());
+    let retained = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
+    let topic = Arc::new(TopicConfig::resolve(&|_| None, &retained).unwrap());
     all[0].reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
     all[0].append_internal(&batch(), Timestamp(0)).unwrap();
-    settle(&disk, &committer, &all);
-    assert!(all[0].maintain(Monotonic::default(), Timestamp(1 << 50)).is_none());
+    drain_commits(&disk, &committer, &all);
+    assert!(all[0].run_maintenance(Monotonic::default(), Timestamp(1 << 50)).is_none());
     assert_eq!(all[0].state.lock().log.segment_count(), 1);
 }
 
@@ -158,15 +159,15 @@ fn batch_larger_than_segment_is_rejected() {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(&NewRecord { value: Some(&vec![0; size]), ..NewRecord::default() });
         let appended = partition.append_internal(&builder.build(), Timestamp(0));
-        assert_eq!(appended.map_err(|refusal| refusal.code), outcome, "{size}");
+        assert_eq!(appended.map_err(|error| error.code), outcome, "{size}");
     }
 }
 
 /// Runs one group commit, if one is pending.
-fn round(disk: &FaultyMemDisk, committer: &Committer) -> bool {
-    let Some(mut round) = committer.begin() else { return false };
+fn run_group_commit(disk: &FaultyMemDisk, committer: &Committer) -> bool {
+    let Some(mut round) = committer.start_commit() else { return false };
     round.sync(&|tickets| commit(disk, Path::new("/d"), None, tickets).map(drop));
-    committer.finish(round, &|error| panic!("{error}"));
+    committer.finish_commit(round, &|error| panic!("{error}"));
     true
 }
 
@@ -184,27 +185,27 @@ fn acks_1_records_commit_when_awaited_or_at_lag_bound() {
             .unwrap();
     };
     append(1);
-    assert!(!round(&disk, &committer), "nobody waits");
+    assert!(!run_group_commit(&disk, &committer), "nobody waits");
     clock.advance(LAG_MS_MAX.unsigned_abs());
-    assert!(round(&disk, &committer));
+    assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(1));
     // Cover a consumer that waits before or after the append, and a producer with acks=all.
     append(0);
-    partition.watch(&Arc::default(), Event::Visible);
-    assert!(round(&disk, &committer));
-    partition.watch(&Arc::default(), Event::Visible);
+    partition.watch(&Arc::default(), Event::RecordsVisible);
+    assert!(run_group_commit(&disk, &committer));
+    partition.watch(&Arc::default(), Event::RecordsVisible);
     append(1);
-    assert!(round(&disk, &committer));
+    assert!(run_group_commit(&disk, &committer));
     append(1);
-    let waits = partition.wait_committed(below(4), &Arc::default(), &mut CommitGroup::default());
+    let waits = partition.wait_committed(records_below(4), &Arc::default(), &mut CommitGroup::default());
     assert_eq!(waits, Ok(false));
     append(-1);
-    assert!(round(&disk, &committer));
+    assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(5));
     clock.advance(LAG_MS_MAX.unsigned_abs());
     // The partition's entry in the deferred queue is stale and costs no sync.
     let before = disk.operations();
-    round(&disk, &committer);
+    run_group_commit(&disk, &committer);
     assert_eq!(disk.operations(), before);
 }
 
@@ -215,23 +216,23 @@ fn topic_durability_can_change_during_writes() {
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let partition = partition(&disk, &committer, 0);
     let set = |durability: &str| {
-        let own = BTreeMap::from([("durability".to_owned(), durability.to_owned())]);
-        let topic = Arc::new(TopicConfig::resolve(&|_| None, &own).unwrap());
+        let overrides = BTreeMap::from([("durability".to_owned(), durability.to_owned())]);
+        let topic = Arc::new(TopicConfig::resolve(&|_| None, &overrides).unwrap());
         partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
     };
     partition.append_internal(&batch(), Timestamp(0)).unwrap();
     set("pagecache");
     assert_eq!(partition.high_watermark(), Offset(1), "what is written is visible");
-    assert!(round(&disk, &committer));
+    assert!(run_group_commit(&disk, &committer));
     partition.append_internal(&batch(), Timestamp(0)).unwrap();
     assert_eq!(partition.high_watermark(), Offset(2));
-    assert!(!round(&disk, &committer));
+    assert!(!run_group_commit(&disk, &committer));
     set("fsync");
     assert_eq!(partition.high_watermark(), Offset(2), "what was shown stays shown");
-    assert!(round(&disk, &committer), "and is synced at once");
+    assert!(run_group_commit(&disk, &committer), "and is synced at once");
     partition.append_internal(&batch(), Timestamp(0)).unwrap();
     assert_eq!(partition.high_watermark(), Offset(2));
-    assert!(round(&disk, &committer));
+    assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(3));
 }
 
@@ -241,21 +242,21 @@ fn min_insync_replicas_is_capped_at_replication_factor() {
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let partition = partition(&disk, &committer, 0);
-    let own = BTreeMap::from([("min.insync.replicas".to_owned(), "3".to_owned())]);
-    let topic = Arc::new(TopicConfig::resolve(&|_| None, &own).unwrap());
+    let overrides = BTreeMap::from([("min.insync.replicas".to_owned(), "3".to_owned())]);
+    let topic = Arc::new(TopicConfig::resolve(&|_| None, &overrides).unwrap());
     partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
     let bytes = batch();
     let batch = ValidBatch::internal(&bytes).unwrap();
     let append = |replicas, isr, acks| {
         elect(&partition, 1, 0, (replicas, isr));
-        partition.append_produced(&batch, acks, None, Timestamp(0)).map(drop).map_err(|refusal| refusal.code)
+        partition.append_produced(&batch, acks, None, Timestamp(0)).map(drop).map_err(|error| error.code)
     };
     assert_eq!(append(1, 1, -1), Ok(()));
     assert!(partition.append_internal(&bytes, Timestamp(0)).is_ok(), "as what groups write");
     assert_eq!(append(2, 2, -1), Ok(()));
     assert_eq!(append(5, 3, -1), Ok(()));
-    let refused = Err(ErrorCode::NotEnoughReplicas);
-    assert_eq!((append(2, 1, -1), append(5, 2, -1)), (refused, refused));
+    let rejected = Err(ErrorCode::NotEnoughReplicas);
+    assert_eq!((append(2, 1, -1), append(5, 2, -1)), (rejected, rejected));
     assert_eq!(append(5, 2, 1), Ok(()), "who does not wait for all may write");
 }
 
@@ -269,37 +270,37 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
     let batch = ValidBatch::internal(&bytes).unwrap();
     for partition in &all {
         partition.append_produced(&batch, -1, None, Timestamp(0)).unwrap();
-        assert!(!round(&disk, &committer), "who appends has not said that this is all");
+        assert!(!run_group_commit(&disk, &committer), "who appends has not said that this is all");
     }
     let (signal, mut group) = (Arc::new(Signal::default()), CommitGroup::default());
-    signal.expect(all.len());
+    signal.wake_after(all.len());
     for partition in &all {
-        assert_eq!(partition.wait_committed(below(1), &signal, &mut group), Ok(false));
+        assert_eq!(partition.wait_committed(records_below(1), &signal, &mut group), Ok(false));
     }
-    assert!(!round(&disk, &committer));
+    assert!(!run_group_commit(&disk, &committer));
     drop(group);
-    let mut told = std::pin::pin!(signal.notified());
+    let mut notified = std::pin::pin!(signal.notified());
     let mut cx = Context::from_waker(Waker::noop());
-    assert!(told.as_mut().poll(&mut cx).is_pending());
-    let mut begun = committer.begin().expect("all are asked for");
-    begun.sync(&|tickets| {
+    assert!(notified.as_mut().poll(&mut cx).is_pending());
+    let mut group_commit = committer.start_commit().expect("all are asked for");
+    group_commit.sync(&|tickets| {
         assert_eq!(tickets.len(), all.len());
         Ok(())
     });
-    committer.finish(begun, &|error| panic!("{error}"));
-    assert!(told.as_mut().poll(&mut cx).is_ready());
-    assert!(all.iter().all(|partition| partition.is_committed(below(1)) == Ok(true)));
+    committer.finish_commit(group_commit, &|error| panic!("{error}"));
+    assert!(notified.as_mut().poll(&mut cx).is_ready());
+    assert!(all.iter().all(|partition| partition.is_committed(records_below(1)) == Ok(true)));
 }
 
 #[test]
-fn signal_is_fulfilled_only_when_all_notify_without_doubt() {
+fn signal_is_fulfilled_only_if_no_notification_needs_recheck() {
     let signal = Signal::default();
-    signal.expect(2);
-    signal.tell();
+    signal.wake_after(2);
+    signal.notify_one();
     assert!(!signal.is_fulfilled());
-    signal.tell();
+    signal.notify_one();
     assert!(signal.is_fulfilled());
-    signal.doubt();
+    signal.mark_needs_recheck();
     assert!(!signal.is_fulfilled());
 }
 
@@ -307,15 +308,15 @@ fn signal_is_fulfilled_only_when_all_notify_without_doubt() {
 fn signal_wakes_on_last_expected_notification() {
     let (signal, mut cx) = (Signal::default(), Context::from_waker(Waker::noop()));
     let mut woken = || std::pin::pin!(signal.notified()).poll(&mut cx).is_ready();
-    signal.tell();
+    signal.notify_one();
     assert!(woken(), "nobody else is awaited");
-    signal.expect(3);
-    signal.tell();
-    signal.tell();
+    signal.wake_after(3);
+    signal.notify_one();
+    signal.notify_one();
     assert!(!woken());
-    signal.tell();
+    signal.notify_one();
     assert!(woken() && !woken());
-    signal.tell();
+    signal.notify_one();
     assert!(woken(), "and whoever tells after that");
 }
 
@@ -325,7 +326,7 @@ fn deleted(disk: &FaultyMemDisk, committer: &Arc<Committer>) -> Arc<Partition> {
     disk.create_dir(Path::new("/d")).unwrap();
     let old = partition(disk, committer, 0);
     old.append_internal(&batch(), Timestamp(0)).unwrap();
-    assert!(round(disk, committer));
+    assert!(run_group_commit(disk, committer));
     // The log is idle, or its files were closed in favor of other segments.
     old.release_files();
     let _files = old.delete();
@@ -339,10 +340,10 @@ fn late_produce_to_deleted_topic_does_not_fail_log_dir() {
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let old = deleted(&disk, &committer);
     let bytes = batch();
-    let refused = old.append_produced(&ValidBatch::internal(&bytes).unwrap(), 1, None, Timestamp(0)).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::UnknownTopicOrPartition);
+    let error = old.append_produced(&ValidBatch::internal(&bytes).unwrap(), 1, None, Timestamp(0)).unwrap_err();
+    assert_eq!(error.code, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(old.append_internal(&bytes, Timestamp(0)).unwrap_err().code, ErrorCode::UnknownTopicOrPartition);
-    assert!(committer.begin().is_none(), "nothing is to be committed, and nothing has failed");
+    assert!(committer.start_commit().is_none(), "nothing is to be committed, and nothing has failed");
 }
 
 #[test]
@@ -354,12 +355,12 @@ fn late_produce_does_not_write_to_recreated_topic() {
     for _ in 0..3 {
         new.append_internal(&batch(), Timestamp(0)).unwrap();
     }
-    assert!(round(&disk, &committer));
+    assert!(run_group_commit(&disk, &committer));
     assert_eq!(new.high_watermark(), Offset(3));
     let bytes = batch();
-    let refused = old.append_produced(&ValidBatch::internal(&bytes).unwrap(), 1, None, Timestamp(777)).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::UnknownTopicOrPartition);
-    let read = new.read_own(Offset(0), 1 << 20).unwrap();
+    let error = old.append_produced(&ValidBatch::internal(&bytes).unwrap(), 1, None, Timestamp(777)).unwrap_err();
+    assert_eq!(error.code, ErrorCode::UnknownTopicOrPartition);
+    let read = new.read_internal(Offset(0), 1 << 20).unwrap();
     let batches = record::Batches::new(&read).map(|batch| batch.unwrap().header);
     let found: Vec<(i64, i64)> = batches.map(|header| (header.base_offset.0, header.max_timestamp.0)).collect();
     assert_eq!(found.iter().map(|(offset, _)| *offset).collect::<Vec<_>>(), [0, 1, 2]);
@@ -374,19 +375,16 @@ fn late_read_of_deleted_topic_does_not_see_recreated_topic() {
     let new = partition(&disk, &committer, 0);
     new.append_internal(&batch(), Timestamp(0)).unwrap();
     let (epoch, isolation) = (LeaderEpoch::NONE, super::Isolation::LogEnd);
-    let answers = [
-        old.read_own(Offset(0), 1 << 20).err(),
-        old.at_or_after(Timestamp(0), epoch, isolation).err(),
-        old.at_max_timestamp(epoch, isolation).err(),
-        old.latest(epoch, isolation).err(),
-        old.earliest(epoch).err(),
+    let results = [
+        old.read_internal(Offset(0), 1 << 20).err(),
+        old.offset_for_timestamp(Timestamp(0), epoch, isolation).err(),
+        old.max_timestamp_offset(epoch, isolation).err(),
+        old.latest_offset(epoch, isolation).err(),
+        old.earliest_offset(epoch).err(),
         old.epoch_end(epoch, LeaderEpoch(0)).err(),
         old.delete_records(None).err(),
     ];
-    assert_eq!(
-        answers.map(|refusal| refusal.map(|refusal| refusal.code)),
-        [Some(ErrorCode::UnknownTopicOrPartition); 7]
-    );
+    assert_eq!(results.map(|error| error.map(|error| error.code)), [Some(ErrorCode::UnknownTopicOrPartition); 7]);
 }
 
 #[test]
@@ -395,10 +393,10 @@ fn offline_log_dir_is_reported_before_missing_leader() {
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let partition = partition(&disk, &committer, 0);
     let error = DiskError { action: "sync", path: "/d".into(), source: Arc::new(std::io::Error::other("EIO")) };
-    partition.fail(&error);
+    partition.mark_offline(&error);
     elect(&partition, -1, 2, (1, 1));
-    let refused = partition.delete_records(None).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::KafkaStorageError);
+    let rejected = partition.delete_records(None).unwrap_err();
+    assert_eq!(rejected.code, ErrorCode::KafkaStorageError);
 }
 
 /// DeleteRecords may move the leader's log start offset into a batch, which a new replica then receives in full. So
@@ -411,27 +409,27 @@ fn replica_can_start_inside_a_batch() {
     let partition = partition(&disk, &committer, 0);
     elect(&partition, 2, 1, (2, 2));
     let (epoch, start) = (LeaderEpoch(1), Offset(7));
-    partition.begin_at(epoch, start).unwrap();
+    partition.truncate_fully_and_start_at(epoch, start).unwrap();
     let options = BatchOptions { base_offset: Offset(5), leader_epoch: epoch, ..Default::default() };
     let mut builder = BatchBuilder::new(options);
     for _ in 0..4 {
         builder.append(&NewRecord { value: Some(&[1]), ..NewRecord::default() });
     }
-    let nothing = partition.read_for_copy(None, 1 << 20).unwrap();
-    assert_eq!(partition.append_copied(epoch, &builder.build(), Offset(9), start, Timestamp(0)), Ok(true));
+    let nothing = partition.read_for_future_log(None, 1 << 20).unwrap();
+    assert_eq!(partition.append_as_follower(epoch, &builder.build(), Offset(9), start, Timestamp(0)), Ok(true));
     assert_eq!((partition.log_start_offset(), partition.log_end()), (start, Offset(9)));
     let (signal, mut group) = (Arc::new(Signal::default()), CommitGroup::default());
     assert!(partition.wait_durable(&signal, &mut group));
     drop(group);
-    assert!(round(&disk, &committer));
+    assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(9));
     // A move to another log directory started while there was nothing to copy. This batch used to take that directory
     // offline.
     let other = self::partition(&disk, &committer, 1);
     let copy = &mut other.lock().log;
-    copy.truncate_fully(nothing.from).unwrap();
-    let piece = partition.read_for_copy(Some(nothing.to), 1 << 20).unwrap();
-    super::append_piece(copy, Timestamp(0), &piece).unwrap();
+    copy.truncate_fully(nothing.base_offset).unwrap();
+    let chunk = partition.read_for_future_log(Some(nothing.end_offset), 1 << 20).unwrap();
+    super::append_chunk(copy, Timestamp(0), &chunk).unwrap();
     assert_eq!((copy.log_start(), copy.log_end()), (start, Offset(9)));
 }
 
@@ -445,10 +443,13 @@ fn elected_follower_commits_just_replicated_records() {
     elect(&partition, 2, 1, (2, 2));
     let mut builder = BatchBuilder::new(BatchOptions { leader_epoch: LeaderEpoch(1), ..Default::default() });
     builder.append(&NewRecord { value: Some(b"v"), ..NewRecord::default() });
-    assert_eq!(partition.append_copied(LeaderEpoch(1), &builder.build(), Offset(0), Offset(0), Timestamp(0)), Ok(true));
-    assert!(!round(&disk, &committer));
+    assert_eq!(
+        partition.append_as_follower(LeaderEpoch(1), &builder.build(), Offset(0), Offset(0), Timestamp(0)),
+        Ok(true)
+    );
+    assert!(!run_group_commit(&disk, &committer));
     elect(&partition, 1, 2, (1, 1));
-    assert!(round(&disk, &committer));
+    assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(1));
 }
 
@@ -465,11 +466,11 @@ fn single_pagecache_replica_forgets_completed_transactions() {
     let mut builder = BatchBuilder::new(options);
     builder.append(&NewRecord::default());
     partition.append_internal(&builder.build(), Timestamp(0)).unwrap();
-    let remembered = || partition.lock().log.producers().first_unstable(Offset::ZERO);
+    let remembered = || partition.lock().log.producers().first_unstable_offset(Offset::ZERO);
     assert_eq!(remembered(), Some(Offset::ZERO));
     let end = coordinator_core::TransactionEnd {
         transaction,
-        outcome: coordinator_core::Outcome::Commit,
+        outcome: coordinator_core::TransactionOutcome::Commit,
         coordinator_epoch: 0,
     };
     partition.append_marker(end, false, Timestamp(0)).unwrap();

@@ -1,42 +1,42 @@
 //! Requests waiting on partitions. A request that waits for several partitions is woken once, and its commits are
 //! requested together.
 
-use super::{CommitQueueStatus, Event, Partition, wake};
+use super::{CommitQueueStatus, Event, Partition, wake_all};
 use log_dirs::{Commit, Committer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::Notify;
-use types::{Awaited, LeaderEpoch, NodeId, Offset, Refusal};
+use types::{ApiError, AwaitedOffset, LeaderEpoch, NodeId, Offset};
 
 /// Wakes a waiting request, or the thread that handles it.
 #[derive(Default)]
 pub struct Signal {
     /// The number of notifications still required to wake the request. At 0 or 1, the next one wakes it.
-    awaited: AtomicUsize,
+    remaining: AtomicUsize,
     /// Whether a partition notified without satisfying the request's condition.
-    in_doubt: AtomicBool,
+    needs_recheck: AtomicBool,
     notify: Notify,
     /// A callback invoked instead of waking a request.
-    calls: Option<Box<dyn Fn() + Send + Sync>>,
+    callback: Option<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl Signal {
     /// Creates a signal that invokes `calls` instead of waking a request. It is invoked with no lock held.
-    pub fn calling(calls: impl Fn() + Send + Sync + 'static) -> Signal {
-        Signal { calls: Some(Box::new(calls)), ..Signal::default() }
+    pub fn with_callback(calls: impl Fn() + Send + Sync + 'static) -> Signal {
+        Signal { callback: Some(Box::new(calls)), ..Signal::default() }
     }
 
     /// Sets the request to wake after `times` more notifications, regardless of earlier ones.
-    pub fn expect(&self, times: usize) {
-        self.awaited.store(times, Ordering::Release);
+    pub fn wake_after(&self, times: usize) {
+        self.remaining.store(times, Ordering::Release);
     }
 
     /// Delivers one notification.
-    pub fn tell(&self) {
+    pub fn notify_one(&self) {
         let less = |awaited: usize| Some(awaited.saturating_sub(1));
-        let before = self.awaited.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
+        let before = self.remaining.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
         if before.is_ok_and(|awaited| awaited <= 1) {
-            match &self.calls {
+            match &self.callback {
                 Some(calls) => calls(),
                 None => self.notify.notify_one(),
             }
@@ -44,20 +44,20 @@ impl Signal {
     }
 
     /// Records that an upcoming notification may not mean that the request's condition is satisfied.
-    pub fn doubt(&self) {
-        self.in_doubt.store(true, Ordering::Release);
+    pub fn mark_needs_recheck(&self) {
+        self.needs_recheck.store(true, Ordering::Release);
     }
 
     /// Returns whether the request must recheck its condition, and clears the flag.
-    pub fn take_doubt(&self) -> bool {
-        self.in_doubt.swap(false, Ordering::AcqRel)
+    pub fn take_needs_recheck(&self) -> bool {
+        self.needs_recheck.swap(false, Ordering::AcqRel)
     }
 
     /// Returns whether all expected notifications arrived and none was in doubt, so that the request's condition is
     /// satisfied.
     pub fn is_fulfilled(&self) -> bool {
         // A partition sets the doubt flag before it notifies, so the count must be read first.
-        self.awaited.load(Ordering::Acquire) == 0 && !self.in_doubt.load(Ordering::Acquire)
+        self.remaining.load(Ordering::Acquire) == 0 && !self.needs_recheck.load(Ordering::Acquire)
     }
 
     /// Waits until the request is woken. Returns immediately if it was woken since the last call.
@@ -71,49 +71,52 @@ impl Partition {
     /// and notifies `signal` once they are committed or may never be.
     pub fn wait_committed(
         self: &Arc<Self>,
-        awaited: Awaited,
+        awaited: AwaitedOffset,
         signal: &Arc<Signal>,
         group: &mut CommitGroup,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, ApiError> {
         let mut state = self.lock();
         let committed = state.is_committed(awaited)?;
-        let (mut enqueue, mut followers) = (CommitQueueStatus::No, Vec::new());
+        let (mut enqueue, mut followers) = (CommitQueueStatus::NotQueued, Vec::new());
         if !committed {
-            state.commits.push((awaited, Arc::clone(signal)));
-            followers = self.gather_request(&mut state);
-            enqueue = state.queue(CommitQueueStatus::Now);
+            state.commit_waiters.push((awaited, Arc::clone(signal)));
+            followers = self.on_commit_waiter_added(&mut state);
+            enqueue = state.queue(CommitQueueStatus::Immediate);
         }
         drop(state);
-        if enqueue != CommitQueueStatus::No {
+        if enqueue != CommitQueueStatus::NotQueued {
             group.add(self);
         }
-        wake(followers);
+        wake_all(followers);
         Ok(committed)
     }
 
     /// Notifies `signal` once, after the next `event`.
     pub fn watch(self: &Arc<Self>, signal: &Arc<Signal>, event: Event) {
         let mut state = self.lock();
-        if !state.readers.iter().any(|(known, of)| Arc::ptr_eq(known, signal) && *of == event) {
-            state.readers.push((Arc::clone(signal), event));
+        if !state.event_waiters.iter().any(|(known, watched)| Arc::ptr_eq(known, signal) && *watched == event) {
+            state.event_waiters.push((Arc::clone(signal), event));
         }
-        let enqueue =
-            if event == Event::Appended { CommitQueueStatus::No } else { state.queue(CommitQueueStatus::Now) };
+        let enqueue = if event == Event::Appended {
+            CommitQueueStatus::NotQueued
+        } else {
+            state.queue(CommitQueueStatus::Immediate)
+        };
         drop(state);
-        self.enqueue(enqueue);
+        self.enqueue_commit(enqueue);
     }
 
     /// Requests a commit through `group` and notifies `signal` once more of the log is on disk. Returns false if all of
     /// it already is.
     pub fn wait_durable(self: &Arc<Self>, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
         let mut state = self.lock();
-        if !state.replica.awaits_sync() || state.deleted || state.log.offline().is_some() {
+        if !state.replica.has_unsynced_records() || state.deleted || state.log.offline().is_some() {
             return false;
         }
-        state.readers.push((Arc::clone(signal), Event::Durable));
-        let enqueue = state.queue(CommitQueueStatus::Now);
+        state.event_waiters.push((Arc::clone(signal), Event::Durable));
+        let enqueue = state.queue(CommitQueueStatus::Immediate);
         drop(state);
-        if enqueue != CommitQueueStatus::No {
+        if enqueue != CommitQueueStatus::NotQueued {
             group.add(self);
         }
         true
@@ -122,22 +125,23 @@ impl Partition {
     /// Marks the partition idle in a follower's fetch session. `signal` is notified once when there is an update for
     /// the follower. Returns false if there already is one, given that the follower fetched at `offset` and was sent
     /// `log_start`.
-    pub fn rest(&self, follower: NodeId, offset: Offset, log_start: Offset, signal: Signal) -> bool {
+    pub fn mark_idle(&self, follower: NodeId, offset: Offset, log_start: Offset, signal: Signal) -> bool {
         let mut state = self.lock();
-        let is_told = (state.log.log_end(), state.log.log_start()) == (offset, log_start);
-        let rests = is_told && state.check(LeaderEpoch::NONE).is_ok() && state.replica.is_settled(follower);
-        if rests {
-            state.readers.retain(|(_, of)| *of != Event::Changed(follower));
-            state.readers.push((Arc::new(signal), Event::Changed(follower)));
+        let is_up_to_date = (state.log.log_end(), state.log.log_start()) == (offset, log_start);
+        let is_idle =
+            is_up_to_date && state.check(LeaderEpoch::NONE).is_ok() && state.replica.is_fully_caught_up(follower);
+        if is_idle {
+            state.event_waiters.retain(|(_, watched)| *watched != Event::ChangedWhileIdle(follower));
+            state.event_waiters.push((Arc::new(signal), Event::ChangedWhileIdle(follower)));
         }
-        rests
+        is_idle
     }
 
     /// Removes `signal` from all waiter lists.
-    pub fn forget(&self, signal: &Arc<Signal>) {
+    pub fn unwatch(&self, signal: &Arc<Signal>) {
         let mut state = self.lock();
-        state.readers.retain(|(known, _)| !Arc::ptr_eq(known, signal));
-        state.commits.retain(|(_, known)| !Arc::ptr_eq(known, signal));
+        state.event_waiters.retain(|(known, _)| !Arc::ptr_eq(known, signal));
+        state.commit_waiters.retain(|(_, known)| !Arc::ptr_eq(known, signal));
     }
 }
 
@@ -152,21 +156,21 @@ pub struct CommitGroup {
 impl CommitGroup {
     /// Adds a partition that is already marked as queued.
     pub(super) fn add(&mut self, partition: &Arc<Partition>) {
-        let home = partition.home.load();
+        let home = partition.dir_context.load();
         if self.committer.as_ref().is_none_or(|committer| !Arc::ptr_eq(committer, &home.committer)) {
-            self.ask();
+            self.request_commit();
             self.committer = Some(Arc::clone(&home.committer));
         }
         self.members.push(Arc::clone(partition) as Arc<dyn Commit>);
     }
 
     /// Takes the partitions of the last log directory, for a caller that requests their commit itself.
-    pub fn take(mut self) -> Vec<Arc<dyn Commit>> {
+    pub fn into_partitions(mut self) -> Vec<Arc<dyn Commit>> {
         self.committer = None;
         std::mem::take(&mut self.members)
     }
 
-    fn ask(&mut self) {
+    fn request_commit(&mut self) {
         if let Some(committer) = self.committer.take() {
             committer.enqueue_all(std::mem::take(&mut self.members));
         }
@@ -175,6 +179,6 @@ impl CommitGroup {
 
 impl Drop for CommitGroup {
     fn drop(&mut self) {
-        self.ask();
+        self.request_commit();
     }
 }

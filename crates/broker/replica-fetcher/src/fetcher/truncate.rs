@@ -3,11 +3,11 @@
 //!
 //! `Err(None)` means that the leader did not respond. The fetcher retries after a backoff.
 
-use super::{Fetcher, PATIENCE};
+use super::{Fetcher, REQUEST_TIMEOUT};
 use crate::Key;
 use node_context::broker_config;
 use partition::flush::checkpoint;
-use partition::partition::{Copied, Partition};
+use partition::partition::{FetchPosition, Partition};
 use partition_log::checkpoint_name::{CLEANER, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::offset_for_leader_epoch_request::{
@@ -15,30 +15,30 @@ use protocol::messages::offset_for_leader_epoch_request::{
 };
 use remote_log_runtime::DerivedLogState;
 use std::borrow::Cow;
-use types::{ErrorCode, LeaderEpoch, Offset, Refusal};
+use types::{ApiError, ErrorCode, LeaderEpoch, Offset};
 
 const LIST_OFFSETS_VERSION: i16 = 11;
 const EPOCHS_VERSION: i16 = 4;
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
+const EARLIEST_TIMESTAMP: i64 = -2;
+const LATEST_TIMESTAMP: i64 = -1;
 /// The ListOffsets timestamps for the leader's first local offset and for the first offset not yet in tiered storage
 /// (KIP-1023).
-const EARLIEST_LOCAL: i64 = -4;
+const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 impl Fetcher {
     /// Truncates the log where it diverges from the leader's. `shared` is the latest common epoch and its end offset on
     /// the leader.
-    pub(super) fn cut(
+    pub(super) fn truncate_diverged(
         &self,
         partition: &Partition,
         epoch: LeaderEpoch,
         shared: (LeaderEpoch, Offset),
-    ) -> Result<(), Option<Refusal>> {
-        let to = partition.prepare_cut(epoch, shared)?;
+    ) -> Result<(), Option<ApiError>> {
+        let to = partition.prepare_truncation(epoch, shared)?;
         self.checkpoint(partition, RECOVERY_POINT)?;
         let before = partition.checkpoints();
-        partition.cut(epoch, to)?;
+        partition.truncate_to(epoch, to)?;
         // These offsets may decrease after an unclean election. The old values must not apply to the records appended
         // next.
         let now = partition.checkpoints();
@@ -55,14 +55,19 @@ impl Fetcher {
     }
 
     /// Handles OFFSET_OUT_OF_RANGE: the leader has deleted the records at this log's end, or never had them.
-    pub(super) async fn find_place(&self, partition: &Partition, epoch: LeaderEpoch) -> Result<(), Option<Refusal>> {
-        let (start, end) = (self.list(partition, EARLIEST).await?, self.list(partition, LATEST).await?);
-        let Some(copied) = partition.copied() else { return Ok(()) };
+    pub(super) async fn handle_out_of_range(
+        &self,
+        partition: &Partition,
+        epoch: LeaderEpoch,
+    ) -> Result<(), Option<ApiError>> {
+        let (start, end) =
+            (self.list(partition, EARLIEST_TIMESTAMP).await?, self.list(partition, LATEST_TIMESTAMP).await?);
+        let Some(copied) = partition.fetch_position() else { return Ok(()) };
         if copied.log_end > end {
-            return self.cut(partition, epoch, (copied.last_epoch, end));
+            return self.truncate_diverged(partition, epoch, (copied.last_epoch, end));
         }
         if copied.log_end < start {
-            self.begin_at(partition, epoch, start)?;
+            self.truncate_fully_and_start_at(partition, epoch, start)?;
         }
         Ok(())
     }
@@ -70,14 +75,20 @@ impl Fetcher {
     /// Returns whether this log may have never-committed records before the leader's log `start`. A leader forgets the
     /// epochs of deleted segments and reports that every older epoch ended at `start`. Such records would be visible
     /// here until the log start offset catches up, and their producer state and open transactions would be retained.
-    pub(super) fn is_unproven(&self, key: Key, partition: &Partition, asked: Copied, start: Offset) -> bool {
+    pub(super) fn has_unverifiable_prefix(
+        &self,
+        key: Key,
+        partition: &Partition,
+        requested: FetchPosition,
+        start: Offset,
+    ) -> bool {
         // Records of the current epoch came from this leader.
-        if asked.last_epoch == asked.leader_epoch || asked.log_start >= start {
+        if requested.last_epoch == requested.leader_epoch || requested.log_start >= start {
             return false;
         }
         // An electable replica has every committed record, and only committed records are deleted.
         let is_electable = {
-            let image = self.deps.context.quorum.borrowed_image();
+            let image = self.deps.context.quorum.borrow_image();
             let known = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1));
             known.is_some_and(|known| known.isr.iter().chain(&known.elr).any(|node| *node == self.deps.context.node_id))
         };
@@ -85,48 +96,49 @@ impl Fetcher {
     }
 
     /// Truncates the log fully and restarts it at `start`.
-    pub(super) fn begin_at(
+    pub(super) fn truncate_fully_and_start_at(
         &self,
         partition: &Partition,
         epoch: LeaderEpoch,
         start: Offset,
-    ) -> Result<(), Option<Refusal>> {
-        partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
+    ) -> Result<(), Option<ApiError>> {
+        partition.prepare_truncation(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
         self.checkpoint(partition, RECOVERY_POINT)?;
-        Ok(partition.begin_at(epoch, start)?)
+        Ok(partition.truncate_fully_and_start_at(epoch, start)?)
     }
 
     /// Restarts the log after the records in tiered storage: at the leader's local log start offset, or at the end of
     /// the remote log (`follower.fetch.last.tiered.offset.enable`). The log state at that offset comes from a remote
     /// segment that matches the leader's log, meaning that the epoch of its last record extends that far on the leader
     /// too.
-    pub(super) async fn begin_after_tiers(
+    pub(super) async fn start_after_remote_log(
         &self,
         key: Key,
         partition: &Partition,
         epoch: LeaderEpoch,
-    ) -> Result<(), Option<Refusal>> {
-        let tiers = self.deps.tiers.as_ref().ok_or_else(|| {
-            let why = "the leader moved its records to tiered storage, which is disabled on this node";
-            Refusal::new(ErrorCode::KafkaStorageError, why)
+    ) -> Result<(), Option<ApiError>> {
+        let remote_logs = self.deps.remote_logs.as_ref().ok_or_else(|| {
+            let reason = "the leader moved its records to tiered storage, which is disabled on this node";
+            ApiError::new(ErrorCode::KafkaStorageError, reason)
         })?;
         let is_late = {
-            let image = self.deps.context.quorum.borrowed_image();
+            let image = self.deps.context.quorum.borrow_image();
             let value = broker_config(&self.deps.context.config, &image, "follower.fetch.last.tiered.offset.enable");
             value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
         };
-        let place = if is_late { EARLIEST_PENDING_UPLOAD } else { EARLIEST_LOCAL };
-        let (log_start, place) = (self.list(partition, EARLIEST).await?, self.list(partition, place).await?);
-        let before = Offset(place.0 - 1);
-        for (copied, of_last) in tiers.holding(key, before) {
-            if self.epoch_end(partition, of_last).await? < place {
+        let target = if is_late { EARLIEST_PENDING_UPLOAD } else { EARLIEST_LOCAL_TIMESTAMP };
+        let (log_start, target) =
+            (self.list(partition, EARLIEST_TIMESTAMP).await?, self.list(partition, target).await?);
+        let before = Offset(target.0 - 1);
+        for (copied, of_last) in remote_logs.segments_containing(key, before) {
+            if self.epoch_end(partition, of_last).await? < target {
                 continue;
             }
             let end = copied.segment.end();
-            let DerivedLogState { epochs, producers } = tiers.fetch_state(copied).await?;
-            partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
+            let DerivedLogState { epochs, producers } = remote_logs.fetch_state(copied).await?;
+            partition.prepare_truncation(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
             self.checkpoint(partition, RECOVERY_POINT)?;
-            partition.begin_tiered(epoch, (end, log_start), &epochs, &producers)?;
+            partition.restart_after_remote(epoch, (end, log_start), &epochs, &producers)?;
             tracing::info!(partition = %partition.tp, %log_start, from = %end, "the replica's local log starts after the records in tiered storage");
             return Ok(());
         }
@@ -136,16 +148,16 @@ impl Fetcher {
 
     /// Writes a checkpoint file of the partition's log directory. The recovery point checkpoint must precede a
     /// truncation.
-    fn checkpoint(&self, partition: &Partition, name: &str) -> Result<(), Refusal> {
+    fn checkpoint(&self, partition: &Partition, name: &str) -> Result<(), ApiError> {
         checkpoint(&self.deps.manager, partition.dir(), name).map_err(|error| {
-            Refusal::new(ErrorCode::KafkaStorageError, format!("failed to write a checkpoint: {error}"))
+            ApiError::new(ErrorCode::KafkaStorageError, format!("failed to write a checkpoint: {error}"))
         })
     }
 
     /// Returns the end offset of an epoch in the leader's log, or -1 if the leader does not have it.
-    async fn epoch_end(&self, partition: &Partition, epoch: LeaderEpoch) -> Result<Offset, Option<Refusal>> {
-        let address = self.deps.context.address_of(self.leader).ok_or(None)?;
-        let asked = OffsetForLeaderPartition {
+    async fn epoch_end(&self, partition: &Partition, epoch: LeaderEpoch) -> Result<Offset, Option<ApiError>> {
+        let address = self.deps.context.broker_address(self.leader).ok_or(None)?;
+        let requested = OffsetForLeaderPartition {
             partition: partition.tp.partition.0,
             current_leader_epoch: -1,
             leader_epoch: epoch.0,
@@ -153,7 +165,7 @@ impl Fetcher {
         };
         let topic = OffsetForLeaderTopic {
             topic: Cow::Owned(partition.tp.topic.to_string()),
-            partitions: vec![asked],
+            partitions: vec![requested],
             ..OffsetForLeaderTopic::default()
         };
         let request = OffsetForLeaderEpochRequest {
@@ -162,7 +174,7 @@ impl Fetcher {
             ..OffsetForLeaderEpochRequest::default()
         };
         let peers = &self.deps.replicas.peers;
-        let end = peers.exchange(&address, &request, EPOCHS_VERSION, PATIENCE, |response| {
+        let end = peers.send_request(&address, &request, EPOCHS_VERSION, REQUEST_TIMEOUT, |response| {
             let one = response.topics.first()?.partitions.first()?;
             let is_same = one.error_code == ErrorCode::None.code() && one.leader_epoch == epoch.0;
             Some(Offset(if is_same { one.end_offset } else { -1 }))
@@ -171,9 +183,9 @@ impl Fetcher {
     }
 
     /// Looks up an offset in the leader's log with ListOffsets.
-    async fn list(&self, partition: &Partition, timestamp: i64) -> Result<Offset, Option<Refusal>> {
-        let address = self.deps.context.address_of(self.leader).ok_or(None)?;
-        let asked = ListOffsetsPartition {
+    async fn list(&self, partition: &Partition, timestamp: i64) -> Result<Offset, Option<ApiError>> {
+        let address = self.deps.context.broker_address(self.leader).ok_or(None)?;
+        let requested = ListOffsetsPartition {
             partition_index: partition.tp.partition.0,
             current_leader_epoch: -1,
             timestamp,
@@ -181,13 +193,13 @@ impl Fetcher {
         };
         let topic = ListOffsetsTopic {
             name: Cow::Owned(partition.tp.topic.to_string()),
-            partitions: vec![asked],
+            partitions: vec![requested],
             ..ListOffsetsTopic::default()
         };
         let request =
             ListOffsetsRequest { replica_id: self.deps.context.node_id.0, topics: vec![topic], ..Default::default() };
         let peers = &self.deps.replicas.peers;
-        let offset = peers.exchange(&address, &request, LIST_OFFSETS_VERSION, PATIENCE, |response| {
+        let offset = peers.send_request(&address, &request, LIST_OFFSETS_VERSION, REQUEST_TIMEOUT, |response| {
             let one = response.topics.first()?.partitions.first()?;
             (one.error_code == ErrorCode::None.code() && one.offset >= 0).then_some(Offset(one.offset))
         });

@@ -7,7 +7,7 @@ fn key(partition: i32) -> PartitionKey {
 }
 
 fn request(session_id: i32, epoch: i32, partitions: &[i32]) -> SessionRequest {
-    let asked = PartitionRequest {
+    let requested = PartitionRequest {
         fetch_offset: 0,
         current_leader_epoch: -1,
         last_fetched_epoch: -1,
@@ -17,118 +17,137 @@ fn request(session_id: i32, epoch: i32, partitions: &[i32]) -> SessionRequest {
     SessionRequest {
         session_id,
         epoch,
-        partitions: partitions.iter().map(|p| (key(*p), asked)).collect(),
+        partitions: partitions.iter().map(|p| (key(*p), requested)).collect(),
         forgotten: vec![],
-        uses_ids: true,
+        uses_topic_ids: true,
     }
 }
 
-fn quiet(high_watermark: i64) -> Fetched {
-    Fetched { high_watermark, log_start: 0, must_tell: false, failed: false }
+fn empty_response(high_watermark: i64) -> Fetched {
+    Fetched { high_watermark, log_start: 0, must_respond: false, failed: false }
 }
 
-fn opened(sessions: &mut FetchSessions, partitions: &[i32]) -> i32 {
-    let (kind, _) = sessions.begin(Monotonic(0), request(0, 0, partitions)).unwrap();
+fn open_session(sessions: &mut FetchSessions, partitions: &[i32]) -> i32 {
+    let (kind, _) = sessions.start_fetch(Monotonic(0), request(0, 0, partitions)).unwrap();
     let FetchKind::Full(id) = kind else { panic!("{kind:?}") };
-    let answers: Vec<_> = partitions.iter().map(|p| (key(*p), quiet(0))).collect();
-    assert_eq!(sessions.answer(kind, &answers), vec![true; partitions.len()]);
+    let responses: Vec<_> = partitions.iter().map(|p| (key(*p), empty_response(0))).collect();
+    assert_eq!(sessions.record_response(kind, &responses), vec![true; partitions.len()]);
     id
 }
 
 #[test]
 fn incremental_response_contains_only_changed_partitions() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
-    let id = opened(&mut sessions, &[0, 1, 2]);
-    let (kind, all) = sessions.begin(Monotonic(0), request(id, 1, &[])).unwrap();
+    let id = open_session(&mut sessions, &[0, 1, 2]);
+    let (kind, all) = sessions.start_fetch(Monotonic(0), request(id, 1, &[])).unwrap();
     assert_eq!((kind, all.len()), (FetchKind::Incremental(id), 3));
-    let busy = Fetched { must_tell: true, ..quiet(0) };
-    assert_eq!(sessions.answer(kind, &[(key(0), quiet(0)), (key(1), quiet(5)), (key(2), busy)]), [false, true, true]);
+    let busy = Fetched { must_respond: true, ..empty_response(0) };
+    assert_eq!(
+        sessions.record_response(kind, &[(key(0), empty_response(0)), (key(1), empty_response(5)), (key(2), busy)]),
+        [false, true, true]
+    );
 }
 
 /// Regression test from the simulator: a follower's high watermark stayed too low until the next record arrived.
 #[test]
 fn unchanged_partition_is_included_after_leader_epoch_change() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
-    let id = opened(&mut sessions, &[0, 1]);
+    let id = open_session(&mut sessions, &[0, 1]);
     let mut next = request(id, 1, &[0, 1]);
     next.partitions[1].1.current_leader_epoch = 4;
-    let (kind, _) = sessions.begin(Monotonic(0), next).unwrap();
-    assert_eq!(sessions.answer(kind, &[(key(0), quiet(0)), (key(1), quiet(0))]), [false, true]);
+    let (kind, _) = sessions.start_fetch(Monotonic(0), next).unwrap();
+    assert_eq!(
+        sessions.record_response(kind, &[(key(0), empty_response(0)), (key(1), empty_response(0))]),
+        [false, true]
+    );
 }
 
 #[test]
 fn partitions_are_added_changed_and_forgotten() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
-    let id = opened(&mut sessions, &[0, 1]);
+    let id = open_session(&mut sessions, &[0, 1]);
     let mut next = request(id, 1, &[2]);
     next.forgotten = vec![key(0)];
-    let (_, all) = sessions.begin(Monotonic(0), next).unwrap();
+    let (_, all) = sessions.start_fetch(Monotonic(0), next).unwrap();
     assert_eq!(all.iter().map(|(k, _)| k.1).collect::<Vec<_>>(), [1, 2]);
     let mut last = request(id, 2, &[]);
     last.forgotten = vec![key(1), key(2)];
-    assert_eq!(sessions.begin(Monotonic(0), last).unwrap(), (FetchKind::Sessionless, vec![]));
+    assert_eq!(sessions.start_fetch(Monotonic(0), last).unwrap(), (FetchKind::Sessionless, vec![]));
     assert!(sessions.is_empty());
 }
 
 #[test]
 fn session_epoch_id_and_topic_id_usage_are_validated() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
-    let id = opened(&mut sessions, &[0]);
-    let code = |sessions: &mut FetchSessions, request| sessions.begin(Monotonic(0), request).unwrap_err();
+    let id = open_session(&mut sessions, &[0]);
+    let code = |sessions: &mut FetchSessions, request| sessions.start_fetch(Monotonic(0), request).unwrap_err();
     assert_eq!(code(&mut sessions, request(id, 7, &[])), ErrorCode::InvalidFetchSessionEpoch);
     assert_eq!(code(&mut sessions, request(id.wrapping_add(1), 1, &[])), ErrorCode::FetchSessionIdNotFound);
-    let named = SessionRequest { uses_ids: false, ..request(id, 1, &[]) };
+    let named = SessionRequest { uses_topic_ids: false, ..request(id, 1, &[]) };
     assert_eq!(code(&mut sessions, named), ErrorCode::FetchSessionTopicIdError);
-    assert_eq!(sessions.begin(Monotonic(0), request(id, -1, &[0])).unwrap().0, FetchKind::Sessionless);
+    assert_eq!(sessions.start_fetch(Monotonic(0), request(id, -1, &[0])).unwrap().0, FetchKind::Sessionless);
     assert!(sessions.is_empty(), "epoch -1 ends the session");
 }
 
 #[test]
 fn busy_partitions_do_not_starve_the_others() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
-    let id = opened(&mut sessions, &[0, 1, 2]);
-    let (kind, _) = sessions.begin(Monotonic(0), request(id, 1, &[])).unwrap();
-    sessions.answer(kind, &[(key(0), Fetched { must_tell: true, ..quiet(1) }), (key(1), quiet(0)), (key(2), quiet(0))]);
-    let (_, all) = sessions.begin(Monotonic(0), request(id, 2, &[])).unwrap();
+    let id = open_session(&mut sessions, &[0, 1, 2]);
+    let (kind, _) = sessions.start_fetch(Monotonic(0), request(id, 1, &[])).unwrap();
+    sessions.record_response(
+        kind,
+        &[
+            (key(0), Fetched { must_respond: true, ..empty_response(1) }),
+            (key(1), empty_response(0)),
+            (key(2), empty_response(0)),
+        ],
+    );
+    let (_, all) = sessions.start_fetch(Monotonic(0), request(id, 2, &[])).unwrap();
     assert_eq!(all.iter().map(|(k, _)| k.1).collect::<Vec<_>>(), [1, 2, 0]);
 }
 
 #[test]
 fn s48_slots_are_bounded_and_only_old_sessions_are_evicted() {
     let mut sessions = FetchSessions::new(2, SeededRng::new(1));
-    let first = opened(&mut sessions, &[0]);
-    opened(&mut sessions, &[0]);
-    let refused = sessions.begin(Monotonic(0).plus_millis(119_999), request(0, 0, &[0])).unwrap();
-    assert_eq!(refused.0, FetchKind::Sessionless);
-    let taken = sessions.begin(Monotonic(0).plus_millis(120_000), request(0, 0, &[0])).unwrap();
-    assert!(matches!(taken.0, FetchKind::Full(_)));
+    let first = open_session(&mut sessions, &[0]);
+    open_session(&mut sessions, &[0]);
+    let rejected = sessions.start_fetch(Monotonic(0).plus_millis(119_999), request(0, 0, &[0])).unwrap();
+    assert_eq!(rejected.0, FetchKind::Sessionless);
+    let accepted = sessions.start_fetch(Monotonic(0).plus_millis(120_000), request(0, 0, &[0])).unwrap();
+    assert!(matches!(accepted.0, FetchKind::Full(_)));
     assert_eq!(sessions.len(), 2);
-    assert!(sessions.begin(Monotonic(0), request(first, 1, &[])).is_err() || sessions.len() == 2);
+    assert!(sessions.start_fetch(Monotonic(0), request(first, 1, &[])).is_err() || sessions.len() == 2);
 }
 
 #[test]
 fn s48_sessions_are_bounded_in_partitions_too() {
-    let mut sessions = FetchSessions { held_max: 10, ..FetchSessions::new(100, SeededRng::new(1)) };
-    let id = opened(&mut sessions, &[0, 1, 2, 3]);
-    opened(&mut sessions, &[0, 1, 2, 3, 4]);
+    let mut sessions = FetchSessions { max_partitions: 10, ..FetchSessions::new(100, SeededRng::new(1)) };
+    let id = open_session(&mut sessions, &[0, 1, 2, 3]);
+    open_session(&mut sessions, &[0, 1, 2, 3, 4]);
     // Two more partitions do not fit: the client is served without a session.
-    let begun = sessions.begin(Monotonic(0), request(0, 0, &[5, 6])).unwrap();
-    assert_eq!((begun.0, begun.1.len()), (FetchKind::Sessionless, 2));
+    let started = sessions.start_fetch(Monotonic(0), request(0, 0, &[5, 6])).unwrap();
+    assert_eq!((started.0, started.1.len()), (FetchKind::Sessionless, 2));
     // A session may grow while there is room. Beyond that, the client has to start over.
-    assert!(sessions.begin(Monotonic(0), request(id, 1, &[7])).is_ok());
-    assert!(sessions.begin(Monotonic(0), request(id, 2, &[0, 1, 2, 3, 7])).is_ok());
-    assert_eq!(sessions.begin(Monotonic(0), request(id, 3, &[8])).unwrap_err(), ErrorCode::FetchSessionIdNotFound);
-    assert_eq!((sessions.len(), sessions.held), (1, 5));
+    assert!(sessions.start_fetch(Monotonic(0), request(id, 1, &[7])).is_ok());
+    assert!(sessions.start_fetch(Monotonic(0), request(id, 2, &[0, 1, 2, 3, 7])).is_ok());
+    assert_eq!(
+        sessions.start_fetch(Monotonic(0), request(id, 3, &[8])).unwrap_err(),
+        ErrorCode::FetchSessionIdNotFound
+    );
+    assert_eq!((sessions.len(), sessions.cached_partitions), (1, 5));
     // Closing a session, removing its partitions or evicting it frees capacity.
-    let other = opened(&mut sessions, &[0, 1, 2, 3, 4]);
+    let other = open_session(&mut sessions, &[0, 1, 2, 3, 4]);
     let mut forgetful = request(other, 1, &[]);
     forgetful.forgotten = vec![key(0), key(1)];
-    sessions.begin(Monotonic(0), forgetful).unwrap();
-    assert_eq!(sessions.held, 8);
+    sessions.start_fetch(Monotonic(0), forgetful).unwrap();
+    assert_eq!(sessions.cached_partitions, 8);
     let later = Monotonic(0).plus_millis(super::EVICTION_AGE_MS + 1);
-    assert!(matches!(sessions.begin(later, request(0, 0, &[1, 2, 3, 4, 5, 6, 7, 8])), Ok((FetchKind::Full(_), _))));
-    assert_eq!((sessions.len(), sessions.held), (1, 8));
-    assert!(matches!(sessions.begin(later, request(0, 0, &[0; 11])), Ok((FetchKind::Sessionless, _))));
+    assert!(matches!(
+        sessions.start_fetch(later, request(0, 0, &[1, 2, 3, 4, 5, 6, 7, 8])),
+        Ok((FetchKind::Full(_), _))
+    ));
+    assert_eq!((sessions.len(), sessions.cached_partitions), (1, 8));
+    assert!(matches!(sessions.start_fetch(later, request(0, 0, &[0; 11])), Ok((FetchKind::Sessionless, _))));
 }
 
 fn indexes(partitions: &[(PartitionKey, PartitionRequest)]) -> Vec<i32> {
@@ -138,16 +157,16 @@ fn indexes(partitions: &[(PartitionKey, PartitionRequest)]) -> Vec<i32> {
 #[test]
 fn idle_partition_is_skipped_until_woken_or_requested() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
-    let id = opened(&mut sessions, &[0, 1, 2, 3]);
-    sessions.rest(id, [0, 1, 2].map(key).iter(), Monotonic(0), Duration::from_secs(5));
-    assert_eq!(indexes(&sessions.begin(Monotonic(0), request(id, 1, &[])).unwrap().1), [3]);
+    let id = open_session(&mut sessions, &[0, 1, 2, 3]);
+    sessions.mark_idle(id, [0, 1, 2].map(key).iter(), Monotonic(0), Duration::from_secs(5));
+    assert_eq!(indexes(&sessions.start_fetch(Monotonic(0), request(id, 1, &[])).unwrap().1), [3]);
     [1, 1, 3, 9].map(key).iter().for_each(|key| sessions.wake(id, key));
     assert_eq!(indexes(&sessions.take_woken(id)), [1], "the waiting fetch has 3 already, and gets 1 once");
     assert_eq!(indexes(&sessions.take_woken(id)), []);
-    assert_eq!(indexes(&sessions.begin(Monotonic(0), request(id, 2, &[0, 4])).unwrap().1), [0, 1, 3, 4]);
+    assert_eq!(indexes(&sessions.start_fetch(Monotonic(0), request(id, 2, &[0, 4])).unwrap().1), [0, 1, 3, 4]);
     assert_eq!(indexes(&sessions.take_woken(id)), [], "the fetch has begun with them");
     let fewer = SessionRequest { forgotten: vec![key(0)], ..request(id, 3, &[]) };
-    assert_eq!(indexes(&sessions.begin(Monotonic(0), fewer).unwrap().1), [1, 2, 3, 4]);
+    assert_eq!(indexes(&sessions.start_fetch(Monotonic(0), fewer).unwrap().1), [1, 2, 3, 4]);
 }
 
 /// Otherwise the leader would remove a follower from the ISR just because the partition receives no records.
@@ -157,17 +176,17 @@ fn every_idle_partition_is_swept_within_two_periods() {
     for (partitions, step_ms) in [(1, 10), (7, 1), (7, 280), (1_000, 3), (1_000, 500)] {
         let all: Vec<i32> = (0..partitions).collect();
         let mut sessions = FetchSessions::new(10, SeededRng::new(1));
-        let id = opened(&mut sessions, &all);
-        let (mut seen_ms, mut awake, mut looks) = (vec![0; all.len()], all, 0);
+        let id = open_session(&mut sessions, &all);
+        let (mut seen_ms, mut active, mut reads) = (vec![0; all.len()], all, 0);
         for (epoch, now_ms) in (1..).zip((0..10 * PERIOD_MS).step_by(step_ms)) {
             let now = Monotonic(0).plus_millis(now_ms);
-            let keys: Vec<PartitionKey> = awake.into_iter().map(key).collect();
-            sessions.rest(id, keys.iter(), now, Duration::from_millis(PERIOD_MS as u64));
-            awake = indexes(&sessions.begin(now, request(id, epoch, &[])).unwrap().1);
-            awake.iter().for_each(|index| seen_ms[*index as usize] = now_ms);
-            looks += awake.len();
+            let keys: Vec<PartitionKey> = active.into_iter().map(key).collect();
+            sessions.mark_idle(id, keys.iter(), now, Duration::from_millis(PERIOD_MS as u64));
+            active = indexes(&sessions.start_fetch(now, request(id, epoch, &[])).unwrap().1);
+            active.iter().for_each(|index| seen_ms[*index as usize] = now_ms);
+            reads += active.len();
             assert!(seen_ms.iter().all(|seen| now_ms - seen <= 2 * PERIOD_MS), "{partitions} at {now_ms} ms");
         }
-        assert!(looks <= 10 * partitions as usize, "{looks} looks at {partitions} partitions in ten periods");
+        assert!(reads <= 10 * partitions as usize, "{reads} looks at {partitions} partitions in ten periods");
     }
 }

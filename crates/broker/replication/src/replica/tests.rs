@@ -1,13 +1,13 @@
-mod three_logs;
+mod randomized;
 
-use super::{Decision, Follower, IsrProposal, Replica};
+use super::{Follower, IsrProposal, LeaderAndIsr, Replica};
 use types::{BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset};
 
 const LAG_MAX_MS: i64 = 30_000;
 
 /// Returns a state in which node 1 leads three replicas, with the given ISR.
-fn decision(partition_epoch: i32, isr: &[i32]) -> Decision {
-    Decision {
+fn leader_and_isr(partition_epoch: i32, isr: &[i32]) -> LeaderAndIsr {
+    LeaderAndIsr {
         leader: NodeId(1),
         leader_epoch: LeaderEpoch(4),
         partition_epoch,
@@ -17,12 +17,12 @@ fn decision(partition_epoch: i32, isr: &[i32]) -> Decision {
 }
 
 /// Returns a sole replica that leads in epoch 3.
-fn alone(fsync: bool) -> Replica {
+fn sole_replica(fsync: bool) -> Replica {
     let mut replica = Replica::new(NodeId(1), fsync, Offset(10), Offset(0));
     let only = vec![NodeId(1)];
     let (leader_epoch, partition_epoch) = (LeaderEpoch(3), 1);
-    let decision = Decision { leader: NodeId(1), leader_epoch, partition_epoch, replicas: only.clone(), isr: only };
-    assert!(replica.follow(Monotonic(0), &decision));
+    let decision = LeaderAndIsr { leader: NodeId(1), leader_epoch, partition_epoch, replicas: only.clone(), isr: only };
+    assert!(replica.apply_leader_and_isr(Monotonic(0), &decision));
     assert_eq!(replica.high_watermark(), Offset(10), "all that was found on disk is committed");
     replica
 }
@@ -30,11 +30,11 @@ fn alone(fsync: bool) -> Replica {
 fn leader(isr: &[i32]) -> Replica {
     let mut replica = Replica::new(NodeId(1), true, Offset(10), Offset(7));
     replica.reconfigure(true, 2);
-    assert!(replica.follow(Monotonic(0), &decision(1, isr)));
+    assert!(replica.apply_leader_and_isr(Monotonic(0), &leader_and_isr(1, isr)));
     replica
 }
 
-fn at(ms: i64) -> Monotonic {
+fn at_ms(ms: i64) -> Monotonic {
     Monotonic(0).plus_millis(ms)
 }
 
@@ -44,7 +44,7 @@ fn follower(node: i32) -> Follower {
 
 #[test]
 fn only_durable_records_are_visible_with_fsync() {
-    let mut replica = alone(true);
+    let mut replica = sole_replica(true);
     assert!(!replica.on_appended(Offset(20)));
     assert_eq!(replica.high_watermark(), Offset(10));
     assert!(replica.on_durable(Offset(15)));
@@ -54,7 +54,7 @@ fn only_durable_records_are_visible_with_fsync() {
 
 #[test]
 fn pagecache_records_are_visible_before_sync() {
-    let mut replica = alone(false);
+    let mut replica = sole_replica(false);
     assert!(replica.on_appended(Offset(20)));
     assert_eq!(replica.high_watermark(), Offset(20));
     assert!(!replica.on_durable(Offset(20)));
@@ -62,10 +62,10 @@ fn pagecache_records_are_visible_before_sync() {
 
 #[test]
 fn high_watermark_never_decreases_on_durability_change() {
-    let mut replica = alone(false);
+    let mut replica = sole_replica(false);
     replica.on_appended(Offset(20));
-    assert!(!replica.awaits_sync());
-    assert!(!replica.reconfigure(true, 1) && replica.awaits_sync());
+    assert!(!replica.has_unsynced_records());
+    assert!(!replica.reconfigure(true, 1) && replica.has_unsynced_records());
     assert!(!replica.on_appended(Offset(30)));
     assert_eq!(replica.high_watermark(), Offset(20), "it was shown, so it stays shown");
     assert!(!replica.on_durable(Offset(15)));
@@ -77,23 +77,26 @@ fn high_watermark_never_decreases_on_durability_change() {
 #[test]
 fn leader_epoch_is_validated() {
     let mut replica = leader(&[1, 2, 3]);
-    let code = |replica: &Replica, epoch| replica.check(LeaderEpoch(epoch)).map_err(|refusal| refusal.code);
+    let code = |replica: &Replica, epoch| replica.check(LeaderEpoch(epoch)).map_err(|error| error.code);
     assert_eq!(code(&replica, 3), Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(code(&replica, 5), Err(ErrorCode::UnknownLeaderEpoch));
     assert_eq!((code(&replica, 4), code(&replica, -1)), (Ok(()), Ok(())));
-    assert!(!replica.follow(at(1), &Decision { leader: NodeId(2), ..decision(0, &[2]) }), "an old one is no news");
-    let moved = Decision { leader: NodeId::NONE, leader_epoch: LeaderEpoch(5), ..decision(2, &[1]) };
-    assert!(replica.follow(at(1), &moved));
+    assert!(
+        !replica.apply_leader_and_isr(at_ms(1), &LeaderAndIsr { leader: NodeId(2), ..leader_and_isr(0, &[2]) }),
+        "an old one is no news"
+    );
+    let moved = LeaderAndIsr { leader: NodeId::NONE, leader_epoch: LeaderEpoch(5), ..leader_and_isr(2, &[1]) };
+    assert!(replica.apply_leader_and_isr(at_ms(1), &moved));
     assert_eq!(code(&replica, -1), Err(ErrorCode::NotLeaderOrFollower));
 }
 
 #[test]
 fn min_isr_is_capped_at_replication_factor() {
-    let mut replica = alone(true);
+    let mut replica = sole_replica(true);
     replica.reconfigure(true, 3);
-    assert_eq!(replica.check_in_sync(), Ok(()));
+    assert_eq!(replica.check_min_isr(), Ok(()));
     let replica = leader(&[1]);
-    assert_eq!(replica.check_in_sync().map_err(|refusal| refusal.code), Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!(replica.check_min_isr().map_err(|error| error.code), Err(ErrorCode::NotEnoughReplicas));
 }
 
 #[test]
@@ -101,8 +104,8 @@ fn record_is_committed_when_whole_isr_has_it_on_disk() {
     let mut replica = leader(&[1, 2, 3]);
     assert_eq!(replica.high_watermark(), Offset(7), "what the followers have is not known yet");
     assert!(!replica.on_appended(Offset(20)));
-    assert!(!replica.on_fetched(at(1), follower(2), Offset(20)));
-    assert!(replica.on_fetched(at(1), follower(3), Offset(12)));
+    assert!(!replica.on_follower_fetch(at_ms(1), follower(2), Offset(20)));
+    assert!(replica.on_follower_fetch(at_ms(1), follower(3), Offset(12)));
     assert_eq!(replica.high_watermark(), Offset(10), "the leader's own disk has no more");
     assert!(replica.on_durable(Offset(20)));
     assert_eq!(replica.high_watermark(), Offset(12));
@@ -121,25 +124,30 @@ fn isr_shrinks_and_expands_one_proposal_at_a_time() {
     let mut replica = leader(&[1, 2]);
     replica.on_appended(Offset(20));
     replica.on_durable(Offset(20));
-    assert_eq!(replica.wish(at(1), LAG_MAX_MS, |_| true), None);
-    assert!(!replica.on_fetched(at(2), follower(3), Offset(9)));
-    assert_eq!(replica.wish(at(2), LAG_MAX_MS, |_| true), None, "it lacks records from before this leader's epoch");
-    replica.on_fetched(at(3), follower(2), Offset(15));
-    replica.on_fetched(at(3), follower(3), Offset(15));
-    let wish =
+    assert_eq!(replica.propose_isr(at_ms(1), LAG_MAX_MS, |_| true), None);
+    assert!(!replica.on_follower_fetch(at_ms(2), follower(3), Offset(9)));
+    assert_eq!(
+        replica.propose_isr(at_ms(2), LAG_MAX_MS, |_| true),
+        None,
+        "it lacks records from before this leader's epoch"
+    );
+    replica.on_follower_fetch(at_ms(3), follower(2), Offset(15));
+    replica.on_follower_fetch(at_ms(3), follower(3), Offset(15));
+    let proposal =
         IsrProposal { followers: vec![follower(2), follower(3)], leader_epoch: LeaderEpoch(4), partition_epoch: 1 };
-    assert_eq!(replica.wish(at(3), LAG_MAX_MS, |_| true), Some(wish));
-    assert_eq!(replica.wish(at(3), LAG_MAX_MS, |_| true), None, "it is under way");
-    replica.on_fetched(at(4), follower(2), Offset(20));
+    assert_eq!(replica.propose_isr(at_ms(3), LAG_MAX_MS, |_| true), Some(proposal));
+    assert_eq!(replica.propose_isr(at_ms(3), LAG_MAX_MS, |_| true), None, "it is under way");
+    replica.on_follower_fetch(at_ms(4), follower(2), Offset(20));
     assert_eq!(replica.high_watermark(), Offset(15), "r08: node 3 may be in sync by now");
-    assert!(!replica.on_refused(0), "that was an earlier wish");
-    assert!(replica.on_refused(1));
+    assert!(!replica.on_proposal_rejected(0), "that was an earlier wish");
+    assert!(replica.on_proposal_rejected(1));
     assert_eq!(replica.high_watermark(), Offset(20));
-    assert!(replica.follow(at(5), &decision(2, &[1, 2, 3])));
-    assert!(!replica.follow(at(5), &decision(2, &[1])), "it is known already");
-    replica.on_fetched(at(40_000), follower(2), Offset(20));
-    let wish = replica.wish(at(40_000), LAG_MAX_MS, |_| true).expect("node 3 has not asked for half a minute");
-    assert_eq!(wish.followers, [follower(2)]);
+    assert!(replica.apply_leader_and_isr(at_ms(5), &leader_and_isr(2, &[1, 2, 3])));
+    assert!(!replica.apply_leader_and_isr(at_ms(5), &leader_and_isr(2, &[1])), "it is known already");
+    replica.on_follower_fetch(at_ms(40_000), follower(2), Offset(20));
+    let proposal =
+        replica.propose_isr(at_ms(40_000), LAG_MAX_MS, |_| true).expect("node 3 has not asked for half a minute");
+    assert_eq!(proposal.followers, [follower(2)]);
 }
 
 /// Records removed by DeleteRecords would reappear if a replica that still has them became the leader.
@@ -147,33 +155,35 @@ fn isr_shrinks_and_expands_one_proposal_at_a_time() {
 fn log_start_offset_gates_low_watermark_and_isr_expansion() {
     let mut replica = leader(&[1, 2]);
     for node in [2, 3] {
-        replica.on_fetched(at(1), follower(node), Offset(20));
+        replica.on_follower_fetch(at_ms(1), follower(node), Offset(20));
     }
     replica.on_log_start(Offset(5));
     assert_eq!(replica.low_watermark(Offset(5)), Some(Offset(0)));
-    assert!(replica.on_start_told(NodeId(2), Offset(5)) && !replica.on_start_told(NodeId(2), Offset(5)));
+    assert!(
+        replica.on_follower_log_start(NodeId(2), Offset(5)) && !replica.on_follower_log_start(NodeId(2), Offset(5))
+    );
     assert_eq!(replica.low_watermark(Offset(5)), Some(Offset(5)), "node 3 is not in sync");
-    assert!(!replica.may_join(NodeId(3)) && replica.wish(at(1), LAG_MAX_MS, |_| true).is_none());
-    replica.on_start_told(NodeId(3), Offset(5));
-    assert!(replica.may_join(NodeId(3)) && replica.wish(at(1), LAG_MAX_MS, |_| true).is_some());
+    assert!(!replica.can_join_isr(NodeId(3)) && replica.propose_isr(at_ms(1), LAG_MAX_MS, |_| true).is_none());
+    replica.on_follower_log_start(NodeId(3), Offset(5));
+    assert!(replica.can_join_isr(NodeId(3)) && replica.propose_isr(at_ms(1), LAG_MAX_MS, |_| true).is_some());
     assert_eq!(replica.low_watermark(Offset(6)), Some(Offset(5)));
-    replica.on_start_told(NodeId(2), Offset(6));
+    replica.on_follower_log_start(NodeId(2), Offset(6));
     assert_eq!(replica.low_watermark(Offset(6)), Some(Offset(5)), "node 3 may be in sync by now");
 }
 
 #[test]
 fn follower_high_watermark_is_capped_at_its_log_end() {
     let mut replica = Replica::new(NodeId(2), true, Offset(10), Offset(3));
-    replica.follow(at(0), &decision(1, &[1, 2]));
-    assert!(replica.on_answered(Offset(5)) && replica.on_answered(Offset(12)));
+    replica.apply_leader_and_isr(at_ms(0), &leader_and_isr(1, &[1, 2]));
+    assert!(replica.on_fetch_response(Offset(5)) && replica.on_fetch_response(Offset(12)));
     assert_eq!(replica.high_watermark(), Offset(10));
     replica.on_appended(Offset(12));
-    assert_eq!(replica.fetch_from(), Offset(10), "the leader may count on what is on disk only");
+    assert_eq!(replica.fetch_offset(), Offset(10), "the leader may count on what is on disk only");
     replica.on_durable(Offset(12));
-    assert_eq!(replica.fetch_from(), Offset(12));
-    assert_eq!(replica.wish(at(99_999), LAG_MAX_MS, |_| true), None);
+    assert_eq!(replica.fetch_offset(), Offset(12));
+    assert_eq!(replica.propose_isr(at_ms(99_999), LAG_MAX_MS, |_| true), None);
     replica.on_truncated(Offset(11));
-    assert_eq!((replica.fetch_from(), replica.high_watermark()), (Offset(11), Offset(10)));
+    assert_eq!((replica.fetch_offset(), replica.high_watermark()), (Offset(11), Offset(10)));
 }
 
 /// A consumer may read from a follower only if that follower is in sync and has the record (KIP-392).
@@ -181,45 +191,46 @@ fn follower_high_watermark_is_capped_at_its_log_end() {
 fn read_replica_must_be_in_sync_and_have_the_record() {
     let mut replica = leader(&[1, 2]);
     for node in [2, 3] {
-        replica.on_fetched(at(1), follower(node), Offset(9));
+        replica.on_follower_fetch(at_ms(1), follower(node), Offset(9));
     }
-    assert_eq!(replica.readable_from(Offset(8)).collect::<Vec<_>>(), [NodeId(2)]);
-    assert_eq!(replica.readable_from(Offset(9)).count(), 0);
+    assert_eq!(replica.read_replicas(Offset(8)).collect::<Vec<_>>(), [NodeId(2)]);
+    assert_eq!(replica.read_replicas(Offset(9)).count(), 0);
     assert_eq!(replica.lag(), 1);
-    replica.on_start_told(NodeId(2), Offset(5));
-    assert_eq!([4, 5].map(|offset| replica.readable_from(Offset(offset)).count()), [0, 1], "it has deleted more");
+    replica.on_follower_log_start(NodeId(2), Offset(5));
+    assert_eq!([4, 5].map(|offset| replica.read_replicas(Offset(offset)).count()), [0, 1], "it has deleted more");
 }
 
 #[test]
 fn follower_fetches_past_durable_end_only_while_catching_up() {
     let mut replica = Replica::new(NodeId(2), true, Offset(10), Offset(10));
-    assert!(replica.follow(at(0), &decision(1, &[1, 3])));
+    assert!(replica.apply_leader_and_isr(at_ms(0), &leader_and_isr(1, &[1, 3])));
     replica.on_appended(Offset(20));
-    replica.on_answered(Offset(50));
-    assert_eq!(replica.fetch_from(), Offset(20));
+    replica.on_fetch_response(Offset(50));
+    assert_eq!(replica.fetch_offset(), Offset(20));
     let mut elsewhere = replica.clone();
-    assert!(
-        elsewhere.follow(at(0), &Decision { leader: NodeId(3), leader_epoch: LeaderEpoch(5), ..decision(2, &[3]) })
-    );
-    assert_eq!(elsewhere.fetch_from(), Offset(10), "another leader may have a lower high watermark");
+    assert!(elsewhere.apply_leader_and_isr(
+        at_ms(0),
+        &LeaderAndIsr { leader: NodeId(3), leader_epoch: LeaderEpoch(5), ..leader_and_isr(2, &[3]) }
+    ));
+    assert_eq!(elsewhere.fetch_offset(), Offset(10), "another leader may have a lower high watermark");
     replica.on_appended(Offset(50));
-    assert_eq!(replica.fetch_from(), Offset(10), "from 50 it would be admitted to the ISR");
+    assert_eq!(replica.fetch_offset(), Offset(10), "from 50 it would be admitted to the ISR");
     replica.on_durable(Offset(50));
-    assert_eq!(replica.fetch_from(), Offset(50));
+    assert_eq!(replica.fetch_offset(), Offset(50));
 }
 
 #[test]
-fn follower_is_settled_only_if_in_sync_and_fully_committed() {
+fn follower_is_fully_caught_up_only_if_in_sync_and_all_records_committed() {
     let mut replica = leader(&[1, 2]);
-    replica.on_fetched(at(0), follower(3), Offset(10));
-    assert!(!replica.is_settled(NodeId(2)), "it has not fetched");
-    replica.on_fetched(at(0), follower(2), Offset(10));
-    assert!(replica.is_settled(NodeId(2)) && !replica.is_settled(NodeId(3)), "3 has yet to join");
+    replica.on_follower_fetch(at_ms(0), follower(3), Offset(10));
+    assert!(!replica.is_fully_caught_up(NodeId(2)), "it has not fetched");
+    replica.on_follower_fetch(at_ms(0), follower(2), Offset(10));
+    assert!(replica.is_fully_caught_up(NodeId(2)) && !replica.is_fully_caught_up(NodeId(3)), "3 has yet to join");
     replica.on_appended(Offset(11));
-    replica.on_fetched(at(0), follower(2), Offset(11));
-    assert!(!replica.is_settled(NodeId(2)), "it has yet to hear that the record is committed");
+    replica.on_follower_fetch(at_ms(0), follower(2), Offset(11));
+    assert!(!replica.is_fully_caught_up(NodeId(2)), "it has yet to hear that the record is committed");
     replica.on_durable(Offset(11));
-    assert!(replica.is_settled(NodeId(2)));
+    assert!(replica.is_fully_caught_up(NodeId(2)));
 }
 
 /// Regression test, found with real processes. Under min ISR nothing more was committed, so the dead follower stayed
@@ -227,13 +238,13 @@ fn follower_is_settled_only_if_in_sync_and_fully_committed() {
 #[test]
 fn dead_caught_up_follower_does_not_block_isr_expansion() {
     let mut replica = leader(&[1]);
-    replica.on_fetched(at(1), follower(2), Offset(10));
-    replica.on_fetched(at(1), follower(3), Offset(10));
-    let asked_for = |replica: &Replica, now, fenced| {
-        let wish = replica.clone().wish(at(now), LAG_MAX_MS, |follower| follower.node != NodeId(fenced));
-        wish.map(|wish| wish.followers)
+    replica.on_follower_fetch(at_ms(1), follower(2), Offset(10));
+    replica.on_follower_fetch(at_ms(1), follower(3), Offset(10));
+    let proposed_isr = |replica: &Replica, now, fenced| {
+        let proposal = replica.clone().propose_isr(at_ms(now), LAG_MAX_MS, |follower| follower.node != NodeId(fenced));
+        proposal.map(|proposal| proposal.followers)
     };
-    assert_eq!(asked_for(&replica, 2, 3), Some(vec![follower(2)]));
-    replica.on_fetched(at(LAG_MAX_MS), follower(2), Offset(10));
-    assert_eq!(asked_for(&replica, LAG_MAX_MS + 1, -1), Some(vec![follower(2)]), "node 3 fetches no more");
+    assert_eq!(proposed_isr(&replica, 2, 3), Some(vec![follower(2)]));
+    replica.on_follower_fetch(at_ms(LAG_MAX_MS), follower(2), Offset(10));
+    assert_eq!(proposed_isr(&replica, LAG_MAX_MS + 1, -1), Some(vec![follower(2)]), "node 3 fetches no more");
 }

@@ -1,38 +1,39 @@
 //! Assembles a node: quorum, partitions, coordinators, listeners and the broker's registration.
 
-mod subscriber;
+mod metadata_subscriber;
 
 use super::StartError;
 use super::dirs::Dirs;
+use crate::node::broker_liveness;
 use crate::node::environment::{Environment, Network};
 use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, Registration};
-use crate::node::watches;
 use apis::Broker;
-use apis::api::FollowerFetches;
+use apis::api::DelayedFollowerFetches;
 use apis::api::service::ConnectionMetrics;
 use apis::authentication::{Authentication, token_key};
 use apis::request::authorization::Authorization;
+use apis::request::client_telemetry::ClientTelemetryStore;
 use apis::request::liveness::LivenessProbes;
-use apis::request::pushed::ClientTelemetryStore;
 use config::{Endpoint, Listener, NodeConfig};
 use controller::{Controller, DelegationTokenConfig, Settings};
 use coordinator_runtime::coordinators::markers::PendingTxnMarkers;
 use coordinator_runtime::coordinators::{
-    Driver, GroupCoordinator, ProducerIds, ShareCoordinator, StatePruning, TransactionCoordinator, group_settings,
-    share_settings, transaction_settings,
+    CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, StatePruning, TransactionCoordinator,
+    group_settings, share_settings, transaction_settings,
 };
 use coordinator_runtime::lag::GroupLagHistories;
-use coordinator_runtime::shares::Shares;
+use coordinator_runtime::share_partitions::SharePartitionManager;
 use coordinator_runtime::{Coordinators, GroupProtocols};
 use log_dirs::{ColdReads, LogDirHandle, RecoveryProgress};
+use metadata_subscriber::{ClientPolicies, new_subscriber};
 use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeerTransport};
-use node_context::{Halt, NodeContext, NodeEndpoint, PeerConnections, stage};
+use node_context::{HaltReason, NodeContext, NodeEndpoint, PeerConnections, lifecycle_stage};
 use parking_lot::Mutex;
 use partition::{FoundPartitionDirs, Partitions, Preloader, ReplicaManager};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration_request::{self as registration, BrokerRegistrationRequest};
 use protocol::messages::controller_registration_request::{self, ControllerRegistrationRequest};
-use raft_runtime::{ControllerConnections, ControllerLink, MetadataQuorum, QuorumDependencies};
+use raft_runtime::{ControllerClient, ControllerConnections, MetadataQuorum, QuorumDependencies};
 use remote_log_runtime::RemoteLogManager;
 use replica_fetcher::Replicas;
 use replication::FetchSessions;
@@ -41,7 +42,6 @@ use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use subscriber::{Policies, subscriber};
 use telemetry::Metrics;
 use types::{BrokerEpoch, Clock, ConfigError, NodeId, SeededRng, Uuid};
 
@@ -73,7 +73,7 @@ pub(super) fn build(
     // The metadata log may be waiting for a commit that will never run, and would keep the log directories locked
     // forever.
     let built = built.inspect_err(|_| handles.iter().for_each(LogDirHandle::abandon))?;
-    progress.conclude();
+    progress.log_summary();
     Ok(built)
 }
 
@@ -86,27 +86,27 @@ fn partitions(
     (handles, found): (&Arc<Vec<LogDirHandle>>, FoundPartitionDirs),
     rng: SeededRng,
 ) -> Arc<Partitions> {
-    let ahead = Preloader::new(Arc::clone(&environment.workers), Arc::clone(progress));
+    let preloader = Preloader::new(Arc::clone(&environment.workers), Arc::clone(progress));
     let clock = Arc::clone(&environment.clock);
     let partitions =
-        Partitions::new(config, Arc::clone(handles), found, ahead, environment.disabled_checks, clock, rng);
+        Partitions::new(config, Arc::clone(handles), found, preloader, environment.disabled_checks, clock, rng);
     let partitions = Arc::new(partitions);
     for (at, handle) in handles.iter().enumerate() {
         let partitions = Arc::downgrade(&partitions);
         handle.on_offline(move |error| {
             let in_dir = partitions.upgrade().map(|partitions| partitions.in_dir(at)).unwrap_or_default();
-            in_dir.iter().for_each(|partition| partition.fail(error));
+            in_dir.iter().for_each(|partition| partition.mark_offline(error));
         });
     }
     partitions
 }
 
 /// Sets up client authentication and tiered storage.
-fn outside(
+fn init_auth_and_tiering(
     config: &Arc<NodeConfig>,
     environment: &Environment,
 ) -> Result<(Arc<Authentication>, Option<Arc<RemoteLogManager>>), ConfigError> {
-    let objects = environment.tiers.as_ref().map(|tiers| Arc::clone(&tiers.objects));
+    let objects = environment.tiered_storage.as_ref().map(|tiering| Arc::clone(&tiering.object_store));
     Ok((Authentication::new(config)?, RemoteLogManager::open(config, objects)?))
 }
 
@@ -119,21 +119,21 @@ fn assemble(
 ) -> Result<UnstartedNode, StartError> {
     let (clock, metrics) = (&environment.clock, Arc::clone(progress.metrics()));
     let loaded = load_metadata(config, environment, progress, &dirs, rng)?;
-    let found = (&dirs.handles, std::mem::take(&mut dirs.found));
+    let found = (&dirs.handles, std::mem::take(&mut dirs.partition_dirs));
     let partitions = partitions(config, environment, progress, found, SeededRng::new(rng.next_u64()));
-    let (authentication, tiers) =
-        outside(config, environment).map_err(|error| StartError::Configuration(error.into()))?;
-    let lanes = lanes(config, environment, &authentication);
-    let replicas = Replicas::new(config, Arc::clone(&lanes.replicas));
+    let (authentication, remote_log_manager) =
+        init_auth_and_tiering(config, environment).map_err(|error| StartError::Configuration(error.into()))?;
+    let peers = peer_connections(config, environment, &authentication);
+    let replicas = Replicas::new(config, Arc::clone(&peers.replicas));
     let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
-    let policies = Policies::new(config, clock, &replicas, &authentication)
+    let policies = ClientPolicies::new(config, clock, &replicas, &authentication)
         .map_err(|error| StartError::Configuration(error.into()))?;
-    let subscriber = subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
-    let quorum = MetadataQuorum::new(loaded, around_metadata(config, &dirs.handles, clock, &lanes), subscriber);
-    let is_cluster = !quorum.is_alone();
-    let controller = link(&quorum, clock, &partitions, &lanes);
-    let (incarnation, memory) = (watches::incarnation(rng), RequestMemory::new(config.request_memory_bytes));
-    begin(config, &quorum, &partitions, &controller, incarnation)?;
+    let subscriber = new_subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
+    let quorum = MetadataQuorum::new(loaded, quorum_dependencies(config, &dirs.handles, clock, &peers), subscriber);
+    let is_cluster = !quorum.is_sole_voter();
+    let controller = controller_link(&quorum, clock, &partitions, &peers);
+    let (incarnation, memory) = (broker_liveness::incarnation(rng), RequestMemory::new(config.request_memory_bytes));
+    join_cluster(config, &quorum, &partitions, &controller, incarnation)?;
     let (addresses, sockets) = bind(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
     let registration = registration(config, &dirs, &addresses, incarnation);
     let epoch = if is_cluster { BrokerEpoch::NONE } else { register(&controller, &registration)? };
@@ -144,35 +144,37 @@ fn assemble(
         config: Arc::clone(config),
         clock: Arc::clone(clock),
         metrics,
-        secrets: Mutex::new(SeededRng::new(rng.next_u64())),
+        secret_rng: Mutex::new(SeededRng::new(rng.next_u64())),
         quorum,
         controller,
-        lanes,
+        peers,
         inter_broker_listener: config.inter_broker_listener().to_owned(),
         controllers: controller_endpoints(config, &addresses),
         epoch: AtomicI64::new(epoch.0),
-        stage: AtomicU8::new(if is_cluster { stage::STARTING } else { stage::SERVING }),
+        lifecycle_stage: AtomicU8::new(if is_cluster { lifecycle_stage::STARTING } else { lifecycle_stage::SERVING }),
         ready: AtomicBool::new(false),
-        halt: Halt::default(),
+        halt: HaltReason::default(),
         release_memory: environment.release_memory,
     });
     let (log_dirs, cold_reads) = (dirs.handles, ColdReads::default());
-    let manager = Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, cold_reads });
+    let replica_manager = Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, cold_reads });
     let broker = Arc::new(Broker {
-        coordinators: coordinators.connect(&manager, Arc::clone(&policies.rights)),
+        coordinators: coordinators.connect(&replica_manager, Arc::clone(&policies.authorization)),
         context,
-        manager,
+        replica_manager,
         replicas,
-        tiers,
+        remote_log_manager,
         authentication,
-        rights: policies.rights,
+        authorization: policies.authorization,
         throttle: policies.throttle,
         request_memory: memory,
         sessions,
-        follower_fetches: FollowerFetches::default(),
-        pushed: ClientTelemetryStore::new(usize::try_from(config.number("thalweg.metrics.series.max")).unwrap_or(0)),
-        living: LivenessProbes::default(),
-        departed: policies.departed,
+        follower_fetches: DelayedFollowerFetches::default(),
+        client_telemetry: ClientTelemetryStore::new(
+            usize::try_from(config.get_i64("thalweg.metrics.series.max")).unwrap_or(0),
+        ),
+        liveness_probes: LivenessProbes::default(),
+        recently_fenced: policies.recently_fenced,
         schemas: OnceLock::new(),
     });
     Ok(UnstartedNode { broker, addresses, sockets, registration, is_cluster })
@@ -185,69 +187,69 @@ fn load_metadata(
     progress: &RecoveryProgress,
     dirs: &Dirs,
     rng: &mut SeededRng,
-) -> Result<raft_runtime::Loaded, StartError> {
+) -> Result<raft_runtime::LoadedMetadata, StartError> {
     let controller = controller(config, &dirs.cluster_id, rng);
     let loaded = raft_runtime::load(&environment.disk, config, &dirs.metadata, controller, progress)?;
-    loaded.check_fit(config).map_err(|error| StartError::Configuration(error.into()))?;
+    loaded.check_quorum_config(config).map_err(|error| StartError::Configuration(error.into()))?;
     Ok(loaded)
 }
 
 /// Joins the cluster, or starts as a single-node cluster.
-fn begin(
+fn join_cluster(
     config: &NodeConfig,
     quorum: &Arc<MetadataQuorum>,
     partitions: &Arc<Partitions>,
-    controller: &ControllerLink,
+    controller: &ControllerClient,
     incarnation: Uuid,
 ) -> Result<(), StartError> {
-    if quorum.is_alone() {
-        return begin_alone(config, quorum, partitions, controller);
+    if quorum.is_sole_voter() {
+        return start_single_voter(config, quorum, partitions, controller);
     }
     partitions.join_cluster(incarnation);
     Ok(())
 }
 
 /// Creates the link to the active controller, on this node or another.
-fn link(
+fn controller_link(
     quorum: &Arc<MetadataQuorum>,
     clock: &Arc<dyn Clock>,
     partitions: &Arc<Partitions>,
-    lanes: &PeerConnections,
-) -> ControllerLink {
-    let ways = ControllerConnections {
-        heartbeats: Arc::clone(&lanes.heartbeats),
-        own: Arc::clone(&lanes.controller),
-        forwarded: Arc::clone(&lanes.forwarded),
+    connections: &PeerConnections,
+) -> ControllerClient {
+    let controller_connections = ControllerConnections {
+        heartbeats: Arc::clone(&connections.heartbeats),
+        internal: Arc::clone(&connections.controller),
+        forwarded: Arc::clone(&connections.forwarding),
     };
-    ControllerLink::new(Arc::clone(quorum), Arc::clone(clock), Arc::clone(partitions) as _, ways)
+    ControllerClient::new(Arc::clone(quorum), Arc::clone(clock), Arc::clone(partitions) as _, controller_connections)
 }
 
 /// The coordinators, which share a thread.
 struct CoordinatorParts {
-    driver: Arc<Driver>,
+    driver: Arc<CoordinatorWaker>,
     groups: Arc<GroupCoordinator>,
     transactions: Arc<TransactionCoordinator>,
     share_states: Arc<ShareCoordinator>,
-    shares: Arc<Shares>,
+    shares: Arc<SharePartitionManager>,
 }
 
 impl CoordinatorParts {
     /// Connects the coordinators to the subsystems that are built after them.
-    fn connect(self, manager: &Arc<ReplicaManager>, rights: Arc<Authorization>) -> Arc<Coordinators> {
+    fn connect(self, manager: &Arc<ReplicaManager>, authorization: Arc<Authorization>) -> Arc<Coordinators> {
         Arc::new(Coordinators {
             context: Arc::clone(&manager.context),
-            manager: Arc::clone(manager),
-            driver: self.driver,
+            replica_manager: Arc::clone(manager),
+            waker: self.driver,
             groups: self.groups,
             group_protocols: group_protocols(&manager.context.config),
-            histories: GroupLagHistories::default(),
+            lag_histories: GroupLagHistories::default(),
             transactions: self.transactions,
             pending_markers: PendingTxnMarkers::default(),
             producer_ids: ProducerIds::default(),
             share_states: self.share_states,
             share_pruning: StatePruning::default(),
-            shares: self.shares,
-            authorize_dead_letters: Box::new(move |action| rights.authorize_deferred("DeadLetterQueue", action)),
+            share_partitions: self.shares,
+            authorize_dead_letters: Box::new(move |action| authorization.authorize_deferred("DeadLetterQueue", action)),
         })
     }
 
@@ -258,53 +260,58 @@ impl CoordinatorParts {
         metrics: &Arc<Metrics>,
         rng: &mut SeededRng,
     ) -> CoordinatorParts {
-        let driver = Arc::new(Driver::default());
+        let driver = Arc::new(CoordinatorWaker::default());
         let parts = || (Arc::clone(clock), Arc::clone(partitions), Arc::clone(metrics));
         let ((clock, partitions, metrics), rng) = (parts(), SeededRng::new(rng.next_u64()));
         let settings = group_settings(config);
-        let groups = GroupCoordinator::for_groups(clock, partitions, metrics, settings, rng, &driver);
+        let groups = GroupCoordinator::new_group_coordinator(clock, partitions, metrics, settings, rng, &driver);
         let ((clock, partitions, metrics), settings) = (parts(), transaction_settings(config));
-        let transactions = TransactionCoordinator::for_transactions(clock, partitions, metrics, settings, &driver);
+        let transactions = TransactionCoordinator::new_txn_coordinator(clock, partitions, metrics, settings, &driver);
         let ((clock, partitions, metrics), settings) = (parts(), share_settings(config));
-        let share_states = ShareCoordinator::for_shares(clock, partitions, metrics, settings, &driver);
-        CoordinatorParts { driver, groups, transactions, share_states, shares: Shares::new(config) }
+        let share_states = ShareCoordinator::new_share_coordinator(clock, partitions, metrics, settings, &driver);
+        CoordinatorParts { driver, groups, transactions, share_states, shares: SharePartitionManager::new(config) }
     }
 }
 
 /// Returns the quorum's dependencies: the metadata log directory, the clock and the connections.
-fn around_metadata(
+fn quorum_dependencies(
     config: &NodeConfig,
     handles: &[LogDirHandle],
     clock: &Arc<dyn Clock>,
-    lanes: &PeerConnections,
+    connections: &PeerConnections,
 ) -> QuorumDependencies {
     let metadata_dir = handles.iter().find(|handle| handle.dir.path() == config.metadata_log_dir);
     let metadata_dir = metadata_dir.expect("the metadata dir is one of the node's");
-    let (committer, write_ahead) = (Arc::clone(&metadata_dir.committer), Arc::clone(&metadata_dir.write_ahead));
-    let (peers, errands) = (Arc::clone(&lanes.quorum), Arc::clone(&lanes.forwarded));
-    QuorumDependencies { committer, write_ahead, clock: Arc::clone(clock), peers, errands }
+    let (committer, wal) = (Arc::clone(&metadata_dir.committer), Arc::clone(&metadata_dir.write_ahead));
+    let (peers, voter_change_peers) = (Arc::clone(&connections.quorum), Arc::clone(&connections.forwarding));
+    QuorumDependencies { committer, write_ahead: wal, clock: Arc::clone(clock), peers, voter_change_peers }
 }
 
 /// Creates the connections to the other nodes. Handling a response for replicas, markers or shares can wait for a disk,
 /// so those do not share a thread with heartbeats and the quorum.
-fn lanes(config: &NodeConfig, environment: &Environment, authentication: &Authentication) -> PeerConnections {
-    if let Some(given) = &environment.lanes {
-        return given.clone();
+fn peer_connections(
+    config: &NodeConfig,
+    environment: &Environment,
+    authentication: &Authentication,
+) -> PeerConnections {
+    if let Some(injected) = &environment.peer_connections {
+        return injected.clone();
     }
     let id = config.node_id;
-    let (controllers, brokers) = (|| authentication.to_controllers.clone(), || authentication.to_brokers.clone());
-    let quorum = SocketPeerTransport::on_demand(id.to_string(), controllers());
-    let markers = SocketPeerTransport::on_demand(format!("{id}-markers"), brokers());
+    let (controllers, brokers) =
+        (|| authentication.controller_security.clone(), || authentication.inter_broker_security.clone());
+    let quorum = SocketPeerTransport::new_lazy(id.to_string(), controllers());
+    let markers = SocketPeerTransport::new_lazy(format!("{id}-markers"), brokers());
     PeerConnections {
-        heartbeats: quorum.beside(format!("{id}-heartbeats"), controllers()),
-        controller: quorum.beside(format!("{id}-controller"), controllers()),
-        forwarded: quorum.beside(format!("{id}-clients"), controllers()),
-        signs: quorum.beside(format!("{id}-signs"), brokers()),
-        epochs: quorum.beside(format!("{id}-epochs"), brokers()),
-        transactions: quorum.beside(format!("{id}-transactions"), brokers()),
-        shares: markers.beside(format!("{id}-shares"), brokers()),
-        observation: quorum.beside(format!("{id}-observation"), brokers()),
-        replicas: SocketPeerTransport::on_demand(format!("broker-{id}-fetcher-0"), brokers()),
+        heartbeats: quorum.with_separate_connections(format!("{id}-heartbeats"), controllers()),
+        controller: quorum.with_separate_connections(format!("{id}-controller"), controllers()),
+        forwarding: quorum.with_separate_connections(format!("{id}-clients"), controllers()),
+        liveness_probes: quorum.with_separate_connections(format!("{id}-signs"), brokers()),
+        epochs: quorum.with_separate_connections(format!("{id}-epochs"), brokers()),
+        transactions: quorum.with_separate_connections(format!("{id}-transactions"), brokers()),
+        share_state: markers.with_separate_connections(format!("{id}-shares"), brokers()),
+        metrics_queries: quorum.with_separate_connections(format!("{id}-observation"), brokers()),
+        replicas: SocketPeerTransport::new_lazy(format!("broker-{id}-fetcher-0"), brokers()),
         markers,
         quorum,
     }
@@ -312,7 +319,7 @@ fn lanes(config: &NodeConfig, environment: &Environment, authentication: &Authen
 
 fn group_protocols(config: &NodeConfig) -> GroupProtocols {
     let protocols = config.value("group.coordinator.rebalance.protocols").unwrap_or_default();
-    let has = |protocol: &str| config::words(protocols).any(|name| name.eq_ignore_ascii_case(protocol));
+    let has = |protocol: &str| config::list_items(protocols).any(|name| name.eq_ignore_ascii_case(protocol));
     GroupProtocols { consumer: has("consumer"), streams: has("streams") }
 }
 
@@ -323,26 +330,26 @@ fn controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) -> Con
         num_partitions: config.num_partitions,
         default_replication_factor: config.default_replication_factor,
         delete_topic_enable: config.delete_topic_enable,
-        session_timeout_ms: config.number("broker.session.timeout.ms"),
+        session_timeout_ms: config.get_i64("broker.session.timeout.ms"),
         node_configs: config.set.clone(),
         tokens: token_key(config).map(|key| DelegationTokenConfig {
             key,
-            lifetime_ms_max: config.number("delegation.token.max.lifetime.ms"),
-            renewal_ms: config.number("delegation.token.expiry.time.ms"),
+            lifetime_ms_max: config.get_i64("delegation.token.max.lifetime.ms"),
+            expiry_time_ms: config.get_i64("delegation.token.expiry.time.ms"),
         }),
     };
     Controller::new(settings, SeededRng::new(rng.next_u64()))
 }
 
 /// Becomes the leader of a quorum that has no other voter.
-fn begin_alone(
+fn start_single_voter(
     config: &NodeConfig,
     quorum: &MetadataQuorum,
     partitions: &Partitions,
-    controller: &ControllerLink,
+    controller: &ControllerClient,
 ) -> Result<(), StartError> {
-    quorum.activate()?;
-    partitions.put_strays_aside();
+    quorum.start_as_sole_voter()?;
+    partitions.rename_stray_dirs();
     assign_directories(config, quorum, partitions, controller)
 }
 
@@ -352,15 +359,15 @@ fn assign_directories(
     config: &NodeConfig,
     quorum: &MetadataQuorum,
     partitions: &Partitions,
-    controller: &ControllerLink,
+    controller: &ControllerClient,
 ) -> Result<(), StartError> {
     // A broker that was unregistered reports its partitions after it has registered again.
     let Some(known) = quorum.image().broker(NodeId(config.node_id)).map(|broker| broker.epoch().0) else {
         return Ok(());
     };
     for request in partitions.assignments.requests(NodeId(config.node_id), known) {
-        controller.ask_and_sync(0, &request)?;
-        partitions.assignments.settle(&request);
+        controller.submit_and_sync(0, &request)?;
+        partitions.assignments.mark_processed(&request);
     }
     Ok(())
 }
@@ -370,8 +377,8 @@ fn controller_endpoints(config: &NodeConfig, addresses: &Addresses) -> Vec<NodeE
     let endpoint = |(listener, address): &(Listener, SocketAddr)| NodeEndpoint {
         node: NodeId(config.node_id),
         listener: listener.name.clone(),
-        host: host_of(listener, *address),
-        port: i32::from(port_of(listener, *address)),
+        host: advertised_host(listener, *address),
+        port: i32::from(advertised_port(listener, *address)),
         rack: None,
         fenced: false,
     };
@@ -386,17 +393,17 @@ fn bind(
     quotas: &Arc<ConnectionQuotas>,
     request_memory: &Arc<RequestMemory>,
 ) -> Result<(Addresses, Vec<network::Listener>), StartError> {
-    let idle_ms = config.number("connections.max.idle.ms");
+    let idle_ms = config.get_i64("connections.max.idle.ms");
     let (mut addresses, mut sockets) = (Vec::new(), Vec::new());
     // Outgoing responses may use as much memory as incoming requests.
     let reply_memory = network::ResponseMemory::new(config.request_memory_bytes);
     for listener in &config.listeners {
         let mut options = ListenerOptions::new(&listener.name, Arc::clone(quotas));
         options.tls = authentication.tls(&listener.name);
-        options.backlog = i32::try_from(config.number("socket.listen.backlog.size")).unwrap_or(50);
+        options.backlog = i32::try_from(config.get_i64("socket.listen.backlog.size")).unwrap_or(50);
         options.request_bytes_max = config.request_bytes_max;
         options.request_memory = Arc::clone(request_memory);
-        options.reply_memory = Arc::clone(&reply_memory);
+        options.response_memory = Arc::clone(&reply_memory);
         options.idle_max = u64::try_from(idle_ms).ok().map(Duration::from_millis);
         options.observer = Arc::new(ConnectionMetrics(Arc::clone(metrics)));
         let (opened, local) = open(&listener.bind, network, options).map_err(|source| StartError::Bind {
@@ -420,7 +427,7 @@ fn open(
     let opened = match network {
         Network::Frames if all => return Ok((None, (Ipv4Addr::UNSPECIFIED, bind.port).into())),
         Network::Frames => return Ok((None, resolve(bind)?)),
-        Network::Sockets if all => network::Listener::reserve_all(bind.port, options)?,
+        Network::Sockets if all => network::Listener::reserve_wildcard(bind.port, options)?,
         Network::Sockets => network::Listener::reserve(resolve(bind)?, options)?,
     };
     let local = opened.local_addr()?;
@@ -432,7 +439,7 @@ fn resolve(bind: &Endpoint) -> std::io::Result<SocketAddr> {
     found.next().ok_or_else(|| std::io::Error::other("the host name did not resolve to any address"))
 }
 
-fn host_of(listener: &Listener, bound: SocketAddr) -> String {
+fn advertised_host(listener: &Listener, bound: SocketAddr) -> String {
     match listener.advertised.host.as_str() {
         // Kafka uses the system's hostname here. The bound address is preferred because it is known to reach the node.
         "" if bound.ip().is_unspecified() => hostname(),
@@ -446,7 +453,7 @@ fn hostname() -> String {
     if name.trim().is_empty() { "localhost".to_owned() } else { name.trim().to_owned() }
 }
 
-fn port_of(listener: &Listener, bound: SocketAddr) -> u16 {
+fn advertised_port(listener: &Listener, bound: SocketAddr) -> u16 {
     if listener.advertised.port == 0 { bound.port() } else { listener.advertised.port }
 }
 
@@ -461,8 +468,8 @@ fn registration(config: &NodeConfig, dirs: &Dirs, addresses: &Addresses, incarna
             .filter(|(listener, _)| !listener.is_controller)
             .map(|(listener, address)| registration::Listener {
                 name: Cow::Owned(listener.name.clone()),
-                host: Cow::Owned(host_of(listener, *address)),
-                port: port_of(listener, *address),
+                host: Cow::Owned(advertised_host(listener, *address)),
+                port: advertised_port(listener, *address),
                 security_protocol: listener.protocol.id(),
                 ..Default::default()
             })
@@ -477,7 +484,7 @@ fn registration(config: &NodeConfig, dirs: &Dirs, addresses: &Addresses, incarna
             })
             .collect(),
         rack: config.rack.clone().map(Cow::Owned),
-        previous_broker_epoch: dirs.last_epoch.0,
+        previous_broker_epoch: dirs.previous_broker_epoch.0,
         log_dirs: dirs
             .handles
             .iter()
@@ -492,14 +499,14 @@ fn registration(config: &NodeConfig, dirs: &Dirs, addresses: &Addresses, incarna
 }
 
 /// Registers the broker and controller of a sole voter and unfences the broker, all with one sync.
-fn register(controller: &ControllerLink, registration: &Registration) -> Result<BrokerEpoch, StartError> {
+fn register(controller: &ControllerClient, registration: &Registration) -> Result<BrokerEpoch, StartError> {
     let Some(request) = &registration.broker else {
-        registration.controller.as_ref().map(|request| controller.ask_and_sync(0, request)).transpose()?;
+        registration.controller.as_ref().map(|request| controller.submit_and_sync(0, request)).transpose()?;
         return Ok(BrokerEpoch::NONE);
     };
-    let broker_epoch = controller.ask_before_sync(REGISTRATION_VERSION, request)?.broker_epoch;
+    let broker_epoch = controller.submit_without_sync(REGISTRATION_VERSION, request)?.broker_epoch;
     if let Some(request) = &registration.controller {
-        controller.ask_before_sync(0, request)?;
+        controller.submit_without_sync(0, request)?;
     }
     let heartbeat = BrokerHeartbeatRequest {
         broker_id: request.broker_id,
@@ -508,7 +515,7 @@ fn register(controller: &ControllerLink, registration: &Registration) -> Result<
         current_metadata_offset: broker_epoch,
         ..BrokerHeartbeatRequest::default()
     };
-    controller.ask_and_sync(HEARTBEAT_VERSION, &heartbeat)?;
+    controller.submit_and_sync(HEARTBEAT_VERSION, &heartbeat)?;
     Ok(BrokerEpoch(broker_epoch))
 }
 
@@ -525,8 +532,8 @@ fn controller_registration(
         listeners: listeners
             .map(|(listener, address)| controller_registration_request::Listener {
                 name: Cow::Owned(listener.name.clone()),
-                host: Cow::Owned(host_of(listener, *address)),
-                port: port_of(listener, *address),
+                host: Cow::Owned(advertised_host(listener, *address)),
+                port: advertised_port(listener, *address),
                 security_protocol: listener.protocol.id(),
                 ..Default::default()
             })

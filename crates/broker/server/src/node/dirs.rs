@@ -1,11 +1,11 @@
 //! Opens the log directories at startup: locks them, checks them against each other and lists their contents.
 
-use super::{StartError, without_logs};
+use super::{StartError, all_log_dirs_failed_error};
 use crate::node::environment::Environment;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
-use partition::{Found, FoundPartitionDirs, Left};
-use partition_log::{DiskError, LogDir, LogDirState, LogError, OffsetCheckpoint, PartitionDir, WriteAhead};
+use partition::{FoundPartitionDir, FoundPartitionDirs, LeftoverFutureLog};
+use partition_log::{DiskError, LogDir, LogDirState, LogError, OffsetCheckpoint, PartitionDir, WriteAheadLog};
 use raft_runtime::{METADATA_DIR, METADATA_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,16 +13,16 @@ use std::sync::Arc;
 use types::{BrokerEpoch, Offset, SeededRng, TopicPartition, Uuid};
 
 /// The maximum number of log lines per directory about segments that write-ahead records could not be restored to.
-const PASSED_BY_LINES_MAX: usize = 10;
+const MAX_SKIPPED_SEGMENT_WARNINGS: usize = 10;
 
 /// A node's locked log directories and their contents.
 pub(super) struct Dirs {
     pub(super) handles: Arc<Vec<LogDirHandle>>,
-    pub(super) found: FoundPartitionDirs,
+    pub(super) partition_dirs: FoundPartitionDirs,
     pub(super) cluster_id: String,
-    pub(super) metadata: raft_runtime::Found,
+    pub(super) metadata: raft_runtime::MetadataDirState,
     /// The broker epoch of the last clean shutdown, if all log directories agree on it; otherwise -1.
-    pub(super) last_epoch: BrokerEpoch,
+    pub(super) previous_broker_epoch: BrokerEpoch,
 }
 
 impl Dirs {
@@ -37,63 +37,68 @@ impl Dirs {
         if !paths.contains(&config.metadata_log_dir) {
             paths.push(config.metadata_log_dir.clone());
         }
-        let opened = paths
-            .iter()
-            .map(|path| LogDir::open(Arc::clone(&environment.disk), path).or_fault(path == &config.metadata_log_dir));
+        let opened = paths.iter().map(|path| {
+            LogDir::open(Arc::clone(&environment.disk), path).or_dir_failure(path == &config.metadata_log_dir)
+        });
         let opened = opened.collect::<Result<Vec<_>, LogError>>()?;
-        let last_epoch = last_epoch(&opened);
+        let last_epoch = previous_broker_epoch(&opened);
         let cluster_id = cluster_id(config, opened.iter().flatten().map(|(dir, _)| dir))?;
-        let (directory_id, recovery_point, clean) = (Uuid::ZERO, Offset::ZERO, false);
+        let (directory_id, recovery_point, clean_shutdown) = (Uuid::ZERO, Offset::ZERO, false);
         let mut dirs = Dirs {
             handles: Arc::new(Vec::new()),
-            found: FoundPartitionDirs::default(),
-            metadata: raft_runtime::Found { cluster_id: cluster_id.clone(), directory_id, recovery_point, clean },
-            last_epoch,
+            partition_dirs: FoundPartitionDirs::default(),
+            metadata: raft_runtime::MetadataDirState {
+                cluster_id: cluster_id.clone(),
+                directory_id,
+                recovery_point,
+                clean_shutdown,
+            },
+            previous_broker_epoch: last_epoch,
             cluster_id,
         };
-        refuse_copied_dirs(opened.iter().flatten().map(|(dir, _)| dir))?;
-        refuse_copies(opened.iter().flatten())?;
+        check_unique_dir_ids(opened.iter().flatten().map(|(dir, _)| dir))?;
+        check_no_duplicate_partitions(opened.iter().flatten())?;
         let mut handles = Vec::new();
         for (at, (path, opened)) in paths.iter().zip(opened).enumerate() {
             let handle = |dir: LogDir, rng: &mut SeededRng| {
                 let (disk, area_bytes) = (Arc::clone(dir.disk()), environment.write_ahead_bytes);
-                let write_ahead = WriteAhead::with_area_bytes(disk, dir.path(), rng, area_bytes);
-                LogDirHandle::new(dir, Arc::clone(&environment.clock), write_ahead, config.disk_reserve_bytes)
+                let wal = WriteAheadLog::with_area_bytes(disk, dir.path(), rng, area_bytes);
+                LogDirHandle::new(dir, Arc::clone(&environment.clock), wal, config.disk_reserve_bytes)
             };
             handles.push(match opened {
                 Ok((mut dir, state)) => {
-                    let readied = ready(&mut dir, &state, rng).or_fault(path == &config.metadata_log_dir)?;
+                    let readied = ready(&mut dir, &state, rng).or_dir_failure(path == &config.metadata_log_dir)?;
                     let handle = handle(dir, rng);
                     match readied {
-                        Ok(()) => dirs.take_in(config, at, &handle, &state),
-                        Err(fault) => handle.fail_at_start(&fault),
+                        Ok(()) => dirs.add_log_dir(config, at, &handle, &state),
+                        Err(error) => handle.fail_at_start(&error),
                     }
                     handle
                 }
-                Err(fault) => {
+                Err(error) => {
                     let disk = Arc::clone(&environment.disk);
-                    let handle = handle(LogDir::unopened(disk, path, &dirs.cluster_id, config.node_id), rng);
-                    handle.fail_at_start(&fault);
+                    let handle = handle(LogDir::offline_placeholder(disk, path, &dirs.cluster_id, config.node_id), rng);
+                    handle.fail_at_start(&error);
                     handle
                 }
             });
         }
         dirs.handles = Arc::new(handles);
-        match without_logs(config, &dirs.handles) {
-            Some(why) => Err(StartError::Configuration(why)),
+        match all_log_dirs_failed_error(config, &dirs.handles) {
+            Some(reason) => Err(StartError::Configuration(reason)),
             None => Ok(dirs),
         }
     }
 
-    fn take_in(&mut self, config: &NodeConfig, at: usize, handle: &LogDirHandle, state: &LogDirState) {
+    fn add_log_dir(&mut self, config: &NodeConfig, at: usize, handle: &LogDirHandle, state: &LogDirState) {
         let dir = &handle.dir;
-        let clean = state.clean.is_some();
-        let of =
+        let is_clean_shutdown = state.clean_shutdown.is_some();
+        let offset_in =
             |checkpoint: &OffsetCheckpoint, tp: &TopicPartition| checkpoint.0.get(tp).copied().unwrap_or(Offset::ZERO);
-        let point = |tp: &TopicPartition| of(&state.recovery_points, tp);
+        let point = |tp: &TopicPartition| offset_in(&state.recovery_points, tp);
         if dir.path() == config.metadata_log_dir {
             let id = dir.meta().directory_id.unwrap_or(Uuid::ZERO);
-            (self.metadata.directory_id, self.metadata.clean) = (id, clean);
+            (self.metadata.directory_id, self.metadata.clean_shutdown) = (id, is_clean_shutdown);
             self.metadata.recovery_point = point(&TopicPartition::new(METADATA_TOPIC, 0));
         }
         for (name, partition) in &state.partitions {
@@ -103,10 +108,18 @@ impl Dirs {
                     tracing::warn!(folder = name, dir = %dir.path().display(), "a folder that is no partition's is left alone");
                 }
                 PartitionDir::Live(tp) => {
-                    let (log_start, compacted_to) = (of(&state.log_starts, tp), of(&state.compacted, tp));
-                    let (recovery_point, high_watermark) = (point(tp), of(&state.high_watermarks, tp));
-                    let found = Found { dir: at, recovery_point, high_watermark, log_start, compacted_to, clean };
-                    self.found.add(tp.clone(), found);
+                    let (log_start, compacted_to) =
+                        (offset_in(&state.log_start_offsets, tp), offset_in(&state.cleaner_offsets, tp));
+                    let (recovery_point, high_watermark) = (point(tp), offset_in(&state.high_watermarks, tp));
+                    let found = FoundPartitionDir {
+                        dir: at,
+                        recovery_point,
+                        high_watermark,
+                        log_start,
+                        compacted_to,
+                        is_clean_shutdown,
+                    };
+                    self.partition_dirs.add(tp.clone(), found);
                 }
                 PartitionDir::Deleted(_) => {
                     let path = dir.path().join(name);
@@ -115,7 +128,11 @@ impl Dirs {
                     }
                 }
                 PartitionDir::Future(tp) => {
-                    self.found.futures.push(Left { tp: tp.clone(), dir: at, path: dir.path().join(name) });
+                    self.partition_dirs.future_logs.push(LeftoverFutureLog {
+                        tp: tp.clone(),
+                        dir: at,
+                        path: dir.path().join(name),
+                    });
                 }
                 PartitionDir::Stray(tp) => {
                     tracing::warn!(partition = %tp, folder = name, "a folder that is not in use is left alone");
@@ -126,11 +143,11 @@ impl Dirs {
             tracing::warn!(folder = name, dir = %dir.path().display(), "a folder that is no partition's is left alone");
         }
         // A crash may have occurred between a topic's deletion and the next checkpoint.
-        let live: BTreeSet<&TopicPartition> = live(state).collect();
-        handle.note_compacted(state.compacted.0.keys());
-        let all = [&state.recovery_points, &state.high_watermarks, &state.log_starts, &state.compacted];
-        let told = all.into_iter().flat_map(|checkpoint| checkpoint.0.keys());
-        told.filter(|tp| !live.contains(tp)).for_each(|tp| handle.note_gone(tp));
+        let live: BTreeSet<&TopicPartition> = live_partitions(state).collect();
+        handle.record_compacted(state.cleaner_offsets.0.keys());
+        let all = [&state.recovery_points, &state.high_watermarks, &state.log_start_offsets, &state.cleaner_offsets];
+        let checkpointed = all.into_iter().flat_map(|checkpoint| checkpoint.0.keys());
+        checkpointed.filter(|tp| !live.contains(tp)).for_each(|tp| handle.record_removed(tp));
     }
 }
 
@@ -140,8 +157,8 @@ fn is_canonical(name: &str, tp: &TopicPartition) -> bool {
 }
 
 /// Returns the partitions that have a directory in a log directory.
-fn live(state: &LogDirState) -> impl Iterator<Item = &TopicPartition> {
-    state.partitions.iter().filter_map(|(name, folder)| match folder {
+fn live_partitions(state: &LogDirState) -> impl Iterator<Item = &TopicPartition> {
+    state.partitions.iter().filter_map(|(name, dir)| match dir {
         PartitionDir::Live(tp) => is_canonical(name, tp).then_some(tp),
         PartitionDir::Deleted(_) | PartitionDir::Future(_) | PartitionDir::Stray(_) => None,
     })
@@ -149,18 +166,18 @@ fn live(state: &LogDirState) -> impl Iterator<Item = &TopicPartition> {
 
 /// Fails if two log directories have the same ID, since the metadata could not tell them apart. This happens if one was
 /// copied or mounted twice.
-fn refuse_copied_dirs<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<(), StartError> {
+fn check_unique_dir_ids<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<(), StartError> {
     let mut seen: BTreeMap<Uuid, &Path> = BTreeMap::new();
     for dir in dirs {
         let Some(id) = dir.meta().directory_id else { continue };
         if let Some(other) = seen.insert(id, dir.path()) {
-            let why = format!(
+            let reason = format!(
                 "{} and {} have the same directory.id, {id}: one meta.properties is a copy of the other. Remove the \
                  directory.id line in the newly added directory, which then gets its own ID",
                 other.display(),
                 dir.path().display()
             );
-            return Err(StartError::Configuration(why));
+            return Err(StartError::Configuration(reason));
         }
     }
     Ok(())
@@ -169,30 +186,30 @@ fn refuse_copied_dirs<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<(), 
 /// Fails if a partition has two directories with the same topic ID, since it is unknown which one holds the
 /// acknowledged records. With different topic IDs, one belongs to an older topic and is renamed as a stray once the
 /// metadata is known.
-fn refuse_copies<'d>(dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>) -> Result<(), StartError> {
-    let mut folders: BTreeMap<&TopicPartition, Vec<&LogDir>> = BTreeMap::new();
+fn check_no_duplicate_partitions<'d>(dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>) -> Result<(), StartError> {
+    let mut directories: BTreeMap<&TopicPartition, Vec<&LogDir>> = BTreeMap::new();
     for (dir, state) in dirs {
-        live(state).for_each(|tp| folders.entry(tp).or_default().push(dir));
+        live_partitions(state).for_each(|tp| directories.entry(tp).or_default().push(dir));
     }
-    for (tp, dirs) in folders.into_iter().filter(|(_, dirs)| dirs.len() > 1) {
+    for (tp, dirs) in directories.into_iter().filter(|(_, dirs)| dirs.len() > 1) {
         let mut seen: BTreeMap<Option<Uuid>, PathBuf> = BTreeMap::new();
         for dir in dirs {
             let path = dir.path().join(tp.to_string());
             // Both directories have all records: the node crashed while the partition was moving between them.
-            if partition_log::is_moved(dir.disk().as_ref(), &path).unwrap_or(false) {
+            if partition_log::has_move_marker(dir.disk().as_ref(), &path).unwrap_or(false) {
                 continue;
             }
             // An unreadable directory is reported when its log is opened.
             let Ok(id) = partition_log::topic_id(dir.disk().as_ref(), &path) else { continue };
             if let Some(other) = seen.insert(id, path.clone()) {
-                let why = format!(
+                let reason = format!(
                     "partition {tp} has two directories, {} and {}: move the unwanted one out of its log dir and \
                      restart. The one whose log dir failed or was temporarily removed from log.dirs is missing newer \
                      records",
                     other.display(),
                     path.display()
                 );
-                return Err(StartError::Configuration(why));
+                return Err(StartError::Configuration(reason));
             }
         }
     }
@@ -203,22 +220,22 @@ fn refuse_copies<'d>(dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>) -> R
 trait OrLogDirFailure<T> {
     /// Returns a directory failure as the inner `Err`. Any error in the metadata directory is returned as the outer
     /// `Err`, which prevents startup.
-    fn or_fault(self, is_metadata_dir: bool) -> Result<Result<T, DiskError>, LogError>;
+    fn or_dir_failure(self, is_metadata_dir: bool) -> Result<Result<T, DiskError>, LogError>;
 }
 
 impl<T> OrLogDirFailure<T> for Result<T, LogError> {
-    fn or_fault(self, is_metadata_dir: bool) -> Result<Result<T, DiskError>, LogError> {
+    fn or_dir_failure(self, is_metadata_dir: bool) -> Result<Result<T, DiskError>, LogError> {
         match self {
             Ok(done) => Ok(Ok(done)),
             Err(error) if is_metadata_dir => Err(error),
-            Err(error) => error.into_dir_fault().map(Err),
+            Err(error) => error.into_dir_failure().map(Err),
         }
     }
 }
 
 /// Returns the broker epoch of the last clean shutdown, or none if a log directory is missing or disagrees.
-fn last_epoch(opened: &[Result<(LogDir, LogDirState), DiskError>]) -> BrokerEpoch {
-    let mut epochs = opened.iter().map(|dir| dir.as_ref().ok()?.1.clean.map(|clean| clean.broker_epoch));
+fn previous_broker_epoch(opened: &[Result<(LogDir, LogDirState), DiskError>]) -> BrokerEpoch {
+    let mut epochs = opened.iter().map(|dir| dir.as_ref().ok()?.1.clean_shutdown.map(|clean| clean.broker_epoch));
     let first = epochs.next().flatten();
     first.filter(|epoch| epochs.all(|other| other == Some(*epoch))).map_or(BrokerEpoch::NONE, BrokerEpoch)
 }
@@ -229,12 +246,12 @@ fn cluster_id<'d>(config: &NodeConfig, dirs: impl Iterator<Item = &'d LogDir>) -
     for dir in dirs {
         let (path, meta) = (dir.path().display(), dir.meta());
         if meta.node_id != config.node_id {
-            let why = format!("{path} belongs to node {}, this is node {}", meta.node_id, config.node_id);
-            return Err(StartError::Configuration(why));
+            let reason = format!("{path} belongs to node {}, this is node {}", meta.node_id, config.node_id);
+            return Err(StartError::Configuration(reason));
         }
         if !cluster_id.is_empty() && cluster_id != meta.cluster_id {
-            let why = format!("{path} belongs to cluster {}, another log dir to {cluster_id}", meta.cluster_id);
-            return Err(StartError::Configuration(why));
+            let reason = format!("{path} belongs to cluster {}, another log dir to {cluster_id}", meta.cluster_id);
+            return Err(StartError::Configuration(reason));
         }
         cluster_id.clone_from(&meta.cluster_id);
     }
@@ -248,28 +265,28 @@ fn ready(dir: &mut LogDir, state: &LogDirState, rng: &mut SeededRng) -> Result<(
     }
     // From here on a crash requires recovery, including a crash during recovery.
     dir.mark_in_use()?;
-    take_back(dir, state.clean.is_some())
+    replay_wal(dir, state.clean_shutdown.is_some())
 }
 
 /// Restores the records that exist only in a directory's write-ahead file to their segments.
-fn take_back(dir: &LogDir, clean: bool) -> Result<(), LogError> {
-    let shown = dir.path().display();
+fn replay_wal(dir: &LogDir, clean: bool) -> Result<(), LogError> {
+    let dir_path = dir.path().display();
     if clean {
-        if dir.drop_write_ahead()? {
-            tracing::warn!(dir = %shown, "discarded a write-ahead file: another program shut this log dir down cleanly after it was written");
+        if dir.remove_stale_wal()? {
+            tracing::warn!(dir = %dir_path, "discarded a write-ahead file: another program shut this log dir down cleanly after it was written");
         }
         return Ok(());
     }
-    let partition_log::WalReplayStats { blocks, bytes, segments, passed_by } = dir.recover()?;
+    let partition_log::WalReplayStats { blocks, bytes, segments, skipped_segments } = dir.replay_wal()?;
     if blocks > 0 {
-        tracing::info!(dir = %shown, blocks, bytes, segments, "put back what was durable in the write-ahead file only");
+        tracing::info!(dir = %dir_path, blocks, bytes, segments, "put back what was durable in the write-ahead file only");
     }
-    for why in passed_by.iter().take(PASSED_BY_LINES_MAX) {
-        tracing::error!(dir = %shown, %why, "records of the write-ahead file were not put back: another program went on with the log without them");
+    for reason in skipped_segments.iter().take(MAX_SKIPPED_SEGMENT_WARNINGS) {
+        tracing::error!(dir = %dir_path, %reason, "records of the write-ahead file were not put back: another program went on with the log without them");
     }
-    if !passed_by.is_empty() {
-        let file = dir.path().join(partition_log::PASSED_BY_FILE);
-        tracing::error!(segments = passed_by.len(), file = %file.display(), "the write-ahead file is kept: it holds records that were confirmed");
+    if !skipped_segments.is_empty() {
+        let file = dir.path().join(partition_log::STALE_WAL_FILE);
+        tracing::error!(segments = skipped_segments.len(), file = %file.display(), "the write-ahead file is kept: it holds records that were confirmed");
     }
     Ok(())
 }

@@ -2,8 +2,8 @@
 
 use network::PeerTransport;
 use node_context::PeerConnections;
-use partition::{DisabledSafetyChecks, Workers};
-use partition_log::{BoundedDisk, Disk, RealDisk};
+use partition::{DisabledSafetyChecks, ParallelRunner};
+use partition_log::{Disk, FileLimitedDisk, RealDisk};
 use remote_storage::ObjectStore;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ pub struct Environment {
     /// How clients reach the node.
     pub network: Network,
     /// The connections to other nodes. If `None`, the node opens its own sockets.
-    pub lanes: Option<PeerConnections>,
+    pub peer_connections: Option<PeerConnections>,
     /// The tiered storage dependencies. If `None`, they come from the node's config.
-    pub tiers: Option<TieredStorageDeps>,
+    pub tiered_storage: Option<TieredStorageDeps>,
     /// The threads that open logs at startup.
-    pub workers: Arc<dyn Workers>,
+    pub workers: Arc<dyn ParallelRunner>,
     /// The seed for all of the node's randomness.
     pub seed: u64,
     /// The size in bytes of each half of a log directory's write-ahead file.
@@ -41,16 +41,16 @@ pub struct Environment {
 #[derive(Clone, Debug)]
 pub struct TieredStorageDeps {
     /// The object store.
-    pub objects: Arc<dyn ObjectStore>,
+    pub object_store: Arc<dyn ObjectStore>,
     /// The transport that the node's client uses to reach its own cluster.
-    pub peers: Arc<dyn PeerTransport>,
+    pub transport: Arc<dyn PeerTransport>,
 }
 
 /// Runs all tasks sequentially on the calling thread, for deterministic tests.
 #[derive(Clone, Copy, Debug)]
 pub struct SequentialExecutor;
 
-impl Workers for SequentialExecutor {
+impl ParallelRunner for SequentialExecutor {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
         (0..count).for_each(work);
     }
@@ -60,7 +60,7 @@ impl Workers for SequentialExecutor {
 #[derive(Clone, Copy, Debug)]
 struct Threads;
 
-impl Workers for Threads {
+impl ParallelRunner for Threads {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
         std::thread::scope(|scope| {
             for at in 1..count {
@@ -92,13 +92,13 @@ impl Environment {
     pub fn real() -> Self {
         let clock = RealClock::start();
         let now = u64::try_from(clock.wall().0).unwrap_or(0);
-        let seed = now ^ (u64::from(std::process::id()) << 32) ^ clock.nanos_of_start;
+        let seed = now ^ (u64::from(std::process::id()) << 32) ^ clock.start_nanos;
         Self {
             clock: Arc::new(clock),
-            disk: Arc::new(BoundedDisk::new(Arc::new(RealDisk::new()), partition_log::segments_open_max())),
+            disk: Arc::new(FileLimitedDisk::new(Arc::new(RealDisk::new()), partition_log::segments_open_max())),
             network: Network::Sockets,
-            lanes: None,
-            tiers: None,
+            peer_connections: None,
+            tiered_storage: None,
             workers: Arc::new(Threads),
             seed,
             write_ahead_bytes: partition_log::AREA_BYTES,
@@ -111,14 +111,14 @@ impl Environment {
 #[derive(Debug)]
 struct RealClock {
     start: Instant,
-    nanos_of_start: u64,
+    start_nanos: u64,
 }
 
 impl RealClock {
     #[expect(clippy::disallowed_methods, reason = "this is the one place where the node's clock is made")]
     fn start() -> Self {
         let nanos = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| u64::from(since.subsec_nanos()));
-        Self { start: Instant::now(), nanos_of_start: nanos }
+        Self { start: Instant::now(), start_nanos: nanos }
     }
 }
 

@@ -2,20 +2,20 @@
 //! and the other periodic tasks.
 //!
 //! Nothing here may block: no disk or network I/O, and no lock that another thread holds during I/O. A late tick gets
-//! a healthy broker fenced, or leaves a dead one in charge. Everything else belongs in [`super::background`].
+//! a healthy broker fenced, or leaves a dead one in charge. Everything else belongs in [`super::housekeeping`].
 
-use super::errands::BackgroundRequests;
+use super::background_requests::BackgroundRequests;
+use super::broker_liveness::BrokerLivenessWatches;
 use super::interval::Interval;
 use super::lifecycle::{Lifecycle, Registration};
 use super::pending_listeners::PendingListeners;
-use super::watches::BrokerLivenessWatches;
 use apis::Broker;
 use controller::{Controller, VersionedRecord};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use types::{ErrorCode, Monotonic, Refusal, Timestamp};
+use types::{ApiError, ErrorCode, Monotonic, Timestamp};
 
 /// How often the controller checks for leaderless partitions whose topic now allows unclean elections, ms.
 const UNCLEAN_ELECTION_INTERVAL_MS: i64 = 2_000;
@@ -31,8 +31,8 @@ pub(super) struct Heartbeat {
     lifecycle: Lifecycle,
     requests: BackgroundRequests,
     /// A token that has a second owner while AssignReplicasToDirs requests are in flight.
-    assigning: Arc<()>,
-    watches: BrokerLivenessWatches,
+    dir_assignment_token: Arc<()>,
+    liveness_watches: BrokerLivenessWatches,
     controller_tasks: [(Interval, ControllerTask); 4],
 }
 
@@ -41,20 +41,22 @@ impl Heartbeat {
         let (now, config) = (broker.context.clock.monotonic(), &broker.context.config);
         let every = |interval_ms| Interval::new(now, interval_ms);
         let balance_ms = match config.value("auto.leader.rebalance.enable") {
-            Some("true") => config.number("leader.imbalance.check.interval.seconds").saturating_mul(1_000),
+            Some("true") => config.get_i64("leader.imbalance.check.interval.seconds").saturating_mul(1_000),
             _ => 0,
         };
         Self {
             controller_tasks: [
-                (every(config.number("metadata.max.idle.interval.ms")), |controller, _| vec![controller.no_op()]),
-                (every(balance_ms), |controller, _| controller.balance()),
+                (every(config.get_i64("metadata.max.idle.interval.ms")), |controller, _| {
+                    vec![controller.no_op_record()]
+                }),
+                (every(balance_ms), |controller, _| controller.rebalance_leaders()),
                 (every(UNCLEAN_ELECTION_INTERVAL_MS), |controller, _| controller.elect_unclean()),
-                (every(config.number("delegation.token.expiry.check.interval.ms")), Controller::remove_old_tokens),
+                (every(config.get_i64("delegation.token.expiry.check.interval.ms")), Controller::remove_expired_tokens),
             ],
             lifecycle: Lifecycle::new(Arc::clone(&broker), registration, listeners),
             requests: BackgroundRequests::default(),
-            assigning: Arc::default(),
-            watches: BrokerLivenessWatches::default(),
+            dir_assignment_token: Arc::default(),
+            liveness_watches: BrokerLivenessWatches::default(),
             broker,
         }
     }
@@ -63,15 +65,15 @@ impl Heartbeat {
     pub(super) fn tick(&mut self, now: Monotonic) {
         // Do this before the heartbeat, which may report that a new partition's log directory has failed.
         self.assign_replicas();
-        self.requests.go_on();
-        self.lifecycle.step(now, &self.broker.manager.offline_dirs(), &mut self.requests);
-        self.watches.look(&self.broker);
+        self.requests.poll_all();
+        self.lifecycle.step(now, &self.broker.replica_manager.offline_dirs(), &mut self.requests);
+        self.liveness_watches.update(&self.broker);
         if let Err(error) = self.run_controller_tasks(now) {
             tracing::error!(%error, "the controller failed to append to the metadata log");
         }
     }
 
-    fn run_controller_tasks(&mut self, now: Monotonic) -> Result<(), Refusal> {
+    fn run_controller_tasks(&mut self, now: Monotonic) -> Result<(), ApiError> {
         let (quorum, wall) = (&self.broker.context.quorum, self.broker.context.clock.wall());
         quorum.fence_brokers()?;
         for (interval, task) in &mut self.controller_tasks {
@@ -87,14 +89,14 @@ impl Heartbeat {
     fn assign_replicas(&mut self) {
         let epoch = self.broker.context.epoch.load(Ordering::Acquire);
         // One request at a time, so that an older assignment cannot overtake a newer one.
-        if epoch < 0 || Arc::strong_count(&self.assigning) > 1 {
+        if epoch < 0 || Arc::strong_count(&self.dir_assignment_token) > 1 {
             return;
         }
-        let requests = self.broker.manager.partitions.assignments.requests(self.broker.context.node_id, epoch);
+        let requests = self.broker.replica_manager.partitions.assignments.requests(self.broker.context.node_id, epoch);
         if requests.is_empty() {
             return;
         }
-        let (broker, assigning) = (Arc::clone(&self.broker), Arc::clone(&self.assigning));
+        let (broker, assigning) = (Arc::clone(&self.broker), Arc::clone(&self.dir_assignment_token));
         self.requests.add(async move {
             for request in &requests {
                 send_assignments(&broker, request).await;
@@ -107,14 +109,16 @@ impl Heartbeat {
 /// Sends one request. Assignments that the controller has not decided on are sent again at a later tick.
 async fn send_assignments(broker: &Broker, request: &AssignReplicasToDirsRequest) {
     use ErrorCode::{BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch};
-    let code = match broker.context.controller.ask_wherever(0, request, ASSIGN_TIMEOUT).await {
+    let code = match broker.context.controller.send_request(0, request, ASSIGN_TIMEOUT).await {
         Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
-        Err(refusal) => refusal.code,
+        Err(error) => error.code,
     };
     match code {
         NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered => {}
         // UNSUPPORTED_VERSION: this `metadata.version` does not record log dirs.
-        ErrorCode::None | ErrorCode::UnsupportedVersion => broker.manager.partitions.assignments.settle(request),
+        ErrorCode::None | ErrorCode::UnsupportedVersion => {
+            broker.replica_manager.partitions.assignments.mark_processed(request)
+        }
         _ => tracing::error!(?code, "the controller rejected the log dir assignments of replicas"),
     }
 }

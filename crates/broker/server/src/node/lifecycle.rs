@@ -7,26 +7,26 @@
 //! - Serving to leaving: controlled shutdown starts.
 //! - Leaving to free: a heartbeat response allows the broker to shut down.
 
-mod listing;
-mod patience;
+mod controller_registrar;
+mod registration_deadlines;
 
-use crate::node::errands::BackgroundRequests;
+use crate::node::background_requests::BackgroundRequests;
 use crate::node::pending_listeners::PendingListeners;
 use apis::Broker;
-use listing::{ControllerRegistrar, register_controller};
+use controller_registrar::{ControllerRegistrar, register_controller};
 use metadata::BrokerRegistration;
-use node_context::stage;
-use patience::{RegistrationDeadlines, Verdict};
+use node_context::lifecycle_stage;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::broker_registration_response::BrokerRegistrationResponse;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
+use registration_deadlines::{FailureAction, RegistrationDeadlines};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use types::{ErrorCode, Monotonic, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Monotonic, Uuid};
 
 /// The BrokerRegistration version that includes the epoch of the last clean shutdown.
 pub(super) const REGISTRATION_VERSION: i16 = 4;
@@ -49,12 +49,12 @@ pub(crate) struct Registration {
 enum Stage {
     /// This incarnation of the broker is not registered yet.
     New,
-    Registering(oneshot::Receiver<Result<Option<BrokerRegistrationResponse>, Refusal>>),
+    Registering(oneshot::Receiver<Result<Option<BrokerRegistrationResponse>, ApiError>>),
     /// Registered, and sending periodic heartbeats.
-    Known,
-    Beating(oneshot::Receiver<Result<BrokerHeartbeatResponse, Refusal>>),
+    Registered,
+    AwaitingHeartbeat(oneshot::Receiver<Result<BrokerHeartbeatResponse, ApiError>>),
     /// A controller-only node has registered its endpoints. It has no session.
-    Told,
+    ControllerRegistered,
 }
 
 /// The broker lifecycle state machine.
@@ -65,13 +65,13 @@ pub(crate) struct Lifecycle {
     next: Monotonic,
     interval_ms: i64,
     /// The number of offline log directories reported in the last heartbeat.
-    told_offline: usize,
+    reported_offline_dirs: usize,
     /// The metadata offset reported in the last heartbeat.
-    told_offset: i64,
+    reported_offset: i64,
     /// The error of the last registration or heartbeat, if it failed.
-    failure: Option<Refusal>,
-    patience: RegistrationDeadlines,
-    listing: ControllerRegistrar,
+    last_error: Option<ApiError>,
+    deadlines: RegistrationDeadlines,
+    registrar: ControllerRegistrar,
     listeners: PendingListeners,
     /// When the next heartbeat to all voters may be sent.
     next_broadcast: Monotonic,
@@ -82,14 +82,14 @@ impl Lifecycle {
     pub(super) fn new(broker: Arc<Broker>, registration: Registration, listeners: PendingListeners) -> Self {
         let is_known = broker.context.epoch.load(Ordering::Acquire) >= 0;
         Self {
-            stage: if is_known { Stage::Known } else { Stage::New },
+            stage: if is_known { Stage::Registered } else { Stage::New },
             next: broker.context.clock.monotonic(),
-            interval_ms: broker.context.config.number("broker.heartbeat.interval.ms"),
-            told_offline: 0,
-            told_offset: -1,
-            failure: None,
-            patience: RegistrationDeadlines::default(),
-            listing: ControllerRegistrar::default(),
+            interval_ms: broker.context.config.get_i64("broker.heartbeat.interval.ms"),
+            reported_offline_dirs: 0,
+            reported_offset: -1,
+            last_error: None,
+            deadlines: RegistrationDeadlines::default(),
+            registrar: ControllerRegistrar::default(),
             listeners,
             next_broadcast: broker.context.clock.monotonic(),
             registration,
@@ -98,56 +98,59 @@ impl Lifecycle {
     }
 
     /// Handles any response that has arrived and sends the requests that are due.
-    pub(crate) fn step(&mut self, now: Monotonic, offline: &[Uuid], errands: &mut BackgroundRequests) {
-        let reached = self.broker.context.stage.load(Ordering::Acquire);
-        if reached == stage::FREE {
+    pub(crate) fn step(&mut self, now: Monotonic, offline: &[Uuid], requests: &mut BackgroundRequests) {
+        let reached = self.broker.context.lifecycle_stage.load(Ordering::Acquire);
+        if reached == lifecycle_stage::SHUTDOWN_APPROVED {
             // The broker is fenced. Another heartbeat would unfence it and leave other nodes waiting for it until its
             // session expires.
             return;
         }
-        self.report_failure(now, reached == stage::STARTING);
-        if let Some(request) = self.registration.controller.as_ref().filter(|_| reached == stage::SERVING) {
-            self.listing.keep(now, &self.broker, request, errands);
+        self.report_failure(now, reached == lifecycle_stage::STARTING);
+        if let Some(request) = self.registration.controller.as_ref().filter(|_| reached == lifecycle_stage::SERVING) {
+            self.registrar.ensure_registered(now, &self.broker, request, requests);
         }
-        let is_leaving = reached == stage::LEAVING;
-        let is_awaited = self.is_awaited();
+        let is_leaving = reached == lifecycle_stage::CONTROLLED_SHUTDOWN;
+        let is_awaited = self.blocks_peer_shutdown();
         match &mut self.stage {
-            Stage::Registering(answer) => match answer.try_recv() {
-                Ok(answer) => self.registered(now, answer),
+            Stage::Registering(response) => match response.try_recv() {
+                Ok(response) => self.on_registration_response(now, response),
                 Err(oneshot::error::TryRecvError::Empty) => {}
                 Err(oneshot::error::TryRecvError::Closed) => self.stage = Stage::New,
             },
-            Stage::Beating(answer) => match answer.try_recv() {
-                Ok(answer) => self.heard(now, answer),
+            Stage::AwaitingHeartbeat(response) => match response.try_recv() {
+                Ok(response) => self.on_heartbeat_response(now, response),
                 Err(oneshot::error::TryRecvError::Empty) => {}
-                Err(oneshot::error::TryRecvError::Closed) => self.stage = Stage::Known,
+                Err(oneshot::error::TryRecvError::Closed) => self.stage = Stage::Registered,
             },
-            Stage::New if now >= self.next => self.register(now, errands),
+            Stage::New if now >= self.next => self.register(now, requests),
             // Report a failed log directory immediately, as Kafka does, so that clients find another leader.
-            Stage::Known if now >= self.next || offline.len() != self.told_offline || is_leaving || is_awaited => {
-                self.beat(now, offline, is_leaving, errands);
+            Stage::Registered
+                if now >= self.next || offline.len() != self.reported_offline_dirs || is_leaving || is_awaited =>
+            {
+                self.send_heartbeat(now, offline, is_leaving, requests);
             }
-            Stage::New | Stage::Known | Stage::Told => {}
+            Stage::New | Stage::Registered | Stage::ControllerRegistered => {}
         }
-        if reached == stage::SERVING {
-            self.broadcast_if_unsure(now, offline);
+        if reached == lifecycle_stage::SERVING {
+            self.maybe_broadcast_heartbeat(now, offline);
         }
     }
 
     /// Sends heartbeats to all voters while this node may not know the active controller. A node whose metadata disk
     /// hangs does not notice an election, but its broker must not lose its session for that.
-    fn broadcast_if_unsure(&mut self, now: Monotonic, offline: &[Uuid]) {
+    fn maybe_broadcast_heartbeat(&mut self, now: Monotonic, offline: &[Uuid]) {
         let is_overdue = match self.stage {
-            Stage::Beating(_) => now >= self.next,
-            Stage::Known => false,
-            Stage::New | Stage::Registering(_) | Stage::Told => return,
+            Stage::AwaitingHeartbeat(_) => now >= self.next,
+            Stage::Registered => false,
+            Stage::New | Stage::Registering(_) | Stage::ControllerRegistered => return,
         };
-        if now >= self.next_broadcast && (is_overdue || self.failure.is_some() || self.broker.context.quorum.is_busy())
+        if now >= self.next_broadcast
+            && (is_overdue || self.last_error.is_some() || self.broker.context.quorum.is_busy())
         {
             self.next_broadcast = now.plus_millis(self.interval_ms);
             self.broker.context.controller.broadcast_heartbeat(
                 HEARTBEAT_VERSION,
-                &self.broker.manager.heartbeat(offline),
+                &self.broker.replica_manager.heartbeat(offline),
                 TIMEOUT,
             );
         }
@@ -155,15 +158,16 @@ impl Lifecycle {
 
     /// Warns when the node has had no controller for a while, and halts a startup that is permanently rejected.
     fn report_failure(&mut self, now: Monotonic, is_starting: bool) {
-        let Some(failure) = self.broker.context.quorum.why_leaderless().or_else(|| self.failure.clone()) else {
-            self.patience = RegistrationDeadlines::default();
+        let Some(failure) = self.broker.context.quorum.no_leader_error().or_else(|| self.last_error.clone()) else {
+            self.deadlines = RegistrationDeadlines::default();
             return;
         };
-        let limit_ms = is_starting.then(|| self.broker.context.config.number("initial.broker.registration.timeout.ms"));
-        match self.patience.judge(now, failure.code, limit_ms) {
-            Verdict::Wait => {}
-            Verdict::Warn => tracing::warn!(why = %failure.message, "this node waits for its controller"),
-            Verdict::GiveUp => {
+        let limit_ms =
+            is_starting.then(|| self.broker.context.config.get_i64("initial.broker.registration.timeout.ms"));
+        match self.deadlines.on_failure(now, failure.code, limit_ms) {
+            FailureAction::Wait => {}
+            FailureAction::Warn => tracing::warn!(why = %failure.message, "this node waits for its controller"),
+            FailureAction::GiveUp => {
                 self.broker.context.halt.set(format!("the node failed to join the cluster: {}", failure.message))
             }
         }
@@ -171,8 +175,8 @@ impl Lifecycle {
 
     /// Describes the cause and fix of a failed registration or heartbeat, whose responses have an error code but no
     /// message.
-    fn explain(&self, code: ErrorCode, refusal: Option<&Refusal>) -> Option<Refusal> {
-        let why = match (code, refusal) {
+    fn explain_error(&self, code: ErrorCode, error: Option<&ApiError>) -> Option<ApiError> {
+        let reason = match (code, error) {
             (ErrorCode::None, _) => return None,
             (ErrorCode::DuplicateBrokerRegistration, _) => {
                 let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
@@ -180,111 +184,117 @@ impl Lifecycle {
                 let at = holder.map_or_else(String::new, |at| format!(" at {}:{}", at.host, at.port));
                 format!("another broker{at} has node.id {node}: give each node an id of its own")
             }
-            (_, Some(refusal)) => return Some(refusal.clone()),
+            (_, Some(error)) => return Some(error.clone()),
             (ErrorCode::UnsupportedVersion, None) => {
                 "this version does not support one of the cluster's feature levels; see `thalweg cluster features`"
                     .to_owned()
             }
             (_, None) => format!("the controller answers {}", code.name()),
         };
-        Some(Refusal::new(code, why))
+        Some(ApiError::new(code, reason))
     }
 
     /// Returns whether another broker in controlled shutdown is waiting for this one to confirm that it has seen the
     /// new leaders.
-    fn is_awaited(&self) -> bool {
-        let image = self.broker.context.quorum.borrowed_image();
+    fn blocks_peer_shutdown(&self) -> bool {
+        let image = self.broker.context.quorum.borrow_image();
         let leaves = |other: &BrokerRegistration| {
             other.is_shutting_down() && !other.is_fenced() && other.node() != self.broker.context.node_id
         };
-        image.provenance().offset.0 > self.told_offset && image.brokers().any(leaves)
+        image.provenance().offset.0 > self.reported_offset && image.brokers().any(leaves)
     }
 
-    fn register(&mut self, now: Monotonic, errands: &mut BackgroundRequests) {
+    fn register(&mut self, now: Monotonic, requests: &mut BackgroundRequests) {
         let (sender, receiver) = oneshot::channel();
         let (broker, request) = (Arc::clone(&self.broker), self.registration.clone());
-        errands.add(async move {
+        requests.add(async move {
             // Controllers also register their endpoints. Each retries until it succeeds.
             let controller = match &request.controller {
                 Some(request) => register_controller(&broker, request).await,
                 None => Ok(()),
             };
-            let answer = match (controller, &request.broker) {
+            let response = match (controller, &request.broker) {
                 (Ok(()), Some(request)) => {
-                    broker.context.controller.ask_wherever(REGISTRATION_VERSION, request, TIMEOUT).await.map(Some)
+                    broker.context.controller.send_request(REGISTRATION_VERSION, request, TIMEOUT).await.map(Some)
                 }
                 (Ok(()), None) => Ok(None),
-                (Err(refusal), _) => Err(refusal),
+                (Err(error), _) => Err(error),
             };
-            drop(sender.send(answer));
+            drop(sender.send(response));
         });
         self.stage = Stage::Registering(receiver);
         self.next = now.plus_millis(RETRY_MS);
     }
 
-    fn registered(&mut self, now: Monotonic, answer: Result<Option<BrokerRegistrationResponse>, Refusal>) {
+    fn on_registration_response(&mut self, now: Monotonic, resp: Result<Option<BrokerRegistrationResponse>, ApiError>) {
         self.next = now.plus_millis(RETRY_MS);
-        let code = match &answer {
+        let code = match &resp {
             Ok(None) => ErrorCode::None,
             Ok(Some(response)) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
-            Err(refusal) => refusal.code,
+            Err(error) => error.code,
         };
-        self.failure = self.explain(code, answer.as_ref().err());
-        match (answer, code) {
+        self.last_error = self.explain_error(code, resp.as_ref().err());
+        match (resp, code) {
             (Ok(None), _) => {
-                self.stage = Stage::Told;
-                self.serve();
+                self.stage = Stage::ControllerRegistered;
+                self.start_serving();
             }
             (Ok(Some(response)), ErrorCode::None) => {
                 tracing::info!(epoch = response.broker_epoch, "broker registered with the controller");
                 self.broker.context.epoch.store(response.broker_epoch, Ordering::Release);
-                self.stage = Stage::Known;
+                self.stage = Stage::Registered;
             }
             // There is no controller yet, or it still has a session for a previous incarnation of this broker.
             (_, ErrorCode::NotController | ErrorCode::DuplicateBrokerRegistration | ErrorCode::RequestTimedOut) => {
                 self.stage = Stage::New;
             }
-            (answer, code) => {
-                let why = answer.err().map(|refusal| refusal.message).unwrap_or_default();
-                tracing::error!(?code, %why, "the controller rejected this node's registration");
+            (resp, code) => {
+                let reason = resp.err().map(|error| error.message).unwrap_or_default();
+                tracing::error!(?code, %reason, "the controller rejected this node's registration");
                 self.next = now.plus_millis(20 * RETRY_MS);
                 self.stage = Stage::New;
             }
         }
     }
 
-    fn beat(&mut self, now: Monotonic, offline: &[Uuid], want_shut_down: bool, errands: &mut BackgroundRequests) {
-        self.told_offline = offline.len();
-        let request = BrokerHeartbeatRequest { want_shut_down, ..self.broker.manager.heartbeat(offline) };
-        self.told_offset = request.current_metadata_offset;
+    fn send_heartbeat(
+        &mut self,
+        now: Monotonic,
+        offline: &[Uuid],
+        want_shut_down: bool,
+        requests: &mut BackgroundRequests,
+    ) {
+        self.reported_offline_dirs = offline.len();
+        let request = BrokerHeartbeatRequest { want_shut_down, ..self.broker.replica_manager.heartbeat(offline) };
+        self.reported_offset = request.current_metadata_offset;
         let can_unfence = request.current_metadata_offset >= request.broker_epoch;
         if can_unfence && let Err(error) = self.listeners.listen() {
             return self.broker.context.halt.set(error.to_string());
         }
         let (sender, receiver) = oneshot::channel();
         let broker = Arc::clone(&self.broker);
-        errands.add(async move {
+        requests.add(async move {
             drop(sender.send(broker.context.controller.heartbeat(HEARTBEAT_VERSION, &request, TIMEOUT).await));
         });
-        self.stage = Stage::Beating(receiver);
+        self.stage = Stage::AwaitingHeartbeat(receiver);
         self.next = now.plus_millis(self.interval_ms);
     }
 
-    fn heard(&mut self, now: Monotonic, answer: Result<BrokerHeartbeatResponse, Refusal>) {
-        self.stage = Stage::Known;
-        let code = match &answer {
+    fn on_heartbeat_response(&mut self, now: Monotonic, resp: Result<BrokerHeartbeatResponse, ApiError>) {
+        self.stage = Stage::Registered;
+        let code = match &resp {
             Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
-            Err(refusal) => refusal.code,
+            Err(error) => error.code,
         };
-        self.failure = self.explain(code, answer.as_ref().err());
-        match (answer, code) {
+        self.last_error = self.explain_error(code, resp.as_ref().err());
+        match (resp, code) {
             (Ok(response), ErrorCode::None) => {
                 if response.should_shut_down {
-                    self.broker.context.stage.store(stage::FREE, Ordering::Release);
+                    self.broker.context.lifecycle_stage.store(lifecycle_stage::SHUTDOWN_APPROVED, Ordering::Release);
                 } else if response.is_fenced {
                     self.next = now.plus_millis(RETRY_MS);
                 } else {
-                    self.serve();
+                    self.start_serving();
                 }
             }
             // The controller has no registration for this broker, or has one for another incarnation.
@@ -294,23 +304,23 @@ impl Lifecycle {
                 self.next = now;
             }
             (_, ErrorCode::NotController | ErrorCode::RequestTimedOut) => self.next = now.plus_millis(RETRY_MS),
-            (answer, code) => {
-                let why = answer.err().map(|refusal| refusal.message).unwrap_or_default();
-                tracing::error!(?code, %why, "the controller rejected a heartbeat");
+            (resp, code) => {
+                let reason = resp.err().map(|error| error.message).unwrap_or_default();
+                tracing::error!(?code, %reason, "the controller rejected a heartbeat");
             }
         }
     }
 
     /// Starts serving clients, after the controller has unfenced the broker.
-    fn serve(&mut self) {
-        let before = self.broker.context.stage.compare_exchange(
-            stage::STARTING,
-            stage::SERVING,
+    fn start_serving(&mut self) {
+        let before = self.broker.context.lifecycle_stage.compare_exchange(
+            lifecycle_stage::STARTING,
+            lifecycle_stage::SERVING,
             Ordering::AcqRel,
             Ordering::Acquire,
         );
         if before.is_ok()
-            && let Err(error) = self.listeners.accept()
+            && let Err(error) = self.listeners.start_accepting()
         {
             self.broker.context.halt.set(error.to_string());
         }

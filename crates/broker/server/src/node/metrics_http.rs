@@ -11,7 +11,9 @@
 
 use super::{StartError, scrape};
 use apis::Broker;
-use http_server::{Answer, Body, Limits, ListenError, Listener, ListenerOptions, Request, Response, Service};
+use http_server::{
+    Body, Limits, ListenError, Listener, ListenerOptions, Request, Response, ResponseWithHeaders, Service,
+};
 use log_dirs::RecoveryProgress;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
@@ -19,11 +21,11 @@ use telemetry::ServiceStatus;
 
 /// Scrapers and probes open one connection at a time.
 const CONNECTIONS_MAX: usize = 64;
-const CONNECTIONS_PER_ADDRESS_MAX: usize = 16;
+const MAX_CONNECTIONS_PER_IP: usize = 16;
 
 /// The node that the listener reports on: recovery progress during startup, and the broker afterward.
 pub(crate) struct MonitoredNode {
-    progress: Arc<RecoveryProgress>,
+    recovery_progress: Arc<RecoveryProgress>,
     pub(crate) broker: OnceLock<Arc<Broker>>,
     pub(crate) services: Mutex<Vec<Box<dyn Fn() -> ServiceStatus + Send + Sync>>>,
 }
@@ -33,13 +35,10 @@ pub(super) fn start(address: &str, observed: Arc<MonitoredNode>) -> Result<Optio
     if address.is_empty() {
         return Ok(None);
     }
-    let limits = Limits {
-        connections: CONNECTIONS_MAX,
-        connections_per_address: CONNECTIONS_PER_ADDRESS_MAX,
-        ..Limits::default()
-    };
+    let limits =
+        Limits { connections: CONNECTIONS_MAX, connections_per_address: MAX_CONNECTIONS_PER_IP, ..Limits::default() };
     // The configuration has already been checked for ports that are open to other machines.
-    let options = ListenerOptions { may_be_insecure: true, limits, ..ListenerOptions::default() };
+    let options = ListenerOptions { allow_insecure: true, limits, ..ListenerOptions::default() };
     let listener = Listener::open(address, &options).map_err(|error| match error {
         ListenError::Bind(address, source) | ListenError::Address(address, source) => {
             StartError::Bind { listener: "thalweg.metrics.listen".into(), address, source }
@@ -51,11 +50,11 @@ pub(super) fn start(address: &str, observed: Arc<MonitoredNode>) -> Result<Optio
 }
 
 impl MonitoredNode {
-    pub(crate) fn new(progress: Arc<RecoveryProgress>) -> MonitoredNode {
-        MonitoredNode { progress, broker: OnceLock::new(), services: Mutex::default() }
+    pub(crate) fn new(recovery_progress: Arc<RecoveryProgress>) -> MonitoredNode {
+        MonitoredNode { recovery_progress, broker: OnceLock::new(), services: Mutex::default() }
     }
 
-    async fn respond(self: Arc<Self>, mut request: Request) -> Answer {
+    async fn respond(self: Arc<Self>, mut request: Request) -> ResponseWithHeaders {
         let services: Vec<ServiceStatus> = self.services.lock().iter().map(|status| status()).collect();
         let report = |is_ok: bool, summary: &str| {
             let lines: String = services.iter().map(|service| format!("\n{service}")).collect();
@@ -68,7 +67,7 @@ impl MonitoredNode {
                 Ok(()) => self.metrics(&services).await,
                 Err(rejected) => rejected.into(),
             },
-            "/healthz" => match broker.and_then(|broker| broker.manager.unhealthy()) {
+            "/healthz" => match broker.and_then(|broker| broker.replica_manager.unhealthy_reason()) {
                 None => report(true, "ok"),
                 Some(reason) => report(false, &reason),
             },
@@ -77,17 +76,17 @@ impl MonitoredNode {
             "/readyz" => match broker {
                 Some(broker) if broker.context.is_ready() => Response::text(200, "ready"),
                 Some(_) => Response::text(503, "not ready"),
-                None => Response::text(503, &self.progress.text()),
+                None => Response::text(503, &self.recovery_progress.status_line()),
             },
             _ => Response::text(404, "try /metrics, /healthz, /healthz/services or /readyz"),
         };
-        Answer { response, headers: vec![("connection", "close".to_owned())] }
+        ResponseWithHeaders { response, headers: vec![("connection", "close".to_owned())] }
     }
 
     async fn metrics(&self, services: &[ServiceStatus]) -> Response {
         let text = match self.broker.get() {
-            Some(broker) => scrape::text(broker, services).await,
-            None => scrape::render(self.progress.metrics()),
+            Some(broker) => scrape::render_all(broker, services).await,
+            None => scrape::render(self.recovery_progress.metrics()),
         };
         Response { status: 200, content_type: Some("text/plain; version=0.0.4".to_owned()), body: Body::from(text) }
     }
@@ -104,9 +103,9 @@ mod tests {
         let (clock, metrics) = (crate::Environment::real().clock, Arc::default());
         let observed = MonitoredNode::new(Arc::new(RecoveryProgress::new(clock, metrics)));
         let service = start("127.0.0.1:0", Arc::new(observed)).expect("loopback").expect("a listener");
-        let mut silent = Vec::new();
+        let mut idle_connections = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
-            silent.push(TcpStream::connect(service.address()).await.expect("connects"));
+            idle_connections.push(TcpStream::connect(service.address()).await.expect("connects"));
         }
         let mut probe = TcpStream::connect(service.address()).await.expect("connects");
         probe.write_all(b"GET /healthz HTTP/1.1\r\n\r\n").await.expect("sends");
@@ -114,8 +113,8 @@ mod tests {
         probe.read_to_string(&mut response).await.expect("gets a response");
         assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
         // The newest idle connection is still open, so the probe did not wait for the others to time out.
-        let last = silent.last().expect("many").try_read(&mut [0]);
+        let last = idle_connections.last().expect("many").try_read(&mut [0]);
         assert_eq!(last.map_err(|error| error.kind()), Err(std::io::ErrorKind::WouldBlock));
-        assert_eq!(silent[0].read(&mut [0]).await.ok().unwrap_or(0), 0, "the oldest was closed");
+        assert_eq!(idle_connections[0].read(&mut [0]).await.ok().unwrap_or(0), 0, "the oldest was closed");
     }
 }

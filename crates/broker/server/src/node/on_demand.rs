@@ -6,17 +6,17 @@ use parking_lot::Mutex;
 use std::thread::JoinHandle;
 
 /// Returns whether a thread has work. Called on every housekeeping tick, so it must be cheap.
-type IsNeeded = Box<dyn FnMut(&Broker) -> bool + Send>;
+type StartCondition = Box<dyn FnMut(&Broker) -> bool + Send>;
 
 enum State {
-    Unneeded {
+    NotStarted {
         name: String,
-        is_needed: IsNeeded,
+        is_needed: StartCondition,
         body: Box<dyn FnOnce() + Send>,
     },
     Running(JoinHandle<()>),
     /// The thread was joined, or will never be started.
-    Over,
+    Finished,
 }
 
 /// A thread that runs from when it is first needed until the node stops.
@@ -28,15 +28,15 @@ impl OnDemandThread {
         is_needed: impl FnMut(&Broker) -> bool + Send + 'static,
         body: impl FnOnce() + Send + 'static,
     ) -> OnDemandThread {
-        OnDemandThread(Mutex::new(State::Unneeded { name, is_needed: Box::new(is_needed), body: Box::new(body) }))
+        OnDemandThread(Mutex::new(State::NotStarted { name, is_needed: Box::new(is_needed), body: Box::new(body) }))
     }
 
     /// Starts the thread if it is now needed. Halts the node if the thread cannot be spawned.
-    pub(super) fn look(&self, broker: &Broker) {
+    pub(super) fn start_if_needed(&self, broker: &Broker) {
         let mut state = self.0.lock();
-        let State::Unneeded { is_needed, .. } = &mut *state else { return };
+        let State::NotStarted { is_needed, .. } = &mut *state else { return };
         if is_needed(broker)
-            && let State::Unneeded { name, body, .. } = std::mem::replace(&mut *state, State::Over)
+            && let State::NotStarted { name, body, .. } = std::mem::replace(&mut *state, State::Finished)
         {
             match std::thread::Builder::new().name(name.clone()).spawn(body) {
                 Ok(thread) => *state = State::Running(thread),
@@ -47,7 +47,7 @@ impl OnDemandThread {
 
     /// Joins the thread, which must already have been told to stop. A thread that has not started never will.
     pub(super) fn join(&self) {
-        let state = std::mem::replace(&mut *self.0.lock(), State::Over);
+        let state = std::mem::replace(&mut *self.0.lock(), State::Finished);
         if let State::Running(thread) = state {
             super::join(thread);
         }

@@ -23,7 +23,7 @@ impl PendingListeners {
     /// Adds a reserved listener.
     pub(super) fn add(&mut self, name: &str, listener: &Listener) -> Result<(), StartError> {
         let address = listener.local_addr().map_or_else(|_| String::new(), |address| address.to_string());
-        let opener = listener.opener().map_err(|source| bind_error(name, &address, source))?;
+        let opener = listener.listen_handle().map_err(|source| bind_error(name, &address, source))?;
         self.reserved.push((name.to_owned(), address, opener));
         Ok(())
     }
@@ -41,7 +41,7 @@ impl PendingListeners {
     }
 
     /// Starts accepting connections, listening first if necessary.
-    pub(super) fn accept(&mut self) -> Result<(), StartError> {
+    pub(super) fn start_accepting(&mut self) -> Result<(), StartError> {
         self.listen()?;
         self.accepting.send_replace(true);
         Ok(())

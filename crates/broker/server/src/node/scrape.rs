@@ -8,7 +8,7 @@ use apis::Broker;
 use metadata::MetadataImage;
 use std::fmt::Display;
 use std::sync::Arc;
-use telemetry::{Counter, Exposition, Gauge, Metrics, ServiceStatus, TopicTraffic};
+use telemetry::{Counter, Gauge, Metrics, PrometheusWriter, ServiceStatus, TopicTraffic};
 use types::NodeId;
 
 /// Renders the metrics as text.
@@ -17,23 +17,23 @@ pub(crate) fn render(metrics: &Metrics) -> String {
 }
 
 /// Renders all metrics as text. Computing group lag may send requests to other nodes.
-pub(crate) async fn text(broker: &Arc<Broker>, services: &[ServiceStatus]) -> String {
-    measure(broker);
+pub(crate) async fn render_all(broker: &Arc<Broker>, services: &[ServiceStatus]) -> String {
+    update_gauges(broker);
     let image = broker.context.image();
-    let series_max = usize::try_from(broker.context.config.number("thalweg.metrics.series.max")).unwrap_or(0);
-    let mut out = Exposition::new(series_max);
+    let series_max = usize::try_from(broker.context.config.get_i64("thalweg.metrics.series.max")).unwrap_or(0);
+    let mut out = PrometheusWriter::new(series_max);
     process::write(&mut out);
     process::write_services(services, &mut out);
-    of_node(broker, &image, &mut out);
-    of_traffic(broker, &image, &mut out);
-    let places = groups::write(broker, series_max, &mut out).await;
-    of_partitions(&led(broker, &image), &mut out);
-    groups::write_again(&places, &mut out);
-    for (metric, series) in &broker.pushed.all(broker.context.clock.monotonic()) {
-        out.write_pushed(metric, series);
+    write_node_metrics(broker, &image, &mut out);
+    write_traffic_metrics(broker, &image, &mut out);
+    let partition_lags = groups::write(broker, series_max, &mut out).await;
+    write_partition_metrics(&leader_partitions(broker, &image), &mut out);
+    groups::write_kminion_lag(&partition_lags, &mut out);
+    for (metric, series) in &broker.client_telemetry.collect_series(broker.context.clock.monotonic()) {
+        out.write_client_metric(metric, series);
     }
     let (exported, left_out) = out.finish();
-    set(&broker.context.metrics.left_out_series, left_out);
+    set(&broker.context.metrics.omitted_series, left_out);
     render(&broker.context.metrics) + &exported
 }
 
@@ -42,32 +42,35 @@ fn set(gauge: &Gauge, value: impl TryInto<i64>) {
 }
 
 /// Updates the node's gauges.
-fn measure(broker: &Broker) {
-    let (metrics, partitions) = (&broker.context.metrics, broker.manager.partitions.all());
+fn update_gauges(broker: &Broker) {
+    let (metrics, partitions) = (&broker.context.metrics, broker.replica_manager.partitions.all());
     set(&metrics.partitions, partitions.len());
     set(&metrics.log_size_bytes, partitions.iter().map(|partition| partition.size_bytes()).sum::<u64>());
-    set(&metrics.offline_log_dirs, broker.manager.log_dirs.iter().filter(|dir| dir.is_offline()).count());
-    set(&metrics.full_log_dirs, broker.manager.log_dirs.iter().filter(|dir| dir.room.is_full()).count());
-    broker.coordinators.groups.measure();
-    broker.coordinators.transactions.measure();
-    broker.coordinators.share_states.measure();
+    set(&metrics.offline_log_dirs, broker.replica_manager.log_dirs.iter().filter(|dir| dir.is_offline()).count());
+    set(
+        &metrics.full_log_dirs,
+        broker.replica_manager.log_dirs.iter().filter(|dir| dir.space_budget.is_full()).count(),
+    );
+    broker.coordinators.groups.update_metrics();
+    broker.coordinators.transactions.update_txn_metrics();
+    broker.coordinators.share_states.update_share_metrics();
     broker
         .context
         .metrics
-        .shares
+        .share_groups
         .sessions
-        .set(i64::try_from(broker.coordinators.shares.sessions().len()).unwrap_or(i64::MAX));
-    measure_replicas(broker);
-    metrics.metadata_offset.set(broker.context.quorum.borrowed_image().provenance().offset.0);
-    set(&metrics.request_memory, broker.request_memory.used());
-    set(&metrics.requests_waiting, broker.request_memory.waiting());
+        .set(i64::try_from(broker.coordinators.share_partitions.sessions().len()).unwrap_or(i64::MAX));
+    update_replica_gauges(broker);
+    metrics.metadata_offset.set(broker.context.quorum.borrow_image().provenance().offset.0);
+    set(&metrics.request_memory, broker.request_memory.used_bytes());
+    set(&metrics.memory_waiters, broker.request_memory.waiter_count());
 }
 
 /// Counts this node's leaders and replicas. On the active controller, also updates the cluster-wide counts.
-fn measure_replicas(broker: &Broker) {
+fn update_replica_gauges(broker: &Broker) {
     let (replicas, image) = (&broker.context.metrics.replicas, broker.context.image());
-    let is_active = broker.context.controller.is_here();
-    let (mut led, mut lacking, mut short, mut offline, mut lag) = (0, 0, 0, 0, 0);
+    let is_active = broker.context.controller.is_local();
+    let (mut led, mut under_replicated, mut short, mut offline, mut lag) = (0, 0, 0, 0, 0);
     for topic in image.topics().iter() {
         for (index, partition) in topic.partitions_from(0) {
             offline += usize::from(is_active && partition.leader == NodeId::NONE);
@@ -75,9 +78,9 @@ fn measure_replicas(broker: &Broker) {
                 continue;
             }
             led += 1;
-            lacking += usize::from(partition.isr.len() < partition.replicas.len());
+            under_replicated += usize::from(partition.isr.len() < partition.replicas.len());
             if let Some(partition) =
-                broker.manager.partitions.get(topic.id(), index).filter(|_| partition.replicas.len() > 1)
+                broker.replica_manager.partitions.get(topic.id(), index).filter(|_| partition.replicas.len() > 1)
             {
                 let (is_short, behind) = partition.lag();
                 short += usize::from(is_short);
@@ -85,8 +88,8 @@ fn measure_replicas(broker: &Broker) {
             }
         }
     }
-    set(&replicas.led, led);
-    set(&replicas.under_replicated, lacking);
+    set(&replicas.leader_count, led);
+    set(&replicas.under_replicated, under_replicated);
     set(&replicas.under_min_isr, short);
     set(&replicas.offline_partitions, offline);
     set(&replicas.fenced_brokers, image.brokers().filter(|broker| is_active && broker.is_fenced()).count());
@@ -95,19 +98,20 @@ fn measure_replicas(broker: &Broker) {
 }
 
 /// Writes node metrics, and cluster metrics if this node is the active controller.
-fn of_node(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
+fn write_node_metrics(broker: &Broker, image: &MetadataImage, out: &mut PrometheusWriter) {
     let (metrics, replicas) = (&broker.context.metrics, &broker.context.metrics.replicas);
     let is_active = replicas.active_controller.get() == 1;
     let brokers = image.brokers().filter(|broker| !broker.is_fenced()).count();
     out.write("kafka_brokers", is_active.then_some(([], brokers)));
-    let own = image.broker(broker.context.node_id).and_then(|own| own.endpoint(&broker.context.inter_broker_listener));
-    let address = own.map(|(host, port)| format!("{host}:{port}"));
+    let local =
+        image.broker(broker.context.node_id).and_then(|local| local.endpoint(&broker.context.inter_broker_listener));
+    let address = local.map(|(host, port)| format!("{host}:{port}"));
     out.write("kafka_broker_info", address.iter().map(|address| ([address as _, &broker.context.node_id as _], 1)));
     for (name, gauge) in [
         ("kafka_controller_kafkacontroller_activecontrollercount", &replicas.active_controller),
         ("kafka_controller_kafkacontroller_offlinepartitionscount", &replicas.offline_partitions),
         ("kafka_log_logmanager_offlinelogdirectorycount", &metrics.offline_log_dirs),
-        ("kafka_server_replicamanager_leadercount", &replicas.led),
+        ("kafka_server_replicamanager_leadercount", &replicas.leader_count),
         ("kafka_server_replicamanager_partitioncount", &metrics.partitions),
         ("kafka_server_replicamanager_underreplicatedpartitions", &replicas.under_replicated),
         ("kafka_server_replicamanager_underminisrpartitioncount", &replicas.under_min_isr),
@@ -117,9 +121,11 @@ fn of_node(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
 }
 
 /// Writes produce and fetch counters, in total and per topic. The totals include topics that have since been deleted.
-fn of_traffic(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
-    let topics =
-        image.topics().iter().filter_map(|topic| Some((topic.name(), broker.manager.partitions.traffic(topic.id())?)));
+fn write_traffic_metrics(broker: &Broker, image: &MetadataImage, out: &mut PrometheusWriter) {
+    let topics = image
+        .topics()
+        .iter()
+        .filter_map(|topic| Some((topic.name(), broker.replica_manager.partitions.traffic(topic.id())?)));
     let topics: Vec<(&Arc<str>, Arc<TopicTraffic>)> = topics.collect();
     let (metrics, produces, fetches) = (&broker.context.metrics, 0, 1);
     type Count = fn(&TopicTraffic) -> &Counter;
@@ -142,36 +148,36 @@ struct LeaderPartitionStats<'i> {
     topic: &'i str,
     index: i32,
     /// The topic's partition count.
-    siblings: usize,
+    partition_count: usize,
     high_watermark: i64,
     log_start: i64,
     leader: i32,
     is_preferred: bool,
     replicas: usize,
-    in_sync: usize,
-    in_sync_min: usize,
+    isr_size: usize,
+    min_isr: usize,
     bytes: u64,
 }
 
 /// Returns the partitions that this node leads, sorted by topic and index.
-fn led<'i>(broker: &Broker, image: &'i MetadataImage) -> Vec<LeaderPartitionStats<'i>> {
+fn leader_partitions<'i>(broker: &Broker, image: &'i MetadataImage) -> Vec<LeaderPartitionStats<'i>> {
     let mut led = Vec::new();
     for topic in image.topics().iter() {
         for (index, registration) in topic.partitions_from(0).filter(|(_, one)| one.leader == broker.context.node_id) {
             // A partition whose log cannot be opened will soon get another leader.
-            let Some(partition) = broker.manager.partitions.get(topic.id(), index) else { continue };
+            let Some(partition) = broker.replica_manager.partitions.get(topic.id(), index) else { continue };
             let view = partition.view(topic.id());
             led.push(LeaderPartitionStats {
                 topic: topic.name(),
                 index,
-                siblings: topic.partition_count(),
+                partition_count: topic.partition_count(),
                 high_watermark: view.high_watermark.0,
                 log_start: view.log_start.0,
                 leader: registration.leader.0,
                 is_preferred: registration.replicas.first() == Some(&registration.leader),
                 replicas: registration.replicas.len(),
-                in_sync: registration.isr.len(),
-                in_sync_min: partition.in_sync_min().min(registration.replicas.len()),
+                isr_size: registration.isr.len(),
+                min_isr: partition.effective_min_isr().min(registration.replicas.len()),
                 bytes: partition.size_bytes(),
             });
         }
@@ -179,9 +185,9 @@ fn led<'i>(broker: &Broker, image: &'i MetadataImage) -> Vec<LeaderPartitionStat
     led
 }
 
-fn of_partitions(led: &[LeaderPartitionStats<'_>], out: &mut Exposition) {
+fn write_partition_metrics(led: &[LeaderPartitionStats<'_>], out: &mut PrometheusWriter) {
     let first = led.iter().filter(|one| one.index == 0);
-    out.write("kafka_topic_partitions", first.map(|one| ([&one.topic as _], one.siblings)));
+    out.write("kafka_topic_partitions", first.map(|one| ([&one.topic as _], one.partition_count)));
     type Value = fn(&LeaderPartitionStats<'_>) -> i64;
     let rows: [(&str, Value); 10] = [
         ("kafka_topic_partition_current_offset", |one| one.high_watermark),
@@ -189,10 +195,10 @@ fn of_partitions(led: &[LeaderPartitionStats<'_>], out: &mut Exposition) {
         ("kafka_topic_partition_leader", |one| one.leader.into()),
         ("kafka_topic_partition_leader_is_preferred", |one| one.is_preferred.into()),
         ("kafka_topic_partition_replicas", |one| one.replicas as i64),
-        ("kafka_topic_partition_in_sync_replica", |one| one.in_sync as i64),
-        ("kafka_topic_partition_under_replicated_partition", |one| (one.in_sync < one.replicas).into()),
-        ("kafka_cluster_partition_underminisr", |one| (one.in_sync < one.in_sync_min).into()),
-        ("kafka_cluster_partition_atminisr", |one| (one.in_sync == one.in_sync_min).into()),
+        ("kafka_topic_partition_in_sync_replica", |one| one.isr_size as i64),
+        ("kafka_topic_partition_under_replicated_partition", |one| (one.isr_size < one.replicas).into()),
+        ("kafka_cluster_partition_underminisr", |one| (one.isr_size < one.min_isr).into()),
+        ("kafka_cluster_partition_atminisr", |one| (one.isr_size == one.min_isr).into()),
         ("kafka_log_log_size", |one| i64::try_from(one.bytes).unwrap_or(i64::MAX)),
     ];
     for (name, value) in rows {

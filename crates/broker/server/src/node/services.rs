@@ -2,7 +2,7 @@
 
 use apis::Broker;
 use apis::authentication::{dynamic_configs, scram_credential};
-use apis::request::audit::Decision;
+use apis::request::audit::AuditEvent;
 use auth::{ScramCredential, ScramHash};
 use authorizer::Action;
 use config::NodeConfig;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct ServiceHost {
     pub(super) broker: Arc<Broker>,
-    pub(super) bound: Vec<(String, SocketAddr)>,
+    pub(super) bound_addrs: Vec<(String, SocketAddr)>,
 }
 
 impl ServiceHost {
@@ -24,15 +24,15 @@ impl ServiceHost {
         let dynamic = dynamic_configs(config, &self.broker.context.image());
         let pairs = dynamic.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         // The node itself logs invalid settings, and keeps the old ones too.
-        let changed = (!dynamic.is_empty()).then(|| config.with_dynamic(pairs).ok()).flatten();
+        let changed = (!dynamic.is_empty()).then(|| config.with_dynamic_configs(pairs).ok()).flatten();
         changed.map_or_else(|| Arc::clone(config), Arc::new)
     }
 
     /// Returns the address of a listener for local clients: its advertised host, which its certificate names, and its
     /// bound port.
     #[must_use]
-    pub fn address_of(&self, listener: &str) -> String {
-        let found = self.bound.iter().find(|(name, _)| name == listener).or(self.bound.first());
+    pub fn listener_address(&self, listener: &str) -> String {
+        let found = self.bound_addrs.iter().find(|(name, _)| name == listener).or(self.bound_addrs.first());
         let advertised =
             self.broker.context.config.listener(listener).map(|listener| listener.advertised.host.as_str());
         let host = advertised.filter(|host| !host.is_empty()).unwrap_or("localhost");
@@ -42,21 +42,22 @@ impl ServiceHost {
     /// Returns whether the ACLs allow `action`. With `api`, also records the decision in the audit log under that name.
     #[must_use]
     pub fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
-        let rights = &self.broker.rights;
-        api.map_or_else(|| rights.allow(action), |api| rights.authorize_deferred(api, action))
+        let authorization = &self.broker.authorization;
+        api.map_or_else(|| authorization.allow(action), |api| authorization.authorize_deferred(api, action))
     }
 
     /// Records a decision of the service `api` in the audit log.
     pub fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
         let Action { principal, host, operation, resource } = *action;
-        let (client_id, listener, because) = ("", "HTTP", &"of the ACLs on the topic or the cluster");
-        let decision = Decision { principal, host, client_id, listener, api, operation, resource, is_allowed, because };
-        self.broker.rights.audit.tell_of(&decision);
+        let (client_id, listener, decision_reason) = ("", "HTTP", &"of the ACLs on the topic or the cluster");
+        let decision =
+            AuditEvent { principal, host, client_id, listener, api, operation, resource, is_allowed, decision_reason };
+        self.broker.authorization.audit.record_external(&decision);
     }
 
     /// Returns a user's SCRAM credential.
     #[must_use]
     pub fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
-        scram_credential(&self.broker.context.quorum.borrowed_image(), hash, user)
+        scram_credential(&self.broker.context.quorum.borrow_image(), hash, user)
     }
 }

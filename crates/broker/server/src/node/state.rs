@@ -16,13 +16,14 @@ impl Node {
     #[must_use]
     pub fn state(&self) -> Vec<String> {
         let broker = &*self.broker;
-        let mut lines = vec![of_node(broker)];
+        let mut lines = vec![summarize_node(broker)];
         lines.extend(
-            self.bound.iter().map(|(name, address): &(String, SocketAddr)| format!("listener {name}: {address}")),
+            self.bound_addr.iter().map(|(name, address): &(String, SocketAddr)| format!("listener {name}: {address}")),
         );
         lines.push(requests(broker));
         lines.push(partitions(broker));
-        lines.extend(broker.manager.log_dirs.iter().enumerate().map(|(at, handle)| log_dir(broker, at, handle)));
+        lines
+            .extend(broker.replica_manager.log_dirs.iter().enumerate().map(|(at, handle)| log_dir(broker, at, handle)));
         lines.push(groups(broker));
         lines.push(transactions(broker));
         lines.push(threads(Path::new(THREADS)));
@@ -30,9 +31,9 @@ impl Node {
     }
 }
 
-fn of_node(broker: &Broker) -> String {
-    let health = match (broker.manager.unhealthy(), broker.context.is_ready()) {
-        (Some(why), _) => why,
+fn summarize_node(broker: &Broker) -> String {
+    let health = match (broker.replica_manager.unhealthy_reason(), broker.context.is_ready()) {
+        (Some(reason), _) => reason,
         (None, true) => "ready".to_owned(),
         (None, false) => "not ready".to_owned(),
     };
@@ -48,13 +49,13 @@ fn requests(broker: &Broker) -> String {
     format!(
         "connections: {}; incoming request memory: {} of {limit} bytes, {} waiting for memory",
         broker.context.metrics.connections.get(),
-        memory.used(),
-        memory.waiting(),
+        memory.used_bytes(),
+        memory.waiter_count(),
     )
 }
 
 fn partitions(broker: &Broker) -> String {
-    let all = broker.manager.partitions.views();
+    let all = broker.replica_manager.partitions.snapshots();
     let offline = all.iter().filter(|view| view.is_offline).count();
     let uncommitted = all.iter().filter(|view| view.high_watermark < view.log_end).count();
     let topics = broker.context.image().topics().names().count();
@@ -62,12 +63,12 @@ fn partitions(broker: &Broker) -> String {
 }
 
 fn log_dir(broker: &Broker, at: usize, handle: &LogDirHandle) -> String {
-    let state = match (handle.is_offline(), handle.room.is_full()) {
+    let state = match (handle.is_offline(), handle.space_budget.is_full()) {
         (true, _) => "offline",
         (false, true) => "full: producers are refused",
         (false, false) => "online",
     };
-    let partitions = broker.manager.partitions.in_dir(at);
+    let partitions = broker.replica_manager.partitions.in_dir(at);
     let bytes: u64 = partitions.iter().map(|partition| partition.size_bytes()).sum();
     format!("log dir {}: {state}, {} partitions with {bytes} bytes", handle.dir.path().display(), partitions.len())
 }
@@ -79,19 +80,19 @@ fn states(all: &BTreeMap<&'static str, u64>) -> String {
 }
 
 fn transactions(broker: &Broker) -> String {
-    format!("transactional ids: {}", states(&broker.coordinators.transactions.census()))
+    format!("transactional ids: {}", states(&broker.coordinators.transactions.count_txns_by_state()))
 }
 
 fn groups(broker: &Broker) -> String {
-    let census = broker.coordinators.groups.census();
-    let (classic, consumer, streams) = (states(&census.classic), states(&census.consumer), states(&census.streams));
-    format!("groups: classic {classic}; consumer {consumer}; streams {streams}; committed offsets {}", census.offsets)
+    let counts = broker.coordinators.groups.count_by_state();
+    let (classic, consumer, streams) = (states(&counts.classic), states(&counts.consumer), states(&counts.streams));
+    format!("groups: classic {classic}; consumer {consumer}; streams {streams}; committed offsets {}", counts.offsets)
 }
 
 /// Lists each thread with its Linux state: R (running), S (sleeping) or D (waiting for disk).
-fn threads(folder: &Path) -> String {
+fn threads(dir: &Path) -> String {
     let mut all = Vec::new();
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         // The thread may have just exited.
         let stat = std::fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
         all.extend(thread(&stat));

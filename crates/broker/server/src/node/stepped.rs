@@ -5,10 +5,10 @@
 //! makes no scheduling decisions. Timeouts use tokio, so futures must be polled within a runtime.
 
 use super::build::{Addresses, UnstartedNode, build};
-use super::{StartError, close, failed, fence, has_successor};
-use crate::node::background::{HousekeepingState, remove_due};
+use super::{StartError, can_transfer_leadership, close, failed, fence};
 use crate::node::environment::Environment;
 use crate::node::heartbeat::Heartbeat;
+use crate::node::housekeeping::{HousekeepingState, remove_deleted_files};
 use crate::node::lifecycle::Registration;
 use crate::node::pending_listeners::PendingListeners;
 use apis::Broker;
@@ -16,11 +16,11 @@ use apis::api::service::NodeService;
 use apis::request::session::Session;
 use config::NodeConfig;
 use coordinator_runtime::coordinators::{GroupCoordinator, HostedStateMachine, TransactionCoordinator};
-use log_dirs::{LogDirHandle, RecoveryProgress, Round};
+use log_dirs::{GroupCommit, LogDirHandle, RecoveryProgress};
 use metadata::MetadataImage;
-use network::{ClientSoftware, ConnContext, Mute, Peer, PrefetchFuture, Reply, SendFile, Service};
-use node_context::stage;
-use partition::flush::sync_round;
+use network::{ClientSoftware, ConnContext, ConnectionThrottle, Peer, PrefetchFuture, Reply, SendFile, Service};
+use node_context::lifecycle_stage;
+use partition::flush::sync_group_commit;
 use partition::partition::PartitionView;
 use partition::{cleaner, flush};
 use partition_log::PendingLogSync;
@@ -45,16 +45,16 @@ pub struct SteppedNode {
     service: Rc<NodeService>,
     tasks: Rc<Tasks>,
     heartbeat: Heartbeat,
-    background: HousekeepingState,
+    housekeeping: HousekeepingState,
     /// The group commit in progress for each log directory.
-    rounds: Vec<Option<Round>>,
+    pending_commits: Vec<Option<GroupCommit>>,
     connections: u64,
 }
 
 /// The tasks that a node's event loops run in addition to connections.
 struct Tasks {
     set: RefCell<LocalSet>,
-    woken: Arc<TaskReadyFlag>,
+    task_ready: Arc<TaskReadyFlag>,
 }
 
 /// Set when a task is ready to be polled.
@@ -68,7 +68,7 @@ impl Wake for TaskReadyFlag {
 
 impl Tasks {
     fn new() -> Rc<Self> {
-        Rc::new(Self { set: RefCell::default(), woken: Arc::new(TaskReadyFlag(AtomicBool::new(true))) })
+        Rc::new(Self { set: RefCell::default(), task_ready: Arc::new(TaskReadyFlag(AtomicBool::new(true))) })
     }
 }
 
@@ -89,20 +89,26 @@ impl SteppedNode {
         let UnstartedNode { broker, addresses, registration, is_cluster, .. } = build(config, environment, &progress)?;
         let tasks = Tasks::new();
         if is_cluster {
-            broker.context.quorum.begin()?;
+            broker.context.quorum.start()?;
         } else {
             broker.context.ready.store(true, Ordering::Release);
         }
         if is_cluster || !broker.context.controllers.is_empty() {
-            let (replicas, manager) = (Arc::clone(&broker.replicas), Arc::clone(&broker.manager));
-            tasks.set.borrow().spawn_local(replicas.run(manager, broker.tiers.clone(), FollowerSyncMode::ByCommitters));
+            let (replicas, manager) = (Arc::clone(&broker.replicas), Arc::clone(&broker.replica_manager));
+            tasks.set.borrow().spawn_local(replicas.run(
+                manager,
+                broker.remote_log_manager.clone(),
+                FollowerSyncMode::CommittersOnly,
+            ));
         }
-        if let Some((tiers, outside)) = broker.tiers.clone().zip(environment.tiers.as_ref()) {
-            tiers.serve_reads();
+        if let Some((remote_logs, outside)) = broker.remote_log_manager.clone().zip(environment.tiered_storage.as_ref())
+        {
+            remote_logs.serve_reads();
             let for_clients = addresses.iter().find(|(listener, _)| !listener.is_controller);
             let bootstrap = for_clients.map(|(_, address)| address.to_string()).unwrap_or_default();
-            let cluster = LocalClusterAccess { bootstrap, security: None, peers: Some(Arc::clone(&outside.peers)) };
-            tasks.set.borrow().spawn_local(tiers::run(Arc::clone(&broker.manager), tiers, cluster));
+            let cluster =
+                LocalClusterAccess { bootstrap, security: None, transport: Some(Arc::clone(&outside.transport)) };
+            tasks.set.borrow().spawn_local(tiers::run(Arc::clone(&broker.replica_manager), remote_logs, cluster));
         }
         Ok(SteppedNode {
             addresses,
@@ -110,8 +116,8 @@ impl SteppedNode {
             service: Rc::new(NodeService::new(Arc::clone(&broker))),
             tasks,
             heartbeat: Heartbeat::new(Arc::clone(&broker), registration, PendingListeners::default()),
-            background: HousekeepingState::new(Arc::clone(&broker)),
-            rounds: broker.manager.log_dirs.iter().map(|_| None).collect(),
+            housekeeping: HousekeepingState::new(Arc::clone(&broker)),
+            pending_commits: broker.replica_manager.log_dirs.iter().map(|_| None).collect(),
             connections: 0,
             broker,
         })
@@ -123,16 +129,16 @@ impl SteppedNode {
     /// Panics if the node is not a broker.
     pub fn connect(&mut self, remote: SocketAddr) -> SteppedConnection {
         let for_clients = self.addresses.iter().position(|(listener, _)| !listener.is_controller);
-        self.connect_to(for_clients.expect("a broker has a listener for clients"), remote)
+        self.connect_to_listener(for_clients.expect("a broker has a listener for clients"), remote)
     }
 
     /// Opens a connection from `remote` on the listener with this port. Returns `None` if there is no such listener.
-    pub fn connect_at(&mut self, port: u16, remote: SocketAddr) -> Option<SteppedConnection> {
+    pub fn connect_to_port(&mut self, port: u16, remote: SocketAddr) -> Option<SteppedConnection> {
         let listener = self.addresses.iter().position(|(_, address)| address.port() == port)?;
-        Some(self.connect_to(listener, remote))
+        Some(self.connect_to_listener(listener, remote))
     }
 
-    fn connect_to(&mut self, listener: usize, remote: SocketAddr) -> SteppedConnection {
+    fn connect_to_listener(&mut self, listener: usize, remote: SocketAddr) -> SteppedConnection {
         self.connections += 1;
         let (listener, local) = &self.addresses[listener];
         let peer = Peer {
@@ -142,23 +148,28 @@ impl SteppedNode {
             listener: Arc::from(listener.name.as_str()),
             certificate: None,
         };
-        let session = self.service.connected(&peer);
-        let cx =
-            ConnContext { peer, client: ClientSoftware::default(), session, mute: Mute::default(), is_followed: false };
+        let session = self.service.create_session(&peer);
+        let cx = ConnContext {
+            peer,
+            client: ClientSoftware::default(),
+            session,
+            throttle: ConnectionThrottle::default(),
+            has_next_frame: false,
+        };
         SteppedConnection { tasks: Rc::clone(&self.tasks), service: Rc::clone(&self.service), cx }
     }
 
     /// Runs one iteration of the metadata quorum, which may have other nodes as voters.
-    pub fn take_quorum_turn(&mut self) {
-        let _next: Option<Monotonic> = self.broker.context.quorum.turn();
+    pub fn step_quorum(&mut self) {
+        let _next: Option<Monotonic> = self.broker.context.quorum.process_events();
     }
 
     /// Polls the replica fetchers and other background tasks. Returns false if none was ready.
     pub fn run_tasks(&mut self) -> bool {
-        if !self.tasks.woken.0.swap(false, Ordering::AcqRel) {
+        if !self.tasks.task_ready.0.swap(false, Ordering::AcqRel) {
             return false;
         }
-        let waker = Waker::from(Arc::clone(&self.tasks.woken));
+        let waker = Waker::from(Arc::clone(&self.tasks.task_ready));
         let _all_done = Pin::new(&mut *self.tasks.set.borrow_mut()).poll(&mut Context::from_waker(&waker));
         true
     }
@@ -178,11 +189,11 @@ impl SteppedNode {
     /// Returns the coordinator partition for a group ID, or for a transactional ID if `is_transactional`, according to
     /// this node's published metadata.
     #[must_use]
-    pub fn coordinated_in(&self, is_transactional: bool, key: &str) -> Option<(Uuid, i32)> {
+    pub fn coordinator_partition(&self, is_transactional: bool, key: &str) -> Option<(Uuid, i32)> {
         let image = self.broker.context.image();
         let (topic, shard) = match is_transactional {
-            true => (txn_coordinator::Transactions::TOPIC, TransactionCoordinator::shard_of(&image, key)),
-            false => (group_coordinator::Groups::TOPIC, GroupCoordinator::shard_of(&image, key)),
+            true => (txn_coordinator::Transactions::TOPIC, TransactionCoordinator::partition_for(&image, key)),
+            false => (group_coordinator::Groups::TOPIC, GroupCoordinator::partition_for(&image, key)),
         };
         Some((image.topics().by_name(topic)?.id(), shard.ok()?))
     }
@@ -198,27 +209,33 @@ impl SteppedNode {
     pub fn is_registered(&self) -> bool {
         let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
         let Registration { broker, controller } = &self.registration;
-        image.broker(node).map(|known| known.record.incarnation_id) == broker.as_ref().map(|own| own.incarnation_id)
+        image.broker(node).map(|known| known.record.incarnation_id) == broker.as_ref().map(|local| local.incarnation_id)
             && image.controller(node).map(|known| known.incarnation_id)
-                == controller.as_ref().map(|own| own.incarnation_id)
+                == controller.as_ref().map(|local| local.incarnation_id)
     }
 
     /// Starts a controlled shutdown by asking the controller to move this node's leaderships. The node keeps serving
-    /// until [`SteppedNode::may_stop`] returns true.
+    /// until [`SteppedNode::can_stop`] returns true.
     pub fn leave(&mut self) {
-        let stage = &self.broker.context.stage;
-        let _not_serving = stage.compare_exchange(stage::SERVING, stage::LEAVING, Ordering::AcqRel, Ordering::Acquire);
+        let stage = &self.broker.context.lifecycle_stage;
+        let _not_serving = stage.compare_exchange(
+            lifecycle_stage::SERVING,
+            lifecycle_stage::CONTROLLED_SHUTDOWN,
+            Ordering::AcqRel,
+            Ordering::Acquire,
+        );
     }
 
     /// Returns whether the controlled shutdown has moved all leaderships away.
     #[must_use]
-    pub fn may_stop(&self) -> bool {
-        !self.broker.context.config.roles.broker || self.broker.context.stage.load(Ordering::Acquire) != stage::LEAVING
+    pub fn can_stop(&self) -> bool {
+        !self.broker.context.config.roles.broker
+            || self.broker.context.lifecycle_stage.load(Ordering::Acquire) != lifecycle_stage::CONTROLLED_SHUTDOWN
     }
 
     /// Resigns quorum leadership, if this node is the leader and there is a successor.
     pub fn resign(&mut self) {
-        if has_successor(&self.broker) {
+        if can_transfer_leadership(&self.broker) {
             self.broker.context.quorum.resign();
         }
     }
@@ -226,80 +243,81 @@ impl SteppedNode {
     /// Returns the number of log directories. Each has its own committer.
     #[must_use]
     pub fn log_dirs(&self) -> usize {
-        self.rounds.len()
+        self.pending_commits.len()
     }
 
     /// Runs step 1 of a group commit: collects the members' pending writes. Returns true if a commit is in progress,
     /// including an unfinished earlier one.
     pub fn begin_commit(&mut self, dir: usize) -> bool {
-        if self.rounds[dir].is_none() {
-            self.rounds[dir] = self.broker.manager.log_dirs[dir].committer.begin();
+        if self.pending_commits[dir].is_none() {
+            self.pending_commits[dir] = self.broker.replica_manager.log_dirs[dir].committer.start_commit();
         }
-        self.rounds[dir].is_some()
+        self.pending_commits[dir].is_some()
     }
 
     /// Runs step 2 of a group commit: makes the collected writes durable.
     pub fn sync_commit(&mut self, dir: usize) {
-        if let Some(round) = &mut self.rounds[dir] {
+        if let Some(round) = &mut self.pending_commits[dir] {
             let broker = &self.broker;
-            let handle = &broker.manager.log_dirs[dir];
+            let handle = &broker.replica_manager.log_dirs[dir];
             round.sync(&|tickets: &[PendingLogSync]| {
-                sync_round(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
+                sync_group_commit(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
             });
         }
     }
 
     /// Runs step 3 of a group commit: notifies the members.
     pub fn finish_commit(&mut self, dir: usize) {
-        if let Some(round) = self.rounds[dir].take() {
-            let handle = &self.broker.manager.log_dirs[dir];
-            handle.committer.finish(round, &|error| handle.set_offline(error));
+        if let Some(round) = self.pending_commits[dir].take() {
+            let handle = &self.broker.replica_manager.log_dirs[dir];
+            handle.committer.finish_commit(round, &|error| handle.set_offline(error));
         }
     }
 
     /// Publishes committed metadata, which releases the responses waiting for it. Returns false if there was nothing to
     /// publish.
-    pub fn publish(&mut self) -> bool {
+    pub fn publish_metadata(&mut self) -> bool {
         self.broker.context.quorum.publish()
     }
 
     /// Runs one tick of the heartbeat thread, housekeeping, the removal of deleted files and the flushers.
-    pub fn housekeep(&mut self) {
+    pub fn run_housekeeping(&mut self) {
         self.heartbeat.tick(self.broker.context.clock.monotonic());
-        self.background.tick(self.broker.context.clock.monotonic(), self.broker.context.clock.wall());
-        remove_due(&self.broker, &|| true);
-        self.broker
-            .manager
-            .log_dirs
-            .iter()
-            .enumerate()
-            .for_each(|(at, handle)| handle.flusher.step(|wanted| flush::carry_out(&self.broker.manager, at, wanted)));
+        self.housekeeping.tick(self.broker.context.clock.monotonic(), self.broker.context.clock.wall());
+        remove_deleted_files(&self.broker, &|| true);
+        self.broker.replica_manager.log_dirs.iter().enumerate().for_each(|(at, handle)| {
+            handle.flusher.step(|requests| flush::run_flush(&self.broker.replica_manager, at, requests))
+        });
     }
 
     /// Compacts one log in a log directory. Returns false if none needs compaction.
-    pub fn clean(&mut self, dir: usize) -> bool {
-        cleaner::clean_one(&self.broker.manager, dir, cleaner::Thread { pause: &|_| true, in_spare_time: &|_| () })
+    pub fn compact_one_log(&mut self, dir: usize) -> bool {
+        cleaner::clean_dirtiest_log(
+            &self.broker.replica_manager,
+            dir,
+            cleaner::Thread { sleep: &|_| true, set_idle_priority: &|_| () },
+        )
     }
 
     /// Advances one replica move between log directories. Returns false if there is none.
     pub fn move_replicas(&mut self) -> bool {
-        self.broker.manager.partitions.go_on_moving(&self.broker.manager)
+        self.broker.replica_manager.partitions.run_move_step(&self.broker.replica_manager)
     }
 
     /// Runs one iteration of the coordinators and returns when the next is due.
-    pub fn coordinate(&mut self) -> Option<Monotonic> {
-        self.broker.coordinators.drive()
+    pub fn step_coordinators(&mut self) -> Option<Monotonic> {
+        self.broker.coordinators.run_once()
     }
 
     /// Renders the `/metrics` page.
     pub fn scrape(&self) -> impl Future<Output = String> + use<> {
         let broker = Arc::clone(&self.broker);
-        async move { super::scrape::text(&broker, &[]).await }
+        async move { super::scrape::render_all(&broker, &[]).await }
     }
 
     /// Starts the task that samples consumer lag. It stops when the returned sender is dropped.
     #[must_use]
-    pub fn sample_lag(&self) -> tokio::sync::oneshot::Sender<()> {
+    pub fn start_lag_sampler(&self) -> tokio::sync::oneshot::Sender<()> {
         let (stop, stopped) = tokio::sync::oneshot::channel();
         self.tasks
             .set
@@ -309,14 +327,14 @@ impl SteppedNode {
     }
 
     /// Performs one pending cold read. Returns false if there is none.
-    pub fn read_cold(&mut self) -> bool {
-        self.broker.manager.cold_reads.read_one()
+    pub fn run_cold_read(&mut self) -> bool {
+        self.broker.replica_manager.cold_reads.read_one()
     }
 
     /// Returns the remote segments that this node knows about.
     #[must_use]
-    pub fn tiered(&self) -> Vec<(remote_log::Place, remote_log::RemoteSegment)> {
-        self.broker.tiers.as_ref().map(|tiers| tiers.copies_known()).unwrap_or_default()
+    pub fn tiered(&self) -> Vec<(remote_log::TopicIdPartition, remote_log::RemoteSegment)> {
+        self.broker.remote_log_manager.as_ref().map(|remote_logs| remote_logs.all_segments()).unwrap_or_default()
     }
 
     /// Returns the reason the node has failed, if it has.
@@ -328,14 +346,14 @@ impl SteppedNode {
     /// Returns the reason the node has halted, if it has. Tokio catches task panics, so the caller would not see them
     /// otherwise.
     #[must_use]
-    pub fn halted(&self) -> Option<String> {
+    pub fn halt_reason(&self) -> Option<String> {
         self.broker.context.halt.reason()
     }
 
     /// Returns the node's partitions, sorted by topic ID and index.
     #[must_use]
     pub fn partitions(&self) -> Vec<PartitionView> {
-        self.broker.manager.partitions.views()
+        self.broker.replica_manager.partitions.snapshots()
     }
 
     /// Starts shutdown by stopping the coordinators, which releases members waiting for a rebalance.
@@ -351,17 +369,17 @@ impl SteppedNode {
     /// # Errors
     /// Returns the first disk error. The next start then runs recovery.
     pub fn stop(mut self) -> Result<(), StartError> {
-        if self.broker.context.quorum.is_alone() && self.broker.context.quorum.is_active() {
+        if self.broker.context.quorum.is_sole_voter() && self.broker.context.quorum.is_active() {
             fence(&self.broker)?;
         }
-        self.broker.manager.log_dirs.iter().for_each(|handle| handle.committer.close());
-        for dir in 0..self.rounds.len() {
+        self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.committer.close());
+        for dir in 0..self.pending_commits.len() {
             while self.begin_commit(dir) {
                 self.sync_commit(dir);
                 self.finish_commit(dir);
             }
         }
-        self.publish();
+        self.publish_metadata();
         close(&self.broker)
     }
 }
@@ -369,20 +387,20 @@ impl SteppedNode {
 impl Drop for SteppedNode {
     /// Leaves the node's state as a crash would.
     fn drop(&mut self) {
-        self.broker.manager.log_dirs.iter().for_each(LogDirHandle::abandon);
+        self.broker.replica_manager.log_dirs.iter().for_each(LogDirHandle::abandon);
     }
 }
 
 impl SteppedConnection {
     /// Passes one frame to the node, without its size prefix.
-    pub fn call(&mut self, frame: &[u8]) -> Reply {
+    pub fn send_frame(&mut self, frame: &[u8]) -> Reply {
         let _tasks = self.tasks.set.borrow().enter();
         self.service.call(&mut self.cx, frame)
     }
 
     /// Sets whether each later frame arrives together with the start of the next one.
-    pub fn set_followed(&mut self, is_followed: bool) {
-        self.cx.is_followed = is_followed;
+    pub fn set_pipelined(&mut self, is_followed: bool) {
+        self.cx.has_next_frame = is_followed;
     }
 
     /// Polls a response on this connection. Polling may spawn tasks on the node.
@@ -393,7 +411,7 @@ impl SteppedConnection {
 
     /// Returns the read that must complete before a file range can be sent, or `None` if the range is in memory.
     #[must_use]
-    pub fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
-        self.service.before_send(file, position, len)
+    pub fn prefetch_for_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
+        self.service.prefetch(file, position, len)
     }
 }

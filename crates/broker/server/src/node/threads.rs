@@ -1,7 +1,7 @@
 //! A node's threads: what each one runs and how it stops. `node.rs` starts and joins them in order.
 
-use super::background::{HousekeepingState, remove_due};
 use super::heartbeat::Heartbeat;
+use super::housekeeping::{HousekeepingState, remove_deleted_files};
 use super::lifecycle::Registration;
 use super::on_demand::OnDemandThread;
 use super::pending_listeners::PendingListeners;
@@ -12,8 +12,8 @@ use coordinator_runtime::coordinators::HostedStateMachine;
 use coordinator_runtime::lag;
 use group_coordinator::Groups;
 use network::{ConnectionLoop, Shutdown, ShutdownTrigger};
-use node_context::stage;
-use partition::flush::sync_round;
+use node_context::lifecycle_stage;
+use partition::flush::sync_group_commit;
 use partition::{cleaner, flush};
 use partition_log::PendingLogSync;
 use remote_log_runtime as tiers;
@@ -26,13 +26,13 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
 /// Number of threads that read cold ranges into memory. More would only add disk seeks.
-const COLD_READERS: usize = 2;
+const COLD_READ_THREADS: usize = 2;
 /// Interval between housekeeping ticks.
-const TICK: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// Tick interval while the node waits for the controller.
-pub(super) const SHORT_TICK: Duration = Duration::from_millis(10);
+pub(super) const SHORT_TICK_INTERVAL: Duration = Duration::from_millis(10);
 /// The name of the event loop for controller listeners.
-const CONTROLLER_LOOP: &str = "controller-loop";
+const CONTROLLER_LOOP_NAME: &str = "controller-loop";
 /// How often key and certificate files are checked for changes.
 const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -41,24 +41,24 @@ impl Node {
     ///
     /// Controller listeners get a loop of their own: the loops for clients write to the data disks, and heartbeats and
     /// votes must not wait for that.
-    pub(super) fn serve(&mut self, sockets: Vec<network::Listener>) -> Result<PendingListeners, StartError> {
+    pub(super) fn start_network(&mut self, sockets: Vec<network::Listener>) -> Result<PendingListeners, StartError> {
         let config = Arc::clone(&self.broker.context.config);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let client_loops = if config.threads == 0 { cores } else { config.threads };
         let (trigger, shutdown) = ShutdownTrigger::new();
-        self.trigger = Some(trigger);
+        self.shutdown_trigger = Some(trigger);
         let sockets = config.listeners.iter().zip(sockets);
         let (for_controllers, for_clients) = sockets.partition(|(listener, _)| listener.is_controller);
-        self.start_loops(CONTROLLER_LOOP, 1, for_controllers, &shutdown)?.accept()?;
-        let mut listeners = self.start_loops("loop", client_loops, for_clients, &shutdown)?;
-        if self.broker.context.has_begun() {
-            listeners.accept()?;
+        self.start_event_loops(CONTROLLER_LOOP_NAME, 1, for_controllers, &shutdown)?.start_accepting()?;
+        let mut listeners = self.start_event_loops("loop", client_loops, for_clients, &shutdown)?;
+        if self.broker.context.was_ever_unfenced() {
+            listeners.start_accepting()?;
         }
         Ok(listeners)
     }
 
     /// Starts `count` event loops that share the connections of `sockets`, or none if there is no socket.
-    fn start_loops(
+    fn start_event_loops(
         &mut self,
         name: &'static str,
         count: usize,
@@ -69,19 +69,19 @@ impl Node {
         let mut loops: Vec<Vec<ConnectionLoop>> = (0..count).map(|_| Vec::new()).collect();
         for (listener, socket) in sockets {
             pending.add(&listener.name, &socket)?;
-            let (acceptor, shares) = socket.spread(count);
+            let (acceptor, shares) = socket.split(count);
             acceptors.push((acceptor, pending.accepting()));
             loops.iter_mut().zip(shares).for_each(|(all, share)| all.push(share));
         }
         for (at, shares) in loops.into_iter().enumerate().filter(|(_, shares)| !shares.is_empty()) {
             let (acceptors, shutdown) = (std::mem::take(&mut acceptors), shutdown.clone());
             let body = move |broker: &Arc<Broker>| {
-                if name == CONTROLLER_LOOP {
-                    telemetry::defer_logs_of_this_thread();
+                if name == CONTROLLER_LOOP_NAME {
+                    telemetry::enable_nonblocking_logging();
                 }
-                run_loop(broker, shares, acceptors, &shutdown);
+                run_event_loop(broker, shares, acceptors, &shutdown);
             };
-            self.loops.push(self.spawn_vital(format!("{name}-{at}"), body).map_err(StartError::Threads)?);
+            self.event_loops.push(self.spawn_critical(format!("{name}-{at}"), body).map_err(StartError::Threads)?);
         }
         Ok(pending)
     }
@@ -96,7 +96,7 @@ impl Node {
         }
         let (first_pass, passed) = std::sync::mpsc::sync_channel::<()>(0);
         let mut first_pass = Some(first_pass);
-        let body = self.each_tick(move |_| {
+        let body = self.tick_loop(move |_| {
             authentication.refresh();
             drop(first_pass.take());
             CREDENTIALS_INTERVAL
@@ -108,31 +108,33 @@ impl Node {
 
     /// Starts a committer and a flusher for each log dir.
     pub(super) fn start_committers(&mut self) -> std::io::Result<()> {
-        for at in 0..self.broker.manager.log_dirs.len() {
-            self.committers.push(self.spawn_vital(format!("committer-{at}"), move |broker| {
-                let handle = &broker.manager.log_dirs[at];
+        for at in 0..self.broker.replica_manager.log_dirs.len() {
+            self.committers.push(self.spawn_critical(format!("committer-{at}"), move |broker| {
+                let handle = &broker.replica_manager.log_dirs[at];
                 let sync = |tickets: &[PendingLogSync]| {
-                    sync_round(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
+                    sync_group_commit(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
                 };
                 handle.committer.run(&sync, &|error| handle.set_offline(error));
             })?);
-            self.flushers.push(self.spawn_vital(format!("flusher-{at}"), move |broker| {
-                broker.manager.log_dirs[at].flusher.run(|wanted| flush::carry_out(&broker.manager, at, wanted));
+            self.flushers.push(self.spawn_critical(format!("flusher-{at}"), move |broker| {
+                broker.replica_manager.log_dirs[at]
+                    .flusher
+                    .run(|requests| flush::run_flush(&broker.replica_manager, at, requests));
             })?);
         }
         Ok(())
     }
 
     pub(super) fn start_publisher(&mut self) -> std::io::Result<()> {
-        self.publisher = Some(self.spawn_vital("metadata".into(), |broker| broker.context.quorum.run_publisher())?);
+        self.publisher = Some(self.spawn_critical("metadata".into(), |broker| broker.context.quorum.run_publisher())?);
         Ok(())
     }
 
     pub(super) fn start_quorum(&mut self, is_cluster: bool) -> Result<(), StartError> {
         if is_cluster {
-            self.broker.context.quorum.begin()?;
+            self.broker.context.quorum.start()?;
         }
-        let thread = self.spawn_vital("quorum".into(), |broker| broker.context.quorum.run_turns());
+        let thread = self.spawn_critical("quorum".into(), |broker| broker.context.quorum.run_event_loop());
         self.cluster.push(thread.map_err(StartError::Threads)?);
         Ok(())
     }
@@ -145,36 +147,36 @@ impl Node {
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
                 tokio::select! {
-                    () = Arc::clone(&broker.replicas).run(Arc::clone(&broker.manager), broker.tiers.clone(), FollowerSyncMode::MayBlock) => {}
+                    () = Arc::clone(&broker.replicas).run(Arc::clone(&broker.replica_manager), broker.remote_log_manager.clone(), FollowerSyncMode::InlineAllowed) => {}
                     _ = ended => {}
                 }
             });
         };
         self.cluster.push(std::thread::Builder::new().name("replicas".into()).spawn(body)?);
-        self.end_of_replicas = Some(end);
+        self.replication_shutdown = Some(end);
         Ok(())
     }
 
     /// Starts the two tiered storage threads. One uploads segments and the other serves consumer reads, so neither
     /// blocks the other.
-    pub(super) fn start_tiers(&mut self) -> Result<(), StartError> {
-        let Some(tiers) = self.broker.tiers.clone() else { return Ok(()) };
-        let (bootstrap, security) = self.for_own_clients()?;
+    pub(super) fn start_tiered_storage(&mut self) -> Result<(), StartError> {
+        let Some(remote_logs) = self.broker.remote_log_manager.clone() else { return Ok(()) };
+        let (bootstrap, security) = self.internal_client_config()?;
         let (broker, cluster) =
-            (Arc::clone(&self.broker), tiers::LocalClusterAccess { bootstrap, security, peers: None });
-        let copying = Arc::clone(&tiers);
-        self.start_tier_thread("tier-copies", async move || {
-            tiers::run(Arc::clone(&broker.manager), copying, cluster).await
+            (Arc::clone(&self.broker), tiers::LocalClusterAccess { bootstrap, security, transport: None });
+        let copying = Arc::clone(&remote_logs);
+        self.start_tiering_thread("tier-copies", async move || {
+            tiers::run(Arc::clone(&broker.replica_manager), copying, cluster).await
         })?;
-        self.start_tier_thread("tier-reads", async move || {
-            tiers.serve_reads();
+        self.start_tiering_thread("tier-reads", async move || {
+            remote_logs.serve_reads();
             std::future::pending().await
         })
     }
 
     /// Prepares the group lag sampler, which starts once groups may exist. When told to stop it exits by itself,
     /// because it must write its history first.
-    pub(super) fn prepare_lag(&mut self) {
+    pub(super) fn prepare_lag_sampler(&mut self) {
         let config = &self.broker.context.config;
         if !config.roles.broker || config.value("thalweg.group.lag.history") != Some("true") {
             return;
@@ -182,26 +184,32 @@ impl Node {
         let (end, ended) = oneshot::channel::<()>();
         let broker = Arc::clone(&self.broker);
         let body = move || {
-            priority::give_way();
+            priority::lower_priority();
             match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime.block_on(lag::run(Arc::clone(&broker.coordinators), ended)),
                 Err(error) => broker.context.halt.set(format!("failed to start the group lag sampler: {error}")),
             }
         };
         let has_groups =
-            |broker: &Broker| broker.context.quorum.borrowed_image().topics().by_name(Groups::TOPIC).is_some();
+            |broker: &Broker| broker.context.quorum.borrow_image().topics().by_name(Groups::TOPIC).is_some();
         self.lag = Some((end, Arc::new(OnDemandThread::new("lag".into(), has_groups, body))));
     }
 
     /// Runs `work` on a dedicated thread until the node stops.
-    fn start_tier_thread(&mut self, name: &str, work: impl AsyncFnOnce() + Send + 'static) -> Result<(), StartError> {
+    fn start_tiering_thread(
+        &mut self,
+        name: &str,
+        work: impl AsyncFnOnce() + Send + 'static,
+    ) -> Result<(), StartError> {
         // File I/O runs on additional threads, which also get a lower priority.
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().on_thread_start(priority::give_way).build();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .on_thread_start(priority::lower_priority)
+            .build();
         let runtime = runtime.map_err(StartError::Threads)?;
         let (end, ended) = oneshot::channel::<()>();
         let body = move || {
-            priority::give_way();
+            priority::lower_priority();
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
                 tokio::select! {
@@ -211,7 +219,7 @@ impl Node {
             });
         };
         let thread = std::thread::Builder::new().name(name.into()).spawn(body).map_err(StartError::Threads)?;
-        self.tiers.push((end, thread));
+        self.tiering_threads.push((end, thread));
         Ok(())
     }
 
@@ -219,15 +227,16 @@ impl Node {
     pub(super) fn start_housekeeping(&mut self) -> std::io::Result<()> {
         let mut background = HousekeepingState::new(Arc::clone(&self.broker));
         let broker = Arc::clone(&self.broker);
-        let prepared: Vec<_> = self.chores.iter().chain(self.lag.iter().map(|(_, lag)| lag)).cloned().collect();
-        let body = self.each_tick(move |_| {
-            let _vital = broker.context.halt.on_panic("housekeeping");
+        let prepared: Vec<_> =
+            self.on_demand_threads.iter().chain(self.lag.iter().map(|(_, lag)| lag)).cloned().collect();
+        let body = self.tick_loop(move |_| {
+            let _panic_guard = broker.context.halt.panic_guard("housekeeping");
             background.tick(broker.context.clock.monotonic(), broker.context.clock.wall());
-            prepared.iter().for_each(|thread| thread.look(&broker));
-            if broker.context.is_ready() { TICK } else { SHORT_TICK }
+            prepared.iter().for_each(|thread| thread.start_if_needed(&broker));
+            if broker.context.is_ready() { TICK_INTERVAL } else { SHORT_TICK_INTERVAL }
         });
         self.housekeeping.push(std::thread::Builder::new().name("housekeeping".into()).spawn(body)?);
-        self.start_mover()
+        self.start_log_dir_mover()
     }
 
     /// Starts the heartbeat thread.
@@ -238,11 +247,15 @@ impl Node {
     ) -> std::io::Result<()> {
         let broker = Arc::clone(&self.broker);
         let mut heartbeat = Heartbeat::new(Arc::clone(&broker), registration, listeners);
-        let body = self.each_tick(move |_| {
-            let _vital = broker.context.halt.on_panic("the heartbeat thread");
-            telemetry::defer_logs_of_this_thread();
+        let body = self.tick_loop(move |_| {
+            let _panic_guard = broker.context.halt.panic_guard("the heartbeat thread");
+            telemetry::enable_nonblocking_logging();
             heartbeat.tick(broker.context.clock.monotonic());
-            if broker.context.stage.load(Ordering::Acquire) == stage::SERVING { TICK } else { SHORT_TICK }
+            if broker.context.lifecycle_stage.load(Ordering::Acquire) == lifecycle_stage::SERVING {
+                TICK_INTERVAL
+            } else {
+                SHORT_TICK_INTERVAL
+            }
         });
         self.housekeeping.push(std::thread::Builder::new().name("heartbeat".into()).spawn(body)?);
         Ok(())
@@ -250,41 +263,43 @@ impl Node {
 
     /// Prepares on-demand threads for slow work: deleting many thousands of directories and compacting logs. This work
     /// must not delay housekeeping, which checks the ISRs.
-    pub(super) fn prepare_chores(&mut self) {
+    pub(super) fn prepare_on_demand_threads(&mut self) {
         let broker = Arc::clone(&self.broker);
-        let body = self.each_tick(move |goes_on| {
-            let _vital = broker.context.halt.on_panic("the file deletion thread");
-            remove_due(&broker, goes_on);
-            TICK
+        let body = self.tick_loop(move |should_continue| {
+            let _panic_guard = broker.context.halt.panic_guard("the file deletion thread");
+            remove_deleted_files(&broker, should_continue);
+            TICK_INTERVAL
         });
-        let has_deleted = |broker: &Broker| broker.manager.log_dirs.iter().any(|handle| !handle.deletions.is_empty());
-        self.chores.push(Arc::new(OnDemandThread::new("deletions".into(), has_deleted, body)));
-        (0..self.broker.manager.log_dirs.len()).for_each(|at| self.prepare_cleaner(at));
+        let has_deleted =
+            |broker: &Broker| broker.replica_manager.log_dirs.iter().any(|handle| !handle.deletions.is_empty());
+        self.on_demand_threads.push(Arc::new(OnDemandThread::new("deletions".into(), has_deleted, body)));
+        (0..self.broker.replica_manager.log_dirs.len()).for_each(|at| self.prepare_cleaner(at));
     }
 
     /// Starts the thread that moves replicas between log directories, if there are several.
-    fn start_mover(&mut self) -> std::io::Result<()> {
+    fn start_log_dir_mover(&mut self) -> std::io::Result<()> {
         if self.broker.context.config.log_dirs.len() < 2 {
             return Ok(());
         }
         let broker = Arc::clone(&self.broker);
-        let body = self.each_tick(move |_| match broker.manager.partitions.go_on_moving(&broker.manager) {
-            true => Duration::ZERO,
-            false => partition::REST,
-        });
+        let body =
+            self.tick_loop(move |_| match broker.replica_manager.partitions.run_move_step(&broker.replica_manager) {
+                true => Duration::ZERO,
+                false => partition::IDLE_SLEEP,
+            });
         self.housekeeping.push(std::thread::Builder::new().name("log-dir-moves".into()).spawn(body)?);
         Ok(())
     }
 
     /// Prepares the log cleaner for one log directory. Each directory has its own, so that no disk waits for another.
     fn prepare_cleaner(&mut self, at: usize) {
-        let (broker, stop) = (Arc::clone(&self.broker), Arc::clone(&self.stop));
+        let (broker, stop) = (Arc::clone(&self.broker), Arc::clone(&self.stop_signal));
         let backoff =
-            Duration::from_millis(u64::try_from(broker.context.config.number("log.cleaner.backoff.ms")).unwrap_or(0));
+            Duration::from_millis(u64::try_from(broker.context.config.get_i64("log.cleaner.backoff.ms")).unwrap_or(0));
         let mut is_new = true;
-        let body = self.each_tick(move |_| {
+        let body = self.tick_loop(move |_| {
             if std::mem::take(&mut is_new) {
-                priority::give_way();
+                priority::lower_priority();
             }
             let pause = |time: Duration| {
                 let mut is_stopping = stop.0.lock();
@@ -293,74 +308,75 @@ impl Node {
                 }
                 !*is_stopping
             };
-            let thread = cleaner::Thread { pause: &pause, in_spare_time: &priority::in_spare_time };
-            if cleaner::clean_one(&broker.manager, at, thread) { Duration::ZERO } else { backoff }
+            let thread = cleaner::Thread { sleep: &pause, set_idle_priority: &priority::set_idle_priority };
+            if cleaner::clean_dirtiest_log(&broker.replica_manager, at, thread) { Duration::ZERO } else { backoff }
         });
         // Check for work no more often than an idle cleaner would.
-        let mut next_look = self.broker.context.clock.monotonic();
+        let mut next_check = self.broker.context.clock.monotonic();
         let has_compacted = move |broker: &Broker| {
             let now = broker.context.clock.monotonic();
-            let is_due = now >= next_look;
+            let is_due = now >= next_check;
             if is_due {
-                next_look = now.plus(backoff);
+                next_check = now.plus(backoff);
             }
-            is_due && broker.manager.partitions.may_be_compacted()
+            is_due && broker.replica_manager.partitions.may_be_compacted()
         };
-        self.chores.push(Arc::new(OnDemandThread::new(format!("cleaner-{at}"), has_compacted, body)));
+        self.on_demand_threads.push(Arc::new(OnDemandThread::new(format!("cleaner-{at}"), has_compacted, body)));
     }
 
     /// Returns a thread body that calls `work` repeatedly until the node stops. `work` receives a function that reports
     /// whether the node is still running, and returns the delay until the next call.
-    fn each_tick<W>(&self, mut work: W) -> impl FnOnce() + Send + use<W>
+    fn tick_loop<W>(&self, mut work: W) -> impl FnOnce() + Send + use<W>
     where
         W: FnMut(&dyn Fn() -> bool) -> Duration + Send + 'static,
     {
-        let stop = Arc::clone(&self.stop);
+        let stop = Arc::clone(&self.stop_signal);
         move || {
-            let (is_stopping, told) = &*stop;
-            let goes_on = || !*is_stopping.lock();
-            while goes_on() {
-                let pause = work(&goes_on);
+            let (is_stopping, condvar) = &*stop;
+            let should_continue = || !*is_stopping.lock();
+            while should_continue() {
+                let pause = work(&should_continue);
                 let mut is_stopping = is_stopping.lock();
                 if !*is_stopping {
-                    let _timed_out = told.wait_for(&mut is_stopping, pause);
+                    let _timed_out = condvar.wait_for(&mut is_stopping, pause);
                 }
             }
         }
     }
 
     pub(super) fn start_cold_readers(&mut self) -> std::io::Result<()> {
-        for at in 0..COLD_READERS {
-            self.cold_readers
-                .push(self.spawn_vital(format!("cold-reads-{at}"), |broker| broker.manager.cold_reads.run())?);
+        for at in 0..COLD_READ_THREADS {
+            self.cold_readers.push(
+                self.spawn_critical(format!("cold-reads-{at}"), |broker| broker.replica_manager.cold_reads.run())?,
+            );
         }
         Ok(())
     }
 
     pub(super) fn start_coordinators(&mut self) -> std::io::Result<()> {
         let body = |broker: &Arc<Broker>| {
-            broker.coordinators.driver.run(broker.context.clock.as_ref(), || broker.coordinators.drive())
+            broker.coordinators.waker.run(broker.context.clock.as_ref(), || broker.coordinators.run_once())
         };
-        self.coordinators = Some(self.spawn_vital("coordinators".into(), body)?);
+        self.coordinators = Some(self.spawn_critical("coordinators".into(), body)?);
         Ok(())
     }
 
     /// Starts a thread whose panic halts the node.
-    fn spawn_vital(
+    fn spawn_critical(
         &self,
         name: String,
         body: impl FnOnce(&Arc<Broker>) + Send + 'static,
     ) -> std::io::Result<JoinHandle<()>> {
         let (broker, part) = (Arc::clone(&self.broker), format!("thread {name}"));
         std::thread::Builder::new().name(name).spawn(move || {
-            let _vital = broker.context.halt.on_panic(&part);
+            let _panic_guard = broker.context.halt.panic_guard(&part);
             body(&broker);
         })
     }
 }
 
 /// Runs one event loop. Each acceptor starts when its receiver turns true.
-fn run_loop(
+fn run_event_loop(
     broker: &Arc<Broker>,
     shares: Vec<ConnectionLoop>,
     acceptors: Vec<(network::Acceptor, watch::Receiver<bool>)>,

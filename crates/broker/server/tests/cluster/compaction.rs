@@ -1,6 +1,6 @@
 //! Log cleaner tests with a running node on a real disk.
 
-use super::nodes::{Cluster, until};
+use super::nodes::{Cluster, wait_until};
 use crate::client;
 use client::{
     Admin, Client, CommittedOffset, ConfigResource, Consumer, ConsumerOptions, Isolation, NewTopic, Producer,
@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 const SEGMENT_BYTES: u64 = 1 << 20;
 const VALUE: [u8; 1_000] = [b'.'; 1_000];
 
-async fn make(client: &Client, name: &str) {
+async fn create_topic(client: &Client, name: &str) {
     let configs = [
         ("cleanup.policy", "compact".to_owned()),
         ("min.cleanable.dirty.ratio", "0.01".to_owned()),
@@ -26,7 +26,7 @@ async fn make(client: &Client, name: &str) {
 
 /// Writes the given number of segments of records with ten keys and increasing sequence numbers. Returns the record
 /// count.
-async fn fill(client: &Client, topic: &str, segments: u64) -> u64 {
+async fn fill_segments(client: &Client, topic: &str, segments: u64) -> u64 {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     let count = segments * SEGMENT_BYTES / VALUE.len() as u64;
     for number in 0..count {
@@ -41,7 +41,7 @@ async fn fill(client: &Client, topic: &str, segments: u64) -> u64 {
 }
 
 /// Returns the latest sequence number of each key.
-async fn folded(client: &Client, topic: &str) -> BTreeMap<u8, u64> {
+async fn latest_per_key(client: &Client, topic: &str) -> BTreeMap<u8, u64> {
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
     consumer.assign(topic, 0, Start::Earliest).await.expect("the partition is there");
     let mut last = BTreeMap::new();
@@ -64,12 +64,12 @@ async fn i15_compaction_keeps_latest_value_per_key_and_bounds_size() {
     let cluster = Cluster::start_with("compacts", 1, 1, &[("log.cleaner.backoff.ms", "20")]);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
-    make(&client, "t").await;
-    let count = fill(&client, "t", 12).await;
+    create_topic(&client, "t").await;
+    let count = fill_segments(&client, "t", 12).await;
     // Allow for the active segment and one more that could not be cleaned yet.
-    until("the log is compacted", async || cluster.log_bytes(1, "t-0") <= 3 * SEGMENT_BYTES).await;
+    wait_until("the log is compacted", async || cluster.log_bytes(1, "t-0") <= 3 * SEGMENT_BYTES).await;
     let expected: BTreeMap<u8, u64> = (count - 10..count).map(|number| ((number % 10) as u8, number)).collect();
-    assert_eq!(folded(&client, "t").await, expected);
+    assert_eq!(latest_per_key(&client, "t").await, expected);
 }
 
 /// The cleaner used to wait for a sync, which happens only with `durability=fsync`.
@@ -82,9 +82,9 @@ async fn a_topic_with_page_cache_durability_is_compacted() {
     ];
     let cluster = Cluster::start_with("compacts-pagecache", 1, 1, &configs);
     let client = client(&cluster).await;
-    make(&client, "t").await;
-    fill(&client, "t", 6).await;
-    until("the log is compacted", async || cluster.log_bytes(1, "t-0") <= 3 * SEGMENT_BYTES).await;
+    create_topic(&client, "t").await;
+    fill_segments(&client, "t", 6).await;
+    wait_until("the log is compacted", async || cluster.log_bytes(1, "t-0") <= 3 * SEGMENT_BYTES).await;
 }
 
 /// `__consumer_offsets` is compacted too. Otherwise each coordinator load would take longer than the last.
@@ -107,7 +107,7 @@ async fn consumer_offsets_topic_is_compacted() {
         admin.commit_group_offsets("g", &offsets).await.expect("it is committed");
         commits += 1;
     }
-    until("they are compacted", async || cluster.log_bytes(1, "__consumer_offsets-0") <= 3 * SEGMENT_BYTES).await;
+    wait_until("they are compacted", async || cluster.log_bytes(1, "__consumer_offsets-0") <= 3 * SEGMENT_BYTES).await;
     let offsets = admin.group_offsets("g", Isolation::ReadUncommitted).await.expect("the coordinator answers");
     assert!(offsets.len() == 100 && offsets.values().all(|one| one.offset == commits.cast_signed() - 1));
 }
@@ -120,13 +120,13 @@ async fn deleting_topic_during_compaction_keeps_log_dir_online() {
     let cluster = Cluster::start_with("deleted", 1, 1, &slow);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
-    make(&client, "t").await;
-    fill(&client, "t", 5).await;
-    until("its cleaning has begun", async || cluster.has_file(1, "t-0", "deleted")).await;
+    create_topic(&client, "t").await;
+    fill_segments(&client, "t", 5).await;
+    wait_until("its cleaning has begun", async || cluster.has_file(1, "t-0", "deleted")).await;
     Admin::new(client.clone()).delete_topic("t").await.expect("it is deleted");
-    make(&client, "next").await;
-    fill(&client, "next", 3).await;
-    until("the cleaner goes on", async || cluster.has_file(1, "next-0", "deleted")).await;
+    create_topic(&client, "next").await;
+    fill_segments(&client, "next", 3).await;
+    wait_until("the cleaner goes on", async || cluster.has_file(1, "next-0", "deleted")).await;
 }
 
 /// An unreadable log is not compacted, and describing its log directory reports that.
@@ -139,8 +139,8 @@ async fn corrupt_log_is_marked_uncleanable_and_reported() {
     let configs = BTreeMap::from([("segment.bytes".to_owned(), SEGMENT_BYTES.to_string())]);
     let topic = NewTopic { name: "t".to_owned(), partitions: Some(1), configs, ..NewTopic::default() };
     admin.create_topic(&topic, false).await.expect("the topic is made");
-    fill(&client, "t", 3).await;
-    cluster.damage(1, "t-0/00000000000000000000.log", 5_000);
+    fill_segments(&client, "t", 3).await;
+    cluster.corrupt_byte(1, "t-0/00000000000000000000.log", 5_000);
     let compact = [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.01")];
     let compact = compact.map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
     admin.alter_configs(&ConfigResource::Topic("t".to_owned()), &compact.into()).await.expect("it is altered");
@@ -148,8 +148,8 @@ async fn corrupt_log_is_marked_uncleanable_and_reported() {
         let dirs = admin.describe_log_dirs(1).await.expect("the node answers");
         dirs.iter().flat_map(|dir| &dir.replicas).any(|replica| replica.topic == "t" && replica.is_uncleanable)
     };
-    until("the log is set aside", is_named).await;
-    make(&client, "next").await;
-    fill(&client, "next", 3).await;
-    until("the cleaner goes on", async || cluster.has_file(1, "next-0", "deleted")).await;
+    wait_until("the log is set aside", is_named).await;
+    create_topic(&client, "next").await;
+    fill_segments(&client, "next", 3).await;
+    wait_until("the cleaner goes on", async || cluster.has_file(1, "next-0", "deleted")).await;
 }

@@ -1,8 +1,8 @@
 //! Controllers that lag, change address or are removed, as reported by DescribeQuorum (KIP-836, KIP-853).
 
-use super::nodes::{Cluster, Quorum, until};
-use super::tapped::{FetchDropFilter, run_tapped};
-use super::voters::{ids, quorum, until_voters_are};
+use super::intercept::{FetchDropFilter, start_intercepted};
+use super::nodes::{Cluster, Quorum, wait_until};
+use super::voters::{ids, quorum, wait_for_voters};
 use client::{Admin, Client, NewTopic, QuorumDescription, QuorumReplica};
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
@@ -10,33 +10,33 @@ use record::control::{Voter, VoterEndpoint, Voters};
 use types::{ErrorCode, NodeId};
 
 /// Keeps node 1 the leader on a busy machine, because a new leader has no record of earlier fetches.
-const STEADY: [(&str, &str); 1] = [("controller.quorum.fetch.timeout.ms", "30000")];
+const LONG_FETCH_TIMEOUT: [(&str, &str); 1] = [("controller.quorum.fetch.timeout.ms", "30000")];
 const METADATA_LOG: &str = "__cluster_metadata-0/00000000000000000000.log";
 
 /// Starts a cluster in which nodes 1, 2 and 3 are voters and the others are observers.
-async fn three_voters(name: &str, nodes: i32) -> (Cluster, Admin) {
-    let cluster = Cluster::of(name, nodes, Quorum::Founded, &STEADY);
+async fn start_three_voters(name: &str, nodes: i32) -> (Cluster, Admin) {
+    let cluster = Cluster::with_quorum(name, nodes, Quorum::Dynamic, &LONG_FETCH_TIMEOUT);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
-    until_registered(&admin, nodes).await;
-    make_voter(&admin, 2).await;
-    make_voter(&admin, 3).await;
-    until_voters_are(&admin, &[1, 2, 3]).await;
+    wait_until_registered(&admin, nodes).await;
+    add_voter(&admin, 2).await;
+    add_voter(&admin, 3).await;
+    wait_for_voters(&admin, &[1, 2, 3]).await;
     (cluster, admin)
 }
 
-async fn until_registered(admin: &Admin, nodes: i32) {
+async fn wait_until_registered(admin: &Admin, nodes: i32) {
     let all: Vec<i32> = (1..=nodes).collect();
-    until("all controllers are registered", async || quorum(admin).await.controllers.keys().eq(&all)).await;
+    wait_until("all controllers are registered", async || quorum(admin).await.controllers.keys().eq(&all)).await;
 }
 
-async fn make_voter(admin: &Admin, node: i32) {
+async fn add_voter(admin: &Admin, node: i32) {
     let votes = async || {
         let now = quorum(admin).await;
         ids(&now.voters).contains(&node)
             || admin.add_controller(&replica(&now, node), &now.controllers[&node]).await.is_ok()
     };
-    until("the controller becomes a voter", votes).await;
+    wait_until("the controller becomes a voter", votes).await;
 }
 
 fn replica(quorum: &QuorumDescription, node: i32) -> QuorumReplica {
@@ -45,7 +45,7 @@ fn replica(quorum: &QuorumDescription, node: i32) -> QuorumReplica {
 }
 
 /// Waits until the nodes have reached the high watermark and were last caught up after `since_ms`.
-async fn until_caught_up(admin: &Admin, nodes: &[i32], since_ms: i64) {
+async fn wait_until_caught_up(admin: &Admin, nodes: &[i32], since_ms: i64) {
     let have_caught_up = async || {
         let now = quorum(admin).await;
         let mut replicas = nodes.iter().map(|node| replica(&now, *node));
@@ -54,19 +54,19 @@ async fn until_caught_up(admin: &Admin, nodes: &[i32], since_ms: i64) {
             one.log_end_offset >= now.high_watermark && one.last_caught_up_ms > since_ms
         })
     };
-    until(&format!("nodes {nodes:?} have caught up"), have_caught_up).await;
+    wait_until(&format!("nodes {nodes:?} have caught up"), have_caught_up).await;
 }
 
 #[tokio::test]
 async fn stopped_voter_and_observer_lag_until_restarted() {
-    let (mut cluster, admin) = three_voters("quorum-lag", 4).await;
-    until_caught_up(&admin, &[1, 2, 3, 4], 0).await;
+    let (mut cluster, admin) = start_three_voters("quorum-lag", 4).await;
+    wait_until_caught_up(&admin, &[1, 2, 3, 4], 0).await;
     cluster.stop(3).await;
     cluster.stop(4).await;
     let topic = NewTopic { name: "missed".to_owned(), replication_factor: Some(1), ..NewTopic::default() };
     admin.create_topic(&topic, false).await.expect("two voters are a majority");
     let since_ms = replica(&quorum(&admin).await, 1).last_fetch_ms;
-    until_caught_up(&admin, &[1, 2], since_ms).await;
+    wait_until_caught_up(&admin, &[1, 2], since_ms).await;
 
     let seen = quorum(&admin).await;
     assert_eq!((seen.leader_id, ids(&seen.voters), ids(&seen.observers)), (1, vec![1, 2, 3], vec![4]));
@@ -76,60 +76,62 @@ async fn stopped_voter_and_observer_lag_until_restarted() {
         assert!(stopped.last_fetch_ms < replica(&seen, 2).last_caught_up_ms, "{seen:?}");
     }
 
-    cluster.run(3);
-    cluster.run(4);
-    until_caught_up(&admin, &[3, 4], since_ms).await;
+    cluster.start_node(3);
+    cluster.start_node(4);
+    wait_until_caught_up(&admin, &[3, 4], since_ms).await;
 }
 
 #[tokio::test]
 async fn voter_can_change_port_and_be_unregistered_after_removal() {
-    let (mut cluster, admin) = three_voters("voter-moves", 3).await;
+    let (mut cluster, admin) = start_three_voters("voter-moves", 3).await;
     cluster.stop(3).await;
-    let port = cluster.move_controller(3);
-    cluster.run(3);
-    until("the new port is told", async || quorum(&admin).await.controllers[&3][0].port == port).await;
+    let port = cluster.change_controller_port(3);
+    cluster.start_node(3);
+    wait_until("the new port is told", async || quorum(&admin).await.controllers[&3][0].port == port).await;
     // The controller's registration also has the port, so only the log shows that UpdateRaftVoter was applied.
     let moved = quorum(&admin).await;
     let record = voters_record(&moved, &[1, 2, 3]);
-    until("the record of the voters has the new port", async || has_record(&cluster, 2, &record)).await;
+    wait_until("the record of the voters has the new port", async || has_record(&cluster, 2, &record)).await;
 
     cluster.stop(3).await;
     let is_removed = async || {
         !ids(&quorum(&admin).await.voters).contains(&3) || admin.remove_controller(&replica(&moved, 3)).await.is_ok()
     };
-    until("node 3 votes no more", is_removed).await;
-    until_voters_are(&admin, &[1, 2]).await;
+    wait_until("node 3 votes no more", is_removed).await;
+    wait_for_voters(&admin, &[1, 2]).await;
     assert!(quorum(&admin).await.controllers.contains_key(&3), "it is registered still");
     assert_eq!(unregister(admin.client(), 3).await, ErrorCode::None.code());
-    until("node 3 is listed no more", async || quorum(&admin).await.controllers.keys().eq(&[1, 2])).await;
+    wait_until("node 3 is listed no more", async || quorum(&admin).await.controllers.keys().eq(&[1, 2])).await;
     assert_eq!(unregister(admin.client(), 3).await, ErrorCode::ControllerIdNotRegistered.code());
 }
 
 /// One of the two remaining nodes does not know that node 3 is a voter, and a majority needs both of them.
 #[tokio::test]
 async fn election_succeeds_when_a_voter_lacks_the_last_voter_change() {
-    for lacks_it in [2, 3] {
-        let mut cluster = Cluster::of(&format!("lacks-voters-{lacks_it}"), 3, Quorum::Founded, &STEADY);
+    for lagging_node in [2, 3] {
+        let mut cluster =
+            Cluster::with_quorum(&format!("lacks-voters-{lagging_node}"), 3, Quorum::Dynamic, &LONG_FETCH_TIMEOUT);
         cluster.wait_ready().await;
-        cluster.stop(lacks_it).await;
-        let lane = run_tapped(&mut cluster, lacks_it);
+        cluster.stop(lagging_node).await;
+        let peers = start_intercepted(&mut cluster, lagging_node);
         cluster.wait_ready().await;
         let admin = Admin::new(crate::client(&cluster).await);
-        until_registered(&admin, 3).await;
-        make_voter(&admin, 2).await;
+        wait_until_registered(&admin, 3).await;
+        add_voter(&admin, 2).await;
         let record = voters_record(&quorum(&admin).await, &[1, 2, 3]);
-        lane.lose(FetchDropFilter::With(record.clone()));
-        make_voter(&admin, 3).await;
-        until_voters_are(&admin, &[1, 2, 3]).await;
+        peers.set_drop_filter(FetchDropFilter::Containing(record.clone()));
+        add_voter(&admin, 3).await;
+        wait_for_voters(&admin, &[1, 2, 3]).await;
         cluster.kill(1).await;
-        assert_eq!([2, 3].map(|node| has_record(&cluster, node, &record)), [lacks_it != 2, lacks_it != 3]);
-        lane.lose(FetchDropFilter::Nothing);
-        until("another one leads", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id > 1)).await;
+        assert_eq!([2, 3].map(|node| has_record(&cluster, node, &record)), [lagging_node != 2, lagging_node != 3]);
+        peers.set_drop_filter(FetchDropFilter::Nothing);
+        wait_until("another one leads", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id > 1))
+            .await;
     }
 }
 
 fn has_record(cluster: &Cluster, node: usize, record: &[u8]) -> bool {
-    cluster.bytes_of(node, METADATA_LOG).windows(record.len()).any(|bytes| bytes == record)
+    cluster.read_bytes(node, METADATA_LOG).windows(record.len()).any(|bytes| bytes == record)
 }
 
 /// Returns the value of the voters control record for these nodes, with the endpoints in `quorum`.
@@ -140,8 +142,8 @@ fn voters_record(quorum: &QuorumDescription, nodes: &[i32]) -> Vec<u8> {
             node: NodeId(node),
             directory_id: replica(quorum, node).directory_id,
             endpoints: vec![VoterEndpoint { name: at.listener, host: at.host, port: at.port }],
-            kraft_version_min: 0,
-            kraft_version_max: 1,
+            min_kraft_version: 0,
+            max_kraft_version: 1,
         }
     };
     Voters { voters: nodes.iter().copied().map(voter).collect() }.encode()
@@ -157,20 +159,21 @@ async fn unregister(client: &Client, controller_id: i32) -> i16 {
 /// As in Apache Kafka 4.4.0. Such topics used to get the controller's defaults, and with them a single replica.
 #[tokio::test]
 async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
-    let mut cluster = Cluster::of("broker-defaults", 3, Quorum::Apart, &[]);
+    let mut cluster = Cluster::with_quorum("broker-defaults", 3, Quorum::DedicatedController, &[]);
     cluster.wait_ready().await;
     cluster.stop(2).await;
-    cluster.configure(&[("num.partitions", "4"), ("default.replication.factor", "2")]);
-    cluster.run(2);
+    cluster.add_configs(&[("num.partitions", "4"), ("default.replication.factor", "2")]);
+    cluster.start_node(2);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
-    until("both are listed", async || admin.client().refresh_all().await.is_ok_and(|all| all.brokers.len() == 2)).await;
+    wait_until("both are listed", async || admin.client().refresh_all().await.is_ok_and(|all| all.brokers.len() == 2))
+        .await;
     for (node, name, expected) in [(2, "set", (4, 2)), (3, "unset", (1, 1))] {
         let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
         let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
-        let channel = admin.client().channel(client::Lane::COMMON, node).await.expect("a connection");
+        let channel = admin.client().channel(client::PoolId::SHARED, node).await.expect("a connection");
         channel.send(&request, 12).await.expect("an answer");
-        until("the topic is there", async || admin.describe_topic(name).await.is_ok()).await;
+        wait_until("the topic is there", async || admin.describe_topic(name).await.is_ok()).await;
         let partitions = admin.describe_topic(name).await.expect("it is there").partitions;
         assert_eq!((partitions.len(), partitions[0].replicas.len()), expected, "{name}");
     }
@@ -184,8 +187,9 @@ async fn killed_active_controller_is_replaced_without_fetch_timeout() {
     let admin = Admin::new(crate::client(&cluster).await);
     let killed = quorum(&admin).await.leader_id;
     cluster.kill(killed).await;
-    until("another one leads", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id != killed)).await;
-    crate::make(admin.client(), "made-by-another", 1).await;
+    wait_until("another one leads", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id != killed))
+        .await;
+    crate::create_topic(admin.client(), "made-by-another", 1).await;
 }
 
 #[tokio::test]
@@ -196,13 +200,13 @@ async fn node_fetches_snapshot_after_metadata_log_is_trimmed() {
         ("metadata.max.retention.bytes", "1"),
         ("log.flush.offset.checkpoint.interval.ms", "100"),
     ];
-    let (mut cluster, client, producer) = crate::begin(Cluster::start_with("snapshot", 3, 1, &configs), 1).await;
+    let (mut cluster, client, producer) = crate::setup(Cluster::start_with("snapshot", 3, 1, &configs), 1).await;
     crate::produce(&producer, "t", 0..3).await;
-    until("the controller has trimmed its log", async || !cluster.has(1, METADATA_LOG)).await;
+    wait_until("the controller has trimmed its log", async || !cluster.has(1, METADATA_LOG)).await;
     cluster.kill(3).await;
     cluster.replace_disk(3);
-    cluster.run(3);
+    cluster.start_node(3);
     cluster.wait_ready().await;
-    until("node 3 knows of the topic and has copied it", async || cluster.log_bytes(3, "t-0") > 0).await;
+    wait_until("node 3 knows of the topic and has copied it", async || cluster.log_bytes(3, "t-0") > 0).await;
     assert_eq!(crate::consume(&client, "t", 3).await, [0, 1, 2]);
 }

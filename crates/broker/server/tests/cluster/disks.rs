@@ -1,7 +1,7 @@
 //! Replicas that start on an empty disk, and how they catch up.
 
 use super::nodes::Cluster;
-use crate::{PATIENCE, begin, consume, produce};
+use crate::{TIMEOUT, consume, produce, setup};
 use client::{Admin, Producer, ProducerOptions, ProducerRecord};
 use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk};
 use std::io;
@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Kills a node, restarts it with an empty disk and waits until it is in sync again.
-async fn replace(cluster: &mut Cluster, node: i32) {
+async fn restart_with_empty_disk(cluster: &mut Cluster, node: i32) {
     cluster.kill(node).await;
     cluster.replace_disk(node);
-    cluster.run(node);
+    cluster.start_node(node);
     cluster.wait_ready().await;
     cluster.wait_in_sync("t", 3).await;
 }
@@ -21,12 +21,12 @@ async fn replace(cluster: &mut Cluster, node: i32) {
 /// Regression test: the node's replicas waited forever for the old disk.
 #[tokio::test]
 async fn node_with_new_disk_replicates_and_can_become_leader() {
-    let (mut cluster, client, producer) = begin(Cluster::start_with("new-disk", 3, 1, &[]), 1).await;
+    let (mut cluster, client, producer) = setup(Cluster::start_with("new-disk", 3, 1, &[]), 1).await;
     produce(&producer, "t", 0..10).await;
-    replace(&mut cluster, 3).await;
-    replace(&mut cluster, 2).await;
-    let refused = Admin::new(client.clone()).reassign(&[("t".to_owned(), 0, Some(vec![3, 2]))]).await;
-    assert!(refused.expect("the controller answers").is_empty(), "only the new disks are to have it");
+    restart_with_empty_disk(&mut cluster, 3).await;
+    restart_with_empty_disk(&mut cluster, 2).await;
+    let errors = Admin::new(client.clone()).reassign(&[("t".to_owned(), 0, Some(vec![3, 2]))]).await;
+    assert!(errors.expect("the controller answers").is_empty(), "only the new disks are to have it");
     cluster.wait_in_sync("t", 2).await;
     assert_eq!(consume(&client, "t", 10).await, (0..10).collect::<Vec<_>>());
 }
@@ -35,29 +35,29 @@ async fn node_with_new_disk_replicates_and_can_become_leader() {
 /// loss.
 #[tokio::test]
 async fn new_replica_persists_log_start_offset_before_joining_isr() {
-    let (mut cluster, client, _) = begin(Cluster::start_with("new-start", 3, 1, &[]), 1).await;
-    let in_one_batch = ProducerOptions { linger: PATIENCE, ..ProducerOptions::default() };
+    let (mut cluster, client, _) = setup(Cluster::start_with("new-start", 3, 1, &[]), 1).await;
+    let in_one_batch = ProducerOptions { linger: TIMEOUT, ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), in_one_batch).await.expect("a producer");
     for _ in 0..10 {
         drop(producer.send("t", &ProducerRecord::default()).await.expect("it is taken"));
     }
     producer.flush().await.expect("all are confirmed");
     assert_eq!(Admin::new(client).delete_records("t", 0, 7).await.expect("they are deleted"), 7);
-    replace(&mut cluster, 3).await;
-    assert_eq!(cluster.text_of(3, "log-start-offset-checkpoint"), "0\n1\nt 0 7\n");
+    restart_with_empty_disk(&mut cluster, 3).await;
+    assert_eq!(cluster.read_text(3, "log-start-offset-checkpoint"), "0\n1\nt 0 7\n");
 }
 
 /// A disk with slow write-back. Records the most bytes by which a segment was ahead of its last write-back.
 #[derive(Debug, Default)]
 struct SlowWriteBackDisk {
     disk: RealDisk,
-    ahead_max: Arc<AtomicU64>,
+    max_unsynced_bytes: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
 struct SlowFile {
     file: Arc<dyn DiskFile>,
-    ahead_max: Arc<AtomicU64>,
+    max_unsynced_bytes: Arc<AtomicU64>,
 }
 
 impl DiskWrapper for SlowWriteBackDisk {
@@ -66,7 +66,10 @@ impl DiskWrapper for SlowWriteBackDisk {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(SlowFile { file: self.disk.open(path, mode)?, ahead_max: Arc::clone(&self.ahead_max) }))
+        Ok(Arc::new(SlowFile {
+            file: self.disk.open(path, mode)?,
+            max_unsynced_bytes: Arc::clone(&self.max_unsynced_bytes),
+        }))
     }
 }
 
@@ -78,7 +81,7 @@ impl DiskFileWrapper for SlowFile {
     /// Slows down write-back with real work: one sync per page.
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
         (0..len / 4_096).try_for_each(|_| self.file.sync_data())?;
-        self.ahead_max.fetch_max(self.file.len()? - position, Ordering::Relaxed);
+        self.max_unsynced_bytes.fetch_max(self.file.len()? - position, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -87,7 +90,7 @@ impl DiskFileWrapper for SlowFile {
 /// others.
 #[tokio::test]
 async fn catching_up_follower_bounds_its_unsynced_bytes() {
-    let (mut cluster, _, producer) = begin(Cluster::start_with("ahead", 3, 1, &[]), 1).await;
+    let (mut cluster, _, producer) = setup(Cluster::start_with("ahead", 3, 1, &[]), 1).await;
     let value = vec![7; 500 << 10];
     for _ in 0..48 {
         let delivery = producer.send("t", &ProducerRecord { value: Some(&value), ..ProducerRecord::default() }).await;
@@ -96,9 +99,9 @@ async fn catching_up_follower_bounds_its_unsynced_bytes() {
     cluster.kill(3).await;
     cluster.replace_disk(3);
     let disk = Arc::new(SlowWriteBackDisk::default());
-    cluster.run_on(3, Arc::clone(&disk) as Arc<dyn Disk>);
+    cluster.start_node_on_disk(3, Arc::clone(&disk) as Arc<dyn Disk>);
     cluster.wait_ready().await;
     cluster.wait_in_sync("t", 3).await;
-    let ahead_max = disk.ahead_max.load(Ordering::Relaxed);
-    assert!((1..=13 << 20).contains(&ahead_max), "{ahead_max} bytes");
+    let max_unsynced = disk.max_unsynced_bytes.load(Ordering::Relaxed);
+    assert!((1..=13 << 20).contains(&max_unsynced), "{max_unsynced} bytes");
 }

@@ -1,12 +1,12 @@
 //! Leader election after all in-sync replicas are lost (KIP-966).
 
-use super::nodes::{Cluster, until};
+use super::nodes::{Cluster, wait_until};
 use crate::{consume, produce};
 use client::{Admin, ConfigResource, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
 
 /// Starts a cluster with node 1 as the controller. Topic `t` is on nodes 2 and 3 and has three records.
-async fn begin(name: &str, min_in_sync: &str) -> (Cluster, Admin, Producer) {
+async fn setup(name: &str, min_in_sync: &str) -> (Cluster, Admin, Producer) {
     let cluster = Cluster::start_with(name, 3, 1, &[("auto.leader.rebalance.enable", "false")]);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
@@ -19,37 +19,37 @@ async fn begin(name: &str, min_in_sync: &str) -> (Cluster, Admin, Producer) {
     (cluster, admin, producer)
 }
 
-async fn until_led_by(admin: &Admin, leader: i32) {
+async fn wait_for_leader(admin: &Admin, leader: i32) {
     let leads = async || admin.describe_topic("t").await.is_ok_and(|topic| topic.partitions[0].leader == leader);
-    until(&format!("the leader is {leader}"), leads).await;
+    wait_until(&format!("the leader is {leader}"), leads).await;
 }
 
 /// After a clean shutdown, the registration carries the previous broker epoch. After a kill it carries none, and the
 /// replica must wait.
 #[tokio::test]
 async fn cleanly_stopped_caught_up_replica_can_be_elected() {
-    let (mut cluster, admin, _) = begin("clean-epoch", "2").await;
+    let (mut cluster, admin, _) = setup("clean-epoch", "2").await;
     cluster.stop(3).await;
     cluster.kill(2).await;
-    until_led_by(&admin, -1).await;
-    cluster.run(3);
-    until_led_by(&admin, 3).await;
+    wait_for_leader(&admin, -1).await;
+    cluster.start_node(3);
+    wait_for_leader(&admin, 3).await;
 }
 
 /// Regression test: the election waited for the next leader rebalance, which may be disabled.
 #[tokio::test]
 async fn enabling_unclean_election_elects_leader_and_producer_resumes() {
-    let (mut cluster, admin, producer) = begin("unclean", "1").await;
+    let (mut cluster, admin, producer) = setup("unclean", "1").await;
     cluster.stop(3).await;
     produce(&producer, "t", 100..103).await;
     cluster.kill(2).await;
-    until_led_by(&admin, -1).await;
-    cluster.run(3);
+    wait_for_leader(&admin, -1).await;
+    cluster.start_node(3);
     cluster.wait_ready().await;
-    until_led_by(&admin, -1).await;
+    wait_for_leader(&admin, -1).await;
     let allowed = BTreeMap::from([("unclean.leader.election.enable".to_owned(), Some("true".to_owned()))]);
     admin.alter_configs(&ConfigResource::Topic("t".to_owned()), &allowed).await.expect("it is set");
-    until_led_by(&admin, 3).await;
+    wait_for_leader(&admin, 3).await;
     produce(&producer, "t", 3..6).await;
     assert_eq!(consume(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
 }

@@ -1,17 +1,19 @@
 //! Transactions, groups and share groups work at every feature level that a node accepts, and survive a restart.
 
-use super::nodes::{Cluster, Features, Quorum, SINGLE_NODE, features_of, values};
-use super::{shares, transactions};
-use crate::{PATIENCE, client, create, read};
-use client::{Admin, Client, GroupConsumer, GroupConsumerEvent, GroupOptions, Isolation, NewTopic, ProducerRecord};
+use super::nodes::{Cluster, Features, Quorum, SINGLE_NODE_CONFIGS, features_at, values};
+use super::{share_groups, transactions};
+use crate::{TIMEOUT, client, create, read};
+use client::{
+    Admin, Client, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, Isolation, NewTopic, ProducerRecord,
+};
 use metadata::{MetadataVersion, SHARE_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
 async fn start(features: Features) -> (Cluster, Client) {
-    let mut cluster = Cluster::format("features", 1, Quorum::Static(1), &SINGLE_NODE, features);
-    cluster.run(1);
+    let mut cluster = Cluster::format("features", 1, Quorum::Static(1), &SINGLE_NODE_CONFIGS, features);
+    cluster.start_node(1);
     let client = client(&cluster).await;
     let topic = NewTopic { name: "t".to_owned(), partitions: Some(3), ..NewTopic::default() };
     Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is created");
@@ -20,16 +22,20 @@ async fn start(features: Features) -> (Cluster, Client) {
 
 async fn restart(cluster: &mut Cluster) -> Client {
     cluster.kill(1).await;
-    cluster.run(1);
+    cluster.start_node(1);
     client(cluster).await
 }
 
 /// Joins a classic group, reads `count` records of `t` and commits the positions.
 async fn consume_in_group(client: &Client, count: usize) -> Vec<u32> {
-    let options = GroupOptions { group: "classic".to_owned(), topics: vec!["t".to_owned()], ..GroupOptions::default() };
+    let options = GroupConsumerOptions {
+        group: "classic".to_owned(),
+        topics: vec!["t".to_owned()],
+        ..GroupConsumerOptions::default()
+    };
     let (mut member, mut read, mut offsets) = (GroupConsumer::new(client.clone(), options), vec![], BTreeMap::new());
     while read.len() < count {
-        let polled = tokio::time::timeout(PATIENCE, member.poll()).await.expect("in time").expect("it can be read");
+        let polled = tokio::time::timeout(TIMEOUT, member.poll()).await.expect("in time").expect("it can be read");
         let GroupConsumerEvent::Records(polled) = polled else { continue };
         for records in polled {
             read.extend(values(&records));
@@ -56,7 +62,7 @@ async fn join_consumer_group(client: &Client) -> i16 {
     client.send(&channel, &request).await.expect("a response").decode().expect("it decodes").error_code
 }
 
-async fn exercise(features: Features) {
+async fn exercise_coordinators(features: Features) {
     println!("{features:?}");
     let level = |name: &str| features.get(name).copied().unwrap_or(0);
     let (mut cluster, mut client) = start(features.clone()).await;
@@ -67,13 +73,13 @@ async fn exercise(features: Features) {
         assert_eq!(consume_in_group(&client, 6).await, [round, round, round, round + 1, round + 1, round + 1]);
         let expected = if level(metadata::GROUP_VERSION) > 0 { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
         assert_eq!(join_consumer_group(&client).await, expected.code());
-        shares::from_the_start(&client, "workers").await;
-        let mut member = shares::member(&client, "workers");
+        share_groups::reset_to_earliest(&client, "workers").await;
+        let mut member = share_groups::member(&client, "workers");
         if level(SHARE_VERSION) > 0 {
-            let mut taken = shares::take(&mut member, 6, false).await;
-            taken.sort_unstable();
-            taken.dedup();
-            assert_eq!(taken, [(round, 1), (round + 1, 1)]);
+            let mut received = share_groups::consume_shared(&mut member, 6, false).await;
+            received.sort_unstable();
+            received.dedup();
+            assert_eq!(received, [(round, 1), (round + 1, 1)]);
             member.leave().await.expect("it leaves");
         } else {
             assert_eq!(member.poll().await.err().and_then(|error| error.code()), Some(ErrorCode::UnsupportedVersion));
@@ -88,17 +94,17 @@ async fn exercise(features: Features) {
 #[tokio::test]
 async fn coordinators_work_at_every_metadata_version() {
     for level in MetadataVersion::MINIMUM.level()..=MetadataVersion::LATEST.level() {
-        exercise(features_of(MetadataVersion::from_level(level).expect("a supported level"))).await;
+        exercise_coordinators(features_at(MetadataVersion::from_level(level).expect("a supported level"))).await;
     }
 }
 
 #[tokio::test]
 async fn coordinators_work_at_every_lower_level_of_each_feature() {
-    let latest = features_of(MetadataVersion::LATEST);
+    let latest = features_at(MetadataVersion::LATEST);
     let is_optional = |name: &str| name != metadata::METADATA_VERSION && name != metadata::KRAFT_VERSION;
     for feature in SUPPORTED_FEATURES.iter().filter(|feature| is_optional(feature.name)) {
         for level in feature.min..feature.max {
-            exercise(latest.clone().into_iter().chain([(feature.name, level)]).collect()).await;
+            exercise_coordinators(latest.clone().into_iter().chain([(feature.name, level)]).collect()).await;
         }
     }
 }
@@ -107,12 +113,12 @@ async fn coordinators_work_at_every_lower_level_of_each_feature() {
 #[tokio::test]
 async fn transaction_version_can_change_while_a_transaction_is_open() {
     for (from, to) in [(2, 0), (2, 1), (1, 0), (0, 2)] {
-        let features = features_of(MetadataVersion::LATEST).into_iter().chain([(TRANSACTION_VERSION, from)]);
+        let features = features_at(MetadataVersion::LATEST).into_iter().chain([(TRANSACTION_VERSION, from)]);
         let (mut cluster, client) = start(features.collect()).await;
         create(&client, "abandoned", &[]).await.expect("the topic is created");
         let producer = transactions::producer(&client).await;
         let open = async |topic: &str, value: &[u8]| {
-            producer.begin().expect("nothing is open");
+            producer.begin_transaction().expect("nothing is open");
             let record = ProducerRecord { partition: Some(0), value: Some(value), ..ProducerRecord::default() };
             producer.send(topic, &record).await.expect("it is buffered");
             producer.flush().await.expect("it is appended");

@@ -1,25 +1,26 @@
 //! Tests with a follower fetch wait of one hour. No `acks=all` request may depend on that wait expiring.
 
-use super::nodes::{Cluster, Quorum, until};
+use super::nodes::{Cluster, Quorum, wait_until};
 use crate::{consume, produce};
-use client::{Admin, Client, ClientOptions, Lane, NewTopic, Producer, ProducerOptions};
+use client::{Admin, Client, ClientOptions, NewTopic, PoolId, Producer, ProducerOptions};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
 
-const PATIENT: [(&str, &str); 2] = [("replica.fetch.wait.max.ms", "3600000"), ("replica.lag.time.max.ms", "36000000")];
+const LONG_FETCH_WAIT: [(&str, &str); 2] =
+    [("replica.fetch.wait.max.ms", "3600000"), ("replica.lag.time.max.ms", "36000000")];
 const LONG_SESSION: (&str, &str) = ("broker.session.timeout.ms", "3600000");
 
-async fn begin(name: &str) -> (Cluster, Client, Producer) {
-    let cluster = Cluster::start_with(name, 3, 3, &PATIENT);
+async fn setup(name: &str) -> (Cluster, Client, Producer) {
+    let cluster = Cluster::start_with(name, 3, 3, &LONG_FETCH_WAIT);
     cluster.wait_ready().await;
     let client = crate::client(&cluster).await;
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     (cluster, client, producer)
 }
 
-async fn make(client: &Client, name: &str, replicas: [i32; 3]) {
+async fn create_topic(client: &Client, name: &str, replicas: [i32; 3]) {
     let assignments = BTreeMap::from([(0, replicas.to_vec())]);
     let topic = NewTopic { name: name.to_owned(), assignments, ..NewTopic::default() };
     Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
@@ -27,9 +28,9 @@ async fn make(client: &Client, name: &str, replicas: [i32; 3]) {
 
 #[tokio::test]
 async fn new_and_idle_partitions_replicate_during_a_long_fetch_wait() {
-    let (_cluster, client, producer) = begin("nudged").await;
+    let (_cluster, client, producer) = setup("nudged").await;
     for topic in ["a", "b", "c"] {
-        make(&client, topic, [1, 2, 3]).await;
+        create_topic(&client, topic, [1, 2, 3]).await;
         produce(&producer, topic, 0..3).await;
     }
     // The responses for the later topics had no data for the first, so it is idle in the fetch session by now.
@@ -41,9 +42,9 @@ async fn new_and_idle_partitions_replicate_during_a_long_fetch_wait() {
 
 #[tokio::test]
 async fn follower_switches_to_new_leader_during_a_long_fetch_wait() {
-    let (mut cluster, client, producer) = begin("followed").await;
+    let (mut cluster, client, producer) = setup("followed").await;
     for (topic, replicas) in [("moves", [1, 2, 3]), ("stays", [2, 3, 1])] {
-        make(&client, topic, replicas).await;
+        create_topic(&client, topic, replicas).await;
         produce(&producer, topic, 0..3).await;
     }
     cluster.kill(1).await;
@@ -56,13 +57,13 @@ async fn follower_switches_to_new_leader_during_a_long_fetch_wait() {
 /// and both kinds of partitions stay available.
 #[tokio::test]
 async fn killed_broker_is_fenced_without_waiting_for_its_session() {
-    let configs = [PATIENT[0], PATIENT[1], LONG_SESSION];
+    let configs = [LONG_FETCH_WAIT[0], LONG_FETCH_WAIT[1], LONG_SESSION];
     let mut cluster = Cluster::start_with("sessions", 3, 1, &configs);
     cluster.wait_ready().await;
     let client = crate::client(&cluster).await;
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     for (topic, replicas) in [("led", [3, 1, 2]), ("followed", [1, 2, 3])] {
-        make(&client, topic, replicas).await;
+        create_topic(&client, topic, replicas).await;
         produce(&producer, topic, 0..3).await;
     }
     cluster.kill(3).await;
@@ -81,22 +82,22 @@ async fn broker_killed_right_after_startup_is_fenced_promptly() {
     let admin = Admin::new(crate::client(&cluster).await);
     for _ in 0..2 {
         cluster.kill(3).await;
-        until("the broker is fenced", async || is_fenced(&admin, 3).await).await;
-        cluster.run(3);
+        wait_until("the broker is fenced", async || is_fenced(&admin, 3).await).await;
+        cluster.start_node(3);
         cluster.wait_ready().await;
-        until("the broker serves", async || !is_fenced(&admin, 3).await).await;
+        wait_until("the broker serves", async || !is_fenced(&admin, 3).await).await;
     }
 }
 
 /// Regression test: a controller-only node has no inter-broker listener, and so watched no brokers.
 #[tokio::test]
 async fn dedicated_controller_fences_killed_broker_promptly() {
-    let mut cluster = Cluster::of("watched-apart", 3, Quorum::Apart, &[LONG_SESSION]);
+    let mut cluster = Cluster::with_quorum("watched-apart", 3, Quorum::DedicatedController, &[LONG_SESSION]);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
-    until("the broker serves", async || !is_fenced(&admin, 3).await).await;
+    wait_until("the broker serves", async || !is_fenced(&admin, 3).await).await;
     cluster.kill(3).await;
-    until("the broker is fenced", async || is_fenced(&admin, 3).await).await;
+    wait_until("the broker is fenced", async || is_fenced(&admin, 3).await).await;
     assert!(!is_fenced(&admin, 2).await);
 }
 
@@ -112,13 +113,13 @@ async fn librdkafka_sees_new_leader_while_dead_broker_is_still_listed() {
     let mut cluster = Cluster::start_with("still-listed", 4, 1, &[LONG_SESSION]);
     cluster.wait_ready().await;
     let client = crate::client(&cluster).await;
-    make(&client, "t", [3, 1, 2]).await;
+    create_topic(&client, "t", [3, 1, 2]).await;
     cluster.stop(4).await;
     cluster.kill(3).await;
     let admin = Admin::new(client);
-    until("both brokers are fenced", async || is_fenced(&admin, 3).await && is_fenced(&admin, 4).await).await;
+    wait_until("both brokers are fenced", async || is_fenced(&admin, 3).await && is_fenced(&admin, 4).await).await;
     let first = cluster.bootstrap().split(',').next().expect("four addresses").to_owned();
-    let told = async |software: &str, topics: Option<&[&str]>| {
+    let metadata_for = async |software: &str, topics: Option<&[&str]>| {
         let mut options = ClientOptions::default();
         software.clone_into(&mut options.channel.software_name);
         let client = Client::connect(&first, options).await.expect("the first node answers");
@@ -129,31 +130,31 @@ async fn librdkafka_sees_new_leader_while_dead_broker_is_still_listed() {
         let brokers: Vec<i32> = metadata.expect("metadata").brokers.keys().copied().collect();
         (brokers, client.leader("t", 0).await.expect("a leader"))
     };
-    until("the first node knows", async || told("thalweg", Some(&["t"])).await == (vec![1, 2], 1)).await;
+    wait_until("the first node knows", async || metadata_for("thalweg", Some(&["t"])).await == (vec![1, 2], 1)).await;
     for software in ["librdkafka", "confluent-kafka-python"] {
         // The cleanly stopped broker had moved its leaderships before it left the list.
-        assert_eq!(told(software, Some(&["t"])).await, (vec![1, 2, 3], 1), "{software}");
-        assert_eq!(told(software, None).await, (vec![1, 2], 1), "{software}");
+        assert_eq!(metadata_for(software, Some(&["t"])).await, (vec![1, 2, 3], 1), "{software}");
+        assert_eq!(metadata_for(software, None).await, (vec![1, 2], 1), "{software}");
     }
 }
 
 /// Versions before 10 have no current leader field. The follower used to close the connection instead of responding.
 #[tokio::test]
 async fn follower_rejects_produce_with_leader_hint_from_v10() {
-    let (_cluster, client, producer) = begin("refuses").await;
-    make(&client, "t", [1, 2, 3]).await;
+    let (_cluster, client, producer) = setup("refuses").await;
+    create_topic(&client, "t", [1, 2, 3]).await;
     produce(&producer, "t", 0..1).await;
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord::default());
     let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
     let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
     let request = ProduceRequest { acks: 1, timeout_ms: 60_000, topic_data: vec![topic], ..Default::default() };
-    let follower = client.channel(Lane::COMMON, 2).await.expect("a connection");
+    let follower = client.channel(PoolId::SHARED, 2).await.expect("a connection");
     for version in 3..=12 {
         let frame = follower.send(&request, version).await.expect("an answer");
         let response = frame.decode().expect("a Produce response");
-        let answer = &response.responses[0].partition_responses[0];
+        let partition = &response.responses[0].partition_responses[0];
         let leader = if version >= 10 { 1 } else { -1 };
-        assert_eq!((answer.error_code, answer.current_leader.leader_id), (6, leader), "version {version}");
+        assert_eq!((partition.error_code, partition.current_leader.leader_id), (6, leader), "version {version}");
     }
 }

@@ -1,7 +1,7 @@
 //! Heartbeats and fencing do not wait for disks or for an OAuth provider.
 
-use super::nodes::{Cluster, Quorum, features_of, until};
-use crate::{PATIENCE, begin, client, create, produce};
+use super::nodes::{Cluster, Quorum, features_at, wait_until};
+use crate::{TIMEOUT, client, create, produce, setup};
 use client::{Admin, Client, ProducerRecord};
 use metadata::MetadataVersion;
 use parking_lot::{Condvar, Mutex};
@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long the disks hang: more than three broker sessions.
-const HANG: Duration = Duration::from_secs(10);
+const HANG_DURATION: Duration = Duration::from_secs(10);
 
 /// Blocks its callers while it is closed.
 #[derive(Debug, Default)]
@@ -24,32 +24,32 @@ struct Gate {
 }
 
 /// Opens the gate when dropped, so that a failed test can still stop its nodes.
-struct Closed(Arc<Gate>);
+struct ClosedGateGuard(Arc<Gate>);
 
 impl Gate {
-    fn close(self: &Arc<Self>) -> Closed {
+    fn close(self: &Arc<Self>) -> ClosedGateGuard {
         *self.is_closed.lock() = true;
-        Closed(Arc::clone(self))
+        ClosedGateGuard(Arc::clone(self))
     }
 
-    fn pass(&self) {
+    fn wait_until_open(&self) {
         self.opened.wait_while(&mut self.is_closed.lock(), |is_closed| *is_closed);
     }
 }
 
-impl Drop for Closed {
+impl Drop for ClosedGateGuard {
     fn drop(&mut self) {
         *self.0.is_closed.lock() = false;
         self.0.opened.notify_all();
     }
 }
 
-/// A disk on which every call hangs while `all` is closed. The query for free space also hangs while `space` is.
+/// A disk on which every call hangs while `io_gate` is closed. The query for free space also hangs while `space` is.
 #[derive(Debug, Default)]
 struct GatedDisk {
     disk: RealDisk,
-    all: Arc<Gate>,
-    space: Arc<Gate>,
+    io_gate: Arc<Gate>,
+    free_space_gate: Arc<Gate>,
 }
 
 #[derive(Debug)]
@@ -57,30 +57,30 @@ struct GatedFile(Arc<dyn DiskFile>, Arc<Gate>);
 
 impl DiskWrapper for GatedDisk {
     fn target(&self) -> &dyn Disk {
-        self.all.pass();
+        self.io_gate.wait_until_open();
         &self.disk
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(GatedFile(self.target().open(path, mode)?, Arc::clone(&self.all))))
+        Ok(Arc::new(GatedFile(self.target().open(path, mode)?, Arc::clone(&self.io_gate))))
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        self.space.pass();
+        self.free_space_gate.wait_until_open();
         self.target().space(path)
     }
 }
 
 impl DiskFileWrapper for GatedFile {
     fn target(&self) -> &dyn DiskFile {
-        self.1.pass();
+        self.1.wait_until_open();
         self.0.as_ref()
     }
 }
 
 fn start(cluster: &mut Cluster, node: i32) -> Arc<GatedDisk> {
     let disk = Arc::new(GatedDisk::default());
-    cluster.run_on(node, Arc::clone(&disk) as Arc<dyn Disk>);
+    cluster.start_node_on_disk(node, Arc::clone(&disk) as Arc<dyn Disk>);
     disk
 }
 
@@ -91,29 +91,29 @@ async fn leader_epochs(client: &Client) -> Vec<i32> {
 }
 
 /// Hangs the disks that `hangs` selects (by node and active controller) under load. No broker may be fenced.
-async fn no_broker_is_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) -> bool) {
+async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) -> bool) {
     let disks: Vec<_> = (1..=3).map(|node| start(&mut cluster, node)).collect();
-    let (cluster, client, producer) = begin(cluster, 3).await;
+    let (cluster, client, producer) = setup(cluster, 3).await;
     produce(&producer, "t", 0..1).await;
     let before = leader_epochs(&client).await;
     let active = Admin::new(client.clone()).describe_quorum().await.expect("the quorum is described").leader_id;
     let other = crate::client(&cluster).await;
 
     let hanging = disks.iter().zip(1..).filter(|(_, node)| hangs(*node, active));
-    let closed: Vec<Closed> = hanging.map(|(disk, _)| disk.all.close()).collect();
+    let closed: Vec<ClosedGateGuard> = hanging.map(|(disk, _)| disk.io_gate.close()).collect();
     let since = Instant::now();
     for partition in 0..3 {
         let record = ProducerRecord { partition: Some(partition), value: Some(b"1"), ..ProducerRecord::default() };
         producer.send("t", &record).await.expect("it is buffered");
     }
     let hang = async {
-        until("the disks have hung long enough", async || since.elapsed() >= HANG).await;
+        wait_until("the disks have hung long enough", async || since.elapsed() >= HANG_DURATION).await;
         drop(closed);
     };
     // The outcome of a change during an election is unknown. It only has to keep the controller busy.
     let (_outcome, ()) = tokio::join!(create(&other, "meanwhile", &[]), hang);
 
-    tokio::time::timeout(PATIENCE, producer.flush()).await.expect("in time").expect("the records are acknowledged");
+    tokio::time::timeout(TIMEOUT, producer.flush()).await.expect("in time").expect("the records are acknowledged");
     // Any fencing is decided before this change, and published before it.
     create(&client, "after", &[]).await.expect("the controller works");
     client.refresh_topic("after", true).await.expect("the change is published");
@@ -121,22 +121,22 @@ async fn no_broker_is_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) -> b
 }
 
 fn three_nodes(name: &str, voters: usize, configs: &[(&'static str, &'static str)]) -> Cluster {
-    Cluster::format(name, 3, Quorum::Static(voters), configs, features_of(MetadataVersion::LATEST))
+    Cluster::format(name, 3, Quorum::Static(voters), configs, features_at(MetadataVersion::LATEST))
 }
 
 #[tokio::test]
 async fn no_broker_is_fenced_while_every_disk_hangs() {
     tokio::join!(
-        no_broker_is_fenced(three_nodes("hang-all-1", 1, &[]), |_, _| true),
-        no_broker_is_fenced(three_nodes("hang-all-3", 3, &[]), |_, _| true),
+        assert_no_broker_fenced(three_nodes("hang-all-1", 1, &[]), |_, _| true),
+        assert_no_broker_fenced(three_nodes("hang-all-3", 3, &[]), |_, _| true),
     );
 }
 
 #[tokio::test]
 async fn no_broker_is_fenced_while_the_disks_of_some_nodes_hang() {
     tokio::join!(
-        no_broker_is_fenced(three_nodes("hang-active", 3, &[]), |node, active| node == active),
-        no_broker_is_fenced(three_nodes("hang-others", 3, &[]), |node, active| node != active),
+        assert_no_broker_fenced(three_nodes("hang-active", 3, &[]), |node, active| node == active),
+        assert_no_broker_fenced(three_nodes("hang-others", 3, &[]), |node, active| node != active),
     );
 }
 
@@ -160,7 +160,7 @@ async fn no_broker_is_fenced_while_the_oauth_provider_and_the_disks_hang() {
     let provider = std::thread::Builder::new().spawn(fail_first).expect("a thread");
     let mut cluster = three_nodes("hang-oauth", 3, &configs);
     cluster.add_listener("OAUTH");
-    no_broker_is_fenced(cluster, |_, _| true).await;
+    assert_no_broker_fenced(cluster, |_, _| true).await;
     provider.join().expect("the provider did not panic");
 }
 
@@ -168,13 +168,13 @@ async fn no_broker_is_fenced_while_the_oauth_provider_and_the_disks_hang() {
 async fn a_controller_with_a_hanging_data_disk_still_fences_an_unresponsive_broker() {
     let mut cluster = three_nodes("hang-fencing", 1, &[]);
     let disk = start(&mut cluster, 1);
-    cluster.run(2);
+    cluster.start_node(2);
     cluster.wait_ready().await;
-    let _closed = disk.space.close();
-    cluster.configure(&[("broker.heartbeat.interval.ms", "3600000")]);
-    cluster.run(3);
+    let _closed = disk.free_space_gate.close();
+    cluster.add_configs(&[("broker.heartbeat.interval.ms", "3600000")]);
+    cluster.start_node(3);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
     let is_fenced = async || client.refresh_all().await.is_ok_and(|cluster| !cluster.brokers.contains_key(&3));
-    until("broker 3 is fenced", is_fenced).await;
+    wait_until("broker 3 is fenced", is_fenced).await;
 }

@@ -1,10 +1,10 @@
 //! Internal topics: their replication, and the admin changes that would break them.
 
-use super::nodes::{Cluster, Quorum, SINGLE_NODE, features_of, until};
+use super::nodes::{Cluster, Quorum, SINGLE_NODE_CONFIGS, features_at, wait_until};
 use super::transactions;
-use crate::{PATIENCE, begin, client, create, set_config};
+use crate::{TIMEOUT, client, create, set_config, setup};
 use client::{
-    Admin, CommittedOffset, ConfigResource, Fold, PartitionRecords, Producer, ProducerOptions, ProducerRecord,
+    Admin, CommittedOffset, ConfigResource, PartitionRecords, Producer, ProducerOptions, ProducerRecord, ReplayState,
     StateTopic, TransactionOptions,
 };
 use metadata::MetadataVersion;
@@ -13,10 +13,10 @@ use std::time::Duration;
 use types::ErrorCode;
 
 const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
-const COMPACTED: [&str; 4] = ["__consumer_offsets", "__transaction_state", "_schemas", "_thalweg_sql"];
-const RETAINED: [&str; 2] = [REMOTE_LOG_METADATA, "__share_group_state"];
+const COMPACTED_TOPICS: [&str; 4] = ["__consumer_offsets", "__transaction_state", "_schemas", "_thalweg_sql"];
+const RETAINED_TOPICS: [&str; 2] = [REMOTE_LOG_METADATA, "__share_group_state"];
 /// Counters of how often a coordinator has loaded a partition.
-const LOADS: [&str; 2] =
+const PARTITION_LOAD_METRICS: [&str; 2] =
     ["thalweg_group_coordinator_load_seconds_count", "thalweg_transaction_coordinator_load_seconds_count"];
 
 fn code<T>(result: Result<T, client::Error>) -> Option<ErrorCode> {
@@ -25,7 +25,7 @@ fn code<T>(result: Result<T, client::Error>) -> Option<ErrorCode> {
 
 #[tokio::test]
 async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
-    let cluster = Cluster::start_with("internal", 1, 1, &SINGLE_NODE);
+    let cluster = Cluster::start_with("internal", 1, 1, &SINGLE_NODE_CONFIGS);
     let client = client(&cluster).await;
     let admin = Admin::new(client.clone());
     let set = async |topic: &str, name: &str, value: Option<&str>| {
@@ -33,13 +33,13 @@ async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
     };
     let invalid = Some(ErrorCode::InvalidConfig);
     assert_eq!(code(create(&client, "__remote.log_metadata", &[]).await), Some(ErrorCode::InvalidTopicException));
-    for topic in COMPACTED {
+    for topic in COMPACTED_TOPICS {
         assert_eq!(code(create(&client, topic, &[("cleanup.policy", "delete")]).await), invalid, "{topic}");
         create(&client, topic, &[]).await.expect("required configs are added");
         assert_eq!(set(topic, "cleanup.policy", Some("compact,delete")).await, invalid, "{topic}");
         assert_eq!(set(topic, "cleanup.policy", None).await, invalid, "{topic}");
     }
-    for topic in RETAINED {
+    for topic in RETAINED_TOPICS {
         create(&client, topic, &[]).await.expect("required configs are added");
         for (name, value) in [("retention.ms", "1000"), ("retention.bytes", "1000"), ("cleanup.policy", "compact")] {
             assert_eq!(set(topic, name, Some(value)).await, invalid, "{topic} {name}");
@@ -47,7 +47,7 @@ async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
         assert_eq!(set(topic, "retention.ms", None).await, invalid, "{topic}");
         assert_eq!(code(admin.delete_records(topic, 0, -1).await), Some(ErrorCode::InvalidTopicException));
     }
-    for topic in COMPACTED.into_iter().chain(RETAINED) {
+    for topic in COMPACTED_TOPICS.into_iter().chain(RETAINED_TOPICS) {
         assert_eq!(code(admin.create_partitions(topic, 7, false).await), Some(ErrorCode::InvalidPartitions), "{topic}");
         for (name, value) in [
             ("durability", "pagecache"),
@@ -67,28 +67,28 @@ async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
 
 struct NoState;
 
-impl Fold for NoState {
-    fn begin_anew(&self) {}
+impl ReplayState for NoState {
+    fn reset(&self) {}
 
-    fn take(&self, _: &PartitionRecords) -> Result<BTreeSet<i64>, client::Error> {
+    fn apply(&self, _: &PartitionRecords) -> Result<BTreeSet<i64>, client::Error> {
         Ok(BTreeSet::new())
     }
 }
 
 #[tokio::test]
 async fn service_topic_gets_three_replicas_if_a_broker_starts_late() {
-    let mut cluster = Cluster::format("late", 3, Quorum::Static(3), &[], features_of(MetadataVersion::LATEST));
-    (1..=2).for_each(|node| cluster.run(node));
+    let mut cluster = Cluster::format("late", 3, Quorum::Static(3), &[], features_at(MetadataVersion::LATEST));
+    (1..=2).for_each(|node| cluster.start_node(node));
     cluster.wait_ready().await;
     let client = client(&cluster).await;
     let topic = StateTopic::new(client.clone(), "_schemas");
     let check = async {
-        assert!(!topic.wait_for(0, Duration::from_secs(2)).await, "two brokers are not enough");
-        cluster.run(3);
-        assert!(topic.wait_for(0, PATIENCE).await);
+        assert!(!topic.wait_until_applied(0, Duration::from_secs(2)).await, "two brokers are not enough");
+        cluster.start_node(3);
+        assert!(topic.wait_until_applied(0, TIMEOUT).await);
     };
     tokio::select! {
-        () = topic.follow(&NoState) => unreachable!("it follows forever"),
+        () = topic.replay_forever(&NoState) => unreachable!("it follows forever"),
         () = check => {}
     }
     let described = Admin::new(client).describe_topic("_schemas").await.expect("the topic exists");
@@ -110,13 +110,13 @@ async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
         ("min.insync.replicas", "2"),
         ("thalweg.metrics.listen", "127.0.0.1:0"),
     ];
-    let (mut cluster, client, _) = begin(Cluster::start_with("below-min-isr", 3, 1, &configs), 3).await;
+    let (mut cluster, client, _) = setup(Cluster::start_with("below-min-isr", 3, 1, &configs), 3).await;
     transactions::write(&transactions::producer(&client).await, 0, true).await;
     let timeout = Duration::from_secs(3);
     let transactional = Some(TransactionOptions { id: "abandoned".to_owned(), timeout });
     let options = ProducerOptions { transactional, ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), options).await.expect("a producer");
-    producer.begin().expect("nothing is open");
+    producer.begin_transaction().expect("nothing is open");
     producer
         .send("t", &ProducerRecord { partition: Some(0), ..ProducerRecord::default() })
         .await
@@ -131,7 +131,7 @@ async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
 
     let loads = async |cluster: &Cluster| {
         let metrics = cluster.metrics().await;
-        LOADS.map(|name| total(&metrics, name))
+        PARTITION_LOAD_METRICS.map(|name| total(&metrics, name))
     };
     let before = loads(&cluster).await;
     assert!(before.iter().all(|loads| *loads > 0.0));
@@ -139,14 +139,14 @@ async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
     let offsets = BTreeMap::from([(("t".to_owned(), 0), offset)]);
     tokio::select! {
         committed = admin.commit_group_offsets("movers", &offsets) => panic!("it keeps retrying: {committed:?}"),
-        () = until("the transaction has timed out", async || since.elapsed() > 2 * timeout) => {}
+        () = wait_until("the transaction has timed out", async || since.elapsed() > 2 * timeout) => {}
     }
     let after = loads(&cluster).await;
     // The ISR may have shrunk just after an append was decided.
     assert!(before.iter().zip(after).all(|(before, after)| after <= before + 1.0), "{before:?} {after:?}");
 
-    cluster.run(2);
+    cluster.start_node(2);
     let is_aborted =
         async || admin.describe_transaction("abandoned").await.is_ok_and(|found| found.state == "CompleteAbort");
-    until("the transaction is aborted", is_aborted).await;
+    wait_until("the transaction is aborted", is_aborted).await;
 }

@@ -1,11 +1,11 @@
 //! Consumer group lag: the correct values in situations where most monitors just subtract offsets, and lag history that
 //! survives coordinator changes.
 
-use super::nodes::{Cluster, until};
-use crate::{PATIENCE, client};
+use super::nodes::{Cluster, wait_until};
+use crate::{TIMEOUT, client};
 use client::{
-    Admin, Client, CommittedOffset, ConfigResource, Fate, GroupExtras, GroupMetadata, NewTopic, Producer,
-    ProducerOptions, ProducerRecord, ShareConsumer, ShareOptions, TransactionOptions,
+    AcknowledgeType, Admin, Client, CommittedOffset, ConfigResource, DescribeGroupOptions, GroupMetadata, NewTopic,
+    Producer, ProducerOptions, ProducerRecord, ShareConsumer, ShareConsumerOptions, TransactionOptions,
 };
 use network::{Channel, ChannelOptions};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 /// Configs for a single node, which holds the only replica of the internal topics.
-const ALONE: [(&str, &str); 9] = [
+const SINGLE_NODE_CONFIGS: [(&str, &str); 9] = [
     ("offsets.topic.replication.factor", "1"),
     ("offsets.topic.num.partitions", "2"),
     ("transaction.state.log.replication.factor", "1"),
@@ -28,34 +28,34 @@ const ALONE: [(&str, &str); 9] = [
     ("thalweg.metrics.series.max", "100000"),
 ];
 /// The timestamp of the records in these tests.
-const WRITTEN: i64 = 1_790_000_000_000;
+const RECORD_TIMESTAMP_MS: i64 = 1_790_000_000_000;
 
 /// A test cluster. Each scenario uses the same name for its topic and its group.
-struct World {
+struct Fixture {
     cluster: Cluster,
     client: Client,
     admin: Admin,
     producer: Producer,
 }
 
-impl World {
-    async fn begin(name: &str, nodes: i32, configs: &[(&'static str, &'static str)]) -> World {
+impl Fixture {
+    async fn start(name: &str, nodes: i32, configs: &[(&'static str, &'static str)]) -> Fixture {
         let cluster = Cluster::start_with(name, nodes, nodes, configs);
         cluster.wait_ready().await;
         let client = client(&cluster).await;
         let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
-        World { cluster, admin: Admin::new(client.clone()), client, producer }
+        Fixture { cluster, admin: Admin::new(client.clone()), client, producer }
     }
 
-    async fn make(&self, topic: &str, partitions: i32, configs: &[(&str, &str)]) {
+    async fn create_topic(&self, topic: &str, partitions: i32, configs: &[(&str, &str)]) {
         let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let topic = NewTopic { name: topic.to_owned(), partitions: Some(partitions), configs, ..NewTopic::default() };
         self.admin.create_topic(&topic, false).await.expect("the topic is made");
     }
 
     /// Creates a single-partition topic with the given number of records.
-    async fn filled(&self, topic: &str, records: i64) {
-        self.make(topic, 1, &[]).await;
+    async fn create_filled_topic(&self, topic: &str, records: i64) {
+        self.create_topic(topic, 1, &[]).await;
         write(&self.producer, topic, 0, records).await;
     }
 
@@ -67,27 +67,27 @@ impl World {
     async fn commit_as(&self, member: &GroupMetadata, topic: &str, offset: i64) {
         let committed = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
         let offsets = BTreeMap::from([((topic.to_owned(), 0), committed)]);
-        self.admin.commit_offsets_as(member, &offsets).await.expect("it is committed");
+        self.admin.commit_member_offsets(member, &offsets).await.expect("it is committed");
     }
 
     async fn transactional(&self, id: &str) -> Producer {
         let transactional = TransactionOptions { id: id.to_owned(), timeout: Duration::from_secs(600) };
         let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
         let producer = Producer::new(self.client.clone(), options).await.expect("a producer");
-        producer.begin().expect("nothing is open");
+        producer.begin_transaction().expect("nothing is open");
         producer
     }
 
     /// Returns the coordinator's lag report for a group.
     async fn report(&self, group: &str, options: &str) -> Value {
-        let extras = GroupExtras { journal: false, lag: Some(options.to_owned()) };
+        let extras = DescribeGroupOptions { rebalance_history: false, lag: Some(options.to_owned()) };
         let described = self.admin.describe_group_with(group, &extras).await.expect("the group is there");
         serde_json::from_str(&described.lag.expect("it is counted")).expect("JSON")
     }
 
     /// Returns a group's lag report from ListGroups, if it has one yet.
     async fn listed(&self, group: &str) -> Option<Value> {
-        let all = self.admin.list_groups_with(&[], &[], true).await.expect("a list");
+        let all = self.admin.list_groups_with_lag(&[], &[], true).await.expect("a list");
         let found = all.into_iter().find(|listed| listed.id == group)?;
         serde_json::from_str(&found.lag?).ok()
     }
@@ -103,7 +103,7 @@ async fn write(producer: &Producer, topic: &str, partition: i32, records: i64) {
             partition: Some(partition),
             key: Some(b"k"),
             value: Some(b"v"),
-            timestamp_ms: WRITTEN,
+            timestamp_ms: RECORD_TIMESTAMP_MS,
             ..ProducerRecord::default()
         };
         producer.send(topic, &record).await.expect("it is taken");
@@ -112,77 +112,77 @@ async fn write(producer: &Producer, topic: &str, partition: i32, records: i64) {
 }
 
 /// Returns the counts of records that are unread, lost, and in open transactions.
-fn numbers(report: &Value) -> [Option<u64>; 3] {
+fn lag_counts(report: &Value) -> [Option<u64>; 3] {
     ["records", "lost", "in_transactions"].map(|name| report[name].as_u64())
 }
 
 /// Sets up the scenarios that eight lag monitors were compared on. Returns the expected (group, unread, lost, in
 /// transactions) for each.
-async fn situations(world: &World) -> Vec<(&'static str, u64, u64, u64)> {
+async fn setup_scenarios(world: &Fixture) -> Vec<(&'static str, u64, u64, u64)> {
     let mut expected = Vec::new();
     let mut is = |group, left, lost, in_transactions| expected.push((group, left, lost, in_transactions));
 
-    world.filled("behind", 100).await;
+    world.create_filled_topic("behind", 100).await;
     world.commit("behind", 40).await;
     is("behind", 60, 0, 0);
 
-    world.filled("cut", 100).await;
+    world.create_filled_topic("cut", 100).await;
     world.commit("cut", 50).await;
     world.admin.delete_records("cut", 0, 80).await.expect("they are deleted");
     is("cut", 20, 30, 0);
 
-    world.filled("emptied", 100).await;
+    world.create_filled_topic("emptied", 100).await;
     world.commit("emptied", 50).await;
     world.admin.delete_records("emptied", 0, 100).await.expect("they are deleted");
     is("emptied", 0, 50, 0);
 
-    world.filled("open", 10).await;
+    world.create_filled_topic("open", 10).await;
     world.commit("open", 10).await;
     // The transaction stays open: the producer is dropped without ending it.
     write(&world.transactional("open").await, "open", 0, 30).await;
     is("open", 0, 0, 30);
 
-    world.make("committed", 1, &[]).await;
+    world.create_topic("committed", 1, &[]).await;
     let producer = world.transactional("committed").await;
     write(&producer, "committed", 0, 10).await;
     producer.commit().await.expect("it is committed");
     world.commit("committed", 10).await;
     is("committed", 0, 0, 0);
 
-    world.filled("aborted", 10).await;
+    world.create_filled_topic("aborted", 10).await;
     let producer = world.transactional("aborted").await;
     write(&producer, "aborted", 0, 30).await;
     producer.abort().await.expect("it is aborted");
     world.commit("aborted", 10).await;
     is("aborted", 0, 0, 0);
 
-    world.make("some", 3, &[]).await;
+    world.create_topic("some", 3, &[]).await;
     for partition in 0..3 {
         write(&world.producer, "some", partition, 100).await;
     }
     world.commit("some", 100).await;
     is("some", 200, 0, 0);
 
-    world.filled("grown", 100).await;
+    world.create_filled_topic("grown", 100).await;
     world.commit("grown", 100).await;
     world.admin.create_partitions("grown", 2, false).await.expect("it grows");
     write(&world.producer, "grown", 1, 50).await;
     is("grown", 50, 0, 0);
 
-    world.filled("ahead", 10).await;
+    world.create_filled_topic("ahead", 10).await;
     world.commit("ahead", 100).await;
     is("ahead", 0, 0, 0);
 
-    world.filled("reset", 102).await;
+    world.create_filled_topic("reset", 102).await;
     world.commit("reset", -2).await;
     is("reset", 102, 0, 0);
     expected
 }
 
 /// Sets up one group of each type that has its own protocol, including groups whose members have left.
-async fn with_members(world: &World) -> Vec<(&'static str, u64, u64, u64)> {
+async fn setup_member_groups(world: &Fixture) -> Vec<(&'static str, u64, u64, u64)> {
     let channel = world.channel().await;
-    world.filled("live", 100).await;
+    world.create_filled_topic("live", 100).await;
     let heartbeat = ConsumerGroupHeartbeatRequest {
         group_id: "live".into(),
         member_id: "reader".into(),
@@ -196,8 +196,8 @@ async fn with_members(world: &World) -> Vec<(&'static str, u64, u64, u64)> {
     assert_eq!((joined.error_code, joined.error_message), (0, None));
     world.commit_as(&member("live", joined.member_epoch), "live", 40).await;
 
-    with_streams(world, &channel).await;
-    with_share(world).await;
+    setup_streams_groups(world, &channel).await;
+    setup_share_group(world).await;
     ["live", "streams", "streams-stopped", "share"].map(|group| (group, 60, 0, 0)).into()
 }
 
@@ -206,9 +206,9 @@ fn member(group: &str, generation: i32) -> GroupMetadata {
 }
 
 /// Sets up one running streams application and one that has stopped.
-async fn with_streams(world: &World, channel: &Channel) {
+async fn setup_streams_groups(world: &Fixture, channel: &Channel) {
     for (group, stays) in [("streams", true), ("streams-stopped", false)] {
-        world.filled(group, 100).await;
+        world.create_filled_topic(group, 100).await;
         let reads =
             Subtopology { subtopology_id: "0".into(), source_topics: vec![group.into()], ..Subtopology::default() };
         let heartbeat = StreamsGroupHeartbeatRequest {
@@ -237,18 +237,21 @@ async fn with_streams(world: &World, channel: &Channel) {
 }
 
 /// Sets up a share group that has accepted 40 records.
-async fn with_share(world: &World) {
-    world.filled("share", 100).await;
+async fn setup_share_group(world: &Fixture) {
+    world.create_filled_topic("share", 100).await;
     let changes = BTreeMap::from([("share.auto.offset.reset".to_owned(), Some("earliest".to_owned()))]);
     let group = ConfigResource::Group("share".to_owned());
     world.admin.alter_configs(&group, &changes).await.expect("the config is there");
-    let options =
-        ShareOptions { group: "share".to_owned(), topics: vec!["share".to_owned()], ..ShareOptions::default() };
+    let options = ShareConsumerOptions {
+        group: "share".to_owned(),
+        topics: vec!["share".to_owned()],
+        ..ShareConsumerOptions::default()
+    };
     let mut reader = ShareConsumer::new(world.client.clone(), options);
     let mut left = 40;
     while left > 0 {
         reader.set_max_records(left);
-        for records in tokio::time::timeout(PATIENCE, reader.poll()).await.expect("in time").expect("it can be read") {
+        for records in tokio::time::timeout(TIMEOUT, reader.poll()).await.expect("in time").expect("it can be read") {
             let mut offsets = Vec::new();
             let take = &mut |record: &record::RecordView<'_>, _| {
                 offsets.push(record.offset.0);
@@ -256,7 +259,7 @@ async fn with_share(world: &World) {
             };
             records.for_each(take).expect("whole batches");
             left -= i32::try_from(offsets.len()).expect("a few");
-            offsets.into_iter().for_each(|offset| reader.acknowledge_one(&records, offset, Fate::Accepted));
+            offsets.into_iter().for_each(|offset| reader.acknowledge_one(&records, offset, AcknowledgeType::Accepted));
         }
         reader.commit().await.expect("it is written");
     }
@@ -270,29 +273,29 @@ fn metric(text: &str, parts: &[&str]) -> Option<f64> {
 }
 
 #[tokio::test]
-async fn groups_have_left_what_can_be_read() {
-    let world = World::begin("lag", 1, &ALONE).await;
+async fn lag_counts_only_readable_records() {
+    let world = Fixture::start("lag", 1, &SINGLE_NODE_CONFIGS).await;
     // Write records with one key, then one more in a new segment, because the active segment is never compacted.
     let compacts = [("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
-    world.make("compacted", 1, &compacts).await;
+    world.create_topic("compacted", 1, &compacts).await;
     write(&world.producer, "compacted", 0, 1_001).await;
     let last = ProducerRecord {
         key: Some(b"k"),
         value: Some(b"v"),
-        timestamp_ms: WRITTEN + 60_000,
+        timestamp_ms: RECORD_TIMESTAMP_MS + 60_000,
         ..ProducerRecord::default()
     };
     world.producer.send("compacted", &last).await.expect("it is taken").wait().await.expect("it is appended");
     world.commit("compacted", 0).await;
-    let mut expected = situations(&world).await;
-    expected.extend(with_members(&world).await);
-    until("the log is compacted", async || numbers(&world.report("compacted", "").await)[0] == Some(2)).await;
+    let mut expected = setup_scenarios(&world).await;
+    expected.extend(setup_member_groups(&world).await);
+    wait_until("the log is compacted", async || lag_counts(&world.report("compacted", "").await)[0] == Some(2)).await;
     expected.push(("compacted", 2, 0, 0));
 
     let text = world.cluster.metrics().await;
     for (group, left, lost, in_transactions) in &expected {
         let report = world.report(group, "").await;
-        assert_eq!(numbers(&report), [Some(*left), Some(*lost), Some(*in_transactions)], "{group}: {report}");
+        assert_eq!(lag_counts(&report), [Some(*left), Some(*lost), Some(*in_transactions)], "{group}: {report}");
         let seconds = report["seconds"].as_f64().expect("it is known");
         assert_eq!(seconds > 0.0, *left > 0, "{group}: {report}");
         for (name, label) in [
@@ -300,8 +303,8 @@ async fn groups_have_left_what_can_be_read() {
             ("kminion_kafka_consumer_group_topic_lag", "group_id"),
             ("thalweg_group_lag_records", "group"),
         ] {
-            let told = metric(&text, &[&format!("{name}{{{label}=\"{group}\",")]);
-            assert_eq!(told, Some(*left as f64), "{name} of {group}");
+            let reported = metric(&text, &[&format!("{name}{{{label}=\"{group}\",")]);
+            assert_eq!(reported, Some(*left as f64), "{name} of {group}");
         }
         let members = metric(&text, &[&format!("kafka_consumergroup_members{{consumergroup=\"{group}\"}}")]);
         assert_eq!(members, Some(if ["live", "streams"].contains(group) { 1.0 } else { 0.0 }), "{group}");
@@ -310,18 +313,18 @@ async fn groups_have_left_what_can_be_read() {
     assert_eq!((state("ahead").await, state("reset").await), ("past_end".into(), "reader_decides".into()));
     assert_eq!(world.report("some", "").await["partitions"][2]["state"], "nothing_committed");
     // ListGroups reports the last minute's sample.
-    until("all groups are sampled", async || {
+    wait_until("all groups are sampled", async || {
         world.listed("share").await.is_some() && world.listed("behind").await.is_some()
     })
     .await;
-    assert_eq!(numbers(&world.listed("behind").await.expect("a report"))[0], Some(60));
+    assert_eq!(lag_counts(&world.listed("behind").await.expect("a report"))[0], Some(60));
 
     world.admin.delete_topic("behind").await.expect("it is deleted");
-    until("its offsets go", async || !world.cluster.metrics().await.contains("consumergroup=\"behind\",")).await;
+    wait_until("its offsets go", async || !world.cluster.metrics().await.contains("consumergroup=\"behind\",")).await;
 }
 
 /// Returns the peak lag in a history, and its first and last minute.
-fn history(report: &Value) -> (u64, i64, i64) {
+fn history_summary(report: &Value) -> (u64, i64, i64) {
     let series = &report["history"][0];
     let records = series["records"].as_array().cloned().unwrap_or_default();
     let highest = records.iter().filter_map(Value::as_u64).max().unwrap_or(0);
@@ -334,22 +337,22 @@ async fn lag_history_survives_coordinator_changes() {
     // With one replica, lag cannot be measured while the coordinator that leads the topic is down, leaving a gap in the
     // history.
     let configs = [("offsets.topic.num.partitions", "1"), ("default.replication.factor", "3")];
-    let mut world = World::begin("lag-history", 3, &configs).await;
-    world.filled("t", 60).await;
+    let mut world = Fixture::start("lag-history", 3, &configs).await;
+    world.create_filled_topic("t", 60).await;
     world.commit("t", 10).await;
     let mut sampled = 0;
     // Advance past a ten-minute boundary, so that the samples are persisted.
     for minutes in [0, 4, 7] {
-        world.cluster.pass_minutes(minutes);
+        world.cluster.advance_minutes(minutes);
         let due = sampled + minutes * 60_000;
-        until("the group is sampled", async || {
+        wait_until("the group is sampled", async || {
             sampled = world.listed("t").await.and_then(|listed| listed["at_ms"].as_i64()).unwrap_or(sampled);
             sampled > due
         })
         .await;
     }
     let hour = r#"{"since_ms": 3600000}"#;
-    let mut before = history(&world.report("t", hour).await);
+    let mut before = history_summary(&world.report("t", hour).await);
     // Allow one more in case a minute boundary passes during the test.
     assert!(before.0 == 50 && (11..=12).contains(&(before.2 - before.1)), "{before:?}");
     world.commit("t", 60).await;
@@ -360,23 +363,23 @@ async fn lag_history_survives_coordinator_changes() {
         } else {
             world.cluster.kill(coordinator).await
         }
-        world.cluster.pass_minutes(1);
+        world.cluster.advance_minutes(1);
         let last = sampled;
-        until("the next coordinator samples it", async || {
+        wait_until("the next coordinator samples it", async || {
             sampled = world.listed("t").await.and_then(|listed| listed["at_ms"].as_i64()).unwrap_or(sampled);
             sampled > last
         })
         .await;
         // The first sample may have been taken before the clock advanced, or while the topic had no leader.
         let mut after = before;
-        until("its history goes on", async || {
-            after = history(&world.report("t", hour).await);
+        wait_until("its history goes on", async || {
+            after = history_summary(&world.report("t", hour).await);
             after.2 > before.2
         })
         .await;
         assert_eq!((after.0, after.1), (50, before.1), "after a {} end", if clean { "clean" } else { "sudden" });
         before = after;
-        world.cluster.run(coordinator);
+        world.cluster.start_node(coordinator);
         world.cluster.wait_ready().await;
         world.cluster.wait_in_sync("__thalweg_group_lag", 3).await;
         world.cluster.wait_in_sync("__consumer_offsets", 3).await;
@@ -384,7 +387,7 @@ async fn lag_history_survives_coordinator_changes() {
 }
 
 /// Returns the CPU time used by the sampler thread in milliseconds.
-fn sampler_ms() -> f64 {
+fn sampler_cpu_ms() -> f64 {
     let threads = std::fs::read_dir("/proc/self/task").expect("threads").flatten();
     let is_sampler =
         |path: &std::path::Path| std::fs::read_to_string(path.join("comm")).is_ok_and(|name| name == "lag\n");
@@ -398,11 +401,11 @@ fn sampler_ms() -> f64 {
 #[tokio::test]
 async fn every_group_is_sampled_each_minute() {
     let count: usize = std::env::var("THALWEG_LAG_GROUPS").map_or(20, |count| count.parse().expect("a number"));
-    let world = World::begin("lag-many", 1, &ALONE).await;
+    let world = Fixture::start("lag-many", 1, &SINGLE_NODE_CONFIGS).await;
     let mut offsets = BTreeMap::new();
     for topic in 0..10 {
         let topic = format!("t{topic}");
-        world.make(&topic, 10, &[]).await;
+        world.create_topic(&topic, 10, &[]).await;
         for partition in 0..10 {
             write(&world.producer, &topic, partition, 10).await;
             offsets.insert(
@@ -414,13 +417,13 @@ async fn every_group_is_sampled_each_minute() {
     for group in 0..count {
         offsets.values_mut().for_each(|committed| committed.offset = if group.is_multiple_of(2) { 10 } else { 3 });
         let group = GroupMetadata::without_members(format!("group-{group}"));
-        world.admin.commit_offsets_as(&group, &offsets).await.expect("it is committed");
+        world.admin.commit_member_offsets(&group, &offsets).await.expect("it is committed");
     }
     let mut before = (0.0, -1);
     for minute in 0..if count > 20 { 21 } else { 2 } {
         let mut sampled = Vec::new();
-        until("every group is sampled", async || {
-            let all = world.admin.list_groups_with(&[], &[], true).await.expect("a list");
+        wait_until("every group is sampled", async || {
+            let all = world.admin.list_groups_with_lag(&[], &[], true).await.expect("a list");
             let reports = all.iter().filter_map(|group| serde_json::from_str::<Value>(group.lag.as_ref()?).ok());
             sampled = reports.filter(|report| report["at_ms"].as_i64() > Some(before.1)).collect();
             sampled.len() == count
@@ -429,12 +432,12 @@ async fn every_group_is_sampled_each_minute() {
         let left = |records: u64| sampled.iter().filter(|report| report["records"].as_u64() == Some(records)).count();
         assert_eq!((left(0), left(700)), (count.div_ceil(2), count / 2));
         if minute == 1 {
-            before.0 = sampler_ms();
+            before.0 = sampler_cpu_ms();
         }
         before.1 = sampled.iter().filter_map(|report| report["at_ms"].as_i64()).max().expect("some");
-        world.cluster.pass_minutes(1);
+        world.cluster.advance_minutes(1);
     }
     if count > 20 {
-        println!("{count} groups take {:.0} ms of the processor in 20 minutes", sampler_ms() - before.0);
+        println!("{count} groups take {:.0} ms of the processor in 20 minutes", sampler_cpu_ms() - before.0);
     }
 }

@@ -1,10 +1,10 @@
 //! Leader and replica changes: elections, throttled reassignments, and how they appear to clients and in metrics.
 
-use super::login::{USERS, options, security};
-use super::nodes::{Cluster, until};
+use super::authentication::{USERS, options, security};
+use super::nodes::{Cluster, wait_until};
 use crate::{consume, produce};
 use client::{
-    Acks, Admin, Client, ClientOptions, ConfigResource, Lane, NewTopic, PartitionMetadata, Producer, ProducerOptions,
+    Acks, Admin, Client, ClientOptions, ConfigResource, NewTopic, PartitionMetadata, PoolId, Producer, ProducerOptions,
 };
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -27,7 +27,7 @@ const TWO_LISTENERS: [(&str, &str); 5] = [
 ];
 
 /// Starts three brokers, with node 1 as the only controller.
-async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Producer) {
+async fn setup(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Producer) {
     let cluster = Cluster::start_with(name, 3, 1, configs);
     cluster.wait_ready().await;
     let client = crate::client(&cluster).await;
@@ -35,7 +35,7 @@ async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster
     (cluster, Admin::new(client), producer)
 }
 
-async fn make(admin: &Admin, name: &str, replicas: &[i32], configs: &[(&str, &str)]) {
+async fn create_topic(admin: &Admin, name: &str, replicas: &[i32], configs: &[(&str, &str)]) {
     let assignments = BTreeMap::from([(0, replicas.to_vec())]);
     let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let topic = NewTopic { name: name.to_owned(), assignments, configs, ..NewTopic::default() };
@@ -43,23 +43,23 @@ async fn make(admin: &Admin, name: &str, replicas: &[i32], configs: &[(&str, &st
 }
 
 async fn reassign(admin: &Admin, topic: &str, replicas: &[i32]) {
-    let refused = admin.reassign(&[(topic.to_owned(), 0, Some(replicas.to_vec()))]).await.expect("an answer");
-    assert!(refused.is_empty(), "{refused:?}");
+    let errors = admin.reassign(&[(topic.to_owned(), 0, Some(replicas.to_vec()))]).await.expect("an answer");
+    assert!(errors.is_empty(), "{errors:?}");
 }
 
 /// Requests a leader election for partition 0, and returns the error if it fails.
 async fn elect(admin: &Admin, topic: &str, unclean: bool) -> Option<ErrorCode> {
-    let refused = admin.elect_leaders(Some(&[(topic.to_owned(), 0)]), unclean).await.expect("an answer");
-    refused.first().map(|refused| refused.error.code().expect("the controller's reason"))
+    let errors = admin.elect_leaders(Some(&[(topic.to_owned(), 0)]), unclean).await.expect("an answer");
+    errors.first().map(|errors| errors.error.code().expect("the controller's reason"))
 }
 
 /// Waits until partition 0 has this leader and this ISR, in any order.
-async fn until_led(admin: &Admin, topic: &str, leader: i32, isr: &[i32]) {
+async fn wait_for_leader_and_isr(admin: &Admin, topic: &str, leader: i32, isr: &[i32]) {
     let fits = |now: &PartitionMetadata| {
         now.leader == leader && now.isr.len() == isr.len() && isr.iter().all(|node| now.isr.contains(node))
     };
     let is_so = async || admin.describe_topic(topic).await.is_ok_and(|topic| fits(&topic.partitions[0]));
-    until(&format!("{leader} leads {topic} with {isr:?} in sync"), is_so).await;
+    wait_until(&format!("{leader} leads {topic} with {isr:?} in sync"), is_so).await;
 }
 
 /// Returns the sum of `thalweg_NAME` over the running nodes.
@@ -69,59 +69,67 @@ async fn metric(cluster: &Cluster, name: &str) -> i64 {
     values.map(|value| value.parse::<i64>().expect("a number")).reduce(|a, b| a + b).expect("it is exported")
 }
 
-async fn until_metrics(cluster: &Cluster, expected: &[(&str, i64)]) {
+async fn wait_for_metrics(cluster: &Cluster, expected: &[(&str, i64)]) {
     for (name, value) in expected {
-        until(&format!("{name} is {value}"), async || metric(cluster, name).await == *value).await;
+        wait_until(&format!("{name} is {value}"), async || metric(cluster, name).await == *value).await;
     }
 }
 
 #[tokio::test]
 async fn metrics_track_a_replica_that_stops_and_returns() {
     let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), LONG_SESSION];
-    let (mut cluster, admin, producer) = begin("replica-metrics", &configs).await;
-    let (lacking, lag) = ("under_replicated_partitions", "replica_lag_records");
+    let (mut cluster, admin, producer) = setup("replica-metrics", &configs).await;
+    let (under_replicated, lag) = ("under_replicated_partitions", "replica_lag_records");
     let (shrinks, expansions) = ("isr_shrinks_total", "isr_expansions_total");
-    make(&admin, "t", &[2, 3], &[]).await;
+    create_topic(&admin, "t", &[2, 3], &[]).await;
     produce(&producer, "t", 0..5).await;
-    until_metrics(&cluster, &[(lacking, 0), (lag, 0), (shrinks, 0), (expansions, 0), ("elections_total", 1)]).await;
+    wait_for_metrics(
+        &cluster,
+        &[(under_replicated, 0), (lag, 0), (shrinks, 0), (expansions, 0), ("elections_total", 1)],
+    )
+    .await;
     cluster.stop(3).await;
     produce(&producer, "t", 5..12).await;
-    until_metrics(&cluster, &[(lacking, 1), (lag, 7), (shrinks, 1), (expansions, 0)]).await;
-    cluster.run(3);
-    until_metrics(&cluster, &[(lacking, 0), (lag, 0), (shrinks, 1), (expansions, 1), ("elections_total", 1)]).await;
+    wait_for_metrics(&cluster, &[(under_replicated, 1), (lag, 7), (shrinks, 1), (expansions, 0)]).await;
+    cluster.start_node(3);
+    wait_for_metrics(
+        &cluster,
+        &[(under_replicated, 0), (lag, 0), (shrinks, 1), (expansions, 1), ("elections_total", 1)],
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn out_of_sync_replica_leads_only_after_unclean_election() {
     let rare_checkpoints = ("replica.high.watermark.checkpoint.interval.ms", "3600000");
     let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), rare_checkpoints, LONG_SESSION];
-    let (mut cluster, admin, producer) = begin("unclean", &configs).await;
-    make(&admin, "t", &[2, 3], &[]).await;
+    let (mut cluster, admin, producer) = setup("unclean", &configs).await;
+    create_topic(&admin, "t", &[2, 3], &[]).await;
     produce(&producer, "t", 0..5).await;
     cluster.stop(3).await;
     produce(&producer, "t", 5..10).await;
     assert_eq!(metric(&cluster, "offline_partitions").await, 0);
     cluster.stop(2).await;
-    cluster.run(3);
+    cluster.start_node(3);
     cluster.wait_ready().await;
-    until_metrics(&cluster, &[("fenced_brokers", 1), ("offline_partitions", 1), ("elections_total", 0)]).await;
+    wait_for_metrics(&cluster, &[("fenced_brokers", 1), ("offline_partitions", 1), ("elections_total", 0)]).await;
     assert_eq!(elect(&admin, "t", false).await, Some(ErrorCode::PreferredLeaderNotAvailable));
     assert_eq!(admin.describe_topic("t").await.expect("it is known").partitions[0].leader, -1);
 
     assert_eq!(elect(&admin, "t", true).await, None);
-    until_led(&admin, "t", 3, &[3]).await;
-    until_metrics(&cluster, &[("offline_partitions", 0), ("elections_total", 1)]).await;
+    wait_for_leader_and_isr(&admin, "t", 3, &[3]).await;
+    wait_for_metrics(&cluster, &[("offline_partitions", 0), ("elections_total", 1)]).await;
     // The records that only node 2 had are lost, and node 2 truncates them when it returns. That leaves a gap in the
     // first producer's sequence, so continue with a new producer.
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
     produce(&producer, "t", 10..13).await;
-    cluster.run(2);
-    until_led(&admin, "t", 3, &[2, 3]).await;
+    cluster.start_node(2);
+    wait_for_leader_and_isr(&admin, "t", 3, &[2, 3]).await;
     // With its old high watermark of 10, node 2 would expose uncommitted records after a crash.
-    let noted = cluster.text_of(2, "replication-offset-checkpoint");
-    assert!(noted.contains("\nt 0 5\n"), "{noted}");
+    let checkpoint = cluster.read_text(2, "replication-offset-checkpoint");
+    assert!(checkpoint.contains("\nt 0 5\n"), "{checkpoint}");
     cluster.stop(3).await;
-    until_led(&admin, "t", 2, &[2]).await;
+    wait_for_leader_and_isr(&admin, "t", 2, &[2]).await;
     assert_eq!(consume(admin.client(), "t", 8).await, [0, 1, 2, 3, 4, 10, 11, 12]);
 }
 
@@ -129,68 +137,68 @@ async fn out_of_sync_replica_leads_only_after_unclean_election() {
 /// offsets 5 to 7.
 #[tokio::test]
 async fn i3_follower_truncates_below_log_start_after_unclean_election() {
-    let (mut cluster, admin, producer) = begin("below-start", &[LONG_SESSION]).await;
-    make(&admin, "t", &[2, 3], &[("unclean.leader.election.enable", "true")]).await;
+    let (mut cluster, admin, producer) = setup("below-start", &[LONG_SESSION]).await;
+    create_topic(&admin, "t", &[2, 3], &[("unclean.leader.election.enable", "true")]).await;
     produce(&producer, "t", 0..5).await;
     cluster.stop(3).await;
     produce(&producer, "t", 5..10).await;
     assert_eq!(admin.delete_records("t", 0, 8).await.expect("they are deleted"), 8);
     cluster.stop(2).await;
-    cluster.run(3);
-    until_led(&admin, "t", 3, &[3]).await;
+    cluster.start_node(3);
+    wait_for_leader_and_isr(&admin, "t", 3, &[3]).await;
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
     produce(&producer, "t", 10..16).await;
     // After the crash, only the checkpoint records the log start offset.
-    cluster.run(2);
-    until_led(&admin, "t", 3, &[2, 3]).await;
+    cluster.start_node(2);
+    wait_for_leader_and_isr(&admin, "t", 3, &[2, 3]).await;
     cluster.kill(2).await;
-    until_led(&admin, "t", 3, &[3]).await;
-    cluster.run(2);
-    until_led(&admin, "t", 3, &[2, 3]).await;
+    wait_for_leader_and_isr(&admin, "t", 3, &[3]).await;
+    cluster.start_node(2);
+    wait_for_leader_and_isr(&admin, "t", 3, &[2, 3]).await;
     cluster.stop(3).await;
-    until_led(&admin, "t", 2, &[2]).await;
+    wait_for_leader_and_isr(&admin, "t", 2, &[2]).await;
     assert_eq!(consume(admin.client(), "t", 1).await, (10..16).collect::<Vec<_>>());
 }
 
 #[tokio::test]
 async fn auto_leader_rebalance_restores_preferred_leader() {
     let configs = [("leader.imbalance.check.interval.seconds", "1"), LONG_SESSION];
-    let (mut cluster, admin, producer) = begin("preferred", &configs).await;
-    make(&admin, "t", &[3, 1], &[]).await;
+    let (mut cluster, admin, producer) = setup("preferred", &configs).await;
+    create_topic(&admin, "t", &[3, 1], &[]).await;
     produce(&producer, "t", 0..3).await;
     cluster.stop(3).await;
-    until_led(&admin, "t", 1, &[1]).await;
+    wait_for_leader_and_isr(&admin, "t", 1, &[1]).await;
     produce(&producer, "t", 3..6).await;
-    cluster.run(3);
-    until_led(&admin, "t", 3, &[1, 3]).await;
+    cluster.start_node(3);
+    wait_for_leader_and_isr(&admin, "t", 3, &[1, 3]).await;
     assert_eq!(consume(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
 }
 
 /// Each fetch carries one batch and the throttle allows one per 11 s, so all 40 would exceed the test timeout.
 #[tokio::test]
 async fn leader_throttle_delays_reassignment_until_removed() {
-    let (cluster, admin, producer) = begin("throttled", &[("replica.fetch.max.bytes", "100"), LONG_SESSION]).await;
+    let (cluster, admin, producer) = setup("throttled", &[("replica.fetch.max.bytes", "100"), LONG_SESSION]).await;
     let set_rate = async |rate: Option<&str>| {
         let changes = BTreeMap::from([("leader.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
         admin.alter_configs(&ConfigResource::Broker(Some(1)), &changes).await.expect("the rate is changed");
     };
     set_rate(Some("1")).await;
-    make(&admin, "held", &[1], &[("leader.replication.throttled.replicas", "0:1")]).await;
-    make(&admin, "free", &[1], &[]).await;
+    create_topic(&admin, "held", &[1], &[("leader.replication.throttled.replicas", "0:1")]).await;
+    create_topic(&admin, "free", &[1], &[]).await;
     produce(&producer, "held", 0..40).await;
     produce(&producer, "free", 0..40).await;
     reassign(&admin, "held", &[2]).await;
-    until("the copy has begun", async || cluster.log_bytes(2, "held-0") > 0).await;
+    wait_until("the copy has begun", async || cluster.log_bytes(2, "held-0") > 0).await;
     // An unthrottled reassignment of the same size between the same nodes serves as a clock: it starts later and
     // finishes first.
     reassign(&admin, "free", &[2]).await;
-    until_led(&admin, "free", 2, &[2]).await;
+    wait_for_leader_and_isr(&admin, "free", 2, &[2]).await;
     let moving = admin.reassignments().await.expect("an answer");
     assert_eq!(moving.iter().map(|one| (&*one.topic, &*one.adding)).collect::<Vec<_>>(), [("held", &[2][..])]);
     assert!(cluster.log_bytes(2, "held-0") < cluster.log_bytes(1, "held-0") / 2);
 
     set_rate(None).await;
-    until_led(&admin, "held", 2, &[2]).await;
+    wait_for_leader_and_isr(&admin, "held", 2, &[2]).await;
     assert_eq!(admin.reassignments().await.expect("an answer"), []);
     assert_eq!(consume(admin.client(), "held", 40).await, (0..40).collect::<Vec<_>>());
 }
@@ -199,25 +207,25 @@ async fn leader_throttle_delays_reassignment_until_removed() {
 #[tokio::test]
 async fn follower_respects_its_throttle_until_removed() {
     let configs = [("replica.fetch.max.bytes", "100"), ("metadata.max.idle.interval.ms", "500"), LONG_SESSION];
-    let (cluster, admin, producer) = begin("throttled-follower", &configs).await;
+    let (cluster, admin, producer) = setup("throttled-follower", &configs).await;
     let set_rate = async |rate: Option<&str>| {
         let changes = BTreeMap::from([("follower.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
         admin.alter_configs(&ConfigResource::Broker(Some(2)), &changes).await.expect("the rate is changed");
     };
     set_rate(Some("1")).await;
-    make(&admin, "held", &[1], &[("follower.replication.throttled.replicas", "0:2")]).await;
+    create_topic(&admin, "held", &[1], &[("follower.replication.throttled.replicas", "0:2")]).await;
     produce(&producer, "held", 0..40).await;
     reassign(&admin, "held", &[2]).await;
-    until("the copy has begun", async || cluster.log_bytes(2, "held-0") > 0).await;
+    wait_until("the copy has begun", async || cluster.log_bytes(2, "held-0") > 0).await;
     // An idle controller writes a record twice a second, which serves as a clock.
     let records = async || admin.describe_quorum().await.expect("an answer").high_watermark;
     let before = records().await;
-    until("ten more are written", async || records().await >= before + 10).await;
+    wait_until("ten more are written", async || records().await >= before + 10).await;
     let batches = cluster.log_bytes(2, "held-0") * 40 / cluster.log_bytes(1, "held-0");
     assert!(batches <= 2, "{batches} batches were copied");
 
     set_rate(None).await;
-    until_led(&admin, "held", 2, &[2]).await;
+    wait_for_leader_and_isr(&admin, "held", 2, &[2]).await;
 }
 
 #[tokio::test]
@@ -226,9 +234,10 @@ async fn replication_and_leader_hints_use_the_correct_listener() {
     cluster.wait_ready().await;
     let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
     let outside = Client::connect(&cluster.bootstrap(), alice).await.expect("she is known");
-    let inside = Client::connect(&cluster.among_brokers(), ClientOptions::default()).await.expect("a node answers");
+    let inside =
+        Client::connect(&cluster.inter_broker_addresses(), ClientOptions::default()).await.expect("a node answers");
     let admin = Admin::new(outside.clone());
-    make(&admin, "t", &[1, 2, 3], &[("min.insync.replicas", "3")]).await;
+    create_topic(&admin, "t", &[1, 2, 3], &[("min.insync.replicas", "3")]).await;
     let confirmed_by_all = ProducerOptions { acks: Acks::All, ..ProducerOptions::default() };
     let producer = Producer::new(outside.clone(), confirmed_by_all).await.expect("a producer");
     produce(&producer, "t", 0..5).await;
@@ -237,70 +246,78 @@ async fn replication_and_leader_hints_use_the_correct_listener() {
     // A follower serves consumers (KIP-392), and redirects one only if the consumer's leader epoch is stale.
     reassign(&admin, "t", &[2, 1, 3]).await;
     assert_eq!(elect(&admin, "t", false).await, None);
-    until_led(&admin, "t", 2, &[1, 2, 3]).await;
+    wait_for_leader_and_isr(&admin, "t", 2, &[1, 2, 3]).await;
     let topic = admin.describe_topic("t").await.expect("it is known");
     let leader = (2, topic.partitions[0].leader_epoch);
-    for (client, addresses) in [(&outside, cluster.bootstrap()), (&inside, cluster.among_brokers())] {
+    for (client, addresses) in [(&outside, cluster.bootstrap()), (&inside, cluster.inter_broker_addresses())] {
         let addresses: Vec<&str> = addresses.split(',').collect();
-        until("all brokers are listed", async || client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3))
-            .await;
+        wait_until("all brokers are listed", async || {
+            client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3)
+        })
+        .await;
         assert_eq!(client.metadata().brokers.values().map(|broker| broker.address()).collect::<Vec<_>>(), addresses);
-        until("node 3 knows the new leader", async || produce_at_3(client, topic.id).await.leader == leader).await;
-        let told = |code: ErrorCode| Told { code: code.code(), leader, endpoints: vec![(2, addresses[1].to_owned())] };
-        assert_eq!(produce_at_3(client, topic.id).await, told(ErrorCode::NotLeaderOrFollower));
-        until("node 3 follows it", async || fetch_at_3(client, topic.id, 16).await.code != 0).await;
+        wait_until("node 3 knows the new leader", async || produce_to_node_3(client, topic.id).await.leader == leader)
+            .await;
+        let hint =
+            |code: ErrorCode| LeaderHint { code: code.code(), leader, endpoints: vec![(2, addresses[1].to_owned())] };
+        assert_eq!(produce_to_node_3(client, topic.id).await, hint(ErrorCode::NotLeaderOrFollower));
+        wait_until("node 3 follows it", async || fetch_from_node_3(client, topic.id, 16).await.code != 0).await;
         for version in 16..=18 {
-            assert_eq!(fetch_at_3(client, topic.id, version).await, told(ErrorCode::FencedLeaderEpoch), "v{version}");
+            assert_eq!(
+                fetch_from_node_3(client, topic.id, version).await,
+                hint(ErrorCode::FencedLeaderEpoch),
+                "v{version}"
+            );
         }
-        let older = Told { leader: (-1, -1), endpoints: Vec::new(), ..told(ErrorCode::FencedLeaderEpoch) };
-        assert_eq!(fetch_at_3(client, topic.id, 15).await, older);
+        let older = LeaderHint { leader: (-1, -1), endpoints: Vec::new(), ..hint(ErrorCode::FencedLeaderEpoch) };
+        assert_eq!(fetch_from_node_3(client, topic.id, 15).await, older);
     }
 }
 
 /// The leader hint in a response (KIP-951).
 #[derive(Debug, PartialEq, Eq)]
-struct Told {
+struct LeaderHint {
     code: i16,
     /// The leader's ID and epoch.
     leader: (i32, i32),
     endpoints: Vec<(i32, String)>,
 }
 
-async fn produce_at_3(client: &Client, topic_id: Uuid) -> Told {
+async fn produce_to_node_3(client: &Client, topic_id: Uuid) -> LeaderHint {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord::default());
     let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
     let topic = TopicProduceData { topic_id, partition_data: vec![data], ..Default::default() };
     let request = ProduceRequest { acks: 1, timeout_ms: 60_000, topic_data: vec![topic], ..Default::default() };
-    let channel = client.channel(Lane::COMMON, 3).await.expect("a connection");
+    let channel = client.channel(PoolId::SHARED, 3).await.expect("a connection");
     let frame = channel.send(&request, 13).await.expect("an answer");
     let response = frame.decode().expect("a Produce response");
-    let answer = &response.responses[0].partition_responses[0];
+    let partition = &response.responses[0].partition_responses[0];
     let endpoints = response.node_endpoints.iter().map(|at| (at.node_id, format!("{}:{}", at.host, at.port)));
-    let leader = (answer.current_leader.leader_id, answer.current_leader.leader_epoch);
-    Told { code: answer.error_code, leader, endpoints: endpoints.collect() }
+    let leader = (partition.current_leader.leader_id, partition.current_leader.leader_epoch);
+    LeaderHint { code: partition.error_code, leader, endpoints: endpoints.collect() }
 }
 
 /// Fetches as a consumer that knows only the partition's first leader epoch.
-async fn fetch_at_3(client: &Client, topic_id: Uuid, version: i16) -> Told {
+async fn fetch_from_node_3(client: &Client, topic_id: Uuid, version: i16) -> LeaderHint {
     let partition = FetchPartition { current_leader_epoch: 0, partition_max_bytes: 1_000, ..Default::default() };
     let topic = FetchTopic { topic_id, partitions: vec![partition], ..Default::default() };
     let request = FetchRequest { topics: vec![topic], ..Default::default() };
-    let channel = client.channel(Lane::COMMON, 3).await.expect("a connection");
+    let channel = client.channel(PoolId::SHARED, 3).await.expect("a connection");
     let frame = channel.send(&request, version).await.expect("an answer");
     let response = frame.decode().expect("a Fetch response");
-    let answer = &response.responses[0].partitions[0];
+    let partition_response = &response.responses[0].partitions[0];
     let endpoints = response.node_endpoints.iter().map(|at| (at.node_id, format!("{}:{}", at.host, at.port)));
-    let leader = (answer.current_leader.leader_id, answer.current_leader.leader_epoch);
-    Told { code: answer.error_code, leader, endpoints: endpoints.collect() }
+    let leader = (partition_response.current_leader.leader_id, partition_response.current_leader.leader_epoch);
+    LeaderHint { code: partition_response.error_code, leader, endpoints: endpoints.collect() }
 }
 
 /// No controller remains afterward, so otherwise the partitions would be unavailable until the node returns.
 #[tokio::test]
 async fn sole_controller_moves_its_leaderships_before_stopping() {
-    let (mut cluster, admin, producer) = begin("only-voter-stops", &[LONG_SESSION]).await;
-    make(&admin, "led", &[1, 2, 3], &[]).await;
-    make(&admin, "followed", &[3, 1, 2], &[]).await;
+    let (mut cluster, admin, producer) = setup("only-voter-stops", &[LONG_SESSION]).await;
+    create_topic(&admin, "led", &[1, 2, 3], &[]).await;
+    create_topic(&admin, "followed", &[3, 1, 2], &[]).await;
     produce(&producer, "led", 0..3).await;
     produce(&producer, "followed", 0..3).await;
     cluster.stop(1).await;
@@ -309,7 +326,7 @@ async fn sole_controller_moves_its_leaderships_before_stopping() {
         assert_eq!((partition.leader, partition.isr.len()), (leader, 2), "{topic}");
         produce(&producer, topic, 3..6).await;
     }
-    cluster.run(1);
-    until_led(&admin, "led", 2, &[1, 2, 3]).await;
+    cluster.start_node(1);
+    wait_for_leader_and_isr(&admin, "led", 2, &[1, 2, 3]).await;
     assert_eq!(consume(admin.client(), "led", 6).await, [0, 1, 2, 3, 4, 5]);
 }

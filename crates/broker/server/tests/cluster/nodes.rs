@@ -11,13 +11,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
-use test_util::{ReservedPort, Scratch};
+use test_util::{ReservedPort, TempDir};
 use thalweg_server::{Environment, Node};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::{Clock, Monotonic, NodeId, Timestamp, Uuid};
 
 /// Configs that let a single node create its internal topics.
-pub(crate) const SINGLE_NODE: [(&str, &str); 8] = [
+pub(crate) const SINGLE_NODE_CONFIGS: [(&str, &str); 8] = [
     ("offsets.topic.replication.factor", "1"),
     ("offsets.topic.num.partitions", "1"),
     ("transaction.state.log.replication.factor", "1"),
@@ -30,17 +30,17 @@ pub(crate) const SINGLE_NODE: [(&str, &str); 8] = [
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// Timeout for waits. Generous because the machine may be very busy.
-const PATIENCE: Duration = Duration::from_secs(120);
-const LOOK: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct Member {
     node: Option<Node>,
-    folder: Scratch,
-    for_clients: ReservedPort,
-    for_controllers: ReservedPort,
+    dir: TempDir,
+    client_port: ReservedPort,
+    controller_port: ReservedPort,
     /// The port of the inter-broker listener or of the second listener, if there is one.
-    for_brokers: ReservedPort,
-    starts: u64,
+    inter_broker_port: ReservedPort,
+    start_count: u64,
 }
 
 /// The initial layout of the metadata quorum.
@@ -49,9 +49,9 @@ pub(crate) enum Quorum {
     /// A static quorum with this many voters.
     Static(usize),
     /// Node 1 is the only voter, and the others are controllers that may join.
-    Founded,
+    Dynamic,
     /// Node 1 is controller-only, and the others are broker-only.
-    Apart,
+    DedicatedController,
     /// A single node without a controller listener.
     Standalone,
 }
@@ -76,7 +76,7 @@ pub(crate) struct Cluster {
     /// Extra configs for every node.
     configs: Vec<(&'static str, &'static str)>,
     /// Offset added to every node's wall clock, in milliseconds.
-    ahead: Arc<AtomicI64>,
+    clock_offset_ms: Arc<AtomicI64>,
     /// The feature levels that the nodes are formatted with.
     features: Features,
     /// The name of a second listener for clients, if the nodes have one.
@@ -87,8 +87,8 @@ pub(crate) struct Cluster {
 pub(crate) type Features = BTreeMap<&'static str, i16>;
 
 /// Returns the feature levels of a new cluster at `version`.
-pub(crate) fn features_of(version: MetadataVersion) -> Features {
-    version.first_features().chain([(metadata::METADATA_VERSION, version.level())]).collect()
+pub(crate) fn features_at(version: MetadataVersion) -> Features {
+    version.initial_features().chain([(metadata::METADATA_VERSION, version.level())]).collect()
 }
 
 impl Cluster {
@@ -104,12 +104,17 @@ impl Cluster {
         controllers: i32,
         configs: &[(&'static str, &'static str)],
     ) -> Cluster {
-        Self::of(name, nodes, Quorum::Static(usize::try_from(controllers).expect("a few")), configs)
+        Self::with_quorum(name, nodes, Quorum::Static(usize::try_from(controllers).expect("a few")), configs)
     }
 
-    pub(crate) fn of(name: &str, nodes: i32, quorum: Quorum, configs: &[(&'static str, &'static str)]) -> Cluster {
-        let mut cluster = Self::format(name, nodes, quorum, configs, features_of(MetadataVersion::LATEST));
-        (1..=nodes).for_each(|id| cluster.run(id));
+    pub(crate) fn with_quorum(
+        name: &str,
+        nodes: i32,
+        quorum: Quorum,
+        configs: &[(&'static str, &'static str)],
+    ) -> Cluster {
+        let mut cluster = Self::format(name, nodes, quorum, configs, features_at(MetadataVersion::LATEST));
+        (1..=nodes).for_each(|id| cluster.start_node(id));
         cluster
     }
 
@@ -122,19 +127,26 @@ impl Cluster {
         features: Features,
     ) -> Cluster {
         let member = |id: i32| {
-            let folder = Scratch::within(Path::new(env!("CARGO_TARGET_TMPDIR")), &format!("{name}-{id}"));
-            let (for_clients, for_controllers) = (ReservedPort::new(), ReservedPort::new());
-            let for_brokers = ReservedPort::new();
-            let member = Member { node: None, folder, for_clients, for_controllers, for_brokers, starts: 0 };
+            let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), &format!("{name}-{id}"));
+            let (client_port, controller_port) = (ReservedPort::new(), ReservedPort::new());
+            let inter_broker_port = ReservedPort::new();
+            let member = Member { node: None, dir, client_port, controller_port, inter_broker_port, start_count: 0 };
             member.format(id, directory(id), quorum, &features);
             member
         };
         let members = (1..=nodes).map(member).collect();
-        Cluster { members, quorum, configs: configs.to_vec(), ahead: Arc::default(), features, second_listener: None }
+        Cluster {
+            members,
+            quorum,
+            configs: configs.to_vec(),
+            clock_offset_ms: Arc::default(),
+            features,
+            second_listener: None,
+        }
     }
 
     /// Adds configs for nodes started from now on.
-    pub(crate) fn configure(&mut self, configs: &[(&'static str, &'static str)]) {
+    pub(crate) fn add_configs(&mut self, configs: &[(&'static str, &'static str)]) {
         self.configs.extend(configs);
     }
 
@@ -147,16 +159,16 @@ impl Cluster {
     pub(crate) fn replace_disk(&mut self, id: i32) {
         let (quorum, features) = (self.quorum, self.features.clone());
         let member = self.member(id);
-        std::fs::remove_dir_all(&*member.folder).expect("the folder goes");
-        std::fs::create_dir(&*member.folder).expect("a folder");
+        std::fs::remove_dir_all(&*member.dir).expect("the folder goes");
+        std::fs::create_dir(&*member.dir).expect("a folder");
         member.format(id, Uuid(directory(id).0 + 1_000), quorum, &features);
     }
 
     /// Assigns a new port to a stopped controller and returns it.
-    pub(crate) fn move_controller(&mut self, id: i32) -> u16 {
+    pub(crate) fn change_controller_port(&mut self, id: i32) -> u16 {
         let member = self.member(id);
-        member.for_controllers = ReservedPort::new();
-        member.for_controllers.address().port()
+        member.controller_port = ReservedPort::new();
+        member.controller_port.address().port()
     }
 
     fn member(&mut self, id: i32) -> &mut Member {
@@ -164,51 +176,51 @@ impl Cluster {
     }
 
     /// Starts a node.
-    pub(crate) fn run(&mut self, id: i32) {
-        self.run_in(id, Environment::real());
+    pub(crate) fn start_node(&mut self, id: i32) {
+        self.start_node_in_env(id, Environment::real());
     }
 
     /// Starts a node that accesses its files through `disk`.
-    pub(crate) fn run_on(&mut self, id: i32, disk: Arc<dyn partition_log::Disk>) {
-        self.run_in(id, Environment { disk, ..Environment::real() });
+    pub(crate) fn start_node_on_disk(&mut self, id: i32, disk: Arc<dyn partition_log::Disk>) {
+        self.start_node_in_env(id, Environment { disk, ..Environment::real() });
     }
 
     /// Starts a node in the environment `real`, with the cluster's seed and clock.
-    pub(crate) fn run_in(&mut self, id: i32, real: Environment) {
+    pub(crate) fn start_node_in_env(&mut self, id: i32, real: Environment) {
         let properties = self.properties(id);
         let startup = NodeConfig::from_properties(&properties).expect("a sound configuration");
-        let ahead = Arc::clone(&self.ahead);
+        let clock_offset = Arc::clone(&self.clock_offset_ms);
         let member = self.member(id);
-        member.starts += 1;
-        let seed = u64::try_from(id).expect("small") * 1_000 + member.starts;
+        member.start_count += 1;
+        let seed = u64::try_from(id).expect("small") * 1_000 + member.start_count;
         let environment =
-            Environment { seed, clock: Arc::new(AdvanceableClock(Arc::clone(&real.clock), ahead)), ..real };
+            Environment { seed, clock: Arc::new(AdvanceableClock(Arc::clone(&real.clock), clock_offset)), ..real };
         member.node = Some(Node::start(startup.config, environment).expect("the node starts"));
     }
 
     fn properties(&self, id: i32) -> Properties {
         let member = &self.members[usize::try_from(id - 1).expect("nodes begin with 1")];
-        let (clients, controllers) = (member.for_clients.address(), member.for_controllers.address());
+        let (clients, controllers) = (member.client_port.address(), member.controller_port.address());
         let both = ("broker,controller", format!("PLAINTEXT://{clients},CONTROLLER://{controllers}"));
         let (roles, mut listeners) = match self.quorum {
             Quorum::Static(count) if usize::try_from(id).is_ok_and(|id| id <= count) => both,
-            Quorum::Founded => both,
+            Quorum::Dynamic => both,
             Quorum::Standalone => ("broker,controller", format!("PLAINTEXT://{clients}")),
-            Quorum::Apart if id == 1 => ("controller", format!("CONTROLLER://{controllers}")),
-            Quorum::Static(_) | Quorum::Apart => ("broker", format!("PLAINTEXT://{clients}")),
+            Quorum::DedicatedController if id == 1 => ("controller", format!("CONTROLLER://{controllers}")),
+            Quorum::Static(_) | Quorum::DedicatedController => ("broker", format!("PLAINTEXT://{clients}")),
         };
         let inter_broker = self.configs.iter().find(|(key, _)| *key == "inter.broker.listener.name");
         if let Some(name) = inter_broker.map(|(_, name)| *name).or(self.second_listener) {
-            listeners = format!("{listeners},{name}://{}", member.for_brokers.address());
+            listeners = format!("{listeners},{name}://{}", member.inter_broker_port.address());
         }
         let mut properties = Properties::default();
         for (name, value) in [
             ("process.roles", roles.to_owned()),
             ("node.id", id.to_string()),
-            self.where_the_quorum_is(),
+            self.quorum_config(),
             ("listeners", listeners),
             ("controller.listener.names", if self.quorum == Quorum::Standalone { "" } else { "CONTROLLER" }.to_owned()),
-            ("log.dirs", member.folder.display().to_string()),
+            ("log.dirs", member.dir.display().to_string()),
             ("group.initial.rebalance.delay.ms", "0".to_owned()),
         ] {
             properties.set(name, value);
@@ -217,17 +229,17 @@ impl Cluster {
         properties
     }
 
-    fn where_the_quorum_is(&self) -> (&'static str, String) {
-        let addresses = self.members.iter().map(|member| member.for_controllers.address());
+    fn quorum_config(&self) -> (&'static str, String) {
+        let addresses = self.members.iter().map(|member| member.controller_port.address());
         let voters = |count: usize| {
             let voters = addresses.clone().take(count).zip(1..).map(|(address, id)| format!("{id}@{address}"));
             voters.collect::<Vec<_>>().join(",")
         };
         match self.quorum {
             Quorum::Static(count) => ("controller.quorum.voters", voters(count)),
-            Quorum::Apart => ("controller.quorum.voters", voters(1)),
+            Quorum::DedicatedController => ("controller.quorum.voters", voters(1)),
             Quorum::Standalone => ("controller.quorum.voters", String::new()),
-            Quorum::Founded => {
+            Quorum::Dynamic => {
                 let all: Vec<String> = addresses.clone().map(|address| address.to_string()).collect();
                 ("controller.quorum.bootstrap.servers", all.join(","))
             }
@@ -235,15 +247,15 @@ impl Cluster {
     }
 
     /// Advances the wall clock of all nodes.
-    pub(crate) fn pass_minutes(&self, minutes: i64) {
-        self.ahead.fetch_add(minutes * 60_000, Ordering::Relaxed);
+    pub(crate) fn advance_minutes(&self, minutes: i64) {
+        self.clock_offset_ms.fetch_add(minutes * 60_000, Ordering::Relaxed);
     }
 
     /// Returns the concatenated `/metrics` output of all running nodes. Requires `thalweg.metrics.listen`.
     pub(crate) async fn metrics(&self) -> String {
         let nodes = self.members.iter().filter_map(|member| member.node.as_ref());
         let mut all = String::new();
-        for address in nodes.map(|node| node.metrics_bound().expect("it listens")) {
+        for address in nodes.map(|node| node.metrics_addr().expect("it listens")) {
             let mut stream = tokio::net::TcpStream::connect(address).await.expect("it is there");
             stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").await.expect("it is asked");
             stream.read_to_string(&mut all).await.expect("it answers");
@@ -253,25 +265,25 @@ impl Cluster {
 
     /// Returns the addresses of all brokers.
     pub(crate) fn bootstrap(&self) -> String {
-        let brokers = self.members.iter().skip(usize::from(self.quorum == Quorum::Apart));
-        let addresses = brokers.map(|member| member.for_clients.address().to_string());
+        let brokers = self.members.iter().skip(usize::from(self.quorum == Quorum::DedicatedController));
+        let addresses = brokers.map(|member| member.client_port.address().to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
 
     /// Returns the address of a node's controller listener.
     pub(crate) fn controller_address(&self, id: usize) -> String {
-        self.members[id - 1].for_controllers.address().to_string()
+        self.members[id - 1].controller_port.address().to_string()
     }
 
     /// Returns the addresses of the inter-broker listeners.
-    pub(crate) fn among_brokers(&self) -> String {
-        let addresses = self.members.iter().map(|member| member.for_brokers.address().to_string());
+    pub(crate) fn inter_broker_addresses(&self) -> String {
+        let addresses = self.members.iter().map(|member| member.inter_broker_port.address().to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
 
     /// Returns the extension and length of each file in a partition's directory on a node.
     fn files(&self, id: usize, partition: &str) -> Vec<(String, u64)> {
-        let entries = std::fs::read_dir(self.members[id - 1].folder.join(partition)).into_iter().flatten();
+        let entries = std::fs::read_dir(self.members[id - 1].dir.join(partition)).into_iter().flatten();
         let files = entries.flatten().filter_map(|entry| {
             let kind = entry.path().extension()?.to_str()?.to_owned();
             Some((kind, entry.metadata().ok()?.len()))
@@ -280,31 +292,31 @@ impl Cluster {
     }
 
     /// Flips all bits of one byte of a file in a node's log directory.
-    pub(crate) fn damage(&self, id: usize, file: &str, at: usize) {
-        let path = self.members[id - 1].folder.join(file);
+    pub(crate) fn corrupt_byte(&self, id: usize, file: &str, at: usize) {
+        let path = self.members[id - 1].dir.join(file);
         let mut bytes = std::fs::read(&path).expect("the file is there");
         bytes[at] ^= 0xff;
         std::fs::write(path, bytes).expect("it can be written");
     }
 
     /// Removes a partition's directory from a stopped node.
-    pub(crate) fn lose(&self, id: usize, partition: &str) {
-        std::fs::remove_dir_all(self.members[id - 1].folder.join(partition)).expect("the folder was there");
+    pub(crate) fn remove_partition_dir(&self, id: usize, partition: &str) {
+        std::fs::remove_dir_all(self.members[id - 1].dir.join(partition)).expect("the folder was there");
     }
 
     /// Returns the text of a file in a node's log directory, or an empty string if it does not exist.
-    pub(crate) fn text_of(&self, id: usize, file: &str) -> String {
-        std::fs::read_to_string(self.members[id - 1].folder.join(file)).unwrap_or_default()
+    pub(crate) fn read_text(&self, id: usize, file: &str) -> String {
+        std::fs::read_to_string(self.members[id - 1].dir.join(file)).unwrap_or_default()
     }
 
     /// Returns whether a node's log directory contains this file.
     pub(crate) fn has(&self, id: usize, file: &str) -> bool {
-        self.members[id - 1].folder.join(file).exists()
+        self.members[id - 1].dir.join(file).exists()
     }
 
     /// Returns the bytes of a file in a node's log directory.
-    pub(crate) fn bytes_of(&self, id: usize, file: &str) -> Vec<u8> {
-        std::fs::read(self.members[id - 1].folder.join(file)).expect("the file is there")
+    pub(crate) fn read_bytes(&self, id: usize, file: &str) -> Vec<u8> {
+        std::fs::read(self.members[id - 1].dir.join(file)).expect("the file is there")
     }
 
     /// Returns the total size of a partition's segments on a node.
@@ -325,19 +337,19 @@ impl Cluster {
     /// Stops a node as if it were killed.
     pub(crate) async fn kill(&mut self, id: i32) {
         let node = self.member(id).node.take().expect("a running node");
-        aside(move || drop(node)).await;
+        run_on_thread(move || drop(node)).await;
     }
 
     /// Stops a node cleanly.
     pub(crate) async fn stop(&mut self, id: i32) {
         let node = self.member(id).node.take().expect("a running node");
-        aside(move || node.shutdown()).await.expect("a clean stop");
+        run_on_thread(move || node.shutdown()).await.expect("a clean stop");
     }
 
     /// Waits until every running node is ready.
     pub(crate) async fn wait_ready(&self) {
         let all = || self.members.iter().filter_map(|member| member.node.as_ref()).all(Node::is_ready);
-        until("all nodes serve", async || all()).await;
+        wait_until("all nodes serve", async || all()).await;
     }
 
     /// Waits until every partition of a topic has `replicas` in-sync replicas.
@@ -348,26 +360,26 @@ impl Cluster {
             let described = admin.describe_topic(topic).await;
             described.is_ok_and(|topic| topic.partitions.iter().all(|partition| partition.isr.len() == replicas))
         };
-        until("all replicas are in sync", are_in_sync).await;
+        wait_until("all replicas are in sync", are_in_sync).await;
     }
 }
 
 /// Runs `work` on a new thread without blocking this one.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+async fn run_on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let (done, outcome) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().spawn(move || drop(done.send(work())));
     thread.expect("a thread");
     outcome.await.expect("it ends")
 }
 
-pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let mut looks = tokio::time::interval(LOOK);
-    let looks = async {
+pub(crate) async fn wait_until(description: &str, mut is_so: impl AsyncFnMut() -> bool) {
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
+    let ticker = async {
         while !is_so().await {
-            looks.tick().await;
+            ticker.tick().await;
         }
     };
-    assert!(tokio::time::timeout(PATIENCE, looks).await.is_ok(), "{what}: not within {PATIENCE:?}");
+    assert!(tokio::time::timeout(TIMEOUT, ticker).await.is_ok(), "{description}: not within {TIMEOUT:?}");
 }
 
 /// Returns the ID of a node's initial log directory.
@@ -379,27 +391,27 @@ impl Member {
     /// Writes the same files as `storage format`: with `--standalone` on the first voter of a dynamic quorum, and
     /// `--no-initial-controllers` on the others.
     fn format(&self, node_id: i32, directory_id: Uuid, quorum: Quorum, features: &Features) {
-        let address = self.for_controllers.address();
+        let address = self.controller_port.address();
         let endpoint =
             VoterEndpoint { name: "CONTROLLER".into(), host: address.ip().to_string(), port: address.port() };
         let founder = Voter {
             node: NodeId(node_id),
             directory_id,
             endpoints: vec![endpoint],
-            kraft_version_min: 0,
-            kraft_version_max: 1,
+            min_kraft_version: 0,
+            max_kraft_version: 1,
         };
-        let is_founder = matches!(quorum, Quorum::Founded | Quorum::Standalone) && node_id == 1;
+        let is_founder = matches!(quorum, Quorum::Dynamic | Quorum::Standalone) && node_id == 1;
         let voters = is_founder.then(|| Voters { voters: vec![founder] });
         let now = Timestamp(1_790_000_000_000);
         let mut levels: Vec<_> = features.iter().filter(|(_, level)| **level > 0).collect();
         levels.sort_by_key(|(name, _)| **name != metadata::METADATA_VERSION);
         let levels: Vec<_> =
             levels.into_iter().map(|(name, level)| raft_runtime::feature_level(name, *level)).collect();
-        let written = raft_runtime::write_bootstrap(&RealDisk::new(), &self.folder, now, &levels, voters.as_ref());
+        let written = raft_runtime::write_bootstrap(&RealDisk::new(), &self.dir, now, &levels, voters.as_ref());
         written.expect("the bootstrap snapshot");
         let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id, directory_id: Some(directory_id) };
-        meta.store(&RealDisk::new(), &self.folder).expect("meta.properties");
+        meta.store(&RealDisk::new(), &self.dir).expect("meta.properties");
     }
 }
 

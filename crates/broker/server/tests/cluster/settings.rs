@@ -1,7 +1,7 @@
 //! Dynamic broker configuration (KIP-226).
 
-use super::login::{SECURED, USERS, options, security};
-use super::nodes::{Cluster, until};
+use super::authentication::{SASL_SSL_CONFIGS, USERS, options, security};
+use super::nodes::{Cluster, wait_until};
 use client::{Admin, Client, ConfigResource, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
 use types::ErrorCode;
@@ -16,7 +16,7 @@ async fn alter(admin: &Admin, name: &str, value: Option<&str>) -> Result<(), Err
 
 #[tokio::test]
 async fn new_connections_use_dynamic_security_configs() {
-    let mut cluster = Cluster::start_with("settings", 1, 1, SECURED);
+    let mut cluster = Cluster::start_with("settings", 1, 1, SASL_SSL_CONFIGS);
     cluster.wait_ready().await;
     let bootstrap = cluster.bootstrap();
     let connect =
@@ -29,7 +29,7 @@ async fn new_connections_use_dynamic_security_configs() {
     let users = format!("{} user_carol=\"s3cret\";", USERS.trim_end_matches(';'));
     let name = "listener.name.plaintext.plain.sasl.jaas.config";
     assert_eq!(alter(&admin, name, Some(&users)).await, Ok(()));
-    until("carol is known", async || connect("carol").await.is_ok()).await;
+    wait_until("carol is known", async || connect("carol").await.is_ok()).await;
     let described = admin.describe_configs(&NODE).await.expect("the node tells its configs");
     let entry = described.iter().find(|entry| entry.name == name).expect("it is set");
     assert!(entry.sensitive && entry.value.is_none(), "S45: {entry:?}");
@@ -52,9 +52,9 @@ async fn new_connections_use_dynamic_security_configs() {
 
     // Client certificates are required from now on, including after a restart.
     assert_eq!(alter(&admin, "listener.name.plaintext.ssl.client.auth", Some("required")).await, Ok(()));
-    until("who has no certificate is refused", async || connect("carol").await.is_err()).await;
+    wait_until("who has no certificate is refused", async || connect("carol").await.is_err()).await;
     cluster.kill(1).await;
-    cluster.run(1);
+    cluster.start_node(1);
     cluster.wait_ready().await;
     assert!(connect("carol").await.is_err());
 }
@@ -68,16 +68,16 @@ async fn cordoned_log_dir_accepts_records_but_no_new_partitions() {
     let admin = Admin::new(crate::client(&cluster).await);
     let topic = |name: &str| NewTopic { name: name.to_owned(), ..NewTopic::default() };
     admin.create_topic(&topic("t"), false).await.expect("the topic is made");
-    let refusal = async || admin.create_topic(&topic("u"), true).await.err().map(|error| error.code());
-    let refused = Some(Some(ErrorCode::InvalidReplicationFactor));
+    let create_error = async || admin.create_topic(&topic("u"), true).await.err().map(|error| error.code());
+    let rejected = Some(Some(ErrorCode::InvalidReplicationFactor));
 
     assert_eq!(alter(&admin, "cordoned.log.dirs", Some("*")).await, Ok(()));
-    until("the controller knows of it", async || refusal().await == refused).await;
-    assert_eq!(admin.create_partitions("t", 2, false).await.err().map(|error| error.code()), refused);
+    wait_until("the controller knows of it", async || create_error().await == rejected).await;
+    assert_eq!(admin.create_partitions("t", 2, false).await.err().map(|error| error.code()), rejected);
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
     crate::produce(&producer, "t", 0..2).await;
     assert_eq!(crate::consume(admin.client(), "t", 2).await, [0, 1]);
 
     assert_eq!(alter(&admin, "cordoned.log.dirs", None).await, Ok(()));
-    until("topics can be made again", async || refusal().await.is_none()).await;
+    wait_until("topics can be made again", async || create_error().await.is_none()).await;
 }

@@ -1,6 +1,6 @@
 //! Connections to a broker that is starting, and the APIs that a broker advertises.
 
-use super::nodes::{Cluster, Quorum, features_of};
+use super::nodes::{Cluster, Quorum, features_at};
 use crate::{client, set_config};
 use client::ConfigResource;
 use metadata::MetadataVersion;
@@ -11,13 +11,13 @@ use tokio::net::TcpStream;
 /// franz-go interprets a connection that is accepted and then closed as a TLS mismatch, and fails its buffered records.
 #[tokio::test]
 async fn a_broker_refuses_connections_until_it_has_joined_its_cluster() {
-    let mut cluster = Cluster::format("starting", 3, Quorum::Static(3), &[], features_of(MetadataVersion::LATEST));
-    cluster.run(1);
+    let mut cluster = Cluster::format("starting", 3, Quorum::Static(3), &[], features_at(MetadataVersion::LATEST));
+    cluster.start_node(1);
     let bootstrap = cluster.bootstrap();
     let address = bootstrap.split(',').next().expect("an address");
     TcpStream::connect(cluster.controller_address(1)).await.expect("the controller listens");
     assert_eq!(TcpStream::connect(address).await.expect_err("no quorum yet").kind(), ErrorKind::ConnectionRefused);
-    cluster.run(2);
+    cluster.start_node(2);
     let options = network::ChannelOptions::default();
     let mut attempts = tokio::time::interval(std::time::Duration::from_millis(1));
     while let Err(error) = network::Channel::connect(address, options.clone()).await {

@@ -1,7 +1,7 @@
 //! Streams applications against a running node. Each record is processed exactly once, whatever fails.
 
-use super::nodes::{Cluster, until};
-use crate::{PATIENCE, client};
+use super::nodes::{Cluster, wait_until};
+use crate::{TIMEOUT, client};
 use client::{
     Admin, Client, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord, Start,
 };
@@ -12,21 +12,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use streams::dsl::{StreamsBuilder, TimeWindows};
-use streams::{App, Error, Fate, GroupProtocol, Handle, Options};
-use test_util::Scratch;
+use streams::{App, Error, ErrorPolicy, GroupProtocol, Handle, StreamsOptions};
+use test_util::TempDir;
 
 #[path = "../../../../clients/streams/examples/word_count.rs"]
 #[expect(dead_code, reason = "its main function is for those who run it")]
 mod word_count;
 
 /// Configs for a single node, which holds the only replica of the internal topics.
-const ALONE: [(&str, &str); 3] = [
+const SINGLE_NODE_CONFIGS: [(&str, &str); 3] = [
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),
     ("transaction.state.log.min.isr", "1"),
 ];
 /// Short heartbeat intervals, so that streams group members see changes quickly.
-const QUICK: [(&str, &str); 3] = [
+const FAST_HEARTBEATS: [(&str, &str); 3] = [
     ("group.streams.min.heartbeat.interval.ms", "100"),
     ("group.streams.heartbeat.interval.ms", "100"),
     ("group.streams.assignment.interval.ms", "0"),
@@ -44,50 +44,50 @@ fn count_words(panic_at: usize) -> impl FnOnce(&StreamsBuilder) {
     }
 }
 
-fn options(cluster: &Cluster, state_dir: &Path) -> Options {
-    Options {
+fn options(cluster: &Cluster, state_dir: &Path) -> StreamsOptions {
+    StreamsOptions {
         state_dir: state_dir.to_owned(),
         commit_interval: Duration::ZERO,
         // Disable the cache so that every count is emitted and duplicates or gaps are visible.
         cache_entries_max: 0,
-        ..Options::at(&cluster.bootstrap())
+        ..StreamsOptions::with_bootstrap(&cluster.bootstrap())
     }
 }
 
 /// Starts a node with the topic `lines` and a results topic.
-async fn begin(name: &str, results: &str) -> (Cluster, Client) {
-    begin_with(name, results, "0").await
+async fn setup(name: &str, results: &str) -> (Cluster, Client) {
+    setup_with_delay(name, results, "0").await
 }
 
 /// Starts a node like `begin`, with the given initial rebalance delay.
-async fn begin_with(name: &str, results: &str, delay_ms: &'static str) -> (Cluster, Client) {
+async fn setup_with_delay(name: &str, results: &str, delay_ms: &'static str) -> (Cluster, Client) {
     let delays =
         [("group.initial.rebalance.delay.ms", delay_ms), ("group.streams.initial.rebalance.delay.ms", delay_ms)];
-    begin_of(name, results, &delays).await
+    setup_with_configs(name, results, &delays).await
 }
 
-async fn begin_of(name: &str, results: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Client) {
-    let configs = [&ALONE[..], &QUICK, configs].concat();
+async fn setup_with_configs(name: &str, results: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Client) {
+    let configs = [&SINGLE_NODE_CONFIGS[..], &FAST_HEARTBEATS, configs].concat();
     let cluster = Cluster::start_with(name, 1, 1, &configs);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
     for topic in ["lines", results] {
-        make(&client, topic).await;
+        create_topic(&client, topic).await;
     }
     (cluster, client)
 }
 
-async fn make(client: &Client, topic: &str) {
+async fn create_topic(client: &Client, topic: &str) {
     let topic = NewTopic { name: topic.to_owned(), partitions: Some(PARTITIONS), ..NewTopic::default() };
     Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
 }
 
 /// Produces each word `times` times.
 async fn write(client: &Client, times: i32) {
-    write_to(client, "lines", times).await;
+    produce_words(client, "lines", times).await;
 }
 
-async fn write_to(client: &Client, topic: &str, times: i32) {
+async fn produce_words(client: &Client, topic: &str, times: i32) {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     for at in 0..times {
         for word in WORDS {
@@ -100,7 +100,7 @@ async fn write_to(client: &Client, topic: &str, times: i32) {
 }
 
 /// Waits for `total` results and returns the counts emitted for each word, in order.
-async fn counts(client: &Client, topic: &str, total: usize) -> BTreeMap<String, Vec<i64>> {
+async fn wait_for_counts(client: &Client, topic: &str, total: usize) -> BTreeMap<String, Vec<i64>> {
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);
     for partition in 0..PARTITIONS {
@@ -108,7 +108,7 @@ async fn counts(client: &Client, topic: &str, total: usize) -> BTreeMap<String, 
     }
     let mut counts = BTreeMap::<String, Vec<i64>>::new();
     while counts.values().map(Vec::len).sum::<usize>() < total {
-        let polled = tokio::time::timeout(PATIENCE, consumer.poll()).await.expect("in time").expect("it can be read");
+        let polled = tokio::time::timeout(TIMEOUT, consumer.poll()).await.expect("in time").expect("it can be read");
         for records in polled {
             let take = &mut |record: &record::RecordView<'_>| {
                 let word = String::from_utf8(record.key.expect("a word").to_vec()).expect("text");
@@ -122,55 +122,55 @@ async fn counts(client: &Client, topic: &str, total: usize) -> BTreeMap<String, 
     counts
 }
 
-fn each_up_to(times: i64) -> BTreeMap<String, Vec<i64>> {
+fn expected_counts(times: i64) -> BTreeMap<String, Vec<i64>> {
     WORDS.iter().map(|word| ((*word).to_owned(), (1..=times).collect())).collect()
 }
 
 #[tokio::test]
 async fn exactly_once_across_crashes_and_state_loss() {
-    tokio::join!(die_and_lose_state(GroupProtocol::Streams), die_and_lose_state(GroupProtocol::Classic));
+    tokio::join!(crash_and_lose_state(GroupProtocol::Streams), crash_and_lose_state(GroupProtocol::Classic));
 }
 
-async fn die_and_lose_state(group_protocol: GroupProtocol) {
-    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
-    let (cluster, client) = begin("streams-once", "counts-of-words").await;
-    let (first, second) = (Scratch::new("streams-state"), Scratch::new("streams-state"));
+async fn crash_and_lose_state(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..options(cluster, dir) };
+    let (cluster, client) = setup("streams-once", "counts-of-words").await;
+    let (first, second) = (TempDir::new("streams-state"), TempDir::new("streams-state"));
     write(&client, 100).await;
     for panic_at in [170, 60] {
         let app = App::new("words", count_words(panic_at), options(&cluster, &first)).expect("a topology");
-        let died = tokio::time::timeout(PATIENCE, app.run_until(std::future::pending())).await.expect("in time");
-        assert!(matches!(&died, Err(Error::State(why)) if why.contains("panicked")), "{died:?}");
+        let died = tokio::time::timeout(TIMEOUT, app.run_until(std::future::pending())).await.expect("in time");
+        assert!(matches!(&died, Err(Error::State(reason)) if reason.contains("panicked")), "{died:?}");
     }
     // The second state directory simulates a machine with no local state.
-    for (times, folder) in [(100, &first), (150, &second), (200, &first)] {
+    for (times, dir) in [(100, &first), (150, &second), (200, &first)] {
         if times > 100 {
             write(&client, 50).await;
         }
-        let app = App::new("words", count_words(usize::MAX), options(&cluster, folder)).expect("a topology");
-        let mut told = BTreeMap::new();
-        let all = async { told = counts(&client, "counts-of-words", WORDS.len() * times).await };
+        let app = App::new("words", count_words(usize::MAX), options(&cluster, dir)).expect("a topology");
+        let mut reported = BTreeMap::new();
+        let all = async { reported = wait_for_counts(&client, "counts-of-words", WORDS.len() * times).await };
         app.run_until(all).await.expect("a clean stop");
-        assert_eq!(told, each_up_to(times as i64));
+        assert_eq!(reported, expected_counts(times as i64));
     }
 }
 
 /// Regression test: the first result came only after a new group's three-second initial rebalance delay.
 #[tokio::test]
 async fn application_processes_before_its_first_assignment() {
-    tokio::join!(work_alone(GroupProtocol::Streams), work_alone(GroupProtocol::Classic));
+    tokio::join!(run_single_instance(GroupProtocol::Streams), run_single_instance(GroupProtocol::Classic));
 }
 
-async fn work_alone(group_protocol: GroupProtocol) {
-    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
-    let (cluster, client) = begin_with("streams-alone", "counts-of-words", "3600000").await;
-    let folder = Scratch::new("streams-state");
+async fn run_single_instance(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..options(cluster, dir) };
+    let (cluster, client) = setup_with_delay("streams-alone", "counts-of-words", "3600000").await;
+    let dir = TempDir::new("streams-state");
     for times in [10, 20] {
         write(&client, 10).await;
-        let app = App::new("words", count_words(usize::MAX), options(&cluster, &folder)).expect("a topology");
-        let mut told = BTreeMap::new();
-        let all = async { told = counts(&client, "counts-of-words", WORDS.len() * times).await };
+        let app = App::new("words", count_words(usize::MAX), options(&cluster, &dir)).expect("a topology");
+        let mut reported = BTreeMap::new();
+        let all = async { reported = wait_for_counts(&client, "counts-of-words", WORDS.len() * times).await };
         app.run_until(all).await.expect("a clean stop");
-        assert_eq!(told, each_up_to(times as i64));
+        assert_eq!(reported, expected_counts(times as i64));
     }
     // The application has left the group, which never assigned it tasks.
     let group = Admin::new(client).describe_group("words", false).await.expect("it waits for members");
@@ -179,32 +179,32 @@ async fn work_alone(group_protocol: GroupProtocol) {
 
 #[tokio::test]
 async fn exactly_once_when_a_second_instance_joins() {
-    tokio::join!(join_one_that_is_alone(GroupProtocol::Streams), join_one_that_is_alone(GroupProtocol::Classic));
+    tokio::join!(join_second_instance(GroupProtocol::Streams), join_second_instance(GroupProtocol::Classic));
 }
 
-async fn join_one_that_is_alone(group_protocol: GroupProtocol) {
-    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
-    let (cluster, client) = begin_with("streams-joined", "counts-of-words", "2000").await;
-    let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
-    let start = |folder| App::new("words", count_words(usize::MAX), options(&cluster, folder)).expect("a topology");
-    let (first, second) = (start(&folders[0]), start(&folders[1]));
+async fn join_second_instance(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, dir: &Path| StreamsOptions { group_protocol, ..options(cluster, dir) };
+    let (cluster, client) = setup_with_delay("streams-joined", "counts-of-words", "2000").await;
+    let dirs = [TempDir::new("streams-state"), TempDir::new("streams-state")];
+    let start = |dir| App::new("words", count_words(usize::MAX), options(&cluster, dir)).expect("a topology");
+    let (first, second) = (start(&dirs[0]), start(&dirs[1]));
     let (stop, stops) = tokio::sync::oneshot::channel::<()>();
     let second_ends = async { stops.await.expect("the story goes on") };
-    let (has_begun, begins) = tokio::sync::oneshot::channel::<()>();
+    let (started_tx, started_rx) = tokio::sync::oneshot::channel::<()>();
     let story = async {
         write(&client, 10).await;
-        counts(&client, "counts-of-words", WORDS.len() * 10).await;
-        has_begun.send(()).expect("the other one waits");
-        let mut told = BTreeMap::new();
+        wait_for_counts(&client, "counts-of-words", WORDS.len() * 10).await;
+        started_tx.send(()).expect("the other one waits");
+        let mut reported = BTreeMap::new();
         for times in 2..=20 {
             write(&client, 10).await;
-            told = counts(&client, "counts-of-words", WORDS.len() * times * 10).await;
+            reported = wait_for_counts(&client, "counts-of-words", WORDS.len() * times * 10).await;
         }
-        assert_eq!(told, each_up_to(200));
+        assert_eq!(reported, expected_counts(200));
         stop.send(()).expect("it runs");
     };
     let other = async {
-        begins.await.expect("the first one works");
+        started_rx.await.expect("the first one works");
         second.run_until(second_ends).await
     };
     let (first, second) = tokio::join!(first.run_until(story), other);
@@ -213,15 +213,16 @@ async fn join_one_that_is_alone(group_protocol: GroupProtocol) {
 
 #[tokio::test]
 async fn word_count_example_from_the_guide() {
-    let (cluster, client) = begin("streams-book", "words").await;
-    let folder = Scratch::new("streams-state");
+    let (cluster, client) = setup("streams-book", "words").await;
+    let dir = TempDir::new("streams-state");
     write(&client, 1).await;
-    let options = Options { state_dir: folder.to_path_buf(), ..Options::at(&cluster.bootstrap()) };
+    let options =
+        StreamsOptions { state_dir: dir.to_path_buf(), ..StreamsOptions::with_bootstrap(&cluster.bootstrap()) };
     let app = App::new("word-count", word_count::word_count, options).expect("a topology");
-    let mut told = BTreeMap::new();
-    let all = async { told = counts(&client, "words", WORDS.len()).await };
+    let mut reported = BTreeMap::new();
+    let all = async { reported = wait_for_counts(&client, "words", WORDS.len()).await };
     app.run_until(all).await.expect("a clean stop");
-    assert_eq!(told, each_up_to(1));
+    assert_eq!(reported, expected_counts(1));
 }
 
 /// Returns whether the store's count for every word is `times`.
@@ -233,38 +234,39 @@ fn has_counted(handle: &Handle, times: i64) -> bool {
 
 #[tokio::test]
 async fn application_supports_queries_pausing_and_skipping_bad_records() {
-    let (cluster, client) = begin("streams-asked", "words").await;
-    let folder = Scratch::new("streams-state");
+    let (cluster, client) = setup("streams-asked", "words").await;
+    let dir = TempDir::new("streams-state");
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     let no_text =
         ProducerRecord { partition: Some(1), value: Some(&[0xff]), timestamp_ms: 1, ..ProducerRecord::default() };
     producer.send("lines", &no_text).await.expect("it is taken");
     producer.flush().await.expect("it is written");
-    let options = Options { state_dir: folder.to_path_buf(), ..Options::at(&cluster.bootstrap()) };
+    let options =
+        StreamsOptions { state_dir: dir.to_path_buf(), ..StreamsOptions::with_bootstrap(&cluster.bootstrap()) };
     let app = App::new("word-count", word_count::word_count, options).expect("a topology");
     let handle = app.handle();
-    let ask = async {
+    let query = async {
         write(&client, 1).await;
-        until("each word is counted", async || has_counted(&handle, 1)).await;
+        wait_until("each word is counted", async || has_counted(&handle, 1)).await;
         handle.pause();
         write(&client, 2).await;
         assert!(has_counted(&handle, 1), "it reads on while it is paused");
         handle.resume();
-        until("it goes on", async || has_counted(&handle, 3)).await;
+        wait_until("it goes on", async || has_counted(&handle, 3)).await;
         assert_eq!(handle.metrics().tasks, 2 * PARTITIONS as usize);
         let unknown = handle.get::<String, i64>("sums", &"be".to_owned()).expect_err("there is none");
         assert!(unknown.to_string().contains("no key-value store named sums"), "{unknown}");
     };
-    app.run_until(ask).await.expect("a clean stop");
+    app.run_until(query).await.expect("a clean stop");
     let metrics = handle.metrics();
-    assert_eq!((metrics.tasks, metrics.unreadable), (0, 1));
+    assert_eq!((metrics.tasks, metrics.decode_errors), (0, 1));
     // Each word is processed once as a line and again after repartitioning.
     assert!(metrics.processed > 2 * 3 * WORDS.len() as u64 && metrics.commits >= 2, "{metrics:?}");
     let mut dead = Consumer::new(client, ConsumerOptions::default());
     dead.assign("word-count-dead", 0, Start::Earliest).await.expect("it was made");
     let mut seen = Vec::new();
     while seen.is_empty() {
-        for records in tokio::time::timeout(PATIENCE, dead.poll()).await.expect("in time").expect("it can be read") {
+        for records in tokio::time::timeout(TIMEOUT, dead.poll()).await.expect("in time").expect("it can be read") {
             let take = &mut |record: &record::RecordView<'_>| {
                 let headers = record.headers().map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec)));
                 seen.push((record.value.map(<[u8]>::to_vec), headers.collect::<BTreeMap<_, _>>()));
@@ -279,11 +281,11 @@ async fn application_supports_queries_pausing_and_skipping_bad_records() {
 
 #[tokio::test]
 async fn standby_instance_takes_over_tasks() {
-    let (cluster, client) = begin("streams-standby", "counts-of-words").await;
-    let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
-    let apps = folders.each_ref().map(|folder| {
+    let (cluster, client) = setup("streams-standby", "counts-of-words").await;
+    let dirs = [TempDir::new("streams-state"), TempDir::new("streams-state")];
+    let apps = dirs.each_ref().map(|dir| {
         let session_timeout = Duration::from_secs(6);
-        let options = Options { standbys: 1, session_timeout, ..options(&cluster, folder) };
+        let options = StreamsOptions { standby_replicas: 1, session_timeout, ..options(&cluster, dir) };
         App::new("words", count_words(usize::MAX), options).expect("a topology")
     });
     let [first, second] = apps.each_ref().map(App::handle);
@@ -292,29 +294,30 @@ async fn standby_instance_takes_over_tasks() {
     let story = async {
         write(&client, 10).await;
         let all = (WORDS.len() * 10) as u64;
-        until("all changes are copied", async || first.restored() + second.restored() >= all).await;
+        wait_until("all changes are copied", async || first.restored_records() + second.restored_records() >= all)
+            .await;
         stop_first.send(()).expect("it runs");
-        until("the other one has all tasks", async || has_counted(&second, 10)).await;
+        wait_until("the other one has all tasks", async || has_counted(&second, 10)).await;
         write(&client, 10).await;
-        until("it goes on", async || has_counted(&second, 20)).await;
+        wait_until("it goes on", async || has_counted(&second, 20)).await;
     };
     let first_ends = async { first_stops.await.expect("the story goes on") };
     let (one, other) = tokio::join!(one.run_until(first_ends), other.run_until(story));
     one.and(other).expect("clean stops");
-    assert_eq!(counts(&client, "counts-of-words", WORDS.len() * 20).await, each_up_to(20));
+    assert_eq!(wait_for_counts(&client, "counts-of-words", WORDS.len() * 20).await, expected_counts(20));
 }
 
 /// Replaces each word with its length, looked up in a global table.
 fn look_up_lengths(builder: &StreamsBuilder) {
-    let lengths = builder.global_table_in::<String, i64>("lengths", "rows");
+    let lengths = builder.materialized_global_table::<String, i64>("lengths", "rows");
     let words = builder.stream::<String, String>("lines").select_key(|_, word| Some(word.clone()));
     words.join_global_table(&lengths, |_, word| Some(word.clone()), |_, length| *length).to("words");
 }
 
 #[tokio::test]
 async fn global_table_is_restored_once_across_threads_and_restarts() {
-    let (cluster, client) = begin("streams-global", "words").await;
-    make(&client, "lengths").await;
+    let (cluster, client) = setup("streams-global", "words").await;
+    create_topic(&client, "lengths").await;
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     for word in WORDS {
         let (key, value) = (Some(word.as_bytes()), (word.len() as i64).to_be_bytes());
@@ -322,16 +325,16 @@ async fn global_table_is_restored_once_across_threads_and_restarts() {
         producer.send("lengths", &record).await.expect("it is taken");
     }
     producer.flush().await.expect("all are written");
-    let folder = Scratch::new("streams-state");
+    let dir = TempDir::new("streams-state");
     for (times, read) in [(1, WORDS.len() as u64), (2, 0)] {
         write(&client, 1).await;
-        let options = Options { threads: 2, memory_bytes_max: 1024 * 1024, ..options(&cluster, &folder) };
+        let options = StreamsOptions { threads: 2, memory_bytes_max: 1024 * 1024, ..options(&cluster, &dir) };
         let app = App::new("lengths", look_up_lengths, options).expect("a topology");
         let handle = app.handle();
         let story = async {
-            assert_eq!(counts(&client, "words", WORDS.len() * times).await["question"], vec![8; times]);
+            assert_eq!(wait_for_counts(&client, "words", WORDS.len() * times).await["question"], vec![8; times]);
             assert_eq!(handle.get::<String, i64>("rows", &"not".to_owned()).expect("it is here"), Some(3));
-            assert_eq!(handle.restored(), read);
+            assert_eq!(handle.restored_records(), read);
         };
         app.run_until(story).await.expect("a clean stop");
     }
@@ -340,93 +343,99 @@ async fn global_table_is_restored_once_across_threads_and_restarts() {
 /// Regression test: the other threads kept running, and the application never reported the panic.
 #[tokio::test]
 async fn panic_in_one_thread_stops_the_application() {
-    let (cluster, client) = begin("streams-panic", "counts-of-words").await;
-    let folder = Scratch::new("streams-state");
+    let (cluster, client) = setup("streams-panic", "counts-of-words").await;
+    let dir = TempDir::new("streams-state");
     write(&client, 1).await;
-    let app = App::new("words", count_words(0), Options { threads: 2, ..options(&cluster, &folder) });
-    let died = tokio::time::timeout(PATIENCE, app.expect("a topology").run_until(std::future::pending())).await;
-    assert!(matches!(&died, Ok(Err(Error::State(why))) if why.contains("panicked")), "{died:?}");
+    let app = App::new("words", count_words(0), StreamsOptions { threads: 2, ..options(&cluster, &dir) });
+    let died = tokio::time::timeout(TIMEOUT, app.expect("a topology").run_until(std::future::pending())).await;
+    assert!(matches!(&died, Ok(Err(Error::State(reason))) if reason.contains("panicked")), "{died:?}");
 }
 
 /// Returns whether the group has type `kind` and exactly `members` members with assigned partitions.
-async fn is_shared(client: &Client, kind: &str, members: usize) -> bool {
+async fn has_assigned_members(client: &Client, kind: &str, members: usize) -> bool {
     let Ok(group) = Admin::new(client.clone()).describe_group("words", false).await else { return false };
     let at_work = group.members.iter().filter(|member| member.assignment.as_ref().is_some_and(|has| !has.is_empty()));
     group.group_type == kind && at_work.count() == members
 }
 
 /// Runs one instance, then adds one with the default protocol, until both are processing in a group of type `kind`.
-async fn share_work(cluster: &Cluster, client: &Client, first: GroupProtocol, kind: &str, before: usize) {
-    let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
-    let start = |group_protocol, folder| {
-        let options = Options { group_protocol, ..options(cluster, folder) };
+async fn run_two_instances(cluster: &Cluster, client: &Client, first: GroupProtocol, kind: &str, before: usize) {
+    let dirs = [TempDir::new("streams-state"), TempDir::new("streams-state")];
+    let start = |group_protocol, dir| {
+        let options = StreamsOptions { group_protocol, ..options(cluster, dir) };
         App::new("words", count_words(usize::MAX), options).expect("a topology")
     };
     let work = async |members: usize| {
         write(client, 5).await;
-        until("the tasks are shared", async || is_shared(client, kind, members).await).await;
+        wait_until("the tasks are shared", async || has_assigned_members(client, kind, members).await).await;
         write(client, 5).await;
         let times = before + 10 * members;
-        assert_eq!(counts(client, "counts-of-words", WORDS.len() * times).await, each_up_to(times as i64));
+        assert_eq!(
+            wait_for_counts(client, "counts-of-words", WORDS.len() * times).await,
+            expected_counts(times as i64)
+        );
     };
     let story = async {
         work(1).await;
-        start(GroupProtocol::Auto, &folders[1]).run_until(work(2)).await.expect("a clean stop");
+        start(GroupProtocol::Auto, &dirs[1]).run_until(work(2)).await.expect("a clean stop");
     };
-    start(first, &folders[0]).run_until(story).await.expect("a clean stop");
+    start(first, &dirs[0]).run_until(story).await.expect("a clean stop");
 }
 
 #[tokio::test]
 async fn group_stays_classic_until_its_classic_members_leave() {
-    let (cluster, client) = begin("streams-kinds", "counts-of-words").await;
-    share_work(&cluster, &client, GroupProtocol::Classic, "classic", 0).await;
-    share_work(&cluster, &client, GroupProtocol::Auto, "streams", 20).await;
+    let (cluster, client) = setup("streams-kinds", "counts-of-words").await;
+    run_two_instances(&cluster, &client, GroupProtocol::Classic, "classic", 0).await;
+    run_two_instances(&cluster, &client, GroupProtocol::Auto, "streams", 20).await;
 }
 
 #[tokio::test]
 async fn auto_protocol_falls_back_to_classic_without_streams_groups() {
     let configs = [("group.initial.rebalance.delay.ms", "0"), ("group.coordinator.rebalance.protocols", "classic")];
-    let (cluster, client) = begin_of("streams-none", "counts-of-words", &configs).await;
-    let folder = Scratch::new("streams-state");
+    let (cluster, client) = setup_with_configs("streams-none", "counts-of-words", &configs).await;
+    let dir = TempDir::new("streams-state");
     let start = |group_protocol| {
-        let options = Options { group_protocol, ..options(&cluster, &folder) };
+        let options = StreamsOptions { group_protocol, ..options(&cluster, &dir) };
         App::new("words", count_words(usize::MAX), options).expect("a topology")
     };
-    let refused = start(GroupProtocol::Streams).run_until(std::future::pending()).await.expect_err("there are none");
-    assert!(refused.to_string().contains("leave group.protocol out"), "{refused}");
-    let works = until("it has tasks", async || is_shared(&client, "classic", 1).await);
+    let error = start(GroupProtocol::Streams).run_until(std::future::pending()).await.expect_err("there are none");
+    assert!(error.to_string().contains("leave group.protocol out"), "{error}");
+    let works = wait_until("it has tasks", async || has_assigned_members(&client, "classic", 1).await);
     start(GroupProtocol::Auto).run_until(works).await.expect("a clean stop");
 }
 
 #[tokio::test]
 async fn crashed_application_restarts_with_a_different_topology() {
-    let (cluster, client) = begin("streams-changed", "words").await;
-    let folder = Scratch::new("streams-state");
-    let options = Options { group_protocol: GroupProtocol::Streams, ..options(&cluster, &folder) };
+    let (cluster, client) = setup("streams-changed", "words").await;
+    let dir = TempDir::new("streams-state");
+    let options = StreamsOptions { group_protocol: GroupProtocol::Streams, ..options(&cluster, &dir) };
     write(&client, 1).await;
     let dies =
         |builder: &StreamsBuilder| builder.stream::<String, String>("lines").for_each(|_, _| panic!("as planned"));
     let app = App::new("words", dies, options.clone()).expect("a topology");
     app.run_until(std::future::pending()).await.expect_err("it dies");
     let app = App::new("words", word_count::word_count, options).expect("a topology");
-    let all = async { assert_eq!(counts(&client, "words", WORDS.len()).await, each_up_to(1)) };
+    let all = async { assert_eq!(wait_for_counts(&client, "words", WORDS.len()).await, expected_counts(1)) };
     app.run_until(all).await.expect("a clean stop");
 }
 
 #[tokio::test]
 async fn pattern_subscription_follows_created_and_deleted_topics() {
-    let (cluster, client) = begin("streams-pattern", "counts-of-words").await;
-    let folder = Scratch::new("streams-state");
+    let (cluster, client) = setup("streams-pattern", "counts-of-words").await;
+    let dir = TempDir::new("streams-state");
     let define = |builder: &StreamsBuilder| {
         let words = builder.stream_matching::<String, String>("page-[0-9]+");
         words.group_by(|_, word| word.clone()).count("counts").to_stream().to("counts-of-words");
     };
-    let options = Options { metadata_max_age: Duration::from_millis(50), ..options(&cluster, &folder) };
+    let options = StreamsOptions { metadata_max_age: Duration::from_millis(50), ..options(&cluster, &dir) };
     let add = async |topic: &str, before: usize| {
-        make(&client, topic).await;
-        write_to(&client, topic, 4).await;
+        create_topic(&client, topic).await;
+        produce_words(&client, topic, 4).await;
         let times = before + 4;
-        assert_eq!(counts(&client, "counts-of-words", WORDS.len() * times).await, each_up_to(times as i64));
+        assert_eq!(
+            wait_for_counts(&client, "counts-of-words", WORDS.len() * times).await,
+            expected_counts(times as i64)
+        );
     };
     let story = async {
         write(&client, 1).await;
@@ -442,8 +451,8 @@ async fn pattern_subscription_follows_created_and_deleted_topics() {
 /// words.
 #[tokio::test]
 async fn windows_use_the_timestamp_extractor() {
-    let (cluster, client) = begin("streams-extractor", "words").await;
-    let folder = Scratch::new("streams-state");
+    let (cluster, client) = setup("streams-extractor", "words").await;
+    let dir = TempDir::new("streams-state");
     let define = |builder: &StreamsBuilder| {
         builder.timestamp_extractor("lines", |word: &String, _| word.len() as i64);
         let words = builder.stream::<String, String>("lines").group_by(|_, _| "all".to_owned());
@@ -451,9 +460,9 @@ async fn windows_use_the_timestamp_extractor() {
         counts.select_key(|window, _| window.map(|window| window.start.0.to_string())).to("words");
     };
     write(&client, 2).await;
-    let wanted = BTreeMap::from([("0".to_owned(), vec![1, 2, 3, 4]), ("5".to_owned(), vec![1, 2])]);
-    let all = async { assert_eq!(counts(&client, "words", 6).await, wanted) };
-    let app = App::new("words", define, options(&cluster, &folder)).expect("a topology");
+    let expected = BTreeMap::from([("0".to_owned(), vec![1, 2, 3, 4]), ("5".to_owned(), vec![1, 2])]);
+    let all = async { assert_eq!(wait_for_counts(&client, "words", 6).await, expected) };
+    let app = App::new("words", define, options(&cluster, &dir)).expect("a topology");
     let handle = app.handle();
     app.run_until(all).await.expect("a clean stop");
     assert_eq!(handle.metrics().dropped, 4);
@@ -462,8 +471,8 @@ async fn windows_use_the_timestamp_extractor() {
 /// Each word references the row of its first letter, which for most words is in another task.
 #[tokio::test]
 async fn tables_join_on_a_foreign_key() {
-    let (cluster, client) = begin("streams-foreign", "sums").await;
-    let folder = Scratch::new("streams-state");
+    let (cluster, client) = setup("streams-foreign", "sums").await;
+    let dir = TempDir::new("streams-state");
     let define = |builder: &StreamsBuilder| {
         let lines = builder.stream::<String, String>("lines");
         let words = lines.group_by(|_, word| word.clone()).count("words");
@@ -472,34 +481,34 @@ async fn tables_join_on_a_foreign_key() {
         joined.to_stream().filter(|_, sum| sum.is_some()).to("sums");
     };
     write(&client, 1).await;
-    let wanted: BTreeMap<String, Vec<i64>> = WORDS.iter().map(|word| ((*word).to_owned(), vec![2])).collect();
-    let all = async { assert_eq!(counts(&client, "sums", WORDS.len()).await, wanted) };
-    let app = App::new("words", define, options(&cluster, &folder)).expect("a topology");
+    let expected: BTreeMap<String, Vec<i64>> = WORDS.iter().map(|word| ((*word).to_owned(), vec![2])).collect();
+    let all = async { assert_eq!(wait_for_counts(&client, "sums", WORDS.len()).await, expected) };
+    let app = App::new("words", define, options(&cluster, &dir)).expect("a topology");
     app.run_until(all).await.expect("a clean stop");
 }
 
 #[tokio::test]
 async fn store_can_be_queried_from_any_instance() {
-    let (cluster, client) = begin("streams-questions", "counts-of-words").await;
-    let folder = Scratch::new("streams-state");
-    let options = Options { answers_questions: true, ..options(&cluster, &folder) };
+    let (cluster, client) = setup("streams-questions", "counts-of-words").await;
+    let dir = TempDir::new("streams-state");
+    let options = StreamsOptions { serve_remote_queries: true, ..options(&cluster, &dir) };
     let [first, second] =
         [(); 2].map(|()| App::new("words", count_words(usize::MAX), options.clone()).expect("a topology"));
     let handles = [first.handle(), second.handle()];
     let (stop, stops) = tokio::sync::oneshot::channel::<()>();
     let story = async {
         write(&client, 3).await;
-        let is_here = |handle: &Handle, word: &str| handle.get::<String, i64>("counts", &word.to_owned()).is_ok();
-        let has_some = |handle: &Handle| WORDS.iter().any(|word| is_here(handle, word));
-        until("each instance has some of the words", async || handles.iter().all(has_some)).await;
+        let is_local = |handle: &Handle, word: &str| handle.get::<String, i64>("counts", &word.to_owned()).is_ok();
+        let has_some = |handle: &Handle| WORDS.iter().any(|word| is_local(handle, word));
+        wait_until("each instance has some of the words", async || handles.iter().all(has_some)).await;
         for handle in &handles {
-            let ask =
-                async |word: &str| handle.ask::<String, i64>("counts", &word.to_owned()).await.expect("an answer");
+            let query =
+                async |word: &str| handle.query::<String, i64>("counts", &word.to_owned()).await.expect("an answer");
             for word in WORDS {
-                until("its count is told", async || ask(word).await == Some(3)).await;
+                wait_until("its count is told", async || query(word).await == Some(3)).await;
             }
             for word in ["that", "is", "the"] {
-                assert_eq!(ask(word).await, None);
+                assert_eq!(query(word).await, None);
             }
         }
         stop.send(()).expect("it runs");
@@ -513,8 +522,8 @@ async fn store_can_be_queried_from_any_instance() {
 /// large.
 #[tokio::test]
 async fn failed_records_are_dead_lettered_without_side_effects() {
-    let (cluster, client) = begin("streams-failed", "counts-of-words").await;
-    make(&client, "copies").await;
+    let (cluster, client) = setup("streams-failed", "counts-of-words").await;
+    create_topic(&client, "copies").await;
     let define = |builder: &StreamsBuilder| {
         let lines = builder.stream::<String, String>("lines").select_key(|_, _| "all".to_owned());
         let letters = lines.group_by_key().aggregate(|| 0_i64, |_, word, sum| sum + word.len() as i64, "letters");
@@ -537,17 +546,19 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
         producer.send("lines", &record).await.expect("it is taken");
     }
     producer.flush().await.expect("all are written");
-    let folder = Scratch::new("streams-state");
-    let options = Options { failed: Fate::DeadLetter(None), ..options(&cluster, &folder) };
+    let dir = TempDir::new("streams-state");
+    let options = StreamsOptions { failed: ErrorPolicy::DeadLetter(None), ..options(&cluster, &dir) };
     let app = App::new("words", define, options).expect("a topology");
-    let mut told = BTreeMap::new();
-    app.run_until(async { told = counts(&client, "counts-of-words", 6).await }).await.expect("a clean stop");
-    assert_eq!(told["all"], [2, 4, 6, 9, 11, 13], "the letters of the other words");
+    let mut reported = BTreeMap::new();
+    app.run_until(async { reported = wait_for_counts(&client, "counts-of-words", 6).await })
+        .await
+        .expect("a clean stop");
+    assert_eq!(reported["all"], [2, 4, 6, 9, 11, 13], "the letters of the other words");
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
     let (mut dead, mut letters) = (Consumer::new(client, options), Vec::new());
     dead.assign("words-dead", 0, Start::Earliest).await.expect("it was made");
     while letters.len() < 2 {
-        for records in tokio::time::timeout(PATIENCE, dead.poll()).await.expect("in time").expect("it can be read") {
+        for records in tokio::time::timeout(TIMEOUT, dead.poll()).await.expect("in time").expect("it can be read") {
             let take = &mut |record: &record::RecordView<'_>| {
                 letters.push(String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned());
                 ControlFlow::Continue(())
@@ -562,19 +573,19 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
 /// start fail with OFFSET_OUT_OF_RANGE.
 #[tokio::test]
 async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
-    let (cluster, client) = begin("streams-purge", "counts-of-words").await;
-    let state = Scratch::new("streams-state");
-    let options = Options { purge_interval: Duration::ZERO, ..options(&cluster, &state) };
+    let (cluster, client) = setup("streams-purge", "counts-of-words").await;
+    let state = TempDir::new("streams-state");
+    let options = StreamsOptions { purge_interval: Duration::ZERO, ..options(&cluster, &state) };
     let app = || App::new("words", count_words(usize::MAX), options.clone()).expect("a topology");
     write(&client, 1).await;
     let abort_and_purge = async {
-        counts(&client, "counts-of-words", WORDS.len()).await;
+        wait_for_counts(&client, "counts-of-words", WORDS.len()).await;
         let topics = client.refresh_all().await.expect("the topics are listed");
         let topic = topics.topics.keys().find(|name| name.ends_with("-repartition")).expect("a repartition topic");
         let producer = super::transactions::producer(&client).await;
         // Each round wakes the application, which then purges.
         for _ in 0..20 {
-            producer.begin().expect("nothing is open");
+            producer.begin_transaction().expect("nothing is open");
             for partition in 0..PARTITIONS {
                 let record =
                     ProducerRecord { partition: Some(partition), key: Some(b"to"), ..ProducerRecord::default() };
@@ -584,28 +595,30 @@ async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
             producer.abort().await.expect("it is aborted");
         }
         let start = async || client.offset_range(topic, 0, Isolation::ReadCommitted).await.expect("the offsets").0;
-        until("the topic is purged", async || start().await > 0).await;
+        wait_until("the topic is purged", async || start().await > 0).await;
     };
     app().run_until(abort_and_purge).await.expect("a clean stop");
     write(&client, 1).await;
     let mut counted = BTreeMap::new();
-    let count = async { counted = counts(&client, "counts-of-words", 2 * WORDS.len()).await };
+    let count = async { counted = wait_for_counts(&client, "counts-of-words", 2 * WORDS.len()).await };
     app().run_until(count).await.expect("it resumes at its committed offsets");
-    assert_eq!(counted, each_up_to(2));
+    assert_eq!(counted, expected_counts(2));
 }
 
 #[tokio::test]
 async fn internal_topics_inherit_the_replication_factor_of_the_source() {
-    let cluster = Cluster::start_with("streams-replicas", 3, 3, &QUICK);
+    let cluster = Cluster::start_with("streams-replicas", 3, 3, &FAST_HEARTBEATS);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
     for topic in ["lines", "counts-of-words"] {
-        crate::make(&client, topic, PARTITIONS).await;
+        crate::create_topic(&client, topic, PARTITIONS).await;
     }
     write(&client, 1).await;
-    let state = Scratch::new("streams-state");
+    let state = TempDir::new("streams-state");
     let app = App::new("words", count_words(usize::MAX), options(&cluster, &state)).expect("a topology");
-    app.run_until(async { drop(counts(&client, "counts-of-words", WORDS.len()).await) }).await.expect("a clean stop");
+    app.run_until(async { drop(wait_for_counts(&client, "counts-of-words", WORDS.len()).await) })
+        .await
+        .expect("a clean stop");
     let topics = client.refresh_all().await.expect("the topics are listed");
     let internal = topics.topics.values().filter(|topic| topic.name.starts_with("words-"));
     assert_eq!(internal.map(|topic| topic.partitions[0].replicas.len()).collect::<Vec<_>>(), [3, 3]);

@@ -1,13 +1,13 @@
 //! Delegation tokens in a cluster. A token created on one node is valid on all, and grants only its owner's
 //! permissions.
 
-use super::login::{options, scram_login, security};
-use super::nodes::{Cluster, until};
+use super::authentication::{options, scram_login, security};
+use super::nodes::{Cluster, wait_until};
 use auth::{Credentials, Secret};
 use authorizer::{Operation, ResourceType};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use client::{Client, Lane};
+use client::{Client, PoolId};
 use network::{Channel, ChannelOptions, ClientSecurity};
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
@@ -24,9 +24,9 @@ use types::ErrorCode;
 
 const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" \
                      password=\"node-secret\" user_node=\"node-secret\" user_alice=\"alice-secret\";";
-const ALL_USERS: &str = "PlainLoginModule required username=\"node\" password=\"node-secret\" \
+const JAAS_CONFIG: &str = "PlainLoginModule required username=\"node\" password=\"node-secret\" \
                          user_node=\"node-secret\" user_alice=\"alice-secret\" user_bob=\"bob-secret\";";
-const LOGIN: &[(&str, &str)] = &[
+const SASL_CONFIGS: &[(&str, &str)] = &[
     ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
     ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"),
     ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
@@ -36,13 +36,13 @@ const LOGIN: &[(&str, &str)] = &[
 ];
 
 async fn create(client: &Client, node: i32) -> CreateDelegationTokenResponse<'static> {
-    let channel = client.channel(Lane::COMMON, node).await.expect("the node answers");
+    let channel = client.channel(PoolId::SHARED, node).await.expect("the node answers");
     let request =
         CreateDelegationTokenRequest { owner_principal_name: None, ..CreateDelegationTokenRequest::default() };
     client.send(&channel, &request).await.expect("it is answered").decode().expect("it can be read").into_owned()
 }
 
-fn by_token(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecurity> {
+fn token_credentials(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecurity> {
     let value = |name: &str| {
         Some(match name {
             "security.protocol" => "SASL_PLAINTEXT".to_owned(),
@@ -60,7 +60,7 @@ fn by_token(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecurity> {
 /// without its secret.
 #[tokio::test]
 async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
-    let cluster = Cluster::start_with("tokens", 3, 3, LOGIN);
+    let cluster = Cluster::start_with("tokens", 3, 3, SASL_CONFIGS);
     cluster.wait_ready().await;
     let bootstrap = cluster.bootstrap();
     let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
@@ -75,36 +75,36 @@ async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
     let (id, secret, hmac) = &tokens[0];
     let mut client = None;
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
-        let connect = async || Client::connect(&bootstrap, options(by_token(mechanism, id, secret))).await;
-        until("the token is known", async || connect().await.is_ok()).await;
+        let connect = async || Client::connect(&bootstrap, options(token_credentials(mechanism, id, secret))).await;
+        wait_until("the token is known", async || connect().await.is_ok()).await;
         client = connect().await.ok();
     }
     let client = client.expect("the token is known");
     for node in 1..=3 {
-        until("every node knows it", async || client.channel(Lane::COMMON, node).await.is_ok()).await;
+        wait_until("every node knows it", async || client.channel(PoolId::SHARED, node).await.is_ok()).await;
         assert_eq!(create(&client, node).await.error_code, ErrorCode::DelegationTokenRequestNotAllowed.code());
     }
     for (id, secret) in [(&**id, "guess"), ("unknown", &**secret), (&*tokens[1].0, &**secret)] {
-        let wrong = Client::connect(&bootstrap, options(by_token("SCRAM-SHA-256", id, secret))).await;
-        assert!(wrong.is_err(), "{id} with {secret}");
+        let bad_login = Client::connect(&bootstrap, options(token_credentials("SCRAM-SHA-256", id, secret))).await;
+        assert!(bad_login.is_err(), "{id} with {secret}");
     }
     // The token is not valid as an ordinary user name and password.
     let as_user = options(security("SASL_PLAINTEXT", "SCRAM-SHA-256", id, secret));
     assert!(Client::connect(&bootstrap, as_user).await.is_err());
 
-    let channel = alice.channel(Lane::COMMON, 2).await.expect("the node answers");
+    let channel = alice.channel(PoolId::SHARED, 2).await.expect("the node answers");
     let described = DescribeDelegationTokenRequest { owners: None, ..DescribeDelegationTokenRequest::default() };
     let seen = async || {
         let frame = alice.send(&channel, &described).await.expect("it is answered");
         frame.decode().expect("it can be read").tokens.len()
     };
-    until("the node shows all three", async || seen().await == 3).await;
+    wait_until("the node shows all three", async || seen().await == 3).await;
     let at_once = ExpireDelegationTokenRequest { hmac: hmac.into(), expiry_time_period_ms: -1, ..Default::default() };
     let frame = alice.send(&channel, &at_once).await.expect("it is answered");
     assert_eq!(frame.decode().expect("it can be read").error_code, 0);
-    until("the node shows the other two", async || seen().await == 2).await;
-    until("nobody logs in with it any more", async || {
-        Client::connect(&bootstrap, options(by_token("SCRAM-SHA-256", id, secret))).await.is_err()
+    wait_until("the node shows the other two", async || seen().await == 2).await;
+    wait_until("nobody logs in with it any more", async || {
+        Client::connect(&bootstrap, options(token_credentials("SCRAM-SHA-256", id, secret))).await.is_err()
     })
     .await;
 }
@@ -112,11 +112,11 @@ async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
 /// As in Kafka 4.4.0, a token-authenticated session expires with the token, even with `connections.max.reauth.ms=0`.
 #[tokio::test]
 async fn kafka_4_4_0_session_expires_with_its_token() {
-    let cluster = Cluster::start_with("token-ends", 1, 1, LOGIN);
+    let cluster = Cluster::start_with("token-ends", 1, 1, SASL_CONFIGS);
     cluster.wait_ready().await;
     let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
     let alice = Client::connect(&cluster.bootstrap(), alice).await.expect("she is known");
-    let channel = alice.channel(Lane::COMMON, 1).await.expect("the node answers");
+    let channel = alice.channel(PoolId::SHARED, 1).await.expect("the node answers");
     let short = CreateDelegationTokenRequest { max_lifetime_ms: 3_600_000, ..CreateDelegationTokenRequest::default() };
     let frame = alice.send(&channel, &short).await.expect("it is answered");
     let token = frame.decode().expect("it can be read").into_owned();
@@ -130,8 +130,8 @@ async fn kafka_4_4_0_session_expires_with_its_token() {
 /// Alice's ACLs on other users' tokens, as `(type, name, operation)`. A `!` before the operation means deny.
 type TokenAcls<'a> = &'a [(ResourceType, &'a str, &'a str)];
 
-async fn grant(admin: &Client, rights: TokenAcls<'_>) {
-    let channel = admin.channel(Lane::COMMON, 1).await.expect("the node answers");
+async fn grant(admin: &Client, acls: TokenAcls<'_>) {
+    let channel = admin.channel(PoolId::SHARED, 1).await.expect("the node answers");
     let all = DeleteAclsFilter {
         resource_type_filter: 1,
         resource_name_filter: None,
@@ -147,8 +147,8 @@ async fn grant(admin: &Client, rights: TokenAcls<'_>) {
     assert_eq!(frame.decode().expect("it can be read").filter_results[0].error_code, 0);
     let creation = |(kind, name, operation): &(ResourceType, &str, &str)| {
         let denied = operation.strip_prefix('!');
-        let wanted = denied.unwrap_or(operation);
-        let operation = Operation::ALL.iter().find(|one| one.name() == wanted).expect("an operation");
+        let required = denied.unwrap_or(operation);
+        let operation = Operation::ALL.iter().find(|one| one.name() == required).expect("an operation");
         AclCreation {
             resource_type: kind.code(),
             resource_name: (*name).to_owned().into(),
@@ -160,14 +160,13 @@ async fn grant(admin: &Client, rights: TokenAcls<'_>) {
             ..AclCreation::default()
         }
     };
-    let request =
-        CreateAclsRequest { creations: rights.iter().map(creation).collect(), ..CreateAclsRequest::default() };
+    let request = CreateAclsRequest { creations: acls.iter().map(creation).collect(), ..CreateAclsRequest::default() };
     let frame = admin.send(&channel, &request).await.expect("it is answered");
     assert!(frame.decode().expect("it can be read").results.iter().all(|result| result.error_code == 0));
 }
 
-async fn create_for(client: &Client, owner: &'static str) -> (ErrorCode, String, Vec<u8>) {
-    let channel = client.channel(Lane::COMMON, 1).await.expect("the node answers");
+async fn create_token_for(client: &Client, owner: &'static str) -> (ErrorCode, String, Vec<u8>) {
+    let channel = client.channel(PoolId::SHARED, 1).await.expect("the node answers");
     let request = CreateDelegationTokenRequest {
         owner_principal_type: Some("User".into()),
         owner_principal_name: Some(owner.into()),
@@ -180,14 +179,14 @@ async fn create_for(client: &Client, owner: &'static str) -> (ErrorCode, String,
 }
 
 /// Returns the distinct owners of the tokens that a client can describe.
-async fn owners(client: &Client, of: Option<&'static str>) -> String {
-    let channel = client.channel(Lane::COMMON, 1).await.expect("the node answers");
+async fn owners(client: &Client, owner_filter: Option<&'static str>) -> String {
+    let channel = client.channel(PoolId::SHARED, 1).await.expect("the node answers");
     let owner = |name: &'static str| DescribeDelegationTokenOwner {
         principal_type: "User".into(),
         principal_name: name.into(),
         ..DescribeDelegationTokenOwner::default()
     };
-    let owners = of.map(|name| vec![owner(name)]);
+    let owners = owner_filter.map(|name| vec![owner(name)]);
     let request = DescribeDelegationTokenRequest { owners, ..DescribeDelegationTokenRequest::default() };
     let frame = client.send(&channel, &request).await.expect("it is answered");
     let response = frame.decode().expect("it can be read");
@@ -197,17 +196,17 @@ async fn owners(client: &Client, of: Option<&'static str>) -> String {
 }
 
 /// S38: covers the token rows of the recorded Apache Kafka 4.4.0 responses under each ACL
-/// (`tests/differential/rights/kafka-4.4.0.tsv`). The other rows are tested there, without authentication.
+/// (`tests/differential/authorization/kafka-4.4.0.tsv`). The other rows are tested there, without authentication.
 #[tokio::test]
 async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
     use ErrorCode::{DelegationTokenAuthorizationFailed as Denied, None as Allowed};
     use ResourceType::{DelegationToken as Token, User};
     let configs = [
-        LOGIN,
+        SASL_CONFIGS,
         &[
             ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
             ("super.users", "User:node;User:ANONYMOUS"),
-            ("sasl.jaas.config", ALL_USERS),
+            ("sasl.jaas.config", JAAS_CONFIG),
         ],
     ];
     let cluster = Cluster::start_with("token-rights", 1, 1, &configs.concat());
@@ -217,7 +216,7 @@ async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
         Client::connect(&cluster.bootstrap(), options(security)).await.expect("the user is known")
     };
     let (admin, alice, bob) = (connect("node").await, connect("alice").await, connect("bob").await);
-    for (rights, expected) in [
+    for (acls, expected) in [
         (&[][..], Denied),
         (&[(User, "User:carol", "CREATE_TOKENS")], Allowed),
         (&[(User, "User:carol", "ALL")], Allowed),
@@ -225,13 +224,13 @@ async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
         (&[(User, "*", "CREATE_TOKENS"), (User, "User:carol", "!CREATE_TOKENS")], Denied),
         (&[(User, "*", "CREATE_TOKENS")], Allowed),
     ] {
-        grant(&admin, rights).await;
-        assert_eq!(create_for(&alice, "carol").await.0, expected, "{rights:?}");
-        assert_eq!(create_for(&alice, "").await.0, Allowed);
+        grant(&admin, acls).await;
+        assert_eq!(create_token_for(&alice, "carol").await.0, expected, "{acls:?}");
+        assert_eq!(create_token_for(&alice, "").await.0, Allowed);
     }
-    assert_eq!(create_for(&admin, "").await.0, Allowed);
-    let (_, id, hmac) = create_for(&bob, "").await;
-    for (rights, all, bobs) in [
+    assert_eq!(create_token_for(&admin, "").await.0, Allowed);
+    let (_, id, hmac) = create_token_for(&bob, "").await;
+    for (acls, all, bobs) in [
         (&[][..], "alice,carol", ""),
         (&[(Token, &*id, "DESCRIBE")], "alice,bob,carol", "bob"),
         (&[(Token, &*id, "ALL")], "alice,bob,carol", "bob"),
@@ -240,13 +239,13 @@ async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
         (&[(Token, "*", "DESCRIBE")], "alice,bob,carol,node", "bob"),
         (&[(Token, "*", "DESCRIBE"), (Token, &*id, "!DESCRIBE")], "alice,carol,node", ""),
     ] {
-        grant(&admin, rights).await;
-        assert_eq!((&*owners(&alice, None).await, &*owners(&alice, Some("bob")).await), (all, bobs), "{rights:?}");
+        grant(&admin, acls).await;
+        assert_eq!((&*owners(&alice, None).await, &*owners(&alice, Some("bob")).await), (all, bobs), "{acls:?}");
     }
     // Not even a super user can renew another user's token.
     let renew = RenewDelegationTokenRequest { hmac: hmac.into(), renew_period_ms: -1, ..Default::default() };
     for client in [&admin, &alice] {
-        let channel = client.channel(Lane::COMMON, 1).await.expect("the node answers");
+        let channel = client.channel(PoolId::SHARED, 1).await.expect("the node answers");
         let frame = client.send(&channel, &renew).await.expect("it is answered");
         let code = frame.decode().expect("it can be read").error_code;
         assert_eq!(code, ErrorCode::DelegationTokenOwnerMismatch.code());
@@ -256,7 +255,7 @@ async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
 /// Any user can create tokens, and every node keeps them in memory.
 #[tokio::test]
 async fn the_size_of_a_token_is_limited() {
-    let cluster = Cluster::start_with("token-size", 1, 1, LOGIN);
+    let cluster = Cluster::start_with("token-size", 1, 1, SASL_CONFIGS);
     let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
     let admin = client::Admin::new(Client::connect(&cluster.bootstrap(), alice).await.expect("she logs in"));
     let renewers = |count: usize| (0..count).map(|number| format!("renewer-{number}")).collect::<Vec<_>>();

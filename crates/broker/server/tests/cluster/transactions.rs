@@ -2,7 +2,7 @@
 //! different nodes, and each is killed once.
 
 use super::nodes::{Cluster, values};
-use crate::{PATIENCE, client, make, read};
+use crate::{TIMEOUT, client, create_topic, read};
 use client::{
     Admin, Client, CommittedOffset, Consumer, ConsumerOptions, GroupMetadata, Isolation, Producer, ProducerOptions,
     ProducerRecord, Start, TransactionOptions,
@@ -21,7 +21,7 @@ pub(super) async fn producer(client: &Client) -> Producer {
 
 /// Writes a value to every partition and commits the group's offset, in one transaction.
 pub(super) async fn write(producer: &Producer, value: u32, commits: bool) {
-    producer.begin().expect("nothing is open");
+    producer.begin_transaction().expect("nothing is open");
     let text = value.to_string();
     for partition in 0..PARTITIONS {
         let record =
@@ -52,7 +52,7 @@ async fn i13_transactions_stay_atomic_when_any_node_dies() {
     let mut cluster = Cluster::start("transactions", 3);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
-    make(&client, "t", PARTITIONS).await;
+    create_topic(&client, "t", PARTITIONS).await;
     let producer = producer(&client).await;
     let mut expected = Vec::new();
     for node in 1..=3 {
@@ -64,7 +64,7 @@ async fn i13_transactions_stay_atomic_when_any_node_dies() {
             write(&producer, value, step % 3 != 2).await;
             expected.extend((step % 3 != 2).then_some(value));
         }
-        cluster.run(node);
+        cluster.start_node(node);
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
     }
@@ -85,30 +85,30 @@ async fn new_producer_with_same_transactional_id_fences_the_old_one() {
     let cluster = Cluster::start("fenced", 3);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
-    make(&client, "t", PARTITIONS).await;
+    create_topic(&client, "t", PARTITIONS).await;
     let first = producer(&client).await;
-    first.begin().expect("nothing is open");
+    first.begin_transaction().expect("nothing is open");
     let record = ProducerRecord { partition: Some(0), value: Some(b"1"), ..ProducerRecord::default() };
     first.send("t", &record).await.expect("it is taken");
     first.flush().await.expect("it is appended");
     let second = producer(&client).await;
-    let refused = first.commit().await.expect_err("its transaction was aborted");
-    assert!(matches!(refused.code(), Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch)), "{refused}");
+    let error = first.commit().await.expect_err("its transaction was aborted");
+    assert!(matches!(error.code(), Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch)), "{error}");
     write(&second, 2, true).await;
     assert_eq!(committed(&client, 0, 1).await, [2]);
 }
 
 /// Number of node kills. The crash test rig does more, with real processes.
-const KILLS: u32 = 4;
+const KILL_COUNT: u32 = 4;
 /// Number of transactions between kills, and the transaction at which the node is restarted.
-const BETWEEN_KILLS: u32 = 10;
-const STARTED_AGAIN: u32 = 6;
+const TXNS_BETWEEN_KILLS: u32 = 10;
+const RESTART_AT_TXN: u32 = 6;
 
 /// Reads from `in` at the group's offset and writes the records to `out` in one transaction.
-async fn move_on(client: &Client, producer: &Producer, ends: TxnEnding) -> Result<bool, client::Error> {
-    let place = ("in".to_owned(), 0);
+async fn consume_and_produce(client: &Client, producer: &Producer, ends: TxnEnding) -> Result<bool, client::Error> {
+    let tp = ("in".to_owned(), 0);
     let offsets = Admin::new(client.clone()).group_offsets("movers", Isolation::ReadCommitted).await?;
-    let from = offsets.get(&place).map_or(0, |committed| committed.offset);
+    let from = offsets.get(&tp).map_or(0, |committed| committed.offset);
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
     consumer.assign("in", 0, Start::Offset(from)).await?;
     let end = client.offset_range("in", 0, Isolation::ReadCommitted).await?.1;
@@ -120,7 +120,7 @@ async fn move_on(client: &Client, producer: &Producer, ends: TxnEnding) -> Resul
         consumer.poll().await?.iter().for_each(|records| read.extend(values(records)));
     }
     read.truncate(20);
-    producer.begin()?;
+    producer.begin_transaction()?;
     for value in &read {
         let (value, partition) = (value.to_string(), Some((value % 3).cast_signed()));
         producer
@@ -129,11 +129,11 @@ async fn move_on(client: &Client, producer: &Producer, ends: TxnEnding) -> Resul
     }
     let offset = from + i64::try_from(read.len()).expect("a few");
     let next = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
-    producer.commit_offsets(&GroupMetadata::without_members("movers"), &BTreeMap::from([(place, next)])).await?;
+    producer.commit_offsets(&GroupMetadata::without_members("movers"), &BTreeMap::from([(tp, next)])).await?;
     match ends {
-        TxnEnding::Commits => producer.commit().await?,
-        TxnEnding::Aborts => producer.abort().await?,
-        TxnEnding::Dies => producer.flush().await?,
+        TxnEnding::Commit => producer.commit().await?,
+        TxnEnding::Abort => producer.abort().await?,
+        TxnEnding::Crash => producer.flush().await?,
     }
     Ok(true)
 }
@@ -141,9 +141,9 @@ async fn move_on(client: &Client, producer: &Producer, ends: TxnEnding) -> Resul
 /// How a transaction ends. The producer may also die before ending it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TxnEnding {
-    Commits,
-    Aborts,
-    Dies,
+    Commit,
+    Abort,
+    Crash,
 }
 
 /// I13: consume-transform-produce is exactly-once while nodes, coordinators and the client are killed.
@@ -152,9 +152,9 @@ async fn consume_transform_produce_is_exactly_once_under_kills() {
     let mut cluster = Cluster::start("once", 3);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
-    make(&client, "in", 1).await;
-    make(&client, "out", 3).await;
-    let count = KILLS * BETWEEN_KILLS * 20;
+    create_topic(&client, "in", 1).await;
+    create_topic(&client, "out", 3).await;
+    let count = KILL_COUNT * TXNS_BETWEEN_KILLS * 20;
     let source = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     for value in (0..count).map(|value| value.to_string()) {
         let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
@@ -168,23 +168,23 @@ async fn consume_transform_produce_is_exactly_once_under_kills() {
         .expect("the coordinator answers");
     let (mut mover, mut killed, mut step) = (producer(&client).await, None, 0);
     loop {
-        if step % BETWEEN_KILLS == 0 && step / BETWEEN_KILLS < KILLS {
-            let node = (step / BETWEEN_KILLS % 3).cast_signed() + 1;
+        if step % TXNS_BETWEEN_KILLS == 0 && step / TXNS_BETWEEN_KILLS < KILL_COUNT {
+            let node = (step / TXNS_BETWEEN_KILLS % 3).cast_signed() + 1;
             cluster.kill(node).await;
             killed = Some(node);
-        } else if let Some(node) = killed.take_if(|_| step % BETWEEN_KILLS == STARTED_AGAIN) {
-            cluster.run(node);
+        } else if let Some(node) = killed.take_if(|_| step % TXNS_BETWEEN_KILLS == RESTART_AT_TXN) {
+            cluster.start_node(node);
             cluster.wait_ready().await;
             cluster.wait_in_sync("out", 3).await;
         }
         let ends = match step % 7 {
-            3 => TxnEnding::Aborts,
-            5 => TxnEnding::Dies,
-            _ => TxnEnding::Commits,
+            3 => TxnEnding::Abort,
+            5 => TxnEnding::Crash,
+            _ => TxnEnding::Commit,
         };
         step += 1;
-        match tokio::time::timeout(PATIENCE, move_on(&client, &mover, ends)).await.expect("in time") {
-            Ok(true) if ends != TxnEnding::Dies => {}
+        match tokio::time::timeout(TIMEOUT, consume_and_produce(&client, &mover, ends)).await.expect("in time") {
+            Ok(true) if ends != TxnEnding::Crash => {}
             Ok(false) => break,
             // A new producer takes over the transactional ID, and with it any open transaction.
             _ => mover = producer(&client).await,
@@ -194,8 +194,8 @@ async fn consume_transform_produce_is_exactly_once_under_kills() {
     for partition in 0..3_u32 {
         let expected = (0..count).filter(|value| value % 3 == partition).count();
         let of_partition = read(&client, Isolation::ReadCommitted, "out", partition.cast_signed(), expected).await;
-        let wrong = of_partition.windows(2).find(|pair| pair[0] >= pair[1]);
-        assert_eq!(wrong, None, "partition {partition}");
+        let out_of_order = of_partition.windows(2).find(|pair| pair[0] >= pair[1]);
+        assert_eq!(out_of_order, None, "partition {partition}");
         found.extend(of_partition);
     }
     found.sort_unstable();
@@ -210,10 +210,10 @@ async fn topics_with_three_replicas_are_created_while_a_node_is_down() {
     cluster.wait_ready().await;
     cluster.stop(3).await;
     let client = client(&cluster).await;
-    make(&client, "t", 1).await;
+    create_topic(&client, "t", 1).await;
     Admin::new(client.clone()).create_partitions("t", PARTITIONS, false).await.expect("it grows");
     write(&producer(&client).await, 7, true).await;
-    cluster.run(3);
+    cluster.start_node(3);
     cluster.wait_ready().await;
     for topic in ["t", "__consumer_offsets", "__transaction_state"] {
         cluster.wait_in_sync(topic, 3).await;

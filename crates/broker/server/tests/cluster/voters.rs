@@ -1,7 +1,7 @@
 //! Metadata quorum voters are added and removed while records are produced (KIP-853, KIP-1186).
 
-use super::nodes::{Cluster, Quorum, until};
-use crate::{begin, client, consume, make, produce};
+use super::nodes::{Cluster, Quorum, wait_until};
+use crate::{client, consume, create_topic, produce, setup};
 use client::{Admin, QuorumDescription, QuorumReplica};
 use std::collections::BTreeMap;
 
@@ -15,23 +15,23 @@ pub(crate) fn ids(replicas: &[QuorumReplica]) -> Vec<i32> {
     ids
 }
 
-pub(crate) async fn until_voters_are(admin: &Admin, expected: &[i32]) {
-    until_committed(admin, &format!("the voters are {expected:?}"), |voters| ids(voters) == expected).await;
+pub(crate) async fn wait_for_voters(admin: &Admin, expected: &[i32]) {
+    wait_for_committed_voters(admin, &format!("the voters are {expected:?}"), |voters| ids(voters) == expected).await;
 }
 
 /// Waits until the voter set is as expected and its record is committed. DescribeQuorum shows a change as soon as the
 /// leader appends it, and the change is lost if the leader dies at that point.
-async fn until_committed(admin: &Admin, what: &str, are_expected: impl Fn(&[QuorumReplica]) -> bool) {
+async fn wait_for_committed_voters(admin: &Admin, description: &str, are_expected: impl Fn(&[QuorumReplica]) -> bool) {
     let is_so = |quorum: QuorumDescription| {
         let is_committed = quorum.voters.iter().all(|voter| voter.log_end_offset <= quorum.high_watermark);
         is_committed && are_expected(&quorum.voters)
     };
-    until(what, async || admin.describe_quorum().await.is_ok_and(&is_so)).await;
+    wait_until(description, async || admin.describe_quorum().await.is_ok_and(&is_so)).await;
 }
 
 #[tokio::test]
 async fn controllers_join_a_single_voter_and_survive_its_removal() {
-    let (mut cluster, client, producer) = begin(Cluster::of("join", 3, Quorum::Founded, &[]), 1).await;
+    let (mut cluster, client, producer) = setup(Cluster::with_quorum("join", 3, Quorum::Dynamic, &[]), 1).await;
     let admin = Admin::new(client.clone());
     produce(&producer, "t", 0..10).await;
     let before = quorum(&admin).await;
@@ -45,19 +45,20 @@ async fn controllers_join_a_single_voter_and_survive_its_removal() {
     assert_eq!(ids(&quorum(&admin).await.voters), [1, 2, 3]);
     cluster.kill(1).await;
     produce(&producer, "t", 10..20).await;
-    cluster.run(1);
+    cluster.start_node(1);
     cluster.wait_ready().await;
-    make(&client, "made-by-another", 1).await;
-    let gone = quorum(&admin).await.voters.into_iter().find(|voter| voter.node_id == 1).expect("it is a voter still");
-    admin.remove_controller(&gone).await.expect("the others are a majority");
-    until_voters_are(&admin, &[2, 3]).await;
+    create_topic(&client, "made-by-another", 1).await;
+    let removed =
+        quorum(&admin).await.voters.into_iter().find(|voter| voter.node_id == 1).expect("it is a voter still");
+    admin.remove_controller(&removed).await.expect("the others are a majority");
+    wait_for_voters(&admin, &[2, 3]).await;
     cluster.stop(1).await;
     produce(&producer, "t", 20..30).await;
     let last = quorum(&admin).await;
     let other = last.voters.iter().find(|voter| voter.node_id != last.leader_id).expect("there are two");
     cluster.kill(other.node_id).await;
-    cluster.run(other.node_id);
-    cluster.run(1);
+    cluster.start_node(other.node_id);
+    cluster.start_node(1);
     cluster.wait_ready().await;
     assert_eq!(consume(&client, "t", 30).await, (0..30).collect::<Vec<_>>());
 }
@@ -65,14 +66,14 @@ async fn controllers_join_a_single_voter_and_survive_its_removal() {
 /// The other voter commits the record, and must fetch from a leader that is no longer in the voter set.
 #[tokio::test]
 async fn removed_leader_commits_its_removal_before_resigning() {
-    let cluster = Cluster::of("leader-leaves", 2, Quorum::Founded, &[]);
+    let cluster = Cluster::with_quorum("leader-leaves", 2, Quorum::Dynamic, &[]);
     cluster.wait_ready().await;
     let admin = Admin::new(client(&cluster).await);
     let before = quorum(&admin).await;
     let (leader, other) = (&before.voters[0], &before.observers[0]);
     admin.add_controller(other, &before.controllers[&2]).await.expect("it becomes a voter");
     admin.remove_controller(leader).await.expect("the other one commits it");
-    until("node 2 leads alone", async || {
+    wait_until("node 2 leads alone", async || {
         admin.describe_quorum().await.is_ok_and(|now| now.leader_id == 2 && ids(&now.voters) == [2])
     })
     .await;
@@ -81,17 +82,19 @@ async fn removed_leader_commits_its_removal_before_resigning() {
 /// The voters of a static quorum report their details to the leader, so that it can write the voters record.
 #[tokio::test]
 async fn static_quorum_upgrades_to_dynamic() {
-    let (mut cluster, client, producer) = begin(Cluster::start("dynamic", 3), 1).await;
+    let (mut cluster, client, producer) = setup(Cluster::start("dynamic", 3), 1).await;
     let admin = Admin::new(client.clone());
     let level = BTreeMap::from([("kraft.version".to_owned(), 1)]);
-    until("all voters have told of themselves", async || admin.update_features(&level, false, false).await.is_ok())
-        .await;
+    wait_until("all voters have told of themselves", async || {
+        admin.update_features(&level, false, false).await.is_ok()
+    })
+    .await;
     let features = admin.features().await.expect("a node answers");
     assert!(features.iter().any(|feature| feature.name == "kraft.version" && feature.finalized == Some(1)));
     let before = quorum(&admin).await;
     let other = before.voters.iter().find(|voter| voter.node_id != before.leader_id).expect("there are three");
     admin.remove_controller(other).await.expect("two are left");
-    until_voters_are(&admin, &ids(&before.voters).into_iter().filter(|id| *id != other.node_id).collect::<Vec<_>>())
+    wait_for_voters(&admin, &ids(&before.voters).into_iter().filter(|id| *id != other.node_id).collect::<Vec<_>>())
         .await;
     let endpoints = &before.controllers[&other.node_id];
     admin.add_controller(other, endpoints).await.expect("it comes back");
@@ -103,7 +106,7 @@ async fn static_quorum_upgrades_to_dynamic() {
             u32::try_from(node).expect("small") * 10..u32::try_from(node).expect("small") * 10 + 10,
         )
         .await;
-        cluster.run(node);
+        cluster.start_node(node);
         cluster.wait_ready().await;
         cluster.wait_in_sync("t", 3).await;
     }
@@ -117,13 +120,13 @@ async fn last_voter_of_upgraded_quorum_starts_with_old_config() {
     cluster.wait_ready().await;
     let admin = Admin::new(client(&cluster).await);
     let level = BTreeMap::from([("kraft.version".to_owned(), 1)]);
-    until("the quorum is dynamic", async || admin.update_features(&level, false, false).await.is_ok()).await;
+    wait_until("the quorum is dynamic", async || admin.update_features(&level, false, false).await.is_ok()).await;
     let before = quorum(&admin).await;
     for other in before.voters.iter().filter(|voter| voter.node_id != before.leader_id) {
         admin.remove_controller(other).await.expect("a majority is left");
     }
     cluster.stop(before.leader_id).await;
-    cluster.run(before.leader_id);
+    cluster.start_node(before.leader_id);
     assert_eq!(ids(&quorum(&admin).await.voters), [before.leader_id]);
 }
 
@@ -131,20 +134,20 @@ async fn last_voter_of_upgraded_quorum_starts_with_old_config() {
 #[tokio::test]
 async fn controllers_auto_join_and_rejoin_with_a_new_disk() {
     let configs = [("controller.quorum.auto.join.enable", "true")];
-    let mut cluster = Cluster::of("auto", 3, Quorum::Founded, &configs);
+    let mut cluster = Cluster::with_quorum("auto", 3, Quorum::Dynamic, &configs);
     cluster.wait_ready().await;
     let admin = Admin::new(client(&cluster).await);
-    until_voters_are(&admin, &[1, 2, 3]).await;
+    wait_for_voters(&admin, &[1, 2, 3]).await;
     cluster.kill(3).await;
     let lost = quorum(&admin).await.voters.into_iter().find(|voter| voter.node_id == 3).expect("it is a voter still");
     cluster.replace_disk(3);
-    cluster.run(3);
+    cluster.start_node(3);
     let has_new_disk = |voter: &QuorumReplica| voter.node_id == 3 && voter.directory_id != lost.directory_id;
-    until_committed(&admin, "node 3 votes with its new disk", |voters| voters.iter().any(has_new_disk)).await;
+    wait_for_committed_voters(&admin, "node 3 votes with its new disk", |voters| voters.iter().any(has_new_disk)).await;
     cluster.wait_ready().await;
     // The election now needs the vote of the node with the new disk.
     cluster.kill(1).await;
-    until("another leader is elected", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id != 1))
+    wait_until("another leader is elected", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id != 1))
         .await;
 }
 
@@ -152,20 +155,20 @@ async fn controllers_auto_join_and_rejoin_with_a_new_disk() {
 #[tokio::test]
 async fn removed_controller_does_not_auto_join_again() {
     let configs = [("controller.quorum.auto.join.enable", "true")];
-    let mut cluster = Cluster::of("stays-out", 3, Quorum::Founded, &configs);
+    let mut cluster = Cluster::with_quorum("stays-out", 3, Quorum::Dynamic, &configs);
     cluster.wait_ready().await;
     let admin = Admin::new(client(&cluster).await);
-    until_voters_are(&admin, &[1, 2, 3]).await;
+    wait_for_voters(&admin, &[1, 2, 3]).await;
     let before = quorum(&admin).await;
     let voter = before.voters.iter().find(|voter| voter.node_id == 3).expect("it is a voter");
-    until("the change before is committed", async || admin.remove_controller(voter).await.is_ok()).await;
+    wait_until("the change before is committed", async || admin.remove_controller(voter).await.is_ok()).await;
     cluster.stop(3).await;
-    cluster.run(3);
+    cluster.start_node(3);
     cluster.wait_ready().await;
     // A controller requests to join as soon as it has caught up, which is before it has these topics.
     for topic in ["first", "second"] {
-        make(admin.client(), topic, 1).await;
-        until("node 3 has the topic", async || cluster.has(3, &format!("{topic}-0"))).await;
+        create_topic(admin.client(), topic, 1).await;
+        wait_until("node 3 has the topic", async || cluster.has(3, &format!("{topic}-0"))).await;
     }
     let after = quorum(&admin).await;
     assert_eq!((ids(&after.voters), ids(&after.observers)), (vec![1, 2], vec![3]));
@@ -174,15 +177,16 @@ async fn removed_controller_does_not_auto_join_again() {
 
 #[tokio::test]
 async fn dedicated_controller_serves_broker_only_nodes() {
-    let (mut cluster, client, producer) = begin(Cluster::of("apart", 4, Quorum::Apart, &[]), 1).await;
+    let (mut cluster, client, producer) =
+        setup(Cluster::with_quorum("apart", 4, Quorum::DedicatedController, &[]), 1).await;
     let admin = Admin::new(client.clone());
     produce(&producer, "t", 0..10).await;
     let seen = quorum(&admin).await;
     assert_eq!((seen.leader_id, ids(&seen.voters), ids(&seen.observers)), (1, vec![1], vec![2, 3, 4]));
     cluster.stop(1).await;
     produce(&producer, "t", 10..20).await;
-    cluster.run(1);
+    cluster.start_node(1);
     cluster.wait_ready().await;
-    make(&client, "made-after-it-was-back", 1).await;
+    create_topic(&client, "made-after-it-was-back", 1).await;
     assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
 }

@@ -12,7 +12,7 @@ const LITERAL: i8 = 3;
 const READ: i8 = 3;
 const ALLOW: i8 = 3;
 
-fn everything() -> DescribeAclsRequest<'static> {
+fn describe_all_request() -> DescribeAclsRequest<'static> {
     DescribeAclsRequest {
         resource_type_filter: ANY,
         pattern_type_filter: ANY,
@@ -55,36 +55,52 @@ fn delete(filters: &[DeleteAclsFilter<'static>]) -> DeleteAclsRequest<'static> {
 
 /// Runs the ACL steps, on either a broker or a controller listener.
 pub(crate) fn acls(script: &mut Script) {
-    script.all("everything", |_| everything());
-    script.all("one-topic", |_| DescribeAclsRequest {
+    script.step_all_versions("everything", |_| describe_all_request());
+    script.step_all_versions("one-topic", |_| DescribeAclsRequest {
         resource_type_filter: TOPIC,
         resource_name_filter: Some("t".into()),
         pattern_type_filter: LITERAL,
         principal_filter: Some("User:alice".into()),
         host_filter: Some("*".into()),
-        ..everything()
+        ..describe_all_request()
     });
-    script.all("unknown-resource", |_| DescribeAclsRequest { resource_type_filter: 0, ..everything() });
-    script.all("unknown-pattern", |_| DescribeAclsRequest { pattern_type_filter: 99, ..everything() });
-    script.all("unknown-operation", |_| DescribeAclsRequest { operation: 0, ..everything() });
-    script.all("unknown-permission", |_| DescribeAclsRequest { permission_type: -1, ..everything() });
+    script.step_all_versions("unknown-resource", |_| DescribeAclsRequest {
+        resource_type_filter: 0,
+        ..describe_all_request()
+    });
+    script.step_all_versions("unknown-pattern", |_| DescribeAclsRequest {
+        pattern_type_filter: 99,
+        ..describe_all_request()
+    });
+    script.step_all_versions("unknown-operation", |_| DescribeAclsRequest { operation: 0, ..describe_all_request() });
+    script.step_all_versions("unknown-permission", |_| DescribeAclsRequest {
+        permission_type: -1,
+        ..describe_all_request()
+    });
 
-    script.all("one", |_| create(&[creation()]));
-    script.all("two", |_| create(&[creation(), AclCreation { resource_name: "u".into(), ..creation() }]));
-    script.all("none", |_| create(&[]));
-    script.all("no-principal", |_| create(&[AclCreation { principal: "alice".into(), ..creation() }]));
-    script.all("any-resource", |_| create(&[AclCreation { resource_type: ANY, ..creation() }]));
-    script.all("any-pattern", |_| create(&[AclCreation { resource_pattern_type: ANY, ..creation() }]));
-    script.all("unknown-resource", |_| create(&[AclCreation { resource_type: 0, ..creation() }]));
-    script.all("unknown-pattern", |_| create(&[creation(), AclCreation { resource_pattern_type: 0, ..creation() }]));
-    script.all("unknown-operation", |_| create(&[AclCreation { operation: 99, ..creation() }]));
-    script.all("unknown-permission", |_| create(&[AclCreation { permission_type: 0, ..creation() }]));
+    script.step_all_versions("one", |_| create(&[creation()]));
+    script.step_all_versions("two", |_| create(&[creation(), AclCreation { resource_name: "u".into(), ..creation() }]));
+    script.step_all_versions("none", |_| create(&[]));
+    script.step_all_versions("no-principal", |_| create(&[AclCreation { principal: "alice".into(), ..creation() }]));
+    script.step_all_versions("any-resource", |_| create(&[AclCreation { resource_type: ANY, ..creation() }]));
+    script.step_all_versions("any-pattern", |_| create(&[AclCreation { resource_pattern_type: ANY, ..creation() }]));
+    script.step_all_versions("unknown-resource", |_| create(&[AclCreation { resource_type: 0, ..creation() }]));
+    script.step_all_versions("unknown-pattern", |_| {
+        create(&[creation(), AclCreation { resource_pattern_type: 0, ..creation() }])
+    });
+    script.step_all_versions("unknown-operation", |_| create(&[AclCreation { operation: 99, ..creation() }]));
+    script.step_all_versions("unknown-permission", |_| create(&[AclCreation { permission_type: 0, ..creation() }]));
 
-    script.all("one", |_| delete(&[filter()]));
-    script.all("two", |_| delete(&[filter(), DeleteAclsFilter { resource_type_filter: TOPIC, ..filter() }]));
-    script.all("none", |_| delete(&[]));
-    script.all("unknown-resource", |_| delete(&[DeleteAclsFilter { resource_type_filter: 0, ..filter() }]));
-    script.all("unknown-pattern", |_| delete(&[filter(), DeleteAclsFilter { pattern_type_filter: 0, ..filter() }]));
-    script.all("unknown-operation", |_| delete(&[DeleteAclsFilter { operation: 0, ..filter() }]));
-    script.all("unknown-permission", |_| delete(&[DeleteAclsFilter { permission_type: 0, ..filter() }]));
+    script.step_all_versions("one", |_| delete(&[filter()]));
+    script.step_all_versions("two", |_| {
+        delete(&[filter(), DeleteAclsFilter { resource_type_filter: TOPIC, ..filter() }])
+    });
+    script.step_all_versions("none", |_| delete(&[]));
+    script
+        .step_all_versions("unknown-resource", |_| delete(&[DeleteAclsFilter { resource_type_filter: 0, ..filter() }]));
+    script.step_all_versions("unknown-pattern", |_| {
+        delete(&[filter(), DeleteAclsFilter { pattern_type_filter: 0, ..filter() }])
+    });
+    script.step_all_versions("unknown-operation", |_| delete(&[DeleteAclsFilter { operation: 0, ..filter() }]));
+    script.step_all_versions("unknown-permission", |_| delete(&[DeleteAclsFilter { permission_type: 0, ..filter() }]));
 }

@@ -5,15 +5,15 @@ use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// The create time of the first record. Later records are 10 ms apart. This is within
 /// `message.timestamp.before.max.ms`, which is unlimited by default.
-pub(crate) const FIRST_TIME: i64 = 1_750_000_000_000;
+pub(crate) const FIRST_TIMESTAMP_MS: i64 = 1_750_000_000_000;
 
 /// Builds a producer batch of `count` records.
 pub(crate) fn batch(options: BatchOptions, count: usize) -> Vec<u8> {
-    batch_at(options, count, FIRST_TIME)
+    batch_with_timestamp(options, count, FIRST_TIMESTAMP_MS)
 }
 
 /// Builds a producer batch whose first record has this create time.
-pub(crate) fn batch_at(options: BatchOptions, count: usize, first: i64) -> Vec<u8> {
+pub(crate) fn batch_with_timestamp(options: BatchOptions, count: usize, first: i64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(options);
     for at in 0..count {
         let (key, value) = (format!("key-{at}"), format!("value-{at}-{}", "x".repeat(20)));
@@ -28,22 +28,22 @@ pub(crate) fn batch_at(options: BatchOptions, count: usize, first: i64) -> Vec<u
 }
 
 /// Builds a batch with default options.
-pub(crate) fn plain(count: usize) -> Vec<u8> {
+pub(crate) fn plain_batch(count: usize) -> Vec<u8> {
     batch(BatchOptions::default(), count)
 }
 
 /// Builds a batch in which only the first record has a key, for tests of compacted topics.
-pub(crate) fn keyless() -> Vec<u8> {
+pub(crate) fn batch_with_null_keys() -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for key in [Some(&b"k"[..]), None, None] {
-        builder.append(&NewRecord { timestamp: Timestamp(FIRST_TIME), key, value: Some(b"v"), headers: &[] });
+        builder.append(&NewRecord { timestamp: Timestamp(FIRST_TIMESTAMP_MS), key, value: Some(b"v"), headers: &[] });
     }
     builder.build()
 }
 
 /// Builds a compressed batch.
 pub(crate) fn compressed(codec: Codec) -> Vec<u8> {
-    batch(BatchOptions { compression: Compression::of(codec), ..BatchOptions::default() }, 3)
+    batch(BatchOptions { compression: Compression::new(codec), ..BatchOptions::default() }, 3)
 }
 
 /// Builds a batch from an idempotent producer.
@@ -69,14 +69,14 @@ pub(crate) fn with_header(bytes: Vec<u8>, change: impl FnOnce(&mut BatchHeader))
 }
 
 /// Builds a batch with the given base offset.
-pub(crate) fn from_offset(offset: i64) -> Vec<u8> {
+pub(crate) fn with_base_offset(offset: i64) -> Vec<u8> {
     batch(BatchOptions { base_offset: Offset(offset), ..BatchOptions::default() }, 2)
 }
 
 /// Builds one message in format 1, as producers before Kafka 0.11 sent.
-pub(crate) fn old_message() -> Vec<u8> {
+pub(crate) fn legacy_v1_message() -> Vec<u8> {
     let mut message = vec![1, 0];
-    message.extend_from_slice(&FIRST_TIME.to_be_bytes());
+    message.extend_from_slice(&FIRST_TIMESTAMP_MS.to_be_bytes());
     message.extend_from_slice(&(-1_i32).to_be_bytes());
     message.extend_from_slice(&3_i32.to_be_bytes());
     message.extend_from_slice(b"old");

@@ -1,10 +1,10 @@
 //! ApiVersions, Metadata, DescribeTopicPartitions, DescribeCluster, DescribeQuorum, DescribeLogDirs, UpdateFeatures.
 
-use crate::batches::plain;
-use crate::canon::canonical;
-use crate::read::{KEPT, append};
+use crate::batches::plain_batch;
+use crate::canonicalize::canonical_line;
+use crate::connection::{RequestOutcome, body};
+use crate::read::{INFINITE_RETENTION, append};
 use crate::script::Script;
-use crate::wire::{Answer, body};
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
@@ -18,7 +18,7 @@ use types::Uuid;
 const CLUSTER: &str = "4L6g3nShT-eMCtK--X86sw";
 
 /// The APIs whose ApiVersions entries were recorded. An API implemented later is added with the next recording.
-const RECORDED: &[i16] = &[
+const RECORDED_APIS: &[i16] = &[
     0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 42, 43, 44, 45,
     46, 47, 55, 57, 60, 61, 64, 68, 69, 74, 75,
 ];
@@ -27,25 +27,28 @@ const RECORDED: &[i16] = &[
 /// Kafka's list covers what this node does not implement yet.
 fn versions_line(version: i16, frame: &[u8]) -> String {
     let mut response = body::<ApiVersionsRequest<'_>>(version, frame);
-    response.api_keys.retain(|row| RECORDED.contains(&row.api_key));
+    response.api_keys.retain(|row| RECORDED_APIS.contains(&row.api_key));
     response.api_keys.sort_by_key(|row| row.api_key);
     response.supported_features.retain(|feature| feature.name == "metadata.version" || feature.name == "kraft.version");
     response.finalized_features.retain(|feature| feature.name == "metadata.version" || feature.name == "kraft.version");
-    canonical(&format!("{response:?}"), version)
+    canonical_line(&format!("{response:?}"), version)
 }
 
 /// Runs steps against a cluster that has no topics yet.
 pub(crate) fn empty_cluster(script: &mut Script) {
-    script.all("no-topics-yet", |v| MetadataRequest {
+    script.step_all_versions("no-topics-yet", |v| MetadataRequest {
         topics: if v == 0 { Some(vec![]) } else { None },
         ..MetadataRequest::default()
     });
-    script.all("no-topics-yet", |_| DescribeTopicPartitionsRequest {
+    script.step_all_versions("no-topics-yet", |_| DescribeTopicPartitionsRequest {
         response_partition_limit: 10,
         ..DescribeTopicPartitionsRequest::default()
     });
-    script.all("no-topics-yet", |_| DescribeLogDirsRequest { topics: None, ..DescribeLogDirsRequest::default() });
-    script.all("no-topics-yet", |_| ListConfigResourcesRequest::default());
+    script.step_all_versions("no-topics-yet", |_| DescribeLogDirsRequest {
+        topics: None,
+        ..DescribeLogDirsRequest::default()
+    });
+    script.step_all_versions("no-topics-yet", |_| ListConfigResourcesRequest::default());
 }
 
 /// As in Apache Kafka 4.4.0 (`kafka-4.4.0.txt`): in version 5, a wrong cluster or node ID returns REBOOTSTRAP_REQUIRED,
@@ -71,79 +74,86 @@ pub(crate) fn api_versions(script: &mut Script) {
     ];
     for (label, request) in cases {
         for v in 0..=5 {
-            let line = match script.wire.ask(v, &request) {
-                Answer::Frame(frame) => versions_line(v, &frame),
-                Answer::Closed => "closed".into(),
-                Answer::Silent => "silent".into(),
-                Answer::Unwritable => continue,
+            let line = match script.connection.send_and_receive(v, &request) {
+                RequestOutcome::Frame(frame) => versions_line(v, &frame),
+                RequestOutcome::Closed => "closed".into(),
+                RequestOutcome::TimedOut => "silent".into(),
+                RequestOutcome::Unencodable => continue,
             };
-            script.note::<ApiVersionsRequest<'_>>(label, v, line);
+            script.record::<ApiVersionsRequest<'_>>(label, v, line);
         }
     }
     // KIP-511: an unknown future version gets a version 0 response.
-    script.wire.send_frame(&[0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 9, 255, 255, 0]);
-    let Answer::Frame(frame) = script.wire.receive() else { panic!("a future ApiVersions is answered") };
-    script.note::<ApiVersionsRequest<'_>>("future", 99, versions_line(0, &frame));
+    script.connection.send_frame(&[0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 9, 255, 255, 0]);
+    let RequestOutcome::Frame(frame) = script.connection.receive() else { panic!("a future ApiVersions is answered") };
+    script.record::<ApiVersionsRequest<'_>>("future", 99, versions_line(0, &frame));
 }
 
-fn named(name: impl Into<String>) -> MetadataRequestTopic<'static> {
+fn topic_by_name(name: impl Into<String>) -> MetadataRequestTopic<'static> {
     MetadataRequestTopic { name: Some(name.into().into()), ..MetadataRequestTopic::default() }
 }
 
-fn of_id(topic_id: Uuid) -> MetadataRequestTopic<'static> {
+fn topic_by_id(topic_id: Uuid) -> MetadataRequestTopic<'static> {
     MetadataRequestTopic { topic_id, name: None, ..MetadataRequestTopic::default() }
 }
 
-fn about(topics: Vec<MetadataRequestTopic<'static>>) -> MetadataRequest<'static> {
+fn metadata_request(topics: Vec<MetadataRequestTopic<'static>>) -> MetadataRequest<'static> {
     MetadataRequest { topics: Some(topics), allow_auto_topic_creation: false, ..MetadataRequest::default() }
 }
 
 pub(crate) fn metadata(script: &mut Script) {
     let id = script.topic("m", 2, &[]);
-    script.all("one", |_| about(vec![named("m")]));
+    script.step_all_versions("one", |_| metadata_request(vec![topic_by_name("m")]));
     // In version 0, an empty topic list means all topics, and auto-creation cannot be disabled.
-    script.within("none", 1..=13, |_| about(vec![]));
-    script.within("unknown", 4..=13, |_| about(vec![named("absent"), named("m")]));
-    script.within("invalid-name", 4..=13, |_| about(vec![named("a b")]));
-    script.within("empty-name", 4..=13, |_| about(vec![named("")]));
-    script
-        .all("invalid-name-auto", |_| MetadataRequest { allow_auto_topic_creation: true, ..about(vec![named("a b")]) });
-    script.within("twice", 4..=13, |_| about(vec![named("m"), named("m")]));
-    script.within("colliding-auto", 4..=13, |_| MetadataRequest {
+    script.step_versions("none", 1..=13, |_| metadata_request(vec![]));
+    script.step_versions("unknown", 4..=13, |_| metadata_request(vec![topic_by_name("absent"), topic_by_name("m")]));
+    script.step_versions("invalid-name", 4..=13, |_| metadata_request(vec![topic_by_name("a b")]));
+    script.step_versions("empty-name", 4..=13, |_| metadata_request(vec![topic_by_name("")]));
+    script.step_all_versions("invalid-name-auto", |_| MetadataRequest {
         allow_auto_topic_creation: true,
-        ..about(vec![named("col_lide")])
+        ..metadata_request(vec![topic_by_name("a b")])
+    });
+    script.step_versions("twice", 4..=13, |_| metadata_request(vec![topic_by_name("m"), topic_by_name("m")]));
+    script.step_versions("colliding-auto", 4..=13, |_| MetadataRequest {
+        allow_auto_topic_creation: true,
+        ..metadata_request(vec![topic_by_name("col_lide")])
     });
     for v in 0..=13 {
-        let asked = MetadataRequest { allow_auto_topic_creation: true, ..about(vec![named(format!("auto-v{v}"))]) };
-        script.one("auto-create", v, &asked);
+        let request = MetadataRequest {
+            allow_auto_topic_creation: true,
+            ..metadata_request(vec![topic_by_name(format!("auto-v{v}"))])
+        };
+        script.step("auto-create", v, &request);
         // The first response may be a transient error, so wait before sending the request again.
         script.topic(&format!("between-v{v}"), 1, &[]);
-        script.one("auto-created", v, &asked);
+        script.step("auto-created", v, &request);
     }
     for v in 8..=10 {
-        let asked = MetadataRequest {
+        let request = MetadataRequest {
             include_cluster_authorized_operations: true,
             include_topic_authorized_operations: true,
-            ..about(vec![named("m")])
+            ..metadata_request(vec![topic_by_name("m")])
         };
-        script.one("authorized-operations", v, &asked);
+        script.step("authorized-operations", v, &request);
     }
-    script.within("topic-operations", 11..=13, |_| MetadataRequest {
+    script.step_versions("topic-operations", 11..=13, |_| MetadataRequest {
         include_topic_authorized_operations: true,
-        ..about(vec![named("m")])
+        ..metadata_request(vec![topic_by_name("m")])
     });
-    script.within("id", 10..=13, |_| about(vec![of_id(id)]));
-    script.within("unknown-id", 10..=13, |_| about(vec![of_id(Uuid(99))]));
-    script.within("zero-id-and-no-name", 10..=13, |_| about(vec![of_id(Uuid::ZERO)]));
-    script.within("id-and-name", 10..=13, |_| about(vec![MetadataRequestTopic { topic_id: id, ..named("other") }]));
-    script.within("ids-and-names", 12..=13, |_| about(vec![of_id(id), named("m")]));
+    script.step_versions("id", 10..=13, |_| metadata_request(vec![topic_by_id(id)]));
+    script.step_versions("unknown-id", 10..=13, |_| metadata_request(vec![topic_by_id(Uuid(99))]));
+    script.step_versions("zero-id-and-no-name", 10..=13, |_| metadata_request(vec![topic_by_id(Uuid::ZERO)]));
+    script.step_versions("id-and-name", 10..=13, |_| {
+        metadata_request(vec![MetadataRequestTopic { topic_id: id, ..topic_by_name("other") }])
+    });
+    script.step_versions("ids-and-names", 12..=13, |_| metadata_request(vec![topic_by_id(id), topic_by_name("m")]));
 }
 
 pub(crate) fn describe_topic_partitions(script: &mut Script) {
     for name in ["dtp-a", "dtp-b", "dtp-c"] {
         script.topic(name, 3, &[]);
     }
-    let asked = |names: &[&str], limit, cursor: Option<(&str, i32)>| DescribeTopicPartitionsRequest {
+    let request = |names: &[&str], limit, cursor: Option<(&str, i32)>| DescribeTopicPartitionsRequest {
         topics: names
             .iter()
             .map(|name| TopicRequest { name: (*name).to_owned().into(), ..TopicRequest::default() })
@@ -178,30 +188,30 @@ pub(crate) fn describe_topic_partitions(script: &mut Script) {
         ("unknown-over-limit", &["absent", "dtp-a"], 1, None),
     ];
     for (label, names, limit, cursor) in cases {
-        script.all(label, |_| asked(names, limit, cursor));
+        script.step_all_versions(label, |_| request(names, limit, cursor));
     }
 }
 
 pub(crate) fn describe_cluster(script: &mut Script) {
-    script.all("plain", |_| DescribeClusterRequest::default());
-    script.all("operations", |_| DescribeClusterRequest {
+    script.step_all_versions("plain", |_| DescribeClusterRequest::default());
+    script.step_all_versions("operations", |_| DescribeClusterRequest {
         include_cluster_authorized_operations: true,
         ..DescribeClusterRequest::default()
     });
     for endpoint_type in [0, 2, 3, -1] {
-        script.all(&format!("endpoint-{endpoint_type}"), |_| DescribeClusterRequest {
+        script.step_all_versions(&format!("endpoint-{endpoint_type}"), |_| DescribeClusterRequest {
             endpoint_type,
             ..DescribeClusterRequest::default()
         });
     }
-    script.within("fenced-too", 2..=2, |_| DescribeClusterRequest {
+    script.step_versions("fenced-too", 2..=2, |_| DescribeClusterRequest {
         include_fenced_brokers: true,
         ..DescribeClusterRequest::default()
     });
 }
 
 pub(crate) fn describe_quorum(script: &mut Script) {
-    let asked = |name: &str, indexes: &[i32]| {
+    let req = |name: &str, indexes: &[i32]| {
         let partitions =
             indexes.iter().map(|index| PartitionData { partition_index: *index, ..PartitionData::default() });
         DescribeQuorumRequest {
@@ -214,8 +224,8 @@ pub(crate) fn describe_quorum(script: &mut Script) {
         }
     };
     for v in 0..=2 {
-        let request = asked("__cluster_metadata", &[0]);
-        let line = script.look(v, &request, |response| {
+        let request = req("__cluster_metadata", &[0]);
+        let line = script.query(v, &request, |response| {
             let mut response = response.clone();
             for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
                 assert!(partition.high_watermark > 0 && partition.leader_epoch > 0, "{partition:?}");
@@ -225,24 +235,24 @@ pub(crate) fn describe_quorum(script: &mut Script) {
                     replica.log_end_offset = 1;
                 }
             }
-            canonical(&format!("{response:?}"), v)
+            canonical_line(&format!("{response:?}"), v)
         });
-        script.note::<DescribeQuorumRequest<'_>>("plain", v, line);
+        script.record::<DescribeQuorumRequest<'_>>("plain", v, line);
     }
-    script.all("unknown-topic", |_| asked("absent", &[0]));
-    script.all("unknown-partition", |_| asked("__cluster_metadata", &[1]));
-    script.all("negative-partition", |_| asked("__cluster_metadata", &[-1]));
-    script.all("same-partition-twice", |_| asked("__cluster_metadata", &[1, 1]));
-    script.all("empty-name", |_| asked("", &[0]));
-    script.all("two-partitions", |_| asked("__cluster_metadata", &[0, 1]));
-    script.all("no-partitions", |_| asked("__cluster_metadata", &[]));
-    script.all("none", |_| DescribeQuorumRequest::default());
+    script.step_all_versions("unknown-topic", |_| req("absent", &[0]));
+    script.step_all_versions("unknown-partition", |_| req("__cluster_metadata", &[1]));
+    script.step_all_versions("negative-partition", |_| req("__cluster_metadata", &[-1]));
+    script.step_all_versions("same-partition-twice", |_| req("__cluster_metadata", &[1, 1]));
+    script.step_all_versions("empty-name", |_| req("", &[0]));
+    script.step_all_versions("two-partitions", |_| req("__cluster_metadata", &[0, 1]));
+    script.step_all_versions("no-partitions", |_| req("__cluster_metadata", &[]));
+    script.step_all_versions("none", |_| DescribeQuorumRequest::default());
 }
 
 pub(crate) fn describe_log_dirs(script: &mut Script) {
-    script.topic("held", 2, KEPT);
-    append(script, "held", 0, plain(3));
-    let asked = |topics: &[(&str, &[i32])]| {
+    script.topic("held", 2, INFINITE_RETENTION);
+    append(script, "held", 0, plain_batch(3));
+    let request = |topics: &[(&str, &[i32])]| {
         let topics = topics.iter().map(|(name, partitions)| DescribableLogDirTopic {
             topic: (*name).to_owned().into(),
             partitions: partitions.to_vec(),
@@ -250,21 +260,21 @@ pub(crate) fn describe_log_dirs(script: &mut Script) {
         });
         DescribeLogDirsRequest { topics: Some(topics.collect()), ..DescribeLogDirsRequest::default() }
     };
-    script.all("both", |_| asked(&[("held", &[0, 1])]));
-    script.all("one", |_| asked(&[("held", &[0])]));
-    script.all("same-partition-twice", |_| asked(&[("held", &[0, 0])]));
-    script.all("same-topic-twice", |_| asked(&[("held", &[0]), ("held", &[0])]));
-    script.all("negative-partition", |_| asked(&[("held", &[-1])]));
-    script.all("invalid-name", |_| asked(&[("a b", &[0])]));
-    script.all("empty-name", |_| asked(&[("", &[0])]));
-    script.all("unknown-partition", |_| asked(&[("held", &[0, 7])]));
-    script.all("unknown-topic", |_| asked(&[("absent", &[0])]));
-    script.all("no-partitions", |_| asked(&[("held", &[])]));
-    script.all("no-topics", |_| asked(&[]));
+    script.step_all_versions("both", |_| request(&[("held", &[0, 1])]));
+    script.step_all_versions("one", |_| request(&[("held", &[0])]));
+    script.step_all_versions("same-partition-twice", |_| request(&[("held", &[0, 0])]));
+    script.step_all_versions("same-topic-twice", |_| request(&[("held", &[0]), ("held", &[0])]));
+    script.step_all_versions("negative-partition", |_| request(&[("held", &[-1])]));
+    script.step_all_versions("invalid-name", |_| request(&[("a b", &[0])]));
+    script.step_all_versions("empty-name", |_| request(&[("", &[0])]));
+    script.step_all_versions("unknown-partition", |_| request(&[("held", &[0, 7])]));
+    script.step_all_versions("unknown-topic", |_| request(&[("absent", &[0])]));
+    script.step_all_versions("no-partitions", |_| request(&[("held", &[])]));
+    script.step_all_versions("no-topics", |_| request(&[]));
 }
 
 pub(crate) fn update_features(script: &mut Script) {
-    let asked = |v: i16, updates: &[(&str, i16, i8)]| {
+    let request = |v: i16, updates: &[(&str, i16, i8)]| {
         let updates = updates.iter().map(|(feature, level, kind)| FeatureUpdateKey {
             feature: (*feature).to_owned().into(),
             max_version_level: *level,
@@ -298,10 +308,10 @@ pub(crate) fn update_features(script: &mut Script) {
         ("kraft-too-high", &[("kraft.version", 9, 1)]),
     ];
     for (label, updates) in cases {
-        script.all(label, |v| asked(v, updates));
-        script.within(&format!("{label}-validate-only"), 1..=2, |v| UpdateFeaturesRequest {
+        script.step_all_versions(label, |v| request(v, updates));
+        script.step_versions(&format!("{label}-validate-only"), 1..=2, |v| UpdateFeaturesRequest {
             validate_only: true,
-            ..asked(v, updates)
+            ..request(v, updates)
         });
     }
 }

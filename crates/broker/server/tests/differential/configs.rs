@@ -26,21 +26,23 @@ pub(crate) fn describe(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeC
 pub(crate) fn describe_configs(script: &mut Script) {
     script.topic("described", 1, &[("retention.ms", "1234"), ("compression.type", "lz4")]);
     let keys: &[&str] = &["retention.ms", "compression.type", "segment.bytes", "no.such.config"];
-    script.all("topic-keys", |_| describe(TOPIC, "described", Some(keys)));
-    script.all("topic-keys-synonyms", |_| DescribeConfigsRequest {
+    script.step_all_versions("topic-keys", |_| describe(TOPIC, "described", Some(keys)));
+    script.step_all_versions("topic-keys-synonyms", |_| DescribeConfigsRequest {
         include_synonyms: true,
         ..describe(TOPIC, "described", Some(keys))
     });
-    script.all("topic-keys-documentation", |_| DescribeConfigsRequest {
+    script.step_all_versions("topic-keys-documentation", |_| DescribeConfigsRequest {
         include_documentation: true,
         ..describe(TOPIC, "described", Some(keys))
     });
-    script.all("topic-no-keys", |_| describe(TOPIC, "described", Some(&[])));
-    script.all("topic-key-twice", |_| describe(TOPIC, "described", Some(&["retention.ms", "retention.ms"])));
-    script.all("topic-empty-key", |_| describe(TOPIC, "described", Some(&[""])));
-    script.all("unknown-topic", |_| describe(TOPIC, "absent", None));
-    script.all("invalid-topic", |_| describe(TOPIC, "a b", None));
-    script.all("empty-topic", |_| describe(TOPIC, "", None));
+    script.step_all_versions("topic-no-keys", |_| describe(TOPIC, "described", Some(&[])));
+    script.step_all_versions("topic-key-twice", |_| {
+        describe(TOPIC, "described", Some(&["retention.ms", "retention.ms"]))
+    });
+    script.step_all_versions("topic-empty-key", |_| describe(TOPIC, "described", Some(&[""])));
+    script.step_all_versions("unknown-topic", |_| describe(TOPIC, "absent", None));
+    script.step_all_versions("invalid-topic", |_| describe(TOPIC, "a b", None));
+    script.step_all_versions("empty-topic", |_| describe(TOPIC, "", None));
     let keys: &[&str] = &[
         "node.id",
         "num.partitions",
@@ -49,44 +51,44 @@ pub(crate) fn describe_configs(script: &mut Script) {
         "log.cleaner.threads",
         "no.such.config",
     ];
-    script.all("broker-keys", |_| describe(BROKER, "1", Some(keys)));
-    script.all("broker-keys-synonyms", |_| DescribeConfigsRequest {
+    script.step_all_versions("broker-keys", |_| describe(BROKER, "1", Some(keys)));
+    script.step_all_versions("broker-keys-synonyms", |_| DescribeConfigsRequest {
         include_synonyms: true,
         ..describe(BROKER, "1", Some(keys))
     });
-    script.all("brokers-default", |_| describe(BROKER, "", None));
-    script.all("another-broker", |_| describe(BROKER, "2", None));
-    script.all("no-broker", |_| describe(BROKER, "one", None));
-    script.all("client-metrics", |_| describe(CLIENT_METRICS, "m", None));
-    script.all("client-metrics-empty-name", |_| describe(CLIENT_METRICS, "", None));
-    script.all("group", |_| describe(GROUP, "g", None));
-    script.all("group-empty-name", |_| describe(GROUP, "", None));
-    script.all("logger", |_| describe(BROKER_LOGGER, "1", Some(&["root"])));
-    script.all("logger-of-another-broker", |_| describe(BROKER_LOGGER, "2", None));
-    script.all("logger-of-no-broker", |_| describe(BROKER_LOGGER, "", None));
+    script.step_all_versions("brokers-default", |_| describe(BROKER, "", None));
+    script.step_all_versions("another-broker", |_| describe(BROKER, "2", None));
+    script.step_all_versions("no-broker", |_| describe(BROKER, "one", None));
+    script.step_all_versions("client-metrics", |_| describe(CLIENT_METRICS, "m", None));
+    script.step_all_versions("client-metrics-empty-name", |_| describe(CLIENT_METRICS, "", None));
+    script.step_all_versions("group", |_| describe(GROUP, "g", None));
+    script.step_all_versions("group-empty-name", |_| describe(GROUP, "", None));
+    script.step_all_versions("logger", |_| describe(BROKER_LOGGER, "1", Some(&["root"])));
+    script.step_all_versions("logger-of-another-broker", |_| describe(BROKER_LOGGER, "2", None));
+    script.step_all_versions("logger-of-no-broker", |_| describe(BROKER_LOGGER, "", None));
     for kind in [0, 1, 3, 64, -1] {
-        script.all(&format!("kind-{kind}"), |_| describe(kind, "x", None));
+        script.step_all_versions(&format!("kind-{kind}"), |_| describe(kind, "x", None));
     }
-    script.all("none", |_| DescribeConfigsRequest::default());
-    script.all("twice", |_| {
+    script.step_all_versions("none", |_| DescribeConfigsRequest::default());
+    script.step_all_versions("twice", |_| {
         let one = describe(TOPIC, "described", Some(&["retention.ms"])).resources;
         DescribeConfigsRequest { resources: [one.clone(), one].concat(), ..DescribeConfigsRequest::default() }
     });
-    whole(script, "topic-whole", TOPIC, "described");
-    whole(script, "broker-whole", BROKER, "1");
+    record_all_configs(script, "topic-whole", TOPIC, "described");
+    record_all_configs(script, "broker-whole", BROKER, "1");
 }
 
 /// Records every config of a resource, one line each.
-fn whole(script: &mut Script, label: &str, kind: i8, name: &str) {
+fn record_all_configs(script: &mut Script, label: &str, kind: i8, name: &str) {
     let request =
         DescribeConfigsRequest { include_synonyms: true, include_documentation: true, ..describe(kind, name, None) };
-    let configs = script.look(4, &request, |response| {
+    let configs = script.query(4, &request, |response| {
         let configs = response.results[0].configs.iter().map(|config| (config.name.to_string(), format!("{config:?}")));
         configs.collect::<Vec<_>>()
     });
     for (name, debug) in configs {
-        let line = crate::canon::canonical(&debug, 4);
-        script.note::<DescribeConfigsRequest<'_>>(&format!("{label}.{name}"), 4, line);
+        let line = crate::canonicalize::canonical_line(&debug, 4);
+        script.record::<DescribeConfigsRequest<'_>>(&format!("{label}.{name}"), 4, line);
     }
 }
 
@@ -107,20 +109,20 @@ fn set(kind: i8, name: impl Into<String>, configs: &[(&str, Option<&str>)]) -> A
 
 pub(crate) fn alter_configs(script: &mut Script) {
     script.topic("altered", 1, &[("retention.ms", "1234")]);
-    let shown = |script: &mut Script, label: &str| {
+    let describe_step = |script: &mut Script, label: &str| {
         let keys: &[&str] = &["retention.ms", "cleanup.policy", "segment.bytes"];
-        settle(script, "altered");
-        script.within(&format!("after-{label}"), 4..=4, |_| describe(TOPIC, "altered", Some(keys)));
+        wait_for_config_changes(script, "altered");
+        script.step_versions(&format!("after-{label}"), 4..=4, |_| describe(TOPIC, "altered", Some(keys)));
     };
-    script.all("set", |_| set(TOPIC, "altered", &[("segment.bytes", Some("2000000"))]));
-    shown(script, "set");
-    script.all("validate-only", |_| AlterConfigsRequest {
+    script.step_all_versions("set", |_| set(TOPIC, "altered", &[("segment.bytes", Some("2000000"))]));
+    describe_step(script, "set");
+    script.step_all_versions("validate-only", |_| AlterConfigsRequest {
         validate_only: true,
         ..set(TOPIC, "altered", &[("retention.ms", Some("5"))])
     });
-    shown(script, "validate-only");
-    script.all("empty", |_| set(TOPIC, "altered", &[]));
-    shown(script, "empty");
+    describe_step(script, "validate-only");
+    script.step_all_versions("empty", |_| set(TOPIC, "altered", &[]));
+    describe_step(script, "empty");
     let cases: [(&str, &[(&str, Option<&str>)]); 6] = [
         ("null", &[("retention.ms", None)]),
         ("unknown-config", &[("no.such.config", Some("1"))]),
@@ -130,45 +132,45 @@ pub(crate) fn alter_configs(script: &mut Script) {
         ("empty-value", &[("retention.ms", Some(""))]),
     ];
     for (label, configs) in cases {
-        script.all(label, |_| set(TOPIC, "altered", configs));
+        script.step_all_versions(label, |_| set(TOPIC, "altered", configs));
     }
     resources(script);
     let one: &[(&str, Option<&str>)] = &[("log.cleaner.backoff.ms", Some("15007"))];
-    script.all("broker-set", |_| set(BROKER, "1", one));
-    settle(script, "altered");
-    script.within("broker-set-shown", 4..=4, |_| describe(BROKER, "1", Some(&["log.cleaner.backoff.ms"])));
-    script.all("broker-reset", |_| set(BROKER, "1", &[]));
-    script.all("brokers-set", |_| set(BROKER, "", one));
-    settle(script, "altered");
-    script.within("brokers-set-shown", 4..=4, |_| describe(BROKER, "", None));
-    script.all("brokers-reset", |_| set(BROKER, "", &[]));
-    script.all("broker-read-only", |_| set(BROKER, "1", &[("log.dirs", Some("/x"))]));
+    script.step_all_versions("broker-set", |_| set(BROKER, "1", one));
+    wait_for_config_changes(script, "altered");
+    script.step_versions("broker-set-shown", 4..=4, |_| describe(BROKER, "1", Some(&["log.cleaner.backoff.ms"])));
+    script.step_all_versions("broker-reset", |_| set(BROKER, "1", &[]));
+    script.step_all_versions("brokers-set", |_| set(BROKER, "", one));
+    wait_for_config_changes(script, "altered");
+    script.step_versions("brokers-set-shown", 4..=4, |_| describe(BROKER, "", None));
+    script.step_all_versions("brokers-reset", |_| set(BROKER, "", &[]));
+    script.step_all_versions("broker-read-only", |_| set(BROKER, "1", &[("log.dirs", Some("/x"))]));
     // Kafka 4.4.0 never responds to this request.
-    script.within("resource-twice", 2..=2, |_| {
+    script.step_versions("resource-twice", 2..=2, |_| {
         let one = set(TOPIC, "altered", &[("retention.ms", Some("7"))]).resources;
         AlterConfigsRequest { resources: [one.clone(), one].concat(), ..AlterConfigsRequest::default() }
     });
-    script.all("none", |_| AlterConfigsRequest::default());
+    script.step_all_versions("none", |_| AlterConfigsRequest::default());
 }
 
 fn resources(script: &mut Script) {
     let one: &[(&str, Option<&str>)] = &[("retention.ms", Some("1"))];
-    script.all("unknown-topic", |_| set(TOPIC, "absent", one));
-    script.all("invalid-topic", |_| set(TOPIC, "a b", one));
-    script.all("empty-topic", |_| set(TOPIC, "", one));
+    script.step_all_versions("unknown-topic", |_| set(TOPIC, "absent", one));
+    script.step_all_versions("invalid-topic", |_| set(TOPIC, "a b", one));
+    script.step_all_versions("empty-topic", |_| set(TOPIC, "", one));
     for kind in [0, 1, 3, 64, -1] {
-        script.all(&format!("kind-{kind}"), |_| set(kind, "x", one));
+        script.step_all_versions(&format!("kind-{kind}"), |_| set(kind, "x", one));
     }
     for (label, name) in [("another-broker", "2"), ("no-broker", "one"), ("negative-broker", "-1")] {
-        script.all(label, |_| AlterConfigsRequest {
+        script.step_all_versions(label, |_| AlterConfigsRequest {
             validate_only: true,
             ..set(BROKER, name, &[("log.cleaner.backoff.ms", Some("15007"))])
         });
     }
-    script.all("logger", |_| set(BROKER_LOGGER, "1", &[("kafka.server", Some("INFO"))]));
-    script.all("client-metrics-bad", |_| set(CLIENT_METRICS, "m", &[("no.such", Some("1"))]));
-    script.all("group-bad", |_| set(GROUP, "g", &[("no.such", Some("1"))]));
-    script.all("group-empty-name", |_| set(GROUP, "", &[("consumer.session.timeout.ms", Some("50000"))]));
+    script.step_all_versions("logger", |_| set(BROKER_LOGGER, "1", &[("kafka.server", Some("INFO"))]));
+    script.step_all_versions("client-metrics-bad", |_| set(CLIENT_METRICS, "m", &[("no.such", Some("1"))]));
+    script.step_all_versions("group-bad", |_| set(GROUP, "g", &[("no.such", Some("1"))]));
+    script.step_all_versions("group-empty-name", |_| set(GROUP, "", &[("consumer.session.timeout.ms", Some("50000"))]));
 }
 
 pub(crate) const SET: i8 = 0;
@@ -196,17 +198,18 @@ pub(crate) fn change(kind: i8, name: &str, changes: &[Change<'_>]) -> Incrementa
 
 /// Waits until all earlier config changes are visible. A change may be acknowledged before the queried broker shows it,
 /// but changes become visible in order.
-pub(crate) fn settle(script: &mut Script, topic: &str) {
-    const MARK: &str = "file.delete.delay.ms";
+pub(crate) fn wait_for_config_changes(script: &mut Script, topic: &str) {
+    const MARKER_CONFIG: &str = "file.delete.delay.ms";
     let mark = (60_001 + script.lines.len()).to_string();
-    let error =
-        script.look(1, &change(TOPIC, topic, &[(MARK, SET, Some(&mark))]), |response| response.responses[0].error_code);
+    let error = script.query(1, &change(TOPIC, topic, &[(MARKER_CONFIG, SET, Some(&mark))]), |response| {
+        response.responses[0].error_code
+    });
     assert_eq!(error, 0, "{topic} takes no mark");
     for _ in 0..1_000_000 {
-        let is_shown = script.look(4, &describe(TOPIC, topic, Some(&[MARK])), |response| {
+        let is_visible = script.query(4, &describe(TOPIC, topic, Some(&[MARKER_CONFIG])), |response| {
             response.results[0].configs.iter().any(|config| config.value.as_deref() == Some(&*mark))
         });
-        if is_shown {
+        if is_visible {
             return;
         }
     }
@@ -214,14 +217,14 @@ pub(crate) fn settle(script: &mut Script, topic: &str) {
 }
 
 fn topic_step(script: &mut Script, label: &str, changes: &[Change<'_>]) {
-    script.all(label, |_| change(TOPIC, "stepped", changes));
-    settle(script, "stepped");
+    script.step_all_versions(label, |_| change(TOPIC, "stepped", changes));
+    wait_for_config_changes(script, "stepped");
     let request = describe(TOPIC, "stepped", Some(&["cleanup.policy", "retention.ms"]));
-    let values = script.look(4, &request, |response| {
+    let values = script.query(4, &request, |response| {
         let configs = response.results[0].configs.iter();
         configs.map(|config| format!("{}={:?}", config.name, config.value)).collect::<Vec<_>>().join(" ")
     });
-    script.note::<IncrementalAlterConfigsRequest<'_>>(&format!("{label}-leaves"), 1, values);
+    script.record::<IncrementalAlterConfigsRequest<'_>>(&format!("{label}-leaves"), 1, values);
 }
 
 pub(crate) fn incremental_alter_configs(script: &mut Script) {
@@ -251,7 +254,7 @@ pub(crate) fn incremental_alter_configs(script: &mut Script) {
     topic_step(script, "unknown-appended", &[("no.such.config", APPEND, Some("1"))]);
     topic_step(script, "empty-name", &[("", SET, Some("1"))]);
     topic_step(script, "none", &[]);
-    script.all("validate-only", |_| IncrementalAlterConfigsRequest {
+    script.step_all_versions("validate-only", |_| IncrementalAlterConfigsRequest {
         validate_only: true,
         ..change(TOPIC, "stepped", &[("retention.ms", SET, Some("6"))])
     });
@@ -261,47 +264,55 @@ pub(crate) fn incremental_alter_configs(script: &mut Script) {
 
 fn incremental_resources(script: &mut Script) {
     let one: &[Change<'_>] = &[("retention.ms", SET, Some("1"))];
-    script.all("unknown-topic", |_| change(TOPIC, "absent", one));
-    script.all("invalid-topic", |_| change(TOPIC, "a b", one));
-    script.all("empty-topic", |_| change(TOPIC, "", one));
+    script.step_all_versions("unknown-topic", |_| change(TOPIC, "absent", one));
+    script.step_all_versions("invalid-topic", |_| change(TOPIC, "a b", one));
+    script.step_all_versions("empty-topic", |_| change(TOPIC, "", one));
     for kind in [0, 1, 3, 64, -1] {
-        script.all(&format!("kind-{kind}"), |_| change(kind, "x", one));
+        script.step_all_versions(&format!("kind-{kind}"), |_| change(kind, "x", one));
     }
-    script.all("resource-twice", |_| {
+    script.step_all_versions("resource-twice", |_| {
         let one = change(TOPIC, "stepped", &[("retention.ms", SET, Some("7"))]).resources;
         IncrementalAlterConfigsRequest {
             resources: [one.clone(), one].concat(),
             ..IncrementalAlterConfigsRequest::default()
         }
     });
-    script.all("two-resources", |_| {
+    script.step_all_versions("two-resources", |_| {
         let all = [
             change(TOPIC, "stepped", &[("retention.ms", SET, Some("8"))]).resources,
             change(TOPIC, "absent", &[("retention.ms", SET, Some("8"))]).resources,
         ];
         IncrementalAlterConfigsRequest { resources: all.concat(), ..IncrementalAlterConfigsRequest::default() }
     });
-    script.all("no-resources", |_| IncrementalAlterConfigsRequest::default());
-    script.all("group", |_| change(GROUP, "g", &[("consumer.session.timeout.ms", SET, Some("50000"))]));
-    settle(script, "stepped");
-    script.within("group-shown", 4..=4, |_| describe(GROUP, "g", Some(&["consumer.session.timeout.ms"])));
-    script.all("group-too-small", |_| change(GROUP, "g", &[("consumer.session.timeout.ms", SET, Some("1"))]));
-    script.all("group-unknown", |_| change(GROUP, "g", &[("no.such", SET, Some("1"))]));
-    script.all("group-empty-name", |_| change(GROUP, "", &[("consumer.session.timeout.ms", SET, Some("50000"))]));
-    script.all("group-reset", |_| change(GROUP, "g", &[("consumer.session.timeout.ms", DELETE, None)]));
-    loggers(script);
-    script.all("client-metrics", |_| change(CLIENT_METRICS, "m", &[("interval.ms", SET, Some("1000"))]));
-    script.all("client-metrics-too-small", |_| change(CLIENT_METRICS, "m", &[("interval.ms", SET, Some("1"))]));
-    script.all("client-metrics-unknown", |_| change(CLIENT_METRICS, "m", &[("no.such", SET, Some("1"))]));
-    script.all("client-metrics-empty-name", |_| change(CLIENT_METRICS, "", &[("interval.ms", SET, Some("1000"))]));
-    settle(script, "stepped");
-    script.within("client-metrics-shown", 4..=4, |_| describe(CLIENT_METRICS, "m", None));
+    script.step_all_versions("no-resources", |_| IncrementalAlterConfigsRequest::default());
+    script.step_all_versions("group", |_| change(GROUP, "g", &[("consumer.session.timeout.ms", SET, Some("50000"))]));
+    wait_for_config_changes(script, "stepped");
+    script.step_versions("group-shown", 4..=4, |_| describe(GROUP, "g", Some(&["consumer.session.timeout.ms"])));
+    script.step_all_versions("group-too-small", |_| {
+        change(GROUP, "g", &[("consumer.session.timeout.ms", SET, Some("1"))])
+    });
+    script.step_all_versions("group-unknown", |_| change(GROUP, "g", &[("no.such", SET, Some("1"))]));
+    script.step_all_versions("group-empty-name", |_| {
+        change(GROUP, "", &[("consumer.session.timeout.ms", SET, Some("50000"))])
+    });
+    script.step_all_versions("group-reset", |_| change(GROUP, "g", &[("consumer.session.timeout.ms", DELETE, None)]));
+    logger_steps(script);
+    script.step_all_versions("client-metrics", |_| change(CLIENT_METRICS, "m", &[("interval.ms", SET, Some("1000"))]));
+    script.step_all_versions("client-metrics-too-small", |_| {
+        change(CLIENT_METRICS, "m", &[("interval.ms", SET, Some("1"))])
+    });
+    script.step_all_versions("client-metrics-unknown", |_| change(CLIENT_METRICS, "m", &[("no.such", SET, Some("1"))]));
+    script.step_all_versions("client-metrics-empty-name", |_| {
+        change(CLIENT_METRICS, "", &[("interval.ms", SET, Some("1000"))])
+    });
+    wait_for_config_changes(script, "stepped");
+    script.step_versions("client-metrics-shown", 4..=4, |_| describe(CLIENT_METRICS, "m", None));
     list_config_resources(script);
-    script.all("client-metrics-reset", |_| change(CLIENT_METRICS, "m", &[("interval.ms", DELETE, None)]));
+    script.step_all_versions("client-metrics-reset", |_| change(CLIENT_METRICS, "m", &[("interval.ms", DELETE, None)]));
 }
 
 /// Tests logger levels (KIP-412). `root` is the only logger that both implementations have.
-fn loggers(script: &mut Script) {
+fn logger_steps(script: &mut Script) {
     let cases: [(&str, &[Change<'_>]); 12] = [
         ("logger", &[("root", SET, Some("INFO"))]),
         ("logger-lower-case", &[("root", SET, Some("warn"))]),
@@ -317,17 +328,18 @@ fn loggers(script: &mut Script) {
         ("logger-unknown-deleted", &[("no.such.logger", DELETE, None)]),
     ];
     for (label, changes) in cases {
-        script.all(label, |_| change(BROKER_LOGGER, "1", changes));
-        script.within(&format!("{label}-shown"), 4..=4, |_| describe(BROKER_LOGGER, "1", Some(&["root"])));
+        script.step_all_versions(label, |_| change(BROKER_LOGGER, "1", changes));
+        script.step_versions(&format!("{label}-shown"), 4..=4, |_| describe(BROKER_LOGGER, "1", Some(&["root"])));
     }
-    script.all("logger-validate-only", |_| IncrementalAlterConfigsRequest {
+    script.step_all_versions("logger-validate-only", |_| IncrementalAlterConfigsRequest {
         validate_only: true,
         ..change(BROKER_LOGGER, "1", &[("root", SET, Some("DEBUG"))])
     });
-    script.all("logger-none", |_| change(BROKER_LOGGER, "1", &[]));
-    script.all("logger-of-another-broker", |_| change(BROKER_LOGGER, "2", &[("root", SET, Some("INFO"))]));
-    script.all("logger-of-no-broker", |_| change(BROKER_LOGGER, "", &[("root", SET, Some("INFO"))]));
-    script.within("logger-after-all", 4..=4, |_| describe(BROKER_LOGGER, "1", Some(&["root"])));
+    script.step_all_versions("logger-none", |_| change(BROKER_LOGGER, "1", &[]));
+    script
+        .step_all_versions("logger-of-another-broker", |_| change(BROKER_LOGGER, "2", &[("root", SET, Some("INFO"))]));
+    script.step_all_versions("logger-of-no-broker", |_| change(BROKER_LOGGER, "", &[("root", SET, Some("INFO"))]));
+    script.step_versions("logger-after-all", 4..=4, |_| describe(BROKER_LOGGER, "1", Some(&["root"])));
 }
 
 fn list_config_resources(script: &mut Script) {
@@ -340,12 +352,12 @@ fn list_config_resources(script: &mut Script) {
         ("brokers-twice", vec![BROKER, BROKER]),
         ("brokers-and-unknown", vec![BROKER, 99]),
     ] {
-        script.all(label, |_| ListConfigResourcesRequest {
+        script.step_all_versions(label, |_| ListConfigResourcesRequest {
             resource_types: kinds.clone(),
             ..ListConfigResourcesRequest::default()
         });
     }
-    script.within("default", 0..=0, |_| ListConfigResourcesRequest::default());
+    script.step_versions("default", 0..=0, |_| ListConfigResourcesRequest::default());
 }
 
 fn broker_configs(script: &mut Script) {
@@ -369,12 +381,14 @@ fn broker_configs(script: &mut Script) {
         ("brokers-null", "", &[("log.retention.ms", SET, None)]),
     ];
     for (label, name, changes) in cases {
-        script.all(label, |_| change(BROKER, name, changes));
-        settle(script, "stepped");
-        script.within(&format!("incremental-{label}-shown"), 4..=4, |_| describe(BROKER, name, Some(&[changes[0].0])));
+        script.step_all_versions(label, |_| change(BROKER, name, changes));
+        wait_for_config_changes(script, "stepped");
+        script.step_versions(&format!("incremental-{label}-shown"), 4..=4, |_| {
+            describe(BROKER, name, Some(&[changes[0].0]))
+        });
     }
     for (label, name) in [("another-broker", "2"), ("no-broker", "one")] {
-        script.all(label, |_| IncrementalAlterConfigsRequest {
+        script.step_all_versions(label, |_| IncrementalAlterConfigsRequest {
             validate_only: true,
             ..change(BROKER, name, &[("log.retention.ms", SET, Some("1"))])
         });

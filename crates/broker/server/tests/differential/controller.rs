@@ -1,6 +1,6 @@
 //! The controller listener (KIP-919): the same admin requests sent directly to it, and the requests it rejects.
 
-use crate::configs::{BROKER, GROUP, SET, TOPIC, change, describe, settle};
+use crate::configs::{BROKER, GROUP, SET, TOPIC, change, describe, wait_for_config_changes};
 use crate::script::Script;
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -22,7 +22,7 @@ fn quorum() -> DescribeQuorumRequest<'static> {
 
 /// Finds the controller through the broker of `script`, and adds the controller steps to `script`.
 pub(crate) fn controller(script: &mut Script) {
-    let address = script.look(2, &quorum(), |response| {
+    let address = script.query(2, &quorum(), |response| {
         let listener = &response.nodes[0].listeners[0];
         format!("{}:{}", listener.host, listener.port)
     });
@@ -31,16 +31,16 @@ pub(crate) fn controller(script: &mut Script) {
     configs(&mut controller);
     crate::acls::acls(&mut controller);
     for endpoint_type in [1, 2, 3] {
-        controller.within(&format!("endpoint-{endpoint_type}"), 1..=2, |_| DescribeClusterRequest {
+        controller.step_versions(&format!("endpoint-{endpoint_type}"), 1..=2, |_| DescribeClusterRequest {
             endpoint_type,
             include_cluster_authorized_operations: true,
             ..DescribeClusterRequest::default()
         });
     }
-    controller.within("endpoint-1", 0..=0, |_| DescribeClusterRequest::default());
-    let partition = controller.look(2, &quorum(), |response| response.topics[0].partitions[0].leader_id);
+    controller.step_versions("endpoint-1", 0..=0, |_| DescribeClusterRequest::default());
+    let partition = controller.query(2, &quorum(), |response| response.topics[0].partitions[0].leader_id);
     assert_eq!(partition, 1);
-    controller.all("same", |_| UpdateFeaturesRequest {
+    controller.step_all_versions("same", |_| UpdateFeaturesRequest {
         feature_updates: vec![FeatureUpdateKey {
             feature: "metadata.version".into(),
             max_version_level: 33,
@@ -49,14 +49,14 @@ pub(crate) fn controller(script: &mut Script) {
         timeout_ms: 30_000,
         ..UpdateFeaturesRequest::default()
     });
-    controller.all("not-here", |_| MetadataRequest::default());
-    controller.all("not-here", |_| ListOffsetsRequest::default());
+    controller.step_all_versions("not-here", |_| MetadataRequest::default());
+    controller.step_all_versions("not-here", |_| ListOffsetsRequest::default());
     let lines = controller.lines.into_iter();
     script.lines.extend(lines.map(|(label, version, line)| (format!("Controller.{label}"), version, line)));
 }
 
 fn topics(controller: &mut Script) {
-    controller.all("plain", |v| {
+    controller.step_all_versions("plain", |v| {
         let topic = CreatableTopic {
             name: format!("from-controller-v{v}").into(),
             num_partitions: 2,
@@ -65,7 +65,7 @@ fn topics(controller: &mut Script) {
         };
         CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..CreateTopicsRequest::default() }
     });
-    controller.all("more", |v| {
+    controller.step_all_versions("more", |v| {
         let topic = CreatePartitionsTopic {
             name: format!("from-controller-v{}", v + 2).into(),
             count: 3,
@@ -74,7 +74,7 @@ fn topics(controller: &mut Script) {
         };
         CreatePartitionsRequest { topics: vec![topic], timeout_ms: 30_000, ..CreatePartitionsRequest::default() }
     });
-    controller.within("gone", 6..=6, |v| {
+    controller.step_versions("gone", 6..=6, |v| {
         let topic =
             DeleteTopicState { name: Some(format!("from-controller-v{v}").into()), ..DeleteTopicState::default() };
         DeleteTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..DeleteTopicsRequest::default() }
@@ -82,11 +82,12 @@ fn topics(controller: &mut Script) {
 }
 
 fn configs(controller: &mut Script) {
-    controller.all("topic", |_| change(TOPIC, "from-controller-v7", &[("retention.ms", SET, Some("5000"))]));
-    controller.all("broker", |_| change(BROKER, "1", &[("log.cleaner.backoff.ms", SET, Some("15003"))]));
-    controller.all("unknown-topic", |_| change(TOPIC, "absent", &[("retention.ms", SET, Some("5000"))]));
-    settle(controller, "from-controller-v7");
-    controller.all("topic", |_| describe(TOPIC, "from-controller-v7", Some(&["retention.ms"])));
-    controller.all("another-broker", |_| describe(BROKER, "9", None));
-    controller.all("group", |_| describe(GROUP, "g", Some(&["consumer.session.timeout.ms"])));
+    controller
+        .step_all_versions("topic", |_| change(TOPIC, "from-controller-v7", &[("retention.ms", SET, Some("5000"))]));
+    controller.step_all_versions("broker", |_| change(BROKER, "1", &[("log.cleaner.backoff.ms", SET, Some("15003"))]));
+    controller.step_all_versions("unknown-topic", |_| change(TOPIC, "absent", &[("retention.ms", SET, Some("5000"))]));
+    wait_for_config_changes(controller, "from-controller-v7");
+    controller.step_all_versions("topic", |_| describe(TOPIC, "from-controller-v7", Some(&["retention.ms"])));
+    controller.step_all_versions("another-broker", |_| describe(BROKER, "9", None));
+    controller.step_all_versions("group", |_| describe(GROUP, "g", Some(&["consumer.session.timeout.ms"])));
 }

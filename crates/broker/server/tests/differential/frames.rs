@@ -3,9 +3,9 @@
 //!
 //! The meaning of such a body varies by API and version. These steps check only that both brokers respond the same way.
 
-use crate::canon::canonical;
+use crate::canonicalize::canonical_line;
+use crate::connection::{RequestOutcome, frame};
 use crate::script::Script;
-use crate::wire::{Answer, frame};
 use codec_table::{CODECS, Codec};
 use protocol::ApiKey;
 use protocol::frame::decode_response_header;
@@ -16,11 +16,12 @@ const BODY_BYTES: usize = 61;
 
 /// Sends bodies that a broker cannot decode, or that decode to a request it must reject.
 pub(crate) fn frames(script: &mut Script) {
-    for (key, versions) in thalweg_server::served_apis().into_iter().filter(|(key, _)| !crate::UNRECORDED.contains(key))
+    for (key, versions) in
+        thalweg_server::supported_apis().into_iter().filter(|(key, _)| !crate::UNRECORDED_APIS.contains(key))
     {
         for version in versions.clone() {
-            let bodies = unsound().into_iter().chain(around_zeroes(key, version));
-            for (label, body) in bodies.filter(|(label, _)| !is_left_out(key, version, label)) {
+            let bodies = malformed_bodies().into_iter().chain(zero_body_variants(key, version));
+            for (label, body) in bodies.filter(|(label, _)| !is_skipped(key, version, label)) {
                 step(script, key, version, label, &body);
             }
         }
@@ -34,7 +35,7 @@ pub(crate) fn frames(script: &mut Script) {
     }
 }
 
-fn unsound() -> Vec<(&'static str, Vec<u8>)> {
+fn malformed_bodies() -> Vec<(&'static str, Vec<u8>)> {
     vec![
         ("no-body", Vec::new()),
         ("negative-lengths", vec![0xFF; BODY_BYTES]),
@@ -43,18 +44,18 @@ fn unsound() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 /// Returns a body with every field zero, null or empty, and variants that are one byte short and one byte long.
-fn around_zeroes(key: ApiKey, version: i16) -> Vec<(&'static str, Vec<u8>)> {
-    let Some(zeroes) = zeroes(key, version) else {
-        assert!(WITHOUT_ZEROES.contains(&key), "{} v{version} has no body of zeroes", key.name());
+fn zero_body_variants(key: ApiKey, version: i16) -> Vec<(&'static str, Vec<u8>)> {
+    let Some(zeroes) = zero_body(key, version) else {
+        assert!(APIS_WITHOUT_ZERO_BODY.contains(&key), "{} v{version} has no body of zeroes", key.name());
         return Vec::new();
     };
-    let cut = zeroes[..zeroes.len().saturating_sub(1)].to_vec();
+    let truncated = zeroes[..zeroes.len().saturating_sub(1)].to_vec();
     let trailing = [&zeroes[..], &[0]].concat();
-    vec![("cut", cut), ("zeroes", zeroes), ("trailing-byte", trailing)]
+    vec![("cut", truncated), ("zeroes", zeroes), ("trailing-byte", trailing)]
 }
 
 /// APIs whose first version already has more than one non-nullable field.
-const WITHOUT_ZEROES: [ApiKey; 4] = [
+const APIS_WITHOUT_ZERO_BODY: [ApiKey; 4] = [
     ApiKey::ConsumerGroupHeartbeat,
     ApiKey::DescribeTopicPartitions,
     ApiKey::StreamsGroupHeartbeat,
@@ -63,7 +64,7 @@ const WITHOUT_ZEROES: [ApiKey; 4] = [
 
 /// Builds an all-zero body. If this version's arrays are non-nullable, transcodes from an older version. Failing that,
 /// sets up to three consecutive lengths to mean empty arrays.
-fn zeroes(key: ApiKey, version: i16) -> Option<Vec<u8>> {
+fn zero_body(key: ApiKey, version: i16) -> Option<Vec<u8>> {
     let codec = codec(key, "Request");
     let older = (codec.min_version..=version).rev();
     let mut zeroes = older.filter_map(|older| (codec.transcode)(&[0; BODY_BYTES], older, version).ok()?.ok());
@@ -77,7 +78,7 @@ fn zeroes(key: ApiKey, version: i16) -> Option<Vec<u8>> {
 
 /// Returns whether a frame is skipped. After `acks=0` without records Kafka stops serving the connection, and some
 /// requests list everything, which varies between runs (sizes, and groups with a late member).
-fn is_left_out(key: ApiKey, version: i16, label: &str) -> bool {
+fn is_skipped(key: ApiKey, version: i16, label: &str) -> bool {
     match key {
         ApiKey::Produce => ["zeroes", "trailing-byte"].contains(&label),
         ApiKey::ListGroups if version < 3 => true,
@@ -97,17 +98,17 @@ fn codec(key: ApiKey, end: &str) -> &'static Codec {
 }
 
 fn step(script: &mut Script, key: ApiKey, version: i16, label: &str, body: &[u8]) {
-    script.wire.send_frame(&frame(key, version, body));
-    let line = match script.wire.receive() {
-        Answer::Frame(frame) => {
+    script.connection.send_frame(&frame(key, version, body));
+    let line = match script.connection.receive() {
+        RequestOutcome::Frame(frame) => {
             let mut reader = Reader::new(&frame);
             decode_response_header(&mut reader, key, version).expect("a response header");
             let debug = (codec(key, "Response").describe)(reader.rest(), version).expect("a response of this version");
-            canonical(&debug, version)
+            canonical_line(&debug, version)
         }
-        Answer::Closed => "closed".to_owned(),
-        Answer::Silent => "silent".to_owned(),
-        Answer::Unwritable => unreachable!("bytes are sent as they are"),
+        RequestOutcome::Closed => "closed".to_owned(),
+        RequestOutcome::TimedOut => "silent".to_owned(),
+        RequestOutcome::Unencodable => unreachable!("bytes are sent as they are"),
     };
     script.lines.push((format!("{}.frame.{label}", key.name()), version, line));
 }

@@ -3,7 +3,7 @@
 //!
 //! Groups whose responses are recorded have a single member, so that no response depends on another client's timing.
 
-use crate::read::KEPT;
+use crate::read::INFINITE_RETENTION;
 use crate::script::Script;
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
@@ -29,15 +29,15 @@ use types::Uuid;
 /// The topic that offsets are committed for.
 const TOPIC: &str = "of-groups";
 /// First JoinGroup version in which a member must request its member ID first (KIP-394).
-const ID_FIRST: i16 = 4;
+const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 
 pub(crate) fn groups(script: &mut Script) {
     await_coordinator(script);
-    script.topic(TOPIC, 2, KEPT);
+    script.topic(TOPIC, 2, INFINITE_RETENTION);
     find_coordinator(script);
-    refused_joins(script);
+    rejected_joins(script);
     for v in 0..=9 {
-        life_of_a_member(script, v);
+        member_lifecycle(script, v);
     }
     simple_commits(script);
     offset_fetches(script);
@@ -47,13 +47,13 @@ pub(crate) fn groups(script: &mut Script) {
 }
 
 fn await_coordinator(script: &mut Script) {
-    let asked = FindCoordinatorRequest { key: "any".into(), ..FindCoordinatorRequest::default() };
-    while script.look(3, &asked, |response| response.error_code) != 0 {}
-    let fetch = offsets_of("any", None);
-    while script.look(7, &fetch, |response| response.error_code) != 0 {}
+    let request = FindCoordinatorRequest { key: "any".into(), ..FindCoordinatorRequest::default() };
+    while script.query(3, &request, |response| response.error_code) != 0 {}
+    let fetch = offset_fetch_request("any", None);
+    while script.query(7, &fetch, |response| response.error_code) != 0 {}
 }
 
-fn asked(v: i16, keys: &[&str], key_type: i8) -> FindCoordinatorRequest<'static> {
+fn find_coordinator_request(v: i16, keys: &[&str], key_type: i8) -> FindCoordinatorRequest<'static> {
     if v < 4 {
         FindCoordinatorRequest {
             key: keys[0].to_owned().into(),
@@ -69,19 +69,19 @@ fn asked(v: i16, keys: &[&str], key_type: i8) -> FindCoordinatorRequest<'static>
 /// Looks up transaction and share coordinators. These steps run late because Kafka creates a topic on the first lookup.
 pub(crate) fn other_coordinators(script: &mut Script) {
     let not_yet = types::ErrorCode::CoordinatorNotAvailable.code();
-    while script.look(3, &asked(3, &["some"], 1), |response| response.error_code) == not_yet {}
-    script.within("transaction", 1..=6, |v| asked(v, &["some"], 1));
-    script.within("share", 1..=6, |v| asked(v, &["some"], 2));
+    while script.query(3, &find_coordinator_request(3, &["some"], 1), |response| response.error_code) == not_yet {}
+    script.step_versions("transaction", 1..=6, |v| find_coordinator_request(v, &["some"], 1));
+    script.step_versions("share", 1..=6, |v| find_coordinator_request(v, &["some"], 2));
 }
 
 fn find_coordinator(script: &mut Script) {
-    script.all("group", |v| asked(v, &["some"], 0));
-    script.all("empty-key", |v| asked(v, &[""], 0));
-    script.within("key-type-7", 1..=6, |v| asked(v, &["some"], 7));
-    script.within("key-type-negative", 1..=6, |v| asked(v, &["some"], -1));
-    script.within("two-keys", 4..=6, |v| asked(v, &["some", "other"], 0));
-    script.within("same-key-twice", 4..=6, |v| asked(v, &["some", "some"], 0));
-    script.within("no-keys", 4..=6, |v| asked(v, &[], 0));
+    script.step_all_versions("group", |v| find_coordinator_request(v, &["some"], 0));
+    script.step_all_versions("empty-key", |v| find_coordinator_request(v, &[""], 0));
+    script.step_versions("key-type-7", 1..=6, |v| find_coordinator_request(v, &["some"], 7));
+    script.step_versions("key-type-negative", 1..=6, |v| find_coordinator_request(v, &["some"], -1));
+    script.step_versions("two-keys", 4..=6, |v| find_coordinator_request(v, &["some", "other"], 0));
+    script.step_versions("same-key-twice", 4..=6, |v| find_coordinator_request(v, &["some", "some"], 0));
+    script.step_versions("no-keys", 4..=6, |v| find_coordinator_request(v, &[], 0));
 }
 
 pub(crate) fn join(group: &str, member: &str) -> JoinGroupRequest<'static> {
@@ -101,19 +101,27 @@ pub(crate) fn join(group: &str, member: &str) -> JoinGroupRequest<'static> {
     }
 }
 
-fn refused_joins(script: &mut Script) {
-    script.all("empty-group", |_| join("", ""));
-    script.all("session-too-short", |_| JoinGroupRequest { session_timeout_ms: 1, ..join("refused", "") });
-    script.all("session-negative", |_| JoinGroupRequest { session_timeout_ms: -1, ..join("refused", "") });
-    script.all("session-too-long", |_| JoinGroupRequest { session_timeout_ms: i32::MAX, ..join("refused", "") });
-    script.all("no-protocols", |_| JoinGroupRequest { protocols: vec![], ..join("refused", "") });
-    script.all("no-protocol-type", |_| JoinGroupRequest { protocol_type: "".into(), ..join("refused", "") });
-    script.all("unknown-member", |_| join("refused", "nobody"));
-    script.within("unknown-static-member", 5..=9, |_| JoinGroupRequest {
+fn rejected_joins(script: &mut Script) {
+    script.step_all_versions("empty-group", |_| join("", ""));
+    script
+        .step_all_versions("session-too-short", |_| JoinGroupRequest { session_timeout_ms: 1, ..join("refused", "") });
+    script
+        .step_all_versions("session-negative", |_| JoinGroupRequest { session_timeout_ms: -1, ..join("refused", "") });
+    script.step_all_versions("session-too-long", |_| JoinGroupRequest {
+        session_timeout_ms: i32::MAX,
+        ..join("refused", "")
+    });
+    script.step_all_versions("no-protocols", |_| JoinGroupRequest { protocols: vec![], ..join("refused", "") });
+    script.step_all_versions("no-protocol-type", |_| JoinGroupRequest {
+        protocol_type: "".into(),
+        ..join("refused", "")
+    });
+    script.step_all_versions("unknown-member", |_| join("refused", "nobody"));
+    script.step_versions("unknown-static-member", 5..=9, |_| JoinGroupRequest {
         group_instance_id: Some("one".into()),
         ..join("refused", "nobody")
     });
-    script.within("empty-instance", 5..=9, |_| JoinGroupRequest {
+    script.step_versions("empty-instance", 5..=9, |_| JoinGroupRequest {
         group_instance_id: Some("".into()),
         ..join("refused", "")
     });
@@ -121,40 +129,40 @@ fn refused_joins(script: &mut Script) {
 
 /// Runs a member's lifecycle: join, sync, commit, invalid requests, and leave. The other APIs use version `v` or their
 /// highest version below it.
-fn life_of_a_member(script: &mut Script, v: i16) {
+fn member_lifecycle(script: &mut Script, v: i16) {
     let group = format!("life-v{v}");
     let mut member = String::new();
     let first = join(&group, "");
-    script.one_with("first", v, &first, |response| {
+    script.step_with("first", v, &first, |response| {
         member = response.member_id.to_string();
         String::new()
     });
-    if v >= ID_FIRST {
-        script.one("with-its-id", v, &join(&group, &member));
+    if v >= MEMBER_ID_REQUIRED_VERSION {
+        script.step("with-its-id", v, &join(&group, &member));
     }
-    script.one("other-protocol-type", v, &JoinGroupRequest { protocol_type: "other".into(), ..join(&group, "") });
+    script.step("other-protocol-type", v, &JoinGroupRequest { protocol_type: "other".into(), ..join(&group, "") });
     let other = JoinGroupRequestProtocol { name: "another".into(), ..JoinGroupRequestProtocol::default() };
-    script.one("no-protocol-in-common", v, &JoinGroupRequest { protocols: vec![other], ..join(&group, "") });
-    syncs(script, v.min(5), &group, &member);
+    script.step("no-protocol-in-common", v, &JoinGroupRequest { protocols: vec![other], ..join(&group, "") });
+    sync_group_steps(script, v.min(5), &group, &member);
     if v <= 4 {
-        heartbeats(script, v, &group, &member);
+        heartbeat_steps(script, v, &group, &member);
     }
     if (2..=9).contains(&v) {
-        commits(script, v, &group, &member);
+        offset_commit_steps(script, v, &group, &member);
     }
-    script.one(&format!("stable.{group}"), v.min(6), &described(&[&group]));
+    script.step(&format!("stable.{group}"), v.min(6), &described(&[&group]));
     if v <= 3 {
         let names = vec![group.clone().into()];
-        script.one("not-empty", v, &DeleteGroupsRequest { groups_names: names, ..DeleteGroupsRequest::default() });
+        script.step("not-empty", v, &DeleteGroupsRequest { groups_names: names, ..DeleteGroupsRequest::default() });
     }
     if v == 0 {
-        script.one("subscribed-or-not", 0, &deleted_offsets(&group, TOPIC, &[0]));
+        script.step("subscribed-or-not", 0, &deleted_offsets(&group, TOPIC, &[0]));
     }
-    leaves(script, v.min(5), &group, &member);
-    script.one(&format!("left.{group}"), v.min(6), &described(&[&group]));
+    leave_group_steps(script, v.min(5), &group, &member);
+    script.step(&format!("left.{group}"), v.min(6), &described(&[&group]));
 }
 
-fn syncs(script: &mut Script, v: i16, group: &str, member: &str) {
+fn sync_group_steps(script: &mut Script, v: i16, group: &str, member: &str) {
     let sync = |generation: i32, member: &str| SyncGroupRequest {
         group_id: group.to_owned().into(),
         generation_id: generation,
@@ -170,39 +178,39 @@ fn syncs(script: &mut Script, v: i16, group: &str, member: &str) {
     };
     // Label by group, because later lifecycles at a capped version would otherwise repeat the same step.
     let label = |name: &str| format!("{name}.{group}");
-    script.one(&label("unknown-group"), v, &SyncGroupRequest { group_id: "absent".into(), ..sync(1, member) });
-    script.one(&label("empty-group"), v, &SyncGroupRequest { group_id: "".into(), ..sync(1, member) });
-    script.one(&label("unknown-member"), v, &sync(1, "nobody"));
-    script.one(&label("generation-7"), v, &sync(7, member));
-    script.one(&label("generation-minus-1"), v, &sync(-1, member));
+    script.step(&label("unknown-group"), v, &SyncGroupRequest { group_id: "absent".into(), ..sync(1, member) });
+    script.step(&label("empty-group"), v, &SyncGroupRequest { group_id: "".into(), ..sync(1, member) });
+    script.step(&label("unknown-member"), v, &sync(1, "nobody"));
+    script.step(&label("generation-7"), v, &sync(7, member));
+    script.step(&label("generation-minus-1"), v, &sync(-1, member));
     let other = SyncGroupRequest { protocol_name: Some("other".into()), ..sync(1, member) };
     if v >= 5 {
-        script.one(&label("other-protocol"), v, &other);
-        script.one(&label("other-type"), v, &SyncGroupRequest { protocol_type: Some("x".into()), ..sync(1, member) });
-        script.one(&label("no-protocol"), v, &SyncGroupRequest { protocol_name: None, ..sync(1, member) });
+        script.step(&label("other-protocol"), v, &other);
+        script.step(&label("other-type"), v, &SyncGroupRequest { protocol_type: Some("x".into()), ..sync(1, member) });
+        script.step(&label("no-protocol"), v, &SyncGroupRequest { protocol_name: None, ..sync(1, member) });
     }
-    script.one(&label("leader"), v, &sync(1, member));
-    script.one(&label("again"), v, &SyncGroupRequest { assignments: vec![], ..sync(1, member) });
+    script.step(&label("leader"), v, &sync(1, member));
+    script.step(&label("again"), v, &SyncGroupRequest { assignments: vec![], ..sync(1, member) });
 }
 
-fn heartbeats(script: &mut Script, v: i16, group: &str, member: &str) {
-    let beat = |group: &str, generation_id: i32, member: &str| HeartbeatRequest {
+fn heartbeat_steps(script: &mut Script, v: i16, group: &str, member: &str) {
+    let heartbeat = |group: &str, generation_id: i32, member: &str| HeartbeatRequest {
         group_id: group.to_owned().into(),
         generation_id,
         member_id: member.to_owned().into(),
         ..HeartbeatRequest::default()
     };
-    script.one("member", v, &beat(group, 1, member));
-    script.one("generation-0", v, &beat(group, 0, member));
-    script.one("generation-2", v, &beat(group, 2, member));
-    script.one("generation-minus-1", v, &beat(group, -1, member));
-    script.one("unknown-member", v, &beat(group, 1, "nobody"));
-    script.one("empty-member", v, &beat(group, 1, ""));
-    script.one("unknown-group", v, &beat("absent", 1, member));
-    script.one("empty-group", v, &beat("", 1, member));
+    script.step("member", v, &heartbeat(group, 1, member));
+    script.step("generation-0", v, &heartbeat(group, 0, member));
+    script.step("generation-2", v, &heartbeat(group, 2, member));
+    script.step("generation-minus-1", v, &heartbeat(group, -1, member));
+    script.step("unknown-member", v, &heartbeat(group, 1, "nobody"));
+    script.step("empty-member", v, &heartbeat(group, 1, ""));
+    script.step("unknown-group", v, &heartbeat("absent", 1, member));
+    script.step("empty-group", v, &heartbeat("", 1, member));
     if v >= 3 {
-        let named = HeartbeatRequest { group_instance_id: Some("one".into()), ..beat(group, 1, member) };
-        script.one("not-static", v, &named);
+        let named = HeartbeatRequest { group_instance_id: Some("one".into()), ..heartbeat(group, 1, member) };
+        script.step("not-static", v, &named);
     }
 }
 
@@ -228,27 +236,27 @@ pub(crate) fn commit(script: &Script, v: i16, group: &str, offsets: &[(i32, i64)
     }
 }
 
-fn commits(script: &mut Script, v: i16, group: &str, member: &str) {
+fn offset_commit_steps(script: &mut Script, v: i16, group: &str, member: &str) {
     let by = |script: &Script, generation: i32, member: &str| OffsetCommitRequest {
         generation_id_or_member_epoch: generation,
         member_id: member.to_owned().into(),
         ..commit(script, v, group, &[(0, 11)])
     };
     let request = by(script, 1, member);
-    script.one("by-member", v, &request);
+    script.step("by-member", v, &request);
     let request = by(script, 0, member);
-    script.one("by-older-generation", v, &request);
+    script.step("by-older-generation", v, &request);
     let request = by(script, 2, member);
-    script.one("by-later-generation", v, &request);
+    script.step("by-later-generation", v, &request);
     let request = by(script, 1, "nobody");
-    script.one("by-nobody", v, &request);
+    script.step("by-nobody", v, &request);
     let request = by(script, -1, "");
-    script.one("by-no-member", v, &request);
+    script.step("by-no-member", v, &request);
     let request = OffsetCommitRequest { group_id: "absent".into(), ..by(script, 1, member) };
-    script.one("unknown-group", v, &request);
+    script.step("unknown-group", v, &request);
     if v >= 7 {
         let request = OffsetCommitRequest { group_instance_id: Some("one".into()), ..by(script, 1, member) };
-        script.one("not-static", v, &request);
+        script.step("not-static", v, &request);
     }
 }
 
@@ -257,35 +265,35 @@ fn simple_commits(script: &mut Script) {
     for v in 2..=10 {
         let group = format!("simple-v{v}");
         let request = commit(script, v, &group, &[(0, 5), (1, 0)]);
-        script.one("simple", v, &request);
+        script.step("simple", v, &request);
         let request = commit(script, v, "", &[(0, 5)]);
-        script.one("empty-group", v, &request);
+        script.step("empty-group", v, &request);
         let request = commit(script, v, &group, &[(0, -5), (1, i64::MAX)]);
-        script.one("odd-offsets", v, &request);
+        script.step("odd-offsets", v, &request);
         let request = commit(script, v, &group, &[(99, 1), (-1, 1)]);
-        script.one("odd-partitions", v, &request);
+        script.step("odd-partitions", v, &request);
         let request = commit(script, v, &group, &[(0, 6), (0, 7)]);
-        script.one("same-partition-twice", v, &request);
+        script.step("same-partition-twice", v, &request);
         let request = commit(script, v, &group, &[]);
-        script.one("no-partitions", v, &request);
+        script.step("no-partitions", v, &request);
         let request = OffsetCommitRequest { topics: vec![], ..commit(script, v, &group, &[]) };
-        script.one("no-topics", v, &request);
+        script.step("no-topics", v, &request);
         let mut request = commit(script, v, &group, &[(0, 8)]);
         request.topics[0].partitions[0].committed_metadata = Some("x".repeat(5_000).into());
-        script.one("long-metadata", v, &request);
+        script.step("long-metadata", v, &request);
         request.topics[0].partitions[0].committed_metadata = None;
-        script.one("null-metadata", v, &request);
+        script.step("null-metadata", v, &request);
         let mut request = commit(script, v, &group, &[(0, 8)]);
         request.topics[0].name = "absent".into();
         request.topics[0].topic_id = Uuid(77);
-        script.one("unknown-topic", v, &request);
+        script.step("unknown-topic", v, &request);
         let request = OffsetCommitRequest { generation_id_or_member_epoch: 0, ..commit(script, v, &group, &[(0, 9)]) };
-        script.one("generation-without-member", v, &request);
+        script.step("generation-without-member", v, &request);
     }
 }
 
 /// Builds an OffsetFetch request for versions below 8. `None` requests all of the group's offsets.
-fn offsets_of(group: &str, topics: Option<&[(&str, &[i32])]>) -> OffsetFetchRequest<'static> {
+fn offset_fetch_request(group: &str, topics: Option<&[(&str, &[i32])]>) -> OffsetFetchRequest<'static> {
     let topic = |(name, partitions): &(&str, &[i32])| OffsetFetchRequestTopic {
         name: (*name).to_owned().into(),
         partition_indexes: partitions.to_vec(),
@@ -302,7 +310,7 @@ fn offset_fetches(script: &mut Script) {
     let id = script.id(TOPIC);
     let request = |v: i16, groups: &[&str], topics: Option<&[(&str, &[i32])]>| {
         if v < 8 {
-            return offsets_of(groups[0], topics);
+            return offset_fetch_request(groups[0], topics);
         }
         let topic = |(name, partitions): &(&str, &[i32])| OffsetFetchRequestTopics {
             name: if v < 10 { (*name).to_owned().into() } else { "".into() },
@@ -322,24 +330,24 @@ fn offset_fetches(script: &mut Script) {
         OffsetFetchRequest { groups: groups.iter().map(group).collect(), ..OffsetFetchRequest::default() }
     };
     let known: &[&str] = &["simple-v7"];
-    script.all("committed", |v| request(v, known, Some(&[(TOPIC, &[0, 1])])));
-    script.within("all", 2..=10, |v| request(v, known, None));
-    script.all("unknown-group", |v| request(v, &["absent"], Some(&[(TOPIC, &[0])])));
-    script.within("all-of-unknown-group", 2..=10, |v| request(v, &["absent"], None));
-    script.all("empty-group", |v| request(v, &[""], Some(&[(TOPIC, &[0])])));
-    script.all("unknown-topic", |v| request(v, known, Some(&[("absent", &[0])])));
-    script.all("odd-partitions", |v| request(v, known, Some(&[(TOPIC, &[9, -1])])));
-    script.all("same-partition-twice", |v| request(v, known, Some(&[(TOPIC, &[0, 0])])));
-    script.all("no-partitions", |v| request(v, known, Some(&[(TOPIC, &[])])));
-    script.all("no-topics", |v| request(v, known, Some(&[])));
-    script.within("two-groups", 8..=10, |v| request(v, &["simple-v7", "absent"], Some(&[(TOPIC, &[0])])));
-    script.within("no-groups", 8..=10, |v| request(v, &[], None));
-    script.within("same-group-twice", 8..=10, |v| request(v, &["simple-v7", "simple-v7"], None));
-    script.within("by-nobody", 9..=10, |v| {
-        let mut asked = request(v, known, None);
-        asked.groups[0].member_id = Some("nobody".into());
-        asked.groups[0].member_epoch = 3;
-        asked
+    script.step_all_versions("committed", |v| request(v, known, Some(&[(TOPIC, &[0, 1])])));
+    script.step_versions("all", 2..=10, |v| request(v, known, None));
+    script.step_all_versions("unknown-group", |v| request(v, &["absent"], Some(&[(TOPIC, &[0])])));
+    script.step_versions("all-of-unknown-group", 2..=10, |v| request(v, &["absent"], None));
+    script.step_all_versions("empty-group", |v| request(v, &[""], Some(&[(TOPIC, &[0])])));
+    script.step_all_versions("unknown-topic", |v| request(v, known, Some(&[("absent", &[0])])));
+    script.step_all_versions("odd-partitions", |v| request(v, known, Some(&[(TOPIC, &[9, -1])])));
+    script.step_all_versions("same-partition-twice", |v| request(v, known, Some(&[(TOPIC, &[0, 0])])));
+    script.step_all_versions("no-partitions", |v| request(v, known, Some(&[(TOPIC, &[])])));
+    script.step_all_versions("no-topics", |v| request(v, known, Some(&[])));
+    script.step_versions("two-groups", 8..=10, |v| request(v, &["simple-v7", "absent"], Some(&[(TOPIC, &[0])])));
+    script.step_versions("no-groups", 8..=10, |v| request(v, &[], None));
+    script.step_versions("same-group-twice", 8..=10, |v| request(v, &["simple-v7", "simple-v7"], None));
+    script.step_versions("by-nobody", 9..=10, |v| {
+        let mut req = request(v, known, None);
+        req.groups[0].member_id = Some("nobody".into());
+        req.groups[0].member_epoch = 3;
+        req
     });
 }
 
@@ -349,12 +357,12 @@ pub(crate) fn described(groups: &[&str]) -> DescribeGroupsRequest<'static> {
 }
 
 fn describe_and_list(script: &mut Script) {
-    script.all("simple", |_| described(&["simple-v7"]));
-    script.all("unknown", |_| described(&["absent"]));
-    script.all("empty-name", |_| described(&[""]));
-    script.all("none", |_| described(&[]));
-    script.all("same-twice", |_| described(&["absent", "absent"]));
-    script.within("operations", 3..=6, |_| DescribeGroupsRequest {
+    script.step_all_versions("simple", |_| described(&["simple-v7"]));
+    script.step_all_versions("unknown", |_| described(&["absent"]));
+    script.step_all_versions("empty-name", |_| described(&[""]));
+    script.step_all_versions("none", |_| described(&[]));
+    script.step_all_versions("same-twice", |_| described(&["absent", "absent"]));
+    script.step_versions("operations", 3..=6, |_| DescribeGroupsRequest {
         include_authorized_operations: true,
         ..described(&["simple-v7"])
     });
@@ -363,13 +371,13 @@ fn describe_and_list(script: &mut Script) {
         types_filter: types.iter().map(|kind| (*kind).to_owned().into()).collect(),
         ..ListGroupsRequest::default()
     };
-    script.all("all", |_| listed(&[], &[]));
-    script.within("empty-ones", 4..=5, |_| listed(&["Empty"], &[]));
-    script.within("in-lower-case", 4..=5, |_| listed(&["stable"], &[]));
-    script.within("odd-state", 4..=5, |_| listed(&["Sleeping"], &[]));
-    script.within("classic-ones", 5..=5, |_| listed(&[], &["classic"]));
-    script.within("share-ones", 5..=5, |_| listed(&[], &["share"]));
-    script.within("odd-type", 5..=5, |_| listed(&[], &["odd"]));
+    script.step_all_versions("all", |_| listed(&[], &[]));
+    script.step_versions("empty-ones", 4..=5, |_| listed(&["Empty"], &[]));
+    script.step_versions("in-lower-case", 4..=5, |_| listed(&["stable"], &[]));
+    script.step_versions("odd-state", 4..=5, |_| listed(&["Sleeping"], &[]));
+    script.step_versions("classic-ones", 5..=5, |_| listed(&[], &["classic"]));
+    script.step_versions("share-ones", 5..=5, |_| listed(&[], &["share"]));
+    script.step_versions("odd-type", 5..=5, |_| listed(&[], &["odd"]));
 }
 
 fn deleted_offsets(group: &str, topic: &str, partitions: &[i32]) -> OffsetDeleteRequest<'static> {
@@ -381,7 +389,7 @@ fn deleted_offsets(group: &str, topic: &str, partitions: &[i32]) -> OffsetDelete
     OffsetDeleteRequest { group_id: group.to_owned().into(), topics: vec![topic] }
 }
 
-fn leaves(script: &mut Script, v: i16, group: &str, member: &str) {
+fn leave_group_steps(script: &mut Script, v: i16, group: &str, member: &str) {
     let leave = |group: &str, members: &[(&str, Option<&str>)]| {
         if v < 3 {
             return LeaveGroupRequest {
@@ -402,48 +410,48 @@ fn leaves(script: &mut Script, v: i16, group: &str, member: &str) {
         }
     };
     let label = |name: &str| format!("{name}.{group}");
-    script.one(&label("unknown-group"), v, &leave("absent", &[(member, None)]));
-    script.one(&label("empty-group"), v, &leave("", &[(member, None)]));
-    script.one(&label("unknown-member"), v, &leave(group, &[("nobody", None)]));
-    script.one(&label("no-member"), v, &leave(group, &[]));
+    script.step(&label("unknown-group"), v, &leave("absent", &[(member, None)]));
+    script.step(&label("empty-group"), v, &leave("", &[(member, None)]));
+    script.step(&label("unknown-member"), v, &leave(group, &[("nobody", None)]));
+    script.step(&label("no-member"), v, &leave(group, &[]));
     if v >= 3 {
-        script.one(&label("unknown-instance"), v, &leave(group, &[("", Some("one"))]));
-        script.one(&label("one-of-two"), v, &leave(group, &[(member, None), ("nobody", None)]));
+        script.step(&label("unknown-instance"), v, &leave(group, &[("", Some("one"))]));
+        script.step(&label("one-of-two"), v, &leave(group, &[(member, None), ("nobody", None)]));
     } else {
-        script.one(&label("member"), v, &leave(group, &[(member, None)]));
+        script.step(&label("member"), v, &leave(group, &[(member, None)]));
     }
-    script.one(&label("again"), v, &leave(group, &[(member, None)]));
+    script.step(&label("again"), v, &leave(group, &[(member, None)]));
 }
 
 fn delete(script: &mut Script) {
-    script.one("plain", 0, &deleted_offsets("simple-v7", TOPIC, &[0]));
-    script.one("again", 0, &deleted_offsets("simple-v7", TOPIC, &[0, 9]));
-    script.one("same-partition-twice", 0, &deleted_offsets("simple-v7", TOPIC, &[1, 1]));
-    script.one("negative-partition", 0, &deleted_offsets("simple-v7", TOPIC, &[-1]));
-    script.one("invalid-topic", 0, &deleted_offsets("simple-v7", "a b", &[0]));
-    script.one("empty-topic", 0, &deleted_offsets("simple-v7", "", &[0]));
-    script.one("unknown-topic", 0, &deleted_offsets("simple-v7", "absent", &[0]));
-    script.one("unknown-group", 0, &deleted_offsets("absent", TOPIC, &[0]));
-    script.one("empty-group", 0, &deleted_offsets("", TOPIC, &[0]));
-    script.one("no-partitions", 0, &deleted_offsets("simple-v7", TOPIC, &[]));
+    script.step("plain", 0, &deleted_offsets("simple-v7", TOPIC, &[0]));
+    script.step("again", 0, &deleted_offsets("simple-v7", TOPIC, &[0, 9]));
+    script.step("same-partition-twice", 0, &deleted_offsets("simple-v7", TOPIC, &[1, 1]));
+    script.step("negative-partition", 0, &deleted_offsets("simple-v7", TOPIC, &[-1]));
+    script.step("invalid-topic", 0, &deleted_offsets("simple-v7", "a b", &[0]));
+    script.step("empty-topic", 0, &deleted_offsets("simple-v7", "", &[0]));
+    script.step("unknown-topic", 0, &deleted_offsets("simple-v7", "absent", &[0]));
+    script.step("unknown-group", 0, &deleted_offsets("absent", TOPIC, &[0]));
+    script.step("empty-group", 0, &deleted_offsets("", TOPIC, &[0]));
+    script.step("no-partitions", 0, &deleted_offsets("simple-v7", TOPIC, &[]));
     let none = OffsetDeleteRequest { topics: vec![], ..deleted_offsets("simple-v7", TOPIC, &[]) };
-    script.one("no-topics", 0, &none);
+    script.step("no-topics", 0, &none);
     let deleted = |groups: &[&str]| DeleteGroupsRequest {
         groups_names: groups.iter().map(|group| (*group).to_owned().into()).collect(),
         ..DeleteGroupsRequest::default()
     };
     for v in 0..=2 {
         let group = format!("life-v{v}");
-        script.one("plain", v, &deleted(&[&group]));
-        script.one("again", v, &deleted(&[&group]));
+        script.step("plain", v, &deleted(&[&group]));
+        script.step("again", v, &deleted(&[&group]));
     }
-    script.all("unknown", |_| deleted(&["absent"]));
-    script.all("empty-name", |_| deleted(&[""]));
-    script.all("none", |_| deleted(&[]));
-    script.all("same-twice", |_| deleted(&["absent", "absent"]));
+    script.step_all_versions("unknown", |_| deleted(&["absent"]));
+    script.step_all_versions("empty-name", |_| deleted(&[""]));
+    script.step_all_versions("none", |_| deleted(&[]));
+    script.step_all_versions("same-twice", |_| deleted(&["absent", "absent"]));
 }
 
-fn beat(group: &str, member: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest<'static> {
+fn heartbeat_request(group: &str, member: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest<'static> {
     ConsumerGroupHeartbeatRequest {
         group_id: group.to_owned().into(),
         member_id: member.to_owned().into(),
@@ -459,12 +467,12 @@ fn entry(group: &str, member: &str) -> ConsumerGroupHeartbeatRequest<'static> {
         rebalance_timeout_ms: 30_000,
         subscribed_topic_names: Some(vec![TOPIC.into()]),
         topic_partitions: Some(vec![]),
-        ..beat(group, member, 0)
+        ..heartbeat_request(group, member, 0)
     }
 }
 
 fn consumer_groups(script: &mut Script) {
-    refused_entries(script);
+    rejected_consumer_joins(script);
     let id = script.id(TOPIC);
     let owned = |partitions: &[i32]| {
         Some(vec![TopicPartitions { topic_id: id, partitions: partitions.to_vec(), ..TopicPartitions::default() }])
@@ -472,75 +480,75 @@ fn consumer_groups(script: &mut Script) {
     for v in 0..=1 {
         let group = format!("new-v{v}");
         let member = "a-member-of-its-own";
-        script.one("entry", v, &entry(&group, member));
-        script.one("entry-again", v, &entry(&group, member));
-        script.one(
+        script.step("entry", v, &entry(&group, member));
+        script.step("entry-again", v, &entry(&group, member));
+        script.step(
             "beat",
             v,
-            &ConsumerGroupHeartbeatRequest { topic_partitions: owned(&[0, 1]), ..beat(&group, member, 1) },
+            &ConsumerGroupHeartbeatRequest { topic_partitions: owned(&[0, 1]), ..heartbeat_request(&group, member, 1) },
         );
-        script.one("beat-without-change", v, &beat(&group, member, 1));
-        script.one("older-epoch", v, &beat(&group, member, 0));
-        script.one("later-epoch", v, &beat(&group, member, 9));
-        script.one("unknown-member", v, &beat(&group, "nobody", 1));
-        script.one("unknown-group", v, &beat("absent", member, 1));
-        script.one("odd-epoch", v, &beat(&group, member, -3));
-        script.one("described", v, &describe_consumer(&[&group]));
+        script.step("beat-without-change", v, &heartbeat_request(&group, member, 1));
+        script.step("older-epoch", v, &heartbeat_request(&group, member, 0));
+        script.step("later-epoch", v, &heartbeat_request(&group, member, 9));
+        script.step("unknown-member", v, &heartbeat_request(&group, "nobody", 1));
+        script.step("unknown-group", v, &heartbeat_request("absent", member, 1));
+        script.step("odd-epoch", v, &heartbeat_request(&group, member, -3));
+        script.step("described", v, &describe_consumer(&[&group]));
         if v == 1 {
-            script.one("classic-join", 9, &join(&group, ""));
+            script.step("classic-join", 9, &join(&group, ""));
             commits_by_epoch(script, &group, member);
-            script.one("consumer-described", 6, &described(&[&group]));
+            script.step("consumer-described", 6, &described(&[&group]));
             let names = vec![group.clone().into()];
-            script.one(
+            script.step(
                 "consumer-not-empty",
                 2,
                 &DeleteGroupsRequest { groups_names: names, ..DeleteGroupsRequest::default() },
             );
         }
-        script.one("leave", v, &beat(&group, member, -1));
-        script.one("leave-again", v, &beat(&group, member, -1));
-        script.one("described-empty", v, &describe_consumer(&[&group]));
+        script.step("leave", v, &heartbeat_request(&group, member, -1));
+        script.step("leave-again", v, &heartbeat_request(&group, member, -1));
+        script.step("described-empty", v, &describe_consumer(&[&group]));
     }
-    script.all("unknown", |_| describe_consumer(&["absent"]));
-    script.all("empty-name", |_| describe_consumer(&[""]));
-    script.all("classic", |_| describe_consumer(&["simple-v7"]));
-    script.all("none", |_| describe_consumer(&[]));
-    script.all("same-twice", |_| describe_consumer(&["absent", "absent"]));
+    script.step_all_versions("unknown", |_| describe_consumer(&["absent"]));
+    script.step_all_versions("empty-name", |_| describe_consumer(&[""]));
+    script.step_all_versions("classic", |_| describe_consumer(&["simple-v7"]));
+    script.step_all_versions("none", |_| describe_consumer(&[]));
+    script.step_all_versions("same-twice", |_| describe_consumer(&["absent", "absent"]));
 }
 
-fn refused_entries(script: &mut Script) {
+fn rejected_consumer_joins(script: &mut Script) {
     type Change = fn(&mut ConsumerGroupHeartbeatRequest<'static>);
     let changes: [(&str, Change); 12] = [
-        ("empty-group", |asked| asked.group_id = "".into()),
-        ("blank-group", |asked| asked.group_id = " ".into()),
-        ("no-rebalance-timeout", |asked| asked.rebalance_timeout_ms = -1),
-        ("rebalance-timeout-0", |asked| asked.rebalance_timeout_ms = 0),
-        ("no-subscription", |asked| asked.subscribed_topic_names = None),
-        ("empty-subscription", |asked| asked.subscribed_topic_names = Some(vec![])),
-        ("no-partitions", |asked| asked.topic_partitions = None),
-        ("owns-already", |asked| {
+        ("empty-group", |request| request.group_id = "".into()),
+        ("blank-group", |request| request.group_id = " ".into()),
+        ("no-rebalance-timeout", |request| request.rebalance_timeout_ms = -1),
+        ("rebalance-timeout-0", |request| request.rebalance_timeout_ms = 0),
+        ("no-subscription", |request| request.subscribed_topic_names = None),
+        ("empty-subscription", |request| request.subscribed_topic_names = Some(vec![])),
+        ("no-partitions", |request| request.topic_partitions = None),
+        ("owns-already", |request| {
             let owned = TopicPartitions { topic_id: Uuid(77), partitions: vec![0], ..TopicPartitions::default() };
-            asked.topic_partitions = Some(vec![owned]);
+            request.topic_partitions = Some(vec![owned]);
         }),
-        ("unknown-assignor", |asked| asked.server_assignor = Some("mine".into())),
-        ("empty-instance", |asked| asked.instance_id = Some("".into())),
-        ("empty-rack", |asked| asked.rack_id = Some("".into())),
-        ("leave-as-static-without-instance", |asked| asked.member_epoch = -2),
+        ("unknown-assignor", |request| request.server_assignor = Some("mine".into())),
+        ("empty-instance", |request| request.instance_id = Some("".into())),
+        ("empty-rack", |request| request.rack_id = Some("".into())),
+        ("leave-as-static-without-instance", |request| request.member_epoch = -2),
     ];
     for (label, change) in changes {
-        script.all(label, |_| {
-            let mut asked = entry("refused-new", "a-member-of-its-own");
-            change(&mut asked);
-            asked
+        script.step_all_versions(label, |_| {
+            let mut request = entry("refused-new", "a-member-of-its-own");
+            change(&mut request);
+            request
         });
     }
-    script.within("no-member-id", 1..=1, |_| entry("refused-new", ""));
-    script.within("bad-regex", 1..=1, |_| ConsumerGroupHeartbeatRequest {
+    script.step_versions("no-member-id", 1..=1, |_| entry("refused-new", ""));
+    script.step_versions("bad-regex", 1..=1, |_| ConsumerGroupHeartbeatRequest {
         subscribed_topic_names: None,
         subscribed_topic_regex: Some("(".into()),
         ..entry("refused-new", "a-member-of-its-own")
     });
-    script.within("of-a-classic-group", 1..=1, |_| entry("simple-v7", "a-member-of-its-own"));
+    script.step_versions("of-a-classic-group", 1..=1, |_| entry("simple-v7", "a-member-of-its-own"));
 }
 
 /// From OffsetCommit and OffsetFetch version 9, requests from a consumer protocol member are validated against its
@@ -553,19 +561,19 @@ fn commits_by_epoch(script: &mut Script, group: &str, member: &str) {
                 member_id: member.to_owned().into(),
                 ..commit(script, v, group, &[(0, 3)])
             };
-            script.one(&format!("epoch-{epoch}"), v, &request);
+            script.step(&format!("epoch-{epoch}"), v, &request);
         }
     }
     for v in 9..=10 {
         for epoch in [1, 0, 5] {
-            let asked = OffsetFetchRequestGroup {
+            let req = OffsetFetchRequestGroup {
                 group_id: group.to_owned().into(),
                 member_id: Some(member.to_owned().into()),
                 member_epoch: epoch,
                 ..OffsetFetchRequestGroup::default()
             };
-            let request = OffsetFetchRequest { groups: vec![asked], ..OffsetFetchRequest::default() };
-            script.one(&format!("epoch-{epoch}"), v, &request);
+            let request = OffsetFetchRequest { groups: vec![req], ..OffsetFetchRequest::default() };
+            script.step(&format!("epoch-{epoch}"), v, &request);
         }
     }
 }

@@ -1,10 +1,10 @@
 //! ACLs and quotas on a single node: behavior observed in Apache Kafka 4.4.0 that goes beyond individual responses.
 
+use crate::authorization::{ANONYMOUS, CLIENT_HOST, STANDARD_AUTHORIZER, bootstrap_acls, replace_acls};
 use crate::batches::batch;
+use crate::connection::{ReconnectingConnection, RequestOutcome, body};
 use crate::node::ThalwegTestNode;
-use crate::rights::{ANONYMOUS, ASKER, STANDARD, first_rights, grant};
 use crate::script::Script;
-use crate::wire::{Answer, ReconnectingConnection, body};
 use protocol::messages::alter_client_quotas_request as quota;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -23,63 +23,67 @@ use record::BatchOptions;
 use std::collections::BTreeSet;
 use types::Uuid;
 
-const TOPIC_DENIED: i16 = 29;
-const CLUSTER_DENIED: i16 = 31;
+const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
 const UNKNOWN_ID: i16 = 100;
-const THROTTLED: i16 = 89;
+const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
 
-pub(crate) fn look<R: Request + Encode, T>(
+pub(crate) fn send_and_map<R: Request + Encode, T>(
     wire: &mut ReconnectingConnection,
     version: i16,
     request: &R,
     see: impl FnOnce(R::Response<'_>) -> T,
 ) -> T {
-    match wire.ask(version, request) {
-        Answer::Frame(frame) => see(body::<R>(version, &frame)),
+    match wire.send_and_receive(version, request) {
+        RequestOutcome::Frame(frame) => see(body::<R>(version, &frame)),
         other => panic!("{} was answered with {other:?}", R::NAME),
     }
 }
 
-fn error_of_topic(wire: &mut ReconnectingConnection, topic: &'static str) -> i16 {
+fn topic_error_code(wire: &mut ReconnectingConnection, topic: &'static str) -> i16 {
     let topics = vec![MetadataRequestTopic { name: Some(topic.into()), ..MetadataRequestTopic::default() }];
     let request =
         MetadataRequest { topics: Some(topics), allow_auto_topic_creation: false, ..MetadataRequest::default() };
-    look(wire, 12, &request, |response| response.topics[0].error_code)
+    send_and_map(wire, 12, &request, |response| response.topics[0].error_code)
 }
 
-fn rights(of: &[&str]) -> BTreeSet<String> {
-    of.iter().map(ToString::to_string).collect()
+fn acl_set(entries: &[&str]) -> BTreeSet<String> {
+    entries.iter().map(ToString::to_string).collect()
 }
 
 #[test]
 fn s41_deleting_an_acl_leaves_the_others_intact() {
-    let mut node = ThalwegTestNode::start_with("s41", &[("authorizer.class.name", STANDARD)], &first_rights());
-    let (mut admin, mut asker) =
-        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), ASKER));
+    let mut node =
+        ThalwegTestNode::start_with("s41", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
+    let (mut admin, mut client) =
+        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
     admin.topic("own", 1, &[]);
     admin.topic("other", 1, &[]);
-    assert_eq!(error_of_topic(&mut asker, "own"), TOPIC_DENIED);
-    grant(&mut admin, &rights(&["TOPIC:READ", "TOPIC:DESCRIBE any"]));
-    assert_eq!((error_of_topic(&mut asker, "own"), error_of_topic(&mut asker, "other")), (0, 0));
-    crate::rights::remove(&mut admin, "*");
+    assert_eq!(topic_error_code(&mut client, "own"), TOPIC_AUTHORIZATION_FAILED);
+    replace_acls(&mut admin, &acl_set(&["TOPIC:READ", "TOPIC:DESCRIBE any"]));
+    assert_eq!((topic_error_code(&mut client, "own"), topic_error_code(&mut client, "other")), (0, 0));
+    crate::authorization::remove(&mut admin, "*");
     for _ in 0..2 {
-        assert_eq!((error_of_topic(&mut asker, "own"), error_of_topic(&mut asker, "other")), (0, TOPIC_DENIED));
-        node.kill();
+        assert_eq!(
+            (topic_error_code(&mut client, "own"), topic_error_code(&mut client, "other")),
+            (0, TOPIC_AUTHORIZATION_FAILED)
+        );
+        node.kill_and_restart();
         admin = Script::new(&node.address());
-        asker = ReconnectingConnection::from_host(&node.address(), ASKER);
+        client = ReconnectingConnection::from_host(&node.address(), CLIENT_HOST);
     }
     let everything = DescribeAclsRequest {
         resource_type_filter: 1,
         resource_name_filter: None,
         pattern_type_filter: 1,
         principal_filter: None,
-        host_filter: Some(ASKER.into()),
+        host_filter: Some(CLIENT_HOST.into()),
         operation: 1,
         permission_type: 1,
         ..DescribeAclsRequest::default()
     };
     // READ on each of the client's own topics.
-    assert_eq!(admin.look(3, &everything, |response| response.resources.len()), 5);
+    assert_eq!(admin.query(3, &everything, |response| response.resources.len()), 5);
 }
 
 fn envelope(principal: &str) -> EnvelopeRequest<'static> {
@@ -104,8 +108,8 @@ fn envelope(principal: &str) -> EnvelopeRequest<'static> {
 }
 
 /// Returns the error code of the enveloped CreateTopics request, or `Err` with that of the envelope itself.
-fn outcome(wire: &mut ReconnectingConnection, principal: &str) -> Result<i16, i16> {
-    look(wire, 0, &envelope(principal), |response| {
+fn envelope_error_code(wire: &mut ReconnectingConnection, principal: &str) -> Result<i16, i16> {
+    send_and_map(wire, 0, &envelope(principal), |response| {
         let inner = response.response_data.ok_or(response.error_code)?;
         let mut reader = Reader::new(&inner);
         frame::decode_response_header(&mut reader, ApiKey::CreateTopics, 7).expect("a header");
@@ -120,14 +124,18 @@ fn outcome(wire: &mut ReconnectingConnection, principal: &str) -> Result<i16, i1
 
 #[test]
 fn s43_envelope_needs_cluster_action_and_uses_client_acls() {
-    let node = ThalwegTestNode::start_with("s43", &[("authorizer.class.name", STANDARD)], &first_rights());
+    let node = ThalwegTestNode::start_with("s43", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let mut admin = Script::new(&node.address());
     let controller = controller(&mut admin);
-    let mut asker = ReconnectingConnection::from_host(&controller, ASKER);
-    assert_eq!(outcome(&mut asker, ANONYMOUS), Err(CLUSTER_DENIED), "no broker, though the principal may");
-    grant(&mut admin, &rights(&["CLUSTER:CLUSTER_ACTION"]));
-    assert_eq!(outcome(&mut asker, ANONYMOUS), Ok(0), "the client's rights count, by its own address");
-    assert_eq!(outcome(&mut asker, "User:mallory"), Ok(TOPIC_DENIED));
+    let mut client = ReconnectingConnection::from_host(&controller, CLIENT_HOST);
+    assert_eq!(
+        envelope_error_code(&mut client, ANONYMOUS),
+        Err(CLUSTER_AUTHORIZATION_FAILED),
+        "no broker, though the principal may"
+    );
+    replace_acls(&mut admin, &acl_set(&["CLUSTER:CLUSTER_ACTION"]));
+    assert_eq!(envelope_error_code(&mut client, ANONYMOUS), Ok(0), "the client's rights count, by its own address");
+    assert_eq!(envelope_error_code(&mut client, "User:mallory"), Ok(TOPIC_AUTHORIZATION_FAILED));
 }
 
 /// Returns the address of the controller listener.
@@ -138,7 +146,7 @@ fn controller(admin: &mut Script) -> String {
         ..TopicData::default()
     };
     let quorum = DescribeQuorumRequest { topics: vec![topic], ..DescribeQuorumRequest::default() };
-    admin.look(2, &quorum, |response| {
+    admin.query(2, &quorum, |response| {
         let listener = &response.nodes[0].listeners[0];
         format!("{}:{}", listener.host, listener.port)
     })
@@ -147,58 +155,73 @@ fn controller(admin: &mut Script) -> String {
 /// S44: inter-node requests are accepted only from nodes, and only on their own listener.
 #[test]
 fn s44_clients_cannot_send_inter_node_requests() {
-    let node = ThalwegTestNode::start_with("s44", &[("authorizer.class.name", STANDARD)], &first_rights());
+    let node = ThalwegTestNode::start_with("s44", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
     let mut admin = Script::new(&node.address());
-    grant(&mut admin, &rights(&["CLUSTER:ALTER", "CLUSTER:DESCRIBE", "TOPIC:ALL any"]));
+    replace_acls(&mut admin, &acl_set(&["CLUSTER:ALTER", "CLUSTER:DESCRIBE", "TOPIC:ALL any"]));
     let address = controller(&mut admin);
-    let mut asker = ReconnectingConnection::from_host(&address, ASKER);
-    assert_eq!(look(&mut asker, 1, &BrokerHeartbeatRequest::default(), |said| said.error_code), CLUSTER_DENIED);
-    assert_eq!(look(&mut asker, 2, &VoteRequest::default(), |said| said.error_code), CLUSTER_DENIED);
-    assert_eq!(look(&mut asker, 17, &FetchRequest::default(), |said| said.error_code), CLUSTER_DENIED);
+    let mut caller = ReconnectingConnection::from_host(&address, CLIENT_HOST);
+    assert_eq!(
+        send_and_map(&mut caller, 1, &BrokerHeartbeatRequest::default(), |response| response.error_code),
+        CLUSTER_AUTHORIZATION_FAILED
+    );
+    assert_eq!(
+        send_and_map(&mut caller, 2, &VoteRequest::default(), |response| response.error_code),
+        CLUSTER_AUTHORIZATION_FAILED
+    );
+    assert_eq!(
+        send_and_map(&mut caller, 17, &FetchRequest::default(), |response| response.error_code),
+        CLUSTER_AUTHORIZATION_FAILED
+    );
     // The client listener neither advertises nor responds to these requests.
     let mut client = ReconnectingConnection::new(&node.address());
-    let told = look(&mut client, 4, &ApiVersionsRequest::default(), |said| {
-        said.api_keys.iter().any(|api| api.api_key == ApiKey::Vote.code())
+    let advertised = send_and_map(&mut client, 4, &ApiVersionsRequest::default(), |response| {
+        response.api_keys.iter().any(|api| api.api_key == ApiKey::Vote.code())
     });
-    assert!(!told);
-    assert!(matches!(client.ask(2, &VoteRequest::default()), Answer::Closed));
+    assert!(!advertised);
+    assert!(matches!(client.send_and_receive(2, &VoteRequest::default()), RequestOutcome::Closed));
 }
 
 /// S39: a user who may not describe a topic cannot tell whether it exists. A lookup by ID is denied as in Kafka: IDs
 /// cannot be guessed, and the name is not revealed.
 #[test]
 fn s39_unauthorized_topic_looks_like_a_missing_one() {
-    let node = ThalwegTestNode::start_with("s39", &[("authorizer.class.name", STANDARD)], &first_rights());
-    let (mut admin, mut asker) =
-        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), ASKER));
-    let there = admin.topic("there", 1, &[]);
-    assert_eq!((error_of_topic(&mut asker, "there"), error_of_topic(&mut asker, "missing")), {
-        (TOPIC_DENIED, TOPIC_DENIED)
+    let node = ThalwegTestNode::start_with("s39", &[("authorizer.class.name", STANDARD_AUTHORIZER)], &bootstrap_acls());
+    let (mut admin, mut client) =
+        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
+    let existing = admin.topic("there", 1, &[]);
+    assert_eq!((topic_error_code(&mut client, "there"), topic_error_code(&mut client, "missing")), {
+        (TOPIC_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED)
     });
     let mut by_id = |topic_id: Uuid| {
         let topics = Some(vec![MetadataRequestTopic { topic_id, name: None, ..MetadataRequestTopic::default() }]);
         let request = MetadataRequest { topics, ..MetadataRequest::default() };
-        look(&mut asker, 12, &request, |response| (response.topics[0].error_code, response.topics[0].name.is_some()))
+        send_and_map(&mut client, 12, &request, |response| {
+            (response.topics[0].error_code, response.topics[0].name.is_some())
+        })
     };
-    assert_eq!((by_id(there), by_id(Uuid(7))), ((TOPIC_DENIED, false), (UNKNOWN_ID, false)));
+    assert_eq!((by_id(existing), by_id(Uuid(7))), ((TOPIC_AUTHORIZATION_FAILED, false), (UNKNOWN_ID, false)));
 }
 
 /// As in Kafka 4.4.0: with WRITE allowed and DESCRIBE denied, a client cannot get the topic's metadata, so it cannot
 /// produce, and the topic is not listed.
 #[test]
 fn kafka_4_4_0_denied_describe_hides_a_writable_topic() {
-    let node = ThalwegTestNode::start_with("blind-writer", &[("authorizer.class.name", STANDARD)], &first_rights());
-    let (mut admin, mut asker) =
-        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), ASKER));
+    let node = ThalwegTestNode::start_with(
+        "blind-writer",
+        &[("authorizer.class.name", STANDARD_AUTHORIZER)],
+        &bootstrap_acls(),
+    );
+    let (mut admin, mut client) =
+        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), CLIENT_HOST));
     admin.topic("own", 1, &[]);
-    let listed = |asker: &mut ReconnectingConnection| {
+    let listed = |client: &mut ReconnectingConnection| {
         let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
-        look(asker, 12, &request, |response| response.topics.len())
+        send_and_map(client, 12, &request, |response| response.topics.len())
     };
-    grant(&mut admin, &rights(&["TOPIC:WRITE"]));
-    assert_eq!((error_of_topic(&mut asker, "own"), listed(&mut asker)), (0, 1));
-    grant(&mut admin, &rights(&["TOPIC:WRITE", "deny TOPIC:DESCRIBE"]));
-    assert_eq!((error_of_topic(&mut asker, "own"), listed(&mut asker)), (TOPIC_DENIED, 0));
+    replace_acls(&mut admin, &acl_set(&["TOPIC:WRITE"]));
+    assert_eq!((topic_error_code(&mut client, "own"), listed(&mut client)), (0, 1));
+    replace_acls(&mut admin, &acl_set(&["TOPIC:WRITE", "deny TOPIC:DESCRIBE"]));
+    assert_eq!((topic_error_code(&mut client, "own"), listed(&mut client)), (TOPIC_AUTHORIZATION_FAILED, 0));
 }
 
 /// Sets a default quota for all client IDs.
@@ -209,7 +232,7 @@ fn limit(admin: &mut Script, name: &'static str, value: f64) {
     let entry = quota::EntryData { entity: vec![entity], ops, ..quota::EntryData::default() };
     let request =
         quota::AlterClientQuotasRequest { entries: vec![entry], ..quota::AlterClientQuotasRequest::default() };
-    assert_eq!(admin.look(1, &request, |response| response.entries[0].error_code), 0);
+    assert_eq!(admin.query(1, &request, |response| response.entries[0].error_code), 0);
 }
 
 /// As in Kafka 4.4.0: with `producer_byte_rate=1000`, a 100,000-byte request gets an immediate response with a throttle
@@ -231,7 +254,7 @@ fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
     let owed = |bytes: usize| i32::try_from(bytes).expect("few") - 10_000;
     let (mut producer, mut consumer) =
         (ReconnectingConnection::new(&node.address()), ReconnectingConnection::new(&node.address()));
-    let (code, wait) = look(&mut producer, 9, &request, |response| {
+    let (code, wait) = send_and_map(&mut producer, 9, &request, |response| {
         (response.responses[0].partition_responses[0].error_code, response.throttle_time_ms)
     });
     assert_eq!(code, 0);
@@ -239,7 +262,7 @@ fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
     let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
     let request = FetchRequest { max_wait_ms: 100, topics: vec![topic], ..FetchRequest::default() };
-    let (read, wait) = look(&mut consumer, 12, &request, |response| {
+    let (read, wait) = send_and_map(&mut consumer, 12, &request, |response| {
         let read = match &response.responses[0].partitions[0].records {
             Records::Bytes(bytes) => bytes.len(),
             _ => 0,
@@ -249,13 +272,13 @@ fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
     assert_eq!(read, records.len());
     assert!((owed(read)..owed(read) + 200).contains(&wait), "{wait} for {read} bytes");
     // Other clients are not blocked.
-    assert_eq!(error_of_topic(&mut ReconnectingConnection::new(&node.address()), "t"), 0);
+    assert_eq!(topic_error_code(&mut ReconnectingConnection::new(&node.address()), "t"), 0);
 }
 
 /// As in Kafka 4.4.0: with `controller_mutation_rate=1`, creating 100 partitions succeeds, and the next creation is
 /// throttled.
 #[test]
-fn kafka_4_4_0_the_last_tokens_buy_any_change() {
+fn kafka_4_4_0_mutation_of_any_size_is_allowed_while_quota_remains() {
     let node = ThalwegTestNode::start("mutations");
     let mut admin = Script::new(&node.address());
     limit(&mut admin, "controller_mutation_rate", 1.0);
@@ -264,13 +287,13 @@ fn kafka_4_4_0_the_last_tokens_buy_any_change() {
             CreatableTopic { name: name.into(), num_partitions, replication_factor: 1, ..CreatableTopic::default() };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..CreateTopicsRequest::default() };
         let mut client = ReconnectingConnection::new(&node.address());
-        look(&mut client, 7, &request, |response| (response.topics[0].error_code, response.throttle_time_ms))
+        send_and_map(&mut client, 7, &request, |response| (response.topics[0].error_code, response.throttle_time_ms))
     };
     let (code, wait) = create("hundred", 100);
     assert_eq!(code, 0);
     assert!((80_000..90_000).contains(&wait), "{wait}");
     let (code, wait) = create("one", 1);
-    assert_eq!(code, THROTTLED);
+    assert_eq!(code, THROTTLING_QUOTA_EXCEEDED);
     assert!(wait > 0);
 }
 
@@ -295,12 +318,12 @@ fn kafka_4_4_0_mutation_quota_is_charged_per_topic() {
         ..CreateTopicsRequest::default()
     };
     let mut client = ReconnectingConnection::new(&node.address());
-    let codes = look(&mut client, 7, &request(false), |response| {
+    let codes = send_and_map(&mut client, 7, &request(false), |response| {
         response.topics.iter().map(|topic| topic.error_code).collect::<Vec<_>>()
     });
-    assert_eq!(codes, [0, THROTTLED, THROTTLED]);
-    let tried = look(&mut ReconnectingConnection::new(&node.address()), 7, &request(true), |response| {
+    assert_eq!(codes, [0, THROTTLING_QUOTA_EXCEEDED, THROTTLING_QUOTA_EXCEEDED]);
+    let tried = send_and_map(&mut ReconnectingConnection::new(&node.address()), 7, &request(true), |response| {
         response.topics[1].error_code
     });
-    assert_eq!(tried, THROTTLED);
+    assert_eq!(tried, THROTTLING_QUOTA_EXCEEDED);
 }

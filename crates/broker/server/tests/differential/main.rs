@@ -16,29 +16,30 @@
 )]
 
 mod acls;
+mod authorization;
 mod batches;
-mod book;
-mod canon;
+mod canonicalize;
 mod cluster;
 mod configs;
+mod connection;
 mod controller;
 mod differences;
+mod differences_page;
 mod frames;
 mod groups;
-mod heard;
-mod impostors;
+mod impersonation;
 mod limits;
-mod moves;
+mod log_dir_moves;
 mod node;
 mod pinned;
 mod produce;
 mod quotas;
 mod read;
 mod report;
+mod response_details;
 mod restart;
-mod rights;
 mod script;
-mod shares;
+mod share_groups;
 mod streams;
 mod telemetry;
 mod tokens;
@@ -46,43 +47,48 @@ mod topics;
 mod transactions;
 mod users;
 mod values;
-mod wire;
 
-use script::{Script, parse, transcript};
+use script::{Script, format_transcript, parse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-const LINES: &str = "kafka-4.4.0.txt";
-const HEARD: &str = "kafka-4.4.0-heard.txt";
+const TRANSCRIPT_FILE: &str = "kafka-4.4.0.txt";
+const DETAILS_FILE: &str = "kafka-4.4.0-heard.txt";
 const HEADER: &str =
     "# What Apache Kafka 4.4.0 answers to the steps in this folder; recorded as main.rs says, not written.\n";
 
 /// All responses from one broker.
 struct BrokerResponses {
     lines: report::Lines,
-    heard: heard::All,
+    details: response_details::DetailsByStep,
 }
 
 impl BrokerResponses {
-    fn of(address: &str) -> BrokerResponses {
-        let script = played(address);
-        BrokerResponses { lines: parse(&transcript(&script.lines)), heard: script.heard }
+    fn from_broker(address: &str) -> BrokerResponses {
+        let script = run_script(address);
+        BrokerResponses { lines: parse(&format_transcript(&script.lines)), details: script.details }
     }
 
-    fn recorded() -> BrokerResponses {
-        let read = |name| std::fs::read_to_string(golden(name)).expect("Kafka's answers are checked in");
-        BrokerResponses { lines: parse(&read(LINES)), heard: heard::recorded(&read(HEARD)) }
+    fn load_recorded() -> BrokerResponses {
+        let read = |name| std::fs::read_to_string(golden_path(name)).expect("Kafka's answers are checked in");
+        BrokerResponses {
+            lines: parse(&read(TRANSCRIPT_FILE)),
+            details: response_details::parse_recording(&read(DETAILS_FILE)),
+        }
     }
 }
 
 fn record(kafka: &str) {
-    let script = played(kafka);
-    for (name, text) in [(LINES, transcript(&script.lines)), (HEARD, heard::recording(&script.heard))] {
-        std::fs::write(golden(name), HEADER.to_owned() + &text).expect("Kafka's answers are written");
+    let script = run_script(kafka);
+    for (name, text) in [
+        (TRANSCRIPT_FILE, format_transcript(&script.lines)),
+        (DETAILS_FILE, response_details::format_recording(&script.details)),
+    ] {
+        std::fs::write(golden_path(name), HEADER.to_owned() + &text).expect("Kafka's answers are written");
     }
 }
 
-fn played(address: &str) -> Script {
+fn run_script(address: &str) -> Script {
     let mut script = Script::new(address);
     cluster::empty_cluster(&mut script);
     cluster::api_versions(&mut script);
@@ -95,7 +101,7 @@ fn played(address: &str) -> Script {
     cluster::describe_quorum(&mut script);
     produce::produce(&mut script);
     produce::init_producer_id(&mut script);
-    read::fetches(&mut script);
+    read::fetch_steps(&mut script);
     read::list_offsets(&mut script);
     read::leader_epochs(&mut script);
     read::delete_records(&mut script);
@@ -110,7 +116,7 @@ fn played(address: &str) -> Script {
     quotas::quotas(&mut script);
     users::users(&mut script);
     tokens::tokens(&mut script);
-    moves::moves(&mut script);
+    log_dir_moves::reassignment_steps(&mut script);
     cluster::update_features(&mut script);
     controller::controller(&mut script);
     frames::frames(&mut script);
@@ -118,69 +124,77 @@ fn played(address: &str) -> Script {
     transactions::transactions(&mut script);
     telemetry::telemetry(&mut script);
     // Run last, because these steps create a topic that Kafka would then list.
-    shares::shares(&mut script);
+    share_groups::share_group_steps(&mut script);
     script
 }
 
-fn golden(name: &str) -> PathBuf {
+fn golden_path(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/differential").join(name)
 }
 
 #[test]
-fn every_api_and_version_answers_as_kafka_does() {
+fn every_api_and_version_responds_as_kafka_does() {
     if let Ok(kafka) = std::env::var("THALWEG_DIFFERENTIAL_RECORD") {
         return record(&kafka);
     }
     if let Ok(page) = std::env::var("THALWEG_DIFFERENTIAL_PAGE") {
-        return live(&page);
+        return compare_live_brokers(&page);
     }
-    let kafka = BrokerResponses::recorded();
+    let kafka = BrokerResponses::load_recorded();
     if let Ok(address) = std::env::var("THALWEG_DIFFERENTIAL_KAFKA") {
-        assert!(kafka.lines == BrokerResponses::of(&address).lines, "Kafka does not answer as it was recorded");
+        assert!(
+            kafka.lines == BrokerResponses::from_broker(&address).lines,
+            "Kafka does not answer as it was recorded"
+        );
         return;
     }
-    let ask = |address: &str| (BrokerResponses::of(address), report::served(address));
+    let query = |address: &str| (BrokerResponses::from_broker(address), report::query_advertised_apis(address));
     let (ours, we_serve) = match std::env::var("THALWEG_DIFFERENTIAL_TARGET") {
-        Ok(address) => ask(&address),
-        Err(_) => ask(&node::ThalwegTestNode::start("differential").address()),
+        Ok(address) => query(&address),
+        Err(_) => query(&node::ThalwegTestNode::start("differential").address()),
     };
     if std::env::var_os("THALWEG_DIFFERENTIAL_RENEW").is_some() {
-        pinned::renew(&compare(&kafka.lines, &ours.lines).wanted);
+        pinned::renew(&compare(&kafka.lines, &ours.lines).expected);
     }
-    judge(&kafka, &ours);
-    book::check(&kafka, &ours, &we_serve);
+    assert_compatible(&kafka, &ours);
+    differences_page::check(&kafka, &ours, &we_serve);
 }
 
 /// Compares two live brokers and writes the differences page. Needs an idle machine, because a late response also
 /// fails.
-fn live(page: &str) {
+fn compare_live_brokers(page: &str) {
     let address = |name: &str| std::env::var(name).expect("the address of a fresh broker");
     let (kafka, target) = (address("THALWEG_DIFFERENTIAL_KAFKA"), address("THALWEG_DIFFERENTIAL_TARGET"));
-    let (theirs, ours) = (BrokerResponses::of(&kafka), BrokerResponses::of(&target));
-    let text = report::page(&theirs.lines, &ours.lines, &report::served(&kafka), &report::served(&target))
-        + &heard::page(&theirs.heard, &ours.heard);
+    let (theirs, ours) = (BrokerResponses::from_broker(&kafka), BrokerResponses::from_broker(&target));
+    let text = report::page(
+        &theirs.lines,
+        &ours.lines,
+        &report::query_advertised_apis(&kafka),
+        &report::query_advertised_apis(&target),
+    ) + &response_details::page(&theirs.details, &ours.details);
     std::fs::write(page, text).expect("the page is written");
-    judge(&theirs, &ours);
-    let late = heard::only_waited_for_by(&ours.heard, &theirs.heard);
+    assert_compatible(&theirs, &ours);
+    let late = response_details::delayed_only_by(&ours.details, &theirs.details);
     assert!(late.is_empty(), "Kafka answers these at once: {late:?}");
 }
 
 /// Asserts that there are no unexpected differences, and that every expected difference occurs and matches its pinned
 /// response.
-fn judge(kafka: &BrokerResponses, ours: &BrokerResponses) {
-    let ResponseComparison { found, used, wanted } = compare(&kafka.lines, &ours.lines);
-    let stale: Vec<_> = (0..differences::WANTED.len()).filter(|at| !used.contains(at)).collect();
-    let stale: Vec<_> = stale.iter().map(|at| differences::WANTED[*at].0).collect();
-    assert!(found.is_empty(), "{} steps differ:\n{}", found.len(), found.join("\n"));
+fn assert_compatible(kafka: &BrokerResponses, ours: &BrokerResponses) {
+    let ResponseComparison { unexpected, matched_reasons, expected } = compare(&kafka.lines, &ours.lines);
+    let stale: Vec<_> =
+        (0..differences::EXPECTED_DIFFERENCES.len()).filter(|at| !matched_reasons.contains(at)).collect();
+    let stale: Vec<_> = stale.iter().map(|at| differences::EXPECTED_DIFFERENCES[*at].0).collect();
+    assert!(unexpected.is_empty(), "{} steps differ:\n{}", unexpected.len(), unexpected.join("\n"));
     assert!(stale.is_empty(), "these differences are no more, take them off the list: {stale:?}");
-    pinned::check(&wanted);
-    let too_soon = heard::too_soon(&kafka.heard, &ours.heard);
+    pinned::check(&expected);
+    let too_soon = response_details::unexpectedly_fast(&kafka.details, &ours.details);
     assert!(too_soon.is_empty(), "Kafka holds these answers back: {too_soon:?}");
 }
 
 /// Returns whether our line equals Kafka's except for an error message where Kafka returns only a code. Such messages
 /// help anyone reading a client's log.
-fn explains_more(theirs: &str, ours: &str) -> bool {
+fn only_adds_error_message(theirs: &str, ours: &str) -> bool {
     let same = |(theirs, ours): (&str, &str)| {
         let wordless = ["error_message=null", "error_message=\"\""];
         theirs == ours || wordless.iter().any(|field| theirs.replacen(field, "error_message=<text>", 1) == ours)
@@ -191,16 +205,18 @@ fn explains_more(theirs: &str, ours: &str) -> bool {
 
 /// Supported APIs whose Kafka responses are not recorded yet. `tests/recovery/moves.rs` tests this one with two log
 /// directories.
-const UNRECORDED: [protocol::ApiKey; 1] = [protocol::ApiKey::AlterReplicaLogDirs];
+const UNRECORDED_APIS: [protocol::ApiKey; 1] = [protocol::ApiKey::AlterReplicaLogDirs];
 
 #[test]
 fn every_version_of_every_api_has_steps() {
-    let kafka = BrokerResponses::recorded().lines;
-    for (key, versions) in thalweg_server::served_apis().into_iter().filter(|(key, _)| !UNRECORDED.contains(key)) {
+    let kafka = BrokerResponses::load_recorded().lines;
+    for (key, versions) in
+        thalweg_server::supported_apis().into_iter().filter(|(key, _)| !UNRECORDED_APIS.contains(key))
+    {
         let (named, frames) = (format!("{}.", key.name()), format!("{}.frame.", key.name()));
         let is_of = |label: &str| label.starts_with(&named) && !label.starts_with(&frames);
         for version in versions {
-            let steps = kafka.keys().filter(|(label, of)| *of == version && is_of(label)).count();
+            let steps = kafka.keys().filter(|(label, step_version)| *step_version == version && is_of(label)).count();
             assert!(steps > 0, "{} v{version} has no step", key.name());
         }
     }
@@ -209,29 +225,38 @@ fn every_version_of_every_api_has_steps() {
 /// The result of comparing our responses with Kafka's.
 struct ResponseComparison {
     /// Unexpected differences.
-    found: Vec<String>,
+    unexpected: Vec<String>,
     /// Indexes of the expected differences that occurred.
-    used: BTreeSet<usize>,
+    matched_reasons: BTreeSet<usize>,
     /// Our responses for the expected differences.
-    wanted: BTreeMap<(String, i16), String>,
+    expected: BTreeMap<(String, i16), String>,
 }
 
 fn compare(kafka: &BTreeMap<(String, i16), String>, ours: &BTreeMap<(String, i16), String>) -> ResponseComparison {
-    let mut compared = ResponseComparison { found: Vec::new(), used: BTreeSet::new(), wanted: BTreeMap::new() };
+    let mut compared =
+        ResponseComparison { unexpected: Vec::new(), matched_reasons: BTreeSet::new(), expected: BTreeMap::new() };
     let keys: BTreeSet<_> = kafka.keys().chain(ours.keys()).collect();
     for key in keys {
-        let (theirs, own) = (kafka.get(key), ours.get(key));
-        if theirs == own || theirs.zip(own).is_some_and(|(theirs, own)| explains_more(theirs, own)) {
+        let (theirs, our_line) = (kafka.get(key), ours.get(key));
+        if theirs == our_line
+            || theirs.zip(our_line).is_some_and(|(theirs, our_line)| only_adds_error_message(theirs, our_line))
+        {
             continue;
         }
-        let said = |line: Option<&String>| line.map_or("nothing", String::as_str).to_owned();
+        let format_line = |line: Option<&String>| line.map_or("nothing", String::as_str).to_owned();
         match differences::reason(&key.0) {
             Some((at, _)) => {
-                compared.used.insert(at);
-                compared.wanted.insert(key.clone(), said(own));
+                compared.matched_reasons.insert(at);
+                compared.expected.insert(key.clone(), format_line(our_line));
             }
             None => {
-                compared.found.push(format!("{} v{}\n  kafka {}\n  ours  {}", key.0, key.1, said(theirs), said(own)));
+                compared.unexpected.push(format!(
+                    "{} v{}\n  kafka {}\n  ours  {}",
+                    key.0,
+                    key.1,
+                    format_line(theirs),
+                    format_line(our_line)
+                ));
             }
         }
     }

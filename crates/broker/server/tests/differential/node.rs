@@ -6,14 +6,14 @@ use partition_log::{MetaProperties, RealDisk};
 use record::control::{Voter, VoterEndpoint, Voters};
 use std::path::Path;
 use std::sync::Arc;
-use test_util::Scratch;
+use test_util::TempDir;
 use thalweg_server::{Environment, Node};
 use types::{Clock, Monotonic, Timestamp, Uuid};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 
 /// The wall clock time at which every test node is created.
-pub(crate) const BIRTHDAY: Timestamp = Timestamp(1_790_000_000_000);
+pub(crate) const START_TIME: Timestamp = Timestamp(1_790_000_000_000);
 
 /// A real clock with a fixed start date, so that responses do not depend on when the test runs.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ struct FixedDateClock(Arc<dyn Clock>);
 impl Clock for FixedDateClock {
     fn wall(&self) -> Timestamp {
         let since = self.monotonic().since(Monotonic(0)).as_millis();
-        BIRTHDAY.plus_millis(i64::try_from(since).unwrap_or(i64::MAX))
+        START_TIME.plus_millis(i64::try_from(since).unwrap_or(i64::MAX))
     }
     fn monotonic(&self) -> Monotonic {
         self.0.monotonic()
@@ -33,9 +33,9 @@ impl Clock for FixedDateClock {
 pub(crate) struct ThalwegTestNode {
     /// Dropped first, because it writes to the directory until it stops.
     node: Option<Node>,
-    folder: Scratch,
+    dir: TempDir,
     clock: Arc<dyn Clock>,
-    starts: u64,
+    start_count: u64,
     settings: &'static [(&'static str, &'static str)],
 }
 
@@ -51,26 +51,26 @@ impl ThalwegTestNode {
         records: &[VersionedRecord],
     ) -> ThalwegTestNode {
         let clock = Arc::new(FixedDateClock(Environment::real().clock));
-        let folder = Scratch::within(Path::new(env!("CARGO_TARGET_TMPDIR")), name);
-        format(&folder, records);
-        let mut own = ThalwegTestNode { node: None, folder, clock, starts: 0, settings };
-        own.run();
-        own
+        let dir = TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), name);
+        format(&dir, records);
+        let mut test_node = ThalwegTestNode { node: None, dir, clock, start_count: 0, settings };
+        test_node.run();
+        test_node
     }
 
     fn run(&mut self) {
-        let mut properties = properties(&self.folder);
+        let mut properties = properties(&self.dir);
         // Otherwise the lag history topic would exist or not depending on the time of day.
         properties.set("thalweg.group.lag.history", "false");
         self.settings.iter().for_each(|(name, value)| properties.set(*name, *value));
         let startup = NodeConfig::from_properties(&properties).expect("a sound configuration");
-        self.starts += 1;
-        let environment = Environment { clock: Arc::clone(&self.clock), seed: self.starts, ..Environment::real() };
+        self.start_count += 1;
+        let environment = Environment { clock: Arc::clone(&self.clock), seed: self.start_count, ..Environment::real() };
         self.node = Some(Node::start(startup.config, environment).expect("the node starts"));
     }
 
     pub(crate) fn address(&self) -> String {
-        self.node.as_ref().expect("a running node").bound().to_string()
+        self.node.as_ref().expect("a running node").bound_addr().to_string()
     }
 
     /// Stops the node cleanly and restarts it.
@@ -80,14 +80,14 @@ impl ThalwegTestNode {
     }
 
     /// Stops the node as if it were killed, and restarts it.
-    pub(crate) fn kill(&mut self) {
+    pub(crate) fn kill_and_restart(&mut self) {
         drop(self.node.take());
         self.run();
     }
 }
 
 /// Returns the configuration that `tests/conformance/src/node.rs` uses for both implementations.
-pub(crate) fn properties(folder: &Path) -> Properties {
+pub(crate) fn properties(dir: &Path) -> Properties {
     let mut properties = Properties::default();
     for (name, value) in [
         ("process.roles", "broker,controller"),
@@ -96,7 +96,7 @@ pub(crate) fn properties(folder: &Path) -> Properties {
         ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
         ("advertised.listeners", "PLAINTEXT://127.0.0.1:0"),
         ("controller.listener.names", "CONTROLLER"),
-        ("log.dirs", &folder.display().to_string()),
+        ("log.dirs", &dir.display().to_string()),
         ("offsets.topic.replication.factor", "1"),
         ("offsets.topic.num.partitions", "1"),
         ("transaction.state.log.replication.factor", "1"),
@@ -112,15 +112,15 @@ pub(crate) fn properties(folder: &Path) -> Properties {
 }
 
 /// Writes the files that `storage format --standalone` writes.
-pub(crate) fn format(folder: &Path, further: &[VersionedRecord]) {
+pub(crate) fn format(dir: &Path, further: &[VersionedRecord]) {
     let directory_id = Uuid(0x1234_5678_9abc_def0_1234_5678_9abc_def0);
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: 9093 };
     let voter = Voter {
         node: types::NodeId(1),
         directory_id,
         endpoints: vec![endpoint],
-        kraft_version_min: 0,
-        kraft_version_max: 1,
+        min_kraft_version: 0,
+        max_kraft_version: 1,
     };
     // The responses were recorded from a Kafka cluster formatted without eligible leader replicas.
     let levels = [
@@ -133,8 +133,8 @@ pub(crate) fn format(folder: &Path, further: &[VersionedRecord]) {
     let mut records = levels.map(|(name, level)| raft_runtime::feature_level(name, level)).to_vec();
     records.extend_from_slice(further);
     let voters = Voters { voters: vec![voter] };
-    let written = raft_runtime::write_bootstrap(&RealDisk::new(), folder, BIRTHDAY, &records, Some(&voters));
+    let written = raft_runtime::write_bootstrap(&RealDisk::new(), dir, START_TIME, &records, Some(&voters));
     written.expect("the bootstrap snapshot");
     let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
-    meta.store(&RealDisk::new(), folder).expect("meta.properties");
+    meta.store(&RealDisk::new(), dir).expect("meta.properties");
 }

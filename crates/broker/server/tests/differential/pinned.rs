@@ -2,7 +2,7 @@
 //! covers a step label; this module checks, per version, that the difference is still the intended one.
 
 use crate::report::Lines;
-use crate::script::{parse, transcript};
+use crate::script::{format_transcript, parse};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -14,25 +14,26 @@ fn path() -> PathBuf {
 }
 
 /// Rewrites the pinned responses.
-pub(crate) fn renew(wanted: &Lines) {
-    let lines: Vec<_> = wanted.iter().map(|((label, version), line)| (label.clone(), *version, line.clone())).collect();
-    std::fs::write(path(), HEADER.to_owned() + &transcript(&lines)).expect("the answers are written");
+pub(crate) fn renew(actual: &Lines) {
+    let lines: Vec<_> = actual.iter().map(|((label, version), line)| (label.clone(), *version, line.clone())).collect();
+    std::fs::write(path(), HEADER.to_owned() + &format_transcript(&lines)).expect("the answers are written");
 }
 
 /// Fails if a differing response does not match the pinned one, or if a pinned response no longer differs.
-pub(crate) fn check(wanted: &Lines) {
+pub(crate) fn check(actual: &Lines) {
     let pinned = parse(&std::fs::read_to_string(path()).expect("the answers are there"));
-    let changed = changed(&pinned, wanted);
+    let changed = changed_responses(&pinned, actual);
     assert!(changed.is_empty(), "answers differ from Kafka's, but not as they did:\n{}", changed.join("\n"));
 }
 
-fn changed(pinned: &Lines, wanted: &Lines) -> Vec<String> {
-    let keys: BTreeSet<_> = pinned.keys().chain(wanted.keys()).collect();
-    let differing = keys.into_iter().filter(|key| pinned.get(*key) != wanted.get(*key));
-    let said = |line: Option<&String>| line.map_or("Kafka's", String::as_str).to_owned();
-    let shown = differing
-        .map(|key| format!("{} v{}\n  was {}\n  is  {}", key.0, key.1, said(pinned.get(key)), said(wanted.get(key))));
-    shown.collect()
+fn changed_responses(pinned: &Lines, actual: &Lines) -> Vec<String> {
+    let keys: BTreeSet<_> = pinned.keys().chain(actual.keys()).collect();
+    let differing = keys.into_iter().filter(|key| pinned.get(*key) != actual.get(*key));
+    let format_line = |line: Option<&String>| line.map_or("Kafka's", String::as_str).to_owned();
+    let formatted = differing.map(|key| {
+        format!("{} v{}\n  was {}\n  is  {}", key.0, key.1, format_line(pinned.get(key)), format_line(actual.get(key)))
+    });
+    formatted.collect()
 }
 
 /// Negative control: a reason covers neither a different response nor a version that now matches Kafka.
@@ -42,11 +43,18 @@ fn reason_covers_only_the_pinned_response() {
         lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
     };
     let pinned = lines(&[("Produce.null", 8, "x"), ("Produce.null", 9, "x")]);
-    assert!(changed(&pinned, &pinned).is_empty());
-    assert_eq!(changed(&pinned, &lines(&[("Produce.null", 8, "x"), ("Produce.null", 9, "closed")])).len(), 1);
-    assert_eq!(changed(&pinned, &lines(&[("Produce.null", 9, "x")])), ["Produce.null v8\n  was x\n  is  Kafka's"]);
+    assert!(changed_responses(&pinned, &pinned).is_empty());
+    assert_eq!(changed_responses(&pinned, &lines(&[("Produce.null", 8, "x"), ("Produce.null", 9, "closed")])).len(), 1);
     assert_eq!(
-        changed(&pinned, &lines(&[("Produce.null", 7, "x"), ("Produce.null", 8, "x"), ("Produce.null", 9, "x")])).len(),
+        changed_responses(&pinned, &lines(&[("Produce.null", 9, "x")])),
+        ["Produce.null v8\n  was x\n  is  Kafka's"]
+    );
+    assert_eq!(
+        changed_responses(
+            &pinned,
+            &lines(&[("Produce.null", 7, "x"), ("Produce.null", 8, "x"), ("Produce.null", 9, "x")])
+        )
+        .len(),
         1
     );
 }

@@ -35,13 +35,13 @@ fn describe(
 
 pub(crate) fn quotas(script: &mut Script) {
     const CAROL: Entity = &[("user", Some("carol"))];
-    const BOTH: Entity = &[("user", Some("carol")), ("client-id", None)];
+    const USER_AND_CLIENT_ID: Entity = &[("user", Some("carol")), ("client-id", None)];
     const IP: Entity = &[("ip", Some("10.0.0.1"))];
     let alters: [(&str, Entity, &'static str, Option<f64>); 20] = [
         ("user", CAROL, "producer_byte_rate", Some(1_000.0)),
         ("user-again", CAROL, "producer_byte_rate", Some(1_000.0)),
         ("user-time", CAROL, "request_percentage", Some(0.5)),
-        ("user-and-default-client", BOTH, "consumer_byte_rate", Some(2_000.0)),
+        ("user-and-default-client", USER_AND_CLIENT_ID, "consumer_byte_rate", Some(2_000.0)),
         ("ip", IP, "connection_creation_rate", Some(5.0)),
         ("zero", CAROL, "producer_byte_rate", Some(0.0)),
         ("negative", CAROL, "producer_byte_rate", Some(-1.0)),
@@ -56,24 +56,27 @@ pub(crate) fn quotas(script: &mut Script) {
         ("nobody", &[], "producer_byte_rate", Some(1.0)),
         ("nameless", &[("user", Some(""))], "producer_byte_rate", Some(1.0)),
         ("group", &[("group", Some("carol"))], "producer_byte_rate", Some(1.0)),
-        ("removed", BOTH, "consumer_byte_rate", None),
-        ("removed-again", BOTH, "consumer_byte_rate", None),
+        ("removed", USER_AND_CLIENT_ID, "consumer_byte_rate", None),
+        ("removed-again", USER_AND_CLIENT_ID, "consumer_byte_rate", None),
     ];
     for (label, entity, key, value) in alters {
-        script.all(label, |_| alter(entity, key, value));
+        script.step_all_versions(label, |_| alter(entity, key, value));
     }
-    script.all("validate-only", |_| AlterClientQuotasRequest { validate_only: true, ..alter(BOTH, "x", Some(1.0)) });
-    script.all("none", |_| AlterClientQuotasRequest::default());
-    script.all("everything", |_| describe(&[], false));
-    script.all("everything-strictly", |_| describe(&[], true));
-    script.all("one", |_| describe(&[("user", 0, Some("carol"))], true));
-    script.all("the-default", |_| describe(&[("user", 1, None)], false));
-    script.all("any-ip", |_| describe(&[("ip", 2, None)], false));
-    script.all("unknown-kind", |_| describe(&[("group", 2, None)], false));
-    script.all("no-kind", |_| describe(&[("", 2, None)], false));
-    script.all("unknown-match", |_| describe(&[("user", 3, None)], false));
-    script.all("nameless", |_| describe(&[("user", 0, None)], false));
-    script.all("named-default", |_| describe(&[("user", 1, Some("carol"))], false));
-    script.all("twice", |_| describe(&[("user", 2, None), ("user", 2, None)], false));
-    script.all("ip-and-user", |_| describe(&[("ip", 2, None), ("user", 2, None)], false));
+    script.step_all_versions("validate-only", |_| AlterClientQuotasRequest {
+        validate_only: true,
+        ..alter(USER_AND_CLIENT_ID, "x", Some(1.0))
+    });
+    script.step_all_versions("none", |_| AlterClientQuotasRequest::default());
+    script.step_all_versions("everything", |_| describe(&[], false));
+    script.step_all_versions("everything-strictly", |_| describe(&[], true));
+    script.step_all_versions("one", |_| describe(&[("user", 0, Some("carol"))], true));
+    script.step_all_versions("the-default", |_| describe(&[("user", 1, None)], false));
+    script.step_all_versions("any-ip", |_| describe(&[("ip", 2, None)], false));
+    script.step_all_versions("unknown-kind", |_| describe(&[("group", 2, None)], false));
+    script.step_all_versions("no-kind", |_| describe(&[("", 2, None)], false));
+    script.step_all_versions("unknown-match", |_| describe(&[("user", 3, None)], false));
+    script.step_all_versions("nameless", |_| describe(&[("user", 0, None)], false));
+    script.step_all_versions("named-default", |_| describe(&[("user", 1, Some("carol"))], false));
+    script.step_all_versions("twice", |_| describe(&[("user", 2, None), ("user", 2, None)], false));
+    script.step_all_versions("ip-and-user", |_| describe(&[("ip", 2, None), ("user", 2, None)], false));
 }

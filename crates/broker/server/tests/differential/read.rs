@@ -1,6 +1,6 @@
 //! Fetch, ListOffsets, OffsetForLeaderEpoch and DeleteRecords on a log with known offsets.
 
-use crate::batches::{FIRST_TIME, batch_at, compressed, idempotent, plain};
+use crate::batches::{FIRST_TIMESTAMP_MS, batch_with_timestamp, compressed, idempotent, plain_batch};
 use crate::script::Script;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
@@ -15,7 +15,7 @@ use record::{Batches, Codec};
 use types::Uuid;
 
 /// Disables retention. Kafka would otherwise delete the old test records half a minute after startup.
-pub(crate) const KEPT: &[(&str, &str)] = &[("retention.ms", "-1")];
+pub(crate) const INFINITE_RETENTION: &[(&str, &str)] = &[("retention.ms", "-1")];
 
 /// Appends a batch without recording a step.
 pub(crate) fn append(script: &mut Script, topic: &str, index: i32, bytes: Vec<u8>) {
@@ -27,17 +27,17 @@ pub(crate) fn append(script: &mut Script, topic: &str, index: i32, bytes: Vec<u8
         ..TopicProduceData::default()
     };
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() };
-    script.look(9, &request, |response| {
-        let answer = &response.responses[0].partition_responses[0];
-        assert_eq!(answer.error_code, 0, "{answer:?}");
+    script.query(9, &request, |response| {
+        let partition_response = &response.responses[0].partition_responses[0];
+        assert_eq!(partition_response.error_code, 0, "{partition_response:?}");
     });
 }
 
 /// Fills partition 0 with offsets 0-2 uncompressed, 3-5 gzip, and 6-10 from an idempotent producer. Partition 1 stays
 /// empty.
-fn fill(script: &mut Script, topic: &str) {
-    script.topic(topic, 2, KEPT);
-    append(script, topic, 0, plain(3));
+fn fill_topic(script: &mut Script, topic: &str) {
+    script.topic(topic, 2, INFINITE_RETENTION);
+    append(script, topic, 0, plain_batch(3));
     append(script, topic, 0, compressed(Codec::Gzip));
     append(script, topic, 0, idempotent(7_200, 0, 0, 5));
 }
@@ -70,10 +70,10 @@ fn records(response: &FetchResponse<'_>) -> String {
 
 /// Builds a full, non-waiting fetch of one partition.
 fn fetch(script: &Script, v: i16, topic: &str, partition: FetchPartition) -> FetchRequest<'static> {
-    fetch_all(script, v, &[(topic, vec![partition])])
+    fetch_request(script, v, &[(topic, vec![partition])])
 }
 
-fn fetch_all(script: &Script, v: i16, topics: &[(&str, Vec<FetchPartition>)]) -> FetchRequest<'static> {
+fn fetch_request(script: &Script, v: i16, topics: &[(&str, Vec<FetchPartition>)]) -> FetchRequest<'static> {
     let topics = topics.iter().map(|(name, partitions)| {
         let topic = FetchTopic { partitions: partitions.clone(), ..FetchTopic::default() };
         if v >= 13 {
@@ -91,42 +91,42 @@ fn fetch_all(script: &Script, v: i16, topics: &[(&str, Vec<FetchPartition>)]) ->
     }
 }
 
-fn from(fetch_offset: i64) -> FetchPartition {
+fn from_offset(fetch_offset: i64) -> FetchPartition {
     FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() }
 }
 
 const FETCH: std::ops::RangeInclusive<i16> = 4..=18;
 
-pub(crate) fn fetches(script: &mut Script) {
-    fill(script, "f");
+pub(crate) fn fetch_steps(script: &mut Script) {
+    fill_topic(script, "f");
     for v in FETCH {
         offsets(script, v);
         limits(script, v);
         epochs(script, v);
         for isolation_level in [1, 2, -1] {
-            let asked = FetchRequest { isolation_level, ..fetch(script, v, "f", from(6)) };
-            script.one_with(&format!("isolation-{isolation_level}"), v, &asked, records);
+            let request = FetchRequest { isolation_level, ..fetch(script, v, "f", from_offset(6)) };
+            script.step_with(&format!("isolation-{isolation_level}"), v, &request, records);
         }
-        let asked = FetchRequest { rack_id: "r1".into(), ..fetch(script, v, "f", from(11)) };
-        script.one("rack", v, &asked);
+        let request = FetchRequest { rack_id: "r1".into(), ..fetch(script, v, "f", from_offset(11)) };
+        script.step("rack", v, &request);
         for replica_id in [1, 7, -2] {
-            let mut asked = fetch(script, v, "f", from(11));
+            let mut request = fetch(script, v, "f", from_offset(11));
             if v >= 15 {
-                asked.replica_state = ReplicaState { replica_id, ..ReplicaState::default() };
+                request.replica_state = ReplicaState { replica_id, ..ReplicaState::default() };
             } else {
-                asked.replica_id = replica_id;
+                request.replica_id = replica_id;
             }
-            script.one(&format!("replica-{replica_id}"), v, &asked);
+            script.step(&format!("replica-{replica_id}"), v, &request);
         }
     }
     // The last version with topic names, and the newest with topic IDs.
     for v in [12, *FETCH.end()] {
-        waits(script, v);
+        fetch_wait_steps(script, v);
     }
-    fill(script, "s");
+    fill_topic(script, "s");
     for v in 7..=18 {
         sessions(script, v);
-        broken_sessions(script, v);
+        invalid_session_steps(script, v);
     }
 }
 
@@ -140,81 +140,82 @@ fn offsets(script: &mut Script, v: i16) {
         ("very-negative", i64::MIN),
         ("very-far", i64::MAX),
     ] {
-        let asked = fetch(script, v, "f", from(offset));
-        script.one_with(label, v, &asked, records);
+        let request = fetch(script, v, "f", from_offset(offset));
+        script.step_with(label, v, &request, records);
     }
     for (label, partition) in [("empty-partition", 1), ("unknown-partition", 9), ("negative-partition", -1)] {
-        let asked = fetch(script, v, "f", FetchPartition { partition, ..from(0) });
-        script.one_with(label, v, &asked, records);
+        let request = fetch(script, v, "f", FetchPartition { partition, ..from_offset(0) });
+        script.step_with(label, v, &request, records);
     }
-    let asked = fetch(script, v, "absent", from(0));
-    script.one("unknown-topic", v, &asked);
-    let mut asked = fetch(script, v, "f", from(0));
+    let request = fetch(script, v, "absent", from_offset(0));
+    script.step("unknown-topic", v, &request);
+    let mut request = fetch(script, v, "f", from_offset(0));
     if v >= 13 {
-        asked.topics[0].topic_id = Uuid(99);
+        request.topics[0].topic_id = Uuid(99);
     } else {
-        asked.topics[0].topic = "a b".into();
+        request.topics[0].topic = "a b".into();
     }
-    script.one("odd-topic", v, &asked);
-    let asked = fetch_all(script, v, &[("f", vec![from(6)]), ("absent", vec![from(0)])]);
-    script.one_with("one-of-two-unknown", v, &asked, records);
-    let asked = fetch_all(script, v, &[("f", vec![from(6), from(6)])]);
-    script.one_with("same-partition-twice", v, &asked, records);
-    let asked = fetch_all(script, v, &[]);
-    script.one("no-topics", v, &asked);
-    let asked = fetch_all(script, v, &[("f", vec![])]);
-    script.one("no-partitions", v, &asked);
+    script.step("odd-topic", v, &request);
+    let request = fetch_request(script, v, &[("f", vec![from_offset(6)]), ("absent", vec![from_offset(0)])]);
+    script.step_with("one-of-two-unknown", v, &request, records);
+    let request = fetch_request(script, v, &[("f", vec![from_offset(6), from_offset(6)])]);
+    script.step_with("same-partition-twice", v, &request, records);
+    let request = fetch_request(script, v, &[]);
+    script.step("no-topics", v, &request);
+    let request = fetch_request(script, v, &[("f", vec![])]);
+    script.step("no-partitions", v, &request);
 }
 
 fn limits(script: &mut Script, v: i16) {
     for (label, max_bytes) in
         [("max-bytes-1", 1), ("max-bytes-0", 0), ("max-bytes-negative", -1), ("max-bytes-200", 200)]
     {
-        let asked = FetchRequest { max_bytes, ..fetch(script, v, "f", from(0)) };
-        script.one_with(label, v, &asked, records);
+        let request = FetchRequest { max_bytes, ..fetch(script, v, "f", from_offset(0)) };
+        script.step_with(label, v, &request, records);
     }
     for (label, partition_max_bytes) in
         [("partition-max-bytes-1", 1), ("partition-max-bytes-0", 0), ("partition-max-bytes-negative", -1)]
     {
-        let asked = fetch(script, v, "f", FetchPartition { partition_max_bytes, ..from(0) });
-        script.one_with(label, v, &asked, records);
+        let request = fetch(script, v, "f", FetchPartition { partition_max_bytes, ..from_offset(0) });
+        script.step_with(label, v, &request, records);
     }
-    let asked = FetchRequest { min_bytes: 1_000_000, max_wait_ms: 5, ..fetch(script, v, "f", from(6)) };
-    script.one_with("min-bytes-not-reached", v, &asked, records);
-    let asked = FetchRequest { min_bytes: -1, max_wait_ms: 5, ..fetch(script, v, "f", from(11)) };
-    script.one_with("min-bytes-negative", v, &asked, records);
-    let asked = FetchRequest { max_wait_ms: -1, ..fetch(script, v, "f", from(11)) };
-    script.one_with("max-wait-negative", v, &asked, records);
+    let request = FetchRequest { min_bytes: 1_000_000, max_wait_ms: 5, ..fetch(script, v, "f", from_offset(6)) };
+    script.step_with("min-bytes-not-reached", v, &request, records);
+    let request = FetchRequest { min_bytes: -1, max_wait_ms: 5, ..fetch(script, v, "f", from_offset(11)) };
+    script.step_with("min-bytes-negative", v, &request, records);
+    let request = FetchRequest { max_wait_ms: -1, ..fetch(script, v, "f", from_offset(11)) };
+    script.step_with("max-wait-negative", v, &request, records);
 }
 
 /// Tests response timing. A fetch that must return immediately has a wait time longer than the script's timeout.
-fn waits(script: &mut Script, v: i16) {
-    const HELD_MS: i32 = 400;
-    const FOR_GOOD_MS: i32 = i32::MAX;
-    let unknown = FetchPartition { partition: 9, ..from(0) };
-    let newer = FetchPartition { partition: 1, current_leader_epoch: 5, ..from(0) };
+fn fetch_wait_steps(script: &mut Script, v: i16) {
+    const SHORT_WAIT_MS: i32 = 400;
+    const INFINITE_WAIT_MS: i32 = i32::MAX;
+    let unknown = FetchPartition { partition: 9, ..from_offset(0) };
+    let newer = FetchPartition { partition: 1, current_leader_epoch: 5, ..from_offset(0) };
     let cases: [(&str, i32, &[(&str, Vec<FetchPartition>)]); 8] = [
-        ("at-end", HELD_MS, &[("f", vec![from(11)])]),
-        ("beside-unknown-topic", HELD_MS, &[("f", vec![from(11)]), ("absent", vec![from(0)])]),
-        ("beside-unknown-partition", HELD_MS, &[("f", vec![from(11), unknown.clone()])]),
-        ("with-records", FOR_GOOD_MS, &[("f", vec![from(6)])]),
-        ("only-unknown-topic", FOR_GOOD_MS, &[("absent", vec![from(0)])]),
-        ("only-unknown-partition", FOR_GOOD_MS, &[("f", vec![unknown])]),
-        ("after-end", FOR_GOOD_MS, &[("f", vec![from(12)])]),
-        ("beside-newer-epoch", FOR_GOOD_MS, &[("f", vec![from(11), newer])]),
+        ("at-end", SHORT_WAIT_MS, &[("f", vec![from_offset(11)])]),
+        ("beside-unknown-topic", SHORT_WAIT_MS, &[("f", vec![from_offset(11)]), ("absent", vec![from_offset(0)])]),
+        ("beside-unknown-partition", SHORT_WAIT_MS, &[("f", vec![from_offset(11), unknown.clone()])]),
+        ("with-records", INFINITE_WAIT_MS, &[("f", vec![from_offset(6)])]),
+        ("only-unknown-topic", INFINITE_WAIT_MS, &[("absent", vec![from_offset(0)])]),
+        ("only-unknown-partition", INFINITE_WAIT_MS, &[("f", vec![unknown])]),
+        ("after-end", INFINITE_WAIT_MS, &[("f", vec![from_offset(12)])]),
+        ("beside-newer-epoch", INFINITE_WAIT_MS, &[("f", vec![from_offset(11), newer])]),
     ];
     for (label, max_wait_ms, topics) in cases {
-        let asked = FetchRequest { max_wait_ms, ..fetch_all(script, v, topics) };
-        script.one_with(&format!("wait-{label}"), v, &asked, records);
+        let request = FetchRequest { max_wait_ms, ..fetch_request(script, v, topics) };
+        script.step_with(&format!("wait-{label}"), v, &request, records);
     }
-    let asked = FetchRequest { min_bytes: 1_000_000, max_wait_ms: HELD_MS, ..fetch(script, v, "f", from(6)) };
-    script.one_with("wait-for-min-bytes", v, &asked, records);
+    let request =
+        FetchRequest { min_bytes: 1_000_000, max_wait_ms: SHORT_WAIT_MS, ..fetch(script, v, "f", from_offset(6)) };
+    script.step_with("wait-for-min-bytes", v, &request, records);
 }
 
 fn epochs(script: &mut Script, v: i16) {
     for current_leader_epoch in [0, 5, -2] {
-        let asked = fetch(script, v, "f", FetchPartition { current_leader_epoch, ..from(6) });
-        script.one_with(&format!("leader-epoch-{current_leader_epoch}"), v, &asked, records);
+        let request = fetch(script, v, "f", FetchPartition { current_leader_epoch, ..from_offset(6) });
+        script.step_with(&format!("leader-epoch-{current_leader_epoch}"), v, &request, records);
     }
     for (label, last_fetched_epoch, offset) in [
         ("fetched-epoch-0", 0, 6),
@@ -222,38 +223,38 @@ fn epochs(script: &mut Script, v: i16) {
         ("fetched-epoch-4", 4, 6),
         ("fetched-epoch-4-at-end", 4, 11),
     ] {
-        let asked = fetch(script, v, "f", FetchPartition { last_fetched_epoch, ..from(offset) });
-        script.one_with(label, v, &asked, records);
+        let request = fetch(script, v, "f", FetchPartition { last_fetched_epoch, ..from_offset(offset) });
+        script.step_with(label, v, &request, records);
     }
 }
 
 /// Opens a fetch session with both partitions of `s` and returns its ID.
 fn open_session(script: &mut Script, v: i16) -> i32 {
-    let second = FetchPartition { partition: 1, ..from(0) };
-    let asked = FetchRequest { session_epoch: 0, ..fetch_all(script, v, &[("s", vec![from(0), second])]) };
-    script.look(v, &asked, |response| response.session_id)
+    let second = FetchPartition { partition: 1, ..from_offset(0) };
+    let request = FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![from_offset(0), second])]) };
+    script.query(v, &request, |response| response.session_id)
 }
 
 fn sessions(script: &mut Script, v: i16) {
-    let second = FetchPartition { partition: 1, ..from(0) };
-    let asked = FetchRequest { session_epoch: 0, ..fetch_all(script, v, &[("s", vec![from(6), second])]) };
-    script.one_with("session-open", v, &asked, records);
-    let asked = FetchRequest { session_epoch: 0, ..fetch_all(script, v, &[]) };
-    script.one("session-open-empty", v, &asked);
+    let second = FetchPartition { partition: 1, ..from_offset(0) };
+    let request = FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[("s", vec![from_offset(6), second])]) };
+    script.step_with("session-open", v, &request, records);
+    let request = FetchRequest { session_epoch: 0, ..fetch_request(script, v, &[]) };
+    script.step("session-open-empty", v, &request);
     let id = open_session(script, v);
     let next = |script: &Script, epoch, topics: &[(&str, Vec<FetchPartition>)]| FetchRequest {
         session_id: id,
         session_epoch: epoch,
-        ..fetch_all(script, v, topics)
+        ..fetch_request(script, v, topics)
     };
-    let asked = next(script, 1, &[]);
-    script.one_with("session-next", v, &asked, records);
-    let asked = next(script, 2, &[("s", vec![from(11)])]);
-    script.one_with("session-moved-to-end", v, &asked, records);
-    let asked = next(script, 3, &[("s", vec![FetchPartition { partition: 7, ..from(0) }])]);
-    script.one_with("session-unknown-partition", v, &asked, records);
-    let asked = next(script, 4, &[]);
-    script.one_with("session-unknown-partition-again", v, &asked, records);
+    let request = next(script, 1, &[]);
+    script.step_with("session-next", v, &request, records);
+    let request = next(script, 2, &[("s", vec![from_offset(11)])]);
+    script.step_with("session-moved-to-end", v, &request, records);
+    let request = next(script, 3, &[("s", vec![FetchPartition { partition: 7, ..from_offset(0) }])]);
+    script.step_with("session-unknown-partition", v, &request, records);
+    let request = next(script, 4, &[]);
+    script.step_with("session-unknown-partition-again", v, &request, records);
     let forgotten = |script: &Script, partitions: Vec<i32>| {
         let topic = ForgottenTopic { partitions, ..ForgottenTopic::default() };
         if v >= 13 {
@@ -262,15 +263,15 @@ fn sessions(script: &mut Script, v: i16) {
             vec![ForgottenTopic { topic: "s".into(), ..topic }]
         }
     };
-    let asked = FetchRequest { forgotten_topics_data: forgotten(script, vec![7]), ..next(script, 5, &[]) };
-    script.one_with("session-forget", v, &asked, records);
-    let asked = FetchRequest { forgotten_topics_data: forgotten(script, vec![0, 1]), ..next(script, 6, &[]) };
-    script.one_with("session-forget-all", v, &asked, records);
-    let asked = next(script, 7, &[("s", vec![from(0)])]);
-    script.one_with("session-after-all-forgotten", v, &asked, records);
+    let request = FetchRequest { forgotten_topics_data: forgotten(script, vec![7]), ..next(script, 5, &[]) };
+    script.step_with("session-forget", v, &request, records);
+    let request = FetchRequest { forgotten_topics_data: forgotten(script, vec![0, 1]), ..next(script, 6, &[]) };
+    script.step_with("session-forget-all", v, &request, records);
+    let request = next(script, 7, &[("s", vec![from_offset(0)])]);
+    script.step_with("session-after-all-forgotten", v, &request, records);
 }
 
-fn broken_sessions(script: &mut Script, v: i16) {
+fn invalid_session_steps(script: &mut Script, v: i16) {
     let id = open_session(script, v);
     let cases = [
         ("session-epoch-skipped", id, 5),
@@ -280,26 +281,29 @@ fn broken_sessions(script: &mut Script, v: i16) {
         ("session-negative", -1, 1),
     ];
     for (label, session_id, session_epoch) in cases {
-        let asked = FetchRequest { session_id, session_epoch, ..fetch_all(script, v, &[]) };
-        script.one(label, v, &asked);
+        let request = FetchRequest { session_id, session_epoch, ..fetch_request(script, v, &[]) };
+        script.step(label, v, &request);
     }
-    let asked = FetchRequest { session_id: id, session_epoch: -1, ..fetch_all(script, v, &[("s", vec![from(11)])]) };
-    script.one_with("session-close", v, &asked, records);
-    let asked = FetchRequest { session_id: id, session_epoch: 1, ..fetch_all(script, v, &[]) };
-    script.one("session-closed", v, &asked);
+    let request =
+        FetchRequest { session_id: id, session_epoch: -1, ..fetch_request(script, v, &[("s", vec![from_offset(11)])]) };
+    script.step_with("session-close", v, &request, records);
+    let request = FetchRequest { session_id: id, session_epoch: 1, ..fetch_request(script, v, &[]) };
+    script.step("session-closed", v, &request);
     let id = open_session(script, v);
-    let asked = FetchRequest { session_id: id, session_epoch: 0, ..fetch_all(script, v, &[("s", vec![from(11)])]) };
-    script.one("session-replaced", v, &asked);
-    let asked = FetchRequest { session_id: id, session_epoch: 1, ..fetch_all(script, v, &[]) };
-    script.one("session-replaced-old", v, &asked);
+    let request =
+        FetchRequest { session_id: id, session_epoch: 0, ..fetch_request(script, v, &[("s", vec![from_offset(11)])]) };
+    script.step("session-replaced", v, &request);
+    let request = FetchRequest { session_id: id, session_epoch: 1, ..fetch_request(script, v, &[]) };
+    script.step("session-replaced-old", v, &request);
     let id = open_session(script, v);
-    let mut asked = FetchRequest { session_id: id, session_epoch: 1, ..fetch_all(script, v, &[("s", vec![from(11)])]) };
+    let mut request =
+        FetchRequest { session_id: id, session_epoch: 1, ..fetch_request(script, v, &[("s", vec![from_offset(11)])]) };
     if v >= 13 {
-        asked.topics[0].topic_id = Uuid(98);
+        request.topics[0].topic_id = Uuid(98);
     } else {
-        asked.topics[0].topic = "absent".into();
+        request.topics[0].topic = "absent".into();
     }
-    script.one("session-unknown-topic", v, &asked);
+    script.step("session-unknown-topic", v, &request);
 }
 
 fn list(topic: &str, partition: ListOffsetsPartition) -> ListOffsetsRequest<'static> {
@@ -308,15 +312,15 @@ fn list(topic: &str, partition: ListOffsetsPartition) -> ListOffsetsRequest<'sta
     ListOffsetsRequest { replica_id: -1, topics: vec![topic], timeout_ms: 10_000, ..ListOffsetsRequest::default() }
 }
 
-fn at(timestamp: i64) -> ListOffsetsPartition {
+fn at_timestamp(timestamp: i64) -> ListOffsetsPartition {
     ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }
 }
 
 pub(crate) fn list_offsets(script: &mut Script) {
-    script.topic("l", 2, KEPT);
-    append(script, "l", 0, plain(3));
-    append(script, "l", 0, batch_at(record::BatchOptions::default(), 2, FIRST_TIME + 1_000));
-    append(script, "l", 0, batch_at(record::BatchOptions::default(), 2, FIRST_TIME + 500));
+    script.topic("l", 2, INFINITE_RETENTION);
+    append(script, "l", 0, plain_batch(3));
+    append(script, "l", 0, batch_with_timestamp(record::BatchOptions::default(), 2, FIRST_TIMESTAMP_MS + 1_000));
+    append(script, "l", 0, batch_with_timestamp(record::BatchOptions::default(), 2, FIRST_TIMESTAMP_MS + 500));
     for timestamp in [
         -1,
         -2,
@@ -327,64 +331,71 @@ pub(crate) fn list_offsets(script: &mut Script) {
         -7,
         i64::MIN,
         0,
-        FIRST_TIME,
-        FIRST_TIME + 5,
-        FIRST_TIME + 20,
-        FIRST_TIME + 21,
-        FIRST_TIME + 1_010,
-        FIRST_TIME + 1_011,
+        FIRST_TIMESTAMP_MS,
+        FIRST_TIMESTAMP_MS + 5,
+        FIRST_TIMESTAMP_MS + 20,
+        FIRST_TIMESTAMP_MS + 21,
+        FIRST_TIMESTAMP_MS + 1_010,
+        FIRST_TIMESTAMP_MS + 1_011,
         i64::MAX,
     ] {
-        let shown = if timestamp > 1_000 && timestamp < i64::MAX {
-            format!("first+{}", timestamp - FIRST_TIME)
+        let formatted = if timestamp > 1_000 && timestamp < i64::MAX {
+            format!("first+{}", timestamp - FIRST_TIMESTAMP_MS)
         } else {
             timestamp.to_string()
         };
-        script.all(&format!("time-{shown}"), |_| list("l", at(timestamp)));
-        script.all(&format!("empty-partition-time-{shown}"), |_| {
-            list("l", ListOffsetsPartition { partition_index: 1, ..at(timestamp) })
+        script.step_all_versions(&format!("time-{formatted}"), |_| list("l", at_timestamp(timestamp)));
+        script.step_all_versions(&format!("empty-partition-time-{formatted}"), |_| {
+            list("l", ListOffsetsPartition { partition_index: 1, ..at_timestamp(timestamp) })
         });
     }
     for current_leader_epoch in [0, 5, -2] {
-        script.all(&format!("leader-epoch-{current_leader_epoch}"), |_| {
-            list("l", ListOffsetsPartition { current_leader_epoch, ..at(-1) })
+        script.step_all_versions(&format!("leader-epoch-{current_leader_epoch}"), |_| {
+            list("l", ListOffsetsPartition { current_leader_epoch, ..at_timestamp(-1) })
         });
     }
     for isolation_level in [1, 2] {
-        script.all(&format!("isolation-{isolation_level}"), |_| ListOffsetsRequest {
+        script.step_all_versions(&format!("isolation-{isolation_level}"), |_| ListOffsetsRequest {
             isolation_level,
-            ..list("l", at(-1))
+            ..list("l", at_timestamp(-1))
         });
     }
     for replica_id in [1, -2, 9] {
-        script.all(&format!("replica-{replica_id}"), |_| ListOffsetsRequest { replica_id, ..list("l", at(-1)) });
+        script.step_all_versions(&format!("replica-{replica_id}"), |_| ListOffsetsRequest {
+            replica_id,
+            ..list("l", at_timestamp(-1))
+        });
     }
-    script.all("unknown-topic", |_| list("absent", at(-1)));
-    script.all("invalid-name", |_| list("a b", at(-1)));
-    script.all("empty-name", |_| list("", at(-1)));
-    script.all("same-topic-twice", |_| {
-        let one = list("l", at(-1)).topics;
-        ListOffsetsRequest { topics: [one.clone(), one].concat(), ..list("l", at(-1)) }
+    script.step_all_versions("unknown-topic", |_| list("absent", at_timestamp(-1)));
+    script.step_all_versions("invalid-name", |_| list("a b", at_timestamp(-1)));
+    script.step_all_versions("empty-name", |_| list("", at_timestamp(-1)));
+    script.step_all_versions("same-topic-twice", |_| {
+        let one = list("l", at_timestamp(-1)).topics;
+        ListOffsetsRequest { topics: [one.clone(), one].concat(), ..list("l", at_timestamp(-1)) }
     });
-    script.all("no-partitions", |_| {
-        let mut request = list("l", at(-1));
+    script.step_all_versions("no-partitions", |_| {
+        let mut request = list("l", at_timestamp(-1));
         request.topics[0].partitions.clear();
         request
     });
-    script.all("unknown-partition", |_| list("l", ListOffsetsPartition { partition_index: 9, ..at(-1) }));
-    script.all("negative-partition", |_| list("l", ListOffsetsPartition { partition_index: -1, ..at(-1) }));
-    script.all("twice", |_| {
-        let mut request = list("l", at(-1));
-        request.topics[0].partitions.push(at(-2));
+    script.step_all_versions("unknown-partition", |_| {
+        list("l", ListOffsetsPartition { partition_index: 9, ..at_timestamp(-1) })
+    });
+    script.step_all_versions("negative-partition", |_| {
+        list("l", ListOffsetsPartition { partition_index: -1, ..at_timestamp(-1) })
+    });
+    script.step_all_versions("twice", |_| {
+        let mut request = list("l", at_timestamp(-1));
+        request.topics[0].partitions.push(at_timestamp(-2));
         request
     });
-    script.all("none", |_| ListOffsetsRequest { topics: vec![], ..list("l", at(-1)) });
-    script.all("timeout-0", |_| ListOffsetsRequest { timeout_ms: 0, ..list("l", at(-1)) });
+    script.step_all_versions("none", |_| ListOffsetsRequest { topics: vec![], ..list("l", at_timestamp(-1)) });
+    script.step_all_versions("timeout-0", |_| ListOffsetsRequest { timeout_ms: 0, ..list("l", at_timestamp(-1)) });
 }
 
 pub(crate) fn leader_epochs(script: &mut Script) {
-    fill(script, "e");
-    let asked = |topic: &str, partition, current_leader_epoch, leader_epoch| {
+    fill_topic(script, "e");
+    let req = |topic: &str, partition, current_leader_epoch, leader_epoch| {
         let partition = OffsetForLeaderPartition {
             partition,
             current_leader_epoch,
@@ -410,29 +421,29 @@ pub(crate) fn leader_epochs(script: &mut Script) {
         ("unknown-partition", 9, -1, 0),
         ("negative-partition", -1, -1, 0),
     ] {
-        script.all(label, |_| asked("e", partition, current, epoch));
+        script.step_all_versions(label, |_| req("e", partition, current, epoch));
     }
-    script.all("unknown-topic", |_| asked("absent", 0, -1, 0));
-    script.all("invalid-name", |_| asked("a b", 0, -1, 0));
-    script.all("empty-name", |_| asked("", 0, -1, 0));
-    script.all("same-topic-twice", |_| {
-        let one = asked("e", 0, -1, 0).topics;
-        OffsetForLeaderEpochRequest { topics: [one.clone(), one].concat(), ..asked("e", 0, -1, 0) }
+    script.step_all_versions("unknown-topic", |_| req("absent", 0, -1, 0));
+    script.step_all_versions("invalid-name", |_| req("a b", 0, -1, 0));
+    script.step_all_versions("empty-name", |_| req("", 0, -1, 0));
+    script.step_all_versions("same-topic-twice", |_| {
+        let one = req("e", 0, -1, 0).topics;
+        OffsetForLeaderEpochRequest { topics: [one.clone(), one].concat(), ..req("e", 0, -1, 0) }
     });
-    script.all("no-partitions", |_| {
-        let mut request = asked("e", 0, -1, 0);
+    script.step_all_versions("no-partitions", |_| {
+        let mut request = req("e", 0, -1, 0);
         request.topics[0].partitions.clear();
         request
     });
-    script.all("replica-1", |_| OffsetForLeaderEpochRequest { replica_id: 1, ..asked("e", 0, -1, 0) });
-    script.all("none", |_| OffsetForLeaderEpochRequest { topics: vec![], ..asked("e", 0, -1, 0) });
+    script.step_all_versions("replica-1", |_| OffsetForLeaderEpochRequest { replica_id: 1, ..req("e", 0, -1, 0) });
+    script.step_all_versions("none", |_| OffsetForLeaderEpochRequest { topics: vec![], ..req("e", 0, -1, 0) });
 }
 
 pub(crate) fn delete_records(script: &mut Script) {
     for v in 0..=2 {
-        fill(script, &format!("d-v{v}"));
+        fill_topic(script, &format!("d-v{v}"));
     }
-    let asked = |name: String, partitions: &[(i32, i64)]| {
+    let request = |name: String, partitions: &[(i32, i64)]| {
         let partitions = partitions.iter().map(|(partition_index, offset)| DeleteRecordsPartition {
             partition_index: *partition_index,
             offset: *offset,
@@ -454,21 +465,24 @@ pub(crate) fn delete_records(script: &mut Script) {
         ("same-partition-twice", &[(0, 11), (0, 11)]),
     ];
     for (label, partitions) in cases {
-        script.all(label, |v| asked(format!("d-v{v}"), partitions));
+        script.step_all_versions(label, |v| request(format!("d-v{v}"), partitions));
     }
-    script.all("unknown-topic", |_| asked("absent".into(), &[(0, 0)]));
-    script.all("invalid-name", |_| asked("a b".into(), &[(0, 0)]));
-    script.all("empty-name", |_| asked(String::new(), &[(0, 0)]));
-    script.all("far-below", |v| asked(format!("d-v{v}"), &[(0, i64::MIN)]));
-    script.all("far-above", |v| asked(format!("d-v{v}"), &[(0, i64::MAX)]));
-    script.all("none", |_| DeleteRecordsRequest::default());
-    script.all("no-partitions", |v| asked(format!("d-v{v}"), &[]));
-    script.all("timeout-0", |v| DeleteRecordsRequest { timeout_ms: 0, ..asked(format!("d-v{v}"), &[(0, 11)]) });
+    script.step_all_versions("unknown-topic", |_| request("absent".into(), &[(0, 0)]));
+    script.step_all_versions("invalid-name", |_| request("a b".into(), &[(0, 0)]));
+    script.step_all_versions("empty-name", |_| request(String::new(), &[(0, 0)]));
+    script.step_all_versions("far-below", |v| request(format!("d-v{v}"), &[(0, i64::MIN)]));
+    script.step_all_versions("far-above", |v| request(format!("d-v{v}"), &[(0, i64::MAX)]));
+    script.step_all_versions("none", |_| DeleteRecordsRequest::default());
+    script.step_all_versions("no-partitions", |v| request(format!("d-v{v}"), &[]));
+    script.step_all_versions("timeout-0", |v| DeleteRecordsRequest {
+        timeout_ms: 0,
+        ..request(format!("d-v{v}"), &[(0, 11)])
+    });
     for v in 4..=4 {
         let (name, id) = ("d-v2", script.id("d-v2"));
         assert_ne!(id, Uuid::ZERO);
-        let cut = fetch(script, v, name, from(3));
-        script.one("below-log-start", v, &cut);
+        let below_log_start = fetch(script, v, name, from_offset(3));
+        script.step("below-log-start", v, &below_log_start);
     }
-    script.within("max-timestamp-of-deleted-records", 7..=11, |_| list("d-v2", at(-3)));
+    script.step_versions("max-timestamp-of-deleted-records", 7..=11, |_| list("d-v2", at_timestamp(-3)));
 }

@@ -1,7 +1,7 @@
 //! Renders the section of `docs/book/differences.md` that `cargo xtask diff` generates from two live brokers: an
 //! API-by-version table, and the differences with their reasons.
 
-use crate::wire::{Answer, ReconnectingConnection, body};
+use crate::connection::{ReconnectingConnection, RequestOutcome, body};
 use crate::{compare, differences};
 use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -14,13 +14,13 @@ pub(crate) type Lines = BTreeMap<(String, i16), String>;
 pub(crate) type AdvertisedApis = BTreeMap<i16, (i16, i16)>;
 
 /// Queries a broker's supported APIs.
-pub(crate) fn served(address: &str) -> AdvertisedApis {
+pub(crate) fn query_advertised_apis(address: &str) -> AdvertisedApis {
     let software = ApiVersionsRequest {
         client_software_name: "rig".into(),
         client_software_version: "1".into(),
         ..ApiVersionsRequest::default()
     };
-    let Answer::Frame(frame) = ReconnectingConnection::new(address).ask(4, &software) else {
+    let RequestOutcome::Frame(frame) = ReconnectingConnection::new(address).send_and_receive(4, &software) else {
         panic!("ApiVersions is not answered")
     };
     let response = body::<ApiVersionsRequest<'_>>(4, &frame);
@@ -32,8 +32,8 @@ pub(crate) fn page(kafka: &Lines, ours: &Lines, kafka_serves: &AdvertisedApis, w
     let differing: BTreeMap<&(String, i16), &str> = kafka
         .keys()
         .chain(ours.keys())
-        .filter(|key| !same(kafka, ours, key))
-        .map(|key| (key, differences::reason(&key.0).map_or("not explained", |(_, why)| why)))
+        .filter(|key| !responses_match(kafka, ours, key))
+        .map(|key| (key, differences::reason(&key.0).map_or("not explained", |(_, reason)| reason)))
         .collect();
     let steps: BTreeSet<&(String, i16)> = kafka.keys().chain(ours.keys()).collect();
     let mut out = format!(
@@ -45,23 +45,23 @@ pub(crate) fn page(kafka: &Lines, ours: &Lines, kafka_serves: &AdvertisedApis, w
     out.push_str(&versions(&steps, &differing, kafka_serves, we_serve));
     out.push_str("\n### The differences\n\nOf each, what differs in the answer to its last version.\n\n| request | versions | Kafka | Thalweg | why |\n|---|---|---|---|---|\n");
     let mut labels: BTreeMap<&str, (Vec<i16>, &str)> = BTreeMap::new();
-    for ((label, version), why) in &differing {
-        labels.entry(label).or_insert((Vec::new(), why)).0.push(*version);
+    for ((label, version), reason) in &differing {
+        labels.entry(label).or_insert((Vec::new(), reason)).0.push(*version);
     }
-    for (label, (versions, why)) in labels {
+    for (label, (versions, reason)) in labels {
         let last = (label.to_owned(), versions.last().copied().unwrap_or_default());
         let line = |lines: &Lines| lines.get(&last).cloned().unwrap_or_else(|| "nothing".to_owned());
-        let (theirs, own) = apart(&line(kafka), &line(ours));
-        out.push_str(&format!("| `{label}` | {} | `{theirs}` | `{own}` | {why} |\n", ranges(&versions)));
+        let (theirs, our_part) = differing_parts(&line(kafka), &line(ours));
+        out.push_str(&format!("| `{label}` | {} | `{theirs}` | `{our_part}` | {reason} |\n", format_ranges(&versions)));
     }
     out
 }
 
 /// Returns whether both responses are equal, apart from extra error messages in ours.
-fn same(kafka: &Lines, ours: &Lines, key: &(String, i16)) -> bool {
+fn responses_match(kafka: &Lines, ours: &Lines, key: &(String, i16)) -> bool {
     let one = |lines: &Lines| lines.get(key).map(|line| (key.clone(), line.clone())).into_iter().collect::<Lines>();
     let compared = compare(&one(kafka), &one(ours));
-    compared.found.is_empty() && compared.wanted.is_empty()
+    compared.unexpected.is_empty() && compared.expected.is_empty()
 }
 
 /// Renders the table with one row per API and one column per version.
@@ -87,13 +87,14 @@ fn versions(
         };
         out.push_str(&format!("| {name} |"));
         for version in 0..=last {
-            let asked = steps.iter().filter(|(label, of)| *of == version && of_api(label)).count();
-            let differ = differing.keys().filter(|(label, of)| *of == version && of_api(label)).count();
+            let total = steps.iter().filter(|(label, step_version)| *step_version == version && of_api(label)).count();
+            let differ =
+                differing.keys().filter(|(label, step_version)| *step_version == version && of_api(label)).count();
             let served = we_serve.get(code).is_some_and(|(first, last)| (*first..=*last).contains(&version));
             let cell = match () {
                 () if !(*first..=*end).contains(&version) => String::new(),
                 () if !served => "-".to_owned(),
-                () if asked == 0 => "+".to_owned(),
+                () if total == 0 => "+".to_owned(),
                 () if differ == 0 => "=".to_owned(),
                 () => format!("≠{differ}"),
             };
@@ -105,34 +106,34 @@ fn versions(
 }
 
 /// Returns the words of two lines that remain after removing their common prefix and suffix.
-fn apart(theirs: &str, ours: &str) -> (String, String) {
+fn differing_parts(theirs: &str, ours: &str) -> (String, String) {
     let (theirs, ours): (Vec<&str>, Vec<&str>) = (theirs.split(' ').collect(), ours.split(' ').collect());
     let shorter = theirs.len().min(ours.len());
     let before = theirs.iter().zip(&ours).take_while(|(one, other)| one == other).count();
     let after = theirs.iter().rev().zip(ours.iter().rev()).take_while(|(one, other)| one == other).count();
     let after = after.min(shorter - before);
-    let words = |line: &[&str]| shortened(&line[before..line.len() - after].join(" "));
+    let words = |line: &[&str]| table_cell(&line[before..line.len() - after].join(" "));
     (words(&theirs), words(&ours))
 }
 
 /// Escapes and truncates text for a table cell.
-fn shortened(text: &str) -> String {
-    const SHOWN: usize = 160;
+fn table_cell(text: &str) -> String {
+    const MAX_CELL_CHARS: usize = 160;
     let text = text.replace('|', "\\|");
-    match text.char_indices().nth(SHOWN) {
+    match text.char_indices().nth(MAX_CELL_CHARS) {
         Some((at, _)) => text[..at].to_owned() + "…",
         None => text,
     }
 }
 
 /// Formats versions as ranges: 1, 2, 3 and 5 become `1-3, 5`.
-fn ranges(versions: &[i16]) -> String {
+fn format_ranges(versions: &[i16]) -> String {
     let runs = versions.chunk_by(|one, next| one + 1 == *next);
-    let shown = runs.map(|run| match run {
+    let formatted = runs.map(|run| match run {
         [one] => one.to_string(),
         run => format!("{}-{}", run[0], run[run.len() - 1]),
     });
-    shown.collect::<Vec<_>>().join(", ")
+    formatted.collect::<Vec<_>>().join(", ")
 }
 
 #[test]
@@ -151,7 +152,7 @@ fn page_distinguishes_equal_different_and_unsupported() {
     assert!(page.contains("| AddPartitionsToTxn | - | - |"), "{page}");
     assert!(page.contains("| `Produce.null` | 9 | `a` | `x` | Kafka stumbles"), "{page}");
     assert!(page.contains("| `Fetch.plain` | 5 | `c` | `d` | not explained |"), "{page}");
-    assert_eq!(ranges(&[0, 1, 2, 5]), "0-2, 5");
-    assert_eq!(apart("{a=1 b=2 c=3}", "{a=1 b=7 x c=3}"), ("b=2".into(), "b=7 x".into()));
-    assert_eq!(apart("a a", "a a a"), (String::new(), "a".into()));
+    assert_eq!(format_ranges(&[0, 1, 2, 5]), "0-2, 5");
+    assert_eq!(differing_parts("{a=1 b=2 c=3}", "{a=1 b=7 x c=3}"), ("b=2".into(), "b=7 x".into()));
+    assert_eq!(differing_parts("a a", "a a a"), (String::new(), "a".into()));
 }

@@ -1,11 +1,11 @@
 //! All client-modifiable metadata survives a clean shutdown and a kill: topics, partitions, topic, broker and group
 //! configs, feature levels and producer IDs. Dynamic broker configs take effect without a restart.
 
-use crate::canon::canonical;
+use crate::canonicalize::canonical_line;
 use crate::configs::{BROKER, DELETE, GROUP, SET, TOPIC, change, describe};
+use crate::connection::ReconnectingConnection;
 use crate::node::ThalwegTestNode;
 use crate::script::Script;
-use crate::wire::ReconnectingConnection;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::delete_topics_request::DeleteTopicsRequest;
@@ -13,9 +13,10 @@ use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use protocol::messages::metadata_request::MetadataRequest;
 
-fn change_now(script: &mut Script, kind: i8, name: &str, changes: &[(&str, i8, Option<&str>)]) {
+fn alter_configs(script: &mut Script, kind: i8, name: &str, changes: &[(&str, i8, Option<&str>)]) {
     let request = change(kind, name, changes);
-    script.look(1, &request, |response| assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0]));
+    script
+        .query(1, &request, |response| assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0]));
 }
 
 fn new_producer_id(script: &mut Script) -> i64 {
@@ -24,18 +25,18 @@ fn new_producer_id(script: &mut Script) -> i64 {
         transaction_timeout_ms: 60_000,
         ..InitProducerIdRequest::default()
     };
-    script.look(4, &request, |response| {
+    script.query(4, &request, |response| {
         assert_eq!(response.error_code, 0);
         response.producer_id
     })
 }
 
 /// Returns all metadata that a client can see, including IDs.
-fn seen(address: &str) -> Vec<String> {
+fn visible_metadata(address: &str) -> Vec<String> {
     let mut script = Script::new(address);
     let mut seen = Vec::new();
     let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
-    seen.push(script.look(13, &all, |response| {
+    seen.push(script.query(13, &all, |response| {
         let mut topics = response.topics.clone();
         // A restart causes an election, so leader epochs increase.
         topics.iter_mut().flat_map(|topic| &mut topic.partitions).for_each(|partition| partition.leader_epoch = 0);
@@ -43,22 +44,22 @@ fn seen(address: &str) -> Vec<String> {
     }));
     for (kind, name) in [(TOPIC, "kept"), (TOPIC, "grown"), (BROKER, ""), (GROUP, "g")] {
         let request = describe(kind, name, None);
-        seen.push(script.look(4, &request, |response| canonical(&format!("{:?}", response.results), 4)));
+        seen.push(script.query(4, &request, |response| canonical_line(&format!("{:?}", response.results), 4)));
     }
     let dynamic = describe(BROKER, "1", Some(&["log.retention.ms", "max.connections.per.ip"]));
-    seen.push(script.look(4, &dynamic, |response| canonical(&format!("{:?}", response.results), 4)));
+    seen.push(script.query(4, &dynamic, |response| canonical_line(&format!("{:?}", response.results), 4)));
     let resources = ListConfigResourcesRequest::default();
-    seen.push(script.look(1, &resources, |response| format!("{:?}", response.config_resources)));
+    seen.push(script.query(1, &resources, |response| format!("{:?}", response.config_resources)));
     let features = ApiVersionsRequest {
         client_software_name: "rig".into(),
         client_software_version: "1".into(),
         ..ApiVersionsRequest::default()
     };
-    seen.push(script.look(4, &features, |response| format!("{:?}", response.finalized_features)));
+    seen.push(script.query(4, &features, |response| format!("{:?}", response.finalized_features)));
     seen
 }
 
-fn fill(script: &mut Script) {
+fn populate_metadata(script: &mut Script) {
     script.topic("kept", 3, &[("retention.ms", "1234567"), ("cleanup.policy", "compact,delete")]);
     script.topic("grown", 1, &[]);
     script.topic("gone", 1, &[("retention.ms", "1")]);
@@ -66,30 +67,30 @@ fn fill(script: &mut Script) {
         CreatePartitionsTopic { name: "grown".into(), count: 4, assignments: None, ..CreatePartitionsTopic::default() };
     let grow =
         CreatePartitionsRequest { topics: vec![topic], timeout_ms: 30_000, ..CreatePartitionsRequest::default() };
-    script.look(3, &grow, |response| assert_eq!(response.results[0].error_code, 0));
+    script.query(3, &grow, |response| assert_eq!(response.results[0].error_code, 0));
     let delete =
         DeleteTopicsRequest { topic_names: vec!["gone".into()], timeout_ms: 30_000, ..DeleteTopicsRequest::default() };
-    script.look(5, &delete, |response| assert_eq!(response.responses[0].error_code, 0));
-    change_now(script, TOPIC, "grown", &[("segment.bytes", SET, Some("2000000"))]);
-    change_now(script, TOPIC, "kept", &[("retention.ms", DELETE, None)]);
-    change_now(script, BROKER, "", &[("log.retention.ms", SET, Some("70000"))]);
-    change_now(script, BROKER, "1", &[("max.connections.per.ip", SET, Some("1000"))]);
-    change_now(script, GROUP, "g", &[("consumer.session.timeout.ms", SET, Some("50000"))]);
+    script.query(5, &delete, |response| assert_eq!(response.responses[0].error_code, 0));
+    alter_configs(script, TOPIC, "grown", &[("segment.bytes", SET, Some("2000000"))]);
+    alter_configs(script, TOPIC, "kept", &[("retention.ms", DELETE, None)]);
+    alter_configs(script, BROKER, "", &[("log.retention.ms", SET, Some("70000"))]);
+    alter_configs(script, BROKER, "1", &[("max.connections.per.ip", SET, Some("1000"))]);
+    alter_configs(script, GROUP, "g", &[("consumer.session.timeout.ms", SET, Some("50000"))]);
 }
 
 #[test]
 fn metadata_survives_clean_shutdown_and_kill() {
     let mut node = ThalwegTestNode::start("restart");
     let mut script = Script::new(&node.address());
-    fill(&mut script);
+    populate_metadata(&mut script);
     let first = new_producer_id(&mut script);
-    let before = seen(&node.address());
+    let before = visible_metadata(&node.address());
     assert!(before[0].contains("kept") && !before[0].contains("gone"), "{}", before[0]);
     node.restart();
-    assert_eq!(seen(&node.address()), before, "after a clean stop");
+    assert_eq!(visible_metadata(&node.address()), before, "after a clean stop");
     let second = new_producer_id(&mut Script::new(&node.address()));
-    node.kill();
-    assert_eq!(seen(&node.address()), before, "after a kill");
+    node.kill_and_restart();
+    assert_eq!(visible_metadata(&node.address()), before, "after a kill");
     let third = new_producer_id(&mut Script::new(&node.address()));
     assert!(first < second && second < third, "no producer id is given out twice: {first}, {second}, {third}");
 }
@@ -98,11 +99,14 @@ fn metadata_survives_clean_shutdown_and_kill() {
 fn connection_limit_takes_effect_without_restart() {
     let mut node = ThalwegTestNode::start("limits");
     let mut script = Script::new(&node.address());
-    change_now(&mut script, BROKER, "", &[("max.connections.per.ip", SET, Some("1"))]);
-    assert!(!ReconnectingConnection::new(&node.address()).answers(), "the script has the one connection that may be");
-    change_now(&mut script, BROKER, "1", &[("max.connections.per.ip", SET, Some("2"))]);
+    alter_configs(&mut script, BROKER, "", &[("max.connections.per.ip", SET, Some("1"))]);
     assert!(
-        ReconnectingConnection::new(&node.address()).answers(),
+        !ReconnectingConnection::new(&node.address()).is_responsive(),
+        "the script has the one connection that may be"
+    );
+    alter_configs(&mut script, BROKER, "1", &[("max.connections.per.ip", SET, Some("2"))]);
+    assert!(
+        ReconnectingConnection::new(&node.address()).is_responsive(),
         "a broker's own value goes before that of all brokers"
     );
     drop(script);
@@ -112,7 +116,7 @@ fn connection_limit_takes_effect_without_restart() {
         ReconnectingConnection::new(&node.address()),
         ReconnectingConnection::new(&node.address()),
     ];
-    assert_eq!(open.each_mut().map(ReconnectingConnection::answers), [true, true, false], "also after a restart");
+    assert_eq!(open.each_mut().map(ReconnectingConnection::is_responsive), [true, true, false], "also after a restart");
 }
 
 #[test]
@@ -120,15 +124,15 @@ fn topic_defaults_take_effect_without_restart() {
     let node = ThalwegTestNode::start("defaults");
     let mut script = Script::new(&node.address());
     script.topic("t", 1, &[]);
-    change_now(&mut script, BROKER, "", &[("message.max.bytes", SET, Some("100"))]);
-    assert_eq!(produced(&mut script), types::ErrorCode::MessageTooLarge.code());
-    change_now(&mut script, BROKER, "1", &[("message.max.bytes", SET, Some("1000"))]);
-    assert_eq!(produced(&mut script), 0);
-    change_now(&mut script, TOPIC, "t", &[("max.message.bytes", SET, Some("100"))]);
-    assert_eq!(produced(&mut script), types::ErrorCode::MessageTooLarge.code());
+    alter_configs(&mut script, BROKER, "", &[("message.max.bytes", SET, Some("100"))]);
+    assert_eq!(produce_error_code(&mut script), types::ErrorCode::MessageTooLarge.code());
+    alter_configs(&mut script, BROKER, "1", &[("message.max.bytes", SET, Some("1000"))]);
+    assert_eq!(produce_error_code(&mut script), 0);
+    alter_configs(&mut script, TOPIC, "t", &[("max.message.bytes", SET, Some("100"))]);
+    assert_eq!(produce_error_code(&mut script), types::ErrorCode::MessageTooLarge.code());
 }
 
-fn produced(script: &mut Script) -> i16 {
-    let request = crate::produce::request(script, 9, "t", vec![(0, Some(crate::batches::plain(5)))]);
-    script.look(9, &request, |response| response.responses[0].partition_responses[0].error_code)
+fn produce_error_code(script: &mut Script) -> i16 {
+    let request = crate::produce::request(script, 9, "t", vec![(0, Some(crate::batches::plain_batch(5)))]);
+    script.query(9, &request, |response| response.responses[0].partition_responses[0].error_code)
 }

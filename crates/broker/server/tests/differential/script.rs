@@ -1,9 +1,9 @@
 //! Runs steps. A step sends a request in every version that can encode it, and records the responses as canonical
 //! lines.
 
-use crate::canon::canonical;
-use crate::heard::{self, ResponseDetails};
-use crate::wire::{Answer, ReconnectingConnection, body};
+use crate::canonicalize::canonical_line;
+use crate::connection::{ReconnectingConnection, RequestOutcome, body};
+use crate::response_details::{self, ResponseDetails};
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::wire::{Encode, Request};
 use std::collections::BTreeMap;
@@ -14,55 +14,59 @@ use types::Uuid;
 
 /// The steps run so far, with the response line for each `(API.step, version)`.
 pub(crate) struct Script {
-    pub(crate) wire: ReconnectingConnection,
+    pub(crate) connection: ReconnectingConnection,
     pub(crate) lines: Vec<(String, i16, String)>,
-    pub(crate) heard: heard::All,
+    pub(crate) details: response_details::DetailsByStep,
     ids: BTreeMap<String, Uuid>,
 }
 
 impl Script {
     pub(crate) fn new(address: &str) -> Self {
         Self {
-            wire: ReconnectingConnection::new(address),
+            connection: ReconnectingConnection::new(address),
             lines: Vec::new(),
-            heard: heard::All::new(),
+            details: response_details::DetailsByStep::new(),
             ids: BTreeMap::new(),
         }
     }
 
     /// Runs a step in all stable versions.
-    pub(crate) fn all<R>(&mut self, label: &str, make: impl Fn(i16) -> R)
+    pub(crate) fn step_all_versions<R>(&mut self, label: &str, build_request: impl Fn(i16) -> R)
     where
         R: Request + Encode,
         for<'r> R::Response<'r>: Debug,
     {
         let versions = R::KEY.stable_versions().expect("a served API");
-        self.within(label, versions, make);
+        self.step_versions(label, versions, build_request);
     }
 
     /// Runs a step in the given versions.
-    pub(crate) fn within<R>(&mut self, label: &str, versions: RangeInclusive<i16>, make: impl Fn(i16) -> R)
-    where
+    pub(crate) fn step_versions<R>(
+        &mut self,
+        label: &str,
+        versions: RangeInclusive<i16>,
+        build_request: impl Fn(i16) -> R,
+    ) where
         R: Request + Encode,
         for<'r> R::Response<'r>: Debug,
     {
         for version in versions {
-            self.one(label, version, &make(version));
+            self.step(label, version, &build_request(version));
         }
     }
 
     /// Runs a step in one version.
-    pub(crate) fn one<R>(&mut self, label: &str, version: i16, request: &R)
+    pub(crate) fn step<R>(&mut self, label: &str, version: i16, request: &R)
     where
         R: Request + Encode,
         for<'r> R::Response<'r>: Debug,
     {
-        self.one_with(label, version, request, |_| String::new());
+        self.step_with(label, version, request, |_| String::new());
     }
 
     /// Runs a step in one version, and appends the text that `also` extracts from the response.
     #[expect(clippy::disallowed_methods, reason = "an answer may be too soon, which no load on the machine causes")]
-    pub(crate) fn one_with<R>(
+    pub(crate) fn step_with<R>(
         &mut self,
         label: &str,
         version: i16,
@@ -72,27 +76,27 @@ impl Script {
         R: Request + Encode,
         for<'r> R::Response<'r>: Debug,
     {
-        let asked = Instant::now();
-        let line = match self.wire.ask(version, request) {
-            Answer::Unwritable => return,
-            Answer::Closed => "closed".to_owned(),
-            Answer::Silent => "silent".to_owned(),
-            Answer::Frame(frame) => {
-                let after = asked.elapsed();
+        let sent_at = Instant::now();
+        let line = match self.connection.send_and_receive(version, request) {
+            RequestOutcome::Unencodable => return,
+            RequestOutcome::Closed => "closed".to_owned(),
+            RequestOutcome::TimedOut => "silent".to_owned(),
+            RequestOutcome::Frame(frame) => {
+                let after = sent_at.elapsed();
                 let response = body::<R>(version, &frame);
                 let debug = format!("{response:?}");
-                self.heard.insert(
+                self.details.insert(
                     (format!("{}.{label}", R::KEY.name()), version),
-                    ResponseDetails::of(&debug, version, after),
+                    ResponseDetails::new(&debug, version, after),
                 );
-                canonical(&debug, version) + &also(&response)
+                canonical_line(&debug, version) + &also(&response)
             }
         };
-        self.note::<R>(label, version, line);
+        self.record::<R>(label, version, line);
     }
 
     /// Records a line.
-    pub(crate) fn note<R: Request>(&mut self, label: &str, version: i16, line: String) {
+    pub(crate) fn record<R: Request>(&mut self, label: &str, version: i16, line: String) {
         let name = R::KEY.name();
         self.lines.push((format!("{name}.{label}"), version, line));
     }
@@ -112,7 +116,7 @@ impl Script {
             ..CreatableTopic::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-        let id = self.look(7, &request, |response| {
+        let id = self.query(7, &request, |response| {
             assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0]);
             response.topics[0].topic_id
         });
@@ -127,7 +131,7 @@ impl Script {
     }
 
     /// Sends a request without recording a step, and extracts a value from the response.
-    pub(crate) fn look<R, T>(
+    pub(crate) fn query<R, T>(
         &mut self,
         version: i16,
         request: &R,
@@ -137,8 +141,8 @@ impl Script {
         R: Request + Encode,
         for<'r> R::Response<'r>: Debug,
     {
-        match self.wire.ask(version, request) {
-            Answer::Frame(frame) => find(&body::<R>(version, &frame)),
+        match self.connection.send_and_receive(version, request) {
+            RequestOutcome::Frame(frame) => find(&body::<R>(version, &frame)),
             other => panic!("{} was answered with {other:?}", R::NAME),
         }
     }
@@ -150,7 +154,7 @@ impl Script {
         let topic = ListOffsetsTopic { name: name.into(), partitions: vec![partition], ..ListOffsetsTopic::default() };
         let request = ListOffsetsRequest { topics: vec![topic], ..ListOffsetsRequest::default() };
         for _ in 0..1_000_000 {
-            if self.look(7, &request, |response| response.topics[0].partitions[0].error_code) == 0 {
+            if self.query(7, &request, |response| response.topics[0].partitions[0].error_code) == 0 {
                 return;
             }
         }
@@ -159,11 +163,11 @@ impl Script {
 }
 
 /// Formats lines as a transcript, in step order. Consecutive versions with the same response are merged.
-pub(crate) fn transcript(lines: &[(String, i16, String)]) -> String {
+pub(crate) fn format_transcript(lines: &[(String, i16, String)]) -> String {
     let mut steps: Vec<(&str, Vec<(i16, &str)>)> = Vec::new();
-    let mut places: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut positions: BTreeMap<&str, usize> = BTreeMap::new();
     for (label, version, line) in lines {
-        let at = *places.entry(label).or_insert_with(|| {
+        let at = *positions.entry(label).or_insert_with(|| {
             steps.push((label, Vec::new()));
             steps.len() - 1
         });
@@ -173,8 +177,8 @@ pub(crate) fn transcript(lines: &[(String, i16, String)]) -> String {
     for (label, versions) in steps {
         for same in versions.chunk_by(|one, next| one.1 == next.1 && one.0 + 1 == next.0) {
             let ((first, line), (last, _)) = (same[0], same[same.len() - 1]);
-            let shown = if first == last { first.to_string() } else { format!("{first}-{last}") };
-            out.push_str(&format!("{label} v{shown} {line}\n"));
+            let formatted = if first == last { first.to_string() } else { format!("{first}-{last}") };
+            out.push_str(&format!("{label} v{formatted} {line}\n"));
         }
     }
     out

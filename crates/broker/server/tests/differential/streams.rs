@@ -24,22 +24,24 @@ const GROUP_RESOURCE: i8 = 32;
 pub(crate) fn streams_groups(script: &mut Script) {
     // Set these first, because a coordinator learns of group configs with a short delay.
     for v in 0..=1 {
-        ["streams", "streams-lacks", "streams-makes"].iter().for_each(|name| at_once(script, &format!("{name}-v{v}")));
+        ["streams", "streams-lacks", "streams-makes"]
+            .iter()
+            .for_each(|name| disable_rebalance_delay(script, &format!("{name}-v{v}")));
     }
-    refused_entries(script);
+    rejected_joins(script);
     for v in 0..=1 {
-        life_of_a_member(script, v);
-        lacking_topics(script, v);
+        member_lifecycle(script, v);
+        missing_topic_steps(script, v);
     }
-    script.all("unknown", |_| describe(&["absent"]));
-    script.all("empty-name", |_| describe(&[""]));
-    script.all("classic", |_| describe(&["simple-v7"]));
-    script.all("none", |_| describe(&[]));
-    script.all("same-twice", |_| describe(&["absent", "absent"]));
+    script.step_all_versions("unknown", |_| describe(&["absent"]));
+    script.step_all_versions("empty-name", |_| describe(&[""]));
+    script.step_all_versions("classic", |_| describe(&["simple-v7"]));
+    script.step_all_versions("none", |_| describe(&[]));
+    script.step_all_versions("same-twice", |_| describe(&["absent", "absent"]));
 }
 
 /// Disables the group's initial rebalance delay, so that its first member gets tasks immediately.
-fn at_once(script: &mut Script, name: &str) {
+fn disable_rebalance_delay(script: &mut Script, name: &str) {
     let config = AlterableConfig {
         name: "streams.initial.rebalance.delay.ms".into(),
         value: Some("0".into()),
@@ -53,10 +55,10 @@ fn at_once(script: &mut Script, name: &str) {
     };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], ..IncrementalAlterConfigsRequest::default() };
-    script.look(1, &request, |response| assert_eq!(response.responses[0].error_code, 0, "{response:?}"));
+    script.query(1, &request, |response| assert_eq!(response.responses[0].error_code, 0, "{response:?}"));
 }
 
-fn beat(group: &str, member: &str, member_epoch: i32) -> StreamsGroupHeartbeatRequest<'static> {
+fn heartbeat_request(group: &str, member: &str, member_epoch: i32) -> StreamsGroupHeartbeatRequest<'static> {
     StreamsGroupHeartbeatRequest {
         group_id: group.to_owned().into(),
         member_id: member.to_owned().into(),
@@ -65,7 +67,7 @@ fn beat(group: &str, member: &str, member_epoch: i32) -> StreamsGroupHeartbeatRe
     }
 }
 
-fn reads(topic: &'static str) -> Subtopology<'static> {
+fn subtopology_reading(topic: &'static str) -> Subtopology<'static> {
     Subtopology { subtopology_id: "0".into(), source_topics: vec![topic.into()], ..Subtopology::default() }
 }
 
@@ -80,13 +82,13 @@ fn entry(group: &str, subtopologies: Vec<Subtopology<'static>>) -> StreamsGroupH
         warmup_tasks: Some(vec![]),
         process_id: Some("a-process".into()),
         client_tags: Some(vec![]),
-        ..beat(group, MEMBER, 0)
+        ..heartbeat_request(group, MEMBER, 0)
     }
 }
 
-fn life_of_a_member(script: &mut Script, v: i16) {
+fn member_lifecycle(script: &mut Script, v: i16) {
     let group = format!("streams-v{v}");
-    let enters = || entry(&group, vec![reads(TOPIC)]);
+    let enters = || entry(&group, vec![subtopology_reading(TOPIC)]);
     let owns = |subtopology: &'static str, partitions: &[i32], epoch: i32| {
         let tasks =
             TaskIds { subtopology_id: subtopology.into(), partitions: partitions.to_vec(), ..TaskIds::default() };
@@ -94,36 +96,43 @@ fn life_of_a_member(script: &mut Script, v: i16) {
             active_tasks: Some(vec![tasks]),
             standby_tasks: Some(vec![]),
             warmup_tasks: Some(vec![]),
-            ..beat(&group, MEMBER, epoch)
+            ..heartbeat_request(&group, MEMBER, epoch)
         }
     };
-    script.one("entry", v, &enters());
-    script.one("entry-again", v, &enters());
-    script.one("beat", v, &owns("0", &[0, 1], 2));
-    script.one("beat-without-change", v, &beat(&group, MEMBER, 2));
-    script.one("owns-a-task-of-no-subtopology", v, &owns("7", &[0], 2));
-    script.one("owns-a-task-of-no-partition", v, &owns("0", &[2], 2));
-    script.one("older-epoch", v, &beat(&group, MEMBER, 1));
-    script.one("later-epoch", v, &beat(&group, MEMBER, 9));
-    script.one("unknown-member", v, &beat(&group, "nobody", 2));
-    script.one("unknown-group", v, &beat("absent", MEMBER, 2));
-    script.one("odd-epoch", v, &beat(&group, MEMBER, -3));
+    script.step("entry", v, &enters());
+    script.step("entry-again", v, &enters());
+    script.step("beat", v, &owns("0", &[0, 1], 2));
+    script.step("beat-without-change", v, &heartbeat_request(&group, MEMBER, 2));
+    script.step("owns-a-task-of-no-subtopology", v, &owns("7", &[0], 2));
+    script.step("owns-a-task-of-no-partition", v, &owns("0", &[2], 2));
+    script.step("older-epoch", v, &heartbeat_request(&group, MEMBER, 1));
+    script.step("later-epoch", v, &heartbeat_request(&group, MEMBER, 9));
+    script.step("unknown-member", v, &heartbeat_request(&group, "nobody", 2));
+    script.step("unknown-group", v, &heartbeat_request("absent", MEMBER, 2));
+    script.step("odd-epoch", v, &heartbeat_request(&group, MEMBER, -3));
     let topology = enters().topology;
-    script.one("topology-later", v, &StreamsGroupHeartbeatRequest { topology, ..beat(&group, MEMBER, 2) });
-    let mut changed = entry(&group, vec![reads(TOPIC), Subtopology { subtopology_id: "1".into(), ..reads(TOPIC) }]);
+    script.step(
+        "topology-later",
+        v,
+        &StreamsGroupHeartbeatRequest { topology, ..heartbeat_request(&group, MEMBER, 2) },
+    );
+    let mut changed = entry(
+        &group,
+        vec![subtopology_reading(TOPIC), Subtopology { subtopology_id: "1".into(), ..subtopology_reading(TOPIC) }],
+    );
     changed.member_id = "another".into();
-    script.one("other-topology", v, &changed);
-    script.one("described", v, &describe(&[&group]));
+    script.step("other-topology", v, &changed);
+    script.step("described", v, &describe(&[&group]));
     if v == 1 {
-        script.one("streams-described", 6, &described(&[&group]));
-        script.one("streams-join", 9, &join(&group, ""));
-        let tells = |group: &str| StreamsGroupTopologyDescriptionUpdateRequest {
+        script.step("streams-described", 6, &described(&[&group]));
+        script.step("streams-join", 9, &join(&group, ""));
+        let description_update = |group: &str| StreamsGroupTopologyDescriptionUpdateRequest {
             group_id: group.to_owned().into(),
             member_id: MEMBER.into(),
             ..StreamsGroupTopologyDescriptionUpdateRequest::default()
         };
-        script.one("told", 0, &tells(&group));
-        script.one("told-of-no-group", 0, &tells("absent"));
+        script.step("told", 0, &description_update(&group));
+        script.step("told-of-no-group", 0, &description_update("absent"));
     }
     for epoch in [2, 1, 9] {
         let request = OffsetCommitRequest {
@@ -131,23 +140,24 @@ fn life_of_a_member(script: &mut Script, v: i16) {
             member_id: MEMBER.into(),
             ..commit(script, 9, &group, &[(0, 3)])
         };
-        script.one(&format!("streams-v{v}-epoch-{epoch}"), 9, &request);
+        script.step(&format!("streams-v{v}-epoch-{epoch}"), 9, &request);
     }
     let deletes = || DeleteGroupsRequest { groups_names: vec![group.clone().into()], ..DeleteGroupsRequest::default() };
-    script.one(&format!("streams-v{v}-not-empty"), 2, &deletes());
-    script.one("leave", v, &beat(&group, MEMBER, -1));
-    script.one("leave-again", v, &beat(&group, MEMBER, -1));
-    script.one("described-empty", v, &describe(&[&group]));
-    script.one(&format!("streams-v{v}-empty"), 2, &deletes());
+    script.step(&format!("streams-v{v}-not-empty"), 2, &deletes());
+    script.step("leave", v, &heartbeat_request(&group, MEMBER, -1));
+    script.step("leave-again", v, &heartbeat_request(&group, MEMBER, -1));
+    script.step("described-empty", v, &describe(&[&group]));
+    script.step(&format!("streams-v{v}-empty"), 2, &deletes());
 }
 
 /// The heartbeat status reports why an application cannot run. Internal topics are created afterward.
-fn lacking_topics(script: &mut Script, v: i16) {
-    let lacks = format!("streams-lacks-v{v}");
-    script.one("source-missing", v, &entry(&lacks, vec![reads("no-such-topic")]));
-    script.one("source-missing-described", v, &describe(&[&lacks]));
+fn missing_topic_steps(script: &mut Script, v: i16) {
+    let missing = format!("streams-lacks-v{v}");
+    script.step("source-missing", v, &entry(&missing, vec![subtopology_reading("no-such-topic")]));
+    script.step("source-missing-described", v, &describe(&[&missing]));
     let info = |name: String| TopicInfo { name: name.into(), ..TopicInfo::default() };
-    let writes = Subtopology { repartition_sink_topics: vec![format!("by-key-v{v}").into()], ..reads(TOPIC) };
+    let writes =
+        Subtopology { repartition_sink_topics: vec![format!("by-key-v{v}").into()], ..subtopology_reading(TOPIC) };
     let counts = Subtopology {
         subtopology_id: "1".into(),
         repartition_source_topics: vec![info(format!("by-key-v{v}"))],
@@ -155,51 +165,58 @@ fn lacking_topics(script: &mut Script, v: i16) {
         ..Subtopology::default()
     };
     let makes = format!("streams-makes-v{v}");
-    script.one("internal-missing", v, &entry(&makes, vec![writes, counts]));
-    script.look(v, &beat(&makes, MEMBER, -1), |_| ());
+    script.step("internal-missing", v, &entry(&makes, vec![writes, counts]));
+    script.query(v, &heartbeat_request(&makes, MEMBER, -1), |_| ());
 }
 
-fn refused_entries(script: &mut Script) {
+fn rejected_joins(script: &mut Script) {
     type Change = fn(&mut StreamsGroupHeartbeatRequest<'static>);
     let changes: [(&str, Change); 12] = [
-        ("empty-group", |asked| asked.group_id = "".into()),
-        ("blank-member", |asked| asked.member_id = " ".into()),
-        ("no-rebalance-timeout", |asked| asked.rebalance_timeout_ms = -1),
-        ("no-topology", |asked| asked.topology = None),
-        ("no-active-tasks", |asked| asked.active_tasks = None),
-        ("no-warmup-tasks", |asked| asked.warmup_tasks = None),
-        ("owns-already", |asked| asked.standby_tasks = Some(vec![TaskIds::default()])),
-        ("empty-instance", |asked| asked.instance_id = Some("".into())),
-        ("empty-rack", |asked| asked.rack_id = Some("".into())),
-        ("leave-as-static-without-instance", |asked| asked.member_epoch = -2),
-        ("of-a-classic-group", |asked| asked.group_id = "simple-v7".into()),
-        ("some-tasks", |asked| {
-            (asked.member_epoch, asked.topology, asked.active_tasks) = (2, None, None);
+        ("empty-group", |request| request.group_id = "".into()),
+        ("blank-member", |request| request.member_id = " ".into()),
+        ("no-rebalance-timeout", |request| request.rebalance_timeout_ms = -1),
+        ("no-topology", |request| request.topology = None),
+        ("no-active-tasks", |request| request.active_tasks = None),
+        ("no-warmup-tasks", |request| request.warmup_tasks = None),
+        ("owns-already", |request| request.standby_tasks = Some(vec![TaskIds::default()])),
+        ("empty-instance", |request| request.instance_id = Some("".into())),
+        ("empty-rack", |request| request.rack_id = Some("".into())),
+        ("leave-as-static-without-instance", |request| request.member_epoch = -2),
+        ("of-a-classic-group", |request| request.group_id = "simple-v7".into()),
+        ("some-tasks", |request| {
+            (request.member_epoch, request.topology, request.active_tasks) = (2, None, None);
         }),
     ];
     for (label, change) in changes {
-        script.all(label, |_| {
-            let mut asked = entry("streams-refused", vec![reads(TOPIC)]);
-            change(&mut asked);
-            asked
+        script.step_all_versions(label, |_| {
+            let mut request = entry("streams-refused", vec![subtopology_reading(TOPIC)]);
+            change(&mut request);
+            request
         });
     }
-    script.all("topic-of-the-broker", |_| entry("streams-refused", vec![reads("__consumer_offsets")]));
-    script.all("topic-without-a-name", |_| entry("streams-refused", vec![reads("not a name")]));
-    script.all("pattern", |_| {
-        entry("streams-refused", vec![Subtopology { source_topic_regex: vec!["t.*".into()], ..reads(TOPIC) }])
+    script.step_all_versions("topic-of-the-broker", |_| {
+        entry("streams-refused", vec![subtopology_reading("__consumer_offsets")])
     });
-    script.all("changelog-with-a-size", |_| {
+    script.step_all_versions("topic-without-a-name", |_| {
+        entry("streams-refused", vec![subtopology_reading("not a name")])
+    });
+    script.step_all_versions("pattern", |_| {
+        entry(
+            "streams-refused",
+            vec![Subtopology { source_topic_regex: vec!["t.*".into()], ..subtopology_reading(TOPIC) }],
+        )
+    });
+    script.step_all_versions("changelog-with-a-size", |_| {
         let log = TopicInfo { name: "log".into(), partitions: 3, ..TopicInfo::default() };
-        entry("streams-refused", vec![Subtopology { state_changelog_topics: vec![log], ..reads(TOPIC) }])
+        entry("streams-refused", vec![Subtopology { state_changelog_topics: vec![log], ..subtopology_reading(TOPIC) }])
     });
-    script.all("loop", |_| {
+    script.step_all_versions("loop", |_| {
         let again = TopicInfo { name: "again".into(), ..TopicInfo::default() };
         let looped = Subtopology {
             source_topics: vec![],
             repartition_sink_topics: vec!["again".into()],
             repartition_source_topics: vec![again],
-            ..reads(TOPIC)
+            ..subtopology_reading(TOPIC)
         };
         entry("streams-refused", vec![looped])
     });

@@ -9,15 +9,15 @@ use types::Uuid;
 const CLIENT: Uuid = Uuid::from_bytes([7; 16]);
 
 pub(crate) fn telemetry(script: &mut Script) {
-    script.all("new-client", |_| GetTelemetrySubscriptionsRequest::default());
-    script.all("known-client", |_| GetTelemetrySubscriptionsRequest {
+    script.step_all_versions("new-client", |_| GetTelemetrySubscriptionsRequest::default());
+    script.step_all_versions("known-client", |_| GetTelemetrySubscriptionsRequest {
         client_instance_id: CLIENT,
         ..GetTelemetrySubscriptionsRequest::default()
     });
     let push =
         |client_instance_id: Uuid| PushTelemetryRequest { client_instance_id, ..PushTelemetryRequest::default() };
-    script.all("no-client", |_| push(Uuid::ZERO));
-    script.all("other-subscription", |_| push(CLIENT));
+    script.step_all_versions("no-client", |_| push(Uuid::ZERO));
+    script.step_all_versions("other-subscription", |_| push(CLIENT));
     let too_long = PushTelemetryRequest { metrics: vec![0; (1 << 20) + 1].into(), ..push(Uuid::from_bytes([8; 16])) };
-    script.one("too-long", 0, &too_long);
+    script.step("too-long", 0, &too_long);
 }

@@ -9,15 +9,23 @@ use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequ
 /// Runs the delegation token steps.
 pub(crate) fn tokens(script: &mut Script) {
     let hmac = || b"secret"[..].into();
-    script.all("anonymous", |_| CreateDelegationTokenRequest::default());
-    script.within("for-alice", 3..=3, |_| CreateDelegationTokenRequest {
+    script.step_all_versions("anonymous", |_| CreateDelegationTokenRequest::default());
+    script.step_versions("for-alice", 3..=3, |_| CreateDelegationTokenRequest {
         owner_principal_type: Some("User".into()),
         owner_principal_name: Some("alice".into()),
         ..CreateDelegationTokenRequest::default()
     });
-    script.all("anonymous", |_| RenewDelegationTokenRequest { hmac: hmac(), ..RenewDelegationTokenRequest::default() });
-    script
-        .all("anonymous", |_| ExpireDelegationTokenRequest { hmac: hmac(), ..ExpireDelegationTokenRequest::default() });
-    script.all("anonymous", |_| DescribeDelegationTokenRequest::default());
-    script.all("all", |_| DescribeDelegationTokenRequest { owners: None, ..DescribeDelegationTokenRequest::default() });
+    script.step_all_versions("anonymous", |_| RenewDelegationTokenRequest {
+        hmac: hmac(),
+        ..RenewDelegationTokenRequest::default()
+    });
+    script.step_all_versions("anonymous", |_| ExpireDelegationTokenRequest {
+        hmac: hmac(),
+        ..ExpireDelegationTokenRequest::default()
+    });
+    script.step_all_versions("anonymous", |_| DescribeDelegationTokenRequest::default());
+    script.step_all_versions("all", |_| DescribeDelegationTokenRequest {
+        owners: None,
+        ..DescribeDelegationTokenRequest::default()
+    });
 }

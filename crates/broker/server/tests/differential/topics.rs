@@ -27,7 +27,7 @@ fn assigned(name: impl Into<String>, replicas: &[(i32, &[i32])]) -> CreatableTop
     CreatableTopic { assignments: assignments.collect(), ..topic(name, -1, -1) }
 }
 
-fn configured(name: impl Into<String>, configs: &[(&str, Option<&str>)]) -> CreatableTopic<'static> {
+fn topic_with_configs(name: impl Into<String>, configs: &[(&str, Option<&str>)]) -> CreatableTopic<'static> {
     let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
         name: (*name).to_owned().into(),
         value: value.map(|value| value.to_owned().into()),
@@ -37,15 +37,15 @@ fn configured(name: impl Into<String>, configs: &[(&str, Option<&str>)]) -> Crea
 }
 
 pub(crate) fn create_topics(script: &mut Script) {
-    script.all("plain", |v| create(vec![topic(format!("plain-v{v}"), 2, 1)]));
-    script.all("again", |v| create(vec![topic(format!("plain-v{v}"), 2, 1)]));
-    script.all("validate-only", |v| CreateTopicsRequest {
+    script.step_all_versions("plain", |v| create(vec![topic(format!("plain-v{v}"), 2, 1)]));
+    script.step_all_versions("again", |v| create(vec![topic(format!("plain-v{v}"), 2, 1)]));
+    script.step_all_versions("validate-only", |v| CreateTopicsRequest {
         validate_only: true,
         ..create(vec![topic(format!("never-v{v}"), 3, 1), topic(format!("plain-v{v}"), 2, 1)])
     });
-    script.all("defaults", |v| create(vec![topic(format!("defaults-v{v}"), -1, -1)]));
-    script.all("none", |_| create(vec![]));
-    script.all("twice-in-one-request", |v| {
+    script.step_all_versions("defaults", |v| create(vec![topic(format!("defaults-v{v}"), -1, -1)]));
+    script.step_all_versions("none", |_| create(vec![]));
+    script.step_all_versions("twice-in-one-request", |v| {
         create(vec![
             topic(format!("twice-v{v}"), 1, 1),
             topic(format!("once-v{v}"), 1, 1),
@@ -62,7 +62,7 @@ pub(crate) fn create_topics(script: &mut Script) {
         ("factor-max", 1, i16::MAX),
         ("factor-default", 1, -1),
     ] {
-        script.all(label, |v| create(vec![topic(format!("{label}-v{v}"), partitions, factor)]));
+        script.step_all_versions(label, |v| create(vec![topic(format!("{label}-v{v}"), partitions, factor)]));
     }
     for (label, name) in [
         ("name-empty", String::new()),
@@ -76,15 +76,18 @@ pub(crate) fn create_topics(script: &mut Script) {
         ("name-metadata-log", "__cluster_metadata".into()),
         ("name-internal", "__transaction_state".into()),
     ] {
-        script.all(label, |_| CreateTopicsRequest { validate_only: true, ..create(vec![topic(name.clone(), 1, 1)]) });
+        script.step_all_versions(label, |_| CreateTopicsRequest {
+            validate_only: true,
+            ..create(vec![topic(name.clone(), 1, 1)])
+        });
     }
     script.topic("col.lide", 1, &[]);
-    script.all("name-collides", |_| create(vec![topic("col_lide", 1, 1)]));
-    script.all("names-collide-in-request", |v| {
+    script.step_all_versions("name-collides", |_| create(vec![topic("col_lide", 1, 1)]));
+    script.step_all_versions("names-collide-in-request", |v| {
         create(vec![topic(format!("a.b-v{v}"), 1, 1), topic(format!("a_b-v{v}"), 1, 1)])
     });
     for timeout_ms in [0, -1] {
-        script.within(&format!("timeout-{timeout_ms}"), 7..=7, |v| CreateTopicsRequest {
+        script.step_versions(&format!("timeout-{timeout_ms}"), 7..=7, |v| CreateTopicsRequest {
             timeout_ms,
             validate_only: true,
             ..create(vec![topic(format!("late-v{v}"), 1, 1)])
@@ -95,8 +98,8 @@ pub(crate) fn create_topics(script: &mut Script) {
 }
 
 fn assignments(script: &mut Script) {
-    script.all("assigned", |v| create(vec![assigned(format!("assigned-v{v}"), &[(0, &[1]), (1, &[1])])]));
-    let wrong: [(&str, &[(i32, &[i32])]); 8] = [
+    script.step_all_versions("assigned", |v| create(vec![assigned(format!("assigned-v{v}"), &[(0, &[1]), (1, &[1])])]));
+    let invalid: [(&str, &[(i32, &[i32])]); 8] = [
         ("assigned-gap", &[(0, &[1]), (2, &[1])]),
         ("assigned-from-1", &[(1, &[1])]),
         ("assigned-negative", &[(-1, &[1])]),
@@ -106,25 +109,25 @@ fn assignments(script: &mut Script) {
         ("assigned-same-broker", &[(0, &[1, 1])]),
         ("assigned-uneven", &[(0, &[1]), (1, &[])]),
     ];
-    for (label, replicas) in wrong {
-        script.all(label, |v| create(vec![assigned(format!("{label}-v{v}"), replicas)]));
+    for (label, replicas) in invalid {
+        script.step_all_versions(label, |v| create(vec![assigned(format!("{label}-v{v}"), replicas)]));
     }
-    script.all("assigned-and-counted", |v| {
+    script.step_all_versions("assigned-and-counted", |v| {
         create(vec![CreatableTopic { num_partitions: 1, ..assigned(format!("both-v{v}"), &[(0, &[1])]) }])
     });
-    script.all("assigned-and-factor", |v| {
+    script.step_all_versions("assigned-and-factor", |v| {
         create(vec![CreatableTopic { replication_factor: 1, ..assigned(format!("both-v{v}"), &[(0, &[1])]) }])
     });
 }
 
 fn create_configs(script: &mut Script) {
-    script.all("configs", |v| {
-        create(vec![configured(
+    script.step_all_versions("configs", |v| {
+        create(vec![topic_with_configs(
             format!("configs-v{v}"),
             &[("retention.ms", Some("3600000")), ("cleanup.policy", Some("compact,delete"))],
         )])
     });
-    let wrong: [(&str, &[(&str, Option<&str>)]); 13] = [
+    let invalid: [(&str, &[(&str, Option<&str>)]); 13] = [
         ("config-unknown", &[("no.such.config", Some("1"))]),
         ("config-no-number", &[("retention.ms", Some("soon"))]),
         ("config-too-small", &[("segment.bytes", Some("-5"))]),
@@ -139,11 +142,12 @@ fn create_configs(script: &mut Script) {
         ("config-remote-storage", &[("remote.storage.enable", Some("true"))]),
         ("config-lag-above-max", &[("min.compaction.lag.ms", Some("100")), ("max.compaction.lag.ms", Some("10"))]),
     ];
-    for (label, configs) in wrong {
-        script.all(label, |v| create(vec![configured(format!("{label}-v{v}"), configs)]));
+    for (label, configs) in invalid {
+        script.step_all_versions(label, |v| create(vec![topic_with_configs(format!("{label}-v{v}"), configs)]));
     }
-    script
-        .all("config-padded", |v| create(vec![configured(format!("padded-v{v}"), &[("retention.ms", Some(" 77 "))])]));
+    script.step_all_versions("config-padded", |v| {
+        create(vec![topic_with_configs(format!("padded-v{v}"), &[("retention.ms", Some(" 77 "))])])
+    });
 }
 
 fn delete(topic_names: Vec<String>) -> DeleteTopicsRequest<'static> {
@@ -173,28 +177,36 @@ pub(crate) fn delete_topics(script: &mut Script) {
         script.topic(&format!("gone-v{v}"), 2, &[]);
         script.topic(&format!("gone-too-v{v}"), 1, &[]);
     }
-    script.all("two", |v| by_name(v, vec![format!("gone-v{v}"), format!("gone-too-v{v}"), "absent".into()]));
-    script.all("again", |v| by_name(v, vec![format!("gone-v{v}")]));
-    script.all("none", |v| by_name(v, vec![]));
-    script.all("invalid-name", |v| by_name(v, vec!["a b".into()]));
-    script.all("empty-name", |v| by_name(v, vec![String::new()]));
+    script.step_all_versions("two", |v| {
+        by_name(v, vec![format!("gone-v{v}"), format!("gone-too-v{v}"), "absent".into()])
+    });
+    script.step_all_versions("again", |v| by_name(v, vec![format!("gone-v{v}")]));
+    script.step_all_versions("none", |v| by_name(v, vec![]));
+    script.step_all_versions("invalid-name", |v| by_name(v, vec!["a b".into()]));
+    script.step_all_versions("empty-name", |v| by_name(v, vec![String::new()]));
     for v in 1..=6 {
         script.topic(&format!("doubled-v{v}"), 1, &[]);
     }
-    script.all("twice-in-one-request", |v| by_name(v, vec![format!("doubled-v{v}"), format!("doubled-v{v}")]));
+    script.step_all_versions("twice-in-one-request", |v| {
+        by_name(v, vec![format!("doubled-v{v}"), format!("doubled-v{v}")])
+    });
     let id = script.topic("by-id", 1, &[]);
     let unknown = Uuid(77);
-    script.one("unknown-id", 6, &delete_states(vec![(None, unknown)]));
-    script.one("zero-id", 6, &delete_states(vec![(None, Uuid::ZERO)]));
-    script.one("name-and-id", 6, &delete_states(vec![(Some("by-id".into()), id)]));
-    script.one("id-twice", 6, &delete_states(vec![(None, id), (None, id)]));
-    script.one("id-and-its-name", 6, &delete_states(vec![(None, id), (Some("by-id".into()), Uuid::ZERO)]));
+    script.step("unknown-id", 6, &delete_states(vec![(None, unknown)]));
+    script.step("zero-id", 6, &delete_states(vec![(None, Uuid::ZERO)]));
+    script.step("name-and-id", 6, &delete_states(vec![(Some("by-id".into()), id)]));
+    script.step("id-twice", 6, &delete_states(vec![(None, id), (None, id)]));
+    script.step("id-and-its-name", 6, &delete_states(vec![(None, id), (Some("by-id".into()), Uuid::ZERO)]));
     let id = script.topic("by-id-2", 1, &[]);
-    script.one("by-id", 6, &delete_states(vec![(None, id)]));
-    script.one("by-id-again", 6, &delete_states(vec![(None, id)]));
+    script.step("by-id", 6, &delete_states(vec![(None, id)]));
+    script.step("by-id-again", 6, &delete_states(vec![(None, id)]));
 }
 
-fn grow(name: impl Into<String>, count: i32, assignments: Option<&[&[i32]]>) -> CreatePartitionsTopic<'static> {
+fn partition_increase(
+    name: impl Into<String>,
+    count: i32,
+    assignments: Option<&[&[i32]]>,
+) -> CreatePartitionsTopic<'static> {
     let assigned =
         |ids: &&[i32]| CreatePartitionsAssignment { broker_ids: ids.to_vec(), ..CreatePartitionsAssignment::default() };
     CreatePartitionsTopic {
@@ -205,7 +217,7 @@ fn grow(name: impl Into<String>, count: i32, assignments: Option<&[&[i32]]>) -> 
     }
 }
 
-fn more(topics: Vec<CreatePartitionsTopic<'static>>) -> CreatePartitionsRequest<'static> {
+fn create_partitions_request(topics: Vec<CreatePartitionsTopic<'static>>) -> CreatePartitionsRequest<'static> {
     CreatePartitionsRequest { topics, timeout_ms: 30_000, ..CreatePartitionsRequest::default() }
 }
 
@@ -213,24 +225,39 @@ pub(crate) fn create_partitions(script: &mut Script) {
     for v in 0..=3 {
         script.topic(&format!("grow-v{v}"), 2, &[]);
     }
-    script.all("validate-only", |v| CreatePartitionsRequest {
+    script.step_all_versions("validate-only", |v| CreatePartitionsRequest {
         validate_only: true,
-        ..more(vec![grow(format!("grow-v{v}"), 3, None)])
+        ..create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 3, None)])
     });
-    script.all("three", |v| more(vec![grow(format!("grow-v{v}"), 3, None)]));
-    script.all("three-again", |v| more(vec![grow(format!("grow-v{v}"), 3, None)]));
-    script.all("shrink", |v| more(vec![grow(format!("grow-v{v}"), 1, None)]));
-    script.all("zero", |v| more(vec![grow(format!("grow-v{v}"), 0, None)]));
-    script.all("negative", |v| more(vec![grow(format!("grow-v{v}"), -1, None)]));
-    script.all("too-many", |v| more(vec![grow(format!("grow-v{v}"), 20_000, None)]));
-    script.all("unknown", |_| more(vec![grow("absent", 3, None)]));
-    script.all("invalid-name", |_| more(vec![grow("a b", 3, None)]));
-    script.all("empty-name", |_| more(vec![grow("", 3, None)]));
-    script.all("none", |_| more(vec![]));
-    script.all("twice-in-one-request", |v| {
-        more(vec![grow(format!("grow-v{v}"), 4, None), grow(format!("grow-v{v}"), 5, None)])
+    script.step_all_versions("three", |v| {
+        create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 3, None)])
     });
-    let wrong: [(&str, &[&[i32]]); 6] = [
+    script.step_all_versions("three-again", |v| {
+        create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 3, None)])
+    });
+    script.step_all_versions("shrink", |v| {
+        create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 1, None)])
+    });
+    script.step_all_versions("zero", |v| {
+        create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 0, None)])
+    });
+    script.step_all_versions("negative", |v| {
+        create_partitions_request(vec![partition_increase(format!("grow-v{v}"), -1, None)])
+    });
+    script.step_all_versions("too-many", |v| {
+        create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 20_000, None)])
+    });
+    script.step_all_versions("unknown", |_| create_partitions_request(vec![partition_increase("absent", 3, None)]));
+    script.step_all_versions("invalid-name", |_| create_partitions_request(vec![partition_increase("a b", 3, None)]));
+    script.step_all_versions("empty-name", |_| create_partitions_request(vec![partition_increase("", 3, None)]));
+    script.step_all_versions("none", |_| create_partitions_request(vec![]));
+    script.step_all_versions("twice-in-one-request", |v| {
+        create_partitions_request(vec![
+            partition_increase(format!("grow-v{v}"), 4, None),
+            partition_increase(format!("grow-v{v}"), 5, None),
+        ])
+    });
+    let invalid: [(&str, &[&[i32]]); 6] = [
         ("assigned-too-few", &[]),
         ("assigned-too-many", &[&[1], &[1]]),
         ("assigned-unknown-broker", &[&[7]]),
@@ -238,13 +265,17 @@ pub(crate) fn create_partitions(script: &mut Script) {
         ("assigned-same-broker", &[&[1, 1]]),
         ("assigned-other-factor", &[&[1, 2]]),
     ];
-    for (label, replicas) in wrong {
-        script.all(label, |v| more(vec![grow(format!("grow-v{v}"), 4, Some(replicas))]));
+    for (label, replicas) in invalid {
+        script.step_all_versions(label, |v| {
+            create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 4, Some(replicas))])
+        });
     }
-    script.all("assigned", |v| more(vec![grow(format!("grow-v{v}"), 4, Some(&[&[1]]))]));
-    script.all("timeout-0", |v| CreatePartitionsRequest {
+    script.step_all_versions("assigned", |v| {
+        create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 4, Some(&[&[1]]))])
+    });
+    script.step_all_versions("timeout-0", |v| CreatePartitionsRequest {
         timeout_ms: 0,
         validate_only: true,
-        ..more(vec![grow(format!("grow-v{v}"), 5, None)])
+        ..create_partitions_request(vec![partition_increase(format!("grow-v{v}"), 5, None)])
     });
 }

@@ -38,7 +38,11 @@ pub(crate) fn transactions(script: &mut Script) {
     describe(script);
 }
 
-fn asked(id: &str, timeout_ms: i32, (producer_id, producer_epoch): Producer) -> InitProducerIdRequest<'static> {
+fn init_producer_request(
+    id: &str,
+    timeout_ms: i32,
+    (producer_id, producer_epoch): Producer,
+) -> InitProducerIdRequest<'static> {
     InitProducerIdRequest {
         transactional_id: Some(id.to_owned().into()),
         transaction_timeout_ms: timeout_ms,
@@ -49,9 +53,9 @@ fn asked(id: &str, timeout_ms: i32, (producer_id, producer_epoch): Producer) -> 
 }
 
 /// Initializes a producer for a transactional ID, retrying until its coordinator is available.
-fn begin(script: &mut Script, id: &str) -> Producer {
+fn init_producer(script: &mut Script, id: &str) -> Producer {
     loop {
-        let (code, producer) = script.look(4, &asked(id, 60_000, (-1, -1)), |response| {
+        let (code, producer) = script.query(4, &init_producer_request(id, 60_000, (-1, -1)), |response| {
             (response.error_code, (response.producer_id, response.producer_epoch))
         });
         if code == 0 {
@@ -61,18 +65,27 @@ fn begin(script: &mut Script, id: &str) -> Producer {
 }
 
 fn init(script: &mut Script) {
-    begin(script, "first");
-    script.all("transactional", |v| asked(&format!("init-v{v}"), 60_000, (-1, -1)));
-    script.all("transactional-again", |v| asked(&format!("init-v{v}"), 60_000, (-1, -1)));
-    script.all("transactional-timeout-0", |_| asked("refused", 0, (-1, -1)));
-    script.all("transactional-timeout-too-long", |_| asked("refused", i32::MAX, (-1, -1)));
+    init_producer(script, "first");
+    script.step_all_versions("transactional", |v| init_producer_request(&format!("init-v{v}"), 60_000, (-1, -1)));
+    script.step_all_versions("transactional-again", |v| init_producer_request(&format!("init-v{v}"), 60_000, (-1, -1)));
+    script.step_all_versions("transactional-timeout-0", |_| init_producer_request("refused", 0, (-1, -1)));
+    script
+        .step_all_versions("transactional-timeout-too-long", |_| init_producer_request("refused", i32::MAX, (-1, -1)));
     for version in 3..=6 {
-        let (id, epoch) = begin(script, &format!("known-v{version}"));
+        let (id, epoch) = init_producer(script, &format!("known-v{version}"));
         for label in ["transactional-goes-on", "transactional-goes-on-again"] {
-            script.one(label, version, &asked(&format!("known-v{version}"), 60_000, (id, epoch)));
+            script.step(label, version, &init_producer_request(&format!("known-v{version}"), 60_000, (id, epoch)));
         }
-        script.one("transactional-other-producer", version, &asked(&format!("known-v{version}"), 60_000, (id + 1, 0)));
-        script.one("transactional-old-epoch", version, &asked(&format!("known-v{version}"), 60_000, (id, 7)));
+        script.step(
+            "transactional-other-producer",
+            version,
+            &init_producer_request(&format!("known-v{version}"), 60_000, (id + 1, 0)),
+        );
+        script.step(
+            "transactional-old-epoch",
+            version,
+            &init_producer_request(&format!("known-v{version}"), 60_000, (id, 7)),
+        );
     }
 }
 
@@ -112,9 +125,9 @@ fn adding(
 fn add_partitions(script: &mut Script) {
     for version in 0..=5 {
         let id = format!("add-v{version}");
-        let (producer, epoch) = begin(script, &id);
+        let (producer, epoch) = init_producer(script, &id);
         let mut step = |label: &str, producer: Producer, topic: &str, partitions: &[i32], verify_only: bool| {
-            script.one(label, version, &adding(version, &id, producer, topic, partitions, verify_only));
+            script.step(label, version, &adding(version, &id, producer, topic, partitions, verify_only));
         };
         step("added", (producer, epoch), TOPIC, &[0], false);
         step("added-again", (producer, epoch), TOPIC, &[0], false);
@@ -125,12 +138,12 @@ fn add_partitions(script: &mut Script) {
         if version >= 4 {
             step("verified", (producer, epoch), TOPIC, &[0, 1], true);
         }
-        script.one("unknown-id", version, &adding(version, "nobody", (producer, epoch), TOPIC, &[0], false));
-        script.one("empty-id", version, &adding(version, "", (producer, epoch), TOPIC, &[0], false));
+        script.step("unknown-id", version, &adding(version, "nobody", (producer, epoch), TOPIC, &[0], false));
+        script.step("empty-id", version, &adding(version, "", (producer, epoch), TOPIC, &[0], false));
     }
 }
 
-fn producing(script: &Script, id: &str, producer: Producer, sequence: i32) -> ProduceRequest<'static> {
+fn produce_request(script: &Script, id: &str, producer: Producer, sequence: i32) -> ProduceRequest<'static> {
     let options = BatchOptions {
         producer_id: ProducerId(producer.0),
         producer_epoch: ProducerEpoch(producer.1),
@@ -161,26 +174,26 @@ fn producing(script: &Script, id: &str, producer: Producer, sequence: i32) -> Pr
 fn produce(script: &mut Script) {
     for version in 3..=13 {
         let id = format!("produce-v{version}");
-        let producer = begin(script, &id);
+        let producer = init_producer(script, &id);
         if version < 12 {
-            script.one("transaction-not-begun", version, &producing(script, &id, producer, 0));
+            script.step("transaction-not-begun", version, &produce_request(script, &id, producer, 0));
             let add = adding(0, &id, producer, TOPIC, &[1], false);
             assert_eq!(
-                script.look(0, &add, |said| said.results_by_topic_v3_and_below[0].results_by_partition[0]
+                script.query(0, &add, |response| response.results_by_topic_v3_and_below[0].results_by_partition[0]
                     .partition_error_code),
                 0
             );
         }
-        script.one("transaction", version, &producing(script, &id, producer, 0));
-        script.one("transaction-next", version, &producing(script, &id, producer, 1));
-        script.one("transaction-gap", version, &producing(script, &id, producer, 9));
-        script.one("transaction-of-another", version, &producing(script, &id, (producer.0 + 1, 0), 0));
-        end_now(script, &id, producer);
-        script.one("transaction-over", version, &producing(script, &id, producer, 2));
+        script.step("transaction", version, &produce_request(script, &id, producer, 0));
+        script.step("transaction-next", version, &produce_request(script, &id, producer, 1));
+        script.step("transaction-gap", version, &produce_request(script, &id, producer, 9));
+        script.step("transaction-of-another", version, &produce_request(script, &id, (producer.0 + 1, 0), 0));
+        abort_txn(script, &id, producer);
+        script.step("transaction-over", version, &produce_request(script, &id, producer, 2));
     }
 }
 
-fn ending(id: &str, (producer_id, producer_epoch): Producer, committed: bool) -> EndTxnRequest<'static> {
+fn end_txn_request(id: &str, (producer_id, producer_epoch): Producer, committed: bool) -> EndTxnRequest<'static> {
     EndTxnRequest {
         transactional_id: id.to_owned().into(),
         producer_id,
@@ -191,24 +204,26 @@ fn ending(id: &str, (producer_id, producer_epoch): Producer, committed: bool) ->
 }
 
 /// Waits until all partitions have the transaction's marker.
-fn await_end(script: &mut Script, id: &str) {
+fn await_markers(script: &mut Script, id: &str) {
     let request = DescribeTransactionsRequest {
         transactional_ids: vec![id.to_owned().into()],
         ..DescribeTransactionsRequest::default()
     };
-    while !script.look(0, &request, |said| said.transaction_states[0].transaction_state.starts_with("Complete")) {}
+    while !script
+        .query(0, &request, |response| response.transaction_states[0].transaction_state.starts_with("Complete"))
+    {}
 }
 
 /// Aborts the transaction, so that later steps read a log with no open transaction.
-fn end_now(script: &mut Script, id: &str, producer: Producer) {
-    assert_eq!(script.look(5, &ending(id, producer, false), |said| said.error_code), 0);
-    await_end(script, id);
+fn abort_txn(script: &mut Script, id: &str, producer: Producer) {
+    assert_eq!(script.query(5, &end_txn_request(id, producer, false), |response| response.error_code), 0);
+    await_markers(script, id);
 }
 
 fn offsets(script: &mut Script) {
     for version in 0..=4 {
         let id = format!("add-offsets-v{version}");
-        let (producer_id, producer_epoch) = begin(script, &id);
+        let (producer_id, producer_epoch) = init_producer(script, &id);
         let request = |transactional_id: &str, producer_epoch| AddOffsetsToTxnRequest {
             transactional_id: transactional_id.to_owned().into(),
             producer_id,
@@ -216,11 +231,11 @@ fn offsets(script: &mut Script) {
             group_id: "of-transactions".into(),
             ..AddOffsetsToTxnRequest::default()
         };
-        script.one("added", version, &request(&id, producer_epoch));
-        script.one("other-epoch", version, &request(&id, producer_epoch + 1));
-        script.one("unknown-id", version, &request("nobody", producer_epoch));
-        script.one("empty-id", version, &request("", producer_epoch));
-        end_now(script, &id, (producer_id, producer_epoch));
+        script.step("added", version, &request(&id, producer_epoch));
+        script.step("other-epoch", version, &request(&id, producer_epoch + 1));
+        script.step("unknown-id", version, &request("nobody", producer_epoch));
+        script.step("empty-id", version, &request("", producer_epoch));
+        abort_txn(script, &id, (producer_id, producer_epoch));
     }
     for version in 0..=6 {
         commit_offsets(script, version);
@@ -229,7 +244,7 @@ fn offsets(script: &mut Script) {
 
 fn commit_offsets(script: &mut Script, version: i16) {
     let id = format!("offsets-v{version}");
-    let producer = begin(script, &id);
+    let producer = init_producer(script, &id);
     let topic_id = script.id(TOPIC);
     let request = |topic: &str, partition_index, producer: Producer, generation| TxnOffsetCommitRequest {
         transactional_id: id.clone().into(),
@@ -250,7 +265,7 @@ fn commit_offsets(script: &mut Script, version: i16) {
         ..TxnOffsetCommitRequest::default()
     };
     if version < 5 {
-        script.one("not-added", version, &request(TOPIC, 0, producer, -1));
+        script.step("not-added", version, &request(TOPIC, 0, producer, -1));
         let add = AddOffsetsToTxnRequest {
             transactional_id: id.clone().into(),
             producer_id: producer.0,
@@ -258,42 +273,42 @@ fn commit_offsets(script: &mut Script, version: i16) {
             group_id: "of-transactions".into(),
             ..AddOffsetsToTxnRequest::default()
         };
-        assert_eq!(script.look(0, &add, |said| said.error_code), 0);
+        assert_eq!(script.query(0, &add, |response| response.error_code), 0);
     }
-    script.one("committed", version, &request(TOPIC, 0, producer, -1));
-    script.one("no-such-partition", version, &request(TOPIC, 99, producer, -1));
+    script.step("committed", version, &request(TOPIC, 0, producer, -1));
+    script.step("no-such-partition", version, &request(TOPIC, 99, producer, -1));
     if version < 6 {
-        script.one("no-such-topic", version, &request("nowhere", 0, producer, -1));
+        script.step("no-such-topic", version, &request("nowhere", 0, producer, -1));
     }
     if version >= 3 {
-        script.one("not-a-member", version, &request(TOPIC, 0, producer, 3));
+        script.step("not-a-member", version, &request(TOPIC, 0, producer, 3));
     }
-    end_now(script, &id, producer);
-    script.one("over", version, &request(TOPIC, 0, producer, -1));
+    abort_txn(script, &id, producer);
+    script.step("over", version, &request(TOPIC, 0, producer, -1));
 }
 
 fn end(script: &mut Script) {
     for version in 0..=5 {
         let id = format!("end-v{version}");
-        let producer = begin(script, &id);
-        script.one("commit-of-nothing", version, &ending(&id, producer, true));
+        let producer = init_producer(script, &id);
+        script.step("commit-of-nothing", version, &end_txn_request(&id, producer, true));
         let add = adding(0, &id, producer, TOPIC, &[0], false);
         assert_eq!(
-            script.look(0, &add, |said| said.results_by_topic_v3_and_below[0].results_by_partition[0]
+            script.query(0, &add, |response| response.results_by_topic_v3_and_below[0].results_by_partition[0]
                 .partition_error_code),
             0
         );
-        script.one("other-epoch", version, &ending(&id, (producer.0, producer.1 + 1), true));
-        script.one("other-producer", version, &ending(&id, (producer.0 + 1, producer.1), true));
-        script.one("committed", version, &ending(&id, producer, true));
-        await_end(script, &id);
-        script.one("committed-again", version, &ending(&id, producer, true));
-        script.one("aborted-after-commit", version, &ending(&id, producer, false));
-        script.one("unknown-id", version, &ending("nobody", producer, true));
-        script.one("empty-id", version, &ending("", producer, true));
+        script.step("other-epoch", version, &end_txn_request(&id, (producer.0, producer.1 + 1), true));
+        script.step("other-producer", version, &end_txn_request(&id, (producer.0 + 1, producer.1), true));
+        script.step("committed", version, &end_txn_request(&id, producer, true));
+        await_markers(script, &id);
+        script.step("committed-again", version, &end_txn_request(&id, producer, true));
+        script.step("aborted-after-commit", version, &end_txn_request(&id, producer, false));
+        script.step("unknown-id", version, &end_txn_request("nobody", producer, true));
+        script.step("empty-id", version, &end_txn_request("", producer, true));
         let id = format!("abort-v{version}");
-        let producer = begin(script, &id);
-        script.one("abort-of-nothing", version, &ending(&id, producer, false));
+        let producer = init_producer(script, &id);
+        script.step("abort-of-nothing", version, &end_txn_request(&id, producer, false));
     }
 }
 
@@ -310,40 +325,40 @@ fn markers(script: &mut Script) {
         ..WritableTxnMarker::default()
     };
     let request = |markers| WriteTxnMarkersRequest { markers, ..WriteTxnMarkersRequest::default() };
-    script.all("of-nobody", |_| request(vec![marker(TOPIC, false, 5)]));
-    script.all("of-an-older-coordinator", |_| request(vec![marker(TOPIC, false, 4)]));
-    script.all("no-such-topic", |_| request(vec![marker("nowhere", true, 5)]));
-    script.all("none", |_| request(Vec::new()));
+    script.step_all_versions("of-nobody", |_| request(vec![marker(TOPIC, false, 5)]));
+    script.step_all_versions("of-an-older-coordinator", |_| request(vec![marker(TOPIC, false, 4)]));
+    script.step_all_versions("no-such-topic", |_| request(vec![marker("nowhere", true, 5)]));
+    script.step_all_versions("none", |_| request(Vec::new()));
 }
 
 fn describe(script: &mut Script) {
-    let producer = begin(script, "described");
+    let producer = init_producer(script, "described");
     let add = adding(0, "described", producer, TOPIC, &[0], false);
-    assert_eq!(script.look(0, &add, |said| said.results_by_topic_v3_and_below.len()), 1);
-    let asked = |ids: &[&str]| DescribeTransactionsRequest {
+    assert_eq!(script.query(0, &add, |response| response.results_by_topic_v3_and_below.len()), 1);
+    let request = |ids: &[&str]| DescribeTransactionsRequest {
         transactional_ids: ids.iter().map(|id| (*id).to_owned().into()).collect(),
         ..DescribeTransactionsRequest::default()
     };
-    script.all("open", |_| asked(&["described"]));
-    script.all("unknown-and-empty", |_| asked(&["nobody", ""]));
-    script.all("none", |_| asked(&[]));
+    script.step_all_versions("open", |_| request(&["described"]));
+    script.step_all_versions("unknown-and-empty", |_| request(&["nobody", ""]));
+    script.step_all_versions("none", |_| request(&[]));
     let list = |states: &[&str], producer| ListTransactionsRequest {
         state_filters: states.iter().map(|state| (*state).to_owned().into()).collect(),
         producer_id_filters: vec![producer],
         ..ListTransactionsRequest::default()
     };
-    script.all("of-a-producer", |_| list(&[], producer.0));
-    script.all("in-another-state", |_| list(&["Empty"], producer.0));
-    script.all("in-no-state", |_| list(&["Nonsense"], producer.0));
-    script.within("open-for-long", 1..=2, |_| ListTransactionsRequest {
+    script.step_all_versions("of-a-producer", |_| list(&[], producer.0));
+    script.step_all_versions("in-another-state", |_| list(&["Empty"], producer.0));
+    script.step_all_versions("in-no-state", |_| list(&["Nonsense"], producer.0));
+    script.step_versions("open-for-long", 1..=2, |_| ListTransactionsRequest {
         duration_filter: 1_000_000,
         ..list(&[], producer.0)
     });
     for (label, pattern) in [("pattern", "desc.*"), ("other-pattern", "desc"), ("bad-pattern", "(")] {
-        script.within(label, 2..=2, |_| ListTransactionsRequest {
+        script.step_versions(label, 2..=2, |_| ListTransactionsRequest {
             transactional_id_pattern: Some(pattern.into()),
             ..list(&[], producer.0)
         });
     }
-    end_now(script, "described", producer);
+    abort_txn(script, "described", producer);
 }

@@ -50,31 +50,31 @@ fn describe(users: &[&'static str]) -> DescribeUserScramCredentialsRequest<'stat
 /// Runs the SASL and SCRAM steps.
 pub(crate) fn users(script: &mut Script) {
     let handshake = |mechanism: &'static str| SaslHandshakeRequest { mechanism: mechanism.into() };
-    script.all("plain", |_| handshake("PLAIN"));
-    script.all("unknown", |_| handshake("NONE"));
-    script.all("without-a-login", |_| SaslAuthenticateRequest {
+    script.step_all_versions("plain", |_| handshake("PLAIN"));
+    script.step_all_versions("unknown", |_| handshake("NONE"));
+    script.step_all_versions("without-a-login", |_| SaslAuthenticateRequest {
         auth_bytes: b"\0alice\0secret"[..].into(),
         ..SaslAuthenticateRequest::default()
     });
 
-    script.all("nobody", |_| set(&[]));
-    script.all("one", |_| set(&[("alice", SHA_256, 4096)]));
-    script.all("again", |_| set(&[("alice", SHA_256, 8192)]));
-    script.all("two-users", |_| set(&[("bob", SHA_256, 4096), ("carol", SHA_512, 16384)]));
-    script.all("one-user-twice", |_| set(&[("dave", SHA_256, 4096), ("dave", SHA_512, 4096)]));
-    script.all("too-few-rounds", |_| set(&[("dave", SHA_256, 4095)]));
-    script.all("too-many-rounds", |_| set(&[("dave", SHA_512, 16385)]));
-    script.all("unknown-mechanism", |_| set(&[("dave", 0, 4096)]));
-    script.all("no-name", |_| set(&[("", SHA_256, 4096)]));
+    script.step_all_versions("nobody", |_| set(&[]));
+    script.step_all_versions("one", |_| set(&[("alice", SHA_256, 4096)]));
+    script.step_all_versions("again", |_| set(&[("alice", SHA_256, 8192)]));
+    script.step_all_versions("two-users", |_| set(&[("bob", SHA_256, 4096), ("carol", SHA_512, 16384)]));
+    script.step_all_versions("one-user-twice", |_| set(&[("dave", SHA_256, 4096), ("dave", SHA_512, 4096)]));
+    script.step_all_versions("too-few-rounds", |_| set(&[("dave", SHA_256, 4095)]));
+    script.step_all_versions("too-many-rounds", |_| set(&[("dave", SHA_512, 16385)]));
+    script.step_all_versions("unknown-mechanism", |_| set(&[("dave", 0, 4096)]));
+    script.step_all_versions("no-name", |_| set(&[("", SHA_256, 4096)]));
 
-    script.all("all", |_| DescribeUserScramCredentialsRequest::default());
-    script.all("nobody", |_| describe(&[]));
-    script.all("one", |_| describe(&["alice"]));
-    script.all("missing", |_| describe(&["dave"]));
-    script.all("twice", |_| describe(&["bob", "bob"]));
+    script.step_all_versions("all", |_| DescribeUserScramCredentialsRequest::default());
+    script.step_all_versions("nobody", |_| describe(&[]));
+    script.step_all_versions("one", |_| describe(&["alice"]));
+    script.step_all_versions("missing", |_| describe(&["dave"]));
+    script.step_all_versions("twice", |_| describe(&["bob", "bob"]));
 
-    script.all("delete", |_| delete(&[("bob", SHA_256)]));
-    script.all("delete-missing", |_| delete(&[("bob", SHA_256)]));
-    script.all("delete-other-mechanism", |_| delete(&[("carol", SHA_256)]));
-    script.all("delete-two-of-one", |_| delete(&[("alice", SHA_256), ("alice", SHA_512)]));
+    script.step_all_versions("delete", |_| delete(&[("bob", SHA_256)]));
+    script.step_all_versions("delete-missing", |_| delete(&[("bob", SHA_256)]));
+    script.step_all_versions("delete-other-mechanism", |_| delete(&[("carol", SHA_256)]));
+    script.step_all_versions("delete-two-of-one", |_| delete(&[("alice", SHA_256), ("alice", SHA_512)]));
 }

@@ -4,11 +4,11 @@
 
 use crate::configs::{BROKER, GROUP, SET, TOPIC, change};
 use crate::script::Script;
-use config::{ConfigSupport, Kind, Row, Update, group_rows, node_rows, topic_rows};
+use config::{ConfigSupport, ConfigType, Row, Update, group_rows, node_rows, topic_rows};
 use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 use types::ErrorCode;
 
-const NUMBERS: &[&str] = &[
+const INTEGER_VALUES: &[&str] = &[
     "",
     "x",
     "1.5",
@@ -38,8 +38,8 @@ const NUMBERS: &[&str] = &[
     "9223372036854775808",
     " 7 ",
 ];
-const FRACTIONS: &[&str] = &["", "x", "-0.1", "0", "0.5", "1", "1.1", "NaN"];
-const WORDS: &[&str] = &[
+const FLOAT_VALUES: &[&str] = &["", "x", "-0.1", "0", "0.5", "1", "1.1", "NaN"];
+const STRING_VALUES: &[&str] = &[
     "",
     " ",
     "x",
@@ -85,33 +85,35 @@ pub(crate) fn values(script: &mut Script) {
     }
     // Security-related configs are rejected here whatever the value. The other dynamic configs are validated as in
     // Kafka.
-    let dynamic = |row: &&Row| row.update == Update::ClusterWide && row.honoured != ConfigSupport::Protects;
+    let dynamic = |row: &&Row| row.update == Update::ClusterWide && row.support != ConfigSupport::UnsafeToIgnore;
     for row in node_rows().iter().filter(dynamic).filter(is_kafkas) {
         try_values(script, "broker", BROKER, "", row);
     }
 }
 
 fn try_values(script: &mut Script, label: &str, kind: i8, name: &str, row: &Row) {
-    let values = match row.kind {
-        Kind::Int | Kind::Short | Kind::Long => NUMBERS,
-        Kind::Double => FRACTIONS,
-        Kind::Boolean | Kind::String | Kind::List | Kind::Class | Kind::Password => WORDS,
+    let values = match row.config_type {
+        ConfigType::Int | ConfigType::Short | ConfigType::Long => INTEGER_VALUES,
+        ConfigType::Double => FLOAT_VALUES,
+        ConfigType::Boolean | ConfigType::String | ConfigType::List | ConfigType::Class | ConfigType::Password => {
+            STRING_VALUES
+        }
     };
-    let mut refused: Vec<String> = Vec::new();
+    let mut rejected: Vec<String> = Vec::new();
     for value in values {
         let request = IncrementalAlterConfigsRequest {
             validate_only: true,
             ..change(kind, name, &[(row.name, SET, Some(value))])
         };
-        let code = script.look(1, &request, |response| response.responses[0].error_code);
+        let code = script.query(1, &request, |response| response.responses[0].error_code);
         if code != 0 {
             let code = ErrorCode::from_code(code).map_or(format!("{code}"), |code| format!("{code:?}"));
-            refused.push(format!("{value:?}={code}"));
+            rejected.push(format!("{value:?}={code}"));
         }
     }
-    script.note::<IncrementalAlterConfigsRequest<'_>>(
+    script.record::<IncrementalAlterConfigsRequest<'_>>(
         &format!("values.{label}.{}", row.name),
         1,
-        format!("refuses {}", refused.join(" ")),
+        format!("refuses {}", rejected.join(" ")),
     );
 }

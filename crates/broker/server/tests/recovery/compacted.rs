@@ -6,15 +6,15 @@ const CHECKPOINT: &str = "/d1/cleaner-offset-checkpoint";
 
 /// Returns a cleanly shut down log directory with a topic that has offsets 0 and 2. The middle segment, at offset 1, is
 /// empty.
-fn emptied() -> FaultyMemDisk {
+fn disk_with_empty_segment() -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
-    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
-    driven.create("t", 1);
-    assert_eq!(driven.produce("t", 1, -1), [0]);
-    stop(driven);
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
+    fixture.create("t", 1);
+    assert_eq!(fixture.produce("t", 1, -1), [0]);
+    stop(fixture);
     let file = |base: i64, suffix: &str| PathBuf::from(format!("/d1/t-0/{base:020}.{suffix}"));
-    let write = |path: &Path, bytes: &[u8]| disk.replace(path, bytes).expect("a write");
+    let write = |path: &Path, bytes: &[u8]| disk.replace_atomically(path, bytes).expect("a write");
     let mut batch = disk.read(&file(0, "log")).expect("a read").expect("the segment");
     batch[..8].copy_from_slice(&2_i64.to_be_bytes());
     for (base, log) in [(1, &[][..]), (2, &batch)] {
@@ -25,8 +25,8 @@ fn emptied() -> FaultyMemDisk {
     disk
 }
 
-fn stop(driven: SteppedNodeFixture) {
-    let SteppedNodeFixture { node, connection, .. } = driven;
+fn stop(fixture: SteppedNodeFixture) {
+    let SteppedNodeFixture { node, connection, .. } = fixture;
     drop(connection);
     node.stop().expect("a clean stop");
 }
@@ -34,15 +34,15 @@ fn stop(driven: SteppedNodeFixture) {
 #[tokio::test]
 async fn empty_segment_is_valid_below_the_cleaner_checkpoint() {
     for (compacted_to, outcome) in [(None, STORAGE_ERROR), (Some(1), STORAGE_ERROR), (Some(2), 0)] {
-        let disk = emptied();
+        let disk = disk_with_empty_segment();
         if let Some(offset) = compacted_to {
             let checkpoint = format!("0\n1\nt 0 {offset}\n");
-            disk.replace(Path::new(CHECKPOINT), checkpoint.as_bytes()).expect("a write");
+            disk.replace_atomically(Path::new(CHECKPOINT), checkpoint.as_bytes()).expect("a write");
         }
-        let mut driven = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
-        assert_eq!(driven.produce("t", 1, -1), [outcome], "compacted to {compacted_to:?}");
+        let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
+        assert_eq!(fixture.produce("t", 1, -1), [outcome], "compacted to {compacted_to:?}");
         if outcome == 0 {
-            assert_eq!(driven.ends("t"), [(0, 4)]);
+            assert_eq!(fixture.offset_ranges("t"), [(0, 4)]);
         }
     }
 }
@@ -50,13 +50,13 @@ async fn empty_segment_is_valid_below_the_cleaner_checkpoint() {
 /// A gap in a new topic's log is corruption, however far an older topic of the same name was compacted.
 #[tokio::test]
 async fn recreated_topic_does_not_inherit_cleaner_checkpoint() {
-    let disk = emptied();
-    disk.replace(Path::new(CHECKPOINT), b"0\n2\nt 0 2\nother 0 7\n").expect("a write");
-    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
-    driven.delete("t");
-    driven.create("t", 1);
-    let told = disk.read(Path::new(CHECKPOINT)).expect("a read").expect("the checkpoint");
-    assert_eq!(String::from_utf8_lossy(&told), "0\n0\n", "nor of another one that is gone");
-    assert_eq!(driven.produce("t", 1, -1), [0]);
-    assert_eq!(driven.ends("t"), [(0, 1)]);
+    let disk = disk_with_empty_segment();
+    disk.replace_atomically(Path::new(CHECKPOINT), b"0\n2\nt 0 2\nother 0 7\n").expect("a write");
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
+    fixture.delete("t");
+    fixture.create("t", 1);
+    let checkpoint = disk.read(Path::new(CHECKPOINT)).expect("a read").expect("the checkpoint");
+    assert_eq!(String::from_utf8_lossy(&checkpoint), "0\n0\n", "nor of another one that is gone");
+    assert_eq!(fixture.produce("t", 1, -1), [0]);
+    assert_eq!(fixture.offset_ranges("t"), [(0, 1)]);
 }

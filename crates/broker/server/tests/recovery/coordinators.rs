@@ -14,14 +14,14 @@ impl SteppedNodeFixture {
         let partitions = vec![OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
         let topics = vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
         let request = OffsetCommitRequest { group_id: "g".into(), topics, ..OffsetCommitRequest::default() };
-        assert_eq!(self.ask(8, &request, |response| response.topics[0].partitions[0].error_code), 0);
+        assert_eq!(self.send(8, &request, |response| response.topics[0].partitions[0].error_code), 0);
     }
 
     /// Returns group `g`'s committed offset for that partition, or -1 if there is none.
     fn committed_offset(&mut self) -> i64 {
         let topic = OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
         let request = OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
-        self.ask(7, &request, |response| response.topics[0].partitions[0].committed_offset)
+        self.send(7, &request, |response| response.topics[0].partitions[0].committed_offset)
     }
 }
 
@@ -29,18 +29,18 @@ impl SteppedNodeFixture {
 async fn coordinator_request_sees_earlier_acknowledged_topic_changes() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
-    let mut driven = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
-    driven.create("t", 1);
-    driven.create("__consumer_offsets", 1);
-    driven.node.coordinate();
-    driven.commit_offset(5);
-    assert_eq!(driven.committed_offset(), 5);
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
+    fixture.create("t", 1);
+    fixture.create("__consumer_offsets", 1);
+    fixture.node.step_coordinators();
+    fixture.commit_offset(5);
+    assert_eq!(fixture.committed_offset(), 5);
 
     // From here on, the coordinator thread does not run.
-    driven.delete("t");
-    driven.create("t", 1);
-    assert_eq!(driven.committed_offset(), -1, "a consumer would skip five records of the new topic");
-    driven.commit_offset(2);
-    driven.node.coordinate();
-    assert_eq!(driven.committed_offset(), 2, "the deletion is followed once");
+    fixture.delete("t");
+    fixture.create("t", 1);
+    assert_eq!(fixture.committed_offset(), -1, "a consumer would skip five records of the new topic");
+    fixture.commit_offset(2);
+    fixture.node.step_coordinators();
+    assert_eq!(fixture.committed_offset(), 2, "the deletion is followed once");
 }

@@ -3,7 +3,7 @@
 
 use super::*;
 use network::{OutgoingResponse, SendFile};
-use partition_log::{BoundedDisk, DiskSpace};
+use partition_log::{DiskSpace, FileLimitedDisk};
 use protocol::messages::create_topics_request::CreatableTopicConfig;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use std::sync::Weak;
@@ -14,13 +14,13 @@ const RECORD: usize = 20_000;
 
 /// A disk that tracks open files.
 #[derive(Debug)]
-struct Watched {
+struct FileTrackingDisk {
     inner: FaultyMemDisk,
     opened: Mutex<Vec<(PathBuf, Weak<dyn DiskFile>)>>,
     is_full: AtomicBool,
 }
 
-impl DiskWrapper for Watched {
+impl DiskWrapper for FileTrackingDisk {
     fn target(&self) -> &dyn Disk {
         &self.inner
     }
@@ -35,32 +35,32 @@ impl DiskWrapper for Watched {
     }
 }
 
-impl Watched {
-    fn new() -> Arc<Watched> {
+impl FileTrackingDisk {
+    fn new() -> Arc<FileTrackingDisk> {
         let inner = FaultyMemDisk::new(1);
         format(&inner, &["/d1"]);
-        Arc::new(Watched { inner, opened: Mutex::default(), is_full: AtomicBool::new(false) })
+        Arc::new(FileTrackingDisk { inner, opened: Mutex::default(), is_full: AtomicBool::new(false) })
     }
 
     /// Returns the number of open files in the partition.
-    fn open_of(&self, partition: &str) -> usize {
-        let folder = Path::new("/d1").join(partition);
+    fn open_file_count(&self, partition: &str) -> usize {
+        let dir = Path::new("/d1").join(partition);
         let opened = self.opened.lock().expect("the files");
-        opened.iter().filter(|(path, file)| path.starts_with(&folder) && file.strong_count() > 0).count()
+        opened.iter().filter(|(path, file)| path.starts_with(&dir) && file.strong_count() > 0).count()
     }
 
     /// Returns the number of entries pending deletion in the log directory and the partition's directory.
-    fn waiting(&self, partition: &str) -> usize {
-        let names = |folder: &Path| self.inner.names(folder).unwrap_or_default();
+    fn pending_deletions(&self, partition: &str) -> usize {
+        let names = |dir: &Path| self.inner.names(dir).unwrap_or_default();
         let all = names(Path::new("/d1")).into_iter().chain(names(&Path::new("/d1").join(partition)));
         all.filter(|(name, _)| name.ends_with("-delete") || name.ends_with(".deleted")).count()
     }
 }
 
 /// Starts a node that bounds its open segments as in production, with a topic that has four segments in partition 0.
-fn with_segments(disk: &Arc<Watched>) -> SteppedNodeFixture {
-    let bounded = BoundedDisk::new(Arc::clone(disk) as Arc<dyn Disk>, 1_000);
-    let mut driven = SteppedNodeFixture::start(Arc::new(bounded), &["/d1"]);
+fn start_with_segments(disk: &Arc<FileTrackingDisk>) -> SteppedNodeFixture {
+    let bounded = FileLimitedDisk::new(Arc::clone(disk) as Arc<dyn Disk>, 1_000);
+    let mut fixture = SteppedNodeFixture::start(Arc::new(bounded), &["/d1"]);
     let mut request = creation("t", 1);
     request.topics[0].configs = [("segment.bytes", "1048576"), ("file.delete.delay.ms", &DELAY_MS.to_string())]
         .map(|(name, value)| CreatableTopicConfig {
@@ -69,16 +69,16 @@ fn with_segments(disk: &Arc<Watched>) -> SteppedNodeFixture {
             ..CreatableTopicConfig::default()
         })
         .to_vec();
-    assert_eq!(driven.ask(7, &request, |response| response.topics[0].error_code), 0);
-    driven.commit();
+    assert_eq!(fixture.send(7, &request, |response| response.topics[0].error_code), 0);
+    fixture.commit();
     for _ in 0..200 {
-        assert_eq!(send(&mut driven, -1, -1, 1_790_000_000_000), (0, driven.ends("t")[0].1 - 1));
+        assert_eq!(send(&mut fixture, -1, -1, 1_790_000_000_000), (0, fixture.offset_ranges("t")[0].1 - 1));
     }
-    driven
+    fixture
 }
 
 /// Produces a record and returns its error code and offset.
-pub(super) fn send(driven: &mut SteppedNodeFixture, producer_id: i64, base_sequence: i32, dated: i64) -> (i16, i64) {
+pub(super) fn send(fixture: &mut SteppedNodeFixture, producer_id: i64, base_sequence: i32, dated: i64) -> (i16, i64) {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: types::ProducerId(producer_id),
         producer_epoch: types::ProducerEpoch(if producer_id < 0 { -1 } else { 0 }),
@@ -89,19 +89,19 @@ pub(super) fn send(driven: &mut SteppedNodeFixture, producer_id: i64, base_seque
     let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
     let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..TopicProduceData::default() };
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() };
-    driven.ask(11, &request, |response| {
-        let answer = &response.responses[0].partition_responses[0];
-        (answer.error_code, answer.base_offset)
+    fixture.send(11, &request, |response| {
+        let partition = &response.responses[0].partition_responses[0];
+        (partition.error_code, partition.base_offset)
     })
 }
 
 /// Returns an unsent Fetch response, simulating a slow consumer.
-fn fetch(driven: &mut SteppedNodeFixture, fetch_offset: i64) -> OutgoingResponse {
+fn fetch(fixture: &mut SteppedNodeFixture, fetch_offset: i64) -> OutgoingResponse {
     let partition = FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
     let request = FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..FetchRequest::default() };
     let frame = encode_request(FetchRequest::KEY, 11, 7, Some("test"), &request).expect("a request");
-    let Reply::Now(outgoing) = driven.connection.call(&frame[4..]) else { panic!("there are records") };
+    let Reply::Ready(outgoing) = fixture.connection.send_frame(&frame[4..]) else { panic!("there are records") };
     assert_eq!(outgoing.files.len(), 1);
     outgoing
 }
@@ -112,62 +112,62 @@ fn can_be_read(file: &dyn SendFile) -> bool {
 
 #[tokio::test]
 async fn deleted_topic_is_removed_after_delay_despite_readers() {
-    let disk = Watched::new();
-    let mut driven = with_segments(&disk);
-    let slow = fetch(&mut driven, 0);
-    assert!(disk.open_of("t-0") > 1);
-    driven.delete("t");
-    driven.wait(DELAY_MS - 100);
-    assert_eq!((disk.waiting("t-0"), can_be_read(&*slow.files[0].file)), (1, true), "a reader goes on");
-    driven.wait(100);
-    assert_eq!((disk.waiting("t-0"), disk.open_of("t-0")), (0, 0));
+    let disk = FileTrackingDisk::new();
+    let mut fixture = start_with_segments(&disk);
+    let slow = fetch(&mut fixture, 0);
+    assert!(disk.open_file_count("t-0") > 1);
+    fixture.delete("t");
+    fixture.wait(DELAY_MS - 100);
+    assert_eq!((disk.pending_deletions("t-0"), can_be_read(&*slow.files[0].file)), (1, true), "a reader goes on");
+    fixture.wait(100);
+    assert_eq!((disk.pending_deletions("t-0"), disk.open_file_count("t-0")), (0, 0));
     assert!(!can_be_read(&*slow.files[0].file));
 }
 
 #[tokio::test]
 async fn deleted_records_are_removed_after_the_delay() {
-    let disk = Watched::new();
-    let mut driven = with_segments(&disk);
-    let (end, open) = (driven.ends("t")[0].1, disk.open_of("t-0"));
-    let slow = fetch(&mut driven, 0);
-    assert!(driven.delete_records("t", end - 1).is_ready());
-    assert!(disk.waiting("t-0") > 0 && can_be_read(&*slow.files[0].file));
-    driven.wait(DELAY_MS);
-    assert_eq!((disk.waiting("t-0"), can_be_read(&*slow.files[0].file)), (0, false));
-    assert!(disk.open_of("t-0") < open && disk.open_of("t-0") <= 1);
+    let disk = FileTrackingDisk::new();
+    let mut fixture = start_with_segments(&disk);
+    let (end, open) = (fixture.offset_ranges("t")[0].1, disk.open_file_count("t-0"));
+    let slow = fetch(&mut fixture, 0);
+    assert!(fixture.delete_records("t", end - 1).is_ready());
+    assert!(disk.pending_deletions("t-0") > 0 && can_be_read(&*slow.files[0].file));
+    fixture.wait(DELAY_MS);
+    assert_eq!((disk.pending_deletions("t-0"), can_be_read(&*slow.files[0].file)), (0, false));
+    assert!(disk.open_file_count("t-0") < open && disk.open_file_count("t-0") <= 1);
     // Delete all remaining records too.
-    assert!(driven.delete_records("t", end).is_ready());
-    assert_eq!(send(&mut driven, -1, -1, 0), (0, end));
+    assert!(fixture.delete_records("t", end).is_ready());
+    assert_eq!(send(&mut fixture, -1, -1, 0), (0, end));
 }
 
 /// When a full disk makes the node reject producers and advise deletion, the space must be freed without the usual
 /// delay.
 #[tokio::test]
 async fn full_disk_removes_unread_deleted_files_immediately() {
-    let disk = Watched::new();
-    let mut driven = with_segments(&disk);
-    let slow = fetch(&mut driven, 0);
+    let disk = FileTrackingDisk::new();
+    let mut fixture = start_with_segments(&disk);
+    let slow = fetch(&mut fixture, 0);
     disk.is_full.store(true, Ordering::Relaxed);
-    driven.wait(100);
-    driven.delete("t");
-    driven.wait(100);
-    assert_eq!((disk.waiting("t-0"), can_be_read(&*slow.files[0].file)), (1, true), "somebody reads it");
+    fixture.wait(100);
+    fixture.delete("t");
+    fixture.wait(100);
+    assert_eq!((disk.pending_deletions("t-0"), can_be_read(&*slow.files[0].file)), (1, true), "somebody reads it");
     drop(slow);
-    driven.wait(100);
-    assert_eq!((disk.waiting("t-0"), disk.open_of("t-0")), (0, 0));
+    fixture.wait(100);
+    assert_eq!((disk.pending_deletions("t-0"), disk.open_file_count("t-0")), (0, 0));
 }
 
 /// Kafka expires a producer by its records' timestamps at the next cleanup, so the retry is appended again.
 #[tokio::test]
 async fn retry_with_old_timestamps_is_deduplicated_after_housekeeping() {
-    let disk = Watched::new();
-    let mut driven = with_segments(&disk);
+    let disk = FileTrackingDisk::new();
+    let mut fixture = start_with_segments(&disk);
     let day = 86_400_000;
     for (producer_id, dated) in [(7, 1_000), (8, 1_790_000_000_000 - 2 * day)] {
-        let first = send(&mut driven, producer_id, 0, dated);
+        let first = send(&mut fixture, producer_id, 0, dated);
         assert_eq!(first.0, 0);
-        driven.wait(600_000);
-        driven.wait(600_000);
-        assert_eq!(send(&mut driven, producer_id, 0, dated), first, "producer {producer_id}");
+        fixture.wait(600_000);
+        fixture.wait(600_000);
+        assert_eq!(send(&mut fixture, producer_id, 0, dated), first, "producer {producer_id}");
     }
 }

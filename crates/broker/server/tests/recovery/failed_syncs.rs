@@ -19,7 +19,7 @@ use std::time::Duration;
 use thalweg_server::{Environment, Network, Node, SteppedNode};
 use tokio::time::Instant;
 
-fn driven(disk: &FaultyMemDisk, more: &[(&str, &str)]) -> SteppedNodeFixture {
+fn start_fixture(disk: &FaultyMemDisk, more: &[(&str, &str)]) -> SteppedNodeFixture {
     let clock = Arc::new(ManualClock::default());
     let environment = environment(Arc::new(disk.clone()), &clock);
     let mut node = SteppedNode::start(config(&["/d1"], more), &environment).expect("the node starts");
@@ -28,8 +28,8 @@ fn driven(disk: &FaultyMemDisk, more: &[(&str, &str)]) -> SteppedNodeFixture {
 }
 
 /// Returns the log end offset of `t-0` after a power loss.
-fn end_after_a_cut(disk: &FaultyMemDisk) -> Option<i64> {
-    driven(&disk.crash(), &[]).ends("t").first().map(|(_, end)| *end)
+fn log_end_after_power_loss(disk: &FaultyMemDisk) -> Option<i64> {
+    start_fixture(&disk.crash(), &[]).offset_ranges("t").first().map(|(_, end)| *end)
 }
 
 #[tokio::test]
@@ -39,21 +39,21 @@ async fn wal_only_records_survive_a_failed_commit_during_a_flush() {
         for seed in 0..20 {
             let disk = FaultyMemDisk::new(seed);
             format(&disk, &["/d1"]);
-            let mut driven = driven(&disk, &[("log.flush.offset.checkpoint.interval.ms", flush_interval)]);
-            driven.create("t", 5);
-            assert_eq!(driven.produce("t", 5, -1), [0; 5], "confirmed by way of the write-ahead file");
-            assert_eq!(driven.produce_to("t", 0..1, 1), [0]);
-            driven.clock.advance(5_000);
-            assert!(driven.node.begin_commit(0));
+            let mut fixture = start_fixture(&disk, &[("log.flush.offset.checkpoint.interval.ms", flush_interval)]);
+            fixture.create("t", 5);
+            assert_eq!(fixture.produce("t", 5, -1), [0; 5], "confirmed by way of the write-ahead file");
+            assert_eq!(fixture.produce_to("t", 0..1, 1), [0]);
+            fixture.clock.advance(5_000);
+            assert!(fixture.node.begin_commit(0));
             disk.inject(DiskFault::Sync, 0);
-            driven.node.sync_commit(0);
+            fixture.node.sync_commit(0);
             // The flusher runs before the committer has reported the failure.
-            driven.node.housekeep();
-            driven.node.finish_commit(0);
-            driven.node.publish();
-            driven.commit();
-            drop(driven);
-            let end = end_after_a_cut(&disk);
+            fixture.node.run_housekeeping();
+            fixture.node.finish_commit(0);
+            fixture.node.publish_metadata();
+            fixture.commit();
+            drop(fixture);
+            let end = log_end_after_power_loss(&disk);
             assert!(end.is_some_and(|end| end >= 1), "{flush_interval}, seed {seed}: {end:?}");
         }
     }
@@ -61,29 +61,29 @@ async fn wal_only_records_survive_a_failed_commit_during_a_flush() {
 
 #[tokio::test]
 async fn commit_in_progress_during_failed_flush_acknowledges_nothing() {
-    let mut shown = 0;
+    let mut visible = 0;
     for seed in 0..40 {
         let disk = FaultyMemDisk::new(seed);
         format(&disk, &["/d1"]);
-        let mut driven = driven(&disk, &[]);
-        driven.create("t", 1);
-        assert_eq!(driven.produce("t", 1, 1), [0]);
-        driven.clock.advance(1_000);
-        assert!(driven.node.begin_commit(0));
+        let mut fixture = start_fixture(&disk, &[]);
+        fixture.create("t", 1);
+        assert_eq!(fixture.produce("t", 1, 1), [0]);
+        fixture.clock.advance(1_000);
+        assert!(fixture.node.begin_commit(0));
         disk.inject(DiskFault::Sync, seed % 6);
-        driven.node.housekeep();
-        driven.node.sync_commit(0);
-        driven.node.finish_commit(0);
-        driven.node.publish();
+        fixture.node.run_housekeeping();
+        fixture.node.sync_commit(0);
+        fixture.node.finish_commit(0);
+        fixture.node.publish_metadata();
         let end =
-            driven.node.partitions().iter().find(|view| &*view.partition.topic == "t").map(|v| v.high_watermark.0);
-        drop(driven);
+            fixture.node.partitions().iter().find(|view| &*view.partition.topic == "t").map(|v| v.high_watermark.0);
+        drop(fixture);
         if end == Some(1) {
-            shown += 1;
-            assert_eq!(end_after_a_cut(&disk), Some(1), "seed {seed}: shown, and then lost");
+            visible += 1;
+            assert_eq!(log_end_after_power_loss(&disk), Some(1), "seed {seed}: shown, and then lost");
         }
     }
-    assert!(shown < 40, "no flush has failed before its round was over");
+    assert!(visible < 40, "no flush has failed before its round was over");
 }
 
 #[tokio::test]
@@ -91,77 +91,78 @@ async fn metadata_log_opens_after_flush_during_a_failed_commit() {
     for seed in 0..40 {
         let disk = FaultyMemDisk::new(seed);
         format(&disk, &["/d1"]);
-        let mut driven = driven(&disk, &[]);
-        driven.create("t", 1);
-        driven.wait(1_000);
+        let mut fixture = start_fixture(&disk, &[]);
+        fixture.create("t", 1);
+        fixture.wait(1_000);
         let topic =
             CreatableTopic { name: "u".into(), num_partitions: 1, replication_factor: 1, ..CreatableTopic::default() };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..CreateTopicsRequest::default() };
         let frame = encode_request(CreateTopicsRequest::KEY, 7, 7, Some("test"), &request).expect("a request");
-        let Reply::Later(mut pending) = driven.connection.call(&frame[4..]) else {
+        let Reply::Deferred(mut pending) = fixture.connection.send_frame(&frame[4..]) else {
             panic!("answered before it is on disk")
         };
         assert!(pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        driven.clock.advance(1_000);
-        assert!(driven.node.begin_commit(0));
+        fixture.clock.advance(1_000);
+        assert!(fixture.node.begin_commit(0));
         disk.inject(DiskFault::Sync, 0);
-        driven.node.sync_commit(0);
-        driven.node.housekeep();
-        driven.node.finish_commit(0);
-        driven.node.publish();
-        assert!(driven.node.failed().is_some());
-        drop((pending, driven));
-        assert_eq!(self::driven(&disk.crash(), &[]).ends("t"), [(0, 0)], "seed {seed}");
+        fixture.node.sync_commit(0);
+        fixture.node.run_housekeeping();
+        fixture.node.finish_commit(0);
+        fixture.node.publish_metadata();
+        assert!(fixture.node.failed().is_some());
+        drop((pending, fixture));
+        assert_eq!(self::start_fixture(&disk.crash(), &[]).offset_ranges("t"), [(0, 0)], "seed {seed}");
     }
 }
 
 /// A disk on which the flusher's file system syncs block and then fail.
 #[derive(Debug)]
-struct SlowFlush {
+struct SlowFlushDisk {
     inner: FaultyMemDisk,
     state: Mutex<Flush>,
-    told: Condvar,
+    state_changed: Condvar,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flush {
-    Free,
+    Idle,
     /// The next sync will block.
     Armed,
-    Waits,
+    Blocked,
     /// The blocked sync resumes and fails.
-    Fails,
+    Failing,
 }
 
-impl SlowFlush {
+impl SlowFlushDisk {
     fn set(&self, state: Flush) {
         *self.state.lock().expect("the state") = state;
-        self.told.notify_all();
+        self.state_changed.notify_all();
     }
 
-    fn wait_for(&self, wanted: Flush) {
-        let waited =
-            self.told.wait_timeout_while(self.state.lock().expect("the state"), DEADLINE, |state| *state != wanted);
-        assert!(!waited.expect("the state").1.timed_out(), "never {wanted:?}");
+    fn wait_for(&self, expected: Flush) {
+        let waited = self
+            .state_changed
+            .wait_timeout_while(self.state.lock().expect("the state"), DEADLINE, |state| *state != expected);
+        assert!(!waited.expect("the state").1.timed_out(), "never {expected:?}");
     }
 }
 
-impl DiskWrapper for SlowFlush {
+impl DiskWrapper for SlowFlushDisk {
     fn target(&self) -> &dyn Disk {
         &self.inner
     }
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
         let is_flush = std::thread::current().name() == Some("flusher-0");
         if is_flush && *self.state.lock().expect("the state") == Flush::Armed {
-            self.set(Flush::Waits);
-            self.wait_for(Flush::Fails);
+            self.set(Flush::Blocked);
+            self.wait_for(Flush::Failing);
             self.inner.inject(DiskFault::Sync, 0);
         }
         self.inner.sync_filesystem(path)
     }
 }
 
-fn ask<R: Request + Encode, T>(
+fn send<R: Request + Encode, T>(
     stream: &mut TcpStream,
     version: i16,
     request: &R,
@@ -178,14 +179,14 @@ fn ask<R: Request + Encode, T>(
 }
 
 /// Returns whether this process still has a thread with this name after `deadline`.
-fn outlives(name: &str, deadline: Duration) -> bool {
+fn thread_outlives(name: &str, deadline: Duration) -> bool {
     let until = Instant::now() + deadline;
-    let is_there = || {
+    let is_running = || {
         let tasks = std::fs::read_dir("/proc/self/task").expect("this process's threads");
         let names = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("comm")).ok());
         names.into_iter().any(|found| found.trim_end() == name)
     };
-    while is_there() {
+    while is_running() {
         if Instant::now() > until {
             return true;
         }
@@ -198,15 +199,16 @@ fn outlives(name: &str, deadline: Duration) -> bool {
 fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
     let disk = FaultyMemDisk::new(3);
     format(&disk, &["/d1"]);
-    let own = Arc::new(SlowFlush { inner: disk.clone(), state: Mutex::new(Flush::Free), told: Condvar::new() });
+    let own =
+        Arc::new(SlowFlushDisk { inner: disk.clone(), state: Mutex::new(Flush::Idle), state_changed: Condvar::new() });
     let shared = Arc::clone(&own) as Arc<dyn Disk>;
     let environment = Environment { disk: shared, network: Network::Sockets, ..Environment::real() };
     let node = Node::start(config(&["/d1"], &[]), environment).expect("the node starts");
-    let mut stream = TcpStream::connect(node.bound()).expect("connects");
+    let mut stream = TcpStream::connect(node.bound_addr()).expect("connects");
     let topic =
         CreatableTopic { name: "t".into(), num_partitions: 5, replication_factor: 1, ..CreatableTopic::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..CreateTopicsRequest::default() };
-    assert_eq!(ask(&mut stream, 7, &request, |response| response.topics[0].error_code), 0);
+    assert_eq!(send(&mut stream, 7, &request, |response| response.topics[0].error_code), 0);
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
     let records = Records::Bytes(builder.build().into());
@@ -215,21 +217,21 @@ fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
     let data = TopicProduceData { name: "t".into(), partition_data, ..TopicProduceData::default() };
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![data], ..ProduceRequest::default() };
     own.set(Flush::Armed);
-    let has_failed = ask(&mut stream, 11, &request, |response| {
+    let has_failed = send(&mut stream, 11, &request, |response| {
         response.responses[0].partition_responses.iter().any(|partition| partition.error_code != 0)
     });
     assert!(!has_failed, "confirmed by way of the write-ahead file");
     drop(stream);
-    own.wait_for(Flush::Waits);
+    own.wait_for(Flush::Blocked);
     let stopped = std::thread::scope(|scope| {
         let stopping = scope.spawn(|| node.shutdown());
         // If the committer exited before the flusher, nothing would report a failed flush.
-        let outlives = outlives("committer-0", Duration::from_secs(2));
-        own.set(Flush::Fails);
+        let outlives = thread_outlives("committer-0", Duration::from_secs(2));
+        own.set(Flush::Failing);
         (outlives, stopping.join().expect("the stop"))
     });
     assert!(stopped.0 && stopped.1.is_err(), "{stopped:?}");
     assert!(disk.read(Path::new("/d1/.kafka_cleanshutdown")).expect("a read").is_none());
-    let ends: Vec<i64> = driven(&disk.crash(), &[]).ends("t").iter().map(|(_, end)| *end).collect();
+    let ends: Vec<i64> = start_fixture(&disk.crash(), &[]).offset_ranges("t").iter().map(|(_, end)| *end).collect();
     assert_eq!(ends, [1; 5]);
 }

@@ -1,7 +1,7 @@
 //! Retention of the metadata log and its snapshots.
 
 use super::{ManualClock, SteppedNodeFixture, config, environment, format};
-use partition_log::{Disk, FaultyMemDisk, offset_of_file};
+use partition_log::{Disk, FaultyMemDisk, parse_file_name};
 use protocol::metadata_record::MetadataRecord;
 use raft::SnapshotId;
 use record::Batches;
@@ -9,17 +9,17 @@ use std::path::Path;
 use std::sync::Arc;
 use thalweg_server::{Environment, SteppedNode};
 
-const FOLDER: &str = "/d1/__cluster_metadata-0";
+const METADATA_LOG_DIR: &str = "/d1/__cluster_metadata-0";
 /// Number of topics to create, a few seconds apart.
 const TOPICS: usize = 40;
-const BETWEEN_MS: u64 = 3_000;
+const CREATE_INTERVAL_MS: u64 = 3_000;
 /// Configs for frequent snapshots and segment rolls.
-const OFTEN: [(&str, &str); 2] =
+const FREQUENT_SNAPSHOTS: [(&str, &str); 2] =
     [("metadata.log.max.record.bytes.between.snapshots", "1500"), ("metadata.log.segment.ms", "5000")];
 
 fn start(disk: &FaultyMemDisk, retention: &[(&str, &str)]) -> Result<SteppedNodeFixture, String> {
     let clock = Arc::new(ManualClock::default());
-    let more = [&OFTEN[..], retention].concat();
+    let more = [&FREQUENT_SNAPSHOTS[..], retention].concat();
     let environment = environment(Arc::new(disk.clone()), &clock);
     let mut node = SteppedNode::start(config(&["/d1"], &more), &environment).map_err(|error| error.to_string())?;
     let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
@@ -27,31 +27,31 @@ fn start(disk: &FaultyMemDisk, retention: &[(&str, &str)]) -> Result<SteppedNode
 }
 
 /// Returns a disk on which a node created all topics in sequence and then lost power.
-fn grown(retention: &[(&str, &str)]) -> FaultyMemDisk {
+fn disk_with_all_topics(retention: &[(&str, &str)]) -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
-    let mut driven = start(&disk, retention).expect("the node starts");
+    let mut fixture = start(&disk, retention).expect("the node starts");
     for topic in 0..TOPICS {
-        driven.create(&format!("t{topic}"), 1);
-        driven.wait(BETWEEN_MS);
+        fixture.create(&format!("t{topic}"), 1);
+        fixture.wait(CREATE_INTERVAL_MS);
     }
-    drop(driven);
+    drop(fixture);
     disk.crash()
 }
 
 /// Returns the segment base offsets, the snapshot end offsets, and their total size in bytes.
-fn kept(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
+fn retained_files(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
     let (mut segments, mut snapshots, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for (name, _) in disk.names(Path::new(FOLDER)).expect("a list") {
+    for (name, _) in disk.names(Path::new(METADATA_LOG_DIR)).expect("a list") {
         let snapshot = SnapshotId::parse(&name).filter(|id| *id != SnapshotId::BOOTSTRAP);
-        if let Some((base, "log")) = offset_of_file(&name) {
+        if let Some((base, "log")) = parse_file_name(&name) {
             segments.push(base.0);
         } else if let Some(id) = snapshot {
             snapshots.push(id.end_offset.0);
         } else {
             continue;
         }
-        bytes += disk.file_len(&Path::new(FOLDER).join(name)).expect("a length");
+        bytes += disk.file_len(&Path::new(METADATA_LOG_DIR).join(name)).expect("a length");
     }
     segments.sort_unstable();
     snapshots.sort_unstable();
@@ -59,15 +59,15 @@ fn kept(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
 }
 
 fn assert_all_topics(disk: &FaultyMemDisk, retention: &[(&str, &str)]) {
-    let driven = start(disk, retention).expect("the node starts");
-    (0..TOPICS).for_each(|topic| assert_eq!(driven.ends(&format!("t{topic}")), [(0, 0)], "t{topic}"));
+    let fixture = start(disk, retention).expect("the node starts");
+    (0..TOPICS).for_each(|topic| assert_eq!(fixture.offset_ranges(&format!("t{topic}")), [(0, 0)], "t{topic}"));
 }
 
 #[tokio::test]
 async fn unlimited_retention_keeps_the_whole_metadata_log() {
     let unlimited = [("metadata.max.retention.ms", "-1"), ("metadata.max.retention.bytes", "-1")];
-    let disk = grown(&unlimited);
-    let (segments, snapshots, _) = kept(&disk);
+    let disk = disk_with_all_topics(&unlimited);
+    let (segments, snapshots, _) = retained_files(&disk);
     assert!(segments.len() > 10 && segments[0] == 0, "{segments:?}");
     assert!(snapshots.len() > 5, "{snapshots:?}");
     assert_all_topics(&disk, &unlimited);
@@ -76,8 +76,8 @@ async fn unlimited_retention_keeps_the_whole_metadata_log() {
 #[tokio::test]
 async fn time_retention_deletes_data_covered_by_newer_snapshots() {
     let ten_seconds = [("metadata.max.retention.ms", "10000"), ("metadata.max.retention.bytes", "-1")];
-    let disk = grown(&ten_seconds);
-    let (segments, snapshots, _) = kept(&disk);
+    let disk = disk_with_all_topics(&ten_seconds);
+    let (segments, snapshots, _) = retained_files(&disk);
     assert!(segments[0] > 0 && segments.len() < 10, "{segments:?}");
     assert!(snapshots.len() < 8 && segments[0] <= snapshots[0], "{snapshots:?} of {segments:?}");
     assert_all_topics(&disk, &ten_seconds);
@@ -86,8 +86,8 @@ async fn time_retention_deletes_data_covered_by_newer_snapshots() {
 #[tokio::test]
 async fn size_retention_deletes_data_covered_by_newer_snapshots() {
     let few_bytes = [("metadata.max.retention.ms", "-1"), ("metadata.max.retention.bytes", "20000")];
-    let disk = grown(&few_bytes);
-    let (segments, snapshots, bytes) = kept(&disk);
+    let disk = disk_with_all_topics(&few_bytes);
+    let (segments, snapshots, bytes) = retained_files(&disk);
     assert!(segments[0] > 0 && segments[0] <= snapshots[0], "{snapshots:?} of {segments:?}");
     // Records written after the last snapshot are counted only with the next one.
     assert!(bytes < 25_000, "{bytes} bytes: {segments:?} and {snapshots:?}");
@@ -97,14 +97,14 @@ async fn size_retention_deletes_data_covered_by_newer_snapshots() {
 #[tokio::test]
 async fn missing_snapshot_for_trimmed_log_prevents_startup() {
     let ten_seconds = [("metadata.max.retention.ms", "10000"), ("metadata.max.retention.bytes", "-1")];
-    let disk = grown(&ten_seconds);
-    for (name, _) in disk.names(Path::new(FOLDER)).expect("a list") {
+    let disk = disk_with_all_topics(&ten_seconds);
+    for (name, _) in disk.names(Path::new(METADATA_LOG_DIR)).expect("a list") {
         if SnapshotId::parse(&name).is_some_and(|id| id != SnapshotId::BOOTSTRAP) {
-            disk.remove_file(&Path::new(FOLDER).join(name)).expect("a removal");
+            disk.remove_file(&Path::new(METADATA_LOG_DIR).join(name)).expect("a removal");
         }
     }
-    let why = start(&disk, &ten_seconds).err().expect("topics would be gone");
-    assert!(why.contains("no snapshot holds") && why.contains("put the .checkpoint files back"), "{why}");
+    let reason = start(&disk, &ten_seconds).err().expect("topics would be gone");
+    assert!(reason.contains("no snapshot holds") && reason.contains("put the .checkpoint files back"), "{reason}");
 }
 
 /// Each start registers the controller's endpoints, as in Kafka (KIP-919).
@@ -117,17 +117,21 @@ async fn each_start_registers_the_controller() {
         let environment =
             Environment { seed: start_count as u64, ..environment(Arc::new(disk.clone()), &Arc::default()) };
         drop(SteppedNode::start(config(&["/d1"], &[]), &environment).expect("the node starts"));
-        let log = disk.read(&Path::new(FOLDER).join("00000000000000000000.log")).expect("a read").expect("a log");
+        let log =
+            disk.read(&Path::new(METADATA_LOG_DIR).join("00000000000000000000.log")).expect("a read").expect("a log");
         let mut scratch = Vec::new();
         incarnations.clear();
         for batch in Batches::new(&log).map(|batch| batch.expect("a batch")).filter(|batch| !batch.header.is_control())
         {
             for record in batch.records(&mut scratch, 1 << 20).expect("records") {
                 let frame = record.expect("a record").value.expect("a value");
-                if let Ok((MetadataRecord::RegisterController(said), 0)) = MetadataRecord::decode_frame(frame) {
-                    assert_eq!((said.controller_id, said.end_points[0].name.as_ref()), (1, "CONTROLLER"));
-                    assert_eq!(said.features.len(), metadata::SUPPORTED_FEATURES.len());
-                    incarnations.push(said.incarnation_id);
+                if let Ok((MetadataRecord::RegisterController(registration), 0)) = MetadataRecord::decode_frame(frame) {
+                    assert_eq!(
+                        (registration.controller_id, registration.end_points[0].name.as_ref()),
+                        (1, "CONTROLLER")
+                    );
+                    assert_eq!(registration.features.len(), metadata::SUPPORTED_FEATURES.len());
+                    incarnations.push(registration.incarnation_id);
                 }
             }
         }

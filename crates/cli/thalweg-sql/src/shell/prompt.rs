@@ -8,7 +8,7 @@ use rustyline::hint::Hinter;
 use rustyline::history::FileHistory;
 use rustyline::validate::{ValidationContext, ValidationResult, Validator};
 use rustyline::{CompletionType, Config, Context, Editor, Helper};
-use sql_planner::{Catalog, Outcome};
+use sql_planner::{Catalog, StatementOutcome};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -88,19 +88,19 @@ const KEYWORDS: &[&str] = &[
     "WITHIN",
 ];
 /// Name of the history file in the user's home directory.
-const HISTORY: &str = ".thalweg_sql_history";
+const HISTORY_FILE: &str = ".thalweg_sql_history";
 
 pub(super) struct Prompt {
     editor: Editor<CompletionWords, FileHistory>,
     /// Path of the history file. `None` if the user has no home directory.
-    history: Option<PathBuf>,
+    history_path: Option<PathBuf>,
 }
 
 /// The result of reading from the prompt.
 pub(super) enum PromptInput {
     Text(String),
     /// The user discarded the current input (Ctrl-C).
-    Nothing,
+    Canceled,
     /// End of input (Ctrl-D).
     End,
 }
@@ -109,25 +109,25 @@ impl Prompt {
     pub(super) fn new() -> Result<Prompt, Failure> {
         let config = Config::builder().completion_type(CompletionType::List).history_ignore_space(true).build();
         let mut editor = Editor::with_config(config).map_err(failed)?;
-        let history = std::env::home_dir().map(|home| home.join(HISTORY));
-        if let Some(history) = history.as_ref().filter(|history| history.exists()) {
-            editor.load_history(history).map_err(failed)?;
+        let history_path = std::env::home_dir().map(|home| home.join(HISTORY_FILE));
+        if let Some(history_path) = history_path.as_ref().filter(|history_path| history_path.exists()) {
+            editor.load_history(history_path).map_err(failed)?;
         }
-        Ok(Prompt { editor, history })
+        Ok(Prompt { editor, history_path })
     }
 
     /// Reads statements up to a semicolon, completing names from `catalog`.
     pub(super) fn read(&mut self, catalog: &Catalog) -> Result<PromptInput, Failure> {
-        self.editor.set_helper(Some(CompletionWords::of(catalog)));
+        self.editor.set_helper(Some(CompletionWords::from_catalog(catalog)));
         let text = match self.editor.readline("sql> ") {
             Ok(text) => text,
-            Err(ReadlineError::Interrupted) => return Ok(PromptInput::Nothing),
+            Err(ReadlineError::Interrupted) => return Ok(PromptInput::Canceled),
             Err(ReadlineError::Eof) => return Ok(PromptInput::End),
             Err(error) => return Err(failed(error)),
         };
         if !text.trim().is_empty() {
             self.editor.add_history_entry(text.trim_end()).map_err(failed)?;
-            if let Some(history) = &self.history {
+            if let Some(history) = &self.history_path {
                 // Save immediately, because the terminal may be closed at any time.
                 self.editor.append_history(history).map_err(failed)?;
             }
@@ -137,7 +137,7 @@ impl Prompt {
 }
 
 fn failed(error: ReadlineError) -> Failure {
-    Failure::said(format!("the interactive prompt failed: {error}"))
+    Failure::msg(format!("the interactive prompt failed: {error}"))
 }
 
 /// Completion candidates.
@@ -145,13 +145,13 @@ fn failed(error: ReadlineError) -> Failure {
 struct CompletionWords(BTreeSet<String>);
 
 impl CompletionWords {
-    fn of(catalog: &Catalog) -> CompletionWords {
+    fn from_catalog(catalog: &Catalog) -> CompletionWords {
         let mut words: BTreeSet<String> = KEYWORDS.iter().map(|word| (*word).to_owned()).collect();
         for source in catalog.sources() {
             words.insert(source.name.clone());
             words.extend(source.fields().map(|(name, ..)| name.to_owned()));
         }
-        if let Ok(Outcome::Table { rows, .. }) = catalog.clone().execute("SHOW FUNCTIONS") {
+        if let Ok(StatementOutcome::Table { rows, .. }) = catalog.clone().execute("SHOW FUNCTIONS") {
             words.extend(rows.into_iter().filter_map(|row| row.into_iter().next()));
         }
         CompletionWords(words)
@@ -162,11 +162,11 @@ impl CompletionWords {
         let start = text.rfind(|c: char| !c.is_alphanumeric() && c != '_').map_or(0, |at| at + 1);
         // The matched character may be longer than one byte.
         let start = (start..=text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
-        let begun = &text[start..];
-        if begun.is_empty() {
+        let prefix = &text[start..];
+        if prefix.is_empty() {
             return (start, Vec::new());
         }
-        let (upper, is_small) = (begun.to_uppercase(), begun.chars().any(char::is_lowercase));
+        let (upper, is_small) = (prefix.to_uppercase(), prefix.chars().any(char::is_lowercase));
         let known = self.0.iter().filter(|word| word.to_uppercase().starts_with(&upper));
         (start, known.map(|word| if is_small { word.to_lowercase() } else { word.clone() }).collect())
     }
@@ -191,8 +191,8 @@ impl Completer for CompletionWords {
 impl Validator for CompletionWords {
     fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
         let text = context.input().trim_end();
-        let is_whole = text.is_empty() || text.ends_with(';');
-        Ok(if is_whole { ValidationResult::Valid(None) } else { ValidationResult::Incomplete })
+        let is_complete = text.is_empty() || text.ends_with(';');
+        Ok(if is_complete { ValidationResult::Valid(None) } else { ValidationResult::Incomplete })
     }
 }
 
@@ -206,8 +206,8 @@ mod tests {
         let mut catalog = Catalog::new(|| 0);
         let rides = "CREATE STREAM rides (city STRING, km INT) WITH (KAFKA_TOPIC = 'rides', VALUE_FORMAT = 'JSON')";
         catalog.execute(rides).expect("a stream");
-        let words = CompletionWords::of(&catalog);
-        for (text, start, wanted) in [
+        let words = CompletionWords::from_catalog(&catalog);
+        for (text, start, expected) in [
             ("SEL", 0, vec!["SELECT"]),
             ("select ci", 7, vec!["city"]),
             ("SELECT UCAS", 7, vec!["UCASE"]),
@@ -215,7 +215,7 @@ mod tests {
             ("SELECT '\u{e4}' AS a, KM", 18, vec!["KM"]),
             ("SELECT ", 7, vec![]),
         ] {
-            assert_eq!(words.completions(text), (start, wanted.into_iter().map(str::to_owned).collect()), "{text}");
+            assert_eq!(words.completions(text), (start, expected.into_iter().map(str::to_owned).collect()), "{text}");
         }
     }
 }

@@ -1,19 +1,19 @@
 //! Prints query results as a streaming table or as one JSON object per line.
 
 use cli_common::options::Format;
-use cli_common::output::{Failure, plain};
+use cli_common::output::{Failure, sanitize};
 use sql_planner::{Type, Value};
 use sql_server::{Error, Sink};
 use std::io::{self, Write};
 
 /// Number of rows sampled to determine column widths.
-const MEASURED: usize = 1000;
+const WIDTH_SAMPLE_ROWS: usize = 1000;
 
 pub(super) struct Rows<'a> {
     columns: &'a [(String, Type)],
     format: Format,
     /// Rows buffered until the column widths are known.
-    waiting: Vec<Vec<String>>,
+    buffered: Vec<Vec<String>>,
     widths: Option<Vec<usize>>,
     out: String,
     count: usize,
@@ -21,10 +21,10 @@ pub(super) struct Rows<'a> {
 
 impl<'a> Rows<'a> {
     pub(super) fn new(columns: &'a [(String, Type)], format: Format) -> Rows<'a> {
-        Rows { columns, format, waiting: Vec::new(), widths: None, out: String::new(), count: 0 }
+        Rows { columns, format, buffered: Vec::new(), widths: None, out: String::new(), count: 0 }
     }
 
-    fn line(&mut self, cells: &[String]) {
+    fn push_line(&mut self, cells: &[String]) {
         let widths = self.widths.as_deref().unwrap_or_default();
         let mut line = String::new();
         for (cell, width) in cells.iter().zip(widths) {
@@ -37,20 +37,20 @@ impl<'a> Rows<'a> {
 
     pub(super) fn end(&mut self) -> Result<(), Failure> {
         if self.count == 0 {
-            cli_common::output::none(self.format, "no rows");
+            cli_common::output::print_empty_notice(self.format, "no rows");
         }
-        Ok(self.show()?)
+        Ok(self.write_buffered()?)
     }
 
     /// Writes the buffered rows to stdout.
-    fn show(&mut self) -> io::Result<()> {
-        if self.widths.is_none() && !self.waiting.is_empty() {
+    fn write_buffered(&mut self) -> io::Result<()> {
+        if self.widths.is_none() && !self.buffered.is_empty() {
             let heads: Vec<String> = self.columns.iter().map(|(name, _)| name.clone()).collect();
-            let rows = std::mem::take(&mut self.waiting);
+            let rows = std::mem::take(&mut self.buffered);
             let width = |at: usize| rows.iter().chain([&heads]).map(|row| row[at].chars().count()).max();
             self.widths = Some((0..heads.len()).map(|at| width(at).unwrap_or(0)).collect());
-            self.line(&heads);
-            rows.iter().for_each(|row| self.line(row));
+            self.push_line(&heads);
+            rows.iter().for_each(|row| self.push_line(row));
         }
         let mut out = io::stdout().lock();
         out.write_all(self.out.as_bytes())?;
@@ -65,28 +65,29 @@ impl Sink for Rows<'_> {
         let cells = self.columns.iter().zip(row);
         if self.format == Format::Json {
             let fields: Vec<String> = cells
-                .map(|((name, of), value)| {
-                    format!("{}:{}", serde_json::Value::from(name.as_str()), sql_planner::to_json(value, of))
+                .map(|((name, data_type), value)| {
+                    format!("{}:{}", serde_json::Value::from(name.as_str()), sql_planner::to_json(value, data_type))
                 })
                 .collect();
             self.out.push_str(&format!("{{{}}}\n", fields.join(",")));
         } else {
-            let cells: Vec<String> =
-                cells.map(|((_, of), value)| plain(&sql_planner::to_text(value, of)).into_owned()).collect();
+            let cells: Vec<String> = cells
+                .map(|((_, data_type), value)| sanitize(&sql_planner::to_text(value, data_type)).into_owned())
+                .collect();
             match self.widths {
-                Some(_) => self.line(&cells),
-                None => self.waiting.push(cells),
+                Some(_) => self.push_line(&cells),
+                None => self.buffered.push(cells),
             }
         }
-        if self.waiting.len() >= MEASURED || self.out.len() > 64 * 1024 {
-            self.show().map_err(not_shown)
+        if self.buffered.len() >= WIDTH_SAMPLE_ROWS || self.out.len() > 64 * 1024 {
+            self.write_buffered().map_err(output_error)
         } else {
             Ok(())
         }
     }
 
     async fn flush(&mut self) -> Result<(), Error> {
-        self.show().map_err(not_shown)
+        self.write_buffered().map_err(output_error)
     }
 
     fn count(&self) -> usize {
@@ -94,14 +95,14 @@ impl Sink for Rows<'_> {
     }
 }
 
-fn not_shown(error: io::Error) -> Error {
+fn output_error(error: io::Error) -> Error {
     match error.kind() {
-        io::ErrorKind::BrokenPipe => Error::Gone,
-        _ => Error::Said(format!("cannot write the output: {error}")),
+        io::ErrorKind::BrokenPipe => Error::Disconnected,
+        _ => Error::Other(format!("cannot write the output: {error}")),
     }
 }
 
 /// Converts the error of a query that writes to [`Rows`].
-pub(super) fn failure(error: Error) -> Failure {
-    if matches!(error, Error::Gone) { Failure::ReaderGone } else { error.into() }
+pub(super) fn to_failure(error: Error) -> Failure {
+    if matches!(error, Error::Disconnected) { Failure::BrokenPipe } else { error.into() }
 }

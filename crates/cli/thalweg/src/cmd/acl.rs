@@ -26,7 +26,7 @@ pub(crate) enum AclCommand {
         #[arg(long)]
         user: Option<String>,
         #[command(flatten)]
-        of: Of,
+        of: ResourceArgs,
         #[command(flatten)]
         connection: Connection,
     },
@@ -52,7 +52,7 @@ pub(crate) enum AclCommand {
         #[arg(value_delimiter = ',')]
         what: Vec<PermissionArg>,
         #[command(flatten)]
-        of: Of,
+        of: ResourceArgs,
         #[command(flatten)]
         connection: Connection,
     },
@@ -64,7 +64,7 @@ pub(crate) enum AclCommand {
         /// The operation
         what: PermissionArg,
         #[command(flatten)]
-        of: Of,
+        of: ResourceArgs,
         /// Address of the user's client [default: this machine]
         #[arg(long, value_name = "ADDRESS")]
         host: Option<std::net::IpAddr>,
@@ -87,7 +87,7 @@ pub(crate) struct Change {
     #[arg(value_delimiter = ',', required = true)]
     what: Vec<PermissionArg>,
     #[command(flatten)]
-    of: Of,
+    of: ResourceArgs,
     /// Only from this address or CIDR range
     #[arg(long, value_name = "ADDRESS[/BITS]", default_value = "*")]
     host: String,
@@ -97,7 +97,7 @@ pub(crate) struct Change {
 
 /// Resources. A name that ends with `*` matches by prefix.
 #[derive(Args)]
-pub(crate) struct Of {
+pub(crate) struct ResourceArgs {
     /// Topic name, `orders-*` for a prefix, or `*` for all
     #[arg(long, short, value_name = "NAME")]
     topic: Vec<String>,
@@ -115,7 +115,7 @@ pub(crate) struct Of {
 /// An ACL resource pattern: resource type, name and pattern type.
 type AclResourcePattern = (ResourceType, Box<str>, Pattern);
 
-impl Of {
+impl ResourceArgs {
     fn resources(&self) -> Vec<AclResourcePattern> {
         let named = |kind: ResourceType, name: &String| match name.strip_suffix('*') {
             Some(prefix) if !prefix.is_empty() => (kind, Box::from(prefix), Pattern::Prefixed),
@@ -145,21 +145,21 @@ impl AclCommand {
 pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
     let format = command.connection().output;
     if let AclCommand::Roles { .. } = command {
-        return roles::print(format);
+        return roles::print_roles(format);
     }
     let admin = Admin::new(command.connection().connect().await?);
     match command {
-        AclCommand::List { user, of, .. } => {
-            let acls = admin.acls(&Filter::EVERYTHING).await?;
-            list(acls, user.as_deref().map(principal).as_deref(), &of.resources(), format)
+        AclCommand::List { user, of: resources, .. } => {
+            let acls = admin.acls(&Filter::MATCH_ALL).await?;
+            list(acls, user.as_deref().map(principal).as_deref(), &resources.resources(), format)
         }
         AclCommand::Allow(change) => add(&admin, change, Permission::Allow).await,
         AclCommand::Deny(change) => add(&admin, change, Permission::Deny).await,
-        AclCommand::Remove { user, what, of, .. } => {
-            remove(&admin, &principal(&user), &what, &of.resources(), format).await
+        AclCommand::Remove { user, what: permissions, of: resources, .. } => {
+            remove(&admin, &principal(&user), &permissions, &resources.resources(), format).await
         }
-        AclCommand::Why { user, what, of, host, .. } => {
-            why::explain(&admin, &principal(&user), what, &of.resources(), host, format).await
+        AclCommand::Why { user, what: permissions, of: resources, host, .. } => {
+            why::explain(&admin, &principal(&user), permissions, &resources.resources(), host, format).await
         }
         AclCommand::Roles { .. } => Ok(()),
     }
@@ -171,34 +171,32 @@ fn principal(user: &str) -> String {
 }
 
 async fn add(admin: &Admin, change: Change, permission: Permission) -> Result<(), Failure> {
-    let Change { user, what, of, host, connection } = change;
+    let Change { user, what: permissions, of: resources, host, connection } = change;
     let principal = principal(&user);
     let mut acls = BTreeSet::new();
-    for (kind, name, pattern) in needs_some(of.resources())? {
-        for operation in what.iter().flat_map(|rights| rights.on(kind)) {
+    for (resource_type, name, pattern) in require_resources(resources.resources())? {
+        for operation in permissions.iter().flat_map(|permission_arg| permission_arg.operations_for(resource_type)) {
             let (name, principal, host) = (name.clone(), principal.as_str().into(), host.as_str().into());
-            acls.insert(Acl { kind, name, pattern, principal, host, operation, permission });
+            acls.insert(Acl { resource_type, name, pattern, principal, host, operation, permission });
         }
     }
     if acls.is_empty() {
-        return Err(Failure::said("none of these operations apply to these resources; see `thalweg acl roles`"));
+        return Err(Failure::msg("none of these operations apply to these resources; see `thalweg acl roles`"));
     }
     let acls: Vec<Acl> = acls.into_iter().collect();
     admin.create_acls(&acls).await?;
-    if acls.iter().any(Acl::is_for_no_host) {
+    if acls.iter().any(Acl::has_unmatchable_host) {
         eprintln!("thalweg: {host} is no address: brokers do not resolve host names, so this ACL matches no client");
     }
     match connection.output {
         Format::Json => output::json(&json!({ "added": acls.len() })),
-        Format::Text => acls.iter().try_for_each(output::line),
+        Format::Text => acls.iter().try_for_each(output::print_line),
     }
 }
 
-fn needs_some(resources: Vec<AclResourcePattern>) -> Result<Vec<AclResourcePattern>, Failure> {
+fn require_resources(resources: Vec<AclResourcePattern>) -> Result<Vec<AclResourcePattern>, Failure> {
     if resources.is_empty() {
-        return Err(Failure::said(
-            "no resource specified: use --topic, --group, --transactional-id or --whole-cluster",
-        ));
+        return Err(Failure::msg("no resource specified: use --topic, --group, --transactional-id or --whole-cluster"));
     }
     Ok(resources)
 }
@@ -206,27 +204,27 @@ fn needs_some(resources: Vec<AclResourcePattern>) -> Result<Vec<AclResourcePatte
 async fn remove(
     admin: &Admin,
     principal: &str,
-    what: &[PermissionArg],
+    permissions: &[PermissionArg],
     resources: &[AclResourcePattern],
     format: Format,
 ) -> Result<(), Failure> {
-    let of_user = Filter { principal: Some(principal.into()), ..Filter::EVERYTHING };
+    let of_user = Filter { principal: Some(principal.into()), ..Filter::MATCH_ALL };
     let mut filters = Vec::new();
     let on = |(kind, name, pattern): &AclResourcePattern| Filter {
-        kind: Some(*kind),
+        resource_type: Some(*kind),
         name: Some(name.clone()),
-        pattern: PatternFilter::Only(*pattern),
+        pattern: PatternFilter::Exact(*pattern),
         ..of_user.clone()
     };
-    match (resources, what) {
+    match (resources, permissions) {
         ([], []) => filters.push(of_user.clone()),
         (resources, []) => filters.extend(resources.iter().map(on)),
-        (resources, what) => {
-            let all = ResourceType::ALL.iter().map(|kind| Filter { kind: Some(*kind), ..of_user.clone() });
+        (resources, permissions) => {
+            let all = ResourceType::ALL.iter().map(|kind| Filter { resource_type: Some(*kind), ..of_user.clone() });
             let on: Vec<Filter> = if resources.is_empty() { all.collect() } else { resources.iter().map(on).collect() };
             for filter in on {
-                let kind = filter.kind.expect("every filter has a resource type");
-                let operations = what.iter().flat_map(|rights| rights.on(kind));
+                let kind = filter.resource_type.expect("every filter has a resource type");
+                let operations = permissions.iter().flat_map(|permission_arg| permission_arg.operations_for(kind));
                 filters.extend(operations.map(|operation| Filter { operation: Some(operation), ..filter.clone() }));
             }
         }
@@ -238,48 +236,61 @@ async fn remove(
     match format {
         Format::Json => output::json(&json!({ "removed": removed.len() })),
         Format::Text if removed.is_empty() => {
-            output::none(format, "no matching ACL found; run `thalweg acl list` to see existing ACLs");
+            output::print_empty_notice(format, "no matching ACL found; run `thalweg acl list` to see existing ACLs");
             Ok(())
         }
-        Format::Text => removed.iter().try_for_each(|acl| output::line(format_args!("removed: {acl}"))),
+        Format::Text => removed.iter().try_for_each(|acl| output::print_line(format_args!("removed: {acl}"))),
     }
 }
 
 /// Prints ACLs, merging those that differ only in their operation into one row.
 fn list(acls: Vec<Acl>, user: Option<&str>, resources: &[AclResourcePattern], format: Format) -> Result<(), Failure> {
-    let is_wanted = |acl: &Acl| {
+    let matches_filter = |acl: &Acl| {
         user.is_none_or(|user| *acl.principal == *user)
             && (resources.is_empty()
-                || resources.iter().any(|(kind, name, pattern)| {
+                || resources.iter().any(|(resource_type, name, pattern)| {
                     // Include every ACL that applies to this name, including matching prefix and wildcard patterns.
                     let pattern = if *pattern == Pattern::Literal { PatternFilter::Match } else { PatternFilter::Any };
-                    Filter { kind: Some(*kind), name: Some(name.clone()), pattern, ..Filter::EVERYTHING }.has(acl)
+                    Filter {
+                        resource_type: Some(*resource_type),
+                        name: Some(name.clone()),
+                        pattern,
+                        ..Filter::MATCH_ALL
+                    }
+                    .has(acl)
                 }))
     };
     let mut rows: BTreeMap<_, BTreeSet<Operation>> = BTreeMap::new();
-    for acl in acls.into_iter().filter(is_wanted) {
-        let Acl { kind, name, pattern, principal, host, operation, permission } = acl;
-        rows.entry((principal, kind, name, pattern, permission, host)).or_default().insert(operation);
+    for acl in acls.into_iter().filter(matches_filter) {
+        let Acl { resource_type, name, pattern, principal, host, operation, permission } = acl;
+        rows.entry((principal, resource_type, name, pattern, permission, host)).or_default().insert(operation);
     }
     if rows.is_empty() {
-        output::none(format, "there is no such ACL");
+        output::print_empty_notice(format, "there is no such ACL");
         return Ok(());
     }
-    let shown = rows.into_iter().map(|((principal, kind, name, pattern, permission, host), operations)| {
-        let name = if pattern == Pattern::Prefixed { format!("{name}*") } else { name.into_string() };
-        (principal, permission, roles::named(kind, &operations), format!("{kind}:{name}"), host)
-    });
+    let formatted =
+        rows.into_iter().map(|((principal, resource_type, name, pattern, permission, host), operations)| {
+            let name = if pattern == Pattern::Prefixed { format!("{name}*") } else { name.into_string() };
+            (
+                principal,
+                permission,
+                roles::format_operations(resource_type, &operations),
+                format!("{resource_type}:{name}"),
+                host,
+            )
+        });
     if format == Format::Json {
-        return shown.into_iter().try_for_each(|(principal, permission, what, resource, host)| {
+        return formatted.into_iter().try_for_each(|(principal, permission, permissions, resource, host)| {
             output::json(&json!({
-                "principal": principal, "permission": permission.name(), "operations": what, "resource": resource,
+                "principal": principal, "permission": permission.name(), "operations": permissions, "resource": resource,
                 "host": host,
             }))
         });
     }
-    let rows: Vec<Vec<String>> = shown
-        .map(|(principal, permission, what, resource, host)| {
-            vec![principal.into(), permission.to_string(), what, resource, host.into()]
+    let rows: Vec<Vec<String>> = formatted
+        .map(|(principal, permission, permissions, resource, host)| {
+            vec![principal.into(), permission.to_string(), permissions, resource, host.into()]
         })
         .collect();
     output::table(&["PRINCIPAL", "", "WHAT", "RESOURCE", "HOST"], &rows)

@@ -16,7 +16,7 @@ pub(crate) struct Args {
 impl Args {
     /// Parses a `server` command line without building the other subcommands, which would take a sixth of the node's
     /// startup time. Returns `None` for any other command, a help request or invalid arguments.
-    pub(crate) fn of_server(words: &[OsString]) -> Option<Args> {
+    pub(crate) fn parse_server_args(words: &[OsString]) -> Option<Args> {
         let words = words.get(1..).filter(|words| words.first().is_some_and(|word| word == "server"))?;
         let matches = Server::augment_args(clap::Command::new("server")).try_get_matches_from(words).ok()?;
         Some(Args { command: Command::Server(Server::from_arg_matches(&matches).ok()?) })
@@ -36,7 +36,7 @@ pub(crate) enum Command {
     /// Send lines of text to a topic as records
     Produce(crate::cmd::produce::Produce),
     /// Read records from topics
-    Consume(crate::cmd::consume::Consume),
+    Consume(crate::cmd::consume::ConsumeArgs),
     Sql(cli_common::sql::ShellArgs),
     /// List, describe, reset and delete consumer groups
     #[command(subcommand, visible_alias = "groups")]
@@ -60,7 +60,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Cluster(crate::cmd::cluster::Cluster),
     /// Migrate a running Apache Kafka cluster node by node, or roll back
-    Takeover(crate::cmd::takeover::Takeover),
+    Takeover(crate::cmd::migration::MigrationArgs),
     /// Create certificates for a cluster's nodes and users
     #[command(subcommand)]
     Security(crate::cmd::security::Security),
@@ -73,23 +73,23 @@ pub(crate) enum Command {
     /// Run a schema registry with Confluent's REST API, for any Kafka cluster
     SchemaRegistry(crate::cmd::services::SchemaRegistry),
     /// Run a REST proxy with Confluent's API, for any Kafka cluster
-    RestProxy(crate::cmd::services::RestProxy),
+    RestProxy(crate::cmd::services::RestProxyArgs),
     /// Run the web console for any Kafka cluster
-    Console(crate::cmd::services::Console),
+    Console(crate::cmd::services::ConsoleArgs),
     SqlServer(cli_common::sql::ServerArgs),
     /// Run the schema registry, REST proxy and console as a child process of a node
     #[command(hide = true)]
     Services(cli_common::options::LogOptions),
     /// Measure a cluster's throughput and latency
     #[command(subcommand, alias = "perf")]
-    Bench(crate::cmd::bench::Bench),
+    Bench(crate::cmd::bench::BenchCommand),
     /// Diagnose problems with a cluster and this machine, and suggest fixes
-    Doctor(crate::cmd::doctor::Doctor),
+    Doctor(crate::cmd::doctor::DoctorArgs),
     /// Produce a million ride events, read them back and verify each one
     #[command(after_help = examples!("thalweg demo --once --records 10000"))]
-    Demo(crate::cmd::demo::Demo),
+    Demo(crate::cmd::demo::DemoArgs),
     /// Print a shell completion script
-    Completion(crate::cmd::shell::Completion),
+    Completion(crate::cmd::shell::CompletionArgs),
     /// Print or write man pages
-    Man(crate::cmd::shell::Man),
+    Man(crate::cmd::shell::ManArgs),
 }

@@ -12,8 +12,8 @@ use crate::cmd::produce::ProducerArgs;
 use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{Connection, Format};
-use cli_common::output::{self, Failure, grouped, size};
-use latencies::Latencies;
+use cli_common::output::{self, Failure, format_thousands, size};
+use latencies::LatencyHistogram;
 use serde_json::json;
 use tokio::time::Duration;
 
@@ -21,7 +21,7 @@ use tokio::time::Duration;
 const BATCH_BYTES: usize = 16 * 1024;
 
 #[derive(Subcommand)]
-pub(crate) enum Bench {
+pub(crate) enum BenchCommand {
     /// Produce records at full speed or at a fixed rate
     #[command(after_help = examples!(
         "thalweg bench produce load -n 10000",
@@ -71,48 +71,48 @@ pub(crate) enum Bench {
     },
 }
 
-impl Bench {
+impl BenchCommand {
     pub(crate) fn connection(&self) -> &Connection {
         match self {
-            Bench::Produce { connection, .. }
-            | Bench::Consume { connection, .. }
-            | Bench::Latency { connection, .. } => connection,
+            BenchCommand::Produce { connection, .. }
+            | BenchCommand::Consume { connection, .. }
+            | BenchCommand::Latency { connection, .. } => connection,
         }
     }
 }
 
 /// The result of a measurement.
-struct Figures {
+struct BenchResult {
     records: u64,
     /// Total size of keys and values.
     bytes: u64,
-    took: Duration,
-    latencies: Latencies,
+    elapsed: Duration,
+    latencies: LatencyHistogram,
     /// Label describing what the latencies measure.
-    of: &'static str,
+    latency_label: &'static str,
 }
 
-pub(crate) async fn run(command: Bench) -> Result<(), Failure> {
+pub(crate) async fn run(command: BenchCommand) -> Result<(), Failure> {
     let (format, timeout) = (command.connection().output, command.connection().timeout());
     let client = command.connection().connect().await?;
-    let figures = match command {
-        Bench::Produce { topic, records, size, rate, sending, .. } => {
+    let result = match command {
+        BenchCommand::Produce { topic, records, size, rate, sending, .. } => {
             let load = produce::Load { topic: &topic, records, size, rate };
-            produce::run(client, &load, sending.options(BATCH_BYTES, timeout)?).await?
+            produce::run(client, &load, sending.producer_options(BATCH_BYTES, timeout)?).await?
         }
-        Bench::Consume { topic, records, .. } => consume::run(client, &topic, records, timeout).await?,
-        Bench::Latency { topic, records, size, .. } => round_trip::run(client, &topic, records, size).await?,
+        BenchCommand::Consume { topic, records, .. } => consume::run(client, &topic, records, timeout).await?,
+        BenchCommand::Latency { topic, records, size, .. } => round_trip::run(client, &topic, records, size).await?,
     };
-    print(&figures, format)
+    print_result(&result, format)
 }
 
-fn print(figures: &Figures, format: Format) -> Result<(), Failure> {
-    let Figures { records, bytes, took, latencies, of } = figures;
-    let seconds = took.as_secs_f64().max(1e-9);
+fn print_result(result: &BenchResult, format: Format) -> Result<(), Failure> {
+    let BenchResult { records, bytes, elapsed, latencies, latency_label } = result;
+    let seconds = elapsed.as_secs_f64().max(1e-9);
     let (records_per_second, bytes_per_second) = (*records as f64 / seconds, *bytes as f64 / seconds);
     let quantiles = [("50%", 0.5), ("95%", 0.95), ("99%", 0.99), ("99.9%", 0.999)];
     let millis = |quantile| latencies.quantile_us(quantile) as f64 / 1_000.0;
-    let (mean, longest) = (latencies.mean_us() / 1_000.0, latencies.longest_us() as f64 / 1_000.0);
+    let (mean, longest) = (latencies.mean_us() / 1_000.0, latencies.max_us() as f64 / 1_000.0);
     if format == Format::Json {
         let shares: serde_json::Map<_, _> =
             quantiles.iter().map(|(name, quantile)| ((*name).to_owned(), json!(millis(*quantile)))).collect();
@@ -122,14 +122,17 @@ fn print(figures: &Figures, format: Format) -> Result<(), Failure> {
             "latency_ms_longest": longest,
         }));
     }
-    output::line(format_args!(
+    output::print_line(format_args!(
         "{} records, {} in {seconds:.3} s: {} records/s, {}/s",
-        grouped(*records),
+        format_thousands(*records),
         size(*bytes),
-        grouped(records_per_second as u64),
+        format_thousands(records_per_second as u64),
         size(bytes_per_second as u64),
     ))?;
     let shares: Vec<String> =
         quantiles.iter().map(|(name, quantile)| format!("{name} {:.2}", millis(*quantile))).collect();
-    output::line(format_args!("{of} in ms: {}, mean {mean:.2}, longest {longest:.2}", shares.join(", ")))
+    output::print_line(format_args!(
+        "{latency_label} in ms: {}, mean {mean:.2}, longest {longest:.2}",
+        shares.join(", ")
+    ))
 }

@@ -3,8 +3,8 @@
 mod controllers;
 mod describe;
 mod health;
-mod look;
-mod moves;
+mod inspect;
+mod reassignment;
 
 use clap::Subcommand;
 use cli_common::examples;
@@ -12,7 +12,7 @@ use cli_common::options::{Connection, Format, feature};
 use cli_common::output::{self, Failure};
 use client::{Admin, FeatureLevel};
 use metadata::MetadataVersion;
-use moves::ReassignmentGoal;
+use reassignment::ReassignmentGoal;
 use serde_json::{Value, json};
 
 #[derive(Subcommand)]
@@ -118,7 +118,7 @@ pub(crate) enum Cluster {
     ))]
     Features {
         /// Upgrade all features to the levels of this release
-        #[arg(long, alias = "release-version", value_parser = release)]
+        #[arg(long, alias = "release-version", value_parser = parse_release)]
         release: Option<MetadataVersion>,
         /// Set the level of a feature; may be repeated
         #[arg(long, alias = "feature", value_name = "NAME=LEVEL", value_parser = feature)]
@@ -168,7 +168,7 @@ pub(crate) enum Cluster {
 }
 
 /// Parses a release or a `metadata.version` name.
-fn release(text: &str) -> Result<MetadataVersion, String> {
+fn parse_release(text: &str) -> Result<MetadataVersion, String> {
     MetadataVersion::from_name(text).ok_or_else(|| "expected a Kafka release from 3.3 to 4.4".to_owned())
 }
 
@@ -201,20 +201,25 @@ pub(crate) async fn run(command: Cluster) -> Result<(), Failure> {
         Cluster::Describe { .. } => describe::run(&admin, format).await,
         Cluster::Health { .. } => health::run(&admin, format).await,
         Cluster::Drain { broker, execute, .. } => {
-            moves::plan(&admin, &ReassignmentGoal::Drain(broker), execute, format).await
+            reassignment::plan(&admin, &ReassignmentGoal::Drain(broker), execute, format).await
         }
-        Cluster::Balance { execute, .. } => moves::plan(&admin, &ReassignmentGoal::Balance, execute, format).await,
+        Cluster::Balance { execute, .. } => {
+            reassignment::plan(&admin, &ReassignmentGoal::Balance, execute, format).await
+        }
         Cluster::Move { topic, partition, to, execute, .. } => {
-            moves::plan(&admin, &ReassignmentGoal::Place { topic, partition, to }, execute, format).await
+            reassignment::plan(&admin, &ReassignmentGoal::Assign { topic, partition, replicas: to }, execute, format)
+                .await
         }
-        Cluster::Moves { cancel, .. } => moves::progress(&admin, cancel, format).await,
-        Cluster::Elect { topic, partition, unclean, .. } => moves::elect(&admin, topic, partition, unclean).await,
-        Cluster::LogDirs { broker, replicas, .. } => look::log_dirs(&admin, &broker, replicas, format).await,
-        Cluster::Quorum { .. } => look::quorum(&admin, format).await,
+        Cluster::Moves { cancel, .. } => reassignment::list_or_cancel(&admin, cancel, format).await,
+        Cluster::Elect { topic, partition, unclean, .. } => {
+            reassignment::elect(&admin, topic, partition, unclean).await
+        }
+        Cluster::LogDirs { broker, replicas, .. } => inspect::log_dirs(&admin, &broker, replicas, format).await,
+        Cluster::Quorum { .. } => inspect::quorum(&admin, format).await,
         Cluster::Features { release, set, downgrade, dry_run, .. } => {
-            look::features(&admin, look::FeatureChange { release, set, downgrade, dry_run }, format).await
+            inspect::features(&admin, inspect::FeatureChange { release, set, downgrade, dry_run }, format).await
         }
-        Cluster::ApiVersions { .. } => look::api_versions(&admin, format).await,
+        Cluster::ApiVersions { .. } => inspect::api_versions(&admin, format).await,
         Cluster::AddController { controller, at, .. } => {
             controllers::add(&admin, controller, at.as_deref(), format).await
         }
@@ -225,12 +230,12 @@ pub(crate) async fn run(command: Cluster) -> Result<(), Failure> {
 
 async fn unregister(admin: &Admin, broker: i32, format: Format) -> Result<(), Failure> {
     if admin.describe_cluster().await?.brokers.iter().any(|(node, is_fenced)| node.id == broker && !is_fenced) {
-        return Err(Failure::said(format!("broker {broker} is still active: drain and stop it first")));
+        return Err(Failure::msg(format!("broker {broker} is still active: drain and stop it first")));
     }
     admin.unregister_broker(broker).await?;
     match format {
         Format::Json => output::json(&json!({"broker": broker, "unregistered": true})),
-        Format::Text => output::line(format_args!("broker {broker} is not part of the cluster any more")),
+        Format::Text => output::print_line(format_args!("broker {broker} is not part of the cluster any more")),
     }
 }
 

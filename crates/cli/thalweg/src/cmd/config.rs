@@ -1,9 +1,9 @@
 //! `thalweg config`.
 
-use crate::cmd::no_effect;
+use crate::cmd::unimplemented_configs;
 use clap::{Args, Subcommand};
 use cli_common::examples;
-use cli_common::options::{Connection, Format, name_and_value};
+use cli_common::options::{Connection, Format, parse_name_value};
 use cli_common::output::{self, Failure};
 use client::{Admin, ConfigResource};
 use serde_json::json;
@@ -40,7 +40,7 @@ pub(crate) enum Config {
         #[command(flatten)]
         resource: Resource,
         /// Configs and their values
-        #[arg(value_name = "NAME=VALUE", value_parser = name_and_value)]
+        #[arg(value_name = "NAME=VALUE", value_parser = parse_name_value)]
         set: Vec<(String, String)>,
         /// Reset a config to its default; may be repeated
         #[arg(long, value_name = "NAME")]
@@ -93,7 +93,7 @@ impl Resource {
             self.client_metrics.clone().map(ConfigResource::ClientMetrics),
         ];
         named.into_iter().flatten().next().ok_or_else(|| {
-            Failure::said("no resource specified: use --topic, --broker, --group, --broker-loggers or --client-metrics")
+            Failure::msg("no resource specified: use --topic, --broker, --group, --broker-loggers or --client-metrics")
         })
     }
 }
@@ -120,12 +120,12 @@ pub(crate) async fn run(command: Config) -> Result<(), Failure> {
                 set.into_iter().map(|(name, set)| (name, Some(value(set)))).collect();
             changes.extend(unset.into_iter().map(|name| (name, None)));
             if changes.is_empty() {
-                return Err(Failure::said("nothing to change: specify NAME=VALUE or --unset NAME"));
+                return Err(Failure::msg("nothing to change: specify NAME=VALUE or --unset NAME"));
             }
             change(&admin, &resource, &changes).await?;
             match format {
                 Format::Json => output::json(&json!({"resource": resource.to_string(), "changed": changes.len()})),
-                Format::Text => output::line(format_args!("changed {} configs of {resource}", changes.len())),
+                Format::Text => output::print_line(format_args!("changed {} configs of {resource}", changes.len())),
             }
         }
     }
@@ -139,7 +139,7 @@ pub(crate) async fn change(
 ) -> Result<(), Failure> {
     admin.alter_configs(resource, changes).await?;
     let set = changes.iter().filter_map(|(name, value)| Some((&**name, value.as_deref()?)));
-    no_effect::warn(admin, resource, set).await
+    unimplemented_configs::warn(admin, resource, set).await
 }
 
 async fn get(
@@ -151,13 +151,13 @@ async fn get(
 ) -> Result<(), Failure> {
     let entries = admin.describe_configs(resource).await?;
     if let Some(unknown) = names.iter().find(|name| !entries.iter().any(|entry| entry.name == **name)) {
-        return Err(Failure::said(format!("{resource} has no config {unknown}")));
+        return Err(Failure::msg(format!("{resource} has no config {unknown}")));
     }
-    let wanted = |entry: &&client::ConfigEntry| match names.is_empty() {
+    let is_selected = |entry: &&client::ConfigEntry| match names.is_empty() {
         true => all || !entry.source.is_default(),
         false => names.contains(&entry.name),
     };
-    let entries: Vec<_> = entries.iter().filter(wanted).collect();
+    let entries: Vec<_> = entries.iter().filter(is_selected).collect();
     if format == Format::Json {
         for entry in entries {
             output::json(&json!({
@@ -168,7 +168,10 @@ async fn get(
         return Ok(());
     }
     if entries.is_empty() {
-        output::none(format, &format!("no configs are set for {resource}; use --all to show inherited values"));
+        output::print_empty_notice(
+            format,
+            &format!("no configs are set for {resource}; use --all to show inherited values"),
+        );
         return Ok(());
     }
     let rows: Vec<Vec<String>> = entries

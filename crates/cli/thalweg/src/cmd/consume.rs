@@ -1,8 +1,8 @@
 //! `thalweg consume`: prints records as lines.
 
+mod consume_loop;
 mod print;
-mod reading;
-mod sharing;
+mod share_group;
 
 use crate::cmd::produce::unescape;
 use crate::cmd::schema::records::DecodeArgs;
@@ -12,11 +12,11 @@ use cli_common::examples;
 use cli_common::options::{Connection, Format};
 use cli_common::output::Failure;
 use client::Isolation;
-use print::{Line, Printer};
-use reading::ConsumeProgress;
+use consume_loop::ConsumeProgress;
+use print::{LineOptions, Printer};
 
 /// Number of output bytes buffered before writing.
-const OUT_BYTES: usize = 256 * 1024;
+const OUTPUT_BUFFER_BYTES: usize = 256 * 1024;
 
 #[derive(Args)]
 #[command(after_help = examples!(
@@ -28,7 +28,7 @@ const OUT_BYTES: usize = 256 * 1024;
     "thalweg consume rides --decode -n 10",
     "thalweg consume rides -o json -n 3 | thalweg produce copy -i json",
 ))]
-pub(crate) struct Consume {
+pub(crate) struct ConsumeArgs {
     /// Topic names or patterns, such as 'rides.*'
     #[arg(required = true)]
     topic: Vec<String>,
@@ -86,7 +86,7 @@ enum IsolationArg {
     ReadCommitted,
 }
 
-impl Consume {
+impl ConsumeArgs {
     fn isolation(&self) -> Isolation {
         match self.isolation {
             IsolationArg::ReadUncommitted => Isolation::ReadUncommitted,
@@ -97,8 +97,8 @@ impl Consume {
     fn printer(&self) -> Result<Printer, Failure> {
         match (self.connection.output, &self.format) {
             (Format::Json, _) => Ok(Printer::json()),
-            (Format::Text, Some(format)) => Printer::parse(format).map_err(Failure::said),
-            (Format::Text, None) => Ok(Printer::line(&Line {
+            (Format::Text, Some(format)) => Printer::parse(format).map_err(Failure::msg),
+            (Format::Text, None) => Ok(Printer::for_lines(&LineOptions {
                 headers: self.print_headers,
                 key: self.print_key,
                 separator: &unescape(&self.key_separator),
@@ -107,11 +107,11 @@ impl Consume {
     }
 }
 
-pub(crate) async fn run(command: Consume) -> Result<(), Failure> {
+pub(crate) async fn run(command: ConsumeArgs) -> Result<(), Failure> {
     let client = command.connection.connect().await?;
-    let printer = command.printer()?.with(command.decoding.begin(&client).await?);
+    let printer = command.printer()?.with_decoder(command.decoding.build(&client).await?);
     match &command.share {
-        Some(group) => sharing::run(&client, &command, group, &printer).await,
-        None => ConsumeProgress::begin(&client, &command).await?.run(&printer).await,
+        Some(group) => share_group::run(&client, &command, group, &printer).await,
+        None => ConsumeProgress::start(&client, &command).await?.run(&printer).await,
     }
 }

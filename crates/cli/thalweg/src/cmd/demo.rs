@@ -7,15 +7,15 @@ mod nodes;
 mod rides;
 mod tiered;
 
-use super::server::children::start_demo_console;
+use super::server::child_processes::start_demo_console;
 use clap::Args;
-use cli_common::options::{LogOptions, name_and_value};
-use cli_common::output::{Failure, grouped, line, size};
-use cli_common::program;
+use cli_common::options::{LogOptions, parse_name_value};
+use cli_common::output::{Failure, format_thousands, print_line, size};
+use cli_common::shell_command;
 use cli_common::time::now_millis;
 use config::Properties;
 use indicatif::{ProgressBar, ProgressStyle};
-use nodes::{NodeKillReport, Nodes, aside};
+use nodes::{NodeKillReport, Nodes, run_on_thread};
 use rides::{Plan, Report};
 use rustix::process::Signal;
 use server::Node;
@@ -23,13 +23,13 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 
 /// Maximum number of names tried for the temporary directory.
-const TEMPORARY_MAX: u32 = 100;
+const MAX_TEMP_DIR_ATTEMPTS: u32 = 100;
 /// Default bootstrap address of the CLI commands.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9092";
-const STOPPED: &str = "stopped by a signal before every record was checked";
+const INTERRUPTED_MESSAGE: &str = "stopped by a signal before every record was checked";
 
 #[derive(Args)]
-pub(crate) struct Demo {
+pub(crate) struct DemoArgs {
     /// Number of events
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     records: u64,
@@ -64,7 +64,7 @@ pub(crate) struct Demo {
     #[arg(long, short, value_name = "HOST:PORT")]
     listen: Option<String>,
     /// Set a config of a single node; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value, requires = "listen")]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_name_value, requires = "listen")]
     set: Vec<(String, String)>,
     /// Data directory [default: a temporary directory, deleted on exit]
     #[arg(long, short, value_name = "DIR")]
@@ -84,37 +84,38 @@ fn threads() -> clap::builder::RangedU64ValueParser {
     clap::value_parser!(u64).range(1..=64)
 }
 
-pub(crate) fn run(command: &Demo) -> Result<(), Failure> {
+pub(crate) fn run(command: &DemoArgs) -> Result<(), Failure> {
     if command.surge || command.sql {
-        command.log.init("warn".parse().map_err(Failure::said)?);
+        command.log.init("warn".parse().map_err(Failure::msg)?);
         return run_surge(command);
     }
     if let Some(bootstrap) = &command.bootstrap {
-        return tell(&play(&plan(command, bootstrap))?, None);
+        return print_results(&run_scenarios(&plan(command, bootstrap))?, None);
     }
     // Log only warnings so that the output fits on one screen.
-    command.log.init("warn".parse().map_err(Failure::said)?);
+    command.log.init("warn".parse().map_err(Failure::msg)?);
     let data = DemoDataDir::new(command.data.as_deref())?;
     if command.tiered {
         return run_tiered(command, &data.path);
     }
     match command.nodes.unwrap_or(if command.listen.is_some() { 1 } else { 3 }) {
-        1 => run_one(command, &data.path),
-        2 => Err(Failure::said("a two-node cluster cannot survive a node failure: use one node, or three or more")),
-        count => run_several(command, count, &data.path),
+        1 => run_single_node(command, &data.path),
+        2 => Err(Failure::msg("a two-node cluster cannot survive a node failure: use one node, or three or more")),
+        count => run_multi_node(command, count, &data.path),
     }
 }
 
-fn run_one(command: &Demo, data: &Path) -> Result<(), Failure> {
+fn run_single_node(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     let node = start_node(command, data)?;
-    let bootstrap = node.bound().to_string();
-    line(format_args!("a node serves at {bootstrap}\n"))?;
+    let bootstrap = node.bound_addr().to_string();
+    print_line(format_args!("a node serves at {bootstrap}\n"))?;
     let plan = plan(command, &bootstrap);
-    let job = async { aside("demo", move || play(&plan))?.await.map_err(nodes::broken)? };
-    let played = super::server::on_a_signal_or(|| super::server::tell_state(&node), job);
-    let outcome = played.and_then(|played| tell(&played.ok_or_else(|| Failure::said(STOPPED))??, None));
+    let job = async { run_on_thread("demo", move || run_scenarios(&plan))?.await.map_err(nodes::internal_error)? };
+    let played = super::server::run_until_signal(|| super::server::log_state(&node), job);
+    let outcome =
+        played.and_then(|played| print_results(&played.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))??, None));
     if outcome.is_err() || command.once {
-        let stopped = node.shutdown().map_err(|error| Failure::said(format!("the node did not stop cleanly: {error}")));
+        let stopped = node.shutdown().map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")));
         return outcome.and(stopped);
     }
     let (console, url) = start_demo_console(&bootstrap)?;
@@ -123,31 +124,32 @@ fn run_one(command: &Demo, data: &Path) -> Result<(), Failure> {
 }
 
 /// Runs the demo on a node with tiered storage, which keeps only the newest records on local disk.
-fn run_tiered(command: &Demo, data: &Path) -> Result<(), Failure> {
+fn run_tiered(command: &DemoArgs, data: &Path) -> Result<(), Failure> {
     let store = data.join("store");
     let node = start_node_with(command, &data.join("node"), |properties| tiered::set_store(properties, &store))?;
-    let bootstrap = node.bound().to_string();
-    line(format_args!("a node serves at {bootstrap}, with tiered storage\n"))?;
+    let bootstrap = node.bound_addr().to_string();
+    print_line(format_args!("a node serves at {bootstrap}, with tiered storage\n"))?;
     let plan = Plan { configs: tiered::TOPIC, ..plan(command, &bootstrap) };
-    let job = async { aside("demo", move || tiered::run(&plan, &store))?.await.map_err(nodes::broken)? };
-    let played = super::server::on_a_signal_or(|| super::server::tell_state(&node), job);
-    let outcome = played.and_then(|played| played.ok_or_else(|| Failure::said(STOPPED))?);
+    let job =
+        async { run_on_thread("demo", move || tiered::run(&plan, &store))?.await.map_err(nodes::internal_error)? };
+    let played = super::server::run_until_signal(|| super::server::log_state(&node), job);
+    let outcome = played.and_then(|played| played.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))?);
     if outcome.is_err() || command.once {
-        let stopped = node.shutdown().map_err(|error| Failure::said(format!("the node did not stop cleanly: {error}")));
+        let stopped = node.shutdown().map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")));
         return outcome.and(stopped);
     }
     let at = if bootstrap == DEFAULT_ADDRESS { String::new() } else { format!(" -b {bootstrap}") };
-    let (thalweg, topic) = (program::this(), program::quoted(&command.topic));
-    line("\nIt serves on. Copy one of these into another terminal:")?;
-    line(format_args!("  {thalweg} topic describe {topic}{at}"))?;
-    line(format_args!("  {thalweg} consume {topic} --count 5 --print-key{at}"))?;
-    line("Ctrl-C ends it.")?;
+    let (thalweg, topic) = (shell_command::current_exe_command(), shell_command::shell_quote(&command.topic));
+    print_line("\nIt serves on. Copy one of these into another terminal:")?;
+    print_line(format_args!("  {thalweg} topic describe {topic}{at}"))?;
+    print_line(format_args!("  {thalweg} consume {topic} --count 5 --print-key{at}"))?;
+    print_line("Ctrl-C ends it.")?;
     super::server::serve(node, || {})
 }
 
 /// Runs the surge pricing demo on a new node or an existing cluster.
-fn run_surge(command: &Demo) -> Result<(), Failure> {
-    let program = cli_common::sql::executable()?;
+fn run_surge(command: &DemoArgs) -> Result<(), Failure> {
+    let executable = cli_common::sql::executable_path()?;
     let data = DemoDataDir::new(command.data.as_deref())?;
     // The node's directory must contain only topic data.
     let (topics, state) = (data.path.join("node"), data.path.join("streams"));
@@ -155,49 +157,51 @@ fn run_surge(command: &Demo) -> Result<(), Failure> {
         Some(_) => None,
         None => Some(start_node(command, &topics)?),
     };
-    let own = node.as_ref().map(|node| node.bound().to_string());
-    let bootstrap = command.bootstrap.clone().or(own).unwrap_or_default();
-    line(format_args!("prices come from the topics of {bootstrap}; Ctrl-C ends it\n"))?;
+    let local_address = node.as_ref().map(|node| node.bound_addr().to_string());
+    let bootstrap = command.bootstrap.clone().or(local_address).unwrap_or_default();
+    print_line(format_args!("prices come from the topics of {bootstrap}; Ctrl-C ends it\n"))?;
     let flags = [("--sql", command.sql), ("--once", command.once)].into_iter().filter(|(_, is_set)| *is_set);
-    let mut application = tokio::process::Command::new(&program);
+    let mut application = tokio::process::Command::new(&executable);
     application.arg("surge-demo").arg(&bootstrap).arg(&state).args(flags.map(|(flag, _)| flag)).kill_on_drop(true);
     let job = async {
         match application.status().await {
             Ok(status) if status.success() || status.signal() == Some(Signal::INT.as_raw()) => Ok(()),
-            Ok(status) => Err(Failure::said(format!("the surge application failed ({status})"))),
-            Err(error) => Err(Failure::said(format!("cannot run {}: {error}", program.display()))),
+            Ok(status) => Err(Failure::msg(format!("the surge application failed ({status})"))),
+            Err(error) => Err(Failure::msg(format!("cannot run {}: {error}", executable.display()))),
         }
     };
-    let tell = || node.iter().for_each(super::server::tell_state);
-    let outcome = super::server::on_a_signal_or(tell, job).and_then(|ended| ended.unwrap_or(Ok(())));
+    let log_status = || node.iter().for_each(super::server::log_state);
+    let outcome = super::server::run_until_signal(log_status, job).and_then(|ended| ended.unwrap_or(Ok(())));
     let stopped = node.map_or(Ok(()), |node| {
-        node.shutdown().map_err(|error| Failure::said(format!("the node did not stop cleanly: {error}")))
+        node.shutdown().map_err(|error| Failure::msg(format!("the node did not stop cleanly: {error}")))
     });
     outcome.and(stopped)
 }
 
 /// Runs the demo on several nodes, one of which is killed.
-fn run_several(command: &Demo, count: i32, data: &Path) -> Result<(), Failure> {
+fn run_multi_node(command: &DemoArgs, count: i32, data: &Path) -> Result<(), Failure> {
     let mut nodes = Nodes::start(count, data, super::storage::new_cluster_id()?, !command.once)?;
     let bootstrap = nodes.bootstrap();
-    line(format_args!("{count} nodes serve at {bootstrap}\n"))?;
+    print_line(format_args!("{count} nodes serve at {bootstrap}\n"))?;
     let plan = Plan { replicas: 3, ..plan(command, &bootstrap) };
-    let say = || tracing::info!("the demo nodes are running, each in its own process");
+    let report = || tracing::info!("the demo nodes are running, each in its own process");
     let job = async {
-        let (rides, killed) = nodes.survive(&plan).await?;
-        let played = aside("demo", move || go_on(&plan, rides))?.await.map_err(nodes::broken)??;
+        let (rides, killed) = nodes.run_with_node_kill(&plan).await?;
+        let played = run_on_thread("demo", move || run_remaining_scenarios(&plan, rides))?
+            .await
+            .map_err(nodes::internal_error)??;
         Ok::<_, Failure>((played, killed))
     };
-    let outcome = super::server::on_a_signal_or(say, job)?;
-    let (played, killed) = outcome.ok_or_else(|| Failure::said(STOPPED))??;
-    tell(&played, Some(&killed))?;
+    let outcome = super::server::run_until_signal(report, job)?;
+    let (played, killed) = outcome.ok_or_else(|| Failure::msg(INTERRUPTED_MESSAGE))??;
+    print_results(&played, Some(&killed))?;
     if command.once {
         return Ok(());
     }
     let first = bootstrap.split(',').next().unwrap_or(&bootstrap);
     let (console, url) = start_demo_console(&bootstrap)?;
     print_next_steps(&command.topic, first, &url)?;
-    super::server::on_a_signal_or(say, std::future::pending::<()>()).map(|_| drop(console))
+    super::server::run_until_signal(report, std::future::pending::<()>()).map(|_| drop(console))
 }
 
 /// The results of the demo.
@@ -209,36 +213,36 @@ struct DemoResults {
     accounts: accounts::Report,
 }
 
-fn play(plan: &Plan) -> Result<DemoResults, Failure> {
-    go_on(plan, rides::run(plan)?)
+fn run_scenarios(plan: &Plan) -> Result<DemoResults, Failure> {
+    run_remaining_scenarios(plan, rides::run(plan)?)
 }
 
-fn go_on(plan: &Plan, rides: Report) -> Result<DemoResults, Failure> {
+fn run_remaining_scenarios(plan: &Plan, rides: Report) -> Result<DemoResults, Failure> {
     plan.progress.set_message("rebalancing a group");
     let group = group::run(plan)?;
     plan.progress.set_message("running transactions");
     let accounts = accounts::run(plan)?;
     plan.progress.finish_and_clear();
-    Ok(DemoResults { rides, event: plan.example(), group, accounts })
+    Ok(DemoResults { rides, event: plan.first_event(), group, accounts })
 }
 
 fn print_next_steps(topic: &str, bootstrap: &str, console_url: &str) -> Result<(), Failure> {
-    line(format_args!("\nIt serves on. Its web page: {console_url}"))?;
-    line("Or copy one of these into another terminal:")?;
-    let (thalweg, topic) = (program::this(), program::quoted(topic));
+    print_line(format_args!("\nIt serves on. Its web page: {console_url}"))?;
+    print_line("Or copy one of these into another terminal:")?;
+    let (thalweg, topic) = (shell_command::current_exe_command(), shell_command::shell_quote(topic));
     let at = if bootstrap == DEFAULT_ADDRESS { String::new() } else { format!(" -b {bootstrap}") };
-    line(format_args!("  {thalweg} group describe {topic}-pricing --why{at}"))?;
-    line(format_args!("  {thalweg} consume {topic} --count 5 --print-key{at}"))?;
-    line(format_args!("  echo hello | {thalweg} produce greetings{at}"))?;
-    line("Ctrl-C ends it.")
+    print_line(format_args!("  {thalweg} group describe {topic}-pricing --why{at}"))?;
+    print_line(format_args!("  {thalweg} consume {topic} --count 5 --print-key{at}"))?;
+    print_line(format_args!("  echo hello | {thalweg} produce greetings{at}"))?;
+    print_line("Ctrl-C ends it.")
 }
 
-fn start_node(command: &Demo, data: &Path) -> Result<Node, Failure> {
+fn start_node(command: &DemoArgs, data: &Path) -> Result<Node, Failure> {
     start_node_with(command, data, |_| {})
 }
 
-fn start_node_with(command: &Demo, data: &Path, set: impl FnOnce(&mut Properties)) -> Result<Node, Failure> {
-    let mut properties = super::server::single_node();
+fn start_node_with(command: &DemoArgs, data: &Path, set: impl FnOnce(&mut Properties)) -> Result<Node, Failure> {
+    let mut properties = super::server::single_node_config();
     let listen = command.listen.as_deref().or(command.once.then_some("127.0.0.1:0"));
     if let Some(listen) = listen {
         super::server::set_listen(&mut properties, listen)?;
@@ -254,38 +258,35 @@ fn start_node_with(command: &Demo, data: &Path, set: impl FnOnce(&mut Properties
 /// The data directory. A temporary one is deleted on drop.
 struct DemoDataDir {
     path: PathBuf,
-    ours: bool,
+    is_temporary: bool,
 }
 
 impl DemoDataDir {
     /// Uses the given directory, or creates one in the system's temporary directory. An existing temporary directory is
     /// never reused: it belongs to a killed demo or another user, so it must not be written to or removed.
-    fn new(given: Option<&Path>) -> Result<DemoDataDir, Failure> {
-        if let Some(path) = given {
-            return Ok(DemoDataDir { path: path.to_owned(), ours: false });
+    fn new(explicit: Option<&Path>) -> Result<DemoDataDir, Failure> {
+        if let Some(path) = explicit {
+            return Ok(DemoDataDir { path: path.to_owned(), is_temporary: false });
         }
-        let folder = std::env::temp_dir();
-        for attempt in 0..TEMPORARY_MAX {
-            let path = folder.join(format!("thalweg-demo-{}-{attempt}", std::process::id()));
+        let dir = std::env::temp_dir();
+        for attempt in 0..MAX_TEMP_DIR_ATTEMPTS {
+            let path = dir.join(format!("thalweg-demo-{}-{attempt}", std::process::id()));
             match std::fs::create_dir(&path) {
-                Ok(()) => return Ok(DemoDataDir { path, ours: true }),
+                Ok(()) => return Ok(DemoDataDir { path, is_temporary: true }),
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 Err(error) => {
                     let path = path.display();
-                    return Err(Failure::said(format!("cannot create {path}: {error}; specify a folder with --data")));
+                    return Err(Failure::msg(format!("cannot create {path}: {error}; specify a folder with --data")));
                 }
             }
         }
-        Err(Failure::said(format!(
-            "{} has too many demo directories; specify a directory with --data",
-            folder.display()
-        )))
+        Err(Failure::msg(format!("{} has too many demo directories; specify a directory with --data", dir.display())))
     }
 }
 
 impl Drop for DemoDataDir {
     fn drop(&mut self) {
-        if self.ours
+        if self.is_temporary
             && let Err(error) = std::fs::remove_dir_all(&self.path)
         {
             eprintln!("thalweg: failed to remove {}: {error}", self.path.display());
@@ -293,7 +294,7 @@ impl Drop for DemoDataDir {
     }
 }
 
-fn plan(command: &Demo, bootstrap: &str) -> Plan {
+fn plan(command: &DemoArgs, bootstrap: &str) -> Plan {
     Plan {
         bootstrap: bootstrap.to_owned(),
         topic: command.topic.clone(),
@@ -301,7 +302,7 @@ fn plan(command: &Demo, bootstrap: &str) -> Plan {
         records: command.records,
         producers: command.producers as usize,
         consumers: command.consumers as usize,
-        began_ms: now_millis().unsigned_abs(),
+        start_ms: now_millis().unsigned_abs(),
         replicas: 1,
         configs: &[],
         progress: progress_bar(command.records),
@@ -317,48 +318,53 @@ fn progress_bar(records: u64) -> ProgressBar {
 }
 
 /// Prints the results, one line each.
-fn tell(
+fn print_results(
     DemoResults { rides, event: (key, value), group, accounts }: &DemoResults,
     killed: Option<&NodeKillReport>,
 ) -> Result<(), Failure> {
-    let say = |what: &str, text: String| line(format_args!("{what:<10} {text}"));
-    let per_second = |of: u64, seconds: f64| (of as f64 / seconds.max(1e-9)) as u64;
-    say(
+    let report = |label: &str, text: String| print_line(format_args!("{label:<10} {text}"));
+    let per_second = |count: u64, seconds: f64| (count as f64 / seconds.max(1e-9)) as u64;
+    report(
         "sent",
         format!(
             "{} rides in {:.2} s: {} a second, {}/s",
-            grouped(rides.records),
+            format_thousands(rides.records),
             rides.produce_seconds,
-            grouped(per_second(rides.records, rides.produce_seconds)),
+            format_thousands(per_second(rides.records, rides.produce_seconds)),
             size(per_second(rides.bytes, rides.produce_seconds))
         ),
     )?;
-    say("one ride", format!("{key}: {value}"))?;
-    if let Some(NodeKillReport { node, after, pause }) = killed {
-        let (after, pause) = (grouped(*after), pause.as_millis());
-        say(
+    report("one ride", format!("{key}: {value}"))?;
+    if let Some(NodeKillReport { node, events_before_kill, max_ack_gap }) = killed {
+        let (events_before_kill, max_ack_gap) = (format_thousands(*events_before_kill), max_ack_gap.as_millis());
+        report(
             "killed",
-            format!("node {node} was killed after {after} rides: no partition paused for longer than {pause} ms"),
+            format!(
+                "node {node} was killed after {events_before_kill} rides: no partition paused for longer than {max_ack_gap} ms"
+            ),
         )?;
     }
     let read = format!("verified {} records in {:.2} s: all intact and in order", rides.records, rides.consume_seconds);
-    say("read", if killed.is_some() { read + ", and nothing is lost" } else { read })?;
-    say("lag", format!("group {} has read half of them: {} remaining", group.name, grouped(group.lag.unsigned_abs())))?;
-    say(
+    report("read", if killed.is_some() { read + ", and nothing is lost" } else { read })?;
+    report(
+        "lag",
+        format!("group {} has read half of them: {} remaining", group.name, format_thousands(group.lag.unsigned_abs())),
+    )?;
+    report(
         "rebalance",
         format!(
             "a second consumer joined that group: {} partitions moved to it within {} ms, {} stayed where they were",
-            group.moved,
-            group.took.as_millis().max(1),
-            group.kept
+            group.moved_partitions,
+            group.elapsed.as_millis().max(1),
+            group.retained_partitions
         ),
     )?;
-    say(
+    report(
         "money",
         format!(
             "moved in {} transactions, {} of them aborted midway: read_committed consumers always see the same total",
-            grouped(accounts.committed + accounts.aborted),
-            grouped(accounts.aborted),
+            format_thousands(accounts.committed + accounts.aborted),
+            format_thousands(accounts.aborted),
         ),
     )
 }
@@ -372,8 +378,8 @@ mod tests {
         let first = DemoDataDir::new(None).expect("a folder");
         let second = DemoDataDir::new(None).expect("another folder");
         assert_ne!(first.path, second.path);
-        let (kept, path) = (second.path.clone(), first.path.clone());
+        let (second_path, path) = (second.path.clone(), first.path.clone());
         drop(first);
-        assert!(!path.exists() && kept.exists());
+        assert!(!path.exists() && second_path.exists());
     }
 }

@@ -2,7 +2,7 @@
 
 mod configs;
 mod machine;
-mod reach;
+mod reachability;
 
 use clap::Args;
 use cli_common::examples;
@@ -14,13 +14,13 @@ use serde_json::json;
 use std::path::PathBuf;
 
 /// A disk is reported if its free fraction is below this.
-const FREE_SHARE_MIN: f64 = 0.1;
+const MIN_FREE_DISK_RATIO: f64 = 0.1;
 /// Clock skew above this (ms) is reported.
-const CLOCKS_APART_MAX_MS: i64 = 1_000;
+const MAX_CLOCK_SKEW_MS: i64 = 1_000;
 
 #[derive(Args)]
 #[command(after_help = examples!("thalweg doctor", "thalweg doctor -c server.properties"))]
-pub(crate) struct Doctor {
+pub(crate) struct DoctorArgs {
     /// Also check the configs, log directories and disks of the local node that this server.properties describes
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -39,138 +39,150 @@ enum FindingSeverity {
 /// A diagnosed problem, with its cause and suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Finding {
-    weight: FindingSeverity,
-    about: String,
+    severity: FindingSeverity,
+    subject: String,
     cause: String,
-    cure: String,
+    fix: String,
 }
 
 impl Finding {
-    fn error(about: impl Into<String>, cause: impl Into<String>, cure: impl Into<String>) -> Finding {
-        Finding { weight: FindingSeverity::Error, about: about.into(), cause: cause.into(), cure: cure.into() }
+    fn error(subject: impl Into<String>, cause: impl Into<String>, fix: impl Into<String>) -> Finding {
+        Finding { severity: FindingSeverity::Error, subject: subject.into(), cause: cause.into(), fix: fix.into() }
     }
 
-    fn warning(about: impl Into<String>, cause: impl Into<String>, cure: impl Into<String>) -> Finding {
-        Finding { weight: FindingSeverity::Warning, ..Finding::error(about, cause, cure) }
+    fn warning(subject: impl Into<String>, cause: impl Into<String>, fix: impl Into<String>) -> Finding {
+        Finding { severity: FindingSeverity::Warning, ..Finding::error(subject, cause, fix) }
     }
 }
 
 /// Runs all checks. Fails if any finds an error; warnings alone do not fail the command.
-pub(crate) async fn run(command: Doctor) -> Result<(), Failure> {
-    let mut findings = machine::look(command.config.as_deref())?;
+pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
+    let mut findings = machine::check(command.config.as_deref())?;
     let bootstrap = command.connection.bootstrap()?;
-    findings.extend(reach::bootstrap(&bootstrap, &command.connection.security()?, command.connection.timeout()).await);
+    findings.extend(
+        reachability::bootstrap(&bootstrap, &command.connection.security()?, command.connection.timeout()).await,
+    );
     match command.connection.connect().await {
         Ok(client) => findings.extend(cluster(&client, &bootstrap).await?),
         // The unreachable addresses were already reported above.
-        Err(Failure::Said(why)) if findings.iter().any(|finding| finding.about.starts_with("address ")) => {
-            tracing::debug!(why, "skipping the cluster checks");
+        Err(Failure::Message(reason)) if findings.iter().any(|finding| finding.subject.starts_with("address ")) => {
+            tracing::debug!(reason, "skipping the cluster checks");
         }
         Err(failure) => return Err(failure),
     }
-    tell(&findings, command.connection.output)
+    print_findings(&findings, command.connection.output)
 }
 
 async fn cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failure> {
     let admin = Admin::new(client.clone());
-    let mut findings = reach::advertised(&admin, &client.options().channel.security, bootstrap).await?;
+    let mut findings =
+        reachability::check_advertised_listeners(&admin, &client.options().channel.security, bootstrap).await?;
     let is_reached = findings.is_empty();
-    let health = admin.health().await?;
-    findings.extend(health.faults.into_iter().map(|fault| Finding::error(fault.about, fault.why, fault.cure)));
+    let health = admin.check_health().await?;
+    findings.extend(
+        health.problems.into_iter().map(|problem| Finding::error(problem.subject, problem.reason, problem.fix)),
+    );
     if health.quorum.is_some() {
         findings.extend(clock(&admin).await?);
     }
     // Unreachable brokers cannot be queried.
     if is_reached {
-        findings.extend(disks(&admin).await?);
+        findings.extend(check_disks(&admin).await?);
     }
-    findings.extend(configs::look(&admin).await?);
+    findings.extend(configs::check(&admin).await?);
     Ok(findings)
 }
 
 /// Checks for clock skew. The active controller reports its current time as its own last fetch timestamp.
 async fn clock(admin: &Admin) -> Result<Option<Finding>, Failure> {
-    let asked = now_millis();
+    let sent_ms = now_millis();
     let quorum = admin.describe_quorum().await?;
-    let answered = now_millis();
+    let received_ms = now_millis();
     let leader = quorum.voters.iter().find(|voter| voter.node_id == quorum.leader_id && voter.last_fetch_ms > 0);
     let Some(leader) = leader else { return Ok(None) };
-    let apart = apart_ms(asked, answered, leader.last_fetch_ms);
-    Ok((apart.abs() > CLOCKS_APART_MAX_MS).then(|| {
-        let way = if apart > 0 { "ahead of" } else { "behind" };
+    let skew_ms = clock_skew_ms(sent_ms, received_ms, leader.last_fetch_ms);
+    Ok((skew_ms.abs() > MAX_CLOCK_SKEW_MS).then(|| {
+        let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
         Finding::warning(
             format!("clock of node {}", quorum.leader_id),
             format!(
-                "it is {:.1} s {way} this machine's clock, which skews record timestamps, lag and retention",
-                apart.abs() as f64 / 1e3
+                "it is {:.1} s {direction} this machine's clock, which skews record timestamps, lag and retention",
+                skew_ms.abs() as f64 / 1e3
             ),
             "synchronize both clocks with a time server, for example with chrony or systemd-timesyncd",
         )
     }))
 }
 
-/// Returns how far ahead the remote clock is (ms), given that it was read between the local times `asked` and
-/// `answered`.
-fn apart_ms(asked: i64, answered: i64, theirs: i64) -> i64 {
-    theirs - theirs.clamp(asked, answered.max(asked))
+/// Returns how far ahead the remote clock is (ms), given that it was read between the local times `sent_ms` and
+/// `received_ms`.
+fn clock_skew_ms(sent_ms: i64, received_ms: i64, theirs: i64) -> i64 {
+    theirs - theirs.clamp(sent_ms, received_ms.max(sent_ms))
 }
 
-async fn disks(admin: &Admin) -> Result<Vec<Finding>, Failure> {
+async fn check_disks(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     for (node, _) in admin.describe_cluster().await?.brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
         for dir in admin.describe_log_dirs(node.id).await? {
-            let about = format!("log dir {} of broker {}", dir.path, node.id);
+            let subject = format!("log dir {} of broker {}", dir.path, node.id);
             if let Some(error) = dir.error {
-                let cure = "check the node's log and the disk, fix the problem, and restart the node";
-                findings.push(Finding::error(about, format!("it is offline: {error}"), cure));
-            } else if dir.total_bytes > 0 && (dir.usable_bytes as f64) < FREE_SHARE_MIN * dir.total_bytes as f64 {
-                findings.push(nearly_full(about, dir.usable_bytes.unsigned_abs(), dir.total_bytes.unsigned_abs()));
+                let fix = "check the node's log and the disk, fix the problem, and restart the node";
+                findings.push(Finding::error(subject, format!("it is offline: {error}"), fix));
+            } else if dir.total_bytes > 0 && (dir.usable_bytes as f64) < MIN_FREE_DISK_RATIO * dir.total_bytes as f64 {
+                findings.push(nearly_full(subject, dir.usable_bytes.unsigned_abs(), dir.total_bytes.unsigned_abs()));
             }
         }
     }
     Ok(findings)
 }
 
-fn nearly_full(about: String, free: u64, total: u64) -> Finding {
+fn nearly_full(subject: String, free: u64, total: u64) -> Finding {
     let cause = format!("{} of {} are free, and a full disk stops its producers", size(free), size(total));
-    let cure = "find large topics with `thalweg topic describe`, then run `thalweg topic trim`, lower their retention, or \
+    let fix = "find large topics with `thalweg topic describe`, then run `thalweg topic trim`, lower their retention, or \
          add a disk";
-    Finding::warning(about, cause, cure)
+    Finding::warning(subject, cause, fix)
 }
 
-fn tell(findings: &[Finding], format: Format) -> Result<(), Failure> {
-    let errors = findings.iter().filter(|finding| finding.weight == FindingSeverity::Error).count();
-    for Finding { weight, about, cause, cure } in findings {
-        let weight = if *weight == FindingSeverity::Error { "error" } else { "warning" };
+fn print_findings(findings: &[Finding], format: Format) -> Result<(), Failure> {
+    let errors = findings.iter().filter(|finding| finding.severity == FindingSeverity::Error).count();
+    for Finding { severity, subject, cause, fix } in findings {
+        let severity = if *severity == FindingSeverity::Error { "error" } else { "warning" };
         match format {
             Format::Json => {
-                output::json(&json!({"weight": weight, "about": about, "cause": cause, "cure": cure}))?;
+                output::json(&json!({"weight": severity, "about": subject, "cause": cause, "cure": fix}))?;
             }
             Format::Text => {
-                output::line(format_args!("{weight}: {}: {}", output::plain(about), output::plain(cause)))?;
-                output::line(format_args!("  {}", output::plain(cure)))?;
+                output::print_line(format_args!(
+                    "{severity}: {}: {}",
+                    output::sanitize(subject),
+                    output::sanitize(cause)
+                ))?;
+                output::print_line(format_args!("  {}", output::sanitize(fix)))?;
             }
         }
     }
     match (errors, findings.len()) {
-        (0, 0) if format == Format::Text => output::line(
+        (0, 0) if format == Format::Text => output::print_line(
             "nothing is wrong: addresses, brokers, partitions, clocks, disks, limits and configs are as they should be",
         ),
         (0, _) => Ok(()),
-        (errors, all) => Err(Failure::said(format!("{errors} errors and {} warnings", all - errors))),
+        (errors, all) => Err(Failure::msg(format!("{errors} errors and {} warnings", all - errors))),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{apart_ms, nearly_full};
+    use super::{clock_skew_ms, nearly_full};
 
     #[test]
     fn remote_time_within_round_trip_is_not_skew() {
-        assert_eq!((apart_ms(100, 140, 100), apart_ms(100, 140, 120), apart_ms(100, 140, 140)), (0, 0, 0));
-        assert_eq!((apart_ms(100, 140, 5_140), apart_ms(100, 140, 50)), (5_000, -50));
+        assert_eq!(
+            (clock_skew_ms(100, 140, 100), clock_skew_ms(100, 140, 120), clock_skew_ms(100, 140, 140)),
+            (0, 0, 0)
+        );
+        assert_eq!((clock_skew_ms(100, 140, 5_140), clock_skew_ms(100, 140, 50)), (5_000, -50));
         // The local clock was set back during the request.
-        assert_eq!(apart_ms(100, 40, 100), 0);
+        assert_eq!(clock_skew_ms(100, 40, 100), 0);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! `thalweg group`.
 
 mod describe;
-mod journal;
 mod lag;
+mod rebalance_history;
 mod reset;
 
 use clap::Subcommand;
@@ -13,7 +13,7 @@ use client::Admin;
 use serde_json::json;
 use types::ErrorCode;
 
-const NO_GROUPS: &str = "no groups yet; create one with `thalweg consume TOPIC --group NAME`";
+const NO_GROUPS_MESSAGE: &str = "no groups yet; create one with `thalweg consume TOPIC --group NAME`";
 
 #[derive(Subcommand)]
 pub(crate) enum Group {
@@ -90,17 +90,17 @@ const STATES: [&str; 8] =
 const TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
 
 /// Returns the name in `known` that matches `text`, ignoring case.
-pub(crate) fn one_of(known: &[&str], text: &str) -> Result<String, String> {
+pub(crate) fn parse_one_of(known: &[&str], text: &str) -> Result<String, String> {
     let found = known.iter().find(|name| name.eq_ignore_ascii_case(text.trim()));
     found.map(|name| (*name).to_owned()).ok_or_else(|| format!("expected one of {}", known.join(", ")))
 }
 
 fn state(text: &str) -> Result<String, String> {
-    one_of(&STATES, text)
+    parse_one_of(&STATES, text)
 }
 
 fn group_type(text: &str) -> Result<String, String> {
-    one_of(&TYPES, text)
+    parse_one_of(&TYPES, text)
 }
 
 impl Group {
@@ -121,8 +121,8 @@ pub(crate) async fn run(command: Group) -> Result<(), Failure> {
     let admin = Admin::new(command.connection().connect().await?);
     match command {
         Group::List { state, types, .. } => list(&admin, &state, &types, format).await,
-        Group::Describe { group, why, .. } => describe::run(&admin, &group, why, format).await,
-        Group::Lag(wanted) => lag::run(&admin, &wanted, format).await,
+        Group::Describe { group, why: reason, .. } => describe::run(&admin, &group, reason, format).await,
+        Group::Lag(args) => lag::run(&admin, &args, format).await,
         Group::ResetOffsets(reset) => reset::run(&admin, &reset, format).await,
         Group::DeleteOffsets { group, topic, .. } => delete_offsets(&admin, &group, &topic, format).await,
         Group::Delete { group, if_exists, .. } => delete(&admin, &group, if_exists, format).await,
@@ -140,7 +140,7 @@ async fn list(admin: &Admin, states: &[String], types: &[String], format: Format
     }
     if groups.is_empty() {
         let is_filtered = !states.is_empty() || !types.is_empty();
-        output::none(format, if is_filtered { "there is no such group" } else { NO_GROUPS });
+        output::print_empty_notice(format, if is_filtered { "there is no such group" } else { NO_GROUPS_MESSAGE });
         return Ok(());
     }
     let known = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
@@ -155,16 +155,16 @@ async fn delete_offsets(admin: &Admin, group: &str, topics: &[reset::Topic], for
     if reset::is_share(admin, group).await? {
         return delete_share_offsets(admin, group, topics, format).await;
     }
-    let places: Vec<client::Place> = reset::partitions(admin, topics).await?.into_iter().collect();
-    admin.delete_group_offsets(group, &places).await.map_err(|error| match error.code() {
-        Some(ErrorCode::GroupSubscribedToTopic) => Failure::said(format_args!(
+    let partitions: Vec<client::TopicPartition> = reset::partitions(admin, topics).await?.into_iter().collect();
+    admin.delete_group_offsets(group, &partitions).await.map_err(|error| match error.code() {
+        Some(ErrorCode::GroupSubscribedToTopic) => Failure::msg(format_args!(
             "group {group} has members subscribed to the topic: stop them first, or wait for their sessions to expire"
         )),
-        _ => sentence(group, error),
+        _ => explain_group_error(group, error),
     })?;
     match format {
-        Format::Json => output::json(&json!({"group": group, "deleted_offsets": places.len()})),
-        Format::Text => output::line(format_args!("deleted the offsets of {} partitions", places.len())),
+        Format::Json => output::json(&json!({"group": group, "deleted_offsets": partitions.len()})),
+        Format::Text => output::print_line(format_args!("deleted the offsets of {} partitions", partitions.len())),
     }
 }
 
@@ -175,16 +175,17 @@ async fn delete_share_offsets(
     topics: &[reset::Topic],
     format: Format,
 ) -> Result<(), Failure> {
-    let Some(names) = topics.iter().map(reset::Topic::whole).collect::<Option<std::collections::BTreeSet<String>>>()
+    let Some(names) =
+        topics.iter().map(reset::Topic::whole_topic).collect::<Option<std::collections::BTreeSet<String>>>()
     else {
-        return Err(Failure::said(format_args!(
+        return Err(Failure::msg(format_args!(
             "{group} is a share group: offsets can only be deleted for whole topics, not partitions"
         )));
     };
-    admin.delete_share_offsets(group, &names).await.map_err(|error| sentence(group, error))?;
+    admin.delete_share_offsets(group, &names).await.map_err(|error| explain_group_error(group, error))?;
     match format {
         Format::Json => output::json(&json!({"group": group, "deleted_topics": names.len()})),
-        Format::Text => output::line(format_args!("deleted the offsets of {} topics", names.len())),
+        Format::Text => output::print_line(format_args!("deleted the offsets of {} topics", names.len())),
     }
 }
 
@@ -193,22 +194,22 @@ async fn delete(admin: &Admin, groups: &[String], lenient: bool, format: Format)
         let deleted = match admin.delete_group(group).await {
             Ok(()) => true,
             Err(error) if lenient && error.code() == Some(ErrorCode::GroupIdNotFound) => false,
-            Err(error) => return Err(sentence(group, error)),
+            Err(error) => return Err(explain_group_error(group, error)),
         };
         match (format, deleted) {
             (Format::Json, _) => output::json(&json!({"group": group, "deleted": deleted}))?,
-            (Format::Text, true) => output::line(format_args!("deleted group {group}"))?,
-            (Format::Text, false) => output::line(format_args!("there is no group {group}"))?,
+            (Format::Text, true) => output::print_line(format_args!("deleted group {group}"))?,
+            (Format::Text, false) => output::print_line(format_args!("there is no group {group}"))?,
         }
     }
     Ok(())
 }
 
 /// Converts a group coordinator error into an actionable message.
-fn sentence(group: &str, error: client::Error) -> Failure {
+fn explain_group_error(group: &str, error: client::Error) -> Failure {
     match error.code() {
-        Some(ErrorCode::GroupIdNotFound) => Failure::said(format_args!("there is no group {group}")),
-        Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => Failure::said(format_args!(
+        Some(ErrorCode::GroupIdNotFound) => Failure::msg(format_args!("there is no group {group}")),
+        Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => Failure::msg(format_args!(
             "group {group} has active members: stop them first, or wait for their sessions to expire"
         )),
         _ => error.into(),
@@ -222,7 +223,7 @@ mod tests {
     #[test]
     fn unknown_state_or_type_is_rejected() {
         assert_eq!((state("stable"), group_type("Consumer")), (Ok("Stable".to_owned()), Ok("consumer".to_owned())));
-        assert!(state("stabel").is_err_and(|why| why.contains("Stable")));
-        assert!(group_type("clasic").is_err_and(|why| why.contains("classic")));
+        assert!(state("stabel").is_err_and(|reason| reason.contains("Stable")));
+        assert!(group_type("clasic").is_err_and(|reason| reason.contains("classic")));
     }
 }

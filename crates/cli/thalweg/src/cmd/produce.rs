@@ -4,18 +4,18 @@
 //! queue, so input of any length is processed in constant memory.
 
 mod json;
-mod sending;
+mod producer_options;
 
 use crate::cmd::schema::records::{EncodeArgs, Encoder};
 use clap::{Args, ValueEnum};
 use cli_common::examples;
-use cli_common::options::{Connection, Format, name_and_value};
+use cli_common::options::{Connection, Format, parse_name_value};
 use cli_common::output::{self, Failure, Progress};
 use cli_common::signals::ShutdownSignals;
 use cli_common::time::now_millis;
 use client::{Producer, ProducerOptions, ProducerRecord, TransactionOptions};
+pub(crate) use producer_options::ProducerArgs;
 use record::Header;
-pub(crate) use sending::ProducerArgs;
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -28,11 +28,11 @@ const BATCH_BYTES: usize = 128 * 1024;
 /// Number of bytes per read of the input.
 const BLOCK_BYTES: usize = 256 * 1024;
 /// Maximum number of blocks queued for the sender.
-const BLOCKS_MAX: usize = 16;
+const MAX_QUEUED_BLOCKS: usize = 16;
 /// The longest transaction timeout that brokers allow by default (`transaction.max.timeout.ms`).
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
 /// Maximum line length. No broker would accept a larger record.
-const LINE_BYTES_MAX: usize = 256 * 1024 * 1024;
+const MAX_LINE_BYTES: usize = 256 * 1024 * 1024;
 
 #[derive(Args)]
 #[command(after_help = examples!(
@@ -48,8 +48,8 @@ pub(crate) struct Produce {
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Input format
-    #[arg(long, short, value_enum, default_value_t = Input::Text)]
-    input: Input,
+    #[arg(long, short, value_enum, default_value_t = InputFormat::Text)]
+    input: InputFormat,
     /// Separator between key and value (`\t` for a tab); a line without it has no key
     #[arg(long, short, value_name = "TEXT")]
     key_separator: Option<String>,
@@ -57,12 +57,12 @@ pub(crate) struct Produce {
     #[arg(long, value_name = "TEXT", conflicts_with = "key_separator")]
     key: Option<String>,
     /// Header to append to every record; may be repeated
-    #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = name_and_value)]
+    #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = parse_name_value)]
     header: Vec<(String, String)>,
     /// Send all records to this partition; with --input json, `same` keeps each record's original partition [default:
     /// by key]
     #[arg(long, short, value_name = "N|same", value_parser = partition)]
-    partition: Option<To>,
+    partition: Option<TargetPartition>,
     #[command(flatten)]
     encoding: EncodeArgs,
     #[command(flatten)]
@@ -79,7 +79,7 @@ pub(crate) struct Produce {
 
 /// The input line format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Input {
+enum InputFormat {
     /// A value, or a key and a value
     Text,
     /// A JSON object with key, value, headers and timestamp, as printed by `thalweg consume --output json`
@@ -88,44 +88,44 @@ enum Input {
 
 /// The target partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum To {
-    One(i32),
-    Same,
+enum TargetPartition {
+    Fixed(i32),
+    FromInput,
 }
 
-fn partition(text: &str) -> Result<To, String> {
+fn partition(text: &str) -> Result<TargetPartition, String> {
     match text {
-        "same" => Ok(To::Same),
-        number => number.parse().map(To::One).map_err(|_| "expected a partition number or `same`".to_owned()),
+        "same" => Ok(TargetPartition::FromInput),
+        number => {
+            number.parse().map(TargetPartition::Fixed).map_err(|_| "expected a partition number or `same`".to_owned())
+        }
     }
 }
 
 pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
     let separator = command.key_separator.as_deref().map(unescape);
     if separator.as_ref().is_some_and(String::is_empty) {
-        return Err(Failure::said("the key separator is empty"));
+        return Err(Failure::msg("the key separator is empty"));
     }
-    if command.input == Input::Json && (command.key_separator.is_some() || command.key.is_some()) {
-        return Err(Failure::said(
-            "a record of --input json has a key of its own: leave --key and --key-separator out",
-        ));
+    if command.input == InputFormat::Json && (command.key_separator.is_some() || command.key.is_some()) {
+        return Err(Failure::msg("a record of --input json has a key of its own: leave --key and --key-separator out"));
     }
-    if command.input == Input::Text && command.partition == Some(To::Same) {
-        return Err(Failure::said("keeping each record's original partition requires --input json"));
+    if command.input == InputFormat::Text && command.partition == Some(TargetPartition::FromInput) {
+        return Err(Failure::msg("keeping each record's original partition requires --input json"));
     }
-    let options = command.sending.options(BATCH_BYTES, command.connection.timeout())?;
+    let options = command.sending.producer_options(BATCH_BYTES, command.connection.timeout())?;
     let client = command.connection.connect().await?;
     let options = ProducerOptions { transactional: command.transaction.then(transactional), ..options };
-    let encoder = command.encoding.begin(&client, &command.topic).await?;
+    let encoder = command.encoding.build(&client, &command.topic).await?;
     let producer = Producer::new(client, options).await?;
     let interactive = command.file.as_os_str() == "-" && io::stdin().is_terminal();
     let mut progress = Progress::new("sent", !interactive);
     let headers = command.header.iter().map(|(key, value)| Header { key, value: Some(value.as_bytes()) }).collect();
     let separator = separator.as_deref().map(str::as_bytes);
-    let mut lines = Lines { command: &command, encoder, separator, headers, number: 0 };
+    let mut lines = LineSender { command: &command, encoder, separator, headers, line_number: 0 };
     let sending = lines.send_all(&producer, &mut progress);
     if command.transaction {
-        in_a_transaction(&producer, sending).await?;
+        in_transaction(&producer, sending).await?;
     } else {
         sending.await?;
     }
@@ -139,15 +139,15 @@ pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
 /// Runs `sending` in a transaction and commits it, or aborts on failure. A transaction left open would block
 /// `read_committed` consumers until it times out. A signal interrupts sending, but does not stop the commit once
 /// everything is sent.
-async fn in_a_transaction(
+async fn in_transaction(
     producer: &Producer,
     sending: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let mut endings = ShutdownSignals::new()?;
-    producer.begin()?;
+    producer.begin_transaction()?;
     let sent = tokio::select! {
         sent = sending => sent,
-        () = endings.next() => Err(Failure::said("interrupted by a signal; the transaction was not committed")),
+        () = endings.next() => Err(Failure::msg("interrupted by a signal; the transaction was not committed")),
     };
     let committed = match &sent {
         Ok(()) => producer.commit().await.map_err(Failure::from),
@@ -171,27 +171,27 @@ fn transactional() -> TransactionOptions {
     TransactionOptions { id, timeout: TRANSACTION_TIMEOUT }
 }
 
-struct Lines<'a> {
+struct LineSender<'a> {
     command: &'a Produce,
     encoder: Encoder,
     separator: Option<&'a [u8]>,
     /// Headers added to every record.
     headers: Vec<Header<'a>>,
     /// The 1-based number of the last line read.
-    number: u64,
+    line_number: u64,
 }
 
-impl Lines<'_> {
+impl LineSender<'_> {
     /// Sends all input lines and waits until they are appended.
     async fn send_all(&mut self, producer: &Producer, progress: &mut Progress) -> Result<(), Failure> {
         let file = &self.command.file;
         let mut blocks = start_reading(file)?;
         while let Some(block) = blocks.recv().await {
-            let block = block.map_err(|error| Failure::said(format!("cannot read {}: {error}", file.display())))?;
+            let block = block.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
             let lines = block.strip_suffix(b"\n").unwrap_or(&block).split(|byte| *byte == b'\n');
             let records = match self.command.input {
-                Input::Text => self.send_text(producer, lines).await?,
-                Input::Json => self.send_json(producer, lines).await?,
+                InputFormat::Text => self.send_text(producer, lines).await?,
+                InputFormat::Json => self.send_json(producer, lines).await?,
             };
             progress.add(records, block.len() as u64);
         }
@@ -205,8 +205,8 @@ impl Lines<'_> {
     ) -> Result<u64, Failure> {
         let now = now_millis();
         let partition = match self.command.partition {
-            Some(To::One(partition)) => Some(partition),
-            Some(To::Same) | None => None,
+            Some(TargetPartition::Fixed(partition)) => Some(partition),
+            Some(TargetPartition::FromInput) | None => None,
         };
         let every_key = self.command.key.as_deref().map(str::as_bytes);
         let mut records = 0;
@@ -233,19 +233,19 @@ impl Lines<'_> {
     ) -> Result<u64, Failure> {
         let mut records = 0;
         for line in lines {
-            self.number += 1;
+            self.line_number += 1;
             if line.trim_ascii().is_empty() {
                 continue;
             }
-            let wrong = |why| Failure::said(format!("line {} was not sent: {why}", self.number));
-            let read = json::read(line).map_err(wrong)?;
+            let line_error = |reason| Failure::msg(format!("line {} was not sent: {reason}", self.line_number));
+            let read = json::read(line).map_err(line_error)?;
             let (key, value) = (read.key.as_deref(), read.value.as_deref());
             let written = (self.encoder.key(key)?, self.encoder.value(value)?);
             let headers: Vec<Header<'_>> = read.headers().chain(self.headers.iter().copied()).collect();
             let record = ProducerRecord {
                 partition: match self.command.partition {
-                    Some(To::One(partition)) => Some(partition),
-                    Some(To::Same) => read.partition,
+                    Some(TargetPartition::Fixed(partition)) => Some(partition),
+                    Some(TargetPartition::FromInput) => read.partition,
                     None => None,
                 },
                 key: written.0.as_deref().or(key),
@@ -292,13 +292,13 @@ fn start_reading(file: &PathBuf) -> Result<mpsc::Receiver<Block>, Failure> {
     let input: Box<dyn Read + Send> = if file.as_os_str() == "-" {
         Box::new(io::stdin())
     } else {
-        Box::new(File::open(file).map_err(|error| Failure::said(format!("cannot open {}: {error}", file.display())))?)
+        Box::new(File::open(file).map_err(|error| Failure::msg(format!("cannot open {}: {error}", file.display())))?)
     };
-    let (sender, receiver) = mpsc::channel(BLOCKS_MAX);
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_BLOCKS);
     std::thread::Builder::new()
         .name("input".to_owned())
         .spawn(move || read_blocks(input, |block| sender.blocking_send(block).is_ok()))
-        .map_err(|error| Failure::said(format!("cannot start a thread: {error}")))?;
+        .map_err(|error| Failure::msg(format!("cannot start a thread: {error}")))?;
     Ok(receiver)
 }
 
@@ -324,8 +324,8 @@ fn read_blocks(mut input: impl Read, mut send: impl FnMut(Block) -> bool) {
                     return;
                 }
             }
-            None if held.len() + read > LINE_BYTES_MAX => {
-                send(Err(io::Error::other(format!("a line is longer than {LINE_BYTES_MAX} bytes"))));
+            None if held.len() + read > MAX_LINE_BYTES => {
+                send(Err(io::Error::other(format!("a line is longer than {MAX_LINE_BYTES} bytes"))));
                 return;
             }
             None => held.extend_from_slice(&chunk[..read]),
@@ -355,9 +355,9 @@ mod tests {
     #[test]
     fn blocks_contain_complete_lines_for_any_read_size() {
         let text = b"one\n\ntwo and more\nlast without an end";
-        for piece in 1..=text.len() {
+        for chunk_size in 1..=text.len() {
             let mut blocks = Vec::new();
-            read_blocks(ChunkedReader(text, piece), |block| {
+            read_blocks(ChunkedReader(text, chunk_size), |block| {
                 blocks.push(block.expect("reads"));
                 true
             });

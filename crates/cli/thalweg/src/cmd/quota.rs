@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use cli_common::examples;
-use cli_common::options::{Connection, Format, name_and_value};
+use cli_common::options::{Connection, Format, parse_name_value};
 use cli_common::output::{self, Failure};
 use client::{Admin, QuotaEntity};
 use serde_json::{Map, Value, json};
@@ -29,9 +29,9 @@ pub(crate) enum QuotaCommand {
     ))]
     Set {
         #[command(flatten)]
-        of: Of,
+        of: QuotaEntityArgs,
         /// Quotas to set, as per-second rates
-        #[arg(value_name = "NAME=VALUE", value_parser = name_and_number)]
+        #[arg(value_name = "NAME=VALUE", value_parser = parse_name_number)]
         set: Vec<(String, f64)>,
         /// Remove a quota; may be repeated
         #[arg(long, value_name = "NAME")]
@@ -44,7 +44,7 @@ pub(crate) enum QuotaCommand {
 /// The clients that a quota applies to; `default` means all without a quota of their own.
 #[derive(Args)]
 #[group(required = true, multiple = true)]
-pub(crate) struct Of {
+pub(crate) struct QuotaEntityArgs {
     /// Apply to this user
     #[arg(long, value_name = "NAME|default")]
     user: Option<String>,
@@ -56,7 +56,7 @@ pub(crate) struct Of {
     ip: Option<String>,
 }
 
-impl Of {
+impl QuotaEntityArgs {
     fn entity(self) -> QuotaEntity {
         let parts = [("user", self.user), ("client-id", self.client_id), ("ip", self.ip)];
         let named = parts.into_iter().filter_map(|(kind, name)| Some((kind.to_owned(), name?)));
@@ -64,8 +64,8 @@ impl Of {
     }
 }
 
-fn name_and_number(text: &str) -> Result<(String, f64), String> {
-    let (name, value) = name_and_value(text)?;
+fn parse_name_number(text: &str) -> Result<(String, f64), String> {
+    let (name, value) = parse_name_value(text)?;
     let value = value.trim().parse().map_err(|_| format!("the value of `{text}` is no number"))?;
     Ok((name, value))
 }
@@ -83,24 +83,26 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
     let admin = Admin::new(command.connection().connect().await?);
     match command {
         QuotaCommand::List { .. } => list(&admin, format).await,
-        QuotaCommand::Set { of, set, unset, .. } => {
+        QuotaCommand::Set { of: entity_spec, set, unset, .. } => {
             let set = set.into_iter().map(|(name, value)| (name, Some(value)));
             let changes: BTreeMap<String, Option<f64>> =
                 set.chain(unset.into_iter().map(|name| (name, None))).collect();
             if changes.is_empty() {
-                return Err(Failure::said("nothing to change: specify NAME=VALUE or --unset NAME"));
+                return Err(Failure::msg("nothing to change: specify NAME=VALUE or --unset NAME"));
             }
-            let entity = of.entity();
+            let entity = entity_spec.entity();
             admin.alter_quotas(&entity, &changes).await?;
             match format {
                 Format::Json => output::json(&json!({ "changed": changes.len() })),
-                Format::Text => output::line(format_args!("changed {} quotas for {}", changes.len(), shown(&entity))),
+                Format::Text => {
+                    output::print_line(format_args!("changed {} quotas for {}", changes.len(), format_entity(&entity)))
+                }
             }
         }
     }
 }
 
-fn shown(entity: &QuotaEntity) -> String {
+fn format_entity(entity: &QuotaEntity) -> String {
     let part = |(kind, name): &(String, Option<String>)| format!("{kind} {}", name.as_deref().unwrap_or(DEFAULT));
     entity.iter().map(part).collect::<Vec<_>>().join(", ")
 }
@@ -109,16 +111,17 @@ async fn list(admin: &Admin, format: Format) -> Result<(), Failure> {
     let quotas = admin.quotas().await?;
     if format == Format::Json {
         return quotas.iter().try_for_each(|(entity, values)| {
-            let of: Map<String, Value> = entity.iter().map(|(kind, name)| (kind.clone(), json!(name))).collect();
-            output::json(&json!({ "of": of, "quotas": values }))
+            let entity_spec: Map<String, Value> =
+                entity.iter().map(|(kind, name)| (kind.clone(), json!(name))).collect();
+            output::json(&json!({ "of": entity_spec, "quotas": values }))
         });
     }
     if quotas.is_empty() {
-        output::none(format, "no quotas are set");
+        output::print_empty_notice(format, "no quotas are set");
         return Ok(());
     }
     let rows = quotas.iter().flat_map(|(entity, values)| {
-        values.iter().map(|(name, value)| vec![shown(entity), name.clone(), value.to_string()])
+        values.iter().map(|(name, value)| vec![format_entity(entity), name.clone(), value.to_string()])
     });
     output::table(&["OF", "QUOTA", "A SECOND"], &rows.collect::<Vec<_>>())
 }

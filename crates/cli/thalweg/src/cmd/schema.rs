@@ -10,10 +10,10 @@ pub(crate) mod records;
 use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{Connection, Format};
-use cli_common::output::{self, Failure, line};
+use cli_common::output::{self, Failure, print_line};
 use client::Client;
 use files::Source;
-use schema_formats::registry::{Change, ListFilter, Refusal, State, VersionSelector};
+use schema_formats::registry::{Change, ListFilter, RegistryError, State, VersionSelector};
 use schema_registry::Schemas;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -140,7 +140,7 @@ impl Schema {
 }
 
 fn version(text: &str) -> Result<VersionSelector, String> {
-    VersionSelector::parse(text).map_err(|refusal| refusal.message)
+    VersionSelector::parse(text).map_err(|error| error.message)
 }
 
 pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
@@ -151,15 +151,15 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
         Schema::Show { subject, which, id, .. } => {
             let state = schema_registry::load(&client).await?;
             let found = match (id, subject) {
-                (Some(id), _) => state.by_id(id, None),
+                (Some(id), _) => state.schema_by_id(id, None),
                 (None, subject) => state.version(subject.as_deref().unwrap_or_default(), which, false),
             };
-            let found = found.map_err(said)?;
+            let found = found.map_err(to_failure)?;
             match format {
-                Format::Text => line(files::readable(found)),
-                Format::Json => {
-                    output::json(&state.version_json(found, schema_formats::registry::Format::Kept).map_err(said)?)
-                }
+                Format::Text => print_line(files::pretty_print(found)),
+                Format::Json => output::json(
+                    &state.version_json(found, schema_formats::registry::Format::Stored).map_err(to_failure)?,
+                ),
             }
         }
         Schema::Register { source, .. } => {
@@ -167,7 +167,7 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
             let reply = change(&client, Change::Register { subject, schema, normalize: source.normalize }).await?;
             match format {
                 Format::Text => {
-                    line(format_args!("{} version {} has id {}", source.subject, reply["version"], reply["id"]))
+                    print_line(format_args!("{} version {} has id {}", source.subject, reply["version"], reply["id"]))
                 }
                 Format::Json => output::json(&reply),
             }
@@ -181,15 +181,15 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
                 None => Change::DeleteSubject { subject: subject.clone(), permanent },
             };
             let reply = change(&client, change_to).await?;
-            line(format_args!("{subject}: deleted {reply}"))
+            print_line(format_args!("{subject}: deleted {reply}"))
         }
         Schema::Export { prefix, .. } => files::export(&schema_registry::load(&client).await?, prefix),
         Schema::Import { file, .. } => {
             let changes = files::import(&file)?;
             let count = changes.iter().filter(|change| matches!(change, Change::Register { .. })).count();
-            let replies = LocalSet::new().run_until(async { Schemas::open(client).change_all(changes).await }).await;
-            replies.into_iter().collect::<Result<Vec<_>, _>>().map_err(said)?;
-            line(format_args!("imported {count} schemas"))
+            let replies = LocalSet::new().run_until(async { Schemas::open(client).apply_changes(changes).await }).await;
+            replies.into_iter().collect::<Result<Vec<_>, _>>().map_err(to_failure)?;
+            print_line(format_args!("imported {count} schemas"))
         }
     }
 }
@@ -197,18 +197,18 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
 /// Writes a change to `_schemas` the same way a registry does.
 pub(crate) async fn change(client: &Client, change: Change) -> Result<Value, Failure> {
     let client = client.clone();
-    LocalSet::new().run_until(async { Schemas::open(client).change(change).await }).await.map_err(said)
+    LocalSet::new().run_until(async { Schemas::open(client).change(change).await }).await.map_err(to_failure)
 }
 
-fn said(refusal: Refusal) -> Failure {
-    Failure::said(refusal.message)
+fn to_failure(error: RegistryError) -> Failure {
+    Failure::msg(error.message)
 }
 
 fn list(state: &State, prefix: Option<String>, deleted: bool, format: Format) -> Result<(), Failure> {
     let subjects = state.subjects_json(&ListFilter { prefix, deleted, ..ListFilter::default() });
     let subjects: Vec<&str> = subjects.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     if subjects.is_empty() {
-        output::none(format, "no schemas found");
+        output::print_empty_notice(format, "no schemas found");
     }
     for subject in subjects {
         let versions: Vec<_> = state.versions(subject).filter(|version| deleted || !version.is_deleted).collect();
@@ -218,7 +218,7 @@ fn list(state: &State, prefix: Option<String>, deleted: bool, format: Format) ->
         match format {
             Format::Text => {
                 let numbers: Vec<String> = numbers.iter().map(i32::to_string).collect();
-                line(format_args!("{subject}  {kind}  versions {}  id {}  {level}", numbers.join(","), last.id))?;
+                print_line(format_args!("{subject}  {kind}  versions {}  id {}  {level}", numbers.join(","), last.id))?;
             }
             Format::Json => output::json(
                 &json!({"subject": subject, "type": kind, "versions": numbers, "id": last.id, "compatibility": level}),
@@ -229,14 +229,15 @@ fn list(state: &State, prefix: Option<String>, deleted: bool, format: Format) ->
 }
 
 fn check(state: &State, source: &Source) -> Result<(), Failure> {
-    let conflict = state.conflict(&source.subject, None, &source.read()?, source.normalize).map_err(said)?;
+    let conflict =
+        state.test_compatibility(&source.subject, None, &source.read()?, source.normalize).map_err(to_failure)?;
     let level = state.level(Some(&source.subject)).name();
     match conflict {
-        None => line(format_args!("the schema is compatible with {} ({level})", source.subject)),
+        None => print_line(format_args!("the schema is compatible with {} ({level})", source.subject)),
         Some(conflict) => {
-            let reasons: Vec<String> = conflict.sentences();
+            let reasons: Vec<String> = conflict.readable_messages();
             let number = conflict.version.version;
-            Err(Failure::said(format!(
+            Err(Failure::msg(format!(
                 "{} demands {level}, and version {number} does not go with it:\n  {}",
                 source.subject,
                 reasons.join("\n  ")
@@ -256,5 +257,5 @@ async fn compatibility(client: &Client, subject: Option<String>, level: Option<S
         let config = serde_json::Map::from_iter([("compatibility".to_owned(), json!(level))]);
         change(client, Change::SetConfig { subject: subject.clone(), config }).await?;
     }
-    line(schema_registry::load(client).await?.level(subject.as_deref()).name())
+    print_line(schema_registry::load(client).await?.level(subject.as_deref()).name())
 }

@@ -6,12 +6,12 @@ mod files;
 use authority::CertificateAuthority;
 use clap::{Args, Subcommand};
 use cli_common::examples;
-use cli_common::output::{Failure, line};
+use cli_common::output::{Failure, print_line};
 use files::{node_properties, user_properties, write, write_secret};
 use std::path::{Path, PathBuf};
 
 /// Default output directory.
-const FOLDER: &str = "security";
+const DEFAULT_OUTPUT_DIR: &str = "security";
 
 #[derive(Subcommand)]
 pub(crate) enum Security {
@@ -28,7 +28,7 @@ pub(crate) enum Security {
         #[arg(value_parser = user_name)]
         name: String,
         /// The directory created by `security init`
-        #[arg(long, value_name = "DIR", default_value = FOLDER)]
+        #[arg(long, value_name = "DIR", default_value = DEFAULT_OUTPUT_DIR)]
         dir: PathBuf,
     },
 }
@@ -42,7 +42,7 @@ pub(crate) struct Init {
     #[arg(long, value_name = "NAME", default_value = "admin", value_parser = user_name)]
     admin: String,
     /// Output directory
-    #[arg(long, value_name = "DIR", default_value = FOLDER)]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_OUTPUT_DIR)]
     dir: PathBuf,
 }
 
@@ -54,58 +54,58 @@ pub(crate) fn run(command: &Security) -> Result<(), Failure> {
             let authority = CertificateAuthority::load(&dir)?;
             // Any one node is enough to discover the others.
             let bootstrap = std::fs::read_to_string(dir.join(files::BOOTSTRAP)).unwrap_or_default();
-            make_user(&dir, &authority, name, bootstrap.trim())
+            create_user(&dir, &authority, name, bootstrap.trim())
         }
     }
 }
 
 fn run_init(init: &Init) -> Result<(), Failure> {
-    std::fs::create_dir_all(&init.dir).map_err(|error| Failure::said(format!("{}: {error}", init.dir.display())))?;
+    std::fs::create_dir_all(&init.dir).map_err(|error| Failure::msg(format!("{}: {error}", init.dir.display())))?;
     let dir = absolute(&init.dir)?;
     if dir.join(authority::KEY).exists() {
         let name = dir.display();
-        return Err(Failure::said(format!(
+        return Err(Failure::msg(format!(
             "{name} has a certificate authority already: name another folder with --dir"
         )));
     }
     let authority = CertificateAuthority::new()?;
-    write(&dir.join(authority::CERTIFICATE), &authority.certificate())?;
+    write(&dir.join(authority::CA_CERT_FILE), &authority.certificate())?;
     write_secret(&dir.join(authority::KEY), &authority.key())?;
     for (at, host) in init.host.iter().enumerate() {
         let id = at + 1;
         write_secret(&dir.join(format!("node-{id}.pem")), &authority.issue(&format!("node-{id}"), Some(host))?)?;
         let path = dir.join(format!("node-{id}.properties"));
         write(&path, &node_properties(&dir, &init.host, id, &init.admin))?;
-        line(format_args!("node {id} ({host}): {}", path.display()))?;
+        print_line(format_args!("node {id} ({host}): {}", path.display()))?;
     }
     let bootstrap = files::bootstrap(&init.host);
     write(&dir.join(files::BOOTSTRAP), &format!("{bootstrap}\n"))?;
-    make_user(&dir, &authority, &init.admin, &bootstrap)?;
-    line(format_args!(
+    create_user(&dir, &authority, &init.admin, &bootstrap)?;
+    print_line(format_args!(
         "do not store {} on the nodes: this key signs user certificates",
         dir.join(authority::KEY).display()
     ))
 }
 
-fn make_user(dir: &Path, authority: &CertificateAuthority, name: &str, bootstrap: &str) -> Result<(), Failure> {
+fn create_user(dir: &Path, authority: &CertificateAuthority, name: &str, bootstrap: &str) -> Result<(), Failure> {
     write_secret(&dir.join(format!("{name}.pem")), &authority.issue(name, None)?)?;
     let path = dir.join(format!("{name}.properties"));
     write(&path, &user_properties(dir, name, bootstrap))?;
-    line(format_args!("user {name}: {}", path.display()))
+    print_line(format_args!("user {name}: {}", path.display()))
 }
 
 /// Returns the absolute path. Java resolves relative paths against the working directory, not the config file's
 /// directory.
 fn absolute(dir: &Path) -> Result<PathBuf, Failure> {
-    std::fs::canonicalize(dir).map_err(|error| Failure::said(format!("{}: {error}", dir.display())))
+    std::fs::canonicalize(dir).map_err(|error| Failure::msg(format!("{}: {error}", dir.display())))
 }
 
 /// Validates that a name can be used unescaped in a certificate, a file name and an ACL.
 fn user_name(text: &str) -> Result<String, String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '@');
     // Reserved: `node-1` names a node and `ca` the certificate authority.
-    let is_taken = text.starts_with("node-") || text.starts_with("ca") && matches!(&text[2..], "" | "-key");
-    match text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(fits) && !is_taken {
+    let is_reserved = text.starts_with("node-") || text.starts_with("ca") && matches!(&text[2..], "" | "-key");
+    match text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(fits) && !is_reserved {
         true if text != "ANONYMOUS" => Ok(text.to_owned()),
         _ => Err("a user name may contain letters, digits, `.`, `-`, `_` and `@`, and cannot be ca or a node name"
             .to_owned()),

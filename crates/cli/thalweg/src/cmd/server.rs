@@ -1,18 +1,18 @@
 //! `thalweg server`: builds a node configuration from the arguments and runs the node.
 
-pub(super) mod children;
+pub(super) mod child_processes;
 mod record_schemas;
 
 use crate::cmd::services::ConsoleOptions;
 use crate::cmd::storage::{check_config, format_empty};
 use clap::Args;
 use cli_common::examples;
-use cli_common::notify::{READY, STOPPING, notify};
-use cli_common::options::{LogOptions, name_and_value};
-use cli_common::output::{Failure, line};
-use cli_common::private::{leave_no_core, make_private_files};
+use cli_common::hardening::{disable_core_dumps, restrict_umask};
+use cli_common::options::{LogOptions, parse_name_value};
+use cli_common::output::{Failure, print_line};
 use cli_common::properties::load_properties;
 use cli_common::signals::ShutdownSignals;
+use cli_common::systemd::{READY, STOPPING, notify};
 use config::{NodeConfig, Properties};
 use record_schemas::RegisteredSchemas;
 use schema_registry::Cluster;
@@ -20,12 +20,12 @@ use server::{Environment, Node};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use telemetry::{ASKED_FOR, LogLevels};
+use telemetry::{LogLevels, STATE_DUMP_TARGET};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Duration;
 
 /// Interval between checks for a fatal node failure.
-const HEALTH_CHECK: Duration = Duration::from_millis(500);
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between readiness checks at startup.
 const READY_CHECK: Duration = Duration::from_millis(5);
 
@@ -48,7 +48,7 @@ pub(crate) struct Server {
     #[arg(long, short, value_name = "HOST:PORT")]
     listen: Option<String>,
     /// Set a config; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_name_value)]
     set: Vec<(String, String)>,
     /// Also run a schema registry, such as at 127.0.0.1:8081: `thalweg.schema.registry.listen`
     #[arg(long, value_name = "HOST:PORT")]
@@ -73,11 +73,11 @@ pub(crate) struct Server {
 
 pub(crate) fn run(command: &Server) -> Result<(), Failure> {
     command.log.init(LogLevels::default());
-    make_private_files();
-    leave_no_core();
+    restrict_umask();
+    disable_core_dumps();
     let mut properties = match &command.config {
         Some(path) => load_properties(path)?,
-        None => single_node(),
+        None => single_node_config(),
     };
     if let Some(listen) = &command.listen {
         set_listen(&mut properties, listen)?;
@@ -104,12 +104,12 @@ pub(crate) fn run(command: &Server) -> Result<(), Failure> {
         tracing::info!(dir = %config.metadata_log_dir.display(), "formatted an empty data directory as a new cluster");
     }
     let node = start(config)?;
-    let children = children::start(&node, &command.log)?;
+    let children = child_processes::start(&node, &command.log)?;
     serve(node, || drop(children))
 }
 
 /// Returns the configuration of a standalone node. No other node joins it, so its controller has no listener.
-pub(crate) fn single_node() -> Properties {
+pub(crate) fn single_node_config() -> Properties {
     let mut properties = Properties::default();
     properties.set("process.roles", "broker,controller");
     properties.set("node.id", "1");
@@ -128,32 +128,32 @@ pub(crate) fn single_node() -> Properties {
 fn set_addresses(properties: &mut Properties, host: &str, port: u16) {
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     properties.set("listeners", format!("PLAINTEXT://{host}:{port}"));
-    if is_every_address(&host) {
+    if is_wildcard_address(&host) {
         // Clients cannot connect to a wildcard address, so advertise an empty host, which means this machine's host
         // name.
         properties.set("advertised.listeners", format!("PLAINTEXT://:{port}"));
     }
 }
 
-fn is_every_address(host: &str) -> bool {
+fn is_wildcard_address(host: &str) -> bool {
     matches!(host, "0.0.0.0" | "[::]")
 }
 
 /// Replaces the client listener. A node with a config file keeps its controller listeners.
 pub(crate) fn set_listen(properties: &mut Properties, listen: &str) -> Result<(), Failure> {
     let parsed = listen.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-    let wrong = || Failure::said(format!("`{}` is not HOST:PORT", listen.escape_debug()));
-    let (host, port) = parsed.ok_or_else(wrong)?;
+    let invalid = || Failure::msg(format!("`{}` is not HOST:PORT", listen.escape_debug()));
+    let (host, port) = parsed.ok_or_else(invalid)?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let names: Vec<String> = config::words(properties.get("controller.listener.names").unwrap_or_default())
+    let names: Vec<String> = config::list_items(properties.get("controller.listener.names").unwrap_or_default())
         .map(str::to_ascii_uppercase)
         .collect();
     let listeners = properties.get("listeners").unwrap_or_default().to_owned();
     let is_controller = |listener: &&str| {
         listener.split_once("://").is_some_and(|(name, _)| names.contains(&name.trim().to_ascii_uppercase()))
     };
-    let (controllers, clients): (Vec<&str>, Vec<&str>) = config::words(&listeners).partition(is_controller);
-    if *properties == single_node() {
+    let (controllers, clients): (Vec<&str>, Vec<&str>) = config::list_items(&listeners).partition(is_controller);
+    if *properties == single_node_config() {
         set_addresses(properties, host, port);
         return Ok(());
     }
@@ -162,7 +162,7 @@ pub(crate) fn set_listen(properties: &mut Properties, listen: &str) -> Result<()
     let mut all = vec![format!("{name}://{listen}")];
     all.extend(controllers.into_iter().map(str::to_owned));
     properties.set("listeners", all.join(","));
-    let every = is_every_address(listen.rsplit_once(':').map_or("", |(host, _)| host));
+    let every = is_wildcard_address(listen.rsplit_once(':').map_or("", |(host, _)| host));
     properties.set("inter.broker.listener.name", "");
     properties.set("advertised.listeners", if every { format!("{name}://:{port}") } else { String::new() });
     Ok(())
@@ -175,13 +175,13 @@ pub(crate) fn set_data(properties: &mut Properties, data: &Path) {
 }
 
 pub(crate) fn start(config: NodeConfig) -> Result<Node, Failure> {
-    survive_quit()?;
-    let environment = Environment { release_memory: cli_common::allocator::release, ..Environment::real() };
+    ignore_sigquit()?;
+    let environment = Environment { release_memory: cli_common::allocator::release_memory, ..Environment::real() };
     let node = Node::start(config, environment);
-    let node = node.map_err(|error| Failure::said(format!("the node does not start: {error}")))?;
+    let node = node.map_err(|error| Failure::msg(format!("the node does not start: {error}")))?;
     // A node that cannot authenticate to itself has no schema registry either.
-    if let Ok((bootstrap, security)) = node.for_own_clients() {
-        node.know_schemas_by(Arc::new(RegisteredSchemas::new(Cluster { bootstrap, security })));
+    if let Ok((bootstrap, security)) = node.internal_client_config() {
+        node.set_schema_source(Arc::new(RegisteredSchemas::new(Cluster { bootstrap, security })));
     }
     Ok(node)
 }
@@ -189,12 +189,12 @@ pub(crate) fn start(config: NodeConfig) -> Result<Node, Failure> {
 /// Announces readiness and serves until a shutdown signal or a fatal failure. `stop` shuts down companion services
 /// before the node, which they depend on.
 pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
-    let bound: SocketAddr = node.bound();
-    let ended = wait_for_the_end(&node, || say_ready(bound));
-    if let Some(why) = node.failed().filter(|_| node.has_halted()) {
+    let bound: SocketAddr = node.bound_addr();
+    let ended = wait_for_shutdown(&node, || announce_ready(bound));
+    if let Some(reason) = node.failed().filter(|_| node.has_halted()) {
         // Dropping these would join threads that may never exit.
         std::mem::forget((node, stop));
-        return Err(Failure::said(why));
+        return Err(Failure::msg(reason));
     }
     tracing::info!("stopping");
     notify(STOPPING);
@@ -202,22 +202,22 @@ pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
     let stopped = node.shutdown();
     match (ended, stopped) {
         (Err(failure), _) => Err(failure),
-        (Ok(Some(why)), _) => Err(Failure::said(why)),
-        (Ok(None), Err(error)) => Err(Failure::said(format!("the node did not stop cleanly: {error}"))),
+        (Ok(Some(reason)), _) => Err(Failure::msg(reason)),
+        (Ok(None), Err(error)) => Err(Failure::msg(format!("the node did not stop cleanly: {error}"))),
         (Ok(None), Ok(())) => Ok(()),
     }
 }
 
 /// Notifies systemd and prints the `ready` line. A closed stdout is not an error, because the node can still serve
 /// clients.
-fn say_ready(bound: SocketAddr) -> Result<(), Failure> {
+fn announce_ready(bound: SocketAddr) -> Result<(), Failure> {
     notify(READY);
-    match line(format_args!("ready {bound}")) {
-        Err(Failure::ReaderGone) => {
+    match print_line(format_args!("ready {bound}")) {
+        Err(Failure::BrokenPipe) => {
             tracing::warn!(%bound, "node is ready, but standard output is closed");
             Ok(())
         }
-        said => said,
+        result => result,
     }
 }
 
@@ -225,34 +225,34 @@ fn say_ready(bound: SocketAddr) -> Result<(), Failure> {
 ///
 /// `ready` is called after the signal handlers are installed, so a parent process may stop the node as soon as it sees
 /// the output, and after the node is serving, which in a cluster requires a majority of the controllers.
-fn wait_for_the_end(node: &Node, ready: impl FnOnce() -> Result<(), Failure>) -> Result<Option<String>, Failure> {
+fn wait_for_shutdown(node: &Node, ready: impl FnOnce() -> Result<(), Failure>) -> Result<Option<String>, Failure> {
     let failed = async {
         while !node.is_ready() {
             tokio::time::sleep(READY_CHECK).await;
-            if let Some(why) = node.failed() {
-                return Ok(why);
+            if let Some(reason) = node.failed() {
+                return Ok(reason);
             }
         }
         ready()?;
         loop {
-            tokio::time::sleep(HEALTH_CHECK).await;
-            if let Some(why) = node.failed() {
-                return Ok::<_, Failure>(why);
+            tokio::time::sleep(HEALTH_CHECK_INTERVAL).await;
+            if let Some(reason) = node.failed() {
+                return Ok::<_, Failure>(reason);
             }
         }
     };
-    on_a_signal_or(|| tell_state(node), failed)?.transpose()
+    run_until_signal(|| log_state(node), failed)?.transpose()
 }
 
 /// Logs the node's current state.
-pub(crate) fn tell_state(node: &Node) {
-    node.state().iter().for_each(|line| tracing::info!(target: ASKED_FOR, "{line}"));
+pub(crate) fn log_state(node: &Node) {
+    node.state().iter().for_each(|line| tracing::info!(target: STATE_DUMP_TARGET, "{line}"));
 }
 
-/// Runs `job` and returns its result, or `None` if a shutdown signal arrives first. SIGQUIT calls `tell` to log the
+/// Runs `job` and returns its result, or `None` if a shutdown signal arrives first. SIGQUIT calls `on_sigquit` to log the
 /// current state and does not interrupt the job. `job` starts after the signal handlers are installed.
-pub(crate) fn on_a_signal_or<T>(tell: impl Fn(), job: impl Future<Output = T>) -> Result<Option<T>, Failure> {
-    let cannot = |error: std::io::Error| Failure::said(format!("failed to install signal handlers: {error}"));
+pub(crate) fn run_until_signal<T>(on_sigquit: impl Fn(), job: impl Future<Output = T>) -> Result<Option<T>, Failure> {
+    let cannot = |error: std::io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
     runtime.block_on(async {
         let mut endings = ShutdownSignals::new()?;
@@ -261,7 +261,7 @@ pub(crate) fn on_a_signal_or<T>(tell: impl Fn(), job: impl Future<Output = T>) -
         loop {
             tokio::select! {
                 () = endings.next() => return Ok(None),
-                _ = quit.recv() => tell(),
+                _ = quit.recv() => on_sigquit(),
                 done = &mut job => return Ok(Some(done)),
             }
         }
@@ -269,8 +269,8 @@ pub(crate) fn on_a_signal_or<T>(tell: impl Fn(), job: impl Future<Output = T>) -
 }
 
 /// Prevents SIGQUIT from terminating the process. A starting node has no state to dump yet; its log shows its progress.
-fn survive_quit() -> Result<(), Failure> {
-    let cannot = |error: std::io::Error| Failure::said(format!("failed to install signal handlers: {error}"));
+fn ignore_sigquit() -> Result<(), Failure> {
+    let cannot = |error: std::io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
     // Tokio keeps a signal handler installed for the life of the process.
     runtime.block_on(async { signal(SignalKind::quit()).map(drop) }).map_err(cannot)
@@ -282,13 +282,13 @@ mod tests {
 
     #[test]
     fn single_node_listens_only_on_the_given_port() {
-        let mut properties = single_node();
+        let mut properties = single_node_config();
         set_listen(&mut properties, "0.0.0.0:7000").expect("an address");
         assert_eq!(properties.get("listeners"), Some("PLAINTEXT://0.0.0.0:7000"));
         assert!(check_config(&properties, "test", |warning| panic!("{warning}")).is_err());
         properties.set("thalweg.insecure.listeners", "true");
         assert!(check_config(&properties, "test", |warning| panic!("{warning}")).is_ok());
-        let mut properties = single_node();
+        let mut properties = single_node_config();
         set_listen(&mut properties, "[::1]:0").expect("an address");
         assert_eq!(properties.get("listeners"), Some("PLAINTEXT://[::1]:0"));
         assert!(set_listen(&mut properties, "nonsense").is_err());
@@ -298,7 +298,7 @@ mod tests {
     fn wildcard_address_is_not_advertised() {
         let of_its_own = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://a:1,CONTROLLER://b:2\n\
                           controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=b:2\n";
-        for mut properties in [single_node(), Properties::parse(of_its_own)] {
+        for mut properties in [single_node_config(), Properties::parse(of_its_own)] {
             properties.set("thalweg.insecure.listeners", "true");
             for (listen, bind) in [("0.0.0.0:7000", "0.0.0.0"), ("[::]:7000", "::")] {
                 set_listen(&mut properties, listen).expect("an address");

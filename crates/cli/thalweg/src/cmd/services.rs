@@ -8,7 +8,7 @@ use clap::Args;
 use cli_common::examples;
 use cli_common::options::{Connection, HttpOptions, LogOptions};
 use cli_common::output::Failure;
-use cli_common::runtime::{announce, serve};
+use cli_common::runtime::{announce_ready, serve};
 use config::Properties;
 pub(crate) use console_settings::{ConsoleOptions, console_settings};
 use console_sql::SqlProcesses;
@@ -25,17 +25,17 @@ pub(crate) struct SchemaRegistry {
     #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8081")]
     listen: String,
     #[command(flatten)]
-    standalone: Standalone,
+    standalone: StandaloneArgs,
 }
 
 #[derive(Args)]
 #[command(after_help = examples!("thalweg rest-proxy --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8082"))]
-pub(crate) struct RestProxy {
+pub(crate) struct RestProxyArgs {
     /// The address to listen on, with https:// for TLS; port 0 picks a free port
     #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8082")]
     listen: String,
     #[command(flatten)]
-    standalone: Standalone,
+    standalone: StandaloneArgs,
 }
 
 #[derive(Args)]
@@ -43,18 +43,18 @@ pub(crate) struct RestProxy {
     "thalweg console --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8080",
     "thalweg console --console-read-only --console-hide 'customers:value.email'",
 ))]
-pub(crate) struct Console {
+pub(crate) struct ConsoleArgs {
     /// The address to listen on, with https:// for TLS; port 0 picks a free port
     #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
     listen: String,
     #[command(flatten)]
     options: ConsoleOptions,
     #[command(flatten)]
-    standalone: Standalone,
+    standalone: StandaloneArgs,
 }
 
 #[derive(Args)]
-struct Standalone {
+struct StandaloneArgs {
     #[command(flatten)]
     http: HttpOptions,
     #[command(flatten)]
@@ -63,12 +63,12 @@ struct Standalone {
     log: LogOptions,
 }
 
-impl Standalone {
-    fn open(&self, address: &str, settings: Properties) -> Result<(Services, Listener), Failure> {
+impl StandaloneArgs {
+    fn open(&self, address: &str, settings: Properties) -> Result<(ServiceLauncher, Listener), Failure> {
         self.log.init(LogLevels::default());
         let access = self.connection.service_access(&self.http)?;
         let listener = self.http.listen(address, &access)?;
-        Ok((Services { auth_config: access.auth_config()?, access, settings }, listener))
+        Ok((ServiceLauncher { auth_config: access.auth_config()?, access, settings }, listener))
     }
 }
 
@@ -76,25 +76,25 @@ impl SchemaRegistry {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let (services, listener) = self.standalone.open(&self.listen, Properties::default())?;
         let address = listener.address();
-        serve(&[services.schema_registry(listener)?], || announce(address))
+        serve(&[services.schema_registry(listener)?], || announce_ready(address))
     }
 }
 
-impl RestProxy {
+impl RestProxyArgs {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let (services, listener) = self.standalone.open(&self.listen, Properties::default())?;
         let url = listener.to_string();
-        serve(&[services.rest_proxy(listener)?], || announce(url))
+        serve(&[services.start_rest_proxy(listener)?], || announce_ready(url))
     }
 }
 
-impl Console {
+impl ConsoleArgs {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let mut settings = Properties::default();
         self.options.apply(&mut settings)?;
         let (services, listener) = self.standalone.open(&self.listen, settings)?;
         let url = listener.to_string();
-        serve(&[services.console(listener)?], || announce(url))
+        serve(&[services.start_console(listener)?], || announce_ready(url))
     }
 }
 
@@ -104,12 +104,12 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     let mut child = Child::attach()?;
     let mut settings = Properties::default();
     child.launch.settings.iter().for_each(|(name, value)| settings.set(name, value));
-    let services = Services { access: child.launch.access.clone(), auth_config: child.auth_config()?, settings };
+    let services = ServiceLauncher { access: child.launch.access.clone(), auth_config: child.auth_config()?, settings };
     let mut take = |port| child.take_listener(port, child.limits());
     let running = [
         take(Port::SchemaRegistry)?.map(|listener| services.schema_registry(listener)),
-        take(Port::RestProxy)?.map(|listener| services.rest_proxy(listener)),
-        take(Port::Console)?.map(|listener| services.console(listener)),
+        take(Port::RestProxy)?.map(|listener| services.start_rest_proxy(listener)),
+        take(Port::Console)?.map(|listener| services.start_console(listener)),
     ];
     let running: Vec<Service> = running.into_iter().flatten().collect::<Result<_, _>>()?;
     serve(&running, || {
@@ -119,29 +119,31 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
 }
 
 /// Starts services, each on its own thread.
-struct Services {
+struct ServiceLauncher {
     access: ClusterAccess,
     auth_config: AuthConfig,
     /// The `thalweg.*` configs of the services.
     settings: Properties,
 }
 
-impl Services {
+impl ServiceLauncher {
     fn schema_registry(&self, listener: Listener) -> Result<Service, Failure> {
         let (cluster, auth_config) = (self.access.cluster()?, self.auth_config.clone());
         let serve = |listener| schema_registry::serve(listener, cluster, auth_config);
-        Service::start("schema-registry", listener, serve).map_err(Failure::said)
+        Service::start("schema-registry", listener, serve).map_err(Failure::msg)
     }
 
-    fn rest_proxy(&self, listener: Listener) -> Result<Service, Failure> {
+    fn start_rest_proxy(&self, listener: Listener) -> Result<Service, Failure> {
         let (cluster, auth_config) = (self.access.cluster()?, self.auth_config.clone());
         let serve = |listener| rest_proxy::serve(listener, cluster, auth_config);
-        Service::start("rest-proxy", listener, serve).map_err(Failure::said)
+        Service::start("rest-proxy", listener, serve).map_err(Failure::msg)
     }
 
-    fn console(&self, listener: Listener) -> Result<Service, Failure> {
+    fn start_console(&self, listener: Listener) -> Result<Service, Failure> {
         let (cluster, auth_config) = (self.access.cluster()?, self.auth_config.clone());
-        let sql = cli_common::sql::executable().ok().map(|program| SqlProcesses::new(program, self.access.clone()));
+        let sql = cli_common::sql::executable_path()
+            .ok()
+            .map(|executable| SqlProcesses::new(executable, self.access.clone()));
         let settings = console_settings(&|name| self.settings.get(name), &self.access)?;
         let settings = console::Settings { sql: sql.map(|sql| Arc::new(sql) as _), ..settings };
         let serve = |listener| {
@@ -151,6 +153,6 @@ impl Services {
             }
             console::serve(listener, cluster, auth_config, settings)
         };
-        Service::start("console", listener, serve).map_err(Failure::said)
+        Service::start("console", listener, serve).map_err(Failure::msg)
     }
 }

@@ -13,7 +13,7 @@ use std::path::PathBuf;
     "thalweg completion zsh > _thalweg",
     "thalweg completion fish > thalweg.fish",
 ))]
-pub(crate) struct Completion {
+pub(crate) struct CompletionArgs {
     /// The shell
     #[arg(value_enum)]
     shell: Shell,
@@ -27,7 +27,7 @@ enum Shell {
 }
 
 /// Prints the completion script for a shell.
-pub(crate) fn complete(command: &Completion) -> Result<(), Failure> {
+pub(crate) fn complete(command: &CompletionArgs) -> Result<(), Failure> {
     let shell = match command.shell {
         Shell::Bash => clap_complete::Shell::Bash,
         Shell::Zsh => clap_complete::Shell::Zsh,
@@ -40,19 +40,19 @@ pub(crate) fn complete(command: &Completion) -> Result<(), Failure> {
 
 #[derive(Args)]
 #[command(after_help = examples!("thalweg man > thalweg.1", "thalweg man man1"))]
-pub(crate) struct Man {
+pub(crate) struct ManArgs {
     /// Directory to write one page per command to [default: print the main page]
     folder: Option<PathBuf>,
 }
 
 /// Writes the man pages.
-pub(crate) fn man(command: &Man) -> Result<(), Failure> {
-    let Some(folder) = &command.folder else {
+pub(crate) fn write_man_pages(command: &ManArgs) -> Result<(), Failure> {
+    let Some(dir) = &command.folder else {
         let mut page = Vec::new();
         clap_mangen::Man::new(Root::command()).render(&mut page)?;
         return Ok(io::stdout().lock().write_all(&page)?);
     };
-    let written = std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(Root::command(), folder));
-    written.map_err(|error| Failure::said(format!("cannot write to {}: {error}", folder.display())))?;
-    output::line(format_args!("wrote man pages to {}", folder.display()))
+    let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Root::command(), dir));
+    written.map_err(|error| Failure::msg(format!("cannot write to {}: {error}", dir.display())))?;
+    output::print_line(format_args!("wrote man pages to {}", dir.display()))
 }

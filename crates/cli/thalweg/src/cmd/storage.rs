@@ -14,7 +14,7 @@ use cli_common::options::Format;
 use cli_common::output::Failure;
 use cli_common::properties::{load_properties, resolve_placeholders};
 use config::{NodeConfig, Properties};
-pub(crate) use format::{format_empty, format_for, new_cluster_id};
+pub(crate) use format::{format_empty, format_with_cluster_id, new_cluster_id};
 use std::path::{Path, PathBuf};
 
 #[derive(Subcommand)]
@@ -51,7 +51,7 @@ pub(crate) enum Storage {
         records: bool,
         /// Decode records as this type [default: inferred from the file's directory]
         #[arg(long, value_enum, value_name = "CONTENT")]
-        decode_as: Option<files::Content>,
+        decode_as: Option<files::RecordContent>,
         /// Output format
         #[arg(long, short, value_enum, default_value_t = Format::Text)]
         output: Format,
@@ -74,13 +74,13 @@ pub(crate) fn run(command: Storage) -> Result<(), Failure> {
     match command {
         Storage::Format(args) => {
             // The files contain the initial users' credentials.
-            cli_common::private::make_private_files();
+            cli_common::hardening::restrict_umask();
             format::run(&args)
         }
         Storage::Info { config, dir, output } => info::run(config.as_deref(), dir.as_deref(), output),
         Storage::Dump { file, records, decode_as, output } => dump::run(&file, records, decode_as, output),
         Storage::Verify { path, output } => verify::run(&path, output),
-        Storage::RandomUuid => cli_common::output::line(types::Uuid::random(&mut format::seeded_by_the_system()?)),
+        Storage::RandomUuid => cli_common::output::print_line(types::Uuid::random(&mut format::os_seeded_rng()?)),
     }
 }
 
@@ -94,12 +94,12 @@ pub(crate) fn load_config(path: &Path, set: &[(String, String)]) -> Result<NodeC
 /// Validates `properties` and builds a node configuration. `source` names their origin in error messages.
 pub(crate) fn check_config(properties: &Properties, source: &str, warn: impl Fn(&str)) -> Result<NodeConfig, Failure> {
     let startup = NodeConfig::from_properties(&resolve_placeholders(properties, source)?);
-    let startup = startup.map_err(|errors| Failure::said(format!("{source}: {}", errors.join("; "))))?;
+    let startup = startup.map_err(|errors| Failure::msg(format!("{source}: {}", errors.join("; "))))?;
     startup.warnings.iter().for_each(|warning| warn(&warning.0));
     Ok(startup.config)
 }
 
 /// Returns a function that adds `path` to an I/O error.
-fn on(path: &Path) -> impl Fn(std::io::Error) -> Failure {
-    move |error| Failure::said(format!("{}: {error}", path.display()))
+fn path_error(path: &Path) -> impl Fn(std::io::Error) -> Failure {
+    move |error| Failure::msg(format!("{}: {error}", path.display()))
 }

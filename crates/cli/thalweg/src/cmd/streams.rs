@@ -42,7 +42,7 @@ pub(crate) async fn run(command: Streams) -> Result<(), Failure> {
     if connection.output == Format::Json {
         return output::json(&json!({ "application": application, "topics": topics, "executed": execute }));
     }
-    let what = if execute { "deleted" } else { "would be deleted (run with --execute to delete them)" };
-    output::line(format_args!("the offsets of {application} and {} topics {what}", topics.len()))?;
-    topics.iter().try_for_each(|topic| output::line(format_args!("  {topic}")))
+    let status = if execute { "deleted" } else { "would be deleted (run with --execute to delete them)" };
+    output::print_line(format_args!("the offsets of {application} and {} topics {status}", topics.len()))?;
+    topics.iter().try_for_each(|topic| output::print_line(format_args!("  {topic}")))
 }

@@ -82,37 +82,37 @@ pub(crate) async fn run(command: Token) -> Result<(), Failure> {
     let admin = Admin::new(command.connection().connect().await?);
     match command {
         Token::Create { owner, renewer, lifetime, .. } => {
-            print_new(&admin.create_token(owner.as_deref(), &renewer, lifetime).await?, format)
+            print_created_token(&admin.create_token(owner.as_deref(), &renewer, lifetime).await?, format)
         }
         Token::List { owner, .. } => list(&admin, &owner, format).await,
         Token::Renew { id, period, .. } => {
             let until = format_millis(admin.renew_token(&find(&admin, &id).await?.hmac, period).await?);
             match format {
                 Format::Json => output::json(&json!({ "id": id, "expires": until })),
-                Format::Text => output::line(format_args!("token {id} is valid until {until}")),
+                Format::Text => output::print_line(format_args!("token {id} is valid until {until}")),
             }
         }
         Token::End { id, .. } => {
             admin.end_token(&find(&admin, &id).await?.hmac).await?;
             match format {
                 Format::Json => output::json(&json!({ "ended": id })),
-                Format::Text => output::line(format_args!("token {id} has ended")),
+                Format::Text => output::print_line(format_args!("token {id} has ended")),
             }
         }
     }
 }
 
 /// Prints a new token as properties that can be appended to a client config.
-fn print_new(token: &DelegationToken, format: Format) -> Result<(), Failure> {
-    let DelegationToken { id, owner, expires_ms, ends_ms, .. } = token;
+fn print_created_token(token: &DelegationToken, format: Format) -> Result<(), Failure> {
+    let DelegationToken { id, owner, expiry_timestamp_ms, max_timestamp_ms, .. } = token;
     let secret = STANDARD.encode(&token.hmac);
     if format == Format::Json {
-        let mut shown = as_json(token);
-        shown["hmac"] = Value::String(secret);
-        return output::json(&shown);
+        let mut json = as_json(token);
+        json["hmac"] = Value::String(secret);
+        return output::json(&json);
     }
-    let (expires, ends) = (format_millis(*expires_ms), format_millis(*ends_ms));
-    output::line(format_args!(
+    let (expires, ends) = (format_millis(*expiry_timestamp_ms), format_millis(*max_timestamp_ms));
+    output::print_line(format_args!(
         "# token {id} of {owner}: good until {expires}, and at most {ends} when it is renewed\n\
          sasl.mechanism=SCRAM-SHA-512\n\
          sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
@@ -126,9 +126,9 @@ fn as_json(token: &DelegationToken) -> Value {
         "owner": token.owner,
         "requester": token.requester,
         "renewers": token.renewers,
-        "issued": format_millis(token.issued_ms),
-        "expires": format_millis(token.expires_ms),
-        "ends": format_millis(token.ends_ms),
+        "issued": format_millis(token.issue_timestamp_ms),
+        "expires": format_millis(token.expiry_timestamp_ms),
+        "ends": format_millis(token.max_timestamp_ms),
     })
 }
 
@@ -138,12 +138,12 @@ async fn list(admin: &Admin, owners: &[String], format: Format) -> Result<(), Fa
         return tokens.iter().try_for_each(|token| output::json(&as_json(token)));
     }
     if tokens.is_empty() {
-        output::none(format, "there is no token that you may see");
+        output::print_empty_notice(format, "there is no token that you may see");
         return Ok(());
     }
     let row = |token: &DelegationToken| {
         let renewers = if token.renewers.is_empty() { "-".to_owned() } else { token.renewers.join(",") };
-        let times = [token.expires_ms, token.ends_ms].map(format_millis);
+        let times = [token.expiry_timestamp_ms, token.max_timestamp_ms].map(format_millis);
         [&[token.id.clone(), token.owner.clone(), token.requester.clone(), renewers][..], &times].concat()
     };
     let rows: Vec<Vec<String>> = tokens.iter().map(row).collect();
@@ -152,5 +152,5 @@ async fn list(admin: &Admin, owners: &[String], format: Format) -> Result<(), Fa
 
 async fn find(admin: &Admin, id: &str) -> Result<DelegationToken, Failure> {
     let found = admin.tokens(None).await?.into_iter().find(|token| token.id == id);
-    found.ok_or_else(|| Failure::said(format!("there is no token {id} that you may see: `thalweg token list`")))
+    found.ok_or_else(|| Failure::msg(format!("there is no token {id} that you may see: `thalweg token list`")))
 }

@@ -7,19 +7,19 @@ mod trim;
 mod undelete;
 mod verify;
 
-use crate::cmd::no_effect;
+use crate::cmd::unimplemented_configs;
 use crate::names;
 use crate::position::{Position, position};
 use clap::Subcommand;
 use cli_common::examples;
-use cli_common::options::{Connection, Format, name_and_value};
+use cli_common::options::{Connection, Format, parse_name_value};
 use cli_common::output::{self, Failure};
 use client::{Admin, ConfigResource, NewTopic};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
-const NO_TOPICS: &str = "there are no topics yet: `thalweg topic create NAME` makes one";
+const NO_TOPICS_HINT: &str = "there are no topics yet: `thalweg topic create NAME` makes one";
 
 #[derive(Subcommand)]
 pub(crate) enum Topic {
@@ -43,7 +43,7 @@ pub(crate) enum Topic {
         #[arg(long, value_name = "BROKER:BROKER,..", value_parser = assignment, conflicts_with_all = ["partitions", "replication_factor"])]
         replica_assignment: Option<Assignment>,
         /// Set a topic config; may be repeated
-        #[arg(long, short, alias = "topic-config", value_name = "NAME=VALUE", value_parser = name_and_value)]
+        #[arg(long, short, alias = "topic-config", value_name = "NAME=VALUE", value_parser = parse_name_value)]
         config: Vec<(String, String)>,
         /// Succeed even if a topic already exists
         #[arg(long)]
@@ -83,7 +83,7 @@ pub(crate) enum Topic {
         /// Topic names or patterns, such as 'rides.*' [default: all]
         topic: Vec<String>,
         #[command(flatten)]
-        prices: describe::Prices,
+        prices: describe::StoragePrices,
         #[command(flatten)]
         connection: Connection,
     },
@@ -102,8 +102,8 @@ pub(crate) enum Topic {
         partition: Vec<i32>,
         /// Find the first record at or after a time, such as 1h (ago), 2026-11-24T10:00Z or @1795514400000; newest-time
         /// finds the largest timestamp
-        #[arg(long, alias = "time", value_name = "TIME", value_parser = offsets::at, allow_hyphen_values = true)]
-        at: Option<offsets::At>,
+        #[arg(long, alias = "time", value_name = "TIME", value_parser = offsets::parse_offset_spec, allow_hyphen_values = true)]
+        at: Option<offsets::OffsetSpec>,
         #[command(flatten)]
         connection: Connection,
     },
@@ -120,7 +120,7 @@ pub(crate) enum Topic {
         #[arg(long, short)]
         partitions: Option<i32>,
         /// Set a config; may be repeated
-        #[arg(long, short, alias = "set", value_name = "NAME=VALUE", value_parser = name_and_value)]
+        #[arg(long, short, alias = "set", value_name = "NAME=VALUE", value_parser = parse_name_value)]
         config: Vec<(String, String)>,
         /// Reset a config to its default; may be repeated
         #[arg(long, alias = "delete", value_name = "NAME")]
@@ -255,7 +255,7 @@ pub(crate) async fn run(command: Topic) -> Result<(), Failure> {
 }
 
 /// Resolves topic arguments. With no names, returns all non-internal topics.
-async fn wanted(admin: &Admin, names: &[String]) -> Result<Vec<client::TopicMetadata>, Failure> {
+async fn resolve_topics(admin: &Admin, names: &[String]) -> Result<Vec<client::TopicMetadata>, Failure> {
     match names.is_empty() {
         true => Ok(admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).collect()),
         false => names::topics(admin, names).await,
@@ -263,11 +263,11 @@ async fn wanted(admin: &Admin, names: &[String]) -> Result<Vec<client::TopicMeta
 }
 
 /// Returns the selected partitions of a topic, or all of them if `partitions` is empty. Fails if one does not exist.
-pub(crate) fn chosen(topic: &client::TopicMetadata, partitions: &[i32]) -> Result<Vec<i32>, Failure> {
+pub(crate) fn select_partitions(topic: &client::TopicMetadata, partitions: &[i32]) -> Result<Vec<i32>, Failure> {
     let all: Vec<i32> = topic.partitions.iter().map(|partition| partition.partition).collect();
     match partitions.iter().find(|partition| !all.contains(partition)) {
         Some(unknown) => {
-            Err(Failure::said(format!("topic {} has {} partitions, no partition {unknown}", topic.name, all.len())))
+            Err(Failure::msg(format!("topic {} has {} partitions, no partition {unknown}", topic.name, all.len())))
         }
         None if partitions.is_empty() => Ok(all),
         None => Ok(partitions.to_vec()),
@@ -284,13 +284,18 @@ async fn create(
     let created = match admin.create_topic(new, validate_only).await {
         Ok(created) => created,
         Err(error) if lenient && error.code() == Some(ErrorCode::TopicAlreadyExists) => {
-            return done(format, json!({"topic": new.name, "created": false}), &format!("topic {} exists", new.name));
+            return print_result(
+                format,
+                json!({"topic": new.name, "created": false}),
+                &format!("topic {} exists", new.name),
+            );
         }
         Err(error) => return Err(error.into()),
     };
     if !validate_only {
         let resource = ConfigResource::Topic(new.name.clone());
-        no_effect::warn(admin, &resource, new.configs.iter().map(|(name, value)| (&**name, &**value))).await?;
+        unimplemented_configs::warn(admin, &resource, new.configs.iter().map(|(name, value)| (&**name, &**value)))
+            .await?;
     }
     let value = json!({
         "topic": new.name, "created": !validate_only, "id": created.id.to_string(),
@@ -301,27 +306,27 @@ async fn create(
         0.. => format!(" with {} partitions, {} replicas each", created.partitions, created.replication_factor),
         _ => String::new(),
     };
-    done(format, value, &format!("{verb} topic {}{shape}", new.name))
+    print_result(format, value, &format!("{verb} topic {}{shape}", new.name))
 }
 
-fn done(format: Format, value: Value, sentence: &str) -> Result<(), Failure> {
+fn print_result(format: Format, value: Value, sentence: &str) -> Result<(), Failure> {
     match format {
         Format::Json => output::json(&value),
-        Format::Text => output::line(sentence),
+        Format::Text => output::print_line(sentence),
     }
 }
 
 async fn list(admin: &Admin, names: &[String], internal: bool, format: Format) -> Result<(), Failure> {
     let topics = match internal && names.is_empty() {
         true => admin.list_topics().await?,
-        false => wanted(admin, names).await?,
+        false => resolve_topics(admin, names).await?,
     };
     if topics.is_empty() {
-        output::none(format, NO_TOPICS);
+        output::print_empty_notice(format, NO_TOPICS_HINT);
     }
     for topic in topics {
         match format {
-            Format::Text => output::line(&topic.name)?,
+            Format::Text => output::print_line(&topic.name)?,
             Format::Json => output::json(&json!({
                 "topic": topic.name, "id": topic.id.to_string(), "internal": topic.internal, "partitions": topic.partitions.len(),
             }))?,
@@ -338,7 +343,7 @@ async fn alter(
     format: Format,
 ) -> Result<(), Failure> {
     if partitions.is_none() && changes.is_empty() {
-        return Err(Failure::said("nothing to change: specify --partitions, --config or --unset"));
+        return Err(Failure::msg("nothing to change: specify --partitions, --config or --unset"));
     }
     if !changes.is_empty() {
         super::config::change(admin, &ConfigResource::Topic(topic.to_owned()), changes).await?;
@@ -346,17 +351,19 @@ async fn alter(
     if let Some(count) = partitions {
         admin.create_partitions(topic, count, false).await?;
     }
-    done(format, json!({"topic": topic, "altered": true}), &format!("altered topic {topic}"))
+    print_result(format, json!({"topic": topic, "altered": true}), &format!("altered topic {topic}"))
 }
 
 async fn delete(admin: &Admin, topics: &[String], lenient: bool, format: Format) -> Result<(), Failure> {
-    for topic in &names::to_delete(admin, topics, lenient).await? {
+    for topic in &names::topics_to_delete(admin, topics, lenient).await? {
         match admin.delete_topic(topic).await {
-            Ok(()) => done(format, json!({"topic": topic, "deleted": true}), &format!("deleted topic {topic}"))?,
-            Err(error) if lenient && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-                done(format, json!({"topic": topic, "deleted": false}), &format!("there is no topic {topic}"))?;
+            Ok(()) => {
+                print_result(format, json!({"topic": topic, "deleted": true}), &format!("deleted topic {topic}"))?
             }
-            Err(error) => return Err(names::missing(topic, error)),
+            Err(error) if lenient && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                print_result(format, json!({"topic": topic, "deleted": false}), &format!("there is no topic {topic}"))?;
+            }
+            Err(error) => return Err(names::explain_unknown_topic(topic, error)),
         }
     }
     Ok(())

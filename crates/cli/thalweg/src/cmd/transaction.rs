@@ -1,6 +1,6 @@
 //! `thalweg transaction`.
 
-use crate::cmd::group::one_of;
+use crate::cmd::group::parse_one_of;
 use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{Connection, Format};
@@ -15,7 +15,7 @@ use tokio::time::Duration;
 use types::ErrorCode;
 
 /// Transaction timeout of the fencing producer. It opens no transaction, so any value works.
-const TERMINATOR_TIMEOUT: Duration = Duration::from_secs(60);
+const FENCING_PRODUCER_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Subcommand)]
 pub(crate) enum Transaction {
@@ -89,7 +89,7 @@ const STATES: [&str; 8] = [
 ];
 
 fn state(text: &str) -> Result<String, String> {
-    one_of(&STATES, text)
+    parse_one_of(&STATES, text)
 }
 
 fn duration(text: &str) -> Result<i64, String> {
@@ -117,7 +117,7 @@ pub(crate) async fn run(command: Transaction) -> Result<(), Failure> {
         Transaction::Terminate { id, .. } => terminate(&admin, &id, format).await,
         Transaction::Producers { topic, partition, .. } => producers(&admin, &topic, partition, format).await,
         Transaction::Hanging { topic, older, abort, .. } => {
-            hanging(&admin, topic.as_deref(), older, abort, format).await
+            find_hanging(&admin, topic.as_deref(), older, abort, format).await
         }
     }
 }
@@ -133,7 +133,7 @@ async fn list(admin: &Admin, states: &[String], format: Format) -> Result<(), Fa
         });
     }
     if listed.is_empty() {
-        output::none(format, "there is no such transactional id");
+        output::print_empty_notice(format, "there is no such transactional id");
         return Ok(());
     }
     let row = |one: &client::ListedTransaction| {
@@ -145,33 +145,33 @@ async fn list(admin: &Admin, states: &[String], format: Format) -> Result<(), Fa
     )
 }
 
-async fn known(admin: &Admin, id: &str) -> Result<TransactionDescription, Failure> {
+async fn describe_transaction(admin: &Admin, id: &str) -> Result<TransactionDescription, Failure> {
     match admin.describe_transaction(id).await {
         Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
-            Err(Failure::said(format_args!("there is no transactional id {id}")))
+            Err(Failure::msg(format_args!("there is no transactional id {id}")))
         }
         known => Ok(known?),
     }
 }
 
 async fn describe(admin: &Admin, id: &str, format: Format) -> Result<(), Failure> {
-    let known = known(admin, id).await?;
-    let began = (known.started_ms >= 0).then_some(known.started_ms);
+    let known = describe_transaction(admin, id).await?;
+    let started_ms = (known.started_ms >= 0).then_some(known.started_ms);
     if format == Format::Json {
         let partition = |(topic, partition): &(String, i32)| json!({"topic": topic, "partition": partition});
         return output::json(&json!({
             "transactional_id": id, "state": known.state, "producer_id": known.producer_id,
             "producer_epoch": known.producer_epoch, "coordinator": known.coordinator, "timeout_ms": known.timeout_ms,
-            "began_ms": began, "partitions": known.partitions.iter().map(partition).collect::<Vec<Value>>(),
+            "began_ms": started_ms, "partitions": known.partitions.iter().map(partition).collect::<Vec<Value>>(),
         }));
     }
-    output::line(format_args!("transactional id  {}", output::plain(id)))?;
-    output::line(format_args!("state             {}", known.state))?;
-    output::line(format_args!("producer          {} with epoch {}", known.producer_id, known.producer_epoch))?;
-    output::line(format_args!("coordinator       node {}", known.coordinator))?;
-    output::line(format_args!("timeout           {} ms", known.timeout_ms))?;
-    if let Some(began) = began {
-        output::line(format_args!("began             {}", format_millis(began)))?;
+    output::print_line(format_args!("transactional id  {}", output::sanitize(id)))?;
+    output::print_line(format_args!("state             {}", known.state))?;
+    output::print_line(format_args!("producer          {} with epoch {}", known.producer_id, known.producer_epoch))?;
+    output::print_line(format_args!("coordinator       node {}", known.coordinator))?;
+    output::print_line(format_args!("timeout           {} ms", known.timeout_ms))?;
+    if let Some(started_ms) = started_ms {
+        output::print_line(format_args!("began             {}", format_millis(started_ms)))?;
     }
     let rows: Vec<_> = known.partitions.iter().map(|(topic, one)| vec![topic.clone(), one.to_string()]).collect();
     if rows.is_empty() { Ok(()) } else { output::table(&["TOPIC", "PARTITION"], &rows) }
@@ -180,15 +180,15 @@ async fn describe(admin: &Admin, id: &str, format: Format) -> Result<(), Failure
 /// Initializes a new producer with the transactional ID, which aborts the open transaction and fences the old producer.
 async fn terminate(admin: &Admin, id: &str, format: Format) -> Result<(), Failure> {
     // Check first, because initializing an unknown ID would create it.
-    known(admin, id).await?;
-    let transactional = TransactionOptions { id: id.to_owned(), timeout: TERMINATOR_TIMEOUT };
+    describe_transaction(admin, id).await?;
+    let transactional = TransactionOptions { id: id.to_owned(), timeout: FENCING_PRODUCER_TIMEOUT };
     let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
     Producer::new(admin.client().clone(), options).await?;
     match format {
         Format::Json => output::json(&json!({"transactional_id": id, "terminated": true})),
-        Format::Text => output::line(format_args!(
+        Format::Text => output::print_line(format_args!(
             "transactional id {} has no open transaction, and its producer is fenced",
-            output::plain(id)
+            output::sanitize(id)
         )),
     }
 }
@@ -205,7 +205,7 @@ async fn producers(admin: &Admin, topic: &str, partition: i32, format: Format) -
         });
     }
     if producers.is_empty() {
-        output::none(format, "the partition has no idempotent or transactional producer state");
+        output::print_empty_notice(format, "the partition has no idempotent or transactional producer state");
         return Ok(());
     }
     let row = |one: &ProducerDescription| {
@@ -222,7 +222,7 @@ async fn producers(admin: &Admin, topic: &str, partition: i32, format: Format) -
     output::table(&headings, &producers.iter().map(row).collect::<Vec<_>>())
 }
 
-async fn hanging(
+async fn find_hanging(
     admin: &Admin,
     topic: Option<&str>,
     older_ms: i64,
@@ -231,7 +231,7 @@ async fn hanging(
 ) -> Result<(), Failure> {
     let metadata = admin.client().refresh_all().await?;
     if let Some(topic) = topic.filter(|topic| !metadata.topics.contains_key(*topic)) {
-        return Err(Failure::said(format_args!("there is no topic {topic}")));
+        return Err(Failure::msg(format_args!("there is no topic {topic}")));
     }
     let topics = metadata.topics.iter().filter(|(name, _)| topic.is_none_or(|topic| topic == *name));
     let partitions = topics.flat_map(|(name, topic)| {
@@ -246,13 +246,17 @@ async fn hanging(
         return found.iter().try_for_each(|one| output::json(&hanging_as_json(one, abort)));
     }
     if found.is_empty() {
-        return output::line("no transaction hangs");
+        return output::print_line("no transaction hangs");
     }
     output::table(
         &["TOPIC", "PARTITION", "PRODUCER", "EPOCH", "FIRST OFFSET", "LAST WRITE"],
         &found.iter().map(hanging_row).collect::<Vec<_>>(),
     )?;
-    if abort { output::line("aborted") } else { output::line("run with --abort to abort these transactions") }
+    if abort {
+        output::print_line("aborted")
+    } else {
+        output::print_line("run with --abort to abort these transactions")
+    }
 }
 
 fn hanging_as_json(one: &HangingTransaction, aborted: bool) -> Value {

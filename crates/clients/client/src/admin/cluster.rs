@@ -1,7 +1,7 @@
 //! Cluster-level admin requests: brokers, features, log directories, producers and the metadata quorum.
 
 use super::Admin;
-use crate::client::Lane;
+use crate::client::PoolId;
 use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
 use network::Channel;
@@ -51,9 +51,9 @@ pub struct SupportedApi {
     /// The API name, such as `Produce`.
     pub name: &'static str,
     /// The oldest supported version.
-    pub oldest: i16,
+    pub min_version: i16,
     /// The newest supported version.
-    pub newest: i16,
+    pub max_version: i16,
 }
 
 /// A replica in a log directory.
@@ -232,7 +232,7 @@ impl Admin {
         downgrade: bool,
         validate_only: bool,
     ) -> Result<(), Error> {
-        let what = "cannot update the features";
+        let context = "cannot update the features";
         let update = |(name, level): (&String, &i16)| FeatureUpdateKey {
             feature: Cow::Owned(name.clone()),
             max_version_level: *level,
@@ -251,12 +251,12 @@ impl Admin {
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
             if let Some(result) = response.results.iter().find(|result| result.error_code != 0) {
-                let what = format!("{what}, {}", result.feature);
-                Error::check(what, result.error_code, result.error_message.as_deref())?;
+                let context = format!("{context}, {}", result.feature);
+                Error::check(context, result.error_code, result.error_message.as_deref())?;
             }
-            Error::check(what, response.error_code, response.error_message.as_deref())
+            Error::check(context, response.error_code, response.error_message.as_deref())
         };
-        self.client.with_retries(what, attempt).await
+        self.client.with_retries(context, attempt).await
     }
 
     /// Unregisters a permanently removed broker.
@@ -264,15 +264,15 @@ impl Admin {
     /// # Errors
     /// Fails if the controller rejects the request.
     pub async fn unregister_broker(&self, broker_id: i32) -> Result<(), Error> {
-        let what = format!("cannot unregister broker {broker_id}");
+        let context = format!("cannot unregister broker {broker_id}");
         let request = UnregisterBrokerRequest { broker_id, ..UnregisterBrokerRequest::default() };
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(&*what, response.error_code, response.error_message.as_deref())
+            Error::check(&*context, response.error_code, response.error_message.as_deref())
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 
     /// Promotes an observer controller to a voter of the metadata quorum (KIP-853).
@@ -284,7 +284,7 @@ impl Admin {
         controller: &QuorumReplica,
         endpoints: &[ControllerEndpoint],
     ) -> Result<(), Error> {
-        let what = format!("cannot add controller {}", controller.node_id);
+        let context = format!("cannot add controller {}", controller.node_id);
         let listener = |endpoint: &ControllerEndpoint| add_raft_voter_request::Listener {
             name: Cow::Owned(endpoint.listener.clone()),
             host: Cow::Owned(endpoint.host.clone()),
@@ -303,7 +303,7 @@ impl Admin {
         let channel = self.client.controller_channel().await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
-        Error::check(&*what, response.error_code, response.error_message.as_deref())
+        Error::check(&*context, response.error_code, response.error_message.as_deref())
     }
 
     /// Removes a voter from the metadata quorum (KIP-853).
@@ -311,7 +311,7 @@ impl Admin {
     /// # Errors
     /// Fails if the remaining voters could not form a quorum, or if the quorum rejects the request.
     pub async fn remove_controller(&self, controller: &QuorumReplica) -> Result<(), Error> {
-        let what = format!("cannot remove controller {}", controller.node_id);
+        let context = format!("cannot remove controller {}", controller.node_id);
         let request = RemoveRaftVoterRequest {
             cluster_id: None,
             voter_id: controller.node_id,
@@ -321,7 +321,7 @@ impl Admin {
         let channel = self.client.controller_channel().await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
-        Error::check(&*what, response.error_code, response.error_message.as_deref())
+        Error::check(&*context, response.error_code, response.error_message.as_deref())
     }
 
     /// Returns the API versions that a broker supports, limited to APIs known to Kafka 4.4.
@@ -329,10 +329,15 @@ impl Admin {
     /// # Errors
     /// Fails if the broker cannot be reached.
     pub async fn api_versions(&self, node: i32) -> Result<Vec<SupportedApi>, Error> {
-        let channel = self.client.named_broker(node).await?;
+        let channel = self.client.channel_to_known_broker(node).await?;
         let served = |key: &ApiKey| {
             let versions = channel.broker_versions(*key)?;
-            Some(SupportedApi { name: key.name(), key: key.code(), oldest: versions.min, newest: versions.max })
+            Some(SupportedApi {
+                name: key.name(),
+                key: key.code(),
+                min_version: versions.min,
+                max_version: versions.max,
+            })
         };
         Ok(ApiKey::ALL.iter().filter_map(served).collect())
     }
@@ -349,7 +354,11 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the broker does not respond.
-    pub async fn log_dirs_of(&self, node: i32, topics: &[TopicMetadata]) -> Result<Vec<LogDirDescription>, Error> {
+    pub async fn describe_topic_log_dirs(
+        &self,
+        node: i32,
+        topics: &[TopicMetadata],
+    ) -> Result<Vec<LogDirDescription>, Error> {
         let topic = |topic: &TopicMetadata| DescribableLogDirTopic {
             topic: Cow::Owned(topic.name.clone()),
             partitions: topic.partitions.iter().map(|partition| partition.partition).collect(),
@@ -365,7 +374,7 @@ impl Admin {
     ) -> Result<Vec<LogDirDescription>, Error> {
         let request = DescribeLogDirsRequest { topics, ..DescribeLogDirsRequest::default() };
         let attempt = async || {
-            let channel = self.client.channel(Lane::COMMON, node).await?;
+            let channel = self.client.channel(PoolId::SHARED, node).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             Error::check(format!("cannot describe the log dirs of broker {node}"), response.error_code, None)?;
@@ -379,27 +388,27 @@ impl Admin {
     /// # Errors
     /// Fails if the leader rejects the request.
     pub async fn describe_producers(&self, topic: &str, partition: i32) -> Result<Vec<ProducerDescription>, Error> {
-        let what = format!("cannot describe the producers of {topic}-{partition}");
-        let ask = async |channel| self.ask_for_producers(&channel, topic, partition).await;
-        self.client.ask_leader(&what, topic, partition, ask).await
+        let context = format!("cannot describe the producers of {topic}-{partition}");
+        let send = async |channel| self.try_describe_producers(&channel, topic, partition).await;
+        self.client.send_to_leader(&context, topic, partition, send).await
     }
 
     /// Makes one attempt of [`Admin::describe_producers`] on a connection to the leader.
-    pub(crate) async fn ask_for_producers(
+    pub(crate) async fn try_describe_producers(
         &self,
         channel: &Channel,
         topic: &str,
         partition: i32,
     ) -> Result<Vec<ProducerDescription>, Error> {
-        let what = format!("cannot describe the producers of {topic}-{partition}");
-        let asked =
+        let context = format!("cannot describe the producers of {topic}-{partition}");
+        let requested =
             TopicRequest { name: Cow::Borrowed(topic), partition_indexes: vec![partition], ..TopicRequest::default() };
-        let request = DescribeProducersRequest { topics: vec![asked], ..DescribeProducersRequest::default() };
+        let request = DescribeProducersRequest { topics: vec![requested], ..DescribeProducersRequest::default() };
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
         let result = response.topics.first().and_then(|topic| topic.partitions.first());
-        let result = result.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-        Error::check(&*what, result.error_code, result.error_message.as_deref())?;
+        let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+        Error::check(&*context, result.error_code, result.error_message.as_deref())?;
         let producers = result.active_producers.iter().map(|producer| ProducerDescription {
             producer_id: producer.producer_id,
             producer_epoch: producer.producer_epoch,
@@ -416,21 +425,21 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request or does not support it (before Kafka 3.3).
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, Error> {
-        let what = "cannot describe the metadata quorum";
-        let asked = describe_quorum_request::TopicData {
+        let context = "cannot describe the metadata quorum";
+        let requested = describe_quorum_request::TopicData {
             topic_name: Cow::Borrowed("__cluster_metadata"),
             partitions: vec![describe_quorum_request::PartitionData::default()],
             ..describe_quorum_request::TopicData::default()
         };
-        let request = DescribeQuorumRequest { topics: vec![asked], ..DescribeQuorumRequest::default() };
+        let request = DescribeQuorumRequest { topics: vec![requested], ..DescribeQuorumRequest::default() };
         let attempt = async || {
             let channel = self.client.any_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(what, response.error_code, response.error_message.as_deref())?;
+            Error::check(context, response.error_code, response.error_message.as_deref())?;
             let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
-            let quorum = quorum.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-            Error::check(what, quorum.error_code, quorum.error_message.as_deref())?;
+            let quorum = quorum.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check(context, quorum.error_code, quorum.error_message.as_deref())?;
             Ok(QuorumDescription {
                 leader_id: quorum.leader_id,
                 leader_epoch: quorum.leader_epoch,

@@ -83,7 +83,7 @@ impl ConfigSource {
     }
 
     /// Returns whether the value was set directly on a resource of this type, rather than inherited.
-    fn is_own(self, resource: &ConfigResource) -> bool {
+    fn is_set_on(self, resource: &ConfigResource) -> bool {
         match resource {
             ConfigResource::Topic(_) => self.0 == 1,
             ConfigResource::Broker(Some(_)) => self.0 == 2,
@@ -129,10 +129,10 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request.
     pub async fn describe_configs(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>, Error> {
-        let what = format!("cannot describe the configs of {resource}");
-        let attempt = async || self.ask_for_configs(&self.config_channel(resource).await?, resource).await;
+        let context = format!("cannot describe the configs of {resource}");
+        let attempt = async || self.try_describe_configs(&self.config_channel(resource).await?, resource).await;
         let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
-        self.client.with_retries_unless(&what, attempt, unknown).await
+        self.client.with_retries_unless(&context, attempt, unknown).await
     }
 
     /// Returns the configs of a controller-only node, sorted by name. Connects directly to its controller listener
@@ -147,10 +147,14 @@ impl Admin {
     ) -> Result<Vec<ConfigEntry>, Error> {
         let address = format!("{}:{}", at.host, at.port);
         let channel = Channel::connect(&address, self.client.options().channel.clone()).await?;
-        self.ask_for_configs(&channel, &ConfigResource::Broker(Some(node))).await
+        self.try_describe_configs(&channel, &ConfigResource::Broker(Some(node))).await
     }
 
-    async fn ask_for_configs(&self, channel: &Channel, resource: &ConfigResource) -> Result<Vec<ConfigEntry>, Error> {
+    async fn try_describe_configs(
+        &self,
+        channel: &Channel,
+        resource: &ConfigResource,
+    ) -> Result<Vec<ConfigEntry>, Error> {
         let (resource_type, name) = resource.type_and_name();
         let described = DescribeConfigsResource {
             resource_type,
@@ -163,12 +167,12 @@ impl Admin {
             include_synonyms: true,
             ..DescribeConfigsRequest::default()
         };
-        let what = format!("cannot describe the configs of {resource}");
+        let context = format!("cannot describe the configs of {resource}");
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
         let result = response.results.into_iter().next();
-        let result = result.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-        Error::check(&*what, result.error_code, result.error_message.as_deref())?;
+        let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+        Error::check(&*context, result.error_code, result.error_message.as_deref())?;
         let mut entries: Vec<_> = result.configs.into_iter().map(entry).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
@@ -183,7 +187,7 @@ impl Admin {
         resource: &ConfigResource,
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<(), Error> {
-        let what = format!("cannot alter the configs of {resource}");
+        let context = format!("cannot alter the configs of {resource}");
         let attempt = async || {
             let channel = match resource {
                 ConfigResource::Broker(Some(_)) | ConfigResource::BrokerLoggers(_) => {
@@ -192,13 +196,13 @@ impl Admin {
                 _ => self.client.controller_channel().await?,
             };
             if channel.broker_versions(ApiKey::IncrementalAlterConfigs).is_some() {
-                self.alter_incrementally(&channel, resource, changes, &what).await
+                self.alter_incrementally(&channel, resource, changes, &context).await
             } else {
-                self.alter_wholly(&channel, resource, changes, &what).await
+                self.legacy_alter_configs(&channel, resource, changes, &context).await
             }
         };
         let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
-        self.client.with_retries_unless(&what, attempt, unknown).await
+        self.client.with_retries_unless(&context, attempt, unknown).await
     }
 
     async fn alter_incrementally(
@@ -206,7 +210,7 @@ impl Admin {
         channel: &Channel,
         resource: &ConfigResource,
         changes: &BTreeMap<String, Option<String>>,
-        what: &str,
+        context: &str,
     ) -> Result<(), Error> {
         let change = |(name, value): (&String, &Option<String>)| AlterableConfig {
             name: Cow::Owned(name.clone()),
@@ -225,25 +229,25 @@ impl Admin {
             IncrementalAlterConfigsRequest { resources: vec![altered], ..IncrementalAlterConfigsRequest::default() };
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
-        let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-        Error::check(what, result.error_code, result.error_message.as_deref())
+        let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+        Error::check(context, result.error_code, result.error_message.as_deref())
     }
 
     /// Alters configs on brokers before Kafka 2.3, where AlterConfigs replaces all configs, by sending the existing
     /// ones too.
-    async fn alter_wholly(
+    async fn legacy_alter_configs(
         &self,
         channel: &Channel,
         resource: &ConfigResource,
         changes: &BTreeMap<String, Option<String>>,
-        what: &str,
+        context: &str,
     ) -> Result<(), Error> {
         let mut configs = BTreeMap::new();
         for entry in self.describe_configs(resource).await? {
-            if entry.source.is_own(resource) {
+            if entry.source.is_set_on(resource) {
                 if entry.sensitive && !changes.contains_key(&entry.name) {
                     let secret = format!(
-                        "{what}: this broker only supports replacing all configs and does not return the \
+                        "{context}: this broker only supports replacing all configs and does not return the \
                              sensitive value {}",
                         entry.name
                     );
@@ -273,14 +277,16 @@ impl Admin {
         let request = AlterConfigsRequest { resources: vec![altered], ..AlterConfigsRequest::default() };
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
-        let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-        Error::check(what, result.error_code, result.error_message.as_deref())
+        let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+        Error::check(context, result.error_code, result.error_message.as_deref())
     }
 
     /// Returns a connection for a config request. A broker's own configs must be requested from that broker.
     async fn config_channel(&self, resource: &ConfigResource) -> Result<Channel, Error> {
         match resource {
-            ConfigResource::Broker(Some(id)) | ConfigResource::BrokerLoggers(id) => self.client.named_broker(*id).await,
+            ConfigResource::Broker(Some(id)) | ConfigResource::BrokerLoggers(id) => {
+                self.client.channel_to_known_broker(*id).await
+            }
             _ => self.client.any_channel().await,
         }
     }
@@ -314,11 +320,11 @@ mod tests {
             1,
             |_| {},
             async |client, _| {
-                let begun = tokio::time::Instant::now();
-                let refused = Admin::new(client).describe_configs(&ConfigResource::Broker(Some(9))).await;
-                let why = refused.expect_err("there is none").to_string();
-                assert_eq!(why, "there is no broker 9: the cluster has 1");
-                assert_eq!(begun.elapsed(), std::time::Duration::ZERO);
+                let started = tokio::time::Instant::now();
+                let error = Admin::new(client).describe_configs(&ConfigResource::Broker(Some(9))).await;
+                let reason = error.expect_err("there is none").to_string();
+                assert_eq!(reason, "there is no broker 9: the cluster has 1");
+                assert_eq!(started.elapsed(), std::time::Duration::ZERO);
             },
         )
         .await;

@@ -9,12 +9,12 @@ mod lag;
 mod share;
 
 use super::Admin;
-use crate::client::Lane;
+use crate::client::PoolId;
 use crate::consumer::GroupMetadata;
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use crate::fetch_types::Isolation;
-pub use describe::{GroupDescription, GroupExtras, GroupMember};
+pub use describe::{DescribeGroupOptions, GroupDescription, GroupMember};
 pub use lag::{GroupLag, NextRecord};
 use network::Channel;
 use protocol::extension::GROUP_LAG;
@@ -35,16 +35,16 @@ use std::collections::BTreeMap;
 use types::ErrorCode;
 
 /// First ListGroups versions that can filter by state (KIP-518) and by type (KIP-848).
-const STATES_FROM: i16 = 4;
-const TYPES_FROM: i16 = 5;
+const STATE_FILTER_MIN_VERSION: i16 = 4;
+const TYPE_FILTER_MIN_VERSION: i16 = 5;
 /// First ListGroups version with tagged fields.
-const TAGS_FROM: i16 = 3;
+const TAGGED_FIELDS_MIN_VERSION: i16 = 3;
 /// First OffsetFetch version that batches several groups (KIP-709).
-const FETCH_GROUPS_FROM: i16 = 8;
+const MULTI_GROUP_MIN_VERSION: i16 = 8;
 /// First OffsetFetch version that can wait for pending transactional commits (KIP-447).
-const STABLE_FROM: i16 = 7;
+const REQUIRE_STABLE_MIN_VERSION: i16 = 7;
 /// Last OffsetFetch and OffsetCommit version with topic names. Later versions use only topic IDs (KIP-848).
-const NAMED_TOPICS_UNTIL: i16 = 9;
+const TOPIC_NAMES_MAX_VERSION: i16 = 9;
 
 /// An entry in a group listing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +62,7 @@ pub struct ListedGroup {
 }
 
 /// Topic and partition.
-pub type Place = (String, i32);
+pub type TopicPartition = (String, i32);
 
 /// An offset that a group has committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,9 +76,12 @@ pub struct CommittedOffset {
 }
 
 /// Returns the first error among `(topic, partition, error code)` entries.
-fn check_each<'a>(what: &str, partitions: impl Iterator<Item = (&'a str, i32, i16)>) -> Result<(), Error> {
+fn check_partition_errors<'a>(
+    context: &str,
+    partitions: impl Iterator<Item = (&'a str, i32, i16)>,
+) -> Result<(), Error> {
     for (topic, partition, code) in partitions {
-        Error::check(format!("{what}, {topic}-{partition}"), code, None)?;
+        Error::check(format!("{context}, {topic}-{partition}"), code, None)?;
     }
     Ok(())
 }
@@ -89,14 +92,14 @@ impl Admin {
     /// # Errors
     /// Fails if a broker does not respond or is too old for a filter.
     pub async fn list_groups(&self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, Error> {
-        self.list_groups_with(states, types, false).await
+        self.list_groups_with_lag(states, types, false).await
     }
 
     /// Lists groups like `list_groups`, and with `lag` also requests each group's lag, which only Thalweg reports.
     ///
     /// # Errors
     /// Fails if a broker does not respond or is too old for a filter.
-    pub async fn list_groups_with(
+    pub async fn list_groups_with_lag(
         &self,
         states: &[String],
         types: &[String],
@@ -108,23 +111,24 @@ impl Admin {
             types_filter: names(types),
             ..ListGroupsRequest::default()
         };
-        let with_lag = ListGroupsRequest { unknown_tags: UnknownTags::with(GROUP_LAG, Vec::new()), ..request.clone() };
+        let with_lag =
+            ListGroupsRequest { unknown_tags: UnknownTags::single(GROUP_LAG, Vec::new()), ..request.clone() };
         let oldest = match (states.is_empty(), types.is_empty()) {
-            (_, false) => TYPES_FROM,
-            (false, true) => STATES_FROM,
+            (_, false) => TYPE_FILTER_MIN_VERSION,
+            (false, true) => STATE_FILTER_MIN_VERSION,
             (true, true) => 0,
         };
         let brokers: Vec<i32> = self.client.refresh_all().await?.brokers.keys().copied().collect();
         let mut groups = BTreeMap::new();
         for node in brokers {
-            let what = format!("cannot list the groups of broker {node}");
+            let context = format!("cannot list the groups of broker {node}");
             let attempt = async || {
-                let channel = self.client.channel(Lane::COMMON, node).await?;
+                let channel = self.client.channel(PoolId::SHARED, node).await?;
                 let version = channel.negotiate::<ListGroupsRequest<'_>>(oldest..=i16::MAX)?;
-                let has_tags = version >= TAGS_FROM;
+                let has_tags = version >= TAGGED_FIELDS_MIN_VERSION;
                 let frame = channel.send(if lag && has_tags { &with_lag } else { &request }, version).await?;
                 let response = frame.decode()?;
-                Error::check(&*what, response.error_code, None)?;
+                Error::check(&*context, response.error_code, None)?;
                 let listed = |group: protocol::messages::list_groups_response::ListedGroup<'_>| ListedGroup {
                     id: group.group_id.into_owned(),
                     group_type: group.group_type.into_owned(),
@@ -134,7 +138,7 @@ impl Admin {
                 };
                 Ok(response.groups.into_iter().map(listed).collect::<Vec<_>>())
             };
-            let listed = self.client.with_retries(&what, attempt).await?;
+            let listed = self.client.with_retries(&context, attempt).await?;
             groups.extend(listed.into_iter().map(|group| (group.id.clone(), group)));
         }
         Ok(groups.into_values().collect())
@@ -143,7 +147,7 @@ impl Admin {
     /// Returns a connection to a group's coordinator, and the coordinator's node ID.
     async fn coordinator(&self, group: &str) -> Result<(Channel, i32), Error> {
         let node = self.client.coordinator(CoordinatorKind::Group, group).await?;
-        Ok((self.client.channel(Lane::COMMON, node).await?, node))
+        Ok((self.client.channel(PoolId::SHARED, node).await?, node))
     }
 
     /// Returns a group's committed offsets, or an empty map if the group does not exist.
@@ -157,15 +161,15 @@ impl Admin {
         &self,
         group: &str,
         isolation: Isolation,
-    ) -> Result<BTreeMap<Place, CommittedOffset>, Error> {
-        let what = format!("cannot fetch the offsets of group {group}");
+    ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Error> {
+        let context = format!("cannot fetch the offsets of group {group}");
         let attempt = async || {
             let (channel, _) = self.coordinator(group).await?;
-            let version = channel.negotiate::<OffsetFetchRequest<'_>>(2..=NAMED_TOPICS_UNTIL)?;
+            let version = channel.negotiate::<OffsetFetchRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
             // Versions before 7 do not support `require_stable`.
-            let require_stable = isolation == Isolation::ReadCommitted && version >= STABLE_FROM;
+            let require_stable = isolation == Isolation::ReadCommitted && version >= REQUIRE_STABLE_MIN_VERSION;
             let mut request = OffsetFetchRequest { require_stable, ..OffsetFetchRequest::default() };
-            if version >= FETCH_GROUPS_FROM {
+            if version >= MULTI_GROUP_MIN_VERSION {
                 let all = OffsetFetchRequestGroup { topics: None, ..OffsetFetchRequestGroup::default() };
                 request.groups.push(OffsetFetchRequestGroup { group_id: Cow::Borrowed(group), ..all });
             } else {
@@ -173,9 +177,9 @@ impl Admin {
                 request.topics = None;
             }
             let frame = channel.send(&request, version).await?;
-            committed(&what, frame.decode()?)
+            committed(&context, frame.decode()?)
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 
     /// Commits offsets for a group that has no members, creating the group if it does not exist.
@@ -185,22 +189,22 @@ impl Admin {
     pub async fn commit_group_offsets(
         &self,
         group: &str,
-        offsets: &BTreeMap<Place, CommittedOffset>,
+        offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<(), Error> {
-        self.commit_offsets_as(&GroupMetadata::without_members(group), offsets).await
+        self.commit_member_offsets(&GroupMetadata::without_members(group), offsets).await
     }
 
     /// Commits offsets as a group member.
     ///
     /// # Errors
     /// Returns ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID or REBALANCE_IN_PROGRESS if the partitions have been reassigned.
-    pub async fn commit_offsets_as(
+    pub async fn commit_member_offsets(
         &self,
         member: &GroupMetadata,
-        offsets: &BTreeMap<Place, CommittedOffset>,
+        offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<(), Error> {
         let group = &*member.group;
-        let what = format!("cannot commit offsets of group {group}");
+        let context = format!("cannot commit offsets of group {group}");
         let partition = |(partition, committed): (i32, &CommittedOffset)| OffsetCommitRequestPartition {
             partition_index: partition,
             committed_offset: committed.offset,
@@ -208,7 +212,7 @@ impl Admin {
             committed_metadata: Some(Cow::Owned(committed.metadata.clone())),
             ..OffsetCommitRequestPartition::default()
         };
-        let topics = by_topic(offsets).into_iter().map(|(topic, partitions)| OffsetCommitRequestTopic {
+        let topics = group_by_topic(offsets).into_iter().map(|(topic, partitions)| OffsetCommitRequestTopic {
             name: Cow::Borrowed(topic),
             partitions: partitions.into_iter().map(partition).collect(),
             ..OffsetCommitRequestTopic::default()
@@ -223,28 +227,28 @@ impl Admin {
         };
         let attempt = async || {
             let (channel, _) = self.coordinator(group).await?;
-            let version = channel.negotiate::<OffsetCommitRequest<'_>>(2..=NAMED_TOPICS_UNTIL)?;
+            let version = channel.negotiate::<OffsetCommitRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
-            check_each(
-                &what,
+            check_partition_errors(
+                &context,
                 response.topics.iter().flat_map(|topic| {
                     let partitions = topic.partitions.iter();
                     partitions.map(|one| (&*topic.name, one.partition_index, one.error_code))
                 }),
             )
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 
     /// Deletes a group's offsets for these partitions.
     ///
     /// # Errors
     /// Returns GROUP_SUBSCRIBED_TO_TOPIC if a member subscribes to one of the topics, or GROUP_ID_NOT_FOUND.
-    pub async fn delete_group_offsets(&self, group: &str, places: &[Place]) -> Result<(), Error> {
-        let what = format!("cannot delete offsets of group {group}");
+    pub async fn delete_group_offsets(&self, group: &str, topic_partitions: &[TopicPartition]) -> Result<(), Error> {
+        let context = format!("cannot delete offsets of group {group}");
         let mut topics: BTreeMap<&str, Vec<OffsetDeleteRequestPartition>> = BTreeMap::new();
-        for (topic, partition) in places {
+        for (topic, partition) in topic_partitions {
             let partition = OffsetDeleteRequestPartition { partition_index: *partition };
             topics.entry(topic).or_default().push(partition);
         }
@@ -255,16 +259,16 @@ impl Admin {
             let (channel, _) = self.coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(&*what, response.error_code, None)?;
-            check_each(
-                &what,
+            Error::check(&*context, response.error_code, None)?;
+            check_partition_errors(
+                &context,
                 response.topics.iter().flat_map(|topic| {
                     let partitions = topic.partitions.iter();
                     partitions.map(|one| (&*topic.name, one.partition_index, one.error_code))
                 }),
             )
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 
     /// Deletes an empty group and its offsets.
@@ -272,22 +276,25 @@ impl Admin {
     /// # Errors
     /// Returns GROUP_ID_NOT_FOUND, or NON_EMPTY_GROUP if the group has members.
     pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
-        let what = format!("cannot delete group {group}");
+        let context = format!("cannot delete group {group}");
         let request =
             DeleteGroupsRequest { groups_names: vec![Cow::Borrowed(group)], ..DeleteGroupsRequest::default() };
         let attempt = async || {
             let (channel, _) = self.coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            let result = response.results.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-            Error::check(&*what, result.error_code, result.error_message.as_deref())
+            let result =
+                response.results.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check(&*context, result.error_code, result.error_message.as_deref())
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 }
 
 /// Groups offsets by topic.
-pub(crate) fn by_topic(offsets: &BTreeMap<Place, CommittedOffset>) -> Vec<(&str, Vec<(i32, &CommittedOffset)>)> {
+pub(crate) fn group_by_topic(
+    offsets: &BTreeMap<TopicPartition, CommittedOffset>,
+) -> Vec<(&str, Vec<(i32, &CommittedOffset)>)> {
     let mut topics: Vec<(&str, Vec<(i32, &CommittedOffset)>)> = Vec::new();
     for ((topic, partition), committed) in offsets {
         match topics.last_mut().filter(|(last, _)| last == topic) {
@@ -299,11 +306,14 @@ pub(crate) fn by_topic(offsets: &BTreeMap<Place, CommittedOffset>) -> Vec<(&str,
 }
 
 /// Extracts the offsets of the single group in an OffsetFetch response of any version.
-fn committed(what: &str, response: OffsetFetchResponse<'_>) -> Result<BTreeMap<Place, CommittedOffset>, Error> {
-    Error::check(what, response.error_code, None)?;
+fn committed(
+    context: &str,
+    response: OffsetFetchResponse<'_>,
+) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Error> {
+    Error::check(context, response.error_code, None)?;
     let mut offsets = BTreeMap::new();
     let mut take = |topic: &str, partition: i32, code: i16, committed: CommittedOffset| -> Result<(), Error> {
-        Error::check(format!("{what}, {topic}-{partition}"), code, None)?;
+        Error::check(format!("{context}, {topic}-{partition}"), code, None)?;
         if committed.offset >= 0 {
             offsets.insert((topic.to_owned(), partition), committed);
         }
@@ -322,7 +332,7 @@ fn committed(what: &str, response: OffsetFetchResponse<'_>) -> Result<BTreeMap<P
         match ErrorCode::from_code(group.error_code) {
             // A group that does not exist has committed nothing.
             Some(ErrorCode::GroupIdNotFound) => {}
-            _ => Error::check(what, group.error_code, None)?,
+            _ => Error::check(context, group.error_code, None)?,
         }
         groups.extend(group.topics);
     }

@@ -13,32 +13,33 @@ const LAG_MAX_MS: i64 = 3_000;
 
 /// A problem with a broker, controller or partition, with its cause and a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct HealthProblem {
     /// The affected entity, such as `broker 3` or `rides-0`.
-    pub about: String,
+    pub subject: String,
     /// The cause, phrased to follow the entity's name.
-    pub why: String,
+    pub reason: String,
     /// The suggested fix.
-    pub cure: String,
+    pub fix: String,
 }
 
-impl Fault {
+impl HealthProblem {
     /// Returns the problem reported when there is no active controller, so metadata cannot change.
     #[must_use]
-    pub fn no_active_controller() -> Fault {
-        Fault {
-            about: "controllers".to_owned(),
-            why: "no majority of them is reached, so the state of brokers and partitions may be out of date".to_owned(),
-            cure: "start the controllers; each node's log lists the controllers it cannot reach".to_owned(),
+    pub fn no_active_controller() -> HealthProblem {
+        HealthProblem {
+            subject: "controllers".to_owned(),
+            reason: "no majority of them is reached, so the state of brokers and partitions may be out of date"
+                .to_owned(),
+            fix: "start the controllers; each node's log lists the controllers it cannot reach".to_owned(),
         }
     }
 }
 
 /// A cluster's problems and size.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Health {
+pub struct ClusterHealth {
     /// The problems: brokers first, then controllers, then partitions.
-    pub faults: Vec<Fault>,
+    pub problems: Vec<HealthProblem>,
     /// Number of unfenced brokers.
     pub brokers: usize,
     /// Number of topics.
@@ -54,80 +55,80 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds.
-    pub async fn health(&self) -> Result<Health, Error> {
+    pub async fn check_health(&self) -> Result<ClusterHealth, Error> {
         let cluster = self.describe_cluster().await?;
         let topics = self.list_topics().await?;
         let serving: BTreeSet<i32> =
             cluster.brokers.iter().filter(|(_, is_fenced)| !is_fenced).map(|(node, _)| node.id).collect();
-        let fenced = cluster.brokers.iter().filter(|(_, is_fenced)| *is_fenced).map(|(node, _)| Fault {
-            about: format!("broker {}", node.id),
-            why: format!("{} is unresponsive or stopped", node.address()),
-            cure: format!(
+        let fenced = cluster.brokers.iter().filter(|(_, is_fenced)| *is_fenced).map(|(node, _)| HealthProblem {
+            subject: format!("broker {}", node.id),
+            reason: format!("{} is unresponsive or stopped", node.address()),
+            fix: format!(
                 "start the broker; if it is gone permanently, run `thalweg cluster drain {} --execute`",
                 node.id
             ),
         });
-        let mut faults: Vec<Fault> = fenced.collect();
+        let mut problems: Vec<HealthProblem> = fenced.collect();
         let quorum = match tokio::time::timeout(QUORUM_WAIT, self.describe_quorum()).await {
             // DescribeQuorum is not available before Kafka 3.3.
             Ok(Err(error)) if error.is_unsupported() => None,
             Ok(Err(Error::Deadline { .. })) | Err(_) => {
-                self.client.renew_common_channels().await;
-                faults.push(Fault::no_active_controller());
+                self.client.reset_shared_channels().await;
+                problems.push(HealthProblem::no_active_controller());
                 None
             }
             Ok(quorum) => Some(quorum?),
         };
-        faults.extend(quorum.iter().flat_map(lagging));
+        problems.extend(quorum.iter().flat_map(lagging_voter_problems));
         let mut partitions = 0;
         for topic in &topics {
             partitions += topic.partitions.len();
-            let wrong = topic.partitions.iter().filter_map(|partition| {
-                let about = format!("{}-{}", topic.name, partition.partition);
-                let (why, cure) = why(&topic.name, partition, &serving)?;
-                Some(Fault { about, why, cure })
+            let unhealthy = topic.partitions.iter().filter_map(|partition| {
+                let subject = format!("{}-{}", topic.name, partition.partition);
+                let (message, fix) = reason(&topic.name, partition, &serving)?;
+                Some(HealthProblem { subject, reason: message, fix })
             });
-            faults.extend(wrong);
+            problems.extend(unhealthy);
         }
-        Ok(Health { faults, brokers: serving.len(), topics: topics.len(), partitions, quorum })
+        Ok(ClusterHealth { problems, brokers: serving.len(), topics: topics.len(), partitions, quorum })
     }
 }
 
-fn lagging(quorum: &QuorumDescription) -> Vec<Fault> {
-    let fault = |about: String, why: String| {
-        let cure = "check the controllers' logs and the network between them: `thalweg cluster quorum`".to_owned();
-        Fault { about, why, cure }
+fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {
+    let problem = |subject: String, reason: String| {
+        let fix = "check the controllers' logs and the network between them: `thalweg cluster quorum`".to_owned();
+        HealthProblem { subject, reason, fix }
     };
     if quorum.leader_id < 0 {
-        return vec![Fault::no_active_controller()];
+        return vec![HealthProblem::no_active_controller()];
     }
     let newest = quorum.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or(0);
     let behind = quorum.voters.iter().filter(|voter| newest - voter.last_caught_up_ms > LAG_MAX_MS);
-    let told = behind.map(|voter| {
-        let why = match voter.last_caught_up_ms {
+    let reported = behind.map(|voter| {
+        let reason = match voter.last_caught_up_ms {
             ..=0 => "has not been seen to catch up with the metadata log".to_owned(),
             at => format!("has lagged behind the metadata log for {} s", (newest - at) / 1_000),
         };
-        fault(format!("controller {}", voter.node_id), why)
+        problem(format!("controller {}", voter.node_id), reason)
     });
-    told.collect()
+    reported.collect()
 }
 
 /// Returns the cause and fix for an offline or under-replicated partition, or `None` if it is healthy.
-fn why(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> Option<(String, String)> {
+fn reason(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> Option<(String, String)> {
     let missing: Vec<i32> =
         partition.replicas.iter().copied().filter(|replica| !partition.isr.contains(replica)).collect();
     if partition.leader < 0 {
-        return Some(why_leaderless(topic, partition, serving));
+        return Some(diagnose_leaderless(topic, partition, serving));
     }
     if missing.is_empty() {
         return None;
     }
-    let (copying, gone): (Vec<i32>, Vec<i32>) = missing.into_iter().partition(|replica| serving.contains(replica));
+    let (copying, offline): (Vec<i32>, Vec<i32>) = missing.into_iter().partition(|replica| serving.contains(replica));
     let (mut whys, mut cures) = (Vec::new(), Vec::new());
-    if !gone.is_empty() {
-        whys.push(format!("broker {} does not serve", list(&gone)));
-        cures.push(format!("start broker {}", list(&gone)));
+    if !offline.is_empty() {
+        whys.push(format!("broker {} does not serve", list(&offline)));
+        cures.push(format!("start broker {}", list(&offline)));
     }
     if !copying.is_empty() {
         whys.push(format!("broker {} still copies", list(&copying)));
@@ -136,23 +137,23 @@ fn why(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> O
     Some((format!("lacks a replica in sync: {}", whys.join(", ")), cures.join(", ")))
 }
 
-fn why_leaderless(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> (String, String) {
+fn diagnose_leaderless(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> (String, String) {
     // With eligible leader replicas (KIP-966) the ISR is empty at this point, and Metadata does not list the ELR.
-    let (why, awaited) = if partition.isr.is_empty() {
-        let gone = partition.replicas.iter().copied().filter(|replica| !serving.contains(replica));
-        ("no replica that serves is known to have all records".to_owned(), gone.collect())
+    let (reason, awaited) = if partition.isr.is_empty() {
+        let offline = partition.replicas.iter().copied().filter(|replica| !serving.contains(replica));
+        ("no replica that serves is known to have all records".to_owned(), offline.collect())
     } else {
         (format!("only {} has all records, and does not serve them", list(&partition.isr)), partition.isr.clone())
     };
     let elect = format!(
         "`thalweg cluster elect --topic {topic} --unclean` elects another one as leader, which may lose records"
     );
-    let cure = if awaited.is_empty() {
+    let fix = if awaited.is_empty() {
         elect
     } else {
         format!("start broker {}; if it is permanently lost, {elect}", list(&awaited))
     };
-    (format!("has no leader: {why}"), cure)
+    (format!("has no leader: {reason}"), fix)
 }
 
 fn list(nodes: &[i32]) -> String {
@@ -161,7 +162,7 @@ fn list(nodes: &[i32]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{PartitionMetadata, why};
+    use super::{PartitionMetadata, reason};
     use std::collections::BTreeSet;
 
     #[test]
@@ -175,15 +176,15 @@ mod tests {
             offline: vec![],
         };
         let serving = BTreeSet::from([1, 2]);
-        let why = |partition| why("t", &partition, &serving);
-        assert_eq!(why(partition(1, &[1, 2, 3])), None);
-        let (told, cure) = why(partition(1, &[1])).unwrap();
-        assert_eq!(told, "lacks a replica in sync: broker 3 does not serve, broker 2 still copies");
-        assert_eq!(cure, "start broker 3, wait for broker 2");
-        assert!(why(partition(-1, &[3])).unwrap().0.starts_with("has no leader: only 3"));
+        let message = |partition| reason("t", &partition, &serving);
+        assert_eq!(message(partition(1, &[1, 2, 3])), None);
+        let (reported, fix) = message(partition(1, &[1])).unwrap();
+        assert_eq!(reported, "lacks a replica in sync: broker 3 does not serve, broker 2 still copies");
+        assert_eq!(fix, "start broker 3, wait for broker 2");
+        assert!(message(partition(-1, &[3])).unwrap().0.starts_with("has no leader: only 3"));
         // With eligible leader replicas, the last replica leaves the ISR too.
-        let (told, cure) = why(partition(-1, &[])).unwrap();
-        assert_eq!(told, "has no leader: no replica that serves is known to have all records");
-        assert!(cure.starts_with("start broker 3; if it is permanently lost"), "{cure}");
+        let (reported, fix) = message(partition(-1, &[])).unwrap();
+        assert_eq!(reported, "has no leader: no replica that serves is known to have all records");
+        assert!(fix.starts_with("start broker 3; if it is permanently lost"), "{fix}");
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A partition's replicas, the preferred leader first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Spot {
+pub struct ReplicaAssignment {
     /// The topic name.
     pub topic: String,
     /// The partition index.
@@ -20,11 +20,11 @@ pub type Brokers = BTreeMap<i32, Option<String>>;
 
 /// A planned reassignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Move {
+pub struct PlannedReassignment {
     /// The current assignment.
-    pub from: Spot,
+    pub current: ReplicaAssignment,
     /// The target replicas.
-    pub to: Vec<i32>,
+    pub target_replicas: Vec<i32>,
 }
 
 /// Plans the moves that take all replicas off `node`. Each replica goes to the broker with the fewest replicas,
@@ -32,24 +32,29 @@ pub struct Move {
 ///
 /// # Errors
 /// Fails if a partition already has a replica on every other broker.
-pub fn drained(spots: &[Spot], brokers: &Brokers, node: i32) -> Result<Vec<Move>, String> {
-    let mut load = load(spots, brokers);
+pub fn plan_drain(
+    assignments: &[ReplicaAssignment],
+    brokers: &Brokers,
+    node: i32,
+) -> Result<Vec<PlannedReassignment>, String> {
+    let mut load = load(assignments, brokers);
     load.remove(&node);
     let mut moves = Vec::new();
-    for spot in spots.iter().filter(|spot| spot.replicas.contains(&node)) {
-        let stay: Vec<i32> = spot.replicas.iter().copied().filter(|replica| *replica != node).collect();
+    for assignment in assignments.iter().filter(|assignment| assignment.replicas.contains(&node)) {
+        let stay: Vec<i32> = assignment.replicas.iter().copied().filter(|replica| *replica != node).collect();
         let racks = racks_of(&stay, brokers);
         let free = load.iter().filter(|(broker, _)| !stay.contains(broker));
-        let best = free.min_by_key(|(broker, replicas)| (is_in(&racks, brokers, **broker), **replicas, **broker));
+        let best = free.min_by_key(|(broker, replicas)| (is_in_racks(&racks, brokers, **broker), **replicas, **broker));
         let Some((&best, _)) = best else {
             return Err(format!(
                 "{}-{} has a replica on every other broker: add a broker, or give the topic fewer replicas",
-                spot.topic, spot.partition
+                assignment.topic, assignment.partition
             ));
         };
         *load.entry(best).or_default() += 1;
-        let to = spot.replicas.iter().map(|replica| if *replica == node { best } else { *replica }).collect();
-        moves.push(Move { from: spot.clone(), to });
+        let target_replicas =
+            assignment.replicas.iter().map(|replica| if *replica == node { best } else { *replica }).collect();
+        moves.push(PlannedReassignment { current: assignment.clone(), target_replicas });
     }
     Ok(moves)
 }
@@ -57,19 +62,21 @@ pub fn drained(spots: &[Spot], brokers: &Brokers, node: i32) -> Result<Vec<Move>
 /// Plans the moves that equalize replica and leader counts across brokers, to within one. No partition's rack diversity
 /// is reduced.
 #[must_use]
-pub fn balanced(spots: &[Spot], brokers: &Brokers) -> Vec<Move> {
-    let mut next = spots.to_vec();
+pub fn plan_balance(assignments: &[ReplicaAssignment], brokers: &Brokers) -> Vec<PlannedReassignment> {
+    let mut next = assignments.to_vec();
     while let Some((at, from, to)) = next_replica(&next, brokers) {
         next[at].replicas.iter_mut().filter(|replica| **replica == from).for_each(|replica| *replica = to);
     }
     while let Some((at, leader)) = next_leader(&next, brokers) {
         let replicas = &mut next[at].replicas;
-        if let Some(place) = replicas.iter().position(|replica| *replica == leader) {
-            replicas.swap(0, place);
+        if let Some(index) = replicas.iter().position(|replica| *replica == leader) {
+            replicas.swap(0, index);
         }
     }
-    let changed = spots.iter().zip(next).filter(|(before, next)| before.replicas != next.replicas);
-    changed.map(|(before, next)| Move { from: before.clone(), to: next.replicas }).collect()
+    let changed = assignments.iter().zip(next).filter(|(before, next)| before.replicas != next.replicas);
+    changed
+        .map(|(before, next)| PlannedReassignment { current: before.clone(), target_replicas: next.replicas })
+        .collect()
 }
 
 impl Admin {
@@ -78,30 +85,30 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if no broker responds.
-    pub async fn places(&self) -> Result<(Vec<Spot>, Brokers), Error> {
+    pub async fn replica_assignments(&self) -> Result<(Vec<ReplicaAssignment>, Brokers), Error> {
         let serving = self.describe_cluster().await?.brokers.into_iter().filter(|(_, is_fenced)| !is_fenced);
         let brokers = serving.map(|(node, _)| (node.id, node.rack)).collect();
         // List reassignments first: if one completes in between, the metadata already has its new replicas.
         let moves = self.reassignments().await?;
         let moves: BTreeMap<_, _> = moves.iter().map(|one| ((&one.topic, one.partition), one)).collect();
         let topics = self.list_topics().await?;
-        let spots = topics.iter().flat_map(|topic| {
-            let spot = |partition: &crate::metadata::PartitionMetadata| {
+        let assignments = topics.iter().flat_map(|topic| {
+            let assignment = |partition: &crate::metadata::PartitionMetadata| {
                 let replicas = match moves.get(&(&topic.name, partition.partition)) {
                     Some(one) => one.replicas.iter().copied().filter(|node| !one.removing.contains(node)).collect(),
                     None => partition.replicas.clone(),
                 };
-                Spot { topic: topic.name.clone(), partition: partition.partition, replicas }
+                ReplicaAssignment { topic: topic.name.clone(), partition: partition.partition, replicas }
             };
-            topic.partitions.iter().map(spot).collect::<Vec<_>>()
+            topic.partitions.iter().map(assignment).collect::<Vec<_>>()
         });
-        Ok((spots.collect(), brokers))
+        Ok((assignments.collect(), brokers))
     }
 }
 
-fn load(spots: &[Spot], brokers: &Brokers) -> BTreeMap<i32, usize> {
+fn load(assignments: &[ReplicaAssignment], brokers: &Brokers) -> BTreeMap<i32, usize> {
     let mut load: BTreeMap<i32, usize> = brokers.keys().map(|broker| (*broker, 0)).collect();
-    for replica in spots.iter().flat_map(|spot| &spot.replicas) {
+    for replica in assignments.iter().flat_map(|assignment| &assignment.replicas) {
         if let Some(count) = load.get_mut(replica) {
             *count += 1;
         }
@@ -113,26 +120,26 @@ fn racks_of<'b>(replicas: &[i32], brokers: &'b Brokers) -> BTreeSet<&'b str> {
     replicas.iter().filter_map(|replica| brokers.get(replica)?.as_deref()).collect()
 }
 
-fn is_in(racks: &BTreeSet<&str>, brokers: &Brokers, broker: i32) -> bool {
+fn is_in_racks(racks: &BTreeSet<&str>, brokers: &Brokers, broker: i32) -> bool {
     brokers.get(&broker).and_then(Option::as_deref).is_some_and(|rack| racks.contains(rack))
 }
 
-/// Returns the next replica to move as (index in `spots`, source broker, target broker). Each move reduces the
+/// Returns the next replica to move as (index in `assignments`, source broker, target broker). Each move reduces the
 /// imbalance between two brokers, so planning terminates.
-fn next_replica(spots: &[Spot], brokers: &Brokers) -> Option<(usize, i32, i32)> {
+fn next_replica(assignments: &[ReplicaAssignment], brokers: &Brokers) -> Option<(usize, i32, i32)> {
     let mut by_load: Vec<(usize, i32)> =
-        load(spots, brokers).into_iter().map(|(broker, count)| (count, broker)).collect();
+        load(assignments, brokers).into_iter().map(|(broker, count)| (count, broker)).collect();
     by_load.sort_unstable();
     for (most, from) in by_load.iter().rev() {
         for (_, to) in by_load.iter().take_while(|(least, _)| least + 1 < *most) {
-            let may_move = |spot: &Spot| {
-                let stay: Vec<i32> = spot.replicas.iter().copied().filter(|replica| replica != from).collect();
+            let may_move = |assignment: &ReplicaAssignment| {
+                let stay: Vec<i32> = assignment.replicas.iter().copied().filter(|replica| replica != from).collect();
                 let racks = racks_of(&stay, brokers);
-                spot.replicas.contains(from)
-                    && !spot.replicas.contains(to)
-                    && (is_in(&racks, brokers, *from) || !is_in(&racks, brokers, *to))
+                assignment.replicas.contains(from)
+                    && !assignment.replicas.contains(to)
+                    && (is_in_racks(&racks, brokers, *from) || !is_in_racks(&racks, brokers, *to))
             };
-            if let Some(at) = spots.iter().position(may_move) {
+            if let Some(at) = assignments.iter().position(may_move) {
                 return Some((at, *from, *to));
             }
         }
@@ -140,81 +147,93 @@ fn next_replica(spots: &[Spot], brokers: &Brokers) -> Option<(usize, i32, i32)> 
     None
 }
 
-/// Returns the next leadership change as (index in `spots`, new leader).
-fn next_leader(spots: &[Spot], brokers: &Brokers) -> Option<(usize, i32)> {
+/// Returns the next leadership change as (index in `assignments`, new leader).
+fn next_leader(assignments: &[ReplicaAssignment], brokers: &Brokers) -> Option<(usize, i32)> {
     let mut leads: BTreeMap<i32, usize> = brokers.keys().map(|broker| (*broker, 0)).collect();
-    for leader in spots.iter().filter_map(|spot| spot.replicas.first()) {
+    for leader in assignments.iter().filter_map(|assignment| assignment.replicas.first()) {
         if let Some(count) = leads.get_mut(leader) {
             *count += 1;
         }
     }
     let count = |broker: &i32| leads.get(broker).copied();
-    spots.iter().enumerate().find_map(|(at, spot)| {
-        let led_by = count(spot.replicas.first()?)?;
-        let other = spot.replicas[1..].iter().filter(|replica| count(replica).is_some_and(|few| few + 1 < led_by));
+    assignments.iter().enumerate().find_map(|(at, assignment)| {
+        let led_by = count(assignment.replicas.first()?)?;
+        let other =
+            assignment.replicas[1..].iter().filter(|replica| count(replica).is_some_and(|few| few + 1 < led_by));
         other.min_by_key(|replica| count(replica)).map(|replica| (at, *replica))
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Brokers, Move, Spot, balanced, drained, load};
+    use super::{Brokers, PlannedReassignment, ReplicaAssignment, load, plan_balance, plan_drain};
 
-    fn spots(all: &[&[i32]]) -> Vec<Spot> {
-        let spot = |(partition, replicas): (i32, &&[i32])| Spot {
+    fn assignments_from(all: &[&[i32]]) -> Vec<ReplicaAssignment> {
+        let assignment = |(partition, replicas): (i32, &&[i32])| ReplicaAssignment {
             topic: "t".to_owned(),
             partition,
             replicas: replicas.to_vec(),
         };
-        (0..).zip(all).map(spot).collect()
+        (0..).zip(all).map(assignment).collect()
     }
 
     fn brokers(racks: &[(i32, &str)]) -> Brokers {
         racks.iter().map(|(id, rack)| (*id, (!rack.is_empty()).then(|| (*rack).to_owned()))).collect()
     }
 
-    fn after(spots: &[Spot], moves: &[Move]) -> Vec<Spot> {
-        let moved = |spot: &Spot| {
-            moves.iter().find(|one| one.from == *spot).map_or(spot.replicas.clone(), |one| one.to.clone())
+    fn apply_moves(assignments: &[ReplicaAssignment], moves: &[PlannedReassignment]) -> Vec<ReplicaAssignment> {
+        let moved = |assignment: &ReplicaAssignment| {
+            moves
+                .iter()
+                .find(|one| one.current == *assignment)
+                .map_or(assignment.replicas.clone(), |one| one.target_replicas.clone())
         };
-        spots.iter().map(|spot| Spot { replicas: moved(spot), ..spot.clone() }).collect()
+        assignments
+            .iter()
+            .map(|assignment| ReplicaAssignment { replicas: moved(assignment), ..assignment.clone() })
+            .collect()
     }
 
     #[test]
     fn drain_moves_all_replicas_off_the_broker() {
-        let (spots, four) = (spots(&[&[1, 2], &[2, 1], &[3, 1]]), brokers(&[(1, ""), (2, ""), (3, ""), (4, "")]));
-        let moves = drained(&spots, &four, 1).unwrap();
-        assert_eq!(moves.iter().map(|one| one.to.clone()).collect::<Vec<_>>(), [[4, 2], [2, 3], [3, 4]]);
-        let why = drained(&spots, &brokers(&[(1, ""), (2, "")]), 1).unwrap_err();
-        assert!(why.starts_with("t-0 has a replica on every other broker"), "{why}");
+        let (assignments, four) =
+            (assignments_from(&[&[1, 2], &[2, 1], &[3, 1]]), brokers(&[(1, ""), (2, ""), (3, ""), (4, "")]));
+        let moves = plan_drain(&assignments, &four, 1).unwrap();
+        assert_eq!(moves.iter().map(|one| one.target_replicas.clone()).collect::<Vec<_>>(), [[4, 2], [2, 3], [3, 4]]);
+        let reason = plan_drain(&assignments, &brokers(&[(1, ""), (2, "")]), 1).unwrap_err();
+        assert!(reason.starts_with("t-0 has a replica on every other broker"), "{reason}");
     }
 
     #[test]
     fn drain_preserves_rack_diversity() {
         let racks = brokers(&[(1, "a"), (2, "b"), (3, "b"), (4, "a")]);
-        let busy = spots(&[&[1, 2], &[4, 3], &[4, 3]]);
-        assert_eq!(drained(&busy, &racks, 1).unwrap()[0].to, [4, 2], "3 has fewer replicas, and is in the rack of 2");
+        let busy = assignments_from(&[&[1, 2], &[4, 3], &[4, 3]]);
+        assert_eq!(
+            plan_drain(&busy, &racks, 1).unwrap()[0].target_replicas,
+            [4, 2],
+            "3 has fewer replicas, and is in the rack of 2"
+        );
     }
 
     #[test]
     fn balance_gives_new_broker_its_share_of_replicas_and_leaders() {
-        let spots = spots(&[&[1, 2], &[1, 2], &[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
+        let assignments = assignments_from(&[&[1, 2], &[1, 2], &[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
         let three = brokers(&[(1, ""), (2, ""), (3, "")]);
-        let moves = balanced(&spots, &three);
-        let next = after(&spots, &moves);
+        let moves = plan_balance(&assignments, &three);
+        let next = apply_moves(&assignments, &moves);
         assert!(load(&next, &three).values().all(|replicas| *replicas == 4), "{next:?}");
-        let leads = |broker| next.iter().filter(|spot| spot.replicas[0] == broker).count();
+        let leads = |broker| next.iter().filter(|assignment| assignment.replicas[0] == broker).count();
         assert_eq!([leads(1), leads(2), leads(3)], [2, 2, 2], "{next:?}");
-        assert!(next.iter().all(|spot| spot.replicas[0] != spot.replicas[1]));
-        assert_eq!(balanced(&next, &three), [], "what is even stays as it is");
+        assert!(next.iter().all(|assignment| assignment.replicas[0] != assignment.replicas[1]));
+        assert_eq!(plan_balance(&next, &three), [], "what is even stays as it is");
     }
 
     #[test]
     fn balance_preserves_rack_diversity() {
         let racks = brokers(&[(1, "a"), (2, "b"), (3, "b")]);
-        let spots = spots(&[&[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
-        let next = after(&spots, &balanced(&spots, &racks));
-        assert!(next.iter().all(|spot| spot.replicas.contains(&1)), "rack a has one broker: {next:?}");
+        let assignments = assignments_from(&[&[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
+        let next = apply_moves(&assignments, &plan_balance(&assignments, &racks));
+        assert!(next.iter().all(|assignment| assignment.replicas.contains(&1)), "rack a has one broker: {next:?}");
         assert_eq!(load(&next, &racks).into_values().collect::<Vec<_>>(), [4, 2, 2]);
     }
 }

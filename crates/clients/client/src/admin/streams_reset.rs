@@ -15,7 +15,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 pub const STORE_QUERIES_SUFFIX: &str = "-store-questions";
 
 /// The suffixes of an application's internal topics, here and in Kafka Streams.
-const SUFFIXES: [&str; 5] = [
+const INTERNAL_TOPIC_SUFFIXES: [&str; 5] = [
     "-changelog",
     "-repartition",
     "-subscription-registration-topic",
@@ -32,7 +32,7 @@ impl Admin {
         let topics = self.list_topics().await?.into_iter().map(|topic| topic.name);
         let is_internal = |name: &String| {
             let rest = name.strip_prefix(application).and_then(|rest| rest.strip_prefix('-'));
-            rest.is_some_and(|rest| SUFFIXES.iter().any(|suffix| rest.ends_with(suffix)))
+            rest.is_some_and(|rest| INTERNAL_TOPIC_SUFFIXES.iter().any(|suffix| rest.ends_with(suffix)))
         };
         Ok(topics.filter(is_internal).collect())
     }

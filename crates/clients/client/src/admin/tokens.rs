@@ -28,11 +28,11 @@ pub struct DelegationToken {
     /// The users besides the owner that may renew the token.
     pub renewers: Vec<String>,
     /// The time the token was issued.
-    pub issued_ms: i64,
+    pub issue_timestamp_ms: i64,
     /// The time the token expires unless renewed.
-    pub expires_ms: i64,
+    pub expiry_timestamp_ms: i64,
     /// The end of the token's maximum lifetime.
-    pub ends_ms: i64,
+    pub max_timestamp_ms: i64,
 }
 
 impl fmt::Debug for DelegationToken {
@@ -67,17 +67,17 @@ impl Admin {
         };
         // Not retried: if the response was lost, the token may have been created.
         let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
-        let made = frame.decode()?;
-        Error::check("cannot create a delegation token", made.error_code, None)?;
+        let created = frame.decode()?;
+        Error::check("cannot create a delegation token", created.error_code, None)?;
         Ok(DelegationToken {
-            id: made.token_id.into_owned(),
-            hmac: made.hmac.into_owned(),
-            owner: made.principal_name.into_owned(),
-            requester: made.token_requester_principal_name.into_owned(),
+            id: created.token_id.into_owned(),
+            hmac: created.hmac.into_owned(),
+            owner: created.principal_name.into_owned(),
+            requester: created.token_requester_principal_name.into_owned(),
             renewers: renewers.to_vec(),
-            issued_ms: made.issue_timestamp_ms,
-            expires_ms: made.expiry_timestamp_ms,
-            ends_ms: made.max_timestamp_ms,
+            issue_timestamp_ms: created.issue_timestamp_ms,
+            expiry_timestamp_ms: created.expiry_timestamp_ms,
+            max_timestamp_ms: created.max_timestamp_ms,
         })
     }
 
@@ -95,24 +95,24 @@ impl Admin {
             owners: owners.map(|owners| owners.iter().map(owner).collect()),
             ..DescribeDelegationTokenRequest::default()
         };
-        let what = "cannot describe delegation tokens";
+        let context = "cannot describe delegation tokens";
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             let response = frame.decode()?;
-            Error::check(what, response.error_code, None)?;
+            Error::check(context, response.error_code, None)?;
             let tokens = response.tokens.into_iter().map(|token| DelegationToken {
                 id: token.token_id.into_owned(),
                 hmac: token.hmac.into_owned(),
                 owner: token.principal_name.into_owned(),
                 requester: token.token_requester_principal_name.into_owned(),
                 renewers: token.renewers.into_iter().map(|renewer| renewer.principal_name.into_owned()).collect(),
-                issued_ms: token.issue_timestamp,
-                expires_ms: token.expiry_timestamp,
-                ends_ms: token.max_timestamp,
+                issue_timestamp_ms: token.issue_timestamp,
+                expiry_timestamp_ms: token.expiry_timestamp,
+                max_timestamp_ms: token.max_timestamp,
             });
             Ok(tokens.collect())
         };
-        self.client.with_retries(what, attempt).await
+        self.client.with_retries(context, attempt).await
     }
 
     /// Renews a token for `period_ms` from now, or for the broker's default period. Returns the new expiry time.
@@ -125,13 +125,13 @@ impl Admin {
             renew_period_ms: period_ms.unwrap_or(-1),
             ..RenewDelegationTokenRequest::default()
         };
-        let what = "cannot renew the delegation token";
+        let context = "cannot renew the delegation token";
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             let response = frame.decode()?;
-            Error::check(what, response.error_code, None).map(|()| response.expiry_timestamp_ms)
+            Error::check(context, response.error_code, None).map(|()| response.expiry_timestamp_ms)
         };
-        self.client.with_retries(what, attempt).await
+        self.client.with_retries(context, attempt).await
     }
 
     /// Expires a token immediately.
@@ -144,11 +144,11 @@ impl Admin {
             expiry_time_period_ms: -1,
             ..ExpireDelegationTokenRequest::default()
         };
-        let what = "cannot expire the delegation token";
+        let context = "cannot expire the delegation token";
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
-            Error::check(what, frame.decode()?.error_code, None)
+            Error::check(context, frame.decode()?.error_code, None)
         };
-        self.client.with_retries(what, attempt).await
+        self.client.with_retries(context, attempt).await
     }
 }

@@ -69,20 +69,20 @@ impl Admin {
             validate_only,
             ..CreateTopicsRequest::default()
         };
-        let what = format!("cannot create topic {}", topic.name);
+        let context = format!("cannot create topic {}", topic.name);
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            let result = response.topics.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-            Error::check(&*what, result.error_code, result.error_message.as_deref())?;
+            let result = response.topics.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check(&*context, result.error_code, result.error_message.as_deref())?;
             Ok(CreatedTopic {
                 id: result.topic_id,
                 partitions: result.num_partitions,
                 replication_factor: result.replication_factor,
             })
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 
     /// Deletes a topic.
@@ -90,7 +90,7 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request.
     pub async fn delete_topic(&self, name: &str) -> Result<(), Error> {
-        let what = format!("cannot delete topic {name}");
+        let context = format!("cannot delete topic {name}");
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let version = channel.negotiate::<DeleteTopicsRequest<'_>>(0..=i16::MAX)?;
@@ -104,12 +104,13 @@ impl Admin {
             }
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
-            let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-            Error::check(&*what, result.error_code, result.error_message.as_deref())
+            let result =
+                response.responses.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check(&*context, result.error_code, result.error_message.as_deref())
         };
         let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
-        self.client.with_retries_unless(&what, attempt, unknown).await?;
-        self.client.forget_topic(name);
+        self.client.with_retries_unless(&context, attempt, unknown).await?;
+        self.client.invalidate_topic(name);
         Ok(())
     }
 
@@ -141,16 +142,17 @@ impl Admin {
             validate_only,
             ..CreatePartitionsRequest::default()
         };
-        let what = format!("cannot increase topic {name} to {count} partitions");
+        let context = format!("cannot increase topic {name} to {count} partitions");
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            let result = response.results.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-            Error::check(&*what, result.error_code, result.error_message.as_deref())
+            let result =
+                response.results.first().ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check(&*context, result.error_code, result.error_message.as_deref())
         };
         let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
-        self.client.with_retries_unless(&what, attempt, unknown).await
+        self.client.with_retries_unless(&context, attempt, unknown).await
     }
 
     /// Deletes a partition's records before `offset`, or before the high watermark if `offset` is -1. Returns the new
@@ -170,15 +172,15 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
             ..DeleteRecordsRequest::default()
         };
-        let what = format!("cannot delete records of {topic}-{partition}");
-        let ask = async |channel| {
+        let context = format!("cannot delete records of {topic}-{partition}");
+        let send = async |channel| {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let result = response.topics.first().and_then(|topic| topic.partitions.first());
-            let result = result.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-            Error::check(&*what, result.error_code, None)?;
+            let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check(&*context, result.error_code, None)?;
             Ok(result.low_watermark)
         };
-        self.client.ask_leader(&what, topic, partition, ask).await
+        self.client.send_to_leader(&context, topic, partition, send).await
     }
 }

@@ -2,7 +2,7 @@
 //! transaction is open in a partition but unknown to any coordinator, and blocks `read_committed` consumers forever.
 
 use super::{Admin, ProducerDescription};
-use crate::client::Lane;
+use crate::client::PoolId;
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
@@ -70,12 +70,12 @@ impl Admin {
         let brokers: Vec<i32> = self.client.refresh_all().await?.brokers.keys().copied().collect();
         let mut found = BTreeMap::new();
         for node in brokers {
-            let what = format!("cannot list the transactions of broker {node}");
+            let context = format!("cannot list the transactions of broker {node}");
             let attempt = async || {
-                let channel = self.client.channel(Lane::COMMON, node).await?;
+                let channel = self.client.channel(PoolId::SHARED, node).await?;
                 let frame = self.client.send(&channel, &request).await?;
                 let response = frame.decode()?;
-                Error::check(&*what, response.error_code, None)?;
+                Error::check(&*context, response.error_code, None)?;
                 if let Some(unknown) = response.unknown_state_filters.first() {
                     return Err(Error::Invalid(format!(
                         "broker {node} does not recognize the transaction state {unknown}"
@@ -89,7 +89,7 @@ impl Admin {
                 });
                 Ok(listed.collect::<Vec<_>>())
             };
-            let listed = self.client.with_retries(&what, attempt).await?;
+            let listed = self.client.with_retries(&context, attempt).await?;
             found.extend(listed.into_iter().map(|listed| (listed.id.clone(), listed)));
         }
         Ok(found.into_values().collect())
@@ -100,10 +100,10 @@ impl Admin {
     /// # Errors
     /// Returns TRANSACTIONAL_ID_NOT_FOUND if the ID is unknown.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, Error> {
-        let what = format!("cannot describe transactional id {id}");
+        let context = format!("cannot describe transactional id {id}");
         let attempt = async || {
             let node = self.client.coordinator(CoordinatorKind::Transactions, id).await?;
-            let channel = self.client.channel(Lane::COMMON, node).await?;
+            let channel = self.client.channel(PoolId::SHARED, node).await?;
             let request = DescribeTransactionsRequest {
                 transactional_ids: vec![Cow::Borrowed(id)],
                 ..DescribeTransactionsRequest::default()
@@ -111,8 +111,8 @@ impl Admin {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let state = response.transaction_states.into_iter().next();
-            let state = state.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-            Error::check(&*what, state.error_code, None)?;
+            let state = state.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check(&*context, state.error_code, None)?;
             let of_topic = |topic: &protocol::messages::describe_transactions_response::TopicData<'_>| {
                 topic.partitions.iter().map(|partition| (topic.topic.to_string(), *partition)).collect::<Vec<_>>()
             };
@@ -126,7 +126,7 @@ impl Admin {
                 started_ms: state.transaction_start_time_ms,
             })
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 
     /// Finds transactions that are open in these partitions, have written nothing since `before_ms` (milliseconds since
@@ -159,7 +159,7 @@ impl Admin {
         for one in open {
             let id = known.iter().find(|listed| listed.producer_id == one.producer.producer_id);
             if match id {
-                Some(listed) => !self.is_open_in(&listed.id, &one).await?,
+                Some(listed) => !self.is_in_open_transaction(&listed.id, &one).await?,
                 None => true,
             } {
                 hanging.push(one);
@@ -169,7 +169,7 @@ impl Admin {
     }
 
     /// Returns whether `found` is part of the open transaction of this transactional ID.
-    async fn is_open_in(&self, id: &str, found: &HangingTransaction) -> Result<bool, Error> {
+    async fn is_in_open_transaction(&self, id: &str, found: &HangingTransaction) -> Result<bool, Error> {
         match self.describe_transaction(id).await {
             Ok(known) => {
                 let has = |(topic, partition): &(String, i32)| *topic == found.topic && *partition == found.partition;
@@ -187,7 +187,8 @@ impl Admin {
     /// epoch.
     pub async fn abort_in_partition(&self, hanging: &HangingTransaction) -> Result<(), Error> {
         let HangingTransaction { topic, partition, producer } = hanging;
-        let what = format!("cannot abort the transaction of producer {} in {topic}-{partition}", producer.producer_id);
+        let context =
+            format!("cannot abort the transaction of producer {} in {topic}-{partition}", producer.producer_id);
         let marker = WritableTxnMarker {
             producer_id: producer.producer_id,
             producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
@@ -202,14 +203,14 @@ impl Admin {
             ..WritableTxnMarker::default()
         };
         let request = WriteTxnMarkersRequest { markers: vec![marker], ..WriteTxnMarkersRequest::default() };
-        let ask = async |channel| {
+        let send = async |channel| {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
             let result = topics.flat_map(|topic| &topic.partitions).next();
-            let result = result.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-            Error::check(&*what, result.error_code, None)
+            let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check(&*context, result.error_code, None)
         };
-        self.client.ask_leader(&what, topic, *partition, ask).await
+        self.client.send_to_leader(&context, topic, *partition, send).await
     }
 }

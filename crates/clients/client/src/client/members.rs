@@ -10,67 +10,67 @@ use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 
 /// Minimum average time between heartbeats across all members.
-const SPACING: Duration = Duration::from_millis(150);
+const MIN_HEARTBEAT_SPACING: Duration = Duration::from_millis(150);
 /// Approximate number of batches per interval in which the heartbeats of many members are sent.
-const BUNCHES: u32 = 8;
+const BATCHES_PER_INTERVAL: u32 = 8;
 /// Bounds on the interval between checks of a topic's partition count (`metadata.max.age.ms` is five minutes in Java).
-const METADATA_AGE: Duration = Duration::from_secs(60);
-const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
+const MIN_METADATA_AGE: Duration = Duration::from_secs(60);
+const MAX_METADATA_AGE: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(crate) struct Members {
     count: AtomicUsize,
     /// The reference time for aligning heartbeat batches.
-    first_planned_at: OnceLock<Instant>,
+    schedule_origin: OnceLock<Instant>,
     rebalanced_at: Mutex<Option<Instant>>,
-    rebalanced: Notify,
+    rebalance_notify: Notify,
 }
 
 impl Members {
     /// Returns a member's heartbeat interval: between a 15th and a third of its session timeout.
     fn interval(&self, session: Duration) -> Duration {
         let count = u32::try_from(self.count.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
-        least_interval(session).max(SPACING.saturating_mul(count)).min(session / 3)
+        min_heartbeat_interval(session).max(MIN_HEARTBEAT_SPACING.saturating_mul(count)).min(session / 3)
     }
 
     /// Returns the time of the next heartbeat after `last`. With many members, heartbeats are moved earlier to
     /// coincide, because waking the thread costs more than a heartbeat.
     pub(crate) fn plan(&self, last: Instant, session: Duration) -> Instant {
         let interval = self.interval(session);
-        let between_bunches = interval.saturating_sub(least_interval(session)) / BUNCHES;
-        let since_first = (last + interval).duration_since(*self.first_planned_at.get_or_init(|| last));
+        let between_bunches = interval.saturating_sub(min_heartbeat_interval(session)) / BATCHES_PER_INTERVAL;
+        let since_first = (last + interval).duration_since(*self.schedule_origin.get_or_init(|| last));
         let after_bunch = since_first.as_nanos().checked_rem(between_bunches.as_nanos()).unwrap_or(0);
         last + interval - Duration::from_nanos_u128(after_bunch)
     }
 
     /// Returns how often a group leader checks for new partitions. The interval grows with the number of members.
-    pub(crate) fn metadata_age(&self) -> Duration {
+    pub(crate) fn metadata_refresh_interval(&self) -> Duration {
         let count = u32::try_from(self.count.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
-        METADATA_AGE.max((SPACING * 2).saturating_mul(count)).min(METADATA_AGE_MAX)
+        MIN_METADATA_AGE.max((MIN_HEARTBEAT_SPACING * 2).saturating_mul(count)).min(MAX_METADATA_AGE)
     }
 
     /// Notifies all members that one group is rebalancing. If a process has joined or left, their groups may be
     /// rebalancing too.
-    pub(crate) fn tell_of_rebalance(&self) {
+    pub(crate) fn notify_rebalance(&self) {
         *self.rebalanced_at.lock() = Some(Instant::now());
-        self.rebalanced.notify_waiters();
+        self.rebalance_notify.notify_waiters();
     }
 
     /// Returns when a member should send the heartbeat planned for `planned`: earlier if a rebalance was seen since its
     /// last one at `last`.
-    pub(crate) fn due(&self, planned: Instant, last: Instant, session: Duration) -> Instant {
+    pub(crate) fn heartbeat_due_at(&self, planned: Instant, last: Instant, session: Duration) -> Instant {
         match *self.rebalanced_at.lock() {
-            Some(at) if at > last => planned.min(at.max(last + least_interval(session))),
+            Some(at) if at > last => planned.min(at.max(last + min_heartbeat_interval(session))),
             _ => planned,
         }
     }
 
     pub(crate) async fn rebalance(&self) {
-        self.rebalanced.notified().await;
+        self.rebalance_notify.notified().await;
     }
 }
 
-fn least_interval(session: Duration) -> Duration {
+fn min_heartbeat_interval(session: Duration) -> Duration {
     session / 15
 }
 
@@ -108,8 +108,8 @@ mod tests {
 
     #[test]
     fn heartbeats_are_batched_without_being_delayed() {
-        let (members, begun) = (Members::default(), Instant::now());
-        let lasts = || (0..1_000).map(|member| begun + Duration::from_millis(15) * member);
+        let (members, started) = (Members::default(), Instant::now());
+        let lasts = || (0..1_000).map(|member| started + Duration::from_millis(15) * member);
         assert!(lasts().all(|last| members.plan(last, SESSION) == last + Duration::from_secs(3)));
         members.count.store(1_000, Ordering::Relaxed);
         let waits = Duration::from_secs(13)..=Duration::from_secs(15);
@@ -121,13 +121,13 @@ mod tests {
     async fn rebalance_expedites_heartbeats_within_minimum_interval() {
         let (members, last) = (Members::default(), Instant::now());
         let planned = last + Duration::from_secs(15);
-        assert_eq!(members.due(planned, last, SESSION), planned);
+        assert_eq!(members.heartbeat_due_at(planned, last, SESSION), planned);
         tokio::time::advance(Duration::from_secs(1)).await;
-        members.tell_of_rebalance();
-        assert_eq!(members.due(planned, last, SESSION), last + Duration::from_secs(3));
+        members.notify_rebalance();
+        assert_eq!(members.heartbeat_due_at(planned, last, SESSION), last + Duration::from_secs(3));
         tokio::time::advance(Duration::from_secs(4)).await;
-        members.tell_of_rebalance();
-        assert_eq!(members.due(planned, last, SESSION), Instant::now());
-        assert_eq!(members.due(planned, Instant::now(), SESSION), planned);
+        members.notify_rebalance();
+        assert_eq!(members.heartbeat_due_at(planned, last, SESSION), Instant::now());
+        assert_eq!(members.heartbeat_due_at(planned, Instant::now(), SESSION), planned);
     }
 }

@@ -1,4 +1,4 @@
-use super::TELL_AFTER;
+use super::CONNECT_WARNING_DELAY;
 use crate::testing::{TOPIC, with_broker};
 use crate::{Admin, Error, NewTopic, Producer, ProducerOptions, ProducerRecord};
 use tokio::io::AsyncWriteExt;
@@ -14,15 +14,15 @@ async fn unreachable_advertised_address_fails_immediately() {
     let address = nowhere.local_addr().expect("bound");
     with_broker(
         1,
-        |state| state.advertised = Some(address),
+        |state| state.advertised_address = Some(address),
         async |client, _| {
-            let begun = Instant::now();
+            let started = Instant::now();
             let topic = NewTopic { name: "new".to_owned(), ..NewTopic::default() };
-            let refused = Admin::new(client.clone()).create_topic(&topic, false).await.expect_err("it is not reached");
-            let Error::Advertised(advertised) = &refused else { panic!("{refused}") };
+            let rejected = Admin::new(client.clone()).create_topic(&topic, false).await.expect_err("it is not reached");
+            let Error::AdvertisedUnreachable(advertised) = &rejected else { panic!("{rejected}") };
             assert_eq!((advertised.broker, &*advertised.address), (1, &*address.to_string()));
-            assert_ne!(advertised.told_by, advertised.address);
-            let sentence = refused.to_string();
+            assert_ne!(advertised.metadata_source, advertised.address);
+            let sentence = rejected.to_string();
             assert!(
                 sentence.contains("broker 1 is at 127.0.0.1:") && sentence.contains("advertised.listeners"),
                 "{sentence}"
@@ -36,8 +36,8 @@ async fn unreachable_advertised_address_fails_immediately() {
                 }
                 Err(error) => Err(error),
             };
-            assert!(matches!(&sent, Err(Error::Advertised(_))), "{sent:?}");
-            assert!(begun.elapsed() < TELL_AFTER, "{:?}", begun.elapsed());
+            assert!(matches!(&sent, Err(Error::AdvertisedUnreachable(_))), "{sent:?}");
+            assert!(started.elapsed() < CONNECT_WARNING_DELAY, "{:?}", started.elapsed());
         },
     )
     .await;
@@ -55,15 +55,18 @@ async fn advertised_address_of_non_kafka_service_fails_immediately() {
     };
     with_broker(
         1,
-        |state| state.advertised = Some(address),
+        |state| state.advertised_address = Some(address),
         async |client, _| {
             let admin = Admin::new(client);
             let topic = NewTopic { name: "new".to_owned(), ..NewTopic::default() };
-            let refused = tokio::select! {
+            let error = tokio::select! {
                 created = admin.create_topic(&topic, false) => created.expect_err("no broker is there"),
                 () = web_server => panic!("it goes on"),
             };
-            assert!(matches!(&refused, Error::Advertised(advertised) if advertised.is_certain), "{refused}");
+            assert!(
+                matches!(&error, Error::AdvertisedUnreachable(advertised) if advertised.is_broker_running),
+                "{error}"
+            );
         },
     )
     .await;

@@ -92,8 +92,11 @@ mod tests {
         ]);
         let counts = BTreeMap::from([("x".to_owned(), 7), ("y".to_owned(), 1), ("gone".to_owned(), 0)]);
         let shares = Range.assign(&members, &counts);
-        let of = |member: &str, topic: &str| shares[member].partitions.get(topic).cloned().unwrap_or_default();
-        assert_eq!((of("a", "x"), of("b", "x"), of("c", "x")), (vec![0, 1, 2], vec![3, 4], vec![5, 6]));
-        assert_eq!((of("a", "y"), of("b", "y"), of("c", "gone")), (vec![0], vec![], vec![]));
+        let assigned = |member: &str, topic: &str| shares[member].partitions.get(topic).cloned().unwrap_or_default();
+        assert_eq!(
+            (assigned("a", "x"), assigned("b", "x"), assigned("c", "x")),
+            (vec![0, 1, 2], vec![3, 4], vec![5, 6])
+        );
+        assert_eq!((assigned("a", "y"), assigned("b", "y"), assigned("c", "gone")), (vec![0], vec![], vec![]));
     }
 }

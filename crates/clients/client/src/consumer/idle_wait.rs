@@ -1,7 +1,7 @@
 //! Waits for new records on a broker, in one fetch that the idle consumers of a client share.
 
 use crate::client::Client;
-use crate::client::quiet::{Group, IdleWaitStage, Waiter};
+use crate::client::idle_waits::{Group, IdleWaitStage, Waiter};
 use crate::consumer::{ConsumerOptions, fetch, fetch_request, fetch_topics};
 use crate::error::Error;
 use crate::fetch_types::{Isolation, Key};
@@ -23,59 +23,59 @@ pub(crate) struct IdleWaitRegistration {
 }
 
 impl IdleWaitRegistration {
-    pub(crate) fn begin(client: &Client, group: Group, positions: BTreeMap<Key, i64>) -> IdleWaitRegistration {
+    pub(crate) fn register(client: &Client, group: Group, positions: BTreeMap<Key, i64>) -> IdleWaitRegistration {
         let (stage, stages) = watch::channel(IdleWaitStage::New);
-        let mut groups = client.quiet().0.lock();
+        let mut groups = client.idle_waits().0.lock();
         let is_first = !groups.contains_key(&group);
         let waiters = groups.entry(group).or_default();
         let id = waiters.next_id;
         waiters.next_id += 1;
         waiters.by_id.insert(id, Waiter { positions, stage });
         if is_first {
-            tokio::spawn(ask(client.clone(), group));
+            tokio::spawn(run_shared_fetch(client.clone(), group));
         }
         drop(groups);
         IdleWaitRegistration { client: client.clone(), group, id, stage: stages }
     }
 
     /// Returns whether the shared fetch has picked up this wait, so the consumer need not send its own fetch.
-    pub(crate) fn is_asked(&self) -> bool {
+    pub(crate) fn is_in_flight(&self) -> bool {
         *self.stage.borrow() != IdleWaitStage::New
     }
 
     /// Returns when there may be something to fetch.
-    pub(crate) fn news(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn new_data(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stage = self.stage.clone();
         async move {
             // An error means that the wait has ended. The consumer fetches again in that case too.
-            let _ = stage.wait_for(|stage| *stage == IdleWaitStage::News).await;
+            let _ = stage.wait_for(|stage| *stage == IdleWaitStage::DataAvailable).await;
         }
     }
 }
 
 impl Drop for IdleWaitRegistration {
     fn drop(&mut self) {
-        if let Some(waiters) = self.client.quiet().0.lock().get_mut(&self.group) {
+        if let Some(waiters) = self.client.idle_waits().0.lock().get_mut(&self.group) {
             waiters.by_id.remove(&self.id);
         }
     }
 }
 
 /// Sends shared fetches to a broker for as long as any consumer is waiting.
-pub(crate) async fn ask(client: Client, group: Group) {
+pub(crate) async fn run_shared_fetch(client: Client, group: Group) {
     let (node, isolation) = group;
-    let lane = client.new_lane();
-    while let Some(positions) = client.quiet().next_question(group) {
-        let pause = PAUSE_EACH * u32::try_from(positions.len()).unwrap_or(u32::MAX);
+    let pool = client.new_pool();
+    while let Some(positions) = client.idle_waits().next_fetch_positions(group) {
+        let pause = PAUSE_PER_PARTITION * u32::try_from(positions.len()).unwrap_or(u32::MAX);
         let (topics, ids) = fetch_topics(&client, &positions, 1);
         let options = ConsumerOptions { isolation, max_bytes: 1, ..ConsumerOptions::default() };
-        let request = fetch_request(&options, topics, ROUND);
-        let answer = fetch(&client, *lane, node, request, ROUND).await;
-        match answer.and_then(|frame| news(&frame, &ids, isolation)) {
-            Ok(ends) => client.quiet().tell(group, &ends),
+        let request = fetch_request(&options, topics, MAX_FETCH_WAIT);
+        let response = fetch(&client, *pool, node, request, MAX_FETCH_WAIT).await;
+        match response.and_then(|frame| new_data(&frame, &ids, isolation)) {
+            Ok(ends) => client.idle_waits().notify_new_data(group, &ends),
             Err(error) => {
                 tracing::debug!(%error, "shared fetch from node {node} failed; consumers will fetch individually");
-                client.quiet().tell_all(group);
+                client.idle_waits().notify_all(group);
             }
         }
         tokio::time::sleep(pause).await;
@@ -83,7 +83,7 @@ pub(crate) async fn ask(client: Client, group: Group) {
 }
 
 /// Returns each partition's end offset under `isolation`, or `i64::MAX` for a partition with an error.
-pub(crate) fn news(
+pub(crate) fn new_data(
     frame: &ResponseFrame<FetchRequest<'static>>,
     ids: &BTreeMap<Uuid, Arc<str>>,
     isolation: Isolation,
@@ -106,7 +106,7 @@ pub(crate) fn news(
 }
 
 /// Maximum wait of the shared fetch. A consumer that registers meanwhile sends its own fetches for up to this long.
-pub(crate) const ROUND: Duration = Duration::from_secs(5);
+pub(crate) const MAX_FETCH_WAIT: Duration = Duration::from_secs(5);
 
 /// Pause after a response, per partition in the request, so that large requests are not sent continuously.
-pub(crate) const PAUSE_EACH: Duration = Duration::from_micros(10);
+pub(crate) const PAUSE_PER_PARTITION: Duration = Duration::from_micros(10);

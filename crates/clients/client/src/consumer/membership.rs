@@ -5,10 +5,10 @@
 
 use super::assignor::{Assignment, Assignor, Subscription};
 use crate::client::members::MemberCountGuard;
-use crate::client::{BACKOFF, Client, Lane, OwnedConnectionPool};
+use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
-use group_coordinator::embedded;
+use group_coordinator::consumer_protocol;
 use network::Channel;
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
@@ -24,9 +24,9 @@ use types::ErrorCode;
 
 const PROTOCOL_TYPE: &str = "consumer";
 /// The version of the embedded subscription and assignment formats that every client can read.
-const EMBEDDED_VERSION: i16 = 0;
+const CONSUMER_PROTOCOL_VERSION: i16 = 0;
 /// First LeaveGroup version that takes a list of members (KIP-345).
-const LEAVE_MEMBERS_FROM: i16 = 3;
+const BATCH_LEAVE_MIN_VERSION: i16 = 3;
 
 /// Configuration of a group member.
 #[derive(Clone, Debug)]
@@ -68,21 +68,21 @@ impl GroupMetadata {
 /// A member of a group that uses the classic protocol.
 pub struct Membership {
     client: Client,
-    lane: OwnedConnectionPool,
+    pool: OwnedConnectionPool,
     options: MembershipOptions,
     assignor: Box<dyn Assignor>,
     /// The cached node ID of the coordinator. Cleared when a request to it fails.
     coordinator: Option<i32>,
     member: String,
     /// Whether a JoinGroup was sent, so the coordinator may know this member.
-    has_asked: bool,
+    has_sent_join: bool,
     generation: i32,
     /// When the next heartbeat is scheduled, and when the last one was sent.
-    heartbeat_at: Instant,
+    next_heartbeat_at: Instant,
     last_heartbeat: Instant,
     _counted: MemberCountGuard,
     /// Set on the group leader: the partition count of each subscribed topic, and when the counts were last refreshed.
-    led: Option<(BTreeMap<String, i32>, Instant)>,
+    leader_partition_counts: Option<(BTreeMap<String, i32>, Instant)>,
 }
 
 impl Membership {
@@ -91,18 +91,18 @@ impl Membership {
     pub fn new(client: Client, options: MembershipOptions, assignor: Box<dyn Assignor>) -> Membership {
         let now = Instant::now();
         Membership {
-            lane: client.new_lane(),
+            pool: client.new_pool(),
             _counted: MemberCountGuard::new(client.clone()),
             client,
             options,
             assignor,
             coordinator: None,
             member: String::new(),
-            has_asked: false,
+            has_sent_join: false,
             generation: -1,
-            heartbeat_at: now,
+            next_heartbeat_at: now,
             last_heartbeat: now,
-            led: None,
+            leader_partition_counts: None,
         }
     }
 
@@ -119,23 +119,27 @@ impl Membership {
 
     /// Returns when [`Membership::heartbeat`] must be called next.
     #[must_use]
-    pub fn heartbeat_at(&self) -> Instant {
-        self.client.members().due(self.heartbeat_at, self.last_heartbeat, self.options.session_timeout)
+    pub fn next_heartbeat_at(&self) -> Instant {
+        self.client.members().heartbeat_due_at(
+            self.next_heartbeat_at,
+            self.last_heartbeat,
+            self.options.session_timeout,
+        )
     }
 
     /// Sleeps until `wake`, or until a heartbeat may be due if that is earlier.
-    pub async fn rest_until(&self, wake: Instant) {
+    pub async fn sleep_until_due(&self, wake: Instant) {
         let rebalance = self.client.members().rebalance();
         tokio::select! {
             biased;
-            () = tokio::time::sleep_until(wake.min(self.heartbeat_at())) => {}
+            () = tokio::time::sleep_until(wake.min(self.next_heartbeat_at())) => {}
             () = rebalance => {}
         }
     }
 
     /// Clears the member ID, so that the next join is as a new member. A static member then replaces the member with
     /// the same instance ID.
-    pub fn forget_id(&mut self) {
+    pub fn reset_member_id(&mut self) {
         self.member.clear();
     }
 
@@ -150,11 +154,11 @@ impl Membership {
     ///
     /// Fails if the coordinator rejects the member.
     pub async fn join(&mut self) -> Result<Assignment, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let assigned = loop {
             match self.try_join().await {
                 Ok(assigned) => break assigned,
-                Err(error) => self.after_refusal(begun, error).await?,
+                Err(error) => self.handle_join_error(started, error).await?,
             }
         };
         self.plan_heartbeat();
@@ -163,7 +167,7 @@ impl Membership {
 
     fn plan_heartbeat(&mut self) {
         self.last_heartbeat = Instant::now();
-        self.heartbeat_at = self.client.members().plan(self.last_heartbeat, self.options.session_timeout);
+        self.next_heartbeat_at = self.client.members().plan(self.last_heartbeat, self.options.session_timeout);
     }
 
     /// Sends a heartbeat. Returns `false` if the member must rejoin; it can still commit offsets before it does.
@@ -173,14 +177,14 @@ impl Membership {
     /// Fails if the coordinator rejects the member.
     pub async fn heartbeat(&mut self) -> Result<bool, Error> {
         self.plan_heartbeat();
-        if self.has_grown().await? {
+        if self.partition_count_changed().await? {
             return Ok(false);
         }
         match self.try_heartbeat().await {
             Ok(()) => Ok(true),
             Err(error) => match error.code() {
                 Some(ErrorCode::RebalanceInProgress) => {
-                    self.client.members().tell_of_rebalance();
+                    self.client.members().notify_rebalance();
                     Ok(false)
                 }
                 Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
@@ -190,7 +194,7 @@ impl Membership {
                 _ if error.is_retriable() => {
                     tracing::debug!(%error, "heartbeat failed; retrying");
                     self.coordinator = None;
-                    self.heartbeat_at = Instant::now() + BACKOFF;
+                    self.next_heartbeat_at = Instant::now() + INITIAL_BACKOFF;
                     Ok(true)
                 }
                 _ => Err(error),
@@ -205,14 +209,14 @@ impl Membership {
     /// Fails if the coordinator cannot be reached.
     pub async fn leave(mut self) -> Result<(), Error> {
         // A static member whose JoinGroup was canceled has no member ID yet, but is known by its instance ID.
-        if self.member.is_empty() && !(self.has_asked && self.options.instance.is_some()) {
+        if self.member.is_empty() && !(self.has_sent_join && self.options.instance.is_some()) {
             return Ok(());
         }
-        let channel = self.coordinator(Lane::HEARTBEATS).await?;
+        let channel = self.coordinator(PoolId::HEARTBEATS).await?;
         let version = channel.negotiate::<LeaveGroupRequest<'_>>(0..=i16::MAX)?;
         let mut request =
             LeaveGroupRequest { group_id: Cow::Borrowed(&self.options.group), ..LeaveGroupRequest::default() };
-        if version >= LEAVE_MEMBERS_FROM {
+        if version >= BATCH_LEAVE_MIN_VERSION {
             request.members.push(MemberIdentity {
                 member_id: Cow::Borrowed(&self.member),
                 group_instance_id: self.instance(),
@@ -227,7 +231,7 @@ impl Membership {
         match ErrorCode::from_code(code) {
             // The session has already expired.
             Some(ErrorCode::UnknownMemberId) => Ok(()),
-            _ => Error::check(self.what("leave"), code, None),
+            _ => Error::check(self.error_context("leave"), code, None),
         }
     }
 
@@ -235,18 +239,18 @@ impl Membership {
         self.options.instance.clone().map(Cow::Owned)
     }
 
-    fn what(&self, what: &str) -> String {
-        format!("cannot {what} group {}", self.options.group)
+    fn error_context(&self, action: &str) -> String {
+        format!("cannot {action} group {}", self.options.group)
     }
 
     /// Returns a connection to the coordinator.
-    async fn coordinator(&mut self, lane: Lane) -> Result<Channel, Error> {
+    async fn coordinator(&mut self, pool: PoolId) -> Result<Channel, Error> {
         // The coordinator stays cached only if it is reachable.
         let node = match self.coordinator.take() {
             Some(node) => node,
             None => self.client.coordinator(CoordinatorKind::Group, &self.options.group).await?,
         };
-        let channel = self.client.channel(lane, node).await?;
+        let channel = self.client.channel(pool, node).await?;
         self.coordinator = Some(node);
         Ok(channel)
     }
@@ -256,7 +260,7 @@ impl Membership {
     /// # Errors
     ///
     /// Returns `error` if retrying cannot help.
-    async fn after_refusal(&mut self, begun: Instant, error: Error) -> Result<(), Error> {
+    async fn handle_join_error(&mut self, started: Instant, error: Error) -> Result<(), Error> {
         self.coordinator = None;
         match error.code() {
             // Retry immediately: the error response carried the member ID (KIP-394), or another rebalance has started.
@@ -267,11 +271,11 @@ impl Membership {
             }
             _ => {}
         }
-        if !error.is_retriable() || begun.elapsed() > self.client.options().api_timeout {
+        if !error.is_retriable() || started.elapsed() > self.client.options().api_timeout {
             return Err(error);
         }
         tracing::debug!(%error, "the group is being rejoined");
-        tokio::time::sleep(BACKOFF).await;
+        tokio::time::sleep(INITIAL_BACKOFF).await;
         Ok(())
     }
 
@@ -280,8 +284,8 @@ impl Membership {
         let user_data = Some(self.assignor.user_data()).filter(|bytes| !bytes.is_empty()).map(Cow::Owned);
         let subscription =
             ConsumerProtocolSubscription { topics, user_data, ..ConsumerProtocolSubscription::default() };
-        let metadata = embedded::subscription_bytes(&subscription, EMBEDDED_VERSION)
-            .map_err(|error| Error::Invalid(format!("{}: {error}", self.what("join"))))?;
+        let metadata = consumer_protocol::subscription_bytes(&subscription, CONSUMER_PROTOCOL_VERSION)
+            .map_err(|error| Error::Invalid(format!("{}: {error}", self.error_context("join"))))?;
         let millis = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
         Ok(JoinGroupRequest {
             group_id: Cow::Owned(self.options.group.clone()),
@@ -301,23 +305,23 @@ impl Membership {
 
     async fn try_join(&mut self) -> Result<Assignment, Error> {
         // JoinGroup blocks, so it uses a dedicated connection where it cannot delay other requests.
-        let channel = self.coordinator(*self.lane).await?;
+        let channel = self.coordinator(*self.pool).await?;
         let request = self.join_request()?;
-        self.has_asked = true;
+        self.has_sent_join = true;
         let version = channel.negotiate::<JoinGroupRequest<'_>>(1..=i16::MAX)?;
         // The coordinator responds only after all other members have joined.
-        let patience = self.client.options().channel.request_timeout + self.options.rebalance_timeout;
-        let frame = channel.send_within(&request, version, patience).await?;
+        let timeout = self.client.options().channel.request_timeout + self.options.rebalance_timeout;
+        let frame = channel.send_with_timeout(&request, version, timeout).await?;
         let response = frame.decode()?;
         if !response.member_id.is_empty() {
             self.member = response.member_id.to_string();
         }
-        Error::check(self.what("join"), response.error_code, None)?;
+        Error::check(self.error_context("join"), response.error_code, None)?;
         self.generation = response.generation_id;
         let assignments = match response.leader == self.member {
-            true => self.lead(&response).await?,
+            true => self.perform_assignment(&response).await?,
             false => {
-                self.led = None;
+                self.leader_partition_counts = None;
                 Vec::new()
             }
         };
@@ -340,23 +344,24 @@ impl Membership {
             ..SyncGroupRequest::default()
         };
         let version = channel.negotiate::<SyncGroupRequest<'_>>(0..=i16::MAX)?;
-        let patience = self.client.options().channel.request_timeout + self.options.rebalance_timeout;
-        let frame = channel.send_within(&request, version, patience).await?;
+        let timeout = self.client.options().channel.request_timeout + self.options.rebalance_timeout;
+        let frame = channel.send_with_timeout(&request, version, timeout).await?;
         let response = frame.decode()?;
-        Error::check(self.what("join"), response.error_code, None)?;
+        Error::check(self.error_context("join"), response.error_code, None)?;
         if response.assignment.is_empty() {
             return Ok(Assignment::default());
         }
-        let assigned = embedded::assignment(&response.assignment).map_err(|error| {
-            Error::Invalid(format!("{}: the group leader's assignment is damaged: {error}", self.what("join")))
+        let assigned = consumer_protocol::assignment(&response.assignment).map_err(|error| {
+            Error::Invalid(format!("{}: the group leader's assignment is damaged: {error}", self.error_context("join")))
         })?;
-        let partitions = assigned.assigned_partitions.into_iter().map(|of| (of.topic.into_owned(), of.partitions));
+        let partitions =
+            assigned.assigned_partitions.into_iter().map(|entry| (entry.topic.into_owned(), entry.partitions));
         let user_data = assigned.user_data.map(Cow::into_owned).unwrap_or_default();
         Ok(Assignment { partitions: partitions.collect(), user_data })
     }
 
     /// Runs the assignor over the partitions of all subscribed topics. Called on the group leader.
-    async fn lead(
+    async fn perform_assignment(
         &mut self,
         response: &JoinGroupResponse<'_>,
     ) -> Result<Vec<SyncGroupRequestAssignment<'static>>, Error> {
@@ -368,7 +373,7 @@ impl Membership {
             true => BTreeMap::new(),
             false => self.assignor.assign(&members, &counts),
         };
-        self.led = Some((counts, Instant::now()));
+        self.leader_partition_counts = Some((counts, Instant::now()));
         shares.into_iter().map(assignment).collect()
     }
 
@@ -376,9 +381,9 @@ impl Membership {
     fn subscriptions(&self, response: &JoinGroupResponse<'_>) -> Result<BTreeMap<String, Subscription>, Error> {
         let mut members = BTreeMap::new();
         for member in &response.members {
-            let subscription = embedded::subscription(&member.metadata).map_err(|error| {
+            let subscription = consumer_protocol::subscription(&member.metadata).map_err(|error| {
                 let id = &member.member_id;
-                Error::Invalid(format!("{}: the subscription of {id} is damaged: {error}", self.what("join")))
+                Error::Invalid(format!("{}: the subscription of {id} is damaged: {error}", self.error_context("join")))
             })?;
             let topics = subscription.topics.into_iter().map(Cow::into_owned).collect();
             let user_data = subscription.user_data.map(Cow::into_owned).unwrap_or_default();
@@ -402,7 +407,7 @@ impl Membership {
     }
 
     async fn try_heartbeat(&mut self) -> Result<(), Error> {
-        let channel = self.coordinator(Lane::HEARTBEATS).await?;
+        let channel = self.coordinator(PoolId::HEARTBEATS).await?;
         let request = HeartbeatRequest {
             group_id: Cow::Borrowed(&self.options.group),
             generation_id: self.generation,
@@ -411,29 +416,29 @@ impl Membership {
             ..HeartbeatRequest::default()
         };
         let frame = self.client.send(&channel, &request).await?;
-        Error::check(self.what("stay in"), frame.decode()?.error_code, None)
+        Error::check(self.error_context("stay in"), frame.decode()?.error_code, None)
     }
 
     /// Returns whether a topic's partition count has changed since the assignment. Only the group leader checks.
-    async fn has_grown(&mut self) -> Result<bool, Error> {
-        let Some((counts, at)) = &self.led else { return Ok(false) };
-        if at.elapsed() < self.client.members().metadata_age() {
+    async fn partition_count_changed(&mut self) -> Result<bool, Error> {
+        let Some((counts, at)) = &self.leader_partition_counts else { return Ok(false) };
+        if at.elapsed() < self.client.members().metadata_refresh_interval() {
             return Ok(false);
         }
         let found = self.count_partitions(counts.keys().cloned()).await?;
         let has_grown = found != *counts;
-        self.led = Some((found, Instant::now()));
+        self.leader_partition_counts = Some((found, Instant::now()));
         Ok(has_grown)
     }
 }
 
 /// Encodes a member's assignment for SyncGroup.
 fn assignment((member, share): (String, Assignment)) -> Result<SyncGroupRequestAssignment<'static>, Error> {
-    let of = |(topic, partitions)| TopicPartition { topic: Cow::Owned(topic), partitions };
-    let assigned_partitions = share.partitions.into_iter().map(of).collect();
+    let entry = |(topic, partitions)| TopicPartition { topic: Cow::Owned(topic), partitions };
+    let assigned_partitions = share.partitions.into_iter().map(entry).collect();
     let user_data = Some(share.user_data).filter(|bytes| !bytes.is_empty()).map(Cow::Owned);
     let value = ConsumerProtocolAssignment { assigned_partitions, user_data };
-    let bytes = embedded::assignment_bytes(&value, EMBEDDED_VERSION)
+    let bytes = consumer_protocol::assignment_bytes(&value, CONSUMER_PROTOCOL_VERSION)
         .map_err(|error| Error::Invalid(format!("the assignment of {member} cannot be written: {error}")))?;
     Ok(SyncGroupRequestAssignment {
         member_id: Cow::Owned(member),

@@ -1,6 +1,6 @@
 //! Offset lookup by timestamp or by one of Kafka's special timestamp values.
 
-use crate::client::{Client, Lane};
+use crate::client::{Client, PoolId};
 use crate::error::Error;
 use crate::fetch_types::Isolation;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -27,20 +27,20 @@ impl Client {
         timestamp: i64,
         isolation: Isolation,
     ) -> Result<(i64, i64), Error> {
-        let what = format!("cannot look up an offset of {topic}-{partition}");
+        let context = format!("cannot look up an offset of {topic}-{partition}");
         let partitions =
             vec![ListOffsetsPartition { partition_index: partition, timestamp, ..ListOffsetsPartition::default() }];
         let topics = vec![ListOffsetsTopic { name: Cow::Borrowed(topic), partitions, ..ListOffsetsTopic::default() }];
         let request = self.list_offsets_request(topics, isolation);
-        let ask = async |channel| {
+        let send = async |channel| {
             let frame = self.send(&channel, &request).await?;
             let response = frame.decode()?;
             let result = response.topics.first().and_then(|topic| topic.partitions.first());
-            let result = result.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
-            Error::check(&*what, result.error_code, None)?;
+            let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            Error::check(&*context, result.error_code, None)?;
             Ok((result.offset, result.timestamp))
         };
-        self.ask_leader(&what, topic, partition, ask).await
+        self.send_to_leader(&context, topic, partition, send).await
     }
 
     /// Looks up offsets like [`Client::list_offset`] for many partitions, with one request per leader. A partition that
@@ -56,13 +56,13 @@ impl Client {
         isolation: Isolation,
     ) -> Result<BTreeMap<(&'p str, i32), i64>, Error> {
         let mut by_leader: BTreeMap<i32, Vec<(&'p str, i32)>> = BTreeMap::new();
-        for place in partitions {
-            by_leader.entry(self.leader(place.0, place.1).await?).or_default().push(*place);
+        for tp in partitions {
+            by_leader.entry(self.leader(tp.0, tp.1).await?).or_default().push(*tp);
         }
         let mut found = BTreeMap::new();
-        for (node, mut places) in by_leader {
-            places.sort_unstable();
-            match self.ask_offsets(node, &places, timestamp, isolation).await {
+        for (node, mut topic_partitions) in by_leader {
+            topic_partitions.sort_unstable();
+            match self.request_offsets(node, &topic_partitions, timestamp, isolation).await {
                 Ok(offsets) => found.extend(offsets),
                 Err(error) if error.is_retriable() => {
                     tracing::debug!(%error, "batched offset lookup failed; retrying per partition")
@@ -70,44 +70,45 @@ impl Client {
                 Err(error) => return Err(error),
             }
         }
-        for place in partitions {
-            if !found.contains_key(place) {
-                found.insert(*place, self.list_offset(place.0, place.1, timestamp, isolation).await?.0);
+        for tp in partitions {
+            if !found.contains_key(tp) {
+                found.insert(*tp, self.list_offset(tp.0, tp.1, timestamp, isolation).await?.0);
             }
         }
         Ok(found)
     }
 
-    /// Requests the offsets of `places`, which must be sorted, from one leader. Partitions with errors are omitted.
-    async fn ask_offsets<'p>(
+    /// Requests the offsets of `topic_partitions`, which must be sorted, from one leader. Partitions with errors are omitted.
+    async fn request_offsets<'p>(
         &self,
         node: i32,
-        places: &[(&'p str, i32)],
+        topic_partitions: &[(&'p str, i32)],
         timestamp: i64,
         isolation: Isolation,
     ) -> Result<Vec<((&'p str, i32), i64)>, Error> {
         let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
-        for (topic, partition) in places {
-            let asked =
+        for (topic, partition) in topic_partitions {
+            let requested =
                 ListOffsetsPartition { partition_index: *partition, timestamp, ..ListOffsetsPartition::default() };
             match topics.last_mut().filter(|last| last.name == *topic) {
-                Some(last) => last.partitions.push(asked),
+                Some(last) => last.partitions.push(requested),
                 None => topics.push(ListOffsetsTopic {
                     name: Cow::Borrowed(topic),
-                    partitions: vec![asked],
+                    partitions: vec![requested],
                     ..ListOffsetsTopic::default()
                 }),
             }
         }
         let request = self.list_offsets_request(topics, isolation);
-        let channel = self.channel(Lane::COMMON, node).await?;
+        let channel = self.channel(PoolId::SHARED, node).await?;
         let frame = self.send(&channel, &request).await?;
         let response = frame.decode()?;
         let mut found = Vec::new();
         for topic in &response.topics {
             for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
-                let asked = places.binary_search_by(|known| known.cmp(&(&*topic.name, one.partition_index)));
-                found.extend(asked.ok().map(|at| (places[at], one.offset)));
+                let requested =
+                    topic_partitions.binary_search_by(|known| known.cmp(&(&*topic.name, one.partition_index)));
+                found.extend(requested.ok().map(|at| (topic_partitions[at], one.offset)));
             }
         }
         Ok(found)
@@ -133,7 +134,7 @@ impl Client {
     ///
     /// See [`Client::list_offset`].
     pub async fn offset_range(&self, topic: &str, partition: i32, isolation: Isolation) -> Result<(i64, i64), Error> {
-        let begin = self.list_offset(topic, partition, EARLIEST, isolation).await?.0;
-        Ok((begin, self.list_offset(topic, partition, LATEST, isolation).await?.0))
+        let start = self.list_offset(topic, partition, EARLIEST, isolation).await?.0;
+        Ok((start, self.list_offset(topic, partition, LATEST, isolation).await?.0))
     }
 }

@@ -35,7 +35,7 @@ pub struct PartitionRecords {
     position: i64,
     next_offset: i64,
     aborted: Vec<(i64, i64)>,
-    decompressed_bytes_max: usize,
+    max_decompressed_bytes: usize,
     check_crcs: bool,
 }
 
@@ -48,15 +48,15 @@ impl PartitionRecords {
             next_offset = next_offset.max(batch.header.next_offset().0);
             rest = after;
         }
-        let whole = fetched.bytes.len() - rest.len();
-        if whole == 0 && !rest.is_empty() {
+        let complete_len = fetched.bytes.len() - rest.len();
+        if complete_len == 0 && !rest.is_empty() {
             // Since KIP-74 the first batch is always complete, so these bytes are corrupt.
             let reason =
                 BatchHeader::parse(rest).err().map_or("the batch is cut off".to_owned(), |error| error.to_string());
-            return Err(corrupt(fetched.key, fetched.position, reason));
+            return Err(corruption_error(fetched.key, fetched.position, reason));
         }
         let body = fetched.frame.body().as_ptr() as usize;
-        let start = if whole == 0 { 0 } else { fetched.bytes.as_ptr() as usize - body };
+        let start = if complete_len == 0 { 0 } else { fetched.bytes.as_ptr() as usize - body };
         let aborted = match options.isolation {
             Isolation::ReadUncommitted => Vec::new(),
             Isolation::ReadCommitted => {
@@ -71,11 +71,11 @@ impl PartitionRecords {
             partition: fetched.key.1,
             high_watermark: fetched.data.high_watermark,
             frame: Arc::clone(fetched.frame),
-            range: start..start + whole,
+            range: start..start + complete_len,
             position: fetched.position,
             next_offset,
             aborted,
-            decompressed_bytes_max: options.decompressed_bytes_max,
+            max_decompressed_bytes: options.max_decompressed_bytes,
             check_crcs: options.check_crcs,
         })
     }
@@ -106,10 +106,10 @@ impl PartitionRecords {
         let mut aborting = BTreeSet::new();
         while !rest.is_empty() {
             let (batch, after) =
-                BatchView::parse(rest).map_err(|error| corrupt(&key, self.position, error.to_string()))?;
+                BatchView::parse(rest).map_err(|error| corruption_error(&key, self.position, error.to_string()))?;
             rest = after;
             let header = &batch.header;
-            let damaged = |error: record::BatchError| corrupt(&key, header.base_offset.0, error.to_string());
+            let damaged = |error: record::BatchError| corruption_error(&key, header.base_offset.0, error.to_string());
             if self.check_crcs {
                 batch.verify_crc().map_err(damaged)?;
             }
@@ -117,7 +117,7 @@ impl PartitionRecords {
                 aborting.insert(*producer);
             }
             if header.is_control() {
-                if is_abort(&batch, &mut scratch, self.decompressed_bytes_max).map_err(damaged)? {
+                if is_abort(&batch, &mut scratch, self.max_decompressed_bytes).map_err(damaged)? {
                     aborting.remove(&header.producer_id.0);
                 }
                 continue;
@@ -125,7 +125,7 @@ impl PartitionRecords {
             if header.is_transactional() && aborting.contains(&header.producer_id.0) {
                 continue;
             }
-            for record in batch.records(&mut scratch, self.decompressed_bytes_max).map_err(damaged)? {
+            for record in batch.records(&mut scratch, self.max_decompressed_bytes).map_err(damaged)? {
                 let record = record.map_err(damaged)?;
                 if record.offset.0 >= self.position && visit(&record).is_break() {
                     return Ok(());
@@ -141,6 +141,6 @@ fn is_abort(batch: &BatchView<'_>, scratch: &mut Vec<u8>, bytes_max: usize) -> R
     Ok(first.and_then(|record| ControlType::from_key(record.key?)) == Some(ControlType::Abort))
 }
 
-fn corrupt(key: &Key, offset: i64, reason: String) -> Error {
+fn corruption_error(key: &Key, offset: i64, reason: String) -> Error {
     Error::Corrupt { topic: key.0.to_string(), partition: key.1, offset, reason }
 }

@@ -5,7 +5,7 @@
 //! tasks to the coordinator only in the next `join`, so the caller must close them before that.
 
 use super::GroupMetadata;
-use crate::client::{BACKOFF, Client, Lane};
+use crate::client::{Client, INITIAL_BACKOFF, PoolId};
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use network::Channel;
@@ -27,7 +27,7 @@ const MISSING_INTERNAL_TOPICS: i8 = 3;
 const SHUTDOWN_APPLICATION: i8 = 4;
 const ASSIGNMENT_DELAYED: i8 = 5;
 /// Heartbeat interval of a member that expects tasks. It has to poll because the coordinator never pushes assignments.
-const EAGER_INTERVAL: Duration = Duration::from_millis(200);
+const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A task ID: the subtopology ID and the partition number.
 pub type StreamsTask = (String, i32);
@@ -65,20 +65,20 @@ pub struct StreamsMembership {
     /// The cached node ID of the coordinator. Cleared when a request to it fails.
     coordinator: Option<i32>,
     /// Whether a heartbeat was sent, so the coordinator may know this member.
-    has_asked: bool,
+    has_sent_heartbeat: bool,
     epoch: i32,
     /// The latest assignment from the coordinator, and the tasks that the caller currently owns.
     assigned: StreamsAssignment,
     owned: StreamsAssignment,
     /// Set when a response was lost. It may have carried an assignment, which the coordinator resends only on a rejoin.
-    has_missed_answer: bool,
-    is_delayed: bool,
+    has_missed_response: bool,
+    is_assignment_delayed: bool,
     /// When the coordinator first reported that the topology cannot run.
-    unready_since: Option<Instant>,
+    topology_not_ready_since: Option<Instant>,
     interval: Duration,
-    heartbeat_at: Instant,
+    next_heartbeat_at: Instant,
     /// End of the period of fast heartbeats, during which other members may still hand over tasks.
-    eager_until: Instant,
+    fast_heartbeats_until: Instant,
 }
 
 impl StreamsMembership {
@@ -90,16 +90,16 @@ impl StreamsMembership {
             client,
             options,
             coordinator: None,
-            has_asked: false,
+            has_sent_heartbeat: false,
             epoch: JOIN,
             assigned: StreamsAssignment::default(),
             owned: StreamsAssignment::default(),
-            has_missed_answer: false,
-            is_delayed: false,
-            unready_since: None,
-            interval: EAGER_INTERVAL,
-            heartbeat_at: now,
-            eager_until: now,
+            has_missed_response: false,
+            is_assignment_delayed: false,
+            topology_not_ready_since: None,
+            interval: FAST_HEARTBEAT_INTERVAL,
+            next_heartbeat_at: now,
+            fast_heartbeats_until: now,
         }
     }
 
@@ -112,14 +112,14 @@ impl StreamsMembership {
 
     /// Returns when [`StreamsMembership::heartbeat`] must be called next.
     #[must_use]
-    pub fn heartbeat_at(&self) -> Instant {
-        self.heartbeat_at
+    pub fn next_heartbeat_at(&self) -> Instant {
+        self.next_heartbeat_at
     }
 
     /// Returns whether the coordinator is delaying the assignment, as it does for a new group.
     #[must_use]
-    pub fn is_delayed(&self) -> bool {
-        self.is_delayed
+    pub fn is_assignment_delayed(&self) -> bool {
+        self.is_assignment_delayed
     }
 
     /// Joins the group or acknowledges a new assignment, and returns the member's tasks, which may still be empty. The
@@ -133,17 +133,17 @@ impl StreamsMembership {
     pub async fn join(&mut self, stored: &BTreeMap<StreamsTask, i64>) -> Result<StreamsAssignment, Error> {
         let mut retry = self.client.retry();
         loop {
-            if std::mem::take(&mut self.has_missed_answer) || self.epoch == JOIN {
+            if std::mem::take(&mut self.has_missed_response) || self.epoch == JOIN {
                 (self.epoch, self.assigned) = (JOIN, StreamsAssignment::default());
             }
             self.owned.clone_from(&self.assigned);
-            match self.exchange(Some(stored)).await {
+            match self.send_heartbeat(Some(stored)).await {
                 Ok(()) if self.epoch != JOIN && self.assigned == self.owned => break,
                 Ok(()) => {}
-                Err(error) => retry.again(&self.what("join"), error).await?,
+                Err(error) => retry.back_off(&self.error_context("join"), error).await?,
             }
         }
-        self.eager_until = Instant::now() + 2 * self.interval;
+        self.fast_heartbeats_until = Instant::now() + 2 * self.interval;
         self.plan_heartbeat();
         Ok(self.assigned.clone())
     }
@@ -156,15 +156,15 @@ impl StreamsMembership {
     /// Fails if the coordinator rejects the member or the topology cannot run.
     pub async fn heartbeat(&mut self) -> Result<bool, Error> {
         let epoch = self.epoch;
-        match self.exchange(None).await {
+        match self.send_heartbeat(None).await {
             Ok(()) => {
                 self.plan_heartbeat();
                 // A new epoch with the same tasks may mean that one of their topics has more partitions.
-                Ok(self.epoch == epoch && self.assigned == self.owned && !self.has_missed_answer)
+                Ok(self.epoch == epoch && self.assigned == self.owned && !self.has_missed_response)
             }
             Err(error) if error.is_retriable() => {
                 tracing::debug!(%error, "heartbeat failed; retrying");
-                self.heartbeat_at = Instant::now() + BACKOFF;
+                self.next_heartbeat_at = Instant::now() + INITIAL_BACKOFF;
                 Ok(true)
             }
             Err(error) => Err(error),
@@ -177,7 +177,7 @@ impl StreamsMembership {
     ///
     /// Fails if the coordinator cannot be reached.
     pub async fn leave(&mut self) -> Result<(), Error> {
-        if !self.has_asked {
+        if !self.has_sent_heartbeat {
             return Ok(());
         }
         self.epoch = JOIN;
@@ -187,18 +187,20 @@ impl StreamsMembership {
         match ErrorCode::from_code(response.error_code) {
             // The session has already expired or never started.
             Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => Ok(()),
-            _ => Error::check(self.what("leave"), response.error_code, response.error_message.as_deref()),
+            _ => Error::check(self.error_context("leave"), response.error_code, response.error_message.as_deref()),
         }
     }
 
     fn plan_heartbeat(&mut self) {
         let now = Instant::now();
-        let is_eager = self.is_delayed || self.unready_since.is_some() || now < self.eager_until;
-        self.heartbeat_at = now + if is_eager { self.interval.min(EAGER_INTERVAL) } else { self.interval };
+        let is_eager =
+            self.is_assignment_delayed || self.topology_not_ready_since.is_some() || now < self.fast_heartbeats_until;
+        self.next_heartbeat_at =
+            now + if is_eager { self.interval.min(FAST_HEARTBEAT_INTERVAL) } else { self.interval };
     }
 
-    fn what(&self, what: &str) -> String {
-        format!("cannot {what} streams group {}", self.options.group)
+    fn error_context(&self, context: &str) -> String {
+        format!("cannot {context} streams group {}", self.options.group)
     }
 
     async fn channel(&mut self) -> Result<Channel, Error> {
@@ -207,34 +209,34 @@ impl StreamsMembership {
             Some(node) => node,
             None => self.client.coordinator(CoordinatorKind::Group, &self.options.group).await?,
         };
-        let channel = self.client.channel(Lane::HEARTBEATS, node).await?;
+        let channel = self.client.channel(PoolId::HEARTBEATS, node).await?;
         self.coordinator = Some(node);
         Ok(channel)
     }
 
     /// Sends a heartbeat and applies the response. Resets the epoch to [`JOIN`] if the coordinator has removed the
     /// member.
-    async fn exchange(&mut self, stored: Option<&BTreeMap<StreamsTask, i64>>) -> Result<(), Error> {
+    async fn send_heartbeat(&mut self, stored: Option<&BTreeMap<StreamsTask, i64>>) -> Result<(), Error> {
         let channel = self.channel().await?;
         let request = self.heartbeat_request(stored);
-        self.has_asked = true;
+        self.has_sent_heartbeat = true;
         // Both fields are restored after a successful response.
-        let before = (std::mem::replace(&mut self.has_missed_answer, true), self.coordinator.take());
+        let before = (std::mem::replace(&mut self.has_missed_response, true), self.coordinator.take());
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
         let code = ErrorCode::from_code(response.error_code);
-        let is_given_up = matches!(
+        let is_fenced = matches!(
             code,
             Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound)
         );
-        if is_given_up && self.epoch != JOIN {
+        if is_fenced && self.epoch != JOIN {
             self.epoch = JOIN;
             return Ok(());
         }
-        let what = self.what(if self.epoch == JOIN { "join" } else { "stay in" });
-        Error::check(what, response.error_code, response.error_message.as_deref())?;
-        (self.has_missed_answer, self.coordinator) = before;
-        self.take(&response)
+        let context = self.error_context(if self.epoch == JOIN { "join" } else { "stay in" });
+        Error::check(context, response.error_code, response.error_message.as_deref())?;
+        (self.has_missed_response, self.coordinator) = before;
+        self.apply_response(&response)
     }
 
     fn request(&self, member_epoch: i32) -> StreamsGroupHeartbeatRequest<'static> {
@@ -270,7 +272,7 @@ impl StreamsMembership {
         request
     }
 
-    fn take(&mut self, response: &StreamsGroupHeartbeatResponse<'_>) -> Result<(), Error> {
+    fn apply_response(&mut self, response: &StreamsGroupHeartbeatResponse<'_>) -> Result<(), Error> {
         self.epoch = response.member_epoch;
         self.interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
         // Null task lists mean that the assignment is unchanged.
@@ -281,20 +283,21 @@ impl StreamsMembership {
                 warmup: tasks(response.warmup_tasks.as_deref()),
             };
         }
-        self.take_status(response.status.as_deref().unwrap_or_default())
+        self.apply_status(response.status.as_deref().unwrap_or_default())
     }
 
     /// Applies the status list. The coordinator may not yet know a newly created topic, so topology errors are
     /// tolerated until the API timeout.
-    fn take_status(&mut self, all: &[response::Status<'_>]) -> Result<(), Error> {
-        self.is_delayed = all.iter().any(|status| status.status_code == ASSIGNMENT_DELAYED);
+    fn apply_status(&mut self, all: &[response::Status<'_>]) -> Result<(), Error> {
+        self.is_assignment_delayed = all.iter().any(|status| status.status_code == ASSIGNMENT_DELAYED);
         let shutdown = all.iter().find(|status| status.status_code == SHUTDOWN_APPLICATION);
         let unready =
             all.iter().find(|status| (STALE_TOPOLOGY..=MISSING_INTERNAL_TOPICS).contains(&status.status_code));
-        self.unready_since = unready.map(|_| self.unready_since.unwrap_or_else(Instant::now));
-        let has_lasted = self.unready_since.is_some_and(|since| since.elapsed() > self.client.options().api_timeout);
+        self.topology_not_ready_since = unready.map(|_| self.topology_not_ready_since.unwrap_or_else(Instant::now));
+        let has_lasted =
+            self.topology_not_ready_since.is_some_and(|since| since.elapsed() > self.client.options().api_timeout);
         match shutdown.or(unready.filter(|_| has_lasted)) {
-            Some(status) => Err(Error::Invalid(format!("{}: {}", self.what("work in"), status.status_detail))),
+            Some(status) => Err(Error::Invalid(format!("{}: {}", self.error_context("work in"), status.status_detail))),
             None => Ok(()),
         }
     }
@@ -303,15 +306,17 @@ impl StreamsMembership {
 fn listed(tasks: &BTreeSet<StreamsTask>) -> Vec<TaskIds<'static>> {
     let mut listed: BTreeMap<&String, Vec<i32>> = BTreeMap::new();
     tasks.iter().for_each(|(subtopology, partition)| listed.entry(subtopology).or_default().push(*partition));
-    let of = |(id, partitions): (&String, _)| TaskIds {
+    let entry = |(id, partitions): (&String, _)| TaskIds {
         subtopology_id: Cow::Owned(id.clone()),
         partitions,
         ..TaskIds::default()
     };
-    listed.into_iter().map(of).collect()
+    listed.into_iter().map(entry).collect()
 }
 
 fn tasks(listed: Option<&[response::TaskIds<'_>]>) -> BTreeSet<StreamsTask> {
     let listed = listed.unwrap_or_default().iter();
-    listed.flat_map(|of| of.partitions.iter().map(|partition| (of.subtopology_id.to_string(), *partition))).collect()
+    listed
+        .flat_map(|entry| entry.partitions.iter().map(|partition| (entry.subtopology_id.to_string(), *partition)))
+        .collect()
 }

@@ -33,9 +33,9 @@ async fn read_to(consumer: &mut Consumer, end: i64) -> Result<Vec<(i64, String)>
     Ok(out)
 }
 
-fn fill(state: &mut State) {
+fn fill_partitions(state: &mut State) {
     for (i, codec) in Codec::ALL.iter().enumerate() {
-        let options = BatchOptions { compression: Compression::of(*codec), ..BatchOptions::default() };
+        let options = BatchOptions { compression: Compression::new(*codec), ..BatchOptions::default() };
         let values: Vec<String> = (0..10).map(|n| format!("{} {n}", codec.name())).collect();
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
         state.partitions[0].push(&batch(options, &values[..=i]));
@@ -45,8 +45,8 @@ fn fill(state: &mut State) {
 #[tokio::test]
 async fn reads_all_codecs_in_order_despite_small_fetches_and_disconnects() {
     let prepare = |state: &mut State| {
-        fill(state);
-        state.drop_fetches = 2;
+        fill_partitions(state);
+        state.fetches_to_drop = 2;
     };
     with_broker(1, prepare, async |client, _| {
         let options = ConsumerOptions { partition_bytes: 100, ..ConsumerOptions::default() };
@@ -62,7 +62,7 @@ async fn reads_all_codecs_in_order_despite_small_fetches_and_disconnects() {
 
 #[tokio::test]
 async fn reads_from_position_inside_batch() {
-    with_broker(1, fill, async |client, _| {
+    with_broker(1, fill_partitions, async |client, _| {
         let mut consumer = Consumer::new(client, ConsumerOptions::default());
         consumer.assign(TOPIC, 0, Start::Offset(12)).await.expect("is assigned");
         let read = read_to(&mut consumer, 15).await.expect("reads");
@@ -74,7 +74,7 @@ async fn reads_from_position_inside_batch() {
 #[tokio::test]
 async fn out_of_range_position_fails_or_resets_as_configured() {
     let prepare = |state: &mut State| {
-        fill(state);
+        fill_partitions(state);
         state.partitions[0].start = 3;
     };
     with_broker(1, prepare, async |client, _| {
@@ -82,7 +82,7 @@ async fn out_of_range_position_fails_or_resets_as_configured() {
         strict.assign(TOPIC, 0, Start::Offset(1)).await.expect("is assigned");
         let error = read_to(&mut strict, 15).await.expect_err("is gone");
         assert_eq!(error.to_string(), "cannot read t-0 at offset 1: OFFSET_OUT_OF_RANGE");
-        let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..ConsumerOptions::default() };
+        let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
         let mut lenient = Consumer::new(client, options);
         lenient.assign(TOPIC, 0, Start::Offset(1)).await.expect("is assigned");
         assert_eq!(read_to(&mut lenient, 15).await.expect("reads")[0].0, 3);
@@ -135,7 +135,7 @@ async fn read_committed_skips_aborted_records() {
 #[tokio::test]
 async fn flipped_bit_is_reported_as_corruption() {
     let prepare = |state: &mut State| {
-        fill(state);
+        fill_partitions(state);
         let last = state.partitions[0].log.len() - 1;
         state.partitions[0].log[last] ^= 1;
     };
@@ -154,7 +154,7 @@ async fn flipped_bit_is_reported_as_corruption() {
 async fn canceled_poll_loses_no_records() {
     let prepare = |state: &mut State| state.partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
     with_broker(2, prepare, async |client, _| {
-        let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..ConsumerOptions::default() };
+        let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client, options);
         consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("is assigned");
         consumer.assign(TOPIC, 1, Start::Offset(9)).await.expect("is assigned, and has no such offset");
@@ -180,10 +180,10 @@ async fn canceled_poll_loses_no_records() {
 }
 
 /// Sends a fetch that waits at the current leader, and does not process its response.
-async fn park_fetch(consumer: &mut Consumer, broker: &Broker) {
-    let before = broker.state.borrow().fetches;
+async fn start_pending_fetch(consumer: &mut Consumer, broker: &Broker) {
+    let before = broker.state.borrow().fetch_count;
     consumer.start_fetches().await.expect("the leader is known");
-    while broker.state.borrow().fetches == before {
+    while broker.state.borrow().fetch_count == before {
         tokio::task::yield_now().await;
     }
 }
@@ -191,7 +191,7 @@ async fn park_fetch(consumer: &mut Consumer, broker: &Broker) {
 /// Processes the responses to all fetches in flight, and returns the records that the next poll would deliver.
 async fn drain(consumer: &mut Consumer) -> Vec<(i64, String)> {
     while let Some(fetched) = consumer.in_flight.join_next().await {
-        consumer.take(fetched.expect("no panic")).await.expect("the response is valid");
+        consumer.handle_response(fetched.expect("no panic")).await.expect("the response is valid");
     }
     let mut read = Vec::new();
     consumer.ready.drain(..).for_each(|records| collect(&records, &mut read).expect("intact batches"));
@@ -206,12 +206,12 @@ async fn a_batch_fetched_from_the_old_and_the_new_leader_is_delivered_once() {
         async |client, broker| {
             let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
             consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("is assigned");
-            park_fetch(&mut consumer, &broker).await;
+            start_pending_fetch(&mut consumer, &broker).await;
             broker.state.borrow_mut().partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
             broker.state.borrow_mut().partitions[0].leader_changes = 1;
             // Another user of the client, such as a producer, learns of the new leader.
             client.refresh_all().await.expect("metadata");
-            park_fetch(&mut consumer, &broker).await;
+            start_pending_fetch(&mut consumer, &broker).await;
             assert_eq!(drain(&mut consumer).await, [(0, "a".to_owned()), (1, "b".to_owned())]);
             assert_eq!(consumer.position(TOPIC, 0), Some(2));
         },
@@ -227,10 +227,10 @@ async fn stale_metadata_does_not_send_the_consumer_back_to_a_former_leader() {
         state.partitions[0].leader_changes = 1;
     };
     with_broker(1, prepare, async |client, broker| {
-        let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..ConsumerOptions::default() };
+        let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client.clone(), options);
         consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("is assigned");
-        park_fetch(&mut consumer, &broker).await;
+        start_pending_fetch(&mut consumer, &broker).await;
         assert_eq!(drain(&mut consumer).await.len(), 2);
         broker.state.borrow_mut().partitions[0] = Partition::default();
         client.refresh_all().await.expect("metadata");
@@ -241,7 +241,7 @@ async fn stale_metadata_does_not_send_the_consumer_back_to_a_former_leader() {
     .await;
 }
 
-async fn read_nothing(consumer: &mut Consumer) -> Infallible {
+async fn poll_expecting_no_records(consumer: &mut Consumer) -> Infallible {
     loop {
         let polled = consumer.poll().await.expect("reads");
         assert!(polled.iter().all(|records| records.bytes().is_empty()));
@@ -255,7 +255,7 @@ async fn idle_consumers_share_one_fetch() {
         2,
         |_| {},
         async |client, broker| {
-            let options = ConsumerOptions { waits_with_others: true, ..ConsumerOptions::default() };
+            let options = ConsumerOptions { shared_long_poll: true, ..ConsumerOptions::default() };
             let mut consumers = Vec::new();
             for number in 0..20 {
                 let mut consumer = Consumer::new(client.clone(), options.clone());
@@ -264,7 +264,8 @@ async fn idle_consumers_share_one_fetch() {
             }
             // Each consumer sends its own fetch at first and is then included in the next shared fetch.
             let rest = async |consumers: &mut Vec<Consumer>, time| {
-                let mut polls: Vec<_> = consumers.iter_mut().map(|consumer| Box::pin(read_nothing(consumer))).collect();
+                let mut polls: Vec<_> =
+                    consumers.iter_mut().map(|consumer| Box::pin(poll_expecting_no_records(consumer))).collect();
                 let all = std::future::poll_fn(|cx| {
                     polls.iter_mut().for_each(|poll| assert!(poll.as_mut().poll(cx).is_pending()));
                     Poll::<()>::Pending
@@ -272,10 +273,10 @@ async fn idle_consumers_share_one_fetch() {
                 tokio::time::timeout(time, all).await.expect_err("nothing ends");
             };
             rest(&mut consumers, Duration::from_secs(12)).await;
-            let before = broker.state.borrow().fetches;
+            let before = broker.state.borrow().fetch_count;
             rest(&mut consumers, Duration::from_secs(60)).await;
-            let asked = broker.state.borrow().fetches - before;
-            assert!((6..=14).contains(&asked), "{asked} requests in a minute");
+            let fetch_count = broker.state.borrow().fetch_count - before;
+            assert!((6..=14).contains(&fetch_count), "{fetch_count} requests in a minute");
             broker.state.borrow_mut().partitions[1].push(&batch(BatchOptions::default(), &["a"]));
             for consumer in consumers.iter_mut().skip(1).step_by(2) {
                 let mut read = Vec::new();
@@ -297,9 +298,9 @@ fn fetch_rotation_puts_every_partition_first() {
         partitions: (0..count).map(|partition| FetchPartition { partition, ..FetchPartition::default() }).collect(),
         ..FetchTopic::default()
     };
-    let first = |turn| {
+    let first = |rotation| {
         let mut topics = [("a", 2), ("b", 3)].map(topic);
-        rotate(&mut topics, turn);
+        rotate_partitions(&mut topics, rotation);
         format!("{}-{}", topics[0].topic, topics[0].partitions[0].partition)
     };
     assert_eq!((0..6).map(first).collect::<Vec<_>>(), ["a-0", "b-0", "a-1", "b-1", "a-0", "b-2"]);

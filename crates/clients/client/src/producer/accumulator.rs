@@ -19,13 +19,13 @@ use types::{ProducerEpoch, ProducerId};
 pub(super) struct BatchOutcome {
     /// The base offset or error, and the completion time.
     result: Mutex<Option<(Result<i64, Error>, Instant)>>,
-    known: Notify,
+    completed: Notify,
 }
 
 impl BatchOutcome {
     fn set(&self, result: Result<i64, Error>) {
         *self.result.lock() = Some((result, Instant::now()));
-        self.known.notify_waiters();
+        self.completed.notify_waiters();
     }
 
     /// Returns the outcome if the batch has completed.
@@ -35,7 +35,7 @@ impl BatchOutcome {
 
     pub(super) async fn wait(&self) -> Result<i64, Error> {
         loop {
-            let known = self.known.notified();
+            let known = self.completed.notified();
             tokio::pin!(known);
             known.as_mut().enable();
             if let Some((result, _)) = self.get() {
@@ -52,11 +52,11 @@ pub(super) struct Batch {
     /// The encoded batch, set on the first send. Retries send the same bytes.
     pub(super) bytes: Option<Arc<Vec<u8>>>,
     outcome: Arc<BatchOutcome>,
-    pub(super) opened: Instant,
+    pub(super) opened_at: Instant,
     /// Sequence number of the first record.
     pub(super) sequence: i32,
     /// Bytes of `buffer.memory` that this batch uses.
-    buffered: usize,
+    buffered_bytes: usize,
 }
 
 impl Batch {
@@ -71,7 +71,7 @@ impl Batch {
 
     /// Returns whether this batch comes after `other` in the partition's order.
     fn is_after(&self, other: &Batch) -> bool {
-        self.opened > other.opened || (self.opened == other.opened && self.sequence > other.sequence)
+        self.opened_at > other.opened_at || (self.opened_at == other.opened_at && self.sequence > other.sequence)
     }
 
     /// Returns the size in bytes: uncompressed until the batch is built, encoded afterwards.
@@ -97,21 +97,21 @@ pub(super) struct Queue {
 struct Topic {
     partitions: Vec<Queue>,
     /// The partition that receives records without a key until a batch is full (KIP-794).
-    sticky: usize,
+    sticky_partition: usize,
     sticky_bytes: usize,
 }
 
 /// The result of an append.
 pub(super) enum RecordAppendResult {
     /// The record was added to a batch.
-    Taken {
+    Appended {
         /// Handle to the record's outcome.
         delivery: Delivery,
         /// Whether the sender must be woken.
-        wake: bool,
+        wake_sender: bool,
     },
     /// The buffer is full.
-    Full,
+    BufferFull,
     /// The topic or partition is not known to the accumulator.
     Unknown,
 }
@@ -122,15 +122,15 @@ pub(super) struct Accumulator {
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,
     topics: BTreeMap<Arc<str>, Topic>,
-    buffered: usize,
+    buffered_bytes: usize,
     /// Number of unacknowledged batches, including open ones.
-    outstanding: usize,
-    acknowledged: u64,
+    outstanding_batches: usize,
+    acknowledged_count: u64,
     flushing: bool,
     closing: bool,
     error: Option<Error>,
     /// The fatal error, set when no batch can follow the one that failed.
-    broken: Option<Error>,
+    fatal_error: Option<Error>,
 }
 
 impl Accumulator {
@@ -140,13 +140,13 @@ impl Accumulator {
             producer_id,
             producer_epoch,
             topics: BTreeMap::new(),
-            buffered: 0,
-            outstanding: 0,
-            acknowledged: 0,
+            buffered_bytes: 0,
+            outstanding_batches: 0,
+            acknowledged_count: 0,
             flushing: false,
             closing: false,
             error: None,
-            broken: None,
+            fatal_error: None,
         }
     }
 
@@ -156,7 +156,7 @@ impl Accumulator {
         }
         let known = self.topics.entry(Arc::from(topic)).or_insert_with(|| Topic {
             partitions: Vec::new(),
-            sticky: 0,
+            sticky_partition: 0,
             sticky_bytes: 0,
         });
         let count = count.max(known.partitions.len());
@@ -170,7 +170,7 @@ impl Accumulator {
         partition: Option<i32>,
         record: &NewRecord<'_>,
     ) -> Result<RecordAppendResult, Error> {
-        if let Some(error) = &self.broken {
+        if let Some(error) = &self.fatal_error {
             return Err(error.clone());
         }
         let Some(known) = self.topics.get_mut(topic) else { return Ok(RecordAppendResult::Unknown) };
@@ -182,14 +182,14 @@ impl Accumulator {
                 }
             }
             (None, Some(key)) => partition_for_key(key, known.partitions.len()) as usize,
-            (None, None) => known.sticky,
+            (None, None) => known.sticky_partition,
         };
         let count = known.partitions.len();
         let queue = &mut known.partitions[index];
-        let mut wake = false;
+        let mut wake_sender = false;
         if queue.open.as_ref().is_some_and(|batch| batch.builder.size_with(record) > self.options.batch_bytes) {
             queue.ready.extend(queue.open.take());
-            wake = true;
+            wake_sender = true;
         }
         let needed = match &queue.open {
             Some(batch) => batch.builder.size_with(record) - batch.builder.uncompressed_size(),
@@ -197,39 +197,39 @@ impl Accumulator {
         };
         if needed > self.options.request_bytes_max {
             let limit = self.options.request_bytes_max;
-            let what = format!("a record of {needed} bytes is over the limit of {limit} (max.request.size)");
+            let message = format!("a record of {needed} bytes is over the limit of {limit} (max.request.size)");
             // Use the code that a broker would return, as the Java producer does.
-            return Err(Error::broker(what, types::ErrorCode::MessageTooLarge.code(), None));
+            return Err(Error::broker(message, types::ErrorCode::MessageTooLarge.code(), None));
         }
-        if self.buffered > 0 && self.buffered + needed > self.options.buffer_bytes {
-            return Ok(RecordAppendResult::Full);
+        if self.buffered_bytes > 0 && self.buffered_bytes + needed > self.options.buffer_bytes {
+            return Ok(RecordAppendResult::BufferFull);
         }
         if queue.open.is_none() {
             let epoch = queue.epoch.unwrap_or(self.producer_epoch);
             let options = batch_options(&self.options, self.producer_id, epoch, queue.next_sequence);
             queue.open = Some(new_batch(options));
-            self.outstanding += 1;
-            wake = true;
+            self.outstanding_batches += 1;
+            wake_sender = true;
         }
         let batch = queue.open.as_mut().expect("opened above");
         let delta = batch.builder.append(record);
-        batch.buffered += needed;
-        self.buffered += needed;
-        queue.next_sequence = sequence_after(queue.next_sequence, 1);
+        batch.buffered_bytes += needed;
+        self.buffered_bytes += needed;
+        queue.next_sequence = increment_sequence(queue.next_sequence, 1);
         let delivery =
             Delivery { outcome: Arc::clone(&batch.outcome), partition: index as i32, index: i64::from(delta) };
         if partition.is_none() && record.key.is_none() {
             known.sticky_bytes += needed;
             if known.sticky_bytes >= self.options.batch_bytes {
-                (known.sticky, known.sticky_bytes) = ((known.sticky + 1) % count, 0);
+                (known.sticky_partition, known.sticky_bytes) = ((known.sticky_partition + 1) % count, 0);
             }
         }
-        Ok(RecordAppendResult::Taken { delivery, wake })
+        Ok(RecordAppendResult::Appended { delivery, wake_sender })
     }
 
     /// Makes all open and new batches ready without lingering, until nothing is outstanding.
     pub(super) fn flush(&mut self) {
-        self.flushing = self.outstanding > 0;
+        self.flushing = self.outstanding_batches > 0;
     }
 
     pub(super) fn close(&mut self) {
@@ -238,15 +238,15 @@ impl Accumulator {
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.closing && self.outstanding == 0
+        self.closing && self.outstanding_batches == 0
     }
 
-    pub(super) fn outstanding(&self) -> usize {
-        self.outstanding
+    pub(super) fn outstanding_batches(&self) -> usize {
+        self.outstanding_batches
     }
 
-    pub(super) fn acknowledged(&self) -> u64 {
-        self.acknowledged
+    pub(super) fn acknowledged_count(&self) -> u64 {
+        self.acknowledged_count
     }
 
     pub(super) fn take_error(&mut self) -> Option<Error> {
@@ -256,15 +256,15 @@ impl Accumulator {
     /// Returns the partitions that have a batch to send now, and when the next batch becomes ready.
     pub(super) fn ready(&mut self, now: Instant) -> (Vec<(Arc<str>, i32)>, Option<Instant>) {
         let per_partition_max =
-            if self.options.idempotent || self.options.acks.code() == 0 { self.options.in_flight_max } else { 1 };
-        let urgent = self.flushing || self.buffered >= self.options.buffer_bytes / 2;
+            if self.options.idempotent || self.options.acks.code() == 0 { self.options.max_in_flight } else { 1 };
+        let urgent = self.flushing || self.buffered_bytes >= self.options.buffer_bytes / 2;
         let mut ready = Vec::new();
         let mut next: Option<Instant> = None;
         let mut later = |at: Instant| next = Some(next.map_or(at, |next| next.min(at)));
         for (name, topic) in &mut self.topics {
             for (index, queue) in topic.partitions.iter_mut().enumerate() {
                 let blocked = queue.in_flight >= per_partition_max || (queue.recovering && queue.in_flight > 0);
-                let due = queue.open.as_ref().map(|batch| batch.opened + self.options.linger);
+                let due = queue.open.as_ref().map(|batch| batch.opened_at + self.options.linger);
                 if urgent || due.is_some_and(|due| due <= now) {
                     queue.ready.extend(queue.open.take());
                 }
@@ -297,7 +297,7 @@ impl Accumulator {
     }
 
     /// Requeues a batch for a retry at `retry_at`, ahead of all later batches.
-    pub(super) fn put_back(&mut self, topic: &str, partition: i32, batch: Batch, retry_at: Instant) {
+    pub(super) fn requeue(&mut self, topic: &str, partition: i32, batch: Batch, retry_at: Instant) {
         let Some(queue) = self.queue(topic, partition) else { return };
         queue.in_flight -= 1;
         queue.recovering = true;
@@ -307,29 +307,29 @@ impl Accumulator {
     }
 
     /// Completes a batch that was appended at `base_offset`.
-    pub(super) fn succeed(&mut self, topic: &str, partition: i32, batch: &Batch, base_offset: i64) {
+    pub(super) fn complete_batch(&mut self, topic: &str, partition: i32, batch: &Batch, base_offset: i64) {
         if let Some(queue) = self.queue(topic, partition) {
             queue.in_flight -= 1;
             queue.recovering &= queue.in_flight > 0;
         }
-        self.acknowledged += u64::from(batch.records().unsigned_abs());
-        self.settle(batch, Ok(base_offset));
+        self.acknowledged_count += u64::from(batch.records().unsigned_abs());
+        self.finish_batch(batch, Ok(base_offset));
     }
 
     /// Fails a batch. With idempotence this is fatal, because later batches would have a sequence gap.
-    pub(super) fn fail(&mut self, topic: &str, partition: i32, batch: &Batch, error: Error) {
+    pub(super) fn fail_batch(&mut self, topic: &str, partition: i32, batch: &Batch, error: Error) {
         if let Some(queue) = self.queue(topic, partition) {
             queue.in_flight -= 1;
         }
-        self.settle(batch, Err(error.clone()));
+        self.finish_batch(batch, Err(error.clone()));
         if self.options.idempotent {
-            self.broken.get_or_insert_with(|| error.clone());
-            self.fail_waiting(&error);
+            self.fatal_error.get_or_insert_with(|| error.clone());
+            self.fail_queued_batches(&error);
         }
     }
 
     /// Fails all batches that are not in flight.
-    fn fail_waiting(&mut self, error: &Error) {
+    fn fail_queued_batches(&mut self, error: &Error) {
         let mut waiting = Vec::new();
         for topic in self.topics.values_mut() {
             for queue in &mut topic.partitions {
@@ -337,13 +337,13 @@ impl Accumulator {
                 waiting.extend(queue.open.take());
             }
         }
-        waiting.iter().for_each(|batch| self.settle(batch, Err(error.clone())));
+        waiting.iter().for_each(|batch| self.finish_batch(batch, Err(error.clone())));
     }
 
     /// Returns whether this in-flight batch may have overtaken an earlier batch of its partition: one that awaits a
     /// retry or is in flight to the previous leader. That is impossible if it is the oldest batch and the only one in
     /// flight.
-    pub(super) fn may_have_overtaken(&mut self, topic: &str, partition: i32, batch: &Batch) -> bool {
+    pub(super) fn may_be_out_of_order(&mut self, topic: &str, partition: i32, batch: &Batch) -> bool {
         let waits = |queue: &Queue| queue.ready.front().is_some_and(|first| batch.is_after(first));
         self.queue(topic, partition).is_some_and(|queue| queue.in_flight > 1 || waits(queue))
     }
@@ -351,7 +351,7 @@ impl Accumulator {
     /// Bumps the producer epoch for a partition whose leader lacks records before `first`, the only batch in flight
     /// (KIP-360). `known` is the leader's producer state. Returns `false` and changes nothing if `first` may be in the
     /// log, since it would be appended twice.
-    pub(super) fn renumber(
+    pub(super) fn bump_epoch_and_resequence(
         &mut self,
         (topic, partition): (&str, i32),
         first: &mut Batch,
@@ -361,7 +361,7 @@ impl Accumulator {
         let Some(known) = known.iter().find(|known| known.producer_id == id.0) else { return false };
         let Some(queue) = self.queue(topic, partition) else { return false };
         let epoch = queue.epoch.unwrap_or(epoch).0;
-        let missing = sequence_after(first.sequence, -sequence_after(known.last_sequence, 1));
+        let missing = increment_sequence(first.sequence, -increment_sequence(known.last_sequence, 1));
         let lacks_records = match known.producer_epoch.cmp(&epoch.into()) {
             Ordering::Less => true,
             // Sequence numbers wrap, so a leader that is ahead seems to lack nearly all of them.
@@ -371,43 +371,43 @@ impl Accumulator {
         let Some(epoch) = epoch.checked_add(1).filter(|_| lacks_records).map(ProducerEpoch) else { return false };
         (queue.epoch, queue.next_sequence) = (Some(epoch), 0);
         for batch in [first].into_iter().chain(&mut queue.ready).chain(&mut queue.open) {
-            batch.builder.renumber(epoch, queue.next_sequence);
+            batch.builder.set_producer_state(epoch, queue.next_sequence);
             (batch.sequence, batch.bytes) = (queue.next_sequence, None);
-            queue.next_sequence = sequence_after(queue.next_sequence, batch.records());
+            queue.next_sequence = increment_sequence(queue.next_sequence, batch.records());
         }
         true
     }
 
     /// Returns the fatal error, if there is one.
-    pub(super) fn broken(&self) -> Option<&Error> {
-        self.broken.as_ref()
+    pub(super) fn fatal_error(&self) -> Option<&Error> {
+        self.fatal_error.as_ref()
     }
 
     /// Fails all unsent batches and prevents retries. Returns whether every accepted record has been appended or is in
     /// flight.
-    pub(super) fn discard(&mut self, why: &Error) -> bool {
-        let was_whole = self.broken.is_none();
-        self.broken.get_or_insert_with(|| why.clone());
-        let before = self.outstanding;
-        self.fail_waiting(why);
-        was_whole && before == self.outstanding
+    pub(super) fn discard_unsent(&mut self, reason: &Error) -> bool {
+        let was_healthy = self.fatal_error.is_none();
+        self.fatal_error.get_or_insert_with(|| reason.clone());
+        let before = self.outstanding_batches;
+        self.fail_queued_batches(reason);
+        was_healthy && before == self.outstanding_batches
     }
 
     /// Resets the error state after a transaction, once nothing is outstanding. Sequence numbers restart if the
     /// producer ID or epoch changed.
-    pub(super) fn go_on_as(&mut self, producer: (ProducerId, ProducerEpoch)) {
+    pub(super) fn reset_after_transaction(&mut self, producer: (ProducerId, ProducerEpoch)) {
         if producer != (self.producer_id, self.producer_epoch) {
             (self.producer_id, self.producer_epoch) = producer;
             let queues = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
             queues.for_each(|queue| queue.next_sequence = 0);
         }
-        (self.broken, self.error) = (None, None);
+        (self.fatal_error, self.error) = (None, None);
     }
 
-    fn settle(&mut self, batch: &Batch, result: Result<i64, Error>) {
-        self.outstanding -= 1;
-        self.flushing &= self.outstanding > 0;
-        self.buffered -= batch.buffered;
+    fn finish_batch(&mut self, batch: &Batch, result: Result<i64, Error>) {
+        self.outstanding_batches -= 1;
+        self.flushing &= self.outstanding_batches > 0;
+        self.buffered_bytes -= batch.buffered_bytes;
         if let Err(error) = &result {
             self.error.get_or_insert_with(|| error.clone());
         }
@@ -420,9 +420,9 @@ fn new_batch(options: BatchOptions) -> Batch {
         builder: BatchBuilder::new(options),
         bytes: None,
         outcome: Arc::new(BatchOutcome::default()),
-        opened: Instant::now(),
+        opened_at: Instant::now(),
         sequence: options.base_sequence,
-        buffered: 0,
+        buffered_bytes: 0,
     }
 }
 
@@ -438,6 +438,6 @@ fn batch_options(options: &ProducerOptions, id: ProducerId, epoch: ProducerEpoch
 }
 
 /// Advances a sequence number, wrapping from 2^31-1 to 0.
-fn sequence_after(sequence: i32, records: i32) -> i32 {
+fn increment_sequence(sequence: i32, records: i32) -> i32 {
     sequence.wrapping_add(records) & i32::MAX
 }

@@ -3,9 +3,9 @@
 
 use super::accumulator::Batch;
 use super::transaction::Transactions;
-use super::{ProducerOptions, Shared};
+use super::{ProducerOptions, ProducerShared};
 use crate::admin::{Admin, ProducerDescription};
-use crate::client::{BACKOFF, Client, Lane, OwnedConnectionPool};
+use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::error::Error;
 use network::{Channel, InFlight, ResponseFrame};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -20,7 +20,7 @@ use tokio::time::{Duration, Instant};
 use types::{ErrorCode, Uuid};
 
 /// First Produce version that identifies topics by ID (KIP-516).
-const PRODUCE_BY_ID: i16 = 13;
+const TOPIC_IDS_MIN_VERSION: i16 = 13;
 /// Timeout for DescribeProducers. The sender serves no other partition while it waits.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -35,7 +35,7 @@ struct PartitionBatch {
 }
 
 /// The result of one Produce request.
-struct Completion {
+struct ProduceCompletion {
     node: i32,
     batches: Vec<PartitionBatch>,
     /// `None` with acks=0.
@@ -49,12 +49,12 @@ struct Node {
 
 pub(super) struct Sender {
     client: Client,
-    lane: OwnedConnectionPool,
-    shared: Arc<Shared>,
+    pool: OwnedConnectionPool,
+    shared: Arc<ProducerShared>,
     options: ProducerOptions,
     nodes: BTreeMap<i32, Node>,
-    completions: CompletionReceiver,
-    completed: CompletionSender,
+    completion_rx: CompletionReceiver,
+    completion_tx: CompletionSender,
     /// Batches rejected as out of order although no earlier batch was pending, with the error. At most one per
     /// partition.
     out_of_order: Vec<(PartitionBatch, Error)>,
@@ -62,21 +62,21 @@ pub(super) struct Sender {
 
 /// Completions are boxed because a channel reserves space for many items even when empty, and a process may have very
 /// many producers.
-type CompletionReceiver = mpsc::Receiver<Box<Completion>>;
-type CompletionSender = mpsc::Sender<Box<Completion>>;
+type CompletionReceiver = mpsc::Receiver<Box<ProduceCompletion>>;
+type CompletionSender = mpsc::Sender<Box<ProduceCompletion>>;
 
 impl Sender {
-    pub(super) fn new(client: Client, shared: Arc<Shared>, options: ProducerOptions) -> Sender {
-        let lane = client.new_lane();
-        let (completed, completions) = mpsc::channel(64);
+    pub(super) fn new(client: Client, shared: Arc<ProducerShared>, options: ProducerOptions) -> Sender {
+        let pool = client.new_pool();
+        let (completion_tx, completion_rx) = mpsc::channel(64);
         Sender {
             client,
-            lane,
+            pool,
             shared,
             options,
             nodes: BTreeMap::new(),
-            completions,
-            completed,
+            completion_rx,
+            completion_tx,
             out_of_order: Vec::new(),
         }
     }
@@ -90,20 +90,20 @@ impl Sender {
             let wake = next.unwrap_or_else(|| Instant::now() + Duration::from_secs(60));
             tokio::select! {
                 biased;
-                () = self.shared.work.notified() => {}
+                () = self.shared.wake_sender.notified() => {}
                 () = tokio::time::sleep_until(wake) => {}
-                completion = self.completions.recv() => {
+                completion = self.completion_rx.recv() => {
                     if let Some(completion) = completion {
                         self.complete(*completion);
                     }
                 }
             }
-            while let Ok(completion) = self.completions.try_recv() {
+            while let Ok(completion) = self.completion_rx.try_recv() {
                 self.complete(*completion);
             }
-            while let Some((sent, refusal)) = self.out_of_order.pop() {
-                self.go_on_after_loss(sent, &refusal).await;
-                self.shared.progress.notify_waiters();
+            while let Some((sent, rejection)) = self.out_of_order.pop() {
+                self.recover_from_data_loss(sent, &rejection).await;
+                self.shared.wake_callers.notify_waiters();
             }
         }
     }
@@ -111,13 +111,14 @@ impl Sender {
     /// Recovers from an unclean election, after which the leader lacks acknowledged records and rejects all later
     /// batches. The Java producer simply bumps the epoch. This one first checks the leader's producer state, because a
     /// restarted Kafka broker also rejects the retry of an older batch that it has already appended.
-    async fn go_on_after_loss(&self, mut sent: PartitionBatch, refusal: &Error) {
-        let goes_on = match tokio::time::timeout(DESCRIBE_TIMEOUT, self.known_producers(&sent)).await {
+    async fn recover_from_data_loss(&self, mut sent: PartitionBatch, rejection: &Error) {
+        let recovered = match tokio::time::timeout(DESCRIBE_TIMEOUT, self.describe_producers(&sent)).await {
             Ok(Ok(known)) => {
-                let place = (&*sent.topic, sent.partition);
-                let is_renumbered = self.shared.accumulator.lock().renumber(place, &mut sent.batch, &known);
+                let tp = (&*sent.topic, sent.partition);
+                let is_renumbered =
+                    self.shared.accumulator.lock().bump_epoch_and_resequence(tp, &mut sent.batch, &known);
                 if is_renumbered {
-                    tracing::warn!("the leader of {}-{} has lost records that were confirmed", place.0, place.1);
+                    tracing::warn!("the leader of {}-{} has lost records that were confirmed", tp.0, tp.1);
                 }
                 is_renumbered
             }
@@ -127,25 +128,25 @@ impl Sender {
             }
             Err(_elapsed) => true,
         };
-        self.settle(vec![sent], refusal, goes_on);
+        self.handle_failed_batches(vec![sent], rejection, recovered);
     }
 
-    async fn known_producers(&self, sent: &PartitionBatch) -> Result<Vec<ProducerDescription>, Error> {
-        let leader = self.client.look_for_leader(&sent.topic, sent.partition).await?;
-        let channel = self.client.channel(Lane::COMMON, leader).await?;
-        Admin::new(self.client.clone()).ask_for_producers(&channel, &sent.topic, sent.partition).await
+    async fn describe_producers(&self, sent: &PartitionBatch) -> Result<Vec<ProducerDescription>, Error> {
+        let leader = self.client.try_find_leader(&sent.topic, sent.partition).await?;
+        let channel = self.client.channel(PoolId::SHARED, leader).await?;
+        Admin::new(self.client.clone()).try_describe_producers(&channel, &sent.topic, sent.partition).await
     }
 
     /// Sends ready batches to every broker below its in-flight limit. Returns when to check again.
     async fn send_ready(&mut self) -> Option<Instant> {
         loop {
             let (ready, next) = self.shared.accumulator.lock().ready(Instant::now());
-            let (by_node, again) = self.by_leader(ready).await;
+            let (by_node, again) = self.group_by_leader(ready).await;
             let mut sent = false;
             for (node, partitions) in by_node {
                 let in_flight = self.nodes.get(&node).map_or(0, |node| node.in_flight);
-                if in_flight < self.options.in_flight_max {
-                    sent |= self.send_to(node, &partitions).await;
+                if in_flight < self.options.max_in_flight {
+                    sent |= self.send_to_node(node, &partitions).await;
                 }
             }
             if !sent {
@@ -156,48 +157,48 @@ impl Sender {
 
     /// Groups the ready partitions by leader. A leaderless partition backs off until the returned time and does not
     /// block the others.
-    async fn by_leader(
+    async fn group_by_leader(
         &mut self,
         ready: Vec<(Arc<str>, i32)>,
     ) -> (BTreeMap<i32, Vec<(Arc<str>, i32)>>, Option<Instant>) {
         let (mut by_node, mut again) = (BTreeMap::<i32, Vec<_>>::new(), None);
         for (topic, partition) in ready {
             let known = self.client.metadata().partition(&topic, partition).map_or(-1, |partition| partition.leader);
-            let leader = if known >= 0 { Ok(known) } else { self.client.look_for_leader(&topic, partition).await };
+            let leader = if known >= 0 { Ok(known) } else { self.client.try_find_leader(&topic, partition).await };
             match leader {
                 Ok(leader) => by_node.entry(leader).or_default().push((topic, partition)),
                 Err(error) => {
-                    self.give_up(&topic, partition, &error);
-                    again = Some(Instant::now() + BACKOFF);
+                    self.fail_partition(&topic, partition, &error);
+                    again = Some(Instant::now() + INITIAL_BACKOFF);
                 }
             }
         }
         (by_node, again)
     }
 
-    fn give_up(&self, topic: &str, partition: i32, error: &Error) {
+    fn fail_partition(&self, topic: &str, partition: i32, error: &Error) {
         let mut accumulator = self.shared.accumulator.lock();
         if let Some(batch) = accumulator.take_batch(topic, partition, usize::MAX) {
-            let expired = batch.opened.elapsed() >= self.options.delivery_timeout;
+            let expired = batch.opened_at.elapsed() >= self.options.delivery_timeout;
             if expired || !(error.is_retriable() || matches!(error, Error::Deadline { .. })) {
-                accumulator.fail(topic, partition, &batch, error.clone());
+                accumulator.fail_batch(topic, partition, &batch, error.clone());
             } else {
-                accumulator.put_back(topic, partition, batch, Instant::now() + BACKOFF);
+                accumulator.requeue(topic, partition, batch, Instant::now() + INITIAL_BACKOFF);
             }
         }
         drop(accumulator);
-        self.shared.progress.notify_waiters();
+        self.shared.wake_callers.notify_waiters();
     }
 
-    async fn send_to(&mut self, node: i32, partitions: &[(Arc<str>, i32)]) -> bool {
+    async fn send_to_node(&mut self, node: i32, partitions: &[(Arc<str>, i32)]) -> bool {
         let metadata = self.client.metadata();
         let mut batches = Vec::new();
-        let mut room = self.options.request_bytes_max.max(self.options.batch_bytes);
+        let mut remaining = self.options.request_bytes_max.max(self.options.batch_bytes);
         for (topic, partition) in partitions {
-            let size_max = if batches.is_empty() { usize::MAX } else { room };
-            let taken = self.shared.accumulator.lock().take_batch(topic, *partition, size_max);
-            let Some(batch) = taken else { continue };
-            room = room.saturating_sub(batch.size());
+            let size_max = if batches.is_empty() { usize::MAX } else { remaining };
+            let next_batch = self.shared.accumulator.lock().take_batch(topic, *partition, size_max);
+            let Some(batch) = next_batch else { continue };
+            remaining = remaining.saturating_sub(batch.size());
             let topic_id = metadata.topics.get(&**topic).map_or(Uuid::ZERO, |topic| topic.id);
             batches.push(PartitionBatch { topic: Arc::clone(topic), topic_id, partition: *partition, batch });
         }
@@ -205,14 +206,14 @@ impl Sender {
             return false;
         }
         let known = self.nodes.entry(node).or_insert_with(|| {
-            let (requests, receiver) = mpsc::channel(self.options.in_flight_max);
-            let worker = NodeWorker {
+            let (requests, receiver) = mpsc::channel(self.options.max_in_flight);
+            let worker = BrokerSender {
                 node,
                 client: self.client.clone(),
-                lane: *self.lane,
+                pool: *self.pool,
                 options: self.options.clone(),
                 transactions: self.shared.transactions.clone(),
-                completed: self.completed.clone(),
+                completion_tx: self.completion_tx.clone(),
             };
             tokio::spawn(worker.run(receiver));
             Node { requests, in_flight: 0 }
@@ -224,7 +225,7 @@ impl Sender {
         true
     }
 
-    fn complete(&mut self, completion: Completion) {
+    fn complete(&mut self, completion: ProduceCompletion) {
         if let Some(node) = self.nodes.get_mut(&completion.node) {
             node.in_flight -= 1;
         }
@@ -234,52 +235,54 @@ impl Sender {
                 completion
                     .batches
                     .iter()
-                    .for_each(|sent| accumulator.succeed(&sent.topic, sent.partition, &sent.batch, -1));
+                    .for_each(|sent| accumulator.complete_batch(&sent.topic, sent.partition, &sent.batch, -1));
             }
             Ok(Some(frame)) => match frame.decode() {
                 Ok(response) => {
                     for sent in completion.batches {
-                        let answer = answer_for(&response, &sent, frame.version());
-                        self.judge(sent, answer);
+                        let result = find_partition_response(&response, &sent, frame.version());
+                        self.handle_partition_response(sent, result);
                     }
                 }
                 Err(error) => self.retry_or_fail(completion.batches, &Error::from(error)),
             },
             Err(error) => self.retry_or_fail(completion.batches, &error),
         }
-        self.shared.progress.notify_waiters();
+        self.shared.wake_callers.notify_waiters();
     }
 
-    fn judge(&mut self, sent: PartitionBatch, answer: Option<&PartitionProduceResponse<'_>>) {
-        let what = || format!("cannot produce to {}-{}", sent.topic, sent.partition);
-        let Some(answer) = answer else {
-            let error = Error::Invalid(format!("{}: the response does not include the partition", what()));
+    fn handle_partition_response(&mut self, sent: PartitionBatch, result: Option<&PartitionProduceResponse<'_>>) {
+        let context = || format!("cannot produce to {}-{}", sent.topic, sent.partition);
+        let Some(result) = result else {
+            let error = Error::Invalid(format!("{}: the response does not include the partition", context()));
             return self.retry_or_fail(vec![sent], &error);
         };
         let mut accumulator = self.shared.accumulator.lock();
-        match ErrorCode::from_code(answer.error_code) {
-            Some(ErrorCode::None) => accumulator.succeed(&sent.topic, sent.partition, &sent.batch, answer.base_offset),
+        match ErrorCode::from_code(result.error_code) {
+            Some(ErrorCode::None) => {
+                accumulator.complete_batch(&sent.topic, sent.partition, &sent.batch, result.base_offset)
+            }
             // An earlier attempt appended the batch, but its response was lost.
             Some(ErrorCode::DuplicateSequenceNumber) => {
-                accumulator.succeed(&sent.topic, sent.partition, &sent.batch, -1)
+                accumulator.complete_batch(&sent.topic, sent.partition, &sent.batch, -1)
             }
             // An earlier batch awaits a retry or is still in flight. Retry this one after it.
             Some(ErrorCode::OutOfOrderSequenceNumber)
-                if accumulator.may_have_overtaken(&sent.topic, sent.partition, &sent.batch) =>
+                if accumulator.may_be_out_of_order(&sent.topic, sent.partition, &sent.batch) =>
             {
                 drop(accumulator);
                 let error =
-                    Error::broker(what(), answer.error_code, Some("an earlier batch has not been appended yet"));
-                self.settle(vec![sent], &error, true);
+                    Error::broker(context(), result.error_code, Some("an earlier batch has not been appended yet"));
+                self.handle_failed_batches(vec![sent], &error, true);
             }
             _ => {
                 drop(accumulator);
-                let mut message = answer.error_message.as_deref().unwrap_or_default().to_owned();
-                for record in answer.record_errors.iter().take(3) {
+                let mut message = result.error_message.as_deref().unwrap_or_default().to_owned();
+                for record in result.record_errors.iter().take(3) {
                     let text = record.batch_index_error_message.as_deref().unwrap_or("invalid");
                     message.push_str(&format!("; record {} of the batch: {text}", record.batch_index));
                 }
-                let error = Error::broker(what(), answer.error_code, Some(message.trim_start_matches("; ")));
+                let error = Error::broker(context(), result.error_code, Some(message.trim_start_matches("; ")));
                 let has_own_epochs = self.options.idempotent && self.shared.transactions.is_none();
                 if has_own_epochs && error.code() == Some(ErrorCode::OutOfOrderSequenceNumber) {
                     self.out_of_order.push((sent, error));
@@ -291,57 +294,57 @@ impl Sender {
     }
 
     fn retry_or_fail(&self, batches: Vec<PartitionBatch>, error: &Error) {
-        self.settle(batches, error, error.is_retriable());
+        self.handle_failed_batches(batches, error, error.is_retriable());
     }
 
-    fn settle(&self, batches: Vec<PartitionBatch>, error: &Error, is_retriable: bool) {
+    fn handle_failed_batches(&self, batches: Vec<PartitionBatch>, error: &Error, is_retriable: bool) {
         let now = Instant::now();
         for sent in batches {
-            let in_time = sent.batch.opened + self.options.delivery_timeout > now;
-            self.client.forget_topic(&sent.topic);
+            let in_time = sent.batch.opened_at + self.options.delivery_timeout > now;
+            self.client.invalidate_topic(&sent.topic);
             let mut accumulator = self.shared.accumulator.lock();
-            if is_retriable && in_time && accumulator.broken().is_none() {
+            if is_retriable && in_time && accumulator.fatal_error().is_none() {
                 tracing::debug!(%error, "retrying a batch for {}-{}", sent.topic, sent.partition);
-                accumulator.put_back(&sent.topic, sent.partition, sent.batch, now + BACKOFF);
+                accumulator.requeue(&sent.topic, sent.partition, sent.batch, now + INITIAL_BACKOFF);
             } else {
-                accumulator.fail(&sent.topic, sent.partition, &sent.batch, error.clone());
+                accumulator.fail_batch(&sent.topic, sent.partition, &sent.batch, error.clone());
             }
         }
     }
 }
 
-fn answer_for<'a, 'r>(
+fn find_partition_response<'a, 'r>(
     response: &'a ProduceResponse<'r>,
     sent: &PartitionBatch,
     version: i16,
 ) -> Option<&'a PartitionProduceResponse<'r>> {
     let is_topic = |topic: &&TopicProduceResponse<'_>| {
-        if version >= PRODUCE_BY_ID { topic.topic_id == sent.topic_id } else { *topic.name == *sent.topic }
+        if version >= TOPIC_IDS_MIN_VERSION { topic.topic_id == sent.topic_id } else { *topic.name == *sent.topic }
     };
     let topics = response.responses.iter().filter(is_topic);
-    topics.flat_map(|topic| &topic.partition_responses).find(|answer| answer.index == sent.partition)
+    topics.flat_map(|topic| &topic.partition_responses).find(|result| result.index == sent.partition)
 }
 
 /// Sends Produce requests to one broker, in order.
-struct NodeWorker {
+struct BrokerSender {
     node: i32,
     client: Client,
-    lane: Lane,
+    pool: PoolId,
     options: ProducerOptions,
     transactions: Option<Arc<Transactions>>,
-    completed: CompletionSender,
+    completion_tx: CompletionSender,
 }
 
-impl NodeWorker {
+impl BrokerSender {
     async fn run(self, mut requests: mpsc::Receiver<Vec<PartitionBatch>>) {
         while let Some(mut batches) = requests.recv().await {
             match self.start(&mut batches).await {
                 Ok(Some(in_flight)) => {
-                    let (node, completed) = (self.node, self.completed.clone());
+                    let (node, completed) = (self.node, self.completion_tx.clone());
                     tokio::spawn(async move {
                         let response = in_flight.response().await.map(Some).map_err(Error::from);
                         // The receiver is dropped only with the producer, and then the result is not needed.
-                        let _ = completed.send(Box::new(Completion { node, batches, response })).await;
+                        let _ = completed.send(Box::new(ProduceCompletion { node, batches, response })).await;
                     });
                 }
                 Ok(None) => self.report(batches, Ok(None)).await,
@@ -351,15 +354,15 @@ impl NodeWorker {
     }
 
     async fn report(&self, batches: Vec<PartitionBatch>, response: Result<Option<ProduceFrame>, Error>) {
-        let _ = self.completed.send(Box::new(Completion { node: self.node, batches, response })).await;
+        let _ = self.completion_tx.send(Box::new(ProduceCompletion { node: self.node, batches, response })).await;
     }
 
     async fn start(&self, batches: &mut [PartitionBatch]) -> Result<Option<InFlight<ProduceRequest<'static>>>, Error> {
-        let channel = self.client.channel(self.lane, self.node).await?;
+        let channel = self.client.channel(self.pool, self.node).await?;
         let version = self.version(&channel, batches)?;
         if let Some(transactions) = &self.transactions {
-            let places: Vec<_> = batches.iter().map(|sent| (Arc::clone(&sent.topic), sent.partition)).collect();
-            transactions.include(&places).await?;
+            let partitions: Vec<_> = batches.iter().map(|sent| (Arc::clone(&sent.topic), sent.partition)).collect();
+            transactions.include(&partitions).await?;
         }
         let timeout = self.client.options().channel.request_timeout;
         let built: Vec<Arc<Vec<u8>>> = batches.iter_mut().map(|sent| sent.batch.build()).collect();
@@ -385,16 +388,16 @@ impl NodeWorker {
             ..ProduceRequest::default()
         };
         if self.options.acks.code() == 0 {
-            channel.send_unanswered(&request, version).await?;
+            channel.send_one_way(&request, version).await?;
             return Ok(None);
         }
-        Ok(Some(channel.start(&request, version, timeout).await?.forget_request()))
+        Ok(Some(channel.start(&request, version, timeout).await?.rebind_lifetime()))
     }
 
     fn version(&self, channel: &Channel, batches: &[PartitionBatch]) -> Result<i16, Error> {
         let with_ids = batches.iter().all(|sent| sent.topic_id != Uuid::ZERO);
         let allowed = self.transactions.as_ref().map_or(i16::MAX, |transactions| transactions.produce_version_max());
-        let newest = if with_ids { allowed } else { allowed.min(PRODUCE_BY_ID - 1) };
+        let newest = if with_ids { allowed } else { allowed.min(TOPIC_IDS_MIN_VERSION - 1) };
         // Version 3 is the first to support message format v2, and version 7 the first to support zstd (KIP-110).
         let oldest = if self.options.compression.codec == Codec::Zstd { 7 } else { 3 };
         Ok(channel.negotiate::<ProduceRequest<'_>>(oldest..=newest)?)

@@ -1,7 +1,7 @@
 mod transactions;
 
 use super::*;
-use crate::testing::{Broker, Fault, TOPIC, with_broker};
+use crate::testing::{Broker, ProduceFault, TOPIC, with_broker};
 use record::Codec;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ async fn send_numbers(producer: &Producer, from: u32, to: u32) {
     }
 }
 
-fn numbers(count: u32) -> Vec<String> {
+fn expected_numbers(count: u32) -> Vec<String> {
     (0..count).map(|i| i.to_string()).collect()
 }
 
@@ -29,18 +29,18 @@ fn values(broker: &Rc<Broker>, partition: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn records_are_appended_once_and_in_order_despite_faults() {
-    use Fault::{CloseAfter, CloseBefore, Code, None};
+    use ProduceFault::{CloseAfterAppend, CloseBeforeAppend, Code, None};
     let faults = [
         None,
         Code(ErrorCode::NotLeaderOrFollower),
         None,
-        CloseAfter,
+        CloseAfterAppend,
         Code(ErrorCode::NotEnoughReplicas),
         None,
-        CloseBefore,
+        CloseBeforeAppend,
         None,
-        CloseAfter,
-        CloseAfter,
+        CloseAfterAppend,
+        CloseAfterAppend,
         Code(ErrorCode::RequestTimedOut),
     ];
     let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from(faults);
@@ -48,8 +48,8 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
         let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
         send_numbers(&producer, 0, 100).await;
         producer.flush().await.expect("all are appended");
-        assert_eq!(values(&broker, 0), numbers(100));
-        assert_eq!(producer.acknowledged(), 100);
+        assert_eq!(values(&broker, 0), expected_numbers(100));
+        assert_eq!(producer.acknowledged_count(), 100);
         assert!(broker.state.borrow().faults.is_empty());
     })
     .await;
@@ -69,29 +69,34 @@ async fn batch_may_overtake_earlier_in_flight_batch() {
     accumulator.ready(tokio::time::Instant::now());
     let take = |accumulator: &mut Accumulator| accumulator.take_batch(TOPIC, 0, usize::MAX).expect("a batch");
     let (first, second) = (take(&mut accumulator), take(&mut accumulator));
-    assert!(accumulator.may_have_overtaken(TOPIC, 0, &second), "the first is in flight");
-    accumulator.put_back(TOPIC, 0, first, tokio::time::Instant::now());
-    assert!(accumulator.may_have_overtaken(TOPIC, 0, &second), "the first waits");
-    accumulator.put_back(TOPIC, 0, second, tokio::time::Instant::now());
+    assert!(accumulator.may_be_out_of_order(TOPIC, 0, &second), "the first is in flight");
+    accumulator.requeue(TOPIC, 0, first, tokio::time::Instant::now());
+    assert!(accumulator.may_be_out_of_order(TOPIC, 0, &second), "the first waits");
+    accumulator.requeue(TOPIC, 0, second, tokio::time::Instant::now());
     let first = take(&mut accumulator);
-    assert!(!accumulator.may_have_overtaken(TOPIC, 0, &first), "what waits is after it");
-    accumulator.succeed(TOPIC, 0, &first, 0);
+    assert!(!accumulator.may_be_out_of_order(TOPIC, 0, &first), "what waits is after it");
+    accumulator.complete_batch(TOPIC, 0, &first, 0);
     let second = take(&mut accumulator);
-    assert!(!accumulator.may_have_overtaken(TOPIC, 0, &second), "it was sent alone");
+    assert!(!accumulator.may_be_out_of_order(TOPIC, 0, &second), "it was sent alone");
 }
 
 #[tokio::test]
 async fn non_idempotent_producer_keeps_order_with_one_batch_in_flight() {
-    let faults = [Fault::None, Fault::Code(ErrorCode::NotEnoughReplicas), Fault::None, Fault::CloseBefore];
+    let faults = [
+        ProduceFault::None,
+        ProduceFault::Code(ErrorCode::NotEnoughReplicas),
+        ProduceFault::None,
+        ProduceFault::CloseBeforeAppend,
+    ];
     let prepare = |state: &mut crate::testing::State| {
         state.faults = VecDeque::from(faults);
-        state.missing = vec![ApiKey::InitProducerId];
+        state.unsupported_apis = vec![ApiKey::InitProducerId];
     };
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
         send_numbers(&producer, 0, 20).await;
         producer.flush().await.expect("all are appended");
-        assert_eq!(values(&broker, 0), numbers(20));
+        assert_eq!(values(&broker, 0), expected_numbers(20));
     })
     .await;
 }
@@ -99,7 +104,7 @@ async fn non_idempotent_producer_keeps_order_with_one_batch_in_flight() {
 #[tokio::test]
 async fn non_retriable_error_is_fatal_and_fails_pending_deliveries() {
     let prepare = |state: &mut crate::testing::State| {
-        state.faults = VecDeque::from([Fault::None, Fault::Code(ErrorCode::TopicAuthorizationFailed)]);
+        state.faults = VecDeque::from([ProduceFault::None, ProduceFault::Code(ErrorCode::TopicAuthorizationFailed)]);
     };
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
@@ -116,8 +121,8 @@ async fn non_retriable_error_is_fatal_and_fails_pending_deliveries() {
         }
         assert_eq!(outcomes[0], Ok(0));
         assert!(outcomes[1..].iter().all(Result::is_err), "{outcomes:?}");
-        let refused = producer.send(TOPIC, &ProducerRecord::default()).await.map(drop).expect_err("is broken");
-        assert_eq!(refused.code(), Some(ErrorCode::TopicAuthorizationFailed));
+        let rejected = producer.send(TOPIC, &ProducerRecord::default()).await.map(drop).expect_err("is broken");
+        assert_eq!(rejected.code(), Some(ErrorCode::TopicAuthorizationFailed));
         assert_eq!(values(&broker, 0), ["a"]);
     })
     .await;
@@ -125,7 +130,7 @@ async fn non_retriable_error_is_fatal_and_fails_pending_deliveries() {
 
 #[tokio::test]
 async fn send_blocks_when_buffer_is_full() {
-    let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from([Fault::Silence; 5]);
+    let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from([ProduceFault::NoResponse; 5]);
     with_broker(1, prepare, async |client, broker| {
         let options = ProducerOptions { buffer_bytes: 2000, ..one_record_batches() };
         let producer = Producer::new(client, options).await.expect("a producer");
@@ -133,29 +138,29 @@ async fn send_blocks_when_buffer_is_full() {
         let record = ProducerRecord { partition: Some(0), value: Some(&value), ..ProducerRecord::default() };
         // Send the first record without a timeout, because it also has to connect.
         producer.send(TOPIC, &record).await.expect("is taken");
-        let mut taken = 1;
+        let mut accepted = 1;
         let send_all = async {
             loop {
                 producer.send(TOPIC, &record).await.expect("is taken");
-                taken += 1;
+                accepted += 1;
             }
         };
         let waits = tokio::time::timeout(Duration::from_millis(200), send_all).await;
         assert!(waits.is_err());
-        assert!((1..=4).contains(&taken), "{taken} records of 500 bytes fit into 2000");
-        assert!(broker.state.borrow().produces <= taken);
+        assert!((1..=4).contains(&accepted), "{accepted} records of 500 bytes fit into 2000");
+        assert!(broker.state.borrow().produce_count <= accepted);
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn timed_out_request_is_retried_and_appended_once() {
-    let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from([Fault::Silence]);
+    let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from([ProduceFault::NoResponse]);
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
         send_numbers(&producer, 0, 3).await;
         producer.flush().await.expect("all are appended");
-        assert_eq!(values(&broker, 0), numbers(3));
+        assert_eq!(values(&broker, 0), expected_numbers(3));
     })
     .await;
 }
@@ -169,7 +174,7 @@ async fn leaderless_partition_does_not_block_others() {
             |partition| ProducerRecord { partition: Some(partition), value: Some(b"a"), ..ProducerRecord::default() };
         let waiting = producer.send(TOPIC, &record(0)).await.expect("is taken");
         producer.send(TOPIC, &record(1)).await.expect("is taken").wait().await.expect("has a leader");
-        assert!(waiting.known().is_none(), "it waits for its leader");
+        assert!(waiting.try_result().is_none(), "it waits for its leader");
         broker.state.borrow_mut().partitions[0].is_leaderless = false;
         waiting.wait().await.expect("has a leader now");
     })
@@ -198,11 +203,14 @@ async fn key_partitioning_matches_java_producer() {
                     assert_eq!(partition_for_key(key.as_bytes(), 5), partition as i32);
                 }
             }
-            let refused = producer
+            let rejected = producer
                 .send(TOPIC, &ProducerRecord { partition: Some(5), ..ProducerRecord::default() })
                 .await
                 .map(drop);
-            assert_eq!(refused.expect_err("no such partition").to_string(), "topic t has 5 partitions, no partition 5");
+            assert_eq!(
+                rejected.expect_err("no such partition").to_string(),
+                "topic t has 5 partitions, no partition 5"
+            );
             broker.state.borrow_mut().partitions.push(crate::testing::Partition::default());
             producer
                 .send(TOPIC, &ProducerRecord { partition: Some(5), ..ProducerRecord::default() })
@@ -216,14 +224,14 @@ async fn key_partitioning_matches_java_producer() {
 #[tokio::test]
 async fn negotiates_versions_with_kafka_2_1_broker() {
     let newest = [(0, 7), (1, 10), (2, 4), (3, 7), (18, 2), (22, 1)];
-    let prepare = |state: &mut crate::testing::State| state.newest = newest.into_iter().collect();
+    let prepare = |state: &mut crate::testing::State| state.max_versions = newest.into_iter().collect();
     with_broker(1, prepare, async |client, broker| {
-        let compression = Compression::of(Codec::Zstd);
+        let compression = Compression::new(Codec::Zstd);
         let options = ProducerOptions { compression, ..ProducerOptions::default() };
         let producer = Producer::new(client, options).await.expect("a producer");
         send_numbers(&producer, 0, 10).await;
         producer.flush().await.expect("all are appended");
-        assert_eq!(values(&broker, 0), numbers(10));
+        assert_eq!(values(&broker, 0), expected_numbers(10));
         let seen = broker.state.borrow().versions_seen.clone();
         assert_eq!((seen[&0], seen[&3], seen[&18], seen[&22]), (7, 7, 2, 1));
     })
@@ -240,10 +248,10 @@ async fn flush_with_acks_0_waits_until_records_are_sent() {
             let producer = Producer::new(client, options).await.expect("a producer");
             send_numbers(&producer, 0, 50).await;
             producer.flush().await.expect("all are sent");
-            while broker.state.borrow().produces < 50 {
+            while broker.state.borrow().produce_count < 50 {
                 tokio::task::yield_now().await;
             }
-            assert_eq!(values(&broker, 0), numbers(50));
+            assert_eq!(values(&broker, 0), expected_numbers(50));
         },
     )
     .await;
@@ -252,16 +260,16 @@ async fn flush_with_acks_0_waits_until_records_are_sent() {
 /// Regression test: the batch was retried forever, because it was mistaken for the earlier batch that awaited a retry.
 #[tokio::test(start_paused = true)]
 async fn persistent_out_of_order_sequence_is_fatal() {
-    let out_of_order = Fault::Code(ErrorCode::OutOfOrderSequenceNumber);
+    let out_of_order = ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber);
     let prepare = |state: &mut crate::testing::State| {
-        state.faults = VecDeque::from([Fault::Code(ErrorCode::NotLeaderOrFollower), out_of_order, out_of_order]);
+        state.faults = VecDeque::from([ProduceFault::Code(ErrorCode::NotLeaderOrFollower), out_of_order, out_of_order]);
     };
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
         send_numbers(&producer, 0, 1).await;
         let error = producer.flush().await.expect_err("it cannot be appended");
         assert_eq!(error.code(), Some(ErrorCode::OutOfOrderSequenceNumber));
-        assert_eq!(broker.state.borrow().produces, 2);
+        assert_eq!(broker.state.borrow().produce_count, 2);
     })
     .await;
 }
@@ -283,7 +291,7 @@ async fn producer_continues_after_unclean_election_loses_records() {
             broker.state.borrow_mut().partitions[0] = behind.clone();
         }
         send(3, 20).await;
-        assert_eq!(values(&broker, 0), numbers(20));
+        assert_eq!(values(&broker, 0), expected_numbers(20));
     })
     .await;
 }
@@ -293,14 +301,15 @@ async fn producer_continues_after_unclean_election_loses_records() {
 #[tokio::test]
 async fn out_of_order_batch_already_in_log_is_not_duplicated() {
     let prepare = |state: &mut crate::testing::State| {
-        state.faults = VecDeque::from([Fault::CloseAfter, Fault::Code(ErrorCode::OutOfOrderSequenceNumber)]);
+        state.faults =
+            VecDeque::from([ProduceFault::CloseAfterAppend, ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber)]);
     };
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
         send_numbers(&producer, 0, 1).await;
         let error = producer.flush().await.expect_err("its fate is not known");
         assert_eq!(error.code(), Some(ErrorCode::OutOfOrderSequenceNumber));
-        assert_eq!(values(&broker, 0), numbers(1));
+        assert_eq!(values(&broker, 0), expected_numbers(1));
     })
     .await;
 }

@@ -5,7 +5,7 @@
 //! the first record sent to it, and every EndTxn bumps the producer epoch. With older versions, each partition is first
 //! added with AddPartitionsToTxn, and the epoch does not change.
 
-use crate::admin::{CommittedOffset, Place, by_topic};
+use crate::admin::{CommittedOffset, TopicPartition, group_by_topic};
 use crate::client::{Client, OwnedConnectionPool};
 use crate::consumer::GroupMetadata;
 use crate::coordinator::CoordinatorKind;
@@ -28,16 +28,16 @@ use types::{ProducerEpoch, ProducerId};
 
 /// The feature that selects the protocol, and the first level at which partitions are added implicitly.
 const FEATURE: &str = "transaction.version";
-const IMPLICIT_FROM: i16 = 2;
+const TRANSACTION_V2_LEVEL: i16 = 2;
 /// The last version of each request in the older protocol.
-const OLD_PRODUCE: i16 = 11;
-const OLD_ADD_PARTITIONS: i16 = 3;
-const OLD_END: i16 = 4;
-const OLD_COMMIT_OFFSETS: i16 = 4;
+const TV1_PRODUCE_VERSION: i16 = 11;
+const TV1_ADD_PARTITIONS_VERSION: i16 = 3;
+const TV1_END_TXN_VERSION: i16 = 4;
+const TV1_OFFSET_COMMIT_VERSION: i16 = 4;
 /// The last TxnOffsetCommit version that identifies topics by name.
-const NAMED_TOPICS_UNTIL: i16 = 5;
+const TOPIC_NAMES_MAX_VERSION: i16 = 5;
 /// First InitProducerId version that carries the current producer ID and epoch (KIP-360).
-const KNOWN_FROM: i16 = 3;
+const EPOCH_BUMP_MIN_VERSION: i16 = 3;
 
 /// Transaction settings of a producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ struct State {
     coordinator: Option<i32>,
     is_open: bool,
     /// Whether the coordinator may know of the transaction, so that EndTxn is required.
-    has_begun: bool,
+    is_started: bool,
     /// The partitions already added with AddPartitionsToTxn (older protocol only).
     partitions: BTreeSet<(Arc<str>, i32)>,
 }
@@ -66,26 +66,26 @@ struct State {
 /// The transaction state of one producer.
 pub(super) struct Transactions {
     client: Client,
-    lane: OwnedConnectionPool,
+    pool: OwnedConnectionPool,
     options: TransactionOptions,
     /// Whether Produce requests add partitions to the transaction implicitly (KIP-890).
-    is_implicit: bool,
+    is_transaction_v2: bool,
     state: Mutex<State>,
 }
 
 impl Transactions {
     /// Initializes the transactional ID, fencing its previous producer.
     pub(super) async fn start(client: &Client, options: TransactionOptions) -> Result<Transactions, Error> {
-        let is_implicit = client.any_channel().await?.feature_level(FEATURE) >= IMPLICIT_FROM;
+        let is_transaction_v2 = client.any_channel().await?.feature_level(FEATURE) >= TRANSACTION_V2_LEVEL;
         let state = State {
             producer: (ProducerId::NONE, ProducerEpoch::NONE),
             coordinator: None,
             is_open: false,
-            has_begun: false,
+            is_started: false,
             partitions: BTreeSet::new(),
         };
-        let (client, lane) = (client.clone(), client.new_lane());
-        let transactions = Transactions { client, lane, options, is_implicit, state: Mutex::new(state) };
+        let (client, pool) = (client.clone(), client.new_pool());
+        let transactions = Transactions { client, pool, options, is_transaction_v2, state: Mutex::new(state) };
         transactions.renew().await?;
         Ok(transactions)
     }
@@ -100,12 +100,12 @@ impl Transactions {
 
     /// Returns the highest Produce version that the protocol in use allows.
     pub(super) fn produce_version_max(&self) -> i16 {
-        if self.is_implicit { i16::MAX } else { OLD_PRODUCE }
+        if self.is_transaction_v2 { i16::MAX } else { TV1_PRODUCE_VERSION }
     }
 
     /// Returns whether EndTxn leaves the epoch unchanged, so that a sequence gap requires an explicit epoch bump.
-    pub(super) fn keeps_epoch(&self) -> bool {
-        !self.is_implicit
+    pub(super) fn needs_explicit_epoch_bump(&self) -> bool {
+        !self.is_transaction_v2
     }
 
     pub(super) fn begin(&self) -> Result<(), Error> {
@@ -123,42 +123,42 @@ impl Transactions {
         if !state.is_open {
             return Err(Error::Invalid("no transaction is open: begin one first".to_owned()));
         }
-        state.has_begun |= self.is_implicit;
+        state.is_started |= self.is_transaction_v2;
         Ok(())
     }
 
     /// Sends InitProducerId with the current ID and epoch to obtain a new epoch.
     pub(super) async fn renew(&self) -> Result<(), Error> {
-        let what = format!("cannot get a producer id for transactional id {}", self.options.id);
+        let context = format!("cannot get a producer id for transactional id {}", self.options.id);
         let (id, epoch) = self.producer();
         let attempt = async || {
             let request = |version: i16| InitProducerIdRequest {
                 transactional_id: Some(Cow::Borrowed(&*self.options.id)),
                 transaction_timeout_ms: i32::try_from(self.options.timeout.as_millis()).unwrap_or(i32::MAX),
-                producer_id: if version >= KNOWN_FROM { id.0 } else { ProducerId::NONE.0 },
-                producer_epoch: if version >= KNOWN_FROM { epoch.0 } else { ProducerEpoch::NONE.0 },
+                producer_id: if version >= EPOCH_BUMP_MIN_VERSION { id.0 } else { ProducerId::NONE.0 },
+                producer_epoch: if version >= EPOCH_BUMP_MIN_VERSION { epoch.0 } else { ProducerEpoch::NONE.0 },
                 ..InitProducerIdRequest::default()
             };
-            let frame = self.ask(i16::MAX, request).await?;
+            let frame = self.send_to_coordinator(i16::MAX, request).await?;
             let response = frame.decode()?;
-            self.check(&what, response.error_code)?;
+            self.check(&context, response.error_code)?;
             Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
         };
-        let producer = self.client.with_retries(&what, attempt).await?;
+        let producer = self.client.with_retries(&context, attempt).await?;
         self.state.lock().producer = producer;
         Ok(())
     }
 
     /// Sends AddPartitionsToTxn for partitions not yet in the transaction (older protocol only).
-    pub(super) async fn include(&self, places: &[(Arc<str>, i32)]) -> Result<(), Error> {
-        if self.is_implicit {
+    pub(super) async fn include(&self, partitions: &[(Arc<str>, i32)]) -> Result<(), Error> {
+        if self.is_transaction_v2 {
             return Ok(());
         }
         let (new, (id, epoch)) = {
             let mut state = self.state.lock();
-            let is_new = |place: &&(Arc<str>, i32)| !state.partitions.contains(*place);
-            let new: BTreeSet<(Arc<str>, i32)> = places.iter().filter(is_new).cloned().collect();
-            state.has_begun |= !new.is_empty();
+            let is_new = |tp: &&(Arc<str>, i32)| !state.partitions.contains(*tp);
+            let new: BTreeSet<(Arc<str>, i32)> = partitions.iter().filter(is_new).cloned().collect();
+            state.is_started |= !new.is_empty();
             (new, state.producer)
         };
         if new.is_empty() {
@@ -182,11 +182,11 @@ impl Transactions {
             v3_and_below_topics: topics,
             ..AddPartitionsToTxnRequest::default()
         };
-        let frame = self.ask(OLD_ADD_PARTITIONS, |_| request).await?;
+        let frame = self.send_to_coordinator(TV1_ADD_PARTITIONS_VERSION, |_| request).await?;
         for topic in &frame.decode()?.results_by_topic_v3_and_below {
             for one in &topic.results_by_partition {
-                let what = format!("cannot add {}-{} to the transaction", topic.name, one.partition_index);
-                self.check(&what, one.partition_error_code)?;
+                let context = format!("cannot add {}-{} to the transaction", topic.name, one.partition_index);
+                self.check(&context, one.partition_error_code)?;
             }
         }
         self.state.lock().partitions.extend(new);
@@ -197,19 +197,19 @@ impl Transactions {
     pub(super) async fn commit_offsets(
         &self,
         member: &GroupMetadata,
-        offsets: &BTreeMap<Place, CommittedOffset>,
+        offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<(), Error> {
         self.join()?;
         let group = &*member.group;
-        let what = format!("cannot commit offsets of group {group} in the transaction");
+        let context = format!("cannot commit offsets of group {group} in the transaction");
         let (id, epoch) = self.producer();
         let attempt = async || {
-            if !self.is_implicit {
-                self.include_group(group, &what).await?;
+            if !self.is_transaction_v2 {
+                self.include_group(group, &context).await?;
             }
             let node = self.client.coordinator(CoordinatorKind::Group, group).await?;
-            let channel = self.client.channel(*self.lane, node).await?;
-            let newest = if self.is_implicit { NAMED_TOPICS_UNTIL } else { OLD_COMMIT_OFFSETS };
+            let channel = self.client.channel(*self.pool, node).await?;
+            let newest = if self.is_transaction_v2 { TOPIC_NAMES_MAX_VERSION } else { TV1_OFFSET_COMMIT_VERSION };
             let version = channel.negotiate::<TxnOffsetCommitRequest<'_>>(0..=newest)?;
             let request = TxnOffsetCommitRequest {
                 transactional_id: Cow::Borrowed(&*self.options.id),
@@ -225,15 +225,15 @@ impl Transactions {
             let frame = channel.send(&request, version).await?;
             for topic in &frame.decode()?.topics {
                 for one in &topic.partitions {
-                    Error::check(format!("{what}, {}-{}", topic.name, one.partition_index), one.error_code, None)?;
+                    Error::check(format!("{context}, {}-{}", topic.name, one.partition_index), one.error_code, None)?;
                 }
             }
             Ok(())
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 
-    async fn include_group(&self, group: &str, what: &str) -> Result<(), Error> {
+    async fn include_group(&self, group: &str, context: &str) -> Result<(), Error> {
         let (id, epoch) = self.producer();
         let request = AddOffsetsToTxnRequest {
             transactional_id: Cow::Borrowed(&*self.options.id),
@@ -242,36 +242,36 @@ impl Transactions {
             group_id: Cow::Borrowed(group),
             ..AddOffsetsToTxnRequest::default()
         };
-        self.state.lock().has_begun = true;
-        let frame = self.ask(i16::MAX, |_| request).await?;
-        self.check(what, frame.decode()?.error_code)
+        self.state.lock().is_started = true;
+        let frame = self.send_to_coordinator(i16::MAX, |_| request).await?;
+        self.check(context, frame.decode()?.error_code)
     }
 
     /// Commits or aborts the transaction.
     pub(super) async fn end(&self, committed: bool) -> Result<(), Error> {
-        let (has_begun, (id, epoch)) = {
+        let (is_started, (id, epoch)) = {
             let state = self.state.lock();
             if !state.is_open {
                 return Err(Error::Invalid("no transaction is open".to_owned()));
             }
-            (state.has_begun, state.producer)
+            (state.is_started, state.producer)
         };
-        let next = if has_begun { self.tell_end(id, epoch, committed).await? } else { (id, epoch) };
+        let next = if is_started { self.send_end_txn(id, epoch, committed).await? } else { (id, epoch) };
         let mut state = self.state.lock();
-        (state.is_open, state.has_begun, state.producer) = (false, false, next);
+        (state.is_open, state.is_started, state.producer) = (false, false, next);
         state.partitions.clear();
         Ok(())
     }
 
     /// Sends EndTxn. Returns the producer ID and epoch for the next transaction.
-    async fn tell_end(
+    async fn send_end_txn(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
         committed: bool,
     ) -> Result<ProducerIdAndEpoch, Error> {
-        let what = if committed { "cannot commit the transaction" } else { "cannot abort the transaction" };
-        let newest = if self.is_implicit { i16::MAX } else { OLD_END };
+        let context = if committed { "cannot commit the transaction" } else { "cannot abort the transaction" };
+        let newest = if self.is_transaction_v2 { i16::MAX } else { TV1_END_TXN_VERSION };
         let attempt = async || {
             let request = EndTxnRequest {
                 transactional_id: Cow::Borrowed(&*self.options.id),
@@ -280,18 +280,18 @@ impl Transactions {
                 committed,
                 ..EndTxnRequest::default()
             };
-            let frame = self.ask(newest, |_| request).await?;
+            let frame = self.send_to_coordinator(newest, |_| request).await?;
             let response = frame.decode()?;
-            self.check(what, response.error_code)?;
-            let is_told = response.producer_id != ProducerId::NONE.0;
+            self.check(context, response.error_code)?;
+            let has_new_epoch = response.producer_id != ProducerId::NONE.0;
             let next = (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
-            Ok(if is_told { next } else { (id, epoch) })
+            Ok(if has_new_epoch { next } else { (id, epoch) })
         };
-        self.client.with_retries(what, attempt).await
+        self.client.with_retries(context, attempt).await
     }
 
     /// Sends a request to the coordinator, looking it up first if necessary.
-    async fn ask<R: Request + Encode>(
+    async fn send_to_coordinator<R: Request + Encode>(
         &self,
         newest: i16,
         request: impl FnOnce(i16) -> R,
@@ -302,7 +302,7 @@ impl Transactions {
             Some(node) => node,
             None => self.client.coordinator(CoordinatorKind::Transactions, &self.options.id).await?,
         };
-        let channel = self.client.channel(*self.lane, node).await?;
+        let channel = self.client.channel(*self.pool, node).await?;
         let version = channel.negotiate::<R>(0..=newest)?;
         let frame = channel.send(&request(version), version).await?;
         self.state.lock().coordinator = Some(node);
@@ -310,15 +310,15 @@ impl Transactions {
     }
 
     /// Calls [`Error::check`], and clears the cached coordinator on an error because it may have moved.
-    fn check(&self, what: &str, code: i16) -> Result<(), Error> {
+    fn check(&self, context: &str, code: i16) -> Result<(), Error> {
         if code != 0 {
             self.state.lock().coordinator = None;
         }
-        Error::check(what, code, None)
+        Error::check(context, code, None)
     }
 }
 
-fn offset_topics(offsets: &BTreeMap<Place, CommittedOffset>) -> Vec<TxnOffsetCommitRequestTopic<'_>> {
+fn offset_topics(offsets: &BTreeMap<TopicPartition, CommittedOffset>) -> Vec<TxnOffsetCommitRequestTopic<'_>> {
     let partition = |(partition, committed): (i32, &'_ CommittedOffset)| TxnOffsetCommitRequestPartition {
         partition_index: partition,
         committed_offset: committed.offset,
@@ -331,5 +331,5 @@ fn offset_topics(offsets: &BTreeMap<Place, CommittedOffset>) -> Vec<TxnOffsetCom
         partitions: partitions.into_iter().map(partition).collect(),
         ..TxnOffsetCommitRequestTopic::default()
     };
-    by_topic(offsets).into_iter().map(topic).collect()
+    group_by_topic(offsets).into_iter().map(topic).collect()
 }

@@ -1,6 +1,6 @@
 //! The records of one partition that a member acquired in one fetch.
 
-use super::Place;
+use super::TopicIdPartition;
 use crate::error::Error;
 use network::ResponseFrame;
 use protocol::messages::share_fetch_request::ShareFetchRequest;
@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 /// A range of acquired records with the same delivery count.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Taken {
-    pub(super) first: i64,
-    pub(super) last: i64,
-    deliveries: i16,
+pub(super) struct AcquiredRange {
+    pub(super) first_offset: i64,
+    pub(super) last_offset: i64,
+    delivery_count: i16,
 }
 
 /// Acquired records of one partition, still in wire format.
@@ -25,46 +25,46 @@ pub struct ShareRecords {
     /// The partition.
     pub partition: i32,
     pub(super) node: i32,
-    pub(super) place: Place,
-    pub(super) acquired: Vec<Taken>,
+    pub(super) topic_id_partition: TopicIdPartition,
+    pub(super) acquired: Vec<AcquiredRange>,
     frame: Arc<ResponseFrame<ShareFetchRequest<'static>>>,
     /// Byte range of the batches within the frame's body.
     range: Range<usize>,
-    decompressed_bytes_max: usize,
+    max_decompressed_bytes: usize,
 }
 
 impl ShareRecords {
     pub(super) fn new(
         frame: &Arc<ResponseFrame<ShareFetchRequest<'static>>>,
         node: i32,
-        place: Place,
+        topic_id_partition: TopicIdPartition,
         topic: &str,
         data: &PartitionData<'_>,
-        decompressed_bytes_max: usize,
+        max_decompressed_bytes: usize,
     ) -> Self {
         let bytes: &[u8] = if let Records::Bytes(bytes) = &data.records { bytes } else { &[] };
         let start = if bytes.is_empty() { 0 } else { bytes.as_ptr() as usize - frame.body().as_ptr() as usize };
-        let acquired = data.acquired_records.iter().map(|taken| Taken {
-            first: taken.first_offset,
-            last: taken.last_offset,
-            deliveries: taken.delivery_count,
+        let acquired = data.acquired_records.iter().map(|range| AcquiredRange {
+            first_offset: range.first_offset,
+            last_offset: range.last_offset,
+            delivery_count: range.delivery_count,
         });
         Self {
             topic: topic.into(),
-            partition: place.1,
+            partition: topic_id_partition.1,
             node,
-            place,
+            topic_id_partition,
             acquired: acquired.collect(),
             frame: Arc::clone(frame),
             range: start..start + bytes.len(),
-            decompressed_bytes_max,
+            max_decompressed_bytes,
         }
     }
 
     /// Returns the number of acquired offsets.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.acquired.iter().map(|taken| (taken.last - taken.first + 1).unsigned_abs()).sum()
+        self.acquired.iter().map(|range| (range.last_offset - range.first_offset + 1).unsigned_abs()).sum()
     }
 
     /// Calls `visit` with each record and its delivery count, until it breaks.
@@ -76,18 +76,19 @@ impl ShareRecords {
         let mut rest = &self.frame.body()[self.range.clone()];
         let mut scratch = Vec::new();
         while !rest.is_empty() {
-            let (batch, after) = BatchView::parse(rest).map_err(|error| self.corrupt(-1, &error))?;
+            let (batch, after) = BatchView::parse(rest).map_err(|error| self.corruption_error(-1, &error))?;
             rest = after;
-            let damaged = |error: record::BatchError| self.corrupt(batch.header.base_offset.0, &error);
+            let damaged = |error: record::BatchError| self.corruption_error(batch.header.base_offset.0, &error);
             batch.verify_crc().map_err(damaged)?;
             if batch.header.is_control() {
                 continue;
             }
-            for record in batch.records(&mut scratch, self.decompressed_bytes_max).map_err(damaged)? {
+            for record in batch.records(&mut scratch, self.max_decompressed_bytes).map_err(damaged)? {
                 let record = record.map_err(damaged)?;
-                let is_in = |taken: &&Taken| (taken.first..=taken.last).contains(&record.offset.0);
-                let Some(taken) = self.acquired.iter().find(is_in) else { continue };
-                if visit(&record, taken.deliveries).is_break() {
+                let is_in =
+                    |range: &&AcquiredRange| (range.first_offset..=range.last_offset).contains(&record.offset.0);
+                let Some(range) = self.acquired.iter().find(is_in) else { continue };
+                if visit(&record, range.delivery_count).is_break() {
                     return Ok(());
                 }
             }
@@ -95,7 +96,7 @@ impl ShareRecords {
         Ok(())
     }
 
-    fn corrupt(&self, offset: i64, error: &record::BatchError) -> Error {
+    fn corruption_error(&self, offset: i64, error: &record::BatchError) -> Error {
         let (topic, partition) = (self.topic.to_string(), self.partition);
         Error::Corrupt { topic, partition, offset, reason: error.to_string() }
     }

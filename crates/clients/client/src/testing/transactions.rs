@@ -1,6 +1,6 @@
 //! The mock broker's coordinators, which record a description of each request.
 
-use super::{Broker, Fault, encode};
+use super::{Broker, ProduceFault, encode};
 use network::Reply;
 use protocol::ApiKey;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
@@ -24,11 +24,17 @@ use protocol::messages::txn_offset_commit_response::{
 use protocol::wire::{Decode, Reader};
 
 /// First EndTxn version that bumps the producer epoch.
-const BUMPS_FROM: i16 = 5;
+const EPOCH_BUMP_MIN_VERSION: i16 = 5;
 
 impl Broker {
     /// Handles a coordinator request. Returns `None` for other requests.
-    pub(super) fn coordinate(&self, key: ApiKey, version: i16, id: i32, reader: &mut Reader<'_>) -> Option<Reply> {
+    pub(super) fn handle_coordinator_request(
+        &self,
+        key: ApiKey,
+        version: i16,
+        id: i32,
+        reader: &mut Reader<'_>,
+    ) -> Option<Reply> {
         let reply = match key {
             ApiKey::FindCoordinator => {
                 let request = FindCoordinatorRequest::decode(reader, version).expect("a request");
@@ -57,7 +63,7 @@ impl Broker {
             }
             ApiKey::AddOffsetsToTxn => {
                 let request = AddOffsetsToTxnRequest::decode(reader, version).expect("a request");
-                self.note(format!("add {}", request.group_id));
+                self.record_request(format!("add {}", request.group_id));
                 encode(key, version, id, &AddOffsetsToTxnResponse::default())
             }
             ApiKey::TxnOffsetCommit => {
@@ -67,10 +73,10 @@ impl Broker {
             ApiKey::EndTxn => {
                 let request = EndTxnRequest::decode(reader, version).expect("a request");
                 let outcome = if request.committed { "commit" } else { "abort" };
-                let (producer_id, producer_epoch) = if version >= BUMPS_FROM {
+                let (producer_id, producer_epoch) = if version >= EPOCH_BUMP_MIN_VERSION {
                     (request.producer_id, self.next_epoch(outcome))
                 } else {
-                    self.note(outcome.to_owned());
+                    self.record_request(outcome.to_owned());
                     (-1, -1)
                 };
                 encode(key, version, id, &EndTxnResponse { producer_id, producer_epoch, ..EndTxnResponse::default() })
@@ -78,10 +84,10 @@ impl Broker {
             ApiKey::ShareGroupHeartbeat => {
                 let request = ShareGroupHeartbeatRequest::decode(reader, version).expect("a request");
                 let words = if request.subscribed_topic_names.is_some() { "all of itself" } else { "nothing new" };
-                self.note(words.to_owned());
+                self.record_request(words.to_owned());
                 let error_code = match self.state.borrow_mut().faults.pop_front() {
-                    Some(Fault::CloseAfter) => return Some(Reply::Close("after".to_owned())),
-                    Some(Fault::Code(code)) => code.code(),
+                    Some(ProduceFault::CloseAfterAppend) => return Some(Reply::Close("after".to_owned())),
+                    Some(ProduceFault::Code(code)) => code.code(),
                     _ => 0,
                 };
                 encode(
@@ -93,15 +99,15 @@ impl Broker {
             }
             _ => return None,
         };
-        Some(Reply::Now(reply))
+        Some(Reply::Ready(reply))
     }
 
-    fn note(&self, what: String) {
-        self.state.borrow_mut().asked.push(what);
+    fn record_request(&self, description: String) {
+        self.state.borrow_mut().coordinator_requests.push(description);
     }
 
-    fn next_epoch(&self, what: &str) -> i16 {
-        self.note(what.to_owned());
+    fn next_epoch(&self, description: &str) -> i16 {
+        self.record_request(description.to_owned());
         let mut state = self.state.borrow_mut();
         state.epoch += 1;
         state.epoch
@@ -111,7 +117,7 @@ impl Broker {
         let mut topics = Vec::new();
         for topic in &request.v3_and_below_topics {
             let result = |partition: &i32| {
-                self.note(format!("add {}-{partition}", topic.name));
+                self.record_request(format!("add {}-{partition}", topic.name));
                 AddPartitionsToTxnPartitionResult { partition_index: *partition, ..Default::default() }
             };
             let name = topic.name.to_string().into();
@@ -126,8 +132,8 @@ impl Broker {
         for topic in &request.topics {
             let mut partitions = Vec::new();
             for one in &topic.partitions {
-                let (group, place) = (&request.group_id, format!("{}-{}", topic.name, one.partition_index));
-                self.note(format!("{group} has {place} up to {}", one.committed_offset));
+                let (group, tp) = (&request.group_id, format!("{}-{}", topic.name, one.partition_index));
+                self.record_request(format!("{group} has {tp} up to {}", one.committed_offset));
                 partitions.push(TxnOffsetCommitResponsePartition {
                     partition_index: one.partition_index,
                     ..TxnOffsetCommitResponsePartition::default()

@@ -8,7 +8,9 @@
 //! The result lists output records under `out` and records of internal topics in hex under `internal`, each with the
 //! index of the input that caused it. The topology description is under `topology`.
 
-use crate::functions::{Text, add, function, joined, number, predicate, reducer, shown, words};
+use crate::functions::{
+    NullableString, add, function, join_values, or_null, parse_number, predicate, reducer, split_words,
+};
 use serde_json::{Map, Value as Json, json};
 use std::time::Duration;
 use thalweg_streams_dsl::{
@@ -20,21 +22,21 @@ use thalweg_streams_dsl::{
 
 /// The result of a step.
 enum StepOutput {
-    Stream(KStream<String, Text>),
-    Numbers(KStream<String, Option<i64>>),
-    Windows(KStream<Windowed<String>, Text>),
-    WindowNumbers(KStream<Windowed<String>, Option<i64>>),
+    Stream(KStream<String, NullableString>),
+    NumberStream(KStream<String, Option<i64>>),
+    Windows(KStream<Windowed<String>, NullableString>),
+    WindowedNumberStream(KStream<Windowed<String>, Option<i64>>),
     Table(KTable<String, String>),
     NumberTable(KTable<String, i64>),
     WindowTable(KTable<Windowed<String>, String>),
-    WindowNumberTable(KTable<Windowed<String>, i64>),
+    WindowedNumberTable(KTable<Windowed<String>, i64>),
     Global(GlobalKTable<String, String>),
-    Group(KGroupedStream<String, Text>),
+    Group(KGroupedStream<String, NullableString>),
     Rows(KGroupedTable<String, String>),
-    Cut(TimeWindowedKStream<String, Text>),
-    Sessions(SessionWindowedKStream<String, Text>),
-    Split(BranchedKStream<String, Text>),
-    Nothing,
+    Windowing(TimeWindowedKStream<String, NullableString>),
+    Sessions(SessionWindowedKStream<String, NullableString>),
+    Branched(BranchedKStream<String, NullableString>),
+    NoOutput,
 }
 
 /// How to format the records of a topic.
@@ -57,46 +59,46 @@ pub enum InjectedFault {
 }
 
 /// Runs a case and returns the engine's result.
-pub fn answer(case: &Json, trouble: InjectedFault) -> Json {
+pub fn run_case(case: &Json, injected: InjectedFault) -> Json {
     let id = case["id"].clone();
-    match run(case, trouble) {
-        Ok(Json::Object(mut answer)) => {
-            answer.insert("id".to_owned(), id);
-            Json::Object(answer)
+    match try_run_case(case, injected) {
+        Ok(Json::Object(mut result)) => {
+            result.insert("id".to_owned(), id);
+            Json::Object(result)
         }
         Ok(other) => other,
         Err(error) => json!({"id": id, "error": error}),
     }
 }
 
-fn run(case: &Json, trouble: InjectedFault) -> Result<Json, String> {
+fn try_run_case(case: &Json, injected: InjectedFault) -> Result<Json, String> {
     let mut sinks = Map::new();
-    let mut shown = std::collections::BTreeMap::new();
-    let mut wrong = None;
+    let mut formatted = std::collections::BTreeMap::new();
+    let mut failure = None;
     let topology = Topology::build("app", |builder| {
-        let mut made = Steps { builder, made: Vec::new() };
+        let mut built = StepBuilder { builder, outputs: Vec::new() };
         for step in case["topology"].as_array().into_iter().flatten() {
-            match made.step(step) {
-                Ok(Some((topic, how))) => {
+            match built.add_step(step) {
+                Ok(Some((topic, format))) => {
                     sinks.insert(topic.clone(), Json::Null);
-                    shown.insert(topic, how);
+                    formatted.insert(topic, format);
                 }
                 Ok(None) => {}
-                Err(error) => wrong = wrong.take().or(Some(error)),
+                Err(error) => failure = failure.take().or(Some(error)),
             }
         }
     });
-    if let Some(wrong) = wrong {
-        return Err(wrong);
+    if let Some(failure) = failure {
+        return Err(failure);
     }
-    let topology = topology.map_err(|Invalid(why)| why)?;
+    let topology = topology.map_err(|Invalid(reason)| reason)?;
     let mut driver = TestDriver::new(&topology);
     let cache = case["config"]["statestore.cache.max.bytes"].as_str();
     if cache.is_some_and(|bytes| bytes != "0") {
-        driver.cache_changes();
+        driver.enable_record_cache();
     }
-    if trouble == InjectedFault::Aborts {
-        driver.abort_first();
+    if injected == InjectedFault::Aborts {
+        driver.abort_first_attempts();
     }
     let (mut out, mut internal) = (Vec::new(), Vec::new());
     for (by, input) in case["in"].as_array().into_iter().flatten().enumerate() {
@@ -104,18 +106,18 @@ fn run(case: &Json, trouble: InjectedFault) -> Result<Json, String> {
             Some(millis) => driver.advance_wall_clock(Duration::from_millis(millis)),
             None => driver.pipe_record(input[0].as_str().unwrap_or_default(), record(input)),
         };
-        fed.map_err(|fault| fault.to_string())?;
-        if trouble == InjectedFault::Restarts {
-            driver.restart().map_err(|fault| fault.to_string())?;
+        fed.map_err(|cause| cause.to_string())?;
+        if injected == InjectedFault::Restarts {
+            driver.restart().map_err(|cause| cause.to_string())?;
         }
-        for topic in driver.written_topics() {
-            let how = shown.get(&*topic);
+        for topic in driver.topics_with_output() {
+            let format = formatted.get(&*topic);
             let records = driver.read_records(&topic);
-            let records = records.iter().map(|record| show(&topic, by, record, how));
+            let records = records.iter().map(|record| record_to_json(&topic, by, record, format));
             if topic.starts_with("app-") { internal.extend(records) } else { out.extend(records) }
         }
     }
-    Ok(json!({"out": out, "internal": internal, "dropped": driver.dropped(), "topology": topology.to_string()}))
+    Ok(json!({"out": out, "internal": internal, "dropped": driver.dropped_records(), "topology": topology.to_string()}))
 }
 
 fn record(input: &Json) -> TestRecord {
@@ -126,138 +128,141 @@ fn record(input: &Json) -> TestRecord {
     TestRecord { key: bytes(&input[1]), value: bytes(&input[2]), timestamp, headers }
 }
 
-fn show(topic: &str, by: usize, record: &TestRecord, how: Option<&OutputFormat>) -> Json {
-    let mut shown = json!({"t": topic, "by": by});
-    match how {
+fn record_to_json(topic: &str, by: usize, record: &TestRecord, format: Option<&OutputFormat>) -> Json {
+    let mut formatted = json!({"t": topic, "by": by});
+    match format {
         None => {
-            shown["kx"] = hex(record.key.as_deref());
-            shown["vx"] = hex(record.value.as_deref());
+            formatted["kx"] = hex_json(record.key.as_deref());
+            formatted["vx"] = hex_json(record.value.as_deref());
         }
-        Some(how) => {
+        Some(format) => {
             let mut key = record.key.as_deref();
-            if let (Some(window), Some(bytes)) = (how.window, key) {
+            if let (Some(window), Some(bytes)) = (format.window, key) {
                 let times = if window.is_some() { 8 } else { 16 };
                 let (bytes, times) = bytes.split_at(bytes.len() - times);
                 let time = |at: usize| i64::from_be_bytes(times[at..at + 8].try_into().expect("8 bytes"));
-                shown["w"] = window.map_or_else(|| json!([time(8), time(0)]), |size| json!([time(0), time(0) + size]));
+                formatted["w"] =
+                    window.map_or_else(|| json!([time(8), time(0)]), |size| json!([time(0), time(0) + size]));
                 key = Some(bytes);
             }
-            shown["k"] = text(key);
+            formatted["k"] = text_json(key);
             let number = |value: &[u8]| json!(i64::from_be_bytes(value.try_into().expect("a count has 8 bytes")));
-            shown["v"] = if how.is_number {
+            formatted["v"] = if format.is_number {
                 record.value.as_deref().map_or(Json::Null, number)
             } else {
-                text(record.value.as_deref())
+                text_json(record.value.as_deref())
             };
         }
     }
-    shown["ts"] = if record.timestamp == types::Timestamp::NONE { Json::Null } else { json!(record.timestamp.0) };
+    formatted["ts"] = if record.timestamp == types::Timestamp::NONE { Json::Null } else { json!(record.timestamp.0) };
     if !record.headers.0.is_empty() {
-        let headers = record.headers.0.iter().map(|(name, value)| json!([name, hex(value.as_deref())]));
-        shown["h"] = headers.collect();
+        let headers = record.headers.0.iter().map(|(name, value)| json!([name, hex_json(value.as_deref())]));
+        formatted["h"] = headers.collect();
     }
-    shown
+    formatted
 }
 
-fn text(bytes: Option<&[u8]>) -> Json {
+fn text_json(bytes: Option<&[u8]>) -> Json {
     bytes.map_or(Json::Null, |bytes| json!(String::from_utf8_lossy(bytes)))
 }
 
-fn hex(bytes: Option<&[u8]>) -> Json {
+fn hex_json(bytes: Option<&[u8]>) -> Json {
     bytes.map_or(Json::Null, |bytes| json!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()))
 }
 
-struct Steps<'b> {
+struct StepBuilder<'b> {
     builder: &'b StreamsBuilder,
-    made: Vec<(String, StepOutput, OutputFormat)>,
+    outputs: Vec<(String, StepOutput, OutputFormat)>,
 }
 
 type Sink = Option<(String, OutputFormat)>;
 
-impl Steps<'_> {
+impl StepBuilder<'_> {
     /// Adds one step to the topology. Returns the topic that it writes to, if any.
-    fn step(&mut self, step: &Json) -> Result<Sink, String> {
-        let (op, name) = (word(step, "op"), step["as"].as_str().unwrap_or(word(step, "op")).to_owned());
+    fn add_step(&mut self, step: &Json) -> Result<Sink, String> {
+        let (op, name) = (str_field(step, "op"), step["as"].as_str().unwrap_or(str_field(step, "op")).to_owned());
         let Some(from) = step["from"].as_str() else {
-            let made = self.source(op, step)?;
-            self.made.push((name, made, OutputFormat::default()));
+            let built = self.source(op, step)?;
+            self.outputs.push((name, built, OutputFormat::default()));
             return Ok(None);
         };
-        let (above, from, how) = (from, self.find(from)?, self.shown(from));
+        let (above, from, format) = (from, self.find(from)?, self.output_format(from));
         if op == "to" {
-            let topic = word(step, "topic");
+            let topic = str_field(step, "topic");
             match from {
                 StepOutput::Stream(stream) => stream.to(topic),
-                StepOutput::Numbers(stream) => stream.to(topic),
+                StepOutput::NumberStream(stream) => stream.to(topic),
                 StepOutput::Windows(stream) => stream.to(topic),
-                StepOutput::WindowNumbers(stream) => stream.to(topic),
+                StepOutput::WindowedNumberStream(stream) => stream.to(topic),
                 _ => return Err("only a stream is written".to_owned()),
             }
-            return Ok(Some((topic.to_owned(), how)));
+            return Ok(Some((topic.to_owned(), format)));
         }
         let with = step["with"].as_str().map(|with| self.find(with)).transpose()?;
-        let how = after(op, step, how);
-        let made = match from {
+        let format = format_after_step(op, step, format);
+        let built = match from {
             StepOutput::Stream(stream) => self.stream(stream, op, step, with)?,
-            StepOutput::Split(split) if op == "default_branch" => StepOutput::Stream(split.default_branch()),
-            StepOutput::Split(split) => {
-                let test = predicate(word(step, "if"));
+            StepOutput::Branched(split) if op == "default_branch" => StepOutput::Stream(split.default_branch()),
+            StepOutput::Branched(split) => {
+                let test = predicate(str_field(step, "if"));
                 let branch = split.branch(move |key, value| test(key, value.as_ref()));
-                self.made.push((above.to_owned(), StepOutput::Split(split), how.clone()));
+                self.outputs.push((above.to_owned(), StepOutput::Branched(split), format.clone()));
                 StepOutput::Stream(branch)
             }
             StepOutput::Table(table) => table_step(table, op, step, with)?,
             StepOutput::Group(group) => group_step(group, op, step, with)?,
-            StepOutput::Rows(rows) => rows_step(rows, op, step)?,
-            StepOutput::Cut(windows) => window_step(windows, op, step)?,
+            StepOutput::Rows(rows) => grouped_table_step(rows, op, step)?,
+            StepOutput::Windowing(windows) => window_step(windows, op, step)?,
             StepOutput::Sessions(sessions) => session_step(sessions, op, step)?,
-            StepOutput::NumberTable(table) if op == "to_stream" => StepOutput::Numbers(table.to_stream()),
+            StepOutput::NumberTable(table) if op == "to_stream" => StepOutput::NumberStream(table.to_stream()),
             StepOutput::WindowTable(table) if op == "to_stream" => StepOutput::Windows(table.to_stream()),
-            StepOutput::WindowNumberTable(table) if op == "to_stream" => StepOutput::WindowNumbers(table.to_stream()),
+            StepOutput::WindowedNumberTable(table) if op == "to_stream" => {
+                StepOutput::WindowedNumberStream(table.to_stream())
+            }
             StepOutput::WindowTable(table) if step["until_close"] == true => {
                 StepOutput::WindowTable(table.suppress_until_window_closes())
             }
-            StepOutput::WindowNumberTable(table) if step["until_close"] == true => {
-                StepOutput::WindowNumberTable(table.suppress_until_window_closes())
+            StepOutput::WindowedNumberTable(table) if step["until_close"] == true => {
+                StepOutput::WindowedNumberTable(table.suppress_until_window_closes())
             }
             _ => return Err(format!("no step {op} of that")),
         };
-        self.made.push((name, made, how));
+        self.outputs.push((name, built, format));
         Ok(None)
     }
 
-    fn shown(&self, name: &str) -> OutputFormat {
-        self.made
+    fn output_format(&self, name: &str) -> OutputFormat {
+        self.outputs
             .iter()
             .rev()
             .find(|(known, ..)| known == name)
-            .map_or_else(OutputFormat::default, |(.., how)| how.clone())
+            .map_or_else(OutputFormat::default, |(.., format)| format.clone())
     }
 
     /// Returns the result of a named step. Windows and splits are moved out because they can be used only once.
     fn find(&mut self, name: &str) -> Result<StepOutput, String> {
-        let found = self.made.iter_mut().rev().find(|(known, ..)| known == name);
-        let (_, made, _) = found.ok_or_else(|| format!("no step {name}"))?;
-        Ok(match made {
+        let found = self.outputs.iter_mut().rev().find(|(known, ..)| known == name);
+        let (_, built, _) = found.ok_or_else(|| format!("no step {name}"))?;
+        Ok(match built {
             StepOutput::Stream(stream) => StepOutput::Stream(stream.clone()),
-            StepOutput::Numbers(stream) => StepOutput::Numbers(stream.clone()),
+            StepOutput::NumberStream(stream) => StepOutput::NumberStream(stream.clone()),
             StepOutput::Windows(stream) => StepOutput::Windows(stream.clone()),
-            StepOutput::WindowNumbers(stream) => StepOutput::WindowNumbers(stream.clone()),
+            StepOutput::WindowedNumberStream(stream) => StepOutput::WindowedNumberStream(stream.clone()),
             StepOutput::Table(table) => StepOutput::Table(table.clone()),
             StepOutput::NumberTable(table) => StepOutput::NumberTable(table.clone()),
             StepOutput::WindowTable(table) => StepOutput::WindowTable(table.clone()),
-            StepOutput::WindowNumberTable(table) => StepOutput::WindowNumberTable(table.clone()),
+            StepOutput::WindowedNumberTable(table) => StepOutput::WindowedNumberTable(table.clone()),
             StepOutput::Global(table) => StepOutput::Global(table.clone()),
             StepOutput::Group(group) => StepOutput::Group(group.clone()),
-            made => std::mem::replace(made, StepOutput::Nothing),
+            built => std::mem::replace(built, StepOutput::NoOutput),
         })
     }
 
     fn source(&self, op: &str, step: &Json) -> Result<StepOutput, String> {
-        let topic = word(step, "topic");
+        let topic = str_field(step, "topic");
         Ok(match (op, step["store"].as_str()) {
             ("stream", _) => StepOutput::Stream(self.builder.stream(topic)),
-            ("table", Some(store)) => StepOutput::Table(self.builder.table_in(topic, store)),
+            ("table", Some(store)) => StepOutput::Table(self.builder.materialized_table(topic, store)),
             ("table", None) => StepOutput::Table(self.builder.table(topic)),
             ("versioned_table", Some(store)) => {
                 StepOutput::Table(self.builder.versioned_table(topic, store, millis(step, "history")))
@@ -269,12 +274,12 @@ impl Steps<'_> {
 
     fn stream(
         &self,
-        stream: KStream<String, Text>,
+        stream: KStream<String, NullableString>,
         op: &str,
         step: &Json,
         with: Option<StepOutput>,
     ) -> Result<StepOutput, String> {
-        let apply = |field: &str| function(word(step, field));
+        let apply = |field: &str| function(str_field(step, field));
         let test = predicate(step["if"].as_str().unwrap_or("not_null"));
         Ok(StepOutput::Stream(match op {
             "filter" => stream.filter(move |key, value| test(key, value.as_ref())),
@@ -291,7 +296,7 @@ impl Steps<'_> {
                 let select = apply("key");
                 stream.select_key(move |key, value| select(key, value.as_ref()))
             }
-            "flat_map_values" => stream.flat_map_values(|_, value| words(value.as_deref())),
+            "flat_map_values" => stream.flat_map_values(|_, value| split_words(value.as_deref())),
             "merge" => match with {
                 Some(StepOutput::Stream(other)) => stream.merge(&other),
                 _ => return Err("a stream is merged with a stream".to_owned()),
@@ -301,12 +306,13 @@ impl Steps<'_> {
                 None => stream.repartition(),
             },
             "process" => {
-                let seen = self.builder.key_value_store::<String, i64>(word(step, "store"));
+                let seen = self.builder.key_value_store::<String, i64>(str_field(step, "store"));
                 let every = step["every"].as_u64().map(Duration::from_millis);
                 let by =
                     if step["by"] == "wall" { PunctuationType::WallClockTime } else { PunctuationType::StreamTime };
                 let schedule = every.map(|every| Schedule::every(every, by));
-                stream.process(&[word(step, "store")], move || Numbering { seen: seen.clone(), schedule })
+                stream
+                    .process(&[str_field(step, "store")], move || NumberingProcessor { counts: seen.clone(), schedule })
             }
             "join" => return join_stream(&stream, step, with),
             "to_table" => return Ok(StepOutput::Table(stream.to_table(Materialized::unnamed()))),
@@ -315,31 +321,31 @@ impl Steps<'_> {
                 let select = apply("key");
                 return Ok(StepOutput::Group(stream.group_by(move |key, value| select(key, value.as_ref()))));
             }
-            "split" => return Ok(StepOutput::Split(stream.split())),
+            "split" => return Ok(StepOutput::Branched(stream.split())),
             _ => return Err(format!("no step of a stream: {op}")),
         }))
     }
 }
 
 /// Numbers each key's events, and emits the count per key on punctuation.
-struct Numbering {
-    seen: KeyValueStore<String, i64>,
+struct NumberingProcessor {
+    counts: KeyValueStore<String, i64>,
     schedule: Option<Schedule>,
 }
 
-impl Processor<String, Text> for Numbering {
-    type Key = Text;
-    type Value = Text;
+impl Processor<String, NullableString> for NumberingProcessor {
+    type Key = NullableString;
+    type Value = NullableString;
 
     fn process(
         &mut self,
-        context: &mut ProcessorContext<'_, '_, Text, Text>,
-        record: Record<'_, String, Text>,
-    ) -> Result<(), thalweg_streams_dsl::Fault> {
+        context: &mut ProcessorContext<'_, '_, NullableString, NullableString>,
+        record: Record<'_, String, NullableString>,
+    ) -> Result<(), thalweg_streams_dsl::TaskError> {
         let Some(key) = record.key else { return Ok(()) };
-        let number = context.get(&self.seen, key)?.unwrap_or(0) + 1;
-        context.put(&self.seen, key, Some(&number));
-        context.forward(&Some(key.clone()), &Some(format!("{}#{number}", shown(record.value.as_ref()))))
+        let number = context.get(&self.counts, key)?.unwrap_or(0) + 1;
+        context.put(&self.counts, key, Some(&number));
+        context.forward(&Some(key.clone()), &Some(format!("{}#{number}", or_null(record.value.as_ref()))))
     }
 
     fn schedules(&self) -> Vec<Schedule> {
@@ -348,18 +354,18 @@ impl Processor<String, Text> for Numbering {
 
     fn punctuate(
         &mut self,
-        context: &mut ProcessorContext<'_, '_, Text, Text>,
+        context: &mut ProcessorContext<'_, '_, NullableString, NullableString>,
         punctuation: Punctuation,
-    ) -> Result<(), thalweg_streams_dsl::Fault> {
-        for (key, number) in context.all(&self.seen)? {
+    ) -> Result<(), thalweg_streams_dsl::TaskError> {
+        for (key, number) in context.all(&self.counts)? {
             context.forward(&Some(key), &Some(format!("{number}@{}", punctuation.time.0)))?;
         }
         Ok(())
     }
 }
 
-fn after(op: &str, step: &Json, how: OutputFormat) -> OutputFormat {
-    let OutputFormat { window, is_number } = how;
+fn format_after_step(op: &str, step: &Json, format: OutputFormat) -> OutputFormat {
+    let OutputFormat { window, is_number } = format;
     match step["windows"].as_str().unwrap_or(op) {
         "tumbling" | "hopping" | "sliding" => OutputFormat { window: Some(step["size"].as_i64()), is_number: false },
         "session" => OutputFormat { window: Some(None), is_number: false },
@@ -371,28 +377,32 @@ fn after(op: &str, step: &Json, how: OutputFormat) -> OutputFormat {
     }
 }
 
-fn join_stream(stream: &KStream<String, Text>, step: &Json, with: Option<StepOutput>) -> Result<StepOutput, String> {
+fn join_stream(
+    stream: &KStream<String, NullableString>,
+    step: &Json,
+    with: Option<StepOutput>,
+) -> Result<StepOutput, String> {
     let kind = step["kind"].as_str().unwrap_or("inner");
     Ok(StepOutput::Stream(match with {
         Some(StepOutput::Global(table)) => {
-            let select = function(word(step, "key"));
+            let select = function(str_field(step, "key"));
             let select = move |key: Option<&String>, value: &String| select(key, Some(value));
             match kind {
-                "left" => stream.left_join_global_table(&table, select, |a, b| joined(Some(a), b)),
-                _ => stream.join_global_table(&table, select, |a, b| joined(Some(a), Some(b))),
+                "left" => stream.left_join_global_table(&table, select, |a, b| join_values(Some(a), b)),
+                _ => stream.join_global_table(&table, select, |a, b| join_values(Some(a), Some(b))),
             }
         }
         Some(StepOutput::Table(table)) => {
             let table = if step["grace"].is_u64() { table.grace(millis(step, "grace")) } else { (&table).into() };
             match kind {
-                "left" => stream.left_join_table(table, |a, b| joined(Some(a), b)),
-                _ => stream.join_table(table, |a, b| joined(Some(a), Some(b))),
+                "left" => stream.left_join_table(table, |a, b| join_values(Some(a), b)),
+                _ => stream.join_table(table, |a, b| join_values(Some(a), Some(b))),
             }
         }
         Some(StepOutput::Stream(other)) => {
             let mut windows = JoinWindows::of_time_difference(millis(step, "within"));
             if step["eager"] == true {
-                windows = windows.eager();
+                windows = windows.emit_unmatched_eagerly();
             }
             if step["grace"].is_u64() {
                 windows = windows.grace(millis(step, "grace"));
@@ -404,9 +414,9 @@ fn join_stream(stream: &KStream<String, Text>, step: &Json, with: Option<StepOut
                 windows = windows.after(millis(step, "after"));
             }
             match kind {
-                "left" => stream.left_join(&other, |a, b| joined(Some(a), b), windows),
-                "outer" => stream.outer_join(&other, joined, windows),
-                _ => stream.join(&other, |a, b| joined(Some(a), Some(b)), windows),
+                "left" => stream.left_join(&other, |a, b| join_values(Some(a), b), windows),
+                "outer" => stream.outer_join(&other, join_values, windows),
+                _ => stream.join(&other, |a, b| join_values(Some(a), Some(b)), windows),
             }
         }
         _ => return Err("a stream is joined with a stream or table".to_owned()),
@@ -419,22 +429,22 @@ fn table_step(
     step: &Json,
     with: Option<StepOutput>,
 ) -> Result<StepOutput, String> {
-    let stored = |made: KTable<String, String>| match step["store"].as_str() {
-        Some(store) => made.materialized(store),
-        None => made,
+    let stored = |built: KTable<String, String>| match step["store"].as_str() {
+        Some(store) => built.materialized(store),
+        None => built,
     };
     Ok(StepOutput::Table(match op {
         "filter" => {
-            let test = predicate(word(step, "if"));
+            let test = predicate(str_field(step, "if"));
             stored(table.filter(move |key, value| test(Some(key), Some(value))))
         }
         "map_values" => {
-            let map = function(word(step, "fn"));
+            let map = function(str_field(step, "fn"));
             stored(table.map_values(move |key, value| map(Some(key), Some(value))))
         }
         "to_stream" => return Ok(StepOutput::Stream(table.to_stream())),
         "group_by" => {
-            let select = function(word(step, "key"));
+            let select = function(str_field(step, "key"));
             return Ok(StepOutput::Rows(
                 table.group_by(move |key, value| (select(Some(key), Some(value)), value.clone())),
             ));
@@ -451,37 +461,39 @@ fn table_step(
                     let select = function(key);
                     let select = move |_: &String, value: &String| select(None, Some(value));
                     match kind {
-                        Some("left") => table.left_join_foreign_key(&other, select, |a, b| joined(Some(a), b)),
-                        _ => table.join_foreign_key(&other, select, |a, b| joined(Some(a), Some(b))),
+                        Some("left") => table.left_join_foreign_key(&other, select, |a, b| join_values(Some(a), b)),
+                        _ => table.join_foreign_key(&other, select, |a, b| join_values(Some(a), Some(b))),
                     }
                 }
-                (None, Some("left")) => table.left_join(&other, |a, b| joined(Some(a), b)),
-                (None, Some("outer")) => table.outer_join(&other, joined),
-                (None, _) => table.join(&other, |a, b| joined(Some(a), Some(b))),
+                (None, Some("left")) => table.left_join(&other, |a, b| join_values(Some(a), b)),
+                (None, Some("outer")) => table.outer_join(&other, join_values),
+                (None, _) => table.join(&other, |a, b| join_values(Some(a), Some(b))),
             }
         }
         _ => return Err(format!("no step of a table: {op}")),
     }))
 }
 
-enum Cut {
+enum Windowing {
     Fixed(Windows),
     Sessions(SessionWindows),
 }
 
-fn cut(kind: &str, step: &Json) -> Option<Cut> {
+fn parse_windows(kind: &str, step: &Json) -> Option<Windowing> {
     let (size, grace) = (millis(step, "size"), millis(step, "grace"));
     Some(match kind {
-        "tumbling" => Cut::Fixed(TimeWindows::of_size(size).grace(grace).into()),
-        "hopping" => Cut::Fixed(TimeWindows::of_size(size).grace(grace).advance_by(millis(step, "advance")).into()),
-        "sliding" => Cut::Fixed(SlidingWindows::of_time_difference(size).grace(grace).into()),
-        "session" => Cut::Sessions(SessionWindows::of_inactivity_gap(millis(step, "gap")).grace(grace)),
+        "tumbling" => Windowing::Fixed(TimeWindows::of_size(size).grace(grace).into()),
+        "hopping" => {
+            Windowing::Fixed(TimeWindows::of_size(size).grace(grace).advance_by(millis(step, "advance")).into())
+        }
+        "sliding" => Windowing::Fixed(SlidingWindows::of_time_difference(size).grace(grace).into()),
+        "session" => Windowing::Sessions(SessionWindows::of_inactivity_gap(millis(step, "gap")).grace(grace)),
         _ => return None,
     })
 }
 
 fn group_step(
-    group: KGroupedStream<String, Text>,
+    group: KGroupedStream<String, NullableString>,
     op: &str,
     step: &Json,
     with: Option<StepOutput>,
@@ -494,38 +506,36 @@ fn group_step(
             let Some(StepOutput::Group(other)) = with else {
                 return Err("a group is cogrouped with a group".to_owned());
             };
-            let both = group
-                .cogroup(add)
-                .cogroup(&other, |_, value: &Text, so_far: String| format!("{so_far}*{}", shown(value.as_ref())));
+            let both = group.cogroup(add).cogroup(&other, |_, value: &NullableString, so_far: String| {
+                format!("{so_far}*{}", or_null(value.as_ref()))
+            });
             let merge = |_: &String, a: String, b: String| format!("{a}|{b}");
-            match cut(step["windows"].as_str().unwrap_or_default(), step) {
-                Some(Cut::Fixed(windows)) => {
+            match parse_windows(step["windows"].as_str().unwrap_or_default(), step) {
+                Some(Windowing::Fixed(windows)) => {
                     StepOutput::WindowTable(both.windowed_by(windows).aggregate(String::new, store(step)))
                 }
-                Some(Cut::Sessions(windows)) => StepOutput::WindowTable(both.windowed_by_session(windows).aggregate(
-                    String::new,
-                    merge,
-                    store(step),
-                )),
+                Some(Windowing::Sessions(windows)) => StepOutput::WindowTable(
+                    both.windowed_by_session(windows).aggregate(String::new, merge, store(step)),
+                ),
                 None => StepOutput::Table(both.aggregate(String::new, store(step))),
             }
         }
-        _ => match cut(op, step) {
-            Some(Cut::Fixed(windows)) => StepOutput::Cut(group.windowed_by(windows)),
-            Some(Cut::Sessions(windows)) => StepOutput::Sessions(group.windowed_by_session(windows)),
+        _ => match parse_windows(op, step) {
+            Some(Windowing::Fixed(windows)) => StepOutput::Windowing(group.windowed_by(windows)),
+            Some(Windowing::Sessions(windows)) => StepOutput::Sessions(group.windowed_by_session(windows)),
             None => return Err(format!("no step of a group: {op}")),
         },
     })
 }
 
-fn rows_step(rows: KGroupedTable<String, String>, op: &str, step: &Json) -> Result<StepOutput, String> {
-    let is_sum = word(step, "fn") == "sum";
+fn grouped_table_step(rows: KGroupedTable<String, String>, op: &str, step: &Json) -> Result<StepOutput, String> {
+    let is_sum = str_field(step, "fn") == "sum";
     let reduce = reducer(step);
     Ok(match op {
         "count" => StepOutput::NumberTable(rows.count(store(step))),
         "reduce" => StepOutput::Table(rows.reduce(
             move |a, b| reduce(a, &Some(b.clone())),
-            move |a, b| if is_sum { (number(a) - number(b)).to_string() } else { format!("{a}-{b}") },
+            move |a, b| if is_sum { (parse_number(a) - parse_number(b)).to_string() } else { format!("{a}-{b}") },
             store(step),
         )),
         "aggregate" => StepOutput::Table(rows.aggregate(
@@ -538,28 +548,36 @@ fn rows_step(rows: KGroupedTable<String, String>, op: &str, step: &Json) -> Resu
     })
 }
 
-fn window_step(windows: TimeWindowedKStream<String, Text>, op: &str, step: &Json) -> Result<StepOutput, String> {
-    let windows = windows.emit_strategy(emit(step));
+fn window_step(
+    windows: TimeWindowedKStream<String, NullableString>,
+    op: &str,
+    step: &Json,
+) -> Result<StepOutput, String> {
+    let windows = windows.emit_strategy(parse_emit_strategy(step));
     Ok(match op {
-        "count" => StepOutput::WindowNumberTable(windows.count(store(step))),
+        "count" => StepOutput::WindowedNumberTable(windows.count(store(step))),
         "reduce" => StepOutput::WindowTable(windows.reduce(reducer(step), store(step))),
         "aggregate" => StepOutput::WindowTable(windows.aggregate(String::new, add, store(step))),
         _ => return Err(format!("no step of windows: {op}")),
     })
 }
 
-fn session_step(sessions: SessionWindowedKStream<String, Text>, op: &str, step: &Json) -> Result<StepOutput, String> {
-    let sessions = sessions.emit_strategy(emit(step));
+fn session_step(
+    sessions: SessionWindowedKStream<String, NullableString>,
+    op: &str,
+    step: &Json,
+) -> Result<StepOutput, String> {
+    let sessions = sessions.emit_strategy(parse_emit_strategy(step));
     let merge = |_: &String, a: String, b: String| format!("{a}|{b}");
     Ok(match op {
-        "count" => StepOutput::WindowNumberTable(sessions.count(store(step))),
+        "count" => StepOutput::WindowedNumberTable(sessions.count(store(step))),
         "reduce" => StepOutput::WindowTable(sessions.reduce(reducer(step), store(step))),
         "aggregate" => StepOutput::WindowTable(sessions.aggregate(String::new, add, merge, store(step))),
         _ => return Err(format!("no step of sessions: {op}")),
     })
 }
 
-fn emit(step: &Json) -> EmitStrategy {
+fn parse_emit_strategy(step: &Json) -> EmitStrategy {
     if step["emit"] == "final" { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate }
 }
 
@@ -567,7 +585,7 @@ fn store(step: &Json) -> Materialized {
     step["store"].as_str().map_or_else(Materialized::with_serdes, Materialized::from)
 }
 
-fn word<'a>(step: &'a Json, field: &str) -> &'a str {
+fn str_field<'a>(step: &'a Json, field: &str) -> &'a str {
     step[field].as_str().unwrap_or_default()
 }
 

@@ -3,30 +3,30 @@
 use serde_json::Value as Json;
 
 /// A key or value of a case, which may be null.
-pub type Text = Option<String>;
+pub type NullableString = Option<String>;
 
 /// Returns the value, or the text `null`.
-pub fn shown(value: Option<&String>) -> &str {
+pub fn or_null(value: Option<&String>) -> &str {
     value.map_or("null", String::as_str)
 }
 
 /// Combines the two sides of a join.
-pub fn joined(a: Option<&String>, b: Option<&String>) -> Text {
-    Some(format!("{}&{}", shown(a), shown(b)))
+pub fn join_values(a: Option<&String>, b: Option<&String>) -> NullableString {
+    Some(format!("{}&{}", or_null(a), or_null(b)))
 }
 
 /// Appends a value to the aggregate.
-pub fn add(_: &String, value: &Text, so_far: String) -> String {
-    format!("{so_far}+{}", shown(value.as_ref()))
+pub fn add(_: &String, value: &NullableString, so_far: String) -> String {
+    format!("{so_far}+{}", or_null(value.as_ref()))
 }
 
 /// Parses a number, defaulting to 0.
-pub fn number(text: &str) -> i64 {
+pub fn parse_number(text: &str) -> i64 {
     text.parse().unwrap_or_default()
 }
 
 /// Splits a value into words.
-pub fn words(value: Option<&str>) -> Vec<Text> {
+pub fn split_words(value: Option<&str>) -> Vec<NullableString> {
     let Some(value) = value else { return Vec::new() };
     let mut words: Vec<&str> = value.split(' ').collect();
     while words.len() > 1 && words.last() == Some(&"") {
@@ -35,7 +35,7 @@ pub fn words(value: Option<&str>) -> Vec<Text> {
     words.into_iter().map(|word| Some(word.to_owned())).collect()
 }
 
-/// Returns the named predicate: `null`, `not_null`, `has:text`, `key:text` or `over:number`.
+/// Returns the named predicate: `null`, `not_null`, `has:text`, `key:text` or `over:parse_number`.
 pub fn predicate(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> bool + Send + Sync + 'static {
     let (name, argument) = name.split_once(':').unwrap_or((name, ""));
     let (name, argument) = (name.to_owned(), argument.to_owned());
@@ -43,13 +43,13 @@ pub fn predicate(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> boo
         "null" => value.is_none(),
         "has" => value.is_some_and(|value| value.contains(&argument)),
         "key" => key == Some(&argument),
-        "over" => value.is_some_and(|value| number(value) > number(&argument)),
+        "over" => value.is_some_and(|value| parse_number(value) > parse_number(&argument)),
         _ => value.is_some(),
     }
 }
 
 /// Returns the named mapping function. For example, `part:0` selects the part before the first comma.
-pub fn function(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> Text + Send + Sync + 'static {
+pub fn function(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> NullableString + Send + Sync + 'static {
     let (name, argument) = name.split_once(':').unwrap_or((name, ""));
     let (name, argument) = (name.to_owned(), argument.to_owned());
     move |key, value| match &name[..] {
@@ -59,7 +59,7 @@ pub fn function(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> Text
         "value" => value.cloned(),
         "upper" => value.map(|value| value.to_uppercase()),
         "append" => value.map(|value| format!("{value}{argument}")),
-        "with_key" => value.map(|value| format!("{}={value}", shown(key))),
+        "with_key" => value.map(|value| format!("{}={value}", or_null(key))),
         "null_if" => value.filter(|value| !value.contains(&argument)).cloned(),
         _ => {
             let part = value?.split(',').nth(argument.parse().ok()?)?;
@@ -69,12 +69,12 @@ pub fn function(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> Text
 }
 
 /// Returns the reducer that a step names.
-pub fn reducer(step: &Json) -> impl Fn(&String, &Text) -> Text + Send + Sync + 'static {
+pub fn reducer(step: &Json) -> impl Fn(&String, &NullableString) -> NullableString + Send + Sync + 'static {
     let name = step["fn"].as_str().unwrap_or("concat").to_owned();
     move |a, b| match &name[..] {
-        "sum" => Some((number(a) + number(b.as_deref()?)).to_string()),
+        "sum" => Some((parse_number(a) + parse_number(b.as_deref()?)).to_string()),
         "max" => Some(a.max(b.as_ref()?).clone()),
         "last" => b.clone(),
-        _ => Some(format!("{a}+{}", shown(b.as_ref()))),
+        _ => Some(format!("{a}+{}", or_null(b.as_ref()))),
     }
 }

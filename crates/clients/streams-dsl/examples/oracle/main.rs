@@ -15,7 +15,7 @@ fn main() -> std::io::Result<()> {
         let line = line?;
         if !line.trim().is_empty() {
             let case = serde_json::from_str(&line).map_err(std::io::Error::from)?;
-            writeln!(out, "{}", case::answer(&case, case::InjectedFault::None))?;
+            writeln!(out, "{}", case::run_case(&case, case::InjectedFault::None))?;
         }
     }
     out.flush()

@@ -1,6 +1,6 @@
 //! Entry point of the DSL: reads topics as streams and tables.
 
-use crate::datum::{Datum, Value, by_type};
+use crate::datum::{Datum, Value, default_key_codec};
 use crate::operators::kstream::KStream;
 use crate::operators::ktable::{GlobalKTable, KTable};
 use crate::operators::table_source::{SourceTable, SourceTableStore};
@@ -30,7 +30,7 @@ pub struct StreamsBuilder {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Materialized {
     name: Option<String>,
-    counts_twice: bool,
+    count_skips_name_index: bool,
 }
 
 impl Materialized {
@@ -44,18 +44,18 @@ impl Materialized {
     /// name indexes.
     #[must_use]
     pub fn with_serdes() -> Materialized {
-        Materialized { name: None, counts_twice: true }
+        Materialized { name: None, count_skips_name_index: true }
     }
 
     /// Returns the explicit store name, or generates one from `prefix`.
     pub(crate) fn name(&self, graph: &mut Graph, prefix: &str) -> String {
-        self.name.clone().unwrap_or_else(|| graph.number(&format!("{prefix}STATE-STORE-")))
+        self.name.clone().unwrap_or_else(|| graph.generate_name(&format!("{prefix}STATE-STORE-")))
     }
 
     /// Returns the store name for a count, which may consume an extra name index.
-    pub(crate) fn name_of_count(&self, graph: &mut Graph, prefix: &str) -> String {
-        if self.counts_twice {
-            graph.number(prefix);
+    pub(crate) fn count_store_name(&self, graph: &mut Graph, prefix: &str) -> String {
+        if self.count_skips_name_index {
+            graph.generate_name(prefix);
         }
         self.name(graph, prefix)
     }
@@ -67,13 +67,13 @@ impl Materialized {
 
 impl From<&str> for Materialized {
     fn from(name: &str) -> Materialized {
-        Materialized { name: Some(name.to_owned()), counts_twice: false }
+        Materialized { name: Some(name.to_owned()), count_skips_name_index: false }
     }
 }
 
 impl From<String> for Materialized {
     fn from(name: String) -> Materialized {
-        Materialized { name: Some(name), counts_twice: false }
+        Materialized { name: Some(name), count_skips_name_index: false }
     }
 }
 
@@ -87,14 +87,14 @@ impl StreamsBuilder {
     #[must_use]
     pub fn stream<K: Datum, V: Value>(&self, topic: &str) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let (name, source) = (graph.number("KSTREAM-SOURCE-"), graph.topic(topic, false));
+        let (name, source) = (graph.generate_name("KSTREAM-SOURCE-"), graph.topic(topic, false));
         let traits = OperatorProperties { source_topic: Some(topic.to_owned()), ..OperatorProperties::default() };
-        let keys = by_type::<K>();
+        let keys = default_key_codec::<K>();
         let operator = graph.add(&[ROOT], &name, traits, {
             let (name, keys) = (name.clone(), keys.clone());
             move |writer| {
-                let make = move |next: &[usize]| Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>;
-                writer.source(&name, source, Box::new(make));
+                let factory = move |next: &[usize]| Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>;
+                writer.source(&name, source, Box::new(factory));
             }
         });
         KStream::new(&self.graph, operator, name.clone(), BTreeSet::from([name]), keys, false)
@@ -104,11 +104,11 @@ impl StreamsBuilder {
     /// that the topology names explicitly or that an earlier pattern matches.
     #[must_use]
     pub fn stream_matching<K: Datum, V: Value>(&self, pattern: &str) -> KStream<K, V> {
-        let (name, mut graph) = (name_of_pattern(pattern), self.graph.borrow_mut());
-        let place = graph.topic(&name, false);
+        let (name, mut graph) = (pattern_topic_name(pattern), self.graph.borrow_mut());
+        let topic_index = graph.topic(&name, false);
         match Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$"))) {
-            Ok(whole) => drop(graph.patterns.insert(place, whole)),
-            Err(error) => graph.fail(format!("the pattern of topics is no regular expression: {error}")),
+            Ok(regex) => drop(graph.patterns.insert(topic_index, regex)),
+            Err(error) => graph.set_invalid(format!("the pattern of topics is no regular expression: {error}")),
         }
         drop(graph);
         self.stream(&name)
@@ -117,16 +117,16 @@ impl StreamsBuilder {
     /// Reads a topic as a table. Each record replaces the row with its key, and a null value deletes it.
     #[must_use]
     pub fn table<K: Datum, V: Datum>(&self, topic: &str) -> KTable<K, V> {
-        self.table_in(topic, Materialized::unnamed())
+        self.materialized_table(topic, Materialized::unnamed())
     }
 
     /// Reads a topic as a table with a named, queryable store.
     #[must_use]
-    pub fn table_in<K: Datum, V: Datum>(&self, topic: &str, store: impl Into<Materialized>) -> KTable<K, V> {
+    pub fn materialized_table<K: Datum, V: Datum>(&self, topic: &str, store: impl Into<Materialized>) -> KTable<K, V> {
         let store = store.into();
         let mut graph = self.graph.borrow_mut();
         let name = store.name(&mut graph, &format!("{topic}-"));
-        let rows = KeyValueState::new(&mut graph, &name, by_type::<K>());
+        let rows = KeyValueState::new(&mut graph, &name, default_key_codec::<K>());
         drop(graph);
         self.read_table(topic, SourceTableStore::Rows(rows), store.is_named())
     }
@@ -135,29 +135,29 @@ impl StreamsBuilder {
     /// version at its timestamp, and out-of-order updates do not replace newer rows.
     #[must_use]
     pub fn versioned_table<K: Datum, V: Datum>(&self, topic: &str, store: &str, history: Duration) -> KTable<K, V> {
-        let rows = VersionedState::new(&mut self.graph.borrow_mut(), store, by_type::<K>(), millis(history));
+        let rows = VersionedState::new(&mut self.graph.borrow_mut(), store, default_key_codec::<K>(), millis(history));
         self.read_table(topic, SourceTableStore::Versions(rows), true)
     }
 
     fn read_table<K: Datum, V: Datum>(
         &self,
         topic: &str,
-        keeps: SourceTableStore<K, V>,
+        table_store: SourceTableStore<K, V>,
         is_queried: bool,
     ) -> KTable<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let source = graph.number("KSTREAM-SOURCE-");
-        let (name, topic) = (graph.number("KTABLE-SOURCE-"), graph.topic(topic, false));
-        let keys = by_type::<K>();
-        let table = Rc::new(SourceTable::new(keeps, is_queried));
+        let source = graph.generate_name("KSTREAM-SOURCE-");
+        let (name, topic) = (graph.generate_name("KTABLE-SOURCE-"), graph.topic(topic, false));
+        let keys = default_key_codec::<K>();
+        let table = Rc::new(SourceTable::new(table_store, is_queried));
         let traits = OperatorProperties { versioned: Some(table.is_versioned()), ..OperatorProperties::default() };
         let operator = graph.add(&[ROOT], &name, traits, {
             let (name, source, keys, table) = (name.clone(), source.clone(), keys.clone(), table.clone());
             move |writer| {
                 // The topic may contain tombstones, so values are decoded as nullable.
-                let make =
+                let factory =
                     move |next: &[usize]| Box::new(TypedSource::<K, Option<V>>::new(keys.clone(), next)) as Box<_>;
-                writer.source(&source, topic, Box::new(make));
+                writer.source(&source, topic, Box::new(factory));
                 table.write::<Option<V>>(writer, &name, &[source]);
             }
         });
@@ -168,21 +168,21 @@ impl StreamsBuilder {
     /// any key.
     #[must_use]
     pub fn global_table<K: Datum, V: Datum>(&self, topic: &str) -> GlobalKTable<K, V> {
-        self.global_table_in(topic, Materialized::unnamed())
+        self.materialized_global_table(topic, Materialized::unnamed())
     }
 
     /// Reads a topic as a global table with a named store.
     #[must_use]
-    pub fn global_table_in<K: Datum, V: Datum>(
+    pub fn materialized_global_table<K: Datum, V: Datum>(
         &self,
         topic: &str,
         store: impl Into<Materialized>,
     ) -> GlobalKTable<K, V> {
         let mut graph = self.graph.borrow_mut();
         let name = store.into().name(&mut graph, &format!("{topic}-"));
-        let rows = KeyValueState::<K, V>::new(&mut graph, &name, by_type::<K>());
-        let source = graph.number("KSTREAM-SOURCE-");
-        let (name, topic, store) = (graph.number("KTABLE-SOURCE-"), graph.topic(topic, false), rows.store);
+        let rows = KeyValueState::<K, V>::new(&mut graph, &name, default_key_codec::<K>());
+        let source = graph.generate_name("KSTREAM-SOURCE-");
+        let (name, topic, store) = (graph.generate_name("KTABLE-SOURCE-"), graph.topic(topic, false), rows.store);
         graph.add(&[ROOT], &name.clone(), OperatorProperties::default(), move |writer| {
             writer.global_table(&source, &name, topic, store);
         });
@@ -195,7 +195,8 @@ impl StreamsBuilder {
     /// A record with a null value keeps its timestamp. A negative time or a value of the wrong type is treated as a
     /// decoding error.
     pub fn timestamp_extractor<V: Datum>(&self, topic: &str, extract: impl Fn(&V, i64) -> i64 + Send + Sync + 'static) {
-        let extract = move |value: &[u8], Timestamp(own)| Ok(Timestamp(extract(&V::decode(value)?, own)));
+        let extract =
+            move |value: &[u8], Timestamp(record_time)| Ok(Timestamp(extract(&V::decode(value)?, record_time)));
         self.graph.borrow_mut().extractors.insert(topic.to_owned(), Arc::new(extract));
     }
 
@@ -203,13 +204,13 @@ impl StreamsBuilder {
     #[must_use]
     pub fn key_value_store<K: Datum, V: Datum>(&self, name: &str) -> crate::KeyValueStore<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let rows = KeyValueState::new(&mut graph, name, by_type::<K>());
+        let rows = KeyValueState::new(&mut graph, name, default_key_codec::<K>());
         graph.add(&[ROOT], name, OperatorProperties::default(), |_| {});
         crate::KeyValueStore(rows)
     }
 }
 
 /// Returns the pseudo topic name of a pattern. It cannot collide, because topic names have no slashes.
-pub(crate) fn name_of_pattern(pattern: &str) -> String {
+pub(crate) fn pattern_topic_name(pattern: &str) -> String {
     format!("/{pattern}/")
 }

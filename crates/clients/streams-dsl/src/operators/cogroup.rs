@@ -1,11 +1,11 @@
 //! Cogroup: aggregates several grouped streams into one table.
 
-use crate::datum::{Codec, Datum, Key, Value};
+use crate::datum::{Datum, Key, SharedKeyCodec, Value};
 use crate::operators::builder::Materialized;
 use crate::operators::grouped::{AggregateFunctions, AggregatedTable, KGroupedStream, StreamAggregate};
 use crate::operators::ktable::KTable;
 use crate::operators::windowed::session::merge;
-use crate::operators::windowed::{Cut, WindowTable, Windows};
+use crate::operators::windowed::{WindowTable, Windowing, Windows};
 use crate::record::Change;
 use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, each_change};
 use crate::runtime::graph::{Graph, OperatorProperties};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// Grouped streams, each with its aggregator for a shared aggregate.
 pub struct CogroupedKStream<K, A> {
     graph: Rc<RefCell<Graph>>,
-    keys: Codec<K>,
+    keys: SharedKeyCodec<K>,
     groups: Vec<Box<dyn Member<K, A>>>,
 }
 
@@ -46,10 +46,16 @@ enum CogroupStore<'a, K, A> {
 /// A grouped stream with its value type erased.
 trait Member<K, A> {
     /// Repartitions if necessary. Returns the operator to attach the aggregation to, and its sources.
-    fn settle(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>);
+    fn repartition_if_needed(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>);
 
     /// Adds this stream's aggregation downstream of `above`.
-    fn add(&self, graph: &mut Graph, above: usize, start: &Initializer<A>, kept: &CogroupStore<'_, K, A>) -> usize;
+    fn add(
+        &self,
+        graph: &mut Graph,
+        above: usize,
+        start: &Initializer<A>,
+        cogroup_store: &CogroupStore<'_, K, A>,
+    ) -> usize;
 }
 
 type Add<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Option<A> + Send + Sync>;
@@ -59,14 +65,14 @@ struct Group<K, V, A> {
     add: Add<K, V, A>,
 }
 
-const AGGREGATE: &str = "COGROUPKSTREAM-AGGREGATE-";
+const AGGREGATE_PREFIX: &str = "COGROUPKSTREAM-AGGREGATE-";
 
-const STARTED: &str = "an aggregation starts from its initial value";
+const EXPECT_INITIALIZED: &str = "an aggregation starts from its initial value";
 
 impl<K: Key, V: Value> KGroupedStream<K, V> {
     /// Starts a cogroup. `add` is the aggregator for this stream's values.
     #[must_use]
-    pub fn cogroup<A: Datum, R: Value<Some = A>>(
+    pub fn cogroup<A: Datum, R: Value<NonNull = A>>(
         &self,
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
     ) -> CogroupedKStream<K, A> {
@@ -78,12 +84,14 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 impl<K: Key, A: Datum> CogroupedKStream<K, A> {
     /// Adds another stream, with `add` as the aggregator for its values.
     #[must_use]
-    pub fn cogroup<V: Value, R: Value<Some = A>>(
+    pub fn cogroup<V: Value, R: Value<NonNull = A>>(
         mut self,
         group: &KGroupedStream<K, V>,
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
     ) -> CogroupedKStream<K, A> {
-        let add = move |key: &K, value: &V, so_far: Option<A>| add(key, value, so_far.expect(STARTED)).into_some();
+        let add = move |key: &K, value: &V, so_far: Option<A>| {
+            add(key, value, so_far.expect(EXPECT_INITIALIZED)).into_non_null()
+        };
         self.groups.push(Box::new(Group { stream: group.clone(), add: Arc::new(add) }));
         self
     }
@@ -96,11 +104,12 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         store: impl Into<Materialized>,
     ) -> KTable<K, A> {
         let mut graph = self.graph.borrow_mut();
-        let store = store.into().name(&mut graph, AGGREGATE);
+        let store = store.into().name(&mut graph, AGGREGATE_PREFIX);
         let rows = KeyValueState::<K, A>::new(&mut graph, &store, self.keys.clone());
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
         let start: Initializer<A> = Arc::new(move || Some(start()));
-        let (operator, name) = self.gather::<K>(&mut graph, &store, &start, &CogroupStore::Rows(&rows, &table));
+        let (operator, name) =
+            self.merge_aggregations::<K>(&mut graph, &store, &start, &CogroupStore::Rows(&rows, &table));
         KTable::new(&self.graph, operator, name.clone(), BTreeSet::from([name]), self.keys.clone(), table)
     }
 
@@ -116,29 +125,36 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         SessionWindowedCogroupedKStream { groups: self, windows }
     }
 
-    fn keep_windows(&self, cut: Cut<K, A>, start: &Initializer<A>, store: Materialized) -> KTable<Windowed<K>, A> {
+    fn aggregate_windows(
+        &self,
+        windowing: Windowing<K, A>,
+        start: &Initializer<A>,
+        store: Materialized,
+    ) -> KTable<Windowed<K>, A> {
         let mut graph = self.graph.borrow_mut();
-        let store = store.name(&mut graph, AGGREGATE);
-        let cut = (cut, EmitStrategy::OnWindowUpdate);
-        let windows = WindowTable::new(&mut graph, &store, self.keys.clone(), cut);
-        let (operator, name) = self.gather::<Windowed<K>>(&mut graph, &store, start, &CogroupStore::Windows(&windows));
-        windows.below(&self.graph, operator, name.clone(), BTreeSet::from([name]))
+        let store = store.name(&mut graph, AGGREGATE_PREFIX);
+        let windowing = (windowing, EmitStrategy::OnWindowUpdate);
+        let windows = WindowTable::new(&mut graph, &store, self.keys.clone(), windowing);
+        let (operator, name) =
+            self.merge_aggregations::<Windowed<K>>(&mut graph, &store, start, &CogroupStore::Windows(&windows));
+        windows.downstream_table(&self.graph, operator, name.clone(), BTreeSet::from([name]))
     }
 
     /// Connects all streams to the aggregate. Returns the merge operator that emits all row changes, and its name. `R`
     /// is the key type of those rows.
-    fn gather<R: 'static>(
+    fn merge_aggregations<R: 'static>(
         &self,
         graph: &mut Graph,
         store: &str,
         start: &Initializer<A>,
-        kept: &CogroupStore<'_, K, A>,
+        cogroup_store: &CogroupStore<'_, K, A>,
     ) -> (usize, String) {
-        let settled: Vec<_> = self.groups.iter().map(|group| group.settle(graph, store)).collect();
+        let settled: Vec<_> = self.groups.iter().map(|group| group.repartition_if_needed(graph, store)).collect();
         graph.copartitioned.push(settled.iter().flat_map(|(_, sources)| sources.clone()).collect());
         let groups = self.groups.iter().zip(&settled);
-        let added: Vec<usize> = groups.map(|(group, (above, _))| group.add(graph, *above, start, kept)).collect();
-        let name = graph.number("COGROUPKSTREAM-MERGE-");
+        let added: Vec<usize> =
+            groups.map(|(group, (above, _))| group.add(graph, *above, start, cogroup_store)).collect();
+        let name = graph.generate_name("COGROUPKSTREAM-MERGE-");
         let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&added, &name, traits, {
             let name = name.clone();
@@ -164,7 +180,7 @@ impl<K: Key, A: Datum> TimeWindowedCogroupedKStream<K, A> {
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
         let start: Initializer<A> = Arc::new(move || Some(start()));
-        self.groups.keep_windows(Cut::Fixed(self.windows), &start, store.into())
+        self.groups.aggregate_windows(Windowing::Fixed(self.windows), &start, store.into())
     }
 }
 
@@ -172,36 +188,42 @@ impl<K: Key, A: Datum> SessionWindowedCogroupedKStream<K, A> {
     /// Aggregates by key and session. `start` returns the initial value, and `join` merges two aggregates when a record
     /// connects their sessions.
     #[must_use]
-    pub fn aggregate<R: Value<Some = A>>(
+    pub fn aggregate<R: Value<NonNull = A>>(
         self,
         start: impl Fn() -> A + Send + Sync + 'static,
         join: impl Fn(&K, A, A) -> R + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
         let start: Initializer<A> = Arc::new(move || Some(start()));
-        let cut = Cut::Sessions(self.windows, merge(start.clone(), join));
-        self.groups.keep_windows(cut, &start, store.into())
+        let windowing = Windowing::Sessions(self.windows, merge(start.clone(), join));
+        self.groups.aggregate_windows(windowing, &start, store.into())
     }
 }
 
 impl<K: Key, V: Value, A: Datum> Member<K, A> for Group<K, V, A> {
-    fn settle(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
-        self.stream.settle(graph, store)
+    fn repartition_if_needed(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
+        self.stream.repartition_if_needed(graph, store)
     }
 
-    fn add(&self, graph: &mut Graph, above: usize, start: &Initializer<A>, kept: &CogroupStore<'_, K, A>) -> usize {
-        let name = graph.number(AGGREGATE);
-        let fold = AggregateFunctions { start: start.clone(), add: self.add.clone() };
-        let (rows, table) = match *kept {
+    fn add(
+        &self,
+        graph: &mut Graph,
+        above: usize,
+        start: &Initializer<A>,
+        cogroup_store: &CogroupStore<'_, K, A>,
+    ) -> usize {
+        let name = graph.generate_name(AGGREGATE_PREFIX);
+        let functions = AggregateFunctions { start: start.clone(), add: self.add.clone() };
+        let (rows, table) = match *cogroup_store {
             CogroupStore::Rows(rows, table) => (rows.clone(), table.clone()),
-            CogroupStore::Windows(windows) => return windows.put(graph, above, &name, fold),
+            CogroupStore::Windows(windows) => return windows.put(graph, above, &name, functions),
         };
         let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         graph.add(&[above], &name.clone(), traits, move |writer| {
-            let tells_old = table.tells_old.get();
+            let sends_old = table.sends_old.get();
             writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
-                let (rows, fold, next) = (rows.clone(), fold.clone(), Arc::new(ChangeForwarder::new(next)));
-                AnyOperator::on_record::<K, V>(StreamAggregate { rows, fold, tells_old, next })
+                let (rows, functions, next) = (rows.clone(), functions.clone(), Arc::new(ChangeForwarder::new(next)));
+                AnyOperator::from_record_operator::<K, V>(StreamAggregate { rows, functions, sends_old, next })
             });
         })
     }

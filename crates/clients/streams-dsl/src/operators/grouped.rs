@@ -1,15 +1,17 @@
 //! Grouped streams and tables, and their non-windowed aggregations.
 
-use crate::datum::{Datum, DeserializationError, Key, Value, by_type};
-use crate::fault::Fault;
+use crate::datum::{Datum, DeserializationError, Key, Value, default_key_codec};
+use crate::error::TaskError;
 use crate::operators::builder::Materialized;
 use crate::operators::kstream::{KStream, RepartitionNodes};
-use crate::operators::ktable::{KTable, Upstream};
+use crate::operators::ktable::{KTable, UpstreamTable};
 use crate::output::Envelope;
 use crate::record::{Change, Record};
-use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, OnChange, OnRecord, ProcessResult, each_change};
+use crate::runtime::context::{
+    AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult, RecordOperator, each_change,
+};
 use crate::runtime::graph::{Graph, OperatorProperties, Writer};
-use crate::runtime::source::{Incoming, Source};
+use crate::runtime::source::{InputRecord, Source};
 use crate::runtime::state::{KeyValueState, View};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -23,18 +25,18 @@ pub struct KGroupedStream<K, V> {
     /// The explicit name of the repartition topic, if any.
     topic: Option<String>,
     /// The repartition operator, reused if the topic has an explicit name.
-    regrouped: Rc<Cell<Option<usize>>>,
-    given: Option<String>,
+    repartition_node: Rc<Cell<Option<usize>>>,
+    explicit_name: Option<String>,
 }
 
 impl<K, V> Clone for KGroupedStream<K, V> {
     fn clone(&self) -> Self {
-        let KGroupedStream { stream, topic, regrouped, given } = self;
+        let KGroupedStream { stream, topic, repartition_node, explicit_name } = self;
         KGroupedStream {
             stream: stream.clone(),
             topic: topic.clone(),
-            regrouped: regrouped.clone(),
-            given: given.clone(),
+            repartition_node: repartition_node.clone(),
+            explicit_name: explicit_name.clone(),
         }
     }
 }
@@ -60,85 +62,92 @@ impl<K, V> AggregateFunctions<K, V, i64> {
     }
 }
 
-impl<K, V: Value> AggregateFunctions<K, V, V::Some> {
-    pub(crate) fn reduce(reduce: impl Fn(&V::Some, &V) -> V + Send + Sync + 'static) -> Self {
-        let add = move |_: &K, value: &V, so_far: Option<V::Some>| match so_far {
-            Some(so_far) => reduce(&so_far, value).into_some(),
-            None => value.some().cloned(),
+impl<K, V: Value> AggregateFunctions<K, V, V::NonNull> {
+    pub(crate) fn reduce(reduce: impl Fn(&V::NonNull, &V) -> V + Send + Sync + 'static) -> Self {
+        let add = move |_: &K, value: &V, so_far: Option<V::NonNull>| match so_far {
+            Some(so_far) => reduce(&so_far, value).into_non_null(),
+            None => value.as_non_null().cloned(),
         };
         AggregateFunctions { start: Arc::new(|| None), add: Arc::new(add) }
     }
 }
 
 impl<K, V, A: Datum> AggregateFunctions<K, V, A> {
-    pub(crate) fn aggregate<R: Value<Some = A>>(
+    pub(crate) fn aggregate<R: Value<NonNull = A>>(
         start: impl Fn() -> A + Send + Sync + 'static,
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
     ) -> Self {
         let start = Arc::new(start);
         let first = start.clone();
-        let add =
-            move |key: &K, value: &V, so_far: Option<A>| add(key, value, so_far.unwrap_or_else(|| first())).into_some();
+        let add = move |key: &K, value: &V, so_far: Option<A>| {
+            add(key, value, so_far.unwrap_or_else(|| first())).into_non_null()
+        };
         AggregateFunctions { start: Arc::new(move || Some(start())), add: Arc::new(add) }
     }
 }
 
 impl<K: Key, V: Value> KGroupedStream<K, V> {
     pub(crate) fn new(stream: KStream<K, V>, topic: Option<String>) -> KGroupedStream<K, V> {
-        KGroupedStream { stream, topic, regrouped: Rc::default(), given: None }
+        KGroupedStream { stream, topic, repartition_node: Rc::default(), explicit_name: None }
     }
 
     /// Returns this grouped stream with a name for its next operator.
     #[must_use]
     pub fn named(&self, name: &str) -> KGroupedStream<K, V> {
-        KGroupedStream { given: Some(name.to_owned()), ..self.clone() }
+        KGroupedStream { explicit_name: Some(name.to_owned()), ..self.clone() }
     }
 
     /// Counts the events of each key. Events with a null key or value are dropped.
     #[must_use]
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<K, i64> {
-        let name = store.into().name_of_count(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
-        self.keep("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count())
+        let name = store.into().count_store_name(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count())
     }
 
     /// Combines the values of each key with `reduce`.
     #[must_use]
     pub fn reduce(
         &self,
-        reduce: impl Fn(&V::Some, &V) -> V + Send + Sync + 'static,
+        reduce: impl Fn(&V::NonNull, &V) -> V + Send + Sync + 'static,
         store: impl Into<Materialized>,
-    ) -> KTable<K, V::Some> {
+    ) -> KTable<K, V::NonNull> {
         let name = store.into().name(&mut self.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
-        self.keep("KSTREAM-REDUCE-", &name, AggregateFunctions::reduce(reduce))
+        self.add_aggregation("KSTREAM-REDUCE-", &name, AggregateFunctions::reduce(reduce))
     }
 
     /// Aggregates the values of each key. `start` returns the initial value and `add` adds a value to the aggregate.
     /// Returning `None` from `add` deletes the row.
     #[must_use]
-    pub fn aggregate<A: Datum, R: Value<Some = A>>(
+    pub fn aggregate<A: Datum, R: Value<NonNull = A>>(
         &self,
         start: impl Fn() -> A + Send + Sync + 'static,
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<K, A> {
         let name = store.into().name(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
-        self.keep("KSTREAM-AGGREGATE-", &name, AggregateFunctions::aggregate(start, add))
+        self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::aggregate(start, add))
     }
 
-    fn keep<A: Datum>(&self, prefix: &str, store: &str, fold: AggregateFunctions<K, V, A>) -> KTable<K, A> {
+    fn add_aggregation<A: Datum>(
+        &self,
+        prefix: &str,
+        store: &str,
+        functions: AggregateFunctions<K, V, A>,
+    ) -> KTable<K, A> {
         let mut graph = self.stream.graph.borrow_mut();
-        let name = graph.name(self.given.as_deref(), prefix);
+        let name = graph.name(self.explicit_name.as_deref(), prefix);
         let rows = KeyValueState::<K, A>::new(&mut graph, store, self.stream.keys.clone());
-        let (above, sources) = self.settle(&mut graph, store);
+        let (above, sources) = self.repartition_if_needed(&mut graph, store);
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
         let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
-                let tells_old = table.tells_old.get();
+                let sends_old = table.sends_old.get();
                 writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
-                    let (rows, fold, next) = (rows.clone(), fold.clone(), Arc::new(ChangeForwarder::new(next)));
-                    AnyOperator::on_record(StreamAggregate { rows, fold, tells_old, next })
+                    let (rows, functions, next) =
+                        (rows.clone(), functions.clone(), Arc::new(ChangeForwarder::new(next)));
+                    AnyOperator::from_record_operator(StreamAggregate { rows, functions, sends_old, next })
                 });
             }
         });
@@ -146,26 +155,26 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
     }
 
     /// Repartitions if the key was changed. Returns the operator to attach an aggregation to, and its sources.
-    pub(crate) fn settle(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
+    pub(crate) fn repartition_if_needed(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
         let stream = &self.stream;
-        if !stream.is_rekeyed {
+        if !stream.repartition_required {
             return (stream.operator, stream.sources.clone());
         }
         let prefix = self.topic.as_deref().unwrap_or(store);
         let names = RepartitionNodes::name(graph, prefix);
-        let operator = match self.regrouped.get().filter(|_| self.topic.is_some()) {
+        let operator = match self.repartition_node.get().filter(|_| self.topic.is_some()) {
             Some(operator) => {
-                graph.link(stream.operator, operator);
+                graph.add_parent(stream.operator, operator);
                 operator
             }
             None => names.add::<K, V>(graph, stream.operator, &stream.keys),
         };
-        self.regrouped.set(Some(operator));
+        self.repartition_node.set(Some(operator));
         (operator, BTreeSet::from([graph.operators[operator].name.clone()]))
     }
 
-    pub(crate) fn given(&self) -> Option<&str> {
-        self.given.as_deref()
+    pub(crate) fn explicit_name(&self) -> Option<&str> {
+        self.explicit_name.as_deref()
     }
 }
 
@@ -173,18 +182,18 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 pub(crate) struct AggregatedTable<K, A> {
     view: Arc<dyn View<K, A>>,
     store: usize,
-    pub(crate) tells_old: Cell<bool>,
+    pub(crate) sends_old: Cell<bool>,
 }
 
 impl<K, A> AggregatedTable<K, A> {
     pub(crate) fn new(view: Arc<dyn View<K, A>>, store: usize) -> AggregatedTable<K, A> {
-        AggregatedTable { view, store, tells_old: Cell::new(false) }
+        AggregatedTable { view, store, sends_old: Cell::new(false) }
     }
 }
 
-impl<K, A> Upstream<K, A> for AggregatedTable<K, A> {
-    fn want_old(&self, _force: bool) -> bool {
-        self.tells_old.set(true);
+impl<K, A> UpstreamTable<K, A> for AggregatedTable<K, A> {
+    fn enable_old_values(&self, _force: bool) -> bool {
+        self.sends_old.set(true);
         true
     }
 
@@ -199,15 +208,15 @@ impl<K, A> Upstream<K, A> for AggregatedTable<K, A> {
 
 pub(crate) struct StreamAggregate<K, V, A> {
     pub(crate) rows: KeyValueState<K, A>,
-    pub(crate) fold: AggregateFunctions<K, V, A>,
-    pub(crate) tells_old: bool,
+    pub(crate) functions: AggregateFunctions<K, V, A>,
+    pub(crate) sends_old: bool,
     pub(crate) next: Arc<ChangeForwarder<K, A>>,
 }
 
-impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for StreamAggregate<K, V, A> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, A> {
+    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let Record { value, timestamp, headers, .. } = record;
-        let (Some(key), Some(_)) = (record.key, value.some()) else {
+        let (Some(key), Some(_)) = (record.key, value.as_non_null()) else {
             context.drop_record();
             return Ok(());
         };
@@ -216,12 +225,12 @@ impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for StreamAggregate<K, V, A> {
         // The result has the maximum timestamp of its inputs, not that of the last one to arrive.
         let timestamp = at.map_or(timestamp, |at| at.max(timestamp));
         // As in Kafka Streams, a key's first result reports the initial value as the old value.
-        let was = was.or_else(|| (self.fold.start)());
-        let old = if self.tells_old { was.clone() } else { None };
-        let new = (self.fold.add)(key, value, was);
+        let was = was.or_else(|| (self.functions.start)());
+        let old = if self.sends_old { was.clone() } else { None };
+        let new = (self.functions.add)(key, value, was);
         self.rows.set(context, &row, new.as_ref(), timestamp);
-        let change = Change { key, new: new.as_ref(), old: old.as_ref(), latest: true, timestamp, headers };
-        self.next.tell(context, self.rows.store, || row, timestamp, change)
+        let change = Change { key, new: new.as_ref(), old: old.as_ref(), is_latest: true, timestamp, headers };
+        self.next.emit(context, self.rows.store, || row, timestamp, change)
     }
 }
 
@@ -230,42 +239,49 @@ pub struct KGroupedTable<K, V> {
     graph: Rc<RefCell<Graph>>,
     operator: usize,
     topic: Option<String>,
-    given: Option<String>,
-    regrouped: Rc<Cell<Option<usize>>>,
+    explicit_name: Option<String>,
+    repartition_node: Rc<Cell<Option<usize>>>,
     values: PhantomData<fn(K) -> V>,
 }
 
 impl<K: Datum, V: Datum> KGroupedTable<K, V> {
-    pub(crate) fn new<K0: Key, V0: Datum, R: Value<Some = K>>(
+    pub(crate) fn new<K0: Key, V0: Datum, R: Value<NonNull = K>>(
         table: &KTable<K0, V0>,
         select: impl Fn(&K0, &V0) -> (R, V) + Send + Sync + 'static,
     ) -> KGroupedTable<K, V> {
         let select = Arc::new(select);
         let mut graph = table.graph.borrow_mut();
-        let name = graph.name(table.given.as_deref(), "KTABLE-SELECT-");
+        let name = graph.name(table.explicit_name.as_deref(), "KTABLE-SELECT-");
         let operator = graph.add(&[table.operator], &name.clone(), OperatorProperties::default(), move |writer| {
             let parents = writer.parents();
             let only_latest = writer.is_versioned(&parents[0]);
             writer.processor(&name, &parents, &[], move |next| {
                 let (select, next) = (select.clone(), ChangeForwarder::<K, V>::new(next));
-                each_change(move |context, change: Change<'_, K0, V0>| match only_latest && !change.latest {
+                each_change(move |context, change: Change<'_, K0, V0>| match only_latest && !change.is_latest {
                     true => Ok(()),
                     false => rekey(context, change, &*select, &next),
                 })
             });
         });
         drop(graph);
-        table.table.want_old(true);
-        let (graph, topic) = (table.graph.clone(), table.given.clone());
-        KGroupedTable { graph, operator, topic, given: None, regrouped: Rc::default(), values: PhantomData }
+        table.table.enable_old_values(true);
+        let (graph, topic) = (table.graph.clone(), table.explicit_name.clone());
+        KGroupedTable {
+            graph,
+            operator,
+            topic,
+            explicit_name: None,
+            repartition_node: Rc::default(),
+            values: PhantomData,
+        }
     }
 
     /// Returns this grouped table with a name for its next operator.
     #[must_use]
     pub fn named(&self, name: &str) -> KGroupedTable<K, V> {
-        let (graph, topic, regrouped) = (self.graph.clone(), self.topic.clone(), self.regrouped.clone());
-        let given = Some(name.to_owned());
-        KGroupedTable { graph, operator: self.operator, topic, given, regrouped, values: PhantomData }
+        let (graph, topic, repartition_node) = (self.graph.clone(), self.topic.clone(), self.repartition_node.clone());
+        let explicit_name = Some(name.to_owned());
+        KGroupedTable { graph, operator: self.operator, topic, explicit_name, repartition_node, values: PhantomData }
     }
 
     /// Counts the rows of each key.
@@ -276,34 +292,39 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
 
     /// Combines the values of each key with `add`. `remove` subtracts a value that was updated or deleted.
     #[must_use]
-    pub fn reduce<R: Value<Some = V>, S: Value<Some = V>>(
+    pub fn reduce<R: Value<NonNull = V>, S: Value<NonNull = V>>(
         &self,
         add: impl Fn(&V, &V) -> R + Send + Sync + 'static,
         remove: impl Fn(&V, &V) -> S + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<K, V> {
         let add = move |_: &K, value: &V, so_far: Option<V>| match so_far {
-            Some(so_far) => add(&so_far, value).into_some(),
+            Some(so_far) => add(&so_far, value).into_non_null(),
             None => Some(value.clone()),
         };
-        let remove = move |_: &K, value: &V, so_far: Option<V>| remove(&so_far?, value).into_some();
-        self.keep("KTABLE-REDUCE-", store.into(), Arc::new(add), Arc::new(remove))
+        let remove = move |_: &K, value: &V, so_far: Option<V>| remove(&so_far?, value).into_non_null();
+        self.add_aggregation("KTABLE-REDUCE-", store.into(), Arc::new(add), Arc::new(remove))
     }
 
     /// Aggregates the values of each key. `remove` subtracts a value that was updated or deleted.
     #[must_use]
-    pub fn aggregate<A: Datum, R: Value<Some = A>, S: Value<Some = A>>(
+    pub fn aggregate<A: Datum, R: Value<NonNull = A>, S: Value<NonNull = A>>(
         &self,
         start: impl Fn() -> A + Send + Sync + 'static,
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
         remove: impl Fn(&K, &V, A) -> S + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<K, A> {
-        let remove = move |key: &K, value: &V, so_far: Option<A>| remove(key, value, so_far?).into_some();
-        self.keep("KTABLE-AGGREGATE-", store.into(), AggregateFunctions::aggregate(start, add).add, Arc::new(remove))
+        let remove = move |key: &K, value: &V, so_far: Option<A>| remove(key, value, so_far?).into_non_null();
+        self.add_aggregation(
+            "KTABLE-AGGREGATE-",
+            store.into(),
+            AggregateFunctions::aggregate(start, add).add,
+            Arc::new(remove),
+        )
     }
 
-    fn keep<A: Datum>(
+    fn add_aggregation<A: Datum>(
         &self,
         prefix: &str,
         store: Materialized,
@@ -312,42 +333,42 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
     ) -> KTable<K, A> {
         let mut graph = self.graph.borrow_mut();
         let store = store.name(&mut graph, "KTABLE-AGGREGATE-");
-        let given = self.given.as_deref();
-        let sink = graph.suffixed(given, "-sink", "KSTREAM-SINK-");
-        let source = graph.suffixed(given, "-source", "KSTREAM-SOURCE-");
-        let name = graph.name(given, prefix);
+        let explicit_name = self.explicit_name.as_deref();
+        let sink = graph.name_with_suffix(explicit_name, "-sink", "KSTREAM-SINK-");
+        let source = graph.name_with_suffix(explicit_name, "-source", "KSTREAM-SOURCE-");
+        let name = graph.name(explicit_name, prefix);
         let topic = format!("{}-repartition", self.topic.as_deref().unwrap_or(&store));
         let topic = graph.topic(&topic, true);
-        let above = match self.regrouped.get().filter(|_| self.topic.is_some()) {
+        let above = match self.repartition_node.get().filter(|_| self.topic.is_some()) {
             Some(operator) => {
-                graph.link(self.operator, operator);
+                graph.add_parent(self.operator, operator);
                 operator
             }
-            None => through_topic::<K, V>(&mut graph, self.operator, topic, sink, source),
+            None => add_repartition_topic::<K, V>(&mut graph, self.operator, topic, sink, source),
         };
-        self.regrouped.set(Some(above));
-        let rows = KeyValueState::<K, A>::new(&mut graph, &store, by_type::<K>());
+        self.repartition_node.set(Some(above));
+        let rows = KeyValueState::<K, A>::new(&mut graph, &store, default_key_codec::<K>());
         let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
         let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
-                let tells_old = table.tells_old.get();
+                let sends_old = table.sends_old.get();
                 writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
                     let (rows, add, remove, next) =
                         (rows.clone(), add.clone(), remove.clone(), Arc::new(ChangeForwarder::new(next)));
-                    AnyOperator::on_change(TableAggregate { rows, add, remove, tells_old, next })
+                    AnyOperator::from_change_operator(TableAggregate { rows, add, remove, sends_old, next })
                 });
             }
         });
         let sources = BTreeSet::from([graph.operators[above].name.clone()]);
-        KTable::new(&self.graph, operator, name, sources, by_type::<K>(), table)
+        KTable::new(&self.graph, operator, name, sources, default_key_codec::<K>(), table)
     }
 }
 
 /// Forwards one change if a row keeps its grouping key. Otherwise removes it from the old key and then adds it to the
 /// new one.
-fn rekey<K0: 'static, V0, K: Datum, V: Datum, R: Value<Some = K>>(
+fn rekey<K0: 'static, V0, K: Datum, V: Datum, R: Value<NonNull = K>>(
     context: &mut Context<'_>,
     change: Change<'_, K0, V0>,
     select: &dyn Fn(&K0, &V0) -> (R, V),
@@ -355,13 +376,14 @@ fn rekey<K0: 'static, V0, K: Datum, V: Datum, R: Value<Some = K>>(
 ) -> ProcessResult {
     let selected = |row: Option<&V0>| {
         let (key, value) = select(change.key, row?);
-        Some((key.into_some()?, value))
+        Some((key.into_non_null()?, value))
     };
     let (new, old) = (selected(change.new), selected(change.old));
-    let Change { latest, timestamp, headers, .. } = change;
-    let mut forward = |key: &K, new, old| next.forward(context, Change { key, new, old, latest, timestamp, headers });
+    let Change { is_latest, timestamp, headers, .. } = change;
+    let mut forward =
+        |key: &K, new, old| next.forward(context, Change { key, new, old, is_latest, timestamp, headers });
     match (&new, &old) {
-        (Some((key, new)), Some((old_key, old))) if encoded(key) == encoded(old_key) => {
+        (Some((key, new)), Some((old_key, old))) if encode_datum(key) == encode_datum(old_key) => {
             forward(key, Some(new), Some(old))
         }
         (new, old) => {
@@ -373,14 +395,14 @@ fn rekey<K0: 'static, V0, K: Datum, V: Datum, R: Value<Some = K>>(
     }
 }
 
-fn encoded(datum: &impl Datum) -> Vec<u8> {
+fn encode_datum(datum: &impl Datum) -> Vec<u8> {
     let mut bytes = Vec::new();
     datum.encode(&mut bytes);
     bytes
 }
 
 /// Adds the repartition topic for the new keys.
-fn through_topic<K: Datum, V: Datum>(
+fn add_repartition_topic<K: Datum, V: Datum>(
     graph: &mut Graph,
     above: usize,
     topic: usize,
@@ -397,8 +419,8 @@ fn through_topic<K: Datum, V: Datum>(
                 Ok(())
             })
         });
-        let make = |next: &[usize]| Box::new(ChangeSource::<K, V>(ChangeForwarder::new(next))) as Box<_>;
-        writer.source(&source, topic, Box::new(make));
+        let factory = |next: &[usize]| Box::new(ChangeSource::<K, V>(ChangeForwarder::new(next))) as Box<_>;
+        writer.source(&source, topic, Box::new(factory));
     })
 }
 
@@ -407,7 +429,7 @@ fn through_topic<K: Datum, V: Datum>(
 fn encode_change<V: Datum>(new: Option<&V>, old: Option<&V>, bytes: &mut Vec<u8>) {
     match (new, old) {
         (Some(new), Some(old)) => {
-            let new = encoded(new);
+            let new = encode_datum(new);
             // Kafka's varint: zigzag encoding, then 7 bits per byte.
             let mut length = new.len() << 1;
             while length >= 0x80 {
@@ -454,12 +476,12 @@ fn decode_change<V: Datum>(bytes: &[u8]) -> Result<(Option<V>, Option<V>), Deser
 struct ChangeSource<K, V>(ChangeForwarder<K, V>);
 
 impl<K: Datum, V: Datum> Source for ChangeSource<K, V> {
-    fn take(&mut self, context: &mut Context<'_>, incoming: Incoming<'_>) -> ProcessResult {
-        let Incoming { timestamp, headers, .. } = incoming;
-        let missing = || Fault::Record(DeserializationError("a regrouped row has a key and a value".to_owned()));
-        let key = K::decode(incoming.key.ok_or_else(missing)?).map_err(Fault::Record)?;
-        let (new, old) = decode_change::<V>(incoming.value.ok_or_else(missing)?).map_err(Fault::Record)?;
-        let change = Change { key: &key, new: new.as_ref(), old: old.as_ref(), latest: true, timestamp, headers };
+    fn process(&mut self, context: &mut Context<'_>, incoming: InputRecord<'_>) -> ProcessResult {
+        let InputRecord { timestamp, headers, .. } = incoming;
+        let missing = || TaskError::Record(DeserializationError("a regrouped row has a key and a value".to_owned()));
+        let key = K::decode(incoming.key.ok_or_else(missing)?).map_err(TaskError::Record)?;
+        let (new, old) = decode_change::<V>(incoming.value.ok_or_else(missing)?).map_err(TaskError::Record)?;
+        let change = Change { key: &key, new: new.as_ref(), old: old.as_ref(), is_latest: true, timestamp, headers };
         self.0.forward(context, change)
     }
 }
@@ -468,18 +490,18 @@ struct TableAggregate<K, V, A> {
     rows: KeyValueState<K, A>,
     add: Add<K, V, A>,
     remove: Add<K, V, A>,
-    tells_old: bool,
+    sends_old: bool,
     next: Arc<ChangeForwarder<K, A>>,
 }
 
-impl<K: Datum, V: Datum, A: Datum> OnChange<K, V> for TableAggregate<K, V, A> {
-    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
+impl<K: Datum, V: Datum, A: Datum> ChangeOperator<K, V> for TableAggregate<K, V, A> {
+    fn process(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
         let Change { key, .. } = change;
         let row = self.rows.key(key);
         let (was, at) = self.rows.row(context, &row)?.unzip();
-        let old = if self.tells_old { was.clone() } else { None };
+        let old = if self.sends_old { was.clone() } else { None };
         let mut new = match change.old {
-            Some(gone) => (self.remove)(key, gone, was),
+            Some(removed) => (self.remove)(key, removed, was),
             None => was,
         };
         if let Some(come) = change.new {
@@ -487,7 +509,7 @@ impl<K: Datum, V: Datum, A: Datum> OnChange<K, V> for TableAggregate<K, V, A> {
         }
         let timestamp = at.map_or(change.timestamp, |at| at.max(change.timestamp));
         self.rows.set(context, &row, new.as_ref(), timestamp);
-        let change = change.to(new.as_ref(), old.as_ref()).at(timestamp);
-        self.next.tell(context, self.rows.store, || row, timestamp, change)
+        let change = change.with_values(new.as_ref(), old.as_ref()).with_timestamp(timestamp);
+        self.next.emit(context, self.rows.store, || row, timestamp, change)
     }
 }

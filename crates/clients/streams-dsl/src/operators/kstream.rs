@@ -1,6 +1,6 @@
 //! Event streams and their stateless operators. Joins and aggregations are in separate modules.
 
-use crate::datum::{Codec, Datum, Key, Value, by_type};
+use crate::datum::{Datum, Key, SharedKeyCodec, Value, default_key_codec};
 use crate::operators::builder::Materialized;
 use crate::operators::grouped::KGroupedStream;
 use crate::operators::ktable::KTable;
@@ -26,13 +26,13 @@ pub struct KStream<K, V> {
     pub(crate) name: String,
     /// The upstream source nodes, whose topics must be co-partitioned for a join.
     pub(crate) sources: BTreeSet<String>,
-    pub(crate) keys: Codec<K>,
+    pub(crate) keys: SharedKeyCodec<K>,
     /// Whether the key was changed, so that a stateful operator or join must repartition first.
-    pub(crate) is_rekeyed: bool,
+    pub(crate) repartition_required: bool,
     /// The repartition operator shared by joins, once it exists.
-    regrouped: Rc<Cell<Option<usize>>>,
+    repartition_node: Rc<Cell<Option<usize>>>,
     /// The name of the next operator, if one was given.
-    pub(crate) given: Option<String>,
+    pub(crate) explicit_name: Option<String>,
     values: PhantomData<fn() -> V>,
 }
 
@@ -44,9 +44,9 @@ impl<K, V> Clone for KStream<K, V> {
             name: self.name.clone(),
             sources: self.sources.clone(),
             keys: self.keys.clone(),
-            is_rekeyed: self.is_rekeyed,
-            regrouped: self.regrouped.clone(),
-            given: self.given.clone(),
+            repartition_required: self.repartition_required,
+            repartition_node: self.repartition_node.clone(),
+            explicit_name: self.explicit_name.clone(),
             values: PhantomData,
         }
     }
@@ -58,33 +58,43 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         operator: usize,
         name: String,
         sources: BTreeSet<String>,
-        keys: Codec<K>,
-        is_rekeyed: bool,
+        keys: SharedKeyCodec<K>,
+        repartition_required: bool,
     ) -> KStream<K, V> {
-        let (graph, regrouped) = (graph.clone(), Rc::default());
-        KStream { graph, operator, name, sources, keys, is_rekeyed, regrouped, given: None, values: PhantomData }
+        let (graph, repartition_node) = (graph.clone(), Rc::default());
+        KStream {
+            graph,
+            operator,
+            name,
+            sources,
+            keys,
+            repartition_required,
+            repartition_node,
+            explicit_name: None,
+            values: PhantomData,
+        }
     }
 
     /// Returns this stream with a name for its next operator. The name also prefixes that operator's internal topics
     /// and nodes.
     #[must_use]
     pub fn named(&self, name: &str) -> KStream<K, V> {
-        KStream { given: Some(name.to_owned()), ..self.clone() }
+        KStream { explicit_name: Some(name.to_owned()), ..self.clone() }
     }
 
-    /// Adds a single-node operator. `make` instantiates it for each task.
-    pub(crate) fn then<K2: 'static, V2: Send + Sync + 'static>(
+    /// Adds a single-node operator. `factory` instantiates it for each task.
+    pub(crate) fn add_operator<K2: 'static, V2: Send + Sync + 'static>(
         &self,
         prefix: &str,
-        keys: Codec<K2>,
+        keys: SharedKeyCodec<K2>,
         is_rekeyed: bool,
-        make: impl Fn(&[usize]) -> crate::runtime::context::AnyOperator + Send + Sync + 'static,
+        factory: impl Fn(&[usize]) -> crate::runtime::context::AnyOperator + Send + Sync + 'static,
     ) -> KStream<K2, V2> {
         let mut graph = self.graph.borrow_mut();
-        let name = graph.name(self.given.as_deref(), prefix);
+        let name = graph.name(self.explicit_name.as_deref(), prefix);
         let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let name = name.clone();
-            move |writer| writer.processor(&name, &writer.parents(), &[], make)
+            move |writer| writer.processor(&name, &writer.parents(), &[], factory)
         });
         KStream::new(&self.graph, operator, name, self.sources.clone(), keys, is_rekeyed)
     }
@@ -93,7 +103,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     #[must_use]
     pub fn filter(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
         let test = Arc::new(test);
-        self.then("KSTREAM-FILTER-", self.keys.clone(), self.is_rekeyed, move |next| {
+        self.add_operator("KSTREAM-FILTER-", self.keys.clone(), self.repartition_required, move |next| {
             let (test, next) = (test.clone(), RecordForwarder::<K, V>::new(next));
             each_record(move |context, record: Record<'_, K, V>| match test(record.key, record.value) {
                 true => next.forward(context, record),
@@ -108,14 +118,14 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         self.filter(move |key, value| !test(key, value))
     }
 
-    /// Calls `look` for each event and forwards the event unchanged.
+    /// Calls `action` for each event and forwards the event unchanged.
     #[must_use]
-    pub fn peek(&self, look: impl Fn(Option<&K>, &V) + Send + Sync + 'static) -> KStream<K, V> {
-        let look = Arc::new(look);
-        self.then("KSTREAM-PEEK-", self.keys.clone(), self.is_rekeyed, move |next| {
-            let (look, next) = (look.clone(), RecordForwarder::<K, V>::new(next));
+    pub fn peek(&self, action: impl Fn(Option<&K>, &V) + Send + Sync + 'static) -> KStream<K, V> {
+        let action = Arc::new(action);
+        self.add_operator("KSTREAM-PEEK-", self.keys.clone(), self.repartition_required, move |next| {
+            let (action, next) = (action.clone(), RecordForwarder::<K, V>::new(next));
             each_record(move |context, record: Record<'_, K, V>| {
-                look(record.key, record.value);
+                action(record.key, record.value);
                 next.forward(context, record)
             })
         })
@@ -124,13 +134,14 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     /// Calls `act` for each event. This is a terminal operation.
     pub fn for_each(&self, act: impl Fn(Option<&K>, &V) + Send + Sync + 'static) {
         let act = Arc::new(act);
-        let _end: KStream<K, V> = self.then("KSTREAM-FOREACH-", self.keys.clone(), self.is_rekeyed, move |_| {
-            let act = act.clone();
-            each_record(move |_, record: Record<'_, K, V>| {
-                act(record.key, record.value);
-                Ok(())
-            })
-        });
+        let _end: KStream<K, V> =
+            self.add_operator("KSTREAM-FOREACH-", self.keys.clone(), self.repartition_required, move |_| {
+                let act = act.clone();
+                each_record(move |_, record: Record<'_, K, V>| {
+                    act(record.key, record.value);
+                    Ok(())
+                })
+            });
     }
 
     /// Maps each value, keeping the key.
@@ -140,7 +151,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         map: impl Fn(Option<&K>, &V) -> R + Send + Sync + 'static,
     ) -> KStream<K, R> {
         let map = Arc::new(map);
-        self.then("KSTREAM-MAPVALUES-", self.keys.clone(), self.is_rekeyed, move |next| {
+        self.add_operator("KSTREAM-MAPVALUES-", self.keys.clone(), self.repartition_required, move |next| {
             let (map, next) = (map.clone(), RecordForwarder::<K, R>::new(next));
             each_record(move |context, record: Record<'_, K, V>| {
                 next.forward(context, record.with_value(&map(record.key, record.value)))
@@ -155,7 +166,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
     ) -> KStream<K, I::Item> {
         let map = Arc::new(map);
-        self.then("KSTREAM-FLATMAPVALUES-", self.keys.clone(), self.is_rekeyed, move |next| {
+        self.add_operator("KSTREAM-FLATMAPVALUES-", self.keys.clone(), self.repartition_required, move |next| {
             let (map, next) = (map.clone(), RecordForwarder::<K, I::Item>::new(next));
             each_record(move |context, record: Record<'_, K, V>| {
                 let mut values = map(record.key, record.value).into_iter();
@@ -169,7 +180,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub fn map<R: Value, V2: Send + Sync + 'static>(
         &self,
         map: impl Fn(Option<&K>, &V) -> (R, V2) + Send + Sync + 'static,
-    ) -> KStream<R::Some, V2> {
+    ) -> KStream<R::NonNull, V2> {
         self.rekey("KSTREAM-MAP-", move |key, value| Some(map(key, value)))
     }
 
@@ -178,7 +189,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub fn flat_map<R: Value, V2: Send + Sync + 'static, I: IntoIterator<Item = (R, V2)>>(
         &self,
         map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
-    ) -> KStream<R::Some, V2> {
+    ) -> KStream<R::NonNull, V2> {
         self.rekey("KSTREAM-FLATMAP-", map)
     }
 
@@ -186,14 +197,14 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         &self,
         prefix: &str,
         map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
-    ) -> KStream<R::Some, V2> {
+    ) -> KStream<R::NonNull, V2> {
         let map = Arc::new(map);
-        self.then(prefix, by_type::<R::Some>(), true, move |next| {
-            let (map, next) = (map.clone(), RecordForwarder::<R::Some, V2>::new(next));
+        self.add_operator(prefix, default_key_codec::<R::NonNull>(), true, move |next| {
+            let (map, next) = (map.clone(), RecordForwarder::<R::NonNull, V2>::new(next));
             each_record(move |context, record: Record<'_, K, V>| {
-                map(record.key, record.value)
-                    .into_iter()
-                    .try_for_each(|(key, value)| next.forward(context, record.with_key(key.some()).with_value(&value)))
+                map(record.key, record.value).into_iter().try_for_each(|(key, value)| {
+                    next.forward(context, record.with_key(key.as_non_null()).with_value(&value))
+                })
             })
         })
     }
@@ -203,12 +214,12 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub fn select_key<R: Value>(
         &self,
         select: impl Fn(Option<&K>, &V) -> R + Send + Sync + 'static,
-    ) -> KStream<R::Some, V> {
+    ) -> KStream<R::NonNull, V> {
         let select = Arc::new(select);
-        self.then("KSTREAM-KEY-SELECT-", by_type::<R::Some>(), true, move |next| {
-            let (select, next) = (select.clone(), RecordForwarder::<R::Some, V>::new(next));
+        self.add_operator("KSTREAM-KEY-SELECT-", default_key_codec::<R::NonNull>(), true, move |next| {
+            let (select, next) = (select.clone(), RecordForwarder::<R::NonNull, V>::new(next));
             each_record(move |context, record: Record<'_, K, V>| {
-                next.forward(context, record.with_key(select(record.key, record.value).some()))
+                next.forward(context, record.with_key(select(record.key, record.value).as_non_null()))
             })
         })
     }
@@ -217,13 +228,20 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     #[must_use]
     pub fn merge(&self, other: &KStream<K, V>) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let name = graph.name(self.given.as_deref(), "KSTREAM-MERGE-");
+        let name = graph.name(self.explicit_name.as_deref(), "KSTREAM-MERGE-");
         let operator = graph.add(&[self.operator, other.operator], &name, OperatorProperties::default(), {
             let name = name.clone();
-            move |writer| writer.processor(&name, &writer.parents(), &[], pass_on::<K, V>)
+            move |writer| writer.processor(&name, &writer.parents(), &[], pass_through::<K, V>)
         });
         let sources = &self.sources | &other.sources;
-        KStream::new(&self.graph, operator, name, sources, self.keys.clone(), self.is_rekeyed || other.is_rekeyed)
+        KStream::new(
+            &self.graph,
+            operator,
+            name,
+            sources,
+            self.keys.clone(),
+            self.repartition_required || other.repartition_required,
+        )
     }
 
     /// Splits the stream: each event goes to the first branch whose predicate matches.
@@ -231,7 +249,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub fn split(&self) -> BranchedKStream<K, V> {
         let tests = Rc::new(RefCell::new(Vec::new()));
         let mut graph = self.graph.borrow_mut();
-        let name = graph.name(self.given.as_deref(), "KSTREAM-BRANCH-");
+        let name = graph.name(self.explicit_name.as_deref(), "KSTREAM-BRANCH-");
         let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let (name, tests) = (name.clone(), tests.clone());
             move |writer| {
@@ -248,12 +266,12 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             }
         });
         drop(graph);
-        BranchedKStream { above: self.clone(), operator, name, tests }
+        BranchedKStream { upstream: self.clone(), operator, name, tests }
     }
 }
 
 /// Creates an operator that forwards records unchanged.
-fn pass_on<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::AnyOperator {
+fn pass_through<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::AnyOperator {
     let next = RecordForwarder::<K, V>::new(next);
     each_record(move |context, record: Record<'_, K, V>| next.forward(context, record))
 }
@@ -263,7 +281,7 @@ type BranchPredicates<K, V> = Arc<[BranchPredicate<K, V>]>;
 
 /// A stream that is being split into branches.
 pub struct BranchedKStream<K, V> {
-    above: KStream<K, V>,
+    upstream: KStream<K, V>,
     operator: usize,
     name: String,
     tests: Rc<RefCell<Vec<BranchPredicate<K, V>>>>,
@@ -286,15 +304,22 @@ impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
     fn add(&self, suffix: &str, test: BranchPredicate<K, V>) -> KStream<K, V> {
         self.tests.borrow_mut().push(test);
         let name = format!("{}{suffix}", self.name);
-        let mut graph = self.above.graph.borrow_mut();
+        let mut graph = self.upstream.graph.borrow_mut();
         // Kafka Streams consumes a name index here without using it.
-        graph.number("");
+        graph.generate_name("");
         let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let name = name.clone();
-            move |writer| writer.processor(&name, &writer.parents(), &[], pass_on::<K, V>)
+            move |writer| writer.processor(&name, &writer.parents(), &[], pass_through::<K, V>)
         });
-        let above = &self.above;
-        KStream::new(&above.graph, operator, name, above.sources.clone(), above.keys.clone(), above.is_rekeyed)
+        let above = &self.upstream;
+        KStream::new(
+            &above.graph,
+            operator,
+            name,
+            above.sources.clone(),
+            above.keys.clone(),
+            above.repartition_required,
+        )
     }
 }
 
@@ -302,7 +327,7 @@ impl<K: Key, V: Value> KStream<K, V> {
     /// Writes the events to a topic, partitioned by key.
     pub fn to(&self, topic: &str) {
         let mut graph = self.graph.borrow_mut();
-        let (name, topic) = (graph.name(self.given.as_deref(), "KSTREAM-SINK-"), graph.topic(topic, false));
+        let (name, topic) = (graph.name(self.explicit_name.as_deref(), "KSTREAM-SINK-"), graph.topic(topic, false));
         let keys = self.keys.clone();
         graph.add(&[self.operator], &name.clone(), OperatorProperties::default(), move |writer| {
             writer.sink(&name, &writer.parents(), topic, move |_| sink::<K, V>(topic, keys.clone()));
@@ -315,15 +340,15 @@ impl<K: Key, V: Value> KStream<K, V> {
     #[must_use]
     pub fn repartition(&self) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
-        let name = self.given.clone().unwrap_or_else(|| graph.number("KSTREAM-REPARTITION-"));
-        let (operator, source) = regroup::<K, V>(&mut graph, self.operator, &name, &self.keys);
+        let name = self.explicit_name.clone().unwrap_or_else(|| graph.generate_name("KSTREAM-REPARTITION-"));
+        let (operator, source) = add_repartition_topic::<K, V>(&mut graph, self.operator, &name, &self.keys);
         drop(graph);
         KStream::new(&self.graph, operator, source.clone(), BTreeSet::from([source]), self.keys.clone(), false)
     }
 
     /// Returns this stream ready for a join, repartitioned if its key was changed.
-    pub(crate) fn settled(&self, topic: Option<&str>) -> KStream<K, V> {
-        if !self.is_rekeyed {
+    pub(crate) fn repartitioned_if_needed(&self, topic: Option<&str>) -> KStream<K, V> {
+        if !self.repartition_required {
             return self.clone();
         }
         let mut graph = self.graph.borrow_mut();
@@ -331,11 +356,11 @@ impl<K: Key, V: Value> KStream<K, V> {
         let names = RepartitionNodes::name(&mut graph, prefix);
         let source = names.source.clone();
         // A stream that is joined twice uses one topic, but Kafka Streams consumes name indexes for both joins.
-        let operator = match self.regrouped.get() {
+        let operator = match self.repartition_node.get() {
             Some(operator) if topic.is_none() => operator,
             _ => names.add::<K, V>(&mut graph, self.operator, &self.keys),
         };
-        self.regrouped.set(Some(operator));
+        self.repartition_node.set(Some(operator));
         let sources = BTreeSet::from([graph.operators[operator].name.clone()]);
         drop(graph);
         KStream::new(&self.graph, operator, source, sources, self.keys.clone(), false)
@@ -343,15 +368,15 @@ impl<K: Key, V: Value> KStream<K, V> {
 
     /// Converts the stream to a table of the latest value for each key.
     #[must_use]
-    pub fn to_table(&self, store: impl Into<Materialized>) -> KTable<K, V::Some> {
+    pub fn to_table(&self, store: impl Into<Materialized>) -> KTable<K, V::NonNull> {
         let store = store.into();
         let mut graph = self.graph.borrow_mut();
-        let name = graph.name(self.given.as_deref(), "KSTREAM-TOTABLE-");
+        let name = graph.name(self.explicit_name.as_deref(), "KSTREAM-TOTABLE-");
         let store_name = store.name(&mut graph, "KSTREAM-TOTABLE-");
         let rows = KeyValueState::new(&mut graph, &store_name, self.keys.clone());
-        let (above, sources) = match self.is_rekeyed {
+        let (above, sources) = match self.repartition_required {
             true => {
-                let (operator, source) = regroup::<K, V>(&mut graph, self.operator, &name, &self.keys);
+                let (operator, source) = add_repartition_topic::<K, V>(&mut graph, self.operator, &name, &self.keys);
                 (operator, BTreeSet::from([source]))
             }
             false => (self.operator, self.sources.clone()),
@@ -368,7 +393,7 @@ impl<K: Key, V: Value> KStream<K, V> {
     /// Groups the events by their existing keys for aggregation.
     #[must_use]
     pub fn group_by_key(&self) -> KGroupedStream<K, V> {
-        KGroupedStream::new(KStream { given: None, ..self.clone() }, self.given.clone())
+        KGroupedStream::new(KStream { explicit_name: None, ..self.clone() }, self.explicit_name.clone())
     }
 
     /// Groups the events for aggregation by the key that `select` returns.
@@ -376,17 +401,20 @@ impl<K: Key, V: Value> KStream<K, V> {
     pub fn group_by<R: Value>(
         &self,
         select: impl Fn(Option<&K>, &V) -> R + Send + Sync + 'static,
-    ) -> KGroupedStream<R::Some, V> {
-        KGroupedStream::new(self.select_key(select), self.given.clone())
+    ) -> KGroupedStream<R::NonNull, V> {
+        KGroupedStream::new(self.select_key(select), self.explicit_name.clone())
     }
 }
 
 /// Creates a sink operator that writes to a topic.
-pub(crate) fn sink<K: 'static, V: Value>(topic: usize, keys: Codec<K>) -> crate::runtime::context::AnyOperator {
+pub(crate) fn sink<K: 'static, V: Value>(
+    topic: usize,
+    keys: SharedKeyCodec<K>,
+) -> crate::runtime::context::AnyOperator {
     each_record(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> ProcessResult {
         let Record { timestamp, headers, .. } = record;
         let key = record.key.map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
-        let value = record.value.some().map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
+        let value = record.value.as_non_null().map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
         context.output.push(Envelope { topic, partition: None, timestamp, headers }, key, value);
         Ok(())
     })
@@ -403,8 +431,9 @@ pub(crate) struct RepartitionNodes {
 impl RepartitionNodes {
     pub(crate) fn name(graph: &mut Graph, prefix: &str) -> RepartitionNodes {
         let topic = if prefix.ends_with("-repartition") { prefix.to_owned() } else { format!("{prefix}-repartition") };
-        let numbered = ["KSTREAM-SINK-", "KSTREAM-FILTER-", "KSTREAM-SOURCE-"].map(|prefix| graph.number(prefix));
-        let [sink, filter, source] = match is_numbered(prefix) {
+        let numbered =
+            ["KSTREAM-SINK-", "KSTREAM-FILTER-", "KSTREAM-SOURCE-"].map(|prefix| graph.generate_name(prefix));
+        let [sink, filter, source] = match is_generated_name(prefix) {
             true => numbered,
             false => ["sink", "filter", "source"].map(|suffix| format!("{topic}-{suffix}")),
         };
@@ -412,7 +441,7 @@ impl RepartitionNodes {
     }
 
     /// Adds the operator that writes to the topic and reads it back.
-    pub(crate) fn add<K: 'static, V: Value>(self, graph: &mut Graph, above: usize, keys: &Codec<K>) -> usize {
+    pub(crate) fn add<K: 'static, V: Value>(self, graph: &mut Graph, above: usize, keys: &SharedKeyCodec<K>) -> usize {
         let (RepartitionNodes { topic, sink: sink_name, filter, source }, keys) = (self, keys.clone());
         graph.add(&[above], &source.clone(), OperatorProperties::default(), move |writer: &mut Writer<'_>| {
             let keeps_null_keys = writer.keeps_null_keys();
@@ -425,18 +454,18 @@ impl RepartitionNodes {
             });
             let sink_keys = keys.clone();
             writer.sink(&sink_name, &[filter], topic, move |_| sink::<K, V>(topic, sink_keys.clone()));
-            let make = move |next: &[usize]| Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>;
-            writer.source(&source, topic, Box::new(make));
+            let factory = move |next: &[usize]| Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>;
+            writer.source(&source, topic, Box::new(factory));
         })
     }
 }
 
 /// Adds a repartition topic. Returns the operator that reads it and the name of its source node.
-pub(crate) fn regroup<K: 'static, V: Value>(
+pub(crate) fn add_repartition_topic<K: 'static, V: Value>(
     graph: &mut Graph,
     above: usize,
     prefix: &str,
-    keys: &Codec<K>,
+    keys: &SharedKeyCodec<K>,
 ) -> (usize, String) {
     let names = RepartitionNodes::name(graph, prefix);
     let source = names.source.clone();
@@ -444,7 +473,7 @@ pub(crate) fn regroup<K: 'static, V: Value>(
 }
 
 /// Returns whether `name` has the form of a name generated by Kafka Streams.
-fn is_numbered(name: &str) -> bool {
+fn is_generated_name(name: &str) -> bool {
     let digits = name.rsplit_once('-').map_or("", |(_, digits)| digits);
     name.starts_with("KSTREAM") && digits.len() == 10 && digits.bytes().all(|digit| digit.is_ascii_digit())
 }

@@ -1,7 +1,7 @@
 //! Tables: rows by key, where each update replaces the previous row. Table joins are in separate modules.
 
-use crate::datum::{Codec, Datum, Key, Value};
-use crate::fault::Fault;
+use crate::datum::{Datum, Key, SharedKeyCodec, Value};
+use crate::error::TaskError;
 use crate::operators::grouped::KGroupedTable;
 use crate::operators::kstream::KStream;
 use crate::record::{Change, Record};
@@ -15,19 +15,19 @@ use std::sync::Arc;
 use types::Timestamp;
 
 /// Build-time interface to the table upstream of an operator.
-pub(crate) trait Upstream<K, V> {
+pub(crate) trait UpstreamTable<K, V> {
     /// Requests that changes include the old value. Without `force`, a table that has no store returns `false` and is
     /// not materialized.
-    fn want_old(&self, force: bool) -> bool;
+    fn enable_old_values(&self, force: bool) -> bool;
 
     /// Returns a view of the rows for a join, materializing the table if necessary.
     fn view(&self) -> Arc<dyn View<K, V>>;
 
-    /// Returns the stores that [`Upstream::view`] reads.
+    /// Returns the stores that [`UpstreamTable::view`] reads.
     fn stores(&self) -> Vec<usize>;
 
     /// Materializes the table in a store with this name. Returns `false` if this kind of table does not support that.
-    fn keep_in(&self, _graph: &mut Graph, _name: &str, _keys: &Codec<K>) -> bool {
+    fn materialize_as(&self, _graph: &mut Graph, _name: &str, _keys: &SharedKeyCodec<K>) -> bool {
         false
     }
 }
@@ -41,10 +41,10 @@ pub struct KTable<K, V> {
     pub(crate) name: String,
     /// The upstream source nodes, whose topics must be co-partitioned for a join.
     pub(crate) sources: BTreeSet<String>,
-    pub(crate) keys: Codec<K>,
-    pub(crate) table: Rc<dyn Upstream<K, V>>,
+    pub(crate) keys: SharedKeyCodec<K>,
+    pub(crate) table: Rc<dyn UpstreamTable<K, V>>,
     /// The name of the next operator, if one was given.
-    pub(crate) given: Option<String>,
+    pub(crate) explicit_name: Option<String>,
 }
 
 impl<K, V> Clone for KTable<K, V> {
@@ -56,7 +56,7 @@ impl<K, V> Clone for KTable<K, V> {
             sources: self.sources.clone(),
             keys: self.keys.clone(),
             table: self.table.clone(),
-            given: self.given.clone(),
+            explicit_name: self.explicit_name.clone(),
         }
     }
 }
@@ -78,17 +78,17 @@ impl<K: Key, V: Datum> KTable<K, V> {
         operator: usize,
         name: String,
         sources: BTreeSet<String>,
-        keys: Codec<K>,
-        table: Rc<dyn Upstream<K, V>>,
+        keys: SharedKeyCodec<K>,
+        table: Rc<dyn UpstreamTable<K, V>>,
     ) -> KTable<K, V> {
-        KTable { graph: graph.clone(), operator, name, sources, keys, table, given: None }
+        KTable { graph: graph.clone(), operator, name, sources, keys, table, explicit_name: None }
     }
 
     /// Returns this table with a name for its next operator. The name also prefixes that operator's internal topics and
     /// nodes.
     #[must_use]
     pub fn named(&self, name: &str) -> KTable<K, V> {
-        KTable { given: Some(name.to_owned()), ..self.clone() }
+        KTable { explicit_name: Some(name.to_owned()), ..self.clone() }
     }
 
     /// Materializes the table in a store with this name. Applies to the results of `filter`, `map_values` and `join`;
@@ -96,10 +96,10 @@ impl<K: Key, V: Datum> KTable<K, V> {
     #[must_use]
     pub fn materialized(self, store: &str) -> KTable<K, V> {
         let mut graph = self.graph.borrow_mut();
-        if self.table.keep_in(&mut graph, store, &self.keys) {
-            graph.operators[self.operator].traits.versioned = Some(false);
+        if self.table.materialize_as(&mut graph, store, &self.keys) {
+            graph.operators[self.operator].properties.versioned = Some(false);
         } else {
-            graph.fail(format!(
+            graph.set_invalid(format!(
                 "table {} already has a state store; name the store where the table is created",
                 self.name
             ));
@@ -113,21 +113,21 @@ impl<K: Key, V: Datum> KTable<K, V> {
     pub fn filter(&self, test: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> KTable<K, V> {
         let (for_view, test) = Arc::new(test).into_pair();
         let map = Arc::new(move |key: &K, value: V| for_view(key, &value).then_some(value));
-        let derived = DerivedTable::new(&self.table, map, self.table.want_old(false));
-        self.derive("KTABLE-FILTER-", derived, move |keeper, next, is_versioned| {
+        let derived = DerivedTable::new(&self.table, map, self.table.enable_old_values(false));
+        self.add_derived_table("KTABLE-FILTER-", derived, move |keeper, next, is_versioned| {
             let test = test.clone();
             each_change(move |context, change: Change<'_, K, V>| {
                 let passes = |row: Option<&V>| row.is_some_and(|row| test(change.key, row));
                 let new = change.new.filter(|_| passes(change.new));
-                let stored = keeper.old(context, change.key)?;
+                let stored = keeper.old_value(context, change.key)?;
                 let old = match &stored {
                     Some(stored) => stored.as_ref(),
-                    None => change.old.filter(|_| keeper.tells_old && passes(change.old)),
+                    None => change.old.filter(|_| keeper.sends_old && passes(change.old)),
                 };
-                if !is_versioned && keeper.tells_old && new.is_none() && old.is_none() {
+                if !is_versioned && keeper.sends_old && new.is_none() && old.is_none() {
                     return Ok(());
                 }
-                keeper.tell(context, change.to(new, old), &next)
+                keeper.store_and_forward(context, change.with_values(new, old), &next)
             })
         })
     }
@@ -140,42 +140,46 @@ impl<K: Key, V: Datum> KTable<K, V> {
 
     /// Maps each value, keeping the key. Returning `None` omits the row.
     #[must_use]
-    pub fn map_values<R: Value>(&self, map: impl Fn(&K, &V) -> R + Send + Sync + 'static) -> KTable<K, R::Some> {
+    pub fn map_values<R: Value>(&self, map: impl Fn(&K, &V) -> R + Send + Sync + 'static) -> KTable<K, R::NonNull> {
         let (for_view, map) = Arc::new(map).into_pair();
-        let for_view = Arc::new(move |key: &K, value: V| for_view(key, &value).into_some());
-        self.derive("KTABLE-MAPVALUES-", DerivedTable::new(&self.table, for_view, false), move |keeper, next, _| {
-            let map = map.clone();
-            each_change(move |context, change: Change<'_, K, V>| {
-                let mapped = |row: Option<&V>| row.and_then(|row| map(change.key, row).into_some());
-                let new = mapped(change.new);
-                let old = match keeper.old(context, change.key)? {
-                    Some(stored) => stored,
-                    None if keeper.tells_old => mapped(change.old),
-                    None => None,
-                };
-                keeper.tell(context, change.to(new.as_ref(), old.as_ref()), &next)
-            })
-        })
+        let for_view = Arc::new(move |key: &K, value: V| for_view(key, &value).into_non_null());
+        self.add_derived_table(
+            "KTABLE-MAPVALUES-",
+            DerivedTable::new(&self.table, for_view, false),
+            move |keeper, next, _| {
+                let map = map.clone();
+                each_change(move |context, change: Change<'_, K, V>| {
+                    let mapped = |row: Option<&V>| row.and_then(|row| map(change.key, row).into_non_null());
+                    let new = mapped(change.new);
+                    let old = match keeper.old_value(context, change.key)? {
+                        Some(stored) => stored,
+                        None if keeper.sends_old => mapped(change.old),
+                        None => None,
+                    };
+                    keeper.store_and_forward(context, change.with_values(new.as_ref(), old.as_ref()), &next)
+                })
+            },
+        )
     }
 
     /// Adds an operator that derives each row from this table's row with the same key.
-    fn derive<R: Datum>(
+    fn add_derived_table<R: Datum>(
         &self,
         prefix: &str,
         derived: DerivedTable<K, V, R>,
-        make: impl Fn(Keeper<K, R>, Arc<ChangeForwarder<K, R>>, bool) -> AnyOperator + Send + Sync + 'static,
+        factory: impl Fn(OptionalTableStore<K, R>, Arc<ChangeForwarder<K, R>>, bool) -> AnyOperator + Send + Sync + 'static,
     ) -> KTable<K, R> {
         let mut graph = self.graph.borrow_mut();
-        let (name, derived) = (graph.name(self.given.as_deref(), prefix), Rc::new(derived));
+        let (name, derived) = (graph.name(self.explicit_name.as_deref(), prefix), Rc::new(derived));
         let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let (name, derived) = (name.clone(), derived.clone());
             move |writer| {
                 let parents = writer.parents();
                 let is_versioned = writer.is_versioned(&parents[0]);
-                let keeper = Keeper { rows: derived.rows.take(), tells_old: derived.tells_old.get() };
+                let keeper = OptionalTableStore { rows: derived.rows.take(), sends_old: derived.sends_old.get() };
                 let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
                 writer.processor(&name, &parents, &stores, move |next| {
-                    make(keeper.clone(), Arc::new(ChangeForwarder::new(next)), is_versioned)
+                    factory(keeper.clone(), Arc::new(ChangeForwarder::new(next)), is_versioned)
                 });
             }
         });
@@ -186,7 +190,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
     #[must_use]
     pub fn to_stream(&self) -> KStream<K, Option<V>> {
         let mut graph = self.graph.borrow_mut();
-        let name = graph.name(self.given.as_deref(), "KTABLE-TOSTREAM-");
+        let name = graph.name(self.explicit_name.as_deref(), "KTABLE-TOSTREAM-");
         let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let name = name.clone();
             move |writer| writer.processor(&name, &writer.parents(), &[], events::<K, V>)
@@ -199,7 +203,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
     pub fn group_by<R: Value, V2: Datum>(
         &self,
         select: impl Fn(&K, &V) -> (R, V2) + Send + Sync + 'static,
-    ) -> KGroupedTable<R::Some, V2> {
+    ) -> KGroupedTable<R::NonNull, V2> {
         KGroupedTable::new(self, select)
     }
 }
@@ -227,41 +231,41 @@ impl<T: ?Sized> IntoPair for Arc<T> {
 type RowMapper<K, V, R> = Arc<dyn Fn(&K, V) -> Option<R> + Send + Sync>;
 
 struct DerivedTable<K, V, R> {
-    above: Rc<dyn Upstream<K, V>>,
+    upstream: Rc<dyn UpstreamTable<K, V>>,
     map: RowMapper<K, V, R>,
     rows: RefCell<Option<KeyValueState<K, R>>>,
     /// The store's index, which remains available after `rows` is taken to build the topology.
     store: Cell<Option<usize>>,
-    tells_old: Cell<bool>,
+    sends_old: Cell<bool>,
 }
 
 impl<K, V, R> DerivedTable<K, V, R> {
-    fn new(above: &Rc<dyn Upstream<K, V>>, map: RowMapper<K, V, R>, tells_old: bool) -> DerivedTable<K, V, R> {
-        let (rows, store, tells_old) = (RefCell::default(), Cell::default(), Cell::new(tells_old));
-        DerivedTable { above: above.clone(), map, rows, store, tells_old }
+    fn new(above: &Rc<dyn UpstreamTable<K, V>>, map: RowMapper<K, V, R>, sends_old: bool) -> DerivedTable<K, V, R> {
+        let (rows, store, sends_old) = (RefCell::default(), Cell::default(), Cell::new(sends_old));
+        DerivedTable { upstream: above.clone(), map, rows, store, sends_old }
     }
 }
 
-impl<K: Send + Sync + 'static, V: Datum, R: Datum> Upstream<K, R> for DerivedTable<K, V, R> {
-    fn want_old(&self, force: bool) -> bool {
-        if self.store.get().is_some() || self.above.want_old(force) {
-            self.tells_old.set(true);
+impl<K: Send + Sync + 'static, V: Datum, R: Datum> UpstreamTable<K, R> for DerivedTable<K, V, R> {
+    fn enable_old_values(&self, force: bool) -> bool {
+        if self.store.get().is_some() || self.upstream.enable_old_values(force) {
+            self.sends_old.set(true);
         }
-        self.tells_old.get()
+        self.sends_old.get()
     }
 
     fn view(&self) -> Arc<dyn View<K, R>> {
         match &*self.rows.borrow() {
             Some(rows) => Arc::new(rows.clone()),
-            None => Arc::new(DerivedView { above: self.above.view(), map: self.map.clone() }),
+            None => Arc::new(DerivedView { upstream: self.upstream.view(), map: self.map.clone() }),
         }
     }
 
     fn stores(&self) -> Vec<usize> {
-        self.store.get().map_or_else(|| self.above.stores(), |store| vec![store])
+        self.store.get().map_or_else(|| self.upstream.stores(), |store| vec![store])
     }
 
-    fn keep_in(&self, graph: &mut Graph, name: &str, keys: &Codec<K>) -> bool {
+    fn materialize_as(&self, graph: &mut Graph, name: &str, keys: &SharedKeyCodec<K>) -> bool {
         let rows = KeyValueState::new(graph, name, keys.clone());
         self.store.set(Some(rows.store));
         self.rows.replace(Some(rows));
@@ -270,43 +274,43 @@ impl<K: Send + Sync + 'static, V: Datum, R: Datum> Upstream<K, R> for DerivedTab
 }
 
 struct DerivedView<K, V, R> {
-    above: Arc<dyn View<K, V>>,
+    upstream: Arc<dyn View<K, V>>,
     map: RowMapper<K, V, R>,
 }
 
 impl<K: Send + Sync, V, R> View<K, R> for DerivedView<K, V, R> {
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(R, Timestamp)>, Fault> {
-        let row = self.above.get(context, key)?;
+    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(R, Timestamp)>, TaskError> {
+        let row = self.upstream.get(context, key)?;
         Ok(row.and_then(|(value, at)| Some(((self.map)(key, value)?, at))))
     }
 
-    fn get_as_of(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(R, Timestamp)>, Fault> {
-        let row = self.above.get_as_of(context, key, at)?;
+    fn get_as_of(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(R, Timestamp)>, TaskError> {
+        let row = self.upstream.get_as_of(context, key, at)?;
         Ok(row.and_then(|(value, at)| Some(((self.map)(key, value)?, at))))
     }
 }
 
 /// The optional store of a table.
-pub(crate) struct Keeper<K, V> {
+pub(crate) struct OptionalTableStore<K, V> {
     pub(crate) rows: Option<KeyValueState<K, V>>,
-    pub(crate) tells_old: bool,
+    pub(crate) sends_old: bool,
 }
 
-impl<K, V> Clone for Keeper<K, V> {
+impl<K, V> Clone for OptionalTableStore<K, V> {
     fn clone(&self) -> Self {
-        Keeper { rows: self.rows.clone(), tells_old: self.tells_old }
+        OptionalTableStore { rows: self.rows.clone(), sends_old: self.sends_old }
     }
 }
 
-impl<K: Key, V: Datum> Keeper<K, V> {
+impl<K: Key, V: Datum> OptionalTableStore<K, V> {
     /// Returns the stored row, or `None` if there is no store or old values are not needed.
-    fn old(&self, context: &Context<'_>, key: &K) -> Result<Option<Option<V>>, Fault> {
-        let Some(rows) = self.rows.as_ref().filter(|_| self.tells_old) else { return Ok(None) };
+    fn old_value(&self, context: &Context<'_>, key: &K) -> Result<Option<Option<V>>, TaskError> {
+        let Some(rows) = self.rows.as_ref().filter(|_| self.sends_old) else { return Ok(None) };
         Ok(Some(rows.get(context, key)?.map(|(value, _)| value)))
     }
 
     /// Stores a change, if there is a store, and forwards it.
-    pub(crate) fn tell(
+    pub(crate) fn store_and_forward(
         &self,
         context: &mut Context<'_>,
         change: Change<'_, K, V>,
@@ -315,6 +319,6 @@ impl<K: Key, V: Datum> Keeper<K, V> {
         let Some(rows) = &self.rows else { return next.forward(context, change) };
         let row = rows.key(change.key);
         rows.set(context, &row, change.new, change.timestamp);
-        next.tell(context, rows.store, || row, change.timestamp, change)
+        next.emit(context, rows.store, || row, change.timestamp, change)
     }
 }

@@ -1,14 +1,14 @@
 //! Processor API: user-defined operators with state stores and punctuation.
 
-use crate::datum::{Datum, Value, by_type};
-use crate::fault::Fault;
+use crate::datum::{Datum, Value, default_key_codec};
+use crate::error::TaskError;
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::runtime::context::{
-    AnyOperator, Context, OnRecord, ProcessResult, Punctuation, RecordForwarder, STREAM_TIME, Schedule,
+    AnyOperator, Context, ProcessResult, Punctuation, RecordForwarder, RecordOperator, STREAM_TIME, Schedule,
 };
 use crate::runtime::graph::OperatorProperties;
-use crate::runtime::state::{KeyValueState, timed, unreadable};
+use crate::runtime::state::{KeyValueState, decode_error, decode_timestamped};
 use std::ops::Bound;
 use types::Timestamp;
 
@@ -28,7 +28,7 @@ pub trait Processor<K, V>: Send + 'static {
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, V>,
-    ) -> Result<(), Fault>;
+    ) -> Result<(), TaskError>;
 
     /// Returns the punctuation schedules. Called once, when the topology is built.
     fn schedules(&self) -> Vec<Schedule> {
@@ -44,7 +44,7 @@ pub trait Processor<K, V>: Send + 'static {
         &mut self,
         _context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         _punctuation: Punctuation,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), TaskError> {
         Ok(())
     }
 }
@@ -61,7 +61,7 @@ impl<K, V> Clone for KeyValueStore<K, V> {
 /// Gives a processor access to its stores and to downstream operators.
 pub struct ProcessorContext<'c, 't, K: Value, V> {
     context: &'c mut Context<'t>,
-    next: &'c RecordForwarder<K::Some, V>,
+    next: &'c RecordForwarder<K::NonNull, V>,
     now: Timestamp,
     headers: &'c Headers,
 }
@@ -72,9 +72,9 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// # Errors
     ///
     /// Fails if a downstream operator fails.
-    pub fn forward(&mut self, key: &K, value: &V) -> Result<(), Fault> {
+    pub fn forward(&mut self, key: &K, value: &V) -> Result<(), TaskError> {
         let (timestamp, headers) = (self.now, self.headers);
-        self.next.forward(self.context, Record { key: key.some(), value, timestamp, headers })
+        self.next.forward(self.context, Record { key: key.as_non_null(), value, timestamp, headers })
     }
 
     /// Forwards an event with the given timestamp and headers.
@@ -82,8 +82,14 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// # Errors
     ///
     /// Fails if a downstream operator fails.
-    pub fn forward_at(&mut self, key: &K, value: &V, timestamp: Timestamp, headers: &Headers) -> Result<(), Fault> {
-        self.forward_by(key.some(), value, timestamp, headers)
+    pub fn forward_with_timestamp(
+        &mut self,
+        key: &K,
+        value: &V,
+        timestamp: Timestamp,
+        headers: &Headers,
+    ) -> Result<(), TaskError> {
+        self.forward_borrowed(key.as_non_null(), value, timestamp, headers)
     }
 
     /// Forwards an event with a borrowed key and the given timestamp and headers.
@@ -91,13 +97,13 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// # Errors
     ///
     /// Fails if a downstream operator fails.
-    pub fn forward_by(
+    pub fn forward_borrowed(
         &mut self,
-        key: Option<&K::Some>,
+        key: Option<&K::NonNull>,
         value: &V,
         timestamp: Timestamp,
         headers: &Headers,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), TaskError> {
         self.next.forward(self.context, Record { key, value, timestamp, headers })
     }
 
@@ -110,7 +116,7 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// # Panics
     ///
     /// Panics if the store was not listed when the processor was added.
-    pub fn get<SK, SV: Datum>(&self, store: &KeyValueStore<SK, SV>, key: &SK) -> Result<Option<SV>, Fault> {
+    pub fn get<SK, SV: Datum>(&self, store: &KeyValueStore<SK, SV>, key: &SK) -> Result<Option<SV>, TaskError> {
         Ok(store.0.row(self.context, &store.0.key(key))?.map(|(value, _)| value))
     }
 
@@ -132,9 +138,10 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// # Panics
     ///
     /// Panics if the store was not listed when the processor was added.
-    pub fn all<SK, SV: Datum>(&self, store: &KeyValueStore<SK, SV>) -> Result<Vec<(SK, SV)>, Fault> {
+    pub fn all<SK, SV: Datum>(&self, store: &KeyValueStore<SK, SV>) -> Result<Vec<(SK, SV)>, TaskError> {
         let rows = self.context.rows(store.0.store).scan(Bound::Unbounded);
-        rows.map(|(key, row)| Ok((store.0.keys.decode(&key).map_err(unreadable)?, timed(&row)?.0))).collect()
+        rows.map(|(key, row)| Ok((store.0.keys.decode(&key).map_err(decode_error)?, decode_timestamped(&row)?.0)))
+            .collect()
     }
 
     /// Returns the timestamp of the current event, or the punctuation time during a punctuation.
@@ -152,35 +159,35 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// Returns the wall-clock time at which the task was called.
     #[must_use]
     pub fn wall_clock_time(&self) -> Timestamp {
-        self.context.wall
+        self.context.wall_clock
     }
 }
 
 impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
-    /// Adds a user-defined processor with access to the named stores. `make` creates one instance per task.
+    /// Adds a user-defined processor with access to the named stores. `supplier` creates one instance per task.
     #[must_use]
     pub fn process<P: Processor<K, V>>(
         &self,
         stores: &[&str],
-        make: impl Fn() -> P + Send + Sync + 'static,
-    ) -> KStream<<P::Key as Value>::Some, P::Value> {
+        supplier: impl Fn() -> P + Send + Sync + 'static,
+    ) -> KStream<<P::Key as Value>::NonNull, P::Value> {
         let mut graph = self.graph.borrow_mut();
-        let name = self.given.clone().unwrap_or_else(|| graph.number("KSTREAM-PROCESSOR-"));
+        let name = self.explicit_name.clone().unwrap_or_else(|| graph.generate_name("KSTREAM-PROCESSOR-"));
         let mut ids = Vec::new();
         for store in stores {
             match graph.stores.iter().position(|known| known.name == *store) {
                 Some(id) => ids.push(id),
-                None => graph.fail(format!("{name} wants the store {store}, which was not made; make it first")),
+                None => graph.set_invalid(format!("{name} wants the store {store}, which was not made; make it first")),
             }
         }
-        let schedules = make().schedules().into_iter();
+        let schedules = supplier().schedules().into_iter();
         let schedules: Vec<(Schedule, usize)> = schedules.map(|schedule| (schedule, graph.clock())).collect();
         let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let name = name.clone();
             move |writer| {
                 writer.processor(&name, &writer.parents(), &ids, move |next| {
-                    AnyOperator::on_record::<K, V>(ProcessorAdapter {
-                        processor: make(),
+                    AnyOperator::from_record_operator::<K, V>(ProcessorAdapter {
+                        processor: supplier(),
                         next: RecordForwarder::new(next),
                     })
                 });
@@ -188,17 +195,24 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
             }
         });
         drop(graph);
-        KStream::new(&self.graph, operator, name, self.sources.clone(), by_type::<<P::Key as Value>::Some>(), true)
+        KStream::new(
+            &self.graph,
+            operator,
+            name,
+            self.sources.clone(),
+            default_key_codec::<<P::Key as Value>::NonNull>(),
+            true,
+        )
     }
 }
 
 struct ProcessorAdapter<K: Value, V, P> {
     processor: P,
-    next: RecordForwarder<K::Some, V>,
+    next: RecordForwarder<K::NonNull, V>,
 }
 
-impl<K: 'static, V: 'static, P: Processor<K, V>> OnRecord<K, V> for ProcessorAdapter<P::Key, P::Value, P> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+impl<K: 'static, V: 'static, P: Processor<K, V>> RecordOperator<K, V> for ProcessorAdapter<P::Key, P::Value, P> {
+    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let (now, headers) = (record.timestamp, record.headers);
         self.processor.process(&mut ProcessorContext { context, next: &self.next, now, headers }, record)
     }

@@ -1,7 +1,7 @@
 //! Events whose schema is known only at run time, such as one entered by a user, and has no Rust type.
 
-use crate::datum::{Datum, by_type};
-use crate::fault::Fault;
+use crate::datum::{Datum, default_key_codec};
+use crate::error::TaskError;
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::runtime::context::{Context, ProcessResult, RecordForwarder, each_record};
@@ -56,10 +56,10 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
     #[must_use]
     pub fn try_decode<K: Datum, V: Send + Sync + 'static>(
         &self,
-        decode: impl Fn(&RawEvent<'_>) -> Result<Option<(Option<K>, V, Timestamp)>, Fault> + Send + Sync + 'static,
+        decode: impl Fn(&RawEvent<'_>) -> Result<Option<(Option<K>, V, Timestamp)>, TaskError> + Send + Sync + 'static,
     ) -> KStream<K, V> {
         let decode = Arc::new(decode);
-        self.then("KSTREAM-MAPVALUES-", by_type::<K>(), self.is_rekeyed, move |next| {
+        self.add_operator("KSTREAM-MAPVALUES-", default_key_codec::<K>(), self.repartition_required, move |next| {
             let (decode, next) = (decode.clone(), RecordForwarder::<K, V>::new(next));
             each_record(
                 move |context: &mut Context<'_>, record: Record<'_, Vec<u8>, Option<Vec<u8>>>| -> ProcessResult {

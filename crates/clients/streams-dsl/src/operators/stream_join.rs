@@ -3,13 +3,13 @@
 //! Each side stores its events for the length of the window and looks up the other side's store. In left and outer
 //! joins, an unmatched event waits in a third store until no match can arrive anymore.
 
-use crate::datum::{Codec, Datum, Key, Value};
+use crate::datum::{Datum, Key, SharedKeyCodec, Value};
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
-use crate::runtime::changelog_form::{ChangelogFormat, WindowChangelogFormat};
-use crate::runtime::context::{AnyOperator, Context, OnRecord, ProcessResult, RecordForwarder, each_record};
+use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
+use crate::runtime::context::{AnyOperator, Context, ProcessResult, RecordForwarder, RecordOperator, each_record};
 use crate::runtime::graph::{Graph, OperatorProperties, StoreKind};
-use crate::runtime::state::{Segments, parts, unreadable};
+use crate::runtime::state::{Segments, decode_error, split_row_key};
 use crate::window::JoinWindows;
 use std::marker::PhantomData;
 use std::ops::Bound;
@@ -18,15 +18,15 @@ use types::Timestamp;
 
 type Joiner<A, B, R> = Arc<dyn Fn(Option<&A>, Option<&B>) -> R + Send + Sync>;
 
-const BOTH: &str = "an inner join has both values";
-const LEFT: &str = "a left join has the left value";
+const EXPECT_BOTH_VALUES: &str = "an inner join has both values";
+const EXPECT_LEFT_VALUE: &str = "a left join has the left value";
 
 #[derive(Clone, Copy)]
-struct Kind {
+struct JoinKind {
     /// Whether unmatched events of the left stream produce a result.
-    left_alone: bool,
+    emits_unmatched_left: bool,
     /// Whether unmatched events of the right stream produce a result.
-    right_alone: bool,
+    emits_unmatched_right: bool,
 }
 
 impl<K: Key, A: Value> KStream<K, A> {
@@ -36,11 +36,18 @@ impl<K: Key, A: Value> KStream<K, A> {
     pub fn join<B: Value, R: Send + Sync + 'static>(
         &self,
         other: &KStream<K, B>,
-        join: impl Fn(&A::Some, &B::Some) -> R + Send + Sync + 'static,
+        join: impl Fn(&A::NonNull, &B::NonNull) -> R + Send + Sync + 'static,
         windows: JoinWindows,
     ) -> KStream<K, R> {
-        let join = move |a: Option<&A::Some>, b: Option<&B::Some>| join(a.expect(BOTH), b.expect(BOTH));
-        self.join_streams(other, Kind { left_alone: false, right_alone: false }, Arc::new(join), windows)
+        let join = move |a: Option<&A::NonNull>, b: Option<&B::NonNull>| {
+            join(a.expect(EXPECT_BOTH_VALUES), b.expect(EXPECT_BOTH_VALUES))
+        };
+        self.join_streams(
+            other,
+            JoinKind { emits_unmatched_left: false, emits_unmatched_right: false },
+            Arc::new(join),
+            windows,
+        )
     }
 
     /// Joins events with equal keys within `windows`, and also emits each unmatched event of this stream once its
@@ -49,11 +56,16 @@ impl<K: Key, A: Value> KStream<K, A> {
     pub fn left_join<B: Value, R: Send + Sync + 'static>(
         &self,
         other: &KStream<K, B>,
-        join: impl Fn(&A::Some, Option<&B::Some>) -> R + Send + Sync + 'static,
+        join: impl Fn(&A::NonNull, Option<&B::NonNull>) -> R + Send + Sync + 'static,
         windows: JoinWindows,
     ) -> KStream<K, R> {
-        let join = move |a: Option<&A::Some>, b: Option<&B::Some>| join(a.expect(LEFT), b);
-        self.join_streams(other, Kind { left_alone: true, right_alone: false }, Arc::new(join), windows)
+        let join = move |a: Option<&A::NonNull>, b: Option<&B::NonNull>| join(a.expect(EXPECT_LEFT_VALUE), b);
+        self.join_streams(
+            other,
+            JoinKind { emits_unmatched_left: true, emits_unmatched_right: false },
+            Arc::new(join),
+            windows,
+        )
     }
 
     /// Joins events with equal keys within `windows`, and also emits each unmatched event of either stream once its
@@ -62,89 +74,123 @@ impl<K: Key, A: Value> KStream<K, A> {
     pub fn outer_join<B: Value, R: Send + Sync + 'static>(
         &self,
         other: &KStream<K, B>,
-        join: impl Fn(Option<&A::Some>, Option<&B::Some>) -> R + Send + Sync + 'static,
+        join: impl Fn(Option<&A::NonNull>, Option<&B::NonNull>) -> R + Send + Sync + 'static,
         windows: JoinWindows,
     ) -> KStream<K, R> {
-        self.join_streams(other, Kind { left_alone: true, right_alone: true }, Arc::new(join), windows)
+        self.join_streams(
+            other,
+            JoinKind { emits_unmatched_left: true, emits_unmatched_right: true },
+            Arc::new(join),
+            windows,
+        )
     }
 
     fn join_streams<B: Value, R: Send + Sync + 'static>(
         &self,
         other: &KStream<K, B>,
-        kind: Kind,
-        join: Joiner<A::Some, B::Some, R>,
+        kind: JoinKind,
+        join: Joiner<A::NonNull, B::NonNull, R>,
         windows: JoinWindows,
     ) -> KStream<K, R> {
-        let given = self.given.as_deref();
-        let topic = |suffix: &str| given.map(|name| format!("{name}{suffix}"));
-        let left = self.settled(topic("-left").as_deref());
-        let right = other.settled(topic("-right").as_deref());
+        let explicit_name = self.explicit_name.as_deref();
+        let topic = |suffix: &str| explicit_name.map(|name| format!("{name}{suffix}"));
+        let left = self.repartitioned_if_needed(topic("-left").as_deref());
+        let right = other.repartitioned_if_needed(topic("-right").as_deref());
         let mut graph = self.graph.borrow_mut();
         let sources = &left.sources | &right.sources;
         graph.copartitioned.push(sources.clone());
-        let names = Names::new(&mut graph, given, kind);
-        let keeps = JoinStores {
+        let names = Names::new(&mut graph, explicit_name, kind);
+        let join_stores = JoinStores {
             left: names.store(&mut graph, 0, windows),
             right: names.store(&mut graph, 1, windows),
-            lonely: (kind.left_alone && !windows.eager).then(|| OuterJoinStore::new(&mut graph, &names.numbered[0])),
-            now: graph.clock(),
+            unmatched: (kind.emits_unmatched_left && !windows.emit_unmatched_eagerly)
+                .then(|| OuterJoinStore::new(&mut graph, &names.generated_names[0])),
+            stream_time_clock: graph.clock(),
         };
         let keys = self.keys.clone();
-        keep::<K, A>(&mut graph, left.operator, &names.windowed[0], keeps.left, keys.clone());
-        keep::<K, B>(&mut graph, right.operator, &names.windowed[1], keeps.right, keys.clone());
-        let traits = OperatorProperties { keeps_null_keys: kind.left_alone, ..OperatorProperties::default() };
-        let merge = names.merge.clone();
-        let operator = graph.add(&[left.operator, right.operator], &merge, traits, move |writer| {
-            let Names { windowed: [this_above, other_above], joins, merge, .. } = names;
-            let [this, other] = &joins;
-            let lonely = keeps.lonely.iter().map(|lonely| lonely.store);
-            let reversed: Joiner<B::Some, A::Some, R> = {
+        add_window_store_node::<K, A>(
+            &mut graph,
+            left.operator,
+            &names.windowed_nodes[0],
+            join_stores.left,
+            keys.clone(),
+        );
+        add_window_store_node::<K, B>(
+            &mut graph,
+            right.operator,
+            &names.windowed_nodes[1],
+            join_stores.right,
+            keys.clone(),
+        );
+        let traits = OperatorProperties { keeps_null_keys: kind.emits_unmatched_left, ..OperatorProperties::default() };
+        let merge_node = names.merge_node.clone();
+        let operator = graph.add(&[left.operator, right.operator], &merge_node, traits, move |writer| {
+            let Names { windowed_nodes: [this_above, other_above], join_nodes, merge_node, .. } = names;
+            let [this, other] = &join_nodes;
+            let unmatched = join_stores.unmatched.iter().map(|unmatched| unmatched.store);
+            let reversed: Joiner<B::NonNull, A::NonNull, R> = {
                 let join = join.clone();
                 Arc::new(move |b, a| join(a, b))
             };
-            let left_side = Side::<K, A, B, R>::new(keeps, windows, true, kind.left_alone, join, keys.clone());
-            let right_side = Side::<K, B, A, R>::new(keeps, windows, false, kind.right_alone, reversed, keys);
-            let stores: Vec<usize> = [keeps.right.store].into_iter().chain(lonely.clone()).collect();
-            writer.processor(this, &[this_above], &stores, left_side.make());
-            let stores: Vec<usize> = [keeps.left.store].into_iter().chain(lonely).collect();
-            writer.processor(other, &[other_above], &stores, right_side.make());
-            writer.processor(&merge, &joins, &[], |next| {
+            let left_side =
+                JoinSide::<K, A, B, R>::new(join_stores, windows, true, kind.emits_unmatched_left, join, keys.clone());
+            let right_side =
+                JoinSide::<K, B, A, R>::new(join_stores, windows, false, kind.emits_unmatched_right, reversed, keys);
+            let stores: Vec<usize> = [join_stores.right.store].into_iter().chain(unmatched.clone()).collect();
+            writer.processor(this, &[this_above], &stores, left_side.into_factory());
+            let stores: Vec<usize> = [join_stores.left.store].into_iter().chain(unmatched).collect();
+            writer.processor(other, &[other_above], &stores, right_side.into_factory());
+            writer.processor(&merge_node, &join_nodes, &[], |next| {
                 let next = RecordForwarder::<K, R>::new(next);
                 each_record(move |context, record: Record<'_, K, R>| next.forward(context, record))
             });
         });
         drop(graph);
-        KStream::new(&self.graph, operator, merge, sources, self.keys.clone(), false)
+        KStream::new(&self.graph, operator, merge_node, sources, self.keys.clone(), false)
     }
 }
 
 /// The names of a join's nodes and stores, in the order in which Kafka Streams numbers them.
 struct Names {
-    windowed: [String; 2],
+    windowed_nodes: [String; 2],
     /// The generated names of the join nodes. The stores are named after these even if the join has an explicit name.
-    numbered: [String; 2],
-    joins: [String; 2],
-    merge: String,
+    generated_names: [String; 2],
+    join_nodes: [String; 2],
+    merge_node: String,
 }
 
 impl Names {
-    fn new(graph: &mut Graph, given: Option<&str>, kind: Kind) -> Names {
-        let windowed =
-            ["-this-windowed", "-other-windowed"].map(|suffix| graph.suffixed(given, suffix, "KSTREAM-WINDOWED-"));
-        let this = if kind.right_alone { ("OUTERTHIS", "-outer-this-join") } else { ("JOINTHIS", "-this-join") };
-        let other = if kind.left_alone { ("OUTEROTHER", "-outer-other-join") } else { ("JOINOTHER", "-other-join") };
-        let numbered = [this, other].map(|(name, _)| graph.number(&format!("KSTREAM-{name}-")));
-        let named = |at: usize, suffix| given.map_or_else(|| numbered[at].clone(), |name| format!("{name}{suffix}"));
-        let joins = [named(0, this.1), named(1, other.1)];
-        Names { windowed, merge: graph.suffixed(given, "-merge", "KSTREAM-MERGE-"), numbered, joins }
+    fn new(graph: &mut Graph, explicit_name: Option<&str>, kind: JoinKind) -> Names {
+        let windowed_nodes = ["-this-windowed", "-other-windowed"]
+            .map(|suffix| graph.name_with_suffix(explicit_name, suffix, "KSTREAM-WINDOWED-"));
+        let this =
+            if kind.emits_unmatched_right { ("OUTERTHIS", "-outer-this-join") } else { ("JOINTHIS", "-this-join") };
+        let other =
+            if kind.emits_unmatched_left { ("OUTEROTHER", "-outer-other-join") } else { ("JOINOTHER", "-other-join") };
+        let generated_names = [this, other].map(|(name, _)| graph.generate_name(&format!("KSTREAM-{name}-")));
+        let named = |at: usize, suffix| {
+            explicit_name.map_or_else(|| generated_names[at].clone(), |name| format!("{name}{suffix}"))
+        };
+        let join_nodes = [named(0, this.1), named(1, other.1)];
+        Names {
+            windowed_nodes,
+            merge_node: graph.name_with_suffix(explicit_name, "-merge", "KSTREAM-MERGE-"),
+            generated_names,
+            join_nodes,
+        }
     }
 
     fn store(&self, graph: &mut Graph, side: usize, windows: JoinWindows) -> JoinWindowStore {
-        let name = format!("{}-store", self.numbered[side]);
-        let number = graph.clock();
+        let name = format!("{}-store", self.generated_names[side]);
+        let sequence_counter = graph.clock();
         JoinWindowStore {
-            rows: Segments::new(graph, &name, windows.retention_ms(), WindowChangelogFormat::Events { number }),
-            number,
+            rows: Segments::new(
+                graph,
+                &name,
+                windows.retention_ms(),
+                WindowChangelogFormat::Events { sequence_clock: sequence_counter },
+            ),
+            sequence_counter,
         }
     }
 }
@@ -153,16 +199,16 @@ impl Names {
 struct JoinStores {
     left: JoinWindowStore,
     right: JoinWindowStore,
-    lonely: Option<OuterJoinStore>,
+    unmatched: Option<OuterJoinStore>,
     /// Clock that tracks the highest timestamp of either stream.
-    now: usize,
+    stream_time_clock: usize,
 }
 
 /// A store of events by key and timestamp. A sequence number distinguishes events that share both.
 #[derive(Clone, Copy)]
 struct JoinWindowStore {
     rows: Segments,
-    number: usize,
+    sequence_counter: usize,
 }
 
 impl std::ops::Deref for JoinWindowStore {
@@ -175,7 +221,13 @@ impl std::ops::Deref for JoinWindowStore {
 
 /// Adds the node that stores one side's events. It forwards each event before storing it, so that a self-join does not
 /// find it.
-fn keep<K: Key, V: Value>(graph: &mut Graph, above: usize, name: &str, store: JoinWindowStore, keys: Codec<K>) {
+fn add_window_store_node<K: Key, V: Value>(
+    graph: &mut Graph,
+    above: usize,
+    name: &str,
+    store: JoinWindowStore,
+    keys: SharedKeyCodec<K>,
+) {
     let name = name.to_owned();
     graph.add(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
         writer.processor(&name, &writer.parents(), &[store.store], move |next| {
@@ -185,17 +237,17 @@ fn keep<K: Key, V: Value>(graph: &mut Graph, above: usize, name: &str, store: Jo
                 let Some(key) = record.key else { return Ok(()) };
                 let (mut row, mut bytes) = (Vec::new(), Vec::new());
                 keys.encode(key, &mut row);
-                let value = record.value.some().map(|value| {
+                let value = record.value.as_non_null().map(|value| {
                     value.encode(&mut bytes);
                     (&[][..], &bytes[..])
                 });
                 // Kafka Streams numbers events from 1, including those with null values, which it does not store.
-                let number = (context.clocks[store.number].max(0) + 1) & i64::from(i32::MAX);
-                context.clocks[store.number] = number;
+                let number = (context.clocks[store.sequence_counter].max(0) + 1) & i64::from(i32::MAX);
+                context.clocks[store.sequence_counter] = number;
                 let number = (number as u32).to_be_bytes();
                 let at = (record.timestamp, record.headers);
                 store.put(context, (&row, record.timestamp.0, &number), value, at);
-                store.forget(context, i64::MAX);
+                store.drop_expired_segments(context, i64::MAX);
                 Ok(())
             })
         });
@@ -213,7 +265,7 @@ struct OuterJoinStore {
     ///
     /// As in Kafka Streams, a scan sets it to the timestamp of the last event scanned, so other events may wait longer
     /// than necessary.
-    oldest: usize,
+    oldest_time_clock: usize,
 }
 
 const UNKNOWN: i64 = -1;
@@ -222,8 +274,8 @@ impl OuterJoinStore {
     fn new(graph: &mut Graph, join: &str) -> OuterJoinStore {
         let number = join.rsplit_once('-').map_or("", |(_, number)| number);
         let store = graph.store(&format!("KSTREAM-OUTERSHARED-{number}-store"), StoreKind::KeyValue);
-        graph.stores[store].form = ChangelogFormat::Plain;
-        OuterJoinStore { store, changelog: graph.stores[store].changelog, oldest: graph.clock() }
+        graph.stores[store].changelog_format = ChangelogFormat::Plain;
+        OuterJoinStore { store, changelog: graph.stores[store].changelog, oldest_time_clock: graph.clock() }
     }
 
     fn key(at: i64, is_left: bool, key: &[u8]) -> Vec<u8> {
@@ -241,7 +293,7 @@ impl OuterJoinStore {
         let length = u32::try_from(list.len() - start - 4).expect("a value is smaller than 4 GiB");
         list[start..start + 4].copy_from_slice(&length.to_be_bytes());
         self.put(context, row, Some(&list), at);
-        let oldest = &mut context.clocks[self.oldest];
+        let oldest = &mut context.clocks[self.oldest_time_clock];
         *oldest = if *oldest == UNKNOWN { at.0 } else { at.0.min(*oldest) };
     }
 
@@ -269,43 +321,43 @@ fn values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// One side of the join: processes events of type `M` and looks for matches among the other stream's events of type
+/// One side of the join: processes events of type `MULTIPLIER` and looks for matches among the other stream's events of type
 /// `O`.
-struct Side<K, M: Value, O: Value, R> {
-    other: Segments,
-    lonely: Option<OuterJoinStore>,
-    now: usize,
+struct JoinSide<K, M: Value, O: Value, R> {
+    other_store: Segments,
+    unmatched: Option<OuterJoinStore>,
+    stream_time_clock: usize,
     is_left: bool,
-    alone: bool,
+    emits_unmatched: bool,
     /// How much earlier and later a match may be, in milliseconds.
     span: (i64, i64),
     windows: JoinWindows,
-    keys: Codec<K>,
-    join: Joiner<M::Some, O::Some, R>,
+    keys: SharedKeyCodec<K>,
+    join: Joiner<M::NonNull, O::NonNull, R>,
     next: RecordForwarder<K, R>,
     types: PhantomData<fn(M, O)>,
 }
 
-impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
+impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> {
     fn new(
-        keeps: JoinStores,
+        stores: JoinStores,
         windows: JoinWindows,
         is_left: bool,
-        alone: bool,
-        join: Joiner<M::Some, O::Some, R>,
-        keys: Codec<K>,
-    ) -> Side<K, M, O, R> {
-        let (other, span) = match is_left {
-            true => (keeps.right.rows, (windows.before_ms, windows.after_ms)),
-            false => (keeps.left.rows, (windows.after_ms, windows.before_ms)),
+        emits_unmatched: bool,
+        join: Joiner<M::NonNull, O::NonNull, R>,
+        keys: SharedKeyCodec<K>,
+    ) -> JoinSide<K, M, O, R> {
+        let (other_store, span) = match is_left {
+            true => (stores.right.rows, (windows.before_ms, windows.after_ms)),
+            false => (stores.left.rows, (windows.after_ms, windows.before_ms)),
         };
-        let JoinStores { lonely, now, .. } = keeps;
-        Side {
-            other,
-            lonely,
-            now,
+        let JoinStores { unmatched, stream_time_clock, .. } = stores;
+        JoinSide {
+            other_store,
+            unmatched,
+            stream_time_clock,
             is_left,
-            alone,
+            emits_unmatched,
             span,
             windows,
             keys,
@@ -315,29 +367,51 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
         }
     }
 
-    fn make(self) -> impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static {
+    fn into_factory(self) -> impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static {
         move |next| {
-            let Side { other, lonely, now, is_left, alone, span, windows, types, .. } = self;
+            let JoinSide {
+                other_store,
+                unmatched,
+                stream_time_clock,
+                is_left,
+                emits_unmatched,
+                span,
+                windows,
+                types,
+                ..
+            } = self;
             let (keys, join, next) = (self.keys.clone(), self.join.clone(), RecordForwarder::new(next));
-            AnyOperator::on_record(Side { other, lonely, now, is_left, alone, span, windows, keys, join, next, types })
+            AnyOperator::from_record_operator(JoinSide {
+                other_store,
+                unmatched,
+                stream_time_clock,
+                is_left,
+                emits_unmatched,
+                span,
+                windows,
+                keys,
+                join,
+                next,
+                types,
+            })
         }
     }
 
     /// Emits the unmatched events whose join window has closed.
-    fn give_up(&self, context: &mut Context<'_>, lonely: OuterJoinStore, now: i64) -> ProcessResult {
+    fn emit_expired_unmatched(&self, context: &mut Context<'_>, unmatched: OuterJoinStore, now: i64) -> ProcessResult {
         let grace_ms = self.windows.grace_ms;
-        let oldest = context.clocks[lonely.oldest];
+        let oldest = context.clocks[unmatched.oldest_time_clock];
         if oldest != UNKNOWN && oldest + self.span.1 + grace_ms >= now {
             return Ok(());
         }
-        context.clocks[lonely.oldest] = UNKNOWN;
+        context.clocks[unmatched.oldest_time_clock] = UNKNOWN;
         let mut from = Bound::Unbounded;
         let mut is_open = [false; 2];
-        while let Some((row, list)) = context.rows(lonely.store).first(from.as_ref().map(Vec::as_slice)) {
+        while let Some((row, list)) = context.rows(unmatched.store).first_from(from.as_ref().map(Vec::as_slice)) {
             let (at, rest) = row.split_first_chunk().expect("a buffered event's key starts with its timestamp");
             let at = i64::from_be_bytes(*at);
             let is_left = rest[0] == 1;
-            context.clocks[lonely.oldest] = at;
+            context.clocks[unmatched.oldest_time_clock] = at;
             if is_open == [true; 2] {
                 break;
             }
@@ -349,11 +423,11 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
                     break;
                 }
             } else {
-                let key = self.keys.decode(&rest[1..]).map_err(unreadable)?;
+                let key = self.keys.decode(&rest[1..]).map_err(decode_error)?;
                 for value in values(&list) {
-                    self.tell_alone(context, &key, is_left, value, Timestamp(at))?;
+                    self.emit_unmatched(context, &key, is_left, value, Timestamp(at))?;
                 }
-                lonely.put(context, &row, None, Timestamp(now));
+                unmatched.put(context, &row, None, Timestamp(now));
             }
             from = Bound::Excluded(row);
         }
@@ -361,7 +435,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
     }
 
     /// Emits an unmatched event. The result does not inherit the headers of the event that closed the window.
-    fn tell_alone(
+    fn emit_unmatched(
         &self,
         context: &mut Context<'_>,
         key: &K,
@@ -370,20 +444,20 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
         timestamp: Timestamp,
     ) -> ProcessResult {
         let joined = match is_left == self.is_left {
-            true => (self.join)(Some(&M::Some::decode(value).map_err(unreadable)?), None),
-            false => (self.join)(None, Some(&O::Some::decode(value).map_err(unreadable)?)),
+            true => (self.join)(Some(&M::NonNull::decode(value).map_err(decode_error)?), None),
+            false => (self.join)(None, Some(&O::NonNull::decode(value).map_err(decode_error)?)),
         };
         self.next.forward(context, Record { key: Some(key), value: &joined, timestamp, headers: Headers::NONE })
     }
 }
 
-impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> OnRecord<K, M> for Side<K, M, O, R> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, M>) -> ProcessResult {
+impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M> for JoinSide<K, M, O, R> {
+    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, M>) -> ProcessResult {
         let at = record.timestamp;
-        let now = context.advance(self.now, at);
-        let (key, value) = match (record.key, record.value.some()) {
+        let now = context.advance_clock(self.stream_time_clock, at);
+        let (key, value) = match (record.key, record.value.as_non_null()) {
             (Some(key), Some(value)) => (key, value),
-            (None, Some(value)) if self.alone => {
+            (None, Some(value)) if self.emits_unmatched => {
                 return self.next.forward(context, record.with_value(&(self.join)(Some(value), None)));
             }
             _ => {
@@ -391,27 +465,27 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> OnRecord<K, M> for Si
                 return Ok(());
             }
         };
-        if let Some(lonely) = self.lonely.filter(|_| at.0 == now) {
-            self.give_up(context, lonely, now)?;
+        if let Some(unmatched) = self.unmatched.filter(|_| at.0 == now) {
+            self.emit_expired_unmatched(context, unmatched, now)?;
         }
         let mut row = Vec::new();
         self.keys.encode(key, &mut row);
-        let partners = self.other.fetch(context, &row, (at.0 - self.span.0).max(0), at.0 + self.span.1);
+        let partners = self.other_store.fetch(context, &row, (at.0 - self.span.0).max(0), at.0 + self.span.1);
         for (partner, other) in &partners {
-            let (_, time, _) = parts(partner);
-            if let Some(lonely) = self.lonely {
-                lonely.remove(context, &OuterJoinStore::key(time, !self.is_left, &row), at);
+            let (_, time, _) = split_row_key(partner);
+            if let Some(unmatched) = self.unmatched {
+                unmatched.remove(context, &OuterJoinStore::key(time, !self.is_left, &row), at);
             }
-            let other = O::Some::decode(other).map_err(unreadable)?;
+            let other = O::NonNull::decode(other).map_err(decode_error)?;
             let joined = (self.join)(Some(value), Some(&other));
-            self.next.forward(context, record.with_value(&joined).at(at.max(Timestamp(time))))?;
+            self.next.forward(context, record.with_value(&joined).with_timestamp(at.max(Timestamp(time))))?;
         }
-        if !self.alone || !partners.is_empty() {
+        if !self.emits_unmatched || !partners.is_empty() {
             return Ok(());
         }
-        match self.lonely.filter(|_| at.0 + self.span.1 >= now) {
-            Some(lonely) => {
-                lonely.add(context, &OuterJoinStore::key(at.0, self.is_left, &row), self.is_left, value, at);
+        match self.unmatched.filter(|_| at.0 + self.span.1 >= now) {
+            Some(unmatched) => {
+                unmatched.add(context, &OuterJoinStore::key(at.0, self.is_left, &row), self.is_left, value, at);
                 Ok(())
             }
             None => self.next.forward(context, record.with_value(&(self.join)(Some(value), None))),

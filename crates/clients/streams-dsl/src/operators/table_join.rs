@@ -1,10 +1,10 @@
 //! Primary-key joins of two tables. The result is a table whose rows change when either input row does.
 
-use crate::datum::{Codec, Datum, Key, Value};
-use crate::fault::Fault;
-use crate::operators::ktable::{KTable, Keeper, Upstream};
+use crate::datum::{Datum, Key, SharedKeyCodec, Value};
+use crate::error::TaskError;
+use crate::operators::ktable::{KTable, OptionalTableStore, UpstreamTable};
 use crate::record::Change;
-use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, OnChange, ProcessResult, each_change};
+use crate::runtime::context::{AnyOperator, ChangeForwarder, ChangeOperator, Context, ProcessResult, each_change};
 use crate::runtime::graph::{Graph, OperatorProperties};
 use crate::runtime::state::{KeyValueState, View};
 use std::cell::{Cell, RefCell};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use types::Timestamp;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum JoinKind {
     Inner,
     Left,
     Outer,
@@ -21,8 +21,8 @@ enum Kind {
 
 type Joiner<A, B, R> = Arc<dyn Fn(Option<&A>, Option<&B>) -> Option<R> + Send + Sync>;
 
-const BOTH: &str = "an inner join has both rows";
-const LEFT: &str = "a left join has the left row";
+const EXPECT_BOTH_ROWS: &str = "an inner join has both rows";
+const EXPECT_LEFT_ROW: &str = "a left join has the left row";
 
 impl<K: Key, A: Datum> KTable<K, A> {
     /// Joins the rows whose keys are in both tables.
@@ -31,9 +31,11 @@ impl<K: Key, A: Datum> KTable<K, A> {
         &self,
         other: &KTable<K, B>,
         join: impl Fn(&A, &B) -> R + Send + Sync + 'static,
-    ) -> KTable<K, R::Some> {
-        let join = move |a: Option<&A>, b: Option<&B>| join(a.expect(BOTH), b.expect(BOTH)).into_some();
-        self.join_by_key(other, Kind::Inner, Arc::new(join))
+    ) -> KTable<K, R::NonNull> {
+        let join = move |a: Option<&A>, b: Option<&B>| {
+            join(a.expect(EXPECT_BOTH_ROWS), b.expect(EXPECT_BOTH_ROWS)).into_non_null()
+        };
+        self.join_by_key(other, JoinKind::Inner, Arc::new(join))
     }
 
     /// Joins each row of this table with the matching row of `other`, if any.
@@ -42,9 +44,9 @@ impl<K: Key, A: Datum> KTable<K, A> {
         &self,
         other: &KTable<K, B>,
         join: impl Fn(&A, Option<&B>) -> R + Send + Sync + 'static,
-    ) -> KTable<K, R::Some> {
-        let join = move |a: Option<&A>, b: Option<&B>| join(a.expect(LEFT), b).into_some();
-        self.join_by_key(other, Kind::Left, Arc::new(join))
+    ) -> KTable<K, R::NonNull> {
+        let join = move |a: Option<&A>, b: Option<&B>| join(a.expect(EXPECT_LEFT_ROW), b).into_non_null();
+        self.join_by_key(other, JoinKind::Left, Arc::new(join))
     }
 
     /// Joins each row of either table with the matching row of the other, if any.
@@ -53,30 +55,39 @@ impl<K: Key, A: Datum> KTable<K, A> {
         &self,
         other: &KTable<K, B>,
         join: impl Fn(Option<&A>, Option<&B>) -> R + Send + Sync + 'static,
-    ) -> KTable<K, R::Some> {
-        self.join_by_key(other, Kind::Outer, Arc::new(move |a: Option<&A>, b: Option<&B>| join(a, b).into_some()))
+    ) -> KTable<K, R::NonNull> {
+        self.join_by_key(
+            other,
+            JoinKind::Outer,
+            Arc::new(move |a: Option<&A>, b: Option<&B>| join(a, b).into_non_null()),
+        )
     }
 
-    fn join_by_key<B: Datum, R: Datum>(&self, other: &KTable<K, B>, kind: Kind, join: Joiner<A, B, R>) -> KTable<K, R> {
+    fn join_by_key<B: Datum, R: Datum>(
+        &self,
+        other: &KTable<K, B>,
+        kind: JoinKind,
+        join: Joiner<A, B, R>,
+    ) -> KTable<K, R> {
         let mut graph = self.graph.borrow_mut();
-        let given = self.given.as_deref();
-        let name = graph.name(given, "KTABLE-MERGE-");
+        let explicit_name = self.explicit_name.as_deref();
+        let name = graph.name(explicit_name, "KTABLE-MERGE-");
         let sources = &self.sources | &other.sources;
         graph.copartitioned.push(sources.clone());
-        if kind != Kind::Inner {
-            self.table.want_old(true);
+        if kind != JoinKind::Inner {
+            self.table.enable_old_values(true);
         }
-        if kind == Kind::Outer {
-            other.table.want_old(true);
+        if kind == JoinKind::Outer {
+            other.table.enable_old_values(true);
         }
         let names = [("-join-this", "KTABLE-JOINTHIS-"), ("-join-other", "KTABLE-JOINOTHER-")]
-            .map(|(suffix, prefix)| graph.suffixed(given, suffix, prefix));
-        let joined = Rc::new(Joined {
+            .map(|(suffix, prefix)| graph.name_with_suffix(explicit_name, suffix, prefix));
+        let joined = Rc::new(JoinedTable {
             left: self.table.clone(),
             right: other.table.clone(),
             view: JoinedView { left: self.table.view(), right: other.table.view(), kind, join },
             rows: RefCell::default(),
-            tells_old: Cell::default(),
+            emits_old: Cell::default(),
         });
         let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[self.operator, other.operator], &name, traits, {
@@ -88,15 +99,15 @@ impl<K: Key, A: Datum> KTable<K, A> {
     }
 }
 
-struct Joined<K, A, B, R> {
-    left: Rc<dyn Upstream<K, A>>,
-    right: Rc<dyn Upstream<K, B>>,
+struct JoinedTable<K, A, B, R> {
+    left: Rc<dyn UpstreamTable<K, A>>,
+    right: Rc<dyn UpstreamTable<K, B>>,
     view: JoinedView<K, A, B, R>,
     rows: RefCell<Option<KeyValueState<K, R>>>,
-    tells_old: Cell<bool>,
+    emits_old: Cell<bool>,
 }
 
-impl<K: Key, A: Datum, B: Datum, R: Datum> Joined<K, A, B, R> {
+impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
     fn write(
         &self,
         writer: &mut crate::runtime::graph::Writer<'_>,
@@ -106,47 +117,47 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> Joined<K, A, B, R> {
     ) {
         let [this, other] = &names;
         let JoinedView { left: left_view, right: right_view, kind, join: join_rows } = self.view.clone();
-        let tells_old = self.tells_old.get();
+        let sends_old = self.emits_old.get();
         let is_versioned = parents.each_ref().map(|parent| writer.is_versioned(parent));
         let [left, right] = parents;
         let join = join_rows.clone();
         writer.processor(this, &[left], &self.right.stores(), move |next| {
-            AnyOperator::on_change(Side {
+            AnyOperator::from_change_operator(JoinSide {
                 other: right_view.clone(),
                 join: join.clone(),
-                needs_other: kind == Kind::Inner,
-                stays_alone: kind == Kind::Outer,
-                only_latest: is_versioned[0],
-                tells_old,
+                requires_other_row: kind == JoinKind::Inner,
+                emits_unmatched_other: kind == JoinKind::Outer,
+                skip_out_of_order: is_versioned[0],
+                emits_old: sends_old,
                 next: ChangeForwarder::new(next),
             })
         });
         let join: Joiner<B, A, R> = Arc::new(move |b, a| join_rows(a, b));
         writer.processor(other, &[right], &self.left.stores(), move |next| {
-            AnyOperator::on_change(Side {
+            AnyOperator::from_change_operator(JoinSide {
                 other: left_view.clone(),
                 join: join.clone(),
-                needs_other: kind != Kind::Outer,
-                stays_alone: kind != Kind::Inner,
-                only_latest: is_versioned[1],
-                tells_old,
+                requires_other_row: kind != JoinKind::Outer,
+                emits_unmatched_other: kind != JoinKind::Inner,
+                skip_out_of_order: is_versioned[1],
+                emits_old: sends_old,
                 next: ChangeForwarder::new(next),
             })
         });
-        let keeper = Keeper { rows: self.rows.borrow().clone(), tells_old };
+        let keeper = OptionalTableStore { rows: self.rows.borrow().clone(), sends_old };
         let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
         writer.processor(name, &names, &stores, move |next| {
             let (keeper, next) = (keeper.clone(), Arc::new(ChangeForwarder::new(next)));
-            each_change(move |context, change: Change<'_, K, R>| keeper.tell(context, change, &next))
+            each_change(move |context, change: Change<'_, K, R>| keeper.store_and_forward(context, change, &next))
         });
     }
 }
 
-impl<K: Key, A: Datum, B: Datum, R: Datum> Upstream<K, R> for Joined<K, A, B, R> {
-    fn want_old(&self, _force: bool) -> bool {
-        self.left.want_old(true);
-        self.right.want_old(true);
-        self.tells_old.set(true);
+impl<K: Key, A: Datum, B: Datum, R: Datum> UpstreamTable<K, R> for JoinedTable<K, A, B, R> {
+    fn enable_old_values(&self, _force: bool) -> bool {
+        self.left.enable_old_values(true);
+        self.right.enable_old_values(true);
+        self.emits_old.set(true);
         true
     }
 
@@ -164,43 +175,43 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> Upstream<K, R> for Joined<K, A, B, R>
         }
     }
 
-    fn keep_in(&self, graph: &mut Graph, name: &str, keys: &Codec<K>) -> bool {
+    fn materialize_as(&self, graph: &mut Graph, name: &str, keys: &SharedKeyCodec<K>) -> bool {
         self.rows.replace(Some(KeyValueState::new(graph, name, keys.clone())));
         true
     }
 }
 
 /// One side of the join, which processes the changes of one table.
-struct Side<K, M, O, R> {
+struct JoinSide<K, M, O, R> {
     other: Arc<dyn View<K, O>>,
     join: Joiner<M, O, R>,
     /// Whether a result requires a row in the other table.
-    needs_other: bool,
+    requires_other_row: bool,
     /// Whether the other table's row produces a result without a row on this side.
-    stays_alone: bool,
+    emits_unmatched_other: bool,
     /// Whether to ignore out-of-order updates of a versioned table.
-    only_latest: bool,
-    tells_old: bool,
+    skip_out_of_order: bool,
+    emits_old: bool,
     next: ChangeForwarder<K, R>,
 }
 
-impl<K: 'static, M, O, R: 'static> OnChange<K, M> for Side<K, M, O, R> {
-    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, M>) -> ProcessResult {
-        if self.only_latest && !change.latest {
+impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R> {
+    fn process(&mut self, context: &mut Context<'_>, change: Change<'_, K, M>) -> ProcessResult {
+        if self.skip_out_of_order && !change.is_latest {
             context.drop_record();
             return Ok(());
         }
         let row = self.other.get(context, change.key)?;
         let other = row.as_ref().map(|(value, _)| value);
         // As in Kafka Streams, deleting an already deleted result emits another tombstone.
-        if other.is_none() && (self.needs_other || change.new.is_none() && change.old.is_none()) {
+        if other.is_none() && (self.requires_other_row || change.new.is_none() && change.old.is_none()) {
             return Ok(());
         }
-        let stays = self.stays_alone && other.is_some();
+        let stays = self.emits_unmatched_other && other.is_some();
         let join = |mine: Option<&M>| if mine.is_some() || stays { (self.join)(mine, other) } else { None };
-        let (new, old) = (join(change.new), if self.tells_old { join(change.old) } else { None });
+        let (new, old) = (join(change.new), if self.emits_old { join(change.old) } else { None });
         let at = row.as_ref().map_or(change.timestamp, |(_, at)| change.timestamp.max(*at));
-        self.next.forward(context, change.to(new.as_ref(), old.as_ref()).at(at))
+        self.next.forward(context, change.with_values(new.as_ref(), old.as_ref()).with_timestamp(at))
     }
 }
 
@@ -208,7 +219,7 @@ impl<K: 'static, M, O, R: 'static> OnChange<K, M> for Side<K, M, O, R> {
 struct JoinedView<K, A, B, R> {
     left: Arc<dyn View<K, A>>,
     right: Arc<dyn View<K, B>>,
-    kind: Kind,
+    kind: JoinKind,
     join: Joiner<A, B, R>,
 }
 
@@ -220,12 +231,12 @@ impl<K, A, B, R> Clone for JoinedView<K, A, B, R> {
 }
 
 impl<K, A, B, R> View<K, R> for JoinedView<K, A, B, R> {
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(R, Timestamp)>, Fault> {
+    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(R, Timestamp)>, TaskError> {
         let (left, right) = (self.left.get(context, key)?, self.right.get(context, key)?);
         let has_result = match self.kind {
-            Kind::Inner => left.is_some() && right.is_some(),
-            Kind::Left => left.is_some(),
-            Kind::Outer => left.is_some() || right.is_some(),
+            JoinKind::Inner => left.is_some() && right.is_some(),
+            JoinKind::Left => left.is_some(),
+            JoinKind::Outer => left.is_some() || right.is_some(),
         };
         if !has_result {
             return Ok(None);

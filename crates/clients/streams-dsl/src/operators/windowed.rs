@@ -4,19 +4,19 @@ pub(crate) mod session;
 pub(crate) mod sliding;
 pub(crate) mod time_window;
 
-use crate::datum::{Codec, Datum, Key, Value};
-use crate::fault::Fault;
+use crate::datum::{Datum, Key, SharedKeyCodec, Value};
+use crate::error::TaskError;
 use crate::operators::builder::Materialized;
 use crate::operators::grouped::{AggregateFunctions, AggregatedTable, KGroupedStream};
 use crate::operators::ktable::KTable;
 use crate::operators::windowed::session::{SessionMerger, Sessions, merge};
-use crate::operators::windowed::sliding::Sliding;
+use crate::operators::windowed::sliding::SlidingWindowAggregate;
 use crate::operators::windowed::time_window::TimeWindowAggregate;
 use crate::record::{Change, Headers, Record};
-use crate::runtime::changelog_form::WindowChangelogFormat;
+use crate::runtime::changelog_format::WindowChangelogFormat;
 use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult};
 use crate::runtime::graph::{Graph, OperatorProperties};
-use crate::runtime::state::{Segments, View, parts, timed};
+use crate::runtime::state::{Segments, View, decode_timestamped, split_row_key};
 use crate::window::{
     EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, Windowed, session_keys, time_window_keys,
 };
@@ -88,38 +88,43 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<Windowed<K>, i64> {
         let (store, mut graph) = (store.into(), self.group.stream.graph.borrow_mut());
         let name = match self.windows {
-            Windows::Time(_) => store.name_of_count(&mut graph, "KSTREAM-AGGREGATE-"),
+            Windows::Time(_) => store.count_store_name(&mut graph, "KSTREAM-AGGREGATE-"),
             Windows::Sliding(_) => store.name(&mut graph, "KSTREAM-AGGREGATE-"),
         };
         drop(graph);
-        self.keep("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count())
+        self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count())
     }
 
     /// Combines the values of each key and window with `reduce`.
     #[must_use]
     pub fn reduce(
         &self,
-        reduce: impl Fn(&V::Some, &V) -> V + Send + Sync + 'static,
+        reduce: impl Fn(&V::NonNull, &V) -> V + Send + Sync + 'static,
         store: impl Into<Materialized>,
-    ) -> KTable<Windowed<K>, V::Some> {
+    ) -> KTable<Windowed<K>, V::NonNull> {
         let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
-        self.keep("KSTREAM-REDUCE-", &name, AggregateFunctions::reduce(reduce))
+        self.add_aggregation("KSTREAM-REDUCE-", &name, AggregateFunctions::reduce(reduce))
     }
 
     /// Aggregates the values of each key and window.
     #[must_use]
-    pub fn aggregate<A: Datum, R: Value<Some = A>>(
+    pub fn aggregate<A: Datum, R: Value<NonNull = A>>(
         &self,
         start: impl Fn() -> A + Send + Sync + 'static,
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
         let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
-        self.keep("KSTREAM-AGGREGATE-", &name, AggregateFunctions::aggregate(start, add))
+        self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::aggregate(start, add))
     }
 
-    fn keep<A: Datum>(&self, prefix: &str, store: &str, fold: AggregateFunctions<K, V, A>) -> KTable<Windowed<K>, A> {
-        self.group.keep_windows(prefix, store, (Cut::Fixed(self.windows), self.emit), fold)
+    fn add_aggregation<A: Datum>(
+        &self,
+        prefix: &str,
+        store: &str,
+        fold: AggregateFunctions<K, V, A>,
+    ) -> KTable<Windowed<K>, A> {
+        self.group.aggregate_windows(prefix, store, (Windowing::Fixed(self.windows), self.emit), fold)
     }
 }
 
@@ -133,35 +138,35 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
     /// Counts the events of each key and session, including null values.
     #[must_use]
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<Windowed<K>, i64> {
-        let name = store.into().name_of_count(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        let name = store.into().count_store_name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
         let add = |_: &K, so_far: Option<i64>, count: i64| Some(so_far.unwrap_or(0) + count);
-        self.keep("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count(), Arc::new(add))
+        self.add_aggregation("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count(), Arc::new(add))
     }
 
     /// Combines the values of each key and session with `reduce`.
     #[must_use]
     pub fn reduce(
         &self,
-        reduce: impl Fn(&V::Some, &V) -> V + Send + Sync + 'static,
+        reduce: impl Fn(&V::NonNull, &V) -> V + Send + Sync + 'static,
         store: impl Into<Materialized>,
-    ) -> KTable<Windowed<K>, V::Some> {
+    ) -> KTable<Windowed<K>, V::NonNull> {
         let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
         let reduce = Arc::new(reduce);
         let fold = AggregateFunctions::reduce({
             let reduce = reduce.clone();
             move |so_far, value| reduce(so_far, value)
         });
-        let merge = move |_: &K, so_far: Option<V::Some>, session: V::Some| match so_far {
-            Some(so_far) => reduce(&so_far, &V::from_topic(Some(session))?).into_some(),
+        let merge = move |_: &K, so_far: Option<V::NonNull>, session: V::NonNull| match so_far {
+            Some(so_far) => reduce(&so_far, &V::from_nullable(Some(session))?).into_non_null(),
             None => Some(session),
         };
-        self.keep("KSTREAM-REDUCE-", &name, fold, Arc::new(merge))
+        self.add_aggregation("KSTREAM-REDUCE-", &name, fold, Arc::new(merge))
     }
 
     /// Aggregates the values of each key and session. `join` merges two aggregates when a record connects their
     /// sessions.
     #[must_use]
-    pub fn aggregate<A: Datum, R: Value<Some = A>, S: Value<Some = A>>(
+    pub fn aggregate<A: Datum, R: Value<NonNull = A>, S: Value<NonNull = A>>(
         &self,
         start: impl Fn() -> A + Send + Sync + 'static,
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
@@ -171,58 +176,58 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
         let fold = AggregateFunctions::aggregate(start, add);
         let merge = merge(fold.start.clone(), join);
-        self.keep("KSTREAM-AGGREGATE-", &name, fold, merge)
+        self.add_aggregation("KSTREAM-AGGREGATE-", &name, fold, merge)
     }
 
-    fn keep<A: Datum>(
+    fn add_aggregation<A: Datum>(
         &self,
         prefix: &str,
         store: &str,
         fold: AggregateFunctions<K, V, A>,
         merge: SessionMerger<K, A>,
     ) -> KTable<Windowed<K>, A> {
-        self.group.keep_windows(prefix, store, (Cut::Sessions(self.windows, merge), self.emit), fold)
+        self.group.aggregate_windows(prefix, store, (Windowing::Sessions(self.windows, merge), self.emit), fold)
     }
 }
 
 impl<K: Key, V: Value> KGroupedStream<K, V> {
-    fn keep_windows<A: Datum>(
+    fn aggregate_windows<A: Datum>(
         &self,
         prefix: &str,
         store: &str,
-        cut: (Cut<K, A>, EmitStrategy),
+        windowing: (Windowing<K, A>, EmitStrategy),
         fold: AggregateFunctions<K, V, A>,
     ) -> KTable<Windowed<K>, A> {
         let mut graph = self.stream.graph.borrow_mut();
-        let name = graph.name(self.given(), prefix);
-        let table = WindowTable::new(&mut graph, store, self.stream.keys.clone(), cut);
-        let (above, sources) = self.settle(&mut graph, store);
+        let name = graph.name(self.explicit_name(), prefix);
+        let table = WindowTable::new(&mut graph, store, self.stream.keys.clone(), windowing);
+        let (above, sources) = self.repartition_if_needed(&mut graph, store);
         let operator = table.put(&mut graph, above, &name, fold);
-        table.below(&self.stream.graph, operator, name, sources)
+        table.downstream_table(&self.stream.graph, operator, name, sources)
     }
 }
 
 /// The window definition.
-pub(crate) enum Cut<K, A> {
+pub(crate) enum Windowing<K, A> {
     Fixed(Windows),
     Sessions(SessionWindows, SessionMerger<K, A>),
 }
 
-impl<K, A> Clone for Cut<K, A> {
+impl<K, A> Clone for Windowing<K, A> {
     fn clone(&self) -> Self {
         match self {
-            Cut::Fixed(windows) => Cut::Fixed(*windows),
-            Cut::Sessions(windows, merge) => Cut::Sessions(*windows, merge.clone()),
+            Windowing::Fixed(windows) => Windowing::Fixed(*windows),
+            Windowing::Sessions(windows, merge) => Windowing::Sessions(*windows, merge.clone()),
         }
     }
 }
 
 /// A table of aggregates by key and window, fed by one or more streams.
 pub(crate) struct WindowTable<K, A> {
-    cut: Cut<K, A>,
+    windowing: Windowing<K, A>,
     emit: EmitStrategy,
     grace_ms: i64,
-    keys: Codec<K>,
+    keys: SharedKeyCodec<K>,
     rows: Segments,
     table: Rc<AggregatedTable<Windowed<K>, A>>,
 }
@@ -231,24 +236,24 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
     pub(crate) fn new(
         graph: &mut Graph,
         store: &str,
-        keys: Codec<K>,
-        (cut, emit): (Cut<K, A>, EmitStrategy),
+        keys: SharedKeyCodec<K>,
+        (windowing, emit): (Windowing<K, A>, EmitStrategy),
     ) -> WindowTable<K, A> {
-        let (retention_ms, grace_ms) = match cut {
-            Cut::Fixed(Windows::Time(TimeWindows { size_ms, grace_ms, .. })) => (size_ms + grace_ms, grace_ms),
-            Cut::Fixed(Windows::Sliding(SlidingWindows { difference_ms, grace_ms })) => {
+        let (retention_ms, grace_ms) = match windowing {
+            Windowing::Fixed(Windows::Time(TimeWindows { size_ms, grace_ms, .. })) => (size_ms + grace_ms, grace_ms),
+            Windowing::Fixed(Windows::Sliding(SlidingWindows { difference_ms, grace_ms })) => {
                 (2 * difference_ms + grace_ms, grace_ms)
             }
-            Cut::Sessions(SessionWindows { gap_ms, grace_ms }, _) => (gap_ms + grace_ms, gap_ms + grace_ms),
+            Windowing::Sessions(SessionWindows { gap_ms, grace_ms }, _) => (gap_ms + grace_ms, gap_ms + grace_ms),
         };
-        let (has_sessions, form) = match cut {
-            Cut::Fixed(_) => (false, WindowChangelogFormat::Windows),
-            Cut::Sessions(..) => (true, WindowChangelogFormat::Sessions),
+        let (has_sessions, form) = match windowing {
+            Windowing::Fixed(_) => (false, WindowChangelogFormat::Windows),
+            Windowing::Sessions(..) => (true, WindowChangelogFormat::Sessions),
         };
         let rows = Segments::new(graph, store, retention_ms, form);
         let view = Arc::new(WindowView { rows, keys: keys.clone(), has_sessions, values: PhantomData });
         let table = Rc::new(AggregatedTable::new(view, rows.store));
-        WindowTable { cut, emit, grace_ms, keys, rows, table }
+        WindowTable { windowing, emit, grace_ms, keys, rows, table }
     }
 
     /// Adds an operator that aggregates the events from `above` into their windows.
@@ -257,35 +262,40 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         graph: &mut Graph,
         above: usize,
         name: &str,
-        fold: AggregateFunctions<K, V, A>,
+        functions: AggregateFunctions<K, V, A>,
     ) -> usize {
         let traits = OperatorProperties {
             versioned: Some(false),
             grace_ms: Some(self.grace_ms),
             ..OperatorProperties::default()
         };
-        let (now, told) = (graph.clock(), graph.clock());
-        let WindowTable { cut, emit, keys, rows, table, .. } = self;
-        let (cut, emit, keys, rows, table) = (cut.clone(), *emit, keys.clone(), *rows, table.clone());
+        let (stream_time_clock, emitted_clock) = (graph.clock(), graph.clock());
+        let WindowTable { windowing, emit, keys, rows, table, .. } = self;
+        let (windowing, emit, keys, rows, table) = (windowing.clone(), *emit, keys.clone(), *rows, table.clone());
         let node = name.to_owned();
         graph.add(&[above], name, traits, move |writer| {
-            let tells_old = table.tells_old.get();
-            let parts = WindowAggregateParts { rows, keys, fold, emit, now, told, tells_old };
+            let sends_old = table.sends_old.get();
+            let parts =
+                WindowAggregateParts { rows, keys, functions, emit, stream_time_clock, emitted_clock, sends_old };
             writer.processor(&node, &writer.parents(), &[rows.store], move |next| {
                 let (parts, next) = (parts.clone(), Arc::new(ChangeForwarder::new(next)));
-                match cut.clone() {
-                    Cut::Fixed(Windows::Time(windows)) => {
-                        AnyOperator::on_record(TimeWindowAggregate { windows, parts, next })
+                match windowing.clone() {
+                    Windowing::Fixed(Windows::Time(windows)) => {
+                        AnyOperator::from_record_operator(TimeWindowAggregate { windows, parts, next })
                     }
-                    Cut::Fixed(Windows::Sliding(windows)) => AnyOperator::on_record(Sliding { windows, parts, next }),
-                    Cut::Sessions(windows, merge) => AnyOperator::on_record(Sessions { windows, merge, parts, next }),
+                    Windowing::Fixed(Windows::Sliding(windows)) => {
+                        AnyOperator::from_record_operator(SlidingWindowAggregate { windows, parts, next })
+                    }
+                    Windowing::Sessions(windows, merge) => {
+                        AnyOperator::from_record_operator(Sessions { windows, merge, parts, next })
+                    }
                 }
             });
         })
     }
 
     /// Returns the table that downstream operators see.
-    pub(crate) fn below(
+    pub(crate) fn downstream_table(
         &self,
         graph: &Rc<RefCell<Graph>>,
         operator: usize,
@@ -293,10 +303,10 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         sources: BTreeSet<String>,
     ) -> KTable<Windowed<K>, A> {
         let keys = self.keys.clone();
-        let keys = match self.cut {
-            Cut::Fixed(Windows::Time(windows)) => time_window_keys(keys, windows.size_ms),
-            Cut::Fixed(Windows::Sliding(windows)) => time_window_keys(keys, windows.difference_ms),
-            Cut::Sessions(..) => session_keys(keys),
+        let keys = match self.windowing {
+            Windowing::Fixed(Windows::Time(windows)) => time_window_keys(keys, windows.size_ms),
+            Windowing::Fixed(Windows::Sliding(windows)) => time_window_keys(keys, windows.difference_ms),
+            Windowing::Sessions(..) => session_keys(keys),
         };
         KTable::new(graph, operator, name, sources, keys, self.table.clone())
     }
@@ -305,33 +315,41 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
 /// The parts of an aggregation that all kinds of windows have in common.
 pub(crate) struct WindowAggregateParts<K, V, A> {
     pub(crate) rows: Segments,
-    pub(crate) keys: Codec<K>,
-    pub(crate) fold: AggregateFunctions<K, V, A>,
+    pub(crate) keys: SharedKeyCodec<K>,
+    pub(crate) functions: AggregateFunctions<K, V, A>,
     pub(crate) emit: EmitStrategy,
     /// Clock that tracks the highest event timestamp.
-    pub(crate) now: usize,
+    pub(crate) stream_time_clock: usize,
     /// Clock that tracks the time up to which closed windows have been emitted (emit-on-close only).
-    pub(crate) told: usize,
-    pub(crate) tells_old: bool,
+    pub(crate) emitted_clock: usize,
+    pub(crate) sends_old: bool,
 }
 
 impl<K, V, A> Clone for WindowAggregateParts<K, V, A> {
     fn clone(&self) -> Self {
-        let WindowAggregateParts { rows, emit, now, told, tells_old, .. } = *self;
-        WindowAggregateParts { rows, keys: self.keys.clone(), fold: self.fold.clone(), emit, now, told, tells_old }
+        let WindowAggregateParts { rows, emit, stream_time_clock, emitted_clock, sends_old, .. } = *self;
+        WindowAggregateParts {
+            rows,
+            keys: self.keys.clone(),
+            functions: self.functions.clone(),
+            emit,
+            stream_time_clock,
+            emitted_clock,
+            sends_old,
+        }
     }
 }
 
 /// The sequence number that follows the window start in Kafka Streams' key format. It is 0 in stores without
 /// duplicates.
-pub(crate) const NUMBER: &[u8] = &[0; 4];
+pub(crate) const ZERO_SEQUENCE: &[u8] = &[0; 4];
 
 /// A window being updated.
 pub(crate) struct WindowUpdate<A> {
     pub(crate) start: i64,
     pub(crate) end: i64,
     /// The previous aggregate and its timestamp.
-    pub(crate) was: Option<(A, Timestamp)>,
+    pub(crate) previous: Option<(A, Timestamp)>,
 }
 
 impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
@@ -351,17 +369,17 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
         next: &Arc<ChangeForwarder<Windowed<K>, A>>,
         update: WindowUpdate<A>,
     ) -> ProcessResult {
-        let WindowUpdate { start, end, was } = update;
-        let (was, at) = was.unzip();
+        let WindowUpdate { start, end, previous } = update;
+        let (previous, at) = previous.unzip();
         let at = at.map_or(record.timestamp, |at| at.max(record.timestamp));
-        let was = was.or_else(|| (self.fold.start)());
-        let old = if self.tells_old { was.clone() } else { None };
-        let new = (self.fold.add)(key, record.value, was);
+        let previous = previous.or_else(|| (self.functions.start)());
+        let old = if self.sends_old { previous.clone() } else { None };
+        let new = (self.functions.add)(key, record.value, previous);
         self.put(context, row, start, new.as_ref(), at);
         let key = Windowed { key: key.clone(), start: Timestamp(start), end: Timestamp(end) };
         let (new, old, headers) = (new.as_ref(), old.as_ref(), record.headers);
-        let change = Change { key: &key, new, old, latest: true, timestamp: at, headers };
-        self.tell(context, next, (row, start, NUMBER), at, change)
+        let change = Change { key: &key, new, old, is_latest: true, timestamp: at, headers };
+        self.emit_update(context, next, (row, start, ZERO_SEQUENCE), at, change)
     }
 
     pub(crate) fn put(&self, context: &mut Context<'_>, key: &[u8], start: i64, new: Option<&A>, at: Timestamp) {
@@ -370,7 +388,7 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
             new.encode(&mut bytes);
             (&time[..], &bytes[..])
         });
-        self.set(context, (key, start, NUMBER), value, at);
+        self.set(context, (key, start, ZERO_SEQUENCE), value, at);
     }
 
     /// Sets or deletes a row. `at` is the timestamp of the changelog record.
@@ -388,7 +406,7 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
     }
 
     /// Emits a row change, unless results are emitted on close.
-    pub(crate) fn tell(
+    pub(crate) fn emit_update(
         &self,
         context: &mut Context<'_>,
         next: &Arc<ChangeForwarder<Windowed<K>, A>>,
@@ -399,13 +417,13 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
         if self.emit == EmitStrategy::OnWindowClose {
             return Ok(());
         }
-        next.tell(context, self.rows.store, || self.rows.row(key, time, rest), logged_at, change)
+        next.emit(context, self.rows.store, || self.rows.row(key, time, rest), logged_at, change)
     }
 
     /// Emits the final results of the closed windows that start between `first` and `last`.
     ///
     /// The results have no headers: they do not inherit those of the event that closed them.
-    pub(crate) fn tell_closed(
+    pub(crate) fn emit_closed_windows(
         &self,
         context: &mut Context<'_>,
         next: &Arc<ChangeForwarder<Windowed<K>, A>>,
@@ -414,12 +432,12 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
         size_ms: i64,
     ) -> ProcessResult {
         for (row, value) in self.rows.fetch_all(context, first, last) {
-            let (key, start, _) = parts(&row);
-            let (new, timestamp) = timed::<A>(&value)?;
-            let key = self.keys.decode(key).map_err(crate::runtime::state::unreadable)?;
+            let (key, start, _) = split_row_key(&row);
+            let (new, timestamp) = decode_timestamped::<A>(&value)?;
+            let key = self.keys.decode(key).map_err(crate::runtime::state::decode_error)?;
             let key = Windowed { key, start: Timestamp(start), end: Timestamp(start + size_ms) };
             let change =
-                Change { key: &key, new: Some(&new), old: None, latest: true, timestamp, headers: Headers::NONE };
+                Change { key: &key, new: Some(&new), old: None, is_latest: true, timestamp, headers: Headers::NONE };
             next.forward(context, change)?;
         }
         Ok(())
@@ -429,21 +447,25 @@ impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
 /// The rows of a window table, read by key and window.
 struct WindowView<K, A> {
     rows: Segments,
-    keys: Codec<K>,
+    keys: SharedKeyCodec<K>,
     /// Whether the rows are sessions, which are indexed by end time and store no separate timestamp.
     has_sessions: bool,
     values: PhantomData<fn() -> A>,
 }
 
 impl<K, A: Datum> View<Windowed<K>, A> for WindowView<K, A> {
-    fn get(&self, context: &Context<'_>, windowed: &Windowed<K>) -> Result<Option<(A, Timestamp)>, Fault> {
+    fn get(&self, context: &Context<'_>, windowed: &Windowed<K>) -> Result<Option<(A, Timestamp)>, TaskError> {
         let mut key = Vec::new();
         self.keys.encode(&windowed.key, &mut key);
         if !self.has_sessions {
-            return self.rows.get(context, &key, windowed.start.0, NUMBER).map(|row| timed(&row)).transpose();
+            return self
+                .rows
+                .get(context, &key, windowed.start.0, ZERO_SEQUENCE)
+                .map(|row| decode_timestamped(&row))
+                .transpose();
         }
         let row = self.rows.get(context, &key, windowed.end.0, &windowed.start.0.to_be_bytes());
-        let value = row.map(|row| A::decode(&row).map_err(crate::runtime::state::unreadable)).transpose()?;
+        let value = row.map(|row| A::decode(&row).map_err(crate::runtime::state::decode_error)).transpose()?;
         Ok(value.map(|value| (value, windowed.end)))
     }
 }

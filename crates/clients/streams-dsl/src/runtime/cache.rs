@@ -5,8 +5,8 @@
 use crate::datum::{Datum, Key};
 use crate::record::{Change, Headers};
 use crate::row_map::RowMap;
-use crate::runtime::changelog_form::logged;
-use crate::runtime::context::{ChangeForwarder, Context, Origin, ProcessResult};
+use crate::runtime::changelog_format::to_changelog_record;
+use crate::runtime::context::{ChangeForwarder, Context, ProcessResult, RecordOrigin};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,38 +17,38 @@ use types::Timestamp;
 pub(crate) struct Cache {
     stores: BTreeMap<usize, StoreCache>,
     /// Sequence counter, used to emit changes in arrival order.
-    number: u64,
+    sequence: u64,
 }
 
 /// The changes of one store.
 #[derive(Default)]
 struct StoreCache {
-    /// The index of each row in `waiting`. Both have the rows in the same order.
+    /// The index of each row in `pending`. Both have the rows in the same order.
     indexes: RowMap,
-    waiting: Vec<Waiting>,
+    pending: Vec<PendingChange>,
 }
 
 impl StoreCache {
-    fn find(&mut self, row: &[u8]) -> Option<&mut Waiting> {
+    fn find(&mut self, row: &[u8]) -> Option<&mut PendingChange> {
         let index = self.indexes.get(row)??.try_into().expect("a stored index is a complete usize");
-        Some(&mut self.waiting[usize::from_ne_bytes(index)])
+        Some(&mut self.pending[usize::from_ne_bytes(index)])
     }
 }
 
-struct Waiting {
+struct PendingChange {
     /// Whether the row existed before its first cached change.
-    was_there: bool,
-    number: u64,
+    existed_before: bool,
+    sequence: u64,
     /// A [`CachedChange`] with the row's types, set once the operator has emitted the change.
     change: Option<Box<dyn AnyCachedChange>>,
 }
 
 /// A type-erased cached change.
 trait AnyCachedChange: Any + Send {
-    fn tell(&self, context: &mut Context<'_>) -> ProcessResult;
+    fn emit(&self, context: &mut Context<'_>) -> ProcessResult;
     fn is_deletion(&self) -> bool;
     /// Returns the timestamp of the changelog record.
-    fn logged_at(&self) -> Timestamp;
+    fn changelog_timestamp(&self) -> Timestamp;
 }
 
 struct CachedChange<K, V> {
@@ -57,92 +57,93 @@ struct CachedChange<K, V> {
     /// The value that was last emitted for the row.
     old: Option<V>,
     timestamp: Timestamp,
-    logged_at: Timestamp,
+    changelog_timestamp: Timestamp,
     headers: Headers,
-    origin: Origin,
+    origin: RecordOrigin,
     next: Arc<ChangeForwarder<K, V>>,
 }
 
 impl<K: Key, V: Datum> AnyCachedChange for CachedChange<K, V> {
-    fn tell(&self, context: &mut Context<'_>) -> ProcessResult {
+    fn emit(&self, context: &mut Context<'_>) -> ProcessResult {
         let CachedChange { key, timestamp, headers, .. } = self;
         let (new, old, timestamp) = (self.new.as_ref(), self.old.as_ref(), *timestamp);
         context.origin = self.origin;
-        self.next.forward(context, Change { key, new, old, latest: true, timestamp, headers })
+        self.next.forward(context, Change { key, new, old, is_latest: true, timestamp, headers })
     }
 
     fn is_deletion(&self) -> bool {
         self.new.is_none()
     }
 
-    fn logged_at(&self) -> Timestamp {
-        self.logged_at
+    fn changelog_timestamp(&self) -> Timestamp {
+        self.changelog_timestamp
     }
 }
 
 impl Cache {
     pub(crate) fn len(&self) -> usize {
-        self.stores.values().map(|store| store.waiting.len()).sum()
+        self.stores.values().map(|store| store.pending.len()).sum()
     }
 
     pub(crate) fn clear(&mut self) {
         self.stores.clear();
     }
 
-    /// Records that a row is about to change. `is_there` is called only for the row's first change.
-    pub(crate) fn note(&mut self, store: usize, row: &[u8], is_there: impl FnOnce() -> bool) {
-        let StoreCache { indexes, waiting } = self.stores.entry(store).or_default();
+    /// Records that a row is about to change. `exists` is called only for the row's first change.
+    pub(crate) fn track_row(&mut self, store: usize, row: &[u8], exists: impl FnOnce() -> bool) {
+        let StoreCache { indexes, pending } = self.stores.entry(store).or_default();
         if indexes.get(row).is_none() {
-            indexes.insert(row, Some(&waiting.len().to_ne_bytes()));
-            waiting.push(Waiting { was_there: is_there(), number: 0, change: None });
+            indexes.insert(row, Some(&pending.len().to_ne_bytes()));
+            pending.push(PendingChange { existed_before: exists(), sequence: 0, change: None });
         }
     }
 }
 
 /// Flushes all cached changes and those they cause, store by store, and in arrival order within a store.
-pub(crate) fn tell_all(context: &mut Context<'_>) -> ProcessResult {
+pub(crate) fn flush_all(context: &mut Context<'_>) -> ProcessResult {
     while let Some((store, of_store)) = context.cache.as_mut().and_then(|cache| cache.stores.pop_first()) {
-        let mut changes: Vec<_> = of_store.indexes.iter().map(|(row, _)| row).zip(of_store.waiting).collect();
-        changes.sort_by_key(|(_, waiting)| waiting.number);
-        for (row, Waiting { was_there, change, .. }) in changes {
+        let mut changes: Vec<_> = of_store.indexes.iter().map(|(row, _)| row).zip(of_store.pending).collect();
+        changes.sort_by_key(|(_, waiting)| waiting.sequence);
+        for (row, PendingChange { existed_before, change, .. }) in changes {
             // Skip a row that was created and deleted again, since nothing downstream has seen it.
-            let Some(change) = change.filter(|change| was_there || !change.is_deletion()) else { continue };
+            let Some(change) = change.filter(|change| existed_before || !change.is_deletion()) else { continue };
             let stored = context.rows(store).get(row).map(std::borrow::Cow::into_owned);
-            let spec = &context.specs[store];
-            let (key, value) = logged(spec, row, stored.as_deref());
-            context.log(spec.changelog, &key, value, change.logged_at(), Headers::NONE);
-            change.tell(context)?;
+            let spec = &context.store_specs[store];
+            let (key, value) = to_changelog_record(spec, row, stored.as_deref());
+            context.log(spec.changelog, &key, value, change.changelog_timestamp(), Headers::NONE);
+            change.emit(context)?;
         }
     }
     Ok(())
 }
 
 impl<K: Key, V: Datum> ChangeForwarder<K, V> {
-    /// Emits a change of a stored row immediately, or at commit if the task has a cache. `logged_at` is the timestamp
+    /// Emits a change of a stored row immediately, or at commit if the task has a cache. `changelog_timestamp` is the timestamp
     /// of the changelog record.
-    pub(crate) fn tell(
+    pub(crate) fn emit(
         self: &Arc<Self>,
         context: &mut Context<'_>,
         store: usize,
         row: impl FnOnce() -> Vec<u8>,
-        logged_at: Timestamp,
+        changelog_timestamp: Timestamp,
         change: Change<'_, K, V>,
     ) -> ProcessResult {
         let Some(cache) = &mut context.cache else { return self.forward(context, change) };
-        cache.number += 1;
+        cache.sequence += 1;
         let waiting = cache.stores.get_mut(&store).and_then(|store| store.find(&row()));
         let waiting = waiting.expect("a row is cached before it changes");
-        waiting.number = cache.number;
-        let told = waiting.change.take().map(|before| before as Box<dyn Any>);
-        let old = match told.map(|before| before.downcast::<CachedChange<K, V>>()) {
+        waiting.sequence = cache.sequence;
+        let previous = waiting.change.take().map(|before| before as Box<dyn Any>);
+        let old = match previous.map(|before| before.downcast::<CachedChange<K, V>>()) {
             Some(Ok(before)) => before.old,
             // A new row has no old value: downstream operators never saw the row or its initial aggregate.
-            _ => change.old.filter(|_| waiting.was_there).cloned(),
+            _ => change.old.filter(|_| waiting.existed_before).cloned(),
         };
         let Change { key, new, timestamp, headers, .. } = change;
         let (key, new, headers, next) = (key.clone(), new.cloned(), headers.clone(), self.clone());
         let origin = context.origin;
-        waiting.change = Some(Box::new(CachedChange { key, new, old, timestamp, logged_at, headers, origin, next }));
+        waiting.change =
+            Some(Box::new(CachedChange { key, new, old, timestamp, changelog_timestamp, headers, origin, next }));
         Ok(())
     }
 }

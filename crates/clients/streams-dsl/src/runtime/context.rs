@@ -3,8 +3,8 @@
 //! An operator is taken out of its slot while it runs, so it can forward records downstream while mutating itself. A
 //! topology has no cycles, so no operator is reentered.
 
-use crate::fault::Fault;
-use crate::held::BufferedChange;
+use crate::buffered::BufferedChange;
+use crate::error::TaskError;
 use crate::output::{Envelope, Output};
 use crate::record::{Change, Headers, Record};
 use crate::runtime::cache::Cache;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{Offset, PartitionId, Timestamp};
 
-pub(crate) type ProcessResult = Result<(), Fault>;
+pub(crate) type ProcessResult = Result<(), TaskError>;
 
 /// A task's state, borrowed while it processes a record.
 pub(crate) struct Context<'t> {
@@ -25,25 +25,25 @@ pub(crate) struct Context<'t> {
     /// Stores by index. Only those of this subtopology are present.
     pub(crate) stores: &'t mut [Option<Rows>],
     /// The stores of global tables, which all tasks share.
-    pub(crate) globals: &'t [Option<Rows>],
+    pub(crate) global_stores: &'t [Option<Rows>],
     /// Timestamps that operators track. They are kept here rather than in the operators so that an abort can roll them
     /// back.
     pub(crate) clocks: &'t mut [i64],
     pub(crate) output: &'t mut Output,
     /// The record cache, if enabled.
     pub(crate) cache: Option<&'t mut Cache>,
-    pub(crate) specs: &'t [StoreSpec],
-    pub(crate) dropped: &'t mut u64,
+    pub(crate) store_specs: &'t [StoreSpec],
+    pub(crate) dropped_records: &'t mut u64,
     pub(crate) partition: PartitionId,
-    pub(crate) wall: Timestamp,
+    pub(crate) wall_clock: Timestamp,
     /// The origin of the current record.
-    pub(crate) origin: Origin,
+    pub(crate) origin: RecordOrigin,
     pub(crate) topics: &'t [Arc<str>],
 }
 
 /// The source topic and offset of a record.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Origin {
+pub(crate) struct RecordOrigin {
     /// The topic index, or `None` during a punctuation.
     pub(crate) topic: Option<usize>,
     pub(crate) offset: Offset,
@@ -62,7 +62,7 @@ impl Context<'_> {
     pub(crate) fn set(&mut self, store: usize, row: &[u8], parts: Option<&[&[u8]]>) {
         let rows = self.stores[store].as_mut().expect("a task has the stores that its operators are connected to");
         if let Some(cache) = &mut self.cache {
-            cache.note(store, row, || rows.get(row).is_some());
+            cache.track_row(store, row, || rows.get(row).is_some());
         }
         rows.put(row, parts);
     }
@@ -73,27 +73,27 @@ impl Context<'_> {
     }
 
     /// Runs `work` for a buffered record with its original topic and offset as the origin.
-    pub(crate) fn resume(
+    pub(crate) fn with_origin(
         &mut self,
         held: &BufferedChange,
         work: impl FnOnce(&mut Self) -> ProcessResult,
     ) -> ProcessResult {
         let topic = self.topics.iter().position(|topic| **topic == *held.topic);
-        let origin = std::mem::replace(&mut self.origin, Origin { topic, offset: held.offset });
+        let origin = std::mem::replace(&mut self.origin, RecordOrigin { topic, offset: held.offset });
         let outcome = work(self);
         self.origin = origin;
         outcome
     }
 
     /// Advances a clock, never backwards, and returns its new value.
-    pub(crate) fn advance(&mut self, clock: usize, to: Timestamp) -> i64 {
+    pub(crate) fn advance_clock(&mut self, clock: usize, to: Timestamp) -> i64 {
         self.clocks[clock] = self.clocks[clock].max(to.0);
         self.clocks[clock]
     }
 
     /// Counts a record that was dropped because it was late or lacked a required key.
     pub(crate) fn drop_record(&mut self) {
-        *self.dropped += 1;
+        *self.dropped_records += 1;
     }
 
     /// Returns the envelope for a changelog record, which goes to the partition with this task's number.
@@ -117,8 +117,8 @@ impl Context<'_> {
 }
 
 /// An operator that processes events.
-pub(crate) trait OnRecord<K, V>: Send {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult;
+pub(crate) trait RecordOperator<K, V>: Send {
+    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult;
 
     /// Called when a scheduled punctuation is due.
     fn punctuate(&mut self, _context: &mut Context<'_>, _punctuation: Punctuation) -> ProcessResult {
@@ -127,8 +127,8 @@ pub(crate) trait OnRecord<K, V>: Send {
 }
 
 /// An operator that processes table changes.
-pub(crate) trait OnChange<K, V>: Send {
-    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult;
+pub(crate) trait ChangeOperator<K, V>: Send {
+    fn process(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult;
 }
 
 /// A type-erased operator.
@@ -137,38 +137,46 @@ pub(crate) struct AnyOperator {
     punctuate: fn(&mut dyn Any, &mut Context<'_>, Punctuation) -> ProcessResult,
 }
 
-type Events<K, V> = Box<dyn OnRecord<K, V>>;
-type Changes<K, V> = Box<dyn OnChange<K, V>>;
+type Events<K, V> = Box<dyn RecordOperator<K, V>>;
+type BoxedChangeOperator<K, V> = Box<dyn ChangeOperator<K, V>>;
 
-const TYPED: &str = "the DSL ensures that an operator's output type matches its children's input type";
-const ACYCLIC: &str = "a topology has no cycles";
+const EXPECT_MATCHING_TYPES: &str = "the DSL ensures that an operator's output type matches its children's input type";
+const EXPECT_ACYCLIC: &str = "a topology has no cycles";
 
 impl AnyOperator {
-    pub(crate) fn on_record<K: 'static, V: 'static>(operator: impl OnRecord<K, V> + 'static) -> AnyOperator {
+    pub(crate) fn from_record_operator<K: 'static, V: 'static>(
+        operator: impl RecordOperator<K, V> + 'static,
+    ) -> AnyOperator {
         let typed: Events<K, V> = Box::new(operator);
         let punctuate = |operator: &mut dyn Any, context: &mut Context<'_>, punctuation| {
-            operator.downcast_mut::<Events<K, V>>().expect(TYPED).punctuate(context, punctuation)
+            operator.downcast_mut::<Events<K, V>>().expect(EXPECT_MATCHING_TYPES).punctuate(context, punctuation)
         };
         AnyOperator { operator: Box::new(typed), punctuate }
     }
 
-    pub(crate) fn on_change<K: 'static, V: 'static>(operator: impl OnChange<K, V> + 'static) -> AnyOperator {
-        let typed: Changes<K, V> = Box::new(operator);
+    pub(crate) fn from_change_operator<K: 'static, V: 'static>(
+        operator: impl ChangeOperator<K, V> + 'static,
+    ) -> AnyOperator {
+        let typed: BoxedChangeOperator<K, V> = Box::new(operator);
         AnyOperator { operator: Box::new(typed), punctuate: |_, _, _| Ok(()) }
     }
 }
 
 impl Context<'_> {
     /// Takes an operator out of its slot, runs `work`, and puts it back.
-    fn with(&mut self, slot: usize, work: impl FnOnce(&mut AnyOperator, &mut Self) -> ProcessResult) -> ProcessResult {
-        let mut taken = self.slots[slot].take().expect(ACYCLIC);
-        let outcome = work(&mut taken, self);
-        self.slots[slot] = Some(taken);
+    fn with_operator(
+        &mut self,
+        slot: usize,
+        work: impl FnOnce(&mut AnyOperator, &mut Self) -> ProcessResult,
+    ) -> ProcessResult {
+        let mut op = self.slots[slot].take().expect(EXPECT_ACYCLIC);
+        let outcome = work(&mut op, self);
+        self.slots[slot] = Some(op);
         outcome
     }
 
     pub(crate) fn punctuate(&mut self, slot: usize, punctuation: Punctuation) -> ProcessResult {
-        self.with(slot, |taken, context| (taken.punctuate)(taken.operator.as_mut(), context, punctuation))
+        self.with_operator(slot, |op, context| (op.punctuate)(op.operator.as_mut(), context, punctuation))
     }
 }
 
@@ -194,8 +202,8 @@ impl<K: 'static, V: 'static> RecordForwarder<K, V> {
         context: &mut Context<'_>,
         record: Record<'_, K, V>,
     ) -> ProcessResult {
-        context.with(self.slots[child], |slot, context| {
-            slot.operator.downcast_mut::<Events<K, V>>().expect(TYPED).take(context, record)
+        context.with_operator(self.slots[child], |slot, context| {
+            slot.operator.downcast_mut::<Events<K, V>>().expect(EXPECT_MATCHING_TYPES).process(context, record)
         })
     }
 }
@@ -213,8 +221,11 @@ impl<K: 'static, V: 'static> ChangeForwarder<K, V> {
 
     pub(crate) fn forward(&self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
         self.slots.iter().try_for_each(|&slot| {
-            context.with(slot, |slot, context| {
-                slot.operator.downcast_mut::<Changes<K, V>>().expect(TYPED).take(context, change)
+            context.with_operator(slot, |slot, context| {
+                slot.operator
+                    .downcast_mut::<BoxedChangeOperator<K, V>>()
+                    .expect(EXPECT_MATCHING_TYPES)
+                    .process(context, change)
             })
         })
     }
@@ -222,14 +233,18 @@ impl<K: 'static, V: 'static> ChangeForwarder<K, V> {
 
 struct ClosureOperator<F>(F);
 
-impl<K, V, F: FnMut(&mut Context<'_>, Record<'_, K, V>) -> ProcessResult + Send> OnRecord<K, V> for ClosureOperator<F> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+impl<K, V, F: FnMut(&mut Context<'_>, Record<'_, K, V>) -> ProcessResult + Send> RecordOperator<K, V>
+    for ClosureOperator<F>
+{
+    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         (self.0)(context, record)
     }
 }
 
-impl<K, V, F: FnMut(&mut Context<'_>, Change<'_, K, V>) -> ProcessResult + Send> OnChange<K, V> for ClosureOperator<F> {
-    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
+impl<K, V, F: FnMut(&mut Context<'_>, Change<'_, K, V>) -> ProcessResult + Send> ChangeOperator<K, V>
+    for ClosureOperator<F>
+{
+    fn process(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
         (self.0)(context, change)
     }
 }
@@ -238,14 +253,14 @@ impl<K, V, F: FnMut(&mut Context<'_>, Change<'_, K, V>) -> ProcessResult + Send>
 pub(crate) fn each_record<K: 'static, V: 'static>(
     take: impl FnMut(&mut Context<'_>, Record<'_, K, V>) -> ProcessResult + Send + 'static,
 ) -> AnyOperator {
-    AnyOperator::on_record(ClosureOperator(take))
+    AnyOperator::from_record_operator(ClosureOperator(take))
 }
 
 /// Creates an operator that calls `take` for each change.
 pub(crate) fn each_change<K: 'static, V: 'static>(
     take: impl FnMut(&mut Context<'_>, Change<'_, K, V>) -> ProcessResult + Send + 'static,
 ) -> AnyOperator {
-    AnyOperator::on_change(ClosureOperator(take))
+    AnyOperator::from_change_operator(ClosureOperator(take))
 }
 
 /// Index of the stream-time clock: the highest timestamp that a task has processed.
@@ -255,7 +270,7 @@ pub(crate) const STREAM_TIME: usize = 0;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Punctuation {
     /// The type of time that triggered the call.
-    pub by: PunctuationType,
+    pub time_type: PunctuationType,
     /// The current stream time or wall-clock time.
     pub time: Timestamp,
 }
@@ -263,15 +278,15 @@ pub struct Punctuation {
 /// A processor's punctuation interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Schedule {
-    pub(crate) by: PunctuationType,
-    pub(crate) every_ms: i64,
+    pub(crate) time_type: PunctuationType,
+    pub(crate) interval_ms: i64,
 }
 
 impl Schedule {
     /// Creates a schedule that fires every `interval`. Several missed intervals result in a single call.
     #[must_use]
-    pub fn every(interval: Duration, by: PunctuationType) -> Schedule {
-        Schedule { by, every_ms: millis(interval).max(1) }
+    pub fn every(interval: Duration, time_type: PunctuationType) -> Schedule {
+        Schedule { time_type, interval_ms: millis(interval).max(1) }
     }
 }
 

@@ -5,7 +5,7 @@
 //! and which must emit old values. Its order determines the order in which an operator's children receive a record, and
 //! how subtopologies are numbered.
 
-use crate::runtime::changelog_form::ChangelogFormat;
+use crate::runtime::changelog_format::ChangelogFormat;
 use crate::runtime::context::{AnyOperator, Schedule};
 use crate::runtime::source::{Source, TimestampExtractor};
 use regex::Regex;
@@ -23,7 +23,7 @@ pub(crate) struct Operator {
     parents: Vec<usize>,
     children: Vec<usize>,
     priority: usize,
-    pub(crate) traits: OperatorProperties,
+    pub(crate) properties: OperatorProperties,
     write: Option<Write>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct StoreSpec {
     pub(crate) kind: StoreKind,
     /// The changelog topic's index, from [`Graph::topic`].
     pub(crate) changelog: usize,
-    pub(crate) form: ChangelogFormat,
+    pub(crate) changelog_format: ChangelogFormat,
 }
 
 /// The kind of a store, which determines its changelog topic's configuration.
@@ -80,8 +80,8 @@ pub(crate) struct Topic {
 }
 
 pub(crate) struct Graph {
-    numbers: usize,
-    priorities: usize,
+    next_name_index: usize,
+    next_priority: usize,
     pub(crate) operators: Vec<Operator>,
     pub(crate) stores: Vec<StoreSpec>,
     pub(crate) topics: Vec<Topic>,
@@ -90,7 +90,7 @@ pub(crate) struct Graph {
     /// Timestamp extractors by topic name or pattern, as the user gave it.
     pub(crate) extractors: BTreeMap<String, TimestampExtractor>,
     /// The number of clocks that the operators use.
-    pub(crate) clocks: usize,
+    pub(crate) clock_count: usize,
     /// Sets of source nodes whose topics must be co-partitioned.
     pub(crate) copartitioned: Vec<BTreeSet<String>>,
     /// The first error. Later errors are often caused by it.
@@ -107,42 +107,42 @@ impl Graph {
             parents: Vec::new(),
             children: Vec::new(),
             priority: 0,
-            traits: OperatorProperties::default(),
+            properties: OperatorProperties::default(),
             write: None,
         };
         Graph {
-            numbers: 0,
-            priorities: 0,
+            next_name_index: 0,
+            next_priority: 0,
             operators: vec![root],
             stores: Vec::new(),
             topics: Vec::new(),
             patterns: BTreeMap::new(),
             extractors: BTreeMap::new(),
-            clocks: crate::runtime::context::STREAM_TIME + 1,
+            clock_count: crate::runtime::context::STREAM_TIME + 1,
             copartitioned: Vec::new(),
             invalid: None,
         }
     }
 
-    pub(crate) fn fail(&mut self, why: String) {
-        self.invalid.get_or_insert(Invalid(why));
+    pub(crate) fn set_invalid(&mut self, reason: String) {
+        self.invalid.get_or_insert(Invalid(reason));
     }
 
     /// Generates a name from `prefix` and the next name index.
-    pub(crate) fn number(&mut self, prefix: &str) -> String {
-        self.numbers += 1;
-        format!("{prefix}{:010}", self.numbers - 1)
+    pub(crate) fn generate_name(&mut self, prefix: &str) -> String {
+        self.next_name_index += 1;
+        format!("{prefix}{:010}", self.next_name_index - 1)
     }
 
     /// Returns the given name, or generates one from `prefix`. Consumes a name index either way.
-    pub(crate) fn name(&mut self, given: Option<&str>, prefix: &str) -> String {
-        self.suffixed(given, "", prefix)
+    pub(crate) fn name(&mut self, explicit_name: Option<&str>, prefix: &str) -> String {
+        self.name_with_suffix(explicit_name, "", prefix)
     }
 
     /// Returns the given name plus `suffix`, or generates one from `prefix`. Consumes a name index either way.
-    pub(crate) fn suffixed(&mut self, given: Option<&str>, suffix: &str, prefix: &str) -> String {
-        let numbered = self.number(prefix);
-        given.map_or(numbered, |name| format!("{name}{suffix}"))
+    pub(crate) fn name_with_suffix(&mut self, explicit_name: Option<&str>, suffix: &str, prefix: &str) -> String {
+        let numbered = self.generate_name(prefix);
+        explicit_name.map_or(numbered, |name| format!("{name}{suffix}"))
     }
 
     pub(crate) fn topic(&mut self, name: &str, internal: bool) -> usize {
@@ -155,13 +155,18 @@ impl Graph {
 
     pub(crate) fn store(&mut self, name: &str, kind: StoreKind) -> usize {
         let changelog = self.topic(&format!("{name}-changelog"), true);
-        self.stores.push(StoreSpec { name: name.to_owned(), kind, changelog, form: ChangelogFormat::Timed });
+        self.stores.push(StoreSpec {
+            name: name.to_owned(),
+            kind,
+            changelog,
+            changelog_format: ChangelogFormat::Timestamped,
+        });
         self.stores.len() - 1
     }
 
     pub(crate) fn clock(&mut self) -> usize {
-        self.clocks += 1;
-        self.clocks - 1
+        self.clock_count += 1;
+        self.clock_count - 1
     }
 
     /// Adds an operator downstream of `parents`. `write` creates its nodes in the second pass.
@@ -169,7 +174,7 @@ impl Graph {
         &mut self,
         parents: &[usize],
         name: &str,
-        traits: OperatorProperties,
+        properties: OperatorProperties,
         write: impl FnOnce(&mut Writer<'_>) + 'static,
     ) -> usize {
         let id = self.operators.len();
@@ -178,23 +183,23 @@ impl Graph {
             parents: Vec::new(),
             children: Vec::new(),
             priority: 0,
-            traits,
+            properties,
             write: Some(Box::new(write)),
         });
         for &parent in parents {
-            self.link(parent, id);
+            self.add_parent(parent, id);
         }
         id
     }
 
     /// Adds `parent` as another parent of `child`. Each link moves the child later in the build order.
-    pub(crate) fn link(&mut self, parent: usize, child: usize) {
-        self.attach(parent, child);
-        self.operators[child].priority = self.priorities;
-        self.priorities += 1;
+    pub(crate) fn add_parent(&mut self, parent: usize, child: usize) {
+        self.add_child(parent, child);
+        self.operators[child].priority = self.next_priority;
+        self.next_priority += 1;
     }
 
-    fn attach(&mut self, parent: usize, child: usize) {
+    fn add_child(&mut self, parent: usize, child: usize) {
         if !self.operators[parent].children.contains(&child) {
             self.operators[parent].children.push(child);
             self.operators[child].parents.push(parent);
@@ -205,7 +210,7 @@ impl Graph {
     fn merge_sources(&mut self) {
         let mut first = BTreeMap::new();
         for source in self.operators[ROOT].children.clone() {
-            let Some(topic) = self.operators[source].traits.source_topic.clone() else { continue };
+            let Some(topic) = self.operators[source].properties.source_topic.clone() else { continue };
             let main = *first.entry(topic).or_insert(source);
             if main == source {
                 continue;
@@ -213,7 +218,7 @@ impl Graph {
             self.operators[ROOT].children.retain(|&child| child != source);
             for child in std::mem::take(&mut self.operators[source].children) {
                 self.operators[child].parents.retain(|&parent| parent != source);
-                self.attach(main, child);
+                self.add_child(main, child);
             }
         }
     }
@@ -223,7 +228,7 @@ impl Graph {
         let mut todo = self.operators[above].children.clone();
         let mut seen = BTreeSet::new();
         while let Some(id) = todo.pop() {
-            if self.operators[id].traits.keeps_null_keys {
+            if self.operators[id].properties.keeps_null_keys {
                 return true;
             }
             if seen.insert(id) {
@@ -236,7 +241,7 @@ impl Graph {
     /// Returns whether the rows that `id` emits come from a versioned store.
     fn is_versioned(&self, id: usize) -> bool {
         let operator = &self.operators[id];
-        operator.traits.versioned.unwrap_or_else(|| {
+        operator.properties.versioned.unwrap_or_else(|| {
             id != ROOT
                 && !operator.parents.is_empty()
                 && operator.parents.iter().all(|&parent| self.is_versioned(parent))
@@ -246,8 +251,8 @@ impl Graph {
     /// Returns the grace period of the windows upstream of `id`, or `None` if it is not windowed.
     pub(crate) fn grace_ms(&self, id: usize) -> Option<i64> {
         let operator = &self.operators[id];
-        if operator.traits.grace_ms.is_some() {
-            return operator.traits.grace_ms;
+        if operator.properties.grace_ms.is_some() {
+            return operator.properties.grace_ms;
         }
         let above: Option<Vec<i64>> = operator.parents.iter().map(|&parent| self.grace_ms(parent)).collect();
         above?.into_iter().max()
@@ -293,7 +298,7 @@ pub(crate) struct Node {
 pub(crate) enum Role {
     Source {
         topic: usize,
-        make: SourceFactory,
+        factory: SourceFactory,
     },
     /// Reads a global table, outside of all tasks.
     GlobalSource {
@@ -304,7 +309,7 @@ pub(crate) enum Role {
     Processor(ProcessorFactory),
     Sink {
         topic: usize,
-        make: ProcessorFactory,
+        factory: ProcessorFactory,
     },
 }
 
@@ -351,9 +356,9 @@ impl Writer<'_> {
         named.is_some_and(|&id| self.graph.is_versioned(id))
     }
 
-    pub(crate) fn source(&mut self, name: &str, topic: usize, make: SourceFactory) {
+    pub(crate) fn source(&mut self, name: &str, topic: usize, factory: SourceFactory) {
         self.check_source(topic);
-        self.node(name, &[], &[], Role::Source { topic, make });
+        self.node(name, &[], &[], Role::Source { topic, factory });
     }
 
     /// Writes the source and store nodes of a global table.
@@ -364,13 +369,13 @@ impl Writer<'_> {
     }
 
     fn check_source(&mut self, topic: usize) {
-        let is_taken = |node: &Node| match &node.role {
+        let is_duplicate = |node: &Node| match &node.role {
             Role::Source { topic: other, .. } | Role::GlobalSource { topic: other } => *other == topic,
             Role::Processor(_) | Role::GlobalTable | Role::Sink { .. } => false,
         };
-        if self.nodes.iter().any(is_taken) {
+        if self.nodes.iter().any(is_duplicate) {
             let topic = &self.graph.topics[topic].name;
-            self.fail(format!(
+            self.set_invalid(format!(
                 "topic {topic} is read as a stream and as a table, or as two tables; read it once, and use that twice"
             ));
         }
@@ -381,9 +386,9 @@ impl Writer<'_> {
         name: &str,
         parents: &[String],
         stores: &[usize],
-        make: impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static,
+        factory: impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static,
     ) {
-        self.node(name, parents, stores, Role::Processor(Box::new(make)));
+        self.node(name, parents, stores, Role::Processor(Box::new(factory)));
     }
 
     /// Schedules punctuation for the last node written. `next` is a clock dedicated to this schedule.
@@ -396,14 +401,14 @@ impl Writer<'_> {
         name: &str,
         parents: &[String],
         topic: usize,
-        make: impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static,
+        factory: impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static,
     ) {
-        self.node(name, parents, &[], Role::Sink { topic, make: Box::new(make) });
+        self.node(name, parents, &[], Role::Sink { topic, factory: Box::new(factory) });
     }
 
     fn node(&mut self, name: &str, parents: &[String], stores: &[usize], role: Role) {
         if self.nodes.iter().any(|node| node.name == name) {
-            self.fail(format!("two operators are named {name}; give one of them another name"));
+            self.set_invalid(format!("two operators are named {name}; give one of them another name"));
         }
         let id = self.nodes.len();
         let find = |parent: &String| self.nodes.iter().position(|node| node.name == *parent);
@@ -415,7 +420,7 @@ impl Writer<'_> {
         self.nodes.push(Node { name: name.to_owned(), role, parents, children: Vec::new(), stores });
     }
 
-    pub(crate) fn fail(&mut self, why: String) {
-        self.invalid.get_or_insert(Invalid(why));
+    pub(crate) fn set_invalid(&mut self, reason: String) {
+        self.invalid.get_or_insert(Invalid(reason));
     }
 }

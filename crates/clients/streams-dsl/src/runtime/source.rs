@@ -1,7 +1,7 @@
 //! Source operators, which deserialize the records that enter a task.
 
-use crate::datum::{Codec, Datum, DeserializationError, Value};
-use crate::fault::Fault;
+use crate::datum::{Datum, DeserializationError, SharedKeyCodec, Value};
+use crate::error::TaskError;
 use crate::record::{Headers, Record};
 use crate::runtime::context::{Context, ProcessResult, RecordForwarder};
 use std::marker::PhantomData;
@@ -10,7 +10,7 @@ use types::{Offset, Timestamp};
 
 /// A record as it was read from a topic.
 #[derive(Clone, Copy, Debug)]
-pub struct Incoming<'a> {
+pub struct InputRecord<'a> {
     /// The offset.
     pub offset: Offset,
     /// The timestamp, which is never negative.
@@ -29,32 +29,32 @@ pub(crate) type TimestampExtractor =
 
 /// The operator that reads a topic.
 pub(crate) trait Source: Send {
-    fn take(&mut self, context: &mut Context<'_>, incoming: Incoming<'_>) -> ProcessResult;
+    fn process(&mut self, context: &mut Context<'_>, incoming: InputRecord<'_>) -> ProcessResult;
 }
 
 /// A source that decodes keys and values into a stream's types.
 pub(crate) struct TypedSource<K, V> {
-    keys: Codec<K>,
+    keys: SharedKeyCodec<K>,
     next: RecordForwarder<K, V>,
     types: PhantomData<fn() -> V>,
 }
 
 impl<K: 'static, V: Value> TypedSource<K, V> {
-    pub(crate) fn new(keys: Codec<K>, children: &[usize]) -> TypedSource<K, V> {
+    pub(crate) fn new(keys: SharedKeyCodec<K>, children: &[usize]) -> TypedSource<K, V> {
         TypedSource { keys, next: RecordForwarder::new(children), types: PhantomData }
     }
 }
 
 impl<K: 'static, V: Value> Source for TypedSource<K, V> {
-    fn take(&mut self, context: &mut Context<'_>, incoming: Incoming<'_>) -> ProcessResult {
-        let Incoming { timestamp, headers, .. } = incoming;
-        let unreadable = |DeserializationError(why)| Fault::Record(DeserializationError(why));
+    fn process(&mut self, context: &mut Context<'_>, incoming: InputRecord<'_>) -> ProcessResult {
+        let InputRecord { timestamp, headers, .. } = incoming;
+        let unreadable = |DeserializationError(reason)| TaskError::Record(DeserializationError(reason));
         let key = incoming.key.map(|key| self.keys.decode(key)).transpose().map_err(unreadable)?;
-        let value = incoming.value.map(V::Some::decode).transpose().map_err(unreadable)?;
+        let value = incoming.value.map(V::NonNull::decode).transpose().map_err(unreadable)?;
         let null = || {
             DeserializationError("the value is null; read the topic with values of type Option to see nulls".to_owned())
         };
-        let value = V::from_topic(value).ok_or_else(null).map_err(unreadable)?;
+        let value = V::from_nullable(value).ok_or_else(null).map_err(unreadable)?;
         self.next.forward(context, Record { key: key.as_ref(), value: &value, timestamp, headers })
     }
 }

@@ -10,10 +10,10 @@
 //! Windows are grouped into time segments, so expired ones can be deleted as a range while the windows of one key stay
 //! adjacent.
 
-use crate::datum::{Codec, Datum, DeserializationError};
-use crate::fault::Fault;
+use crate::datum::{Datum, DeserializationError, SharedKeyCodec};
+use crate::error::TaskError;
 use crate::record::Headers;
-use crate::runtime::changelog_form::{ChangelogFormat, WindowChangelogFormat};
+use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
 use crate::runtime::context::Context;
 use crate::runtime::graph::{Graph, StoreKind};
 use crate::store::Row;
@@ -23,24 +23,24 @@ use types::Timestamp;
 /// Read access to a table's rows.
 pub(crate) trait View<K, V>: Send + Sync {
     /// Returns the current row and its timestamp.
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, Fault>;
+    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError>;
 
-    /// Returns the row as of `at`, or the current row if the store is not versioned.
-    fn get_as_of(&self, context: &Context<'_>, key: &K, _at: Timestamp) -> Result<Option<(V, Timestamp)>, Fault> {
+    /// Returns the row as of `with_timestamp`, or the current row if the store is not versioned.
+    fn get_as_of(&self, context: &Context<'_>, key: &K, _at: Timestamp) -> Result<Option<(V, Timestamp)>, TaskError> {
         self.get(context, key)
     }
 }
 
 /// Creates the error for a row that cannot be decoded because its type's encoding has changed.
-pub(crate) fn unreadable(DeserializationError(why): DeserializationError) -> Fault {
-    Fault::Row(DeserializationError(why))
+pub(crate) fn decode_error(DeserializationError(reason): DeserializationError) -> TaskError {
+    TaskError::Row(DeserializationError(reason))
 }
 
 /// A timestamped key-value store.
 pub(crate) struct KeyValueState<K, V> {
     pub(crate) store: usize,
     changelog: usize,
-    pub(crate) keys: Codec<K>,
+    pub(crate) keys: SharedKeyCodec<K>,
     values: PhantomData<fn() -> V>,
 }
 
@@ -51,7 +51,7 @@ impl<K, V> Clone for KeyValueState<K, V> {
 }
 
 impl<K, V: Datum> KeyValueState<K, V> {
-    pub(crate) fn new(graph: &mut Graph, name: &str, keys: Codec<K>) -> KeyValueState<K, V> {
+    pub(crate) fn new(graph: &mut Graph, name: &str, keys: SharedKeyCodec<K>) -> KeyValueState<K, V> {
         let store = graph.store(name, StoreKind::KeyValue);
         KeyValueState { store, changelog: graph.stores[store].changelog, keys, values: PhantomData }
     }
@@ -62,8 +62,8 @@ impl<K, V: Datum> KeyValueState<K, V> {
         bytes
     }
 
-    pub(crate) fn row(&self, context: &Context<'_>, key: &[u8]) -> Result<Option<(V, Timestamp)>, Fault> {
-        context.rows(self.store).get(key).map(|row| timed(&row)).transpose()
+    pub(crate) fn row(&self, context: &Context<'_>, key: &[u8]) -> Result<Option<(V, Timestamp)>, TaskError> {
+        context.rows(self.store).get(key).map(|row| decode_timestamped(&row)).transpose()
     }
 
     /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::tell`]. With
@@ -84,11 +84,11 @@ impl<K, V: Datum> KeyValueState<K, V> {
 
     /// Sets or deletes a row and writes the change to the changelog.
     pub(crate) fn put(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
-        self.put_with(context, key, value, at, Headers::NONE);
+        self.put_with_headers(context, key, value, at, Headers::NONE);
     }
 
     /// Sets or deletes a row and writes the change to the changelog with the given headers.
-    pub(crate) fn put_with(
+    pub(crate) fn put_with_headers(
         &self,
         context: &mut Context<'_>,
         key: &[u8],
@@ -108,13 +108,13 @@ impl<K, V: Datum> KeyValueState<K, V> {
 }
 
 /// Decodes a row that consists of a timestamp followed by a value.
-pub(crate) fn timed<V: Datum>(row: &[u8]) -> Result<(V, Timestamp), Fault> {
+pub(crate) fn decode_timestamped<V: Datum>(row: &[u8]) -> Result<(V, Timestamp), TaskError> {
     let (time, value) = row.split_first_chunk().expect("rows start with 8 bytes of timestamp");
-    Ok((V::decode(value).map_err(unreadable)?, Timestamp(i64::from_be_bytes(*time))))
+    Ok((V::decode(value).map_err(decode_error)?, Timestamp(i64::from_be_bytes(*time))))
 }
 
 impl<K, V: Datum> View<K, V> for KeyValueState<K, V> {
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, Fault> {
+    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
         self.row(context, &self.key(key))
     }
 }
@@ -123,9 +123,9 @@ impl<K, V: Datum> View<K, V> for KeyValueState<K, V> {
 pub(crate) struct GlobalState<K, V>(pub(crate) KeyValueState<K, V>);
 
 impl<K, V: Datum> View<K, V> for GlobalState<K, V> {
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, Fault> {
-        let rows = context.globals[self.0.store].as_ref().expect("a global table's store exists");
-        rows.get(&self.0.key(key)).map(|row| timed(&row)).transpose()
+    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
+        let rows = context.global_stores[self.0.store].as_ref().expect("a global table's store exists");
+        rows.get(&self.0.key(key)).map(|row| decode_timestamped(&row)).transpose()
     }
 }
 
@@ -135,7 +135,7 @@ pub(crate) struct Segments {
     pub(crate) store: usize,
     changelog: usize,
     /// Clock that tracks the highest timestamp of a row.
-    seen: usize,
+    max_timestamp_clock: usize,
     /// How far behind `seen` a row may be and still be readable, in milliseconds.
     retention_ms: i64,
     interval_ms: i64,
@@ -148,16 +148,17 @@ impl Segments {
     /// Creates a store with this name. `windows` selects its changelog format.
     pub(crate) fn new(graph: &mut Graph, name: &str, retention_ms: i64, windows: WindowChangelogFormat) -> Segments {
         let store = graph.store(name, StoreKind::Windowed { retention_ms });
-        let (changelog, seen) = (graph.stores[store].changelog, graph.clock());
+        let (changelog, max_timestamp_clock) = (graph.stores[store].changelog, graph.clock());
         // This keeps two or three segments at a time, like Kafka Streams.
-        let segments = Segments { store, changelog, seen, retention_ms, interval_ms: (retention_ms / 2).max(1) };
-        graph.stores[store].form = ChangelogFormat::Segments(segments, windows);
+        let segments =
+            Segments { store, changelog, max_timestamp_clock, retention_ms, interval_ms: (retention_ms / 2).max(1) };
+        graph.stores[store].changelog_format = ChangelogFormat::Segments(segments, windows);
         segments
     }
 
     /// Records the timestamp of an existing row.
-    pub(crate) fn see(self, clocks: &mut [i64], time: i64) {
-        clocks[self.seen] = clocks[self.seen].max(time);
+    pub(crate) fn observe_timestamp(self, clocks: &mut [i64], time: i64) {
+        clocks[self.max_timestamp_clock] = clocks[self.max_timestamp_clock].max(time);
     }
 
     /// Builds a row's key. `time` is the first timestamp in the changelog key, and `rest` is what follows it.
@@ -176,14 +177,14 @@ impl Segments {
     }
 
     /// Returns the earliest timestamp within the retention period.
-    fn first_time(self, context: &Context<'_>) -> i64 {
-        (context.clocks[self.seen] - self.retention_ms + 1).max(0)
+    fn min_retained_time(self, context: &Context<'_>) -> i64 {
+        (context.clocks[self.max_timestamp_clock] - self.retention_ms + 1).max(0)
     }
 
     pub(crate) fn get(self, context: &Context<'_>, key: &[u8], time: i64, rest: &[u8]) -> Option<Vec<u8>> {
         let row = self.row(key, time, rest);
-        let is_kept = time >= self.first_time(context);
-        is_kept.then(|| context.rows(self.store).get(&row).map(std::borrow::Cow::into_owned)).flatten()
+        let is_retained = time >= self.min_retained_time(context);
+        is_retained.then(|| context.rows(self.store).get(&row).map(std::borrow::Cow::into_owned)).flatten()
     }
 
     /// Sets or deletes a row and writes a changelog record with timestamp `at`. The first part of `value` is a prefix
@@ -199,7 +200,7 @@ impl Segments {
         context.log(self.changelog, &logged, value.map(|(_, value)| value), at, headers);
         let row = self.row(key, time, rest);
         if value.is_some() {
-            context.advance(self.seen, Timestamp(time));
+            context.advance_clock(self.max_timestamp_clock, Timestamp(time));
         }
         match value {
             Some((before, value)) => context.rows_mut(self.store).put(&row, Some(&[before, value])),
@@ -222,7 +223,7 @@ impl Segments {
         let row = self.row(key, time, rest);
         match value {
             Some((before, value)) => {
-                context.advance(self.seen, Timestamp(time));
+                context.advance_clock(self.max_timestamp_clock, Timestamp(time));
                 context.set(self.store, &row, Some(&[before, value]));
             }
             None => context.set(self.store, &row, None),
@@ -231,9 +232,9 @@ impl Segments {
 
     /// Returns a key's rows with timestamps from `from` to `to` inclusive, in time order.
     pub(crate) fn fetch(self, context: &Context<'_>, key: &[u8], from: i64, to: i64) -> Vec<Row> {
-        let to = to.min(context.clocks[self.seen]);
+        let to = to.min(context.clocks[self.max_timestamp_clock]);
         let mut found = Vec::new();
-        let mut start = from.max(self.first_time(context));
+        let mut start = from.max(self.min_retained_time(context));
         while start <= to {
             let next_segment = (start / self.interval_ms).saturating_add(1).saturating_mul(self.interval_ms);
             let (low, high) = (self.row(key, start, &[]), self.row(key, to.min(next_segment - 1), &[0xff; 8]));
@@ -252,23 +253,23 @@ impl Segments {
         let (low, mut high) = (self.segment(from), self.segment(to).to_vec());
         high.extend_from_slice(&[0xff; 4]);
         let mut rows = context.rows(self.store).range(&low, &high);
-        rows.retain(|(row, _)| (from..=to).contains(&parts(row).1));
+        rows.retain(|(row, _)| (from..=to).contains(&split_row_key(row).1));
         rows.sort_by(|(a, _), (b, _)| {
-            let ((key_a, time_a, rest_a), (key_b, time_b, rest_b)) = (parts(a), parts(b));
+            let ((key_a, time_a, rest_a), (key_b, time_b, rest_b)) = (split_row_key(a), split_row_key(b));
             (time_a, rest_a, key_a).cmp(&(time_b, rest_b, key_b))
         });
         rows
     }
 
     /// Deletes expired segments, but keeps all rows at or after `needed`.
-    pub(crate) fn forget(self, context: &mut Context<'_>, needed: i64) {
-        let floor = self.segment(self.first_time(context).min(needed));
-        context.rows_mut(self.store).forget_below(&floor);
+    pub(crate) fn drop_expired_segments(self, context: &mut Context<'_>, needed: i64) {
+        let floor = self.segment(self.min_retained_time(context).min(needed));
+        context.rows_mut(self.store).delete_below(&floor);
     }
 }
 
 /// Splits a row's key into record key, timestamp and suffix.
-pub(crate) fn parts(row: &[u8]) -> (&[u8], i64, &[u8]) {
+pub(crate) fn split_row_key(row: &[u8]) -> (&[u8], i64, &[u8]) {
     let (length, rest) = row[8..].split_first_chunk().expect("a row contains its key length");
     let (key, rest) = rest.split_at(u32::from_be_bytes(*length) as usize);
     let (time, rest) = rest.split_first_chunk().expect("a row has a timestamp after its key");
@@ -282,7 +283,7 @@ pub(crate) fn version(key: &[u8], at: Timestamp) -> Vec<u8> {
 }
 
 /// Encodes a version's value: empty for a tombstone, otherwise prefixed with a marker byte.
-pub(crate) fn version_of(value: Option<&[u8]>) -> Vec<u8> {
+pub(crate) fn encode_version(value: Option<&[u8]>) -> Vec<u8> {
     value.map_or_else(Vec::new, |value| [&[1], value].concat())
 }
 
@@ -290,23 +291,28 @@ pub(crate) fn version_of(value: Option<&[u8]>) -> Vec<u8> {
 pub(crate) struct VersionedState<K, V> {
     rows: KeyValueState<K, V>,
     /// Clock that tracks the highest timestamp of a version.
-    seen: usize,
+    max_timestamp_clock: usize,
     history_ms: i64,
 }
 
 impl<K, V> Clone for VersionedState<K, V> {
     fn clone(&self) -> Self {
-        VersionedState { rows: self.rows.clone(), seen: self.seen, history_ms: self.history_ms }
+        VersionedState {
+            rows: self.rows.clone(),
+            max_timestamp_clock: self.max_timestamp_clock,
+            history_ms: self.history_ms,
+        }
     }
 }
 
 impl<K, V: Datum> VersionedState<K, V> {
-    pub(crate) fn new(graph: &mut Graph, name: &str, keys: Codec<K>, history_ms: i64) -> VersionedState<K, V> {
+    pub(crate) fn new(graph: &mut Graph, name: &str, keys: SharedKeyCodec<K>, history_ms: i64) -> VersionedState<K, V> {
         let rows = KeyValueState::new(graph, name, keys);
-        let seen = graph.clock();
+        let max_timestamp_clock = graph.clock();
         graph.stores[rows.store].kind = StoreKind::Versioned { history_ms };
-        graph.stores[rows.store].form = ChangelogFormat::Versions { seen };
-        VersionedState { rows, seen, history_ms }
+        graph.stores[rows.store].changelog_format =
+            ChangelogFormat::Versions { observed_time_clock: max_timestamp_clock };
+        VersionedState { rows, max_timestamp_clock, history_ms }
     }
 
     pub(crate) fn store(&self) -> usize {
@@ -319,17 +325,22 @@ impl<K, V: Datum> VersionedState<K, V> {
     }
 
     /// Returns the latest version at or before `at`, or `None` if there is none or it is a tombstone.
-    fn newest(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(V, Timestamp)>, Fault> {
+    fn latest_version(
+        &self,
+        context: &Context<'_>,
+        key: &K,
+        at: Timestamp,
+    ) -> Result<Option<(V, Timestamp)>, TaskError> {
         let versions = context.rows(self.rows.store).range(&self.version(key, Timestamp(0)), &self.version(key, at));
         let Some((row, version)) = versions.last() else { return Ok(None) };
         let time = row.last_chunk().expect("a version ends with its timestamp");
-        let value = version.split_first().map(|(_, value)| V::decode(value)).transpose().map_err(unreadable)?;
+        let value = version.split_first().map(|(_, value)| V::decode(value)).transpose().map_err(decode_error)?;
         Ok(value.map(|value| (value, Timestamp(i64::from_be_bytes(*time)))))
     }
 
     /// Adds a version and returns whether it is the latest. Returns `None` if it is older than the history retention.
     pub(crate) fn put(&self, context: &mut Context<'_>, key: &K, value: Option<&V>, at: Timestamp) -> Option<bool> {
-        let horizon = context.advance(self.seen, at) - self.history_ms;
+        let horizon = context.advance_clock(self.max_timestamp_clock, at) - self.history_ms;
         let logged = value.map(|value| {
             let mut bytes = Vec::new();
             value.encode(&mut bytes);
@@ -339,7 +350,7 @@ impl<K, V: Datum> VersionedState<K, V> {
         if at.0 < horizon {
             return None;
         }
-        let version = version_of(logged.as_deref());
+        let version = encode_version(logged.as_deref());
         let (first, last) = (self.version(key, Timestamp(0)), self.version(key, Timestamp(i64::MAX)));
         let row = self.version(key, at);
         let rows = context.rows_mut(self.rows.store);
@@ -354,13 +365,13 @@ impl<K, V: Datum> VersionedState<K, V> {
 }
 
 impl<K, V: Datum> View<K, V> for VersionedState<K, V> {
-    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, Fault> {
-        self.newest(context, key, Timestamp(i64::MAX))
+    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, TaskError> {
+        self.latest_version(context, key, Timestamp(i64::MAX))
     }
 
-    fn get_as_of(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(V, Timestamp)>, Fault> {
-        if at.0 >= context.clocks[self.seen] - self.history_ms {
-            return self.newest(context, key, at);
+    fn get_as_of(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(V, Timestamp)>, TaskError> {
+        if at.0 >= context.clocks[self.max_timestamp_clock] - self.history_ms {
+            return self.latest_version(context, key, at);
         }
         // Beyond the history retention, only the latest row is available.
         Ok(self.get(context, key)?.filter(|(_, time)| *time <= at))

@@ -11,14 +11,14 @@ mod restart;
 
 use std::time::Duration;
 use thalweg_streams::dsl::{Materialized, StreamsBuilder, TimeWindows};
-use thalweg_streams::{App, Error, Guarantee, Options};
+use thalweg_streams::{App, Error, ProcessingGuarantee, StreamsOptions};
 
 /// The input topic, the table topic for joins, and the output topic.
 const TOPICS: [&str; 3] = ["bench-in", "bench-table", "bench-out"];
 /// An operation with this prefix counts the keys in the topic of the same name.
 const ROWS: &str = "bench-rows-";
 
-fn define(operation: &str, builder: &StreamsBuilder) {
+fn build_topology(operation: &str, builder: &StreamsBuilder) {
     let is_restart = operation.starts_with(ROWS);
     let records = builder.stream::<String, String>(if is_restart { operation } else { TOPICS[0] });
     match if is_restart { "count" } else { operation } {
@@ -30,14 +30,14 @@ fn define(operation: &str, builder: &StreamsBuilder) {
             counts.to(TOPICS[2]);
         }
         "join" => {
-            let rows = builder.table_in::<String, String>(TOPICS[1], Materialized::from("rows"));
+            let rows = builder.materialized_table::<String, String>(TOPICS[1], Materialized::from("rows"));
             records.join_table(&rows, |left, right| format!("{left}{right}")).to(TOPICS[2]);
         }
         other => panic!("{other} is none of map, count, windowed and join"),
     }
 }
 
-fn usage() -> Error {
+fn usage_error() -> Error {
     let usage = "bench app BOOTSTRAP OPERATION APPLICATION GUARANTEE | \
                  bench measure BOOTSTRAP OPERATION RECORDS COMMAND.. | bench restart BOOTSTRAP ROWS COMMAND..";
     Error::Invalid(format!("usage: {usage}"))
@@ -50,19 +50,19 @@ async fn main() -> Result<(), Error> {
     match *words {
         ["app", bootstrap, operation, application, guarantee] => {
             let guarantee = match guarantee {
-                "at_least_once" => Guarantee::AtLeastOnce,
-                _ => Guarantee::ExactlyOnce,
+                "at_least_once" => ProcessingGuarantee::AtLeastOnce,
+                _ => ProcessingGuarantee::ExactlyOnce,
             };
-            let options = Options { guarantee, ..Options::at(bootstrap) };
-            App::new(application, |builder| define(operation, builder), options)?.run().await
+            let options = StreamsOptions { guarantee, ..StreamsOptions::with_bootstrap(bootstrap) };
+            App::new(application, |builder| build_topology(operation, builder), options)?.run().await
         }
         ["measure", bootstrap, operation, records, ref command @ ..] if !command.is_empty() => {
-            let records = records.parse().map_err(|_| usage())?;
+            let records = records.parse().map_err(|_| usage_error())?;
             measure::run(bootstrap, operation, records, command).await
         }
         ["restart", bootstrap, rows, ref command @ ..] if !command.is_empty() => {
-            restart::run(bootstrap, rows.parse().map_err(|_| usage())?, command).await
+            restart::run(bootstrap, rows.parse().map_err(|_| usage_error())?, command).await
         }
-        _ => Err(usage()),
+        _ => Err(usage_error()),
     }
 }

@@ -15,14 +15,14 @@ const KEYS: u64 = 100_000;
 pub(crate) async fn run(bootstrap: &str, operation: &str, records: u64, command: &[&str]) -> Result<(), Error> {
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     for (topic, count) in TOPICS.into_iter().zip([records, KEYS, 0]) {
-        fill(&client, topic, count, KEYS).await?;
+        fill_topic(&client, topic, count, KEYS).await?;
     }
-    let (admin, mut results) = (Admin::new(client.clone()), ResultConsumer::from_now(&client).await?);
-    let begun = Instant::now();
+    let (admin, mut results) = (Admin::new(client.clone()), ResultConsumer::consume_from_latest(&client).await?);
+    let started = Instant::now();
     let mut process = Process::start(command, bootstrap, operation, &new_group(operation))?;
-    let first = async { results.next().await.map(|_| begun.elapsed().as_millis()) };
-    let (first, ()) = tokio::try_join!(first, process.wait_until_read(&admin, TOPICS[0]))?;
-    let (all, cost, guarantee) = (begun.elapsed().as_millis(), process.kill()?, command[command.len() - 1]);
+    let first = async { results.next().await.map(|_| started.elapsed().as_millis()) };
+    let (first, ()) = tokio::try_join!(first, process.wait_until_consumed(&admin, TOPICS[0]))?;
+    let (all, cost, guarantee) = (started.elapsed().as_millis(), process.kill()?, command[command.len() - 1]);
     println!("{operation:<9} {guarantee:<15} {cost}  first result {first:>6} ms  all {all:>6} ms");
     Ok(())
 }
@@ -31,7 +31,7 @@ pub(crate) async fn run(bootstrap: &str, operation: &str, records: u64, command:
 pub(crate) struct ResultConsumer(Consumer);
 
 impl ResultConsumer {
-    pub(crate) async fn from_now(client: &Client) -> Result<ResultConsumer, Error> {
+    pub(crate) async fn consume_from_latest(client: &Client) -> Result<ResultConsumer, Error> {
         let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client.clone(), options);
         consumer.assign(TOPICS[2], 0, Start::Latest).await?;
@@ -56,7 +56,7 @@ impl ResultConsumer {
 }
 
 /// Creates a topic and fills it with the given numbers of records and keys, unless it exists.
-pub(crate) async fn fill(client: &Client, topic: &str, records: u64, keys: u64) -> Result<(), Error> {
+pub(crate) async fn fill_topic(client: &Client, topic: &str, records: u64, keys: u64) -> Result<(), Error> {
     if client.refresh_all().await?.topics.contains_key(topic) {
         return Ok(());
     }

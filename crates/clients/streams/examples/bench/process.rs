@@ -6,8 +6,8 @@ use std::time::Duration;
 use thalweg_streams::Error;
 
 /// Clock ticks per second in `/proc/PID/stat`. Linux always reports this rate to user space.
-const TICKS: f64 = 100.0;
-const LOOK: Duration = Duration::from_millis(20);
+const TICKS_PER_SECOND: f64 = 100.0;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) struct Process {
     child: Child,
@@ -31,13 +31,13 @@ impl Process {
     }
 
     /// Waits until the application's group has committed the end offset of `topic`.
-    pub(crate) async fn wait_until_read(&mut self, admin: &Admin, topic: &str) -> Result<(), Error> {
-        let mut looks = tokio::time::interval(LOOK);
+    pub(crate) async fn wait_until_consumed(&mut self, admin: &Admin, topic: &str) -> Result<(), Error> {
+        let mut ticker = tokio::time::interval(POLL_INTERVAL);
         while !self.has_read(admin, topic).await? {
             if let Some(status) = self.child.try_wait().map_err(|error| self.failed(&error))? {
                 return Err(Error::Invalid(format!("{} has ended: {status}", self.name)));
             }
-            looks.tick().await;
+            ticker.tick().await;
         }
         Ok(())
     }
@@ -45,14 +45,14 @@ impl Process {
     async fn has_read(&self, admin: &Admin, topic: &str) -> Result<bool, Error> {
         let committed = admin.group_offsets(&self.group, Isolation::ReadUncommitted).await?;
         let read = committed.into_iter().filter(|((read, _), _)| read == topic);
-        let lag = admin.group_lag(&read.map(|(place, known)| (place, Some(known.offset))).collect()).await?;
+        let lag = admin.group_lag(&read.map(|(tp, known)| (tp, Some(known.offset))).collect()).await?;
         Ok(!lag.is_empty() && lag.values().all(|lag| GroupLag::records(lag).is_some_and(|records| records <= 0)))
     }
 
     /// Kills the process with SIGKILL and returns its CPU time and peak memory.
     pub(crate) fn kill(mut self) -> Result<String, Error> {
         let read = |file: &str| std::fs::read_to_string(format!("/proc/{}/{file}", self.child.id()));
-        let cost = read("stat").and_then(|stat| Ok((cpu_seconds(&stat), peak_mib(&read("status")?))));
+        let cost = read("stat").and_then(|stat| Ok((cpu_seconds(&stat), peak_rss_mib(&read("status")?))));
         self.child.kill().and_then(|()| self.child.wait()).map_err(|error| self.failed(&error))?;
         let (cpu, memory) = cost.map_err(|error| self.failed(&error))?;
         Ok(format!("{cpu:>7.2} CPU s  {memory:>6.0} MiB"))
@@ -66,11 +66,11 @@ impl Process {
 /// Parses user plus system time from `/proc/PID/stat`.
 fn cpu_seconds(stat: &str) -> f64 {
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
-    fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS
+    fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS_PER_SECOND
 }
 
 /// Parses the peak resident memory from `/proc/PID/status`.
-fn peak_mib(status: &str) -> f64 {
+fn peak_rss_mib(status: &str) -> f64 {
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap_or_default();
     line.split_whitespace().next().and_then(|kib| kib.parse::<f64>().ok()).unwrap_or(0.0) / 1024.0
 }

@@ -1,7 +1,7 @@
 //! Restart benchmark: lets a process count a number of keys, kills and restarts it, and waits for the next count of the
 //! first key.
 
-use crate::measure::{ResultConsumer, fill, write};
+use crate::measure::{ResultConsumer, fill_topic, write};
 use crate::process::{Process, new_group};
 use crate::{ROWS, TOPICS};
 use client::{Admin, Client, ClientOptions, Isolation};
@@ -11,22 +11,22 @@ use tokio::time::Instant;
 pub(crate) async fn run(bootstrap: &str, rows: u64, command: &[&str]) -> Result<(), Error> {
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     let (topic, group) = (format!("{ROWS}{rows}"), new_group("restart"));
-    fill(&client, &topic, rows, rows).await?;
-    fill(&client, TOPICS[2], 0, 1).await?;
+    fill_topic(&client, &topic, rows, rows).await?;
+    fill_topic(&client, TOPICS[2], 0, 1).await?;
     let mut process = Process::start(command, bootstrap, &topic, &group)?;
-    process.wait_until_read(&Admin::new(client.clone()), &topic).await?;
+    process.wait_until_consumed(&Admin::new(client.clone()), &topic).await?;
     let before = process.kill()?;
-    let mut results = ResultConsumer::from_now(&client).await?;
+    let mut results = ResultConsumer::consume_from_latest(&client).await?;
     write(&client, &topic, 0..1, rows).await?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let process = Process::start(command, bootstrap, &topic, &group)?;
     let count = results.next().await;
-    let (first, cost) = (begun.elapsed().as_millis(), process.kill()?);
+    let (first, cost) = (started.elapsed().as_millis(), process.kill()?);
     // Each run adds one record with the first key.
     let (_, end) = client.offset_range(&topic, 0, Isolation::ReadUncommitted).await?;
-    let wanted = end.unsigned_abs() - rows + 1;
-    if count? != wanted.to_be_bytes() {
-        return Err(Error::Invalid(format!("the first result after the restart is not the count {wanted}")));
+    let expected = end.unsigned_abs() - rows + 1;
+    if count? != expected.to_be_bytes() {
+        return Err(Error::Invalid(format!("the first result after the restart is not the count {expected}")));
     }
     println!("{rows:>9} rows  counting {before}  restart {cost}  first result {first:>6} ms");
     Ok(())

@@ -6,8 +6,8 @@
 mod budget;
 mod store;
 
-use super::Fault;
-use super::shared::{Shared, WeakShared};
+use super::DiskErrorSlot;
+use super::shared::{SharedStore, WeakSharedStore};
 use crate::assignor::TaskOffsetSums;
 use crate::error::Error;
 use crate::memory::Memory;
@@ -21,49 +21,49 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use store::{DiskStore, Progress};
-use streams_dsl::{Changes, Scan, StateStore};
+use store::{ChangelogProgress, DiskStore};
+use streams_dsl::{RowIter, StateStore, StoreChanges};
 use types::{Offset, Uuid};
 
 /// A database, which several applications may share.
 #[derive(Clone)]
 pub(crate) struct StateDatabase {
     database: Database,
-    folder: PathBuf,
+    dir: PathBuf,
     budget: Arc<StoreMemoryBudget>,
 }
 
 impl StateDatabase {
-    pub(crate) fn open(folder: &Path, memory: Memory) -> Result<StateDatabase, Error> {
-        let database = Database::builder(folder).cache_size(memory.block_cache_bytes() as u64).worker_threads(1);
-        let database = database.open().map_err(|error| failed(folder, &error))?;
+    pub(crate) fn open(dir: &Path, memory: Memory) -> Result<StateDatabase, Error> {
+        let database = Database::builder(dir).cache_size(memory.block_cache_bytes() as u64).worker_threads(1);
+        let database = database.open().map_err(|error| failed(dir, &error))?;
         Ok(StateDatabase {
             database,
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             budget: Arc::new(StoreMemoryBudget::new(memory.rows_bytes())),
         })
     }
 
     /// Deletes all stores whose names start with `prefix`.
-    pub(crate) fn forget(&self, prefix: &str) -> Result<(), Error> {
-        let forget = |name: &str| self.database.delete_keyspace(self.database.keyspace(name, options)?);
+    pub(crate) fn delete_with_prefix(&self, prefix: &str) -> Result<(), Error> {
+        let forget = |name: &str| self.database.delete_keyspace(self.database.keyspace(name, keyspace_options)?);
         let names = self.database.list_keyspace_names();
         let forgotten = names.iter().filter(|name| name.starts_with(prefix)).try_for_each(|name| forget(name));
-        forgotten.map_err(|error| failed(&self.folder, &error))
+        forgotten.map_err(|error| failed(&self.dir, &error))
     }
 
     /// Opens a store's rows and progress. The rows are deleted unless they come from this topic and are not ahead of
     /// its end offsets, `ends`.
-    fn rows(&self, name: &str, topic: Uuid, ends: &[Offset]) -> fjall::Result<(Keyspace, Progress)> {
-        let mut rows = self.database.keyspace(name, options)?;
-        let mut progress = match Progress::read(&rows)? {
-            Some(known) if known.fits(topic, ends) => known,
-            _ => Progress { topic, offsets: Vec::new() },
+    fn rows(&self, name: &str, topic: Uuid, ends: &[Offset]) -> fjall::Result<(Keyspace, ChangelogProgress)> {
+        let mut rows = self.database.keyspace(name, keyspace_options)?;
+        let mut progress = match ChangelogProgress::read(&rows)? {
+            Some(known) if known.is_valid_for(topic, ends) => known,
+            _ => ChangelogProgress { topic, offsets: Vec::new() },
         };
         if progress.offsets.is_empty() && !rows.is_empty()? {
             tracing::info!("state store {name} belongs to a different changelog; restoring it");
             self.database.delete_keyspace(rows)?;
-            rows = self.database.keyspace(name, options)?;
+            rows = self.database.keyspace(name, keyspace_options)?;
         }
         progress.offsets.resize(ends.len(), Offset(0));
         Ok((rows, progress))
@@ -76,21 +76,21 @@ pub(super) struct Disk {
     /// The prefix of every store name.
     prefix: String,
     /// The stores that are open.
-    open: Mutex<BTreeMap<String, WeakShared<DiskStore>>>,
-    fault: Fault,
+    open: Mutex<BTreeMap<String, WeakSharedStore<DiskStore>>>,
+    disk_error: DiskErrorSlot,
 }
 
 impl Disk {
-    pub(super) fn new(files: StateDatabase, prefix: String, fault: &Fault) -> Disk {
-        Disk { files, prefix, open: Mutex::default(), fault: fault.clone() }
+    pub(super) fn new(files: StateDatabase, prefix: String, disk_error: &DiskErrorSlot) -> Disk {
+        Disk { files, prefix, open: Mutex::default(), disk_error: disk_error.clone() }
     }
 
     /// Opens a store that is filled from a topic. `ends` has the end offset of each partition that it reads.
     pub(super) fn store(&self, name: &str, topic: Uuid, ends: &[Offset]) -> Result<OpenStore, Error> {
         let name = format!("{}{name}", self.prefix);
-        let StateDatabase { folder, budget, .. } = &self.files;
-        let (rows, progress) = self.files.rows(&name, topic, ends).map_err(|error| failed(folder, &error))?;
-        let store = Shared::new(DiskStore::new(rows, progress, budget.clone(), self.fault.clone()));
+        let StateDatabase { dir, budget, .. } = &self.files;
+        let (rows, progress) = self.files.rows(&name, topic, ends).map_err(|error| failed(dir, &error))?;
+        let store = SharedStore::new(DiskStore::new(rows, progress, budget.clone(), self.disk_error.clone()));
         budget.add(store.downgrade());
         self.open.lock().insert(name, store.downgrade());
         Ok(OpenStore { store, partition: 0, budget: budget.clone() })
@@ -103,18 +103,19 @@ impl Disk {
     }
 
     /// Flushes the buffered changes of all open stores.
-    pub(super) fn write_out(&self) {
-        let open: Vec<Shared<DiskStore>> = self.open.lock().values().filter_map(WeakShared::upgrade).collect();
-        open.iter().for_each(|store| store.write().write_out());
+    pub(super) fn flush(&self) {
+        let open: Vec<SharedStore<DiskStore>> =
+            self.open.lock().values().filter_map(WeakSharedStore::upgrade).collect();
+        open.iter().for_each(|store| store.write().flush());
     }
 
     pub(super) fn stored(&self) -> Result<TaskOffsetSums, Error> {
-        let StateDatabase { database, folder, .. } = &self.files;
+        let StateDatabase { database, dir, .. } = &self.files;
         let mut stored = TaskOffsetSums::new();
         for name in database.list_keyspace_names() {
             let Some(task) = name.strip_prefix(&self.prefix).and_then(read_task) else { continue };
-            let progress = database.keyspace(&name, options).and_then(|rows| Progress::read(&rows));
-            if let Some(progress) = progress.map_err(|error| failed(folder, &error))? {
+            let progress = database.keyspace(&name, keyspace_options).and_then(|rows| ChangelogProgress::read(&rows));
+            if let Some(progress) = progress.map_err(|error| failed(dir, &error))? {
                 *stored.entry(task).or_default() += progress.records();
             }
         }
@@ -125,14 +126,14 @@ impl Disk {
 /// A store as seen by the reader of one partition. A task's store has one partition; a global table's store has all
 /// partitions of its topic.
 pub(super) struct OpenStore {
-    store: Shared<DiskStore>,
+    store: SharedStore<DiskStore>,
     partition: usize,
     budget: Arc<StoreMemoryBudget>,
 }
 
 impl OpenStore {
     /// Returns a handle to the same rows that tracks another partition's offset.
-    pub(super) fn of_partition(&self, partition: usize) -> OpenStore {
+    pub(super) fn for_partition(&self, partition: usize) -> OpenStore {
         OpenStore { store: self.store.clone(), partition, budget: self.budget.clone() }
     }
 }
@@ -142,12 +143,12 @@ impl StateStore for OpenStore {
         self.store.get(key)
     }
 
-    fn scan<'a>(&'a self, from: Bound<&[u8]>) -> Scan<'a> {
+    fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a> {
         self.store.scan(from)
     }
 
-    fn apply(&mut self, changes: Changes, changelog: Offset) {
-        self.store.write().apply_from(self.partition, changes, changelog);
+    fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
+        self.store.write().apply_for_partition(self.partition, changes, changelog);
         self.budget.enforce();
     }
 
@@ -159,21 +160,21 @@ impl StateStore for OpenStore {
 /// Flushes all committed changes to disk when the task closes.
 impl Drop for OpenStore {
     fn drop(&mut self) {
-        self.store.write().write_out();
+        self.store.write().flush();
     }
 }
 
 /// Returns keyspace options with partitioned filters and indexes. A large file's whole filter would not stay in the
 /// block cache and would be reread for every key.
-fn options() -> KeyspaceCreateOptions {
+fn keyspace_options() -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .filter_block_partitioning_policy(PartitioningPolicy::all(true))
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
 }
 
-fn failed(folder: &Path, error: &fjall::Error) -> Error {
-    let folder = folder.display();
-    Error::State(format!("cannot use the state in {folder}: {error}; delete the folder to restore it from changelogs"))
+fn failed(dir: &Path, error: &fjall::Error) -> Error {
+    let dir = dir.display();
+    Error::State(format!("cannot use the state in {dir}: {error}; delete the folder to restore it from changelogs"))
 }
 
 /// Parses the task ID from a store name such as `0_3/counts`.
@@ -185,19 +186,19 @@ fn read_task(name: &str) -> Option<TaskId> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Changes, Disk, Fault, Memory, Offset, StateDatabase, StateStore, Uuid};
-    use test_util::Scratch;
+    use super::{Disk, DiskErrorSlot, Memory, Offset, StateDatabase, StateStore, StoreChanges, Uuid};
+    use test_util::TempDir;
 
     /// Each store in turn receives twice the shared memory limit and then goes idle.
     #[test]
     fn stores_share_memory_limit_without_losing_rows() {
-        let (scratch, memory) = (Scratch::new("budget"), Memory { bytes_max: 256 * 1024, threads: 1 });
+        let (scratch, memory) = (TempDir::new("budget"), Memory { bytes_max: 256 * 1024, threads: 1 });
         let files = StateDatabase::open(&scratch, memory).expect("a folder");
-        let disk = Disk::new(files.clone(), String::new(), &Fault::default());
+        let disk = Disk::new(files.clone(), String::new(), &DiskErrorSlot::default());
         let mut stores = ["a", "b", "c"].map(|name| disk.store(name, Uuid::ONE, &[Offset(0)]).expect("it opens"));
         for store in &mut stores {
             for key in 0..=u8::MAX {
-                let mut changes = Changes::default();
+                let mut changes = StoreChanges::default();
                 changes.rows.insert(&[key], Some(&[key; 1024]));
                 store.apply(changes, Offset(i64::from(key) + 1));
                 assert!(files.budget.bytes() <= memory.rows_bytes(), "{} bytes", files.budget.bytes());

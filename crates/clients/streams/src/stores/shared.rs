@@ -5,25 +5,25 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
-use streams_dsl::{Changes, Row, Scan, StateStore};
+use streams_dsl::{Row, RowIter, StateStore, StoreChanges};
 use types::Offset;
 
 /// Rows read per scan step. The first step is small because most scans end early.
-const FIRST_ROWS: usize = 4;
-const MORE_ROWS: usize = 64;
+const FIRST_SCAN_BATCH_ROWS: usize = 4;
+const SCAN_BATCH_ROWS: usize = 64;
 
 #[derive(Default)]
-pub(super) struct Shared<S>(Arc<RwLock<S>>);
+pub(super) struct SharedStore<S>(Arc<RwLock<S>>);
 
-impl<S> Clone for Shared<S> {
+impl<S> Clone for SharedStore<S> {
     fn clone(&self) -> Self {
-        Shared(self.0.clone())
+        SharedStore(self.0.clone())
     }
 }
 
-impl<S> Shared<S> {
-    pub(super) fn new(store: S) -> Shared<S> {
-        Shared(Arc::new(RwLock::new(store)))
+impl<S> SharedStore<S> {
+    pub(super) fn new(store: S) -> SharedStore<S> {
+        SharedStore(Arc::new(RwLock::new(store)))
     }
 
     pub(super) fn read(&self) -> RwLockReadGuard<'_, S> {
@@ -35,32 +35,32 @@ impl<S> Shared<S> {
     }
 
     /// Returns a weak handle that is valid as long as the task holds the store.
-    pub(super) fn downgrade(&self) -> WeakShared<S> {
-        WeakShared(Arc::downgrade(&self.0))
+    pub(super) fn downgrade(&self) -> WeakSharedStore<S> {
+        WeakSharedStore(Arc::downgrade(&self.0))
     }
 }
 
 /// A weak handle to a store that closes when its task drops it.
-pub(super) struct WeakShared<S>(Weak<RwLock<S>>);
+pub(super) struct WeakSharedStore<S>(Weak<RwLock<S>>);
 
-impl<S> WeakShared<S> {
+impl<S> WeakSharedStore<S> {
     pub(super) fn is_open(&self) -> bool {
         self.0.strong_count() > 0
     }
 
-    pub(super) fn upgrade(&self) -> Option<Shared<S>> {
-        self.0.upgrade().map(Shared)
+    pub(super) fn upgrade(&self) -> Option<SharedStore<S>> {
+        self.0.upgrade().map(SharedStore)
     }
 }
 
-impl<S: StateStore + Sync> StateStore for Shared<S> {
+impl<S: StateStore + Sync> StateStore for SharedStore<S> {
     fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
         self.0.read().get(key).map(|value| Cow::Owned(value.into_owned()))
     }
 
-    fn scan<'a>(&'a self, from: Bound<&[u8]>) -> Scan<'a> {
+    fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a> {
         let mut from = Some(from.map(<[u8]>::to_vec));
-        let (mut rows, mut count) = (VecDeque::<Row>::new(), FIRST_ROWS);
+        let (mut rows, mut count) = (VecDeque::<Row>::new(), FIRST_SCAN_BATCH_ROWS);
         Box::new(std::iter::from_fn(move || {
             if rows.is_empty()
                 && let Some(next) = from.take()
@@ -69,13 +69,13 @@ impl<S: StateStore + Sync> StateStore for Shared<S> {
                 let read = store.scan(next.as_ref().map(|key| &key[..])).take(count);
                 rows.extend(read.map(|(key, value)| (key.into_owned(), value.into_owned())));
                 from = rows.back().filter(|_| rows.len() == count).map(|(key, _)| Bound::Excluded(key.clone()));
-                count = MORE_ROWS;
+                count = SCAN_BATCH_ROWS;
             }
             rows.pop_front().map(|(key, value)| (Cow::Owned(key), Cow::Owned(value)))
         }))
     }
 
-    fn apply(&mut self, changes: Changes, changelog: Offset) {
+    fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
         self.0.write().apply(changes, changelog);
     }
 

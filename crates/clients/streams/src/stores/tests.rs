@@ -4,8 +4,8 @@ use super::{Stores, TaskId};
 use crate::memory::Memory;
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use streams_dsl::{Changes, StateStore};
-use test_util::Scratch;
+use streams_dsl::{StateStore, StoreChanges};
+use test_util::TempDir;
 use types::{Offset, Uuid};
 
 const TASK: TaskId = TaskId { subtopology: 1, partition: 4 };
@@ -16,7 +16,7 @@ fn rows(store: &dyn StateStore, from: Bound<&[u8]>) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 /// Applies random changes to a store and a map, and checks that they agree.
-fn agree(stores: &Stores) {
+fn assert_matches_reference(stores: &Stores) {
     let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens");
     let (mut map, mut seed) = (BTreeMap::<Vec<u8>, Vec<u8>>::new(), 1_u32);
     let mut next = move || {
@@ -24,7 +24,7 @@ fn agree(stores: &Stores) {
         seed >> 8
     };
     for commit in 1..300_u32 {
-        let mut changes = Changes { floor: vec![(commit / 10) as u8], ..Changes::default() };
+        let mut changes = StoreChanges { deleted_below: vec![(commit / 10) as u8], ..StoreChanges::default() };
         for _ in 0..next() % 20 {
             let key = vec![(next() % 256) as u8, (next() % 4) as u8];
             let value = (next() % 4 > 0).then(|| next().to_be_bytes().to_vec());
@@ -34,12 +34,12 @@ fn agree(stores: &Stores) {
                 None => map.remove(&key),
             };
         }
-        map = map.split_off(&changes.floor);
+        map = map.split_off(&changes.deleted_below);
         store.apply(changes, Offset(i64::from(commit)));
         let from = vec![(next() % 256) as u8];
-        let wanted = map.range::<[u8], _>((Bound::Excluded(&from[..]), Bound::Unbounded));
-        let wanted: Vec<_> = wanted.map(|(key, value)| (key.clone(), value.clone())).collect();
-        assert_eq!(rows(&*store, Bound::Excluded(&from)), wanted, "after commit {commit}");
+        let expected = map.range::<[u8], _>((Bound::Excluded(&from[..]), Bound::Unbounded));
+        let expected: Vec<_> = expected.map(|(key, value)| (key.clone(), value.clone())).collect();
+        assert_eq!(rows(&*store, Bound::Excluded(&from)), expected, "after commit {commit}");
         let key = vec![from[0], 1];
         assert_eq!(store.get(&key).as_deref(), map.get(&key).map(|value| &value[..]));
     }
@@ -48,28 +48,28 @@ fn agree(stores: &Stores) {
 }
 
 fn put(store: &mut dyn StateStore, key: &[u8], changelog: i64) {
-    let mut changes = Changes::default();
+    let mut changes = StoreChanges::default();
     changes.rows.insert(key, Some(b"value"));
     store.apply(changes, Offset(changelog));
 }
 
 #[test]
 fn stores_match_reference_map() {
-    let scratch = Scratch::new("stores-are-maps");
-    agree(&Stores::on_disk(&scratch, Memory::default()).expect("a folder"));
-    agree(&Stores::in_memory());
+    let scratch = TempDir::new("stores-are-maps");
+    assert_matches_reference(&Stores::on_disk(&scratch, Memory::default()).expect("a folder"));
+    assert_matches_reference(&Stores::in_memory());
 }
 
 /// The memory limit is so small that changes are flushed every few commits.
 #[test]
 fn frequently_flushed_store_matches_reference_map() {
-    let scratch = Scratch::new("written-out-often");
-    agree(&Stores::on_disk(&scratch, Memory { bytes_max: 4 * 1024, threads: 1 }).expect("a folder"));
+    let scratch = TempDir::new("written-out-often");
+    assert_matches_reference(&Stores::on_disk(&scratch, Memory { bytes_max: 4 * 1024, threads: 1 }).expect("a folder"));
 }
 
 #[test]
 fn disk_store_survives_reopen() {
-    let scratch = Scratch::new("store-again");
+    let scratch = TempDir::new("store-again");
     let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
     put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens"), b"a", 7);
     drop(stores);
@@ -81,7 +81,7 @@ fn disk_store_survives_reopen() {
 
 #[test]
 fn store_is_wiped_if_changelog_was_recreated_or_truncated() {
-    let scratch = Scratch::new("store-of-another");
+    let scratch = TempDir::new("store-of-another");
     for stores in [Stores::on_disk(&scratch, Memory::default()).expect("a folder"), Stores::in_memory()] {
         put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens"), b"a", 7);
         // The topic was deleted and re-created.
@@ -97,13 +97,13 @@ fn store_is_wiped_if_changelog_was_recreated_or_truncated() {
 
 #[test]
 fn latest_value_survives_repeated_restarts() {
-    let scratch = Scratch::new("many-starts");
+    let scratch = TempDir::new("many-starts");
     for start in 1..=6_u8 {
         let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
         let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens");
         let before = (start > 1).then_some([start - 1]);
         assert_eq!(store.get(b"a").as_deref(), before.as_ref().map(|value| &value[..]));
-        let mut changes = Changes::default();
+        let mut changes = StoreChanges::default();
         changes.rows.insert(b"a", Some(&[start]));
         store.apply(changes, Offset(start.into()));
     }
@@ -112,7 +112,7 @@ fn latest_value_survives_repeated_restarts() {
 /// Kafka allows both kinds of keys.
 #[test]
 fn empty_key_is_stored_and_oversized_key_is_rejected() {
-    let scratch = Scratch::new("odd-keys");
+    let scratch = TempDir::new("odd-keys");
     let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
     put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens"), b"", 1);
     let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens");
@@ -120,34 +120,34 @@ fn empty_key_is_stored_and_oversized_key_is_rejected() {
     assert_eq!((store.get(&vec![7; 70_000]), stores.check().is_ok()), (None, true));
     put(&mut *store, &vec![7; 70_000], 2);
     drop(store);
-    let refused = stores.check().expect_err("it cannot be written").to_string();
-    assert!(refused.contains("a key has 70000 bytes"), "{refused}");
+    let error = stores.check().expect_err("it cannot be written").to_string();
+    assert!(error.contains("a key has 70000 bytes"), "{error}");
 }
 
 /// `stored` reads only the disk, as a restart after a kill would.
 #[test]
-fn write_out_flushes_buffered_changes_to_disk() {
-    let scratch = Scratch::new("write-out");
+fn flush_writes_buffered_changes_to_disk() {
+    let scratch = TempDir::new("write-out");
     let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
     let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens");
     put(&mut *store, b"a", 7);
     assert_eq!(stores.stored().expect("it can be read"), [].into());
-    stores.write_out();
+    stores.flush();
     assert_eq!(stores.stored().expect("it can be read"), [(TASK, 7)].into());
 }
 
 #[test]
 fn global_store_tracks_offset_per_partition() {
-    let scratch = Scratch::new("global-store");
+    let scratch = TempDir::new("global-store");
     let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
     let table = stores.open_global("rows", Uuid::ONE, &[END; 2]).expect("it opens");
-    put(&mut *table.of_partition(0), b"a", 7);
-    put(&mut *table.of_partition(1), b"b", 3);
+    put(&mut *table.for_partition(0), b"a", 7);
+    put(&mut *table.for_partition(1), b"b", 3);
     drop(table);
     // The topic has gained a partition.
     let table = stores.open_global("rows", Uuid::ONE, &[END; 3]).expect("it opens");
     assert_eq!([0, 1, 2].map(|partition| table.offset(partition).0), [7, 3, 0]);
-    assert_eq!(rows(&*table.of_partition(2), Bound::Unbounded).len(), 2);
+    assert_eq!(rows(&*table.for_partition(2), Bound::Unbounded).len(), 2);
     drop(table);
     let table = stores.open_global("rows", Uuid::ONE, &[END, Offset(2)]).expect("it opens");
     assert_eq!((table.offset(0), table.read(b"a")), (Offset(0), None));

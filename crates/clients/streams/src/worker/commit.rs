@@ -3,13 +3,15 @@
 //! Changes are written to the stores only after the cluster has committed. A store therefore never contains uncommitted
 //! data, and one that lags replays the rest from its changelog.
 
-use super::{Shared, Worker};
-use crate::dead_letters::{DeadLetter, Fate};
+use super::{AppShared, Worker};
+use crate::dead_letters::{DeadLetter, ErrorPolicy};
 use crate::error::Error;
-use crate::options::Guarantee;
+use crate::options::ProcessingGuarantee;
 use crate::task_id::TaskId;
 use crate::{offset_metadata, time, topics};
-use client::{Admin, Client, CommittedOffset, Place, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
+use client::{
+    Admin, Client, CommittedOffset, Producer, ProducerOptions, ProducerRecord, TopicPartition, TransactionOptions,
+};
 use record::Header;
 use std::collections::BTreeMap;
 use tokio::time::{Duration, Instant};
@@ -17,12 +19,12 @@ use tokio::time::{Duration, Instant};
 /// `transaction.timeout.ms`, as in Kafka Streams. Bounds how long others wait for a thread that has died permanently.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Shared {
+impl AppShared {
     /// Creates a producer with this transactional ID, fencing the previous one.
     pub(super) async fn new_producer(&self, client: &Client, id: String) -> Result<Producer, Error> {
         let transactional = match self.options.guarantee {
-            Guarantee::ExactlyOnce => Some(TransactionOptions { id, timeout: TRANSACTION_TIMEOUT }),
-            Guarantee::AtLeastOnce => None,
+            ProcessingGuarantee::ExactlyOnce => Some(TransactionOptions { id, timeout: TRANSACTION_TIMEOUT }),
+            ProcessingGuarantee::AtLeastOnce => None,
         };
         let buffer_bytes = self.options.memory().producer_bytes();
         let options = ProducerOptions { transactional, buffer_bytes, ..ProducerOptions::default() };
@@ -34,12 +36,12 @@ impl Worker {
     /// Sends a task's pending output.
     pub(super) async fn send(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
-        if task.task.output().records().len() == 0 && task.dead.is_empty() {
+        if task.task.output().records().len() == 0 && task.dead_letters.is_empty() {
             return Ok(());
         }
         // Nothing computed from a failed read may be published.
         self.shared.stores.check()?;
-        self.begin()?;
+        self.begin_txn_if_needed()?;
         self.send_dead_letters(id).await?;
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         let topics = self.shared.topology.topics();
@@ -55,8 +57,8 @@ impl Worker {
                 timestamp_ms: timestamp.0,
             };
             let delivery = self.producer.send(&topics[record.topic], &to_send).await?;
-            if self.shared.layout.changelogs.contains_key(&record.topic) {
-                task.sent.insert(record.topic, delivery);
+            if self.shared.resolved.subtopology_by_changelog.contains_key(&record.topic) {
+                task.last_changelog_sends.insert(record.topic, delivery);
             }
         }
         task.task.output().clear();
@@ -67,16 +69,17 @@ impl Worker {
     /// Flushes a task's cached changes and sends them.
     pub(super) async fn flush(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
-        let dropped = task.task.dropped();
-        self.failures.guard(id, || task.task.flush(&self.globals, time::now()).map_err(|fault| task.failed(fault)))?;
-        self.shared.counters.dropped.add(task.task.dropped() - dropped);
+        let dropped = task.task.dropped_records();
+        self.failures
+            .catch_panic(id, || task.task.flush(&self.globals, time::now()).map_err(|error| task.failed(error)))?;
+        self.shared.counters.dropped.add(task.task.dropped_records() - dropped);
         self.send(id).await
     }
 
     /// Begins a transaction if exactly-once is enabled and none is open.
-    fn begin(&mut self) -> Result<(), Error> {
-        if !self.is_open && self.shared.options.guarantee == Guarantee::ExactlyOnce {
-            self.producer.begin()?;
+    fn begin_txn_if_needed(&mut self) -> Result<(), Error> {
+        if !self.is_open && self.shared.options.guarantee == ProcessingGuarantee::ExactlyOnce {
+            self.producer.begin_transaction()?;
             self.is_open = true;
         }
         Ok(())
@@ -85,28 +88,28 @@ impl Worker {
     /// Applies the error policy to a task's records that could not be decoded or processed.
     async fn send_dead_letters(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
-        for letter in std::mem::take(&mut task.dead) {
-            let DeadLetter { topic, partition, offset, why, .. } = &letter;
-            let Shared { options, counters, .. } = &*self.shared;
-            let (fate, counter) = match letter.is_unreadable {
-                true => (&options.unreadable, &counters.unreadable),
+        for dead_letter in std::mem::take(&mut task.dead_letters) {
+            let DeadLetter { topic, partition, offset, reason: message, .. } = &dead_letter;
+            let AppShared { options, counters, .. } = &*self.shared;
+            let (policy, counter) = match dead_letter.is_decode_error {
+                true => (&options.on_decode_error, &counters.decode_errors),
                 false => (&options.failed, &counters.failed),
             };
             counter.add(1);
-            match fate {
-                Fate::Stop => {
-                    let (topic, why) = (topic.clone(), why.clone());
-                    return Err(Error::Record { topic, partition: *partition, offset: *offset, why });
+            match policy {
+                ErrorPolicy::Stop => {
+                    let (topic, message) = (topic.clone(), message.clone());
+                    return Err(Error::Record { topic, partition: *partition, offset: *offset, message });
                 }
-                Fate::Skip => tracing::warn!("{topic}-{partition} at offset {offset} is left out: {why}"),
-                to_topic @ Fate::DeadLetter(_) => {
+                ErrorPolicy::Skip => tracing::warn!("{topic}-{partition} at offset {offset} is left out: {message}"),
+                to_topic @ ErrorPolicy::DeadLetter(_) => {
                     let name = to_topic.topic(&self.shared.application).expect("the dead-letter policy has a topic");
-                    tracing::warn!("{topic}-{partition} at offset {offset} goes to {name}: {why}");
+                    tracing::warn!("{topic}-{partition} at offset {offset} goes to {name}: {message}");
                     if !self.dead_letter_topics.contains(&name) {
-                        topics::ensure_single(&self.client, &name, &[], options).await?;
+                        topics::ensure_single_partition_topic(&self.client, &name, &[], options).await?;
                         self.dead_letter_topics.insert(name.clone());
                     }
-                    letter.send(&self.producer, &name).await?;
+                    dead_letter.send(&self.producer, &name).await?;
                 }
             }
         }
@@ -118,7 +121,8 @@ impl Worker {
     pub(super) fn is_commit_due(&self) -> bool {
         let interval = self.shared.options.commit_interval;
         let bytes: usize = self.tasks.values().map(|task| task.task.uncommitted_bytes()).sum();
-        let is_full = bytes > self.shared.options.memory().uncommitted_bytes() || self.failures.room() == 0;
+        let is_full =
+            bytes > self.shared.options.memory().uncommitted_bytes() || self.failures.remaining_before_commit() == 0;
         (is_full || self.committed_at.is_none_or(|at| at.elapsed() >= interval))
             && self.tasks.values().any(|task| task.is_dirty)
     }
@@ -134,20 +138,20 @@ impl Worker {
         }
         self.shared.stores.check()?;
         let offsets = self.offsets(&dirty);
-        let member = self.place.metadata(&self.shared);
+        let member = self.membership.metadata(&self.shared);
         match self.shared.options.guarantee {
-            Guarantee::ExactlyOnce => {
-                self.begin()?;
+            ProcessingGuarantee::ExactlyOnce => {
+                self.begin_txn_if_needed()?;
                 self.producer.commit_offsets(&member, &offsets).await?;
                 self.producer.commit().await?;
                 self.is_open = false;
             }
-            Guarantee::AtLeastOnce => {
+            ProcessingGuarantee::AtLeastOnce => {
                 self.producer.flush().await?;
-                Admin::new(self.client.clone()).commit_offsets_as(&member, &offsets).await?;
+                Admin::new(self.client.clone()).commit_member_offsets(&member, &offsets).await?;
             }
         }
-        self.tasks.values_mut().filter(|task| task.is_dirty).for_each(|task| task.keep());
+        self.tasks.values_mut().filter(|task| task.is_dirty).for_each(|task| task.commit_local_state());
         self.failures.committed(&self.tasks);
         self.shared.counters.commits.add(1);
         self.committed_at = Some(Instant::now());
@@ -155,13 +159,16 @@ impl Worker {
     }
 
     /// Returns the offsets to commit for the tasks, with their clocks as metadata.
-    fn offsets(&mut self, tasks: &[TaskId]) -> BTreeMap<Place, CommittedOffset> {
+    fn offsets(&mut self, tasks: &[TaskId]) -> BTreeMap<TopicPartition, CommittedOffset> {
         let mut offsets = BTreeMap::new();
         for task in tasks.iter().filter_map(|id| self.tasks.get(id)) {
             let metadata = offset_metadata::write(task.task.clocks());
             for input in &task.inputs {
-                let committed =
-                    CommittedOffset { offset: input.committable(), leader_epoch: -1, metadata: metadata.clone() };
+                let committed = CommittedOffset {
+                    offset: input.committable_offset(),
+                    leader_epoch: -1,
+                    metadata: metadata.clone(),
+                };
                 offsets.insert((input.name.to_string(), task.id.partition), committed);
             }
         }
@@ -171,7 +178,7 @@ impl Worker {
     /// Periodically deletes the records below the committed offsets from repartition topics, in the background.
     ///
     /// The read position is no safe limit: transaction markers and aborted records move it without causing a commit.
-    pub(super) fn purge(&mut self) {
+    pub(super) fn purge_repartition_topics(&mut self) {
         if self.purged_at.elapsed() < self.shared.options.purge_interval {
             return;
         }

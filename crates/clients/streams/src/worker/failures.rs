@@ -6,7 +6,7 @@
 
 use super::Tasks;
 use crate::active_task::{FailedRecords, RecordPosition};
-use crate::dead_letters::Fate;
+use crate::dead_letters::ErrorPolicy;
 use crate::error::Error;
 use crate::task_id::TaskId;
 use std::collections::BTreeMap;
@@ -14,17 +14,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Maximum number of consecutive failed records before the application stops. At that point the records are unlikely to
 /// be the cause: one row that a closing window cannot write fails every record that advances stream time.
-const IN_A_ROW_MAX: usize = 100;
+const MAX_CONSECUTIVE_FAILURES: usize = 100;
 
 /// State of the search for a failing record.
 pub(super) struct FailureTracker {
-    stops: bool,
-    pub(super) given_up: FailedRecords,
+    stop_on_failure: bool,
+    pub(super) skipped: FailedRecords,
     /// The number of records since the last commit that may have caused a failure, and the last of them.
-    suspects: usize,
-    last: Option<RecordPosition>,
+    suspect_count: usize,
+    last_suspect: Option<RecordPosition>,
     /// The maximum number of records to process between two commits.
-    suspects_max: usize,
+    max_suspects: usize,
     /// Whether a wall-clock punctuation has produced results since the last commit. A failure then cannot be attributed
     /// to a record.
     pub(super) has_clock_results: bool,
@@ -33,21 +33,21 @@ pub(super) struct FailureTracker {
 }
 
 impl FailureTracker {
-    pub(super) fn new(fate: &Fate) -> FailureTracker {
+    pub(super) fn new(policy: &ErrorPolicy) -> FailureTracker {
         FailureTracker {
-            stops: *fate == Fate::Stop,
-            given_up: FailedRecords::new(),
-            suspects: 0,
-            last: None,
-            suspects_max: usize::MAX,
+            stop_on_failure: *policy == ErrorPolicy::Stop,
+            skipped: FailedRecords::new(),
+            suspect_count: 0,
+            last_suspect: None,
+            max_suspects: usize::MAX,
             has_clock_results: false,
             rows: BTreeMap::new(),
         }
     }
 
     /// Runs a task's operators, converting a panic into an error unless the policy is to stop.
-    pub(super) fn guard<T>(&self, task: TaskId, run: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
-        if self.stops {
+    pub(super) fn catch_panic<T>(&self, task: TaskId, run: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+        if self.stop_on_failure {
             return run();
         }
         // Any state that the operators left inconsistent is dropped with the task.
@@ -58,36 +58,36 @@ impl FailureTracker {
     }
 
     /// Returns how many more records may be processed before the next commit.
-    pub(super) fn room(&self) -> usize {
-        self.suspects_max.saturating_sub(self.suspects)
+    pub(super) fn remaining_before_commit(&self) -> usize {
+        self.max_suspects.saturating_sub(self.suspect_count)
     }
 
     /// Records the outcome of a task's processing and the last record that it took.
-    pub(super) fn worked(&mut self, outcome: &Result<usize, Error>, last: Option<RecordPosition>) {
+    pub(super) fn record_outcome(&mut self, outcome: &Result<usize, Error>, last: Option<RecordPosition>) {
         match outcome {
             Ok(0) => {}
-            Ok(count) => (self.suspects, self.last) = (self.suspects + count, last),
-            Err(_) => (self.suspects, self.last) = (1, last),
+            Ok(count) => (self.suspect_count, self.last_suspect) = (self.suspect_count + count, last),
+            Err(_) => (self.suspect_count, self.last_suspect) = (1, last),
         }
     }
 
     /// Handles a successful commit. Only skipped records that still lie ahead are remembered.
     pub(super) fn committed(&mut self, tasks: &Tasks) {
-        (self.suspects, self.suspects_max) = (0, self.suspects_max.saturating_mul(2));
+        (self.suspect_count, self.max_suspects) = (0, self.max_suspects.saturating_mul(2));
         self.has_clock_results = false;
-        self.given_up.retain(|position, _| tasks.values().any(|task| task.has_ahead(*position)));
+        self.skipped.retain(|position, _| tasks.values().any(|task| task.has_yet_to_process(*position)));
     }
 
     /// Returns whether the thread can resume from its last commit after this error.
-    pub(super) fn recovers_from(&mut self, error: &Error) -> bool {
-        let last = self.last.filter(|_| !self.has_clock_results);
+    pub(super) fn can_recover_from(&mut self, error: &Error) -> bool {
+        let last = self.last_suspect.filter(|_| !self.has_clock_results);
         self.has_clock_results = false;
-        match (std::mem::take(&mut self.suspects), last) {
-            _ if error.is_passing() => true,
-            _ if self.stops || !error.is_caused_by_a_record() => false,
-            (1, Some(last)) => self.give_up(last, error),
+        match (std::mem::take(&mut self.suspect_count), last) {
+            _ if error.is_recoverable() => true,
+            _ if self.stop_on_failure || !error.is_record_error() => false,
+            (1, Some(last)) => self.skip_record(last, error),
             (suspects, _) => {
-                self.suspects_max = (suspects / 2).max(1);
+                self.max_suspects = (suspects / 2).max(1);
                 suspects > 1
             }
         }
@@ -95,41 +95,44 @@ impl FailureTracker {
 
     /// Marks a record to be skipped. Returns `false` after too many consecutive skips, or if the record was already
     /// marked, which means that writing its dead-letter record fails.
-    fn give_up(&mut self, position: RecordPosition, error: &Error) -> bool {
+    fn skip_record(&mut self, position: RecordPosition, error: &Error) -> bool {
         let (topic, partition, offset) = position;
         let (before, count) = self.rows.entry((topic, partition)).or_insert((offset, 0));
         // A transaction marker may separate two consecutive records.
         (*before, *count) = (offset, if offset - *before <= 2 { *count + 1 } else { 1 });
-        *count <= IN_A_ROW_MAX && self.given_up.insert(position, error.to_string()).is_none()
+        *count <= MAX_CONSECUTIVE_FAILURES && self.skipped.insert(position, error.to_string()).is_none()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Error, FailureTracker, Fate, IN_A_ROW_MAX, TaskId};
+    use super::{Error, ErrorPolicy, FailureTracker, MAX_CONSECUTIVE_FAILURES, TaskId};
 
-    fn panic() -> Error {
+    fn panic_error() -> Error {
         Error::Panic { task: TaskId { subtopology: 0, partition: 0 }, message: "as planned".to_owned() }
     }
 
-    fn survives(failures: &mut FailureTracker, offset: i64) -> bool {
-        failures.worked(&Err(panic()), Some((0, 0, offset)));
-        failures.recovers_from(&panic())
+    fn recovers_after_failure(failures: &mut FailureTracker, offset: i64) -> bool {
+        failures.record_outcome(&Err(panic_error()), Some((0, 0, offset)));
+        failures.can_recover_from(&panic_error())
     }
 
     #[test]
     fn application_stops_if_every_record_fails() {
-        let (mut every, mut some) = (FailureTracker::new(&Fate::Skip), FailureTracker::new(&Fate::Skip));
-        assert_eq!((0..1_000).take_while(|offset| survives(&mut every, *offset)).count(), IN_A_ROW_MAX);
-        assert!((0..1_000).all(|number| survives(&mut some, number * 10)));
-        assert!(!survives(&mut FailureTracker::new(&Fate::Stop), 0));
+        let (mut every, mut some) = (FailureTracker::new(&ErrorPolicy::Skip), FailureTracker::new(&ErrorPolicy::Skip));
+        assert_eq!(
+            (0..1_000).take_while(|offset| recovers_after_failure(&mut every, *offset)).count(),
+            MAX_CONSECUTIVE_FAILURES
+        );
+        assert!((0..1_000).all(|number| recovers_after_failure(&mut some, number * 10)));
+        assert!(!recovers_after_failure(&mut FailureTracker::new(&ErrorPolicy::Stop), 0));
     }
 
     #[test]
     fn wall_clock_punctuation_failure_skips_no_record() {
-        let mut failures = FailureTracker::new(&Fate::Skip);
-        failures.worked(&Ok(1), Some((0, 0, 7)));
+        let mut failures = FailureTracker::new(&ErrorPolicy::Skip);
+        failures.record_outcome(&Ok(1), Some((0, 0, 7)));
         failures.has_clock_results = true;
-        assert!(!failures.recovers_from(&panic()) && failures.given_up.is_empty());
+        assert!(!failures.can_recover_from(&panic_error()) && failures.skipped.is_empty());
     }
 }

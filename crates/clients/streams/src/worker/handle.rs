@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::metrics::{Counters, Metrics};
 use crate::task_id::TaskId;
-use crate::worker::Shared;
+use crate::worker::AppShared;
 use client::partition_for_key;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
@@ -12,16 +12,16 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Duration, Instant};
 
 /// Retry interval for an unanswered query, whose task may have been moving to another instance.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const QUERY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A handle to a running application. Cheap to clone.
 #[derive(Clone)]
 pub struct Handle {
     /// Weak, so that state is closed when the application ends.
-    running: Arc<Mutex<Weak<Shared>>>,
+    running: Arc<Mutex<Weak<AppShared>>>,
     pub(crate) counters: Arc<Counters>,
     is_paused: watch::Sender<bool>,
-    has_begun: watch::Sender<bool>,
+    has_started: watch::Sender<bool>,
 }
 
 impl Handle {
@@ -30,13 +30,13 @@ impl Handle {
             running: Arc::default(),
             counters: Arc::default(),
             is_paused: watch::Sender::new(false),
-            has_begun: watch::Sender::new(false),
+            has_started: watch::Sender::new(false),
         }
     }
 
-    pub(crate) fn begin(&self, shared: &Arc<Shared>) {
+    pub(crate) fn mark_started(&self, shared: &Arc<AppShared>) {
         *self.running.lock() = Arc::downgrade(shared);
-        self.has_begun.send_replace(true);
+        self.has_started.send_replace(true);
     }
 
     pub(crate) fn is_paused(&self) -> watch::Receiver<bool> {
@@ -44,9 +44,9 @@ impl Handle {
     }
 
     /// Waits until the application has all required topics and has opened its state.
-    pub async fn begun(&self) {
-        let mut has_begun = self.has_begun.subscribe();
-        has_begun.wait_for(|has_begun| *has_begun).await.expect("self owns the sender");
+    pub async fn wait_until_started(&self) {
+        let mut has_started = self.has_started.subscribe();
+        has_started.wait_for(|has_started| *has_started).await.expect("self owns the sender");
     }
 
     /// Stops processing records until [`Handle::resume`]. The process stays in the group and keeps its tasks.
@@ -62,17 +62,17 @@ impl Handle {
     /// Returns the number of changelog records that this process has restored for active and standby tasks, plus the
     /// records of global tables.
     #[must_use]
-    pub fn restored(&self) -> u64 {
+    pub fn restored_records(&self) -> u64 {
         self.counters.restored.get()
     }
 
     /// Returns this process's metrics. They remain available after the application has stopped.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
-        self.counters.read(self.shared().map_or(0, |shared| shared.running.lock().len()))
+        self.counters.read(self.shared().map_or(0, |shared| shared.running_tasks.lock().len()))
     }
 
-    fn shared(&self) -> Option<Arc<Shared>> {
+    fn shared(&self) -> Option<Arc<AppShared>> {
         self.running.lock().upgrade()
     }
 
@@ -80,74 +80,74 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Elsewhere`] if the key belongs to another process or is not assigned yet. Also fails if there
+    /// Returns [`Error::TaskNotLocal`] if the key belongs to another process or is not assigned yet. Also fails if there
     /// is no such key-value store or the value has a different type.
     pub fn get<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
         let shared = self.running()?;
-        let bytes = encoded(key);
+        let bytes = encode_key(key);
         let row = match shared.globals.read(store, &bytes) {
             Some(row) => shared.stores.check().map(|()| row)?,
-            None => read_of_task(&shared, store, &bytes)?,
+            None => read_committed_row(&shared, store, &bytes)?,
         };
-        decoded(store, row)
+        decode_row(store, row)
     }
 
     /// Looks up any key like [`Handle::get`], querying the owning instance through the cluster. All instances must
-    /// enable [`crate::Options::answers_questions`]. An instance that has lost a task returns stale rows until it
+    /// enable [`crate::StreamsOptions::serve_remote_queries`]. An instance that has lost a task returns stale rows until it
     /// learns of the reassignment.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Elsewhere`] if no instance responds within the client's `api_timeout`. See also
+    /// Returns [`Error::TaskNotLocal`] if no instance responds within the client's `api_timeout`. See also
     /// [`Handle::get`].
-    pub async fn ask<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
+    pub async fn query<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
         let until = Instant::now() + self.running()?.options.client.api_timeout;
         loop {
             match self.get(store, key) {
-                Err(Error::Elsewhere { .. }) if Instant::now() < until => {}
+                Err(Error::TaskNotLocal { .. }) if Instant::now() < until => {}
                 known => return known,
             }
-            let sender = self.running()?.questions.as_ref().map(|questions| questions.sender.clone());
+            let sender = self.running()?.remote_queries.as_ref().map(|questions| questions.sender.clone());
             let off = || {
                 Error::Invalid("querying other instances requires store.questions.enable=true on all instances".into())
             };
-            let (sender, (answer, answered)) = (sender.ok_or_else(off)?, oneshot::channel());
-            let question = RemoteQuery { store: store.to_owned(), key: encoded(key), answer };
-            let again = Instant::now() + ASK_AGAIN;
-            let exchange = async { sender.send(question).await.ok().and(answered.await.ok()) };
+            let (sender, (response_tx, response_rx)) = (sender.ok_or_else(off)?, oneshot::channel());
+            let question = RemoteQuery { store: store.to_owned(), key: encode_key(key), response_tx };
+            let again = Instant::now() + QUERY_RETRY_INTERVAL;
+            let exchange = async { sender.send(question).await.ok().and(response_rx.await.ok()) };
             match tokio::time::timeout_at(again, exchange).await {
-                Ok(Some(row)) => return decoded(store, row),
+                Ok(Some(row)) => return decode_row(store, row),
                 _ => tokio::time::sleep_until(again).await,
             }
         }
     }
 
-    fn running(&self) -> Result<Arc<Shared>, Error> {
+    fn running(&self) -> Result<Arc<AppShared>, Error> {
         self.shared().ok_or_else(|| Error::State("the application does not run".to_owned()))
     }
 }
 
-fn encoded(key: &impl Datum) -> Vec<u8> {
+fn encode_key(key: &impl Datum) -> Vec<u8> {
     let mut bytes = Vec::new();
     key.encode(&mut bytes);
     bytes
 }
 
-fn decoded<V: Datum>(store: &str, row: Option<Vec<u8>>) -> Result<Option<V>, Error> {
+fn decode_row<V: Datum>(store: &str, row: Option<Vec<u8>>) -> Result<Option<V>, Error> {
     // A stored row starts with its 8-byte timestamp.
     let value = row.as_ref().and_then(|row| row.get(8..)).map(V::decode).transpose();
-    value.map_err(|why| Error::Invalid(format!("the row in store {store} has a different type: {why}")))
+    value.map_err(|reason| Error::Invalid(format!("the row in store {store} has a different type: {reason}")))
 }
 
 /// Returns a committed row from the task that owns `key`.
-pub(crate) fn read_of_task(shared: &Shared, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+pub(crate) fn read_committed_row(shared: &AppShared, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let (subtopology, partitions) = shared
-        .layout
+        .resolved
         .find_store(store)
         .ok_or_else(|| Error::Invalid(format!("the application has no key-value store named {store}")))?;
     let task = TaskId { subtopology, partition: partition_for_key(key, partitions) };
-    if !shared.running.lock().contains(&task) {
-        return Err(Error::Elsewhere { task });
+    if !shared.running_tasks.lock().contains(&task) {
+        return Err(Error::TaskNotLocal { task });
     }
     let row = shared.stores.read(task, store, key);
     shared.stores.check().map(|()| row)
@@ -157,7 +157,7 @@ pub(crate) fn read_of_task(shared: &Shared, store: &str, key: &[u8]) -> Result<O
 pub(crate) struct RemoteQuery {
     pub(crate) store: String,
     pub(crate) key: Vec<u8>,
-    pub(crate) answer: oneshot::Sender<Row>,
+    pub(crate) response_tx: oneshot::Sender<Row>,
 }
 
 /// A stored row, prefixed with its timestamp, or `None` if the key is absent.

@@ -1,12 +1,12 @@
 //! Opens a thread's assigned tasks: their stores, clocks and starting offsets.
 
 use super::Worker;
-use super::place::ThreadAssignment;
+use super::membership::ThreadAssignment;
 use crate::active_task::{ActiveTask, InputPartition};
 use crate::error::Error;
 use crate::task_id::TaskId;
 use crate::{assignor, offset_metadata};
-use client::{Admin, Assignment, CommittedOffset, Isolation, Place, Start};
+use client::{Admin, Assignment, CommittedOffset, Isolation, Start, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use streams_dsl::{StateStore, Task};
@@ -15,7 +15,7 @@ use types::{Offset, PartitionId};
 /// The ListOffsets timestamp for the end of a log.
 const LATEST: i64 = -1;
 
-type CommittedOffsets = BTreeMap<Place, CommittedOffset>;
+type CommittedOffsets = BTreeMap<TopicPartition, CommittedOffset>;
 /// The end offsets of changelog partitions.
 type ChangelogEndOffsets = BTreeMap<(Arc<str>, i32), Offset>;
 
@@ -23,27 +23,27 @@ impl Worker {
     /// Opens the active and standby tasks of an assignment.
     pub(super) async fn open(&mut self, share: &ThreadAssignment) -> Result<(), Error> {
         let (tasks, standbys) = match share {
-            ThreadAssignment::All => (self.shared.layout.all_tasks(), BTreeSet::new()),
+            ThreadAssignment::All => (self.shared.resolved.all_tasks(), BTreeSet::new()),
             ThreadAssignment::Tasks { active, standbys } => {
-                self.end_alone().await?;
+                self.fence_sole_member().await?;
                 (active.clone(), standbys.clone())
             }
             ThreadAssignment::Assigned(assigned) => {
-                self.end_alone().await?;
+                self.fence_sole_member().await?;
                 (self.assigned_tasks(assigned)?, assignor::standbys(&assigned.user_data))
             }
         };
-        self.shared.layout.check_grown(&self.shared.topology, &tasks)?;
+        self.shared.resolved.check_added_partitions(&self.shared.topology, &tasks)?;
         // This waits for transactions left by other members, since the committed offsets are known only after they end.
         let admin = Admin::new(self.client.clone());
         let committed = admin.group_offsets(&self.shared.application, self.shared.options.isolation()).await?;
-        let ends = self.changelog_ends(&(&tasks | &standbys)).await?;
+        let ends = self.changelog_end_offsets(&(&tasks | &standbys)).await?;
         for id in tasks {
             let inputs = self.assign(id, &committed).await?;
-            let clocks = self.clocks(&inputs, id, &committed);
+            let clocks = self.committed_clocks(&inputs, id, &committed);
             let mut task = self.open_task(id, &clocks, inputs, &ends)?;
             if self.shared.options.cache_entries_max > 0 {
-                task.task.cache_changes();
+                task.task.enable_record_cache();
             }
             self.tasks.insert(id, Box::new(task));
         }
@@ -53,19 +53,19 @@ impl Worker {
         }
         if !self.tasks.is_empty() {
             let names: Vec<String> = self.tasks.keys().map(TaskId::to_string).collect();
-            tracing::info!("thread {} is assigned tasks {}", self.number, names.join(" "));
+            tracing::info!("thread {} is assigned tasks {}", self.thread_index, names.join(" "));
         }
         Ok(())
     }
 
     fn assigned_tasks(&self, assigned: &Assignment) -> Result<BTreeSet<TaskId>, Error> {
-        let layout = &self.shared.layout;
+        let layout = &self.shared.resolved;
         let mut tasks = BTreeSet::new();
         for (topic, partitions) in &assigned.partitions {
-            let reader = layout.places.get(&**topic).and_then(|topic| layout.readers.get(topic));
+            let reader = layout.topic_indexes.get(&**topic).and_then(|topic| layout.subtopology_by_source.get(topic));
             // The leader may know of a topic that this process has not found yet.
             let reader = reader.copied().or_else(|| self.shared.topology.subtopology_matching(topic));
-            let subtopology = reader.ok_or_else(|| other_topology(&self.shared.application, topic))?;
+            let subtopology = reader.ok_or_else(|| topology_mismatch_error(&self.shared.application, topic))?;
             tasks.extend(partitions.iter().map(|&partition| TaskId { subtopology, partition }));
         }
         Ok(tasks)
@@ -85,33 +85,33 @@ impl Worker {
     }
 
     /// Returns the end offsets of the tasks' changelogs, including records of open transactions.
-    async fn changelog_ends(&self, tasks: &BTreeSet<TaskId>) -> Result<ChangelogEndOffsets, Error> {
+    async fn changelog_end_offsets(&self, tasks: &BTreeSet<TaskId>) -> Result<ChangelogEndOffsets, Error> {
         let topics = self.shared.topology.topics();
         let changelogs = tasks.iter().flat_map(|task| {
-            let stores = &self.shared.layout.subtopologies[task.subtopology].stores;
+            let stores = &self.shared.resolved.subtopologies[task.subtopology].stores;
             stores.iter().map(|store| (topics[store.changelog].clone(), task.partition))
         });
         let changelogs: Vec<(Arc<str>, i32)> = changelogs.collect();
-        let places: Vec<(&str, i32)> = changelogs.iter().map(|(topic, partition)| (&**topic, *partition)).collect();
-        let ends = self.client.list_offsets(&places, LATEST, Isolation::ReadUncommitted).await?;
+        let partitions: Vec<(&str, i32)> = changelogs.iter().map(|(topic, partition)| (&**topic, *partition)).collect();
+        let ends = self.client.list_offsets(&partitions, LATEST, Isolation::ReadUncommitted).await?;
         Ok(ends.into_iter().map(|((topic, partition), end)| ((Arc::from(topic), partition), Offset(end))).collect())
     }
 
     /// Starts reading a task's input partitions.
     async fn assign(&mut self, id: TaskId, committed: &CommittedOffsets) -> Result<Vec<InputPartition>, Error> {
         let mut inputs = Vec::new();
-        for &topic in &self.shared.layout.subtopologies[id.subtopology].sources {
+        for &topic in &self.shared.resolved.subtopologies[id.subtopology].sources {
             let name = self.shared.topology.topics()[topic].clone();
             let described = self.client.refresh_topic(&name, false).await?;
             if usize::try_from(id.partition).is_ok_and(|partition| partition >= described.partitions.len()) {
                 continue;
             }
             let known = committed.get(&(name.to_string(), id.partition));
-            let begin = match self.shared.topology.is_internal(topic) {
+            let start_position = match self.shared.topology.is_internal(topic) {
                 true => Start::Earliest,
                 false => self.shared.options.start.unwrap_or(Start::Earliest),
             };
-            let start = known.map_or(begin, |known| Start::Offset(known.offset));
+            let start = known.map_or(start_position, |known| Start::Offset(known.offset));
             let position = self.consumer.assign(&name, id.partition, start).await?;
             inputs.push(InputPartition::new(topic, name, position, known.map_or(0, |known| known.offset)));
         }
@@ -120,8 +120,8 @@ impl Worker {
 
     /// Returns the clocks committed with the offsets. Takes the maximum of each if the topics were committed
     /// separately.
-    fn clocks(&self, inputs: &[InputPartition], id: TaskId, committed: &CommittedOffsets) -> Vec<i64> {
-        let count = self.shared.topology.clocks();
+    fn committed_clocks(&self, inputs: &[InputPartition], id: TaskId, committed: &CommittedOffsets) -> Vec<i64> {
+        let count = self.shared.topology.clock_count();
         let known = inputs.iter().filter_map(|input| committed.get(&(input.name.to_string(), id.partition)));
         known.map(|known| offset_metadata::read(&known.metadata, count)).fold(vec![-1; count], |clocks, others| {
             clocks.into_iter().zip(others).map(|(clock, other)| clock.max(other)).collect()
@@ -133,7 +133,7 @@ impl Worker {
         id: TaskId,
         ends: &ChangelogEndOffsets,
     ) -> Result<BTreeMap<String, Box<dyn StateStore>>, Error> {
-        let stores = &self.shared.layout.subtopologies[id.subtopology].stores;
+        let stores = &self.shared.resolved.subtopologies[id.subtopology].stores;
         let open = |store: &streams_dsl::Store| {
             let changelog = &self.shared.topology.topics()[store.changelog];
             let end = ends.get(&(changelog.clone(), id.partition)).copied().unwrap_or_default();
@@ -144,7 +144,7 @@ impl Worker {
     }
 }
 
-fn other_topology(application: &str, topic: &str) -> Error {
+fn topology_mismatch_error(application: &str, topic: &str) -> Error {
     Error::Invalid(format!(
         "the leader of group {application} runs a different topology: it assigned {topic}, which this instance does \
          not read; stop the old instances first, or use a different application id for the new topology"

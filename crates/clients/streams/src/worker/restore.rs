@@ -1,15 +1,15 @@
 //! State restoration: each store replays its changelog from its current offset to the end offset at the time the task
 //! was opened.
 
-use super::{Shared, Tasks, Worker, stopped};
-use crate::active_task::headers_of;
+use super::{AppShared, Tasks, Worker, wait_for_stop};
+use crate::active_task::copy_headers;
 use crate::error::Error;
 use crate::task_id::TaskId;
-use client::{Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords, Start};
+use client::{Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use streams_dsl::Incoming;
+use streams_dsl::InputRecord;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use types::Offset;
@@ -21,21 +21,21 @@ impl Worker {
     /// Restores the stores. Returns `false` if interrupted by a rebalance or by shutdown.
     pub(super) async fn restore(&mut self, stop: &mut watch::Receiver<bool>) -> Result<bool, Error> {
         // A compacted or trimmed changelog may start after the store's offset.
-        let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..self.shared.consumer_options() };
+        let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..self.shared.consumer_options() };
         let mut consumer = Consumer::new(self.client.clone(), options);
-        let mut behind = self.find_behind(&mut consumer).await?;
+        let mut behind = self.changelogs_to_restore(&mut consumer).await?;
         if behind.is_empty() {
             return Ok(true);
         }
-        let (begun, mut count) = (Instant::now(), 0);
+        let (started, mut count) = (Instant::now(), 0);
         while !behind.is_empty() {
             tokio::select! {
                 biased;
-                () = stopped(stop) => return Ok(false),
-                polled = consumer.poll() => count += take_changes(&self.shared, &mut self.tasks, polled?)?,
-                () = self.place.rest_until(self.place.heartbeat_at()) => {}
+                () = wait_for_stop(stop) => return Ok(false),
+                polled = consumer.poll() => count += apply_changelog_records(&self.shared, &mut self.tasks, polled?)?,
+                () = self.membership.sleep_until_due(self.membership.next_heartbeat_at()) => {}
             }
-            if Instant::now() >= self.place.heartbeat_at() && !self.place.is_kept().await? {
+            if Instant::now() >= self.membership.next_heartbeat_at() && !self.membership.heartbeat().await? {
                 return Ok(false);
             }
             behind.retain(|(topic, partition), end| {
@@ -47,27 +47,29 @@ impl Worker {
             });
         }
         self.shared.stores.check()?;
-        tracing::info!("restored {count} changelog records in {} ms", begun.elapsed().as_millis());
+        tracing::info!("restored {count} changelog records in {} ms", started.elapsed().as_millis());
         Ok(true)
     }
 
-    async fn find_behind(&self, consumer: &mut Consumer) -> Result<RestoringChangelogs, Error> {
+    async fn changelogs_to_restore(&self, consumer: &mut Consumer) -> Result<RestoringChangelogs, Error> {
         let topics = self.shared.topology.topics();
         let changelogs = self.tasks.values().flat_map(|task| {
-            task.changelogs.iter().map(|(&changelog, from)| ((topics[changelog].clone(), task.id.partition), from.0))
+            task.changelog_end_offsets
+                .iter()
+                .map(|(&changelog, from)| ((topics[changelog].clone(), task.id.partition), from.0))
         });
         let changelogs: Vec<((Arc<str>, i32), i64)> = changelogs.collect();
-        let places: Vec<(&str, i32)> =
+        let partitions: Vec<(&str, i32)> =
             changelogs.iter().map(|((topic, partition), _)| (&**topic, *partition)).collect();
         // Read up to the high watermark, not the last stable offset: a transaction that is still completing is part of
         // the state and must be waited for.
-        let ends = self.client.list_offsets(&places, -1, Isolation::ReadUncommitted).await?;
+        let ends = self.client.list_offsets(&partitions, -1, Isolation::ReadUncommitted).await?;
         let mut behind = RestoringChangelogs::new();
-        for (place, from) in &changelogs {
-            let end = ends[&(&*place.0, place.1)];
+        for (tp, from) in &changelogs {
+            let end = ends[&(&*tp.0, tp.1)];
             if *from < end {
-                consumer.assign(&place.0, place.1, Start::Offset(*from)).await?;
-                behind.insert(place.clone(), end);
+                consumer.assign(&tp.0, tp.1, Start::Offset(*from)).await?;
+                behind.insert(tp.clone(), end);
             }
         }
         Ok(behind)
@@ -75,23 +77,28 @@ impl Worker {
 }
 
 /// Applies changelog records to their tasks' stores and returns the number of records.
-pub(super) fn take_changes(shared: &Shared, tasks: &mut Tasks, polled: Vec<PartitionRecords>) -> Result<u64, Error> {
+pub(super) fn apply_changelog_records(
+    shared: &AppShared,
+    tasks: &mut Tasks,
+    polled: Vec<PartitionRecords>,
+) -> Result<u64, Error> {
     let mut count = 0;
     for records in polled {
-        let changelog = shared.layout.places[&records.topic];
-        let id = TaskId { subtopology: shared.layout.changelogs[&changelog], partition: records.partition };
+        let changelog = shared.resolved.topic_indexes[&records.topic];
+        let id =
+            TaskId { subtopology: shared.resolved.subtopology_by_changelog[&changelog], partition: records.partition };
         let Some(task) = tasks.get_mut(&id) else { continue };
         let mut outcome = Ok(());
         records.for_each(&mut |record| {
-            let headers = &headers_of(record);
+            let headers = &copy_headers(record);
             let (offset, timestamp, key, value) = (record.offset, record.timestamp, record.key, record.value);
             count += 1;
-            outcome = task.task.restore(changelog, Incoming { offset, timestamp, key, value, headers });
+            outcome = task.task.restore(changelog, InputRecord { offset, timestamp, key, value, headers });
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        outcome.map_err(|fault| task.failed(fault))?;
-        task.changelogs.insert(changelog, Offset(records.next_offset()));
-        task.keep();
+        outcome.map_err(|error| task.failed(error))?;
+        task.changelog_end_offsets.insert(changelog, Offset(records.next_offset()));
+        task.commit_local_state();
     }
     shared.counters.restored.add(count);
     Ok(count)

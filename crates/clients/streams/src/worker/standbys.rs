@@ -1,26 +1,26 @@
 //! Standby replicas of tasks that run in other processes. They follow the changelogs so that this process can take over
 //! such a task immediately.
 
-use super::restore::take_changes;
-use super::{Shared, Tasks};
+use super::restore::apply_changelog_records;
+use super::{AppShared, Tasks};
 use crate::active_task::ActiveTask;
 use crate::error::Error;
-use client::{Client, Consumer, ConsumerOptions, OutOfRange, PartitionRecords, Start};
+use client::{Client, Consumer, ConsumerOptions, OffsetResetPolicy, PartitionRecords, Start};
 
-pub(super) struct Standbys {
+pub(super) struct StandbyTasks {
     tasks: Tasks,
     consumer: Consumer,
 }
 
-impl Standbys {
-    pub(super) fn new(client: &Client, shared: &Shared) -> Standbys {
-        let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..shared.consumer_options() };
-        Standbys { tasks: Tasks::new(), consumer: Consumer::new(client.clone(), options) }
+impl StandbyTasks {
+    pub(super) fn new(client: &Client, shared: &AppShared) -> StandbyTasks {
+        let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..shared.consumer_options() };
+        StandbyTasks { tasks: Tasks::new(), consumer: Consumer::new(client.clone(), options) }
     }
 
     /// Starts following a task's changelogs.
-    pub(super) async fn add(&mut self, shared: &Shared, task: ActiveTask) -> Result<(), Error> {
-        for (&changelog, from) in &task.changelogs {
+    pub(super) async fn add(&mut self, shared: &AppShared, task: ActiveTask) -> Result<(), Error> {
+        for (&changelog, from) in &task.changelog_end_offsets {
             let name = &shared.topology.topics()[changelog];
             self.consumer.assign(name, task.id.partition, Start::Offset(from.0)).await?;
         }
@@ -43,15 +43,15 @@ impl Standbys {
     }
 
     /// Applies the changelog records that have already arrived, without waiting.
-    pub(super) async fn take_arrived(&mut self, shared: &Shared) -> Result<(), Error> {
+    pub(super) async fn apply_fetched(&mut self, shared: &AppShared) -> Result<(), Error> {
         tokio::select! {
             biased;
-            polled = self.poll(), if !self.is_idle() => self.take(shared, polled?),
+            polled = self.poll(), if !self.is_idle() => self.apply_records(shared, polled?),
             () = std::future::ready(()) => Ok(()),
         }
     }
 
-    pub(super) fn take(&mut self, shared: &Shared, polled: Vec<PartitionRecords>) -> Result<(), Error> {
-        take_changes(shared, &mut self.tasks, polled).map(drop)
+    pub(super) fn apply_records(&mut self, shared: &AppShared, polled: Vec<PartitionRecords>) -> Result<(), Error> {
+        apply_changelog_records(shared, &mut self.tasks, polled).map(drop)
     }
 }

@@ -3,11 +3,11 @@
 //! The member ID is derived from the thread and its process. A killed process therefore restarts as the same member and
 //! gets its tasks back immediately.
 
-use super::place::ThreadAssignment;
-use super::{REBALANCE_TIMEOUT, Shared, Worker};
+use super::membership::ThreadAssignment;
+use super::{AppShared, REBALANCE_TIMEOUT, Worker};
 use crate::error::Error;
-use crate::layout::ResolvedTopology;
-use crate::options::{GroupProtocol, Options};
+use crate::options::{GroupProtocol, StreamsOptions};
+use crate::resolved_topology::ResolvedTopology;
 use crate::task_id::TaskId;
 use client::{StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask};
 use protocol::messages::streams_group_heartbeat_request as wire;
@@ -19,19 +19,19 @@ use types::ErrorCode;
 impl Worker {
     /// Joins the streams group and returns the thread's tasks, or `None` if it must use a classic group instead.
     pub(super) async fn join_streams_group(&mut self) -> Result<Option<ThreadAssignment>, Error> {
-        let assigned = match self.ask_for_tasks().await {
-            Err(Error::Client(error)) if is_refused(&error) => return self.do_without_streams_group(&error),
+        let assigned = match self.request_assignment().await {
+            Err(Error::Client(error)) if is_streams_group_rejected(&error) => return self.fall_back_to_classic(&error),
             assigned => assigned?,
         };
-        let is_delayed = self.place.streams.as_ref().is_some_and(|member| member.is_delayed());
-        if std::mem::take(&mut self.place.is_new)
+        let is_delayed = self.membership.streams.as_ref().is_some_and(|member| member.is_assignment_delayed());
+        if std::mem::take(&mut self.membership.is_new)
             && is_delayed
-            && let Some(producer) = self.shared.producer_if_alone(&self.client, self.number).await
+            && let Some(producer) = self.shared.sole_member_producer(&self.client, self.thread_index).await
         {
-            (self.producer, self.place.is_alone_in_streams_group) = (producer, true);
+            (self.producer, self.membership.is_sole_streams_member) = (producer, true);
             return Ok(Some(ThreadAssignment::All));
         }
-        if self.place.is_alone_in_streams_group {
+        if self.membership.is_sole_streams_member {
             self.renew_producer().await?;
         }
         let copies = assigned.standby.union(&assigned.warmup);
@@ -41,12 +41,13 @@ impl Worker {
         }))
     }
 
-    async fn ask_for_tasks(&mut self) -> Result<StreamsAssignment, Error> {
+    async fn request_assignment(&mut self) -> Result<StreamsAssignment, Error> {
         let named = |(task, offset): (TaskId, i64)| ((task.subtopology.to_string(), task.partition), offset);
-        let stored = self.shared.stores.stored()?.into_iter().filter(|(task, _)| self.shared.layout.has_state(*task));
+        let stored = self.shared.stores.stored()?.into_iter().filter(|(task, _)| self.shared.resolved.has_state(*task));
         let stored: BTreeMap<StreamsTask, i64> = stored.map(named).collect();
-        let new = || Box::new(StreamsMembership::new(self.client.clone(), self.shared.member_options(self.number)));
-        let member = self.place.streams.get_or_insert_with(new);
+        let new =
+            || Box::new(StreamsMembership::new(self.client.clone(), self.shared.member_options(self.thread_index)));
+        let member = self.membership.streams.get_or_insert_with(new);
         match member.join(&stored).await {
             // The member with the different topology may be this same member from before it was killed.
             Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
@@ -57,21 +58,21 @@ impl Worker {
         }
     }
 
-    fn do_without_streams_group(&mut self, refusal: &client::Error) -> Result<Option<ThreadAssignment>, Error> {
-        self.place.streams = None;
+    fn fall_back_to_classic(&mut self, error: &client::Error) -> Result<Option<ThreadAssignment>, Error> {
+        self.membership.streams = None;
         if self.shared.options.group_protocol == GroupProtocol::Streams {
             return Err(Error::Invalid(format!(
-                "{refusal}; a streams group needs Kafka 4.2 or later, and members with one topology: stop the other \
+                "{error}; a streams group needs Kafka 4.2 or later, and members with one topology: stop the other \
                  instances, or leave group.protocol out"
             )));
         }
-        tracing::info!("thread {} is falling back to a classic group: {refusal}", self.number);
+        tracing::info!("thread {} is falling back to a classic group: {error}", self.thread_index);
         Ok(None)
     }
 
     fn task_ids<'t>(&self, tasks: impl Iterator<Item = &'t StreamsTask>) -> Result<BTreeSet<TaskId>, Error> {
         let known = |(name, partition): &StreamsTask| {
-            let subtopology = name.parse().ok().filter(|id| *id < self.shared.layout.subtopologies.len());
+            let subtopology = name.parse().ok().filter(|id| *id < self.shared.resolved.subtopologies.len());
             let unknown = || {
                 let group = &self.shared.application;
                 Error::Invalid(format!(
@@ -85,19 +86,19 @@ impl Worker {
 }
 
 /// Returns whether the broker does not support streams groups, or this member cannot join the group as one.
-fn is_refused(error: &client::Error) -> bool {
+fn is_streams_group_rejected(error: &client::Error) -> bool {
     use ErrorCode::{GroupIdNotFound, InvalidRequest, StreamsInvalidTopology, UnsupportedVersion};
     error.is_unsupported()
         || matches!(error.code(), Some(UnsupportedVersion | GroupIdNotFound | InvalidRequest | StreamsInvalidTopology))
 }
 
-impl Shared {
+impl AppShared {
     fn member_options(&self, number: usize) -> StreamsMembershipOptions {
         StreamsMembershipOptions {
             group: self.application.clone(),
             member: self.thread_id(number),
-            process: self.folder.process().to_string(),
-            topology: TopologyDescriber { topology: &self.topology, layout: &self.layout, options: &self.options }
+            process: self.state_dir.process().to_string(),
+            topology: TopologyDescriber { topology: &self.topology, resolved: &self.resolved, options: &self.options }
                 .topology(),
             rebalance_timeout: REBALANCE_TIMEOUT,
         }
@@ -108,30 +109,30 @@ impl Shared {
 /// so the format and order match Kafka Streams.
 struct TopologyDescriber<'a> {
     topology: &'a Topology,
-    layout: &'a ResolvedTopology,
-    options: &'a Options,
+    resolved: &'a ResolvedTopology,
+    options: &'a StreamsOptions,
 }
 
 impl TopologyDescriber<'_> {
     fn topology(&self) -> wire::Topology<'static> {
-        let with_tasks = self.layout.subtopologies.iter().enumerate().filter(|(_, part)| !part.is_global);
+        let with_tasks = self.resolved.subtopologies.iter().enumerate().filter(|(_, part)| !part.is_global);
         let subtopologies = with_tasks.map(|(id, part)| self.subtopology(id, part)).collect();
         wire::Topology { epoch: 0, subtopologies, ..wire::Topology::default() }
     }
 
     fn subtopology(&self, id: usize, part: &Subtopology) -> wire::Subtopology<'static> {
-        let (ours, given): (Vec<usize>, Vec<usize>) =
-            self.by_name(part.sources.iter().copied()).partition(|&topic| self.topology.is_internal(topic));
-        let sinks = self.by_name(part.sinks.iter().copied()).filter(|&topic| self.topology.is_internal(topic));
-        let changelogs = self.by_name(part.stores.iter().map(|store| store.changelog));
+        let (ours, external): (Vec<usize>, Vec<usize>) =
+            self.sorted_by_name(part.sources.iter().copied()).partition(|&topic| self.topology.is_internal(topic));
+        let sinks = self.sorted_by_name(part.sinks.iter().copied()).filter(|&topic| self.topology.is_internal(topic));
+        let changelogs = self.sorted_by_name(part.stores.iter().map(|store| store.changelog));
         let copartitioned = |together: &Vec<usize>| wire::CopartitionGroup {
-            source_topics: indexes(&given, together),
+            source_topics: indexes(&external, together),
             repartition_source_topics: indexes(&ours, together),
             ..wire::CopartitionGroup::default()
         };
         wire::Subtopology {
             subtopology_id: Cow::Owned(id.to_string()),
-            source_topics: given.iter().map(|&topic| self.name(topic)).collect(),
+            source_topics: external.iter().map(|&topic| self.name(topic)).collect(),
             state_changelog_topics: changelogs.map(|topic| self.internal(topic)).collect(),
             repartition_sink_topics: sinks.map(|topic| self.name(topic)).collect(),
             repartition_source_topics: ours.iter().map(|&topic| self.internal(topic)).collect(),
@@ -144,8 +145,9 @@ impl TopologyDescriber<'_> {
     /// existing topics.
     fn internal(&self, topic: usize) -> wire::TopicInfo<'static> {
         let name = self.name(topic);
-        let made = self.layout.internal.iter().find(|made| *made.name == *name);
-        let configs = made.expect("the layout has each internal topic").configs_with(&self.options.topic_configs);
+        let internal = self.resolved.internal.iter().find(|internal| *internal.name == *name);
+        let configs =
+            internal.expect("the layout has each internal topic").configs_with_overrides(&self.options.topic_configs);
         let config = |(key, value): (String, String)| wire::KeyValue {
             key: Cow::Owned(key),
             value: Cow::Owned(value),
@@ -164,31 +166,33 @@ impl TopologyDescriber<'_> {
         Cow::Owned(self.topology.topics()[topic].to_string())
     }
 
-    fn by_name(&self, topics: impl Iterator<Item = usize>) -> impl Iterator<Item = usize> {
+    fn sorted_by_name(&self, topics: impl Iterator<Item = usize>) -> impl Iterator<Item = usize> {
         topics.map(|topic| (self.name(topic), topic)).collect::<BTreeMap<_, _>>().into_values()
     }
 }
 
-/// Returns the indexes in `topics` of the topics in `wanted`.
-fn indexes(topics: &[usize], wanted: &[usize]) -> Vec<i16> {
-    (0..).zip(topics).filter(|(_, topic)| wanted.contains(topic)).map(|(index, _)| index).collect()
+/// Returns the indexes in `topics` of the topics in `selected`.
+fn indexes(topics: &[usize], selected: &[usize]) -> Vec<i16> {
+    (0..).zip(topics).filter(|(_, topic)| selected.contains(topic)).map(|(index, _)| index).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Options, ResolvedTopology, Topology, TopologyDescriber};
+    use super::{ResolvedTopology, StreamsOptions, Topology, TopologyDescriber};
 
     #[test]
     fn describes_topics_and_copartition_groups_of_rekeyed_join() {
         let topology = Topology::build("app", |builder| {
-            let rows = builder.table_in::<String, String>("rows", "kept");
+            let rows = builder.materialized_table::<String, String>("rows", "kept");
             let events = builder.stream::<String, String>("events").select_key(|_, value| value.clone());
             events.join_table(&rows, |event, row| format!("{event}{row}")).to("out");
         });
         let topology = topology.expect("a sound topology");
         let layout = ResolvedTopology::new(&topology, |_| Some(2)).expect("its topics fit");
-        let told = TopologyDescriber { topology: &topology, layout: &layout, options: &Options::default() }.topology();
-        let [join, select] = &told.subtopologies[..] else { panic!("{told:?}") };
+        let described =
+            TopologyDescriber { topology: &topology, resolved: &layout, options: &StreamsOptions::default() }
+                .topology();
+        let [join, select] = &described.subtopologies[..] else { panic!("{described:?}") };
         assert_eq!((&*join.source_topics[0], &*select.source_topics[0]), ("rows", "events"));
         assert_eq!(select.repartition_sink_topics, [join.repartition_source_topics[0].name.clone()]);
         let (together, changelog) = (&join.copartition_groups[0], &join.state_changelog_topics[0]);

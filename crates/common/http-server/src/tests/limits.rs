@@ -29,7 +29,7 @@ async fn handle(mut request: Request) -> Response {
             Response::text(202, "")
         }
         (_, "/stream") => {
-            let (sender, body) = Body::in_pieces();
+            let (sender, body) = Body::streamed();
             spawn_local(async move { while sender.send(vec![0; SHARE / 16].into()).await.is_ok() {} });
             Response { status: 200, content_type: None, body }
         }
@@ -95,7 +95,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 /// Moves the clock past `timeout` and the next check of deadlines.
-async fn let_pass(timeout: Duration) {
+async fn advance_past(timeout: Duration) {
     tokio::time::pause();
     for _ in 0..timeout.as_secs() + 3 {
         tokio::time::advance(Duration::from_secs(1)).await;
@@ -105,7 +105,7 @@ async fn let_pass(timeout: Duration) {
 }
 
 #[tokio::test]
-async fn bodies_are_small_before_login() {
+async fn body_size_is_limited_before_authentication() {
     with_server(async |server| {
         assert_eq!(server.status(1, "/", &[b'x'; 16 << 10]).await, 200);
         // The client can finish sending, and then reads the error.
@@ -121,7 +121,7 @@ async fn a_body_is_charged_for_its_parsed_size() {
 }
 
 #[tokio::test]
-async fn one_user_cannot_take_the_memory_of_another() {
+async fn one_user_cannot_exhaust_shared_memory_budget() {
     with_server(async |server| {
         let body = vec![b'x'; SHARE / 3];
         let held = server.send(1, "/wait?alice", body.len(), &body).await;
@@ -136,7 +136,7 @@ async fn one_user_cannot_take_the_memory_of_another() {
 }
 
 #[tokio::test]
-async fn idle_connections_do_not_close_the_port() {
+async fn idle_connections_do_not_block_new_connections() {
     with_server(async |server| {
         let mut other = server.connect(2).await;
         let mut idle = Vec::new();
@@ -171,16 +171,16 @@ async fn busy_connections_are_limited_by_address_and_in_total() {
 #[tokio::test]
 async fn slow_requests_time_out() {
     with_server(async |server| {
-        let mut silent = server.connect(1).await;
+        let mut idle = server.connect(1).await;
         let mut kept_alive = server.connect(1).await;
         kept_alive.write_all(b"HEAD / HTTP/1.1\r\n\r\n").await.unwrap();
         assert_eq!(status(&mut kept_alive).await, 200);
         let mut slow = server.send(1, "/?alice", 100, b"x").await;
         server.wait_for_memory(|used| used > 0).await;
-        let_pass(FIRST_REQUEST_TIMEOUT.max(BODY_TIMEOUT)).await;
-        assert!(is_closed(&mut silent).await);
+        advance_past(FIRST_REQUEST_TIMEOUT.max(BODY_TIMEOUT)).await;
+        assert!(is_closed(&mut idle).await);
         assert_eq!(status(&mut slow).await, 408);
-        let_pass(IDLE_TIMEOUT).await;
+        advance_past(IDLE_TIMEOUT).await;
         kept_alive.read_to_end(&mut Vec::new()).await.unwrap();
     })
     .await;
@@ -194,7 +194,7 @@ async fn an_unread_response_is_charged_until_it_times_out() {
         assert_eq!((server.status(1, "/?alice", b"").await, server.status(1, "/?bob", b"").await), (429, 200));
         // A write that succeeds because the kernel's buffers have grown restarts the timeout.
         for _ in 0..3 {
-            let_pass(WRITE_TIMEOUT).await;
+            advance_past(WRITE_TIMEOUT).await;
         }
         assert_eq!(server.memory.used_bytes(), 0);
     })
@@ -237,6 +237,6 @@ async fn unread_streams_are_charged_to_their_user() {
 
 #[test]
 fn an_ipv6_host_is_limited_by_its_network() {
-    let group = |address: &str| crate::connections::group_of(address.parse().unwrap()).to_string();
+    let group = |address: &str| crate::connections::address_group(address.parse().unwrap()).to_string();
     assert_eq!([group("2001:db8::1:2"), group("::1"), group("192.0.2.1")], ["2001:db8::", "::1", "192.0.2.1"]);
 }

@@ -7,7 +7,7 @@
 
 use crate::error::ProtocolError;
 use crate::pool::{BUFFER_BYTES, Pool};
-use crate::request_memory::{Grant, RequestReservation};
+use crate::request_memory::{RequestReservation, ReserveOutcome};
 use crate::transport::Transport;
 use crate::transport::tls::{KernelTls, ReadAheadSocket};
 use bytes::BufMut;
@@ -28,27 +28,27 @@ const SIZE_BYTES: usize = 4;
 /// and, more importantly, wakeups of the sender, which is notified of all of them together.
 const READ_BYTES_MAX: usize = 256 * 1024;
 /// A frame that takes longer than the idle limit must arrive at least this fast (S03).
-const BYTES_PER_SECOND_MIN: u64 = 1024;
+const MIN_BYTES_PER_SECOND: u64 = 1024;
 /// Minimum send rate, after a grace period, for a connection that holds memory while others wait for it.
-const HELD_BYTES_PER_SECOND_MIN: u64 = 256 * 1024;
+const MIN_CONTENDED_BYTES_PER_SECOND: u64 = 256 * 1024;
 /// The grace period for that minimum rate, and the longest that such a connection may send nothing.
-pub(crate) const HELD_GRACE: Duration = Duration::from_secs(5);
+pub(crate) const CONTENDED_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Capacity above which a buffer is not kept for just a few remaining bytes.
 const SPARSE_BUFFER_BYTES: usize = 1024 * 1024;
 /// A response's declared size is trusted, and allocated in advance, up to this many bytes.
-const RESPONSE_BYTES_BELIEVED: usize = 2 * 1024 * 1024;
+const MAX_PREALLOCATED_BYTES: usize = 2 * 1024 * 1024;
 
 /// The result of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ReceiveOutcome {
     /// No data is available. The task is woken when some arrives.
-    Nothing,
+    WouldBlock,
     /// The number of bytes read.
     Bytes(usize),
     /// The peer has closed its side.
     End,
     /// Nothing is read until other connections have released memory; the task is woken then.
-    Starved,
+    WaitingForMemory,
 }
 
 /// The receive buffer. `buffer[start..]` has been received but not yet handled.
@@ -64,22 +64,22 @@ pub(crate) struct ReceiveBuffer<P> {
     /// When the first frame in the buffer started to arrive, if it is incomplete.
     partial_since: Option<Instant>,
     share: RequestReservation,
-    held: Held,
+    hold_progress: MemoryHoldProgress,
 }
 
 /// A connection's receive progress while it holds request memory.
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct MemoryHoldProgress {
     since: Instant,
-    received: u64,
-    last_received: Instant,
+    received_bytes: u64,
+    last_received_at: Instant,
     /// When it started waiting for more memory. That time does not count against it.
-    starved_since: Option<Instant>,
+    memory_wait_since: Option<Instant>,
 }
 
-impl Held {
-    fn from(now: Instant) -> Held {
-        Held { since: now, received: 0, last_received: now, starved_since: None }
+impl MemoryHoldProgress {
+    fn starting_at(now: Instant) -> MemoryHoldProgress {
+        MemoryHoldProgress { since: now, received_bytes: 0, last_received_at: now, memory_wait_since: None }
     }
 }
 
@@ -94,7 +94,7 @@ impl<P: Pool> ReceiveBuffer<P> {
             read_bytes: BUFFER_BYTES,
             partial_since: None,
             share,
-            held: Held::from(Instant::now()),
+            hold_progress: MemoryHoldProgress::starting_at(Instant::now()),
         }
     }
 
@@ -104,7 +104,7 @@ impl<P: Pool> ReceiveBuffer<P> {
     }
 
     /// Returns the size of the first frame, once its four-byte prefix has arrived.
-    fn first_size(&self) -> Result<Option<usize>, ProtocolError> {
+    fn first_frame_size(&self) -> Result<Option<usize>, ProtocolError> {
         let Some((size, _)) = self.buffer[self.start..].split_first_chunk::<SIZE_BYTES>() else { return Ok(None) };
         let size = i32::from_be_bytes(*size);
         match usize::try_from(size) {
@@ -123,23 +123,23 @@ impl<P: Pool> ReceiveBuffer<P> {
 
     /// Consumes the next complete frame and returns its range, excluding the size prefix.
     pub(crate) fn next_frame(&mut self) -> Result<Option<Range<usize>>, ProtocolError> {
-        let Some(bytes) = self.first_size()? else { return Ok(None) };
-        let begin = self.start + SIZE_BYTES;
-        if self.buffer.len() - begin < bytes {
+        let Some(bytes) = self.first_frame_size()? else { return Ok(None) };
+        let body_start = self.start + SIZE_BYTES;
+        if self.buffer.len() - body_start < bytes {
             return Ok(None);
         }
-        self.start = begin + bytes;
+        self.start = body_start + bytes;
         self.last_frame_bytes = SIZE_BYTES + bytes;
         self.partial_since = None;
-        self.share.frame_is_whole();
-        Ok(Some(begin..self.start))
+        self.share.on_frame_complete();
+        Ok(Some(body_start..self.start))
     }
 
     /// Returns a frame from [`ReceiveBuffer::next_frame`] as an owned buffer, including its size prefix. Hands over the
     /// receive buffer itself if it holds only this frame and is at least half full.
     pub(crate) fn take_frame(&mut self, frame: Range<usize>) -> Vec<u8> {
-        let whole = frame.start == SIZE_BYTES && frame.end == self.buffer.len();
-        if whole && frame.end >= self.buffer.capacity() / 2 {
+        let fills_buffer = frame.start == SIZE_BYTES && frame.end == self.buffer.len();
+        if fills_buffer && frame.end >= self.buffer.capacity() / 2 {
             self.start = 0;
             return std::mem::take(&mut self.buffer);
         }
@@ -148,18 +148,18 @@ impl<P: Pool> ReceiveBuffer<P> {
 
     /// Discards the handled bytes. Called when no complete frame is left. Releases a large buffer that holds only a few
     /// bytes, and even an empty one if others are waiting for memory.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn compact(&mut self) {
         let left = self.buffer.len() - self.start;
         if left == 0 {
             self.buffer.clear();
             self.start = 0;
         }
         let sparse = self.buffer.capacity() > SPARSE_BUFFER_BYTES && left > 0;
-        if left <= BUFFER_BYTES && (sparse || (self.share.bytes() > 0 && self.share.is_wanted())) {
+        if left <= BUFFER_BYTES && (sparse || (self.share.bytes() > 0 && self.share.has_waiters())) {
             let mut small = Vec::with_capacity(if left > 0 { BUFFER_BYTES } else { 0 });
             small.extend_from_slice(&self.buffer[self.start..]);
             self.start = 0;
-            self.pool.give(std::mem::replace(&mut self.buffer, small));
+            self.pool.release(std::mem::replace(&mut self.buffer, small));
             self.share.shrink(0);
         }
     }
@@ -167,26 +167,26 @@ impl<P: Pool> ReceiveBuffer<P> {
     /// Returns the deadline for completing the first frame, if one has started to arrive.
     pub(crate) fn frame_deadline(&self, idle_max: Duration) -> Option<Instant> {
         let received = (self.buffer.len() - self.start) as u64;
-        self.partial_since.map(|since| since + idle_max + Duration::from_secs(received / BYTES_PER_SECOND_MIN))
+        self.partial_since.map(|since| since + idle_max + Duration::from_secs(received / MIN_BYTES_PER_SECOND))
     }
 
     /// Returns the deadline until which the connection may keep its memory while others wait. Returns `None` if it
     /// holds none or is waiting itself.
-    pub(crate) fn held_until(&self) -> Option<Instant> {
+    pub(crate) fn memory_hold_deadline(&self) -> Option<Instant> {
         if self.share.bytes() == 0 || self.share.is_waiting() {
             return None;
         }
-        let earned = Duration::from_secs(self.held.received / HELD_BYTES_PER_SECOND_MIN);
-        Some((self.held.since + earned).min(self.held.last_received) + HELD_GRACE)
+        let earned = Duration::from_secs(self.hold_progress.received_bytes / MIN_CONTENDED_BYTES_PER_SECOND);
+        Some((self.hold_progress.since + earned).min(self.hold_progress.last_received_at) + CONTENDED_GRACE_PERIOD)
     }
 
     /// Returns whether other connections are waiting for memory.
-    pub(crate) fn others_wait(&self) -> bool {
-        self.share.is_wanted()
+    pub(crate) fn is_memory_contended(&self) -> bool {
+        self.share.has_waiters()
     }
 
     /// Returns whether this connection is waiting for memory.
-    pub(crate) fn is_starved(&self) -> bool {
+    pub(crate) fn is_waiting_for_memory(&self) -> bool {
         self.share.is_waiting()
     }
 
@@ -201,26 +201,26 @@ impl<P: Pool> ReceiveBuffer<P> {
         if let Transport::Plain(stream) = transport
             && stream.poll_read_ready(cx)?.is_pending()
         {
-            self.release();
-            return Ok(ReceiveOutcome::Nothing);
+            self.release_if_empty();
+            return Ok(ReceiveOutcome::WouldBlock);
         }
-        let Some(room) = self.make_room(cx)? else { return Ok(ReceiveOutcome::Starved) };
-        let mut limited = (&mut self.buffer).limit(room);
+        let Some(space) = self.reserve_for_read(cx)? else { return Ok(ReceiveOutcome::WaitingForMemory) };
+        let mut limited = (&mut self.buffer).limit(space);
         // Avoid `try_read_buf`: only with `read_buf` does the runtime treat a short read as draining the socket, which
         // saves a system call that would return no data.
         let read = match transport {
             Transport::Plain(stream) => pin!(stream.read_buf(&mut limited)).poll(cx),
             Transport::Tls(stream) => read_records(stream, &mut limited, cx),
-            Transport::Kernel(tls) => read_opened(&tls.socket, &mut limited, cx),
+            Transport::Kernel(tls) => read_ktls(&tls.socket, &mut limited, cx),
         };
         match read {
             Poll::Ready(Ok(0)) => Ok(ReceiveOutcome::End),
             Poll::Ready(Ok(bytes)) => {
-                self.adapt(bytes, room);
+                self.adapt_read_size(bytes, space);
                 self.partial_since.get_or_insert_with(Instant::now);
                 if self.share.bytes() > 0 {
-                    self.held.received += bytes as u64;
-                    self.held.last_received = Instant::now();
+                    self.hold_progress.received_bytes += bytes as u64;
+                    self.hold_progress.last_received_at = Instant::now();
                 }
                 Ok(ReceiveOutcome::Bytes(bytes))
             }
@@ -229,15 +229,15 @@ impl<P: Pool> ReceiveBuffer<P> {
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(ReceiveOutcome::End),
             Poll::Ready(Err(error)) => Err(error),
             Poll::Pending => {
-                self.release();
-                Ok(ReceiveOutcome::Nothing)
+                self.release_if_empty();
+                Ok(ReceiveOutcome::WouldBlock)
             }
         }
     }
 
     /// Grows the next read if this one filled its space, and shrinks it if this one was small.
-    fn adapt(&mut self, bytes: usize, room: usize) {
-        if bytes == room && bytes >= self.read_bytes {
+    fn adapt_read_size(&mut self, bytes: usize, space: usize) {
+        if bytes == space && bytes >= self.read_bytes {
             self.read_bytes = (2 * bytes).min(READ_BYTES_MAX);
         } else if bytes < self.read_bytes / 4 {
             self.read_bytes = (self.read_bytes / 2).max(BUFFER_BYTES);
@@ -245,108 +245,108 @@ impl<P: Pool> ReceiveBuffer<P> {
     }
 
     /// Returns the buffer to the pool if it is empty.
-    pub(crate) fn release(&mut self) {
+    pub(crate) fn release_if_empty(&mut self) {
         if self.buffer.is_empty() && self.buffer.capacity() > 0 {
-            self.pool.give(std::mem::take(&mut self.buffer));
+            self.pool.release(std::mem::take(&mut self.buffer));
             self.share.shrink(0);
         }
     }
 
     /// Reserves space for the next read and returns how much to read, or `None` if no memory is available. The buffer
     /// stays within twice the bytes received (or [`BUFFER_BYTES`]), whatever size the frame claims (S01, S03).
-    /// Responses get up to [`RESPONSE_BYTES_BELIEVED`] in advance.
-    fn make_room(&mut self, cx: &Context<'_>) -> io::Result<Option<usize>> {
-        if P::GIVES_BUFFERS_AWAY {
-            return self.make_room_for_one_frame().map(Some);
+    /// Responses get up to [`MAX_PREALLOCATED_BYTES`] in advance.
+    fn reserve_for_read(&mut self, cx: &Context<'_>) -> io::Result<Option<usize>> {
+        if P::HANDS_OFF_BUFFERS {
+            return self.reserve_for_one_frame().map(Some);
         }
         let held = self.buffer.len() - self.start;
         if held == 0 {
-            let wanted = self.last_frame_bytes.clamp(self.read_bytes, READ_BYTES_MAX);
+            let desired = self.last_frame_bytes.clamp(self.read_bytes, READ_BYTES_MAX);
             self.buffer.clear();
             self.start = 0;
             if self.buffer.capacity() == 0 {
-                self.take_buffer(wanted);
+                self.take_buffer(desired);
             }
             // If that much memory is unavailable, use the existing capacity.
-            self.grow(wanted, wanted, None);
-            return Ok(Some(wanted.min(self.buffer.capacity())));
+            self.grow(desired, desired, None);
+            return Ok(Some(desired.min(self.buffer.capacity())));
         }
         if self.start > 0 {
             self.buffer.drain(..self.start);
             self.start = 0;
         }
         // The size was validated in `next_frame`. If it has not arrived yet, only a little space is needed.
-        let frame = SIZE_BYTES + self.first_size().map_err(io::Error::other)?.unwrap_or(0);
+        let frame = SIZE_BYTES + self.first_frame_size().map_err(io::Error::other)?.unwrap_or(0);
         let missing = frame.saturating_sub(held);
-        let room = missing.max(self.read_bytes);
-        let there = self.buffer.capacity() - self.buffer.len();
+        let space = missing.max(self.read_bytes);
+        let spare = self.buffer.capacity() - self.buffer.len();
         let is_short = missing <= self.read_bytes;
-        if is_short && there < self.read_bytes || there == 0 {
+        if is_short && spare < self.read_bytes || spare == 0 {
             let more = if is_short { self.read_bytes } else { missing.min(held.max(BUFFER_BYTES)) };
             // Wait for memory only if the buffer is full. A frame that fits needs no more.
-            let wait = (there == 0).then_some(cx);
+            let wait = (spare == 0).then_some(cx);
             self.grow(self.buffer.len() + more, frame, wait);
         }
-        let there = self.buffer.capacity() - self.buffer.len();
-        Ok((there > 0).then(|| room.min(there)))
+        let spare = self.buffer.capacity() - self.buffer.len();
+        Ok((spare > 0).then(|| space.min(spare)))
     }
 
     /// Reserves space so that a large frame ends up alone in its buffer, which [`ReceiveBuffer::take_frame`] then hands
     /// over. The first read is short and yields the size, so only those bytes are moved when the buffer grows.
-    fn make_room_for_one_frame(&mut self) -> io::Result<usize> {
+    fn reserve_for_one_frame(&mut self) -> io::Result<usize> {
         self.buffer.drain(..std::mem::take(&mut self.start));
         let held = self.buffer.len();
-        let frame = SIZE_BYTES + self.first_size().map_err(io::Error::other)?.unwrap_or(0);
-        let wanted = frame.clamp(BUFFER_BYTES, RESPONSE_BYTES_BELIEVED.max(2 * held));
-        if self.buffer.capacity() < wanted.min(RESPONSE_BYTES_BELIEVED) || self.buffer.capacity() == held {
+        let frame = SIZE_BYTES + self.first_frame_size().map_err(io::Error::other)?.unwrap_or(0);
+        let desired = frame.clamp(BUFFER_BYTES, MAX_PREALLOCATED_BYTES.max(2 * held));
+        if self.buffer.capacity() < desired.min(MAX_PREALLOCATED_BYTES) || self.buffer.capacity() == held {
             // Add a spare byte so that the last read is short. Tokio then treats the socket as drained and saves a
             // system call.
-            self.buffer.reserve_exact(wanted + 1 - held);
+            self.buffer.reserve_exact(desired + 1 - held);
         }
-        Ok((wanted + 1).min(self.buffer.capacity()) - held)
+        Ok((desired + 1).min(self.buffer.capacity()) - held)
     }
 
     /// Takes a buffer from the pool, falling back to a small one if the memory budget does not allow it.
-    fn take_buffer(&mut self, wanted: usize) {
-        self.buffer = self.pool.take(wanted);
+    fn take_buffer(&mut self, desired: usize) {
+        self.buffer = self.pool.acquire(desired);
         let capacity = self.buffer.capacity();
-        if self.charge(capacity, wanted, None) == Grant::Refused {
+        if self.charge(capacity, desired, None) == ReserveOutcome::Unavailable {
             self.buffer = Vec::with_capacity(BUFFER_BYTES);
         }
     }
 
     /// Grows the buffer to `capacity` bytes if the memory budget allows it.
     fn grow(&mut self, capacity: usize, frame: usize, wait: Option<&Context<'_>>) {
-        if capacity > self.buffer.capacity() && self.charge(capacity, frame, wait) == Grant::Given {
+        if capacity > self.buffer.capacity() && self.charge(capacity, frame, wait) == ReserveOutcome::Granted {
             self.buffer.reserve_exact(capacity - self.buffer.len());
         }
     }
 
     /// Charges the budget for the part of `capacity` beyond the connection's free allowance.
-    fn charge(&mut self, capacity: usize, frame: usize, wait: Option<&Context<'_>>) -> Grant {
+    fn charge(&mut self, capacity: usize, frame: usize, wait: Option<&Context<'_>>) -> ReserveOutcome {
         let bytes = capacity.saturating_sub(BUFFER_BYTES);
         if bytes <= self.share.bytes() {
-            return Grant::Given;
+            return ReserveOutcome::Granted;
         }
         let held_before = self.share.bytes() > 0;
         let grant = self.share.grow(bytes, frame, wait);
         let now = Instant::now();
         match grant {
-            Grant::Given => {
+            ReserveOutcome::Granted => {
                 // Extend the deadlines, since the connection could not receive while it waited.
-                let starved = self.held.starved_since.take().map_or(Duration::ZERO, |since| now - since);
+                let starved = self.hold_progress.memory_wait_since.take().map_or(Duration::ZERO, |since| now - since);
                 self.partial_since = self.partial_since.map(|partial| partial + starved);
                 if held_before {
-                    self.held.since += starved;
-                    self.held.last_received += starved;
+                    self.hold_progress.since += starved;
+                    self.hold_progress.last_received_at += starved;
                 } else {
-                    self.held = Held::from(now);
+                    self.hold_progress = MemoryHoldProgress::starting_at(now);
                 }
             }
-            Grant::Refused if self.share.is_waiting() => {
-                self.held.starved_since.get_or_insert(now);
+            ReserveOutcome::Unavailable if self.share.is_waiting() => {
+                self.hold_progress.memory_wait_since.get_or_insert(now);
             }
-            Grant::Refused => {}
+            ReserveOutcome::Unavailable => {}
         }
         grant
     }
@@ -355,12 +355,12 @@ impl<P: Pool> ReceiveBuffer<P> {
 /// Reads until the buffer is full or no data is left. TLS yields one record at a time, which may be less than a frame.
 fn read_records(
     stream: &mut TlsStream<ReadAheadSocket>,
-    room: &mut Limit<&mut Vec<u8>>,
+    space: &mut Limit<&mut Vec<u8>>,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
     let mut all = 0;
-    while room.has_remaining_mut() {
-        match pin!(stream.read_buf(room)).poll(cx) {
+    while space.has_remaining_mut() {
+        match pin!(stream.read_buf(space)).poll(cx) {
             Poll::Ready(Ok(bytes)) if bytes > 0 => all += bytes,
             // The next read will report the EOF or error again.
             _ if all > 0 => break,
@@ -372,12 +372,12 @@ fn read_records(
 
 /// Reads data that the kernel has decrypted. A short read may stop before an alert, so it does not mean that the socket
 /// is drained.
-fn read_opened(socket: &TcpStream, room: &mut Limit<&mut Vec<u8>>, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+fn read_ktls(socket: &TcpStream, space: &mut Limit<&mut Vec<u8>>, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
     loop {
         ready!(socket.poll_read_ready(cx))?;
-        match socket.try_read_buf(room) {
+        match socket.try_read_buf(space) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) if KernelTls::is_last_record(&error) => return Poll::Ready(Ok(0)),
+            Err(error) if KernelTls::is_closing_record(&error) => return Poll::Ready(Ok(0)),
             read => return Poll::Ready(read),
         }
     }

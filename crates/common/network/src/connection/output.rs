@@ -17,27 +17,27 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 /// Maximum number of buffers in one vectored send.
-const GATHER_MAX: usize = 64;
+const MAX_IO_SLICES: usize = 64;
 /// Size of one file slice, which takes 0.1 to 0.4 ms. The connection yields after each; 16 MiB slices starve the
 /// others. Smaller slices cost three times the CPU, because each ends in a push that wakes the reader
 /// (docs/internals/hot-path.md).
-const SLICE_BYTES: usize = 1024 * 1024;
-/// Like [`SLICE_BYTES`], for data in this process's memory. The kernel must copy it, which takes several times as long.
+const FILE_SLICE_BYTES: usize = 1024 * 1024;
+/// Like [`FILE_SLICE_BYTES`], for data in this process's memory. The kernel must copy it, which takes several times as long.
 /// Slices of 256 KiB more than double the p99 latency of other clients without making tiered storage reads faster.
-const HELD_SLICE_BYTES: usize = 32 * 1024;
+const MEMORY_SLICE_BYTES: usize = 32 * 1024;
 /// Minimum number of in-memory bytes left after a slice for another thread to send them. Less is not worth waking it.
-const ASIDE_BYTES_MIN: usize = 128 * 1024;
+const MIN_OFFLOAD_BYTES: usize = 128 * 1024;
 /// Size of one copy, for files that do not support sendfile.
-const COPY_BYTES: usize = 64 * 1024;
+const COPY_BUFFER_BYTES: usize = 64 * 1024;
 /// Maximum file bytes passed to TLS at a time while its records are sent immediately: 256 KiB costs a third less CPU
-/// than 64 KiB. Under backpressure, a connection buffers the records for at most [`COPY_BYTES`].
-const ENCRYPTED_BYTES_MAX: usize = 256 * 1024;
+/// than 64 KiB. Under backpressure, a connection buffers the records for at most [`COPY_BUFFER_BYTES`].
+const MAX_TLS_CHUNK_BYTES: usize = 256 * 1024;
 /// Offset that makes the TLS source buffer start in the middle of a page. A record's payload starts at the fifth byte
 /// of a page; if its source started at the first, the copy would take fifteen times as long on AMD processors (glibc
 /// bug 30994).
-const IN_MIDDLE_OF_PAGE: usize = 2048;
+const HALF_PAGE_OFFSET: usize = 2048;
 /// Replies with at most this many file bytes are copied into one send.
-const INLINE_BYTES_MAX: usize = 8 * 1024;
+const MAX_INLINE_BYTES: usize = 8 * 1024;
 
 thread_local! {
     /// Scratch buffer for file data passed to TLS. Used by one connection at a time, and only within one call.
@@ -48,9 +48,9 @@ thread_local! {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum SendOutcome {
     /// Nothing was sent: the socket is full, a file range is not in memory, or the queue is empty.
-    Nothing,
-    /// Bytes were sent. `slice` is set if they completed a file slice.
-    Some { bytes: usize, slice: bool },
+    NoProgress,
+    /// Bytes were sent. `ends_slice` is set if they completed a file slice.
+    Sent { bytes: usize, ends_slice: bool },
 }
 
 /// The queue of outgoing responses.
@@ -59,21 +59,21 @@ pub(crate) struct Output {
     queue: VecDeque<OutgoingResponse>,
     /// Progress in the front response: buffer bytes sent, file ranges completed, and bytes sent of the next range.
     bytes_sent: usize,
-    pieces_sent: usize,
-    piece_bytes_sent: usize,
+    ranges_sent: usize,
+    range_bytes_sent: usize,
     /// Wire bytes not sent yet.
     wire_len: usize,
     /// Memory used by the queued responses, in bytes.
-    held: usize,
-    warming: Option<PrefetchFuture>,
+    memory_bytes: usize,
+    pending_prefetch: Option<PrefetchFuture>,
     /// Number of file bytes from the cursor on that are known to be in memory.
-    warm: usize,
+    resident_bytes: usize,
     /// The completed prefetch. The data that it loaded stays in memory as long as this is held.
-    brought: Option<PrefetchFuture>,
-    /// Number of file bytes beyond [`COPY_BYTES`] to pass to TLS next.
-    encrypted_more: usize,
+    completed_prefetch: Option<PrefetchFuture>,
+    /// Number of file bytes beyond [`COPY_BUFFER_BYTES`] to pass to TLS next.
+    extra_tls_bytes: usize,
     /// A send offloaded to another thread, which returns the bytes sent. Nothing else may be sent until it completes.
-    aside: Option<JoinHandle<usize>>,
+    offloaded_send: Option<JoinHandle<usize>>,
 }
 
 impl Output {
@@ -86,26 +86,26 @@ impl Output {
     }
 
     /// Returns the memory used by queued responses. File ranges use none, and a response counts until it is fully sent.
-    pub(crate) fn held(&self) -> usize {
-        self.held
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
     /// Queues a response. Small file ranges that are already in memory are copied now, so that it takes a single send.
     pub(crate) fn push(&mut self, mut outgoing: OutgoingResponse, service: &impl Service) {
-        outgoing.files.retain(|piece| piece.len > 0);
-        let file_bytes: usize = outgoing.files.iter().map(|piece| piece.len).sum();
+        outgoing.files.retain(|range| range.len > 0);
+        let file_bytes: usize = outgoing.files.iter().map(|range| range.len).sum();
         if outgoing.wire_len() == 0 {
             return;
         }
-        let small = !outgoing.files.is_empty() && file_bytes <= INLINE_BYTES_MAX;
+        let small = !outgoing.files.is_empty() && file_bytes <= MAX_INLINE_BYTES;
         if small
-            && is_warm(&outgoing, service)
-            && let Some(bytes) = inline(&outgoing)
+            && are_files_resident(&outgoing, service)
+            && let Some(bytes) = inline_file_ranges(&outgoing)
         {
             outgoing = OutgoingResponse::from_bytes(bytes);
         }
         self.wire_len += outgoing.wire_len();
-        self.held += outgoing.held();
+        self.memory_bytes += outgoing.bytes_in_memory();
         self.queue.push_back(outgoing);
     }
 
@@ -117,15 +117,15 @@ impl Output {
         service: &impl Service,
         cx: &mut Context<'_>,
     ) -> Result<SendOutcome, Option<String>> {
-        if let Some(aside) = &mut self.aside {
-            let Poll::Ready(sent) = Pin::new(aside).poll(cx) else { return Ok(SendOutcome::Nothing) };
-            self.aside = None;
+        if let Some(offloaded) = &mut self.offloaded_send {
+            let Poll::Ready(sent) = Pin::new(offloaded).poll(cx) else { return Ok(SendOutcome::NoProgress) };
+            self.offloaded_send = None;
             match sent {
                 Ok(0) => {}
                 Ok(bytes) => {
                     self.advance_file(bytes);
-                    count_for_key(transport, bytes)?;
-                    return Ok(SendOutcome::Some { bytes, slice: true });
+                    count_tls_key_usage(transport, bytes)?;
+                    return Ok(SendOutcome::Sent { bytes, ends_slice: true });
                 }
                 // The offloaded send was canceled before it started.
                 Err(error) if error.is_cancelled() => {}
@@ -133,117 +133,120 @@ impl Output {
             }
         }
         while !self.is_empty() {
-            let in_file = self.at_file();
-            if in_file && !self.is_file_warm(service, cx) {
+            let in_file = self.is_at_file_range();
+            if in_file && !self.poll_file_resident(service, cx) {
                 break;
             }
             let sent = match transport {
                 Transport::Plain(_) | Transport::Kernel(_) => {
                     let stream = transport.socket();
-                    let Poll::Ready(ready) = stream.poll_write_ready(cx) else { return Ok(SendOutcome::Nothing) };
+                    let Poll::Ready(ready) = stream.poll_write_ready(cx) else { return Ok(SendOutcome::NoProgress) };
                     ready.map_err(|_| None)?;
                     // The socket may stay full for a long time, and the slice may be evicted from memory meanwhile.
                     let sent = if in_file { self.send_file(stream) } else { self.send_bytes(stream) };
                     if let Ok(bytes) = sent {
-                        self.cool_down();
-                        count_for_key(transport, bytes)?;
-                        if in_file && bytes == HELD_SLICE_BYTES {
-                            self.aside = self.send_aside(transport.socket(), service);
+                        self.reset_residency();
+                        count_tls_key_usage(transport, bytes)?;
+                        if in_file && bytes == MEMORY_SLICE_BYTES {
+                            self.offloaded_send = self.offload_send(transport.socket(), service);
                         }
                     }
                     sent
                 }
-                Transport::Tls(_) => match self.encrypt(transport, in_file, cx) {
+                Transport::Tls(_) => match self.send_tls(transport, in_file, cx) {
                     Poll::Pending => {
-                        self.cool_down();
-                        return Ok(SendOutcome::Nothing);
+                        self.reset_residency();
+                        return Ok(SendOutcome::NoProgress);
                     }
                     Poll::Ready(sent) => sent,
                 },
             };
             match sent {
-                Ok(bytes) => return Ok(SendOutcome::Some { bytes, slice: in_file && self.warm == 0 }),
-                Err(SendError::Full) => {}
+                Ok(bytes) => return Ok(SendOutcome::Sent { bytes, ends_slice: in_file && self.resident_bytes == 0 }),
+                Err(SendError::SocketFull) => {}
                 Err(SendError::Peer) => return Err(None),
                 Err(SendError::File(reason)) => return Err(Some(reason)),
             }
         }
         match transport.poll_flush(cx) {
             Poll::Ready(Err(_)) => Err(None),
-            Poll::Ready(Ok(())) | Poll::Pending => Ok(SendOutcome::Nothing),
+            Poll::Ready(Ok(())) | Poll::Pending => Ok(SendOutcome::NoProgress),
         }
     }
 
     /// Offloads the next bytes to another thread if they are a large in-memory range. That thread sends as much as the
     /// socket accepts. The event loop sends the following slice, and so detects a full socket or a disconnected peer
     /// itself.
-    fn send_aside(&self, stream: &TcpStream, service: &impl Service) -> Option<JoinHandle<usize>> {
-        let piece = self.is_in_file().then(|| &self.queue[0].files[self.pieces_sent])?;
-        let position = piece.position + self.piece_bytes_sent as u64;
-        let len = piece.file.held(position)?.len().min(piece.len - self.piece_bytes_sent);
-        if len < ASIDE_BYTES_MIN {
+    fn offload_send(&self, stream: &TcpStream, service: &impl Service) -> Option<JoinHandle<usize>> {
+        let range = self.is_sending_file().then(|| &self.queue[0].files[self.ranges_sent])?;
+        let position = range.position + self.range_bytes_sent as u64;
+        let len = range.file.bytes_in_memory(position)?.len().min(range.len - self.range_bytes_sent);
+        if len < MIN_OFFLOAD_BYTES {
             return None;
         }
         // Duplicate the descriptor, because the connection may close meanwhile and its number be reused.
-        let (socket, file) = (stream.as_fd().try_clone_to_owned().ok()?, Arc::clone(&piece.file));
-        service.aside(Box::new(move || {
-            send_until_full(socket.as_fd(), file.held(position).and_then(|bytes| bytes.get(..len)).unwrap_or_default())
+        let (socket, file) = (stream.as_fd().try_clone_to_owned().ok()?, Arc::clone(&range.file));
+        service.offload_send(Box::new(move || {
+            send_until_full(
+                socket.as_fd(),
+                file.bytes_in_memory(position).and_then(|bytes| bytes.get(..len)).unwrap_or_default(),
+            )
         }))
     }
 
     /// Returns whether the next bytes to send come from a file.
-    pub(crate) fn is_in_file(&self) -> bool {
-        !self.is_empty() && self.at_file()
+    pub(crate) fn is_sending_file(&self) -> bool {
+        !self.is_empty() && self.is_at_file_range()
     }
 
     /// Returns whether the front response has file ranges and all of them have been sent.
-    pub(crate) fn is_after_files(&self) -> bool {
-        self.pieces_sent > 0 && self.pieces_sent == self.queue[0].files.len()
+    pub(crate) fn all_ranges_sent(&self) -> bool {
+        self.ranges_sent > 0 && self.ranges_sent == self.queue[0].files.len()
     }
 
     /// Returns whether the next byte of the front response is in a file.
-    fn at_file(&self) -> bool {
+    fn is_at_file_range(&self) -> bool {
         let front = &self.queue[0];
-        front.files.get(self.pieces_sent).is_some_and(|piece| piece.at == self.bytes_sent)
+        front.files.get(self.ranges_sent).is_some_and(|range| range.insert_at == self.bytes_sent)
     }
 
-    fn is_file_warm(&mut self, service: &impl Service, cx: &mut Context<'_>) -> bool {
-        if self.warm > 0 {
+    fn poll_file_resident(&mut self, service: &impl Service, cx: &mut Context<'_>) -> bool {
+        if self.resident_bytes > 0 {
             return true;
         }
-        let left = self.queue[0].files[self.pieces_sent].len - self.piece_bytes_sent;
-        if self.warming.is_none() {
-            let piece = &self.queue[0].files[self.pieces_sent];
-            let position = piece.position + self.piece_bytes_sent as u64;
-            let len = (piece.len - self.piece_bytes_sent).min(SLICE_BYTES);
-            self.warming = service.before_send(&piece.file, position, len);
+        let left = self.queue[0].files[self.ranges_sent].len - self.range_bytes_sent;
+        if self.pending_prefetch.is_none() {
+            let range = &self.queue[0].files[self.ranges_sent];
+            let position = range.position + self.range_bytes_sent as u64;
+            let len = (range.len - self.range_bytes_sent).min(FILE_SLICE_BYTES);
+            self.pending_prefetch = service.prefetch(&range.file, position, len);
         }
-        if let Some(warming) = &mut self.warming {
+        if let Some(warming) = &mut self.pending_prefetch {
             if warming.as_mut().poll(cx).is_pending() {
                 return false;
             }
-            self.brought = self.warming.take();
+            self.completed_prefetch = self.pending_prefetch.take();
         }
-        self.warm = left.min(SLICE_BYTES);
+        self.resident_bytes = left.min(FILE_SLICE_BYTES);
         true
     }
 
     /// Forgets which bytes are in memory, so that they are checked again.
-    fn cool_down(&mut self) {
-        (self.warm, self.brought) = (0, None);
+    fn reset_residency(&mut self) {
+        (self.resident_bytes, self.completed_prefetch) = (0, None);
     }
 
     /// Sends through TLS, like [`Output::send_bytes`] and [`Output::send_file`]. Bytes that TLS has accepted count as
     /// sent.
-    fn encrypt(
+    fn send_tls(
         &mut self,
         transport: &mut Transport,
         in_file: bool,
         cx: &mut Context<'_>,
     ) -> Poll<Result<usize, SendError>> {
         if !in_file {
-            let mut slices = [IoSlice::new(&[]); GATHER_MAX];
-            let (count, _) = self.gather(&mut slices);
+            let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
+            let (count, _) = self.gather_io_slices(&mut slices);
             let written = ready!(transport.poll_write(cx, &slices[..count]));
             return Poll::Ready(written.map_err(socket_error).inspect(|sent| self.advance_bytes(*sent)));
         }
@@ -251,45 +254,45 @@ impl Output {
         if let Err(error) = ready!(transport.poll_flush(cx)) {
             return Poll::Ready(Err(socket_error(error)));
         }
-        let piece = &self.queue[0].files[self.pieces_sent];
-        let position = piece.position + self.piece_bytes_sent as u64;
-        let left = piece.len - self.piece_bytes_sent;
-        let wanted = left.min(COPY_BYTES + self.encrypted_more);
+        let range = &self.queue[0].files[self.ranges_sent];
+        let position = range.position + self.range_bytes_sent as u64;
+        let left = range.len - self.range_bytes_sent;
+        let chunk_len = left.min(COPY_BUFFER_BYTES + self.extra_tls_bytes);
         let sent = ready!(FILE_BYTES.with_borrow_mut(|buffer| {
-            buffer.resize(IN_MIDDLE_OF_PAGE + ENCRYPTED_BYTES_MAX, 0);
-            let buffer = &mut buffer[IN_MIDDLE_OF_PAGE..][..wanted];
-            match piece.file.read_at(position, buffer) {
-                Ok(0) => Poll::Ready(Err(ended_early(position, left))),
+            buffer.resize(HALF_PAGE_OFFSET + MAX_TLS_CHUNK_BYTES, 0);
+            let buffer = &mut buffer[HALF_PAGE_OFFSET..][..chunk_len];
+            match range.file.read_at(position, buffer) {
+                Ok(0) => Poll::Ready(Err(unexpected_eof_error(position, left))),
                 Ok(read) => {
                     let written = transport.poll_write(cx, &[IoSlice::new(&buffer[..read])]);
                     written.map(|written| written.map_err(socket_error))
                 }
-                Err(error) => Poll::Ready(Err(unreadable(position, &error))),
+                Err(error) => Poll::Ready(Err(file_read_error(position, &error))),
             }
         }));
-        let more = if transport.holds_back() { 0 } else { self.encrypted_more + COPY_BYTES };
-        self.encrypted_more = more.min(ENCRYPTED_BYTES_MAX - COPY_BYTES);
+        let more = if transport.has_buffered_output() { 0 } else { self.extra_tls_bytes + COPY_BUFFER_BYTES };
+        self.extra_tls_bytes = more.min(MAX_TLS_CHUNK_BYTES - COPY_BUFFER_BYTES);
         Poll::Ready(sent.inspect(|sent| self.advance_file(*sent)))
     }
 
     /// Collects buffers up to the next file range. Returns their number and whether a file range follows.
-    fn gather<'s>(&'s self, slices: &mut [IoSlice<'s>]) -> (usize, bool) {
+    fn gather_io_slices<'s>(&'s self, slices: &mut [IoSlice<'s>]) -> (usize, bool) {
         let mut count = 0;
         let mut more = false;
-        let mut begin = self.bytes_sent;
-        let mut next_piece = self.pieces_sent;
+        let mut start = self.bytes_sent;
+        let mut next_range = self.ranges_sent;
         for outgoing in &self.queue {
             if count == slices.len() {
                 break;
             }
-            let end = outgoing.files.get(next_piece).map(|piece| piece.at);
-            slices[count] = IoSlice::new(&outgoing.bytes[begin..end.unwrap_or(outgoing.bytes.len())]);
+            let end = outgoing.files.get(next_range).map(|range| range.insert_at);
+            slices[count] = IoSlice::new(&outgoing.bytes[start..end.unwrap_or(outgoing.bytes.len())]);
             count += 1;
             if end.is_some() {
                 more = true;
                 break;
             }
-            (begin, next_piece) = (0, 0);
+            (start, next_range) = (0, 0);
         }
         (count, more)
     }
@@ -297,9 +300,9 @@ impl Output {
     fn send_bytes(&mut self, stream: &TcpStream) -> Result<usize, SendError> {
         let slices: &mut [IoSlice<'_>] = match self.queue.len() {
             1 => &mut [IoSlice::new(&[])],
-            _ => &mut [IoSlice::new(&[]); GATHER_MAX],
+            _ => &mut [IoSlice::new(&[]); MAX_IO_SLICES],
         };
-        let (count, more) = self.gather(slices);
+        let (count, more) = self.gather_io_slices(slices);
         let flags = if more { SendFlags::MORE | SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL };
         let sent = stream.try_io(Interest::WRITABLE, || {
             let sent = match &slices[..count] {
@@ -318,29 +321,29 @@ impl Output {
         self.wire_len -= sent;
         loop {
             let Some(front) = self.queue.front() else { return };
-            let end = front.files.get(self.pieces_sent).map_or(front.bytes.len(), |piece| piece.at);
-            let here = sent.min(end - self.bytes_sent);
-            self.bytes_sent += here;
-            sent -= here;
-            if self.bytes_sent < end || self.pieces_sent < front.files.len() {
+            let end = front.files.get(self.ranges_sent).map_or(front.bytes.len(), |range| range.insert_at);
+            let consumed = sent.min(end - self.bytes_sent);
+            self.bytes_sent += consumed;
+            sent -= consumed;
+            if self.bytes_sent < end || self.ranges_sent < front.files.len() {
                 return;
             }
-            self.finish_front();
+            self.finish_front_response();
         }
     }
 
-    fn finish_front(&mut self) {
-        self.held -= self.queue.pop_front().map_or(0, |sent| sent.held());
-        (self.bytes_sent, self.pieces_sent, self.piece_bytes_sent) = (0, 0, 0);
+    fn finish_front_response(&mut self) {
+        self.memory_bytes -= self.queue.pop_front().map_or(0, |sent| sent.bytes_in_memory());
+        (self.bytes_sent, self.ranges_sent, self.range_bytes_sent) = (0, 0, 0);
     }
 
     fn send_file(&mut self, stream: &TcpStream) -> Result<usize, SendError> {
         let front = &self.queue[0];
-        let piece = &front.files[self.pieces_sent];
-        let position = piece.position + self.piece_bytes_sent as u64;
-        let left = piece.len - self.piece_bytes_sent;
-        let by_the_kernel = piece.file.with_fd(&mut |fd| {
-            let (mut position, slice) = (position, left.min(SLICE_BYTES));
+        let range = &front.files[self.ranges_sent];
+        let position = range.position + self.range_bytes_sent as u64;
+        let left = range.len - self.range_bytes_sent;
+        let by_the_kernel = range.file.with_fd(&mut |fd| {
+            let (mut position, slice) = (position, left.min(FILE_SLICE_BYTES));
             stream.try_io(Interest::WRITABLE, || {
                 rustix::fs::sendfile(stream, fd, Some(&mut position), slice).map_err(io::Error::from)
             })
@@ -350,21 +353,21 @@ impl Output {
             let more = |len: usize| {
                 if left > len || front.bytes.len() > self.bytes_sent { SendFlags::MORE } else { SendFlags::empty() }
             };
-            match piece.file.held(position) {
+            match range.file.bytes_in_memory(position) {
                 Some(bytes) => {
-                    let bytes = &bytes[..bytes.len().min(left).min(HELD_SLICE_BYTES)];
+                    let bytes = &bytes[..bytes.len().min(left).min(MEMORY_SLICE_BYTES)];
                     send(stream, bytes, more(bytes.len()))
                 }
-                None => copy(stream, &*piece.file, position, left, more(COPY_BYTES)),
+                None => send_by_copy(stream, &*range.file, position, left, more(COPY_BUFFER_BYTES)),
             }
         });
         let sent = match sent {
-            Ok(0) => return Err(ended_early(position, left)),
+            Ok(0) => return Err(unexpected_eof_error(position, left)),
             Ok(sent) => sent,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock || is_peer_gone(&error) => {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock || is_disconnect(&error) => {
                 return Err(socket_error(error));
             }
-            Err(error) => return Err(unreadable(position, &error)),
+            Err(error) => return Err(file_read_error(position, &error)),
         };
         self.advance_file(sent);
         Ok(sent)
@@ -372,17 +375,17 @@ impl Output {
 
     fn advance_file(&mut self, sent: usize) {
         self.wire_len -= sent;
-        self.warm = self.warm.saturating_sub(sent);
-        if self.warm == 0 {
-            self.brought = None;
+        self.resident_bytes = self.resident_bytes.saturating_sub(sent);
+        if self.resident_bytes == 0 {
+            self.completed_prefetch = None;
         }
-        self.piece_bytes_sent += sent;
+        self.range_bytes_sent += sent;
         let front = &self.queue[0];
-        if self.piece_bytes_sent == front.files[self.pieces_sent].len {
-            self.pieces_sent += 1;
-            self.piece_bytes_sent = 0;
-            if self.pieces_sent == front.files.len() && self.bytes_sent == front.bytes.len() {
-                self.finish_front();
+        if self.range_bytes_sent == front.files[self.ranges_sent].len {
+            self.ranges_sent += 1;
+            self.range_bytes_sent = 0;
+            if self.ranges_sent == front.files.len() && self.bytes_sent == front.bytes.len() {
+                self.finish_front_response();
             }
         }
     }
@@ -390,7 +393,7 @@ impl Output {
 
 enum SendError {
     /// The socket's send buffer is full.
-    Full,
+    SocketFull,
     /// The peer has disconnected.
     Peer,
     /// Reading the file failed.
@@ -398,29 +401,35 @@ enum SendError {
 }
 
 /// Counts sent bytes toward the key's usage limit when the kernel encrypts.
-fn count_for_key(transport: &mut Transport, bytes: usize) -> Result<(), String> {
+fn count_tls_key_usage(transport: &mut Transport, bytes: usize) -> Result<(), String> {
     if let Transport::Kernel(tls) = transport { tls.count(bytes) } else { Ok(()) }
 }
 
-fn ended_early(position: u64, left: usize) -> SendError {
+fn unexpected_eof_error(position: u64, left: usize) -> SendError {
     SendError::File(format!("a file ended at {position}, {left} bytes before the end of its reply"))
 }
 
-fn unreadable(position: u64, error: &io::Error) -> SendError {
+fn file_read_error(position: u64, error: &io::Error) -> SendError {
     SendError::File(format!("failed to read a file at position {position} for a reply: {error}"))
 }
 
 fn socket_error(error: io::Error) -> SendError {
-    if error.kind() == io::ErrorKind::WouldBlock { SendError::Full } else { SendError::Peer }
+    if error.kind() == io::ErrorKind::WouldBlock { SendError::SocketFull } else { SendError::Peer }
 }
 
-fn is_peer_gone(error: &io::Error) -> bool {
+fn is_disconnect(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, TimedOut};
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | TimedOut)
 }
 
-fn copy(stream: &TcpStream, file: &dyn SendFile, position: u64, left: usize, more: SendFlags) -> io::Result<usize> {
-    let mut buffer = vec![0; left.min(COPY_BYTES)];
+fn send_by_copy(
+    stream: &TcpStream,
+    file: &dyn SendFile,
+    position: u64,
+    left: usize,
+    more: SendFlags,
+) -> io::Result<usize> {
+    let mut buffer = vec![0; left.min(COPY_BUFFER_BYTES)];
     let read = file.read_at(position, &mut buffer)?;
     send(stream, &buffer[..read], more)
 }
@@ -437,34 +446,34 @@ fn send(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Result<usize> 
 /// process the peer's acknowledgments.
 fn send_until_full(socket: BorrowedFd<'_>, bytes: &[u8]) -> usize {
     let mut sent = 0;
-    for slice in bytes.chunks(HELD_SLICE_BYTES) {
+    for slice in bytes.chunks(MEMORY_SLICE_BYTES) {
         let more = if sent + slice.len() < bytes.len() { SendFlags::MORE } else { SendFlags::empty() };
-        let taken = rustix::net::send(socket, slice, more | SendFlags::NOSIGNAL).unwrap_or(0);
-        sent += taken;
-        if taken < slice.len() {
+        let written = rustix::net::send(socket, slice, more | SendFlags::NOSIGNAL).unwrap_or(0);
+        sent += written;
+        if written < slice.len() {
             break;
         }
     }
     sent
 }
 
-fn is_warm(outgoing: &OutgoingResponse, service: &impl Service) -> bool {
-    outgoing.files.iter().all(|piece| service.before_send(&piece.file, piece.position, piece.len).is_none())
+fn are_files_resident(outgoing: &OutgoingResponse, service: &impl Service) -> bool {
+    outgoing.files.iter().all(|range| service.prefetch(&range.file, range.position, range.len).is_none())
 }
 
 /// Returns the response with its file ranges copied in, or `None` if a file cannot be read. The later send reports that
 /// error.
-fn inline(outgoing: &OutgoingResponse) -> Option<Vec<u8>> {
+fn inline_file_ranges(outgoing: &OutgoingResponse) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(outgoing.wire_len());
     let mut done = 0;
-    for piece in &outgoing.files {
-        bytes.extend_from_slice(&outgoing.bytes[done..piece.at]);
-        done = piece.at;
-        let begin = bytes.len();
-        bytes.resize(begin + piece.len, 0);
+    for range in &outgoing.files {
+        bytes.extend_from_slice(&outgoing.bytes[done..range.insert_at]);
+        done = range.insert_at;
+        let start = bytes.len();
+        bytes.resize(start + range.len, 0);
         let mut filled = 0;
-        while filled < piece.len {
-            match piece.file.read_at(piece.position + filled as u64, &mut bytes[begin + filled..]) {
+        while filled < range.len {
+            match range.file.read_at(range.position + filled as u64, &mut bytes[start + filled..]) {
                 Ok(read) if read > 0 => filled += read,
                 _ => return None,
             }

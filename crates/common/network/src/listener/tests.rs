@@ -28,18 +28,18 @@ type PositionedFileRange = (usize, Arc<dyn SendFile>, u64, usize);
 struct ScriptedService {
     calls: Cell<usize>,
     /// Number of calls for which a later frame was already buffered.
-    followed: Cell<usize>,
+    pipelined_calls: Cell<usize>,
     gate: Rc<Gate>,
     /// The file ranges of the response to an `f` frame. `header` holds the bytes between and around them.
     files: RefCell<Vec<PositionedFileRange>>,
     header: RefCell<Vec<u8>>,
-    warmings: Cell<usize>,
-    warming_gate: Option<Rc<Gate>>,
-    /// Number of offloaded sends. Each waits for `aside_gate`, and every third is canceled instead.
-    asides: Cell<usize>,
-    aside_gate: Rc<Gate>,
+    prefetch_count: Cell<usize>,
+    prefetch_gate: Option<Rc<Gate>>,
+    /// Number of offloaded sends. Each waits for `offload_gate`, and every third is canceled instead.
+    offload_count: Cell<usize>,
+    offload_gate: Rc<Gate>,
     /// The certificate subject of each connection.
-    subjects: RefCell<Vec<Option<String>>>,
+    cert_subjects: RefCell<Vec<Option<String>>>,
 }
 
 /// Blocks futures until it is opened.
@@ -47,7 +47,7 @@ struct ScriptedService {
 struct Gate {
     opened: Cell<bool>,
     changed: Notify,
-    dropped: Cell<usize>,
+    dropped_waiters: Cell<usize>,
 }
 
 impl Gate {
@@ -56,11 +56,11 @@ impl Gate {
         self.changed.notify_waiters();
     }
 
-    async fn pass(self: Rc<Self>) {
+    async fn wait_until_open(self: Rc<Self>) {
         struct CountDrop(Rc<Gate>);
         impl Drop for CountDrop {
             fn drop(&mut self) {
-                self.0.dropped.set(self.0.dropped.get() + 1);
+                self.0.dropped_waiters.set(self.0.dropped_waiters.get() + 1);
             }
         }
         let _count = CountDrop(Rc::clone(&self));
@@ -73,52 +73,52 @@ impl Gate {
 impl Service for ScriptedService {
     type Session = ();
 
-    fn connected(&self, peer: &Peer) {
+    fn create_session(&self, peer: &Peer) {
         let subject = peer.certificate.as_ref().and_then(|certificate| auth::subject(certificate));
-        self.subjects.borrow_mut().push(subject);
+        self.cert_subjects.borrow_mut().push(subject);
     }
 
     fn call(&self, cx: &mut ConnContext<()>, frame: &[u8]) -> Reply {
         self.calls.set(self.calls.get() + 1);
-        self.followed.set(self.followed.get() + usize::from(cx.is_followed));
-        let echo = OutgoingResponse::from_bytes(framed(frame));
+        self.pipelined_calls.set(self.pipelined_calls.get() + usize::from(cx.has_next_frame));
+        let echo = OutgoingResponse::from_bytes(with_size_prefix(frame));
         match frame[0] {
-            b'e' => Reply::Now(echo),
+            b'e' => Reply::Ready(echo),
             b'w' => {
-                work();
-                Reply::Now(echo)
+                burn_cpu();
+                Reply::Ready(echo)
             }
-            b'b' => Reply::Now(OutgoingResponse::from_bytes(framed(&vec![b'b'; 100_000]))),
+            b'b' => Reply::Ready(OutgoingResponse::from_bytes(with_size_prefix(&vec![b'b'; 100_000]))),
             b'l' => {
                 let gate = Rc::clone(&self.gate);
-                Reply::Later(Box::pin(async move {
-                    gate.pass().await;
+                Reply::Deferred(Box::pin(async move {
+                    gate.wait_until_open().await;
                     Some(echo)
                 }))
             }
-            b'n' => Reply::Nothing,
-            b'f' => Reply::Now(OutgoingResponse {
-                files: self.files.borrow().iter().map(piece).collect(),
+            b'n' => Reply::NoResponse,
+            b'f' => Reply::Ready(OutgoingResponse {
+                files: self.files.borrow().iter().map(file_splice).collect(),
                 ..OutgoingResponse::from_bytes(self.header.borrow().clone())
             }),
             _ => Reply::Close("told to".to_owned()),
         }
     }
 
-    fn before_send(&self, _: &Arc<dyn SendFile>, _: u64, _: usize) -> Option<PrefetchFuture> {
-        self.warmings.set(self.warmings.get() + 1);
-        let gate = Rc::clone(self.warming_gate.as_ref()?);
-        Some(Box::pin(gate.pass()))
+    fn prefetch(&self, _: &Arc<dyn SendFile>, _: u64, _: usize) -> Option<PrefetchFuture> {
+        self.prefetch_count.set(self.prefetch_count.get() + 1);
+        let gate = Rc::clone(self.prefetch_gate.as_ref()?);
+        Some(Box::pin(gate.wait_until_open()))
     }
 
-    fn aside(&self, send: OffloadedSend) -> Option<tokio::task::JoinHandle<usize>> {
-        self.asides.set(self.asides.get() + 1);
-        let gate = Rc::clone(&self.aside_gate);
+    fn offload_send(&self, send: OffloadedSend) -> Option<tokio::task::JoinHandle<usize>> {
+        self.offload_count.set(self.offload_count.get() + 1);
+        let gate = Rc::clone(&self.offload_gate);
         let sending = tokio::task::spawn_local(async move {
-            gate.pass().await;
+            gate.wait_until_open().await;
             send()
         });
-        if self.asides.get().is_multiple_of(3) {
+        if self.offload_count.get().is_multiple_of(3) {
             sending.abort();
         }
         Some(sending)
@@ -126,17 +126,17 @@ impl Service for ScriptedService {
 }
 
 /// Burns CPU for longer than a connection's time slice. Each step depends on the previous one.
-fn work() {
+fn burn_cpu() {
     let steps = (0..300_000_u64)
         .fold(1_u64, |at, _| std::hint::black_box(at.wrapping_mul(6_364_136_223_846_793_005) ^ at >> 29));
     assert_ne!(steps, 0);
 }
 
-fn piece((at, file, position, len): &PositionedFileRange) -> FileSplice {
-    FileSplice { at: *at, file: Arc::clone(file), position: *position, len: *len }
+fn file_splice((at, file, position, len): &PositionedFileRange) -> FileSplice {
+    FileSplice { insert_at: *at, file: Arc::clone(file), position: *position, len: *len }
 }
 
-fn framed(body: &[u8]) -> Vec<u8> {
+fn with_size_prefix(body: &[u8]) -> Vec<u8> {
     let mut bytes = i32::try_from(body.len()).expect("a short frame").to_be_bytes().to_vec();
     bytes.extend_from_slice(body);
     bytes
@@ -164,8 +164,8 @@ fn options() -> ListenerOptions {
 /// A listener with two loops on this thread.
 struct RunningListener {
     address: SocketAddr,
-    trigger: ShutdownTrigger,
-    ended: tokio::task::JoinHandle<()>,
+    shutdown_trigger: ShutdownTrigger,
+    join_handle: tokio::task::JoinHandle<()>,
 }
 
 impl RunningListener {
@@ -174,7 +174,7 @@ impl RunningListener {
     }
 }
 
-async fn serving<F: Future>(
+async fn with_listener<F: Future>(
     options: ListenerOptions,
     service: Rc<ScriptedService>,
     test: impl FnOnce(RunningListener) -> F,
@@ -183,16 +183,16 @@ async fn serving<F: Future>(
         .run_until(async move {
             let listener = Listener::bind("127.0.0.1:0".parse().expect("an address"), options).expect("loopback");
             let address = listener.local_addr().expect("bound");
-            let (trigger, shutdown) = ShutdownTrigger::new();
-            let (acceptor, loops) = listener.spread(2);
+            let (shutdown_trigger, shutdown) = ShutdownTrigger::new();
+            let (acceptor, loops) = listener.split(2);
             let mut tasks = JoinSet::new();
-            let told = shutdown.clone();
-            tasks.spawn_local(async move { acceptor.run(told).await.expect("accepts") });
+            let signal = shutdown.clone();
+            tasks.spawn_local(async move { acceptor.run(signal).await.expect("accepts") });
             for connection_loop in loops {
                 tasks.spawn_local(connection_loop.run(Rc::clone(&service), shutdown.clone()));
             }
-            let ended = tokio::task::spawn_local(async move { while tasks.join_next().await.is_some() {} });
-            test(RunningListener { address, trigger, ended }).await
+            let join_handle = tokio::task::spawn_local(async move { while tasks.join_next().await.is_some() {} });
+            test(RunningListener { address, shutdown_trigger, join_handle }).await
         })
         .await
 }
@@ -203,11 +203,11 @@ fn local_connections_are_unpaced_and_remote_use_system_default() {
     let name = |socket: &socket2::Socket| socket.tcp_congestion().expect("Linux tells");
     // A system without BBR does not pace, so its algorithm is left unchanged.
     let (plain, paced) = (socket(), socket());
-    plain.set_tcp_congestion(UNPACED).expect("every kernel has it");
-    assert_eq!(without_pacing(&plain), None);
-    if paced.set_tcp_congestion(PACING).is_ok() {
-        assert_eq!(without_pacing(&paced).as_deref(), Some(PACING));
-        assert!(name(&paced).starts_with(UNPACED));
+    plain.set_tcp_congestion(UNPACED_ALGORITHM).expect("every kernel has it");
+    assert_eq!(disable_pacing(&plain), None);
+    if paced.set_tcp_congestion(PACED_ALGORITHM_PREFIX).is_ok() {
+        assert_eq!(disable_pacing(&paced).as_deref(), Some(PACED_ALGORITHM_PREFIX));
+        assert!(name(&paced).starts_with(UNPACED_ALGORITHM));
     }
     let local = "10.0.0.1:9092".parse().expect("an address");
     for (remote, expected) in [
@@ -218,14 +218,14 @@ fn local_connections_are_unpaced_and_remote_use_system_default() {
         ("10.0.0.2:5", false),
         ("[2001:db8::1]:5", false),
     ] {
-        assert_eq!(is_local(canonical(remote.parse().expect("an address")), local), expected, "{remote}");
+        assert_eq!(is_local(to_canonical_addr(remote.parse().expect("an address")), local), expected, "{remote}");
     }
 }
 
 #[test]
-fn reserve_all_binds_ipv6_and_ipv4() {
-    let listener = Listener::reserve_all(0, options()).expect("a free port");
-    listener.opener().and_then(ReservedSocket::listen).expect("listening");
+fn reserve_wildcard_binds_ipv6_and_ipv4() {
+    let listener = Listener::reserve_wildcard(0, options()).expect("a free port");
+    listener.listen_handle().and_then(ReservedSocket::listen).expect("listening");
     let bound = listener.local_addr().expect("bound");
     assert!(bound.ip().is_unspecified());
     let mut reached = vec![SocketAddr::from((Ipv4Addr::LOCALHOST, bound.port()))];
@@ -236,32 +236,39 @@ fn reserve_all_binds_ipv6_and_ipv4() {
     for address in reached {
         std::net::TcpStream::connect(address).unwrap_or_else(|error| panic!("{address}: {error}"));
     }
-    let taken = Listener::reserve_all(bound.port(), options()).err().expect("the port is taken");
-    assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
+    let in_use = Listener::reserve_wildcard(bound.port(), options()).err().expect("the port is taken");
+    assert_eq!(in_use.kind(), io::ErrorKind::AddrInUse);
 }
 
 #[test]
 fn falls_back_to_ipv4_only_if_ipv6_is_unavailable() {
-    let of = |errno: rustix::io::Errno| lacks_ipv6(&errno.into());
-    assert!(of(rustix::io::Errno::AFNOSUPPORT) && of(rustix::io::Errno::ADDRNOTAVAIL));
-    assert!(!of(rustix::io::Errno::ADDRINUSE) && !of(rustix::io::Errno::MFILE) && !of(rustix::io::Errno::ACCESS));
+    let is_unavailable = |errno: rustix::io::Errno| is_ipv6_unavailable(&errno.into());
+    assert!(is_unavailable(rustix::io::Errno::AFNOSUPPORT) && is_unavailable(rustix::io::Errno::ADDRNOTAVAIL));
+    assert!(
+        !is_unavailable(rustix::io::Errno::ADDRINUSE)
+            && !is_unavailable(rustix::io::Errno::MFILE)
+            && !is_unavailable(rustix::io::Errno::ACCESS)
+    );
 }
 
 #[tokio::test]
 async fn responses_keep_request_order_when_one_is_delayed() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    serving(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let bodies: Vec<Vec<u8>> =
             vec![b"e1".into(), b"l2".into(), b"n3".into(), b"e4".into(), b"l5".into(), b"e6".into()];
-        stream.write_all(&bodies.iter().flat_map(|body| framed(body)).collect::<Vec<_>>()).await.expect("writes");
+        stream
+            .write_all(&bodies.iter().flat_map(|body| with_size_prefix(body)).collect::<Vec<_>>())
+            .await
+            .expect("writes");
         assert_eq!(read_frame(&mut stream).await.expect("a reply"), b"e1");
         while service.calls.get() < 6 {
             tokio::task::yield_now().await;
         }
         assert!(stream.try_read(&mut [0; 1]).is_err(), "nothing overtakes the late reply");
-        assert_eq!(service.followed.get(), 5, "each frame but the last came with a later one");
+        assert_eq!(service.pipelined_calls.get(), 5, "each frame but the last came with a later one");
         gate.open();
         for expected in [&b"l2"[..], b"e4", b"l5", b"e6"] {
             assert_eq!(read_frame(&mut stream).await.expect("a reply"), expected);
@@ -272,15 +279,16 @@ async fn responses_keep_request_order_when_one_is_delayed() {
 
 #[tokio::test]
 async fn frame_may_be_split_at_any_byte() {
-    serving(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
-        let bytes: Vec<u8> = [framed(b"e-first"), framed(b"e-second-one"), framed(b"e3")].concat();
+    with_listener(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
+        let bytes: Vec<u8> =
+            [with_size_prefix(b"e-first"), with_size_prefix(b"e-second-one"), with_size_prefix(b"e3")].concat();
         for split in 0..=bytes.len() {
             let mut stream = running.connect().await;
             stream.set_nodelay(true).expect("an option");
             stream.write_all(&bytes[..split]).await.expect("writes");
             // A round trip on another connection of the same thread ensures that the first part has been read.
             let mut other = running.connect().await;
-            other.write_all(&framed(b"e")).await.expect("writes");
+            other.write_all(&with_size_prefix(b"e")).await.expect("writes");
             read_frame(&mut other).await.expect("a reply");
             stream.write_all(&bytes[split..]).await.expect("writes");
             for expected in [&b"e-first"[..], b"e-second-one", b"e3"] {
@@ -293,12 +301,12 @@ async fn frame_may_be_split_at_any_byte() {
 
 #[tokio::test]
 async fn frames_larger_than_buffer_are_echoed_intact() {
-    serving(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    with_listener(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut stream = running.connect().await;
         for len in [1, 100, 16_379, 16_380, 16_381, 65_536, 300_000, 3_000_000, 5, 70_000] {
             let body: Vec<u8> = std::iter::once(b'e').chain((1..len).map(|i| (i % 251) as u8)).collect();
             let (mut reader, mut writer) = stream.split();
-            let bytes = framed(&body);
+            let bytes = with_size_prefix(&body);
             let read = async {
                 let size = reader.read_i32().await.expect("a size");
                 let mut back = vec![0; usize::try_from(size).expect("a valid size")];
@@ -316,16 +324,16 @@ async fn frames_larger_than_buffer_are_echoed_intact() {
 #[tokio::test]
 async fn s02_invalid_frame_size_closes_only_its_connection() {
     let options = ListenerOptions { request_bytes_max: 1000, ..options() };
-    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut good = running.connect().await;
         for size in [0, -1, i32::MIN, 1001, i32::MAX, i32::from_be_bytes(*b"GET ")] {
             let mut bad = running.connect().await;
-            bad.write_all(&[framed(b"e-before"), size.to_be_bytes().to_vec(), b"e / HTTP".to_vec()].concat())
+            bad.write_all(&[with_size_prefix(b"e-before"), size.to_be_bytes().to_vec(), b"e / HTTP".to_vec()].concat())
                 .await
                 .expect("writes");
             assert_eq!(read_frame(&mut bad).await.expect("the reply before"), b"e-before");
             assert!(is_closed(&mut bad).await, "size {size}");
-            good.write_all(&framed(b"e")).await.expect("writes");
+            good.write_all(&with_size_prefix(b"e")).await.expect("writes");
             assert_eq!(read_frame(&mut good).await.expect("a reply"), b"e");
         }
     })
@@ -336,9 +344,15 @@ async fn s02_invalid_frame_size_closes_only_its_connection() {
 async fn rejected_frame_closes_connection_after_earlier_responses() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    serving(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
-        stream.write_all(&[framed(b"l1"), framed(b"e2"), framed(b"c"), framed(b"e4")].concat()).await.expect("writes");
+        stream
+            .write_all(
+                &[with_size_prefix(b"l1"), with_size_prefix(b"e2"), with_size_prefix(b"c"), with_size_prefix(b"e4")]
+                    .concat(),
+            )
+            .await
+            .expect("writes");
         while service.calls.get() < 3 {
             tokio::task::yield_now().await;
         }
@@ -356,15 +370,15 @@ async fn disconnect_frees_connection_slot_and_drops_pending_responses() {
     let service = Rc::new(ScriptedService::default());
     let options = options();
     let quotas = Arc::clone(&options.quotas);
-    serving(options, Rc::clone(&service), async |running: RunningListener| {
+    with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
-        stream.write_all(&[framed(b"l1"), framed(b"l2")].concat()).await.expect("writes");
+        stream.write_all(&[with_size_prefix(b"l1"), with_size_prefix(b"l2")].concat()).await.expect("writes");
         while service.calls.get() < 2 {
             tokio::task::yield_now().await;
         }
         assert_eq!(quotas.total(), 1);
         drop(stream);
-        while service.gate.dropped.get() < 2 || quotas.total() > 0 {
+        while service.gate.dropped_waiters.get() < 2 || quotas.total() > 0 {
             tokio::task::yield_now().await;
         }
     })
@@ -375,20 +389,20 @@ async fn disconnect_frees_connection_slot_and_drops_pending_responses() {
 async fn shutdown_completes_in_flight_requests_and_accepts_no_more() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    serving(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let mut idle = running.connect().await;
-        stream.write_all(&framed(b"l1")).await.expect("writes");
+        stream.write_all(&with_size_prefix(b"l1")).await.expect("writes");
         while service.calls.get() < 1 {
             tokio::task::yield_now().await;
         }
-        running.trigger.begin(Duration::from_secs(5));
+        running.shutdown_trigger.start(Duration::from_secs(5));
         assert!(is_closed(&mut idle).await);
-        stream.write_all(&framed(b"e-too-late")).await.expect("writes");
+        stream.write_all(&with_size_prefix(b"e-too-late")).await.expect("writes");
         gate.open();
         assert_eq!(read_frame(&mut stream).await.expect("the reply in flight"), b"l1");
         assert!(is_closed(&mut stream).await);
-        running.ended.await.expect("no panic");
+        running.join_handle.await.expect("no panic");
         assert_eq!(service.calls.get(), 1);
     })
     .await;
@@ -397,17 +411,17 @@ async fn shutdown_completes_in_flight_requests_and_accepts_no_more() {
 #[tokio::test(start_paused = true)]
 async fn shutdown_respects_its_deadline() {
     let service = Rc::new(ScriptedService::default());
-    serving(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
-        stream.write_all(&framed(b"l1")).await.expect("writes");
+        stream.write_all(&with_size_prefix(b"l1")).await.expect("writes");
         while service.calls.get() < 1 {
             tokio::task::yield_now().await;
         }
-        let begun = tokio::time::Instant::now();
-        running.trigger.begin(Duration::from_secs(5));
-        running.ended.await.expect("no panic");
-        assert_eq!(begun.elapsed().as_secs(), 5);
-        assert_eq!(service.gate.dropped.get(), 1);
+        let started = tokio::time::Instant::now();
+        running.shutdown_trigger.start(Duration::from_secs(5));
+        running.join_handle.await.expect("no panic");
+        assert_eq!(started.elapsed().as_secs(), 5);
+        assert_eq!(service.gate.dropped_waiters.get(), 1);
     })
     .await;
 }

@@ -4,16 +4,16 @@
 //! mistaken for that of another request. This module knows headers and API versions but not what requests mean, and it
 //! retries nothing.
 
-mod on_behalf;
+mod impersonation;
 mod relay;
 mod task;
 mod versions;
 
-use crate::outbound::channel::task::{Command, Notify, State, Task};
+use crate::outbound::channel::task::{Command, Completion, State, Task};
 use crate::outbound::client_security::ClientSecurity;
 use crate::outbound::peers::{Address, PeerTransport};
 use crate::transport::Transport;
-pub use on_behalf::OnBehalfOf;
+pub use impersonation::OnBehalfOf;
 use protocol::wire::{DecodeError, Encode, EncodeError, Reader, Request, Sink};
 use protocol::{ApiKey, frame};
 use std::fmt;
@@ -29,10 +29,10 @@ use tokio::time::Duration;
 pub use versions::VersionRange;
 
 /// A pending result. The future is boxed so that it is compiled once here rather than at every call site.
-pub type Awaited<'a, T> = Pin<Box<dyn Future<Output = Result<T, ChannelError>> + Send + 'a>>;
+pub type ChannelFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ChannelError>> + Send + 'a>>;
 
 /// Capacity of the request queue to the connection's task.
-const HANDOVER_MAX: usize = 16;
+const COMMAND_QUEUE_CAPACITY: usize = 16;
 
 /// Configuration of a channel.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ pub struct ChannelOptions {
     /// `request.timeout.ms`. A request that times out closes the channel.
     pub request_timeout: Duration,
     /// Maximum number of in-flight requests. Further requests wait.
-    pub in_flight_max: usize,
+    pub max_in_flight: usize,
     /// Maximum response size in bytes. A larger response closes the channel.
     pub response_bytes_max: usize,
     /// `connections.max.idle.ms`: the idle time after which the channel closes. `None` leaves that to the broker.
@@ -58,7 +58,7 @@ pub struct ChannelOptions {
     /// The user that requests are authorized as, instead of the one in `security`.
     pub on_behalf_of: Option<Arc<OnBehalfOf>>,
     /// In-memory transport used by the simulator instead of a socket.
-    pub peers: Option<Arc<dyn PeerTransport>>,
+    pub peer_transport: Option<Arc<dyn PeerTransport>>,
 }
 
 impl Default for ChannelOptions {
@@ -69,12 +69,12 @@ impl Default for ChannelOptions {
             software_version: env!("CARGO_PKG_VERSION").to_owned(),
             connect_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_secs(30),
-            in_flight_max: 64,
+            max_in_flight: 64,
             response_bytes_max: 1024 * 1024 * 1024,
             idle_max: None,
             security: None,
             on_behalf_of: None,
-            peers: None,
+            peer_transport: None,
         }
     }
 }
@@ -113,7 +113,7 @@ pub enum ChannelError {
     /// Authentication failed: the broker rejected this client or could not prove its own identity. Retrying does not
     /// help.
     #[error("authentication with {address} failed: {reason}")]
-    Refused {
+    AuthenticationFailed {
         /// The broker.
         address: SocketAddr,
         /// The broker's error message, or a description of the failure.
@@ -136,16 +136,16 @@ pub enum ChannelError {
         error: DecodeError,
     },
     /// The broker and this client support no common version of the API.
-    #[error("{address} supports {api} {theirs}, but this client supports {ours}")]
+    #[error("{address} supports {api} {broker_versions}, but this client supports {client_versions}")]
     UnsupportedVersion {
         /// The broker.
         address: SocketAddr,
         /// The API.
         api: &'static str,
         /// The versions that the broker supports, as text.
-        theirs: String,
+        broker_versions: String,
         /// The versions that this client supports, as text.
-        ours: String,
+        client_versions: String,
     },
 }
 
@@ -161,7 +161,7 @@ struct Shared {
     commands: mpsc::Sender<Command>,
     correlation: AtomicI32,
     state: Arc<State>,
-    served: OnceLock<versions::SupportedApis>,
+    supported_apis: OnceLock<versions::SupportedApis>,
     /// When the SASL session expires (KIP-368). The client then opens a new connection.
     session_end: parking_lot::Mutex<Option<tokio::time::Instant>>,
 }
@@ -170,7 +170,7 @@ impl fmt::Debug for Channel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Channel")
             .field("address", &self.shared.address)
-            .field("ended", &self.shared.state.ended)
+            .field("ended", &self.shared.state.close_reason)
             .finish()
     }
 }
@@ -182,15 +182,16 @@ impl Channel {
     /// # Errors
     ///
     /// Fails if the name does not resolve, the connection is refused, or the broker does not respond to ApiVersions.
-    pub fn connect(address: &str, options: ChannelOptions) -> Awaited<'_, Channel> {
+    pub fn connect(address: &str, options: ChannelOptions) -> ChannelFuture<'_, Channel> {
         Box::pin(Channel::open(address, options))
     }
 
     async fn open(address: &str, options: ChannelOptions) -> Result<Channel, ChannelError> {
         let failed = |reason: String| ChannelError::Connect { address: address.to_owned(), reason, is_refused: false };
-        if let Some(peers) = options.peers.clone() {
-            let channel = Channel::through(peers, address, options).ok_or_else(|| failed("no address".to_owned()))?;
-            return channel.greet().await;
+        if let Some(peers) = options.peer_transport.clone() {
+            let channel =
+                Channel::from_peer_transport(peers, address, options).ok_or_else(|| failed("no address".to_owned()))?;
+            return channel.fetch_api_versions().await;
         }
         let stream = tokio::time::timeout(options.connect_timeout, TcpStream::connect(address))
             .await
@@ -205,40 +206,43 @@ impl Channel {
             None => Transport::Plain(stream),
             Some(security) => {
                 let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-                let protected = tokio::time::timeout(options.connect_timeout, security.protect(host, stream)).await;
+                let protected = tokio::time::timeout(options.connect_timeout, security.connect_tls(host, stream)).await;
                 let protected = protected.map_err(|_| failed("TLS handshake timed out".to_owned()))?;
                 protected.map_err(|error| failed(format!("TLS failed: {error}")))?
             }
         };
-        let channel = Channel::over(transport, options).map_err(|error| failed(error.to_string()))?.greet().await?;
+        let channel = Channel::from_transport(transport, options)
+            .map_err(|error| failed(error.to_string()))?
+            .fetch_api_versions()
+            .await?;
         if let Some(security) = security
-            && let Some(lifetime) = security.log_in(&channel).await?
+            && let Some(lifetime) = security.authenticate(&channel).await?
         {
-            channel.end_session_by(tokio::time::Instant::now() + lifetime);
+            channel.limit_session_end(tokio::time::Instant::now() + lifetime);
         }
         if let Some(user) = &channel.shared.options.on_behalf_of {
-            channel.act_for(user).await?;
+            channel.impersonate(user).await?;
         }
         Ok(channel)
     }
 
-    fn end_session_by(&self, end: tokio::time::Instant) {
+    fn limit_session_end(&self, end: tokio::time::Instant) {
         let mut session_end = self.shared.session_end.lock();
         *session_end = Some(session_end.map_or(end, |earlier| earlier.min(end)));
     }
 
     /// Fetches the broker's supported API versions.
-    async fn greet(self) -> Result<Channel, ChannelError> {
-        let served = versions::ask(&self).await?;
-        self.shared.served.get_or_init(|| served);
+    async fn fetch_api_versions(self) -> Result<Channel, ChannelError> {
+        let served = versions::fetch_supported_apis(&self).await?;
+        self.shared.supported_apis.get_or_init(|| served);
         Ok(self)
     }
 
     /// Creates a channel that sends through `peers` instead of a socket.
-    fn through(peers: Arc<dyn PeerTransport>, address: &str, options: ChannelOptions) -> Option<Channel> {
+    fn from_peer_transport(peers: Arc<dyn PeerTransport>, address: &str, options: ChannelOptions) -> Option<Channel> {
         let socket_address: SocketAddr = address.parse().ok()?;
         let to = Address { host: socket_address.ip().to_string(), port: socket_address.port() };
-        let (commands, receiver) = mpsc::channel(HANDOVER_MAX);
+        let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let state = Arc::new(State::default());
         tokio::spawn(relay::run(receiver, peers, to, Arc::clone(&state), options.request_timeout));
         Some(Channel::new(socket_address, options, commands, state))
@@ -251,14 +255,16 @@ impl Channel {
         state: Arc<State>,
     ) -> Channel {
         let correlation = AtomicI32::new(0);
-        let (served, session_end) = Default::default();
-        Channel { shared: Arc::new(Shared { address, options, commands, correlation, state, served, session_end }) }
+        let (supported_apis, session_end) = Default::default();
+        Channel {
+            shared: Arc::new(Shared { address, options, commands, correlation, state, supported_apis, session_end }),
+        }
     }
 
-    fn over(transport: Transport, options: ChannelOptions) -> std::io::Result<Channel> {
+    fn from_transport(transport: Transport, options: ChannelOptions) -> std::io::Result<Channel> {
         transport.socket().set_nodelay(true)?;
         let address = transport.socket().peer_addr()?;
-        let (commands, receiver) = mpsc::channel(HANDOVER_MAX);
+        let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let state = Arc::new(State::default());
         let task = Task::new(transport, receiver, Arc::clone(&state), &options);
         tokio::spawn(task.run());
@@ -275,38 +281,38 @@ impl Channel {
     #[must_use]
     pub fn is_closed(&self) -> bool {
         let is_over = |end: &tokio::time::Instant| *end <= tokio::time::Instant::now();
-        self.shared.state.ended.get().is_some()
+        self.shared.state.close_reason.get().is_some()
             || self.shared.commands.is_closed()
             || self.shared.session_end.lock().as_ref().is_some_and(is_over)
     }
 
     /// Waits until the connection has closed.
-    pub(crate) async fn ended(&self) {
+    pub(crate) async fn wait_closed(&self) {
         self.shared.commands.closed().await;
     }
 
     /// Returns the versions of an API that the broker supports, or `None` if it does not support the API.
     #[must_use]
     pub fn broker_versions(&self, key: ApiKey) -> Option<VersionRange> {
-        let served = self.shared.served.get()?;
+        let served = self.shared.supported_apis.get()?;
         served.apis.iter().find(|(code, _)| *code == key.code()).map(|(_, range)| *range)
     }
 
     /// Returns a feature's finalized level at the time of connecting, or 0 if it has none.
     #[must_use]
     pub fn feature_level(&self, name: &str) -> i16 {
-        let features = self.shared.served.get().map_or(&[][..], |served| &served.features);
+        let features = self.shared.supported_apis.get().map_or(&[][..], |served| &served.features);
         features.iter().find(|(known, _)| **known == *name).map_or(0, |(_, level)| *level)
     }
 
-    /// Returns the highest version of `R` within `wanted` that both sides support.
+    /// Returns the highest version of `R` within `requested` that both sides support.
     ///
     /// # Errors
     ///
     /// Returns [`ChannelError::UnsupportedVersion`] if there is none.
-    pub fn negotiate<R: Request>(&self, wanted: RangeInclusive<i16>) -> Result<i16, ChannelError> {
+    pub fn negotiate<R: Request>(&self, requested: RangeInclusive<i16>) -> Result<i16, ChannelError> {
         let ours = R::KEY.stable_versions().unwrap_or(R::MIN_VERSION..=R::MAX_VERSION);
-        let (low, high) = (*ours.start().max(wanted.start()), *ours.end().min(wanted.end()));
+        let (low, high) = (*ours.start().max(requested.start()), *ours.end().min(requested.end()));
         let theirs = self.broker_versions(R::KEY);
         if let Some(theirs) = theirs {
             let version = high.min(theirs.max);
@@ -317,9 +323,9 @@ impl Channel {
         Err(ChannelError::UnsupportedVersion {
             address: self.shared.address,
             api: R::KEY.name(),
-            theirs: theirs
+            broker_versions: theirs
                 .map_or("in no version".to_owned(), |theirs| format!("in versions {}-{}", theirs.min, theirs.max)),
-            ours: format!("versions {low}-{high}"),
+            client_versions: format!("versions {low}-{high}"),
         })
     }
 
@@ -329,7 +335,7 @@ impl Channel {
     ///
     /// See [`ChannelError`].
     pub async fn send<R: Request + Encode>(&self, request: &R, version: i16) -> Result<ResponseFrame<R>, ChannelError> {
-        self.send_within(request, version, self.shared.options.request_timeout).await
+        self.send_with_timeout(request, version, self.shared.options.request_timeout).await
     }
 
     /// Sends a request like [`Channel::send`], with the given timeout.
@@ -337,18 +343,18 @@ impl Channel {
     /// # Errors
     ///
     /// See [`ChannelError`].
-    pub async fn send_within<R: Request + Encode>(
+    pub async fn send_with_timeout<R: Request + Encode>(
         &self,
         request: &R,
         version: i16,
         timeout: Duration,
     ) -> Result<ResponseFrame<R>, ChannelError> {
-        let body = self.ask(self.frame(R::KEY, request, version)?, timeout).await?;
+        let body = self.send_frame(self.frame(R::KEY, request, version)?, timeout).await?;
         Ok(ResponseFrame { body, version, request: PhantomData })
     }
 
-    fn ask(&self, frame: Frame, timeout: Duration) -> Awaited<'_, ResponseBody> {
-        Box::pin(async move { self.begin(frame, timeout).await?.response().await })
+    fn send_frame(&self, frame: Frame, timeout: Duration) -> ChannelFuture<'_, ResponseBody> {
+        Box::pin(async move { self.start_frame(frame, timeout).await?.response().await })
     }
 
     /// Enqueues a request and returns once its order is fixed. The response is awaited separately, so several requests
@@ -364,7 +370,7 @@ impl Channel {
         timeout: Duration,
     ) -> Result<InFlight<R>, ChannelError> {
         Ok(InFlight {
-            exchange: self.begin(self.frame(R::KEY, request, version)?, timeout).await?,
+            raw: self.start_frame(self.frame(R::KEY, request, version)?, timeout).await?,
             request: PhantomData,
         })
     }
@@ -381,13 +387,13 @@ impl Channel {
         body: &[u8],
         timeout: Duration,
     ) -> Result<RawInFlight, ChannelError> {
-        self.begin(self.frame(key, &EncodedBody(body), version)?, timeout).await
+        self.start_frame(self.frame(key, &EncodedBody(body), version)?, timeout).await
     }
 
-    async fn begin(&self, frame: Frame, timeout: Duration) -> Result<RawInFlight, ChannelError> {
+    async fn start_frame(&self, frame: Frame, timeout: Duration) -> Result<RawInFlight, ChannelError> {
         let (reply, response) = oneshot::channel();
         let (key, version, correlation_id) = (frame.key, frame.version, frame.correlation_id);
-        self.enqueue(frame, Notify::Answered(reply)).await?;
+        self.enqueue(frame, Completion::OnResponse(reply)).await?;
         let deadline = tokio::time::Instant::now() + timeout;
         Ok(RawInFlight { channel: self.clone(), response, key, version, correlation_id, deadline, timeout })
     }
@@ -398,10 +404,10 @@ impl Channel {
     /// # Errors
     ///
     /// See [`ChannelError`].
-    pub async fn send_unanswered<R: Request + Encode>(&self, request: &R, version: i16) -> Result<(), ChannelError> {
+    pub async fn send_one_way<R: Request + Encode>(&self, request: &R, version: i16) -> Result<(), ChannelError> {
         let (written, is_written) = oneshot::channel();
-        self.enqueue(self.frame(R::KEY, request, version)?, Notify::Written(written)).await?;
-        is_written.await.map_err(|_| self.closed())
+        self.enqueue(self.frame(R::KEY, request, version)?, Completion::OnWrite(written)).await?;
+        is_written.await.map_err(|_| self.closed_error())
     }
 
     fn frame(&self, key: ApiKey, body: &impl Encode, version: i16) -> Result<Frame, ChannelError> {
@@ -412,14 +418,19 @@ impl Channel {
         Ok(Frame { key, version, correlation_id, bytes })
     }
 
-    async fn enqueue(&self, frame: Frame, notify: Notify) -> Result<(), ChannelError> {
-        let command = Command { frame: frame.bytes, correlation_id: frame.correlation_id, notify };
-        self.shared.commands.send(command).await.map_err(|_| self.closed())
+    async fn enqueue(&self, frame: Frame, completion: Completion) -> Result<(), ChannelError> {
+        let command = Command { frame: frame.bytes, correlation_id: frame.correlation_id, completion };
+        self.shared.commands.send(command).await.map_err(|_| self.closed_error())
     }
 
-    fn closed(&self) -> ChannelError {
-        let reason =
-            self.shared.state.ended.get().cloned().unwrap_or_else(|| Arc::from("the connection task has stopped"));
+    fn closed_error(&self) -> ChannelError {
+        let reason = self
+            .shared
+            .state
+            .close_reason
+            .get()
+            .cloned()
+            .unwrap_or_else(|| Arc::from("the connection task has stopped"));
         ChannelError::Closed { address: self.shared.address, reason }
     }
 }
@@ -436,7 +447,7 @@ struct Frame {
 pub(crate) struct EncodedBody<'b>(pub(crate) &'b [u8]);
 
 impl Encode for EncodedBody<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.put(self.0);
         Ok(())
     }
@@ -461,10 +472,10 @@ impl RawInFlight {
     pub async fn response(self) -> Result<ResponseBody, ChannelError> {
         match tokio::time::timeout_at(self.deadline, self.response).await {
             Ok(Ok(bytes)) => ResponseBody::new(bytes, self.key, self.version, self.correlation_id),
-            Ok(Err(_)) => Err(self.channel.closed()),
+            Ok(Err(_)) => Err(self.channel.closed_error()),
             Err(_) => {
                 let (address, api, millis) = (self.channel.shared.address, self.key.name(), self.timeout.as_millis());
-                self.channel.shared.state.give_up.notify_one();
+                self.channel.shared.state.abort.notify_one();
                 Err(ChannelError::Timeout { address, api, millis })
             }
         }
@@ -475,7 +486,7 @@ impl RawInFlight {
 #[derive(Debug)]
 pub struct ResponseBody {
     bytes: Vec<u8>,
-    at: usize,
+    body_offset: usize,
 }
 
 impl ResponseBody {
@@ -484,14 +495,14 @@ impl ResponseBody {
         let read = frame::decode_response_header(&mut reader, key, version)
             .map_err(|error| ChannelError::Decode { api: key.name(), error })?;
         assert_eq!(read, correlation_id, "the connection's task matches responses to requests");
-        let at = bytes.len() - reader.remaining();
-        Ok(Self { bytes, at })
+        let body_offset = bytes.len() - reader.remaining();
+        Ok(Self { bytes, body_offset })
     }
 }
 
 impl From<Vec<u8>> for ResponseBody {
     fn from(bytes: Vec<u8>) -> Self {
-        Self { bytes, at: 0 }
+        Self { bytes, body_offset: 0 }
     }
 }
 
@@ -499,25 +510,25 @@ impl Deref for ResponseBody {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.bytes[self.at..]
+        &self.bytes[self.body_offset..]
     }
 }
 
 /// An in-flight request of type `R`.
 pub struct InFlight<R> {
-    exchange: RawInFlight,
+    raw: RawInFlight,
     request: PhantomData<fn() -> R>,
 }
 
 impl<R> InFlight<R> {
     /// Converts to the same request type with a different lifetime. The response borrows nothing from the request.
     #[must_use]
-    pub fn forget_request<S: Request>(self) -> InFlight<S>
+    pub fn rebind_lifetime<S: Request>(self) -> InFlight<S>
     where
         R: Request,
     {
         assert!(R::KEY == S::KEY, "{} is not {}", S::NAME, R::NAME);
-        InFlight { exchange: self.exchange, request: PhantomData }
+        InFlight { raw: self.raw, request: PhantomData }
     }
 }
 
@@ -527,8 +538,8 @@ impl<R: Request> InFlight<R> {
     /// # Errors
     /// See [`ChannelError`].
     pub async fn response(self) -> Result<ResponseFrame<R>, ChannelError> {
-        let version = self.exchange.version;
-        Ok(ResponseFrame { body: self.exchange.response().await?, version, request: PhantomData })
+        let version = self.raw.version;
+        Ok(ResponseFrame { body: self.raw.response().await?, version, request: PhantomData })
     }
 }
 

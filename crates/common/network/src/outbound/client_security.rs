@@ -5,7 +5,7 @@ use crate::outbound::channel::{Channel, ChannelError};
 use crate::transport::Transport;
 use crate::transport::tls::{TlsClient, TlsSettings};
 use arc_swap::ArcSwap;
-use auth::{ClientLogin, Credentials, Mechanism, Secret, login_module};
+use auth::{Credentials, Mechanism, SaslClient, Secret, parse_login_module};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
@@ -45,7 +45,7 @@ struct Login {
 #[derive(Debug)]
 enum Source {
     /// The configuration.
-    Known(Credentials),
+    Static(Credentials),
     /// A token file that is renewed externally.
     TokenFile(PathBuf),
     /// An identity provider's token endpoint, using the client credentials grant (RFC 6749, 4.4).
@@ -59,21 +59,22 @@ struct TokenEndpoint {
     authorization: Secret,
     body: String,
     /// The last token and when it expires.
-    last: Mutex<Option<(Secret, Instant)>>,
+    cached_token: Mutex<Option<(Secret, Instant)>>,
 }
 
 impl TokenEndpoint {
     /// Returns a new token, or the last one if it is still valid and the provider is slow or fails. Nodes then keep
     /// their connections to each other during an outage of the provider.
     async fn token(&self) -> Result<Secret, String> {
-        let last = self.last.lock().clone().filter(|(_, expires)| Instant::now() + REFRESH_TIMEOUT < *expires);
+        let last = self.cached_token.lock().clone().filter(|(_, expires)| Instant::now() + REFRESH_TIMEOUT < *expires);
         let Some((last, _)) = last else { return self.fetch().await };
         let fetched = tokio::time::timeout(REFRESH_TIMEOUT, self.fetch()).await;
         Ok(fetched.ok().and_then(Result::ok).unwrap_or(last))
     }
 
     async fn fetch(&self) -> Result<Secret, String> {
-        let (form, requested) = (Form { authorization: self.authorization.reveal(), body: &self.body }, Instant::now());
+        let (form, requested) =
+            (Form { authorization: self.authorization.expose_secret(), body: &self.body }, Instant::now());
         let response = fetch_from_provider(&self.tls, &self.url, Some(form)).await;
         let response = response.map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
         let response: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
@@ -81,7 +82,7 @@ impl TokenEndpoint {
             .as_str()
             .ok_or_else(|| format!("the response from {} has no access_token", self.url))?;
         let expires = response["expires_in"].as_u64().and_then(|secs| requested.checked_add(Duration::from_secs(secs)));
-        *self.last.lock() = expires.map(|expires| (Secret::new(token), expires));
+        *self.cached_token.lock() = expires.map(|expires| (Secret::new(token), expires));
         Ok(Secret::new(token))
     }
 }
@@ -118,8 +119,9 @@ impl ClientSecurity {
             true => {
                 let settings = TlsSettings::read(value)?;
                 // In Kafka, an empty value disables hostname verification.
-                let any_host = value("ssl.endpoint.identification.algorithm").is_some_and(|how| how.trim().is_empty());
-                Some(TlsClient::new(if any_host { settings.without_host_check() } else { settings })?)
+                let any_host =
+                    value("ssl.endpoint.identification.algorithm").is_some_and(|algorithm| algorithm.trim().is_empty());
+                Some(TlsClient::new(if any_host { settings.skip_hostname_verification() } else { settings })?)
             }
             false => None,
         };
@@ -128,17 +130,17 @@ impl ClientSecurity {
     }
 
     /// Reloads the TLS files if any has changed.
-    pub fn refresh(&self) {
-        self.0.load().tls.iter().for_each(TlsClient::refresh);
+    pub fn reload_if_changed(&self) {
+        self.0.load().tls.iter().for_each(TlsClient::reload_if_changed);
     }
 
     /// Adopts the settings of `other` for new connections.
-    pub fn become_like(&self, other: &ClientSecurity) {
+    pub fn update_from(&self, other: &ClientSecurity) {
         self.0.store(other.0.load_full());
     }
 
     /// Runs the TLS handshake with `host`, if TLS is configured.
-    pub(crate) async fn protect(&self, host: &str, stream: TcpStream) -> io::Result<Transport> {
+    pub(crate) async fn connect_tls(&self, host: &str, stream: TcpStream) -> io::Result<Transport> {
         match &self.0.load_full().tls {
             None => Ok(Transport::Plain(stream)),
             Some(tls) => Ok(Transport::Tls(Box::new(tls.connect(host, stream).await?))),
@@ -146,10 +148,10 @@ impl ClientSecurity {
     }
 
     /// Authenticates with SASL, if configured, and returns how long the session may be used.
-    pub(crate) async fn log_in(&self, channel: &Channel) -> Result<Option<Duration>, ChannelError> {
+    pub(crate) async fn authenticate(&self, channel: &Channel) -> Result<Option<Duration>, ChannelError> {
         match &self.0.load_full().login {
             None => Ok(None),
-            Some(login) => login.log_in(channel).await,
+            Some(login) => login.authenticate(channel).await,
         }
     }
 }
@@ -160,21 +162,21 @@ pub type ConfigValues = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 /// Settings for authenticating users to a listener. Each user supplies their own credentials instead of
 /// `sasl.jaas.config`.
 #[derive(Clone)]
-pub struct UserLogin {
+pub struct UserLoginConfig {
     mechanism: Mechanism,
     value: ConfigValues,
 }
 
-impl UserLogin {
+impl UserLoginConfig {
     /// Creates settings that use `mechanism` and take the other connection settings from a client's configs.
     #[must_use]
-    pub fn new(mechanism: Mechanism, value: ConfigValues) -> UserLogin {
-        UserLogin { mechanism, value }
+    pub fn new(mechanism: Mechanism, value: ConfigValues) -> UserLoginConfig {
+        UserLoginConfig { mechanism, value }
     }
 
     /// Returns whether users authenticate with a name and password rather than a token.
     #[must_use]
-    pub fn is_by_password(&self) -> bool {
+    pub fn uses_password(&self) -> bool {
         self.mechanism != Mechanism::OauthBearer
     }
 
@@ -183,8 +185,8 @@ impl UserLogin {
     /// # Errors
     ///
     /// See [`ClientSecurity::read`].
-    pub fn of(&self, credentials: &Credentials) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-        let login = || Ok(Login { mechanism: self.mechanism, credentials: Source::Known(credentials.clone()) });
+    pub fn for_credentials(&self, credentials: &Credentials) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
+        let login = || Ok(Login { mechanism: self.mechanism, credentials: Source::Static(credentials.clone()) });
         ClientSecurity::read_with(&*self.value, &login)
     }
 }
@@ -192,13 +194,13 @@ impl UserLogin {
 impl Login {
     fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<Login, ConfigError> {
         let mechanism = value("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
-        let mechanism = Mechanism::parse(mechanism.trim()).map_err(|why| format!("sasl.mechanism: {why}"))?;
+        let mechanism = Mechanism::parse(mechanism.trim()).map_err(|reason| format!("sasl.mechanism: {reason}"))?;
         let jaas = value("sasl.jaas.config").filter(|text| !text.trim().is_empty());
         if mechanism == Mechanism::OauthBearer {
             return Ok(Login { mechanism, credentials: token_source(value, jaas.as_deref())? });
         }
         let jaas = jaas.ok_or("sasl.jaas.config is missing: it names the user and the password")?;
-        let module = login_module(&jaas).map_err(|why| format!("sasl.jaas.config: {why}"))?;
+        let module = parse_login_module(&jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
         let option = |name: &str| {
             module
                 .option(name)
@@ -207,40 +209,44 @@ impl Login {
         };
         let (user, password) = (option("username")?, Secret::new(option("password")?));
         let is_token = module.option("tokenauth").is_some_and(|given| given.eq_ignore_ascii_case("true"));
-        Ok(Login { mechanism, credentials: Source::Known(Credentials::Password { user, password, is_token }) })
+        Ok(Login { mechanism, credentials: Source::Static(Credentials::Password { user, password, is_token }) })
     }
 
-    async fn log_in(&self, channel: &Channel) -> Result<Option<Duration>, ChannelError> {
-        let refused = |reason: String| ChannelError::Refused { address: channel.address(), reason: Arc::from(reason) };
+    async fn authenticate(&self, channel: &Channel) -> Result<Option<Duration>, ChannelError> {
+        let auth_failed = |reason: String| ChannelError::AuthenticationFailed {
+            address: channel.address(),
+            reason: Arc::from(reason),
+        };
         let read;
         let credentials = match &self.credentials {
-            Source::Known(credentials) => credentials,
+            Source::Static(credentials) => credentials,
             Source::TokenFile(path) => {
                 let token = std::fs::read_to_string(path);
-                let token = token.map_err(|error| refused(format!("{} cannot be read: {error}", path.display())))?;
+                let token =
+                    token.map_err(|error| auth_failed(format!("{} cannot be read: {error}", path.display())))?;
                 read = Credentials::Bearer(Secret::new(token.trim()));
                 &read
             }
             Source::Endpoint(endpoint) => {
-                read = Credentials::Bearer(endpoint.token().await.map_err(refused)?);
+                read = Credentials::Bearer(endpoint.token().await.map_err(auth_failed)?);
                 &read
             }
         };
         let mut login =
-            ClientLogin::new(self.mechanism, credentials, &random_text()).map_err(|error| refused(error.into()))?;
+            SaslClient::new(self.mechanism, credentials, &random_hex()).map_err(|error| auth_failed(error.into()))?;
         self.choose_mechanism(channel).await?;
         let version = channel.negotiate::<SaslAuthenticateRequest<'_>>(0..=i16::MAX)?;
-        let mut message = login.first();
+        let mut message = login.first_message();
         loop {
             let request =
                 SaslAuthenticateRequest { auth_bytes: Cow::Borrowed(&message), ..SaslAuthenticateRequest::default() };
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
             if response.error_code != ErrorCode::None.code() {
-                let told = response.error_message.map(Cow::into_owned);
-                return Err(refused(told.unwrap_or_else(|| name_of(response.error_code).to_owned())));
+                let error_text = response.error_message.map(Cow::into_owned);
+                return Err(auth_failed(error_text.unwrap_or_else(|| error_name(response.error_code).to_owned())));
             }
-            match login.respond(&response.auth_bytes).map_err(|error| refused(error.into()))? {
+            match login.respond(&response.auth_bytes).map_err(|error| auth_failed(error.into()))? {
                 Some(next) => message = next,
                 None => {
                     let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|millis| *millis > 0);
@@ -261,14 +267,14 @@ impl Login {
             return Ok(());
         }
         let reason = match response.mechanisms.is_empty() {
-            true => format!("SaslHandshake failed with {}", name_of(response.error_code)),
+            true => format!("SaslHandshake failed with {}", error_name(response.error_code)),
             false => format!(
                 "the broker does not serve SASL mechanism {}; enabled mechanisms: {}",
                 self.mechanism,
                 response.mechanisms.join(", ")
             ),
         };
-        Err(ChannelError::Refused { address: channel.address(), reason: Arc::from(reason) })
+        Err(ChannelError::AuthenticationFailed { address: channel.address(), reason: Arc::from(reason) })
     }
 }
 
@@ -284,7 +290,7 @@ fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> R
                 .into(),
         );
     }
-    let module = jaas.map(login_module).transpose().map_err(|why| format!("sasl.jaas.config: {why}"))?;
+    let module = jaas.map(parse_login_module).transpose().map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
     let option = |name: &str| Some(module.as_ref()?.option(name)?.to_owned());
     // Kafka 4.1 added dedicated configs for these (KIP-1139). The JAAS options are the older form.
     let either = |config: &str, older: &str| value(config).filter(|value| !value.is_empty()).or_else(|| option(older));
@@ -298,10 +304,10 @@ fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> R
     let authorization = Secret::new(format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))));
     let mut form = form_urlencoded::Serializer::new(String::new());
     let body = form.append_pair("grant_type", "client_credentials").extend_pairs(scope).finish();
-    Ok(Source::Endpoint(Box::new(TokenEndpoint { url, tls, authorization, body, last: Mutex::default() })))
+    Ok(Source::Endpoint(Box::new(TokenEndpoint { url, tls, authorization, body, cached_token: Mutex::default() })))
 }
 
-fn name_of(code: i16) -> &'static str {
+fn error_name(code: i16) -> &'static str {
     ErrorCode::from_code(code).map_or("an unknown error", ErrorCode::name)
 }
 
@@ -311,7 +317,7 @@ fn name_of(code: i16) -> &'static str {
 ///
 /// Panics if the system has no secure random generator.
 #[must_use]
-pub fn random_text() -> String {
+pub fn random_hex() -> String {
     random_bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -343,7 +349,7 @@ mod tests {
         let scram =
             [("security.protocol", "sasl_plaintext"), ("sasl.mechanism", "SCRAM-SHA-256"), ("sasl.jaas.config", jaas)];
         assert_eq!(read(&scram), Ok(true));
-        for (configs, why) in [
+        for (configs, reason) in [
             (vec![("security.protocol", "TLS")], "there are PLAINTEXT, SSL"),
             (vec![("security.protocol", "SASL_PLAINTEXT")], "GSSAPI (Kerberos) is not served"),
             (vec![scram[0], scram[1]], "sasl.jaas.config is missing"),
@@ -360,8 +366,8 @@ mod tests {
                 "client.id",
             ),
         ] {
-            let told = read(&configs).expect_err("it is wrong");
-            assert!(told.contains(why), "{told}");
+            let message = read(&configs).expect_err("it is wrong");
+            assert!(message.contains(reason), "{message}");
         }
     }
 }

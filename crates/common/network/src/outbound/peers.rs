@@ -20,16 +20,16 @@ use tokio::task::AbortHandle;
 use tokio::time::{Duration, Instant};
 
 /// Maximum number of queued requests per node. Further requests fail immediately.
-const WAITING_MAX: usize = 256;
+const MAX_QUEUED_REQUESTS: usize = 256;
 /// Timeout for connecting. It is short because the nodes of a cluster are close to each other.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum interval between log messages about a node that rejects this one.
-const REFUSAL_SAID_EVERY: Duration = Duration::from_secs(30);
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// Backoff after a failed connection to a watched node.
-const WATCH_PAUSE: Duration = Duration::from_millis(200);
+const WATCH_BACKOFF: Duration = Duration::from_millis(200);
 /// Maximum connection attempts of a watch per backoff period. A proxy in front of a dead node accepts each and closes
 /// it immediately.
-const WATCH_ATTEMPTS_MAX: u32 = 8;
+const MAX_WATCH_ATTEMPTS: u32 = 8;
 
 /// The address at which a node listens for other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ impl fmt::Display for Address {
 
 /// A request for another node.
 #[derive(Clone, Debug)]
-pub struct Outbound {
+pub struct PeerRequest {
     /// The API key.
     pub key: ApiKey,
     /// The API version, which the other node must support.
@@ -63,7 +63,7 @@ pub struct Outbound {
     pub timeout: Duration,
 }
 
-impl Outbound {
+impl PeerRequest {
     /// Encodes a request in the given version.
     ///
     /// # Errors
@@ -90,36 +90,36 @@ impl Outbound {
 pub enum PeerError {
     /// The connection was refused, so the process has exited.
     #[error("connection refused")]
-    Gone,
+    PeerExited,
     /// The connection closed or could not be established. Whether the request was executed is unknown.
     #[error("{0}")]
-    Broken(String),
+    Disconnected(String),
     /// The request timed out.
     #[error("the request timed out")]
-    Silent,
+    TimedOut,
 }
 
 /// Callback for a request's result. It is called once and must not block.
-pub type Answered = Box<dyn FnOnce(Result<ResponseBody, PeerError>) + Send>;
+pub type ResponseCallback = Box<dyn FnOnce(Result<ResponseBody, PeerError>) + Send>;
 
 /// Callback that is invoked repeatedly while nothing listens at an address. The argument tells whether anything has
 /// listened there since the watch started.
-pub type Gone = Box<dyn Fn(bool) + Send + Sync>;
+pub type PeerExited = Box<dyn Fn(bool) + Send + Sync>;
 
 /// A guard that stops watching a node when dropped.
-pub type Watch = Box<dyn Send + Sync>;
+pub type WatchGuard = Box<dyn Send + Sync>;
 
 /// The transport to the other nodes.
 pub trait PeerTransport: fmt::Debug + Send + Sync {
     /// Sends a request. Requests to one address are sent in the order of these calls.
-    fn ask(&self, to: &Address, request: Outbound, answered: Answered);
+    fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback);
 
-    /// Calls `gone` whenever nothing listens at `address`, until the result is dropped.
-    fn watch(&self, address: &Address, gone: Gone) -> Watch;
+    /// Calls `on_exit` whenever nothing listens at `address`, until the result is dropped.
+    fn watch(&self, address: &Address, on_exit: PeerExited) -> WatchGuard;
 
     /// Runs the connections on the caller's event loop, which saves two thread switches per request. Has no effect
     /// after the first request, or if the transport has no sockets.
-    fn run_on_this_loop(&self) {}
+    fn use_current_runtime(&self) {}
 }
 
 impl dyn PeerTransport {
@@ -128,7 +128,7 @@ impl dyn PeerTransport {
     /// # Errors
     ///
     /// See [`PeerError`].
-    pub async fn exchange<R: Request + Encode, T>(
+    pub async fn send_request<R: Request + Encode, T>(
         &self,
         to: &Address,
         request: &R,
@@ -136,7 +136,7 @@ impl dyn PeerTransport {
         timeout: Duration,
         see: impl FnOnce(R::Response<'_>) -> T,
     ) -> Result<T, PeerError> {
-        self.begin(to, request, version, timeout)?.response(see).await
+        self.start_request(to, request, version, timeout)?.response(see).await
     }
 
     /// Sends a request now, for a caller that awaits something else before it needs the response.
@@ -144,47 +144,47 @@ impl dyn PeerTransport {
     /// # Errors
     ///
     /// Fails if the request cannot be encoded in this version.
-    pub fn begin<R: Request + Encode>(
+    pub fn start_request<R: Request + Encode>(
         &self,
         to: &Address,
         request: &R,
         version: i16,
         timeout: Duration,
-    ) -> Result<Asked<R>, PeerError> {
-        let outbound = Outbound::new(request, version, timeout).map_err(broken)?;
-        let (answered, answer) = oneshot::channel();
-        self.ask(to, outbound, Box::new(|outcome| drop(answered.send(outcome))));
-        Ok(Asked { answer, version, request: PhantomData })
+    ) -> Result<PendingResponse<R>, PeerError> {
+        let outbound = PeerRequest::new(request, version, timeout).map_err(disconnected)?;
+        let (on_response, receiver) = oneshot::channel();
+        self.send(to, outbound, Box::new(|outcome| drop(on_response.send(outcome))));
+        Ok(PendingResponse { receiver, version, request: PhantomData })
     }
 }
 
 /// An in-flight request of type `R`.
 #[derive(Debug)]
-pub struct Asked<R> {
-    answer: oneshot::Receiver<Result<ResponseBody, PeerError>>,
+pub struct PendingResponse<R> {
+    receiver: oneshot::Receiver<Result<ResponseBody, PeerError>>,
     version: i16,
     request: PhantomData<fn(R)>,
 }
 
-impl<R: Request> Asked<R> {
+impl<R: Request> PendingResponse<R> {
     /// Waits for the response and passes it, decoded, to `see`.
     ///
     /// # Errors
     ///
     /// See [`PeerError`].
     pub async fn response<T>(self, see: impl FnOnce(R::Response<'_>) -> T) -> Result<T, PeerError> {
-        let body = self.answer.await.map_err(|_| broken("the node is shutting down"))??;
-        Ok(see(R::Response::decode(&mut Reader::new(&body), self.version).map_err(broken)?))
+        let body = self.receiver.await.map_err(|_| disconnected("the node is shutting down"))??;
+        Ok(see(R::Response::decode(&mut Reader::new(&body), self.version).map_err(disconnected)?))
     }
 }
 
-fn broken(why: impl fmt::Display) -> PeerError {
-    PeerError::Broken(why.to_string())
+fn disconnected(reason: impl fmt::Display) -> PeerError {
+    PeerError::Disconnected(reason.to_string())
 }
 
 struct Command {
-    request: Outbound,
-    answered: Answered,
+    request: PeerRequest,
+    on_response: ResponseCallback,
 }
 
 /// The socket transport: one connection per node, all on one thread.
@@ -203,18 +203,18 @@ impl fmt::Debug for SocketPeerTransport {
 /// The event loop for the connections: the caller's, or a dedicated thread that runs until this is dropped.
 struct Runtime {
     handle: Handle,
-    _until_dropped: Option<oneshot::Sender<()>>,
+    _stop_on_drop: Option<oneshot::Sender<()>>,
 }
 
 impl Runtime {
     /// Starts a dedicated thread with its own runtime.
-    fn begin(name: &str) -> std::io::Result<Runtime> {
+    fn start_request(name: &str) -> std::io::Result<Runtime> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (until_dropped, dropped) = oneshot::channel::<()>();
         let body = move || drop(runtime.block_on(dropped));
         std::thread::Builder::new().name(format!("peers-{name}")).spawn(body)?;
-        Ok(Runtime { handle, _until_dropped: Some(until_dropped) })
+        Ok(Runtime { handle, _stop_on_drop: Some(until_dropped) })
     }
 }
 
@@ -222,34 +222,39 @@ impl SocketPeerTransport {
     /// Creates a transport whose connections use `client_id` and `security`. Its thread starts with the first request,
     /// so a standalone node has none.
     #[must_use]
-    pub fn on_demand(client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
-        Self::on(Arc::default(), client_id, security)
+    pub fn new_lazy(client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
+        Self::with_runtime(Arc::default(), client_id, security)
     }
 
     /// Creates another set of connections on the same thread. A node responds to a connection's requests in order, so
     /// requests that may block need separate connections.
     #[must_use]
-    pub fn beside(&self, client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
-        Self::on(Arc::clone(&self.runtime), client_id, security)
+    pub fn with_separate_connections(&self, client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
+        Self::with_runtime(Arc::clone(&self.runtime), client_id, security)
     }
 
-    fn on(runtime: Arc<OnceLock<Runtime>>, client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
+    fn with_runtime(
+        runtime: Arc<OnceLock<Runtime>>,
+        client_id: String,
+        security: Option<Arc<ClientSecurity>>,
+    ) -> Arc<Self> {
         let options =
             ChannelOptions { client_id, connect_timeout: CONNECT_TIMEOUT, security, ..ChannelOptions::default() };
         Arc::new(Self { runtime, options, nodes: Mutex::default() })
     }
 
-    /// Creates a transport like [`SocketPeerTransport::on_demand`], on an event loop that the caller runs.
+    /// Creates a transport like [`SocketPeerTransport::new_lazy`], on an event loop that the caller runs.
     #[must_use]
     pub fn new(runtime: Handle, client_id: String) -> Arc<Self> {
-        let peers = Self::on_demand(client_id, None);
-        peers.runtime.get_or_init(|| Runtime { handle: runtime, _until_dropped: None });
+        let peers = Self::new_lazy(client_id, None);
+        peers.runtime.get_or_init(|| Runtime { handle: runtime, _stop_on_drop: None });
         peers
     }
 
     fn runtime(&self) -> &Handle {
-        let begin = || Runtime::begin(&self.options.client_id).expect("failed to spawn the peer network thread");
-        &self.runtime.get_or_init(begin).handle
+        let start_runtime =
+            || Runtime::start_request(&self.options.client_id).expect("failed to spawn the peer network thread");
+        &self.runtime.get_or_init(start_runtime).handle
     }
 
     fn sender(&self, to: &Address) -> mpsc::Sender<Command> {
@@ -257,28 +262,30 @@ impl SocketPeerTransport {
         if let Some(known) = nodes.get(to).filter(|known| !known.is_closed()) {
             return known.clone();
         }
-        let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        self.runtime().spawn(serve(to.to_string(), self.options.clone(), receiver));
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_REQUESTS);
+        self.runtime().spawn(run_connection(to.to_string(), self.options.clone(), receiver));
         nodes.insert(to.clone(), sender.clone());
         sender
     }
 }
 
 impl PeerTransport for SocketPeerTransport {
-    fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
-        let refused = self.sender(to).try_send(Command { request, answered });
-        if let Err(mpsc::error::TrySendError::Full(command) | mpsc::error::TrySendError::Closed(command)) = refused {
-            (command.answered)(Err(PeerError::Broken(format!("{WAITING_MAX} requests are already queued for {to}"))));
+    fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback) {
+        let result = self.sender(to).try_send(Command { request, on_response });
+        if let Err(mpsc::error::TrySendError::Full(command) | mpsc::error::TrySendError::Closed(command)) = result {
+            (command.on_response)(Err(PeerError::Disconnected(format!(
+                "{MAX_QUEUED_REQUESTS} requests are already queued for {to}"
+            ))));
         }
     }
 
-    fn watch(&self, address: &Address, gone: Gone) -> Watch {
-        let task = self.runtime().spawn(watch(address.to_string(), self.options.clone(), gone));
+    fn watch(&self, address: &Address, on_exit: PeerExited) -> WatchGuard {
+        let task = self.runtime().spawn(watch(address.to_string(), self.options.clone(), on_exit));
         Box::new(LivenessProbeGuard(task.abort_handle()))
     }
 
-    fn run_on_this_loop(&self) {
-        self.runtime.get_or_init(|| Runtime { handle: Handle::current(), _until_dropped: None });
+    fn use_current_runtime(&self) {
+        self.runtime.get_or_init(|| Runtime { handle: Handle::current(), _stop_on_drop: None });
     }
 }
 
@@ -291,37 +298,37 @@ impl Drop for LivenessProbeGuard {
 }
 
 /// The unsent requests to one node.
-struct Waiting {
+struct RequestQueue {
     commands: mpsc::Receiver<Command>,
-    /// The oldest requests with their deadlines, at most [`WAITING_MAX`].
-    taken: VecDeque<(Instant, Command)>,
+    /// The oldest requests with their deadlines, at most [`MAX_QUEUED_REQUESTS`].
+    queued: VecDeque<(Instant, Command)>,
 }
 
-impl Waiting {
-    /// Waits until `taken` has a request. Returns `false` if no more can arrive.
-    async fn has_any(&mut self) -> bool {
-        !self.taken.is_empty() || self.take().await
+impl RequestQueue {
+    /// Waits until `queued` has a request. Returns `false` if no more can arrive.
+    async fn wait_for_request(&mut self) -> bool {
+        !self.queued.is_empty() || self.receive_next().await
     }
 
-    async fn take(&mut self) -> bool {
+    async fn receive_next(&mut self) -> bool {
         let Some(command) = self.commands.recv().await else { return false };
-        self.taken.push_back((Instant::now() + command.request.timeout, command));
+        self.queued.push_back((Instant::now() + command.request.timeout, command));
         true
     }
 
     /// Times out queued requests while `connecting` runs. The kernel of a frozen process still accepts connections, so
     /// a handshake may take far longer than their timeouts.
-    async fn during<T>(&mut self, mut connecting: impl Future<Output = T> + Unpin) -> T {
+    async fn expire_while<T>(&mut self, mut connecting: impl Future<Output = T> + Unpin) -> T {
         loop {
-            let first = self.taken.iter().map(|(deadline, _)| *deadline).zip(0..).min();
+            let first = self.queued.iter().map(|(deadline, _)| *deadline).zip(0..).min();
             let (deadline, at) = first.unwrap_or_else(|| (Instant::now(), 0));
-            let has_room = self.taken.len() < WAITING_MAX;
+            let has_capacity = self.queued.len() < MAX_QUEUED_REQUESTS;
             tokio::select! {
                 connected = &mut connecting => return connected,
-                true = self.take(), if has_room => {}
+                true = self.receive_next(), if has_capacity => {}
                 () = tokio::time::sleep_until(deadline), if first.is_some() => {
-                    let (_, late) = self.taken.remove(at).expect("the request was just found at this index");
-                    (late.answered)(Err(PeerError::Silent));
+                    let (_, late) = self.queued.remove(at).expect("the request was just found at this index");
+                    (late.on_response)(Err(PeerError::TimedOut));
                 }
             }
         }
@@ -329,36 +336,36 @@ impl Waiting {
 }
 
 /// Sends the requests to one node over one connection, reconnecting when it closes.
-async fn serve(address: String, options: ChannelOptions, commands: mpsc::Receiver<Command>) {
+async fn run_connection(address: String, options: ChannelOptions, commands: mpsc::Receiver<Command>) {
     let mut channel: Option<Channel> = None;
-    let mut said: Option<Instant> = None;
-    let mut waiting = Waiting { commands, taken: VecDeque::new() };
-    while waiting.has_any().await {
+    let mut logged_at: Option<Instant> = None;
+    let mut waiting = RequestQueue { commands, queued: VecDeque::new() };
+    while waiting.wait_for_request().await {
         let open = match channel.take().filter(|channel| !channel.is_closed()) {
             Some(open) => Ok(open),
-            None => waiting.during(Channel::connect(&address, options.clone())).await,
+            None => waiting.expire_while(Channel::connect(&address, options.clone())).await,
         };
         if let Err(error) = &open
             && options.security.is_some()
             && !matches!(error, ChannelError::Connect { is_refused: true, .. })
-            && said.is_none_or(|said| said.elapsed() > REFUSAL_SAID_EVERY)
+            && logged_at.is_none_or(|logged_at| logged_at.elapsed() > REJECTION_LOG_INTERVAL)
         {
             // A wrong certificate or password prevents the cluster from starting, and nothing else would log the cause.
             tracing::warn!(%error, "failed to connect to another node");
-            said = Some(Instant::now());
+            logged_at = Some(Instant::now());
         }
         channel = open.as_ref().ok().cloned();
-        let Some((_, Command { request, answered })) = waiting.taken.pop_front() else { continue };
-        let begun = match open {
-            Ok(open) => begin(&open, &request).await,
+        let Some((_, Command { request, on_response })) = waiting.queued.pop_front() else { continue };
+        let started = match open {
+            Ok(open) => start_request(&open, &request).await,
             Err(error) => Err(error),
         };
-        match begun {
-            Err(error) => answered(Err(peer_error(&address, error).await)),
+        match started {
+            Err(error) => on_response(Err(peer_error(&address, error).await)),
             Ok(exchange) => {
                 let address = address.clone();
                 tokio::spawn(async move {
-                    answered(match exchange.response().await {
+                    on_response(match exchange.response().await {
                         Ok(body) => Ok(body),
                         Err(error) => Err(peer_error(&address, error).await),
                     });
@@ -368,14 +375,17 @@ async fn serve(address: String, options: ChannelOptions, commands: mpsc::Receive
     }
 }
 
-async fn begin(channel: &Channel, request: &Outbound) -> Result<crate::outbound::channel::RawInFlight, ChannelError> {
-    let Outbound { key, version, body, timeout } = request;
+async fn start_request(
+    channel: &Channel,
+    request: &PeerRequest,
+) -> Result<crate::outbound::channel::RawInFlight, ChannelError> {
+    let PeerRequest { key, version, body, timeout } = request;
     if !channel.broker_versions(*key).is_some_and(|range| (range.min..=range.max).contains(version)) {
         return Err(ChannelError::UnsupportedVersion {
             address: channel.address(),
             api: key.name(),
-            theirs: "in other versions".to_owned(),
-            ours: format!("version {version}"),
+            broker_versions: "in other versions".to_owned(),
+            client_versions: format!("version {version}"),
         });
     }
     channel.start_encoded(*key, *version, body, *timeout).await
@@ -385,25 +395,25 @@ async fn begin(channel: &Channel, request: &Outbound) -> Result<crate::outbound:
 /// the process has exited.
 async fn peer_error(address: &str, error: ChannelError) -> PeerError {
     match error {
-        ChannelError::Connect { is_refused: true, .. } => PeerError::Gone,
-        ChannelError::Timeout { .. } => PeerError::Silent,
-        ChannelError::Closed { .. } if is_refused(address).await => PeerError::Gone,
-        error => PeerError::Broken(error.to_string()),
+        ChannelError::Connect { is_refused: true, .. } => PeerError::PeerExited,
+        ChannelError::Timeout { .. } => PeerError::TimedOut,
+        ChannelError::Closed { .. } if is_connection_refused(address).await => PeerError::PeerExited,
+        error => PeerError::Disconnected(error.to_string()),
     }
 }
 
-async fn is_refused(address: &str) -> bool {
+async fn is_connection_refused(address: &str) -> bool {
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
     matches!(connected, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
 /// Keeps an idle connection to a peer. When it closes, reconnects; a refused connection means that the peer has exited.
-async fn watch(address: String, options: ChannelOptions, gone: Gone) {
+async fn watch(address: String, options: ChannelOptions, on_exit: PeerExited) {
     let mut has_listened = false;
     let (mut since, mut attempts) = (Instant::now(), 0);
     loop {
-        if attempts == WATCH_ATTEMPTS_MAX {
-            tokio::time::sleep_until(since + WATCH_PAUSE).await;
+        if attempts == MAX_WATCH_ATTEMPTS {
+            tokio::time::sleep_until(since + WATCH_BACKOFF).await;
             (since, attempts) = (Instant::now(), 0);
         }
         attempts += 1;
@@ -412,13 +422,13 @@ async fn watch(address: String, options: ChannelOptions, gone: Gone) {
             match Channel::connect(&address, options.clone()).await {
                 Ok(channel) => {
                     has_listened = true;
-                    channel.ended().await;
+                    channel.wait_closed().await;
                     continue;
                 }
-                Err(ChannelError::Connect { is_refused: true, .. }) => gone(has_listened),
+                Err(ChannelError::Connect { is_refused: true, .. }) => on_exit(has_listened),
                 Err(_) => {}
             }
-            tokio::time::sleep(WATCH_PAUSE).await;
+            tokio::time::sleep(WATCH_BACKOFF).await;
             continue;
         }
         match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await {
@@ -428,10 +438,10 @@ async fn watch(address: String, options: ChannelOptions, gone: Gone) {
                 while stream.read(&mut [0; 64]).await.is_ok_and(|read| read > 0) {}
                 continue;
             }
-            Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => gone(has_listened),
+            Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => on_exit(has_listened),
             Ok(Err(_)) | Err(_) => {}
         }
-        tokio::time::sleep(WATCH_PAUSE).await;
+        tokio::time::sleep(WATCH_BACKOFF).await;
     }
 }
 

@@ -28,81 +28,93 @@ struct FakeConnection {
 
 impl FakeConnection {
     fn new(memory: &Arc<RequestMemory>, frame: usize) -> FakeConnection {
-        FakeConnection { share: RequestReservation::of(memory), frame, flag: Arc::default() }
+        FakeConnection { share: RequestReservation::new(memory), frame, flag: Arc::default() }
     }
 
-    fn grow(&mut self, bytes: usize) -> Grant {
+    fn grow(&mut self, bytes: usize) -> ReserveOutcome {
         let waker = Waker::from(Arc::clone(&self.flag));
         self.share.grow(bytes, self.frame, Some(&Context::from_waker(&waker)))
     }
 }
 
-const LARGE: usize = 10 << 20;
+const LARGE_FRAME_BYTES: usize = 10 << 20;
 
 #[test]
 fn waiters_are_served_in_arrival_order() {
     let memory = RequestMemory::new(100);
-    let (mut holder, mut first, mut second) =
-        (FakeConnection::new(&memory, LARGE), FakeConnection::new(&memory, LARGE), FakeConnection::new(&memory, LARGE));
-    assert_eq!(holder.grow(80), Grant::Given);
-    assert_eq!((first.grow(40), second.grow(20)), (Grant::Refused, Grant::Refused));
-    assert_eq!((memory.used(), memory.waiting()), (80, 2), "what is small enough does not overtake");
-    assert!(first.share.is_waiting() && holder.share.is_wanted());
+    let (mut holder, mut first, mut second) = (
+        FakeConnection::new(&memory, LARGE_FRAME_BYTES),
+        FakeConnection::new(&memory, LARGE_FRAME_BYTES),
+        FakeConnection::new(&memory, LARGE_FRAME_BYTES),
+    );
+    assert_eq!(holder.grow(80), ReserveOutcome::Granted);
+    assert_eq!((first.grow(40), second.grow(20)), (ReserveOutcome::Unavailable, ReserveOutcome::Unavailable));
+    assert_eq!((memory.used_bytes(), memory.waiter_count()), (80, 2), "what is small enough does not overtake");
+    assert!(first.share.is_waiting() && holder.share.has_waiters());
     holder.share.shrink(0);
     assert!(first.flag.take() && !second.flag.take());
-    assert_eq!(second.grow(20), Grant::Refused, "it is not its turn, though there is room");
-    assert_eq!(first.grow(40), Grant::Given);
+    assert_eq!(second.grow(20), ReserveOutcome::Unavailable, "it is not its turn, though there is room");
+    assert_eq!(first.grow(40), ReserveOutcome::Granted);
     assert!(second.flag.take());
-    assert_eq!(second.grow(20), Grant::Given);
-    assert_eq!((memory.used(), memory.waiting()), (60, 0));
+    assert_eq!(second.grow(20), ReserveOutcome::Granted);
+    assert_eq!((memory.used_bytes(), memory.waiter_count()), (60, 0));
 }
 
 #[test]
 fn small_frame_has_priority_over_large_ones() {
     let memory = RequestMemory::new(100);
     let (mut holder, mut large, mut small) = (
-        FakeConnection::new(&memory, LARGE),
-        FakeConnection::new(&memory, LARGE),
+        FakeConnection::new(&memory, LARGE_FRAME_BYTES),
+        FakeConnection::new(&memory, LARGE_FRAME_BYTES),
         FakeConnection::new(&memory, 1 << 20),
     );
-    assert_eq!((holder.grow(90), large.grow(50)), (Grant::Given, Grant::Refused));
-    assert_eq!(small.grow(5), Grant::Given);
-    assert_eq!(small.grow(20), Grant::Refused);
+    assert_eq!((holder.grow(90), large.grow(50)), (ReserveOutcome::Granted, ReserveOutcome::Unavailable));
+    assert_eq!(small.grow(5), ReserveOutcome::Granted);
+    assert_eq!(small.grow(20), ReserveOutcome::Unavailable);
     holder.share.shrink(0);
     large.flag.take();
     assert!(small.flag.take());
-    assert_eq!((small.grow(20), large.grow(50)), (Grant::Given, Grant::Given));
+    assert_eq!((small.grow(20), large.grow(50)), (ReserveOutcome::Granted, ReserveOutcome::Granted));
 }
 
 #[test]
 fn one_holder_may_exceed_limit_when_all_holders_wait() {
     let memory = RequestMemory::new(100);
-    let (mut one, mut other) = (FakeConnection::new(&memory, LARGE), FakeConnection::new(&memory, LARGE));
-    assert_eq!((one.grow(50), other.grow(50)), (Grant::Given, Grant::Given));
-    assert_eq!(one.grow(60), Grant::Refused, "the other one may yet finish");
-    assert_eq!(other.grow(60), Grant::Refused);
+    let (mut one, mut other) =
+        (FakeConnection::new(&memory, LARGE_FRAME_BYTES), FakeConnection::new(&memory, LARGE_FRAME_BYTES));
+    assert_eq!((one.grow(50), other.grow(50)), (ReserveOutcome::Granted, ReserveOutcome::Granted));
+    assert_eq!(one.grow(60), ReserveOutcome::Unavailable, "the other one may yet finish");
+    assert_eq!(other.grow(60), ReserveOutcome::Unavailable);
     assert!(one.flag.take());
-    assert_eq!((one.grow(60), one.grow(400)), (Grant::Given, Grant::Given), "until its frame is whole");
-    assert_eq!(other.grow(60), Grant::Refused, "one at a time");
-    one.share.frame_is_whole();
+    assert_eq!(
+        (one.grow(60), one.grow(400)),
+        (ReserveOutcome::Granted, ReserveOutcome::Granted),
+        "until its frame is whole"
+    );
+    assert_eq!(other.grow(60), ReserveOutcome::Unavailable, "one at a time");
+    one.share.on_frame_complete();
     other.flag.take();
     one.share.shrink(0);
     assert!(other.flag.take());
-    assert_eq!((other.grow(60), memory.used()), (Grant::Given, 60));
+    assert_eq!((other.grow(60), memory.used_bytes()), (ReserveOutcome::Granted, 60));
 }
 
 #[test]
-fn dropped_share_releases_memory_and_queue_position() {
+fn dropped_reservation_releases_memory_and_queue_position() {
     let memory = RequestMemory::new(100);
-    let mut holder = FakeConnection::new(&memory, LARGE);
-    assert_eq!(holder.grow(90), Grant::Given);
-    let (mut first, mut second) = (FakeConnection::new(&memory, LARGE), FakeConnection::new(&memory, LARGE));
-    assert_eq!((first.grow(10), first.grow(20), second.grow(10)), (Grant::Given, Grant::Refused, Grant::Refused));
+    let mut holder = FakeConnection::new(&memory, LARGE_FRAME_BYTES);
+    assert_eq!(holder.grow(90), ReserveOutcome::Granted);
+    let (mut first, mut second) =
+        (FakeConnection::new(&memory, LARGE_FRAME_BYTES), FakeConnection::new(&memory, LARGE_FRAME_BYTES));
+    assert_eq!(
+        (first.grow(10), first.grow(20), second.grow(10)),
+        (ReserveOutcome::Granted, ReserveOutcome::Unavailable, ReserveOutcome::Unavailable)
+    );
     drop(first);
     assert!(second.flag.take());
-    assert_eq!((second.grow(10), memory.used(), memory.waiting()), (Grant::Given, 100, 0));
+    assert_eq!((second.grow(10), memory.used_bytes(), memory.waiter_count()), (ReserveOutcome::Granted, 100, 0));
     drop((holder, second));
-    assert_eq!((memory.used(), memory.state.lock().active), (0, 0));
+    assert_eq!((memory.used_bytes(), memory.state.lock().active), (0, 0));
 }
 
 /// Connections send frames of random sizes as fast as they are read, and woken ones resume in random order. All must
@@ -124,10 +136,10 @@ fn s03_every_frame_completes_within_memory_bound() {
             if one.frame == 0 {
                 one.frame = 1 + rng.below(FRAME_MAX as u64) as usize;
             }
-            let wanted = (one.share.bytes() * 2).clamp(16 << 10, one.frame.max(16 << 10));
-            if one.grow(wanted) == Grant::Given {
+            let requested = (one.share.bytes() * 2).clamp(16 << 10, one.frame.max(16 << 10));
+            if one.grow(requested) == ReserveOutcome::Granted {
                 if one.share.bytes() >= one.frame {
-                    one.share.frame_is_whole();
+                    one.share.on_frame_complete();
                     one.share.shrink(0);
                     one.frame = 0;
                     frames_left[at] -= 1;
@@ -136,13 +148,13 @@ fn s03_every_frame_completes_within_memory_bound() {
                     ready.push(at);
                 }
             }
-            assert!(memory.used() <= LIMIT + FRAME_MAX, "seed {seed}: {} bytes", memory.used());
-            beyond = beyond.max(memory.used());
+            assert!(memory.used_bytes() <= LIMIT + FRAME_MAX, "seed {seed}: {} bytes", memory.used_bytes());
+            beyond = beyond.max(memory.used_bytes());
             let woken = (0..20).filter(|at| connections[*at].flag.take() && !ready.contains(at)).collect::<Vec<_>>();
             ready.extend(woken.into_iter().filter(|at| frames_left[*at] > 0));
         }
-        assert_eq!(frames_left, [0; 20], "seed {seed}: {} bytes are used and nobody goes on", memory.used());
-        assert_eq!((memory.used(), memory.waiting()), (0, 0));
+        assert_eq!(frames_left, [0; 20], "seed {seed}: {} bytes are used and nobody goes on", memory.used_bytes());
+        assert_eq!((memory.used_bytes(), memory.waiter_count()), (0, 0));
     }
     assert!(beyond > LIMIT, "it has never come to the last way out");
 }

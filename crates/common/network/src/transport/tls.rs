@@ -3,16 +3,16 @@
 //!
 //! New connections use the latest files, and open connections are unaffected. An invalid file is logged and ignored.
 
-mod below;
 mod kernel;
+mod read_ahead;
 mod settings;
 mod trust;
 
 use crate::transport::Transport;
 use arc_swap::ArcSwap;
-pub(crate) use below::ReadAheadSocket;
 pub(crate) use kernel::KernelTls;
 use parking_lot::Mutex;
+pub(crate) use read_ahead::ReadAheadSocket;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, CommonState, server::Acceptor};
 pub use settings::{ClientAuth, TlsSettings};
@@ -37,10 +37,10 @@ pub type TlsSocket = TlsStream<ReadAheadSocket>;
 /// TLS settings and the rustls config built from them, which is rebuilt when the files change.
 struct ReloadableTlsConfig<C> {
     settings: TlsSettings,
-    make: fn(&TlsSettings) -> Result<C, ConfigError>,
+    build: fn(&TlsSettings) -> Result<C, ConfigError>,
     config: ArcSwap<C>,
     /// The state of the files when they were last read.
-    seen: Mutex<Vec<FileState>>,
+    file_states: Mutex<Vec<FileState>>,
 }
 
 /// A file's path with its size and modification time, or `None` if it is missing.
@@ -53,26 +53,26 @@ impl<C> fmt::Debug for ReloadableTlsConfig<C> {
 }
 
 impl<C> ReloadableTlsConfig<C> {
-    fn new(settings: TlsSettings, make: fn(&TlsSettings) -> Result<C, ConfigError>) -> Result<Self, ConfigError> {
-        let seen = Mutex::new(states(&settings));
-        let config = ArcSwap::from_pointee(make(&settings)?);
-        Ok(Self { settings, make, config, seen })
+    fn new(settings: TlsSettings, build: fn(&TlsSettings) -> Result<C, ConfigError>) -> Result<Self, ConfigError> {
+        let file_states = Mutex::new(states(&settings));
+        let config = ArcSwap::from_pointee(build(&settings)?);
+        Ok(Self { settings, build, config, file_states })
     }
 
     /// Reloads the files if any has changed.
-    fn refresh(&self) {
+    fn reload_if_changed(&self) {
         let now = states(&self.settings);
-        let mut seen = self.seen.lock();
+        let mut seen = self.file_states.lock();
         if *seen == now {
             return;
         }
-        match (self.make)(&self.settings) {
+        match (self.build)(&self.settings) {
             Ok(config) => {
                 self.config.store(Arc::new(config));
-                tracing::info!(files = %shown(&now), "reloaded TLS files; new connections will use them");
+                tracing::info!(files = %format_paths(&now), "reloaded TLS files; new connections will use them");
             }
-            Err(why) => {
-                tracing::error!(files = %shown(&now), %why, "failed to reload TLS files; keeping the previous ones")
+            Err(reason) => {
+                tracing::error!(files = %format_paths(&now), %reason, "failed to reload TLS files; keeping the previous ones")
             }
         }
         // A file that is only partly written now will change again and trigger another reload.
@@ -88,7 +88,7 @@ fn states(settings: &TlsSettings) -> Vec<FileState> {
     settings.files().map(state).collect()
 }
 
-fn shown(files: &[FileState]) -> String {
+fn format_paths(files: &[FileState]) -> String {
     files.iter().map(|(path, _)| path.display().to_string()).collect::<Vec<_>>().join(", ")
 }
 
@@ -108,12 +108,12 @@ impl TlsServer {
     }
 
     /// Reloads the files if any has changed.
-    pub fn refresh(&self) {
-        self.0.load().refresh();
+    pub fn reload_if_changed(&self) {
+        self.0.load().reload_if_changed();
     }
 
     /// Adopts the configuration of `other` for new connections.
-    pub fn become_like(&self, other: &TlsServer) {
+    pub fn update_from(&self, other: &TlsServer) {
         self.0.store(other.0.load_full());
     }
 
@@ -123,25 +123,25 @@ impl TlsServer {
     ///
     /// Fails if the handshake is incompatible with the settings or times out.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsSocket> {
-        self.shake_hands(ReadAheadSocket::new(stream)).await.map(TlsStream::Server)
+        self.handshake(ReadAheadSocket::new(stream)).await.map(TlsStream::Server)
     }
 
     /// Runs [`TlsServer::accept`], and then switches to kernel TLS if that is enabled and available.
     pub(crate) async fn accept_transport(&self, stream: TcpStream) -> io::Result<Transport> {
-        if !self.0.load().settings.prefers_kernel {
+        if !self.0.load().settings.kernel_tls_enabled {
             return self.accept(stream).await.map(|stream| Transport::Tls(Box::new(stream)));
         }
-        let mut stream = self.shake_hands(ReadAheadSocket::by_records(stream)).await?;
+        let mut stream = self.handshake(ReadAheadSocket::with_record_reads(stream)).await?;
         let (below, connection) = stream.get_mut();
         let has_read_on = connection.process_new_packets().map_err(io::Error::other)?.plaintext_bytes_to_read() > 0;
-        if below.end_by_records() && !has_read_on && kernel::prepare(below.socket()) {
+        if below.enable_read_ahead() && !has_read_on && kernel::try_enable(below.socket()) {
             let (below, connection) = stream.into_inner();
-            return KernelTls::take_over(below, connection).map(|tls| Transport::Kernel(Box::new(tls)));
+            return KernelTls::from_handshake(below, connection).map(|tls| Transport::Kernel(Box::new(tls)));
         }
         Ok(Transport::Tls(Box::new(TlsStream::Server(stream))))
     }
 
-    async fn shake_hands(&self, below: ReadAheadSocket) -> io::Result<server::TlsStream<ReadAheadSocket>> {
+    async fn handshake(&self, below: ReadAheadSocket) -> io::Result<server::TlsStream<ReadAheadSocket>> {
         let config = self.0.load().config.load_full();
         let shaken = async {
             let hello = LazyConfigAcceptor::new(Acceptor::default(), below).await?;
@@ -157,7 +157,7 @@ impl TlsServer {
 }
 
 /// Returns the certificate that the peer presented.
-pub(crate) fn certificate_of(connection: &CommonState) -> Option<Arc<[u8]>> {
+pub(crate) fn peer_certificate(connection: &CommonState) -> Option<Arc<[u8]>> {
     connection.peer_certificates()?.first().map(|certificate| Arc::from(certificate.as_ref()))
 }
 
@@ -176,8 +176,8 @@ impl TlsClient {
     }
 
     /// Reloads the files if any has changed.
-    pub fn refresh(&self) {
-        self.0.refresh();
+    pub fn reload_if_changed(&self) {
+        self.0.reload_if_changed();
     }
 
     /// Runs the client side of the TLS handshake, expecting the server to be `host`.

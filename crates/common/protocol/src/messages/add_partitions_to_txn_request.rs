@@ -10,16 +10,16 @@ impl Message for AddPartitionsToTxnRequest<'_> {
     const NAME: &'static str = "AddPartitionsToTxnRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 5;
-    const FLEXIBLE_FROM: Option<i16> = Some(3);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(3);
 }
 
 impl Request for AddPartitionsToTxnRequest<'_> {
     const KEY: ApiKey = ApiKey::AddPartitionsToTxn;
     type Response<'r> = super::add_partitions_to_txn_response::AddPartitionsToTxnResponse<'r>;
-    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::add_partitions_to_txn_response::AddPartitionsToTxnResponse::default();
         if version >= 4 {
-            response.error_code = refusal.code.code();
+            response.error_code = error.code.code();
             return response;
         }
         response.results_by_transaction = self
@@ -37,7 +37,7 @@ impl Request for AddPartitionsToTxnRequest<'_> {
                             .iter()
                             .map(|asked| super::add_partitions_to_txn_response::AddPartitionsToTxnPartitionResult {
                                 partition_index: *asked,
-                                partition_error_code: refusal.code.code(),
+                                partition_error_code: error.code.code(),
                                 ..Default::default()
                             })
                             .collect(),
@@ -57,7 +57,7 @@ impl Request for AddPartitionsToTxnRequest<'_> {
                     .iter()
                     .map(|asked| super::add_partitions_to_txn_response::AddPartitionsToTxnPartitionResult {
                         partition_index: *asked,
-                        partition_error_code: refusal.code.code(),
+                        partition_error_code: error.code.code(),
                         ..Default::default()
                     })
                     .collect(),
@@ -120,7 +120,7 @@ impl<'a> Decode<'a> for AddPartitionsToTxnRequest<'a> {
 }
 
 impl Encode for AddPartitionsToTxnRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -128,7 +128,7 @@ impl Encode for AddPartitionsToTxnRequest<'_> {
         if version >= 4 {
             sink.length(flexible, Some(self.transactions.len()))?;
             for element in &self.transactions {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.transactions.is_empty() {
@@ -168,7 +168,7 @@ impl Encode for AddPartitionsToTxnRequest<'_> {
         if version <= 3 {
             sink.length(flexible, Some(self.v3_and_below_topics.len()))?;
             for element in &self.v3_and_below_topics {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.v3_and_below_topics.is_empty() {
@@ -224,7 +224,7 @@ impl<'a> Decode<'a> for AddPartitionsToTxnTopic<'a> {
 }
 
 impl Encode for AddPartitionsToTxnTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.string(flexible, Some(&self.name))?;
         sink.length(flexible, Some(self.partitions.len()))?;
@@ -278,7 +278,7 @@ impl<'a> Decode<'a> for AddPartitionsToTxnTransaction<'a> {
 }
 
 impl Encode for AddPartitionsToTxnTransaction<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.string(flexible, Some(&self.transactional_id))?;
         sink.i64(self.producer_id);
@@ -286,7 +286,7 @@ impl Encode for AddPartitionsToTxnTransaction<'_> {
         sink.bool(self.verify_only);
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;

@@ -9,7 +9,7 @@ impl Message for AddPartitionsToTxnResponse<'_> {
     const NAME: &'static str = "AddPartitionsToTxnResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 5;
-    const FLEXIBLE_FROM: Option<i16> = Some(3);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(3);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -52,7 +52,7 @@ impl<'a> Decode<'a> for AddPartitionsToTxnResponse<'a> {
 }
 
 impl Encode for AddPartitionsToTxnResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -64,7 +64,7 @@ impl Encode for AddPartitionsToTxnResponse<'_> {
         if version >= 4 {
             sink.length(flexible, Some(self.results_by_transaction.len()))?;
             for element in &self.results_by_transaction {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.results_by_transaction.is_empty() {
@@ -77,7 +77,7 @@ impl Encode for AddPartitionsToTxnResponse<'_> {
         if version <= 3 {
             sink.length(flexible, Some(self.results_by_topic_v3_and_below.len()))?;
             for element in &self.results_by_topic_v3_and_below {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.results_by_topic_v3_and_below.is_empty() {
@@ -150,12 +150,12 @@ impl<'a> Decode<'a> for AddPartitionsToTxnTopicResult<'a> {
 }
 
 impl Encode for AddPartitionsToTxnTopicResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.string(flexible, Some(&self.name))?;
         sink.length(flexible, Some(self.results_by_partition.len()))?;
         for element in &self.results_by_partition {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -207,7 +207,7 @@ impl<'a> Decode<'a> for AddPartitionsToTxnPartitionResult {
 }
 
 impl Encode for AddPartitionsToTxnPartitionResult {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.i32(self.partition_index);
         sink.i16(self.partition_error_code);
@@ -247,12 +247,12 @@ impl<'a> Decode<'a> for AddPartitionsToTxnResult<'a> {
 }
 
 impl Encode for AddPartitionsToTxnResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.string(flexible, Some(&self.transactional_id))?;
         sink.length(flexible, Some(self.topic_results.len()))?;
         for element in &self.topic_results {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;

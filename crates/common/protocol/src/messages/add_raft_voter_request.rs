@@ -11,14 +11,14 @@ impl Message for AddRaftVoterRequest<'_> {
     const NAME: &'static str = "AddRaftVoterRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for AddRaftVoterRequest<'_> {
     const KEY: ApiKey = ApiKey::AddRaftVoter;
     type Response<'r> = super::add_raft_voter_response::AddRaftVoterResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -73,7 +73,7 @@ impl<'a> Decode<'a> for AddRaftVoterRequest<'a> {
 }
 
 impl Encode for AddRaftVoterRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -83,7 +83,7 @@ impl Encode for AddRaftVoterRequest<'_> {
         sink.uuid(self.voter_directory_id);
         sink.length(true, Some(self.listeners.len()))?;
         for element in &self.listeners {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 1 {
             sink.bool(self.ack_when_committed);
@@ -136,7 +136,7 @@ impl<'a> Decode<'a> for Listener<'a> {
 }
 
 impl Encode for Listener<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);

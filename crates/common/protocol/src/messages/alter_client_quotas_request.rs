@@ -10,13 +10,13 @@ impl Message for AlterClientQuotasRequest<'_> {
     const NAME: &'static str = "AlterClientQuotasRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(1);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(1);
 }
 
 impl Request for AlterClientQuotasRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterClientQuotas;
     type Response<'r> = super::alter_client_quotas_response::AlterClientQuotasResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::alter_client_quotas_response::AlterClientQuotasResponse::default();
         response.entries = self
             .entries
@@ -31,8 +31,8 @@ impl Request for AlterClientQuotasRequest<'_> {
                         ..Default::default()
                     })
                     .collect(),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -69,14 +69,14 @@ impl<'a> Decode<'a> for AlterClientQuotasRequest<'a> {
 }
 
 impl Encode for AlterClientQuotasRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 1;
         sink.length(flexible, Some(self.entries.len()))?;
         for element in &self.entries {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.bool(self.validate_only);
         if flexible {
@@ -122,15 +122,15 @@ impl<'a> Decode<'a> for EntryData<'a> {
 }
 
 impl Encode for EntryData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.length(flexible, Some(self.entity.len()))?;
         for element in &self.entity {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(flexible, Some(self.ops.len()))?;
         for element in &self.ops {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -185,7 +185,7 @@ impl<'a> Decode<'a> for EntityData<'a> {
 }
 
 impl Encode for EntityData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.entity_type))?;
         sink.string(flexible, self.entity_name.as_deref())?;
@@ -234,7 +234,7 @@ impl<'a> Decode<'a> for OpData<'a> {
 }
 
 impl Encode for OpData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.key))?;
         sink.f64(self.value);

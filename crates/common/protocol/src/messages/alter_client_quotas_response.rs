@@ -9,7 +9,7 @@ impl Message for AlterClientQuotasResponse<'_> {
     const NAME: &'static str = "AlterClientQuotasResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(1);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(1);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -37,7 +37,7 @@ impl<'a> Decode<'a> for AlterClientQuotasResponse<'a> {
 }
 
 impl Encode for AlterClientQuotasResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -45,7 +45,7 @@ impl Encode for AlterClientQuotasResponse<'_> {
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(flexible, Some(self.entries.len()))?;
         for element in &self.entries {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -110,13 +110,13 @@ impl<'a> Decode<'a> for EntryData<'a> {
 }
 
 impl Encode for EntryData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.i16(self.error_code);
         sink.string(flexible, self.error_message.as_deref())?;
         sink.length(flexible, Some(self.entity.len()))?;
         for element in &self.entity {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -179,7 +179,7 @@ impl<'a> Decode<'a> for EntityData<'a> {
 }
 
 impl Encode for EntityData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.entity_type))?;
         sink.string(flexible, self.entity_name.as_deref())?;

@@ -10,13 +10,13 @@ impl Message for AlterConfigsRequest<'_> {
     const NAME: &'static str = "AlterConfigsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for AlterConfigsRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterConfigs;
     type Response<'r> = super::alter_configs_response::AlterConfigsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::alter_configs_response::AlterConfigsResponse::default();
         response.responses = self
             .resources
@@ -24,8 +24,8 @@ impl Request for AlterConfigsRequest<'_> {
             .map(|asked| super::alter_configs_response::AlterConfigsResourceResponse {
                 resource_type: asked.resource_type,
                 resource_name: Cow::Owned(asked.resource_name.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -62,14 +62,14 @@ impl<'a> Decode<'a> for AlterConfigsRequest<'a> {
 }
 
 impl Encode for AlterConfigsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 2;
         sink.length(flexible, Some(self.resources.len()))?;
         for element in &self.resources {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.bool(self.validate_only);
         if flexible {
@@ -117,13 +117,13 @@ impl<'a> Decode<'a> for AlterConfigsResource<'a> {
 }
 
 impl Encode for AlterConfigsResource<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i8(self.resource_type);
         sink.string(flexible, Some(&self.resource_name))?;
         sink.length(flexible, Some(self.configs.len()))?;
         for element in &self.configs {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -175,7 +175,7 @@ impl<'a> Decode<'a> for AlterableConfig<'a> {
 }
 
 impl Encode for AlterableConfig<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.name))?;
         sink.string(flexible, self.value.as_deref())?;

@@ -10,14 +10,14 @@ impl Message for AlterPartitionReassignmentsRequest<'_> {
     const NAME: &'static str = "AlterPartitionReassignmentsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for AlterPartitionReassignmentsRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterPartitionReassignments;
     type Response<'r> = super::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -63,7 +63,7 @@ impl<'a> Decode<'a> for AlterPartitionReassignmentsRequest<'a> {
 }
 
 impl Encode for AlterPartitionReassignmentsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -80,7 +80,7 @@ impl Encode for AlterPartitionReassignmentsRequest<'_> {
         }
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -121,11 +121,11 @@ impl<'a> Decode<'a> for ReassignableTopic<'a> {
 }
 
 impl Encode for ReassignableTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -165,7 +165,7 @@ impl<'a> Decode<'a> for ReassignablePartition {
 }
 
 impl Encode for ReassignablePartition {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.length(true, self.replicas.as_ref().map(Vec::len))?;
         for element in self.replicas.iter().flatten() {

@@ -10,14 +10,14 @@ impl Message for AlterPartitionRequest {
     const NAME: &'static str = "AlterPartitionRequest";
     const MIN_VERSION: i16 = 2;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for AlterPartitionRequest {
     const KEY: ApiKey = ApiKey::AlterPartition;
     type Response<'r> = super::alter_partition_response::AlterPartitionResponse;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -60,7 +60,7 @@ impl<'a> Decode<'a> for AlterPartitionRequest {
 }
 
 impl Encode for AlterPartitionRequest {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -68,7 +68,7 @@ impl Encode for AlterPartitionRequest {
         sink.i64(self.broker_epoch);
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -95,11 +95,11 @@ impl<'a> Decode<'a> for TopicData {
 }
 
 impl Encode for TopicData {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -140,7 +140,7 @@ impl<'a> Decode<'a> for PartitionData {
 }
 
 impl Encode for PartitionData {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.i32(self.leader_epoch);
         if version <= 2 {
@@ -159,7 +159,7 @@ impl Encode for PartitionData {
         if version >= 3 {
             sink.length(true, Some(self.new_isr_with_epochs.len()))?;
             for element in &self.new_isr_with_epochs {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.new_isr_with_epochs.is_empty() {
@@ -202,7 +202,7 @@ impl<'a> Decode<'a> for BrokerState {
 }
 
 impl Encode for BrokerState {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.broker_id);
         sink.i64(self.broker_epoch);
         sink.uvarint(self.unknown_tags.len() as u32);

@@ -10,13 +10,13 @@ impl Message for AlterReplicaLogDirsRequest<'_> {
     const NAME: &'static str = "AlterReplicaLogDirsRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for AlterReplicaLogDirsRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterReplicaLogDirs;
     type Response<'r> = super::alter_replica_log_dirs_response::AlterReplicaLogDirsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::alter_replica_log_dirs_response::AlterReplicaLogDirsResponse::default();
         response.results = self
             .dirs
@@ -29,7 +29,7 @@ impl Request for AlterReplicaLogDirsRequest<'_> {
                         .iter()
                         .map(|asked| super::alter_replica_log_dirs_response::AlterReplicaLogDirPartitionResult {
                             partition_index: *asked,
-                            error_code: refusal.code.code(),
+                            error_code: error.code.code(),
                             ..Default::default()
                         })
                         .collect(),
@@ -68,14 +68,14 @@ impl<'a> Decode<'a> for AlterReplicaLogDirsRequest<'a> {
 }
 
 impl Encode for AlterReplicaLogDirsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 2;
         sink.length(flexible, Some(self.dirs.len()))?;
         for element in &self.dirs {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -119,12 +119,12 @@ impl<'a> Decode<'a> for AlterReplicaLogDir<'a> {
 }
 
 impl Encode for AlterReplicaLogDir<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.path))?;
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -169,7 +169,7 @@ impl<'a> Decode<'a> for AlterReplicaLogDirTopic<'a> {
 }
 
 impl Encode for AlterReplicaLogDirTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.name))?;
         sink.length(flexible, Some(self.partitions.len()))?;

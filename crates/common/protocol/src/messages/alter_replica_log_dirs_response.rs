@@ -9,7 +9,7 @@ impl Message for AlterReplicaLogDirsResponse<'_> {
     const NAME: &'static str = "AlterReplicaLogDirsResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -37,7 +37,7 @@ impl<'a> Decode<'a> for AlterReplicaLogDirsResponse<'a> {
 }
 
 impl Encode for AlterReplicaLogDirsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -45,7 +45,7 @@ impl Encode for AlterReplicaLogDirsResponse<'_> {
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(flexible, Some(self.results.len()))?;
         for element in &self.results {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -98,12 +98,12 @@ impl<'a> Decode<'a> for AlterReplicaLogDirTopicResult<'a> {
 }
 
 impl Encode for AlterReplicaLogDirTopicResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.topic_name))?;
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -155,7 +155,7 @@ impl<'a> Decode<'a> for AlterReplicaLogDirPartitionResult {
 }
 
 impl Encode for AlterReplicaLogDirPartitionResult {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i32(self.partition_index);
         sink.i16(self.error_code);

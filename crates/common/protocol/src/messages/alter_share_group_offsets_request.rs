@@ -10,14 +10,14 @@ impl Message for AlterShareGroupOffsetsRequest<'_> {
     const NAME: &'static str = "AlterShareGroupOffsetsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for AlterShareGroupOffsetsRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterShareGroupOffsets;
     type Response<'r> = super::alter_share_group_offsets_response::AlterShareGroupOffsetsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -47,14 +47,14 @@ impl<'a> Decode<'a> for AlterShareGroupOffsetsRequest<'a> {
 }
 
 impl Encode for AlterShareGroupOffsetsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.string(true, Some(&self.group_id))?;
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -95,11 +95,11 @@ impl<'a> Decode<'a> for AlterShareGroupOffsetsRequestTopic<'a> {
 }
 
 impl Encode for AlterShareGroupOffsetsRequestTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.topic_name))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -139,7 +139,7 @@ impl<'a> Decode<'a> for AlterShareGroupOffsetsRequestPartition {
 }
 
 impl Encode for AlterShareGroupOffsetsRequestPartition {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.i64(self.start_offset);
         sink.uvarint(self.unknown_tags.len() as u32);

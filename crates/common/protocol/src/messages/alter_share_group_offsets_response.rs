@@ -10,7 +10,7 @@ impl Message for AlterShareGroupOffsetsResponse<'_> {
     const NAME: &'static str = "AlterShareGroupOffsetsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -39,7 +39,7 @@ impl<'a> Decode<'a> for AlterShareGroupOffsetsResponse<'a> {
 }
 
 impl Encode for AlterShareGroupOffsetsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -48,7 +48,7 @@ impl Encode for AlterShareGroupOffsetsResponse<'_> {
         sink.string(true, self.error_message.as_deref())?;
         sink.length(true, Some(self.responses.len()))?;
         for element in &self.responses {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -100,12 +100,12 @@ impl<'a> Decode<'a> for AlterShareGroupOffsetsResponseTopic<'a> {
 }
 
 impl Encode for AlterShareGroupOffsetsResponseTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.topic_name))?;
         sink.uuid(self.topic_id);
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -155,7 +155,7 @@ impl<'a> Decode<'a> for AlterShareGroupOffsetsResponsePartition<'a> {
 }
 
 impl Encode for AlterShareGroupOffsetsResponsePartition<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.i16(self.error_code);
         sink.string(true, self.error_message.as_deref())?;
@@ -186,11 +186,11 @@ impl AlterShareGroupOffsetsResponsePartition<'_> {
     }
 }
 
-impl crate::wire::Refusing for AlterShareGroupOffsetsResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for AlterShareGroupOffsetsResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

@@ -10,28 +10,28 @@ impl Message for AlterUserScramCredentialsRequest<'_> {
     const NAME: &'static str = "AlterUserScramCredentialsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for AlterUserScramCredentialsRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterUserScramCredentials;
     type Response<'r> = super::alter_user_scram_credentials_response::AlterUserScramCredentialsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::alter_user_scram_credentials_response::AlterUserScramCredentialsResponse::default();
         response.results = self
             .deletions
             .iter()
             .map(|asked| super::alter_user_scram_credentials_response::AlterUserScramCredentialsResult {
                 user: Cow::Owned(asked.name.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .chain(self.upsertions.iter().map(|asked| {
                 super::alter_user_scram_credentials_response::AlterUserScramCredentialsResult {
                     user: Cow::Owned(asked.name.to_string()),
-                    error_code: refusal.code.code(),
-                    error_message: Some(refusal.message.clone()),
+                    error_code: error.code.code(),
+                    error_message: Some(error.message.clone()),
                     ..Default::default()
                 }
             }))
@@ -66,17 +66,17 @@ impl<'a> Decode<'a> for AlterUserScramCredentialsRequest<'a> {
 }
 
 impl Encode for AlterUserScramCredentialsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(true, Some(self.deletions.len()))?;
         for element in &self.deletions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.upsertions.len()))?;
         for element in &self.upsertions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -116,7 +116,7 @@ impl<'a> Decode<'a> for ScramCredentialDeletion<'a> {
 }
 
 impl Encode for ScramCredentialDeletion<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.i8(self.mechanism);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -163,7 +163,7 @@ impl<'a> Decode<'a> for ScramCredentialUpsertion<'a> {
 }
 
 impl Encode for ScramCredentialUpsertion<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.i8(self.mechanism);
         sink.i32(self.iterations);

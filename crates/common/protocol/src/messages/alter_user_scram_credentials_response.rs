@@ -9,7 +9,7 @@ impl Message for AlterUserScramCredentialsResponse<'_> {
     const NAME: &'static str = "AlterUserScramCredentialsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -34,14 +34,14 @@ impl<'a> Decode<'a> for AlterUserScramCredentialsResponse<'a> {
 }
 
 impl Encode for AlterUserScramCredentialsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(true, Some(self.results.len()))?;
         for element in &self.results {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -101,7 +101,7 @@ impl<'a> Decode<'a> for AlterUserScramCredentialsResult<'a> {
 }
 
 impl Encode for AlterUserScramCredentialsResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.user))?;
         sink.i16(self.error_code);
         sink.string(true, self.error_message.as_deref())?;

@@ -10,7 +10,7 @@ impl Message for ApiVersionsResponse<'_> {
     const NAME: &'static str = "ApiVersionsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 5;
-    const FLEXIBLE_FROM: Option<i16> = Some(3);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(3);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -83,7 +83,7 @@ impl<'a> Decode<'a> for ApiVersionsResponse<'a> {
 }
 
 impl Encode for ApiVersionsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -91,7 +91,7 @@ impl Encode for ApiVersionsResponse<'_> {
         sink.i16(self.error_code);
         sink.length(flexible, Some(self.api_keys.len()))?;
         for element in &self.api_keys {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 1 {
             sink.throttle_time_ms(self.throttle_time_ms);
@@ -109,14 +109,14 @@ impl Encode for ApiVersionsResponse<'_> {
                     let size = &mut counted;
                     size.length(flexible, Some(self.supported_features.len()))?;
                     for element in &self.supported_features {
-                        element.put(size, version)?;
+                        element.encode_to(size, version)?;
                     }
                     counted.len()
                 };
                 sink.tag(0, size)?;
                 sink.length(flexible, Some(self.supported_features.len()))?;
                 for element in &self.supported_features {
-                    element.put(sink, version)?;
+                    element.encode_to(sink, version)?;
                 }
             }
             if self.finalized_features_epoch != -1 {
@@ -135,14 +135,14 @@ impl Encode for ApiVersionsResponse<'_> {
                     let size = &mut counted;
                     size.length(flexible, Some(self.finalized_features.len()))?;
                     for element in &self.finalized_features {
-                        element.put(size, version)?;
+                        element.encode_to(size, version)?;
                     }
                     counted.len()
                 };
                 sink.tag(2, size)?;
                 sink.length(flexible, Some(self.finalized_features.len()))?;
                 for element in &self.finalized_features {
-                    element.put(sink, version)?;
+                    element.encode_to(sink, version)?;
                 }
             }
             if self.zk_migration_ready {
@@ -211,7 +211,7 @@ impl<'a> Decode<'a> for ApiVersion {
 }
 
 impl Encode for ApiVersion {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.i16(self.api_key);
         sink.i16(self.min_version);
@@ -246,7 +246,7 @@ impl<'a> Decode<'a> for SupportedFeatureKey<'a> {
 }
 
 impl Encode for SupportedFeatureKey<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.string(flexible, Some(&self.name))?;
         sink.i16(self.min_version);
@@ -293,7 +293,7 @@ impl<'a> Decode<'a> for FinalizedFeatureKey<'a> {
 }
 
 impl Encode for FinalizedFeatureKey<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.string(flexible, Some(&self.name))?;
         sink.i16(self.max_version_level);
@@ -318,10 +318,10 @@ impl FinalizedFeatureKey<'_> {
     }
 }
 
-impl crate::wire::Refusing for ApiVersionsResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for ApiVersionsResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -9,7 +9,7 @@ impl Message for AssignReplicasToDirsResponse {
     const NAME: &'static str = "AssignReplicasToDirsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -36,7 +36,7 @@ impl<'a> Decode<'a> for AssignReplicasToDirsResponse {
 }
 
 impl Encode for AssignReplicasToDirsResponse {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -44,7 +44,7 @@ impl Encode for AssignReplicasToDirsResponse {
         sink.i16(self.error_code);
         sink.length(true, Some(self.directories.len()))?;
         for element in &self.directories {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -78,11 +78,11 @@ impl<'a> Decode<'a> for DirectoryData {
 }
 
 impl Encode for DirectoryData {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.id);
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -116,11 +116,11 @@ impl<'a> Decode<'a> for TopicData {
 }
 
 impl Encode for TopicData {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -154,7 +154,7 @@ impl<'a> Decode<'a> for PartitionData {
 }
 
 impl Encode for PartitionData {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.i16(self.error_code);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -170,10 +170,10 @@ impl PartitionData {
     }
 }
 
-impl crate::wire::Refusing for AssignReplicasToDirsResponse {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for AssignReplicasToDirsResponse {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

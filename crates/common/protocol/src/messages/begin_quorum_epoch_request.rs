@@ -11,14 +11,14 @@ impl Message for BeginQuorumEpochRequest<'_> {
     const NAME: &'static str = "BeginQuorumEpochRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(1);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(1);
 }
 
 impl Request for BeginQuorumEpochRequest<'_> {
     const KEY: ApiKey = ApiKey::BeginQuorumEpoch;
     type Response<'r> = super::begin_quorum_epoch_response::BeginQuorumEpochResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -73,7 +73,7 @@ impl<'a> Decode<'a> for BeginQuorumEpochRequest<'a> {
 }
 
 impl Encode for BeginQuorumEpochRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -84,12 +84,12 @@ impl Encode for BeginQuorumEpochRequest<'_> {
         }
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 1 {
             sink.length(flexible, Some(self.leader_endpoints.len()))?;
             for element in &self.leader_endpoints {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         }
         if flexible {
@@ -137,12 +137,12 @@ impl<'a> Decode<'a> for TopicData<'a> {
 }
 
 impl Encode for TopicData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.topic_name))?;
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -194,7 +194,7 @@ impl<'a> Decode<'a> for PartitionData {
 }
 
 impl Encode for PartitionData {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.i32(self.partition_index);
         if version >= 1 {
@@ -232,7 +232,7 @@ impl<'a> Decode<'a> for LeaderEndpoint<'a> {
 }
 
 impl Encode for LeaderEndpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.name))?;
         sink.string(flexible, Some(&self.host))?;

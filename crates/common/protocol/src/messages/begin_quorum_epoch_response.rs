@@ -10,7 +10,7 @@ impl Message for BeginQuorumEpochResponse<'_> {
     const NAME: &'static str = "BeginQuorumEpochResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(1);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(1);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -50,7 +50,7 @@ impl<'a> Decode<'a> for BeginQuorumEpochResponse<'a> {
 }
 
 impl Encode for BeginQuorumEpochResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -58,7 +58,7 @@ impl Encode for BeginQuorumEpochResponse<'_> {
         sink.i16(self.error_code);
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if !(version >= 1) {
             if !self.node_endpoints.is_empty() {
@@ -74,14 +74,14 @@ impl Encode for BeginQuorumEpochResponse<'_> {
                     let size = &mut counted;
                     size.length(flexible, Some(self.node_endpoints.len()))?;
                     for element in &self.node_endpoints {
-                        element.put(size, version)?;
+                        element.encode_to(size, version)?;
                     }
                     counted.len()
                 };
                 sink.tag(0, size)?;
                 sink.length(flexible, Some(self.node_endpoints.len()))?;
                 for element in &self.node_endpoints {
-                    element.put(sink, version)?;
+                    element.encode_to(sink, version)?;
                 }
             }
 
@@ -134,12 +134,12 @@ impl<'a> Decode<'a> for TopicData<'a> {
 }
 
 impl Encode for TopicData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.topic_name))?;
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -195,7 +195,7 @@ impl<'a> Decode<'a> for PartitionData {
 }
 
 impl Encode for PartitionData {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.i32(self.partition_index);
         sink.i16(self.error_code);
@@ -238,7 +238,7 @@ impl<'a> Decode<'a> for NodeEndpoint<'a> {
 }
 
 impl Encode for NodeEndpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.i32(self.node_id);
         sink.string(flexible, Some(&self.host))?;
@@ -263,10 +263,10 @@ impl NodeEndpoint<'_> {
     }
 }
 
-impl crate::wire::Refusing for BeginQuorumEpochResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for BeginQuorumEpochResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -11,14 +11,14 @@ impl Message for BrokerRegistrationRequest<'_> {
     const NAME: &'static str = "BrokerRegistrationRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 4;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for BrokerRegistrationRequest<'_> {
     const KEY: ApiKey = ApiKey::BrokerRegistration;
     type Response<'r> = super::broker_registration_response::BrokerRegistrationResponse;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -88,7 +88,7 @@ impl<'a> Decode<'a> for BrokerRegistrationRequest<'a> {
 }
 
 impl Encode for BrokerRegistrationRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -97,11 +97,11 @@ impl Encode for BrokerRegistrationRequest<'_> {
         sink.uuid(self.incarnation_id);
         sink.length(true, Some(self.listeners.len()))?;
         for element in &self.listeners {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.features.len()))?;
         for element in &self.features {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.string(true, self.rack.as_deref())?;
         if version >= 1 {
@@ -172,7 +172,7 @@ impl<'a> Decode<'a> for Listener<'a> {
 }
 
 impl Encode for Listener<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
@@ -219,7 +219,7 @@ impl<'a> Decode<'a> for Feature<'a> {
 }
 
 impl Encode for Feature<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.i16(self.min_supported_version);
         sink.i16(self.max_supported_version);

@@ -8,7 +8,7 @@ impl Message for ClientQuotaRecord<'_> {
     const NAME: &'static str = "ClientQuotaRecord";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -37,13 +37,13 @@ impl<'a> Decode<'a> for ClientQuotaRecord<'a> {
 }
 
 impl Encode for ClientQuotaRecord<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(true, Some(self.entity.len()))?;
         for element in &self.entity {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.string(true, Some(&self.key))?;
         sink.f64(self.value);
@@ -98,7 +98,7 @@ impl<'a> Decode<'a> for EntityData<'a> {
 }
 
 impl Encode for EntityData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.entity_type))?;
         sink.string(true, self.entity_name.as_deref())?;
         sink.uvarint(self.unknown_tags.len() as u32);

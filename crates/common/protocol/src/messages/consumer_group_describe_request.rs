@@ -10,21 +10,21 @@ impl Message for ConsumerGroupDescribeRequest<'_> {
     const NAME: &'static str = "ConsumerGroupDescribeRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for ConsumerGroupDescribeRequest<'_> {
     const KEY: ApiKey = ApiKey::ConsumerGroupDescribe;
     type Response<'r> = super::consumer_group_describe_response::ConsumerGroupDescribeResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::consumer_group_describe_response::ConsumerGroupDescribeResponse::default();
         response.groups = self
             .group_ids
             .iter()
             .map(|asked| super::consumer_group_describe_response::DescribedGroup {
                 group_id: Cow::Owned(asked.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -58,7 +58,7 @@ impl<'a> Decode<'a> for ConsumerGroupDescribeRequest<'a> {
 }
 
 impl Encode for ConsumerGroupDescribeRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }

@@ -11,14 +11,14 @@ impl Message for ConsumerGroupHeartbeatRequest<'_> {
     const NAME: &'static str = "ConsumerGroupHeartbeatRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for ConsumerGroupHeartbeatRequest<'_> {
     const KEY: ApiKey = ApiKey::ConsumerGroupHeartbeat;
     type Response<'r> = super::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -85,7 +85,7 @@ impl<'a> Decode<'a> for ConsumerGroupHeartbeatRequest<'a> {
 }
 
 impl Encode for ConsumerGroupHeartbeatRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -112,7 +112,7 @@ impl Encode for ConsumerGroupHeartbeatRequest<'_> {
         sink.string(true, self.server_assignor.as_deref())?;
         sink.length(true, self.topic_partitions.as_ref().map(Vec::len))?;
         for element in self.topic_partitions.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -162,7 +162,7 @@ impl<'a> Decode<'a> for TopicPartitions {
 }
 
 impl Encode for TopicPartitions {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {

@@ -10,7 +10,7 @@ impl Message for ConsumerGroupHeartbeatResponse<'_> {
     const NAME: &'static str = "ConsumerGroupHeartbeatResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -45,7 +45,7 @@ impl<'a> Decode<'a> for ConsumerGroupHeartbeatResponse<'a> {
 }
 
 impl Encode for ConsumerGroupHeartbeatResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -59,7 +59,7 @@ impl Encode for ConsumerGroupHeartbeatResponse<'_> {
             None => sink.i8(-1),
             Some(inner) => {
                 sink.i8(1);
-                inner.put(sink, version)?;
+                inner.encode_to(sink, version)?;
             }
         }
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -112,7 +112,7 @@ impl<'a> Decode<'a> for TopicPartitions {
 }
 
 impl Encode for TopicPartitions {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
@@ -141,10 +141,10 @@ impl<'a> Decode<'a> for Assignment {
 }
 
 impl Encode for Assignment {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.length(true, Some(self.topic_partitions.len()))?;
         for element in &self.topic_partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -152,11 +152,11 @@ impl Encode for Assignment {
     }
 }
 
-impl crate::wire::Refusing for ConsumerGroupHeartbeatResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for ConsumerGroupHeartbeatResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

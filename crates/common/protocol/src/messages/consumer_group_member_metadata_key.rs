@@ -7,7 +7,7 @@ impl Message for ConsumerGroupMemberMetadataKey<'_> {
     const NAME: &'static str = "ConsumerGroupMemberMetadataKey";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = None;
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = None;
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -31,7 +31,7 @@ impl<'a> Decode<'a> for ConsumerGroupMemberMetadataKey<'a> {
 }
 
 impl Encode for ConsumerGroupMemberMetadataKey<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }

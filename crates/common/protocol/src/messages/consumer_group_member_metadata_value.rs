@@ -9,7 +9,7 @@ impl Message for ConsumerGroupMemberMetadataValue<'_> {
     const NAME: &'static str = "ConsumerGroupMemberMetadataValue";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -78,7 +78,7 @@ impl<'a> Decode<'a> for ConsumerGroupMemberMetadataValue<'a> {
 }
 
 impl Encode for ConsumerGroupMemberMetadataValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -104,7 +104,7 @@ impl Encode for ConsumerGroupMemberMetadataValue<'_> {
                     None => size.uvarint(0),
                     Some(inner) => {
                         size.uvarint(1);
-                        inner.put(size, version)?;
+                        inner.encode_to(size, version)?;
                     }
                 }
                 counted.len()
@@ -114,7 +114,7 @@ impl Encode for ConsumerGroupMemberMetadataValue<'_> {
                 None => sink.uvarint(0),
                 Some(inner) => {
                     sink.uvarint(1);
-                    inner.put(sink, version)?;
+                    inner.encode_to(sink, version)?;
                 }
             }
         }
@@ -167,11 +167,11 @@ impl<'a> Decode<'a> for ClassicMemberMetadata<'a> {
 }
 
 impl Encode for ClassicMemberMetadata<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.session_timeout_ms);
         sink.length(true, Some(self.supported_protocols.len()))?;
         for element in &self.supported_protocols {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -211,7 +211,7 @@ impl<'a> Decode<'a> for ClassicProtocol<'a> {
 }
 
 impl Encode for ClassicProtocol<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.bytes(true, Some(&self.metadata))?;
         sink.uvarint(self.unknown_tags.len() as u32);

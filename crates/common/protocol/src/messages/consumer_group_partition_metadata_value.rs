@@ -9,7 +9,7 @@ impl Message for ConsumerGroupPartitionMetadataValue<'_> {
     const NAME: &'static str = "ConsumerGroupPartitionMetadataValue";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -32,13 +32,13 @@ impl<'a> Decode<'a> for ConsumerGroupPartitionMetadataValue<'a> {
 }
 
 impl Encode for ConsumerGroupPartitionMetadataValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -81,13 +81,13 @@ impl<'a> Decode<'a> for TopicMetadata<'a> {
 }
 
 impl Encode for TopicMetadata<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.string(true, Some(&self.topic_name))?;
         sink.i32(self.num_partitions);
         sink.length(true, Some(self.partition_metadata.len()))?;
         for element in &self.partition_metadata {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -129,7 +129,7 @@ impl<'a> Decode<'a> for PartitionMetadata<'a> {
 }
 
 impl Encode for PartitionMetadata<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition);
         sink.length(true, Some(self.racks.len()))?;
         for element in &self.racks {

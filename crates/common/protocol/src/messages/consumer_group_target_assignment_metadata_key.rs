@@ -7,7 +7,7 @@ impl Message for ConsumerGroupTargetAssignmentMetadataKey<'_> {
     const NAME: &'static str = "ConsumerGroupTargetAssignmentMetadataKey";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = None;
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = None;
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -29,7 +29,7 @@ impl<'a> Decode<'a> for ConsumerGroupTargetAssignmentMetadataKey<'a> {
 }
 
 impl Encode for ConsumerGroupTargetAssignmentMetadataKey<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }

@@ -7,7 +7,7 @@ impl Message for ConsumerProtocolAssignment<'_> {
     const NAME: &'static str = "ConsumerProtocolAssignment";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = None;
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = None;
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -31,13 +31,13 @@ impl<'a> Decode<'a> for ConsumerProtocolAssignment<'a> {
 }
 
 impl Encode for ConsumerProtocolAssignment<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(false, Some(self.assigned_partitions.len()))?;
         for element in &self.assigned_partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.bytes(false, self.user_data.as_deref())?;
 
@@ -75,7 +75,7 @@ impl<'a> Decode<'a> for TopicPartition<'a> {
 }
 
 impl Encode for TopicPartition<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(false, Some(&self.topic))?;
         sink.length(false, Some(self.partitions.len()))?;
         for element in &self.partitions {

@@ -7,7 +7,7 @@ impl Message for ConsumerProtocolSubscription<'_> {
     const NAME: &'static str = "ConsumerProtocolSubscription";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = None;
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = None;
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -58,7 +58,7 @@ impl<'a> Decode<'a> for ConsumerProtocolSubscription<'a> {
 }
 
 impl Encode for ConsumerProtocolSubscription<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -70,7 +70,7 @@ impl Encode for ConsumerProtocolSubscription<'_> {
         if version >= 1 {
             sink.length(false, Some(self.owned_partitions.len()))?;
             for element in &self.owned_partitions {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         }
         if version >= 2 {
@@ -117,7 +117,7 @@ impl<'a> Decode<'a> for TopicPartition<'a> {
 }
 
 impl Encode for TopicPartition<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(false, Some(&self.topic))?;
         sink.length(false, Some(self.partitions.len()))?;
         for element in &self.partitions {

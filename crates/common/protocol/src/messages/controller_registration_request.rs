@@ -11,14 +11,14 @@ impl Message for ControllerRegistrationRequest<'_> {
     const NAME: &'static str = "ControllerRegistrationRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for ControllerRegistrationRequest<'_> {
     const KEY: ApiKey = ApiKey::ControllerRegistration;
     type Response<'r> = super::controller_registration_response::ControllerRegistrationResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -54,7 +54,7 @@ impl<'a> Decode<'a> for ControllerRegistrationRequest<'a> {
 }
 
 impl Encode for ControllerRegistrationRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -63,11 +63,11 @@ impl Encode for ControllerRegistrationRequest<'_> {
         sink.bool(self.zk_migration_ready);
         sink.length(true, Some(self.listeners.len()))?;
         for element in &self.listeners {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.features.len()))?;
         for element in &self.features {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -114,7 +114,7 @@ impl<'a> Decode<'a> for Listener<'a> {
 }
 
 impl Encode for Listener<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
@@ -161,7 +161,7 @@ impl<'a> Decode<'a> for Feature<'a> {
 }
 
 impl Encode for Feature<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.i16(self.min_supported_version);
         sink.i16(self.max_supported_version);

@@ -10,20 +10,20 @@ impl Message for CreateAclsRequest<'_> {
     const NAME: &'static str = "CreateAclsRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for CreateAclsRequest<'_> {
     const KEY: ApiKey = ApiKey::CreateAcls;
     type Response<'r> = super::create_acls_response::CreateAclsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::create_acls_response::CreateAclsResponse::default();
         response.results = self
             .creations
             .iter()
             .map(|_| super::create_acls_response::AclCreationResult {
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -58,14 +58,14 @@ impl<'a> Decode<'a> for CreateAclsRequest<'a> {
 }
 
 impl Encode for CreateAclsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 2;
         sink.length(flexible, Some(self.creations.len()))?;
         for element in &self.creations {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -134,7 +134,7 @@ impl<'a> Decode<'a> for AclCreation<'a> {
 }
 
 impl Encode for AclCreation<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i8(self.resource_type);
         sink.string(flexible, Some(&self.resource_name))?;

@@ -10,14 +10,14 @@ impl Message for CreateDelegationTokenRequest<'_> {
     const NAME: &'static str = "CreateDelegationTokenRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for CreateDelegationTokenRequest<'_> {
     const KEY: ApiKey = ApiKey::CreateDelegationToken;
     type Response<'r> = super::create_delegation_token_response::CreateDelegationTokenResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -72,7 +72,7 @@ impl<'a> Decode<'a> for CreateDelegationTokenRequest<'a> {
 }
 
 impl Encode for CreateDelegationTokenRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -99,7 +99,7 @@ impl Encode for CreateDelegationTokenRequest<'_> {
         }
         sink.length(flexible, Some(self.renewers.len()))?;
         for element in &self.renewers {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i64(self.max_lifetime_ms);
         if flexible {
@@ -147,7 +147,7 @@ impl<'a> Decode<'a> for CreatableRenewers<'a> {
 }
 
 impl Encode for CreatableRenewers<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.principal_type))?;
         sink.string(flexible, Some(&self.principal_name))?;

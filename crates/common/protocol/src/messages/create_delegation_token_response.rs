@@ -9,7 +9,7 @@ impl Message for CreateDelegationTokenResponse<'_> {
     const NAME: &'static str = "CreateDelegationTokenResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -61,7 +61,7 @@ impl<'a> Decode<'a> for CreateDelegationTokenResponse<'a> {
 }
 
 impl Encode for CreateDelegationTokenResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -132,10 +132,10 @@ impl CreateDelegationTokenResponse<'_> {
     }
 }
 
-impl crate::wire::Refusing for CreateDelegationTokenResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for CreateDelegationTokenResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -10,21 +10,21 @@ impl Message for CreatePartitionsRequest<'_> {
     const NAME: &'static str = "CreatePartitionsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for CreatePartitionsRequest<'_> {
     const KEY: ApiKey = ApiKey::CreatePartitions;
     type Response<'r> = super::create_partitions_response::CreatePartitionsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::create_partitions_response::CreatePartitionsResponse::default();
         response.results = self
             .topics
             .iter()
             .map(|asked| super::create_partitions_response::CreatePartitionsTopicResult {
                 name: Cow::Owned(asked.name.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -63,14 +63,14 @@ impl<'a> Decode<'a> for CreatePartitionsRequest<'a> {
 }
 
 impl Encode for CreatePartitionsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 2;
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.timeout_ms);
         sink.bool(self.validate_only);
@@ -132,13 +132,13 @@ impl<'a> Decode<'a> for CreatePartitionsTopic<'a> {
 }
 
 impl Encode for CreatePartitionsTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.name))?;
         sink.i32(self.count);
         sink.length(flexible, self.assignments.as_ref().map(Vec::len))?;
         for element in self.assignments.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -182,7 +182,7 @@ impl<'a> Decode<'a> for CreatePartitionsAssignment {
 }
 
 impl Encode for CreatePartitionsAssignment {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.length(flexible, Some(self.broker_ids.len()))?;
         for element in &self.broker_ids {

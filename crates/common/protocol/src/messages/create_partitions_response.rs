@@ -9,7 +9,7 @@ impl Message for CreatePartitionsResponse<'_> {
     const NAME: &'static str = "CreatePartitionsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -37,7 +37,7 @@ impl<'a> Decode<'a> for CreatePartitionsResponse<'a> {
 }
 
 impl Encode for CreatePartitionsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -45,7 +45,7 @@ impl Encode for CreatePartitionsResponse<'_> {
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(flexible, Some(self.results.len()))?;
         for element in &self.results {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -99,7 +99,7 @@ impl<'a> Decode<'a> for CreatePartitionsTopicResult<'a> {
 }
 
 impl Encode for CreatePartitionsTopicResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.name))?;
         sink.i16(self.error_code);

@@ -10,21 +10,21 @@ impl Message for CreateTopicsRequest<'_> {
     const NAME: &'static str = "CreateTopicsRequest";
     const MIN_VERSION: i16 = 2;
     const MAX_VERSION: i16 = 7;
-    const FLEXIBLE_FROM: Option<i16> = Some(5);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(5);
 }
 
 impl Request for CreateTopicsRequest<'_> {
     const KEY: ApiKey = ApiKey::CreateTopics;
     type Response<'r> = super::create_topics_response::CreateTopicsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::create_topics_response::CreateTopicsResponse::default();
         response.topics = self
             .topics
             .iter()
             .map(|asked| super::create_topics_response::CreatableTopicResult {
                 name: Cow::Owned(asked.name.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -74,14 +74,14 @@ impl<'a> Decode<'a> for CreateTopicsRequest<'a> {
 }
 
 impl Encode for CreateTopicsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 5;
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.timeout_ms);
         sink.bool(self.validate_only);
@@ -135,18 +135,18 @@ impl<'a> Decode<'a> for CreatableTopic<'a> {
 }
 
 impl Encode for CreatableTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 5;
         sink.string(flexible, Some(&self.name))?;
         sink.i32(self.num_partitions);
         sink.i16(self.replication_factor);
         sink.length(flexible, Some(self.assignments.len()))?;
         for element in &self.assignments {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(flexible, Some(self.configs.len()))?;
         for element in &self.configs {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -194,7 +194,7 @@ impl<'a> Decode<'a> for CreatableReplicaAssignment {
 }
 
 impl Encode for CreatableReplicaAssignment {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 5;
         sink.i32(self.partition_index);
         sink.length(flexible, Some(self.broker_ids.len()))?;
@@ -237,7 +237,7 @@ impl<'a> Decode<'a> for CreatableTopicConfig<'a> {
 }
 
 impl Encode for CreatableTopicConfig<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 5;
         sink.string(flexible, Some(&self.name))?;
         sink.string(flexible, self.value.as_deref())?;

@@ -11,7 +11,7 @@ impl Message for CreateTopicsResponse<'_> {
     const NAME: &'static str = "CreateTopicsResponse";
     const MIN_VERSION: i16 = 2;
     const MAX_VERSION: i16 = 7;
-    const FLEXIBLE_FROM: Option<i16> = Some(5);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(5);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -39,7 +39,7 @@ impl<'a> Decode<'a> for CreateTopicsResponse<'a> {
 }
 
 impl Encode for CreateTopicsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -47,7 +47,7 @@ impl Encode for CreateTopicsResponse<'_> {
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -147,7 +147,7 @@ impl<'a> Decode<'a> for CreatableTopicResult<'a> {
 }
 
 impl Encode for CreatableTopicResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 5;
         sink.string(flexible, Some(&self.name))?;
         if version >= 7 {
@@ -165,7 +165,7 @@ impl Encode for CreatableTopicResult<'_> {
         if version >= 5 {
             sink.length(flexible, self.configs.as_ref().map(Vec::len))?;
             for element in self.configs.iter().flatten() {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         }
         if flexible {
@@ -253,7 +253,7 @@ impl<'a> Decode<'a> for CreatableTopicConfigs<'a> {
 }
 
 impl Encode for CreatableTopicConfigs<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 5;
         sink.string(flexible, Some(&self.name))?;
         sink.string(flexible, self.value.as_deref())?;

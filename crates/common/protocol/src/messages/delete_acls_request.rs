@@ -10,20 +10,20 @@ impl Message for DeleteAclsRequest<'_> {
     const NAME: &'static str = "DeleteAclsRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for DeleteAclsRequest<'_> {
     const KEY: ApiKey = ApiKey::DeleteAcls;
     type Response<'r> = super::delete_acls_response::DeleteAclsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::delete_acls_response::DeleteAclsResponse::default();
         response.filter_results = self
             .filters
             .iter()
             .map(|_| super::delete_acls_response::DeleteAclsFilterResult {
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -58,14 +58,14 @@ impl<'a> Decode<'a> for DeleteAclsRequest<'a> {
 }
 
 impl Encode for DeleteAclsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 2;
         sink.length(flexible, Some(self.filters.len()))?;
         for element in &self.filters {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -134,7 +134,7 @@ impl<'a> Decode<'a> for DeleteAclsFilter<'a> {
 }
 
 impl Encode for DeleteAclsFilter<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i8(self.resource_type_filter);
         sink.string(flexible, self.resource_name_filter.as_deref())?;

@@ -9,7 +9,7 @@ impl Message for DeleteAclsResponse<'_> {
     const NAME: &'static str = "DeleteAclsResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -37,7 +37,7 @@ impl<'a> Decode<'a> for DeleteAclsResponse<'a> {
 }
 
 impl Encode for DeleteAclsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -45,7 +45,7 @@ impl Encode for DeleteAclsResponse<'_> {
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(flexible, Some(self.filter_results.len()))?;
         for element in &self.filter_results {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -110,13 +110,13 @@ impl<'a> Decode<'a> for DeleteAclsFilterResult<'a> {
 }
 
 impl Encode for DeleteAclsFilterResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i16(self.error_code);
         sink.string(flexible, self.error_message.as_deref())?;
         sink.length(flexible, Some(self.matching_acls.len()))?;
         for element in &self.matching_acls {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -200,7 +200,7 @@ impl<'a> Decode<'a> for DeleteAclsMatchingAcl<'a> {
 }
 
 impl Encode for DeleteAclsMatchingAcl<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i16(self.error_code);
         sink.string(flexible, self.error_message.as_deref())?;

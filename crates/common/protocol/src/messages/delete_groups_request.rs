@@ -10,21 +10,21 @@ impl Message for DeleteGroupsRequest<'_> {
     const NAME: &'static str = "DeleteGroupsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for DeleteGroupsRequest<'_> {
     const KEY: ApiKey = ApiKey::DeleteGroups;
     type Response<'r> = super::delete_groups_response::DeleteGroupsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::delete_groups_response::DeleteGroupsResponse::default();
         response.results = self
             .groups_names
             .iter()
             .map(|asked| super::delete_groups_response::DeletableGroupResult {
                 group_id: Cow::Owned(asked.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -59,7 +59,7 @@ impl<'a> Decode<'a> for DeleteGroupsRequest<'a> {
 }
 
 impl Encode for DeleteGroupsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }

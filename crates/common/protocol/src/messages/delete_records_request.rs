@@ -10,13 +10,13 @@ impl Message for DeleteRecordsRequest<'_> {
     const NAME: &'static str = "DeleteRecordsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for DeleteRecordsRequest<'_> {
     const KEY: ApiKey = ApiKey::DeleteRecords;
     type Response<'r> = super::delete_records_response::DeleteRecordsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::delete_records_response::DeleteRecordsResponse::default();
         response.topics = self
             .topics
@@ -28,7 +28,7 @@ impl Request for DeleteRecordsRequest<'_> {
                     .iter()
                     .map(|asked| super::delete_records_response::DeleteRecordsPartitionResult {
                         partition_index: asked.partition_index,
-                        error_code: refusal.code.code(),
+                        error_code: error.code.code(),
                         low_watermark: -1,
                         ..Default::default()
                     })
@@ -69,14 +69,14 @@ impl<'a> Decode<'a> for DeleteRecordsRequest<'a> {
 }
 
 impl Encode for DeleteRecordsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 2;
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.timeout_ms);
         if flexible {
@@ -122,12 +122,12 @@ impl<'a> Decode<'a> for DeleteRecordsTopic<'a> {
 }
 
 impl Encode for DeleteRecordsTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.name))?;
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -172,7 +172,7 @@ impl<'a> Decode<'a> for DeleteRecordsPartition {
 }
 
 impl Encode for DeleteRecordsPartition {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i32(self.partition_index);
         sink.i64(self.offset);

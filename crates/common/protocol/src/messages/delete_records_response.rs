@@ -9,7 +9,7 @@ impl Message for DeleteRecordsResponse<'_> {
     const NAME: &'static str = "DeleteRecordsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -37,7 +37,7 @@ impl<'a> Decode<'a> for DeleteRecordsResponse<'a> {
 }
 
 impl Encode for DeleteRecordsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -45,7 +45,7 @@ impl Encode for DeleteRecordsResponse<'_> {
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -97,12 +97,12 @@ impl<'a> Decode<'a> for DeleteRecordsTopicResult<'a> {
 }
 
 impl Encode for DeleteRecordsTopicResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.name))?;
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -156,7 +156,7 @@ impl<'a> Decode<'a> for DeleteRecordsPartitionResult {
 }
 
 impl Encode for DeleteRecordsPartitionResult {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i32(self.partition_index);
         sink.i64(self.low_watermark);

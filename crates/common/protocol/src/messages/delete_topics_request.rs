@@ -11,13 +11,13 @@ impl Message for DeleteTopicsRequest<'_> {
     const NAME: &'static str = "DeleteTopicsRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 6;
-    const FLEXIBLE_FROM: Option<i16> = Some(4);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(4);
 }
 
 impl Request for DeleteTopicsRequest<'_> {
     const KEY: ApiKey = ApiKey::DeleteTopics;
     type Response<'r> = super::delete_topics_response::DeleteTopicsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::delete_topics_response::DeleteTopicsResponse::default();
         response.responses = self
             .topics
@@ -25,14 +25,14 @@ impl Request for DeleteTopicsRequest<'_> {
             .map(|asked| super::delete_topics_response::DeletableTopicResult {
                 name: asked.name.as_ref().map(|name| Cow::Owned(name.to_string())),
                 topic_id: asked.topic_id,
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .chain(self.topic_names.iter().map(|asked| super::delete_topics_response::DeletableTopicResult {
                 name: Some(Cow::Owned(asked.to_string())),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             }))
             .collect();
@@ -77,7 +77,7 @@ impl<'a> Decode<'a> for DeleteTopicsRequest<'a> {
 }
 
 impl Encode for DeleteTopicsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -85,7 +85,7 @@ impl Encode for DeleteTopicsRequest<'_> {
         if version >= 6 {
             sink.length(flexible, Some(self.topics.len()))?;
             for element in &self.topics {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.topics.is_empty() {
@@ -141,7 +141,7 @@ impl<'a> Decode<'a> for DeleteTopicState<'a> {
 }
 
 impl Encode for DeleteTopicState<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         sink.string(flexible, self.name.as_deref())?;
         sink.uuid(self.topic_id);

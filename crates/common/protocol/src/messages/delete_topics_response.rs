@@ -10,7 +10,7 @@ impl Message for DeleteTopicsResponse<'_> {
     const NAME: &'static str = "DeleteTopicsResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 6;
-    const FLEXIBLE_FROM: Option<i16> = Some(4);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(4);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -38,7 +38,7 @@ impl<'a> Decode<'a> for DeleteTopicsResponse<'a> {
 }
 
 impl Encode for DeleteTopicsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -46,7 +46,7 @@ impl Encode for DeleteTopicsResponse<'_> {
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(flexible, Some(self.responses.len()))?;
         for element in &self.responses {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -120,7 +120,7 @@ impl<'a> Decode<'a> for DeletableTopicResult<'a> {
 }
 
 impl Encode for DeletableTopicResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         if !(version >= 6) && self.name.is_none() {
             return Err(EncodeError::NotNullable { field: "DeleteTopicsResponse.DeletableTopicResult.Name", version });

@@ -9,7 +9,7 @@ impl Message for DescribeAclsResponse<'_> {
     const NAME: &'static str = "DescribeAclsResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -53,7 +53,7 @@ impl<'a> Decode<'a> for DescribeAclsResponse<'a> {
 }
 
 impl Encode for DescribeAclsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -63,7 +63,7 @@ impl Encode for DescribeAclsResponse<'_> {
         sink.string(flexible, self.error_message.as_deref())?;
         sink.length(flexible, Some(self.resources.len()))?;
         for element in &self.resources {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -133,14 +133,14 @@ impl<'a> Decode<'a> for DescribeAclsResource<'a> {
 }
 
 impl Encode for DescribeAclsResource<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i8(self.resource_type);
         sink.string(flexible, Some(&self.resource_name))?;
         sink.i8(self.pattern_type);
         sink.length(flexible, Some(self.acls.len()))?;
         for element in &self.acls {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -191,7 +191,7 @@ impl<'a> Decode<'a> for AclDescription<'a> {
 }
 
 impl Encode for AclDescription<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.principal))?;
         sink.string(flexible, Some(&self.host))?;
@@ -220,11 +220,11 @@ impl AclDescription<'_> {
     }
 }
 
-impl crate::wire::Refusing for DescribeAclsResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for DescribeAclsResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

@@ -10,14 +10,14 @@ impl Message for DescribeClientQuotasRequest<'_> {
     const NAME: &'static str = "DescribeClientQuotasRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(1);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(1);
 }
 
 impl Request for DescribeClientQuotasRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeClientQuotas;
     type Response<'r> = super::describe_client_quotas_response::DescribeClientQuotasResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -50,14 +50,14 @@ impl<'a> Decode<'a> for DescribeClientQuotasRequest<'a> {
 }
 
 impl Encode for DescribeClientQuotasRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 1;
         sink.length(flexible, Some(self.components.len()))?;
         for element in &self.components {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.bool(self.strict);
         if flexible {
@@ -116,7 +116,7 @@ impl<'a> Decode<'a> for ComponentData<'a> {
 }
 
 impl Encode for ComponentData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.entity_type))?;
         sink.i8(self.match_type);

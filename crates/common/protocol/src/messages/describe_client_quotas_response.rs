@@ -9,7 +9,7 @@ impl Message for DescribeClientQuotasResponse<'_> {
     const NAME: &'static str = "DescribeClientQuotasResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(1);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(1);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -53,7 +53,7 @@ impl<'a> Decode<'a> for DescribeClientQuotasResponse<'a> {
 }
 
 impl Encode for DescribeClientQuotasResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -63,7 +63,7 @@ impl Encode for DescribeClientQuotasResponse<'_> {
         sink.string(flexible, self.error_message.as_deref())?;
         sink.length(flexible, self.entries.as_ref().map(Vec::len))?;
         for element in self.entries.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -117,15 +117,15 @@ impl<'a> Decode<'a> for EntryData<'a> {
 }
 
 impl Encode for EntryData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.length(flexible, Some(self.entity.len()))?;
         for element in &self.entity {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(flexible, Some(self.values.len()))?;
         for element in &self.values {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -180,7 +180,7 @@ impl<'a> Decode<'a> for EntityData<'a> {
 }
 
 impl Encode for EntityData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.entity_type))?;
         sink.string(flexible, self.entity_name.as_deref())?;
@@ -227,7 +227,7 @@ impl<'a> Decode<'a> for ValueData<'a> {
 }
 
 impl Encode for ValueData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.key))?;
         sink.f64(self.value);
@@ -248,11 +248,11 @@ impl ValueData<'_> {
     }
 }
 
-impl crate::wire::Refusing for DescribeClientQuotasResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for DescribeClientQuotasResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

@@ -9,7 +9,7 @@ impl Message for DescribeClusterResponse<'_> {
     const NAME: &'static str = "DescribeClusterResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -65,7 +65,7 @@ impl<'a> Decode<'a> for DescribeClusterResponse<'a> {
 }
 
 impl Encode for DescribeClusterResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -83,7 +83,7 @@ impl Encode for DescribeClusterResponse<'_> {
         sink.i32(self.controller_id);
         sink.length(true, Some(self.brokers.len()))?;
         for element in &self.brokers {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.cluster_authorized_operations);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -146,7 +146,7 @@ impl<'a> Decode<'a> for DescribeClusterBroker<'a> {
 }
 
 impl Encode for DescribeClusterBroker<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.broker_id);
         sink.string(true, Some(&self.host))?;
         sink.i32(self.port);
@@ -183,11 +183,11 @@ impl DescribeClusterBroker<'_> {
     }
 }
 
-impl crate::wire::Refusing for DescribeClusterResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for DescribeClusterResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

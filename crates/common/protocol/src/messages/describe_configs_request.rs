@@ -10,13 +10,13 @@ impl Message for DescribeConfigsRequest<'_> {
     const NAME: &'static str = "DescribeConfigsRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 4;
-    const FLEXIBLE_FROM: Option<i16> = Some(4);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(4);
 }
 
 impl Request for DescribeConfigsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeConfigs;
     type Response<'r> = super::describe_configs_response::DescribeConfigsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::describe_configs_response::DescribeConfigsResponse::default();
         response.results = self
             .resources
@@ -24,8 +24,8 @@ impl Request for DescribeConfigsRequest<'_> {
             .map(|asked| super::describe_configs_response::DescribeConfigsResult {
                 resource_type: asked.resource_type,
                 resource_name: Cow::Owned(asked.resource_name.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -67,14 +67,14 @@ impl<'a> Decode<'a> for DescribeConfigsRequest<'a> {
 }
 
 impl Encode for DescribeConfigsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 4;
         sink.length(flexible, Some(self.resources.len()))?;
         for element in &self.resources {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.bool(self.include_synonyms);
         if version >= 3 {
@@ -144,7 +144,7 @@ impl<'a> Decode<'a> for DescribeConfigsResource<'a> {
 }
 
 impl Encode for DescribeConfigsResource<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         sink.i8(self.resource_type);
         sink.string(flexible, Some(&self.resource_name))?;

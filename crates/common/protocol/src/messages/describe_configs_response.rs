@@ -9,7 +9,7 @@ impl Message for DescribeConfigsResponse<'_> {
     const NAME: &'static str = "DescribeConfigsResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 4;
-    const FLEXIBLE_FROM: Option<i16> = Some(4);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(4);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -37,7 +37,7 @@ impl<'a> Decode<'a> for DescribeConfigsResponse<'a> {
 }
 
 impl Encode for DescribeConfigsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -45,7 +45,7 @@ impl Encode for DescribeConfigsResponse<'_> {
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(flexible, Some(self.results.len()))?;
         for element in &self.results {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -116,7 +116,7 @@ impl<'a> Decode<'a> for DescribeConfigsResult<'a> {
 }
 
 impl Encode for DescribeConfigsResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         sink.i16(self.error_code);
         sink.string(flexible, self.error_message.as_deref())?;
@@ -124,7 +124,7 @@ impl Encode for DescribeConfigsResult<'_> {
         sink.string(flexible, Some(&self.resource_name))?;
         sink.length(flexible, Some(self.configs.len()))?;
         for element in &self.configs {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -213,7 +213,7 @@ impl<'a> Decode<'a> for DescribeConfigsResourceResult<'a> {
 }
 
 impl Encode for DescribeConfigsResourceResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         sink.string(flexible, Some(&self.name))?;
         sink.string(flexible, self.value.as_deref())?;
@@ -222,7 +222,7 @@ impl Encode for DescribeConfigsResourceResult<'_> {
         sink.bool(self.is_sensitive);
         sink.length(flexible, Some(self.synonyms.len()))?;
         for element in &self.synonyms {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 3 {
             sink.i8(self.config_type);
@@ -292,7 +292,7 @@ impl<'a> Decode<'a> for DescribeConfigsSynonym<'a> {
 }
 
 impl Encode for DescribeConfigsSynonym<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         sink.string(flexible, Some(&self.name))?;
         sink.string(flexible, self.value.as_deref())?;

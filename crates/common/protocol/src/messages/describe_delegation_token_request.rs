@@ -10,14 +10,14 @@ impl Message for DescribeDelegationTokenRequest<'_> {
     const NAME: &'static str = "DescribeDelegationTokenRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for DescribeDelegationTokenRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeDelegationToken;
     type Response<'r> = super::describe_delegation_token_response::DescribeDelegationTokenResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -55,14 +55,14 @@ impl<'a> Decode<'a> for DescribeDelegationTokenRequest<'a> {
 }
 
 impl Encode for DescribeDelegationTokenRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 2;
         sink.length(flexible, self.owners.as_ref().map(Vec::len))?;
         for element in self.owners.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -106,7 +106,7 @@ impl<'a> Decode<'a> for DescribeDelegationTokenOwner<'a> {
 }
 
 impl Encode for DescribeDelegationTokenOwner<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.principal_type))?;
         sink.string(flexible, Some(&self.principal_name))?;

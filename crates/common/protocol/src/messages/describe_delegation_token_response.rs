@@ -9,7 +9,7 @@ impl Message for DescribeDelegationTokenResponse<'_> {
     const NAME: &'static str = "DescribeDelegationTokenResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 3;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -39,7 +39,7 @@ impl<'a> Decode<'a> for DescribeDelegationTokenResponse<'a> {
 }
 
 impl Encode for DescribeDelegationTokenResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -47,7 +47,7 @@ impl Encode for DescribeDelegationTokenResponse<'_> {
         sink.i16(self.error_code);
         sink.length(flexible, Some(self.tokens.len()))?;
         for element in &self.tokens {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.throttle_time_ms(self.throttle_time_ms);
         if flexible {
@@ -123,7 +123,7 @@ impl<'a> Decode<'a> for DescribedDelegationToken<'a> {
 }
 
 impl Encode for DescribedDelegationToken<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.principal_type))?;
         sink.string(flexible, Some(&self.principal_name))?;
@@ -154,7 +154,7 @@ impl Encode for DescribedDelegationToken<'_> {
         sink.bytes(flexible, Some(&self.hmac))?;
         sink.length(flexible, Some(self.renewers.len()))?;
         for element in &self.renewers {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -207,7 +207,7 @@ impl<'a> Decode<'a> for DescribedDelegationTokenRenewer<'a> {
 }
 
 impl Encode for DescribedDelegationTokenRenewer<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.principal_type))?;
         sink.string(flexible, Some(&self.principal_name))?;
@@ -232,10 +232,10 @@ impl DescribedDelegationTokenRenewer<'_> {
     }
 }
 
-impl crate::wire::Refusing for DescribeDelegationTokenResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for DescribeDelegationTokenResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -10,21 +10,21 @@ impl Message for DescribeGroupsRequest<'_> {
     const NAME: &'static str = "DescribeGroupsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 6;
-    const FLEXIBLE_FROM: Option<i16> = Some(5);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(5);
 }
 
 impl Request for DescribeGroupsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeGroups;
     type Response<'r> = super::describe_groups_response::DescribeGroupsResponse<'r>;
-    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::describe_groups_response::DescribeGroupsResponse::default();
         response.groups = self
             .groups
             .iter()
             .map(|asked| super::describe_groups_response::DescribedGroup {
                 group_id: Cow::Owned(asked.to_string()),
-                error_code: refusal.code.code(),
-                error_message: (version >= 6).then(|| refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: (version >= 6).then(|| error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -64,7 +64,7 @@ impl<'a> Decode<'a> for DescribeGroupsRequest<'a> {
 }
 
 impl Encode for DescribeGroupsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }

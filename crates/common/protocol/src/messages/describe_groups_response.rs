@@ -9,7 +9,7 @@ impl Message for DescribeGroupsResponse<'_> {
     const NAME: &'static str = "DescribeGroupsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 6;
-    const FLEXIBLE_FROM: Option<i16> = Some(5);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(5);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -40,7 +40,7 @@ impl<'a> Decode<'a> for DescribeGroupsResponse<'a> {
 }
 
 impl Encode for DescribeGroupsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -50,7 +50,7 @@ impl Encode for DescribeGroupsResponse<'_> {
         }
         sink.length(flexible, Some(self.groups.len()))?;
         for element in &self.groups {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -136,7 +136,7 @@ impl<'a> Decode<'a> for DescribedGroup<'a> {
 }
 
 impl Encode for DescribedGroup<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 5;
         sink.i16(self.error_code);
         if version >= 6 {
@@ -155,7 +155,7 @@ impl Encode for DescribedGroup<'_> {
         sink.string(flexible, Some(&self.protocol_data))?;
         sink.length(flexible, Some(self.members.len()))?;
         for element in &self.members {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 3 {
             sink.i32(self.authorized_operations);
@@ -234,7 +234,7 @@ impl<'a> Decode<'a> for DescribedGroupMember<'a> {
 }
 
 impl Encode for DescribedGroupMember<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 5;
         sink.string(flexible, Some(&self.member_id))?;
         if version >= 4 {

@@ -10,16 +10,16 @@ impl Message for DescribeLogDirsRequest<'_> {
     const NAME: &'static str = "DescribeLogDirsRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 5;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for DescribeLogDirsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeLogDirs;
     type Response<'r> = super::describe_log_dirs_response::DescribeLogDirsResponse<'r>;
-    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::describe_log_dirs_response::DescribeLogDirsResponse::default();
         if version >= 3 {
-            response.error_code = refusal.code.code();
+            response.error_code = error.code.code();
         }
         response
     }
@@ -58,14 +58,14 @@ impl<'a> Decode<'a> for DescribeLogDirsRequest<'a> {
 }
 
 impl Encode for DescribeLogDirsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 2;
         sink.length(flexible, self.topics.as_ref().map(Vec::len))?;
         for element in self.topics.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -109,7 +109,7 @@ impl<'a> Decode<'a> for DescribableLogDirTopic<'a> {
 }
 
 impl Encode for DescribableLogDirTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.topic))?;
         sink.length(flexible, Some(self.partitions.len()))?;

@@ -9,7 +9,7 @@ impl Message for DescribeLogDirsResponse<'_> {
     const NAME: &'static str = "DescribeLogDirsResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 5;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -42,7 +42,7 @@ impl<'a> Decode<'a> for DescribeLogDirsResponse<'a> {
 }
 
 impl Encode for DescribeLogDirsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -53,7 +53,7 @@ impl Encode for DescribeLogDirsResponse<'_> {
         }
         sink.length(flexible, Some(self.results.len()))?;
         for element in &self.results {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -137,13 +137,13 @@ impl<'a> Decode<'a> for DescribeLogDirsResult<'a> {
 }
 
 impl Encode for DescribeLogDirsResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i16(self.error_code);
         sink.string(flexible, Some(&self.log_dir))?;
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 4 {
             sink.i64(self.total_bytes);
@@ -208,12 +208,12 @@ impl<'a> Decode<'a> for DescribeLogDirsTopic<'a> {
 }
 
 impl Encode for DescribeLogDirsTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.name))?;
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -262,7 +262,7 @@ impl<'a> Decode<'a> for DescribeLogDirsPartition {
 }
 
 impl Encode for DescribeLogDirsPartition {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i32(self.partition_index);
         sink.i64(self.partition_size);

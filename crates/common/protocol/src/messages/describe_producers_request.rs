@@ -10,13 +10,13 @@ impl Message for DescribeProducersRequest<'_> {
     const NAME: &'static str = "DescribeProducersRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for DescribeProducersRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeProducers;
     type Response<'r> = super::describe_producers_response::DescribeProducersResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::describe_producers_response::DescribeProducersResponse::default();
         response.topics = self
             .topics
@@ -28,8 +28,8 @@ impl Request for DescribeProducersRequest<'_> {
                     .iter()
                     .map(|asked| super::describe_producers_response::PartitionResponse {
                         partition_index: *asked,
-                        error_code: refusal.code.code(),
-                        error_message: Some(refusal.message.clone()),
+                        error_code: error.code.code(),
+                        error_message: Some(error.message.clone()),
                         ..Default::default()
                     })
                     .collect(),
@@ -64,13 +64,13 @@ impl<'a> Decode<'a> for DescribeProducersRequest<'a> {
 }
 
 impl Encode for DescribeProducersRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -109,7 +109,7 @@ impl<'a> Decode<'a> for TopicRequest<'a> {
 }
 
 impl Encode for TopicRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.length(true, Some(self.partition_indexes.len()))?;
         for element in &self.partition_indexes {

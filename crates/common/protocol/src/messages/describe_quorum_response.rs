@@ -10,7 +10,7 @@ impl Message for DescribeQuorumResponse<'_> {
     const NAME: &'static str = "DescribeQuorumResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -57,7 +57,7 @@ impl<'a> Decode<'a> for DescribeQuorumResponse<'a> {
 }
 
 impl Encode for DescribeQuorumResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -67,12 +67,12 @@ impl Encode for DescribeQuorumResponse<'_> {
         }
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 2 {
             sink.length(true, Some(self.nodes.len()))?;
             for element in &self.nodes {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.nodes.is_empty() {
@@ -154,7 +154,7 @@ impl<'a> Decode<'a> for ReplicaState {
 }
 
 impl Encode for ReplicaState {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.replica_id);
         if version >= 2 {
             sink.uuid(self.replica_directory_id);
@@ -198,11 +198,11 @@ impl<'a> Decode<'a> for TopicData<'a> {
 }
 
 impl Encode for TopicData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.topic_name))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -280,7 +280,7 @@ impl<'a> Decode<'a> for PartitionData<'a> {
 }
 
 impl Encode for PartitionData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.i16(self.error_code);
         if version >= 2 {
@@ -291,11 +291,11 @@ impl Encode for PartitionData<'_> {
         sink.i64(self.high_watermark);
         sink.length(true, Some(self.current_voters.len()))?;
         for element in &self.current_voters {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.observers.len()))?;
         for element in &self.observers {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -348,11 +348,11 @@ impl<'a> Decode<'a> for Node<'a> {
 }
 
 impl Encode for Node<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.node_id);
         sink.length(true, Some(self.listeners.len()))?;
         for element in &self.listeners {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -394,7 +394,7 @@ impl<'a> Decode<'a> for Listener<'a> {
 }
 
 impl Encode for Listener<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
@@ -418,11 +418,11 @@ impl Listener<'_> {
     }
 }
 
-impl crate::wire::Refusing for DescribeQuorumResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for DescribeQuorumResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

@@ -10,21 +10,21 @@ impl Message for DescribeShareGroupOffsetsRequest<'_> {
     const NAME: &'static str = "DescribeShareGroupOffsetsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for DescribeShareGroupOffsetsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeShareGroupOffsets;
     type Response<'r> = super::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse::default();
         response.groups = self
             .groups
             .iter()
             .map(|asked| super::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup {
                 group_id: Cow::Owned(asked.group_id.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -56,13 +56,13 @@ impl<'a> Decode<'a> for DescribeShareGroupOffsetsRequest<'a> {
 }
 
 impl Encode for DescribeShareGroupOffsetsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(true, Some(self.groups.len()))?;
         for element in &self.groups {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -108,11 +108,11 @@ impl<'a> Decode<'a> for DescribeShareGroupOffsetsRequestGroup<'a> {
 }
 
 impl Encode for DescribeShareGroupOffsetsRequestGroup<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.group_id))?;
         sink.length(true, self.topics.as_ref().map(Vec::len))?;
         for element in self.topics.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -152,7 +152,7 @@ impl<'a> Decode<'a> for DescribeShareGroupOffsetsRequestTopic<'a> {
 }
 
 impl Encode for DescribeShareGroupOffsetsRequestTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.topic_name))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {

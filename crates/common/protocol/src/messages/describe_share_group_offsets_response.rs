@@ -10,7 +10,7 @@ impl Message for DescribeShareGroupOffsetsResponse<'_> {
     const NAME: &'static str = "DescribeShareGroupOffsetsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -35,14 +35,14 @@ impl<'a> Decode<'a> for DescribeShareGroupOffsetsResponse<'a> {
 }
 
 impl Encode for DescribeShareGroupOffsetsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(true, Some(self.groups.len()))?;
         for element in &self.groups {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -93,11 +93,11 @@ impl<'a> Decode<'a> for DescribeShareGroupOffsetsResponseGroup<'a> {
 }
 
 impl Encode for DescribeShareGroupOffsetsResponseGroup<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.group_id))?;
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i16(self.error_code);
         sink.string(true, self.error_message.as_deref())?;
@@ -151,12 +151,12 @@ impl<'a> Decode<'a> for DescribeShareGroupOffsetsResponseTopic<'a> {
 }
 
 impl Encode for DescribeShareGroupOffsetsResponseTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.topic_name))?;
         sink.uuid(self.topic_id);
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -229,7 +229,7 @@ impl<'a> Decode<'a> for DescribeShareGroupOffsetsResponsePartition<'a> {
 }
 
 impl Encode for DescribeShareGroupOffsetsResponsePartition<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.i64(self.start_offset);
         sink.i32(self.leader_epoch);

@@ -10,20 +10,20 @@ impl Message for DescribeTopicPartitionsRequest<'_> {
     const NAME: &'static str = "DescribeTopicPartitionsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for DescribeTopicPartitionsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeTopicPartitions;
     type Response<'r> = super::describe_topic_partitions_response::DescribeTopicPartitionsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::describe_topic_partitions_response::DescribeTopicPartitionsResponse::default();
         response.topics = self
             .topics
             .iter()
             .map(|asked| super::describe_topic_partitions_response::DescribeTopicPartitionsResponseTopic {
                 name: Some(Cow::Owned(asked.name.to_string())),
-                error_code: refusal.code.code(),
+                error_code: error.code.code(),
                 ..Default::default()
             })
             .collect();
@@ -70,20 +70,20 @@ impl<'a> Decode<'a> for DescribeTopicPartitionsRequest<'a> {
 }
 
 impl Encode for DescribeTopicPartitionsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.response_partition_limit);
         match &self.cursor {
             None => sink.i8(-1),
             Some(inner) => {
                 sink.i8(1);
-                inner.put(sink, version)?;
+                inner.encode_to(sink, version)?;
             }
         }
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -123,7 +123,7 @@ impl<'a> Decode<'a> for TopicRequest<'a> {
 }
 
 impl Encode for TopicRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -159,7 +159,7 @@ impl<'a> Decode<'a> for Cursor<'a> {
 }
 
 impl Encode for Cursor<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.topic_name))?;
         sink.i32(self.partition_index);
         sink.uvarint(self.unknown_tags.len() as u32);

@@ -10,7 +10,7 @@ impl Message for DescribeTopicPartitionsResponse<'_> {
     const NAME: &'static str = "DescribeTopicPartitionsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -37,20 +37,20 @@ impl<'a> Decode<'a> for DescribeTopicPartitionsResponse<'a> {
 }
 
 impl Encode for DescribeTopicPartitionsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         match &self.next_cursor {
             None => sink.i8(-1),
             Some(inner) => {
                 sink.i8(1);
-                inner.put(sink, version)?;
+                inner.encode_to(sink, version)?;
             }
         }
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -122,14 +122,14 @@ impl<'a> Decode<'a> for DescribeTopicPartitionsResponseTopic<'a> {
 }
 
 impl Encode for DescribeTopicPartitionsResponseTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i16(self.error_code);
         sink.string(true, self.name.as_deref())?;
         sink.uuid(self.topic_id);
         sink.bool(self.is_internal);
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.topic_authorized_operations);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -212,7 +212,7 @@ impl<'a> Decode<'a> for DescribeTopicPartitionsResponsePartition {
 }
 
 impl Encode for DescribeTopicPartitionsResponsePartition {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i16(self.error_code);
         sink.i32(self.partition_index);
         sink.i32(self.leader_id);
@@ -269,7 +269,7 @@ impl<'a> Decode<'a> for Cursor<'a> {
 }
 
 impl Encode for Cursor<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.topic_name))?;
         sink.i32(self.partition_index);
         sink.uvarint(self.unknown_tags.len() as u32);

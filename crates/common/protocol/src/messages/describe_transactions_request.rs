@@ -10,20 +10,20 @@ impl Message for DescribeTransactionsRequest<'_> {
     const NAME: &'static str = "DescribeTransactionsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for DescribeTransactionsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeTransactions;
     type Response<'r> = super::describe_transactions_response::DescribeTransactionsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::describe_transactions_response::DescribeTransactionsResponse::default();
         response.transaction_states = self
             .transactional_ids
             .iter()
             .map(|asked| super::describe_transactions_response::TransactionState {
                 transactional_id: Cow::Owned(asked.to_string()),
-                error_code: refusal.code.code(),
+                error_code: error.code.code(),
                 producer_id: -1,
                 producer_epoch: -1,
                 ..Default::default()
@@ -57,7 +57,7 @@ impl<'a> Decode<'a> for DescribeTransactionsRequest<'a> {
 }
 
 impl Encode for DescribeTransactionsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }

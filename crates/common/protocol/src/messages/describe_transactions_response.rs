@@ -9,7 +9,7 @@ impl Message for DescribeTransactionsResponse<'_> {
     const NAME: &'static str = "DescribeTransactionsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -34,14 +34,14 @@ impl<'a> Decode<'a> for DescribeTransactionsResponse<'a> {
 }
 
 impl Encode for DescribeTransactionsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(true, Some(self.transaction_states.len()))?;
         for element in &self.transaction_states {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -100,7 +100,7 @@ impl<'a> Decode<'a> for TransactionState<'a> {
 }
 
 impl Encode for TransactionState<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i16(self.error_code);
         sink.string(true, Some(&self.transactional_id))?;
         sink.string(true, Some(&self.transaction_state))?;
@@ -110,7 +110,7 @@ impl Encode for TransactionState<'_> {
         sink.i16(self.producer_epoch);
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -163,7 +163,7 @@ impl<'a> Decode<'a> for TopicData<'a> {
 }
 
 impl Encode for TopicData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.topic))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {

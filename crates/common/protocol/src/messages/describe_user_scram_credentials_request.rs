@@ -10,14 +10,14 @@ impl Message for DescribeUserScramCredentialsRequest<'_> {
     const NAME: &'static str = "DescribeUserScramCredentialsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for DescribeUserScramCredentialsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeUserScramCredentials;
     type Response<'r> = super::describe_user_scram_credentials_response::DescribeUserScramCredentialsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -51,13 +51,13 @@ impl<'a> Decode<'a> for DescribeUserScramCredentialsRequest<'a> {
 }
 
 impl Encode for DescribeUserScramCredentialsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(true, self.users.as_ref().map(Vec::len))?;
         for element in self.users.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -94,7 +94,7 @@ impl<'a> Decode<'a> for UserName<'a> {
 }
 
 impl Encode for UserName<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;

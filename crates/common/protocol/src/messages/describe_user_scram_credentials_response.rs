@@ -9,7 +9,7 @@ impl Message for DescribeUserScramCredentialsResponse<'_> {
     const NAME: &'static str = "DescribeUserScramCredentialsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -50,7 +50,7 @@ impl<'a> Decode<'a> for DescribeUserScramCredentialsResponse<'a> {
 }
 
 impl Encode for DescribeUserScramCredentialsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -59,7 +59,7 @@ impl Encode for DescribeUserScramCredentialsResponse<'_> {
         sink.string(true, self.error_message.as_deref())?;
         sink.length(true, Some(self.results.len()))?;
         for element in &self.results {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -124,13 +124,13 @@ impl<'a> Decode<'a> for DescribeUserScramCredentialsResult<'a> {
 }
 
 impl Encode for DescribeUserScramCredentialsResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.user))?;
         sink.i16(self.error_code);
         sink.string(true, self.error_message.as_deref())?;
         sink.length(true, Some(self.credential_infos.len()))?;
         for element in &self.credential_infos {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -179,7 +179,7 @@ impl<'a> Decode<'a> for CredentialInfo {
 }
 
 impl Encode for CredentialInfo {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i8(self.mechanism);
         sink.i32(self.iterations);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -188,11 +188,11 @@ impl Encode for CredentialInfo {
     }
 }
 
-impl crate::wire::Refusing for DescribeUserScramCredentialsResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for DescribeUserScramCredentialsResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

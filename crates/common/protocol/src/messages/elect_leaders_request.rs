@@ -10,16 +10,16 @@ impl Message for ElectLeadersRequest<'_> {
     const NAME: &'static str = "ElectLeadersRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for ElectLeadersRequest<'_> {
     const KEY: ApiKey = ApiKey::ElectLeaders;
     type Response<'r> = super::elect_leaders_response::ElectLeadersResponse<'r>;
-    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::elect_leaders_response::ElectLeadersResponse::default();
         if version >= 1 {
-            response.error_code = refusal.code.code();
+            response.error_code = error.code.code();
             return response;
         }
         response.replica_election_results = self
@@ -33,8 +33,8 @@ impl Request for ElectLeadersRequest<'_> {
                     .iter()
                     .map(|asked| super::elect_leaders_response::PartitionResult {
                         partition_id: *asked,
-                        error_code: refusal.code.code(),
-                        error_message: Some(refusal.message.clone()),
+                        error_code: error.code.code(),
+                        error_message: Some(error.message.clone()),
                         ..Default::default()
                     })
                     .collect(),
@@ -90,7 +90,7 @@ impl<'a> Decode<'a> for ElectLeadersRequest<'a> {
 }
 
 impl Encode for ElectLeadersRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -104,7 +104,7 @@ impl Encode for ElectLeadersRequest<'_> {
         }
         sink.length(flexible, self.topic_partitions.as_ref().map(Vec::len))?;
         for element in self.topic_partitions.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.timeout_ms);
         if flexible {
@@ -153,7 +153,7 @@ impl<'a> Decode<'a> for TopicPartitions<'a> {
 }
 
 impl Encode for TopicPartitions<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.topic))?;
         sink.length(flexible, Some(self.partitions.len()))?;

@@ -9,7 +9,7 @@ impl Message for ElectLeadersResponse<'_> {
     const NAME: &'static str = "ElectLeadersResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -43,7 +43,7 @@ impl<'a> Decode<'a> for ElectLeadersResponse<'a> {
 }
 
 impl Encode for ElectLeadersResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -58,7 +58,7 @@ impl Encode for ElectLeadersResponse<'_> {
         }
         sink.length(flexible, Some(self.replica_election_results.len()))?;
         for element in &self.replica_election_results {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -115,12 +115,12 @@ impl<'a> Decode<'a> for ReplicaElectionResult<'a> {
 }
 
 impl Encode for ReplicaElectionResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.string(flexible, Some(&self.topic))?;
         sink.length(flexible, Some(self.partition_result.len()))?;
         for element in &self.partition_result {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -185,7 +185,7 @@ impl<'a> Decode<'a> for PartitionResult<'a> {
 }
 
 impl Encode for PartitionResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 2;
         sink.i32(self.partition_id);
         sink.i16(self.error_code);

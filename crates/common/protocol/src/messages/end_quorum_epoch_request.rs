@@ -11,14 +11,14 @@ impl Message for EndQuorumEpochRequest<'_> {
     const NAME: &'static str = "EndQuorumEpochRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(1);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(1);
 }
 
 impl Request for EndQuorumEpochRequest<'_> {
     const KEY: ApiKey = ApiKey::EndQuorumEpoch;
     type Response<'r> = super::end_quorum_epoch_response::EndQuorumEpochResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -56,7 +56,7 @@ impl<'a> Decode<'a> for EndQuorumEpochRequest<'a> {
 }
 
 impl Encode for EndQuorumEpochRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -64,12 +64,12 @@ impl Encode for EndQuorumEpochRequest<'_> {
         sink.string(flexible, self.cluster_id.as_deref())?;
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 1 {
             sink.length(flexible, Some(self.leader_endpoints.len()))?;
             for element in &self.leader_endpoints {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         }
         if flexible {
@@ -116,12 +116,12 @@ impl<'a> Decode<'a> for TopicData<'a> {
 }
 
 impl Encode for TopicData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.topic_name))?;
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -178,7 +178,7 @@ impl<'a> Decode<'a> for PartitionData {
 }
 
 impl Encode for PartitionData {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.i32(self.partition_index);
         sink.i32(self.leader_id);
@@ -192,7 +192,7 @@ impl Encode for PartitionData {
         if version >= 1 {
             sink.length(flexible, Some(self.preferred_candidates.len()))?;
             for element in &self.preferred_candidates {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         }
         if flexible {
@@ -222,7 +222,7 @@ impl<'a> Decode<'a> for ReplicaInfo {
 }
 
 impl Encode for ReplicaInfo {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.candidate_id);
         sink.uuid(self.candidate_directory_id);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -253,7 +253,7 @@ impl<'a> Decode<'a> for LeaderEndpoint<'a> {
 }
 
 impl Encode for LeaderEndpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.name))?;
         sink.string(flexible, Some(&self.host))?;

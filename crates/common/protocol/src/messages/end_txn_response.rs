@@ -8,7 +8,7 @@ impl Message for EndTxnResponse {
     const NAME: &'static str = "EndTxnResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 5;
-    const FLEXIBLE_FROM: Option<i16> = Some(3);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(3);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -58,7 +58,7 @@ impl<'a> Decode<'a> for EndTxnResponse {
 }
 
 impl Encode for EndTxnResponse {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -86,10 +86,10 @@ impl Response for EndTxnResponse {
     }
 }
 
-impl crate::wire::Refusing for EndTxnResponse {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for EndTxnResponse {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -10,14 +10,14 @@ impl Message for ExpireDelegationTokenRequest<'_> {
     const NAME: &'static str = "ExpireDelegationTokenRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for ExpireDelegationTokenRequest<'_> {
     const KEY: ApiKey = ApiKey::ExpireDelegationToken;
     type Response<'r> = super::expire_delegation_token_response::ExpireDelegationTokenResponse;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -50,7 +50,7 @@ impl<'a> Decode<'a> for ExpireDelegationTokenRequest<'a> {
 }
 
 impl Encode for ExpireDelegationTokenRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }

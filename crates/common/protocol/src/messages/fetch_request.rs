@@ -12,16 +12,16 @@ impl Message for FetchRequest<'_> {
     const NAME: &'static str = "FetchRequest";
     const MIN_VERSION: i16 = 4;
     const MAX_VERSION: i16 = 18;
-    const FLEXIBLE_FROM: Option<i16> = Some(12);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(12);
 }
 
 impl Request for FetchRequest<'_> {
     const KEY: ApiKey = ApiKey::Fetch;
     type Response<'r> = super::fetch_response::FetchResponse<'r>;
-    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::fetch_response::FetchResponse::default();
         if version >= 7 {
-            response.error_code = refusal.code.code();
+            response.error_code = error.code.code();
             return response;
         }
         response.responses = self
@@ -35,7 +35,7 @@ impl Request for FetchRequest<'_> {
                     .iter()
                     .map(|asked| super::fetch_response::PartitionData {
                         partition_index: asked.partition,
-                        error_code: refusal.code.code(),
+                        error_code: error.code.code(),
                         high_watermark: -1,
                         ..Default::default()
                     })
@@ -140,7 +140,7 @@ impl<'a> Decode<'a> for FetchRequest<'a> {
 }
 
 impl Encode for FetchRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -170,12 +170,12 @@ impl Encode for FetchRequest<'_> {
         }
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 7 {
             sink.length(flexible, Some(self.forgotten_topics_data.len()))?;
             for element in &self.forgotten_topics_data {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.forgotten_topics_data.is_empty() {
@@ -203,11 +203,11 @@ impl Encode for FetchRequest<'_> {
                 let size = {
                     let mut counted = LengthSink::default();
                     let size = &mut counted;
-                    self.replica_state.put(size, version)?;
+                    self.replica_state.encode_to(size, version)?;
                     counted.len()
                 };
                 sink.tag(1, size)?;
-                self.replica_state.put(sink, version)?;
+                self.replica_state.encode_to(sink, version)?;
             }
 
             sink.unknown_tags(&self.unknown_tags)?;
@@ -264,7 +264,7 @@ impl<'a> Decode<'a> for ReplicaState {
 }
 
 impl Encode for ReplicaState {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.replica_id);
         sink.i64(self.replica_epoch);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -303,7 +303,7 @@ impl<'a> Decode<'a> for FetchTopic<'a> {
 }
 
 impl Encode for FetchTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 12;
         if version <= 12 {
             sink.string(flexible, Some(&self.topic))?;
@@ -313,7 +313,7 @@ impl Encode for FetchTopic<'_> {
         }
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -405,7 +405,7 @@ impl<'a> Decode<'a> for FetchPartition {
 }
 
 impl Encode for FetchPartition {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 12;
         sink.i32(self.partition);
         if version >= 9 {
@@ -488,7 +488,7 @@ impl<'a> Decode<'a> for ForgottenTopic<'a> {
 }
 
 impl Encode for ForgottenTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 12;
         if version <= 12 {
             sink.string(flexible, Some(&self.topic))?;

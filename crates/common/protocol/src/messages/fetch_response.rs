@@ -12,7 +12,7 @@ impl Message for FetchResponse<'_> {
     const NAME: &'static str = "FetchResponse";
     const MIN_VERSION: i16 = 4;
     const MAX_VERSION: i16 = 18;
-    const FLEXIBLE_FROM: Option<i16> = Some(12);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(12);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -62,7 +62,7 @@ impl<'a> Decode<'a> for FetchResponse<'a> {
 }
 
 impl Encode for FetchResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -80,7 +80,7 @@ impl Encode for FetchResponse<'_> {
         }
         sink.length(flexible, Some(self.responses.len()))?;
         for element in &self.responses {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if !(version >= 16) {
             if !self.node_endpoints.is_empty() {
@@ -96,14 +96,14 @@ impl Encode for FetchResponse<'_> {
                     let size = &mut counted;
                     size.length(flexible, Some(self.node_endpoints.len()))?;
                     for element in &self.node_endpoints {
-                        element.put(size, version)?;
+                        element.encode_to(size, version)?;
                     }
                     counted.len()
                 };
                 sink.tag(0, size)?;
                 sink.length(flexible, Some(self.node_endpoints.len()))?;
                 for element in &self.node_endpoints {
-                    element.put(sink, version)?;
+                    element.encode_to(sink, version)?;
                 }
             }
 
@@ -166,7 +166,7 @@ impl<'a> Decode<'a> for FetchableTopicResponse<'a> {
 }
 
 impl Encode for FetchableTopicResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 12;
         if version <= 12 {
             sink.string(flexible, Some(&self.topic))?;
@@ -176,7 +176,7 @@ impl Encode for FetchableTopicResponse<'_> {
         }
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -283,7 +283,7 @@ impl<'a> Decode<'a> for PartitionData<'a> {
 }
 
 impl Encode for PartitionData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 12;
         sink.i32(self.partition_index);
         sink.i16(self.error_code);
@@ -315,7 +315,7 @@ impl Encode for PartitionData<'_> {
         }
         sink.length(flexible, self.aborted_transactions.as_ref().map(Vec::len))?;
         for element in self.aborted_transactions.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 11 {
             sink.i32(self.preferred_read_replica);
@@ -337,31 +337,31 @@ impl Encode for PartitionData<'_> {
                 let size = {
                     let mut counted = LengthSink::default();
                     let size = &mut counted;
-                    self.diverging_epoch.put(size, version)?;
+                    self.diverging_epoch.encode_to(size, version)?;
                     counted.len()
                 };
                 sink.tag(0, size)?;
-                self.diverging_epoch.put(sink, version)?;
+                self.diverging_epoch.encode_to(sink, version)?;
             }
             if self.current_leader != LeaderIdAndEpoch::default() {
                 let size = {
                     let mut counted = LengthSink::default();
                     let size = &mut counted;
-                    self.current_leader.put(size, version)?;
+                    self.current_leader.encode_to(size, version)?;
                     counted.len()
                 };
                 sink.tag(1, size)?;
-                self.current_leader.put(sink, version)?;
+                self.current_leader.encode_to(sink, version)?;
             }
             if self.snapshot_id != SnapshotId::default() {
                 let size = {
                     let mut counted = LengthSink::default();
                     let size = &mut counted;
-                    self.snapshot_id.put(size, version)?;
+                    self.snapshot_id.encode_to(size, version)?;
                     counted.len()
                 };
                 sink.tag(2, size)?;
-                self.snapshot_id.put(sink, version)?;
+                self.snapshot_id.encode_to(sink, version)?;
             }
 
             sink.unknown_tags(&self.unknown_tags)?;
@@ -424,7 +424,7 @@ impl<'a> Decode<'a> for EpochEndOffset {
 }
 
 impl Encode for EpochEndOffset {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.epoch);
         sink.i64(self.end_offset);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -458,7 +458,7 @@ impl<'a> Decode<'a> for LeaderIdAndEpoch {
 }
 
 impl Encode for LeaderIdAndEpoch {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.leader_id);
         sink.i32(self.leader_epoch);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -492,7 +492,7 @@ impl<'a> Decode<'a> for SnapshotId {
 }
 
 impl Encode for SnapshotId {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i64(self.end_offset);
         sink.i32(self.epoch);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -523,7 +523,7 @@ impl<'a> Decode<'a> for AbortedTransaction {
 }
 
 impl Encode for AbortedTransaction {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 12;
         sink.i64(self.producer_id);
         sink.i64(self.first_offset);
@@ -559,7 +559,7 @@ impl<'a> Decode<'a> for NodeEndpoint<'a> {
 }
 
 impl Encode for NodeEndpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 12;
         sink.i32(self.node_id);
         sink.string(flexible, Some(&self.host))?;

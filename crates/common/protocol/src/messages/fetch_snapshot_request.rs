@@ -12,14 +12,14 @@ impl Message for FetchSnapshotRequest<'_> {
     const NAME: &'static str = "FetchSnapshotRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for FetchSnapshotRequest<'_> {
     const KEY: ApiKey = ApiKey::FetchSnapshot;
     type Response<'r> = super::fetch_snapshot_response::FetchSnapshotResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -72,7 +72,7 @@ impl<'a> Decode<'a> for FetchSnapshotRequest<'a> {
 }
 
 impl Encode for FetchSnapshotRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -81,7 +81,7 @@ impl Encode for FetchSnapshotRequest<'_> {
         sink.i32(self.max_bytes);
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         let known = u32::from(self.cluster_id.is_some());
         sink.uvarint(known + self.unknown_tags.len() as u32);
@@ -135,11 +135,11 @@ impl<'a> Decode<'a> for TopicSnapshot<'a> {
 }
 
 impl Encode for TopicSnapshot<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -193,10 +193,10 @@ impl<'a> Decode<'a> for PartitionSnapshot {
 }
 
 impl Encode for PartitionSnapshot {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition);
         sink.i32(self.current_leader_epoch);
-        self.snapshot_id.put(sink, version)?;
+        self.snapshot_id.encode_to(sink, version)?;
         sink.i64(self.position);
 
         let known = u32::from(version >= 1 && self.replica_directory_id != Uuid::ZERO);
@@ -236,7 +236,7 @@ impl<'a> Decode<'a> for SnapshotId {
 }
 
 impl Encode for SnapshotId {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i64(self.end_offset);
         sink.i32(self.epoch);
         sink.uvarint(self.unknown_tags.len() as u32);

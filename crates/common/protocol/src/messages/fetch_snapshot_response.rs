@@ -11,7 +11,7 @@ impl Message for FetchSnapshotResponse<'_> {
     const NAME: &'static str = "FetchSnapshotResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -50,7 +50,7 @@ impl<'a> Decode<'a> for FetchSnapshotResponse<'a> {
 }
 
 impl Encode for FetchSnapshotResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -58,7 +58,7 @@ impl Encode for FetchSnapshotResponse<'_> {
         sink.i16(self.error_code);
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if !(version >= 1) {
             if !self.node_endpoints.is_empty() {
@@ -73,14 +73,14 @@ impl Encode for FetchSnapshotResponse<'_> {
                 let size = &mut counted;
                 size.length(true, Some(self.node_endpoints.len()))?;
                 for element in &self.node_endpoints {
-                    element.put(size, version)?;
+                    element.encode_to(size, version)?;
                 }
                 counted.len()
             };
             sink.tag(0, size)?;
             sink.length(true, Some(self.node_endpoints.len()))?;
             for element in &self.node_endpoints {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         }
 
@@ -130,11 +130,11 @@ impl<'a> Decode<'a> for TopicSnapshot<'a> {
 }
 
 impl Encode for TopicSnapshot<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -198,10 +198,10 @@ impl<'a> Decode<'a> for PartitionSnapshot<'a> {
 }
 
 impl Encode for PartitionSnapshot<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.index);
         sink.i16(self.error_code);
-        self.snapshot_id.put(sink, version)?;
+        self.snapshot_id.encode_to(sink, version)?;
 
         sink.i64(self.size);
         sink.i64(self.position);
@@ -212,11 +212,11 @@ impl Encode for PartitionSnapshot<'_> {
             let size = {
                 let mut counted = LengthSink::default();
                 let size = &mut counted;
-                self.current_leader.put(size, version)?;
+                self.current_leader.encode_to(size, version)?;
                 counted.len()
             };
             sink.tag(0, size)?;
-            self.current_leader.put(sink, version)?;
+            self.current_leader.encode_to(sink, version)?;
         }
 
         sink.unknown_tags(&self.unknown_tags)?;
@@ -268,7 +268,7 @@ impl<'a> Decode<'a> for SnapshotId {
 }
 
 impl Encode for SnapshotId {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i64(self.end_offset);
         sink.i32(self.epoch);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -296,7 +296,7 @@ impl<'a> Decode<'a> for LeaderIdAndEpoch {
 }
 
 impl Encode for LeaderIdAndEpoch {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.leader_id);
         sink.i32(self.leader_epoch);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -326,7 +326,7 @@ impl<'a> Decode<'a> for NodeEndpoint<'a> {
 }
 
 impl Encode for NodeEndpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.node_id);
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
@@ -350,10 +350,10 @@ impl NodeEndpoint<'_> {
     }
 }
 
-impl crate::wire::Refusing for FetchSnapshotResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for FetchSnapshotResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -10,17 +10,17 @@ impl Message for FindCoordinatorRequest<'_> {
     const NAME: &'static str = "FindCoordinatorRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 6;
-    const FLEXIBLE_FROM: Option<i16> = Some(3);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(3);
 }
 
 impl Request for FindCoordinatorRequest<'_> {
     const KEY: ApiKey = ApiKey::FindCoordinator;
     type Response<'r> = super::find_coordinator_response::FindCoordinatorResponse<'r>;
-    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::find_coordinator_response::FindCoordinatorResponse::default();
         if version <= 3 {
-            response.error_code = refusal.code.code();
-            response.error_message = Some(refusal.message.clone());
+            response.error_code = error.code.code();
+            response.error_message = Some(error.message.clone());
             return response;
         }
         response.coordinators = self
@@ -28,8 +28,8 @@ impl Request for FindCoordinatorRequest<'_> {
             .iter()
             .map(|asked| super::find_coordinator_response::Coordinator {
                 key: Cow::Owned(asked.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -77,7 +77,7 @@ impl<'a> Decode<'a> for FindCoordinatorRequest<'a> {
 }
 
 impl Encode for FindCoordinatorRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }

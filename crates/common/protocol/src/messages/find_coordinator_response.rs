@@ -9,7 +9,7 @@ impl Message for FindCoordinatorResponse<'_> {
     const NAME: &'static str = "FindCoordinatorResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 6;
-    const FLEXIBLE_FROM: Option<i16> = Some(3);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(3);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -83,7 +83,7 @@ impl<'a> Decode<'a> for FindCoordinatorResponse<'a> {
 }
 
 impl Encode for FindCoordinatorResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -125,7 +125,7 @@ impl Encode for FindCoordinatorResponse<'_> {
         if version >= 4 {
             sink.length(flexible, Some(self.coordinators.len()))?;
             for element in &self.coordinators {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.coordinators.is_empty() {
@@ -207,7 +207,7 @@ impl<'a> Decode<'a> for Coordinator<'a> {
 }
 
 impl Encode for Coordinator<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.string(flexible, Some(&self.key))?;
         sink.i32(self.node_id);

@@ -8,7 +8,7 @@ impl Message for GroupMetadataValue<'_> {
     const NAME: &'static str = "GroupMetadataValue";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 4;
-    const FLEXIBLE_FROM: Option<i16> = Some(4);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(4);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -61,7 +61,7 @@ impl<'a> Decode<'a> for GroupMetadataValue<'a> {
 }
 
 impl Encode for GroupMetadataValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -75,7 +75,7 @@ impl Encode for GroupMetadataValue<'_> {
         }
         sink.length(flexible, Some(self.members.len()))?;
         for element in &self.members {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -158,7 +158,7 @@ impl<'a> Decode<'a> for MemberMetadata<'a> {
 }
 
 impl Encode for MemberMetadata<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         sink.string(flexible, Some(&self.member_id))?;
         if version >= 3 {

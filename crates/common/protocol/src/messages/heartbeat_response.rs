@@ -8,7 +8,7 @@ impl Message for HeartbeatResponse {
     const NAME: &'static str = "HeartbeatResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 4;
-    const FLEXIBLE_FROM: Option<i16> = Some(4);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(4);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -39,7 +39,7 @@ impl<'a> Decode<'a> for HeartbeatResponse {
 }
 
 impl Encode for HeartbeatResponse {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -63,10 +63,10 @@ impl Response for HeartbeatResponse {
     }
 }
 
-impl crate::wire::Refusing for HeartbeatResponse {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for HeartbeatResponse {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

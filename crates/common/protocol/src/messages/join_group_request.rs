@@ -10,14 +10,14 @@ impl Message for JoinGroupRequest<'_> {
     const NAME: &'static str = "JoinGroupRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 9;
-    const FLEXIBLE_FROM: Option<i16> = Some(6);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(6);
 }
 
 impl Request for JoinGroupRequest<'_> {
     const KEY: ApiKey = ApiKey::JoinGroup;
     type Response<'r> = super::join_group_response::JoinGroupResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -87,7 +87,7 @@ impl<'a> Decode<'a> for JoinGroupRequest<'a> {
 }
 
 impl Encode for JoinGroupRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -108,7 +108,7 @@ impl Encode for JoinGroupRequest<'_> {
         sink.string(flexible, Some(&self.protocol_type))?;
         sink.length(flexible, Some(self.protocols.len()))?;
         for element in &self.protocols {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 8 {
             sink.string(flexible, self.reason.as_deref())?;
@@ -162,7 +162,7 @@ impl<'a> Decode<'a> for JoinGroupRequestProtocol<'a> {
 }
 
 impl Encode for JoinGroupRequestProtocol<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.string(flexible, Some(&self.name))?;
         sink.bytes(flexible, Some(&self.metadata))?;

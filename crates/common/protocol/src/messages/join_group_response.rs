@@ -9,7 +9,7 @@ impl Message for JoinGroupResponse<'_> {
     const NAME: &'static str = "JoinGroupResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 9;
-    const FLEXIBLE_FROM: Option<i16> = Some(6);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(6);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -78,7 +78,7 @@ impl<'a> Decode<'a> for JoinGroupResponse<'a> {
 }
 
 impl Encode for JoinGroupResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -106,7 +106,7 @@ impl Encode for JoinGroupResponse<'_> {
         sink.string(flexible, Some(&self.member_id))?;
         sink.length(flexible, Some(self.members.len()))?;
         for element in &self.members {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -170,7 +170,7 @@ impl<'a> Decode<'a> for JoinGroupResponseMember<'a> {
 }
 
 impl Encode for JoinGroupResponseMember<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.string(flexible, Some(&self.member_id))?;
         if version >= 5 {
@@ -199,10 +199,10 @@ impl JoinGroupResponseMember<'_> {
     }
 }
 
-impl crate::wire::Refusing for JoinGroupResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for JoinGroupResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

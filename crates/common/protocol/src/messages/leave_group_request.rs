@@ -10,14 +10,14 @@ impl Message for LeaveGroupRequest<'_> {
     const NAME: &'static str = "LeaveGroupRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 5;
-    const FLEXIBLE_FROM: Option<i16> = Some(4);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(4);
 }
 
 impl Request for LeaveGroupRequest<'_> {
     const KEY: ApiKey = ApiKey::LeaveGroup;
     type Response<'r> = super::leave_group_response::LeaveGroupResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -58,7 +58,7 @@ impl<'a> Decode<'a> for LeaveGroupRequest<'a> {
 }
 
 impl Encode for LeaveGroupRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -74,7 +74,7 @@ impl Encode for LeaveGroupRequest<'_> {
         if version >= 3 {
             sink.length(flexible, Some(self.members.len()))?;
             for element in &self.members {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.members.is_empty() {
@@ -130,7 +130,7 @@ impl<'a> Decode<'a> for MemberIdentity<'a> {
 }
 
 impl Encode for MemberIdentity<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         sink.string(flexible, Some(&self.member_id))?;
         sink.string(flexible, self.group_instance_id.as_deref())?;

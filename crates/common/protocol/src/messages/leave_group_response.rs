@@ -9,7 +9,7 @@ impl Message for LeaveGroupResponse<'_> {
     const NAME: &'static str = "LeaveGroupResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 5;
-    const FLEXIBLE_FROM: Option<i16> = Some(4);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(4);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -45,7 +45,7 @@ impl<'a> Decode<'a> for LeaveGroupResponse<'a> {
 }
 
 impl Encode for LeaveGroupResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -57,7 +57,7 @@ impl Encode for LeaveGroupResponse<'_> {
         if version >= 3 {
             sink.length(flexible, Some(self.members.len()))?;
             for element in &self.members {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.members.is_empty() {
@@ -128,7 +128,7 @@ impl<'a> Decode<'a> for MemberResponse<'a> {
 }
 
 impl Encode for MemberResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         sink.string(flexible, Some(&self.member_id))?;
         sink.string(flexible, self.group_instance_id.as_deref())?;
@@ -162,10 +162,10 @@ impl MemberResponse<'_> {
     }
 }
 
-impl crate::wire::Refusing for LeaveGroupResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for LeaveGroupResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

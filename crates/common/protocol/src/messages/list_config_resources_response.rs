@@ -9,7 +9,7 @@ impl Message for ListConfigResourcesResponse<'_> {
     const NAME: &'static str = "ListConfigResourcesResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -36,7 +36,7 @@ impl<'a> Decode<'a> for ListConfigResourcesResponse<'a> {
 }
 
 impl Encode for ListConfigResourcesResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -44,7 +44,7 @@ impl Encode for ListConfigResourcesResponse<'_> {
         sink.i16(self.error_code);
         sink.length(true, Some(self.config_resources.len()))?;
         for element in &self.config_resources {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -101,7 +101,7 @@ impl<'a> Decode<'a> for ConfigResource<'a> {
 }
 
 impl Encode for ConfigResource<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.resource_name))?;
         if version >= 1 {
             sink.i8(self.resource_type);
@@ -125,10 +125,10 @@ impl ConfigResource<'_> {
     }
 }
 
-impl crate::wire::Refusing for ListConfigResourcesResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for ListConfigResourcesResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -9,7 +9,7 @@ impl Message for ListGroupsResponse<'_> {
     const NAME: &'static str = "ListGroupsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 5;
-    const FLEXIBLE_FROM: Option<i16> = Some(3);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(3);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -42,7 +42,7 @@ impl<'a> Decode<'a> for ListGroupsResponse<'a> {
 }
 
 impl Encode for ListGroupsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -53,7 +53,7 @@ impl Encode for ListGroupsResponse<'_> {
         sink.i16(self.error_code);
         sink.length(flexible, Some(self.groups.len()))?;
         for element in &self.groups {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -116,7 +116,7 @@ impl<'a> Decode<'a> for ListedGroup<'a> {
 }
 
 impl Encode for ListedGroup<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.string(flexible, Some(&self.group_id))?;
         sink.string(flexible, Some(&self.protocol_type))?;
@@ -149,10 +149,10 @@ impl ListedGroup<'_> {
     }
 }
 
-impl crate::wire::Refusing for ListGroupsResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for ListGroupsResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -10,13 +10,13 @@ impl Message for ListOffsetsRequest<'_> {
     const NAME: &'static str = "ListOffsetsRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 11;
-    const FLEXIBLE_FROM: Option<i16> = Some(6);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(6);
 }
 
 impl Request for ListOffsetsRequest<'_> {
     const KEY: ApiKey = ApiKey::ListOffsets;
     type Response<'r> = super::list_offsets_response::ListOffsetsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::list_offsets_response::ListOffsetsResponse::default();
         response.topics = self
             .topics
@@ -28,7 +28,7 @@ impl Request for ListOffsetsRequest<'_> {
                     .iter()
                     .map(|asked| super::list_offsets_response::ListOffsetsPartitionResponse {
                         partition_index: asked.partition_index,
-                        error_code: refusal.code.code(),
+                        error_code: error.code.code(),
                         ..Default::default()
                     })
                     .collect(),
@@ -78,7 +78,7 @@ impl<'a> Decode<'a> for ListOffsetsRequest<'a> {
 }
 
 impl Encode for ListOffsetsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -93,7 +93,7 @@ impl Encode for ListOffsetsRequest<'_> {
         }
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 10 {
             sink.i32(self.timeout_ms);
@@ -143,12 +143,12 @@ impl<'a> Decode<'a> for ListOffsetsTopic<'a> {
 }
 
 impl Encode for ListOffsetsTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.string(flexible, Some(&self.name))?;
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -209,7 +209,7 @@ impl<'a> Decode<'a> for ListOffsetsPartition {
 }
 
 impl Encode for ListOffsetsPartition {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.i32(self.partition_index);
         if version >= 4 {

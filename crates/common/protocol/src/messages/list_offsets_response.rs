@@ -9,7 +9,7 @@ impl Message for ListOffsetsResponse<'_> {
     const NAME: &'static str = "ListOffsetsResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 11;
-    const FLEXIBLE_FROM: Option<i16> = Some(6);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(6);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -40,7 +40,7 @@ impl<'a> Decode<'a> for ListOffsetsResponse<'a> {
 }
 
 impl Encode for ListOffsetsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -50,7 +50,7 @@ impl Encode for ListOffsetsResponse<'_> {
         }
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -102,12 +102,12 @@ impl<'a> Decode<'a> for ListOffsetsTopicResponse<'a> {
 }
 
 impl Encode for ListOffsetsTopicResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.string(flexible, Some(&self.name))?;
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -181,7 +181,7 @@ impl<'a> Decode<'a> for ListOffsetsPartitionResponse {
 }
 
 impl Encode for ListOffsetsPartitionResponse {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.i32(self.partition_index);
         sink.i16(self.error_code);

@@ -10,14 +10,14 @@ impl Message for ListPartitionReassignmentsRequest<'_> {
     const NAME: &'static str = "ListPartitionReassignmentsRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for ListPartitionReassignmentsRequest<'_> {
     const KEY: ApiKey = ApiKey::ListPartitionReassignments;
     type Response<'r> = super::list_partition_reassignments_response::ListPartitionReassignmentsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -54,14 +54,14 @@ impl<'a> Decode<'a> for ListPartitionReassignmentsRequest<'a> {
 }
 
 impl Encode for ListPartitionReassignmentsRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.i32(self.timeout_ms);
         sink.length(true, self.topics.as_ref().map(Vec::len))?;
         for element in self.topics.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -101,7 +101,7 @@ impl<'a> Decode<'a> for ListPartitionReassignmentsTopics<'a> {
 }
 
 impl Encode for ListPartitionReassignmentsTopics<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.length(true, Some(self.partition_indexes.len()))?;
         for element in &self.partition_indexes {

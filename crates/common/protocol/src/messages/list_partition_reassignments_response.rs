@@ -9,7 +9,7 @@ impl Message for ListPartitionReassignmentsResponse<'_> {
     const NAME: &'static str = "ListPartitionReassignmentsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -50,7 +50,7 @@ impl<'a> Decode<'a> for ListPartitionReassignmentsResponse<'a> {
 }
 
 impl Encode for ListPartitionReassignmentsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -59,7 +59,7 @@ impl Encode for ListPartitionReassignmentsResponse<'_> {
         sink.string(true, self.error_message.as_deref())?;
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -108,11 +108,11 @@ impl<'a> Decode<'a> for OngoingTopicReassignment<'a> {
 }
 
 impl Encode for OngoingTopicReassignment<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -156,7 +156,7 @@ impl<'a> Decode<'a> for OngoingPartitionReassignment {
 }
 
 impl Encode for OngoingPartitionReassignment {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.length(true, Some(self.replicas.len()))?;
         for element in &self.replicas {
@@ -176,11 +176,11 @@ impl Encode for OngoingPartitionReassignment {
     }
 }
 
-impl crate::wire::Refusing for ListPartitionReassignmentsResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for ListPartitionReassignmentsResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

@@ -9,7 +9,7 @@ impl Message for ListTransactionsResponse<'_> {
     const NAME: &'static str = "ListTransactionsResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -38,7 +38,7 @@ impl<'a> Decode<'a> for ListTransactionsResponse<'a> {
 }
 
 impl Encode for ListTransactionsResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -50,7 +50,7 @@ impl Encode for ListTransactionsResponse<'_> {
         }
         sink.length(true, Some(self.transaction_states.len()))?;
         for element in &self.transaction_states {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -105,7 +105,7 @@ impl<'a> Decode<'a> for TransactionState<'a> {
 }
 
 impl Encode for TransactionState<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.transactional_id))?;
         sink.i64(self.producer_id);
         sink.string(true, Some(&self.transaction_state))?;
@@ -129,10 +129,10 @@ impl TransactionState<'_> {
     }
 }
 
-impl crate::wire::Refusing for ListTransactionsResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for ListTransactionsResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

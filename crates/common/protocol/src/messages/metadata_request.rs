@@ -11,16 +11,16 @@ impl Message for MetadataRequest<'_> {
     const NAME: &'static str = "MetadataRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 13;
-    const FLEXIBLE_FROM: Option<i16> = Some(9);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(9);
 }
 
 impl Request for MetadataRequest<'_> {
     const KEY: ApiKey = ApiKey::Metadata;
     type Response<'r> = super::metadata_response::MetadataResponse<'r>;
-    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::metadata_response::MetadataResponse::default();
         if version >= 13 {
-            response.error_code = refusal.code.code();
+            response.error_code = error.code.code();
             return response;
         }
         response.topics = self
@@ -30,7 +30,7 @@ impl Request for MetadataRequest<'_> {
             .map(|asked| super::metadata_response::MetadataResponseTopic {
                 name: asked.name.as_ref().map(|name| Cow::Owned(name.to_string())),
                 topic_id: asked.topic_id,
-                error_code: refusal.code.code(),
+                error_code: error.code.code(),
                 ..Default::default()
             })
             .collect();
@@ -96,7 +96,7 @@ impl<'a> Decode<'a> for MetadataRequest<'a> {
 }
 
 impl Encode for MetadataRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -106,7 +106,7 @@ impl Encode for MetadataRequest<'_> {
         }
         sink.length(flexible, self.topics.as_ref().map(Vec::len))?;
         for element in self.topics.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 4 {
             sink.bool(self.allow_auto_topic_creation);
@@ -189,7 +189,7 @@ impl<'a> Decode<'a> for MetadataRequestTopic<'a> {
 }
 
 impl Encode for MetadataRequestTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 9;
         if version >= 10 {
             sink.uuid(self.topic_id);

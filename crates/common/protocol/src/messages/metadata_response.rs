@@ -10,7 +10,7 @@ impl Message for MetadataResponse<'_> {
     const NAME: &'static str = "MetadataResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 13;
-    const FLEXIBLE_FROM: Option<i16> = Some(9);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(9);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -78,7 +78,7 @@ impl<'a> Decode<'a> for MetadataResponse<'a> {
 }
 
 impl Encode for MetadataResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -88,7 +88,7 @@ impl Encode for MetadataResponse<'_> {
         }
         sink.length(flexible, Some(self.brokers.len()))?;
         for element in &self.brokers {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 2 {
             sink.string(flexible, self.cluster_id.as_deref())?;
@@ -98,7 +98,7 @@ impl Encode for MetadataResponse<'_> {
         }
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if (8..=10).contains(&version) {
             sink.i32(self.cluster_authorized_operations);
@@ -175,7 +175,7 @@ impl<'a> Decode<'a> for MetadataResponseBroker<'a> {
 }
 
 impl Encode for MetadataResponseBroker<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 9;
         sink.i32(self.node_id);
         sink.string(flexible, Some(&self.host))?;
@@ -259,7 +259,7 @@ impl<'a> Decode<'a> for MetadataResponseTopic<'a> {
 }
 
 impl Encode for MetadataResponseTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 9;
         sink.i16(self.error_code);
         if !(version >= 12) && self.name.is_none() {
@@ -274,7 +274,7 @@ impl Encode for MetadataResponseTopic<'_> {
         }
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 8 {
             sink.i32(self.topic_authorized_operations);
@@ -371,7 +371,7 @@ impl<'a> Decode<'a> for MetadataResponsePartition {
 }
 
 impl Encode for MetadataResponsePartition {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 9;
         sink.i16(self.error_code);
         sink.i32(self.partition_index);

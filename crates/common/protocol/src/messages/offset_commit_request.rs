@@ -11,13 +11,13 @@ impl Message for OffsetCommitRequest<'_> {
     const NAME: &'static str = "OffsetCommitRequest";
     const MIN_VERSION: i16 = 2;
     const MAX_VERSION: i16 = 10;
-    const FLEXIBLE_FROM: Option<i16> = Some(8);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(8);
 }
 
 impl Request for OffsetCommitRequest<'_> {
     const KEY: ApiKey = ApiKey::OffsetCommit;
     type Response<'r> = super::offset_commit_response::OffsetCommitResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::offset_commit_response::OffsetCommitResponse::default();
         response.topics = self
             .topics
@@ -30,7 +30,7 @@ impl Request for OffsetCommitRequest<'_> {
                     .iter()
                     .map(|asked| super::offset_commit_response::OffsetCommitResponsePartition {
                         partition_index: asked.partition_index,
-                        error_code: refusal.code.code(),
+                        error_code: error.code.code(),
                         ..Default::default()
                     })
                     .collect(),
@@ -98,7 +98,7 @@ impl<'a> Decode<'a> for OffsetCommitRequest<'a> {
 }
 
 impl Encode for OffsetCommitRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -118,7 +118,7 @@ impl Encode for OffsetCommitRequest<'_> {
         }
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -175,7 +175,7 @@ impl<'a> Decode<'a> for OffsetCommitRequestTopic<'a> {
 }
 
 impl Encode for OffsetCommitRequestTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 8;
         if version <= 9 {
             sink.string(flexible, Some(&self.name))?;
@@ -185,7 +185,7 @@ impl Encode for OffsetCommitRequestTopic<'_> {
         }
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -250,7 +250,7 @@ impl<'a> Decode<'a> for OffsetCommitRequestPartition<'a> {
 }
 
 impl Encode for OffsetCommitRequestPartition<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 8;
         sink.i32(self.partition_index);
         sink.i64(self.committed_offset);

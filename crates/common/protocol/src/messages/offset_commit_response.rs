@@ -10,7 +10,7 @@ impl Message for OffsetCommitResponse<'_> {
     const NAME: &'static str = "OffsetCommitResponse";
     const MIN_VERSION: i16 = 2;
     const MAX_VERSION: i16 = 10;
-    const FLEXIBLE_FROM: Option<i16> = Some(8);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(8);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -41,7 +41,7 @@ impl<'a> Decode<'a> for OffsetCommitResponse<'a> {
 }
 
 impl Encode for OffsetCommitResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -51,7 +51,7 @@ impl Encode for OffsetCommitResponse<'_> {
         }
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -111,7 +111,7 @@ impl<'a> Decode<'a> for OffsetCommitResponseTopic<'a> {
 }
 
 impl Encode for OffsetCommitResponseTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 8;
         if version <= 9 {
             sink.string(flexible, Some(&self.name))?;
@@ -121,7 +121,7 @@ impl Encode for OffsetCommitResponseTopic<'_> {
         }
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -174,7 +174,7 @@ impl<'a> Decode<'a> for OffsetCommitResponsePartition {
 }
 
 impl Encode for OffsetCommitResponsePartition {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 8;
         sink.i32(self.partition_index);
         sink.i16(self.error_code);

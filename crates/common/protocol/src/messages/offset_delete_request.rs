@@ -9,14 +9,14 @@ impl Message for OffsetDeleteRequest<'_> {
     const NAME: &'static str = "OffsetDeleteRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = None;
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = None;
 }
 
 impl Request for OffsetDeleteRequest<'_> {
     const KEY: ApiKey = ApiKey::OffsetDelete;
     type Response<'r> = super::offset_delete_response::OffsetDeleteResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -45,14 +45,14 @@ impl<'a> Decode<'a> for OffsetDeleteRequest<'a> {
 }
 
 impl Encode for OffsetDeleteRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.string(false, Some(&self.group_id))?;
         sink.length(false, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
 
         Ok(())
@@ -89,11 +89,11 @@ impl<'a> Decode<'a> for OffsetDeleteRequestTopic<'a> {
 }
 
 impl Encode for OffsetDeleteRequestTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(false, Some(&self.name))?;
         sink.length(false, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
 
         Ok(())
@@ -125,7 +125,7 @@ impl<'a> Decode<'a> for OffsetDeleteRequestPartition {
 }
 
 impl Encode for OffsetDeleteRequestPartition {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
 
         Ok(())

@@ -8,7 +8,7 @@ impl Message for OffsetDeleteResponse<'_> {
     const NAME: &'static str = "OffsetDeleteResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = None;
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = None;
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -34,7 +34,7 @@ impl<'a> Decode<'a> for OffsetDeleteResponse<'a> {
 }
 
 impl Encode for OffsetDeleteResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -42,7 +42,7 @@ impl Encode for OffsetDeleteResponse<'_> {
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(false, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
 
         Ok(())
@@ -87,11 +87,11 @@ impl<'a> Decode<'a> for OffsetDeleteResponseTopic<'a> {
 }
 
 impl Encode for OffsetDeleteResponseTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(false, Some(&self.name))?;
         sink.length(false, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
 
         Ok(())
@@ -132,7 +132,7 @@ impl<'a> Decode<'a> for OffsetDeleteResponsePartition {
 }
 
 impl Encode for OffsetDeleteResponsePartition {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.i16(self.error_code);
 
@@ -147,10 +147,10 @@ impl OffsetDeleteResponsePartition {
     }
 }
 
-impl crate::wire::Refusing for OffsetDeleteResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for OffsetDeleteResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -11,16 +11,16 @@ impl Message for OffsetFetchRequest<'_> {
     const NAME: &'static str = "OffsetFetchRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 10;
-    const FLEXIBLE_FROM: Option<i16> = Some(6);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(6);
 }
 
 impl Request for OffsetFetchRequest<'_> {
     const KEY: ApiKey = ApiKey::OffsetFetch;
     type Response<'r> = super::offset_fetch_response::OffsetFetchResponse<'r>;
-    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::offset_fetch_response::OffsetFetchResponse::default();
         if (2..=7).contains(&version) {
-            response.error_code = refusal.code.code();
+            response.error_code = error.code.code();
             return response;
         }
         response.topics = self
@@ -34,7 +34,7 @@ impl Request for OffsetFetchRequest<'_> {
                     .iter()
                     .map(|asked| super::offset_fetch_response::OffsetFetchResponsePartition {
                         partition_index: *asked,
-                        error_code: refusal.code.code(),
+                        error_code: error.code.code(),
                         committed_offset: -1,
                         ..Default::default()
                     })
@@ -47,7 +47,7 @@ impl Request for OffsetFetchRequest<'_> {
             .iter()
             .map(|asked| super::offset_fetch_response::OffsetFetchResponseGroup {
                 group_id: Cow::Owned(asked.group_id.to_string()),
-                error_code: refusal.code.code(),
+                error_code: error.code.code(),
                 ..Default::default()
             })
             .collect();
@@ -116,7 +116,7 @@ impl<'a> Decode<'a> for OffsetFetchRequest<'a> {
 }
 
 impl Encode for OffsetFetchRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -134,7 +134,7 @@ impl Encode for OffsetFetchRequest<'_> {
             }
             sink.length(flexible, self.topics.as_ref().map(Vec::len))?;
             for element in self.topics.iter().flatten() {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if self.topics.as_ref().is_none_or(|value| !value.is_empty()) {
@@ -144,7 +144,7 @@ impl Encode for OffsetFetchRequest<'_> {
         if version >= 8 {
             sink.length(flexible, Some(self.groups.len()))?;
             for element in &self.groups {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.groups.is_empty() {
@@ -203,7 +203,7 @@ impl<'a> Decode<'a> for OffsetFetchRequestTopic<'a> {
 }
 
 impl Encode for OffsetFetchRequestTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.string(flexible, Some(&self.name))?;
         sink.length(flexible, Some(self.partition_indexes.len()))?;
@@ -273,7 +273,7 @@ impl<'a> Decode<'a> for OffsetFetchRequestGroup<'a> {
 }
 
 impl Encode for OffsetFetchRequestGroup<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.string(flexible, Some(&self.group_id))?;
         if version >= 9 {
@@ -284,7 +284,7 @@ impl Encode for OffsetFetchRequestGroup<'_> {
         }
         sink.length(flexible, self.topics.as_ref().map(Vec::len))?;
         for element in self.topics.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -335,7 +335,7 @@ impl<'a> Decode<'a> for OffsetFetchRequestTopics<'a> {
 }
 
 impl Encode for OffsetFetchRequestTopics<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         if version <= 9 {
             sink.string(flexible, Some(&self.name))?;

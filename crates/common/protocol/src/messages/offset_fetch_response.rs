@@ -10,7 +10,7 @@ impl Message for OffsetFetchResponse<'_> {
     const NAME: &'static str = "OffsetFetchResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 10;
-    const FLEXIBLE_FROM: Option<i16> = Some(6);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(6);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -54,7 +54,7 @@ impl<'a> Decode<'a> for OffsetFetchResponse<'a> {
 }
 
 impl Encode for OffsetFetchResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -65,7 +65,7 @@ impl Encode for OffsetFetchResponse<'_> {
         if version <= 7 {
             sink.length(flexible, Some(self.topics.len()))?;
             for element in &self.topics {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.topics.is_empty() {
@@ -78,7 +78,7 @@ impl Encode for OffsetFetchResponse<'_> {
         if version >= 8 {
             sink.length(flexible, Some(self.groups.len()))?;
             for element in &self.groups {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if !self.groups.is_empty() {
@@ -139,12 +139,12 @@ impl<'a> Decode<'a> for OffsetFetchResponseTopic<'a> {
 }
 
 impl Encode for OffsetFetchResponseTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.string(flexible, Some(&self.name))?;
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -218,7 +218,7 @@ impl<'a> Decode<'a> for OffsetFetchResponsePartition<'a> {
 }
 
 impl Encode for OffsetFetchResponsePartition<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.i32(self.partition_index);
         sink.i64(self.committed_offset);
@@ -280,12 +280,12 @@ impl<'a> Decode<'a> for OffsetFetchResponseGroup<'a> {
 }
 
 impl Encode for OffsetFetchResponseGroup<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.string(flexible, Some(&self.group_id))?;
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i16(self.error_code);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -343,7 +343,7 @@ impl<'a> Decode<'a> for OffsetFetchResponseTopics<'a> {
 }
 
 impl Encode for OffsetFetchResponseTopics<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         if version <= 9 {
             sink.string(flexible, Some(&self.name))?;
@@ -353,7 +353,7 @@ impl Encode for OffsetFetchResponseTopics<'_> {
         }
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -421,7 +421,7 @@ impl<'a> Decode<'a> for OffsetFetchResponsePartitions<'a> {
 }
 
 impl Encode for OffsetFetchResponsePartitions<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 6;
         sink.i32(self.partition_index);
         sink.i64(self.committed_offset);

@@ -10,13 +10,13 @@ impl Message for OffsetForLeaderEpochRequest<'_> {
     const NAME: &'static str = "OffsetForLeaderEpochRequest";
     const MIN_VERSION: i16 = 2;
     const MAX_VERSION: i16 = 4;
-    const FLEXIBLE_FROM: Option<i16> = Some(4);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(4);
 }
 
 impl Request for OffsetForLeaderEpochRequest<'_> {
     const KEY: ApiKey = ApiKey::OffsetForLeaderEpoch;
     type Response<'r> = super::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse::default();
         response.topics = self
             .topics
@@ -28,7 +28,7 @@ impl Request for OffsetForLeaderEpochRequest<'_> {
                     .iter()
                     .map(|asked| super::offset_for_leader_epoch_response::EpochEndOffset {
                         partition: asked.partition,
-                        error_code: refusal.code.code(),
+                        error_code: error.code.code(),
                         ..Default::default()
                     })
                     .collect(),
@@ -77,7 +77,7 @@ impl<'a> Decode<'a> for OffsetForLeaderEpochRequest<'a> {
 }
 
 impl Encode for OffsetForLeaderEpochRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -87,7 +87,7 @@ impl Encode for OffsetForLeaderEpochRequest<'_> {
         }
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -132,12 +132,12 @@ impl<'a> Decode<'a> for OffsetForLeaderTopic<'a> {
 }
 
 impl Encode for OffsetForLeaderTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         sink.string(flexible, Some(&self.topic))?;
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -195,7 +195,7 @@ impl<'a> Decode<'a> for OffsetForLeaderPartition {
 }
 
 impl Encode for OffsetForLeaderPartition {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         sink.i32(self.partition);
         sink.i32(self.current_leader_epoch);

@@ -12,13 +12,13 @@ impl Message for ProduceRequest<'_> {
     const NAME: &'static str = "ProduceRequest";
     const MIN_VERSION: i16 = 3;
     const MAX_VERSION: i16 = 13;
-    const FLEXIBLE_FROM: Option<i16> = Some(9);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(9);
 }
 
 impl Request for ProduceRequest<'_> {
     const KEY: ApiKey = ApiKey::Produce;
     type Response<'r> = super::produce_response::ProduceResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::produce_response::ProduceResponse::default();
         response.responses = self
             .topic_data
@@ -31,9 +31,9 @@ impl Request for ProduceRequest<'_> {
                     .iter()
                     .map(|asked| super::produce_response::PartitionProduceResponse {
                         index: asked.index,
-                        error_code: refusal.code.code(),
+                        error_code: error.code.code(),
                         base_offset: -1,
-                        error_message: Some(refusal.message.clone()),
+                        error_message: Some(error.message.clone()),
                         ..Default::default()
                     })
                     .collect(),
@@ -77,7 +77,7 @@ impl<'a> Decode<'a> for ProduceRequest<'a> {
 }
 
 impl Encode for ProduceRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -87,7 +87,7 @@ impl Encode for ProduceRequest<'_> {
         sink.i32(self.timeout_ms);
         sink.length(flexible, Some(self.topic_data.len()))?;
         for element in &self.topic_data {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -142,7 +142,7 @@ impl<'a> Decode<'a> for TopicProduceData<'a> {
 }
 
 impl Encode for TopicProduceData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 9;
         if version <= 12 {
             sink.string(flexible, Some(&self.name))?;
@@ -152,7 +152,7 @@ impl Encode for TopicProduceData<'_> {
         }
         sink.length(flexible, Some(self.partition_data.len()))?;
         for element in &self.partition_data {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -198,7 +198,7 @@ impl<'a> Decode<'a> for PartitionProduceData<'a> {
 }
 
 impl Encode for PartitionProduceData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 9;
         sink.i32(self.index);
         sink.records(flexible, &self.records)?;

@@ -11,7 +11,7 @@ impl Message for ProduceResponse<'_> {
     const NAME: &'static str = "ProduceResponse";
     const MIN_VERSION: i16 = 3;
     const MAX_VERSION: i16 = 13;
-    const FLEXIBLE_FROM: Option<i16> = Some(9);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(9);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -51,14 +51,14 @@ impl<'a> Decode<'a> for ProduceResponse<'a> {
 }
 
 impl Encode for ProduceResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         let flexible = version >= 9;
         sink.length(flexible, Some(self.responses.len()))?;
         for element in &self.responses {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.throttle_time_ms(self.throttle_time_ms);
         if !(version >= 10) {
@@ -75,14 +75,14 @@ impl Encode for ProduceResponse<'_> {
                     let size = &mut counted;
                     size.length(flexible, Some(self.node_endpoints.len()))?;
                     for element in &self.node_endpoints {
-                        element.put(size, version)?;
+                        element.encode_to(size, version)?;
                     }
                     counted.len()
                 };
                 sink.tag(0, size)?;
                 sink.length(flexible, Some(self.node_endpoints.len()))?;
                 for element in &self.node_endpoints {
-                    element.put(sink, version)?;
+                    element.encode_to(sink, version)?;
                 }
             }
 
@@ -144,7 +144,7 @@ impl<'a> Decode<'a> for TopicProduceResponse<'a> {
 }
 
 impl Encode for TopicProduceResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 9;
         if version <= 12 {
             sink.string(flexible, Some(&self.name))?;
@@ -154,7 +154,7 @@ impl Encode for TopicProduceResponse<'_> {
         }
         sink.length(flexible, Some(self.partition_responses.len()))?;
         for element in &self.partition_responses {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -253,7 +253,7 @@ impl<'a> Decode<'a> for PartitionProduceResponse<'a> {
 }
 
 impl Encode for PartitionProduceResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 9;
         sink.i32(self.index);
         sink.i16(self.error_code);
@@ -265,7 +265,7 @@ impl Encode for PartitionProduceResponse<'_> {
         if version >= 8 {
             sink.length(flexible, Some(self.record_errors.len()))?;
             for element in &self.record_errors {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         }
         if version >= 8 {
@@ -286,11 +286,11 @@ impl Encode for PartitionProduceResponse<'_> {
                 let size = {
                     let mut counted = LengthSink::default();
                     let size = &mut counted;
-                    self.current_leader.put(size, version)?;
+                    self.current_leader.encode_to(size, version)?;
                     counted.len()
                 };
                 sink.tag(0, size)?;
-                self.current_leader.put(sink, version)?;
+                self.current_leader.encode_to(sink, version)?;
             }
 
             sink.unknown_tags(&self.unknown_tags)?;
@@ -347,7 +347,7 @@ impl<'a> Decode<'a> for BatchIndexAndErrorMessage<'a> {
 }
 
 impl Encode for BatchIndexAndErrorMessage<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 9;
         sink.i32(self.batch_index);
         sink.string(flexible, self.batch_index_error_message.as_deref())?;
@@ -397,7 +397,7 @@ impl<'a> Decode<'a> for LeaderIdAndEpoch {
 }
 
 impl Encode for LeaderIdAndEpoch {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.leader_id);
         sink.i32(self.leader_epoch);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -430,7 +430,7 @@ impl<'a> Decode<'a> for NodeEndpoint<'a> {
 }
 
 impl Encode for NodeEndpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 9;
         sink.i32(self.node_id);
         sink.string(flexible, Some(&self.host))?;

@@ -6,7 +6,7 @@ impl Message for ProducerSnapshot {
     const NAME: &'static str = "ProducerSnapshot";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = None;
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = None;
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -30,14 +30,14 @@ impl<'a> Decode<'a> for ProducerSnapshot {
 }
 
 impl Encode for ProducerSnapshot {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.u32(self.crc);
         sink.length(false, Some(self.producer_entries.len()))?;
         for element in &self.producer_entries {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
 
         Ok(())
@@ -74,7 +74,7 @@ impl<'a> Decode<'a> for ProducerEntry {
 }
 
 impl Encode for ProducerEntry {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i64(self.producer_id);
         sink.i16(self.epoch);
         sink.i32(self.last_sequence);

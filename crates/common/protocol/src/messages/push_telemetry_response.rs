@@ -8,7 +8,7 @@ impl Message for PushTelemetryResponse {
     const NAME: &'static str = "PushTelemetryResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -33,7 +33,7 @@ impl<'a> Decode<'a> for PushTelemetryResponse {
 }
 
 impl Encode for PushTelemetryResponse {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -52,10 +52,10 @@ impl Response for PushTelemetryResponse {
     }
 }
 
-impl crate::wire::Refusing for PushTelemetryResponse {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for PushTelemetryResponse {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

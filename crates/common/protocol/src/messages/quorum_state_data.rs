@@ -9,7 +9,7 @@ impl Message for QuorumStateData<'_> {
     const NAME: &'static str = "QuorumStateData";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -71,7 +71,7 @@ impl<'a> Decode<'a> for QuorumStateData<'a> {
 }
 
 impl Encode for QuorumStateData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -102,7 +102,7 @@ impl Encode for QuorumStateData<'_> {
         if version <= 0 {
             sink.length(true, self.current_voters.as_ref().map(Vec::len))?;
             for element in self.current_voters.iter().flatten() {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         } else {
             if self.current_voters.as_ref().is_none_or(|value| !value.is_empty()) {
@@ -150,7 +150,7 @@ impl<'a> Decode<'a> for Voter {
 }
 
 impl Encode for Voter {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.voter_id);
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;

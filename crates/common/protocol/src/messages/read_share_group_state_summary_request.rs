@@ -11,13 +11,13 @@ impl Message for ReadShareGroupStateSummaryRequest<'_> {
     const NAME: &'static str = "ReadShareGroupStateSummaryRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for ReadShareGroupStateSummaryRequest<'_> {
     const KEY: ApiKey = ApiKey::ReadShareGroupStateSummary;
     type Response<'r> = super::read_share_group_state_summary_response::ReadShareGroupStateSummaryResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response =
             super::read_share_group_state_summary_response::ReadShareGroupStateSummaryResponse::default();
         response.results = self
@@ -30,8 +30,8 @@ impl Request for ReadShareGroupStateSummaryRequest<'_> {
                     .iter()
                     .map(|asked| super::read_share_group_state_summary_response::PartitionResult {
                         partition: asked.partition,
-                        error_code: refusal.code.code(),
-                        error_message: Some(refusal.message.clone()),
+                        error_code: error.code.code(),
+                        error_message: Some(error.message.clone()),
                         ..Default::default()
                     })
                     .collect(),
@@ -68,14 +68,14 @@ impl<'a> Decode<'a> for ReadShareGroupStateSummaryRequest<'a> {
 }
 
 impl Encode for ReadShareGroupStateSummaryRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.string(true, Some(&self.group_id))?;
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -115,11 +115,11 @@ impl<'a> Decode<'a> for ReadStateSummaryData {
 }
 
 impl Encode for ReadStateSummaryData {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -146,7 +146,7 @@ impl<'a> Decode<'a> for PartitionData {
 }
 
 impl Encode for PartitionData {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition);
         sink.i32(self.leader_epoch);
         sink.uvarint(self.unknown_tags.len() as u32);

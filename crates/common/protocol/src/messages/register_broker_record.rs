@@ -10,7 +10,7 @@ impl Message for RegisterBrokerRecord<'_> {
     const NAME: &'static str = "RegisterBrokerRecord";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 4;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -87,7 +87,7 @@ impl<'a> Decode<'a> for RegisterBrokerRecord<'a> {
 }
 
 impl Encode for RegisterBrokerRecord<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -106,11 +106,11 @@ impl Encode for RegisterBrokerRecord<'_> {
         sink.i64(self.broker_epoch);
         sink.length(true, Some(self.end_points.len()))?;
         for element in &self.end_points {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.features.len()))?;
         for element in &self.features {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.string(true, self.rack.as_deref())?;
         sink.bool(self.fenced);
@@ -220,7 +220,7 @@ impl<'a> Decode<'a> for BrokerEndpoint<'a> {
 }
 
 impl Encode for BrokerEndpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
@@ -267,7 +267,7 @@ impl<'a> Decode<'a> for BrokerFeature<'a> {
 }
 
 impl Encode for BrokerFeature<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.i16(self.min_supported_version);
         sink.i16(self.max_supported_version);

@@ -9,7 +9,7 @@ impl Message for RegisterControllerRecord<'_> {
     const NAME: &'static str = "RegisterControllerRecord";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -40,7 +40,7 @@ impl<'a> Decode<'a> for RegisterControllerRecord<'a> {
 }
 
 impl Encode for RegisterControllerRecord<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -49,11 +49,11 @@ impl Encode for RegisterControllerRecord<'_> {
         sink.bool(self.zk_migration_ready);
         sink.length(true, Some(self.end_points.len()))?;
         for element in &self.end_points {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.features.len()))?;
         for element in &self.features {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -100,7 +100,7 @@ impl<'a> Decode<'a> for ControllerEndpoint<'a> {
 }
 
 impl Encode for ControllerEndpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
@@ -147,7 +147,7 @@ impl<'a> Decode<'a> for ControllerFeature<'a> {
 }
 
 impl Encode for ControllerFeature<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.i16(self.min_supported_version);
         sink.i16(self.max_supported_version);

@@ -10,7 +10,7 @@ impl Message for RemoteLogSegmentMetadataRecord<'_> {
     const NAME: &'static str = "RemoteLogSegmentMetadataRecord";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -60,11 +60,11 @@ impl<'a> Decode<'a> for RemoteLogSegmentMetadataRecord<'a> {
 }
 
 impl Encode for RemoteLogSegmentMetadataRecord<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
-        self.remote_log_segment_id.put(sink, version)?;
+        self.remote_log_segment_id.encode_to(sink, version)?;
         sink.i64(self.start_offset);
         sink.i64(self.end_offset);
         sink.i32(self.broker_id);
@@ -72,7 +72,7 @@ impl Encode for RemoteLogSegmentMetadataRecord<'_> {
         sink.i64(self.event_timestamp_ms);
         sink.length(true, Some(self.segment_leader_epochs.len()))?;
         for element in &self.segment_leader_epochs {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.segment_size_in_bytes);
         sink.bytes(true, self.custom_metadata.as_deref())?;
@@ -137,8 +137,8 @@ impl<'a> Decode<'a> for RemoteLogSegmentIdEntry<'a> {
 }
 
 impl Encode for RemoteLogSegmentIdEntry<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
-        self.topic_id_partition.put(sink, version)?;
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+        self.topic_id_partition.encode_to(sink, version)?;
         sink.uuid(self.id);
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -180,7 +180,7 @@ impl<'a> Decode<'a> for TopicIdPartitionEntry<'a> {
 }
 
 impl Encode for TopicIdPartitionEntry<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.uuid(self.id);
         sink.i32(self.partition);
@@ -223,7 +223,7 @@ impl<'a> Decode<'a> for SegmentLeaderEpochEntry {
 }
 
 impl Encode for SegmentLeaderEpochEntry {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.leader_epoch);
         sink.i64(self.offset);
         sink.uvarint(self.unknown_tags.len() as u32);

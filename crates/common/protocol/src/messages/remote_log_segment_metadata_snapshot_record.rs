@@ -10,7 +10,7 @@ impl Message for RemoteLogSegmentMetadataSnapshotRecord<'_> {
     const NAME: &'static str = "RemoteLogSegmentMetadataSnapshotRecord";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -60,7 +60,7 @@ impl<'a> Decode<'a> for RemoteLogSegmentMetadataSnapshotRecord<'a> {
 }
 
 impl Encode for RemoteLogSegmentMetadataSnapshotRecord<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -72,7 +72,7 @@ impl Encode for RemoteLogSegmentMetadataSnapshotRecord<'_> {
         sink.i64(self.event_timestamp_ms);
         sink.length(true, Some(self.segment_leader_epochs.len()))?;
         for element in &self.segment_leader_epochs {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.segment_size_in_bytes);
         sink.bytes(true, self.custom_metadata.as_deref())?;
@@ -137,7 +137,7 @@ impl<'a> Decode<'a> for SegmentLeaderEpochEntry {
 }
 
 impl Encode for SegmentLeaderEpochEntry {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.leader_epoch);
         sink.i64(self.offset);
         sink.uvarint(self.unknown_tags.len() as u32);

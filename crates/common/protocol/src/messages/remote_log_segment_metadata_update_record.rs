@@ -9,7 +9,7 @@ impl Message for RemoteLogSegmentMetadataUpdateRecord<'_> {
     const NAME: &'static str = "RemoteLogSegmentMetadataUpdateRecord";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -40,11 +40,11 @@ impl<'a> Decode<'a> for RemoteLogSegmentMetadataUpdateRecord<'a> {
 }
 
 impl Encode for RemoteLogSegmentMetadataUpdateRecord<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
-        self.remote_log_segment_id.put(sink, version)?;
+        self.remote_log_segment_id.encode_to(sink, version)?;
         sink.i32(self.broker_id);
         sink.i64(self.event_timestamp_ms);
         sink.bytes(true, self.custom_metadata.as_deref())?;
@@ -90,8 +90,8 @@ impl<'a> Decode<'a> for RemoteLogSegmentIdEntry<'a> {
 }
 
 impl Encode for RemoteLogSegmentIdEntry<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
-        self.topic_id_partition.put(sink, version)?;
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+        self.topic_id_partition.encode_to(sink, version)?;
         sink.uuid(self.id);
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -133,7 +133,7 @@ impl<'a> Decode<'a> for TopicIdPartitionEntry<'a> {
 }
 
 impl Encode for TopicIdPartitionEntry<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.uuid(self.id);
         sink.i32(self.partition);

@@ -9,7 +9,7 @@ impl Message for RemotePartitionDeleteMetadataRecord<'_> {
     const NAME: &'static str = "RemotePartitionDeleteMetadataRecord";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -38,11 +38,11 @@ impl<'a> Decode<'a> for RemotePartitionDeleteMetadataRecord<'a> {
 }
 
 impl Encode for RemotePartitionDeleteMetadataRecord<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
-        self.topic_id_partition.put(sink, version)?;
+        self.topic_id_partition.encode_to(sink, version)?;
         sink.i32(self.broker_id);
         sink.i64(self.event_timestamp_ms);
         sink.i8(self.remote_partition_delete_state);
@@ -88,7 +88,7 @@ impl<'a> Decode<'a> for TopicIdPartitionEntry<'a> {
 }
 
 impl Encode for TopicIdPartitionEntry<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.uuid(self.id);
         sink.i32(self.partition);

@@ -8,7 +8,7 @@ impl Message for RenewDelegationTokenResponse {
     const NAME: &'static str = "RenewDelegationTokenResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -38,7 +38,7 @@ impl<'a> Decode<'a> for RenewDelegationTokenResponse {
 }
 
 impl Encode for RenewDelegationTokenResponse {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -61,10 +61,10 @@ impl Response for RenewDelegationTokenResponse {
     }
 }
 
-impl crate::wire::Refusing for RenewDelegationTokenResponse {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for RenewDelegationTokenResponse {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -10,14 +10,14 @@ impl Message for SaslAuthenticateRequest<'_> {
     const NAME: &'static str = "SaslAuthenticateRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 impl Request for SaslAuthenticateRequest<'_> {
     const KEY: ApiKey = ApiKey::SaslAuthenticate;
     type Response<'r> = super::sasl_authenticate_response::SaslAuthenticateResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -48,7 +48,7 @@ impl<'a> Decode<'a> for SaslAuthenticateRequest<'a> {
 }
 
 impl Encode for SaslAuthenticateRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }

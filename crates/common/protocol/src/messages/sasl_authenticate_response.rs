@@ -9,7 +9,7 @@ impl Message for SaslAuthenticateResponse<'_> {
     const NAME: &'static str = "SaslAuthenticateResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(2);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(2);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -56,7 +56,7 @@ impl<'a> Decode<'a> for SaslAuthenticateResponse<'a> {
 }
 
 impl Encode for SaslAuthenticateResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -97,11 +97,11 @@ impl SaslAuthenticateResponse<'_> {
     }
 }
 
-impl crate::wire::Refusing for SaslAuthenticateResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for SaslAuthenticateResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

@@ -9,14 +9,14 @@ impl Message for SaslHandshakeRequest<'_> {
     const NAME: &'static str = "SaslHandshakeRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = None;
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = None;
 }
 
 impl Request for SaslHandshakeRequest<'_> {
     const KEY: ApiKey = ApiKey::SaslHandshake;
     type Response<'r> = super::sasl_handshake_response::SaslHandshakeResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -43,7 +43,7 @@ impl<'a> Decode<'a> for SaslHandshakeRequest<'a> {
 }
 
 impl Encode for SaslHandshakeRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }

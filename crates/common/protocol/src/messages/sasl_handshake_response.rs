@@ -8,7 +8,7 @@ impl Message for SaslHandshakeResponse<'_> {
     const NAME: &'static str = "SaslHandshakeResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = None;
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = None;
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -32,7 +32,7 @@ impl<'a> Decode<'a> for SaslHandshakeResponse<'a> {
 }
 
 impl Encode for SaslHandshakeResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -65,10 +65,10 @@ impl SaslHandshakeResponse<'_> {
     }
 }
 
-impl crate::wire::Refusing for SaslHandshakeResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for SaslHandshakeResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

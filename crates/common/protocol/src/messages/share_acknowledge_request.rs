@@ -11,14 +11,14 @@ impl Message for ShareAcknowledgeRequest<'_> {
     const NAME: &'static str = "ShareAcknowledgeRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for ShareAcknowledgeRequest<'_> {
     const KEY: ApiKey = ApiKey::ShareAcknowledge;
     type Response<'r> = super::share_acknowledge_response::ShareAcknowledgeResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -70,7 +70,7 @@ impl<'a> Decode<'a> for ShareAcknowledgeRequest<'a> {
 }
 
 impl Encode for ShareAcknowledgeRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -86,7 +86,7 @@ impl Encode for ShareAcknowledgeRequest<'_> {
         }
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -129,11 +129,11 @@ impl<'a> Decode<'a> for AcknowledgeTopic {
 }
 
 impl Encode for AcknowledgeTopic {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -160,11 +160,11 @@ impl<'a> Decode<'a> for AcknowledgePartition {
 }
 
 impl Encode for AcknowledgePartition {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.length(true, Some(self.acknowledgement_batches.len()))?;
         for element in &self.acknowledgement_batches {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -193,7 +193,7 @@ impl<'a> Decode<'a> for AcknowledgementBatch {
 }
 
 impl Encode for AcknowledgementBatch {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i64(self.first_offset);
         sink.i64(self.last_offset);
         sink.length(true, Some(self.acknowledge_types.len()))?;

@@ -11,7 +11,7 @@ impl Message for ShareFetchResponse<'_> {
     const NAME: &'static str = "ShareFetchResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -44,7 +44,7 @@ impl<'a> Decode<'a> for ShareFetchResponse<'a> {
 }
 
 impl Encode for ShareFetchResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -54,11 +54,11 @@ impl Encode for ShareFetchResponse<'_> {
         sink.i32(self.acquisition_lock_timeout_ms);
         sink.length(true, Some(self.responses.len()))?;
         for element in &self.responses {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.node_endpoints.len()))?;
         for element in &self.node_endpoints {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -109,11 +109,11 @@ impl<'a> Decode<'a> for ShareFetchableTopicResponse<'a> {
 }
 
 impl Encode for ShareFetchableTopicResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -172,17 +172,17 @@ impl<'a> Decode<'a> for PartitionData<'a> {
 }
 
 impl Encode for PartitionData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.i16(self.error_code);
         sink.string(true, self.error_message.as_deref())?;
         sink.i16(self.acknowledge_error_code);
         sink.string(true, self.acknowledge_error_message.as_deref())?;
-        self.current_leader.put(sink, version)?;
+        self.current_leader.encode_to(sink, version)?;
         sink.records(true, &self.records)?;
         sink.length(true, Some(self.acquired_records.len()))?;
         for element in &self.acquired_records {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -235,7 +235,7 @@ impl<'a> Decode<'a> for LeaderIdAndEpoch {
 }
 
 impl Encode for LeaderIdAndEpoch {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.leader_id);
         sink.i32(self.leader_epoch);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -265,7 +265,7 @@ impl<'a> Decode<'a> for AcquiredRecords {
 }
 
 impl Encode for AcquiredRecords {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i64(self.first_offset);
         sink.i64(self.last_offset);
         sink.i16(self.delivery_count);
@@ -298,7 +298,7 @@ impl<'a> Decode<'a> for NodeEndpoint<'a> {
 }
 
 impl Encode for NodeEndpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.node_id);
         sink.string(true, Some(&self.host))?;
         sink.i32(self.port);
@@ -324,11 +324,11 @@ impl NodeEndpoint<'_> {
     }
 }
 
-impl crate::wire::Refusing for ShareFetchResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for ShareFetchResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

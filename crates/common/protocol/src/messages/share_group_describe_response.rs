@@ -10,7 +10,7 @@ impl Message for ShareGroupDescribeResponse<'_> {
     const NAME: &'static str = "ShareGroupDescribeResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -35,14 +35,14 @@ impl<'a> Decode<'a> for ShareGroupDescribeResponse<'a> {
 }
 
 impl Encode for ShareGroupDescribeResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(true, Some(self.groups.len()))?;
         for element in &self.groups {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -91,7 +91,7 @@ impl<'a> Decode<'a> for TopicPartitions<'a> {
 }
 
 impl Encode for TopicPartitions<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.string(true, Some(&self.topic_name))?;
         sink.length(true, Some(self.partitions.len()))?;
@@ -135,10 +135,10 @@ impl<'a> Decode<'a> for Assignment<'a> {
 }
 
 impl Encode for Assignment<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.length(true, Some(self.topic_partitions.len()))?;
         for element in &self.topic_partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -208,7 +208,7 @@ impl<'a> Decode<'a> for DescribedGroup<'a> {
 }
 
 impl Encode for DescribedGroup<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i16(self.error_code);
         sink.string(true, self.error_message.as_deref())?;
         sink.string(true, Some(&self.group_id))?;
@@ -218,7 +218,7 @@ impl Encode for DescribedGroup<'_> {
         sink.string(true, Some(&self.assignor_name))?;
         sink.length(true, Some(self.members.len()))?;
         for element in &self.members {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.authorized_operations);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -283,7 +283,7 @@ impl<'a> Decode<'a> for Member<'a> {
 }
 
 impl Encode for Member<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.member_id))?;
         sink.string(true, self.rack_id.as_deref())?;
         sink.i32(self.member_epoch);
@@ -293,7 +293,7 @@ impl Encode for Member<'_> {
         for element in &self.subscribed_topic_names {
             sink.string(true, Some(element))?;
         }
-        self.assignment.put(sink, version)?;
+        self.assignment.encode_to(sink, version)?;
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
         Ok(())

@@ -9,7 +9,7 @@ impl Message for ShareGroupStatePartitionMetadataValue<'_> {
     const NAME: &'static str = "ShareGroupStatePartitionMetadataValue";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -36,21 +36,21 @@ impl<'a> Decode<'a> for ShareGroupStatePartitionMetadataValue<'a> {
 }
 
 impl Encode for ShareGroupStatePartitionMetadataValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(true, Some(self.initializing_topics.len()))?;
         for element in &self.initializing_topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.initialized_topics.len()))?;
         for element in &self.initialized_topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.deleting_topics.len()))?;
         for element in &self.deleting_topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -93,7 +93,7 @@ impl<'a> Decode<'a> for TopicPartitionsInfo<'a> {
 }
 
 impl Encode for TopicPartitionsInfo<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.string(true, Some(&self.topic_name))?;
         sink.length(true, Some(self.partitions.len()))?;
@@ -139,7 +139,7 @@ impl<'a> Decode<'a> for TopicInfo<'a> {
 }
 
 impl Encode for TopicInfo<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.string(true, Some(&self.topic_name))?;
         sink.uvarint(self.unknown_tags.len() as u32);

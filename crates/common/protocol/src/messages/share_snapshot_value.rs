@@ -8,7 +8,7 @@ impl Message for ShareSnapshotValue {
     const NAME: &'static str = "ShareSnapshotValue";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -68,7 +68,7 @@ impl<'a> Decode<'a> for ShareSnapshotValue {
 }
 
 impl Encode for ShareSnapshotValue {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -81,7 +81,7 @@ impl Encode for ShareSnapshotValue {
         sink.i64(self.write_timestamp);
         sink.length(true, Some(self.state_batches.len()))?;
         for element in &self.state_batches {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         let known = u32::from(self.delivery_complete_count != -1);
         sink.uvarint(known + self.unknown_tags.len() as u32);
@@ -124,7 +124,7 @@ impl<'a> Decode<'a> for StateBatch {
 }
 
 impl Encode for StateBatch {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i64(self.first_offset);
         sink.i64(self.last_offset);
         sink.i8(self.delivery_state);

@@ -8,7 +8,7 @@ impl Message for ShareUpdateValue {
     const NAME: &'static str = "ShareUpdateValue";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -59,7 +59,7 @@ impl<'a> Decode<'a> for ShareUpdateValue {
 }
 
 impl Encode for ShareUpdateValue {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -69,7 +69,7 @@ impl Encode for ShareUpdateValue {
 
         sink.length(true, Some(self.state_batches.len()))?;
         for element in &self.state_batches {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         let known = u32::from(self.delivery_complete_count != -1);
         sink.uvarint(known + self.unknown_tags.len() as u32);
@@ -112,7 +112,7 @@ impl<'a> Decode<'a> for StateBatch {
 }
 
 impl Encode for StateBatch {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i64(self.first_offset);
         sink.i64(self.last_offset);
         sink.i8(self.delivery_state);

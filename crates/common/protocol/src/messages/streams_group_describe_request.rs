@@ -10,21 +10,21 @@ impl Message for StreamsGroupDescribeRequest<'_> {
     const NAME: &'static str = "StreamsGroupDescribeRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for StreamsGroupDescribeRequest<'_> {
     const KEY: ApiKey = ApiKey::StreamsGroupDescribe;
     type Response<'r> = super::streams_group_describe_response::StreamsGroupDescribeResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::streams_group_describe_response::StreamsGroupDescribeResponse::default();
         response.groups = self
             .group_ids
             .iter()
             .map(|asked| super::streams_group_describe_response::DescribedGroup {
                 group_id: Cow::Owned(asked.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message.clone()),
+                error_code: error.code.code(),
+                error_message: Some(error.message.clone()),
                 ..Default::default()
             })
             .collect();
@@ -63,7 +63,7 @@ impl<'a> Decode<'a> for StreamsGroupDescribeRequest<'a> {
 }
 
 impl Encode for StreamsGroupDescribeRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }

@@ -9,7 +9,7 @@ impl Message for StreamsGroupDescribeResponse<'_> {
     const NAME: &'static str = "StreamsGroupDescribeResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -34,14 +34,14 @@ impl<'a> Decode<'a> for StreamsGroupDescribeResponse<'a> {
 }
 
 impl Encode for StreamsGroupDescribeResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(true, Some(self.groups.len()))?;
         for element in &self.groups {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -88,7 +88,7 @@ impl<'a> Decode<'a> for Endpoint<'a> {
 }
 
 impl Encode for Endpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -127,7 +127,7 @@ impl<'a> Decode<'a> for TaskOffset<'a> {
 }
 
 impl Encode for TaskOffset<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.subtopology_id))?;
         sink.i32(self.partition);
         sink.i64(self.offset);
@@ -172,18 +172,18 @@ impl<'a> Decode<'a> for Assignment<'a> {
 }
 
 impl Encode for Assignment<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.length(true, Some(self.active_tasks.len()))?;
         for element in &self.active_tasks {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.standby_tasks.len()))?;
         for element in &self.standby_tasks {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.warmup_tasks.len()))?;
         for element in &self.warmup_tasks {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -224,7 +224,7 @@ impl<'a> Decode<'a> for TaskIds<'a> {
 }
 
 impl Encode for TaskIds<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.subtopology_id))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
@@ -268,7 +268,7 @@ impl<'a> Decode<'a> for KeyValue<'a> {
 }
 
 impl Encode for KeyValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.key))?;
         sink.string(true, Some(&self.value))?;
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -313,13 +313,13 @@ impl<'a> Decode<'a> for TopicInfo<'a> {
 }
 
 impl Encode for TopicInfo<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.i32(self.partitions);
         sink.i16(self.replication_factor);
         sink.length(true, Some(self.topic_configs.len()))?;
         for element in &self.topic_configs {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -361,14 +361,14 @@ impl<'a> Decode<'a> for TopologyDescription<'a> {
 }
 
 impl Encode for TopologyDescription<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.length(true, Some(self.subtopologies.len()))?;
         for element in &self.subtopologies {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.global_stores.len()))?;
         for element in &self.global_stores {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -408,11 +408,11 @@ impl<'a> Decode<'a> for TopologyDescriptionSubtopology<'a> {
 }
 
 impl Encode for TopologyDescriptionSubtopology<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.subtopology_id))?;
         sink.length(true, Some(self.nodes.len()))?;
         for element in &self.nodes {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -452,9 +452,9 @@ impl<'a> Decode<'a> for TopologyDescriptionGlobalStore<'a> {
 }
 
 impl Encode for TopologyDescriptionGlobalStore<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
-        self.source.put(sink, version)?;
-        self.processor.put(sink, version)?;
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+        self.source.encode_to(sink, version)?;
+        self.processor.encode_to(sink, version)?;
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
         Ok(())
@@ -501,7 +501,7 @@ impl<'a> Decode<'a> for TopologyDescriptionNode<'a> {
 }
 
 impl Encode for TopologyDescriptionNode<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.i8(self.node_type);
         sink.length(true, Some(self.source_topics.len()))?;
@@ -609,7 +609,7 @@ impl<'a> Decode<'a> for DescribedGroup<'a> {
 }
 
 impl Encode for DescribedGroup<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i16(self.error_code);
         sink.string(true, self.error_message.as_deref())?;
         sink.string(true, Some(&self.group_id))?;
@@ -620,12 +620,12 @@ impl Encode for DescribedGroup<'_> {
             None => sink.i8(-1),
             Some(inner) => {
                 sink.i8(1);
-                inner.put(sink, version)?;
+                inner.encode_to(sink, version)?;
             }
         }
         sink.length(true, Some(self.members.len()))?;
         for element in &self.members {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.authorized_operations);
         if version >= 1 {
@@ -633,7 +633,7 @@ impl Encode for DescribedGroup<'_> {
                 None => sink.i8(-1),
                 Some(inner) => {
                     sink.i8(1);
-                    inner.put(sink, version)?;
+                    inner.encode_to(sink, version)?;
                 }
             }
         } else {
@@ -712,11 +712,11 @@ impl<'a> Decode<'a> for Topology<'a> {
 }
 
 impl Encode for Topology<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.epoch);
         sink.length(true, self.subtopologies.as_ref().map(Vec::len))?;
         for element in self.subtopologies.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -764,7 +764,7 @@ impl<'a> Decode<'a> for Subtopology<'a> {
 }
 
 impl Encode for Subtopology<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.subtopology_id))?;
         sink.length(true, Some(self.source_topics.len()))?;
         for element in &self.source_topics {
@@ -776,11 +776,11 @@ impl Encode for Subtopology<'_> {
         }
         sink.length(true, Some(self.state_changelog_topics.len()))?;
         for element in &self.state_changelog_topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.repartition_source_topics.len()))?;
         for element in &self.repartition_source_topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -861,7 +861,7 @@ impl<'a> Decode<'a> for Member<'a> {
 }
 
 impl Encode for Member<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.member_id))?;
         sink.i32(self.member_epoch);
         sink.string(true, self.instance_id.as_deref())?;
@@ -874,23 +874,23 @@ impl Encode for Member<'_> {
             None => sink.i8(-1),
             Some(inner) => {
                 sink.i8(1);
-                inner.put(sink, version)?;
+                inner.encode_to(sink, version)?;
             }
         }
         sink.length(true, Some(self.client_tags.len()))?;
         for element in &self.client_tags {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.task_offsets.len()))?;
         for element in &self.task_offsets {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.task_end_offsets.len()))?;
         for element in &self.task_end_offsets {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
-        self.assignment.put(sink, version)?;
-        self.target_assignment.put(sink, version)?;
+        self.assignment.encode_to(sink, version)?;
+        self.target_assignment.encode_to(sink, version)?;
         sink.bool(self.is_classic);
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;

@@ -10,14 +10,14 @@ impl Message for StreamsGroupHeartbeatRequest<'_> {
     const NAME: &'static str = "StreamsGroupHeartbeatRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for StreamsGroupHeartbeatRequest<'_> {
     const KEY: ApiKey = ApiKey::StreamsGroupHeartbeat;
     type Response<'r> = super::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -102,7 +102,7 @@ impl<'a> Decode<'a> for StreamsGroupHeartbeatRequest<'a> {
 }
 
 impl Encode for StreamsGroupHeartbeatRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -117,40 +117,40 @@ impl Encode for StreamsGroupHeartbeatRequest<'_> {
             None => sink.i8(-1),
             Some(inner) => {
                 sink.i8(1);
-                inner.put(sink, version)?;
+                inner.encode_to(sink, version)?;
             }
         }
         sink.length(true, self.active_tasks.as_ref().map(Vec::len))?;
         for element in self.active_tasks.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, self.standby_tasks.as_ref().map(Vec::len))?;
         for element in self.standby_tasks.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, self.warmup_tasks.as_ref().map(Vec::len))?;
         for element in self.warmup_tasks.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.string(true, self.process_id.as_deref())?;
         match &self.user_endpoint {
             None => sink.i8(-1),
             Some(inner) => {
                 sink.i8(1);
-                inner.put(sink, version)?;
+                inner.encode_to(sink, version)?;
             }
         }
         sink.length(true, self.client_tags.as_ref().map(Vec::len))?;
         for element in self.client_tags.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, self.task_offsets.as_ref().map(Vec::len))?;
         for element in self.task_offsets.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, self.task_end_offsets.as_ref().map(Vec::len))?;
         for element in self.task_end_offsets.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.bool(self.shutdown_application);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -216,7 +216,7 @@ impl<'a> Decode<'a> for KeyValue<'a> {
 }
 
 impl Encode for KeyValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.key))?;
         sink.string(true, Some(&self.value))?;
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -261,13 +261,13 @@ impl<'a> Decode<'a> for TopicInfo<'a> {
 }
 
 impl Encode for TopicInfo<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.i32(self.partitions);
         sink.i16(self.replication_factor);
         sink.length(true, Some(self.topic_configs.len()))?;
         for element in &self.topic_configs {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -309,7 +309,7 @@ impl<'a> Decode<'a> for Endpoint<'a> {
 }
 
 impl Encode for Endpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -348,7 +348,7 @@ impl<'a> Decode<'a> for TaskOffset<'a> {
 }
 
 impl Encode for TaskOffset<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.subtopology_id))?;
         sink.i32(self.partition);
         sink.i64(self.offset);
@@ -391,7 +391,7 @@ impl<'a> Decode<'a> for TaskIds<'a> {
 }
 
 impl Encode for TaskIds<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.subtopology_id))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
@@ -435,11 +435,11 @@ impl<'a> Decode<'a> for Topology<'a> {
 }
 
 impl Encode for Topology<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.epoch);
         sink.length(true, Some(self.subtopologies.len()))?;
         for element in &self.subtopologies {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -489,7 +489,7 @@ impl<'a> Decode<'a> for Subtopology<'a> {
 }
 
 impl Encode for Subtopology<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.subtopology_id))?;
         sink.length(true, Some(self.source_topics.len()))?;
         for element in &self.source_topics {
@@ -501,7 +501,7 @@ impl Encode for Subtopology<'_> {
         }
         sink.length(true, Some(self.state_changelog_topics.len()))?;
         for element in &self.state_changelog_topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.repartition_sink_topics.len()))?;
         for element in &self.repartition_sink_topics {
@@ -509,11 +509,11 @@ impl Encode for Subtopology<'_> {
         }
         sink.length(true, Some(self.repartition_source_topics.len()))?;
         for element in &self.repartition_source_topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.copartition_groups.len()))?;
         for element in &self.copartition_groups {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -576,7 +576,7 @@ impl<'a> Decode<'a> for CopartitionGroup {
 }
 
 impl Encode for CopartitionGroup {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.length(true, Some(self.source_topics.len()))?;
         for element in &self.source_topics {
             sink.i16(*element);

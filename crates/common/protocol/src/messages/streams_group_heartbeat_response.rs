@@ -9,7 +9,7 @@ impl Message for StreamsGroupHeartbeatResponse<'_> {
     const NAME: &'static str = "StreamsGroupHeartbeatResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -96,7 +96,7 @@ impl<'a> Decode<'a> for StreamsGroupHeartbeatResponse<'a> {
 }
 
 impl Encode for StreamsGroupHeartbeatResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -122,19 +122,19 @@ impl Encode for StreamsGroupHeartbeatResponse<'_> {
         }
         sink.length(true, self.status.as_ref().map(Vec::len))?;
         for element in self.status.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, self.active_tasks.as_ref().map(Vec::len))?;
         for element in self.active_tasks.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, self.standby_tasks.as_ref().map(Vec::len))?;
         for element in self.standby_tasks.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, self.warmup_tasks.as_ref().map(Vec::len))?;
         for element in self.warmup_tasks.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 1 {
             sink.bool(self.topology_description_required);
@@ -149,7 +149,7 @@ impl Encode for StreamsGroupHeartbeatResponse<'_> {
         sink.i32(self.endpoint_information_epoch);
         sink.length(true, self.partitions_by_user_endpoint.as_ref().map(Vec::len))?;
         for element in self.partitions_by_user_endpoint.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -218,7 +218,7 @@ impl<'a> Decode<'a> for Status<'a> {
 }
 
 impl Encode for Status<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i8(self.status_code);
         sink.string(true, Some(&self.status_detail))?;
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -259,7 +259,7 @@ impl<'a> Decode<'a> for TopicPartition<'a> {
 }
 
 impl Encode for TopicPartition<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.topic))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
@@ -303,7 +303,7 @@ impl<'a> Decode<'a> for TaskIds<'a> {
 }
 
 impl Encode for TaskIds<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.subtopology_id))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
@@ -347,7 +347,7 @@ impl<'a> Decode<'a> for Endpoint<'a> {
 }
 
 impl Encode for Endpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -386,15 +386,15 @@ impl<'a> Decode<'a> for EndpointToPartitions<'a> {
 }
 
 impl Encode for EndpointToPartitions<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
-        self.user_endpoint.put(sink, version)?;
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+        self.user_endpoint.encode_to(sink, version)?;
         sink.length(true, Some(self.active_partitions.len()))?;
         for element in &self.active_partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.standby_partitions.len()))?;
         for element in &self.standby_partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -416,11 +416,11 @@ impl EndpointToPartitions<'_> {
     }
 }
 
-impl crate::wire::Refusing for StreamsGroupHeartbeatResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for StreamsGroupHeartbeatResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

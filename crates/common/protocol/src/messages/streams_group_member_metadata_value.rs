@@ -8,7 +8,7 @@ impl Message for StreamsGroupMemberMetadataValue<'_> {
     const NAME: &'static str = "StreamsGroupMemberMetadataValue";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -64,7 +64,7 @@ impl<'a> Decode<'a> for StreamsGroupMemberMetadataValue<'a> {
 }
 
 impl Encode for StreamsGroupMemberMetadataValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -79,12 +79,12 @@ impl Encode for StreamsGroupMemberMetadataValue<'_> {
             None => sink.i8(-1),
             Some(inner) => {
                 sink.i8(1);
-                inner.put(sink, version)?;
+                inner.encode_to(sink, version)?;
             }
         }
         sink.length(true, Some(self.client_tags.len()))?;
         for element in &self.client_tags {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -131,7 +131,7 @@ impl<'a> Decode<'a> for Endpoint<'a> {
 }
 
 impl Encode for Endpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -168,7 +168,7 @@ impl<'a> Decode<'a> for KeyValue<'a> {
 }
 
 impl Encode for KeyValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.key))?;
         sink.string(true, Some(&self.value))?;
         sink.uvarint(self.unknown_tags.len() as u32);

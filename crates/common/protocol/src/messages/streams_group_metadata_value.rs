@@ -9,7 +9,7 @@ impl Message for StreamsGroupMetadataValue<'_> {
     const NAME: &'static str = "StreamsGroupMetadataValue";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -66,7 +66,7 @@ impl<'a> Decode<'a> for StreamsGroupMetadataValue<'a> {
 }
 
 impl Encode for StreamsGroupMetadataValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -94,14 +94,14 @@ impl Encode for StreamsGroupMetadataValue<'_> {
                 let size = &mut counted;
                 size.length(true, self.last_assignment_configs.as_ref().map(Vec::len))?;
                 for element in self.last_assignment_configs.iter().flatten() {
-                    element.put(size, version)?;
+                    element.encode_to(size, version)?;
                 }
                 counted.len()
             };
             sink.tag(1, size)?;
             sink.length(true, self.last_assignment_configs.as_ref().map(Vec::len))?;
             for element in self.last_assignment_configs.iter().flatten() {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         }
         if self.stored_description_topology_epoch != -1 {
@@ -168,7 +168,7 @@ impl<'a> Decode<'a> for LastAssignmentConfig<'a> {
 }
 
 impl Encode for LastAssignmentConfig<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.key))?;
         sink.string(true, Some(&self.value))?;
         sink.uvarint(self.unknown_tags.len() as u32);

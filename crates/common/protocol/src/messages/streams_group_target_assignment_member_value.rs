@@ -8,7 +8,7 @@ impl Message for StreamsGroupTargetAssignmentMemberValue<'_> {
     const NAME: &'static str = "StreamsGroupTargetAssignmentMemberValue";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -35,21 +35,21 @@ impl<'a> Decode<'a> for StreamsGroupTargetAssignmentMemberValue<'a> {
 }
 
 impl Encode for StreamsGroupTargetAssignmentMemberValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(true, Some(self.active_tasks.len()))?;
         for element in &self.active_tasks {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.standby_tasks.len()))?;
         for element in &self.standby_tasks {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.warmup_tasks.len()))?;
         for element in &self.warmup_tasks {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -90,7 +90,7 @@ impl<'a> Decode<'a> for TaskIds<'a> {
 }
 
 impl Encode for TaskIds<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.subtopology_id))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {

@@ -10,15 +10,15 @@ impl Message for StreamsGroupTopologyDescriptionUpdateRequest<'_> {
     const NAME: &'static str = "StreamsGroupTopologyDescriptionUpdateRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for StreamsGroupTopologyDescriptionUpdateRequest<'_> {
     const KEY: ApiKey = ApiKey::StreamsGroupTopologyDescriptionUpdate;
     type Response<'r> =
         super::streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -52,14 +52,14 @@ impl<'a> Decode<'a> for StreamsGroupTopologyDescriptionUpdateRequest<'a> {
 }
 
 impl Encode for StreamsGroupTopologyDescriptionUpdateRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.string(true, Some(&self.group_id))?;
         sink.string(true, Some(&self.member_id))?;
         sink.i32(self.topology_epoch);
-        self.topology_description.put(sink, version)?;
+        self.topology_description.encode_to(sink, version)?;
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
         Ok(())
@@ -100,14 +100,14 @@ impl<'a> Decode<'a> for TopologyDescription<'a> {
 }
 
 impl Encode for TopologyDescription<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.length(true, Some(self.subtopologies.len()))?;
         for element in &self.subtopologies {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.global_stores.len()))?;
         for element in &self.global_stores {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -147,11 +147,11 @@ impl<'a> Decode<'a> for TopologyDescriptionSubtopology<'a> {
 }
 
 impl Encode for TopologyDescriptionSubtopology<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.subtopology_id))?;
         sink.length(true, Some(self.nodes.len()))?;
         for element in &self.nodes {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -191,9 +191,9 @@ impl<'a> Decode<'a> for TopologyDescriptionGlobalStore<'a> {
 }
 
 impl Encode for TopologyDescriptionGlobalStore<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
-        self.source.put(sink, version)?;
-        self.processor.put(sink, version)?;
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+        self.source.encode_to(sink, version)?;
+        self.processor.encode_to(sink, version)?;
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
         Ok(())
@@ -240,7 +240,7 @@ impl<'a> Decode<'a> for TopologyDescriptionNode<'a> {
 }
 
 impl Encode for TopologyDescriptionNode<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.i8(self.node_type);
         sink.length(true, Some(self.source_topics.len()))?;

@@ -8,7 +8,7 @@ impl Message for StreamsGroupTopologyValue<'_> {
     const NAME: &'static str = "StreamsGroupTopologyValue";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -33,14 +33,14 @@ impl<'a> Decode<'a> for StreamsGroupTopologyValue<'a> {
 }
 
 impl Encode for StreamsGroupTopologyValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.i32(self.epoch);
         sink.length(true, Some(self.subtopologies.len()))?;
         for element in &self.subtopologies {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -80,7 +80,7 @@ impl<'a> Decode<'a> for TopicConfig<'a> {
 }
 
 impl Encode for TopicConfig<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.key))?;
         sink.string(true, Some(&self.value))?;
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -125,13 +125,13 @@ impl<'a> Decode<'a> for TopicInfo<'a> {
 }
 
 impl Encode for TopicInfo<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.i32(self.partitions);
         sink.i16(self.replication_factor);
         sink.length(true, Some(self.topic_configs.len()))?;
         for element in &self.topic_configs {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -183,7 +183,7 @@ impl<'a> Decode<'a> for Subtopology<'a> {
 }
 
 impl Encode for Subtopology<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.subtopology_id))?;
         sink.length(true, Some(self.source_topics.len()))?;
         for element in &self.source_topics {
@@ -195,7 +195,7 @@ impl Encode for Subtopology<'_> {
         }
         sink.length(true, Some(self.state_changelog_topics.len()))?;
         for element in &self.state_changelog_topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.repartition_sink_topics.len()))?;
         for element in &self.repartition_sink_topics {
@@ -203,11 +203,11 @@ impl Encode for Subtopology<'_> {
         }
         sink.length(true, Some(self.repartition_source_topics.len()))?;
         for element in &self.repartition_source_topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.length(true, Some(self.copartition_groups.len()))?;
         for element in &self.copartition_groups {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -270,7 +270,7 @@ impl<'a> Decode<'a> for CopartitionGroup {
 }
 
 impl Encode for CopartitionGroup {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.length(true, Some(self.source_topics.len()))?;
         for element in &self.source_topics {
             sink.i16(*element);

@@ -10,14 +10,14 @@ impl Message for SyncGroupRequest<'_> {
     const NAME: &'static str = "SyncGroupRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 5;
-    const FLEXIBLE_FROM: Option<i16> = Some(4);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(4);
 }
 
 impl Request for SyncGroupRequest<'_> {
     const KEY: ApiKey = ApiKey::SyncGroup;
     type Response<'r> = super::sync_group_response::SyncGroupResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -69,7 +69,7 @@ impl<'a> Decode<'a> for SyncGroupRequest<'a> {
 }
 
 impl Encode for SyncGroupRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -92,7 +92,7 @@ impl Encode for SyncGroupRequest<'_> {
         }
         sink.length(flexible, Some(self.assignments.len()))?;
         for element in &self.assignments {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -142,7 +142,7 @@ impl<'a> Decode<'a> for SyncGroupRequestAssignment<'a> {
 }
 
 impl Encode for SyncGroupRequestAssignment<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 4;
         sink.string(flexible, Some(&self.member_id))?;
         sink.bytes(flexible, Some(&self.assignment))?;

@@ -9,7 +9,7 @@ impl Message for SyncGroupResponse<'_> {
     const NAME: &'static str = "SyncGroupResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 5;
-    const FLEXIBLE_FROM: Option<i16> = Some(4);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(4);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -52,7 +52,7 @@ impl<'a> Decode<'a> for SyncGroupResponse<'a> {
 }
 
 impl Encode for SyncGroupResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -99,10 +99,10 @@ impl SyncGroupResponse<'_> {
     }
 }
 
-impl crate::wire::Refusing for SyncGroupResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for SyncGroupResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

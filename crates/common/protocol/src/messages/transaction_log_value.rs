@@ -9,7 +9,7 @@ impl Message for TransactionLogValue<'_> {
     const NAME: &'static str = "TransactionLogValue";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(1);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(1);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -86,7 +86,7 @@ impl<'a> Decode<'a> for TransactionLogValue<'a> {
 }
 
 impl Encode for TransactionLogValue<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -112,7 +112,7 @@ impl Encode for TransactionLogValue<'_> {
         sink.i8(self.transaction_status);
         sink.length(flexible, self.transaction_partitions.as_ref().map(Vec::len))?;
         for element in self.transaction_partitions.iter().flatten() {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i64(self.transaction_last_update_timestamp_ms);
         sink.i64(self.transaction_start_timestamp_ms);
@@ -223,7 +223,7 @@ impl<'a> Decode<'a> for PartitionsSchema<'a> {
 }
 
 impl Encode for PartitionsSchema<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 1;
         sink.string(flexible, Some(&self.topic))?;
         sink.length(flexible, Some(self.partition_ids.len()))?;

@@ -11,13 +11,13 @@ impl Message for TxnOffsetCommitRequest<'_> {
     const NAME: &'static str = "TxnOffsetCommitRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 6;
-    const FLEXIBLE_FROM: Option<i16> = Some(3);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(3);
 }
 
 impl Request for TxnOffsetCommitRequest<'_> {
     const KEY: ApiKey = ApiKey::TxnOffsetCommit;
     type Response<'r> = super::txn_offset_commit_response::TxnOffsetCommitResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::txn_offset_commit_response::TxnOffsetCommitResponse::default();
         response.topics = self
             .topics
@@ -30,7 +30,7 @@ impl Request for TxnOffsetCommitRequest<'_> {
                     .iter()
                     .map(|asked| super::txn_offset_commit_response::TxnOffsetCommitResponsePartition {
                         partition_index: asked.partition_index,
-                        error_code: refusal.code.code(),
+                        error_code: error.code.code(),
                         ..Default::default()
                     })
                     .collect(),
@@ -107,7 +107,7 @@ impl<'a> Decode<'a> for TxnOffsetCommitRequest<'a> {
 }
 
 impl Encode for TxnOffsetCommitRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -142,7 +142,7 @@ impl Encode for TxnOffsetCommitRequest<'_> {
         }
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -201,7 +201,7 @@ impl<'a> Decode<'a> for TxnOffsetCommitRequestTopic<'a> {
 }
 
 impl Encode for TxnOffsetCommitRequestTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         if version <= 5 {
             sink.string(flexible, Some(&self.name))?;
@@ -211,7 +211,7 @@ impl Encode for TxnOffsetCommitRequestTopic<'_> {
         }
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -276,7 +276,7 @@ impl<'a> Decode<'a> for TxnOffsetCommitRequestPartition<'a> {
 }
 
 impl Encode for TxnOffsetCommitRequestPartition<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.i32(self.partition_index);
         sink.i64(self.committed_offset);

@@ -10,7 +10,7 @@ impl Message for TxnOffsetCommitResponse<'_> {
     const NAME: &'static str = "TxnOffsetCommitResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 6;
-    const FLEXIBLE_FROM: Option<i16> = Some(3);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(3);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -38,7 +38,7 @@ impl<'a> Decode<'a> for TxnOffsetCommitResponse<'a> {
 }
 
 impl Encode for TxnOffsetCommitResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -46,7 +46,7 @@ impl Encode for TxnOffsetCommitResponse<'_> {
         sink.throttle_time_ms(self.throttle_time_ms);
         sink.length(flexible, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -107,7 +107,7 @@ impl<'a> Decode<'a> for TxnOffsetCommitResponseTopic<'a> {
 }
 
 impl Encode for TxnOffsetCommitResponseTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         if version <= 5 {
             sink.string(flexible, Some(&self.name))?;
@@ -117,7 +117,7 @@ impl Encode for TxnOffsetCommitResponseTopic<'_> {
         }
         sink.length(flexible, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if flexible {
             sink.uvarint(self.unknown_tags.len() as u32);
@@ -170,7 +170,7 @@ impl<'a> Decode<'a> for TxnOffsetCommitResponsePartition {
 }
 
 impl Encode for TxnOffsetCommitResponsePartition {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         let flexible = version >= 3;
         sink.i32(self.partition_index);
         sink.i16(self.error_code);

@@ -9,7 +9,7 @@ impl Message for UnregisterControllerResponse<'_> {
     const NAME: &'static str = "UnregisterControllerResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -47,7 +47,7 @@ impl<'a> Decode<'a> for UnregisterControllerResponse<'a> {
 }
 
 impl Encode for UnregisterControllerResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -81,11 +81,11 @@ impl UnregisterControllerResponse<'_> {
     }
 }
 
-impl crate::wire::Refusing for UnregisterControllerResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for UnregisterControllerResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

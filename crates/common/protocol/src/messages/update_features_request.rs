@@ -10,14 +10,14 @@ impl Message for UpdateFeaturesRequest<'_> {
     const NAME: &'static str = "UpdateFeaturesRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for UpdateFeaturesRequest<'_> {
     const KEY: ApiKey = ApiKey::UpdateFeatures;
     type Response<'r> = super::update_features_response::UpdateFeaturesResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -63,14 +63,14 @@ impl<'a> Decode<'a> for UpdateFeaturesRequest<'a> {
 }
 
 impl Encode for UpdateFeaturesRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.i32(self.timeout_ms);
         sink.length(true, Some(self.feature_updates.len()))?;
         for element in &self.feature_updates {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if version >= 1 {
             sink.bool(self.validate_only);
@@ -140,7 +140,7 @@ impl<'a> Decode<'a> for FeatureUpdateKey<'a> {
 }
 
 impl Encode for FeatureUpdateKey<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.feature))?;
         sink.i16(self.max_version_level);
         if version <= 0 {

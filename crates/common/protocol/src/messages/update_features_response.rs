@@ -9,7 +9,7 @@ impl Message for UpdateFeaturesResponse<'_> {
     const NAME: &'static str = "UpdateFeaturesResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -53,7 +53,7 @@ impl<'a> Decode<'a> for UpdateFeaturesResponse<'a> {
 }
 
 impl Encode for UpdateFeaturesResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -63,7 +63,7 @@ impl Encode for UpdateFeaturesResponse<'_> {
         if version <= 1 {
             sink.length(true, Some(self.results.len()))?;
             for element in &self.results {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         }
         sink.uvarint(self.unknown_tags.len() as u32);
@@ -126,7 +126,7 @@ impl<'a> Decode<'a> for UpdatableFeatureResult<'a> {
 }
 
 impl Encode for UpdatableFeatureResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.feature))?;
         sink.i16(self.error_code);
         sink.string(true, self.error_message.as_deref())?;
@@ -157,11 +157,11 @@ impl UpdatableFeatureResult<'_> {
     }
 }
 
-impl crate::wire::Refusing for UpdateFeaturesResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for UpdateFeaturesResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
-        response.error_message = Some(refusal.message.clone());
+        response.error_code = error.code.code();
+        response.error_message = Some(error.message.clone());
         response
     }
 }

@@ -11,14 +11,14 @@ impl Message for UpdateRaftVoterRequest<'_> {
     const NAME: &'static str = "UpdateRaftVoterRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for UpdateRaftVoterRequest<'_> {
     const KEY: ApiKey = ApiKey::UpdateRaftVoter;
     type Response<'r> = super::update_raft_voter_response::UpdateRaftVoterResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
-        crate::wire::Refusing::refusing(refusal)
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
+        crate::wire::FromApiError::from_error(error)
     }
 
     fn owned(response: Self::Response<'_>) -> Self::Response<'static> {
@@ -70,7 +70,7 @@ impl<'a> Decode<'a> for UpdateRaftVoterRequest<'a> {
 }
 
 impl Encode for UpdateRaftVoterRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -80,9 +80,9 @@ impl Encode for UpdateRaftVoterRequest<'_> {
         sink.uuid(self.voter_directory_id);
         sink.length(true, Some(self.listeners.len()))?;
         for element in &self.listeners {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
-        self.k_raft_version_feature.put(sink, version)?;
+        self.k_raft_version_feature.encode_to(sink, version)?;
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
         Ok(())
@@ -127,7 +127,7 @@ impl<'a> Decode<'a> for Listener<'a> {
 }
 
 impl Encode for Listener<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
@@ -170,7 +170,7 @@ impl<'a> Decode<'a> for KRaftVersionFeature {
 }
 
 impl Encode for KRaftVersionFeature {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i16(self.min_supported_version);
         sink.i16(self.max_supported_version);
         sink.uvarint(self.unknown_tags.len() as u32);

@@ -10,7 +10,7 @@ impl Message for UpdateRaftVoterResponse<'_> {
     const NAME: &'static str = "UpdateRaftVoterResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -44,7 +44,7 @@ impl<'a> Decode<'a> for UpdateRaftVoterResponse<'a> {
 }
 
 impl Encode for UpdateRaftVoterResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
@@ -57,11 +57,11 @@ impl Encode for UpdateRaftVoterResponse<'_> {
             let size = {
                 let mut counted = LengthSink::default();
                 let size = &mut counted;
-                self.current_leader.put(size, version)?;
+                self.current_leader.encode_to(size, version)?;
                 counted.len()
             };
             sink.tag(0, size)?;
-            self.current_leader.put(sink, version)?;
+            self.current_leader.encode_to(sink, version)?;
         }
 
         sink.unknown_tags(&self.unknown_tags)?;
@@ -125,7 +125,7 @@ impl<'a> Decode<'a> for CurrentLeader<'a> {
 }
 
 impl Encode for CurrentLeader<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.leader_id);
         sink.i32(self.leader_epoch);
         sink.string(true, Some(&self.host))?;
@@ -151,10 +151,10 @@ impl CurrentLeader<'_> {
     }
 }
 
-impl crate::wire::Refusing for UpdateRaftVoterResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for UpdateRaftVoterResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -10,7 +10,7 @@ impl Message for VoteResponse<'_> {
     const NAME: &'static str = "VoteResponse";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -47,14 +47,14 @@ impl<'a> Decode<'a> for VoteResponse<'a> {
 }
 
 impl Encode for VoteResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.i16(self.error_code);
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         if !(version >= 1) {
             if !self.node_endpoints.is_empty() {
@@ -69,14 +69,14 @@ impl Encode for VoteResponse<'_> {
                 let size = &mut counted;
                 size.length(true, Some(self.node_endpoints.len()))?;
                 for element in &self.node_endpoints {
-                    element.put(size, version)?;
+                    element.encode_to(size, version)?;
                 }
                 counted.len()
             };
             sink.tag(0, size)?;
             sink.length(true, Some(self.node_endpoints.len()))?;
             for element in &self.node_endpoints {
-                element.put(sink, version)?;
+                element.encode_to(sink, version)?;
             }
         }
 
@@ -125,11 +125,11 @@ impl<'a> Decode<'a> for TopicData<'a> {
 }
 
 impl Encode for TopicData<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.topic_name))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -182,7 +182,7 @@ impl<'a> Decode<'a> for PartitionData {
 }
 
 impl Encode for PartitionData {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.i16(self.error_code);
         sink.i32(self.leader_id);
@@ -222,7 +222,7 @@ impl<'a> Decode<'a> for NodeEndpoint<'a> {
 }
 
 impl Encode for NodeEndpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.node_id);
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
@@ -246,10 +246,10 @@ impl NodeEndpoint<'_> {
     }
 }
 
-impl crate::wire::Refusing for VoteResponse<'_> {
-    fn refusing(refusal: &types::Refusal) -> Self {
+impl crate::wire::FromApiError for VoteResponse<'_> {
+    fn from_error(error: &types::ApiError) -> Self {
         let mut response = Self::default();
-        response.error_code = refusal.code.code();
+        response.error_code = error.code.code();
         response
     }
 }

@@ -9,7 +9,7 @@ impl Message for VotersRecord<'_> {
     const NAME: &'static str = "VotersRecord";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 0;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -34,14 +34,14 @@ impl<'a> Decode<'a> for VotersRecord<'a> {
 }
 
 impl Encode for VotersRecord<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.i16(self.version);
         sink.length(true, Some(self.voters.len()))?;
         for element in &self.voters {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -85,14 +85,14 @@ impl<'a> Decode<'a> for Voter<'a> {
 }
 
 impl Encode for Voter<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.voter_id);
         sink.uuid(self.voter_directory_id);
         sink.length(true, Some(self.endpoints.len()))?;
         for element in &self.endpoints {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
-        self.k_raft_version_feature.put(sink, version)?;
+        self.k_raft_version_feature.encode_to(sink, version)?;
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
         Ok(())
@@ -135,7 +135,7 @@ impl<'a> Decode<'a> for Endpoint<'a> {
 }
 
 impl Encode for Endpoint<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.string(true, Some(&self.host))?;
         sink.u16(self.port);
@@ -178,7 +178,7 @@ impl<'a> Decode<'a> for KRaftVersionFeature {
 }
 
 impl Encode for KRaftVersionFeature {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i16(self.min_supported_version);
         sink.i16(self.max_supported_version);
         sink.uvarint(self.unknown_tags.len() as u32);

@@ -11,13 +11,13 @@ impl Message for WriteShareGroupStateRequest<'_> {
     const NAME: &'static str = "WriteShareGroupStateRequest";
     const MIN_VERSION: i16 = 0;
     const MAX_VERSION: i16 = 1;
-    const FLEXIBLE_FROM: Option<i16> = Some(0);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(0);
 }
 
 impl Request for WriteShareGroupStateRequest<'_> {
     const KEY: ApiKey = ApiKey::WriteShareGroupState;
     type Response<'r> = super::write_share_group_state_response::WriteShareGroupStateResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::write_share_group_state_response::WriteShareGroupStateResponse::default();
         response.results = self
             .topics
@@ -29,8 +29,8 @@ impl Request for WriteShareGroupStateRequest<'_> {
                     .iter()
                     .map(|asked| super::write_share_group_state_response::PartitionResult {
                         partition: asked.partition,
-                        error_code: refusal.code.code(),
-                        error_message: Some(refusal.message.clone()),
+                        error_code: error.code.code(),
+                        error_message: Some(error.message.clone()),
                         ..Default::default()
                     })
                     .collect(),
@@ -67,14 +67,14 @@ impl<'a> Decode<'a> for WriteShareGroupStateRequest<'a> {
 }
 
 impl Encode for WriteShareGroupStateRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.string(true, Some(&self.group_id))?;
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -114,11 +114,11 @@ impl<'a> Decode<'a> for WriteStateData {
 }
 
 impl Encode for WriteStateData {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.uuid(self.topic_id);
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -170,7 +170,7 @@ impl<'a> Decode<'a> for PartitionData {
 }
 
 impl Encode for PartitionData {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition);
         sink.i32(self.state_epoch);
         sink.i32(self.leader_epoch);
@@ -180,7 +180,7 @@ impl Encode for PartitionData {
         }
         sink.length(true, Some(self.state_batches.len()))?;
         for element in &self.state_batches {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -211,7 +211,7 @@ impl<'a> Decode<'a> for StateBatch {
 }
 
 impl Encode for StateBatch {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i64(self.first_offset);
         sink.i64(self.last_offset);
         sink.i8(self.delivery_state);

@@ -10,13 +10,13 @@ impl Message for WriteTxnMarkersRequest<'_> {
     const NAME: &'static str = "WriteTxnMarkersRequest";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(1);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(1);
 }
 
 impl Request for WriteTxnMarkersRequest<'_> {
     const KEY: ApiKey = ApiKey::WriteTxnMarkers;
     type Response<'r> = super::write_txn_markers_response::WriteTxnMarkersResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
+    fn error_response(&self, _version: i16, error: &types::ApiError) -> Self::Response<'static> {
         let mut response = super::write_txn_markers_response::WriteTxnMarkersResponse::default();
         response.markers = self
             .markers
@@ -33,7 +33,7 @@ impl Request for WriteTxnMarkersRequest<'_> {
                             .iter()
                             .map(|asked| super::write_txn_markers_response::WritableTxnMarkerPartitionResult {
                                 partition_index: *asked,
-                                error_code: refusal.code.code(),
+                                error_code: error.code.code(),
                                 ..Default::default()
                             })
                             .collect(),
@@ -71,13 +71,13 @@ impl<'a> Decode<'a> for WriteTxnMarkersRequest<'a> {
 }
 
 impl Encode for WriteTxnMarkersRequest<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(true, Some(self.markers.len()))?;
         for element in &self.markers {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -127,13 +127,13 @@ impl<'a> Decode<'a> for WritableTxnMarker<'a> {
 }
 
 impl Encode for WritableTxnMarker<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i64(self.producer_id);
         sink.i16(self.producer_epoch);
         sink.bool(self.transaction_result);
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.i32(self.coordinator_epoch);
         if version >= 2 {
@@ -181,7 +181,7 @@ impl<'a> Decode<'a> for WritableTxnMarkerTopic<'a> {
 }
 
 impl Encode for WritableTxnMarkerTopic<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.length(true, Some(self.partition_indexes.len()))?;
         for element in &self.partition_indexes {

@@ -9,7 +9,7 @@ impl Message for WriteTxnMarkersResponse<'_> {
     const NAME: &'static str = "WriteTxnMarkersResponse";
     const MIN_VERSION: i16 = 1;
     const MAX_VERSION: i16 = 2;
-    const FLEXIBLE_FROM: Option<i16> = Some(1);
+    const FIRST_FLEXIBLE_VERSION: Option<i16> = Some(1);
 }
 
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -32,13 +32,13 @@ impl<'a> Decode<'a> for WriteTxnMarkersResponse<'a> {
 }
 
 impl Encode for WriteTxnMarkersResponse<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         if !(Self::MIN_VERSION..=Self::MAX_VERSION).contains(&version) {
             return Err(EncodeError::UnsupportedVersion(version));
         }
         sink.length(true, Some(self.markers.len()))?;
         for element in &self.markers {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -84,11 +84,11 @@ impl<'a> Decode<'a> for WritableTxnMarkerResult<'a> {
 }
 
 impl Encode for WritableTxnMarkerResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.i64(self.producer_id);
         sink.length(true, Some(self.topics.len()))?;
         for element in &self.topics {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -135,11 +135,11 @@ impl<'a> Decode<'a> for WritableTxnMarkerTopicResult<'a> {
 }
 
 impl Encode for WritableTxnMarkerTopicResult<'_> {
-    fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError> {
         sink.string(true, Some(&self.name))?;
         sink.length(true, Some(self.partitions.len()))?;
         for element in &self.partitions {
-            element.put(sink, version)?;
+            element.encode_to(sink, version)?;
         }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
@@ -186,7 +186,7 @@ impl<'a> Decode<'a> for WritableTxnMarkerPartitionResult {
 }
 
 impl Encode for WritableTxnMarkerPartitionResult {
-    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.i32(self.partition_index);
         sink.i16(self.error_code);
         sink.uvarint(self.unknown_tags.len() as u32);

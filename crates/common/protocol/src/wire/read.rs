@@ -6,20 +6,20 @@ use std::fmt;
 use types::Uuid;
 
 /// The maximum number of elements in an array, as in Kafka 4.4 (CVE-2026-111108).
-pub const ARRAY_ELEMENTS_MAX: usize = 1_000_000;
+pub const MAX_ARRAY_ELEMENTS: usize = 1_000_000;
 /// The maximum number of tagged fields in a structure, as in Kafka 4.4 (CVE-2026-111115).
-pub const TAGGED_FIELDS_MAX: u32 = 10_000;
+pub const MAX_TAGGED_FIELDS: u32 = 10_000;
 /// The maximum string length in bytes, compact or not, as in Kafka.
 const STRING_BYTES_MAX: usize = 0x7fff;
 /// Allocation budget per received byte, for the start of a frame. It is enough for arrays of three-letter names.
-const BUDGET_PER_BYTE: usize = 16;
+const ALLOC_BUDGET_PER_BYTE: usize = 16;
 /// Number of bytes at the start of a frame that get the higher per-byte budget (1 MiB).
-const DENSE_BYTES_MAX: usize = 1 << 20;
+const HIGH_BUDGET_PREFIX_BYTES: usize = 1 << 20;
 /// Allocation budget per byte beyond the first MiB. No legitimate frame that large consists of three-letter names
 /// (S07).
-const BUDGET_PER_FURTHER_BYTE: usize = 4;
+const ALLOC_BUDGET_PER_TAIL_BYTE: usize = 4;
 /// Additional fixed allocation budget, so that small messages never reach the limit.
-const BUDGET_BASE: usize = 64 * 1024;
+const BASE_ALLOC_BUDGET: usize = 64 * 1024;
 
 /// The reason why a message cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,13 +29,13 @@ pub enum DecodeError {
         /// Bytes that the next field needs.
         needed: usize,
         /// Bytes that are left.
-        left: usize,
+        remaining: usize,
     },
     /// A length below -1, or -1 where the version allows no null.
     InvalidLength(i64),
-    /// More elements than [`ARRAY_ELEMENTS_MAX`].
+    /// More elements than [`MAX_ARRAY_ELEMENTS`].
     TooManyElements(usize),
-    /// More tagged fields than [`TAGGED_FIELDS_MAX`].
+    /// More tagged fields than [`MAX_TAGGED_FIELDS`].
     TooManyTags(u32),
     /// A tag is not in ascending order.
     UnorderedTag(u32),
@@ -46,7 +46,7 @@ pub enum DecodeError {
     /// A string that is not UTF-8.
     InvalidUtf8,
     /// Decoding would allocate far more memory than the frame's size.
-    OverBudget,
+    AllocationLimit,
     /// The message has no such version.
     UnsupportedVersion(i16),
     /// The record type or frame version is unknown.
@@ -56,19 +56,19 @@ pub enum DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DecodeError::Truncated { needed, left } => {
-                write!(f, "truncated input: need {needed} bytes, but only {left} remain")
+            DecodeError::Truncated { needed, remaining } => {
+                write!(f, "truncated input: need {needed} bytes, but only {remaining} remain")
             }
             DecodeError::InvalidLength(length) => write!(f, "{length} is not a valid length here"),
             DecodeError::TooManyElements(n) => {
-                write!(f, "an array of {n} elements exceeds the limit of {ARRAY_ELEMENTS_MAX}")
+                write!(f, "an array of {n} elements exceeds the limit of {MAX_ARRAY_ELEMENTS}")
             }
-            DecodeError::TooManyTags(n) => write!(f, "{n} tagged fields exceed the limit of {TAGGED_FIELDS_MAX}"),
+            DecodeError::TooManyTags(n) => write!(f, "{n} tagged fields exceed the limit of {MAX_TAGGED_FIELDS}"),
             DecodeError::UnorderedTag(tag) => write!(f, "tag {tag} is not in ascending order"),
             DecodeError::TrailingBytes(n) => write!(f, "{n} bytes follow the end of the value"),
             DecodeError::InvalidVarint => f.write_str("a variable-length integer is too long"),
             DecodeError::InvalidUtf8 => f.write_str("a string is not valid UTF-8"),
-            DecodeError::OverBudget => {
+            DecodeError::AllocationLimit => {
                 f.write_str("decoding the message would use far more memory than its encoded size")
             }
             DecodeError::UnsupportedVersion(version) => write!(f, "unsupported message version {version}"),
@@ -83,7 +83,7 @@ impl std::error::Error for DecodeError {}
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
-    budget: usize,
+    alloc_budget: usize,
 }
 
 macro_rules! fixed {
@@ -103,9 +103,9 @@ impl<'a> Reader<'a> {
     /// Creates a reader over `bytes`, whose length determines the allocation budget.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
-        let dense = bytes.len().min(DENSE_BYTES_MAX);
-        let further = (bytes.len() - dense).saturating_mul(BUDGET_PER_FURTHER_BYTE);
-        Self { rest: bytes, budget: dense * BUDGET_PER_BYTE + further + BUDGET_BASE }
+        let dense = bytes.len().min(HIGH_BUDGET_PREFIX_BYTES);
+        let further = (bytes.len() - dense).saturating_mul(ALLOC_BUDGET_PER_TAIL_BYTE);
+        Self { rest: bytes, alloc_budget: dense * ALLOC_BUDGET_PER_BYTE + further + BASE_ALLOC_BUDGET }
     }
 
     /// Returns the unread bytes.
@@ -127,11 +127,11 @@ impl<'a> Reader<'a> {
     #[inline]
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         match self.rest.split_at_checked(len) {
-            Some((taken, rest)) => {
+            Some((head, rest)) => {
                 self.rest = rest;
-                Ok(taken)
+                Ok(head)
             }
-            None => Err(DecodeError::Truncated { needed: len, left: self.rest.len() }),
+            None => Err(DecodeError::Truncated { needed: len, remaining: self.rest.len() }),
         }
     }
 
@@ -142,7 +142,7 @@ impl<'a> Reader<'a> {
                 self.rest = rest;
                 Ok(*chunk)
             }
-            None => Err(DecodeError::Truncated { needed: N, left: self.rest.len() }),
+            None => Err(DecodeError::Truncated { needed: N, remaining: self.rest.len() }),
         }
     }
 
@@ -270,7 +270,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     ///
-    /// Returns length errors, errors from `element`, [`DecodeError::TooManyElements`] and [`DecodeError::OverBudget`].
+    /// Returns length errors, errors from `element`, [`DecodeError::TooManyElements`] and [`DecodeError::AllocationLimit`].
     #[inline]
     pub fn nullable_array<T>(
         &mut self,
@@ -278,10 +278,10 @@ impl<'a> Reader<'a> {
         mut element: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<Vec<T>>, DecodeError> {
         let Some(count) = self.length(compact)? else { return Ok(None) };
-        self.charge(count, size_of::<T>())?;
+        self.charge_allocation(count, size_of::<T>())?;
         // As in Kafka: every element takes at least one byte, so this count is impossible.
         if count > self.remaining() {
-            return Err(DecodeError::Truncated { needed: count, left: self.remaining() });
+            return Err(DecodeError::Truncated { needed: count, remaining: self.remaining() });
         }
         // Allocate once. The budget already covers it, and growing would briefly use up to three times as much.
         let mut elements = Vec::with_capacity(count);
@@ -306,12 +306,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Charges `count` elements of `size` bytes to the budget.
-    fn charge(&mut self, count: usize, size: usize) -> Result<(), DecodeError> {
-        if count > ARRAY_ELEMENTS_MAX {
+    fn charge_allocation(&mut self, count: usize, size: usize) -> Result<(), DecodeError> {
+        if count > MAX_ARRAY_ELEMENTS {
             return Err(DecodeError::TooManyElements(count));
         }
-        let left = self.budget.checked_sub(count.saturating_mul(size.max(1)));
-        self.budget = left.ok_or(DecodeError::OverBudget)?;
+        let left = self.alloc_budget.checked_sub(count.saturating_mul(size.max(1)));
+        self.alloc_budget = left.ok_or(DecodeError::AllocationLimit)?;
         Ok(())
     }
 
@@ -328,19 +328,19 @@ impl<'a> Reader<'a> {
     ) -> Result<(), DecodeError> {
         match self.uvarint()? {
             0 => Ok(()),
-            count => self.some_tagged(count, unknown, &mut known),
+            count => self.read_nonempty_tags(count, unknown, &mut known),
         }
     }
 
     /// Reads a non-empty tagged field section. Tags are rare, so this is a separate, non-generic function that is not
     /// duplicated for every message.
-    fn some_tagged(
+    fn read_nonempty_tags(
         &mut self,
         count: u32,
         unknown: &mut UnknownTags,
         known: &mut dyn FnMut(&mut Self, u32) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {
-        if count > TAGGED_FIELDS_MAX {
+        if count > MAX_TAGGED_FIELDS {
             return Err(DecodeError::TooManyTags(count));
         }
         let mut previous = None;
@@ -351,16 +351,16 @@ impl<'a> Reader<'a> {
             }
             previous = Some(tag);
             let size = self.uvarint()? as usize;
-            let mut value = Reader { rest: self.take(size)?, budget: self.budget };
+            let mut value = Reader { rest: self.take(size)?, alloc_budget: self.alloc_budget };
             if known(&mut value, tag)? {
                 if value.remaining() > 0 {
                     return Err(DecodeError::TrailingBytes(value.remaining()));
                 }
             } else {
-                value.charge(1, value.remaining() + size_of::<(u32, Vec<u8>)>())?;
+                value.charge_allocation(1, value.remaining() + size_of::<(u32, Vec<u8>)>())?;
                 unknown.push(tag, value.rest.to_vec());
             }
-            self.budget = value.budget;
+            self.alloc_budget = value.alloc_budget;
         }
         Ok(())
     }

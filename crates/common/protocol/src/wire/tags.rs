@@ -11,7 +11,7 @@ pub struct UnknownTags(Option<Box<Vec<Field>>>);
 impl UnknownTags {
     /// Creates a set with one field, for an extension that both sides know by its tag and others skip (KIP-482).
     #[must_use]
-    pub fn with(tag: u32, value: Vec<u8>) -> Self {
+    pub fn single(tag: u32, value: Vec<u8>) -> Self {
         let mut tags = Self::default();
         tags.push(tag, value);
         tags

@@ -238,7 +238,7 @@ impl Sink for LengthSink {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Splice {
     /// The offset in the buffer.
-    pub at: usize,
+    pub offset: usize,
     /// The number of bytes to insert.
     pub len: usize,
 }
@@ -251,7 +251,7 @@ pub struct Writer {
     /// The positions at which file bytes are inserted, in ascending order.
     pub splices: Vec<Splice>,
     /// The offset of the throttle time field in the buffer, if the message has one.
-    pub throttle_time_at: Option<usize>,
+    pub throttle_time_offset: Option<usize>,
 }
 
 impl Writer {
@@ -269,11 +269,11 @@ impl Sink for Writer {
     }
     #[inline]
     fn splice(&mut self, len: usize) {
-        self.splices.push(Splice { at: self.buf.len(), len });
+        self.splices.push(Splice { offset: self.buf.len(), len });
     }
     #[inline]
     fn throttle_time_ms(&mut self, ms: i32) {
-        self.throttle_time_at = Some(self.buf.len());
+        self.throttle_time_offset = Some(self.buf.len());
         self.i32(ms);
     }
 }

@@ -1,7 +1,7 @@
 //! Tests against bytes written by Kafka 4.4.0's own message classes for every message and version. See
 //! `vectors/README.md`.
 
-use super::values::{canonical, fnv1a};
+use super::values::{canonicalize, fnv1a};
 use codec_table::{CODECS, Codec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -21,13 +21,13 @@ const VALUES: &str = include_str!("../../vectors/values.txt");
 /// The bytes that Kafka writes for one message, identical across a range of versions.
 pub(super) struct Vector {
     pub(super) message: &'static str,
-    /// `default`, `filled`, `nulls` or `older`.
+    /// `default`, `padded_request`, `nulls` or `older`.
     pub(super) kind: &'static str,
     pub(super) versions: RangeInclusive<i16>,
     /// The encoded message. Empty if these versions cannot represent it.
     pub(super) bytes: Vec<u8>,
     /// Whether Kafka refuses to write the message in these versions.
-    pub(super) refused: bool,
+    pub(super) rejected_by_kafka: bool,
     /// FNV-1a of the canonical values that Kafka reads from the bytes.
     values: u64,
 }
@@ -58,7 +58,7 @@ pub(super) fn vectors() -> (Vec<Vector>, BTreeMap<&'static str, RangeInclusive<i
                 kind,
                 versions: range(from_to),
                 bytes: unhex(bytes),
-                refused: bytes == "refused",
+                rejected_by_kafka: bytes == "refused",
                 values: u64::from_str_radix(values, 16).expect("a hash is hex"),
             }),
             _ => panic!("{message}: no vector: {line}"),
@@ -77,33 +77,33 @@ fn every_message_and_version_has_vectors() {
     let (vectors, kafka) = vectors();
     let ours: BTreeMap<_, _> = CODECS.iter().map(|codec| (codec.name, codec.min_version..=codec.max_version)).collect();
     assert_eq!(ours, kafka);
-    let mut there = BTreeSet::new();
+    let mut covered = BTreeSet::new();
     for vector in &vectors {
         for version in vector.versions.clone() {
-            assert!(there.insert((vector.message, version, vector.kind)), "{} v{version} twice", vector.message);
+            assert!(covered.insert((vector.message, version, vector.kind)), "{} v{version} twice", vector.message);
         }
     }
     for codec in CODECS {
         for version in codec.min_version..=codec.max_version {
             let kinds = ["default", "filled", "older"];
             for kind in &kinds[..if codec.min_version < codec.max_version { 3 } else { 2 }] {
-                assert!(there.contains(&(codec.name, version, *kind)), "no {kind} vector: {} v{version}", codec.name);
+                assert!(covered.contains(&(codec.name, version, *kind)), "no {kind} vector: {} v{version}", codec.name);
             }
         }
     }
 }
 
 /// Runs `check` on every encodable vector in each of its versions, and reports all differences together.
-fn each(mut check: impl FnMut(&Vector, i16, &Codec) -> Result<(), String>) {
-    let mut wrong = Vec::new();
-    for vector in vectors().0.into_iter().filter(|vector| !vector.refused) {
+fn check_each_vector(mut check: impl FnMut(&Vector, i16, &Codec) -> Result<(), String>) {
+    let mut mismatches = Vec::new();
+    for vector in vectors().0.into_iter().filter(|vector| !vector.rejected_by_kafka) {
         for version in vector.versions.clone() {
-            if let Err(why) = check(&vector, version, codec(vector.message)) {
-                wrong.push(format!("{} v{version} {}: {why}", vector.message, vector.kind));
+            if let Err(reason) = check(&vector, version, codec(vector.message)) {
+                mismatches.push(format!("{} v{version} {}: {reason}", vector.message, vector.kind));
             }
         }
     }
-    assert!(wrong.is_empty(), "{} vectors differ:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{} vectors differ:\n{}", mismatches.len(), mismatches.join("\n"));
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -113,7 +113,7 @@ fn hex(bytes: &[u8]) -> String {
 /// Decoding and re-encoding Kafka's bytes reproduces them exactly, and the computed length equals the written length.
 #[test]
 fn kafka_vectors_round_trip() {
-    each(|vector, version, codec| {
+    check_each_vector(|vector, version, codec| {
         let written = (codec.round_trip)(&vector.bytes, version).map_err(|error| error.to_string())?;
         if written == vector.bytes {
             return Ok(());
@@ -127,8 +127,8 @@ fn kafka_vectors_round_trip() {
 /// unchanged.
 #[test]
 fn decoded_field_values_match_kafka() {
-    each(|vector, version, codec| {
-        let values = canonical(&(codec.describe)(&vector.bytes, version).map_err(|error| error.to_string())?);
+    check_each_vector(|vector, version, codec| {
+        let values = canonicalize(&(codec.describe)(&vector.bytes, version).map_err(|error| error.to_string())?);
         if fnv1a(&values) == vector.values { Ok(()) } else { Err(format!("Kafka reads other values than {values}")) }
     });
 }
@@ -141,26 +141,29 @@ fn older_versions_drop_or_reject_fields_like_kafka() {
     let older = || vectors.iter().filter(|vector| vector.kind == "older");
     let newest = older().filter(|vector| vector.versions.contains(kafka[vector.message].end()));
     let newest: BTreeMap<_, _> = newest.map(|vector| (vector.message, &vector.bytes)).collect();
-    let (mut wrong, mut refused) = (Vec::new(), 0);
+    let (mut mismatches, mut rejected) = (Vec::new(), 0);
     for vector in older() {
         for version in vector.versions.clone() {
             let transcode = codec(vector.message).transcode;
             let written = transcode(newest[vector.message], *kafka[vector.message].end(), version).unwrap();
             let same = match &written {
-                Ok(bytes) => !vector.refused && *bytes == vector.bytes,
-                Err(EncodeError::UnsupportedField { .. }) => vector.refused,
+                Ok(bytes) => !vector.rejected_by_kafka && *bytes == vector.bytes,
+                Err(EncodeError::UnsupportedField { .. }) => vector.rejected_by_kafka,
                 Err(_) => false,
             };
             if !same {
-                let kafka =
-                    if vector.refused { "refuses".to_owned() } else { format!("writes {}", hex(&vector.bytes)) };
-                wrong.push(format!("{} v{version}: Kafka {kafka}, we have {written:02x?}", vector.message));
+                let kafka = if vector.rejected_by_kafka {
+                    "refuses".to_owned()
+                } else {
+                    format!("writes {}", hex(&vector.bytes))
+                };
+                mismatches.push(format!("{} v{version}: Kafka {kafka}, we have {written:02x?}", vector.message));
             }
-            refused += usize::from(vector.refused);
+            rejected += usize::from(vector.rejected_by_kafka);
         }
     }
-    assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
-    assert!(refused > 100, "only {refused} are refused");
+    assert!(mismatches.is_empty(), "{} differ:\n{}", mismatches.len(), mismatches.join("\n"));
+    assert!(rejected > 100, "only {rejected} are refused");
 }
 
 /// Compares the newest version of each message with Kafka's full values rather than a hash, so that a difference is
@@ -170,13 +173,15 @@ fn newest_version_values_match_kafka() {
     let vectors = vectors().0;
     let mut seen = BTreeSet::new();
     for line in VALUES.lines() {
-        let [name, version, wanted] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("no values: {line}") };
+        let [name, version, expected] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
+            panic!("no values: {line}")
+        };
         let version: i16 = version.parse().unwrap();
         let fits =
             |vector: &&Vector| vector.message == name && vector.kind == "filled" && vector.versions.contains(&version);
         let vector = vectors.iter().find(fits).unwrap();
         let debug = (codec(name).describe)(&vector.bytes, version).unwrap();
-        assert_eq!(canonical(&debug), wanted, "{name} v{version}");
+        assert_eq!(canonicalize(&debug), expected, "{name} v{version}");
         seen.insert(name);
     }
     assert_eq!(seen, CODECS.iter().map(|codec| codec.name).collect());

@@ -10,7 +10,7 @@ use thalweg_protocol::ApiKey;
 use types::SeededRng;
 
 /// Mutations tried for each vector and version.
-const MUTATIONS: usize = 24;
+const MUTATIONS_PER_VECTOR: usize = 24;
 
 /// Ways in which the other codec deviates from Kafka 4.4, whose classes generated the vectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +23,8 @@ enum CodecDeviation {
     PresenceByte,
 }
 
-/// All known differences, verified by [`each_known_difference_is_still_there`].
-const KNOWN: &[(&str, i16, CodecDeviation)] = &[
+/// All known differences, verified by [`known_deviations_still_exist`].
+const KNOWN_DEVIATIONS: &[(&str, i16, CodecDeviation)] = &[
     ("InitProducerIdRequest", 6, CodecDeviation::RequestLacksVersion), // KIP-939: prepared transactions
     ("OffsetCommitRequest", 10, CodecDeviation::RequestLacksVersion),  // topic ids instead of names
     ("OffsetFetchRequest", 10, CodecDeviation::RequestLacksVersion),   // topic ids instead of names
@@ -35,8 +35,8 @@ const KNOWN: &[(&str, i16, CodecDeviation)] = &[
     ("ShareGroupHeartbeatResponse", 1, CodecDeviation::PresenceByte),
 ];
 
-fn known(message: &str, version: i16) -> Option<CodecDeviation> {
-    KNOWN.iter().find(|known| (known.0, known.1) == (message, version)).map(|known| known.2)
+fn known_deviation(message: &str, version: i16) -> Option<CodecDeviation> {
+    KNOWN_DEVIATIONS.iter().find(|known| (known.0, known.1) == (message, version)).map(|known| known.2)
 }
 
 /// Returns the API key and whether the message is a request, if both codecs support this version.
@@ -52,7 +52,7 @@ fn shared_api(message: &str, version: i16) -> Option<(TheirKey, bool)> {
 }
 
 /// Decodes and re-encodes `bytes` with the other codec.
-fn theirs(api: (TheirKey, bool), bytes: &[u8], version: i16) -> Result<Vec<u8>, String> {
+fn other_codec_round_trip(api: (TheirKey, bool), bytes: &[u8], version: i16) -> Result<Vec<u8>, String> {
     let (mut read, mut written) = (Bytes::copy_from_slice(bytes), BytesMut::new());
     let done = match api {
         (key, true) => RequestKind::decode(key, &mut read, version).and_then(|r| r.encode(&mut written, version)),
@@ -63,29 +63,29 @@ fn theirs(api: (TheirKey, bool), bytes: &[u8], version: i16) -> Result<Vec<u8>, 
 }
 
 /// Runs `check` on the vectors of all messages and versions that both codecs support.
-fn each_shared(mut check: impl FnMut(&Vector, i16, &Codec, (TheirKey, bool)) -> Result<(), String>) {
-    let mut wrong = Vec::new();
+fn check_shared_vectors(mut check: impl FnMut(&Vector, i16, &Codec, (TheirKey, bool)) -> Result<(), String>) {
+    let mut mismatches = Vec::new();
     let mut seen = BTreeSet::new();
-    for vector in vectors().0.iter().filter(|vector| !vector.refused) {
+    for vector in vectors().0.iter().filter(|vector| !vector.rejected_by_kafka) {
         for version in vector.versions.clone() {
             let Some(api) = shared_api(vector.message, version) else { continue };
             seen.insert((vector.message, version));
-            if let Err(why) = check(vector, version, codec(vector.message), api) {
-                wrong.push(format!("{} v{version} {}: {why}", vector.message, vector.kind));
+            if let Err(reason) = check(vector, version, codec(vector.message), api) {
+                mismatches.push(format!("{} v{version} {}: {reason}", vector.message, vector.kind));
             }
         }
     }
-    assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{} differ:\n{}", mismatches.len(), mismatches.join("\n"));
     assert!(seen.len() > 500, "only {} messages and versions are shared", seen.len());
 }
 
 #[test]
 fn other_codec_output_round_trips() {
-    each_shared(|vector, version, codec, api| {
-        if known(vector.message, version) == Some(CodecDeviation::RequestLacksVersion) {
+    check_shared_vectors(|vector, version, codec, api| {
+        if known_deviation(vector.message, version) == Some(CodecDeviation::RequestLacksVersion) {
             return Ok(());
         }
-        let written = theirs(api, &vector.bytes, version)?;
+        let written = other_codec_round_trip(api, &vector.bytes, version)?;
         match (codec.round_trip)(&written, version) {
             Ok(ours) if ours == written => Ok(()),
             ours => Err(format!("they write {written:02x?}, we {ours:02x?}")),
@@ -97,12 +97,12 @@ fn other_codec_output_round_trips() {
 fn both_codecs_encode_mutated_vectors_identically() {
     let mut rng = SeededRng::new(18);
     let mut compared = 0;
-    each_shared(|vector, version, codec, api| {
-        let known = known(vector.message, version);
+    check_shared_vectors(|vector, version, codec, api| {
+        let known = known_deviation(vector.message, version);
         if known == Some(CodecDeviation::RequestLacksVersion) {
             return Ok(());
         }
-        for _ in 0..MUTATIONS {
+        for _ in 0..MUTATIONS_PER_VECTOR {
             let mut bytes = vector.bytes.clone();
             for _ in 0..=rng.below(3) {
                 let at = rng.below(bytes.len().max(1) as u64) as usize;
@@ -117,7 +117,8 @@ fn both_codecs_encode_mutated_vectors_identically() {
                 // Our encoding uses a presence byte that both codecs interpret alike.
                 bytes.clone_from(&ours);
             }
-            let written = theirs(api, &bytes, version).map_err(|why| format!("{why}: {bytes:02x?}"))?;
+            let written =
+                other_codec_round_trip(api, &bytes, version).map_err(|reason| format!("{reason}: {bytes:02x?}"))?;
             if ours != written {
                 return Err(format!("{bytes:02x?}: they write {written:02x?}, we {ours:02x?}"));
             }
@@ -129,15 +130,18 @@ fn both_codecs_encode_mutated_vectors_identically() {
 }
 
 #[test]
-fn each_known_difference_is_still_there() {
-    for &(message, version, differs) in KNOWN {
+fn known_deviations_still_exist() {
+    for &(message, version, differs) in KNOWN_DEVIATIONS {
         let codec = codec(message);
         let api = shared_api(message, version).unwrap_or_else(|| panic!("{message} v{version} is not shared"));
         let vectors = vectors().0;
-        let mut filled =
-            vectors.iter().filter(|one| !one.refused && one.message == message && one.versions.contains(&version));
-        let gone = match differs {
-            CodecDeviation::RequestLacksVersion => filled.any(|one| theirs(api, &one.bytes, version).is_ok()),
+        let mut filled = vectors
+            .iter()
+            .filter(|one| !one.rejected_by_kafka && one.message == message && one.versions.contains(&version));
+        let is_fixed = match differs {
+            CodecDeviation::RequestLacksVersion => {
+                filled.any(|one| other_codec_round_trip(api, &one.bytes, version).is_ok())
+            }
             CodecDeviation::PresenceByte => !filled.any(|one| {
                 // Find a byte for which our codec treats 2 like 1, but theirs does not.
                 let changed = (0..one.bytes.len()).filter(|&at| one.bytes[at] == 1).map(|at| {
@@ -147,10 +151,10 @@ fn each_known_difference_is_still_there() {
                 });
                 changed
                     .filter(|bytes| (codec.round_trip)(bytes, version).is_ok_and(|ours| ours == one.bytes))
-                    .any(|bytes| theirs(api, &bytes, version).ok().as_ref() != Some(&one.bytes))
+                    .any(|bytes| other_codec_round_trip(api, &bytes, version).ok().as_ref() != Some(&one.bytes))
             }),
         };
-        assert!(!gone, "{message} v{version} {differs:?} does not differ any more");
+        assert!(!is_fixed, "{message} v{version} {differs:?} does not differ any more");
     }
 }
 

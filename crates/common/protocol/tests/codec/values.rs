@@ -3,7 +3,7 @@
 //! unknown tagged fields.
 
 /// Returns the canonical form of `debug`.
-pub(super) fn canonical(debug: &str) -> String {
+pub(super) fn canonicalize(debug: &str) -> String {
     let mut parser = Parser { rest: debug, out: String::new() };
     parser.value();
     assert_eq!(parser.rest, "", "all of it is one value: {debug}");
@@ -35,10 +35,10 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes the input up to the first character for which `ends` returns `true`.
-    fn until(&mut self, ends: impl Fn(char) -> bool) -> &'a str {
-        let (taken, rest) = self.rest.split_at(self.rest.find(ends).unwrap_or(self.rest.len()));
+    fn take_until(&mut self, ends: impl Fn(char) -> bool) -> &'a str {
+        let (head, rest) = self.rest.split_at(self.rest.find(ends).unwrap_or(self.rest.len()));
         self.rest = rest;
-        taken
+        head
     }
 
     fn value(&mut self) {
@@ -46,16 +46,16 @@ impl<'a> Parser<'a> {
             Some('[') => self.list(),
             Some('"') => {
                 self.expect("\"");
-                let text = self.until(|c| c == '"');
+                let text = self.take_until(|c| c == '"');
                 assert!(!text.contains('\\'), "the vectors hold no text that Debug escapes: {text}");
                 self.out.extend(["\"", text, "\""]);
                 self.expect("\"");
             }
             Some(first) if first == '-' || first.is_ascii_digit() => {
-                let number = self.until(|c| matches!(c, ',' | ' ' | ')' | ']' | '}'));
+                let number = self.take_until(|c| matches!(c, ',' | ' ' | ')' | ']' | '}'));
                 self.out.push_str(number);
             }
-            _ => self.named(),
+            _ => self.parse_named_value(),
         }
     }
 
@@ -72,14 +72,14 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a struct, a tuple variant or a bare identifier.
-    fn named(&mut self) {
-        let name = self.until(|c| !c.is_ascii_alphanumeric() && c != '_');
+    fn parse_named_value(&mut self) {
+        let name = self.take_until(|c| !c.is_ascii_alphanumeric() && c != '_');
         if self.eat(" { ") {
             self.fields();
         } else if self.eat("(") {
             match name {
                 "Uuid" => {
-                    let id = self.until(|c| c == ')');
+                    let id = self.take_until(|c| c == ')');
                     self.out.push_str(id);
                 }
                 "Some" | "Bytes" => self.value(),
@@ -99,7 +99,7 @@ impl<'a> Parser<'a> {
         self.out.push('{');
         let mut comma = "";
         while !self.eat(" }") {
-            let name = self.until(|c| c == ':').replace('_', "").to_lowercase();
+            let name = self.take_until(|c| c == ':').replace('_', "").to_lowercase();
             self.expect(": ");
             if name == "unknowntags" {
                 self.unknown_tags(comma);
@@ -118,7 +118,7 @@ impl<'a> Parser<'a> {
         if self.eat("Some([") {
             while !self.eat("])") {
                 self.expect("(");
-                let tag = self.until(|c| c == ',');
+                let tag = self.take_until(|c| c == ',');
                 self.out.extend([comma, "tag", tag, "="]);
                 comma = ",";
                 self.expect(", ");
@@ -137,7 +137,7 @@ impl<'a> Parser<'a> {
 fn debug_text_converts_to_generator_format() {
     let debug = "A { group_id: Some(\"é\"), type_: None, list: [B { x: -1, ok: true }, B], id: Uuid(AAAAAAAAAAAAAAAAAAAAAA), \
                  records: Bytes([1, 2]), unknown_tags: UnknownTags(Some([(7, [1]), (9, [])])) }";
-    let wanted =
+    let expected =
         "{groupid=\"é\",type=null,list=[{x=-1,ok=true},{}],id=AAAAAAAAAAAAAAAAAAAAAA,records=[1,2],tag7=[1],tag9=[]}";
-    assert_eq!(canonical(debug), wanted);
+    assert_eq!(canonicalize(debug), expected);
 }

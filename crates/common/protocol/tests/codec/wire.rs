@@ -4,14 +4,14 @@ use codec_table::CODECS;
 use thalweg_protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
 use thalweg_protocol::messages::metadata_request::MetadataRequest;
 use thalweg_protocol::messages::partition_change_record::PartitionChangeRecord;
-use thalweg_protocol::wire::{
-    ARRAY_ELEMENTS_MAX, DecodeError, LengthSink, Reader, Records, Sink, TAGGED_FIELDS_MAX, UnknownTags, Writer,
-};
 use thalweg_protocol::wire::{Decode, Encode};
+use thalweg_protocol::wire::{
+    DecodeError, LengthSink, MAX_ARRAY_ELEMENTS, MAX_TAGGED_FIELDS, Reader, Records, Sink, UnknownTags, Writer,
+};
 use types::{SeededRng, Uuid};
 
 /// Builds a request buffer: `head`, followed by `tail` bytes of `fill`.
-fn filled(head: &[u8], fill: u8, tail: usize) -> Vec<u8> {
+fn padded_request(head: &[u8], fill: u8, tail: usize) -> Vec<u8> {
     let mut bytes = head.to_vec();
     bytes.resize(head.len() + tail, fill);
     bytes
@@ -23,18 +23,18 @@ fn s04_lengths_beyond_frame_are_rejected_before_allocation() {
     assert_eq!(Reader::new(&huge).array(false, |r| r.i8()), Err(DecodeError::TooManyElements(i32::MAX as usize)));
     assert!(matches!(Reader::new(&huge).bytes(false), Err(DecodeError::Truncated { .. })));
     assert!(matches!(Reader::new(&[0x7f, 0xff]).string(false), Err(DecodeError::Truncated { .. })));
-    let million = (ARRAY_ELEMENTS_MAX as i32).to_be_bytes();
-    assert_eq!(Reader::new(&million).array(false, |r| r.i64()), Err(DecodeError::OverBudget));
+    let million = (MAX_ARRAY_ELEMENTS as i32).to_be_bytes();
+    assert_eq!(Reader::new(&million).array(false, |r| r.i64()), Err(DecodeError::AllocationLimit));
 }
 
 #[test]
 fn s07_large_frame_has_allocation_budget_of_4x_not_16x() {
     let element = |r: &mut Reader<'_>| r.i8().map(|_| [0_u8; 24]);
-    let frame = |count: usize, further: usize| filled(&(count as i32).to_be_bytes(), 0, count + further);
+    let frame = |count: usize, further: usize| padded_request(&(count as i32).to_be_bytes(), 0, count + further);
     // 24 bytes per input byte exceeds the budget, unless the frame has enough other bytes.
-    assert_eq!(Reader::new(&frame(900_000, 0)).array(false, element), Err(DecodeError::OverBudget));
+    assert_eq!(Reader::new(&frame(900_000, 0)).array(false, element), Err(DecodeError::AllocationLimit));
     assert!(Reader::new(&frame(900_000, 2 << 20)).array(false, element).is_ok());
-    assert_eq!(Reader::new(&frame(1_000_000, 1 << 20)).array(false, element), Err(DecodeError::OverBudget));
+    assert_eq!(Reader::new(&frame(1_000_000, 1 << 20)).array(false, element), Err(DecodeError::AllocationLimit));
     assert!(Reader::new(&frame(1_000_000, 2 << 20)).array(false, element).is_ok());
 }
 
@@ -45,7 +45,7 @@ fn s04_array_with_more_elements_than_bytes_is_rejected_early() {
         read += 1;
         r.i8()
     });
-    assert_eq!((result, read), (Err(DecodeError::Truncated { needed: 5, left: 4 }), 0));
+    assert_eq!((result, read), (Err(DecodeError::Truncated { needed: 5, remaining: 4 }), 0));
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn s04_compact_string_has_same_length_limit_as_plain_string() {
     let text = |len: usize| {
         let mut writer = Writer::default();
         writer.uvarint(len as u32 + 1);
-        filled(&writer.buf, b'x', len)
+        padded_request(&writer.buf, b'x', len)
     };
     assert_eq!(Reader::new(&text(0x7fff)).string(true).map(|text| text.len()), Ok(0x7fff));
     assert_eq!(Reader::new(&text(0x8000)).string(true), Err(DecodeError::InvalidLength(0x8000)));
@@ -89,8 +89,8 @@ fn s06_tagged_fields_are_bounded_and_ordered() {
     assert_eq!(tags(&[2, 3, 0, 3, 0]), Err(DecodeError::UnorderedTag(3)));
     assert_eq!(tags(&[2, 3, 0, 1, 0]), Err(DecodeError::UnorderedTag(1)));
     let mut flood = Writer::default();
-    flood.uvarint(TAGGED_FIELDS_MAX + 1);
-    assert_eq!(tags(&flood.buf), Err(DecodeError::TooManyTags(TAGGED_FIELDS_MAX + 1)));
+    flood.uvarint(MAX_TAGGED_FIELDS + 1);
+    assert_eq!(tags(&flood.buf), Err(DecodeError::TooManyTags(MAX_TAGGED_FIELDS + 1)));
     assert!(matches!(tags(&[1, 0, 5, 1]), Err(DecodeError::Truncated { .. })));
     let mut reader = Reader::new(&[1, 0, 2, 9, 9]);
     let longer_than_its_value = reader.tagged(&mut UnknownTags::default(), |r, _| r.i8().map(|_| true));
@@ -100,8 +100,8 @@ fn s06_tagged_fields_are_bounded_and_ordered() {
 #[test]
 fn s07_s08_array_of_tiny_elements_exceeds_budget() {
     // A million empty topic names of one byte each would allocate 48 MB from 1 MB of input.
-    let bytes = filled(&[0xc0, 0x84, 0x3d], 1, 1 << 20);
-    assert_eq!(MetadataRequest::decode(&mut Reader::new(&bytes), 9), Err(DecodeError::OverBudget));
+    let bytes = padded_request(&[0xc0, 0x84, 0x3d], 1, 1 << 20);
+    assert_eq!(MetadataRequest::decode(&mut Reader::new(&bytes), 9), Err(DecodeError::AllocationLimit));
 }
 
 #[test]
@@ -139,18 +139,18 @@ fn counted_length_matches_written_length() {
 /// PartitionChangeRecord has tag 8 since version 1 and tags 6 and 7 since version 2 (found by fuzzing).
 #[test]
 fn unknown_tags_are_written_in_tag_order() {
-    for (version, kept) in [(1, 6), (1, 7), (1, 9), (1, 100), (0, 6), (0, 8), (0, 9)] {
+    for (version, tag) in [(1, 6), (1, 7), (1, 9), (1, 100), (0, 6), (0, 8), (0, 9)] {
         let record = PartitionChangeRecord {
             leader: 3,
             directories: (version == 1).then(|| vec![Uuid::ZERO]),
-            unknown_tags: UnknownTags::with(kept, vec![1, 2]),
+            unknown_tags: UnknownTags::single(tag, vec![1, 2]),
             ..PartitionChangeRecord::default()
         };
         let mut writer = Writer::default();
         record.encode(&mut writer, version).expect("every field is of the version");
         let bytes = writer.buf;
         let again = PartitionChangeRecord::decode(&mut Reader::new(&bytes), version);
-        assert_eq!(again, Ok(record), "tag {kept} in version {version}");
+        assert_eq!(again, Ok(record), "tag {tag} in version {version}");
     }
 }
 
@@ -191,16 +191,16 @@ fn has_error_finds_top_level_and_nested_errors() {
     use thalweg_protocol::messages::describe_configs_response::{DescribeConfigsResponse, DescribeConfigsResult};
     use thalweg_protocol::wire::Response;
     let partition = |error_code| PartitionData { error_code, ..PartitionData::default() };
-    let answer = |own, of_partition| FetchResponse {
-        error_code: own,
+    let response = |top_level, of_partition| FetchResponse {
+        error_code: top_level,
         responses: vec![FetchableTopicResponse {
             partitions: vec![partition(0), partition(of_partition)],
             ..FetchableTopicResponse::default()
         }],
         ..FetchResponse::default()
     };
-    assert!(!answer(0, 0).has_error());
-    assert!(answer(70, 0).has_error() && answer(0, 3).has_error());
+    assert!(!response(0, 0).has_error());
+    assert!(response(70, 0).has_error() && response(0, 3).has_error());
     let of_result = |error_code| DescribeConfigsResponse {
         results: vec![DescribeConfigsResult { error_code, ..DescribeConfigsResult::default() }],
         ..DescribeConfigsResponse::default()
@@ -213,22 +213,27 @@ fn error_response_uses_top_level_field_if_version_has_one() {
     use thalweg_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
     use thalweg_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
     use thalweg_protocol::wire::Request;
-    let refusal = types::Refusal::new(types::ErrorCode::RequestTimedOut, "too late");
-    let code = refusal.code.code();
+    let error = types::ApiError::new(types::ErrorCode::RequestTimedOut, "too late");
+    let code = error.code.code();
     let partition = FetchPartition { partition: 3, ..FetchPartition::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
     let fetch = FetchRequest { topics: vec![topic], ..FetchRequest::default() };
-    let (older, newer) = (fetch.refused(6, &refusal), fetch.refused(7, &refusal));
-    let told = &older.responses[0].partitions[0];
+    let (older, newer) = (fetch.error_response(6, &error), fetch.error_response(7, &error));
+    let partition_response = &older.responses[0].partitions[0];
     assert_eq!(
-        (older.error_code, &*older.responses[0].topic, told.partition_index, told.error_code),
+        (
+            older.error_code,
+            &*older.responses[0].topic,
+            partition_response.partition_index,
+            partition_response.error_code
+        ),
         (0, "t", 3, code)
     );
     assert_eq!((newer.error_code, newer.responses.len()), (code, 0));
     let by_name = DeleteTopicsRequest { topic_names: vec!["a".into()], ..DeleteTopicsRequest::default() };
     let state = DeleteTopicState { topic_id: types::Uuid(7), ..DeleteTopicState::default() };
     let by_id = DeleteTopicsRequest { topics: vec![state], ..DeleteTopicsRequest::default() };
-    let (by_name, by_id) = (by_name.refused(5, &refusal), by_id.refused(6, &refusal));
+    let (by_name, by_id) = (by_name.error_response(5, &error), by_id.error_response(6, &error));
     assert_eq!((by_name.responses[0].name.as_deref(), by_name.responses[0].error_code), (Some("a"), code));
     assert_eq!(
         (by_id.responses[0].topic_id, by_id.responses[0].error_message.as_deref()),

@@ -4,9 +4,9 @@
 
 mod rewrite;
 
-pub use rewrite::{DeleteHorizon, Judge, Left};
+pub use rewrite::{DeleteHorizon, FilterResult, RecordFilter};
 
-use crate::compress::{Codec, CompressError, DECOMPRESSED_BATCH_BYTES_MAX, Reader, Scratch};
+use crate::compress::{Codec, CompressError, MAX_DECOMPRESSED_BATCH_BYTES, Reader, Scratch};
 use crate::header::{BatchError, BatchHeader, TimestampType};
 use crate::varint::{get_i32, get_i64};
 use std::borrow::Cow;
@@ -32,7 +32,7 @@ impl<'a> RecordView<'a> {
     /// Returns the headers in order. Keys may repeat.
     #[must_use]
     pub fn headers(&self) -> HeaderIter<'a> {
-        HeaderIter { rest: FieldCursor(self.headers), left: self.header_count }
+        HeaderIter { rest: FieldCursor(self.headers), remaining: self.header_count }
     }
 
     /// Returns the total size of the key, value and headers in bytes.
@@ -46,14 +46,14 @@ impl<'a> RecordView<'a> {
     fn read(header: &BatchHeader, body: &'a [u8]) -> Result<RecordView<'a>, &'static str> {
         let mut fields = FieldCursor(body);
         fields.take(1)?;
-        let timestamp_delta = fields.long()?;
+        let timestamp_delta = fields.varlong()?;
         let offset_delta = fields.int()?;
         let key = fields.bytes()?;
         let value = fields.bytes()?;
         let header_count = fields.int()?;
         let headers = fields.0;
         fields.check_headers(header_count)?;
-        let (timestamp, offset) = place(header, timestamp_delta, offset_delta);
+        let (timestamp, offset) = timestamp_and_offset(header, timestamp_delta, offset_delta);
         Ok(RecordView { offset, timestamp, key, value, headers, header_count })
     }
 }
@@ -63,17 +63,17 @@ impl<'a> RecordView<'a> {
 #[derive(Clone, Debug)]
 pub struct HeaderIter<'a> {
     rest: FieldCursor<'a>,
-    left: i32,
+    remaining: i32,
 }
 
 impl<'a> Iterator for HeaderIter<'a> {
     type Item = (Cow<'a, str>, Option<&'a [u8]>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.left <= 0 {
+        if self.remaining <= 0 {
             return None;
         }
-        self.left -= 1;
+        self.remaining -= 1;
         let (key, value) = self.rest.header().ok()?;
         Some((String::from_utf8_lossy(key), value))
     }
@@ -93,7 +93,7 @@ impl<'a> RecordIter<'a> {
     }
 
     /// Returns the number of unread bytes.
-    fn left(&self) -> usize {
+    fn remaining(&self) -> usize {
         self.rest.0.len()
     }
 
@@ -114,9 +114,9 @@ impl<'a> Iterator for RecordIter<'a> {
                 return None;
             }
             self.rest = FieldCursor(&[]);
-            return Some(Err(BatchError::Record { index: self.index, what: "bytes after the last record" }));
+            return Some(Err(BatchError::Record { index: self.index, reason: "bytes after the last record" }));
         }
-        let record = self.read().map_err(|what| BatchError::Record { index: self.index, what });
+        let record = self.read().map_err(|reason| BatchError::Record { index: self.index, reason });
         self.index = if record.is_ok() { self.index + 1 } else { i32::MAX };
         if record.is_err() {
             self.rest = FieldCursor(&[]);
@@ -126,7 +126,7 @@ impl<'a> Iterator for RecordIter<'a> {
 }
 
 /// Visits the records until `visit` breaks, holding one record of a compressed batch at a time.
-pub(crate) fn visit(
+pub(crate) fn visit_records(
     header: &BatchHeader,
     codec: Codec,
     payload: &[u8],
@@ -142,17 +142,17 @@ pub(crate) fn visit(
         }
         return Ok(());
     }
-    let source = scratch.contexts.reader(codec, payload, DECOMPRESSED_BATCH_BYTES_MAX)?;
-    let mut stream = Stream { source, window: &mut scratch.window, from: 0, to: 0, passed: 0 };
+    let source = scratch.contexts.reader(codec, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
+    let mut stream = Stream { source, window: &mut scratch.window, start: 0, end: 0, consumed_bytes: 0 };
     for index in 0..header.record_count {
-        let malformed = |what| BatchError::Record { index, what };
+        let malformed = |reason| BatchError::Record { index, reason };
         let body = stream.next(record_bytes_max)?.map_err(malformed)?;
         if visit(&RecordView::read(header, body).map_err(malformed)?).is_break() {
             return Ok(());
         }
     }
-    if stream.hold(1)? {
-        return Err(BatchError::Record { index: header.record_count, what: "bytes after the last record" });
+    if stream.fill_at_least(1)? {
+        return Err(BatchError::Record { index: header.record_count, reason: "bytes after the last record" });
     }
     Ok(())
 }
@@ -160,7 +160,7 @@ pub(crate) fn visit(
 /// Calls `visit` with each record's timestamp and offset, until it breaks. For a compressed batch, only the
 /// decompression window is held, so a lookup by timestamp uses constant memory regardless of record size (S16). Its
 /// keys, values and headers are skipped.
-pub(crate) fn visit_times(
+pub(crate) fn visit_timestamps(
     header: &BatchHeader,
     codec: Codec,
     payload: &[u8],
@@ -177,12 +177,12 @@ pub(crate) fn visit_times(
         }
         return Ok(());
     }
-    let source = scratch.contexts.reader(codec, payload, DECOMPRESSED_BATCH_BYTES_MAX)?;
-    let mut stream = Stream { source, window: &mut scratch.window, from: 0, to: 0, passed: 0 };
+    let source = scratch.contexts.reader(codec, payload, MAX_DECOMPRESSED_BATCH_BYTES)?;
+    let mut stream = Stream { source, window: &mut scratch.window, start: 0, end: 0, consumed_bytes: 0 };
     for index in 0..header.record_count {
-        let malformed = |what| BatchError::Record { index, what };
-        let (timestamp_delta, offset_delta) = stream.next_head(record_bytes_max)?.map_err(malformed)?;
-        let (timestamp, offset) = place(header, timestamp_delta, offset_delta);
+        let malformed = |reason| BatchError::Record { index, reason };
+        let (timestamp_delta, offset_delta) = stream.next_deltas(record_bytes_max)?.map_err(malformed)?;
+        let (timestamp, offset) = timestamp_and_offset(header, timestamp_delta, offset_delta);
         if visit(timestamp, offset).is_break() {
             break;
         }
@@ -192,7 +192,7 @@ pub(crate) fn visit_times(
 
 /// Computes a record's timestamp and offset from its deltas.
 #[inline(always)]
-fn place(header: &BatchHeader, timestamp_delta: i64, offset_delta: i32) -> (Timestamp, Offset) {
+fn timestamp_and_offset(header: &BatchHeader, timestamp_delta: i64, offset_delta: i32) -> (Timestamp, Offset) {
     let timestamp = match header.timestamp_type() {
         TimestampType::LogAppendTime => header.max_timestamp,
         TimestampType::CreateTime => Timestamp(header.base_timestamp.0.wrapping_add(timestamp_delta)),
@@ -201,82 +201,82 @@ fn place(header: &BatchHeader, timestamp_delta: i64, offset_delta: i32) -> (Time
 }
 
 /// Maximum size of a record's leading fields: length, attributes, timestamp delta and offset delta.
-const HEAD_BYTES_MAX: usize = 5 + 1 + 10 + 5;
+const MAX_RECORD_PREFIX_BYTES: usize = 5 + 1 + 10 + 5;
 
 /// A window over decompressed bytes. It grows with the data read until it holds a complete record.
 struct Stream<'a, 'w> {
     source: Reader<'a>,
     window: &'w mut Vec<u8>,
-    from: usize,
-    to: usize,
-    passed: usize,
+    start: usize,
+    end: usize,
+    consumed_bytes: usize,
 }
 
 impl Stream<'_, '_> {
     fn next(&mut self, record_bytes_max: usize) -> Result<Result<&[u8], &'static str>, CompressError> {
-        self.hold(5)?;
-        let Some((length, len)) = get_i32(&self.window[self.from..self.to]) else { return Ok(Err(BAD_VARINT)) };
+        self.fill_at_least(5)?;
+        let Some((length, len)) = get_i32(&self.window[self.start..self.end]) else { return Ok(Err(BAD_VARINT)) };
         let Ok(length) = usize::try_from(length) else { return Ok(Err("a negative length")) };
         if length > record_bytes_max {
             return Err(CompressError::TooLarge(record_bytes_max));
         }
-        if !self.hold(len + length)? {
+        if !self.fill_at_least(len + length)? {
             return Ok(Err("a length exceeds the remaining bytes"));
         }
-        let start = self.from + len;
-        self.from = start + length;
-        Ok(Ok(&self.window[start..self.from]))
+        let start = self.start + len;
+        self.start = start + length;
+        Ok(Ok(&self.window[start..self.start]))
     }
 
     /// Returns the deltas of the next record and skips the rest of it.
-    fn next_head(&mut self, record_bytes_max: usize) -> Result<Result<(i64, i32), &'static str>, CompressError> {
-        self.hold(HEAD_BYTES_MAX)?;
-        let window = &self.window[self.from..self.to];
+    fn next_deltas(&mut self, record_bytes_max: usize) -> Result<Result<(i64, i32), &'static str>, CompressError> {
+        self.fill_at_least(MAX_RECORD_PREFIX_BYTES)?;
+        let window = &self.window[self.start..self.end];
         let Some((length, len)) = get_i32(window) else { return Ok(Err(BAD_VARINT)) };
         let Ok(length) = usize::try_from(length) else { return Ok(Err("a negative length")) };
         if length > record_bytes_max {
             return Err(CompressError::TooLarge(record_bytes_max));
         }
         let mut head = FieldCursor(&window[len..window.len().min(len + length)]);
-        let deltas = head.take(1).and_then(|_| Ok((head.long()?, head.int()?)));
-        if !self.pass(len + length)? {
+        let deltas = head.take(1).and_then(|_| Ok((head.varlong()?, head.int()?)));
+        if !self.discard(len + length)? {
             return Ok(Err("a length exceeds the remaining bytes"));
         }
         Ok(deltas)
     }
 
     /// Skips `len` bytes without buffering them. Returns `false` if the stream ends first.
-    fn pass(&mut self, mut len: usize) -> Result<bool, CompressError> {
+    fn discard(&mut self, mut len: usize) -> Result<bool, CompressError> {
         loop {
-            let here = len.min(self.to - self.from);
-            self.from += here;
-            len -= here;
+            let available = len.min(self.end - self.start);
+            self.start += available;
+            len -= available;
             if len == 0 {
                 return Ok(true);
             }
-            if !self.hold(1)? {
+            if !self.fill_at_least(1)? {
                 return Ok(false);
             }
         }
     }
 
     /// Fills the window with at least `len` bytes. Returns `false` if the stream ends first.
-    fn hold(&mut self, len: usize) -> Result<bool, CompressError> {
+    fn fill_at_least(&mut self, len: usize) -> Result<bool, CompressError> {
         const WINDOW: usize = 16 * 1024;
-        while self.to - self.from < len {
-            self.window.copy_within(self.from..self.to, 0);
-            (self.from, self.to) = (0, self.to - self.from);
-            if self.to == self.window.len() {
-                self.window.resize((self.to * 2).max(WINDOW), 0);
+        while self.end - self.start < len {
+            self.window.copy_within(self.start..self.end, 0);
+            (self.start, self.end) = (0, self.end - self.start);
+            if self.end == self.window.len() {
+                self.window.resize((self.end * 2).max(WINDOW), 0);
             }
-            let n = self.source.read(&mut self.window[self.to..])?;
+            let n = self.source.read(&mut self.window[self.end..])?;
             if n == 0 {
                 return Ok(false);
             }
-            self.to += n;
-            self.passed = self.passed.saturating_add(n);
-            if self.passed > DECOMPRESSED_BATCH_BYTES_MAX {
-                return Err(CompressError::TooLarge(DECOMPRESSED_BATCH_BYTES_MAX));
+            self.end += n;
+            self.consumed_bytes = self.consumed_bytes.saturating_add(n);
+            if self.consumed_bytes > MAX_DECOMPRESSED_BATCH_BYTES {
+                return Err(CompressError::TooLarge(MAX_DECOMPRESSED_BATCH_BYTES));
             }
         }
         Ok(true)
@@ -298,7 +298,7 @@ impl<'a> FieldCursor<'a> {
     }
 
     #[inline(always)]
-    pub(crate) fn long(&mut self) -> Result<i64, &'static str> {
+    pub(crate) fn varlong(&mut self) -> Result<i64, &'static str> {
         let (value, len) = get_i64(self.0).ok_or(BAD_VARINT)?;
         self.0 = &self.0[len..];
         Ok(value)
@@ -306,9 +306,9 @@ impl<'a> FieldCursor<'a> {
 
     #[inline(always)]
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], &'static str> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or("a length exceeds the remaining bytes")?;
+        let (head, rest) = self.0.split_at_checked(len).ok_or("a length exceeds the remaining bytes")?;
         self.0 = rest;
-        Ok(taken)
+        Ok(head)
     }
 
     /// Reads length-prefixed bytes. Returns `None` for null.

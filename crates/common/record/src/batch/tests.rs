@@ -20,8 +20,8 @@ fn iterates_over_batches_in_buffer() {
     buffer.extend(batch(&["c"]));
     let counts: Vec<_> = Batches::new(&buffer).map(|batch| batch.unwrap().header.record_count).collect();
     assert_eq!(counts, [2, 1]);
-    let cut = &buffer[..buffer.len() - 1];
-    assert!(matches!(Batches::new(cut).last(), Some(Err(BatchError::Truncated { .. }))));
+    let truncated = &buffer[..buffer.len() - 1];
+    assert!(matches!(Batches::new(truncated).last(), Some(Err(BatchError::Truncated { .. }))));
 }
 
 #[test]
@@ -51,5 +51,5 @@ fn invalid_batch_headers_are_rejected() {
     let mut bad = good.clone();
     *bad.last_mut().unwrap() ^= 1;
     let (view, _) = BatchView::parse(&bad).unwrap();
-    assert!(matches!(view.verify_crc(), Err(BatchError::Checksum { .. })));
+    assert!(matches!(view.verify_crc(), Err(BatchError::ChecksumMismatch { .. })));
 }

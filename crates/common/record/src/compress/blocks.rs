@@ -4,21 +4,21 @@
 pub(super) const CHUNK: usize = 16 * 1024;
 
 /// Copies as many bytes as fit into `out`, advances `from` and returns the count.
-pub(super) fn copy(from: &mut &[u8], out: &mut [u8]) -> usize {
+pub(super) fn copy_prefix(from: &mut &[u8], out: &mut [u8]) -> usize {
     let n = from.len().min(out.len());
-    let (taken, rest) = from.split_at(n);
-    out[..n].copy_from_slice(taken);
+    let (head, rest) = from.split_at(n);
+    out[..n].copy_from_slice(head);
     *from = rest;
     n
 }
 
 /// Splits written data into fixed-size blocks. Only the last block may be shorter.
-pub(super) struct Blocks<'a> {
+pub(super) struct BlockSplitter<'a> {
     size: usize,
     pending: &'a mut Vec<u8>,
 }
 
-impl<'a> Blocks<'a> {
+impl<'a> BlockSplitter<'a> {
     pub(super) fn new(size: usize, pending: &'a mut Vec<u8>) -> Self {
         pending.clear();
         Self { size, pending }
@@ -33,8 +33,8 @@ impl<'a> Blocks<'a> {
                 input = rest;
                 continue;
             }
-            let (taken, rest) = input.split_at(input.len().min(self.size - self.pending.len()));
-            self.pending.extend_from_slice(taken);
+            let (head, rest) = input.split_at(input.len().min(self.size - self.pending.len()));
+            self.pending.extend_from_slice(head);
             input = rest;
             if self.pending.len() == self.size {
                 each(self.pending);

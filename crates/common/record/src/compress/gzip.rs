@@ -18,18 +18,18 @@ const FLAGS_RESERVED: u8 = 0xe0;
 pub(super) struct Contexts {
     inflate: Option<Decompress>,
     deflate: Option<(i32, Compress)>,
-    sum: GzipTrailer,
+    checksum: GzipTrailer,
 }
 
 impl Contexts {
     pub(super) fn reader<'a>(&'a mut self, input: &'a [u8]) -> Reader<'a> {
         let inflate = self.inflate.get_or_insert_with(|| Decompress::new(false));
-        Reader { rest: input, inflate, sum: &mut self.sum, in_member: false, members: 0 }
+        Reader { rest: input, inflate, checksum: &mut self.checksum, in_member: false, members: 0 }
     }
 
     pub(super) fn writer(&mut self, level: i32, out: &mut Vec<u8>) -> Writer<'_> {
         out.extend_from_slice(&HEADER);
-        if self.deflate.as_ref().is_some_and(|(made_for, _)| *made_for != level) {
+        if self.deflate.as_ref().is_some_and(|(cached_level, _)| *cached_level != level) {
             self.deflate = None;
         }
         let (_, deflate) = self.deflate.get_or_insert_with(|| {
@@ -37,8 +37,8 @@ impl Contexts {
             (level.level() as i32, Compress::new(level, false))
         });
         deflate.reset();
-        self.sum = GzipTrailer::default();
-        Writer { deflate, sum: &mut self.sum }
+        self.checksum = GzipTrailer::default();
+        Writer { deflate, checksum: &mut self.checksum }
     }
 }
 
@@ -71,7 +71,7 @@ impl GzipTrailer {
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     inflate: &'a mut Decompress,
-    sum: &'a mut GzipTrailer,
+    checksum: &'a mut GzipTrailer,
     in_member: bool,
     members: u32,
 }
@@ -85,36 +85,36 @@ impl Reader<'_> {
                 if self.rest.is_empty() && self.members > 0 {
                     return Ok(0);
                 }
-                self.rest = after_header(self.rest).ok_or(CORRUPT)?;
+                self.rest = skip_header(self.rest).ok_or(CORRUPT)?;
                 self.inflate.reset(false);
-                *self.sum = GzipTrailer::default();
+                *self.checksum = GzipTrailer::default();
                 self.in_member = true;
             }
-            let (read_before, made_before) = (self.inflate.total_in(), self.inflate.total_out());
+            let (read_before, written_before) = (self.inflate.total_in(), self.inflate.total_out());
             let status = self.inflate.decompress(self.rest, out, FlushDecompress::None).map_err(|_| CORRUPT)?;
             let read = (self.inflate.total_in() - read_before) as usize;
-            let made = (self.inflate.total_out() - made_before) as usize;
+            let written = (self.inflate.total_out() - written_before) as usize;
             self.rest = &self.rest[read..];
-            self.sum.add(&out[..made]);
+            self.checksum.add(&out[..written]);
             if status == Status::StreamEnd {
                 let (trailer, rest) = self.rest.split_first_chunk::<8>().ok_or(CORRUPT)?;
-                if *trailer != self.sum.trailer() {
+                if *trailer != self.checksum.trailer() {
                     return Err(CORRUPT);
                 }
                 self.rest = rest;
                 self.in_member = false;
                 self.members += 1;
-            } else if read == 0 && made == 0 {
+            } else if read == 0 && written == 0 {
                 return Err(CORRUPT);
             }
-            if made > 0 {
-                return Ok(made);
+            if written > 0 {
+                return Ok(written);
             }
         }
     }
 }
 
-fn after_header(bytes: &[u8]) -> Option<&[u8]> {
+fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
     let (fixed, mut rest) = bytes.split_first_chunk::<10>()?;
     let flags = fixed[3];
     if fixed[..3] != HEADER[..3] || flags & FLAGS_RESERVED != 0 {
@@ -135,18 +135,18 @@ fn after_header(bytes: &[u8]) -> Option<&[u8]> {
 
 pub(crate) struct Writer<'a> {
     deflate: &'a mut Compress,
-    sum: &'a mut GzipTrailer,
+    checksum: &'a mut GzipTrailer,
 }
 
 impl Writer<'_> {
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
-        self.sum.add(input);
+        self.checksum.add(input);
         self.push(input, FlushCompress::None, out);
     }
 
     pub(super) fn finish(mut self, out: &mut Vec<u8>) {
         self.push(&[], FlushCompress::Finish, out);
-        out.extend_from_slice(&self.sum.trailer());
+        out.extend_from_slice(&self.checksum.trailer());
     }
 
     fn push(&mut self, mut input: &[u8], flush: FlushCompress, out: &mut Vec<u8>) {

@@ -4,7 +4,7 @@
 //! cannot read, such as dependent blocks, and the block buffers are reused.
 
 use super::CompressError;
-use super::blocks::{Blocks, copy};
+use super::blocks::{BlockSplitter, copy_prefix};
 use twox_hash::XxHash32;
 
 /// Kafka's default level, which selects the fast compressor. All other levels use high compression, with search effort
@@ -16,8 +16,8 @@ const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 const HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const BLOCK: usize = 64 * 1024;
 const STORED: u32 = 0x8000_0000;
-const FLAGS_FIXED: u8 = 0b1110_0011;
-const FLAGS_WANTED: u8 = 0b0110_0000;
+const FIXED_FLAGS_MASK: u8 = 0b1110_0011;
+const REQUIRED_FLAGS: u8 = 0b0110_0000;
 const FLAG_BLOCK_CHECKSUM: u8 = 0b0001_0000;
 const FLAG_CONTENT_SIZE: u8 = 0b0000_1000;
 const FLAG_CONTENT_CHECKSUM: u8 = 0b0000_0100;
@@ -25,24 +25,24 @@ const CORRUPT: CompressError = CompressError::Corrupt("lz4");
 
 pub(crate) struct Writer<'a> {
     level: i32,
-    blocks: Blocks<'a>,
-    packed: &'a mut Vec<u8>,
+    blocks: BlockSplitter<'a>,
+    compressed: &'a mut Vec<u8>,
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(level: i32, block: &'a mut Vec<u8>, packed: &'a mut Vec<u8>, out: &mut Vec<u8>) -> Self {
+    pub(super) fn new(level: i32, block: &'a mut Vec<u8>, compressed: &'a mut Vec<u8>, out: &mut Vec<u8>) -> Self {
         out.extend_from_slice(&HEADER);
-        packed.resize(packed.len().max(lz4_flex::block::get_maximum_output_size(BLOCK)), 0);
-        Self { level, blocks: Blocks::new(BLOCK, block), packed }
+        compressed.resize(compressed.len().max(lz4_flex::block::get_maximum_output_size(BLOCK)), 0);
+        Self { level, blocks: BlockSplitter::new(BLOCK, block), compressed }
     }
 
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
-        let (level, packed) = (self.level, &mut *self.packed);
+        let (level, packed) = (self.level, &mut *self.compressed);
         self.blocks.write(input, |block| put_block(level, block, packed, out));
     }
 
     pub(super) fn finish(self, out: &mut Vec<u8>) {
-        let (level, packed) = (self.level, self.packed);
+        let (level, packed) = (self.level, self.compressed);
         self.blocks.finish(|block| put_block(level, block, packed, out));
         out.extend_from_slice(&[0; 4]);
     }
@@ -71,25 +71,25 @@ pub(crate) struct Reader<'a> {
     block: &'a mut Vec<u8>,
     /// Unread part of an uncompressed block. A compressed block is read from `block[from..to]` instead.
     stored: &'a [u8],
-    from: usize,
-    to: usize,
+    start: usize,
+    end: usize,
     finished: bool,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(input: &'a [u8], block: &'a mut Vec<u8>) -> Result<Self, CompressError> {
         let (flags, block_max, rest) = header(input).ok_or(CORRUPT)?;
-        Ok(Self { rest, flags, block_max, block, stored: &[], from: 0, to: 0, finished: false })
+        Ok(Self { rest, flags, block_max, block, stored: &[], start: 0, end: 0, finished: false })
     }
 
     pub(super) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
         loop {
             if !self.stored.is_empty() {
-                return Ok(copy(&mut self.stored, out));
+                return Ok(copy_prefix(&mut self.stored, out));
             }
-            if self.from < self.to {
-                let n = copy(&mut &self.block[self.from..self.to], out);
-                self.from += n;
+            if self.start < self.end {
+                let n = copy_prefix(&mut &self.block[self.start..self.end], out);
+                self.start += n;
                 return Ok(n);
             }
             if self.finished {
@@ -126,12 +126,12 @@ impl<'a> Reader<'a> {
         }
         // One LZ4 byte expands to at most 255 bytes, so the allocation is bounded by the bytes received, not by the
         // declared block size.
-        let room = self.block_max.min(len.saturating_mul(255).saturating_add(64));
-        if self.block.len() < room {
-            self.block.resize(room, 0);
+        let capacity = self.block_max.min(len.saturating_mul(255).saturating_add(64));
+        if self.block.len() < capacity {
+            self.block.resize(capacity, 0);
         }
-        self.to = lz4_flex::block::decompress_into(bytes, &mut self.block[..room]).ok()?;
-        self.from = 0;
+        self.end = lz4_flex::block::decompress_into(bytes, &mut self.block[..capacity]).ok()?;
+        self.start = 0;
         Some(())
     }
 
@@ -146,7 +146,7 @@ impl<'a> Reader<'a> {
 fn header(input: &[u8]) -> Option<(u8, usize, &[u8])> {
     let descriptor = input.strip_prefix(&MAGIC)?;
     let (&[flags, block], _) = descriptor.split_first_chunk::<2>()?;
-    if flags & FLAGS_FIXED != FLAGS_WANTED {
+    if flags & FIXED_FLAGS_MASK != REQUIRED_FLAGS {
         return None;
     }
     let block_max = match block {

@@ -1,13 +1,13 @@
 //! A common reader and writer for all codecs, and the contexts that they reuse across batches.
 
-use super::blocks::{CHUNK, copy};
+use super::blocks::{CHUNK, copy_prefix};
 use super::{Codec, CompressError, Compression, gzip, lz4, xerial, zstandard};
 use std::fmt;
 
 /// Buffers that grow beyond this size are freed after the batch, so that one outlier does not hold memory permanently.
-const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
+const MAX_RETAINED_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum size of a retained zstd context. Levels up to 19 use windows of up to 8 MiB.
-const KEPT_ZSTD_BYTES_MAX: usize = 10 * 1024 * 1024;
+const MAX_RETAINED_ZSTD_BYTES: usize = 10 * 1024 * 1024;
 
 /// Codec contexts and buffers that are reused across batches. Keep one per thread: creating them costs more than
 /// processing most batches.
@@ -18,8 +18,8 @@ pub struct Scratch {
     pub(crate) target: Contexts,
     pub(crate) window: Vec<u8>,
     pub(crate) records: Vec<u8>,
-    /// Bytes decompressed by validation since the last `take_decompressed` call.
-    pub(crate) decompressed: usize,
+    /// Bytes decompressed by validation since the last `take_decompressed_bytes` call.
+    pub(crate) decompressed_bytes: usize,
 }
 
 impl fmt::Debug for Scratch {
@@ -31,8 +31,8 @@ impl fmt::Debug for Scratch {
 impl Scratch {
     /// Returns and resets the number of bytes that [`validate`](crate::validate()) has decompressed, including rejected
     /// batches. This measures the cost of validation.
-    pub fn take_decompressed(&mut self) -> usize {
-        std::mem::take(&mut self.decompressed)
+    pub fn take_decompressed_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.decompressed_bytes)
     }
 
     /// Compresses `input` and appends the result to `out`.
@@ -55,15 +55,15 @@ impl Scratch {
         bytes_max: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), CompressError> {
-        let done = self.contexts.reader(codec, input, bytes_max).and_then(|source| drain(source, bytes_max, out));
+        let done = self.contexts.reader(codec, input, bytes_max).and_then(|source| read_to_end(source, bytes_max, out));
         self.trim();
         done
     }
 
     /// Returns the bytes held by the buffers and zstd contexts.
     #[cfg(test)]
-    pub(crate) fn retained(&self) -> usize {
-        let contexts = self.contexts.retained() + self.target.retained();
+    pub(crate) fn retained_bytes(&self) -> usize {
+        let contexts = self.contexts.retained_bytes() + self.target.retained_bytes();
         contexts + self.window.capacity() + self.records.capacity()
     }
 
@@ -72,14 +72,14 @@ impl Scratch {
         self.contexts.trim();
         self.target.trim();
         for buffer in [&mut self.window, &mut self.records] {
-            if buffer.capacity() > KEPT_BYTES_MAX {
+            if buffer.capacity() > MAX_RETAINED_BYTES {
                 *buffer = Vec::new();
             }
         }
     }
 }
 
-fn drain(mut source: Reader<'_>, bytes_max: usize, out: &mut Vec<u8>) -> Result<(), CompressError> {
+fn read_to_end(mut source: Reader<'_>, bytes_max: usize, out: &mut Vec<u8>) -> Result<(), CompressError> {
     let start = out.len();
     let mut chunk = CHUNK;
     loop {
@@ -104,7 +104,7 @@ pub(crate) struct Contexts {
     /// A block before compression or after decompression.
     block: Vec<u8>,
     /// A block after compression.
-    packed: Vec<u8>,
+    compressed: Vec<u8>,
     gzip: gzip::Contexts,
     snappy: Option<Box<snap::raw::Encoder>>,
     zstd: zstandard::Contexts,
@@ -136,28 +136,28 @@ impl Contexts {
             Codec::Gzip => Writer::Gzip(self.gzip.writer(compression.level_or(gzip::LEVEL_DEFAULT), out)),
             Codec::Snappy => {
                 let encoder = self.snappy.get_or_insert_with(|| Box::new(snap::raw::Encoder::new()));
-                Writer::Snappy(xerial::Writer::new(encoder, &mut self.block, &mut self.packed, out))
+                Writer::Snappy(xerial::Writer::new(encoder, &mut self.block, &mut self.compressed, out))
             }
             Codec::Lz4 => {
                 let level = compression.level_or(lz4::LEVEL_DEFAULT);
-                Writer::Lz4(lz4::Writer::new(level, &mut self.block, &mut self.packed, out))
+                Writer::Lz4(lz4::Writer::new(level, &mut self.block, &mut self.compressed, out))
             }
             Codec::Zstd => Writer::Zstd(self.zstd.writer(compression.level_or(zstandard::LEVEL_DEFAULT), size)),
         }
     }
 
     #[cfg(test)]
-    fn retained(&self) -> usize {
-        self.block.capacity() + self.packed.capacity() + self.zstd.retained()
+    fn retained_bytes(&self) -> usize {
+        self.block.capacity() + self.compressed.capacity() + self.zstd.allocated_bytes()
     }
 
     fn trim(&mut self) {
-        for buffer in [&mut self.block, &mut self.packed] {
-            if buffer.capacity() > KEPT_BYTES_MAX {
+        for buffer in [&mut self.block, &mut self.compressed] {
+            if buffer.capacity() > MAX_RETAINED_BYTES {
                 *buffer = Vec::new();
             }
         }
-        self.zstd.trim(KEPT_ZSTD_BYTES_MAX);
+        self.zstd.trim(MAX_RETAINED_ZSTD_BYTES);
     }
 }
 
@@ -174,7 +174,7 @@ impl Reader<'_> {
     /// Reads into `out`, which must not be empty. Returns 0 at the end of a well-formed stream.
     pub(crate) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
         match self {
-            Reader::None(input) => Ok(copy(input, out)),
+            Reader::None(input) => Ok(copy_prefix(input, out)),
             Reader::Gzip(reader) => reader.read(out),
             Reader::Snappy(reader) => reader.read(out),
             Reader::Lz4(reader) => reader.read(out),

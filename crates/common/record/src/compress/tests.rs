@@ -12,7 +12,7 @@ proptest! {
     #[test]
     fn every_codec_round_trips(input in proptest::collection::vec(0_u8..4, 0..100_000)) {
         for &codec in Codec::ALL {
-            round_trip(Compression::of(codec), &input);
+            round_trip(Compression::new(codec), &input);
         }
     }
 
@@ -72,12 +72,12 @@ fn truncated_stream_is_an_error() {
     let input: Vec<u8> = (0..70_000_u32).map(|i| (i % 251) as u8).collect();
     for &codec in &Codec::ALL[1..] {
         let mut packed = Vec::new();
-        compress(Compression::of(codec), &input, &mut packed);
-        for cut in (0..200.min(packed.len())).chain(packed.len() - 200..packed.len()) {
+        compress(Compression::new(codec), &input, &mut packed);
+        for len in (0..200.min(packed.len())).chain(packed.len() - 200..packed.len()) {
             let mut out = Vec::new();
-            let done = decompress(codec, &packed[..cut], 1 << 20, &mut out);
+            let done = decompress(codec, &packed[..len], 1 << 20, &mut out);
             // A Snappy frame has no end marker, so truncation at a block boundary leaves a valid stream.
-            assert!(done.is_err() || codec == Codec::Snappy && out.len() % (32 * 1024) == 0, "{codec:?} {cut}");
+            assert!(done.is_err() || codec == Codec::Snappy && out.len() % (32 * 1024) == 0, "{codec:?} {len}");
         }
     }
 }
@@ -87,15 +87,15 @@ fn truncated_stream_is_an_error() {
 fn concatenated_streams_decompress_as_one() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Zstd] {
         let (mut packed, mut out) = (Vec::new(), Vec::new());
-        compress(Compression::of(codec), b"first,", &mut packed);
-        compress(Compression::of(codec), b"second", &mut packed);
+        compress(Compression::new(codec), b"first,", &mut packed);
+        compress(Compression::new(codec), b"second", &mut packed);
         decompress(codec, &packed, 100, &mut out).unwrap();
         assert_eq!(out, b"first,second", "{codec:?}");
         packed.push(7);
         assert!(decompress(codec, &packed, 100, &mut out).is_err(), "{codec:?}: bytes behind the last");
     }
     let mut packed = Vec::new();
-    compress(Compression::of(Codec::Lz4), b"first,", &mut packed);
+    compress(Compression::new(Codec::Lz4), b"first,", &mut packed);
     packed.extend_from_within(..);
     assert!(decompress(Codec::Lz4, &packed, 100, &mut Vec::new()).is_err(), "Kafka reads one lz4 frame");
 }
@@ -105,7 +105,7 @@ fn gzip_headers_with_every_field_are_read() {
     let mut packed = vec![0x1f, 0x8b, 8, 0x1e, 0, 0, 0, 0, 0, 3];
     packed.extend_from_slice(b"\x03\0abcname\0comment\0\x12\x34");
     let mut plain = Vec::new();
-    compress(Compression::of(Codec::Gzip), b"hello", &mut plain);
+    compress(Compression::new(Codec::Gzip), b"hello", &mut plain);
     packed.extend_from_slice(&plain[10..]);
     let mut out = Vec::new();
     decompress(Codec::Gzip, &packed, 100, &mut out).unwrap();
@@ -158,9 +158,9 @@ fn lz4_frames_are_read_as_kafka_reads_them() {
     ] {
         assert_eq!(read(&frame), Err(CompressError::Corrupt("lz4")));
     }
-    let mut wrong_sum = lz4_frame(0x60, 0x40, &[], &[], &[]);
-    wrong_sum[6] ^= 1;
-    assert!(read(&wrong_sum).is_err());
+    let mut bad_checksum = lz4_frame(0x60, 0x40, &[], &[], &[]);
+    bad_checksum[6] ^= 1;
+    assert!(read(&bad_checksum).is_err());
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn s16_decompression_bomb_stops_at_limit() {
     let zeros = vec![0_u8; 64 << 20];
     for &codec in &[Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let (mut packed, mut out) = (Vec::new(), Vec::new());
-        compress(Compression::of(codec), &zeros, &mut packed);
+        compress(Compression::new(codec), &zeros, &mut packed);
         assert_eq!(decompress(codec, &packed, 1 << 20, &mut out), Err(CompressError::TooLarge(1 << 20)), "{codec:?}");
         assert!(out.capacity() <= 4 << 20, "{codec:?} took {}", out.capacity());
     }
@@ -183,7 +183,7 @@ fn raw_snappy_is_read() {
 }
 
 #[test]
-fn names_are_kafkas() {
+fn codec_names_match_kafka() {
     for &codec in Codec::ALL {
         assert_eq!(Codec::from_name(codec.name()), Some(codec));
     }

@@ -2,7 +2,7 @@
 //! Frames may be concatenated.
 
 use super::CompressError;
-use super::blocks::{Blocks, copy};
+use super::blocks::{BlockSplitter, copy_prefix};
 use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
@@ -11,34 +11,34 @@ const HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const BLOCK: usize = 32 * 1024;
 /// Maximum accepted compression ratio. Snappy cannot exceed about 21:1, so a larger declared size is invalid. This
 /// bounds memory use by the bytes received.
-const RATIO_MAX: usize = 32;
+const MAX_COMPRESSION_RATIO: usize = 32;
 const CORRUPT: CompressError = CompressError::Corrupt("snappy");
 
 pub(crate) struct Writer<'a> {
     encoder: &'a mut Encoder,
-    blocks: Blocks<'a>,
-    packed: &'a mut Vec<u8>,
+    blocks: BlockSplitter<'a>,
+    compressed_block: &'a mut Vec<u8>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(
         encoder: &'a mut Encoder,
         block: &'a mut Vec<u8>,
-        packed: &'a mut Vec<u8>,
+        compressed_block: &'a mut Vec<u8>,
         out: &mut Vec<u8>,
     ) -> Self {
         out.extend_from_slice(HEADER);
-        packed.resize(packed.len().max(max_compress_len(BLOCK)), 0);
-        Self { encoder, blocks: Blocks::new(BLOCK, block), packed }
+        compressed_block.resize(compressed_block.len().max(max_compress_len(BLOCK)), 0);
+        Self { encoder, blocks: BlockSplitter::new(BLOCK, block), compressed_block }
     }
 
     pub(super) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
-        let (encoder, packed) = (&mut *self.encoder, &mut *self.packed);
+        let (encoder, packed) = (&mut *self.encoder, &mut *self.compressed_block);
         self.blocks.write(input, |block| put_block(encoder, block, packed, out));
     }
 
     pub(super) fn finish(self, out: &mut Vec<u8>) {
-        self.blocks.finish(|block| put_block(self.encoder, block, self.packed, out));
+        self.blocks.finish(|block| put_block(self.encoder, block, self.compressed_block, out));
     }
 }
 
@@ -53,14 +53,14 @@ pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     bytes_max: usize,
     block: &'a mut Vec<u8>,
-    from: usize,
-    to: usize,
+    block_start: usize,
+    block_end: usize,
     decoder: Decoder,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(input: &'a [u8], bytes_max: usize, block: &'a mut Vec<u8>) -> Result<Self, CompressError> {
-        let mut reader = Self { rest: &[], bytes_max, block, from: 0, to: 0, decoder: Decoder::new() };
+        let mut reader = Self { rest: &[], bytes_max, block, block_start: 0, block_end: 0, decoder: Decoder::new() };
         if input.starts_with(MAGIC) {
             reader.rest = input.get(HEADER.len()..).ok_or(CORRUPT)?;
         } else {
@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
-        while self.from == self.to {
+        while self.block_start == self.block_end {
             if self.rest.is_empty() {
                 return Ok(0);
             }
@@ -84,14 +84,14 @@ impl<'a> Reader<'a> {
             self.rest = rest;
             self.decode(compressed)?;
         }
-        let n = copy(&mut &self.block[self.from..self.to], out);
-        self.from += n;
+        let n = copy_prefix(&mut &self.block[self.block_start..self.block_end], out);
+        self.block_start += n;
         Ok(n)
     }
 
     fn decode(&mut self, compressed: &[u8]) -> Result<(), CompressError> {
         let len = decompress_len(compressed).map_err(|_| CORRUPT)?;
-        if len > compressed.len().saturating_mul(RATIO_MAX).saturating_add(64) {
+        if len > compressed.len().saturating_mul(MAX_COMPRESSION_RATIO).saturating_add(64) {
             return Err(CORRUPT);
         }
         if len > self.bytes_max {
@@ -100,8 +100,8 @@ impl<'a> Reader<'a> {
         if self.block.len() < len {
             self.block.resize(len, 0);
         }
-        self.to = self.decoder.decompress(compressed, &mut self.block[..len]).map_err(|_| CORRUPT)?;
-        self.from = 0;
+        self.block_end = self.decoder.decompress(compressed, &mut self.block[..len]).map_err(|_| CORRUPT)?;
+        self.block_start = 0;
         Ok(())
     }
 }

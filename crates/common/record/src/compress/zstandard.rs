@@ -11,36 +11,36 @@ const CORRUPT: CompressError = CompressError::Corrupt("zstd");
 
 #[derive(Default)]
 pub(super) struct Contexts {
-    unpack: Option<DCtx<'static>>,
-    pack: Option<CCtx<'static>>,
+    decompressor: Option<DCtx<'static>>,
+    compressor: Option<CCtx<'static>>,
 }
 
 impl Contexts {
     pub(super) fn reader<'a>(&'a mut self, input: &'a [u8]) -> Result<Reader<'a>, CompressError> {
-        let context = self.unpack.get_or_insert_with(DCtx::create);
+        let context = self.decompressor.get_or_insert_with(DCtx::create);
         context.reset(ResetDirective::SessionAndParameters).map_err(|_| CORRUPT)?;
         context.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX)).map_err(|_| CORRUPT)?;
         Ok(Reader { context, input: InBuffer::around(input), in_frame: true })
     }
 
     pub(super) fn writer(&mut self, level: i32, size: Option<usize>) -> Writer<'_> {
-        let context = self.pack.get_or_insert_with(CCtx::create);
-        sound(context.reset(ResetDirective::SessionAndParameters));
-        sound(context.set_parameter(CParameter::CompressionLevel(level)));
+        let context = self.compressor.get_or_insert_with(CCtx::create);
+        expect_ok(context.reset(ResetDirective::SessionAndParameters));
+        expect_ok(context.set_parameter(CParameter::CompressionLevel(level)));
         // Without the source size, level 22 would allocate 700 MiB regardless of the batch size.
-        sound(context.set_pledged_src_size(size.map(|size| size as u64)));
+        expect_ok(context.set_pledged_src_size(size.map(|size| size as u64)));
         Writer { context }
     }
 
     #[cfg(test)]
-    pub(super) fn retained(&self) -> usize {
-        self.unpack.as_ref().map_or(0, DCtx::sizeof) + self.pack.as_ref().map_or(0, CCtx::sizeof)
+    pub(super) fn allocated_bytes(&self) -> usize {
+        self.decompressor.as_ref().map_or(0, DCtx::sizeof) + self.compressor.as_ref().map_or(0, CCtx::sizeof)
     }
 
     /// Frees contexts that have grown beyond what the lower levels need.
     pub(super) fn trim(&mut self, bytes_max: usize) {
-        self.unpack.take_if(|context| context.sizeof() > bytes_max);
-        self.pack.take_if(|context| context.sizeof() > bytes_max);
+        self.decompressor.take_if(|context| context.sizeof() > bytes_max);
+        self.compressor.take_if(|context| context.sizeof() > bytes_max);
     }
 }
 
@@ -61,9 +61,9 @@ impl Reader<'_> {
             let mut output = OutBuffer::around(&mut *out);
             let hint = self.context.decompress_stream(&mut output, &mut self.input).map_err(|_| CORRUPT)?;
             self.in_frame = hint != 0;
-            let made = output.pos();
-            if made > 0 {
-                return Ok(made);
+            let written = output.pos();
+            if written > 0 {
+                return Ok(written);
             }
             if self.in_frame && self.input.pos == before {
                 return Err(CORRUPT);
@@ -82,7 +82,7 @@ impl Writer<'_> {
         while input.pos < input.src.len() {
             out.reserve(CHUNK.min((input.src.len() - input.pos) / 2 + 64));
             let at = out.len();
-            sound(self.context.compress_stream(&mut OutBuffer::around_pos(out, at), &mut input));
+            expect_ok(self.context.compress_stream(&mut OutBuffer::around_pos(out, at), &mut input));
         }
     }
 
@@ -91,12 +91,12 @@ impl Writer<'_> {
         while left > 0 {
             out.reserve(left);
             let at = out.len();
-            left = sound(self.context.end_stream(&mut OutBuffer::around_pos(out, at)));
+            left = expect_ok(self.context.end_stream(&mut OutBuffer::around_pos(out, at)));
         }
     }
 }
 
 /// Unwraps the result of a call that fails only if memory runs out or the input size differs from the pledged size.
-fn sound(result: Result<usize, usize>) -> usize {
+fn expect_ok(result: Result<usize, usize>) -> usize {
     result.unwrap_or_else(|code| panic!("zstd compression failed: {}", get_error_name(code)))
 }

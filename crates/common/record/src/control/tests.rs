@@ -23,8 +23,8 @@ fn values_round_trip_and_truncated_values_are_rejected() {
             node: NodeId(1),
             directory_id: Uuid(9),
             endpoints: vec![VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 65_000 }],
-            kraft_version_min: 0,
-            kraft_version_max: 1,
+            min_kraft_version: 0,
+            max_kraft_version: 1,
         }],
     };
     let bytes = voters.encode();

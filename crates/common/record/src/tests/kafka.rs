@@ -6,7 +6,7 @@ use crate::control::{
     VoterEndpoint, Voters,
 };
 use crate::{
-    BatchBuilder, BatchOptions, BatchView, Codec, DECOMPRESSED_BATCH_BYTES_MAX, Header, NewRecord, ProducePolicy,
+    BatchBuilder, BatchOptions, BatchView, Codec, Header, MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, ProducePolicy,
     RecordView, Scratch, TimestampType, validate,
 };
 use std::collections::BTreeMap;
@@ -49,21 +49,21 @@ fn read(name: &str, bytes: &[u8]) -> Vec<Owned> {
     batch.verify_crc().unwrap();
     assert!(rest.is_empty(), "{name}");
     let mut scratch = Scratch::default();
-    let whole: Vec<_> =
+    let all_records: Vec<_> =
         batch.records(&mut Vec::new(), 1 << 20).unwrap().map(|record| owned(&record.unwrap())).collect();
     let again: Vec<_> =
-        batch.records_in(&mut scratch, 1 << 20).unwrap().map(|record| owned(&record.unwrap())).collect();
+        batch.records_with_scratch(&mut scratch, 1 << 20).unwrap().map(|record| owned(&record.unwrap())).collect();
     let mut visited = Vec::new();
     let done = batch.for_each_record(&mut scratch, 1 << 20, |record| {
         visited.push(owned(record));
         ControlFlow::Continue(())
     });
     done.unwrap();
-    assert_eq!((&whole, &whole), (&again, &visited), "{name}");
-    whole
+    assert_eq!((&all_records, &all_records), (&again, &visited), "{name}");
+    all_records
 }
 
-fn small(append_time: bool) -> Vec<Owned> {
+fn small_records(append_time: bool) -> Vec<Owned> {
     let bytes = |text: &str| Some(text.as_bytes().to_vec());
     let at = |delta: i64| if append_time { NOW.0 } else { NOW.0 + delta };
     let headers = vec![("trace".to_owned(), bytes("1")), ("trace".to_owned(), None), (String::new(), bytes(""))];
@@ -74,7 +74,7 @@ fn small(append_time: bool) -> Vec<Owned> {
     ]
 }
 
-fn large() -> Vec<Owned> {
+fn large_records() -> Vec<Owned> {
     let value = |i: i32| (0..60).map(|word| format!("zone {};", (i * 7 + word) % 13)).collect::<String>();
     let record = |i: i32| {
         (
@@ -93,9 +93,9 @@ fn reads_kafka_batches_of_every_codec_and_level() {
     let mut codecs = Vec::new();
     for (name, bytes) in vectors() {
         let expected = match name.split('-').next().unwrap() {
-            "small" | "transactional" => small(false),
-            "appendtime" => small(true),
-            "large" => large(),
+            "small" | "transactional" => small_records(false),
+            "appendtime" => small_records(true),
+            "large" => large_records(),
             _ => continue,
         };
         assert_eq!(read(name, &bytes), expected, "{name}");
@@ -110,11 +110,11 @@ fn reads_kafka_batches_of_every_codec_and_level() {
 fn kafka_batches_pass_validation_unchanged() {
     let policy = ProducePolicy {
         batch_bytes_max: 1 << 20,
-        decompressed_bytes_max: 1 << 20,
-        decompressed_total_max: DECOMPRESSED_BATCH_BYTES_MAX,
+        max_decompressed_record_bytes: 1 << 20,
+        max_decompressed_batch_bytes: MAX_DECOMPRESSED_BATCH_BYTES,
         timestamp_type: TimestampType::CreateTime,
-        timestamp_before_ms_max: i64::MAX,
-        timestamp_after_ms_max: i64::MAX,
+        timestamp_before_max_ms: i64::MAX,
+        timestamp_after_max_ms: i64::MAX,
         compacted: false,
         compression: None,
         now: NOW,
@@ -181,8 +181,8 @@ fn control_batches_match_kafka_byte_for_byte() {
         node: NodeId(1),
         directory_id: DIRECTORY,
         endpoints: vec![VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 65_000 }],
-        kraft_version_min: 0,
-        kraft_version_max: 1,
+        min_kraft_version: 0,
+        max_kraft_version: 1,
     };
     let header = SnapshotHeader { last_contained_log_timestamp: NOW.plus_millis(-5) };
     let cases = [
@@ -196,7 +196,7 @@ fn control_batches_match_kafka_byte_for_byte() {
     for (name, offset, record) in cases {
         let built = control::batch(Offset(offset), LeaderEpoch(9), NOW, std::slice::from_ref(&record));
         assert_eq!(built, vectors[name], "{name}");
-        assert_eq!(decoded(&vectors[name]), [record], "{name}");
+        assert_eq!(decode_control_batch(&vectors[name]), [record], "{name}");
     }
     for (name, record) in [
         ("commit", ControlRecord::Commit(EndTxnMarker { coordinator_epoch: 12 })),
@@ -204,13 +204,13 @@ fn control_batches_match_kafka_byte_for_byte() {
     ] {
         let built = control::end_txn_batch(ProducerId(77), ProducerEpoch(3), NOW, &record);
         assert_eq!(built[16..], vectors[name][16..], "{name}: all but offset and epoch, which the log stamps");
-        assert_eq!(decoded(&vectors[name]), [record], "{name}");
+        assert_eq!(decode_control_batch(&vectors[name]), [record], "{name}");
     }
     let change = leader_change(1, DIRECTORY, Uuid(1));
     assert_eq!(change.encode(), vectors["leader-change-1-value"]);
 }
 
-fn decoded(bytes: &[u8]) -> Vec<ControlRecord> {
+fn decode_control_batch(bytes: &[u8]) -> Vec<ControlRecord> {
     let (batch, _) = BatchView::parse(bytes).unwrap();
     assert!(batch.header.is_control());
     let mut scratch = Vec::new();

@@ -2,7 +2,7 @@
 
 use crate::{
     BATCH_OVERHEAD, BatchBuilder, BatchError, BatchHeader, BatchOptions, BatchView, Batches, Codec, Compression,
-    DECOMPRESSED_BATCH_BYTES_MAX, Header, NewRecord, ProducePolicy, RecordView, Scratch, TimestampType, compress,
+    Header, MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, ProducePolicy, RecordView, Scratch, TimestampType, compress,
     crc32c, decompress, validate,
 };
 use proptest::prelude::*;
@@ -18,7 +18,7 @@ struct Owned {
 }
 
 impl Owned {
-    fn of(record: &RecordView<'_>) -> Owned {
+    fn from_view(record: &RecordView<'_>) -> Owned {
         Owned {
             timestamp: record.timestamp.0,
             key: record.key.map(<[u8]>::to_vec),
@@ -70,11 +70,11 @@ fn build(compression: Compression, records: &[Owned]) -> Vec<u8> {
 fn policy(compression: Option<Compression>) -> ProducePolicy {
     ProducePolicy {
         batch_bytes_max: 8 << 20,
-        decompressed_bytes_max: 8 << 20,
-        decompressed_total_max: DECOMPRESSED_BATCH_BYTES_MAX,
+        max_decompressed_record_bytes: 8 << 20,
+        max_decompressed_batch_bytes: MAX_DECOMPRESSED_BATCH_BYTES,
         timestamp_type: TimestampType::CreateTime,
-        timestamp_before_ms_max: i64::MAX,
-        timestamp_after_ms_max: i64::MAX,
+        timestamp_before_max_ms: i64::MAX,
+        timestamp_after_max_ms: i64::MAX,
         compacted: false,
         compression,
         now: Timestamp(0),
@@ -82,22 +82,25 @@ fn policy(compression: Option<Compression>) -> ProducePolicy {
 }
 
 /// Returns all records of the batch, or the first error.
-fn read_whole(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<Owned>, BatchError> {
+fn read_all(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<Owned>, BatchError> {
     let (batch, _) = BatchView::parse(bytes)?;
-    batch.records_in(scratch, 64 << 20)?.map(|record| record.map(|record| Owned::of(&record))).collect()
+    batch
+        .records_with_scratch(scratch, 64 << 20)?
+        .map(|record| record.map(|record| Owned::from_view(&record)))
+        .collect()
 }
 
-fn read_one_by_one(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<Owned>, BatchError> {
+fn read_streaming(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<Owned>, BatchError> {
     let mut records = Vec::new();
     BatchView::parse(bytes)?.0.for_each_record(scratch, 8 << 20, |record| {
-        records.push(Owned::of(record));
+        records.push(Owned::from_view(record));
         ControlFlow::Continue(())
     })?;
     Ok(records)
 }
 
 /// Fixes up the length and checksum of `bytes`, so that only the records can be invalid.
-fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
+fn fix_length_and_crc(mut bytes: Vec<u8>) -> Vec<u8> {
     let mut header = BatchHeader::parse(&bytes).unwrap();
     header.size = bytes.len();
     bytes[..BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
@@ -108,15 +111,15 @@ fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
 
 /// Checks that if validation accepts the batch, every reader can read it and finds the declared record count. Returns
 /// whether it was accepted.
-fn accepted_is_readable(bytes: &[u8], scratch: &mut Scratch) -> Result<bool, TestCaseError> {
+fn check_readable_if_accepted(bytes: &[u8], scratch: &mut Scratch) -> Result<bool, TestCaseError> {
     let Ok(valid) = validate(bytes, &policy(None), scratch) else {
         return Ok(false);
     };
     let count = usize::try_from(valid.record_count()).unwrap();
     let max_timestamp = valid.header().max_timestamp.0;
-    let records = read_whole(bytes, scratch);
+    let records = read_all(bytes, scratch);
     prop_assert_eq!(records.as_ref().map(Vec::len), Ok(count));
-    prop_assert_eq!(&read_one_by_one(bytes, scratch), &records);
+    prop_assert_eq!(&read_streaming(bytes, scratch), &records);
     let newest = records.iter().flatten().map(|record| record.timestamp).max();
     prop_assert_eq!(newest.map(|newest| newest.max(-1)), Some(max_timestamp));
     Ok(true)
@@ -133,8 +136,8 @@ proptest! {
     ) {
         let mut scratch = Scratch::default();
         let bytes = build(from, &records);
-        prop_assert_eq!(read_whole(&bytes, &mut scratch), Ok(records.clone()));
-        prop_assert_eq!(read_one_by_one(&bytes, &mut scratch), Ok(records.clone()));
+        prop_assert_eq!(read_all(&bytes, &mut scratch), Ok(records.clone()));
+        prop_assert_eq!(read_streaming(&bytes, &mut scratch), Ok(records.clone()));
         let policy = policy(Some(to));
         let valid = validate(&bytes, &policy, &mut scratch).unwrap();
         let mut stored = valid.stamp(Offset(3), LeaderEpoch(4)).to_vec();
@@ -142,18 +145,18 @@ proptest! {
         let (view, rest) = BatchView::parse(&stored).unwrap();
         prop_assert!(rest.is_empty() && view.verify_crc().is_ok());
         prop_assert_eq!(view.header.codec(), Some(to.codec));
-        prop_assert_eq!(read_whole(&stored, &mut scratch), Ok(records));
+        prop_assert_eq!(read_all(&stored, &mut scratch), Ok(records));
     }
 
     #[test]
     fn truncated_batch_is_rejected(records in proptest::collection::vec(record(), 1..4), compression in compression(), at in any::<prop::sample::Index>()) {
         let bytes = build(compression, &records);
-        let cut = &bytes[..at.index(bytes.len())];
-        prop_assert!(validate(cut, &policy(None), &mut Scratch::default()).is_err());
-        prop_assert!(BatchView::parse(cut).is_err());
+        let truncated = &bytes[..at.index(bytes.len())];
+        prop_assert!(validate(truncated, &policy(None), &mut Scratch::default()).is_err());
+        prop_assert!(BatchView::parse(truncated).is_err());
         // Truncated records with a matching length and checksum.
-        if cut.len() >= BATCH_OVERHEAD {
-            prop_assert!(validate(&sealed(cut.to_vec()), &policy(None), &mut Scratch::default()).is_err());
+        if truncated.len() >= BATCH_OVERHEAD {
+            prop_assert!(validate(&fix_length_and_crc(truncated.to_vec()), &policy(None), &mut Scratch::default()).is_err());
         }
     }
 
@@ -182,9 +185,9 @@ proptest! {
                 bytes[at] = *byte;
             }
         }
-        accepted_is_readable(&sealed(bytes), &mut scratch)?;
+        check_readable_if_accepted(&fix_length_and_crc(bytes), &mut scratch)?;
         // The contexts remain usable after any batch.
-        prop_assert!(accepted_is_readable(&build(compression, &records), &mut scratch)?);
+        prop_assert!(check_readable_if_accepted(&build(compression, &records), &mut scratch)?);
     }
 
     #[test]
@@ -204,10 +207,10 @@ fn non_utf8_header_key_does_not_poison_the_partition() {
     let at = bytes.len() - 3;
     assert_eq!(&bytes[at..at + 2], b"ab");
     bytes[at] = 0xff;
-    let bytes = sealed(bytes);
+    let bytes = fix_length_and_crc(bytes);
     let mut scratch = Scratch::default();
     assert!(validate(&bytes, &policy(None), &mut scratch).is_ok());
-    assert_eq!(read_whole(&bytes, &mut scratch).unwrap()[0].headers[0].0, "\u{fffd}b");
+    assert_eq!(read_all(&bytes, &mut scratch).unwrap()[0].headers[0].0, "\u{fffd}b");
 }
 
 /// A length varint with more bytes than Kafka reads would break Java consumers if it were accepted.
@@ -215,12 +218,12 @@ fn non_utf8_header_key_does_not_poison_the_partition() {
 fn s17_overlong_length_varint_is_rejected() {
     let record = Owned { timestamp: 1, key: None, value: Some(b"v".to_vec()), headers: vec![] };
     for &codec in Codec::ALL {
-        let mut bytes = build(Compression::of(codec), std::slice::from_ref(&record));
+        let mut bytes = build(Compression::new(codec), std::slice::from_ref(&record));
         let mut plain = Vec::new();
         decompress(codec, &bytes[BATCH_OVERHEAD..], 1 << 20, &mut plain).unwrap();
         plain.splice(..1, [plain[0] | 0x80, 0x80, 0x80, 0x80, 0x80, 0]);
         bytes.truncate(BATCH_OVERHEAD);
-        compress(Compression::of(codec), &plain, &mut bytes);
-        assert!(validate(&sealed(bytes), &policy(None), &mut Scratch::default()).is_err(), "{codec:?}");
+        compress(Compression::new(codec), &plain, &mut bytes);
+        assert!(validate(&fix_length_and_crc(bytes), &policy(None), &mut Scratch::default()).is_err(), "{codec:?}");
     }
 }

@@ -1,4 +1,4 @@
-use super::{DECOMPRESSED_BATCH_BYTES_MAX, ProducePolicy, Scratch, validate};
+use super::{MAX_DECOMPRESSED_BATCH_BYTES, ProducePolicy, Scratch, validate};
 use crate::varint::put_i64;
 use crate::{
     BatchBuilder, BatchHeader, BatchOptions, BatchView, Codec, Compression, NewRecord, TimestampType, compress, crc32c,
@@ -11,11 +11,11 @@ const NOW: Timestamp = Timestamp(1_700_000_000_000);
 fn policy() -> ProducePolicy {
     ProducePolicy {
         batch_bytes_max: 1_048_588,
-        decompressed_bytes_max: i32::MAX as usize,
-        decompressed_total_max: DECOMPRESSED_BATCH_BYTES_MAX,
+        max_decompressed_record_bytes: i32::MAX as usize,
+        max_decompressed_batch_bytes: MAX_DECOMPRESSED_BATCH_BYTES,
         timestamp_type: TimestampType::CreateTime,
-        timestamp_before_ms_max: i64::MAX,
-        timestamp_after_ms_max: 3_600_000,
+        timestamp_before_max_ms: i64::MAX,
+        timestamp_after_max_ms: 3_600_000,
         compacted: false,
         compression: None,
         now: NOW,
@@ -33,11 +33,11 @@ fn batch(options: BatchOptions, count: i64) -> Vec<u8> {
 }
 
 fn options(codec: Codec) -> BatchOptions {
-    BatchOptions { compression: Compression::of(codec), ..BatchOptions::default() }
+    BatchOptions { compression: Compression::new(codec), ..BatchOptions::default() }
 }
 
 /// Returns the batch with `change` applied to its header and the checksum recomputed.
-fn changed(bytes: &[u8], change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
+fn with_modified_header(bytes: &[u8], change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
     let mut header = BatchHeader::parse(bytes).unwrap();
     change(&mut header);
     let mut bytes = bytes.to_vec();
@@ -47,7 +47,7 @@ fn changed(bytes: &[u8], change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
     bytes
 }
 
-fn refused(bytes: &[u8], policy: &ProducePolicy) -> ErrorCode {
+fn rejection_code(bytes: &[u8], policy: &ProducePolicy) -> ErrorCode {
     validate(bytes, policy, &mut Scratch::default()).unwrap_err().code
 }
 
@@ -69,7 +69,7 @@ fn valid_batch_keeps_its_bytes() {
 #[test]
 fn s17_wrong_counts_and_deltas_are_rejected() {
     let good = batch(BatchOptions::default(), 3);
-    let lies: [fn(&mut BatchHeader); 7] = [
+    let corruptions: [fn(&mut BatchHeader); 7] = [
         |h| h.last_offset_delta = 1,
         |h| h.last_offset_delta = 3,
         |h| h.record_count = 4,
@@ -78,14 +78,14 @@ fn s17_wrong_counts_and_deltas_are_rejected() {
         |h| (h.record_count, h.last_offset_delta) = (i32::MAX, i32::MAX - 1),
         |h| (h.record_count, h.last_offset_delta) = (0, -1),
     ];
-    for lie in lies {
-        assert_eq!(refused(&changed(&good, lie), &policy()), ErrorCode::InvalidRecord);
+    for corruption in corruptions {
+        assert_eq!(rejection_code(&with_modified_header(&good, corruption), &policy()), ErrorCode::InvalidRecord);
     }
 }
 
 #[test]
 fn wrong_max_timestamp_is_corrected() {
-    let bytes = changed(&batch(BatchOptions::default(), 3), |h| h.max_timestamp = Timestamp(5));
+    let bytes = with_modified_header(&batch(BatchOptions::default(), 3), |h| h.max_timestamp = Timestamp(5));
     let mut scratch = Scratch::default();
     let valid = validate(&bytes, &policy(), &mut scratch).unwrap();
     assert_eq!(valid.header().max_timestamp, NOW.plus_millis(2));
@@ -98,25 +98,25 @@ fn wrong_max_timestamp_is_corrected() {
 fn s18_bad_checksum_is_corrupt_message() {
     let mut bytes = batch(BatchOptions::default(), 3);
     *bytes.last_mut().unwrap() ^= 0x40;
-    assert_eq!(refused(&bytes, &policy()), ErrorCode::CorruptMessage);
+    assert_eq!(rejection_code(&bytes, &policy()), ErrorCode::CorruptMessage);
 }
 
 #[test]
 fn s19_control_batches_and_bad_producer_fields_are_rejected() {
     let control = BatchOptions { control: true, ..BatchOptions::default() };
-    assert_eq!(refused(&batch(control, 1), &policy()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(&batch(control, 1), &policy()), ErrorCode::InvalidRecord);
     let transactional = BatchOptions { transactional: true, ..BatchOptions::default() };
-    assert_eq!(refused(&batch(transactional, 1), &policy()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(&batch(transactional, 1), &policy()), ErrorCode::InvalidRecord);
     let no_sequence =
         BatchOptions { producer_id: ProducerId(1), producer_epoch: ProducerEpoch(0), ..BatchOptions::default() };
-    assert_eq!(refused(&batch(no_sequence, 1), &policy()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(&batch(no_sequence, 1), &policy()), ErrorCode::InvalidRecord);
 }
 
 #[test]
 fn s20_two_batches_are_rejected() {
     let mut bytes = batch(BatchOptions::default(), 1);
     bytes.extend(batch(BatchOptions::default(), 1));
-    assert_eq!(refused(&bytes, &policy()), ErrorCode::InvalidRecord);
+    assert_eq!(rejection_code(&bytes, &policy()), ErrorCode::InvalidRecord);
 }
 
 #[test]
@@ -129,11 +129,11 @@ fn s21_out_of_range_timestamps_are_reported_per_record() {
     assert_eq!(rejection.message, "One or more records have been rejected due to invalid timestamp");
     let words = "of message with offset 2 is out of range. The timestamp should be within [";
     assert!(rejection.record_errors[2].1.contains(words), "{rejection:?}");
-    let late = ProducePolicy { timestamp_before_ms_max: 10, now: NOW.plus_millis(12), ..policy() };
+    let late = ProducePolicy { timestamp_before_max_ms: 10, now: NOW.plus_millis(12), ..policy() };
     let rejection = validate(&bytes, &late, &mut Scratch::default()).unwrap_err();
     assert_eq!(rejection.record_errors.iter().map(|(index, _)| *index).collect::<Vec<_>>(), [0, 1]);
-    let claims = changed(&bytes, |h| h.attributes |= 8);
-    assert_eq!(refused(&claims, &policy()), ErrorCode::InvalidTimestamp);
+    let claims = with_modified_header(&bytes, |h| h.attributes |= 8);
+    assert_eq!(rejection_code(&claims, &policy()), ErrorCode::InvalidTimestamp);
 }
 
 #[test]
@@ -163,9 +163,9 @@ fn raw_record(delta: i64, key: i64, value: &[u8], value_len: i64, end: &[u8]) ->
 fn raw_batch(codec: Codec, count: i32, payload: &[u8]) -> Vec<u8> {
     let mut bytes = batch(options(codec), 1);
     bytes.truncate(61);
-    compress(Compression::of(codec), payload, &mut bytes);
+    compress(Compression::new(codec), payload, &mut bytes);
     let size = bytes.len();
-    changed(&bytes, |h| (h.size, h.record_count, h.last_offset_delta) = (size, count, count - 1))
+    with_modified_header(&bytes, |h| (h.size, h.record_count, h.last_offset_delta) = (size, count, count - 1))
 }
 
 /// Covers every kind of malformed record, at sizes below and above the scan window.
@@ -200,11 +200,11 @@ fn s17_s23_malformed_records_are_rejected() {
         ];
         for &codec in Codec::ALL {
             assert!(validate(&raw_batch(codec, 2, &second(good(1))), &policy(), &mut Scratch::default()).is_ok());
-            for (lie, payload) in &cases {
+            for (corruption, payload) in &cases {
                 let bytes = raw_batch(codec, 2, payload);
                 let outcome = validate(&bytes, &policy(), &mut Scratch::default());
                 let code = outcome.map(|_| ()).map_err(|rejection| rejection.code);
-                assert_eq!(code, Err(ErrorCode::InvalidRecord), "{codec:?}, {size}: {lie}");
+                assert_eq!(code, Err(ErrorCode::InvalidRecord), "{codec:?}, {size}: {corruption}");
             }
         }
     }
@@ -213,7 +213,7 @@ fn s17_s23_malformed_records_are_rejected() {
 /// One invalid timestamp determines the batch's error code, and a record without a key gets no second error (KIP-467).
 #[test]
 fn s22_missing_key_and_invalid_timestamp_in_one_batch() {
-    let both = ProducePolicy { compacted: true, timestamp_after_ms_max: 1, ..policy() };
+    let both = ProducePolicy { compacted: true, timestamp_after_max_ms: 1, ..policy() };
     let rejection = validate(&batch(BatchOptions::default(), 3), &both, &mut Scratch::default()).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidTimestamp);
     assert_eq!(rejection.record_errors.iter().map(|(index, _)| *index).collect::<Vec<_>>(), [1, 2]);
@@ -222,7 +222,7 @@ fn s22_missing_key_and_invalid_timestamp_in_one_batch() {
 
 #[test]
 fn s21_no_timestamp_is_accepted_and_lower_ones_are_not_the_max() {
-    let strict = ProducePolicy { timestamp_before_ms_max: 0, timestamp_after_ms_max: 0, ..policy() };
+    let strict = ProducePolicy { timestamp_before_max_ms: 0, timestamp_after_max_ms: 0, ..policy() };
     let none = |timestamp| {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(&NewRecord { timestamp: Timestamp(timestamp), ..NewRecord::default() });
@@ -230,8 +230,8 @@ fn s21_no_timestamp_is_accepted_and_lower_ones_are_not_the_max() {
     };
     let (bytes, mut scratch) = (none(-1), Scratch::default());
     assert_eq!(validate(&bytes, &strict, &mut scratch).unwrap().header().max_timestamp, Timestamp::NONE);
-    assert_eq!(refused(&none(-2), &strict), ErrorCode::InvalidTimestamp);
-    assert_eq!(refused(&none(i64::MIN), &strict), ErrorCode::InvalidTimestamp);
+    assert_eq!(rejection_code(&none(-2), &strict), ErrorCode::InvalidTimestamp);
+    assert_eq!(rejection_code(&none(i64::MIN), &strict), ErrorCode::InvalidTimestamp);
     let bytes = none(-5);
     assert_eq!(validate(&bytes, &policy(), &mut scratch).unwrap().header().max_timestamp, Timestamp::NONE);
     let append_time = ProducePolicy { timestamp_type: TimestampType::LogAppendTime, ..strict };
@@ -255,13 +255,13 @@ fn rejections_use_kafka_error_codes() {
         (with(16, 3), ErrorCode::CorruptMessage),
         (with(11, 3), ErrorCode::CorruptMessage),
         (with(7, 1), ErrorCode::InvalidRecord),
-        (changed(&good, |h| h.attributes = 5), ErrorCode::UnsupportedCompressionType),
-        (changed(&good, |h| h.attributes = 7), ErrorCode::UnsupportedCompressionType),
-        (changed(&good, |h| h.attributes = 1), ErrorCode::InvalidRecord),
-        (changed(&good, |h| h.attributes = 0x40), ErrorCode::InvalidRecord),
+        (with_modified_header(&good, |h| h.attributes = 5), ErrorCode::UnsupportedCompressionType),
+        (with_modified_header(&good, |h| h.attributes = 7), ErrorCode::UnsupportedCompressionType),
+        (with_modified_header(&good, |h| h.attributes = 1), ErrorCode::InvalidRecord),
+        (with_modified_header(&good, |h| h.attributes = 0x40), ErrorCode::InvalidRecord),
     ];
     for (bytes, code) in cases {
-        assert_eq!(refused(&bytes, &policy()), code, "{:?}", BatchHeader::parse(&bytes));
+        assert_eq!(rejection_code(&bytes, &policy()), code, "{:?}", BatchHeader::parse(&bytes));
     }
 }
 
@@ -278,13 +278,17 @@ fn s16_decompression_bomb_is_scanned_in_constant_memory() {
         let mut scratch = Scratch::default();
         let roomy = ProducePolicy { batch_bytes_max: 1 << 30, ..policy() };
         validate(&bytes, &roomy, &mut scratch).unwrap();
-        assert!(scratch.retained() < 3 << 20, "{codec:?} keeps {}", scratch.retained());
+        assert!(scratch.retained_bytes() < 3 << 20, "{codec:?} keeps {}", scratch.retained_bytes());
         // A timestamp lookup also uses constant memory, which it could not if it buffered entire records.
         let (view, _) = BatchView::parse(&bytes).unwrap();
         assert_eq!(view.offset_of_max_timestamp(&mut scratch, i32::MAX as usize), Ok(Some(Offset(0))));
-        assert!(scratch.retained() < 3 << 20, "{codec:?} keeps {} after a look-up", scratch.retained());
+        assert!(scratch.retained_bytes() < 3 << 20, "{codec:?} keeps {} after a look-up", scratch.retained_bytes());
         let unpacked = ProducePolicy { compression: Some(Compression::NONE), ..policy() };
-        assert_eq!(refused(&bytes, &unpacked), ErrorCode::MessageTooLarge, "{codec:?}: too large once decompressed");
+        assert_eq!(
+            rejection_code(&bytes, &unpacked),
+            ErrorCode::MessageTooLarge,
+            "{codec:?}: too large once decompressed"
+        );
     }
 }
 
@@ -297,8 +301,8 @@ fn recompression_stops_at_the_size_limit() {
     let bytes = builder.build();
     for &codec in &Codec::ALL[1..] {
         let tight =
-            ProducePolicy { batch_bytes_max: bytes.len(), compression: Some(Compression::of(codec)), ..policy() };
-        assert_eq!(refused(&bytes, &tight), ErrorCode::MessageTooLarge, "{codec:?}: noise grows");
+            ProducePolicy { batch_bytes_max: bytes.len(), compression: Some(Compression::new(codec)), ..policy() };
+        assert_eq!(rejection_code(&bytes, &tight), ErrorCode::MessageTooLarge, "{codec:?}: noise grows");
     }
 }
 
@@ -306,7 +310,7 @@ fn recompression_stops_at_the_size_limit() {
 fn oversized_batch_is_rejected() {
     let bytes = batch(BatchOptions::default(), 100);
     let small = ProducePolicy { batch_bytes_max: bytes.len() - 1, ..policy() };
-    assert_eq!(refused(&bytes, &small), ErrorCode::MessageTooLarge);
+    assert_eq!(rejection_code(&bytes, &small), ErrorCode::MessageTooLarge);
 }
 
 /// Kafka's `max.decompressed.message.bytes` bounds each record of a compressed batch, not the batch.
@@ -319,11 +323,11 @@ fn s16_record_over_decompressed_limit_is_rejected() {
             builder.append(&NewRecord { timestamp: NOW, key: None, value: Some(value), headers: &[] });
         }
         let bytes = builder.build();
-        let bounded = ProducePolicy { decompressed_bytes_max: 100_000, ..policy() };
+        let bounded = ProducePolicy { max_decompressed_record_bytes: 100_000, ..policy() };
         let rejection = validate(&bytes, &bounded, &mut Scratch::default()).unwrap_err();
         assert_eq!(rejection.code, ErrorCode::InvalidRecord, "{codec:?}");
         assert!(rejection.message.starts_with("record 1 of 1000"), "{}", rejection.message);
-        let roomy = ProducePolicy { decompressed_bytes_max: 100_100, ..policy() };
+        let roomy = ProducePolicy { max_decompressed_record_bytes: 100_100, ..policy() };
         assert!(validate(&bytes, &roomy, &mut Scratch::default()).is_ok(), "{codec:?}");
     }
 }
@@ -339,14 +343,17 @@ fn s16_batch_over_remaining_request_budget_is_rejected() {
         let bytes = builder.build();
         let mut scratch = Scratch::default();
         assert!(validate(&bytes, &policy(), &mut scratch).is_ok());
-        let whole = scratch.take_decompressed();
-        assert!((300_000..300_100).contains(&whole) && scratch.take_decompressed() == 0, "{codec:?}: {whole}");
-        let enough = ProducePolicy { decompressed_total_max: whole, ..policy() };
+        let total_bytes = scratch.take_decompressed_bytes();
+        assert!(
+            (300_000..300_100).contains(&total_bytes) && scratch.take_decompressed_bytes() == 0,
+            "{codec:?}: {total_bytes}"
+        );
+        let enough = ProducePolicy { max_decompressed_batch_bytes: total_bytes, ..policy() };
         assert!(validate(&bytes, &enough, &mut scratch).is_ok(), "{codec:?}");
-        scratch.take_decompressed();
-        let less = ProducePolicy { decompressed_total_max: whole - 1, ..policy() };
+        scratch.take_decompressed_bytes();
+        let less = ProducePolicy { max_decompressed_batch_bytes: total_bytes - 1, ..policy() };
         assert_eq!(validate(&bytes, &less, &mut scratch).unwrap_err().code, ErrorCode::MessageTooLarge, "{codec:?}");
-        assert!(scratch.take_decompressed() > 200_000, "{codec:?}");
+        assert!(scratch.take_decompressed_bytes() > 200_000, "{codec:?}");
     }
 }
 
@@ -367,8 +374,8 @@ fn log_append_time_is_set_with_valid_checksum() {
 fn batch_is_recompressed_to_the_topic_codec() {
     for &from in Codec::ALL {
         for &to in Codec::ALL {
-            let target = ProducePolicy { compression: Some(Compression::of(to)), ..policy() };
-            let bytes = batch(BatchOptions { compression: Compression::of(from), ..BatchOptions::default() }, 50);
+            let target = ProducePolicy { compression: Some(Compression::new(to)), ..policy() };
+            let bytes = batch(BatchOptions { compression: Compression::new(from), ..BatchOptions::default() }, 50);
             let mut scratch = Scratch::default();
             let valid = validate(&bytes, &target, &mut scratch).unwrap();
             assert_eq!(valid.codec(), to);
@@ -391,7 +398,7 @@ proptest! {
     /// Any flipped bit outside the leader epoch is detected, and nothing panics.
     #[test]
     fn any_flipped_bit_is_detected(codec in 0_usize..5, at in any::<prop::sample::Index>(), bit in 0_u8..8) {
-        let mut bytes = batch(BatchOptions { compression: Compression::of(Codec::ALL[codec]), ..BatchOptions::default() }, 5);
+        let mut bytes = batch(BatchOptions { compression: Compression::new(Codec::ALL[codec]), ..BatchOptions::default() }, 5);
         let at = at.index(bytes.len());
         bytes[at] ^= 1 << bit;
         let accepted = validate(&bytes, &policy(), &mut Scratch::default()).is_ok();
@@ -405,7 +412,7 @@ proptest! {
         bytes.truncate(61);
         bytes.extend_from_slice(&payload);
         let size = bytes.len();
-        let hostile = changed(&bytes, |h| {
+        let hostile = with_modified_header(&bytes, |h| {
             h.size = size;
             h.attributes = codec;
             h.record_count = count;

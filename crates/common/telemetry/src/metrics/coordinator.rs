@@ -1,6 +1,6 @@
 //! Partition metrics common to all coordinators.
 
-use super::{Gauge, Histogram, LabeledGauge, line};
+use super::{Gauge, Histogram, LabeledGauge, write_sample};
 use crate::catalog::MetricDefinition;
 
 /// Metrics of a coordinator's partitions.
@@ -20,10 +20,10 @@ pub struct CoordinatorMetrics {
 
 impl CoordinatorMetrics {
     /// Renders `row` if it is one of these metrics under `prefix`. Returns whether it was.
-    pub(super) fn render_row(&self, out: &mut String, row: &MetricDefinition, prefix: &str) -> bool {
+    pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition, prefix: &str) -> bool {
         match row.name.strip_prefix(prefix) {
             Some("partitions") => self.partitions.render(out, row.name, row.label.unwrap_or_default()),
-            Some("waiting_requests") => line(out, row.name, "", self.waiting_requests.get()),
+            Some("waiting_requests") => write_sample(out, row.name, "", self.waiting_requests.get()),
             Some("load_seconds") => self.load_seconds.render(out, row.name, ""),
             Some("append_seconds") => self.append_seconds.render(out, row.name, ""),
             Some("commit_seconds") => self.commit_seconds.render(out, row.name, ""),
@@ -34,7 +34,7 @@ impl CoordinatorMetrics {
 
     /// Sets every metric to a nonzero value, so that a test can check that it is rendered.
     #[cfg(test)]
-    pub(super) fn move_all(&self) {
+    pub(super) fn set_all_nonzero(&self) {
         self.partitions.set("active", 7);
         self.waiting_requests.set(7);
         for histogram in [&self.load_seconds, &self.append_seconds, &self.commit_seconds] {

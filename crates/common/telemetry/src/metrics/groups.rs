@@ -3,7 +3,7 @@
 //! `thalweg_request_seconds`.
 
 use super::coordinator::CoordinatorMetrics;
-use super::{Counter, Gauge, LabeledGauge, line};
+use super::{Counter, Gauge, LabeledGauge, write_sample};
 use crate::catalog::MetricDefinition;
 
 /// The group coordinator's metrics.
@@ -39,14 +39,14 @@ pub struct GroupMetrics {
 
 impl GroupMetrics {
     /// Renders `row` if it is one of these metrics. Returns whether it was.
-    pub(super) fn render_row(&self, out: &mut String, row: &MetricDefinition) -> bool {
+    pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {
             "thalweg_classic_groups" => self.classic_groups.render(out, row.name, label),
             "thalweg_consumer_groups" => self.consumer_groups.render(out, row.name, label),
             "thalweg_streams_groups" => self.streams_groups.render(out, row.name, label),
             "thalweg_share_groups" => self.share_groups.render(out, row.name, label),
-            "thalweg_group_offsets" => line(out, row.name, "", self.offsets.get()),
+            "thalweg_group_offsets" => write_sample(out, row.name, "", self.offsets.get()),
             "thalweg_group_rebalances_total" => {
                 for (name, count) in [
                     ("classic", &self.classic_rebalances),
@@ -54,25 +54,25 @@ impl GroupMetrics {
                     ("streams", &self.streams_rebalances),
                     ("share", &self.share_rebalances),
                 ] {
-                    line(out, row.name, &format!("{label}=\"{name}\""), count.get());
+                    write_sample(out, row.name, &format!("{label}=\"{name}\""), count.get());
                 }
             }
-            "thalweg_offset_commits_total" => line(out, row.name, "", self.offset_commits.get()),
-            "thalweg_offset_expirations_total" => line(out, row.name, "", self.offset_expirations.get()),
-            "thalweg_offset_deletions_total" => line(out, row.name, "", self.offset_deletions.get()),
-            _ => return self.coordinator.render_row(out, row, "thalweg_group_coordinator_"),
+            "thalweg_offset_commits_total" => write_sample(out, row.name, "", self.offset_commits.get()),
+            "thalweg_offset_expirations_total" => write_sample(out, row.name, "", self.offset_expirations.get()),
+            "thalweg_offset_deletions_total" => write_sample(out, row.name, "", self.offset_deletions.get()),
+            _ => return self.coordinator.render_metric(out, row, "thalweg_group_coordinator_"),
         }
         true
     }
 
     /// Sets every metric to a nonzero value, so that a test can check that it is rendered.
     #[cfg(test)]
-    pub(super) fn move_all(&self) {
+    pub(super) fn set_all_nonzero(&self) {
         for gauges in [&self.classic_groups, &self.consumer_groups, &self.streams_groups, &self.share_groups] {
             gauges.set("Stable", 7);
         }
         self.offsets.set(7);
-        self.coordinator.move_all();
+        self.coordinator.set_all_nonzero();
         for counter in [
             &self.classic_rebalances,
             &self.consumer_rebalances,

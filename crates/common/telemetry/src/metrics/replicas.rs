@@ -6,7 +6,7 @@ use super::{Counter, Gauge};
 #[derive(Debug, Default)]
 pub struct ReplicaMetrics {
     /// Partitions that this node leads.
-    pub led: Gauge,
+    pub leader_count: Gauge,
     /// Under-replicated partitions that this node leads.
     pub under_replicated: Gauge,
     /// Partitions that this node leads and that are below min ISR, so they reject `acks=all`.
@@ -14,11 +14,11 @@ pub struct ReplicaMetrics {
     /// Lag of the slowest follower, in records.
     pub lag_records: Gauge,
     /// Replicas added to an ISR.
-    pub expansions: Counter,
+    pub isr_expansions: Counter,
     /// Replicas removed from an ISR.
-    pub shrinks: Counter,
+    pub isr_shrinks: Counter,
     /// Number of times this node became a partition leader.
-    pub elections: Counter,
+    pub leader_elections: Counter,
     /// 1 if this node is the active controller.
     pub active_controller: Gauge,
     /// Fenced brokers.
@@ -32,13 +32,13 @@ impl ReplicaMetrics {
     pub(super) fn value(&self, name: &str) -> Option<i64> {
         let counter = |counter: &Counter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
         Some(match name {
-            "thalweg_led_partitions" => self.led.get(),
+            "thalweg_leader_partitions" => self.leader_count.get(),
             "thalweg_under_replicated_partitions" => self.under_replicated.get(),
             "thalweg_under_min_isr_partitions" => self.under_min_isr.get(),
             "thalweg_replica_lag_records" => self.lag_records.get(),
-            "thalweg_isr_expansions_total" => counter(&self.expansions),
-            "thalweg_isr_shrinks_total" => counter(&self.shrinks),
-            "thalweg_elections_total" => counter(&self.elections),
+            "thalweg_isr_expansions_total" => counter(&self.isr_expansions),
+            "thalweg_isr_shrinks_total" => counter(&self.isr_shrinks),
+            "thalweg_elections_total" => counter(&self.leader_elections),
             "thalweg_active_controller" => self.active_controller.get(),
             "thalweg_fenced_brokers" => self.fenced_brokers.get(),
             "thalweg_offline_partitions" => self.offline_partitions.get(),
@@ -47,10 +47,10 @@ impl ReplicaMetrics {
     }
 
     #[cfg(test)]
-    pub(super) fn move_all(&self) {
-        [&self.expansions, &self.shrinks, &self.elections].iter().for_each(|counter| counter.add(7));
+    pub(super) fn set_all_nonzero(&self) {
+        [&self.isr_expansions, &self.isr_shrinks, &self.leader_elections].iter().for_each(|counter| counter.add(7));
         for gauge in [
-            &self.led,
+            &self.leader_count,
             &self.under_replicated,
             &self.under_min_isr,
             &self.lag_records,

@@ -1,7 +1,7 @@
 //! The transaction coordinator's metrics.
 
 use super::coordinator::CoordinatorMetrics;
-use super::{Counter, LabeledGauge, line};
+use super::{Counter, LabeledGauge, write_sample};
 use crate::catalog::MetricDefinition;
 
 /// The transaction coordinator's metrics.
@@ -21,25 +21,25 @@ pub struct TransactionMetrics {
 
 impl TransactionMetrics {
     /// Renders `row` if it is one of these metrics. Returns whether it was.
-    pub(super) fn render_row(&self, out: &mut String, row: &MetricDefinition) -> bool {
+    pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {
             "thalweg_transactional_ids" => self.ids.render(out, row.name, label),
             "thalweg_transactions_total" => {
                 for (name, count) in [("commit", &self.commits), ("abort", &self.aborts)] {
-                    line(out, row.name, &format!("{label}=\"{name}\""), count.get());
+                    write_sample(out, row.name, &format!("{label}=\"{name}\""), count.get());
                 }
             }
-            "thalweg_transaction_timeouts_total" => line(out, row.name, "", self.timeouts.get()),
-            _ => return self.coordinator.render_row(out, row, "thalweg_transaction_coordinator_"),
+            "thalweg_transaction_timeouts_total" => write_sample(out, row.name, "", self.timeouts.get()),
+            _ => return self.coordinator.render_metric(out, row, "thalweg_transaction_coordinator_"),
         }
         true
     }
 
     /// Sets every metric to a nonzero value, so that a test can check that it is rendered.
     #[cfg(test)]
-    pub(super) fn move_all(&self) {
-        self.coordinator.move_all();
+    pub(super) fn set_all_nonzero(&self) {
+        self.coordinator.set_all_nonzero();
         self.ids.set("Ongoing", 7);
         [&self.commits, &self.aborts, &self.timeouts].iter().for_each(|counter| counter.add(7));
     }

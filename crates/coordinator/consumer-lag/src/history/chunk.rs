@@ -6,7 +6,7 @@
 
 use super::{MINUTE_MS, Record};
 use crate::level;
-use crate::trend::Measure;
+use crate::trend::LagMeasurement;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::Timestamp;
@@ -14,13 +14,13 @@ use types::Timestamp;
 /// Format version, the first byte of a value. Chunks with another version are skipped.
 const VERSION: u8 = 0;
 /// Maximum number of samples that a chunk may declare, because its bytes are untrusted.
-const CELLS_MAX: usize = 1 << 20;
+const MAX_SAMPLES: usize = 1 << 20;
 /// Resolution of time lag in ms, coarse enough for a sample to fit in two bytes.
-const WAITING_UNIT_MS: u64 = 100;
+const TIME_LAG_UNIT_MS: u64 = 100;
 
 /// The resolution and period of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum ChunkKind {
     /// Ten minutes of per-minute samples by partition.
     PartitionMinutes,
     /// One hour of per-minute samples by topic.
@@ -29,44 +29,44 @@ pub enum Kind {
     Hours,
 }
 
-impl Kind {
+impl ChunkKind {
     /// All kinds, the shortest first.
-    pub const ALL: [Kind; 3] = [Kind::PartitionMinutes, Kind::TopicMinutes, Kind::Hours];
+    pub const ALL: [ChunkKind; 3] = [ChunkKind::PartitionMinutes, ChunkKind::TopicMinutes, ChunkKind::Hours];
 
     fn name(self) -> &'static str {
         match self {
-            Kind::PartitionMinutes => "partition-minutes",
-            Kind::TopicMinutes => "topic-minutes",
-            Kind::Hours => "hours",
+            ChunkKind::PartitionMinutes => "partition-minutes",
+            ChunkKind::TopicMinutes => "topic-minutes",
+            ChunkKind::Hours => "hours",
         }
     }
 
     /// Returns the minutes per sample.
-    fn step(self) -> i64 {
-        if self == Kind::Hours { 60 } else { 1 }
+    fn step_minutes(self) -> i64 {
+        if self == ChunkKind::Hours { 60 } else { 1 }
     }
 
     /// Returns the milliseconds per sample.
     #[must_use]
     pub fn step_ms(self) -> i64 {
-        self.step() * MINUTE_MS
+        self.step_minutes() * MINUTE_MS
     }
 
     /// Returns the number of samples per row of a chunk.
-    fn length(self) -> usize {
+    fn samples_per_row(self) -> usize {
         match self {
-            Kind::PartitionMinutes => 10,
-            Kind::TopicMinutes => 60,
-            Kind::Hours => 24,
+            ChunkKind::PartitionMinutes => 10,
+            ChunkKind::TopicMinutes => 60,
+            ChunkKind::Hours => 24,
         }
     }
 
     /// Returns the number of chunks that the log retains: enough for an hour, a day or 31 days, plus the open chunk.
-    pub(super) fn slots(self) -> i64 {
+    pub(super) fn retained_chunks(self) -> i64 {
         match self {
-            Kind::PartitionMinutes => 7,
-            Kind::TopicMinutes => 25,
-            Kind::Hours => 32,
+            ChunkKind::PartitionMinutes => 7,
+            ChunkKind::TopicMinutes => 25,
+            ChunkKind::Hours => 32,
         }
     }
 
@@ -77,93 +77,94 @@ impl Kind {
 
 /// The quantized samples of one topic, row by row. Each row spans the chunk's period.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Cells {
+struct TopicSamples {
     records: Vec<u16>,
-    waiting: Vec<u16>,
+    time_lags: Vec<u16>,
 }
 
 /// A few minutes or hours of a group's lag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    kind: Kind,
+    kind: ChunkKind,
     /// Sequence number among chunks of this kind since the Unix epoch.
-    number: i64,
-    topics: BTreeMap<Arc<str>, Cells>,
+    sequence: i64,
+    topics: BTreeMap<Arc<str>, TopicSamples>,
 }
 
 impl Chunk {
     /// Creates the empty chunk that contains `minute`.
-    pub(super) fn begin(kind: Kind, minute: i64) -> Chunk {
-        let number = minute.div_euclid(kind.step() * kind.length() as i64);
-        Chunk { kind, number, topics: BTreeMap::new() }
+    pub(super) fn for_minute(kind: ChunkKind, minute: i64) -> Chunk {
+        let sequence = minute.div_euclid(kind.step_minutes() * kind.samples_per_row() as i64);
+        Chunk { kind, sequence, topics: BTreeMap::new() }
     }
 
     /// Returns the chunk's kind.
     #[must_use]
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> ChunkKind {
         self.kind
     }
 
     /// Returns the time of the first sample, in steps since the Unix epoch.
-    pub(super) fn first(&self) -> i64 {
-        self.number * self.kind.length() as i64
+    pub(super) fn first_step(&self) -> i64 {
+        self.sequence * self.kind.samples_per_row() as i64
     }
 
-    pub(super) fn holds(&self, minute: i64) -> bool {
-        Chunk::begin(self.kind, minute).number == self.number
+    pub(super) fn contains_minute(&self, minute: i64) -> bool {
+        Chunk::for_minute(self.kind, minute).sequence == self.sequence
     }
 
     /// Returns whether this is the current or previous chunk of its kind. A new coordinator resumes from these.
     #[must_use]
     pub fn is_recent(&self, now: Timestamp) -> bool {
-        self.number >= Chunk::begin(self.kind, now.0.div_euclid(MINUTE_MS)).number - 1
+        self.sequence >= Chunk::for_minute(self.kind, now.0.div_euclid(MINUTE_MS)).sequence - 1
     }
 
-    pub(super) fn is_of_time_of(&self, other: &Chunk) -> bool {
-        (self.kind, self.number) == (other.kind, other.number)
+    pub(super) fn has_same_period(&self, other: &Chunk) -> bool {
+        (self.kind, self.sequence) == (other.kind, other.sequence)
     }
 
     /// Returns the row that holds the topic total, if this kind has one.
     fn topic_row(&self) -> Option<usize> {
-        (self.kind != Kind::PartitionMinutes).then_some(0)
+        (self.kind != ChunkKind::PartitionMinutes).then_some(0)
     }
 
     fn partition_row(&self, partition: usize) -> Option<usize> {
         match self.kind {
-            Kind::PartitionMinutes => Some(partition),
-            Kind::TopicMinutes => None,
-            Kind::Hours => Some(partition + 1),
+            ChunkKind::PartitionMinutes => Some(partition),
+            ChunkKind::TopicMinutes => None,
+            ChunkKind::Hours => Some(partition + 1),
         }
     }
 
-    pub(super) fn put_topic(&mut self, minute: i64, topic: &Arc<str>, measure: Measure) {
+    pub(super) fn put_topic(&mut self, minute: i64, topic: &Arc<str>, measure: LagMeasurement) {
         self.put(minute, topic, self.topic_row(), measure);
     }
 
-    pub(super) fn put_partition(&mut self, minute: i64, topic: &Arc<str>, partition: usize, measure: Measure) {
+    pub(super) fn put_partition(&mut self, minute: i64, topic: &Arc<str>, partition: usize, measure: LagMeasurement) {
         self.put(minute, topic, self.partition_row(partition), measure);
     }
 
     /// Stores a sample. If a step is sampled several times, the maximum is kept.
-    fn put(&mut self, minute: i64, topic: &Arc<str>, row: Option<usize>, measure: Measure) {
+    fn put(&mut self, minute: i64, topic: &Arc<str>, row: Option<usize>, measure: LagMeasurement) {
         let Some(row) = row else { return };
-        let length = self.kind.length();
-        let Some(step) =
-            usize::try_from(minute.div_euclid(self.kind.step()) - self.first()).ok().filter(|at| *at < length)
+        let length = self.kind.samples_per_row();
+        let Some(step) = usize::try_from(minute.div_euclid(self.kind.step_minutes()) - self.first_step())
+            .ok()
+            .filter(|at| *at < length)
         else {
             return;
         };
         if !self.topics.contains_key(topic) {
-            self.topics.insert(Arc::clone(topic), Cells::default());
+            self.topics.insert(Arc::clone(topic), TopicSamples::default());
         }
         let cells = self.topics.get_mut(topic).expect("it was just made");
-        let waiting = measure.waiting_ms.map(|ms| ms / WAITING_UNIT_MS);
-        for (levels, number) in [(&mut cells.records, measure.records), (&mut cells.waiting, waiting)] {
+        let waiting = measure.time_lag_ms.map(|ms| ms / TIME_LAG_UNIT_MS);
+        for (levels, number) in [(&mut cells.records, measure.records), (&mut cells.time_lags, waiting)] {
             if levels.len() < (row + 1) * length {
                 levels.resize((row + 1) * length, 0);
             }
             let cell = &mut levels[row * length + step];
-            *cell = level::of(number).max(*cell);
+            *cell = level::quantize(number).max(*cell);
         }
     }
 
@@ -171,7 +172,7 @@ impl Chunk {
     pub(super) fn merge(&mut self, other: &Chunk) {
         for (topic, from) in &other.topics {
             let to = self.topics.entry(Arc::clone(topic)).or_default();
-            for (to, from) in [(&mut to.records, &from.records), (&mut to.waiting, &from.waiting)] {
+            for (to, from) in [(&mut to.records, &from.records), (&mut to.time_lags, &from.time_lags)] {
                 to.resize(to.len().max(from.len()), 0);
                 to.iter_mut().zip(from).for_each(|(to, from)| *to = *from.max(to));
             }
@@ -179,26 +180,26 @@ impl Chunk {
     }
 
     /// Returns the samples of each topic's total as (minute, lag) pairs.
-    pub(super) fn topic_minutes(&self) -> impl Iterator<Item = (i64, Measure)> {
-        let (first, length) = (self.first(), self.kind.length());
+    pub(super) fn topic_minutes(&self) -> impl Iterator<Item = (i64, LagMeasurement)> {
+        let (first, length) = (self.first_step(), self.kind.samples_per_row());
         self.topics.values().flat_map(move |cells| {
             (0..length)
                 .zip(first..)
-                .map(|(at, minute)| (minute, cells.measure(at)))
-                .filter(|(_, measure)| *measure != Measure::default())
+                .map(|(at, minute)| (minute, cells.lag_at(at)))
+                .filter(|(_, measure)| *measure != LagMeasurement::default())
         })
     }
 
     /// Returns each row: its topic, its partition (`None` for the topic total) and its samples with their step numbers.
     pub(super) fn rows(
         &self,
-    ) -> impl Iterator<Item = (&Arc<str>, Option<usize>, impl Iterator<Item = (i64, Measure)>)> {
-        let (first, length) = (self.first(), self.kind.length());
+    ) -> impl Iterator<Item = (&Arc<str>, Option<usize>, impl Iterator<Item = (i64, LagMeasurement)>)> {
+        let (first, length) = (self.first_step(), self.kind.samples_per_row());
         let before = self.partition_row(0);
         self.topics.iter().flat_map(move |(topic, cells)| {
             (0..cells.records.len() / length).map(move |row| {
                 let partition = before.and_then(|before| row.checked_sub(before));
-                let measures = (0..length).zip(first..).map(move |(at, step)| (step, cells.measure(row * length + at)));
+                let measures = (0..length).zip(first..).map(move |(at, step)| (step, cells.lag_at(row * length + at)));
                 (topic, partition, measures)
             })
         })
@@ -208,14 +209,14 @@ impl Chunk {
     #[must_use]
     pub fn record(&self, group: &str) -> Record {
         let mut value = vec![VERSION];
-        level::write_number(u64::try_from(self.number).unwrap_or(0), &mut value);
+        level::write_varint(u64::try_from(self.sequence).unwrap_or(0), &mut value);
         for (topic, cells) in &self.topics {
-            level::write_number(topic.len() as u64, &mut value);
+            level::write_varint(topic.len() as u64, &mut value);
             value.extend(topic.as_bytes());
-            level::write_number((cells.records.len() / self.kind.length()) as u64, &mut value);
-            level::write(cells.records.iter().chain(&cells.waiting).copied(), &mut value);
+            level::write_varint((cells.records.len() / self.kind.samples_per_row()) as u64, &mut value);
+            level::write(cells.records.iter().chain(&cells.time_lags).copied(), &mut value);
         }
-        Record { key: self.kind.key(self.number.rem_euclid(self.kind.slots()), group), value: Some(value) }
+        Record { key: self.kind.key(self.sequence.rem_euclid(self.kind.retained_chunks()), group), value: Some(value) }
     }
 
     /// Decodes a record into its group and chunk. Returns `None` if the record is corrupt, has another version or is
@@ -224,7 +225,7 @@ impl Chunk {
     pub fn read<'k>(key: &'k [u8], value: Option<&[u8]>) -> Option<(&'k str, Option<Chunk>)> {
         let mut parts = std::str::from_utf8(key).ok()?.splitn(3, '/');
         let name = parts.next()?;
-        let kind = Kind::ALL.into_iter().find(|kind| kind.name() == name)?;
+        let kind = ChunkKind::ALL.into_iter().find(|kind| kind.name() == name)?;
         let _slot: i64 = parts.next()?.parse().ok()?;
         let group = parts.next()?;
         let Some(value) = value else { return Some((group, None)) };
@@ -232,31 +233,31 @@ impl Chunk {
         if *version != VERSION {
             return None;
         }
-        let number = i64::try_from(level::read_number(&mut rest)?).ok()?;
-        let (mut topics, mut cells_left) = (BTreeMap::new(), CELLS_MAX);
+        let sequence = i64::try_from(level::read_varint(&mut rest)?).ok()?;
+        let (mut topics, mut cells_left) = (BTreeMap::new(), MAX_SAMPLES);
         while !rest.is_empty() {
-            let length = usize::try_from(level::read_number(&mut rest)?).ok()?;
+            let length = usize::try_from(level::read_varint(&mut rest)?).ok()?;
             let (topic, after) = rest.split_at_checked(length)?;
             rest = after;
-            let rows = usize::try_from(level::read_number(&mut rest)?).ok()?;
-            let cells = rows.checked_mul(kind.length())?;
+            let rows = usize::try_from(level::read_varint(&mut rest)?).ok()?;
+            let cells = rows.checked_mul(kind.samples_per_row())?;
             cells_left = cells_left.checked_sub(cells)?;
             let mut levels = vec![0; 2 * cells];
             level::read(&mut rest, &mut levels)?;
-            let waiting = levels.split_off(cells);
-            topics.insert(std::str::from_utf8(topic).ok()?.into(), Cells { records: levels, waiting });
+            let time_lags = levels.split_off(cells);
+            topics.insert(std::str::from_utf8(topic).ok()?.into(), TopicSamples { records: levels, time_lags });
         }
         // Bound the chunk number so that multiplying it by the period cannot overflow.
-        (number < i64::from(u32::MAX)).then_some((group, Some(Chunk { kind, number, topics })))
+        (sequence < i64::from(u32::MAX)).then_some((group, Some(Chunk { kind, sequence, topics })))
     }
 }
 
-impl Cells {
-    fn measure(&self, at: usize) -> Measure {
-        let waiting = self.waiting.get(at).and_then(|level| level::number(*level));
-        Measure {
-            records: self.records.get(at).and_then(|level| level::number(*level)),
-            waiting_ms: waiting.map(|units| units.saturating_mul(WAITING_UNIT_MS)),
+impl TopicSamples {
+    fn lag_at(&self, at: usize) -> LagMeasurement {
+        let waiting = self.time_lags.get(at).and_then(|level| level::dequantize(*level));
+        LagMeasurement {
+            records: self.records.get(at).and_then(|level| level::dequantize(*level)),
+            time_lag_ms: waiting.map(|units| units.saturating_mul(TIME_LAG_UNIT_MS)),
         }
     }
 }

@@ -1,20 +1,25 @@
-use super::{Chunk, GroupHistory, Kind, MINUTE_MS, Record, forget, series};
+use super::{Chunk, ChunkKind, GroupHistory, MINUTE_MS, Record, build_series, tombstones};
 use crate::count::{Count, Log, count};
-use crate::trend::Measure;
-use crate::walk::ReadableRecords;
+use crate::scan::ReadableRecords;
+use crate::trend::LagMeasurement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::Timestamp;
 
 /// The start of a day, in ms since the Unix epoch.
-const DAY: i64 = 1_766_448_000_000;
-const HOUR: i64 = 60 * MINUTE_MS;
+const DAY_START_MS: i64 = 1_766_448_000_000;
+const HOUR_IN_MS: i64 = 60 * MINUTE_MS;
 
 /// Returns a lag of `records` unread records, the first of them written `waiting_ms` ago.
-fn behind(records: i64, waiting_ms: i64, now: i64) -> Count {
+fn lag(records: i64, waiting_ms: i64, now: i64) -> Count {
     let log = Log { start: 0, stable_end: records, end: records };
-    let oldest = Some(Timestamp(now - waiting_ms));
-    count(Some(0), &log, Some(&ReadableRecords { records: records.unsigned_abs(), at_most: false, oldest }), 0)
+    let oldest_timestamp = Some(Timestamp(now - waiting_ms));
+    count(
+        Some(0),
+        &log,
+        Some(&ReadableRecords { records: records.unsigned_abs(), is_upper_bound: false, oldest_timestamp }),
+        0,
+    )
 }
 
 fn topics(counts: &[(&str, Vec<Count>)]) -> BTreeMap<Arc<str>, Vec<Count>> {
@@ -37,7 +42,7 @@ impl Topic {
 
     fn chunks(&self, group: &str) -> Vec<Chunk> {
         let read = self.0.iter().map(|(key, value)| Chunk::read(key, value.as_deref()).expect("a chunk"));
-        read.filter(|(of, _)| *of == group).filter_map(|(_, chunk)| chunk).collect()
+        read.filter(|(chunk_group, _)| *chunk_group == group).filter_map(|(_, chunk)| chunk).collect()
     }
 
     fn bytes(&self) -> usize {
@@ -50,32 +55,36 @@ fn history_has_minute_and_hour_resolution() {
     let (mut history, mut log) = (GroupHistory::default(), Topic::default());
     let minutes = 3 * 24 * 60 + 30;
     for minute in 0..minutes {
-        let now = DAY + minute * MINUTE_MS;
-        let sample = topics(&[("rides", vec![behind(minute, 2_000, now), behind(7, 5_000, now)])]);
-        log.write(history.sample(Timestamp(now), &sample).iter().map(|chunk| chunk.record("g")));
+        let now = DAY_START_MS + minute * MINUTE_MS;
+        let sample = topics(&[("rides", vec![lag(minute, 2_000, now), lag(7, 5_000, now)])]);
+        log.write(history.record_sample(Timestamp(now), &sample).iter().map(|chunk| chunk.record("g")));
     }
-    let now = DAY + (minutes - 1) * MINUTE_MS;
+    let now = DAY_START_MS + (minutes - 1) * MINUTE_MS;
     let mut chunks = log.chunks("g");
     chunks.extend(history.open().iter().cloned());
     let records = |since: i64, topic| -> Vec<(Option<usize>, i64, usize, Option<u64>)> {
-        let found = series(&chunks, now, since, topic);
-        let last = |series: &super::Series| series.measures.last().and_then(|measure| measure.records);
-        found.iter().map(|one| (one.partition, one.step_ms, one.measures.len(), last(one))).collect()
+        let found = build_series(&chunks, now, since, topic);
+        let last = |series: &super::LagSeries| series.samples.last().and_then(|measure| measure.records);
+        found.iter().map(|one| (one.partition, one.step_ms, one.samples.len(), last(one))).collect()
     };
-    let rounded = |exact: u64| crate::level::number(crate::level::of(Some(exact)));
+    let rounded = |exact: u64| crate::level::dequantize(crate::level::quantize(Some(exact)));
     let last = u64::try_from(minutes - 1).expect("positive");
-    assert_eq!(records(24 * HOUR, None), [(None, MINUTE_MS, 1_440, rounded(last + 7))]);
+    assert_eq!(records(24 * HOUR_IN_MS, None), [(None, MINUTE_MS, 1_440, rounded(last + 7))]);
     let partitions = [
         (None, MINUTE_MS, 60, rounded(last + 7)),
         (Some(0), MINUTE_MS, 60, rounded(last)),
         (Some(1), MINUTE_MS, 60, Some(7)),
     ];
-    assert_eq!(records(HOUR, Some("rides")), partitions);
-    let hours = [(None, HOUR, 73, rounded(last + 7)), (Some(0), HOUR, 73, rounded(last)), (Some(1), HOUR, 73, Some(7))];
-    assert_eq!(records(31 * 24 * HOUR, Some("rides")), hours);
-    assert_eq!(records(HOUR, Some("another")).len(), 1);
-    let all = series(&chunks, now, HOUR, None);
-    assert!(all[0].measures.iter().all(|measure| measure.waiting_ms == Some(5_000)), "{all:?}");
+    assert_eq!(records(HOUR_IN_MS, Some("rides")), partitions);
+    let hours = [
+        (None, HOUR_IN_MS, 73, rounded(last + 7)),
+        (Some(0), HOUR_IN_MS, 73, rounded(last)),
+        (Some(1), HOUR_IN_MS, 73, Some(7)),
+    ];
+    assert_eq!(records(31 * 24 * HOUR_IN_MS, Some("rides")), hours);
+    assert_eq!(records(HOUR_IN_MS, Some("another")).len(), 1);
+    let all = build_series(&chunks, now, HOUR_IN_MS, None);
+    assert!(all[0].samples.iter().all(|measure| measure.time_lag_ms == Some(5_000)), "{all:?}");
 }
 
 /// Slots are reused, so the log size is bounded even if two coordinators write to it.
@@ -83,25 +92,25 @@ fn history_has_minute_and_hour_resolution() {
 fn log_retains_at_most_one_month() {
     let (mut history, mut log, mut sizes) = (GroupHistory::default(), Topic::default(), BTreeSet::new());
     for hour in 0..80 * 24 {
-        let now = DAY + hour * HOUR;
-        let sample = topics(&[("rides", vec![behind(3, 100, now)])]);
-        log.write(history.sample(Timestamp(now), &sample).iter().map(|chunk| chunk.record("g")));
+        let now = DAY_START_MS + hour * HOUR_IN_MS;
+        let sample = topics(&[("rides", vec![lag(3, 100, now)])]);
+        log.write(history.record_sample(Timestamp(now), &sample).iter().map(|chunk| chunk.record("g")));
         if hour > 40 * 24 {
             sizes.insert(log.0.len());
         }
     }
     assert_eq!(sizes.into_iter().max(), Some(7 + 25 + 32));
-    log.write(forget("g"));
+    log.write(tombstones("g"));
     assert!(log.0.values().all(Option::is_none), "nothing is left of a group that is gone");
 }
 
 #[test]
 fn new_coordinator_resumes_history() {
     let (mut first, mut log) = (GroupHistory::default(), Topic::default());
-    let at = |minute: i64| DAY + minute * MINUTE_MS;
-    let sample = |minute: i64| topics(&[("rides", vec![behind(100 + minute, 1_000, at(minute))])]);
+    let at = |minute: i64| DAY_START_MS + minute * MINUTE_MS;
+    let sample = |minute: i64| topics(&[("rides", vec![lag(100 + minute, 1_000, at(minute))])]);
     for minute in 0..34 {
-        log.write(first.sample(Timestamp(at(minute)), &sample(minute)).iter().map(|chunk| chunk.record("g")));
+        log.write(first.record_sample(Timestamp(at(minute)), &sample(minute)).iter().map(|chunk| chunk.record("g")));
     }
     // A clean shutdown writes the open chunks.
     log.write(first.open().iter().map(|chunk| chunk.record("g")));
@@ -109,24 +118,24 @@ fn new_coordinator_resumes_history() {
     second.resume(&log.chunks("g"), Timestamp(at(36)));
     assert_eq!(second.recent().len(), 34);
     for minute in 36..72 {
-        log.write(second.sample(Timestamp(at(minute)), &sample(minute)).iter().map(|chunk| chunk.record("g")));
+        log.write(second.record_sample(Timestamp(at(minute)), &sample(minute)).iter().map(|chunk| chunk.record("g")));
     }
     let mut chunks = log.chunks("g");
     chunks.extend(second.open().iter().cloned());
-    let found = series(&chunks, at(71), 2 * HOUR, None);
-    assert_eq!((found.len(), found[0].measures.len()), (1, 72));
-    let missing: Vec<usize> = (0..72).filter(|at| found[0].measures[*at] == Measure::default()).collect();
+    let found = build_series(&chunks, at(71), 2 * HOUR_IN_MS, None);
+    assert_eq!((found.len(), found[0].samples.len()), (1, 72));
+    let missing: Vec<usize> = (0..72).filter(|at| found[0].samples[*at] == LagMeasurement::default()).collect();
     assert_eq!(missing, [34, 35], "while nobody looked");
     // Without resuming, the second coordinator's chunks would have overwritten the first one's.
-    let kept = log.chunks("g").into_iter().filter(|chunk| chunk.kind() == Kind::TopicMinutes);
-    assert_eq!(kept.map(|chunk| chunk.topic_minutes().count()).sum::<usize>(), 58 + 10);
+    let retained = log.chunks("g").into_iter().filter(|chunk| chunk.kind() == ChunkKind::TopicMinutes);
+    assert_eq!(retained.map(|chunk| chunk.topic_minutes().count()).sum::<usize>(), 58 + 10);
 }
 
 #[test]
 fn invalid_chunk_records_are_skipped() {
     let chunk = {
         let mut history = GroupHistory::default();
-        history.sample(Timestamp(DAY), &topics(&[("rides", vec![behind(3, 100, DAY)])]));
+        history.record_sample(Timestamp(DAY_START_MS), &topics(&[("rides", vec![lag(3, 100, DAY_START_MS)])]));
         history.open()[2].clone()
     };
     let Record { key, value } = chunk.record("a/b");
@@ -154,18 +163,17 @@ fn sample_takes_at_most_two_bytes() {
     // Sample once an hour, except on the last day, the only one retained at minute resolution.
     let (days, last) = (32 * 24 * 60, 31 * 24 * 60);
     for minute in (0..last).step_by(60).chain(last..days) {
-        let now = DAY + minute * MINUTE_MS;
+        let now = DAY_START_MS + minute * MINUTE_MS;
         for lag in lags.iter_mut().step_by(2) {
             let change = i64::try_from(rng.next_u64() % 41).expect("small") - 20;
             *lag = (*lag + *lag * change / 100).clamp(100, 1_000_000);
         }
-        let count =
-            |at: usize| if at.is_multiple_of(2) { behind(lags[at], lags[at] * 7, now) } else { behind(0, 0, now) };
+        let count = |at: usize| if at.is_multiple_of(2) { lag(lags[at], lags[at] * 7, now) } else { lag(0, 0, now) };
         let sample = names
             .iter()
             .enumerate()
             .map(|(topic, name)| (Arc::clone(name), (topic * 10..topic * 10 + 10).map(count).collect::<Vec<_>>()));
-        log.write(history.sample(Timestamp(now), &sample.collect()).iter().map(|chunk| chunk.record("group")));
+        log.write(history.record_sample(Timestamp(now), &sample.collect()).iter().map(|chunk| chunk.record("group")));
     }
     let samples = 100 * 60 + 10 * 1_440 + 110 * 31 * 24;
     let bytes = log.bytes();

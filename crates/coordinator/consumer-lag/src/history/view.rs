@@ -1,7 +1,7 @@
 //! Converts chunks into time series for lag history queries.
 
-use super::{Chunk, Kind, MINUTE_MS};
-use crate::trend::Measure;
+use super::{Chunk, ChunkKind, MINUTE_MS};
+use crate::trend::LagMeasurement;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,17 +12,17 @@ const MONTH_MS: i64 = 31 * DAY_MS;
 
 /// The lag of a topic or a partition over time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Series {
+pub struct LagSeries {
     /// The topic.
     pub topic: Arc<str>,
     /// The partition, or `None` for the topic total.
     pub partition: Option<usize>,
     /// Start time of the first sample, in ms since the Unix epoch.
-    pub from_ms: i64,
+    pub start_ms: i64,
     /// Milliseconds from one sample to the next.
     pub step_ms: i64,
     /// The samples, oldest first.
-    pub measures: Vec<Measure>,
+    pub samples: Vec<LagMeasurement>,
 }
 
 /// A topic, or one of its partitions.
@@ -31,36 +31,37 @@ type Row<'a> = (&'a Arc<str>, Option<usize>);
 /// Returns the last `since_ms` of history for each topic and for each partition of `topic`. Uses minute resolution if
 /// it reaches back far enough, and hour resolution otherwise.
 #[must_use]
-pub fn series(chunks: &[Chunk], now_ms: i64, since_ms: i64, topic: Option<&str>) -> Vec<Series> {
+pub fn build_series(chunks: &[Chunk], now_ms: i64, since_ms: i64, topic: Option<&str>) -> Vec<LagSeries> {
     let since_ms = since_ms.clamp(0, MONTH_MS);
-    let topics = if since_ms <= DAY_MS { Kind::TopicMinutes } else { Kind::Hours };
-    let partitions = if since_ms <= HOUR_MS { Kind::PartitionMinutes } else { Kind::Hours };
-    let mut found: BTreeMap<Row<'_>, (Kind, BTreeMap<i64, Measure>)> = BTreeMap::new();
+    let topics = if since_ms <= DAY_MS { ChunkKind::TopicMinutes } else { ChunkKind::Hours };
+    let partitions = if since_ms <= HOUR_MS { ChunkKind::PartitionMinutes } else { ChunkKind::Hours };
+    let mut found: BTreeMap<Row<'_>, (ChunkKind, BTreeMap<i64, LagMeasurement>)> = BTreeMap::new();
     for chunk in chunks {
-        for (of, partition, measures) in chunk.rows() {
+        for (row_topic, partition, measures) in chunk.rows() {
             let kind = if partition.is_some() { partitions } else { topics };
-            if chunk.kind() != kind || (partition.is_some() && topic != Some(of)) {
+            if chunk.kind() != kind || (partition.is_some() && topic != Some(row_topic)) {
                 continue;
             }
             let range = (now_ms - since_ms).div_euclid(kind.step_ms()) + 1..=now_ms.div_euclid(kind.step_ms());
-            let known = measures.filter(|(step, measure)| range.contains(step) && *measure != Measure::default());
+            let known =
+                measures.filter(|(step, measure)| range.contains(step) && *measure != LagMeasurement::default());
             for (step, measure) in known {
-                let (_, steps) = found.entry((of, partition)).or_insert_with(|| (kind, BTreeMap::new()));
+                let (_, steps) = found.entry((row_topic, partition)).or_insert_with(|| (kind, BTreeMap::new()));
                 // A chunk can appear twice: once from the log and once from memory.
                 let before = steps.entry(step).or_default();
                 before.records = before.records.max(measure.records);
-                before.waiting_ms = before.waiting_ms.max(measure.waiting_ms);
+                before.time_lag_ms = before.time_lag_ms.max(measure.time_lag_ms);
             }
         }
     }
     let series = found.into_iter().filter_map(|((topic, partition), (kind, steps))| {
         let (first, last) = (*steps.keys().next()?, *steps.keys().next_back()?);
-        Some(Series {
+        Some(LagSeries {
             topic: Arc::clone(topic),
             partition,
-            from_ms: first * kind.step_ms(),
+            start_ms: first * kind.step_ms(),
             step_ms: kind.step_ms(),
-            measures: (first..=last).map(|step| steps.get(&step).copied().unwrap_or_default()).collect(),
+            samples: (first..=last).map(|step| steps.get(&step).copied().unwrap_or_default()).collect(),
         })
     });
     series.collect()

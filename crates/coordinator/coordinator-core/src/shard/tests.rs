@@ -1,35 +1,37 @@
 //! Tests of batching and response release, using a simple counter machine.
 
 use super::{ReleaseCondition, Shard};
-use crate::testing::{Script, play};
-use crate::{BatchKind, Effects, Machine, Now, Origin, Outcome, PendingRequestId, TransactionEnd};
-use types::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, SeededRng, Timestamp};
+use crate::testing::{TestDriver, run_random_steps};
+use crate::{
+    BatchKind, Effects, Now, PendingRequestId, RecordOrigin, StateMachine, TransactionEnd, TransactionOutcome,
+};
+use types::{ApiError, ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
 /// Sums its records. A timer adds one.
 #[derive(Default)]
 struct Counter {
     sum: u64,
     /// Deliberate bug for the negative control: changes the sum without writing a record.
-    cheats: bool,
+    skips_record: bool,
 }
 
-impl Machine for Counter {
+impl StateMachine for Counter {
     type Record = u64;
     type Reply = u64;
     type Timer = u8;
-    type Errand = &'static str;
+    type PostCommitAction = &'static str;
 
-    fn apply(&mut self, record: &u64, _: Origin) {
+    fn apply(&mut self, record: &u64, _: RecordOrigin) {
         self.sum += record;
     }
 
-    fn end_transaction(&mut self, _: ProducerId, _: Outcome) {}
+    fn end_transaction(&mut self, _: ProducerId, _: TransactionOutcome) {}
 
     fn on_loaded(&mut self, _: Now, _: &mut Effects<Self>) {}
 
     fn on_timer(&mut self, now: Now, timer: &u8, effects: &mut Effects<Self>) {
         effects.append(1);
-        effects.wake(*timer, now.mono.plus_millis(1_000));
+        effects.schedule_timer(*timer, now.mono.plus_millis(1_000));
     }
 
     fn record_bytes(record: &u64) -> usize {
@@ -38,19 +40,19 @@ impl Machine for Counter {
 }
 
 fn add(shard: &mut Shard<Counter>, ticket: u64, number: u64) {
-    shard.decide(|machine, effects| {
+    shard.run_operation(|machine, effects| {
         effects.append(number);
         effects.reply(PendingRequestId(ticket), Ok(machine.sum + number));
     });
 }
 
-fn ask(shard: &mut Shard<Counter>, ticket: u64) {
-    shard.decide(|machine, effects| effects.reply(PendingRequestId(ticket), Ok(machine.sum)));
+fn request_sum(shard: &mut Shard<Counter>, ticket: u64) {
+    shard.run_operation(|machine, effects| effects.reply(PendingRequestId(ticket), Ok(machine.sum)));
 }
 
-fn released(shard: &mut Shard<Counter>) -> Vec<(u64, u64)> {
-    let releases = shard.take_releases().into_iter();
-    releases.map(|release| (release.ticket.0, release.reply.expect("it does not refuse"))).collect()
+fn ready_responses(shard: &mut Shard<Counter>) -> Vec<(u64, u64)> {
+    let releases = shard.take_ready_responses().into_iter();
+    releases.map(|release| (release.request_id.0, release.reply.expect("it does not refuse"))).collect()
 }
 
 fn open() -> Shard<Counter> {
@@ -63,28 +65,28 @@ fn open() -> Shard<Counter> {
 fn response_waits_until_its_records_are_committed() {
     let mut shard = open();
     add(&mut shard, 1, 7);
-    assert_eq!(released(&mut shard), [], "staged is not said");
+    assert_eq!(ready_responses(&mut shard), [], "staged is not said");
     assert_eq!(shard.take_batch().expect("one record is staged").records, [7]);
     shard.on_appended(Offset(6));
-    assert_eq!(released(&mut shard), [], "appended is not said");
+    assert_eq!(ready_responses(&mut shard), [], "appended is not said");
     shard.on_high_watermark(Offset(6));
-    assert_eq!(released(&mut shard), [(1, 7)]);
+    assert_eq!(ready_responses(&mut shard), [(1, 7)]);
 }
 
 #[test]
 fn read_only_response_waits_for_uncommitted_state() {
     let mut shard = open();
-    ask(&mut shard, 1);
-    assert_eq!(released(&mut shard), [(1, 0)], "everything is committed");
+    request_sum(&mut shard, 1);
+    assert_eq!(ready_responses(&mut shard), [(1, 0)], "everything is committed");
     add(&mut shard, 2, 7);
-    ask(&mut shard, 3);
+    request_sum(&mut shard, 3);
     assert!(shard.take_batch().is_some());
-    ask(&mut shard, 4);
+    request_sum(&mut shard, 4);
     shard.on_appended(Offset(6));
-    ask(&mut shard, 5);
-    assert_eq!(released(&mut shard), []);
+    request_sum(&mut shard, 5);
+    assert_eq!(ready_responses(&mut shard), []);
     shard.on_high_watermark(Offset(6));
-    assert_eq!(released(&mut shard), [(2, 7), (3, 7), (4, 7), (5, 7)], "in order");
+    assert_eq!(ready_responses(&mut shard), [(2, 7), (3, 7), (4, 7), (5, 7)], "in order");
 }
 
 #[test]
@@ -101,9 +103,9 @@ fn requests_during_in_flight_batch_share_the_next_batch() {
     assert_eq!(shard.take_batch().expect("now").records, [2, 3]);
     shard.on_appended(Offset(8));
     shard.on_high_watermark(Offset(7));
-    assert_eq!(released(&mut shard), [(1, 1)], "half a batch is not committed");
+    assert_eq!(ready_responses(&mut shard), [(1, 1)], "half a batch is not committed");
     shard.on_high_watermark(Offset(8));
-    assert_eq!(released(&mut shard), [(2, 3), (3, 6)]);
+    assert_eq!(ready_responses(&mut shard), [(2, 3), (3, 6)]);
 }
 
 #[test]
@@ -129,10 +131,10 @@ fn full_batch_does_not_wait_and_large_record_gets_own_batch() {
 /// Regression test: a crash between two batches split a decision. A member was removed, but the epoch bump that
 /// reassigns its partitions was not in the log.
 #[test]
-fn decision_is_written_in_one_batch() {
+fn operation_is_written_in_one_batch() {
     let mut shard = open();
     add(&mut shard, 1, 300_000);
-    shard.decide(|_, effects| (0..3).for_each(|_| effects.append(200_000)));
+    shard.run_operation(|_, effects| (0..3).for_each(|_| effects.append(200_000)));
     add(&mut shard, 2, 7);
     assert_eq!(shard.take_batch().expect("more than a batch is staged").records, [300_000]);
     shard.on_appended(Offset(6));
@@ -143,12 +145,12 @@ fn decision_is_written_in_one_batch() {
 }
 
 #[test]
-fn decision_with_parts_can_span_batches() {
+fn operation_with_atomic_parts_can_span_batches() {
     let mut shard = open();
-    shard.decide(|_, effects| {
+    shard.run_operation(|_, effects| {
         for number in [200_000, 200_001, 200_002] {
             effects.append(number);
-            effects.end_part();
+            effects.end_atomic_part();
         }
     });
     assert_eq!(shard.take_batch().expect("more than a batch is staged").records, [200_000, 200_001]);
@@ -162,42 +164,42 @@ fn decision_with_parts_can_span_batches() {
 fn transactional_batches_are_separate_and_do_not_wait() {
     let mut shard = open();
     let transaction = (ProducerId(7), ProducerEpoch(0));
-    let end = TransactionEnd { transaction, outcome: Outcome::Commit, coordinator_epoch: 3 };
+    let end = TransactionEnd { transaction, outcome: TransactionOutcome::Commit, coordinator_epoch: 3 };
     add(&mut shard, 1, 1);
     assert_eq!(shard.take_batch().expect("an idle shard waits for nothing").kind, BatchKind::Plain);
     shard.on_appended(Offset(6));
     add(&mut shard, 2, 2);
     assert!(shard.take_batch().is_none(), "the first batch is not committed");
-    shard.decide(|_, effects| {
+    shard.run_operation(|_, effects| {
         effects.append_in_transaction(3, transaction);
         effects.append_in_transaction(4, transaction);
-        effects.end_part();
+        effects.end_atomic_part();
         effects.end_transaction(end);
     });
     add(&mut shard, 3, 5);
-    let mut taken = Vec::new();
+    let mut batches = Vec::new();
     while let Some(batch) = shard.take_batch() {
-        taken.push((batch.records, batch.kind));
-        shard.on_appended(Offset(6 + i64::try_from(taken.len()).expect("few")));
+        batches.push((batch.records, batch.kind));
+        shard.on_appended(Offset(6 + i64::try_from(batches.len()).expect("few")));
     }
     let of_transaction = (vec![3, 4], BatchKind::InTransaction(transaction));
-    assert_eq!(taken, [(vec![2], BatchKind::Plain), of_transaction, (vec![], BatchKind::End(end))]);
+    assert_eq!(batches, [(vec![2], BatchKind::Plain), of_transaction, (vec![], BatchKind::End(end))]);
 }
 
 #[test]
 fn post_commit_action_waits_for_commit() {
     let mut shard = open();
-    shard.decide(|_, effects| effects.once_committed("nothing to wait for"));
-    assert_eq!(shard.take_errands(), ["nothing to wait for"]);
-    shard.decide(|_, effects| {
+    shard.run_operation(|_, effects| effects.after_commit("nothing to wait for"));
+    assert_eq!(shard.take_actions(), ["nothing to wait for"]);
+    shard.run_operation(|_, effects| {
         effects.append(1);
-        effects.once_committed("tell");
+        effects.after_commit("tell");
     });
     assert!(shard.take_batch().is_some());
     shard.on_appended(Offset(6));
-    assert!(shard.take_errands().is_empty(), "appended is not committed");
+    assert!(shard.take_actions().is_empty(), "appended is not committed");
     shard.on_high_watermark(Offset(6));
-    assert_eq!(shard.take_errands(), ["tell"]);
+    assert_eq!(shard.take_actions(), ["tell"]);
 }
 
 #[test]
@@ -207,15 +209,15 @@ fn high_watermark_never_decreases() {
     assert!(shard.take_batch().is_some());
     shard.on_high_watermark(Offset(3));
     shard.on_appended(Offset(6));
-    ask(&mut shard, 2);
-    assert_eq!(released(&mut shard), []);
-    assert_eq!(shard.held.front().map(|(hold, _)| *hold), Some(ReleaseCondition::Until(Offset(6))));
+    request_sum(&mut shard, 2);
+    assert_eq!(ready_responses(&mut shard), []);
+    assert_eq!(shard.deferred.front().map(|(condition, _)| *condition), Some(ReleaseCondition::Committed(Offset(6))));
 }
 
 #[test]
 fn timers_fire_and_their_records_are_staged() {
     let mut shard = open();
-    shard.decide(|_, effects| effects.wake(1, Monotonic(5)));
+    shard.run_operation(|_, effects| effects.schedule_timer(1, Monotonic(5)));
     shard.tick(Now { mono: Monotonic(4), wall: Timestamp(0) });
     assert_eq!(shard.staged(), 0);
     shard.tick(Now { mono: Monotonic(5), wall: Timestamp(0) });
@@ -223,18 +225,18 @@ fn timers_fire_and_their_records_are_staged() {
     assert_eq!(shard.next_deadline(), Some(Monotonic(5).plus_millis(1_000)));
 }
 
-struct CounterScript {
-    cheats: bool,
+struct CounterDriver {
+    skips_record: bool,
 }
 
-impl Script for CounterScript {
+impl TestDriver for CounterDriver {
     type Machine = Counter;
 
-    fn machine(&mut self) -> Counter {
-        Counter { sum: 0, cheats: self.cheats }
+    fn new_machine(&mut self) -> Counter {
+        Counter { sum: 0, skips_record: self.skips_record }
     }
 
-    fn act(
+    fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
         machine: &mut Counter,
@@ -244,24 +246,24 @@ impl Script for CounterScript {
     ) {
         let number = rng.below(10);
         match rng.below(4) {
-            0 => effects.wake(1, now.mono.plus_millis(50)),
-            1 if machine.cheats => machine.sum += 1,
+            0 => effects.schedule_timer(1, now.mono.plus_millis(50)),
+            1 if machine.skips_record => machine.sum += 1,
             _ => effects.append(number),
         }
         if number == 9 {
-            effects.reply(ticket, Err(Refusal::new(ErrorCode::InvalidRequest, "nine")));
+            effects.reply(ticket, Err(ApiError::new(ErrorCode::InvalidRequest, "nine")));
         } else {
             effects.reply(ticket, Ok(machine.sum));
         }
     }
 
-    fn hear(&mut self, _: PendingRequestId, _: Result<u64, Refusal>) {}
+    fn on_response(&mut self, _: PendingRequestId, _: Result<u64, ApiError>) {}
 
-    fn carry_out(&mut self, _: &'static str) {}
+    fn on_action(&mut self, _: &'static str) {}
 
-    fn restarted(&mut self) {}
+    fn on_restart(&mut self) {}
 
-    fn compare(&self, live: &Counter, folded: &Counter) -> Result<(), String> {
+    fn check_same_state(&self, live: &Counter, folded: &Counter) -> Result<(), String> {
         if live.sum == folded.sum { Ok(()) } else { Err(format!("{} is {} in the log", live.sum, folded.sum)) }
     }
 }
@@ -269,7 +271,7 @@ impl Script for CounterScript {
 #[test]
 fn correct_machine_passes_the_harness() {
     for seed in 0..50 {
-        play(&mut CounterScript { cheats: false }, seed, 500);
+        run_random_steps(&mut CounterDriver { skips_record: false }, seed, 500);
     }
 }
 
@@ -278,6 +280,6 @@ fn correct_machine_passes_the_harness() {
 #[should_panic(expected = "the log tells another state")]
 fn state_change_without_record_is_detected() {
     for seed in 0..50 {
-        play(&mut CounterScript { cheats: true }, seed, 500);
+        run_random_steps(&mut CounterDriver { skips_record: true }, seed, 500);
     }
 }

@@ -10,19 +10,19 @@ use types::Uuid;
 
 /// Assignment progress for one topic.
 struct TopicRangeState {
-    least: usize,
+    min_quota: usize,
     /// Number of members that still get one partition more than the minimum.
-    extra: usize,
+    members_with_extra: usize,
     next: i32,
 }
 
 pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     let mut members: Vec<(&str, &MemberSpec<'_>)> = group.members.iter().map(|(id, member)| (*id, member)).collect();
     members.sort_by(|(a_id, a), (b_id, b)| match (a.instance_id, b.instance_id) {
-        (Some(a), Some(b)) => java_order(a, b),
+        (Some(a), Some(b)) => cmp_utf16(a, b),
         (Some(_), None) => Ordering::Less,
         (None, Some(_)) => Ordering::Greater,
-        (None, None) => java_order(a_id, b_id),
+        (None, None) => cmp_utf16(a_id, b_id),
     });
     let mut subscribers: BTreeMap<Uuid, usize> = BTreeMap::new();
     for (_, member) in &members {
@@ -32,27 +32,27 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
         .into_iter()
         .map(|(topic, count)| {
             let partitions = group.partition_count(topic);
-            (topic, TopicRangeState { least: partitions / count, extra: partitions % count, next: 0 })
+            (topic, TopicRangeState { min_quota: partitions / count, members_with_extra: partitions % count, next: 0 })
         })
         .collect();
-    let dealt = members.into_iter().map(|(id, member)| {
+    let assignments = members.into_iter().map(|(id, member)| {
         let mut assigned = TopicPartitions::new();
         for topic in member.topics {
-            let Some(deal) = deals.get_mut(topic) else { continue };
-            let share = deal.least + usize::from(deal.extra > 0);
-            deal.extra = deal.extra.saturating_sub(1);
+            let Some(topic_state) = deals.get_mut(topic) else { continue };
+            let share = topic_state.min_quota + usize::from(topic_state.members_with_extra > 0);
+            topic_state.members_with_extra = topic_state.members_with_extra.saturating_sub(1);
             if share > 0 {
-                assigned.insert(*topic, (deal.next..).take(share).collect());
-                deal.next += i32::try_from(share).expect("a topic's partitions are counted in an i32");
+                assigned.insert(*topic, (topic_state.next..).take(share).collect());
+                topic_state.next += i32::try_from(share).expect("a topic's partitions are counted in an i32");
             }
         }
         (id.to_owned(), assigned)
     });
-    dealt.collect()
+    assignments.collect()
 }
 
 /// Compares strings by UTF-16 code units, as Java does. This differs from Rust's order outside the Basic Multilingual
 /// Plane.
-fn java_order(a: &str, b: &str) -> Ordering {
+fn cmp_utf16(a: &str, b: &str) -> Ordering {
     a.encode_utf16().cmp(b.encode_utf16())
 }

@@ -14,12 +14,12 @@ struct Member {
 }
 
 #[derive(Clone, Debug, Default)]
-struct World {
+struct TestGroup {
     members: BTreeMap<String, Member>,
-    counts: BTreeMap<Uuid, i32>,
+    partition_counts: BTreeMap<Uuid, i32>,
 }
 
-impl World {
+impl TestGroup {
     fn assign(&self, kind: AssignorKind) -> GroupAssignment {
         let members = self.members.iter().map(|(id, member)| {
             let spec = MemberSpec {
@@ -31,7 +31,7 @@ impl World {
         });
         let spec = GroupSpec {
             members: members.collect(),
-            partition_counts: self.counts.clone(),
+            partition_counts: self.partition_counts.clone(),
             is_homogeneous: self.is_homogeneous(),
         };
         kind.assign(&spec).expect("every topic is known")
@@ -42,37 +42,40 @@ impl World {
         subscriptions.next().is_none_or(|first| subscriptions.all(|topics| topics == first))
     }
 
-    fn take(&mut self, assignment: &GroupAssignment) {
+    fn apply_assignment(&mut self, assignment: &GroupAssignment) {
         for (id, member) in &mut self.members {
             member.assigned = assignment.get(id).cloned().unwrap_or_default();
         }
     }
 
     /// Asserts that every partition of a subscribed topic has exactly one owner, and that the owner subscribes to it.
-    fn check_complete(&self, assignment: &GroupAssignment, what: &str) {
+    fn check_complete(&self, assignment: &GroupAssignment, context: &str) {
         let mut seen: BTreeSet<(Uuid, i32)> = BTreeSet::new();
         for (id, topics) in assignment {
             for (topic, partitions) in topics {
-                assert!(self.members[id].topics.contains(topic), "{what}: {id} does not subscribe to {topic}");
-                assert!(!partitions.is_empty(), "{what}: an empty set is no assignment");
+                assert!(self.members[id].topics.contains(topic), "{context}: {id} does not subscribe to {topic}");
+                assert!(!partitions.is_empty(), "{context}: an empty set is no assignment");
                 for partition in partitions {
-                    assert!(*partition < self.counts[topic], "{what}: {topic} has no partition {partition}");
-                    assert!(seen.insert((*topic, *partition)), "{what}: two members own {topic}-{partition}");
+                    assert!(
+                        *partition < self.partition_counts[topic],
+                        "{context}: {topic} has no partition {partition}"
+                    );
+                    assert!(seen.insert((*topic, *partition)), "{context}: two members own {topic}-{partition}");
                 }
             }
         }
         let subscribed: BTreeSet<Uuid> = self.members.values().flat_map(|member| member.topics.clone()).collect();
-        let wanted: i32 = subscribed.iter().map(|topic| self.counts[topic]).sum();
-        assert_eq!(i32::try_from(seen.len()), Ok(wanted), "{what}: partitions are left over");
+        let expected: i32 = subscribed.iter().map(|topic| self.partition_counts[topic]).sum();
+        assert_eq!(i32::try_from(seen.len()), Ok(expected), "{context}: partitions are left over");
     }
 
     /// Asserts that moving a partition to another subscriber of its topic cannot improve the balance.
-    fn check_no_move_helps(&self, assignment: &GroupAssignment, what: &str) {
+    fn assert_locally_balanced(&self, assignment: &GroupAssignment, context: &str) {
         for (from, topics) in assignment {
             for topic in topics.keys() {
                 let takers = self.members.iter().filter(|(_, member)| member.topics.contains(topic));
                 let least = takers.map(|(id, _)| size(assignment, id)).min().expect("the owner subscribes");
-                assert!(size(assignment, from) <= least + 1, "{what}: a partition of {topic} should leave {from}");
+                assert!(size(assignment, from) <= least + 1, "{context}: a partition of {topic} should leave {from}");
             }
         }
     }
@@ -86,13 +89,13 @@ fn id(number: u64) -> String {
     format!("m{number:03}")
 }
 
-fn random_world(rng: &mut SeededRng, is_mixed: bool) -> World {
-    let counts: BTreeMap<Uuid, i32> = (1..=1 + rng.below(6))
+fn random_group(rng: &mut SeededRng, is_mixed: bool) -> TestGroup {
+    let partition_counts: BTreeMap<Uuid, i32> = (1..=1 + rng.below(6))
         .map(|topic| (Uuid(topic.into()), i32::try_from(1 + rng.below(20)).expect("few")))
         .collect();
-    let mut world = World { members: BTreeMap::new(), counts };
+    let mut world = TestGroup { members: BTreeMap::new(), partition_counts };
     for number in 0..1 + rng.below(12) {
-        let member = random_member(rng, &world.counts, is_mixed);
+        let member = random_member(rng, &world.partition_counts, is_mixed);
         world.members.insert(id(number), member);
     }
     world
@@ -111,19 +114,19 @@ fn random_member(rng: &mut SeededRng, counts: &BTreeMap<Uuid, i32>, is_mixed: bo
 }
 
 /// Applies a random change: a member leaves or joins, or a topic gains a partition.
-fn change(rng: &mut SeededRng, world: &mut World, is_mixed: bool) {
+fn change(rng: &mut SeededRng, world: &mut TestGroup, is_mixed: bool) {
     match rng.below(3) {
         0 if world.members.len() > 1 => {
             let at = usize::try_from(rng.below(world.members.len() as u64)).expect("few");
-            let gone = world.members.keys().nth(at).cloned().expect("there are as many");
-            world.members.remove(&gone);
+            let leaving = world.members.keys().nth(at).cloned().expect("there are as many");
+            world.members.remove(&leaving);
         }
         1 => {
-            let topic = world.counts.keys().next().copied().expect("there is one");
-            *world.counts.get_mut(&topic).expect("it is there") += 1;
+            let topic = world.partition_counts.keys().next().copied().expect("there is one");
+            *world.partition_counts.get_mut(&topic).expect("it is there") += 1;
         }
         _ => {
-            let member = random_member(rng, &world.counts, is_mixed);
+            let member = random_member(rng, &world.partition_counts, is_mixed);
             world.members.insert(id(100 + rng.below(800)), member);
         }
     }
@@ -133,25 +136,25 @@ fn change(rng: &mut SeededRng, world: &mut World, is_mixed: bool) {
 fn uniform_is_balanced_complete_and_sticky() {
     for seed in 0..300 {
         let mut rng = SeededRng::new(seed);
-        let mut world = random_world(&mut rng, false);
+        let mut world = random_group(&mut rng, false);
         for step in 0..8 {
-            let what = format!("seed {seed}, step {step}");
+            let context = format!("seed {seed}, step {step}");
             let assignment = world.assign(AssignorKind::Uniform);
-            world.check_complete(&assignment, &what);
+            world.check_complete(&assignment, &context);
             let sizes: Vec<usize> = world.members.keys().map(|id| size(&assignment, id)).collect();
             let (least, most) = (sizes.iter().min().expect("one"), sizes.iter().max().expect("one"));
-            assert!(most - least <= 1, "{what}: {sizes:?}");
+            assert!(most - least <= 1, "{context}: {sizes:?}");
             for (id, member) in &world.members {
                 let had: usize = member.assigned.values().map(BTreeSet::len).sum();
-                let kept: usize = member
+                let retained: usize = member
                     .assigned
                     .iter()
                     .map(|(topic, old)| assignment[id].get(topic).map_or(0, |new| old.intersection(new).count()))
                     .sum();
-                assert!(kept >= had.min(*least), "{what}: {id} had {had}, keeps {kept}, may have {least}");
+                assert!(retained >= had.min(*least), "{context}: {id} had {had}, keeps {retained}, may have {least}");
             }
-            world.take(&assignment);
-            assert_eq!(world.assign(AssignorKind::Uniform), assignment, "{what}: a second look moves nothing");
+            world.apply_assignment(&assignment);
+            assert_eq!(world.assign(AssignorKind::Uniform), assignment, "{context}: a second look moves nothing");
             change(&mut rng, &mut world, false);
         }
     }
@@ -161,14 +164,14 @@ fn uniform_is_balanced_complete_and_sticky() {
 fn heterogeneous_uniform_is_complete_and_locally_balanced() {
     for seed in 0..300 {
         let mut rng = SeededRng::new(seed);
-        let mut world = random_world(&mut rng, true);
+        let mut world = random_group(&mut rng, true);
         for step in 0..8 {
-            let what = format!("seed {seed}, step {step}");
+            let context = format!("seed {seed}, step {step}");
             let assignment = world.assign(AssignorKind::Uniform);
-            world.check_complete(&assignment, &what);
-            world.check_no_move_helps(&assignment, &what);
-            world.take(&assignment);
-            assert_eq!(world.assign(AssignorKind::Uniform), assignment, "{what}: a second look moves nothing");
+            world.check_complete(&assignment, &context);
+            world.assert_locally_balanced(&assignment, &context);
+            world.apply_assignment(&assignment);
+            assert_eq!(world.assign(AssignorKind::Uniform), assignment, "{context}: a second look moves nothing");
             change(&mut rng, &mut world, true);
         }
     }
@@ -179,9 +182,9 @@ fn range_is_complete_and_copartitions_equal_topics() {
     for seed in 0..300 {
         let mut rng = SeededRng::new(seed);
         let is_mixed = seed % 2 == 1;
-        let mut world = random_world(&mut rng, is_mixed);
+        let mut world = random_group(&mut rng, is_mixed);
         if !is_mixed {
-            world.counts.values_mut().for_each(|count| *count = 7);
+            world.partition_counts.values_mut().for_each(|count| *count = 7);
         }
         let assignment = world.assign(AssignorKind::Range);
         world.check_complete(&assignment, &format!("seed {seed}"));
@@ -204,17 +207,17 @@ fn range_orders_static_members_first_by_instance_id() {
         topics: BTreeSet::from([topic]),
         assigned: BTreeMap::new(),
     };
-    let world = World {
+    let world = TestGroup {
         members: BTreeMap::from([
             ("a".to_owned(), member(None)),
             ("b".to_owned(), member(Some("z"))),
             ("c".to_owned(), member(Some("y"))),
         ]),
-        counts: BTreeMap::from([(topic, 7)]),
+        partition_counts: BTreeMap::from([(topic, 7)]),
     };
     let assignment = world.assign(AssignorKind::Range);
-    let of = |id: &str| assignment[id][&topic].iter().copied().collect::<Vec<_>>();
-    assert_eq!((of("c"), of("b"), of("a")), (vec![0, 1, 2], vec![3, 4], vec![5, 6]));
+    let partitions_of = |id: &str| assignment[id][&topic].iter().copied().collect::<Vec<_>>();
+    assert_eq!((partitions_of("c"), partitions_of("b"), partitions_of("a")), (vec![0, 1, 2], vec![3, 4], vec![5, 6]));
 }
 
 #[test]
@@ -229,13 +232,14 @@ fn unknown_topic_is_an_error() {
 
 #[test]
 fn five_hundred_members_share_many_partitions_evenly() {
-    let counts: BTreeMap<Uuid, i32> = (1..=10).map(|topic| (Uuid(topic), 100)).collect();
-    let topics: BTreeSet<Uuid> = counts.keys().copied().collect();
+    let partition_counts: BTreeMap<Uuid, i32> = (1..=10).map(|topic| (Uuid(topic), 100)).collect();
+    let topics: BTreeSet<Uuid> = partition_counts.keys().copied().collect();
     let member = Member { instance: None, topics, assigned: BTreeMap::new() };
-    let mut world = World { members: (0..500).map(|number| (id(number), member.clone())).collect(), counts };
+    let mut world =
+        TestGroup { members: (0..500).map(|number| (id(number), member.clone())).collect(), partition_counts };
     let assignment = world.assign(AssignorKind::Uniform);
     assert!(world.members.keys().all(|id| size(&assignment, id) == 2));
-    world.take(&assignment);
+    world.apply_assignment(&assignment);
     world.members.remove(&id(7));
     let after = world.assign(AssignorKind::Uniform);
     let moved: usize = world.members.keys().map(|id| size(&after, id)).sum::<usize>()
@@ -255,8 +259,8 @@ fn duplicate_and_nonexistent_partitions_are_repaired() {
     for seed in 0..200 {
         let mut rng = SeededRng::new(seed);
         let is_mixed = seed % 2 == 1;
-        let mut world = random_world(&mut rng, is_mixed);
-        let topics: Vec<Uuid> = world.counts.keys().copied().collect();
+        let mut world = random_group(&mut rng, is_mixed);
+        let topics: Vec<Uuid> = world.partition_counts.keys().copied().collect();
         for member in world.members.values_mut() {
             for topic in topics.iter().copied().chain([Uuid(99)]) {
                 let wild = (0..rng.below(30)).map(|_| i32::try_from(rng.below(40)).expect("few") - 5);
@@ -265,6 +269,6 @@ fn duplicate_and_nonexistent_partitions_are_repaired() {
         }
         let assignment = world.assign(AssignorKind::Uniform);
         world.check_complete(&assignment, &format!("seed {seed}"));
-        world.check_no_move_helps(&assignment, &format!("seed {seed}"));
+        world.assert_locally_balanced(&assignment, &format!("seed {seed}"));
     }
 }

@@ -9,7 +9,7 @@ use types::Uuid;
 type UnassignedPartition = (Uuid, i32);
 
 pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
-    let holders = holders(group);
+    let holders = current_owners(group);
     if holders.is_empty() {
         return GroupAssignment::new();
     }
@@ -26,12 +26,12 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     for (index, member) in group.members.values().enumerate() {
         let may_have_extra = extra > 0;
         let quota = least + usize::from(may_have_extra);
-        let (kept, left) = keep(index, member.assigned, quota, &holders, &mut free);
-        members.push(kept);
+        let (retained, left) = retain_partitions(index, member.assigned, quota, &holders, &mut free);
+        members.push(retained);
         // Leave the extra partition to a later member as long as enough members remain.
-        let gives_extra_up = left > 0 && may_have_extra && count - index > extra;
-        let left = left - usize::from(gives_extra_up);
-        extra -= usize::from(may_have_extra && !gives_extra_up);
+        let yields_extra = left > 0 && may_have_extra && count - index > extra;
+        let left = left - usize::from(yields_extra);
+        extra -= usize::from(may_have_extra && !yields_extra);
         if left > 0 {
             unfilled.push((index, left));
         }
@@ -47,7 +47,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
 
 /// Returns the index of each partition's current owner, by topic. If two members hold a partition, the first wins: a
 /// classic group's leader may have assigned it twice before an upgrade.
-fn holders(group: &GroupSpec<'_>) -> BTreeMap<Uuid, Vec<Option<usize>>> {
+fn current_owners(group: &GroupSpec<'_>) -> BTreeMap<Uuid, Vec<Option<usize>>> {
     let topics = group.members.values().next().into_iter().flat_map(|member| member.topics);
     let mut holders: BTreeMap<Uuid, Vec<Option<usize>>> =
         topics.map(|topic| (*topic, vec![None; group.partition_count(*topic)])).collect();
@@ -67,26 +67,26 @@ fn holders(group: &GroupSpec<'_>) -> BTreeMap<Uuid, Vec<Option<usize>>> {
 
 /// Returns the partitions that a member keeps (at most `quota`) and its remaining quota. Its other partitions are added
 /// to `free`.
-fn keep(
+fn retain_partitions(
     index: usize,
     assigned: &TopicPartitions,
     mut quota: usize,
     holders: &BTreeMap<Uuid, Vec<Option<usize>>>,
     free: &mut Vec<UnassignedPartition>,
 ) -> (TopicPartitions, usize) {
-    let mut kept = TopicPartitions::new();
+    let mut retained = TopicPartitions::new();
     for (topic, partitions) in assigned {
         let Some(holders) = holders.get(topic) else { continue };
         let is_held = |partition: &i32| {
             usize::try_from(*partition).ok().and_then(|at| holders.get(at)).is_some_and(|holder| *holder == Some(index))
         };
         let mut held = partitions.iter().copied().filter(is_held);
-        let keeps: BTreeSet<i32> = held.by_ref().take(quota).collect();
-        quota -= keeps.len();
+        let retained_ids: BTreeSet<i32> = held.by_ref().take(quota).collect();
+        quota -= retained_ids.len();
         free.extend(held.map(|partition| (*topic, partition)));
-        if !keeps.is_empty() {
-            kept.insert(*topic, keeps);
+        if !retained_ids.is_empty() {
+            retained.insert(*topic, retained_ids);
         }
     }
-    (kept, quota)
+    (retained, quota)
 }

@@ -23,36 +23,36 @@
 //! - A timer is always set at or before the earliest deadline.
 
 mod convert;
+mod errors;
 mod join;
 mod leave;
 mod member;
 mod rebalance;
-mod refused;
 mod sync;
 mod timers;
 
 pub(crate) use convert::assignment_bytes;
-pub(crate) use join::{MEMBER_ID_REQUIRED_FROM, join};
+pub(crate) use errors::{join_error, sync_error};
+pub(crate) use join::{MEMBER_ID_REQUIRED_MIN_VERSION, join};
 pub(crate) use leave::leave;
 pub use member::Member;
 use member::ProtocolSupportCounts;
 pub(crate) use member::protocols;
-pub(crate) use refused::{join_error, sync_error};
 pub(crate) use sync::{heartbeat, sync};
 pub(crate) use timers::{on_loaded, on_timer};
 
 use crate::group_id::GroupId;
 use crate::groups::{Groups, Timer};
-use crate::journal::{Owners, RebalanceHistories};
+use crate::rebalance_history::{Owners, RebalanceHistories};
 use crate::record::RECORD_BYTES_MAX;
-use crate::{Activity, Record, Settings, embedded, refuse};
+use crate::{EventCounters, Record, Settings, consumer_protocol, error_from_code};
 use coordinator_core::{Effects, Now};
 use protocol::messages::group_metadata_key::GroupMetadataKey;
 use protocol::messages::group_metadata_value::{GroupMetadataValue, MemberMetadata};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{ErrorCode, Monotonic, Refusal, SeededRng};
+use types::{ApiError, ErrorCode, Monotonic, SeededRng};
 
 /// The protocol type of consumers.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
@@ -123,38 +123,38 @@ pub struct ClassicGroup {
 }
 
 /// The context for an operation on a classic group.
-pub(crate) struct Step<'a> {
+pub(crate) struct StepContext<'a> {
     pub(crate) id: GroupId,
     pub(crate) now: Now,
     pub(crate) settings: &'a Settings,
     pub(crate) rng: &'a mut SeededRng,
-    pub(crate) journal: &'a mut RebalanceHistories,
-    pub(crate) activity: &'a mut Activity,
+    pub(crate) history: &'a mut RebalanceHistories,
+    pub(crate) counters: &'a mut EventCounters,
     pub(crate) effects: &'a mut Effects<Groups>,
 }
 
-impl Step<'_> {
-    fn wake(&mut self, at: Monotonic) {
-        self.effects.wake(Timer::Group(GroupId::clone(&self.id)), at);
+impl StepContext<'_> {
+    fn schedule_timer(&mut self, at: Monotonic) {
+        self.effects.schedule_timer(Timer::Group(GroupId::clone(&self.id)), at);
     }
 
-    fn after_ms(&self, ms: i32) -> Monotonic {
+    fn deadline_after_ms(&self, ms: i32) -> Monotonic {
         self.now.mono.plus_millis(i64::from(ms))
     }
 
-    fn journal(&mut self, what: String) {
-        self.journal.event(&self.id, self.now, what);
+    fn history(&mut self, event: String) {
+        self.history.event(&self.id, self.now, event);
     }
 }
 
 impl ClassicGroup {
     /// Creates an empty group for a first JoinGroup request.
     pub(crate) fn new(now: Now) -> Self {
-        Self { state_timestamp: now.wall.0, ..Self::simple() }
+        Self { state_timestamp: now.wall.0, ..Self::new_simple() }
     }
 
     /// Creates a simple group, which only holds offsets. Its clients assign partitions by other means.
-    pub(crate) fn simple() -> Self {
+    pub(crate) fn new_simple() -> Self {
         Self {
             state: State::Empty,
             previous: State::Empty,
@@ -176,7 +176,7 @@ impl ClassicGroup {
     }
 
     /// Restores a group from its log record.
-    pub(crate) fn loaded(value: &GroupMetadataValue<'_>) -> Self {
+    pub(crate) fn from_record(value: &GroupMetadataValue<'_>) -> Self {
         let mut group = Self {
             state: if value.members.is_empty() { State::Empty } else { State::Stable },
             state_timestamp: value.current_state_timestamp,
@@ -184,16 +184,16 @@ impl ClassicGroup {
             protocol_type: Some(value.protocol_type.to_string()).filter(|name| !name.is_empty()),
             protocol: value.protocol.as_deref().map(str::to_owned),
             leader: value.leader.as_deref().map(str::to_owned),
-            ..Self::simple()
+            ..Self::new_simple()
         };
         for member in &value.members {
-            group.insert(member.member_id.to_string(), Member::loaded(member, value.protocol.as_deref()));
+            group.insert_member(member.member_id.to_string(), Member::from_record(member, value.protocol.as_deref()));
         }
-        group.subscribed = group.compute_subscribed();
+        group.subscribed = group.compute_subscribed_topics();
         group
     }
 
-    fn insert(&mut self, id: String, member: Member) {
+    fn insert_member(&mut self, id: String, member: Member) {
         if let Some(instance) = &member.instance_id {
             self.static_members.insert(instance.clone(), id.clone());
         }
@@ -208,7 +208,7 @@ impl ClassicGroup {
     }
 
     /// Removes a member. If it was the leader, another member becomes leader.
-    fn take_out(&mut self, id: &str) -> Option<Member> {
+    fn remove_member(&mut self, id: &str) -> Option<Member> {
         let member = self.members.remove(id);
         member.iter().for_each(|member| self.supported.remove(member));
         if let Some(instance) = member.as_ref().and_then(|member| member.instance_id.as_ref()) {
@@ -228,7 +228,7 @@ impl ClassicGroup {
         self.state_timestamp = now.wall.0;
     }
 
-    fn joined(&self) -> usize {
+    fn joined_count(&self) -> usize {
         self.members.values().filter(|member| member.awaiting_join.is_some()).count()
     }
 
@@ -245,7 +245,7 @@ impl ClassicGroup {
     }
 
     /// Returns whether a member with these protocols is compatible with the group.
-    fn supports(&self, protocol_type: &str, protocols: &[(String, Vec<u8>)]) -> bool {
+    fn supports_protocols(&self, protocol_type: &str, protocols: &[(String, Vec<u8>)]) -> bool {
         if self.state == State::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
@@ -254,7 +254,7 @@ impl ClassicGroup {
     }
 
     fn is_candidate(&self, protocol: &str) -> bool {
-        self.supported.by(protocol) == self.members.len()
+        self.supported.supporter_count(protocol) == self.members.len()
     }
 
     /// Selects the protocol that all members support and most prefer. Ties are broken by name.
@@ -268,14 +268,14 @@ impl ClassicGroup {
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.to_owned())
     }
 
-    fn compute_subscribed(&self) -> Option<BTreeSet<String>> {
+    fn compute_subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) {
             return None;
         }
         let Some(protocol) = &self.protocol else { return self.members.is_empty().then(BTreeSet::new) };
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
-            topics.extend(embedded::subscribed_topics(member.metadata(protocol)).ok()?);
+            topics.extend(consumer_protocol::subscribed_topics(member.metadata(protocol)).ok()?);
         }
         Some(topics)
     }
@@ -288,27 +288,28 @@ impl ClassicGroup {
     /// Returns the owner of each partition, if the members are consumers and their assignments can be parsed.
     pub(crate) fn owners(&self) -> Owners {
         let mut owners = Owners::new();
-        for (id, member) in self.members.iter().filter(|_| self.is_consumers()) {
+        for (id, member) in self.members.iter().filter(|_| self.uses_consumer_protocol()) {
             let id: Arc<str> = id.as_str().into();
-            let Ok(assigned) = embedded::assigned_partitions(&member.assignment) else { return Owners::new() };
+            let Ok(assigned) = consumer_protocol::assigned_partitions(&member.assignment) else { return Owners::new() };
             for (topic, partitions) in assigned {
                 let topic: Arc<str> = topic.into();
-                owners.extend(partitions.into_iter().map(|of| ((Arc::clone(&topic), of), Arc::clone(&id))));
+                owners
+                    .extend(partitions.into_iter().map(|partition| ((Arc::clone(&topic), partition), Arc::clone(&id))));
             }
         }
         owners
     }
 
     /// Checks that the member exists and is not fenced by another member with the same instance ID.
-    fn check_member(&self, id: &str, instance: Option<&str>) -> Result<(), Refusal> {
+    fn check_member(&self, id: &str, instance: Option<&str>) -> Result<(), ApiError> {
         if let Some(instance) = instance {
             match self.static_members.get(instance) {
-                None => return Err(refuse(ErrorCode::UnknownMemberId)),
-                Some(known) if known != id => return Err(refuse(ErrorCode::FencedInstanceId)),
+                None => return Err(error_from_code(ErrorCode::UnknownMemberId)),
+                Some(known) if known != id => return Err(error_from_code(ErrorCode::FencedInstanceId)),
                 Some(_) => {}
             }
         }
-        if self.members.contains_key(id) { Ok(()) } else { Err(refuse(ErrorCode::UnknownMemberId)) }
+        if self.members.contains_key(id) { Ok(()) } else { Err(error_from_code(ErrorCode::UnknownMemberId)) }
     }
 
     /// Returns the group's metadata record.
@@ -339,12 +340,12 @@ impl ClassicGroup {
     }
 
     /// Returns whether the group's record is within the size limit.
-    fn fits_record(&self, id: &str) -> bool {
+    fn fits_in_record(&self, id: &str) -> bool {
         self.record(id).encoded_len() <= RECORD_BYTES_MAX
     }
 
     /// Returns a new group's initial record, without a protocol, generation or members.
-    fn first_record(&self, id: &str) -> Record {
+    fn initial_record(&self, id: &str) -> Record {
         let value = GroupMetadataValue {
             protocol: None,
             leader: None,
@@ -400,7 +401,7 @@ impl ClassicGroup {
 
     /// Returns whether the protocol type is `consumer`.
     #[must_use]
-    pub fn is_consumers(&self) -> bool {
+    pub fn uses_consumer_protocol(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
     }
 
@@ -408,19 +409,19 @@ impl ClassicGroup {
     /// subscribed to every topic.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.subscribed.as_ref().map_or(self.is_consumers(), |topics| topics.contains(topic))
+        self.subscribed.as_ref().map_or(self.uses_consumer_protocol(), |topics| topics.contains(topic))
     }
 
     /// Returns the time from which an offset's retention is measured, or `None` if it cannot expire (KIP-211).
     #[must_use]
-    pub fn offset_age_from(&self, commit_timestamp: i64) -> Option<i64> {
+    pub fn offset_retention_start(&self, commit_timestamp: i64) -> Option<i64> {
         if self.protocol_type.is_none() {
             return Some(commit_timestamp);
         }
         match self.state {
             State::Empty if self.state_timestamp >= 0 => Some(self.state_timestamp),
             State::Empty => Some(commit_timestamp),
-            State::Stable if self.is_consumers() && self.subscribed.is_some() => Some(commit_timestamp),
+            State::Stable if self.uses_consumer_protocol() && self.subscribed.is_some() => Some(commit_timestamp),
             _ => None,
         }
     }
@@ -432,23 +433,23 @@ impl ClassicGroup {
     /// Returns UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, ILLEGAL_GENERATION or REBALANCE_IN_PROGRESS, as Kafka does.
     pub(crate) fn check_commit(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut StepContext<'_>,
         member_id: &str,
         instance: Option<&str>,
         generation: i32,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         if generation < 0 && self.state == State::Empty {
             return Ok(());
         }
         if generation >= 0 || !member_id.is_empty() || instance.is_some() {
             self.check_committer(member_id, instance, generation)?;
         } else if self.state != State::Empty {
-            return Err(refuse(ErrorCode::UnknownMemberId));
+            return Err(error_from_code(ErrorCode::UnknownMemberId));
         }
         match self.state {
-            State::CompletingRebalance => Err(refuse(ErrorCode::RebalanceInProgress)),
+            State::CompletingRebalance => Err(error_from_code(ErrorCode::RebalanceInProgress)),
             State::Stable | State::PreparingRebalance => {
-                self.keep_alive(step, member_id);
+                self.renew_session(step, member_id);
                 Ok(())
             }
             State::Empty => Ok(()),
@@ -465,22 +466,26 @@ impl ClassicGroup {
         member_id: &str,
         instance: Option<&str>,
         generation: i32,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         if generation < 0 && self.state == State::Empty {
             return Ok(());
         }
         self.check_member(member_id, instance)?;
-        if generation == self.generation { Ok(()) } else { Err(refuse(ErrorCode::IllegalGeneration)) }
+        if generation == self.generation { Ok(()) } else { Err(error_from_code(ErrorCode::IllegalGeneration)) }
     }
 
     /// Checks that the group can be deleted.
-    pub(crate) fn check_delete(&self) -> Result<(), Refusal> {
-        if self.is_empty() { Ok(()) } else { Err(refuse(ErrorCode::NonEmptyGroup)) }
+    pub(crate) fn check_delete(&self) -> Result<(), ApiError> {
+        if self.is_empty() { Ok(()) } else { Err(error_from_code(ErrorCode::NonEmptyGroup)) }
     }
 
     /// Checks that offsets of unsubscribed topics can be deleted.
-    pub(crate) fn check_delete_offsets(&self) -> Result<(), Refusal> {
-        if self.is_empty() || self.is_consumers() { Ok(()) } else { Err(refuse(ErrorCode::NonEmptyGroup)) }
+    pub(crate) fn check_delete_offsets(&self) -> Result<(), ApiError> {
+        if self.is_empty() || self.uses_consumer_protocol() {
+            Ok(())
+        } else {
+            Err(error_from_code(ErrorCode::NonEmptyGroup))
+        }
     }
 }
 

@@ -15,10 +15,9 @@
 //! [`ConsumerGroup`] holds exactly the state in its records. Session timers are kept separately in [`Sessions`] and
 //! restart when a shard loads.
 //!
-//! A heartbeat is fully validated before anything changes ([`admit`]). After that, each record is applied as it is
+//! A heartbeat is fully validated before anything changes ([`validate`]). After that, each record is applied as it is
 //! created, so later steps see earlier changes.
 
-mod admit;
 pub(crate) mod classic;
 mod convert;
 mod describe;
@@ -35,8 +34,9 @@ mod step;
 mod target;
 #[cfg(test)]
 pub(crate) mod tests_support;
+mod validate;
 
-pub use fence::Sight;
+pub use fence::TopicAuthorizer;
 pub(crate) use fence::{Sessions, on_loaded, on_timer};
 pub(crate) use hash::TopicHashes;
 pub(crate) use heartbeat::heartbeat;
@@ -44,10 +44,10 @@ pub use member::{Member, MemberState, OwnedPartitions};
 pub use regex::ResolvedRegex;
 #[cfg(test)]
 pub(crate) use step::GroupConfigOverride;
-pub(crate) use step::{Config, GroupConfigOverrides, Step};
+pub(crate) use step::{Config, GroupConfigOverrides, StepContext};
 
 use crate::assignor::TopicPartitions;
-use crate::journal::Owners;
+use crate::rebalance_history::Owners;
 use crate::record::Record;
 use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +57,7 @@ use types::Uuid;
 /// The member epoch that signals leaving the group.
 pub(crate) const LEAVE: i32 = -1;
 /// The member epoch that signals a static member leaving temporarily.
-pub(crate) const LEAVE_STATIC: i32 = -2;
+pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// A group of the consumer protocol.
 #[derive(Clone, Debug, PartialEq)]
@@ -69,8 +69,8 @@ pub struct ConsumerGroup {
     /// When the target was computed, in ms since the Unix epoch, or 0 if irrelevant.
     target_timestamp: i64,
     members: BTreeMap<String, Member>,
-    targets: BTreeMap<String, TopicPartitions>,
-    regexes: BTreeMap<String, ResolvedRegex>,
+    target_assignments: BTreeMap<String, TopicPartitions>,
+    resolved_regexes: BTreeMap<String, ResolvedRegex>,
     /// Whether the log still has the partition metadata record written by Kafka before 4.1.
     has_partition_metadata: bool,
     /// Member ids by instance id.
@@ -90,8 +90,8 @@ impl Default for ConsumerGroup {
             target_epoch: 1,
             target_timestamp: 0,
             members: BTreeMap::new(),
-            targets: BTreeMap::new(),
-            regexes: BTreeMap::new(),
+            target_assignments: BTreeMap::new(),
+            resolved_regexes: BTreeMap::new(),
             has_partition_metadata: false,
             static_members: BTreeMap::new(),
             owners: BTreeMap::new(),
@@ -151,7 +151,7 @@ impl ConsumerGroup {
     /// Returns a member's target assignment.
     #[must_use]
     pub fn target(&self, member: &str) -> Option<&TopicPartitions> {
-        self.targets.get(member)
+        self.target_assignments.get(member)
     }
 
     /// Returns the group's state.
@@ -161,7 +161,7 @@ impl ConsumerGroup {
             State::Empty
         } else if self.epoch > self.target_epoch {
             State::Assigning
-        } else if self.members.values().any(|member| !member.has_reached(self.target_epoch)) {
+        } else if self.members.values().any(|member| !member.is_reconciled_to(self.target_epoch)) {
             State::Reconciling
         } else {
             State::Stable
@@ -178,25 +178,28 @@ impl ConsumerGroup {
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.members.values().any(|member| member.topics.contains(topic))
-            || self.regexes.values().any(|resolved| resolved.topics.contains(topic))
+            || self.resolved_regexes.values().any(|resolved| resolved.topics.contains(topic))
     }
 
     /// Returns the topics that members subscribe to by name or by regular expression.
     pub(crate) fn subscribed_topics(&self) -> BTreeSet<&str> {
         let by_name = self.members.values().flat_map(|member| &member.topics);
-        by_name.chain(self.regexes.values().flat_map(|resolved| &resolved.topics)).map(String::as_str).collect()
+        by_name
+            .chain(self.resolved_regexes.values().flat_map(|resolved| &resolved.topics))
+            .map(String::as_str)
+            .collect()
     }
 
     /// Returns the topics that a member subscribes to by name or by regular expression.
-    fn topics_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a str> {
-        let resolved = member.regex().and_then(|regex| self.regexes.get(regex));
+    fn subscribed_topics_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a str> {
+        let resolved = member.regex().and_then(|regex| self.resolved_regexes.get(regex));
         let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
         member.topics.iter().chain(by_regex).map(String::as_str)
     }
 
     /// Returns the IDs of the member's subscribed topics that exist.
     fn topic_ids_of(&self, member: &Member, image: &MetadataImage) -> BTreeSet<Uuid> {
-        self.topics_of(member).filter_map(|name| Some(image.topics().by_name(name)?.id())).collect()
+        self.subscribed_topics_of(member).filter_map(|name| Some(image.topics().by_name(name)?.id())).collect()
     }
 
     fn static_member(&self, instance: &str) -> Option<(&str, &Member)> {
@@ -239,13 +242,13 @@ impl ConsumerGroup {
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
-        let mut all: Vec<Record> = members.clone().map(|member| records::no_current(id, member)).collect();
-        all.extend(members.clone().map(|member| records::no_target(id, member)));
-        all.push(records::no_target_epoch(id));
-        all.extend(members.map(|member| records::no_member(id, member)));
-        all.extend(self.regexes.keys().map(|regex| records::no_regex(id, regex)));
-        all.push(records::no_partition_metadata(id));
-        all.push(records::no_epoch(id));
+        let mut all: Vec<Record> = members.clone().map(|member| records::current_tombstone(id, member)).collect();
+        all.extend(members.clone().map(|member| records::target_tombstone(id, member)));
+        all.push(records::target_epoch_tombstone(id));
+        all.extend(members.map(|member| records::member_tombstone(id, member)));
+        all.extend(self.resolved_regexes.keys().map(|regex| records::regex_tombstone(id, regex)));
+        all.push(records::partition_metadata_tombstone(id));
+        all.push(records::epoch_tombstone(id));
         all
     }
 }
@@ -262,8 +265,8 @@ impl ConsumerGroup {
 
     pub(crate) fn set_target(&mut self, member: &str, target: Option<TopicPartitions>) {
         match target {
-            Some(target) => drop(self.targets.insert(member.to_owned(), target)),
-            None => drop(self.targets.remove(member)),
+            Some(target) => drop(self.target_assignments.insert(member.to_owned(), target)),
+            None => drop(self.target_assignments.remove(member)),
         }
     }
 
@@ -273,14 +276,14 @@ impl ConsumerGroup {
 
     pub(crate) fn set_regex(&mut self, regex: &str, resolved: Option<ResolvedRegex>) {
         match resolved {
-            Some(resolved) => drop(self.regexes.insert(regex.to_owned(), resolved)),
-            None => drop(self.regexes.remove(regex)),
+            Some(resolved) => drop(self.resolved_regexes.insert(regex.to_owned(), resolved)),
+            None => drop(self.resolved_regexes.remove(regex)),
         }
     }
 
     /// Updates a member, creating it if necessary.
     pub(crate) fn update_member(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
-        let mut member = self.take_out(id).unwrap_or_default();
+        let mut member = self.take_member(id).unwrap_or_default();
         change(&mut member);
         if let Some(instance) = &member.instance_id {
             self.static_members.insert(instance.clone(), id.to_owned());
@@ -295,12 +298,12 @@ impl ConsumerGroup {
     }
 
     pub(crate) fn remove_member(&mut self, id: &str) {
-        drop(self.take_out(id));
+        drop(self.take_member(id));
     }
 
-    fn take_out(&mut self, id: &str) -> Option<Member> {
+    fn take_member(&mut self, id: &str) -> Option<Member> {
         let member = self.members.remove(id)?;
-        self.disown(&member);
+        self.release_partitions(&member);
         if let Some(instance) = &member.instance_id
             && self.static_members.get(instance).is_some_and(|owner| owner == id)
         {
@@ -318,10 +321,10 @@ impl ConsumerGroup {
     }
 
     /// Releases a member's partitions. A partition that another member has since acquired keeps its new owner's epoch.
-    fn disown(&mut self, member: &Member) {
-        for place in member.all_partitions() {
-            if self.owners.get(&place) == Some(&member.epoch) {
-                self.owners.remove(&place);
+    fn release_partitions(&mut self, member: &Member) {
+        for topic_partition in member.all_partitions() {
+            if self.owners.get(&topic_partition) == Some(&member.epoch) {
+                self.owners.remove(&topic_partition);
             }
         }
     }

@@ -6,7 +6,7 @@
 mod commit;
 
 use crate::Record;
-use coordinator_core::{Origin, Outcome};
+use coordinator_core::{RecordOrigin, TransactionOutcome};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_value::OffsetCommitValue;
 use std::borrow::Cow;
@@ -30,7 +30,7 @@ pub struct Committed {
     /// The topic ID, or zero if the commit did not include it.
     pub topic_id: Uuid,
     /// Sequence number among this shard's commits.
-    order: u64,
+    sequence: u64,
 }
 
 /// Committed offsets by topic and partition.
@@ -54,7 +54,7 @@ impl PartialEq for Offsets {
         let plain = |offsets: &Self| {
             let mut by_group = offsets.by_group.clone();
             by_group.values_mut().flat_map(BTreeMap::values_mut).flat_map(BTreeMap::values_mut).for_each(|committed| {
-                committed.order = 0;
+                committed.sequence = 0;
             });
             by_group
         };
@@ -63,7 +63,12 @@ impl PartialEq for Offsets {
 }
 
 impl Offsets {
-    pub(crate) fn apply(&mut self, key: &OffsetCommitKey<'_>, value: Option<&OffsetCommitValue<'_>>, origin: Origin) {
+    pub(crate) fn apply(
+        &mut self,
+        key: &OffsetCommitKey<'_>,
+        value: Option<&OffsetCommitValue<'_>>,
+        origin: RecordOrigin,
+    ) {
         self.applied += 1;
         let Some(value) = value else { return self.remove(&key.group, &key.topic, key.partition) };
         let committed = Committed {
@@ -73,12 +78,12 @@ impl Offsets {
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: value.expire_timestamp,
             topic_id: value.topic_id,
-            order: self.applied,
+            sequence: self.applied,
         };
         match origin.transaction() {
             Some((producer, _)) => {
-                let place = ((&*key.group).into(), (&*key.topic).into(), key.partition);
-                self.pending.entry(producer).or_default().insert(place, committed);
+                let offset_key = ((&*key.group).into(), (&*key.topic).into(), key.partition);
+                self.pending.entry(producer).or_default().insert(offset_key, committed);
             }
             None => self.put(&key.group, &key.topic, key.partition, committed),
         }
@@ -114,14 +119,14 @@ impl Offsets {
         }
     }
 
-    pub(crate) fn end_transaction(&mut self, producer: ProducerId, outcome: Outcome) {
+    pub(crate) fn end_transaction(&mut self, producer: ProducerId, outcome: TransactionOutcome) {
         let Some(pending) = self.pending.remove(&producer) else { return };
-        if outcome == Outcome::Abort {
+        if outcome == TransactionOutcome::Abort {
             return;
         }
         for ((group, topic, partition), committed) in pending {
             let known = self.get(&group, &topic, partition);
-            if known.is_none_or(|known| known.order < committed.order) {
+            if known.is_none_or(|known| known.sequence < committed.sequence) {
                 self.put(&group, &topic, partition, committed);
             }
         }
@@ -140,7 +145,7 @@ impl Offsets {
 
     /// Returns all committed offsets of a group.
     #[must_use]
-    pub fn of_group(&self, group: &str) -> Option<&TopicOffsets> {
+    pub fn for_group(&self, group: &str) -> Option<&TopicOffsets> {
         self.by_group.get(group)
     }
 
@@ -157,32 +162,32 @@ impl Offsets {
     }
 
     /// Returns the partitions for which a group has offsets, including those in open transactions.
-    pub(crate) fn places_of_group(&self, group: &str) -> BTreeSet<(&str, i32)> {
-        let mut places: BTreeSet<(&str, i32)> = BTreeSet::new();
+    pub(crate) fn group_partitions(&self, group: &str) -> BTreeSet<(&str, i32)> {
+        let mut topic_partitions: BTreeSet<(&str, i32)> = BTreeSet::new();
         for (topic, partitions) in self.by_group.get(group).into_iter().flatten() {
-            places.extend(partitions.keys().map(|partition| (&**topic, *partition)));
+            topic_partitions.extend(partitions.keys().map(|partition| (&**topic, *partition)));
         }
         let pending = self.pending.values().flat_map(BTreeMap::keys).filter(|(g, ..)| **g == *group);
-        places.extend(pending.map(|(_, topic, partition)| (&**topic, *partition)));
-        places
+        topic_partitions.extend(pending.map(|(_, topic, partition)| (&**topic, *partition)));
+        topic_partitions
     }
 
     /// Returns tombstones for all offsets of a group, including those in open transactions.
-    pub(crate) fn tombstones_of_group(&self, group: &str) -> Vec<Record> {
-        self.places_of_group(group).into_iter().map(|(topic, partition)| tombstone(group, topic, partition)).collect()
+    pub(crate) fn group_tombstones(&self, group: &str) -> Vec<Record> {
+        self.group_partitions(group).into_iter().map(|(topic, partition)| tombstone(group, topic, partition)).collect()
     }
 
     /// Returns tombstones for all offsets of a deleted topic. Offsets with a different topic ID are kept, because they
     /// belong to another topic with the same name.
-    pub(crate) fn tombstones_of_topic(&self, id: Uuid, topic: &str) -> impl Iterator<Item = Record> {
+    pub(crate) fn topic_tombstones(&self, id: Uuid, topic: &str) -> impl Iterator<Item = Record> {
         let mut records = Vec::new();
         let is_its = |committed: &Committed| committed.topic_id == Uuid::ZERO || committed.topic_id == id;
         for (group, topics) in &self.by_group {
             let partitions = topics.get(topic).into_iter().flatten().filter(|(_, committed)| is_its(committed));
             records.extend(partitions.map(|(partition, _)| tombstone(group, topic, *partition)));
         }
-        for ((group, of, partition), committed) in self.pending.values().flatten() {
-            if **of == *topic && is_its(committed) && self.get(group, topic, *partition).is_none() {
+        for ((group, pending_topic, partition), committed) in self.pending.values().flatten() {
+            if **pending_topic == *topic && is_its(committed) && self.get(group, topic, *partition).is_none() {
                 records.push(tombstone(group, topic, *partition));
             }
         }

@@ -8,7 +8,7 @@
 //! The group moves from `Empty` to `Stable` when the first member joins, and back when the last member leaves or times
 //! out.
 //!
-//! [`ShareGroup`] holds exactly the state in its records. Session timers are kept separately in [`Live`] and restart
+//! [`ShareGroup`] holds exactly the state in its records. Session timers are kept separately in [`SoftState`] and restart
 //! when a shard loads.
 
 mod assignor;
@@ -16,10 +16,10 @@ mod configs;
 mod describe;
 mod heartbeat;
 mod leave;
-mod live;
 mod member;
 mod offsets;
 mod records;
+mod soft_state;
 mod states;
 mod step;
 mod target;
@@ -27,18 +27,18 @@ mod target;
 pub(crate) use configs::Configs;
 pub use heartbeat::Heartbeat;
 pub(crate) use heartbeat::heartbeat;
-pub use live::Live;
-pub(crate) use live::{on_loaded, on_timer};
 pub use member::Member;
 pub use offsets::{AlterOffsetsResult, Deleted};
+pub use soft_state::SoftState;
+pub(crate) use soft_state::{on_loaded, on_timer};
 pub use states::{Initialize, PartitionsByTopicId, StatePartitionMetadata};
-pub(crate) use step::Step;
+pub(crate) use step::StepContext;
 
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
 use crate::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// The member epoch that signals leaving the group.
 const LEAVE: i32 = -1;
@@ -57,7 +57,7 @@ pub struct ShareGroup {
     /// When the target was computed, in ms since the Unix epoch, or 0 if irrelevant.
     target_timestamp: i64,
     members: BTreeMap<String, Member>,
-    targets: BTreeMap<String, TopicPartitions>,
+    target_assignments: BTreeMap<String, TopicPartitions>,
     /// The partitions that have state in the share coordinator, or `None` if no such record was written.
     states: Option<StatePartitionMetadata>,
 }
@@ -71,7 +71,7 @@ impl Default for ShareGroup {
             target_epoch: 1,
             target_timestamp: 0,
             members: BTreeMap::new(),
-            targets: BTreeMap::new(),
+            target_assignments: BTreeMap::new(),
             states: None,
         }
     }
@@ -145,28 +145,28 @@ impl ShareGroup {
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
-        let mut all: Vec<Record> = members.clone().map(|member| records::no_current(id, member)).collect();
-        all.extend(members.clone().map(|member| records::no_target(id, member)));
-        all.push(records::no_target_epoch(id));
-        all.extend(members.map(|member| records::no_member(id, member)));
-        all.push(records::no_states(id));
-        all.push(records::no_epoch(id));
+        let mut all: Vec<Record> = members.clone().map(|member| records::current_tombstone(id, member)).collect();
+        all.extend(members.clone().map(|member| records::target_tombstone(id, member)));
+        all.push(records::target_epoch_tombstone(id));
+        all.extend(members.map(|member| records::member_tombstone(id, member)));
+        all.push(records::state_metadata_tombstone(id));
+        all.push(records::epoch_tombstone(id));
         all
     }
 }
 
 /// Returns the error for a group that does not exist or is not a share group.
-fn not_found(found: Option<&Group>, id: &str) -> Refusal {
-    let why = match found {
+fn not_found_error(found: Option<&Group>, id: &str) -> ApiError {
+    let reason = match found {
         Some(_) => format!("Group {id} is not a share group."),
         None => format!("Group {id} not found."),
     };
-    Refusal::new(ErrorCode::GroupIdNotFound, why)
+    ApiError::new(ErrorCode::GroupIdNotFound, reason)
 }
 
 /// Returns the error for an offset commit or fetch on a share group, which has no committed offsets.
-pub(crate) fn no_offsets(id: &str) -> Refusal {
-    Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {id} is not a consumer group."))
+pub(crate) fn no_offsets_error(id: &str) -> ApiError {
+    ApiError::new(ErrorCode::GroupIdNotFound, format!("Group {id} is not a consumer group."))
 }
 
 #[cfg(test)]

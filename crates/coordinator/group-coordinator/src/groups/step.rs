@@ -1,10 +1,10 @@
 //! The operation context shared by consumer, streams and share groups, whose state is built from records.
 
-use crate::Activity;
+use crate::EventCounters;
 use crate::group_id::GroupId;
 use crate::groups::consumer::TopicHashes;
 use crate::groups::{Group, Groups, Timer};
-use crate::journal::RebalanceHistories;
+use crate::rebalance_history::RebalanceHistories;
 use crate::record::Record;
 use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
@@ -19,33 +19,33 @@ pub(crate) trait ReplayableGroup: Default {
     fn is_removed_by(record: &Record) -> bool;
 
     /// Returns the group if it is of this type.
-    fn of(group: &mut Group) -> Option<&mut Self>;
+    fn downcast_mut(group: &mut Group) -> Option<&mut Self>;
 
     /// Wraps the group in a `Group` with empty in-memory member state.
     fn into_group(self) -> Group;
 }
 
 /// The context for an operation on a group. `C` is the configuration for that group type.
-pub(crate) struct Step<'a, C> {
+pub(crate) struct StepContext<'a, C> {
     pub(crate) id: GroupId,
     pub(crate) now: Now,
     pub(crate) config: C,
     pub(crate) image: &'a MetadataImage,
-    pub(crate) hashes: &'a mut TopicHashes,
-    pub(crate) journal: &'a mut RebalanceHistories,
-    pub(crate) activity: &'a mut Activity,
+    pub(crate) topic_hashes: &'a mut TopicHashes,
+    pub(crate) rebalance_history: &'a mut RebalanceHistories,
+    pub(crate) event_counters: &'a mut EventCounters,
     pub(crate) effects: &'a mut Effects<Groups>,
 }
 
-impl<C> Step<'_, C> {
+impl<C> StepContext<'_, C> {
     /// Applies a record to the group and appends it to the log.
     pub(crate) fn record(&mut self, group: &mut impl ReplayableGroup, record: Record) {
         group.apply(&record);
         self.effects.append_applied(record);
     }
 
-    pub(crate) fn journal(&mut self, what: String) {
-        self.journal.event(&self.id, self.now, what);
+    pub(crate) fn rebalance_history(&mut self, event: String) {
+        self.rebalance_history.event(&self.id, self.now, event);
     }
 
     /// Returns the age of `timestamp` in ms. A future timestamp (the clock was set back, or the previous coordinator's
@@ -54,11 +54,11 @@ impl<C> Step<'_, C> {
         Some(self.now.wall.0.saturating_sub(timestamp)).filter(|age| *age >= 0).unwrap_or(i64::MAX)
     }
 
-    pub(crate) fn wake(&mut self, at: Monotonic) {
-        self.effects.wake(Timer::Group(GroupId::clone(&self.id)), at);
+    pub(crate) fn set_timer(&mut self, at: Monotonic) {
+        self.effects.schedule_timer(Timer::Group(GroupId::clone(&self.id)), at);
     }
 
-    pub(crate) fn after_ms(&self, ms: i32) -> Monotonic {
+    pub(crate) fn deadline_in_ms(&self, ms: i32) -> Monotonic {
         self.now.mono.plus_millis(i64::from(ms))
     }
 }

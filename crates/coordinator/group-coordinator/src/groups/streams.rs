@@ -14,38 +14,38 @@
 //! - `Empty` when the last member is removed.
 //!
 //! [`StreamsGroup`] holds exactly the state in its records. Session timers, the topology's topic requirements and
-//! members' reported task offsets are kept separately in [`Live`] and are rebuilt when a shard loads.
+//! members' reported task offsets are kept separately in [`SoftState`] and are rebuilt when a shard loads.
 //!
-//! A heartbeat is fully validated before anything changes ([`admit`]). After that, each record is applied as it is
+//! A heartbeat is fully validated before anything changes ([`validate`]). After that, each record is applied as it is
 //! created, so later steps see earlier changes.
 
-mod admit;
-mod answer;
 mod assignor;
 mod configs;
 mod describe;
 mod heartbeat;
 mod leave;
-mod live;
 mod member;
 mod offsets;
 mod reconcile;
 mod records;
+mod response;
+mod soft_state;
 mod step;
 mod target;
 mod tasks;
 #[cfg(test)]
 pub(crate) mod tests_support;
 mod topology;
+mod validate;
 
-pub use answer::Heartbeat;
 pub(crate) use configs::Configs;
-pub use describe::Wanted;
+pub use describe::DescribeOptions;
 pub(crate) use heartbeat::heartbeat;
-pub use live::Live;
-pub(crate) use live::{on_loaded, on_timer};
 pub use member::{Member, MemberState};
-pub(crate) use step::Step;
+pub use response::Heartbeat;
+pub use soft_state::SoftState;
+pub(crate) use soft_state::{on_loaded, on_timer};
+pub(crate) use step::StepContext;
 pub use tasks::{Role, Task, Tasks};
 
 use crate::record::Record;
@@ -56,7 +56,7 @@ use std::collections::BTreeMap;
 /// The member epoch that signals leaving the group.
 const LEAVE: i32 = -1;
 /// The member epoch that signals a static member leaving temporarily.
-const LEAVE_STATIC: i32 = -2;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// The group type and protocol type of streams groups.
 pub(crate) const TYPE: &str = "streams";
@@ -65,25 +65,25 @@ pub(crate) const TYPE: &str = "streams";
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroup {
     /// The group metadata record: the group epoch, and the metadata hash and configs at its start.
-    head: StreamsGroupMetadataValue<'static>,
+    metadata: StreamsGroupMetadataValue<'static>,
     target_epoch: i32,
     /// When the target was computed, in ms since the Unix epoch, or 0 if irrelevant.
     target_timestamp: i64,
     topology: Option<StreamsGroupTopologyValue<'static>>,
     members: BTreeMap<String, Member>,
-    targets: BTreeMap<String, Tasks>,
+    target_assignments: BTreeMap<String, Tasks>,
 }
 
 impl Default for StreamsGroup {
     /// Creates a group without records. As in Kafka, it starts at epoch 1 with an empty target for that epoch.
     fn default() -> Self {
         Self {
-            head: StreamsGroupMetadataValue { epoch: 1, ..StreamsGroupMetadataValue::default() },
+            metadata: StreamsGroupMetadataValue { epoch: 1, ..StreamsGroupMetadataValue::default() },
             target_epoch: 1,
             target_timestamp: 0,
             topology: None,
             members: BTreeMap::new(),
-            targets: BTreeMap::new(),
+            target_assignments: BTreeMap::new(),
         }
     }
 }
@@ -124,7 +124,7 @@ impl StreamsGroup {
     /// Returns the group epoch.
     #[must_use]
     pub fn epoch(&self) -> i32 {
-        self.head.epoch
+        self.metadata.epoch
     }
 
     /// Returns the epoch of the target assignment.
@@ -142,7 +142,7 @@ impl StreamsGroup {
     /// Returns a member's target assignment.
     #[must_use]
     pub fn target(&self, member: &str) -> Option<&Tasks> {
-        self.targets.get(member)
+        self.target_assignments.get(member)
     }
 
     /// Returns the group's state.
@@ -150,11 +150,11 @@ impl StreamsGroup {
     pub fn state(&self) -> State {
         if self.members.is_empty() {
             State::Empty
-        } else if self.topology.as_ref().is_none_or(|known| known.epoch != self.head.validated_topology_epoch) {
+        } else if self.topology.as_ref().is_none_or(|known| known.epoch != self.metadata.validated_topology_epoch) {
             State::NotReady
         } else if self.epoch() > self.target_epoch {
             State::Assigning
-        } else if self.members.values().any(|member| !member.has_reached(self.target_epoch)) {
+        } else if self.members.values().any(|member| !member.has_reconciled_to(self.target_epoch)) {
             State::Reconciling
         } else {
             State::Stable
@@ -170,19 +170,20 @@ impl StreamsGroup {
     /// Returns whether the group has members and its topology consumes `topic`.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        !self.is_empty() && self.readers_of(topic).next().is_some()
+        !self.is_empty() && self.subtopologies_reading(topic).next().is_some()
     }
 
     /// Returns the topology's input topics.
-    pub(crate) fn inputs(&self) -> impl Iterator<Item = &str> {
-        self.topology.iter().flat_map(|topology| &topology.subtopologies).flat_map(topology::inputs)
+    pub(crate) fn input_topics(&self) -> impl Iterator<Item = &str> {
+        self.topology.iter().flat_map(|topology| &topology.subtopologies).flat_map(topology::subtopology_inputs)
     }
 
     /// Returns the subtopologies that consume `topic`.
-    fn readers_of(&self, topic: &str) -> impl Iterator<Item = &str> {
+    fn subtopologies_reading(&self, topic: &str) -> impl Iterator<Item = &str> {
         let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
-        let readers = subtopologies.filter(move |of| topology::inputs(of).any(|input| input == topic));
-        readers.map(|of| &*of.subtopology_id)
+        let readers = subtopologies
+            .filter(move |subtopology| topology::subtopology_inputs(subtopology).any(|input| input == topic));
+        readers.map(|subtopology| &*subtopology.subtopology_id)
     }
 
     /// Returns whether a change to `topic` can affect the configured topology.
@@ -192,18 +193,18 @@ impl StreamsGroup {
 
     fn static_member(&self, instance: &str) -> Option<(&str, &Member)> {
         let mut members = self.members.iter().map(|(id, member)| (id.as_str(), member));
-        members.find(|(_, member)| member.said.instance_id.as_deref() == Some(instance))
+        members.find(|(_, member)| member.metadata.instance_id.as_deref() == Some(instance))
     }
 
     /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
-        let mut all: Vec<Record> = members.clone().map(|member| records::no_current(id, member)).collect();
-        all.extend(members.clone().map(|member| records::no_target(id, member)));
-        all.push(records::no_target_epoch(id));
-        all.extend(members.map(|member| records::no_member(id, member)));
-        all.push(records::no_epoch(id));
-        all.push(records::no_topology(id));
+        let mut all: Vec<Record> = members.clone().map(|member| records::current_tombstone(id, member)).collect();
+        all.extend(members.clone().map(|member| records::target_tombstone(id, member)));
+        all.push(records::target_epoch_tombstone(id));
+        all.extend(members.map(|member| records::member_tombstone(id, member)));
+        all.push(records::epoch_tombstone(id));
+        all.push(records::topology_tombstone(id));
         all
     }
 }

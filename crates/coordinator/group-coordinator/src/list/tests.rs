@@ -1,23 +1,23 @@
 //! Tests of ListGroups, DescribeGroups and DeleteGroups for cases that Kafka's test scripts do not cover.
 
-use crate::testing::{World, first_beat, joining};
+use crate::testing::{Harness, join_heartbeat, join_request};
 use crate::{Reply, Settings};
 
 /// A request of a few megabytes can list a group a million times, and each description includes all members and the
 /// rebalance history.
 #[test]
 fn repeated_group_is_described_only_once() {
-    let mut world = World::new(Settings::default());
-    world.join_new(&joining(""));
+    let mut world = Harness::new(Settings::default());
+    world.join_new(&join_request(""));
     let ids = ["g", "absent", "g", "absent", "g"];
-    let ticket = world.ask(6, |groups, cx, effects| groups.describe(cx, &ids, true, effects));
-    let Some(Ok(Reply::Describe(described))) = world.reply(ticket) else { panic!("it answers at once") };
-    let told: Vec<&str> = described.iter().map(|group| &*group.group_id).collect();
-    assert_eq!(told, ["g", "absent", "absent"], "what is not there is told as often as in Kafka");
-    let mut world = World::new(Settings::default());
-    world.beat(&first_beat("m")).expect("a new group");
-    let ticket = world.ask(1, |groups, cx, effects| groups.describe_consumers(cx, &ids, true, effects));
-    let Some(Ok(Reply::ConsumerDescribe(described))) = world.reply(ticket) else { panic!("it answers at once") };
-    let told: Vec<&str> = described.iter().map(|group| &*group.group_id).collect();
-    assert_eq!(told, ["g", "absent", "absent"]);
+    let ticket = world.send_request(6, |groups, cx, effects| groups.describe(cx, &ids, true, effects));
+    let Some(Ok(Reply::Describe(described))) = world.take_reply(ticket) else { panic!("it answers at once") };
+    let group_ids: Vec<&str> = described.iter().map(|group| &*group.group_id).collect();
+    assert_eq!(group_ids, ["g", "absent", "absent"], "what is not there is told as often as in Kafka");
+    let mut world = Harness::new(Settings::default());
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("a new group");
+    let ticket = world.send_request(1, |groups, cx, effects| groups.describe_consumer_groups(cx, &ids, true, effects));
+    let Some(Ok(Reply::ConsumerDescribe(described))) = world.take_reply(ticket) else { panic!("it answers at once") };
+    let group_ids: Vec<&str> = described.iter().map(|group| &*group.group_id).collect();
+    assert_eq!(group_ids, ["g", "absent", "absent"]);
 }

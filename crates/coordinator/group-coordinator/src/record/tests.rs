@@ -38,8 +38,8 @@ fn key_starts_with_type_and_value_with_version() {
 
 #[test]
 fn unknown_record_types_are_distinguished_from_corruption() {
-    assert_eq!(Record::decode(&[0, 99, 0, 1, b'g'], None), Err(RecordError::OtherKind(99)));
-    assert_eq!(Record::decode(&[0], None), Err(RecordError::NoKind));
+    assert_eq!(Record::decode(&[0, 99, 0, 1, b'g'], None), Err(RecordError::UnknownType(99)));
+    assert_eq!(Record::decode(&[0], None), Err(RecordError::MissingType));
     assert!(matches!(
         Record::decode(&[0, 2, 0, 9], None),
         Err(RecordError::Corrupt { message: "GroupMetadataKey", .. })

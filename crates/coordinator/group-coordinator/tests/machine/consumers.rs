@@ -4,16 +4,16 @@
 //!
 //! Checks that no two members consume the same partition and that the log holds the group's full state.
 
-use coordinator_core::testing::{Script, play};
+use coordinator_core::testing::{TestDriver, run_random_steps};
 use coordinator_core::{Effects, Now, PendingRequestId};
-use metadata::{Changes, MetadataImage, Provenance};
+use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
 use protocol::messages as m;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use thalweg_group_coordinator::consumer::State;
-use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings, classic, embedded};
-use types::{NodeId, Offset, Refusal, SeededRng, Uuid};
+use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings, classic, consumer_protocol};
+use types::{ApiError, NodeId, Offset, SeededRng, Uuid};
 
 type Partitions = BTreeSet<(Uuid, i32)>;
 
@@ -24,15 +24,15 @@ struct Client {
     epoch: i32,
     /// The partitions that the client is consuming, and those that it was assigned.
     has: Partitions,
-    told: Partitions,
+    received_assignment: Partitions,
     /// The client's in-flight request. A client has one at a time.
-    waits: Option<PendingRequestId>,
+    in_flight: Option<PendingRequestId>,
     /// Whether the client uses the classic protocol.
     is_classic: bool,
     /// The next request, if the client is a classic member.
     next: NextClassicRequest,
     /// The group's members, if this client is the leader.
-    leads: Vec<String>,
+    members_if_leader: Vec<String>,
 }
 
 /// The next request of a classic member.
@@ -45,13 +45,13 @@ enum NextClassicRequest {
 }
 
 #[derive(Default)]
-struct Consumers {
+struct ConsumerDriver {
     clients: Vec<Client>,
-    asked: BTreeMap<PendingRequestId, usize>,
+    client_by_request: BTreeMap<PendingRequestId, usize>,
     partitions: i32,
     image: MetadataImage,
-    born: u32,
-    machines: u64,
+    members_created: u32,
+    machines_created: u64,
     /// Whether classic-protocol members take part.
     is_mixed: bool,
     /// Whether the group was classic when it last had members, and how often its type changed.
@@ -64,21 +64,21 @@ const CLIENTS: usize = 5;
 const REBALANCE_IN_PROGRESS: i16 = 27;
 const MEMBER_ID_REQUIRED: i16 = 79;
 /// Indexes of the static member and of the regex subscriber.
-const FIXED: usize = 0;
-const BY_REGEX: usize = 1;
+const STATIC_CLIENT: usize = 0;
+const REGEX_CLIENT: usize = 1;
 
 /// Encodes a classic member's subscription to `t`.
-fn reads_t() -> Vec<u8> {
+fn subscription_to_t() -> Vec<u8> {
     let subscription = m::consumer_protocol_subscription::ConsumerProtocolSubscription {
         topics: vec!["t".into()],
         ..Default::default()
     };
-    embedded::subscription_bytes(&subscription, 3).expect("it fits")
+    consumer_protocol::subscription_bytes(&subscription, 3).expect("it fits")
 }
 
 fn topic(image: &mut MetadataImage, partitions: i32) {
     let topic = m::topic_record::TopicRecord { name: "t".into(), topic_id: Uuid(1), ..Default::default() };
-    image.apply(&topic.into(), &mut Changes::default());
+    image.apply(&topic.into(), &mut MetadataChanges::default());
     for partition_id in 0..partitions {
         let partition = m::partition_record::PartitionRecord {
             partition_id,
@@ -88,30 +88,30 @@ fn topic(image: &mut MetadataImage, partitions: i32) {
             leader: NodeId(1).0,
             ..Default::default()
         };
-        image.apply(&partition.into(), &mut Changes::default());
+        image.apply(&partition.into(), &mut MetadataChanges::default());
     }
     let offset = Offset(image.provenance().offset.0 + 1);
-    image.set_provenance(Provenance { offset, ..image.provenance() });
+    image.set_provenance(MetadataProvenance { offset, ..image.provenance() });
 }
 
-impl Consumers {
+impl ConsumerDriver {
     /// Builds a client's heartbeat. All fields are set when it joins, and occasionally afterward.
-    fn says(
+    fn build_heartbeat(
         &mut self,
         rng: &mut SeededRng,
         at: usize,
     ) -> m::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest<'static> {
         use m::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
         if self.clients[at].id.is_empty() {
-            self.born += 1;
-            self.clients[at].id = format!("m{at}-{}", self.born);
+            self.members_created += 1;
+            self.clients[at].id = format!("m{at}-{}", self.members_created);
         }
         let client = &mut self.clients[at];
         let is_full = client.epoch == 0 || rng.below(3) == 0;
         if is_full {
             // Once a client has reported a partition as not owned, it does not take it unless it is assigned again: the
             // coordinator may give it to another member.
-            client.told.retain(|place| client.has.contains(place));
+            client.received_assignment.retain(|tp| client.has.contains(tp));
         }
         let partitions: Vec<i32> = client.has.iter().map(|(_, partition)| *partition).collect();
         let owned = if partitions.is_empty() {
@@ -123,24 +123,30 @@ impl Consumers {
             group_id: "g".into(),
             member_id: Cow::Owned(client.id.clone()),
             member_epoch: client.epoch,
-            instance_id: (at == FIXED).then_some(Cow::Borrowed("fixed")),
+            instance_id: (at == STATIC_CLIENT).then_some(Cow::Borrowed("fixed")),
             rebalance_timeout_ms: if is_full { 20_000 } else { -1 },
-            subscribed_topic_names: (is_full && at != BY_REGEX).then(|| vec![Cow::Borrowed("t")]),
-            subscribed_topic_regex: (is_full && at == BY_REGEX).then_some(Cow::Borrowed("t.*")),
+            subscribed_topic_names: (is_full && at != REGEX_CLIENT).then(|| vec![Cow::Borrowed("t")]),
+            subscribed_topic_regex: (is_full && at == REGEX_CLIENT).then_some(Cow::Borrowed("t.*")),
             topic_partitions: is_full.then_some(owned),
             ..Default::default()
         }
     }
 
     /// Sends a classic member's next request.
-    fn speak_classic(&mut self, at: usize, groups: &mut Groups, cx: RequestContext<'_>, effects: &mut Effects<Groups>) {
+    fn send_classic_request(
+        &mut self,
+        at: usize,
+        groups: &mut Groups,
+        cx: RequestContext<'_>,
+        effects: &mut Effects<Groups>,
+    ) {
         let client = &mut self.clients[at];
         let member_id = || Cow::Owned(client.id.clone());
         match client.next {
             NextClassicRequest::Join => {
                 let protocol = m::join_group_request::JoinGroupRequestProtocol {
                     name: "range".into(),
-                    metadata: reads_t().into(),
+                    metadata: subscription_to_t().into(),
                     ..Default::default()
                 };
                 let request = m::join_group_request::JoinGroupRequest {
@@ -148,7 +154,7 @@ impl Consumers {
                     session_timeout_ms: 10_000,
                     rebalance_timeout_ms: 20_000,
                     member_id: member_id(),
-                    group_instance_id: (at == FIXED).then_some(Cow::Borrowed("fixed")),
+                    group_instance_id: (at == STATIC_CLIENT).then_some(Cow::Borrowed("fixed")),
                     protocol_type: "consumer".into(),
                     protocols: vec![protocol],
                     ..Default::default()
@@ -158,8 +164,8 @@ impl Consumers {
                 groups.join(cx, &request, effects);
             }
             NextClassicRequest::Sync => {
-                let count = client.leads.len().max(1);
-                let shares = client.leads.iter().enumerate().map(|(index, id)| {
+                let count = client.members_if_leader.len().max(1);
+                let shares = client.members_if_leader.iter().enumerate().map(|(index, id)| {
                     let partitions =
                         (0..self.partitions).filter(|one| usize::try_from(*one).expect("few") % count == index);
                     let topic = m::consumer_protocol_assignment::TopicPartition {
@@ -172,7 +178,7 @@ impl Consumers {
                     };
                     m::sync_group_request::SyncGroupRequestAssignment {
                         member_id: Cow::Owned(id.clone()),
-                        assignment: embedded::assignment_bytes(&assignment, 3).expect("it fits").into(),
+                        assignment: consumer_protocol::assignment_bytes(&assignment, 3).expect("it fits").into(),
                         ..Default::default()
                     }
                 });
@@ -199,7 +205,7 @@ impl Consumers {
     }
 
     /// Handles a response to a classic member.
-    fn hear_classic(&mut self, at: usize, reply: Reply) {
+    fn on_classic_response(&mut self, at: usize, reply: Reply) {
         let client = &mut self.clients[at];
         let lost = Client { is_classic: true, ..Client::default() };
         match reply {
@@ -207,7 +213,8 @@ impl Consumers {
                 0 => {
                     client.id = joined.member_id.to_string();
                     client.epoch = joined.generation_id;
-                    client.leads = joined.members.iter().map(|member| member.member_id.to_string()).collect();
+                    client.members_if_leader =
+                        joined.members.iter().map(|member| member.member_id.to_string()).collect();
                     client.next = NextClassicRequest::Sync;
                 }
                 MEMBER_ID_REQUIRED => client.id = joined.member_id.to_string(),
@@ -216,14 +223,14 @@ impl Consumers {
             },
             Reply::Sync(synced) => match synced.error_code {
                 0 => {
-                    let topics = embedded::assigned_partitions(&synced.assignment).expect("an assignment");
-                    client.has = topics.into_iter().flat_map(|(_, of)| of).map(|one| (Uuid(1), one)).collect();
+                    let topics = consumer_protocol::assigned_partitions(&synced.assignment).expect("an assignment");
+                    client.has = topics.into_iter().flat_map(|(_, entry)| entry).map(|one| (Uuid(1), one)).collect();
                     client.next = NextClassicRequest::Heartbeat;
                 }
                 REBALANCE_IN_PROGRESS => client.next = NextClassicRequest::Join,
                 _ => *client = lost,
             },
-            Reply::Heartbeat(heard) => match heard.error_code {
+            Reply::Heartbeat(response) => match response.error_code {
                 0 => {}
                 REBALANCE_IN_PROGRESS => client.next = NextClassicRequest::Join,
                 _ => *client = lost,
@@ -256,17 +263,17 @@ impl Consumers {
     }
 
     /// Applies the client's last assignment: it revokes partitions first and only then takes new ones.
-    fn obey(&mut self, at: usize, groups: &Groups) {
+    fn apply_assignment(&mut self, at: usize, groups: &Groups) {
         let client = &mut self.clients[at];
-        if client.has.is_subset(&client.told) {
-            client.has.clone_from(&client.told);
+        if client.has.is_subset(&client.received_assignment) {
+            client.has.clone_from(&client.received_assignment);
         } else {
-            client.has.retain(|place| client.told.contains(place));
+            client.has.retain(|partition| client.received_assignment.contains(partition));
         }
         self.check_owners(groups);
     }
 
-    fn watch(&mut self, groups: &Groups) {
+    fn count_migrations(&mut self, groups: &Groups) {
         let is_classic = match groups.group("g") {
             Some(Group::Consumer(group, _)) if !group.is_empty() => false,
             Some(Group::Classic(group)) if !group.members().is_empty() => true,
@@ -285,17 +292,17 @@ impl Consumers {
         };
         let mut owners: BTreeMap<(Uuid, i32), usize> = BTreeMap::new();
         for (at, client) in self.clients.iter().enumerate().filter(|(_, client)| is_member(&client.id)) {
-            for place in &client.has {
-                assert_eq!(owners.insert(*place, at), None, "two members read {place:?}: {:?}", self.clients);
+            for partition in &client.has {
+                assert_eq!(owners.insert(*partition, at), None, "two members read {partition:?}: {:?}", self.clients);
             }
         }
     }
 }
 
-impl Script for Consumers {
+impl TestDriver for ConsumerDriver {
     type Machine = Groups;
 
-    fn machine(&mut self) -> Groups {
+    fn new_machine(&mut self) -> Groups {
         self.clients.resize(CLIENTS, Client::default());
         if self.partitions == 0 {
             self.partitions = 6;
@@ -305,37 +312,37 @@ impl Script for Consumers {
         settings.consumer.assignment_interval.default_ms = 100;
         settings.classic_initial_rebalance_delay_ms = 100;
         // Use a new seed, so that generated member IDs do not repeat after a coordinator move.
-        self.machines += 1;
-        Groups::new(Arc::new(settings), self.image.clone(), SeededRng::new(self.machines))
+        self.machines_created += 1;
+        Groups::new(Arc::new(settings), self.image.clone(), SeededRng::new(self.machines_created))
     }
 
-    fn act(
+    fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
         groups: &mut Groups,
         now: Now,
-        ticket: PendingRequestId,
+        request_id: PendingRequestId,
         effects: &mut Effects<Groups>,
     ) {
-        self.watch(groups);
+        self.count_migrations(groups);
         let at = usize::try_from(rng.below(CLIENTS as u64)).expect("few");
-        let cx = RequestContext { now, ticket, version: 9, client_id: "c", client_host: "/::1" };
-        if self.clients[at].waits.is_some() || rng.below(40) == 0 {
+        let cx = RequestContext { now, request_id, version: 9, client_id: "c", client_host: "/::1" };
+        if self.clients[at].in_flight.is_some() || rng.below(40) == 0 {
             // An admin request or metadata change.
             match rng.below(4) {
                 0 => groups.delete(cx, &["g"], effects),
-                1 => groups.describe_consumers(cx, &["g"], true, effects),
+                1 => groups.describe_consumer_groups(cx, &["g"], true, effects),
                 2 if self.partitions < 12 => {
                     self.partitions += 1;
                     topic(&mut self.image, self.partitions);
                     groups.on_metadata(now, self.image.clone(), &[Uuid(1)], effects);
-                    effects.reply(ticket, Ok(Reply::Done));
+                    effects.reply(request_id, Ok(Reply::Done));
                 }
                 _ => groups.list(cx, &thalweg_group_coordinator::Filter::default(), effects),
             }
             return;
         }
-        self.asked.insert(ticket, at);
+        self.client_by_request.insert(request_id, at);
         if self.clients[at].id.is_empty() {
             self.clients[at].is_classic = self.is_mixed && rng.below(4) > 0;
         }
@@ -346,7 +353,7 @@ impl Script for Consumers {
                     member_id: std::mem::take(&mut self.clients[at]).id.into(),
                     ..Default::default()
                 };
-                self.asked.remove(&ticket);
+                self.client_by_request.remove(&request_id);
                 let request = m::leave_group_request::LeaveGroupRequest {
                     group_id: "g".into(),
                     members: vec![leaving],
@@ -354,65 +361,66 @@ impl Script for Consumers {
                 };
                 return groups.leave(cx, &request, effects);
             }
-            self.clients[at].waits = Some(ticket);
-            self.speak_classic(at, groups, cx, effects);
+            self.clients[at].in_flight = Some(request_id);
+            self.send_classic_request(at, groups, cx, effects);
             return self.check_owners(groups);
         }
         if rng.below(4) == 0 {
-            self.obey(at, groups);
+            self.apply_assignment(at, groups);
         }
         if rng.below(5) == 0 && self.clients[at].epoch > 0 {
             groups.commit_offsets(cx, &self.commit(at, i64::try_from(rng.below(1_000)).expect("small")), effects);
             return;
         }
-        let mut says = self.says(rng, at);
+        let mut heartbeat = self.build_heartbeat(rng, at);
         if self.clients[at].epoch > 0 && rng.below(15) == 0 {
-            says.member_epoch = if at == FIXED && rng.below(2) == 0 { -2 } else { -1 };
+            heartbeat.member_epoch = if at == STATIC_CLIENT && rng.below(2) == 0 { -2 } else { -1 };
             // The client stops consuming and later rejoins as a new member.
             self.clients[at] = Client::default();
-            self.asked.remove(&ticket);
+            self.client_by_request.remove(&request_id);
         } else {
-            self.clients[at].waits = Some(ticket);
+            self.clients[at].in_flight = Some(request_id);
         }
-        groups.consumer_heartbeat(cx, &says, effects);
+        groups.consumer_heartbeat(cx, &heartbeat, effects);
     }
 
-    fn hear(&mut self, ticket: PendingRequestId, reply: Result<Reply, Refusal>) {
-        let Some(at) = self.asked.remove(&ticket) else { return };
+    fn on_response(&mut self, ticket: PendingRequestId, reply: Result<Reply, ApiError>) {
+        let Some(at) = self.client_by_request.remove(&ticket) else { return };
         let client = &mut self.clients[at];
-        if client.waits == Some(ticket) {
-            client.waits = None;
+        if client.in_flight == Some(ticket) {
+            client.in_flight = None;
         }
         if client.is_classic && matches!(reply, Ok(Reply::Join(_) | Reply::Sync(_) | Reply::Heartbeat(_))) {
-            return reply.into_iter().for_each(|reply| self.hear_classic(at, reply));
+            return reply.into_iter().for_each(|reply| self.on_classic_response(at, reply));
         }
         match reply {
-            Ok(Reply::ConsumerHeartbeat(answer)) => {
-                client.epoch = answer.member_epoch;
-                if let Some(assignment) = answer.assignment {
+            Ok(Reply::ConsumerHeartbeat(response)) => {
+                client.epoch = response.member_epoch;
+                if let Some(assignment) = response.assignment {
                     let topics = assignment.topic_partitions.into_iter();
-                    client.told =
-                        topics.flat_map(|of| of.partitions.into_iter().map(move |one| (of.topic_id, one))).collect();
+                    client.received_assignment = topics
+                        .flat_map(|entry| entry.partitions.into_iter().map(move |one| (entry.topic_id, one)))
+                        .collect();
                 }
             }
             Ok(_) => {}
             // If the member is fenced or unknown, or the group is gone, the client revokes everything and starts over.
             // A rejected commit changes nothing.
-            Err(refusal) if refusal.code == types::ErrorCode::StaleMemberEpoch => {}
+            Err(error) if error.code == types::ErrorCode::StaleMemberEpoch => {}
             Err(_) => *client = Client::default(),
         }
     }
 
-    fn carry_out(&mut self, errand: std::convert::Infallible) {
-        match errand {}
+    fn on_action(&mut self, action: std::convert::Infallible) {
+        match action {}
     }
 
-    fn restarted(&mut self) {
-        self.asked.clear();
-        self.clients.iter_mut().for_each(|client| client.waits = None);
+    fn on_restart(&mut self) {
+        self.client_by_request.clear();
+        self.clients.iter_mut().for_each(|client| client.in_flight = None);
     }
 
-    fn compare(&self, live: &Groups, folded: &Groups) -> Result<(), String> {
+    fn check_same_state(&self, live: &Groups, folded: &Groups) -> Result<(), String> {
         if live.offsets() != folded.offsets() {
             return Err(format!("offsets are {:?}, in the log {:?}", live.offsets(), folded.offsets()));
         }
@@ -427,15 +435,17 @@ impl Script for Consumers {
                 is_true.then_some(()).ok_or_else(|| format!("{live:?} is {:?}", live.state()))
             }
             (Some(Group::Classic(live)), Some(Group::Classic(folded))) => {
-                let shown = |group: &classic::ClassicGroup| {
+                let summarize = |group: &classic::ClassicGroup| {
                     let members = group.members().iter();
                     let members: Vec<_> = members.map(|(id, member)| (id.clone(), member.assignment.clone())).collect();
                     (group.state().name(), group.generation(), members)
                 };
                 // During a rebalance, the log still holds the previous generation.
                 let is_settled = matches!(live.state(), classic::State::Stable | classic::State::Empty);
-                let is_same = !is_settled || shown(live) == shown(folded);
-                is_same.then_some(()).ok_or_else(|| format!("{:?}, in the log {:?}", shown(live), shown(folded)))
+                let is_same = !is_settled || summarize(live) == summarize(folded);
+                is_same
+                    .then_some(())
+                    .ok_or_else(|| format!("{:?}, in the log {:?}", summarize(live), summarize(folded)))
             }
             (live, folded) => Err(format!("the group is {live:?}, in the log {folded:?}")),
         }
@@ -445,7 +455,7 @@ impl Script for Consumers {
 #[test]
 fn consumer_groups_satisfy_machine_invariants() {
     for seed in 0..150 {
-        play(&mut Consumers::default(), seed, 600);
+        run_random_steps(&mut ConsumerDriver::default(), seed, 600);
     }
 }
 
@@ -453,8 +463,8 @@ fn consumer_groups_satisfy_machine_invariants() {
 fn mixed_protocol_groups_satisfy_machine_invariants() {
     let mut migrations = 0;
     for seed in 0..150 {
-        let mut consumers = Consumers { is_mixed: true, ..Consumers::default() };
-        play(&mut consumers, seed, 800);
+        let mut consumers = ConsumerDriver { is_mixed: true, ..ConsumerDriver::default() };
+        run_random_steps(&mut consumers, seed, 800);
         migrations += consumers.migrations;
     }
     assert!(migrations > 300, "{migrations} migrations under their members");

@@ -3,7 +3,7 @@
 mod consumers;
 mod streams;
 
-use coordinator_core::testing::{Script, play};
+use coordinator_core::testing::{TestDriver, run_random_steps};
 use coordinator_core::{Effects, Now, PendingRequestId};
 use metadata::MetadataImage;
 use protocol::messages as m;
@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use thalweg_group_coordinator::classic::State;
 use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings};
-use types::{Refusal, SeededRng};
+use types::{ApiError, SeededRng};
 
 #[derive(Clone, Debug, Default)]
 struct Client {
     id: String,
     generation: i32,
-    leads: Vec<String>,
+    group_members: Vec<String>,
     must_sync: bool,
 }
 
@@ -27,12 +27,12 @@ struct Client {
 struct Clients {
     clients: Vec<Client>,
     /// The client that sent each request, and its member ID at the time.
-    asked: BTreeMap<PendingRequestId, (usize, String)>,
+    client_by_request: BTreeMap<PendingRequestId, (usize, String)>,
 }
 
 const CLIENTS: usize = 6;
 /// Index of the static member.
-const FIXED: usize = 5;
+const STATIC_CLIENT: usize = 5;
 
 fn group_of(client: usize) -> &'static str {
     if client.is_multiple_of(2) { "even" } else { "odd" }
@@ -45,7 +45,7 @@ impl Clients {
             session_timeout_ms: 10_000,
             rebalance_timeout_ms: 20_000,
             member_id: Cow::Owned(self.clients[client].id.clone()),
-            group_instance_id: (client == FIXED).then_some(Cow::Borrowed("fixed")),
+            group_instance_id: (client == STATIC_CLIENT).then_some(Cow::Borrowed("fixed")),
             protocol_type: Cow::Borrowed("consumer"),
             protocols: vec![m::join_group_request::JoinGroupRequestProtocol {
                 name: Cow::Borrowed("range"),
@@ -57,7 +57,7 @@ impl Clients {
 
     fn sync(&self, client: usize) -> m::sync_group_request::SyncGroupRequest<'static> {
         let one = &self.clients[client];
-        let assignments = one.leads.iter().map(|id| m::sync_group_request::SyncGroupRequestAssignment {
+        let assignments = one.group_members.iter().map(|id| m::sync_group_request::SyncGroupRequestAssignment {
             member_id: Cow::Owned(id.clone()),
             assignment: Cow::Owned(id.clone().into_bytes()),
             ..Default::default()
@@ -92,26 +92,26 @@ impl Clients {
     }
 }
 
-impl Script for Clients {
+impl TestDriver for Clients {
     type Machine = Groups;
 
-    fn machine(&mut self) -> Groups {
+    fn new_machine(&mut self) -> Groups {
         self.clients.resize(CLIENTS, Client::default());
         let settings = Settings { classic_initial_rebalance_delay_ms: 100, ..Settings::default() };
         Groups::new(Arc::new(settings), MetadataImage::default(), SeededRng::new(1))
     }
 
-    fn act(
+    fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
         groups: &mut Groups,
         now: Now,
-        ticket: PendingRequestId,
+        request_id: PendingRequestId,
         effects: &mut Effects<Groups>,
     ) {
         let client = usize::try_from(rng.below(CLIENTS as u64)).expect("few");
-        self.asked.insert(ticket, (client, self.clients[client].id.clone()));
-        let cx = RequestContext { now, ticket, version: 5, client_id: "c", client_host: "/::1" };
+        self.client_by_request.insert(request_id, (client, self.clients[client].id.clone()));
+        let cx = RequestContext { now, request_id, version: 5, client_id: "c", client_host: "/::1" };
         let one = &self.clients[client];
         match rng.below(20) {
             0 => groups.leave(
@@ -147,17 +147,17 @@ impl Script for Clients {
         }
     }
 
-    fn hear(&mut self, ticket: PendingRequestId, reply: Result<Reply, Refusal>) {
-        let Some((client, id)) = self.asked.remove(&ticket) else { panic!("{ticket:?} was never asked") };
+    fn on_response(&mut self, ticket: PendingRequestId, reply: Result<Reply, ApiError>) {
+        let Some((client, id)) = self.client_by_request.remove(&ticket) else { panic!("{ticket:?} was never asked") };
         let one = &mut self.clients[client];
         match reply {
             Ok(Reply::Join(joined)) => match joined.error_code {
                 0 => {
-                    let leads = joined.members.iter().map(|member| member.member_id.to_string()).collect();
+                    let group_members = joined.members.iter().map(|member| member.member_id.to_string()).collect();
                     *one = Client {
                         id: joined.member_id.to_string(),
                         generation: joined.generation_id,
-                        leads,
+                        group_members,
                         must_sync: true,
                     };
                 }
@@ -167,22 +167,23 @@ impl Script for Clients {
             Ok(Reply::Sync(synced)) => {
                 one.must_sync = false;
                 // A static member that rejoined with a new ID has the assignment of its old ID.
-                let is_its = synced.assignment.is_empty() || &*synced.assignment == id.as_bytes() || client == FIXED;
+                let is_its =
+                    synced.assignment.is_empty() || &*synced.assignment == id.as_bytes() || client == STATIC_CLIENT;
                 assert!(is_its, "a member got another one's assignment");
             }
             Ok(_) | Err(_) => {}
         }
     }
 
-    fn carry_out(&mut self, errand: std::convert::Infallible) {
-        match errand {}
+    fn on_action(&mut self, action: std::convert::Infallible) {
+        match action {}
     }
 
-    fn restarted(&mut self) {
-        self.asked.clear();
+    fn on_restart(&mut self) {
+        self.client_by_request.clear();
     }
 
-    fn compare(&self, live: &Groups, folded: &Groups) -> Result<(), String> {
+    fn check_same_state(&self, live: &Groups, folded: &Groups) -> Result<(), String> {
         if live.offsets() != folded.offsets() {
             return Err(format!("offsets are {:?}, in the log {:?}", live.offsets(), folded.offsets()));
         }
@@ -194,7 +195,7 @@ impl Script for Clients {
             if !matches!(live.state(), State::Stable | State::Empty) {
                 continue;
             }
-            let shown = |group: &thalweg_group_coordinator::ClassicGroup| {
+            let summarize = |group: &thalweg_group_coordinator::ClassicGroup| {
                 let members: Vec<_> = group
                     .members()
                     .iter()
@@ -202,18 +203,18 @@ impl Script for Clients {
                     .collect();
                 (group.state().name(), group.generation(), members)
             };
-            if shown(live) != shown(folded) {
-                return Err(format!("{id} is {:?}, in the log {:?}", shown(live), shown(folded)));
+            if summarize(live) != summarize(folded) {
+                return Err(format!("{id} is {:?}, in the log {:?}", summarize(live), summarize(folded)));
             }
         }
-        let gone = folded.ids().find(|id| live.group(id).is_none());
-        gone.map_or(Ok(()), |id| Err(format!("{id} is only in the log")))
+        let extra = folded.ids().find(|id| live.group(id).is_none());
+        extra.map_or(Ok(()), |id| Err(format!("{id} is only in the log")))
     }
 }
 
 #[test]
 fn classic_groups_satisfy_machine_invariants() {
     for seed in 0..200 {
-        play(&mut Clients::default(), seed, 600);
+        run_random_steps(&mut Clients::default(), seed, 600);
     }
 }

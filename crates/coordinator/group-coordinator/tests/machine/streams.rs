@@ -4,9 +4,9 @@
 //! Checks that no two members run the same active task, that no process holds a task twice, and that the log holds the
 //! group's full state.
 
-use coordinator_core::testing::{Script, play};
+use coordinator_core::testing::{TestDriver, run_random_steps};
 use coordinator_core::{Effects, Now, PendingRequestId};
-use metadata::{Changes, MetadataImage, Provenance};
+use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
 use protocol::messages as m;
 use protocol::messages::streams_group_heartbeat_request as request;
 use std::borrow::Cow;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use thalweg_group_coordinator::streams::State;
 use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings};
-use types::{Offset, Refusal, SeededRng, Uuid};
+use types::{ApiError, Offset, SeededRng, Uuid};
 
 /// Subtopology and partition.
 type Tasks = BTreeSet<(String, i32)>;
@@ -26,25 +26,25 @@ struct Client {
     epoch: i32,
     /// The active and standby tasks that the client holds, and those that it was assigned.
     has: [Tasks; 2],
-    told: [Tasks; 2],
+    received_tasks: [Tasks; 2],
     /// The client's in-flight request. A client has one at a time.
-    waits: Option<PendingRequestId>,
+    in_flight_request: Option<PendingRequestId>,
 }
 
 #[derive(Default)]
 struct Threads {
     clients: Vec<Client>,
-    asked: BTreeMap<PendingRequestId, usize>,
+    client_by_request: BTreeMap<PendingRequestId, usize>,
     partitions: i32,
     image: MetadataImage,
-    born: u32,
+    members_created: u32,
     /// Number of times the group was observed stable with all tasks assigned.
-    settled: u32,
+    stable_count: u32,
 }
 
 const CLIENTS: usize = 5;
 /// Index of the static member.
-const FIXED: usize = 0;
+const STATIC_CLIENT: usize = 0;
 
 fn process_of(client: usize) -> usize {
     client / 2
@@ -56,7 +56,7 @@ const TOPICS: [&str; 3] = ["text", "by-word", "counts"];
 fn topics(image: &mut MetadataImage, partitions: i32) {
     for (name, id) in TOPICS.iter().zip(1..) {
         let topic = m::topic_record::TopicRecord { name: (*name).into(), topic_id: Uuid(id), ..Default::default() };
-        image.apply(&topic.into(), &mut Changes::default());
+        image.apply(&topic.into(), &mut MetadataChanges::default());
         for partition_id in 0..partitions {
             let partition = m::partition_record::PartitionRecord {
                 partition_id,
@@ -66,11 +66,11 @@ fn topics(image: &mut MetadataImage, partitions: i32) {
                 leader: 1,
                 ..Default::default()
             };
-            image.apply(&partition.into(), &mut Changes::default());
+            image.apply(&partition.into(), &mut MetadataChanges::default());
         }
     }
     let offset = Offset(image.provenance().offset.0 + 1);
-    image.set_provenance(Provenance { offset, ..image.provenance() });
+    image.set_provenance(MetadataProvenance { offset, ..image.provenance() });
 }
 
 fn topology() -> request::Topology<'static> {
@@ -100,10 +100,10 @@ fn listed(tasks: &Tasks) -> Vec<request::TaskIds<'static>> {
 }
 
 impl Threads {
-    fn says(&mut self, rng: &mut SeededRng, at: usize) -> request::StreamsGroupHeartbeatRequest<'static> {
+    fn build_heartbeat(&mut self, rng: &mut SeededRng, at: usize) -> request::StreamsGroupHeartbeatRequest<'static> {
         if self.clients[at].id.is_empty() {
-            self.born += 1;
-            self.clients[at].id = format!("m{at}-{}", self.born);
+            self.members_created += 1;
+            self.clients[at].id = format!("m{at}-{}", self.members_created);
         }
         let client = &mut self.clients[at];
         let (is_joining, is_full) = (client.epoch == 0, client.epoch == 0 || rng.below(3) == 0);
@@ -112,14 +112,14 @@ impl Threads {
             // coordinator may give it to another member.
             for role in 0..2 {
                 let has = client.has[role].clone();
-                client.told[role].retain(|task| has.contains(task));
+                client.received_tasks[role].retain(|task| has.contains(task));
             }
         }
         request::StreamsGroupHeartbeatRequest {
             group_id: "g".into(),
             member_id: Cow::Owned(client.id.clone()),
             member_epoch: client.epoch,
-            instance_id: (at == FIXED).then_some(Cow::Borrowed("fixed")),
+            instance_id: (at == STATIC_CLIENT).then_some(Cow::Borrowed("fixed")),
             rebalance_timeout_ms: if is_joining { 20_000 } else { -1 },
             topology: is_joining.then(topology),
             process_id: is_joining.then(|| format!("p{}", process_of(at)).into()),
@@ -132,16 +132,16 @@ impl Threads {
 
     /// Applies the client's last assignment: it revokes tasks first and only then takes new ones. A switch between
     /// standby and active is one change.
-    fn obey(&mut self, at: usize, groups: &Groups) {
+    fn apply_assignment(&mut self, at: usize, groups: &Groups) {
         let client = &mut self.clients[at];
-        let gives_up = |role: usize| !client.has[role].is_subset(&client.told[role]);
-        if gives_up(0) || gives_up(1) {
+        let revokes = |role: usize| !client.has[role].is_subset(&client.received_tasks[role]);
+        if revokes(0) || revokes(1) {
             for role in 0..2 {
-                let told = client.told[role].clone();
-                client.has[role].retain(|task| told.contains(task));
+                let assigned = client.received_tasks[role].clone();
+                client.has[role].retain(|task| assigned.contains(task));
             }
         } else {
-            client.has.clone_from(&client.told);
+            client.has.clone_from(&client.received_tasks);
         }
         self.check_owners(groups);
     }
@@ -163,10 +163,10 @@ impl Threads {
     }
 }
 
-impl Script for Threads {
+impl TestDriver for Threads {
     type Machine = Groups;
 
-    fn machine(&mut self) -> Groups {
+    fn new_machine(&mut self) -> Groups {
         self.clients.resize(CLIENTS, Client::default());
         if self.partitions == 0 {
             self.partitions = 3;
@@ -179,65 +179,68 @@ impl Script for Threads {
         Groups::new(Arc::new(settings), self.image.clone(), SeededRng::new(1))
     }
 
-    fn act(
+    fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
         groups: &mut Groups,
         now: Now,
-        ticket: PendingRequestId,
+        request_id: PendingRequestId,
         effects: &mut Effects<Groups>,
     ) {
         let at = usize::try_from(rng.below(CLIENTS as u64)).expect("few");
-        let cx = RequestContext { now, ticket, version: 1, client_id: "c", client_host: "/::1" };
-        if self.clients[at].waits.is_some() || rng.below(60) == 0 {
+        let cx = RequestContext { now, request_id, version: 1, client_id: "c", client_host: "/::1" };
+        if self.clients[at].in_flight_request.is_some() || rng.below(60) == 0 {
             match rng.below(3) {
                 0 => groups.delete(cx, &["g"], effects),
                 1 if self.partitions < 6 => {
                     self.partitions += 1;
                     topics(&mut self.image, self.partitions);
                     groups.on_metadata(now, self.image.clone(), &[Uuid(1), Uuid(2), Uuid(3)], effects);
-                    effects.reply(ticket, Ok(Reply::Done));
+                    effects.reply(request_id, Ok(Reply::Done));
                 }
-                _ => {
-                    groups.describe_streams(cx, &["g"], thalweg_group_coordinator::streams::Wanted::default(), effects)
-                }
+                _ => groups.describe_streams(
+                    cx,
+                    &["g"],
+                    thalweg_group_coordinator::streams::DescribeOptions::default(),
+                    effects,
+                ),
             }
             return;
         }
         if rng.below(3) == 0 {
-            self.obey(at, groups);
+            self.apply_assignment(at, groups);
         }
-        let mut says = self.says(rng, at);
+        let mut heartbeat = self.build_heartbeat(rng, at);
         if self.clients[at].epoch > 0 && rng.below(25) == 0 {
-            says.member_epoch = if at == FIXED && rng.below(2) == 0 { -2 } else { -1 };
+            heartbeat.member_epoch = if at == STATIC_CLIENT && rng.below(2) == 0 { -2 } else { -1 };
             // The client stops and later rejoins as a new member.
             self.clients[at] = Client::default();
         } else {
-            self.clients[at].waits = Some(ticket);
-            self.asked.insert(ticket, at);
+            self.clients[at].in_flight_request = Some(request_id);
+            self.client_by_request.insert(request_id, at);
         }
-        groups.streams_heartbeat(cx, &says, effects);
+        groups.streams_heartbeat(cx, &heartbeat, effects);
         let Some(Group::Streams(group, _)) = groups.group("g") else { return };
         let active = group.members().values().map(|member| member.assigned.active.len()).sum::<usize>();
         let tasks = usize::try_from(2 * self.partitions).expect("few");
-        self.settled += u32::from(group.state() == State::Stable && active == tasks);
+        self.stable_count += u32::from(group.state() == State::Stable && active == tasks);
     }
 
-    fn hear(&mut self, ticket: PendingRequestId, reply: Result<Reply, Refusal>) {
-        let Some(at) = self.asked.remove(&ticket) else { return };
+    fn on_response(&mut self, ticket: PendingRequestId, reply: Result<Reply, ApiError>) {
+        let Some(at) = self.client_by_request.remove(&ticket) else { return };
         let client = &mut self.clients[at];
-        client.waits = None;
+        client.in_flight_request = None;
         match reply {
-            Ok(Reply::StreamsHeartbeat(said)) => {
-                client.epoch = said.response.member_epoch;
-                let lists = [said.response.active_tasks, said.response.standby_tasks];
-                for (told, list) in client.told.iter_mut().zip(lists) {
+            Ok(Reply::StreamsHeartbeat(response)) => {
+                client.epoch = response.response.member_epoch;
+                let lists = [response.response.active_tasks, response.response.standby_tasks];
+                for (assigned, list) in client.received_tasks.iter_mut().zip(lists) {
                     let Some(list) = list else { continue };
-                    let tasks = list.into_iter().flat_map(|of| {
-                        let id = of.subtopology_id.into_owned();
-                        of.partitions.into_iter().map(move |one| (id.clone(), one))
+                    let tasks = list.into_iter().flat_map(|ids| {
+                        let id = ids.subtopology_id.into_owned();
+                        ids.partitions.into_iter().map(move |one| (id.clone(), one))
                     });
-                    *told = tasks.collect();
+                    *assigned = tasks.collect();
                 }
             }
             Ok(_) => {}
@@ -246,16 +249,16 @@ impl Script for Threads {
         }
     }
 
-    fn carry_out(&mut self, errand: std::convert::Infallible) {
-        match errand {}
+    fn on_action(&mut self, action: std::convert::Infallible) {
+        match action {}
     }
 
-    fn restarted(&mut self) {
-        self.asked.clear();
-        self.clients.iter_mut().for_each(|client| client.waits = None);
+    fn on_restart(&mut self) {
+        self.client_by_request.clear();
+        self.clients.iter_mut().for_each(|client| client.in_flight_request = None);
     }
 
-    fn compare(&self, live: &Groups, folded: &Groups) -> Result<(), String> {
+    fn check_same_state(&self, live: &Groups, folded: &Groups) -> Result<(), String> {
         match (live.group("g"), folded.group("g")) {
             (None, None) => Ok(()),
             (Some(Group::Streams(live, _)), Some(Group::Streams(folded, _))) if live == folded => Ok(()),
@@ -269,8 +272,8 @@ fn streams_groups_satisfy_machine_invariants() {
     let mut settled = 0;
     for seed in 0..60 {
         let mut threads = Threads::default();
-        play(&mut threads, seed, 800);
-        settled += threads.settled;
+        run_random_steps(&mut threads, seed, 800);
+        settled += threads.stable_count;
     }
     assert!(settled > 400, "{settled} times everybody had its tasks");
 }

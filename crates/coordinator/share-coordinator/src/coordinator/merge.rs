@@ -8,26 +8,30 @@ type StatePrecedence = (i16, i8);
 
 /// Returns the state of each record from `start` on, sorted and without overlaps. Writes can arrive out of order, so
 /// the result does not depend on the order of `known` and `changed`.
-pub(super) fn merged(known: &[StateBatch], changed: &[StateBatch], start: i64) -> Vec<StateBatch> {
+pub(super) fn merge_batches(known: &[StateBatch], changed: &[StateBatch], start: i64) -> Vec<StateBatch> {
     let mut edges: Vec<(i64, bool, StatePrecedence)> = Vec::with_capacity(2 * (known.len() + changed.len()));
-    for batch in known.iter().chain(changed).filter(|batch| batch.last >= start && batch.last >= batch.first) {
+    for batch in known
+        .iter()
+        .chain(changed)
+        .filter(|batch| batch.last_offset >= start && batch.last_offset >= batch.first_offset)
+    {
         let rank = (batch.count, batch.state);
-        edges.push((batch.first.max(start), true, rank));
-        edges.push((batch.last.saturating_add(1), false, rank));
+        edges.push((batch.first_offset.max(start), true, rank));
+        edges.push((batch.last_offset.saturating_add(1), false, rank));
     }
     // At the same offset, range ends sort before range starts.
     edges.sort_unstable();
     let (mut open, mut merged): (BTreeMap<StatePrecedence, usize>, Vec<StateBatch>) = Default::default();
     let mut from = i64::MIN;
-    for (at, begins, rank) in edges {
+    for (at, is_start, rank) in edges {
         if at > from
             && let Some((&(count, state), _)) = open.last_key_value()
         {
-            push(&mut merged, StateBatch { first: from, last: at - 1, state, count });
+            push(&mut merged, StateBatch { first_offset: from, last_offset: at - 1, state, count });
         }
         from = at;
         let count = open.entry(rank).or_default();
-        match begins {
+        match is_start {
             true => *count += 1,
             false if *count > 1 => *count -= 1,
             false => drop(open.remove(&rank)),
@@ -38,8 +42,10 @@ pub(super) fn merged(known: &[StateBatch], changed: &[StateBatch], start: i64) -
 
 fn push(merged: &mut Vec<StateBatch>, next: StateBatch) {
     match merged.last_mut() {
-        Some(last) if last.last + 1 == next.first && (last.count, last.state) == (next.count, next.state) => {
-            last.last = next.last;
+        Some(last)
+            if last.last_offset + 1 == next.first_offset && (last.count, last.state) == (next.count, next.state) =>
+        {
+            last.last_offset = next.last_offset;
         }
         _ => merged.push(next),
     }
@@ -47,11 +53,11 @@ fn push(merged: &mut Vec<StateBatch>, next: StateBatch) {
 
 #[cfg(test)]
 mod tests {
-    use super::{StateBatch, merged};
+    use super::{StateBatch, merge_batches};
     use types::SeededRng;
 
-    fn batch(first: i64, last: i64, state: i8, count: i16) -> StateBatch {
-        StateBatch { first, last, state, count }
+    fn batch(first_offset: i64, last_offset: i64, state: i8, count: i16) -> StateBatch {
+        StateBatch { first_offset, last_offset, state, count }
     }
 
     #[test]
@@ -59,9 +65,9 @@ mod tests {
         let known = [batch(0, 9, 0, 1), batch(20, 29, 2, 1)];
         let changed = [batch(5, 22, 0, 2), batch(9, 9, 4, 2)];
         let all = [batch(3, 4, 0, 1), batch(5, 8, 0, 2), batch(9, 9, 4, 2), batch(10, 22, 0, 2), batch(23, 29, 2, 1)];
-        assert_eq!(merged(&known, &changed, 3), all);
-        assert_eq!(merged(&changed, &known, 3), all, "the order does not matter");
-        assert_eq!(merged(&known, &changed, 30), []);
+        assert_eq!(merge_batches(&known, &changed, 3), all);
+        assert_eq!(merge_batches(&changed, &known, 3), all, "the order does not matter");
+        assert_eq!(merge_batches(&known, &changed, 30), []);
     }
 
     /// Compares the merge with a per-record reference computation.
@@ -77,11 +83,11 @@ mod tests {
                 (0..rng.below(max)).map(|_| one(&mut rng)).collect()
             };
             let (known, changed) = (some(8), some(8));
-            let merged = merged(&known, &changed, 4);
+            let merged = merge_batches(&known, &changed, 4);
             for offset in 0..45 {
-                let holds = |batch: &&StateBatch| (batch.first..=batch.last).contains(&offset);
-                let best = known.iter().chain(&changed).filter(holds).map(|one| (one.count, one.state)).max();
-                let found: Vec<_> = merged.iter().filter(holds).map(|one| (one.count, one.state)).collect();
+                let contains = |batch: &&StateBatch| (batch.first_offset..=batch.last_offset).contains(&offset);
+                let best = known.iter().chain(&changed).filter(contains).map(|one| (one.count, one.state)).max();
+                let found: Vec<_> = merged.iter().filter(contains).map(|one| (one.count, one.state)).collect();
                 assert_eq!(found, best.filter(|_| offset >= 4).into_iter().collect::<Vec<_>>(), "offset {offset}");
             }
         }

@@ -32,11 +32,14 @@ impl Record {
             Record::Snapshot(key, value) => {
                 let (group_id, topic_id, partition) = (Cow::Borrowed(&*key.group), key.topic, key.partition);
                 let key = ShareSnapshotKey { group_id, topic_id, partition };
-                (prefixed(SNAPSHOT, &key), value.as_ref().map(|value| prefixed(VERSION, value)))
+                (encode_with_prefix(SNAPSHOT, &key), value.as_ref().map(|value| encode_with_prefix(VERSION, value)))
             }
             Record::Update(key, value) => {
                 let (group_id, topic_id, partition) = (Cow::Borrowed(&*key.group), key.topic, key.partition);
-                (prefixed(UPDATE, &ShareUpdateKey { group_id, topic_id, partition }), Some(prefixed(VERSION, value)))
+                (
+                    encode_with_prefix(UPDATE, &ShareUpdateKey { group_id, topic_id, partition }),
+                    Some(encode_with_prefix(VERSION, value)),
+                )
             }
         }
     }
@@ -84,36 +87,36 @@ impl Record {
     }
 }
 
-fn prefixed(prefix: i16, body: &impl Encode) -> Vec<u8> {
+fn encode_with_prefix(prefix: i16, body: &impl Encode) -> Vec<u8> {
     let mut writer = Writer { buf: prefix.to_be_bytes().to_vec(), ..Writer::default() };
     body.encode(&mut writer, VERSION).expect("a record fits the version that it is written in");
     writer.buf
 }
 
-pub(super) fn of_snapshot(batch: &snapshot::StateBatch) -> StateBatch {
+pub(super) fn batch_from_snapshot(batch: &snapshot::StateBatch) -> StateBatch {
     let snapshot::StateBatch { first_offset, last_offset, delivery_state, delivery_count, .. } = *batch;
-    StateBatch { first: first_offset, last: last_offset, state: delivery_state, count: delivery_count }
+    StateBatch { first_offset: first_offset, last_offset: last_offset, state: delivery_state, count: delivery_count }
 }
 
-pub(super) fn to_snapshot(batch: &StateBatch) -> snapshot::StateBatch {
+pub(super) fn batch_to_snapshot(batch: &StateBatch) -> snapshot::StateBatch {
     snapshot::StateBatch {
-        first_offset: batch.first,
-        last_offset: batch.last,
+        first_offset: batch.first_offset,
+        last_offset: batch.last_offset,
         delivery_state: batch.state,
         delivery_count: batch.count,
         ..Default::default()
     }
 }
 
-pub(super) fn of_update(batch: &update::StateBatch) -> StateBatch {
+pub(super) fn batch_from_update(batch: &update::StateBatch) -> StateBatch {
     let update::StateBatch { first_offset, last_offset, delivery_state, delivery_count, .. } = *batch;
-    StateBatch { first: first_offset, last: last_offset, state: delivery_state, count: delivery_count }
+    StateBatch { first_offset: first_offset, last_offset: last_offset, state: delivery_state, count: delivery_count }
 }
 
-pub(super) fn to_update(batch: &StateBatch) -> update::StateBatch {
+pub(super) fn batch_to_update(batch: &StateBatch) -> update::StateBatch {
     update::StateBatch {
-        first_offset: batch.first,
-        last_offset: batch.last,
+        first_offset: batch.first_offset,
+        last_offset: batch.last_offset,
         delivery_state: batch.state,
         delivery_count: batch.count,
         ..Default::default()

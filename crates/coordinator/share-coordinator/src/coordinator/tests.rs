@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::delivery_state::{ACKNOWLEDGED, ARCHIVED, AVAILABLE};
-use coordinator_core::testing::{Script, play};
-use metadata::Changes;
+use coordinator_core::testing::{TestDriver, run_random_steps};
+use metadata::MetadataChanges;
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::topic_record::TopicRecord;
 use types::{Monotonic, SeededRng, Timestamp};
@@ -14,10 +14,10 @@ const NOW: Now = Now { mono: Monotonic(0), wall: Timestamp(1_000) };
 fn image() -> MetadataImage {
     let mut image = MetadataImage::default();
     let topic = TopicRecord { name: "t".into(), topic_id: TOPIC, ..TopicRecord::default() };
-    image.apply(&topic.into(), &mut Changes::default());
+    image.apply(&topic.into(), &mut MetadataChanges::default());
     for partition_id in 0..3 {
         let partition = PartitionRecord { partition_id, topic_id: TOPIC, ..PartitionRecord::default() };
-        image.apply(&partition.into(), &mut Changes::default());
+        image.apply(&partition.into(), &mut MetadataChanges::default());
     }
     image
 }
@@ -26,36 +26,37 @@ fn key(partition: i32) -> Key {
     Key { group: "g".into(), topic: TOPIC, partition }
 }
 
-fn batch(first: i64, last: i64, state: i8, count: i16) -> StateBatch {
-    StateBatch { first, last, state, count }
+fn batch(first_offset: i64, last_offset: i64, state: i8, count: i16) -> StateBatch {
+    StateBatch { first_offset, last_offset, state, count }
 }
 
 /// Runs a decision and applies its records. Returns the response and the records.
-fn decide(
+fn run_and_apply(
     states: &mut ShareStates,
     decide: impl FnOnce(&mut ShareStates, &mut Effects<ShareStates>),
 ) -> (Result<Reply, ErrorCode>, Vec<Record>) {
     let mut effects = Effects::default();
     decide(states, &mut effects);
     let records: Vec<Record> = effects.records().cloned().collect();
-    records.iter().for_each(|record| states.apply(record, Origin::Decided { transaction: None }));
-    let reply = effects.replies()[0].reply.clone().map_err(|refusal| refusal.code);
+    records.iter().for_each(|record| states.apply(record, RecordOrigin::Live { transaction: None }));
+    let reply = effects.replies()[0].reply.clone().map_err(|error| error.code);
     (reply, records)
 }
 
-fn write(states: &mut ShareStates, written: Written) -> (Result<Reply, ErrorCode>, Vec<Record>) {
-    decide(states, |states, effects| states.write(NOW, PendingRequestId(0), &key(0), &written, effects))
+fn write(states: &mut ShareStates, written: StateUpdate) -> (Result<Reply, ErrorCode>, Vec<Record>) {
+    run_and_apply(states, |states, effects| states.write(NOW, PendingRequestId(0), &key(0), &written, effects))
 }
 
-fn written(start: i64, complete_count: i32, batches: &[StateBatch]) -> Written {
-    Written { state_epoch: 2, leader_epoch: 0, start, complete_count, batches: batches.to_vec() }
+fn state_write(start: i64, complete_count: i32, batches: &[StateBatch]) -> StateUpdate {
+    StateUpdate { state_epoch: 2, leader_epoch: 0, start, complete_count, batches: batches.to_vec() }
 }
 
-fn begun() -> ShareStates {
+fn initialized_states() -> ShareStates {
     let mut states = ShareStates::new(Settings { updates_per_snapshot: 2 }, image());
-    let initial = Initial { state_epoch: 2, start: NO_START };
-    let (reply, _) =
-        decide(&mut states, |states, effects| states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects));
+    let initial = InitialState { state_epoch: 2, start: UNINITIALIZED_START_OFFSET };
+    let (reply, _) = run_and_apply(&mut states, |states, effects| {
+        states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects)
+    });
     assert_eq!(reply, Ok(Reply::Done));
     states
 }
@@ -63,47 +64,50 @@ fn begun() -> ShareStates {
 /// Matches the records that Kafka 4.4.0 wrote with two updates per snapshot: the third change is a full snapshot.
 #[test]
 fn updates_and_snapshots_match_kafka() {
-    let mut states = begun();
+    let mut states = initialized_states();
     let one = [batch(0, 0, ACKNOWLEDGED, 1), batch(1, 1, AVAILABLE, 1), batch(2, 2, ARCHIVED, 1)];
-    let (reply, records) = write(&mut states, written(0, 2, &one));
+    let (reply, records) = write(&mut states, state_write(0, 2, &one));
     assert_eq!(reply, Ok(Reply::Done));
     let [Record::Update(_, update)] = &records[..] else { panic!("{records:?}") };
     assert_eq!((update.start_offset, update.delivery_complete_count, update.state_batches.len()), (0, 2, 3));
-    let (reply, _) = write(&mut states, written(1, 2, &[batch(1, 1, AVAILABLE, 2), batch(3, 3, ACKNOWLEDGED, 1)]));
+    let (reply, _) = write(&mut states, state_write(1, 2, &[batch(1, 1, AVAILABLE, 2), batch(3, 3, ACKNOWLEDGED, 1)]));
     assert_eq!(reply, Ok(Reply::Done));
-    let (_, records) = write(&mut states, written(1, 3, &[batch(4, 4, ACKNOWLEDGED, 1)]));
+    let (_, records) = write(&mut states, state_write(1, 3, &[batch(4, 4, ACKNOWLEDGED, 1)]));
     let [Record::Snapshot(_, Some(snapshot))] = &records[..] else { panic!("{records:?}") };
     assert_eq!((snapshot.snapshot_epoch, snapshot.state_epoch, snapshot.start_offset), (1, 2, 1));
-    let (reply, _) = decide(&mut states, |states, effects| states.read(NOW, PendingRequestId(0), &key(0), 0, effects));
+    let (reply, _) =
+        run_and_apply(&mut states, |states, effects| states.read(NOW, PendingRequestId(0), &key(0), 0, effects));
     let batches = vec![batch(1, 1, AVAILABLE, 2), batch(2, 2, ARCHIVED, 1), batch(3, 4, ACKNOWLEDGED, 1)];
     assert_eq!(reply, Ok(Reply::Read { state_epoch: 2, start: 1, batches }));
 }
 
 #[test]
 fn stale_leader_and_state_epochs_are_fenced() {
-    let mut states = begun();
+    let mut states = initialized_states();
     let read = |states: &mut ShareStates, epoch| {
-        decide(states, |states, effects| states.read(NOW, PendingRequestId(0), &key(0), epoch, effects))
+        run_and_apply(states, |states, effects| states.read(NOW, PendingRequestId(0), &key(0), epoch, effects))
     };
     let (_, records) = read(&mut states, 3);
     assert_eq!(records.len(), 1, "the new leader is written down");
     assert_eq!(read(&mut states, 3).1, []);
     assert_eq!(read(&mut states, 2).0, Err(ErrorCode::FencedLeaderEpoch));
-    assert_eq!(write(&mut states, written(0, 0, &[])).0, Err(ErrorCode::FencedLeaderEpoch));
-    let initial = Initial { state_epoch: 5, start: 9 };
-    let (reply, _) =
-        decide(&mut states, |states, effects| states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects));
+    assert_eq!(write(&mut states, state_write(0, 0, &[])).0, Err(ErrorCode::FencedLeaderEpoch));
+    let initial = InitialState { state_epoch: 5, start: 9 };
+    let (reply, _) = run_and_apply(&mut states, |states, effects| {
+        states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects)
+    });
     assert_eq!(reply, Ok(Reply::Done));
-    let late = Written { leader_epoch: 3, ..written(0, 0, &[]) };
+    let late = StateUpdate { leader_epoch: 3, ..state_write(0, 0, &[]) };
     assert_eq!(write(&mut states, late).0, Err(ErrorCode::FencedStateEpoch));
-    let (reply, _) = decide(&mut states, |states, effects| states.summary(PendingRequestId(0), &key(0), effects));
+    let (reply, _) =
+        run_and_apply(&mut states, |states, effects| states.summary(PendingRequestId(0), &key(0), effects));
     let summary = Summary { state_epoch: 5, leader_epoch: 0, start: 9, complete_count: 0 };
     assert_eq!(reply, Ok(Reply::Summary(summary)));
 }
 
 #[test]
 fn topic_deletion_deletes_share_state() {
-    let mut states = begun();
+    let mut states = initialized_states();
     let mut effects = Effects::default();
     states.on_metadata(MetadataImage::default(), &[TOPIC], &mut effects);
     let records: Vec<&Record> = effects.records().collect();
@@ -113,42 +117,43 @@ fn topic_deletion_deletes_share_state() {
 #[test]
 fn rewrite_alone_restores_the_full_state() {
     let mut states = ShareStates::new(Settings::default(), image());
-    let initial = Initial { state_epoch: 0, start: 0 };
-    let (reply, _) =
-        decide(&mut states, |states, effects| states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects));
+    let initial = InitialState { state_epoch: 0, start: 0 };
+    let (reply, _) = run_and_apply(&mut states, |states, effects| {
+        states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects)
+    });
     assert_eq!(reply, Ok(Reply::Done));
     for offset in 0..1_100 {
         let one = [batch(offset, offset, ACKNOWLEDGED, 1)];
-        let (reply, _) = write(&mut states, Written { state_epoch: 0, ..written(offset, 1, &one) });
+        let (reply, _) = write(&mut states, StateUpdate { state_epoch: 0, ..state_write(offset, 1, &one) });
         assert_eq!(reply, Ok(Reply::Done));
         if offset == 10 {
-            assert!(!states.rewrite(NOW, &mut Effects::default()), "too little was written");
+            assert!(!states.snapshot_all(NOW, &mut Effects::default()), "too little was written");
         }
     }
     let mut effects = Effects::default();
-    assert!(states.rewrite(NOW, &mut effects));
-    let mut anew = ShareStates::new(Settings::default(), image());
-    effects.records().for_each(|record| anew.apply(record, Origin::Decided { transaction: None }));
+    assert!(states.snapshot_all(NOW, &mut effects));
+    let mut restored = ShareStates::new(Settings::default(), image());
+    effects.records().for_each(|record| restored.apply(record, RecordOrigin::Live { transaction: None }));
     let known = |states: &ShareStates| states.states.values().map(|one| (one.summary, one.batches.clone())).collect();
-    let (before, after): (Vec<_>, Vec<_>) = (known(&states), known(&anew));
+    let (before, after): (Vec<_>, Vec<_>) = (known(&states), known(&restored));
     assert_eq!(before, after);
-    assert!(!states.rewrite(NOW, &mut Effects::default()), "once is enough");
+    assert!(!states.snapshot_all(NOW, &mut Effects::default()), "once is enough");
 }
 
 /// Partition leaders that randomly write, read and reset state.
 #[derive(Default)]
 struct Leaders {
-    waiting: usize,
+    pending_requests: usize,
 }
 
-impl Script for Leaders {
+impl TestDriver for Leaders {
     type Machine = ShareStates;
 
-    fn machine(&mut self) -> ShareStates {
+    fn new_machine(&mut self) -> ShareStates {
         ShareStates::new(Settings { updates_per_snapshot: 5 }, image())
     }
 
-    fn act(
+    fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
         machine: &mut ShareStates,
@@ -156,37 +161,37 @@ impl Script for Leaders {
         ticket: PendingRequestId,
         effects: &mut Effects<ShareStates>,
     ) {
-        self.waiting += 1;
+        self.pending_requests += 1;
         let key = key(i32::try_from(rng.below(3)).expect("few"));
         let epoch = i32::try_from(rng.below(4)).expect("few");
         let first = i64::try_from(rng.below(50)).expect("few");
         match rng.below(10) {
-            0 => machine.initialize(now, ticket, &key, Initial { state_epoch: epoch, start: first }, effects),
+            0 => machine.initialize(now, ticket, &key, InitialState { state_epoch: epoch, start: first }, effects),
             1 => machine.delete(ticket, &key, effects),
             2 => machine.summary(ticket, &key, effects),
             3 => machine.read(now, ticket, &key, epoch, effects),
             _ => {
                 let batches = vec![batch(first, first + 3, AVAILABLE, 1), batch(first + 4, first + 4, ARCHIVED, 2)];
                 let written =
-                    Written { state_epoch: epoch, leader_epoch: epoch, start: first, complete_count: 1, batches };
+                    StateUpdate { state_epoch: epoch, leader_epoch: epoch, start: first, complete_count: 1, batches };
                 machine.write(now, ticket, &key, &written, effects);
             }
         }
     }
 
-    fn hear(&mut self, _: PendingRequestId, _: Result<Reply, Refusal>) {
-        self.waiting -= 1;
+    fn on_response(&mut self, _: PendingRequestId, _: Result<Reply, ApiError>) {
+        self.pending_requests -= 1;
     }
 
-    fn carry_out(&mut self, errand: std::convert::Infallible) {
-        match errand {}
+    fn on_action(&mut self, action: std::convert::Infallible) {
+        match action {}
     }
 
-    fn restarted(&mut self) {
-        self.waiting = 0;
+    fn on_restart(&mut self) {
+        self.pending_requests = 0;
     }
 
-    fn compare(&self, live: &ShareStates, folded: &ShareStates) -> Result<(), String> {
+    fn check_same_state(&self, live: &ShareStates, folded: &ShareStates) -> Result<(), String> {
         if live.states == folded.states { Ok(()) } else { Err(format!("{live:?}, in the log {folded:?}")) }
     }
 }
@@ -194,6 +199,6 @@ impl Script for Leaders {
 #[test]
 fn i13_share_states_satisfy_machine_invariants() {
     for seed in 0..100 {
-        play(&mut Leaders::default(), seed, 500);
+        run_random_steps(&mut Leaders::default(), seed, 500);
     }
 }

@@ -1,14 +1,15 @@
 //! Acknowledges and releases records: on a member's request, when it leaves, or when its lock expires.
 
 use super::{
-    AcquisitionLock, DeadLetterRange, InFlightRange, Limits, Outcome, SharePartition, State, Write, given_back,
+    AcquisitionLock, DeadLetterRange, DeliveryState, InFlightRange, Limits, SharePartition, State, Write,
+    state_after_release,
 };
 use crate::StateBatch;
 use std::sync::Arc;
-use types::{ErrorCode, Monotonic, Refusal};
+use types::{ApiError, ErrorCode, Monotonic};
 
 /// Acknowledge types, with Kafka's numeric codes.
-mod said {
+mod ack_type {
     /// There is no record at this offset: it was compacted or is a marker.
     pub(super) const GAP: i8 = 0;
     pub(super) const ACCEPT: i8 = 1;
@@ -26,41 +27,41 @@ pub struct Acknowledgement {
     /// The last offset.
     pub last: i64,
     /// The acknowledge types: one per record, or a single one for the entire range.
-    pub said: Vec<i8>,
+    pub ack_types: Vec<i8>,
 }
 
 impl Acknowledgement {
     /// Splits the range into runs of consecutive records with the same acknowledge type.
-    fn parts(&self) -> Vec<(i64, i64, i8)> {
+    fn ranges_by_type(&self) -> Vec<(i64, i64, i8)> {
         let mut parts: Vec<(i64, i64, i8)> = Vec::new();
-        if let [said] = self.said[..] {
-            return vec![(self.first, self.last, said)];
+        if let [ack_type] = self.ack_types[..] {
+            return vec![(self.first, self.last, ack_type)];
         }
-        for (offset, said) in (self.first..=self.last).zip(&self.said) {
+        for (offset, ack_type) in (self.first..=self.last).zip(&self.ack_types) {
             match parts.last_mut() {
-                Some((_, last, before)) if before == said => *last = offset,
-                _ => parts.push((offset, offset, *said)),
+                Some((_, last, before)) if before == ack_type => *last = offset,
+                _ => parts.push((offset, offset, *ack_type)),
             }
         }
         parts
     }
 }
 
-fn refuse(why: &'static str) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRecordState, why)
+fn invalid_record_state(reason: &'static str) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRecordState, reason)
 }
 
 /// The changes accumulated while processing one request's acknowledgements.
 #[derive(Default)]
-struct Deciding {
-    number: u64,
+struct AckChanges {
+    write_id: u64,
     batches: Vec<StateBatch>,
-    dead: Vec<DeadLetterRange>,
+    dead_letters: Vec<DeadLetterRange>,
 }
 
 impl SharePartition {
     /// Applies a member's acknowledgements of records that it holds. They take effect only when persisted: pass the
-    /// returned write to [`SharePartition::settle`] when it completes. Returns `None` if there is nothing to write.
+    /// returned write to [`SharePartition::complete_write`] when it completes. Returns `None` if there is nothing to write.
     ///
     /// # Errors
     ///
@@ -72,33 +73,35 @@ impl SharePartition {
         limits: &Limits,
         member: &Arc<str>,
         all: &[Acknowledgement],
-    ) -> Result<Option<Write>, Refusal> {
-        let mut deciding = Deciding { number: self.writes + 1, ..Deciding::default() };
+    ) -> Result<Option<Write>, ApiError> {
+        let mut deciding = AckChanges { write_id: self.write_count + 1, ..AckChanges::default() };
         let start = self.start;
         for one in all.iter().filter(|one| one.last >= start) {
-            let taken = self.check_delivered(one).and_then(|()| {
-                let mut parts = one.parts().into_iter();
-                parts.try_for_each(|(first, last, said)| {
-                    self.decide(now, limits, member, (first.max(start), last), said, &mut deciding)
+            let result = self.check_delivered(one).and_then(|()| {
+                let mut parts = one.ranges_by_type().into_iter();
+                parts.try_for_each(|(first, last, ack_type)| {
+                    self.apply_ack(now, limits, member, (first.max(start), last), ack_type, &mut deciding)
                 })
             });
-            if let Err(refusal) = taken {
+            if let Err(error) = result {
                 let undone = self.write(deciding.batches, Vec::new());
-                self.settle(now, limits, &undone, false);
-                return Err(refusal);
+                self.complete_write(now, limits, &undone, false);
+                return Err(error);
             }
         }
-        let Deciding { batches, dead, .. } = deciding;
-        Ok((!batches.is_empty()).then(|| self.write(batches, dead)))
+        let AckChanges { batches, dead_letters, .. } = deciding;
+        Ok((!batches.is_empty()).then(|| self.write(batches, dead_letters)))
     }
 
-    fn check_delivered(&self, one: &Acknowledgement) -> Result<(), Refusal> {
-        let invalid = |why: &'static str| Err(Refusal::new(ErrorCode::InvalidRequest, why));
+    fn check_delivered(&self, one: &Acknowledgement) -> Result<(), ApiError> {
+        let invalid = |reason: &'static str| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         let from = one.first.max(self.start);
-        if self.runs.range(..=from).next_back().is_none() {
-            return Err(refuse("Batch record not found. The request batch offsets are not found in the cache."));
+        if self.ranges.range(..=from).next_back().is_none() {
+            return Err(invalid_record_state(
+                "Batch record not found. The request batch offsets are not found in the cache.",
+            ));
         }
-        let end = self.runs.range(..=one.last).next_back().map_or(self.start, |(_, run)| run.taken_with.1);
+        let end = self.ranges.range(..=one.last).next_back().map_or(self.start, |(_, run)| run.original_range.1);
         if end < one.first {
             return invalid("Batch record not found. The first offset in request is past acquired records.");
         }
@@ -108,66 +111,80 @@ impl SharePartition {
         Ok(())
     }
 
-    fn decide(
+    fn apply_ack(
         &mut self,
         now: Monotonic,
         limits: &Limits,
         member: &Arc<str>,
-        (first, last): (i64, i64),
-        said: i8,
-        deciding: &mut Deciding,
-    ) -> Result<(), Refusal> {
-        if first > last {
+        (first_offset, last_offset): (i64, i64),
+        ack_type: i8,
+        deciding: &mut AckChanges,
+    ) -> Result<(), ApiError> {
+        if first_offset > last_offset {
             return Ok(());
         }
-        self.check_held(member, first, last)?;
-        if said == said::RENEW && !limits.may_renew {
-            return Err(refuse("Renewing acquisition locks is not enabled for the group."));
+        self.check_acquired_by(member, first_offset, last_offset)?;
+        if ack_type == ack_type::RENEW && !limits.renew_enabled {
+            return Err(invalid_record_state("Renewing acquisition locks is not enabled for the group."));
         }
-        let number = deciding.number;
-        for (first, run) in self.within(first, last) {
-            let State::Held(lock) = &mut run.state else { continue };
-            let outcome = match said {
-                said::RENEW => {
-                    lock.until = now.plus_millis(i64::from(limits.lock_ms));
+        let number = deciding.write_id;
+        for (first_offset, run) in self.ranges_within(first_offset, last_offset) {
+            let State::Acquired(lock) = &mut run.state else { continue };
+            let outcome = match ack_type {
+                ack_type::RENEW => {
+                    lock.expires_at = now.plus_millis(i64::from(limits.lock_ms));
                     continue;
                 }
-                said::ACCEPT => Outcome::Acknowledged,
-                said::RELEASE => given_back(run.count, limits),
-                said::REJECT if limits.has_dead_letters => Outcome::Archiving,
-                said::REJECT | said::GAP => Outcome::Archived,
-                _ => return Err(Refusal::new(ErrorCode::InvalidRequest, format!("Invalid acknowledge type: {said}"))),
+                ack_type::ACCEPT => DeliveryState::Acknowledged,
+                ack_type::RELEASE => state_after_release(run.count, limits),
+                ack_type::REJECT if limits.has_dlq => DeliveryState::Archiving,
+                ack_type::REJECT | ack_type::GAP => DeliveryState::Archived,
+                _ => {
+                    return Err(ApiError::new(
+                        ErrorCode::InvalidRequest,
+                        format!("Invalid acknowledge type: {ack_type}"),
+                    ));
+                }
             };
-            let (last, count) = (run.last, run.count);
-            run.state = State::Deciding(outcome, lock.clone(), number);
-            deciding.batches.push(StateBatch { first, last, state: outcome.code(), count });
-            if outcome == Outcome::Archiving {
-                deciding.dead.push(DeadLetterRange { first, last, count, is_rejected: said == said::REJECT });
+            let (last_offset, count) = (run.last, run.count);
+            run.state = State::PendingWrite(outcome, lock.clone(), number);
+            deciding.batches.push(StateBatch { first_offset, last_offset, state: outcome.code(), count });
+            if outcome == DeliveryState::Archiving {
+                deciding.dead_letters.push(DeadLetterRange {
+                    first: first_offset,
+                    last: last_offset,
+                    count,
+                    is_rejected: ack_type == ack_type::REJECT,
+                });
             }
         }
         Ok(())
     }
 
     /// Checks that the member holds all of these records.
-    fn check_held(&self, member: &Arc<str>, first: i64, last: i64) -> Result<(), Refusal> {
-        let around = self.runs.range(..=first).next_back().filter(|(_, run)| run.last >= first);
+    fn check_acquired_by(&self, member: &Arc<str>, first: i64, last: i64) -> Result<(), ApiError> {
+        let around = self.ranges.range(..=first).next_back().filter(|(_, run)| run.last >= first);
         let from = around.map_or(first, |(first, _)| *first);
         let mut at = from;
-        for (begin, run) in self.runs.range(from..=last) {
-            if *begin > at {
-                return Err(refuse("The offset cannot be acknowledged. The offset is not acquired."));
+        for (start, run) in self.ranges.range(from..=last) {
+            if *start > at {
+                return Err(invalid_record_state("The offset cannot be acknowledged. The offset is not acquired."));
             }
             at = run.last + 1;
-            let is_whole = (*begin, run.last) == run.taken_with;
-            match (&run.state, is_whole) {
-                (State::Held(lock), _) if lock.member == *member => {}
-                (State::Held(_), true) => return Err(refuse("Member is not the owner of batch record")),
-                (State::Held(_), false) => return Err(refuse("Member is not the owner of offset")),
-                (State::Is(_) | State::Deciding(..), true) => {
-                    return Err(refuse("The batch cannot be acknowledged. The batch is not in the acquired state."));
+            let is_full_range = (*start, run.last) == run.original_range;
+            match (&run.state, is_full_range) {
+                (State::Acquired(lock), _) if lock.member == *member => {}
+                (State::Acquired(_), true) => {
+                    return Err(invalid_record_state("Member is not the owner of batch record"));
                 }
-                (State::Is(_) | State::Deciding(..), false) => {
-                    return Err(refuse("The offset cannot be acknowledged. The offset is not acquired."));
+                (State::Acquired(_), false) => return Err(invalid_record_state("Member is not the owner of offset")),
+                (State::Is(_) | State::PendingWrite(..), true) => {
+                    return Err(invalid_record_state(
+                        "The batch cannot be acknowledged. The batch is not in the acquired state.",
+                    ));
+                }
+                (State::Is(_) | State::PendingWrite(..), false) => {
+                    return Err(invalid_record_state("The offset cannot be acknowledged. The offset is not acquired."));
                 }
             }
         }
@@ -176,86 +193,86 @@ impl SharePartition {
 
     /// Completes a write. If it failed, its records go back to their holder, unless the lock has expired. Returns
     /// whether more records can now be acquired.
-    pub fn settle(&mut self, now: Monotonic, limits: &Limits, write: &Write, is_written: bool) -> bool {
+    pub fn complete_write(&mut self, now: Monotonic, limits: &Limits, write: &Write, is_written: bool) -> bool {
         let start = self.start;
-        let (mut is_free, mut held_until) = (false, self.locked_until);
+        let (mut is_free, mut held_until) = (false, self.next_lock_expiry);
         for batch in &write.batches {
-            for (_, run) in self.runs.range_mut(batch.first..=batch.last) {
-                let State::Deciding(outcome, lock, number) = &run.state else { continue };
-                if *number != write.number {
+            for (_, run) in self.ranges.range_mut(batch.first_offset..=batch.last_offset) {
+                let State::PendingWrite(outcome, lock, number) = &run.state else { continue };
+                if *number != write.write_id {
                     continue;
                 }
                 run.state = match is_written {
                     true => State::Is(*outcome),
-                    false if lock.until <= now => State::Is(given_back(run.count, limits)),
+                    false if lock.expires_at <= now => State::Is(state_after_release(run.count, limits)),
                     false => {
-                        held_until = held_until.into_iter().chain([lock.until]).min();
-                        State::Held(lock.clone())
+                        held_until = held_until.into_iter().chain([lock.expires_at]).min();
+                        State::Acquired(lock.clone())
                     }
                 };
-                is_free |= run.is_free();
+                is_free |= run.is_available();
             }
         }
-        self.locked_until = held_until;
-        self.advance();
+        self.next_lock_expiry = held_until;
+        self.advance_start_offset();
         is_free || self.start > start
     }
 
     /// Releases all records held by a member that has left.
-    pub fn release(&mut self, limits: &Limits, member: &str) -> Option<Write> {
-        self.give_back(limits, |lock| *lock.member == *member)
+    pub fn release_member(&mut self, limits: &Limits, member: &str) -> Option<Write> {
+        self.release_where(limits, |lock| *lock.member == *member)
     }
 
     /// Releases records whose lock has expired.
     pub fn expire(&mut self, now: Monotonic, limits: &Limits) -> Option<Write> {
-        let write = self.give_back(limits, |lock| lock.until <= now);
-        let locks = self.runs.values().filter_map(|run| match &run.state {
-            State::Held(lock) => Some(lock.until),
-            State::Is(_) | State::Deciding(..) => None,
+        let write = self.release_where(limits, |lock| lock.expires_at <= now);
+        let locks = self.ranges.values().filter_map(|run| match &run.state {
+            State::Acquired(lock) => Some(lock.expires_at),
+            State::Is(_) | State::PendingWrite(..) => None,
         });
-        self.locked_until = locks.min();
+        self.next_lock_expiry = locks.min();
         write
     }
 
-    fn give_back(&mut self, limits: &Limits, is_over: impl Fn(&AcquisitionLock) -> bool) -> Option<Write> {
+    fn release_where(&mut self, limits: &Limits, is_over: impl Fn(&AcquisitionLock) -> bool) -> Option<Write> {
         let (mut batches, mut dead) = (Vec::new(), Vec::new());
-        for (first, run) in &mut self.runs {
-            let InFlightRange { last, count, state, .. } = run;
-            let (first, last, count) = (*first, *last, *count);
-            let State::Held(lock) = state else { continue };
+        for (first_offset, run) in &mut self.ranges {
+            let InFlightRange { last: last_offset, count, state, .. } = run;
+            let (first_offset, last_offset, count) = (*first_offset, *last_offset, *count);
+            let State::Acquired(lock) = state else { continue };
             if !is_over(lock) {
                 continue;
             }
-            let outcome = given_back(count, limits);
+            let outcome = state_after_release(count, limits);
             *state = State::Is(outcome);
-            batches.push(StateBatch { first, last, state: outcome.code(), count });
-            if outcome == Outcome::Archiving {
-                dead.push(DeadLetterRange { first, last, count, is_rejected: false });
+            batches.push(StateBatch { first_offset, last_offset, state: outcome.code(), count });
+            if outcome == DeliveryState::Archiving {
+                dead.push(DeadLetterRange { first: first_offset, last: last_offset, count, is_rejected: false });
             }
         }
         if batches.is_empty() {
             return None;
         }
         let write = self.write(batches, dead);
-        self.advance();
+        self.advance_start_offset();
         Some(write)
     }
 
     /// Archives records after their dead-letter write has completed or been abandoned.
-    pub fn buried(&mut self, letters: &DeadLetterRange) -> Option<Write> {
+    pub fn archive_dead_letters(&mut self, dead_letters: &DeadLetterRange) -> Option<Write> {
         let mut batches = Vec::new();
-        for (first, run) in self.within(letters.first, letters.last) {
-            if run.state == State::Is(Outcome::Archiving) {
-                run.state = State::Is(Outcome::Archived);
-                let state = Outcome::Archived.code();
-                batches.push(StateBatch { first, last: run.last, state, count: run.count });
+        for (first_offset, run) in self.ranges_within(dead_letters.first, dead_letters.last) {
+            if run.state == State::Is(DeliveryState::Archiving) {
+                run.state = State::Is(DeliveryState::Archived);
+                let state = DeliveryState::Archived.code();
+                batches.push(StateBatch { first_offset, last_offset: run.last, state, count: run.count });
             }
         }
         if batches.is_empty() {
             return None;
         }
         let write = self.write(batches, Vec::new());
-        self.advance();
+        self.advance_start_offset();
         Some(write)
     }
 }

@@ -1,11 +1,11 @@
 //! Acquires records: first those that were released, then new ones.
 
-use super::{AcquisitionLock, InFlightRange, Limits, Outcome, SharePartition, State};
+use super::{AcquisitionLock, DeliveryState, InFlightRange, Limits, SharePartition, State};
 use std::sync::Arc;
 use types::Monotonic;
 
 /// Minimum delivery count at which redelivery is throttled to fewer records at a time.
-const THROTTLED_FROM: i16 = 2;
+const REDELIVERY_THROTTLE_THRESHOLD: i16 = 2;
 
 /// Whether a member acquires entire batches (KIP-1206).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct LogBatch {
 
 /// A member's request to acquire records.
 #[derive(Clone, Debug)]
-pub struct Wish {
+pub struct AcquireRequest {
     /// The member.
     pub member: Arc<str>,
     /// Whether `records_max` is a strict limit.
@@ -55,17 +55,17 @@ pub struct Acquired {
 struct Acquisition<'a> {
     lock: AcquisitionLock,
     limits: &'a Limits,
-    wish: &'a Wish,
+    request: &'a AcquireRequest,
     log: &'a [LogBatch],
     /// Number of records that may still be acquired.
-    left: i64,
-    taken: Vec<Acquired>,
+    remaining: i64,
+    acquired: Vec<Acquired>,
 }
 
 impl Acquisition<'_> {
-    fn take(&mut self, first: i64, last: i64, count: i16) {
-        self.left -= last - first + 1;
-        self.taken.push(Acquired { first, last, count });
+    fn add_acquired(&mut self, first: i64, last: i64, count: i16) {
+        self.remaining -= last - first + 1;
+        self.acquired.push(Acquired { first, last, count });
     }
 }
 
@@ -74,77 +74,78 @@ impl SharePartition {
     /// offset to the last one that may be needed. Returns `None` if nothing can be acquired until records are
     /// acknowledged.
     #[must_use]
-    pub fn wanted(&self, limits: &Limits, records_max: i64) -> Option<(i64, i64)> {
+    pub fn fetch_range(&self, limits: &Limits, records_max: i64) -> Option<(i64, i64)> {
         let (mut from, mut left) = (None, records_max);
-        for (first, last) in self.free() {
+        for (first, last) in self.available_ranges() {
             from.get_or_insert(first);
             left -= last - first + 1;
             if left <= 0 {
                 return from.map(|from| (from, last + left));
             }
         }
-        let room = limits.locks_max - self.in_flight();
-        if room > 0 {
-            return Some((from.unwrap_or(self.next), self.next + left.min(room) - 1));
+        let capacity = limits.max_record_locks - self.in_flight_count();
+        if capacity > 0 {
+            return Some((from.unwrap_or(self.next), self.next + left.min(capacity) - 1));
         }
         from.map(|from| (from, self.next - 1))
     }
 
     /// Returns the available in-flight ranges in order: gaps and released records.
-    pub(super) fn free(&self) -> impl Iterator<Item = (i64, i64)> {
+    pub(super) fn available_ranges(&self) -> impl Iterator<Item = (i64, i64)> {
         let mut at = self.start;
-        self.runs.iter().flat_map(move |(first, run)| {
+        self.ranges.iter().flat_map(move |(first, run)| {
             let hole = (at < *first).then(|| (at, first - 1));
             at = run.last + 1;
-            hole.into_iter().chain(run.is_free().then_some((*first, run.last)))
+            hole.into_iter().chain(run.is_available().then_some((*first, run.last)))
         })
     }
 
     /// Acquires records for a member from `log`, the batches read starting at `from`. `from` must come from
-    /// [`SharePartition::wanted`]. Records of aborted transactions are archived instead of acquired.
+    /// [`SharePartition::fetch_range`]. Records of aborted transactions are archived instead of acquired.
     pub fn acquire(
         &mut self,
         now: Monotonic,
         limits: &Limits,
-        wish: &Wish,
+        request: &AcquireRequest,
         from: i64,
         log: &[LogBatch],
     ) -> Vec<Acquired> {
         let (Some(first), Some(last)) = (log.first(), log.last()) else { return Vec::new() };
-        if last.last < self.start || wish.records_max <= 0 {
+        if last.last < self.start || request.records_max <= 0 {
             return Vec::new();
         }
-        let room = limits.locks_max - self.in_flight();
-        let (left, last) = match room {
-            1.. => (wish.records_max.min(room), last.last),
+        let capacity = limits.max_record_locks - self.in_flight_count();
+        let (remaining, last) = match capacity {
+            1.. => (request.records_max.min(capacity), last.last),
             // At the in-flight limit, only released records can be acquired.
-            _ => (wish.records_max.min(self.next - from), last.last.min(self.next - 1)),
+            _ => (request.records_max.min(self.next - from), last.last.min(self.next - 1)),
         };
         self.skip(from, first.first);
-        let until = now.plus_millis(i64::from(limits.lock_ms));
-        let lock = AcquisitionLock { member: Arc::clone(&wish.member), until };
-        let mut taking = Acquisition { lock, limits, wish, log, left, taken: Vec::new() };
+        let expires_at = now.plus_millis(i64::from(limits.lock_ms));
+        let lock = AcquisitionLock { member: Arc::clone(&request.member), expires_at };
+        let mut acquisition = Acquisition { lock, limits, request, log, remaining, acquired: Vec::new() };
         let mut at = first.first.max(self.start);
-        while at <= last && taking.left > 0 {
-            let around = self.runs.range(..=at).next_back().filter(|(_, run)| run.last >= at);
-            let next = around.or_else(|| self.runs.range(at..).next()).map(|(first, run)| (*first, run.taken_with));
+        while at <= last && acquisition.remaining > 0 {
+            let around = self.ranges.range(..=at).next_back().filter(|(_, run)| run.last >= at);
+            let next =
+                around.or_else(|| self.ranges.range(at..).next()).map(|(first, run)| (*first, run.original_range));
             at = match next {
                 Some((first, (_, end))) if first <= at => {
                     let end = end.min(last);
-                    if !self.take_again(&mut taking, at, end) {
+                    if !self.reacquire(&mut acquisition, at, end) {
                         break;
                     }
                     end + 1
                 }
-                Some((first, _)) => self.take_new(&mut taking, at, last.min(first - 1)) + 1,
-                None => self.take_new(&mut taking, at, last) + 1,
+                Some((first, _)) => self.acquire_new(&mut acquisition, at, last.min(first - 1)) + 1,
+                None => self.acquire_new(&mut acquisition, at, last) + 1,
             };
         }
-        let taken = self.without_aborted(taking.taken, log);
-        if !taken.is_empty() {
-            self.locked_until = Some(self.locked_until.map_or(until, |known| known.min(until)));
+        let acquired = self.filter_aborted(acquisition.acquired, log);
+        if !acquired.is_empty() {
+            self.next_lock_expiry = Some(self.next_lock_expiry.map_or(expires_at, |known| known.min(expires_at)));
         }
-        taken
+        acquired
     }
 
     /// Archives the offsets from `from` up to `to`, which compaction has removed from the log.
@@ -152,61 +153,61 @@ impl SharePartition {
         if to <= from {
             return;
         }
-        if self.runs.is_empty() {
+        if self.ranges.is_empty() {
             self.start = to;
             self.next = to;
             return;
         }
         let mut at = from;
         while at < to {
-            let next = self.runs.range(at..).next().map(|(first, run)| (*first, run.last));
+            let next = self.ranges.range(at..).next().map(|(first, run)| (*first, run.last));
             let (first, last) = next.unwrap_or((to, to));
             if first > at {
                 let last = first.min(to) - 1;
-                let state = State::Is(Outcome::Archived);
-                self.runs.insert(at, InFlightRange { last, count: 0, state, taken_with: (at, last) });
+                let state = State::Is(DeliveryState::Archived);
+                self.ranges.insert(at, InFlightRange { last, count: 0, state, original_range: (at, last) });
                 at = last + 1;
             } else {
                 at = last + 1;
             }
         }
         self.next = self.next.max(to);
-        for (_, run) in self.within(from, to - 1).filter(|(_, run)| run.is_free()) {
-            run.state = State::Is(Outcome::Archived);
+        for (_, run) in self.ranges_within(from, to - 1).filter(|(_, run)| run.is_available()) {
+            run.state = State::Is(DeliveryState::Archived);
         }
-        self.advance();
+        self.advance_start_offset();
     }
 
     /// Acquires never-delivered records in this range. Returns the last offset covered.
-    fn take_new(&mut self, taking: &mut Acquisition<'_>, first: i64, last: i64) -> i64 {
-        let end = if taking.left < last - first + 1 {
+    fn acquire_new(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last: i64) -> i64 {
+        let end = if acquisition.remaining < last - first + 1 {
             // Extend to the end of the batch that contains the last requested record.
-            let wanted = first + taking.left - 1;
-            let batch = taking.log.iter().rfind(|batch| batch.first <= wanted);
-            batch.map_or(wanted, |batch| batch.last.max(wanted)).min(last)
+            let target_last = first + acquisition.remaining - 1;
+            let batch = acquisition.log.iter().rfind(|batch| batch.first <= target_last);
+            batch.map_or(target_last, |batch| batch.last.max(target_last)).min(last)
         } else {
             last
         };
-        if self.runs.is_empty() {
+        if self.ranges.is_empty() {
             self.start = first;
         }
-        let (wish, log) = (taking.wish, taking.log);
-        match wish.mode {
+        let (request, log) = (acquisition.request, acquisition.log);
+        match request.mode {
             AcquireMode::BatchOptimized => {
                 let mut from = first;
-                if end - first + 1 > wish.batch_size {
+                if end - first + 1 > request.batch_size {
                     for batch in log.iter().take_while(|batch| batch.first <= end) {
-                        if batch.first - from >= wish.batch_size {
-                            self.hold_new(taking, from, batch.first - 1, batch.first - 1);
+                        if batch.first - from >= request.batch_size {
+                            self.lock_new(acquisition, from, batch.first - 1, batch.first - 1);
                             from = batch.first;
                         }
                     }
                 }
-                self.hold_new(taking, from, end, end);
+                self.lock_new(acquisition, from, end, end);
             }
             AcquireMode::RecordLimit => {
-                let held_to = end.min(first + taking.left - 1);
-                self.hold_new(taking, first, end, held_to);
+                let held_to = end.min(first + acquisition.remaining - 1);
+                self.lock_new(acquisition, first, end, held_to);
             }
         }
         self.next = self.next.max(end + 1);
@@ -214,75 +215,81 @@ impl SharePartition {
     }
 
     /// Acquires records up to `held_to`. The rest of the range stays available.
-    fn hold_new(&mut self, taking: &mut Acquisition<'_>, first: i64, last: i64, held_to: i64) {
-        let taken_with = (first, last);
-        let held = InFlightRange { last: held_to, count: 1, state: State::Held(taking.lock.clone()), taken_with };
-        self.runs.insert(first, held);
+    fn lock_new(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last: i64, held_to: i64) {
+        let original_range = (first, last);
+        let held =
+            InFlightRange { last: held_to, count: 1, state: State::Acquired(acquisition.lock.clone()), original_range };
+        self.ranges.insert(first, held);
         if held_to < last {
-            let free = InFlightRange { last, count: 0, state: State::Is(Outcome::Available), taken_with };
-            self.runs.insert(held_to + 1, free);
+            let free = InFlightRange { last, count: 0, state: State::Is(DeliveryState::Available), original_range };
+            self.ranges.insert(held_to + 1, free);
         }
-        taking.take(first, held_to, 1);
+        acquisition.add_acquired(first, held_to, 1);
     }
 
     /// Reacquires the available records of a previously acquired range. Records with a high delivery count are handed
     /// out in ever smaller groups, and alone on the last attempt, so that a poison record does not exhaust the
     /// deliveries of others. Returns whether acquisition may continue after this range.
-    fn take_again(&mut self, taking: &mut Acquisition<'_>, first: i64, last: i64) -> bool {
-        let limit = taking.limits.deliveries_max;
-        let throttled_from = THROTTLED_FROM.max(limit.saturating_add(1) / 2);
-        let free: Vec<(i64, i16)> =
-            self.within(first, last).filter(|(_, run)| run.is_free()).map(|(first, run)| (first, run.count)).collect();
+    fn reacquire(&mut self, acquisition: &mut Acquisition<'_>, first: i64, last: i64) -> bool {
+        let limit = acquisition.limits.max_deliveries;
+        let throttled_from = REDELIVERY_THROTTLE_THRESHOLD.max(limit.saturating_add(1) / 2);
+        let free: Vec<(i64, i16)> = self
+            .ranges_within(first, last)
+            .filter(|(_, run)| run.is_available())
+            .map(|(first, run)| (first, run.count))
+            .collect();
         let is_throttled = free.iter().any(|(_, count)| *count >= throttled_from);
-        if is_throttled && !taking.taken.is_empty() {
+        if is_throttled && !acquisition.acquired.is_empty() {
             return false;
         }
-        let (mut taken, mut part) = (0, None);
+        let (mut acquired, mut part) = (0, None);
         for (first, count) in free {
             let is_last_attempt = limit > 2 && count == limit - 1;
-            if is_last_attempt && taken > 0 {
+            if is_last_attempt && acquired > 0 {
                 break;
             }
-            let run = &self.runs[&first];
+            let run = &self.ranges[&first];
             let len = run.last - first + 1;
             if count >= throttled_from && part.is_none() {
-                let (begin, end) = run.taken_with;
+                let (start, end) = run.original_range;
                 let halved = u32::from(count.abs_diff(throttled_from)) + 1;
-                part = Some(((end - begin + 1) >> halved.min(62)).max(1));
+                part = Some(((end - start + 1) >> halved.min(62)).max(1));
             }
             let mut allowed = if is_last_attempt { 1 } else { len };
-            if taking.wish.mode == AcquireMode::RecordLimit {
-                allowed = allowed.min(taking.left);
+            if acquisition.request.mode == AcquireMode::RecordLimit {
+                allowed = allowed.min(acquisition.remaining);
             }
-            allowed = part.map_or(allowed, |part: i64| allowed.min((part - taken).max(1)));
-            self.cut(first + allowed);
-            self.hold_again(taking, first);
-            taken += allowed;
-            let is_full = taking.wish.mode == AcquireMode::RecordLimit && taking.left <= 0;
-            if allowed < len || is_last_attempt || is_full || part.is_some_and(|part| taken >= part) {
+            allowed = part.map_or(allowed, |part: i64| allowed.min((part - acquired).max(1)));
+            self.split_range_at(first + allowed);
+            self.relock(acquisition, first);
+            acquired += allowed;
+            let is_full = acquisition.request.mode == AcquireMode::RecordLimit && acquisition.remaining <= 0;
+            if allowed < len || is_last_attempt || is_full || part.is_some_and(|part| acquired >= part) {
                 break;
             }
         }
-        !(is_throttled && taken > 0)
+        !(is_throttled && acquired > 0)
     }
 
-    fn hold_again(&mut self, taking: &mut Acquisition<'_>, first: i64) {
-        let Some(run) = self.runs.get_mut(&first) else { return };
+    fn relock(&mut self, acquisition: &mut Acquisition<'_>, first: i64) {
+        let Some(run) = self.ranges.get_mut(&first) else { return };
         run.count = run.count.saturating_add(1);
-        run.state = State::Held(taking.lock.clone());
+        run.state = State::Acquired(acquisition.lock.clone());
         let (last, count) = (run.last, run.count);
-        match taking.taken.last_mut() {
-            Some(before) if before.last + 1 == first && before.count == count && before.first >= run.taken_with.0 => {
+        match acquisition.acquired.last_mut() {
+            Some(before)
+                if before.last + 1 == first && before.count == count && before.first >= run.original_range.0 =>
+            {
                 before.last = last;
-                taking.left -= last - first + 1;
+                acquisition.remaining -= last - first + 1;
             }
-            _ => taking.take(first, last, count),
+            _ => acquisition.add_acquired(first, last, count),
         }
     }
 
-    /// Archives records of aborted transactions and removes them from `taken`.
-    fn without_aborted(&mut self, taken: Vec<Acquired>, log: &[LogBatch]) -> Vec<Acquired> {
-        let mut left = taken;
+    /// Archives records of aborted transactions and removes them from `acquired`.
+    fn filter_aborted(&mut self, acquired: Vec<Acquired>, log: &[LogBatch]) -> Vec<Acquired> {
+        let mut left = acquired;
         for batch in log.iter().filter(|batch| batch.is_aborted) {
             let mut rest = Vec::with_capacity(left.len() + 1);
             for one in left {
@@ -291,13 +298,13 @@ impl SharePartition {
                     rest.push(one);
                     continue;
                 }
-                self.within(first, last).for_each(|(_, run)| run.state = State::Is(Outcome::Archived));
+                self.ranges_within(first, last).for_each(|(_, run)| run.state = State::Is(DeliveryState::Archived));
                 rest.extend((one.first < first).then(|| Acquired { last: first - 1, ..one }));
                 rest.extend((last < one.last).then(|| Acquired { first: last + 1, ..one }));
             }
             left = rest;
         }
-        self.advance();
+        self.advance_start_offset();
         left
     }
 }

@@ -2,10 +2,10 @@
 //! arrow.
 
 use super::*;
-use types::Refusal;
+use types::ApiError;
 
 /// Names of the acknowledge types, indexed by Kafka's code.
-const SAID: [&str; 5] = ["gap", "accept", "release", "reject", "renew"];
+const ACK_TYPE_NAMES: [&str; 5] = ["gap", "accept", "release", "reject", "renew"];
 /// Names of the record states, indexed by Kafka's code.
 const STATES: [&str; 5] = ["available", "acquired", "acknowledged", "archiving", "archived"];
 
@@ -21,25 +21,25 @@ fn range(text: &str) -> (i64, i64) {
     (first.parse().expect("an offset"), last.parse().expect("an offset"))
 }
 
-fn shown(first: i64, last: i64) -> String {
+fn format_range(first: i64, last: i64) -> String {
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
-fn written(write: Option<&Write>) -> String {
+fn format_write(write: Option<&Write>) -> String {
     let Some(write) = write else { return "nothing".to_owned() };
     let batches = write.batches.iter().map(|batch| {
         let state = STATES[usize::try_from(batch.state).expect("a state")];
-        format!("{} {state} x{}", shown(batch.first, batch.last), batch.count)
+        format!("{} {state} x{}", format_range(batch.first_offset, batch.last_offset), batch.count)
     });
     let batches = batches.collect::<Vec<_>>().join(", ");
-    let dead = write.dead.iter().map(|dead| format!(" dead {}", shown(dead.first, dead.last)));
+    let dead = write.dead_letters.iter().map(|dead| format!(" dead {}", format_range(dead.first, dead.last)));
     format!("from {} {} done: {batches}{}", write.start, write.complete_count, dead.collect::<String>())
 }
 
 impl SharePartitionFixture {
     fn new() -> Self {
         let limits =
-            Limits { lock_ms: 5_000, locks_max: 2_000, deliveries_max: 5, may_renew: true, has_dead_letters: false };
+            Limits { lock_ms: 5_000, max_record_locks: 2_000, max_deliveries: 5, renew_enabled: true, has_dlq: false };
         let partition = SharePartition::new(0, &[]).expect("nothing contradicts nothing");
         Self { now: Monotonic(0), limits, log: Vec::new(), partition }
     }
@@ -48,38 +48,40 @@ impl SharePartitionFixture {
         match words {
             ["log", batches @ ..] => {
                 let batches = batches.iter().map(|batch| {
-                    let (first, last) = range(batch.trim_end_matches('!'));
-                    LogBatch { first, last, is_aborted: batch.ends_with('!') }
+                    let (first_offset, last_offset) = range(batch.trim_end_matches('!'));
+                    LogBatch { first: first_offset, last: last_offset, is_aborted: batch.ends_with('!') }
                 });
                 self.log = batches.collect();
                 String::new()
             }
             ["limit", "deliveries", count] => {
-                self.limits.deliveries_max = count.parse().expect("a count");
+                self.limits.max_deliveries = count.parse().expect("a count");
                 String::new()
             }
             ["limit", "locks", count] => {
-                self.limits.locks_max = count.parse().expect("a count");
+                self.limits.max_record_locks = count.parse().expect("a count");
                 String::new()
             }
             ["dead", "letters"] => {
-                self.limits.has_dead_letters = true;
+                self.limits.has_dlq = true;
                 String::new()
             }
             ["read", start, batches @ ..] => {
                 let batches: Vec<StateBatch> = batches
                     .iter()
                     .map(|batch| {
-                        let [place, state, count] = batch.split(':').collect::<Vec<_>>()[..] else { panic!("{batch}") };
-                        let (first, last) = range(place);
+                        let [offsets, state, count] = batch.split(':').collect::<Vec<_>>()[..] else {
+                            panic!("{batch}")
+                        };
+                        let (first_offset, last_offset) = range(offsets);
                         let state = STATES.iter().position(|known| *known == state).expect("a state");
                         let state = i8::try_from(state).expect("few");
-                        StateBatch { first, last, state, count: count.parse().expect("a count") }
+                        StateBatch { first_offset, last_offset, state, count: count.parse().expect("a count") }
                     })
                     .collect();
                 let read = SharePartition::new(start.parse().expect("an offset"), &batches);
                 read.map_or_else(
-                    |why| why,
+                    |reason| reason,
                     |read| {
                         self.partition = read;
                         String::new()
@@ -87,55 +89,63 @@ impl SharePartitionFixture {
                 )
             }
             ["begins", at] => {
-                self.partition.begin_at(at.parse().expect("an offset"));
+                self.partition.advance_to_log_start(at.parse().expect("an offset"));
                 String::new()
             }
             ["wait", ms] => {
                 self.now = self.now.plus_millis(ms.parse().expect("a time"));
                 let is_due = self.partition.next_deadline().is_some_and(|at| at <= self.now);
                 let write = if is_due { self.partition.expire(self.now, &self.limits) } else { None };
-                written(write.as_ref())
+                format_write(write.as_ref())
             }
-            ["buried", place] => {
-                let (first, last) = range(place);
-                let dead = DeadLetterRange { first, last, count: 0, is_rejected: false };
-                written(self.partition.buried(&dead).as_ref())
+            ["buried", offsets] => {
+                let (first_offset, last_offset) = range(offsets);
+                let dead = DeadLetterRange { first: first_offset, last: last_offset, count: 0, is_rejected: false };
+                format_write(self.partition.archive_dead_letters(&dead).as_ref())
             }
-            [member, "goes"] => written(self.partition.release(&self.limits, member).as_ref()),
-            [member, "takes", count, how @ ..] => self.take(member, count.parse().expect("a count"), how),
-            [member, verb @ ("says" | "lost"), place, said @ ..] => {
-                let said = said.iter().map(|said| SAID.iter().position(|known| known == said).expect("a word"));
-                let said = said.map(|at| i8::try_from(at).expect("few")).collect();
-                let (first, last) = range(place);
-                self.acknowledge(member, &[Acknowledgement { first, last, said }], *verb == "says")
+            [member, "goes"] => format_write(self.partition.release_member(&self.limits, member).as_ref()),
+            [member, "takes", count, options @ ..] => self.acquire(member, count.parse().expect("a count"), options),
+            [member, verb @ ("says" | "lost"), offsets, ack_types @ ..] => {
+                let ack_types = ack_types
+                    .iter()
+                    .map(|ack_types| ACK_TYPE_NAMES.iter().position(|known| known == ack_types).expect("a word"));
+                let ack_types = ack_types.map(|at| i8::try_from(at).expect("few")).collect();
+                let (first_offset, last_offset) = range(offsets);
+                self.acknowledge(
+                    member,
+                    &[Acknowledgement { first: first_offset, last: last_offset, ack_types }],
+                    *verb == "says",
+                )
             }
             other => panic!("{other:?} is no event"),
         }
     }
 
-    fn take(&mut self, member: &str, records_max: i64, how: &[&str]) -> String {
-        let mode = if how == ["strictly"] { AcquireMode::RecordLimit } else { AcquireMode::BatchOptimized };
-        let Some((from, to)) = self.partition.wanted(&self.limits, records_max) else { return "no room".to_owned() };
+    fn acquire(&mut self, member: &str, records_max: i64, options: &[&str]) -> String {
+        let mode = if options == ["strictly"] { AcquireMode::RecordLimit } else { AcquireMode::BatchOptimized };
+        let Some((from, to)) = self.partition.fetch_range(&self.limits, records_max) else {
+            return "no room".to_owned();
+        };
         // A read starts at the batch that contains `from`, or at the next existing batch.
         let after = self.log.iter().filter(|batch| batch.last >= from).enumerate();
         let log: Vec<LogBatch> =
             after.take_while(|(at, batch)| *at == 0 || batch.first <= to).map(|(_, batch)| *batch).collect();
-        let wish = Wish { member: member.into(), mode, records_max, batch_size: records_max };
-        let taken = self.partition.acquire(self.now, &self.limits, &wish, from, &log);
-        let taken = taken.iter().map(|one| format!("{} x{}", shown(one.first, one.last), one.count));
-        let taken = taken.collect::<Vec<_>>().join(", ");
-        if taken.is_empty() { "nothing".to_owned() } else { taken }
+        let request = AcquireRequest { member: member.into(), mode, records_max, batch_size: records_max };
+        let acquired = self.partition.acquire(self.now, &self.limits, &request, from, &log);
+        let acquired = acquired.iter().map(|one| format!("{} x{}", format_range(one.first, one.last), one.count));
+        let acquired = acquired.collect::<Vec<_>>().join(", ");
+        if acquired.is_empty() { "nothing".to_owned() } else { acquired }
     }
 
     fn acknowledge(&mut self, member: &str, all: &[Acknowledgement], is_written: bool) -> String {
         match self.partition.acknowledge(self.now, &self.limits, &member.into(), all) {
             Ok(write) => {
                 if let Some(write) = &write {
-                    self.partition.settle(self.now, &self.limits, write, is_written);
+                    self.partition.complete_write(self.now, &self.limits, write, is_written);
                 }
-                written(write.as_ref())
+                format_write(write.as_ref())
             }
-            Err(Refusal { code, .. }) => code.name().to_owned(),
+            Err(ApiError { code, .. }) => code.name().to_owned(),
         }
     }
 }
@@ -151,8 +161,8 @@ fn check(script: &str) {
             continue;
         }
         let (event, expected) = line.split_once("=>").unwrap_or((line, ""));
-        let said = play.event(&event.split_whitespace().collect::<Vec<_>>());
-        assert_eq!(said, expected.trim(), "line {}: {line}\n{:#?}", at + 1, play.partition);
+        let ack = play.event(&event.split_whitespace().collect::<Vec<_>>());
+        assert_eq!(ack, expected.trim(), "line {}: {line}\n{:#?}", at + 1, play.partition);
     }
 }
 
@@ -168,7 +178,7 @@ fn random_members_complete_every_record() {
     for seed in 0..300 {
         let mut rng = types::SeededRng::new(seed);
         let mut play = SharePartitionFixture::new();
-        play.limits.locks_max = 40;
+        play.limits.max_record_locks = 40;
         let mut at = 0;
         while at < 120 {
             let last = at + rng.below(9) as i64;
@@ -184,19 +194,19 @@ fn random_members_complete_every_record() {
                 0 => drop(play.event(&["wait", "1700"])),
                 1 => drop(play.event(&[member, "goes"])),
                 2..5 => {
-                    let how: &[&str] = if rng.below(2) == 0 { &[] } else { &["strictly"] };
-                    play.take(member, 1 + rng.below(12) as i64, how);
+                    let options: &[&str] = if rng.below(2) == 0 { &[] } else { &["strictly"] };
+                    play.acquire(member, 1 + rng.below(12) as i64, options);
                 }
                 _ => {
-                    let held = play.partition.runs.iter().find_map(|(first, run)| match &run.state {
-                        State::Held(lock) if *lock.member == *member => Some((*first, run.last)),
+                    let held = play.partition.ranges.iter().find_map(|(first, run)| match &run.state {
+                        State::Acquired(lock) if *lock.member == *member => Some((*first, run.last)),
                         _ => None,
                     });
                     let Some((first, last)) = held else { continue };
                     let last = first + rng.below((last - first + 1) as u64) as i64;
-                    let one = Acknowledgement { first, last, said: vec![rng.below(5) as i8] };
-                    let said = play.acknowledge(member, &[one], rng.below(5) > 0);
-                    assert!(said.starts_with("from") || said == "nothing", "seed {seed}: {said}");
+                    let one = Acknowledgement { first, last, ack_types: vec![rng.below(5) as i8] };
+                    let ack = play.acknowledge(member, &[one], rng.below(5) > 0);
+                    assert!(ack.starts_with("from") || ack == "nothing", "seed {seed}: {ack}");
                 }
             }
             check_invariants(&play, seed);
@@ -210,17 +220,17 @@ fn random_members_complete_every_record() {
 fn check_invariants(play: &SharePartitionFixture, seed: u64) {
     let partition = &play.partition;
     let mut at = partition.start;
-    for (first, run) in &partition.runs {
+    for (first, run) in &partition.ranges {
         assert!(*first >= at && run.last >= *first, "seed {seed}: {partition:#?}");
-        assert!(run.count <= play.limits.deliveries_max, "seed {seed}: delivered too often: {run:?}");
+        assert!(run.count <= play.limits.max_deliveries, "seed {seed}: delivered too often: {run:?}");
         at = run.last + 1;
     }
     assert!(at <= partition.next, "seed {seed}: {partition:#?}");
-    let earliest = partition.runs.values().filter_map(|run| match &run.state {
-        State::Held(lock) => Some(lock.until),
+    let earliest = partition.ranges.values().filter_map(|run| match &run.state {
+        State::Acquired(lock) => Some(lock.expires_at),
         _ => None,
     });
     if let Some(earliest) = earliest.min() {
-        assert!(partition.locked_until.is_some_and(|at| at <= earliest), "seed {seed}: nobody wakes for a lock");
+        assert!(partition.next_lock_expiry.is_some_and(|at| at <= earliest), "seed {seed}: nobody wakes for a lock");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{TxnFixture, producer};
 use crate::{Entry, Record};
-use coordinator_core::Outcome;
+use coordinator_core::TransactionOutcome;
 use protocol::messages::transaction_log_value::TransactionLogValue;
 use types::Timestamp;
 
@@ -24,7 +24,7 @@ const VALUES: [&str; 11] = [
 ];
 
 /// Values written in a cluster with `transaction.version` 0.
-const VALUES_OF_VERSION_0: [&str; 3] = [
+const V0_VALUES: [&str; 3] = [
     "0000000000000000000400000000ea6000ffffffff000001a28a53e8c9ffffffffffffffff",
     "0000000000000000000400000000ea6001000000010001750000000100000000000001a28a53e8d8000001a28a53e8d8",
     "0000000000000000000400000000ea600400000000000001a28a53e96a000001a28a53e8d8",
@@ -40,7 +40,7 @@ fn read(value: &str) -> Record {
 }
 
 /// Sorts a record's partitions, which Kafka writes in hash table order.
-fn sorted(record: &Record) -> TransactionLogValue<'static> {
+fn with_sorted_partitions(record: &Record) -> TransactionLogValue<'static> {
     let mut value = record.value.clone().expect("no tombstone");
     value.transaction_partitions.iter_mut().flatten().for_each(|topic| topic.partition_ids.sort_unstable());
     value
@@ -48,11 +48,11 @@ fn sorted(record: &Record) -> TransactionLogValue<'static> {
 
 #[test]
 fn kafka_records_round_trip() {
-    for value in VALUES.into_iter().chain(VALUES_OF_VERSION_0) {
+    for value in VALUES.into_iter().chain(V0_VALUES) {
         let record = read(value);
         assert_eq!(record.encode(), (bytes(KEY), Some(bytes(value))));
-        let entry = Entry::of_record(record.value.as_ref().expect("no tombstone")).expect("a known state");
-        assert_eq!(entry.to_record(1), sorted(&record), "nothing is left out");
+        let entry = Entry::from_record(record.value.as_ref().expect("no tombstone")).expect("a known state");
+        assert_eq!(entry.to_record(1), with_sorted_partitions(&record), "nothing is left out");
     }
     assert_eq!(Record::decode(&bytes(KEY), None).expect("readable").expect("of this kind").value, None);
 }
@@ -62,7 +62,7 @@ fn same_operations_write_same_records_as_kafka() {
     let mut world = TxnFixture::new(2);
     world.init("other", None).expect("a producer before");
     world.log.clear();
-    let expected: Vec<_> = VALUES.iter().map(|value| sorted(&read(value))).collect();
+    let expected: Vec<_> = VALUES.iter().map(|value| with_sorted_partitions(&read(value))).collect();
     let at = |world: &mut TxnFixture, record: usize| {
         world.now.wall = Timestamp(expected[record].transaction_last_update_timestamp_ms);
     };
@@ -73,21 +73,21 @@ fn same_operations_write_same_records_as_kafka() {
         world.add(producer(2, 0), &[partition]).expect("added");
     }
     at(&mut world, 3);
-    world.end(producer(2, 0), Outcome::Commit, 2).expect("committed");
+    world.end(producer(2, 0), TransactionOutcome::Commit, 2).expect("committed");
     at(&mut world, 4);
-    world.tell_all();
+    world.ack_all_markers();
     at(&mut world, 5);
     world.add(producer(2, 1), &[("u", 0)]).expect("added");
     at(&mut world, 6);
-    world.end(producer(2, 1), Outcome::Abort, 2).expect("aborted");
+    world.end(producer(2, 1), TransactionOutcome::Abort, 2).expect("aborted");
     at(&mut world, 7);
-    world.tell_all();
+    world.ack_all_markers();
     at(&mut world, 8);
     world.add(producer(2, 2), &[("u", 0)]).expect("added");
     at(&mut world, 9);
     world.start_init("tx", None);
     at(&mut world, 10);
-    world.tell_all();
-    let written: Vec<_> = world.log.iter().take(expected.len()).map(sorted).collect();
+    world.ack_all_markers();
+    let written: Vec<_> = world.log.iter().take(expected.len()).map(with_sorted_partitions).collect();
     assert_eq!(written, expected);
 }

@@ -4,37 +4,37 @@
 //! before the previous one completes.
 
 use super::producer;
-use crate::{Add, End, Init, Markers, Partitions, Reply, Settings, Transactions};
-use coordinator_core::testing::{Script, play};
-use coordinator_core::{Effects, Now, Outcome, PendingRequestId, Transaction};
+use crate::{Add, End, Init, Markers, Partitions, Settings, Transactions, TxnReply};
+use coordinator_core::testing::{TestDriver, run_random_steps};
+use coordinator_core::{Effects, Now, PendingRequestId, Transaction, TransactionOutcome};
 use std::collections::BTreeMap;
-use types::{ProducerId, Refusal, SeededRng};
+use types::{ApiError, ProducerId, SeededRng};
 
 #[derive(Default)]
 struct Producers {
-    known: Vec<Transaction>,
-    asked: BTreeMap<PendingRequestId, usize>,
-    spare: i64,
+    producers: Vec<Transaction>,
+    pending_requests: BTreeMap<PendingRequestId, usize>,
+    next_producer_id: i64,
     markers: Vec<Markers>,
     /// The outcome of each transaction, keyed by transactional ID and the producer ID and epoch in its markers.
-    ended: BTreeMap<(String, Transaction), Outcome>,
+    outcomes: BTreeMap<(String, Transaction), TransactionOutcome>,
 }
 
 const PRODUCERS: usize = 4;
 
-fn id_of(client: usize) -> &'static str {
+fn transactional_id(client: usize) -> &'static str {
     if client.is_multiple_of(2) { "even" } else { "odd" }
 }
 
-impl Script for Producers {
+impl TestDriver for Producers {
     type Machine = Transactions;
 
-    fn machine(&mut self) -> Transactions {
-        self.known.resize(PRODUCERS, producer(-1, -1));
+    fn new_machine(&mut self) -> Transactions {
+        self.producers.resize(PRODUCERS, producer(-1, -1));
         Transactions::new(Settings::default(), 2)
     }
 
-    fn act(
+    fn send_random_request(
         &mut self,
         rng: &mut SeededRng,
         machine: &mut Transactions,
@@ -43,28 +43,33 @@ impl Script for Producers {
         effects: &mut Effects<Transactions>,
     ) {
         let client = usize::try_from(rng.below(PRODUCERS as u64)).expect("few");
-        let (id, it) = (id_of(client), self.known[client]);
-        self.spare += 1;
-        let spare = Some(ProducerId(self.spare));
+        let (id, producer) = (transactional_id(client), self.producers[client]);
+        self.next_producer_id += 1;
+        let new_producer_id = Some(ProducerId(self.next_producer_id));
         match rng.below(12) {
             0..2 => {
-                self.asked.insert(ticket, client);
-                let known = (rng.below(2) == 0 && it.0.0 >= 0).then_some(it);
-                machine.init(now, ticket, Init { id: id.into(), timeout_ms: 5_000, known, spare }, effects);
+                self.pending_requests.insert(ticket, client);
+                let current_producer = (rng.below(2) == 0 && producer.0.0 >= 0).then_some(producer);
+                machine.init(
+                    now,
+                    ticket,
+                    Init { id: id.into(), timeout_ms: 5_000, current_producer, new_producer_id },
+                    effects,
+                );
             }
             2..6 => {
                 let partition = i32::try_from(rng.below(3)).expect("few");
-                let (verifies, partitions) = (rng.below(3) == 0, vec![("t".into(), partition)]);
-                let add = Add { id: id.into(), producer: it, partitions, verifies, client_version: 2 };
+                let (verify_only, partitions) = (rng.below(3) == 0, vec![("t".into(), partition)]);
+                let add = Add { id: id.into(), producer: producer, partitions, verify_only, client_version: 2 };
                 machine.add(now, ticket, add, effects);
             }
             6..8 => {
-                self.asked.insert(ticket, client);
-                let outcome = if rng.below(2) == 0 { Outcome::Commit } else { Outcome::Abort };
+                self.pending_requests.insert(ticket, client);
+                let outcome = if rng.below(2) == 0 { TransactionOutcome::Commit } else { TransactionOutcome::Abort };
                 machine.end(
                     now,
                     ticket,
-                    &End { id: id.into(), producer: it, outcome, client_version: 2, spare },
+                    &End { id: id.into(), producer: producer, outcome, client_version: 2, new_producer_id },
                     effects,
                 );
             }
@@ -73,7 +78,7 @@ impl Script for Producers {
                 if !self.markers.is_empty() {
                     let at = usize::try_from(rng.below(self.markers.len() as u64)).expect("few");
                     let markers = self.markers[at].clone();
-                    let (told, failed) = if rng.below(3) == 0 {
+                    let (written, failed) = if rng.below(3) == 0 {
                         (Partitions::new(), markers.partitions.clone())
                     } else {
                         (markers.partitions.clone(), Partitions::new())
@@ -81,42 +86,42 @@ impl Script for Producers {
                     if rng.below(4) > 0 {
                         self.markers.remove(at);
                     }
-                    machine.on_markers_written(now, &markers.id, markers.transaction, &told, &failed, effects);
+                    machine.on_markers_written(now, &markers.id, markers.transaction, &written, &failed, effects);
                 }
-                effects.reply(ticket, Ok(Reply::NeedsProducerId));
+                effects.reply(ticket, Ok(TxnReply::NeedsProducerId));
             }
         }
     }
 
-    fn hear(&mut self, ticket: PendingRequestId, reply: Result<Reply, Refusal>) {
-        if let (Some(client), Ok(Reply::Producer(producer))) = (self.asked.remove(&ticket), reply) {
-            self.known[client] = producer;
+    fn on_response(&mut self, ticket: PendingRequestId, reply: Result<TxnReply, ApiError>) {
+        if let (Some(client), Ok(TxnReply::Producer(producer))) = (self.pending_requests.remove(&ticket), reply) {
+            self.producers[client] = producer;
         }
     }
 
-    fn carry_out(&mut self, markers: Markers) {
+    fn on_action(&mut self, markers: Markers) {
         let one = (markers.id.to_string(), markers.transaction);
-        let known = *self.ended.entry(one).or_insert(markers.outcome);
+        let known = *self.outcomes.entry(one).or_insert(markers.outcome);
         assert_eq!(known, markers.outcome, "{markers:?} ends twice");
         self.markers.push(markers);
     }
 
-    fn restarted(&mut self) {
-        self.asked.clear();
+    fn on_restart(&mut self) {
+        self.pending_requests.clear();
     }
 
-    fn compare(&self, live: &Transactions, folded: &Transactions) -> Result<(), String> {
-        let shown = |machine: &Transactions| -> Vec<_> {
+    fn check_same_state(&self, live: &Transactions, folded: &Transactions) -> Result<(), String> {
+        let summarize = |machine: &Transactions| -> Vec<_> {
             let all = machine.entries();
             all.map(|(id, entry)| (id.clone(), entry.producer, entry.state, entry.partitions.clone())).collect()
         };
-        if shown(live) == shown(folded) { Ok(()) } else { Err(format!("{live:?}, in the log {folded:?}")) }
+        if summarize(live) == summarize(folded) { Ok(()) } else { Err(format!("{live:?}, in the log {folded:?}")) }
     }
 }
 
 #[test]
 fn i13_transactions_satisfy_machine_invariants() {
     for seed in 0..200 {
-        play(&mut Producers::default(), seed, 800);
+        run_random_steps(&mut Producers::default(), seed, 800);
     }
 }

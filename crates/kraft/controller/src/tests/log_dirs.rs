@@ -6,7 +6,7 @@ use protocol::messages::alter_partition_request::{AlterPartitionRequest, Partiti
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 
 /// Creates two brokers with two log directories each: 1000 and 1001, and 2000 and 2001.
-fn rig() -> ControllerFixture {
+fn fixture() -> ControllerFixture {
     let mut rig = ControllerFixture::new(0);
     for id in 1..=2 {
         register(&mut rig, id, &[Uuid(id as u128 * 1_000), Uuid(id as u128 * 1_000 + 1)], i64::from(id));
@@ -21,11 +21,11 @@ fn register(rig: &mut ControllerFixture, id: i32, log_dirs: &[Uuid], log_end: i6
     let later = Monotonic(0).plus_millis(9_000);
     let decision = rig.controller.register_broker(later, &request, Offset(log_end)).unwrap();
     let epoch = rig.commit(decision).broker_epoch;
-    beat(rig, id, epoch, &[]);
+    send_heartbeat(rig, id, epoch, &[]);
 }
 
 /// Sends a heartbeat and returns the number of records that it produced.
-fn beat(rig: &mut ControllerFixture, id: i32, epoch: i64, offline: &[Uuid]) -> usize {
+fn send_heartbeat(rig: &mut ControllerFixture, id: i32, epoch: i64, offline: &[Uuid]) -> usize {
     let before = rig.log.len();
     let decision = rig.controller.heartbeat(Monotonic(0), &heartbeat(id, epoch, offline), Offset(0)).unwrap();
     rig.commit(decision);
@@ -45,7 +45,7 @@ fn create(rig: &mut ControllerFixture, name: &'static str, replicas: &[i32], dir
     for (partition_id, directories) in (0..).zip(directories) {
         let directories = Some(directories.to_vec());
         let record = PartitionChangeRecord { topic_id, partition_id, directories, ..PartitionChangeRecord::default() };
-        rig.commit(Decision { records: vec![(record.into(), 2)], reply: () });
+        rig.commit(ControllerResult { records: vec![(record.into(), 2)], response: () });
     }
 }
 
@@ -63,47 +63,47 @@ fn state(rig: &ControllerFixture, name: &str, index: i32) -> (i32, Vec<i32>, Vec
 
 #[test]
 fn place_replicas_assigns_dirs_only_for_given_broker() {
-    let mut rig = rig();
+    let mut rig = fixture();
     let request = CreateTopicsRequest { topics: vec![topic("t", 2, 2)], ..CreateTopicsRequest::default() };
-    let mut decision = rig.controller.create_topics(&request, crate::FREE);
-    let mut said = vec![Uuid(1_000), Uuid(1_001)];
-    crate::place_replicas(&mut decision.records, NodeId(1), || said.pop());
+    let mut decision = rig.controller.create_topics(&request, crate::UNLIMITED_QUOTA);
+    let mut dirs = vec![Uuid(1_000), Uuid(1_001)];
+    crate::assign_replica_dirs(&mut decision.records, NodeId(1), || dirs.pop());
     rig.commit(decision);
-    let of = |node, index| partition(&rig, "t", index).directory_of(NodeId(node));
-    assert_eq!([of(1, 0), of(1, 1)], [Uuid(1_001), Uuid(1_000)]);
-    assert_eq!([of(2, 0), of(2, 1)], [Uuid::UNASSIGNED_DIR; 2], "with several log dirs the broker chooses");
+    let dir_of = |node, index| partition(&rig, "t", index).directory_of(NodeId(node));
+    assert_eq!([dir_of(1, 0), dir_of(1, 1)], [Uuid(1_001), Uuid(1_000)]);
+    assert_eq!([dir_of(2, 0), dir_of(2, 1)], [Uuid::UNASSIGNED_DIR; 2], "with several log dirs the broker chooses");
     let mut decision = rig.controller.create_topics(
         &CreateTopicsRequest { topics: vec![topic("u", 1, 2)], ..CreateTopicsRequest::default() },
-        crate::FREE,
+        crate::UNLIMITED_QUOTA,
     );
-    crate::place_replicas(&mut decision.records, NodeId(1), || None);
+    crate::assign_replica_dirs(&mut decision.records, NodeId(1), || None);
     rig.commit(decision);
     assert_eq!(partition(&rig, "u", 0).directory_of(NodeId(1)), Uuid::UNASSIGNED_DIR, "it has none to say");
 }
 
 #[test]
 fn offline_log_dir_affects_only_its_own_partitions() {
-    let mut rig = rig();
+    let mut rig = fixture();
     create(&mut rig, "t", &[1], &[&[Uuid(1_000)], &[Uuid(1_001)], &[Uuid::UNASSIGNED_DIR]]);
     let epoch = partition(&rig, "t", 1).leader_epoch;
     // One record for the broker and one for the partition.
-    assert_eq!(beat(&mut rig, 1, 1, &[Uuid(1_001)]), 2);
+    assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]), 2);
     assert_eq!(rig.controller.image().broker(NodeId(1)).unwrap().record.log_dirs, [Uuid(1_000)]);
     assert_eq!(state(&rig, "t", 0), (1, vec![1], vec![]));
     // The last ISR member stays, because only it has all committed records.
     assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1]));
     assert_eq!(state(&rig, "t", 2), (1, vec![1], vec![]));
     assert_eq!(partition(&rig, "t", 1).leader_epoch, LeaderEpoch(epoch.0 + 1));
-    assert_eq!(beat(&mut rig, 1, 1, &[Uuid(1_001)]), 0, "it is known");
+    assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]), 0, "it is known");
     // A replica assigned to a directory that was already offline.
     create(&mut rig, "late", &[1], &[&[Uuid(1_001)]]);
-    assert_eq!(beat(&mut rig, 1, 1, &[Uuid(1_001)]), 1);
+    assert_eq!(send_heartbeat(&mut rig, 1, 1, &[Uuid(1_001)]), 1);
     assert_eq!(state(&rig, "late", 0), (-1, vec![1], vec![1]));
 }
 
 #[test]
 fn leader_returns_only_with_its_log_dir() {
-    let mut rig = rig();
+    let mut rig = fixture();
     create(&mut rig, "t", &[1], &[&[Uuid(1_000)], &[Uuid(1_001)]]);
     // As after a crash: the broker was never fenced and still leads a partition that it cannot open.
     register(&mut rig, 1, &[Uuid(1_000)], 50);
@@ -111,7 +111,7 @@ fn leader_returns_only_with_its_log_dir() {
     assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1]));
     // As after a clean shutdown.
     let records = rig.controller.fence(NodeId(1));
-    rig.commit(Decision { records, reply: () });
+    rig.commit(ControllerResult { records, response: () });
     register(&mut rig, 1, &[Uuid(1_000)], 60);
     assert_eq!(state(&rig, "t", 0), (1, vec![1], vec![]));
     assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1]));
@@ -121,18 +121,18 @@ fn leader_returns_only_with_its_log_dir() {
 
 #[test]
 fn other_replica_leads_unless_its_log_dir_is_offline() {
-    let mut rig = rig();
+    let mut rig = fixture();
     create(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)], &[Uuid(1_000), Uuid(2_001)]]);
-    beat(&mut rig, 2, 2, &[Uuid(2_001)]);
+    send_heartbeat(&mut rig, 2, 2, &[Uuid(2_001)]);
     assert_eq!(state(&rig, "t", 1), (1, vec![1], vec![2]));
-    beat(&mut rig, 1, 1, &[Uuid(1_000)]);
+    send_heartbeat(&mut rig, 1, 1, &[Uuid(1_000)]);
     assert_eq!(state(&rig, "t", 0), (2, vec![2], vec![1]));
     assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1, 2]));
 }
 
 /// Observed with Apache Kafka 4.4.0 in December 2026.
 #[test]
-fn a_broker_whose_only_log_dir_is_cordoned_gets_no_partitions_and_goes_on_leading() {
+fn broker_with_only_cordoned_log_dir_keeps_leading_but_gets_no_new_partitions() {
     let mut rig = ControllerFixture::new(1);
     assert_eq!(rig.create(topic("t", 1, 1)).0, ErrorCode::None);
     let cordon = BrokerHeartbeatRequest { cordoned_log_dirs: Some(vec![Uuid(5_001)]), ..heartbeat(1, 1, &[]) };
@@ -141,28 +141,28 @@ fn a_broker_whose_only_log_dir_is_cordoned_gets_no_partitions_and_goes_on_leadin
     assert_eq!(rig.create(topic("u", 1, 1)).0, ErrorCode::InvalidReplicationFactor);
     let more = CreatePartitionsTopic { name: "t".into(), count: 2, assignments: None, ..Default::default() };
     let request = CreatePartitionsRequest { topics: vec![more], ..CreatePartitionsRequest::default() };
-    let refused = rig.controller.create_partitions(&request, crate::FREE).reply.results[0].error_code;
-    assert_eq!(refused, ErrorCode::InvalidReplicationFactor.code());
+    let rejected = rig.controller.create_partitions(&request, crate::UNLIMITED_QUOTA).response.results[0].error_code;
+    assert_eq!(rejected, ErrorCode::InvalidReplicationFactor.code());
     assert_eq!(partition(&rig, "t", 0).leader, NodeId(1));
 }
 
 #[test]
 fn replica_on_new_disk_joins_isr_after_dir_assignment() {
-    let mut rig = rig();
+    let mut rig = fixture();
     create(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)]]);
     register(&mut rig, 2, &[Uuid(2_002)], 50);
     let topic_id = rig.controller.image().topics().by_name("t").unwrap().id();
     let join = |rig: &ControllerFixture| {
         let PartitionRegistration { leader_epoch, partition_epoch, .. } = *partition(rig, "t", 0);
-        let asked =
+        let requested =
             PartitionData { leader_epoch: leader_epoch.0, partition_epoch, new_isr: vec![1, 2], ..Default::default() };
-        let topics = vec![TopicData { topic_id, partitions: vec![asked], ..Default::default() }];
+        let topics = vec![TopicData { topic_id, partitions: vec![requested], ..Default::default() }];
         let request = AlterPartitionRequest { broker_id: 1, broker_epoch: 1, topics, ..Default::default() };
-        rig.controller.alter_partition(&request).unwrap().reply.topics[0].partitions[0].error_code
+        rig.controller.alter_partition(&request).unwrap().response.topics[0].partitions[0].error_code
     };
     assert_eq!(join(&rig), ErrorCode::IneligibleReplica.code());
     let directories = Some(vec![Uuid(1_000), Uuid(2_002)]);
     let record = PartitionChangeRecord { topic_id, partition_id: 0, directories, ..PartitionChangeRecord::default() };
-    rig.commit(Decision { records: vec![(record.into(), 2)], reply: () });
+    rig.commit(ControllerResult { records: vec![(record.into(), 2)], response: () });
     assert_eq!(join(&rig), ErrorCode::None.code());
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::{FREE, Settings};
+use crate::{Settings, UNLIMITED_QUOTA};
 use auth::Secret;
 use protocol::messages::create_delegation_token_request::CreatableRenewers;
 use std::collections::BTreeMap;
@@ -23,25 +23,34 @@ fn controller(tokens: Option<DelegationTokenConfig>) -> Controller {
     Controller::new(settings, SeededRng::new(1))
 }
 
-fn with_tokens() -> Controller {
+fn controller_with_tokens() -> Controller {
     let key = TokenKey::new(&Secret::new("key"));
-    controller(Some(DelegationTokenConfig { key, lifetime_ms_max: 7 * DAY, renewal_ms: DAY }))
+    controller(Some(DelegationTokenConfig { key, lifetime_ms_max: 7 * DAY, expiry_time_ms: DAY }))
 }
 
-fn asked(by: &str, wall: i64) -> Asked<'_> {
-    let (wall, now, log_end) = (Timestamp(wall), Monotonic(0), Offset(0));
-    Asked { version: 3, now, wall, log_end, kraft_version: 1, by, host: None, spend: FREE }
+fn request_context(principal: &str, wall_time: i64) -> ControllerRequestContext<'_> {
+    let (wall_time, now, log_end) = (Timestamp(wall_time), Monotonic(0), Offset(0));
+    ControllerRequestContext {
+        version: 3,
+        now,
+        wall_time,
+        log_end,
+        kraft_version: 1,
+        principal,
+        host: None,
+        charge_quota: UNLIMITED_QUOTA,
+    }
 }
 
-fn applied<R>(controller: &mut Controller, decision: Decision<R>) -> R {
+fn applied<R>(controller: &mut Controller, decision: ControllerResult<R>) -> R {
     decision.records.iter().for_each(|(record, _)| controller.apply(record));
-    decision.reply
+    decision.response
 }
 
 type CreateTokenResult = Result<CreateDelegationTokenResponse<'static>, ErrorCode>;
 
 fn create(controller: &mut Controller, by: &str, request: &CreateDelegationTokenRequest<'_>) -> CreateTokenResult {
-    let decision = controller.create_token(request, &asked(by, NOW));
+    let decision = controller.create_token(request, &request_context(by, NOW));
     let reply = applied(controller, decision);
     match ErrorCode::from_code(reply.error_code) {
         Some(ErrorCode::None) => Ok(reply),
@@ -51,18 +60,18 @@ fn create(controller: &mut Controller, by: &str, request: &CreateDelegationToken
 
 fn renew(controller: &mut Controller, by: &str, wall: i64, hmac: &[u8], millis: i64) -> Result<i64, ErrorCode> {
     let request = RenewDelegationTokenRequest { hmac: hmac.into(), renew_period_ms: millis, ..Default::default() };
-    let decision = controller.renew_token(&request, &asked(by, wall)).map_err(|refusal| refusal.code)?;
+    let decision = controller.renew_token(&request, &request_context(by, wall)).map_err(|error| error.code)?;
     Ok(applied(controller, decision).expiry_timestamp_ms)
 }
 
 fn expire(controller: &mut Controller, by: &str, wall: i64, hmac: &[u8], millis: i64) -> Result<i64, ErrorCode> {
     let request =
         ExpireDelegationTokenRequest { hmac: hmac.into(), expiry_time_period_ms: millis, ..Default::default() };
-    let decision = controller.expire_token(&request, &asked(by, wall)).map_err(|refusal| refusal.code)?;
+    let decision = controller.expire_token(&request, &request_context(by, wall)).map_err(|error| error.code)?;
     Ok(applied(controller, decision).expiry_timestamp_ms)
 }
 
-fn for_owner(kind: &'static str, name: &'static str) -> CreateDelegationTokenRequest<'static> {
+fn request_for_owner(kind: &'static str, name: &'static str) -> CreateDelegationTokenRequest<'static> {
     CreateDelegationTokenRequest {
         owner_principal_type: Some(kind.into()),
         owner_principal_name: Some(name.into()),
@@ -73,7 +82,7 @@ fn for_owner(kind: &'static str, name: &'static str) -> CreateDelegationTokenReq
 /// The timestamps match those that Apache Kafka 4.4.0 returned with its default configs.
 #[test]
 fn token_is_created_renewed_and_expired() {
-    let mut controller = with_tokens();
+    let mut controller = controller_with_tokens();
     let token = create(&mut controller, "User:alice", &CreateDelegationTokenRequest::default()).expect("it is made");
     assert_eq!((&*token.principal_type, &*token.principal_name), ("User", "alice"));
     assert_eq!((token.issue_timestamp_ms, token.expiry_timestamp_ms, token.max_timestamp_ms), {
@@ -94,7 +103,7 @@ fn token_is_created_renewed_and_expired() {
 
 #[test]
 fn token_cannot_outlive_its_max_lifetime() {
-    let mut controller = with_tokens();
+    let mut controller = controller_with_tokens();
     let short = CreateDelegationTokenRequest { max_lifetime_ms: HOUR, ..CreateDelegationTokenRequest::default() };
     let token = create(&mut controller, "User:alice", &short).expect("it is made");
     assert_eq!((token.expiry_timestamp_ms, token.max_timestamp_ms), (NOW + HOUR, NOW + HOUR));
@@ -102,8 +111,8 @@ fn token_cannot_outlive_its_max_lifetime() {
     let long = CreateDelegationTokenRequest { max_lifetime_ms: i64::MAX, ..CreateDelegationTokenRequest::default() };
     let token = create(&mut controller, "User:alice", &long).expect("it is made");
     assert_eq!(token.max_timestamp_ms, NOW + 7 * DAY);
-    let old = controller.remove_old_tokens(Timestamp(NOW + HOUR + 1));
-    applied(&mut controller, Decision { records: old, reply: () });
+    let old = controller.remove_expired_tokens(Timestamp(NOW + HOUR + 1));
+    applied(&mut controller, ControllerResult { records: old, response: () });
     let left: Vec<_> = controller.image().delegation_tokens().map(|token| token.token_id.to_string()).collect();
     assert_eq!(left, [token.token_id], "the short one is removed");
 }
@@ -111,23 +120,23 @@ fn token_cannot_outlive_its_max_lifetime() {
 /// S36: neither ACLs nor being the requester allow another user to change a token.
 #[test]
 fn s36_only_owner_and_renewers_can_change_a_token() {
-    let mut controller = with_tokens();
+    let mut controller = controller_with_tokens();
     let renewers = |kind: &'static str| {
         let renewer = CreatableRenewers {
             principal_type: kind.into(),
             principal_name: "bob".into(),
             ..CreatableRenewers::default()
         };
-        CreateDelegationTokenRequest { renewers: vec![renewer], ..for_owner("User", "carol") }
+        CreateDelegationTokenRequest { renewers: vec![renewer], ..request_for_owner("User", "carol") }
     };
     assert_eq!(create(&mut controller, "User:alice", &renewers("Group")), Err(ErrorCode::InvalidPrincipalType));
     let token = create(&mut controller, "User:alice", &renewers("User")).expect("it is made");
     assert_eq!((&*token.principal_name, &*token.token_requester_principal_name), ("carol", "alice"));
-    for (who, may) in [("User:bob", true), ("User:carol", true), ("User:alice", false), ("Group:carol", false)] {
+    for (principal, may) in [("User:bob", true), ("User:carol", true), ("User:alice", false), ("Group:carol", false)] {
         let expected = if may { Ok(NOW + DAY) } else { Err(ErrorCode::DelegationTokenOwnerMismatch) };
-        assert_eq!(renew(&mut controller, who, NOW, &token.hmac, -1), expected, "{who}");
-        let ended = expire(&mut controller, who, NOW, &token.hmac, DAY);
-        assert_eq!(ended, expected, "{who}");
+        assert_eq!(renew(&mut controller, principal, NOW, &token.hmac, -1), expected, "{principal}");
+        let ended = expire(&mut controller, principal, NOW, &token.hmac, DAY);
+        assert_eq!(ended, expected, "{principal}");
     }
     assert_eq!(renew(&mut controller, "User:bob", NOW, b"guess", -1), Err(ErrorCode::DelegationTokenNotFound));
 }
@@ -136,15 +145,15 @@ fn s36_only_owner_and_renewers_can_change_a_token() {
 #[test]
 fn s37_token_owner_must_be_an_ordinary_user() {
     for (kind, name) in [("Group", "admin"), ("", "admin"), ("User", "*"), ("User", "ANONYMOUS")] {
-        let made = create(&mut with_tokens(), "User:alice", &for_owner(kind, name));
-        assert_eq!(made, Err(ErrorCode::InvalidPrincipalType), "{kind}:{name}");
+        let created = create(&mut controller_with_tokens(), "User:alice", &request_for_owner(kind, name));
+        assert_eq!(created, Err(ErrorCode::InvalidPrincipalType), "{kind}:{name}");
     }
 }
 
 /// S47: every node keeps all tokens in memory.
 #[test]
 fn s47_tokens_per_user_are_limited() {
-    let mut controller = with_tokens();
+    let mut controller = controller_with_tokens();
     for number in 0..TOKENS_MAX {
         let (requester, token_id) = (Cow::Borrowed("User:alice"), Cow::Owned(number.to_string()));
         controller.apply(&DelegationTokenRecord { requester, token_id, ..DelegationTokenRecord::default() }.into());

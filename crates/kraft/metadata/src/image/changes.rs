@@ -7,7 +7,7 @@ use types::{NodeId, Uuid};
 
 /// Identifies what changed. The new values are in the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Changes {
+pub struct MetadataChanges {
     /// Topics that were created, changed or deleted.
     pub topics: BTreeSet<Uuid>,
     /// Resources whose configs changed: type and name.
@@ -22,22 +22,22 @@ pub struct Changes {
     pub quotas: bool,
 }
 
-impl Changes {
+impl MetadataChanges {
     /// Returns these changes with every topic of `image` also marked as changed.
     #[must_use]
-    pub fn with_all_topics(&self, image: &MetadataImage) -> Changes {
+    pub fn with_all_topics(&self, image: &MetadataImage) -> MetadataChanges {
         let all = image.topics.iter().map(TopicImage::id);
-        Changes { topics: all.chain(self.topics.iter().copied()).collect(), ..self.clone() }
+        MetadataChanges { topics: all.chain(self.topics.iter().copied()).collect(), ..self.clone() }
     }
 
     /// Computes the differences between two images, for example when a snapshot replaces the records between them.
     #[must_use]
-    pub fn between(before: &MetadataImage, after: &MetadataImage) -> Changes {
-        let mut changes = Changes {
+    pub fn between(before: &MetadataImage, after: &MetadataImage) -> MetadataChanges {
+        let mut changes = MetadataChanges {
             features: before.features != after.features,
             acls: before.acls != after.acls,
             quotas: before.quotas != after.quotas,
-            ..Changes::default()
+            ..MetadataChanges::default()
         };
         for topic in before.topics.iter().chain(after.topics.iter()) {
             if before.topics.by_id(topic.id()) != after.topics.by_id(topic.id()) {
@@ -58,7 +58,7 @@ impl Changes {
     }
 
     /// Merges later changes into these.
-    pub fn extend(&mut self, later: Changes) {
+    pub fn extend(&mut self, later: MetadataChanges) {
         self.topics.extend(later.topics);
         self.configs.extend(later.configs);
         self.brokers.extend(later.brokers);
@@ -70,6 +70,6 @@ impl Changes {
     /// Returns whether no tracked metadata changed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        *self == Changes::default()
+        *self == MetadataChanges::default()
     }
 }

@@ -1,7 +1,7 @@
 mod records;
 
 use super::MetadataImage;
-use crate::Changes;
+use crate::MetadataChanges;
 use proptest::prelude::*;
 use protocol::messages::begin_transaction_record::BeginTransactionRecord;
 use protocol::messages::config_record::ConfigRecord;
@@ -46,7 +46,7 @@ fn level(level: i16) -> MetadataRecord<'static> {
 
 fn image(records: &[MetadataRecord<'static>]) -> MetadataImage {
     let mut image = MetadataImage::default();
-    records.iter().for_each(|record| image.apply(record, &mut Changes::default()));
+    records.iter().for_each(|record| image.apply(record, &mut MetadataChanges::default()));
     image
 }
 
@@ -69,10 +69,10 @@ fn leader_change_bumps_leader_and_partition_epochs() {
 
 #[test]
 fn transaction_is_visible_only_after_it_ends() {
-    let begin: MetadataRecord<'static> = BeginTransactionRecord::default().into();
-    let mut image = image(&[begin, topic(9, "t")]);
+    let begin_txn: MetadataRecord<'static> = BeginTransactionRecord::default().into();
+    let mut image = image(&[begin_txn, topic(9, "t")]);
     assert!(image.topics().is_empty() && image.in_transaction());
-    image.apply(&EndTransactionRecord::default().into(), &mut Changes::default());
+    image.apply(&EndTransactionRecord::default().into(), &mut MetadataChanges::default());
     assert_eq!(image.topics().len(), 1);
 }
 
@@ -90,7 +90,7 @@ fn removing_a_topic_removes_its_configs() {
     assert_eq!(image.configs(2, "t").count(), 1);
     image.apply(
         &RemoveTopicRecord { topic_id: Uuid(9), ..RemoveTopicRecord::default() }.into(),
-        &mut Changes::default(),
+        &mut MetadataChanges::default(),
     );
     assert_eq!((image.topics().len(), image.configs(2, "t").count()), (0, 0));
 }
@@ -100,9 +100,9 @@ proptest! {
     #[test]
     fn snapshots_replay_to_the_same_image(mv in 7_i16..=33, picks in proptest::collection::vec((0_u8..6, 1_u128..5, 0_i32..3), 0..60)) {
         let mut records = vec![level(mv)];
-        for (what, id, n) in picks {
+        for (kind, id, n) in picks {
             let name = ["a", "b", "c", "d", "e"][usize::try_from(id).unwrap()];
-            records.push(match what {
+            records.push(match kind {
                 0 => topic(id + 200, name),
                 1 => partition(id + 200, n),
                 2 => RemoveTopicRecord { topic_id: Uuid(id + 200), ..RemoveTopicRecord::default() }.into(),
@@ -116,7 +116,7 @@ proptest! {
         for (record, version) in before.to_records() {
             let frame = record.encode_frame(version).unwrap();
             let (read, _) = MetadataRecord::decode_frame(&frame).unwrap();
-            after.apply(&read, &mut Changes::default());
+            after.apply(&read, &mut MetadataChanges::default());
         }
         if mv >= 17 {
             prop_assert_eq!(after, before);

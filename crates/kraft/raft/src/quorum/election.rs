@@ -19,10 +19,10 @@
 //! - A node does not vote once the epoch has a leader, or for a candidate whose log is behind its own.
 //! - A restarted leader never leads the same epoch again, because it may have lost its last records.
 
-use super::fetching::DelayedQuorumFetch;
-use super::{Output, Quorum, ReplicaState, RequestId, TestFault};
+use super::replication::DelayedQuorumFetch;
+use super::{InjectedBug, Output, Quorum, ReplicaState, RequestId};
 use crate::election_state::ElectionState;
-use crate::message::{FetchRequest, Request, Response, VoteRequest, VoteResponse, VoterOutcome};
+use crate::message::{FetchRequest, Request, Response, VoteRequest, VoteResponse, VoterChangeOutcome};
 use crate::snapshot::SnapshotId;
 use record::control::Voter;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,16 +48,16 @@ pub(super) enum Role {
         /// The time of each other voter's last fetch.
         fetched_at: BTreeMap<NodeId, Monotonic>,
         /// The time at which BeginQuorumEpoch is sent again.
-        begin_at: Monotonic,
+        resend_begin_epoch_at: Monotonic,
         /// Delayed fetches that wait for new data, at most one per replica.
-        parked: BTreeMap<NodeId, DelayedQuorumFetch>,
+        delayed_fetches: BTreeMap<NodeId, DelayedQuorumFetch>,
         /// Every replica that has fetched.
         replicas: BTreeMap<NodeId, ReplicaState>,
         /// The pending voter change request and the offset of its uncommitted record.
-        changing: Option<(RequestId, Offset)>,
+        pending_voter_change: Option<(RequestId, Offset)>,
         /// The details that the voters of a static quorum have reported about themselves. Written to the log when the
         /// quorum becomes dynamic.
-        told: BTreeMap<NodeId, Voter>,
+        reported_voters: BTreeMap<NodeId, Voter>,
     },
     /// Was the leader and has resigned.
     Resigned { deadline: Monotonic },
@@ -70,17 +70,17 @@ pub(super) struct FollowerState {
     /// When to start an election, unless the leader responds first.
     pub(super) deadline: Monotonic,
     /// When to send the next fetch or retry the last one.
-    pub(super) fetch_at: Monotonic,
+    pub(super) next_fetch_at: Monotonic,
     /// The correlation ID of the in-flight fetch.
-    pub(super) in_flight: Option<u64>,
+    pub(super) in_flight_fetch: Option<u64>,
     /// Whether this leader has responded to a fetch. Once it has, this node denies pre-votes.
     pub(super) fetched: bool,
     /// The snapshot being fetched from the leader. Log fetches are paused in the meantime.
-    pub(super) loading: Option<SnapshotId>,
+    pub(super) fetching_snapshot: Option<SnapshotId>,
     /// The earliest time to send the next voter change request to the leader.
-    pub(super) wish_at: Monotonic,
+    pub(super) next_voter_change_at: Monotonic,
     /// Whether the leader has acknowledged this static voter's UpdateRaftVoter request.
-    pub(super) is_told: bool,
+    pub(super) is_update_acked: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -90,19 +90,22 @@ pub(super) struct Votes {
 }
 
 impl Quorum {
-    /// Returns when the server must next send [`super::Input::Tick`].
+    /// Returns when the server must next send [`super::RaftInput::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         match &self.role {
             Role::Starting => Some(self.now),
             Role::Unattached { deadline } | Role::Resigned { deadline } => Some(*deadline),
-            Role::Follower(following) if following.loading.is_some() => Some(following.deadline),
-            Role::Follower(following) => Some(following.deadline.min(following.fetch_at)),
+            Role::Follower(following) if following.fetching_snapshot.is_some() => Some(following.deadline),
+            Role::Follower(following) => Some(following.deadline.min(following.next_fetch_at)),
             Role::Campaigning { deadline, retry_at, .. } => Some(*deadline.min(retry_at)),
-            Role::Leader { begin_at, parked, .. } => {
-                let begin_at = self.has_peers().then_some(*begin_at);
-                let others = self.quorum_deadline().into_iter().chain(parked.values().map(|parked| parked.until));
-                begin_at.into_iter().chain(others).min()
+            Role::Leader { resend_begin_epoch_at, delayed_fetches, .. } => {
+                let resend_begin_epoch_at = self.has_peers().then_some(*resend_begin_epoch_at);
+                let others = self
+                    .quorum_deadline()
+                    .into_iter()
+                    .chain(delayed_fetches.values().map(|delayed_fetches| delayed_fetches.deadline));
+                resend_begin_epoch_at.into_iter().chain(others).min()
             }
         }
     }
@@ -111,35 +114,37 @@ impl Quorum {
         let now = self.now;
         match &self.role {
             Role::Starting => self.start(out),
-            Role::Unattached { deadline } if now >= *deadline => self.seek_leader(out),
-            Role::Follower(following) if now >= following.deadline => self.seek_leader(out),
-            Role::Follower(following) if now >= following.fetch_at && following.loading.is_none() => self.fetch(out),
-            Role::Campaigning { pre_vote: false, deadline, .. } if now >= *deadline => self.campaign_for(true, out),
-            Role::Campaigning { deadline, .. } if now >= *deadline => self.give_up_pre_vote(out),
+            Role::Unattached { deadline } if now >= *deadline => self.discover_leader(out),
+            Role::Follower(following) if now >= following.deadline => self.discover_leader(out),
+            Role::Follower(following) if now >= following.next_fetch_at && following.fetching_snapshot.is_none() => {
+                self.fetch(out)
+            }
+            Role::Campaigning { pre_vote: false, deadline, .. } if now >= *deadline => self.request_votes(true, out),
+            Role::Campaigning { deadline, .. } if now >= *deadline => self.abandon_pre_vote(out),
             Role::Campaigning { retry_at, .. } if now >= *retry_at => self.send_vote_requests(out),
             Role::Leader { .. } if self.quorum_deadline().is_some_and(|at| now >= at) => self.resign(out),
-            Role::Leader { begin_at, .. } if now >= *begin_at && self.has_peers() => {
+            Role::Leader { resend_begin_epoch_at, .. } if now >= *resend_begin_epoch_at && self.has_peers() => {
                 self.send_begin_quorum_epoch(out);
             }
-            Role::Leader { .. } => self.respond_to_overdue(out),
+            Role::Leader { .. } => self.expire_delayed_fetches(out),
             Role::Resigned { deadline } if now >= *deadline && self.may_lead() => {
                 self.become_unattached(LeaderEpoch(self.state.epoch.0 + 1), out);
             }
-            Role::Resigned { deadline } if now >= *deadline => self.seek_leader(out),
+            Role::Resigned { deadline } if now >= *deadline => self.discover_leader(out),
             Role::Unattached { .. } | Role::Follower(_) | Role::Campaigning { .. } | Role::Resigned { .. } => {}
         }
     }
 
     /// Transitions to `role`. A former leader completes its delayed fetches and pending voter change with a not-leader
     /// response.
-    pub(super) fn take_role(&mut self, role: Role, out: &mut Vec<Output>) {
-        if let Role::Leader { parked, changing, .. } = std::mem::replace(&mut self.role, role) {
-            if let Some((request, _)) = changing {
-                out.push(Output::Respond { request, response: Response::ChangeVoters(VoterOutcome::NotLeader) });
+    pub(super) fn transition_to(&mut self, role: Role, out: &mut Vec<Output>) {
+        if let Role::Leader { delayed_fetches, pending_voter_change, .. } = std::mem::replace(&mut self.role, role) {
+            if let Some((request, _)) = pending_voter_change {
+                out.push(Output::Respond { request, response: Response::ChangeVoters(VoterChangeOutcome::NotLeader) });
             }
-            for parked in parked.into_values() {
-                let response = Response::Fetch(self.fetch_response(&parked.fetch));
-                out.push(Output::Respond { request: parked.request, response });
+            for delayed_fetches in delayed_fetches.into_values() {
+                let response = Response::Fetch(self.fetch_response(&delayed_fetches.fetch));
+                out.push(Output::Respond { request: delayed_fetches.request, response });
             }
         }
     }
@@ -147,19 +152,19 @@ impl Quorum {
     fn start(&mut self, out: &mut Vec<Output>) {
         match self.state.leader {
             _ if self.is_voter() && self.majority() == 1 => self.become_candidate(out),
-            Some(leader) if leader != self.me() => self.follow(leader, out),
-            _ => self.try_again_soon(out),
+            Some(leader) if leader != self.local() => self.become_follower(leader, out),
+            _ => self.back_off_election(out),
         }
     }
 
     /// Looks for a leader after the previous one stopped responding. A voter starts a pre-vote. An observer fetches
     /// from the next voter or bootstrap server, whose response names the leader.
-    fn seek_leader(&mut self, out: &mut Vec<Output>) {
+    fn discover_leader(&mut self, out: &mut Vec<Output>) {
         if self.may_lead() {
-            return self.campaign_for(true, out);
+            return self.request_votes(true, out);
         }
-        let deadline = self.now.plus(self.settings.timing.answer_timeout);
-        self.take_role(Role::Unattached { deadline }, out);
+        let deadline = self.now.plus(self.settings.timeouts.request_timeout);
+        self.transition_to(Role::Unattached { deadline }, out);
         let mut peers = self.peers();
         peers.extend(&self.settings.bootstrap);
         self.fetch_from_any(&peers, out);
@@ -169,8 +174,8 @@ impl Quorum {
     /// cause consecutive timeouts.
     fn fetch_from_any(&mut self, nodes: &[NodeId], out: &mut Vec<Output>) {
         if !nodes.is_empty() {
-            self.searches = self.searches.wrapping_add(1);
-            self.send_fetch(nodes[self.searches % nodes.len()], out);
+            self.discovery_attempts = self.discovery_attempts.wrapping_add(1);
+            self.send_fetch(nodes[self.discovery_attempts % nodes.len()], out);
         }
     }
 
@@ -180,7 +185,7 @@ impl Quorum {
     }
 
     fn election_deadline(&mut self) -> Monotonic {
-        let timeout = self.settings.timing.election_timeout;
+        let timeout = self.settings.timeouts.election_timeout;
         let jitter = self.jitter(timeout);
         self.now.plus(timeout).plus(jitter)
     }
@@ -188,10 +193,10 @@ impl Quorum {
     /// Returns when to start an election if the leader stops responding now. All followers receive a record at the same
     /// time, so their deadlines are staggered: two concurrent candidates would both wait for the unresponsive node's
     /// vote.
-    pub(super) fn silence_deadline(&self) -> Monotonic {
-        let turn = self.voter_states.keys().position(|node| *node == self.me()).unwrap_or(0);
-        let timing = self.settings.timing;
-        self.now.plus(timing.fetch_timeout + timing.succession * u32::try_from(turn).unwrap_or(0))
+    pub(super) fn fetch_deadline(&self) -> Monotonic {
+        let rank = self.voter_states.keys().position(|node| *node == self.local()).unwrap_or(0);
+        let timing = self.settings.timeouts;
+        self.now.plus(timing.fetch_timeout + timing.election_stagger * u32::try_from(rank).unwrap_or(0))
     }
 
     /// Updates the election state and persists it if it changed.
@@ -215,7 +220,7 @@ impl Quorum {
             self.set_election_state(epoch, None, None, out);
         }
         let deadline = self.election_deadline();
-        self.take_role(Role::Unattached { deadline }, out);
+        self.transition_to(Role::Unattached { deadline }, out);
     }
 
     /// Adopts the epoch and leader reported by another node, and follows that leader. An epoch has only one leader, so
@@ -224,12 +229,12 @@ impl Quorum {
     /// An observer does not adopt an epoch without a leader. The only voter in that epoch may be gone, and the observer
     /// could then never follow a leader of an earlier epoch.
     pub(super) fn learn_leader(&mut self, epoch: LeaderEpoch, leader: Option<NodeId>, out: &mut Vec<Output>) {
-        let leader = leader.filter(|leader| *leader != self.me());
+        let leader = leader.filter(|leader| *leader != self.local());
         let is_newer = epoch > self.state.epoch;
         match leader {
-            Some(leader) if is_newer || (epoch == self.state.epoch && self.is_unfollowed(leader)) => {
+            Some(leader) if is_newer || (epoch == self.state.epoch && self.should_follow(leader)) => {
                 self.set_election_state(epoch, Some(leader), None, out);
-                self.follow(leader, out);
+                self.become_follower(leader, out);
             }
             _ if is_newer && self.may_lead() => self.become_unattached(epoch, out),
             _ => {}
@@ -238,26 +243,26 @@ impl Quorum {
 
     /// Returns whether this leader of the current epoch is new to this node, or is the known leader that it had stopped
     /// following.
-    fn is_unfollowed(&self, leader: NodeId) -> bool {
+    fn should_follow(&self, leader: NodeId) -> bool {
         let has_stopped = matches!(self.role, Role::Unattached { .. });
         self.state.leader.is_none_or(|known| known == leader && has_stopped)
     }
 
     /// Starts a new epoch and votes for itself. A sole voter wins immediately.
     pub(super) fn become_candidate(&mut self, out: &mut Vec<Output>) {
-        let me = (self.me(), self.settings.me.directory_id);
+        let me = (self.local(), self.settings.local.directory_id);
         self.set_election_state(LeaderEpoch(self.state.epoch.0 + 1), None, Some(me), out);
-        self.campaign_for(false, out);
+        self.request_votes(false, out);
     }
 
     /// Starts collecting votes or pre-votes.
-    fn campaign_for(&mut self, pre_vote: bool, out: &mut Vec<Output>) {
+    fn request_votes(&mut self, pre_vote: bool, out: &mut Vec<Output>) {
         let deadline = self.election_deadline();
         let mut votes = Votes::default();
         if self.is_voter() {
-            votes.granted.insert(self.me());
+            votes.granted.insert(self.local());
         }
-        self.take_role(Role::Campaigning { pre_vote, votes, deadline, retry_at: self.now }, out);
+        self.transition_to(Role::Campaigning { pre_vote, votes, deadline, retry_at: self.now }, out);
         self.send_vote_requests(out);
         self.count_votes(out);
     }
@@ -266,30 +271,31 @@ impl Quorum {
     ///
     /// Also fetches from a bootstrap server, because all known voters may have been replaced while this node was
     /// offline.
-    fn give_up_pre_vote(&mut self, out: &mut Vec<Output>) {
+    fn abandon_pre_vote(&mut self, out: &mut Vec<Output>) {
         let servers = self.settings.bootstrap.clone();
         self.fetch_from_any(&servers, out);
         match self.leader() {
-            Some(leader) => self.follow(leader, out),
-            None => self.try_again_soon(out),
+            Some(leader) => self.become_follower(leader, out),
+            None => self.back_off_election(out),
         }
     }
 
     /// Sends a vote request to each voter that has not responded yet.
     fn send_vote_requests(&mut self, out: &mut Vec<Output>) {
         let peers = self.peers();
-        let next = self.now.plus(self.settings.timing.answer_timeout);
+        let next = self.now.plus(self.settings.timeouts.request_timeout);
         let Role::Campaigning { pre_vote, votes, retry_at, .. } = &mut self.role else { return };
         *retry_at = next;
         let request = |voter| VoteRequest {
             epoch: self.state.epoch,
-            directory_id: self.settings.me.directory_id,
+            directory_id: self.settings.local.directory_id,
             voter_directory_id: self.voter_states[&voter].directory_id,
-            last: self.log.last(),
+            log_end: self.log.last_epoch_end(),
             pre_vote: *pre_vote,
         };
-        let silent = peers.into_iter().filter(|node| !votes.granted.contains(node) && !votes.denied.contains(node));
-        out.extend(silent.map(|to| Output::Ask { to, request: Request::Vote(request(to)) }));
+        let unresponsive =
+            peers.into_iter().filter(|node| !votes.granted.contains(node) && !votes.denied.contains(node));
+        out.extend(unresponsive.map(|to| Output::SendRequest { to, request: Request::Vote(request(to)) }));
     }
 
     /// Handles a vote request, even if this node does not know itself or the candidate as a voter. The record that
@@ -298,12 +304,13 @@ impl Quorum {
         if request.epoch > self.state.epoch {
             self.become_unattached(request.epoch, out);
         }
-        let up_to_date = request.last >= self.log.last();
-        let own = self.settings.me.directory_id;
-        let is_meant = [own, Uuid::ZERO].contains(&request.voter_directory_id) || self.has(TestFault::NewDiskVotes);
+        let up_to_date = request.log_end >= self.log.last_epoch_end();
+        let local_dir = self.settings.local.directory_id;
+        let is_for_self =
+            [local_dir, Uuid::ZERO].contains(&request.voter_directory_id) || self.has(InjectedBug::ReplacedDiskVotes);
         // Otherwise an observer with the most up-to-date log would block the election.
-        self.is_needed |= request.voter_directory_id == own && !up_to_date && !self.is_voter();
-        let granted = is_meant
+        self.must_campaign |= request.voter_directory_id == local_dir && !up_to_date && !self.is_voter();
+        let granted = is_for_self
             && request.epoch == self.state.epoch
             && if request.pre_vote {
                 up_to_date && self.grants_pre_votes()
@@ -328,7 +335,7 @@ impl Quorum {
     fn grants_pre_votes(&self) -> bool {
         match &self.role {
             Role::Leader { .. } => false,
-            Role::Follower(following) => !following.fetched || self.has(TestFault::PreVoteDespiteLeader),
+            Role::Follower(following) => !following.fetched || self.has(InjectedBug::PreVoteDespiteLeader),
             Role::Starting | Role::Unattached { .. } | Role::Campaigning { .. } | Role::Resigned { .. } => true,
         }
     }
@@ -347,7 +354,7 @@ impl Quorum {
         }
         let actions = out.len();
         self.set_election_state(self.state.epoch, None, Some(key), out);
-        if self.has(TestFault::VoteNotPersisted) {
+        if self.has(InjectedBug::VoteNotPersisted) {
             out.truncate(actions);
         }
         self.become_unattached(self.state.epoch, out);
@@ -380,41 +387,49 @@ impl Quorum {
         let can_still_win = votes.denied.len() + majority <= self.voter_states.len();
         match (votes.granted.len() >= majority, *pre_vote) {
             (true, true) => self.become_candidate(out),
-            (true, false) => self.lead(out),
-            (false, true) if !can_still_win => self.give_up_pre_vote(out),
-            (false, false) if !can_still_win => self.try_again_soon(out),
+            (true, false) => self.start_leader_epoch(out),
+            (false, true) if !can_still_win => self.abandon_pre_vote(out),
+            (false, false) if !can_still_win => self.back_off_election(out),
             (false, _) => {}
         }
     }
 
     /// Backs off briefly after a lost election or before the first one. If another candidate was faster, this node will
     /// learn of it soon.
-    fn try_again_soon(&mut self, out: &mut Vec<Output>) {
-        let delay = self.settings.timing.succession * 2 + self.jitter(self.settings.timing.succession * 4);
+    fn back_off_election(&mut self, out: &mut Vec<Output>) {
+        let delay =
+            self.settings.timeouts.election_stagger * 2 + self.jitter(self.settings.timeouts.election_stagger * 4);
         let deadline = self.now.plus(delay);
-        self.take_role(Role::Unattached { deadline }, out);
+        self.transition_to(Role::Unattached { deadline }, out);
     }
 
     pub(super) fn become_leader(&mut self, out: &mut Vec<Output>) {
-        let me = self.me();
+        let me = self.local();
         for (node, state) in &mut self.voter_states {
             state.durable_end = if *node == me { self.durable_end } else { Offset::NONE };
         }
         let fetched_at = self.peers().into_iter().map(|node| (node, self.now)).collect();
-        let (parked, replicas, told) = Default::default();
-        let role = Role::Leader { fetched_at, begin_at: self.now, parked, replicas, changing: None, told };
-        self.take_role(role, out);
+        let (delayed_fetches, replicas, reported_voters) = Default::default();
+        let role = Role::Leader {
+            fetched_at,
+            resend_begin_epoch_at: self.now,
+            delayed_fetches,
+            replicas,
+            pending_voter_change: None,
+            reported_voters,
+        };
+        self.transition_to(role, out);
     }
 
     /// Sends BeginQuorumEpoch to the other voters. Repeated periodically because messages can be lost.
     pub(super) fn send_begin_quorum_epoch(&mut self, out: &mut Vec<Output>) {
         let epoch = self.state.epoch;
         for to in self.peers() {
-            Self::ask(to, Request::BeginQuorumEpoch { epoch }, out);
+            Self::send_request(to, Request::BeginQuorumEpoch { epoch }, out);
         }
-        let next = self.now.plus(self.settings.timing.fetch_timeout / 2);
-        if let Role::Leader { begin_at, .. } = &mut self.role {
-            *begin_at = next;
+        let next = self.now.plus(self.settings.timeouts.fetch_timeout / 2);
+        if let Role::Leader { resend_begin_epoch_at, .. } = &mut self.role {
+            *resend_begin_epoch_at = next;
         }
     }
 
@@ -425,12 +440,12 @@ impl Quorum {
         let mut times: Vec<Monotonic> = fetched_at.values().copied().collect();
         times.sort_unstable_by(|a, b| b.cmp(a));
         let oldest_needed = times.get(others.checked_sub(1)?)?;
-        Some(oldest_needed.plus(self.settings.timing.voter_patience()))
+        Some(oldest_needed.plus(self.settings.timeouts.voter_liveness_timeout()))
     }
 
     /// Records a replica's fetch.
-    pub(super) fn note_fetch(&mut self, from: NodeId, request: &FetchRequest) {
-        let (now, wall, log_end) = (self.now, self.wall, self.log_end());
+    pub(super) fn record_fetch(&mut self, from: NodeId, request: &FetchRequest) {
+        let (now, wall, log_end) = (self.now, self.wall_time, self.log_end());
         let is_voter = self.has_voter(from, request.directory_id);
         let Role::Leader { fetched_at, replicas, .. } = &mut self.role else { return };
         if is_voter && let Some(at) = fetched_at.get_mut(&from) {
@@ -440,11 +455,11 @@ impl Quorum {
         if replicas.len() < REPLICAS_MAX || replicas.contains_key(&from) {
             let state = ReplicaState {
                 directory_id: request.directory_id,
-                log_end: request.last.end,
+                log_end: request.log_end.end,
                 high_watermark: request.high_watermark,
                 fetched_at: now,
                 last_fetch: wall,
-                last_caught_up: if request.last.end >= log_end { wall } else { before },
+                last_caught_up: if request.log_end.end >= log_end { wall } else { before },
             };
             replicas.insert(from, state);
         }
@@ -460,23 +475,23 @@ impl Quorum {
         let mut successors = self.peers();
         successors.sort_by_key(|node| std::cmp::Reverse(self.voter_states[node].durable_end));
         let deadline = self.election_deadline();
-        self.take_role(Role::Resigned { deadline }, out);
+        self.transition_to(Role::Resigned { deadline }, out);
         for to in self.peers() {
-            Self::ask(to, Request::EndQuorumEpoch { epoch, successors: successors.clone() }, out);
+            Self::send_request(to, Request::EndQuorumEpoch { epoch, successors: successors.clone() }, out);
         }
     }
 
     /// Starts the next election early because the leader has resigned.
     pub(super) fn on_end_quorum_epoch(&mut self, from: NodeId, epoch: LeaderEpoch, successors: &[NodeId]) {
         if epoch == self.state.epoch {
-            self.succeed(from, successors);
+            self.schedule_successor_election(from, successors);
         }
     }
 
     /// Handles a node that has exited. If it was the leader, starts an election without waiting for the fetch timeout.
-    pub(super) fn on_gone(&mut self, node: NodeId, out: &mut Vec<Output>) {
+    pub(super) fn on_peer_exited(&mut self, node: NodeId, out: &mut Vec<Output>) {
         let successors: Vec<NodeId> = self.voter_states.keys().copied().filter(|other| *other != node).collect();
-        self.succeed(node, &successors);
+        self.schedule_successor_election(node, &successors);
         if let Role::Campaigning { votes, .. } = &mut self.role
             && !votes.granted.contains(&node)
             && self.voter_states.contains_key(&node)
@@ -487,22 +502,22 @@ impl Quorum {
     }
 
     /// Handles a lost request. A follower retries after a backoff; vote requests have their own retry timer.
-    pub(super) fn on_unanswered(&mut self, node: NodeId) {
-        let later = self.now.plus(self.settings.timing.pause);
+    pub(super) fn on_request_failed(&mut self, node: NodeId) {
+        let later = self.now.plus(self.settings.timeouts.retry_backoff);
         if let Role::Follower(following) = &mut self.role
             && following.leader == node
-            && following.loading.is_none()
+            && following.fetching_snapshot.is_none()
         {
-            following.in_flight = None;
-            following.fetch_at = following.fetch_at.min(later);
+            following.in_flight_fetch = None;
+            following.next_fetch_at = following.next_fetch_at.min(later);
         }
     }
 
     /// Schedules an election according to this node's position in `successors`, if it follows `leader`.
-    fn succeed(&mut self, leader: NodeId, successors: &[NodeId]) {
-        let turn = successors.iter().position(|node| *node == self.me()).unwrap_or(successors.len());
-        let step = self.settings.timing.succession;
-        let delay = step * u32::try_from(turn).unwrap_or(u32::MAX) + self.jitter(step / 2);
+    fn schedule_successor_election(&mut self, leader: NodeId, successors: &[NodeId]) {
+        let rank = successors.iter().position(|node| *node == self.local()).unwrap_or(successors.len());
+        let step = self.settings.timeouts.election_stagger;
+        let delay = step * u32::try_from(rank).unwrap_or(u32::MAX) + self.jitter(step / 2);
         let deadline = self.now.plus(delay);
         if let Role::Follower(following) = &mut self.role
             && following.leader == leader

@@ -10,8 +10,8 @@
 //! to join as a voter (KIP-1186).
 
 use super::election::Role;
-use super::{Output, Quorum, RequestId, TestFault, VoterState, add_control};
-use crate::message::{Request, Response, VoterChange, VoterOutcome};
+use super::{InjectedBug, Output, Quorum, RequestId, VoterState, add_control};
+use crate::message::{Request, Response, VoterChange, VoterChangeOutcome};
 use crate::voters::VoterSet;
 use record::BatchBuilder;
 use record::control::{ControlType, KRaftVersion, Voter};
@@ -20,7 +20,7 @@ use types::{NodeId, Offset};
 impl Quorum {
     /// Applies the current voter set to the per-voter state.
     pub(super) fn on_voters_changed(&mut self) {
-        let (me, durable_end) = (self.me(), self.durable_end);
+        let (me, durable_end) = (self.local(), self.durable_end);
         let state = |voter: &Voter| {
             let known = self.voter_states.get(&voter.node).filter(|state| state.directory_id == voter.directory_id);
             let durable_end = if voter.node == me { durable_end } else { Offset::NONE };
@@ -38,14 +38,14 @@ impl Quorum {
     /// the others may need it until that record is committed. If it does not know what is committed, it finds out from
     /// a candidate's request.
     pub(super) fn may_lead(&self) -> bool {
-        let me = &self.settings.me;
-        let was_voter = || self.voters.at(self.high_watermark).has(me.node, me.directory_id);
-        self.is_voter() || self.is_needed || was_voter()
+        let me = &self.settings.local;
+        let was_voter = || self.voters.voters_at(self.high_watermark).has(me.node, me.directory_id);
+        self.is_voter() || self.must_campaign || was_voter()
     }
 
     /// Returns this node's entry as it should appear in `voters`.
     fn described(&self, voters: &VoterSet) -> Voter {
-        let mut me = self.settings.me.clone();
+        let mut me = self.settings.local.clone();
         if let Some(known) = voters.voters.get(&me.node).filter(|_| me.endpoints.is_empty()) {
             me.endpoints.clone_from(&known.endpoints);
         }
@@ -54,25 +54,25 @@ impl Quorum {
 
     /// Returns the voter set that a new leader must write, if it is not in the log yet or the leader's own address has
     /// changed.
-    pub(super) fn first_voters(&self) -> Option<VoterSet> {
+    pub(super) fn voters_to_write(&self) -> Option<VoterSet> {
         let latest = self.voters.latest();
         let mut voters = latest.clone();
         if self.is_voter() {
-            voters.voters.insert(self.me(), self.described(latest));
+            voters.voters.insert(self.local(), self.described(latest));
         }
-        let is_news = self.voters.latest_offset() == Offset::NONE || voters != *latest;
-        (latest.kraft_version > 0 && is_news).then_some(voters)
+        let is_changed = self.voters.latest_offset() == Offset::NONE || voters != *latest;
+        (latest.kraft_version > 0 && is_changed).then_some(voters)
     }
 
     /// Adds a voters record to the leader's next batch and applies it immediately. Returns the record's offset.
     pub(super) fn add_voters(&mut self, batch: &mut BatchBuilder, voters: VoterSet) -> Offset {
         let level = voters.kraft_version;
         if self.voters.latest_offset() == Offset::NONE || self.voters.latest().kraft_version != level {
-            add_control(batch, self.wall, ControlType::KRaftVersion, &KRaftVersion { level }.encode());
+            add_control(batch, self.wall_time, ControlType::KRaftVersion, &KRaftVersion { level }.encode());
         }
         let offset = self.log_end().plus(i64::from(batch.record_count()));
         let record = voters.record().expect("a static quorum has no record of its voters");
-        add_control(batch, self.wall, ControlType::KRaftVoters, &record.encode());
+        add_control(batch, self.wall_time, ControlType::KRaftVoters, &record.encode());
         self.voters.push(offset, voters);
         self.on_voters_changed();
         offset
@@ -82,38 +82,42 @@ impl Quorum {
     pub(super) fn on_change_voters(&mut self, id: RequestId, change: &VoterChange, out: &mut Vec<Output>) {
         let outcome = match self.changed_voters(change) {
             Ok(Some(voters)) => {
-                let mut batch = self.builder(true);
+                let mut batch = self.batch_builder(true);
                 let offset = self.add_voters(&mut batch, voters);
                 self.append_batch(batch, out);
-                self.respond_to_parked(out);
+                self.complete_ready_fetches(out);
                 match (change, &mut self.role) {
-                    (VoterChange::Add { ack_when_committed: false, .. }, _) => VoterOutcome::Done,
-                    (_, Role::Leader { changing, .. }) => {
-                        *changing = Some((id, offset));
+                    (VoterChange::Add { ack_when_committed: false, .. }, _) => VoterChangeOutcome::Done,
+                    (_, Role::Leader { pending_voter_change, .. }) => {
+                        *pending_voter_change = Some((id, offset));
                         return;
                     }
-                    _ => VoterOutcome::NotLeader,
+                    _ => VoterChangeOutcome::NotLeader,
                 }
             }
-            Ok(None) => VoterOutcome::Done,
+            Ok(None) => VoterChangeOutcome::Done,
             Err(outcome) => outcome,
         };
         out.push(Output::Respond { request: id, response: Response::ChangeVoters(outcome) });
     }
 
     /// Returns the voter set after a change, or `None` if no record is needed.
-    fn changed_voters(&mut self, change: &VoterChange) -> Result<Option<VoterSet>, VoterOutcome> {
-        let is_settled = self.is_settled();
+    fn changed_voters(&mut self, change: &VoterChange) -> Result<Option<VoterSet>, VoterChangeOutcome> {
+        let is_settled = self.can_change_voters();
         let mut voters = self.voters.latest().clone();
-        let Role::Leader { told, replicas, .. } = &mut self.role else { return Err(VoterOutcome::NotLeader) };
+        let Role::Leader { reported_voters, replicas, .. } = &mut self.role else {
+            return Err(VoterChangeOutcome::NotLeader);
+        };
         match change {
-            VoterChange::Update { epoch, .. } if *epoch != self.state.epoch => return Err(VoterOutcome::NotLeader),
+            VoterChange::Update { epoch, .. } if *epoch != self.state.epoch => {
+                return Err(VoterChangeOutcome::NotLeader);
+            }
             VoterChange::Update { voter, .. } => {
                 if !voters.has(voter.node, voter.directory_id) {
-                    return Err(VoterOutcome::Unknown);
+                    return Err(VoterChangeOutcome::Unknown);
                 }
                 if voters.kraft_version == 0 {
-                    told.insert(voter.node, voter.clone());
+                    reported_voters.insert(voter.node, voter.clone());
                     return Ok(None);
                 }
                 if voters.voters.insert(voter.node, voter.clone()).as_ref() == Some(voter) {
@@ -122,56 +126,57 @@ impl Quorum {
             }
             VoterChange::Upgrade if voters.kraft_version > 0 => return Ok(None),
             VoterChange::Upgrade => {
-                let mut told = told.clone();
-                told.insert(self.settings.me.node, self.described(&voters));
-                told.retain(|node, voter| voters.voters.contains_key(node) && voter.kraft_version_max > 0);
-                if told.len() < voters.voters.len() {
-                    return Err(VoterOutcome::Unprepared);
+                let mut reported_voters = reported_voters.clone();
+                reported_voters.insert(self.settings.local.node, self.described(&voters));
+                reported_voters.retain(|node, voter| voters.voters.contains_key(node) && voter.max_kraft_version > 0);
+                if reported_voters.len() < voters.voters.len() {
+                    return Err(VoterChangeOutcome::VoterNotReady);
                 }
-                voters = VoterSet { kraft_version: 1, voters: told };
+                voters = VoterSet { kraft_version: 1, voters: reported_voters };
             }
             VoterChange::Add { .. } | VoterChange::Remove { .. } if voters.kraft_version == 0 => {
-                return Err(VoterOutcome::Static);
+                return Err(VoterChangeOutcome::StaticQuorum);
             }
             VoterChange::Add { voter, .. } => {
                 let replica = replicas.get(&voter.node).filter(|state| state.directory_id == voter.directory_id);
                 let is_behind = replica.is_none_or(|state| state.log_end < self.high_watermark);
                 if voters.voters.insert(voter.node, voter.clone()).is_some() {
-                    return Err(VoterOutcome::Duplicate);
+                    return Err(VoterChangeOutcome::DuplicateVoter);
                 }
                 if is_behind {
-                    return Err(VoterOutcome::Behind);
+                    return Err(VoterChangeOutcome::NotCaughtUp);
                 }
             }
             VoterChange::Remove { node, directory_id } => {
                 if voters.voters.remove(node).is_none_or(|voter| voter.directory_id != *directory_id) {
-                    return Err(VoterOutcome::Unknown);
+                    return Err(VoterChangeOutcome::Unknown);
                 }
-                if !self.reaches_majority(&voters) {
-                    return Err(VoterOutcome::NoMajority);
+                if !self.has_live_majority(&voters) {
+                    return Err(VoterChangeOutcome::NoMajority);
                 }
             }
         }
-        if is_settled { Ok(Some(voters)) } else { Err(VoterOutcome::Busy) }
+        if is_settled { Ok(Some(voters)) } else { Err(VoterChangeOutcome::ChangePending) }
     }
 
     /// Returns whether enough of `voters` are alive to commit their own record. Kafka does not check this: there, a
     /// quorum of three with one dead voter is permanently lost if one of the other two is removed.
-    fn reaches_majority(&self, voters: &VoterSet) -> bool {
+    fn has_live_majority(&self, voters: &VoterSet) -> bool {
         let Role::Leader { replicas, .. } = &self.role else { return false };
-        let patience = self.settings.timing.voter_patience();
+        let timeout = self.settings.timeouts.voter_liveness_timeout();
         let lives = |voter: &&Voter| {
             let replica = replicas.get(&voter.node).filter(|state| voters.has(voter.node, state.directory_id));
-            voter.node == self.me() || replica.is_some_and(|state| self.now.since(state.fetched_at) < patience)
+            voter.node == self.local() || replica.is_some_and(|state| self.now.since(state.fetched_at) < timeout)
         };
         voters.voters.values().filter(lives).count() > voters.voters.len() / 2
     }
 
     /// Returns whether the voter set may change. A record of the leader's own epoch must be committed first: an earlier
     /// leader may have started a change unknown to this one, and could commit it with a different majority.
-    fn is_settled(&self) -> bool {
-        let leads_for_sure = self.high_watermark > self.epoch_start || self.has(TestFault::EarlyChange);
-        leads_for_sure && (self.high_watermark > self.voters.latest_offset() || self.has(TestFault::ChangesOverlap))
+    fn can_change_voters(&self) -> bool {
+        let leads_for_sure = self.high_watermark > self.epoch_start || self.has(InjectedBug::EarlyVoterChange);
+        leads_for_sure
+            && (self.high_watermark > self.voters.latest_offset() || self.has(InjectedBug::OverlappingVoterChanges))
     }
 
     /// Completes a voter change once it is committed.
@@ -179,10 +184,10 @@ impl Quorum {
         if self.high_watermark <= self.voters.latest_offset() {
             return;
         }
-        if let Role::Leader { changing, .. } = &mut self.role
-            && let Some((request, _)) = changing.take()
+        if let Role::Leader { pending_voter_change, .. } = &mut self.role
+            && let Some((request, _)) = pending_voter_change.take()
         {
-            out.push(Output::Respond { request, response: Response::ChangeVoters(VoterOutcome::Done) });
+            out.push(Output::Respond { request, response: Response::ChangeVoters(VoterChangeOutcome::Done) });
         }
         if !self.is_voter() {
             self.resign(out);
@@ -190,24 +195,24 @@ impl Quorum {
     }
 
     /// Disables auto-join once this node has been a voter, so that it does not rejoin after being removed. Returns true
-    /// if this call disabled it. The server then persists that for this disk; see [`super::Settings::joins`].
-    pub fn end_joining(&mut self) -> bool {
-        let me = &self.settings.me;
-        let ends = self.settings.joins && self.voters.has_had(me.node, me.directory_id, self.high_watermark);
-        self.settings.joins &= !ends;
+    /// if this call disabled it. The server then persists that for this disk; see [`super::Settings::auto_join`].
+    pub fn disable_auto_join(&mut self) -> bool {
+        let me = &self.settings.local;
+        let ends = self.settings.auto_join && self.voters.was_voter(me.node, me.directory_id, self.high_watermark);
+        self.settings.auto_join &= !ends;
         ends
     }
 
     /// Returns the change, if any, that brings this node's entry in the voters record up to date.
-    fn wish(&self, is_told: bool) -> Option<VoterChange> {
-        let (voters, me) = (self.voters.latest(), &self.settings.me);
+    fn needed_voter_change(&self, is_acked: bool) -> Option<VoterChange> {
+        let (voters, me) = (self.voters.latest(), &self.settings.local);
         match voters.voters.get(&me.node) {
             Some(known) if voters.has(me.node, me.directory_id) => {
                 let voter = self.described(voters);
-                let is_news = if voters.kraft_version == 0 { !is_told } else { voter != *known };
-                is_news.then_some(VoterChange::Update { epoch: self.state.epoch, voter })
+                let is_changed = if voters.kraft_version == 0 { !is_acked } else { voter != *known };
+                is_changed.then_some(VoterChange::Update { epoch: self.state.epoch, voter })
             }
-            _ if !self.settings.joins || voters.kraft_version == 0 || !self.is_caught_up() => None,
+            _ if !self.settings.auto_join || voters.kraft_version == 0 || !self.is_caught_up() => None,
             // This node's disk was replaced.
             Some(known) => Some(VoterChange::Remove { node: me.node, directory_id: known.directory_id }),
             None => Some(VoterChange::Add { voter: me.clone(), ack_when_committed: false }),
@@ -215,24 +220,24 @@ impl Quorum {
     }
 
     /// Sends this node's pending voter change to the leader, and retries periodically while one is pending.
-    pub(super) fn tell_wish(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn send_voter_change(&mut self, out: &mut Vec<Output>) {
         let Role::Follower(following) = &self.role else { return };
-        let (leader, is_due) = (following.leader, self.now >= following.wish_at);
-        let Some(change) = self.wish(following.is_told).filter(|_| is_due) else { return };
-        let later = self.now.plus(self.settings.timing.fetch_timeout);
+        let (leader, is_due) = (following.leader, self.now >= following.next_voter_change_at);
+        let Some(change) = self.needed_voter_change(following.is_update_acked).filter(|_| is_due) else { return };
+        let later = self.now.plus(self.settings.timeouts.fetch_timeout);
         if let Role::Follower(following) = &mut self.role {
-            following.wish_at = later;
+            following.next_voter_change_at = later;
         }
-        Self::ask(leader, Request::ChangeVoters(change), out);
+        Self::send_request(leader, Request::ChangeVoters(change), out);
     }
 
     /// Records that the leader accepted this node's update. A static quorum's leader keeps it in memory only, so no
     /// record confirms it.
-    pub(super) fn on_voters_told(&mut self, from: NodeId, outcome: VoterOutcome) {
+    pub(super) fn on_voter_change_response(&mut self, from: NodeId, outcome: VoterChangeOutcome) {
         if let Role::Follower(following) = &mut self.role
             && following.leader == from
         {
-            following.is_told |= outcome == VoterOutcome::Done;
+            following.is_update_acked |= outcome == VoterChangeOutcome::Done;
         }
     }
 }

@@ -1,6 +1,6 @@
 mod simulation;
 
-use super::{Input, Output, Quorum, RequestId, Settings, Timing};
+use super::{Output, Quorum, QuorumTimeouts, RaftInput, RequestId, Settings};
 use crate::message::{FetchRequest, FetchResponse, Request, Response, VoteRequest};
 use crate::{ElectionState, EpochEnd, LogEpochs, VoterHistory, VoterSet};
 
@@ -13,24 +13,24 @@ fn settings(voters: i32, dynamic: bool) -> Settings {
         node: NodeId(id),
         directory_id: if dynamic { Uuid(1_000 + id as u128) } else { Uuid::ZERO },
         endpoints: vec![],
-        kraft_version_min: 0,
-        kraft_version_max: 1,
+        min_kraft_version: 0,
+        max_kraft_version: 1,
     };
     let all = Voters { voters: (1..=voters).map(voter).collect() };
     Settings {
-        me: Voter { directory_id: Uuid(1_001), ..voter(1) },
-        voters: VoterSet { kraft_version: i16::from(dynamic), ..VoterSet::dynamic(all) },
+        local: Voter { directory_id: Uuid(1_001), ..voter(1) },
+        voters: VoterSet { kraft_version: i16::from(dynamic), ..VoterSet::from_voters_record(all) },
         bootstrap: vec![],
-        joins: false,
-        timing: Timing::default(),
+        auto_join: false,
+        timeouts: QuorumTimeouts::default(),
         seed: 1,
     }
 }
 
-fn elected(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<Output>) {
+fn elected_leader(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<Output>) {
     let settings = settings(voters, dynamic);
     let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
-    let log = LogEpochs::new(EpochEnd::NOTHING, [], Offset(log_end));
+    let log = LogEpochs::new(EpochEnd::EMPTY, [], Offset(log_end));
     let mut quorum = Quorum::new(settings, ElectionState::unattached(vec![]), log, first);
     let mut out = Vec::new();
     quorum.campaign(Timestamp(5), &mut out);
@@ -39,7 +39,7 @@ fn elected(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<Output>) {
 
 #[test]
 fn r15_sole_voter_persists_its_vote_before_leading() {
-    let (quorum, out) = elected(1, true, 0);
+    let (quorum, out) = elected_leader(1, true, 0);
     let [Output::Persist(vote), Output::Persist(leader), Output::Append(batch)] = out.as_slice() else {
         panic!("{out:?}")
     };
@@ -55,14 +55,14 @@ fn r15_sole_voter_persists_its_vote_before_leading() {
 
 #[test]
 fn one_of_three_voters_cannot_elect_itself() {
-    let (quorum, out) = elected(3, false, 0);
+    let (quorum, out) = elected_leader(3, false, 0);
     assert!(!quorum.is_leader());
-    assert!(matches!(out.as_slice(), [Output::Persist(_), Output::Ask { .. }, Output::Ask { .. }]));
+    assert!(matches!(out.as_slice(), [Output::Persist(_), Output::SendRequest { .. }, Output::SendRequest { .. }]));
 }
 
 #[test]
 fn r19_old_epoch_records_commit_only_with_a_current_epoch_record() {
-    let (mut quorum, mut out) = elected(1, false, 10);
+    let (mut quorum, mut out) = elected_leader(1, false, 10);
     out.clear();
     quorum.on_durable(NodeId(1), Offset(10), &mut out);
     assert_eq!((out.len(), quorum.high_watermark()), (0, Offset::ZERO));
@@ -72,7 +72,7 @@ fn r19_old_epoch_records_commit_only_with_a_current_epoch_record() {
 
 #[test]
 fn high_watermark_counts_only_synced_records_and_never_decreases() {
-    let (mut quorum, mut out) = elected(1, false, 0);
+    let (mut quorum, mut out) = elected_leader(1, false, 0);
     let last = quorum.append(Timestamp(6), &[vec![1], vec![2]], &mut out);
     assert_eq!((last, quorum.log_end(), quorum.high_watermark()), (Offset(2), Offset(3), Offset::ZERO));
     quorum.on_durable(NodeId(1), Offset(3), &mut out);
@@ -92,17 +92,17 @@ fn high_watermark_counts_only_synced_records_and_never_decreases() {
 /// diverging epoch of -1 as no divergence.
 #[test]
 fn diverging_epoch_is_set_for_an_epoch_older_than_the_log() {
-    let (mut quorum, mut out) = elected(1, false, 0);
-    quorum.step(Monotonic(0), Timestamp(5), Input::Durable(Offset(1)), &mut out);
+    let (mut quorum, mut out) = elected_leader(1, false, 0);
+    quorum.step(Monotonic(0), Timestamp(5), RaftInput::Durable(Offset(1)), &mut out);
     quorum.state.epoch = LeaderEpoch(2);
-    quorum.log = LogEpochs::new(EpochEnd::NOTHING, [(LeaderEpoch(2), Offset::ZERO)], Offset(1));
+    quorum.log = LogEpochs::new(EpochEnd::EMPTY, [(LeaderEpoch(2), Offset::ZERO)], Offset(1));
     out.clear();
-    let last = EpochEnd { epoch: LeaderEpoch(1), end: Offset(1) };
+    let log_end = EpochEnd { epoch: LeaderEpoch(1), end: Offset(1) };
     let request = FetchRequest {
         correlation: 1,
         epoch: LeaderEpoch(2),
         directory_id: Uuid(7),
-        last,
+        log_end,
         high_watermark: Offset::ZERO,
     };
     quorum.on_fetch(NodeId(9), RequestId(1), request, &mut out);
@@ -114,13 +114,13 @@ fn diverging_epoch_is_set_for_an_epoch_older_than_the_log() {
 /// exited.
 #[test]
 fn new_leader_reports_no_high_watermark_before_its_first_commit() {
-    let (mut quorum, mut out) = elected(1, false, 10);
-    let mut told = |quorum: &mut Quorum, end| {
+    let (mut quorum, mut out) = elected_leader(1, false, 10);
+    let mut reported = |quorum: &mut Quorum, end| {
         out.clear();
-        let last = EpochEnd { epoch: quorum.log.end_of(LeaderEpoch(1)).epoch, end: Offset(end) };
+        let log_end = EpochEnd { epoch: quorum.log.epoch_end(LeaderEpoch(1)).epoch, end: Offset(end) };
         let (epoch, high_watermark) = (LeaderEpoch(1), Offset(7));
-        let last = if end == 10 { EpochEnd { epoch: LeaderEpoch::NONE, ..last } } else { last };
-        let request = FetchRequest { correlation: 1, epoch, directory_id: Uuid(7), last, high_watermark };
+        let log_end = if end == 10 { EpochEnd { epoch: LeaderEpoch::NONE, ..log_end } } else { log_end };
+        let request = FetchRequest { correlation: 1, epoch, directory_id: Uuid(7), log_end, high_watermark };
         quorum.on_fetch(NodeId(9), RequestId(1), request, &mut out);
         out.iter().find_map(|output| match output {
             Output::RespondWithRecords { response, .. } => Some(response.high_watermark),
@@ -128,10 +128,10 @@ fn new_leader_reports_no_high_watermark_before_its_first_commit() {
             _ => None,
         })
     };
-    assert_eq!(told(&mut quorum, 10), Some(Offset::NONE), "the records come all the same");
-    assert_eq!(told(&mut quorum, 11), None, "there is no news");
-    quorum.step(Monotonic(0), Timestamp(5), Input::Durable(Offset(11)), &mut Vec::new());
-    assert_eq!(told(&mut quorum, 11), Some(Offset(11)));
+    assert_eq!(reported(&mut quorum, 10), Some(Offset::NONE), "the records come all the same");
+    assert_eq!(reported(&mut quorum, 11), None, "there is no news");
+    quorum.step(Monotonic(0), Timestamp(5), RaftInput::Durable(Offset(11)), &mut Vec::new());
+    assert_eq!(reported(&mut quorum, 11), Some(Offset(11)));
 }
 
 /// Reports divergence at `end` to a follower with ten records, five of them committed. Returns its new log end offset.
@@ -139,14 +139,14 @@ fn diverge_at(end: i64) -> Offset {
     let (settings, epoch, from) = (settings(3, false), LeaderEpoch(1), NodeId(2));
     let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
     let state = ElectionState { epoch, leader: Some(from), ..ElectionState::unattached(vec![]) };
-    let log = LogEpochs::new(EpochEnd::NOTHING, [(epoch, Offset::ZERO)], Offset(10));
+    let log = LogEpochs::new(EpochEnd::EMPTY, [(epoch, Offset::ZERO)], Offset(10));
     let (mut follower, mut out) = (Quorum::new(settings, state, log, first), Vec::new());
     (follower.high_watermark, follower.durable_end) = (Offset(5), Offset(10));
-    follower.step(Monotonic(0), Timestamp(0), Input::Tick, &mut out);
-    let Some(Output::Ask { request: Request::Fetch(asked), .. }) = out.pop() else { panic!("{out:?}") };
+    follower.step(Monotonic(0), Timestamp(0), RaftInput::Tick, &mut out);
+    let Some(Output::SendRequest { request: Request::Fetch(fetch), .. }) = out.pop() else { panic!("{out:?}") };
     let diverging = Some(EpochEnd { epoch, end: Offset(end) });
-    let response = Response::Fetch(FetchResponse { diverging, ..follower.fetch_response(&asked) });
-    follower.step(Monotonic(0), Timestamp(0), Input::Answered { from, response }, &mut out);
+    let response = Response::Fetch(FetchResponse { diverging, ..follower.fetch_response(&fetch) });
+    follower.step(Monotonic(0), Timestamp(0), RaftInput::Response { from, response }, &mut out);
     follower.log_end()
 }
 
@@ -154,26 +154,28 @@ fn diverge_at(end: i64) -> Offset {
 fn r14_follower_halts_instead_of_truncating_committed_records() {
     assert_eq!(diverge_at(5), Offset(5));
     let halted = std::panic::catch_unwind(|| diverge_at(4)).expect_err("it halts");
-    assert!(halted.downcast_ref::<String>().is_some_and(|why| why.contains("below the high watermark 5")));
+    assert!(halted.downcast_ref::<String>().is_some_and(|reason| reason.contains("below the high watermark 5")));
 }
 
 /// Returns the time in ms from the election of node 3 until an observer discovers it. The previous leader, node 2, is
 /// frozen.
-fn time_to_find_the_successor(seed: u64, elected_at: i64) -> i64 {
+fn leader_discovery_ms(seed: u64, elected_at: i64) -> i64 {
     let mut settings = Settings { seed, ..settings(3, false) };
-    settings.me.node = NodeId(9);
+    settings.local.node = NodeId(9);
     let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
     let state = ElectionState { epoch: LeaderEpoch(1), leader: Some(NodeId(2)), ..ElectionState::unattached(vec![]) };
-    let mut observer = Quorum::new(settings, state, LogEpochs::new(EpochEnd::NOTHING, [], Offset::ZERO), first);
+    let mut observer = Quorum::new(settings, state, LogEpochs::new(EpochEnd::EMPTY, [], Offset::ZERO), first);
     let has_found = |millis: &i64| {
         let (now, mut out) = (Monotonic(0).plus_millis(*millis), Vec::new());
         let (epoch, leader) = if *millis < elected_at { (1, 2) } else { (2, 3) };
-        observer.step(now, Timestamp(0), Input::Tick, &mut out);
+        observer.step(now, Timestamp(0), RaftInput::Tick, &mut out);
         for output in out {
-            let Output::Ask { to: from @ NodeId(1 | 3), request: Request::Fetch(asked) } = output else { continue };
+            let Output::SendRequest { to: from @ NodeId(1 | 3), request: Request::Fetch(fetch) } = output else {
+                continue;
+            };
             let (epoch, leader) = (LeaderEpoch(epoch), Some(NodeId(leader)));
-            let response = Response::Fetch(FetchResponse { epoch, leader, ..observer.fetch_response(&asked) });
-            observer.step(now, Timestamp(0), Input::Answered { from, response }, &mut Vec::new());
+            let response = Response::Fetch(FetchResponse { epoch, leader, ..observer.fetch_response(&fetch) });
+            observer.step(now, Timestamp(0), RaftInput::Response { from, response }, &mut Vec::new());
         }
         observer.leader() == Some(NodeId(3))
     };
@@ -185,8 +187,8 @@ fn time_to_find_the_successor(seed: u64, elected_at: i64) -> i64 {
 fn observer_finds_new_leader_within_half_a_session_timeout() {
     for seed in 0..20 {
         for elected_at in (1_500..5_000).step_by(110) {
-            let took = time_to_find_the_successor(seed, elected_at);
-            assert!(took <= 1_500, "seed {seed}, elected at {elected_at}: {took} ms");
+            let elapsed_ms = leader_discovery_ms(seed, elected_at);
+            assert!(elapsed_ms <= 1_500, "seed {seed}, elected at {elected_at}: {elapsed_ms} ms");
         }
     }
 }
@@ -194,15 +196,15 @@ fn observer_finds_new_leader_within_half_a_session_timeout() {
 /// An epoch near `i32::MAX` used to be persisted, and the next election overflowed it at every startup.
 #[test]
 fn peer_cannot_exhaust_the_epoch_range() {
-    let last = EpochEnd::NOTHING;
+    let log_end = EpochEnd::EMPTY;
     let requests = |epoch| {
         let (directory_id, voter_directory_id) = (Uuid::ZERO, Uuid::ZERO);
-        let vote = VoteRequest { epoch, directory_id, voter_directory_id, last, pre_vote: false };
+        let vote = VoteRequest { epoch, directory_id, voter_directory_id, log_end, pre_vote: false };
         [Request::Vote(vote), Request::BeginQuorumEpoch { epoch }]
     };
     for request in [i32::MAX, i32::MAX - 1, i32::MAX / 2 + 1].map(LeaderEpoch).into_iter().flat_map(requests) {
-        let (mut quorum, _) = elected(1, false, 0);
-        let (input, mut out) = (Input::Asked { from: NodeId(2), id: RequestId(1), request }, Vec::new());
+        let (mut quorum, _) = elected_leader(1, false, 0);
+        let (input, mut out) = (RaftInput::Request { from: NodeId(2), id: RequestId(1), request }, Vec::new());
         quorum.step(Monotonic(0), Timestamp(0), input, &mut out);
         assert!(matches!(out[..], [Output::Respond { .. }]), "{out:?}");
         assert_eq!((quorum.epoch(), quorum.is_leader()), (LeaderEpoch(1), true));

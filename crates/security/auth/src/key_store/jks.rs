@@ -1,40 +1,40 @@
 //! JKS, the default key store of Java 8 and older. No maintained crate reads it.
 
 use super::{KeyEntry, KeyStore};
-use crate::encrypted;
+use crate::encrypted_key;
 use crate::secret::Secret;
 use types::ConfigError;
 
 /// Length of the trailing integrity hash, in bytes.
-const SEAL_BYTES: usize = 20;
-const NO_PASSWORD: &str = "its password is missing";
+const DIGEST_BYTES: usize = 20;
+const MISSING_PASSWORD_MESSAGE: &str = "its password is missing";
 
 /// A reader over a JKS file: the magic number, the version, and then the entries.
 struct JksReader<'a>(&'a [u8]);
 
 impl<'a> JksReader<'a> {
     fn bytes(&mut self, count: usize) -> Result<&'a [u8], ConfigError> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or("it ends too early")?;
+        let (head, rest) = self.0.split_at_checked(count).ok_or("it ends too early")?;
         self.0 = rest;
-        Ok(taken)
+        Ok(head)
     }
 
-    fn number(&mut self) -> Result<usize, ConfigError> {
+    fn read_u32(&mut self) -> Result<usize, ConfigError> {
         let bytes = self.bytes(4)?;
         Ok(bytes.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))
     }
 
     /// Reads a string with a two-byte length prefix.
-    fn text(&mut self) -> Result<&'a [u8], ConfigError> {
+    fn read_string(&mut self) -> Result<&'a [u8], ConfigError> {
         let length = self.bytes(2)?;
         self.bytes(usize::from(length[0]) << 8 | usize::from(length[1]))
     }
 
-    fn certificate(&mut self, version: usize) -> Result<Vec<u8>, ConfigError> {
+    fn read_certificate(&mut self, version: usize) -> Result<Vec<u8>, ConfigError> {
         if version == 2 {
-            let _kind = self.text()?;
+            let _kind = self.read_string()?;
         }
-        let length = self.number()?;
+        let length = self.read_u32()?;
         Ok(self.bytes(length)?.to_vec())
     }
 }
@@ -44,28 +44,31 @@ pub(super) fn read(
     password: Option<&Secret>,
     key_password: Option<&Secret>,
 ) -> Result<KeyStore, ConfigError> {
-    let sealed = bytes.len().checked_sub(SEAL_BYTES).ok_or("it ends too early")?;
+    let sealed = bytes.len().checked_sub(DIGEST_BYTES).ok_or("it ends too early")?;
     if let Some(password) = password
-        && !encrypted::check_jks_seal(&bytes[..sealed], &bytes[sealed..], password)
+        && !encrypted_key::verify_jks_digest(&bytes[..sealed], &bytes[sealed..], password)
     {
         return Err("the password is wrong, or the file is corrupt".into());
     }
     let mut input = JksReader(&bytes[..sealed]);
-    let (_magic, version, count) = (input.number()?, input.number()?, input.number()?);
+    let (_magic, version, count) = (input.read_u32()?, input.read_u32()?, input.read_u32()?);
     let mut store = KeyStore::default();
     for _ in 0..count {
-        let kind = input.number()?;
-        let (_alias, _date) = (input.text()?, input.bytes(8)?);
+        let kind = input.read_u32()?;
+        let (_alias, _date) = (input.read_string()?, input.bytes(8)?);
         match kind {
             1 => {
-                let length = input.number()?;
+                let length = input.read_u32()?;
                 let encrypted = input.bytes(length)?;
-                let key = encrypted::private_key(encrypted, key_password.or(password).ok_or(NO_PASSWORD)?)?;
-                let length = input.number()?;
-                let chain: Result<_, ConfigError> = (0..length).map(|_| input.certificate(version)).collect();
+                let key = encrypted_key::decrypt_private_key(
+                    encrypted,
+                    key_password.or(password).ok_or(MISSING_PASSWORD_MESSAGE)?,
+                )?;
+                let length = input.read_u32()?;
+                let chain: Result<_, ConfigError> = (0..length).map(|_| input.read_certificate(version)).collect();
                 store.keys.push(KeyEntry { key, chain: chain? });
             }
-            2 => store.certificates.push(input.certificate(version)?),
+            2 => store.certificates.push(input.read_certificate(version)?),
             _ => return Err("it contains an entry of an unknown type".into()),
         }
     }

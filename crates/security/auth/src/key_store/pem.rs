@@ -1,7 +1,7 @@
 //! PEM stores (RFC 7468): a key with its certificate chain, or certificates only.
 
 use super::{KeyEntry, KeyStore};
-use crate::encrypted;
+use crate::encrypted_key;
 use crate::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,14 +10,14 @@ use types::ConfigError;
 pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, ConfigError> {
     let text = std::str::from_utf8(bytes).map_err(|_| "it is not PEM text")?;
     let (mut keys, mut certificates) = (Vec::new(), Vec::new());
-    for section in Sections(text) {
+    for section in PemSections(text) {
         let (label, content) = section?;
         match label {
             "CERTIFICATE" | "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => certificates.push(content),
             "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY" => keys.push(content),
             "ENCRYPTED PRIVATE KEY" => {
                 let password = password.ok_or("its private key is encrypted: set ssl.key.password")?;
-                keys.push(encrypted::private_key(&content, password)?);
+                keys.push(encrypted_key::decrypt_private_key(&content, password)?);
             }
             // Ignore other sections, such as parameters and certificate requests.
             _ => {}
@@ -35,9 +35,9 @@ pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, 
 }
 
 /// Iterates over the label and content of each PEM section. Text between sections is ignored.
-struct Sections<'t>(&'t str);
+struct PemSections<'t>(&'t str);
 
-impl<'t> Iterator for Sections<'t> {
+impl<'t> Iterator for PemSections<'t> {
     type Item = Result<(&'t str, Vec<u8>), ConfigError>;
 
     fn next(&mut self) -> Option<Self::Item> {

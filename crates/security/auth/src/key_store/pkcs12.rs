@@ -1,7 +1,7 @@
 //! PKCS #12 stores (RFC 7292), as keytool and openssl write them.
 
 use super::{KeyEntry, KeyStore, chain};
-use crate::encrypted::WRONG_PASSWORD;
+use crate::encrypted_key::WRONG_PASSWORD;
 use crate::secret::Secret;
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error;
@@ -17,10 +17,10 @@ pub(super) fn read(
     key_password: Option<&Secret>,
 ) -> Result<KeyStore, ConfigError> {
     let [store_password, key_password] =
-        [password, key_password.or(password)].map(|one| one.map_or("", Secret::reveal));
+        [password, key_password.or(password)].map(|one| one.map_or("", Secret::expose_secret));
     let archive = match Pkcs12Archive::from_pkcs12(bytes, store_password) {
         Err(Error::MacError(_)) if password.is_some() => return Err(WRONG_PASSWORD.into()),
-        Err(_) => read_parts(bytes, [store_password, key_password]),
+        Err(_) => read_archive(bytes, [store_password, key_password]),
         archive => archive,
     };
     let archive = archive.map_err(|error| match error {
@@ -44,7 +44,7 @@ pub(super) fn read(
 
 /// Reads each part of a store with the first of `passwords` that works, without checking the store's MAC. The library
 /// takes one password for everything, but Java allows a separate key password.
-fn read_parts(bytes: &[u8], passwords: [&str; 2]) -> Result<Pkcs12Archive, Error> {
+fn read_archive(bytes: &[u8], passwords: [&str; 2]) -> Result<Pkcs12Archive, Error> {
     let mut store = Pfx { mac_data: None, ..Pfx::from_der(bytes)? };
     let parts = Vec::<Any>::from_der(store.auth_safe.content.decode_as::<OctetString>()?.as_bytes())?;
     let mut archive = Pkcs12Archive { keys: Vec::new(), certs: Vec::new(), secrets: Vec::new() };

@@ -7,7 +7,7 @@ fn store(name: &str, password: &str) -> Result<KeyStore, String> {
     let path = format!("{}/testdata/stores/{name}", env!("CARGO_MANIFEST_DIR"));
     let bytes = std::fs::read(&path).expect("the store is there");
     let kind = if name.ends_with(".pem") { StoreKind::Pem } else { StoreKind::Java };
-    let password = Some(Secret::new(password)).filter(|password| !password.reveal().is_empty());
+    let password = Some(Secret::new(password)).filter(|password| !password.expose_secret().is_empty());
     Ok(KeyStore::read(&bytes, kind, password.as_ref(), None)?)
 }
 
@@ -20,7 +20,7 @@ fn all_store_formats_yield_the_same_key() {
     let expected = store("node.pem", "secret").expect("it can be read");
     assert_eq!(names(&expected.keys[0].chain), ["CN=node,O=Thalweg", "CN=Test CA"]);
     for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks", "node-3des.pem"] {
-        let read = store(name, "secret").unwrap_or_else(|why| panic!("{name}: {why}"));
+        let read = store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
         assert_eq!(read.keys.len(), 1, "{name}");
         assert_eq!(read.keys[0].chain, expected.keys[0].chain, "{name}");
         // Java and openssl wrap the same key in different attributes.
@@ -32,7 +32,7 @@ fn all_store_formats_yield_the_same_key() {
 #[test]
 fn trust_stores_contain_only_certificates() {
     for name in ["trust.p12", "trust.jks", "ca.pem"] {
-        let read = store(name, "secret").unwrap_or_else(|why| panic!("{name}: {why}"));
+        let read = store(name, "secret").unwrap_or_else(|reason| panic!("{name}: {reason}"));
         assert_eq!((read.keys.len(), names(&read.certificates)), (0, vec!["CN=Test CA".to_owned()]), "{name}");
     }
 }
@@ -40,8 +40,8 @@ fn trust_stores_contain_only_certificates() {
 #[test]
 fn wrong_password_is_reported() {
     for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks", "node.pem", "trust.p12", "trust.jks"] {
-        let why = store(name, "other!").expect_err("the password is wrong");
-        assert!(why.contains("the password is wrong"), "{name}: {why}");
+        let reason = store(name, "other!").expect_err("the password is wrong");
+        assert!(reason.contains("the password is wrong"), "{name}: {reason}");
     }
     assert!(store("node.p12", "").expect_err("it needs one").contains("password is missing"));
     assert!(store("node.pem", "").expect_err("it needs one").contains("ssl.key.password"));

@@ -1,4 +1,4 @@
-use super::{Challenge, Client, ClientFirst, ScramCredential, ScramHash, escape, unescape};
+use super::{Client, ClientFirst, ScramChallenge, ScramCredential, ScramHash, escape, unescape};
 use crate::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,9 +9,9 @@ use std::num::NonZeroU32;
 fn rfc_7677_example_exchange() {
     let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("the RFC's salt is base64");
     let rounds = NonZeroU32::new(4096).expect("it is not 0");
-    let credential = ScramCredential::of_password(ScramHash::Sha256, "pencil", salt, rounds);
+    let credential = ScramCredential::from_password(ScramHash::Sha256, "pencil", salt, rounds);
     let first = ClientFirst::parse(b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO").expect("it is a first message");
-    let challenge = Challenge::new(ScramHash::Sha256, credential, first, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
+    let challenge = ScramChallenge::new(ScramHash::Sha256, credential, first, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
     let expected = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
     assert_eq!(std::str::from_utf8(challenge.message()), Ok(expected));
 
@@ -20,28 +20,28 @@ fn rfc_7677_example_exchange() {
     let expected =
         "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
     assert_eq!(std::str::from_utf8(&last), Ok(expected));
-    let proof = challenge.finish(&last).expect("the password is right");
+    let proof = challenge.verify_client_final(&last).expect("the password is right");
     assert_eq!(std::str::from_utf8(&proof), Ok("v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="));
     assert_eq!(client.respond(&proof), Ok(None));
 }
 
-fn conversation(hash: ScramHash, password: &str) -> Option<Vec<u8>> {
+fn run_exchange(hash: ScramHash, password: &str) -> Option<Vec<u8>> {
     let rounds = NonZeroU32::new(4096).expect("it is not 0");
-    let credential = ScramCredential::of_password(hash, "right", b"salt".to_vec(), rounds);
+    let credential = ScramCredential::from_password(hash, "right", b"salt".to_vec(), rounds);
     let mut client = Client::new(hash, "a,b=c", &Secret::new(password), false, "mine");
-    let first = ClientFirst::parse(&client.first()).expect("it is a first message");
+    let first = ClientFirst::parse(&client.client_first()).expect("it is a first message");
     assert_eq!((first.user.as_str(), first.is_token), ("a,b=c", false));
-    let challenge = Challenge::new(hash, credential, first, "theirs");
+    let challenge = ScramChallenge::new(hash, credential, first, "theirs");
     let last = client.respond(challenge.message()).expect("the server's message is in order").expect("it is answered");
-    challenge.finish(&last)
+    challenge.verify_client_final(&last)
 }
 
 #[test]
 fn only_the_right_password_passes() {
     for hash in [ScramHash::Sha256, ScramHash::Sha512] {
-        assert!(conversation(hash, "right").is_some());
-        assert!(conversation(hash, "wrong").is_none());
-        assert!(conversation(hash, "").is_none());
+        assert!(run_exchange(hash, "right").is_some());
+        assert!(run_exchange(hash, "wrong").is_none());
+        assert!(run_exchange(hash, "").is_none());
     }
 }
 
@@ -49,17 +49,17 @@ fn only_the_right_password_passes() {
 #[test]
 fn s28_proof_cannot_be_replayed_or_modified() {
     let rounds = NonZeroU32::new(4096).expect("it is not 0");
-    let credential = ScramCredential::of_password(ScramHash::Sha256, "right", b"salt".to_vec(), rounds);
+    let credential = ScramCredential::from_password(ScramHash::Sha256, "right", b"salt".to_vec(), rounds);
     let first = || ClientFirst::parse(b"n,,n=alice,r=mine").expect("it is a first message");
-    let challenge = |nonce: &str| Challenge::new(ScramHash::Sha256, credential.clone(), first(), nonce);
+    let challenge = |nonce: &str| ScramChallenge::new(ScramHash::Sha256, credential.clone(), first(), nonce);
     let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
     let last = client.respond(challenge("one").message()).expect("it is in order").expect("it is answered");
-    assert!(challenge("one").finish(&last).is_some());
-    assert!(challenge("two").finish(&last).is_none());
+    assert!(challenge("one").verify_client_final(&last).is_some());
+    assert!(challenge("two").verify_client_final(&last).is_none());
     let text = String::from_utf8(last).expect("it is text");
     // `y,,` would mean that the client supports channel binding but believes that the server does not.
     let other_binding = text.replace("c=biws", &format!("c={}", STANDARD.encode("y,,")));
-    assert!(challenge("one").finish(other_binding.as_bytes()).is_none());
+    assert!(challenge("one").verify_client_final(other_binding.as_bytes()).is_none());
 }
 
 /// S28: a server can neither make clients waste CPU time nor obtain a proof that is cheap to brute-force.
@@ -67,8 +67,8 @@ fn s28_proof_cannot_be_replayed_or_modified() {
 fn s28_iteration_count_is_bounded() {
     for (rounds, is_fine) in [(1, false), (4095, false), (4096, true), (16384, true), (16385, false), (0, false)] {
         let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
-        let answer = client.respond(format!("r=mineone,s=c2FsdA==,i={rounds}").as_bytes());
-        assert_eq!(answer.is_ok(), is_fine, "{rounds}: {answer:?}");
+        let response = client.respond(format!("r=mineone,s=c2FsdA==,i={rounds}").as_bytes());
+        assert_eq!(response.is_ok(), is_fine, "{rounds}: {response:?}");
     }
     let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
     assert!(client.respond(b"r=mine,s=c2FsdA==,i=4096").is_err(), "a server adds something to the nonce");
@@ -84,10 +84,10 @@ fn client_rejects_server_with_wrong_signature() {
 /// S29: an attacker cannot enumerate users.
 #[test]
 fn s29_unknown_user_has_a_stable_salt() {
-    let nobody = |user: &str| ScramCredential::of_nobody(ScramHash::Sha256, user, b"the node's own");
-    assert_eq!(nobody("carol"), nobody("carol"));
-    assert_ne!(nobody("carol").salt, nobody("dave").salt);
-    assert_eq!((nobody("carol").salt.len(), nobody("carol").iterations), (16, 4096));
+    let unknown_user = |user: &str| ScramCredential::for_unknown_user(ScramHash::Sha256, user, b"the node's own");
+    assert_eq!(unknown_user("carol"), unknown_user("carol"));
+    assert_ne!(unknown_user("carol").salt, unknown_user("dave").salt);
+    assert_eq!((unknown_user("carol").salt.len(), unknown_user("carol").iterations), (16, 4096));
 }
 
 #[test]
@@ -95,8 +95,8 @@ fn username_escaping_round_trips() {
     for name in ["alice", "a,b", "a=b", "=2C", "=3D,=", "é"] {
         assert_eq!(unescape(&escape(name)).as_deref(), Some(name));
     }
-    for wrong in ["a=b", "=", "=2", "a\0b"] {
-        assert_eq!(unescape(wrong), None, "{wrong:?}");
+    for invalid in ["a=b", "=", "=2", "a\0b"] {
+        assert_eq!(unescape(invalid), None, "{invalid:?}");
     }
 }
 
@@ -104,9 +104,9 @@ fn username_escaping_round_trips() {
 fn malformed_client_first_message_is_rejected() {
     let token = ClientFirst::parse(b"n,a=alice,n=id,r=x,tokenauth=true").expect("it is a first message");
     assert!(token.is_token && token.authorization_id == "alice" && token.user == "id");
-    for wrong in
+    for invalid in
         ["", "n,,", "y,,n=a,r=x", "p=tls-unique,,n=a,r=x", "n,,m=1,n=a,r=x", "n,,n=a", "n,,n=,r=x", "n,,n=a,r="]
     {
-        assert_eq!(ClientFirst::parse(wrong.as_bytes()), None, "{wrong}");
+        assert_eq!(ClientFirst::parse(invalid.as_bytes()), None, "{invalid}");
     }
 }

@@ -1,27 +1,27 @@
 //! Filter expression parser. `not` binds tighter than `and`, which binds tighter than `or`.
 
 use super::{Compare, Expression, Literal, Operand, Test};
-use crate::json::Step;
+use crate::json::PathStep;
 use regex::bytes::RegexBuilder;
 use std::fmt;
 
 /// Maximum nesting depth of parentheses and `not`.
-const DEPTH_MAX: usize = 64;
+const MAX_DEPTH: usize = 64;
 /// Maximum size of a compiled regex, in bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
-const EXAMPLE: &str = "an expression looks like: value.price > 10 and key contains 'abc'";
+const SYNTAX_HINT: &str = "an expression looks like: value.price > 10 and key contains 'abc'";
 
 /// A syntax error and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refused {
+pub(crate) struct SyntaxError {
     /// The zero-based character position.
-    pub(crate) at: usize,
-    pub(crate) why: String,
+    pub(crate) position: usize,
+    pub(crate) message: String,
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for SyntaxError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "at character {}: {}; {EXAMPLE}", self.at + 1, self.why)
+        write!(f, "at character {}: {}; {SYNTAX_HINT}", self.position + 1, self.message)
     }
 }
 
@@ -29,60 +29,61 @@ impl fmt::Display for Refused {
 enum Token {
     /// A name, a number or a keyword.
     Word(String),
-    Text(String),
-    Sign(&'static str),
+    QuotedString(String),
+    Symbol(&'static str),
 }
 
-const SIGNS: [&str; 18] =
+const SYMBOLS: [&str; 18] =
     ["==", "!=", "<>", "<=", ">=", "&&", "||", "=", "<", ">", "~", "!", "(", ")", "[", "]", ".", ","];
 
-pub(super) fn parse(text: &str) -> Result<Expression, Refused> {
+pub(super) fn parse(text: &str) -> Result<Expression, SyntaxError> {
     let (tokens, end) = (tokens(text)?, text.chars().count());
-    let mut parser = Parser { tokens, at: 0, end, depth: 0 };
-    let expression = parser.any()?;
-    match parser.tokens.get(parser.at) {
+    let mut parser = Parser { tokens, position: 0, end, depth: 0 };
+    let expression = parser.parse_or()?;
+    match parser.tokens.get(parser.position) {
         None => Ok(expression),
-        Some(_) => Err(parser.refused("expected `and` or `or`")),
+        Some(_) => Err(parser.syntax_error("expected `and` or `or`")),
     }
 }
 
 /// Splits the text into tokens, each with its starting character position.
-fn tokens(text: &str) -> Result<Vec<(usize, Token)>, Refused> {
+fn tokens(text: &str) -> Result<Vec<(usize, Token)>, SyntaxError> {
     let characters: Vec<char> = text.chars().collect();
     let (mut at, mut tokens) = (0, Vec::new());
     while let Some(&first) = characters.get(at) {
-        let begin = at;
+        let start = at;
         let is_number =
             first.is_ascii_digit() || (first == '-' && characters.get(at + 1).is_some_and(char::is_ascii_digit));
         let token = if first.is_whitespace() {
             at += 1;
             continue;
         } else if first == '\'' || first == '"' {
-            let (text, after) = quoted(&characters, at)?;
+            let (text, after) = parse_quoted(&characters, at)?;
             at = after;
-            Token::Text(text)
+            Token::QuotedString(text)
         } else if is_number || first.is_alphabetic() || first == '_' {
             let is_part = |one: &char| {
                 one.is_alphanumeric() || matches!(one, '_' | '-') || (is_number && matches!(one, '.' | '+'))
             };
             at += characters[at..].iter().take_while(|one| is_part(one)).count();
-            Token::Word(characters[begin..at].iter().collect())
+            Token::Word(characters[start..at].iter().collect())
         } else {
-            let begins = |sign: &&&str| sign.chars().enumerate().all(|(i, one)| characters.get(at + i) == Some(&one));
-            let sign = SIGNS.iter().find(begins);
-            let why = || format!("unexpected character `{first}`");
-            let sign = sign.ok_or_else(|| Refused { at: begin, why: why() })?;
-            at += sign.len();
-            Token::Sign(sign)
+            let is_next =
+                |symbol: &&&str| symbol.chars().enumerate().all(|(i, one)| characters.get(at + i) == Some(&one));
+            let symbol = SYMBOLS.iter().find(is_next);
+            let reason = || format!("unexpected character `{first}`");
+            let symbol = symbol.ok_or_else(|| SyntaxError { position: start, message: reason() })?;
+            at += symbol.len();
+            Token::Symbol(symbol)
         };
-        tokens.push((begin, token));
+        tokens.push((start, token));
     }
     Ok(tokens)
 }
 
 /// Parses a quoted string, in which a doubled quote is an escaped quote. Returns it with the position after it.
-fn quoted(characters: &[char], begin: usize) -> Result<(String, usize), Refused> {
-    let (quote, mut at, mut text) = (characters[begin], begin + 1, String::new());
+fn parse_quoted(characters: &[char], start: usize) -> Result<(String, usize), SyntaxError> {
+    let (quote, mut at, mut text) = (characters[start], start + 1, String::new());
     loop {
         match characters.get(at) {
             Some(one) if *one != quote => text.push(*one),
@@ -91,7 +92,7 @@ fn quoted(characters: &[char], begin: usize) -> Result<(String, usize), Refused>
                 at += 1;
             }
             Some(_) => return Ok((text, at + 1)),
-            None => return Err(Refused { at: begin, why: "a string has no ending quote".to_owned() }),
+            None => return Err(SyntaxError { position: start, message: "a string has no ending quote".to_owned() }),
         }
         at += 1;
     }
@@ -99,56 +100,56 @@ fn quoted(characters: &[char], begin: usize) -> Result<(String, usize), Refused>
 
 struct Parser {
     tokens: Vec<(usize, Token)>,
-    at: usize,
+    position: usize,
     end: usize,
     depth: usize,
 }
 
 impl Parser {
-    fn refused(&self, why: impl Into<String>) -> Refused {
-        Refused { at: self.tokens.get(self.at).map_or(self.end, |(at, _)| *at), why: why.into() }
+    fn syntax_error(&self, reason: impl Into<String>) -> SyntaxError {
+        SyntaxError { position: self.tokens.get(self.position).map_or(self.end, |(at, _)| *at), message: reason.into() }
     }
 
-    fn takes_sign(&mut self, sign: &str) -> bool {
-        let is_next = matches!(self.tokens.get(self.at), Some((_, Token::Sign(next))) if *next == sign);
-        self.at += usize::from(is_next);
+    fn consume_symbol(&mut self, symbol: &str) -> bool {
+        let is_next = matches!(self.tokens.get(self.position), Some((_, Token::Symbol(next))) if *next == symbol);
+        self.position += usize::from(is_next);
         is_next
     }
 
-    fn takes_word(&mut self, word: &str) -> bool {
+    fn consume_word(&mut self, word: &str) -> bool {
         let is_next =
-            matches!(self.tokens.get(self.at), Some((_, Token::Word(next))) if next.eq_ignore_ascii_case(word));
-        self.at += usize::from(is_next);
+            matches!(self.tokens.get(self.position), Some((_, Token::Word(next))) if next.eq_ignore_ascii_case(word));
+        self.position += usize::from(is_next);
         is_next
     }
 
-    fn any(&mut self) -> Result<Expression, Refused> {
-        let mut any = vec![self.all()?];
-        while self.takes_word("or") || self.takes_sign("||") {
-            any.push(self.all()?);
+    fn parse_or(&mut self) -> Result<Expression, SyntaxError> {
+        let mut any = vec![self.parse_and()?];
+        while self.consume_word("or") || self.consume_symbol("||") {
+            any.push(self.parse_and()?);
         }
         Ok(if any.len() == 1 { any.remove(0) } else { Expression::Any(any) })
     }
 
-    fn all(&mut self) -> Result<Expression, Refused> {
-        let mut all = vec![self.one()?];
-        while self.takes_word("and") || self.takes_sign("&&") {
-            all.push(self.one()?);
+    fn parse_and(&mut self) -> Result<Expression, SyntaxError> {
+        let mut all = vec![self.parse_term()?];
+        while self.consume_word("and") || self.consume_symbol("&&") {
+            all.push(self.parse_term()?);
         }
         Ok(if all.len() == 1 { all.remove(0) } else { Expression::All(all) })
     }
 
-    fn one(&mut self) -> Result<Expression, Refused> {
+    fn parse_term(&mut self) -> Result<Expression, SyntaxError> {
         self.depth += 1;
-        if self.depth > DEPTH_MAX {
-            return Err(self.refused(format!("parentheses are nested more than {DEPTH_MAX} levels deep")));
+        if self.depth > MAX_DEPTH {
+            return Err(self.syntax_error(format!("parentheses are nested more than {MAX_DEPTH} levels deep")));
         }
-        let one = if self.takes_word("not") || self.takes_sign("!") {
-            Expression::Not(Box::new(self.one()?))
-        } else if self.takes_sign("(") {
-            let inner = self.any()?;
-            if !self.takes_sign(")") {
-                return Err(self.refused("`)` is missing"));
+        let one = if self.consume_word("not") || self.consume_symbol("!") {
+            Expression::Not(Box::new(self.parse_term()?))
+        } else if self.consume_symbol("(") {
+            let inner = self.parse_or()?;
+            if !self.consume_symbol(")") {
+                return Err(self.syntax_error("`)` is missing"));
             }
             inner
         } else {
@@ -158,22 +159,22 @@ impl Parser {
         Ok(one)
     }
 
-    fn test(&mut self) -> Result<Expression, Refused> {
-        let operand = self.operand()?;
-        if self.takes_word("contains") {
-            let text = self.literal()?.unwrap_or_default();
+    fn test(&mut self) -> Result<Expression, SyntaxError> {
+        let operand = self.parse_operand()?;
+        if self.consume_word("contains") {
+            let text = self.parse_literal()?.unwrap_or_default();
             return Ok(Expression::Test(operand, Test::contains(&text)));
         }
-        if self.takes_word("matches") || self.takes_sign("~") {
-            let at = self.at;
-            let pattern = self.literal()?.unwrap_or_default();
+        if self.consume_word("matches") || self.consume_symbol("~") {
+            let at = self.position;
+            let pattern = self.parse_literal()?.unwrap_or_default();
             let built = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build();
             return built.map(|pattern| Expression::Test(operand, Test::Matches(pattern))).map_err(|error| {
-                self.at = at;
-                self.refused(format!("invalid pattern: {error}"))
+                self.position = at;
+                self.syntax_error(format!("invalid pattern: {error}"))
             });
         }
-        let signs = [
+        let operators = [
             ("==", Compare::Equal),
             ("=", Compare::Equal),
             ("!=", Compare::NotEqual),
@@ -183,44 +184,48 @@ impl Parser {
             ("<", Compare::Less),
             (">", Compare::Greater),
         ];
-        let Some((_, how)) = signs.into_iter().find(|(sign, _)| self.takes_sign(sign)) else {
-            return Err(self.refused("expected one of = != < <= > >= contains matches"));
+        let Some((_, op)) = operators.into_iter().find(|(symbol, _)| self.consume_symbol(symbol)) else {
+            return Err(self.syntax_error("expected one of = != < <= > >= contains matches"));
         };
-        match (self.literal()?, how) {
-            (Some(text), how) => Ok(Expression::Test(operand, Test::Compare(how, Literal::new(&text)))),
+        match (self.parse_literal()?, op) {
+            (Some(text), op) => Ok(Expression::Test(operand, Test::Compare(op, Literal::new(&text)))),
             (None, Compare::Equal) => Ok(Expression::Test(operand, Test::IsNull)),
             (None, Compare::NotEqual) => Ok(Expression::Not(Box::new(Expression::Test(operand, Test::IsNull)))),
-            (None, _) => Err(self.refused("null is only compared with = or !=")),
+            (None, _) => Err(self.syntax_error("null is only compared with = or !=")),
         }
     }
 
     /// Parses a string, number or boolean. Returns `None` for null.
-    fn literal(&mut self) -> Result<Option<String>, Refused> {
-        let literal = match self.tokens.get(self.at) {
-            Some((_, Token::Text(text))) => Some(text.clone()),
+    fn parse_literal(&mut self) -> Result<Option<String>, SyntaxError> {
+        let literal = match self.tokens.get(self.position) {
+            Some((_, Token::QuotedString(text))) => Some(text.clone()),
             Some((_, Token::Word(word))) if word.eq_ignore_ascii_case("null") => None,
             Some((_, Token::Word(word)))
-                if matches!(word.as_str(), "true" | "false") || crate::number::Number::parse(word).is_some() =>
+                if matches!(word.as_str(), "true" | "false") || crate::decimal::Decimal::parse(word).is_some() =>
             {
                 Some(word.clone())
             }
-            _ => return Err(self.refused("expected a number or a string in quotes")),
+            _ => return Err(self.syntax_error("expected a number or a string in quotes")),
         };
-        self.at += 1;
+        self.position += 1;
         Ok(literal)
     }
 
-    fn operand(&mut self) -> Result<Operand, Refused> {
-        let word = match self.tokens.get(self.at) {
+    fn parse_operand(&mut self) -> Result<Operand, SyntaxError> {
+        let word = match self.tokens.get(self.position) {
             Some((_, Token::Word(word))) => word.to_ascii_lowercase(),
-            _ => return Err(self.refused("one of value, key, header, partition, offset, timestamp, size is missing")),
+            _ => {
+                return Err(
+                    self.syntax_error("one of value, key, header, partition, offset, timestamp, size is missing")
+                );
+            }
         };
-        self.at += 1;
+        self.position += 1;
         let operand = match word.as_str() {
             "value" => return Ok(Operand::Value(self.path()?)),
             "key" => return Ok(Operand::Key(self.path()?)),
             "header" | "headers" => match self.path()?.as_slice() {
-                [] => return Err(self.refused("a header has a name: header.trace or header['trace-id']")),
+                [] => return Err(self.syntax_error("a header has a name: header.trace or header['trace-id']")),
                 steps => Operand::Header(steps.iter().map(step_name).collect::<Vec<_>>().join(".")),
             },
             "anywhere" => Operand::Anywhere,
@@ -229,39 +234,43 @@ impl Parser {
             "timestamp" => Operand::Timestamp,
             "size" => Operand::Size,
             other => {
-                self.at -= 1;
-                return Err(self.refused(format!("`{other}` is not part of a record: use value.{other} for a field")));
+                self.position -= 1;
+                return Err(
+                    self.syntax_error(format!("`{other}` is not part of a record: use value.{other} for a field"))
+                );
             }
         };
         Ok(operand)
     }
 
     /// Parses path steps of the form `.name`, `['name']` and `[0]`.
-    fn path(&mut self) -> Result<Vec<Step>, Refused> {
+    fn path(&mut self) -> Result<Vec<PathStep>, SyntaxError> {
         let mut path = Vec::new();
         loop {
-            let is_bracket = self.takes_sign("[");
-            if !is_bracket && !self.takes_sign(".") {
+            let is_bracket = self.consume_symbol("[");
+            if !is_bracket && !self.consume_symbol(".") {
                 return Ok(path);
             }
-            let step = match self.tokens.get(self.at) {
-                Some((_, Token::Word(word))) if is_bracket => word.parse().ok().map(Step::Index),
-                Some((_, Token::Word(word))) => Some(Step::Field(word.clone())),
-                Some((_, Token::Text(text))) => Some(Step::Field(text.clone())),
+            let step = match self.tokens.get(self.position) {
+                Some((_, Token::Word(word))) if is_bracket => word.parse().ok().map(PathStep::Index),
+                Some((_, Token::Word(word))) => Some(PathStep::Field(word.clone())),
+                Some((_, Token::QuotedString(text))) => Some(PathStep::Field(text.clone())),
                 _ => None,
             };
-            path.push(step.ok_or_else(|| self.refused("the name of a field, or a number in brackets, is missing"))?);
-            self.at += 1;
-            if is_bracket && !self.takes_sign("]") {
-                return Err(self.refused("`]` is missing"));
+            path.push(
+                step.ok_or_else(|| self.syntax_error("the name of a field, or a number in brackets, is missing"))?,
+            );
+            self.position += 1;
+            if is_bracket && !self.consume_symbol("]") {
+                return Err(self.syntax_error("`]` is missing"));
             }
         }
     }
 }
 
-fn step_name(step: &Step) -> String {
+fn step_name(step: &PathStep) -> String {
     match step {
-        Step::Field(name) => name.clone(),
-        Step::Index(index) => index.to_string(),
+        PathStep::Field(name) => name.clone(),
+        PathStep::Index(index) => index.to_string(),
     }
 }

@@ -1,7 +1,7 @@
 use super::{DecodedRecord, Filter, Headers};
 use std::borrow::Cow;
 
-fn chooses(expression: &str) -> bool {
+fn filter_matches(expression: &str) -> bool {
     let headers = || -> Headers {
         vec![
             ("trace-id".to_owned(), Some(b"abc".to_vec())),
@@ -21,7 +21,7 @@ fn chooses(expression: &str) -> bool {
         value: Some(Cow::Borrowed(value)),
         headers: &headers,
     };
-    Filter::parse(expression).expect(expression).chooses(&record)
+    Filter::parse(expression).expect(expression).matches(&record)
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn expressions_match_record_contents() {
         "partition = 1 or partition = 3 and offset = 42",
         "NOT value.price = 2",
     ] {
-        assert!(chooses(yes), "{yes}");
+        assert!(filter_matches(yes), "{yes}");
     }
     for no in [
         "value.id = 9007199254740992",
@@ -65,27 +65,27 @@ fn expressions_match_record_contents() {
         "header.none contains 'x'",
         "(partition = 1 or partition = 3) and offset = 41",
     ] {
-        assert!(!chooses(no), "{no}");
+        assert!(!filter_matches(no), "{no}");
     }
 }
 
 /// A tombstone has no value, whereas the text `null` is a value.
 #[test]
 fn tombstone_differs_from_the_text_null() {
-    let of = |value: Option<&'static [u8]>, expression: &str| {
+    let matches = |value: Option<&'static [u8]>, expression: &str| {
         let none = Headers::new;
         let (partition, offset, timestamp, size, key) = (0, 0, 0, 0, None);
         let record =
             DecodedRecord { partition, offset, timestamp, size, key, value: value.map(Cow::Borrowed), headers: &none };
-        Filter::parse(expression).expect(expression).chooses(&record)
+        Filter::parse(expression).expect(expression).matches(&record)
     };
-    assert!(of(None, "value = null") && !of(Some(b"null"), "value = null"));
-    assert!(of(Some(b"null"), "value = 'null'") && !of(None, "value = 'null'"));
+    assert!(matches(None, "value = null") && !matches(Some(b"null"), "value = null"));
+    assert!(matches(Some(b"null"), "value = 'null'") && !matches(None, "value = 'null'"));
 }
 
 #[test]
 fn syntax_error_reports_its_position() {
-    for (text, at, why) in [
+    for (text, at, reason) in [
         ("", 0, "one of value"),
         ("price > 1", 0, "value.price"),
         ("value.price", 11, "one of ="),
@@ -99,11 +99,11 @@ fn syntax_error_reports_its_position() {
         ("key = 1 § 2", 8, "§"),
         ("value > null", 12, "only compared"),
     ] {
-        let refused = Filter::parse(text).expect_err(text);
-        assert!(refused.at == at && refused.why.contains(why), "{text}: {refused:?}");
+        let error = Filter::parse(text).expect_err(text);
+        assert!(error.position == at && error.message.contains(reason), "{text}: {error:?}");
     }
     let deep = "(".repeat(100_000);
-    assert!(Filter::parse(&deep).expect_err("too deep").why.contains("more than 64 levels"));
+    assert!(Filter::parse(&deep).expect_err("too deep").message.contains("more than 64 levels"));
 }
 
 #[test]
@@ -119,6 +119,6 @@ fn text_and_key_filters_match() {
         headers: &none,
     };
     let all = Filter::all(vec![Filter::with_key("lagos-7"), Filter::containing("gos")]);
-    assert!(all.chooses(&record));
-    assert!(!Filter::with_key("lagos").chooses(&record) && !Filter::containing("Lagos").chooses(&record));
+    assert!(all.matches(&record));
+    assert!(!Filter::with_key("lagos").matches(&record) && !Filter::containing("Lagos").matches(&record));
 }

@@ -1,13 +1,13 @@
 //! Exports records as a file, oldest first and partition by partition, either as JSON lines that `thalweg produce`
 //! accepts or as CSV.
 
-use super::{STILL_MAX, SearchAbort, SearchCriteria};
+use super::{STALL_TIMEOUT, SearchAbort, SearchCriteria};
 use crate::query::Query;
-use crate::reply::{Failure, HandlerResult, LINES};
-use crate::shown::RecordRenderer;
+use crate::render::RecordRenderer;
+use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
 use crate::{Service, UserContext};
 use client::{Consumer, ConsumerOptions, PartitionRecords, Start};
-use http_server::{Answer, Body, Response, Sender};
+use http_server::{Body, BodySender, Response, ResponseWithHeaders};
 use record::RecordView;
 use serde_json::{Value, json};
 use std::ops::{ControlFlow, Range};
@@ -19,36 +19,31 @@ const COLUMNS: &str = "partition,offset,timestamp,key,value,headers\r\n";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
-    Lines,
+    JsonLines,
     Csv,
 }
 
 /// Starts a download. Without `limit`, it includes all matching records.
-pub(crate) async fn download(
-    service: &Rc<Service>,
-    desk: Rc<UserContext>,
-    topic: &str,
-    query: &Query,
-) -> HandlerResult {
-    let wanted = SearchCriteria::read(query)?;
-    let left = query.read::<u64>("limit")?.unwrap_or(u64::MAX);
+pub(crate) async fn download(service: &Rc<Service>, ctx: Rc<UserContext>, topic: &str, query: &Query) -> HandlerResult {
+    let criteria = SearchCriteria::read(query)?;
+    let remaining = query.read::<u64>("limit")?.unwrap_or(u64::MAX);
     let (format, ending, content_type) = match query.get("as") {
-        None | Some("jsonl") => (Format::Lines, "jsonl", LINES),
+        None | Some("jsonl") => (Format::JsonLines, "jsonl", NDJSON_CONTENT_TYPE),
         Some("csv") => (Format::Csv, "csv", CSV),
-        Some(other) => return Err(Failure::wrong(format!("`as` must be jsonl or csv, not `{other}`"))),
+        Some(other) => return Err(HttpError::bad_request(format!("`as` must be jsonl or csv, not `{other}`"))),
     };
-    let ranges = wanted.ranges(&desk.client, topic).await?;
-    service.learn_schemas().await;
-    let (pieces, body) = Body::in_pieces();
+    let ranges = criteria.offset_ranges(&ctx.client, topic).await?;
+    service.refresh_schemas().await;
+    let (chunks, body) = Body::streamed();
     let (service, name) = (Rc::clone(service), topic.to_owned());
     tokio::task::spawn_local(async move {
-        let mut file = File { format, topic: &name, left, pieces: &pieces };
-        match file.write(&service, &desk, &wanted, ranges).await {
-            Ok(()) | Err(SearchAbort::Gone) => {}
+        let mut file = File { format, topic: &name, remaining, chunks: &chunks };
+        match file.write(&service, &ctx, &criteria, ranges).await {
+            Ok(()) | Err(SearchAbort::Disconnected) => {}
             // The file is incomplete, so write the reason as its last line.
             Err(SearchAbort::Failed(failure)) => {
                 tracing::warn!(topic = name, why = failure.message(), "a download ended early");
-                drop(pieces.send(format!("{}\n", json!({"error": failure.message()})).into()).await);
+                drop(chunks.send(format!("{}\n", json!({"error": failure.message()})).into()).await);
             }
         }
     });
@@ -56,45 +51,45 @@ pub(crate) async fn download(
     // Topic names contain only letters, digits, periods, hyphens and underscores.
     let safe: String = topic.chars().filter(|c| c.is_ascii_alphanumeric() || "._-".contains(*c)).collect();
     let disposition = format!("attachment; filename=\"{safe}.{ending}\"");
-    Ok(Answer { response, headers: vec![("content-disposition", disposition)] })
+    Ok(ResponseWithHeaders { response, headers: vec![("content-disposition", disposition)] })
 }
 
 struct File<'a> {
     format: Format,
     topic: &'a str,
-    left: u64,
-    pieces: &'a Sender,
+    remaining: u64,
+    chunks: &'a BodySender,
 }
 
 impl File<'_> {
     async fn write(
         &mut self,
         service: &Service,
-        desk: &UserContext,
-        wanted: &SearchCriteria,
+        ctx: &UserContext,
+        criteria: &SearchCriteria,
         ranges: Vec<(i32, Range<i64>)>,
     ) -> Result<(), SearchAbort> {
-        let lens = RecordRenderer { masks: service.settings.masks.of(self.topic), reader: &service.reader };
+        let renderer = RecordRenderer { masks: service.settings.masks.for_topic(self.topic), reader: &service.reader };
         if self.format == Format::Csv {
-            self.pieces.send(COLUMNS.into()).await.map_err(|_| SearchAbort::Gone)?;
+            self.chunks.send(COLUMNS.into()).await.map_err(|_| SearchAbort::Disconnected)?;
         }
         for (partition, range) in ranges.into_iter().filter(|(_, range)| !range.is_empty()) {
             let options = ConsumerOptions {
-                isolation: wanted.isolation,
+                isolation: criteria.isolation,
                 max_wait: Duration::ZERO,
-                out_of_range: client::OutOfRange::Earliest,
+                offset_reset: client::OffsetResetPolicy::Earliest,
                 ..ConsumerOptions::default()
             };
-            let mut consumer = Consumer::new(desk.client.clone(), options);
+            let mut consumer = Consumer::new(ctx.client.clone(), options);
             consumer.assign(self.topic, partition, Start::Offset(range.start)).await?;
             let mut next = range.start;
-            while next < range.end && self.left > 0 {
-                let still = |_| Failure::new(503, "timed out waiting for records");
-                for records in timeout(STILL_MAX, consumer.poll()).await.map_err(still)?? {
+            while next < range.end && self.remaining > 0 {
+                let still = |_| HttpError::new(503, "timed out waiting for records");
+                for records in timeout(STALL_TIMEOUT, consumer.poll()).await.map_err(still)?? {
                     next = next.max(records.next_offset());
-                    let text = self.text(&lens, wanted, &records, range.end)?;
+                    let text = self.format_records(&renderer, criteria, &records, range.end)?;
                     if !text.is_empty() {
-                        self.pieces.send(text.into()).await.map_err(|_| SearchAbort::Gone)?;
+                        self.chunks.send(text.into()).await.map_err(|_| SearchAbort::Disconnected)?;
                     }
                 }
                 tokio::task::yield_now().await;
@@ -103,40 +98,41 @@ impl File<'_> {
         Ok(())
     }
 
-    fn text(
+    fn format_records(
         &mut self,
-        lens: &RecordRenderer<'_>,
-        wanted: &SearchCriteria,
+        renderer: &RecordRenderer<'_>,
+        criteria: &SearchCriteria,
         records: &PartitionRecords,
         end: i64,
-    ) -> Result<String, Failure> {
+    ) -> Result<String, HttpError> {
         let mut text = String::new();
         records.for_each(&mut |record| {
-            if record.offset.0 >= end || self.left == 0 {
+            if record.offset.0 >= end || self.remaining == 0 {
                 return ControlFlow::Break(());
             }
-            if wanted.chooses(lens, records.partition, record) {
-                self.left -= 1;
-                text.push_str(&self.line(lens, records.partition, record));
+            if criteria.matches(renderer, records.partition, record) {
+                self.remaining -= 1;
+                text.push_str(&self.format_line(renderer, records.partition, record));
             }
             ControlFlow::Continue(())
         })?;
         Ok(text)
     }
 
-    fn line(&self, lens: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> String {
-        let key = lens.key(record).map_or(Value::Null, |part| part.portable());
-        let value = lens.value(record).map_or(Value::Null, |part| part.portable());
-        let headers: Vec<Value> = lens
+    fn format_line(&self, renderer: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> String {
+        let key = renderer.key(record).map_or(Value::Null, |part| part.to_produce_json());
+        let value = renderer.value(record).map_or(Value::Null, |part| part.to_produce_json());
+        let headers: Vec<Value> = renderer
             .headers(record)
             .into_iter()
             .map(|(name, value)| {
-                let value = value.map(|value| crate::shown::Part::plain(value.into()).portable());
+                let value =
+                    value.map(|value| crate::render::DecodedField::without_schema(value.into()).to_produce_json());
                 json!({"key": name, "value": value})
             })
             .collect();
         let (offset, timestamp) = (record.offset.0, record.timestamp.0);
-        if self.format == Format::Lines {
+        if self.format == Format::JsonLines {
             let line = json!({
                 "topic": self.topic, "partition": partition, "offset": offset, "timestamp": timestamp,
                 "key": key, "value": value, "headers": headers,
@@ -144,19 +140,19 @@ impl File<'_> {
             return format!("{line}\n");
         }
         let headers = if headers.is_empty() { Value::Null } else { json!(Value::from(headers).to_string()) };
-        format!("{partition},{offset},{timestamp},{},{},{}\r\n", cell(&key), cell(&value), cell(&headers))
+        format!("{partition},{offset},{timestamp},{},{},{}\r\n", csv_cell(&key), csv_cell(&value), csv_cell(&headers))
     }
 }
 
 /// Formats a CSV cell (RFC 4180). Text that a spreadsheet would evaluate as a formula is prefixed with an apostrophe.
-fn cell(value: &Value) -> String {
+fn csv_cell(value: &Value) -> String {
     let text = match value {
         Value::Null => return String::new(),
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
     let is_formula =
-        text.starts_with(['=', '+', '-', '@', '\t', '\r']) && crate::number::Number::parse(&text).is_none();
+        text.starts_with(['=', '+', '-', '@', '\t', '\r']) && crate::decimal::Decimal::parse(&text).is_none();
     let safe = if is_formula { format!("'{text}") } else { text };
     // Quote an empty string to distinguish it from null.
     match safe.is_empty() || safe.contains(['"', ',', '\n', '\r']) {
@@ -167,14 +163,14 @@ fn cell(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::cell;
+    use super::csv_cell;
     use serde_json::{Value, json};
 
     #[test]
     fn csv_cells_are_quoted_and_formulas_are_escaped() {
-        assert_eq!(cell(&json!("a,\"b\"\n")), "\"a,\"\"b\"\"\n\"");
-        assert_eq!((cell(&Value::Null).as_str(), cell(&json!("")).as_str()), ("", "\"\""));
-        assert_eq!((cell(&json!("-5.10")).as_str(), cell(&json!("=1+1")).as_str()), ("-5.10", "'=1+1"));
-        assert_eq!(cell(&json!({"hex": "00ff"})), "\"{\"\"hex\"\":\"\"00ff\"\"}\"");
+        assert_eq!(csv_cell(&json!("a,\"b\"\n")), "\"a,\"\"b\"\"\n\"");
+        assert_eq!((csv_cell(&Value::Null).as_str(), csv_cell(&json!("")).as_str()), ("", "\"\""));
+        assert_eq!((csv_cell(&json!("-5.10")).as_str(), csv_cell(&json!("=1+1")).as_str()), ("-5.10", "'=1+1"));
+        assert_eq!(csv_cell(&json!({"hex": "00ff"})), "\"{\"\"hex\"\":\"\"00ff\"\"}\"");
     }
 }

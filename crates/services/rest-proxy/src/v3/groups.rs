@@ -1,7 +1,7 @@
 //! v3 endpoints for consumer groups, their members and their lag.
 
-use super::{Call, Routed};
-use crate::reply::{Failure, Reply};
+use super::{HandlerResult, V3Request};
+use crate::reply::{ProxyError, Reply};
 use client::{GroupMember, Isolation, ListedGroup};
 use serde_json::{Value, json};
 
@@ -21,66 +21,66 @@ impl Lag<'_> {
     }
 }
 
-impl Call<'_> {
-    pub(super) async fn groups(&self, path: &[&str]) -> Routed {
+impl V3Request<'_> {
+    pub(super) async fn groups(&self, path: &[&str]) -> HandlerResult {
         if self.method != "GET" {
-            return Err(Failure::wrong_method());
+            return Err(ProxyError::method_not_allowed());
         }
         let groups = self.proxy.admin.list_groups(&[], &[]).await?;
         let [id, rest @ ..] = path else {
-            let mut shown = Vec::with_capacity(groups.len());
+            let mut rendered = Vec::with_capacity(groups.len());
             for group in &groups {
-                shown.push(self.group(group).await?);
+                rendered.push(self.group(group).await?);
             }
-            return Ok(Reply::ok(self.list("KafkaConsumerGroupList", &self.path("/consumer-groups"), shown)));
+            return Ok(Reply::ok(self.list("KafkaConsumerGroupList", &self.path("/consumer-groups"), rendered)));
         };
-        let group = groups.iter().find(|group| group.id == *id).ok_or_else(Failure::not_found)?;
+        let group = groups.iter().find(|group| group.id == *id).ok_or_else(ProxyError::not_found)?;
         if rest.is_empty() {
             return Ok(Reply::ok(self.group(group).await?));
         }
         let members = self.proxy.admin.describe_group(id, false).await?.members;
-        let place = format!("/consumer-groups/{id}");
+        let location = format!("/consumer-groups/{id}");
         Ok(Reply::ok(match rest {
             ["consumers"] => {
                 let consumers = members.iter().map(|member| self.consumer(id, member)).collect();
-                self.list("KafkaConsumerList", &self.path(&format!("{place}/consumers")), consumers)
+                self.list("KafkaConsumerList", &self.path(&format!("{location}/consumers")), consumers)
             }
             ["consumers", member, rest @ ..] => {
-                let member = members.iter().find(|known| known.id == *member).ok_or_else(Failure::not_found)?;
+                let member = members.iter().find(|known| known.id == *member).ok_or_else(ProxyError::not_found)?;
                 match rest {
                     [] => self.consumer(id, member),
                     ["assignments"] => self.assignments(id, member),
-                    _ => return Err(Failure::not_found()),
+                    _ => return Err(ProxyError::not_found()),
                 }
             }
             ["lags"] => {
                 let lags = self.lags(id, &members).await?;
                 let lags = lags.iter().map(|lag| self.lag(id, lag)).collect();
-                self.list("KafkaConsumerLagList", &self.path(&format!("{place}/lags")), lags)
+                self.list("KafkaConsumerLagList", &self.path(&format!("{location}/lags")), lags)
             }
             ["lags", topic, "partitions", partition] => {
                 let lags = self.lags(id, &members).await?;
-                let is_meant = |lag: &&Lag<'_>| lag.topic == *topic && lag.partition.to_string() == **partition;
-                self.lag(id, lags.iter().find(is_meant).ok_or_else(Failure::not_found)?)
+                let is_match = |lag: &&Lag<'_>| lag.topic == *topic && lag.partition.to_string() == **partition;
+                self.lag(id, lags.iter().find(is_match).ok_or_else(ProxyError::not_found)?)
             }
             ["lag-summary"] => self.summary(id, &self.lags(id, &members).await?)?,
-            _ => return Err(Failure::not_found()),
+            _ => return Err(ProxyError::not_found()),
         }))
     }
 
-    async fn group(&self, group: &ListedGroup) -> Result<Value, Failure> {
+    async fn group(&self, group: &ListedGroup) -> Result<Value, ProxyError> {
         let path = format!("/consumer-groups/{}", group.id);
         let described = self.proxy.admin.describe_group(&group.id, false).await?;
         Ok(self.resource("KafkaConsumerGroup", &path, &format!("/consumer-group={}", group.id), json!({
             "consumer_group_id": group.id,
             "is_simple": group.protocol_type.is_empty(),
             "partition_assignor": described.assignor,
-            "state": capitals(&group.state),
+            "state": to_upper_snake_case(&group.state),
             "type": if group.group_type.is_empty() { "CLASSIC".to_owned() } else { group.group_type.to_ascii_uppercase() },
             "is_mixed_consumer_group": false,
-            "coordinator": self.related(&format!("/brokers/{}", described.coordinator)),
-            "consumers": self.related(&format!("{path}/consumers")),
-            "lag_summary": self.related(&format!("{path}/lag-summary")),
+            "coordinator": self.related_link(&format!("/brokers/{}", described.coordinator)),
+            "consumers": self.related_link(&format!("{path}/consumers")),
+            "lag_summary": self.related_link(&format!("{path}/lag-summary")),
         })))
     }
 
@@ -93,7 +93,7 @@ impl Call<'_> {
             &name,
             json!({
                 "consumer_group_id": group, "consumer_id": member.id, "instance_id": member.instance_id,
-                "client_id": member.client_id, "assignments": self.related(&format!("{path}/assignments")),
+                "client_id": member.client_id, "assignments": self.related_link(&format!("{path}/assignments")),
             }),
         )
     }
@@ -101,13 +101,13 @@ impl Call<'_> {
     fn assignments(&self, group: &str, member: &GroupMember) -> Value {
         let path = format!("/consumer-groups/{group}/consumers/{}/assignments", member.id);
         let one = |topic: &str, partition: i32| {
-            let place = format!("{topic}/partitions/{partition}");
+            let location = format!("{topic}/partitions/{partition}");
             let name =
                 format!("/consumer-group={group}/consumer={}/assignment={topic}/partition={partition}", member.id);
-            self.resource("KafkaConsumerAssignment", &format!("{path}/{place}"), &name, json!({
+            self.resource("KafkaConsumerAssignment", &format!("{path}/{location}"), &name, json!({
                 "consumer_group_id": group, "consumer_id": member.id, "topic_name": topic, "partition_id": partition,
-                "partition": self.related(&format!("/topics/{place}")),
-                "lag": self.related(&format!("/consumer-groups/{group}/lags/{place}")),
+                "partition": self.related_link(&format!("/topics/{location}")),
+                "lag": self.related_link(&format!("/consumer-groups/{group}/lags/{location}")),
             }))
         };
         let assigned = member.assignment.iter().flatten();
@@ -116,7 +116,7 @@ impl Call<'_> {
         self.list("KafkaConsumerAssignmentList", &self.path(&path), all)
     }
 
-    async fn lags<'m>(&self, group: &str, members: &'m [GroupMember]) -> Result<Vec<Lag<'m>>, Failure> {
+    async fn lags<'m>(&self, group: &str, members: &'m [GroupMember]) -> Result<Vec<Lag<'m>>, ProxyError> {
         let mut lags = Vec::new();
         for ((topic, partition), committed) in self.proxy.admin.group_offsets(group, Isolation::ReadCommitted).await? {
             let end = self.proxy.client.offset_range(&topic, partition, Isolation::ReadUncommitted).await?.1;
@@ -149,10 +149,11 @@ impl Call<'_> {
     }
 
     /// Returns the maximum and total lag.
-    fn summary(&self, group: &str, lags: &[Lag<'_>]) -> Result<Value, Failure> {
-        let most = lags.iter().max_by_key(|lag| lag.count()).ok_or_else(Failure::not_found)?;
+    fn summary(&self, group: &str, lags: &[Lag<'_>]) -> Result<Value, ProxyError> {
+        let most = lags.iter().max_by_key(|lag| lag.count()).ok_or_else(ProxyError::not_found)?;
         let member = most.member;
-        let consumer = member.map(|member| self.related(&format!("/consumer-groups/{group}/consumers/{}", member.id)));
+        let consumer =
+            member.map(|member| self.related_link(&format!("/consumer-groups/{group}/consumers/{}", member.id)));
         let path = format!("/consumer-groups/{group}/lag-summary");
         Ok(self.resource(
             "KafkaConsumerGroupLagSummary",
@@ -166,20 +167,20 @@ impl Call<'_> {
                 "max_lag_topic_name": most.topic, "max_lag_partition_id": most.partition, "max_lag": most.count(),
                 "total_lag": lags.iter().map(Lag::count).sum::<i64>(),
                 "max_lag_consumer": consumer,
-                "max_lag_partition": self.related(&format!("/topics/{}/partitions/{}", most.topic, most.partition)),
+                "max_lag_partition": self.related_link(&format!("/topics/{}/partitions/{}", most.topic, most.partition)),
             }),
         ))
     }
 }
 
 /// Converts a name such as `PreparingRebalance` to `PREPARING_REBALANCE`.
-fn capitals(name: &str) -> String {
+fn to_upper_snake_case(name: &str) -> String {
     let mut capitals = String::with_capacity(name.len() + 1);
-    for letter in name.chars() {
-        if letter.is_ascii_uppercase() && !capitals.is_empty() {
+    for ch in name.chars() {
+        if ch.is_ascii_uppercase() && !capitals.is_empty() {
             capitals.push('_');
         }
-        capitals.push(letter.to_ascii_uppercase());
+        capitals.push(ch.to_ascii_uppercase());
     }
     capitals
 }

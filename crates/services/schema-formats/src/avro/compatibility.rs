@@ -1,29 +1,29 @@
 //! Checks whether a reader schema can read everything that a writer schema allows. Follows "Schema Resolution" in the
 //! Avro specification, as Avro's Java library checks it without seeing any data.
 
-use super::{Body, DEPTH_MAX, Field, Kind, Name, Named, Node, Schema};
-use crate::difference::{Difference, Roles};
+use super::{Body, Field, Kind, MAX_DEPTH, Name, Named, Node, Schema};
+use crate::difference::{Difference, RoleLabels};
 use std::collections::BTreeMap;
 
 /// Maximum number of reported incompatibilities. A widely used type would otherwise repeat its own.
-const DIFFERENCES_MAX: usize = 50;
+const MAX_DIFFERENCES: usize = 50;
 
-pub(crate) fn differences(reader: &Schema, writer: &Schema, roles: Roles) -> Vec<Difference> {
-    let mut check = Check { reader, writer, roles, known: BTreeMap::new(), depth: 0, found: Vec::new() };
+pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: RoleLabels) -> Vec<Difference> {
+    let mut check = Check { reader, writer, roles, cache: BTreeMap::new(), depth: 0, differences: Vec::new() };
     check.nodes(&reader.root, &writer.root, "/");
-    check.found
+    check.differences
 }
 
 struct Check<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
-    roles: Roles,
+    roles: RoleLabels,
     /// Results for the pairs of named types compared so far. A pair in progress counts as compatible, so that recursive
     /// types terminate.
-    known: BTreeMap<(usize, usize), Vec<Difference>>,
+    cache: BTreeMap<(usize, usize), Vec<Difference>>,
     /// The current nesting depth of named types.
     depth: usize,
-    found: Vec<Difference>,
+    differences: Vec<Difference>,
 }
 
 impl Check<'_> {
@@ -31,78 +31,78 @@ impl Check<'_> {
         match (&reader.kind, &writer.kind) {
             (Kind::Union(_), Kind::Union(branches)) => {
                 for (index, branch) in branches.iter().enumerate() {
-                    self.branch(reader, branch, &inside(path, index));
+                    self.check_union_branch(reader, branch, &child_path(path, index));
                 }
             }
             (_, Kind::Union(branches)) => branches.iter().for_each(|branch| self.nodes(reader, branch, path)),
-            (Kind::Union(_), _) => self.branch(reader, writer, path),
-            (Kind::Array(reader), Kind::Array(writer)) => self.nodes(reader, writer, &inside(path, "items")),
-            (Kind::Map(reader), Kind::Map(writer)) => self.nodes(reader, writer, &inside(path, "values")),
-            (Kind::Named(reader), Kind::Named(writer)) => self.named(*reader, *writer, path),
-            _ if reads(&reader.kind, &writer.kind) => {}
+            (Kind::Union(_), _) => self.check_union_branch(reader, writer, path),
+            (Kind::Array(reader), Kind::Array(writer)) => self.nodes(reader, writer, &child_path(path, "items")),
+            (Kind::Map(reader), Kind::Map(writer)) => self.nodes(reader, writer, &child_path(path, "values")),
+            (Kind::Named(reader), Kind::Named(writer)) => self.check_named(*reader, *writer, path),
+            _ if can_read(&reader.kind, &writer.kind) => {}
             _ => self.type_mismatch(reader, writer, path),
         }
     }
 
     /// Checks that the reader's union has a branch for the writer's type.
-    fn branch(&mut self, union: &Node, writer: &Node, path: &str) {
+    fn check_union_branch(&mut self, union: &Node, writer: &Node, path: &str) {
         let Kind::Union(branches) = &union.kind else { return };
-        let before = self.found.len();
+        let before = self.differences.len();
         for branch in branches {
             self.nodes(branch, writer, path);
-            if self.found.len() == before {
+            if self.differences.len() == before {
                 return;
             }
-            self.found.truncate(before);
+            self.differences.truncate(before);
         }
         let description = format!(
             "The {} schema is missing a type inside a union field at path '{path}' in the {} schema",
             self.roles.reader, self.roles.writer
         );
-        let detail = format!("reader union lacking writer type: {}", shown(self.writer, writer));
+        let detail = format!("reader union lacking writer type: {}", type_label(self.writer, writer));
         self.add("MISSING_UNION_BRANCH", path, description, detail);
     }
 
-    fn named(&mut self, reader: usize, writer: usize, path: &str) {
-        if let Some(known) = self.known.get(&(reader, writer)) {
+    fn check_named(&mut self, reader: usize, writer: usize, path: &str) {
+        if let Some(known) = self.cache.get(&(reader, writer)) {
             // Add at least one, or an incompatible type would appear compatible.
-            let room = DIFFERENCES_MAX.saturating_sub(self.found.len()).max(1);
-            self.found.extend(known.iter().take(room).cloned());
+            let capacity = MAX_DIFFERENCES.saturating_sub(self.differences.len()).max(1);
+            self.differences.extend(known.iter().take(capacity).cloned());
             return;
         }
-        if self.depth > DEPTH_MAX {
-            let description = format!("The types at path '{path}' are nested more than {DEPTH_MAX} levels deep");
-            return self.add("NESTED_TOO_DEEP", path, description, format!("{DEPTH_MAX}"));
+        if self.depth > MAX_DEPTH {
+            let description = format!("The types at path '{path}' are nested more than {MAX_DEPTH} levels deep");
+            return self.add("NESTED_TOO_DEEP", path, description, format!("{MAX_DEPTH}"));
         }
-        self.known.insert((reader, writer), Vec::new());
-        let before = self.found.len();
+        self.cache.insert((reader, writer), Vec::new());
+        let before = self.differences.len();
         self.depth += 1;
-        self.definitions(&self.reader.names[reader], &self.writer.names[writer], path);
+        self.check_definitions(&self.reader.names[reader], &self.writer.names[writer], path);
         self.depth -= 1;
-        self.known.insert((reader, writer), self.found[before..].to_vec());
+        self.cache.insert((reader, writer), self.differences[before..].to_vec());
     }
 
-    fn definitions(&mut self, reader: &Named, writer: &Named, path: &str) {
-        let Roles { reader: new, writer: old } = self.roles;
+    fn check_definitions(&mut self, reader: &Named, writer: &Named, path: &str) {
+        let RoleLabels { reader: new, writer: old } = self.roles;
         match (&reader.body, &writer.body) {
             (Body::Record { .. }, Body::Record { .. })
             | (Body::Enum { .. }, Body::Enum { .. })
             | (Body::Fixed { .. }, Body::Fixed { .. })
-                if !is_named_alike(reader, &writer.name) =>
+                if !names_match(reader, &writer.name) =>
             {
-                let description = format!("The name of the schema has changed (path '{}')", inside(path, "name"));
-                self.add("NAME_MISMATCH", path, description, format!("expected: {}", writer.name.full()));
+                let description = format!("The name of the schema has changed (path '{}')", child_path(path, "name"));
+                self.add("NAME_MISMATCH", path, description, format!("expected: {}", writer.name.full_name()));
             }
             (Body::Record { fields: readers, .. }, Body::Record { fields: writers, .. }) => {
                 for (index, field) in readers.iter().enumerate() {
-                    self.field(field, writers, &inside(&inside(path, "fields"), index));
+                    self.field(field, writers, &child_path(&child_path(path, "fields"), index));
                 }
             }
             (Body::Enum { symbols, default }, Body::Enum { symbols: written, .. }) => {
                 let missing: Vec<&str> =
                     written.iter().filter(|symbol| !symbols.contains(symbol)).map(String::as_str).collect();
                 if !missing.is_empty() && default.is_none() {
-                    let path = inside(path, "symbols");
+                    let path = child_path(path, "symbols");
                     let description = format!(
                         "The {new} schema is missing enum symbols '{missing:?}' at path '{path}' in the {old} schema"
                     );
@@ -110,22 +110,22 @@ impl Check<'_> {
                 }
             }
             (Body::Fixed { size }, Body::Fixed { size: written }) if size != written => {
-                let path = inside(path, "size");
+                let path = child_path(path, "size");
                 let description = format!(
                     "The size of FIXED type field at path '{path}' in the {new} schema does not match with the {old} schema"
                 );
                 self.add("FIXED_SIZE_MISMATCH", &path, description, format!("expected: {written}, found: {size}"));
             }
             (Body::Fixed { .. }, Body::Fixed { .. }) => {}
-            _ => self.kind_mismatch(kind_of(reader), kind_of(writer), path),
+            _ => self.kind_mismatch(kind_name(reader), kind_name(writer), path),
         }
     }
 
     fn field(&mut self, field: &Field, writers: &[Field], path: &str) {
-        let is_meant = |writer: &&Field| writer.name == field.name || field.aliases.contains(&writer.name);
-        let mut written = writers.iter().filter(is_meant);
+        let is_match = |writer: &&Field| writer.name == field.name || field.aliases.contains(&writer.name);
+        let mut written = writers.iter().filter(is_match);
         match (written.next(), written.next()) {
-            (Some(writer), None) => self.nodes(&field.node, &writer.node, &inside(path, "type")),
+            (Some(writer), None) => self.nodes(&field.node, &writer.node, &child_path(path, "type")),
             (Some(_), Some(_)) => {
                 let description = format!(
                     "The field '{}' at path '{path}' in the {} schema matches more than one field of the {} schema",
@@ -145,11 +145,11 @@ impl Check<'_> {
     }
 
     fn type_mismatch(&mut self, reader: &Node, writer: &Node, path: &str) {
-        self.kind_mismatch(&shown(self.reader, reader), &shown(self.writer, writer), path);
+        self.kind_mismatch(&type_label(self.reader, reader), &type_label(self.writer, writer), path);
     }
 
     fn kind_mismatch(&mut self, reader: &str, writer: &str, path: &str) {
-        let Roles { reader: new, writer: old } = self.roles;
+        let RoleLabels { reader: new, writer: old } = self.roles;
         let description =
             format!("The type (path '{path}') of a field in the {new} schema does not match with the {old} schema");
         let detail = format!("reader type: {reader} not compatible with writer type: {writer}");
@@ -157,12 +157,12 @@ impl Check<'_> {
     }
 
     fn add(&mut self, reason: &'static str, path: &str, description: String, detail: String) {
-        self.found.push(Difference { reason, path: path.to_owned(), description, detail: Some(detail) });
+        self.differences.push(Difference { reason, path: path.to_owned(), description, detail: Some(detail) });
     }
 }
 
 /// Returns whether a value of the primitive type `writer` can be read as `reader`.
-fn reads(reader: &Kind, writer: &Kind) -> bool {
+fn can_read(reader: &Kind, writer: &Kind) -> bool {
     match writer {
         Kind::Null => matches!(reader, Kind::Null),
         Kind::Boolean => matches!(reader, Kind::Boolean),
@@ -176,11 +176,11 @@ fn reads(reader: &Kind, writer: &Kind) -> bool {
 }
 
 /// Returns whether two types match by unqualified name or by a fully qualified alias.
-pub(super) fn is_named_alike(reader: &Named, writer: &Name) -> bool {
+pub(super) fn names_match(reader: &Named, writer: &Name) -> bool {
     reader.name.name == writer.name || reader.aliases.contains(writer)
 }
 
-fn kind_of(named: &Named) -> &'static str {
+fn kind_name(named: &Named) -> &'static str {
     match named.body {
         Body::Record { .. } => "RECORD",
         Body::Enum { .. } => "ENUM",
@@ -188,13 +188,13 @@ fn kind_of(named: &Named) -> &'static str {
     }
 }
 
-fn shown(schema: &Schema, node: &Node) -> String {
+fn type_label(schema: &Schema, node: &Node) -> String {
     match &node.kind {
-        Kind::Named(place) => kind_of(&schema.names[*place]).to_owned(),
+        Kind::Named(index) => kind_name(&schema.names[*index]).to_owned(),
         _ => node.name(schema).to_ascii_uppercase(),
     }
 }
 
-fn inside(path: &str, part: impl std::fmt::Display) -> String {
+fn child_path(path: &str, part: impl std::fmt::Display) -> String {
     format!("{}/{part}", path.trim_end_matches('/'))
 }

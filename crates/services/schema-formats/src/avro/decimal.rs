@@ -5,15 +5,15 @@ use crate::parsing::Invalid;
 /// Maximum size of a decimal, which allows 308 digits. Longer ones are unrealistic and slow to format.
 const BYTES_MAX: usize = 128;
 /// The number of digits that fit in `BYTES_MAX` bytes.
-const DIGITS_MAX: usize = 308;
+const MAX_DIGITS: usize = 308;
 
 /// Formats a decimal with `scale` fractional digits. Returns `None` if it exceeds the size limit.
 pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
-    if bytes.len() > BYTES_MAX || scale > DIGITS_MAX {
+    if bytes.len() > BYTES_MAX || scale > MAX_DIGITS {
         return None;
     }
     let is_negative = bytes.first().is_some_and(|byte| byte & 0x80 != 0);
-    let mut rest = if is_negative { negated(bytes) } else { bytes.to_vec() };
+    let mut rest = if is_negative { negate(bytes) } else { bytes.to_vec() };
     let mut digits = Vec::new();
     while digits.len() <= scale || rest.iter().any(|byte| *byte != 0) {
         let mut remainder = 0;
@@ -24,8 +24,8 @@ pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
         digits.push(char::from(b'0' + remainder as u8));
     }
     let mut text = String::from(if is_negative { "-" } else { "" });
-    let (fraction, whole) = digits.split_at(scale);
-    text.extend(whole.iter().rev());
+    let (fraction, integer) = digits.split_at(scale);
+    text.extend(integer.iter().rev());
     if scale > 0 {
         text.push('.');
         text.extend(fraction.iter().rev());
@@ -40,9 +40,9 @@ pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
 /// digits in total.
 pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Vec<u8>, Invalid> {
     let digits = scaled_digits(text, scale)?;
-    if digits.len() > precision.min(DIGITS_MAX) {
-        let whole = precision.min(DIGITS_MAX).saturating_sub(scale);
-        return Err(Invalid(format!("{text} has more than {whole} digits before the decimal point")));
+    if digits.len() > precision.min(MAX_DIGITS) {
+        let integer = precision.min(MAX_DIGITS).saturating_sub(scale);
+        return Err(Invalid(format!("{text} has more than {integer} digits before the decimal point")));
     }
     let mut bytes = vec![0; digits.len() / 2 + 1];
     for digit in digits {
@@ -52,7 +52,7 @@ pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Ve
             (*byte, carry) = (product as u8, product >> 8);
         }
     }
-    let bytes = if text.starts_with('-') { negated(&bytes) } else { bytes };
+    let bytes = if text.starts_with('-') { negate(&bytes) } else { bytes };
     // Strip leading bytes that only extend the sign.
     let is_spare = |pair: &&[u8]| pair[0] == if pair[1] & 0x80 == 0 { 0 } else { 0xff };
     let spare = bytes.windows(2).take_while(is_spare).count();
@@ -65,8 +65,8 @@ fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, Invalid> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let exponent: i16 = exponent.parse().map_err(|_| no_number())?;
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let mut digits = [whole, fraction].concat().into_bytes();
+    let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let mut digits = [integer, fraction].concat().into_bytes();
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
         return Err(no_number());
     }
@@ -81,19 +81,19 @@ fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, Invalid> {
     let leading = digits.iter().take_while(|digit| **digit == b'0').count();
     digits.drain(..leading);
     if !digits.is_empty() {
-        digits.extend((0..missing.min(2 * DIGITS_MAX as i64)).map(|_| b'0'));
+        digits.extend((0..missing.min(2 * MAX_DIGITS as i64)).map(|_| b'0'));
     }
     Ok(digits)
 }
 
 /// Sign-extends the number to `size` bytes. Returns `None` if it needs more.
-pub(super) fn widened(bytes: &[u8], size: usize) -> Option<Vec<u8>> {
+pub(super) fn sign_extend(bytes: &[u8], size: usize) -> Option<Vec<u8>> {
     let sign = if bytes.first().is_some_and(|byte| byte & 0x80 != 0) { 0xff } else { 0 };
     let missing = size.checked_sub(bytes.len())?;
     Some([vec![sign; missing], bytes.to_vec()].concat())
 }
 
-fn negated(bytes: &[u8]) -> Vec<u8> {
+fn negate(bytes: &[u8]) -> Vec<u8> {
     let mut negated: Vec<u8> = bytes.iter().map(|byte| !byte).collect();
     for byte in negated.iter_mut().rev() {
         let (sum, is_over) = byte.overflowing_add(1);
@@ -107,7 +107,7 @@ fn negated(bytes: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{BYTES_MAX, from_text, to_text, widened};
+    use super::{BYTES_MAX, from_text, sign_extend, to_text};
     use proptest::prelude::*;
 
     proptest! {
@@ -115,7 +115,7 @@ mod tests {
         fn decimal_round_trips(number: i128, scale in 0_usize..45) {
             let text = to_text(&number.to_be_bytes(), scale).expect("short");
             let bytes = from_text(&text, scale, 60).expect("a number");
-            prop_assert_eq!(widened(&bytes, 16).expect("as short"), number.to_be_bytes());
+            prop_assert_eq!(sign_extend(&bytes, 16).expect("as short"), number.to_be_bytes());
             let digits: String = text.chars().filter(|c| *c != '.').collect();
             prop_assert_eq!(digits.parse::<i128>().expect("digits"), number);
         }
@@ -139,6 +139,6 @@ mod tests {
         assert!(["", "-", ".", "1.2.3", "0x1", "NaN", "1e"].iter().all(|text| from_text(text, 2, 10).is_err()));
         assert_eq!(to_text(&[1; BYTES_MAX + 1], 0), None);
         assert_eq!(to_text(&[], 2).as_deref(), Some("0.00"));
-        assert_eq!(widened(&[0, 0x80], 1), None);
+        assert_eq!(sign_extend(&[0, 0x80], 1), None);
     }
 }

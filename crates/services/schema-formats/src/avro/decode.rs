@@ -3,18 +3,18 @@
 //! The input is untrusted: lengths are checked against the remaining bytes, and nesting depth and value count are
 //! bounded.
 
-use super::{Body, DEPTH_MAX, Kind, Node, Schema, Value};
+use super::{Body, Kind, MAX_DEPTH, Node, Schema, Value};
 use crate::parsing::Invalid;
 
 /// Maximum number of values beyond the input's length in bytes. Zero-size items, such as nulls, cost nothing to claim.
 const EMPTY_VALUES_MAX: usize = 64 * 1024;
 
 pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, Invalid> {
-    decode_part(schema, &schema.root, bytes)
+    decode_node(schema, &schema.root, bytes)
 }
 
 /// Decodes a value of a type within the schema.
-pub(super) fn decode_part(schema: &Schema, node: &Node, bytes: &[u8]) -> Result<Value, Invalid> {
+pub(super) fn decode_node(schema: &Schema, node: &Node, bytes: &[u8]) -> Result<Value, Invalid> {
     let mut decoder = Decoder { schema, rest: bytes, values_left: bytes.len() + EMPTY_VALUES_MAX };
     let value = decoder.value(node, 0)?;
     match decoder.rest.len() {
@@ -31,8 +31,8 @@ struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     fn value(&mut self, node: &Node, depth: usize) -> Result<Value, Invalid> {
-        if depth > DEPTH_MAX {
-            return Err(Invalid(format!("values are nested more than {DEPTH_MAX} levels deep")));
+        if depth > MAX_DEPTH {
+            return Err(Invalid(format!("values are nested more than {MAX_DEPTH} levels deep")));
         }
         self.values_left =
             self.values_left.checked_sub(1).ok_or_else(|| Invalid("the data has too many empty values".to_owned()))?;
@@ -44,14 +44,14 @@ impl<'a> Decoder<'a> {
                 other => return Err(Invalid(format!("{other} is not a valid boolean"))),
             },
             Kind::Int => Value::Int(self.int()?),
-            Kind::Long => Value::Long(self.long()?),
+            Kind::Long => Value::Long(self.read_long()?),
             Kind::Float => Value::Float(f32::from_le_bytes(self.array()?)),
             Kind::Double => Value::Double(f64::from_le_bytes(self.array()?)),
             Kind::Bytes => Value::Bytes(self.bytes()?.to_vec()),
             Kind::String => Value::String(self.string()?),
             Kind::Array(items) => {
                 let mut values = Vec::new();
-                self.blocks(|decoder| {
+                self.read_blocks(|decoder| {
                     values.push(decoder.value(items, depth + 1)?);
                     Ok(())
                 })?;
@@ -59,7 +59,7 @@ impl<'a> Decoder<'a> {
             }
             Kind::Map(inner) => {
                 let mut values = Vec::new();
-                self.blocks(|decoder| {
+                self.read_blocks(|decoder| {
                     values.push((decoder.string()?, decoder.value(inner, depth + 1)?));
                     Ok(())
                 })?;
@@ -69,13 +69,13 @@ impl<'a> Decoder<'a> {
                 let index = self.index("branch", branches.len())?;
                 Value::Union(index, Box::new(self.value(&branches[index], depth + 1)?))
             }
-            Kind::Named(place) => self.named(*place, depth)?,
+            Kind::Named(name_index) => self.read_named(*name_index, depth)?,
         })
     }
 
-    fn named(&mut self, place: usize, depth: usize) -> Result<Value, Invalid> {
+    fn read_named(&mut self, name_index: usize, depth: usize) -> Result<Value, Invalid> {
         let schema = self.schema;
-        match &schema.names[place].body {
+        match &schema.names[name_index].body {
             Body::Record { fields, .. } => {
                 let fields = fields.iter().map(|field| self.value(&field.node, depth + 1));
                 Ok(Value::Record(fields.collect::<Result<_, _>>()?))
@@ -89,14 +89,14 @@ impl<'a> Decoder<'a> {
     }
 
     /// Reads items in blocks, each prefixed with its count. A negative count is followed by the block's size in bytes.
-    fn blocks(&mut self, mut item: impl FnMut(&mut Self) -> Result<(), Invalid>) -> Result<(), Invalid> {
+    fn read_blocks(&mut self, mut item: impl FnMut(&mut Self) -> Result<(), Invalid>) -> Result<(), Invalid> {
         loop {
-            let count = self.long()?;
+            let count = self.read_long()?;
             if count == 0 {
                 return Ok(());
             }
             if count < 0 {
-                self.long()?;
+                self.read_long()?;
             }
             for _ in 0..count.unsigned_abs() {
                 item(self)?;
@@ -104,14 +104,14 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn index(&mut self, what: &str, count: usize) -> Result<usize, Invalid> {
-        let index = self.long()?;
+    fn index(&mut self, label: &str, count: usize) -> Result<usize, Invalid> {
+        let index = self.read_long()?;
         let found = usize::try_from(index).ok().filter(|index| *index < count);
-        found.ok_or_else(|| Invalid(format!("there is no {what} {index}, only {count}")))
+        found.ok_or_else(|| Invalid(format!("there is no {label} {index}, only {count}")))
     }
 
     fn bytes(&mut self) -> Result<&'a [u8], Invalid> {
-        let len = self.long()?;
+        let len = self.read_long()?;
         self.take(usize::try_from(len).map_err(|_| Invalid(format!("{len} is no length")))?)
     }
 
@@ -121,11 +121,11 @@ impl<'a> Decoder<'a> {
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], Invalid> {
-        let (taken, rest) = self.rest.split_at_checked(len).ok_or_else(|| {
+        let (head, rest) = self.rest.split_at_checked(len).ok_or_else(|| {
             Invalid(format!("unexpected end of data: needed {len} bytes, but {} remain", self.rest.len()))
         })?;
         self.rest = rest;
-        Ok(taken)
+        Ok(head)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Invalid> {
@@ -133,11 +133,11 @@ impl<'a> Decoder<'a> {
     }
 
     fn int(&mut self) -> Result<i32, Invalid> {
-        let value = self.long()?;
+        let value = self.read_long()?;
         i32::try_from(value).map_err(|_| Invalid(format!("{value} is out of range for an int")))
     }
 
-    fn long(&mut self) -> Result<i64, Invalid> {
+    fn read_long(&mut self) -> Result<i64, Invalid> {
         let mut value: u64 = 0;
         for shift in (0..70).step_by(7) {
             let byte = self.take(1)?[0];

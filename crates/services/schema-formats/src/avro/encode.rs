@@ -1,15 +1,15 @@
 //! Encodes JSON in Avro's binary encoding. A union value may use Avro's tagged form, `{"string": "x"}`, or be bare, in
 //! which case the first matching branch is used.
 
-use super::logical::Logical;
-use super::{Body, DEPTH_MAX, Form, Kind, Node, Schema};
+use super::logical_type::LogicalType;
+use super::{Body, JsonForm, Kind, MAX_DEPTH, Node, Schema};
 use crate::parsing::Invalid;
 use serde_json::Value as Json;
 
 /// Maximum number of values to try. Recursive defaults and unions of similar types could otherwise take forever.
 const VALUES_MAX: usize = 10_000_000;
 
-pub(super) fn encode(schema: &Schema, json: &Json, form: Form) -> Result<Vec<u8>, Invalid> {
+pub(super) fn encode(schema: &Schema, json: &Json, form: JsonForm) -> Result<Vec<u8>, Invalid> {
     let mut encoder = Encoder { schema, form, values_left: VALUES_MAX, out: Vec::new() };
     encoder.value(&schema.root, json, 0)?;
     Ok(encoder.out)
@@ -17,55 +17,55 @@ pub(super) fn encode(schema: &Schema, json: &Json, form: Form) -> Result<Vec<u8>
 
 /// Encodes a field's default, which the schema gives as JSON.
 pub(super) fn encode_default(schema: &Schema, node: &Node, json: &Json) -> Result<Vec<u8>, Invalid> {
-    let mut encoder = Encoder { schema, form: Form::Avro, values_left: VALUES_MAX, out: Vec::new() };
+    let mut encoder = Encoder { schema, form: JsonForm::Avro, values_left: VALUES_MAX, out: Vec::new() };
     encoder.value(node, json, 0)?;
     Ok(encoder.out)
 }
 
 struct Encoder<'a> {
     schema: &'a Schema,
-    form: Form,
+    form: JsonForm,
     values_left: usize,
     out: Vec<u8>,
 }
 
 impl Encoder<'_> {
     fn value(&mut self, node: &Node, json: &Json, depth: usize) -> Result<(), Invalid> {
-        if depth > DEPTH_MAX {
-            return Err(Invalid(format!("values are nested more than {DEPTH_MAX} levels deep")));
+        if depth > MAX_DEPTH {
+            return Err(Invalid(format!("values are nested more than {MAX_DEPTH} levels deep")));
         }
         self.values_left = self
             .values_left
             .checked_sub(1)
             .ok_or_else(|| Invalid(format!("the data has more than {VALUES_MAX} values")))?;
-        let carried = match self.form.is_for_people() {
-            true => Logical::of(self.schema, node).carried(json)?,
+        let carried = match self.form.is_human_readable() {
+            true => LogicalType::from_node(self.schema, node).parse_human_readable(json)?,
             false => None,
         };
         let json = carried.as_ref().unwrap_or(json);
-        let wrong = || Invalid(format!("expected {}, found {}", node.name(self.schema), short(json)));
+        let mismatch = || Invalid(format!("expected {}, found {}", node.name(self.schema), abbreviate(json)));
         match (&node.kind, json) {
             (Kind::Null, Json::Null) => {}
             (Kind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
             (Kind::Int, _) => {
-                let value = integer(json).and_then(|value| i32::try_from(value).ok()).ok_or_else(wrong)?;
-                self.long(i64::from(value));
+                let value = json_to_integer(json).and_then(|value| i32::try_from(value).ok()).ok_or_else(mismatch)?;
+                self.write_long(i64::from(value));
             }
             (Kind::Long, _) => {
-                let value = integer(json).ok_or_else(wrong)?;
-                self.long(value);
+                let value = json_to_integer(json).ok_or_else(mismatch)?;
+                self.write_long(value);
             }
             (Kind::Float, _) => {
-                let value = float(json).ok_or_else(wrong)? as f32;
+                let value = json_to_float(json).ok_or_else(mismatch)? as f32;
                 self.out.extend(value.to_le_bytes());
             }
             (Kind::Double, _) => {
-                let value = float(json).ok_or_else(wrong)?;
+                let value = json_to_float(json).ok_or_else(mismatch)?;
                 self.out.extend(value.to_le_bytes());
             }
             (Kind::String, Json::String(text)) => self.bytes(text.as_bytes()),
             (Kind::Bytes, Json::String(text)) => {
-                let bytes = bytes(text).ok_or_else(wrong)?;
+                let bytes = bytes(text).ok_or_else(mismatch)?;
                 self.bytes(&bytes);
             }
             (Kind::Array(inner), Json::Array(items)) => {
@@ -81,55 +81,61 @@ impl Encoder<'_> {
                     })
                 })?;
             }
-            (Kind::Union(branches), _) => self.union(branches, json, depth)?,
-            (Kind::Named(place), _) => self.named(*place, json, depth, wrong)?,
-            _ => return Err(wrong()),
+            (Kind::Union(branches), _) => self.write_union(branches, json, depth)?,
+            (Kind::Named(index), _) => self.write_named(*index, json, depth, mismatch)?,
+            _ => return Err(mismatch()),
         }
         Ok(())
     }
 
-    fn named(&mut self, place: usize, json: &Json, depth: usize, wrong: impl Fn() -> Invalid) -> Result<(), Invalid> {
+    fn write_named(
+        &mut self,
+        name_index: usize,
+        json: &Json,
+        depth: usize,
+        mismatch: impl Fn() -> Invalid,
+    ) -> Result<(), Invalid> {
         let schema = self.schema;
-        match (&schema.names[place].body, json) {
+        match (&schema.names[name_index].body, json) {
             (Body::Record { fields, .. }, Json::Object(object)) => {
                 if let Some(unknown) = object.keys().find(|key| !fields.iter().any(|field| field.name == **key)) {
-                    let name = schema.names[place].name.full();
+                    let name = schema.names[name_index].name.full_name();
                     return Err(Invalid(format!("record {name} has no field \"{unknown}\"")));
                 }
                 for field in fields {
                     // A default comes from the schema, so it is in Avro's own JSON form.
-                    let default = || field.default.as_ref().map(|default| (default, Form::Avro));
+                    let default = || field.default.as_ref().map(|default| (default, JsonForm::Avro));
                     let value = object.get(&field.name).map(|value| (value, self.form)).or_else(default);
                     let (value, form) = value.ok_or_else(|| Invalid(format!("field \"{}\" is missing", field.name)))?;
                     let outer = std::mem::replace(&mut self.form, form);
                     let written = self.value(&field.node, value, depth + 1);
                     self.form = outer;
-                    written.map_err(|Invalid(why)| Invalid(format!("field \"{}\": {why}", field.name)))?;
+                    written.map_err(|Invalid(reason)| Invalid(format!("field \"{}\": {reason}", field.name)))?;
                 }
                 Ok(())
             }
             (Body::Enum { symbols, .. }, Json::String(symbol)) => {
                 let index = symbols.iter().position(|known| known == symbol);
                 let index = index.ok_or_else(|| Invalid(format!("{json} is none of {}", symbols.join(", "))))?;
-                self.long(index as i64);
+                self.write_long(index as i64);
                 Ok(())
             }
             (Body::Fixed { size }, Json::String(text)) => {
-                let bytes = bytes(text).filter(|bytes| bytes.len() == *size).ok_or_else(wrong)?;
+                let bytes = bytes(text).filter(|bytes| bytes.len() == *size).ok_or_else(mismatch)?;
                 self.out.extend(bytes);
                 Ok(())
             }
-            _ => Err(wrong()),
+            _ => Err(mismatch()),
         }
     }
 
-    fn union(&mut self, branches: &[Node], json: &Json, depth: usize) -> Result<(), Invalid> {
+    fn write_union(&mut self, branches: &[Node], json: &Json, depth: usize) -> Result<(), Invalid> {
         let start = self.out.len();
         let tagged = json.as_object().filter(|object| object.len() == 1).and_then(|object| object.iter().next());
         if let Some((tag, inner)) = tagged
             && let Some(index) = branches.iter().position(|branch| branch.name(self.schema) == *tag)
         {
-            self.long(index as i64);
+            self.write_long(index as i64);
             if self.value(&branches[index], inner, depth + 1).is_ok() {
                 return Ok(());
             }
@@ -138,34 +144,34 @@ impl Encoder<'_> {
         }
         let mut reasons = Vec::new();
         for (index, branch) in branches.iter().enumerate() {
-            self.long(index as i64);
+            self.write_long(index as i64);
             match self.value(branch, json, depth + 1) {
                 Ok(()) => return Ok(()),
-                Err(Invalid(why)) => reasons.push(why),
+                Err(Invalid(reason)) => reasons.push(reason),
             }
             self.out.truncate(start);
         }
         Err(Invalid(match reasons.len() {
             1..=3 => reasons.join("; "),
-            _ => format!("{} matches none of the union's {} types", short(json), branches.len()),
+            _ => format!("{} matches none of the union's {} types", abbreviate(json), branches.len()),
         }))
     }
 
     fn block(&mut self, count: usize, items: impl FnOnce(&mut Self) -> Result<(), Invalid>) -> Result<(), Invalid> {
         if count > 0 {
-            self.long(count as i64);
+            self.write_long(count as i64);
             items(self)?;
         }
-        self.long(0);
+        self.write_long(0);
         Ok(())
     }
 
     fn bytes(&mut self, bytes: &[u8]) {
-        self.long(bytes.len() as i64);
+        self.write_long(bytes.len() as i64);
         self.out.extend(bytes);
     }
 
-    fn long(&mut self, value: i64) {
+    fn write_long(&mut self, value: i64) {
         let mut rest = ((value << 1) ^ (value >> 63)) as u64;
         while rest > 0x7f {
             self.out.push(rest as u8 | 0x80);
@@ -176,12 +182,12 @@ impl Encoder<'_> {
 }
 
 /// Converts a JSON number to an integer. Accepts `5.0`, but never truncates a fraction.
-fn integer(json: &Json) -> Option<i64> {
+fn json_to_integer(json: &Json) -> Option<i64> {
     let exact = |value: f64| (value.fract() == 0.0 && value.abs() < 9_007_199_254_740_992.0).then_some(value as i64);
     json.as_i64().or_else(|| json.as_f64().and_then(exact))
 }
 
-fn float(json: &Json) -> Option<f64> {
+fn json_to_float(json: &Json) -> Option<f64> {
     match json {
         Json::String(text) => match text.as_str() {
             "NaN" => Some(f64::NAN),
@@ -198,7 +204,7 @@ fn bytes(text: &str) -> Option<Vec<u8>> {
     text.chars().map(|c| u8::try_from(u32::from(c)).ok()).collect()
 }
 
-fn short(json: &Json) -> String {
+fn abbreviate(json: &Json) -> String {
     let text = json.to_string();
     match text.char_indices().nth(60) {
         Some((end, _)) => format!("{}...", &text[..end]),

@@ -6,9 +6,9 @@ use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
 
 /// Reserved attributes. They are dropped on types where they have no meaning.
-const OF_TYPES: [&str; 10] =
+const RESERVED_TYPE_ATTRIBUTES: [&str; 10] =
     ["doc", "fields", "items", "name", "namespace", "size", "symbols", "values", "type", "aliases"];
-const OF_FIELDS: [&str; 6] = ["default", "doc", "name", "order", "type", "aliases"];
+const RESERVED_FIELD_ATTRIBUTES: [&str; 6] = ["default", "doc", "name", "order", "type", "aliases"];
 
 type Object = Map<String, Json>;
 
@@ -16,12 +16,14 @@ pub(super) fn parse(text: &str, imports: &[Import]) -> Result<Schema, Invalid> {
     let mut parser = Parser::default();
     for import in imports {
         let json = json(&import.text)?;
-        parser.node(&json, None).map_err(|Invalid(why)| Invalid(format!("in reference {}: {why}", import.name)))?;
+        parser
+            .node(&json, None)
+            .map_err(|Invalid(reason)| Invalid(format!("in reference {}: {reason}", import.name)))?;
     }
-    let imported = parser.names.len();
+    let imported_count = parser.names.len();
     let root = parser.node(&json(text)?, None)?;
     let names = parser.names.into_iter().map(|named| named.expect("a type is complete once its parent is")).collect();
-    Ok(Schema { names, imported, root })
+    Ok(Schema { names, imported_count, root })
 }
 
 fn json(text: &str) -> Result<Json, Invalid> {
@@ -32,37 +34,38 @@ fn json(text: &str) -> Result<Json, Invalid> {
 struct Parser {
     /// The named types. An entry is `None` while its fields are parsed, since they may already refer to it.
     names: Vec<Option<Named>>,
-    places: BTreeMap<String, usize>,
+    index_by_name: BTreeMap<String, usize>,
 }
 
 impl Parser {
     fn node(&mut self, json: &Json, space: Option<&str>) -> Result<Node, Invalid> {
         match json {
-            Json::String(name) => self.by_name(name, space),
-            Json::Array(branches) => self.union(branches, space),
+            Json::String(name) => self.resolve_name(name, space),
+            Json::Array(branches) => self.parse_union(branches, space),
             Json::Object(object) => self.object(object, space),
             _ => Err(Invalid(format!("Schema not yet supported: {json}"))),
         }
     }
 
-    fn by_name(&self, text: &str, space: Option<&str>) -> Result<Node, Invalid> {
-        if let Some(kind) = primitive(text) {
+    fn resolve_name(&self, text: &str, space: Option<&str>) -> Result<Node, Invalid> {
+        if let Some(kind) = parse_primitive(text) {
             return Ok(Node { kind, attributes: Map::new() });
         }
-        let inside = self.places.get(&Name::new(text, space).full());
+        let inside = self.index_by_name.get(&Name::new(text, space).full_name());
         // An unqualified name may also refer to a type in the null namespace.
-        let found = inside.or_else(|| self.places.get(text));
-        let place = found.ok_or_else(|| Invalid(format!("Undefined schema: {}", Name::new(text, space).full())))?;
-        Ok(Node { kind: Kind::Named(*place), attributes: Map::new() })
+        let found = inside.or_else(|| self.index_by_name.get(text));
+        let index =
+            found.ok_or_else(|| Invalid(format!("Undefined schema: {}", Name::new(text, space).full_name())))?;
+        Ok(Node { kind: Kind::Named(*index), attributes: Map::new() })
     }
 
-    fn union(&mut self, branches: &[Json], space: Option<&str>) -> Result<Node, Invalid> {
+    fn parse_union(&mut self, branches: &[Json], space: Option<&str>) -> Result<Node, Invalid> {
         let branches = branches.iter().map(|branch| self.node(branch, space)).collect::<Result<Vec<_>, _>>()?;
         let mut seen = Vec::with_capacity(branches.len());
         for branch in &branches {
             let name = match &branch.kind {
                 Kind::Union(_) => return Err(Invalid("Nested union".to_owned())),
-                Kind::Named(place) => format!("type {place}"),
+                Kind::Named(index) => format!("type {index}"),
                 other => format!("{:?}", std::mem::discriminant(other)),
             };
             if seen.contains(&name) {
@@ -77,13 +80,13 @@ impl Parser {
         let name = match object.get("type") {
             Some(Json::String(name)) => name.as_str(),
             None => return Err(Invalid(format!("No type: {}", Json::Object(object.clone())))),
-            Some(_) => return Err(no_type()),
+            Some(_) => return Err(missing_type_error()),
         };
-        let attributes = || rest(object, &OF_TYPES);
+        let attributes = || custom_attributes(object, &RESERVED_TYPE_ATTRIBUTES);
         let part = |name: &str| {
             object.get(name).ok_or_else(|| Invalid(format!("no {name}: {}", Json::Object(object.clone()))))
         };
-        if let Some(kind) = primitive(name) {
+        if let Some(kind) = parse_primitive(name) {
             return Ok(Node { kind, attributes: attributes() });
         }
         match name {
@@ -93,38 +96,39 @@ impl Parser {
             "map" => {
                 Ok(Node { kind: Kind::Map(Box::new(self.node(part("values")?, space)?)), attributes: attributes() })
             }
-            "record" | "error" | "enum" | "fixed" => self.named(name, object, space),
-            _ => self.by_name(name, space).map_err(|_| no_type()),
+            "record" | "error" | "enum" | "fixed" => self.parse_named(name, object, space),
+            _ => self.resolve_name(name, space).map_err(|_| missing_type_error()),
         }
     }
 
-    fn named(&mut self, kind: &str, object: &Object, space: Option<&str>) -> Result<Node, Invalid> {
+    fn parse_named(&mut self, kind: &str, object: &Object, space: Option<&str>) -> Result<Node, Invalid> {
         let text = string(object, "name")?.ok_or_else(|| Invalid(format!("No name in schema: {kind}")))?;
         let own_space = string(object, "namespace")?;
         let name = Name::new(text, own_space.or(space));
         check_name(&name.name)?;
-        name.space.iter().flat_map(|space| space.split('.')).try_for_each(check_name)?;
-        if name.space.is_none() && primitive(&name.name).is_some() {
+        name.namespace.iter().flat_map(|space| space.split('.')).try_for_each(check_name)?;
+        if name.namespace.is_none() && parse_primitive(&name.name).is_some() {
             return Err(Invalid(format!("Schemas may not be named after primitives: {}", name.name)));
         }
-        let place = self.names.len();
-        if self.places.insert(name.full(), place).is_some() {
-            return Err(Invalid(format!("Can't redefine: {}", name.full())));
+        let index = self.names.len();
+        if self.index_by_name.insert(name.full_name(), index).is_some() {
+            return Err(Invalid(format!("Can't redefine: {}", name.full_name())));
         }
         self.names.push(None);
         let body = match kind {
-            "enum" => enumeration(object)?,
-            "fixed" => fixed(object)?,
-            _ => Body::Record { is_error: kind == "error", fields: self.fields(object, name.space.as_deref())? },
+            "enum" => parse_enum(object)?,
+            "fixed" => parse_fixed(object)?,
+            _ => Body::Record { is_error: kind == "error", fields: self.fields(object, name.namespace.as_deref())? },
         };
-        let aliases = strings(object, "aliases")?.iter().map(|alias| Name::new(alias, name.space.as_deref())).collect();
-        let mut attributes = rest(object, &OF_TYPES);
+        let aliases =
+            string_list(object, "aliases")?.iter().map(|alias| Name::new(alias, name.namespace.as_deref())).collect();
+        let mut attributes = custom_attributes(object, &RESERVED_TYPE_ATTRIBUTES);
         if kind == "enum" {
             attributes.shift_remove("default");
         }
         let doc = string(object, "doc")?.map(str::to_owned);
-        self.names[place] = Some(Named { name, doc, aliases, attributes, body });
-        Ok(Node { kind: Kind::Named(place), attributes: Map::new() })
+        self.names[index] = Some(Named { name, doc, aliases, attributes, body });
+        Ok(Node { kind: Kind::Named(index), attributes: Map::new() })
     }
 
     fn fields(&mut self, object: &Object, space: Option<&str>) -> Result<Vec<Field>, Invalid> {
@@ -147,9 +151,9 @@ impl Parser {
         let name = string(object, "name")?.ok_or_else(|| Invalid("No field name".to_owned()))?;
         check_name(name)?;
         let node = object.get("type").ok_or_else(|| Invalid(format!("No field type: {name}")))?;
-        let node = self.node(node, space).map_err(|Invalid(why)| match why.contains("field ") {
-            true => Invalid(why),
-            false => Invalid(format!("{why} (field {name})")),
+        let node = self.node(node, space).map_err(|Invalid(reason)| match reason.contains("field ") {
+            true => Invalid(reason),
+            false => Invalid(format!("{reason} (field {name})")),
         })?;
         let order = string(object, "order")?.map(str::to_ascii_lowercase);
         if let Some(order) = &order
@@ -163,13 +167,13 @@ impl Parser {
             node,
             default: object.get("default").cloned(),
             order: order.filter(|order| order != "ascending"),
-            aliases: strings(object, "aliases")?,
-            attributes: rest(object, &OF_FIELDS),
+            aliases: string_list(object, "aliases")?,
+            attributes: custom_attributes(object, &RESERVED_FIELD_ATTRIBUTES),
         })
     }
 }
 
-fn no_type() -> Invalid {
+fn missing_type_error() -> Invalid {
     Invalid(
         "A schema \"type\" MUST be a primitive type or one of \"enum\", \"fixed\", \"record\", \"error\", \"array\" or \
          \"map\"."
@@ -177,11 +181,11 @@ fn no_type() -> Invalid {
     )
 }
 
-fn enumeration(object: &Object) -> Result<Body, Invalid> {
+fn parse_enum(object: &Object) -> Result<Body, Invalid> {
     if !object.get("symbols").is_some_and(Json::is_array) {
         return Err(Invalid("Enum has no symbols".to_owned()));
     }
-    let symbols = strings(object, "symbols")?;
+    let symbols = string_list(object, "symbols")?;
     for (index, symbol) in symbols.iter().enumerate() {
         check_name(symbol)?;
         if symbols[..index].contains(symbol) {
@@ -195,13 +199,13 @@ fn enumeration(object: &Object) -> Result<Body, Invalid> {
     Ok(Body::Enum { symbols, default })
 }
 
-fn fixed(object: &Object) -> Result<Body, Invalid> {
+fn parse_fixed(object: &Object) -> Result<Body, Invalid> {
     let size = object.get("size").and_then(Json::as_u64).and_then(|size| i32::try_from(size).ok());
     let size = size.ok_or_else(|| Invalid("Invalid or no size".to_owned()))?;
     Ok(Body::Fixed { size: size as usize })
 }
 
-fn primitive(name: &str) -> Option<Kind> {
+fn parse_primitive(name: &str) -> Option<Kind> {
     Some(match name {
         "null" => Kind::Null,
         "boolean" => Kind::Boolean,
@@ -235,17 +239,17 @@ fn string<'a>(object: &'a Object, name: &str) -> Result<Option<&'a str>, Invalid
     }
 }
 
-fn strings(object: &Object, name: &str) -> Result<Vec<String>, Invalid> {
-    let wrong = || Invalid(format!("`{name}` is not a list of strings"));
+fn string_list(object: &Object, name: &str) -> Result<Vec<String>, Invalid> {
+    let invalid = || Invalid(format!("`{name}` is not a list of strings"));
     match object.get(name) {
         None => Ok(Vec::new()),
         Some(Json::Array(items)) => {
-            items.iter().map(|item| item.as_str().map(str::to_owned).ok_or_else(wrong)).collect()
+            items.iter().map(|item| item.as_str().map(str::to_owned).ok_or_else(invalid)).collect()
         }
-        Some(_) => Err(wrong()),
+        Some(_) => Err(invalid()),
     }
 }
 
-fn rest(object: &Object, known: &[&str]) -> Map<String, Json> {
+fn custom_attributes(object: &Object, known: &[&str]) -> Map<String, Json> {
     object.iter().filter(|(name, _)| !known.contains(&name.as_str())).map(|(k, v)| (k.clone(), v.clone())).collect()
 }

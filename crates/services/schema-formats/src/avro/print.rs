@@ -1,13 +1,13 @@
 //! Prints a schema byte for byte as Avro's Java library does, because registries look up schemas by this text.
 
-use super::{Body, DEPTH_MAX, Field, Kind, Name, Named, Node, Schema};
+use super::{Body, Field, Kind, MAX_DEPTH, Name, Named, Node, Schema};
 use crate::text::json;
 use serde_json::{Map, Value as Json};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Style {
     /// The form that is registered.
-    Kept,
+    Registered,
     /// With custom attributes sorted by name.
     Normalized,
     /// With referenced types inlined.
@@ -15,8 +15,8 @@ pub(super) enum Style {
 }
 
 pub(super) fn print(schema: &Schema, style: Style) -> String {
-    let known = if style == Style::Resolved { 0 } else { schema.imported };
-    let printed = (0..schema.names.len()).map(|place| place < known).collect();
+    let known = if style == Style::Resolved { 0 } else { schema.imported_count };
+    let printed = (0..schema.names.len()).map(|index| index < known).collect();
     let mut printer = Printer { schema, is_sorted: style == Style::Normalized, printed, depth: 0, out: String::new() };
     printer.node(&schema.root, None);
     printer.out
@@ -36,32 +36,32 @@ impl Printer<'_> {
     fn node(&mut self, node: &Node, space: Option<&str>) {
         match &node.kind {
             Kind::Union(branches) => self.list(branches, |printer, branch| printer.node(branch, space)),
-            Kind::Named(place) => self.named(*place, space),
-            Kind::Array(items) => self.nested("array", "items", items, node, space),
-            Kind::Map(values) => self.nested("map", "values", values, node, space),
-            _ if node.attributes.is_empty() => self.text(&node.name(self.schema)),
+            Kind::Named(index) => self.write_named(*index, space),
+            Kind::Array(items) => self.write_container("array", "items", items, node, space),
+            Kind::Map(values) => self.write_container("map", "values", values, node, space),
+            _ if node.attributes.is_empty() => self.write_string(&node.name(self.schema)),
             _ => {
                 self.out.push_str("{\"type\":");
-                self.text(&node.name(self.schema));
-                self.attributes(&node.attributes);
+                self.write_string(&node.name(self.schema));
+                self.write_attributes(&node.attributes);
                 self.out.push('}');
             }
         }
     }
 
-    fn nested(&mut self, kind: &str, part: &str, inner: &Node, node: &Node, space: Option<&str>) {
+    fn write_container(&mut self, kind: &str, part: &str, inner: &Node, node: &Node, space: Option<&str>) {
         self.out.push_str(&format!("{{\"type\":\"{kind}\",\"{part}\":"));
         self.node(inner, space);
-        self.attributes(&node.attributes);
+        self.write_attributes(&node.attributes);
         self.out.push('}');
     }
 
-    fn named(&mut self, place: usize, space: Option<&str>) {
+    fn write_named(&mut self, index: usize, space: Option<&str>) {
         let schema = self.schema;
-        let named = &schema.names[place];
+        let named = &schema.names[index];
         // References can nest types deeper than a single schema text could.
-        if self.depth > DEPTH_MAX || std::mem::replace(&mut self.printed[place], true) {
-            self.text(&qualified(&named.name, space));
+        if self.depth > MAX_DEPTH || std::mem::replace(&mut self.printed[index], true) {
+            self.write_string(&name_in_namespace(&named.name, space));
             return;
         }
         self.depth += 1;
@@ -72,17 +72,17 @@ impl Printer<'_> {
             Body::Fixed { .. } => "fixed",
         };
         self.out.push_str(&format!("{{\"type\":\"{kind}\",\"name\":"));
-        self.text(&named.name.name);
-        if named.name.space.as_deref() != space {
+        self.write_string(&named.name.name);
+        if named.name.namespace.as_deref() != space {
             self.out.push_str(",\"namespace\":");
-            self.text(named.name.space.as_deref().unwrap_or_default());
+            self.write_string(named.name.namespace.as_deref().unwrap_or_default());
         }
-        self.doc(named.doc.as_deref());
+        self.write_doc(named.doc.as_deref());
         self.body(named);
-        self.attributes(&named.attributes);
+        self.write_attributes(&named.attributes);
         let aliases: Vec<String> =
-            named.aliases.iter().map(|alias| qualified(alias, named.name.space.as_deref())).collect();
-        self.aliases(&aliases);
+            named.aliases.iter().map(|alias| name_in_namespace(alias, named.name.namespace.as_deref())).collect();
+        self.write_aliases(&aliases);
         self.out.push('}');
         self.depth -= 1;
     }
@@ -91,14 +91,14 @@ impl Printer<'_> {
         match &named.body {
             Body::Record { fields, .. } => {
                 self.out.push_str(",\"fields\":");
-                self.list(fields, |printer, field| printer.field(field, named.name.space.as_deref()));
+                self.list(fields, |printer, field| printer.field(field, named.name.namespace.as_deref()));
             }
             Body::Enum { symbols, default } => {
                 self.out.push_str(",\"symbols\":");
-                self.list(symbols, |printer, symbol| printer.text(symbol));
+                self.list(symbols, |printer, symbol| printer.write_string(symbol));
                 if let Some(default) = default {
                     self.out.push_str(",\"default\":");
-                    self.text(default);
+                    self.write_string(default);
                 }
             }
             Body::Fixed { size } => self.out.push_str(&format!(",\"size\":{size}")),
@@ -107,45 +107,45 @@ impl Printer<'_> {
 
     fn field(&mut self, field: &Field, space: Option<&str>) {
         self.out.push_str("{\"name\":");
-        self.text(&field.name);
+        self.write_string(&field.name);
         self.out.push_str(",\"type\":");
         self.node(&field.node, space);
-        self.doc(field.doc.as_deref());
+        self.write_doc(field.doc.as_deref());
         if let Some(default) = &field.default {
             self.out.push_str(",\"default\":");
             json(&mut self.out, default, false);
         }
         if let Some(order) = &field.order {
             self.out.push_str(",\"order\":");
-            self.text(order);
+            self.write_string(order);
         }
-        self.aliases(&field.aliases);
-        self.attributes(&field.attributes);
+        self.write_aliases(&field.aliases);
+        self.write_attributes(&field.attributes);
         self.out.push('}');
     }
 
-    fn doc(&mut self, doc: Option<&str>) {
+    fn write_doc(&mut self, doc: Option<&str>) {
         if let Some(doc) = doc {
             self.out.push_str(",\"doc\":");
-            self.text(doc);
+            self.write_string(doc);
         }
     }
 
-    fn aliases(&mut self, aliases: &[String]) {
+    fn write_aliases(&mut self, aliases: &[String]) {
         if !aliases.is_empty() {
             self.out.push_str(",\"aliases\":");
-            self.list(aliases, |printer, alias| printer.text(alias));
+            self.list(aliases, |printer, alias| printer.write_string(alias));
         }
     }
 
-    fn attributes(&mut self, attributes: &Map<String, Json>) {
+    fn write_attributes(&mut self, attributes: &Map<String, Json>) {
         let mut attributes: Vec<(&String, &Json)> = attributes.iter().collect();
         if self.is_sorted {
             attributes.sort_by_key(|(name, _)| *name);
         }
         for (name, value) in attributes {
             self.out.push(',');
-            self.text(name);
+            self.write_string(name);
             self.out.push(':');
             json(&mut self.out, value, self.is_sorted);
         }
@@ -162,12 +162,12 @@ impl Printer<'_> {
         self.out.push(']');
     }
 
-    fn text(&mut self, text: &str) {
+    fn write_string(&mut self, text: &str) {
         json(&mut self.out, &Json::String(text.to_owned()), false);
     }
 }
 
 /// Returns a type's name as written within the namespace `space`.
-fn qualified(name: &Name, space: Option<&str>) -> String {
-    if name.space.is_none() || name.space.as_deref() == space { name.name.clone() } else { name.full() }
+fn name_in_namespace(name: &Name, space: Option<&str>) -> String {
+    if name.namespace.is_none() || name.namespace.as_deref() == space { name.name.clone() } else { name.full_name() }
 }

@@ -3,17 +3,17 @@
 //! Avro's Java library keeps the raw number of a time or decimal, regardless of the reader's unit or scale. This module
 //! converts the value instead, and fails if the reader's type cannot represent it.
 
-use super::compatibility::is_named_alike;
-use super::logical::Logical;
+use super::compatibility::names_match;
+use super::logical_type::LogicalType;
 use super::{Body, Field, Kind, Node, Schema, Value};
 use crate::parsing::Invalid;
 use std::cell::Cell;
 
 /// Maximum number of resolution steps. A value in nested unions is tried against every branch of each.
-const STEPS_MAX: usize = 10_000_000;
+const MAX_STEPS: usize = 10_000_000;
 
 pub(super) fn resolve(reader: &Schema, writer: &Schema, value: Value) -> Result<Value, Invalid> {
-    Resolver { reader, writer, steps_left: Cell::new(STEPS_MAX) }.value(&reader.root, &writer.root, value)
+    Resolver { reader, writer, steps_left: Cell::new(MAX_STEPS) }.value(&reader.root, &writer.root, value)
 }
 
 struct Resolver<'a> {
@@ -31,9 +31,10 @@ impl Resolver<'_> {
             return self.value(reader, &branches[*branch], Value::clone(inner));
         }
         if let Kind::Union(branches) = &reader.kind {
-            return self.branch_of(branches, writer, value);
+            return self.resolve_union_branch(branches, writer, value);
         }
-        let value = Logical::of(self.writer, writer).convert(value, Logical::of(self.reader, reader))?;
+        let value =
+            LogicalType::from_node(self.writer, writer).convert(value, LogicalType::from_node(self.reader, reader))?;
         let misfit = || {
             let (reader, writer) = (reader.name(self.reader), writer.name(self.writer));
             Invalid(format!("{writer} cannot be read as {reader}"))
@@ -62,24 +63,24 @@ impl Resolver<'_> {
                 let entries = entries.into_iter().map(|(key, value)| Ok((key, self.value(reader, writer, value)?)));
                 Value::Map(entries.collect::<Result<_, _>>()?)
             }
-            (value, Kind::Named(reader), Kind::Named(writer)) => self.named(*reader, *writer, value)?,
+            (value, Kind::Named(reader), Kind::Named(writer)) => self.resolve_named(*reader, *writer, value)?,
             _ => return Err(misfit()),
         })
     }
 
     /// Resolves to the branch with the same type and full name, or else one that matches by name or alias, or else the
     /// first that can read the value.
-    fn branch_of(&self, branches: &[Node], writer: &Node, value: Value) -> Result<Value, Invalid> {
+    fn resolve_union_branch(&self, branches: &[Node], writer: &Node, value: Value) -> Result<Value, Invalid> {
         let name = writer.name(self.writer);
-        let is_alike = |branch: &Node| match (&branch.kind, &writer.kind) {
+        let is_match = |branch: &Node| match (&branch.kind, &writer.kind) {
             (Kind::Named(reader), Kind::Named(writer)) => {
-                is_named_alike(&self.reader.names[*reader], &self.writer.names[*writer].name)
+                names_match(&self.reader.names[*reader], &self.writer.names[*writer].name)
             }
             _ => false,
         };
         let rank = |branch: &Node| match branch.name(self.reader) == name {
             true => 0,
-            false if is_alike(branch) => 1,
+            false if is_match(branch) => 1,
             false => 2,
         };
         let mut order: Vec<usize> = (0..branches.len()).collect();
@@ -92,11 +93,11 @@ impl Resolver<'_> {
         Err(Invalid(format!("no branch of the reader's union matches {name}")))
     }
 
-    fn named(&self, reader: usize, writer: usize, value: Value) -> Result<Value, Invalid> {
+    fn resolve_named(&self, reader: usize, writer: usize, value: Value) -> Result<Value, Invalid> {
         let (reader, writer) = (&self.reader.names[reader], &self.writer.names[writer]);
-        let same_name = || match is_named_alike(reader, &writer.name) {
+        let same_name = || match names_match(reader, &writer.name) {
             true => Ok(()),
-            false => Err(Invalid(format!("{} cannot be read as {}", writer.name.full(), reader.name.full()))),
+            false => Err(Invalid(format!("{} cannot be read as {}", writer.name.full_name(), reader.name.full_name()))),
         };
         match (value, &reader.body, &writer.body) {
             (Value::Record(values), Body::Record { fields, .. }, Body::Record { fields: written, .. }) => {
@@ -105,23 +106,24 @@ impl Resolver<'_> {
             (Value::Enum(symbol), Body::Enum { symbols, default }, Body::Enum { .. }) => {
                 same_name()?;
                 let known = Some(&symbol).filter(|symbol| symbols.contains(symbol)).or(default.as_ref());
-                let known = known.ok_or_else(|| Invalid(format!("{} has no symbol {symbol}", reader.name.full())))?;
+                let known =
+                    known.ok_or_else(|| Invalid(format!("{} has no symbol {symbol}", reader.name.full_name())))?;
                 Ok(Value::Enum(known.clone()))
             }
             (Value::Bytes(bytes), Body::Fixed { size }, Body::Fixed { .. }) if bytes.len() == *size => {
                 same_name()?;
                 Ok(Value::Bytes(bytes))
             }
-            _ => Err(Invalid(format!("{} cannot be read as {}", writer.name.full(), reader.name.full()))),
+            _ => Err(Invalid(format!("{} cannot be read as {}", writer.name.full_name(), reader.name.full_name()))),
         }
     }
 
     fn record(&self, fields: &[Field], written: &[Field], values: Vec<Value>) -> Result<Value, Invalid> {
         let mut values: Vec<Option<Value>> = values.into_iter().map(Some).collect();
-        let sources = sources(fields, written)?;
+        let sources = match_writer_fields(fields, written)?;
         let mut read = Vec::with_capacity(fields.len());
         for (field, source) in fields.iter().zip(sources) {
-            let at = |Invalid(why): Invalid| Invalid(format!("field {}: {why}", field.name));
+            let at = |Invalid(reason): Invalid| Invalid(format!("field {}: {reason}", field.name));
             let value = match source {
                 Some(index) => {
                     let value = values[index].take().expect("each writer field maps to one reader field");
@@ -140,26 +142,26 @@ impl Resolver<'_> {
             .as_ref()
             .ok_or_else(|| Invalid("the field is missing from the writer's schema and has no default".to_owned()))?;
         let bytes = super::encode::encode_default(self.reader, &field.node, json)?;
-        super::decode::decode_part(self.reader, &field.node, &bytes)
+        super::decode::decode_node(self.reader, &field.node, &bytes)
     }
 }
 
 /// Returns the writer field that each reader field is read from. An alias claims the field with the old name, unless a
 /// field with the new name was also written.
-fn sources(fields: &[Field], written: &[Field]) -> Result<Vec<Option<usize>>, Invalid> {
-    let place = |name: &String| written.iter().position(|field| field.name == *name);
+fn match_writer_fields(fields: &[Field], written: &[Field]) -> Result<Vec<Option<usize>>, Invalid> {
+    let index_of = |name: &String| written.iter().position(|field| field.name == *name);
     let mut sources: Vec<Option<usize>> = fields
         .iter()
-        .map(|field| if place(&field.name).is_none() { field.aliases.iter().find_map(place) } else { None })
+        .map(|field| if index_of(&field.name).is_none() { field.aliases.iter().find_map(index_of) } else { None })
         .collect();
     let claimed: Vec<usize> = sources.iter().flatten().copied().collect();
     for (field, source) in fields.iter().zip(&mut sources) {
         if source.is_some() {
             continue;
         }
-        *source = place(&field.name).filter(|index| !claimed.contains(index));
+        *source = index_of(&field.name).filter(|index| !claimed.contains(index));
         let is_of_another = |name: &String| fields.iter().any(|field| field.name == *name);
-        let rival = field.aliases.iter().find(|alias| place(alias).is_some() && !is_of_another(alias));
+        let rival = field.aliases.iter().find(|alias| index_of(alias).is_some() && !is_of_another(alias));
         if let (Some(_), Some(rival)) = (&source, rival) {
             return Err(Invalid(format!("writer fields {rival} and {} both map to the same reader field", field.name)));
         }

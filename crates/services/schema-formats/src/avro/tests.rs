@@ -1,7 +1,7 @@
 //! Compares this implementation with Avro's Java library 1.12.2 and Confluent Schema Registry 8.5.
 
-use super::{Form, Schema, Value};
-use crate::difference::Roles;
+use super::{JsonForm, Schema, Value};
+use crate::difference::RoleLabels;
 use serde_json::{Value as Json, json};
 
 fn rows(text: &'static str) -> impl Iterator<Item = (String, Json)> {
@@ -21,7 +21,7 @@ fn from_hex(hex: &str) -> Vec<u8> {
 
 /// Deliberate differences from the Java library: times and decimals are converted rather than silently reinterpreted,
 /// and a float keeps its shortest representation.
-const OTHERWISE: [(&str, &str); 5] = [
+const KNOWN_DIFFERENCES: [(&str, &str); 5] = [
     ("new field, default: float 0.1", r#"{"a":1,"b":0.1}"#),
     ("timestamp-millis to timestamp-micros", r#"{"t":1767323045123000}"#),
     ("date to timestamp-millis (int to long)", r#"{"t":1767312000000}"#),
@@ -30,14 +30,14 @@ const OTHERWISE: [(&str, &str); 5] = [
 ];
 
 /// Normalizes recorded values to our JSON form: bytes as characters, and all numbers as doubles.
-fn plain(json: &Json) -> Json {
+fn normalize_json(json: &Json) -> Json {
     match json {
         Json::Object(object) if object.len() == 1 && object.contains_key("hex") => {
             let bytes = from_hex(object["hex"].as_str().expect("hex"));
             bytes.into_iter().map(char::from).collect::<String>().into()
         }
-        Json::Object(object) => Json::Object(object.iter().map(|(k, v)| (k.clone(), plain(v))).collect()),
-        Json::Array(items) => items.iter().map(plain).collect(),
+        Json::Object(object) => Json::Object(object.iter().map(|(k, v)| (k.clone(), normalize_json(v))).collect()),
+        Json::Array(items) => items.iter().map(normalize_json).collect(),
         Json::Number(number) => json!(number.as_f64()),
         other => other.clone(),
     }
@@ -45,38 +45,39 @@ fn plain(json: &Json) -> Json {
 
 #[test]
 fn values_are_decoded_as_in_the_java_library() {
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (name, row) in rows(include_str!("../../testdata/avro-pairs.jsonl")) {
         let (writer, reader) = (schema(&row["writer"]), schema(&row["reader"]));
         let bytes = from_hex(row["bytes"].as_str().expect("bytes"));
         let read = writer.decode(&bytes).and_then(|value| reader.resolve(&writer, value));
-        let read = read.map_or_else(|_| json!("error"), |value| reader.to_json(&value, Form::Plain));
-        let expected = OTHERWISE.iter().find(|(known, _)| *known == name);
+        let read = read.map_or_else(|_| json!("error"), |value| reader.to_json(&value, JsonForm::Plain));
+        let expected = KNOWN_DIFFERENCES.iter().find(|(known, _)| *known == name);
         let expected = expected.map_or(row["read"].clone(), |(_, text)| serde_json::from_str(text).expect("JSON"));
-        if plain(&read) != plain(&expected) {
-            wrong.push(format!("{name}: {read} instead of {expected}"));
+        if normalize_json(&read) != normalize_json(&expected) {
+            mismatches.push(format!("{name}: {read} instead of {expected}"));
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
 }
 
 #[test]
 fn compatibility_results_match_confluent_registry() {
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (name, row) in rows(include_str!("../../testdata/avro-pairs.jsonl")) {
-        let found = super::differences(&schema(&row["reader"]), &schema(&row["writer"]), Roles::BACKWARD);
+        let found =
+            super::find_incompatibilities(&schema(&row["reader"]), &schema(&row["writer"]), RoleLabels::BACKWARD);
         if found.is_empty() != row["compatible"].as_bool().expect("a verdict") {
-            wrong.push(format!("{name}: {found:?}"));
+            mismatches.push(format!("{name}: {found:?}"));
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
 }
 
 #[test]
 fn schemas_are_printed_as_in_the_java_library() {
     for (name, row) in rows(include_str!("../../testdata/avro-texts.jsonl")) {
         let parsed = Schema::parse(&row["schema"].to_string(), &[]);
-        assert_eq!(parsed.ok().map(|schema| schema.text()).as_deref(), row["text"].as_str(), "{name}");
+        assert_eq!(parsed.ok().map(|schema| schema.to_text()).as_deref(), row["text"].as_str(), "{name}");
     }
 }
 
@@ -102,18 +103,18 @@ fn values_are_encoded_as_in_the_java_library() {
         ("fixed(2) given 3 bytes", "error"),
         ("uuid as string", "4831323365343536372d453839422d313264332d613435362d343236363134313734303030"),
     ];
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (name, row) in rows(include_str!("../../testdata/avro-writes.jsonl")) {
-        let written = schema(&row["schema"]).encode(&row["value"], Form::People);
+        let written = schema(&row["schema"]).encode(&row["value"], JsonForm::HumanReadable);
         let written =
             written.map_or("error".to_owned(), |bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect());
         let expected = otherwise.iter().find(|(known, _)| *known == name).map(|(_, hex)| *hex);
         let expected = expected.or(row["bytes"].as_str()).expect("bytes");
         if written != expected {
-            wrong.push(format!("{name}: {written} instead of {expected}"));
+            mismatches.push(format!("{name}: {written} instead of {expected}"));
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
 }
 
 /// The displayed form must encode back to the same bytes.
@@ -121,7 +122,7 @@ fn values_are_encoded_as_in_the_java_library() {
 fn logical_types_round_trip_in_human_readable_form() {
     let logical = |kind: &str, name: &str| json!({"type": kind, "logicalType": name});
     let fixed = |name: &str, size| json!({"type": "fixed", "name": "F", "size": size, "logicalType": name});
-    for (schema_json, bytes, shown) in [
+    for (schema_json, bytes, readable) in [
         (json!({"type": "bytes", "logicalType": "decimal", "precision": 10, "scale": 2}), "0404d2", json!("12.34")),
         (json!({"type": "bytes", "logicalType": "decimal", "precision": 4}), "0280", json!("-128")),
         (fixed("uuid", 16), "123e4567e89b12d3a456426614174000", json!("123e4567-e89b-12d3-a456-426614174000")),
@@ -134,9 +135,9 @@ fn logical_types_round_trip_in_human_readable_form() {
         (logical("long", "timestamp-millis"), "feffffffffffffffff01", json!(i64::MAX)),
     ] {
         let (schema, bytes) = (schema(&schema_json), from_hex(bytes));
-        let read = schema.to_json(&schema.decode(&bytes).expect("data"), Form::People);
-        assert_eq!(read, shown, "{schema_json}");
-        assert_eq!(schema.encode(&read, Form::People).expect("the same data"), bytes, "{schema_json}");
+        let read = schema.to_json(&schema.decode(&bytes).expect("data"), JsonForm::HumanReadable);
+        assert_eq!(read, readable, "{schema_json}");
+        assert_eq!(schema.encode(&read, JsonForm::HumanReadable).expect("the same data"), bytes, "{schema_json}");
     }
 }
 
@@ -166,5 +167,5 @@ fn malicious_input_is_rejected_before_allocating() {
 #[test]
 fn recursive_defaults_are_rejected() {
     let record = json!({"type": "record", "name": "R", "fields": [{"name": "r", "type": "R", "default": {}}]});
-    assert!(schema(&record).encode(&json!({}), Form::Plain).is_err());
+    assert!(schema(&record).encode(&json!({}), JsonForm::Plain).is_err());
 }

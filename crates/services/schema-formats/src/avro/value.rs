@@ -1,6 +1,6 @@
 //! Avro values and their conversion to JSON.
 
-use super::logical::Logical;
+use super::logical_type::LogicalType;
 use super::{Body, Kind, Node, Schema};
 use serde_json::{Map, Value as Json};
 
@@ -19,7 +19,7 @@ pub enum Value {
     Float(f32),
     /// A 64-bit float.
     Double(f64),
-    /// A `bytes` or `fixed` value.
+    /// A `bytes` or `parse_fixed` value.
     Bytes(Vec<u8>),
     /// A string.
     String(String),
@@ -37,27 +37,27 @@ pub enum Value {
 
 /// How values are represented in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum JsonForm {
     /// Avro's JSON encoding. Union values are tagged, as in `{"string": "x"}`, so no type information is lost.
     Avro,
     /// Avro's JSON encoding with bare union values, such as `"x"`.
     Plain,
     /// Human-readable form. Union values are bare, and decimals, times, dates and UUIDs are strings such as `"12.50"`
     /// and `"2026-01-31T12:00:00Z"` that encode back to the same data.
-    People,
-    /// Human-readable form with tagged union values, as in [`Form::Avro`].
-    Exact,
+    HumanReadable,
+    /// Human-readable form with tagged union values, as in [`JsonForm::Avro`].
+    HumanReadableTagged,
 }
 
-impl Form {
-    pub(super) fn is_for_people(self) -> bool {
-        matches!(self, Form::People | Form::Exact)
+impl JsonForm {
+    pub(super) fn is_human_readable(self) -> bool {
+        matches!(self, JsonForm::HumanReadable | JsonForm::HumanReadableTagged)
     }
 }
 
-pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: Form) -> Json {
-    if form.is_for_people()
-        && let Some(text) = Logical::of(schema, node).shown(value)
+pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: JsonForm) -> Json {
+    if form.is_human_readable()
+        && let Some(text) = LogicalType::from_node(schema, node).to_human_readable(value)
     {
         return Json::String(text);
     }
@@ -66,8 +66,8 @@ pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: Form) -
         (Value::Boolean(value), _) => Json::Bool(*value),
         (Value::Int(value), _) => Json::from(*value),
         (Value::Long(value), _) => Json::from(*value),
-        (Value::Float(value), _) => float(f64::from(*value), || value.to_string().parse().unwrap_or_default()),
-        (Value::Double(value), _) => float(*value, || *value),
+        (Value::Float(value), _) => float_to_json(f64::from(*value), || value.to_string().parse().unwrap_or_default()),
+        (Value::Double(value), _) => float_to_json(*value, || *value),
         (Value::String(value) | Value::Enum(value), _) => Json::String(value.clone()),
         // Avro's JSON encoding writes each byte as the character with that code point.
         (Value::Bytes(value), _) => Json::String(value.iter().copied().map(char::from).collect()),
@@ -77,7 +77,7 @@ pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: Form) -
         (Value::Map(entries), Kind::Map(inner)) => {
             Json::Object(entries.iter().map(|(k, v)| (k.clone(), to_json(schema, inner, v, form))).collect())
         }
-        (Value::Record(values), Kind::Named(place)) => match &schema.names[*place].body {
+        (Value::Record(values), Kind::Named(index)) => match &schema.names[*index].body {
             Body::Record { fields, .. } => {
                 let entry = |(field, value): (&super::Field, &Value)| {
                     (field.name.clone(), to_json(schema, &field.node, value, form))
@@ -90,8 +90,10 @@ pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: Form) -
             let node = &branches[*branch];
             let json = to_json(schema, node, inner, form);
             match (form, &node.kind) {
-                (Form::Plain | Form::People, _) | (_, Kind::Null) => json,
-                (Form::Avro | Form::Exact, _) => Json::Object(Map::from_iter([(node.name(schema), json)])),
+                (JsonForm::Plain | JsonForm::HumanReadable, _) | (_, Kind::Null) => json,
+                (JsonForm::Avro | JsonForm::HumanReadableTagged, _) => {
+                    Json::Object(Map::from_iter([(node.name(schema), json)]))
+                }
             }
         }
         (Value::Array(_) | Value::Map(_) | Value::Record(_) | Value::Union(..), _) => {
@@ -102,7 +104,7 @@ pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: Form) -
 
 /// Converts a float to JSON. Infinity and NaN become strings, as in Avro's JSON encoding. A 32-bit float keeps its
 /// shortest representation.
-fn float(value: f64, short: impl FnOnce() -> f64) -> Json {
+fn float_to_json(value: f64, short: impl FnOnce() -> f64) -> Json {
     match value {
         value if value.is_nan() => Json::from("NaN"),
         value if value.is_infinite() => Json::from(if value > 0.0 { "Infinity" } else { "-Infinity" }),

@@ -5,53 +5,60 @@ mod limits;
 mod object;
 
 use super::Schema;
-use super::shape::{Combination, Part, Place, Shape, Type};
-use crate::difference::{Difference, Roles};
+use super::shape::{Combination, CombinationPart, Shape, Subschema, Type};
+use crate::difference::{Difference, RoleLabels};
 use std::collections::BTreeMap;
 
 /// Maximum comparison depth. References allow a small schema to nest very deeply.
-const DEPTH_MAX: usize = 150;
+const MAX_DEPTH: usize = 150;
 /// Maximum number of comparisons. The subschemas of combinations are compared pairwise.
-const COMPARISONS_MAX: usize = 1_000_000;
-const DIFFERENCES_MAX: usize = 50;
+const MAX_COMPARISONS: usize = 1_000_000;
+const MAX_DIFFERENCES: usize = 50;
 
-pub(crate) fn differences(reader: &Schema, writer: &Schema, roles: Roles) -> Vec<Difference> {
-    let comparisons_left = COMPARISONS_MAX;
-    let mut check =
-        Check { reader, writer, roles, known: BTreeMap::new(), depth: 0, comparisons_left, found: Vec::new() };
-    check.places(reader.root(), writer.root(), "#/");
-    check.found
+pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: RoleLabels) -> Vec<Difference> {
+    let comparisons_left = MAX_COMPARISONS;
+    let mut check = Check {
+        reader,
+        writer,
+        roles,
+        result_cache: BTreeMap::new(),
+        depth: 0,
+        comparisons_left,
+        incompatibilities: Vec::new(),
+    };
+    check.compare_subschemas(reader.root(), writer.root(), "#/");
+    check.incompatibilities
 }
 
 struct Check<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
-    roles: Roles,
+    roles: RoleLabels,
     /// Results for the schema pairs compared so far, keyed by address. A pair in progress counts as compatible, so that
     /// recursive schemas terminate.
-    known: BTreeMap<(usize, usize), Vec<Difference>>,
+    result_cache: BTreeMap<(usize, usize), Vec<Difference>>,
     depth: usize,
     comparisons_left: usize,
-    found: Vec<Difference>,
+    incompatibilities: Vec<Difference>,
 }
 
 impl<'a> Check<'a> {
-    fn places(&mut self, reader: Place<'a>, writer: Place<'a>, path: &str) {
+    fn compare_subschemas(&mut self, reader: Subschema<'a>, writer: Subschema<'a>, path: &str) {
         let key = (std::ptr::from_ref(reader.json).addr(), std::ptr::from_ref(writer.json).addr());
-        if let Some(known) = self.known.get(&key) {
-            let room = DIFFERENCES_MAX.saturating_sub(self.found.len()).max(1);
-            self.found.extend(known.iter().take(room).cloned());
+        if let Some(known) = self.result_cache.get(&key) {
+            let capacity = MAX_DIFFERENCES.saturating_sub(self.incompatibilities.len()).max(1);
+            self.incompatibilities.extend(known.iter().take(capacity).cloned());
             return;
         }
-        self.known.insert(key, Vec::new());
-        let before = self.found.len();
+        self.result_cache.insert(key, Vec::new());
+        let before = self.incompatibilities.len();
         let (new, old) = (self.reader.shape(reader), self.writer.shape(writer));
-        self.shapes(&new, &old, path);
-        self.known.insert(key, self.found[before..].to_vec());
+        self.compare_shapes(&new, &old, path);
+        self.result_cache.insert(key, self.incompatibilities[before..].to_vec());
     }
 
-    fn shapes(&mut self, new: &Shape<'a>, old: &Shape<'a>, path: &str) {
-        if self.depth > DEPTH_MAX || self.comparisons_left == 0 {
+    fn compare_shapes(&mut self, new: &Shape<'a>, old: &Shape<'a>, path: &str) {
+        if self.depth > MAX_DEPTH || self.comparisons_left == 0 {
             return self.add("TOO_LARGE_TO_COMPARE", path, "is nested too deeply or has too many combinations");
         }
         self.depth += 1;
@@ -64,11 +71,11 @@ impl<'a> Check<'a> {
         match (new, old) {
             (Shape::Any, _) | (_, Shape::Never) => {}
             (Shape::Combined(reader, new), Shape::Combined(writer, old)) => {
-                self.combinations(*reader, new, *writer, old, path);
+                self.compare_combinations(*reader, new, *writer, old, path);
             }
-            (Shape::Combined(how, parts), old) => self.split_up(*how, parts, old, path),
-            (new, Shape::Combined(how, parts)) => self.merged(new, *how, parts, path),
-            (Shape::Typed(reader, new_at, new), Shape::Typed(writer, old_at, old)) if reads(*reader, *writer) => {
+            (Shape::Combined(combination, parts), old) => self.compare_combined_reader(*combination, parts, old, path),
+            (new, Shape::Combined(combination, parts)) => self.compare_combined_writer(new, *combination, parts, path),
+            (Shape::Typed(reader, new_at, new), Shape::Typed(writer, old_at, old)) if can_read(*reader, *writer) => {
                 match reader {
                     Type::String => self.string(new, old, path),
                     Type::Integer | Type::Number => self.number(new, old, path),
@@ -88,71 +95,83 @@ impl<'a> Check<'a> {
                 }
             }
             (Shape::Const(new), Shape::Const(old)) if new == old => {}
-            (Shape::Not(new), Shape::Not(old)) => self.negations(*new, *old, path),
+            (Shape::Not(new), Shape::Not(old)) => self.compare_negations(*new, *old, path),
             _ => self.add("TYPE_CHANGED", path, "has a different type"),
         }
     }
 
     /// Compares two `not` schemas with the sides swapped: the reader may exclude fewer values, but not more.
-    fn negations(&mut self, new: Place<'a>, old: Place<'a>, path: &str) {
+    fn compare_negations(&mut self, new: Subschema<'a>, old: Subschema<'a>, path: &str) {
         let mut turned = Check {
             reader: self.writer,
             writer: self.reader,
             roles: self.roles,
-            known: BTreeMap::new(),
+            result_cache: BTreeMap::new(),
             depth: self.depth,
             comparisons_left: self.comparisons_left,
-            found: Vec::new(),
+            incompatibilities: Vec::new(),
         };
-        turned.places(old, new, path);
+        turned.compare_subschemas(old, new, path);
         self.comparisons_left = turned.comparisons_left;
-        if !turned.found.is_empty() {
+        if !turned.incompatibilities.is_empty() {
             self.add("NOT_TYPE_EXTENDED", path, "excludes more values");
         }
     }
 
     /// Compares a single writer type with a reader combination.
-    fn split_up(&mut self, how: Combination, parts: &[Part<'a>], old: &Shape<'a>, path: &str) {
-        let before = self.found.len();
+    fn compare_combined_reader(
+        &mut self,
+        combination: Combination,
+        parts: &[CombinationPart<'a>],
+        old: &Shape<'a>,
+        path: &str,
+    ) {
+        let before = self.incompatibilities.len();
         for part in parts {
-            let new = self.reader.part(part);
-            self.shapes(&new, old, path);
-            match how {
-                Combination::All => {}
-                Combination::Any | Combination::One if self.found.len() == before => return,
-                Combination::Any | Combination::One => self.found.truncate(before),
+            let new = self.reader.part_shape(part);
+            self.compare_shapes(&new, old, path);
+            match combination {
+                Combination::AllOf => {}
+                Combination::Any | Combination::OneOf if self.incompatibilities.len() == before => return,
+                Combination::Any | Combination::OneOf => self.incompatibilities.truncate(before),
             }
         }
-        if how != Combination::All {
+        if combination != Combination::AllOf {
             self.add("TYPE_CHANGED", path, "has none of the old types");
         }
     }
 
     /// Compares a writer combination with a single reader type.
-    fn merged(&mut self, new: &Shape<'a>, how: Combination, parts: &[Part<'a>], path: &str) {
-        let before = self.found.len();
+    fn compare_combined_writer(
+        &mut self,
+        new: &Shape<'a>,
+        combination: Combination,
+        parts: &[CombinationPart<'a>],
+        path: &str,
+    ) {
+        let before = self.incompatibilities.len();
         for part in parts {
-            let old = self.writer.part(part);
-            self.shapes(new, &old, path);
-            if how == Combination::All {
-                if self.found.len() == before {
+            let old = self.writer.part_shape(part);
+            self.compare_shapes(new, &old, path);
+            if combination == Combination::AllOf {
+                if self.incompatibilities.len() == before {
                     return;
                 }
-                self.found.truncate(before);
+                self.incompatibilities.truncate(before);
             }
         }
-        if how == Combination::All || self.found.len() > before {
-            self.found.truncate(before);
+        if combination == Combination::AllOf || self.incompatibilities.len() > before {
+            self.incompatibilities.truncate(before);
             self.add("TYPE_CHANGED", path, "has a different type");
         }
     }
 
-    fn combinations(
+    fn compare_combinations(
         &mut self,
         reader: Combination,
-        new: &[Part<'a>],
+        new: &[CombinationPart<'a>],
         writer: Combination,
-        old: &[Part<'a>],
+        old: &[CombinationPart<'a>],
         path: &str,
     ) {
         // A value that matches `oneOf` or `allOf` also matches `anyOf`. No other change of combinator is guaranteed to
@@ -160,63 +179,63 @@ impl<'a> Check<'a> {
         if reader != writer && reader != Combination::Any {
             return self.add("COMBINED_TYPE_CHANGED", path, "uses a different kind of combination");
         }
-        let (reason, what) = match writer {
-            Combination::All if reader == Combination::All && new.len() > old.len() => {
+        let (reason, description) = match writer {
+            Combination::AllOf if reader == Combination::AllOf && new.len() > old.len() => {
                 return self.add("PRODUCT_TYPE_EXTENDED", path, "demands more");
             }
-            Combination::Any | Combination::One if new.len() < old.len() => {
+            Combination::Any | Combination::OneOf if new.len() < old.len() => {
                 return self.add("SUM_TYPE_NARROWED", path, "has fewer branches");
             }
             _ => ("COMBINED_TYPE_SUBSCHEMAS_CHANGED", "has a branch that does not match any old one"),
         };
-        let wanted = match (writer, reader) {
-            (Combination::All, Combination::All) => new.len(),
-            (Combination::All, _) => 1,
-            (Combination::Any | Combination::One, _) => old.len(),
+        let required = match (writer, reader) {
+            (Combination::AllOf, Combination::AllOf) => new.len(),
+            (Combination::AllOf, _) => 1,
+            (Combination::Any | Combination::OneOf, _) => old.len(),
         };
-        if self.matched(new, old) < wanted {
-            self.add(reason, path, what);
+        if self.max_matching(new, old) < required {
+            self.add(reason, path, description);
         }
     }
 
     /// Returns the size of a maximum matching between new and old subschemas in which each new one can read its old
     /// one. Uses augmenting paths.
-    fn matched(&mut self, new: &[Part<'a>], old: &[Part<'a>]) -> usize {
-        let before = self.found.len();
+    fn max_matching(&mut self, new: &[CombinationPart<'a>], old: &[CombinationPart<'a>]) -> usize {
+        let before = self.incompatibilities.len();
         let mut fits = vec![Vec::new(); old.len()];
         for (index, old) in old.iter().enumerate() {
             for (other, new) in new.iter().enumerate() {
-                let (new, old) = (self.reader.part(new), self.writer.part(old));
-                self.shapes(&new, &old, "#");
-                if self.found.len() == before {
+                let (new, old) = (self.reader.part_shape(new), self.writer.part_shape(old));
+                self.compare_shapes(&new, &old, "#");
+                if self.incompatibilities.len() == before {
                     fits[index].push(other);
                 }
-                self.found.truncate(before);
+                self.incompatibilities.truncate(before);
             }
         }
         let mut partner = vec![None; new.len()];
-        (0..old.len()).filter(|index| pair(*index, &fits, &mut partner, &mut vec![false; new.len()])).count()
+        (0..old.len()).filter(|index| try_augment(*index, &fits, &mut partner, &mut vec![false; new.len()])).count()
     }
 
-    fn add(&mut self, reason: &'static str, path: &str, what: &str) {
-        let Roles { reader, writer } = self.roles;
-        let description = format!("The {reader} schema {what} at path '{path}' than the {writer} schema");
-        let description = match what.contains("more") || what.contains("narrower") || what.contains("fewer") {
+    fn add(&mut self, reason: &'static str, path: &str, detail: &str) {
+        let RoleLabels { reader, writer } = self.roles;
+        let description = format!("The {reader} schema {detail} at path '{path}' than the {writer} schema");
+        let description = match detail.contains("more") || detail.contains("narrower") || detail.contains("fewer") {
             true => description,
-            false => format!("The {reader} schema {what} at path '{path}', unlike the {writer} schema"),
+            false => format!("The {reader} schema {detail} at path '{path}', unlike the {writer} schema"),
         };
         self.add_described(reason, path, description);
     }
 
     fn add_described(&mut self, reason: &'static str, path: &str, description: String) {
-        self.found.push(Difference { reason, path: path.to_owned(), description, detail: None });
+        self.incompatibilities.push(Difference { reason, path: path.to_owned(), description, detail: None });
     }
 }
 
-fn pair(old: usize, fits: &[Vec<usize>], partner: &mut [Option<usize>], tried: &mut [bool]) -> bool {
+fn try_augment(old: usize, fits: &[Vec<usize>], partner: &mut [Option<usize>], tried: &mut [bool]) -> bool {
     for &new in &fits[old] {
         if !std::mem::replace(&mut tried[new], true)
-            && partner[new].is_none_or(|other| pair(other, fits, partner, tried))
+            && partner[new].is_none_or(|other| try_augment(other, fits, partner, tried))
         {
             partner[new] = Some(old);
             return true;
@@ -225,10 +244,10 @@ fn pair(old: usize, fits: &[Vec<usize>], partner: &mut [Option<usize>], tried: &
     false
 }
 
-fn reads(reader: Type, writer: Type) -> bool {
+fn can_read(reader: Type, writer: Type) -> bool {
     reader == writer || (reader, writer) == (Type::Number, Type::Integer)
 }
 
-fn inside(path: &str, part: impl std::fmt::Display) -> String {
+fn child_path(path: &str, part: impl std::fmt::Display) -> String {
     format!("{}/{part}", path.trim_end_matches('/'))
 }

@@ -2,12 +2,12 @@
 
 use super::Schema;
 use crate::parsing::Invalid;
-use crate::text::decoded;
+use crate::text::percent_decode;
 use serde_json::{Map, Value as Json};
 
 /// A subschema in one of the documents.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place<'a> {
+pub(super) struct Subschema<'a> {
     pub(super) document: usize,
     pub(super) json: &'a Json,
 }
@@ -26,9 +26,9 @@ pub(super) enum Type {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Combination {
-    All,
+    AllOf,
     Any,
-    One,
+    OneOf,
 }
 
 #[derive(Clone, Debug)]
@@ -38,17 +38,17 @@ pub(super) enum Shape<'a> {
     /// `false`: no value.
     Never,
     /// A single type. Its limits are in the attributes.
-    Typed(Type, Place<'a>, &'a Map<String, Json>),
+    Typed(Type, Subschema<'a>, &'a Map<String, Json>),
     Const(&'a Json),
     Enum(&'a [Json]),
-    Not(Place<'a>),
-    Combined(Combination, Vec<Part<'a>>),
+    Not(Subschema<'a>),
+    Combined(Combination, Vec<CombinationPart<'a>>),
 }
 
 /// A part of a combination: either a subschema or one keyword of the enclosing schema.
 #[derive(Clone, Debug)]
-pub(super) enum Part<'a> {
-    Whole(Place<'a>),
+pub(super) enum CombinationPart<'a> {
+    Schema(Subschema<'a>),
     Keyword(Shape<'a>),
 }
 
@@ -63,7 +63,7 @@ const TYPES: [(&str, Type); 7] = [
 ];
 
 /// The keywords that imply a type when `type` is missing.
-const MEANT: [(Type, &[&str]); 4] = [
+const TYPE_IMPLYING_KEYWORDS: [(Type, &[&str]); 4] = [
     (
         Type::Object,
         &[
@@ -85,138 +85,150 @@ const MEANT: [(Type, &[&str]); 4] = [
 ];
 
 const COMBINATIONS: [(&str, Combination); 3] =
-    [("allOf", Combination::All), ("anyOf", Combination::Any), ("oneOf", Combination::One)];
+    [("allOf", Combination::AllOf), ("anyOf", Combination::Any), ("oneOf", Combination::OneOf)];
 
 /// Maximum length of a `$ref` chain.
-const REFERENCES_MAX: usize = 100;
+const MAX_REF_CHAIN: usize = 100;
 
-impl<'a> Place<'a> {
-    pub(super) fn inside(self, json: &'a Json) -> Place<'a> {
-        Place { json, ..self }
+impl<'a> Subschema<'a> {
+    pub(super) fn child(self, json: &'a Json) -> Subschema<'a> {
+        Subschema { json, ..self }
     }
 }
 
 impl Schema {
-    pub(super) fn root(&self) -> Place<'_> {
-        Place { document: 0, json: &self.documents[0].json }
+    pub(super) fn root(&self) -> Subschema<'_> {
+        Subschema { document: 0, json: &self.documents[0].json }
     }
 
     /// Returns the shape of a subschema. References were validated during parsing.
-    pub(super) fn shape<'a>(&'a self, place: Place<'a>) -> Shape<'a> {
-        let place = self.follow(place).unwrap_or(place);
-        let object = match place.json {
+    pub(super) fn shape<'a>(&'a self, subschema: Subschema<'a>) -> Shape<'a> {
+        let subschema = self.follow_refs(subschema).unwrap_or(subschema);
+        let object = match subschema.json {
             Json::Bool(false) => return Shape::Never,
             Json::Object(object) => object,
             _ => return Shape::Any,
         };
         let mut parts = Vec::new();
-        if let Some(types) = types(place, object) {
-            parts.push(Part::Keyword(types));
+        if let Some(types) = types(subschema, object) {
+            parts.push(CombinationPart::Keyword(types));
         }
         if let Some(Json::Array(values)) = object.get("enum") {
-            parts.push(Part::Keyword(Shape::Enum(values)));
+            parts.push(CombinationPart::Keyword(Shape::Enum(values)));
         }
         if let Some(value) = object.get("const") {
-            parts.push(Part::Keyword(Shape::Const(value)));
+            parts.push(CombinationPart::Keyword(Shape::Const(value)));
         }
         if let Some(inner) = object.get("not") {
-            parts.push(Part::Keyword(Shape::Not(place.inside(inner))));
+            parts.push(CombinationPart::Keyword(Shape::Not(subschema.child(inner))));
         }
         for (keyword, combination) in COMBINATIONS {
             if let Some(Json::Array(inner)) = object.get(keyword) {
-                let inner = inner.iter().map(|json| Part::Whole(place.inside(json))).collect();
-                parts.push(Part::Keyword(Shape::Combined(combination, inner)));
+                let inner = inner.iter().map(|json| CombinationPart::Schema(subschema.child(json))).collect();
+                parts.push(CombinationPart::Keyword(Shape::Combined(combination, inner)));
             }
         }
         match parts.len() {
             0 => Shape::Any,
             1 => match parts.remove(0) {
-                Part::Keyword(shape) => shape,
-                Part::Whole(place) => self.shape(place),
+                CombinationPart::Keyword(shape) => shape,
+                CombinationPart::Schema(subschema) => self.shape(subschema),
             },
-            _ => Shape::Combined(Combination::All, parts),
+            _ => Shape::Combined(Combination::AllOf, parts),
         }
     }
 
-    pub(super) fn part<'a>(&'a self, part: &Part<'a>) -> Shape<'a> {
+    pub(super) fn part_shape<'a>(&'a self, part: &CombinationPart<'a>) -> Shape<'a> {
         match part {
-            Part::Whole(place) => self.shape(*place),
-            Part::Keyword(shape) => shape.clone(),
+            CombinationPart::Schema(subschema) => self.shape(*subschema),
+            CombinationPart::Keyword(shape) => shape.clone(),
         }
     }
 
     /// Follows `$ref` to the schema that it names.
-    pub(super) fn follow<'a>(&'a self, mut place: Place<'a>) -> Result<Place<'a>, Invalid> {
-        for _ in 0..REFERENCES_MAX {
-            let Some(Json::String(reference)) = place.json.get("$ref") else { return Ok(place) };
-            place = self.referred(place.document, reference)?;
+    pub(super) fn follow_refs<'a>(&'a self, mut subschema: Subschema<'a>) -> Result<Subschema<'a>, Invalid> {
+        for _ in 0..MAX_REF_CHAIN {
+            let Some(Json::String(reference)) = subschema.json.get("$ref") else { return Ok(subschema) };
+            subschema = self.resolve_ref(subschema.document, reference)?;
         }
         Err(Invalid("a $ref refers to itself".to_owned()))
     }
 
-    fn referred(&self, from: usize, reference: &str) -> Result<Place<'_>, Invalid> {
+    fn resolve_ref(&self, from: usize, reference: &str) -> Result<Subschema<'_>, Invalid> {
         let (name, fragment) = reference.split_once('#').unwrap_or((reference, ""));
-        let is_meant = |document: &super::Document| {
+        let is_match = |document: &super::Document| {
             document.name == name || document.json.get("$id").and_then(Json::as_str) == Some(name)
         };
         let document = match name {
             "" => Some(from),
-            _ => self.documents.iter().position(is_meant).or_else(|| self.ends_with(name)),
+            _ => self.documents.iter().position(is_match).or_else(|| self.find_document_by_suffix(name)),
         };
         let document = document.ok_or_else(|| Invalid(format!("cannot resolve $ref: no reference is named {name}")))?;
         let root = &self.documents[document].json;
         let json = match fragment {
             "" => Some(root),
-            _ if fragment.starts_with('/') => root.pointer(&decoded(fragment)),
-            anchor => anchored(root, anchor),
+            _ if fragment.starts_with('/') => root.pointer(&percent_decode(fragment)),
+            anchor => find_anchor(root, anchor),
         };
-        json.map(|json| Place { document, json })
+        json.map(|json| Subschema { document, json })
             .ok_or_else(|| Invalid(format!("there is nothing at {reference}, which is the target of a $ref")))
     }
 
     /// Finds a document by suffix. A `$ref` that was resolved against `$id` ends with the reference's name.
-    fn ends_with(&self, name: &str) -> Option<usize> {
-        let is_meant = |document: &super::Document| {
+    fn find_document_by_suffix(&self, name: &str) -> Option<usize> {
+        let is_match = |document: &super::Document| {
             !document.name.is_empty() && name.ends_with(&format!("/{}", document.name.trim_start_matches('/')))
         };
-        self.documents.iter().position(is_meant)
+        self.documents.iter().position(is_match)
     }
 }
 
-fn types<'a>(place: Place<'a>, object: &'a Map<String, Json>) -> Option<Shape<'a>> {
+fn types<'a>(subschema: Subschema<'a>, object: &'a Map<String, Json>) -> Option<Shape<'a>> {
     let known = |name: &str| TYPES.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
     let kinds: Vec<Type> = match object.get("type") {
         Some(Json::String(name)) => known(name).into_iter().collect(),
         Some(Json::Array(names)) => names.iter().filter_map(Json::as_str).filter_map(known).collect(),
         _ => {
-            let is_meant = |keywords: &[&str]| keywords.iter().any(|keyword| object.contains_key(*keyword));
-            let meant: Vec<Type> =
-                MEANT.iter().filter(|(_, keywords)| is_meant(keywords)).map(|(kind, _)| *kind).collect();
-            return match meant.as_slice() {
+            let is_match = |keywords: &[&str]| keywords.iter().any(|keyword| object.contains_key(*keyword));
+            let implied: Vec<Type> = TYPE_IMPLYING_KEYWORDS
+                .iter()
+                .filter(|(_, keywords)| is_match(keywords))
+                .map(|(kind, _)| *kind)
+                .collect();
+            return match implied.as_slice() {
                 [] => None,
-                [kind] => Some(Shape::Typed(*kind, place, object)),
-                _ => Some(combined(Combination::All, &meant, place, object)),
+                [kind] => Some(Shape::Typed(*kind, subschema, object)),
+                _ => Some(combine_types(Combination::AllOf, &implied, subschema, object)),
             };
         }
     };
     match kinds.as_slice() {
-        [kind] => Some(Shape::Typed(*kind, place, object)),
-        _ => Some(combined(Combination::Any, &kinds, place, object)),
+        [kind] => Some(Shape::Typed(*kind, subschema, object)),
+        _ => Some(combine_types(Combination::Any, &kinds, subschema, object)),
     }
 }
 
-fn combined<'a>(how: Combination, kinds: &[Type], place: Place<'a>, object: &'a Map<String, Json>) -> Shape<'a> {
-    Shape::Combined(how, kinds.iter().map(|kind| Part::Keyword(Shape::Typed(*kind, place, object))).collect())
+fn combine_types<'a>(
+    combination: Combination,
+    kinds: &[Type],
+    subschema: Subschema<'a>,
+    object: &'a Map<String, Json>,
+) -> Shape<'a> {
+    Shape::Combined(
+        combination,
+        kinds.iter().map(|kind| CombinationPart::Keyword(Shape::Typed(*kind, subschema, object))).collect(),
+    )
 }
 
-fn anchored<'a>(json: &'a Json, anchor: &str) -> Option<&'a Json> {
-    let is_it = |name: &str| json.get(name).and_then(Json::as_str).map(|id| id.trim_start_matches('#')) == Some(anchor);
-    if is_it("$anchor") || is_it("$id") {
+fn find_anchor<'a>(json: &'a Json, anchor: &str) -> Option<&'a Json> {
+    let is_match =
+        |name: &str| json.get(name).and_then(Json::as_str).map(|id| id.trim_start_matches('#')) == Some(anchor);
+    if is_match("$anchor") || is_match("$id") {
         return Some(json);
     }
     match json {
-        Json::Array(items) => items.iter().find_map(|item| anchored(item, anchor)),
-        Json::Object(object) => object.values().find_map(|value| anchored(value, anchor)),
+        Json::Array(items) => items.iter().find_map(|item| find_anchor(item, anchor)),
+        Json::Object(object) => object.values().find_map(|value| find_anchor(value, anchor)),
         _ => None,
     }
 }
@@ -225,19 +237,19 @@ fn anchored<'a>(json: &'a Json, anchor: &str) -> Option<&'a Json> {
 /// references.
 pub(super) fn check(schema: &Schema) -> Result<(), Invalid> {
     for document in 0..schema.documents.len() {
-        check_place(schema, Place { document, json: &schema.documents[document].json })?;
+        check_subschema(schema, Subschema { document, json: &schema.documents[document].json })?;
     }
     Ok(())
 }
 
-fn check_place(schema: &Schema, place: Place<'_>) -> Result<(), Invalid> {
-    let object = match place.json {
+fn check_subschema(schema: &Schema, subschema: Subschema<'_>) -> Result<(), Invalid> {
+    let object = match subschema.json {
         Json::Bool(_) => return Ok(()),
         Json::Object(object) => object,
         other => return Err(Invalid(format!("a schema must be an object, true or false, not {other}"))),
     };
     if object.get("$ref").is_some_and(Json::is_string) {
-        schema.follow(place)?;
+        schema.follow_refs(subschema)?;
     }
     check_types(object)?;
     check_limits(object)?;
@@ -247,10 +259,10 @@ fn check_place(schema: &Schema, place: Place<'_>) -> Result<(), Invalid> {
                 "properties" | "patternProperties" | "definitions" | "$defs" | "dependentSchemas",
                 Json::Object(inner),
             ) => {
-                inner.values().try_for_each(|json| check_place(schema, place.inside(json)))?;
+                inner.values().try_for_each(|json| check_subschema(schema, subschema.child(json)))?;
             }
             ("allOf" | "anyOf" | "oneOf" | "prefixItems", Json::Array(inner)) | ("items", Json::Array(inner)) => {
-                inner.iter().try_for_each(|json| check_place(schema, place.inside(json)))?;
+                inner.iter().try_for_each(|json| check_subschema(schema, subschema.child(json)))?;
             }
             (
                 "items"
@@ -263,7 +275,7 @@ fn check_place(schema: &Schema, place: Place<'_>) -> Result<(), Invalid> {
                 | "then"
                 | "else",
                 json,
-            ) => check_place(schema, place.inside(json))?,
+            ) => check_subschema(schema, subschema.child(json))?,
             ("properties" | "patternProperties" | "definitions" | "$defs" | "allOf" | "anyOf" | "oneOf", other) => {
                 return Err(Invalid(format!("{keyword} is {other}")));
             }
@@ -286,12 +298,12 @@ fn check_types(object: &Map<String, Json>) -> Result<(), Invalid> {
 fn check_limits(object: &Map<String, Json>) -> Result<(), Invalid> {
     let is_number = ["minimum", "maximum", "multipleOf"];
     let is_count = ["minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties"];
-    let wrong = |keyword: &&&str| match object.get(**keyword) {
+    let is_invalid = |keyword: &&&str| match object.get(**keyword) {
         None => false,
         Some(value) if is_number.contains(*keyword) => !value.is_number(),
         Some(value) => value.as_f64().is_none_or(|value| value < 0.0 || value.fract() != 0.0),
     };
-    match is_number.iter().chain(&is_count).find(wrong) {
+    match is_number.iter().chain(&is_count).find(is_invalid) {
         None => Ok(()),
         Some(keyword) => Err(Invalid(format!("{keyword} is {}", object[*keyword]))),
     }

@@ -5,20 +5,20 @@
 //! `format`. An unsupported keyword is an error, so that no value passes unchecked.
 
 use super::Schema;
-use super::shape::Place;
+use super::shape::Subschema;
 use serde_json::{Map, Value as Json};
 
 /// Maximum nesting depth of schemas and values.
-const DEPTH_MAX: usize = 150;
+const MAX_DEPTH: usize = 150;
 /// Maximum number of validation steps. Every branch of a combination is tried in turn.
-const STEPS_MAX: usize = 1_000_000;
-const NOT_CHECKED: [&str; 4] = ["unevaluatedProperties", "unevaluatedItems", "$dynamicRef", "$recursiveRef"];
+const MAX_STEPS: usize = 1_000_000;
+const UNSUPPORTED_KEYWORDS: [&str; 4] = ["unevaluatedProperties", "unevaluatedItems", "$dynamicRef", "$recursiveRef"];
 
 type Object = Map<String, Json>;
 type JsonValidationResult = Result<(), String>;
 
 pub(super) fn validate(schema: &Schema, value: &Json) -> JsonValidationResult {
-    Validator { schema, depth: 0, steps_left: STEPS_MAX }.value(schema.root(), value, "")
+    Validator { schema, depth: 0, steps_left: MAX_STEPS }.value(schema.root(), value, "")
 }
 
 struct Validator<'a> {
@@ -28,83 +28,98 @@ struct Validator<'a> {
 }
 
 impl<'a> Validator<'a> {
-    fn value(&mut self, place: Place<'a>, value: &Json, at: &str) -> JsonValidationResult {
-        if self.depth > DEPTH_MAX || self.steps_left == 0 {
+    fn value(&mut self, subschema: Subschema<'a>, value: &Json, at: &str) -> JsonValidationResult {
+        if self.depth > MAX_DEPTH || self.steps_left == 0 {
             return Err("the schema is too recursive to validate against".to_owned());
         }
         self.depth += 1;
         self.steps_left -= 1;
-        let checked = self.check(place, value, at);
+        let checked = self.check(subschema, value, at);
         self.depth -= 1;
         checked
     }
 
-    fn check(&mut self, place: Place<'a>, value: &Json, at: &str) -> JsonValidationResult {
-        let place = self.schema.follow(place).map_err(|invalid| invalid.0)?;
-        let schema = match place.json {
+    fn check(&mut self, subschema: Subschema<'a>, value: &Json, at: &str) -> JsonValidationResult {
+        let subschema = self.schema.follow_refs(subschema).map_err(|invalid| invalid.0)?;
+        let schema = match subschema.json {
             Json::Bool(true) => return Ok(()),
             Json::Object(schema) => schema,
-            _ => return Err(format!("{} is not allowed", shown(at))),
+            _ => return Err(format!("{} is not allowed", path_label(at))),
         };
-        if let Some(keyword) = NOT_CHECKED.iter().find(|keyword| schema.contains_key(**keyword)) {
+        if let Some(keyword) = UNSUPPORTED_KEYWORDS.iter().find(|keyword| schema.contains_key(**keyword)) {
             return Err(format!("the schema uses {keyword}, which the validator does not support"));
         }
-        is_of_type(schema, value, at)?;
-        if schema.get("enum").and_then(Json::as_array).is_some_and(|values| !values.iter().any(|one| equal(one, value)))
+        check_type(schema, value, at)?;
+        if schema
+            .get("enum")
+            .and_then(Json::as_array)
+            .is_some_and(|values| !values.iter().any(|one| json_equal(one, value)))
         {
-            return Err(format!("{} is not one of the enum values", shown(at)));
+            return Err(format!("{} is not one of the enum values", path_label(at)));
         }
-        if schema.get("const").is_some_and(|one| !equal(one, value)) {
-            return Err(format!("{} has to be {}", shown(at), schema["const"]));
+        if schema.get("const").is_some_and(|one| !json_equal(one, value)) {
+            return Err(format!("{} has to be {}", path_label(at), schema["const"]));
         }
         match value {
             Json::Number(number) => check_number(schema, number.as_f64().unwrap_or_default(), at)?,
             Json::String(text) => check_text(schema, text, at)?,
-            Json::Array(items) => self.array(place, schema, items, at)?,
-            Json::Object(object) => self.object(place, schema, object, at)?,
+            Json::Array(items) => self.array(subschema, schema, items, at)?,
+            Json::Object(object) => self.object(subschema, schema, object, at)?,
             Json::Null | Json::Bool(_) => {}
         }
-        self.combinations(place, schema, value, at)
+        self.check_combinations(subschema, schema, value, at)
     }
 
-    fn combinations(&mut self, place: Place<'a>, schema: &'a Object, value: &Json, at: &str) -> JsonValidationResult {
+    fn check_combinations(
+        &mut self,
+        subschema: Subschema<'a>,
+        schema: &'a Object,
+        value: &Json,
+        at: &str,
+    ) -> JsonValidationResult {
         let parts = |keyword: &str| schema.get(keyword).and_then(Json::as_array);
         for part in parts("allOf").into_iter().flatten() {
-            self.value(place.inside(part), value, at)?;
+            self.value(subschema.child(part), value, at)?;
         }
         for (keyword, is_one) in [("anyOf", false), ("oneOf", true)] {
             let Some(parts) = parts(keyword) else { continue };
             let mut fitting = 0;
-            let mut why = String::new();
+            let mut message = String::new();
             for part in parts {
-                match self.value(place.inside(part), value, at) {
+                match self.value(subschema.child(part), value, at) {
                     Ok(()) => fitting += 1,
-                    Err(reason) => why = reason,
+                    Err(reason) => message = reason,
                 }
             }
             match fitting {
-                0 => return Err(format!("{} matches no subschema of {keyword}: {why}", shown(at))),
-                2.. if is_one => return Err(format!("{} matches more than one subschema of oneOf", shown(at))),
+                0 => return Err(format!("{} matches no subschema of {keyword}: {message}", path_label(at))),
+                2.. if is_one => return Err(format!("{} matches more than one subschema of oneOf", path_label(at))),
                 _ => {}
             }
         }
-        if schema.get("not").is_some_and(|inner| self.value(place.inside(inner), value, at).is_ok()) {
-            return Err(format!("{} matches the schema excluded by `not`", shown(at)));
+        if schema.get("not").is_some_and(|inner| self.value(subschema.child(inner), value, at).is_ok()) {
+            return Err(format!("{} matches the schema excluded by `not`", path_label(at)));
         }
         if let Some(condition) = schema.get("if") {
-            let branch = if self.value(place.inside(condition), value, at).is_ok() { "then" } else { "else" };
+            let branch = if self.value(subschema.child(condition), value, at).is_ok() { "then" } else { "else" };
             if let Some(branch) = schema.get(branch) {
-                self.value(place.inside(branch), value, at)?;
+                self.value(subschema.child(branch), value, at)?;
             }
         }
         Ok(())
     }
 
-    fn array(&mut self, place: Place<'a>, schema: &'a Object, items: &[Json], at: &str) -> JsonValidationResult {
+    fn array(
+        &mut self,
+        subschema: Subschema<'a>,
+        schema: &'a Object,
+        items: &[Json],
+        at: &str,
+    ) -> JsonValidationResult {
         check_count(schema, ["minItems", "maxItems"], items.len(), "items", at)?;
-        let is_repeated = |(index, item): (usize, &Json)| items[..index].iter().any(|other| equal(other, item));
+        let is_repeated = |(index, item): (usize, &Json)| items[..index].iter().any(|other| json_equal(other, item));
         if schema.get("uniqueItems") == Some(&Json::Bool(true)) && items.iter().enumerate().any(is_repeated) {
-            return Err(format!("{} has duplicate items", shown(at)));
+            return Err(format!("{} has duplicate items", path_label(at)));
         }
         let (first, rest) = match (schema.get("prefixItems"), schema.get("items")) {
             (Some(Json::Array(first)), rest) => (first.as_slice(), rest),
@@ -112,50 +127,59 @@ impl<'a> Validator<'a> {
             (_, rest) => (&[][..], rest),
         };
         for (index, item) in items.iter().enumerate() {
-            if let Some(wanted) = first.get(index).or(rest) {
-                self.value(place.inside(wanted), item, &format!("{at}/{index}"))?;
+            if let Some(expected) = first.get(index).or(rest) {
+                self.value(subschema.child(expected), item, &format!("{at}/{index}"))?;
             }
         }
-        if let Some(wanted) = schema.get("contains") {
-            let count = items.iter().filter(|item| self.value(place.inside(wanted), item, at).is_ok()).count();
+        if let Some(expected) = schema.get("contains") {
+            let count = items.iter().filter(|item| self.value(subschema.child(expected), item, at).is_ok()).count();
             let limit =
                 |keyword: &str| schema.get(keyword).and_then(Json::as_u64).and_then(|n| usize::try_from(n).ok());
             if count < limit("minContains").unwrap_or(1) || limit("maxContains").is_some_and(|max| count > max) {
-                return Err(format!("{} has {count} items matching `contains`, outside the allowed range", shown(at)));
+                return Err(format!(
+                    "{} has {count} items matching `contains`, outside the allowed range",
+                    path_label(at)
+                ));
             }
         }
         Ok(())
     }
 
-    fn object(&mut self, place: Place<'a>, schema: &'a Object, object: &Object, at: &str) -> JsonValidationResult {
+    fn object(
+        &mut self,
+        subschema: Subschema<'a>,
+        schema: &'a Object,
+        object: &Object,
+        at: &str,
+    ) -> JsonValidationResult {
         check_count(schema, ["minProperties", "maxProperties"], object.len(), "properties", at)?;
         let part = |keyword: &str| schema.get(keyword).and_then(Json::as_object);
         check_required(schema.get("required"), object, at)?;
         for (name, value) in object {
             let at = format!("{at}/{name}");
             if let Some(names) = schema.get("propertyNames") {
-                self.value(place.inside(names), &Json::from(name.as_str()), &at)?;
+                self.value(subschema.child(names), &Json::from(name.as_str()), &at)?;
             }
             let patterns = part("patternProperties").into_iter().flatten();
-            let own = part("properties").and_then(|properties| properties.get(name));
-            let mut wanted: Vec<&Json> = own.into_iter().collect();
+            let declared = part("properties").and_then(|properties| properties.get(name));
+            let mut expected: Vec<&Json> = declared.into_iter().collect();
             for (pattern, inner) in patterns {
                 if is_match(pattern, name)? {
-                    wanted.push(inner);
+                    expected.push(inner);
                 }
             }
-            if wanted.is_empty() {
-                wanted.extend(schema.get("additionalProperties"));
+            if expected.is_empty() {
+                expected.extend(schema.get("additionalProperties"));
             }
-            for inner in wanted {
-                self.value(place.inside(inner), value, &at)?;
+            for inner in expected {
+                self.value(subschema.child(inner), value, &at)?;
             }
         }
         for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
-            for (_, wanted) in part(keyword).into_iter().flatten().filter(|(name, _)| object.contains_key(*name)) {
-                match wanted {
-                    Json::Array(_) => check_required(Some(wanted), object, at)?,
-                    inner => self.value(place.inside(inner), &Json::Object(object.clone()), at)?,
+            for (_, expected) in part(keyword).into_iter().flatten().filter(|(name, _)| object.contains_key(*name)) {
+                match expected {
+                    Json::Array(_) => check_required(Some(expected), object, at)?,
+                    inner => self.value(subschema.child(inner), &Json::Object(object.clone()), at)?,
                 }
             }
         }
@@ -163,7 +187,7 @@ impl<'a> Validator<'a> {
     }
 }
 
-fn is_of_type(schema: &Object, value: &Json, at: &str) -> JsonValidationResult {
+fn check_type(schema: &Object, value: &Json, at: &str) -> JsonValidationResult {
     let is = |name: &Json| match (name.as_str().unwrap_or_default(), value) {
         ("null", Json::Null) | ("boolean", Json::Bool(_)) | ("number", Json::Number(_)) => true,
         ("integer", Json::Number(number)) => !number.is_f64() || number.as_f64().is_some_and(|n| n.fract() == 0.0),
@@ -174,14 +198,14 @@ fn is_of_type(schema: &Object, value: &Json, at: &str) -> JsonValidationResult {
         None => Ok(()),
         Some(Json::Array(names)) if names.iter().any(is) => Ok(()),
         Some(name) if is(name) => Ok(()),
-        Some(wanted) => Err(format!("{} has to be {wanted}", shown(at))),
+        Some(expected) => Err(format!("{} has to be {expected}", path_label(at))),
     }
 }
 
 fn check_number(schema: &Object, number: f64, at: &str) -> JsonValidationResult {
     let limit = |keyword: &str| schema.get(keyword).and_then(Json::as_f64);
     let is_exclusive = |keyword: &str| schema.get(keyword) == Some(&Json::Bool(true));
-    let wrong = [
+    let violations = [
         (
             "minimum",
             limit("minimum").is_some_and(|min| number < min || (number == min && is_exclusive("exclusiveMinimum"))),
@@ -194,24 +218,24 @@ fn check_number(schema: &Object, number: f64, at: &str) -> JsonValidationResult 
         ("exclusiveMaximum", limit("exclusiveMaximum").is_some_and(|max| number >= max)),
         ("multipleOf", limit("multipleOf").is_some_and(|factor| (number / factor).fract().abs() > 1e-9)),
     ];
-    match wrong.iter().find(|(_, is_wrong)| *is_wrong) {
+    match violations.iter().find(|(_, is_violated)| *is_violated) {
         None => Ok(()),
-        Some((keyword, _)) => Err(format!("{} violates {keyword} {}", shown(at), schema[*keyword])),
+        Some((keyword, _)) => Err(format!("{} violates {keyword} {}", path_label(at), schema[*keyword])),
     }
 }
 
 fn check_text(schema: &Object, text: &str, at: &str) -> JsonValidationResult {
     check_count(schema, ["minLength", "maxLength"], text.chars().count(), "characters", at)?;
     match schema.get("pattern").and_then(Json::as_str) {
-        Some(pattern) if !is_match(pattern, text)? => Err(format!("{} does not match {pattern}", shown(at))),
+        Some(pattern) if !is_match(pattern, text)? => Err(format!("{} does not match {pattern}", path_label(at))),
         _ => Ok(()),
     }
 }
 
-fn check_count(schema: &Object, [min, max]: [&str; 2], count: usize, what: &str, at: &str) -> JsonValidationResult {
+fn check_count(schema: &Object, [min, max]: [&str; 2], count: usize, unit: &str, at: &str) -> JsonValidationResult {
     let limit = |keyword: &str| schema.get(keyword).and_then(Json::as_f64);
     match limit(min).is_some_and(|min| (count as f64) < min) || limit(max).is_some_and(|max| count as f64 > max) {
-        true => Err(format!("{} has {count} {what}", shown(at))),
+        true => Err(format!("{} has {count} {unit}", path_label(at))),
         false => Ok(()),
     }
 }
@@ -220,7 +244,7 @@ fn check_required(names: Option<&Json>, object: &Object, at: &str) -> JsonValida
     let mut names = names.and_then(Json::as_array).into_iter().flatten().filter_map(Json::as_str);
     match names.find(|name| !object.contains_key(*name)) {
         None => Ok(()),
-        Some(name) => Err(format!("{} lacks {name}", shown(at))),
+        Some(name) => Err(format!("{} lacks {name}", path_label(at))),
     }
 }
 
@@ -231,17 +255,17 @@ fn is_match(pattern: &str, text: &str) -> Result<bool, String> {
 }
 
 /// Compares two values. JSON Schema has one number type, so 1 equals 1.0.
-fn equal(one: &Json, other: &Json) -> bool {
+fn json_equal(one: &Json, other: &Json) -> bool {
     match (one, other) {
         (Json::Number(a), Json::Number(b)) => a == b || a.as_f64() == b.as_f64(),
-        (Json::Array(a), Json::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| equal(a, b)),
+        (Json::Array(a), Json::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| json_equal(a, b)),
         (Json::Object(a), Json::Object(b)) => {
-            a.len() == b.len() && a.iter().all(|(name, a)| b.get(name).is_some_and(|b| equal(a, b)))
+            a.len() == b.len() && a.iter().all(|(name, a)| b.get(name).is_some_and(|b| json_equal(a, b)))
         }
         _ => one == other,
     }
 }
 
-fn shown(at: &str) -> &str {
+fn path_label(at: &str) -> &str {
     if at.is_empty() { "the value" } else { at }
 }

@@ -1,32 +1,32 @@
 //! Checks whether a reader schema can read everything that a writer schema allows. Fields are matched by number.
 
 use super::Schema;
-use crate::difference::{Difference, Roles};
+use crate::difference::{Difference, RoleLabels};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor, Syntax};
 use std::collections::BTreeSet;
 
-pub(crate) fn differences(reader: &Schema, writer: &Schema, roles: Roles) -> Vec<Difference> {
-    let mut check = Check { roles, seen: BTreeSet::new(), left: Vec::new(), found: Vec::new() };
-    if reader.own.package_name() != writer.own.package_name() {
-        let Roles { reader, writer } = roles;
-        let what =
+pub(crate) fn find_incompatibilities(reader: &Schema, writer: &Schema, roles: RoleLabels) -> Vec<Difference> {
+    let mut check = Check { roles, seen: BTreeSet::new(), pending: Vec::new(), reported: Vec::new() };
+    if reader.root_file.package_name() != writer.root_file.package_name() {
+        let RoleLabels { reader, writer } = roles;
+        let description =
             format!("The package at '#/' in the {reader} schema does not match the package in the {writer} schema");
-        check.add("PACKAGE_CHANGED", "#/", what);
+        check.add("PACKAGE_CHANGED", "#/", description);
     }
-    check.messages(reader.own.messages().collect(), writer.own.messages().collect(), "#/");
+    check.messages(reader.root_file.messages().collect(), writer.root_file.messages().collect(), "#/");
     // Iterate rather than recurse, because messages can refer to each other through any number of files.
-    while let Some((reader, writer, path)) = check.left.pop() {
+    while let Some((reader, writer, path)) = check.pending.pop() {
         check.message(&reader, &writer, &path);
     }
-    check.found
+    check.reported
 }
 
 struct Check {
-    roles: Roles,
+    roles: RoleLabels,
     /// The writer's messages that have been compared or are queued.
     seen: BTreeSet<String>,
-    left: Vec<(MessageDescriptor, MessageDescriptor, String)>,
-    found: Vec<Difference>,
+    pending: Vec<(MessageDescriptor, MessageDescriptor, String)>,
+    reported: Vec<Difference>,
 }
 
 /// Wire encodings. A scalar may change to another type with the same encoding.
@@ -45,77 +45,77 @@ enum Encoding {
 impl Check {
     fn messages(&mut self, readers: Vec<MessageDescriptor>, writers: Vec<MessageDescriptor>, path: &str) {
         for writer in writers.into_iter().filter(|message| !message.is_map_entry()) {
-            let path = inside(path, writer.name());
+            let path = child_path(path, writer.name());
             match readers.iter().find(|reader| reader.name() == writer.name()) {
-                Some(reader) => self.later(reader.clone(), writer, path),
+                Some(reader) => self.enqueue(reader.clone(), writer, path),
                 None => {
-                    let Roles { reader, writer } = self.roles;
-                    let what = format!(
+                    let RoleLabels { reader, writer } = self.roles;
+                    let description = format!(
                         "The {reader} schema is missing a MESSAGE type at path '{path}' in the {writer} schema"
                     );
-                    self.add("MESSAGE_REMOVED", &path, what);
+                    self.add("MESSAGE_REMOVED", &path, description);
                 }
             }
         }
     }
 
-    fn later(&mut self, reader: MessageDescriptor, writer: MessageDescriptor, path: String) {
+    fn enqueue(&mut self, reader: MessageDescriptor, writer: MessageDescriptor, path: String) {
         if self.seen.insert(writer.full_name().to_owned()) {
-            self.left.push((reader, writer, path));
+            self.pending.push((reader, writer, path));
         }
     }
 
     fn message(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor, path: &str) {
         self.messages(reader.child_messages().collect(), writer.child_messages().collect(), path);
         for old in writer.fields() {
-            let path = inside(path, old.number());
+            let path = child_path(path, old.number());
             match reader.get_field(old.number()) {
                 Some(new) => self.field(&new, &old, &path),
-                None => self.removed(&old, reader, &path),
+                None => self.check_removed_field(&old, reader, &path),
             }
         }
         for new in reader.fields().filter(|new| writer.get_field(new.number()).is_none()) {
             if new.cardinality() == Cardinality::Required {
-                self.say("REQUIRED_FIELD_ADDED", &inside(path, new.number()), "has a new required field");
+                self.report("REQUIRED_FIELD_ADDED", &child_path(path, new.number()), "has a new required field");
             }
         }
         for oneof in reader.oneofs().filter(|oneof| !is_synthetic(oneof)) {
-            self.oneof(&oneof, writer, path);
+            self.check_oneof(&oneof, writer, path);
         }
     }
 
-    fn removed(&mut self, old: &FieldDescriptor, reader: &MessageDescriptor, path: &str) {
+    fn check_removed_field(&mut self, old: &FieldDescriptor, reader: &MessageDescriptor, path: &str) {
         if old.cardinality() == Cardinality::Required {
-            self.say("REQUIRED_FIELD_REMOVED", path, "lacks a required field");
+            self.report("REQUIRED_FIELD_REMOVED", path, "lacks a required field");
         }
-        let is_kept = |oneof: &OneofDescriptor| reader.oneofs().any(|other| other.name() == oneof.name());
-        if oneof_of(old).is_some_and(|oneof| is_kept(&oneof)) {
-            self.say("ONEOF_FIELD_REMOVED", path, "lacks a oneof field");
+        let is_retained = |oneof: &OneofDescriptor| reader.oneofs().any(|other| other.name() == oneof.name());
+        if declared_oneof(old).is_some_and(|oneof| is_retained(&oneof)) {
+            self.report("ONEOF_FIELD_REMOVED", path, "lacks a oneof field");
         }
     }
 
     /// Checks a oneof. Fields that could be set together cannot move into one oneof, where only the last is read.
-    fn oneof(&mut self, oneof: &OneofDescriptor, writer: &MessageDescriptor, path: &str) {
+    fn check_oneof(&mut self, oneof: &OneofDescriptor, writer: &MessageDescriptor, path: &str) {
         let is_old = writer.oneofs().any(|other| other.name() == oneof.name());
         let old: Vec<FieldDescriptor> = oneof.fields().filter_map(|field| writer.get_field(field.number())).collect();
         let origins: BTreeSet<Option<String>> =
-            old.iter().map(|field| oneof_of(field).map(|oneof| oneof.name().to_owned())).collect();
-        let moved = old.iter().filter(|field| oneof_of(field).is_none_or(|other| other.name() != oneof.name()));
+            old.iter().map(|field| declared_oneof(field).map(|oneof| oneof.name().to_owned())).collect();
+        let moved = old.iter().filter(|field| declared_oneof(field).is_none_or(|other| other.name() != oneof.name()));
         let moved: Vec<u32> = moved.map(FieldDescriptor::number).collect();
         let is_renamed = origins.len() == 1 && !origins.contains(&None);
         match moved.as_slice() {
             [] => {}
             [first, ..] if is_old => {
-                self.say(
+                self.report(
                     "FIELD_MOVED_TO_EXISTING_ONEOF",
-                    &inside(path, first),
+                    &child_path(path, first),
                     "has a field moved into an existing oneof",
                 );
             }
             [_, _, ..] if !is_renamed => {
-                self.say(
+                self.report(
                     "MULTIPLE_FIELDS_MOVED_TO_ONEOF",
-                    &inside(path, oneof.name()),
+                    &child_path(path, oneof.name()),
                     "has several fields moved into a new oneof",
                 );
             }
@@ -125,16 +125,16 @@ impl Check {
 
     fn field(&mut self, new: &FieldDescriptor, old: &FieldDescriptor, path: &str) {
         match (new.kind(), old.kind()) {
-            _ if new.is_map() != old.is_map() => self.kind_changed(path),
+            _ if new.is_map() != old.is_map() => self.report_kind_changed(path),
             (Kind::Message(new), Kind::Message(old)) if new.is_map_entry() && old.is_map_entry() => {
-                self.kinds(&new.map_entry_key_field(), &old.map_entry_key_field(), path);
-                self.kinds(&new.map_entry_value_field(), &old.map_entry_value_field(), path);
+                self.check_kinds(&new.map_entry_key_field(), &old.map_entry_key_field(), path);
+                self.check_kinds(&new.map_entry_value_field(), &old.map_entry_value_field(), path);
             }
-            _ => self.kinds(new, old, path),
+            _ => self.check_kinds(new, old, path),
         }
         let is_number = !matches!(encoding(&new.kind()), Encoding::Text | Encoding::Message);
         let (label, before) = (new.cardinality(), old.cardinality());
-        let is_refused = match (label, before) {
+        let is_incompatible = match (label, before) {
             (Cardinality::Required, Cardinality::Required) => false,
             (Cardinality::Required, _) => true,
             (_, Cardinality::Required) => is_number,
@@ -143,42 +143,46 @@ impl Check {
             (Cardinality::Repeated, Cardinality::Optional) => is_number && old.parent_file().syntax() == Syntax::Proto2,
             _ => false,
         };
-        if is_refused {
-            self.say("FIELD_NUMERIC_LABEL_CHANGED", path, "has a different field label");
+        if is_incompatible {
+            self.report("FIELD_NUMERIC_LABEL_CHANGED", path, "has a different field label");
         }
     }
 
-    fn kinds(&mut self, new: &FieldDescriptor, old: &FieldDescriptor, path: &str) {
+    fn check_kinds(&mut self, new: &FieldDescriptor, old: &FieldDescriptor, path: &str) {
         match (new.kind(), old.kind()) {
             (Kind::Message(new), Kind::Message(old)) if new.full_name() == old.full_name() => {
-                self.later(new, old, path.to_owned());
+                self.enqueue(new, old, path.to_owned());
             }
             (Kind::Message(_), Kind::Message(_)) => {
-                self.say("FIELD_NAMED_TYPE_CHANGED", path, "has a field with a different message type");
+                self.report("FIELD_NAMED_TYPE_CHANGED", path, "has a field with a different message type");
             }
-            (Kind::Message(_), _) | (_, Kind::Message(_)) => self.kind_changed(path),
+            (Kind::Message(_), _) | (_, Kind::Message(_)) => self.report_kind_changed(path),
             (new, old) if encoding(&new) == encoding(&old) => {}
             _ => {
-                let Roles { reader, writer } = self.roles;
-                let what = format!(
+                let RoleLabels { reader, writer } = self.roles;
+                let description = format!(
                     "The kind of a SCALAR field at path '{path}' in the {reader} schema does not match its kind in the {writer} schema"
                 );
-                self.add("FIELD_SCALAR_KIND_CHANGED", path, what);
+                self.add("FIELD_SCALAR_KIND_CHANGED", path, description);
             }
         }
     }
 
-    fn kind_changed(&mut self, path: &str) {
-        self.say("FIELD_KIND_CHANGED", path, "has a different kind of field");
+    fn report_kind_changed(&mut self, path: &str) {
+        self.report("FIELD_KIND_CHANGED", path, "has a different kind of field");
     }
 
-    fn say(&mut self, reason: &'static str, path: &str, what: &str) {
-        let Roles { reader, writer } = self.roles;
-        self.add(reason, path, format!("The {reader} schema {what} at path '{path}', unlike the {writer} schema"));
+    fn report(&mut self, reason: &'static str, path: &str, description: &str) {
+        let RoleLabels { reader, writer } = self.roles;
+        self.add(
+            reason,
+            path,
+            format!("The {reader} schema {description} at path '{path}', unlike the {writer} schema"),
+        );
     }
 
     fn add(&mut self, reason: &'static str, path: &str, description: String) {
-        self.found.push(Difference { reason, path: path.to_owned(), description, detail: None });
+        self.reported.push(Difference { reason, path: path.to_owned(), description, detail: None });
     }
 }
 
@@ -196,7 +200,7 @@ fn encoding(kind: &Kind) -> Encoding {
 }
 
 /// Returns the field's oneof, excluding the synthetic one that proto3 `optional` creates.
-fn oneof_of(field: &FieldDescriptor) -> Option<OneofDescriptor> {
+fn declared_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|oneof| !is_synthetic(oneof))
 }
 
@@ -204,6 +208,6 @@ fn is_synthetic(oneof: &OneofDescriptor) -> bool {
     oneof.fields().len() == 1 && oneof.fields().all(|field| field.field_descriptor_proto().proto3_optional())
 }
 
-fn inside(path: &str, part: impl std::fmt::Display) -> String {
+fn child_path(path: &str, part: impl std::fmt::Display) -> String {
     format!("{}/{part}", path.trim_end_matches('/'))
 }

@@ -37,9 +37,9 @@ fn described_message(message: &DescriptorProto, resolved: &DescriptorProto) -> D
 }
 
 fn described_field(field: &FieldDescriptorProto, resolved: &FieldDescriptorProto) -> FieldDescriptorProto {
-    let is_told = field.label() != Label::Optional || field.oneof_index.is_some();
+    let is_explicit = field.label() != Label::Optional || field.oneof_index.is_some();
     FieldDescriptorProto {
-        label: field.label.filter(|_| is_told),
+        label: field.label.filter(|_| is_explicit),
         r#type: field.r#type.filter(|_| field.type_name.is_none()),
         type_name: field.type_name.clone(),
         json_name: field.json_name.clone().filter(|_| field.name() != "key" && field.name() != "value"),

@@ -13,23 +13,26 @@ use std::collections::BTreeMap;
 /// Descriptor field numbers, which form the source paths of comments.
 mod tag {
     pub(super) const FILE_MESSAGE: i32 = 4;
-    pub(super) const FILE_ENUM: i32 = 5;
+    pub(super) const FILE_ENUM_TAG: i32 = 5;
     pub(super) const FILE_SERVICE: i32 = 6;
     pub(super) const FIELD: i32 = 2;
-    pub(super) const NESTED: i32 = 3;
-    pub(super) const ENUM: i32 = 4;
-    pub(super) const ONEOF: i32 = 8;
+    pub(super) const NESTED_TYPE_TAG: i32 = 3;
+    pub(super) const ENUM_TYPE_TAG: i32 = 4;
+    pub(super) const ONEOF_TAG: i32 = 8;
     pub(super) const VALUE: i32 = 2;
-    pub(super) const METHOD: i32 = 2;
+    pub(super) const METHOD_TAG: i32 = 2;
 }
 
 /// One past the largest valid field number.
-const NUMBERS_END: i32 = 536_870_912;
+const FIELD_NUMBER_END: i32 = 536_870_912;
 
 pub(super) fn print(file: &FileDescriptorProto) -> String {
     let locations = file.source_code_info.iter().flat_map(|info| &info.location);
-    let places = locations.map(|location| (location.path.as_slice(), location)).collect();
-    let printer = Printer { places, is_proto2: file.syntax.as_deref().is_none_or(|syntax| syntax == "proto2") };
+    let locations_by_path = locations.map(|location| (location.path.as_slice(), location)).collect();
+    let printer = Printer {
+        locations: locations_by_path,
+        is_proto2: file.syntax.as_deref().is_none_or(|syntax| syntax == "proto2"),
+    };
     let mut head = String::new();
     if let Some(syntax) = &file.syntax {
         head.push_str(&format!("syntax = \"{syntax}\";\n"));
@@ -38,14 +41,14 @@ pub(super) fn print(file: &FileDescriptorProto) -> String {
         head.push_str(&format!("package {package};\n"));
     }
     let options = option_lines(file.options.as_ref(), "google.protobuf.FileOptions", |o| &o.uninterpreted_option);
-    let types = printer.types(&[], &file.message_type, tag::FILE_MESSAGE, &file.enum_type, tag::FILE_ENUM);
+    let types = printer.types(&[], &file.message_type, tag::FILE_MESSAGE, &file.enum_type, tag::FILE_ENUM_TAG);
     let services = file.service.iter().enumerate();
     let services =
         services.map(|(index, service)| printer.service(service, &[tag::FILE_SERVICE, index as i32])).collect();
-    sections(&[head, imports(file), options, types, printer.extends(&file.extension), services])
+    join_sections(&[head, format_imports(file), options, types, printer.format_extensions(&file.extension), services])
 }
 
-fn imports(file: &FileDescriptorProto) -> String {
+fn format_imports(file: &FileDescriptorProto) -> String {
     let kind = |index: usize| match index as i32 {
         index if file.public_dependency.contains(&index) => "public ",
         index if file.weak_dependency.contains(&index) => "weak ",
@@ -60,7 +63,7 @@ fn imports(file: &FileDescriptorProto) -> String {
 
 struct Printer<'a> {
     /// Source locations and comments by path. Empty for a schema that was given as a descriptor.
-    places: BTreeMap<&'a [i32], &'a Location>,
+    locations: BTreeMap<&'a [i32], &'a Location>,
     is_proto2: bool,
 }
 
@@ -78,18 +81,18 @@ impl Printer<'_> {
         let mut types = Vec::new();
         for (index, message) in messages.iter().enumerate().filter(|(_, message)| !is_map_entry(message)) {
             let path = at(message_tag, index);
-            types.push((self.line(&path), self.message(message, &path)));
+            types.push((self.source_position(&path), self.message(message, &path)));
         }
         for (index, one) in enums.iter().enumerate() {
             let path = at(enum_tag, index);
-            types.push((self.line(&path), self.enumeration(one, &path)));
+            types.push((self.source_position(&path), self.format_enum(one, &path)));
         }
         types.sort_by_key(|(line, _)| *line);
         types.into_iter().map(|(_, text)| text).collect()
     }
 
-    fn line(&self, path: &[i32]) -> Option<(i32, i32)> {
-        let span = &self.places.get(path)?.span;
+    fn source_position(&self, path: &[i32]) -> Option<(i32, i32)> {
+        let span = &self.locations.get(path)?.span;
         Some((*span.first()?, *span.get(1)?))
     }
 
@@ -106,22 +109,23 @@ impl Printer<'_> {
             let is_its = |field: &FieldDescriptorProto| is_in_oneof(field) && field.oneof_index == Some(index as i32);
             let members: String = fields.clone().filter(|(_, field)| is_its(field)).map(field).collect();
             if !members.is_empty() {
-                let comments = self.comments(&[path, &[tag::ONEOF, index as i32]].concat());
+                let comments = self.format_comments(&[path, &[tag::ONEOF_TAG, index as i32]].concat());
                 oneofs.push_str(&format!("{comments}{}", block(&format!("oneof {}", oneof.name()), &[members])));
             }
         }
         let extensions: String = message
             .extension_range
             .iter()
-            .map(|range| format!("extensions {};\n", numbers(range.start(), range.end())))
+            .map(|range| format!("extensions {};\n", format_range(range.start(), range.end())))
             .collect();
-        let types = self.types(path, &message.nested_type, tag::NESTED, &message.enum_type, tag::ENUM);
-        let reserved = reserved(
-            message.reserved_range.iter().map(|range| numbers(range.start(), range.end())).collect(),
+        let types =
+            self.types(path, &message.nested_type, tag::NESTED_TYPE_TAG, &message.enum_type, tag::ENUM_TYPE_TAG);
+        let reserved = format_reserved(
+            message.reserved_range.iter().map(|range| format_range(range.start(), range.end())).collect(),
             &message.reserved_name,
         );
-        let parts = [reserved, options, plain, oneofs, extensions, types, self.extends(&message.extension)];
-        format!("{}{}", self.comments(path), block(&format!("message {}", message.name()), &parts))
+        let parts = [reserved, options, plain, oneofs, extensions, types, self.format_extensions(&message.extension)];
+        format!("{}{}", self.format_comments(path), block(&format!("message {}", message.name()), &parts))
     }
 
     fn field(&self, field: &FieldDescriptorProto, message: &DescriptorProto, path: &[i32]) -> String {
@@ -130,7 +134,8 @@ impl Printer<'_> {
             Some([key, value]) => ("", format!("map<{}, {}>", type_name(key), type_name(value))),
             _ => (self.label(field), type_name(field)),
         };
-        let mut options = options(field.options.as_ref(), "google.protobuf.FieldOptions", |o| &o.uninterpreted_option);
+        let mut options =
+            format_options(field.options.as_ref(), "google.protobuf.FieldOptions", |o| &o.uninterpreted_option);
         if let Some(default) = &field.default_value {
             let is_text = matches!(field.r#type(), Type::String | Type::Bytes) && field.type_name.is_none();
             options.push(format!("default = {}", if is_text { quoted(default) } else { default.clone() }));
@@ -139,8 +144,8 @@ impl Printer<'_> {
         if let Some(json_name) = field.json_name.as_ref().filter(|name| **name != json_name(field.name())) {
             options.push(format!("json_name = {}", quoted(json_name)));
         }
-        let comments = self.comments(path);
-        format!("{comments}{label}{kind} {} = {}{};\n", field.name(), field.number(), in_brackets(&options))
+        let comments = self.format_comments(path);
+        format!("{comments}{label}{kind} {} = {}{};\n", field.name(), field.number(), bracketed_options(&options))
     }
 
     fn label(&self, field: &FieldDescriptorProto) -> &'static str {
@@ -154,22 +159,27 @@ impl Printer<'_> {
         }
     }
 
-    fn enumeration(&self, one: &EnumDescriptorProto, path: &[i32]) -> String {
-        let mut body = reserved(
-            one.reserved_range.iter().map(|range| numbers(range.start(), range.end().saturating_add(1))).collect(),
+    fn format_enum(&self, one: &EnumDescriptorProto, path: &[i32]) -> String {
+        let mut body = format_reserved(
+            one.reserved_range.iter().map(|range| format_range(range.start(), range.end().saturating_add(1))).collect(),
             &one.reserved_name,
         );
         body.push_str(&option_lines(one.options.as_ref(), "google.protobuf.EnumOptions", |o| &o.uninterpreted_option));
         for (index, value) in one.value.iter().enumerate() {
-            let comments = self.comments(&[path, &[tag::VALUE, index as i32]].concat());
+            let comments = self.format_comments(&[path, &[tag::VALUE, index as i32]].concat());
             let options =
-                options(value.options.as_ref(), "google.protobuf.EnumValueOptions", |o| &o.uninterpreted_option);
-            body.push_str(&format!("{comments}{} = {}{};\n", value.name(), value.number(), in_brackets(&options)));
+                format_options(value.options.as_ref(), "google.protobuf.EnumValueOptions", |o| &o.uninterpreted_option);
+            body.push_str(&format!(
+                "{comments}{} = {}{};\n",
+                value.name(),
+                value.number(),
+                bracketed_options(&options)
+            ));
         }
-        format!("{}{}", self.comments(path), block(&format!("enum {}", one.name()), &[body]))
+        format!("{}{}", self.format_comments(path), block(&format!("enum {}", one.name()), &[body]))
     }
 
-    fn extends(&self, extensions: &[FieldDescriptorProto]) -> String {
+    fn format_extensions(&self, extensions: &[FieldDescriptorProto]) -> String {
         let mut by_type: Vec<(&str, String)> = Vec::new();
         for field in extensions {
             let text = self.field(field, &DescriptorProto::default(), &[]);
@@ -185,7 +195,7 @@ impl Printer<'_> {
         let stream = |is_stream: bool| if is_stream { "stream " } else { "" };
         let mut methods = String::new();
         for (index, method) in service.method.iter().enumerate() {
-            let comments = self.comments(&[path, &[tag::METHOD, index as i32]].concat());
+            let comments = self.format_comments(&[path, &[tag::METHOD_TAG, index as i32]].concat());
             let options =
                 option_lines(method.options.as_ref(), "google.protobuf.MethodOptions", |o| &o.uninterpreted_option);
             let body = if options.is_empty() { String::new() } else { format!(" {{\n{}}}", indented(&options)) };
@@ -200,11 +210,11 @@ impl Printer<'_> {
         }
         let options =
             option_lines(service.options.as_ref(), "google.protobuf.ServiceOptions", |o| &o.uninterpreted_option);
-        format!("{}{}", self.comments(path), block(&format!("service {}", service.name()), &[options, methods]))
+        format!("{}{}", self.format_comments(path), block(&format!("service {}", service.name()), &[options, methods]))
     }
 
-    fn comments(&self, path: &[i32]) -> String {
-        let Some(location) = self.places.get(path) else { return String::new() };
+    fn format_comments(&self, path: &[i32]) -> String {
+        let Some(location) = self.locations.get(path) else { return String::new() };
         let comments = [&location.leading_comments, &location.trailing_comments].into_iter().flatten();
         let lines = comments.flat_map(|text| text.trim_end().lines());
         lines.map(|line| format!("// {}\n", line.strip_prefix(' ').unwrap_or(line))).collect()
@@ -246,15 +256,15 @@ fn json_name(name: &str) -> String {
 }
 
 /// Formats a range of field numbers. `end` is exclusive.
-fn numbers(start: i32, end: i32) -> String {
+fn format_range(start: i32, end: i32) -> String {
     match end.saturating_sub(1) {
         last if last == start => start.to_string(),
-        last if last >= NUMBERS_END - 1 => format!("{start} to max"),
+        last if last >= FIELD_NUMBER_END - 1 => format!("{start} to max"),
         last => format!("{start} to {last}"),
     }
 }
 
-fn reserved(ranges: Vec<String>, names: &[String]) -> String {
+fn format_reserved(ranges: Vec<String>, names: &[String]) -> String {
     let names: Vec<String> = names.iter().map(|name| quoted(name)).collect();
     let lines = [ranges, names].into_iter().filter(|items| !items.is_empty());
     lines.map(|items| format!("reserved {};\n", items.join(", "))).collect()
@@ -276,7 +286,7 @@ fn quoted(text: &str) -> String {
     out
 }
 
-fn in_brackets(options: &[String]) -> String {
+fn bracketed_options(options: &[String]) -> String {
     match options {
         [] => String::new(),
         [one] => format!(" [{one}]"),
@@ -289,18 +299,22 @@ fn option_lines<M: Message>(
     kind: &str,
     raw: impl Fn(&M) -> &Vec<UninterpretedOption>,
 ) -> String {
-    options(options_of, kind, raw).into_iter().map(|option| format!("option {option};\n")).collect()
+    format_options(options_of, kind, raw).into_iter().map(|option| format!("option {option};\n")).collect()
 }
 
 /// Formats options: those from source text as written, and those from a descriptor by field name.
-fn options<M: Message>(options: Option<&M>, kind: &str, raw: impl Fn(&M) -> &Vec<UninterpretedOption>) -> Vec<String> {
+fn format_options<M: Message>(
+    options: Option<&M>,
+    kind: &str,
+    raw: impl Fn(&M) -> &Vec<UninterpretedOption>,
+) -> Vec<String> {
     let Some(options) = options else { return Vec::new() };
-    let written = raw(options).iter().map(written_option);
+    let written = raw(options).iter().map(format_source_option);
     let kind = DescriptorPool::global().get_message_by_name(kind);
     let known = kind.and_then(|kind| DynamicMessage::decode(kind, options.encode_to_vec().as_slice()).ok());
     let known =
         known.iter().flat_map(DynamicMessage::fields).filter(|(field, _)| field.name() != "uninterpreted_option");
-    let shown = |(field, value): (prost_reflect::FieldDescriptor, &Value)| {
+    let format_field = |(field, value): (prost_reflect::FieldDescriptor, &Value)| {
         let value = match (value, field.kind()) {
             (Value::String(text), _) => quoted(text),
             (Value::EnumNumber(number), prost_reflect::Kind::Enum(kind)) => {
@@ -310,10 +324,10 @@ fn options<M: Message>(options: Option<&M>, kind: &str, raw: impl Fn(&M) -> &Vec
         };
         format!("{} = {value}", field.name())
     };
-    written.chain(known.map(shown)).collect()
+    written.chain(known.map(format_field)).collect()
 }
 
-fn written_option(option: &UninterpretedOption) -> String {
+fn format_source_option(option: &UninterpretedOption) -> String {
     let part = |part: &prost_types::uninterpreted_option::NamePart| match part.is_extension {
         true => format!("({})", part.name_part),
         false => part.name_part.clone(),
@@ -333,14 +347,14 @@ fn written_option(option: &UninterpretedOption) -> String {
 }
 
 /// Joins the non-empty parts with blank lines.
-fn sections(parts: &[String]) -> String {
+fn join_sections(parts: &[String]) -> String {
     let parts: Vec<&str> = parts.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
     parts.join("\n")
 }
 
 fn block(head: &str, parts: &[String]) -> String {
     let parts: Vec<String> = parts.iter().map(|part| indented(part)).collect();
-    match sections(&parts) {
+    match join_sections(&parts) {
         body if body.is_empty() => format!("{head} {{}}\n"),
         body => format!("{head} {{\n{body}}}\n"),
     }

@@ -3,7 +3,7 @@
 
 use super::record::{Key, TENANT};
 use super::state::State;
-use super::{Decision, Guid, Refusal, subject};
+use super::{ChangePlan, Guid, RegistryError, subject};
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
 use types::Timestamp;
@@ -18,7 +18,7 @@ pub struct NewAssociation {
     /// The topic ID.
     pub id: String,
     /// The resource type, `topic`.
-    pub kind: String,
+    pub resource_type: String,
     /// Each subject with its association type (`key` or `value`) and lifecycle: `STRONG` if it lives as long as the
     /// topic, or `WEAK`.
     pub subjects: Vec<(String, String, String)>,
@@ -29,12 +29,13 @@ impl NewAssociation {
     ///
     /// # Errors
     /// Returns an error if a required field is missing.
-    pub fn from_json(json: &Json) -> Result<NewAssociation, Refusal> {
+    pub fn from_json(json: &Json) -> Result<NewAssociation, RegistryError> {
         let text = |json: &Json, name: &str, default: Option<&str>| {
-            let given = json.get(name).and_then(Json::as_str).or(default).filter(|text| !text.is_empty());
-            let missing =
-                || Refusal::new(42212, format!("The association specified an invalid value for property: '{name}'"));
-            given.map(str::to_owned).ok_or_else(missing)
+            let value = json.get(name).and_then(Json::as_str).or(default).filter(|text| !text.is_empty());
+            let missing = || {
+                RegistryError::new(42212, format!("The association specified an invalid value for property: '{name}'"))
+            };
+            value.map(str::to_owned).ok_or_else(missing)
         };
         let subject = |one: &Json| {
             Ok((
@@ -48,8 +49,8 @@ impl NewAssociation {
             name: text(json, "resourceName", None)?,
             namespace: text(json, "resourceNamespace", Some("-"))?,
             id: text(json, "resourceId", None)?,
-            kind: text(json, "resourceType", Some("topic"))?,
-            subjects: subjects.map(subject).collect::<Result<_, Refusal>>()?,
+            resource_type: text(json, "resourceType", Some("topic"))?,
+            subjects: subjects.map(subject).collect::<Result<_, RegistryError>>()?,
         })
     }
 }
@@ -58,8 +59,8 @@ impl NewAssociation {
 pub(super) struct AssociationKey {
     name: String,
     namespace: String,
-    kind: String,
-    purpose: String,
+    resource_type: String,
+    association_type: String,
     subject: String,
 }
 
@@ -69,15 +70,15 @@ impl AssociationKey {
         Some(AssociationKey {
             name: text("resourceName")?,
             namespace: text("resourceNamespace")?,
-            kind: text("resourceType")?,
-            purpose: text("associationType")?,
+            resource_type: text("resourceType")?,
+            association_type: text("associationType")?,
             subject: text("subject")?,
         })
     }
 
     pub(super) fn to_json(&self) -> Json {
         json!({"keytype": "ASSOC", "tenant": TENANT, "resourceName": self.name, "resourceNamespace": self.namespace,
-            "resourceType": self.kind, "associationType": self.purpose, "subject": self.subject, "magic": 0})
+            "resourceType": self.resource_type, "associationType": self.association_type, "subject": self.subject, "magic": 0})
     }
 }
 
@@ -90,12 +91,12 @@ pub(super) struct Association {
 }
 
 impl Association {
-    fn text(&self, name: &str) -> &str {
+    fn string_field(&self, name: &str) -> &str {
         self.value.get(name).and_then(Json::as_str).unwrap_or_default()
     }
 
     pub(super) fn subject(&self) -> &str {
-        self.text("subject")
+        self.string_field("subject")
     }
 
     fn view(&self) -> Json {
@@ -110,7 +111,7 @@ impl Association {
             "lifecycle",
         ];
         let mut view: Map<String, Json> =
-            names.iter().map(|name| ((*name).to_owned(), json!(self.text(name)))).collect();
+            names.iter().map(|name| ((*name).to_owned(), json!(self.string_field(name)))).collect();
         if self.value.get("frozen") == Some(&Json::Bool(true)) {
             view.insert("frozen".to_owned(), Json::Bool(true));
         }
@@ -129,39 +130,41 @@ impl State {
 
     /// Returns the subject for a topic's `key` or `value` schemas.
     #[must_use]
-    pub fn subject_of(&self, topic: &str, purpose: &str) -> String {
-        let is_meant = |key: &&AssociationKey| key.name == topic && key.kind == "topic" && key.purpose == purpose;
-        match self.associations.keys().find(is_meant) {
-            Some(key) => self.resolve(&key.subject),
-            None => self.resolve(&format!("{topic}-{purpose}")),
+    pub fn subject_for_topic(&self, topic: &str, purpose: &str) -> String {
+        let is_match = |key: &&AssociationKey| {
+            key.name == topic && key.resource_type == "topic" && key.association_type == purpose
+        };
+        match self.associations.keys().find(is_match) {
+            Some(key) => self.resolve_alias(&key.subject),
+            None => self.resolve_alias(&format!("{topic}-{purpose}")),
         }
     }
 
     /// Returns the associations that match a resource ID, a namespace and name, or a subject.
     #[must_use]
     pub fn associations_json(&self, by: &[(&str, &str)], kinds: &[String]) -> Json {
-        let is_meant = |association: &&Arc<Association>| {
-            by.iter().all(|(name, value)| association.text(name) == *value)
-                && (kinds.is_empty() || kinds.iter().any(|kind| kind == association.text("associationType")))
+        let is_match = |association: &&Arc<Association>| {
+            by.iter().all(|(name, value)| association.string_field(name) == *value)
+                && (kinds.is_empty() || kinds.iter().any(|kind| kind == association.string_field("associationType")))
         };
-        self.associations.values().filter(is_meant).map(|association| association.view()).collect()
+        self.associations.values().filter(is_match).map(|association| association.view()).collect()
     }
 
-    pub(super) fn associate(&self, new: &NewAssociation) -> Result<Decision, Refusal> {
+    pub(super) fn associate(&self, new: &NewAssociation) -> Result<ChangePlan, RegistryError> {
         let mut records = Vec::new();
-        let mut made = Vec::new();
+        let mut created = Vec::new();
         for (subject, purpose, lifecycle) in &new.subjects {
-            let own = format!(":.{}:{}-{purpose}", new.namespace, new.name);
+            let default_subject = format!(":.{}:{}-{purpose}", new.namespace, new.name);
             let is_frozen = lifecycle == "STRONG";
-            if is_frozen && *subject != own {
-                let what = "The association specified an invalid value for property: 'subject'";
-                return Err(Refusal::new(
+            if is_frozen && *subject != default_subject {
+                let message = "The association specified an invalid value for property: 'subject'";
+                return Err(RegistryError::new(
                     42212,
-                    format!("{what}, detail: frozen associations must use subject '{own}'"),
+                    format!("{message}, detail: frozen associations must use subject '{default_subject}'"),
                 ));
             }
-            if self.live(&subject::kept(subject)).next().is_none() {
-                return Err(Refusal::new(
+            if self.live_versions(&subject::canonical_name(subject)).next().is_none() {
+                return Err(RegistryError::new(
                     40907,
                     format!("No active (non-deleted) version exists for subject '{subject}'"),
                 ));
@@ -169,37 +172,38 @@ impl State {
             let key = AssociationKey {
                 name: new.name.clone(),
                 namespace: new.namespace.clone(),
-                kind: new.kind.clone(),
-                purpose: purpose.clone(),
+                resource_type: new.resource_type.clone(),
+                association_type: purpose.clone(),
                 subject: subject.clone(),
             };
-            let is_same =
-                |known: &Arc<Association>| known.text("resourceId") == new.id && known.text("lifecycle") == lifecycle;
+            let is_same = |known: &Arc<Association>| {
+                known.string_field("resourceId") == new.id && known.string_field("lifecycle") == lifecycle
+            };
             if self.associations.get(&key).is_some_and(is_same) {
                 continue;
             }
-            let guid = Guid::of(&format!("{}{}", key.to_json(), new.id), &[], None);
+            let guid = Guid::compute(&format!("{}{}", key.to_json(), new.id), &[], None);
             let value = json!({"guid": guid.to_string(), "tenant": TENANT, "resourceName": new.name, "resourceNamespace": new.namespace,
-                "resourceId": new.id, "resourceType": new.kind, "associationType": purpose, "subject": subject,
+                "resourceId": new.id, "resourceType": new.resource_type, "associationType": purpose, "subject": subject,
                 "lifecycle": lifecycle, "frozen": is_frozen});
-            records.push(Key::Association(key).with(&value));
-            made.push(json!({"subject": subject, "associationType": purpose, "lifecycle": lifecycle}));
+            records.push(Key::Association(key).to_record(&value));
+            created.push(json!({"subject": subject, "associationType": purpose, "lifecycle": lifecycle}));
         }
-        let mut reply = json!({"resourceName": new.name, "resourceNamespace": new.namespace, "resourceId": new.id, "resourceType": new.kind});
-        if !made.is_empty() {
-            reply["associations"] = Json::Array(made);
+        let mut response = json!({"resourceName": new.name, "resourceNamespace": new.namespace, "resourceId": new.id, "resourceType": new.resource_type});
+        if !created.is_empty() {
+            response["associations"] = Json::Array(created);
         }
-        Ok(Decision { records, reply })
+        Ok(ChangePlan { records, response })
     }
 
-    pub(super) fn dissociate(&self, id: &str, kind: Option<&str>, purposes: &[String]) -> Decision {
-        let is_meant = |(key, association): &(&AssociationKey, &Arc<Association>)| {
-            association.text("resourceId") == id
-                && kind.is_none_or(|kind| kind == key.kind)
-                && (purposes.is_empty() || purposes.contains(&key.purpose))
+    pub(super) fn dissociate(&self, id: &str, kind: Option<&str>, purposes: &[String]) -> ChangePlan {
+        let is_match = |(key, association): &(&AssociationKey, &Arc<Association>)| {
+            association.string_field("resourceId") == id
+                && kind.is_none_or(|kind| kind == key.resource_type)
+                && (purposes.is_empty() || purposes.contains(&key.association_type))
         };
-        let meant = self.associations.iter().filter(is_meant);
-        let records = meant.map(|(key, _)| Key::Association(key.clone()).removed()).collect();
-        Decision { records, reply: Json::Null }
+        let matching = self.associations.iter().filter(is_match);
+        let records = matching.map(|(key, _)| Key::Association(key.clone()).tombstone()).collect();
+        ChangePlan { records, response: Json::Null }
     }
 }

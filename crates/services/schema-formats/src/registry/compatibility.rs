@@ -2,8 +2,8 @@
 
 use super::metadata::Metadata;
 use super::state::{State, Version};
-use super::{Reference, Refusal};
-use crate::difference::{Difference, Roles};
+use super::{Reference, RegistryError};
+use crate::difference::{Difference, RoleLabels};
 use crate::schema::{Schema, SchemaType};
 use std::sync::Arc;
 
@@ -57,21 +57,21 @@ impl Level {
         Level::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
     }
 
-    pub(super) fn unknown() -> Refusal {
+    pub(super) fn unknown() -> RegistryError {
         let names = "none, backward, forward, full, backward_transitive, forward_transitive, and full_transitive";
-        Refusal::new(42203, format!("Invalid compatibility level. Valid values are {names}"))
+        RegistryError::new(42203, format!("Invalid compatibility level. Valid values are {names}"))
     }
 
     fn is_transitive(self) -> bool {
         matches!(self, Level::BackwardTransitive | Level::ForwardTransitive | Level::FullTransitive)
     }
 
-    fn roles(self) -> &'static [Roles] {
+    fn check_directions(self) -> &'static [RoleLabels] {
         match self {
             Level::None => &[],
-            Level::Backward | Level::BackwardTransitive => &[Roles::BACKWARD],
-            Level::Forward | Level::ForwardTransitive => &[Roles::FORWARD],
-            Level::Full | Level::FullTransitive => &[Roles::BACKWARD, Roles::FORWARD],
+            Level::Backward | Level::BackwardTransitive => &[RoleLabels::BACKWARD],
+            Level::Forward | Level::ForwardTransitive => &[RoleLabels::FORWARD],
+            Level::Full | Level::FullTransitive => &[RoleLabels::BACKWARD, RoleLabels::FORWARD],
         }
     }
 }
@@ -81,7 +81,7 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if a reference no longer exists or the text cannot be parsed.
-    pub fn schema(&self, version: &Version) -> Result<Schema, Refusal> {
+    pub fn schema(&self, version: &Version) -> Result<Schema, RegistryError> {
         self.parse(version.kind, &version.text, &version.references)
     }
 
@@ -89,10 +89,11 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if the text is invalid or a reference is missing.
-    pub fn parse(&self, kind: SchemaType, text: &str, references: &[Reference]) -> Result<Schema, Refusal> {
-        let imports = self.imports(references)?;
-        Schema::parse(kind, text, &imports)
-            .map_err(|why| Refusal::invalid(format!("Invalid schema of type {}, details: {why}", kind.name())))
+    pub fn parse(&self, kind: SchemaType, text: &str, references: &[Reference]) -> Result<Schema, RegistryError> {
+        let imports = self.resolve_imports(references)?;
+        Schema::parse(kind, text, &imports).map_err(|reason| {
+            RegistryError::invalid(format!("Invalid schema of type {}, details: {reason}", kind.name()))
+        })
     }
 
     /// Returns the newest incompatible version among those that the subject's compatibility level covers.
@@ -101,14 +102,14 @@ impl State {
         subject: &str,
         schema: &Schema,
         metadata: Option<&Metadata>,
-    ) -> Result<Option<Conflict>, Refusal> {
+    ) -> Result<Option<Conflict>, RegistryError> {
         let level = self.level(Some(subject));
         let group = self.group(subject);
         let group_of = |metadata: Option<&Metadata>| {
             group.as_ref().map(|group| metadata.and_then(|metadata| metadata.properties.get(group)).cloned())
         };
         let is_comparable = |version: &&Arc<Version>| group_of(version.metadata.as_ref()) == group_of(metadata);
-        let earlier = self.live(subject).rev().filter(is_comparable);
+        let earlier = self.live_versions(subject).rev().filter(is_comparable);
         let count = if level.is_transitive() { usize::MAX } else { 1 };
         self.compare(schema, earlier.take(count), level)
     }
@@ -119,13 +120,13 @@ impl State {
         schema: &Schema,
         versions: impl Iterator<Item = &'a Arc<Version>>,
         level: Level,
-    ) -> Result<Option<Conflict>, Refusal> {
+    ) -> Result<Option<Conflict>, RegistryError> {
         for version in versions.filter(|_| level != Level::None) {
             let old = self.schema(version)?;
             let mut differences = Some(Vec::new());
-            for roles in level.roles() {
-                let (reader, writer) = if *roles == Roles::BACKWARD { (schema, &old) } else { (&old, schema) };
-                match (reader.differences(writer, *roles), &mut differences) {
+            for roles in level.check_directions() {
+                let (reader, writer) = if *roles == RoleLabels::BACKWARD { (schema, &old) } else { (&old, schema) };
+                match (reader.incompatibilities(writer, *roles), &mut differences) {
                     (Some(found), Some(all)) => all.extend(found),
                     _ => differences = None,
                 }
@@ -149,12 +150,12 @@ pub struct Conflict {
     pub differences: Option<Vec<Difference>>,
 }
 
-const OTHER_FORMAT: &str = "Incompatible because of different schema type";
+const TYPE_MISMATCH_MESSAGE: &str = "Incompatible because of different schema type";
 
 impl Conflict {
     /// Returns the incompatibilities as human-readable sentences.
     #[must_use]
-    pub fn sentences(&self) -> Vec<String> {
+    pub fn readable_messages(&self) -> Vec<String> {
         let sentence = |difference: &Difference| match &difference.detail {
             Some(detail) if !difference.description.contains(detail) => {
                 format!("{} ({detail})", difference.description)
@@ -163,7 +164,7 @@ impl Conflict {
         };
         match &self.differences {
             Some(differences) => differences.iter().map(sentence).collect(),
-            None => vec![OTHER_FORMAT.to_owned()],
+            None => vec![TYPE_MISMATCH_MESSAGE.to_owned()],
         }
     }
 
@@ -171,7 +172,7 @@ impl Conflict {
     #[must_use]
     pub fn messages(&self) -> Vec<String> {
         let settings = format!("{{validateFields: 'false', compatibility: '{}'}}", self.level.name());
-        let Some(differences) = &self.differences else { return vec![OTHER_FORMAT.to_owned(), settings] };
+        let Some(differences) = &self.differences else { return vec![TYPE_MISMATCH_MESSAGE.to_owned(), settings] };
         let mut messages: Vec<String> = differences.iter().map(ToString::to_string).collect();
         messages.push(format!("{{oldSchemaVersion: {}}}", self.version.version));
         messages.push(format!("{{oldSchema: '{}'}}", self.version.text));

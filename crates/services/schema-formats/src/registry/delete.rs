@@ -4,7 +4,7 @@
 use super::record::{Key, version_record};
 use super::settings::Mode;
 use super::state::{State, Version, VersionSelector};
-use super::{Decision, Refusal, subject};
+use super::{ChangePlan, RegistryError, subject};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
 
@@ -14,95 +14,95 @@ impl State {
         name: &str,
         which: VersionSelector,
         permanent: bool,
-    ) -> Result<Decision, Refusal> {
-        let name = self.resolve(name);
+    ) -> Result<ChangePlan, RegistryError> {
+        let name = self.resolve_alias(name);
         self.check_deletion(&name)?;
         let version = self.version(&name, which, which != VersionSelector::Latest || permanent)?;
         let number = version.version;
         let record = match (permanent, version.is_deleted) {
             (true, false) => {
-                let what =
+                let message =
                     format!("Subject '{name}' Version {number} was not deleted first before being permanently deleted");
-                return Err(Refusal::new(40407, what));
+                return Err(RegistryError::new(40407, message));
             }
             (false, true) => {
-                let what = format!(
+                let message = format!(
                     "Subject '{name}' Version {number} was soft deleted.Set permanent=true to delete permanently"
                 );
-                return Err(Refusal::new(40406, what));
+                return Err(RegistryError::new(40406, message));
             }
-            (true, true) => Key::Schema { subject: name, version: number }.removed(),
+            (true, true) => Key::Schema { subject: name, version: number }.tombstone(),
             (false, false) => version_record(&Version { is_deleted: true, ..Version::clone(version) }),
         };
         self.check_referrers(version, permanent)?;
-        Ok(Decision { records: vec![record], reply: json!(number) })
+        Ok(ChangePlan { records: vec![record], response: json!(number) })
     }
 
-    pub(super) fn delete_subject(&self, name: &str, permanent: bool) -> Result<Decision, Refusal> {
-        let name = self.resolve(name);
+    pub(super) fn delete_subject(&self, name: &str, permanent: bool) -> Result<ChangePlan, RegistryError> {
+        let name = self.resolve_alias(name);
         self.check_deletion(&name)?;
         if self.associations.values().any(|association| association.subject() == name) {
-            return Err(Refusal::new(40904, format!("An association already exists for subject '{name}'")));
+            return Err(RegistryError::new(40904, format!("An association already exists for subject '{name}'")));
         }
         let all: Vec<&Arc<Version>> = self.versions(&name).collect();
-        let live: Vec<&Arc<Version>> = self.live(&name).collect();
+        let live: Vec<&Arc<Version>> = self.live_versions(&name).collect();
         match (all.is_empty(), live.last(), permanent) {
-            (true, _, _) => Err(Refusal::no_subject(&name)),
+            (true, _, _) => Err(RegistryError::subject_not_found(&name)),
             (_, None, false) => {
-                let what = format!("Subject '{name}' was soft deleted.Set permanent=true to delete permanently");
-                Err(Refusal::new(40404, what))
+                let message = format!("Subject '{name}' was soft deleted.Set permanent=true to delete permanently");
+                Err(RegistryError::new(40404, message))
             }
             (_, Some(_), true) => {
-                let what = format!("Subject '{name}' was not deleted first before being permanently deleted");
-                Err(Refusal::new(40405, what))
+                let message = format!("Subject '{name}' was not deleted first before being permanently deleted");
+                Err(RegistryError::new(40405, message))
             }
             (_, Some(last), false) => {
                 live.iter().try_for_each(|version| self.check_referrers(version, false))?;
                 let key = Key::DeleteSubject { subject: name.clone() };
-                let record = key.with(&json!({"subject": name, "version": last.version}));
-                Ok(Decision { records: vec![record], reply: numbers(&live) })
+                let record = key.to_record(&json!({"subject": name, "version": last.version}));
+                Ok(ChangePlan { records: vec![record], response: version_numbers(&live) })
             }
             (_, None, true) => {
                 all.iter().try_for_each(|version| self.check_referrers(version, true))?;
                 let key = |version: &&Arc<Version>| Key::Schema { subject: name.clone(), version: version.version };
                 // Delete the highest version first, so that after a partial write the registry still knows which
                 // numbers are taken.
-                let records = all.iter().rev().map(|version| key(version).removed()).collect();
-                Ok(Decision { records, reply: numbers(&all) })
+                let records = all.iter().rev().map(|version| key(version).tombstone()).collect();
+                Ok(ChangePlan { records, response: version_numbers(&all) })
             }
         }
     }
 
-    pub(super) fn delete_context(&self, context: &str) -> Result<Decision, Refusal> {
+    pub(super) fn delete_context(&self, context: &str) -> Result<ChangePlan, RegistryError> {
         let context = context.trim_matches(':');
         if self.subjects.keys().any(|subject| subject::context_of(subject) == context) {
-            let context = subject::shown(context);
-            return Err(Refusal::new(42211, format!("The specified context '{context}' is not empty.")));
+            let context = subject::display_context(context);
+            return Err(RegistryError::new(42211, format!("The specified context '{context}' is not empty.")));
         }
         let is_known = self.contexts.contains(context);
-        let records = is_known.then(|| Key::Context { context: context.to_owned() }.removed()).into_iter().collect();
-        Ok(Decision { records, reply: Json::Null })
+        let records = is_known.then(|| Key::Context { context: context.to_owned() }.tombstone()).into_iter().collect();
+        Ok(ChangePlan { records, response: Json::Null })
     }
 
-    fn check_deletion(&self, name: &str) -> Result<(), Refusal> {
+    fn check_deletion(&self, name: &str) -> Result<(), RegistryError> {
         match self.mode(Some(name)) {
-            Mode::ReadOnly | Mode::ReadOnlyOverride => Err(Refusal::mode(name, "is in read-only mode")),
-            Mode::Forward => Err(Refusal::mode(name, "is in forward mode")),
+            Mode::ReadOnly | Mode::ReadOnlyOverride => Err(RegistryError::mode(name, "is in read-only mode")),
+            Mode::Forward => Err(RegistryError::mode(name, "is in forward mode")),
             Mode::ReadWrite | Mode::Import => Ok(()),
         }
     }
 
     /// Rejects the deletion of a referenced schema. Soft-deleted referrers must stay readable, so they block a
     /// permanent delete.
-    fn check_referrers(&self, version: &Version, permanent: bool) -> Result<(), Refusal> {
+    fn check_referrers(&self, version: &Version, permanent: bool) -> Result<(), RegistryError> {
         if self.referrers(version, permanent).is_empty() {
             return Ok(());
         }
         let key = format!("{{magic=1,keytype=SCHEMA,subject={},version={}}}", version.subject, version.version);
-        Err(Refusal::new(42206, format!("One or more references exist to the schema {key}.")))
+        Err(RegistryError::new(42206, format!("One or more references exist to the schema {key}.")))
     }
 }
 
-fn numbers(versions: &[&Arc<Version>]) -> Json {
+fn version_numbers(versions: &[&Arc<Version>]) -> Json {
     versions.iter().map(|version| json!(version.version)).collect()
 }

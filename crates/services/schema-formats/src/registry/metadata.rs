@@ -53,19 +53,19 @@ impl Metadata {
         Json::Object(json)
     }
 
-    /// Merges `over` into this metadata. Its entries take precedence.
+    /// Merges `overrides` into this metadata. Its entries take precedence.
     #[must_use]
-    pub fn merged(mut self, over: Option<&Metadata>) -> Metadata {
-        if let Some(over) = over {
-            self.tags.extend(over.tags.clone());
-            self.properties.extend(over.properties.clone());
-            self.sensitive.extend(over.sensitive.clone());
+    pub fn merged(mut self, overrides: Option<&Metadata>) -> Metadata {
+        if let Some(overrides) = overrides {
+            self.tags.extend(overrides.tags.clone());
+            self.properties.extend(overrides.properties.clone());
+            self.sensitive.extend(overrides.sensitive.clone());
         }
         self
     }
 
     /// Returns all strings in the order in which the GUID hashes them.
-    pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn hashed_strings(&self) -> impl Iterator<Item = &str> {
         let tags = self.tags.iter().flat_map(|(path, tags)| std::iter::once(path).chain(tags));
         let properties = self.properties.iter().flat_map(|(name, value)| [name, value]);
         tags.chain(properties).chain(&self.sensitive).map(String::as_str)

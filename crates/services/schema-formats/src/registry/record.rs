@@ -51,7 +51,7 @@ impl Key {
         })
     }
 
-    fn text(&self) -> String {
+    fn to_json_string(&self) -> String {
         let with_subject = |kind: &str, subject: Option<&String>| match subject {
             Some(subject) => json!({"keytype": kind, "subject": subject, "magic": 0}),
             None => json!({"keytype": kind, "magic": 0}),
@@ -71,19 +71,19 @@ impl Key {
     }
 
     /// Returns a record with this key and `value`.
-    pub(super) fn with(&self, value: &Json) -> Record {
-        Record { key: self.text(), value: Some(value.to_string()) }
+    pub(super) fn to_record(&self, value: &Json) -> Record {
+        Record { key: self.to_json_string(), value: Some(value.to_string()) }
     }
 
     /// Returns a tombstone for this key.
-    pub(super) fn removed(&self) -> Record {
-        Record { key: self.text(), value: None }
+    pub(super) fn tombstone(&self) -> Record {
+        Record { key: self.to_json_string(), value: None }
     }
 
     /// Returns a config or mode record, whose value repeats the key's subject.
-    pub(super) fn with_settings(&self, subject: Option<&str>, settings: Map<String, Json>) -> Record {
+    pub(super) fn settings_record(&self, subject: Option<&str>, settings: Map<String, Json>) -> Record {
         let subject = subject.map(|subject| ("subject".to_owned(), Json::from(subject)));
-        self.with(&Json::Object(subject.into_iter().chain(settings).collect()))
+        self.to_record(&Json::Object(subject.into_iter().chain(settings).collect()))
     }
 }
 
@@ -102,5 +102,5 @@ pub(super) fn version_record(version: &Version) -> Record {
     }
     value.insert("schema".to_owned(), json!(version.text));
     value.insert("deleted".to_owned(), json!(version.is_deleted));
-    Key::Schema { subject: version.subject.clone(), version: version.version }.with(&Json::Object(value))
+    Key::Schema { subject: version.subject.clone(), version: version.version }.to_record(&Json::Object(value))
 }

@@ -4,7 +4,7 @@ use super::compatibility::Level;
 use super::metadata::Metadata;
 use super::record::Key;
 use super::state::State;
-use super::{Decision, Refusal, subject};
+use super::{ChangePlan, RegistryError, subject};
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
 
@@ -57,25 +57,25 @@ pub(super) struct Config(Map<String, Json>);
 
 impl Config {
     /// Parses configs as stored in the topic.
-    pub(super) fn from_kept(value: &Json) -> Config {
+    pub(super) fn from_stored(value: &Json) -> Config {
         let known = |name: &&str| value.get(*name).filter(|value| !value.is_null()).cloned();
         Config(NAMES.iter().filter_map(|name| Some(((*name).to_owned(), known(name)?))).collect())
     }
 
-    fn text(&self, name: &str) -> Option<&str> {
+    fn string_field(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.as_str()
     }
 
     pub(super) fn level(&self) -> Option<Level> {
-        self.text(LEVEL).and_then(Level::parse)
+        self.string_field(LEVEL).and_then(Level::parse)
     }
 
     pub(super) fn group(&self) -> Option<&str> {
-        self.text("compatibilityGroup")
+        self.string_field("compatibilityGroup")
     }
 
     /// Formats the configs for an update response, where `compatibilityLevel` is named `compatibility`.
-    fn echo(&self) -> Json {
+    fn to_update_response(&self) -> Json {
         let rename = |(name, value): (&String, &Json)| {
             (if name == LEVEL { "compatibility".to_owned() } else { name.clone() }, value.clone())
         };
@@ -84,8 +84,8 @@ impl Config {
 }
 
 /// Returns the levels that apply to a subject, most specific first.
-fn levels(name: Option<&str>) -> Vec<String> {
-    let context = name.map(subject::context_of).and_then(subject::level_of);
+fn config_scopes(name: Option<&str>) -> Vec<String> {
+    let context = name.map(subject::context_of).and_then(subject::context_config_key);
     let mut levels: Vec<String> = name.map(str::to_owned).into_iter().chain(context).collect();
     levels.dedup();
     levels.push(String::new());
@@ -94,37 +94,43 @@ fn levels(name: Option<&str>) -> Vec<String> {
 
 impl State {
     /// Returns the most specific value of a config, for a subject or globally.
-    fn nearest<T>(&self, name: Option<&str>, pick: impl Fn(&Config) -> Option<T>) -> Option<T> {
-        levels(name).iter().find_map(|level| self.configs.get(level.as_str()).and_then(|config| pick(config)))
+    fn effective_config<T>(&self, name: Option<&str>, pick: impl Fn(&Config) -> Option<T>) -> Option<T> {
+        config_scopes(name).iter().find_map(|level| self.configs.get(level.as_str()).and_then(|config| pick(config)))
     }
 
     /// Returns the effective compatibility level of a subject.
     #[must_use]
     pub fn level(&self, subject: Option<&str>) -> Level {
-        self.nearest(subject, Config::level).unwrap_or(Level::Backward)
+        self.effective_config(subject, Config::level).unwrap_or(Level::Backward)
     }
 
     pub(super) fn group(&self, subject: &str) -> Option<String> {
-        self.nearest(Some(subject), |config| config.group().map(str::to_owned))
+        self.effective_config(Some(subject), |config| config.group().map(str::to_owned))
     }
 
-    pub(super) fn is_normalized(&self, subject: &str) -> bool {
-        self.nearest(Some(subject), |config| config.0.get("normalize").and_then(Json::as_bool)).unwrap_or(false)
+    pub(super) fn should_normalize(&self, subject: &str) -> bool {
+        self.effective_config(Some(subject), |config| config.0.get("normalize").and_then(Json::as_bool))
+            .unwrap_or(false)
     }
 
     /// Merges a schema's metadata: the defaults, then its own, then the overrides.
-    pub(super) fn merged_metadata(&self, subject: &str, own: Option<&Metadata>) -> Option<Metadata> {
-        let of = |name: &str| self.nearest(Some(subject), |config| config.0.get(name).and_then(Metadata::from_json));
-        let merged = of("defaultMetadata").unwrap_or_default().merged(own).merged(of("overrideMetadata").as_ref());
+    pub(super) fn merged_metadata(&self, subject: &str, specific: Option<&Metadata>) -> Option<Metadata> {
+        let metadata_config = |name: &str| {
+            self.effective_config(Some(subject), |config| config.0.get(name).and_then(Metadata::from_json))
+        };
+        let merged = metadata_config("defaultMetadata")
+            .unwrap_or_default()
+            .merged(specific)
+            .merged(metadata_config("overrideMetadata").as_ref());
         (merged != Metadata::default()).then_some(merged)
     }
 
     /// Resolves a subject name, following its alias if it has one.
     #[must_use]
-    pub fn resolve(&self, name: &str) -> String {
-        let name = subject::kept(name);
-        match self.configs.get(name.as_str()).and_then(|config| config.text("alias")) {
-            Some(alias) => subject::in_context(subject::context_of(&name), alias),
+    pub fn resolve_alias(&self, name: &str) -> String {
+        let name = subject::canonical_name(name);
+        match self.configs.get(name.as_str()).and_then(|config| config.string_field("alias")) {
+            Some(alias) => subject::qualify(subject::context_of(&name), alias),
             None => name,
         }
     }
@@ -136,40 +142,44 @@ impl State {
         if let Some(Mode::ReadOnlyOverride) = set(&String::new()) {
             return Mode::ReadOnlyOverride;
         }
-        levels(subject).iter().find_map(set).unwrap_or(Mode::ReadWrite)
+        config_scopes(subject).iter().find_map(set).unwrap_or(Mode::ReadWrite)
     }
 
     /// Returns the subject, context or global configs as JSON.
     ///
     /// # Errors
     /// Returns an error if the subject has no configs and `default_to_global` is false.
-    pub fn config_json(&self, subject: Option<&str>, default_to_global: bool) -> Result<Json, Refusal> {
-        let own = self.configs.get(subject.unwrap_or_default());
-        let Some(name) = subject.filter(|_| own.is_none() && !default_to_global) else {
-            let mut config = own.map(|config| config.0.clone()).unwrap_or_default();
+    pub fn config_json(&self, subject: Option<&str>, default_to_global: bool) -> Result<Json, RegistryError> {
+        let specific = self.configs.get(subject.unwrap_or_default());
+        let Some(name) = subject.filter(|_| specific.is_none() && !default_to_global) else {
+            let mut config = specific.map(|config| config.0.clone()).unwrap_or_default();
             config.entry(LEVEL).or_insert_with(|| json!(self.level(subject).name()));
             return Ok(Json::Object(config));
         };
-        let why = format!("Subject '{name}' does not have subject-level compatibility configured");
-        Err(Refusal::new(40408, why))
+        let reason = format!("Subject '{name}' does not have subject-level compatibility configured");
+        Err(RegistryError::new(40408, reason))
     }
 
     /// Returns the subject, context or global mode as JSON.
     ///
     /// # Errors
     /// Returns an error if the subject has no mode and `default_to_global` is false.
-    pub fn mode_json(&self, subject: Option<&str>, default_to_global: bool) -> Result<Json, Refusal> {
+    pub fn mode_json(&self, subject: Option<&str>, default_to_global: bool) -> Result<Json, RegistryError> {
         match subject {
             Some(name) if !default_to_global && !self.modes.contains_key(name) => {
-                Err(Refusal::new(40409, format!("Subject '{name}' does not have subject-level mode configured")))
+                Err(RegistryError::new(40409, format!("Subject '{name}' does not have subject-level mode configured")))
             }
             _ => Ok(json!({"mode": self.mode(subject).name()})),
         }
     }
 
-    pub(super) fn set_config(&self, subject: Option<&str>, given: &Map<String, Json>) -> Result<Decision, Refusal> {
+    pub(super) fn set_config(
+        &self,
+        subject: Option<&str>,
+        updates: &Map<String, Json>,
+    ) -> Result<ChangePlan, RegistryError> {
         let mut config = self.configs.get(subject.unwrap_or_default()).map(|known| known.0.clone()).unwrap_or_default();
-        for (name, value) in given {
+        for (name, value) in updates {
             let name = if name == "compatibility" { LEVEL } else { name.as_str() };
             if !NAMES.contains(&name) || value.is_null() {
                 continue;
@@ -181,56 +191,56 @@ impl State {
             };
             config.insert(name.to_owned(), value);
         }
-        let config = Config::from_kept(&Json::Object(config));
-        let record = Key::Config { subject: subject.map(str::to_owned) }.with_settings(subject, config.0.clone());
-        Ok(Decision { records: vec![record], reply: config.echo() })
+        let config = Config::from_stored(&Json::Object(config));
+        let record = Key::Config { subject: subject.map(str::to_owned) }.settings_record(subject, config.0.clone());
+        Ok(ChangePlan { records: vec![record], response: config.to_update_response() })
     }
 
-    pub(super) fn delete_config(&self, subject: Option<&str>) -> Result<Decision, Refusal> {
+    pub(super) fn delete_config(&self, subject: Option<&str>) -> Result<ChangePlan, RegistryError> {
         let known = self.configs.get(subject.unwrap_or_default());
         let known = match (known, subject) {
-            (None, Some(subject)) => return Err(Refusal::no_subject(subject)),
+            (None, Some(subject)) => return Err(RegistryError::subject_not_found(subject)),
             (known, _) => known.map(Arc::clone).unwrap_or_default(),
         };
         let mut reply = known.0.clone();
         reply.entry(LEVEL).or_insert_with(|| json!(self.level(subject).name()));
-        let record = Key::Config { subject: subject.map(str::to_owned) }.removed();
-        Ok(Decision { records: vec![record], reply: Json::Object(reply) })
+        let record = Key::Config { subject: subject.map(str::to_owned) }.tombstone();
+        Ok(ChangePlan { records: vec![record], response: Json::Object(reply) })
     }
 
-    pub(super) fn set_mode(&self, name: Option<&str>, mode: &str, force: bool) -> Result<Decision, Refusal> {
+    pub(super) fn set_mode(&self, name: Option<&str>, mode: &str, force: bool) -> Result<ChangePlan, RegistryError> {
         let mode = Mode::parse(mode).ok_or_else(|| {
-            Refusal::new(42204, "Invalid mode. Valid values are READWRITE, READONLY, IMPORT and FORWARD.")
+            RegistryError::new(42204, "Invalid mode. Valid values are READWRITE, READONLY, IMPORT and FORWARD.")
         })?;
         let mut records = Vec::new();
         if mode == Mode::Import && !force && self.mode(name) != Mode::Import {
-            let is_meant = |subject: &str| match name {
+            let in_scope = |subject: &str| match name {
                 None => true,
                 Some(name) if subject::split(name).1.is_empty() => {
                     subject::context_of(subject) == subject::context_of(name)
                 }
                 Some(name) => subject == name,
             };
-            if self.subjects.keys().any(|subject| is_meant(subject) && self.live(subject).next().is_some()) {
-                return Err(Refusal::new(42205, "Cannot import since found existing subjects"));
+            if self.subjects.keys().any(|subject| in_scope(subject) && self.live_versions(subject).next().is_some()) {
+                return Err(RegistryError::new(42205, "Cannot import since found existing subjects"));
             }
             // Soft-deleted versions would conflict with the imported version numbers.
             if let Some(subject) = name {
                 let key = Key::ClearSubject { subject: subject.to_owned() };
-                records.push(key.with_settings(name, Map::new()));
+                records.push(key.settings_record(name, Map::new()));
             }
         }
         let value = Map::from_iter([("mode".to_owned(), json!(mode.name()))]);
-        records.push(Key::Mode { subject: name.map(str::to_owned) }.with_settings(name, value));
-        Ok(Decision { records, reply: json!({"mode": mode.name()}) })
+        records.push(Key::Mode { subject: name.map(str::to_owned) }.settings_record(name, value));
+        Ok(ChangePlan { records, response: json!({"mode": mode.name()}) })
     }
 
-    pub(super) fn delete_mode(&self, subject: Option<&str>) -> Result<Decision, Refusal> {
+    pub(super) fn delete_mode(&self, subject: Option<&str>) -> Result<ChangePlan, RegistryError> {
         let known = match (self.modes.get(subject.unwrap_or_default()), subject) {
-            (None, Some(subject)) => return Err(Refusal::no_subject(subject)),
+            (None, Some(subject)) => return Err(RegistryError::subject_not_found(subject)),
             (known, _) => known.copied().unwrap_or(Mode::ReadWrite),
         };
-        let record = Key::Mode { subject: subject.map(str::to_owned) }.removed();
-        Ok(Decision { records: vec![record], reply: json!({"mode": known.name()}) })
+        let record = Key::Mode { subject: subject.map(str::to_owned) }.tombstone();
+        Ok(ChangePlan { records: vec![record], response: json!({"mode": known.name()}) })
     }
 }

@@ -8,7 +8,7 @@ use super::guid::Guid;
 use super::metadata::Metadata;
 use super::record::Key;
 use super::settings::{Config, Mode};
-use super::{Refusal, subject};
+use super::{RegistryError, subject};
 use crate::parsing::Import;
 use crate::schema::SchemaType;
 use imbl::{OrdMap, OrdSet};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use types::Timestamp;
 
 /// Maximum number of direct and transitive references of a schema.
-const IMPORTS_MAX: usize = 1000;
+const MAX_IMPORTS: usize = 1000;
 
 /// A version of a subject.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,7 +42,7 @@ pub struct Version {
     /// The hash of the schema's content.
     pub guid: Guid,
     /// The timestamp of the version's record.
-    pub written: Timestamp,
+    pub timestamp: Timestamp,
 }
 
 /// A schema that another one refers to.
@@ -86,12 +86,12 @@ impl VersionSelector {
     ///
     /// # Errors
     /// Returns an error for anything else.
-    pub fn parse(text: &str) -> Result<VersionSelector, Refusal> {
+    pub fn parse(text: &str) -> Result<VersionSelector, RegistryError> {
         match text.parse() {
             _ if text == "latest" => Ok(VersionSelector::Latest),
             Ok(-1) => Ok(VersionSelector::Latest),
             Ok(number @ 1..) => Ok(VersionSelector::Number(number)),
-            _ => Err(Refusal::new(
+            _ => Err(RegistryError::new(
                 42202,
                 format!(
                     "The specified version '{text}' is not a valid version id. Allowed values are between [1, 2^31-1] and the string \"latest\""
@@ -102,18 +102,18 @@ impl VersionSelector {
 }
 
 /// A subject and a version number.
-type Place = (Arc<str>, i32);
+type SubjectVersion = (Arc<str>, i32);
 
 /// The complete state of a registry.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     pub(super) subjects: OrdMap<Arc<str>, OrdMap<i32, Arc<Version>>>,
     /// The versions that use each ID, keyed by context and ID.
-    pub(super) ids: OrdMap<(Arc<str>, i32), OrdSet<Place>>,
+    pub(super) ids: OrdMap<(Arc<str>, i32), OrdSet<SubjectVersion>>,
     /// The IDs of each schema GUID, by context. The last one is reused for the next identical schema.
-    ids_of: OrdMap<(Arc<str>, Guid), Vec<i32>>,
+    ids_by_guid: OrdMap<(Arc<str>, Guid), Vec<i32>>,
     /// The highest ID seen in each context. IDs are never reassigned.
-    pub(super) highest: OrdMap<Arc<str>, i32>,
+    pub(super) max_ids: OrdMap<Arc<str>, i32>,
     /// Configs by subject or context. The empty name holds the global configs.
     pub(super) configs: OrdMap<Arc<str>, Arc<Config>>,
     pub(super) modes: OrdMap<Arc<str>, Mode>,
@@ -130,13 +130,13 @@ impl State {
             (Key::Schema { subject, version }, None) => self.remove(&subject, version),
             (Key::Schema { subject, version }, Some(value)) => {
                 if let Some(version) = read_version(subject, version, &value, written) {
-                    self.put(version);
+                    self.put_version(version);
                 }
             }
             (Key::Config { subject }, value) => {
                 let name = Arc::from(subject.unwrap_or_default());
                 match value {
-                    Some(value) => self.configs.insert(name, Arc::new(Config::from_kept(&value))),
+                    Some(value) => self.configs.insert(name, Arc::new(Config::from_stored(&value))),
                     None => self.configs.remove(&name),
                 };
             }
@@ -166,35 +166,37 @@ impl State {
     }
 
     /// Reserves the ID in a record that was written but never committed, so that no other schema gets it.
-    pub fn reserve(&mut self, key: &[u8], value: &[u8]) {
+    pub fn reserve_id(&mut self, key: &[u8], value: &[u8]) {
         let Some(Key::Schema { subject, .. }) = Key::parse(key) else { return };
         let value: Option<Json> = serde_json::from_slice(value).ok();
         let id = value.and_then(|value| value.get("id")?.as_i64()).and_then(|id| i32::try_from(id).ok());
         if let Some(id) = id {
-            let highest = self.highest.entry(Arc::from(subject::context_of(&subject))).or_default();
+            let highest = self.max_ids.entry(Arc::from(subject::context_of(&subject))).or_default();
             *highest = id.max(*highest);
         }
     }
 
-    fn put(&mut self, version: Version) {
+    fn put_version(&mut self, version: Version) {
         let context: Arc<str> = Arc::from(subject::context_of(&version.subject));
-        let place = (Arc::from(&*version.subject), version.version);
+        let version_key = (Arc::from(&*version.subject), version.version);
         let used = self.ids.get(&(Arc::clone(&context), version.id));
         // Two schemas with one ID would make existing data unreadable, so keep the first.
-        let is_taken = used.is_some_and(|places| {
-            places.iter().any(|used| *used != place && self.at(used).is_some_and(|other| other.guid != version.guid))
+        let id_in_use = used.is_some_and(|version_keys| {
+            version_keys.iter().any(|used| {
+                *used != version_key && self.version_at(used).is_some_and(|other| other.guid != version.guid)
+            })
         });
-        if is_taken {
+        if id_in_use {
             return;
         }
-        self.remove(&place.0, place.1);
-        let highest = self.highest.get(&context).copied().unwrap_or(0).max(version.id);
-        self.highest.insert(Arc::clone(&context), highest);
-        self.ids.entry((Arc::clone(&context), version.id)).or_default().insert(place.clone());
-        let ids = self.ids_of.entry((context, version.guid)).or_default();
+        self.remove(&version_key.0, version_key.1);
+        let highest = self.max_ids.get(&context).copied().unwrap_or(0).max(version.id);
+        self.max_ids.insert(Arc::clone(&context), highest);
+        self.ids.entry((Arc::clone(&context), version.id)).or_default().insert(version_key.clone());
+        let ids = self.ids_by_guid.entry((context, version.guid)).or_default();
         ids.retain(|id| *id != version.id);
         ids.push(version.id);
-        self.subjects.entry(place.0).or_default().insert(place.1, Arc::new(version));
+        self.subjects.entry(version_key.0).or_default().insert(version_key.1, Arc::new(version));
     }
 
     fn remove(&mut self, subject: &str, version: i32) {
@@ -205,15 +207,15 @@ impl State {
         }
         let context: Arc<str> = Arc::from(subject::context_of(subject));
         let key = (Arc::clone(&context), removed.id);
-        let Some(places) = self.ids.get_mut(&key) else { return };
-        places.remove(&(Arc::from(subject), version));
-        if places.is_empty() {
+        let Some(version_keys) = self.ids.get_mut(&key) else { return };
+        version_keys.remove(&(Arc::from(subject), version));
+        if version_keys.is_empty() {
             self.ids.remove(&key);
             let key = (context, removed.guid);
-            let ids = self.ids_of.entry(key.clone()).or_default();
+            let ids = self.ids_by_guid.entry(key.clone()).or_default();
             ids.retain(|id| *id != removed.id);
             if ids.is_empty() {
-                self.ids_of.remove(&key);
+                self.ids_by_guid.remove(&key);
             }
         }
     }
@@ -228,7 +230,7 @@ impl State {
         }
     }
 
-    pub(super) fn at(&self, (subject, version): &Place) -> Option<&Arc<Version>> {
+    pub(super) fn version_at(&self, (subject, version): &SubjectVersion) -> Option<&Arc<Version>> {
         self.subjects.get(subject)?.get(version)
     }
 
@@ -238,18 +240,22 @@ impl State {
     }
 
     /// Returns the versions of a subject that are not deleted.
-    pub fn live(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Arc<Version>> {
+    pub fn live_versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Arc<Version>> {
         self.versions(subject).filter(|version| !version.is_deleted)
     }
 
     /// Returns the ID of the schema with this GUID in a context, if any.
-    pub(super) fn id_of(&self, context: &str, guid: Guid) -> Option<i32> {
-        self.ids_of.get(&(Arc::from(context), guid))?.last().copied()
+    pub(super) fn id_for_guid(&self, context: &str, guid: Guid) -> Option<i32> {
+        self.ids_by_guid.get(&(Arc::from(context), guid))?.last().copied()
     }
 
     /// Returns the versions that use an ID, ordered by subject.
-    pub(super) fn with_id(&self, context: &str, id: i32) -> impl Iterator<Item = &Arc<Version>> {
-        self.ids.get(&(Arc::from(context), id)).into_iter().flatten().filter_map(|place| self.at(place))
+    pub(super) fn versions_with_id(&self, context: &str, id: i32) -> impl Iterator<Item = &Arc<Version>> {
+        self.ids
+            .get(&(Arc::from(context), id))
+            .into_iter()
+            .flatten()
+            .filter_map(|version_key| self.version_at(version_key))
     }
 
     /// Returns the subjects that `version` references, directly or indirectly.
@@ -257,8 +263,8 @@ impl State {
     pub fn referenced_subjects(&self, version: &Version) -> BTreeSet<Arc<str>> {
         let (mut seen, mut stack) = (BTreeSet::new(), version.references.iter().collect::<Vec<_>>());
         while let Some(reference) = stack.pop() {
-            let key = (Arc::from(subject::kept(&reference.subject)), reference.version);
-            let references = self.at(&key).into_iter().flat_map(|version| &version.references);
+            let key = (Arc::from(subject::canonical_name(&reference.subject)), reference.version);
+            let references = self.version_at(&key).into_iter().flat_map(|version| &version.references);
             if seen.insert(key) {
                 stack.extend(references);
             }
@@ -270,25 +276,25 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if a reference is missing or there are too many.
-    pub fn imports(&self, references: &[Reference]) -> Result<Vec<Import>, Refusal> {
+    pub fn resolve_imports(&self, references: &[Reference]) -> Result<Vec<Import>, RegistryError> {
         let mut found = Vec::new();
         let mut seen = BTreeSet::new();
         // Each entry is visited twice: first to push its references, then to emit it.
         let mut stack: Vec<(&Reference, bool)> = references.iter().rev().map(|reference| (reference, false)).collect();
         while let Some((reference, is_ready)) = stack.pop() {
-            let place = (Arc::from(subject::kept(&reference.subject)), reference.version);
-            let version = self.at(&place).ok_or_else(|| {
+            let version_key = (Arc::from(subject::canonical_name(&reference.subject)), reference.version);
+            let version = self.version_at(&version_key).ok_or_else(|| {
                 let Reference { name, subject, version } = reference;
-                Refusal::invalid(format!(
+                RegistryError::invalid(format!(
                     "No schema reference found for subject \"{subject}\" and version {version} ({name})"
                 ))
             })?;
             if is_ready {
                 found.push(Import { name: reference.name.clone(), text: version.text.clone() });
-            } else if seen.insert(place) {
-                if seen.len() > IMPORTS_MAX {
-                    return Err(Refusal::invalid(format!(
-                        "the schema references more than {IMPORTS_MAX} other schemas"
+            } else if seen.insert(version_key) {
+                if seen.len() > MAX_IMPORTS {
+                    return Err(RegistryError::invalid(format!(
+                        "the schema references more than {MAX_IMPORTS} other schemas"
                     )));
                 }
                 stack.push((reference, true));
@@ -299,7 +305,7 @@ impl State {
     }
 }
 
-fn read_version(subject: String, version: i32, value: &Json, written: Timestamp) -> Option<Version> {
+fn read_version(subject: String, version: i32, value: &Json, timestamp: Timestamp) -> Option<Version> {
     let references = value.get("references").and_then(Json::as_array).into_iter().flatten();
     let references: Vec<Reference> = references.filter_map(Reference::from_json).collect();
     let metadata = value.get("metadata").and_then(Metadata::from_json);
@@ -310,11 +316,11 @@ fn read_version(subject: String, version: i32, value: &Json, written: Timestamp)
         version,
         id: i32::try_from(value.get("id")?.as_i64()?).ok()?,
         kind,
-        guid: Guid::of(&text, &references, metadata.as_ref()),
+        guid: Guid::compute(&text, &references, metadata.as_ref()),
         references,
         metadata,
         text,
         is_deleted: value.get("deleted").and_then(Json::as_bool).unwrap_or(false),
-        written,
+        timestamp,
     })
 }

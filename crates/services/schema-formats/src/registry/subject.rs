@@ -28,17 +28,17 @@ pub fn is_context(name: &str) -> bool {
 
 /// Qualifies a subject with a context, in stored form. `context` may be written as `.team` or `:.team:`.
 #[must_use]
-pub fn in_context(context: &str, subject: &str) -> String {
+pub fn qualify(context: &str, subject: &str) -> String {
     let context = context.trim_matches(':');
     match split(subject) {
         (DEFAULT_CONTEXT, name) if context != DEFAULT_CONTEXT && !context.is_empty() => format!(":{context}:{name}"),
-        _ => kept(subject),
+        _ => canonical_name(subject),
     }
 }
 
 /// Returns a subject's stored form, which omits the default context.
 #[must_use]
-pub(super) fn kept(subject: &str) -> String {
+pub(super) fn canonical_name(subject: &str) -> String {
     match split(subject) {
         (DEFAULT_CONTEXT, name) => name.to_owned(),
         _ => subject.to_owned(),
@@ -52,18 +52,18 @@ pub(super) fn split(subject: &str) -> (&str, &str) {
 }
 
 /// Returns the name of a context's config level, such as `:.team:`, or `None` for the default context.
-pub(super) fn level_of(context: &str) -> Option<String> {
+pub(super) fn context_config_key(context: &str) -> Option<String> {
     (context != DEFAULT_CONTEXT).then(|| format!(":{context}:"))
 }
 
 /// Formats a context as in Confluent's error messages, where the default context is empty.
-pub(super) fn shown(context: &str) -> String {
-    level_of(context).unwrap_or_default()
+pub(super) fn display_context(context: &str) -> String {
+    context_config_key(context).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{in_context, kept, split, topic_of};
+    use super::{canonical_name, qualify, split, topic_of};
 
     #[test]
     fn subject_maps_to_its_topic() {
@@ -77,10 +77,10 @@ mod tests {
         assert_eq!(split(":.team:orders"), (".team", "orders"));
         assert_eq!(split(":team:orders"), (".", ":team:orders"));
         assert_eq!(split("orders"), (".", "orders"));
-        assert_eq!(kept(":.:orders"), "orders");
-        assert_eq!(in_context(".team", "orders"), ":.team:orders");
-        assert_eq!(in_context(":.team:", "orders"), ":.team:orders");
-        assert_eq!(in_context(".team", ":.other:orders"), ":.other:orders");
-        assert_eq!(in_context(".", "orders"), "orders");
+        assert_eq!(canonical_name(":.:orders"), "orders");
+        assert_eq!(qualify(".team", "orders"), ":.team:orders");
+        assert_eq!(qualify(":.team:", "orders"), ":.team:orders");
+        assert_eq!(qualify(".team", ":.other:orders"), ":.other:orders");
+        assert_eq!(qualify(".", "orders"), "orders");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::register::{NewSchema, VERSION_PROPERTY};
 use super::state::{State, VersionSelector};
-use super::{Decision, Refusal};
+use super::{ChangePlan, RegistryError};
 use crate::schema::SchemaType;
 use serde_json::{Map, Value as Json};
 
@@ -15,22 +15,22 @@ impl State {
         name: &str,
         which: VersionSelector,
         request: &Map<String, Json>,
-    ) -> Result<Decision, Refusal> {
+    ) -> Result<ChangePlan, RegistryError> {
         let version = self.version(name, which, false)?;
         if version.kind != SchemaType::Avro {
-            let what = format!(
+            let message = format!(
                 "inline tags are supported only in Avro schemas, not {}: put them in the metadata",
                 version.kind.name()
             );
-            return Err(Refusal::invalid(what));
+            return Err(RegistryError::invalid(message));
         }
-        let unreadable = |error: serde_json::Error| Refusal::invalid(error.to_string());
+        let unreadable = |error: serde_json::Error| RegistryError::invalid(error.to_string());
         let mut json: Json = serde_json::from_str(&version.text).map_err(unreadable)?;
         for (list, is_added) in [("tagsToRemove", false), ("tagsToAdd", true)] {
             for change in request.get(list).and_then(Json::as_array).into_iter().flatten() {
                 let path = change.pointer("/schemaEntity/entityPath").and_then(Json::as_str).unwrap_or_default();
                 let entity = find(&mut json, "", path)
-                    .ok_or_else(|| Refusal::invalid(format!("path '{path}' not found in the schema")))?;
+                    .ok_or_else(|| RegistryError::invalid(format!("path '{path}' not found in the schema")))?;
                 let tags = change.get("tags").and_then(Json::as_array).cloned().unwrap_or_default();
                 set(entity, &tags, is_added);
             }
@@ -74,7 +74,7 @@ fn find<'a>(json: &'a mut Json, space: &str, path: &str) -> Option<&'a mut Map<S
             if full == path && !full.is_empty() {
                 return Some(object);
             }
-            let wanted = path.strip_prefix(&full).and_then(|rest| rest.strip_prefix('.')).map(str::to_owned);
+            let field_name = path.strip_prefix(&full).and_then(|rest| rest.strip_prefix('.')).map(str::to_owned);
             for inner in ["items", "values", "type"] {
                 if object.get(inner).is_some_and(|inner| find(&mut inner.clone(), &space, path).is_some()) {
                     return find(object.get_mut(inner)?, &space, path);
@@ -82,9 +82,9 @@ fn find<'a>(json: &'a mut Json, space: &str, path: &str) -> Option<&'a mut Map<S
             }
             let fields = object.get_mut("fields")?.as_array_mut()?;
             for field in fields {
-                let is_it =
-                    field.get("name").and_then(Json::as_str).is_some_and(|name| Some(name) == wanted.as_deref());
-                if is_it {
+                let is_match =
+                    field.get("name").and_then(Json::as_str).is_some_and(|name| Some(name) == field_name.as_deref());
+                if is_match {
                     return field.as_object_mut();
                 }
                 if field.get("type").is_some_and(|inner| find(&mut inner.clone(), &space, path).is_some()) {

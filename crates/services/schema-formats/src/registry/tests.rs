@@ -1,7 +1,7 @@
 //! Replays two hundred checks that were recorded against Confluent Schema Registry 8.5.
 
 use super::{Change, NewSchema, Reference, State};
-use crate::avro::Form;
+use crate::avro::JsonForm;
 use crate::data::Reader;
 use serde_json::{Value as Json, json};
 use types::Timestamp;
@@ -11,16 +11,16 @@ fn rows(text: &'static str) -> impl Iterator<Item = Json> {
 }
 
 /// Applies a change. Returns false if it is rejected as incompatible.
-fn make(state: &mut State, change: &Change) -> bool {
-    match state.decide(change) {
+fn try_apply(state: &mut State, change: &Change) -> bool {
+    match state.plan_change(change) {
         Ok(decision) => {
             for record in decision.records {
                 state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
             }
             true
         }
-        Err(refusal) => {
-            assert_eq!(refusal.code, 40901, "{change:?}: {}", refusal.message);
+        Err(error) => {
+            assert_eq!(error.code, 40901, "{change:?}: {}", error.message);
             false
         }
     }
@@ -29,16 +29,16 @@ fn make(state: &mut State, change: &Change) -> bool {
 fn register(state: &mut State, subject: &str, kind: &str, text: &str, references: &Json) -> bool {
     let references = references.as_array().into_iter().flatten().filter_map(Reference::from_json).collect();
     let schema = NewSchema { text: text.to_owned(), kind: Some(kind.to_owned()), references, ..NewSchema::default() };
-    make(state, &Change::Register { subject: subject.to_owned(), schema, normalize: false })
+    try_apply(state, &Change::Register { subject: subject.to_owned(), schema, normalize: false })
 }
 
 fn set_level(state: &mut State, subject: &str, level: &str) {
     let config = json!({"compatibility": level}).as_object().cloned().expect("an object");
-    assert!(make(state, &Change::SetConfig { subject: Some(subject.to_owned()), config }));
+    assert!(try_apply(state, &Change::SetConfig { subject: Some(subject.to_owned()), config }));
 }
 
 /// Registers the files that the matrix imports, each in two versions; the second changes a type.
-fn with_imports() -> State {
+fn state_with_imports() -> State {
     let mut state = State::default();
     let avro = |kind: &str| json!({"type": "record", "name": "C", "fields": [{"name": "x", "type": kind}]}).to_string();
     let json =
@@ -70,22 +70,22 @@ fn records_from_all_clients_decode_with_their_schema() {
         let (mut value, mut header) = (from_hex(&row["value"]), from_hex(&row["header"]));
         // The original registries assigned different IDs, and stored different attributes for some schemas.
         if let Some(guid) = header.get_mut(1..17) {
-            let version = state.by_id(1, None).expect("it was registered");
+            let version = state.schema_by_id(1, None).expect("it was registered");
             guid.copy_from_slice(&version.guid.0.to_be_bytes());
         } else if !row["data"].is_null() {
             value[1..5].copy_from_slice(&1_i32.to_be_bytes());
         }
         let header = Some(&header[..]).filter(|header| !header.is_empty());
-        let named = Reader::new(state).split(&value, header).expect("the schema is there");
-        let read = named.and_then(|(schema, data)| schema.decode(&data, Form::People).ok());
+        let named = Reader::new(state).split_schema_and_payload(&value, header).expect("the schema is there");
+        let read = named.and_then(|(schema, data)| schema.decode(&data, JsonForm::HumanReadable).ok());
         assert_eq!(read.unwrap_or_default(), row["data"], "{row}");
     }
 }
 
 #[test]
 fn compatibility_levels_match_confluent_registry() {
-    let base = with_imports();
-    let mut wrong = Vec::new();
+    let base = state_with_imports();
+    let mut mismatches = Vec::new();
     for row in rows(include_str!("../../testdata/matrix.jsonl")) {
         for (list, expected) in [("passes", true), ("refused", false)] {
             for mode in row[list].as_array().expect("modes").iter().filter_map(Json::as_str) {
@@ -101,17 +101,17 @@ fn compatibility_levels_match_confluent_registry() {
                     passed = register(&mut state, "s", kind, text, &row["refs"][index]);
                 }
                 if passed != expected {
-                    wrong.push(format!("{} under {mode}: {passed}", row["name"]));
+                    mismatches.push(format!("{} under {mode}: {passed}", row["name"]));
                 }
             }
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
 }
 
 #[test]
 fn json_and_protobuf_error_types_match_confluent_registry() {
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for row in rows(include_str!("../../testdata/pairs.jsonl")) {
         let text = |json: &Json| match (row["type"].as_str(), json) {
             (Some("PROTOBUF"), Json::String(text)) => text.clone(),
@@ -123,16 +123,19 @@ fn json_and_protobuf_error_types_match_confluent_registry() {
             ..NewSchema::default()
         };
         let mut state = State::default();
-        make(&mut state, &Change::Register { subject: "s".to_owned(), schema: new(&row["old"]), normalize: false });
-        let conflict = state.conflict("s", None, &new(&row["new"]), false).expect("both are schemas");
+        try_apply(
+            &mut state,
+            &Change::Register { subject: "s".to_owned(), schema: new(&row["old"]), normalize: false },
+        );
+        let conflict = state.test_compatibility("s", None, &new(&row["new"]), false).expect("both are schemas");
         let reasons = conflict.map(|conflict| conflict.messages()).unwrap_or_default();
         let is_right = match row["reason"].as_str() {
             None => reasons.is_empty(),
             Some(reason) => reasons.iter().any(|text| text.contains(reason)),
         };
         if !is_right {
-            wrong.push(format!("{}: wanted {}, got {reasons:?}", row["name"], row["reason"]));
+            mismatches.push(format!("{}: wanted {}, got {reasons:?}", row["name"], row["reason"]));
         }
     }
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
 }

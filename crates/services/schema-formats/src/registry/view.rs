@@ -1,7 +1,7 @@
 //! Responses to the REST API's read requests.
 
 use super::state::{State, Version, VersionSelector};
-use super::{ALL_CONTEXTS, DEFAULT_CONTEXT, Guid, Refusal, subject};
+use super::{ALL_CONTEXTS, DEFAULT_CONTEXT, Guid, RegistryError, subject};
 use crate::schema::Schema;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Value as Json, json};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub enum Format {
     /// The stored text.
     #[default]
-    Kept,
+    Stored,
     /// An Avro schema with its referenced types inlined.
     Resolved,
     /// A Protobuf schema as a binary descriptor in base64.
@@ -39,18 +39,18 @@ pub struct ListFilter {
 }
 
 impl ListFilter {
-    fn takes(&self, version: &Version) -> bool {
+    fn matches_version(&self, version: &Version) -> bool {
         if self.deleted_only { version.is_deleted } else { self.deleted || !version.is_deleted }
     }
 
-    fn is_meant(&self, subject: &str) -> bool {
+    fn matches_subject(&self, subject: &str) -> bool {
         let prefix = self.prefix.as_deref().unwrap_or(ALL_CONTEXTS);
         match prefix.strip_prefix(ALL_CONTEXTS) {
             Some(name) => subject::split(subject).1.starts_with(name),
             None if prefix.starts_with(":.") => {
                 let (context, name) = subject::split(prefix);
-                let (of, rest) = subject::split(subject);
-                context == of && rest.starts_with(name)
+                let (in_context, rest) = subject::split(subject);
+                context == in_context && rest.starts_with(name)
             }
             None => subject.starts_with(prefix),
         }
@@ -66,21 +66,21 @@ struct VersionResponse<'a> {
     version: &'a Version,
     text: &'a str,
     /// The fields to omit.
-    without: &'a [&'a str],
-    with_time: bool,
+    omitted_fields: &'a [&'a str],
+    include_timestamp: bool,
 }
 
 impl Serialize for VersionResponse<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let VersionResponse { version, text, without, with_time } = self;
+        let VersionResponse { version, text, omitted_fields, include_timestamp } = self;
         let mut map = serializer.serialize_map(None)?;
-        if !without.contains(&"subject") {
+        if !omitted_fields.contains(&"subject") {
             map.serialize_entry("subject", &version.subject)?;
         }
-        if !without.contains(&"version") {
+        if !omitted_fields.contains(&"version") {
             map.serialize_entry("version", &version.version)?;
         }
-        if !without.contains(&"id") {
+        if !omitted_fields.contains(&"id") {
             map.serialize_entry("id", &version.id)?;
         }
         map.serialize_entry("guid", &format_args!("{}", version.guid))?;
@@ -93,8 +93,8 @@ impl Serialize for VersionResponse<'_> {
             map.serialize_entry("metadata", &metadata.to_json())?;
         }
         map.serialize_entry("schema", text)?;
-        if *with_time {
-            map.serialize_entry("ts", &version.written.0)?;
+        if *include_timestamp {
+            map.serialize_entry("ts", &version.timestamp.0)?;
             map.serialize_entry("deleted", &version.is_deleted)?;
         }
         map.end()
@@ -102,25 +102,26 @@ impl Serialize for VersionResponse<'_> {
 }
 
 /// Converts a version to JSON.
-pub(super) fn json(version: &Version, with_time: bool) -> Json {
-    tree(&VersionResponse { version, text: &version.text, without: &[], with_time })
+pub(super) fn json(version: &Version, include_timestamp: bool) -> Json {
+    to_json_value(&VersionResponse { version, text: &version.text, omitted_fields: &[], include_timestamp })
 }
 
-fn tree(shown: &VersionResponse<'_>) -> Json {
-    serde_json::to_value(shown).expect("the names of its parts are text, and so are they")
+fn to_json_value(response: &VersionResponse<'_>) -> Json {
+    serde_json::to_value(response).expect("the names of its parts are text, and so are they")
 }
 
 /// A schema, with each context that has it and its ID there.
-pub type Named<'a> = (&'a Arc<Version>, Vec<(String, i32)>);
+pub type SchemaWithIds<'a> = (&'a Arc<Version>, Vec<(String, i32)>);
 
 impl State {
     /// Returns the subjects that have a version matching `selection`.
     #[must_use]
     pub fn subjects_json(&self, selection: &ListFilter) -> Json {
-        let is_meant = |subject: &&Arc<str>| {
-            selection.is_meant(subject) && self.versions(subject).any(|version| selection.takes(version))
+        let is_match = |subject: &&Arc<str>| {
+            selection.matches_subject(subject)
+                && self.versions(subject).any(|version| selection.matches_version(version))
         };
-        json!(selection.page(self.subjects.keys().filter(is_meant).map(|subject| subject.to_string())))
+        json!(selection.page(self.subjects.keys().filter(is_match).map(|subject| subject.to_string())))
     }
 
     /// Returns all contexts.
@@ -134,13 +135,13 @@ impl State {
     #[must_use]
     pub fn schemas_json(&self, selection: &ListFilter) -> Json {
         let versions = |subject: &Arc<str>| {
-            let taken = self.versions(subject).filter(|version| selection.takes(version));
+            let selected = self.versions(subject).filter(|version| selection.matches_version(version));
             let count = if selection.latest_only { 1 } else { usize::MAX };
-            let mut taken: Vec<&Arc<Version>> = taken.rev().take(count).collect();
-            taken.reverse();
-            taken
+            let mut selected: Vec<&Arc<Version>> = selected.rev().take(count).collect();
+            selected.reverse();
+            selected
         };
-        let subjects = self.subjects.keys().filter(|subject| selection.is_meant(subject));
+        let subjects = self.subjects.keys().filter(|subject| selection.matches_subject(subject));
         Json::Array(selection.page(subjects.flat_map(versions).map(|version| json(version, true))))
     }
 
@@ -148,13 +149,16 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if no version matches.
-    pub fn versions_json(&self, name: &str, selection: &ListFilter) -> Result<Json, Refusal> {
-        let name = self.resolve(name);
-        let taken: Vec<i32> =
-            self.versions(&name).filter(|version| selection.takes(version)).map(|version| version.version).collect();
-        match taken.is_empty() {
-            true => Err(Refusal::no_subject(&name)),
-            false => Ok(json!(selection.page(taken.into_iter()))),
+    pub fn versions_json(&self, name: &str, selection: &ListFilter) -> Result<Json, RegistryError> {
+        let name = self.resolve_alias(name);
+        let selected: Vec<i32> = self
+            .versions(&name)
+            .filter(|version| selection.matches_version(version))
+            .map(|version| version.version)
+            .collect();
+        match selected.is_empty() {
+            true => Err(RegistryError::subject_not_found(&name)),
+            false => Ok(json!(selection.page(selected.into_iter()))),
         }
     }
 
@@ -162,17 +166,22 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if the subject or version does not exist.
-    pub fn version(&self, name: &str, which: VersionSelector, deleted_too: bool) -> Result<&Arc<Version>, Refusal> {
-        let name = self.resolve(name);
+    pub fn version(
+        &self,
+        name: &str,
+        which: VersionSelector,
+        deleted_too: bool,
+    ) -> Result<&Arc<Version>, RegistryError> {
+        let name = self.resolve_alias(name);
         let mut versions = self.versions(&name).filter(|version| deleted_too || !version.is_deleted).peekable();
         if versions.peek().is_none() {
-            return Err(Refusal::no_subject(&name));
+            return Err(RegistryError::subject_not_found(&name));
         }
         match which {
-            VersionSelector::Latest => versions.next_back().ok_or_else(|| Refusal::no_subject(&name)),
-            VersionSelector::Number(number) => {
-                versions.find(|version| version.version == number).ok_or_else(|| Refusal::no_version(number))
-            }
+            VersionSelector::Latest => versions.next_back().ok_or_else(|| RegistryError::subject_not_found(&name)),
+            VersionSelector::Number(number) => versions
+                .find(|version| version.version == number)
+                .ok_or_else(|| RegistryError::version_not_found(number)),
         }
     }
 
@@ -180,30 +189,45 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if its text cannot be converted to `format`.
-    pub fn version_json(&self, version: &Version, format: Format) -> Result<Json, Refusal> {
-        Ok(tree(&VersionResponse { version, text: &self.text_as(version, format)?, without: &[], with_time: true }))
+    pub fn version_json(&self, version: &Version, format: Format) -> Result<Json, RegistryError> {
+        Ok(to_json_value(&VersionResponse {
+            version,
+            text: &self.text_in_format(version, format)?,
+            omitted_fields: &[],
+            include_timestamp: true,
+        }))
     }
 
-    /// Serializes a version to JSON text, omitting the fields in `without`.
+    /// Serializes a version to JSON text, omitting the fields in `omitted_fields`.
     ///
     /// # Errors
     /// See [`State::version_json`].
-    pub fn version_text(&self, version: &Version, format: Format, without: &[&str]) -> Result<String, Refusal> {
-        let shown = VersionResponse { version, text: &self.text_as(version, format)?, without, with_time: true };
-        Ok(serde_json::to_string(&shown).expect("the names of its parts are text, and so are they"))
+    pub fn serialize_version(
+        &self,
+        version: &Version,
+        format: Format,
+        omitted_fields: &[&str],
+    ) -> Result<String, RegistryError> {
+        let response = VersionResponse {
+            version,
+            text: &self.text_in_format(version, format)?,
+            omitted_fields,
+            include_timestamp: true,
+        };
+        Ok(serde_json::to_string(&response).expect("the names of its parts are text, and so are they"))
     }
 
     /// Returns a version's text in `format`, or the stored text if the format does not apply to its schema type.
     ///
     /// # Errors
     /// Returns an error if its references no longer exist.
-    pub fn text_as<'v>(&self, version: &'v Version, format: Format) -> Result<Cow<'v, str>, Refusal> {
-        if format == Format::Kept {
+    pub fn text_in_format<'v>(&self, version: &'v Version, format: Format) -> Result<Cow<'v, str>, RegistryError> {
+        if format == Format::Stored {
             return Ok(Cow::Borrowed(&version.text));
         }
         Ok(match (self.schema(version)?, format) {
-            (Schema::Avro(schema), Format::Resolved) => Cow::Owned(schema.resolved()),
-            (Schema::Protobuf(schema), Format::Serialized) => Cow::Owned(schema.serialized()),
+            (Schema::Avro(schema), Format::Resolved) => Cow::Owned(schema.to_resolved_text()),
+            (Schema::Protobuf(schema), Format::Serialized) => Cow::Owned(schema.to_serialized()),
             _ => Cow::Borrowed(&version.text),
         })
     }
@@ -213,60 +237,65 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if there is no such schema.
-    pub fn by_id(&self, id: i32, name: Option<&str>) -> Result<&Arc<Version>, Refusal> {
+    pub fn schema_by_id(&self, id: i32, name: Option<&str>) -> Result<&Arc<Version>, RegistryError> {
         let context = name.map_or(DEFAULT_CONTEXT, subject::context_of);
-        let of = |name: &str, context: &str| {
-            let name = subject::in_context(context, name);
-            self.with_id(context, id).find(|version| version.subject == name)
+        let in_context = |name: &str, context: &str| {
+            let name = subject::qualify(context, name);
+            self.versions_with_id(context, id).find(|version| version.subject == name)
         };
-        let own = name.and_then(|name| of(name, context));
+        let preferred = name.and_then(|name| in_context(name, context));
         let elsewhere = || {
             let name = name.filter(|_| context == DEFAULT_CONTEXT)?;
-            self.contexts.iter().find_map(|context| of(name, context))
+            self.contexts.iter().find_map(|context| in_context(name, context))
         };
-        let found = own.or_else(elsewhere).or_else(|| self.with_id(context, id).next());
-        found.ok_or_else(|| Refusal::new(40403, format!("Schema {id} not found")))
+        let found = preferred.or_else(elsewhere).or_else(|| self.versions_with_id(context, id).next());
+        found.ok_or_else(|| RegistryError::new(40403, format!("Schema {id} not found")))
     }
 
     /// Returns whether a subject has a non-deleted version with this ID.
     #[must_use]
     pub fn has(&self, subject: &str, id: i32) -> bool {
-        let mut versions = self.with_id(subject::context_of(subject), id);
+        let mut versions = self.versions_with_id(subject::context_of(subject), id);
         versions.any(|version| !version.is_deleted && version.subject == subject)
     }
 
     /// Returns the highest ID in the context of the subject `name`.
     #[must_use]
     pub fn highest_id(&self, name: Option<&str>) -> i32 {
-        self.highest.get(name.map_or(DEFAULT_CONTEXT, subject::context_of)).copied().unwrap_or(0)
+        self.max_ids.get(name.map_or(DEFAULT_CONTEXT, subject::context_of)).copied().unwrap_or(0)
     }
 
     /// Returns the subject and version number of each version that uses an ID.
     ///
     /// # Errors
     /// Returns an error if the ID does not exist.
-    pub fn uses(&self, id: i32, name: Option<&str>, deleted_too: bool) -> Result<Vec<(String, i32)>, Refusal> {
+    pub fn id_usages(
+        &self,
+        id: i32,
+        name: Option<&str>,
+        deleted_too: bool,
+    ) -> Result<Vec<(String, i32)>, RegistryError> {
         let context = name.map_or(DEFAULT_CONTEXT, subject::context_of);
-        let mut all = self.with_id(context, id).peekable();
+        let mut all = self.versions_with_id(context, id).peekable();
         if all.peek().is_none() {
-            return Err(Refusal::no_schema());
+            return Err(RegistryError::schema_not_found());
         }
         let live = all.filter(|version| deleted_too || !version.is_deleted);
         Ok(live.map(|version| (version.subject.clone(), version.version)).collect())
     }
 
-    /// Returns the subjects that use the schema found by [`State::by_id`].
+    /// Returns the subjects that use the schema found by [`State::schema_by_id`].
     #[must_use]
-    pub fn subjects_with(&self, id: i32, name: Option<&str>) -> BTreeSet<String> {
-        let Ok(found) = self.by_id(id, name) else { return BTreeSet::new() };
-        self.with_id(subject::context_of(&found.subject), id).map(|version| version.subject.clone()).collect()
+    pub fn subjects_with_id(&self, id: i32, name: Option<&str>) -> BTreeSet<String> {
+        let Ok(found) = self.schema_by_id(id, name) else { return BTreeSet::new() };
+        self.versions_with_id(subject::context_of(&found.subject), id).map(|version| version.subject.clone()).collect()
     }
 
     /// Returns the subjects, in any context, that use the schema with a GUID.
     #[must_use]
     pub fn subjects_with_guid(&self, guid: &str) -> BTreeSet<String> {
-        let ids = self.by_guid(guid).map(|(_, ids)| ids).unwrap_or_default();
-        let subjects = ids.iter().flat_map(|(context, id)| self.with_id(context, *id));
+        let ids = self.schema_by_guid(guid).map(|(_, ids)| ids).unwrap_or_default();
+        let subjects = ids.iter().flat_map(|(context, id)| self.versions_with_id(context, *id));
         subjects.map(|version| version.subject.clone()).collect()
     }
 
@@ -274,14 +303,14 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if there is no such schema.
-    pub fn by_guid(&self, guid: &str) -> Result<Named<'_>, Refusal> {
-        let unknown = || Refusal::new(40403, format!("Schema {guid} not found"));
-        let wanted = Guid::parse(guid).ok_or_else(unknown)?;
+    pub fn schema_by_guid(&self, guid: &str) -> Result<SchemaWithIds<'_>, RegistryError> {
+        let unknown = || RegistryError::new(40403, format!("Schema {guid} not found"));
+        let target = Guid::parse(guid).ok_or_else(unknown)?;
         let mut ids: Vec<(String, i32)> = Vec::new();
         let mut found = None;
         for context in std::iter::once(DEFAULT_CONTEXT).chain(self.contexts.iter().map(AsRef::as_ref)) {
-            let Some(id) = self.id_of(context, wanted) else { continue };
-            found = found.or_else(|| self.with_id(context, id).next());
+            let Some(id) = self.id_for_guid(context, target) else { continue };
+            found = found.or_else(|| self.versions_with_id(context, id).next());
             if !ids.iter().any(|(known, _)| known == context) {
                 ids.push((context.to_owned(), id));
             }
@@ -289,25 +318,27 @@ impl State {
         found.map(|version| (version, ids)).ok_or_else(unknown)
     }
 
-    /// Returns the newest version whose metadata has all the `wanted` properties. A property without a value only has
+    /// Returns the newest version whose metadata has all the `target` properties. A property without a value only has
     /// to exist.
     ///
     /// # Errors
     /// Returns an error if no version matches.
-    pub fn latest_with(
+    pub fn latest_with_metadata(
         &self,
         name: &str,
-        wanted: &[(String, Option<String>)],
+        target: &[(String, Option<String>)],
         deleted_too: bool,
-    ) -> Result<&Arc<Version>, Refusal> {
+    ) -> Result<&Arc<Version>, RegistryError> {
         self.version(name, VersionSelector::Latest, deleted_too)?;
         let has = |version: &Version, (name, value): &(String, Option<String>)| {
             let found = version.metadata.as_ref().and_then(|metadata| metadata.properties.get(name));
             found.is_some_and(|found| value.as_ref().is_none_or(|value| value == found))
         };
-        let name = self.resolve(name);
+        let name = self.resolve_alias(name);
         let mut versions = self.versions(&name).rev().filter(|version| deleted_too || !version.is_deleted);
-        versions.find(|version| wanted.iter().all(|property| has(version, property))).ok_or_else(Refusal::no_schema)
+        versions
+            .find(|version| target.iter().all(|property| has(version, property)))
+            .ok_or_else(RegistryError::schema_not_found)
     }
 
     /// Returns the IDs of the schemas that reference a version.
@@ -316,7 +347,8 @@ impl State {
         let refers = |other: &&Arc<Version>| {
             (deleted_too || !other.is_deleted)
                 && other.references.iter().any(|reference| {
-                    reference.version == version.version && subject::kept(&reference.subject) == version.subject
+                    reference.version == version.version
+                        && subject::canonical_name(&reference.subject) == version.subject
                 })
         };
         let all = self.subjects.values().flat_map(|versions| versions.values());

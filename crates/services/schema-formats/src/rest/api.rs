@@ -1,13 +1,13 @@
 //! The registry's endpoints, used for routing and for the OpenAPI document.
 
-use super::request::{JSON, OLDER, V1};
-use crate::openapi::{Call, document as describe};
+use super::request::{JSON, UNVERSIONED_MEDIA_TYPE, V1};
+use crate::openapi::{Endpoint, build_document as describe};
 use serde_json::{Value as Json, json};
 
-const TYPES: &[&str] = &[V1, OLDER, JSON];
+const TYPES: &[&str] = &[V1, UNVERSIONED_MEDIA_TYPE, JSON];
 /// Query parameters that select versions or subjects.
-const SELECTION: &[&str] = &["deleted:boolean", "deletedOnly:boolean", "offset:integer", "limit:integer"];
-const SUBJECTS: &[&str] =
+const LIST_PARAMS: &[&str] = &["deleted:boolean", "deletedOnly:boolean", "offset:integer", "limit:integer"];
+const SUBJECT_LIST_PARAMS: &[&str] =
     &["subjectPrefix", "deleted:boolean", "deletedOnly:boolean", "offset:integer", "limit:integer"];
 const SCHEMAS: &[&str] = &[
     "subjectPrefix",
@@ -18,70 +18,70 @@ const SCHEMAS: &[&str] = &[
     "offset:integer",
     "limit:integer",
 ];
-const ONE: &[&str] = &["deleted:boolean", "format"];
-const OF_ID: &[&str] = &["subject", "deleted:boolean"];
-const ASSOCIATIONS: &[&str] = &["resourceType", "associationType"];
+const VERSION_PARAMS: &[&str] = &["deleted:boolean", "format"];
+const BY_ID_PARAMS: &[&str] = &["subject", "deleted:boolean"];
+const ASSOCIATION_PARAMS: &[&str] = &["resourceType", "associationType"];
 
-const fn call(method: &'static str, path: &'static str, summary: &'static str) -> Call {
-    Call::new(method, path, summary)
+const fn endpoint(method: &'static str, path: &'static str, summary: &'static str) -> Endpoint {
+    Endpoint::new(method, path, summary)
 }
 
 /// All endpoints. Every path except that of a context itself is also served under `/contexts/{context}`.
 #[rustfmt::skip] // one line a call
-pub(super) const CALLS: &[Call] = &[
-    call("GET", "/", "Checks that the registry is running").answer("Anything", TYPES),
-    call("GET", "/subjects", "Lists subjects").query(SUBJECTS).answer("Names", TYPES),
-    call("POST", "/subjects/{subject}", "Looks up a schema under a subject").query(&["normalize:boolean", "deleted:boolean"]).body("Schema", TYPES).answer("Version", TYPES),
-    call("DELETE", "/subjects/{subject}", "Deletes a subject").query(&["permanent:boolean"]).answer("Numbers", TYPES),
-    call("GET", "/subjects/{subject}/versions", "Lists the versions of a subject").query(SELECTION).answer("Numbers", TYPES),
-    call("POST", "/subjects/{subject}/versions", "Registers a schema, or returns it if already registered").query(&["normalize:boolean"]).body("Schema", TYPES).answer("Version", TYPES),
-    call("GET", "/subjects/{subject}/versions/{version}", "Shows a version, given its number or `latest`").query(ONE).answer("Version", TYPES),
-    call("DELETE", "/subjects/{subject}/versions/{version}", "Deletes a version").query(&["permanent:boolean"]).answer("Number", TYPES),
-    call("GET", "/subjects/{subject}/versions/{version}/schema", "Shows only the schema text of a version").query(ONE).answer("Anything", TYPES),
-    call("GET", "/subjects/{subject}/versions/{version}/referencedby", "Lists the IDs of the schemas that reference a version").query(&["deleted:boolean"]).answer("Numbers", TYPES),
-    call("POST", "/subjects/{subject}/versions/{version}/tags", "Tags a schema, creating a new version").body("Anything", TYPES).answer("Version", TYPES),
-    call("GET", "/subjects/{subject}/metadata", "Shows the latest version with the given metadata properties").query(&["key", "value", "deleted:boolean", "format"]).answer("Version", TYPES),
-    call("GET", "/schemas", "Lists all schemas").query(SCHEMAS).answer("Versions", TYPES),
-    call("GET", "/schemas/types", "Lists the supported schema types").answer("Names", TYPES),
-    call("GET", "/schemas/ids/{id}", "Shows a schema by ID").query(&["subject", "format", "fetchMaxId:boolean"]).answer("Version", TYPES),
-    call("GET", "/schemas/ids/{id}/schema", "Shows only the text of a schema by ID").query(&["subject", "format"]).answer("Anything", TYPES),
-    call("GET", "/schemas/ids/{id}/subjects", "Lists the subjects that use a schema ID").query(OF_ID).answer("Names", TYPES),
-    call("GET", "/schemas/ids/{id}/versions", "Lists the subject versions that use a schema ID").query(OF_ID).answer("Versions", TYPES),
-    call("GET", "/schemas/guids/{guid}", "Shows a schema by GUID").query(&["format"]).answer("Version", TYPES),
-    call("GET", "/schemas/guids/{guid}/ids", "Lists the schema IDs for a GUID, by context").answer("Anything", TYPES),
-    call("GET", "/contexts", "Lists contexts").answer("Names", TYPES),
-    call("DELETE", "/contexts/{context}", "Deletes a context that has no subjects"),
-    call("POST", "/compatibility/subjects/{subject}/versions", "Checks whether a schema is compatible as the subject's next version").query(&["verbose:boolean", "normalize:boolean"]).body("Schema", TYPES).answer("Verdict", TYPES),
-    call("POST", "/compatibility/subjects/{subject}/versions/{version}", "Checks whether a schema is compatible with a specific version").query(&["verbose:boolean", "normalize:boolean"]).body("Schema", TYPES).answer("Verdict", TYPES),
-    call("GET", "/config", "Shows the global config").query(&["defaultToGlobal:boolean"]).answer("Config", TYPES),
-    call("PUT", "/config", "Sets the global config").body("Config", TYPES).answer("Config", TYPES),
-    call("DELETE", "/config", "Resets the global config to its defaults").answer("Config", TYPES),
-    call("GET", "/config/{subject}", "Shows a subject's config").query(&["defaultToGlobal:boolean"]).answer("Config", TYPES),
-    call("PUT", "/config/{subject}", "Sets a subject's config").body("Config", TYPES).answer("Config", TYPES),
-    call("DELETE", "/config/{subject}", "Reverts a subject to the global config").answer("Config", TYPES),
-    call("GET", "/mode", "Shows the global mode").query(&["defaultToGlobal:boolean"]).answer("Mode", TYPES),
-    call("PUT", "/mode", "Sets the global mode").query(&["force:boolean"]).body("Mode", TYPES).answer("Mode", TYPES),
-    call("DELETE", "/mode", "Resets the global mode to READWRITE").answer("Mode", TYPES),
-    call("GET", "/mode/{subject}", "Shows the mode of a subject").query(&["defaultToGlobal:boolean"]).answer("Mode", TYPES),
-    call("PUT", "/mode/{subject}", "Sets the mode of a subject").query(&["force:boolean"]).body("Mode", TYPES).answer("Mode", TYPES),
-    call("DELETE", "/mode/{subject}", "Reverts a subject to the global mode").answer("Mode", TYPES),
-    call("POST", "/associations", "Associates subjects with a topic").body("Associations", TYPES).answer("Associations", TYPES),
-    call("PUT", "/associations", "Associates subjects with a topic").body("Associations", TYPES).answer("Associations", TYPES),
-    call("GET", "/associations/subjects/{subject}", "Lists a subject's associations").query(ASSOCIATIONS).answer("Anything", TYPES),
-    call("GET", "/associations/resources/{resource}", "Lists the subjects associated with a topic, by topic ID").query(ASSOCIATIONS).answer("Anything", TYPES),
-    call("DELETE", "/associations/resources/{resource}", "Deletes a topic's subject associations").query(ASSOCIATIONS),
-    call("GET", "/associations/resources/{namespace}/{name}", "Lists the subjects associated with a topic").query(ASSOCIATIONS).answer("Anything", TYPES),
-    call("GET", "/v1/metadata/id", "Shows the cluster IDs").answer("Anything", TYPES),
-    call("GET", "/v1/metadata/deployment", "Shows deployment attributes (always empty)").answer("Anything", TYPES),
-    call("GET", "/openapi.json", "Shows this document").answer("Anything", TYPES),
+pub(super) const ENDPOINTS: &[Endpoint] = &[
+    endpoint("GET", "/", "Checks that the registry is running").response("Anything", TYPES),
+    endpoint("GET", "/subjects", "Lists subjects").query(SUBJECT_LIST_PARAMS).response("Names", TYPES),
+    endpoint("POST", "/subjects/{subject}", "Looks up a schema under a subject").query(&["normalize:boolean", "deleted:boolean"]).body("Schema", TYPES).response("Version", TYPES),
+    endpoint("DELETE", "/subjects/{subject}", "Deletes a subject").query(&["permanent:boolean"]).response("Numbers", TYPES),
+    endpoint("GET", "/subjects/{subject}/versions", "Lists the versions of a subject").query(LIST_PARAMS).response("Numbers", TYPES),
+    endpoint("POST", "/subjects/{subject}/versions", "Registers a schema, or returns it if already registered").query(&["normalize:boolean"]).body("Schema", TYPES).response("Version", TYPES),
+    endpoint("GET", "/subjects/{subject}/versions/{version}", "Shows a version, given its number or `latest`").query(VERSION_PARAMS).response("Version", TYPES),
+    endpoint("DELETE", "/subjects/{subject}/versions/{version}", "Deletes a version").query(&["permanent:boolean"]).response("Number", TYPES),
+    endpoint("GET", "/subjects/{subject}/versions/{version}/schema", "Shows only the schema text of a version").query(VERSION_PARAMS).response("Anything", TYPES),
+    endpoint("GET", "/subjects/{subject}/versions/{version}/referencedby", "Lists the IDs of the schemas that reference a version").query(&["deleted:boolean"]).response("Numbers", TYPES),
+    endpoint("POST", "/subjects/{subject}/versions/{version}/tags", "Tags a schema, creating a new version").body("Anything", TYPES).response("Version", TYPES),
+    endpoint("GET", "/subjects/{subject}/metadata", "Shows the latest version with the given metadata properties").query(&["key", "value", "deleted:boolean", "format"]).response("Version", TYPES),
+    endpoint("GET", "/schemas", "Lists all schemas").query(SCHEMAS).response("Versions", TYPES),
+    endpoint("GET", "/schemas/types", "Lists the supported schema types").response("Names", TYPES),
+    endpoint("GET", "/schemas/ids/{id}", "Shows a schema by ID").query(&["subject", "format", "fetchMaxId:boolean"]).response("Version", TYPES),
+    endpoint("GET", "/schemas/ids/{id}/schema", "Shows only the text of a schema by ID").query(&["subject", "format"]).response("Anything", TYPES),
+    endpoint("GET", "/schemas/ids/{id}/subjects", "Lists the subjects that use a schema ID").query(BY_ID_PARAMS).response("Names", TYPES),
+    endpoint("GET", "/schemas/ids/{id}/versions", "Lists the subject versions that use a schema ID").query(BY_ID_PARAMS).response("Versions", TYPES),
+    endpoint("GET", "/schemas/guids/{guid}", "Shows a schema by GUID").query(&["format"]).response("Version", TYPES),
+    endpoint("GET", "/schemas/guids/{guid}/ids", "Lists the schema IDs for a GUID, by context").response("Anything", TYPES),
+    endpoint("GET", "/contexts", "Lists contexts").response("Names", TYPES),
+    endpoint("DELETE", "/contexts/{context}", "Deletes a context that has no subjects"),
+    endpoint("POST", "/compatibility/subjects/{subject}/versions", "Checks whether a schema is compatible as the subject's next version").query(&["verbose:boolean", "normalize:boolean"]).body("Schema", TYPES).response("Verdict", TYPES),
+    endpoint("POST", "/compatibility/subjects/{subject}/versions/{version}", "Checks whether a schema is compatible with a specific version").query(&["verbose:boolean", "normalize:boolean"]).body("Schema", TYPES).response("Verdict", TYPES),
+    endpoint("GET", "/config", "Shows the global config").query(&["defaultToGlobal:boolean"]).response("Config", TYPES),
+    endpoint("PUT", "/config", "Sets the global config").body("Config", TYPES).response("Config", TYPES),
+    endpoint("DELETE", "/config", "Resets the global config to its defaults").response("Config", TYPES),
+    endpoint("GET", "/config/{subject}", "Shows a subject's config").query(&["defaultToGlobal:boolean"]).response("Config", TYPES),
+    endpoint("PUT", "/config/{subject}", "Sets a subject's config").body("Config", TYPES).response("Config", TYPES),
+    endpoint("DELETE", "/config/{subject}", "Reverts a subject to the global config").response("Config", TYPES),
+    endpoint("GET", "/mode", "Shows the global mode").query(&["defaultToGlobal:boolean"]).response("Mode", TYPES),
+    endpoint("PUT", "/mode", "Sets the global mode").query(&["force:boolean"]).body("Mode", TYPES).response("Mode", TYPES),
+    endpoint("DELETE", "/mode", "Resets the global mode to READWRITE").response("Mode", TYPES),
+    endpoint("GET", "/mode/{subject}", "Shows the mode of a subject").query(&["defaultToGlobal:boolean"]).response("Mode", TYPES),
+    endpoint("PUT", "/mode/{subject}", "Sets the mode of a subject").query(&["force:boolean"]).body("Mode", TYPES).response("Mode", TYPES),
+    endpoint("DELETE", "/mode/{subject}", "Reverts a subject to the global mode").response("Mode", TYPES),
+    endpoint("POST", "/associations", "Associates subjects with a topic").body("Associations", TYPES).response("Associations", TYPES),
+    endpoint("PUT", "/associations", "Associates subjects with a topic").body("Associations", TYPES).response("Associations", TYPES),
+    endpoint("GET", "/associations/subjects/{subject}", "Lists a subject's associations").query(ASSOCIATION_PARAMS).response("Anything", TYPES),
+    endpoint("GET", "/associations/resources/{resource}", "Lists the subjects associated with a topic, by topic ID").query(ASSOCIATION_PARAMS).response("Anything", TYPES),
+    endpoint("DELETE", "/associations/resources/{resource}", "Deletes a topic's subject associations").query(ASSOCIATION_PARAMS),
+    endpoint("GET", "/associations/resources/{namespace}/{name}", "Lists the subjects associated with a topic").query(ASSOCIATION_PARAMS).response("Anything", TYPES),
+    endpoint("GET", "/v1/metadata/id", "Shows the cluster IDs").response("Anything", TYPES),
+    endpoint("GET", "/v1/metadata/deployment", "Shows deployment attributes (always empty)").response("Anything", TYPES),
+    endpoint("GET", "/openapi.json", "Shows this document").response("Anything", TYPES),
 ];
 
-pub(super) fn document() -> Json {
+pub(super) fn openapi_document() -> Json {
     let text = || json!({"type": "string"});
     let number = || json!({"type": "integer"});
     let flag = || json!({"type": "boolean"});
     let object = |fields: Json| json!({"type": "object", "properties": fields});
-    let list = |of: &str| json!({"type": "array", "items": {"$ref": format!("#/components/schemas/{of}")}});
+    let list = |item: &str| json!({"type": "array", "items": {"$ref": format!("#/components/schemas/{item}")}});
     let references =
         json!({"type": "array", "items": object(json!({"name": text(), "subject": text(), "version": number()}))});
     let schemas = json!({
@@ -110,5 +110,5 @@ pub(super) fn document() -> Json {
     });
     let description = "The Confluent Schema Registry API. Each path is also available under /contexts/{context}, for the subjects \
          of that context.";
-    describe("Thalweg schema registry", description, CALLS, &schemas)
+    describe("Thalweg schema registry", description, ENDPOINTS, &schemas)
 }

@@ -1,14 +1,14 @@
 //! Request parsing and response building.
 
-use crate::registry::Refusal;
-use crate::text::decoded;
+use crate::registry::RegistryError;
+use crate::text::percent_decode;
 use serde_json::{Map, Value as Json, json};
 
 pub(super) const V1: &str = "application/vnd.schemaregistry.v1+json";
-pub(super) const OLDER: &str = "application/vnd.schemaregistry+json";
+pub(super) const UNVERSIONED_MEDIA_TYPE: &str = "application/vnd.schemaregistry+json";
 pub(super) const JSON: &str = "application/json";
 /// The accepted and produced content types.
-const TYPES: [&str; 3] = [V1, OLDER, JSON];
+const TYPES: [&str; 3] = [V1, UNVERSIONED_MEDIA_TYPE, JSON];
 
 /// A raw HTTP request.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,13 +45,13 @@ impl Response {
 
     /// Creates an error response with the error code in its body.
     #[must_use]
-    pub fn refusal(content_type: &'static str, refusal: &Refusal) -> Response {
-        let json = json!({"error_code": refusal.code, "message": refusal.message});
-        Response::json(refusal.status(), content_type, &json)
+    pub fn from_error(content_type: &'static str, error: &RegistryError) -> Response {
+        let json = json!({"error_code": error.code, "message": error.message});
+        Response::json(error.status(), content_type, &json)
     }
 
     /// Creates an error response for a request that reached no endpoint.
-    pub(super) fn plain(status: u16, message: &str) -> Response {
+    pub(super) fn http_error(status: u16, message: &str) -> Response {
         let body = json!({"error_code": status, "message": message}).to_string();
         Response { status, content_type: None, body }
     }
@@ -70,14 +70,17 @@ pub(super) struct ParsedRequest<'a> {
 impl<'a> ParsedRequest<'a> {
     pub(super) fn read(request: &Request<'a>) -> Result<ParsedRequest<'a>, Response> {
         let accept = request.accept.unwrap_or("*/*");
-        let content_type = accepted(accept).ok_or_else(|| Response::plain(406, "HTTP 406 Not Acceptable"))?;
-        let sent = request.content_type.map(bare).filter(|sent| !sent.is_empty());
+        let content_type = accepted(accept).ok_or_else(|| Response::http_error(406, "HTTP 406 Not Acceptable"))?;
+        let sent = request.content_type.map(strip_media_params).filter(|sent| !sent.is_empty());
         if !request.body.is_empty() && sent.is_some_and(|sent| !TYPES.contains(&sent)) {
-            return Err(Response::refusal(content_type, &Refusal::new(415, "HTTP 415 Unsupported Media Type")));
+            return Err(Response::from_error(
+                content_type,
+                &RegistryError::new(415, "HTTP 415 Unsupported Media Type"),
+            ));
         }
         let pair = |part: &str| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            (decoded(&name.replace('+', " ")), decoded(&value.replace('+', " ")))
+            (percent_decode(&name.replace('+', " ")), percent_decode(&value.replace('+', " ")))
         };
         Ok(ParsedRequest {
             method: request.method,
@@ -97,30 +100,33 @@ impl<'a> ParsedRequest<'a> {
     }
 
     /// Returns whether a parameter is `true`, ignoring case, because Python clients send `True`.
-    pub(super) fn flag(&self, name: &str) -> bool {
+    pub(super) fn bool_param(&self, name: &str) -> bool {
         self.query(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// Parses a non-negative numeric parameter. -1 means unset.
-    pub(super) fn number(&self, name: &str) -> Result<Option<usize>, Refusal> {
+    pub(super) fn number_param(&self, name: &str) -> Result<Option<usize>, RegistryError> {
         match self.query(name) {
             None | Some("-1") => Ok(None),
-            Some(text) => text.parse().map(Some).map_err(|_| Refusal::new(400, format!("{name} is no number: {text}"))),
+            Some(text) => {
+                text.parse().map(Some).map_err(|_| RegistryError::new(400, format!("{name} is no number: {text}")))
+            }
         }
     }
 
-    /// Parses the body as JSON. `what` is Confluent's name for the request, used in the error message.
-    pub(super) fn body(&self, what: &str) -> Result<Json, Refusal> {
+    /// Parses the body as JSON. `description` is Confluent's name for the request, used in the error message.
+    pub(super) fn body(&self, description: &str) -> Result<Json, RegistryError> {
         if self.body.is_empty() {
-            return Err(Refusal::new(422, format!("{what}: the body must not be null (was null)")));
+            return Err(RegistryError::new(422, format!("{description}: the body must not be null (was null)")));
         }
-        serde_json::from_slice(self.body).map_err(|error| Refusal::new(400, format!("the body is not JSON: {error}")))
+        serde_json::from_slice(self.body)
+            .map_err(|error| RegistryError::new(400, format!("the body is not JSON: {error}")))
     }
 
-    pub(super) fn object(&self, what: &str) -> Result<Map<String, Json>, Refusal> {
-        match self.body(what)? {
+    pub(super) fn object(&self, description: &str) -> Result<Map<String, Json>, RegistryError> {
+        match self.body(description)? {
             Json::Object(object) => Ok(object),
-            other => Err(Refusal::new(400, format!("the body is no JSON object: {other}"))),
+            other => Err(RegistryError::new(400, format!("the body is no JSON object: {other}"))),
         }
     }
 }
@@ -128,18 +134,18 @@ impl<'a> ParsedRequest<'a> {
 /// Splits a path into percent-decoded segments.
 #[must_use]
 pub fn segments(path: &str) -> Vec<String> {
-    path.split('/').filter(|part| !part.is_empty()).map(decoded).collect()
+    path.split('/').filter(|part| !part.is_empty()).map(percent_decode).collect()
 }
 
 /// Strips the parameters from a media type.
-fn bare(media: &str) -> &str {
+fn strip_media_params(media: &str) -> &str {
     media.split(';').next().unwrap_or_default().trim()
 }
 
 /// Returns the first supported content type in an `Accept` header.
 fn accepted(accept: &str) -> Option<&'static str> {
-    accept.split(',').map(bare).find_map(|wanted| match wanted {
+    accept.split(',').map(strip_media_params).find_map(|media| match media {
         "*/*" | "application/*" => Some(V1),
-        _ => TYPES.into_iter().find(|known| *known == wanted),
+        _ => TYPES.into_iter().find(|known| *known == media),
     })
 }

@@ -1,7 +1,7 @@
 //! Replays two sessions recorded against Confluent Schema Registry 8.5, and compares each response and the resulting
 //! records.
 
-use super::{Outcome, Request, Response, respond};
+use super::{Request, Response, RouteOutcome, respond};
 use crate::registry::{Record, State};
 use serde_json::{Value as Json, json};
 use types::Timestamp;
@@ -10,26 +10,26 @@ use types::Timestamp;
 #[derive(Default)]
 struct Registry {
     state: State,
-    written: Vec<Record>,
+    written_records: Vec<Record>,
 }
 
 impl Registry {
-    fn ask(&mut self, request: &Request<'_>) -> Response {
+    fn send(&mut self, request: &Request<'_>) -> Response {
         match respond(&self.state, "cluster", request) {
-            Outcome::Answer(response) => response,
-            Outcome::Change(change, pending) => pending.finish(self.state.decide(&change).map(|decision| {
+            RouteOutcome::Respond(response) => response,
+            RouteOutcome::Change(change, pending) => pending.finish(self.state.plan_change(&change).map(|decision| {
                 for record in decision.records {
                     self.state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(7));
-                    self.written.push(record);
+                    self.written_records.push(record);
                 }
-                decision.reply
+                decision.response
             })),
         }
     }
 }
 
 /// Removes nondeterministic fields and error messages from a response.
-fn comparable(json: &Json) -> Json {
+fn normalize_response(json: &Json) -> Json {
     match json {
         Json::Object(object) => {
             let is_error = object.contains_key("error_code");
@@ -37,19 +37,19 @@ fn comparable(json: &Json) -> Json {
             let value = |name: &str, value: &Json| match name {
                 "ts" | "createTs" | "updateTs" => json!("TIME"),
                 "guid" if is_association => json!("GUID"),
-                _ => comparable(value),
+                _ => normalize_response(value),
             };
-            let kept = object.iter().filter(|(name, _)| !(is_error && *name == "message"));
-            Json::Object(kept.map(|(name, inner)| (name.clone(), value(name, inner))).collect())
+            let retained = object.iter().filter(|(name, _)| !(is_error && *name == "message"));
+            Json::Object(retained.map(|(name, inner)| (name.clone(), value(name, inner))).collect())
         }
-        Json::Array(items) => items.iter().map(comparable).collect(),
+        Json::Array(items) => items.iter().map(normalize_response).collect(),
         other => other.clone(),
     }
 }
 
-fn play(story: &'static str, topic: &'static str) {
+fn replay_session(story: &'static str, topic: &'static str) {
     let mut registry = Registry::default();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for line in story.lines() {
         let call: Json = serde_json::from_str(line).expect("a line is JSON");
         let body = match &call["body"] {
@@ -63,23 +63,23 @@ fn play(story: &'static str, topic: &'static str) {
         let content_type = header("Content_Type").or(Some(super::CONTENT_TYPE));
         let method = call["method"].as_str().expect("a method");
         let request = Request { method, path, query, content_type, accept: header("Accept"), body: body.as_bytes() };
-        let response = registry.ask(&request);
-        let answer = serde_json::from_str(&response.body).unwrap_or(Json::from(response.body));
-        let got = json!([response.status, response.content_type, comparable(&answer)]);
-        let expected = json!([call["status"], call["type"], comparable(&call["answer"])]);
+        let response = registry.send(&request);
+        let actual = serde_json::from_str(&response.body).unwrap_or(Json::from(response.body));
+        let got = json!([response.status, response.content_type, normalize_response(&actual)]);
+        let expected = json!([call["status"], call["type"], normalize_response(&call["answer"])]);
         if got != expected {
-            wrong.push(format!("{} ({method} {address})\n  wanted {expected}\n  got    {got}", call["name"]));
+            mismatches.push(format!("{} ({method} {address})\n  wanted {expected}\n  got    {got}", call["name"]));
         }
     }
-    assert!(wrong.is_empty(), "{} calls are answered otherwise:\n{}", wrong.len(), wrong.join("\n"));
-    let is_kept = |record: &(String, Option<String>)| !record.0.contains("ASSOC") || record.1.is_none();
+    assert!(mismatches.is_empty(), "{} calls are answered otherwise:\n{}", mismatches.len(), mismatches.join("\n"));
+    let is_compared = |record: &(String, Option<String>)| !record.0.contains("ASSOC") || record.1.is_none();
     let written: Vec<_> =
-        registry.written.into_iter().map(|record| (record.key, record.value)).filter(is_kept).collect();
+        registry.written_records.into_iter().map(|record| (record.key, record.value)).filter(is_compared).collect();
     let line = |line: &str| -> (String, Option<String>) {
         let json: Json = serde_json::from_str(line).expect("a line is JSON");
         (json["key"].as_str().expect("a key").to_owned(), json["value"].as_str().map(str::to_owned))
     };
-    let expected: Vec<_> = topic.lines().map(line).filter(is_kept).collect();
+    let expected: Vec<_> = topic.lines().map(line).filter(is_compared).collect();
     for (written, expected) in written.iter().zip(&expected) {
         assert_eq!(written, expected);
     }
@@ -88,23 +88,23 @@ fn play(story: &'static str, topic: &'static str) {
 
 #[test]
 fn responses_and_records_match_confluent_registry() {
-    play(include_str!("../../testdata/story.jsonl"), include_str!("../../testdata/topic.jsonl"));
+    replay_session(include_str!("../../testdata/story.jsonl"), include_str!("../../testdata/topic.jsonl"));
 }
 
 #[test]
 fn metadata_contexts_and_associations_match_confluent_registry() {
-    play(include_str!("../../testdata/story-2.jsonl"), include_str!("../../testdata/topic-2.jsonl"));
+    replay_session(include_str!("../../testdata/story-2.jsonl"), include_str!("../../testdata/topic-2.jsonl"));
 }
 
 /// An endpoint that is documented but not routed would respond like an unknown path.
 #[test]
 fn every_documented_endpoint_is_served() {
-    for (method, path) in super::api::CALLS.iter().map(crate::openapi::Call::place) {
+    for (method, path) in super::api::ENDPOINTS.iter().map(crate::openapi::Endpoint::method_and_path) {
         let path = path.replace("{id}", "1").replace("{version}", "1").replace(['{', '}'], "");
         let request = Request { method, path: &path, body: b"{}", ..Request::default() };
         let is_unknown = match respond(&State::default(), "cluster", &request) {
-            Outcome::Answer(response) => response.content_type.is_none(),
-            Outcome::Change(..) => false,
+            RouteOutcome::Respond(response) => response.content_type.is_none(),
+            RouteOutcome::Change(..) => false,
         };
         assert!(!is_unknown, "{method} {path}");
     }

@@ -1,12 +1,12 @@
 //! Compiles expressions: resolves names, and infers the types of string literals from their context.
 
-use super::functions::call_with;
-use super::names::kind_of;
-use super::scalar::{calculate, calculated, is_like, is_test, test};
-use super::select::{Compiler, Scope, name_of};
-use super::{CompiledExpr, Env, Result, refuse, unsupported};
+use super::functions::compile_scalar_call;
+use super::names::resolve_type;
+use super::scalar::{arithmetic_result_type, eval_arithmetic, is_test, matches_like, test};
+use super::select::{Compiler, Scope, normalize_ident};
+use super::{CompiledExpr, Env, Result, reject, unsupported};
 use crate::datum::Datum;
-use crate::types::Kind;
+use crate::types::PgType;
 use sqlparser::ast::{
     AccessExpr, BinaryOperator, CaseWhen, DataType, Expr, FunctionArguments, InTarget, Subscript, TrimWhereField,
     UnaryOperator, Value,
@@ -14,7 +14,7 @@ use sqlparser::ast::{
 use std::rc::Rc;
 
 /// Returns an operator's Postgres spelling.
-fn operator_of(operator: &BinaryOperator) -> String {
+fn operator_symbol(operator: &BinaryOperator) -> String {
     match operator {
         BinaryOperator::PGCustomBinaryOperator(path) => path.last().cloned().unwrap_or_default(),
         BinaryOperator::Custom(name) => name.clone(),
@@ -24,17 +24,17 @@ fn operator_of(operator: &BinaryOperator) -> String {
 
 impl CompiledExpr {
     /// Casts the expression to another type.
-    pub(super) fn cast(self, to: Kind) -> CompiledExpr {
+    pub(super) fn cast(self, to: PgType) -> CompiledExpr {
         if let Some(parameter) = &self.parameter
-            && parameter.get() == Kind::UNKNOWN
+            && parameter.get() == PgType::UNKNOWN
         {
             parameter.set(to);
         }
-        if self.of == to {
+        if self.ty == to {
             return self;
         }
-        let (from, is_set, known) = (self.of, self.is_set, self.constant.clone());
-        if let (Some(value), false) = (&known, to.is_reg())
+        let (from, is_set, known) = (self.ty, self.is_set, self.constant.clone());
+        if let (Some(value), false) = (&known, to.is_oid_alias())
             && let Some(value) = value.cast(to)
         {
             return CompiledExpr::constant(to, value);
@@ -42,22 +42,24 @@ impl CompiledExpr {
         let inner = self.run;
         let run = move |env: &Env<'_>| {
             let value = inner(env)?;
-            let cast = match (&value, to.is_reg()) {
+            let cast = match (&value, to.is_oid_alias()) {
                 (Datum::Null, _) => Some(Datum::Null),
-                (value, true) => env.data.catalog.named(value, to),
+                (value, true) => env.data.catalog.resolve_object(value, to),
                 // A vector's text form has no braces.
-                (Datum::Array(items), false) if matches!(from, Kind::INT2VECTOR | Kind::OIDVECTOR) && to.is_text() => {
+                (Datum::Array(items), false)
+                    if matches!(from, PgType::INT2VECTOR | PgType::OIDVECTOR) && to.is_text() =>
+                {
                     Some(Datum::text(items.iter().map(Datum::to_text).collect::<Vec<_>>().join(" ")))
                 }
                 (value, false) => value.cast(to),
             };
             match cast {
                 Some(cast) => Ok(cast),
-                None if to == Kind::REGCLASS => {
-                    refuse("42P01", format!("relation \"{}\" does not exist", value.to_text()))
+                None if to == PgType::REGCLASS => {
+                    reject("42P01", format!("relation \"{}\" does not exist", value.to_text()))
                 }
                 None => {
-                    refuse("22P02", format!("invalid input syntax for type {}: \"{}\"", to.name(), value.to_text()))
+                    reject("22P02", format!("invalid input syntax for type {}: \"{}\"", to.name(), value.to_text()))
                 }
             }
         };
@@ -66,20 +68,20 @@ impl CompiledExpr {
 }
 
 /// Coerces two operands to comparable types. A string literal takes the type of the other operand.
-fn alike(a: CompiledExpr, b: CompiledExpr) -> (CompiledExpr, CompiledExpr) {
-    let wanted = |of: Kind| if of.is_reg() { Kind::OID } else { of };
-    match (a.of, b.of) {
-        (Kind::UNKNOWN, of) if of != Kind::UNKNOWN => {
-            let is_name = of.is_reg() && a.constant.as_ref().is_some_and(|value| value.as_int().is_none());
-            (a.cast(if is_name { of } else { wanted(of) }), b)
+fn coerce_operands(a: CompiledExpr, b: CompiledExpr) -> (CompiledExpr, CompiledExpr) {
+    let target = |ty: PgType| if ty.is_oid_alias() { PgType::OID } else { ty };
+    match (a.ty, b.ty) {
+        (PgType::UNKNOWN, ty) if ty != PgType::UNKNOWN => {
+            let is_name = ty.is_oid_alias() && a.constant.as_ref().is_some_and(|value| value.as_int().is_none());
+            (a.cast(if is_name { ty } else { target(ty) }), b)
         }
-        (of, Kind::UNKNOWN) if of != Kind::UNKNOWN => {
-            let (b, a) = alike(b, a);
+        (ty, PgType::UNKNOWN) if ty != PgType::UNKNOWN => {
+            let (b, a) = coerce_operands(b, a);
             (a, b)
         }
-        (of, other) if of.is_text() && other.is_number() => (a.cast(other), b),
-        (of, other) if of.is_number() && other.is_text() => {
-            let b = b.cast(of);
+        (ty, other) if ty.is_text() && other.is_number() => (a.cast(other), b),
+        (ty, other) if ty.is_number() && other.is_text() => {
+            let b = b.cast(ty);
             (a, b)
         }
         _ => (a, b),
@@ -93,26 +95,26 @@ impl Compiler<'_> {
 
     fn common_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
-            Expr::Identifier(ident) => self.column(None, &name_of(ident), scope),
+            Expr::Identifier(ident) => self.column(None, &normalize_ident(ident), scope),
             Expr::CompoundIdentifier(path) => match &path[..] {
-                [.., table, name] => self.column(Some(&name_of(table)), &name_of(name), scope),
+                [.., table, name] => self.column(Some(&normalize_ident(table)), &normalize_ident(name), scope),
                 _ => unsupported("a name is missing"),
             },
             Expr::Value(value) => match &value.value {
-                Value::Placeholder(name) => self.parameter(name),
+                Value::Placeholder(name) => self.compile_parameter(name),
                 value => {
                     let code = literal(value)?;
-                    self.grow(code.constant.as_ref().map_or(0, Datum::text_bytes) / 64)?;
+                    self.add_compiled_size(code.constant.as_ref().map_or(0, Datum::byte_len) / 64)?;
                     Ok(code)
                 }
             },
             Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => self.expr(inner, scope),
             Expr::TypedString(typed) => {
-                let Some(to) = kind_of(&typed.data_type) else { return no_type(&typed.data_type) };
+                let Some(to) = resolve_type(&typed.data_type) else { return unknown_type(&typed.data_type) };
                 Ok(literal(&typed.value.value)?.cast(to))
             }
             Expr::Cast { expr, data_type, .. } => {
-                let Some(to) = kind_of(data_type) else { return no_type(data_type) };
+                let Some(to) = resolve_type(data_type) else { return unknown_type(data_type) };
                 Ok(self.expr(expr, scope)?.cast(to))
             }
             Expr::UnaryOp { op, expr } => self.unary(op, expr, scope),
@@ -123,13 +125,13 @@ impl Compiler<'_> {
             Expr::IsNotTrue(a) => self.is(a, scope, |value| *value != Datum::Bool(true)),
             Expr::IsFalse(a) => self.is(a, scope, |value| *value == Datum::Bool(false)),
             Expr::IsNotFalse(a) => self.is(a, scope, |value| *value != Datum::Bool(false)),
-            Expr::IsDistinctFrom(a, b) => self.distinct(a, b, scope, true),
-            Expr::IsNotDistinctFrom(a, b) => self.distinct(a, b, scope, false),
+            Expr::IsDistinctFrom(a, b) => self.distinct_from(a, b, scope, true),
+            Expr::IsNotDistinctFrom(a, b) => self.distinct_from(a, b, scope, false),
             Expr::Between { expr, negated, low, high } => {
                 let low = self.compare(expr, ">=", low, scope)?;
                 let high = self.compare(expr, "<=", high, scope)?;
                 let negated = *negated;
-                Ok(CompiledExpr::new(Kind::BOOL, move |env| {
+                Ok(CompiledExpr::new(PgType::BOOL, move |env| {
                     Ok(match (low.value(env)?, high.value(env)?) {
                         (Datum::Bool(false), _) | (_, Datum::Bool(false)) => Datum::Bool(negated),
                         (Datum::Bool(true), Datum::Bool(true)) => Datum::Bool(!negated),
@@ -138,42 +140,42 @@ impl Compiler<'_> {
                 }))
             }
             Expr::Like { negated, expr, pattern, escape_char, .. } => {
-                self.like(expr, pattern, escape_char.as_deref(), *negated, false, scope)
+                self.compile_like(expr, pattern, escape_char.as_deref(), *negated, false, scope)
             }
             Expr::ILike { negated, expr, pattern, escape_char, .. } => {
-                self.like(expr, pattern, escape_char.as_deref(), *negated, true, scope)
+                self.compile_like(expr, pattern, escape_char.as_deref(), *negated, true, scope)
             }
-            Expr::In { expr, target, negated, .. } => self.is_in(expr, target, *negated, scope),
-            Expr::AnyOp { left, compare_op, right, .. } => self.any(left, compare_op, right, false, scope),
-            Expr::AllOp { left, compare_op, right } => self.any(left, compare_op, right, true, scope),
+            Expr::In { expr, target, negated, .. } => self.compile_in(expr, target, *negated, scope),
+            Expr::AnyOp { left, compare_op, right, .. } => self.compile_any_all(left, compare_op, right, false, scope),
+            Expr::AllOp { left, compare_op, right } => self.compile_any_all(left, compare_op, right, true, scope),
             Expr::Case { operand, conditions, else_result, .. } => {
-                self.case(operand.as_deref(), conditions, else_result.as_deref(), scope)
+                self.compile_case(operand.as_deref(), conditions, else_result.as_deref(), scope)
             }
-            _ => self.other(expr, scope),
+            _ => self.other_expr(expr, scope),
         }
     }
 
-    fn other(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn other_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
-            Expr::Function(function) => self.call(function, scope),
+            Expr::Function(function) => self.compile_call(function, scope),
             Expr::Exists { subquery, negated } => {
                 let (node, negated) = (self.query(subquery, Some(scope))?, *negated);
-                Ok(CompiledExpr::new(Kind::BOOL, move |env| {
-                    Ok(Datum::Bool((node.run)(&env.within())?.is_empty() == negated))
+                Ok(CompiledExpr::new(PgType::BOOL, move |env| {
+                    Ok(Datum::Bool((node.run)(&env.subquery_env())?.is_empty() == negated))
                 }))
             }
             Expr::Subquery(query) => {
                 let node = self.query(query, Some(scope))?;
-                let of = node.columns.first().map_or(Kind::TEXT, |column| column.of);
-                Ok(CompiledExpr::new(of, move |env| match &(node.run)(&env.within())?[..] {
+                let ty = node.columns.first().map_or(PgType::TEXT, |column| column.ty);
+                Ok(CompiledExpr::new(ty, move |env| match &(node.run)(&env.subquery_env())?[..] {
                     [] => Ok(Datum::Null),
                     [row] => Ok(row[0].clone()),
-                    _ => refuse("21000", "more than one row returned by a subquery used as an expression"),
+                    _ => reject("21000", "more than one row returned by a subquery used as an expression"),
                 }))
             }
             Expr::Tuple(items) => {
                 let items = items.iter().map(|item| self.expr(item, scope)).collect::<Result<Vec<CompiledExpr>>>()?;
-                Ok(CompiledExpr::new(Kind::RECORD, move |env| {
+                Ok(CompiledExpr::new(PgType::RECORD, move |env| {
                     let fields = items.iter().map(|item| Ok(("", item.value(env)?))).collect::<Result<Vec<_>>>()?;
                     Ok(Datum::Record(fields.into()))
                 }))
@@ -181,9 +183,9 @@ impl Compiler<'_> {
             Expr::Array(array) => {
                 let items =
                     array.elem.iter().map(|item| self.expr(item, scope)).collect::<Result<Vec<CompiledExpr>>>()?;
-                let of = items.iter().map(|item| item.of).find(|of| *of != Kind::UNKNOWN).unwrap_or(Kind::TEXT);
-                let items: Vec<CompiledExpr> = items.into_iter().map(|item| item.cast(of)).collect();
-                Ok(CompiledExpr::new(of.array(), move |env| {
+                let ty = items.iter().map(|item| item.ty).find(|ty| *ty != PgType::UNKNOWN).unwrap_or(PgType::TEXT);
+                let items: Vec<CompiledExpr> = items.into_iter().map(|item| item.cast(ty)).collect();
+                Ok(CompiledExpr::new(ty.array(), move |env| {
                     Ok(Datum::Array(items.iter().map(|item| item.value(env)).collect::<Result<Vec<_>>>()?.into()))
                 }))
             }
@@ -191,41 +193,41 @@ impl Compiler<'_> {
                 // `i.indkey[0]` starts with a qualified column name.
                 let (root, rest) = match (&**root, &access_chain[..]) {
                     (Expr::Identifier(table), [AccessExpr::Dot(Expr::Identifier(name)), rest @ ..]) => {
-                        (self.column(Some(&name_of(table)), &name_of(name), scope)?, rest)
+                        (self.column(Some(&normalize_ident(table)), &normalize_ident(name), scope)?, rest)
                     }
                     (root, rest) => (self.expr(root, scope)?, rest),
                 };
                 self.nested(rest.len(), |this| rest.iter().try_fold(root, |value, one| this.access(value, one, scope)))
             }
-            other => self.spelled(other, scope),
+            other => self.keyword_function(other, scope),
         }
     }
 
     /// Compiles functions that have keyword syntax, such as `EXTRACT` and `SUBSTRING`.
-    fn spelled(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn keyword_function(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
             Expr::Extract { field, expr, .. } => {
                 let call = format!("extract_{}", field.to_string().to_lowercase());
-                call_with(&call, vec![self.expr(expr, scope)?])
+                compile_scalar_call(&call, vec![self.expr(expr, scope)?])
             }
             Expr::Position { expr, r#in } => {
                 let arguments = vec![self.expr(r#in, scope)?, self.expr(expr, scope)?];
-                call_with("strpos", arguments)
+                compile_scalar_call("strpos", arguments)
             }
-            Expr::Floor { expr, .. } => call_with("floor", vec![self.expr(expr, scope)?]),
-            Expr::Ceil { expr, .. } => call_with("ceil", vec![self.expr(expr, scope)?]),
+            Expr::Floor { expr, .. } => compile_scalar_call("floor", vec![self.expr(expr, scope)?]),
+            Expr::Ceil { expr, .. } => compile_scalar_call("ceil", vec![self.expr(expr, scope)?]),
             Expr::AtTimeZone { timestamp, .. } => self.expr(timestamp, scope),
             Expr::Interval(interval) => {
                 let value = self.expr(&interval.value, scope)?;
                 let unit = interval.leading_field.as_ref().map(|field| Datum::text(field.to_string()));
-                let unit = CompiledExpr::constant(Kind::TEXT, unit.unwrap_or(Datum::text("")));
-                call_with("interval", vec![value, unit])
+                let unit = CompiledExpr::constant(PgType::TEXT, unit.unwrap_or(Datum::text("")));
+                compile_scalar_call("interval", vec![value, unit])
             }
             Expr::Substring { expr, substring_from, substring_for, .. } => {
                 let parts = [Some(expr), substring_from.as_ref(), substring_for.as_ref()];
                 let arguments =
                     parts.into_iter().flatten().map(|part| self.expr(part, scope)).collect::<Result<_>>()?;
-                call_with("substring", arguments)
+                compile_scalar_call("substring", arguments)
             }
             Expr::Trim { trim_where, trim_what, expr, trim_characters } => {
                 let name = match trim_where {
@@ -233,56 +235,57 @@ impl Compiler<'_> {
                     Some(TrimWhereField::Trailing) => "rtrim",
                     Some(TrimWhereField::Both) | None => "btrim",
                 };
-                let what = trim_what.as_deref().or_else(|| trim_characters.as_ref().and_then(|all| all.first()));
-                let parts = [Some(&**expr), what];
+                let chars = trim_what.as_deref().or_else(|| trim_characters.as_ref().and_then(|all| all.first()));
+                let parts = [Some(&**expr), chars];
                 let arguments =
                     parts.into_iter().flatten().map(|part| self.expr(part, scope)).collect::<Result<_>>()?;
-                call_with(name, arguments)
+                compile_scalar_call(name, arguments)
             }
             other => unsupported(format!("this is not there: {other}")),
         }
     }
 
     /// Compiles a parameter for type inference only. It has no value.
-    fn parameter(&self, name: &str) -> Result<CompiledExpr> {
+    fn compile_parameter(&self, name: &str) -> Result<CompiledExpr> {
         let number = name.trim_start_matches('$').parse::<usize>().ok().and_then(|number| number.checked_sub(1));
-        let Some(of) = number.and_then(|at| self.parameters.get(at)) else {
-            return refuse("42P02", format!("there is no parameter {name}"));
+        let Some(ty) = number.and_then(|at| self.parameters.get(at)) else {
+            return reject("42P02", format!("there is no parameter {name}"));
         };
-        Ok(CompiledExpr { parameter: Some(Rc::clone(of)), ..CompiledExpr::constant(of.get(), Datum::Null) })
+        Ok(CompiledExpr { parameter: Some(Rc::clone(ty)), ..CompiledExpr::constant(ty.get(), Datum::Null) })
     }
 
     /// Resolves a column in this query or an enclosing one.
     fn column(&mut self, table: Option<&str>, name: &str, scope: &Scope<'_>) -> Result<CompiledExpr> {
         let (mut depth, mut at) = (0, Some(scope));
         while let Some(scope) = at {
-            let is_it = |column: &super::Named| column.name == name && table.is_none_or(|table| column.table == table);
-            if let Some(place) = scope.columns.iter().position(is_it) {
+            let is_match =
+                |column: &super::ScopeColumn| column.name == name && table.is_none_or(|table| column.table == table);
+            if let Some(index) = scope.columns.iter().position(is_match) {
                 scope.is_used.set(true);
-                return Ok(CompiledExpr::new(scope.columns[place].of, move |env| {
+                return Ok(CompiledExpr::new(scope.columns[index].ty, move |env| {
                     let mut env = env;
                     for _ in 0..depth {
                         env = env.outer.expect("a subquery has an outer row");
                     }
-                    Ok(env.row[place].clone())
+                    Ok(env.row[index].clone())
                 }));
             }
             (depth, at) = (depth + 1, scope.outer);
         }
         if name == "tableoid" {
-            return Ok(CompiledExpr::constant(Kind::OID, Datum::Int(crate::catalog::PG_CLASS)));
+            return Ok(CompiledExpr::constant(PgType::OID, Datum::Int(crate::catalog::PG_CLASS_OID)));
         }
-        if table.is_none() && super::functions::is_bare(name) {
-            return call_with(name, Vec::new());
+        if table.is_none() && super::functions::is_called_without_parens(name) {
+            return compile_scalar_call(name, Vec::new());
         }
         let name = table.map_or_else(|| name.to_owned(), |table| format!("{table}.{name}"));
-        refuse("42703", format!("column \"{name}\" does not exist"))
+        reject("42703", format!("column \"{name}\" does not exist"))
     }
 
     fn unary(&mut self, op: &UnaryOperator, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         let value = self.expr(expr, scope)?;
         match op {
-            UnaryOperator::Not => Ok(CompiledExpr::new(Kind::BOOL, move |env| {
+            UnaryOperator::Not => Ok(CompiledExpr::new(PgType::BOOL, move |env| {
                 Ok(match value.value(env)? {
                     Datum::Bool(value) => Datum::Bool(!value),
                     _ => Datum::Null,
@@ -290,11 +293,11 @@ impl Compiler<'_> {
             })),
             UnaryOperator::Plus => Ok(value),
             UnaryOperator::Minus => {
-                let of = value.of;
+                let ty = value.ty;
                 let zero = Datum::Int(0);
                 match &value.constant {
-                    Some(known) => Ok(CompiledExpr::constant(of, calculate("-", &zero, known, of)?)),
-                    None => Ok(CompiledExpr::new(of, move |env| calculate("-", &zero, &value.value(env)?, of))),
+                    Some(known) => Ok(CompiledExpr::constant(ty, eval_arithmetic("-", &zero, known, ty)?)),
+                    None => Ok(CompiledExpr::new(ty, move |env| eval_arithmetic("-", &zero, &value.value(env)?, ty))),
                 }
             }
             other => unsupported(format!("there is no operator {other}")),
@@ -305,7 +308,7 @@ impl Compiler<'_> {
         if let BinaryOperator::And | BinaryOperator::Or = op {
             let (a, b) = (self.expr(left, scope)?, self.expr(right, scope)?);
             let decisive = Datum::Bool(matches!(op, BinaryOperator::Or));
-            return Ok(CompiledExpr::new(Kind::BOOL, move |env| {
+            return Ok(CompiledExpr::new(PgType::BOOL, move |env| {
                 let first = a.value(env)?;
                 if first == decisive {
                     return Ok(first);
@@ -314,20 +317,20 @@ impl Compiler<'_> {
                 Ok(if second == decisive || !first.is_null() { second } else { first })
             }));
         }
-        let operator = operator_of(op);
+        let operator = operator_symbol(op);
         if is_test(&operator) {
             return self.compare(left, &operator, right, scope);
         }
         let (a, b) = (self.expr(left, scope)?, self.expr(right, scope)?);
         if operator == "||" {
-            let of = if a.of.item().is_some() {
-                a.of
-            } else if b.of.item().is_some() {
-                b.of
+            let ty = if a.ty.item().is_some() {
+                a.ty
+            } else if b.ty.item().is_some() {
+                b.ty
             } else {
-                Kind::TEXT
+                PgType::TEXT
             };
-            return Ok(CompiledExpr::new(of, move |env| {
+            return Ok(CompiledExpr::new(ty, move |env| {
                 Ok(match (a.value(env)?, b.value(env)?) {
                     (Datum::Null, _) | (_, Datum::Null) => Datum::Null,
                     (Datum::Array(a), Datum::Array(b)) => Datum::Array([&a[..], &b].concat().into()),
@@ -336,36 +339,36 @@ impl Compiler<'_> {
                 })
             }));
         }
-        let of = calculated(&operator, a.of, b.of);
-        let (a, b) = alike(a, b);
-        Ok(CompiledExpr::new(of, move |env| calculate(&operator, &a.value(env)?, &b.value(env)?, of)))
+        let ty = arithmetic_result_type(&operator, a.ty, b.ty);
+        let (a, b) = coerce_operands(a, b);
+        Ok(CompiledExpr::new(ty, move |env| eval_arithmetic(&operator, &a.value(env)?, &b.value(env)?, ty)))
     }
 
     fn compare(&mut self, left: &Expr, operator: &str, right: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
-        let (a, b) = alike(self.expr(left, scope)?, self.expr(right, scope)?);
+        let (a, b) = coerce_operands(self.expr(left, scope)?, self.expr(right, scope)?);
         let operator = operator.to_owned();
-        Ok(CompiledExpr::new(Kind::BOOL, move |env| test(&operator, &a.value(env)?, &b.value(env)?)))
+        Ok(CompiledExpr::new(PgType::BOOL, move |env| test(&operator, &a.value(env)?, &b.value(env)?)))
     }
 
-    fn is(&mut self, expr: &Expr, scope: &Scope<'_>, look: fn(&Datum) -> bool) -> Result<CompiledExpr> {
+    fn is(&mut self, expr: &Expr, scope: &Scope<'_>, predicate: fn(&Datum) -> bool) -> Result<CompiledExpr> {
         let value = self.expr(expr, scope)?;
-        Ok(CompiledExpr::new(Kind::BOOL, move |env| Ok(Datum::Bool(look(&value.value(env)?)))))
+        Ok(CompiledExpr::new(PgType::BOOL, move |env| Ok(Datum::Bool(predicate(&value.value(env)?)))))
     }
 
-    fn distinct(&mut self, a: &Expr, b: &Expr, scope: &Scope<'_>, wanted: bool) -> Result<CompiledExpr> {
-        let (a, b) = alike(self.expr(a, scope)?, self.expr(b, scope)?);
-        Ok(CompiledExpr::new(Kind::BOOL, move |env| {
+    fn distinct_from(&mut self, a: &Expr, b: &Expr, scope: &Scope<'_>, target: bool) -> Result<CompiledExpr> {
+        let (a, b) = coerce_operands(self.expr(a, scope)?, self.expr(b, scope)?);
+        Ok(CompiledExpr::new(PgType::BOOL, move |env| {
             let (a, b) = (a.value(env)?, b.value(env)?);
             let differs = if a.is_null() || b.is_null() {
                 a.is_null() != b.is_null()
             } else {
                 test("<>", &a, &b)? == Datum::Bool(true)
             };
-            Ok(Datum::Bool(differs == wanted))
+            Ok(Datum::Bool(differs == target))
         }))
     }
 
-    fn like(
+    fn compile_like(
         &mut self,
         expr: &Expr,
         pattern: &Expr,
@@ -380,24 +383,24 @@ impl Compiler<'_> {
             Some(escape) => escape.to_text().chars().next(),
             None => Some('\\'),
         };
-        Ok(CompiledExpr::new(Kind::BOOL, move |env| {
+        Ok(CompiledExpr::new(PgType::BOOL, move |env| {
             let (value, pattern) = (value.value(env)?, pattern.value(env)?);
             if value.is_null() || pattern.is_null() {
                 return Ok(Datum::Null);
             }
             let text = |value: &Datum| if ignores_case { value.to_text().to_lowercase() } else { value.to_text() };
-            Ok(Datum::Bool(is_like(&text(&value), &text(&pattern), escape) != negated))
+            Ok(Datum::Bool(matches_like(&text(&value), &text(&pattern), escape) != negated))
         }))
     }
 
-    fn is_in(&mut self, expr: &Expr, target: &InTarget, negated: bool, scope: &Scope<'_>) -> Result<CompiledExpr> {
+    fn compile_in(&mut self, expr: &Expr, target: &InTarget, negated: bool, scope: &Scope<'_>) -> Result<CompiledExpr> {
         let found = match target {
             InTarget::List(list) => {
                 let tests = list
                     .iter()
                     .map(|item| self.compare(expr, "=", item, scope))
                     .collect::<Result<Vec<CompiledExpr>>>()?;
-                CompiledExpr::new(Kind::BOOL, move |env| {
+                CompiledExpr::new(PgType::BOOL, move |env| {
                     let mut result = Datum::Bool(false);
                     for test in &tests {
                         match test.value(env)? {
@@ -410,12 +413,12 @@ impl Compiler<'_> {
                 })
             }
             InTarget::Subquery(query) => {
-                self.any(expr, &BinaryOperator::Eq, &Expr::Subquery(query.clone()), false, scope)?
+                self.compile_any_all(expr, &BinaryOperator::Eq, &Expr::Subquery(query.clone()), false, scope)?
             }
-            InTarget::Unnest(array) => self.any(expr, &BinaryOperator::Eq, array, false, scope)?,
+            InTarget::Unnest(array) => self.compile_any_all(expr, &BinaryOperator::Eq, array, false, scope)?,
             InTarget::Table { name, .. } => return unsupported(format!("write IN (SELECT .. FROM {name})")),
         };
-        Ok(CompiledExpr::new(Kind::BOOL, move |env| {
+        Ok(CompiledExpr::new(PgType::BOOL, move |env| {
             Ok(match found.value(env)? {
                 Datum::Bool(found) => Datum::Bool(found != negated),
                 other => other,
@@ -424,7 +427,7 @@ impl Compiler<'_> {
     }
 
     /// Compiles `= ANY (..)` and `<> ALL (..)` over an array or a subquery.
-    fn any(
+    fn compile_any_all(
         &mut self,
         left: &Expr,
         operator: &BinaryOperator,
@@ -432,28 +435,28 @@ impl Compiler<'_> {
         is_all: bool,
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
-        let (value, operator) = (self.expr(left, scope)?, operator_of(operator));
+        let (value, operator) = (self.expr(left, scope)?, operator_symbol(operator));
         let mut right = right;
         while let Expr::Nested(inner) = right {
             right = inner;
         }
         let items = if let Expr::Subquery(query) = right {
             let node = self.query(query, Some(scope))?;
-            let of = node.columns.first().map_or(Kind::TEXT, |column| column.of);
-            CompiledExpr::new(of.array(), move |env| {
-                let rows = (node.run)(&env.within())?;
+            let ty = node.columns.first().map_or(PgType::TEXT, |column| column.ty);
+            CompiledExpr::new(ty.array(), move |env| {
+                let rows = (node.run)(&env.subquery_env())?;
                 Ok(Datum::Array(rows.iter().map(|row| row[0].clone()).collect()))
             })
         } else {
             let items = self.expr(right, scope)?;
-            let of = if value.of == Kind::UNKNOWN || value.of.is_reg() { Kind::TEXT } else { value.of };
-            if items.of == Kind::UNKNOWN { items.cast(of.array()) } else { items }
+            let ty = if value.ty == PgType::UNKNOWN || value.ty.is_oid_alias() { PgType::TEXT } else { value.ty };
+            if items.ty == PgType::UNKNOWN { items.cast(ty.array()) } else { items }
         };
-        let value = match items.of.item() {
-            Some(item) if value.of == Kind::UNKNOWN => value.cast(item),
+        let value = match items.ty.item() {
+            Some(item) if value.ty == PgType::UNKNOWN => value.cast(item),
             _ => value,
         };
-        Ok(CompiledExpr::new(Kind::BOOL, move |env| {
+        Ok(CompiledExpr::new(PgType::BOOL, move |env| {
             let (value, items) = (value.value(env)?, items.value(env)?);
             let Datum::Array(items) = items else { return Ok(Datum::Null) };
             let mut result = Datum::Bool(is_all);
@@ -468,7 +471,7 @@ impl Compiler<'_> {
         }))
     }
 
-    fn case(
+    fn compile_case(
         &mut self,
         operand: Option<&Expr>,
         conditions: &[CaseWhen],
@@ -484,12 +487,12 @@ impl Compiler<'_> {
             whens.push((condition, self.expr(result, scope)?));
         }
         let otherwise = otherwise.map(|otherwise| self.expr(otherwise, scope)).transpose()?;
-        let results = whens.iter().map(|(_, result)| result.of).chain(otherwise.iter().map(|otherwise| otherwise.of));
-        let of = results.into_iter().find(|of| *of != Kind::UNKNOWN).unwrap_or(Kind::TEXT);
+        let results = whens.iter().map(|(_, result)| result.ty).chain(otherwise.iter().map(|otherwise| otherwise.ty));
+        let ty = results.into_iter().find(|ty| *ty != PgType::UNKNOWN).unwrap_or(PgType::TEXT);
         let whens: Vec<(CompiledExpr, CompiledExpr)> =
-            whens.into_iter().map(|(when, then)| (when, then.cast(of))).collect();
-        let otherwise = otherwise.map(|otherwise| otherwise.cast(of));
-        Ok(CompiledExpr::new(of, move |env| {
+            whens.into_iter().map(|(when, then)| (when, then.cast(ty))).collect();
+        let otherwise = otherwise.map(|otherwise| otherwise.cast(ty));
+        Ok(CompiledExpr::new(ty, move |env| {
             for (when, then) in &whens {
                 if when.is_true(env)? {
                     return then.value(env);
@@ -504,10 +507,10 @@ impl Compiler<'_> {
         match access {
             AccessExpr::Subscript(Subscript::Index { index }) => {
                 let index = self.expr(index, scope)?;
-                let of = value.of.item().unwrap_or(Kind::TEXT);
+                let ty = value.ty.item().unwrap_or(PgType::TEXT);
                 // Vectors are indexed from 0.
-                let first = if matches!(value.of, Kind::INT2VECTOR | Kind::OIDVECTOR) { 0 } else { 1 };
-                Ok(CompiledExpr::new(of, move |env| {
+                let first = if matches!(value.ty, PgType::INT2VECTOR | PgType::OIDVECTOR) { 0 } else { 1 };
+                Ok(CompiledExpr::new(ty, move |env| {
                     let at =
                         index.value(env)?.as_int().and_then(|index| usize::try_from(index.checked_sub(first)?).ok());
                     Ok(match (value.value(env)?, at) {
@@ -517,8 +520,8 @@ impl Compiler<'_> {
                 }))
             }
             AccessExpr::Dot(Expr::Identifier(field)) => {
-                let field = name_of(field);
-                let of = super::functions::field_of(&field);
+                let field = normalize_ident(field);
+                let ty = super::functions::record_field_type(&field);
                 let is_set = value.is_set;
                 let pick = move |value: &Datum| match value {
                     Datum::Record(fields) => fields
@@ -534,7 +537,7 @@ impl Compiler<'_> {
                         other => pick(&other),
                     })
                 };
-                Ok(CompiledExpr { is_set, ..CompiledExpr::new(of, run) })
+                Ok(CompiledExpr { is_set, ..CompiledExpr::new(ty, run) })
             }
             other => unsupported(format!("this is not there: {other}")),
         }
@@ -555,28 +558,28 @@ impl Compiler<'_> {
     }
 }
 
-fn no_type<T>(of: &DataType) -> Result<T> {
-    refuse("42704", format!("type \"{}\" does not exist", of.to_string().to_lowercase()))
+fn unknown_type<T>(ty: &DataType) -> Result<T> {
+    reject("42704", format!("type \"{}\" does not exist", ty.to_string().to_lowercase()))
 }
 
 fn literal(value: &Value) -> Result<CompiledExpr> {
     Ok(match value {
         Value::Number(text, _) => match text.parse::<i64>() {
-            Ok(number) if i32::try_from(number).is_ok() => CompiledExpr::constant(Kind::INT4, Datum::Int(number)),
-            Ok(number) => CompiledExpr::constant(Kind::INT8, Datum::Int(number)),
-            Err(_) => match Datum::numeric(text).or_else(|| text.parse().ok().map(Datum::Float)) {
-                Some(number @ Datum::Float(_)) => CompiledExpr::constant(Kind::FLOAT8, number),
-                Some(number) => CompiledExpr::constant(Kind::NUMERIC, number),
-                None => return refuse("22003", format!("{text} is too large")),
+            Ok(number) if i32::try_from(number).is_ok() => CompiledExpr::constant(PgType::INT4, Datum::Int(number)),
+            Ok(number) => CompiledExpr::constant(PgType::INT8, Datum::Int(number)),
+            Err(_) => match Datum::parse_numeric(text).or_else(|| text.parse().ok().map(Datum::Float)) {
+                Some(number @ Datum::Float(_)) => CompiledExpr::constant(PgType::FLOAT8, number),
+                Some(number) => CompiledExpr::constant(PgType::NUMERIC, number),
+                None => return reject("22003", format!("{text} is too large")),
             },
         },
         Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) | Value::NationalStringLiteral(text) => {
-            CompiledExpr::constant(Kind::UNKNOWN, Datum::text(text.as_str()))
+            CompiledExpr::constant(PgType::UNKNOWN, Datum::text(text.as_str()))
         }
-        Value::DollarQuotedString(text) => CompiledExpr::constant(Kind::UNKNOWN, Datum::text(text.value.as_str())),
-        Value::Boolean(value) => CompiledExpr::constant(Kind::BOOL, Datum::Bool(*value)),
-        Value::Null => CompiledExpr::constant(Kind::UNKNOWN, Datum::Null),
-        Value::Placeholder(name) => return refuse("42P02", format!("there is no parameter {name}")),
+        Value::DollarQuotedString(text) => CompiledExpr::constant(PgType::UNKNOWN, Datum::text(text.value.as_str())),
+        Value::Boolean(value) => CompiledExpr::constant(PgType::BOOL, Datum::Bool(*value)),
+        Value::Null => CompiledExpr::constant(PgType::UNKNOWN, Datum::Null),
+        Value::Placeholder(name) => return reject("42P02", format!("there is no parameter {name}")),
         other => return unsupported(format!("{other} is not there")),
     })
 }

@@ -2,12 +2,12 @@
 // tidy: table, because each function is listed here with its type
 
 use super::limits::{check_size, check_total};
-use super::names::last_name;
+use super::names::unqualified_name;
 use super::select::{Compiler, Scope};
-use super::{CompiledExpr, Env, ExecutionData, Result, refuse, unsupported};
+use super::{CompiledExpr, Env, ExecutionData, Result, reject, unsupported};
 use crate::catalog::{SETTINGS, USER};
-use crate::datum::{Datum, SCALE_MAX, order};
-use crate::types::Kind;
+use crate::datum::{Datum, MAX_SCALE, cmp_nulls_last};
+use crate::types::PgType;
 use sqlparser::ast::{
     DuplicateTreatment, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, ObjectName,
     OrderByExpr, OrderBySort, WindowType,
@@ -17,10 +17,10 @@ const AGGREGATES: &[&str] =
     &["count", "sum", "min", "max", "avg", "array_agg", "string_agg", "bool_and", "bool_or", "json_agg"];
 
 /// The SQLSTATE for an aggregate outside a grouped query.
-pub(super) const NOT_GROUPED: &str = "42803";
+pub(super) const GROUPING_ERROR: &str = "42803";
 
 /// Returns whether `name` is a function that is called without parentheses.
-pub(super) fn is_bare(name: &str) -> bool {
+pub(super) fn is_called_without_parens(name: &str) -> bool {
     matches!(
         name,
         "current_user"
@@ -36,47 +36,47 @@ pub(super) fn is_bare(name: &str) -> bool {
 }
 
 /// Returns the columns of a function that returns multi-column rows.
-pub(super) fn record_of(name: &str) -> Option<&'static [(&'static str, Kind)]> {
+pub(super) fn record_columns(name: &str) -> Option<&'static [(&'static str, PgType)]> {
     Some(match name {
-        "_pg_expandarray" => &[("x", Kind::INT2), ("n", Kind::INT4)],
+        "_pg_expandarray" => &[("x", PgType::INT2), ("n", PgType::INT4)],
         "pg_get_keywords" => &[
-            ("word", Kind::TEXT),
-            ("catcode", Kind::CHAR),
-            ("barelabel", Kind::BOOL),
-            ("catdesc", Kind::TEXT),
-            ("baredesc", Kind::TEXT),
+            ("word", PgType::TEXT),
+            ("catcode", PgType::CHAR),
+            ("barelabel", PgType::BOOL),
+            ("catdesc", PgType::TEXT),
+            ("baredesc", PgType::TEXT),
         ],
-        "pg_show_all_settings" => &[("name", Kind::TEXT), ("setting", Kind::TEXT)],
+        "pg_show_all_settings" => &[("name", PgType::TEXT), ("setting", PgType::TEXT)],
         _ => return None,
     })
 }
 
 /// Returns the type of a record field.
-pub(super) fn field_of(name: &str) -> Kind {
+pub(super) fn record_field_type(name: &str) -> PgType {
     match name {
-        "n" => Kind::INT4,
-        "x" => Kind::INT2,
-        _ => Kind::TEXT,
+        "n" => PgType::INT4,
+        "x" => PgType::INT2,
+        _ => PgType::TEXT,
     }
 }
 
 /// A function's name, result type and implementation. The implementation receives all required arguments, none of them
 /// `NULL`.
-type Scalar = (&'static str, Kind, fn(&[Datum], &ExecutionData<'_>) -> Option<Datum>);
+type FunctionDef = (&'static str, PgType, fn(&[Datum], &ExecutionData<'_>) -> Option<Datum>);
 
 fn text(text: impl Into<std::sync::Arc<str>>) -> Option<Datum> {
     Some(Datum::text(text))
 }
 
-fn yes(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+fn always_true(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     Some(Datum::Bool(true))
 }
 
-fn nothing(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+fn always_null(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     None
 }
 
-fn zero(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+fn always_zero(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     Some(Datum::Int(0))
 }
 
@@ -84,7 +84,7 @@ fn user(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     text(USER)
 }
 
-fn database(_: &[Datum], data: &ExecutionData<'_>) -> Option<Datum> {
+fn current_database(_: &[Datum], data: &ExecutionData<'_>) -> Option<Datum> {
     text(data.catalog.database.as_str())
 }
 
@@ -100,14 +100,14 @@ pub(super) fn items(value: &Datum) -> Option<&[Datum]> {
     if let Datum::Array(items) = value { Some(items) } else { None }
 }
 
-fn trimmed(a: &[Datum], start: bool, end: bool) -> Option<Datum> {
-    let (value, what) = (a[0].to_text(), a.get(1).map_or_else(|| " ".to_owned(), Datum::to_text));
-    let is_one = |letter: char| what.contains(letter);
+fn trim(a: &[Datum], start: bool, end: bool) -> Option<Datum> {
+    let (value, chars) = (a[0].to_text(), a.get(1).map_or_else(|| " ".to_owned(), Datum::to_text));
+    let is_one = |ch: char| chars.contains(ch);
     let value = if start { value.trim_start_matches(is_one) } else { &value };
     text(if end { value.trim_end_matches(is_one) } else { value })
 }
 
-fn series(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+fn generate_series(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     let (from, to, step) = (a[0].as_int()?, a[1].as_int()?, a.get(2).map_or(Some(1), Datum::as_int)?);
     if step == 0 {
         return None;
@@ -118,8 +118,8 @@ fn series(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
 }
 
 /// Implements `date_trunc`: truncates a timestamp to the hour, day, month and so on.
-fn truncated(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
-    let Some(Datum::Timestamp(at)) = a[1].cast(Kind::TIMESTAMPTZ) else { return None };
+fn date_trunc(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+    let Some(Datum::Timestamp(at)) = a[1].cast(PgType::TIMESTAMPTZ) else { return None };
     let unit = a[0].to_text().to_lowercase();
     let size = match unit.as_str() {
         "second" => 1_000_000,
@@ -132,9 +132,9 @@ fn truncated(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
             return (days - days.rem_euclid(7) - 3).checked_mul(86_400_000_000).map(Datum::Timestamp);
         }
         "month" | "year" => {
-            let day = Datum::Timestamp(at).cast(Kind::DATE)?.to_text();
+            let day = Datum::Timestamp(at).cast(PgType::DATE)?.to_text();
             let start = if unit == "month" { format!("{}-01", &day[..7]) } else { format!("{}-01-01", &day[..4]) };
-            return crate::datum::read(&start, Kind::TIMESTAMPTZ);
+            return crate::datum::read(&start, PgType::TIMESTAMPTZ);
         }
         _ => return None,
     };
@@ -142,11 +142,11 @@ fn truncated(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
 }
 
 /// Returns the function that extracts a field such as `epoch` or `hour` from a time.
-fn extracted(field: &'static str) -> fn(&[Datum], &ExecutionData<'_>) -> Option<Datum> {
+fn field_extractor(field: &'static str) -> fn(&[Datum], &ExecutionData<'_>) -> Option<Datum> {
     fn seconds(value: &Datum) -> Option<f64> {
         match value {
             Datum::Time(micros) => Some(*micros as f64 / 1e6),
-            other => match other.cast(Kind::TIMESTAMPTZ)? {
+            other => match other.cast(PgType::TIMESTAMPTZ)? {
                 Datum::Timestamp(micros) => Some(micros as f64 / 1e6),
                 _ => None,
             },
@@ -183,101 +183,101 @@ fn interval(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     Some(Datum::Time(micros as i64))
 }
 
-fn setting(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
+fn current_setting(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     let name = a[0].to_text().to_lowercase();
     SETTINGS.iter().find(|(known, _)| *known == name).and_then(|(_, value)| text(*value))
 }
 
-const SCALARS: &[Scalar] = &[
-    ("pg_sleep", Kind::VOID, |_, _| text("")),
-    ("version", Kind::TEXT, |_, data| text(data.catalog.version.as_str())),
-    ("current_database", Kind::NAME, database),
-    ("current_catalog", Kind::NAME, database),
-    ("current_schema", Kind::NAME, schema),
-    ("current_user", Kind::NAME, user),
-    ("session_user", Kind::NAME, user),
-    ("current_role", Kind::NAME, user),
-    ("user", Kind::NAME, user),
-    ("current_schemas", Kind(1003), |a, _| {
+const SCALAR_FUNCTIONS: &[FunctionDef] = &[
+    ("pg_sleep", PgType::VOID, |_, _| text("")),
+    ("version", PgType::TEXT, |_, data| text(data.catalog.version.as_str())),
+    ("current_database", PgType::NAME, current_database),
+    ("current_catalog", PgType::NAME, current_database),
+    ("current_schema", PgType::NAME, schema),
+    ("current_user", PgType::NAME, user),
+    ("session_user", PgType::NAME, user),
+    ("current_role", PgType::NAME, user),
+    ("user", PgType::NAME, user),
+    ("current_schemas", PgType(1003), |a, _| {
         let all = ["pg_catalog", "public"].map(Datum::text);
         Some(Datum::Array(all[usize::from(a[0] != Datum::Bool(true))..].into()))
     }),
-    ("current_setting", Kind::TEXT, setting),
-    ("set_config", Kind::TEXT, |a, _| Some(a[1].clone())),
-    ("pg_get_userbyid", Kind::NAME, user),
-    ("pg_backend_pid", Kind::INT4, |_, _| Some(Datum::Int(1))),
-    ("pg_cancel_backend", Kind::BOOL, yes),
-    ("pg_terminate_backend", Kind::BOOL, yes),
-    ("pg_advisory_unlock_all", Kind::VOID, |_, _| text("")),
-    ("pg_encoding_to_char", Kind::NAME, |_, _| text("UTF8")),
-    ("pg_my_temp_schema", Kind::OID, zero),
-    ("pg_is_in_recovery", Kind::BOOL, |_, _| Some(Datum::Bool(false))),
-    ("format_type", Kind::TEXT, |a, _| text(Kind(u32::try_from(a[0].as_int()?).ok()?).name())),
-    ("pg_get_expr", Kind::TEXT, nothing),
-    ("pg_get_constraintdef", Kind::TEXT, |_, _| text("PRIMARY KEY")),
-    ("pg_get_indexdef", Kind::TEXT, |_, _| text("")),
-    ("pg_get_viewdef", Kind::TEXT, |a, data| {
-        let Datum::Named(_, name) = data.catalog.named(&a[0], Kind::REGCLASS)? else { return None };
+    ("current_setting", PgType::TEXT, current_setting),
+    ("set_config", PgType::TEXT, |a, _| Some(a[1].clone())),
+    ("pg_get_userbyid", PgType::NAME, user),
+    ("pg_backend_pid", PgType::INT4, |_, _| Some(Datum::Int(1))),
+    ("pg_cancel_backend", PgType::BOOL, always_true),
+    ("pg_terminate_backend", PgType::BOOL, always_true),
+    ("pg_advisory_unlock_all", PgType::VOID, |_, _| text("")),
+    ("pg_encoding_to_char", PgType::NAME, |_, _| text("UTF8")),
+    ("pg_my_temp_schema", PgType::OID, always_zero),
+    ("pg_is_in_recovery", PgType::BOOL, |_, _| Some(Datum::Bool(false))),
+    ("format_type", PgType::TEXT, |a, _| text(PgType(u32::try_from(a[0].as_int()?).ok()?).name())),
+    ("pg_get_expr", PgType::TEXT, always_null),
+    ("pg_get_constraintdef", PgType::TEXT, |_, _| text("PRIMARY KEY")),
+    ("pg_get_indexdef", PgType::TEXT, |_, _| text("")),
+    ("pg_get_viewdef", PgType::TEXT, |a, data| {
+        let Datum::NamedOid(_, name) = data.catalog.resolve_object(&a[0], PgType::REGCLASS)? else { return None };
         let relation = data.catalog.relations.iter().find(|relation| *relation.name == *name)?;
         text(relation.view.as_deref()?)
     }),
-    ("pg_get_ruledef", Kind::TEXT, nothing),
-    ("pg_get_partkeydef", Kind::TEXT, nothing),
-    ("pg_get_serial_sequence", Kind::TEXT, nothing),
-    ("pg_get_function_result", Kind::TEXT, nothing),
-    ("pg_get_function_arguments", Kind::TEXT, nothing),
-    ("pg_get_function_identity_arguments", Kind::TEXT, nothing),
-    ("pg_get_functiondef", Kind::TEXT, nothing),
-    ("pg_get_triggerdef", Kind::TEXT, nothing),
-    ("pg_get_statisticsobjdef_columns", Kind::TEXT, nothing),
-    ("pg_tablespace_location", Kind::TEXT, |_, _| text("")),
-    ("col_description", Kind::TEXT, nothing),
-    ("obj_description", Kind::TEXT, nothing),
-    ("shobj_description", Kind::TEXT, nothing),
-    ("pg_table_is_visible", Kind::BOOL, yes),
-    ("pg_type_is_visible", Kind::BOOL, yes),
-    ("pg_function_is_visible", Kind::BOOL, yes),
-    ("pg_collation_is_visible", Kind::BOOL, yes),
-    ("pg_relation_is_publishable", Kind::BOOL, |_, _| Some(Datum::Bool(false))),
-    ("has_schema_privilege", Kind::BOOL, yes),
-    ("has_database_privilege", Kind::BOOL, yes),
-    ("has_table_privilege", Kind::BOOL, yes),
-    ("has_any_column_privilege", Kind::BOOL, yes),
-    ("pg_table_size", Kind::INT8, zero),
-    ("pg_relation_size", Kind::INT8, zero),
-    ("pg_total_relation_size", Kind::INT8, zero),
-    ("pg_size_pretty", Kind::TEXT, |a, _| text(format!("{} bytes", a[0].as_int()?))),
-    ("to_regclass", Kind::REGCLASS, |a, data| data.catalog.named(&a[0], Kind::REGCLASS)),
-    ("to_regtype", Kind::REGTYPE, |a, data| data.catalog.named(&a[0], Kind::REGTYPE)),
-    ("quote_ident", Kind::TEXT, |a, _| {
+    ("pg_get_ruledef", PgType::TEXT, always_null),
+    ("pg_get_partkeydef", PgType::TEXT, always_null),
+    ("pg_get_serial_sequence", PgType::TEXT, always_null),
+    ("pg_get_function_result", PgType::TEXT, always_null),
+    ("pg_get_function_arguments", PgType::TEXT, always_null),
+    ("pg_get_function_identity_arguments", PgType::TEXT, always_null),
+    ("pg_get_functiondef", PgType::TEXT, always_null),
+    ("pg_get_triggerdef", PgType::TEXT, always_null),
+    ("pg_get_statisticsobjdef_columns", PgType::TEXT, always_null),
+    ("pg_tablespace_location", PgType::TEXT, |_, _| text("")),
+    ("col_description", PgType::TEXT, always_null),
+    ("obj_description", PgType::TEXT, always_null),
+    ("shobj_description", PgType::TEXT, always_null),
+    ("pg_table_is_visible", PgType::BOOL, always_true),
+    ("pg_type_is_visible", PgType::BOOL, always_true),
+    ("pg_function_is_visible", PgType::BOOL, always_true),
+    ("pg_collation_is_visible", PgType::BOOL, always_true),
+    ("pg_relation_is_publishable", PgType::BOOL, |_, _| Some(Datum::Bool(false))),
+    ("has_schema_privilege", PgType::BOOL, always_true),
+    ("has_database_privilege", PgType::BOOL, always_true),
+    ("has_table_privilege", PgType::BOOL, always_true),
+    ("has_any_column_privilege", PgType::BOOL, always_true),
+    ("pg_table_size", PgType::INT8, always_zero),
+    ("pg_relation_size", PgType::INT8, always_zero),
+    ("pg_total_relation_size", PgType::INT8, always_zero),
+    ("pg_size_pretty", PgType::TEXT, |a, _| text(format!("{} bytes", a[0].as_int()?))),
+    ("to_regclass", PgType::REGCLASS, |a, data| data.catalog.resolve_object(&a[0], PgType::REGCLASS)),
+    ("to_regtype", PgType::REGTYPE, |a, data| data.catalog.resolve_object(&a[0], PgType::REGTYPE)),
+    ("quote_ident", PgType::TEXT, |a, _| {
         let name = a[0].to_text();
         let is_plain = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
         text(if is_plain && !name.is_empty() { name } else { format!("\"{}\"", name.replace('"', "\"\"")) })
     }),
-    ("quote_literal", Kind::TEXT, |a, _| text(format!("'{}'", a[0].to_text().replace('\'', "''")))),
-    ("parse_ident", Kind(1009), |a, _| {
+    ("quote_literal", PgType::TEXT, |a, _| text(format!("'{}'", a[0].to_text().replace('\'', "''")))),
+    ("parse_ident", PgType(1009), |a, _| {
         let name = a[0].to_text();
         Some(Datum::Array(name.split('.').map(|part| Datum::text(part.trim_matches('"'))).collect()))
     }),
-    ("like_escape", Kind::TEXT, |a, _| Some(a[0].clone())),
-    ("lower", Kind::TEXT, |a, _| text(a[0].to_text().to_lowercase())),
-    ("upper", Kind::TEXT, |a, _| text(a[0].to_text().to_uppercase())),
-    ("length", Kind::INT4, length),
-    ("char_length", Kind::INT4, length),
-    ("btrim", Kind::TEXT, |a, _| trimmed(a, true, true)),
-    ("ltrim", Kind::TEXT, |a, _| trimmed(a, true, false)),
-    ("rtrim", Kind::TEXT, |a, _| trimmed(a, false, true)),
-    ("replace", Kind::TEXT, |a, _| text(a[0].to_text().replace(&a[1].to_text(), &a[2].to_text()))),
-    ("strpos", Kind::INT4, |a, _| {
+    ("like_escape", PgType::TEXT, |a, _| Some(a[0].clone())),
+    ("lower", PgType::TEXT, |a, _| text(a[0].to_text().to_lowercase())),
+    ("upper", PgType::TEXT, |a, _| text(a[0].to_text().to_uppercase())),
+    ("length", PgType::INT4, length),
+    ("char_length", PgType::INT4, length),
+    ("btrim", PgType::TEXT, |a, _| trim(a, true, true)),
+    ("ltrim", PgType::TEXT, |a, _| trim(a, true, false)),
+    ("rtrim", PgType::TEXT, |a, _| trim(a, false, true)),
+    ("replace", PgType::TEXT, |a, _| text(a[0].to_text().replace(&a[1].to_text(), &a[2].to_text()))),
+    ("strpos", PgType::INT4, |a, _| {
         let value = a[0].to_text();
         let at = value.find(&a[1].to_text()).map_or(0, |at| value[..at].chars().count() + 1);
         Some(Datum::Int(at as i64))
     }),
-    ("split_part", Kind::TEXT, |a, _| {
+    ("split_part", PgType::TEXT, |a, _| {
         let (value, by) = (a[0].to_text(), a[1].to_text());
         text(value.split(&by).nth(usize::try_from(a[2].as_int()?.checked_sub(1)?).ok()?).unwrap_or(""))
     }),
-    ("substring", Kind::TEXT, |a, _| {
+    ("substring", PgType::TEXT, |a, _| {
         let value = a[0].to_text();
         if let Datum::Text(pattern) = &a[1] {
             let found = regex::Regex::new(pattern).ok()?.captures(&value)?;
@@ -287,50 +287,54 @@ const SCALARS: &[Scalar] = &[
         let most = a.get(2).map_or(Some(i64::MAX), Datum::as_int)?;
         text(value.chars().skip(from).take(usize::try_from(most).unwrap_or(0)).collect::<String>())
     }),
-    ("string_to_array", Kind(1009), |a, _| {
+    ("string_to_array", PgType(1009), |a, _| {
         let (value, by) = (a[0].to_text(), a[1].to_text());
         Some(Datum::Array(value.split(&by).map(Datum::text).collect()))
     }),
-    ("array_to_string", Kind::TEXT, |a, _| {
+    ("array_to_string", PgType::TEXT, |a, _| {
         let values: Vec<String> = items(&a[0])?.iter().filter(|item| !item.is_null()).map(Datum::to_text).collect();
         text(values.join(&a[1].to_text()))
     }),
-    ("array_length", Kind::INT4, |a, _| Some(items(&a[0])?.len()).filter(|n| *n > 0).map(|n| Datum::Int(n as i64))),
-    ("array_upper", Kind::INT4, |a, _| Some(items(&a[0])?.len()).filter(|n| *n > 0).map(|n| Datum::Int(n as i64))),
-    ("cardinality", Kind::INT4, |a, _| Some(Datum::Int(items(&a[0])?.len() as i64))),
-    ("array_lower", Kind::INT4, |a, _| if items(&a[0])?.is_empty() { None } else { Some(Datum::Int(1)) }),
-    ("array_position", Kind::INT4, |a, _| {
+    ("array_length", PgType::INT4, |a, _| Some(items(&a[0])?.len()).filter(|n| *n > 0).map(|n| Datum::Int(n as i64))),
+    ("array_upper", PgType::INT4, |a, _| Some(items(&a[0])?.len()).filter(|n| *n > 0).map(|n| Datum::Int(n as i64))),
+    ("cardinality", PgType::INT4, |a, _| Some(Datum::Int(items(&a[0])?.len() as i64))),
+    ("array_lower", PgType::INT4, |a, _| if items(&a[0])?.is_empty() { None } else { Some(Datum::Int(1)) }),
+    ("array_position", PgType::INT4, |a, _| {
         items(&a[0])?.iter().position(|item| *item == a[1]).map(|at| Datum::Int(at as i64 + 1))
     }),
-    ("array_remove", Kind(1009), |a, _| {
+    ("array_remove", PgType(1009), |a, _| {
         Some(Datum::Array(items(&a[0])?.iter().filter(|item| **item != a[1]).cloned().collect()))
     }),
-    ("date_trunc", Kind::TIMESTAMPTZ, truncated),
-    ("extract_epoch", Kind::NUMERIC, |a, data| extracted("epoch")(a, data)),
-    ("extract_hour", Kind::NUMERIC, |a, data| extracted("hour")(a, data)),
-    ("extract_minute", Kind::NUMERIC, |a, data| extracted("minute")(a, data)),
-    ("extract_second", Kind::NUMERIC, |a, data| extracted("second")(a, data)),
-    ("interval", Kind::INTERVAL, interval),
-    ("age", Kind::INT4, zero),
-    ("floor", Kind::FLOAT8, |a, _| Some(Datum::Float(a[0].as_float()?.floor()))),
-    ("ceil", Kind::FLOAT8, |a, _| Some(Datum::Float(a[0].as_float()?.ceil()))),
-    ("round", Kind::NUMERIC, |a, _| {
+    ("date_trunc", PgType::TIMESTAMPTZ, date_trunc),
+    ("extract_epoch", PgType::NUMERIC, |a, data| field_extractor("epoch")(a, data)),
+    ("extract_hour", PgType::NUMERIC, |a, data| field_extractor("hour")(a, data)),
+    ("extract_minute", PgType::NUMERIC, |a, data| field_extractor("minute")(a, data)),
+    ("extract_second", PgType::NUMERIC, |a, data| field_extractor("second")(a, data)),
+    ("interval", PgType::INTERVAL, interval),
+    ("age", PgType::INT4, always_zero),
+    ("floor", PgType::FLOAT8, |a, _| Some(Datum::Float(a[0].as_float()?.floor()))),
+    ("ceil", PgType::FLOAT8, |a, _| Some(Datum::Float(a[0].as_float()?.ceil()))),
+    ("round", PgType::NUMERIC, |a, _| {
         let places = a.get(1).map_or(Some(0), Datum::as_int)?;
-        Datum::numeric(&format!("{:.*}", usize::try_from(places.min(i64::from(SCALE_MAX))).ok()?, a[0].as_float()?))
+        Datum::parse_numeric(&format!(
+            "{:.*}",
+            usize::try_from(places.min(i64::from(MAX_SCALE))).ok()?,
+            a[0].as_float()?
+        ))
     }),
-    ("abs", Kind::NUMERIC, |a, _| Some(Datum::Float(a[0].as_float()?.abs()))),
+    ("abs", PgType::NUMERIC, |a, _| Some(Datum::Float(a[0].as_float()?.abs()))),
 ];
 
 /// Set-returning functions.
-const SETS: &[Scalar] = &[
-    ("generate_series", Kind::INT4, series),
-    ("pg_partition_ancestors", Kind::REGCLASS, |_, _| Some(Datum::Array([].into()))),
-    ("_pg_expandarray", Kind::RECORD, |a, _| {
+const SET_FUNCTIONS: &[FunctionDef] = &[
+    ("generate_series", PgType::INT4, generate_series),
+    ("pg_partition_ancestors", PgType::REGCLASS, |_, _| Some(Datum::Array([].into()))),
+    ("_pg_expandarray", PgType::RECORD, |a, _| {
         let record = |(at, item): (i64, &Datum)| Datum::Record([("x", item.clone()), ("n", Datum::Int(at))].into());
         Some(Datum::Array((1..).zip(items(&a[0])?).map(record).collect()))
     }),
-    ("pg_get_keywords", Kind::RECORD, |_, _| Some(Datum::Array([].into()))),
-    ("pg_show_all_settings", Kind::RECORD, |_, _| {
+    ("pg_get_keywords", PgType::RECORD, |_, _| Some(Datum::Array([].into()))),
+    ("pg_show_all_settings", PgType::RECORD, |_, _| {
         let record = |(name, value): &(&str, &str)| {
             Datum::Record([("name", Datum::text(*name)), ("setting", Datum::text(*value))].into())
         };
@@ -362,44 +366,44 @@ impl Compiler<'_> {
         scope: &Scope<'_>,
     ) -> Result<CompiledExpr> {
         let arguments = self.argument_list(arguments, scope)?.unwrap_or_default();
-        call_with(&last_name(name), arguments)
+        compile_scalar_call(&unqualified_name(name), arguments)
     }
 
-    pub(super) fn call(&mut self, function: &Function, scope: &Scope<'_>) -> Result<CompiledExpr> {
-        let name = last_name(&function.name);
+    pub(super) fn compile_call(&mut self, function: &Function, scope: &Scope<'_>) -> Result<CompiledExpr> {
+        let name = unqualified_name(&function.name);
         if let Some(WindowType::WindowSpec(window)) = &function.over {
             if name != "row_number" {
                 return unsupported(format!("{name} OVER is not supported; only row_number is"));
             }
             let parts = window.partition_by.iter().map(|part| self.expr(part, scope)).collect::<Result<_>>()?;
-            let by = self.sorted_by(&window.order_by, scope)?;
+            let by = self.compile_order_by(&window.order_by, scope)?;
             let number = self.windows.len();
             self.windows.push((parts, by));
-            return Ok(CompiledExpr::new(Kind::INT8, move |env| match env.numbers.get(number) {
+            return Ok(CompiledExpr::new(PgType::INT8, move |env| match env.window_values.get(number) {
                 Some(number) => Ok(Datum::Int(*number)),
-                None => refuse("42P20", "window functions are not allowed here"),
+                None => reject("42P20", "window functions are not allowed here"),
             }));
         }
         if name == "array"
             && let FunctionArguments::Subquery(query) = &function.args
         {
             let node = self.query(query, Some(scope))?;
-            let of = node.columns.first().map_or(Kind::TEXT, |column| column.of);
-            return Ok(CompiledExpr::new(of.array(), move |env| {
-                Ok(Datum::Array((node.run)(&env.within())?.iter().map(|row| row[0].clone()).collect()))
+            let ty = node.columns.first().map_or(PgType::TEXT, |column| column.ty);
+            return Ok(CompiledExpr::new(ty.array(), move |env| {
+                Ok(Datum::Array((node.run)(&env.subquery_env())?.iter().map(|row| row[0].clone()).collect()))
             }));
         }
         if AGGREGATES.contains(&name.as_str()) {
             if !scope.is_grouped {
-                return refuse(NOT_GROUPED, format!("aggregate functions are not allowed here: {name}"));
+                return reject(GROUPING_ERROR, format!("aggregate functions are not allowed here: {name}"));
             }
             return self.aggregate(&name, function, scope);
         }
         let arguments = self.arguments(&function.args, scope)?;
-        call_with(&name, arguments.unwrap_or_default())
+        compile_scalar_call(&name, arguments.unwrap_or_default())
     }
 
-    fn sorted_by(&mut self, by: &[OrderByExpr], scope: &Scope<'_>) -> Result<Vec<(CompiledExpr, bool)>> {
+    fn compile_order_by(&mut self, by: &[OrderByExpr], scope: &Scope<'_>) -> Result<Vec<(CompiledExpr, bool)>> {
         let descends = |one: &OrderByExpr| matches!(one.options.sort, Some(OrderBySort::Desc));
         by.iter().map(|one| Ok((self.expr(&one.expr, scope)?, descends(one)))).collect()
     }
@@ -413,32 +417,32 @@ impl Compiler<'_> {
             is_distinct = matches!(list.duplicate_treatment, Some(DuplicateTreatment::Distinct));
             for clause in &list.clauses {
                 if let FunctionArgumentClause::OrderBy(order_by) = clause {
-                    by = self.sorted_by(order_by, &rows)?;
+                    by = self.compile_order_by(order_by, &rows)?;
                 }
             }
         }
         let filter = function.filter.as_ref().map(|filter| self.expr(filter, &rows)).transpose()?;
         let first = arguments.as_ref().and_then(|arguments| arguments.first()).cloned();
         let between = arguments.as_ref().and_then(|arguments| arguments.get(1)).cloned();
-        let input = first.as_ref().map_or(Kind::INT4, |first| first.of);
-        let of = match (name, input) {
-            ("count", _) => Kind::INT8,
-            ("sum", Kind::INT2 | Kind::INT4) => Kind::INT8,
-            ("sum" | "avg", Kind::INT8) | ("avg", Kind::INT2 | Kind::INT4) => Kind::NUMERIC,
-            ("array_agg", of) => {
-                if of == Kind::UNKNOWN {
-                    Kind::TEXT.array()
+        let input = first.as_ref().map_or(PgType::INT4, |first| first.ty);
+        let ty = match (name, input) {
+            ("count", _) => PgType::INT8,
+            ("sum", PgType::INT2 | PgType::INT4) => PgType::INT8,
+            ("sum" | "avg", PgType::INT8) | ("avg", PgType::INT2 | PgType::INT4) => PgType::NUMERIC,
+            ("array_agg", ty) => {
+                if ty == PgType::UNKNOWN {
+                    PgType::TEXT.array()
                 } else {
-                    of.array()
+                    ty.array()
                 }
             }
-            ("string_agg", _) => Kind::TEXT,
-            ("bool_and" | "bool_or", _) => Kind::BOOL,
-            ("json_agg", _) => Kind::JSON,
-            (_, of) => of,
+            ("string_agg", _) => PgType::TEXT,
+            ("bool_and" | "bool_or", _) => PgType::BOOL,
+            ("json_agg", _) => PgType::JSON,
+            (_, ty) => ty,
         };
         let (name, keeps_null) = (name.to_owned(), name == "array_agg" || first.is_none());
-        Ok(CompiledExpr::new(of, move |env| {
+        Ok(CompiledExpr::new(ty, move |env| {
             let mut values = Vec::new();
             for row in env.group.unwrap_or_default() {
                 let inner = env.with_row(row);
@@ -453,69 +457,68 @@ impl Compiler<'_> {
                 }
             }
             values.sort_by(|(a, _), (b, _)| {
-                let by = a
-                    .iter()
-                    .zip(b)
-                    .zip(&by)
-                    .map(|((a, b), (_, descends))| if *descends { order(b, a) } else { order(a, b) });
+                let by =
+                    a.iter().zip(b).zip(&by).map(
+                        |((a, b), (_, descends))| if *descends { cmp_nulls_last(b, a) } else { cmp_nulls_last(a, b) },
+                    );
                 by.fold(std::cmp::Ordering::Equal, std::cmp::Ordering::then)
             });
             let mut values: Vec<Datum> = values.into_iter().map(|(_, value)| value).collect();
             if is_distinct {
-                values.sort_by(order);
+                values.sort_by(cmp_nulls_last);
                 values.dedup();
             }
             let between = between.as_ref().map(|between| between.value(env)).transpose()?;
-            together(&name, values, of, between)
+            compute_aggregate(&name, values, ty, between)
         }))
     }
 }
 
 /// Compiles a call to a non-aggregate function.
-pub(super) fn call_with(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
+pub(super) fn compile_scalar_call(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
     if arguments.len() < required_arguments(name) {
-        return refuse("42883", format!("function {name} takes at least {} arguments", required_arguments(name)));
+        return reject("42883", format!("function {name} takes at least {} arguments", required_arguments(name)));
     }
     match name {
-        "coalesce" | "greatest" | "least" | "nullif" | "ifnull" => return chosen(name, arguments),
+        "coalesce" | "greatest" | "least" | "nullif" | "ifnull" => return compile_conditional(name, arguments),
         "unnest" => {
             let Some(array) = arguments.into_iter().next() else {
-                return refuse("42883", "unnest requires an array argument");
+                return reject("42883", "unnest requires an array argument");
             };
-            let array = if array.of == Kind::UNKNOWN { array.cast(Kind::TEXT.array()) } else { array };
-            let (of, run) = (array.of.item().unwrap_or(Kind::TEXT), array.run);
-            return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(of, move |env| run(env)) });
+            let array = if array.ty == PgType::UNKNOWN { array.cast(PgType::TEXT.array()) } else { array };
+            let (ty, run) = (array.ty.item().unwrap_or(PgType::TEXT), array.run);
+            return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(ty, move |env| run(env)) });
         }
         "generate_subscripts" => {
             let Some(array) = arguments.into_iter().next() else {
-                return refuse("42883", "generate_subscripts requires an array argument");
+                return reject("42883", "generate_subscripts requires an array argument");
             };
             // Vectors are indexed from 0.
-            let first = i64::from(!matches!(array.of, Kind::INT2VECTOR | Kind::OIDVECTOR));
+            let first = i64::from(!matches!(array.ty, PgType::INT2VECTOR | PgType::OIDVECTOR));
             let run = move |env: &Env<'_>| {
                 let value = array.value(env)?;
                 let count = items(&value).map_or(0, <[Datum]>::len) as i64;
                 Ok(Datum::Array((first..first + count).map(Datum::Int).collect()))
             };
-            return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(Kind::INT4, run) });
+            return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(PgType::INT4, run) });
         }
         "concat" => {
-            return Ok(CompiledExpr::new(Kind::TEXT, move |env| {
-                let parts: Vec<String> = values_of(&arguments, env)?.iter().map(Datum::to_text).collect();
+            return Ok(CompiledExpr::new(PgType::TEXT, move |env| {
+                let parts: Vec<String> = eval_arguments(&arguments, env)?.iter().map(Datum::to_text).collect();
                 Ok(Datum::text(parts.concat()))
             }));
         }
         "json_build_object" | "jsonb_build_object" => {
-            return Ok(CompiledExpr::new(Kind::JSON, move |env| {
-                let parts = values_of(&arguments, env)?;
+            return Ok(CompiledExpr::new(PgType::JSON, move |env| {
+                let parts = eval_arguments(&arguments, env)?;
                 let pair =
                     |pair: &[Datum]| format!("{} : {}", json(&pair[0]), pair.get(1).map_or("null".to_owned(), json));
                 Ok(Datum::text(format!("{{{}}}", parts.chunks(2).map(pair).collect::<Vec<_>>().join(", "))))
             }));
         }
         "format" => {
-            return Ok(CompiledExpr::new(Kind::TEXT, move |env| {
-                let parts: Vec<String> = values_of(&arguments, env)?.iter().map(Datum::to_text).collect();
+            return Ok(CompiledExpr::new(PgType::TEXT, move |env| {
+                let parts: Vec<String> = eval_arguments(&arguments, env)?.iter().map(Datum::to_text).collect();
                 let mut parts = parts.into_iter();
                 let pattern = parts.next().unwrap_or_default().replace("%I", "%s").replace("%L", "%s");
                 let filled = pattern
@@ -527,15 +530,15 @@ pub(super) fn call_with(name: &str, arguments: Vec<CompiledExpr>) -> Result<Comp
         }
         _ => {}
     }
-    let set = SETS.iter().find(|(known, ..)| *known == name);
-    let Some((_, of, run)) = set.or_else(|| SCALARS.iter().find(|(known, ..)| *known == name)) else {
-        return refuse("42883", format!("function {name} does not exist"));
+    let set = SET_FUNCTIONS.iter().find(|(known, ..)| *known == name);
+    let Some((_, ty, run)) = set.or_else(|| SCALAR_FUNCTIONS.iter().find(|(known, ..)| *known == name)) else {
+        return reject("42883", format!("function {name} does not exist"));
     };
-    let (is_set, run, of) = (set.is_some(), *run, *of);
+    let (is_set, run, ty) = (set.is_some(), *run, *ty);
     // Some functions return the type of their first argument.
-    let of = match (name, arguments.first()) {
-        ("array_remove" | "abs", Some(first)) if first.of != Kind::UNKNOWN => first.of,
-        _ => of,
+    let ty = match (name, arguments.first()) {
+        ("array_remove" | "abs", Some(first)) if first.ty != PgType::UNKNOWN => first.ty,
+        _ => ty,
     };
     let name = name.to_owned();
     let run = move |env: &Env<'_>| {
@@ -546,11 +549,11 @@ pub(super) fn call_with(name: &str, arguments: Vec<CompiledExpr>) -> Result<Comp
         check_size(result_bytes(&name, &values))?;
         Ok(run(&values, env.data).unwrap_or_default())
     };
-    Ok(CompiledExpr { is_set, ..CompiledExpr::new(of, run) })
+    Ok(CompiledExpr { is_set, ..CompiledExpr::new(ty, run) })
 }
 
 /// Evaluates the arguments of a function that concatenates them.
-fn values_of(arguments: &[CompiledExpr], env: &Env<'_>) -> Result<Vec<Datum>> {
+fn eval_arguments(arguments: &[CompiledExpr], env: &Env<'_>) -> Result<Vec<Datum>> {
     let values = arguments.iter().map(|argument| argument.value(env)).collect::<Result<Vec<Datum>>>()?;
     check_total(&values).map(|()| values)
 }
@@ -571,7 +574,10 @@ fn required_arguments(name: &str) -> usize {
         | "pg_show_all_settings"
         | "json_build_object"
         | "jsonb_build_object" => 0,
-        name => usize::from(!is_bare(name) && SCALARS.iter().chain(SETS).any(|(known, ..)| *known == name)),
+        name => usize::from(
+            !is_called_without_parens(name)
+                && SCALAR_FUNCTIONS.iter().chain(SET_FUNCTIONS).any(|(known, ..)| *known == name),
+        ),
     }
 }
 
@@ -602,11 +608,11 @@ fn json(value: &Datum) -> String {
 }
 
 /// Compiles functions that return one of their arguments, such as COALESCE.
-fn chosen(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
-    let of = arguments.iter().map(|one| one.of).find(|of| *of != Kind::UNKNOWN).unwrap_or(Kind::TEXT);
-    let arguments: Vec<CompiledExpr> = arguments.into_iter().map(|one| one.cast(of)).collect();
+fn compile_conditional(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
+    let ty = arguments.iter().map(|one| one.ty).find(|ty| *ty != PgType::UNKNOWN).unwrap_or(PgType::TEXT);
+    let arguments: Vec<CompiledExpr> = arguments.into_iter().map(|one| one.cast(ty)).collect();
     let name = name.to_owned();
-    Ok(CompiledExpr::new(of, move |env| {
+    Ok(CompiledExpr::new(ty, move |env| {
         let values = arguments.iter().map(|one| one.value(env)).collect::<Result<Vec<Datum>>>()?;
         let mut known = values.iter().filter(|value| !value.is_null());
         Ok(match name.as_str() {
@@ -617,8 +623,8 @@ fn chosen(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
                     Some(&values[0])
                 }
             }
-            "greatest" => known.max_by(|a, b| order(a, b)),
-            "least" => known.min_by(|a, b| order(a, b)),
+            "greatest" => known.max_by(|a, b| cmp_nulls_last(a, b)),
+            "least" => known.min_by(|a, b| cmp_nulls_last(a, b)),
             _ => known.next(),
         }
         .cloned()
@@ -627,11 +633,11 @@ fn chosen(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
 }
 
 /// Computes an aggregate from its input values.
-fn together(name: &str, values: Vec<Datum>, of: Kind, between: Option<Datum>) -> Result<Datum> {
-    let sum = |of: Kind| {
+fn compute_aggregate(name: &str, values: Vec<Datum>, ty: PgType, between: Option<Datum>) -> Result<Datum> {
+    let sum = |ty: PgType| {
         let mut values = values.iter();
-        let first = values.next().cloned().unwrap_or_default().cast(of).unwrap_or_default();
-        values.try_fold(first, |sum, value| super::scalar::calculate("+", &sum, value, of))
+        let first = values.next().cloned().unwrap_or_default().cast(ty).unwrap_or_default();
+        values.try_fold(first, |sum, value| super::scalar::eval_arithmetic("+", &sum, value, ty))
     };
     if matches!(name, "json_agg" | "string_agg") {
         check_total(&values)?;
@@ -639,11 +645,11 @@ fn together(name: &str, values: Vec<Datum>, of: Kind, between: Option<Datum>) ->
     }
     Ok(match name {
         "count" => Datum::Int(values.len() as i64),
-        "sum" => sum(of)?,
+        "sum" => sum(ty)?,
         "avg" if values.is_empty() => Datum::Null,
-        "avg" => super::scalar::calculate("/", &sum(of)?, &Datum::Int(values.len() as i64), of)?,
-        "min" => values.into_iter().min_by(order).unwrap_or_default(),
-        "max" => values.into_iter().max_by(order).unwrap_or_default(),
+        "avg" => super::scalar::eval_arithmetic("/", &sum(ty)?, &Datum::Int(values.len() as i64), ty)?,
+        "min" => values.into_iter().min_by(cmp_nulls_last).unwrap_or_default(),
+        "max" => values.into_iter().max_by(cmp_nulls_last).unwrap_or_default(),
         _ if values.is_empty() => Datum::Null,
         "array_agg" => Datum::Array(values.into()),
         "bool_and" => Datum::Bool(values.iter().all(|value| *value == Datum::Bool(true))),

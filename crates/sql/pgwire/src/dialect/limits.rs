@@ -1,7 +1,7 @@
 //! Limits on what one query can use: stack depth, compiled size, and memory and time at run time.
 
 use super::select::Compiler;
-use super::{Result, refuse};
+use super::{Result, reject};
 use crate::datum::Datum;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
@@ -11,20 +11,20 @@ use std::sync::Arc;
 /// Maximum number of tokens in a query.
 const TOKENS_MAX: usize = 100_000;
 /// The limit on [`syntax_depth`].
-const SYNTAX_DEPTH_MAX: usize = 400;
+const MAX_SYNTAX_DEPTH: usize = 400;
 /// The limit on nested expressions, queries and joins, after `WITH` queries are expanded.
-const COMPILED_DEPTH_MAX: usize = 200;
+const MAX_COMPILED_DEPTH: usize = 200;
 /// The limit on compiled expressions, queries and catalog rows. Expansion can make it exponential in the text.
-const COMPILED_SIZE_MAX: usize = 500_000;
+const MAX_COMPILED_SIZE: usize = 500_000;
 /// The limit on one computed value, in bytes. An array of a million numbers fits.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Maximum nesting depth of arrays and records, as in Postgres.
-const VALUE_DEPTH_MAX: usize = 6;
+const MAX_VALUE_DEPTH: usize = 6;
 /// The work that a query may do: one unit for each evaluated expression and for each byte that it allocates.
-const WORK_MAX: usize = 2 << 30;
+const MAX_WORK_UNITS: usize = 2 << 30;
 
 fn too_deep<T>() -> Result<T> {
-    refuse("54001", "the query is nested too deeply; split it, or use IN (..) instead of many OR conditions")
+    reject("54001", "the query is nested too deeply; split it, or use IN (..) instead of many OR conditions")
 }
 
 /// Rejects a query whose syntax tree would be too large or too deep. The parser limits only its own recursion, and it
@@ -32,9 +32,9 @@ fn too_deep<T>() -> Result<T> {
 pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
     let significant = || tokens.iter().map(|token| &token.token).filter(|one| !matches!(one, Token::Whitespace(_)));
     if significant().count() > TOKENS_MAX {
-        return refuse("54000", format!("the query has more than {TOKENS_MAX} tokens"));
+        return reject("54000", format!("the query has more than {TOKENS_MAX} tokens"));
     }
-    if syntax_depth(significant()) > SYNTAX_DEPTH_MAX { too_deep() } else { Ok(()) }
+    if syntax_depth(significant()) > MAX_SYNTAX_DEPTH { too_deep() } else { Ok(()) }
 }
 
 /// The tokens between one pair of brackets.
@@ -47,12 +47,12 @@ struct NestingLevel {
     /// The depth of the deepest bracket in the current item.
     inner: usize,
     /// The depth of the deepest earlier item.
-    earlier: usize,
+    max_item_depth: usize,
 }
 
 impl NestingLevel {
     fn item_depth(&self) -> usize {
-        self.earlier.max(self.operators + self.inner)
+        self.max_item_depth.max(self.operators + self.inner)
     }
 
     fn depth(&self) -> usize {
@@ -72,7 +72,7 @@ fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
                 level = outer.pop().unwrap_or_default();
                 (level.operators, level.inner) = (level.operators + 1, level.inner.max(depth));
             }
-            Token::Comma => (level.earlier, level.operators, level.inner) = (level.item_depth(), 0, 0),
+            Token::Comma => (level.max_item_depth, level.operators, level.inner) = (level.item_depth(), 0, 0),
             Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) | Token::Period => {}
             Token::Word(word) => match word.keyword {
                 K::UNION | K::EXCEPT | K::INTERSECT | K::MINUS => level.set_operators += 1,
@@ -97,8 +97,8 @@ fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
 impl Compiler<'_> {
     /// Compiles a part that adds `levels` to the depth of the call stack.
     pub(super) fn nested<T>(&mut self, levels: usize, compile: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        self.grow(levels)?;
-        if self.depth + levels > COMPILED_DEPTH_MAX {
+        self.add_compiled_size(levels)?;
+        if self.depth + levels > MAX_COMPILED_DEPTH {
             return too_deep();
         }
         self.depth += levels;
@@ -108,21 +108,21 @@ impl Compiler<'_> {
     }
 
     /// Accounts for `size` more compiled parts.
-    pub(super) fn grow(&mut self, size: usize) -> Result<()> {
+    pub(super) fn add_compiled_size(&mut self, size: usize) -> Result<()> {
         self.size += size;
-        if self.size > COMPILED_SIZE_MAX { refuse("54001", "the query is too complex; split it") } else { Ok(()) }
+        if self.size > MAX_COMPILED_SIZE { reject("54001", "the query is too complex; split it") } else { Ok(()) }
     }
 }
 
 /// The work that a running query has done.
 #[derive(Default)]
-pub(crate) struct Budget(Cell<usize>);
+pub(crate) struct WorkBudget(Cell<usize>);
 
-impl Budget {
+impl WorkBudget {
     pub(crate) fn charge(&self, work: usize) -> Result<()> {
         self.0.set(self.0.get().saturating_add(work));
-        if self.0.get() > WORK_MAX {
-            return refuse("54000", "the query needs too much memory or time; add a condition or LIMIT");
+        if self.0.get() > MAX_WORK_UNITS {
+            return reject("54000", "the query needs too much memory or time; add a condition or LIMIT");
         }
         Ok(())
     }
@@ -143,33 +143,33 @@ impl Budget {
         };
         let mut bytes = 0;
         if is_new {
-            measure(value, 0, &mut bytes)?;
+            add_value_size(value, 0, &mut bytes)?;
         }
         self.charge(size_of::<Datum>() / 4 + bytes)
     }
 }
 
 /// Adds the size of `value` to `bytes`, and stops at the first limit.
-fn measure(value: &Datum, depth: usize, bytes: &mut usize) -> Result<()> {
-    *bytes += size_of::<Datum>() + value.text_bytes();
+fn add_value_size(value: &Datum, depth: usize, bytes: &mut usize) -> Result<()> {
+    *bytes += size_of::<Datum>() + value.byte_len();
     check_size(*bytes)?;
     match value {
-        Datum::Array(_) | Datum::Record(_) if depth == VALUE_DEPTH_MAX => {
-            refuse("54000", format!("a value has more than {VALUE_DEPTH_MAX} levels of arrays and records"))
+        Datum::Array(_) | Datum::Record(_) if depth == MAX_VALUE_DEPTH => {
+            reject("54000", format!("a value has more than {MAX_VALUE_DEPTH} levels of arrays and records"))
         }
-        Datum::Array(items) => items.iter().try_for_each(|item| measure(item, depth + 1, bytes)),
-        Datum::Record(fields) => fields.iter().try_for_each(|(_, field)| measure(field, depth + 1, bytes)),
+        Datum::Array(items) => items.iter().try_for_each(|item| add_value_size(item, depth + 1, bytes)),
+        Datum::Record(fields) => fields.iter().try_for_each(|(_, field)| add_value_size(field, depth + 1, bytes)),
         _ => Ok(()),
     }
 }
 
 /// Rejects a value of this size. Functions that multiply their input call this before they allocate.
 pub(super) fn check_size(bytes: usize) -> Result<()> {
-    if bytes > VALUE_BYTES_MAX { refuse("54000", "a computed value is larger than 64 MiB") } else { Ok(()) }
+    if bytes > VALUE_BYTES_MAX { reject("54000", "a computed value is larger than 64 MiB") } else { Ok(()) }
 }
 
 /// Rejects `values` if together they are larger than one value may be.
 pub(super) fn check_total(values: &[Datum]) -> Result<()> {
     let mut bytes = 0;
-    values.iter().try_for_each(|value| measure(value, 0, &mut bytes))
+    values.iter().try_for_each(|value| add_value_size(value, 0, &mut bytes))
 }

@@ -1,41 +1,41 @@
 //! Derives result column names and resolves type names.
 
-use super::select::name_of;
-use crate::types::Kind;
+use super::select::normalize_ident;
+use crate::types::PgType;
 use sqlparser::ast::{AccessExpr, DataType, Expr, ObjectName, TrimWhereField};
 
 /// Returns the last part of a qualified name, lowercased unless it is quoted.
-pub(super) fn last_name(name: &ObjectName) -> String {
-    name.0.last().and_then(|part| part.as_ident()).map(name_of).unwrap_or_default()
+pub(super) fn unqualified_name(name: &ObjectName) -> String {
+    name.0.last().and_then(|part| part.as_ident()).map(normalize_ident).unwrap_or_default()
 }
 
 /// Returns the schema part of a qualified name.
 pub(super) fn schema_of(name: &ObjectName) -> Option<String> {
-    name.0.iter().rev().nth(1).and_then(|part| part.as_ident()).map(name_of)
+    name.0.iter().rev().nth(1).and_then(|part| part.as_ident()).map(normalize_ident)
 }
 
 /// Returns the name of a result column that has no `AS` alias.
-pub(super) fn own_name(expr: &Expr) -> String {
+pub(super) fn default_column_name(expr: &Expr) -> String {
     match expr {
-        Expr::Identifier(ident) => name_of(ident),
-        Expr::CompoundIdentifier(path) => path.last().map(name_of).unwrap_or_default(),
-        Expr::Function(function) => last_name(&function.name),
-        Expr::Cast { expr, data_type, .. } => match own_name(expr).as_str() {
+        Expr::Identifier(ident) => normalize_ident(ident),
+        Expr::CompoundIdentifier(path) => path.last().map(normalize_ident).unwrap_or_default(),
+        Expr::Function(function) => unqualified_name(&function.name),
+        Expr::Cast { expr, data_type, .. } => match default_column_name(expr).as_str() {
             _ if is_cast_value(expr) => {
-                kind_of(data_type).and_then(Kind::row).map_or("?column?", |row| row.1).to_owned()
+                resolve_type(data_type).and_then(PgType::row).map_or("?column?", |row| row.1).to_owned()
             }
-            "?column?" => kind_of(data_type).and_then(Kind::row).map_or("?column?", |row| row.1).to_owned(),
+            "?column?" => resolve_type(data_type).and_then(PgType::row).map_or("?column?", |row| row.1).to_owned(),
             name => name.to_owned(),
         },
         Expr::TypedString(typed) => {
-            kind_of(&typed.data_type).and_then(Kind::row).map_or("?column?", |row| row.1).to_owned()
+            resolve_type(&typed.data_type).and_then(PgType::row).map_or("?column?", |row| row.1).to_owned()
         }
-        Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => own_name(inner),
+        Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => default_column_name(inner),
         Expr::CompoundFieldAccess { root, access_chain } => match access_chain.last() {
-            Some(AccessExpr::Dot(field)) => own_name(field),
-            _ => own_name(root),
+            Some(AccessExpr::Dot(field)) => default_column_name(field),
+            _ => default_column_name(root),
         },
-        Expr::Case { else_result, .. } => match else_result.as_deref().map(own_name).as_deref() {
+        Expr::Case { else_result, .. } => match else_result.as_deref().map(default_column_name).as_deref() {
             None | Some("?column?") => "case".to_owned(),
             Some(name) => name.to_owned(),
         },
@@ -52,8 +52,8 @@ pub(super) fn own_name(expr: &Expr) -> String {
         Expr::Position { .. } => "position".to_owned(),
         Expr::Subquery(query) => match &*query.body {
             sqlparser::ast::SetExpr::Select(select) => match select.projection.first() {
-                Some(sqlparser::ast::SelectItem::UnnamedExpr(expr)) => own_name(expr),
-                Some(sqlparser::ast::SelectItem::ExprWithAlias { alias, .. }) => name_of(alias),
+                Some(sqlparser::ast::SelectItem::UnnamedExpr(expr)) => default_column_name(expr),
+                Some(sqlparser::ast::SelectItem::ExprWithAlias { alias, .. }) => normalize_ident(alias),
                 _ => "?column?".to_owned(),
             },
             _ => "?column?".to_owned(),
@@ -72,8 +72,8 @@ fn is_cast_value(expr: &Expr) -> bool {
 }
 
 /// Resolves the target type of a cast.
-pub(super) fn kind_of(of: &DataType) -> Option<Kind> {
-    let text = of.to_string().to_lowercase();
+pub(super) fn resolve_type(ty: &DataType) -> Option<PgType> {
+    let text = ty.to_string().to_lowercase();
     let is_char = text == "\"char\"" || text.ends_with(".\"char\"");
     let text = text.rsplit('.').next().unwrap_or(&text).replace('"', "");
     // Length modifiers are ignored.
@@ -81,5 +81,5 @@ pub(super) fn kind_of(of: &DataType) -> Option<Kind> {
         (Some(from), Some(to)) => format!("{}{}", &text[..from], &text[to + 1..]),
         _ => text,
     };
-    if is_char { Some(Kind::CHAR) } else { Kind::named(text.trim()) }
+    if is_char { Some(PgType::CHAR) } else { PgType::from_name(text.trim()) }
 }

@@ -1,48 +1,50 @@
 //! Arithmetic and comparison operators.
 
-use super::{Result, refuse};
-use crate::datum::{Datum, SCALE_MAX};
-use crate::types::Kind;
+use super::{Result, reject};
+use crate::datum::{Datum, MAX_SCALE};
+use crate::types::PgType;
 use regex::RegexBuilder;
 use std::cmp::Ordering;
 
-/// The scale of a `numeric` division result.
+/// The scale of a `parse_numeric` division result.
 const QUOTIENT_SCALE: u32 = 16;
 
 /// Returns the result type of an arithmetic operator.
-pub(super) fn calculated(operator: &str, a: Kind, b: Kind) -> Kind {
-    let is_time = |of: Kind| matches!(of, Kind::TIMESTAMP | Kind::TIMESTAMPTZ | Kind::DATE);
+pub(super) fn arithmetic_result_type(operator: &str, a: PgType, b: PgType) -> PgType {
+    let is_time = |ty: PgType| matches!(ty, PgType::TIMESTAMP | PgType::TIMESTAMPTZ | PgType::DATE);
     match (a, b) {
         (a, b) if is_time(a) && is_time(b) => {
-            if a == Kind::DATE && b == Kind::DATE {
-                Kind::INT4
+            if a == PgType::DATE && b == PgType::DATE {
+                PgType::INT4
             } else {
-                Kind::INTERVAL
+                PgType::INTERVAL
             }
         }
         (a, _) if is_time(a) => {
             if operator == "-" || operator == "+" {
                 a
             } else {
-                Kind::FLOAT8
+                PgType::FLOAT8
             }
         }
         (_, b) if is_time(b) => b,
-        (Kind::UNKNOWN, other) | (other, Kind::UNKNOWN) => other,
-        (a, b) if a == Kind::FLOAT8 || b == Kind::FLOAT8 || a == Kind::FLOAT4 || b == Kind::FLOAT4 => Kind::FLOAT8,
-        (a, b) if a == Kind::NUMERIC || b == Kind::NUMERIC => Kind::NUMERIC,
-        (a, b) if a == Kind::INT8 || b == Kind::INT8 => Kind::INT8,
-        (Kind::INTERVAL, _) | (_, Kind::INTERVAL) => Kind::INTERVAL,
-        _ => Kind::INT4,
+        (PgType::UNKNOWN, other) | (other, PgType::UNKNOWN) => other,
+        (a, b) if a == PgType::FLOAT8 || b == PgType::FLOAT8 || a == PgType::FLOAT4 || b == PgType::FLOAT4 => {
+            PgType::FLOAT8
+        }
+        (a, b) if a == PgType::NUMERIC || b == PgType::NUMERIC => PgType::NUMERIC,
+        (a, b) if a == PgType::INT8 || b == PgType::INT8 => PgType::INT8,
+        (PgType::INTERVAL, _) | (_, PgType::INTERVAL) => PgType::INTERVAL,
+        _ => PgType::INT4,
     }
 }
 
-fn too_large<T>() -> Result<T> {
-    refuse("22003", "the result is out of range")
+fn out_of_range<T>() -> Result<T> {
+    reject("22003", "the result is out of range")
 }
 
 /// Rescales two numbers to a common scale.
-fn aligned(a: &Datum, b: &Datum) -> Option<(i128, i128, u32)> {
+fn align_scales(a: &Datum, b: &Datum) -> Option<(i128, i128, u32)> {
     let parts = |value: &Datum| match value {
         Datum::Numeric(unscaled, scale) => Some((*unscaled, *scale)),
         Datum::Int(number) => Some((i128::from(*number), 0)),
@@ -55,24 +57,24 @@ fn aligned(a: &Datum, b: &Datum) -> Option<(i128, i128, u32)> {
 }
 
 /// Evaluates `+`, `-`, `*`, `/`, `%` and the bitwise operators.
-pub(super) fn calculate(operator: &str, a: &Datum, b: &Datum, of: Kind) -> Result<Datum> {
+pub(super) fn eval_arithmetic(operator: &str, a: &Datum, b: &Datum, ty: PgType) -> Result<Datum> {
     let is_zero = |value: &Datum| value.as_float() == Some(0.0);
     if matches!(operator, "/" | "%") && is_zero(b) {
-        return refuse("22012", "division by zero");
+        return reject("22012", "division by zero");
     }
     match (a, b) {
         (Datum::Null, _) | (_, Datum::Null) => return Ok(Datum::Null),
         (Datum::Timestamp(a), Datum::Timestamp(b)) => {
-            return a.checked_sub(*b).map_or_else(too_large, |by| Ok(Datum::Time(by)));
+            return a.checked_sub(*b).map_or_else(out_of_range, |by| Ok(Datum::Time(by)));
         }
         (Datum::Timestamp(at), Datum::Time(by)) => {
             let moved = if operator == "-" { at.checked_sub(*by) } else { at.checked_add(*by) };
-            return moved.map_or_else(too_large, |at| Ok(Datum::Timestamp(at)));
+            return moved.map_or_else(out_of_range, |at| Ok(Datum::Timestamp(at)));
         }
-        (Datum::Date(days), by) if of == Kind::DATE => {
+        (Datum::Date(days), by) if ty == PgType::DATE => {
             let by = by.as_int().and_then(|by| i32::try_from(by).ok()).unwrap_or(0);
             let moved = if operator == "-" { days.checked_sub(by) } else { days.checked_add(by) };
-            return moved.map_or_else(too_large, |days| Ok(Datum::Date(days)));
+            return moved.map_or_else(out_of_range, |days| Ok(Datum::Date(days)));
         }
         (Datum::Date(a), Datum::Date(b)) => return Ok(Datum::Int(i64::from(*a) - i64::from(*b))),
         (Datum::Int(a), Datum::Int(b)) => {
@@ -88,22 +90,22 @@ pub(super) fn calculate(operator: &str, a: &Datum, b: &Datum, of: Kind) -> Resul
                 ">>" => u32::try_from(*b).ok().and_then(|by| a.checked_shr(by)),
                 _ => None,
             };
-            return number.map_or_else(too_large, |number| Ok(Datum::Int(number)));
+            return number.map_or_else(out_of_range, |number| Ok(Datum::Int(number)));
         }
         _ => {}
     }
-    if let (Some((x, y, scale)), true) = (aligned(a, b), of == Kind::NUMERIC) {
-        let made = match operator {
+    if let (Some((x, y, scale)), true) = (align_scales(a, b), ty == PgType::NUMERIC) {
+        let result = match operator {
             "+" => x.checked_add(y).map(|sum| (sum, scale)),
             "-" => x.checked_sub(y).map(|difference| (difference, scale)),
-            "*" => x.checked_mul(y).filter(|_| 2 * scale <= SCALE_MAX).map(|product| (product, 2 * scale)),
+            "*" => x.checked_mul(y).filter(|_| 2 * scale <= MAX_SCALE).map(|product| (product, 2 * scale)),
             "%" => x.checked_rem(y).map(|rest| (rest, scale)),
             _ => x.checked_mul(10_i128.pow(QUOTIENT_SCALE)).and_then(|x| x.checked_div(y)).map(|q| (q, QUOTIENT_SCALE)),
         };
-        return made.map_or_else(too_large, |(unscaled, scale)| Ok(Datum::Numeric(unscaled, scale)));
+        return result.map_or_else(out_of_range, |(unscaled, scale)| Ok(Datum::Numeric(unscaled, scale)));
     }
     let (Some(x), Some(y)) = (a.as_float(), b.as_float()) else {
-        return refuse("42883", format!("{} {operator} {} means nothing", a.to_text(), b.to_text()));
+        return reject("42883", format!("{} {operator} {} means nothing", a.to_text(), b.to_text()));
     };
     Ok(Datum::Float(match operator {
         "+" => x + y,
@@ -112,7 +114,7 @@ pub(super) fn calculate(operator: &str, a: &Datum, b: &Datum, of: Kind) -> Resul
         "/" => x / y,
         "%" => x % y,
         "^" => x.powf(y),
-        _ => return refuse("42883", format!("there is no operator {operator} for these types")),
+        _ => return reject("42883", format!("there is no operator {operator} for these types")),
     }))
 }
 
@@ -153,17 +155,17 @@ pub(super) fn test(operator: &str, a: &Datum, b: &Datum) -> Result<Datum> {
         ">" => a.compare(b).is_some_and(Ordering::is_gt),
         ">=" => a.compare(b).is_some_and(Ordering::is_ge),
         "~" | "!~" | "~*" | "!~*" => {
-            let matches = matches(&a.to_text(), &b.to_text(), operator.ends_with('*'))?;
+            let matches = matches_regex(&a.to_text(), &b.to_text(), operator.ends_with('*'))?;
             matches != operator.starts_with('!')
         }
-        "~~" | "!~~" => is_like(&a.to_text(), &b.to_text(), Some('\\')) != operator.starts_with('!'),
+        "~~" | "!~~" => matches_like(&a.to_text(), &b.to_text(), Some('\\')) != operator.starts_with('!'),
         "~~*" | "!~~*" => {
             let (text, pattern) = (a.to_text().to_lowercase(), b.to_text().to_lowercase());
-            is_like(&text, &pattern, Some('\\')) != operator.starts_with('!')
+            matches_like(&text, &pattern, Some('\\')) != operator.starts_with('!')
         }
         "@>" | "<@" | "&&" => {
             let (Datum::Array(a), Datum::Array(b)) = (a, b) else {
-                return refuse("42883", format!("{operator} compares arrays"));
+                return reject("42883", format!("{operator} compares arrays"));
             };
             match operator {
                 "@>" => b.iter().all(|item| a.contains(item)),
@@ -171,27 +173,25 @@ pub(super) fn test(operator: &str, a: &Datum, b: &Datum) -> Result<Datum> {
                 _ => a.iter().any(|item| b.contains(item)),
             }
         }
-        _ => return refuse("42883", format!("there is no operator {operator}")),
+        _ => return reject("42883", format!("there is no operator {operator}")),
     };
     Ok(Datum::Bool(is))
 }
 
-fn matches(text: &str, pattern: &str, ignores_case: bool) -> Result<bool> {
+fn matches_regex(text: &str, pattern: &str, ignores_case: bool) -> Result<bool> {
     match RegexBuilder::new(pattern).case_insensitive(ignores_case).size_limit(1 << 20).build() {
         Ok(regex) => Ok(regex.is_match(text)),
-        Err(error) => refuse("2201B", format!("invalid regular expression: {error}")),
+        Err(error) => reject("2201B", format!("invalid regular expression: {error}")),
     }
 }
 
 /// Evaluates `LIKE`, where `%` matches any string and `_` any character.
-pub(super) fn is_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
+pub(super) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
     let mut regex = String::from("^(?s:");
-    let mut letters = pattern.chars();
-    while let Some(letter) = letters.next() {
-        match letter {
-            _ if Some(letter) == escape => {
-                regex.push_str(&regex::escape(&letters.next().unwrap_or(letter).to_string()))
-            }
+    let mut chars = pattern.chars();
+    while let Some(ch) = chars.next() {
+        match ch {
+            _ if Some(ch) == escape => regex.push_str(&regex::escape(&chars.next().unwrap_or(ch).to_string())),
             '%' => regex.push_str(".*"),
             '_' => regex.push('.'),
             other => regex.push_str(&regex::escape(&other.to_string())),

@@ -1,11 +1,11 @@
 //! Compiles and runs `SELECT`: sources, joins, filters, grouping and ordering.
 
-use super::functions::NOT_GROUPED;
-use super::sets::union;
-use super::{CompiledExpr, Env, Named, Node, Result, Row, RunRows, refuse, unsupported};
+use super::functions::GROUPING_ERROR;
+use super::row_sources::first_occurrences;
+use super::{CompiledExpr, Env, Node, Result, Row, RowsFn, ScopeColumn, reject, unsupported};
 use crate::catalog::{Catalog, Scan};
-use crate::datum::{Datum, order};
-use crate::types::Kind;
+use crate::datum::{Datum, cmp_nulls_last};
+use crate::types::PgType;
 use sqlparser::ast::{
     BinaryOperator, Distinct, Expr, GroupByExpr, Ident, LimitClause, OrderByExpr, OrderByKind, OrderBySort, Query,
     Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr,
@@ -21,11 +21,11 @@ pub(super) const ROWS_MAX: usize = 5_000_000;
 pub(super) const COLUMNS_MAX: usize = 1664;
 
 /// The stack cost of a query, in units of nested expressions.
-const QUERY_DEPTH: usize = 4;
+const QUERY_DEPTH_COST: usize = 4;
 
 /// The columns in scope, including those of enclosing queries.
 pub(crate) struct Scope<'a> {
-    pub(crate) columns: &'a [Named],
+    pub(crate) columns: &'a [ScopeColumn],
     /// Whether aggregates are allowed here.
     pub(crate) is_grouped: bool,
     /// Set when one of the columns is used.
@@ -34,7 +34,7 @@ pub(crate) struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    pub(crate) fn new(columns: &'a [Named], outer: Option<&'a Scope<'a>>) -> Scope<'a> {
+    pub(crate) fn new(columns: &'a [ScopeColumn], outer: Option<&'a Scope<'a>>) -> Scope<'a> {
         Scope { columns, is_grouped: false, is_used: Cell::new(false), outer }
     }
 }
@@ -44,40 +44,40 @@ impl<'a> Scope<'a> {
 pub(super) enum CommonTableExpr {
     Query(Rc<Query>),
     /// A recursive CTE: its columns, and the code that produces its rows.
-    Rows(Vec<Named>, RunRows),
+    Rows(Vec<ScopeColumn>, RowsFn),
 }
 
 pub(crate) struct Compiler<'c> {
     pub(crate) catalog: &'c Catalog,
     pub(crate) scans: Vec<Scan>,
-    pub(super) common: Vec<(String, Vec<String>, CommonTableExpr)>,
-    pub(super) recursive: usize,
+    pub(super) ctes: Vec<(String, Vec<String>, CommonTableExpr)>,
+    pub(super) recursive_cte_count: usize,
     /// The parameter types, when they are being inferred.
-    pub(super) parameters: Vec<Rc<Cell<Kind>>>,
+    pub(super) parameters: Vec<Rc<Cell<PgType>>>,
     /// The partition and order keys of the current `SELECT`'s window functions.
     pub(crate) windows: Vec<Window>,
-    /// See [`Compiler::nested`] and [`Compiler::grow`].
+    /// See [`Compiler::nested`] and [`Compiler::add_compiled_size`].
     pub(super) depth: usize,
     pub(super) size: usize,
 }
 
 /// Returns an identifier's name, lowercased unless it is quoted.
-pub(crate) fn name_of(ident: &Ident) -> String {
+pub(crate) fn normalize_ident(ident: &Ident) -> String {
     if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() }
 }
 
 /// A result row with its sort keys.
 type RowWithSortKeys = (Row, Vec<Datum>);
 
-type RunWithSortKeys = Rc<dyn Fn(&Env<'_>) -> Result<Vec<RowWithSortKeys>>>;
+type SortKeyRowsFn = Rc<dyn Fn(&Env<'_>) -> Result<Vec<RowWithSortKeys>>>;
 
 /// A window function's partition keys and sort keys. The flag is true for descending order.
 pub(crate) type Window = (Vec<CompiledExpr>, Vec<(CompiledExpr, bool)>);
 
 /// A compiled `SELECT`, before sorting.
 struct CompiledSelect {
-    columns: Vec<Named>,
-    run: RunWithSortKeys,
+    columns: Vec<ScopeColumn>,
+    run: SortKeyRowsFn,
 }
 
 impl<'c> Compiler<'c> {
@@ -85,8 +85,8 @@ impl<'c> Compiler<'c> {
         Compiler {
             catalog,
             scans: Vec::new(),
-            common: Vec::new(),
-            recursive: 0,
+            ctes: Vec::new(),
+            recursive_cte_count: 0,
             parameters: Vec::new(),
             windows: Vec::new(),
             depth: 0,
@@ -95,18 +95,18 @@ impl<'c> Compiler<'c> {
     }
 
     pub(crate) fn query(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<Node> {
-        let known = self.common.len();
+        let known = self.ctes.len();
         if let Some(with) = &query.with {
             for table in &with.cte_tables {
-                self.nested(1, |this| this.common_table(table, with.recursive))?;
+                self.nested(1, |this| this.register_cte(table, with.recursive))?;
             }
         }
-        let made = self.nested(QUERY_DEPTH, |this| this.ordered(query, outer));
-        self.common.truncate(known);
-        made
+        let output = self.nested(QUERY_DEPTH_COST, |this| this.compile_ordered_query(query, outer));
+        self.ctes.truncate(known);
+        output
     }
 
-    fn ordered(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<Node> {
+    fn compile_ordered_query(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<Node> {
         let by: &[OrderByExpr] = match query.order_by.as_ref().map(|order| &order.kind) {
             Some(OrderByKind::Expressions(by)) => by,
             Some(OrderByKind::All(_)) => return unsupported("ORDER BY names columns"),
@@ -122,7 +122,7 @@ impl<'c> Compiler<'c> {
             SetExpr::Select(select) => self.select(select, by, outer)?,
             body => {
                 let node = self.set(body, outer)?;
-                let keys = self.keys_of(by, &node.columns, &node.columns)?;
+                let keys = self.compile_sort_keys(by, &node.columns, &node.columns)?;
                 let (columns, run) = (node.columns, node.run);
                 let run = move |env: &Env<'_>| {
                     let keyed = |row: &Row| {
@@ -137,7 +137,7 @@ impl<'c> Compiler<'c> {
             }
         };
         // Push the limit down to the scan if nothing changes the number or order of rows.
-        let is_plain = by.is_empty() && matches!(&*query.body, SetExpr::Select(select) if is_plain(select));
+        let is_plain = by.is_empty() && matches!(&*query.body, SetExpr::Select(select) if is_row_preserving(select));
         if let (Some(limit), true, 1) = (limit.as_ref(), is_plain, self.scans.len() - first_scan)
             && let Some(count) = limit.constant.as_ref().and_then(Datum::as_int)
             && offset.is_none()
@@ -147,7 +147,7 @@ impl<'c> Compiler<'c> {
         let run = move |env: &Env<'_>| {
             let mut rows = (selected.run)(env)?;
             if !directions.is_empty() {
-                rows.sort_by(|(_, a), (_, b)| compare(a, b, &directions));
+                rows.sort_by(|(_, a), (_, b)| compare_sort_keys(a, b, &directions));
             }
             let count = |code: &Option<CompiledExpr>| -> Result<Option<usize>> {
                 let value = code.as_ref().map(|code| code.value(env)).transpose()?;
@@ -166,7 +166,8 @@ impl<'c> Compiler<'c> {
         outer: Option<&Scope<'_>>,
     ) -> Result<(Option<CompiledExpr>, Option<CompiledExpr>)> {
         let scope = Scope::new(&[], outer);
-        let mut code = |expr: Option<&Expr>| expr.map(|expr| Ok(self.expr(expr, &scope)?.cast(Kind::INT8))).transpose();
+        let mut code =
+            |expr: Option<&Expr>| expr.map(|expr| Ok(self.expr(expr, &scope)?.cast(PgType::INT8))).transpose();
         match &query.limit_clause {
             Some(LimitClause::LimitOffset { limit, offset, .. }) => {
                 Ok((code(limit.as_ref())?, code(offset.as_ref().map(|offset| &offset.value))?))
@@ -177,45 +178,50 @@ impl<'c> Compiler<'c> {
     }
 
     /// Compiles the sort keys. Each is a result column, by position or name, or an arbitrary expression.
-    fn keys_of(&mut self, by: &[OrderByExpr], result: &[Named], input: &[Named]) -> Result<Vec<CompiledExpr>> {
+    fn compile_sort_keys(
+        &mut self,
+        by: &[OrderByExpr],
+        result: &[ScopeColumn],
+        input: &[ScopeColumn],
+    ) -> Result<Vec<CompiledExpr>> {
         let scope = Scope::new(input, None);
         by.iter()
             .map(|one| match self.result_column(&one.expr, result)? {
-                Some(at) => Ok(CompiledExpr::new(result[at].of, move |env| Ok(env.row[at].clone()))),
+                Some(at) => Ok(CompiledExpr::new(result[at].ty, move |env| Ok(env.row[at].clone()))),
                 None => self.expr(&one.expr, &scope),
             })
             .collect()
     }
 
     /// Returns the result column that an `ORDER BY` or `GROUP BY` expression refers to.
-    fn result_column(&self, expr: &Expr, result: &[Named]) -> Result<Option<usize>> {
+    fn result_column(&self, expr: &Expr, result: &[ScopeColumn]) -> Result<Option<usize>> {
         match expr {
             Expr::Value(value) => match value.value.to_string().parse::<usize>() {
                 Ok(number) if (1..=result.len()).contains(&number) => Ok(Some(number - 1)),
-                Ok(number) => refuse("42P10", format!("ORDER BY position {number} is not in select list")),
+                Ok(number) => reject("42P10", format!("ORDER BY position {number} is not in select list")),
                 Err(_) => Ok(None),
             },
-            Expr::Identifier(ident) => Ok(result.iter().position(|column| column.name == name_of(ident))),
+            Expr::Identifier(ident) => Ok(result.iter().position(|column| column.name == normalize_ident(ident))),
             _ => Ok(None),
         }
     }
 
     fn select(&mut self, select: &Select, by: &[OrderByExpr], outer: Option<&Scope<'_>>) -> Result<CompiledSelect> {
         let mut tests = Vec::new();
-        select.selection.iter().for_each(|test| conjuncts(test, &mut tests));
-        let from = self.from(&select.from, &mut tests, outer)?;
+        select.selection.iter().for_each(|test| collect_conjuncts(test, &mut tests));
+        let from = self.compile_from(&select.from, &mut tests, outer)?;
         let plain = Scope::new(&from.columns, outer);
         let tests = tests.into_iter().map(|test| self.expr(test, &plain)).collect::<Result<Vec<CompiledExpr>>>()?;
         let GroupByExpr::Expressions(group_by, _) = &select.group_by else {
             return unsupported("GROUP BY names columns");
         };
-        let items = expand(&select.projection, &from.columns)?;
+        let items = expand_select_list(&select.projection, &from.columns)?;
         let windows = std::mem::take(&mut self.windows);
         let scans = self.scans.len();
         let mut scope = Scope::new(&from.columns, outer);
         scope.is_grouped = !group_by.is_empty() || select.having.is_some();
         let mut codes = items.iter().map(|(_, expr)| self.expr(expr, &scope)).collect::<Result<Vec<CompiledExpr>>>();
-        if codes.as_ref().is_err_and(|refusal| refusal.code == NOT_GROUPED) {
+        if codes.as_ref().is_err_and(|error| error.code == GROUPING_ERROR) {
             // An aggregate without `GROUP BY` makes all rows one group.
             scope.is_grouped = true;
             self.scans.truncate(scans);
@@ -224,10 +230,10 @@ impl<'c> Compiler<'c> {
         }
         let (codes, is_grouped) = (codes?, scope.is_grouped);
         let windows = std::mem::replace(&mut self.windows, windows);
-        let columns: Vec<Named> = items
+        let columns: Vec<ScopeColumn> = items
             .iter()
             .zip(&codes)
-            .map(|((name, _), code)| Named { table: String::new(), name: name.clone(), of: code.of })
+            .map(|((name, _), code)| ScopeColumn { table: String::new(), name: name.clone(), ty: code.ty })
             .collect();
         let groups = group_by
             .iter()
@@ -258,7 +264,7 @@ impl<'c> Compiler<'c> {
 }
 
 /// Returns whether a `SELECT` yields exactly one row for each source row.
-fn is_plain(select: &Select) -> bool {
+fn is_row_preserving(select: &Select) -> bool {
     let has_calls = select.projection.iter().any(|item| match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
             !matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Value(_))
@@ -270,21 +276,21 @@ fn is_plain(select: &Select) -> bool {
     is_one && is_free && !has_calls && matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty())
 }
 
-/// Splits a condition into its `AND` terms.
-fn conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
+/// Splits a condition into its `PREC_AND` terms.
+fn collect_conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
     match test {
         Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
-            conjuncts(left, found);
-            conjuncts(right, found);
+            collect_conjuncts(left, found);
+            collect_conjuncts(right, found);
         }
-        Expr::Nested(inner) => conjuncts(inner, found),
+        Expr::Nested(inner) => collect_conjuncts(inner, found),
         other => found.push(other),
     }
 }
 
 /// Expands a select list into named expressions, replacing `*` with all columns.
-fn expand(items: &[SelectItem], columns: &[Named]) -> Result<Vec<(String, Expr)>> {
-    let column = |column: &Named| {
+fn expand_select_list(items: &[SelectItem], columns: &[ScopeColumn]) -> Result<Vec<(String, Expr)>> {
+    let column = |column: &ScopeColumn| {
         let quoted = |name: &str| Ident::with_quote('"', name);
         let path = vec![quoted(&column.table), quoted(&column.name)];
         let expr = if column.table.is_empty() {
@@ -299,28 +305,28 @@ fn expand(items: &[SelectItem], columns: &[Named]) -> Result<Vec<(String, Expr)>
         match item {
             SelectItem::Wildcard(_) => found.extend(columns.iter().map(column)),
             SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => {
-                let table = super::names::last_name(name);
+                let table = super::names::unqualified_name(name);
                 found.extend(columns.iter().filter(|column| column.table == table).map(column));
             }
-            SelectItem::ExprWithAlias { expr, alias } => found.push((name_of(alias), expr.clone())),
-            SelectItem::UnnamedExpr(expr) => found.push((super::names::own_name(expr), expr.clone())),
+            SelectItem::ExprWithAlias { expr, alias } => found.push((normalize_ident(alias), expr.clone())),
+            SelectItem::UnnamedExpr(expr) => found.push((super::names::default_column_name(expr), expr.clone())),
             other => return unsupported(format!("{other} is not there")),
         }
         if found.len() > COLUMNS_MAX {
-            return refuse("54011", format!("a query can return at most {COLUMNS_MAX} columns"));
+            return reject("54011", format!("a query can return at most {COLUMNS_MAX} columns"));
         }
     }
     Ok(found)
 }
 
-fn compare(a: &[Datum], b: &[Datum], directions: &[(bool, Option<bool>)]) -> Ordering {
+fn compare_sort_keys(a: &[Datum], b: &[Datum], directions: &[(bool, Option<bool>)]) -> Ordering {
     let by = a.iter().zip(b).zip(directions).map(|((a, b), (descends, nulls_first))| {
         match (a.is_null(), b.is_null(), nulls_first) {
             (false, false, _) | (true, true, _) | (_, _, None) => {
                 if *descends {
-                    order(b, a)
+                    cmp_nulls_last(b, a)
                 } else {
-                    order(a, b)
+                    cmp_nulls_last(a, b)
                 }
             }
             (a, b, Some(nulls_first)) => {
@@ -356,40 +362,40 @@ impl SelectSteps {
             let inner = env.with_row(row);
             self.tests.iter().try_fold(true, |all, test| Ok(all && test.is_true(&inner)?))
         };
-        let mut kept: Vec<Row> = Vec::new();
+        let mut filtered: Vec<Row> = Vec::new();
         let keys = self.groups.len() + self.windows.iter().map(|(parts, by)| 1 + parts.len() + by.len()).sum::<usize>();
         for row in rows.iter() {
             if passes(&row)? {
                 env.data.budget.charge_rows(1, row.len() + keys)?;
-                kept.push(row.clone());
+                filtered.push(row.clone());
             }
         }
-        let mut made = Vec::new();
+        let mut output = Vec::new();
         if self.is_grouped {
-            for group in self.grouped(env, kept)? {
+            for group in self.group_rows(env, filtered)? {
                 let nothing = vec![Datum::Null; self.from.columns.len()];
                 let first = group.first().unwrap_or(&nothing);
                 let inner = Env { group: Some(&group), ..env.with_row(first) };
                 if self.having.as_ref().map_or(Ok(true), |having| having.is_true(&inner))? {
-                    self.items(&inner, &mut made)?;
+                    self.items(&inner, &mut output)?;
                 }
             }
         } else {
-            let numbers = self.numbers(env, &kept)?;
-            for (at, row) in kept.iter().enumerate() {
+            let numbers = self.window_row_numbers(env, &filtered)?;
+            for (at, row) in filtered.iter().enumerate() {
                 let numbers: Vec<i64> = numbers.iter().map(|numbers| numbers[at]).collect();
-                self.items(&Env { numbers: &numbers, ..env.with_row(row) }, &mut made)?;
+                self.items(&Env { window_values: &numbers, ..env.with_row(row) }, &mut output)?;
             }
         }
         if self.is_distinct {
-            let rows = union(made.iter().map(|(row, _)| row));
+            let rows = first_occurrences(output.iter().map(|(row, _)| row));
             let mut seen = rows.into_iter();
-            made.retain(|_| seen.next().unwrap_or(true));
+            output.retain(|_| seen.next().unwrap_or(true));
         }
-        Ok(made)
+        Ok(output)
     }
 
-    fn grouped(&self, env: &Env<'_>, rows: Vec<Row>) -> Result<Vec<Vec<Row>>> {
+    fn group_rows(&self, env: &Env<'_>, rows: Vec<Row>) -> Result<Vec<Vec<Row>>> {
         if self.groups.is_empty() {
             return Ok(vec![rows]);
         }
@@ -399,11 +405,11 @@ impl SelectSteps {
             keyed.push((key, row));
         }
         let directions = vec![(false, None); self.groups.len()];
-        keyed.sort_by(|(a, _), (b, _)| compare(a, b, &directions));
+        keyed.sort_by(|(a, _), (b, _)| compare_sort_keys(a, b, &directions));
         let mut groups: Vec<Vec<Row>> = Vec::new();
         let mut last: Option<Vec<Datum>> = None;
         for (key, row) in keyed {
-            if last.as_ref().is_none_or(|last| compare(last, &key, &directions).is_ne()) {
+            if last.as_ref().is_none_or(|last| compare_sort_keys(last, &key, &directions).is_ne()) {
                 groups.push(Vec::new());
                 last = Some(key);
             }
@@ -413,7 +419,7 @@ impl SelectSteps {
     }
 
     /// Evaluates the select list for one input row. Set-returning functions yield several rows.
-    fn items(&self, env: &Env<'_>, made: &mut Vec<RowWithSortKeys>) -> Result<()> {
+    fn items(&self, env: &Env<'_>, output: &mut Vec<RowWithSortKeys>) -> Result<()> {
         let row = self.codes.iter().map(|code| code.value(env)).collect::<Result<Row>>()?;
         let keys = |row: &Row| {
             env.data.budget.charge_rows(1, row.len() + self.keys.len())?;
@@ -423,12 +429,12 @@ impl SelectSteps {
             };
             self.keys.iter().map(key).collect::<Result<Vec<Datum>>>()
         };
-        if made.len() > ROWS_MAX {
-            return refuse("54000", "there are more than 5,000,000 rows; add a condition");
+        if output.len() > ROWS_MAX {
+            return reject("54000", "there are more than 5,000,000 rows; add a condition");
         }
         if !self.codes.iter().any(|code| code.is_set) {
             let keys = keys(&row)?;
-            made.push((row, keys));
+            output.push((row, keys));
             return Ok(());
         }
         let items = |value: &Datum| if let Datum::Array(items) = value { items.len() } else { 0 };
@@ -441,13 +447,13 @@ impl SelectSteps {
             };
             let row: Row = row.iter().zip(&self.codes).map(one).collect();
             let keys = keys(&row)?;
-            made.push((row, keys));
+            output.push((row, keys));
         }
         Ok(())
     }
 
     /// Computes each window function's row number for every row.
-    fn numbers(&self, env: &Env<'_>, rows: &[Row]) -> Result<Vec<Vec<i64>>> {
+    fn window_row_numbers(&self, env: &Env<'_>, rows: &[Row]) -> Result<Vec<Vec<i64>>> {
         let mut all = Vec::new();
         for (parts, by) in &self.windows {
             let mut keyed = Vec::new();
@@ -458,7 +464,7 @@ impl SelectSteps {
             }
             let mut directions = vec![(false, None); parts.len()];
             directions.extend(by.iter().map(|(_, descends)| (*descends, None)));
-            keyed.sort_by(|(a, _), (b, _)| compare(a, b, &directions));
+            keyed.sort_by(|(a, _), (b, _)| compare_sort_keys(a, b, &directions));
             let (mut numbers, mut last, mut number) = (vec![0; rows.len()], None, 0);
             for (key, at) in &keyed {
                 let part = &key[..parts.len()];
@@ -473,9 +479,9 @@ impl SelectSteps {
 }
 
 /// Extracts a comparison of a column with a constant, which can be pushed down to the scan.
-pub(super) fn condition(
+pub(super) fn pushdown_condition(
     test: &Expr,
-    columns: &[Named],
+    columns: &[ScopeColumn],
     mut constant: impl FnMut(&Expr) -> Option<Datum>,
 ) -> Option<(usize, &'static str, Datum)> {
     let Expr::BinaryOp { left, op, right } = test else { return None };
@@ -488,10 +494,12 @@ pub(super) fn condition(
         _ => return None,
     };
     let column = |expr: &Expr| match expr {
-        Expr::Identifier(ident) => columns.iter().position(|column| column.name == name_of(ident)),
+        Expr::Identifier(ident) => columns.iter().position(|column| column.name == normalize_ident(ident)),
         Expr::CompoundIdentifier(path) => {
             let [.., table, name] = &path[..] else { return None };
-            columns.iter().position(|column| column.name == name_of(name) && column.table == name_of(table))
+            columns
+                .iter()
+                .position(|column| column.name == normalize_ident(name) && column.table == normalize_ident(table))
         }
         _ => None,
     };
@@ -501,8 +509,8 @@ pub(super) fn condition(
         _ => return None,
     };
     // The engine may order other types differently.
-    let of = columns[at].of;
-    let is_sound = matches!(of, Kind::INT4 | Kind::INT8) || of == Kind::TEXT && operator == "=";
-    let value = if is_sound { value.cast(of)? } else { return None };
+    let ty = columns[at].ty;
+    let can_push_down = matches!(ty, PgType::INT4 | PgType::INT8) || ty == PgType::TEXT && operator == "=";
+    let value = if can_push_down { value.cast(ty)? } else { return None };
     (!value.is_null()).then_some((at, operator, value))
 }

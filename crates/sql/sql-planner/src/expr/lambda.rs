@@ -1,36 +1,38 @@
 //! `TRANSFORM`, `FILTER` and `REDUCE`, which call a lambda for each item of an array or each pair of a map.
 
-use crate::expr::{Expr, Scope, Walk};
+use crate::expr::{Expr, HigherOrder, Scope};
 use crate::value::Value;
 
 /// Evaluates a higher-order function. `values` holds the collection and, for `REDUCE`, the initial value.
-pub(crate) fn walk(walk: Walk, values: &[Value], lambdas: &[Expr], scope: Scope<'_>) -> Value {
+pub(crate) fn eval_higher_order(walk: HigherOrder, values: &[Value], lambdas: &[Expr], scope: Scope<'_>) -> Value {
     let call = |lambda: &Expr, parameters: &[&Value]| -> Value {
         let mut locals = scope.locals.to_vec();
         locals.extend(parameters.iter().map(|value| (*value).clone()));
-        scope.budget.create(&lambda.of, || lambda.eval(Scope { locals: &locals, ..scope }).into_owned())
+        scope.budget.create(&lambda.ty, || lambda.eval(Scope { locals: &locals, ..scope }).into_owned())
     };
     let [first, ..] = lambdas else { return Value::Null };
     match (walk, values) {
-        (Walk::Transform, [Value::Array(items)]) => {
+        (HigherOrder::Transform, [Value::Array(items)]) => {
             Value::Array(items.iter().map(|item| call(first, &[item])).collect())
         }
-        (Walk::Transform, [Value::Map(pairs)]) => {
+        (HigherOrder::Transform, [Value::Map(pairs)]) => {
             Value::map(pairs.iter().map(|(key, value)| (call(first, &[key, value]), call(&lambdas[1], &[key, value]))))
         }
-        (Walk::Filter, [Value::Array(items)]) => {
+        (HigherOrder::Filter, [Value::Array(items)]) => {
             Value::Array(items.iter().filter(|item| call(first, &[item]).is_true()).cloned().collect())
         }
-        (Walk::Filter, [Value::Map(pairs)]) => {
+        (HigherOrder::Filter, [Value::Map(pairs)]) => {
             Value::Map(pairs.iter().filter(|(key, value)| call(first, &[key, value]).is_true()).cloned().collect())
         }
-        (Walk::Reduce, [Value::Null, start]) => start.clone(),
-        (Walk::Reduce, [Value::Array(items), start]) => {
-            items.iter().fold(start.clone(), |so_far, item| scope.budget.temporarily(|| call(first, &[&so_far, item])))
+        (HigherOrder::Reduce, [Value::Null, start]) => start.clone(),
+        (HigherOrder::Reduce, [Value::Array(items), start]) => items
+            .iter()
+            .fold(start.clone(), |so_far, item| scope.budget.with_scoped_memory(|| call(first, &[&so_far, item]))),
+        (HigherOrder::Reduce, [Value::Map(pairs), start]) => {
+            pairs.iter().fold(start.clone(), |so_far, (key, value)| {
+                scope.budget.with_scoped_memory(|| call(first, &[&so_far, key, value]))
+            })
         }
-        (Walk::Reduce, [Value::Map(pairs), start]) => pairs.iter().fold(start.clone(), |so_far, (key, value)| {
-            scope.budget.temporarily(|| call(first, &[&so_far, key, value]))
-        }),
         _ => Value::Null,
     }
 }

@@ -4,30 +4,30 @@
 //! it starts with a letter or digit. Any value is quoted if it starts with a character up to `#` in ASCII order, or
 //! contains the delimiter, a quote or a line break.
 
-use crate::cast::{double_text, read as read_value};
+use crate::cast::{format_double, read as read_value};
 use crate::encoding::{base64, read_base64};
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) fn has(of: &Type) -> bool {
-    !matches!(of, Type::Array(_) | Type::Map(..) | Type::Struct(_) | Type::Null)
+pub(super) fn has(ty: &Type) -> bool {
+    !matches!(ty, Type::Array(_) | Type::Map(..) | Type::Struct(_) | Type::Null)
 }
 
 pub(super) fn read(
     bytes: &[u8],
     delimiter: char,
     columns: &[(String, Type)],
-    wants: impl Fn(usize) -> bool,
+    is_needed: impl Fn(usize) -> bool,
     mut found: impl FnMut(usize, Value),
 ) -> Option<()> {
     let mut rest = std::str::from_utf8(bytes).ok()?;
-    for (at, (_, of)) in columns.iter().enumerate() {
+    for (at, (_, ty)) in columns.iter().enumerate() {
         let (text, is_last) = field(&mut rest, delimiter)?;
         if is_last != (at + 1 == columns.len()) {
             return None;
         }
-        if wants(at) && !text.is_empty() {
-            found(at, value(&text, of)?);
+        if is_needed(at) && !text.is_empty() {
+            found(at, value(&text, ty)?);
         }
     }
     Some(())
@@ -58,13 +58,13 @@ fn field(rest: &mut &str, delimiter: char) -> Option<(String, bool)> {
     Some((text, is_last))
 }
 
-fn value(text: &str, of: &Type) -> Option<Value> {
-    Some(match of {
+fn value(text: &str, ty: &Type) -> Option<Value> {
+    Some(match ty {
         Type::Bytes => Value::Bytes(read_base64(text)?.into()),
         Type::Date => Value::Date(text.trim().parse().ok()?),
         Type::Time => Value::Time(text.trim().parse().ok()?),
         Type::Timestamp => Value::Timestamp(text.trim().parse().ok()?),
-        of => read_value(text, of)?,
+        ty => read_value(text, ty)?,
     })
 }
 
@@ -79,13 +79,13 @@ pub(super) fn write(values: &[Value], delimiter: char, columns: &[(String, Type)
             Value::Boolean(value) => value.to_string(),
             Value::Int(number) | Value::Date(number) | Value::Time(number) => number.to_string(),
             Value::BigInt(number) | Value::Timestamp(number) => number.to_string(),
-            Value::Double(number) => double_text(*number),
+            Value::Double(number) => format_double(*number),
             Value::Decimal(number) => number.to_string(),
             Value::Text(text) => text.to_string(),
             Value::Bytes(bytes) => base64(bytes),
             Value::Array(_) | Value::Map(_) | Value::Struct(_) => continue,
         };
-        if is_quoted(&text, delimiter, at == 0) {
+        if needs_quotes(&text, delimiter, at == 0) {
             line.push('"');
             line.push_str(&text.replace('"', "\"\""));
             line.push('"');
@@ -96,7 +96,7 @@ pub(super) fn write(values: &[Value], delimiter: char, columns: &[(String, Type)
     line.into_bytes()
 }
 
-fn is_quoted(text: &str, delimiter: char, is_first: bool) -> bool {
+fn needs_quotes(text: &str, delimiter: char, is_first: bool) -> bool {
     let Some(first) = text.chars().next() else { return is_first };
     is_first && !first.is_ascii_alphanumeric()
         || first <= '#'

@@ -3,12 +3,12 @@
 use crate::types::Type;
 use crate::value::Value;
 
-pub(super) fn has(of: &Type) -> bool {
-    matches!(of, Type::Int | Type::BigInt | Type::Double | Type::String | Type::Bytes)
+pub(super) fn has(ty: &Type) -> bool {
+    matches!(ty, Type::Int | Type::BigInt | Type::Double | Type::String | Type::Bytes)
 }
 
-pub(super) fn read(bytes: &[u8], of: &Type) -> Option<Value> {
-    Some(match of {
+pub(super) fn read(bytes: &[u8], ty: &Type) -> Option<Value> {
+    Some(match ty {
         Type::Int => Value::Int(i32::from_be_bytes(bytes.try_into().ok()?)),
         Type::BigInt => Value::BigInt(i64::from_be_bytes(bytes.try_into().ok()?)),
         Type::Double => Value::Double(f64::from_be_bytes(bytes.try_into().ok()?)),

@@ -10,17 +10,17 @@ mod test_registry;
 #[cfg(test)]
 mod tests;
 
-use crate::error::{FormatError, Result, refuse};
+use crate::error::{FormatError, Result, reject};
 use crate::json::{self, Reader, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;
-pub(crate) use codec::{Codec, field_of};
+pub(crate) use codec::{Codec, field_index};
 pub use registry::Schemas;
 use registry::TopicSchemas;
 pub(crate) use registry::{Registry, SchemaOptions};
 pub use schema::SchemaToRegister;
 pub(crate) use schema::is_name;
-pub(crate) use shape::{Case, Field, Shape};
+pub(crate) use shape::{Field, NameCase, SchemaShape};
 use std::sync::{Arc, Mutex};
 pub use test_registry::TestRegistry;
 
@@ -42,20 +42,20 @@ pub enum Format {
 pub(crate) const PROTOBUF: &str = "PROTOBUF";
 /// Protobuf without a schema registry. Fields are numbered in column order.
 pub(crate) const PROTOBUF_NOSR: &str = "PROTOBUF_NOSR";
-const WITH_SCHEMA: [&str; 4] = ["AVRO", "JSON_SR", PROTOBUF, PROTOBUF_NOSR];
+const SCHEMA_FORMATS: [&str; 4] = ["AVRO", "JSON_SR", PROTOBUF, PROTOBUF_NOSR];
 
 /// Selects the key or the value of a topic's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum KeyOrValue {
     Key,
     Value,
 }
 
-impl Side {
+impl KeyOrValue {
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Side::Key => "key",
-            Side::Value => "value",
+            KeyOrValue::Key => "key",
+            KeyOrValue::Value => "value",
         }
     }
 
@@ -67,8 +67,10 @@ impl Side {
     /// Returns the SQL option names for [`SchemaOptions`], in field order.
     pub(crate) fn schema_options(self) -> [&'static str; 3] {
         match self {
-            Side::Key => ["KEY_SCHEMA_ID", "KEY_SCHEMA_FULL_NAME", "KEY_PROTOBUF_NULLABLE_REPRESENTATION"],
-            Side::Value => ["VALUE_SCHEMA_ID", "VALUE_SCHEMA_FULL_NAME", "VALUE_PROTOBUF_NULLABLE_REPRESENTATION"],
+            KeyOrValue::Key => ["KEY_SCHEMA_ID", "KEY_SCHEMA_FULL_NAME", "KEY_PROTOBUF_NULLABLE_REPRESENTATION"],
+            KeyOrValue::Value => {
+                ["VALUE_SCHEMA_ID", "VALUE_SCHEMA_FULL_NAME", "VALUE_PROTOBUF_NULLABLE_REPRESENTATION"]
+            }
         }
     }
 }
@@ -86,17 +88,17 @@ pub(crate) struct Layout {
 
 impl Format {
     /// Parses a format name, ignoring case.
-    pub(crate) fn named(at: usize, name: &str) -> Result<Format> {
+    pub(crate) fn from_name(at: usize, name: &str) -> Result<Format> {
         Ok(match name.to_uppercase().as_str() {
             "JSON" => Format::Json,
             "DELIMITED" => Format::Delimited(','),
             "KAFKA" => Format::Kafka,
             "NONE" => Format::None,
-            other => match WITH_SCHEMA.into_iter().find(|known| *known == other) {
+            other => match SCHEMA_FORMATS.into_iter().find(|known| *known == other) {
                 Some(known) => Format::WithSchema(known),
                 None => {
-                    let known = format!("JSON, DELIMITED, KAFKA, {} or NONE", WITH_SCHEMA.join(", "));
-                    return refuse(at, format!("there is no format {other}; use {known}"));
+                    let known = format!("JSON, DELIMITED, KAFKA, {} or NONE", SCHEMA_FORMATS.join(", "));
+                    return reject(at, format!("there is no format {other}; use {known}"));
                 }
             },
         })
@@ -123,11 +125,11 @@ impl Format {
     }
 
     /// Rejects a format that needs a schema registry if none is configured.
-    pub(crate) fn served(self, at: usize, has_registry: bool) -> Result<Format> {
+    pub(crate) fn check_registry(self, at: usize, has_registry: bool) -> Result<Format> {
         match self {
             Format::WithSchema(name) if self.needs_registry() && !has_registry => {
                 let message = format!("{name} requires a schema registry; use JSON, DELIMITED or KAFKA");
-                Err(crate::Refused::unsupported(at, message))
+                Err(crate::SqlError::unsupported(at, message))
             }
             other => Ok(other),
         }
@@ -136,7 +138,7 @@ impl Format {
 
 impl Layout {
     /// Creates a key layout, in which a single column is unwrapped if the format allows it.
-    pub(crate) fn of_keys(format: Format, columns: Vec<(String, Type)>) -> Layout {
+    pub(crate) fn for_keys(format: Format, columns: Vec<(String, Type)>) -> Layout {
         Layout::new(format, columns, false)
     }
 
@@ -149,9 +151,9 @@ impl Layout {
     /// Attaches the schemas of `subject` if the format is schema-based.
     pub(crate) fn with_schemas(self, registry: Option<&Registry>, subject: String, options: SchemaOptions) -> Layout {
         let Format::WithSchema(format) = self.format else { return self };
-        let own = schema::of(format, &self, &subject, &options);
+        let derived_schema = schema::from_layout(format, &self, &subject, &options);
         let registry = registry.filter(|_| self.format.needs_registry()).cloned();
-        let schemas = TopicSchemas { registry, subject, options, own, target: Mutex::default() };
+        let schemas = TopicSchemas { registry, subject, options, derived_schema, target: Mutex::default() };
         Layout { schemas: Some(Arc::new(schemas)), ..self }
     }
 
@@ -167,9 +169,9 @@ impl Layout {
 
     /// Returns the layout in which the engine compares keys. Schema-based formats use JSON, because equal keys written
     /// with different schemas can have different bytes.
-    pub(crate) fn own(&self) -> Layout {
+    pub(crate) fn internal_key_layout(&self) -> Layout {
         match self.format {
-            Format::WithSchema(_) => Layout::of_keys(Format::Json, self.columns.clone()),
+            Format::WithSchema(_) => Layout::for_keys(Format::Json, self.columns.clone()),
             _ => self.clone(),
         }
     }
@@ -177,59 +179,59 @@ impl Layout {
     /// Returns the schema that must be registered before records are written.
     pub(crate) fn schema(&self) -> Option<&SchemaToRegister> {
         let schemas = self.schemas.as_ref().filter(|schemas| schemas.registry.is_some())?;
-        schemas.own.as_ref().filter(|_| schemas.options.id.is_none())
+        schemas.derived_schema.as_ref().filter(|_| schemas.options.id.is_none())
     }
 
     /// Rejects columns from which no schema can be derived, unless the statement specifies a schema ID.
-    pub(crate) fn check_written(&self, at: usize) -> Result<()> {
-        let lacks_schema = |schemas: &TopicSchemas| schemas.own.is_none() && schemas.options.id.is_none();
+    pub(crate) fn check_writable(&self, at: usize) -> Result<()> {
+        let lacks_schema = |schemas: &TopicSchemas| schemas.derived_schema.is_none() && schemas.options.id.is_none();
         if self.columns.is_empty() || !self.schemas.as_deref().is_some_and(lacks_schema) {
             return Ok(());
         }
-        let columns: Vec<String> = self.columns.iter().map(|(name, of)| format!("{name} {of}")).collect();
+        let columns: Vec<String> = self.columns.iter().map(|(name, ty)| format!("{name} {ty}")).collect();
         let (name, columns) = (self.format.name(), columns.join(", "));
-        refuse(at, format!("{name} has no place for a name or type in ({columns}); rename or CAST it, or write JSON"))
+        reject(at, format!("{name} has no place for a name or type in ({columns}); rename or CAST it, or write JSON"))
     }
 
     /// Checks that the format can represent the columns.
     pub(crate) fn check(&self, at: usize, is_key: bool) -> Result<()> {
-        let what = if is_key { "key" } else { "value" };
+        let side = if is_key { "key" } else { "value" };
         let Layout { format, columns, .. } = self;
-        if is_key && let Some((name, of)) = columns.iter().find(|(_, of)| has_map(of)) {
-            return refuse(at, format!("{name} is {of}, but a MAP cannot be a key: its serialized order is undefined"));
+        if is_key && let Some((name, ty)) = columns.iter().find(|(_, ty)| has_map(ty)) {
+            return reject(at, format!("{name} is {ty}, but a MAP cannot be a key: its serialized order is undefined"));
         }
         match format {
-            Format::None if !columns.is_empty() => refuse(
+            Format::None if !columns.is_empty() => reject(
                 at,
-                format!("format NONE does not allow {what} columns; use {}_FORMAT = 'JSON'", what.to_uppercase()),
+                format!("format NONE does not allow {side} columns; use {}_FORMAT = 'JSON'", side.to_uppercase()),
             ),
             Format::Kafka => match &columns[..] {
                 [] => Ok(()),
-                [(name, of)] => match kafka::has(of) {
+                [(name, ty)] => match kafka::has(ty) {
                     true => Ok(()),
-                    false => refuse(
+                    false => reject(
                         at,
-                        format!("{name} is {of}, which the KAFKA format does not support; use FORMAT = 'JSON'"),
+                        format!("{name} is {ty}, which the KAFKA format does not support; use FORMAT = 'JSON'"),
                     ),
                 },
                 _ => {
                     let count = columns.len();
-                    refuse(at, format!("the KAFKA format supports one {what} column, not {count}; use FORMAT = 'JSON'"))
+                    reject(at, format!("the KAFKA format supports one {side} column, not {count}; use FORMAT = 'JSON'"))
                 }
             },
-            Format::Delimited(_) => match columns.iter().find(|(_, of)| !delimited::has(of)) {
-                Some((name, of)) => {
-                    refuse(at, format!("{name} is {of}, which the DELIMITED format does not support; use JSON"))
-                }
-                None => Ok(()),
-            },
-            Format::Json => match columns.iter().find(|(_, of)| has_odd_map(of)) {
-                Some((name, of)) => {
-                    refuse(at, format!("{name} is {of}, but the JSON format requires MAP keys to be STRING"))
+            Format::Delimited(_) => match columns.iter().find(|(_, ty)| !delimited::has(ty)) {
+                Some((name, ty)) => {
+                    reject(at, format!("{name} is {ty}, which the DELIMITED format does not support; use JSON"))
                 }
                 None => Ok(()),
             },
-            Format::WithSchema(PROTOBUF_NOSR) => self.check_written(at),
+            Format::Json => match columns.iter().find(|(_, ty)| has_non_string_map_key(ty)) {
+                Some((name, ty)) => {
+                    reject(at, format!("{name} is {ty}, but the JSON format requires MAP keys to be STRING"))
+                }
+                None => Ok(()),
+            },
+            Format::WithSchema(PROTOBUF_NOSR) => self.check_writable(at),
             Format::WithSchema(_) | Format::None => Ok(()),
         }
     }
@@ -240,39 +242,41 @@ impl Layout {
         registry.zip(bytes).map_or(Ok(()), |(registry, bytes)| registry.fetch(bytes))
     }
 
-    /// Decodes the columns selected by `wants`. Returns `None` if the bytes do not match the layout.
+    /// Decodes the columns selected by `is_needed`. Returns `None` if the bytes do not match the layout.
     pub(crate) fn decode(
         &self,
         bytes: &[u8],
-        wants: impl Fn(usize) -> bool,
+        is_needed: impl Fn(usize) -> bool,
         mut found: impl FnMut(usize, Value),
     ) -> Option<()> {
         match self.format {
             Format::None => Some(()),
             Format::Kafka => match &self.columns[..] {
-                [(_, of)] if wants(0) => {
-                    found(0, kafka::read(bytes, of)?);
+                [(_, ty)] if is_needed(0) => {
+                    found(0, kafka::read(bytes, ty)?);
                     Some(())
                 }
                 _ => Some(()),
             },
-            Format::Delimited(delimiter) => delimited::read(bytes, delimiter, &self.columns, wants, found),
-            Format::Json => self.decode_json(Reader::new(std::str::from_utf8(bytes).ok()?), wants, found),
-            Format::WithSchema(_) => self.decode_json(Reader::new(&self.schemas.as_ref()?.read(bytes)?), wants, found),
+            Format::Delimited(delimiter) => delimited::read(bytes, delimiter, &self.columns, is_needed, found),
+            Format::Json => self.decode_json(Reader::new(std::str::from_utf8(bytes).ok()?), is_needed, found),
+            Format::WithSchema(_) => {
+                self.decode_json(Reader::new(&self.schemas.as_ref()?.read(bytes)?), is_needed, found)
+            }
         }
     }
 
     fn decode_json(
         &self,
         mut reader: Reader<'_>,
-        wants: impl Fn(usize) -> bool,
+        is_needed: impl Fn(usize) -> bool,
         mut found: impl FnMut(usize, Value),
     ) -> Option<()> {
         match &self.columns[..] {
-            [(_, of)] if !self.is_wrapped => found(0, reader.value(of).ok()?),
+            [(_, ty)] if !self.is_wrapped => found(0, reader.value(ty).ok()?),
             columns if reader.peek() == b'{' => {
-                let fields = columns.iter().map(|(name, of)| (name.as_str(), of));
-                reader.fields(fields, wants, found).ok()?;
+                let fields = columns.iter().map(|(name, ty)| (name.as_str(), ty));
+                reader.fields(fields, is_needed, found).ok()?;
             }
             _ => return None,
         }
@@ -288,13 +292,14 @@ impl Layout {
         let Some(schemas) = self.schemas.as_ref().filter(|_| !self.columns.is_empty()) else {
             return Ok(self.encode(values));
         };
-        let in_subject =
-            |why: String| format!("a record cannot be written with the schema of subject {}: {why}", schemas.subject);
+        let in_subject = |reason: String| {
+            format!("a record cannot be written with the schema of subject {}: {reason}", schemas.subject)
+        };
         let target = schemas.target().map_err(|error| in_subject(error.into()))?;
         let data = match &self.columns[..] {
             // Serializers encode an unwrapped `NULL` as a null key or value.
             [_] if !self.is_wrapped && values[0].is_null() => return Ok(None),
-            [(_, of)] if !self.is_wrapped => target.codec.write_value(&values[0], of),
+            [(_, ty)] if !self.is_wrapped => target.codec.write_value(&values[0], ty),
             columns => target.codec.write_columns(columns, values),
         };
         Ok(Some([&target.prefix[..], &data.map_err(|error| in_subject(error.into()))?].concat()))
@@ -312,9 +317,9 @@ impl Layout {
             Format::Json => {
                 let mut text = String::with_capacity(16 * values.len());
                 match &self.columns[..] {
-                    [(_, of)] if !self.is_wrapped => json::write(&values[0], of, TimeFormat::Numbers, &mut text),
+                    [(_, ty)] if !self.is_wrapped => json::write(&values[0], ty, TimeFormat::Numbers, &mut text),
                     columns => {
-                        let fields = columns.iter().map(|(name, of)| (name.as_str(), of)).zip(values);
+                        let fields = columns.iter().map(|(name, ty)| (name.as_str(), ty)).zip(values);
                         json::write_object(fields, TimeFormat::Numbers, &mut text);
                     }
                 }
@@ -324,7 +329,7 @@ impl Layout {
     }
 
     /// Serializes a value given as JSON. For `DELIMITED`, a JSON string is used as the line itself.
-    pub(crate) fn bytes_of_json(&self, text: &str) -> Option<Vec<u8>> {
+    pub(crate) fn json_to_bytes(&self, text: &str) -> Option<Vec<u8>> {
         let mut reader = Reader::new(text);
         match self.format {
             Format::None => None,
@@ -340,38 +345,38 @@ impl Layout {
         }
     }
 
-    /// Converts bytes to JSON. The inverse of [`Layout::bytes_of_json`].
-    pub(crate) fn json_of_bytes(&self, bytes: &[u8]) -> Option<String> {
+    /// Converts bytes to JSON. The inverse of [`Layout::json_to_bytes`].
+    pub(crate) fn bytes_to_json(&self, bytes: &[u8]) -> Option<String> {
         let mut text = String::new();
         match self.format {
             Format::None => return None,
             Format::WithSchema(_) => return self.schemas.as_ref()?.read(bytes),
             Format::Json => text.push_str(std::str::from_utf8(bytes).ok()?),
-            Format::Delimited(_) => json::write_text(std::str::from_utf8(bytes).ok()?, &mut text),
+            Format::Delimited(_) => json::write_string(std::str::from_utf8(bytes).ok()?, &mut text),
             Format::Kafka => {
-                let of = &self.columns.first()?.1;
-                json::write(&kafka::read(bytes, of)?, of, TimeFormat::Numbers, &mut text);
+                let ty = &self.columns.first()?.1;
+                json::write(&kafka::read(bytes, ty)?, ty, TimeFormat::Numbers, &mut text);
             }
         }
         Some(text)
     }
 }
 
-fn has_map(of: &Type) -> bool {
-    match of {
+fn has_map(ty: &Type) -> bool {
+    match ty {
         Type::Map(..) => true,
-        Type::Array(of) => has_map(of),
-        Type::Struct(fields) => fields.iter().any(|(_, of)| has_map(of)),
+        Type::Array(ty) => has_map(ty),
+        Type::Struct(fields) => fields.iter().any(|(_, ty)| has_map(ty)),
         _ => false,
     }
 }
 
 /// Returns whether the type contains a map with non-string keys.
-fn has_odd_map(of: &Type) -> bool {
-    match of {
-        Type::Map(key, value) => **key != Type::String || has_odd_map(value),
-        Type::Array(of) => has_odd_map(of),
-        Type::Struct(fields) => fields.iter().any(|(_, of)| has_odd_map(of)),
+fn has_non_string_map_key(ty: &Type) -> bool {
+    match ty {
+        Type::Map(key, value) => **key != Type::String || has_non_string_map_key(value),
+        Type::Array(ty) => has_non_string_map_key(ty),
+        Type::Struct(fields) => fields.iter().any(|(_, ty)| has_non_string_map_key(ty)),
         _ => false,
     }
 }

@@ -19,13 +19,13 @@ const CODECS_MAX: usize = 1000;
 #[expect(clippy::missing_errors_doc, reason = "the errors are the same for all methods")]
 pub trait Schemas: Send + Sync {
     /// Returns the schema with this ID. Called for every record, so implementations must cache known schemas.
-    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError>;
+    fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError>;
 
     /// Returns the schema ID of the subject's latest version.
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError>;
 
     /// Returns the ID of `schema` if it is registered under its subject.
-    fn id_of(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError>;
+    fn lookup_id(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError>;
 }
 
 /// A schema ID and, for Protobuf, the index path of a message in that schema.
@@ -51,16 +51,16 @@ impl Registry {
 
     /// Looks up the schema that a key or value refers to. Fails if the registry cannot be queried.
     pub(crate) fn fetch(&self, bytes: &[u8]) -> Result<(), FormatError> {
-        wire::unframe(bytes).map_or(Ok(()), |(id, _)| self.schemas.by_id(id).map(drop))
+        wire::split_schema_id(bytes).map_or(Ok(()), |(id, _)| self.schemas.schema_by_id(id).map(drop))
     }
 
     /// Decodes a key or value and returns its codec and JSON text. Returns `None` if the bytes are not valid data for a
     /// known schema.
     pub(crate) fn read(&self, bytes: &[u8]) -> Option<(Arc<Codec>, String)> {
-        let (id, data) = wire::unframe(bytes)?;
-        let schema = self.schemas.by_id(id).ok()??;
+        let (id, data) = wire::split_schema_id(bytes)?;
+        let schema = self.schemas.schema_by_id(id).ok()??;
         let is_protobuf = schema.kind() == SchemaType::Protobuf;
-        let (message, data) = if is_protobuf { wire::take_indexes(data)? } else { (Vec::new(), data) };
+        let (message, data) = if is_protobuf { wire::read_message_indexes(data)? } else { (Vec::new(), data) };
         let codec = self.codec((id, message), schema).ok()?;
         let json = codec.read(data)?;
         Some((codec, json))
@@ -68,15 +68,19 @@ impl Registry {
 
     /// Returns the codec for the schema ID in `options`, or else for the subject's latest schema. Returns `None` if the
     /// subject has no schema.
-    pub(crate) fn declared(&self, subject: &str, options: &SchemaOptions) -> Result<Option<Arc<Codec>>, FormatError> {
+    pub(crate) fn declared_codec(
+        &self,
+        subject: &str,
+        options: &SchemaOptions,
+    ) -> Result<Option<Arc<Codec>>, FormatError> {
         let id = options.id.map_or_else(|| self.schemas.latest_id(subject), |id| Ok(Some(id)))?;
-        id.map(|id| self.named(id, options)).transpose()
+        id.map(|id| self.codec_for_id(id, options)).transpose()
     }
 
     /// Returns the codec for schema `id`. For Protobuf, `options` can select a message; the default is the first.
-    fn named(&self, id: i32, options: &SchemaOptions) -> Result<Arc<Codec>, FormatError> {
+    fn codec_for_id(&self, id: i32, options: &SchemaOptions) -> Result<Arc<Codec>, FormatError> {
         let unknown = || format!("the registry has no schema with the id {id}; `thalweg schema list` shows the ids");
-        let schema = self.schemas.by_id(id)?.ok_or_else(unknown)?;
+        let schema = self.schemas.schema_by_id(id)?.ok_or_else(unknown)?;
         let message = match (&*schema, &options.full_name) {
             (Schema::Protobuf(schema), Some(name)) => {
                 let unknown = || format!("schema {id} has no message {name}; specify a message that it defines");
@@ -110,7 +114,7 @@ pub(crate) struct SchemaOptions {
     /// `.._SCHEMA_FULL_NAME`: the name of the Avro record or Protobuf message.
     pub(crate) full_name: Option<String>,
     /// `.._PROTOBUF_NULLABLE_REPRESENTATION = 'WRAPPER'`: scalars use Google's wrapper messages instead of `optional`.
-    pub(crate) has_wrappers: bool,
+    pub(crate) uses_wrapper_types: bool,
 }
 
 /// The codec used for writing, and the wire format prefix that precedes the data in each record.
@@ -121,12 +125,12 @@ pub(super) struct WriteCodec {
 
 /// The key schemas or value schemas of a topic.
 pub(crate) struct TopicSchemas {
-    /// The schema registry. `None` for `PROTOBUF_NOSR`, whose records carry no schema ID and always use `own`.
+    /// The schema registry. `None` for `PROTOBUF_NOSR`, whose records carry no schema ID and always use `derived_schema`.
     pub(super) registry: Option<Registry>,
     pub(super) subject: String,
     pub(crate) options: SchemaOptions,
     /// The schema derived from the columns. `None` if the format cannot represent them.
-    pub(super) own: Option<SchemaToRegister>,
+    pub(super) derived_schema: Option<SchemaToRegister>,
     /// The writer schema. Resolved on the first record, because a query is planned before its schema is registered.
     pub(super) target: Mutex<Option<Arc<WriteCodec>>>,
 }
@@ -163,20 +167,20 @@ impl TopicSchemas {
 
     fn find_target(&self) -> Result<WriteCodec, FormatError> {
         let Some(registry) = &self.registry else {
-            let own = self.own.as_ref().ok_or("Protobuf cannot express these columns")?;
-            let schema = Schema::parse(own.kind, &own.text, &[]).map_err(|invalid| invalid.to_string())?;
+            let derived = self.derived_schema.as_ref().ok_or("Protobuf cannot express these columns")?;
+            let schema = Schema::parse(derived.kind, &derived.text, &[]).map_err(|invalid| invalid.to_string())?;
             return Ok(WriteCodec { codec: Arc::new(Codec::new(Arc::new(schema), vec![0])?), prefix: Vec::new() });
         };
         let mut id = self.options.id;
-        if let (None, Some(own)) = (id, &self.own) {
-            id = registry.schemas.id_of(own)?;
+        if let (None, Some(derived)) = (id, &self.derived_schema) {
+            id = registry.schemas.lookup_id(derived)?;
         }
         if id.is_none() {
             id = registry.schemas.latest_id(&self.subject)?;
         }
         let fix = "register one, or declare the topic with PARTITIONS to generate it from the columns";
         let id = id.ok_or_else(|| format!("the subject has no schema; {fix}"))?;
-        let codec = registry.named(id, &self.options)?;
+        let codec = registry.codec_for_id(id, &self.options)?;
         Ok(WriteCodec { prefix: codec.prefix(id), codec })
     }
 }

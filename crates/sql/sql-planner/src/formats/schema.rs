@@ -21,25 +21,32 @@ const RECORD: &str = "io.confluent.ksql.avro_schemas.KsqlDataSourceSchema";
 const MESSAGE: &str = "ConnectDefault1";
 
 /// Derives a schema from a layout's columns. Returns `None` if the format cannot represent one of them.
-pub(super) fn of(format: &str, layout: &Layout, subject: &str, options: &SchemaOptions) -> Option<SchemaToRegister> {
-    let of = match &layout.columns[..] {
+pub(super) fn from_layout(
+    format: &str,
+    layout: &Layout,
+    subject: &str,
+    options: &SchemaOptions,
+) -> Option<SchemaToRegister> {
+    let ty = match &layout.columns[..] {
         [] => return None,
-        [(_, of)] if !layout.is_wrapped => of.clone(),
+        [(_, ty)] if !layout.is_wrapped => ty.clone(),
         columns => Type::Struct(columns.into()),
     };
     let full_name = options.full_name.as_deref();
-    let (kind, text) = match (format, &of) {
-        ("JSON_SR", _) => (SchemaType::Json, json(&of)?),
-        _ if !has_names(&of) => return None,
+    let (kind, text) = match (format, &ty) {
+        ("JSON_SR", _) => (SchemaType::Json, json(&ty)?),
+        _ if !has_names(&ty) => return None,
         ("AVRO", Type::Struct(fields)) => (SchemaType::Avro, avro_record(full_name.unwrap_or(RECORD), fields)?),
-        ("AVRO", _) => (SchemaType::Avro, avro(&of, split(RECORD).1)?),
-        _ => (SchemaType::Protobuf, protobuf(full_name.unwrap_or(MESSAGE), &layout.columns, options.has_wrappers)?),
+        ("AVRO", _) => (SchemaType::Avro, avro(&ty, split_full_name(RECORD).1)?),
+        _ => {
+            (SchemaType::Protobuf, protobuf(full_name.unwrap_or(MESSAGE), &layout.columns, options.uses_wrapper_types)?)
+        }
     };
     Some(SchemaToRegister { subject: subject.to_owned(), kind, text })
 }
 
 /// Splits a fully qualified name into its namespace or package and its simple name.
-fn split(full_name: &str) -> (Option<&str>, &str) {
+fn split_full_name(full_name: &str) -> (Option<&str>, &str) {
     full_name.rsplit_once('.').map_or((None, full_name), |(namespace, name)| (Some(namespace), name))
 }
 
@@ -48,25 +55,25 @@ pub(crate) fn is_name(name: &str) -> bool {
     !name.starts_with(|c: char| c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-fn has_names(of: &Type) -> bool {
-    match of {
-        Type::Array(of) | Type::Map(_, of) => has_names(of),
-        Type::Struct(fields) => fields.iter().all(|(name, of)| is_name(name) && has_names(of)),
+fn has_names(ty: &Type) -> bool {
+    match ty {
+        Type::Array(ty) | Type::Map(_, ty) => has_names(ty),
+        Type::Struct(fields) => fields.iter().all(|(name, ty)| is_name(name) && has_names(ty)),
         _ => true,
     }
 }
 
 fn quoted(text: &str) -> String {
     let mut quoted = String::new();
-    crate::json::write_text(text, &mut quoted);
+    crate::json::write_string(text, &mut quoted);
     quoted
 }
 
 fn avro_record(full_name: &str, fields: &[(String, Type)]) -> Option<String> {
-    let (namespace, name) = split(full_name);
-    let field = |(field, of): &(String, Type)| {
-        let of = avro(of, &format!("{name}_{field}"))?;
-        Some(format!("{{\"name\":\"{field}\",\"type\":[\"null\",{of}],\"default\":null}}"))
+    let (namespace, name) = split_full_name(full_name);
+    let field = |(field, ty): &(String, Type)| {
+        let ty = avro(ty, &format!("{name}_{field}"))?;
+        Some(format!("{{\"name\":\"{field}\",\"type\":[\"null\",{ty}],\"default\":null}}"))
     };
     let fields = fields.iter().map(field).collect::<Option<Vec<String>>>()?.join(",");
     let namespace = namespace.map(|namespace| format!("\"namespace\":\"{namespace}\",")).unwrap_or_default();
@@ -74,9 +81,9 @@ fn avro_record(full_name: &str, fields: &[(String, Type)]) -> Option<String> {
 }
 
 /// Returns the Avro schema for a type. `name` is used if the type is or contains a record.
-fn avro(of: &Type, name: &str) -> Option<String> {
-    let logical = |of: &str, logical: &str| format!("{{\"type\":\"{of}\",\"logicalType\":\"{logical}\"}}");
-    Some(match of {
+fn avro(ty: &Type, name: &str) -> Option<String> {
+    let logical = |ty: &str, logical: &str| format!("{{\"type\":\"{ty}\",\"logicalType\":\"{logical}\"}}");
+    Some(match ty {
         Type::Boolean => "\"boolean\"".to_owned(),
         Type::Int => "\"int\"".to_owned(),
         Type::BigInt => "\"long\"".to_owned(),
@@ -89,18 +96,18 @@ fn avro(of: &Type, name: &str) -> Option<String> {
         Type::Date => logical("int", "date"),
         Type::Time => logical("int", "time-millis"),
         Type::Timestamp => logical("long", "timestamp-millis"),
-        Type::Array(of) => format!("{{\"type\":\"array\",\"items\":[\"null\",{}]}}", avro(of, name)?),
-        Type::Map(key, of) if **key == Type::String => {
-            format!("{{\"type\":\"map\",\"values\":[\"null\",{}]}}", avro(of, name)?)
+        Type::Array(ty) => format!("{{\"type\":\"array\",\"items\":[\"null\",{}]}}", avro(ty, name)?),
+        Type::Map(key, ty) if **key == Type::String => {
+            format!("{{\"type\":\"map\",\"values\":[\"null\",{}]}}", avro(ty, name)?)
         }
         Type::Struct(fields) => avro_record(name, fields)?,
         _ => return None,
     })
 }
 
-fn protobuf(full_name: &str, fields: &[(String, Type)], has_wrappers: bool) -> Option<String> {
-    let (package, name) = split(full_name);
-    let mut file = ProtoFile { imports: BTreeSet::new(), has_wrappers };
+fn protobuf(full_name: &str, fields: &[(String, Type)], uses_wrapper_types: bool) -> Option<String> {
+    let (package, name) = split_full_name(full_name);
+    let mut file = ProtoFile { imports: BTreeSet::new(), uses_wrapper_types };
     let message = file.message(name, fields)?;
     let package = package.map(|package| format!("package {package};\n")).unwrap_or_default();
     let imports: String = file.imports.iter().map(|path| format!("import \"{path}.proto\";\n")).collect();
@@ -110,7 +117,7 @@ fn protobuf(full_name: &str, fields: &[(String, Type)], has_wrappers: bool) -> O
 /// Builder for a `.proto` file.
 struct ProtoFile {
     imports: BTreeSet<&'static str>,
-    has_wrappers: bool,
+    uses_wrapper_types: bool,
 }
 
 impl ProtoFile {
@@ -118,51 +125,51 @@ impl ProtoFile {
     /// zero.
     fn message(&mut self, name: &str, fields: &[(String, Type)]) -> Option<String> {
         let mut body = String::new();
-        for (number, (field, of)) in (1..).zip(fields) {
-            let item = match of {
+        for (number, (field, ty)) in (1..).zip(fields) {
+            let item = match ty {
                 Type::Array(item) | Type::Map(_, item) => item.as_ref(),
-                of => of,
+                ty => ty,
             };
             let item_name = self.type_name(item, field)?;
             if let Type::Struct(fields) = item {
                 body.push_str(&self.message(&item_name, fields)?);
             }
-            let declared = match (of, scalar(of)) {
+            let declared = match (ty, scalar_type_names(ty)) {
                 (Type::Array(_), _) => format!("repeated {item_name}"),
                 (Type::Map(key, _), _) if !matches!(**key, Type::Double | Type::Bytes) => {
-                    format!("map<{}, {item_name}>", scalar(key)?.0)
+                    format!("map<{}, {item_name}>", scalar_type_names(key)?.0)
                 }
                 (Type::Map(..), _) => return None,
-                (_, Some((_, wrapper))) if self.has_wrappers => {
-                    self.imported("google/protobuf/wrappers", &format!("google.protobuf.{wrapper}"))
+                (_, Some((_, wrapper))) if self.uses_wrapper_types => {
+                    self.import_type("google/protobuf/wrappers", &format!("google.protobuf.{wrapper}"))
                 }
                 _ => format!("optional {item_name}"),
             };
-            body.push_str(&format!("{declared} {field} = {number}{};\n", self.options(item)));
+            body.push_str(&format!("{declared} {field} = {number}{};\n", self.field_options(item)));
         }
         Some(format!("message {name} {{\n{body}}}\n"))
     }
 
     /// Returns the Protobuf type name, or `None` for arrays and maps, which Protobuf cannot nest.
-    fn type_name(&mut self, of: &Type, field: &str) -> Option<String> {
-        Some(match of {
-            Type::Decimal(..) => self.imported("confluent/type/decimal", "confluent.type.Decimal"),
-            Type::Date => self.imported("google/type/date", "google.type.Date"),
-            Type::Time => self.imported("google/type/timeofday", "google.type.TimeOfDay"),
-            Type::Timestamp => self.imported("google/protobuf/timestamp", "google.protobuf.Timestamp"),
+    fn type_name(&mut self, ty: &Type, field: &str) -> Option<String> {
+        Some(match ty {
+            Type::Decimal(..) => self.import_type("confluent/type/decimal", "confluent.type.Decimal"),
+            Type::Date => self.import_type("google/type/date", "google.type.Date"),
+            Type::Time => self.import_type("google/type/timeofday", "google.type.TimeOfDay"),
+            Type::Timestamp => self.import_type("google/protobuf/timestamp", "google.protobuf.Timestamp"),
             Type::Struct(_) => format!("ConnectDefault_{field}"),
-            of => scalar(of)?.0.to_owned(),
+            ty => scalar_type_names(ty)?.0.to_owned(),
         })
     }
 
-    fn imported(&mut self, path: &'static str, name: &str) -> String {
+    fn import_type(&mut self, path: &'static str, name: &str) -> String {
         self.imports.insert(path);
         name.to_owned()
     }
 
     /// Returns the field options from which Kafka Connect reads a decimal's precision and scale.
-    fn options(&mut self, of: &Type) -> String {
-        let Type::Decimal(precision, scale) = of else { return String::new() };
+    fn field_options(&mut self, ty: &Type) -> String {
+        let Type::Decimal(precision, scale) = ty else { return String::new() };
         self.imports.insert("confluent/meta");
         let parameter = |key: &str, value: &u32| format!("{{ key: \"{key}\", value: \"{value}\" }}");
         let (precision, scale) = (parameter("precision", precision), parameter("scale", scale));
@@ -171,8 +178,8 @@ impl ProtoFile {
 }
 
 /// Returns the names of the Protobuf scalar type and of its wrapper message.
-fn scalar(of: &Type) -> Option<(&'static str, &'static str)> {
-    Some(match of {
+fn scalar_type_names(ty: &Type) -> Option<(&'static str, &'static str)> {
+    Some(match ty {
         Type::Boolean => ("bool", "BoolValue"),
         Type::Int => ("int32", "Int32Value"),
         Type::BigInt => ("int64", "Int64Value"),
@@ -184,21 +191,21 @@ fn scalar(of: &Type) -> Option<(&'static str, &'static str)> {
 }
 
 fn json_object(fields: &[(String, Type)]) -> Option<String> {
-    let field = |(at, (name, of)): (usize, &(String, Type))| {
-        let of = json(of)?;
-        Some(format!("{}:{{\"connect.index\":{at},\"oneOf\":[{{\"type\":\"null\"}},{of}]}}", quoted(name)))
+    let field = |(at, (name, ty)): (usize, &(String, Type))| {
+        let ty = json(ty)?;
+        Some(format!("{}:{{\"connect.index\":{at},\"oneOf\":[{{\"type\":\"null\"}},{ty}]}}", quoted(name)))
     };
     let fields = fields.iter().enumerate().map(field).collect::<Option<Vec<String>>>()?.join(",");
     Some(format!("{{\"type\":\"object\",\"properties\":{{{fields}}}}}"))
 }
 
-fn json(of: &Type) -> Option<String> {
-    let plain = |of: &str, connect: &str| format!("{{\"type\":\"{of}\",\"connect.type\":\"{connect}\"}}");
-    let logical = |of: &str, connect: &str, title: &str| {
+fn json(ty: &Type) -> Option<String> {
+    let plain = |ty: &str, connect: &str| format!("{{\"type\":\"{ty}\",\"connect.type\":\"{connect}\"}}");
+    let logical = |ty: &str, connect: &str, title: &str| {
         let title = format!("\"title\":\"org.apache.kafka.connect.data.{title}\"");
-        format!("{{\"type\":\"{of}\",{title},\"connect.version\":1,\"connect.type\":\"{connect}\"}}")
+        format!("{{\"type\":\"{ty}\",{title},\"connect.version\":1,\"connect.type\":\"{connect}\"}}")
     };
-    Some(match of {
+    Some(match ty {
         Type::Boolean => "{\"type\":\"boolean\"}".to_owned(),
         Type::Int => plain("integer", "int32"),
         Type::BigInt => plain("integer", "int64"),
@@ -213,13 +220,13 @@ fn json(of: &Type) -> Option<String> {
         Type::Date => logical("integer", "int32", "Date"),
         Type::Time => logical("integer", "int32", "Time"),
         Type::Timestamp => logical("integer", "int64", "Timestamp"),
-        Type::Array(of) => {
-            format!("{{\"type\":\"array\",\"items\":{{\"oneOf\":[{{\"type\":\"null\"}},{}]}}}}", json(of)?)
+        Type::Array(ty) => {
+            format!("{{\"type\":\"array\",\"items\":{{\"oneOf\":[{{\"type\":\"null\"}},{}]}}}}", json(ty)?)
         }
-        Type::Map(key, of) if **key == Type::String => format!(
+        Type::Map(key, ty) if **key == Type::String => format!(
             "{{\"type\":\"object\",\"connect.type\":\"map\",\"additionalProperties\":\
              {{\"oneOf\":[{{\"type\":\"null\"}},{}]}}}}",
-            json(of)?
+            json(ty)?
         ),
         Type::Struct(fields) => json_object(fields)?,
         _ => return None,

@@ -1,30 +1,30 @@
 //! Describes a schema's structure in SQL types, uniformly for Avro, JSON Schema and Protobuf.
 //!
 //! Names keep their spelling from the schema. Anything without a SQL equivalent, such as a union of several types or a
-//! recursive record, becomes [`Shape::Json`].
+//! recursive record, becomes [`SchemaShape::Json`].
 
 mod avro;
 mod json;
 mod protobuf;
 
-use crate::decimal::DIGITS_MAX;
+use crate::decimal::MAX_PRECISION;
 use crate::error::FormatError;
 use crate::types::Type;
 use schema_formats::Schema;
 
 /// Maximum nesting depth. Anything deeper is read as JSON text.
-const DEPTH_MAX: usize = 32;
+const MAX_DEPTH: usize = 32;
 /// Maximum number of nodes in an expanded schema. Larger schemas are rejected, because a few named types that refer to
 /// each other can expand to billions of nodes.
-const PARTS_MAX: usize = 100_000;
+const MAX_NODES: usize = 100_000;
 
 #[derive(Debug)]
-pub(crate) enum Shape {
+pub(crate) enum SchemaShape {
     /// A scalar type.
     Scalar(Type),
-    Array(Box<Shape>),
+    Array(Box<SchemaShape>),
     /// A map, with its key type and value shape.
-    Map(Type, Box<Shape>),
+    Map(Type, Box<SchemaShape>),
     Record(Vec<Field>),
     /// A `STRING` column that contains the data as JSON.
     Json,
@@ -33,7 +33,7 @@ pub(crate) enum Shape {
 #[derive(Debug)]
 pub(crate) struct Field {
     pub(crate) name: String,
-    pub(crate) shape: Shape,
+    pub(crate) shape: SchemaShape,
     /// Whether `NULL` is written as JSON null. If false, the field is omitted.
     pub(crate) is_nullable: bool,
     /// Whether the field is optional or has a default, so that it can be omitted if no column matches its name.
@@ -42,50 +42,51 @@ pub(crate) struct Field {
 
 /// How field names are converted to column names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Case {
+pub(crate) enum NameCase {
     /// Converted to uppercase, so that statements need not quote them.
     Upper,
     /// Spelled exactly as in the schema.
     Exact,
 }
 
-impl Shape {
+impl SchemaShape {
     /// Returns the shape of `schema`. `message` is the index path of a Protobuf message; other formats ignore it.
-    pub(super) fn of(schema: &Schema, message: &[usize]) -> Result<Shape, FormatError> {
+    pub(super) fn from_schema(schema: &Schema, message: &[usize]) -> Result<SchemaShape, FormatError> {
         let parsed = |text: String| serde_json::from_str(&text).map_err(|error| error.to_string());
-        let mut walk = Walk::default();
+        let mut walk = Traversal::default();
         let shape = match schema {
-            Schema::Avro(schema) => avro::shape(&parsed(schema.resolved())?, &mut walk),
-            Schema::Json(schema) => json::shape(&parsed(schema.text())?, &mut walk),
+            Schema::Avro(schema) => avro::shape(&parsed(schema.to_resolved_text())?, &mut walk),
+            Schema::Json(schema) => json::shape(&parsed(schema.to_json_text())?, &mut walk),
             Schema::Protobuf(schema) => {
                 let found = schema.message(message).ok_or("the schema has no such message")?;
                 protobuf::record(&found, &mut walk)
             }
         };
-        if walk.parts > PARTS_MAX {
-            Err(format!("the schema has more than {PARTS_MAX} parts").into())
+        if walk.node_count > MAX_NODES {
+            Err(format!("the schema has more than {MAX_NODES} parts").into())
         } else {
             Ok(shape)
         }
     }
 
     /// Returns the SQL column type for this shape.
-    pub(crate) fn to_type(&self, case: Case) -> Type {
+    pub(crate) fn to_type(&self, case: NameCase) -> Type {
         match self {
-            Shape::Scalar(of) => of.clone(),
-            Shape::Array(item) => Type::array(item.to_type(case)),
-            Shape::Map(key, value) => Type::map(key.clone(), value.to_type(case)),
-            Shape::Record(fields) => Type::Struct(columns(fields, case).into()),
-            Shape::Json => Type::String,
+            SchemaShape::Scalar(inner) => inner.clone(),
+            SchemaShape::Array(item) => Type::array(item.to_type(case)),
+            SchemaShape::Map(key, value) => Type::map(key.clone(), value.to_type(case)),
+            SchemaShape::Record(fields) => Type::Struct(columns(fields, case).into()),
+            SchemaShape::Json => Type::String,
         }
     }
 }
 
 /// Converts fields to columns. Names that differ only in case keep their spelling, so that column names stay unique.
-fn columns(fields: &[Field], case: Case) -> Vec<(String, Type)> {
+fn columns(fields: &[Field], case: NameCase) -> Vec<(String, Type)> {
     let column = |field: &Field| {
         let is_unique = fields.iter().filter(|other| other.name.eq_ignore_ascii_case(&field.name)).count() == 1;
-        let name = if case == Case::Upper && is_unique { field.name.to_ascii_uppercase() } else { field.name.clone() };
+        let name =
+            if case == NameCase::Upper && is_unique { field.name.to_ascii_uppercase() } else { field.name.clone() };
         (name, field.shape.to_type(case))
     };
     fields.iter().map(column).collect()
@@ -93,38 +94,38 @@ fn columns(fields: &[Field], case: Case) -> Vec<(String, Type)> {
 
 /// Returns the shape of a decimal. A schema may allow more digits than SQL supports; a value that actually has more
 /// cannot be read.
-fn decimal(precision: Option<u32>, scale: u32) -> Shape {
-    if scale > DIGITS_MAX {
-        return Shape::Json;
+fn decimal(precision: Option<u32>, scale: u32) -> SchemaShape {
+    if scale > MAX_PRECISION {
+        return SchemaShape::Json;
     }
-    Shape::Scalar(crate::types::decimal(precision.unwrap_or(DIGITS_MAX), scale))
+    SchemaShape::Scalar(crate::types::decimal(precision.unwrap_or(MAX_PRECISION), scale))
 }
 
 /// Reads a numeric attribute, which may be quoted.
-fn number(of: &serde_json::Value, name: &str) -> Option<u32> {
-    let number = of.get(name)?;
+fn numeric_attribute(inner: &serde_json::Value, name: &str) -> Option<u32> {
+    let number = inner.get(name)?;
     number.as_u64().and_then(|number| u32::try_from(number).ok()).or_else(|| number.as_str()?.parse().ok())
 }
 
 /// Traversal state that limits the depth and size of a schema.
 #[derive(Default)]
-struct Walk {
+struct Traversal {
     /// The ancestors of the current node, each with its type name if it has one.
-    enclosing: Vec<Option<String>>,
-    parts: usize,
+    ancestors: Vec<Option<String>>,
+    node_count: usize,
 }
 
-impl Walk {
+impl Traversal {
     /// Visits a node, unless it is recursive or exceeds a limit.
-    fn enter(&mut self, name: Option<&str>, visit: impl FnOnce(&mut Walk) -> Shape) -> Shape {
-        self.parts += 1;
-        let is_recursive = name.is_some() && self.enclosing.iter().any(|outer| outer.as_deref() == name);
-        if is_recursive || self.enclosing.len() == DEPTH_MAX || self.parts > PARTS_MAX {
-            return Shape::Json;
+    fn enter(&mut self, name: Option<&str>, visit: impl FnOnce(&mut Traversal) -> SchemaShape) -> SchemaShape {
+        self.node_count += 1;
+        let is_recursive = name.is_some() && self.ancestors.iter().any(|outer| outer.as_deref() == name);
+        if is_recursive || self.ancestors.len() == MAX_DEPTH || self.node_count > MAX_NODES {
+            return SchemaShape::Json;
         }
-        self.enclosing.push(name.map(str::to_owned));
+        self.ancestors.push(name.map(str::to_owned));
         let shape = visit(self);
-        self.enclosing.pop();
+        self.ancestors.pop();
         shape
     }
 }

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// An in-memory schema registry.
 #[derive(Default)]
-pub struct TestRegistry(Mutex<Known>);
+pub struct TestRegistry(Mutex<RegistryState>);
 
 #[derive(Default)]
-struct Known {
+struct RegistryState {
     schemas: BTreeMap<i32, Arc<Schema>>,
     /// Schema IDs of each subject, oldest first.
     subjects: BTreeMap<String, Vec<i32>>,
@@ -24,9 +24,9 @@ impl TestRegistry {
     /// Fails if the schema cannot be parsed.
     pub fn register(&self, schema: &SchemaToRegister, id: Option<i32>) -> Result<i32, Invalid> {
         // A real registry stores a normalized form of the schema, which must be equivalent.
-        let kept = Schema::parse(schema.kind, &schema.text, &[])?.text();
-        let parsed = Schema::parse(schema.kind, &kept, &[])?;
-        let mut known = self.known();
+        let canonical = Schema::parse(schema.kind, &schema.text, &[])?.text();
+        let parsed = Schema::parse(schema.kind, &canonical, &[])?;
+        let mut known = self.lock_state();
         let id = id.unwrap_or_else(|| known.schemas.last_key_value().map_or(1, |(last, _)| last + 1));
         known.schemas.insert(id, Arc::new(parsed));
         known.subjects.entry(schema.subject.clone()).or_default().push(id);
@@ -39,28 +39,29 @@ impl TestRegistry {
     /// # Errors
     ///
     /// Fails if a schema cannot be parsed.
-    pub fn register_absent(&self, source: &crate::Source) -> Result<(), Invalid> {
-        let mut absent = source.written_schemas().filter(|schema| !self.known().subjects.contains_key(&schema.subject));
+    pub fn register_if_absent(&self, source: &crate::Source) -> Result<(), Invalid> {
+        let mut absent =
+            source.writer_schemas().filter(|schema| !self.lock_state().subjects.contains_key(&schema.subject));
         absent.try_for_each(|schema| self.register(schema, None).map(drop))
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn lock_state(&self) -> MutexGuard<'_, RegistryState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Schemas for TestRegistry {
-    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, crate::FormatError> {
-        Ok(self.known().schemas.get(&id).cloned())
+    fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, crate::FormatError> {
+        Ok(self.lock_state().schemas.get(&id).cloned())
     }
 
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, crate::FormatError> {
-        Ok(self.known().subjects.get(subject).and_then(|ids| ids.last().copied()))
+        Ok(self.lock_state().subjects.get(subject).and_then(|ids| ids.last().copied()))
     }
 
-    fn id_of(&self, schema: &SchemaToRegister) -> Result<Option<i32>, crate::FormatError> {
+    fn lookup_id(&self, schema: &SchemaToRegister) -> Result<Option<i32>, crate::FormatError> {
         let text = Schema::parse(schema.kind, &schema.text, &[]).map_err(|invalid| invalid.to_string())?.text();
-        let known = self.known();
+        let known = self.lock_state();
         let mut ids = known.subjects.get(&schema.subject).into_iter().flatten().copied();
         Ok(ids.find(|id| known.schemas[id].text() == text))
     }

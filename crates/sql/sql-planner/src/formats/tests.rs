@@ -1,7 +1,7 @@
 //! Tests schema-based formats against the bytes that other applications write and read. Statement-level tests are in
 //! `testdata/schemas.sql`.
 
-use crate::{Catalog, InsertedRecord, Outcome, SchemaToRegister, TestRegistry};
+use crate::{Catalog, InsertedRecord, SchemaToRegister, StatementOutcome, TestRegistry};
 use schema_formats::SchemaType;
 use std::sync::Arc;
 use streams_dsl::{TestDriver, TestRecord};
@@ -17,11 +17,11 @@ fn catalog(schemas: &[(&str, &str)]) -> (Catalog, Arc<TestRegistry>) {
     (Catalog::new(|| 0).with_schemas(registry.clone()), registry)
 }
 
-fn run(catalog: &mut Catalog, statement: &str) -> Outcome {
-    catalog.execute(statement).unwrap_or_else(|why| panic!("{}", why.in_text(statement)))
+fn run(catalog: &mut Catalog, statement: &str) -> StatementOutcome {
+    catalog.execute(statement).unwrap_or_else(|reason| panic!("{}", reason.with_source(statement)))
 }
 
-const FARE: &str = r#"{"type": "record", "name": "R", "fields": [
+const FARE_SCHEMA: &str = r#"{"type": "record", "name": "R", "fields": [
     {"name": "fare", "type": {"type": "bytes", "logicalType": "decimal", "precision": 8, "scale": 2}}]}"#;
 /// Schema ID 1, followed by the two-byte unscaled value 1250.
 const FARE_12_50: [u8; 8] = [0, 0, 0, 0, 1, 4, 0x04, 0xe2];
@@ -29,13 +29,17 @@ const FARE_12_50: [u8; 8] = [0, 0, 0, 0, 1, 4, 0x04, 0xe2];
 /// Regression test: the column's scale was used instead of the schema's, which turned 12.50 into 0.1250.
 #[test]
 fn avro_decimal_uses_schema_scale() {
-    let (mut catalog, _) = catalog(&[("r-value", FARE)]);
+    let (mut catalog, _) = catalog(&[("r-value", FARE_SCHEMA)]);
     run(&mut catalog, "CREATE STREAM r (fare DECIMAL(10, 4)) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
-    let Outcome::Answer(answer) = run(&mut catalog, "SELECT fare FROM r WHERE fare = 12.5") else { panic!("a query") };
-    let mut driver = TestDriver::new(&answer.topology().expect("a topology"));
+    let StatementOutcome::Transient(select_query) = run(&mut catalog, "SELECT fare FROM r WHERE fare = 12.5") else {
+        panic!("a query")
+    };
+    let mut driver = TestDriver::new(&select_query.topology().expect("a topology"));
     driver.pipe_record("r", TestRecord { value: Some(FARE_12_50.to_vec()), ..TestRecord::default() }).expect("read");
-    assert_eq!(driver.read_records(crate::Answer::TOPIC).len(), 1);
-    let Outcome::Insert(written) = run(&mut catalog, "INSERT INTO r VALUES (12.5)") else { panic!("a record") };
+    assert_eq!(driver.read_records(crate::TransientQuery::TOPIC).len(), 1);
+    let StatementOutcome::Insert(written) = run(&mut catalog, "INSERT INTO r VALUES (12.5)") else {
+        panic!("a record")
+    };
     assert_eq!(written.value.as_deref(), Some(&FARE_12_50[..]));
 }
 
@@ -44,33 +48,33 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
     let (mut catalog, registry) = catalog(&[]);
     let columns = "d DECIMAL(4, 2), day DATE, t TIME, ts TIMESTAMP";
     run(&mut catalog, &format!("CREATE STREAM p ({columns}) WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')"));
-    registry.register_absent(catalog.source("P").expect("declared")).expect("a schema");
+    registry.register_if_absent(catalog.source("P").expect("declared")).expect("a schema");
     let insert = "INSERT INTO p VALUES (12.5, '1970-02-03', '04:05:06', '1970-01-01T00:00:07')";
-    let Outcome::Insert(InsertedRecord { value, .. }) = run(&mut catalog, insert) else { panic!("a record") };
-    let wanted: [&[u8]; 5] = [
+    let StatementOutcome::Insert(InsertedRecord { value, .. }) = run(&mut catalog, insert) else { panic!("a record") };
+    let expected: [&[u8]; 5] = [
         &[0, 0, 0, 0, 1, 0],
         &[0x0a, 8, 0x0a, 2, 0x04, 0xe2, 0x10, 4, 0x18, 2],
         &[0x12, 7, 0x08, 0xb2, 0x0f, 0x10, 2, 0x18, 3],
         &[0x1a, 6, 0x08, 4, 0x10, 5, 0x18, 6],
         &[0x22, 2, 0x08, 7],
     ];
-    assert_eq!(value, Some(wanted.concat()));
+    assert_eq!(value, Some(expected.concat()));
     run(&mut catalog, "CREATE STREAM again WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')");
     assert_eq!(catalog.source("AGAIN").expect("declared").schema(), catalog.source("P").expect("declared").schema());
     // Key fields also become columns for an undeclared topic, because a stored declaration cannot express anything
     // else.
-    catalog.guess("GUESSED", "p", &[(value.as_deref(), value.as_deref())]).expect("the registry answers");
+    catalog.infer_stream("GUESSED", "p", &[(value.as_deref(), value.as_deref())]).expect("the registry answers");
     assert!(catalog.source("GUESSED").expect("guessed").schema().starts_with("`D` DECIMAL(4, 2) KEY, `DAY` DATE KEY"));
 }
 
 #[test]
 fn undeclared_topic_infers_columns_from_schemas() {
-    let (mut catalog, _) = catalog(&[("r-value", FARE), ("r-key", "\"int\"")]);
-    catalog.guess("R", "r", &[(Some(&[0, 0, 0, 0, 2, 14]), Some(&FARE_12_50))]).expect("the registry answers");
+    let (mut catalog, _) = catalog(&[("r-value", FARE_SCHEMA), ("r-key", "\"int\"")]);
+    catalog.infer_stream("R", "r", &[(Some(&[0, 0, 0, 0, 2, 14]), Some(&FARE_12_50))]).expect("the registry answers");
     assert_eq!(catalog.source("R").expect("guessed").schema(), "`KEY` INTEGER KEY, `FARE` DECIMAL(8, 2)");
     // A stream derived from it also uses Avro.
     run(&mut catalog, "CREATE STREAM dear AS SELECT * FROM r WHERE fare > 100");
-    let written = catalog.source("DEAR").expect("made").written_schemas().last().expect("a schema");
+    let written = catalog.source("DEAR").expect("made").writer_schemas().last().expect("a schema");
     assert_eq!((written.subject.as_str(), written.kind), ("DEAR-value", SchemaType::Avro));
 }
 
@@ -92,11 +96,11 @@ fn schema_based_keys_are_compared_by_value() {
     run(&mut catalog, &format!("CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH ({with})"));
     let keys = [vec![0, 0, 0, 0, 1, 14], vec![0, 0, 0, 0, 2, 2, 14]];
     let table = catalog.source("T").expect("declared");
-    assert_eq!(table.plain_key(&keys[0]), table.plain_key(&keys[1]));
-    assert_eq!(table.plain_key(b"7"), None);
+    assert_eq!(table.canonical_key(&keys[0]), table.canonical_key(&keys[1]));
+    assert_eq!(table.canonical_key(b"7"), None);
     let statement = "CREATE TABLE sums AS SELECT id, SUM(n) AS n FROM t GROUP BY id";
-    let Outcome::Persistent(query) = run(&mut catalog, statement) else { panic!("a query") };
-    registry.register_absent(&query.into).expect("a schema");
+    let StatementOutcome::Persistent(query) = run(&mut catalog, statement) else { panic!("a query") };
+    registry.register_if_absent(&query.into).expect("a schema");
     let mut driver = TestDriver::new(&query.topology("app").expect("a topology"));
     for key in keys {
         let record = TestRecord { key: Some(key), value: Some(br#"{"N":2}"#.to_vec()), ..TestRecord::default() };
@@ -115,16 +119,16 @@ fn table_with_schema_based_keys_is_repartitioned_for_join() {
     run(&mut catalog, "CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', FORMAT = 'AVRO')");
     run(&mut catalog, "CREATE STREAM s (id INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')");
     let statement = "CREATE STREAM o AS SELECT s.id, n FROM s JOIN t ON s.id = t.id";
-    let Outcome::Persistent(query) = run(&mut catalog, statement) else { panic!("a query") };
+    let StatementOutcome::Persistent(query) = run(&mut catalog, statement) else { panic!("a query") };
     let topology = query.topology("app").expect("a topology");
     let join = topology.subtopologies().into_iter().find(|part| !part.stores.is_empty()).expect("the table's store");
     assert!(join.sources.iter().all(|topic| topology.is_internal(*topic)), "{topology}");
 }
 
-struct Unreachable;
+struct UnreachableRegistry;
 
-impl crate::Schemas for Unreachable {
-    fn by_id(&self, _: i32) -> Result<Option<Arc<schema_formats::Schema>>, crate::FormatError> {
+impl crate::Schemas for UnreachableRegistry {
+    fn schema_by_id(&self, _: i32) -> Result<Option<Arc<schema_formats::Schema>>, crate::FormatError> {
         Err("no answer".into())
     }
 
@@ -132,7 +136,7 @@ impl crate::Schemas for Unreachable {
         Err("no answer".into())
     }
 
-    fn id_of(&self, _: &SchemaToRegister) -> Result<Option<i32>, crate::FormatError> {
+    fn lookup_id(&self, _: &SchemaToRegister) -> Result<Option<i32>, crate::FormatError> {
         Err("no answer".into())
     }
 }
@@ -140,12 +144,14 @@ impl crate::Schemas for Unreachable {
 /// Regression test: the records were skipped as malformed, and the query committed their offsets.
 #[test]
 fn unreachable_registry_stops_query() {
-    let mut catalog = Catalog::new(|| 0).with_schemas(Arc::new(Unreachable));
+    let mut catalog = Catalog::new(|| 0).with_schemas(Arc::new(UnreachableRegistry));
     run(&mut catalog, "CREATE STREAM r (fare DOUBLE) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
-    let Outcome::Persistent(query) = run(&mut catalog, "CREATE STREAM o AS SELECT * FROM r") else { panic!("a query") };
+    let StatementOutcome::Persistent(query) = run(&mut catalog, "CREATE STREAM o AS SELECT * FROM r") else {
+        panic!("a query")
+    };
     let mut driver = TestDriver::new(&query.topology("app").expect("a topology"));
     let piped = driver.pipe_record("r", TestRecord { value: Some(FARE_12_50.to_vec()), ..TestRecord::default() });
-    assert!(piped.is_err_and(|fault| fault.to_string().contains("no answer")));
+    assert!(piped.is_err_and(|error| error.to_string().contains("no answer")));
 }
 
 #[test]
@@ -156,6 +162,6 @@ fn exponentially_expanding_schema_is_rejected() {
     };
     let schema = (1..20).fold(r#"{"type": "record", "name": "R0", "fields": []}"#.to_owned(), level);
     let (mut catalog, _) = catalog(&[("r-value", &schema)]);
-    let refused = catalog.execute("CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
-    assert!(refused.expect_err("too large").message.contains("more than 100000 parts"));
+    let error = catalog.execute("CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
+    assert!(error.expect_err("too large").message.contains("more than 100000 parts"));
 }

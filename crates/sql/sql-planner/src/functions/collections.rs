@@ -1,32 +1,32 @@
 //! Array, map and `NULL`-handling functions.
 
-use super::{Function, i64_at, str_at};
+use super::{Function, i64_arg, str_arg};
 use crate::types::Type;
 use crate::value::Value;
 use std::collections::BTreeSet;
 
 pub(super) const ALL: &[Function] = &[
     Function::new("AS_VALUE", "T -> T", "copies a key column into the record value", |a, _| a.first().cloned())
-        .with_null(),
+        .accepting_null(),
     Function::new("COALESCE", "T, T.. -> T", "the first non-NULL argument", |a, _| {
         a.iter().find(|value| !value.is_null()).cloned()
     })
-    .with_null(),
+    .accepting_null(),
     Function::new("IFNULL", "T, T -> T", "the first argument, or the second if the first is NULL", |a, _| {
         a.iter().find(|value| !value.is_null()).cloned()
     })
-    .with_null(),
+    .accepting_null(),
     Function::new("NULLIF", "T, T -> T", "NULL if the arguments are equal, otherwise the first", |a, _| {
         a.first().filter(|first| **first != a[1]).cloned()
     })
-    .with_null(),
+    .accepting_null(),
     Function::new("ARRAY_LENGTH", "ARRAY<T> -> INT", "the number of elements", |a, _| {
         Some(Value::Int(items(&a[0])?.len() as i32))
     }),
     Function::new("ARRAY_CONTAINS", "ARRAY<T>, T -> BOOLEAN", "whether the array contains the value", |a, _| {
         Some(items(&a[0])?.contains(&a[1]).into())
     })
-    .with_null(),
+    .accepting_null(),
     Function::new("ARRAY_DISTINCT", "ARRAY<T> -> ARRAY<T>", "the distinct elements", |a, _| {
         Some(distinct(items(&a[0])?.iter()))
     }),
@@ -58,14 +58,14 @@ pub(super) const ALL: &[Function] = &[
         let all: Vec<Value> = a.iter().filter_map(items).flatten().cloned().collect();
         if a.iter().all(Value::is_null) { None } else { Some(all.into()) }
     })
-    .with_null(),
+    .accepting_null(),
     Function::new(
         "ARRAY_REMOVE",
         "ARRAY<T>, T -> ARRAY<T>",
         "the array without the elements equal to the value",
         |a, _| Some(items(&a[0])?.iter().filter(|item| **item != a[1]).cloned().collect::<Vec<_>>().into()),
     )
-    .with_null(),
+    .accepting_null(),
     Function::new("ARRAY_MAX", "ARRAY<T> -> T", "the largest element", |a, _| {
         items(&a[0])?.iter().filter(|item| !item.is_null()).max().cloned()
     }),
@@ -80,7 +80,7 @@ pub(super) const ALL: &[Function] = &[
             let (mut nulls, mut sorted): (Vec<Value>, Vec<Value>) =
                 items(&a[0])?.iter().cloned().partition(Value::is_null);
             sorted.sort();
-            if str_at(a, 1).to_ascii_uppercase().starts_with("DESC") {
+            if str_arg(a, 1).to_ascii_uppercase().starts_with("DESC") {
                 sorted.reverse();
             }
             sorted.append(&mut nulls);
@@ -93,7 +93,7 @@ pub(super) const ALL: &[Function] = &[
         "the elements between two positions, counted from 1",
         |a, _| {
             let items = items(&a[0])?;
-            let place = |at: usize| Some(usize::try_from(i64_at(a, at)?).unwrap_or(0).min(items.len()));
+            let place = |at: usize| Some(usize::try_from(i64_arg(a, at)?).unwrap_or(0).min(items.len()));
             let (from, to) = (place(1)?.saturating_sub(1), place(2)?);
             Some(items.get(from..to).unwrap_or_default().to_vec().into())
         },
@@ -102,13 +102,13 @@ pub(super) const ALL: &[Function] = &[
         "GENERATE_SERIES",
         "INT, INT, INT? -> ARRAY<INT>; BIGINT, BIGINT, INT? -> ARRAY<BIGINT>",
         "the numbers from start to end, with an optional step",
-        series,
+        generate_series,
     ),
     Function::new("MAP_KEYS", "MAP<K, V> -> ARRAY<K>", "the keys", |a, _| {
-        Some(pairs(&a[0])?.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>().into())
+        Some(map_entries(&a[0])?.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>().into())
     }),
     Function::new("MAP_VALUES", "MAP<K, V> -> ARRAY<V>", "the values", |a, _| {
-        Some(pairs(&a[0])?.iter().map(|(_, value)| value.clone()).collect::<Vec<_>>().into())
+        Some(map_entries(&a[0])?.iter().map(|(_, value)| value.clone()).collect::<Vec<_>>().into())
     }),
     Function::new(
         "MAP_UNION",
@@ -118,10 +118,10 @@ pub(super) const ALL: &[Function] = &[
             if a.iter().all(Value::is_null) {
                 return None;
             }
-            Some(Value::map(a.iter().filter_map(pairs).flatten().cloned()))
+            Some(Value::map(a.iter().filter_map(map_entries).flatten().cloned()))
         },
     )
-    .with_null(),
+    .accepting_null(),
     Function::new("AS_MAP", "ARRAY<K>, ARRAY<V> -> MAP<K, V>", "a map built from arrays of keys and values", |a, _| {
         Some(Value::map(items(&a[0])?.iter().cloned().zip(items(&a[1])?.iter().cloned())))
     }),
@@ -131,7 +131,7 @@ pub(super) const ALL: &[Function] = &[
         "an array of the map's key-value pairs",
         |a, _| {
             let entry = |(key, value): &(Value, Value)| Value::Struct(vec![key.clone(), value.clone()].into());
-            Some(pairs(&a[0])?.iter().map(entry).collect::<Vec<_>>().into())
+            Some(map_entries(&a[0])?.iter().map(entry).collect::<Vec<_>>().into())
         },
     ),
     Function::new("EXPLODE", "ARRAY<T> -> T", "one row per element", |a, _| a.first().cloned()).rows(),
@@ -141,7 +141,7 @@ pub(super) const ALL: &[Function] = &[
         "one row per combination of elements, with NULL for those omitted",
         cube,
     )
-    .growing(cube_bytes)
+    .with_result_bytes(cube_result_bytes)
     .rows(),
 ];
 
@@ -152,7 +152,7 @@ fn items(value: &Value) -> Option<&[Value]> {
     }
 }
 
-fn pairs(value: &Value) -> Option<&[(Value, Value)]> {
+fn map_entries(value: &Value) -> Option<&[(Value, Value)]> {
     match value {
         Value::Map(pairs) => Some(pairs),
         _ => None,
@@ -164,10 +164,10 @@ fn distinct<'a>(items: impl Iterator<Item = &'a Value>) -> Value {
     items.filter(|item| seen.insert(*item)).cloned().collect::<Vec<_>>().into()
 }
 
-fn series(arguments: &[Value], of: &Type) -> Option<Value> {
-    let (from, to) = (i64_at(arguments, 0)?, i64_at(arguments, 1)?);
+fn generate_series(arguments: &[Value], ty: &Type) -> Option<Value> {
+    let (from, to) = (i64_arg(arguments, 0)?, i64_arg(arguments, 1)?);
     let step = if arguments.len() > 2 {
-        i64_at(arguments, 2)?
+        i64_arg(arguments, 2)?
     } else if from <= to {
         1
     } else {
@@ -177,7 +177,7 @@ fn series(arguments: &[Value], of: &Type) -> Option<Value> {
     if distance.signum() == -step.signum() || distance.checked_div(step)? > 1_000_000 {
         return None;
     }
-    let is_int = *of == Type::array(Type::Int);
+    let is_int = *ty == Type::array(Type::Int);
     let numbers = (0..=distance / step).map(|at| from + at * step);
     Some(
         numbers
@@ -187,7 +187,7 @@ fn series(arguments: &[Value], of: &Type) -> Option<Value> {
     )
 }
 
-fn cube_bytes(arguments: &[Value]) -> usize {
+fn cube_result_bytes(arguments: &[Value]) -> usize {
     let items = items(&arguments[0]).unwrap_or_default();
     let choices = items.iter().filter(|item| !item.is_null()).count();
     size_of_val(items) << choices.min(13)

@@ -1,13 +1,13 @@
 //! Date and time functions.
 
-use super::{Function, i64_at, str_at};
-use crate::parser::millis_of;
-use crate::time::{Pattern, convert_zone, date, days, zone};
+use super::{Function, i64_arg, str_arg};
+use crate::parser::time_unit_ms;
+use crate::time::{Pattern, convert_zone, date, epoch_days, zone};
 use crate::value::Value;
 use jiff::ToSpan;
 use jiff::tz::TimeZone;
 
-const DAY: i64 = 86_400_000;
+const MS_PER_DAY: i64 = 86_400_000;
 
 pub(super) const ALL: &[Function] = &[
     Function::new("DATEADD", "UNIT, INT, DATE -> DATE", "adds an interval to a date", |a, _| add(a, 1)),
@@ -27,30 +27,30 @@ pub(super) const ALL: &[Function] = &[
         "CONVERT_TZ",
         "TIMESTAMP, STRING, STRING -> TIMESTAMP",
         "converts a timestamp from one time zone to another",
-        |a, _| convert_zone(i64_at(a, 0)?, &zone(str_at(a, 1))?, &zone(str_at(a, 2))?).map(Value::Timestamp),
+        |a, _| convert_zone(i64_arg(a, 0)?, &zone(str_arg(a, 1))?, &zone(str_arg(a, 2))?).map(Value::Timestamp),
     ),
     Function::new(
         "FORMAT_DATE",
         "DATE, STRING -> STRING",
         "formats a date using a pattern such as yyyy-MM-dd",
-        |a, _| format(i64_at(a, 0)?.checked_mul(DAY)?, a, 1),
+        |a, _| format(i64_arg(a, 0)?.checked_mul(MS_PER_DAY)?, a, 1),
     ),
     Function::new("FORMAT_TIME", "TIME, STRING -> STRING", "formats a time using a pattern such as HH:mm", |a, _| {
-        format(i64_at(a, 0)?, a, 1)
+        format(i64_arg(a, 0)?, a, 1)
     }),
     Function::new(
         "FORMAT_TIMESTAMP",
         "TIMESTAMP, STRING, STRING? -> STRING",
         "formats a timestamp using a pattern and, optionally, a zone",
-        |a, _| format(i64_at(a, 0)?, a, 1),
+        |a, _| format(i64_arg(a, 0)?, a, 1),
     ),
     Function::new("PARSE_DATE", "STRING, STRING -> DATE", "parses a date using a pattern", |a, _| {
         // Trailing text after the date is ignored, as in other engines.
-        let (millis, _) = Pattern::new(str_at(a, 1)).ok()?.read_start(str_at(a, 0), &TimeZone::UTC)?;
-        Some(Value::Date(i32::try_from(millis.div_euclid(DAY)).ok()?))
+        let (millis, _) = Pattern::new(str_arg(a, 1)).ok()?.read_start(str_arg(a, 0), &TimeZone::UTC)?;
+        Some(Value::Date(i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?))
     }),
     Function::new("PARSE_TIME", "STRING, STRING -> TIME", "parses a time using a pattern", |a, _| {
-        Some(Value::Time(i32::try_from(read(a)?.rem_euclid(DAY)).ok()?))
+        Some(Value::Time(i32::try_from(read(a)?.rem_euclid(MS_PER_DAY)).ok()?))
     }),
     Function::new(
         "PARSE_TIMESTAMP",
@@ -62,19 +62,19 @@ pub(super) const ALL: &[Function] = &[
         "DATETOSTRING",
         "INT, STRING -> STRING",
         "formats days since the Unix epoch using a pattern",
-        |a, _| format(i64_at(a, 0)?.checked_mul(DAY)?, a, 1),
+        |a, _| format(i64_arg(a, 0)?.checked_mul(MS_PER_DAY)?, a, 1),
     ),
     Function::new(
         "STRINGTODATE",
         "STRING, STRING -> INT",
         "parses a date into days since the Unix epoch using a pattern",
-        |a, _| Some(Value::Int(i32::try_from(read(a)?.div_euclid(DAY)).ok()?)),
+        |a, _| Some(Value::Int(i32::try_from(read(a)?.div_euclid(MS_PER_DAY)).ok()?)),
     ),
     Function::new(
         "TIMESTAMPTOSTRING",
         "BIGINT, STRING, STRING? -> STRING",
         "formats epoch milliseconds as a string using a pattern",
-        |a, _| format(i64_at(a, 0)?, a, 1),
+        |a, _| format(i64_arg(a, 0)?, a, 1),
     ),
     Function::new(
         "STRINGTOTIMESTAMP",
@@ -83,26 +83,26 @@ pub(super) const ALL: &[Function] = &[
         |a, _| read(a).map(Value::BigInt),
     ),
     Function::new("UNIX_DATE", "DATE -> INT", "days since the Unix epoch; defaults to the current date", |a, _| {
-        Some(Value::Int(i64_at(a, 0)? as i32))
+        Some(Value::Int(i64_arg(a, 0)? as i32))
     }),
     Function::new(
         "UNIX_TIMESTAMP",
         "TIMESTAMP -> BIGINT",
         "milliseconds since the Unix epoch; defaults to the current time",
-        |a, _| i64_at(a, 0).map(Value::BigInt),
+        |a, _| i64_arg(a, 0).map(Value::BigInt),
     ),
     Function::new(
         "FROM_UNIXTIME",
         "BIGINT -> TIMESTAMP",
         "converts milliseconds since the Unix epoch to a timestamp",
-        |a, _| i64_at(a, 0).map(Value::Timestamp),
+        |a, _| i64_arg(a, 0).map(Value::Timestamp),
     ),
     Function::new("FROM_DAYS", "INT -> DATE", "converts days since the Unix epoch to a date", |a, _| {
-        Some(Value::Date(i64_at(a, 0)? as i32))
+        Some(Value::Date(i64_arg(a, 0)? as i32))
     }),
 ];
 
-fn zone_at(arguments: &[Value]) -> Option<TimeZone> {
+fn time_zone_arg(arguments: &[Value]) -> Option<TimeZone> {
     match arguments.get(2) {
         Some(name) => zone(name.as_str()?),
         None => Some(TimeZone::UTC),
@@ -110,16 +110,16 @@ fn zone_at(arguments: &[Value]) -> Option<TimeZone> {
 }
 
 fn format(millis: i64, arguments: &[Value], pattern: usize) -> Option<Value> {
-    Pattern::new(str_at(arguments, pattern)).ok()?.format(millis, &zone_at(arguments)?).map(Value::from)
+    Pattern::new(str_arg(arguments, pattern)).ok()?.format(millis, &time_zone_arg(arguments)?).map(Value::from)
 }
 
 fn read(arguments: &[Value]) -> Option<i64> {
-    Pattern::new(str_at(arguments, 1)).ok()?.read(str_at(arguments, 0), &zone_at(arguments)?)
+    Pattern::new(str_arg(arguments, 1)).ok()?.read(str_arg(arguments, 0), &time_zone_arg(arguments)?)
 }
 
 /// Adds a number of units to a date or time, or subtracts it if `sign` is negative.
 fn add(arguments: &[Value], sign: i64) -> Option<Value> {
-    let (unit, count) = (str_at(arguments, 0), i64_at(arguments, 1)?.checked_mul(sign)?);
+    let (unit, count) = (str_arg(arguments, 0), i64_arg(arguments, 1)?.checked_mul(sign)?);
     let months = match unit.trim_end_matches('S') {
         "MONTH" => Some(count),
         "YEAR" => count.checked_mul(12),
@@ -127,14 +127,16 @@ fn add(arguments: &[Value], sign: i64) -> Option<Value> {
     };
     let later = |millis: i64| match months {
         Some(months) => {
-            let day = date(i32::try_from(millis.div_euclid(DAY)).ok()?)?.checked_add(months.months()).ok()?;
-            Some(i64::from(days(day)?) * DAY + millis.rem_euclid(DAY))
+            let day = date(i32::try_from(millis.div_euclid(MS_PER_DAY)).ok()?)?.checked_add(months.months()).ok()?;
+            Some(i64::from(epoch_days(day)?) * MS_PER_DAY + millis.rem_euclid(MS_PER_DAY))
         }
-        None => millis.checked_add(count.checked_mul(i64::try_from(millis_of(unit)?).ok()?)?),
+        None => millis.checked_add(count.checked_mul(i64::try_from(time_unit_ms(unit)?).ok()?)?),
     };
     Some(match &arguments[2] {
-        Value::Date(days) => Value::Date(i32::try_from(later(i64::from(*days) * DAY)?.div_euclid(DAY)).ok()?),
-        Value::Time(millis) => Value::Time(i32::try_from(later(i64::from(*millis))?.rem_euclid(DAY)).ok()?),
+        Value::Date(days) => {
+            Value::Date(i32::try_from(later(i64::from(*days) * MS_PER_DAY)?.div_euclid(MS_PER_DAY)).ok()?)
+        }
+        Value::Time(millis) => Value::Time(i32::try_from(later(i64::from(*millis))?.rem_euclid(MS_PER_DAY)).ok()?),
         Value::Timestamp(millis) => Value::Timestamp(later(*millis)?),
         _ => return None,
     })

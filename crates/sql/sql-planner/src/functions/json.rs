@@ -1,7 +1,7 @@
 //! Functions on JSON strings.
 
-use super::{Function, str_at, total_len};
-use crate::json::{Reader, TimeFormat, compact, write, write_text};
+use super::{Function, str_arg, total_len};
+use crate::json::{Reader, TimeFormat, compact, write, write_string};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -10,10 +10,10 @@ pub(super) const ALL: &[Function] = &[
         "EXTRACTJSONFIELD",
         "STRING, STRING -> STRING",
         "the value at a JSON path such as $.items[0].name",
-        |a, _| shown(extract(str_at(a, 0), str_at(a, 1))?),
+        |a, _| raw_json_to_text(extract_path(str_arg(a, 0), str_arg(a, 1))?),
     ),
     Function::new("IS_JSON_STRING", "STRING -> BOOLEAN", "whether a text value is valid JSON", |a, _| {
-        let mut reader = Reader::new(str_at(a, 0));
+        let mut reader = Reader::new(str_arg(a, 0));
         Some((reader.skip().is_ok() && reader.is_at_end()).into())
     }),
     Function::new("JSON_ARRAY_CONTAINS", "STRING, T -> BOOLEAN", "whether a JSON array contains a value", |a, _| {
@@ -26,33 +26,33 @@ pub(super) const ALL: &[Function] = &[
         };
         let mut wanted = String::new();
         write(&a[1], &of, TimeFormat::Numbers, &mut wanted);
-        Some(items(str_at(a, 0))?.iter().any(|item| compact(item) == wanted).into())
+        Some(items(str_arg(a, 0))?.iter().any(|item| compact(item) == wanted).into())
     })
-    .with_null(),
+    .accepting_null(),
     Function::new("JSON_ARRAY_LENGTH", "STRING -> INT", "the length of a JSON array", |a, _| {
-        Some(Value::Int(items(str_at(a, 0))?.len() as i32))
+        Some(Value::Int(items(str_arg(a, 0))?.len() as i32))
     }),
     Function::new("JSON_ITEMS", "STRING -> ARRAY<STRING>", "the items of an array, each as JSON", |a, _| {
-        Some(items(str_at(a, 0))?.into_iter().map(|item| Value::from(compact(item))).collect::<Vec<_>>().into())
+        Some(items(str_arg(a, 0))?.into_iter().map(|item| Value::from(compact(item))).collect::<Vec<_>>().into())
     }),
     Function::new("JSON_KEYS", "STRING -> ARRAY<STRING>", "the keys of a JSON object", |a, _| {
-        Some(fields(str_at(a, 0))?.into_iter().map(|(name, _)| Value::from(name)).collect::<Vec<_>>().into())
+        Some(fields(str_arg(a, 0))?.into_iter().map(|(name, _)| Value::from(name)).collect::<Vec<_>>().into())
     }),
     Function::new(
         "JSON_RECORDS",
         "STRING -> MAP<STRING, STRING>",
         "the keys and values of a JSON object, as a map",
         |a, _| {
-            let pair = |(name, raw): (String, &str)| Some((name.into(), shown(raw)?));
-            Some(Value::map(fields(str_at(a, 0))?.into_iter().filter_map(pair)))
+            let pair = |(name, raw): (String, &str)| Some((name.into(), raw_json_to_text(raw)?));
+            Some(Value::map(fields(str_arg(a, 0))?.into_iter().filter_map(pair)))
         },
     ),
     Function::new("JSON_CONCAT", "STRING, STRING.. -> STRING", "concatenates JSON arrays or objects", |a, _| concat(a))
-        .growing(total_len),
+        .with_result_bytes(total_len),
 ];
 
 /// Converts a raw JSON value to text. Strings are unquoted, and `null` yields `None`.
-fn shown(raw: &str) -> Option<Value> {
+fn raw_json_to_text(raw: &str) -> Option<Value> {
     match raw.as_bytes().first()? {
         b'"' => Some(Value::from(&*Reader::new(raw).string().ok()?)),
         b'n' => None,
@@ -79,7 +79,7 @@ fn fields(text: &str) -> Option<Vec<(String, &str)>> {
 }
 
 /// Returns the raw JSON at a path such as `$.name[0]`.
-fn extract<'a>(text: &'a str, path: &str) -> Option<&'a str> {
+fn extract_path<'a>(text: &'a str, path: &str) -> Option<&'a str> {
     let mut found = Reader::new(text).skip().ok()?;
     let mut rest = path.strip_prefix('$')?;
     while !rest.is_empty() {
@@ -118,7 +118,7 @@ fn concat(arguments: &[Value]) -> Option<Value> {
     let mut text = String::from("{");
     for (at, (name, raw)) in merged.iter().enumerate() {
         text.push_str(if at > 0 { "," } else { "" });
-        write_text(name, &mut text);
+        write_string(name, &mut text);
         text.push(':');
         text.push_str(raw);
     }

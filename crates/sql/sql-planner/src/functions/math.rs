@@ -1,6 +1,6 @@
 //! Numeric functions.
 
-use super::{Function, f64_at, i64_at, str_at};
+use super::{Function, f64_arg, i64_arg, str_arg};
 use crate::cast::to_decimal;
 use crate::decimal::{Decimal, Rounding, power_of_ten};
 use crate::types::Type;
@@ -16,28 +16,32 @@ pub(super) const ALL: &[Function] = &[
             _ => return None,
         })
     }),
-    Function::new("CEIL", "N -> N", "rounds up to a whole number", |a, _| whole(&a[0], f64::ceil, Rounding::Ceiling)),
-    Function::new("FLOOR", "N -> N", "rounds down to a whole number", |a, _| whole(&a[0], f64::floor, Rounding::Floor)),
+    Function::new("CEIL", "N -> N", "rounds up to a whole number", |a, _| {
+        round_to_integer(&a[0], f64::ceil, Rounding::Ceiling)
+    }),
+    Function::new("FLOOR", "N -> N", "rounds down to a whole number", |a, _| {
+        round_to_integer(&a[0], f64::floor, Rounding::Floor)
+    }),
     Function::new(
         "ROUND",
         "BIGINT -> BIGINT; DOUBLE -> BIGINT; D -> D; DOUBLE, INT -> DOUBLE; D, INT -> D",
         "rounds to the given number of decimal places",
-        |a, of| rounded(a, of, Rounding::HalfUp),
+        |a, of| round_to_digits(a, of, Rounding::HalfUp),
     ),
     Function::new(
         "TRUNC",
         "BIGINT -> BIGINT; DOUBLE -> BIGINT; D -> D; DOUBLE, INT -> DOUBLE; D, INT -> D",
         "truncates to the given number of decimal places",
-        |a, of| rounded(a, of, Rounding::Down),
+        |a, of| round_to_digits(a, of, Rounding::Down),
     ),
     Function::new("SIGN", "DOUBLE -> INT", "-1, 0 or 1", |a, _| {
-        let number = f64_at(a, 0);
+        let number = f64_arg(a, 0);
         Some(Value::Int(i32::from(number > 0.0) - i32::from(number < 0.0)))
     }),
-    Function::new("SQRT", "DOUBLE -> DOUBLE", "the square root", |a, _| Some(f64_at(a, 0).sqrt().into())),
-    Function::new("CBRT", "DOUBLE -> DOUBLE", "the cube root", |a, _| Some(f64_at(a, 0).cbrt().into())),
-    Function::new("EXP", "DOUBLE -> DOUBLE", "e raised to the given power", |a, _| Some(f64_at(a, 0).exp().into())),
-    Function::new("LN", "DOUBLE -> DOUBLE", "the natural logarithm", |a, _| Some(f64_at(a, 0).ln().into())),
+    Function::new("SQRT", "DOUBLE -> DOUBLE", "the square root", |a, _| Some(f64_arg(a, 0).sqrt().into())),
+    Function::new("CBRT", "DOUBLE -> DOUBLE", "the cube root", |a, _| Some(f64_arg(a, 0).cbrt().into())),
+    Function::new("EXP", "DOUBLE -> DOUBLE", "e raised to the given power", |a, _| Some(f64_arg(a, 0).exp().into())),
+    Function::new("LN", "DOUBLE -> DOUBLE", "the natural logarithm", |a, _| Some(f64_arg(a, 0).ln().into())),
     Function::new(
         "LOG",
         "DOUBLE -> DOUBLE; DOUBLE, DOUBLE -> DOUBLE",
@@ -48,46 +52,46 @@ pub(super) const ALL: &[Function] = &[
         "POWER",
         "DOUBLE, DOUBLE -> DOUBLE",
         "the first argument raised to the power of the second",
-        |a, _| Some(f64_at(a, 0).powf(f64_at(a, 1)).into()),
+        |a, _| Some(f64_arg(a, 0).powf(f64_arg(a, 1)).into()),
     ),
     Function::new("PI", "-> DOUBLE", "3.14159..", |_, _| Some(std::f64::consts::PI.into())),
     Function::new("DEGREES", "DOUBLE -> DOUBLE", "converts radians to degrees", |a, _| {
-        Some(f64_at(a, 0).to_degrees().into())
+        Some(f64_arg(a, 0).to_degrees().into())
     }),
     Function::new("RADIANS", "DOUBLE -> DOUBLE", "converts degrees to radians", |a, _| {
-        Some(f64_at(a, 0).to_radians().into())
+        Some(f64_arg(a, 0).to_radians().into())
     }),
-    Function::new("SIN", "DOUBLE -> DOUBLE", "the sine", |a, _| Some(f64_at(a, 0).sin().into())),
-    Function::new("COS", "DOUBLE -> DOUBLE", "the cosine", |a, _| Some(f64_at(a, 0).cos().into())),
-    Function::new("TAN", "DOUBLE -> DOUBLE", "the tangent", |a, _| Some(f64_at(a, 0).tan().into())),
-    Function::new("COT", "DOUBLE -> DOUBLE", "the cotangent", |a, _| Some((1.0 / f64_at(a, 0).tan()).into())),
-    Function::new("ASIN", "DOUBLE -> DOUBLE", "the inverse sine", |a, _| Some(f64_at(a, 0).asin().into())),
-    Function::new("ACOS", "DOUBLE -> DOUBLE", "the inverse cosine", |a, _| Some(f64_at(a, 0).acos().into())),
-    Function::new("ATAN", "DOUBLE -> DOUBLE", "the inverse tangent", |a, _| Some(f64_at(a, 0).atan().into())),
+    Function::new("SIN", "DOUBLE -> DOUBLE", "the sine", |a, _| Some(f64_arg(a, 0).sin().into())),
+    Function::new("COS", "DOUBLE -> DOUBLE", "the cosine", |a, _| Some(f64_arg(a, 0).cos().into())),
+    Function::new("TAN", "DOUBLE -> DOUBLE", "the tangent", |a, _| Some(f64_arg(a, 0).tan().into())),
+    Function::new("COT", "DOUBLE -> DOUBLE", "the cotangent", |a, _| Some((1.0 / f64_arg(a, 0).tan()).into())),
+    Function::new("ASIN", "DOUBLE -> DOUBLE", "the inverse sine", |a, _| Some(f64_arg(a, 0).asin().into())),
+    Function::new("ACOS", "DOUBLE -> DOUBLE", "the inverse cosine", |a, _| Some(f64_arg(a, 0).acos().into())),
+    Function::new("ATAN", "DOUBLE -> DOUBLE", "the inverse tangent", |a, _| Some(f64_arg(a, 0).atan().into())),
     Function::new("ATAN2", "DOUBLE, DOUBLE -> DOUBLE", "the angle of a point y, x", |a, _| {
-        Some(f64_at(a, 0).atan2(f64_at(a, 1)).into())
+        Some(f64_arg(a, 0).atan2(f64_arg(a, 1)).into())
     }),
-    Function::new("SINH", "DOUBLE -> DOUBLE", "the hyperbolic sine", |a, _| Some(f64_at(a, 0).sinh().into())),
-    Function::new("COSH", "DOUBLE -> DOUBLE", "the hyperbolic cosine", |a, _| Some(f64_at(a, 0).cosh().into())),
-    Function::new("TANH", "DOUBLE -> DOUBLE", "the hyperbolic tangent", |a, _| Some(f64_at(a, 0).tanh().into())),
+    Function::new("SINH", "DOUBLE -> DOUBLE", "the hyperbolic sine", |a, _| Some(f64_arg(a, 0).sinh().into())),
+    Function::new("COSH", "DOUBLE -> DOUBLE", "the hyperbolic cosine", |a, _| Some(f64_arg(a, 0).cosh().into())),
+    Function::new("TANH", "DOUBLE -> DOUBLE", "the hyperbolic tangent", |a, _| Some(f64_arg(a, 0).tanh().into())),
     Function::new("GREATEST", "T, T.. -> T", "the largest value, ignoring NULLs", |a, _| {
         a.iter().filter(|value| !value.is_null()).max().cloned()
     })
-    .with_null(),
+    .accepting_null(),
     Function::new("LEAST", "T, T.. -> T", "the smallest value, ignoring NULLs", |a, _| {
         a.iter().filter(|value| !value.is_null()).min().cloned()
     })
-    .with_null(),
+    .accepting_null(),
     Function::new(
         "GEO_DISTANCE",
         "DOUBLE, DOUBLE, DOUBLE, DOUBLE, STRING? -> DOUBLE",
         "the distance between two latitude/longitude points, in KM or MILES",
         geo_distance,
     )
-    .with_null(),
+    .accepting_null(),
 ];
 
-fn whole(number: &Value, round: fn(f64) -> f64, rounding: Rounding) -> Option<Value> {
+fn round_to_integer(number: &Value, round: fn(f64) -> f64, rounding: Rounding) -> Option<Value> {
     Some(match number {
         Value::Double(number) => Value::Double(round(*number)),
         Value::Decimal(number) => Value::decimal(number.with_scale(0, rounding)?.with_scale(number.scale, rounding)?),
@@ -95,11 +99,11 @@ fn whole(number: &Value, round: fn(f64) -> f64, rounding: Rounding) -> Option<Va
     })
 }
 
-fn rounded(arguments: &[Value], of: &Type, rounding: Rounding) -> Option<Value> {
+fn round_to_digits(arguments: &[Value], ty: &Type, rounding: Rounding) -> Option<Value> {
     if let Value::Int(_) | Value::BigInt(_) = arguments[0] {
         return Some(arguments[0].clone());
     }
-    let digits = i64_at(arguments, 1).unwrap_or(0);
+    let digits = i64_arg(arguments, 1).unwrap_or(0);
     if let Value::Double(number) = arguments[0]
         && !number.is_finite()
     {
@@ -111,7 +115,7 @@ fn rounded(arguments: &[Value], of: &Type, rounding: Rounding) -> Option<Value> 
         Rounding::HalfUp if number.unscaled < 0 => Rounding::HalfDown,
         other => other,
     };
-    let cut = match u32::try_from(digits) {
+    let rounded = match u32::try_from(digits) {
         Ok(digits) => number.with_scale(digits.min(number.scale), rounding)?,
         Err(_) => {
             let zeros = u32::try_from(-digits).ok()?;
@@ -119,17 +123,17 @@ fn rounded(arguments: &[Value], of: &Type, rounding: Rounding) -> Option<Value> 
             Decimal { unscaled: scaled.unscaled.checked_mul(power_of_ten(zeros)?)?, scale: 0 }
         }
     };
-    Some(match of {
-        Type::Double => Value::Double(cut.to_f64()),
-        Type::Decimal(precision, scale) => Value::decimal(cut.fit(*precision, *scale)?),
-        _ => Value::BigInt(cut.to_whole() as i64),
+    Some(match ty {
+        Type::Double => Value::Double(rounded.to_f64()),
+        Type::Decimal(precision, scale) => Value::decimal(rounded.round_to_type(*precision, *scale)?),
+        _ => Value::BigInt(rounded.integer_part() as i64),
     })
 }
 
 fn log(arguments: &[Value], _: &Type) -> Option<Value> {
     let [base, number] = match arguments.len() {
-        1 => return Some(f64_at(arguments, 0).ln().into()),
-        _ => [f64_at(arguments, 0), f64_at(arguments, 1)],
+        1 => return Some(f64_arg(arguments, 0).ln().into()),
+        _ => [f64_arg(arguments, 0), f64_arg(arguments, 1)],
     };
     Some(if base <= 0.0 || base == 1.0 { f64::NAN } else { number.ln() / base.ln() }.into())
 }
@@ -139,11 +143,11 @@ fn geo_distance(arguments: &[Value], _: &Type) -> Option<Value> {
     if arguments[..4].iter().any(Value::is_null) {
         return None;
     }
-    let radius = match str_at(arguments, 4).to_ascii_lowercase().as_str() {
+    let radius = match str_arg(arguments, 4).to_ascii_lowercase().as_str() {
         unit if unit.starts_with("mi") => 3959.0,
         _ => 6371.0,
     };
-    let [latitude, longitude, to_latitude, to_longitude] = [0, 1, 2, 3].map(|at| f64_at(arguments, at).to_radians());
+    let [latitude, longitude, to_latitude, to_longitude] = [0, 1, 2, 3].map(|at| f64_arg(arguments, at).to_radians());
     let half = |from: f64, to: f64| ((to - from) / 2.0).sin().powi(2);
     let part = half(latitude, to_latitude) + half(longitude, to_longitude) * latitude.cos() * to_latitude.cos();
     Some((radius * 2.0 * part.sqrt().asin()).into())

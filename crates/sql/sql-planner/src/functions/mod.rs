@@ -1,6 +1,6 @@
 //! The built-in SQL functions, each listed with its argument and result types.
 
-pub(crate) mod forms;
+pub(crate) mod overloads;
 
 use crate::types::Type;
 use crate::value::Value;
@@ -12,16 +12,16 @@ mod math;
 mod text;
 mod url;
 
-/// A built-in function. Overloads are written as `STRING, INT? -> STRING`; see [`forms`].
+/// A built-in function. Overloads are written as `STRING, INT? -> STRING`; see [`overloads`].
 pub(crate) struct Function {
     pub(crate) name: &'static str,
-    pub(crate) forms: &'static str,
+    pub(crate) overloads: &'static str,
     /// Description shown by `SHOW FUNCTIONS` and `DESCRIBE FUNCTION`.
-    pub(crate) what: &'static str,
+    pub(crate) description: &'static str,
     /// Whether the function is called with `NULL` arguments. If false, any `NULL` argument makes the result `NULL`.
-    pub(crate) takes_null: bool,
+    pub(crate) accepts_null: bool,
     /// Whether this is a table function: it returns an array, and each element becomes a row.
-    pub(crate) makes_rows: bool,
+    pub(crate) is_table_function: bool,
     /// The implementation. Takes the arguments and the result type, and returns `None` for `NULL`.
     pub(crate) run: fn(&[Value], &Type) -> Option<Value>,
     /// Estimates the size of the result before it is allocated. 0 if it is at most a small multiple of one argument.
@@ -31,23 +31,31 @@ pub(crate) struct Function {
 impl Function {
     const fn new(
         name: &'static str,
-        forms: &'static str,
-        what: &'static str,
+        overloads: &'static str,
+        description: &'static str,
         run: fn(&[Value], &Type) -> Option<Value>,
     ) -> Function {
-        Function { name, forms, what, takes_null: false, makes_rows: false, run, result_bytes: |_| 0 }
+        Function {
+            name,
+            overloads,
+            description,
+            accepts_null: false,
+            is_table_function: false,
+            run,
+            result_bytes: |_| 0,
+        }
     }
 
-    const fn growing(self, result_bytes: fn(&[Value]) -> usize) -> Function {
+    const fn with_result_bytes(self, result_bytes: fn(&[Value]) -> usize) -> Function {
         Function { result_bytes, ..self }
     }
 
-    const fn with_null(self) -> Function {
-        Function { takes_null: true, ..self }
+    const fn accepting_null(self) -> Function {
+        Function { accepts_null: true, ..self }
     }
 
     const fn rows(self) -> Function {
-        Function { makes_rows: true, takes_null: true, ..self }
+        Function { is_table_function: true, accepts_null: true, ..self }
     }
 }
 
@@ -82,7 +90,7 @@ pub(crate) fn result_type(name: &str, result: Type, arguments: usize) -> Type {
 }
 
 /// Returns the result type if the call reads the current time.
-pub(crate) fn is_now(name: &str, arguments: usize) -> Option<Type> {
+pub(crate) fn current_time_type(name: &str, arguments: usize) -> Option<Type> {
     match (name, arguments) {
         ("UNIX_TIMESTAMP", 0) => Some(Type::BigInt),
         ("UNIX_DATE", 0) => Some(Type::Int),
@@ -100,12 +108,12 @@ pub(crate) struct Signature {
 impl Function {
     /// Returns the overload that best matches the argument types.
     pub(crate) fn signature(&self, arguments: &[Type]) -> Option<Signature> {
-        forms::best(self.forms, arguments)
+        overloads::best_overload(self.overloads, arguments)
     }
 
     /// Returns the function's call syntax, for help and error messages.
     pub(crate) fn usage(&self) -> String {
-        let forms = self.forms.split(';').map(|form| {
+        let forms = self.overloads.split(';').map(|form| {
             let (takes, _) = form.split_once("->").unwrap_or((form, ""));
             format!("{}({})", self.name, takes.trim())
         });
@@ -114,12 +122,12 @@ impl Function {
 }
 
 /// Returns a string argument, or an empty string if it is missing.
-fn str_at(arguments: &[Value], at: usize) -> &str {
+fn str_arg(arguments: &[Value], at: usize) -> &str {
     arguments.get(at).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// Returns the length of a string, bytes or array argument.
-fn len_at(arguments: &[Value], at: usize) -> usize {
+fn arg_len(arguments: &[Value], at: usize) -> usize {
     match arguments.get(at) {
         Some(Value::Text(text)) => text.len(),
         Some(Value::Bytes(bytes)) => bytes.len(),
@@ -130,14 +138,14 @@ fn len_at(arguments: &[Value], at: usize) -> usize {
 
 /// Returns the total length of all arguments.
 fn total_len(arguments: &[Value]) -> usize {
-    (0..arguments.len()).map(|at| len_at(arguments, at)).sum()
+    (0..arguments.len()).map(|at| arg_len(arguments, at)).sum()
 }
 
 /// Returns an integer argument, if present.
-fn i64_at(arguments: &[Value], at: usize) -> Option<i64> {
+fn i64_arg(arguments: &[Value], at: usize) -> Option<i64> {
     arguments.get(at).and_then(Value::as_i64)
 }
 
-fn f64_at(arguments: &[Value], at: usize) -> f64 {
+fn f64_arg(arguments: &[Value], at: usize) -> f64 {
     arguments.get(at).and_then(Value::as_f64).unwrap_or(f64::NAN)
 }

@@ -1,8 +1,8 @@
 //! String and bytes functions.
 
-use super::{Function, i64_at, len_at, str_at, total_len};
-use crate::cast::text_of;
-use crate::encoding::{base64, hex, md5, read_base64, read_hex};
+use super::{Function, arg_len, i64_arg, str_arg, total_len};
+use crate::cast::format_value;
+use crate::encoding::{base64, decode_hex, encode_hex, md5, read_base64};
 use crate::types::Type;
 use crate::value::Value;
 use regex::Regex;
@@ -10,21 +10,21 @@ use std::cell::RefCell;
 
 pub(super) const ALL: &[Function] = &[
     Function::new("LCASE", "STRING -> STRING", "converts to lowercase", |a, _| {
-        Some(str_at(a, 0).to_lowercase().into())
+        Some(str_arg(a, 0).to_lowercase().into())
     }),
     Function::new("LOWER", "STRING -> STRING", "converts to lowercase", |a, _| {
-        Some(str_at(a, 0).to_lowercase().into())
+        Some(str_arg(a, 0).to_lowercase().into())
     }),
     Function::new("UCASE", "STRING -> STRING", "converts to uppercase", |a, _| {
-        Some(str_at(a, 0).to_uppercase().into())
+        Some(str_arg(a, 0).to_uppercase().into())
     }),
     Function::new("UPPER", "STRING -> STRING", "converts to uppercase", |a, _| {
-        Some(str_at(a, 0).to_uppercase().into())
+        Some(str_arg(a, 0).to_uppercase().into())
     }),
     Function::new("TRIM", "STRING -> STRING", "removes leading and trailing whitespace", |a, _| {
-        Some(str_at(a, 0).trim().into())
+        Some(str_arg(a, 0).trim().into())
     }),
-    Function::new("INITCAP", "STRING -> STRING", "capitalizes each word", |a, _| Some(initcap(str_at(a, 0)).into())),
+    Function::new("INITCAP", "STRING -> STRING", "capitalizes each word", |a, _| Some(initcap(str_arg(a, 0)).into())),
     Function::new("LEN", "STRING -> INT; BYTES -> INT", "the length in characters or bytes", length),
     Function::new(
         "CONCAT",
@@ -32,16 +32,16 @@ pub(super) const ALL: &[Function] = &[
         "concatenates the arguments, ignoring NULLs",
         |a, _| join(a, &Value::Null),
     )
-    .growing(total_len)
-    .with_null(),
+    .with_result_bytes(total_len)
+    .accepting_null(),
     Function::new(
         "CONCAT_WS",
         "STRING, STRING, STRING.. -> STRING; BYTES, BYTES, BYTES.. -> BYTES",
         "concatenates the arguments, using the first as the separator",
         |a, _| if a[0].is_null() { None } else { join(&a[1..], &a[0]) },
     )
-    .growing(|a| total_len(&a[1..]) + len_at(a, 0) * a.len())
-    .with_null(),
+    .with_result_bytes(|a| total_len(&a[1..]) + arg_len(a, 0) * a.len())
+    .accepting_null(),
     Function::new(
         "SUBSTRING",
         "STRING, INT, INT? -> STRING; BYTES, INT, INT? -> BYTES",
@@ -54,7 +54,7 @@ pub(super) const ALL: &[Function] = &[
         "splits at a delimiter",
         split,
     )
-    .growing(|a| if len_at(a, 1) == 0 { len_at(a, 0) * size_of::<Value>() } else { 0 }),
+    .with_result_bytes(|a| if arg_len(a, 1) == 0 { arg_len(a, 0) * size_of::<Value>() } else { 0 }),
     Function::new(
         "SPLIT_TO_MAP",
         "STRING, STRING, STRING -> MAP<STRING, STRING>",
@@ -62,9 +62,9 @@ pub(super) const ALL: &[Function] = &[
         split_to_map,
     ),
     Function::new("REPLACE", "STRING, STRING, STRING -> STRING", "replaces every occurrence of a substring", |a, _| {
-        Some(str_at(a, 0).replace(str_at(a, 1), str_at(a, 2)).into())
+        Some(str_arg(a, 0).replace(str_arg(a, 1), str_arg(a, 2)).into())
     })
-    .growing(|a| str_at(a, 0).matches(str_at(a, 1)).count().saturating_mul(len_at(a, 2))),
+    .with_result_bytes(|a| str_arg(a, 0).matches(str_arg(a, 1)).count().saturating_mul(arg_len(a, 2))),
     Function::new(
         "INSTR",
         "STRING, STRING, INT?, INT? -> INT",
@@ -74,11 +74,11 @@ pub(super) const ALL: &[Function] = &[
     Function::new("LPAD", "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES", "pads on the left", |a, _| {
         pad(a, true)
     })
-    .growing(padded_len),
+    .with_result_bytes(padded_len),
     Function::new("RPAD", "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES", "pads on the right", |a, _| {
         pad(a, false)
     })
-    .growing(padded_len),
+    .with_result_bytes(padded_len),
     Function::new("CHR", "INT -> STRING; STRING -> STRING", "the character of a number or of \\u0041", chr),
     Function::new(
         "FIELD",
@@ -89,19 +89,19 @@ pub(super) const ALL: &[Function] = &[
             Some(Value::Int(at.map_or(0, |at| at as i32 + 1)))
         },
     )
-    .with_null(),
+    .accepting_null(),
     Function::new(
         "ELT",
         "INT, STRING, STRING.. -> STRING",
         "the string at the given position in the remaining arguments",
-        |a, _| a.get(usize::try_from(i64_at(a, 0)?).ok().filter(|at| *at > 0)?).cloned(),
+        |a, _| a.get(usize::try_from(i64_arg(a, 0)?).ok().filter(|at| *at > 0)?).cloned(),
     )
-    .with_null(),
+    .accepting_null(),
     Function::new(
         "MASK",
         "STRING -> STRING",
         "masks letters with X or x, digits with n and other characters with -",
-        |a, _| Some(str_at(a, 0).chars().map(masked).collect::<String>().into()),
+        |a, _| Some(str_arg(a, 0).chars().map(mask_char).collect::<String>().into()),
     ),
     Function::new("MASK_LEFT", "STRING, INT -> STRING", "masks the first n characters", |a, _| {
         mask_part(a, |at, _, n| at < n)
@@ -120,8 +120,8 @@ pub(super) const ALL: &[Function] = &[
         "STRING, STRING, INT? -> STRING",
         "the first match of a pattern or of one of its groups",
         |a, _| {
-            let group = i64_at(a, 2).unwrap_or(0) as usize;
-            with_regex(str_at(a, 0), |regex| Some(regex.captures(str_at(a, 1))?.get(group)?.as_str().into()))
+            let group = i64_arg(a, 2).unwrap_or(0) as usize;
+            with_regex(str_arg(a, 0), |regex| Some(regex.captures(str_arg(a, 1))?.get(group)?.as_str().into()))
         },
     ),
     Function::new(
@@ -129,9 +129,9 @@ pub(super) const ALL: &[Function] = &[
         "STRING, STRING, INT? -> ARRAY<STRING>",
         "all matches of a pattern or of one of its groups",
         |a, _| {
-            let group = i64_at(a, 2).unwrap_or(0) as usize;
-            with_regex(str_at(a, 0), |regex| {
-                let found = regex.captures_iter(str_at(a, 1));
+            let group = i64_arg(a, 2).unwrap_or(0) as usize;
+            with_regex(str_arg(a, 0), |regex| {
+                let found = regex.captures_iter(str_arg(a, 1));
                 Some(Value::from(
                     found.map(|found| found.get(group).map(|text| text.as_str()).into()).collect::<Vec<_>>(),
                 ))
@@ -139,16 +139,16 @@ pub(super) const ALL: &[Function] = &[
         },
     ),
     Function::new("REGEXP_REPLACE", "STRING, STRING, STRING -> STRING", "replaces every match of a pattern", |a, _| {
-        with_regex(str_at(a, 1), |regex| Some(regex.replace_all(str_at(a, 0), str_at(a, 2)).as_ref().into()))
+        with_regex(str_arg(a, 1), |regex| Some(regex.replace_all(str_arg(a, 0), str_arg(a, 2)).as_ref().into()))
     })
-    .growing(replaced_len),
+    .with_result_bytes(replaced_len),
     Function::new(
         "REGEXP_SPLIT_TO_ARRAY",
         "STRING, STRING -> ARRAY<STRING>",
         "splits at each match of a pattern",
         |a, _| {
-            with_regex(str_at(a, 1), |regex| {
-                Some(Value::from(regex.split(str_at(a, 0)).map(Value::from).collect::<Vec<_>>()))
+            with_regex(str_arg(a, 1), |regex| {
+                Some(Value::from(regex.split(str_arg(a, 0)).map(Value::from).collect::<Vec<_>>()))
             })
         },
     ),
@@ -156,29 +156,29 @@ pub(super) const ALL: &[Function] = &[
         "TO_BYTES",
         "STRING, STRING -> BYTES",
         "decodes a hex, utf8, ascii or base64 string to bytes",
-        |a, _| Some(Value::Bytes(decoded(str_at(a, 0), str_at(a, 1))?.into())),
+        |a, _| Some(Value::Bytes(decode_text(str_arg(a, 0), str_arg(a, 1))?.into())),
     ),
     Function::new("FROM_BYTES", "BYTES, STRING -> STRING", "encodes bytes as hex, utf8, ascii or base64", |a, _| {
-        let text = encoded(bytes_at(a, 0), str_at(a, 1))?;
-        Some(if str_at(a, 1).eq_ignore_ascii_case("hex") { text.to_uppercase() } else { text }.into())
+        let text = encode_bytes(bytes_arg(a, 0), str_arg(a, 1))?;
+        Some(if str_arg(a, 1).eq_ignore_ascii_case("hex") { text.to_uppercase() } else { text }.into())
     }),
     Function::new(
         "ENCODE",
         "STRING, STRING, STRING -> STRING",
         "converts between the hex, utf8, ascii and base64 encodings",
-        |a, _| encoded(&decoded(str_at(a, 0), str_at(a, 1))?, str_at(a, 2)).map(Value::from),
+        |a, _| encode_bytes(&decode_text(str_arg(a, 0), str_arg(a, 1))?, str_arg(a, 2)).map(Value::from),
     ),
     Function::new("INT_FROM_BYTES", "BYTES, STRING? -> INT", "four bytes as a number", |a, _| {
-        Some(Value::Int(i32::from_be_bytes(ordered(a)?)))
+        Some(Value::Int(i32::from_be_bytes(big_endian_bytes(a)?)))
     }),
     Function::new("BIGINT_FROM_BYTES", "BYTES, STRING? -> BIGINT", "eight bytes as a number", |a, _| {
-        Some(Value::BigInt(i64::from_be_bytes(ordered(a)?)))
+        Some(Value::BigInt(i64::from_be_bytes(big_endian_bytes(a)?)))
     }),
     Function::new("DOUBLE_FROM_BYTES", "BYTES, STRING? -> DOUBLE", "eight bytes as a number", |a, _| {
-        Some(Value::Double(f64::from_be_bytes(ordered(a)?)))
+        Some(Value::Double(f64::from_be_bytes(big_endian_bytes(a)?)))
     }),
     Function::new("MD5", "STRING -> STRING", "the MD5 digest as hexadecimal digits", |a, _| {
-        Some(hex(&md5(str_at(a, 0).as_bytes())).into())
+        Some(encode_hex(&md5(str_arg(a, 0).as_bytes())).into())
     }),
     Function::new(
         "ARRAY_JOIN",
@@ -186,15 +186,15 @@ pub(super) const ALL: &[Function] = &[
         "joins the elements into a string with a delimiter (default: comma)",
         |a, _| {
             let Value::Array(items) = &a[0] else { return None };
-            let between = if a.len() > 1 { str_at(a, 1) } else { "," };
-            Some(items.iter().map(|item| text_of(item, &Type::Null)).collect::<Vec<_>>().join(between).into())
+            let between = if a.len() > 1 { str_arg(a, 1) } else { "," };
+            Some(items.iter().map(|item| format_value(item, &Type::Null)).collect::<Vec<_>>().join(between).into())
         },
     )
-    .growing(|a| len_at(a, 0).saturating_mul(len_at(a, 1)))
-    .with_null(),
+    .with_result_bytes(|a| arg_len(a, 0).saturating_mul(arg_len(a, 1)))
+    .accepting_null(),
 ];
 
-fn bytes_at(arguments: &[Value], at: usize) -> &[u8] {
+fn bytes_arg(arguments: &[Value], at: usize) -> &[u8] {
     match arguments.get(at) {
         Some(Value::Bytes(bytes)) => bytes,
         _ => &[],
@@ -203,9 +203,9 @@ fn bytes_at(arguments: &[Value], at: usize) -> &[u8] {
 
 /// Returns the first argument in big-endian order, reversing it if the second is `LITTLE_ENDIAN`. Returns `None` unless
 /// it has exactly `N` bytes.
-fn ordered<const N: usize>(arguments: &[Value]) -> Option<[u8; N]> {
-    let mut bytes: [u8; N] = bytes_at(arguments, 0).try_into().ok()?;
-    if str_at(arguments, 1).eq_ignore_ascii_case("LITTLE_ENDIAN") {
+fn big_endian_bytes<const N: usize>(arguments: &[Value]) -> Option<[u8; N]> {
+    let mut bytes: [u8; N] = bytes_arg(arguments, 0).try_into().ok()?;
+    if str_arg(arguments, 1).eq_ignore_ascii_case("LITTLE_ENDIAN") {
         bytes.reverse();
     }
     Some(bytes)
@@ -222,8 +222,8 @@ fn length(arguments: &[Value], _: &Type) -> Option<Value> {
 fn join(parts: &[Value], between: &Value) -> Option<Value> {
     let set: Vec<&Value> = parts.iter().filter(|part| !part.is_null()).collect();
     if let Some(Value::Bytes(_)) = set.first() {
-        let parts: Vec<&[u8]> = set.iter().map(|part| bytes_at(std::slice::from_ref(part), 0)).collect();
-        return Some(Value::Bytes(parts.join(bytes_at(std::slice::from_ref(between), 0)).into()));
+        let parts: Vec<&[u8]> = set.iter().map(|part| bytes_arg(std::slice::from_ref(part), 0)).collect();
+        return Some(Value::Bytes(parts.join(bytes_arg(std::slice::from_ref(between), 0)).into()));
     }
     let parts: Vec<&str> = set.iter().filter_map(|part| part.as_str()).collect();
     Some(parts.join(between.as_str().unwrap_or_default()).into())
@@ -231,8 +231,8 @@ fn join(parts: &[Value], between: &Value) -> Option<Value> {
 
 /// Converts the position and length arguments to a range. The position is 1-based, or counts from the end if negative.
 fn range(arguments: &[Value], length: usize) -> Option<std::ops::Range<usize>> {
-    let (place, length) = (i64_at(arguments, 1)?, length as i64);
-    let start = if place < 0 { (length + place).max(0) } else { (place - 1).clamp(0, length) };
+    let (position, length) = (i64_arg(arguments, 1)?, length as i64);
+    let start = if position < 0 { (length + position).max(0) } else { (position - 1).clamp(0, length) };
     let end = match arguments.get(2) {
         Some(count) => (start + count.as_i64()?.max(0)).min(length),
         None => length,
@@ -271,16 +271,16 @@ fn split(arguments: &[Value], _: &Type) -> Option<Value> {
         parts.push(part(&bytes[start..]));
         return Some(parts.into());
     }
-    let (text, delimiter) = (str_at(arguments, 0), str_at(arguments, 1));
+    let (text, delimiter) = (str_arg(arguments, 0), str_arg(arguments, 1));
     Some(Value::from(match delimiter {
-        "" if !text.is_empty() => text.chars().map(|letter| letter.to_string().into()).collect::<Vec<Value>>(),
+        "" if !text.is_empty() => text.chars().map(|ch| ch.to_string().into()).collect::<Vec<Value>>(),
         "" => vec!["".into()],
         delimiter => text.split(delimiter).map(Value::from).collect(),
     }))
 }
 
 fn split_to_map(arguments: &[Value], _: &Type) -> Option<Value> {
-    let (text, entries, pair) = (str_at(arguments, 0), str_at(arguments, 1), str_at(arguments, 2));
+    let (text, entries, pair) = (str_arg(arguments, 0), str_arg(arguments, 1), str_arg(arguments, 2));
     if entries.is_empty() || pair.is_empty() {
         return None;
     }
@@ -292,90 +292,90 @@ fn split_to_map(arguments: &[Value], _: &Type) -> Option<Value> {
 }
 
 fn instr(arguments: &[Value], _: &Type) -> Option<Value> {
-    let text: Vec<char> = str_at(arguments, 0).chars().collect();
-    let wanted: Vec<char> = str_at(arguments, 1).chars().collect();
-    let place = i64_at(arguments, 2).unwrap_or(1);
-    let times = usize::try_from(i64_at(arguments, 3).unwrap_or(1)).ok().filter(|times| *times > 0)?;
-    let found = (0..=text.len().saturating_sub(wanted.len())).filter(|at| text[*at..].starts_with(&wanted));
-    let at = match place {
+    let text: Vec<char> = str_arg(arguments, 0).chars().collect();
+    let target: Vec<char> = str_arg(arguments, 1).chars().collect();
+    let position = i64_arg(arguments, 2).unwrap_or(1);
+    let times = usize::try_from(i64_arg(arguments, 3).unwrap_or(1)).ok().filter(|times| *times > 0)?;
+    let found = (0..=text.len().saturating_sub(target.len())).filter(|at| text[*at..].starts_with(&target));
+    let at = match position {
         0 => None,
-        1.. => found.filter(|at| *at as i64 >= place - 1).nth(times - 1),
-        _ => found.rev().filter(|at| *at as i64 <= text.len() as i64 + place).nth(times - 1),
+        1.. => found.filter(|at| *at as i64 >= position - 1).nth(times - 1),
+        _ => found.rev().filter(|at| *at as i64 <= text.len() as i64 + position).nth(times - 1),
     };
     Some(Value::Int(at.map_or(0, |at| at as i32 + 1)))
 }
 
 fn padded_len(arguments: &[Value]) -> usize {
-    i64_at(arguments, 1).and_then(|wanted| usize::try_from(wanted).ok()).unwrap_or(0)
+    i64_arg(arguments, 1).and_then(|target| usize::try_from(target).ok()).unwrap_or(0)
 }
 
 /// Returns an upper bound on what `REGEXP_REPLACE` inserts. Each group reference can repeat its whole match.
 fn replaced_len(arguments: &[Value]) -> usize {
-    let (text, replacement) = (str_at(arguments, 0), str_at(arguments, 2));
-    let matches = with_regex(str_at(arguments, 1), |regex| Some(regex.find_iter(text).count())).unwrap_or(0);
+    let (text, replacement) = (str_arg(arguments, 0), str_arg(arguments, 2));
+    let matches = with_regex(str_arg(arguments, 1), |regex| Some(regex.find_iter(text).count())).unwrap_or(0);
     let references = if matches == 0 { 0 } else { replacement.matches('$').count() };
     matches.saturating_mul(replacement.len()).saturating_add(references.saturating_mul(text.len()))
 }
 
 fn pad(arguments: &[Value], is_left: bool) -> Option<Value> {
-    let wanted = usize::try_from(i64_at(arguments, 1)?).ok()?;
-    fn filled<T: Copy>(items: &[T], wanted: usize, with: &[T], is_left: bool) -> Option<Vec<T>> {
-        let missing = wanted.saturating_sub(items.len());
+    let target = usize::try_from(i64_arg(arguments, 1)?).ok()?;
+    fn pad_to_length<T: Copy>(items: &[T], target: usize, with: &[T], is_left: bool) -> Option<Vec<T>> {
+        let missing = target.saturating_sub(items.len());
         if with.is_empty() {
             return None;
         }
         let more = with.iter().copied().cycle().take(missing);
-        let kept = items.iter().copied().take(wanted);
-        Some(if is_left { more.chain(kept).collect() } else { kept.chain(more).collect() })
+        let prefix = items.iter().copied().take(target);
+        Some(if is_left { more.chain(prefix).collect() } else { prefix.chain(more).collect() })
     }
     if let (Value::Bytes(bytes), Value::Bytes(with)) = (&arguments[0], &arguments[2]) {
-        return Some(Value::Bytes(filled(bytes, wanted, with, is_left)?.into()));
+        return Some(Value::Bytes(pad_to_length(bytes, target, with, is_left)?.into()));
     }
-    let letters = |at: usize| str_at(arguments, at).chars().collect::<Vec<char>>();
-    Some(filled(&letters(0), wanted, &letters(2), is_left)?.into_iter().collect::<String>().into())
+    let chars = |at: usize| str_arg(arguments, at).chars().collect::<Vec<char>>();
+    Some(pad_to_length(&chars(0), target, &chars(2), is_left)?.into_iter().collect::<String>().into())
 }
 
 fn initcap(text: &str) -> String {
     let mut is_start = true;
-    let letter = |letter: char| {
-        let shown = if is_start { letter.to_uppercase().to_string() } else { letter.to_lowercase().to_string() };
-        is_start = letter.is_whitespace();
-        shown
+    let ch = |ch: char| {
+        let cased = if is_start { ch.to_uppercase().to_string() } else { ch.to_lowercase().to_string() };
+        is_start = ch.is_whitespace();
+        cased
     };
-    text.chars().map(letter).collect()
+    text.chars().map(ch).collect()
 }
 
 fn chr(arguments: &[Value], _: &Type) -> Option<Value> {
-    if let Some(number) = i64_at(arguments, 0) {
+    if let Some(number) = i64_arg(arguments, 0) {
         return Some(char::from_u32(u32::try_from(number).ok()?)?.to_string().into());
     }
-    let units = str_at(arguments, 0).strip_prefix("\\u")?.split("\\u");
+    let units = str_arg(arguments, 0).strip_prefix("\\u")?.split("\\u");
     let units = units.map(|digits| u16::from_str_radix(digits, 16).ok()).collect::<Option<Vec<u16>>>()?;
     Some(String::from_utf16(&units).ok()?.into())
 }
 
-fn masked(letter: char) -> char {
-    match letter {
-        _ if letter.is_uppercase() => 'X',
-        _ if letter.is_lowercase() => 'x',
-        _ if letter.is_numeric() => 'n',
+fn mask_char(ch: char) -> char {
+    match ch {
+        _ if ch.is_uppercase() => 'X',
+        _ if ch.is_lowercase() => 'x',
+        _ if ch.is_numeric() => 'n',
         _ => '-',
     }
 }
 
 fn mask_part(arguments: &[Value], is_masked: impl Fn(usize, usize, usize) -> bool) -> Option<Value> {
-    let (text, count) = (str_at(arguments, 0), usize::try_from(i64_at(arguments, 1)?).ok()?);
+    let (text, count) = (str_arg(arguments, 0), usize::try_from(i64_arg(arguments, 1)?).ok()?);
     let length = text.chars().count();
-    let letter = |(at, letter): (usize, char)| if is_masked(at, length, count) { masked(letter) } else { letter };
-    Some(text.chars().enumerate().map(letter).collect::<String>().into())
+    let ch = |(at, ch): (usize, char)| if is_masked(at, length, count) { mask_char(ch) } else { ch };
+    Some(text.chars().enumerate().map(ch).collect::<String>().into())
 }
 
 /// Calls `then` with the compiled pattern. Caches the last pattern, because it rarely changes between calls.
 fn with_regex<T>(pattern: &str, then: impl FnOnce(&Regex) -> Option<T>) -> Option<T> {
     thread_local! {
-        static LAST: RefCell<Option<Regex>> = const { RefCell::new(None) };
+        static LAST_REGEX: RefCell<Option<Regex>> = const { RefCell::new(None) };
     }
-    LAST.with_borrow_mut(|last| {
+    LAST_REGEX.with_borrow_mut(|last| {
         if last.as_ref().is_none_or(|regex| regex.as_str() != pattern) {
             *last = Some(Regex::new(pattern).ok()?);
         }
@@ -383,19 +383,19 @@ fn with_regex<T>(pattern: &str, then: impl FnOnce(&Regex) -> Option<T>) -> Optio
     })
 }
 
-fn decoded(text: &str, encoding: &str) -> Option<Vec<u8>> {
+fn decode_text(text: &str, encoding: &str) -> Option<Vec<u8>> {
     match encoding.to_ascii_lowercase().as_str() {
-        "hex" => read_hex(text),
+        "hex" => decode_hex(text),
         "utf8" => Some(text.as_bytes().to_vec()),
-        "ascii" => Some(text.chars().map(|letter| if letter.is_ascii() { letter as u8 } else { b'?' }).collect()),
+        "ascii" => Some(text.chars().map(|ch| if ch.is_ascii() { ch as u8 } else { b'?' }).collect()),
         "base64" => read_base64(text),
         _ => None,
     }
 }
 
-fn encoded(bytes: &[u8], encoding: &str) -> Option<String> {
+fn encode_bytes(bytes: &[u8], encoding: &str) -> Option<String> {
     match encoding.to_ascii_lowercase().as_str() {
-        "hex" => Some(hex(bytes)),
+        "hex" => Some(encode_hex(bytes)),
         "utf8" => Some(String::from_utf8_lossy(bytes).into_owned()),
         "ascii" => {
             Some(bytes.iter().map(|byte| if byte.is_ascii() { char::from(*byte) } else { '\u{fffd}' }).collect())

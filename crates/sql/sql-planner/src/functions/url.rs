@@ -1,41 +1,41 @@
 //! URL functions.
 
-use super::{Function, str_at};
+use super::{Function, str_arg};
 use crate::value::Value;
 
 pub(super) const ALL: &[Function] = &[
     Function::new("URL_ENCODE_PARAM", "STRING -> STRING", "URL-encodes a string", |a, _| {
-        Some(encode(str_at(a, 0)).into())
+        Some(encode(str_arg(a, 0)).into())
     }),
     Function::new("URL_DECODE_PARAM", "STRING -> STRING", "decodes a URL-encoded string", |a, _| {
-        decode(str_at(a, 0)).map(Value::from)
+        decode(str_arg(a, 0)).map(Value::from)
     }),
     Function::new("URL_EXTRACT_PROTOCOL", "STRING -> STRING", "the protocol of a URL", |a, _| {
-        Some(Url::read(str_at(a, 0))?.protocol.into())
+        Some(Url::read(str_arg(a, 0))?.protocol.into())
     }),
     Function::new("URL_EXTRACT_HOST", "STRING -> STRING", "the host of a URL", |a, _| {
-        Some(Url::read(str_at(a, 0))?.host.into())
+        Some(Url::read(str_arg(a, 0))?.host.into())
     }),
     Function::new("URL_EXTRACT_PORT", "STRING -> INT", "the port of a URL", |a, _| {
-        Some(Value::Int(Url::read(str_at(a, 0))?.port?.parse().ok()?))
+        Some(Value::Int(Url::read(str_arg(a, 0))?.port?.parse().ok()?))
     }),
     Function::new("URL_EXTRACT_PATH", "STRING -> STRING", "the path of a URL", |a, _| {
-        Some(Url::read(str_at(a, 0))?.path.into())
+        Some(Url::read(str_arg(a, 0))?.path.into())
     }),
     Function::new("URL_EXTRACT_QUERY", "STRING -> STRING", "the query string of a URL", |a, _| {
-        Some(Url::read(str_at(a, 0))?.query?.into())
+        Some(Url::read(str_arg(a, 0))?.query?.into())
     }),
     Function::new("URL_EXTRACT_FRAGMENT", "STRING -> STRING", "the fragment of a URL (after #)", |a, _| {
-        Some(Url::read(str_at(a, 0))?.fragment?.into())
+        Some(Url::read(str_arg(a, 0))?.fragment?.into())
     }),
     Function::new(
         "URL_EXTRACT_PARAMETER",
         "STRING, STRING -> STRING",
         "the value of a query parameter in a URL",
         |a, _| {
-            let mut parameters = Url::read(str_at(a, 0))?.query?.split('&');
+            let mut parameters = Url::read(str_arg(a, 0))?.query?.split('&');
             let found =
-                parameters.find_map(|parameter| parameter.split_once('=').filter(|(name, _)| *name == str_at(a, 1)));
+                parameters.find_map(|parameter| parameter.split_once('=').filter(|(name, _)| *name == str_arg(a, 1)));
             decode(found?.1).map(Value::from)
         },
     ),
@@ -50,7 +50,7 @@ struct Url<'a> {
     fragment: Option<&'a str>,
 }
 
-fn cut(text: &str, at: char) -> (&str, Option<&str>) {
+fn split_optional(text: &str, at: char) -> (&str, Option<&str>) {
     text.split_once(at).map_or((text, None), |(before, after)| (before, Some(after)))
 }
 
@@ -60,13 +60,13 @@ impl Url<'_> {
         if text.contains([' ', '<', '>', '"']) {
             return None;
         }
-        let (text, fragment) = cut(text, '#');
-        let (text, query) = cut(text, '?');
+        let (text, fragment) = split_optional(text, '#');
+        let (text, query) = split_optional(text, '?');
         let Some((protocol, rest)) = text.split_once("://") else {
             return Some(Url { protocol: None, host: None, port: None, path: text, query, fragment });
         };
-        let (place, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (host, port) = cut(place.rsplit('@').next()?, ':');
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let (host, port) = split_optional(authority.rsplit('@').next()?, ':');
         Some(Url { protocol: Some(protocol), host: Some(host), port, path, query, fragment })
     }
 }

@@ -3,19 +3,19 @@
 //! Records keep their serialized keys in the format of the source topic, so equal keys stay in the same partition and
 //! most keys are never deserialized. A row contains the columns of all sources, concatenated.
 
-use crate::ast::{JoinKind, Shape};
+use crate::ast::{JoinKind, WindowKind};
 use crate::expr::Expr;
 use crate::formats::{Format, Layout};
 use crate::planner::plan::{GroupByStep, Plan};
-use crate::planner::reader::{KeyRowDecoder, Reader, without_window};
+use crate::planner::reader::{KeyRowDecoder, Reader, split_window};
 use crate::planner::relation::{JoinStrategy, JoinedRelation, Node, Relation};
-use crate::source::{PSEUDO, Source, Windowing};
+use crate::source::{PSEUDO_COLUMNS, Source, Windowing};
 use crate::value::{Row, Value};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use streams_dsl::{
-    EmitStrategy, Fault, JoinWindows, KGroupedStream, KStream, KTable, SessionWindows, StreamsBuilder, TimeWindows,
+    EmitStrategy, JoinWindows, KGroupedStream, KStream, KTable, SessionWindows, StreamsBuilder, TaskError, TimeWindows,
     Windowed,
 };
 use types::Timestamp;
@@ -30,19 +30,21 @@ type Events = KStream<Key, Option<Row>>;
 type Rows = KTable<Key, Row>;
 
 /// The stream or table produced by a plan node.
-enum Flow {
+enum StreamOrTable {
     Events(Events),
     Rows(Rows),
 }
 
-impl Flow {
+impl StreamOrTable {
     /// Keeps the rows for which `test` is true.
-    fn filtered(self, test: Option<Expr>) -> Flow {
+    fn filtered(self, test: Option<Expr>) -> StreamOrTable {
         match (self, test) {
-            (Flow::Events(events), Some(test)) => {
-                Flow::Events(events.filter(move |_, row| row.as_ref().is_some_and(|row| test.is_true(&row.0))))
+            (StreamOrTable::Events(events), Some(test)) => {
+                StreamOrTable::Events(events.filter(move |_, row| row.as_ref().is_some_and(|row| test.is_true(&row.0))))
             }
-            (Flow::Rows(rows), Some(test)) => Flow::Rows(rows.filter(move |_, row| test.is_true(&row.0))),
+            (StreamOrTable::Rows(rows), Some(test)) => {
+                StreamOrTable::Rows(rows.filter(move |_, row| test.is_true(&row.0)))
+            }
             (flow, None) => flow,
         }
     }
@@ -50,7 +52,7 @@ impl Flow {
 
 /// The rows from which a plan's output columns are computed.
 enum ResultRows {
-    Flow(Flow),
+    StreamOrTable(StreamOrTable),
     Windows(KTable<Windowed<Key>, Row>),
 }
 
@@ -82,38 +84,39 @@ impl MaybeWindowedKey for Windowed<Key> {
 
 /// The sink for a plan's results.
 pub(crate) trait End {
-    fn take<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>);
+    fn consume<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>);
 }
 
 /// Topology builder. Names state stores explicitly, so that they are found again after an engine upgrade.
 struct Builder<'a> {
     topology: &'a StreamsBuilder,
     stores: u32,
-    left_out: Arc<AtomicU64>,
+    skipped_records: Arc<AtomicU64>,
     /// Whether the relation being built is, or is part of, one side of a join.
     is_joining: bool,
 }
 
 /// Adds a plan to the topology and passes its results to `end`.
 pub(crate) fn build(topology: &StreamsBuilder, plan: &Plan, end: impl End) {
-    match (Builder { topology, stores: 0, left_out: plan.left_out.clone(), is_joining: false }).plan(plan) {
-        ResultRows::Flow(Flow::Events(events)) => end.take(&events),
-        ResultRows::Flow(Flow::Rows(rows)) => end.take(&rows.to_stream()),
-        ResultRows::Windows(rows) => end.take(&rows.to_stream()),
+    match (Builder { topology, stores: 0, skipped_records: plan.skipped_records.clone(), is_joining: false }).plan(plan)
+    {
+        ResultRows::StreamOrTable(StreamOrTable::Events(events)) => end.consume(&events),
+        ResultRows::StreamOrTable(StreamOrTable::Rows(rows)) => end.consume(&rows.to_stream()),
+        ResultRows::Windows(rows) => end.consume(&rows.to_stream()),
     }
 }
 
 /// Applies table functions: emits one row per element of the longest array, padding shorter arrays with `NULL`. `width`
 /// is the number of input columns.
-fn with_rows(events: &Events, makers: Vec<Expr>, width: usize) -> Events {
+fn apply_table_functions(events: &Events, makers: Vec<Expr>, width: usize) -> Events {
     events.flat_map_values(move |_, row| {
         let Some(Row(row)) = row else { return Vec::new() };
         let arrays: Vec<Value> = makers
             .iter()
             .map(|maker| match maker.kind {
-                crate::expr::Kind::Call(function, ref arguments) => {
+                crate::expr::ExprKind::Call(function, ref arguments) => {
                     let arguments: Vec<Value> = arguments.iter().map(|argument| argument.value(row)).collect();
-                    (function.run)(&arguments, &maker.of).unwrap_or_default()
+                    (function.run)(&arguments, &maker.ty).unwrap_or_default()
                 }
                 _ => Value::Null,
             })
@@ -121,31 +124,31 @@ fn with_rows(events: &Events, makers: Vec<Expr>, width: usize) -> Events {
         let items = |array: &Value| if let Value::Array(items) = array { items.to_vec() } else { Vec::new() };
         let arrays: Vec<Vec<Value>> = arrays.iter().map(items).collect();
         let longest = arrays.iter().map(Vec::len).max().unwrap_or(0);
-        let made = |at: usize| {
+        let output = |at: usize| {
             let items = arrays.iter().map(|items| items.get(at).cloned().unwrap_or_default());
-            let mut made = row.clone();
-            made.resize(width, Value::Null);
-            made.extend(items);
-            Some(Row(made))
+            let mut output = row.clone();
+            output.resize(width, Value::Null);
+            output.extend(items);
+            Some(Row(output))
         };
-        (0..longest).map(made).collect()
+        (0..longest).map(output).collect()
     })
 }
 
 /// Evaluates and serializes a key. Returns `None` if any part is `NULL`.
-fn key_of(key: &Layout, by: &[Expr], row: &[Value]) -> Option<Key> {
+fn eval_key(key: &Layout, by: &[Expr], row: &[Value]) -> Option<Key> {
     let parts: Vec<Value> = by.iter().map(|one| one.value(row)).collect();
     if parts.iter().any(Value::is_null) { None } else { key.encode(&parts) }
 }
 
 impl Builder<'_> {
-    fn store(&mut self, what: &str) -> String {
+    fn store(&mut self, kind: &str) -> String {
         self.stores += 1;
-        format!("{what}-{}", self.stores)
+        format!("{kind}-{}", self.stores)
     }
 
     /// Builds the sides of a join.
-    fn joining<T>(&mut self, build: impl FnOnce(&mut Self) -> T) -> T {
+    fn build_join_sides<T>(&mut self, build: impl FnOnce(&mut Self) -> T) -> T {
         let before = std::mem::replace(&mut self.is_joining, true);
         let built = build(self);
         self.is_joining = before;
@@ -153,57 +156,59 @@ impl Builder<'_> {
     }
 
     fn plan(&mut self, plan: &Plan) -> ResultRows {
-        let flow = self.relation(&plan.relation).filtered(plan.filter.clone());
+        let flow = self.build_relation(&plan.relation).filtered(plan.filter.clone());
         let flow = match flow {
-            Flow::Events(events) if !plan.rows.is_empty() => {
-                Flow::Events(with_rows(&events, plan.rows.clone(), plan.relation.columns.len()))
+            StreamOrTable::Events(events) if !plan.rows.is_empty() => {
+                StreamOrTable::Events(apply_table_functions(&events, plan.rows.clone(), plan.relation.columns.len()))
             }
             flow => flow,
         };
         match &plan.group {
             Some(group) => self.group(flow, plan, group),
-            None => ResultRows::Flow(flow),
+            None => ResultRows::StreamOrTable(flow),
         }
     }
 
     /// Builds a subquery and projects its selected columns.
-    fn query(&mut self, plan: &Plan) -> Flow {
+    fn query(&mut self, plan: &Plan) -> StreamOrTable {
         let columns = plan.evaluated.clone();
         let selected = move |row: &Row| Row(columns.iter().map(|column| column.value(&row.0)).collect());
         match (self.plan(plan), plan.windowing()) {
-            (ResultRows::Flow(Flow::Events(events)), _) => {
-                Flow::Events(events.map_values(move |_, row| row.as_ref().map(&selected)))
+            (ResultRows::StreamOrTable(StreamOrTable::Events(events)), _) => {
+                StreamOrTable::Events(events.map_values(move |_, row| row.as_ref().map(&selected)))
             }
-            (ResultRows::Flow(Flow::Rows(rows)), _) => Flow::Rows(rows.map_values(move |_, row| selected(row))),
+            (ResultRows::StreamOrTable(StreamOrTable::Rows(rows)), _) => {
+                StreamOrTable::Rows(rows.map_values(move |_, row| selected(row)))
+            }
             (ResultRows::Windows(rows), windowing) => {
                 let windowing = windowing.expect("windowed results have a window type");
                 let bare = rows.to_stream().map(move |bounded, row: &Option<Row>| {
-                    let key = bounded.map(|one| with_window(one.key.clone(), windowing, (one.start, one.end)));
+                    let key = bounded.map(|one| append_window(one.key.clone(), windowing, (one.start, one.end)));
                     (key, row.as_ref().map(&selected))
                 });
-                Flow::Rows(bare.to_table(self.store("windows")))
+                StreamOrTable::Rows(bare.to_table(self.store("windows")))
             }
         }
     }
 
-    fn relation(&mut self, relation: &Relation) -> Flow {
+    fn build_relation(&mut self, relation: &Relation) -> StreamOrTable {
         match &relation.node {
             Node::Source(source, used) => self.source(source, used),
             Node::Join(join) => self.join(join),
-            Node::Latest(windows) => self.latest(windows),
-            Node::Queries(plans) => self.union(plans),
-            Node::KeyedUnion(plans) => self.keyed_union(plans),
-            Node::Distinct(all) => self.distinct(all),
-            Node::Subquery(subquery) => self.subquery(subquery),
+            Node::LatestWindows(windows) => self.build_latest_windows(windows),
+            Node::Queries(plans) => self.build_union(plans),
+            Node::KeyedUnion(plans) => self.build_keyed_union(plans),
+            Node::Distinct(all) => self.build_distinct(all),
+            Node::Subquery(subquery) => self.build_subquery(subquery),
         }
     }
 
-    fn source(&mut self, source: &Arc<Source>, used: &[bool]) -> Flow {
+    fn source(&mut self, source: &Arc<Source>, used: &[bool]) -> StreamOrTable {
         let reader = Reader::new(source.clone(), used.to_vec());
         let topic = self.topology.stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
-        let left_out = self.left_out.clone();
+        let left_out = self.skipped_records.clone();
         let mut events: Events = topic.try_decode(move |raw| {
-            reader.fetch_schemas(raw).map_err(|error| Fault::Unavailable(error.into()))?;
+            reader.fetch_schemas(raw).map_err(|error| TaskError::Unavailable(error.into()))?;
             let read = reader.read(raw);
             if read.is_none() {
                 left_out.fetch_add(1, Ordering::Relaxed);
@@ -216,19 +221,27 @@ impl Builder<'_> {
         if self.is_joining && source.keys() > 0 && matches!(source.key.format, Format::WithSchema(_)) {
             events = events.select_key(|key, _| key.cloned());
         }
-        if source.is_table { Flow::Rows(events.to_table(self.store("rows"))) } else { Flow::Events(events) }
+        if source.is_table {
+            StreamOrTable::Rows(events.to_table(self.store("rows")))
+        } else {
+            StreamOrTable::Events(events)
+        }
     }
 
     /// Builds a table with the latest window of each key. Deleting a window removes its key unless a newer window
     /// exists.
-    fn latest(&mut self, windows: &Relation) -> Flow {
-        let Flow::Rows(rows) = self.relation(windows) else { unreachable!("LATEST applies only to tables") };
-        let place = |name: &str| windows.columns.iter().position(|column| column.name == name);
-        let (time, start) = place(PSEUDO[0]).zip(place(PSEUDO[3])).expect("windowed rows have both pseudocolumns");
+    fn build_latest_windows(&mut self, windows: &Relation) -> StreamOrTable {
+        let StreamOrTable::Rows(rows) = self.build_relation(windows) else {
+            unreachable!("LATEST applies only to tables")
+        };
+        let index_of = |name: &str| windows.columns.iter().position(|column| column.name == name);
+        let (time, start) = index_of(PSEUDO_COLUMNS[0])
+            .zip(index_of(PSEUDO_COLUMNS[3]))
+            .expect("windowed rows have both pseudocolumns");
         let (keys, windowing) = (KeyRowDecoder::new(windows), windows.window);
         let bare = move |key: Option<&Key>, row: &Option<Row>| {
             let key = key?;
-            let (bare, _) = without_window(key, windowing)?;
+            let (bare, _) = split_window(key, windowing)?;
             // A row without a timestamp represents a deleted row.
             let row = row.clone().or_else(|| keys.row(key).map(Row))?;
             Some((bare.to_vec(), row))
@@ -240,38 +253,40 @@ impl Builder<'_> {
         };
         let newest = by_key.group_by_key().aggregate(Row::default, newest, self.store("latest"));
         // An aggregate's first update also carries its initial value, which has no columns.
-        Flow::Rows(newest.filter(move |_, row| row.0.get(time).is_some_and(|time| !time.is_null())))
+        StreamOrTable::Rows(newest.filter(move |_, row| row.0.get(time).is_some_and(|time| !time.is_null())))
     }
 
     /// Builds one side of a join, rekeyed by the join key if necessary.
-    fn side(&mut self, join: &JoinedRelation, side: usize) -> Flow {
+    fn build_join_side(&mut self, join: &JoinedRelation, side: usize) -> StreamOrTable {
         let relation = if side == 0 { &join.left } else { &join.right };
-        let flow = self.relation(relation);
-        if !join.rekeys[side] {
+        let flow = self.build_relation(relation);
+        if !join.needs_rekey[side] {
             return flow;
         }
         let (key, by) = (join.key.clone(), join.on[side].clone());
         match flow {
-            Flow::Events(events) => Flow::Events(events.select_key(move |_, row| key_of(&key, &by, &row.as_ref()?.0))),
-            Flow::Rows(rows) => {
+            StreamOrTable::Events(events) => {
+                StreamOrTable::Events(events.select_key(move |_, row| eval_key(&key, &by, &row.as_ref()?.0)))
+            }
+            StreamOrTable::Rows(rows) => {
                 // A tombstone has only its key, which is enough to compute the new key.
                 let keys = KeyRowDecoder::new(relation);
                 let moved = rows.to_stream().map(move |old, row: &Option<Row>| {
                     let of_key = || old.and_then(|old| keys.row(old));
                     let new = match row {
-                        Some(row) => key_of(&key, &by, &row.0),
-                        None => of_key().and_then(|row| key_of(&key, &by, &row)),
+                        Some(row) => eval_key(&key, &by, &row.0),
+                        None => of_key().and_then(|row| eval_key(&key, &by, &row)),
                     };
                     (new, row.clone())
                 });
-                Flow::Rows(moved.to_table(self.store("rekeyed")))
+                StreamOrTable::Rows(moved.to_table(self.store("rekeyed")))
             }
         }
     }
 
-    fn join(&mut self, join: &JoinedRelation) -> Flow {
+    fn join(&mut self, join: &JoinedRelation) -> StreamOrTable {
         let widths = [join.left.columns.len(), join.right.columns.len()];
-        let own_key = if join.has_own_key { join.on.clone() } else { Default::default() };
+        let own_key = if join.has_synthetic_key { join.on.clone() } else { Default::default() };
         let both = move |left: Option<&Row>, right: Option<&Row>| {
             let mut row = Vec::with_capacity(widths[0] + widths[1] + own_key[0].len());
             // A row is empty if none of its columns are used.
@@ -286,7 +301,7 @@ impl Builder<'_> {
             }
             Row(row)
         };
-        let (also, kind) = (join.also.clone(), join.kind);
+        let (also, kind) = (join.extra_condition.clone(), join.kind);
         // A match that fails the other join conditions is treated as no match.
         let both = move |left: Option<&Row>, right: Option<&Row>| {
             let row = both(left, right);
@@ -296,57 +311,67 @@ impl Builder<'_> {
                 _ => row,
             }
         };
-        let joined = match self.joining(|builder| (builder.side(join, 0), builder.side(join, 1))) {
-            (Flow::Events(left), Flow::Events(right)) => Flow::Events(streams(&left, &right, join, both)),
-            (Flow::Events(left), Flow::Rows(right)) => Flow::Events(match join.kind {
+        let joined = match self
+            .build_join_sides(|builder| (builder.build_join_side(join, 0), builder.build_join_side(join, 1)))
+        {
+            (StreamOrTable::Events(left), StreamOrTable::Events(right)) => {
+                StreamOrTable::Events(streams(&left, &right, join, both))
+            }
+            (StreamOrTable::Events(left), StreamOrTable::Rows(right)) => StreamOrTable::Events(match join.kind {
                 JoinKind::Inner => left.join_table(&right, move |a: &Row, b: &Row| Some(both(Some(a), Some(b)))),
                 _ => left.left_join_table(&right, move |a: &Row, b: Option<&Row>| Some(both(Some(a), b))),
             }),
-            (Flow::Rows(left), Flow::Rows(right)) if matches!(join.how, JoinStrategy::Foreign) => {
+            (StreamOrTable::Rows(left), StreamOrTable::Rows(right))
+                if matches!(join.strategy, JoinStrategy::ForeignKey) =>
+            {
                 let (key, by) = (join.key.clone(), join.on[0].clone());
-                let named = move |_: &Key, row: &Row| key_of(&key, &by, &row.0);
-                Flow::Rows(match join.kind {
+                let named = move |_: &Key, row: &Row| eval_key(&key, &by, &row.0);
+                StreamOrTable::Rows(match join.kind {
                     JoinKind::Inner => left.join_foreign_key(&right, named, move |a, b| both(Some(a), Some(b))),
                     _ => left.left_join_foreign_key(&right, named, move |a, b| both(Some(a), b)),
                 })
             }
-            (Flow::Rows(left), Flow::Rows(right)) => Flow::Rows(match join.kind {
+            (StreamOrTable::Rows(left), StreamOrTable::Rows(right)) => StreamOrTable::Rows(match join.kind {
                 JoinKind::Inner => left.join(&right, move |a, b| both(Some(a), Some(b))),
                 JoinKind::Left => left.left_join(&right, move |a, b| both(Some(a), b)),
                 JoinKind::Right => right.left_join(&left, move |b, a| both(a, Some(b))),
                 JoinKind::Full => left.outer_join(&right, both),
             }),
-            (Flow::Rows(_), Flow::Events(_)) => unreachable!("a table is not joined with a stream"),
+            (StreamOrTable::Rows(_), StreamOrTable::Events(_)) => unreachable!("a table is not joined with a stream"),
         };
-        joined.filtered(join.also.clone().filter(|_| join.kind == JoinKind::Inner))
+        joined.filtered(join.extra_condition.clone().filter(|_| join.kind == JoinKind::Inner))
     }
 
-    fn group(&mut self, flow: Flow, plan: &Plan, group: &GroupByStep) -> ResultRows {
-        let (key, by) = (group.key.clone(), group.by.clone());
+    fn group(&mut self, flow: StreamOrTable, plan: &Plan, group: &GroupByStep) -> ResultRows {
+        let (key, by) = (group.key.clone(), group.group_exprs.clone());
         let keeps_nulls = group.keeps_nulls;
         let key_of = move |row: &Row| match () {
             () if by.is_empty() => Some(Key::new()),
             () if keeps_nulls => key.encode(&by.iter().map(|one| one.value(&row.0)).collect::<Vec<_>>()),
-            () => key_of(&key, &by, &row.0),
+            () => eval_key(&key, &by, &row.0),
         };
-        let calls = Arc::new(group.calls.clone());
+        let calls = Arc::new(group.aggregates.clone());
         let (first, adds, undoes) = (calls.clone(), calls.clone(), calls.clone());
         let start = move || Row(first.iter().map(|call| call.start()).collect());
         let store = self.store("groups");
         match flow {
-            Flow::Rows(rows) => {
+            StreamOrTable::Rows(rows) => {
                 let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
                 let add = move |_: &Key, row: &Row, mut state: Row| {
                     adds.iter().zip(&mut state.0).for_each(|(call, state)| call.add(state, &row.0));
                     state
                 };
                 let undo = move |_: &Key, row: &Row, mut state: Row| {
-                    undoes.iter().zip(&mut state.0).for_each(|(call, state)| call.undo(state, &row.0));
+                    undoes.iter().zip(&mut state.0).for_each(|(call, state)| call.retract(state, &row.0));
                     state
                 };
-                ResultRows::Flow(Flow::Rows(results(groups.aggregate(start, add, undo, store), plan, group)))
+                ResultRows::StreamOrTable(StreamOrTable::Rows(results(
+                    groups.aggregate(start, add, undo, store),
+                    plan,
+                    group,
+                )))
             }
-            Flow::Events(events) => {
+            StreamOrTable::Events(events) => {
                 let groups = match group.is_keyed {
                     // Only non-windowed aggregations drop records with null values on their own.
                     true if group.window.is_some() => events.filter(|_, row| row.is_some()).group_by_key(),
@@ -360,7 +385,11 @@ impl Builder<'_> {
                     state
                 };
                 match &group.window {
-                    None => ResultRows::Flow(Flow::Rows(results(groups.aggregate(start, add, store), plan, group))),
+                    None => ResultRows::StreamOrTable(StreamOrTable::Rows(results(
+                        groups.aggregate(start, add, store),
+                        plan,
+                        group,
+                    ))),
                     Some(_) => ResultRows::Windows(results(windows(&groups, group, start, add, store), plan, group)),
                 }
             }
@@ -369,7 +398,7 @@ impl Builder<'_> {
 }
 
 /// Basis of the default grace period, which is one day minus the window size, or zero with `EMIT FINAL`.
-const GRACE: Duration = Duration::from_secs(24 * 3600);
+const DEFAULT_GRACE_BASE: Duration = Duration::from_secs(24 * 3600);
 
 fn windows(
     groups: &KGroupedStream<Key, Option<Row>>,
@@ -379,23 +408,23 @@ fn windows(
     store: String,
 ) -> KTable<Windowed<Key>, Row> {
     let window = group.window.as_ref().expect("the caller checked that the group has a window");
-    let emit = if group.is_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
-    let grace = |size: Duration| match (window.grace, group.is_final) {
+    let emit = if group.emits_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
+    let grace = |size: Duration| match (window.grace, group.emits_final) {
         (Some(grace), _) => grace,
         (None, true) => Duration::ZERO,
-        (None, false) => GRACE.saturating_sub(size),
+        (None, false) => DEFAULT_GRACE_BASE.saturating_sub(size),
     };
-    match window.shape {
-        Shape::Tumbling(size) => groups
+    match window.window_kind {
+        WindowKind::Tumbling(size) => groups
             .windowed_by(TimeWindows::of_size(size).grace(grace(size)))
             .emit_strategy(emit)
             .aggregate(start, add, store),
-        Shape::Hopping(size, advance) => {
+        WindowKind::Hopping(size, advance) => {
             let windows = TimeWindows::of_size(size).advance_by(advance).grace(grace(size));
             groups.windowed_by(windows).emit_strategy(emit).aggregate(start, add, store)
         }
-        Shape::Session(gap) => {
-            let calls = group.calls.clone();
+        WindowKind::Session(gap) => {
+            let calls = group.aggregates.clone();
             let merge = move |_: &Key, a: Row, b: Row| {
                 Row(calls.iter().zip(a.0.into_iter().zip(b.0)).map(|(call, (a, b))| call.merge(a, b)).collect())
             };
@@ -407,11 +436,11 @@ fn windows(
 
 /// Converts aggregation state to rows of grouping columns, window bounds and aggregate results, and applies `HAVING`.
 fn results<K: MaybeWindowedKey>(states: KTable<K, Row>, plan: &Plan, group: &GroupByStep) -> KTable<K, Row> {
-    let (key, calls) = (group.key.clone(), group.calls.clone());
-    let keys = group.by.len();
+    let (key, calls) = (group.key.clone(), group.aggregates.clone());
+    let keys = group.group_exprs.len();
     let mut used = vec![false; keys];
     for one in plan.evaluated.iter().chain(&group.having) {
-        one.each_column(&mut |at| {
+        one.for_each_column(&mut |at| {
             if at < keys {
                 used[at] = true
             }
@@ -441,13 +470,13 @@ fn streams(
     join: &JoinedRelation,
     both: impl Fn(Option<&Row>, Option<&Row>) -> Row + Clone + Send + Sync + 'static,
 ) -> Events {
-    let JoinStrategy::Streams(within) = &join.how else { unreachable!("only stream-stream joins use WITHIN") };
+    let JoinStrategy::Streams(within) = &join.strategy else { unreachable!("only stream-stream joins use WITHIN") };
     let swaps = join.kind == JoinKind::Right;
     let (before, after) = if swaps { (within.after, within.before) } else { (within.before, within.after) };
     let windows = JoinWindows::of_time_difference(before.max(after)).before(before).after(after);
     let windows = match within.grace {
         Some(grace) => windows.grace(grace),
-        None => windows.grace(GRACE.saturating_sub(before + after)).eager(),
+        None => windows.grace(DEFAULT_GRACE_BASE.saturating_sub(before + after)).emit_unmatched_eagerly(),
     };
     match join.kind {
         JoinKind::Inner => left.join(right, move |a, b| Some(both(Some(a), Some(b))), windows),
@@ -458,7 +487,7 @@ fn streams(
 }
 
 /// Appends the window timestamps to a serialized key.
-pub(crate) fn with_window(mut key: Key, windowing: Windowing, (start, end): (Timestamp, Timestamp)) -> Key {
+pub(crate) fn append_window(mut key: Key, windowing: Windowing, (start, end): (Timestamp, Timestamp)) -> Key {
     if windowing == Windowing::Session {
         key.extend_from_slice(&end.0.to_be_bytes());
     }

@@ -1,18 +1,21 @@
 //! The catalog of streams, tables, types and settings, and the execution of statements against it.
 
-use crate::ast::{Assert, ColumnDefinition, Create, From, Item, Kind as Written, Role, Select, Statement, Steer};
-use crate::compile::{Compiler, UserDefinedTypes, nearest};
-use crate::error::{Refused, Result, refuse};
+use crate::ast::{
+    Assert, ColumnDefinition, Create, ExpressionKind as Written, FromClause, Item, QueryControl, Role, Select,
+    Statement,
+};
+use crate::compile::{Compiler, UserDefinedTypes, suggest_name};
+use crate::error::{Result, SqlError, reject};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Registry, Schemas};
-use crate::lexer::{Kind as TokenKind, substitute, tokens};
+use crate::lexer::{TokenType as TokenKind, substitute, tokens};
 use crate::names::Name;
 use crate::parser::Parser;
 use crate::planner::plan::{Plan, plan};
-use crate::planner::query::{Answer, Persistent, UnresolvedQuery};
+use crate::planner::query::{PersistentQuery, TransientQuery, UnresolvedQuery};
 use crate::planner::relation::SourceResolver;
-use crate::source::{FormatDefaults, Options, PSEUDO, Source, create, declared, of_role};
-use crate::types::{Type, quoted};
+use crate::source::{FormatDefaults, PSEUDO_COLUMNS, Source, WithOptions, columns_with_role, create, resolve_columns};
+use crate::types::{Type, quote_identifier};
 use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +39,7 @@ pub struct Catalog {
 
 /// The kind of listing that a `SHOW` or `DESCRIBE` statement returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum About {
+pub enum ListingKind {
     /// `SHOW STREAMS`.
     Streams,
     /// `SHOW TABLES`.
@@ -55,7 +58,7 @@ pub enum About {
 
 /// The action that the caller must take for an executed statement.
 #[derive(Debug)]
-pub enum Outcome {
+pub enum StatementOutcome {
     /// No action is needed. Contains a status message.
     Done(String),
     /// A stream or table was declared. Create its topic if it specifies a partition count and the topic does not exist.
@@ -63,7 +66,7 @@ pub enum Outcome {
     /// Display a table.
     Table {
         /// The kind of listing.
-        about: About,
+        listing_kind: ListingKind,
         /// The column names.
         columns: Vec<&'static str>,
         /// The rows.
@@ -76,14 +79,14 @@ pub enum Outcome {
     /// Show the topology of a running query.
     ExplainQuery(String),
     /// Pause, resume or terminate a running query.
-    Steer {
+    ControlQuery {
         /// The action to apply.
-        what: Steer,
+        action: QueryControl,
         /// The query ID, or `None` for all queries.
         query: Option<String>,
     },
     /// Start a persistent query, which writes to a topic.
-    Persistent(Arc<Persistent>),
+    Persistent(Arc<PersistentQuery>),
     /// The result of a `SELECT` without `FROM`.
     Row {
         /// The column names and types.
@@ -92,7 +95,7 @@ pub enum Outcome {
         row: Vec<Value>,
     },
     /// Run a transient query and return its results to the client.
-    Answer(Arc<Answer>),
+    Transient(Arc<TransientQuery>),
     /// Produce a record.
     Insert(InsertedRecord),
     /// Assert that this is the next record of its topic. Used only in tests.
@@ -125,7 +128,7 @@ pub struct InsertedRecord {
 
 /// Splits text into statements, each with its byte offset.
 #[must_use]
-pub fn statements(text: &str) -> Vec<(usize, &str)> {
+pub fn split_statements(text: &str) -> Vec<(usize, &str)> {
     let (mut found, mut start, mut at) = (Vec::new(), 0, 0);
     let bytes = text.as_bytes();
     let end_after =
@@ -162,7 +165,7 @@ pub fn is_change(statement: &str) -> bool {
                 | Statement::Alter { .. }
                 | Statement::CreateType { .. }
                 | Statement::DropType { .. }
-                | Statement::Steer(..)
+                | Statement::QueryControl(..)
         ))
     )
 }
@@ -204,9 +207,9 @@ impl Catalog {
     /// # Errors
     ///
     /// Fails if a value carries a schema ID and the registry cannot be queried.
-    pub fn guess(&mut self, name: &str, topic: &str, samples: &[crate::Sample<'_>]) -> Result<()> {
+    pub fn infer_stream(&mut self, name: &str, topic: &str, samples: &[crate::Sample<'_>]) -> Result<()> {
         if let Some((registry, value)) = self.registry.as_ref().zip(samples.iter().find_map(|(_, value)| *value)) {
-            registry.fetch(value).map_err(|why| Refused::new(0, why))?;
+            registry.fetch(value).map_err(|reason| SqlError::new(0, reason))?;
         }
         self.sources
             .insert(name.to_owned(), Arc::new(crate::infer::source(name, topic, samples, self.registry.as_ref())));
@@ -243,12 +246,12 @@ impl Catalog {
 
     /// Returns the name and `CREATE TYPE` statement of each user-defined type.
     pub fn types(&self) -> impl Iterator<Item = (&str, String)> {
-        self.types.iter().map(|(name, of)| (name.as_str(), format!("CREATE TYPE {} AS {of}", quoted(name))))
+        self.types.iter().map(|(name, ty)| (name.as_str(), format!("CREATE TYPE {} AS {ty}", quote_identifier(name))))
     }
 
     /// Returns the declarations of the named types that a valid `statement` may refer to.
     #[must_use]
-    pub fn types_in(&self, statement: &str) -> Vec<String> {
+    pub fn referenced_types(&self, statement: &str) -> Vec<String> {
         let names = tokens(statement).into_iter().flatten().filter_map(|token| match token.kind {
             TokenKind::Word(name) | TokenKind::Quoted(name) => Some(name),
             _ => None,
@@ -258,12 +261,12 @@ impl Catalog {
     }
 
     /// Removes a stream or table from the catalog.
-    pub fn forget_source(&mut self, name: &str) {
+    pub fn remove_source(&mut self, name: &str) {
         self.sources.remove(name);
     }
 
     /// Removes a type from the catalog.
-    pub fn forget_type(&mut self, name: &str) {
+    pub fn remove_type(&mut self, name: &str) {
         self.types.remove(name);
     }
 
@@ -276,8 +279,8 @@ impl Catalog {
         if text.contains("${") { substitute(text, &self.variables) } else { Ok(text.to_owned()) }
     }
 
-    fn defaults(&self) -> Result<FormatDefaults> {
-        let format = |name: &str| self.setting(name).map(|format| Format::named(0, format)).transpose();
+    fn format_defaults(&self) -> Result<FormatDefaults> {
+        let format = |name: &str| self.setting(name).map(|format| Format::from_name(0, format)).transpose();
         Ok(FormatDefaults {
             key: format("ksql.persistence.default.format.key")?.unwrap_or(Format::Kafka),
             value: format("ksql.persistence.default.format.value")?,
@@ -292,12 +295,12 @@ impl Catalog {
     /// # Errors
     ///
     /// Fails if the statement is rejected, in which case the catalog is unchanged.
-    pub fn execute(&mut self, text: &str) -> Result<Outcome> {
+    pub fn execute(&mut self, text: &str) -> Result<StatementOutcome> {
         let text = self.substitute(text)?;
         let mut parser = Parser::new(&text)?;
         match parser.statement()? {
-            Some(statement) => self.run(statement, &parser.canonical()),
-            None => Ok(Outcome::Done(String::new())),
+            Some(statement) => self.run(statement, &parser.canonical_text()),
+            None => Ok(StatementOutcome::Done(String::new())),
         }
     }
 
@@ -307,7 +310,7 @@ impl Catalog {
     /// # Errors
     ///
     /// Fails in the same cases as [`Catalog::execute`].
-    pub fn restore(&mut self, text: &str) -> Result<Outcome> {
+    pub fn restore(&mut self, text: &str) -> Result<StatementOutcome> {
         self.is_restoring = true;
         let outcome = self.execute(text);
         self.is_restoring = false;
@@ -315,30 +318,33 @@ impl Catalog {
     }
 
     /// Executes a parsed statement. `text` is its canonical form, from which query IDs are derived.
-    fn run(&mut self, statement: Statement, text: &str) -> Result<Outcome> {
-        let done = |text: String| Ok(Outcome::Done(text));
+    fn run(&mut self, statement: Statement, text: &str) -> Result<StatementOutcome> {
+        let done = |text: String| Ok(StatementOutcome::Done(text));
         match statement {
             Statement::CreateSource(create, columns) => self.create_source(&create, &columns),
             Statement::CreateAs(create, select) => self.create_as(&create, &select, text),
             Statement::InsertSelect(name, select) => self.insert_select(&name, &select, text),
             Statement::InsertValues { name, columns, values } => {
-                self.insert(&name, &columns, &values).map(Outcome::Insert)
+                self.build_insert_record(&name, &columns, &values).map(StatementOutcome::Insert)
             }
             Statement::Drop { name, is_table, if_exists, delete_topic } => {
                 self.drop_source(&name, is_table, if_exists, delete_topic)
             }
             Statement::Alter { name, is_table, columns } => self.alter(&name, is_table, &columns),
-            Statement::CreateType { name, if_not_exists, of } => {
+            Statement::CreateType { name, if_not_exists, ty } => {
                 if self.types.contains_key(&name.text) && !if_not_exists {
-                    return refuse(name.at, format!("a type named {} already exists; DROP TYPE {0} first", name.text));
+                    return reject(
+                        name.position,
+                        format!("a type named {} already exists; DROP TYPE {0} first", name.text),
+                    );
                 }
-                let of = Type::resolve(&of, &self.types)?;
-                crate::limits::check_type(name.at, &of)?;
-                self.types.entry(name.text.clone()).or_insert(of);
+                let ty = Type::resolve(&ty, &self.types)?;
+                crate::limits::check_type(name.position, &ty)?;
+                self.types.entry(name.text.clone()).or_insert(ty);
                 done(format!("{} is defined as a type", name.text))
             }
             Statement::DropType { name, if_exists } => match self.types.remove(&name.text) {
-                None if !if_exists => refuse(name.at, format!("there is no type {}", name.text)),
+                None if !if_exists => reject(name.position, format!("there is no type {}", name.text)),
                 _ => done(format!("there is no type {} any more", name.text)),
             },
             Statement::Set(name, value) => {
@@ -357,38 +363,42 @@ impl Catalog {
                 self.variables.retain(|known, _| !known.eq_ignore_ascii_case(&name));
                 done(format!("{name} is not defined"))
             }
-            Statement::Show { what } => self.show(&what),
+            Statement::Show { object_type: action } => self.show(&action),
             Statement::Describe { name, is_function } => self.describe(&name, is_function),
             Statement::Explain(statement) => self.explain(*statement, text),
-            Statement::ExplainQuery(query) => Ok(Outcome::ExplainQuery(query.text)),
-            Statement::Steer(what, query) => Ok(Outcome::Steer { what, query: query.map(|query| query.text) }),
-            Statement::Select(select) if select.from.name.text.is_empty() => self.row(&select),
-            Statement::Select(select) => self.answer(&select).map(|answer| Outcome::Answer(Arc::new(answer))),
-            Statement::Print { topic, from_beginning, limit } => {
-                Ok(Outcome::Print { topic: topic.text, from_beginning, limit })
+            Statement::ExplainQuery(query) => Ok(StatementOutcome::ExplainQuery(query.text)),
+            Statement::QueryControl(action, query) => {
+                Ok(StatementOutcome::ControlQuery { action, query: query.map(|query| query.text) })
             }
-            Statement::Assert(assert) => self.assert(assert),
+            Statement::Select(select) if select.from.name.text.is_empty() => self.row(&select),
+            Statement::Select(select) => {
+                self.plan_transient(&select).map(|transient| StatementOutcome::Transient(Arc::new(transient)))
+            }
+            Statement::Print { topic, from_beginning, limit } => {
+                Ok(StatementOutcome::Print { topic: topic.text, from_beginning, limit })
+            }
+            Statement::Assert(assert) => self.execute_assert(assert),
         }
     }
 
     /// Evaluates a `SELECT` without `FROM`.
-    fn row(&self, select: &Select) -> Result<Outcome> {
+    fn row(&self, select: &Select) -> Result<StatementOutcome> {
         let (mut columns, mut row) = (Vec::new(), Vec::new());
         for (at, item) in &select.items {
             let Item::Value(written, name) = item else {
-                return refuse(*at, "there is nothing to read here; write FROM and a stream, table or topic");
+                return reject(*at, "there is nothing to read here; write FROM and a stream, table or topic");
             };
             let value = Compiler::new(&[], &self.types, self.clock).compile(written)?;
             let name = name.as_ref().map_or_else(|| format!("KSQL_COL_{}", columns.len()), |name| name.text.clone());
-            row.push(value.constant(*at)?);
-            columns.push((name, value.of));
+            row.push(value.eval_constant(*at)?);
+            columns.push((name, value.ty));
         }
-        Ok(Outcome::Row { columns, row })
+        Ok(StatementOutcome::Row { columns, row })
     }
 
-    fn known(&self, name: &Name) -> Result<&Arc<Source>> {
+    fn lookup_source(&self, name: &Name) -> Result<&Arc<Source>> {
         if name.text.is_empty() {
-            return refuse(name.at, "missing FROM clause; specify a stream, table or topic");
+            return reject(name.position, "missing FROM clause; specify a stream, table or topic");
         }
         match self.sources.get(&name.text) {
             Some(source) => Ok(source),
@@ -398,145 +408,157 @@ impl Catalog {
                 let near = match quoted {
                     Some(known) if **known != known.to_uppercase() => format!("; write `{known}`, in quotes"),
                     Some(known) => format!("; write {known}, without quotes"),
-                    None => nearest(&name.text, &known),
+                    None => suggest_name(&name.text, &known),
                 };
                 let message = format!("there is no stream or table {}{near}", name.text);
-                Err(Refused { missing: Some(name.text.clone()), ..Refused::new(name.at, message) })
+                Err(SqlError { missing_source: Some(name.text.clone()), ..SqlError::new(name.position, message) })
             }
         }
     }
 
-    fn create_source(&mut self, create: &Create, columns: &[ColumnDefinition]) -> Result<Outcome> {
-        let made = self::create(create, columns, &self.types, self.defaults()?)?;
-        if self.keeps_old(create)? {
-            return Ok(Outcome::Done(format!("{} is there already", made.name)));
+    fn create_source(&mut self, create: &Create, columns: &[ColumnDefinition]) -> Result<StatementOutcome> {
+        let created = self::create(create, columns, &self.types, self.format_defaults()?)?;
+        if self.keeps_existing(create)? {
+            return Ok(StatementOutcome::Done(format!("{} is there already", created.name)));
         }
-        self.register(create, made).map(Outcome::Declared)
+        self.register(create, created).map(StatementOutcome::Declared)
     }
 
     /// Returns whether `IF NOT EXISTS` keeps an existing stream or table. Fails on a name conflict without
     /// `OR REPLACE`.
-    fn keeps_old(&self, create: &Create) -> Result<bool> {
+    fn keeps_existing(&self, create: &Create) -> Result<bool> {
         let name = &create.name;
         match self.sources.get(&name.text) {
             None => Ok(false),
             Some(_) if create.if_not_exists => Ok(true),
             Some(_) if create.or_replace => Ok(false),
-            Some(_) => {
-                refuse(name.at, format!("{0} already exists; use CREATE OR REPLACE, or DROP {0} first", name.text))
-            }
+            Some(_) => reject(
+                name.position,
+                format!("{0} already exists; use CREATE OR REPLACE, or DROP {0} first", name.text),
+            ),
         }
     }
 
-    fn register(&mut self, create: &Create, made: Source) -> Result<Arc<Source>> {
-        if let Some(old) = self.sources.get(&made.name) {
-            check_replaced(create.name.at, old, &made)?;
+    fn register(&mut self, create: &Create, created: Source) -> Result<Arc<Source>> {
+        if let Some(old) = self.sources.get(&created.name) {
+            check_replacement(create.name.position, old, &created)?;
         }
-        let made = Arc::new(made);
-        self.sources.insert(made.name.clone(), made.clone());
-        Ok(made)
+        let created = Arc::new(created);
+        self.sources.insert(created.name.clone(), created.clone());
+        Ok(created)
     }
 
-    fn plan(&self, select: &Select, keeps: bool) -> Result<Plan> {
-        plan(self, select, keeps)
+    fn plan(&self, select: &Select, is_persistent: bool) -> Result<Plan> {
+        plan(self, select, is_persistent)
     }
 
-    fn drop_source(&mut self, name: &Name, is_table: bool, if_exists: bool, delete_topic: bool) -> Result<Outcome> {
-        let source = match self.known(name) {
+    fn drop_source(
+        &mut self,
+        name: &Name,
+        is_table: bool,
+        if_exists: bool,
+        delete_topic: bool,
+    ) -> Result<StatementOutcome> {
+        let source = match self.lookup_source(name) {
             Ok(source) => source.clone(),
-            Err(_) if if_exists => return Ok(Outcome::Done(format!("there is no {}", name.text))),
-            Err(refused) => return Err(refused),
+            Err(_) if if_exists => return Ok(StatementOutcome::Done(format!("there is no {}", name.text))),
+            Err(error) => return Err(error),
         };
         if source.is_table != is_table {
             let kind = if source.is_table { "TABLE" } else { "STREAM" };
-            return refuse(name.at, format!("{0} is a {kind}; use DROP {kind} {0}", name.text));
+            return reject(name.position, format!("{0} is a {kind}; use DROP {kind} {0}", name.text));
         }
         if delete_topic && source.is_read_only {
-            return refuse(
-                name.at,
+            return reject(
+                name.position,
                 format!("cannot delete the topic of {}: a SOURCE does not own its topic", name.text),
             );
         }
         self.sources.remove(&name.text);
         Ok(match delete_topic {
-            true => Outcome::DeleteTopic(source.topic.clone()),
-            false => Outcome::Done(format!("there is no {} any more; its topic {} stays", name.text, source.topic)),
+            true => StatementOutcome::DeleteTopic(source.topic.clone()),
+            false => {
+                StatementOutcome::Done(format!("there is no {} any more; its topic {} stays", name.text, source.topic))
+            }
         })
     }
 
-    fn alter(&mut self, name: &Name, is_table: bool, columns: &[ColumnDefinition]) -> Result<Outcome> {
-        let source = self.known(name)?.clone();
+    fn alter(&mut self, name: &Name, is_table: bool, columns: &[ColumnDefinition]) -> Result<StatementOutcome> {
+        let source = self.lookup_source(name)?.clone();
         if source.is_table != is_table || source.is_read_only {
-            return refuse(
-                name.at,
+            return reject(
+                name.position,
                 format!("cannot alter {}: it is a SOURCE, or STREAM/TABLE does not match its type", name.text),
             );
         }
         let mut altered = (*source).clone();
-        for column in declared(columns, is_table, &self.types)? {
+        for column in resolve_columns(columns, is_table, &self.types)? {
             if column.role != Role::Value || altered.columns.iter().any(|known| known.name == column.name) {
-                return refuse(name.at, format!("only new value columns can be added to {}", name.text));
+                return reject(name.position, format!("only new value columns can be added to {}", name.text));
             }
             altered.columns.push(column);
         }
-        altered.value = source.value.with_columns(of_role(&altered.columns, &Role::Value));
-        altered.value.check(name.at, false)?;
+        altered.value = source.value.with_columns(columns_with_role(&altered.columns, &Role::Value));
+        altered.value.check(name.position, false)?;
         self.sources.insert(name.text.clone(), Arc::new(altered));
-        Ok(Outcome::Done(format!("added columns to {}", name.text)))
+        Ok(StatementOutcome::Done(format!("added columns to {}", name.text)))
     }
 
     /// Plans a transient query, which may contain subqueries in expressions.
-    fn answer(&self, select: &Select) -> Result<Answer> {
-        let (mut known, mut inner, mut refused) = (select.clone(), Vec::new(), None);
+    fn plan_transient(&self, select: &Select) -> Result<TransientQuery> {
+        let (mut known, mut inner, mut error) = (select.clone(), Vec::new(), None);
         if select.emit.is_none() {
-            known.each_query(&mut |one| {
+            known.for_each_subquery(&mut |one| {
                 let Written::Query(query) = &one.kind else { return };
-                match self.value(one.at, query) {
+                match self.value(one.pos, query) {
                     // The subquery's type is known now; its rows are filled in later.
-                    Ok((answer, of)) => {
-                        inner.push(Arc::new(answer));
-                        one.kind = Written::Known(Vec::new(), of);
+                    Ok((transient, ty)) => {
+                        inner.push(Arc::new(transient));
+                        one.kind = Written::SubqueryResult(Vec::new(), ty);
                     }
-                    Err(why) => refused = refused.take().or(Some(why)),
+                    Err(reason) => error = error.take().or(Some(reason)),
                 }
             });
         }
-        if let Some(refused) = refused {
-            return Err(refused);
+        if let Some(error) = error {
+            return Err(error);
         }
         let open = |inner| Box::new(UnresolvedQuery { select: select.clone(), catalog: self.clone(), inner });
-        Ok(Answer { open: Some(inner).filter(|inner| !inner.is_empty()).map(open), ..self.closed(&known)? })
+        Ok(TransientQuery {
+            open: Some(inner).filter(|inner| !inner.is_empty()).map(open),
+            ..self.plan_resolved(&known)?
+        })
     }
 
     /// Plans a single-column subquery and returns it with its column type.
-    fn value(&self, at: usize, query: &Select) -> Result<(Answer, Type)> {
+    fn value(&self, at: usize, query: &Select) -> Result<(TransientQuery, Type)> {
         if query.emit.is_some() {
-            return refuse(at, "EMIT is not allowed in this subquery: it must finish before the outer query starts");
+            return reject(at, "EMIT is not allowed in this subquery: it must finish before the outer query starts");
         }
-        let answer = self.answer(query)?;
-        match &answer.columns[..] {
-            [(_, of)] => {
-                let of = of.clone();
-                Ok((answer, of))
+        let transient = self.plan_transient(query)?;
+        match &transient.columns[..] {
+            [(_, ty)] => {
+                let ty = ty.clone();
+                Ok((transient, ty))
             }
-            columns => refuse(at, format!("the subquery returns {} columns; expected one", columns.len())),
+            columns => reject(at, format!("the subquery returns {} columns; expected one", columns.len())),
         }
     }
 
     /// Plans a transient query that has no unresolved subqueries.
-    pub(crate) fn closed(&self, select: &Select) -> Result<Answer> {
+    pub(crate) fn plan_resolved(&self, select: &Select) -> Result<TransientQuery> {
         let mut plan = self.plan(select, false)?;
         if let Some(one) = select.partition_by.first() {
-            return refuse(one.at, "PARTITION BY applies only to queries that write to a topic; remove it");
+            return reject(one.pos, "PARTITION BY applies only to queries that write to a topic; remove it");
         }
-        let follows = select.emit.is_some();
-        if follows && let Some((by, _)) = select.order_by.first() {
-            return refuse(by.at, "an unbounded result cannot be sorted; remove EMIT CHANGES or ORDER BY");
+        let is_push = select.emit.is_some();
+        if is_push && let Some((by, _)) = select.order_by.first() {
+            return reject(by.pos, "an unbounded result cannot be sorted; remove EMIT CHANGES or ORDER BY");
         }
-        let columns = plan.columns.iter().map(|column| (column.name.clone(), column.value.of.clone())).collect();
+        let columns = plan.columns.iter().map(|column| (column.name.clone(), column.value.ty.clone())).collect();
         let is_window = |value: &Expr| {
             let column = value.as_column().filter(|_| plan.group.is_none()).map(|at| &plan.relation.columns[at]);
-            column.is_some_and(|column| PSEUDO[3..].contains(&column.name.as_str()))
+            column.is_some_and(|column| PSEUDO_COLUMNS[3..].contains(&column.name.as_str()))
         };
         let is_key = |column: &crate::planner::plan::ResultColumn| {
             let is_one = plan.keys.iter().flatten().any(|key| *key == column.value);
@@ -547,37 +569,40 @@ impl Catalog {
             .columns
             .iter()
             .map(|column| &column.value)
-            .chain(plan.order.iter().map(|(by, _)| by))
+            .chain(plan.order_by.iter().map(|(by, _)| by))
             .cloned()
             .collect();
-        plan.use_columns(evaluated);
-        Ok(Answer { plan, follows, columns, keys, open: None })
+        plan.mark_used_columns(evaluated);
+        Ok(TransientQuery { plan, is_push, columns, keys, open: None })
     }
 
-    fn assert(&self, assert: Assert) -> Result<Outcome> {
+    fn execute_assert(&self, assert: Assert) -> Result<StatementOutcome> {
         match assert {
-            Assert::Values { name, columns, values } => self.insert(&name, &columns, &values).map(Outcome::Expect),
+            Assert::Values { name, columns, values } => {
+                self.build_insert_record(&name, &columns, &values).map(StatementOutcome::Expect)
+            }
             Assert::Topic { name } => {
-                Err(Refused::unsupported(name.at, "ASSERT TOPIC is not supported yet; use SHOW TOPICS"))
+                Err(SqlError::unsupported(name.position, "ASSERT TOPIC is not supported yet; use SHOW TOPICS"))
             }
             Assert::Source { name, is_table, columns, settings } => {
-                let source = self.known(&name)?;
-                Options::new(name.at, &settings)?;
-                let wanted = declared(&columns, is_table, &self.types)?;
-                let wanted = wanted.iter().map(|column| (&column.name, &column.of, &column.role));
-                let is_same = source.columns.iter().map(|column| (&column.name, &column.of, &column.role)).eq(wanted);
+                let source = self.lookup_source(&name)?;
+                WithOptions::new(name.position, &settings)?;
+                let expected = resolve_columns(&columns, is_table, &self.types)?;
+                let expected = expected.iter().map(|column| (&column.name, &column.data_type, &column.role));
+                let is_same =
+                    source.columns.iter().map(|column| (&column.name, &column.data_type, &column.role)).eq(expected);
                 if source.is_table != is_table || !is_same {
-                    return refuse(name.at, format!("{} has {}", name.text, source.schema()));
+                    return reject(name.position, format!("{} has {}", name.text, source.schema()));
                 }
-                Ok(Outcome::Done(format!("{} matches the assertion", name.text)))
+                Ok(StatementOutcome::Done(format!("{} matches the assertion", name.text)))
             }
         }
     }
 }
 
 impl SourceResolver for Catalog {
-    fn source(&self, from: &From) -> Result<Arc<Source>> {
-        self.known(&from.name).cloned()
+    fn source(&self, from: &FromClause) -> Result<Arc<Source>> {
+        self.lookup_source(&from.name).cloned()
     }
 
     fn types(&self) -> &UserDefinedTypes {
@@ -594,19 +619,19 @@ impl SourceResolver for Catalog {
 }
 
 /// Checks that `CREATE OR REPLACE` only appends value columns or changes the query.
-fn check_replaced(at: usize, old: &Source, made: &Source) -> Result<()> {
-    let name = &made.name;
-    if old.is_read_only || made.is_read_only {
-        return refuse(at, format!("{name} is a SOURCE; DROP {name} first"));
+fn check_replacement(at: usize, old: &Source, created: &Source) -> Result<()> {
+    let name = &created.name;
+    if old.is_read_only || created.is_read_only {
+        return reject(at, format!("{name} is a SOURCE; DROP {name} first"));
     }
-    if old.is_table != made.is_table {
-        return refuse(at, format!("cannot replace a stream with a table or vice versa; DROP {name} first"));
+    if old.is_table != created.is_table {
+        return reject(at, format!("cannot replace a stream with a table or vice versa; DROP {name} first"));
     }
-    if old.key != made.key || old.value.format != made.value.format || old.topic != made.topic {
-        return refuse(at, format!("cannot change the topic, key or value format of {name}; DROP {name} first"));
+    if old.key != created.key || old.value.format != created.value.format || old.topic != created.topic {
+        return reject(at, format!("cannot change the topic, key or value format of {name}; DROP {name} first"));
     }
-    if !made.value.columns.starts_with(&old.value.columns) {
-        return refuse(at, format!("replacing {name} can only append columns; its schema is {}", old.schema()));
+    if !created.value.columns.starts_with(&old.value.columns) {
+        return reject(at, format!("replacing {name} can only append columns; its schema is {}", old.schema()));
     }
     Ok(())
 }

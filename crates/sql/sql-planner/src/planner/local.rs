@@ -2,10 +2,10 @@
 //!
 //! One task processes all partitions of a topic, so equal keys are combined regardless of how they are partitioned.
 
-use crate::planner::query::{Answer, Found};
+use crate::planner::query::{ResultUpdate, TransientQuery};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use streams_dsl::{Fault, GlobalStores, Headers, Incoming, Invalid, MemoryStore, StateStore, Task, Topology};
+use streams_dsl::{GlobalStores, Headers, InputRecord, Invalid, MemoryStore, StateStore, Task, TaskError, Topology};
 use types::{Offset, PartitionId, Timestamp};
 
 /// An input record read from a topic.
@@ -40,18 +40,18 @@ struct InTransitRecord {
 
 /// A transient query running in this process.
 pub struct Local {
-    answer: Arc<Answer>,
+    query: Arc<TransientQuery>,
     topology: Arc<Topology>,
     tasks: Vec<Task>,
     /// Index of the task that reads each topic.
-    readers: Vec<Option<usize>>,
+    task_by_topic: Vec<Option<usize>>,
     globals: GlobalStores,
-    moved: VecDeque<InTransitRecord>,
+    in_transit: VecDeque<InTransitRecord>,
     uncommitted: u32,
 }
 
 /// Number of records between state store commits.
-const COMMIT_EVERY: u32 = 1000;
+const COMMIT_INTERVAL_RECORDS: u32 = 1000;
 
 impl Local {
     /// Prepares a query to receive records.
@@ -59,25 +59,25 @@ impl Local {
     /// # Errors
     ///
     /// Fails if the streams library rejects the topology.
-    pub fn new(answer: &Arc<Answer>) -> Result<Local, Invalid> {
-        let topology = answer.topology()?;
+    pub fn new(query: &Arc<TransientQuery>) -> Result<Local, Invalid> {
+        let topology = query.topology()?;
         let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
-        let (mut tasks, mut readers) = (Vec::new(), vec![None; topology.topics().len()]);
+        let (mut tasks, mut task_by_topic) = (Vec::new(), vec![None; topology.topics().len()]);
         for (id, part) in topology.subtopologies().iter().enumerate() {
-            part.sources.iter().for_each(|topic| readers[*topic] = Some(id));
+            part.sources.iter().for_each(|topic| task_by_topic[*topic] = Some(id));
             let mut task = Task::new(&topology, id, PartitionId(0), &[], open);
             // Callers that wait for the final result do not need every intermediate update.
-            if !answer.follows {
-                task.cache_changes();
+            if !query.is_push {
+                task.enable_record_cache();
             }
             tasks.push(task);
         }
         let globals = GlobalStores::new(&topology, open);
-        let (answer, moved) = (answer.clone(), VecDeque::new());
-        Ok(Local { answer, topology, tasks, readers, globals, moved, uncommitted: 0 })
+        let (query, in_transit) = (query.clone(), VecDeque::new());
+        Ok(Local { query, topology, tasks, task_by_topic, globals, in_transit, uncommitted: 0 })
     }
 
-    /// Returns the index of a topic, for [`Local::take`].
+    /// Returns the index of a topic, for [`Local::process_event`].
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<usize> {
         self.topology.topics().iter().position(|topic| **topic == *name)
@@ -88,23 +88,33 @@ impl Local {
     /// # Errors
     ///
     /// Fails if the query cannot continue. A record that is not in the topic's format is skipped instead.
-    pub fn take(&mut self, topic: usize, event: &Event<'_>, found: &mut impl FnMut(Found)) -> Result<(), Fault> {
+    pub fn process_event(
+        &mut self,
+        topic: usize,
+        event: &Event<'_>,
+        found: &mut impl FnMut(ResultUpdate),
+    ) -> Result<(), TaskError> {
         let offset = Offset(event.offset | i64::from(event.partition) << OFFSET_BITS);
         let Event { key, value, headers, .. } = *event;
         // Records in Kafka's oldest message format have no timestamp.
         let timestamp = Timestamp(event.timestamp.max(0));
-        self.process(topic, Incoming { offset, timestamp, key, value, headers }, found)?;
+        self.process(topic, InputRecord { offset, timestamp, key, value, headers }, found)?;
         self.uncommitted += 1;
-        if self.uncommitted == COMMIT_EVERY {
+        if self.uncommitted == COMMIT_INTERVAL_RECORDS {
             self.commit();
         }
-        self.move_on(found)
+        self.process_in_transit(found)
     }
 
-    fn process(&mut self, topic: usize, incoming: Incoming<'_>, found: &mut impl FnMut(Found)) -> Result<(), Fault> {
-        let Some(id) = self.readers.get(topic).copied().flatten() else { return Ok(()) };
+    fn process(
+        &mut self,
+        topic: usize,
+        incoming: InputRecord<'_>,
+        found: &mut impl FnMut(ResultUpdate),
+    ) -> Result<(), TaskError> {
+        let Some(id) = self.task_by_topic.get(topic).copied().flatten() else { return Ok(()) };
         match self.tasks[id].process(&self.globals, topic, incoming, Timestamp(0)) {
-            Err(Fault::Record(_)) => {}
+            Err(TaskError::Record(_)) => {}
             outcome => outcome?,
         }
         self.drain(id, found);
@@ -112,16 +122,16 @@ impl Local {
     }
 
     /// Drains a task's output: results go to `found`, and records for other tasks are queued.
-    fn drain(&mut self, id: usize, found: &mut impl FnMut(Found)) {
+    fn drain(&mut self, id: usize, found: &mut impl FnMut(ResultUpdate)) {
         let output = self.tasks[id].output();
         if output.records().len() == 0 {
             return;
         }
         for record in output.records() {
             let name = &self.topology.topics()[record.topic];
-            match self.answer.read(name, record.key, record.value, record.timestamp) {
+            match self.query.read(name, record.key, record.value, record.timestamp) {
                 Some(result) => found(result),
-                None if self.readers[record.topic].is_some() => self.moved.push_back(InTransitRecord {
+                None if self.task_by_topic[record.topic].is_some() => self.in_transit.push_back(InTransitRecord {
                     topic: record.topic,
                     key: record.key.map(<[u8]>::to_vec),
                     value: record.value.map(<[u8]>::to_vec),
@@ -134,10 +144,10 @@ impl Local {
         output.clear();
     }
 
-    fn move_on(&mut self, found: &mut impl FnMut(Found)) -> Result<(), Fault> {
-        while let Some(InTransitRecord { topic, key, value, timestamp, headers }) = self.moved.pop_front() {
+    fn process_in_transit(&mut self, found: &mut impl FnMut(ResultUpdate)) -> Result<(), TaskError> {
+        while let Some(InTransitRecord { topic, key, value, timestamp, headers }) = self.in_transit.pop_front() {
             let (key, value) = (key.as_deref(), value.as_deref());
-            let incoming = Incoming { offset: Offset(0), timestamp, key, value, headers: &headers };
+            let incoming = InputRecord { offset: Offset(0), timestamp, key, value, headers: &headers };
             self.process(topic, incoming, found)?;
         }
         Ok(())
@@ -153,12 +163,12 @@ impl Local {
     /// # Errors
     ///
     /// Fails if the query cannot continue.
-    pub fn finish(&mut self, found: &mut impl FnMut(Found)) -> Result<(), Fault> {
+    pub fn flush(&mut self, found: &mut impl FnMut(ResultUpdate)) -> Result<(), TaskError> {
         // Flushing a task can feed records to another task, which can in turn feed the next.
         for id in 0..self.tasks.len() {
             self.tasks[id].flush(&self.globals, Timestamp(0))?;
             self.drain(id, found);
-            self.move_on(found)?;
+            self.process_in_transit(found)?;
         }
         for id in 0..self.tasks.len() {
             self.tasks[id].flush(&self.globals, Timestamp(0))?;

@@ -1,14 +1,14 @@
 //! Executable queries: persistent queries, which write to a topic, and transient queries, which return results to a
 //! client.
 
-use crate::ast::{Kind as Written, Select};
-use crate::error::Refused;
+use crate::ast::{ExpressionKind as Written, Select};
+use crate::error::SqlError;
 use crate::expr::Expr;
 use crate::formats::Layout;
-use crate::planner::build::{End, Key, MaybeWindowedKey, build, with_window};
+use crate::planner::build::{End, Key, MaybeWindowedKey, append_window, build};
 use crate::planner::catalog::Catalog;
 use crate::planner::plan::{Plan, empty_row};
-use crate::planner::reader::{KeyRowDecoder, time_of, without_window};
+use crate::planner::reader::{KeyRowDecoder, extract_timestamp, split_window};
 use crate::source::{Source, TimeColumn, Windowing};
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -19,11 +19,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use streams_dsl::{Datum, Headers, Invalid, KStream, Processor, ProcessorContext, Record, StreamsBuilder, Topology};
 use types::Timestamp;
 
-type Fault = streams_dsl::Fault;
+type StreamsFailure = streams_dsl::TaskError;
 
 /// A persistent query, which continuously writes its results to a topic.
 #[derive(Debug)]
-pub struct Persistent {
+pub struct PersistentQuery {
     /// The query ID, stable across restarts: the name of the output stream or table, plus a hash of the statement and
     /// its input types. The hash keeps a query from using the state of a different statement.
     pub id: String,
@@ -35,20 +35,20 @@ pub struct Persistent {
     pub(crate) writer: Writer,
 }
 
-impl Persistent {
+impl PersistentQuery {
     pub(crate) fn new(
         kind: &'static str,
         statement: &str,
         plan: Plan,
         into: Arc<Source>,
         writer: Writer,
-    ) -> Persistent {
+    ) -> PersistentQuery {
         // FNV-1a is implemented inline so that no library upgrade can change the hash.
         let bytes = [statement.as_bytes(), plan.relation.schema().as_bytes()].concat();
         let hash = bytes
             .iter()
             .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3));
-        Persistent { id: format!("{}-{hash:016x}", into.name), kind, plan, into, writer }
+        PersistentQuery { id: format!("{}-{hash:016x}", into.name), kind, plan, into, writer }
     }
 
     /// Returns the input topics.
@@ -69,7 +69,7 @@ impl Persistent {
     /// # Errors
     ///
     /// Fails if the streams library rejects the topology.
-    pub fn layout(&self) -> Result<String, Invalid> {
+    pub fn state_layout(&self) -> Result<String, Invalid> {
         let mut text = self.topology("query")?.to_string();
         self.plan.describe_state(&mut text);
         Ok(text)
@@ -78,18 +78,19 @@ impl Persistent {
     /// Returns whether this query can resume from the offsets and state of `other`. Both must use the same topics, and
     /// their stored state must have the same meaning.
     #[must_use]
-    pub fn goes_on_from(&self, other: &Persistent) -> bool {
-        let has_state = |query: &Persistent| {
+    pub fn can_resume_from(&self, other: &PersistentQuery) -> bool {
+        let has_state = |query: &PersistentQuery| {
             let topology = query.topology("query");
             topology.map_or(true, |topology| topology.subtopologies().iter().any(|part| !part.stores.is_empty()))
         };
         self.topics() == other.topics()
             && self.into.topic == other.into.topic
-            && (!has_state(self) && !has_state(other) || self.plan.meaning() == other.plan.meaning())
+            && (!has_state(self) && !has_state(other)
+                || self.plan.state_fingerprint() == other.plan.state_fingerprint())
     }
 
     /// Defines the query's topology.
-    pub fn define(&self, builder: &StreamsBuilder) {
+    pub fn define_topology(&self, builder: &StreamsBuilder) {
         build(builder, &self.plan, TopicSink { writer: self.writer.clone(), topic: self.into.topic.clone() });
     }
 
@@ -99,7 +100,7 @@ impl Persistent {
     ///
     /// Fails if the streams library rejects the topology.
     pub fn topology(&self, application_id: &str) -> Result<Arc<Topology>, Invalid> {
-        Topology::build(application_id, |builder| self.define(builder))
+        Topology::build(application_id, |builder| self.define_topology(builder))
     }
 }
 
@@ -109,11 +110,11 @@ pub(crate) enum OutputKey {
     /// The key is null.
     None,
     /// The key bytes are passed through unchanged.
-    Same,
+    Unchanged,
     /// The key is converted from the first layout to the second.
-    Written(Layout, Layout),
+    Converted(Layout, Layout),
     /// The key is computed from these expressions.
-    Of(Layout, Vec<Expr>),
+    Computed(Layout, Vec<Expr>),
 }
 
 /// Serializes result rows to records.
@@ -128,17 +129,17 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    fn key(&self, key: &Key, window: Option<(Timestamp, Timestamp)>) -> Result<Option<Key>, Fault> {
+    fn key(&self, key: &Key, window: Option<(Timestamp, Timestamp)>) -> Result<Option<Key>, StreamsFailure> {
         let written = match &self.key {
-            OutputKey::Written(from, to) => {
-                let Some((bare, _)) = without_window(key, self.window.filter(|_| window.is_none())) else {
+            OutputKey::Converted(from, to) => {
+                let Some((bare, _)) = split_window(key, self.window.filter(|_| window.is_none())) else {
                     return Ok(None);
                 };
                 let mut parts = vec![Value::Null; from.columns.len()];
                 if from.decode(bare, |_| true, |at, value| parts[at] = value).is_none() {
                     return Ok(None);
                 }
-                let Some(mut written) = to.write(&parts).map_err(|error| Fault::Result(error.into()))? else {
+                let Some(mut written) = to.write(&parts).map_err(|error| StreamsFailure::Result(error.into()))? else {
                     return Ok(None);
                 };
                 written.extend_from_slice(&key[bare.len()..]);
@@ -147,7 +148,7 @@ impl Writer {
             _ => key.clone(),
         };
         Ok(Some(match (self.window, window) {
-            (Some(windowing), Some(window)) => with_window(written, windowing, window),
+            (Some(windowing), Some(window)) => append_window(written, windowing, window),
             _ => written,
         }))
     }
@@ -160,7 +161,7 @@ struct TopicSink {
 }
 
 impl End for TopicSink {
-    fn take<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>) {
+    fn consume<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>) {
         let writer = Arc::new(self.writer);
         results.process(&[], move || WriteRows { writer: writer.clone(), values: Vec::new() }).to(&self.topic);
     }
@@ -180,12 +181,12 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, Option<Row>>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), StreamsFailure> {
         let writer = &*self.writer;
-        let made = match &writer.key {
+        let output_key = match &writer.key {
             OutputKey::None => None,
-            OutputKey::Same if writer.window.is_none() => None,
-            OutputKey::Of(layout, by) => {
+            OutputKey::Unchanged if writer.window.is_none() => None,
+            OutputKey::Computed(layout, by) => {
                 let of_key = || record.key.and_then(|key| writer.keys.row(key.key()));
                 let row = record.value.as_ref().map(|row| row.0.clone()).or_else(of_key);
                 let row = row.unwrap_or_else(|| empty_row(writer.keys.width));
@@ -193,7 +194,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
                 if parts.len() == 1 && parts[0].is_null() {
                     None
                 } else {
-                    layout.write(&parts).map_err(|error| Fault::Result(error.into()))?
+                    layout.write(&parts).map_err(|error| StreamsFailure::Result(error.into()))?
                 }
             }
             _ => match record.key {
@@ -204,29 +205,37 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
         let mut timestamp = record.timestamp;
         let value = match record.value {
             Some(Row(row)) => {
-                if let Some((column, how)) = &writer.time {
+                if let Some((column, time_column)) = &writer.time {
                     // Drop records whose timestamp cannot be extracted.
-                    let Some(time) = time_of(&column.value(row), how).filter(|time| *time >= 0) else { return Ok(()) };
+                    let Some(time) = extract_timestamp(&column.value(row), time_column).filter(|time| *time >= 0)
+                    else {
+                        return Ok(());
+                    };
                     timestamp = Timestamp(time);
                 }
                 self.values.clear();
                 self.values.extend(writer.values.iter().map(|one| one.value(row)));
-                writer.value.write(&self.values).map_err(|error| Fault::Result(error.into()))?
+                writer.value.write(&self.values).map_err(|error| StreamsFailure::Result(error.into()))?
             }
             None => None,
         };
         // Most keys pass through unchanged.
-        let same = record.key.filter(|_| matches!(writer.key, OutputKey::Same) && writer.window.is_none());
-        context.forward_by(same.map(MaybeWindowedKey::key).or(made.as_ref()), &value, timestamp, record.headers)
+        let same = record.key.filter(|_| matches!(writer.key, OutputKey::Unchanged) && writer.window.is_none());
+        context.forward_borrowed(
+            same.map(MaybeWindowedKey::key).or(output_key.as_ref()),
+            &value,
+            timestamp,
+            record.headers,
+        )
     }
 }
 
 /// A transient query, whose results are returned to a client.
 #[derive(Debug)]
-pub struct Answer {
+pub struct TransientQuery {
     pub(crate) plan: Plan,
     /// Whether the query keeps running after the existing records (a push query).
-    pub follows: bool,
+    pub is_push: bool,
     /// The column names and types.
     pub columns: Vec<(String, Type)>,
     /// For each column, whether it is part of the table's key. All false for streams.
@@ -241,12 +250,12 @@ pub(crate) struct UnresolvedQuery {
     pub(crate) select: Select,
     pub(crate) catalog: Catalog,
     /// The subqueries, in statement order.
-    pub(crate) inner: Vec<Arc<Answer>>,
+    pub(crate) inner: Vec<Arc<TransientQuery>>,
 }
 
 /// A result row, or the deletion of one.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct ResultUpdate {
     /// The key that identifies a table row.
     pub key: Option<Vec<u8>>,
     /// The selected columns followed by the `ORDER BY` values. `None` for a deletion.
@@ -255,7 +264,7 @@ pub struct Found {
     pub timestamp: Timestamp,
 }
 
-impl Answer {
+impl TransientQuery {
     /// Name of the virtual output topic, which exists only inside the process.
     pub const TOPIC: &str = "answers";
 
@@ -272,14 +281,14 @@ impl Answer {
     /// Returns whether a topic is used only for lookups, as the table side of a join or in a subquery. Such a topic
     /// must be read from the beginning even if the query starts at the latest offset.
     #[must_use]
-    pub fn only_looks_up(&self, topic: &str) -> bool {
+    pub fn is_lookup_only(&self, topic: &str) -> bool {
         !self.plan.relation.is_driven_by(topic)
     }
 
-    /// Returns the subqueries. Evaluate them first, then pass their rows to [`Answer::knowing`] to get the query to
+    /// Returns the subqueries. Evaluate them first, then pass their rows to [`Answer::with_subquery_results`] to get the query to
     /// run.
     #[must_use]
-    pub fn inner(&self) -> &[Arc<Answer>] {
+    pub fn inner(&self) -> &[Arc<TransientQuery>] {
         self.open.as_ref().map_or(&[], |open| &open.inner)
     }
 
@@ -288,19 +297,19 @@ impl Answer {
     /// # Errors
     ///
     /// Fails if a scalar subquery returned more than one row.
-    pub fn knowing(&self, rows: Vec<Vec<Vec<Value>>>) -> Result<Answer, Refused> {
+    pub fn with_subquery_results(&self, rows: Vec<Vec<Vec<Value>>>) -> Result<TransientQuery, SqlError> {
         let open = self.open.as_ref().expect("the caller has evaluated the subqueries");
         let mut select = open.select.clone();
         let mut known = open.inner.iter().zip(rows);
-        select.each_query(&mut |one| {
+        select.for_each_subquery(&mut |one| {
             if let Some((inner, rows)) = known.next() {
                 let values = rows.into_iter().filter_map(|row| row.into_iter().next()).collect();
-                one.kind = Written::Known(values, inner.columns[0].1.clone());
+                one.kind = Written::SubqueryResult(values, inner.columns[0].1.clone());
             }
         });
-        let mut answer = open.catalog.closed(&select)?;
-        answer.plan.left_out = Arc::clone(&self.plan.left_out);
-        Ok(answer)
+        let mut transient = open.catalog.plan_resolved(&select)?;
+        transient.plan.skipped_records = Arc::clone(&self.plan.skipped_records);
+        Ok(transient)
     }
 
     /// Returns whether the result is a table, in which only the last row of each key counts.
@@ -311,14 +320,14 @@ impl Answer {
 
     /// Returns the number of records skipped so far because they are not in their topic's format.
     #[must_use]
-    pub fn left_out(&self) -> u64 {
-        self.plan.left_out.load(Relaxed)
+    pub fn skipped_records(&self) -> u64 {
+        self.plan.skipped_records.load(Relaxed)
     }
 
     /// Returns whether results can be shown as they arrive, because they are not replaced or sorted later.
     #[must_use]
-    pub fn is_immediate(&self) -> bool {
-        self.follows || !self.is_table() && self.plan.order.is_empty()
+    pub fn can_stream_results(&self) -> bool {
+        self.is_push || !self.is_table() && self.plan.order_by.is_empty()
     }
 
     /// Returns the `LIMIT`, if any.
@@ -343,7 +352,7 @@ impl Answer {
                     columns,
                     keys,
                     window: self.plan.windowing(),
-                    follows: self.follows,
+                    is_push: self.is_push,
                     is_table: self.is_table(),
                 },
             );
@@ -357,19 +366,25 @@ impl Answer {
 
     /// Decodes a record that the topology wrote to the output topic. Returns `None` for other topics.
     #[must_use]
-    pub fn read(&self, topic: &str, key: Option<&[u8]>, value: Option<&[u8]>, timestamp: Timestamp) -> Option<Found> {
+    pub fn read(
+        &self,
+        topic: &str,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        timestamp: Timestamp,
+    ) -> Option<ResultUpdate> {
         let row = value.and_then(|value| Row::decode(value).ok());
-        (topic == Answer::TOPIC).then(|| Found { key: key.map(<[u8]>::to_vec), row, timestamp })
+        (topic == TransientQuery::TOPIC).then(|| ResultUpdate { key: key.map(<[u8]>::to_vec), row, timestamp })
     }
 
     /// Reduces all results, in arrival order, to the final rows, applying `ORDER BY` and `LIMIT`.
     #[must_use]
-    pub fn finish(&self, results: Vec<Found>) -> Vec<Vec<Value>> {
+    pub fn final_rows(&self, results: Vec<ResultUpdate>) -> Vec<Vec<Value>> {
         let width = self.columns.len();
         let mut rows: Vec<Vec<Value>> = Vec::new();
         if self.is_table() {
             let mut known: BTreeMap<Option<Vec<u8>>, Vec<Value>> = BTreeMap::new();
-            for Found { key, row, .. } in results {
+            for ResultUpdate { key, row, .. } in results {
                 match row {
                     Some(Row(row)) => drop(known.insert(key, row)),
                     None => drop(known.remove(&key)),
@@ -377,14 +392,14 @@ impl Answer {
             }
             rows.extend(known.into_values());
             if rows.is_empty() {
-                rows.extend(self.plan.of_nothing());
+                rows.extend(self.plan.empty_input_row());
             }
         } else {
             rows.extend(results.into_iter().filter_map(|result| result.row.map(|row| row.0)));
         }
-        if !self.plan.order.is_empty() {
+        if !self.plan.order_by.is_empty() {
             rows.sort_by(|a, b| {
-                let by = self.plan.order.iter().enumerate().map(|(at, (_, descends))| {
+                let by = self.plan.order_by.iter().enumerate().map(|(at, (_, descends))| {
                     let order = a[width + at].cmp(&b[width + at]);
                     if *descends { order.reverse() } else { order }
                 });
@@ -401,14 +416,14 @@ struct QueryResultSink {
     columns: Vec<Expr>,
     keys: KeyRowDecoder,
     window: Option<Windowing>,
-    follows: bool,
+    is_push: bool,
     is_table: bool,
 }
 
 impl End for QueryResultSink {
-    fn take<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>) {
+    fn consume<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>) {
         let end = Arc::new(self);
-        results.process(&[], move || ResultRowProcessor(end.clone())).to(Answer::TOPIC);
+        results.process(&[], move || ResultRowProcessor(end.clone())).to(TransientQuery::TOPIC);
     }
 }
 
@@ -422,26 +437,26 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, Option<Row>>,
-    ) -> Result<(), Fault> {
-        let QueryResultSink { columns, keys, window, follows, is_table } = &*self.0;
+    ) -> Result<(), StreamsFailure> {
+        let QueryResultSink { columns, keys, window, is_push, is_table } = &*self.0;
         let key = record.key.map(|key| match (*window, key.window()) {
-            (Some(windowing), Some(window)) => with_window(key.key().clone(), windowing, window),
+            (Some(windowing), Some(window)) => append_window(key.key().clone(), windowing, window),
             _ => key.key().clone(),
         });
         let row = |row: &[Value]| Row(columns.iter().map(|column| column.value(row)).collect());
         let result = match record.value {
             Some(Row(found)) => Some(row(found)),
             // A push query reports a deletion as a row with only its key columns set.
-            None if *follows && *is_table => key.as_ref().and_then(|key| keys.row(key)).map(|found| row(&found)),
+            None if *is_push && *is_table => key.as_ref().and_then(|key| keys.row(key)).map(|found| row(&found)),
             None => None,
         };
-        context.forward_at(&key, &result, record.timestamp, Headers::NONE)
+        context.forward_with_timestamp(&key, &result, record.timestamp, Headers::NONE)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::{Catalog, Outcome};
+    use crate::{Catalog, StatementOutcome};
 
     fn id(of_n: &str, query: &str) -> String {
         let mut catalog = Catalog::new(|| 0);
@@ -452,26 +467,26 @@ mod tests {
             catalog.execute(&declared).expect("a declaration");
         }
         match catalog.execute(query) {
-            Ok(Outcome::Persistent(query)) => query.id.clone(),
+            Ok(StatementOutcome::Persistent(query)) => query.id.clone(),
             other => panic!("{query}: {other:?}"),
         }
     }
 
-    fn planned(query: &str) -> Outcome {
+    fn planned(query: &str) -> StatementOutcome {
         let mut catalog = Catalog::new(|| 0);
         for (kind, name, key) in [("STREAM", "s", "KEY"), ("TABLE", "t", "PRIMARY KEY")] {
             let with = format!("KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON'");
             catalog.execute(&format!("CREATE {kind} {name} (k INT {key}, n INT) WITH ({with})")).expect("a source");
         }
-        catalog.execute(query).unwrap_or_else(|why| panic!("{}", why.in_text(query)))
+        catalog.execute(query).unwrap_or_else(|reason| panic!("{}", reason.with_source(query)))
     }
 
     /// A node refuses to resume a query whose layout has changed, so a change here breaks users' running queries.
     #[test]
     fn subquery_and_union_state_layouts_are_stable() {
         let layout = |query: &str| {
-            let Outcome::Persistent(planned) = planned(query) else { panic!("{query} writes a topic") };
-            format!("{query}\n{}\n", planned.layout().expect("a topology"))
+            let StatementOutcome::Persistent(planned) = planned(query) else { panic!("{query} writes a topic") };
+            format!("{query}\n{}\n", planned.state_layout().expect("a topology"))
         };
         let layouts = [
             "CREATE STREAM o AS SELECT * FROM s WHERE n IN (SELECT n FROM t)",
@@ -490,10 +505,11 @@ mod tests {
     #[test]
     fn join_and_subquery_tables_are_lookup_only() {
         for rest in ["JOIN t ON s.k = t.k", "WHERE n IN (SELECT n FROM t)"] {
-            let Outcome::Answer(answer) = planned(&format!("SELECT s.n FROM s {rest} EMIT CHANGES")) else {
+            let StatementOutcome::Transient(transient) = planned(&format!("SELECT s.n FROM s {rest} EMIT CHANGES"))
+            else {
                 panic!("{rest} is answered")
             };
-            assert_eq!((answer.only_looks_up("s"), answer.only_looks_up("t")), (false, true), "{rest}");
+            assert_eq!((transient.is_lookup_only("s"), transient.is_lookup_only("t")), (false, true), "{rest}");
         }
     }
 

@@ -7,7 +7,7 @@ use crate::planner::build::Key;
 use crate::planner::local::OFFSET_BITS;
 use crate::planner::plan::empty_row;
 use crate::planner::relation::Relation;
-use crate::source::{PSEUDO, Source, TimeColumn, Windowing};
+use crate::source::{PSEUDO_COLUMNS, Source, TimeColumn, Windowing};
 use crate::types::Type;
 use crate::value::{Row, Value};
 use jiff::tz::TimeZone;
@@ -19,7 +19,7 @@ use types::Timestamp;
 type SplitWindowedKey<'k> = (&'k [u8], Option<(i64, i64)>);
 
 /// Splits the window suffix off a serialized key.
-pub(crate) fn without_window(key: &[u8], windowing: Option<Windowing>) -> Option<SplitWindowedKey<'_>> {
+pub(crate) fn split_window(key: &[u8], windowing: Option<Windowing>) -> Option<SplitWindowedKey<'_>> {
     let time = |bytes: &[u8]| Some(i64::from_be_bytes(bytes.try_into().ok()?));
     Some(match windowing {
         None => (key, None),
@@ -39,7 +39,7 @@ pub(crate) fn without_window(key: &[u8], windowing: Option<Windowing>) -> Option
 pub(crate) struct Reader {
     source: Arc<Source>,
     /// For each column of the row, whether the query uses it.
-    used: Vec<bool>,
+    used_columns: Vec<bool>,
     /// Row index of each value column.
     values: Vec<usize>,
     uses_key: bool,
@@ -50,32 +50,32 @@ pub(crate) struct Reader {
     time: Option<usize>,
     /// Whether keys are reserialized in canonical form, because equal keys may arrive as different bytes.
     rewrites_key: bool,
-    own_key: Layout,
+    canonical_key_layout: Layout,
 }
 
 impl Reader {
-    pub(crate) fn new(source: Arc<Source>, mut used: Vec<bool>) -> Reader {
-        let place = |name: &str| source.columns.iter().position(|column| column.name == name);
-        let time = source.time.as_ref().and_then(|time| place(&time.name));
+    pub(crate) fn new(source: Arc<Source>, mut used_columns: Vec<bool>) -> Reader {
+        let index = |name: &str| source.columns.iter().position(|column| column.name == name);
+        let time = source.time.as_ref().and_then(|time| index(&time.name));
         if let Some(at) = time {
-            used[at] = true;
+            used_columns[at] = true;
         }
-        let values: Vec<usize> = source.value.columns.iter().filter_map(|(name, _)| place(name)).collect();
+        let values: Vec<usize> = source.value.columns.iter().filter_map(|(name, _)| index(name)).collect();
         let keys = source.keys();
-        let is_nested = |of: &Type| matches!(of, Type::Struct(_) | Type::Array(_));
+        let is_nested = |ty: &Type| matches!(ty, Type::Struct(_) | Type::Array(_));
         let rewrites_key = match source.key.format {
             Format::Delimited(_) => true,
-            Format::Json => source.is_table || keys != 1 || source.key.columns.iter().any(|(_, of)| is_nested(of)),
+            Format::Json => source.is_table || keys != 1 || source.key.columns.iter().any(|(_, ty)| is_nested(ty)),
             Format::WithSchema(_) => true,
             Format::Kafka | Format::None => false,
         };
         Reader {
-            uses_key: used[..keys].contains(&true) || rewrites_key,
-            uses_value: values.iter().any(|at| used[*at]),
-            uses_row: used.contains(&true) || rewrites_key,
+            uses_key: used_columns[..keys].contains(&true) || rewrites_key,
+            uses_value: values.iter().any(|at| used_columns[*at]),
+            uses_row: used_columns.contains(&true) || rewrites_key,
             rewrites_key,
-            own_key: source.key.own(),
-            used,
+            canonical_key_layout: source.key.internal_key_layout(),
+            used_columns,
             values,
             time,
             source,
@@ -91,17 +91,21 @@ impl Reader {
     /// Decodes a record into its key bytes, row and timestamp. Returns `None` if it is not in the source's format.
     pub(crate) fn read(&self, raw: &RawEvent<'_>) -> Option<(Option<Key>, Option<Row>, Timestamp)> {
         let source = &*self.source;
-        let mut row = if self.uses_row { empty_row(self.used.len()) } else { Vec::new() };
+        let mut row = if self.uses_row { empty_row(self.used_columns.len()) } else { Vec::new() };
         let mut key = raw.key.filter(|_| source.keys() > 0).map(<[u8]>::to_vec);
         let mut window = None;
         if let Some(bytes) = raw.key.filter(|_| source.keys() > 0) {
-            let (bare, found) = without_window(bytes, source.window)?;
+            let (bare, found) = split_window(bytes, source.window)?;
             window = found;
             if self.uses_key {
-                source.key.decode(bare, |at| self.rewrites_key || self.used[at], |at, value| row[at] = value)?;
+                source.key.decode(
+                    bare,
+                    |at| self.rewrites_key || self.used_columns[at],
+                    |at, value| row[at] = value,
+                )?;
             }
             if self.rewrites_key {
-                let mut written = self.own_key.encode(&row[..source.keys()]);
+                let mut written = self.canonical_key_layout.encode(&row[..source.keys()]);
                 if let (Some(written), Some(_)) = (&mut written, found) {
                     written.extend_from_slice(&bytes[bare.len()..]);
                 }
@@ -111,12 +115,14 @@ impl Reader {
         if self.uses_value
             && let Some(value) = raw.value
         {
-            let wants = |at: usize| self.used[self.values[at]];
-            source.value.decode(value, wants, |at, value| row[self.values[at]] = value)?;
+            let is_needed = |at: usize| self.used_columns[self.values[at]];
+            source.value.decode(value, is_needed, |at, value| row[self.values[at]] = value)?;
         }
-        self.headers(raw, &mut row);
+        self.read_headers(raw, &mut row);
         let timestamp = match (self.time, raw.value.is_some() || self.time.is_some_and(|at| at < source.keys())) {
-            (Some(at), true) => Timestamp(time_of(&row[at], source.time.as_ref()?).filter(|time| *time >= 0)?),
+            (Some(at), true) => {
+                Timestamp(extract_timestamp(&row[at], source.time.as_ref()?).filter(|time| *time >= 0)?)
+            }
             _ => raw.timestamp,
         };
         if raw.value.is_none() || !self.uses_row {
@@ -133,9 +139,9 @@ impl Reader {
         Some((key, Some(Row(row)), timestamp))
     }
 
-    fn headers(&self, raw: &RawEvent<'_>, row: &mut [Value]) {
+    fn read_headers(&self, raw: &RawEvent<'_>, row: &mut [Value]) {
         use crate::ast::Role;
-        for (at, column) in self.source.columns.iter().enumerate().filter(|(at, _)| self.used[*at]) {
+        for (at, column) in self.source.columns.iter().enumerate().filter(|(at, _)| self.used_columns[*at]) {
             let bytes = |value: &Option<Vec<u8>>| {
                 value.as_ref().map_or(Value::Null, |value| Value::Bytes(value.as_slice().into()))
             };
@@ -159,7 +165,7 @@ impl Reader {
 }
 
 /// Extracts a timestamp from a column value.
-pub(crate) fn time_of(value: &Value, column: &TimeColumn) -> Option<i64> {
+pub(crate) fn extract_timestamp(value: &Value, column: &TimeColumn) -> Option<i64> {
     match (value, &column.pattern) {
         (Value::Text(text), Some(pattern)) => pattern.read(text, &TimeZone::UTC),
         (value, _) => value.as_i64(),
@@ -171,9 +177,9 @@ pub(crate) fn time_of(value: &Value, column: &TimeColumn) -> Option<i64> {
 pub(crate) struct KeyRowDecoder {
     pub(crate) key: Layout,
     pub(crate) window: Option<Windowing>,
-    pub(crate) places: Vec<Vec<usize>>,
+    pub(crate) key_indexes: Vec<Vec<usize>>,
     /// Row index of the window start, which is followed by the window end.
-    pub(crate) bounds: Option<usize>,
+    pub(crate) window_start_index: Option<usize>,
     pub(crate) width: usize,
 }
 
@@ -182,22 +188,22 @@ impl KeyRowDecoder {
         KeyRowDecoder {
             key: relation.key.clone(),
             window: relation.window,
-            places: relation.keys.iter().map(|equal| equal.iter().filter_map(Expr::as_column).collect()).collect(),
-            bounds: relation.columns.iter().position(|column| column.name == PSEUDO[3]),
+            key_indexes: relation.keys.iter().map(|equal| equal.iter().filter_map(Expr::as_column).collect()).collect(),
+            window_start_index: relation.columns.iter().position(|column| column.name == PSEUDO_COLUMNS[3]),
             width: relation.columns.len(),
         }
     }
 
     pub(crate) fn row(&self, key: &Key) -> Option<Vec<Value>> {
         let mut row = empty_row(self.width);
-        let (bare, window) = without_window(key, self.window)?;
-        if let (Some(at), Some((start, end))) = (self.bounds, window) {
+        let (bare, window) = split_window(key, self.window)?;
+        if let (Some(at), Some((start, end))) = (self.window_start_index, window) {
             (row[at], row[at + 1]) = (Value::BigInt(start), Value::BigInt(end));
         }
         self.key.decode(
             bare,
             |_| true,
-            |at, value| self.places[at].iter().for_each(|place| row[*place] = value.clone()),
+            |at, value| self.key_indexes[at].iter().for_each(|index| row[*index] = value.clone()),
         )?;
         Some(row)
     }

@@ -1,13 +1,13 @@
 //! The input relation of a query: one source, or a join of several.
 
-use crate::ast::{From, Join, JoinKind, Within};
-use crate::compile::{Column, Part, UserDefinedTypes};
-use crate::error::{Refused, Result, refuse};
+use crate::ast::{FromClause, Join, JoinKind, Within};
+use crate::compile::{Column, ColumnRole, UserDefinedTypes};
+use crate::error::{Result, SqlError, reject};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Layout};
 use crate::planner::plan::Plan;
-use crate::source::{PSEUDO, Source, Windowing};
-use conditions::{JoinConditions, all_of};
+use crate::source::{PSEUDO_COLUMNS, Source, Windowing};
+use conditions::{JoinConditions, and_all};
 use std::sync::Arc;
 pub(crate) use subqueries::{Subquery, SubqueryLookup};
 
@@ -27,7 +27,7 @@ pub(crate) struct Relation {
     /// For each key column, the row expressions equal to it. The first plain column among them names it.
     pub(crate) keys: Vec<Vec<Expr>>,
     /// The first source, whose formats are the defaults for the results.
-    pub(crate) first: Arc<Source>,
+    pub(crate) first_source: Arc<Source>,
 }
 
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(crate) enum Node {
     /// The union of the rows of these queries.
     Queries(Vec<Plan>),
     /// The latest window of each key of a windowed table.
-    Latest(Box<Relation>),
+    LatestWindows(Box<Relation>),
     /// The union of these tables, with a synthetic key as the last column.
     KeyedUnion(Vec<Plan>),
     /// The distinct rows. For a table, a synthetic key is added as the last column.
@@ -53,11 +53,11 @@ pub(crate) enum JoinStrategy {
     /// Stream-stream join within a time window.
     Streams(Within),
     /// Stream-table join: each record is matched with the table's current row.
-    Lookup,
+    StreamTable,
     /// Table-table join on the primary key.
-    Tables,
+    TableTable,
     /// Table-table join on a foreign key.
-    Foreign,
+    ForeignKey,
 }
 
 #[derive(Debug)]
@@ -65,21 +65,21 @@ pub(crate) struct JoinedRelation {
     pub(crate) left: Relation,
     pub(crate) right: Relation,
     pub(crate) kind: JoinKind,
-    pub(crate) how: JoinStrategy,
+    pub(crate) strategy: JoinStrategy,
     /// The equi-join expressions of the left and right side, each over that side's row.
     pub(crate) on: [Vec<Expr>; 2],
     /// Additional join condition, over the combined row.
-    pub(crate) also: Option<Expr>,
+    pub(crate) extra_condition: Option<Expr>,
     /// For each side, whether it must be rekeyed before the join.
-    pub(crate) rekeys: [bool; 2],
+    pub(crate) needs_rekey: [bool; 2],
     pub(crate) key: Layout,
     /// Whether synthetic key columns are appended to the row, because no source column always holds the key.
-    pub(crate) has_own_key: bool,
+    pub(crate) has_synthetic_key: bool,
 }
 
 /// Resolves sources by name.
 pub(crate) trait SourceResolver {
-    fn source(&self, from: &From) -> Result<Arc<Source>>;
+    fn source(&self, from: &FromClause) -> Result<Arc<Source>>;
     fn types(&self) -> &UserDefinedTypes;
     fn clock(&self) -> Clock;
     /// Returns the configured maximum array size for an aggregate function, if any.
@@ -87,48 +87,61 @@ pub(crate) trait SourceResolver {
 }
 
 impl Relation {
-    fn of_source(source: Arc<Source>, alias: &str) -> Relation {
+    fn from_source(source: Arc<Source>, alias: &str) -> Relation {
         let columns = source.row(alias);
         Relation {
             is_table: source.is_table,
-            key: source.key.own(),
+            key: source.key.internal_key_layout(),
             window: source.window,
-            keys: (0..source.keys()).map(|at| vec![Expr::column(at, source.columns[at].of.clone())]).collect(),
+            keys: (0..source.keys()).map(|at| vec![Expr::column(at, source.columns[at].data_type.clone())]).collect(),
             node: Node::Source(source.clone(), vec![false; columns.len()]),
             columns,
-            first: source,
+            first_source: source,
         }
     }
 
     /// Returns the latest window of each key, keyed without the window.
-    fn latest(self, at: usize) -> Result<Relation> {
+    fn latest_windows(self, at: usize) -> Result<Relation> {
         if !self.is_table || self.window.is_none() {
             let hint = "it returns the newest window of each key; remove it";
-            return refuse(at, format!("LATEST is for a table with windows: {hint}"));
+            return reject(at, format!("LATEST is for a table with windows: {hint}"));
         }
         let (columns, keys) = (self.columns.clone(), self.keys.clone());
-        let (key, first) = (self.key.clone(), self.first.clone());
-        Ok(Relation { columns, is_table: true, key, window: None, keys, first, node: Node::Latest(Box::new(self)) })
+        let (key, first_source) = (self.key.clone(), self.first_source.clone());
+        Ok(Relation {
+            columns,
+            is_table: true,
+            key,
+            window: None,
+            keys,
+            first_source,
+            node: Node::LatestWindows(Box::new(self)),
+        })
     }
 
-    /// Plans a `FROM` clause with its joins. `keeps` is true if the results are written to a topic.
-    pub(crate) fn read(sources: &dyn SourceResolver, from: &From, joins: &[Join], keeps: bool) -> Result<Relation> {
-        let one = |from: &From| -> Result<Relation> {
+    /// Plans a `FROM` clause with its joins. `is_persistent` is true if the results are written to a topic.
+    pub(crate) fn read(
+        sources: &dyn SourceResolver,
+        from: &FromClause,
+        joins: &[Join],
+        is_persistent: bool,
+    ) -> Result<Relation> {
+        let one = |from: &FromClause| -> Result<Relation> {
             if !from.queries.is_empty() {
-                return Relation::of_queries(sources, from, keeps);
+                return Relation::from_queries(sources, from, is_persistent);
             }
             let source = sources.source(from)?;
             let alias = from.alias.as_ref().unwrap_or(&from.name);
-            let relation = Relation::of_source(source, &alias.text);
-            if from.is_latest { relation.latest(from.name.at) } else { Ok(relation) }
+            let relation = Relation::from_source(source, &alias.text);
+            if from.is_latest { relation.latest_windows(from.name.position) } else { Ok(relation) }
         };
         let mut relation = one(from)?;
         for join in joins {
-            let right = one(&join.with)?;
+            let right = one(&join.source)?;
             let alias = &right.columns[0].table;
             if relation.columns.iter().any(|column| column.table == *alias) {
-                return refuse(
-                    join.with.name.at,
+                return reject(
+                    join.source.name.position,
                     format!("duplicate source name {alias}; add an alias: JOIN {alias} b"),
                 );
             }
@@ -147,17 +160,17 @@ impl Relation {
         let left = self;
         let mut conditions = JoinConditions::read(sources, &left, &right, &join.on)?;
         if right.is_table {
-            conditions.find_by_key(&right.keys);
+            conditions.match_key_columns(&right.keys);
         } else {
             // The order of the conditions is irrelevant, but the order of the key columns matters.
-            let place = |[one, _]: &[Expr; 2]| left.keys.iter().position(|equal| equal.contains(one));
-            conditions.pairs.sort_by_key(|pair| place(pair).unwrap_or(usize::MAX));
+            let key_index = |[one, _]: &[Expr; 2]| left.keys.iter().position(|equal| equal.contains(one));
+            conditions.equi_pairs.sort_by_key(|pair| key_index(pair).unwrap_or(usize::MAX));
         }
-        let on = [0, 1].map(|side| conditions.pairs.iter().map(|pair| pair[side].clone()).collect::<Vec<Expr>>());
-        let also = all_of(conditions.others);
-        let how = left.how(join, &right, &on)?;
+        let on = [0, 1].map(|side| conditions.equi_pairs.iter().map(|pair| pair[side].clone()).collect::<Vec<Expr>>());
+        let also = and_all(conditions.residual);
+        let strategy = left.strategy(join, &right, &on)?;
         if also.is_some() {
-            check_also(join, &how)?;
+            check_extra_condition(join, &strategy)?;
         }
         let sides = [&left, &right];
         let is_keyed = [0, 1].map(|side| sides[side].is_keyed_by(&on[side]));
@@ -166,33 +179,33 @@ impl Relation {
         let stays = |side: usize| is_keyed[side] && (keeps_windows || sides[side].window.is_none());
         let lead = if right.is_table && stays(1) || !stays(0) && stays(1) { 1 } else { 0 };
         let mut key = sides[lead].key.clone();
-        key.columns = on[lead].iter().enumerate().map(|(at, one)| (format!("K{at}"), one.of.clone())).collect();
+        key.columns = on[lead].iter().enumerate().map(|(at, one)| (format!("K{at}"), one.ty.clone())).collect();
         key.is_wrapped = key.columns.len() != 1;
-        if key.format == Format::None || key.check(join.at, true).is_err() {
+        if key.format == Format::None || key.check(join.pos, true).is_err() {
             if stays(lead) {
-                key.check(join.at, true)?;
+                key.check(join.pos, true)?;
             }
             key.format = Format::Json;
-            key.check(join.at, true)?;
+            key.check(join.pos, true)?;
         }
         let rekeys = [0, 1].map(|side| {
             !stays(side)
                 || sides[side].key.format != key.format
-                || !matches!(how, JoinStrategy::Foreign)
-                    && sides[side].key.columns.iter().map(|(_, of)| of).ne(key.columns.iter().map(|(_, of)| of))
+                || !matches!(strategy, JoinStrategy::ForeignKey)
+                    && sides[side].key.columns.iter().map(|(_, ty)| ty).ne(key.columns.iter().map(|(_, ty)| ty))
         });
-        if let JoinStrategy::Foreign = how {
-            return Ok(Relation::joined(left, right, join.kind, how, (on, also), [false; 2], key, None));
+        if let JoinStrategy::ForeignKey = strategy {
+            return Ok(Relation::build_join(left, right, join.kind, strategy, (on, also), [false; 2], key, None));
         }
         let window = if keeps_windows { left.window } else { None };
-        Ok(Relation::joined(left, right, join.kind, how, (on, also), rekeys, key, Some(window)))
+        Ok(Relation::build_join(left, right, join.kind, strategy, (on, also), rekeys, key, Some(window)))
     }
 
-    fn how(&self, join: &Join, right: &Relation, on: &[Vec<Expr>; 2]) -> Result<JoinStrategy> {
+    fn strategy(&self, join: &Join, right: &Relation, on: &[Vec<Expr>; 2]) -> Result<JoinStrategy> {
         if let Some(within) = &join.within {
             if self.is_table || right.is_table {
-                return refuse(
-                    join.at,
+                return reject(
+                    join.pos,
                     "WITHIN applies only to stream-stream joins; a table join uses the current row, so remove it",
                 );
             }
@@ -200,53 +213,55 @@ impl Relation {
         }
         let (name, other) = (&self.columns[0].table, &right.columns[0].table);
         match (self.is_table, right.is_table) {
-            (false, false) => refuse(
-                join.at,
+            (false, false) => reject(
+                join.pos,
                 format!("say how far apart events of {name} and {other} may be: JOIN {other} WITHIN 1 HOUR ON .."),
             ),
-            (true, false) => refuse(
-                join.at,
+            (true, false) => reject(
+                join.pos,
                 format!("a stream is joined with a table, not the other way; write FROM {other} JOIN {name}"),
             ),
             (is_table, true) => {
                 let keys: Vec<&str> = right.key.columns.iter().map(|(name, _)| name.as_str()).collect();
                 let has_same_windows = self.window == right.window && self.is_keyed_by(&on[0]);
                 if right.window.is_some() && !has_same_windows {
-                    return refuse(
-                        join.at,
+                    return reject(
+                        join.pos,
                         format!("{other} has one row per window; use JOIN LATEST({other}) to get the newest one"),
                     );
                 }
                 if !right.is_keyed_by(&on[1]) {
                     let keys = keys.join(", ");
-                    return refuse(join.at, format!("a join with {other} must use its full key: {keys}"));
+                    return reject(join.pos, format!("a join with {other} must use its full key: {keys}"));
                 }
                 match (is_table, join.kind) {
                     (false, JoinKind::Full | JoinKind::Right) => {
-                        refuse(join.at, "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN")
+                        reject(join.pos, "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN")
                     }
-                    (false, _) => Ok(JoinStrategy::Lookup),
+                    (false, _) => Ok(JoinStrategy::StreamTable),
                     // A windowed left side needs a foreign-key join, because every window of a key matches the same
                     // row.
-                    (true, _) if self.is_keyed_by(&on[0]) && self.window == right.window => Ok(JoinStrategy::Tables),
-                    (true, JoinKind::Full | JoinKind::Right) => refuse(
-                        join.at,
+                    (true, _) if self.is_keyed_by(&on[0]) && self.window == right.window => {
+                        Ok(JoinStrategy::TableTable)
+                    }
+                    (true, JoinKind::Full | JoinKind::Right) => reject(
+                        join.pos,
                         format!("unmatched rows of {other} have no key in {name}; use JOIN or LEFT JOIN"),
                     ),
-                    (true, _) => Ok(JoinStrategy::Foreign),
+                    (true, _) => Ok(JoinStrategy::ForeignKey),
                 }
             }
         }
     }
 
     #[expect(clippy::too_many_arguments, reason = "all of them become fields")]
-    fn joined(
+    fn build_join(
         left: Relation,
         right: Relation,
         kind: JoinKind,
-        how: JoinStrategy,
-        (on, also): ([Vec<Expr>; 2], Option<Expr>),
-        rekeys: [bool; 2],
+        strategy: JoinStrategy,
+        (on, extra_condition): ([Vec<Expr>; 2], Option<Expr>),
+        needs_rekey: [bool; 2],
         key: Layout,
         window: Option<Option<Windowing>>,
     ) -> Relation {
@@ -255,14 +270,14 @@ impl Relation {
         let equal = |relation: &Relation, one: &Expr, shift: usize| {
             let same = relation.keys.iter().find(|equal| equal.contains(one));
             let equal = same.cloned().unwrap_or_else(|| vec![one.clone()]);
-            equal.into_iter().map(|one| one.shifted(shift)).collect::<Vec<Expr>>()
+            equal.into_iter().map(|one| one.with_shifted_columns(shift)).collect::<Vec<Expr>>()
         };
         let mut keys: Vec<Vec<Expr>> =
             on[0].iter().zip(&on[1]).map(|(a, b)| [equal(&left, a, 0), equal(&right, b, width)].concat()).collect();
-        let is_foreign = matches!(how, JoinStrategy::Foreign);
-        let has_own_key = !is_foreign
+        let is_foreign = matches!(strategy, JoinStrategy::ForeignKey);
+        let has_synthetic_key = !is_foreign
             && (kind == JoinKind::Full || keys.iter().any(|equal| !equal.iter().any(|one| one.as_column().is_some())));
-        if has_own_key {
+        if has_synthetic_key {
             for (at, equal) in keys.iter_mut().enumerate() {
                 let mut name = if at == 0 { "ROWKEY".to_owned() } else { format!("ROWKEY_{at}") };
                 let mut next = at + 1;
@@ -270,84 +285,101 @@ impl Relation {
                     name = format!("ROWKEY_{next}");
                     next += 1;
                 }
-                let own = Expr::column(columns.len(), on[0][at].of.clone());
-                *equal = if kind == JoinKind::Full { vec![own] } else { [&equal[..], &[own]].concat() };
-                columns.push(Column { table: String::new(), name, of: on[0][at].of.clone(), part: Part::Key });
+                let synthetic = Expr::column(columns.len(), on[0][at].ty.clone());
+                *equal = if kind == JoinKind::Full { vec![synthetic] } else { [&equal[..], &[synthetic]].concat() };
+                columns.push(Column {
+                    table: String::new(),
+                    name,
+                    sql_type: on[0][at].ty.clone(),
+                    role: ColumnRole::Key,
+                });
             }
         }
-        let (keys, own) = if is_foreign { (left.keys.clone(), left.key.clone()) } else { (keys, key.clone()) };
+        let (keys, synthetic) = if is_foreign { (left.keys.clone(), left.key.clone()) } else { (keys, key.clone()) };
         Relation {
             is_table: left.is_table && right.is_table,
             window: window.unwrap_or(left.window),
-            key: own,
+            key: synthetic,
             keys,
-            first: left.first.clone(),
+            first_source: left.first_source.clone(),
             columns,
-            node: Node::Join(Box::new(JoinedRelation { left, right, kind, how, on, also, rekeys, key, has_own_key })),
+            node: Node::Join(Box::new(JoinedRelation {
+                left,
+                right,
+                kind,
+                strategy,
+                on,
+                extra_condition,
+                needs_rekey,
+                key,
+                has_synthetic_key,
+            })),
         }
     }
 
     /// Marks the columns that are needed, so that sources decode no others.
-    pub(crate) fn use_columns(&mut self, wanted: &[bool]) {
+    pub(crate) fn mark_used_columns(&mut self, needed: &[bool]) {
         match &mut self.node {
-            Node::Source(_, used) => used.iter_mut().zip(wanted).for_each(|(used, wanted)| *used |= wanted),
+            Node::Source(_, used) => used.iter_mut().zip(needed).for_each(|(used, needed)| *used |= needed),
             // Subqueries in `FROM` have already marked their own sources.
             Node::Queries(_) | Node::KeyedUnion(_) | Node::Distinct(_) => {}
-            Node::Subquery(subquery) => subquery.use_columns(wanted),
-            Node::Latest(windows) => {
+            Node::Subquery(subquery) => subquery.mark_used_columns(needed),
+            Node::LatestWindows(windows) => {
                 // The pseudo columns are needed to find the latest window.
-                let is_needed = |column: &Column| PSEUDO.contains(&column.name.as_str());
-                let wanted = wanted.iter().zip(&windows.columns).map(|(wanted, column)| *wanted || is_needed(column));
-                let wanted: Vec<bool> = wanted.collect();
-                windows.use_columns(&wanted);
+                let is_needed = |column: &Column| PSEUDO_COLUMNS.contains(&column.name.as_str());
+                let needed = needed.iter().zip(&windows.columns).map(|(needed, column)| *needed || is_needed(column));
+                let needed: Vec<bool> = needed.collect();
+                windows.mark_used_columns(&needed);
             }
             Node::Join(join) => {
                 let width = join.left.columns.len();
-                let JoinedRelation { left, right, on, also, .. } = &mut **join;
-                let mut wanted = wanted.to_vec();
-                also.iter().for_each(|also| also.each_column(&mut |at| wanted[at] = true));
+                let JoinedRelation { left, right, on, extra_condition, .. } = &mut **join;
+                let mut needed = needed.to_vec();
+                extra_condition
+                    .iter()
+                    .for_each(|extra_condition| extra_condition.for_each_column(&mut |at| needed[at] = true));
                 for (side, relation, shift) in [(0, left, 0), (1, right, width)] {
-                    let mut wanted = wanted[shift..shift + relation.columns.len()].to_vec();
-                    on[side].iter().for_each(|one| one.each_column(&mut |at| wanted[at] = true));
-                    relation.use_columns(&wanted);
+                    let mut needed = needed[shift..shift + relation.columns.len()].to_vec();
+                    on[side].iter().for_each(|one| one.for_each_column(&mut |at| needed[at] = true));
+                    relation.mark_used_columns(&needed);
                 }
             }
         }
     }
 
     /// Returns the child relations.
-    pub(crate) fn parts(&self) -> Vec<&Relation> {
+    pub(crate) fn children(&self) -> Vec<&Relation> {
         match &self.node {
             Node::Source(..) => Vec::new(),
             Node::Queries(plans) | Node::KeyedUnion(plans) => plans.iter().map(|plan| &plan.relation).collect(),
-            Node::Latest(all) | Node::Distinct(all) => vec![all],
+            Node::LatestWindows(all) | Node::Distinct(all) => vec![all],
             Node::Join(join) => vec![&join.left, &join.right],
             Node::Subquery(subquery) => vec![&subquery.outer, &subquery.inner],
         }
     }
 
     /// Visits each source together with its used columns.
-    pub(crate) fn visit(&self, see: &mut dyn FnMut(&Arc<Source>, &[bool])) {
+    pub(crate) fn for_each_source(&self, see: &mut dyn FnMut(&Arc<Source>, &[bool])) {
         if let Node::Source(source, used) = &self.node {
             see(source, used);
         }
-        self.parts().into_iter().for_each(|part| part.visit(see));
+        self.children().into_iter().for_each(|part| part.for_each_source(see));
     }
 
     /// Returns whether the records of `topic` trigger results, as opposed to only being looked up.
     pub(crate) fn is_driven_by(&self, topic: &str) -> bool {
         match &self.node {
             Node::Source(source, _) => source.topic == topic,
-            Node::Join(join) if matches!(join.how, JoinStrategy::Lookup) => join.left.is_driven_by(topic),
+            Node::Join(join) if matches!(join.strategy, JoinStrategy::StreamTable) => join.left.is_driven_by(topic),
             Node::Subquery(subquery) => subquery.outer.is_driven_by(topic),
-            _ => self.parts().into_iter().any(|part| part.is_driven_by(topic)),
+            _ => self.children().into_iter().any(|part| part.is_driven_by(topic)),
         }
     }
 
     /// Returns the input streams and tables.
     pub(crate) fn sources(&self) -> Vec<Arc<Source>> {
         let mut found: Vec<Arc<Source>> = Vec::new();
-        self.visit(&mut |source, _| {
+        self.for_each_source(&mut |source, _| {
             if !found.iter().any(|known| known.name == source.name) {
                 found.push(source.clone());
             }
@@ -360,17 +392,18 @@ impl Relation {
         match &self.node {
             Node::Source(source, used) => {
                 let used = self.columns.iter().zip(used).filter(|(_, used)| **used);
-                let columns: Vec<String> = used.map(|(column, _)| format!("{} {}", column.name, column.of)).collect();
+                let columns: Vec<String> =
+                    used.map(|(column, _)| format!("{} {}", column.name, column.sql_type)).collect();
                 text.push_str(&format!("{}: {}\n", source.topic, columns.join(", ")));
             }
             Node::Queries(plans) | Node::KeyedUnion(plans) => plans.iter().for_each(|plan| plan.describe_state(text)),
             Node::Subquery(subquery) => subquery.describe_state(text),
             Node::Distinct(all) => {
                 all.describe_state(text);
-                let types: Vec<String> = all.columns.iter().map(|column| column.of.to_string()).collect();
+                let types: Vec<String> = all.columns.iter().map(|column| column.sql_type.to_string()).collect();
                 text.push_str(&format!("distinct: {}\n", types.join(", ")));
             }
-            Node::Latest(windows) => windows.describe_state(text),
+            Node::LatestWindows(windows) => windows.describe_state(text),
             Node::Join(join) => {
                 join.left.describe_state(text);
                 join.right.describe_state(text);
@@ -381,7 +414,7 @@ impl Relation {
     /// Returns the input topics.
     pub(crate) fn topics(&self) -> Vec<String> {
         let mut found = Vec::new();
-        self.visit(&mut |source, _| {
+        self.for_each_source(&mut |source, _| {
             if !found.contains(&source.topic) {
                 found.push(source.topic.clone());
             }
@@ -392,10 +425,10 @@ impl Relation {
     /// Returns the input topics with the names and types of their used columns.
     pub(crate) fn schema(&self) -> String {
         let mut text = String::new();
-        self.visit(&mut |source, used| {
+        self.for_each_source(&mut |source, used| {
             text.push_str(&source.topic);
             for (column, _) in source.columns.iter().zip(used).filter(|(_, used)| **used) {
-                text.push_str(&format!(" {} {}", column.name, column.of));
+                text.push_str(&format!(" {} {}", column.name, column.data_type));
             }
             text.push(';');
         });
@@ -405,18 +438,18 @@ impl Relation {
 
 /// Rejects non-equality conditions in outer joins that cannot support them. A stream record is reported as unmatched
 /// only when its window closes, and by then the records it was compared with are gone.
-fn check_also(join: &Join, how: &JoinStrategy) -> Result<()> {
-    match (how, join.kind) {
+fn check_extra_condition(join: &Join, strategy: &JoinStrategy) -> Result<()> {
+    match (strategy, join.kind) {
         (JoinStrategy::Streams(_), JoinKind::Left | JoinKind::Right) | (_, JoinKind::Full) => {
-            refuse(join.at, "this outer join supports only equality conditions; move the others to WHERE")
+            reject(join.pos, "this outer join supports only equality conditions; move the others to WHERE")
         }
         _ => Ok(()),
     }
 }
 
-impl Refused {
+impl SqlError {
     /// Creates the error for a stream-only operation applied to a table.
-    pub(crate) fn for_streams(at: usize, what: &str) -> Refused {
-        Refused::new(at, format!("{what} requires a stream, not a table"))
+    pub(crate) fn streams_only_error(at: usize, operation: &str) -> SqlError {
+        SqlError::new(at, format!("{operation} requires a stream, not a table"))
     }
 }

@@ -1,9 +1,9 @@
 //! Runs a SQL query over the topics of the streams library's benchmark, in the same way as that benchmark's
 //! applications.
 
-use crate::node::said;
-use sql_planner::{Catalog, Outcome};
-use streams::{App, Options};
+use crate::node::message_error;
+use sql_planner::{Catalog, StatementOutcome};
+use streams::{App, StreamsOptions};
 use thalweg_sql_server::Error;
 
 pub(crate) async fn run(bootstrap: &str, operation: &str, application: &str) -> Result<(), Error> {
@@ -16,13 +16,17 @@ pub(crate) async fn run(bootstrap: &str, operation: &str, application: &str) -> 
             "CREATE TABLE out WITH (KAFKA_TOPIC = 'bench-out') AS SELECT k, COUNT(*) AS n FROM events \
              WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY k"
         }
-        other => return Err(said(format!("{other} is none of map, count and windowed"))),
+        other => return Err(message_error(format!("{other} is none of map, count and windowed"))),
     };
     let mut catalog = Catalog::new(|| 0);
     catalog.execute(
         "CREATE STREAM events (k STRING KEY, v STRING) WITH (KAFKA_TOPIC = 'bench-in', VALUE_FORMAT = 'KAFKA')",
     )?;
-    let Outcome::Persistent(query) = catalog.execute(query)? else { return Err(said("it writes no topic")) };
-    App::new(application, |builder| query.define(builder), Options::at(bootstrap))?.run().await?;
+    let StatementOutcome::Persistent(query) = catalog.execute(query)? else {
+        return Err(message_error("it writes no topic"));
+    };
+    App::new(application, |builder| query.define_topology(builder), StreamsOptions::with_bootstrap(bootstrap))?
+        .run()
+        .await?;
     Ok(())
 }

@@ -1,26 +1,26 @@
 //! Runs the SQL engine in its own process, so that its memory and CPU time are measured separately from the node's.
 
-use crate::node::{failed, said};
+use crate::node::{failed, message_error};
 use client::{Client, ClientOptions};
 use http_server::{Listener, ListenerOptions};
-use schema_registry::{Anonymous, AuthConfig, Cluster};
+use schema_registry::{AnonymousPolicy, AuthConfig, Cluster};
 use std::io::Write;
 use std::path::Path;
-use thalweg_sql_server::{Engine, Error, answer_postgres, serve};
+use thalweg_sql_server::{Engine, Error, serve, serve_postgres};
 use tokio::task::LocalSet;
 
 /// Starts the engine and prints `ready` followed by the ksqlDB API port and the Postgres port.
-pub(crate) async fn run(bootstrap: &str, folder: &str) -> Result<(), Error> {
-    let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, Path::new(folder), None)?;
-    let listen = || Listener::open("127.0.0.1:0", &ListenerOptions::default()).map_err(said);
+pub(crate) async fn run(bootstrap: &str, dir: &str) -> Result<(), Error> {
+    let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, Path::new(dir), None)?;
+    let listen = || Listener::open("127.0.0.1:0", &ListenerOptions::default()).map_err(message_error);
     let (rest, postgres) = (listen()?, listen()?);
     println!("ready {} {}", rest.address().port(), postgres.address().port());
     std::io::stdout().flush().map_err(|error| failed("nobody listens", error))?;
-    let auth_config = AuthConfig::open(Anonymous::Trusted);
+    let auth_config = AuthConfig::open(AnonymousPolicy::Trusted);
     let entry = engine.entry();
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     let both = LocalSet::new();
-    both.spawn_local(answer_postgres(postgres, entry.session(client), None, None));
+    both.spawn_local(serve_postgres(postgres, entry.session(client), None, None));
     let error = both.run_until(serve(rest, entry, auth_config)).await;
     Err(failed("the engine has ended", error))
 }

@@ -8,11 +8,11 @@
 
 mod app;
 mod engine;
-mod look_ups;
+mod idle;
+mod lookups;
 mod node;
-mod rest;
 
-use node::said;
+use node::message_error;
 use thalweg_sql_server::Error;
 
 #[global_allocator]
@@ -24,13 +24,13 @@ async fn main() -> Result<(), Error> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let usage = "queries rest THALWEG COUNT | look-ups THALWEG | app BOOTSTRAP OPERATION APPLICATION GUARANTEE";
     match *words {
-        ["rest", program, count] => match count.parse() {
-            Ok(count) => rest::run(program, count).await,
-            Err(_) => Err(said(format!("usage: {usage}"))),
+        ["rest", binary, count] => match count.parse() {
+            Ok(count) => idle::run(binary, count).await,
+            Err(_) => Err(message_error(format!("usage: {usage}"))),
         },
-        ["look-ups", program] => look_ups::run(program).await,
-        ["engine", bootstrap, folder] => engine::run(bootstrap, folder).await,
+        ["look-ups", binary] => lookups::run(binary).await,
+        ["engine", bootstrap, dir] => engine::run(bootstrap, dir).await,
         ["app", bootstrap, operation, application, _] => app::run(bootstrap, operation, application).await,
-        _ => Err(said(format!("usage: {usage}"))),
+        _ => Err(message_error(format!("usage: {usage}"))),
     }
 }

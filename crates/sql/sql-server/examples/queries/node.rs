@@ -8,24 +8,24 @@ use std::process::{Child, Command, Stdio};
 use thalweg_sql_server::Error;
 
 /// Clock ticks per second in `/proc/PID/stat`. Linux always reports this value to user space.
-const TICKS: f64 = 100.0;
+const CLOCK_TICKS_PER_SEC: f64 = 100.0;
 
 /// A broker process and a SQL engine process.
 pub(crate) struct Node {
     node: Child,
     engine: Child,
     pub(crate) bootstrap: String,
-    rest: u16,
+    rest_port: u16,
     postgres: u16,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
-pub(crate) fn said(sentence: impl ToString) -> Error {
-    Error::Said(sentence.to_string())
+pub(crate) fn message_error(sentence: impl ToString) -> Error {
+    Error::Other(sentence.to_string())
 }
 
-pub(crate) fn failed(what: &str, error: impl std::fmt::Display) -> Error {
-    said(format!("{what}: {error}"))
+pub(crate) fn failed(context: &str, error: impl std::fmt::Display) -> Error {
+    message_error(format!("{context}: {error}"))
 }
 
 /// Starts a process and returns it with the text that it prints after `ready`.
@@ -35,20 +35,20 @@ fn start(command: &mut Command) -> Result<(Child, String), Error> {
     let output = process.stdout.as_mut().expect("it was asked for");
     BufReader::new(output).read_line(&mut line).map_err(|error| failed("cannot start", error))?;
     let ready = line.trim().strip_prefix("ready ").map(str::to_owned);
-    Ok((process, ready.ok_or_else(|| said(format!("it does not start: `{line}`")))?))
+    Ok((process, ready.ok_or_else(|| message_error(format!("it does not start: `{line}`")))?))
 }
 
 impl Node {
-    pub(crate) fn start(program: &str) -> Result<Node, Error> {
-        let folder = std::env::temp_dir().join(format!("thalweg-queries-{}", std::process::id()));
-        let mut command = Command::new(program);
+    pub(crate) fn start(binary: &str) -> Result<Node, Error> {
+        let dir = std::env::temp_dir().join(format!("thalweg-queries-{}", std::process::id()));
+        let mut command = Command::new(binary);
         let (node, bootstrap) =
-            start(command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(folder.join("data")))?;
-        let own = std::env::current_exe().map_err(|error| failed("cannot start", error))?;
-        let (engine, ports) = start(Command::new(own).args(["engine", &bootstrap]).arg(folder.join("engine")))?;
+            start(command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(dir.join("data")))?;
+        let current_exe = std::env::current_exe().map_err(|error| failed("cannot start", error))?;
+        let (engine, ports) = start(Command::new(current_exe).args(["engine", &bootstrap]).arg(dir.join("engine")))?;
         let ports: Vec<u16> = ports.split(' ').filter_map(|port| port.parse().ok()).collect();
-        let [rest, postgres] = ports[..] else { return Err(said("the engine has two ports")) };
-        Ok(Node { node, engine, bootstrap, rest, postgres, folder })
+        let [rest_port, postgres] = ports[..] else { return Err(message_error("the engine has two ports")) };
+        Ok(Node { node, engine, bootstrap, rest_port, postgres, dir })
     }
 
     pub(crate) async fn client(&self) -> Result<Client, Error> {
@@ -58,13 +58,13 @@ impl Node {
     /// Executes statements through the REST API.
     pub(crate) fn execute(&self, statements: &str) -> Result<String, Error> {
         let lost = |error| failed("the node", error);
-        let mut stream = TcpStream::connect(("127.0.0.1", self.rest)).map_err(lost)?;
+        let mut stream = TcpStream::connect(("127.0.0.1", self.rest_port)).map_err(lost)?;
         let body = serde_json::json!({ "ksql": statements }).to_string();
         let head = "POST /ksql HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\nConnection: close";
         write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).map_err(lost)?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).map_err(lost)?;
-        if answer.starts_with("HTTP/1.1 200") { Ok(answer) } else { Err(said(answer)) }
+        let mut response = String::new();
+        stream.read_to_string(&mut response).map_err(lost)?;
+        if response.starts_with("HTTP/1.1 200") { Ok(response) } else { Err(message_error(response)) }
     }
 
     /// Opens a Postgres connection and completes the handshake.
@@ -74,12 +74,12 @@ impl Node {
         let mut postgres = Postgres(stream);
         let parameters = b"\x00\x03\x00\x00user\0bench\0\0";
         postgres.send(None, parameters)?;
-        postgres.answer()?;
+        postgres.read_response()?;
         Ok(postgres)
     }
 
     /// Returns the engine's CPU time in seconds and its resident memory in MiB.
-    pub(crate) fn usage(&self) -> Result<(f64, f64), Error> {
+    pub(crate) fn resource_usage(&self) -> Result<(f64, f64), Error> {
         let proc = |file: &str| {
             let path = format!("/proc/{}/{file}", self.engine.id());
             std::fs::read_to_string(&path).map_err(|error| failed(&path, error))
@@ -89,7 +89,7 @@ impl Node {
         let ticks = fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>();
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
         let kib = line.split_whitespace().next().and_then(|kib| kib.parse::<f64>().ok()).unwrap_or(0.0);
-        Ok((ticks / TICKS, kib / 1024.0))
+        Ok((ticks / CLOCK_TICKS_PER_SEC, kib / 1024.0))
     }
 
     /// Returns the engine's thread count.
@@ -104,7 +104,7 @@ impl Drop for Node {
         for process in [&mut self.engine, &mut self.node] {
             let _ = process.kill().and_then(|()| process.wait());
         }
-        let _ = std::fs::remove_dir_all(&self.folder);
+        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -119,7 +119,7 @@ impl Postgres {
     }
 
     /// Reads messages until `ReadyForQuery` and returns the number of rows received.
-    fn answer(&mut self) -> Result<usize, Error> {
+    fn read_response(&mut self) -> Result<usize, Error> {
         let lost = |error| failed("the node", error);
         let mut rows = 0;
         loop {
@@ -131,15 +131,15 @@ impl Postgres {
             match head[0] {
                 b'Z' => return Ok(rows),
                 b'D' => rows += 1,
-                b'E' => return Err(said(String::from_utf8_lossy(&body).replace('\0', " "))),
+                b'E' => return Err(message_error(String::from_utf8_lossy(&body).replace('\0', " "))),
                 _ => {}
             }
         }
     }
 
     /// Runs a query and returns its row count.
-    pub(crate) fn ask(&mut self, query: &str) -> Result<usize, Error> {
+    pub(crate) fn query(&mut self, query: &str) -> Result<usize, Error> {
         self.send(Some(b'Q'), format!("{query}\0").as_bytes())?;
-        self.answer()
+        self.read_response()
     }
 }

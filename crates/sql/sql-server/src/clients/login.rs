@@ -3,7 +3,7 @@
 use auth::CredentialStore;
 use http_server::Stream;
 use network::TlsServer;
-use pgwire::{Connection, Handshake, Key, Progress};
+use pgwire::{Connection, Handshake, HandshakeStep, Key};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,19 +38,20 @@ pub(super) async fn open(
         }
         let mut output = Vec::new();
         let progress = handshake.receive(&bytes[..length], &mut output).map_err(io::Error::other)?;
-        if matches!(progress, Progress::Rejected) {
+        if matches!(progress, HandshakeStep::Rejected) {
             tokio::time::sleep(FAILURE_DELAY).await;
         }
         stream.write_all(&output).await?;
         handshake = match progress {
-            Progress::Pending(next) => next,
-            Progress::Encrypt(next) => {
-                stream = stream.secured(tls.as_ref().expect("TLS is offered only when it is configured")).await?;
+            HandshakeStep::Pending(next) => next,
+            HandshakeStep::StartTls(next) => {
+                stream =
+                    stream.upgrade_to_tls(tls.as_ref().expect("TLS is offered only when it is configured")).await?;
                 next
             }
-            Progress::Ready(connection) => return Ok(HandshakeOutcome::Session(stream, connection)),
-            Progress::Cancel(key) => return Ok(HandshakeOutcome::Cancel(key)),
-            Progress::Rejected => return Ok(HandshakeOutcome::Closed),
+            HandshakeStep::Ready(connection) => return Ok(HandshakeOutcome::Session(stream, connection)),
+            HandshakeStep::Cancel(key) => return Ok(HandshakeOutcome::Cancel(key)),
+            HandshakeStep::Rejected => return Ok(HandshakeOutcome::Closed),
         };
     }
 }

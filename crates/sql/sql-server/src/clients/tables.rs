@@ -1,11 +1,11 @@
 //! Runs queries from Postgres clients: with Thalweg's SQL where possible, otherwise in the Postgres dialect over rows
 //! scanned from topics.
 
-use super::{Client, Refused};
+use super::{Client, StatementError};
 use crate::error::Error;
 use crate::feed::Sink;
-use pgwire::{Catalog, Column, Datum, Kind, Query, Relation, Scan};
-use sql_planner::{Answer, Outcome, Source, Type, Value};
+use pgwire::{Catalog, Column, Datum, PgType, Query, Relation, Scan};
+use sql_planner::{Source, StatementOutcome, TransientQuery, Type, Value};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -23,41 +23,41 @@ pub(super) struct Table {
 }
 
 /// Lowercases an all-uppercase name, because Postgres clients expect unquoted identifiers in lowercase.
-fn small(name: &str) -> String {
+fn to_postgres_case(name: &str) -> String {
     if name.chars().any(char::is_lowercase) { name.to_owned() } else { name.to_lowercase() }
 }
 
-pub(super) fn kind_of(of: &Type) -> Kind {
-    match of {
-        Type::Boolean => Kind::BOOL,
-        Type::Int => Kind::INT4,
-        Type::BigInt => Kind::INT8,
-        Type::Double => Kind::FLOAT8,
-        Type::Decimal(..) => Kind::NUMERIC,
-        Type::Bytes => Kind::BYTEA,
-        Type::Date => Kind::DATE,
-        Type::Time => Kind::TIME,
+pub(super) fn pg_type_of(ty: &Type) -> PgType {
+    match ty {
+        Type::Boolean => PgType::BOOL,
+        Type::Int => PgType::INT4,
+        Type::BigInt => PgType::INT8,
+        Type::Double => PgType::FLOAT8,
+        Type::Decimal(..) => PgType::NUMERIC,
+        Type::Bytes => PgType::BYTEA,
+        Type::Date => PgType::DATE,
+        Type::Time => PgType::TIME,
         // A timestamp is an instant, not a local time.
-        Type::Timestamp => Kind::TIMESTAMPTZ,
-        Type::Array(_) | Type::Map(..) | Type::Struct(_) => Kind::JSON,
-        Type::String | Type::Null => Kind::TEXT,
+        Type::Timestamp => PgType::TIMESTAMPTZ,
+        Type::Array(_) | Type::Map(..) | Type::Struct(_) => PgType::JSON,
+        Type::String | Type::Null => PgType::TEXT,
     }
 }
 
-pub(super) fn value_of(value: &Value, of: &Type) -> Datum {
+pub(super) fn to_datum(value: &Value, ty: &Type) -> Datum {
     match value {
         Value::Null => Datum::Null,
         Value::Boolean(value) => Datum::Bool(*value),
         Value::Int(number) => Datum::Int(i64::from(*number)),
         Value::BigInt(number) => Datum::Int(*number),
         Value::Double(number) => Datum::Float(*number),
-        Value::Decimal(_) => Datum::numeric(&sql_planner::to_text(value, of)).unwrap_or_default(),
+        Value::Decimal(_) => Datum::parse_numeric(&sql_planner::to_text(value, ty)).unwrap_or_default(),
         Value::Text(text) => Datum::Text(Arc::clone(text)),
         Value::Bytes(bytes) => Datum::Bytes(Arc::clone(bytes)),
         Value::Date(days) => Datum::Date(*days),
         Value::Time(millis) => Datum::Time(i64::from(*millis) * 1000),
         Value::Timestamp(millis) => Datum::Timestamp(millis.saturating_mul(1000)),
-        Value::Array(_) | Value::Map(_) | Value::Struct(_) => Datum::text(sql_planner::to_json(value, of)),
+        Value::Array(_) | Value::Map(_) | Value::Struct(_) => Datum::text(sql_planner::to_json(value, ty)),
     }
 }
 
@@ -65,25 +65,27 @@ pub(super) fn value_of(value: &Value, of: &Type) -> Datum {
 struct Rows<'a> {
     types: &'a [(String, Type)],
     /// The Postgres types to convert to. If `None`, the columns keep their own types.
-    wanted: Option<Vec<Kind>>,
+    target_types: Option<Vec<PgType>>,
     rows: Vec<Vec<Datum>>,
     bytes: usize,
 }
 
 impl Sink for Rows<'_> {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
-        let value = |(at, (value, (_, of))): (usize, (&Value, &(String, Type)))| {
-            let value = value_of(value, of);
-            match &self.wanted {
-                Some(wanted) if wanted[at] != kind_of(of) => value.converted(wanted[at]).unwrap_or(value),
+        let value = |(at, (value, (_, ty))): (usize, (&Value, &(String, Type)))| {
+            let value = to_datum(value, ty);
+            match &self.target_types {
+                Some(target_types) if target_types[at] != pg_type_of(ty) => {
+                    value.try_convert(target_types[at]).unwrap_or(value)
+                }
                 _ => value,
             }
         };
         let row: Vec<Datum> = row.iter().zip(self.types).enumerate().map(value).collect();
-        self.bytes += row.iter().map(|value| VALUE_BYTES + value.text_bytes()).sum::<usize>();
+        self.bytes += row.iter().map(|value| VALUE_BYTES + value.byte_len()).sum::<usize>();
         self.rows.push(row);
         if self.bytes > ROWS_BYTES_MAX {
-            return Err(Error::said("the result exceeds 512 MiB; add LIMIT or a WHERE condition"));
+            return Err(Error::other("the result exceeds 512 MiB; add LIMIT or a WHERE condition"));
         }
         Ok(())
     }
@@ -100,7 +102,7 @@ impl Sink for Rows<'_> {
 /// How a query is executed.
 enum QueryExecution {
     /// With Thalweg's SQL, returning these columns.
-    Ours(Arc<Answer>, Vec<Column>),
+    Native(Arc<TransientQuery>, Vec<Column>),
     /// The query has no `FROM` clause and is already evaluated.
     Row(Table),
     /// In the Postgres dialect.
@@ -109,19 +111,19 @@ enum QueryExecution {
 
 /// Identifies a session's current declarations, to detect when the cached catalog is stale.
 #[derive(PartialEq)]
-pub(super) enum Declared {
+pub(super) enum CatalogVersion {
     /// The version number of the engine's declarations.
-    Kept(u64),
+    Engine(u64),
     /// The declaration statements, in a process that has no engine.
-    Here(Vec<String>),
+    Local(Vec<String>),
 }
 
 impl Client {
     /// Returns the Postgres catalog for the current declarations.
     async fn catalog(&mut self) -> Rc<Catalog> {
         let declared = match self.session.version() {
-            Some(version) => Declared::Kept(version),
-            None => Declared::Here(self.session.catalog.sources().map(|source| source.declaration()).collect()),
+            Some(version) => CatalogVersion::Engine(version),
+            None => CatalogVersion::Local(self.session.catalog.sources().map(|source| source.declaration()).collect()),
         };
         if let Some((known, catalog)) = &self.catalog
             && *known == declared
@@ -133,8 +135,8 @@ impl Client {
             let view = views.iter().find(|(query, _)| query.into == source.name);
             let fields: Vec<(&str, &Type, bool)> = source.fields().collect();
             Relation {
-                name: small(&source.name),
-                columns: fields.iter().map(|(name, of, _)| (small(name), kind_of(of))).collect(),
+                name: to_postgres_case(&source.name),
+                columns: fields.iter().map(|(name, ty, _)| (to_postgres_case(name), pg_type_of(ty))).collect(),
                 // A windowed table has no primary key, because the window is part of the key but not a column.
                 keys: match source.is_table && source.windowing().is_none() {
                     true => fields.iter().filter(|(.., is_key)| *is_key).count(),
@@ -150,7 +152,7 @@ impl Client {
         catalog
     }
 
-    async fn way(&mut self, text: &str) -> Result<QueryExecution, Refused> {
+    async fn choose_execution(&mut self, text: &str) -> Result<QueryExecution, StatementError> {
         self.session.refresh().await;
         let catalog = self.catalog().await;
         let query = match Query::new(text, &catalog) {
@@ -158,62 +160,64 @@ impl Client {
                 return Ok(QueryExecution::Postgres(query, catalog));
             }
             // Syntax errors and unknown tables may still be valid in Thalweg's grammar or refer to undeclared topics.
-            Err(refusal) if !matches!(refusal.code, "42601" | "42P01") => return Err(refusal.into()),
+            Err(err) if !matches!(err.code, "42601" | "42P01") => return Err(err.into()),
             other => other,
         };
         // Use the column names and types that Postgres would return.
         let theirs = query.as_ref().map(Query::columns).unwrap_or_default();
         let named = |columns: &[(String, Type)]| match theirs.len() == columns.len() {
-            true => theirs.iter().map(|(name, kind)| Column { name: name.clone(), kind: *kind }).collect(),
-            false => columns.iter().map(|(name, of)| Column { name: small(name), kind: kind_of(of) }).collect(),
+            true => theirs.iter().map(|(name, kind)| Column { name: name.clone(), ty: *kind }).collect(),
+            false => {
+                columns.iter().map(|(name, ty)| Column { name: to_postgres_case(name), ty: pg_type_of(ty) }).collect()
+            }
         };
         match (self.session.execute(text).await, query) {
-            (Ok(Outcome::Answer(answer)), _) if answer.follows => {
-                Err(Error::said("EMIT CHANGES has no end, so the client would wait forever; remove it").into())
+            (Ok(StatementOutcome::Transient(transient)), _) if transient.is_push => {
+                Err(Error::other("EMIT CHANGES has no end, so the client would wait forever; remove it").into())
             }
-            (Ok(Outcome::Answer(answer)), _) => {
-                let columns = named(&answer.columns);
-                Ok(QueryExecution::Ours(answer, columns))
+            (Ok(StatementOutcome::Transient(transient)), _) => {
+                let columns = named(&transient.columns);
+                Ok(QueryExecution::Native(transient, columns))
             }
-            (Ok(Outcome::Row { columns, row }), _) => {
-                let row = row.iter().zip(&columns).map(|(value, (_, of))| value_of(value, of)).collect();
+            (Ok(StatementOutcome::Row { columns, row }), _) => {
+                let row = row.iter().zip(&columns).map(|(value, (_, ty))| to_datum(value, ty)).collect();
                 Ok(QueryExecution::Row(Table { columns: named(&columns), rows: vec![row], tag: "SELECT" }))
             }
             (_, Ok(query)) => Ok(QueryExecution::Postgres(query, catalog)),
-            (Err(error), Err(refusal)) => Err(if refusal.code == "42P01" { refusal.into() } else { error.into() }),
-            (Ok(_), Err(refusal)) => Err(refusal.into()),
+            (Err(error), Err(err)) => Err(if err.code == "42P01" { err.into() } else { error.into() }),
+            (Ok(_), Err(err)) => Err(err.into()),
         }
     }
 
     /// Returns a query's result columns.
-    pub(super) async fn columns(&mut self, text: &str) -> Result<Vec<Column>, Refused> {
-        Ok(match self.way(text).await? {
-            QueryExecution::Ours(_, columns) => columns,
+    pub(super) async fn columns(&mut self, text: &str) -> Result<Vec<Column>, StatementError> {
+        Ok(match self.choose_execution(text).await? {
+            QueryExecution::Native(_, columns) => columns,
             QueryExecution::Row(table) => table.columns,
             QueryExecution::Postgres(query, _) => {
-                query.columns().into_iter().map(|(name, kind)| Column { name, kind }).collect()
+                query.columns().into_iter().map(|(name, ty)| Column { name, ty }).collect()
             }
         })
     }
 
     /// Infers the types of a query's parameters from the expressions they are compared with.
-    pub(super) async fn parameters(&mut self, text: &str, kinds: &[Kind]) -> Vec<Kind> {
-        let known = kinds.iter().map(|kind| if kind.0 == 0 { Kind::TEXT } else { *kind }).collect();
+    pub(super) async fn infer_parameter_types(&mut self, text: &str, kinds: &[PgType]) -> Vec<PgType> {
+        let known = kinds.iter().map(|kind| if kind.0 == 0 { PgType::TEXT } else { *kind }).collect();
         if kinds.iter().all(|kind| kind.0 != 0) {
             return known;
         }
         let catalog = self.catalog().await;
-        Query::parameters(text, kinds, &catalog).unwrap_or(known)
+        Query::infer_parameter_types(text, kinds, &catalog).unwrap_or(known)
     }
 
     /// Runs a query and returns its rows.
-    pub(super) async fn table(&mut self, text: &str) -> Result<Table, Refused> {
-        match self.way(text).await? {
+    pub(super) async fn table(&mut self, text: &str) -> Result<Table, StatementError> {
+        match self.choose_execution(text).await? {
             QueryExecution::Row(table) => Ok(table),
-            QueryExecution::Ours(answer, columns) => {
-                let wanted = Some(columns.iter().map(|column| column.kind).collect());
-                let mut rows = Rows { types: &answer.columns, wanted, rows: Vec::new(), bytes: 0 };
-                self.session.answer(&answer, &mut rows).await?;
+            QueryExecution::Native(transient, columns) => {
+                let target_types = Some(columns.iter().map(|column| column.ty).collect());
+                let mut rows = Rows { types: &transient.columns, target_types, rows: Vec::new(), bytes: 0 };
+                self.session.run_query(&transient, &mut rows).await?;
                 let rows = rows.rows;
                 Ok(Table { columns, rows, tag: "SELECT" })
             }
@@ -223,21 +227,26 @@ impl Client {
                     scans.push(self.scan(scan, &catalog, &mut bytes).await?);
                 }
                 let rows = query.run(&catalog, scans)?;
-                let columns = query.columns().into_iter().map(|(name, kind)| Column { name, kind }).collect();
+                let columns = query.columns().into_iter().map(|(name, ty)| Column { name, ty }).collect();
                 Ok(Table { columns, rows, tag: "SELECT" })
             }
         }
     }
 
     /// Reads the rows of a stream or table for a query in the Postgres dialect. Adds their size to `bytes`.
-    async fn scan(&mut self, scan: &Scan, catalog: &Catalog, bytes: &mut usize) -> Result<Vec<Vec<Datum>>, Refused> {
-        let name = catalog.name_of(scan);
-        let source = self.session.catalog.sources().find(|source| small(&source.name) == name).cloned();
-        let source = source.ok_or_else(|| Error::said(format!("{name} has been dropped")))?;
+    async fn scan(
+        &mut self,
+        scan: &Scan,
+        catalog: &Catalog,
+        bytes: &mut usize,
+    ) -> Result<Vec<Vec<Datum>>, StatementError> {
+        let name = catalog.relation_name(scan);
+        let source = self.session.catalog.sources().find(|source| to_postgres_case(&source.name) == name).cloned();
+        let source = source.ok_or_else(|| Error::other(format!("{name} has been dropped")))?;
         let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
         let fields: Vec<String> = source.fields().map(|(name, ..)| quoted(name)).collect();
         let condition = |(column, operator, value): &(usize, &str, Datum)| {
-            format!("{} {operator} {}", fields[*column], value.literal())
+            format!("{} {operator} {}", fields[*column], value.to_literal())
         };
         let conditions: Vec<String> = scan.conditions.iter().map(condition).collect();
         let mut text = format!("SELECT {} FROM {}", fields.join(", "), quoted(&source.name));
@@ -247,11 +256,11 @@ impl Client {
         if let Some(limit) = scan.limit {
             text.push_str(&format!(" LIMIT {limit}"));
         }
-        let Outcome::Answer(answer) = self.session.execute(&text).await? else {
-            return Err(Error::said("internal error: SELECT did not return a result set").into());
+        let StatementOutcome::Transient(transient) = self.session.execute(&text).await? else {
+            return Err(Error::other("internal error: SELECT did not return a result set").into());
         };
-        let mut rows = Rows { types: &answer.columns, wanted: None, rows: Vec::new(), bytes: *bytes };
-        self.session.answer(&answer, &mut rows).await?;
+        let mut rows = Rows { types: &transient.columns, target_types: None, rows: Vec::new(), bytes: *bytes };
+        self.session.run_query(&transient, &mut rows).await?;
         *bytes = rows.bytes;
         Ok(rows.rows)
     }

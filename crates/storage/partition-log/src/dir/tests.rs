@@ -1,10 +1,10 @@
-use super::{CleanShutdown, LogDir, MetaProperties, PartitionDir, is_blank, parse_partition_dir};
+use super::{CleanShutdown, LogDir, MetaProperties, PartitionDir, is_empty_dir, parse_partition_dir};
 use crate::{Disk, FaultyMemDisk, OpenMode};
 use std::path::Path;
 use std::sync::Arc;
 use types::{TopicPartition, Uuid};
 
-fn formatted() -> (Arc<dyn Disk>, MetaProperties) {
+fn formatted_disk() -> (Arc<dyn Disk>, MetaProperties) {
     let disk: Arc<dyn Disk> = Arc::new(FaultyMemDisk::new(1));
     disk.create_dir(Path::new("/d")).unwrap();
     let meta = MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: Some(Uuid(1 << 90)) };
@@ -14,7 +14,7 @@ fn formatted() -> (Arc<dyn Disk>, MetaProperties) {
 
 #[test]
 fn meta_properties_round_trip() {
-    let (disk, meta) = formatted();
+    let (disk, meta) = formatted_disk();
     assert_eq!(MetaProperties::load(disk.as_ref(), Path::new("/d")).unwrap(), Some(meta));
     assert_eq!(MetaProperties::load(disk.as_ref(), Path::new("/other")).unwrap(), None);
     assert!(MetaProperties::parse("version=0\nbroker.id=1\n").is_err());
@@ -23,19 +23,19 @@ fn meta_properties_round_trip() {
 
 #[test]
 fn log_dir_is_locked_and_clean_marker_lasts_one_run() {
-    let (disk, _) = formatted();
+    let (disk, _) = formatted_disk();
     let (dir, state) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
-    assert_eq!(state.clean, None);
+    assert_eq!(state.clean_shutdown, None);
     assert!(LogDir::open(Arc::clone(&disk), Path::new("/d")).is_err(), "it is locked");
-    dir.mark_clean(CleanShutdown { broker_epoch: 42 }).unwrap();
+    dir.mark_clean_shutdown(CleanShutdown { broker_epoch: 42 }).unwrap();
     drop(dir);
     let (dir, state) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
-    assert_eq!(state.clean, Some(CleanShutdown { broker_epoch: 42 }));
+    assert_eq!(state.clean_shutdown, Some(CleanShutdown { broker_epoch: 42 }));
     dir.mark_in_use().unwrap();
     drop(dir);
-    assert_eq!(LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap().1.clean, None);
-    let (kept, _) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
-    kept.release();
+    assert_eq!(LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap().1.clean_shutdown, None);
+    let (opened, _) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
+    opened.release_lock();
     assert!(LogDir::open(disk, Path::new("/d")).is_ok(), "it was released");
 }
 
@@ -54,10 +54,10 @@ fn partition_directory_names_match_kafka() {
 
 #[test]
 fn deleted_partition_directory_is_renamed() {
-    let (disk, _) = formatted();
+    let (disk, _) = formatted_disk();
     let (dir, _) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
     disk.create_dir(Path::new("/d/t-0")).unwrap();
-    let renamed = dir.rename_aside(&TopicPartition::new("t", 0), Uuid(7), "delete").unwrap();
+    let renamed = dir.rename_with_suffix(&TopicPartition::new("t", 0), Uuid(7), "delete").unwrap();
     let name = renamed.file_name().unwrap().to_str().unwrap();
     assert_eq!(parse_partition_dir(name), Some(PartitionDir::Deleted(TopicPartition::new("t", 0))));
 }
@@ -71,7 +71,7 @@ fn unsynced_data_is_synced_on_open_after_unclean_shutdown() {
         meta.store(&disk, Path::new("/d")).unwrap();
         let (dir, _) = LogDir::open(Arc::new(disk.clone()), Path::new("/d")).unwrap();
         if is_clean {
-            dir.mark_clean(CleanShutdown { broker_epoch: 1 }).unwrap();
+            dir.mark_clean_shutdown(CleanShutdown { broker_epoch: 1 }).unwrap();
         }
         drop(dir);
         let segment = Path::new("/d/t-0/00000000000000000000.log");
@@ -88,14 +88,14 @@ fn unsynced_data_is_synced_on_open_after_unclean_shutdown() {
 fn directory_with_only_lost_and_found_is_blank() {
     let disk = FaultyMemDisk::new(1);
     let volume = Path::new("/volume");
-    assert!(is_blank(&disk, volume).unwrap(), "there is none yet");
+    assert!(is_empty_dir(&disk, volume).unwrap(), "there is none yet");
     disk.create_dir(&volume.join("lost+found")).unwrap();
-    assert!(is_blank(&disk, volume).unwrap());
+    assert!(is_empty_dir(&disk, volume).unwrap());
     let meta = MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: Some(Uuid(1 << 90)) };
     meta.store(&disk, volume).unwrap();
-    assert!(!is_blank(&disk, volume).unwrap());
+    assert!(!is_empty_dir(&disk, volume).unwrap());
     let (_, state) = LogDir::open(Arc::new(disk.clone()), volume).unwrap();
     assert_eq!(state.unknown, Vec::<String>::new());
     disk.create_dir(Path::new("/home/letters")).unwrap();
-    assert!(!is_blank(&disk, Path::new("/home")).unwrap());
+    assert!(!is_empty_dir(&disk, Path::new("/home")).unwrap());
 }

@@ -4,7 +4,7 @@
 //! closed:
 //!
 //! - [`OpenFile::close`] is for a file that stays on disk. It is closed once it has no readers, and reopened on demand.
-//! - [`OpenFile::revoke`] is for a file that is being removed. It is closed immediately, and reads in progress fail.
+//! - [`OpenFile::force_close`] is for a file that is being removed. It is closed immediately, and reads in progress fail.
 
 use super::DiskFile;
 use std::io;
@@ -14,13 +14,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// A shared segment file, which may have been closed.
 #[derive(Debug)]
 pub struct OpenFile {
-    slot: Mutex<Slot>,
-    /// Whether the file was accessed since the last call to [`OpenFile::take_use`].
-    is_used: AtomicBool,
+    state: Mutex<FileState>,
+    /// Whether the file was accessed since the last call to [`OpenFile::take_accessed`].
+    was_accessed: AtomicBool,
 }
 
 #[derive(Debug)]
-struct Slot {
+struct FileState {
     file: Option<Arc<dyn DiskFile>>,
     /// Number of live [`SegmentReader`]s.
     readers: usize,
@@ -32,34 +32,34 @@ impl OpenFile {
     /// Wraps an open file for sharing.
     #[must_use]
     pub fn new(file: Arc<dyn DiskFile>) -> Arc<OpenFile> {
-        let slot = Slot { file: Some(file), readers: 0, is_closing: false };
-        Arc::new(OpenFile { slot: Mutex::new(slot), is_used: AtomicBool::new(true) })
+        let slot = FileState { file: Some(file), readers: 0, is_closing: false };
+        Arc::new(OpenFile { state: Mutex::new(slot), was_accessed: AtomicBool::new(true) })
     }
 
     /// Returns the file if it is open. Hold the result for only one system call, because it keeps the descriptor open
     /// even if the file is closed or revoked.
     #[must_use]
     pub fn get(&self) -> Option<Arc<dyn DiskFile>> {
-        if !self.is_used.load(Ordering::Relaxed) {
-            self.is_used.store(true, Ordering::Relaxed);
+        if !self.was_accessed.load(Ordering::Relaxed) {
+            self.was_accessed.store(true, Ordering::Relaxed);
         }
-        self.slot().file.clone()
+        self.state().file.clone()
     }
 
     /// Returns a new reader, or `None` if the file is closed.
     #[must_use]
     pub fn read(self: &Arc<Self>) -> Option<SegmentReader> {
-        let mut slot = self.slot();
+        let mut slot = self.state();
         slot.file.as_ref()?;
         slot.readers += 1;
         drop(slot);
-        self.is_used.store(true, Ordering::Relaxed);
+        self.was_accessed.store(true, Ordering::Relaxed);
         Some(SegmentReader { file: Arc::clone(self) })
     }
 
     /// Closes the file now, or when its last reader is dropped.
     pub fn close(&self) {
-        let mut slot = self.slot();
+        let mut slot = self.state();
         slot.is_closing = true;
         let closed = if slot.readers == 0 { slot.file.take() } else { None };
         drop(slot);
@@ -68,31 +68,31 @@ impl OpenFile {
 
     /// Closes the file immediately, because it is about to be removed from disk. Existing readers get errors from now
     /// on.
-    pub fn revoke(&self) {
-        let closed = self.slot().file.take();
+    pub fn force_close(&self) {
+        let closed = self.state().file.take();
         drop(closed);
     }
 
     /// Returns whether the file is open and has readers.
     #[must_use]
     pub fn is_read(&self) -> bool {
-        let slot = self.slot();
+        let slot = self.state();
         slot.readers > 0 && slot.file.is_some()
     }
 
     /// Returns whether the file is closed.
     pub(crate) fn is_closed(&self) -> bool {
-        self.slot().file.is_none()
+        self.state().file.is_none()
     }
 
     /// Returns whether the file was accessed since the previous call.
-    pub(crate) fn take_use(&self) -> bool {
-        self.is_used.swap(false, Ordering::Relaxed)
+    pub(crate) fn take_accessed(&self) -> bool {
+        self.was_accessed.swap(false, Ordering::Relaxed)
     }
 
     /// Locks the slot. Poisoning is ignored, because the guarded state is always consistent.
-    fn slot(&self) -> MutexGuard<'_, Slot> {
-        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, FileState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -106,7 +106,7 @@ pub struct SegmentReader {
 impl SegmentReader {
     /// Returns the shared file.
     #[must_use]
-    pub fn shared(&self) -> &Arc<OpenFile> {
+    pub fn shared_file(&self) -> &Arc<OpenFile> {
         &self.file
     }
 
@@ -129,14 +129,14 @@ impl SegmentReader {
 
 impl Clone for SegmentReader {
     fn clone(&self) -> Self {
-        self.file.slot().readers += 1;
+        self.file.state().readers += 1;
         SegmentReader { file: Arc::clone(&self.file) }
     }
 }
 
 impl Drop for SegmentReader {
     fn drop(&mut self) {
-        let mut slot = self.file.slot();
+        let mut slot = self.file.state();
         slot.readers -= 1;
         let closed = if slot.readers == 0 && slot.is_closing { slot.file.take() } else { None };
         drop(slot);
@@ -152,7 +152,7 @@ mod tests {
     use std::sync::{Arc, Weak};
 
     /// Returns a four-byte file and a weak reference that shows whether it is still open.
-    fn shared() -> (Arc<OpenFile>, Weak<dyn DiskFile>) {
+    fn shared_file() -> (Arc<OpenFile>, Weak<dyn DiskFile>) {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d")).unwrap();
         let file = disk.open(Path::new("/d/f"), OpenMode::Write).unwrap();
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn closed_file_stays_open_for_readers() {
-        let (file, descriptor) = shared();
+        let (file, descriptor) = shared_file();
         let reader = file.read().unwrap();
         let another = reader.clone();
         file.close();
@@ -178,9 +178,9 @@ mod tests {
 
     #[test]
     fn revoked_file_is_closed_despite_readers() {
-        let (file, descriptor) = shared();
+        let (file, descriptor) = shared_file();
         let reader = file.read().unwrap();
-        file.revoke();
+        file.force_close();
         assert!(descriptor.upgrade().is_none());
         assert_eq!(reader.read_at(&mut [0; 4], 0).unwrap_err().kind(), std::io::ErrorKind::NotFound);
         assert!(!file.is_read());

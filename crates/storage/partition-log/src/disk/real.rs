@@ -4,7 +4,7 @@ mod cachestat;
 mod removal;
 mod write_back;
 
-use super::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode, slices};
+use super::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode, io_slices};
 use rustix::fs::Advice;
 use rustix::io::ReadWriteFlags;
 use rustix::process::{Resource, Rlimit};
@@ -21,9 +21,9 @@ use types::Timestamp;
 
 /// Target size of one write system call. Larger writes to the page cache gain little, and need large folios that a
 /// virtual machine often must first reclaim from its host, at ten times the CPU cost.
-const WRITE_SLICE: usize = 256 * 1024;
+const WRITE_SLICE_BYTES: usize = 256 * 1024;
 /// Size of the largest page cache folio on Linux with 4 KiB pages.
-const FOLIO_BYTES_MAX: u64 = 2 << 20;
+const MAX_FOLIO_BYTES: u64 = 2 << 20;
 
 /// Distance between page cache probes if `cachestat` is unavailable. The kernel reads ahead and evicts in larger units.
 /// One probe takes 0.2 to 0.5 us.
@@ -53,19 +53,19 @@ pub fn segments_open_max() -> usize {
 #[derive(Debug, Default)]
 pub struct RealDisk {
     /// For each watched directory, a descriptor opened before the first write, through which its file system is synced.
-    watched: Mutex<BTreeMap<PathBuf, Arc<File>>>,
+    sync_descriptors: Mutex<BTreeMap<PathBuf, Arc<File>>>,
 }
 
 impl RealDisk {
     /// Creates a disk with no watched directories.
     #[must_use]
     pub const fn new() -> Self {
-        Self { watched: Mutex::new(BTreeMap::new()) }
+        Self { sync_descriptors: Mutex::new(BTreeMap::new()) }
     }
 
-    fn descriptor(&self, path: &Path) -> io::Result<Arc<File>> {
+    fn sync_descriptor(&self, path: &Path) -> io::Result<Arc<File>> {
         // Ignore poisoning: the map is always consistent.
-        let watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let watched = self.sync_descriptors.lock().unwrap_or_else(PoisonError::into_inner);
         match watched.get(path) {
             Some(file) => Ok(Arc::clone(file)),
             None => Ok(Arc::new(File::open(path)?)),
@@ -102,8 +102,8 @@ impl DiskFile for RealFile {
         let total: usize = bufs.iter().map(|buf| buf.len()).sum();
         let mut done = 0;
         while done < total {
-            let (pieces, count) = slices(bufs, done, slice_len(position + done as u64, total - done));
-            match rustix::io::pwritev(&self.0, &pieces[..count], position + done as u64) {
+            let (iovecs, count) = io_slices(bufs, done, slice_len(position + done as u64, total - done));
+            match rustix::io::pwritev(&self.0, &iovecs[..count], position + done as u64) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => done += n,
                 Err(rustix::io::Errno::INTR) => {}
@@ -134,10 +134,8 @@ impl DiskFile for RealFile {
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
         let end = position + len as u64;
         match cachestat::is_cached(&self.0, position, len) {
-            Some(cached) => cached && self.is_readable_at(end - 1),
-            None => {
-                (position..end).step_by(PROBE_BYTES).chain([end.saturating_sub(1)]).all(|at| self.is_readable_at(at))
-            }
+            Some(cached) => cached && self.is_cached_at(end - 1),
+            None => (position..end).step_by(PROBE_BYTES).chain([end.saturating_sub(1)]).all(|at| self.is_cached_at(at)),
         }
     }
 
@@ -160,13 +158,13 @@ impl DiskFile for RealFile {
         write_back::write_back(&self.0, position, len, write_back::WRITE_AND_WAIT)
     }
 
-    fn begin_write_back(&self, position: u64, len: u64) -> io::Result<()> {
+    fn start_write_back(&self, position: u64, len: u64) -> io::Result<()> {
         write_back::write_back(&self.0, position, len, write_back::WRITE)
     }
 
-    fn drop_behind(&self, position: u64, len: usize) {
+    fn evict_from_cache(&self, position: u64, len: usize) {
         // The kernel drops only whole folios, so the last folio of the previous range is still cached.
-        let before = position % FOLIO_BYTES_MAX;
+        let before = position % MAX_FOLIO_BYTES;
         let len = NonZeroU64::new(before + len as u64);
         // This is only advice: anything that stays cached is evicted later.
         let _advice = len.map(|len| rustix::fs::fadvise(&self.0, position - before, Some(len), Advice::DontNeed));
@@ -178,23 +176,23 @@ impl DiskFile for RealFile {
 }
 
 /// Returns how many of the `left` bytes at `position` to write in one system call. A slice ends at a file position that
-/// is a multiple of [`WRITE_SLICE`], so that the page cache can store it in one folio. A short head or tail is merged
+/// is a multiple of [`WRITE_SLICE_BYTES`], so that the page cache can store it in one folio. A short head or tail is merged
 /// into the adjacent slice.
 fn slice_len(position: u64, left: usize) -> usize {
-    let into = usize::try_from(position % WRITE_SLICE as u64).expect("the remainder is less than WRITE_SLICE");
-    let len = (into + WRITE_SLICE / 2).next_multiple_of(WRITE_SLICE) - into;
-    if left < len.max(WRITE_SLICE) + WRITE_SLICE / 2 { left } else { len }
+    let into = usize::try_from(position % WRITE_SLICE_BYTES as u64).expect("the remainder is less than WRITE_SLICE");
+    let len = (into + WRITE_SLICE_BYTES / 2).next_multiple_of(WRITE_SLICE_BYTES) - into;
+    if left < len.max(WRITE_SLICE_BYTES) + WRITE_SLICE_BYTES / 2 { left } else { len }
 }
 
 impl RealFile {
     /// Returns whether the byte at `position` can be read without blocking.
-    fn is_readable_at(&self, position: u64) -> bool {
+    fn is_cached_at(&self, position: u64) -> bool {
         let mut byte = [0];
-        let mut pieces = [IoSliceMut::new(&mut byte)];
+        let mut iovecs = [IoSliceMut::new(&mut byte)];
         // Treat an unsupported file system, an interruption or an error as readable; the actual read reveals any
         // problem.
         !matches!(
-            rustix::io::preadv2(&self.0, &mut pieces, position, ReadWriteFlags::NOWAIT),
+            rustix::io::preadv2(&self.0, &mut iovecs, position, ReadWriteFlags::NOWAIT),
             Err(rustix::io::Errno::AGAIN)
         )
     }
@@ -284,12 +282,12 @@ impl Disk for RealDisk {
     }
 
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(self.descriptor(path)?)?)
+        Ok(rustix::fs::syncfs(self.sync_descriptor(path)?)?)
     }
 
-    fn watch_filesystem(&self, path: &Path) -> io::Result<()> {
+    fn track_write_errors(&self, path: &Path) -> io::Result<()> {
         let file = Arc::new(File::open(path)?);
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner).insert(path.to_owned(), file);
+        self.sync_descriptors.lock().unwrap_or_else(PoisonError::into_inner).insert(path.to_owned(), file);
         Ok(())
     }
 

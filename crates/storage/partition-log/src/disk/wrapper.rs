@@ -3,7 +3,7 @@
 //! Methods that [`Disk`] composes from other calls also go through the wrapper, so they cannot bypass its overrides.
 //! Opening a segment, reading a whole file and replacing a file all use the wrapper's `open`.
 
-use super::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode, SegmentReader, first_reader};
+use super::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode, SegmentReader, new_segment_reader};
 use std::fmt::Debug;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -21,7 +21,7 @@ pub trait DiskWrapper: Send + Sync + Debug {
     }
     /// Opens a segment. The default calls this wrapper's `open`; the file stays open until its log closes it.
     fn open_segment(&self, path: &Path, mode: OpenMode) -> io::Result<SegmentReader> {
-        DiskWrapper::open(self, path, mode).map(first_reader)
+        DiskWrapper::open(self, path, mode).map(new_segment_reader)
     }
     /// Delegates to the target by default.
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -64,8 +64,8 @@ pub trait DiskWrapper: Send + Sync + Debug {
         self.target().sync_filesystem(path)
     }
     /// Delegates to the target by default.
-    fn watch_filesystem(&self, path: &Path) -> io::Result<()> {
-        self.target().watch_filesystem(path)
+    fn track_write_errors(&self, path: &Path) -> io::Result<()> {
+        self.target().track_write_errors(path)
     }
     /// Delegates to the target by default.
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
@@ -114,8 +114,8 @@ impl<T: DiskWrapper> Disk for T {
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
         DiskWrapper::sync_filesystem(self, path)
     }
-    fn watch_filesystem(&self, path: &Path) -> io::Result<()> {
-        DiskWrapper::watch_filesystem(self, path)
+    fn track_write_errors(&self, path: &Path) -> io::Result<()> {
+        DiskWrapper::track_write_errors(self, path)
     }
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         DiskWrapper::space(self, path)
@@ -163,12 +163,12 @@ pub trait DiskFileWrapper: Send + Sync + Debug {
         self.target().write_back(position, len)
     }
     /// Delegates to the target by default.
-    fn begin_write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        self.target().begin_write_back(position, len)
+    fn start_write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        self.target().start_write_back(position, len)
     }
     /// Delegates to the target by default.
-    fn drop_behind(&self, position: u64, len: usize) {
-        self.target().drop_behind(position, len);
+    fn evict_from_cache(&self, position: u64, len: usize) {
+        self.target().evict_from_cache(position, len);
     }
     /// Delegates to the target by default.
     fn drop_cache(&self) -> io::Result<()> {
@@ -205,11 +205,11 @@ impl<T: DiskFileWrapper> DiskFile for T {
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
         DiskFileWrapper::write_back(self, position, len)
     }
-    fn begin_write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        DiskFileWrapper::begin_write_back(self, position, len)
+    fn start_write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        DiskFileWrapper::start_write_back(self, position, len)
     }
-    fn drop_behind(&self, position: u64, len: usize) {
-        DiskFileWrapper::drop_behind(self, position, len);
+    fn evict_from_cache(&self, position: u64, len: usize) {
+        DiskFileWrapper::evict_from_cache(self, position, len);
     }
     fn drop_cache(&self) -> io::Result<()> {
         DiskFileWrapper::drop_cache(self)

@@ -14,13 +14,13 @@ fn epochs(pairs: &[(i32, i64)]) -> LeaderEpochs {
 #[test]
 fn unknown_epoch_resolves_to_largest_lower_epoch() {
     let epochs = epochs(&[(1, 0), (3, 10), (6, 20)]);
-    let end = |epoch| epochs.end_of(LeaderEpoch(epoch), Offset(30)).map(|(e, o)| (e.0, o.0));
+    let end = |epoch| epochs.end_offset_for(LeaderEpoch(epoch), Offset(30)).map(|(e, o)| (e.0, o.0));
     assert_eq!(end(6), Some((6, 30)));
     assert_eq!(end(5), Some((3, 20)));
     assert_eq!(end(1), Some((1, 10)));
     assert_eq!(end(0), Some((0, 0)));
     assert_eq!(end(7), None);
-    assert_eq!(LeaderEpochs::default().end_of(LeaderEpoch(0), Offset(0)), None);
+    assert_eq!(LeaderEpochs::default().end_offset_for(LeaderEpoch(0), Offset(0)), None);
 }
 
 #[test]
@@ -40,14 +40,14 @@ fn assigning_epoch_drops_conflicting_entries() {
 #[test]
 fn truncation_keeps_the_covering_epoch() {
     let mut epochs = epochs(&[(1, 0), (3, 10), (6, 20)]);
-    assert!(epochs.truncate_start(Offset(15)));
+    assert!(epochs.truncate_from_start(Offset(15)));
     assert_eq!(epochs.entries()[0], EpochEntry { epoch: LeaderEpoch(3), start: Offset(15) });
-    assert!(epochs.truncate_end(Offset(20)));
+    assert!(epochs.truncate_from_end(Offset(20)));
     assert_eq!(epochs.latest(), Some(LeaderEpoch(3)));
 }
 
 #[test]
-fn the_file_is_kafkas() {
+fn checkpoint_file_matches_kafka_format() {
     let disk = FaultyMemDisk::new(1);
     let dir = Path::new("/t-0");
     disk.create_dir(dir).unwrap();

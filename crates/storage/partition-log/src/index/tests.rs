@@ -1,8 +1,8 @@
-use super::{Index, OffsetEntry, TAIL_MAX};
+use super::{Index, OffsetEntry, PAGE_ENTRIES};
 use crate::{Disk, FaultyMemDisk};
 use std::path::{Path, PathBuf};
 
-const ENTRIES: i32 = 5 * TAIL_MAX as i32 + 77;
+const ENTRIES: i32 = 5 * PAGE_ENTRIES as i32 + 77;
 
 fn index(disk: &FaultyMemDisk, path: &Path) -> Index<OffsetEntry> {
     disk.create_dir(path.parent().unwrap()).unwrap();

@@ -7,10 +7,10 @@
 use super::{ActiveSegment, Log};
 use crate::commit::{flush_files, flush_names};
 use crate::error::DiskError;
-use crate::file_names::offset_of_file;
+use crate::file_names::parse_file_name;
+use crate::pending_sync::{PendingLogFlush, PendingLogSync, WriteAheadKey};
 use crate::producers::SNAPSHOT;
-use crate::ticket::{PendingLogFlush, PendingLogSync, WriteAheadKey};
-use crate::write_ahead::WriteAhead;
+use crate::write_ahead::WriteAheadLog;
 use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Offset, Uuid};
@@ -18,13 +18,13 @@ use types::{Offset, Uuid};
 impl Log {
     /// Lets commits write this log's data to the log directory's write-ahead file, tagged with `topic_id`. The same ID
     /// must be stored in the partition directory.
-    pub fn attach(&mut self, write_ahead: Arc<WriteAhead>, topic_id: Uuid) {
+    pub fn attach_wal(&mut self, write_ahead: Arc<WriteAheadLog>, topic_id: Uuid) {
         self.write_ahead = Some((write_ahead, topic_id));
     }
 
     /// Returns the key that identifies this log in the write-ahead file.
-    fn key_of(&self, topic_id: Uuid) -> WriteAheadKey {
-        WriteAheadKey { folder: Arc::clone(self.folder.name()), topic_id }
+    fn wal_key(&self, topic_id: Uuid) -> WriteAheadKey {
+        WriteAheadKey { dir_name: Arc::clone(self.partition_dir.name()), topic_id }
     }
 
     /// Returns the writes and directories to sync to make the log durable up to its end offset, or `None` if it already
@@ -33,25 +33,34 @@ impl Log {
     /// # Errors
     ///
     /// Fails if a file cannot be reopened or buffered batches cannot be written, now or in an earlier attempt.
-    pub fn ticket(&mut self) -> Result<Option<PendingLogSync>, DiskError> {
+    pub fn prepare_sync(&mut self) -> Result<Option<PendingLogSync>, DiskError> {
         let mut writes = Vec::new();
-        let keeps = self.write_ahead.is_none();
+        let has_no_wal = self.write_ahead.is_none();
         for segment in &mut self.segments {
-            writes.extend(segment.take_dirty(self.disk.as_ref(), &self.folder, keeps)?);
+            writes.extend(segment.take_unsynced_range(self.disk.as_ref(), &self.partition_dir, has_no_wal)?);
         }
         let mut dirs = Vec::new();
-        if std::mem::take(&mut self.names_dirty) {
-            dirs.push(self.folder.path());
+        if std::mem::take(&mut self.dir_entries_dirty) {
+            dirs.push(self.partition_dir.path());
         }
-        if std::mem::take(&mut self.folder_is_new) {
-            dirs.push(self.folder.log_dir().to_path_buf());
+        if std::mem::take(&mut self.dir_is_new) {
+            dirs.push(self.partition_dir.log_dir().to_path_buf());
         }
         if writes.is_empty() && dirs.is_empty() {
             return Ok(None);
         }
-        let key = self.write_ahead.as_ref().map(|(_, topic_id)| self.key_of(*topic_id));
-        let dir_cuts = self.write_ahead.as_ref().map_or(0, |(write_ahead, _)| write_ahead.cuts());
-        Ok(Some(PendingLogSync { writes, dirs, up_to: self.log_end, cuts: self.cuts, dir_cuts, key, gives_way: false }))
+        let key = self.write_ahead.as_ref().map(|(_, topic_id)| self.wal_key(*topic_id));
+        let dir_truncation_count =
+            self.write_ahead.as_ref().map_or(0, |(write_ahead, _)| write_ahead.truncation_count());
+        Ok(Some(PendingLogSync {
+            writes,
+            dirs,
+            end_offset: self.log_end,
+            truncation_count: self.truncation_count,
+            dir_truncation_count,
+            key,
+            is_low_priority: false,
+        }))
     }
 
     /// Returns the offset up to which the log is durable once `ticket` is committed, or `None` if the log has since
@@ -60,7 +69,7 @@ impl Log {
     pub fn durable_end(&self, ticket: &PendingLogSync) -> Option<Offset> {
         // The kernel reports a write error only once, so one of the log's own syncs may have received it instead of the
         // commit.
-        (ticket.cuts == self.cuts && self.offline.is_none()).then_some(ticket.up_to)
+        (ticket.truncation_count == self.truncation_count && self.offline.is_none()).then_some(ticket.end_offset)
     }
 
     /// Writes the indexes, producer snapshot and leader epochs that recovery would otherwise rebuild, and returns what
@@ -69,16 +78,16 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn flush_ticket(&mut self) -> Result<Option<PendingLogFlush>, DiskError> {
+    pub fn start_flush(&mut self) -> Result<Option<PendingLogFlush>, DiskError> {
         self.prepare_flush(false)
     }
 
-    /// Works like [`Log::flush_ticket`], but also writes everything needed to skip recovery on the next start.
+    /// Works like [`Log::start_flush`], but also writes everything needed to skip recovery on the next start.
     ///
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn close_ticket(&mut self) -> Result<Option<PendingLogFlush>, DiskError> {
+    pub fn start_close(&mut self) -> Result<Option<PendingLogFlush>, DiskError> {
         self.prepare_flush(true)
     }
 
@@ -86,37 +95,44 @@ impl Log {
         if let Some(error) = &self.offline {
             return Err(error.as_ref().clone());
         }
-        let is_touched = std::mem::take(&mut self.touched) || (closes && self.unclosed);
-        if !is_touched && !self.names_dirty {
+        let is_touched = std::mem::take(&mut self.has_unflushed_writes) || (closes && self.needs_close);
+        if !is_touched && !self.dir_entries_dirty {
             return Ok(None);
         }
-        self.unclosed = !closes && (self.unclosed || is_touched);
+        self.needs_close = !closes && (self.needs_close || is_touched);
         let disk = Arc::clone(&self.disk);
-        let ActiveSegment { segment, folder } = self.active();
-        segment.flush_indexes(disk.as_ref(), folder, closes)?;
+        let ActiveSegment { segment, partition_dir } = self.active();
+        segment.flush_indexes(disk.as_ref(), partition_dir, closes)?;
         let base = segment.base;
-        self.sync_indexes_of(base);
+        self.schedule_index_sync(base);
         self.store_producers(self.log_end)?;
         if closes {
-            self.retire_snapshots()?;
+            self.delete_old_snapshots()?;
         }
-        let unsynced = std::mem::take(&mut self.unsynced);
-        let mut files: Vec<PathBuf> = unsynced.iter().map(|(base, suffix)| self.folder.file(*base, suffix)).collect();
+        let unsynced = std::mem::take(&mut self.unsynced_files);
+        let mut files: Vec<PathBuf> =
+            unsynced.iter().map(|(base, suffix)| self.partition_dir.file(*base, suffix)).collect();
         for segment in &mut self.segments {
             if std::mem::take(&mut segment.is_unflushed) {
-                files.push(self.folder.file(segment.base, "log"));
+                files.push(self.partition_dir.file(segment.base, "log"));
             }
         }
-        let renames = std::mem::take(&mut self.epochs_dirty);
-        if renames {
-            files.push(self.epochs.store_beside(disk.as_ref(), &self.folder.path())?);
+        let has_pending_rename = std::mem::take(&mut self.epochs_dirty);
+        if has_pending_rename {
+            files.push(self.epochs.write_temp_file(disk.as_ref(), &self.partition_dir.path())?);
         }
         // Leave the directory dirty flags set: a concurrent commit must not rely on a sync that has not happened yet.
-        let mut dirs = vec![self.folder.path()];
-        if self.folder_is_new {
-            dirs.push(self.folder.log_dir().to_path_buf());
+        let mut dirs = vec![self.partition_dir.path()];
+        if self.dir_is_new {
+            dirs.push(self.partition_dir.log_dir().to_path_buf());
         }
-        Ok(Some(PendingLogFlush { files, dirs, up_to: self.log_end, cuts: self.cuts, renames }))
+        Ok(Some(PendingLogFlush {
+            files,
+            dirs,
+            end_offset: self.log_end,
+            truncation_count: self.truncation_count,
+            has_pending_rename,
+        }))
     }
 
     /// Renames temporary files into place. Call this after the files of `ticket` are synced.
@@ -124,10 +140,10 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn name_flushed(&mut self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
+    pub fn rename_flushed_files(&mut self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         // A truncation writes a newer leader epoch checkpoint itself.
-        if ticket.renames && ticket.cuts == self.cuts {
-            crate::LeaderEpochs::take_place(self.disk.as_ref(), &self.folder.path())?;
+        if ticket.has_pending_rename && ticket.truncation_count == self.truncation_count {
+            crate::LeaderEpochs::rename_temp_file(self.disk.as_ref(), &self.partition_dir.path())?;
         }
         Ok(())
     }
@@ -138,14 +154,14 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn on_flushed(&mut self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
-        if ticket.cuts != self.cuts {
+        if ticket.truncation_count != self.truncation_count {
             return Ok(());
         }
-        self.recovery_point = self.recovery_point.max(ticket.up_to);
-        let old = self.flushed_snapshot.replace(ticket.up_to);
-        let is_spare = |offset: &Offset| *offset != ticket.up_to && !self.has_segment_at(*offset);
+        self.recovery_point = self.recovery_point.max(ticket.end_offset);
+        let old = self.flushed_snapshot.replace(ticket.end_offset);
+        let is_spare = |offset: &Offset| *offset != ticket.end_offset && !self.has_segment_at(*offset);
         match old.filter(is_spare) {
-            Some(offset) => self.remove(&self.folder.file(offset, SNAPSHOT)),
+            Some(offset) => self.remove(&self.partition_dir.file(offset, SNAPSHOT)),
             None => Ok(()),
         }
     }
@@ -160,7 +176,7 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn flush(&mut self) -> Result<(), DiskError> {
-        let ticket = self.flush_ticket()?;
+        let ticket = self.start_flush()?;
         self.flush_now(ticket)
     }
 
@@ -170,31 +186,31 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn close(&mut self) -> Result<(), DiskError> {
-        let ticket = self.close_ticket()?;
+        let ticket = self.start_close()?;
         self.flush_now(ticket)
     }
 
     fn flush_now(&mut self, ticket: Option<PendingLogFlush>) -> Result<(), DiskError> {
         let Some(ticket) = ticket else { return Ok(()) };
-        let (tickets, folder) = (std::slice::from_ref(&ticket), self.folder.path());
-        flush_files(self.disk.as_ref(), &folder, tickets)?;
-        self.name_flushed(&ticket)?;
-        flush_names(self.disk.as_ref(), &folder, tickets)?;
+        let (tickets, dir) = (std::slice::from_ref(&ticket), self.partition_dir.path());
+        flush_files(self.disk.as_ref(), &dir, tickets)?;
+        self.rename_flushed_files(&ticket)?;
+        flush_names(self.disk.as_ref(), &dir, tickets)?;
         self.on_flushed(&ticket)
     }
 
     /// Removes all producer snapshots except the latest two and those at segment base offsets.
-    fn retire_snapshots(&mut self) -> Result<(), DiskError> {
-        let (mut found, folder) = (Vec::new(), self.folder.path());
-        for entry in self.disk.list(&folder).map_err(DiskError::on("list", &folder))? {
-            if let Some((offset, "snapshot")) = offset_of_file(&entry.name) {
+    fn delete_old_snapshots(&mut self) -> Result<(), DiskError> {
+        let (mut found, dir) = (Vec::new(), self.partition_dir.path());
+        for entry in self.disk.list(&dir).map_err(DiskError::context("list", &dir))? {
+            if let Some((offset, "snapshot")) = parse_file_name(&entry.name) {
                 found.push(offset);
             }
         }
         let keep = found.len().saturating_sub(2);
         for offset in &found[..keep] {
             if !self.has_segment_at(*offset) {
-                self.remove(&self.folder.file(*offset, SNAPSHOT))?;
+                self.remove(&self.partition_dir.file(*offset, SNAPSHOT))?;
             }
         }
         Ok(())
@@ -202,9 +218,9 @@ impl Log {
 
     /// Records a truncation in the write-ahead file, so that nothing from `position` of the segment at `base` onward is
     /// replayed.
-    pub(super) fn note_cut(&self, base: Offset, position: u64) -> Result<(), DiskError> {
+    pub(super) fn record_truncation(&self, base: Offset, position: u64) -> Result<(), DiskError> {
         match &self.write_ahead {
-            Some((write_ahead, topic_id)) => write_ahead.cut(&self.key_of(*topic_id), base, position),
+            Some((write_ahead, topic_id)) => write_ahead.record_truncation(&self.wal_key(*topic_id), base, position),
             None => Ok(()),
         }
     }

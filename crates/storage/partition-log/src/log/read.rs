@@ -12,12 +12,12 @@ use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Temporary name of the topic ID file until it is synced.
-const TOPIC_ID_BESIDE: &str = "partition.metadata.tmp";
+const TOPIC_ID_TEMP_FILE: &str = "partition.metadata.tmp";
 
 /// A range of batches in one segment. As in Kafka, the size limit may cut off the last batch, unless it is also the
 /// first.
 #[derive(Clone, Debug)]
-pub struct Slice {
+pub struct SegmentSlice {
     /// The segment file, which stays open until it is removed from disk.
     pub file: SegmentReader,
     /// Position of the first batch.
@@ -26,7 +26,7 @@ pub struct Slice {
     pub len: usize,
     /// Position from which this process wrote the file recently. That data is assumed to be in the page cache, which
     /// saves a system call to check.
-    pub recent_from: u64,
+    pub cached_from_position: u64,
 }
 
 /// The result of a timestamp lookup.
@@ -53,7 +53,7 @@ impl Log {
         upper: Offset,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Result<Slice, ReadError> {
+    ) -> Result<SegmentSlice, ReadError> {
         if from < self.log_start || from > self.log_end {
             return Err(ReadError::OutOfRange { offset: from, start: self.log_start, end: self.log_end });
         }
@@ -63,20 +63,20 @@ impl Log {
         loop {
             let next_base = self.segments.get(at + 1).map(|next| next.base);
             let segment = &mut self.segments[at];
-            let found = if from < upper { segment.locate(disk.as_ref(), &self.folder, from)? } else { None };
+            let found = if from < upper { segment.locate(disk.as_ref(), &self.partition_dir, from)? } else { None };
             let Some(first) = found.filter(|found| found.header.base_offset < upper) else {
                 // The offset may be in a gap that compaction left at the end of a segment.
                 if next_base.is_some_and(|base| base < upper) {
                     at += 1;
                     continue;
                 }
-                let file = self.segments[at].reader(disk.as_ref(), &self.folder)?;
-                return Ok(Slice { file, position: 0, len: 0, recent_from: 0 });
+                let file = self.segments[at].reader(disk.as_ref(), &self.partition_dir)?;
+                return Ok(SegmentSlice { file, position: 0, len: 0, cached_from_position: 0 });
             };
             let end = if next_base.map_or(upper >= self.log_end, |base| upper >= base) {
                 segment.size
             } else {
-                segment.end_before(disk.as_ref(), &self.folder, upper)?
+                segment.end_position_before(disk.as_ref(), &self.partition_dir, upper)?
             };
             let available = usize::try_from(end - first.position).unwrap_or(usize::MAX);
             // A partial first batch is useless to the client, so return nothing, as Kafka does. The client fetches
@@ -86,12 +86,12 @@ impl Log {
                 size if at_least_one => size,
                 _ => 0,
             };
-            let file = segment.reader(disk.as_ref(), &self.folder)?;
-            return Ok(Slice {
+            let file = segment.reader(disk.as_ref(), &self.partition_dir)?;
+            return Ok(SegmentSlice {
                 file,
                 position: first.position,
                 len,
-                recent_from: segment.recent_from(next_base.is_none()),
+                cached_from_position: segment.cached_from_position(next_base.is_none()),
             });
         }
     }
@@ -101,29 +101,30 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error or corrupt data.
-    pub fn offset_for_time(&mut self, time: Timestamp) -> Result<Option<FoundTimestamp>, ReadError> {
+    pub fn offset_for_timestamp(&mut self, time: Timestamp) -> Result<Option<FoundTimestamp>, ReadError> {
         let disk = Arc::clone(&self.disk);
         let first = self.segments.partition_point(|segment| segment.base <= self.log_start).saturating_sub(1);
         for at in first..self.segments.len() {
             let segment = &mut self.segments[at];
-            let (max, _) = segment.max_timestamp(disk.as_ref(), &self.folder)?;
+            let (max, _) = segment.max_timestamp(disk.as_ref(), &self.partition_dir)?;
             if max < time {
                 continue;
             }
-            let mut found = segment.locate_time(disk.as_ref(), &self.folder, time)?;
+            let mut found = segment.locate_by_timestamp(disk.as_ref(), &self.partition_dir, time)?;
             if found.is_some_and(|batch| batch.header.last_offset() < self.log_start) {
                 // Skip directly past deleted batches instead of reading each one.
-                let left = segment.locate(disk.as_ref(), &self.folder, self.log_start)?;
+                let left = segment.locate(disk.as_ref(), &self.partition_dir, self.log_start)?;
                 let from = left.map_or(segment.size, |batch| batch.position);
-                found = segment.scan(disk.as_ref(), &self.folder, from, |header| header.max_timestamp >= time)?;
+                found =
+                    segment.scan(disk.as_ref(), &self.partition_dir, from, |header| header.max_timestamp >= time)?;
             }
             while let Some(batch) = found {
-                if let Some(record) = self.record_at_time(at, &batch, time)? {
+                if let Some(record) = self.find_record_by_timestamp(at, &batch, time)? {
                     return Ok(Some(record));
                 }
                 let next = batch.position + batch.header.size as u64;
-                found =
-                    self.segments[at].scan(disk.as_ref(), &self.folder, next, |header| header.max_timestamp >= time)?;
+                found = self.segments[at]
+                    .scan(disk.as_ref(), &self.partition_dir, next, |header| header.max_timestamp >= time)?;
             }
         }
         Ok(None)
@@ -131,7 +132,7 @@ impl Log {
 
     /// Returns the first record of a batch that has a timestamp at or after `time` and is not below the log start
     /// offset.
-    pub(super) fn record_at_time(
+    pub(super) fn find_record_by_timestamp(
         &mut self,
         at: usize,
         batch: &LocatedBatch,
@@ -146,7 +147,7 @@ impl Log {
             }));
         }
         let (log_start, mut found) = (self.log_start, None);
-        self.for_each_time(at, batch, |timestamp, offset| {
+        self.for_each_timestamp(at, batch, |timestamp, offset| {
             if timestamp >= time && offset >= log_start {
                 found = Some(FoundTimestamp { timestamp, offset, epoch });
                 return ControlFlow::Break(());
@@ -157,20 +158,20 @@ impl Log {
     }
 
     /// Calls `visit` with the timestamp and offset of each record in a batch, until it breaks.
-    pub(super) fn for_each_time(
+    pub(super) fn for_each_timestamp(
         &mut self,
         at: usize,
         batch: &LocatedBatch,
         visit: impl FnMut(Timestamp, Offset) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let mut bytes = vec![0; batch.header.size];
-        let log = self.folder.file(self.segments[at].base, "log");
-        let file = self.segments[at].file(self.disk.as_ref(), &self.folder)?;
-        let read = file.read_at(&mut bytes, batch.position).map_err(DiskError::on("read", &log))?;
+        let log = self.partition_dir.file(self.segments[at].base, "log");
+        let file = self.segments[at].file(self.disk.as_ref(), &self.partition_dir)?;
+        let read = file.read_at(&mut bytes, batch.position).map_err(DiskError::context("read", &log))?;
         let (view, _) = BatchView::parse(&bytes[..read])?;
         // As in Kafka, the config limits a single record. The whole batch may be larger, and is not held in memory
         // decompressed.
-        view.for_each_time(&mut Scratch::default(), self.config.decompressed_bytes_max, visit)?;
+        view.for_each_timestamp(&mut Scratch::default(), self.config.max_decompressed_bytes, visit)?;
         Ok(())
     }
 
@@ -179,12 +180,12 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn read_slice(&self, slice: &Slice) -> Result<Vec<u8>, DiskError> {
+    pub fn read_slice(&self, slice: &SegmentSlice) -> Result<Vec<u8>, DiskError> {
         let mut bytes = vec![0; slice.len];
         let read = slice
             .file
             .read_at(&mut bytes, slice.position)
-            .map_err(DiskError::at("read a segment of", || self.folder.path()))?;
+            .map_err(DiskError::with_context("read a segment of", || self.partition_dir.path()))?;
         bytes.truncate(read);
         Ok(bytes)
     }
@@ -195,7 +196,7 @@ impl Log {
     ///
     /// Fails on a disk error or if the file is malformed.
     pub fn read_topic_id(&self) -> Result<Option<types::Uuid>, crate::LogError> {
-        crate::topic_id::topic_id(self.disk.as_ref(), &self.folder.path())
+        crate::topic_id::topic_id(self.disk.as_ref(), &self.partition_dir.path())
     }
 
     /// Writes `partition.metadata` atomically, because a torn file would prevent the log from opening. Its directory
@@ -205,8 +206,8 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn write_topic_id(&mut self, id: types::Uuid) -> Result<(), DiskError> {
-        let beside = self.write_topic_id_beside(id)?;
-        sync_files(self.disk.as_ref(), &self.folder.path(), std::slice::from_ref(&beside))?;
+        let temp_path = self.write_topic_id_temp(id)?;
+        sync_files(self.disk.as_ref(), &self.partition_dir.path(), std::slice::from_ref(&temp_path))?;
         self.name_topic_id()
     }
 
@@ -216,12 +217,12 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn write_topic_id_beside(&mut self, id: types::Uuid) -> Result<PathBuf, DiskError> {
-        let beside = self.folder.join(TOPIC_ID_BESIDE);
-        let text = crate::topic_id::text(id);
-        let file = self.disk.open(&beside, OpenMode::Truncate).map_err(DiskError::on("create", &beside))?;
-        file.write_all_at(&[text.as_bytes()], 0).map_err(DiskError::on("write", &beside))?;
-        Ok(beside)
+    pub fn write_topic_id_temp(&mut self, id: types::Uuid) -> Result<PathBuf, DiskError> {
+        let temp_path = self.partition_dir.join(TOPIC_ID_TEMP_FILE);
+        let text = crate::topic_id::file_contents(id);
+        let file = self.disk.open(&temp_path, OpenMode::Truncate).map_err(DiskError::context("create", &temp_path))?;
+        file.write_all_at(&[text.as_bytes()], 0).map_err(DiskError::context("write", &temp_path))?;
+        Ok(temp_path)
     }
 
     /// Renames the synced temporary file to `partition.metadata`.
@@ -230,11 +231,11 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn name_topic_id(&mut self) -> Result<(), DiskError> {
-        let beside = self.folder.join(TOPIC_ID_BESIDE);
+        let temp_path = self.partition_dir.join(TOPIC_ID_TEMP_FILE);
         self.disk
-            .rename(&beside, &self.folder.join(crate::topic_id::FILE))
-            .map_err(DiskError::on("rename", &beside))?;
-        self.names_dirty = true;
+            .rename(&temp_path, &self.partition_dir.join(crate::topic_id::FILE))
+            .map_err(DiskError::context("rename", &temp_path))?;
+        self.dir_entries_dirty = true;
         Ok(())
     }
 }

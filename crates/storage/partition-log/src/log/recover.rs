@@ -6,12 +6,12 @@
 //! clock or on how many logs are recovered concurrently.
 
 use super::files::Files;
-use super::{Log, corrupt};
+use super::{Log, corruption_error};
+use crate::batch_scan::{BadBatch, ScanBuffer};
 use crate::disk::OpenMode;
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::segment::Segment;
-use crate::sound::{BadBatch, ScanBuffer};
 use record::BatchHeader;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
@@ -28,42 +28,42 @@ pub struct Recovery {
 }
 
 /// Receives the recovery progress of a log, on the thread that opens it.
-pub trait RecoveryWatch: Sync {
+pub trait RecoveryListener: Sync {
     /// Reports a change in the number of segments left to scan.
-    fn segments_left(&self, change: i64);
+    fn add_remaining_segments(&self, change: i64);
     /// Reports that `bytes` more bytes were scanned.
-    fn walked(&self, bytes: u64);
+    fn on_bytes_scanned(&self, bytes: u64);
 }
 
 /// Ignores the progress.
-impl RecoveryWatch for () {
-    fn segments_left(&self, _change: i64) {}
-    fn walked(&self, _bytes: u64) {}
+impl RecoveryListener for () {
+    fn add_remaining_segments(&self, _change: i64) {}
+    fn on_bytes_scanned(&self, _bytes: u64) {}
 }
 
 /// Accumulates recovery statistics and reports progress to a watcher.
 pub(super) struct RecoveryTracker<'w> {
     pub(super) recovery: Recovery,
-    watch: &'w dyn RecoveryWatch,
+    listener: &'w dyn RecoveryListener,
     /// Segments reported to the watcher but not scanned yet.
-    left: i64,
+    remaining_segments: i64,
 }
 
 impl<'w> RecoveryTracker<'w> {
-    pub(super) fn new(watch: &'w dyn RecoveryWatch) -> Self {
-        Self { recovery: Recovery::default(), watch, left: 0 }
+    pub(super) fn new(listener: &'w dyn RecoveryListener) -> Self {
+        Self { recovery: Recovery::default(), listener, remaining_segments: 0 }
     }
 
-    fn found(&mut self, segments: usize) {
+    fn add_segments(&mut self, segments: usize) {
         let segments = i64::try_from(segments).unwrap_or(i64::MAX);
-        self.left += segments;
-        self.watch.segments_left(segments);
+        self.remaining_segments += segments;
+        self.listener.add_remaining_segments(segments);
     }
 
-    fn one_is_walked(&mut self) {
-        if self.left > 0 {
-            self.left -= 1;
-            self.watch.segments_left(-1);
+    fn on_segment_scanned(&mut self) {
+        if self.remaining_segments > 0 {
+            self.remaining_segments -= 1;
+            self.listener.add_remaining_segments(-1);
         }
     }
 }
@@ -71,7 +71,7 @@ impl<'w> RecoveryTracker<'w> {
 impl Drop for RecoveryTracker<'_> {
     /// Subtracts the segments that were truncated, or were not scanned because of an error.
     fn drop(&mut self) {
-        self.watch.segments_left(-self.left);
+        self.listener.add_remaining_segments(-self.remaining_segments);
     }
 }
 
@@ -80,7 +80,7 @@ struct SegmentScanState {
     segment: Segment,
     position: u64,
     /// The lowest valid base offset of the next batch.
-    expected: Offset,
+    next_offset: Offset,
 }
 
 type LoadedIndexes = (Option<Index<OffsetEntry>>, Option<Index<TimeEntry>>);
@@ -90,25 +90,26 @@ impl Log {
     /// offset from which producer snapshots and aborted transaction entries cannot be trusted.
     pub(super) fn recover(&mut self, files: &Files, tally: &mut RecoveryTracker<'_>) -> Result<Offset, LogError> {
         let from = self.segments.partition_point(|segment| segment.base < self.recovery_point).saturating_sub(1);
-        tally.found(self.segments.len() - from);
-        let mut walk = self.resume_walk(from, files)?;
+        tally.add_segments(self.segments.len() - from);
+        let mut walk = self.resume_scan(from, files)?;
         let base = self.segments[from].base;
-        let (begins, untrusted) = walk.as_ref().map_or((base, base), |walk| (walk.expected, self.recovery_point));
+        let (start_offset, untrusted) =
+            walk.as_ref().map_or((base, base), |walk| (walk.next_offset, self.recovery_point));
         // Rebuild the leader epochs from the scanned batches, because the checkpoint may list epochs whose records were
         // lost.
-        self.epochs.truncate_end(begins);
+        self.epochs.truncate_from_end(start_offset);
         let mut at = from;
         while at < self.segments.len() {
-            let begun = match walk.take() {
-                Some(begun) => begun,
-                None => self.begin_walk(at),
+            let scan = match walk.take() {
+                Some(scan) => scan,
+                None => self.start_scan(at),
             };
-            let Some(end) = self.walk(at, begun, false, tally)? else { break };
+            let Some(end) = self.scan_segment(at, scan, false, tally)? else { break };
             at += 1;
-            self.expect_synced(at, end)?;
+            self.check_no_synced_data_lost(at, end)?;
             // A later segment can reach the disk before the tail of an earlier one. Only compaction leaves such a gap
             // on purpose.
-            if self.segments.get(at).is_some_and(|next| next.base > end && !self.may_lack_records_before(next.base)) {
+            if self.segments.get(at).is_some_and(|next| next.base > end && !self.may_have_gap_before(next.base)) {
                 self.drop_segments_from(at, &mut tally.recovery.truncated_bytes)?;
             }
         }
@@ -116,46 +117,46 @@ impl Log {
     }
 
     /// Returns whether compaction may have left an offset gap that ends at `next`.
-    pub(super) fn may_lack_records_before(&self, next: Offset) -> bool {
-        self.config.compact || next <= self.compacted_to
+    pub(super) fn may_have_gap_before(&self, next: Offset) -> bool {
+        self.config.compact || next <= self.first_dirty_offset
     }
 
     /// Checks that no synced records are missing, given that the segment before `next` ends at `end`.
-    fn expect_synced(&self, next: usize, end: Offset) -> Result<(), LogError> {
+    fn check_no_synced_data_lost(&self, next: usize, end: Offset) -> Result<(), LogError> {
         let next_base = self.segments.get(next).map(|segment| segment.base);
         let is_below =
-            end < self.recovery_point && next_base.is_none_or(|base| end < base && !self.may_lack_records_before(base));
+            end < self.recovery_point && next_base.is_none_or(|base| end < base && !self.may_have_gap_before(base));
         if !is_below || self.config.disabled_checks.skip_torn_tail_truncation.is_active() {
             return Ok(());
         }
         let segment = &self.segments[next - 1];
-        let what = format!(
+        let reason = format!(
             "it ends at offset {end}, and the log was synced up to {}: put the file back from a copy, or remove the partition's line from \
              recovery-point-offset-checkpoint to go on without what is missing",
             self.recovery_point
         );
-        Err(corrupt(self.folder.file(segment.base, "log"), segment.size, what))
+        Err(corruption_error(self.partition_dir.file(segment.base, "log"), segment.size, reason))
     }
 
     /// Starts a scan at the beginning of a segment.
-    fn begin_walk(&self, at: usize) -> SegmentScanState {
+    fn start_scan(&self, at: usize) -> SegmentScanState {
         let Segment { base, size, has_aborted, .. } = self.segments[at];
         let mut segment = Segment::listed(base, size);
         segment.has_aborted = has_aborted;
-        SegmentScanState { segment, position: 0, expected: base }
+        SegmentScanState { segment, position: 0, next_offset: base }
     }
 
     /// Starts a scan after the last indexed batch below the recovery point. Returns `None` if there is no such batch or
     /// the files are inconsistent, in which case the whole segment must be scanned.
-    fn resume_walk(&mut self, at: usize, files: &Files) -> Result<Option<SegmentScanState>, LogError> {
+    fn resume_scan(&mut self, at: usize, files: &Files) -> Result<Option<SegmentScanState>, LogError> {
         let Segment { base, size, has_aborted, .. } = self.segments[at];
         let below = self.recovery_point.0.saturating_sub(base.0);
-        let len = |suffix: &str| files.others.get(&(base, suffix.to_owned())).copied();
+        let len = |suffix: &str| files.other_file_sizes.get(&(base, suffix.to_owned())).copied();
         let (Some(offsets_len), Some(times_len)) = (len("index"), len("timeindex")) else { return Ok(None) };
         if below <= 0 || self.config.disabled_checks.skip_index_rebuild.is_active() {
             return Ok(None);
         }
-        let (index, time_index) = (self.folder.file(base, "index"), self.folder.file(base, "timeindex"));
+        let (index, time_index) = (self.partition_dir.file(base, "index"), self.partition_dir.file(base, "timeindex"));
         let disk = Arc::clone(&self.disk);
         let disk = disk.as_ref();
         let is_below = |entry: OffsetEntry| i64::from(entry.relative_offset) < below;
@@ -164,38 +165,38 @@ impl Log {
         let is_before = |time: TimeEntry| time.relative_offset <= entry.relative_offset;
         let times = Index::load_while(disk, &time_index, times_len, is_before)?;
         let mut segment = Segment::listed(base, size);
-        (segment.offsets, segment.times, segment.has_aborted) = (offsets, times, has_aborted);
-        let Some(header) = self.batch_of(&mut segment, entry)? else { return Ok(None) };
-        if self.epochs.epoch_of(header.base_offset).is_none_or(|epoch| epoch != header.leader_epoch) {
+        (segment.offsets, segment.time_index, segment.has_aborted) = (offsets, times, has_aborted);
+        let Some(header) = self.indexed_batch_header(&mut segment, entry)? else { return Ok(None) };
+        if self.epochs.epoch_for_offset(header.base_offset).is_none_or(|epoch| epoch != header.leader_epoch) {
             return Ok(None);
         }
-        let newest = match segment.times.last() {
-            Some(time) if self.is_of_a_batch(&mut segment, time, &header)? => {
-                (time.timestamp, segment.at(time.relative_offset))
+        let newest = match segment.time_index.last() {
+            Some(time) if self.is_valid_time_entry(&mut segment, time, &header)? => {
+                (time.timestamp, segment.absolute_offset(time.relative_offset))
             }
             None if header.max_timestamp.0 < 0 => (Timestamp::NONE, base),
             _ => return Ok(None),
         };
-        segment.offsets.cut_file(disk, &index, offsets_len)?;
-        segment.times.cut_file(disk, &time_index, times_len)?;
-        segment.release();
-        segment.go_on_after(&header, newest);
+        segment.offsets.truncate_file(disk, &index, offsets_len)?;
+        segment.time_index.truncate_file(disk, &time_index, times_len)?;
+        segment.release_resources();
+        segment.resume_indexing_after(&header, newest);
         let position = u64::try_from(entry.position).unwrap_or(0) + header.size as u64;
-        Ok(Some(SegmentScanState { segment, position, expected: header.next_offset() }))
+        Ok(Some(SegmentScanState { segment, position, next_offset: header.next_offset() }))
     }
 
     /// Returns the header of the batch that an index entry points to, if it is valid and matches the entry.
-    fn batch_of(&self, segment: &mut Segment, entry: OffsetEntry) -> Result<Option<BatchHeader>, LogError> {
+    fn indexed_batch_header(&self, segment: &mut Segment, entry: OffsetEntry) -> Result<Option<BatchHeader>, LogError> {
         let Some(position) = u64::try_from(entry.position).ok().filter(|position| *position < segment.size) else {
             return Ok(None);
         };
-        let log_path = self.folder.file(segment.base, "log");
-        let (file, size) = (segment.file(self.disk.as_ref(), &self.folder)?, segment.size);
+        let log_path = self.partition_dir.file(segment.base, "log");
+        let (file, size) = (segment.file(self.disk.as_ref(), &self.partition_dir)?, segment.size);
         match ScanBuffer::default().batch(file.as_ref(), &log_path, position, size) {
             Ok(header) => {
-                let is_meant =
-                    header.base_offset >= segment.base && header.last_offset() == segment.at(entry.relative_offset);
-                Ok(is_meant.then_some(header))
+                let matches_entry = header.base_offset >= segment.base
+                    && header.last_offset() == segment.absolute_offset(entry.relative_offset);
+                Ok(matches_entry.then_some(header))
             }
             Err(BadBatch::Disk(error)) => Err(error.into()),
             Err(BadBatch::Bytes(_)) => Ok(None),
@@ -203,9 +204,14 @@ impl Log {
     }
 
     /// Returns whether the last time index entry matches an existing batch and is not older than `header`.
-    fn is_of_a_batch(&self, segment: &mut Segment, time: TimeEntry, header: &BatchHeader) -> Result<bool, LogError> {
-        let offset = segment.at(time.relative_offset);
-        match segment.locate(self.disk.as_ref(), &self.folder, offset) {
+    fn is_valid_time_entry(
+        &self,
+        segment: &mut Segment,
+        time: TimeEntry,
+        header: &BatchHeader,
+    ) -> Result<bool, LogError> {
+        let offset = segment.absolute_offset(time.relative_offset);
+        match segment.locate(self.disk.as_ref(), &self.partition_dir, offset) {
             Ok(Some(found)) => Ok(found.header.max_timestamp == time.timestamp
                 && found.header.last_offset() == offset
                 && header.max_timestamp <= time.timestamp),
@@ -215,42 +221,42 @@ impl Log {
     }
 
     /// Rebuilds the untrusted indexes of a flushed segment.
-    pub(super) fn rebuild(&mut self, at: usize, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
-        let begun = self.begin_walk(at);
-        self.walk(at, begun, true, tally).map(drop)
+    pub(super) fn rebuild_indexes(&mut self, at: usize, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
+        let scan = self.start_scan(at);
+        self.scan_segment(at, scan, true, tally).map(drop)
     }
 
     /// Scans a segment, writes its missing index entries and returns its end offset.
     ///
     /// Corruption at or above the recovery point truncates the log there and returns `None`. Corruption below it, or
     /// anywhere in a `flushed` segment, is an error.
-    fn walk(
+    fn scan_segment(
         &mut self,
         at: usize,
-        begun: SegmentScanState,
+        scan: SegmentScanState,
         flushed: bool,
         tally: &mut RecoveryTracker<'_>,
     ) -> Result<Option<Offset>, LogError> {
-        let SegmentScanState { mut segment, mut position, mut expected } = begun;
+        let SegmentScanState { mut segment, mut position, mut next_offset } = scan;
         tally.recovery.rebuilt_segments += 1;
         let (disk, interval) = (Arc::clone(&self.disk), self.config.index_interval_bytes);
         let disk = disk.as_ref();
-        let (base, log_path) = (segment.base, self.folder.file(segment.base, "log"));
-        let file = segment.file(disk, &self.folder)?;
+        let (base, log_path) = (segment.base, self.partition_dir.file(segment.base, "log"));
+        let file = segment.file(disk, &self.partition_dir)?;
         // After a failed sync, the page cache can hold data that a power loss would discard.
-        file.drop_cache().map_err(DiskError::on("drop the page cache of", &log_path))?;
+        file.drop_cache().map_err(DiskError::context("drop the page cache of", &log_path))?;
         // If the failed sync was for a truncation, the file may now be longer again.
-        segment.size = segment.size.max(file.len().map_err(DiskError::on("measure", &log_path))?);
+        segment.size = segment.size.max(file.len().map_err(DiskError::context("measure", &log_path))?);
         let size = segment.size;
         let as_found = if self.config.disabled_checks.skip_index_rebuild.is_active() {
-            Some(self.indexes_as_found(base)?)
+            Some(self.load_unverified_indexes(base)?)
         } else {
             None
         };
         if position == 0 {
             for suffix in ["index", "timeindex"] {
-                let file = self.folder.file(base, suffix);
-                disk.open(&file, OpenMode::Truncate).map_err(DiskError::on("create", &file))?;
+                let file = self.partition_dir.file(base, suffix);
+                disk.open(&file, OpenMode::Truncate).map_err(DiskError::context("create", &file))?;
             }
         }
         let mut window = ScanBuffer::default();
@@ -258,78 +264,90 @@ impl Log {
             let header = match window.batch(file.as_ref(), &log_path, position, size) {
                 Ok(header) => header,
                 Err(BadBatch::Disk(error)) => return Err(error.into()),
-                Err(BadBatch::Bytes(what)) => {
-                    return self.torn(at, SegmentScanState { segment, position, expected }, flushed, &what, tally);
+                Err(BadBatch::Bytes(reason)) => {
+                    return self.handle_corruption(
+                        at,
+                        SegmentScanState { segment, position, next_offset },
+                        flushed,
+                        &reason,
+                        tally,
+                    );
                 }
             };
             // The CRC does not cover the base offset, so its corruption can be detected only here.
-            if !self.can_follow(at, &segment, expected, &header) {
-                let what = format!("offset {} follows offset {expected}", header.base_offset);
-                return self.torn(at, SegmentScanState { segment, position, expected }, flushed, &what, tally);
+            if !self.is_valid_next_batch(at, &segment, next_offset, &header) {
+                let reason = format!("offset {} follows offset {next_offset}", header.base_offset);
+                return self.handle_corruption(
+                    at,
+                    SegmentScanState { segment, position, next_offset },
+                    flushed,
+                    &reason,
+                    tally,
+                );
             }
-            segment.note(disk, &self.folder, &header, position, interval)?;
+            segment.update_indexes(disk, &self.partition_dir, &header, position, interval)?;
             if !flushed {
                 self.epochs.assign(header.leader_epoch, header.base_offset);
             }
-            expected = header.next_offset();
+            next_offset = header.next_offset();
             position += header.size as u64;
             tally.recovery.scanned_bytes += header.size as u64;
-            tally.watch.walked(header.size as u64);
+            tally.listener.on_bytes_scanned(header.size as u64);
         }
-        segment.flush_indexes(disk, &self.folder, at + 1 < self.segments.len())?;
+        segment.flush_indexes(disk, &self.partition_dir, at + 1 < self.segments.len())?;
         assert_eq!(position, size, "{}", log_path.display());
         if let Some((Some(offsets), Some(times))) = as_found {
-            (segment.offsets, segment.times) = (offsets, times);
+            (segment.offsets, segment.time_index) = (offsets, times);
         }
         self.segments[at] = segment;
-        self.sync_indexes_of(base);
-        tally.one_is_walked();
-        Ok(Some(expected))
+        self.schedule_index_sync(base);
+        tally.on_segment_scanned();
+        Ok(Some(next_offset))
     }
 
-    fn can_follow(&self, at: usize, segment: &Segment, expected: Offset, header: &BatchHeader) -> bool {
+    fn is_valid_next_batch(&self, at: usize, segment: &Segment, expected: Offset, header: &BatchHeader) -> bool {
         header.base_offset >= expected
-            && segment.can_hold(header.last_offset())
+            && segment.can_hold_offset(header.last_offset())
             && self.segments.get(at + 1).is_none_or(|next| header.last_offset() < next.base)
     }
 
     /// Loads the indexes without rebuilding them, as a faulty recovery would. Used as a negative control in tests.
-    fn indexes_as_found(&self, base: Offset) -> Result<LoadedIndexes, LogError> {
+    fn load_unverified_indexes(&self, base: Offset) -> Result<LoadedIndexes, LogError> {
         let len = |suffix: &str| -> Result<u64, LogError> {
-            let file = self.folder.file(base, suffix);
-            let found = self.disk.read(&file).map_err(DiskError::on("read", &file))?;
+            let file = self.partition_dir.file(base, suffix);
+            let found = self.disk.read(&file).map_err(DiskError::context("read", &file))?;
             Ok(found.map_or(0, |bytes| bytes.len() as u64))
         };
-        let offsets = Index::load(self.disk.as_ref(), &self.folder.file(base, "index"), len("index")?)?;
-        let times = Index::load(self.disk.as_ref(), &self.folder.file(base, "timeindex"), len("timeindex")?)?;
+        let offsets = Index::load(self.disk.as_ref(), &self.partition_dir.file(base, "index"), len("index")?)?;
+        let times = Index::load(self.disk.as_ref(), &self.partition_dir.file(base, "timeindex"), len("timeindex")?)?;
         Ok((offsets, times))
     }
 
     /// Handles corruption found by a scan: truncates a torn tail, or fails if the data was synced.
-    fn torn(
+    fn handle_corruption(
         &mut self,
         at: usize,
         walk: SegmentScanState,
         flushed: bool,
-        what: &str,
+        reason: &str,
         tally: &mut RecoveryTracker<'_>,
     ) -> Result<Option<Offset>, LogError> {
-        let SegmentScanState { mut segment, position, expected } = walk;
+        let SegmentScanState { mut segment, position, next_offset } = walk;
         if self.config.disabled_checks.skip_torn_tail_truncation.is_active() {
             self.segments[at] = segment;
             return Ok(None);
         }
-        if flushed || expected < self.recovery_point {
-            return Err(corrupt(self.folder.file(segment.base, "log"), position, what));
+        if flushed || next_offset < self.recovery_point {
+            return Err(corruption_error(self.partition_dir.file(segment.base, "log"), position, reason));
         }
         tally.recovery.truncated_bytes += segment.size - position;
         // Durably remove the later segments first. If the truncation came first, a crash in between would leave a gap.
         self.drop_segments_from(at + 1, &mut tally.recovery.truncated_bytes)?;
-        self.cut(&mut segment, position)?;
-        segment.flush_indexes(self.disk.as_ref(), &self.folder, false)?;
+        self.truncate_segment(&mut segment, position)?;
+        segment.flush_indexes(self.disk.as_ref(), &self.partition_dir, false)?;
         let base = segment.base;
         self.segments[at] = segment;
-        self.sync_indexes_of(base);
+        self.schedule_index_sync(base);
         Ok(None)
     }
 }

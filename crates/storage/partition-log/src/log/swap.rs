@@ -6,32 +6,32 @@
 //! files are therefore not in effect. A `.swap` file without one means that the new segment is complete and may be the
 //! only copy. Like Kafka's `LogLoader`, this module deletes the former and swaps in the latter.
 
-use super::corrupt;
-use crate::clean::CLEANED;
+use super::corruption_error;
+use crate::batch_scan::{BadBatch, ScanBuffer};
+use crate::cleaner::CLEANED_SUFFIX;
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
-use crate::file_names::offset_of_file;
-use crate::sound::{BadBatch, ScanBuffer};
+use crate::file_names::parse_file_name;
 use std::path::Path;
 use types::Offset;
 
-pub(crate) const SWAP: &str = ".swap";
+pub(crate) const SWAP_SUFFIX: &str = ".swap";
 const DELETED: &str = ".deleted";
 
 /// A segment file with a temporary suffix.
 struct SuffixedSegmentFile<'n> {
     name: &'n str,
     /// The file name without the temporary suffix.
-    plain: &'n str,
+    base_name: &'n str,
     base: Offset,
     is_log: bool,
 }
 
-fn marked<'n>(names: &'n [(String, bool)], mark: &str) -> Vec<SuffixedSegmentFile<'n>> {
+fn files_with_suffix<'n>(names: &'n [(String, bool)], mark: &str) -> Vec<SuffixedSegmentFile<'n>> {
     let of_segment = |(name, _): &'n (String, bool)| {
-        let plain = name.strip_suffix(mark)?;
-        let (base, suffix) = offset_of_file(plain)?;
-        Some(SuffixedSegmentFile { name, plain, base, is_log: suffix == "log" })
+        let base_name = name.strip_suffix(mark)?;
+        let (base, suffix) = parse_file_name(base_name)?;
+        Some(SuffixedSegmentFile { name, base_name, base, is_log: suffix == "log" })
     };
     names.iter().filter_map(of_segment).collect()
 }
@@ -41,16 +41,16 @@ fn marked<'n>(names: &'n [(String, bool)], mark: &str) -> Vec<SuffixedSegmentFil
 /// # Errors
 ///
 /// Fails on a disk error or if a replacement segment is corrupt.
-pub(super) fn finish(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]) -> Result<bool, LogError> {
-    let (mut swaps, cleaned) = (marked(names, SWAP), marked(names, CLEANED));
+pub(super) fn recover_swap(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]) -> Result<bool, LogError> {
+    let (mut swaps, cleaned) = (files_with_suffix(names, SWAP_SUFFIX), files_with_suffix(names, CLEANED_SUFFIX));
     if swaps.is_empty() && cleaned.is_empty() {
         return Ok(false);
     }
     let remove = |name: &str| {
         let file = dir.join(name);
-        disk.remove_file(&file).map_err(DiskError::on("remove", &file))
+        disk.remove_file(&file).map_err(DiskError::context("remove", &file))
     };
-    let sync = || disk.sync_dir(dir).map_err(DiskError::on("sync the directory", dir));
+    let sync = || disk.sync_dir(dir).map_err(DiskError::context("sync the directory", dir));
     // KAFKA-6264: in an incomplete split, the later segments are already renamed to `.swap`.
     let unready = cleaned.iter().map(|file| file.base).min().unwrap_or(Offset(i64::MAX));
     swaps.iter().filter(|file| file.base >= unready).try_for_each(|file| remove(file.name))?;
@@ -60,14 +60,14 @@ pub(super) fn finish(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]) -> R
     cleaned.iter().try_for_each(|file| remove(file.name))?;
     let mut replaced: Option<(Offset, Offset)> = None;
     for file in swaps.iter().filter(|file| file.is_log) {
-        let end = end_of(disk, &dir.join(file.name), file.base)?;
+        let end = segment_end_offset(disk, &dir.join(file.name), file.base)?;
         let (from, to) = replaced.unwrap_or((file.base, end));
         replaced = Some((from.min(file.base), to.max(end)));
     }
     if let Some((from, to)) = replaced {
         let is_old = |name: &str| {
-            let has_mark = [SWAP, CLEANED, DELETED].iter().any(|mark| name.ends_with(mark));
-            !has_mark && offset_of_file(name).is_some_and(|(base, _)| base >= from && base < to)
+            let has_mark = [SWAP_SUFFIX, CLEANED_SUFFIX, DELETED].iter().any(|mark| name.ends_with(mark));
+            !has_mark && parse_file_name(name).is_some_and(|(base, _)| base >= from && base < to)
         };
         names.iter().filter(|(name, is_dir)| !is_dir && is_old(name)).try_for_each(|(name, _)| remove(name))?;
         // An old segment must not reappear after the new one has lost its `.swap` suffix.
@@ -76,16 +76,16 @@ pub(super) fn finish(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]) -> R
     swaps.sort_by_key(|file| !file.is_log);
     for file in &swaps {
         let from = dir.join(file.name);
-        disk.rename(&from, &dir.join(file.plain)).map_err(DiskError::on("rename", &from))?;
+        disk.rename(&from, &dir.join(file.base_name)).map_err(DiskError::context("rename", &from))?;
     }
     sync()?;
     Ok(true)
 }
 
 /// Returns the offset after the last batch in a segment file, or `base` if it is empty.
-fn end_of(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offset, LogError> {
-    let file = disk.open(log, OpenMode::Read).map_err(DiskError::on("open", log))?;
-    let size = file.len().map_err(DiskError::on("measure", log))?;
+fn segment_end_offset(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offset, LogError> {
+    let file = disk.open(log, OpenMode::Read).map_err(DiskError::context("open", log))?;
+    let size = file.len().map_err(DiskError::context("measure", log))?;
     let (mut window, mut position, mut end) = (ScanBuffer::default(), 0, base);
     while position < size {
         match window.batch(file.as_ref(), log, position, size) {
@@ -94,11 +94,11 @@ fn end_of(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offset, LogError>
                 position += header.size as u64;
             }
             Ok(header) => {
-                let what = format!("offset {} follows offset {end}", header.base_offset);
-                return Err(corrupt(log.to_owned(), position, what));
+                let reason = format!("offset {} follows offset {end}", header.base_offset);
+                return Err(corruption_error(log.to_owned(), position, reason));
             }
             Err(BadBatch::Disk(error)) => return Err(error.into()),
-            Err(BadBatch::Bytes(what)) => return Err(corrupt(log.to_owned(), position, what)),
+            Err(BadBatch::Bytes(reason)) => return Err(corruption_error(log.to_owned(), position, reason)),
         }
     }
     Ok(end)

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 mod buffered;
-mod copied;
-mod damage;
+mod corruption;
 mod faults;
+mod follower_append;
 mod model;
 mod producers;
 mod recovery;
@@ -18,19 +18,19 @@ mod rolling;
 mod start;
 mod swap;
 mod tiered;
-mod times;
+mod timestamps;
 
 const DIR: &str = "/d/t-0";
 
-fn options(clean: bool) -> LogOptions {
+fn options(had_clean_shutdown: bool) -> LogOptions {
     let config = LogConfig { segment_bytes: 2_000, index_interval_bytes: 200, ..LogConfig::default() };
     LogOptions {
-        folder: Path::new(DIR).into(),
+        partition_dir: Path::new(DIR).into(),
         config: config.into(),
         recovery_point: Offset::ZERO,
         log_start: Offset::ZERO,
-        compacted_to: Offset::ZERO,
-        clean,
+        first_dirty_offset: Offset::ZERO,
+        had_clean_shutdown,
     }
 }
 
@@ -65,7 +65,7 @@ fn append(log: &mut Log, count: i64, size: usize) -> Offset {
 }
 
 fn sync(disk: &FaultyMemDisk, log: &mut Log) {
-    if let Some(ticket) = log.ticket().unwrap() {
+    if let Some(ticket) = log.prepare_sync().unwrap() {
         commit(disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap();
     }
     log.flush().unwrap();
@@ -91,7 +91,7 @@ fn read_all(log: &mut Log, from: Offset) -> Vec<i64> {
     values
 }
 
-fn expect_prefix(log: &mut Log) {
+fn assert_values_match_offsets(log: &mut Log) {
     let end = log.log_end().0;
     assert_eq!(read_all(log, log.log_start()), (log.log_start().0..end).collect::<Vec<_>>());
 }
@@ -144,9 +144,9 @@ fn cleanly_closed_log_opens_without_scan() {
     let (mut log, recovery) = reopen(&disk, true, Offset::ZERO).unwrap();
     assert_eq!(recovery, Recovery::default());
     assert_eq!((log.log_end(), log.recovery_point()), (Offset(180), Offset(180)));
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
     append(&mut log, 3, 20);
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
 }
 
 #[test]
@@ -157,14 +157,14 @@ fn timestamp_lookup_spans_segments() {
         append(&mut log, 3, 20);
     }
     for time in [0, 1_000, 1_001, 1_077, 1_179] {
-        let found = log.offset_for_time(Timestamp(time)).unwrap().unwrap();
+        let found = log.offset_for_timestamp(Timestamp(time)).unwrap().unwrap();
         assert_eq!(found.offset.0, (time - 1_000).max(0));
     }
-    assert_eq!(log.offset_for_time(Timestamp(1_180)).unwrap(), None);
+    assert_eq!(log.offset_for_timestamp(Timestamp(1_180)).unwrap(), None);
     assert_eq!(log.max_timestamp().unwrap().unwrap().offset, Offset(179));
     log.close().unwrap();
     let (mut log, _) = reopen(&disk, true, Offset::ZERO).unwrap();
-    assert_eq!(log.offset_for_time(Timestamp(1_077)).unwrap().unwrap().offset, Offset(77));
+    assert_eq!(log.offset_for_timestamp(Timestamp(1_077)).unwrap().unwrap().offset, Offset(77));
     assert_eq!(log.max_timestamp().unwrap().unwrap().offset, Offset(179));
 }
 
@@ -177,19 +177,22 @@ fn retention_by_size_time_and_log_start() {
     }
     let before = log.segment_count();
     log.reconfigure(LogConfig { retention_bytes: 4_000, retention_ms: -1, ..log.config().clone() });
-    assert!(log.retain(Timestamp(0), Offset::ZERO).unwrap().is_none(), "R27: nothing above the high watermark goes");
-    let deletion = log.retain(Timestamp(0), log.log_end()).unwrap().unwrap();
+    assert!(
+        log.apply_retention(Timestamp(0), Offset::ZERO).unwrap().is_none(),
+        "R27: nothing above the high watermark goes"
+    );
+    let deletion = log.apply_retention(Timestamp(0), log.log_end()).unwrap().unwrap();
     assert!(deletion.paths.iter().all(|path| path.to_str().unwrap().ends_with(".deleted")));
     assert!(log.segment_count() < before && log.size_bytes() >= 4_000);
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
     let middle = Offset(log.log_start().0 + 20);
     assert_eq!(log.delete_records(middle, log.log_end()).unwrap(), middle);
     assert!(log.delete_records(Offset(999), log.log_end()).is_err());
     log.reconfigure(LogConfig { retention_bytes: -1, retention_ms: 10, ..log.config().clone() });
-    log.retain(Timestamp(1_000_000), log.log_end()).unwrap().unwrap();
+    log.apply_retention(Timestamp(1_000_000), log.log_end()).unwrap().unwrap();
     assert_eq!((log.log_start(), log.log_end()), (Offset(180), Offset(180)));
     append(&mut log, 1, 5);
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
 }
 
 #[test]
@@ -201,9 +204,9 @@ fn truncation_stops_at_batch_boundary() {
     }
     log.truncate_to(Offset(100)).unwrap();
     assert_eq!(log.log_end(), Offset(99));
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
     append(&mut log, 3, 20);
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
     log.truncate_fully(Offset(500)).unwrap();
     assert_eq!((log.log_start(), log.log_end()), (Offset(500), Offset(500)));
 }
@@ -217,11 +220,11 @@ fn torn_tail_is_truncated_and_recovery_is_idempotent() {
     }
     drop(log);
     let file = Path::new(DIR).join("00000000000000000000.log");
-    let whole = disk.read(&file).unwrap().unwrap();
-    for cut in 0..whole.len() {
-        disk.overwrite(&file, &whole[..cut]);
+    let original = disk.read(&file).unwrap().unwrap();
+    for truncated_len in 0..original.len() {
+        disk.overwrite(&file, &original[..truncated_len]);
         let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
-        expect_prefix(&mut log);
+        assert_values_match_offsets(&mut log);
         let recovered = disk.read(&file).unwrap().unwrap();
         let (again, recovery) = reopen(&disk, false, Offset::ZERO).unwrap();
         assert_eq!((again.log_end(), recovery.truncated_bytes), (log.log_end(), 0));
@@ -234,24 +237,24 @@ fn every_bit_flip_in_last_batch_is_detected() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 2, 10);
-    let kept = log.log_end();
+    let recovered_end = log.log_end();
     append(&mut log, 2, 10);
     drop(log);
     let file = Path::new(DIR).join("00000000000000000000.log");
-    let whole = disk.read(&file).unwrap().unwrap();
-    let last_batch = whole.len() / 2;
-    for at in last_batch..whole.len() {
+    let original = disk.read(&file).unwrap().unwrap();
+    let last_batch = original.len() / 2;
+    for at in last_batch..original.len() {
         // The CRC does not cover the base offset and leader epoch. A lower offset is detected by its order; a higher
         // one cannot be.
         if (last_batch..last_batch + 16).contains(&at) {
             continue;
         }
         for bit in 0..8 {
-            let mut bad = whole.clone();
+            let mut bad = original.clone();
             bad[at] ^= 1 << bit;
             disk.overwrite(&file, &bad);
             let (log, recovery) = reopen(&disk, false, Offset::ZERO).unwrap();
-            assert_eq!(log.log_end(), kept, "byte {at} bit {bit}");
+            assert_eq!(log.log_end(), recovered_end, "byte {at} bit {bit}");
             assert!(recovery.truncated_bytes > 0);
         }
     }
@@ -292,7 +295,7 @@ fn append_error_takes_log_offline_permanently() {
 fn producer_state_survives_crash() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    let made = |sequence: i32| {
+    let make_batch = |sequence: i32| {
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id: ProducerId(9),
             producer_epoch: ProducerEpoch(0),
@@ -303,17 +306,17 @@ fn producer_state_survives_crash() {
         builder.build()
     };
     for sequence in 0..3 {
-        let bytes = made(sequence);
+        let bytes = make_batch(sequence);
         log.append(Timestamp(0), &ValidBatch::internal(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
     }
     drop(log);
     let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
-    let bytes = made(1);
+    let bytes = make_batch(1);
     let again = log.append(Timestamp(0), &ValidBatch::internal(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
-    assert_eq!((again.duplicate, again.first_offset, log.log_end()), (true, Offset(1), Offset(3)));
-    let gap = made(5);
-    let refused = log.append(Timestamp(0), &ValidBatch::internal(&gap).unwrap(), LeaderEpoch(0));
-    assert!(matches!(refused, Err(AppendError::Producer(_))));
+    assert_eq!((again.is_duplicate, again.first_offset, log.log_end()), (true, Offset(1), Offset(3)));
+    let gap = make_batch(5);
+    let rejected = log.append(Timestamp(0), &ValidBatch::internal(&gap).unwrap(), LeaderEpoch(0));
+    assert!(matches!(rejected, Err(AppendError::Producer(_))));
     log.close().unwrap();
     let (log, _) = reopen(&disk, true, Offset::ZERO).unwrap();
     assert_eq!(log.producers().iter().count(), 1);
@@ -348,23 +351,27 @@ fn leftover_temporary_files_are_removed() {
         disk.open(&Path::new(DIR).join(name), OpenMode::Write).unwrap();
     }
     let (mut log, _) = reopen(&disk, true, Offset::ZERO).unwrap();
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
     assert!(disk.list(Path::new(DIR)).unwrap().iter().all(|entry| !entry.name.ends_with("deleted")));
 }
 
 /// Runs appends, syncs and rolls, followed by a power loss. Returns the acknowledged offset, the log end offset and the
 /// recovered values.
-fn crash_run(seed: u64, steps: &[(u8, u8)], sync_names: bool) -> (Offset, Offset, Result<Vec<i64>, LogError>) {
+fn run_until_power_loss(
+    seed: u64,
+    steps: &[(u8, u8)],
+    sync_names: bool,
+) -> (Offset, Offset, Result<Vec<i64>, LogError>) {
     let disk = FaultyMemDisk::new(seed);
     let mut log = new_log(&disk);
     let mut confirmed = Offset::ZERO;
-    for &(what, size) in steps {
-        match what % 4 {
+    for &(op, size) in steps {
+        match op % 4 {
             0 => {
-                if let Some(ticket) = log.ticket().unwrap() {
+                if let Some(ticket) = log.prepare_sync().unwrap() {
                     let dirs = if sync_names { ticket.dirs.clone() } else { Vec::new() };
                     commit(&disk, Path::new("/d"), None, &[PendingLogSync { dirs, ..ticket.clone() }]).unwrap();
-                    confirmed = ticket.up_to;
+                    confirmed = ticket.end_offset;
                 }
             }
             1 => log.roll().unwrap(),
@@ -385,7 +392,7 @@ proptest! {
     /// After a power loss, all acknowledged records are present in order, and every present record was written.
     #[test]
     fn acknowledged_records_survive_power_loss(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u8>()), 1..60)) {
-        let (confirmed, end, found) = crash_run(seed, &steps, true);
+        let (confirmed, end, found) = run_until_power_loss(seed, &steps, true);
         let found = found.expect("recovery succeeds");
         prop_assert!(found.len() as i64 >= confirmed.0);
         prop_assert!(found.len() as i64 <= end.0);
@@ -397,7 +404,7 @@ proptest! {
 fn negative_control_records_are_lost_without_directory_sync() {
     let lost = (0..50_u64).any(|seed| {
         let steps: Vec<_> = (0..40_u8).map(|i| (i.wrapping_mul(7).wrapping_add(seed as u8), 50)).collect();
-        let (confirmed, _, found) = crash_run(seed, &steps, false);
+        let (confirmed, _, found) = run_until_power_loss(seed, &steps, false);
         found.map_or(true, |found| (found.len() as i64) < confirmed.0)
     });
     assert!(lost, "the test above cannot see a missing folder sync");
@@ -409,7 +416,7 @@ fn failed_sync_is_reported() {
     let mut log = new_log(&disk);
     sync(&disk, &mut log);
     append(&mut log, 1, 10);
-    let ticket = log.ticket().unwrap().unwrap();
+    let ticket = log.prepare_sync().unwrap().unwrap();
     disk.fail_after(Some(0));
     assert!(commit(&disk, Path::new("/d"), None, &[ticket]).is_err());
 }

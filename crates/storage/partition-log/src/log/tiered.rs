@@ -16,13 +16,13 @@ use types::{Offset, Timestamp};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClosedSegment {
     /// The segment's base offset.
-    pub first: Offset,
+    pub base_offset: Offset,
     /// The last offset before the next segment.
-    pub last: Offset,
+    pub last_offset: Offset,
     /// Size of the `.log` file in bytes.
     pub bytes: u64,
     /// The largest timestamp, or the file's modification time if the records have no timestamps.
-    pub newest: Timestamp,
+    pub max_timestamp: Timestamp,
 }
 
 /// The files of a closed segment, for upload to tiered storage.
@@ -44,7 +44,7 @@ pub struct SegmentIndexes {
     /// Contents of the `.index` file.
     pub offsets: Vec<u8>,
     /// Contents of the `.timeindex` file.
-    pub times: Vec<u8>,
+    pub time_index: Vec<u8>,
     /// Contents of the producer `.snapshot` file at the segment's end.
     pub producers: Vec<u8>,
     /// Contents of the `.txnindex` file, if any.
@@ -60,8 +60,8 @@ impl Log {
 
     /// Returns the offset up to which tiered storage is known to hold the log.
     #[must_use]
-    pub fn tiered_to(&self) -> Offset {
-        self.tiered_to
+    pub fn remote_end_offset(&self) -> Offset {
+        self.remote_end_offset
     }
 
     /// Records that tiered storage holds the log from `from` up to the first local segment, and up to `to`. Advances
@@ -69,12 +69,12 @@ impl Log {
     pub fn set_tiered(&mut self, from: Offset, to: Offset) {
         if self.config.tiered {
             self.tiered_start = self.tiered_start.map(|start| start.max(from)).filter(|start| *start < self.log_start);
-            self.tiered_to = to;
+            self.remote_end_offset = to;
         }
     }
 
     /// Advances the log start offset, whether it is local or in tiered storage.
-    pub(super) fn move_start(&mut self, offset: Offset) {
+    pub(super) fn advance_start_offset(&mut self, offset: Offset) {
         self.tiered_start = self.tiered_start.map(|start| start.max(offset)).filter(|start| *start < self.log_start);
         if self.tiered_start.is_none() {
             self.log_start = self.log_start.max(offset);
@@ -82,7 +82,7 @@ impl Log {
     }
 
     /// Advances the local log start offset to `first`. For a tiered log, the log start offset stays in tiered storage.
-    pub(super) fn leave_to_tiers(&mut self, first: Offset) {
+    pub(super) fn advance_local_start(&mut self, first: Offset) {
         let start = self.log_start();
         self.log_start = self.log_start.max(first);
         self.tiered_start = Some(start).filter(|start| self.config.tiered && *start < self.log_start);
@@ -102,8 +102,13 @@ impl Log {
                 break;
             }
             let segment = &mut self.segments[at - 1];
-            let (first, last, bytes) = (segment.base, Offset(end.0 - 1), segment.size);
-            closed.push(ClosedSegment { first, last, bytes, newest: segment.newest(disk.as_ref(), &self.folder)? });
+            let (base_offset, last_offset, bytes) = (segment.base, Offset(end.0 - 1), segment.size);
+            closed.push(ClosedSegment {
+                base_offset,
+                last_offset,
+                bytes,
+                max_timestamp: segment.largest_timestamp(disk.as_ref(), &self.partition_dir)?,
+            });
         }
         Ok(closed)
     }
@@ -122,20 +127,20 @@ impl Log {
             return Ok(None);
         }
         // Recovery may have left the last index entries buffered.
-        segment.flush_indexes(disk.as_ref(), &self.folder, false)?;
-        let log = segment.reader(disk.as_ref(), &self.folder)?;
+        segment.flush_indexes(disk.as_ref(), &self.partition_dir, false)?;
+        let log = segment.reader(disk.as_ref(), &self.partition_dir)?;
         let has_aborted = segment.has_aborted;
-        self.sync_indexes_of(first);
+        self.schedule_index_sync(first);
         let mut epochs = self.epochs.clone();
-        epochs.truncate_end(end);
+        epochs.truncate_from_end(end);
         Ok(Some(SegmentFiles {
             log,
             indexes: [
-                self.folder.file(first, "index"),
-                self.folder.file(first, "timeindex"),
-                self.folder.file(end, SNAPSHOT),
+                self.partition_dir.file(first, "index"),
+                self.partition_dir.file(first, "timeindex"),
+                self.partition_dir.file(end, SNAPSHOT),
             ],
-            aborted: has_aborted.then(|| self.folder.file(first, "txnindex")),
+            aborted: has_aborted.then(|| self.partition_dir.file(first, "txnindex")),
             epochs: epochs.to_text(),
         }))
     }
@@ -146,25 +151,25 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error, or if the epochs or the producer snapshot cannot be parsed.
-    pub fn begin_tiered(
+    pub fn reset_from_remote(
         &mut self,
         offset: Offset,
         log_start: Offset,
         epochs_text: &[u8],
         producers: &[u8],
     ) -> Result<(), LogError> {
-        let folder = self.folder.path();
-        let file = folder.join(epochs::FILE);
+        let dir = self.partition_dir.path();
+        let file = dir.join(epochs::FILE);
         let snapshot = ProducerStates::from_snapshot(producers);
         let producers = snapshot.ok_or_else(|| LogError::Malformed {
-            path: self.folder.file(offset, SNAPSHOT),
-            what: "the producer snapshot from tiered storage cannot be parsed".into(),
+            path: self.partition_dir.file(offset, SNAPSHOT),
+            reason: "the producer snapshot from tiered storage cannot be parsed".into(),
         })?;
         self.truncate_fully(offset)?;
-        self.disk.replace(&file, epochs_text).map_err(DiskError::on("write", &file))?;
-        self.epochs = LeaderEpochs::load(self.disk.as_ref(), &folder)?;
-        if self.epochs.truncate_end(offset) {
-            self.epochs.store(self.disk.as_ref(), &folder)?;
+        self.disk.replace_atomically(&file, epochs_text).map_err(DiskError::context("write", &file))?;
+        self.epochs = LeaderEpochs::load(self.disk.as_ref(), &dir)?;
+        if self.epochs.truncate_from_end(offset) {
+            self.epochs.store(self.disk.as_ref(), &dir)?;
         }
         self.producers = producers;
         self.store_producers(offset)?;
@@ -180,11 +185,11 @@ impl SegmentFiles {
     ///
     /// Fails on a disk error.
     pub fn read(&self, disk: &dyn Disk) -> Result<SegmentIndexes, DiskError> {
-        let read = |path: &PathBuf| disk.read(path).map_err(DiskError::on("read", path));
+        let read = |path: &PathBuf| disk.read(path).map_err(DiskError::context("read", path));
         let [offsets, times, producers] = &self.indexes;
         Ok(SegmentIndexes {
             offsets: read(offsets)?.unwrap_or_default(),
-            times: read(times)?.unwrap_or_default(),
+            time_index: read(times)?.unwrap_or_default(),
             producers: read(producers)?.unwrap_or_default(),
             aborted: self.aborted.as_ref().map(read).transpose()?.flatten(),
         })

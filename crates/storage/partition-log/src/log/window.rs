@@ -15,7 +15,7 @@ use types::{Offset, ProducerEpoch, ProducerId};
 
 /// Maximum number of bytes searched before a producer's last batch. Batches that were in flight together are close to
 /// each other in the log.
-const LOOKBACK_BYTES_MAX: u64 = 32 << 20;
+const MAX_LOOKBACK_BYTES: u64 = 32 << 20;
 
 impl Log {
     /// Runs [`crate::ProducerStates::check`], restoring the producer's full window if necessary.
@@ -31,13 +31,13 @@ impl Log {
     /// Reads the missing part of a producer's window from the log. Returns false if nothing is missing. Runs at most
     /// once per producer.
     fn complete_window(&mut self, id: ProducerId) -> Result<bool, AppendError> {
-        let Some((epoch, upper, missing)) = self.producers.partial(id) else { return Ok(false) };
+        let Some((epoch, upper, missing)) = self.producers.partial_window(id) else { return Ok(false) };
         let earlier = self.batches_before(id, epoch, upper, missing).map_err(|error| match error {
             ReadError::Disk(error) => {
-                self.fail(error.clone());
+                self.mark_offline(error.clone());
                 AppendError::Offline(error)
             }
-            ReadError::Corrupt(error) => AppendError::Damaged(error),
+            ReadError::Corrupt(error) => AppendError::CorruptLog(error),
             ReadError::OutOfRange { .. } => unreachable!("batches are looked up by position"),
         })?;
         self.producers.complete(id, earlier.into_iter());
@@ -54,31 +54,32 @@ impl Log {
     ) -> Result<VecDeque<BatchHeader>, ReadError> {
         let disk = Arc::clone(&self.disk);
         let mut found: VecDeque<BatchHeader> = VecDeque::new();
-        let mut budget = LOOKBACK_BYTES_MAX;
+        let mut budget = MAX_LOOKBACK_BYTES;
         let last = self.segments.partition_point(|segment| segment.base < upper);
         for segment in self.segments[..last].iter_mut().rev() {
-            let end = segment.end_before(disk.as_ref(), &self.folder, upper)?;
-            let from = segment.batch_before(disk.as_ref(), &self.folder, end.saturating_sub(budget))?;
+            let end = segment.end_position_before(disk.as_ref(), &self.partition_dir, upper)?;
+            let from =
+                segment.indexed_position_before(disk.as_ref(), &self.partition_dir, end.saturating_sub(budget))?;
             budget = budget.saturating_sub(end - from);
-            let mut here = VecDeque::new();
+            let mut in_segment = VecDeque::new();
             let is_one = |header: &BatchHeader| {
                 header.producer_id == id && header.producer_epoch == epoch && !header.is_control()
             };
             let mut position = from;
-            while let Some(batch) = segment
-                .scan(disk.as_ref(), &self.folder, position, |header| header.base_offset >= upper || is_one(header))?
-            {
+            while let Some(batch) = segment.scan(disk.as_ref(), &self.partition_dir, position, |header| {
+                header.base_offset >= upper || is_one(header)
+            })? {
                 if batch.header.base_offset >= upper {
                     break;
                 }
                 position = batch.position + batch.header.size as u64;
-                here.push_back(batch.header);
-                if here.len() + found.len() > missing {
-                    here.pop_front();
+                in_segment.push_back(batch.header);
+                if in_segment.len() + found.len() > missing {
+                    in_segment.pop_front();
                 }
             }
-            here.extend(found);
-            found = here;
+            in_segment.extend(found);
+            found = in_segment;
             if found.len() >= missing || budget == 0 {
                 break;
             }

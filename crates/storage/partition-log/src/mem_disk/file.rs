@@ -5,7 +5,7 @@ use types::{SeededRng, Timestamp};
 /// An unsynced change to a file.
 #[derive(Clone, Debug)]
 enum Change {
-    Write { at: usize, bytes: Vec<u8> },
+    Write { position: usize, bytes: Vec<u8> },
     Len(usize),
 }
 
@@ -13,7 +13,7 @@ enum Change {
 #[derive(Clone, Debug, Default)]
 pub(super) struct File {
     /// The bytes that a process sees: the page cache.
-    pub(super) live: Vec<u8>,
+    pub(super) cached: Vec<u8>,
     /// The bytes that are guaranteed to survive a power loss.
     durable: Vec<u8>,
     /// Changes since the last sync, in order.
@@ -25,23 +25,23 @@ pub(super) struct File {
 fn apply(bytes: &mut Vec<u8>, change: &Change) {
     match change {
         Change::Len(len) => bytes.resize(*len, 0),
-        Change::Write { at, bytes: new } => {
-            if bytes.len() < at + new.len() {
-                bytes.resize(at + new.len(), 0);
+        Change::Write { position, bytes: new } => {
+            if bytes.len() < position + new.len() {
+                bytes.resize(position + new.len(), 0);
             }
-            bytes[*at..at + new.len()].copy_from_slice(new);
+            bytes[*position..position + new.len()].copy_from_slice(new);
         }
     }
 }
 
 impl File {
     /// Creates a fully synced file with these contents.
-    pub(super) fn synced_with(bytes: Vec<u8>, modified: Timestamp) -> File {
-        File { live: bytes.clone(), durable: bytes, unsynced: Vec::new(), modified }
+    pub(super) fn new_synced(bytes: Vec<u8>, modified: Timestamp) -> File {
+        File { cached: bytes.clone(), durable: bytes, unsynced: Vec::new(), modified }
     }
 
-    pub(super) fn write(&mut self, at: usize, bytes: &[u8]) {
-        self.change(Change::Write { at, bytes: bytes.to_vec() });
+    pub(super) fn write(&mut self, position: usize, bytes: &[u8]) {
+        self.change(Change::Write { position, bytes: bytes.to_vec() });
     }
 
     pub(super) fn set_len(&mut self, len: usize) {
@@ -49,7 +49,7 @@ impl File {
     }
 
     fn change(&mut self, change: Change) {
-        apply(&mut self.live, &change);
+        apply(&mut self.cached, &change);
         self.unsynced.push(change);
     }
 
@@ -62,19 +62,19 @@ impl File {
     /// Simulates a failed sync on ext4: some changes may become durable, the rest are marked clean, and the next sync
     /// succeeds.
     pub(super) fn fail_sync(&mut self, rng: &mut SeededRng) {
-        self.durable = self.after_power_cut(rng, 4_096);
+        self.durable = self.after_power_loss(rng, 4_096);
         self.unsynced.clear();
     }
 
     /// Drops the clean cached data, which discards the bytes lost by a failed sync.
     pub(super) fn drop_cache(&mut self) {
-        self.live.clone_from(&self.durable);
-        self.unsynced.iter().for_each(|change| apply(&mut self.live, change));
+        self.cached.clone_from(&self.durable);
+        self.unsynced.iter().for_each(|change| apply(&mut self.cached, change));
     }
 
     /// Flips one bit in both the cached and the durable contents.
-    pub(super) fn flip(&mut self, at: usize, bit: u32) {
-        for bytes in [&mut self.live, &mut self.durable] {
+    pub(super) fn flip_bit(&mut self, at: usize, bit: u32) {
+        for bytes in [&mut self.cached, &mut self.durable] {
             if let Some(byte) = bytes.get_mut(at) {
                 *byte ^= 1 << (bit % 8);
             }
@@ -83,7 +83,7 @@ impl File {
 
     /// Returns the contents after a power loss. Of the unsynced changes it keeps none, all, a prefix, or arbitrary
     /// sectors of `sector` bytes. The file may be extended over unwritten bytes, which read as zeros.
-    pub(super) fn after_power_cut(&self, rng: &mut SeededRng, sector: usize) -> Vec<u8> {
+    pub(super) fn after_power_loss(&self, rng: &mut SeededRng, sector: usize) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         if self.unsynced.is_empty() {
             return bytes;
@@ -91,26 +91,26 @@ impl File {
         match rng.below(8) {
             0 | 1 => {}
             2 => self.unsynced.iter().for_each(|change| apply(&mut bytes, change)),
-            3 | 4 => self.beginning(&mut bytes, rng, sector),
-            _ => self.sectors(&mut bytes, rng, sector),
+            3 | 4 => self.apply_random_prefix(&mut bytes, rng, sector),
+            _ => self.apply_random_sectors(&mut bytes, rng, sector),
         }
         bytes
     }
 
-    fn beginning(&self, bytes: &mut Vec<u8>, rng: &mut SeededRng, sector: usize) {
-        let whole = rng.below(self.unsynced.len() as u64 + 1) as usize;
-        self.unsynced[..whole].iter().for_each(|change| apply(bytes, change));
-        if let Some(Change::Write { at, bytes: torn }) = self.unsynced.get(whole) {
-            let mut kept = rng.below(torn.len() as u64 + 1) as usize;
+    fn apply_random_prefix(&self, bytes: &mut Vec<u8>, rng: &mut SeededRng, sector: usize) {
+        let complete = rng.below(self.unsynced.len() as u64 + 1) as usize;
+        self.unsynced[..complete].iter().for_each(|change| apply(bytes, change));
+        if let Some(Change::Write { position, bytes: torn }) = self.unsynced.get(complete) {
+            let mut surviving_len = rng.below(torn.len() as u64 + 1) as usize;
             if rng.below(2) == 0 {
                 // Sectors are written atomically, so the tear is at a sector boundary of the file, not of the write.
-                kept = ((at + kept) / sector * sector).saturating_sub(*at);
+                surviving_len = ((position + surviving_len) / sector * sector).saturating_sub(*position);
             }
-            apply(bytes, &Change::Write { at: *at, bytes: torn[..kept].to_vec() });
+            apply(bytes, &Change::Write { position: *position, bytes: torn[..surviving_len].to_vec() });
         }
     }
 
-    fn sectors(&self, bytes: &mut Vec<u8>, rng: &mut SeededRng, sector: usize) {
+    fn apply_random_sectors(&self, bytes: &mut Vec<u8>, rng: &mut SeededRng, sector: usize) {
         let durable_len = bytes.len();
         let odds = [1, 4, 7][rng.below(3) as usize];
         let mut cache = bytes.clone();
@@ -122,12 +122,12 @@ impl File {
                         bytes.truncate(*len);
                     }
                 }
-                Change::Write { at, bytes: new } => {
-                    for from in (at / sector * sector..at + new.len()).step_by(sector) {
+                Change::Write { position, bytes: new } => {
+                    for from in (position / sector * sector..position + new.len()).step_by(sector) {
                         let to = (from + sector).min(cache.len());
                         // A sector is written with its cached contents at that time, including earlier writes to it.
                         if from < to && rng.below(8) < odds {
-                            apply(bytes, &Change::Write { at: from, bytes: cache[from..to].to_vec() });
+                            apply(bytes, &Change::Write { position: from, bytes: cache[from..to].to_vec() });
                         }
                     }
                 }

@@ -26,7 +26,7 @@ enum Change {
 
 #[derive(Clone, Debug, Default)]
 struct Dir {
-    live: BTreeMap<String, Node>,
+    visible: BTreeMap<String, Node>,
     durable: BTreeMap<String, Node>,
     unsynced: Vec<Change>,
 }
@@ -45,7 +45,7 @@ fn apply(names: &mut BTreeMap<String, Node>, change: &Change) {
 
 impl Dir {
     fn change(&mut self, change: Change) {
-        apply(&mut self.live, &change);
+        apply(&mut self.visible, &change);
         self.unsynced.push(change);
     }
 }
@@ -56,13 +56,13 @@ pub(super) struct DirectoryTree {
     dirs: Vec<Dir>,
 }
 
-pub(super) fn missing(path: &Path) -> io::Error {
+pub(super) fn not_found_error(path: &Path) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("{} does not exist", path.display()))
 }
 
 /// Splits a path into its parent directory and file name.
 fn split(path: &Path) -> io::Result<(&Path, String)> {
-    let name = path.file_name().ok_or_else(|| missing(path))?;
+    let name = path.file_name().ok_or_else(|| not_found_error(path))?;
     Ok((path.parent().unwrap_or(Path::new("/")), name.to_string_lossy().into_owned()))
 }
 
@@ -76,7 +76,7 @@ impl DirectoryTree {
         for part in path.components() {
             let Component::Normal(name) = part else { continue };
             let Node::Dir(at) = node else { return None };
-            node = *self.dirs[at].live.get(&*name.to_string_lossy())?;
+            node = *self.dirs[at].visible.get(&*name.to_string_lossy())?;
         }
         Some(node)
     }
@@ -84,22 +84,22 @@ impl DirectoryTree {
     fn dir(&self, path: &Path) -> io::Result<usize> {
         match self.get(path) {
             Some(Node::Dir(at)) => Ok(at),
-            _ => Err(missing(path)),
+            _ => Err(not_found_error(path)),
         }
     }
 
     pub(super) fn list(&self, path: &Path) -> io::Result<&BTreeMap<String, Node>> {
-        Ok(&self.dirs[self.dir(path)?].live)
+        Ok(&self.dirs[self.dir(path)?].visible)
     }
 
     /// Returns the indexes of all files under a directory, recursively.
     pub(super) fn files_below(&self, path: &Path) -> io::Result<BTreeSet<usize>> {
-        let (mut files, mut folders) = (BTreeSet::new(), vec![self.dir(path)?]);
-        while let Some(at) = folders.pop() {
-            for node in self.dirs[at].live.values() {
+        let (mut files, mut dirs) = (BTreeSet::new(), vec![self.dir(path)?]);
+        while let Some(at) = dirs.pop() {
+            for node in self.dirs[at].visible.values() {
                 match node {
                     Node::File(number) => drop(files.insert(*number)),
-                    Node::Dir(at) => folders.push(*at),
+                    Node::Dir(at) => dirs.push(*at),
                 }
             }
         }
@@ -107,13 +107,13 @@ impl DirectoryTree {
     }
 
     /// Checks that the parent directory of `path` exists.
-    pub(super) fn has_folder_of(&self, path: &Path) -> io::Result<()> {
+    pub(super) fn check_parent_exists(&self, path: &Path) -> io::Result<()> {
         self.dir(split(path)?.0).map(drop)
     }
 
     pub(super) fn put(&mut self, path: &Path, node: Node) -> io::Result<()> {
-        let (folder, name) = split(path)?;
-        let at = self.dir(folder)?;
+        let (dir, name) = split(path)?;
+        let at = self.dir(dir)?;
         self.dirs[at].change(Change::Put(name, node));
         Ok(())
     }
@@ -122,15 +122,15 @@ impl DirectoryTree {
     pub(super) fn create_dir(&mut self, path: &Path) -> io::Result<()> {
         let mut above: Vec<&Path> = path.ancestors().collect();
         above.reverse();
-        for folder in above {
-            match self.get(folder) {
+        for dir in above {
+            match self.get(dir) {
                 Some(Node::Dir(_)) => {}
-                Some(Node::File(_)) => return Err(io::Error::other(format!("{} is a file", folder.display()))),
+                Some(Node::File(_)) => return Err(io::Error::other(format!("{} is a file", dir.display()))),
                 None => {
                     let at = self.dirs.len();
                     self.dirs.push(Dir::default());
-                    self.put(folder, Node::Dir(at))?;
-                    if folder.parent() == Some(Path::new("/")) {
+                    self.put(dir, Node::Dir(at))?;
+                    if dir.parent() == Some(Path::new("/")) {
                         self.sync(Path::new("/"))?;
                     }
                 }
@@ -140,9 +140,9 @@ impl DirectoryTree {
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        let node = self.get(from).ok_or_else(|| missing(from))?;
-        let ((from_folder, from_name), (to_folder, to_name)) = (split(from)?, split(to)?);
-        let (old, new) = (self.dir(from_folder)?, self.dir(to_folder)?);
+        let node = self.get(from).ok_or_else(|| not_found_error(from))?;
+        let ((from_dir, from_name), (to_dir, to_name)) = (split(from)?, split(to)?);
+        let (old, new) = (self.dir(from_dir)?, self.dir(to_dir)?);
         if old == new {
             self.dirs[old].change(Change::Rename(from_name, to_name));
         } else {
@@ -155,13 +155,13 @@ impl DirectoryTree {
     pub(super) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
         match self.get(path) {
             Some(Node::File(_)) => self.remove(path),
-            _ => Err(missing(path)),
+            _ => Err(not_found_error(path)),
         }
     }
 
     fn remove(&mut self, path: &Path) -> io::Result<()> {
-        let (folder, name) = split(path)?;
-        let at = self.dir(folder)?;
+        let (dir, name) = split(path)?;
+        let at = self.dir(dir)?;
         self.dirs[at].change(Change::Remove(name));
         Ok(())
     }
@@ -180,33 +180,33 @@ impl DirectoryTree {
 
     pub(super) fn sync(&mut self, path: &Path) -> io::Result<()> {
         let at = self.dir(path)?;
-        self.sync_at(at);
+        self.sync_dir_at(at);
         Ok(())
     }
 
-    fn sync_at(&mut self, at: usize) {
+    fn sync_dir_at(&mut self, at: usize) {
         let dir = &mut self.dirs[at];
-        dir.durable.clone_from(&dir.live);
+        dir.durable.clone_from(&dir.visible);
         dir.unsynced.clear();
     }
 
     pub(super) fn sync_all(&mut self) {
-        (0..self.dirs.len()).for_each(|at| self.sync_at(at));
+        (0..self.dirs.len()).for_each(|at| self.sync_dir_at(at));
     }
 
     /// Returns the directory tree that survives a power loss. `file` creates the surviving copy of the file with a
     /// given index and returns the copy's index.
-    pub(super) fn after_power_cut(
+    pub(super) fn after_power_loss(
         &self,
         rng: &mut SeededRng,
         file: &mut dyn FnMut(&mut SeededRng, usize) -> usize,
     ) -> DirectoryTree {
         let mut after = DirectoryTree { dirs: Vec::new() };
-        self.survive(0, rng, file, &mut after);
+        self.copy_surviving_entries(0, rng, file, &mut after);
         after
     }
 
-    fn survive(
+    fn copy_surviving_entries(
         &self,
         at: usize,
         rng: &mut SeededRng,
@@ -215,22 +215,22 @@ impl DirectoryTree {
     ) -> usize {
         let dir = &self.dirs[at];
         let all = dir.unsynced.len();
-        let kept = match rng.below(4) {
+        let surviving = match rng.below(4) {
             0 => 0,
             1 => all,
             _ => rng.below(all as u64 + 1) as usize,
         };
         let mut names = dir.durable.clone();
-        dir.unsynced[..kept].iter().for_each(|change| apply(&mut names, change));
+        dir.unsynced[..surviving].iter().for_each(|change| apply(&mut names, change));
         let number = after.dirs.len();
         after.dirs.push(Dir::default());
         for node in names.values_mut() {
             *node = match *node {
                 Node::File(at) => Node::File(file(rng, at)),
-                Node::Dir(at) => Node::Dir(self.survive(at, rng, file, after)),
+                Node::Dir(at) => Node::Dir(self.copy_surviving_entries(at, rng, file, after)),
             };
         }
-        after.dirs[number] = Dir { live: names.clone(), durable: names, unsynced: Vec::new() };
+        after.dirs[number] = Dir { visible: names.clone(), durable: names, unsynced: Vec::new() };
         number
     }
 }

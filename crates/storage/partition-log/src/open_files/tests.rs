@@ -1,7 +1,7 @@
-use super::BoundedDisk;
+use super::FileLimitedDisk;
 use crate::{
     Committed, Deletion, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, LogConfig, LogOptions,
-    OpenMode, PendingLogSync, WriteAhead, commit,
+    OpenMode, PendingLogSync, WriteAheadLog, commit,
 };
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::io;
@@ -45,18 +45,18 @@ struct ManyLogsFixture {
     mem: FaultyMemDisk,
     disk: Arc<dyn Disk>,
     open: Arc<()>,
-    write_ahead: Arc<WriteAhead>,
+    write_ahead: Arc<WriteAheadLog>,
     logs: Vec<Log>,
 }
 
 fn options(at: usize) -> LogOptions {
     LogOptions {
-        folder: Path::new(ROOT).join(format!("t-{at}")).into(),
+        partition_dir: Path::new(ROOT).join(format!("t-{at}")).into(),
         config: LogConfig::default().into(),
         recovery_point: Offset::ZERO,
         log_start: Offset::ZERO,
-        compacted_to: Offset::ZERO,
-        clean: false,
+        first_dirty_offset: Offset::ZERO,
+        had_clean_shutdown: false,
     }
 }
 
@@ -74,16 +74,16 @@ impl ManyLogsFixture {
         let root = Path::new(ROOT);
         mem.create_dir(root).unwrap();
         let counting = CountingDisk { inner: mem.clone(), open: Arc::clone(&open) };
-        let disk: Arc<dyn Disk> = Arc::new(BoundedDisk::new(Arc::new(counting), files_max));
-        let write_ahead = Arc::new(WriteAhead::new(Arc::clone(&disk), root, &mut SeededRng::new(7)));
-        let make = |at: usize| {
+        let disk: Arc<dyn Disk> = Arc::new(FileLimitedDisk::new(Arc::new(counting), files_max));
+        let write_ahead = Arc::new(WriteAheadLog::new(Arc::clone(&disk), root, &mut SeededRng::new(7)));
+        let create_log = |at: usize| {
             let mut log = Log::create(Arc::clone(&disk), options(at)).unwrap();
             log.write_topic_id(Uuid(at as u128 + 1)).unwrap();
-            log.attach(Arc::clone(&write_ahead), Uuid(at as u128 + 1));
+            log.attach_wal(Arc::clone(&write_ahead), Uuid(at as u128 + 1));
             log
         };
-        let mut many = ManyLogsFixture { logs: (0..LOGS).map(make).collect(), mem, disk, open, write_ahead };
-        many.tickets();
+        let mut many = ManyLogsFixture { logs: (0..LOGS).map(create_log).collect(), mem, disk, open, write_ahead };
+        many.pending_syncs();
         many.mem.sync_filesystem(root).unwrap();
         many
     }
@@ -97,8 +97,8 @@ impl ManyLogsFixture {
         self.logs.iter_mut().for_each(append_to);
     }
 
-    fn tickets(&mut self) -> Vec<PendingLogSync> {
-        self.logs.iter_mut().filter_map(|log| log.ticket().unwrap()).collect()
+    fn pending_syncs(&mut self) -> Vec<PendingLogSync> {
+        self.logs.iter_mut().filter_map(|log| log.prepare_sync().unwrap()).collect()
     }
 }
 
@@ -125,7 +125,7 @@ fn many_logs_are_written_and_read_with_few_files_open() {
 fn large_commit_round_is_durable_within_open_file_limit() {
     let mut many = ManyLogsFixture::new(FILES_MAX);
     many.append_to_each();
-    let tickets = many.tickets();
+    let tickets = many.pending_syncs();
     assert_eq!(tickets.len(), LOGS);
     assert!(many.open() <= FILES_MAX, "{} files are open", many.open());
     let committed = commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.write_ahead), &tickets).unwrap();
@@ -143,7 +143,7 @@ fn large_commit_round_is_durable_within_open_file_limit() {
 fn closed_files_are_reopened_for_individual_sync() {
     let mut many = ManyLogsFixture::new(1);
     many.append_to_each();
-    let mut tickets = many.tickets();
+    let mut tickets = many.pending_syncs();
     tickets.truncate(2);
     assert!(tickets.iter().all(|ticket| ticket.writes[0].file.get().is_none()));
     let committed = commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.write_ahead), &tickets).unwrap();
@@ -159,8 +159,8 @@ fn closed_files_are_reopened_for_individual_sync() {
 fn concurrently_deleted_log_does_not_fail_commit() {
     let mut many = ManyLogsFixture::new(1);
     many.append_to_each();
-    let tickets = many.tickets();
-    many.disk.rename(&options(0).folder.path(), &Path::new(ROOT).join("t-0.gone-delete")).unwrap();
+    let tickets = many.pending_syncs();
+    many.disk.rename(&options(0).partition_dir.path(), &Path::new(ROOT).join("t-0.gone-delete")).unwrap();
     for tickets in [&tickets[..1], &tickets[..]] {
         commit(many.disk.as_ref(), Path::new(ROOT), Some(&many.write_ahead), tickets).unwrap();
     }
@@ -170,7 +170,7 @@ fn concurrently_deleted_log_does_not_fail_commit() {
 fn idle_log_holds_no_open_file() {
     let mut many = ManyLogsFixture::new(FILES_MAX);
     many.append_to_each();
-    many.tickets();
+    many.pending_syncs();
     many.logs.iter_mut().for_each(Log::release_files);
     assert_eq!(many.open(), 0);
     many.append_to_each();
@@ -178,7 +178,7 @@ fn idle_log_holds_no_open_file() {
 }
 
 /// Creates a log with five open segments.
-fn segmented() -> (ManyLogsFixture, Log) {
+fn log_with_five_segments() -> (ManyLogsFixture, Log) {
     let mut many = ManyLogsFixture::new(10 * LOGS);
     many.append_to_each();
     let mut log = many.logs.swap_remove(0);
@@ -187,19 +187,19 @@ fn segmented() -> (ManyLogsFixture, Log) {
         log.roll().unwrap();
         append_to(&mut log);
     }
-    log.ticket().unwrap();
+    log.prepare_sync().unwrap();
     assert_eq!((many.open(), log.log_end()), (5, Offset(5)));
     (many, log)
 }
 
 #[test]
 fn deleted_segment_is_closed_despite_recent_use() {
-    let (many, mut log) = segmented();
+    let (many, mut log) = log_with_five_segments();
     log.delete_records(Offset(3), Offset(5)).unwrap();
     let deletion = log.drop_deleted().unwrap().unwrap();
     assert!(!deletion.is_read());
     let marked = |many: &ManyLogsFixture| {
-        let names = many.disk.names(&options(0).folder.path()).unwrap();
+        let names = many.disk.names(&options(0).partition_dir.path()).unwrap();
         names.iter().filter(|(name, _)| name.ends_with(".deleted")).count()
     };
     assert_eq!(
@@ -215,7 +215,7 @@ fn deleted_segment_is_closed_despite_recent_use() {
 /// A slow or paused consumer may leave a response half read for minutes.
 #[test]
 fn deleted_segment_stays_readable_only_until_removed() {
-    let (many, mut log) = segmented();
+    let (many, mut log) = log_with_five_segments();
     let slice = log.read(Offset(0), Offset(5), 1 << 20, true).unwrap();
     log.delete_records(Offset(1), Offset(5)).unwrap();
     let deletion = log.drop_deleted().unwrap().unwrap();
@@ -229,12 +229,12 @@ fn deleted_segment_stays_readable_only_until_removed() {
 
 #[test]
 fn deleted_log_releases_its_files() {
-    let (many, mut log) = segmented();
+    let (many, mut log) = log_with_five_segments();
     let slice = log.read(Offset(4), Offset(5), 1 << 20, true).unwrap();
-    let given_up = log.give_up();
+    let released = log.release_for_deletion();
     let renamed = Path::new(ROOT).join("t-0.gone-delete");
-    many.disk.rename(&options(0).folder.path(), &renamed).unwrap();
-    let deletion = Deletion::of_folder(renamed.clone(), given_up, 0);
+    many.disk.rename(&options(0).partition_dir.path(), &renamed).unwrap();
+    let deletion = Deletion::for_dir(renamed.clone(), released, 0);
     assert!(deletion.is_read() && log.read_slice(&slice).is_ok());
     deletion.remove(many.disk.as_ref()).unwrap();
     assert!(many.disk.names(&renamed).is_err());
@@ -243,7 +243,7 @@ fn deleted_log_releases_its_files() {
 
 #[test]
 fn truncated_segments_are_closed_despite_readers() {
-    let (many, mut log) = segmented();
+    let (many, mut log) = log_with_five_segments();
     let slices = [0, 3].map(|from| log.read(Offset(from), Offset(5), 1 << 20, true).unwrap());
     log.truncate_to(Offset(2)).unwrap();
     log.release_files();
@@ -258,7 +258,7 @@ fn truncated_segments_are_closed_despite_readers() {
 /// Kafka keeps the active segment, so deleting all records of a partition may free no space there.
 #[test]
 fn large_fully_deleted_active_segment_is_removed() {
-    let (many, mut log) = segmented();
+    let (many, mut log) = log_with_five_segments();
     log.delete_records(Offset(5), Offset(5)).unwrap();
     log.drop_deleted().unwrap().unwrap().remove(many.disk.as_ref()).unwrap();
     assert_eq!((log.segment_count(), log.log_end()), (1, Offset(5)));

@@ -7,7 +7,7 @@ use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 const VERSION: i16 = 1;
 const ENTRY: usize = 46;
-const HEAD: usize = 10;
+const HEADER_BYTES: usize = 10;
 
 /// Suffix of a snapshot file, which holds the producer state before the offset in its name.
 pub(crate) const SUFFIX: &str = "snapshot";
@@ -29,7 +29,7 @@ impl ProducerStates {
             body.extend_from_slice(&entry.last_sequence().to_be_bytes());
             body.extend_from_slice(&last.map_or(-1, |batch| batch.last_offset.0).to_be_bytes());
             body.extend_from_slice(&i32::try_from(delta).unwrap_or(0).to_be_bytes());
-            body.extend_from_slice(&entry.last_heard.0.to_be_bytes());
+            body.extend_from_slice(&entry.last_active.0.to_be_bytes());
             body.extend_from_slice(&entry.coordinator_epoch.to_be_bytes());
             body.extend_from_slice(&entry.txn_first_offset.map_or(-1, |offset| offset.0).to_be_bytes());
         }
@@ -48,8 +48,8 @@ impl ProducerStates {
         if version != VERSION || crc != crc32c(bytes.get(6..)?) {
             return None;
         }
-        let count = i32::from_be_bytes(bytes.get(6..HEAD)?.try_into().ok()?);
-        let entries = bytes.get(HEAD..)?;
+        let count = i32::from_be_bytes(bytes.get(6..HEADER_BYTES)?.try_into().ok()?);
+        let entries = bytes.get(HEADER_BYTES..)?;
         if entries.len() != usize::try_from(count).ok()?.checked_mul(ENTRY)? {
             return None;
         }
@@ -66,7 +66,7 @@ impl ProducerStates {
         let id = ProducerId(long(0));
         let mut entry = ProducerEntry::new(ProducerEpoch(i16::from_be_bytes([raw[8], raw[9]])));
         let (last_sequence, last_offset, delta) = (int(10), long(14), int(22));
-        (entry.last_timestamp, entry.last_heard) = (Timestamp(long(26)), Timestamp(long(26)));
+        (entry.last_timestamp, entry.last_active) = (Timestamp(long(26)), Timestamp(long(26)));
         entry.coordinator_epoch = int(34);
         entry.txn_first_offset = Some(long(38)).filter(|offset| *offset >= 0).map(Offset);
         if last_sequence >= 0 {
@@ -79,7 +79,7 @@ impl ProducerStates {
                 timestamp: entry.last_timestamp,
             });
             // Sequence 0 starts a producer epoch, so the window has no earlier batches.
-            entry.is_partial = first != 0;
+            entry.has_partial_window = first != 0;
         }
         if let Some(first) = entry.txn_first_offset {
             self.open.insert(first, id);

@@ -33,7 +33,7 @@ fn last_five_batches_are_deduplicated() {
     }
     assert!(matches!(
         states.check(&header(0, 10, 10, 999)),
-        Err(ProducerStateError::OutOfOrder { last: 69, got: 10, .. })
+        Err(ProducerStateError::OutOfOrder { last_sequence: 69, actual: 10, .. })
     ));
     assert!(matches!(states.check(&header(0, 80, 10, 999)), Err(ProducerStateError::OutOfOrder { .. })));
 }
@@ -81,16 +81,20 @@ fn open_transaction_holds_back_last_stable_offset() {
     let mut first = header(0, 0, 2, 5);
     first.attributes |= 0x10;
     states.apply(&first, None, NOW);
-    assert_eq!(states.first_unstable(Offset(7)), Some(Offset(5)));
+    assert_eq!(states.first_unstable_offset(Offset(7)), Some(Offset(5)));
     let mut marker = header(0, -1, 1, 7);
     marker.attributes |= 0x30;
     assert_eq!(states.apply(&marker, Some((3, true)), NOW), Some(Offset(5)));
-    assert_eq!(states.first_unstable(Offset(7)), Some(Offset(5)), "the marker is not yet below the high watermark");
+    assert_eq!(
+        states.first_unstable_offset(Offset(7)),
+        Some(Offset(5)),
+        "the marker is not yet below the high watermark"
+    );
     states.on_high_watermark(Offset(8));
-    assert_eq!(states.first_unstable(Offset(8)), None);
+    assert_eq!(states.first_unstable_offset(Offset(8)), None);
 }
 
-fn after(ms: i64) -> Monotonic {
+fn instant_at(ms: i64) -> Monotonic {
     Monotonic::default().plus_millis(ms)
 }
 
@@ -105,16 +109,16 @@ fn idle_producer_expires() {
             header
         };
         states.apply(&batch(0), None, NOW);
-        states.expire(after(1_000_000), 1_000);
-        states.expire(after(1_000_999), 1_000);
+        states.expire(instant_at(1_000_000), 1_000);
+        states.expire(instant_at(1_000_999), 1_000);
         states.apply(&batch(1), None, NOW);
-        states.expire(after(1_001_500), 1_000);
+        states.expire(instant_at(1_001_500), 1_000);
         assert!(states.check(&batch(1)).unwrap().is_some(), "a retry is known");
-        states.on_repeated(ProducerId(7), NOW);
-        states.expire(after(1_002_600), 1_000);
-        states.expire(after(1_003_599), 1_000);
+        states.on_duplicate(ProducerId(7), NOW);
+        states.expire(instant_at(1_002_600), 1_000);
+        states.expire(instant_at(1_003_599), 1_000);
         assert!(!states.is_empty());
-        states.expire(after(1_003_600), 1_000);
+        states.expire(instant_at(1_003_600), 1_000);
         assert!(states.is_empty());
     }
 }
@@ -124,29 +128,29 @@ fn producer_loaded_from_snapshot_is_active_at_load_time() {
     let mut states = ProducerStates::default();
     states.apply(&header(0, 0, 1, 0), None, NOW);
     let mut states = ProducerStates::from_snapshot(&states.to_snapshot()).unwrap();
-    states.expire(after(5_000_000), 1_000);
-    states.expire(after(5_000_999), 1_000);
+    states.expire(instant_at(5_000_000), 1_000);
+    states.expire(instant_at(5_000_999), 1_000);
     assert!(!states.is_empty());
-    states.expire(after(5_001_000), 1_000);
+    states.expire(instant_at(5_001_000), 1_000);
     assert!(states.is_empty());
 }
 
 /// Kafka expires a producer by the timestamp in the snapshot, both in its periodic check and when it opens the log.
 #[test]
 fn snapshot_stores_activity_time_not_record_timestamp() {
-    let told = |states: &ProducerStates| {
+    let stored_time = |states: &ProducerStates| {
         let loaded = ProducerStates::from_snapshot(&states.to_snapshot()).unwrap();
         loaded.iter().map(|(_, entry)| entry.last_timestamp).next()
     };
     let mut states = ProducerStates::default();
     let day = Timestamp(1_000 + 86_400_000);
     states.apply(&header(0, 0, 1, 0), None, day);
-    assert_eq!(told(&states), Some(day));
+    assert_eq!(stored_time(&states), Some(day));
     let later = Timestamp(day.0 + 500);
-    states.on_repeated(ProducerId(7), later);
-    assert_eq!(told(&states), Some(later));
+    states.on_duplicate(ProducerId(7), later);
+    assert_eq!(stored_time(&states), Some(later));
     let states = ProducerStates::from_snapshot(&states.to_snapshot()).unwrap();
-    assert_eq!(told(&states), Some(later), "written again without a word of the producer");
+    assert_eq!(stored_time(&states), Some(later), "written again without a word of the producer");
 }
 
 /// Returns the header of a transactional batch. In these tests, as with a real coordinator, markers carry the bumped
@@ -162,61 +166,67 @@ fn marker(epoch: i16, offset: i64) -> BatchHeader {
 
 #[test]
 fn batch_arriving_after_transaction_end_is_rejected() {
-    let it = ProducerId(7);
+    let producer = ProducerId(7);
     let mut states = ProducerStates::default();
-    let asked = states.new_transaction(it, ProducerEpoch(0), false).unwrap();
-    assert!(asked.is_some(), "the coordinator has to know");
+    let guard = states.new_transaction(producer, ProducerEpoch(0), false).unwrap();
+    assert!(guard.is_some(), "the coordinator has to know");
     assert_eq!(
         states.check_transaction(&transactional(0, 0, 0), None),
-        Err(ProducerStateError::NoTransaction { id: it })
+        Err(ProducerStateError::NoTransaction { id: producer })
     );
-    assert_eq!(states.check_transaction(&transactional(0, 0, 0), asked), Ok(()));
+    assert_eq!(states.check_transaction(&transactional(0, 0, 0), guard), Ok(()));
     states.apply(&transactional(0, 0, 0), None, NOW);
-    assert_eq!(states.new_transaction(it, ProducerEpoch(0), false), Ok(None), "it has written here");
+    assert_eq!(states.new_transaction(producer, ProducerEpoch(0), false), Ok(None), "it has written here");
     assert_eq!(states.check_transaction(&transactional(0, 1, 1), None), Ok(()));
     // If the client keeps its epoch, only the marker separates the two transactions.
-    let asked = ProducerStates::default().new_transaction(it, ProducerEpoch(0), false).unwrap();
+    let guard = ProducerStates::default().new_transaction(producer, ProducerEpoch(0), false).unwrap();
     states.apply(&marker(0, 1), Some((3, false)), NOW);
     assert_eq!(
-        states.check_transaction(&transactional(0, 1, 2), asked),
-        Err(ProducerStateError::NoTransaction { id: it }),
+        states.check_transaction(&transactional(0, 1, 2), guard),
+        Err(ProducerStateError::NoTransaction { id: producer }),
         "it was asked about the transaction before"
     );
     assert_eq!(states.check_transaction(&transactional(0, 0, 2), None), Ok(()), "a retry is answered again");
-    let asked = states.new_transaction(it, ProducerEpoch(0), false).unwrap();
-    assert_eq!(states.check_transaction(&transactional(0, 1, 2), asked), Ok(()));
+    let guard = states.new_transaction(producer, ProducerEpoch(0), false).unwrap();
+    assert_eq!(states.check_transaction(&transactional(0, 1, 2), guard), Ok(()));
     // If the epoch is bumped, the old one is fenced.
     states.apply(&marker(1, 2), Some((3, false)), NOW);
-    assert!(matches!(states.new_transaction(it, ProducerEpoch(0), false), Err(ProducerStateError::Fenced { .. })));
+    assert!(matches!(
+        states.new_transaction(producer, ProducerEpoch(0), false),
+        Err(ProducerStateError::Fenced { .. })
+    ));
 }
 
 /// A client starts its next transaction as soon as the outcome of the previous one is decided, so the new transaction's
 /// first batch can arrive before the old one's marker.
 #[test]
 fn previous_marker_does_not_end_next_transaction() {
-    let it = ProducerId(7);
+    let producer = ProducerId(7);
     let mut states = ProducerStates::default();
     states.apply(&transactional(0, 0, 0), None, NOW);
-    let asked = states.new_transaction(it, ProducerEpoch(1), true).unwrap();
+    let guard = states.new_transaction(producer, ProducerEpoch(1), true).unwrap();
     states.apply(&marker(1, 1), Some((3, true)), NOW);
-    assert_eq!(states.check_transaction(&transactional(1, 0, 2), asked), Ok(()));
+    assert_eq!(states.check_transaction(&transactional(1, 0, 2), guard), Ok(()));
     states.apply(&marker(2, 2), Some((3, false)), NOW);
-    assert!(matches!(states.check_transaction(&transactional(1, 0, 3), asked), Err(ProducerStateError::Fenced { .. })));
+    assert!(matches!(states.check_transaction(&transactional(1, 0, 3), guard), Err(ProducerStateError::Fenced { .. })));
 }
 
 #[test]
 fn duplicate_marker_does_not_end_next_transaction() {
-    let it = ProducerId(7);
+    let producer = ProducerId(7);
     let mut states = ProducerStates::default();
     states.apply(&transactional(0, 0, 0), None, NOW);
-    assert_eq!(states.check_marker(it, ProducerEpoch(1), 3, true), Ok(true));
+    assert_eq!(states.check_marker(producer, ProducerEpoch(1), 3, true), Ok(true));
     states.apply(&marker(1, 1), Some((3, true)), NOW);
     states.apply(&transactional(1, 0, 2), None, NOW);
-    assert_eq!(states.check_marker(it, ProducerEpoch(1), 3, true), Ok(false), "it is there");
-    assert!(matches!(states.check_marker(it, ProducerEpoch(0), 3, false), Err(ProducerStateError::Fenced { .. })));
-    let old = states.check_marker(it, ProducerEpoch(2), 2, true);
-    assert!(matches!(old, Err(ProducerStateError::CoordinatorFenced { current: 3, got: 2, .. })));
-    assert_eq!(states.check_marker(it, ProducerEpoch(1), 3, false), Ok(true), "an operator ends it by hand");
+    assert_eq!(states.check_marker(producer, ProducerEpoch(1), 3, true), Ok(false), "it is there");
+    assert!(matches!(
+        states.check_marker(producer, ProducerEpoch(0), 3, false),
+        Err(ProducerStateError::Fenced { .. })
+    ));
+    let old = states.check_marker(producer, ProducerEpoch(2), 2, true);
+    assert!(matches!(old, Err(ProducerStateError::CoordinatorFenced { current: 3, actual: 2, .. })));
+    assert_eq!(states.check_marker(producer, ProducerEpoch(1), 3, false), Ok(true), "an operator ends it by hand");
 }
 
 #[test]
@@ -230,12 +240,12 @@ fn non_transactional_batch_is_rejected_during_open_transaction() {
 #[test]
 fn unknown_producer_with_bumped_epoch_must_start_at_sequence_zero() {
     let states = ProducerStates::default();
-    let asked = states.new_transaction(ProducerId(7), ProducerEpoch(0), false).unwrap();
-    assert_eq!(states.check_transaction(&transactional(0, 4, 0), asked), Ok(()), "its epoch may be older than the log");
-    let asked = states.new_transaction(ProducerId(7), ProducerEpoch(0), true).unwrap();
+    let guard = states.new_transaction(ProducerId(7), ProducerEpoch(0), false).unwrap();
+    assert_eq!(states.check_transaction(&transactional(0, 4, 0), guard), Ok(()), "its epoch may be older than the log");
+    let guard = states.new_transaction(ProducerId(7), ProducerEpoch(0), true).unwrap();
     assert!(matches!(
-        states.check_transaction(&transactional(0, 4, 0), asked),
+        states.check_transaction(&transactional(0, 4, 0), guard),
         Err(ProducerStateError::OutOfOrder { .. })
     ));
-    assert_eq!(states.check_transaction(&transactional(0, 0, 0), asked), Ok(()));
+    assert_eq!(states.check_transaction(&transactional(0, 0, 0), guard), Ok(()));
 }

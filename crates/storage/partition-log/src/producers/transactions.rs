@@ -15,7 +15,7 @@ use types::{Offset, ProducerEpoch, ProducerId};
 pub struct TxnVerificationGuard {
     last_marker: Option<Offset>,
     /// Whether each of the producer's transactions has its own epoch and starts at sequence 0 (KIP-890).
-    pub has_own_epoch: bool,
+    pub has_epoch_per_txn: bool,
 }
 
 /// Offset of a producer's last marker, kept only while the log is open. It only distinguishes transactions and is not
@@ -33,7 +33,7 @@ impl Eq for LastMarker {}
 
 impl ProducerStates {
     /// Returns a guard if the producer's transaction must be verified with the coordinator, or `None` if it has already
-    /// written to this log. `has_own_epoch` is stored in the guard.
+    /// written to this log. `has_epoch_per_txn` is stored in the guard.
     ///
     /// # Errors
     ///
@@ -42,17 +42,17 @@ impl ProducerStates {
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
-        has_own_epoch: bool,
+        has_epoch_per_txn: bool,
     ) -> Result<Option<TxnVerificationGuard>, ProducerStateError> {
         let Some(entry) = self.producers.get(&id) else {
-            return Ok(Some(TxnVerificationGuard { last_marker: None, has_own_epoch }));
+            return Ok(Some(TxnVerificationGuard { last_marker: None, has_epoch_per_txn }));
         };
         if epoch < entry.epoch {
-            return Err(ProducerStateError::Fenced { id, current: entry.epoch, got: epoch });
+            return Err(ProducerStateError::Fenced { id, current: entry.epoch, actual: epoch });
         }
         let is_known = entry.epoch == epoch && entry.txn_first_offset.is_some();
         let last_marker = entry.last_marker.0;
-        Ok((!is_known).then_some(TxnVerificationGuard { last_marker, has_own_epoch }))
+        Ok((!is_known).then_some(TxnVerificationGuard { last_marker, has_epoch_per_txn }))
     }
 
     /// Validates a transactional batch. Its transaction must be open in this log, or be verified by `new` and not have
@@ -70,10 +70,10 @@ impl ProducerStates {
             return Ok(());
         }
         let id = header.producer_id;
-        self.admit(id, header.producer_epoch, new)?;
-        let begins_late = new.is_some_and(|new| new.has_own_epoch) && header.base_sequence != 0;
-        if begins_late && !self.producers.contains_key(&id) {
-            return Err(ProducerStateError::OutOfOrder { id, last: -1, got: header.base_sequence });
+        self.verify_transaction(id, header.producer_epoch, new)?;
+        let has_nonzero_start = new.is_some_and(|new| new.has_epoch_per_txn) && header.base_sequence != 0;
+        if has_nonzero_start && !self.producers.contains_key(&id) {
+            return Err(ProducerStateError::OutOfOrder { id, last_sequence: -1, actual: header.base_sequence });
         }
         Ok(())
     }
@@ -84,7 +84,7 @@ impl ProducerStates {
     /// # Errors
     ///
     /// See [`ProducerStateError`].
-    pub fn admit(
+    pub fn verify_transaction(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
@@ -94,8 +94,8 @@ impl ProducerStates {
         // A transaction with its own epoch cannot have ended, or that epoch would now be stale. The previous
         // transaction's marker may have arrived in the meantime, since the coordinator waits for it before admitting
         // the next.
-        let is_it = new.is_some_and(|then| then.has_own_epoch || then.last_marker == now.last_marker);
-        if is_it { Ok(()) } else { Err(ProducerStateError::NoTransaction { id }) }
+        let is_verified = new.is_some_and(|then| then.has_epoch_per_txn || then.last_marker == now.last_marker);
+        if is_verified { Ok(()) } else { Err(ProducerStateError::NoTransaction { id }) }
     }
 
     /// Validates a transaction marker and returns whether it must be written, which is false for a duplicate. `raised`
@@ -114,11 +114,11 @@ impl ProducerStates {
     ) -> Result<bool, ProducerStateError> {
         let Some(entry) = self.producers.get(&id) else { return Ok(true) };
         if epoch < entry.epoch {
-            return Err(ProducerStateError::Fenced { id, current: entry.epoch, got: epoch });
+            return Err(ProducerStateError::Fenced { id, current: entry.epoch, actual: epoch });
         }
         if coordinator_epoch < entry.coordinator_epoch {
             let current = entry.coordinator_epoch;
-            return Err(ProducerStateError::CoordinatorFenced { id, current, got: coordinator_epoch });
+            return Err(ProducerStateError::CoordinatorFenced { id, current, actual: coordinator_epoch });
         }
         // If the log already has the bumped epoch, this marker was already written, and writing it again could end the
         // next transaction.

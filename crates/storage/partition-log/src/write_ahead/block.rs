@@ -2,7 +2,7 @@
 
 use super::ALIGN;
 use crate::disk::DiskFile;
-use crate::ticket::{UnsyncedWrite, WriteAheadKey};
+use crate::pending_sync::{UnsyncedWrite, WriteAheadKey};
 use record::crc32c;
 use std::io;
 use types::{Offset, Uuid};
@@ -13,14 +13,14 @@ const CONTROL_MAGIC: &[u8; 8] = b"thalctl1";
 pub(super) const HEADER_BYTES: usize = 32;
 /// Size of a control slot: magic, sequence, first live generation, area size and CRC.
 const CONTROL_BYTES: usize = 36;
-const CRC_AT: usize = 28;
+const CRC_POSITION: usize = 28;
 
 const BYTES: u8 = 1;
-const CUT: u8 = 2;
-const FOLLOWS: u8 = 3;
+const KIND_TRUNCATION: u8 = 2;
+const KIND_PREV_BLOCK_COUNT: u8 = 3;
 
 /// Positions of the two control slots.
-pub(super) const SLOTS_AT: [u64; 2] = [0, ALIGN];
+pub(super) const CONTROL_SLOT_POSITIONS: [u64; 2] = [0, ALIGN];
 
 /// The control record of the write-ahead file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,15 +28,15 @@ pub(super) struct WalControlRecord {
     /// Write counter. Of two valid slots, the one with the higher sequence wins.
     pub(super) sequence: u64,
     /// The first live generation. The data of older generations is synced in the segments.
-    pub(super) live_from: u64,
+    pub(super) first_live_generation: u64,
     pub(super) area_bytes: u64,
 }
 
 impl WalControlRecord {
     /// Serializes the record for a slot.
-    pub(super) fn slot(self) -> Vec<u8> {
+    pub(super) fn encode(self) -> Vec<u8> {
         let mut bytes = CONTROL_MAGIC.to_vec();
-        for number in [self.sequence, self.live_from, self.area_bytes] {
+        for number in [self.sequence, self.first_live_generation, self.area_bytes] {
             bytes.extend_from_slice(&number.to_be_bytes());
         }
         bytes.extend_from_slice(&crc32c(&bytes).to_be_bytes());
@@ -48,23 +48,23 @@ impl WalControlRecord {
         let slot = |at: usize| {
             let bytes = file.get(at..at + CONTROL_BYTES)?;
             let (body, crc) = bytes.split_at(CONTROL_BYTES - 4);
-            let is_sound = body.starts_with(CONTROL_MAGIC) && crc32c(body).to_be_bytes() == crc;
-            is_sound.then(|| WalControlRecord {
-                sequence: number(body, 8),
-                live_from: number(body, 16),
-                area_bytes: number(body, 24),
+            let is_valid = body.starts_with(CONTROL_MAGIC) && crc32c(body).to_be_bytes() == crc;
+            is_valid.then(|| WalControlRecord {
+                sequence: read_u64(body, 8),
+                first_live_generation: read_u64(body, 16),
+                area_bytes: read_u64(body, 24),
             })
         };
-        SLOTS_AT.map(|at| slot(at as usize)).into_iter().flatten().max_by_key(|control| control.sequence)
+        CONTROL_SLOT_POSITIONS.map(|at| slot(at as usize)).into_iter().flatten().max_by_key(|control| control.sequence)
     }
 }
 
-fn number(bytes: &[u8], at: usize) -> u64 {
+fn read_u64(bytes: &[u8], at: usize) -> u64 {
     u64::from_be_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
 /// Starts an empty block, reusing `buffer`.
-pub(super) fn begin(mut buffer: Vec<u8>) -> Vec<u8> {
+pub(super) fn start(mut buffer: Vec<u8>) -> Vec<u8> {
     buffer.clear();
     buffer.resize(HEADER_BYTES, 0);
     buffer
@@ -76,42 +76,42 @@ pub(super) fn seal(buffer: &mut [u8], generation: u64, block: u64) {
     buffer[8..16].copy_from_slice(&generation.to_be_bytes());
     buffer[16..24].copy_from_slice(&block.to_be_bytes());
     let len = u32::try_from(buffer.len()).expect("a group commit is smaller than a write-ahead area");
-    buffer[24..CRC_AT].copy_from_slice(&len.to_be_bytes());
+    buffer[24..CRC_POSITION].copy_from_slice(&len.to_be_bytes());
     let crc = checksum(buffer);
-    buffer[CRC_AT..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
+    buffer[CRC_POSITION..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
 }
 
 /// Computes the checksum of the header, excluding its CRC field, and of the records. Combines two CRCs, because the two
 /// parts are not contiguous.
 fn checksum(block: &[u8]) -> u32 {
-    crc32c(&block[..CRC_AT]).rotate_left(7) ^ crc32c(&block[HEADER_BYTES..])
+    crc32c(&block[..CRC_POSITION]).rotate_left(7) ^ crc32c(&block[HEADER_BYTES..])
 }
 
 fn put_key(buffer: &mut Vec<u8>, kind: u8, key: &WriteAheadKey, base: Offset, position: u64) {
     buffer.push(kind);
     buffer.extend_from_slice(&key.topic_id.0.to_be_bytes());
-    let len = u16::try_from(key.folder.len()).expect("a directory name has at most 255 bytes");
+    let len = u16::try_from(key.dir_name.len()).expect("a directory name has at most 255 bytes");
     buffer.extend_from_slice(&len.to_be_bytes());
-    buffer.extend_from_slice(key.folder.as_bytes());
+    buffer.extend_from_slice(key.dir_name.as_bytes());
     buffer.extend_from_slice(&base.0.to_be_bytes());
     buffer.extend_from_slice(&position.to_be_bytes());
 }
 
 /// Appends a data record, reading the bytes back from the segment they were just written to.
-pub(super) fn put_bytes(
+pub(super) fn put_data_record(
     buffer: &mut Vec<u8>,
     key: &WriteAheadKey,
     write: &UnsyncedWrite,
     file: &dyn DiskFile,
 ) -> io::Result<()> {
-    put_key(buffer, BYTES, key, write.base, write.from);
+    put_key(buffer, BYTES, key, write.base, write.start);
     let len_at = buffer.len();
     let from = len_at + 4;
-    let len = usize::try_from(write.to - write.from).map_err(io::Error::other)?;
+    let len = usize::try_from(write.end - write.start).map_err(io::Error::other)?;
     buffer.resize(from + len, 0);
     // The read is short if the log was truncated since the ticket was created. That truncation is also recorded in this
     // file.
-    let read = file.read_at(&mut buffer[from..], write.from)?;
+    let read = file.read_at(&mut buffer[from..], write.start)?;
     buffer.truncate(from + read);
     let len = u32::try_from(read).map_err(io::Error::other)?;
     buffer[len_at..from].copy_from_slice(&len.to_be_bytes());
@@ -119,16 +119,16 @@ pub(super) fn put_bytes(
 }
 
 /// Appends a truncation record.
-pub(super) fn put_cut(buffer: &mut Vec<u8>, key: &WriteAheadKey, base: Offset, position: u64) {
-    put_key(buffer, CUT, key, base, position);
+pub(super) fn put_truncation(buffer: &mut Vec<u8>, key: &WriteAheadKey, base: Offset, position: u64) {
+    put_key(buffer, KIND_TRUNCATION, key, base, position);
     buffer.extend_from_slice(&0_u32.to_be_bytes());
 }
 
 /// Appends a record with the previous generation's block count. All those blocks were durable before this generation
 /// started.
-pub(super) fn put_follows(buffer: &mut Vec<u8>, blocks: u64) {
-    let nobody = WriteAheadKey { folder: "".into(), topic_id: Uuid(0) };
-    put_key(buffer, FOLLOWS, &nobody, Offset::ZERO, blocks);
+pub(super) fn put_prev_block_count(buffer: &mut Vec<u8>, blocks: u64) {
+    let empty_key = WriteAheadKey { dir_name: "".into(), topic_id: Uuid(0) };
+    put_key(buffer, KIND_PREV_BLOCK_COUNT, &empty_key, Offset::ZERO, blocks);
     buffer.extend_from_slice(&0_u32.to_be_bytes());
 }
 
@@ -136,19 +136,20 @@ pub(super) fn put_follows(buffer: &mut Vec<u8>, blocks: u64) {
 /// Returns `None` if the block is missing or not intact.
 pub(super) fn read(bytes: &[u8], generation: u64, block: u64, verify: bool) -> Option<(&[u8], usize)> {
     let header = bytes.get(..HEADER_BYTES)?;
-    if !header.starts_with(MAGIC) || number(header, 8) != generation || number(header, 16) != block {
+    if !header.starts_with(MAGIC) || read_u64(header, 8) != generation || read_u64(header, 16) != block {
         return None;
     }
-    let len = u32::from_be_bytes(header[24..CRC_AT].try_into().expect("four bytes")) as usize;
-    let whole = bytes.get(..len).filter(|whole| whole.len() >= HEADER_BYTES)?;
-    let crc = u32::from_be_bytes(header[CRC_AT..].try_into().expect("four bytes"));
-    (!verify || checksum(whole) == crc).then(|| (&whole[HEADER_BYTES..], len.next_multiple_of(ALIGN as usize)))
+    let len = u32::from_be_bytes(header[24..CRC_POSITION].try_into().expect("four bytes")) as usize;
+    let block_bytes = bytes.get(..len).filter(|block_bytes| block_bytes.len() >= HEADER_BYTES)?;
+    let crc = u32::from_be_bytes(header[CRC_POSITION..].try_into().expect("four bytes"));
+    (!verify || checksum(block_bytes) == crc)
+        .then(|| (&block_bytes[HEADER_BYTES..], len.next_multiple_of(ALIGN as usize)))
 }
 
 /// Returns the generation and block number from a header without validating the block.
-pub(super) fn peek(bytes: &[u8]) -> Option<(u64, u64)> {
+pub(super) fn peek_header(bytes: &[u8]) -> Option<(u64, u64)> {
     let header = bytes.get(..HEADER_BYTES)?;
-    header.starts_with(MAGIC).then(|| (number(header, 8), number(header, 16)))
+    header.starts_with(MAGIC).then(|| (read_u64(header, 8), read_u64(header, 16)))
 }
 
 /// The operation of a record in a block.
@@ -157,17 +158,17 @@ pub(super) enum Change<'a> {
     /// Segment data to write at the record's position.
     Bytes(&'a [u8]),
     /// A truncation: earlier records from this position onward are void.
-    Cut,
+    Truncation,
     /// The record's position holds the previous generation's block count. This is the first record of every generation
     /// that has a predecessor.
-    Follows,
+    PrevBlockCount,
 }
 
 /// A record with the log, segment and position that it applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Record<'a> {
     pub(super) topic_id: Uuid,
-    pub(super) folder: &'a str,
+    pub(super) dir_name: &'a str,
     pub(super) base: Offset,
     pub(super) position: u64,
     pub(super) change: Change<'a>,
@@ -185,18 +186,18 @@ pub(super) fn records(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
         let kind = take(&mut bytes, 1)?[0];
         let topic_id = Uuid(u128::from_be_bytes(take(&mut bytes, 16)?.try_into().ok()?));
         let len = u16::from_be_bytes(take(&mut bytes, 2)?.try_into().ok()?);
-        let folder = std::str::from_utf8(take(&mut bytes, usize::from(len))?).ok()?;
+        let dir_name = std::str::from_utf8(take(&mut bytes, usize::from(len))?).ok()?;
         let base = Offset(i64::from_be_bytes(take(&mut bytes, 8)?.try_into().ok()?));
-        let position = number(take(&mut bytes, 8)?, 0);
+        let position = read_u64(take(&mut bytes, 8)?, 0);
         let len = u32::from_be_bytes(take(&mut bytes, 4)?.try_into().ok()?);
         let data = take(&mut bytes, len as usize)?;
         let change = match kind {
             BYTES => Change::Bytes(data),
-            CUT => Change::Cut,
-            FOLLOWS => Change::Follows,
+            KIND_TRUNCATION => Change::Truncation,
+            KIND_PREV_BLOCK_COUNT => Change::PrevBlockCount,
             _ => return None,
         };
-        records.push(Record { topic_id, folder, base, position, change });
+        records.push(Record { topic_id, dir_name, base, position, change });
     }
     Some(records)
 }

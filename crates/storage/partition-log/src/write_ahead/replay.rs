@@ -2,24 +2,24 @@
 //!
 //! Replay is idempotent and safe to interrupt, because the file is removed only after the segments are synced. A
 //! directory or segment that is missing or belongs to another topic was deleted, and none of its data is restored. If
-//! another program, such as Apache Kafka, has since written to a log, the write-ahead data is stale; `place` detects
+//! another program, such as Apache Kafka, has since written to a log, the write-ahead data is stale; `restore` detects
 //! this.
 
 use super::block::{self, Change};
-use super::live::{self, Run, damaged};
-use super::place::{RestoreOutcome, RestoreTarget};
+use super::live_blocks::{self, LiveBlocks, corruption_error};
+use super::restore::{RestoreOutcome, RestoreTarget};
 use super::{WRITE_AHEAD_FILE, remove};
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
-use crate::folder::Folder;
-use crate::topic_id::{Owner, owner_known};
+use crate::partition_dir::PartitionDirPath;
+use crate::topic_id::{Owner, owner_allowing_corruption};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use types::{Offset, Uuid};
 
 /// Name given to a write-ahead file that was not fully replayed. Replaces any earlier file with this name.
-pub const PASSED_BY_FILE: &str = "thalweg.wal.stale";
+pub const STALE_WAL_FILE: &str = "thalweg.wal.stale";
 
 /// The result of a replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub struct WalReplayStats {
     pub segments: u64,
     /// Segments that were partly or entirely skipped because another program has written to them, each with the
     /// evidence.
-    pub passed_by: Vec<String>,
+    pub skipped_segments: Vec<String>,
 }
 
 /// The writes to replay, by directory and topic ID, then by segment, in write order.
@@ -45,41 +45,41 @@ type Plan<'a> = BTreeMap<(&'a str, Uuid), BTreeMap<Offset, Vec<(u64, &'a [u8])>>
 ///
 /// Fails on a disk error, or if a block that was durable is corrupt rather than torn. The file is then left unchanged.
 pub fn replay(disk: &dyn Disk, root: &Path) -> Result<WalReplayStats, LogError> {
-    replay_checked(disk, root, true)
+    replay_inner(disk, root, true)
 }
 
 /// Drops a file from the page cache, which after a failed sync can hold data that a power loss would discard.
-fn forget(disk: &dyn Disk, file: &Path) -> Result<(), DiskError> {
+fn evict_from_cache(disk: &dyn Disk, file: &Path) -> Result<(), DiskError> {
     let forgotten = disk.open(file, OpenMode::Read).and_then(|open| open.drop_cache());
     match forgotten {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(DiskError::on("read", file)(error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(DiskError::context("read", file)(error)),
         _ => Ok(()),
     }
 }
 
 /// Replays the file. `verify` is false only in negative controls.
-pub(super) fn replay_checked(disk: &dyn Disk, root: &Path, verify: bool) -> Result<WalReplayStats, LogError> {
+pub(super) fn replay_inner(disk: &dyn Disk, root: &Path, verify: bool) -> Result<WalReplayStats, LogError> {
     let file = root.join(WRITE_AHEAD_FILE);
-    forget(disk, &file)?;
-    let bytes = disk.read(&file).map_err(DiskError::on("read", &file))?.unwrap_or_default();
+    evict_from_cache(disk, &file)?;
+    let bytes = disk.read(&file).map_err(DiskError::context("read", &file))?.unwrap_or_default();
     let mut replayed = WalReplayStats::default();
     let mut all = Plan::new();
-    for run in live::runs(&file, &bytes, verify)? {
+    for run in live_blocks::find_live_blocks(&file, &bytes, verify)? {
         replayed.blocks += run.blocks.len() as u64;
         plan(&file, &run, verify, &mut all)?;
     }
     let log_dir = Arc::from(root);
-    for ((folder, topic_id), segments) in &all {
-        put_back(disk, &Folder::new(&log_dir, folder), *topic_id, segments, verify, &mut replayed)?;
+    for ((dir, topic_id), segments) in &all {
+        restore_writes(disk, &PartitionDirPath::new(&log_dir, dir), *topic_id, segments, verify, &mut replayed)?;
     }
     if replayed.segments > 0 {
-        disk.sync_filesystem(root).map_err(DiskError::on("sync the file system of", root))?;
+        disk.sync_filesystem(root).map_err(DiskError::context("sync the file system of", root))?;
     }
-    if !replayed.passed_by.is_empty() {
+    if !replayed.skipped_segments.is_empty() {
         // The file holds acknowledged records that were not replayed, so keep it under another name.
-        let aside = root.join(PASSED_BY_FILE);
-        disk.rename(&file, &aside).map_err(DiskError::on("rename", &file))?;
-        disk.sync_dir(root).map_err(DiskError::on("sync", root))?;
+        let stale_path = root.join(STALE_WAL_FILE);
+        disk.rename(&file, &stale_path).map_err(DiskError::context("rename", &file))?;
+        disk.sync_dir(root).map_err(DiskError::context("sync", root))?;
     } else {
         remove(disk, root)?;
     }
@@ -87,65 +87,68 @@ pub(super) fn replay_checked(disk: &dyn Disk, root: &Path, verify: bool) -> Resu
 }
 
 /// Adds the records of a run's blocks to the plan, in write order.
-fn plan<'a>(file: &Path, run: &Run<'a>, verify: bool, plan: &mut Plan<'a>) -> Result<(), LogError> {
+fn plan<'a>(file: &Path, run: &LiveBlocks<'a>, verify: bool, plan: &mut Plan<'a>) -> Result<(), LogError> {
     for (at, body) in &run.blocks {
         let records = block::records(body);
         if records.is_none() && !verify {
             break;
         }
-        for record in records.ok_or_else(|| damaged(file, *at, "a block has a valid checksum but cannot be parsed"))? {
-            let segments = plan.entry((record.folder, record.topic_id)).or_default();
+        for record in
+            records.ok_or_else(|| corruption_error(file, *at, "a block has a valid checksum but cannot be parsed"))?
+        {
+            let segments = plan.entry((record.dir_name, record.topic_id)).or_default();
             match record.change {
                 Change::Bytes(data) => segments.entry(record.base).or_default().push((record.position, data)),
-                Change::Cut => cut(segments, record.base, record.position),
-                Change::Follows => {}
+                Change::Truncation => apply_truncation(segments, record.base, record.position),
+                Change::PrevBlockCount => {}
             }
         }
     }
     Ok(())
 }
 
-fn cut(segments: &mut BTreeMap<Offset, Vec<(u64, &[u8])>>, base: Offset, position: u64) {
+fn apply_truncation(segments: &mut BTreeMap<Offset, Vec<(u64, &[u8])>>, base: Offset, position: u64) {
     segments.retain(|known, _| *known <= base);
     let Some(writes) = segments.get_mut(&base) else { return };
     writes.retain_mut(|(at, data)| {
-        let kept = usize::try_from(position.saturating_sub(*at)).unwrap_or(usize::MAX).min(data.len());
-        *data = &data[..kept];
-        kept > 0
+        let retained_len = usize::try_from(position.saturating_sub(*at)).unwrap_or(usize::MAX).min(data.len());
+        *data = &data[..retained_len];
+        retained_len > 0
     });
 }
 
-fn put_back(
+fn restore_writes(
     disk: &dyn Disk,
-    folder: &Folder,
+    dir: &PartitionDirPath,
     topic_id: Uuid,
     segments: &BTreeMap<Offset, Vec<(u64, &[u8])>>,
     verify: bool,
     replayed: &mut WalReplayStats,
 ) -> Result<(), LogError> {
-    let path = folder.path();
-    match owner_known(disk, &path, topic_id)? {
-        Owner::Asked => {}
+    let path = dir.path();
+    match owner_allowing_corruption(disk, &path, topic_id)? {
+        Owner::Expected => {}
         // The directory was never fully created, so none of its records were acknowledged, or it now belongs to another
         // topic.
         Owner::None | Owner::Other(_) => return Ok(()),
     }
-    let names = disk.list(&path).map_err(DiskError::on("list", &path))?;
+    let names = disk.list(&path).map_err(DiskError::context("list", &path))?;
     let bases: Vec<Offset> = names
         .iter()
-        .filter_map(|entry| crate::file_names::offset_of_file(&entry.name).filter(|(_, suffix)| *suffix == "log"))
+        .filter_map(|entry| crate::file_names::parse_file_name(&entry.name).filter(|(_, suffix)| *suffix == "log"))
         .map(|(base, _)| base)
         .collect();
     for (base, writes) in segments {
         let Ok(at) = bases.binary_search(base) else { continue };
-        let mut place = RestoreTarget::open(disk, folder, *base, bases.get(at + 1).copied())?;
+        let mut target = RestoreTarget::open(disk, dir, *base, bases.get(at + 1).copied())?;
         for (position, data) in writes {
-            let placed = if verify { place.put(*position, data) } else { place.put_blindly(*position, data) };
-            match placed? {
+            let outcome =
+                if verify { target.restore(*position, data) } else { target.restore_unchecked(*position, data) };
+            match outcome? {
                 RestoreOutcome::Written(bytes) => replayed.bytes += bytes,
-                RestoreOutcome::Refused(why) => {
-                    let log = folder.file(*base, "log");
-                    replayed.passed_by.push(format!("{}: {why}", log.display()));
+                RestoreOutcome::Rejected(reason) => {
+                    let log = dir.file(*base, "log");
+                    replayed.skipped_segments.push(format!("{}: {reason}", log.display()));
                     break;
                 }
             }

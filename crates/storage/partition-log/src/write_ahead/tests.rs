@@ -1,8 +1,8 @@
-mod damage;
-mod foreign;
+mod corruption;
+mod foreign_writes;
 mod model;
 
-use super::{AREAS_AT, WRITE_AHEAD_FILE, WriteAhead};
+use super::{FIRST_AREA_POSITION, WRITE_AHEAD_FILE, WriteAheadLog};
 use crate::mem_disk::DiskFault;
 use crate::{Committed, Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, PendingLogSync, commit, replay};
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
-const AREA: u64 = 128 << 10;
+const TEST_AREA_BYTES: u64 = 128 << 10;
 
-fn options(dir: PathBuf, recovery_point: Offset, clean: bool) -> LogOptions {
+fn options(dir: PathBuf, recovery_point: Offset, had_clean_shutdown: bool) -> LogOptions {
     let config = LogConfig {
         segment_bytes: 2_000,
         index_interval_bytes: 200,
@@ -21,12 +21,12 @@ fn options(dir: PathBuf, recovery_point: Offset, clean: bool) -> LogOptions {
         ..LogConfig::default()
     };
     LogOptions {
-        folder: dir.into(),
+        partition_dir: dir.into(),
         config: config.into(),
         recovery_point,
         log_start: Offset::ZERO,
-        compacted_to: Offset::ZERO,
-        clean,
+        first_dirty_offset: Offset::ZERO,
+        had_clean_shutdown,
     }
 }
 
@@ -65,20 +65,21 @@ fn values(log: &mut Log) -> Vec<i64> {
 }
 
 /// Creates `count` logs with durable directories and a shared write-ahead file.
-fn logs(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAhead>, Vec<Log>) {
+fn logs(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAheadLog>, Vec<Log>) {
     let root = Path::new("/d");
     disk.create_dir(root).unwrap();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let write_ahead = Arc::new(WriteAhead::with_area_bytes(Arc::clone(&shared), root, &mut SeededRng::new(7), AREA));
+    let write_ahead =
+        Arc::new(WriteAheadLog::with_area_bytes(Arc::clone(&shared), root, &mut SeededRng::new(7), TEST_AREA_BYTES));
     let open = |at: usize| {
         let mut log =
             Log::create(Arc::clone(&shared), options(root.join(format!("t-{at}")), Offset::ZERO, false)).unwrap();
         log.write_topic_id(Uuid(at as u128 + 1)).unwrap();
-        log.attach(Arc::clone(&write_ahead), Uuid(at as u128 + 1));
+        log.attach_wal(Arc::clone(&write_ahead), Uuid(at as u128 + 1));
         log
     };
     let mut logs: Vec<Log> = (0..count).map(open).collect();
-    tickets(&mut logs);
+    pending_syncs(&mut logs);
     disk.sync_filesystem(root).unwrap();
     (write_ahead, logs)
 }
@@ -90,12 +91,16 @@ fn append(logs: &mut [Log], size: usize) {
     }
 }
 
-fn tickets(logs: &mut [Log]) -> Vec<PendingLogSync> {
-    logs.iter_mut().filter_map(|log| log.ticket().unwrap()).collect()
+fn pending_syncs(logs: &mut [Log]) -> Vec<PendingLogSync> {
+    logs.iter_mut().filter_map(|log| log.prepare_sync().unwrap()).collect()
 }
 
-fn round(disk: &FaultyMemDisk, write_ahead: &WriteAhead, logs: &mut [Log]) -> Result<Committed, crate::DiskError> {
-    commit(disk, Path::new("/d"), Some(write_ahead), &tickets(logs))
+fn commit_logs(
+    disk: &FaultyMemDisk,
+    write_ahead: &WriteAheadLog,
+    logs: &mut [Log],
+) -> Result<Committed, crate::DiskError> {
+    commit(disk, Path::new("/d"), Some(write_ahead), &pending_syncs(logs))
 }
 
 fn file(disk: &FaultyMemDisk) -> Vec<u8> {
@@ -107,17 +112,21 @@ fn many_dirty_segments_cost_one_sync() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 20);
     append(&mut logs, 10);
-    assert_eq!(round(&disk, &write_ahead, &mut logs).unwrap(), Committed::WriteAhead);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WriteAhead);
     append(&mut logs, 10);
     let before = disk.operations();
-    assert_eq!(round(&disk, &write_ahead, &mut logs).unwrap(), Committed::WriteAhead);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WriteAhead);
     assert_eq!(disk.operations() - before, 2, "one write and one sync");
-    assert_eq!(round(&disk, &write_ahead, &mut logs).unwrap(), Committed::Nothing);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::Nothing);
     append(&mut logs[..2], 10);
-    assert_eq!(round(&disk, &write_ahead, &mut logs).unwrap(), Committed::Files);
+    assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::Files);
     append(&mut logs, 1_500);
     append(&mut logs[..1], 60_000);
-    assert_eq!(round(&disk, &write_ahead, &mut logs).unwrap(), Committed::FileSystem, "much is not written twice");
+    assert_eq!(
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap(),
+        Committed::FileSystem,
+        "much is not written twice"
+    );
 }
 
 #[test]
@@ -127,9 +136,9 @@ fn small_single_segment_rounds_use_write_ahead_only_when_busy() {
     let mut now = types::Monotonic::default();
     let mut round_after = |millis, size| {
         now = now.plus_millis(millis);
-        write_ahead.on_round(now);
+        write_ahead.on_commit_start(now);
         append(&mut logs, size);
-        round(&disk, &write_ahead, &mut logs).unwrap()
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap()
     };
     assert!((0..40).all(|_| round_after(10, 10) == Committed::Files));
     let close: Vec<Committed> = (0..20).map(|_| round_after(1, 10)).collect();
@@ -145,20 +154,20 @@ fn file_size_is_bounded_and_space_is_reused() {
     let (mut passed_by, mut retired) = (0, 0);
     for _ in 0..300 {
         append(&mut logs, 200);
-        passed_by += usize::from(round(&disk, &write_ahead, &mut logs).unwrap() != Committed::WriteAhead);
-        if write_ahead.is_filling() {
-            retired += usize::from(write_ahead.retire().unwrap());
+        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != Committed::WriteAhead);
+        if write_ahead.should_retire() {
+            retired += usize::from(write_ahead.retire_area().unwrap());
         }
     }
     assert_eq!(passed_by, 0, "there was always room");
     assert!(retired > 5);
-    assert!(file(&disk).len() as u64 <= AREAS_AT + 2 * AREA);
+    assert!(file(&disk).len() as u64 <= FIRST_AREA_POSITION + 2 * TEST_AREA_BYTES);
     for _ in 0..100 {
         append(&mut logs, 200);
-        passed_by += usize::from(round(&disk, &write_ahead, &mut logs).unwrap() != Committed::WriteAhead);
+        passed_by += usize::from(commit_logs(&disk, &write_ahead, &mut logs).unwrap() != Committed::WriteAhead);
     }
     assert!(passed_by > 0, "a full file that nobody retires is passed by");
-    assert!(write_ahead.retire().unwrap() && write_ahead.is_empty());
+    assert!(write_ahead.retire_area().unwrap() && write_ahead.is_empty());
     write_ahead.remove().unwrap();
     assert!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().is_none());
 }
@@ -169,15 +178,15 @@ fn failed_write_ahead_sync_is_not_retried() {
         let disk = FaultyMemDisk::new(1);
         let (write_ahead, mut logs) = logs(&disk, 5);
         append(&mut logs, 10);
-        round(&disk, &write_ahead, &mut logs).unwrap();
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap();
         append(&mut logs, 10);
         disk.inject(fault, 0);
-        let error = round(&disk, &write_ahead, &mut logs).unwrap_err();
+        let error = commit_logs(&disk, &write_ahead, &mut logs).unwrap_err();
         assert!(error.path.ends_with(WRITE_AHEAD_FILE), "{error}");
         append(&mut logs, 10);
         let before = disk.operations();
-        assert!(round(&disk, &write_ahead, &mut logs).is_err());
-        assert!(write_ahead.retire().is_err() && write_ahead.remove().is_err());
+        assert!(commit_logs(&disk, &write_ahead, &mut logs).is_err());
+        assert!(write_ahead.retire_area().is_err() && write_ahead.remove().is_err());
         assert_eq!(disk.operations(), before, "a second sync would succeed and lie");
     }
 }
@@ -187,8 +196,8 @@ fn full_disk_fails_round() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     append(&mut logs, 10);
-    disk.limit_room(Some(1_000));
-    let error = round(&disk, &write_ahead, &mut logs).unwrap_err();
+    disk.limit_free_space(Some(1_000));
+    let error = commit_logs(&disk, &write_ahead, &mut logs).unwrap_err();
     assert_eq!(error.source.kind(), std::io::ErrorKind::StorageFull);
 }
 
@@ -198,7 +207,7 @@ fn corrupt_block_is_reported_unless_it_is_the_last() {
     let (write_ahead, mut logs) = logs(&disk, 5);
     for _ in 0..3 {
         append(&mut logs, 10);
-        round(&disk, &write_ahead, &mut logs).unwrap();
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     }
     drop(logs);
     let path = Path::new("/d").join(WRITE_AHEAD_FILE);
@@ -206,7 +215,7 @@ fn corrupt_block_is_reported_unless_it_is_the_last() {
     for block in 0..3 {
         for at in [0, 9, 20, 25, 29, 40, 300] {
             let mut bad = whole.clone();
-            bad[(AREAS_AT + block * 4_096) as usize + at] ^= 4;
+            bad[(FIRST_AREA_POSITION + block * 4_096) as usize + at] ^= 4;
             drop(disk.open(&path, crate::OpenMode::Write).unwrap());
             disk.overwrite(&path, &bad);
             match replay(&disk, Path::new("/d")) {
@@ -226,30 +235,30 @@ fn first_value_after_a_torn_block(verify: bool) -> i64 {
     // The first generation has no predecessor, so its first block has a different layout.
     for _ in 0..2 {
         append(&mut logs[..4], 300);
-        round(&disk, &write_ahead, &mut logs[..4]).unwrap();
-        write_ahead.retire().unwrap();
+        commit_logs(&disk, &write_ahead, &mut logs[..4]).unwrap();
+        write_ahead.retire_area().unwrap();
     }
     append(&mut logs, 300);
-    round(&disk, &write_ahead, &mut logs).unwrap();
+    commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     let old = file(&disk);
-    write_ahead.retire().unwrap();
+    write_ahead.retire_area().unwrap();
     // Truncate the last log and replace its first record.
     logs[4].truncate_to(Offset::ZERO).unwrap();
     let bytes = batch(7, 1, 300);
     logs[4].append(Timestamp(1_000), &ValidBatch::internal(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
     append(&mut logs[..4], 300);
-    round(&disk, &write_ahead, &mut logs).unwrap();
-    write_ahead.retire().unwrap();
+    commit_logs(&disk, &write_ahead, &mut logs).unwrap();
+    write_ahead.retire_area().unwrap();
     append(&mut logs, 300);
-    round(&disk, &write_ahead, &mut logs).unwrap();
+    commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     // Only one sector of the last round was written, and the round was not acknowledged. The older bytes follow that
     // sector.
     let mut torn = file(&disk);
-    let from = AREAS_AT as usize + 512;
+    let from = FIRST_AREA_POSITION as usize + 512;
     torn[from..from + 4_096 - 512].copy_from_slice(&old[from..from + 4_096 - 512]);
     disk.overwrite(&path, &torn);
     drop(logs);
-    super::replay::replay_checked(&disk, Path::new("/d"), verify).unwrap();
+    super::replay::replay_inner(&disk, Path::new("/d"), verify).unwrap();
     let dir = Path::new("/d").join("t-4");
     let (mut log, _) = Log::open(Arc::new(disk), options(dir, Offset::ZERO, false)).unwrap();
     values(&mut log)[0]
@@ -266,20 +275,20 @@ fn replay_does_not_panic_on_arbitrary_bytes() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 4);
     append(&mut logs, 100);
-    round(&disk, &write_ahead, &mut logs).unwrap();
+    commit_logs(&disk, &write_ahead, &mut logs).unwrap();
     drop(logs);
     let whole = file(&disk);
     let path = Path::new("/d").join(WRITE_AHEAD_FILE);
     let mut rng = SeededRng::new(3);
     for _ in 0..500 {
         let mut bad = whole.clone();
-        bad.truncate(rng.below(AREAS_AT + 4_096) as usize + 1);
+        bad.truncate(rng.below(FIRST_AREA_POSITION + 4_096) as usize + 1);
         let at = rng.below(bad.len() as u64) as usize;
         bad[at] = rng.next_u64() as u8;
         drop(disk.open(&path, crate::OpenMode::Write).unwrap());
         disk.overwrite(&path, &bad);
         drop(replay(&disk, Path::new("/d")));
-        drop(super::replay::replay_checked(&disk, Path::new("/d"), false));
+        drop(super::replay::replay_inner(&disk, Path::new("/d"), false));
     }
 }
 
@@ -289,13 +298,13 @@ fn nothing_is_retired_after_failed_segment_sync() {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = logs(&disk, 5);
         append(&mut logs, 10);
-        assert_eq!(round(&disk, &write_ahead, &mut logs).unwrap(), Committed::WriteAhead);
+        assert_eq!(commit_logs(&disk, &write_ahead, &mut logs).unwrap(), Committed::WriteAhead);
         append(&mut logs[..1], 10);
         disk.inject(DiskFault::Sync, 0);
-        round(&disk, &write_ahead, &mut logs[..1]).unwrap_err();
+        commit_logs(&disk, &write_ahead, &mut logs[..1]).unwrap_err();
         // Retiring would reopen the segments, and their sync would falsely succeed.
-        write_ahead.retire().unwrap_err();
-        write_ahead.settle().unwrap_err();
+        write_ahead.retire_area().unwrap_err();
+        write_ahead.wait_and_check().unwrap_err();
         drop(logs);
         let after = disk.crash();
         replay(&after, Path::new("/d")).unwrap();
@@ -310,24 +319,24 @@ fn concurrent_sync_failure_fails_round() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 1);
     append(&mut logs, 10);
-    let error = crate::DiskError::on("sync", Path::new("/d"))(std::io::Error::other("input/output error"));
-    let done = write_ahead.in_round(|| {
-        write_ahead.fail(&error);
+    let error = crate::DiskError::context("sync", Path::new("/d"))(std::io::Error::other("input/output error"));
+    let done = write_ahead.run_commit(|| {
+        write_ahead.mark_failed(&error);
         Ok(())
     });
     assert!(done.is_err());
-    assert!(round(&disk, &write_ahead, &mut logs).is_err(), "and of every one after it");
+    assert!(commit_logs(&disk, &write_ahead, &mut logs).is_err(), "and of every one after it");
 }
 
 /// Commits one more record through the write-ahead file, simulates a power loss, and returns whether the first log is
 /// intact.
-fn survive_a_power_cut(disk: &FaultyMemDisk, write_ahead: &WriteAhead, logs: &mut [Log]) -> bool {
+fn survives_power_loss(disk: &FaultyMemDisk, write_ahead: &WriteAheadLog, logs: &mut [Log]) -> bool {
     append(logs, 33);
-    assert_eq!(round(disk, write_ahead, logs).unwrap(), Committed::WriteAhead);
+    assert_eq!(commit_logs(disk, write_ahead, logs).unwrap(), Committed::WriteAhead);
     let (confirmed, left) = (values(&mut logs[0]), disk.crash());
-    let is_whole = replay(&left, Path::new("/d")).unwrap().passed_by.is_empty();
+    let is_complete = replay(&left, Path::new("/d")).unwrap().skipped_segments.is_empty();
     let (mut log, _) = Log::open(Arc::new(left), options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
-    is_whole && values(&mut log) == confirmed
+    is_complete && values(&mut log) == confirmed
 }
 
 /// The old ticket's byte range now falls in the middle of a new batch.
@@ -338,14 +347,14 @@ fn ticket_from_before_truncation_does_not_hide_later_records() {
         let (write_ahead, mut logs) = logs(&disk, 4);
         for _ in 0..2 {
             append(&mut logs, 10);
-            round(&disk, &write_ahead, &mut logs).unwrap();
+            commit_logs(&disk, &write_ahead, &mut logs).unwrap();
         }
         append(&mut logs, 10);
-        let old = tickets(&mut logs);
+        let old = pending_syncs(&mut logs);
         logs[0].truncate_to(Offset(1)).unwrap();
         append(&mut logs, 300);
         commit(&disk, Path::new("/d"), Some(&write_ahead), &old).unwrap();
-        assert!(survive_a_power_cut(&disk, &write_ahead, &mut logs), "seed {seed}");
+        assert!(survives_power_loss(&disk, &write_ahead, &mut logs), "seed {seed}");
     }
 }
 
@@ -353,21 +362,21 @@ fn ticket_from_before_truncation_does_not_hide_later_records() {
 /// control), the old records would overwrite them.
 #[test]
 fn recreated_log_gets_no_records_from_previous_log() {
-    let survives = |seed, is_noted| {
+    let survives = |seed, is_recorded| {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = logs(&disk, 4);
         append(&mut logs, 10);
-        round(&disk, &write_ahead, &mut logs).unwrap();
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap();
         disk.rename(Path::new("/d/t-0"), Path::new("/d/gone")).unwrap();
-        if is_noted {
-            let key = crate::WriteAheadKey { folder: "t-0".into(), topic_id: Uuid(1) };
-            write_ahead.cut(&key, Offset::ZERO, 0).unwrap();
+        if is_recorded {
+            let key = crate::WriteAheadKey { dir_name: "t-0".into(), topic_id: Uuid(1) };
+            write_ahead.record_truncation(&key, Offset::ZERO, 0).unwrap();
         }
         logs[0] = Log::create(Arc::new(disk.clone()), options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
         logs[0].write_topic_id(Uuid(1)).unwrap();
-        logs[0].attach(Arc::clone(&write_ahead), Uuid(1));
+        logs[0].attach_wal(Arc::clone(&write_ahead), Uuid(1));
         disk.sync_filesystem(Path::new("/d")).unwrap();
-        survive_a_power_cut(&disk, &write_ahead, &mut logs)
+        survives_power_loss(&disk, &write_ahead, &mut logs)
     };
     assert!((0..20).all(|seed| survives(seed, true)));
     assert!(!(0..20).all(|seed| survives(seed, false)));

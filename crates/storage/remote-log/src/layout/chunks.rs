@@ -18,32 +18,36 @@ pub struct ChunkIndex {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum StoredChunkSizes {
     /// All chunks except the last have the same size.
-    Even {
+    Fixed {
         /// Stored size of each chunk except the last.
-        full: u64,
+        chunk_bytes: u64,
         /// Stored size of the last chunk.
-        last: u64,
+        last_chunk_bytes: u64,
     },
     /// Chunk sizes vary because of compression. Holds each chunk's end position in the object.
-    Ends(Vec<u64>),
+    Variable(Vec<u64>),
 }
 
 impl ChunkIndex {
     /// Creates the index of uncompressed chunks, each with `added` bytes of encryption overhead.
     #[must_use]
-    pub fn even(chunk_bytes: u64, file_bytes: u64, added: u64) -> ChunkIndex {
-        let last = last_of(chunk_bytes, file_bytes) + added;
-        ChunkIndex { chunk_bytes, file_bytes, stored: StoredChunkSizes::Even { full: chunk_bytes + added, last } }
+    pub fn fixed_size(chunk_bytes: u64, file_bytes: u64, added: u64) -> ChunkIndex {
+        let last_chunk_bytes = last_chunk_size(chunk_bytes, file_bytes) + added;
+        ChunkIndex {
+            chunk_bytes,
+            file_bytes,
+            stored: StoredChunkSizes::Fixed { chunk_bytes: chunk_bytes + added, last_chunk_bytes },
+        }
     }
 
     /// Creates the index of chunks that were compressed to these sizes.
     #[must_use]
-    pub fn packed(chunk_bytes: u64, file_bytes: u64, sizes: &[u32]) -> ChunkIndex {
+    pub fn variable_size(chunk_bytes: u64, file_bytes: u64, sizes: &[u32]) -> ChunkIndex {
         let ends = sizes.iter().scan(0, |end, size| {
             *end += u64::from(*size);
             Some(*end)
         });
-        ChunkIndex { chunk_bytes, file_bytes, stored: StoredChunkSizes::Ends(ends.collect()) }
+        ChunkIndex { chunk_bytes, file_bytes, stored: StoredChunkSizes::Variable(ends.collect()) }
     }
 
     /// Returns the number of chunks.
@@ -54,13 +58,13 @@ impl ChunkIndex {
 
     /// Returns the chunk that contains a position in the segment file.
     #[must_use]
-    pub fn at(&self, position: u64) -> u64 {
+    pub fn chunk_at(&self, position: u64) -> u64 {
         position / self.chunk_bytes
     }
 
     /// Returns a chunk's byte range in the segment file.
     #[must_use]
-    pub fn part(&self, chunk: u64) -> Range<u64> {
+    pub fn original_range(&self, chunk: u64) -> Range<u64> {
         let start = chunk.saturating_mul(self.chunk_bytes).min(self.file_bytes);
         start..start.saturating_add(self.chunk_bytes).min(self.file_bytes)
     }
@@ -69,11 +73,11 @@ impl ChunkIndex {
     #[must_use]
     pub fn stored(&self, chunk: u64) -> Range<u64> {
         match &self.stored {
-            StoredChunkSizes::Even { full, last } => {
-                let start = chunk.saturating_mul(*full);
-                start..start + if chunk + 1 == self.count() { *last } else { *full }
+            StoredChunkSizes::Fixed { chunk_bytes, last_chunk_bytes } => {
+                let start = chunk.saturating_mul(*chunk_bytes);
+                start..start + if chunk + 1 == self.count() { *last_chunk_bytes } else { *chunk_bytes }
             }
-            StoredChunkSizes::Ends(ends) => {
+            StoredChunkSizes::Variable(ends) => {
                 let at = usize::try_from(chunk).unwrap_or(usize::MAX);
                 let end = ends.get(at).copied().unwrap_or(0);
                 at.checked_sub(1).map_or(0, |before| ends[before])..end
@@ -83,7 +87,7 @@ impl ChunkIndex {
 }
 
 /// Returns the original size of a file's last chunk.
-pub(super) fn last_of(chunk_bytes: u64, file_bytes: u64) -> u64 {
+pub(super) fn last_chunk_size(chunk_bytes: u64, file_bytes: u64) -> u64 {
     match file_bytes % chunk_bytes {
         0 if file_bytes > 0 => chunk_bytes,
         rest => rest,
@@ -95,7 +99,7 @@ pub(super) fn last_of(chunk_bytes: u64, file_bytes: u64) -> u64 {
 /// # Errors
 ///
 /// Fails if the codec cannot allocate memory.
-pub fn seal_chunk(plain: &[u8]) -> Result<Vec<u8>, ObjectDecodeError> {
+pub fn compress_chunk(plain: &[u8]) -> Result<Vec<u8>, ObjectDecodeError> {
     zstd::bulk::compress(plain, zstd::DEFAULT_COMPRESSION_LEVEL)
         .map_err(|error| ObjectDecodeError::Chunk(error.to_string()))
 }

@@ -8,7 +8,7 @@ pub enum IndexKind {
     /// The offset index (`.index`).
     Offsets,
     /// The time index (`.timeindex`).
-    Times,
+    Timestamp,
     /// The producer `.snapshot` at the segment's end.
     Producers,
     /// The `leader-epoch-checkpoint` of the whole log up to the segment's end.
@@ -23,7 +23,7 @@ pub struct Indexes {
     /// The offset index (`.index`).
     pub offsets: Vec<u8>,
     /// The time index (`.timeindex`).
-    pub times: Vec<u8>,
+    pub timestamp_index: Vec<u8>,
     /// The producer `.snapshot` at the segment's end.
     pub producers: Vec<u8>,
     /// The `leader-epoch-checkpoint` of the whole log up to the segment's end.
@@ -36,7 +36,7 @@ pub struct Indexes {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexRanges {
     pub(super) offsets: Range<u64>,
-    pub(super) times: Range<u64>,
+    pub(super) timestamp_index: Range<u64>,
     pub(super) producers: Range<u64>,
     pub(super) epochs: Range<u64>,
     pub(super) aborted: Option<Range<u64>>,
@@ -51,7 +51,7 @@ impl Indexes {
     pub fn map<E>(&self, change: impl Fn(&[u8]) -> Result<Vec<u8>, E>) -> Result<Indexes, E> {
         Ok(Indexes {
             offsets: change(&self.offsets)?,
-            times: change(&self.times)?,
+            timestamp_index: change(&self.timestamp_index)?,
             producers: change(&self.producers)?,
             epochs: change(&self.epochs)?,
             aborted: self.aborted.as_deref().map(change).transpose()?,
@@ -69,7 +69,7 @@ impl Indexes {
         };
         let ranges = IndexRanges {
             offsets: add(&self.offsets),
-            times: add(&self.times),
+            timestamp_index: add(&self.timestamp_index),
             producers: add(&self.producers),
             epochs: add(&self.epochs),
             aborted: self.aborted.as_deref().map(add),
@@ -81,10 +81,10 @@ impl Indexes {
 impl IndexRanges {
     /// Returns the byte range of an index, or `None` if the segment has no such index.
     #[must_use]
-    pub fn of(&self, kind: IndexKind) -> Option<Range<u64>> {
+    pub fn range_of(&self, kind: IndexKind) -> Option<Range<u64>> {
         match kind {
             IndexKind::Offsets => Some(self.offsets.clone()),
-            IndexKind::Times => Some(self.times.clone()),
+            IndexKind::Timestamp => Some(self.timestamp_index.clone()),
             IndexKind::Producers => Some(self.producers.clone()),
             IndexKind::Epochs => Some(self.epochs.clone()),
             IndexKind::Aborted => self.aborted.clone(),

@@ -1,9 +1,9 @@
 //! The segment manifest: a JSON object that describes how a segment was encoded and where its indexes are.
 
-use super::chunks::{ChunkIndex, StoredChunkSizes, last_of};
+use super::chunks::{ChunkIndex, StoredChunkSizes, last_chunk_size};
 use super::indexes::IndexRanges;
 use super::{IndexKind, ObjectDecodeError};
-use crate::{Place, RemoteSegment};
+use crate::{RemoteSegment, TopicIdPartition};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use std::ops::Range;
 
 /// Maximum decompressed size of a manifest's chunk size list. Allows for a 2 GiB segment in 1 KiB chunks.
-const SIZES_BYTES_MAX: usize = 16 << 20;
+const MAX_SIZE_LIST_BYTES: usize = 16 << 20;
 
 /// The manifest of a segment.
 #[derive(Clone, Debug, PartialEq)]
@@ -99,15 +99,15 @@ impl From<JsonRange> for Range<u64> {
 impl Manifest {
     /// Creates the manifest for a segment whose chunks and indexes are uploaded.
     #[must_use]
-    pub fn new(place: &Place, segment: &RemoteSegment, chunks: ChunkIndex, indexes: IndexRanges) -> Manifest {
-        let is_compressed = matches!(chunks.stored, StoredChunkSizes::Ends(_));
-        Manifest { chunks, indexes, is_compressed, encryption: None, metadata: described(place, segment) }
+    pub fn new(tp: &TopicIdPartition, segment: &RemoteSegment, chunks: ChunkIndex, indexes: IndexRanges) -> Manifest {
+        let is_compressed = matches!(chunks.stored, StoredChunkSizes::Variable(_));
+        Manifest { chunks, indexes, is_compressed, encryption: None, metadata: described(tp, segment) }
     }
 
     /// Returns the byte range of an index in its object, or `None` if the segment has no such index.
     #[must_use]
     pub fn index(&self, kind: IndexKind) -> Option<Range<u64>> {
-        self.indexes.of(kind)
+        self.indexes.range_of(kind)
     }
 
     /// Serializes the manifest.
@@ -120,25 +120,25 @@ impl Manifest {
         let ChunkIndex { chunk_bytes, file_bytes, stored } = &self.chunks;
         let (original_chunk_size, original_file_size) = (*chunk_bytes, *file_bytes);
         let chunk_index = match stored {
-            StoredChunkSizes::Even { full, last } => JsonChunks::Fixed {
+            StoredChunkSizes::Fixed { chunk_bytes: full, last_chunk_bytes } => JsonChunks::Fixed {
                 original_chunk_size,
                 original_file_size,
                 transformed_chunk_size: *full,
-                final_transformed_chunk_size: *last,
+                final_transformed_chunk_size: *last_chunk_bytes,
             },
-            StoredChunkSizes::Ends(ends) => JsonChunks::Variable {
+            StoredChunkSizes::Variable(ends) => JsonChunks::Variable {
                 original_chunk_size,
                 original_file_size,
-                transformed_chunks: sizes_to_text(ends),
+                transformed_chunks: encode_chunk_sizes(ends),
             },
         };
-        let IndexRanges { offsets, times, producers, epochs, aborted } = self.indexes.clone();
+        let IndexRanges { offsets, timestamp_index, producers, epochs, aborted } = self.indexes.clone();
         let json = Json {
             version: "1".to_owned(),
             chunk_index,
             segment_indexes: JsonIndexes {
                 offset: offsets.into(),
-                timestamp: times.into(),
+                timestamp: timestamp_index.into(),
                 producer_snapshot: producers.into(),
                 leader_epoch: epochs.into(),
                 transaction: aborted.map(Into::into),
@@ -156,16 +156,16 @@ impl Manifest {
     ///
     /// Fails if the text is not a version 1 manifest or its sizes are inconsistent.
     pub fn from_json(text: &[u8]) -> Result<Manifest, ObjectDecodeError> {
-        let wrong = |why: String| ObjectDecodeError::Manifest(why);
-        let json: Json = serde_json::from_slice(text).map_err(|error| wrong(error.to_string()))?;
+        let invalid = |reason: String| ObjectDecodeError::Manifest(reason);
+        let json: Json = serde_json::from_slice(text).map_err(|error| invalid(error.to_string()))?;
         if json.version != "1" {
-            return Err(wrong(format!("it has version {}, and not 1", json.version)));
+            return Err(invalid(format!("it has version {}, and not 1", json.version)));
         }
-        let chunks = chunks(json.chunk_index).map_err(wrong)?;
+        let chunks = chunks(json.chunk_index).map_err(invalid)?;
         let JsonIndexes { offset, timestamp, producer_snapshot, leader_epoch, transaction } = json.segment_indexes;
         let indexes = IndexRanges {
             offsets: offset.into(),
-            times: timestamp.into(),
+            timestamp_index: timestamp.into(),
             producers: producer_snapshot.into(),
             epochs: leader_epoch.into(),
             aborted: transaction.map(Into::into),
@@ -183,12 +183,17 @@ fn chunks(json: JsonChunks) -> Result<ChunkIndex, String> {
             transformed_chunk_size,
             final_transformed_chunk_size,
         } => {
-            let stored = StoredChunkSizes::Even { full: transformed_chunk_size, last: final_transformed_chunk_size };
+            let stored = StoredChunkSizes::Fixed {
+                chunk_bytes: transformed_chunk_size,
+                last_chunk_bytes: final_transformed_chunk_size,
+            };
             (original_chunk_size, original_file_size, stored)
         }
-        JsonChunks::Variable { original_chunk_size, original_file_size, transformed_chunks } => {
-            (original_chunk_size, original_file_size, StoredChunkSizes::Ends(sizes_from_text(&transformed_chunks)?))
-        }
+        JsonChunks::Variable { original_chunk_size, original_file_size, transformed_chunks } => (
+            original_chunk_size,
+            original_file_size,
+            StoredChunkSizes::Variable(decode_chunk_sizes(&transformed_chunks)?),
+        ),
     };
     // Kafka segments are smaller than 2 GiB, which bounds everything computed from these sizes.
     if chunk_bytes == 0 || file_bytes == 0 || file_bytes > i32::MAX as u64 || chunk_bytes > i32::MAX as u64 {
@@ -196,13 +201,15 @@ fn chunks(json: JsonChunks) -> Result<ChunkIndex, String> {
     }
     let chunks = ChunkIndex { chunk_bytes, file_bytes, stored };
     match &chunks.stored {
-        StoredChunkSizes::Ends(ends) if ends.len() as u64 != chunks.count() => {
+        StoredChunkSizes::Variable(ends) if ends.len() as u64 != chunks.count() => {
             Err(format!("it lists {} chunks, but the segment size requires {}", ends.len(), chunks.count()))
         }
-        StoredChunkSizes::Even { full, last } if *full < chunk_bytes || *last < last_of(chunk_bytes, file_bytes) => {
+        StoredChunkSizes::Fixed { chunk_bytes: full, last_chunk_bytes }
+            if *full < chunk_bytes || *last_chunk_bytes < last_chunk_size(chunk_bytes, file_bytes) =>
+        {
             Err("stored chunks are smaller than the segment data they contain".to_owned())
         }
-        StoredChunkSizes::Even { full, .. } if *full > chunk_bytes + 1024 => {
+        StoredChunkSizes::Fixed { chunk_bytes: full, .. } if *full > chunk_bytes + 1024 => {
             Err("stored chunks exceed the maximum size".to_owned())
         }
         _ => Ok(chunks),
@@ -211,7 +218,7 @@ fn chunks(json: JsonChunks) -> Result<ChunkIndex, String> {
 
 /// Encodes chunk sizes in the plugin's format: the count, the minimum of all sizes but the last, the byte width of the
 /// deltas from that minimum, the deltas, and the last size in full. The result is compressed and base64-encoded.
-fn sizes_to_text(ends: &[u64]) -> String {
+fn encode_chunk_sizes(ends: &[u64]) -> String {
     let sizes: Vec<u32> =
         ends.iter().scan(0, |start, end| Some((end - std::mem::replace(start, *end)) as u32)).collect();
     let mut bytes = (sizes.len() as u32).to_be_bytes().to_vec();
@@ -229,14 +236,14 @@ fn sizes_to_text(ends: &[u64]) -> String {
 }
 
 /// Decodes the chunk sizes and returns each chunk's end position.
-fn sizes_from_text(text: &str) -> Result<Vec<u64>, String> {
+fn decode_chunk_sizes(text: &str) -> Result<Vec<u64>, String> {
     let packed = STANDARD.decode(text).map_err(|error| format!("failed to decode the chunk sizes: {error}"))?;
-    let bytes = zstd::bulk::decompress(&packed, SIZES_BYTES_MAX);
+    let bytes = zstd::bulk::decompress(&packed, MAX_SIZE_LIST_BYTES);
     let bytes = bytes.map_err(|error| format!("failed to decompress the chunk sizes: {error}"))?;
-    sizes(&bytes).ok_or_else(|| "the list of chunk sizes is truncated".to_owned())
+    parse_size_list(&bytes).ok_or_else(|| "the list of chunk sizes is truncated".to_owned())
 }
 
-fn sizes(bytes: &[u8]) -> Option<Vec<u64>> {
+fn parse_size_list(bytes: &[u8]) -> Option<Vec<u64>> {
     let int = |bytes: &[u8]| bytes.iter().fold(0_u64, |number, byte| (number << 8) | u64::from(*byte));
     let (head, rest) = bytes.split_at_checked(4)?;
     let count = usize::try_from(int(head)).ok()?;
@@ -261,22 +268,22 @@ fn sizes(bytes: &[u8]) -> Option<Vec<u64>> {
     Some(ends.collect())
 }
 
-fn described(place: &Place, segment: &RemoteSegment) -> Value {
+fn described(tp: &TopicIdPartition, segment: &RemoteSegment) -> Value {
     let epochs: serde_json::Map<String, Value> =
         segment.epochs.iter().map(|(epoch, offset)| (epoch.0.to_string(), json!(offset.0))).collect();
     json!({
         "remoteLogSegmentId": {
             "topicIdPartition": {
-                "topicId": place.topic_id.to_string(),
-                "topicPartition": { "topic": place.topic, "partition": place.partition },
+                "topicId": tp.topic_id.to_string(),
+                "topicPartition": { "topic": tp.topic, "partition": tp.partition },
             },
             "id": segment.id.to_string(),
         },
-        "startOffset": segment.first.0,
-        "endOffset": segment.last.0,
+        "startOffset": segment.first_offset.0,
+        "endOffset": segment.last_offset.0,
         "maxTimestampMs": segment.max_timestamp.0,
         "brokerId": segment.broker.0,
-        "eventTimestampMs": segment.changed.0,
+        "eventTimestampMs": segment.updated_at.0,
         "segmentLeaderEpochs": epochs,
         "txnIdxEmpty": !segment.has_aborted,
     })

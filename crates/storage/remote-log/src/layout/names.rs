@@ -3,7 +3,7 @@
 //! A segment's custom metadata can override its object keys, using the plugin's fields for that purpose. This lets a
 //! restored topic keep using the objects of the deleted one.
 
-use crate::{Place, RemoteSegment};
+use crate::{RemoteSegment, TopicIdPartition};
 use protocol::wire::{DecodeError, Reader, Sink, UnknownTags, Writer};
 
 /// Tags of the custom metadata fields. The plugin also uses tag 0 for the segment's stored size.
@@ -22,7 +22,7 @@ struct ObjectKeyFields {
 impl ObjectKeyFields {
     /// Parses the segment's custom metadata. If another plugin wrote it, object names are derived from the segment
     /// metadata.
-    fn of(segment: &RemoteSegment) -> ObjectKeyFields {
+    fn from_segment(segment: &RemoteSegment) -> ObjectKeyFields {
         segment.custom_metadata.as_deref().and_then(|bytes| ObjectKeyFields::read(bytes).ok()).unwrap_or_default()
     }
 
@@ -60,27 +60,27 @@ impl ObjectKeyFields {
 
 /// Returns the key of one of a segment's objects. `prefix` is prepended verbatim.
 #[must_use]
-pub fn object_key(prefix: &str, place: &Place, segment: &RemoteSegment, suffix: &str) -> String {
-    let ObjectKeyFields { prefix: own, key } = ObjectKeyFields::of(segment);
-    let key = key.unwrap_or_else(|| stem(place, segment));
-    format!("{}{key}.{suffix}", own.as_deref().unwrap_or(prefix))
+pub fn object_key(prefix: &str, tp: &TopicIdPartition, segment: &RemoteSegment, suffix: &str) -> String {
+    let ObjectKeyFields { prefix: custom_prefix, key } = ObjectKeyFields::from_segment(segment);
+    let key = key.unwrap_or_else(|| key_stem(tp, segment));
+    format!("{}{key}.{suffix}", custom_prefix.as_deref().unwrap_or(prefix))
 }
 
 /// Returns custom metadata that makes a segment in another topic refer to this segment's objects.
 #[must_use]
-pub fn reference(place: &Place, segment: &RemoteSegment) -> Box<[u8]> {
-    let named = ObjectKeyFields::of(segment);
-    ObjectKeyFields { key: Some(named.key.unwrap_or_else(|| stem(place, segment))), ..named }.write()
+pub fn reference_metadata(tp: &TopicIdPartition, segment: &RemoteSegment) -> Box<[u8]> {
+    let named = ObjectKeyFields::from_segment(segment);
+    ObjectKeyFields { key: Some(named.key.unwrap_or_else(|| key_stem(tp, segment))), ..named }.write()
 }
 
-fn stem(Place { topic, topic_id, partition }: &Place, segment: &RemoteSegment) -> String {
-    format!("{topic}-{topic_id}/{partition}/{:020}-{}", segment.first.0, segment.id)
+fn key_stem(TopicIdPartition { topic, topic_id, partition }: &TopicIdPartition, segment: &RemoteSegment) -> String {
+    format!("{topic}-{topic_id}/{partition}/{:020}-{}", segment.first_offset.0, segment.id)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ObjectKeyFields, object_key, reference};
-    use crate::Place;
+    use super::{ObjectKeyFields, object_key, reference_metadata};
+    use crate::TopicIdPartition;
     use crate::remote_log::tests::segment;
     use types::Uuid;
 
@@ -93,17 +93,17 @@ mod tests {
 
     #[test]
     fn segment_can_reference_objects_of_another_topic() {
-        let of = |topic_id| Place { topic: "rides".to_owned(), topic_id: Uuid(topic_id), partition: 3 };
+        let tp_for = |topic_id| TopicIdPartition { topic: "rides".to_owned(), topic_id: Uuid(topic_id), partition: 3 };
         let mut copy = segment(7, (5, 9), &[(0, 5)]);
-        let first = object_key("tiers/", &of(1), &copy, "log");
+        let first = object_key("tiers/", &tp_for(1), &copy, "log");
         assert!(first.starts_with("tiers/rides-") && first.ends_with(".log"), "{first}");
-        assert_ne!(object_key("tiers/", &of(2), &copy, "log"), first);
-        copy.custom_metadata = Some(reference(&of(1), &copy));
-        assert_eq!(object_key("tiers/", &of(2), &copy, "log"), first);
+        assert_ne!(object_key("tiers/", &tp_for(2), &copy, "log"), first);
+        copy.custom_metadata = Some(reference_metadata(&tp_for(1), &copy));
+        assert_eq!(object_key("tiers/", &tp_for(2), &copy, "log"), first);
         // A topic can be restored more than once.
-        copy.custom_metadata = Some(reference(&of(2), &copy));
-        assert_eq!(object_key("tiers/", &of(3), &copy, "log"), first);
+        copy.custom_metadata = Some(reference_metadata(&tp_for(2), &copy));
+        assert_eq!(object_key("tiers/", &tp_for(3), &copy, "log"), first);
         copy.custom_metadata = Some([9, 9, 9].into());
-        assert_eq!(object_key("tiers/", &of(1), &copy, "log"), first, "another plug-in's note");
+        assert_eq!(object_key("tiers/", &tp_for(1), &copy, "log"), first, "another plug-in's note");
     }
 }

@@ -1,5 +1,5 @@
-use super::{ChunkIndex, IndexKind, Indexes, Manifest, ObjectDecodeError, object_key, open_chunk, seal_chunk};
-use crate::{Place, RemoteSegment, SegmentState};
+use super::{ChunkIndex, IndexKind, Indexes, Manifest, ObjectDecodeError, compress_chunk, object_key, open_chunk};
+use crate::{RemoteSegment, SegmentState, TopicIdPartition};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 macro_rules! vector {
@@ -11,28 +11,32 @@ macro_rules! vector {
 const SEGMENT: &[u8] = vector!("source/segment.log");
 
 /// Returns the segment that the test vectors contain.
-fn ledger() -> (Place, RemoteSegment) {
-    let place = Place { topic: "ledger".to_owned(), topic_id: "V2O6cluBQ3O7mtvnDqhu_g".parse().unwrap(), partition: 0 };
+fn golden_segment() -> (TopicIdPartition, RemoteSegment) {
+    let tp = TopicIdPartition {
+        topic: "ledger".to_owned(),
+        topic_id: "V2O6cluBQ3O7mtvnDqhu_g".parse().unwrap(),
+        partition: 0,
+    };
     let segment = RemoteSegment {
         id: "MXbaRxRvQDiZc6JV7pcZJQ".parse().unwrap(),
-        first: Offset(0),
-        last: Offset(99),
+        first_offset: Offset(0),
+        last_offset: Offset(99),
         broker: NodeId(1),
         max_timestamp: Timestamp(1_797_610_422_194),
-        changed: Timestamp(1_797_610_431_115),
+        updated_at: Timestamp(1_797_610_431_115),
         epochs: vec![(LeaderEpoch(0), Offset(0)), (LeaderEpoch(2), Offset(86))],
         bytes: 3044,
         custom_metadata: None,
         state: SegmentState::CopyFinished,
         has_aborted: true,
     };
-    (place, segment)
+    (tp, segment)
 }
 
 fn indexes() -> Indexes {
     Indexes {
         offsets: vector!("source/segment.index").to_vec(),
-        times: vector!("source/segment.timeindex").to_vec(),
+        timestamp_index: vector!("source/segment.timeindex").to_vec(),
         producers: vector!("source/segment.snapshot").to_vec(),
         epochs: vector!("source/leader-epoch-checkpoint").to_vec(),
         aborted: Some(vector!("source/segment.txnindex").to_vec()),
@@ -45,36 +49,36 @@ fn json(text: &[u8]) -> serde_json::Value {
 
 #[test]
 fn object_keys_match_plugin() {
-    let (place, segment) = ledger();
-    let key = object_key("tiers/", &place, &segment, "log");
+    let (tp, segment) = golden_segment();
+    let key = object_key("tiers/", &tp, &segment, "log");
     assert_eq!(key, "tiers/ledger-V2O6cluBQ3O7mtvnDqhu_g/0/00000000000000000000-MXbaRxRvQDiZc6JV7pcZJQ.log");
 }
 
 #[test]
 fn manifests_and_indexes_match_plugin() {
-    let (place, segment) = ledger();
+    let (tp, segment) = golden_segment();
     let (object, ranges) = indexes().join();
     assert_eq!(object, vector!("plain/segment.indexes"));
     for (chunk_bytes, expected) in
         [(1024, &vector!("plain/segment.rsm-manifest")[..]), (4 << 20, vector!("one-chunk/segment.rsm-manifest"))]
     {
-        let manifest = Manifest::new(&place, &segment, ChunkIndex::even(chunk_bytes, 3044, 0), ranges.clone());
+        let manifest = Manifest::new(&tp, &segment, ChunkIndex::fixed_size(chunk_bytes, 3044, 0), ranges.clone());
         assert_eq!(json(&manifest.to_json()), json(expected));
         assert_eq!(Manifest::from_json(expected).unwrap(), manifest);
     }
-    let none = Manifest::new(&place, &segment, ChunkIndex::even(1024, 3044, 0), Indexes::default().join().1);
+    let none = Manifest::new(&tp, &segment, ChunkIndex::fixed_size(1024, 3044, 0), Indexes::default().join().1);
     let written = json(&none.to_json());
     assert!(written["segmentIndexes"].get("transaction").unwrap().is_null(), "the plug-in asks for the field");
     assert!(written.get("encryption").is_none());
 }
 
 /// Decodes and concatenates all chunks of a `.log` object.
-fn unpack(manifest: &Manifest, object: &[u8]) -> Vec<u8> {
+fn decode_chunks(manifest: &Manifest, object: &[u8]) -> Vec<u8> {
     let mut file = Vec::new();
     for chunk in 0..manifest.chunks.count() {
         let stored = manifest.chunks.stored(chunk);
         let stored = &object[stored.start as usize..stored.end as usize];
-        let part = manifest.chunks.part(chunk);
+        let part = manifest.chunks.original_range(chunk);
         assert_eq!(part.start, file.len() as u64);
         match manifest.is_compressed {
             true => file.extend(open_chunk(stored, (part.end - part.start) as usize).unwrap()),
@@ -87,23 +91,23 @@ fn unpack(manifest: &Manifest, object: &[u8]) -> Vec<u8> {
 #[test]
 fn plugin_chunks_decode_to_original_segment() {
     let plain = Manifest::from_json(vector!("plain/segment.rsm-manifest")).unwrap();
-    assert_eq!(unpack(&plain, vector!("plain/segment.log")), SEGMENT);
+    assert_eq!(decode_chunks(&plain, vector!("plain/segment.log")), SEGMENT);
     let packed = Manifest::from_json(vector!("zstd/segment.rsm-manifest")).unwrap();
-    assert_eq!(unpack(&packed, vector!("zstd/segment.log")), SEGMENT);
+    assert_eq!(decode_chunks(&packed, vector!("zstd/segment.log")), SEGMENT);
     assert_eq!(packed.index(IndexKind::Offsets), Some(0..64));
 }
 
 #[test]
 fn compressed_chunks_and_sizes_round_trip() {
-    let (place, segment) = ledger();
+    let (tp, segment) = golden_segment();
     for chunk_bytes in [100, 1024, 3044, 3045] {
-        let sealed: Vec<Vec<u8>> = SEGMENT.chunks(chunk_bytes).map(|chunk| seal_chunk(chunk).unwrap()).collect();
+        let sealed: Vec<Vec<u8>> = SEGMENT.chunks(chunk_bytes).map(|chunk| compress_chunk(chunk).unwrap()).collect();
         let sizes: Vec<u32> = sealed.iter().map(|chunk| chunk.len() as u32).collect();
-        let chunks = ChunkIndex::packed(chunk_bytes as u64, 3044, &sizes);
-        let manifest = Manifest::new(&place, &segment, chunks, indexes().join().1);
+        let chunks = ChunkIndex::variable_size(chunk_bytes as u64, 3044, &sizes);
+        let manifest = Manifest::new(&tp, &segment, chunks, indexes().join().1);
         let read = Manifest::from_json(&manifest.to_json()).unwrap();
         assert_eq!(read, manifest);
-        assert_eq!(unpack(&read, &sealed.concat()), SEGMENT);
+        assert_eq!(decode_chunks(&read, &sealed.concat()), SEGMENT);
     }
 }
 

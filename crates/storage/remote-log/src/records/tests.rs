@@ -1,4 +1,4 @@
-use super::{Event, Place, decode, encode, metadata_partition};
+use super::{Event, TopicIdPartition, decode, encode, metadata_partition};
 use crate::{DeletionState, SegmentState};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
@@ -6,36 +6,36 @@ fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect()
 }
 
-fn kafkas() -> Vec<(Vec<u8>, Place, Event)> {
+fn golden_records() -> Vec<(Vec<u8>, TopicIdPartition, Event)> {
     let lines = include_str!("../../testdata/metadata-records.txt").lines().filter(|line| line.starts_with("01"));
     let read = lines.map(|line| {
         let value = bytes(line.split_whitespace().next().unwrap());
-        let (place, event) = decode(&value).unwrap();
-        (value, place, event)
+        let (tp, event) = decode(&value).unwrap();
+        (value, tp, event)
     });
     read.collect()
 }
 
 #[test]
 fn records_are_byte_identical_to_kafka() {
-    let all = kafkas();
+    let all = golden_records();
     assert_eq!(all.len(), 10);
-    for (value, place, event) in all {
-        assert_eq!(encode(&place, &event), value, "{event:?}");
+    for (value, tp, event) in all {
+        assert_eq!(encode(&tp, &event), value, "{event:?}");
     }
 }
 
 #[test]
 fn segment_lifecycle_has_four_records() {
-    let all = kafkas();
-    let Event::Begun(segment) = &all[0].2 else { panic!("the first record begins a copy") };
-    assert_eq!((segment.first, segment.last, segment.bytes), (Offset(0), Offset(22), 661));
+    let all = golden_records();
+    let Event::SegmentAdded(segment) = &all[0].2 else { panic!("the first record begins a copy") };
+    assert_eq!((segment.first_offset, segment.last_offset, segment.bytes), (Offset(0), Offset(22), 661));
     assert_eq!(segment.epochs, [(LeaderEpoch(0), Offset(0))]);
     assert!(!segment.has_aborted);
     let states: Vec<SegmentState> = all[1..4]
         .iter()
         .map(|(_, _, event)| match event {
-            Event::Changed { id, state, .. } if *id == segment.id => *state,
+            Event::SegmentUpdated { id, state, .. } if *id == segment.id => *state,
             other => panic!("{other:?}"),
         })
         .collect();
@@ -44,7 +44,7 @@ fn segment_lifecycle_has_four_records() {
 
 #[test]
 fn truncated_or_unknown_record_is_an_error() {
-    let (value, ..) = kafkas().remove(0);
+    let (value, ..) = golden_records().remove(0);
     for len in 0..value.len() {
         assert!(decode(&value[..len]).is_err(), "{len} bytes");
     }
@@ -54,18 +54,18 @@ fn truncated_or_unknown_record_is_an_error() {
 
 #[test]
 fn partition_delete_record_round_trips() {
-    let place = kafkas().remove(0).1;
+    let tp = golden_records().remove(0).1;
     for state in [DeletionState::Marked, DeletionState::Started, DeletionState::Finished] {
-        let event = Event::Deleted { broker: NodeId(1), at: Timestamp(7), state };
-        assert_eq!(decode(&encode(&place, &event)), Ok((place.clone(), event)));
+        let event = Event::Deleted { broker: NodeId(1), event_time: Timestamp(7), state };
+        assert_eq!(decode(&encode(&tp, &event)), Ok((tp.clone(), event)));
     }
 }
 
 /// The expected values come from the partitioner class of Kafka 4.4.0.
 #[test]
 fn metadata_partition_matches_kafka() {
-    for (topic_id, partition, of_50) in PARTITIONS {
-        assert_eq!(metadata_partition(topic_id.parse::<Uuid>().unwrap(), *partition, 50), *of_50, "{topic_id}");
+    for (topic_id, partition, expected) in PARTITIONS {
+        assert_eq!(metadata_partition(topic_id.parse::<Uuid>().unwrap(), *partition, 50), *expected, "{topic_id}");
     }
 }
 

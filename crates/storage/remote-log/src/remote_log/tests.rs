@@ -6,11 +6,11 @@ use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 pub(crate) fn segment(id: u128, range: (i64, i64), epochs: &[(i32, i64)]) -> RemoteSegment {
     RemoteSegment {
         id: Uuid(id),
-        first: Offset(range.0),
-        last: Offset(range.1),
+        first_offset: Offset(range.0),
+        last_offset: Offset(range.1),
         broker: NodeId(1),
         max_timestamp: Timestamp(range.1),
-        changed: Timestamp(0),
+        updated_at: Timestamp(0),
         epochs: epochs.iter().map(|(epoch, offset)| (LeaderEpoch(*epoch), Offset(*offset))).collect(),
         bytes: 100,
         custom_metadata: None,
@@ -19,20 +19,20 @@ pub(crate) fn segment(id: u128, range: (i64, i64), epochs: &[(i32, i64)]) -> Rem
     }
 }
 
-pub(crate) fn lineage(epochs: &[(i32, i64)]) -> LeaderEpochHistory {
+pub(crate) fn epoch_history(epochs: &[(i32, i64)]) -> LeaderEpochHistory {
     LeaderEpochHistory::new(epochs.iter().map(|(epoch, offset)| (LeaderEpoch(*epoch), Offset(*offset))).collect())
 }
 
 pub(crate) fn change(id: u128, state: SegmentState) -> Event {
-    Event::Changed { id: Uuid(id), broker: NodeId(1), at: Timestamp(0), custom_metadata: None, state }
+    Event::SegmentUpdated { id: Uuid(id), broker: NodeId(1), event_time: Timestamp(0), custom_metadata: None, state }
 }
 
 /// Returns a remote log in which all these segments are fully uploaded.
-pub(crate) fn copied(segments: impl IntoIterator<Item = RemoteSegment>) -> RemoteLog {
+pub(crate) fn uploaded_log(segments: impl IntoIterator<Item = RemoteSegment>) -> RemoteLog {
     let mut log = RemoteLog::default();
     for segment in segments {
         let id = segment.id.0;
-        log.apply(Event::Begun(segment));
+        log.apply(Event::SegmentAdded(segment));
         log.apply(change(id, SegmentState::CopyFinished));
     }
     log
@@ -40,9 +40,9 @@ pub(crate) fn copied(segments: impl IntoIterator<Item = RemoteSegment>) -> Remot
 
 #[test]
 fn segment_is_readable_from_upload_finish_until_delete_start() {
-    let (mut log, lineage) = (RemoteLog::default(), lineage(&[(0, 0)]));
-    let found = |log: &RemoteLog| log.find(Offset(5), &lineage).map(|segment| segment.id.0);
-    log.apply(Event::Begun(segment(7, (0, 9), &[(0, 0)])));
+    let (mut log, history) = (RemoteLog::default(), epoch_history(&[(0, 0)]));
+    let found = |log: &RemoteLog| log.find(Offset(5), &history).map(|segment| segment.id.0);
+    log.apply(Event::SegmentAdded(segment(7, (0, 9), &[(0, 0)])));
     assert_eq!(found(&log), None);
     log.apply(change(7, SegmentState::CopyFinished));
     assert_eq!(found(&log), Some(7));
@@ -62,13 +62,13 @@ fn segment_is_readable_from_upload_finish_until_delete_start() {
 fn segments_with_divergent_epochs_are_not_read() {
     let of_epoch_1 = segment(1, (0, 99), &[(0, 0), (1, 50)]);
     let of_epoch_2 = segment(2, (0, 79), &[(0, 0), (2, 50)]);
-    let log = copied([of_epoch_1, of_epoch_2]);
-    let now = lineage(&[(0, 0), (2, 50)]);
+    let log = uploaded_log([of_epoch_1, of_epoch_2]);
+    let now = epoch_history(&[(0, 0), (2, 50)]);
     assert_eq!(log.find(Offset(60), &now).map(|segment| segment.id.0), Some(2));
-    assert_eq!(log.covered_to(Offset(0), &now), Offset(80));
+    assert_eq!(log.contiguous_end(Offset(0), &now), Offset(80));
     // Only the known epochs are compared, and the segment matches those.
-    let cut = lineage(&[(1, 60)]);
-    assert_eq!(log.covered_to(Offset(60), &cut), Offset(100));
+    let truncated = epoch_history(&[(1, 60)]);
+    assert_eq!(log.contiguous_end(Offset(60), &truncated), Offset(100));
     assert_eq!(
         log.find(Offset(60), &LeaderEpochHistory::default()),
         None,
@@ -80,14 +80,15 @@ fn segments_with_divergent_epochs_are_not_read() {
 fn overlapping_segments_yield_minimal_cover() {
     let epochs = &[(0, 0)];
     let ranges = [(0, 9), (0, 4), (5, 14), (10, 19), (8, 21), (30, 39)];
-    let log = copied(ranges.into_iter().zip(1..).map(|(range, id)| segment(id, range, &[(0, range.0)])));
-    let lineage = lineage(epochs);
-    let ids = |from| log.cover(Offset(from), &lineage).iter().map(|segment| segment.id.0).collect::<Vec<_>>();
+    let log = uploaded_log(ranges.into_iter().zip(1..).map(|(range, id)| segment(id, range, &[(0, range.0)])));
+    let history = epoch_history(epochs);
+    let ids =
+        |from| log.covering_segments(Offset(from), &history).iter().map(|segment| segment.id.0).collect::<Vec<_>>();
     assert_eq!(ids(0), [1, 5]);
     assert_eq!(ids(6), [3, 5]);
     assert_eq!(ids(22), Vec::<u128>::new());
-    assert_eq!(log.covered_to(Offset(3), &lineage), Offset(22));
-    assert_eq!(log.covered_from(Offset(0), Offset(40), &lineage), Offset(30));
-    assert_eq!(log.covered_from(Offset(0), Offset(15), &lineage), Offset(0));
-    assert_eq!(log.covered_from(Offset(0), Offset(50), &lineage), Offset(50));
+    assert_eq!(log.contiguous_end(Offset(3), &history), Offset(22));
+    assert_eq!(log.contiguous_start(Offset(0), Offset(40), &history), Offset(30));
+    assert_eq!(log.contiguous_start(Offset(0), Offset(15), &history), Offset(0));
+    assert_eq!(log.contiguous_start(Offset(0), Offset(50), &history), Offset(50));
 }

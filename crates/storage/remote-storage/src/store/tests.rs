@@ -1,13 +1,13 @@
 mod s3;
 
-use super::{Fault, Source, Store};
-use crate::{Copied, EncryptionSettings, KeyFiles, Reader, StoreSettings};
+use super::{RemoteStorageError, Source, Store};
+use crate::{EncryptionSettings, KeyFiles, Reader, RemoteSegmentRef, StoreSettings};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use remote_log::layout::Indexes;
-use remote_log::{Place, RemoteSegment, SegmentState};
+use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
 use std::io;
 use std::sync::Arc;
-use test_util::Scratch;
+use test_util::TempDir;
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// A segment file in memory.
@@ -24,8 +24,8 @@ impl Source for File {
 
 /// Returns a segment of two-record batches whose timestamps are ten times their offsets, with an index entry for every
 /// third batch.
-fn segment(first: i64, batches: i64, value: &[u8]) -> (Copied, File, Indexes) {
-    let (mut file, mut offsets, mut times) = (Vec::new(), Vec::new(), Vec::new());
+fn segment(first: i64, batches: i64, value: &[u8]) -> (RemoteSegmentRef, File, Indexes) {
+    let (mut file, mut offsets, mut timestamp_index) = (Vec::new(), Vec::new(), Vec::new());
     for at in 0..batches {
         let base = first + 2 * at;
         let options =
@@ -37,27 +37,27 @@ fn segment(first: i64, batches: i64, value: &[u8]) -> (Copied, File, Indexes) {
         let relative = (base + 1 - first) as i32;
         if at % 3 == 2 {
             offsets.extend([relative.to_be_bytes(), (file.len() as i32).to_be_bytes()].concat());
-            times.extend([&(10 * (base + 1)).to_be_bytes()[..], &relative.to_be_bytes()].concat());
+            timestamp_index.extend([&(10 * (base + 1)).to_be_bytes()[..], &relative.to_be_bytes()].concat());
         }
         file.extend(batch.build());
     }
-    let last = Offset(first + 2 * batches - 1);
+    let last_offset = Offset(first + 2 * batches - 1);
     let segment = RemoteSegment {
         id: Uuid(77 + first as u128),
-        first: Offset(first),
-        last,
+        first_offset: Offset(first),
+        last_offset,
         broker: NodeId(1),
-        max_timestamp: Timestamp(10 * last.0),
-        changed: Timestamp(0),
+        max_timestamp: Timestamp(10 * last_offset.0),
+        updated_at: Timestamp(0),
         epochs: vec![(LeaderEpoch(3), Offset(first))],
         bytes: file.len() as u32,
         custom_metadata: None,
         state: SegmentState::CopyFinished,
         has_aborted: false,
     };
-    let place = Place { topic: "rides".to_owned(), topic_id: Uuid(5), partition: 0 };
-    let indexes = Indexes { offsets, times, producers: vec![1], epochs: vec![2], aborted: None };
-    (Copied { place: Arc::new(place), segment: Arc::new(segment) }, File(file), indexes)
+    let tp = TopicIdPartition { topic: "rides".to_owned(), topic_id: Uuid(5), partition: 0 };
+    let indexes = Indexes { offsets, timestamp_index, producers: vec![1], epochs: vec![2], aborted: None };
+    (RemoteSegmentRef { topic_partition: Arc::new(tp), segment: Arc::new(segment) }, File(file), indexes)
 }
 
 fn open(settings: StoreSettings) -> (Arc<Store>, Arc<Reader>) {
@@ -65,20 +65,24 @@ fn open(settings: StoreSettings) -> (Arc<Store>, Arc<Reader>) {
     (Arc::clone(&store), Reader::new(store))
 }
 
-fn run(test: impl Future<Output = ()>) {
+fn block_on(test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
 }
 
 #[test]
 fn remote_segments_are_read_by_offset_and_timestamp() {
-    run(async {
-        for (chunk_bytes, compresses) in [(100, false), (100, true), (1 << 20, false)] {
-            let scratch = Scratch::new("stores");
-            let settings =
-                StoreSettings { chunk_bytes, compresses, part_bytes: 250, ..StoreSettings::folder(&*scratch) };
+    block_on(async {
+        for (chunk_bytes, compression_enabled) in [(100, false), (100, true), (1 << 20, false)] {
+            let scratch = TempDir::new("stores");
+            let settings = StoreSettings {
+                chunk_bytes,
+                compression_enabled,
+                part_bytes: 250,
+                ..StoreSettings::for_dir(&*scratch)
+            };
             let (store, reader) = open(settings);
             let (copied, file, indexes) = segment(100, 20, b"some value");
-            store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+            store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
             let batch = file.0.len() / 20;
             for offset in [100, 101, 104, 121, 139] {
                 let records = reader.read(&copied, Offset(offset), 3 * batch, true).await.unwrap();
@@ -101,13 +105,13 @@ fn remote_segments_are_read_by_offset_and_timestamp() {
 }
 
 #[test]
-fn a_copy_without_its_manifest_is_none() {
-    run(async {
-        let scratch = Scratch::new("stores");
-        let (store, reader) = open(StoreSettings::folder(&*scratch));
+fn segment_without_manifest_is_not_found() {
+    block_on(async {
+        let scratch = TempDir::new("stores");
+        let (store, reader) = open(StoreSettings::for_dir(&*scratch));
         let (copied, file, indexes) = segment(0, 3, b"v");
-        let of = (&*copied.place, &*copied.segment);
-        store.put(of, &file, &indexes, u64::MAX).await.unwrap();
+        let segment_ref = (&*copied.topic_partition, &*copied.segment);
+        store.upload_segment(segment_ref, &file, &indexes, u64::MAX).await.unwrap();
         let names: Vec<String> = store.list().await.unwrap().into_iter().map(|(name, _)| name).collect();
         assert_eq!(names.len(), 3, "{names:?}");
         let manifest = names.iter().find(|name| name.ends_with("rsm-manifest")).unwrap();
@@ -115,9 +119,9 @@ fn a_copy_without_its_manifest_is_none() {
         // A killed node leaves a staging file.
         std::fs::write(scratch.join(format!("{manifest}#1")), b"{").unwrap();
         let read = reader.read(&copied, Offset(0), 1000, true).await;
-        assert!(matches!(read, Err(Fault::Gone(_))), "{read:?}");
-        store.delete(of.0, of.1).await.unwrap();
-        store.delete(of.0, of.1).await.unwrap();
+        assert!(matches!(read, Err(RemoteStorageError::NotFound(_))), "{read:?}");
+        store.delete(segment_ref.0, segment_ref.1).await.unwrap();
+        store.delete(segment_ref.0, segment_ref.1).await.unwrap();
         assert!(store.list().await.unwrap().is_empty());
         assert!(!scratch.join(format!("{manifest}#1")).exists());
     });
@@ -127,16 +131,17 @@ fn a_copy_without_its_manifest_is_none() {
 /// a store with occasional errors.
 #[test]
 fn read_returns_batches_before_failed_chunk() {
-    run(async {
-        let scratch = Scratch::new("stores");
-        let (store, reader) = open(StoreSettings { chunk_bytes: 100, ..StoreSettings::folder(&*scratch) });
+    block_on(async {
+        let scratch = TempDir::new("stores");
+        let (store, reader) = open(StoreSettings { chunk_bytes: 100, ..StoreSettings::for_dir(&*scratch) });
         let (copied, file, indexes) = segment(0, 20, b"some value");
-        store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
-        let object = remote_log::layout::object_key("", &copied.place, &copied.segment, remote_log::layout::LOG);
+        store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+        let object =
+            remote_log::layout::object_key("", &copied.topic_partition, &copied.segment, remote_log::layout::LOG);
         std::fs::write(scratch.join(object), &file.0[..1_000]).unwrap();
         assert_eq!(reader.read(&copied, Offset(0), 1 << 20, true).await.unwrap().len(), 1_000);
-        let batch_that_is_cut = 1_000 / (file.0.len() / 20);
-        let next = reader.read(&copied, Offset(2 * batch_that_is_cut as i64), 1 << 20, true).await;
+        let split_batch = 1_000 / (file.0.len() / 20);
+        let next = reader.read(&copied, Offset(2 * split_batch as i64), 1 << 20, true).await;
         assert!(next.is_err(), "the read that gets nowhere tells of the fault: {next:?}");
     });
 }
@@ -150,11 +155,13 @@ fn unreadable_segment_is_not_uploaded() {
             Err(io::Error::other("the disk is gone"))
         }
     }
-    run(async {
-        let scratch = Scratch::new("stores");
-        let (store, _) = open(StoreSettings::folder(&*scratch));
+    block_on(async {
+        let scratch = TempDir::new("stores");
+        let (store, _) = open(StoreSettings::for_dir(&*scratch));
         let (copied, _, indexes) = segment(0, 3, b"v");
-        let put = store.put((&copied.place, &copied.segment), &UnreadableSource, &indexes, u64::MAX).await;
+        let put = store
+            .upload_segment((&copied.topic_partition, &copied.segment), &UnreadableSource, &indexes, u64::MAX)
+            .await;
         assert!(put.unwrap_err().to_string().contains("the disk is gone"));
         assert!(store.list().await.unwrap().is_empty());
     });
@@ -162,17 +169,17 @@ fn unreadable_segment_is_not_uploaded() {
 
 #[test]
 fn cache_stays_bounded_during_large_read() {
-    run(async {
-        let scratch = Scratch::new("stores");
+    block_on(async {
+        let scratch = TempDir::new("stores");
         let settings = StoreSettings {
             chunk_bytes: 1000,
             cache_bytes: 5000,
             read_ahead_bytes: 2000,
-            ..StoreSettings::folder(&*scratch)
+            ..StoreSettings::for_dir(&*scratch)
         };
         let (store, reader) = open(settings);
         let (copied, file, indexes) = segment(0, 200, &[7; 100]);
-        store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+        store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
         let mut read = 0;
         for offset in (0..400).step_by(4) {
             read += reader.read(&copied, Offset(offset), file.0.len() / 100, true).await.unwrap().len();
@@ -184,14 +191,14 @@ fn cache_stays_bounded_during_large_read() {
 
 #[test]
 fn one_reader_of_many_segments_fills_a_third_of_cache() {
-    run(async {
-        let scratch = Scratch::new("stores");
+    block_on(async {
+        let scratch = TempDir::new("stores");
         let (chunk_bytes, cache_bytes, read_ahead_bytes) = (4_000, 72_000, 8_000);
         let (store, reader) =
-            open(StoreSettings { chunk_bytes, cache_bytes, read_ahead_bytes, ..StoreSettings::folder(&*scratch) });
+            open(StoreSettings { chunk_bytes, cache_bytes, read_ahead_bytes, ..StoreSettings::for_dir(&*scratch) });
         for (first, batches_a_fetch) in (0..1_000).step_by(40).zip([1, 5].into_iter().cycle()) {
             let (copied, file, indexes) = segment(first, 20, &[7; 500]);
-            store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+            store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
             for offset in (first..first + 40).step_by(2 * batches_a_fetch) {
                 reader.read(&copied, Offset(offset), file.0.len() / 20 * batches_a_fetch, true).await.unwrap();
                 assert!(reader.cached_bytes() <= cache_bytes / 3 + 4_000, "{} at {offset}", reader.cached_bytes());
@@ -206,14 +213,15 @@ fn plugin_objects_are_readable() {
     let vectors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote-log/testdata");
     let source = std::fs::read(vectors.join("source/segment.log")).unwrap();
     let (mut copied, ..) = segment(0, 50, b"");
-    copied.place = Arc::new(Place { topic: "ledger".to_owned(), topic_id: Uuid(9), partition: 0 });
-    run(async {
+    copied.topic_partition = Arc::new(TopicIdPartition { topic: "ledger".to_owned(), topic_id: Uuid(9), partition: 0 });
+    block_on(async {
         for variant in ["plain", "one-chunk", "zstd", "aes", "zstd-aes"] {
-            let scratch = Scratch::new("stores");
+            let scratch = TempDir::new("stores");
             let encryption = Some(keys("key-1", None));
-            let (_, reader) = open(StoreSettings { encryption, ..StoreSettings::folder(&*scratch) });
+            let (_, reader) = open(StoreSettings { encryption, ..StoreSettings::for_dir(&*scratch) });
             for suffix in remote_log::layout::SUFFIXES {
-                let to = scratch.join(remote_log::layout::object_key("", &copied.place, &copied.segment, suffix));
+                let to =
+                    scratch.join(remote_log::layout::object_key("", &copied.topic_partition, &copied.segment, suffix));
                 std::fs::create_dir_all(to.parent().unwrap()).unwrap();
                 std::fs::copy(vectors.join(variant).join(format!("segment.{suffix}")), to).unwrap();
             }
@@ -228,23 +236,25 @@ fn plugin_objects_are_readable() {
 /// Returns the key pair of the plugin's test vectors, under the given ID.
 fn keys(id: &str, active: Option<&str>) -> EncryptionSettings {
     let vectors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote-log/testdata");
-    let [public, private] = ["public", "private"].map(|which| vectors.join(format!("test-only-{which}.pem")));
-    let pairs = vec![KeyFiles { id: id.to_owned(), public, private }];
-    EncryptionSettings { active: active.map(str::to_owned), pairs }
+    let [public_key_path, private_key_path] =
+        ["public", "private"].map(|which| vectors.join(format!("test-only-{which}.pem")));
+    let key_pairs = vec![KeyFiles { id: id.to_owned(), public_key_path, private_key_path }];
+    EncryptionSettings { active: active.map(str::to_owned), key_pairs }
 }
 
 #[test]
 fn encrypted_segment_is_readable_only_with_its_key_pair() {
-    run(async {
-        for compresses in [false, true] {
-            let scratch = Scratch::new("stores");
+    block_on(async {
+        for compression_enabled in [false, true] {
+            let scratch = TempDir::new("stores");
             let with = |encryption| {
-                let settings = StoreSettings { chunk_bytes: 1000, compresses, ..StoreSettings::folder(&*scratch) };
+                let settings =
+                    StoreSettings { chunk_bytes: 1000, compression_enabled, ..StoreSettings::for_dir(&*scratch) };
                 open(StoreSettings { encryption, ..settings })
             };
             let (store, reader) = with(Some(keys("new", Some("new"))));
             let (copied, file, indexes) = segment(0, 50, b"a secret of ours");
-            store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+            store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
             let records = reader.read(&copied, Offset(0), file.0.len(), true).await.unwrap();
             let mut read = vec![0; records.len()];
             assert_eq!(records.read_at(0, &mut read), file.0.len());
@@ -254,15 +264,15 @@ fn encrypted_segment_is_readable_only_with_its_key_pair() {
                 assert!(!stored.windows(8).any(|bytes| bytes == b"a secret"), "{name} is not encrypted");
             }
             for others in [None, Some(keys("old", None))] {
-                let refused = with(others).1.read(&copied, Offset(0), 1000, true).await.unwrap_err();
-                assert!(refused.to_string().contains("encrypted with key new"), "{refused}");
+                let error = with(others).1.read(&copied, Offset(0), 1000, true).await.unwrap_err();
+                assert!(error.to_string().contains("encrypted with key new"), "{error}");
             }
             let log = store.list().await.unwrap().into_iter().find(|(name, _)| name.ends_with("log")).unwrap().0;
             let mut damaged = std::fs::read(scratch.join(&log)).unwrap();
             damaged[40] ^= 1;
             std::fs::write(scratch.join(&log), damaged).unwrap();
-            let refused = with(Some(keys("new", None))).1.read(&copied, Offset(0), 1000, true).await.unwrap_err();
-            assert!(refused.to_string().contains("not what was encrypted"), "{refused}");
+            let error = with(Some(keys("new", None))).1.read(&copied, Offset(0), 1000, true).await.unwrap_err();
+            assert!(error.to_string().contains("not what was encrypted"), "{error}");
         }
     });
 }

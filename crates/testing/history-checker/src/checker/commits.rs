@@ -1,46 +1,47 @@
 //! Checks committed group offsets. Each has one committer and only increases, so a value read must lie between the last
 //! acknowledged and the last requested commit.
 
-use super::ends::regressions;
-use super::{Kind, Verdict};
+use super::end_offsets::find_regressions;
+use super::{AnomalyKind, CheckReport};
 use crate::events::{Event, Span};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 struct OffsetCommitHistory {
-    asked: BTreeSet<i64>,
-    promises: Vec<(Span, i64)>,
-    tellings: Vec<(Span, i64)>,
+    requested: BTreeSet<i64>,
+    acked: Vec<(Span, i64)>,
+    observations: Vec<(Span, i64)>,
 }
 
-pub(super) fn check(history: &[Event], verdict: &mut Verdict) {
+pub(super) fn check(history: &[Event], report: &mut CheckReport) {
     let mut registers: BTreeMap<(u32, i32), OffsetCommitHistory> = BTreeMap::new();
     for event in history {
         match event {
             Event::Commit { span, group, partition, offset, acked } => {
                 let register = registers.entry((*group, *partition)).or_default();
-                register.asked.insert(*offset);
+                register.requested.insert(*offset);
                 if *acked {
-                    register.promises.push((*span, *offset));
+                    register.acked.push((*span, *offset));
                 }
             }
             Event::Committed { span, group, partition, offset } => {
                 let register = registers.entry((*group, *partition)).or_default();
-                register.tellings.push((*span, *offset));
-                register.promises.push((*span, *offset));
+                register.observations.push((*span, *offset));
+                register.acked.push((*span, *offset));
             }
             _ => {}
         }
     }
     for ((group, partition), register) in registers {
-        for (_, told) in &register.tellings {
-            if *told >= 0 && !register.asked.contains(told) {
-                verdict.add(Kind::CommitForeign, || format!("group {group}, partition {partition}: {told}"));
+        for (_, observed) in &register.observations {
+            if *observed >= 0 && !register.requested.contains(observed) {
+                report
+                    .add(AnomalyKind::UnexpectedCommit, || format!("group {group}, partition {partition}: {observed}"));
             }
         }
-        for (promised, told) in regressions(register.promises, register.tellings) {
-            verdict.add(Kind::CommitRegressed, || {
-                format!("group {group}, partition {partition}: {promised} was committed, {told} is told")
+        for (promised, observed) in find_regressions(register.acked, register.observations) {
+            report.add(AnomalyKind::CommitRegressed, || {
+                format!("group {group}, partition {partition}: {promised} was committed, {observed} is told")
             });
         }
     }

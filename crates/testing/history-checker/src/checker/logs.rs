@@ -1,8 +1,8 @@
 //! Checks complete logs read after a restart: they contain everything acknowledged or seen earlier, without gaps and in
 //! each producer's order.
 
-use super::{Kind, Verdict, after};
-use crate::events::{Acks, Event, Outcome, Run, Tick, Value};
+use super::{AnomalyKind, CheckReport, offset_after};
+use crate::events::{Acks, Event, ProduceOutcome, RecordRun, Tick, Value};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The contents of a log as read.
@@ -11,111 +11,119 @@ struct ObservedLog<'a> {
     partition: i32,
     start: i64,
     end: i64,
-    runs: &'a [Run],
+    runs: &'a [RecordRun],
 }
 
-pub(super) fn check(history: &[Event], verdict: &mut Verdict) {
-    let cuts: Vec<Tick> = history
+pub(super) fn check(history: &[Event], report: &mut CheckReport) {
+    let power_losses: Vec<Tick> = history
         .iter()
-        .filter_map(|event| if let Event::PowerCut(span) = event { Some(span.completed) } else { None })
+        .filter_map(|event| if let Event::PowerLoss(span) = event { Some(span.completed) } else { None })
         .collect();
     let idempotent: HashSet<u32> = history
         .iter()
         .filter_map(|event| match event {
-            Event::Sent { first, acks: Acks::All, .. } => Some(first.producer),
+            Event::Produced { first_value, acks: Acks::All, .. } => Some(first_value.producer),
             _ => None,
         })
         .collect();
     let mut of_partition: BTreeMap<i32, Vec<&Event>> = BTreeMap::new();
     for event in history {
-        if let Event::Sent { partition, .. } | Event::Read { partition, .. } | Event::Log { partition, .. } = event {
+        if let Event::Produced { partition, .. } | Event::Read { partition, .. } | Event::Log { partition, .. } = event
+        {
             of_partition.entry(*partition).or_default().push(event);
         }
     }
     // A lost record is also missing from later reads of the log, so report it only once.
-    let mut told = HashSet::new();
+    let mut reported = HashSet::new();
     for event in history {
         let Event::Log { span, partition, start, end, runs } = event else { continue };
         let history = of_partition[partition].as_slice();
         let found = ObservedLog { invoked: span.invoked, partition: *partition, start: *start, end: *end, runs };
-        dense(&found, verdict);
-        ordered(&found, &idempotent, verdict);
-        acked(history, &found, &cuts, &mut told, verdict);
-        seen(history, &found, verdict);
+        check_no_gaps(&found, report);
+        check_producer_order(&found, &idempotent, report);
+        check_acked_records(history, &found, &power_losses, &mut reported, report);
+        check_consumed_records(history, &found, report);
     }
 }
 
-fn dense(found: &ObservedLog<'_>, verdict: &mut Verdict) {
+fn check_no_gaps(found: &ObservedLog<'_>, report: &mut CheckReport) {
     let mut next = found.start;
     for run in found.runs {
         if run.offset != next {
             let partition = found.partition;
-            verdict.add(Kind::Hole, || format!("partition {partition}: offset {} follows {next}", run.offset));
+            report
+                .add(AnomalyKind::OffsetGap, || format!("partition {partition}: offset {} follows {next}", run.offset));
         }
-        next = after(run.offset, run.count);
+        next = offset_after(run.offset, run.count);
     }
     if next != found.end {
-        verdict.add(Kind::Hole, || {
+        report.add(AnomalyKind::OffsetGap, || {
             format!("partition {}: the last record is before {next}, the end is {}", found.partition, found.end)
         });
     }
 }
 
-fn ordered(found: &ObservedLog<'_>, idempotent: &HashSet<u32>, verdict: &mut Verdict) {
+fn check_producer_order(found: &ObservedLog<'_>, idempotent: &HashSet<u32>, report: &mut CheckReport) {
     let mut next: BTreeMap<u32, u64> = BTreeMap::new();
     for run in found.runs {
-        let producer = run.first.producer;
+        let producer = run.first_value.producer;
         let is_first = !next.contains_key(&producer);
-        let due = next.insert(producer, run.first.counter + run.count).unwrap_or(0);
+        let due = next.insert(producer, run.first_value.counter + run.count).unwrap_or(0);
         let partition = found.partition;
-        let what = || format!("partition {partition}, offset {}: {:?} when {due} was due", run.offset, run.first);
-        if run.first.counter < due {
-            verdict.add(Kind::Reordered, what);
-        } else if run.first.counter > due && idempotent.contains(&producer) && !(is_first && found.start > 0) {
-            verdict.add(if is_first { Kind::FirstSkipped } else { Kind::Skipped }, what);
+        let describe =
+            || format!("partition {partition}, offset {}: {:?} when {due} was due", run.offset, run.first_value);
+        if run.first_value.counter < due {
+            report.add(AnomalyKind::Reordered, describe);
+        } else if run.first_value.counter > due && idempotent.contains(&producer) && !(is_first && found.start > 0) {
+            report.add(if is_first { AnomalyKind::FirstSkipped } else { AnomalyKind::Skipped }, describe);
         }
     }
 }
 
-fn acked(
+fn check_acked_records(
     history: &[&Event],
     found: &ObservedLog<'_>,
-    cuts: &[Tick],
-    told: &mut HashSet<(i32, Value)>,
-    verdict: &mut Verdict,
+    power_losses: &[Tick],
+    reported: &mut HashSet<(i32, Value)>,
+    report: &mut CheckReport,
 ) {
-    let places: HashMap<Value, i64> = found
+    let offsets: HashMap<Value, i64> = found
         .runs
         .iter()
         .flat_map(|run| {
-            (0..run.count).map(|n| (Value { counter: run.first.counter + n, ..run.first }, after(run.offset, n)))
+            (0..run.count).map(|n| {
+                (Value { counter: run.first_value.counter + n, ..run.first_value }, offset_after(run.offset, n))
+            })
         })
         .collect();
     for event in history {
-        let Event::Sent { span, partition, first, count, acks, outcome: Outcome::Acked { base } } = event else {
+        let Event::Produced { span, partition, first_value, count, acks, outcome: ProduceOutcome::Acked { base } } =
+            event
+        else {
             continue;
         };
         if *partition != found.partition || span.completed >= found.invoked || *acks == Acks::None {
             continue;
         }
-        let cut = *acks == Acks::Leader && cuts.iter().any(|cut| *cut > span.completed && *cut < found.invoked);
+        let may_be_lost = *acks == Acks::Leader
+            && power_losses.iter().any(|may_be_lost| *may_be_lost > span.completed && *may_be_lost < found.invoked);
         for n in 0..*count {
-            let (offset, value) = (after(*base, n), Value { counter: first.counter + n, ..*first });
-            let place = places.get(&value).copied();
-            if offset < found.start || place == Some(offset) {
+            let (offset, value) = (offset_after(*base, n), Value { counter: first_value.counter + n, ..*first_value });
+            let found_offset = offsets.get(&value).copied();
+            if offset < found.start || found_offset == Some(offset) {
                 continue;
             }
-            if !told.insert((*partition, value)) {
+            if !reported.insert((*partition, value)) {
                 continue;
             }
-            match place {
-                Some(other) => verdict.add(Kind::Moved, || {
+            match found_offset {
+                Some(other) => report.add(AnomalyKind::WrongOffset, || {
                     format!("partition {partition}: {value:?} was acked at {offset} and is at {other}")
                 }),
-                None if cut => verdict.given_up += 1,
+                None if may_be_lost => report.allowed_losses += 1,
                 None => {
-                    verdict.lost += 1;
-                    verdict.add(Kind::Lost, || {
+                    report.lost += 1;
+                    report.add(AnomalyKind::LostWrite, || {
                         format!("partition {partition}: {value:?}, acked at {offset}; the log ends at {}", found.end)
                     });
                 }
@@ -124,18 +132,18 @@ fn acked(
     }
 }
 
-fn seen(history: &[&Event], found: &ObservedLog<'_>, verdict: &mut Verdict) {
+fn check_consumed_records(history: &[&Event], found: &ObservedLog<'_>, report: &mut CheckReport) {
     let mut last = -1;
     for event in history {
         if let Event::Read { span, partition, runs, .. } | Event::Log { span, partition, runs, .. } = event
             && *partition == found.partition
             && span.completed < found.invoked
         {
-            last = last.max(runs.last().map_or(-1, |run| after(run.offset, run.count) - 1));
+            last = last.max(runs.last().map_or(-1, |run| offset_after(run.offset, run.count) - 1));
         }
     }
     if last >= found.end {
-        verdict.add(Kind::Vanished, || {
+        report.add(AnomalyKind::LostAfterRead, || {
             format!("partition {}: offset {last} was read, the log ends at {}", found.partition, found.end)
         });
     }

@@ -1,5 +1,5 @@
-use super::{Kind, check, check_cluster};
-use crate::events::{Acks, Event, FOREIGN, Outcome, Run, Span, Value};
+use super::{AnomalyKind, check, check_cluster};
+use crate::events::{Acks, Event, ProduceOutcome, RecordRun, Span, UNKNOWN_PRODUCER, Value};
 
 fn span(invoked: u64, completed: u64) -> Span {
     Span { invoked, completed }
@@ -9,26 +9,33 @@ fn value(producer: u32, counter: u64) -> Value {
     Value { producer, counter }
 }
 
-fn run(offset: i64, producer: u32, counter: u64, count: u64) -> Run {
-    Run { offset, first: value(producer, counter), count }
+fn record_run(offset: i64, producer: u32, counter: u64, count: u64) -> RecordRun {
+    RecordRun { offset, first_value: value(producer, counter), count }
 }
 
 fn sent(at: u64, producer: u32, counter: u64, count: u64, acks: Acks, base: Option<i64>) -> Event {
-    let outcome = base.map_or(Outcome::Unknown, |base| Outcome::Acked { base });
+    let outcome = base.map_or(ProduceOutcome::Unknown, |base| ProduceOutcome::Acked { base });
     let completed = if base.is_some() { at + 1 } else { u64::MAX };
-    Event::Sent { span: span(at, completed), partition: 0, first: value(producer, counter), count, acks, outcome }
+    Event::Produced {
+        span: span(at, completed),
+        partition: 0,
+        first_value: value(producer, counter),
+        count,
+        acks,
+        outcome,
+    }
 }
 
-fn read(at: u64, high_watermark: i64, runs: &[Run]) -> Event {
+fn read(at: u64, high_watermark: i64, runs: &[RecordRun]) -> Event {
     Event::Read { span: span(at, at + 1), partition: 0, high_watermark, runs: runs.to_vec() }
 }
 
-fn log(at: u64, end: i64, runs: &[Run]) -> Event {
+fn log(at: u64, end: i64, runs: &[RecordRun]) -> Event {
     Event::Log { span: span(at, at + 1), partition: 0, start: 0, end, runs: runs.to_vec() }
 }
 
 fn latest(at: u64, offset: i64) -> Event {
-    Event::Latest { span: span(at, at + 1), partition: 0, offset }
+    Event::LatestOffset { span: span(at, at + 1), partition: 0, offset }
 }
 
 fn commit(at: u64, offset: i64, acked: bool) -> Event {
@@ -49,11 +56,11 @@ fn topics(at: u64, names: &[&str]) -> Event {
     Event::Topics { span: span(at, at + 1), names: names.iter().map(|&name| name.to_owned()).collect() }
 }
 
-fn cut(at: u64) -> Event {
-    Event::PowerCut(span(at, at))
+fn power_loss(at: u64) -> Event {
+    Event::PowerLoss(span(at, at))
 }
 
-fn kinds(history: &[Event]) -> Vec<Kind> {
+fn anomaly_kinds(history: &[Event]) -> Vec<AnomalyKind> {
     let mut kinds: Vec<_> = check(history).anomalies.iter().map(|anomaly| anomaly.kind).collect();
     kinds.dedup();
     kinds
@@ -61,225 +68,252 @@ fn kinds(history: &[Event]) -> Vec<Kind> {
 
 /// Returns a valid history with producers 0 (`acks=all`), 1 (`acks=1`) and 2 (`acks=0`), two power losses, a consumer,
 /// a group and a topic.
-fn good() -> Vec<Event> {
-    let whole = [run(0, 0, 0, 3), run(3, 1, 0, 2), run(5, 0, 3, 2), run(7, 2, 1, 1)];
+fn valid_history() -> Vec<Event> {
+    let full_log = [record_run(0, 0, 0, 3), record_run(3, 1, 0, 2), record_run(5, 0, 3, 2), record_run(7, 2, 1, 1)];
     vec![
         topic(1, false, true),
         sent(10, 0, 0, 3, Acks::All, Some(0)),
         sent(12, 1, 0, 2, Acks::Leader, Some(3)),
-        read(14, 5, &[run(0, 0, 0, 3), run(3, 1, 0, 2)]),
+        read(14, 5, &[record_run(0, 0, 0, 3), record_run(3, 1, 0, 2)]),
         sent(16, 1, 2, 1, Acks::Leader, Some(5)),
         sent(17, 2, 0, 1, Acks::None, None),
         commit(18, 3, true),
         commit(20, 5, false),
         sent(22, 0, 3, 2, Acks::All, None),
         latest(24, 5),
-        cut(30),
-        log(32, 5, &whole[..2]),
+        power_loss(30),
+        log(32, 5, &full_log[..2]),
         committed(34, 5),
-        answered_late(),
+        late_acked_batch(),
         sent(36, 2, 1, 1, Acks::None, None),
         topics(38, &["t"]),
         topic(40, true, true),
         topics(42, &[]),
-        cut(44),
-        log(46, 8, &whole),
+        power_loss(44),
+        log(46, 8, &full_log),
         latest(48, 8),
         committed(50, 5),
     ]
 }
 
 /// Returns a batch that was sent at tick 22 and acknowledged after a restart.
-fn answered_late() -> Event {
-    let outcome = Outcome::Acked { base: 5 };
-    Event::Sent { span: span(22, 35), partition: 0, first: value(0, 3), count: 2, acks: Acks::All, outcome }
+fn late_acked_batch() -> Event {
+    let outcome = ProduceOutcome::Acked { base: 5 };
+    Event::Produced { span: span(22, 35), partition: 0, first_value: value(0, 3), count: 2, acks: Acks::All, outcome }
 }
 
 /// Returns the valid history with the event at index `at` replaced.
-fn with(at: usize, event: Event) -> Vec<Event> {
-    let mut history = good();
+fn history_with(at: usize, event: Event) -> Vec<Event> {
+    let mut history = valid_history();
     history[at] = event;
     history
 }
 
 #[test]
 fn valid_history_has_no_anomalies_and_correct_counts() {
-    let verdict = check(&good());
-    assert_eq!(verdict.anomalies, []);
-    assert_eq!((verdict.acked_all, verdict.acked_leader, verdict.lost), (5, 3, 0));
-    assert_eq!((verdict.given_up, verdict.commits, verdict.duplicated), (1, 1, 0));
+    let report = check(&valid_history());
+    assert_eq!(report.anomalies, []);
+    assert_eq!((report.acked_all, report.acked_leader, report.lost), (5, 3, 0));
+    assert_eq!((report.allowed_losses, report.commits, report.duplicated), (1, 1, 0));
 }
 
 #[test]
-fn lost() {
-    let short = [run(0, 0, 0, 3), run(3, 1, 0, 2)];
+fn lost_acknowledged_record_is_detected() {
+    let short = [record_run(0, 0, 0, 3), record_run(3, 1, 0, 2)];
     assert_eq!(
-        kinds(&[sent(1, 0, 0, 3, Acks::All, Some(0)), cut(3), log(4, 0, &[])]),
-        [Kind::Lost, Kind::EndRegressed]
+        anomaly_kinds(&[sent(1, 0, 0, 3, Acks::All, Some(0)), power_loss(3), log(4, 0, &[])]),
+        [AnomalyKind::LostWrite, AnomalyKind::EndOffsetRegressed]
     );
     // Only the last records of an acknowledged batch are lost.
     assert_eq!(
-        kinds(&[sent(1, 0, 0, 3, Acks::All, Some(0)), log(4, 2, &[run(0, 0, 0, 2)])]),
-        [Kind::Lost, Kind::EndRegressed]
+        anomaly_kinds(&[sent(1, 0, 0, 3, Acks::All, Some(0)), log(4, 2, &[record_run(0, 0, 0, 2)])]),
+        [AnomalyKind::LostWrite, AnomalyKind::EndOffsetRegressed]
     );
     // `acks=1` without a power loss: `kill -9` preserves the page cache.
-    assert_eq!(kinds(&[sent(1, 1, 0, 1, Acks::Leader, Some(0)), log(4, 0, &[])]), [Kind::Lost]);
+    assert_eq!(anomaly_kinds(&[sent(1, 1, 0, 1, Acks::Leader, Some(0)), log(4, 0, &[])]), [AnomalyKind::LostWrite]);
     // A power loss before the acknowledgment, or after the log was read, does not excuse a loss.
     let acked = sent(2, 1, 0, 1, Acks::Leader, Some(0));
-    assert_eq!(kinds(&[cut(1), acked.clone(), log(4, 0, &[]), cut(9)]), [Kind::Lost]);
-    assert_eq!(kinds(&[acked, cut(4), log(5, 0, &[])]), []);
-    let mut history = good();
+    assert_eq!(anomaly_kinds(&[power_loss(1), acked.clone(), log(4, 0, &[]), power_loss(9)]), [AnomalyKind::LostWrite]);
+    assert_eq!(anomaly_kinds(&[acked, power_loss(4), log(5, 0, &[])]), []);
+    let mut history = valid_history();
     history[19] = log(46, 5, &short);
-    assert!(kinds(&history).contains(&Kind::Lost));
+    assert!(anomaly_kinds(&history).contains(&AnomalyKind::LostWrite));
 }
 
 #[test]
 fn response_during_power_loss_is_not_an_acknowledgment() {
-    let cut = Event::PowerCut(span(2, 6));
-    let answers = [
+    let power_loss = Event::PowerLoss(span(2, 6));
+    let responses = [
         sent(4, 0, 0, 3, Acks::All, Some(0)),
-        read(4, 3, &[run(0, 0, 0, 3)]),
+        read(4, 3, &[record_run(0, 0, 0, 3)]),
         latest(4, 3),
         commit(4, 1, true),
         committed(4, 1),
         topic(4, false, true),
     ];
     let after = [log(8, 0, &[]), committed(8, -1), topics(8, &[])];
-    assert_eq!(kinds(&[&answers[..], &[cut], &after].concat()), []);
-    let before = Event::PowerCut(span(5, 7));
-    let found = kinds(&[&answers[..], &[before], &after].concat());
-    assert_eq!(found, [Kind::Lost, Kind::Vanished, Kind::EndRegressed, Kind::CommitRegressed, Kind::TopicLost]);
+    assert_eq!(anomaly_kinds(&[&responses[..], &[power_loss], &after].concat()), []);
+    let before = Event::PowerLoss(span(5, 7));
+    let found = anomaly_kinds(&[&responses[..], &[before], &after].concat());
+    assert_eq!(
+        found,
+        [
+            AnomalyKind::LostWrite,
+            AnomalyKind::LostAfterRead,
+            AnomalyKind::EndOffsetRegressed,
+            AnomalyKind::CommitRegressed,
+            AnomalyKind::TopicLost
+        ]
+    );
 }
 
 #[test]
-fn vanished() {
+fn consumed_record_that_disappears_is_detected() {
     // A record that a consumer has seen must survive a power loss, even if it was acknowledged only with `acks=1` or
     // not at all.
-    let seen = [read(3, 1, &[run(0, 1, 0, 1)]), cut(6), log(7, 0, &[])];
+    let seen = [read(3, 1, &[record_run(0, 1, 0, 1)]), power_loss(6), log(7, 0, &[])];
     let all = [&[sent(1, 1, 0, 1, Acks::None, None)], &seen[..]].concat();
-    assert_eq!(kinds(&all), [Kind::Vanished, Kind::EndRegressed]);
+    assert_eq!(anomaly_kinds(&all), [AnomalyKind::LostAfterRead, AnomalyKind::EndOffsetRegressed]);
 }
 
 #[test]
-fn changed() {
+fn changed_record_at_same_offset_is_detected() {
     let history = [
         sent(1, 0, 0, 1, Acks::None, None),
         sent(1, 1, 0, 1, Acks::None, None),
-        read(3, 1, &[run(0, 0, 0, 1)]),
-        log(7, 1, &[run(0, 1, 0, 1)]),
+        read(3, 1, &[record_run(0, 0, 0, 1)]),
+        log(7, 1, &[record_run(0, 1, 0, 1)]),
     ];
-    assert_eq!(kinds(&history), [Kind::Changed]);
+    assert_eq!(anomaly_kinds(&history), [AnomalyKind::InconsistentOffset]);
 }
 
 #[test]
-fn foreign() {
-    assert_eq!(kinds(&[read(3, 1, &[run(0, 0, 0, 1)])]), [Kind::Foreign]);
-    assert_eq!(kinds(&[sent(1, 0, 0, 2, Acks::None, None), log(3, 3, &[run(0, 0, 0, 3)])]), [Kind::Foreign]);
-    assert_eq!(kinds(&with(3, read(14, 5, &[run(0, FOREIGN, 0, 1)]))), [Kind::Foreign]);
+fn record_that_no_producer_wrote_is_detected() {
+    assert_eq!(anomaly_kinds(&[read(3, 1, &[record_run(0, 0, 0, 1)])]), [AnomalyKind::UnexpectedRecord]);
+    assert_eq!(
+        anomaly_kinds(&[sent(1, 0, 0, 2, Acks::None, None), log(3, 3, &[record_run(0, 0, 0, 3)])]),
+        [AnomalyKind::UnexpectedRecord]
+    );
+    assert_eq!(
+        anomaly_kinds(&history_with(3, read(14, 5, &[record_run(0, UNKNOWN_PRODUCER, 0, 1)]))),
+        [AnomalyKind::UnexpectedRecord]
+    );
 }
 
 #[test]
-fn duplicate() {
-    let history = [sent(1, 0, 0, 2, Acks::All, Some(0)), log(3, 4, &[run(0, 0, 0, 2), run(2, 0, 0, 2)])];
-    let verdict = check(&history);
-    assert!(verdict.has(Kind::Duplicate) && verdict.duplicated == 2, "{verdict:?}");
+fn duplicate_record_is_detected() {
+    let history = [sent(1, 0, 0, 2, Acks::All, Some(0)), log(3, 4, &[record_run(0, 0, 0, 2), record_run(2, 0, 0, 2)])];
+    let report = check(&history);
+    assert!(report.has(AnomalyKind::Duplicate) && report.duplicated == 2, "{report:?}");
 }
 
 #[test]
-fn reordered() {
+fn reordered_records_are_detected() {
     let sent = [sent(1, 1, 0, 1, Acks::Leader, Some(0)), sent(1, 1, 1, 1, Acks::Leader, Some(1))];
-    let read = log(3, 2, &[run(0, 1, 1, 1), run(1, 1, 0, 1)]);
-    assert_eq!(kinds(&[&sent[..], &[read]].concat()), [Kind::Reordered, Kind::Moved]);
+    let read = log(3, 2, &[record_run(0, 1, 1, 1), record_run(1, 1, 0, 1)]);
+    assert_eq!(anomaly_kinds(&[&sent[..], &[read]].concat()), [AnomalyKind::Reordered, AnomalyKind::WrongOffset]);
 }
 
 #[test]
-fn skipped() {
-    let history = [sent(1, 0, 0, 3, Acks::All, None), log(3, 2, &[run(0, 0, 0, 1), run(1, 0, 2, 1)])];
-    assert_eq!(kinds(&history), [Kind::Skipped]);
-    let history = [sent(1, 0, 0, 3, Acks::All, None), log(3, 2, &[run(0, 0, 1, 2)])];
-    assert_eq!(kinds(&history), [Kind::FirstSkipped]);
+fn skipped_record_is_detected() {
+    let history = [sent(1, 0, 0, 3, Acks::All, None), log(3, 2, &[record_run(0, 0, 0, 1), record_run(1, 0, 2, 1)])];
+    assert_eq!(anomaly_kinds(&history), [AnomalyKind::Skipped]);
+    let history = [sent(1, 0, 0, 3, Acks::All, None), log(3, 2, &[record_run(0, 0, 1, 2)])];
+    assert_eq!(anomaly_kinds(&history), [AnomalyKind::FirstSkipped]);
     // A producer that does not retry may leave gaps.
-    let history = [sent(1, 1, 0, 3, Acks::Leader, None), log(3, 2, &[run(0, 1, 0, 1), run(1, 1, 2, 1)])];
-    assert_eq!(kinds(&history), []);
+    let history = [sent(1, 1, 0, 3, Acks::Leader, None), log(3, 2, &[record_run(0, 1, 0, 1), record_run(1, 1, 2, 1)])];
+    assert_eq!(anomaly_kinds(&history), []);
 }
 
 #[test]
-fn moved() {
+fn record_at_wrong_offset_is_detected() {
     let history = [
         sent(1, 0, 0, 1, Acks::All, Some(1)),
         sent(1, 1, 0, 1, Acks::None, None),
-        log(3, 2, &[run(0, 0, 0, 1), run(1, 1, 0, 1)]),
+        log(3, 2, &[record_run(0, 0, 0, 1), record_run(1, 1, 0, 1)]),
     ];
-    assert_eq!(kinds(&history), [Kind::Moved]);
+    assert_eq!(anomaly_kinds(&history), [AnomalyKind::WrongOffset]);
 }
 
 #[test]
-fn hole() {
+fn offset_gap_is_detected() {
     let sent = sent(1, 1, 0, 2, Acks::None, None);
-    assert_eq!(kinds(&[sent.clone(), log(3, 3, &[run(0, 1, 0, 1), run(2, 1, 1, 1)])]), [Kind::Hole]);
-    assert_eq!(kinds(&[sent.clone(), log(3, 3, &[run(0, 1, 0, 2)])]), [Kind::Hole]);
-    assert_eq!(kinds(&[sent, log(3, 3, &[run(1, 1, 0, 2)])]), [Kind::Hole]);
+    assert_eq!(
+        anomaly_kinds(&[sent.clone(), log(3, 3, &[record_run(0, 1, 0, 1), record_run(2, 1, 1, 1)])]),
+        [AnomalyKind::OffsetGap]
+    );
+    assert_eq!(anomaly_kinds(&[sent.clone(), log(3, 3, &[record_run(0, 1, 0, 2)])]), [AnomalyKind::OffsetGap]);
+    assert_eq!(anomaly_kinds(&[sent, log(3, 3, &[record_run(1, 1, 0, 2)])]), [AnomalyKind::OffsetGap]);
 }
 
 #[test]
 fn read_beyond_high_watermark_is_detected() {
     assert_eq!(
-        kinds(&[sent(1, 1, 0, 2, Acks::None, None), read(3, 1, &[run(0, 1, 0, 2)])]),
-        [Kind::BeyondHighWatermark]
+        anomaly_kinds(&[sent(1, 1, 0, 2, Acks::None, None), read(3, 1, &[record_run(0, 1, 0, 2)])]),
+        [AnomalyKind::BeyondHighWatermark]
     );
 }
 
 #[test]
 fn end_offset_regression_is_detected() {
-    assert_eq!(kinds(&[latest(1, 5), latest(3, 4)]), [Kind::EndRegressed]);
-    assert_eq!(kinds(&[read(1, 5, &[]), latest(3, 4)]), [Kind::EndRegressed]);
-    assert_eq!(kinds(&[sent(1, 0, 0, 2, Acks::All, Some(0)), latest(3, 1)]), [Kind::EndRegressed]);
+    assert_eq!(anomaly_kinds(&[latest(1, 5), latest(3, 4)]), [AnomalyKind::EndOffsetRegressed]);
+    assert_eq!(anomaly_kinds(&[read(1, 5, &[]), latest(3, 4)]), [AnomalyKind::EndOffsetRegressed]);
+    assert_eq!(anomaly_kinds(&[sent(1, 0, 0, 2, Acks::All, Some(0)), latest(3, 1)]), [AnomalyKind::EndOffsetRegressed]);
     // Concurrent operations may be ordered either way, and `acks=1` guarantees nothing about visibility.
-    assert_eq!(kinds(&[latest(1, 5), Event::Latest { span: span(2, 9), partition: 0, offset: 4 }]), []);
-    assert_eq!(kinds(&[sent(1, 1, 0, 2, Acks::Leader, Some(0)), latest(3, 1)]), []);
-    let elsewhere = Event::Latest { span: span(3, 4), partition: 1, offset: 4 };
-    assert_eq!(kinds(&[latest(1, 5), elsewhere]), []);
+    assert_eq!(anomaly_kinds(&[latest(1, 5), Event::LatestOffset { span: span(2, 9), partition: 0, offset: 4 }]), []);
+    assert_eq!(anomaly_kinds(&[sent(1, 1, 0, 2, Acks::Leader, Some(0)), latest(3, 1)]), []);
+    let elsewhere = Event::LatestOffset { span: span(3, 4), partition: 1, offset: 4 };
+    assert_eq!(anomaly_kinds(&[latest(1, 5), elsewhere]), []);
 }
 
 #[test]
 fn committed_offset_regression_is_detected() {
-    assert_eq!(kinds(&[commit(1, 3, true), committed(3, -1)]), [Kind::CommitRegressed]);
-    assert_eq!(kinds(&[commit(1, 3, true), commit(3, 4, true), committed(5, 3)]), [Kind::CommitRegressed]);
+    assert_eq!(anomaly_kinds(&[commit(1, 3, true), committed(3, -1)]), [AnomalyKind::CommitRegressed]);
+    assert_eq!(
+        anomaly_kinds(&[commit(1, 3, true), commit(3, 4, true), committed(5, 3)]),
+        [AnomalyKind::CommitRegressed]
+    );
     // The commit was not acknowledged, but was observed once.
-    assert_eq!(kinds(&[commit(1, 3, false), committed(3, 3), committed(5, -1)]), [Kind::CommitRegressed]);
-    assert_eq!(kinds(&[commit(1, 3, false), committed(5, -1), committed(7, 3)]), []);
+    assert_eq!(
+        anomaly_kinds(&[commit(1, 3, false), committed(3, 3), committed(5, -1)]),
+        [AnomalyKind::CommitRegressed]
+    );
+    assert_eq!(anomaly_kinds(&[commit(1, 3, false), committed(5, -1), committed(7, 3)]), []);
 }
 
 #[test]
 fn offset_that_was_never_committed_is_detected() {
-    assert_eq!(kinds(&[commit(1, 3, true), committed(3, 4)]), [Kind::CommitForeign]);
+    assert_eq!(anomaly_kinds(&[commit(1, 3, true), committed(3, 4)]), [AnomalyKind::UnexpectedCommit]);
 }
 
 #[test]
 fn lost_and_unexpected_topics_are_detected() {
-    assert_eq!(kinds(&[topic(1, false, true), topics(3, &[])]), [Kind::TopicLost]);
-    assert_eq!(kinds(&[topic(1, false, false), topics(3, &[])]), []);
-    assert_eq!(kinds(&[topic(1, false, true), topic(3, true, false), topics(5, &["t"]), topics(7, &[])]), []);
-    assert_eq!(kinds(&[topic(1, false, true), topic(3, true, true), topics(5, &["t"])]), [Kind::TopicForeign]);
-    assert_eq!(kinds(&[topics(5, &["t"])]), [Kind::TopicForeign]);
+    assert_eq!(anomaly_kinds(&[topic(1, false, true), topics(3, &[])]), [AnomalyKind::TopicLost]);
+    assert_eq!(anomaly_kinds(&[topic(1, false, false), topics(3, &[])]), []);
+    assert_eq!(anomaly_kinds(&[topic(1, false, true), topic(3, true, false), topics(5, &["t"]), topics(7, &[])]), []);
+    assert_eq!(
+        anomaly_kinds(&[topic(1, false, true), topic(3, true, true), topics(5, &["t"])]),
+        [AnomalyKind::UnexpectedTopic]
+    );
+    assert_eq!(anomaly_kinds(&[topics(5, &["t"])]), [AnomalyKind::UnexpectedTopic]);
 }
 
 #[test]
-fn refused() {
-    let history = [Event::Refused { span: span(1, 2), partition: 0, what: "Produce: 45".into() }];
-    assert_eq!(kinds(&history), [Kind::Refused]);
+fn rejection_of_valid_request_is_detected() {
+    let history = [Event::Rejected { span: span(1, 2), partition: 0, description: "Produce: 45".into() }];
+    assert_eq!(anomaly_kinds(&history), [AnomalyKind::UnexpectedError]);
 }
 
 /// Every kind of corruption of the valid history's last log is detected, at every record.
 #[test]
 fn any_corruption_of_valid_history_is_detected() {
-    let Event::Log { runs, end, .. } = good()[19].clone() else { panic!("the last log") };
+    let Event::Log { runs, end, .. } = valid_history()[19].clone() else { panic!("the last log") };
     let records: Vec<_> =
-        runs.iter().flat_map(|r| (0..r.count).map(|n| (r.first.producer, r.first.counter + n))).collect();
+        runs.iter().flat_map(|r| (0..r.count).map(|n| (r.first_value.producer, r.first_value.counter + n))).collect();
     let spoilt = |records: &[(u32, u64)], end: i64| {
         let runs: Vec<_> =
-            records.iter().zip(0..).map(|(&(producer, counter), at)| run(at, producer, counter, 1)).collect();
-        kinds(&with(19, log(46, end, &runs)))
+            records.iter().zip(0..).map(|(&(producer, counter), at)| record_run(at, producer, counter, 1)).collect();
+        anomaly_kinds(&history_with(19, log(46, end, &runs)))
     };
     assert_eq!(spoilt(&records, end), []);
     for at in 0..records.len() {
@@ -289,10 +323,10 @@ fn any_corruption_of_valid_history_is_detected() {
         assert_eq!(spoilt(&without, end - 1).is_empty(), at == records.len() - 1, "record {at} cut out");
         let mut twice = records.clone();
         twice.insert(at, records[at]);
-        assert!(spoilt(&twice, end + 1).contains(&Kind::Duplicate), "record {at} doubled");
+        assert!(spoilt(&twice, end + 1).contains(&AnomalyKind::Duplicate), "record {at} doubled");
         let mut other = records.clone();
         other[at].1 += 100;
-        assert!(spoilt(&other, end).contains(&Kind::Foreign), "record {at} replaced");
+        assert!(spoilt(&other, end).contains(&AnomalyKind::UnexpectedRecord), "record {at} replaced");
         for to in at + 1..records.len() {
             let mut swapped = records.clone();
             swapped.swap(at, to);
@@ -305,7 +339,7 @@ fn any_corruption_of_valid_history_is_detected() {
 fn cluster_allows_lower_end_in_fetch_but_not_in_list_offsets() {
     let acked = sent(1, 0, 0, 2, Acks::All, Some(0));
     let fetched = [acked.clone(), read(3, 0, &[])];
-    assert!(check(&fetched).has(Kind::EndRegressed));
+    assert!(check(&fetched).has(AnomalyKind::EndOffsetRegressed));
     assert_eq!(check_cluster(&fetched).anomalies, []);
-    assert!(check_cluster(&[acked, latest(3, 0)]).has(Kind::EndRegressed));
+    assert!(check_cluster(&[acked, latest(3, 0)]).has(AnomalyKind::EndOffsetRegressed));
 }

@@ -1,7 +1,7 @@
 //! Checks topic existence. A topic must be listed after its creation is acknowledged and absent after its deletion is
 //! acknowledged. While either is in flight, both outcomes are valid.
 
-use super::{Kind, Verdict};
+use super::{AnomalyKind, CheckReport};
 use crate::events::{Event, Span};
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ struct TopicLifecycle {
     deleted: Option<(Span, bool)>,
 }
 
-pub(super) fn check(history: &[Event], verdict: &mut Verdict) {
+pub(super) fn check(history: &[Event], report: &mut CheckReport) {
     let mut topics: BTreeMap<&str, TopicLifecycle> = BTreeMap::new();
     for event in history {
         if let Event::Topic { span, name, deleted, acked } = event {
@@ -23,20 +23,20 @@ pub(super) fn check(history: &[Event], verdict: &mut Verdict) {
         let Event::Topics { span, names } = event else { continue };
         for (name, known) in &topics {
             let is_due = known.created.is_some_and(|(done, acked)| acked && done.completed < span.invoked);
-            let may_be_gone = known.deleted.is_some_and(|(done, _)| done.invoked < span.completed);
-            if is_due && !may_be_gone && !names.iter().any(|found| found == name) {
-                verdict.add(Kind::TopicLost, || (*name).to_owned());
+            let may_be_deleted = known.deleted.is_some_and(|(done, _)| done.invoked < span.completed);
+            if is_due && !may_be_deleted && !names.iter().any(|found| found == name) {
+                report.add(AnomalyKind::TopicLost, || (*name).to_owned());
             }
         }
         for name in names {
             let known = topics.get(name.as_str());
-            let was_asked =
+            let was_requested =
                 known.is_some_and(|known| known.created.is_some_and(|(done, _)| done.invoked < span.completed));
-            let is_gone = known
+            let is_deleted = known
                 .and_then(|known| known.deleted)
                 .is_some_and(|(done, acked)| acked && done.completed < span.invoked);
-            if !was_asked || is_gone {
-                verdict.add(Kind::TopicForeign, || name.clone());
+            if !was_requested || is_deleted {
+                report.add(AnomalyKind::UnexpectedTopic, || name.clone());
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Checks transactions: what `read_committed` consumers see, and that consume-transform-produce pipelines are
 //! exactly-once.
 
-use super::{Kind, Verdict};
+use super::{AnomalyKind, CheckReport};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How a transaction ended, as far as its producer knows.
@@ -21,12 +21,12 @@ pub struct Transaction {
     /// The number of records that the transaction intended to write, across all partitions.
     pub records: usize,
     /// The outcome of the transaction.
-    pub ending: ObservedTxnOutcome,
+    pub outcome: ObservedTxnOutcome,
 }
 
 /// A record that a `read_committed` consumer received.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Visible {
+pub struct VisibleRecord {
     /// The ID of the transaction that wrote it.
     pub transaction: String,
     /// The record value.
@@ -39,64 +39,66 @@ pub struct TransactionHistory {
     /// All transaction attempts, keyed by a unique ID.
     pub transactions: BTreeMap<String, Transaction>,
     /// The records of each partition that the transactions wrote to, in offset order.
-    pub outputs: BTreeMap<String, Vec<Visible>>,
+    pub outputs: BTreeMap<String, Vec<VisibleRecord>>,
     /// The input values of each output partition that mirrors an input partition. The values are distinct.
     pub inputs: BTreeMap<String, Vec<String>>,
 }
 
 /// Finds aborted reads, torn and lost transactions, and violations of exactly-once processing.
 #[must_use]
-pub fn check_transactions(history: &TransactionHistory) -> Verdict {
-    let (mut verdict, mut visible) = (Verdict::default(), BTreeMap::<&str, usize>::new());
+pub fn check_transactions(history: &TransactionHistory) -> CheckReport {
+    let (mut report, mut visible) = (CheckReport::default(), BTreeMap::<&str, usize>::new());
     history.outputs.values().flatten().for_each(|record| *visible.entry(&record.transaction).or_default() += 1);
-    for (id, Transaction { records, ending }) in &history.transactions {
+    for (id, Transaction { records, outcome }) in &history.transactions {
         let seen = visible.remove(id.as_str()).unwrap_or(0);
-        let kind = match ending {
-            ObservedTxnOutcome::Aborted if seen > 0 => Kind::AbortedRead,
-            ObservedTxnOutcome::Committed if seen == 0 && *records > 0 => Kind::Lost,
-            _ if seen > *records => Kind::Duplicate,
-            _ if seen > 0 && seen < *records => Kind::Torn,
+        let kind = match outcome {
+            ObservedTxnOutcome::Aborted if seen > 0 => AnomalyKind::AbortedRead,
+            ObservedTxnOutcome::Committed if seen == 0 && *records > 0 => AnomalyKind::LostWrite,
+            _ if seen > *records => AnomalyKind::Duplicate,
+            _ if seen > 0 && seen < *records => AnomalyKind::PartialTransaction,
             _ => continue,
         };
-        verdict.add(kind, || format!("{seen} of {records} records of transaction {id} ({ending:?}) are visible"));
+        report.add(kind, || format!("{seen} of {records} records of transaction {id} ({outcome:?}) are visible"));
     }
     for (id, seen) in visible {
-        verdict.add(Kind::Foreign, || format!("{seen} records are visible of transaction {id}, which never began"));
+        report.add(AnomalyKind::UnexpectedRecord, || {
+            format!("{seen} records are visible of transaction {id}, which never began")
+        });
     }
     for (partition, input) in &history.inputs {
-        check_copy(&mut verdict, partition, input, history.outputs.get(partition).map_or(&[], Vec::as_slice));
+        check_exactly_once(&mut report, partition, input, history.outputs.get(partition).map_or(&[], Vec::as_slice));
     }
-    verdict
+    report
 }
 
-fn check_copy(verdict: &mut Verdict, partition: &str, input: &[String], output: &[Visible]) {
+fn check_exactly_once(report: &mut CheckReport, partition: &str, input: &[String], output: &[VisibleRecord]) {
     let positions: BTreeMap<&String, usize> = input.iter().zip(0..).collect();
     let (mut copied, mut highest) = (BTreeSet::new(), 0);
-    for Visible { value, .. } in output {
+    for VisibleRecord { value, .. } in output {
         let kind = match positions.get(value) {
-            None => Kind::Foreign,
-            Some(_) if !copied.insert(value) => Kind::Duplicate,
-            Some(position) if *position < highest => Kind::Reordered,
+            None => AnomalyKind::UnexpectedRecord,
+            Some(_) if !copied.insert(value) => AnomalyKind::Duplicate,
+            Some(position) if *position < highest => AnomalyKind::Reordered,
             Some(position) => {
                 highest = *position;
                 continue;
             }
         };
-        verdict.add(kind, || format!("{value} in the copy {partition}"));
+        report.add(kind, || format!("{value} in the copy {partition}"));
     }
     for value in input.iter().filter(|value| !copied.contains(value)) {
-        verdict.add(Kind::Lost, || format!("{value} is missing from the copy {partition}"));
+        report.add(AnomalyKind::LostWrite, || format!("{value} is missing from the copy {partition}"));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Kind, ObservedTxnOutcome, Transaction, TransactionHistory, Visible, check_transactions};
+    use super::{AnomalyKind, ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord, check_transactions};
 
     /// Checks a history in which `a` committed, `b` aborted, and the ending of `c` is unknown. Each transaction wrote
     /// one record to `copy`, whose input is 1 and 2, and one to `side`. A record is its transaction and its value.
-    fn anomalies(copy: &str, side: &str) -> Vec<Kind> {
-        let record = |word: &str| Visible { transaction: word[..1].to_owned(), value: word[1..].to_owned() };
+    fn anomalies(copy: &str, side: &str) -> Vec<AnomalyKind> {
+        let record = |word: &str| VisibleRecord { transaction: word[..1].to_owned(), value: word[1..].to_owned() };
         let output = |name: &str, records: &str| (name.to_owned(), records.split_whitespace().map(record).collect());
         let endings = [
             ("a", ObservedTxnOutcome::Committed),
@@ -104,7 +106,7 @@ mod tests {
             ("c", ObservedTxnOutcome::Unknown),
         ];
         let history = TransactionHistory {
-            transactions: endings.map(|(id, ending)| (id.to_owned(), Transaction { records: 2, ending })).into(),
+            transactions: endings.map(|(id, outcome)| (id.to_owned(), Transaction { records: 2, outcome })).into(),
             outputs: [output("copy", copy), output("side", side)].into(),
             inputs: [("copy".to_owned(), vec!["1".to_owned(), "2".to_owned()])].into(),
         };
@@ -119,17 +121,17 @@ mod tests {
     #[test]
     fn each_anomaly_is_found() {
         for (copy, side, expected) in [
-            ("a1 b2", "ax bx", &[Kind::AbortedRead][..]),
-            ("a1 c2", "ax bx cx", &[Kind::AbortedRead]),
-            ("a1 c2", "cx", &[Kind::Torn]),
-            ("a1 c2", "ax", &[Kind::Torn]),
-            ("c2", "cx", &[Kind::Lost, Kind::Lost]),
-            ("a1", "ax", &[Kind::Lost]),
-            ("a1 c2", "ax ax cx", &[Kind::Duplicate]),
-            ("a1 c1", "ax cx", &[Kind::Duplicate, Kind::Lost]),
-            ("c2 a1", "ax cx", &[Kind::Reordered]),
-            ("a1 c2", "ax cx zx", &[Kind::Foreign]),
-            ("a1 c3", "ax cx", &[Kind::Foreign, Kind::Lost]),
+            ("a1 b2", "ax bx", &[AnomalyKind::AbortedRead][..]),
+            ("a1 c2", "ax bx cx", &[AnomalyKind::AbortedRead]),
+            ("a1 c2", "cx", &[AnomalyKind::PartialTransaction]),
+            ("a1 c2", "ax", &[AnomalyKind::PartialTransaction]),
+            ("c2", "cx", &[AnomalyKind::LostWrite, AnomalyKind::LostWrite]),
+            ("a1", "ax", &[AnomalyKind::LostWrite]),
+            ("a1 c2", "ax ax cx", &[AnomalyKind::Duplicate]),
+            ("a1 c1", "ax cx", &[AnomalyKind::Duplicate, AnomalyKind::LostWrite]),
+            ("c2 a1", "ax cx", &[AnomalyKind::Reordered]),
+            ("a1 c2", "ax cx zx", &[AnomalyKind::UnexpectedRecord]),
+            ("a1 c3", "ax cx", &[AnomalyKind::UnexpectedRecord, AnomalyKind::LostWrite]),
         ] {
             assert_eq!(anomalies(copy, side), expected, "{copy} / {side}");
         }

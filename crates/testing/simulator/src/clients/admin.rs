@@ -3,9 +3,9 @@
 //! It has one operation in flight at a time. If the outcome of a change is unknown, it completes a barrier change and
 //! then describes the topics, which must match the state either before or after the uncertain change.
 
-use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_elsewhere, pick};
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick};
 use crate::model::{Change, Key, Topic};
-use crate::topics::{LEDGER, tiered_configs};
+use crate::topics::{LEDGER_TOPIC, tiered_configs};
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
@@ -30,7 +30,7 @@ const SET: i8 = 0;
 /// The config that barriers change. It is ignored when configs are compared.
 const BARRIER_CONFIG: &str = "file.delete.delay.ms";
 
-enum Sent {
+enum SentRequest {
     Change(Change),
     Delete {
         key: Key,
@@ -39,7 +39,7 @@ enum Sent {
     /// An arbitrary change. Once it succeeds, all earlier changes have either completed or failed.
     Barrier,
     /// A check of whether the connected node has applied the barrier.
-    Arrival,
+    BarrierCheck,
     Topics,
     Configs(BTreeMap<String, Topic>),
 }
@@ -47,18 +47,18 @@ enum Sent {
 /// The admin client.
 pub(crate) struct Admin {
     rng: SeededRng,
-    wire: InFlightRequests<Sent>,
+    in_flight: InFlightRequests<SentRequest>,
     /// Whether the outcome of a change is unknown.
-    is_doubtful: bool,
+    is_outcome_unknown: bool,
     /// Whether the barrier has completed, so that topic metadata is final.
-    is_settled: bool,
+    is_barrier_done: bool,
     /// Whether the connected node has applied the barrier. Only used in a cluster.
-    has_arrived: bool,
-    barriers: u64,
-    rests_until: Monotonic,
+    is_barrier_applied: bool,
+    barrier_count: u64,
+    idle_until: Monotonic,
 }
 
-fn configs_of(topics: &BTreeMap<String, Topic>) -> DescribeConfigsRequest<'static> {
+fn describe_configs_request(topics: &BTreeMap<String, Topic>) -> DescribeConfigsRequest<'static> {
     let resource = |name: &String| DescribeConfigsResource {
         resource_type: RESOURCE_TOPIC,
         resource_name: Cow::Owned(name.clone()),
@@ -88,16 +88,16 @@ impl Admin {
     pub(crate) fn new(rng: SeededRng) -> Admin {
         Admin {
             rng,
-            wire: InFlightRequests::new("admin".to_owned()),
-            is_doubtful: false,
-            is_settled: false,
-            has_arrived: false,
-            barriers: 0,
-            rests_until: Monotonic(0),
+            in_flight: InFlightRequests::new("admin".to_owned()),
+            is_outcome_unknown: false,
+            is_barrier_done: false,
+            is_barrier_applied: false,
+            barrier_count: 0,
+            idle_until: Monotonic(0),
         }
     }
 
-    fn draw(&mut self, cx: &SimClientContext<'_>) -> Option<Change> {
+    fn random_change(&mut self, cx: &SimClientContext<'_>) -> Option<Change> {
         let name = (*pick(&mut self.rng, &NAMES)?).to_owned();
         let Some(topic) = cx.model.topics.get(&name) else {
             let mut configs = BTreeMap::new();
@@ -111,7 +111,9 @@ impl Admin {
         };
         match self.rng.below(6) {
             0 | 1 => Some(Change::Delete { name }),
-            2 if topic.partitions < PARTITIONS_MAX => Some(Change::Grow { name, partitions: topic.partitions + 1 }),
+            2 if topic.partitions < PARTITIONS_MAX => {
+                Some(Change::AddPartitions { name, partitions: topic.partitions + 1 })
+            }
             2 => None,
             _ => {
                 let value = (1_000 + self.rng.below(1_000)).to_string();
@@ -120,7 +122,7 @@ impl Admin {
         }
     }
 
-    fn ask(&mut self, cx: &mut SimClientContext<'_>, change: Change) {
+    fn send_change(&mut self, cx: &mut SimClientContext<'_>, change: Change) {
         match &change {
             Change::Create { name, partitions, configs } => {
                 let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
@@ -140,12 +142,12 @@ impl Admin {
                     timeout_ms: TIMEOUT_MS,
                     ..CreateTopicsRequest::default()
                 };
-                self.wire.send(cx, 7, &request, Sent::Change(change.clone()));
+                self.in_flight.send(cx, 7, &request, SentRequest::Change(change.clone()));
             }
             Change::Delete { name } => {
                 if let Some(topic) = cx.model.topics.get(name).cloned() {
                     for index in 0..PARTITIONS_MAX {
-                        cx.model.log((topic.id, index)).is_doomed = true;
+                        cx.model.log((topic.id, index)).is_being_deleted = true;
                     }
                 }
                 let state =
@@ -155,9 +157,9 @@ impl Admin {
                     timeout_ms: TIMEOUT_MS,
                     ..DeleteTopicsRequest::default()
                 };
-                self.wire.send(cx, 6, &request, Sent::Change(change.clone()));
+                self.in_flight.send(cx, 6, &request, SentRequest::Change(change.clone()));
             }
-            Change::Grow { name, partitions } => {
+            Change::AddPartitions { name, partitions } => {
                 let topic = CreatePartitionsTopic {
                     name: Cow::Borrowed(name.as_str()),
                     count: *partitions,
@@ -169,13 +171,13 @@ impl Admin {
                     timeout_ms: TIMEOUT_MS,
                     ..CreatePartitionsRequest::default()
                 };
-                self.wire.send(cx, 3, &request, Sent::Change(change.clone()));
+                self.in_flight.send(cx, 3, &request, SentRequest::Change(change.clone()));
             }
             Change::Set { name, config, value } => {
-                self.wire.send(cx, 1, &set(name, config, value), Sent::Change(change.clone()));
+                self.in_flight.send(cx, 1, &set(name, config, value), SentRequest::Change(change.clone()));
             }
         }
-        cx.model.topics.ask(change);
+        cx.model.topics.on_change_sent(change);
     }
 
     fn delete_records(&mut self, cx: &mut SimClientContext<'_>) {
@@ -185,9 +187,9 @@ impl Admin {
             .collect();
         let Some((name, key)) = pick(&mut self.rng, &all).cloned() else { return };
         let log = cx.model.log(key);
-        let room = log.seen_end() - log.log_start();
-        let offset = log.log_start() + self.rng.below(room.unsigned_abs() / 2 + 1) as i64;
-        log.deleted_to = log.deleted_to.max(offset);
+        let deletable = log.max_seen_high_watermark() - log.log_start();
+        let offset = log.log_start() + self.rng.below(deletable.unsigned_abs() / 2 + 1) as i64;
+        log.delete_records_offset = log.delete_records_offset.max(offset);
         let request = DeleteRecordsRequest {
             topics: vec![DeleteRecordsTopic {
                 name: Cow::Borrowed(&name),
@@ -201,22 +203,22 @@ impl Admin {
             timeout_ms: TIMEOUT_MS,
             ..DeleteRecordsRequest::default()
         };
-        self.wire.send(cx, 2, &request, Sent::Delete { key, offset });
+        self.in_flight.send(cx, 2, &request, SentRequest::Delete { key, offset });
     }
 
     /// Handles the response to a change. `code` is its error code.
-    fn changed(&mut self, cx: &mut SimClientContext<'_>, change: &Change, code: i16, id: Option<Uuid>) {
+    fn on_change_result(&mut self, cx: &mut SimClientContext<'_>, change: &Change, code: i16, id: Option<Uuid>) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) => {
-                cx.model.seen.metadata_changes += 1;
+                cx.model.counts.metadata_changes += 1;
                 if let (Change::Create { configs, .. }, Some(id)) = (change, id)
                     && configs.contains_key("retention.bytes")
                 {
                     (0..PARTITIONS_MAX).for_each(|index| cx.model.log((id, index)).has_retention = true);
                 }
-                cx.model.topics.confirmed(id);
+                cx.model.topics.on_change_acked(id);
             }
-            Some(ErrorCode::RequestTimedOut | ErrorCode::KafkaStorageError) => self.doubt(),
+            Some(ErrorCode::RequestTimedOut | ErrorCode::KafkaStorageError) => self.mark_outcome_unknown(),
             // A node retries with the next controller if the previous one did not respond, but the previous one may
             // have applied the change.
             Some(
@@ -226,193 +228,200 @@ impl Admin {
                 | ErrorCode::InvalidPartitions
                 // Too few brokers are currently available.
                 | ErrorCode::InvalidReplicationFactor,
-            ) if cx.is_cluster => self.doubt(),
-            other => cx.model.breach(format!("{change:?} was refused with {other:?}")),
+            ) if cx.is_cluster => self.mark_outcome_unknown(),
+            other => cx.model.violation(format!("{change:?} was refused with {other:?}")),
         }
     }
 
-    fn doubt(&mut self) {
-        (self.is_doubtful, self.is_settled, self.has_arrived) = (true, false, false);
+    fn mark_outcome_unknown(&mut self) {
+        (self.is_outcome_unknown, self.is_barrier_done, self.is_barrier_applied) = (true, false, false);
     }
 
     /// Resolves an unknown outcome: sends a barrier, then lists all topics, then describes their configs.
-    fn settle(&mut self, cx: &mut SimClientContext<'_>) {
-        if self.is_settled && cx.is_cluster && !self.has_arrived {
+    fn resolve_unknown_outcome(&mut self, cx: &mut SimClientContext<'_>) {
+        if self.is_barrier_done && cx.is_cluster && !self.is_barrier_applied {
             let topics = BTreeMap::from([(STATIC_TOPICS[0].to_owned(), Topic::default())]);
-            return self.wire.send(cx, 4, &configs_of(&topics), Sent::Arrival);
+            return self.in_flight.send(cx, 4, &describe_configs_request(&topics), SentRequest::BarrierCheck);
         }
-        if self.is_settled {
-            return self.look(cx);
+        if self.is_barrier_done {
+            return self.request_metadata(cx);
         }
-        self.barriers += 1;
-        self.wire.send(cx, 1, &set(STATIC_TOPICS[0], BARRIER_CONFIG, &self.barrier()), Sent::Barrier);
+        self.barrier_count += 1;
+        self.in_flight.send(cx, 1, &set(STATIC_TOPICS[0], BARRIER_CONFIG, &self.barrier_value()), SentRequest::Barrier);
     }
 
     /// Returns the config value set by the latest barrier.
-    fn barrier(&self) -> String {
-        (60_000 + self.barriers).to_string()
+    fn barrier_value(&self) -> String {
+        (60_000 + self.barrier_count).to_string()
     }
 
-    fn saw_barrier(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
+    fn on_barrier_check(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
         match decode::<DescribeConfigsRequest<'_>>(frame, version) {
-            Ok(answer) => {
-                let mut configs = answer.results.iter().flat_map(|result| &result.configs);
+            Ok(response) => {
+                let mut configs = response.results.iter().flat_map(|result| &result.configs);
                 let value =
                     configs.find(|config| config.name == BARRIER_CONFIG).and_then(|config| config.value.clone());
-                self.has_arrived = value.as_deref() == Some(&*self.barrier());
+                self.is_barrier_applied = value.as_deref() == Some(&*self.barrier_value());
             }
-            Err(what) => cx.model.breach(what),
+            Err(reason) => cx.model.violation(reason),
         }
     }
 
-    fn look(&mut self, cx: &mut SimClientContext<'_>) {
-        self.wire.send(cx, 12, &MetadataRequest { topics: None, ..MetadataRequest::default() }, Sent::Topics);
+    fn request_metadata(&mut self, cx: &mut SimClientContext<'_>) {
+        self.in_flight.send(
+            cx,
+            12,
+            &MetadataRequest { topics: None, ..MetadataRequest::default() },
+            SentRequest::Topics,
+        );
     }
 
-    fn saw_topics(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
-        let answer = match decode::<MetadataRequest<'_>>(frame, version) {
-            Ok(answer) => answer,
-            Err(what) => return cx.model.breach(what),
+    fn on_metadata_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
+        let response = match decode::<MetadataRequest<'_>>(frame, version) {
+            Ok(response) => response,
+            Err(reason) => return cx.model.violation(reason),
         };
         let mut topics = BTreeMap::new();
-        for topic in answer.topics.iter().filter(|topic| !topic.is_internal) {
+        for topic in response.topics.iter().filter(|topic| !topic.is_internal) {
             let name = topic.name.as_deref().unwrap_or_default().to_owned();
-            if name == LEDGER || name == remote_log::METADATA_TOPIC {
+            if name == LEDGER_TOPIC || name == remote_log::METADATA_TOPIC {
                 continue;
             }
             let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
             topics.insert(name, Topic { id: topic.topic_id, partitions, configs: BTreeMap::new() });
         }
-        let request = configs_of(&topics);
-        self.wire.send(cx, 4, &request, Sent::Configs(topics));
+        let request = describe_configs_request(&topics);
+        self.in_flight.send(cx, 4, &request, SentRequest::Configs(topics));
     }
 
-    fn saw_configs(
+    fn on_configs_response(
         &mut self,
         cx: &mut SimClientContext<'_>,
         mut topics: BTreeMap<String, Topic>,
         frame: &[u8],
         version: i16,
     ) {
-        let answer = match decode::<DescribeConfigsRequest<'_>>(frame, version) {
-            Ok(answer) => answer,
-            Err(what) => return cx.model.breach(what),
+        let response = match decode::<DescribeConfigsRequest<'_>>(frame, version) {
+            Ok(response) => response,
+            Err(reason) => return cx.model.violation(reason),
         };
-        for result in &answer.results {
+        for result in &response.results {
             let Some(topic) = topics.get_mut(&*result.resource_name) else { continue };
-            let own = result.configs.iter().filter(|config| config.config_source == SOURCE_TOPIC);
-            for config in own.filter(|config| config.name != BARRIER_CONFIG) {
+            let overrides = result.configs.iter().filter(|config| config.config_source == SOURCE_TOPIC);
+            for config in overrides.filter(|config| config.name != BARRIER_CONFIG) {
                 let value = config.value.as_deref().unwrap_or_default().to_owned();
                 topic.configs.insert(config.name.to_string(), value);
             }
         }
-        let found = cx.model.topics.looked_up(&topics);
+        let found = cx.model.topics.check_listing(&topics);
         cx.model.check(found);
         for topic in topics.values().filter(|topic| topic.configs.contains_key("retention.bytes")) {
             (0..PARTITIONS_MAX).for_each(|index| cx.model.log((topic.id, index)).has_retention = true);
         }
-        self.is_doubtful = false;
+        self.is_outcome_unknown = false;
     }
 
-    fn answered_change(&mut self, cx: &mut SimClientContext<'_>, change: &Change, frame: &[u8], version: i16) {
-        let said = match change {
+    fn on_change_response(&mut self, cx: &mut SimClientContext<'_>, change: &Change, frame: &[u8], version: i16) {
+        let result = match change {
             Change::Create { .. } => decode::<CreateTopicsRequest<'_>>(frame, version)
-                .map(|answer| answer.topics.first().map(|topic| (topic.error_code, Some(topic.topic_id)))),
+                .map(|response| response.topics.first().map(|topic| (topic.error_code, Some(topic.topic_id)))),
             Change::Delete { .. } => decode::<DeleteTopicsRequest<'_>>(frame, version)
-                .map(|answer| answer.responses.first().map(|topic| (topic.error_code, None))),
-            Change::Grow { .. } => decode::<CreatePartitionsRequest<'_>>(frame, version)
-                .map(|answer| answer.results.first().map(|topic| (topic.error_code, None))),
+                .map(|response| response.responses.first().map(|topic| (topic.error_code, None))),
+            Change::AddPartitions { .. } => decode::<CreatePartitionsRequest<'_>>(frame, version)
+                .map(|response| response.results.first().map(|topic| (topic.error_code, None))),
             Change::Set { .. } => decode::<IncrementalAlterConfigsRequest<'_>>(frame, version)
-                .map(|answer| answer.responses.first().map(|resource| (resource.error_code, None))),
+                .map(|response| response.responses.first().map(|resource| (resource.error_code, None))),
         };
-        match said {
-            Ok(Some((code, id))) => self.changed(cx, change, code, id),
-            Ok(None) => cx.model.breach(format!("{change:?} was answered without its topic")),
-            Err(what) => cx.model.breach(what),
+        match result {
+            Ok(Some((code, id))) => self.on_change_result(cx, change, code, id),
+            Ok(None) => cx.model.violation(format!("{change:?} was answered without its topic")),
+            Err(reason) => cx.model.violation(reason),
         }
     }
 
-    fn answered_deletion(&mut self, cx: &mut SimClientContext<'_>, key: Key, offset: i64, frame: &[u8], version: i16) {
-        let answer = match decode::<DeleteRecordsRequest<'_>>(frame, version) {
-            Ok(answer) => answer,
-            Err(what) => return cx.model.breach(what),
+    fn on_delete_records(&mut self, cx: &mut SimClientContext<'_>, key: Key, offset: i64, frame: &[u8], version: i16) {
+        let response = match decode::<DeleteRecordsRequest<'_>>(frame, version) {
+            Ok(response) => response,
+            Err(reason) => return cx.model.violation(reason),
         };
-        let Some(partition) = answer.topics.first().and_then(|topic| topic.partitions.first()) else {
-            return cx.model.breach("DeleteRecords was answered without its partition".to_owned());
+        let Some(partition) = response.topics.first().and_then(|topic| topic.partitions.first()) else {
+            return cx.model.violation("DeleteRecords was answered without its partition".to_owned());
         };
         match ErrorCode::from_code(partition.error_code) {
             Some(ErrorCode::None) => {
-                cx.model.seen.deletions += 1;
+                cx.model.counts.deletions += 1;
                 if partition.low_watermark < offset {
                     let low = partition.low_watermark;
-                    return cx.model.breach(format!("DeleteRecords before {offset} left the log start at {low}"));
+                    return cx.model.violation(format!("DeleteRecords before {offset} left the log start at {low}"));
                 }
                 cx.model.log(key).deleted(partition.low_watermark);
             }
             Some(ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut) => {}
-            code if is_elsewhere(cx, code) => {}
+            code if is_stale_metadata_error(cx, code) => {}
             // A new leader's high watermark takes time to catch up.
             Some(ErrorCode::OffsetOutOfRange) if cx.is_cluster => {}
-            other => cx.model.breach(format!("DeleteRecords before {offset} was refused with {other:?}")),
+            other => cx.model.violation(format!("DeleteRecords before {offset} was refused with {other:?}")),
         }
     }
 }
 
 impl Client for Admin {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
-        self.wire.check_patience(cx);
-        if cx.disconnect || self.wire.len() > 0 || cx.now < self.rests_until {
+        self.in_flight.check_timeout(cx);
+        if cx.disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
             return;
         }
-        self.rests_until = cx.now.plus_millis(self.rng.below(400) as i64);
-        if self.is_doubtful {
-            return self.settle(cx);
+        self.idle_until = cx.now.plus_millis(self.rng.below(400) as i64);
+        if self.is_outcome_unknown {
+            return self.resolve_unknown_outcome(cx);
         }
         if cx.is_ending {
             return;
         }
         match self.rng.below(8) {
             // In a cluster, the connected node may not have applied the latest change yet.
-            0 if cx.is_cluster => self.doubt(),
-            0 => self.look(cx),
+            0 if cx.is_cluster => self.mark_outcome_unknown(),
+            0 => self.request_metadata(cx),
             1 | 2 => self.delete_records(cx),
             _ => {
-                if let Some(change) = self.draw(cx) {
-                    self.ask(cx, change);
+                if let Some(change) = self.random_change(cx) {
+                    self.send_change(cx, change);
                 }
             }
         }
     }
 
-    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.wire.next() else { return };
+    fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
+        let Some((version, sent)) = self.in_flight.next() else { return };
         match sent {
-            Sent::Change(change) => self.answered_change(cx, &change, frame, version),
-            Sent::Delete { key, offset } => self.answered_deletion(cx, key, offset, frame, version),
-            Sent::Barrier => match decode::<IncrementalAlterConfigsRequest<'_>>(frame, version) {
-                Ok(answer) => self.is_settled = answer.responses.iter().all(|resource| resource.error_code == 0),
-                Err(what) => cx.model.breach(what),
+            SentRequest::Change(change) => self.on_change_response(cx, &change, frame, version),
+            SentRequest::Delete { key, offset } => self.on_delete_records(cx, key, offset, frame, version),
+            SentRequest::Barrier => match decode::<IncrementalAlterConfigsRequest<'_>>(frame, version) {
+                Ok(response) => {
+                    self.is_barrier_done = response.responses.iter().all(|resource| resource.error_code == 0)
+                }
+                Err(reason) => cx.model.violation(reason),
             },
-            Sent::Arrival => self.saw_barrier(cx, frame, version),
-            Sent::Topics => self.saw_topics(cx, frame, version),
-            Sent::Configs(topics) => self.saw_configs(cx, topics, frame, version),
+            SentRequest::BarrierCheck => self.on_barrier_check(cx, frame, version),
+            SentRequest::Topics => self.on_metadata_response(cx, frame, version),
+            SentRequest::Configs(topics) => self.on_configs_response(cx, topics, frame, version),
         }
     }
 
-    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
-        if self.wire.drain().iter().any(|sent| matches!(sent, Sent::Change(_))) {
-            self.doubt();
+    fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
+        if self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Change(_))) {
+            self.mark_outcome_unknown();
         }
         // A lost barrier must be resent, and the next connection may go to another node.
-        (self.is_settled, self.has_arrived) = (false, false);
-        self.rests_until = cx.now.plus_millis(self.rng.below(300) as i64);
+        (self.is_barrier_done, self.is_barrier_applied) = (false, false);
+        self.idle_until = cx.now.plus_millis(self.rng.below(300) as i64);
     }
 
-    fn waits_for(&self) -> Option<String> {
-        (self.wire.len() > 0 || self.is_doubtful).then(|| "the admin waits for a reply".to_owned())
+    fn pending_work(&self) -> Option<String> {
+        (self.in_flight.len() > 0 || self.is_outcome_unknown).then(|| "the admin waits for a reply".to_owned())
     }
 
-    fn may_be_late(&self) -> bool {
+    fn tolerates_late_requests(&self) -> bool {
         // A late request would make the topic state impossible to determine.
         false
     }

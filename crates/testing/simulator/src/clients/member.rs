@@ -66,11 +66,11 @@ fn partitions(cx: &SimClientContext<'_>) -> i32 {
 /// Returns the highest end offset observed for a partition of [`TOPIC`].
 fn position(cx: &mut SimClientContext<'_>, partition: i32) -> Option<i64> {
     let id = cx.model.topics.get(TOPIC)?.id;
-    Some(cx.model.log((id, partition)).seen_end())
+    Some(cx.model.log((id, partition)).max_seen_high_watermark())
 }
 
 /// Returns whether a coordinator error is retriable.
-fn is_passing(code: Option<ErrorCode>) -> bool {
+fn is_retriable(code: Option<ErrorCode>) -> bool {
     matches!(
         code,
         Some(
@@ -84,91 +84,97 @@ fn is_passing(code: Option<ErrorCode>) -> bool {
 
 /// Applies an OffsetCommit response to the model and returns its error code. Shared by all committing clients.
 fn committed(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16, handle: &Handle) -> Option<ErrorCode> {
-    let answer = match decode::<OffsetCommitRequest<'_>>(frame, version) {
-        Ok(answer) => answer,
-        Err(what) => {
-            cx.model.breach(what);
+    let response = match decode::<OffsetCommitRequest<'_>>(frame, version) {
+        Ok(response) => response,
+        Err(reason) => {
+            cx.model.violation(reason);
             return None;
         }
     };
-    let code = answer.topics.first().and_then(|topic| topic.partitions.first()).map(|partition| partition.error_code);
+    let code = response.topics.first().and_then(|topic| topic.partitions.first()).map(|partition| partition.error_code);
     let code = code.and_then(ErrorCode::from_code);
     match code {
         Some(ErrorCode::None) => {
-            cx.model.seen.commits += 1;
-            cx.model.groups.confirm(handle, cx.step);
+            cx.model.counts.commits += 1;
+            cx.model.groups.on_commit_acked(handle, cx.step);
         }
         Some(
             ErrorCode::IllegalGeneration
             | ErrorCode::UnknownMemberId
             | ErrorCode::RebalanceInProgress
             | ErrorCode::CoordinatorLoadInProgress,
-        ) => cx.model.groups.refuse(handle),
+        ) => cx.model.groups.on_commit_rejected(handle),
         Some(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::KafkaStorageError) => {}
-        other => cx.model.breach(format!("OffsetCommit was refused with {other:?}")),
+        other => cx.model.violation(format!("OffsetCommit was refused with {other:?}")),
     }
     code
 }
 
 /// Checks an OffsetFetch response against the model.
-pub(crate) fn looked_up(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16, group: &str, asked: u64) {
-    let answer = match decode::<OffsetFetchRequest<'_>>(frame, version) {
-        Ok(answer) => answer,
-        Err(what) => return cx.model.breach(what),
+pub(crate) fn on_offset_fetch(
+    cx: &mut SimClientContext<'_>,
+    frame: &[u8],
+    version: i16,
+    group: &str,
+    requested_at: u64,
+) {
+    let response = match decode::<OffsetFetchRequest<'_>>(frame, version) {
+        Ok(response) => response,
+        Err(reason) => return cx.model.violation(reason),
     };
-    let Some(found) = answer.groups.first() else {
-        return cx.model.breach("OffsetFetch was answered without its group".to_owned());
+    let Some(found) = response.groups.first() else {
+        return cx.model.violation("OffsetFetch was answered without its group".to_owned());
     };
     match ErrorCode::from_code(found.error_code) {
         Some(ErrorCode::None) => {}
-        code if is_passing(code) => return,
-        other => return cx.model.breach(format!("OffsetFetch was refused with {other:?}")),
+        code if is_retriable(code) => return,
+        other => return cx.model.violation(format!("OffsetFetch was refused with {other:?}")),
     }
     for partition in found.topics.iter().flat_map(|topic| &topic.partitions) {
         let tag = partition.metadata.as_deref().unwrap_or_default();
         let found = (partition.committed_offset, tag);
-        let result = cx.model.groups.read(group, TOPIC, partition.partition_index, found, asked);
+        let result = cx.model.groups.read(group, TOPIC, partition.partition_index, found, requested_at);
         cx.model.check(result);
     }
 }
 
-enum Sent {
+enum SentRequest {
     Join,
     Sync(i32),
     Heartbeat,
     Leave,
     Commit(Handle),
-    Look(u64),
+    OffsetFetch(u64),
 }
 
 enum State {
-    Out,
+    Unjoined,
     Joining,
     /// JoinGroup has completed and SyncGroup is next. Holds the generation and, on the leader, the assignment.
     Joined(i32, Vec<(String, Vec<i32>)>),
     Syncing,
-    In(i32, Vec<i32>),
+    Stable(i32, Vec<i32>),
 }
 
 /// A member of the group.
 pub(crate) struct Member {
     rng: SeededRng,
-    wire: InFlightRequests<Sent>,
+    in_flight: InFlightRequests<SentRequest>,
     id: String,
     state: State,
-    rests_until: Monotonic,
-    heartbeat_at: Monotonic,
+    idle_until: Monotonic,
+    next_heartbeat: Monotonic,
 }
 
 impl Member {
     pub(crate) fn new(number: usize, rng: SeededRng) -> Member {
         Member {
             rng,
-            wire: InFlightRequests::new(format!("member-{number}")),
+            in_flight: InFlightRequests::new(format!("member-{number}")),
             id: String::new(),
-            state: State::Out,
-            rests_until: Monotonic(0),
-            heartbeat_at: Monotonic(0),
+            state: State::Unjoined,
+            idle_until: Monotonic(0),
+            next_heartbeat: Monotonic(0),
         }
     }
 
@@ -187,11 +193,11 @@ impl Member {
             ..JoinGroupRequest::default()
         };
         self.state = State::Joining;
-        self.wire.send(cx, 7, &request, Sent::Join);
+        self.in_flight.send(cx, 7, &request, SentRequest::Join);
     }
 
-    fn sync(&mut self, cx: &mut SimClientContext<'_>, generation: i32, deal: &[(String, Vec<i32>)]) {
-        let assignments = deal.iter().map(|(member, partitions)| SyncGroupRequestAssignment {
+    fn sync(&mut self, cx: &mut SimClientContext<'_>, generation: i32, assignment: &[(String, Vec<i32>)]) {
+        let assignments = assignment.iter().map(|(member, partitions)| SyncGroupRequestAssignment {
             member_id: Cow::Borrowed(member.as_str()),
             assignment: Cow::Owned(partitions.iter().flat_map(|partition| partition.to_be_bytes()).collect()),
             ..SyncGroupRequestAssignment::default()
@@ -206,19 +212,19 @@ impl Member {
             ..SyncGroupRequest::default()
         };
         self.state = State::Syncing;
-        self.wire.send(cx, 5, &request, Sent::Sync(generation));
+        self.in_flight.send(cx, 5, &request, SentRequest::Sync(generation));
     }
 
-    fn act_within(&mut self, cx: &mut SimClientContext<'_>, generation: i32, owned: &[i32]) {
-        if cx.now >= self.heartbeat_at {
-            self.heartbeat_at = cx.now.plus_millis(2_000);
+    fn act_when_stable(&mut self, cx: &mut SimClientContext<'_>, generation: i32, owned: &[i32]) {
+        if cx.now >= self.next_heartbeat {
+            self.next_heartbeat = cx.now.plus_millis(2_000);
             let request = HeartbeatRequest {
                 group_id: Cow::Borrowed(GROUP),
                 generation_id: generation,
                 member_id: Cow::Owned(self.id.clone()),
                 ..HeartbeatRequest::default()
             };
-            return self.wire.send(cx, 4, &request, Sent::Heartbeat);
+            return self.in_flight.send(cx, 4, &request, SentRequest::Heartbeat);
         }
         match self.rng.below(40) {
             0 if !cx.is_ending => {
@@ -228,127 +234,129 @@ impl Member {
                     members: vec![member],
                     ..LeaveGroupRequest::default()
                 };
-                self.wire.send(cx, 5, &request, Sent::Leave);
+                self.in_flight.send(cx, 5, &request, SentRequest::Leave);
             }
             1..=12 if !owned.is_empty() && !cx.is_ending => {
                 let partition = owned[self.rng.below(owned.len() as u64) as usize];
                 let Some(offset) = position(cx, partition) else { return };
-                let (handle, tag) = cx.model.groups.ask(GROUP, TOPIC, partition, offset, cx.step);
+                let (handle, tag) = cx.model.groups.on_commit_sent(GROUP, TOPIC, partition, offset, cx.step);
                 let request = commit(GROUP, (generation, &self.id), partition, offset, &tag);
-                self.wire.send(cx, COMMIT_VERSION, &request, Sent::Commit(handle));
+                self.in_flight.send(cx, COMMIT_VERSION, &request, SentRequest::Commit(handle));
             }
             13..=16 if !cx.is_ending => {
                 let request = fetch_offsets(GROUP, partitions(cx));
-                self.wire.send(cx, FETCH_VERSION, &request, Sent::Look(cx.step));
+                self.in_flight.send(cx, FETCH_VERSION, &request, SentRequest::OffsetFetch(cx.step));
             }
-            _ => self.rests_until = cx.now.plus_millis(self.rng.below(300) as i64),
+            _ => self.idle_until = cx.now.plus_millis(self.rng.below(300) as i64),
         }
     }
 
-    fn joined(&mut self, cx: &mut SimClientContext<'_>, answer: &JoinGroupResponse<'_>) {
-        match ErrorCode::from_code(answer.error_code) {
+    fn on_join_response(&mut self, cx: &mut SimClientContext<'_>, response: &JoinGroupResponse<'_>) {
+        match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
-                self.id = answer.member_id.to_string();
-                let mut deal: Vec<(String, Vec<i32>)> =
-                    answer.members.iter().map(|member| (member.member_id.to_string(), Vec::new())).collect();
-                if answer.leader == answer.member_id && !deal.is_empty() {
+                self.id = response.member_id.to_string();
+                let mut assignments: Vec<(String, Vec<i32>)> =
+                    response.members.iter().map(|member| (member.member_id.to_string(), Vec::new())).collect();
+                if response.leader == response.member_id && !assignments.is_empty() {
                     for partition in 0..partitions(cx) {
-                        let to = partition as usize % deal.len();
-                        deal[to].1.push(partition);
+                        let to = partition as usize % assignments.len();
+                        assignments[to].1.push(partition);
                     }
                 }
-                self.state = State::Joined(answer.generation_id, deal);
+                self.state = State::Joined(response.generation_id, assignments);
             }
             Some(ErrorCode::MemberIdRequired) => {
-                self.id = answer.member_id.to_string();
-                self.state = State::Out;
+                self.id = response.member_id.to_string();
+                self.state = State::Unjoined;
             }
-            code => self.lost(cx, code, "JoinGroup"),
+            code => self.on_rejoin_error(cx, code, "JoinGroup"),
         }
     }
 
     /// Handles an error that requires rejoining: the member was removed, or the group is rebalancing.
-    fn lost(&mut self, cx: &mut SimClientContext<'_>, code: Option<ErrorCode>, api: &str) {
+    fn on_rejoin_error(&mut self, cx: &mut SimClientContext<'_>, code: Option<ErrorCode>, api: &str) {
         match code {
             Some(ErrorCode::UnknownMemberId) => self.id.clear(),
             Some(ErrorCode::IllegalGeneration | ErrorCode::KafkaStorageError) => {}
-            code if is_passing(code) => {}
-            other => cx.model.breach(format!("{api} was refused with {other:?}")),
+            code if is_retriable(code) => {}
+            other => cx.model.violation(format!("{api} was refused with {other:?}")),
         }
-        self.state = State::Out;
-        self.rests_until = cx.now.plus_millis(self.rng.below(200) as i64);
+        self.state = State::Unjoined;
+        self.idle_until = cx.now.plus_millis(self.rng.below(200) as i64);
     }
 
-    fn synced(&mut self, cx: &mut SimClientContext<'_>, generation: i32, assignment: &[u8]) {
+    fn on_sync_response(&mut self, cx: &mut SimClientContext<'_>, generation: i32, assignment: &[u8]) {
         let owned: Vec<i32> = assignment
             .chunks_exact(4)
             .filter_map(|four| four.first_chunk::<4>())
             .map(|four| i32::from_be_bytes(*four))
             .collect();
-        cx.model.seen.assignments += 1;
+        cx.model.counts.assignments += 1;
         for partition in &owned {
-            let found = cx.model.groups.own(GROUP, generation, *partition, &self.id);
+            let found = cx.model.groups.record_assignment(GROUP, generation, *partition, &self.id);
             cx.model.check(found);
         }
-        self.state = State::In(generation, owned);
+        self.state = State::Stable(generation, owned);
     }
 }
 
 impl Client for Member {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
-        self.wire.check_patience(cx);
-        if cx.disconnect || self.wire.len() > 0 || cx.now < self.rests_until || partitions(cx) == 0 {
+        self.in_flight.check_timeout(cx);
+        if cx.disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until || partitions(cx) == 0 {
             return;
         }
-        match std::mem::replace(&mut self.state, State::Out) {
-            State::Out | State::Joining | State::Syncing => self.join(cx),
-            State::Joined(generation, deal) => self.sync(cx, generation, &deal),
-            State::In(generation, owned) => {
-                self.act_within(cx, generation, &owned);
-                self.state = State::In(generation, owned);
+        match std::mem::replace(&mut self.state, State::Unjoined) {
+            State::Unjoined | State::Joining | State::Syncing => self.join(cx),
+            State::Joined(generation, assignments) => self.sync(cx, generation, &assignments),
+            State::Stable(generation, owned) => {
+                self.act_when_stable(cx, generation, &owned);
+                self.state = State::Stable(generation, owned);
             }
         }
     }
 
-    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.wire.next() else { return };
+    fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
+        let Some((version, sent)) = self.in_flight.next() else { return };
         let code = match sent {
-            Sent::Join => match decode::<JoinGroupRequest<'_>>(frame, version) {
-                Ok(answer) => return self.joined(cx, &answer),
-                Err(what) => return cx.model.breach(what),
+            SentRequest::Join => match decode::<JoinGroupRequest<'_>>(frame, version) {
+                Ok(response) => return self.on_join_response(cx, &response),
+                Err(reason) => return cx.model.violation(reason),
             },
-            Sent::Sync(generation) => match decode::<SyncGroupRequest<'_>>(frame, version) {
-                Ok(answer) if answer.error_code == 0 => return self.synced(cx, generation, &answer.assignment),
-                Ok(answer) => ErrorCode::from_code(answer.error_code),
-                Err(what) => return cx.model.breach(what),
+            SentRequest::Sync(generation) => match decode::<SyncGroupRequest<'_>>(frame, version) {
+                Ok(response) if response.error_code == 0 => {
+                    return self.on_sync_response(cx, generation, &response.assignment);
+                }
+                Ok(response) => ErrorCode::from_code(response.error_code),
+                Err(reason) => return cx.model.violation(reason),
             },
-            Sent::Heartbeat => match decode::<HeartbeatRequest<'_>>(frame, version) {
-                Ok(answer) => ErrorCode::from_code(answer.error_code),
-                Err(what) => return cx.model.breach(what),
+            SentRequest::Heartbeat => match decode::<HeartbeatRequest<'_>>(frame, version) {
+                Ok(response) => ErrorCode::from_code(response.error_code),
+                Err(reason) => return cx.model.violation(reason),
             },
-            Sent::Leave => {
+            SentRequest::Leave => {
                 self.id.clear();
-                self.state = State::Out;
+                self.state = State::Unjoined;
                 return;
             }
-            Sent::Commit(handle) => committed(cx, frame, version, &handle),
-            Sent::Look(asked) => return looked_up(cx, frame, version, GROUP, asked),
+            SentRequest::Commit(handle) => committed(cx, frame, version, &handle),
+            SentRequest::OffsetFetch(requested_at) => return on_offset_fetch(cx, frame, version, GROUP, requested_at),
         };
         if code != Some(ErrorCode::None) {
-            self.lost(cx, code, "a member's request");
+            self.on_rejoin_error(cx, code, "a member's request");
         }
     }
 
-    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
-        drop(self.wire.drain());
-        self.state = State::Out;
-        self.rests_until = cx.now.plus_millis(self.rng.below(500) as i64);
+    fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
+        drop(self.in_flight.drain());
+        self.state = State::Unjoined;
+        self.idle_until = cx.now.plus_millis(self.rng.below(500) as i64);
     }
 
-    fn waits_for(&self) -> Option<String> {
+    fn pending_work(&self) -> Option<String> {
         match self.state {
-            State::In(..) => None,
-            _ => Some(format!("{} is not in its group", self.wire.name)),
+            State::Stable(..) => None,
+            _ => Some(format!("{} is not in its group", self.in_flight.name)),
         }
     }
 }
@@ -357,8 +365,8 @@ impl Client for Member {
 pub(crate) struct SimOffsetCommitter {
     rng: SeededRng,
     group: String,
-    wire: InFlightRequests<Sent>,
-    rests_until: Monotonic,
+    in_flight: InFlightRequests<SentRequest>,
+    idle_until: Monotonic,
 }
 
 impl SimOffsetCommitter {
@@ -366,49 +374,51 @@ impl SimOffsetCommitter {
         SimOffsetCommitter {
             rng,
             group: format!("solo-{number}"),
-            wire: InFlightRequests::new(format!("committer-{number}")),
-            rests_until: Monotonic(0),
+            in_flight: InFlightRequests::new(format!("committer-{number}")),
+            idle_until: Monotonic(0),
         }
     }
 }
 
 impl Client for SimOffsetCommitter {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
-        self.wire.check_patience(cx);
+        self.in_flight.check_timeout(cx);
         let count = partitions(cx);
-        if cx.disconnect || cx.is_ending || self.wire.len() > 1 || cx.now < self.rests_until || count == 0 {
+        if cx.disconnect || cx.is_ending || self.in_flight.len() > 1 || cx.now < self.idle_until || count == 0 {
             return;
         }
-        self.rests_until = cx.now.plus_millis(self.rng.below(100) as i64);
+        self.idle_until = cx.now.plus_millis(self.rng.below(100) as i64);
         if self.rng.below(3) == 0 {
             let request = fetch_offsets(&self.group, count);
-            return self.wire.send(cx, FETCH_VERSION, &request, Sent::Look(cx.step));
+            return self.in_flight.send(cx, FETCH_VERSION, &request, SentRequest::OffsetFetch(cx.step));
         }
         let partition = self.rng.below(u64::from(count.unsigned_abs())) as i32;
         let Some(offset) = position(cx, partition) else { return };
-        let (handle, tag) = cx.model.groups.ask(&self.group, TOPIC, partition, offset, cx.step);
-        self.wire.send(
+        let (handle, tag) = cx.model.groups.on_commit_sent(&self.group, TOPIC, partition, offset, cx.step);
+        self.in_flight.send(
             cx,
             COMMIT_VERSION,
             &commit(&self.group, (-1, ""), partition, offset, &tag),
-            Sent::Commit(handle),
+            SentRequest::Commit(handle),
         );
     }
 
-    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        match self.wire.next() {
-            Some((version, Sent::Commit(handle))) => drop(committed(cx, frame, version, &handle)),
-            Some((version, Sent::Look(asked))) => looked_up(cx, frame, version, &self.group, asked),
+    fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
+        match self.in_flight.next() {
+            Some((version, SentRequest::Commit(handle))) => drop(committed(cx, frame, version, &handle)),
+            Some((version, SentRequest::OffsetFetch(requested_at))) => {
+                on_offset_fetch(cx, frame, version, &self.group, requested_at)
+            }
             Some(_) | None => {}
         }
     }
 
-    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
-        drop(self.wire.drain());
-        self.rests_until = cx.now.plus_millis(self.rng.below(300) as i64);
+    fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
+        drop(self.in_flight.drain());
+        self.idle_until = cx.now.plus_millis(self.rng.below(300) as i64);
     }
 
-    fn waits_for(&self) -> Option<String> {
-        (self.wire.len() > 0).then(|| format!("{} waits for a reply", self.wire.name))
+    fn pending_work(&self) -> Option<String> {
+        (self.in_flight.len() > 0).then(|| format!("{} waits for a reply", self.in_flight.name))
     }
 }

@@ -2,8 +2,8 @@
 //! with the same sequence numbers until they are acknowledged. Without idempotence, it sends each batch once.
 
 use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, pick};
-use crate::controls::Control;
 use crate::model::Key;
+use crate::negative_controls::Control;
 use crate::options::Options;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use types::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng};
 
 /// The maximum number of in-flight batches: Kafka's limit for idempotent producers.
-const IN_FLIGHT_MAX: usize = 5;
+const MAX_IN_FLIGHT: usize = 5;
 /// The Produce versions in use: one with topic IDs, and an older one with topic names.
 const VERSIONS: [i16; 2] = [13, 9];
 
@@ -30,39 +30,39 @@ struct Batch {
     /// Whether the batch has been sent before.
     is_retry: bool,
     /// Whether the partition had no known records when the batch was created.
-    is_first: bool,
+    is_first_in_partition: bool,
     /// The number of node process exits before the batch was created.
-    ends_before: u64,
+    prior_node_exits: u64,
     /// The disk space shortage marker at the time the batch was created.
-    shortages_mark: u64,
+    disk_full_mark: u64,
 }
 
-enum Sent {
+enum SentRequest {
     Init,
     Batch(Batch),
 }
 
 /// A producer.
 pub(crate) struct Producer {
-    number: usize,
+    client_index: usize,
     rng: SeededRng,
-    wire: InFlightRequests<Sent>,
+    in_flight: InFlightRequests<SentRequest>,
     version: i16,
     idempotent: bool,
     acks: i16,
     /// The producer ID and epoch, once initialized.
     id: Option<(i64, i16)>,
     sequences: BTreeMap<Key, i32>,
-    orders: u64,
+    record_counter: u64,
     /// Batches to retry, in order.
-    again: VecDeque<Batch>,
+    retry_queue: VecDeque<Batch>,
     /// The end of the current backoff.
-    rests_until: Monotonic,
+    backoff_until: Monotonic,
 }
 
 impl Producer {
     /// Creates a producer. In a cluster it always uses acks=all, because other batches may be lost with their leader.
-    pub(crate) fn new(number: usize, options: &Options, mut rng: SeededRng) -> Producer {
+    pub(crate) fn new(client_index: usize, options: &Options, mut rng: SeededRng) -> Producer {
         let is_cluster = options.nodes > 1;
         let idempotent = rng.below(3) != 0;
         let version = if options.has_old_producers() { VERSIONS[rng.below(2) as usize] } else { VERSIONS[0] };
@@ -73,22 +73,22 @@ impl Producer {
             _ => -1,
         };
         Producer {
-            number,
+            client_index,
             rng,
-            wire: InFlightRequests::new(format!("producer-{number}")),
+            in_flight: InFlightRequests::new(format!("producer-{client_index}")),
             version,
             idempotent,
             acks,
             id: None,
             sequences: BTreeMap::new(),
-            orders: 0,
-            again: VecDeque::new(),
-            rests_until: Monotonic(0),
+            record_counter: 0,
+            retry_queue: VecDeque::new(),
+            backoff_until: Monotonic(0),
         }
     }
 
-    fn rest(&mut self, cx: &SimClientContext<'_>) {
-        self.rests_until = cx.now.plus_millis(10 + self.rng.below(200) as i64);
+    fn back_off(&mut self, cx: &SimClientContext<'_>) {
+        self.backoff_until = cx.now.plus_millis(10 + self.rng.below(200) as i64);
     }
 
     fn new_batch(&mut self, cx: &mut SimClientContext<'_>) -> Option<Batch> {
@@ -116,11 +116,11 @@ impl Producer {
         // Occasionally exceed the size that is copied into a response, so that a fetch is sent from the file.
         let padding = if self.rng.below(6) == 0 { 4_000 } else { self.rng.below(300) as usize };
         for value in &values {
-            self.orders += 1;
-            cx.model.log(key).write(*value, (self.number, id), self.orders, self.idempotent);
+            self.record_counter += 1;
+            cx.model.log(key).write(*value, (self.client_index, id), self.record_counter, self.idempotent);
             let mut bytes = value.to_be_bytes().to_vec();
             bytes.resize(8 + padding, b'.');
-            builder.append(&NewRecord { timestamp: cx.wall, value: Some(&bytes), ..NewRecord::default() });
+            builder.append(&NewRecord { timestamp: cx.wall_time, value: Some(&bytes), ..NewRecord::default() });
         }
         Some(Batch {
             key,
@@ -129,18 +129,18 @@ impl Producer {
             bytes: builder.build(),
             acks: self.acks,
             is_retry: false,
-            is_first: cx.model.log(key).seen_end() == 0,
-            ends_before: cx.model.seen.ends(),
-            shortages_mark: cx.model.shortages.mark(),
+            is_first_in_partition: cx.model.log(key).max_seen_high_watermark() == 0,
+            prior_node_exits: cx.model.counts.process_exits(),
+            disk_full_mark: cx.model.low_disk_periods.mark(),
         })
     }
 
     fn send(&mut self, cx: &mut SimClientContext<'_>, mut batch: Batch) {
         if cx.control == Some(Control::BufferReused) {
-            batch.bytes = self.again.back().map_or(batch.bytes, |newest| newest.bytes.clone());
+            batch.bytes = self.retry_queue.back().map_or(batch.bytes, |newest| newest.bytes.clone());
         }
         if batch.is_retry {
-            cx.model.seen.retried += 1;
+            cx.model.counts.retried += 1;
         }
         let acks = if cx.control == Some(Control::AckBeforeCommit) && batch.acks == -1 { 1 } else { batch.acks };
         let request = ProduceRequest {
@@ -160,16 +160,21 @@ impl Producer {
             ..ProduceRequest::default()
         };
         if batch.acks == 0 {
-            self.wire.send_only(cx, self.version, &request);
+            self.in_flight.send_without_response(cx, self.version, &request);
         } else {
-            self.wire.send(cx, self.version, &request, Sent::Batch(batch.clone()));
+            self.in_flight.send(cx, self.version, &request, SentRequest::Batch(batch.clone()));
         }
     }
 
-    fn produced(&mut self, cx: &mut SimClientContext<'_>, batch: Batch, answer: &PartitionProduceResponse<'_>) {
-        let code = ErrorCode::from_code(answer.error_code);
+    fn on_produce_response(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        batch: Batch,
+        response: &PartitionProduceResponse<'_>,
+    ) {
+        let code = ErrorCode::from_code(response.error_code);
         match code {
-            Some(ErrorCode::None) => self.confirmed(cx, &batch, answer.base_offset),
+            Some(ErrorCode::None) => self.on_acked(cx, &batch, response.base_offset),
             Some(ErrorCode::DuplicateSequenceNumber) => {}
             Some(
                 ErrorCode::RequestTimedOut
@@ -180,40 +185,41 @@ impl Producer {
                 | ErrorCode::NotEnoughReplicas
                 | ErrorCode::NotEnoughReplicasAfterAppend,
             ) => {
-                let is_gone = cx.model.log(batch.key).is_doomed;
+                let is_deleted = cx.model.log(batch.key).is_being_deleted;
                 let is_unknown = matches!(code, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId));
-                if is_unknown && !is_gone && !cx.is_cluster {
-                    cx.model.breach(format!("{code:?} for a partition of {}, which exists", batch.topic));
+                if is_unknown && !is_deleted && !cx.is_cluster {
+                    cx.model.violation(format!("{code:?} for a partition of {}, which exists", batch.topic));
                 }
-                if self.idempotent && !is_gone {
+                if self.idempotent && !is_deleted {
                     // Resend all in-flight batches in order on a new connection.
-                    self.again.push_front(batch);
+                    self.retry_queue.push_front(batch);
                     cx.disconnect = true;
                 }
             }
-            Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => self.out_of_order(cx, batch, answer),
+            Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => self.on_out_of_order(cx, batch, response),
             other => {
-                let what = format!("Produce to {:?} was refused with {other:?}: {:?}", batch.key, answer.error_message);
-                cx.model.breach(what);
+                let reason =
+                    format!("Produce to {:?} was refused with {other:?}: {:?}", batch.key, response.error_message);
+                cx.model.violation(reason);
             }
         }
     }
 
-    fn confirmed(&mut self, cx: &mut SimClientContext<'_>, batch: &Batch, base_offset: i64) {
+    fn on_acked(&mut self, cx: &mut SimClientContext<'_>, batch: &Batch, base_offset: i64) {
         let log = cx.model.log(batch.key);
-        let floor = log.seen_end();
+        let floor = log.max_seen_high_watermark();
         let found = if batch.acks == -1 {
-            log.confirm(base_offset, &batch.values)
+            log.on_acked_all(base_offset, &batch.values)
         } else {
-            log.confirm_softly(base_offset, &batch.values)
+            log.on_acked_leader(base_offset, &batch.values)
         };
         if batch.is_retry && base_offset < floor {
-            cx.model.seen.duplicates += 1;
+            cx.model.counts.duplicates += 1;
         }
         if batch.acks == -1 {
-            cx.model.seen.confirmed += 1;
+            cx.model.counts.acked_batches += 1;
         }
-        cx.model.check_log(found.map_err(|what| format!("{} {:?}: {what}", self.wire.name, batch.key)));
+        cx.model.check_log(found.map_err(|reason| format!("{} {:?}: {reason}", self.in_flight.name, batch.key)));
     }
 
     /// Handles `OUT_OF_ORDER_SEQUENCE_NUMBER`, which is only valid in these cases:
@@ -225,28 +231,34 @@ impl Producer {
     /// - The leader changed: the first of two batches was rejected by a broker that was not yet the leader, and the
     ///   second was accepted as the start of an unknown producer. A new tiered partition does the same while it looks
     ///   up its remote segments.
-    fn out_of_order(&mut self, cx: &mut SimClientContext<'_>, batch: Batch, answer: &PartitionProduceResponse<'_>) {
-        let earlier = self.again.iter().any(|before| before.key == batch.key && before.values[0] < batch.values[0]);
+    fn on_out_of_order(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        batch: Batch,
+        response: &PartitionProduceResponse<'_>,
+    ) {
+        let earlier =
+            self.retry_queue.iter().any(|before| before.key == batch.key && before.values[0] < batch.values[0]);
         // Batches for a topic that is being deleted are abandoned.
-        let is_doomed = cx.model.log(batch.key).is_doomed;
-        let was_refused = batch.is_retry && cx.model.shortages.has_been_since(batch.shortages_mark);
-        let is_forgotten = batch.is_retry && cx.model.seen.ends() > batch.ends_before;
-        let came_too_early = cx.is_tiered && batch.is_retry && batch.is_first;
-        let is_excused = is_doomed || was_refused || came_too_early;
-        if !earlier && batch.acks == -1 && !is_excused && !cx.model.is_damaged && !cx.is_cluster {
+        let is_doomed = cx.model.log(batch.key).is_being_deleted;
+        let was_rejected = batch.is_retry && cx.model.low_disk_periods.occurred_since(batch.disk_full_mark);
+        let is_forgotten = batch.is_retry && cx.model.counts.process_exits() > batch.prior_node_exits;
+        let came_too_early = cx.is_tiered && batch.is_retry && batch.is_first_in_partition;
+        let is_excused = is_doomed || was_rejected || came_too_early;
+        if !earlier && batch.acks == -1 && !is_excused && !cx.model.is_corrupt && !cx.is_cluster {
             if is_forgotten {
                 cx.model.log(batch.key).assume_written(&batch.values);
             } else {
-                let what = format!("{:?}: a batch that follows its predecessor is out of order", batch.key);
-                cx.model.breach(format!("{what}: {:?}", answer.error_message));
+                let reason = format!("{:?}: a batch that follows its predecessor is out of order", batch.key);
+                cx.model.violation(format!("{reason}: {:?}", response.error_message));
             }
         }
         if earlier {
-            self.again.push_back(batch);
+            self.retry_queue.push_back(batch);
         } else {
             // Start over with a new producer ID, like a client that cannot know what was written.
             self.id = None;
-            self.again.clear();
+            self.retry_queue.clear();
         }
         cx.disconnect = true;
     }
@@ -254,14 +266,14 @@ impl Producer {
 
 impl Client for Producer {
     fn act(&mut self, cx: &mut SimClientContext<'_>) {
-        self.wire.check_patience(cx);
-        if cx.now < self.rests_until || cx.disconnect {
+        self.in_flight.check_timeout(cx);
+        if cx.now < self.backoff_until || cx.disconnect {
             return;
         }
         if self.idempotent && self.id.is_none() {
-            if self.wire.len() == 0 && (!cx.is_ending || !self.again.is_empty()) {
+            if self.in_flight.len() == 0 && (!cx.is_ending || !self.retry_queue.is_empty()) {
                 self.sequences.clear();
-                self.wire.send(
+                self.in_flight.send(
                     cx,
                     4,
                     &InitProducerIdRequest {
@@ -270,15 +282,15 @@ impl Client for Producer {
                         producer_epoch: -1,
                         ..Default::default()
                     },
-                    Sent::Init,
+                    SentRequest::Init,
                 );
             }
             return;
         }
-        if self.wire.len() >= IN_FLIGHT_MAX {
+        if self.in_flight.len() >= MAX_IN_FLIGHT {
             return;
         }
-        if let Some(mut batch) = self.again.pop_front() {
+        if let Some(mut batch) = self.retry_queue.pop_front() {
             batch.is_retry = true;
             self.send(cx, batch);
         } else if !cx.is_ending
@@ -288,43 +300,45 @@ impl Client for Producer {
         }
     }
 
-    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
-        let Some((version, sent)) = self.wire.next() else { return };
+    fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
+        let Some((version, sent)) = self.in_flight.next() else { return };
         match sent {
-            Sent::Init => match decode::<InitProducerIdRequest>(frame, version) {
-                Ok(answer) if answer.error_code == 0 => self.id = Some((answer.producer_id, answer.producer_epoch)),
-                Ok(answer) => match ErrorCode::from_code(answer.error_code) {
-                    Some(ErrorCode::CoordinatorLoadInProgress) => self.rest(cx),
-                    other => cx.model.breach(format!("InitProducerId was refused with {other:?}")),
+            SentRequest::Init => match decode::<InitProducerIdRequest>(frame, version) {
+                Ok(response) if response.error_code == 0 => {
+                    self.id = Some((response.producer_id, response.producer_epoch))
+                }
+                Ok(response) => match ErrorCode::from_code(response.error_code) {
+                    Some(ErrorCode::CoordinatorLoadInProgress) => self.back_off(cx),
+                    other => cx.model.violation(format!("InitProducerId was refused with {other:?}")),
                 },
-                Err(what) => cx.model.breach(what),
+                Err(reason) => cx.model.violation(reason),
             },
-            Sent::Batch(batch) => match decode::<ProduceRequest<'_>>(frame, version) {
-                Ok(answer) => match answer.responses.first().and_then(|topic| topic.partition_responses.first()) {
-                    Some(partition) => self.produced(cx, batch, partition),
-                    None => cx.model.breach("a Produce was answered without its partition".to_owned()),
+            SentRequest::Batch(batch) => match decode::<ProduceRequest<'_>>(frame, version) {
+                Ok(response) => match response.responses.first().and_then(|topic| topic.partition_responses.first()) {
+                    Some(partition) => self.on_produce_response(cx, batch, partition),
+                    None => cx.model.violation("a Produce was answered without its partition".to_owned()),
                 },
-                Err(what) => cx.model.breach(what),
+                Err(reason) => cx.model.violation(reason),
             },
         }
     }
 
-    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
-        let mut lost: Vec<Batch> = self.again.drain(..).collect();
-        lost.extend(self.wire.drain().into_iter().filter_map(|sent| match sent {
-            Sent::Batch(batch) => Some(batch),
-            Sent::Init => None,
+    fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
+        let mut lost: Vec<Batch> = self.retry_queue.drain(..).collect();
+        lost.extend(self.in_flight.drain().into_iter().filter_map(|sent| match sent {
+            SentRequest::Batch(batch) => Some(batch),
+            SentRequest::Init => None,
         }));
         if self.idempotent && self.id.is_some() {
-            lost.retain(|batch| !cx.model.logs.get(&batch.key).is_some_and(|log| log.is_doomed));
+            lost.retain(|batch| !cx.model.logs.get(&batch.key).is_some_and(|log| log.is_being_deleted));
             lost.sort_by_key(|batch| batch.values[0]);
-            self.again = lost.into();
+            self.retry_queue = lost.into();
         }
-        self.rest(cx);
+        self.back_off(cx);
     }
 
-    fn waits_for(&self) -> Option<String> {
-        let count = self.wire.len() + self.again.len();
-        (count > 0).then(|| format!("{} waits for {count} batches to be confirmed", self.wire.name))
+    fn pending_work(&self) -> Option<String> {
+        let count = self.in_flight.len() + self.retry_queue.len();
+        (count > 0).then(|| format!("{} waits for {count} batches to be confirmed", self.in_flight.name))
     }
 }

@@ -2,11 +2,11 @@
 //! break, and the network can be partitioned in one or both directions. Also provides a stub network for a standalone
 //! node.
 
-use crate::controls::Control;
-use crate::link::SimConnection;
+use crate::connection::SimConnection;
 use crate::machine::Machine;
+use crate::negative_controls::Control;
 use crate::trace::Trace;
-use network::{Address, Answered, Gone, Outbound, PeerError, PeerTransport, Watch};
+use network::{Address, PeerError, PeerExited, PeerRequest, PeerTransport, ResponseCallback, WatchGuard};
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use protocol::wire::{Decode, Reader, Response};
 use protocol::{ApiKey, frame};
@@ -17,15 +17,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use types::Monotonic;
 
 /// The maximum number of closed connections whose frames can still arrive. More would only slow the run down.
-const LATE_MAX: usize = 16;
+const MAX_LATE_CONNECTIONS: usize = 16;
 /// The channel for client requests forwarded to the controller.
-const FORWARDED: usize = 2;
+const FORWARDING_CHANNEL: usize = 2;
 /// The channel for replica fetches.
-const FOR_REPLICAS: usize = 3;
+const REPLICATION_CHANNEL: usize = 3;
 /// The channel for remote log metadata. Fetches of that metadata use the next channel.
-const FOR_TIERS: usize = 8;
+const REMOTE_METADATA_CHANNEL: usize = 8;
 /// The first channel of a client application. It uses one channel per API, as if each had its own connection.
-const FOR_PROGRAMS: usize = 100;
+const FIRST_APP_CHANNEL: usize = 100;
 /// The interval between notifications that a watched node has exited, in milliseconds.
 const WATCH_INTERVAL_MS: i64 = 200;
 
@@ -34,17 +34,17 @@ const WATCH_INTERVAL_MS: i64 = 200;
 pub(crate) struct StandaloneNetwork;
 
 impl StandaloneNetwork {
-    pub(crate) fn lanes() -> PeerConnections {
-        PeerConnections::shared(&(Arc::new(StandaloneNetwork) as Arc<dyn PeerTransport>))
+    pub(crate) fn peer_connections() -> PeerConnections {
+        PeerConnections::from_single_transport(&(Arc::new(StandaloneNetwork) as Arc<dyn PeerTransport>))
     }
 }
 
 impl PeerTransport for StandaloneNetwork {
-    fn ask(&self, _to: &Address, _request: Outbound, answered: Answered) {
-        answered(Err(PeerError::Gone));
+    fn send(&self, _to: &Address, _request: PeerRequest, on_response: ResponseCallback) {
+        on_response(Err(PeerError::PeerExited));
     }
 
-    fn watch(&self, _address: &Address, _gone: Gone) -> Watch {
+    fn watch(&self, _address: &Address, _on_exit: PeerExited) -> WatchGuard {
         Box::new(())
     }
 }
@@ -52,38 +52,38 @@ impl PeerTransport for StandaloneNetwork {
 /// The transport of one process. Requests fail once the process has exited.
 #[derive(Debug)]
 pub(crate) struct ProcessTransport {
-    pub(crate) way: Arc<dyn PeerTransport>,
+    pub(crate) inner: Arc<dyn PeerTransport>,
     pub(crate) process: Weak<()>,
 }
 
 impl PeerTransport for ProcessTransport {
-    fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
+    fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback) {
         match self.process.strong_count() {
-            0 => answered(Err(PeerError::Broken("the process has ended".to_owned()))),
-            _ => self.way.ask(to, request, answered),
+            0 => on_response(Err(PeerError::Disconnected("the process has ended".to_owned()))),
+            _ => self.inner.send(to, request, on_response),
         }
     }
 
-    fn watch(&self, address: &Address, gone: Gone) -> Watch {
-        self.way.watch(address, gone)
+    fn watch(&self, address: &Address, on_exit: PeerExited) -> WatchGuard {
+        self.inner.watch(address, on_exit)
     }
 }
 
 /// A request submitted by a node.
 struct SimPeerRequest {
     from: usize,
-    lane: usize,
+    channel: usize,
     port: u16,
-    request: Outbound,
-    answered: Answered,
+    request: PeerRequest,
+    on_response: ResponseCallback,
 }
 
 /// A liveness watch that one node holds on another.
 struct LivenessWatch {
     from: usize,
     port: u16,
-    gone: Gone,
-    until_dropped: Weak<()>,
+    on_exit: PeerExited,
+    guard: Weak<()>,
     /// The earliest time of the next notification.
     next: Monotonic,
 }
@@ -91,8 +91,8 @@ struct LivenessWatch {
 /// Requests and watches that nodes have submitted since the last poll.
 #[derive(Default)]
 struct SubmittedTraffic {
-    questions: Vec<SimPeerRequest>,
-    watched: Vec<LivenessWatch>,
+    requests: Vec<SimPeerRequest>,
+    watches: Vec<LivenessWatch>,
 }
 
 type Mailbox = Arc<Mutex<SubmittedTraffic>>;
@@ -104,33 +104,33 @@ fn open(mailbox: &Mailbox) -> MutexGuard<'_, SubmittedTraffic> {
 /// The connections of a node for one kind of request.
 struct SimPeerChannel {
     from: usize,
-    lane: usize,
+    channel: usize,
     mailbox: Mailbox,
 }
 
 impl std::fmt::Debug for SimPeerChannel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "lane {} of machine {}", self.lane, self.from)
+        write!(f, "lane {} of machine {}", self.channel, self.from)
     }
 }
 
 impl PeerTransport for SimPeerChannel {
-    fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
+    fn send(&self, to: &Address, request: PeerRequest, on_response: ResponseCallback) {
         // A fetch may block waiting for records, so the tiered storage client uses a separate connection for it.
-        let lane = match self.lane {
-            FOR_TIERS => FOR_TIERS + usize::from(request.key == ApiKey::Fetch),
-            FOR_PROGRAMS => FOR_PROGRAMS + request.key as usize,
-            lane => lane,
+        let channel = match self.channel {
+            REMOTE_METADATA_CHANNEL => REMOTE_METADATA_CHANNEL + usize::from(request.key == ApiKey::Fetch),
+            FIRST_APP_CHANNEL => FIRST_APP_CHANNEL + request.key as usize,
+            channel => channel,
         };
-        let question = SimPeerRequest { from: self.from, lane, port: to.port, request, answered };
-        open(&self.mailbox).questions.push(question);
+        let question = SimPeerRequest { from: self.from, channel, port: to.port, request, on_response };
+        open(&self.mailbox).requests.push(question);
     }
 
-    fn watch(&self, address: &Address, gone: Gone) -> Watch {
+    fn watch(&self, address: &Address, on_exit: PeerExited) -> WatchGuard {
         let watch = Arc::new(());
-        let (until_dropped, next) = (Arc::downgrade(&watch), Monotonic(0));
-        let watched = LivenessWatch { from: self.from, port: address.port, gone, until_dropped, next };
-        open(&self.mailbox).watched.push(watched);
+        let (guard, next) = (Arc::downgrade(&watch), Monotonic(0));
+        let watched = LivenessWatch { from: self.from, port: address.port, on_exit, guard, next };
+        open(&self.mailbox).watches.push(watched);
         Box::new(watch)
     }
 }
@@ -139,50 +139,51 @@ impl PeerTransport for SimPeerChannel {
 type PeerConnectionKey = (usize, usize, u16);
 
 /// An in-flight request.
-struct Asked {
+struct InFlightPeerRequest {
     key: ApiKey,
     version: i16,
-    until: Monotonic,
-    answered: Answered,
+    deadline: Monotonic,
+    on_response: ResponseCallback,
 }
 
 struct SimPeerConnection {
     to: usize,
     /// `None` if the destination is powered off and therefore never responds.
-    link: Option<SimConnection>,
-    asked: VecDeque<Asked>,
+    connection: Option<SimConnection>,
+    in_flight: VecDeque<InFlightPeerRequest>,
     correlation: i32,
 }
 
 impl SimPeerConnection {
     fn end(self, error: &PeerError) -> Option<(usize, SimConnection)> {
-        self.asked.into_iter().for_each(|asked| (asked.answered)(Err(error.clone())));
-        self.link.filter(SimConnection::has_frame).map(|link| (self.to, link))
+        self.in_flight.into_iter().for_each(|request| (request.on_response)(Err(error.clone())));
+        self.connection.filter(SimConnection::has_frame).map(|link| (self.to, link))
     }
 }
 
 /// A step on one of the connections.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Hop {
+pub(crate) enum NetworkStep {
     /// The next request reaches its node.
-    Deliver(PeerConnectionKey),
+    DeliverRequest(PeerConnectionKey),
     /// The first response in the queue makes progress.
-    Settle(PeerConnectionKey),
+    AdvanceResponse(PeerConnectionKey),
     /// The next response reaches the requester.
-    Receive(PeerConnectionKey),
+    ReceiveResponse(PeerConnectionKey),
     /// A frame from an already closed connection arrives.
-    Late(usize),
+    DeliverLateFrame(usize),
 }
 
-impl Hop {
+impl NetworkStep {
     /// Encodes the step for the trace.
-    pub(crate) fn numbers(self) -> [i64; 4] {
-        let of = |kind: i64, (from, lane, port): PeerConnectionKey| [kind, from as i64, lane as i64, i64::from(port)];
+    pub(crate) fn trace_fields(self) -> [i64; 4] {
+        let entry =
+            |kind: i64, (from, channel, port): PeerConnectionKey| [kind, from as i64, channel as i64, i64::from(port)];
         match self {
-            Hop::Deliver(way) => of(1, way),
-            Hop::Settle(way) => of(2, way),
-            Hop::Receive(way) => of(3, way),
-            Hop::Late(at) => [4, at as i64, 0, 0],
+            NetworkStep::DeliverRequest(key) => entry(1, key),
+            NetworkStep::AdvanceResponse(key) => entry(2, key),
+            NetworkStep::ReceiveResponse(key) => entry(3, key),
+            NetworkStep::DeliverLateFrame(at) => [4, at as i64, 0, 0],
         }
     }
 }
@@ -200,14 +201,14 @@ struct DelayedFetchResponses {
 #[derive(Default)]
 pub(crate) struct SimNetwork {
     mailbox: Mailbox,
-    lines: BTreeMap<PeerConnectionKey, SimPeerConnection>,
-    late: Vec<(usize, SimConnection)>,
+    connections: BTreeMap<PeerConnectionKey, SimPeerConnection>,
+    late_connections: Vec<(usize, SimConnection)>,
     /// The partitioned directions, as (source, destination) machine pairs.
-    cuts: BTreeSet<(usize, usize)>,
-    held: Option<DelayedFetchResponses>,
+    blocked_links: BTreeSet<(usize, usize)>,
+    delayed_fetches: Option<DelayedFetchResponses>,
     control: Option<Control>,
     /// The number of AlterPartition requests from other nodes that the controller rejected.
-    pub(crate) isr_refusals: u64,
+    pub(crate) isr_rejections: u64,
 }
 
 impl SimNetwork {
@@ -215,242 +216,258 @@ impl SimNetwork {
         SimNetwork { control, ..SimNetwork::default() }
     }
 
-    fn lane(&self, from: usize, lane: usize) -> Arc<dyn PeerTransport> {
-        Arc::new(SimPeerChannel { from, lane, mailbox: Arc::clone(&self.mailbox) })
+    fn channel(&self, from: usize, channel: usize) -> Arc<dyn PeerTransport> {
+        Arc::new(SimPeerChannel { from, channel, mailbox: Arc::clone(&self.mailbox) })
     }
 
     /// Returns the transport for the internal client that a node uses for tiered storage metadata.
-    pub(crate) fn tiers(&self, from: usize) -> Arc<dyn PeerTransport> {
-        self.lane(from, FOR_TIERS)
+    pub(crate) fn remote_metadata_transport(&self, from: usize) -> Arc<dyn PeerTransport> {
+        self.channel(from, REMOTE_METADATA_CHANNEL)
     }
 
     /// Returns the transport for an application on a machine without a node.
-    pub(crate) fn program(&self, from: usize) -> Arc<dyn PeerTransport> {
-        self.lane(from, FOR_PROGRAMS)
+    pub(crate) fn app_transport(&self, from: usize) -> Arc<dyn PeerTransport> {
+        self.channel(from, FIRST_APP_CHANNEL)
     }
 
     /// Returns a node's connections to the other nodes.
-    pub(crate) fn lanes(&self, from: usize) -> PeerConnections {
-        let lane = |lane| self.lane(from, lane);
+    pub(crate) fn peer_connections(&self, from: usize) -> PeerConnections {
+        let channel = |channel| self.channel(from, channel);
         PeerConnections {
-            quorum: lane(0),
-            controller: lane(1),
-            forwarded: lane(FORWARDED),
-            replicas: lane(FOR_REPLICAS),
-            transactions: lane(4),
-            markers: lane(5),
-            observation: lane(6),
-            shares: lane(7),
-            signs: lane(9),
-            epochs: lane(10),
-            heartbeats: lane(11),
+            quorum: channel(0),
+            controller: channel(1),
+            forwarding: channel(FORWARDING_CHANNEL),
+            replicas: channel(REPLICATION_CHANNEL),
+            transactions: channel(4),
+            markers: channel(5),
+            metrics_queries: channel(6),
+            share_state: channel(7),
+            liveness_probes: channel(9),
+            epochs: channel(10),
+            heartbeats: channel(11),
         }
     }
 
     /// Returns the steps that are currently possible.
-    pub(crate) fn hops(&self) -> impl Iterator<Item = Hop> {
-        let of_line = |(way, line): (&PeerConnectionKey, &SimPeerConnection)| {
-            let (way, from, to) = (*way, way.0, line.to);
-            let arrives = |from, to| !self.cuts.contains(&(from, to));
-            let link = line.link.as_ref();
+    pub(crate) fn possible_steps(&self) -> impl Iterator<Item = NetworkStep> {
+        let of_line = |(key, line): (&PeerConnectionKey, &SimPeerConnection)| {
+            let (key, from, to) = (*key, key.0, line.to);
+            let arrives = |from, to| !self.blocked_links.contains(&(from, to));
+            let link = line.connection.as_ref();
             let deliver = link.is_some_and(|link| link.has_frame() && arrives(from, to));
-            let settle = link.is_some_and(SimConnection::can_settle);
-            let is_held =
-                way.1 == FOR_PROGRAMS + ApiKey::Fetch as usize && self.held.is_some_and(|of| of.machine == to);
+            let can_advance = link.is_some_and(SimConnection::can_advance);
+            let is_held = key.1 == FIRST_APP_CHANNEL + ApiKey::Fetch as usize
+                && self.delayed_fetches.is_some_and(|entry| entry.machine == to);
             let receive =
-                !is_held && link.is_some_and(|link| (link.has_reply() || link.is_over()) && arrives(to, from));
-            let hops = [(deliver, Hop::Deliver(way)), (settle, Hop::Settle(way)), (receive, Hop::Receive(way))];
+                !is_held && link.is_some_and(|link| (link.has_reply() || link.is_finished()) && arrives(to, from));
+            let hops = [
+                (deliver, NetworkStep::DeliverRequest(key)),
+                (can_advance, NetworkStep::AdvanceResponse(key)),
+                (receive, NetworkStep::ReceiveResponse(key)),
+            ];
             hops.into_iter().filter_map(|(is_possible, hop)| is_possible.then_some(hop))
         };
-        self.lines.iter().flat_map(of_line).chain((0..self.late.len()).map(Hop::Late))
+        self.connections
+            .iter()
+            .flat_map(of_line)
+            .chain((0..self.late_connections.len()).map(NetworkStep::DeliverLateFrame))
     }
 
-    pub(crate) fn carry(&mut self, hop: Hop, trace: &mut Trace) {
+    pub(crate) fn execute_step(&mut self, hop: NetworkStep, trace: &mut Trace) {
         match hop {
-            Hop::Deliver(way) => {
-                if let Some(link) = self.lines.get_mut(&way).and_then(|line| line.link.as_mut()) {
+            NetworkStep::DeliverRequest(key) => {
+                if let Some(link) = self.connections.get_mut(&key).and_then(|line| line.connection.as_mut()) {
                     link.deliver(trace);
                 }
             }
-            Hop::Settle(way) => {
-                if let Some(link) = self.lines.get_mut(&way).and_then(|line| line.link.as_mut()) {
-                    link.settle(trace);
+            NetworkStep::AdvanceResponse(key) => {
+                if let Some(link) = self.connections.get_mut(&key).and_then(|line| line.connection.as_mut()) {
+                    link.advance_response(trace);
                 }
             }
-            Hop::Receive(way) => self.receive(way),
-            Hop::Late(at) => {
-                if let Some((_, link)) = self.late.get_mut(at) {
+            NetworkStep::ReceiveResponse(key) => self.receive_response(key),
+            NetworkStep::DeliverLateFrame(at) => {
+                if let Some((_, link)) = self.late_connections.get_mut(at) {
                     link.deliver(trace);
-                    self.late.retain(|(_, link)| link.has_frame());
+                    self.late_connections.retain(|(_, link)| link.has_frame());
                 }
             }
         }
     }
 
-    fn receive(&mut self, way: PeerConnectionKey) {
-        let Some(line) = self.lines.get_mut(&way) else { return };
-        let Some(frame) = line.link.as_mut().and_then(SimConnection::receive) else {
-            return self.end(way, &PeerError::Broken("the connection ended".to_owned()));
+    fn receive_response(&mut self, conn_key: PeerConnectionKey) {
+        let Some(line) = self.connections.get_mut(&conn_key) else { return };
+        let Some(frame) = line.connection.as_mut().and_then(SimConnection::receive) else {
+            return self.end(conn_key, &PeerError::Disconnected("the connection ended".to_owned()));
         };
-        let Asked { key, version, answered, .. } = line.asked.pop_front().expect("a reply has its request");
+        let InFlightPeerRequest { key, version, on_response, .. } =
+            line.in_flight.pop_front().expect("a reply has its request");
         let mut reader = Reader::new(&frame);
         let header = frame::decode_response_header(&mut reader, key, version);
         let body = frame[frame.len() - reader.remaining()..].to_vec();
         if key == ApiKey::AlterPartition {
-            let answer = AlterPartitionResponse::decode(&mut reader, version);
-            let answer = answer.expect("a node's response can be read");
-            self.isr_refusals += u64::from(answer.has_error());
+            let response = AlterPartitionResponse::decode(&mut reader, version);
+            let response = response.expect("a node's response can be read");
+            self.isr_rejections += u64::from(response.has_error());
         }
-        answered(header.map(|_| body.into()).map_err(|error| PeerError::Broken(error.to_string())));
+        on_response(header.map(|_| body.into()).map_err(|error| PeerError::Disconnected(error.to_string())));
     }
 
-    fn end(&mut self, way: PeerConnectionKey, error: &PeerError) {
-        let left = self.lines.remove(&way).and_then(|line| line.end(error));
-        self.late.extend(left.filter(|_| self.may_be_late(way)));
+    fn end(&mut self, key: PeerConnectionKey, error: &PeerError) {
+        let left = self.connections.remove(&key).and_then(|line| line.end(error));
+        self.late_connections.extend(left.filter(|_| self.allows_late_frames(key)));
     }
 
     /// Returns whether frames of a closed connection may still arrive. Forwarded metadata changes may not, because the
     /// model could then no longer determine the metadata state.
-    fn may_be_late(&self, way: PeerConnectionKey) -> bool {
-        way.1 != FORWARDED && self.late.len() < LATE_MAX
+    fn allows_late_frames(&self, key: PeerConnectionKey) -> bool {
+        key.1 != FORWARDING_CHANNEL && self.late_connections.len() < MAX_LATE_CONNECTIONS
     }
 
     /// Returns whether a request forwarded by a machine is still in flight to the controller.
     pub(crate) fn is_forwarding(&self, at: usize) -> bool {
-        let mut lines = self.lines.iter().filter(|(way, _)| (way.0, way.1) == (at, FORWARDED));
-        lines.any(|(_, line)| line.link.as_ref().is_some_and(SimConnection::has_frame))
+        let mut lines = self.connections.iter().filter(|(key, _)| (key.0, key.1) == (at, FORWARDING_CHANNEL));
+        lines.any(|(_, line)| line.connection.as_ref().is_some_and(SimConnection::has_frame))
     }
 
     /// Times out expired requests, notifies watchers, and sends newly submitted requests.
-    pub(crate) fn go_on(&mut self, now: Monotonic, machines: &mut [Machine]) {
-        let is_over = |line: &SimPeerConnection| line.asked.iter().any(|asked| asked.until <= now);
-        let over: Vec<PeerConnectionKey> =
-            self.lines.iter().filter(|(_, line)| is_over(line)).map(|(way, _)| *way).collect();
-        over.into_iter().for_each(|way| self.end(way, &PeerError::Silent));
-        self.tell_watchers(now, machines);
-        self.held.take_if(|held| held.released_at <= now);
-        if let Some(held) = &mut self.held
+    pub(crate) fn poll(&mut self, now: Monotonic, machines: &mut [Machine]) {
+        let is_over = |line: &SimPeerConnection| line.in_flight.iter().any(|request| request.deadline <= now);
+        let expired: Vec<PeerConnectionKey> =
+            self.connections.iter().filter(|(_, line)| is_over(line)).map(|(key, _)| *key).collect();
+        expired.into_iter().for_each(|key| self.end(key, &PeerError::TimedOut));
+        self.notify_watchers(now, machines);
+        self.delayed_fetches.take_if(|held| held.released_at <= now);
+        if let Some(held) = &mut self.delayed_fetches
             && held.deposed_at.take_if(|at| *at <= now).is_some()
         {
             let machine = held.machine;
-            self.false_alarm(machine);
+            self.report_false_exit(machine);
         }
         loop {
-            let questions = std::mem::take(&mut open(&self.mailbox).questions);
+            let questions = std::mem::take(&mut open(&self.mailbox).requests);
             if questions.is_empty() {
                 return;
             }
-            questions.into_iter().for_each(|question| self.ask(now, question, machines));
+            questions.into_iter().for_each(|question| self.send_request(now, question, machines));
         }
     }
 
-    fn ask(&mut self, now: Monotonic, question: SimPeerRequest, machines: &mut [Machine]) {
-        let SimPeerRequest { from, lane, port, mut request, answered } = question;
-        if let Some(control) = self.control.filter(|_| lane == FOR_REPLICAS) {
-            request = control.distort(request);
+    fn send_request(&mut self, now: Monotonic, question: SimPeerRequest, machines: &mut [Machine]) {
+        let SimPeerRequest { from, channel, port, mut request, on_response } = question;
+        if let Some(control) = self.control.filter(|_| channel == REPLICATION_CHANNEL) {
+            request = control.tamper_with_fetch(request);
         }
-        let to = Machine::at_port(port);
+        let to = Machine::index_for_port(port);
         let machine = &mut machines[to];
-        let way = (from, lane, port);
-        let line = match self.lines.entry(way) {
+        let key = (from, channel, port);
+        let line = match self.connections.entry(key) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(none) => {
-                let link = machine.node.as_mut().and_then(|node| SimConnection::between(node, port, from));
-                if link.is_none() && !machine.is_dark {
-                    return answered(Err(PeerError::Gone));
+                let connection =
+                    machine.node.as_mut().and_then(|node| SimConnection::connect_from_node(node, port, from));
+                if connection.is_none() && !machine.is_powered_off {
+                    return on_response(Err(PeerError::PeerExited));
                 }
-                none.insert(SimPeerConnection { to, link, asked: VecDeque::new(), correlation: 0 })
+                none.insert(SimPeerConnection { to, connection, in_flight: VecDeque::new(), correlation: 0 })
             }
         };
         line.correlation += 1;
         let frame = request.frame(line.correlation, &format!("machine-{from}"));
-        if let Some(link) = &mut line.link {
-            link.send(frame.expect("a node's requests fit into frames"));
+        if let Some(connection) = &mut line.connection {
+            connection.send(frame.expect("a node's requests fit into frames"));
         }
-        let until = now.plus_millis(i64::try_from(request.timeout.as_millis()).unwrap_or(i64::MAX));
-        line.asked.push_back(Asked { key: request.key, version: request.version, until, answered });
+        let deadline = now.plus_millis(i64::try_from(request.timeout.as_millis()).unwrap_or(i64::MAX));
+        line.in_flight.push_back(InFlightPeerRequest {
+            key: request.key,
+            version: request.version,
+            deadline,
+            on_response,
+        });
     }
 
     /// Notifies the watchers of exited processes, which refuse connections. A powered-off or partitioned machine does
     /// not respond at all.
-    fn tell_watchers(&mut self, now: Monotonic, machines: &[Machine]) {
-        let mut watched = std::mem::take(&mut open(&self.mailbox).watched);
-        watched.retain(|watched| watched.until_dropped.strong_count() > 0);
+    fn notify_watchers(&mut self, now: Monotonic, machines: &[Machine]) {
+        let mut watched = std::mem::take(&mut open(&self.mailbox).watches);
+        watched.retain(|watched| watched.guard.strong_count() > 0);
         for one in watched.iter_mut().filter(|one| one.next <= now) {
-            let (from, to) = (one.from, Machine::at_port(one.port));
-            let is_cut = self.cuts.contains(&(from, to)) || self.cuts.contains(&(to, from));
-            if machines[to].node.is_none() && !machines[to].is_dark && !is_cut {
+            let (from, to) = (one.from, Machine::index_for_port(one.port));
+            let is_partitioned = self.blocked_links.contains(&(from, to)) || self.blocked_links.contains(&(to, from));
+            if machines[to].node.is_none() && !machines[to].is_powered_off && !is_partitioned {
                 one.next = now.plus_millis(WATCH_INTERVAL_MS);
                 // Simulated nodes listen before they register.
-                (one.gone)(true);
+                (one.on_exit)(true);
             }
         }
-        open(&self.mailbox).watched.append(&mut watched);
+        open(&self.mailbox).watches.append(&mut watched);
     }
 
     /// Falsely reports to each watcher of a machine, once, that its process has exited. Returns the number of watchers.
-    pub(crate) fn false_alarm(&mut self, at: usize) -> u64 {
+    pub(crate) fn report_false_exit(&mut self, at: usize) -> u64 {
         // Do not hold the mailbox lock: a notified node submits requests.
-        let mut watched = std::mem::take(&mut open(&self.mailbox).watched);
-        let is_meant = |one: &&LivenessWatch| one.until_dropped.strong_count() > 0 && Machine::at_port(one.port) == at;
-        let mut told = 0;
-        for one in watched.iter().filter(is_meant) {
-            (one.gone)(true);
-            told += 1;
+        let mut watched = std::mem::take(&mut open(&self.mailbox).watches);
+        let is_target = |one: &&LivenessWatch| one.guard.strong_count() > 0 && Machine::index_for_port(one.port) == at;
+        let mut notified = 0;
+        for one in watched.iter().filter(is_target) {
+            (one.on_exit)(true);
+            notified += 1;
         }
-        open(&self.mailbox).watched.append(&mut watched);
-        told
+        open(&self.mailbox).watches.append(&mut watched);
+        notified
     }
 
     /// Delays a node's Fetch responses to applications and moves its leaderships, so that the responses arrive from a
     /// former leader.
-    pub(crate) fn hold_fetches(&mut self, machine: usize, deposed_at: Monotonic, released_at: Monotonic) {
-        self.held = Some(DelayedFetchResponses { machine, deposed_at: Some(deposed_at), released_at });
+    pub(crate) fn delay_fetch_responses(&mut self, machine: usize, deposed_at: Monotonic, released_at: Monotonic) {
+        self.delayed_fetches = Some(DelayedFetchResponses { machine, deposed_at: Some(deposed_at), released_at });
     }
 
     /// Handles the exit of a machine's process. Its peers see their connections close, unless the machine is powered
     /// off.
-    pub(crate) fn ended(&mut self, at: usize, is_dark: bool) {
-        self.late.retain(|(to, _)| *to != at);
-        open(&self.mailbox).questions.retain(|question| question.from != at);
-        let from_it: Vec<PeerConnectionKey> = self.lines.keys().copied().filter(|way| way.0 == at).collect();
-        for way in from_it {
-            let Some(line) = self.lines.remove(&way) else { continue };
+    pub(crate) fn on_process_exit(&mut self, at: usize, is_dark: bool) {
+        self.late_connections.retain(|(to, _)| *to != at);
+        open(&self.mailbox).requests.retain(|question| question.from != at);
+        let outgoing: Vec<PeerConnectionKey> = self.connections.keys().copied().filter(|key| key.0 == at).collect();
+        for key in outgoing {
+            let Some(line) = self.connections.remove(&key) else { continue };
             // A node whose controller has just become the active one may have sent a request to itself.
-            let left = line.link.filter(|link| line.to != at && link.has_frame()).map(|link| (line.to, link));
-            self.late.extend(left.filter(|_| self.may_be_late(way)));
+            let left = line.connection.filter(|link| line.to != at && link.has_frame()).map(|link| (line.to, link));
+            self.late_connections.extend(left.filter(|_| self.allows_late_frames(key)));
         }
-        let to_it: Vec<PeerConnectionKey> =
-            self.lines.iter().filter(|(_, line)| line.to == at).map(|(way, _)| *way).collect();
-        for way in to_it {
-            match self.lines.get_mut(&way).filter(|_| is_dark) {
-                Some(line) => line.link = None,
+        let incoming: Vec<PeerConnectionKey> =
+            self.connections.iter().filter(|(_, line)| line.to == at).map(|(key, _)| *key).collect();
+        for key in incoming {
+            match self.connections.get_mut(&key).filter(|_| is_dark) {
+                Some(line) => line.connection = None,
                 None => drop(
-                    self.lines.remove(&way).map(|line| SimPeerConnection { link: None, ..line }.end(&PeerError::Gone)),
+                    self.connections
+                        .remove(&key)
+                        .map(|line| SimPeerConnection { connection: None, ..line }.end(&PeerError::PeerExited)),
                 ),
             }
         }
     }
 
     /// Handles a node restart by resetting the connections that predate it.
-    pub(crate) fn started(&mut self, at: usize) {
-        let is_old = |line: &SimPeerConnection| line.to == at && line.link.is_none();
+    pub(crate) fn on_process_start(&mut self, at: usize) {
+        let is_old = |line: &SimPeerConnection| line.to == at && line.connection.is_none();
         let old: Vec<PeerConnectionKey> =
-            self.lines.iter().filter(|(_, line)| is_old(line)).map(|(way, _)| *way).collect();
-        old.into_iter().for_each(|way| self.end(way, &PeerError::Broken("the connection was reset".to_owned())));
+            self.connections.iter().filter(|(_, line)| is_old(line)).map(|(key, _)| *key).collect();
+        old.into_iter().for_each(|key| self.end(key, &PeerError::Disconnected("the connection was reset".to_owned())));
     }
 
     /// Partitions the network in the direction from `from` to `to`.
-    pub(crate) fn cut(&mut self, from: usize, to: usize) {
-        self.cuts.insert((from, to));
+    pub(crate) fn partition(&mut self, from: usize, to: usize) {
+        self.blocked_links.insert((from, to));
     }
 
     /// Heals all network partitions.
     pub(crate) fn heal(&mut self) {
-        self.cuts.clear();
+        self.blocked_links.clear();
     }
 
-    pub(crate) fn is_cut(&self) -> bool {
-        !self.cuts.is_empty()
+    pub(crate) fn is_partitioned(&self) -> bool {
+        !self.blocked_links.is_empty()
     }
 }

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use types::{NodeId, Offset, Uuid};
 
 /// `min.insync.replicas` of every topic of a cluster.
-const IN_SYNC_MIN: usize = 2;
+const MIN_ISR: usize = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationInvariants {
     /// The first image that any node has published at each offset of the metadata log.
     images: BTreeMap<Offset, Arc<MetadataImage>>,
     /// The latest image of each machine.
-    last: BTreeMap<usize, Arc<MetadataImage>>,
+    latest_images: BTreeMap<usize, Arc<MetadataImage>>,
     /// The highest high watermark of the metadata log on any node.
     committed: Offset,
     partitions: BTreeMap<Key, AcknowledgedRecords>,
@@ -30,23 +30,23 @@ struct AcknowledgedRecords {
     end: i64,
     /// Later acknowledged end offsets, each with the metadata high watermark at that time. An older image may list a
     /// node that had already left the ISR.
-    waiting: VecDeque<(Offset, i64)>,
+    pending_ends: VecDeque<(Offset, i64)>,
     /// The highest durable end offset that each machine has reached.
-    durable: BTreeMap<usize, Offset>,
+    durable_ends: BTreeMap<usize, Offset>,
     /// Whether the partition has ever had only one replica.
-    was_alone: bool,
+    had_single_replica: bool,
 }
 
 impl ReplicationInvariants {
     /// Checks the image that a node has published. `committed` is the node's metadata high watermark.
-    pub(crate) fn look_at_metadata(
+    pub(crate) fn check_metadata(
         &mut self,
         at: usize,
         image: &Arc<MetadataImage>,
         committed: Offset,
     ) -> Result<(), String> {
         self.committed = self.committed.max(committed);
-        if self.last.insert(at, Arc::clone(image)).is_some_and(|last| Arc::ptr_eq(&last, image)) {
+        if self.latest_images.insert(at, Arc::clone(image)).is_some_and(|last| Arc::ptr_eq(&last, image)) {
             return Ok(());
         }
         let offset = image.provenance().offset;
@@ -56,8 +56,9 @@ impl ReplicationInvariants {
         }
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
-                self.partitions.entry((topic.id(), index)).or_default().was_alone |= partition.replicas.len() == 1;
-                if !has_sound_elr(partition) || !names_only_replicas(partition) {
+                self.partitions.entry((topic.id(), index)).or_default().had_single_replica |=
+                    partition.replicas.len() == 1;
+                if !has_valid_elr(partition) || !candidates_are_replicas(partition) {
                     return Err(format!(
                         "I8: replicas, ISR and ELR of {}-{index} do not fit: {partition:?}",
                         topic.name()
@@ -70,7 +71,7 @@ impl ReplicationInvariants {
 
     /// Checks a replica's state. `new_disk` is the ID of its machine's first log directory, if the disk was replaced by
     /// an empty one.
-    pub(crate) fn look_at_replica(
+    pub(crate) fn check_replica(
         &mut self,
         at: usize,
         view: &PartitionView,
@@ -78,7 +79,7 @@ impl ReplicationInvariants {
     ) -> Result<(), String> {
         let key = (view.topic_id, view.partition.partition.0);
         let promised = self.partitions.entry(key).or_default();
-        let durable = promised.durable.entry(at).or_default();
+        let durable = promised.durable_ends.entry(at).or_default();
         *durable = view.durable_end.max(*durable);
         let Some((_, image)) = self.images.last_key_value() else { return Ok(()) };
         let Some(newest) = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1)) else { return Ok(()) };
@@ -102,20 +103,20 @@ impl ReplicationInvariants {
 
     /// Checks the durability of a partition's records, which are acknowledged up to `end`. All nodes must have been
     /// checked since the acknowledgement.
-    pub(crate) fn look_at_confirmed(&mut self, key: Key, end: i64) -> Result<(), String> {
+    pub(crate) fn check_acked_durability(&mut self, key: Key, end: i64) -> Result<(), String> {
         let promised = self.partitions.entry(key).or_default();
-        if end > promised.waiting.back().map_or(promised.end, |(_, last)| *last) {
-            promised.waiting.push_back((self.committed, end));
-            let disks = promised.durable.values().filter(|durable| durable.0 >= end).count();
+        if end > promised.pending_ends.back().map_or(promised.end, |(_, last)| *last) {
+            promised.pending_ends.push_back((self.committed, end));
+            let disks = promised.durable_ends.values().filter(|durable| durable.0 >= end).count();
             // A sync that completes after its topic was deleted still acknowledges records, but no node reports that
             // replica.
             let exists = self.images.last_key_value().is_some_and(|(_, image)| image.topics().by_id(key.0).is_some());
-            if exists && disks < if promised.was_alone { 1 } else { IN_SYNC_MIN } {
+            if exists && disks < if promised.had_single_replica { 1 } else { MIN_ISR } {
                 return Err(format!("I10: {key:?} is confirmed up to {end}, and that is on {disks} disks"));
             }
         }
         let published = self.images.last_key_value().map_or(Offset::ZERO, |(offset, _)| offset.plus(1));
-        while let Some((_, end)) = promised.waiting.pop_front_if(|(committed, _)| *committed <= published) {
+        while let Some((_, end)) = promised.pending_ends.pop_front_if(|(committed, _)| *committed <= published) {
             promised.end = end;
         }
         Ok(())
@@ -123,13 +124,13 @@ impl ReplicationInvariants {
 }
 
 /// Returns whether ISR and ELR are disjoint, and the ELR is empty while the ISR is large enough.
-fn has_sound_elr(partition: &PartitionRegistration) -> bool {
-    let has_enough = partition.isr.len() >= IN_SYNC_MIN.min(partition.replicas.len());
+fn has_valid_elr(partition: &PartitionRegistration) -> bool {
+    let has_enough = partition.isr.len() >= MIN_ISR.min(partition.replicas.len());
     partition.elr.iter().all(|node| !has_enough && !partition.isr.contains(node))
 }
 
 /// Returns whether the leader and all candidates are replicas. A node deletes partitions for which it is not a replica.
-fn names_only_replicas(partition: &PartitionRegistration) -> bool {
+fn candidates_are_replicas(partition: &PartitionRegistration) -> bool {
     let leader = [partition.leader].into_iter().filter(|leader| *leader != NodeId::NONE);
     let candidates = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
     candidates.copied().chain(leader).all(|node| partition.replicas.contains(&node))

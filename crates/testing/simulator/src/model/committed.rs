@@ -13,7 +13,7 @@ pub(crate) struct Committed {
     /// The last quorum status of each running node.
     statuses: BTreeMap<NodeId, Status>,
     /// The highest end offset that each node's metadata log has reached.
-    furthest: BTreeMap<NodeId, Offset>,
+    max_end_offsets: BTreeMap<NodeId, Offset>,
     /// The highest high watermark of the metadata log, and the epoch in which it was first seen.
     metadata: (Offset, LeaderEpoch),
 }
@@ -21,7 +21,7 @@ pub(crate) struct Committed {
 impl Committed {
     /// Checks a replica whose last committed record ends at `end` and is of `epoch`. Logs that have the same epoch at
     /// an offset have the same records up to there.
-    pub(crate) fn look_at_replica(&mut self, key: Key, end: Offset, epoch: LeaderEpoch) -> Result<(), String> {
+    pub(crate) fn check_replica(&mut self, key: Key, end: Offset, epoch: LeaderEpoch) -> Result<(), String> {
         let known = self.epochs.entry(key).or_default();
         if known.get(&end) == Some(&epoch) {
             return Ok(());
@@ -37,14 +37,14 @@ impl Committed {
 
     /// Checks a node's view of the quorum. `snapshot_end` is the end offset of its newest snapshot on disk. Returns
     /// whether the node has truncated its metadata log since the last check.
-    pub(crate) fn look_at_quorum(&mut self, node: NodeId, now: Status, snapshot_end: Offset) -> Result<bool, String> {
+    pub(crate) fn check_quorum(&mut self, node: NodeId, now: Status, snapshot_end: Offset) -> Result<bool, String> {
         let Status { epoch, high_watermark, log_start, log_end, .. } = now;
         if snapshot_end < log_start {
             return Err(format!(
                 "I9: the log of node {node} starts at {log_start}, its snapshots end at {snapshot_end}"
             ));
         }
-        let furthest = self.furthest.entry(node).or_insert(log_end);
+        let furthest = self.max_end_offsets.entry(node).or_insert(log_end);
         *furthest = log_end.max(*furthest);
         let before = self.statuses.remove(&node).unwrap_or_else(|| now.clone());
         if epoch < before.epoch || high_watermark < before.high_watermark {
@@ -63,7 +63,10 @@ impl Committed {
             // The voters may have changed in the same step. At a run's first check, the other nodes are not known yet.
             let is_backed = self.has_majority(&before, high_watermark) || self.has_majority(&now, high_watermark);
             if high_watermark > before.high_watermark && !is_backed {
-                return Err(format!("I9: node {node} commits {high_watermark}, and logs end at {:?}", self.furthest));
+                return Err(format!(
+                    "I9: node {node} commits {high_watermark}, and logs end at {:?}",
+                    self.max_end_offsets
+                ));
             }
             self.metadata = (high_watermark, epoch);
         }
@@ -72,12 +75,12 @@ impl Committed {
     }
 
     /// Forgets an exited node's status, because it must relearn the high watermark after a restart.
-    pub(crate) fn ended(&mut self, node: NodeId) {
+    pub(crate) fn on_node_exit(&mut self, node: NodeId) {
         self.statuses.remove(&node);
     }
 
     fn has_majority(&self, status: &Status, end: Offset) -> bool {
-        let reached = status.voters.iter().filter(|voter| self.furthest.get(&voter.node) >= Some(&end));
+        let reached = status.voters.iter().filter(|voter| self.max_end_offsets.get(&voter.node) >= Some(&end));
         reached.count() * 2 > status.voters.len()
     }
 }

@@ -8,9 +8,9 @@ pub(crate) struct Commit {
     offset: i64,
     /// The commit metadata, unique to this commit.
     tag: String,
-    asked: u64,
-    confirmed: Option<u64>,
-    refused: bool,
+    sent_step: u64,
+    acked_step: Option<u64>,
+    is_rejected: bool,
 }
 
 type CommitKey = (String, String, i32);
@@ -20,7 +20,7 @@ type CommitKey = (String, String, i32);
 pub(crate) struct Groups {
     commits: BTreeMap<CommitKey, Vec<Commit>>,
     /// The highest acknowledged offset commit of any group, by topic and partition.
-    highest: BTreeMap<String, BTreeMap<i32, i64>>,
+    max_committed: BTreeMap<String, BTreeMap<i32, i64>>,
     owners: BTreeMap<(String, i32, i32), String>,
     next_tag: u64,
 }
@@ -29,33 +29,40 @@ pub(crate) struct Groups {
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     register: CommitKey,
-    at: usize,
+    index: usize,
 }
 
 impl Groups {
     /// Records a commit that is about to be sent. Returns its handle and the commit metadata that identifies it.
-    pub(crate) fn ask(&mut self, group: &str, topic: &str, partition: i32, offset: i64, step: u64) -> (Handle, String) {
+    pub(crate) fn on_commit_sent(
+        &mut self,
+        group: &str,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+        step: u64,
+    ) -> (Handle, String) {
         self.next_tag += 1;
         let tag = format!("c{}", self.next_tag);
         let register = (group.to_owned(), topic.to_owned(), partition);
         let commits = self.commits.entry(register.clone()).or_default();
-        commits.push(Commit { offset, tag: tag.clone(), asked: step, confirmed: None, refused: false });
-        (Handle { register, at: commits.len() - 1 }, tag)
+        commits.push(Commit { offset, tag: tag.clone(), sent_step: step, acked_step: None, is_rejected: false });
+        (Handle { register, index: commits.len() - 1 }, tag)
     }
 
-    pub(crate) fn confirm(&mut self, handle: &Handle, step: u64) {
-        if let Some(commit) = self.commits.get_mut(&handle.register).and_then(|commits| commits.get_mut(handle.at)) {
-            commit.confirmed = Some(step);
+    pub(crate) fn on_commit_acked(&mut self, handle: &Handle, step: u64) {
+        if let Some(commit) = self.commits.get_mut(&handle.register).and_then(|commits| commits.get_mut(handle.index)) {
+            commit.acked_step = Some(step);
             let (_, topic, partition) = &handle.register;
-            let highest = self.highest.entry(topic.clone()).or_default().entry(*partition).or_default();
+            let highest = self.max_committed.entry(topic.clone()).or_default().entry(*partition).or_default();
             *highest = commit.offset.max(*highest);
         }
     }
 
     /// Checks that no committed offset exceeds the log end offset of the partition's latest leader (I14). Clients only
     /// commit offsets that they have observed.
-    pub(crate) fn look_at_leader(&self, topic: &str, partition: i32, log_end: i64) -> Result<(), String> {
-        match self.highest.get(topic).and_then(|highest| highest.get(&partition)) {
+    pub(crate) fn check_against_log_end(&self, topic: &str, partition: i32, log_end: i64) -> Result<(), String> {
+        match self.max_committed.get(topic).and_then(|highest| highest.get(&partition)) {
             Some(highest) if *highest > log_end => {
                 Err(format!("I14: offset {highest} of {topic}-{partition} is committed, the log ends at {log_end}"))
             }
@@ -64,13 +71,13 @@ impl Groups {
     }
 
     /// Marks a commit as definitely not applied.
-    pub(crate) fn refuse(&mut self, handle: &Handle) {
-        if let Some(commit) = self.commits.get_mut(&handle.register).and_then(|commits| commits.get_mut(handle.at)) {
-            commit.refused = true;
+    pub(crate) fn on_commit_rejected(&mut self, handle: &Handle) {
+        if let Some(commit) = self.commits.get_mut(&handle.register).and_then(|commits| commits.get_mut(handle.index)) {
+            commit.is_rejected = true;
         }
     }
 
-    /// Checks a committed offset returned for a request sent at step `asked`. It must come from the last acknowledged
+    /// Checks a committed offset returned for a request sent at step `sent_step`. It must come from the last acknowledged
     /// commit, or from one that may have been applied later.
     pub(crate) fn read(
         &self,
@@ -78,15 +85,15 @@ impl Groups {
         topic: &str,
         partition: i32,
         found: (i64, &str),
-        asked: u64,
+        sent_step: u64,
     ) -> Result<(), String> {
         let none = Vec::new();
         let commits = self.commits.get(&(group.to_owned(), topic.to_owned(), partition)).unwrap_or(&none);
         let name = format!("group {group}, {topic}-{partition}");
         let (offset, tag) = found;
         // The newest commit that had definitely completed when this request was sent.
-        let settled = commits.iter().filter(|commit| commit.confirmed.is_some_and(|at| at < asked));
-        let floor = settled.map(|commit| commit.asked).max();
+        let settled = commits.iter().filter(|commit| commit.acked_step.is_some_and(|at| at < sent_step));
+        let floor = settled.map(|commit| commit.sent_step).max();
         if offset == -1 {
             return match floor {
                 None => Ok(()),
@@ -96,10 +103,10 @@ impl Groups {
         let Some(commit) = commits.iter().find(|commit| commit.tag == tag && commit.offset == offset) else {
             return Err(format!("{name}: offset {offset} ({tag}) was never committed"));
         };
-        if commit.refused {
+        if commit.is_rejected {
             return Err(format!("{name}: a refused commit of offset {offset} ({tag}) is there"));
         }
-        let is_older = commit.confirmed.is_some_and(|confirmed| floor.is_some_and(|floor| confirmed < floor));
+        let is_older = commit.acked_step.is_some_and(|confirmed| floor.is_some_and(|floor| confirmed < floor));
         if is_older {
             return Err(format!("{name}: the committed offset went back to {offset} ({tag})"));
         }
@@ -107,7 +114,13 @@ impl Groups {
     }
 
     /// Records a partition assignment. Fails if another member owns the partition in the same generation.
-    pub(crate) fn own(&mut self, group: &str, generation: i32, partition: i32, member: &str) -> Result<(), String> {
+    pub(crate) fn record_assignment(
+        &mut self,
+        group: &str,
+        generation: i32,
+        partition: i32,
+        member: &str,
+    ) -> Result<(), String> {
         let owner = self.owners.entry((group.to_owned(), generation, partition)).or_insert_with(|| member.to_owned());
         if owner == member {
             return Ok(());

@@ -1,21 +1,21 @@
 //! The model of one partition's log.
 
-use super::transcript::{HistoryRecorder, Source};
+use super::history::{HistoryRecorder, Source};
 use history_checker::Tick;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A record that was sent.
 #[derive(Clone, Debug)]
-struct Written {
+struct SentRecord {
     /// The producer index and its producer ID at the time, and the record's position in that producer's send order.
-    order: ((usize, i64), u64),
+    send_order: ((usize, i64), u64),
     /// Whether the producer was idempotent.
     idempotent: bool,
 }
 
 /// The log offsets known when a request was sent. A response with lower offsets is a violation.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Floor {
+pub(crate) struct OffsetLowerBounds {
     high_watermark: i64,
     log_start: i64,
     sent_at: Tick,
@@ -24,67 +24,67 @@ pub(crate) struct Floor {
 /// A partition's log as its clients know it.
 #[derive(Debug, Default)]
 pub(crate) struct LogModel {
-    written: BTreeMap<u64, Written>,
+    sent_records: BTreeMap<u64, SentRecord>,
     /// Records that were read or durably acknowledged, by offset. They must never change.
-    known: BTreeMap<i64, u64>,
+    stable_records: BTreeMap<i64, u64>,
     offsets: BTreeMap<u64, i64>,
     /// Records acknowledged with acks=all. They must not be lost.
-    confirmed: BTreeMap<i64, u64>,
+    acked_all: BTreeMap<i64, u64>,
     /// Records acknowledged with acks=1 since the last power loss.
-    soft: BTreeMap<i64, u64>,
+    acked_leader: BTreeMap<i64, u64>,
     /// Records written since the last power loss whose offsets no client has learned. The log must contain them unless
     /// it has deleted records.
-    assumed: BTreeSet<u64>,
+    assumed_written: BTreeSet<u64>,
     high_watermark: i64,
     log_start: i64,
     /// The high watermark and log start offset last seen in the node's internal state.
     inner_high_watermark: i64,
     inner_log_start: i64,
     /// The highest offset requested by DeleteRecords.
-    pub(crate) deleted_to: i64,
+    pub(crate) delete_records_offset: i64,
     /// The highest offset at which a fully truncated replica has restarted. That replica has no batches or producer
     /// state from below it.
-    pub(crate) begun_anew_at: i64,
+    pub(crate) full_truncation_offset: i64,
     /// Whether a deleted record was retried and a fully truncated replica appended it as new.
-    pub(crate) has_revived: bool,
+    pub(crate) has_reappended: bool,
     /// Whether a retention config can delete segments.
     pub(crate) has_retention: bool,
     /// Whether the topic's deletion was requested.
-    pub(crate) is_doomed: bool,
+    pub(crate) is_being_deleted: bool,
     /// Whether a bit has flipped anywhere on the disk.
-    pub(crate) is_damaged: bool,
+    pub(crate) is_corrupt: bool,
     /// Whether the partition is replicated, so that its leader can change.
     is_replicated: bool,
     /// The history for the history checker. Only kept in a cluster, where all producers use acks=all.
-    transcript: Option<HistoryRecorder>,
+    history: Option<HistoryRecorder>,
 }
 
 impl LogModel {
-    pub(crate) fn new(is_damaged: bool, is_replicated: bool) -> LogModel {
+    pub(crate) fn new(is_corrupt: bool, is_replicated: bool) -> LogModel {
         LogModel {
-            is_damaged,
+            is_corrupt,
             is_replicated,
-            transcript: is_replicated.then(HistoryRecorder::default),
+            history: is_replicated.then(HistoryRecorder::default),
             ..LogModel::default()
         }
     }
 
     /// Registers a record that is about to be sent.
     pub(crate) fn write(&mut self, value: u64, producer: (usize, i64), order: u64, idempotent: bool) {
-        self.written.insert(value, Written { order: (producer, order), idempotent });
-        if let Some(transcript) = &mut self.transcript {
+        self.sent_records.insert(value, SentRecord { send_order: (producer, order), idempotent });
+        if let Some(transcript) = &mut self.history {
             let source = if idempotent { Source::Producer(producer.0, producer.1) } else { Source::Record(value) };
             transcript.write(value, source);
         }
     }
 
-    pub(crate) fn floor(&self) -> Floor {
-        let sent_at = self.transcript.as_ref().map_or(0, HistoryRecorder::now);
-        Floor { high_watermark: self.high_watermark, log_start: self.log_start, sent_at }
+    pub(crate) fn lower_bounds(&self) -> OffsetLowerBounds {
+        let sent_at = self.history.as_ref().map_or(0, HistoryRecorder::now);
+        OffsetLowerBounds { high_watermark: self.high_watermark, log_start: self.log_start, sent_at }
     }
 
     /// Returns the highest high watermark that clients have observed.
-    pub(crate) fn seen_end(&self) -> i64 {
+    pub(crate) fn max_seen_high_watermark(&self) -> i64 {
         self.high_watermark
     }
 
@@ -93,26 +93,26 @@ impl LogModel {
     }
 
     /// Returns the end offset of the records acknowledged with acks=all.
-    pub(crate) fn confirmed_end(&self) -> i64 {
-        self.confirmed.last_key_value().map_or(0, |(offset, _)| offset + 1)
+    pub(crate) fn acked_end(&self) -> i64 {
+        self.acked_all.last_key_value().map_or(0, |(offset, _)| offset + 1)
     }
 
     /// Records the final offset of a value. Fails if it contradicts earlier observations.
-    fn learn(&mut self, offset: i64, value: u64) -> Result<(), String> {
-        if !self.written.contains_key(&value) {
+    fn record_offset(&mut self, offset: i64, value: u64) -> Result<(), String> {
+        if !self.sent_records.contains_key(&value) {
             return Err(format!("offset {offset} holds {value}, which nobody has produced here"));
         }
-        if self.is_damaged {
+        if self.is_corrupt {
             return Ok(());
         }
-        if let Some(known) = self.known.insert(offset, value).filter(|known| *known != value) {
+        if let Some(known) = self.stable_records.insert(offset, value).filter(|known| *known != value) {
             return Err(format!("offset {offset} held {known} and holds {value} now"));
         }
         match self.offsets.insert(value, offset).filter(|known| *known != offset) {
             // Kafka's protocol gives a fully truncated replica no producer state. The history checker does not allow
             // for that, so drop the history.
-            Some(known) if known.min(offset) < self.begun_anew_at => {
-                (self.has_revived, self.transcript) = (true, None);
+            Some(known) if known.min(offset) < self.full_truncation_offset => {
+                (self.has_reappended, self.history) = (true, None);
                 Ok(())
             }
             Some(known) => Err(format!("{value} is at offset {known} and at {offset}")),
@@ -121,12 +121,12 @@ impl LogModel {
     }
 
     /// Records a batch acknowledged with acks=all, which is on disk.
-    pub(crate) fn confirm(&mut self, base_offset: i64, values: &[u64]) -> Result<(), String> {
+    pub(crate) fn on_acked_all(&mut self, base_offset: i64, values: &[u64]) -> Result<(), String> {
         for (offset, value) in (base_offset..).zip(values) {
-            self.learn(offset, *value)?;
-            self.confirmed.insert(offset, *value);
-            if let Some(transcript) = &mut self.transcript {
-                transcript.confirm(offset, *value);
+            self.record_offset(offset, *value)?;
+            self.acked_all.insert(offset, *value);
+            if let Some(transcript) = &mut self.history {
+                transcript.record_ack(offset, *value);
             }
         }
         self.high_watermark = self.high_watermark.max(base_offset + values.len() as i64);
@@ -134,15 +134,15 @@ impl LogModel {
     }
 
     /// Records a batch acknowledged with acks=1, which is in the page cache.
-    pub(crate) fn confirm_softly(&mut self, base_offset: i64, values: &[u64]) -> Result<(), String> {
-        if self.is_damaged {
+    pub(crate) fn on_acked_leader(&mut self, base_offset: i64, values: &[u64]) -> Result<(), String> {
+        if self.is_corrupt {
             return Ok(());
         }
         for (offset, value) in (base_offset..).zip(values) {
-            if let Some(known) = self.known.get(&offset).filter(|known| *known != value) {
+            if let Some(known) = self.stable_records.get(&offset).filter(|known| *known != value) {
                 return Err(format!("{value} was confirmed at offset {offset}, which holds {known}"));
             }
-            self.soft.insert(offset, *value);
+            self.acked_leader.insert(offset, *value);
         }
         Ok(())
     }
@@ -150,55 +150,55 @@ impl LogModel {
     /// Checks the `records` fetched at `position`. `bounds` is the response's high watermark and log start offset.
     pub(crate) fn read(
         &mut self,
-        floor: Floor,
+        floor: OffsetLowerBounds,
         position: i64,
         bounds: (i64, i64),
         records: &[(i64, u64)],
     ) -> Result<(), String> {
         let (high_watermark, log_start) = bounds;
-        if let Some(transcript) = &mut self.transcript {
+        if let Some(transcript) = &mut self.history {
             transcript.read(floor.sent_at, high_watermark, records);
         }
         // A new leader's high watermark lags until it catches up.
-        self.bounds(floor, Some(high_watermark).filter(|_| !self.is_replicated), Some(log_start))?;
+        self.check_bounds(floor, Some(high_watermark).filter(|_| !self.is_replicated), Some(log_start))?;
         for (expected, (offset, value)) in (position..).zip(records) {
-            if *offset != expected && !self.is_damaged {
+            if *offset != expected && !self.is_corrupt {
                 return Err(format!("a reader at offset {expected} was given offset {offset}"));
             }
-            if *offset >= high_watermark && !self.is_damaged {
+            if *offset >= high_watermark && !self.is_corrupt {
                 return Err(format!("offset {offset} was shown above the high watermark {high_watermark}"));
             }
-            self.learn(*offset, *value)?;
+            self.record_offset(*offset, *value)?;
         }
         Ok(())
     }
 
     /// Checks the offsets in a response against `floor`, the offsets known when the request was sent.
-    pub(crate) fn bounds(
+    pub(crate) fn check_bounds(
         &mut self,
-        floor: Floor,
+        floor: OffsetLowerBounds,
         high_watermark: Option<i64>,
         log_start: Option<i64>,
     ) -> Result<(), String> {
-        if self.is_damaged {
+        if self.is_corrupt {
             return Ok(());
         }
-        if let Some(told) = high_watermark {
-            if told < floor.high_watermark {
-                return Err(format!("the high watermark was {} and is {told}", floor.high_watermark));
+        if let Some(reported) = high_watermark {
+            if reported < floor.high_watermark {
+                return Err(format!("the high watermark was {} and is {reported}", floor.high_watermark));
             }
-            self.high_watermark = self.high_watermark.max(told);
+            self.high_watermark = self.high_watermark.max(reported);
         }
-        if let Some(told) = log_start {
+        if let Some(reported) = log_start {
             // A crash may temporarily bring back segments that retention deleted.
-            if told < floor.log_start && !self.has_retention {
-                return Err(format!("the log start was {} and is {told}", floor.log_start));
+            if reported < floor.log_start && !self.has_retention {
+                return Err(format!("the log start was {} and is {reported}", floor.log_start));
             }
-            self.may_start_at(told)?;
+            self.check_log_start(reported)?;
             // A leader reports its own log start offset before the whole ISR has reached it. DeleteRecords is only
             // acknowledged after that.
             if !self.is_replicated {
-                self.log_start = self.log_start.max(told);
+                self.log_start = self.log_start.max(reported);
             }
         }
         Ok(())
@@ -210,9 +210,12 @@ impl LogModel {
     }
 
     /// Checks that no records were deleted without DeleteRecords or retention.
-    fn may_start_at(&self, start: i64) -> Result<(), String> {
-        if start > self.deleted_to && !self.has_retention {
-            return Err(format!("the log starts at {start}, and records up to {} were to go", self.deleted_to));
+    fn check_log_start(&self, start: i64) -> Result<(), String> {
+        if start > self.delete_records_offset && !self.has_retention {
+            return Err(format!(
+                "the log starts at {start}, and records up to {} were to go",
+                self.delete_records_offset
+            ));
         }
         Ok(())
     }
@@ -220,61 +223,62 @@ impl LogModel {
     /// Registers a batch that was rejected as out of order. After a restart, that is only correct if the batch is in
     /// the log.
     pub(crate) fn assume_written(&mut self, values: &[u64]) {
-        self.assumed.extend(values);
+        self.assumed_written.extend(values);
     }
 
     /// Checks the node's own offsets.
-    pub(crate) fn look_inside(&mut self, log_start: i64, high_watermark: i64) -> Result<(), String> {
+    pub(crate) fn check_node_offsets(&mut self, log_start: i64, high_watermark: i64) -> Result<(), String> {
         if high_watermark < self.inner_high_watermark {
             return Err(format!("the node's high watermark was {} and is {high_watermark}", self.inner_high_watermark));
         }
         if log_start < self.log_start && !self.has_retention {
             return Err(format!("clients know of log start {}, the node's is {log_start}", self.log_start));
         }
-        self.may_start_at(log_start)?;
+        self.check_log_start(log_start)?;
         self.inner_high_watermark = high_watermark;
         self.inner_log_start = log_start;
         Ok(())
     }
 
     /// Records a power loss, in which uncommitted records may be lost.
-    pub(crate) fn power_cut(&mut self) {
+    pub(crate) fn on_power_loss(&mut self) {
         let committed = self.inner_high_watermark;
-        self.soft.retain(|offset, _| *offset < committed);
-        self.assumed.clear();
+        self.acked_leader.retain(|offset, _| *offset < committed);
+        self.assumed_written.clear();
     }
 
     /// Runs the history checker against a complete read of the log. Returns the number of acknowledged records in the
     /// history.
-    pub(crate) fn judge(&mut self, log_start: i64, records: &[(i64, u64)]) -> Result<u64, String> {
-        self.transcript.take().map_or(Ok(0), |transcript| transcript.judge(log_start, records))
+    pub(crate) fn check_history(&mut self, log_start: i64, records: &[(i64, u64)]) -> Result<u64, String> {
+        self.history.take().map_or(Ok(0), |transcript| transcript.check_history(log_start, records))
     }
 
     /// Checks that a complete read of the log contains every required record, once and in order.
-    pub(crate) fn read_whole(&mut self, log_start: i64, records: &[(i64, u64)]) -> Result<(), String> {
+    pub(crate) fn check_full_read(&mut self, log_start: i64, records: &[(i64, u64)]) -> Result<(), String> {
         let found: BTreeMap<i64, u64> = records.iter().copied().collect();
-        let must = self.confirmed.iter().map(|entry| (entry, "all")).chain(self.soft.iter().map(|entry| (entry, "1")));
+        let must =
+            self.acked_all.iter().map(|entry| (entry, "all")).chain(self.acked_leader.iter().map(|entry| (entry, "1")));
         for ((offset, value), acks) in must.filter(|((offset, _), _)| **offset >= log_start) {
             match found.get(offset) {
-                Some(there) if there == value => {}
-                Some(there) => {
+                Some(actual) if actual == value => {}
+                Some(actual) => {
                     return Err(format!(
-                        "{value} was confirmed with acks={acks} at offset {offset}, which holds {there}"
+                        "{value} was confirmed with acks={acks} at offset {offset}, which holds {actual}"
                     ));
                 }
                 None => return Err(format!("{value} was confirmed with acks={acks} at offset {offset} and is lost")),
             }
         }
-        let there: BTreeSet<u64> = found.values().copied().collect();
-        if let Some(value) = self.assumed.difference(&there).next().filter(|_| log_start == 0) {
+        let actual: BTreeSet<u64> = found.values().copied().collect();
+        if let Some(value) = self.assumed_written.difference(&actual).next().filter(|_| log_start == 0) {
             return Err(format!("{value} was refused as out of order, and is not in the log"));
         }
         let mut last: BTreeMap<(usize, i64), u64> = BTreeMap::new();
         for (offset, value) in &found {
-            let Some(written) = self.written.get(value) else {
+            let Some(written) = self.sent_records.get(value) else {
                 return Err(format!("offset {offset} holds {value}, which nobody has produced here"));
             };
-            let (producer, order) = written.order;
+            let (producer, order) = written.send_order;
             let before = last.insert(producer, order);
             if written.idempotent && before.is_some_and(|before| before >= order) {
                 return Err(format!("{value} at offset {offset} comes after a later record of its producer, or twice"));

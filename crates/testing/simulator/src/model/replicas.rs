@@ -16,7 +16,7 @@ pub(crate) struct ObservedLeaders {
     leaders: BTreeMap<Key, (i32, usize)>,
     elections: u64,
     /// The target replicas of each partition's last acknowledged reassignment.
-    pub(crate) moves: BTreeMap<Key, Vec<i32>>,
+    pub(crate) reassignments: BTreeMap<Key, Vec<i32>>,
 }
 
 impl ObservedLeaders {
@@ -31,12 +31,12 @@ impl ObservedLeaders {
     }
 
     /// Returns whether a partition's replicas match its last reassignment, including their order.
-    pub(crate) fn is_as_moved(&self, key: Key, partition: &PartitionRegistration) -> bool {
-        let is = |wanted: &Vec<i32>| partition.replicas.iter().map(|node| node.0).eq(wanted.iter().copied());
-        self.moves.get(&key).is_none_or(is)
+    pub(crate) fn matches_reassignment(&self, key: Key, partition: &PartitionRegistration) -> bool {
+        let is = |target: &Vec<i32>| partition.replicas.iter().map(|node| node.0).eq(target.iter().copied());
+        self.reassignments.get(&key).is_none_or(is)
     }
 
-    pub(crate) fn look_at_quorum(&mut self, at: usize, quorum: &raft_runtime::Status) -> Result<(), String> {
+    pub(crate) fn check_quorum(&mut self, at: usize, quorum: &raft_runtime::Status) -> Result<(), String> {
         if quorum.leader == NodeId::NONE {
             return Ok(());
         }
@@ -48,14 +48,14 @@ impl ObservedLeaders {
         Err(format!("node {node} takes {} for the controller of epoch {epoch}, which is {known}", quorum.leader))
     }
 
-    pub(crate) fn look_at_partition(
+    pub(crate) fn check_partition(
         &mut self,
         at: usize,
         key: Key,
         view: &PartitionView,
         confirmed_end: i64,
     ) -> Result<(), String> {
-        if !view.leads {
+        if !view.is_local_leader {
             return Ok(());
         }
         let epoch = view.leader_epoch.0;

@@ -17,7 +17,7 @@ pub(crate) struct Topic {
 pub(crate) enum Change {
     Create { name: String, partitions: i32, configs: BTreeMap<String, String> },
     Delete { name: String },
-    Grow { name: String, partitions: i32 },
+    AddPartitions { name: String, partitions: i32 },
     Set { name: String, config: String, value: String },
 }
 
@@ -26,7 +26,7 @@ pub(crate) enum Change {
 pub(crate) struct Topics {
     existing: BTreeMap<String, Topic>,
     /// A requested change whose outcome is not yet known.
-    doubtful: Option<Change>,
+    pending_change: Option<Change>,
 }
 
 impl Topics {
@@ -40,19 +40,19 @@ impl Topics {
 
     /// Records a requested change. Its topic's state is uncertain until the change is acknowledged or the topics are
     /// listed.
-    pub(crate) fn ask(&mut self, change: Change) {
-        self.doubtful = Some(change);
+    pub(crate) fn on_change_sent(&mut self, change: Change) {
+        self.pending_change = Some(change);
     }
 
     /// Applies the pending change after it was acknowledged.
-    pub(crate) fn confirmed(&mut self, created: Option<Uuid>) {
-        match self.doubtful.take() {
+    pub(crate) fn on_change_acked(&mut self, created: Option<Uuid>) {
+        match self.pending_change.take() {
             Some(Change::Create { name, partitions, configs }) => {
                 let id = created.unwrap_or(Uuid::ZERO);
                 self.existing.insert(name, Topic { id, partitions, configs });
             }
             Some(Change::Delete { name }) => drop(self.existing.remove(&name)),
-            Some(Change::Grow { name, partitions }) => {
+            Some(Change::AddPartitions { name, partitions }) => {
                 if let Some(topic) = self.existing.get_mut(&name) {
                     topic.partitions = partitions;
                 }
@@ -67,10 +67,10 @@ impl Topics {
     }
 
     /// Checks a listing of all topics, and resolves the pending change as either applied or not applied.
-    pub(crate) fn looked_up(&mut self, found: &BTreeMap<String, Topic>) -> Result<(), String> {
-        let doubtful = self.doubtful.take();
+    pub(crate) fn check_listing(&mut self, found: &BTreeMap<String, Topic>) -> Result<(), String> {
+        let doubtful = self.pending_change.take();
         let is_same = |ours: &BTreeMap<String, Topic>| {
-            ours.len() == found.len() && ours.iter().zip(found).all(|(a, b)| a.0 == b.0 && same(a.1, b.1))
+            ours.len() == found.len() && ours.iter().zip(found).all(|(a, b)| a.0 == b.0 && is_same_topic(a.1, b.1))
         };
         if is_same(&self.existing) {
             return Ok(());
@@ -80,10 +80,10 @@ impl Topics {
         if let Some(change) = doubtful {
             let id = match &change {
                 Change::Create { name, .. } => found.get(name).map(|topic| topic.id),
-                Change::Delete { .. } | Change::Grow { .. } | Change::Set { .. } => None,
+                Change::Delete { .. } | Change::AddPartitions { .. } | Change::Set { .. } => None,
             };
-            self.doubtful = Some(change);
-            self.confirmed(id);
+            self.pending_change = Some(change);
+            self.on_change_acked(id);
             if is_same(&self.existing) {
                 return Ok(());
             }
@@ -92,6 +92,6 @@ impl Topics {
     }
 }
 
-fn same(a: &Topic, b: &Topic) -> bool {
+fn is_same_topic(a: &Topic, b: &Topic) -> bool {
     a == b
 }

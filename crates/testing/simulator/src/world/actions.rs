@@ -1,38 +1,38 @@
 //! The actions that the scheduler chooses from, and their execution.
 
-use super::{ORPHANS_MAX, World};
+use super::{MAX_ABANDONED_CONNECTIONS, World};
+use crate::client_connections::ClientConnections;
 use crate::clients::{Client, SimClientContext};
-use crate::link::SimConnection;
+use crate::connection::SimConnection;
 use crate::machine::GroupCommitStage;
-use crate::machine::peers::Hop;
-use crate::options::MOVER;
-use crate::routes::ClientConnections;
+use crate::machine::peers::NetworkStep;
+use crate::options::REPLICA_MOVER_CLIENT;
 use types::Clock;
 
 /// An action that a step can take. The numbers are indexes of machines, clients and log directories.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
-    Act(usize),
-    Deliver {
+    RunClient(usize),
+    DeliverRequest {
         client: usize,
-        to: usize,
+        node: usize,
     },
-    Settle {
+    AdvanceResponse {
         client: usize,
-        at: usize,
+        node_index: usize,
     },
-    Receive(usize),
+    ReceiveResponse(usize),
     Commit {
-        at: usize,
+        node_index: usize,
         dir: usize,
     },
-    Turn {
-        at: usize,
-        of: Turn,
+    NodeTask {
+        node_index: usize,
+        task: NodeTask,
     },
-    Hop(Hop),
-    Advance,
-    Orphan(usize),
+    Network(NetworkStep),
+    AdvanceTime,
+    DeliverLateFrame(usize),
     Disconnect(usize),
     Start(usize),
     Stop(usize),
@@ -42,8 +42,8 @@ pub(super) enum Action {
 
 /// A node thread that can be scheduled. Committer threads are scheduled separately, in three stages.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Turn {
-    Publisher,
+pub(super) enum NodeTask {
+    MetadataPublisher,
     Housekeeping,
     Coordinators,
     ColdReads,
@@ -51,23 +51,23 @@ pub(super) enum Turn {
     Quorum,
     Tasks,
     /// Moves of replicas between log dirs.
-    Mover,
+    LogDirMoves,
 }
 
 impl World {
-    pub(super) fn choose(&mut self) -> Option<Action> {
-        let mut actions: Vec<(u64, Action)> = vec![(8, Action::Advance)];
+    pub(super) fn choose_action(&mut self) -> Option<Action> {
+        let mut actions: Vec<(u64, Action)> = vec![(8, Action::AdvanceTime)];
         let down = (0..self.machines.len()).filter(|at| self.machines[*at].node.is_none());
         actions.extend(down.map(|at| (2, Action::Start(at))));
         actions.extend(self.application.as_ref().map(|_| (20, Action::Application)));
-        if self.running().next().is_some() {
-            self.own_work(&mut actions);
-            self.exchanges(&mut actions);
-            self.disk_work(&mut actions);
-            self.breaks(&mut actions);
+        if self.running_nodes().next().is_some() {
+            self.add_node_actions(&mut actions);
+            self.add_client_actions(&mut actions);
+            self.add_disk_actions(&mut actions);
+            self.add_disconnect_actions(&mut actions);
         }
         let total = actions.iter().map(|(weight, _)| weight).sum();
-        let mut at = self.scheduler.below(total);
+        let mut at = self.scheduler_rng.below(total);
         actions.into_iter().find_map(|(weight, action)| {
             if at < weight {
                 return Some(action);
@@ -78,142 +78,148 @@ impl World {
     }
 
     /// Adds the actions for the nodes' background work and inter-node messages.
-    fn own_work(&self, actions: &mut Vec<(u64, Action)>) {
-        for at in self.running() {
-            let turn = |(weight, of)| (weight, Action::Turn { at, of });
-            let own = [(1, Turn::Housekeeping), (2, Turn::Coordinators), (2, Turn::ColdReads), (3, Turn::Publisher)];
-            actions.extend(own.map(turn));
-            if self.machines[at].stages.len() > 1 && self.takes_part(MOVER) {
-                actions.push(turn((2, Turn::Mover)));
+    fn add_node_actions(&self, actions: &mut Vec<(u64, Action)>) {
+        for node_index in self.running_nodes() {
+            let node_task = |(weight, task)| (weight, Action::NodeTask { node_index, task });
+            let tasks = [
+                (1, NodeTask::Housekeeping),
+                (2, NodeTask::Coordinators),
+                (2, NodeTask::ColdReads),
+                (3, NodeTask::MetadataPublisher),
+            ];
+            actions.extend(tasks.map(node_task));
+            if self.machines[node_index].commit_stages.len() > 1 && self.is_client_enabled(REPLICA_MOVER_CLIENT) {
+                actions.push(node_task((2, NodeTask::LogDirMoves)));
             }
             if self.is_cluster() {
-                actions.push(turn((3, Turn::Quorum)));
+                actions.push(node_task((3, NodeTask::Quorum)));
             }
             if self.has_tasks() {
-                actions.push(turn((4, Turn::Tasks)));
+                actions.push(node_task((4, NodeTask::Tasks)));
             }
-            if self.is_leaving(at) {
-                actions.push((2, Action::Stop(at)));
+            if self.is_shutting_down(node_index) {
+                actions.push((2, Action::Stop(node_index)));
             }
         }
-        actions.extend(self.between.hops().map(|hop| (6, Action::Hop(hop))));
+        actions.extend(self.peer_network.possible_steps().map(|hop| (6, Action::Network(hop))));
     }
 
     /// Adds the actions for the clients and their messages to and from the nodes.
-    fn exchanges(&self, actions: &mut Vec<(u64, Action)>) {
+    fn add_client_actions(&self, actions: &mut Vec<(u64, Action)>) {
         for client in 0..self.clients.len() {
-            if self.takes_part(client) {
-                actions.push((4, Action::Act(client)));
+            if self.is_client_enabled(client) {
+                actions.push((4, Action::RunClient(client)));
             }
-            let routes = &self.routes[client];
-            for (at, link) in routes.links() {
+            let routes = &self.connections[client];
+            for (node_index, link) in routes.connections() {
                 if link.has_frame() {
-                    actions.push((6, Action::Deliver { client, to: at }));
+                    actions.push((6, Action::DeliverRequest { client, node: node_index }));
                 }
-                if link.can_settle() {
-                    actions.push((8, Action::Settle { client, at }));
+                if link.can_advance() {
+                    actions.push((8, Action::AdvanceResponse { client, node_index }));
                 }
             }
-            if routes.next().is_some() || routes.is_over() {
-                actions.push((8, Action::Receive(client)));
+            if routes.next().is_some() || routes.has_closed_connection() {
+                actions.push((8, Action::ReceiveResponse(client)));
             }
         }
     }
 
-    fn disk_work(&self, actions: &mut Vec<(u64, Action)>) {
-        if self.keeps_books() {
-            for at in self.running() {
-                let cleaner = |dir| (1, Action::Turn { at, of: Turn::Cleaner(dir) });
-                actions.extend((0..self.machines[at].stages.len()).map(cleaner));
+    fn add_disk_actions(&self, actions: &mut Vec<(u64, Action)>) {
+        if self.has_ledger_clients() {
+            for node_index in self.running_nodes() {
+                let cleaner = |dir| (1, Action::NodeTask { node_index, task: NodeTask::Cleaner(dir) });
+                actions.extend((0..self.machines[node_index].commit_stages.len()).map(cleaner));
             }
         }
-        for at in self.running() {
-            for (dir, stage) in self.machines[at].stages.iter().enumerate() {
-                actions.push((if *stage == GroupCommitStage::Idle { 3 } else { 5 }, Action::Commit { at, dir }));
+        for node_index in self.running_nodes() {
+            for (dir, stage) in self.machines[node_index].commit_stages.iter().enumerate() {
+                actions
+                    .push((if *stage == GroupCommitStage::Idle { 3 } else { 5 }, Action::Commit { node_index, dir }));
             }
         }
     }
 
-    fn breaks(&self, actions: &mut Vec<(u64, Action)>) {
-        actions.extend((0..self.orphans.len()).map(|at| (1, Action::Orphan(at))));
-        if self.options.faults.disconnects && !self.is_ending && !self.routes.is_empty() {
-            let client = (self.trace.steps() % self.routes.len() as u64) as usize;
-            if self.routes[client].is_open() && self.trace.steps().is_multiple_of(7) {
+    fn add_disconnect_actions(&self, actions: &mut Vec<(u64, Action)>) {
+        actions.extend((0..self.abandoned.len()).map(|at| (1, Action::DeliverLateFrame(at))));
+        if self.options.faults.disconnects && !self.is_ending && !self.connections.is_empty() {
+            let client = (self.trace.steps() % self.connections.len() as u64) as usize;
+            if self.connections[client].is_open() && self.trace.steps().is_multiple_of(7) {
                 actions.push((1, Action::Disconnect(client)));
             }
         }
     }
 
-    pub(super) async fn carry_out(&mut self, action: Action) {
+    pub(super) async fn execute(&mut self, action: Action) {
         match action {
-            Action::Act(client) => self.act(client),
-            Action::Deliver { client, to } => {
-                self.trace.note("deliver", [client as i64, to as i64, 0, 0]);
-                if let Some(link) = self.routes[client].to(to) {
+            Action::RunClient(client) => self.run_client(client),
+            Action::DeliverRequest { client, node } => {
+                self.trace.record("deliver", [client as i64, node as i64, 0, 0]);
+                if let Some(link) = self.connections[client].connection_to(node) {
                     link.deliver(&mut self.trace);
                 }
             }
-            Action::Settle { client, at } => {
-                self.trace.note("settle", [client as i64, at as i64, 0, 0]);
-                if let Some(link) = self.routes[client].to(at) {
-                    link.settle(&mut self.trace);
+            Action::AdvanceResponse { client, node_index } => {
+                self.trace.record("settle", [client as i64, node_index as i64, 0, 0]);
+                if let Some(link) = self.connections[client].connection_to(node_index) {
+                    link.advance_response(&mut self.trace);
                 }
             }
-            Action::Receive(client) => self.receive(client),
-            Action::Commit { at, dir } => self.commit(at, dir),
-            Action::Hop(hop) => {
-                self.trace.note("hop", hop.numbers());
-                self.between.carry(hop, &mut self.trace);
+            Action::ReceiveResponse(client) => self.receive_response(client),
+            Action::Commit { node_index, dir } => self.commit(node_index, dir),
+            Action::Network(hop) => {
+                self.trace.record("hop", hop.trace_fields());
+                self.peer_network.execute_step(hop, &mut self.trace);
             }
-            Action::Advance => self.advance().await,
-            Action::Orphan(at) => self.late(at),
+            Action::AdvanceTime => self.advance_time().await,
+            Action::DeliverLateFrame(node_index) => self.deliver_late_frame(node_index),
             Action::Disconnect(client) => self.disconnect(client),
-            Action::Start(at) => self.start(at),
-            Action::Stop(at) => self.go_on_stopping(at),
+            Action::Start(node_index) => self.start(node_index),
+            Action::Stop(node_index) => self.poll_shutdown(node_index),
             Action::Application => {
                 if let Some(application) = &mut self.application {
-                    let found = application.take_turn(&mut self.between, &mut self.model.seen).await;
+                    let found = application.poll_processes(&mut self.peer_network, &mut self.model.counts).await;
                     self.model.check(found);
                 }
             }
-            Action::Turn { at, of } => self.turn_of(at, of),
+            Action::NodeTask { node_index, task } => self.run_node_task(node_index, task),
         }
     }
 
     /// Runs one iteration of one of a node's threads.
-    fn turn_of(&mut self, at: usize, turn: Turn) {
+    fn run_node_task(&mut self, at: usize, task: NodeTask) {
         let Some(node) = &mut self.machines[at].node else { return };
-        let here = at as i64;
-        match turn {
-            Turn::Publisher => {
-                if node.publish() {
-                    self.trace.note("publish", [here, 0, 0, 0]);
+        let node_index = at as i64;
+        match task {
+            NodeTask::MetadataPublisher => {
+                if node.publish_metadata() {
+                    self.trace.record("publish", [node_index, 0, 0, 0]);
                 }
             }
-            Turn::Housekeeping => {
-                self.trace.note("housekeep", [here, 0, 0, 0]);
-                node.housekeep();
+            NodeTask::Housekeeping => {
+                self.trace.record("housekeep", [node_index, 0, 0, 0]);
+                node.run_housekeeping();
             }
-            Turn::Coordinators => {
-                self.trace.note("coordinate", [here, 0, 0, 0]);
-                node.coordinate();
+            NodeTask::Coordinators => {
+                self.trace.record("coordinate", [node_index, 0, 0, 0]);
+                node.step_coordinators();
             }
-            Turn::ColdReads => drop(node.read_cold()),
-            Turn::Cleaner(dir) => {
-                if node.clean(dir) {
-                    self.trace.note("clean", [dir as i64, here, 0, 0]);
-                    self.model.seen.cleanings += 1;
+            NodeTask::ColdReads => drop(node.run_cold_read()),
+            NodeTask::Cleaner(dir) => {
+                if node.compact_one_log(dir) {
+                    self.trace.record("clean", [dir as i64, node_index, 0, 0]);
+                    self.model.counts.compactions += 1;
                 }
             }
-            Turn::Quorum => node.take_quorum_turn(),
-            Turn::Mover => {
+            NodeTask::Quorum => node.step_quorum(),
+            NodeTask::LogDirMoves => {
                 if node.move_replicas() {
-                    self.trace.note("move", [here, 0, 0, 0]);
+                    self.trace.record("move", [node_index, 0, 0, 0]);
                 }
             }
-            Turn::Tasks => {
+            NodeTask::Tasks => {
                 if node.run_tasks() {
-                    self.trace.note("tasks", [here, 0, 0, 0]);
+                    self.trace.record("tasks", [node_index, 0, 0, 0]);
                 }
             }
         }
@@ -222,7 +228,7 @@ impl World {
     /// Runs one of the three stages of a log directory's group commit.
     pub(super) fn commit(&mut self, at: usize, dir: usize) {
         if let Some(stage) = self.machines[at].commit(dir) {
-            self.trace.note("commit", [dir as i64, stage as i64, at as i64, 0]);
+            self.trace.record("commit", [dir as i64, stage as i64, at as i64, 0]);
         }
     }
 
@@ -231,13 +237,13 @@ impl World {
         let mut outbox = Vec::new();
         let mut cx = SimClientContext {
             now: self.clock.monotonic(),
-            wall: self.clock.wall(),
+            wall_time: self.clock.wall(),
             step: self.trace.steps(),
             model: &mut self.model,
             outbox: &mut outbox,
             disconnect: false,
             is_ending: self.is_ending,
-            is_troubled: self.machines.iter().any(|machine| machine.disk.faults_struck() > 0),
+            had_disk_fault: self.machines.iter().any(|machine| machine.disk.faults_triggered() > 0),
             is_cluster: self.machines.len() > 1,
             is_tiered: self.store.is_some(),
             control: self.options.control,
@@ -245,66 +251,66 @@ impl World {
         does(self.clients[client].as_mut(), &mut cx);
         let disconnect = cx.disconnect;
         if !outbox.is_empty() {
-            self.trace.note("send", [client as i64, outbox.len() as i64, 0, 0]);
+            self.trace.record("send", [client as i64, outbox.len() as i64, 0, 0]);
         }
         let mut is_lost = false;
-        for (frame, is_answered) in outbox {
-            if !self.is_mute && !is_lost {
-                is_lost = !self.send(client, frame, is_answered);
+        for (frame, expects_response) in outbox {
+            if !self.drops_client_frames && !is_lost {
+                is_lost = !self.send(client, frame, expects_response);
             }
         }
         if is_lost {
-            self.give_up(client);
+            self.abandon_connections(client);
         } else if disconnect {
             self.disconnect(client);
         }
     }
 
     /// Routes a client's frame to its destination node. Returns `false` if there is none.
-    fn send(&mut self, client: usize, frame: Vec<u8>, is_answered: bool) -> bool {
+    fn send(&mut self, client: usize, frame: Vec<u8>, expects_response: bool) -> bool {
         let Some(at) = self.node_for(client, &frame) else { return false };
         let Some(node) = &mut self.machines[at].node else { return false };
-        self.routes[client].send(at, frame, is_answered, || SimConnection::new(node, client));
+        self.connections[client].send(at, frame, expects_response, || SimConnection::new(node, client));
         true
     }
 
-    fn act(&mut self, client: usize) {
+    fn run_client(&mut self, client: usize) {
         self.with_client(client, |client, cx| client.act(cx));
     }
 
-    fn receive(&mut self, client: usize) {
-        match self.routes[client].receive() {
+    fn receive_response(&mut self, client: usize) {
+        match self.connections[client].receive() {
             Some(frame) => {
-                self.trace.note("receive", [client as i64, frame.len() as i64, 0, 0]);
-                self.with_client(client, |client, cx| client.answered(cx, &frame));
-                self.sights.note_change();
+                self.trace.record("receive", [client as i64, frame.len() as i64, 0, 0]);
+                self.with_client(client, |client, cx| client.on_response(cx, &frame));
+                self.observations.schedule_checks();
             }
-            None if self.routes[client].is_over() => self.disconnect(client),
+            None if self.connections[client].has_closed_connection() => self.disconnect(client),
             None => {}
         }
     }
 
     /// Breaks a client's connections. Frames that it has already sent may still arrive.
     pub(super) fn disconnect(&mut self, client: usize) {
-        let routes = &self.routes[client];
+        let routes = &self.connections[client];
         // Clients whose requests must not arrive late stay connected while anything is in flight.
-        if routes.is_open() && (self.clients[client].may_be_late() || routes.is_idle()) {
-            self.give_up(client);
+        if routes.is_open() && (self.clients[client].tolerates_late_requests() || routes.is_idle()) {
+            self.abandon_connections(client);
         }
     }
 
-    fn give_up(&mut self, client: usize) {
-        self.trace.note("disconnect", [client as i64, 0, 0, 0]);
-        let routes = std::mem::take(&mut self.routes[client]);
-        self.leave_behind(routes);
-        self.with_client(client, |client, cx| client.disconnected(cx));
+    fn abandon_connections(&mut self, client: usize) {
+        self.trace.record("disconnect", [client as i64, 0, 0, 0]);
+        let routes = std::mem::take(&mut self.connections[client]);
+        self.retain_abandoned(routes);
+        self.with_client(client, |client, cx| client.on_disconnect(cx));
     }
 
     /// Keeps abandoned connections whose frames may still arrive.
-    pub(super) fn leave_behind(&mut self, routes: ClientConnections) {
-        for (at, link) in routes.into_links() {
-            if self.orphans.len() < ORPHANS_MAX && link.has_frame() {
-                self.orphans.push((at, link));
+    pub(super) fn retain_abandoned(&mut self, routes: ClientConnections) {
+        for (at, link) in routes.into_connections() {
+            if self.abandoned.len() < MAX_ABANDONED_CONNECTIONS && link.has_frame() {
+                self.abandoned.push((at, link));
             }
         }
     }

@@ -5,8 +5,8 @@ use super::World;
 use crate::clients::ADMIN;
 use crate::machine::Machine;
 use crate::model::{Key, RiskyScenario};
-use crate::options::MOVER;
-use network::{Address, Outbound};
+use crate::options::REPLICA_MOVER_CLIENT;
+use network::{Address, PeerRequest};
 use protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use protocol::messages::delete_records_request::DeleteRecordsRequest;
 use protocol::messages::end_txn_request::EndTxnRequest;
@@ -32,7 +32,7 @@ use std::time::Duration;
 use types::{Clock, NodeId, Offset, Uuid};
 
 /// The timeout for a controlled shutdown, in milliseconds. Shorter than in production, because runs are short.
-const HAND_OVER_MAX_MS: i64 = 2_000;
+const SHUTDOWN_TIMEOUT_MS: i64 = 2_000;
 
 /// The destination of a request.
 enum Target {
@@ -47,7 +47,7 @@ enum Target {
 
 impl Target {
     /// Determines the destination from a complete request frame.
-    fn of(frame: &[u8]) -> Result<Target, DecodeError> {
+    fn from_frame(frame: &[u8]) -> Result<Target, DecodeError> {
         let mut reader = Reader::new(&frame[4..]);
         let header = frame::decode_request_header(&mut reader).expect("a client's header can be read");
         let (reader, version) = (&mut reader, header.version);
@@ -106,13 +106,13 @@ impl Target {
         })
     }
 
-    /// Returns the partition whose leader is the destination, according to the metadata of `asked`.
-    fn partition(&self, asked: &SteppedNode) -> Option<Key> {
+    /// Returns the partition whose leader is the destination, according to the metadata of `broker`.
+    fn partition(&self, broker: &SteppedNode) -> Option<Key> {
         match self {
             Target::Leader(id, index) => Some((*id, *index)),
-            Target::LeaderOf(name, index) => Some((asked.metadata().topics().by_name(name)?.id(), *index)),
-            Target::Group(id) => asked.coordinated_in(false, id),
-            Target::Transactions(id) => asked.coordinated_in(true, id),
+            Target::LeaderOf(name, index) => Some((broker.metadata().topics().by_name(name)?.id(), *index)),
+            Target::Group(id) => broker.coordinator_partition(false, id),
+            Target::Transactions(id) => broker.coordinator_partition(true, id),
             Target::Any => None,
         }
     }
@@ -128,65 +128,71 @@ impl World {
         let serves = |at: &usize| self.machines[*at].node.as_ref().is_some_and(SteppedNode::is_ready);
         let ready: Vec<usize> = self.options.brokers().filter(serves).collect();
         let at = *ready.get(self.network.below(ready.len().max(1) as u64) as usize)?;
-        let asked = self.machines[at].node.as_ref()?;
-        let target = Target::of(frame).expect("a client's request can be read");
+        let broker = self.machines[at].node.as_ref()?;
+        let target = Target::from_frame(frame).expect("a client's request can be read");
         if matches!(target, Target::Any) {
-            return if [ADMIN, MOVER].contains(&client) { self.node_for_change(client, at) } else { Some(at) };
+            return if [ADMIN, REPLICA_MOVER_CLIENT].contains(&client) {
+                self.node_for_change(client, at)
+            } else {
+                Some(at)
+            };
         }
-        let key = target.partition(asked)?;
-        let image = asked.metadata();
+        let key = target.partition(broker)?;
+        let image = broker.metadata();
         let partition = image.topics().by_id(key.0)?.partition(key.1)?;
-        let told = (partition.leader_epoch, partition.leader);
-        let known = self.heard.entry((client, key)).or_insert(told);
-        *known = told.max(*known);
+        let reported = (partition.leader_epoch, partition.leader);
+        let known = self.known_leaders.entry((client, key)).or_insert(reported);
+        *known = reported.max(*known);
         usize::try_from(known.1.0 - 1).ok()
     }
 
     /// Returns the machine for the next request of a client that changes metadata. `any` is the default choice.
     fn node_for_change(&mut self, client: usize, any: usize) -> Option<usize> {
-        let last = self.last_asked.get(&client).copied();
+        let last = self.last_contacted.get(&client).copied();
         // The admin client stays with the same node, because another may have older metadata.
-        let at = last.filter(|last| client == ADMIN && self.routes[client].to(*last).is_some()).unwrap_or(any);
+        let at = last
+            .filter(|last| client == ADMIN && self.connections[client].connection_to(*last).is_some())
+            .unwrap_or(any);
         // The request could overtake a change that the previous node has forwarded, making the final state ambiguous.
-        if last.is_some_and(|last| last != at && self.between.is_forwarding(last)) {
+        if last.is_some_and(|last| last != at && self.peer_network.is_forwarding(last)) {
             return None;
         }
-        self.last_asked.insert(client, at);
+        self.last_contacted.insert(client, at);
         Some(at)
     }
 
     /// Sends the nodes' pending requests to each other, and fails those that have timed out.
-    pub(super) fn carry_messages(&mut self) {
+    pub(super) fn poll_peer_network(&mut self) {
         if self.has_messages() {
-            self.between.go_on(self.clock.monotonic(), &mut self.machines);
-            let refusals = std::mem::take(&mut self.between.isr_refusals);
-            self.model.branches.reached.note_if(refusals > 0, RiskyScenario::IsrRefused);
+            self.peer_network.poll(self.clock.monotonic(), &mut self.machines);
+            let rejections = std::mem::take(&mut self.peer_network.isr_rejections);
+            self.model.scenarios.counts.record_if(rejections > 0, RiskyScenario::IsrChangeRejected);
         }
     }
 
     /// Heals the network if it is partitioned. Otherwise partitions node `at` from one or all other nodes, in one or
     /// both directions.
-    pub(super) fn network_fault(&mut self, at: usize) {
-        if self.between.is_cut() {
-            self.trace.note("heal", [0; 4]);
-            return self.between.heal();
+    pub(super) fn toggle_network_partition(&mut self, at: usize) {
+        if self.peer_network.is_partitioned() {
+            self.trace.record("heal", [0; 4]);
+            return self.peer_network.heal();
         }
         let others = (0..self.machines.len()).filter(|other| *other != at);
         let others: Vec<usize> = others.collect();
-        let other = others[self.scheduler.below(others.len() as u64) as usize];
-        let kind = self.scheduler.below(4);
-        self.trace.note("cut", [at as i64, other as i64, kind.cast_signed(), 0]);
-        self.model.seen.cuts += 1;
+        let other = others[self.scheduler_rng.below(others.len() as u64) as usize];
+        let kind = self.scheduler_rng.below(4);
+        self.trace.record("cut", [at as i64, other as i64, kind.cast_signed(), 0]);
+        self.model.counts.network_partitions += 1;
         match kind {
-            0 => self.between.cut(at, other),
+            0 => self.peer_network.partition(at, other),
             1 => {
-                self.between.cut(at, other);
-                self.between.cut(other, at);
+                self.peer_network.partition(at, other);
+                self.peer_network.partition(other, at);
             }
-            2 => others.iter().for_each(|other| self.between.cut(at, *other)),
+            2 => others.iter().for_each(|other| self.peer_network.partition(at, *other)),
             _ => others.iter().for_each(|other| {
-                self.between.cut(at, *other);
-                self.between.cut(*other, at);
+                self.peer_network.partition(at, *other);
+                self.peer_network.partition(*other, at);
             }),
         }
     }
@@ -196,22 +202,22 @@ impl World {
     pub(super) fn change_voters(&mut self, at: usize) {
         let Some(quorum) = self.machines[at].node.as_ref().map(SteppedNode::quorum) else { return };
         let votes = |at: &usize| quorum.voters.iter().any(|voter| voter.node == NodeId(*at as i32 + 1));
-        let outside = self.options.controllers().find(|at| !votes(at)).filter(|_| self.scheduler.below(4) > 0);
+        let outside = self.options.controllers().find(|at| !votes(at)).filter(|_| self.scheduler_rng.below(4) > 0);
         if let Some((outside, leader)) = outside.zip(quorum.leader_address.as_ref()) {
             return self.add_voter(at, outside, leader);
         }
-        let any = self.scheduler.below(quorum.voters.len().max(1) as u64) as usize;
+        let any = self.scheduler_rng.below(quorum.voters.len().max(1) as u64) as usize;
         let Some((voter, leader)) = quorum.voters.get(any).zip(quorum.leader_address.as_ref()) else { return };
-        self.trace.note("remove voter", [i64::from(voter.node.0), i64::from(quorum.leader.0), 0, 0]);
-        self.model.seen.voters_removed += 1;
+        self.trace.record("remove voter", [i64::from(voter.node.0), i64::from(quorum.leader.0), 0, 0]);
+        self.model.counts.voters_removed += 1;
         let (voter_id, voter_directory_id) = (voter.node.0, voter.directory_id);
         let request = RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id, ..Default::default() };
-        let outbound = Outbound::new(&request, 0, Duration::from_secs(5)).expect("it fits its version");
-        self.between.lanes(at).forwarded.ask(leader, outbound, Box::new(drop));
+        let outbound = PeerRequest::new(&request, 0, Duration::from_secs(5)).expect("it fits its version");
+        self.peer_network.peer_connections(at).forwarding.send(leader, outbound, Box::new(drop));
     }
 
     fn add_voter(&mut self, from: usize, added: usize, leader: &Address) {
-        self.trace.note("add voter", [added as i64, 0, 0, 0]);
+        self.trace.record("add voter", [added as i64, 0, 0, 0]);
         let port = Machine::controller_port(added);
         let request = AddRaftVoterRequest {
             cluster_id: None,
@@ -226,8 +232,8 @@ impl World {
             }],
             ..AddRaftVoterRequest::default()
         };
-        let outbound = Outbound::new(&request, 0, Duration::from_secs(5)).expect("it fits its version");
-        self.between.lanes(from).forwarded.ask(leader, outbound, Box::new(drop));
+        let outbound = PeerRequest::new(&request, 0, Duration::from_secs(5)).expect("it fits its version");
+        self.peer_network.peer_connections(from).forwarding.send(leader, outbound, Box::new(drop));
     }
 
     /// Returns whether every controller is a voter with its current directory ID, and that voter set is committed.
@@ -242,8 +248,8 @@ impl World {
 
     /// Returns the partitions that are leaderless because all candidates are on wiped disks. They need an unclean
     /// election by an operator.
-    pub(super) fn stranded(&self) -> BTreeSet<Key> {
-        let Some(image) = self.running().find_map(|at| Some(self.machines[at].node.as_ref()?.metadata())) else {
+    pub(super) fn leaderless_partitions(&self) -> BTreeSet<Key> {
+        let Some(image) = self.running_nodes().find_map(|at| Some(self.machines[at].node.as_ref()?.metadata())) else {
             return BTreeSet::new();
         };
         let was_wiped = |node: &NodeId| usize::try_from(node.0 - 1).is_ok_and(|at| self.machines[at].was_wiped);
@@ -261,29 +267,29 @@ impl World {
     }
 
     /// Starts a controlled shutdown. A standalone node stops immediately.
-    pub(super) fn begin_stopping(&mut self, at: usize) {
+    pub(super) fn start_shutdown(&mut self, at: usize) {
         if !self.is_cluster() {
             return self.stop(at);
         }
-        let until = self.clock.monotonic().plus_millis(HAND_OVER_MAX_MS);
+        let until = self.clock.monotonic().plus_millis(SHUTDOWN_TIMEOUT_MS);
         let machine = &mut self.machines[at];
-        if let Some(node) = machine.node.as_mut().filter(|_| machine.leaves_until.is_none()) {
-            self.trace.note("leave", [at as i64, 0, 0, 0]);
+        if let Some(node) = machine.node.as_mut().filter(|_| machine.shutdown_deadline.is_none()) {
+            self.trace.record("leave", [at as i64, 0, 0, 0]);
             node.leave();
-            machine.leaves_until = Some(until);
+            machine.shutdown_deadline = Some(until);
         }
     }
 
-    pub(super) fn is_leaving(&self, at: usize) -> bool {
-        self.machines[at].leaves_until.is_some()
+    pub(super) fn is_shutting_down(&self, at: usize) -> bool {
+        self.machines[at].shutdown_deadline.is_some()
     }
 
     /// Stops the node once it has no leaderships left or the shutdown has timed out.
-    pub(super) fn go_on_stopping(&mut self, at: usize) {
+    pub(super) fn poll_shutdown(&mut self, at: usize) {
         let now = self.clock.monotonic();
         let machine = &mut self.machines[at];
-        let Some((node, until)) = machine.node.as_mut().zip(machine.leaves_until) else { return };
-        if now < until && !node.may_stop() {
+        let Some((node, until)) = machine.node.as_mut().zip(machine.shutdown_deadline) else { return };
+        if now < until && !node.can_stop() {
             return;
         }
         let leads = node.quorum().leader == NodeId(i32::try_from(at + 1).unwrap_or(0));
@@ -294,12 +300,12 @@ impl World {
     }
 
     /// Describes why the cluster has not converged, if it has not: a node is not ready, or a replica is behind.
-    pub(super) fn lacks(&self) -> Option<String> {
-        self.lacks_but_for(&BTreeSet::new())
+    pub(super) fn unconverged_reason(&self) -> Option<String> {
+        self.unconverged_reason_except(&BTreeSet::new())
     }
 
-    /// Like [`World::lacks`], but ignores the `spared` partitions.
-    pub(super) fn lacks_but_for(&self, spared: &BTreeSet<Key>) -> Option<String> {
+    /// Like [`World::unconverged_reason`], but ignores the `spared` partitions.
+    pub(super) fn unconverged_reason_except(&self, spared: &BTreeSet<Key>) -> Option<String> {
         if !self.is_cluster() {
             return self.machines[0].node.is_none().then(|| "the node does not run".to_owned());
         }
@@ -317,18 +323,19 @@ impl World {
                     let is_moving = !partition.adding.is_empty() || !partition.removing.is_empty();
                     let is_short = partition.isr.len() < partition.replicas.len() || partition.leader == NodeId::NONE;
                     let key = (topic.id(), index);
-                    let is_at_rest = !is_short && !is_moving && self.model.replicas.is_as_moved(key, partition);
+                    let is_at_rest =
+                        !is_short && !is_moving && self.model.replicas.matches_reassignment(key, partition);
                     if !is_at_rest && !spared.contains(&key) {
                         return Some(format!("node {} knows {}-{index} as {partition:?}", at + 1, topic.name()));
                     }
                 }
             }
         }
-        self.replicas_differ(spared)
+        self.find_replica_mismatch(spared)
     }
 
     /// Describes the first partition whose replicas differ from each other or from the assignment in the metadata.
-    fn replicas_differ(&self, spared: &BTreeSet<Key>) -> Option<String> {
+    fn find_replica_mismatch(&self, spared: &BTreeSet<Key>) -> Option<String> {
         let image = self.machines[0].node.as_ref()?.metadata();
         let mut views: BTreeMap<Key, Vec<(usize, PartitionView)>> = BTreeMap::new();
         for (at, node) in
@@ -340,16 +347,18 @@ impl World {
         }
         for (id, topic) in image.topics().iter().map(|topic| (topic.id(), topic)) {
             for (index, partition) in topic.partitions_from(0) {
-                let here = views.remove(&(id, index)).unwrap_or_default();
-                let nodes: BTreeSet<i32> = here.iter().map(|(at, _)| *at as i32 + 1).collect();
-                let wanted: BTreeSet<i32> = partition.replicas.iter().map(|node| node.0).collect();
+                let replica_views = views.remove(&(id, index)).unwrap_or_default();
+                let nodes: BTreeSet<i32> = replica_views.iter().map(|(at, _)| *at as i32 + 1).collect();
+                let assigned: BTreeSet<i32> = partition.replicas.iter().map(|node| node.0).collect();
                 let ends: BTreeSet<Offset> =
-                    here.iter().flat_map(|(_, view)| [view.log_end, view.high_watermark]).collect();
-                if (nodes != wanted || ends.len() > 1) && !spared.contains(&(id, index)) {
-                    return Some(format!("{}-{index}, which {partition:?} says, is {here:?}", topic.name()));
+                    replica_views.iter().flat_map(|(_, view)| [view.log_end, view.high_watermark]).collect();
+                if (nodes != assigned || ends.len() > 1) && !spared.contains(&(id, index)) {
+                    return Some(format!("{}-{index}, which {partition:?} says, is {replica_views:?}", topic.name()));
                 }
             }
         }
-        views.first_key_value().map(|(key, here)| format!("{key:?} is in no metadata, and there: {here:?}"))
+        views
+            .first_key_value()
+            .map(|(key, replica_views)| format!("{key:?} is in no metadata, and there: {replica_views:?}"))
     }
 }

@@ -11,27 +11,27 @@ use std::path::Path;
 /// A log of state changes of the replicas selected in the options, one per line.
 #[derive(Default)]
 pub(super) struct ReplicaChangeLog {
-    last: BTreeMap<(usize, String), String>,
+    last_states: BTreeMap<(usize, String), String>,
     pub(super) text: String,
 }
 
 impl ReplicaChangeLog {
     /// Records how a machine's replicas changed in a step. `named` is a prefix of the partition names to include.
-    pub(super) fn look(&mut self, named: &str, step: u64, at: usize, views: &[PartitionView]) {
+    pub(super) fn record_changes(&mut self, named: &str, step: u64, at: usize, views: &[PartitionView]) {
         for view in views {
             let name = view.partition.to_string();
             if !name.starts_with(named) {
                 continue;
             }
             let PartitionView { log_start, high_watermark, durable_end, log_end, leader_epoch, .. } = view;
-            let role = match (view.is_offline, view.leads) {
+            let role = match (view.is_offline, view.is_local_leader) {
                 (true, _) => "is offline".to_owned(),
                 (false, true) => format!("leads {:?}", view.maximal_isr),
                 (false, false) => "follows".to_owned(),
             };
             let offsets = format!("start {log_start}, HW {high_watermark}, durable {durable_end}, end {log_end}");
             let line = format!("node {} {name} of {}: {offsets}, epoch {leader_epoch}, {role}", at + 1, view.topic_id);
-            if self.last.insert((at, name), line.clone()).as_ref() != Some(&line) {
+            if self.last_states.insert((at, name), line.clone()).as_ref() != Some(&line) {
                 self.text.push_str(&format!("{step:>7}  {line}\n"));
             }
         }
@@ -43,10 +43,12 @@ impl World {
     pub(super) fn match_logs(&self, partition: &str) -> Result<(), String> {
         let mut known = BTreeMap::new();
         for (at, machine) in self.machines.iter().enumerate() {
-            for folder in ["/d1", "/d2"].map(|dir| Path::new(dir).join(partition)) {
+            for directory in ["/d1", "/d2"].map(|dir| Path::new(dir).join(partition)) {
                 // A missing directory has no segments.
-                for entry in machine.disk.list(&folder).into_iter().flatten().filter(|one| one.name.ends_with(".log")) {
-                    let bytes = machine.disk.read(&folder.join(&entry.name)).map_err(|error| error.to_string())?;
+                for entry in
+                    machine.disk.list(&directory).into_iter().flatten().filter(|one| one.name.ends_with(".log"))
+                {
+                    let bytes = machine.disk.read(&directory.join(&entry.name)).map_err(|error| error.to_string())?;
                     for batch in Batches::new(&bytes.unwrap_or_default()).map_while(Result::ok) {
                         let offset = batch.header.base_offset;
                         if known.entry(offset).or_insert_with(|| batch.bytes().to_vec()) != batch.bytes() {
@@ -60,12 +62,12 @@ impl World {
     }
 
     /// Formats a partition's batches, one per line, grouped by machine and segment.
-    pub(super) fn logs_of(&self, partition: &str) -> String {
+    pub(super) fn format_logs(&self, partition: &str) -> String {
         let mut text = String::new();
         for (at, machine) in self.machines.iter().enumerate() {
-            for folder in ["/d1", "/d2"].map(|dir| Path::new(dir).join(partition)) {
-                let mut entries = machine.disk.list(&folder).unwrap_or_default();
-                if let Ok(Some(epochs)) = machine.disk.read(&folder.join("leader-epoch-checkpoint")) {
+            for directory in ["/d1", "/d2"].map(|dir| Path::new(dir).join(partition)) {
+                let mut entries = machine.disk.list(&directory).unwrap_or_default();
+                if let Ok(Some(epochs)) = machine.disk.read(&directory.join("leader-epoch-checkpoint")) {
                     let mut names: Vec<&str> = entries.iter().map(|entry| entry.name.as_str()).collect();
                     names.sort_unstable();
                     let epochs = String::from_utf8_lossy(&epochs).replace('\n', "; ");
@@ -75,7 +77,7 @@ impl World {
                 entries.retain(|entry| entry.name.ends_with(".log"));
                 entries.sort_by(|one, other| one.name.cmp(&other.name));
                 for entry in entries {
-                    let bytes = machine.disk.read(&folder.join(&entry.name)).ok().flatten().unwrap_or_default();
+                    let bytes = machine.disk.read(&directory.join(&entry.name)).ok().flatten().unwrap_or_default();
                     describe(&mut text, at, &entry.name, &bytes).expect("writing to a string cannot fail");
                 }
             }

@@ -1,10 +1,12 @@
 //! S16: hand-built decompression bombs for each codec.
 
-use super::requests::{ALL, ask, count, create_topic, list_offset, list_offsets_body, produce, string, wall_ms};
-use super::siege::{GROWTH_KIB_MAX, NodeUnderAttack, resident_kib};
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::made_batch::{HandcraftedBatch, varint};
-use conformance::rig::ScenarioContext;
+use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack, resident_kib};
+use super::requests::{
+    ACKS_ALL, count, create_topic, list_offset, list_offsets_body, now_ms, produce, send_request, string,
+};
+use conformance::batch_builder::{HandcraftedBatch, varint};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
 use conformance::wire::{connect, frame};
 use std::io::Write;
 
@@ -17,29 +19,29 @@ const ZSTD: i16 = 4;
 
 /// The largest allowed zstd window: 128 MiB, which Kafka's producers request at their highest level regardless of batch
 /// size. Each event loop holds one while it decompresses.
-const WINDOW_KIB_MAX: u64 = 128 << 10;
+const MAX_ZSTD_WINDOW_KIB: u64 = 128 << 10;
 /// The number of event loops that may decompress concurrently in these tests.
-const LOOPS_MAX: u64 = 2;
+const MAX_EVENT_LOOPS: u64 = 2;
 
 /// One MiB, the unit for the sizes of the all-zero record values.
 const MIB: usize = 1 << 20;
 
 /// The number of batches in a request whose total decompressed size exceeds the limit for a single batch.
-const TOGETHER: usize = 6;
+const BATCHES_PER_REQUEST: usize = 6;
 /// The number of timestamp lookups that a connection pipelines. The next constant is the number of such connections.
-const PIPELINED: i32 = 300;
-const IMPATIENT: usize = 4;
+const PIPELINED_LOOKUPS: i32 = 300;
+const PIPELINING_CONNECTIONS: usize = 4;
 /// The number of topics in one lookup. The next constant is the number of connections that send two such lookups.
-const LOOKED_UP: usize = 8;
-const THOROUGH: usize = 2;
+const TOPICS_PER_LOOKUP: usize = 8;
+const MULTI_TOPIC_CONNECTIONS: usize = 2;
 
 /// Returns each bomb's description, codec and payload: one record with a large all-zero value.
 fn bombs() -> Vec<(&'static str, i16, Vec<u8>)> {
     vec![
         ("a gzip bomb of 100 MiB with a wrong checksum", GZIP, gzip(100 * MIB)),
-        ("a snappy bomb of 19 MiB", SNAPPY, snappy(19 * MIB, None)),
-        ("a snappy block that claims 4 GiB", SNAPPY, snappy(64, Some(u32::MAX))),
-        ("an lz4 bomb of 200 MiB", LZ4, lz4(50)),
+        ("a snappy bomb of 19 MiB", SNAPPY, snappy_bomb(19 * MIB, None)),
+        ("a snappy block that claims 4 GiB", SNAPPY, snappy_bomb(64, Some(u32::MAX))),
+        ("an lz4 bomb of 200 MiB", LZ4, lz4_bomb(50)),
         ("a zstd bomb of 500 MiB", ZSTD, zstd(500 * MIB, 20)),
         ("a zstd bomb beyond 2 GiB", ZSTD, zstd(2100 * MIB, 20)),
     ]
@@ -47,110 +49,114 @@ fn bombs() -> Vec<(&'static str, i16, Vec<u8>)> {
 
 /// Wraps a compressed payload in a batch.
 fn batch(codec: i16, payload: Vec<u8>) -> Vec<u8> {
-    let time = wall_ms();
+    let time = now_ms();
     let attributes = codec;
-    HandcraftedBatch { attributes, count: 1, last_offset_delta: 0, payload, ..HandcraftedBatch::of(time, &[]) }.bytes()
+    HandcraftedBatch { attributes, count: 1, last_offset_delta: 0, payload, ..HandcraftedBatch::new(time, &[]) }.bytes()
 }
 
-pub(in super::super) fn s16_bombs(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
-    let mut stream = connect(&siege.node.address)?;
+pub(in super::super) fn s16_decompression_bombs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "bounded", &[("max.decompressed.message.bytes", "1048576")])?;
-    for (number, (what, codec, payload)) in bombs().into_iter().enumerate() {
+    for (number, (description, codec, payload)) in bombs().into_iter().enumerate() {
         let bytes = batch(codec, payload);
-        ensure(bytes.len() < MIB, || format!("{what} takes {} bytes itself", bytes.len()))?;
-        let (error, _) = produce(&mut stream, "bounded", ALL, &bytes).during(what)?;
-        ensure(error != 0, || format!("{what} got past max.decompressed.message.bytes"))?;
+        ensure(bytes.len() < MIB, || format!("{description} takes {} bytes itself", bytes.len()))?;
+        let (error, _) = produce(&mut stream, "bounded", ACKS_ALL, &bytes).context(description)?;
+        ensure(error != 0, || format!("{description} got past max.decompressed.message.bytes"))?;
         // By default a record may be as large as a Java array. An accepted bomb must also be harmless when it is read
         // later.
         let topic = format!("any{number}");
         create_topic(&mut stream, &topic, &[])?;
-        let (error, _) = produce(&mut stream, &topic, ALL, &bytes).during(what)?;
-        scene.figure(&format!(
-            "{what} in {} bytes: error {error}, {} KiB resident",
+        let (error, _) = produce(&mut stream, &topic, ACKS_ALL, &bytes).context(description)?;
+        context.report_measurement(&format!(
+            "{description} in {} bytes: error {error}, {} KiB resident",
             bytes.len(),
-            resident_kib(&siege.node)?
+            resident_kib(&target.node)?
         ));
-        let refused = what.contains("wrong") || what.contains("claims") || what.contains("beyond");
-        ensure(error != 0 || !refused, || format!("{what} was taken"))?;
-        let (again, offset) = list_offset(&mut stream, &topic, wall_ms() - 1_000_000).during(what)?;
+        let rejected =
+            description.contains("wrong") || description.contains("claims") || description.contains("beyond");
+        ensure(error != 0 || !rejected, || format!("{description} was taken"))?;
+        let (again, offset) = list_offset(&mut stream, &topic, now_ms() - 1_000_000).context(description)?;
         ensure((again, offset) == (0, if error == 0 { 0 } else { -1 }), || {
-            format!("{what} was answered {error}, and its look-up by time error {again}, offset {offset}")
+            format!("{description} was answered {error}, and its look-up by time error {again}, offset {offset}")
         })?;
     }
-    siege.lift(scene, "bombs of every codec", GROWTH_KIB_MAX)
+    target.finish(context, "bombs of every codec", MAX_RSS_GROWTH_KIB)
 }
 
-pub(in super::super) fn s16_windows(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
-    let mut streams = [connect(&siege.node.address)?, connect(&siege.node.address)?];
+pub(in super::super) fn s16_windows(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let mut streams = [connect(&target.node.address)?, connect(&target.node.address)?];
     create_topic(&mut streams[0], "any", &[])?;
     let bytes = batch(ZSTD, zstd(300 * MIB, 27));
-    for turn in 0..4 {
-        let (error, _) = produce(&mut streams[turn % 2], "any", ALL, &bytes)?;
+    for attempt in 0..4 {
+        let (error, _) = produce(&mut streams[attempt % 2], "any", ACKS_ALL, &bytes)?;
         ensure(error == 0, || format!("a record of 300 MiB is refused with error {error}"))?;
     }
-    let (error, _) = produce(&mut streams[0], "any", ALL, &batch(ZSTD, zstd(1000, 31)))?;
+    let (error, _) = produce(&mut streams[0], "any", ACKS_ALL, &batch(ZSTD, zstd(1000, 31)))?;
     ensure(error != 0, || "a window of 2 GiB was taken".to_owned())?;
-    siege.lift(scene, "zstd windows of 128 MiB", LOOPS_MAX * WINDOW_KIB_MAX + GROWTH_KIB_MAX)
+    target.finish(context, "zstd windows of 128 MiB", MAX_EVENT_LOOPS * MAX_ZSTD_WINDOW_KIB + MAX_RSS_GROWTH_KIB)
 }
 
 /// Sends many bombs in one Produce request. Their total decompressed size is subject to the limit for a single batch.
-pub(in super::super) fn s16_bombs_of_one_request(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
-    let mut stream = connect(&siege.node.address)?;
+pub(in super::super) fn s16_many_bombs_in_one_request(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let mut stream = connect(&target.node.address)?;
     let bytes = batch(ZSTD, zstd(600 * MIB, 20));
     let mut body =
-        [&(-1_i16).to_be_bytes()[..], &ALL.to_be_bytes(), &30_000_i32.to_be_bytes(), &count(TOGETHER)].concat();
-    for number in 0..TOGETHER {
+        [&(-1_i16).to_be_bytes()[..], &ACKS_ALL.to_be_bytes(), &30_000_i32.to_be_bytes(), &count(BATCHES_PER_REQUEST)]
+            .concat();
+    for number in 0..BATCHES_PER_REQUEST {
         let topic = format!("any{number}");
         create_topic(&mut stream, &topic, &[])?;
         body.extend([&string(topic.as_bytes())[..], &count(1), &0_i32.to_be_bytes(), &count(bytes.len())].concat());
         body.extend(&bytes);
     }
-    let answer = ask(&mut stream, 0, 7, &body)?;
+    let response = send_request(&mut stream, 0, 7, &body)?;
     // The layout is correlation ID and topic count, then per topic: name, partition count, index, error code and three
     // int64s.
-    let error = |number: usize| answer.get(8 + number * 40 + 6 + 4 + 4..).and_then(|rest| rest.first_chunk::<2>());
+    let error = |number: usize| response.get(8 + number * 40 + 6 + 4 + 4..).and_then(|rest| rest.first_chunk::<2>());
     let errors: Vec<_> =
-        (0..TOGETHER).map(|number| error(number).map_or(-1, |code| i16::from_be_bytes(*code))).collect();
+        (0..BATCHES_PER_REQUEST).map(|number| error(number).map_or(-1, |code| i16::from_be_bytes(*code))).collect();
     ensure(errors == [0, 0, 0, MESSAGE_TOO_LARGE, MESSAGE_TOO_LARGE, MESSAGE_TOO_LARGE], || {
         format!("batches of 600 MiB in one request are answered {errors:?}")
     })?;
-    siege.lift(scene, "bombs in one request", GROWTH_KIB_MAX)
+    target.finish(context, "bombs in one request", MAX_RSS_GROWTH_KIB)
 }
 
 /// Sends timestamp lookups into a bomb, both pipelined on a few connections and many per request. Each takes about 100
 /// ms, and the event loop must serve other connections between any two.
-pub(in super::super) fn s16_look_ups(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
-    let mut stream = connect(&siege.node.address)?;
+pub(in super::super) fn s16_timestamp_lookups(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let mut stream = connect(&target.node.address)?;
     let bytes = batch(ZSTD, zstd(600 * MIB, 20));
-    let topics: Vec<String> = (0..LOOKED_UP).map(|number| format!("any{number}")).collect();
+    let topics: Vec<String> = (0..TOPICS_PER_LOOKUP).map(|number| format!("any{number}")).collect();
     for topic in &topics {
         create_topic(&mut stream, topic, &[])?;
-        let (error, _) = produce(&mut stream, topic, ALL, &bytes)?;
+        let (error, _) = produce(&mut stream, topic, ACKS_ALL, &bytes)?;
         ensure(error == 0, || format!("a record of 600 MiB is refused with error {error}"))?;
     }
-    let (alone, all) = (list_offsets_body(&topics[..1], wall_ms() - 1_000_000), list_offsets_body(&topics, 0));
+    let (single, all) = (list_offsets_body(&topics[..1], now_ms() - 1_000_000), list_offsets_body(&topics, 0));
     let mut impatient = Vec::new();
-    for (connections, look_ups, body) in [(IMPATIENT, PIPELINED, alone), (THOROUGH, 2, all)] {
-        let frames: Vec<u8> = (0..look_ups).flat_map(|id| frame(2, 1, id, &body)).collect();
+    for (connections, lookups, body) in
+        [(PIPELINING_CONNECTIONS, PIPELINED_LOOKUPS, single), (MULTI_TOPIC_CONNECTIONS, 2, all)]
+    {
+        let frames: Vec<u8> = (0..lookups).flat_map(|id| frame(2, 1, id, &body)).collect();
         for _ in 0..connections {
-            let mut stream = connect(&siege.node.address)?;
-            stream.write_all(&frames).during("look-ups")?;
+            let mut stream = connect(&target.node.address)?;
+            stream.write_all(&frames).context("look-ups")?;
             impatient.push(stream);
         }
     }
     for _ in 0..3 {
-        siege.honest_is_served().during("beside look-ups by time")?;
+        target.await_canary_round_trip().context("beside look-ups by time")?;
     }
     drop(impatient);
-    siege.lift(scene, "look-ups by time in bombs", GROWTH_KIB_MAX)
+    target.finish(context, "look-ups by time in bombs", MAX_RSS_GROWTH_KIB)
 }
 
 /// Encodes a record up to its value of `zeros` zero bytes. The header count after the value is one more zero.
-fn head(zeros: usize) -> Vec<u8> {
+fn record_prefix(zeros: usize) -> Vec<u8> {
     let mut body = vec![0, 0, 0, 1];
     varint(&mut body, zeros as i64);
     let mut head = Vec::new();
@@ -166,7 +172,7 @@ fn zstd(zeros: usize, window_log: u8) -> Vec<u8> {
         header.to_le_bytes()[..3].to_vec()
     };
     let mut out = vec![0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3];
-    let head = head(zeros);
+    let head = record_prefix(zeros);
     out.extend([block(false, 0, head.len()), head].concat());
     let mut left = zeros + 1;
     while left > 0 {
@@ -179,23 +185,23 @@ fn zstd(zeros: usize, window_log: u8) -> Vec<u8> {
 }
 
 /// Builds an LZ4 frame of blocks just under 4 MiB. Each is one long match of zeros, at a ratio of 255 to 1.
-fn lz4(blocks: usize) -> Vec<u8> {
-    const EXTENSIONS: usize = 16_000;
-    const TAIL: usize = 5;
+fn lz4_bomb(blocks: usize) -> Vec<u8> {
+    const MATCH_LENGTH_BYTES: usize = 16_000;
+    const TRAILING_LITERALS: usize = 5;
     // The first literal, the match (4 + 15 from its token, 255 per extension byte, and a final 0), and the last
     // literals.
-    let plain = 1 + 4 + 15 + 255 * EXTENSIONS + TAIL;
+    let plain = 1 + 4 + 15 + 255 * MATCH_LENGTH_BYTES + TRAILING_LITERALS;
     // The last zero is the header count.
     let zeros = blocks * plain - 1;
-    let mut out = vec![0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, LZ4_HEADER_SUM_4_MIB];
-    let stored = head(zeros);
+    let mut out = vec![0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, LZ4_HEADER_CHECKSUM_4_MIB];
+    let stored = record_prefix(zeros);
     out.extend((stored.len() as u32 | 0x8000_0000).to_le_bytes());
     out.extend(stored);
     for _ in 0..blocks {
         let mut block = vec![0x1f, 0, 1, 0];
-        block.extend([255; EXTENSIONS]);
-        block.extend([0, (TAIL as u8) << 4]);
-        block.extend([0; TAIL]);
+        block.extend([255; MATCH_LENGTH_BYTES]);
+        block.extend([0, (TRAILING_LITERALS as u8) << 4]);
+        block.extend([0; TRAILING_LITERALS]);
         out.extend((block.len() as u32).to_le_bytes());
         out.extend(block);
     }
@@ -204,11 +210,11 @@ fn lz4(blocks: usize) -> Vec<u8> {
 }
 
 /// The second byte of XXH32 over the descriptor of a frame with independent blocks of 4 MiB.
-const LZ4_HEADER_SUM_4_MIB: u8 = 0x73;
+const LZ4_HEADER_CHECKSUM_4_MIB: u8 = 0x73;
 
 /// Builds one Snappy block of 64-byte copies in xerial framing. `claim` overrides its declared size.
-fn snappy(zeros: usize, claim: Option<u32>) -> Vec<u8> {
-    let head = head(zeros);
+fn snappy_bomb(zeros: usize, claim: Option<u32>) -> Vec<u8> {
+    let head = record_prefix(zeros);
     let copies = zeros.div_ceil(64);
     let plain = claim.unwrap_or((head.len() + 1 + copies * 64) as u32);
     let mut block = Vec::new();
@@ -235,29 +241,29 @@ fn snappy(zeros: usize, claim: Option<u32>) -> Vec<u8> {
 #[derive(Default)]
 struct DeflateBitWriter {
     out: Vec<u8>,
-    used: u32,
+    used_bits: u32,
 }
 
 impl DeflateBitWriter {
-    fn put(&mut self, value: u32, count: u32) {
+    fn write_bits(&mut self, value: u32, count: u32) {
         for bit in 0..count {
-            if self.used == 0 {
+            if self.used_bits == 0 {
                 self.out.push(0);
             }
             if let Some(last) = self.out.last_mut() {
-                *last |= ((value >> bit & 1) as u8) << self.used;
+                *last |= ((value >> bit & 1) as u8) << self.used_bits;
             }
-            self.used = (self.used + 1) % 8;
+            self.used_bits = (self.used_bits + 1) % 8;
         }
     }
 
     /// Writes a Huffman code, most significant bit first.
     fn code(&mut self, code: u32, count: u32) {
-        (0..count).rev().for_each(|bit| self.put(code >> bit & 1, 1));
+        (0..count).rev().for_each(|bit| self.write_bits(code >> bit & 1, 1));
     }
 
     /// Writes a literal in the fixed Huffman code.
-    fn literal(&mut self, byte: u8) {
+    fn write_literal(&mut self, byte: u8) {
         match byte {
             0..=143 => self.code(0x30 + u32::from(byte), 8),
             _ => self.code(0x190 + u32::from(byte) - 144, 9),
@@ -269,13 +275,13 @@ impl DeflateBitWriter {
 /// detectable at the end.
 fn gzip(zeros: usize) -> Vec<u8> {
     let mut bits = DeflateBitWriter::default();
-    bits.put(0b011, 3);
-    head(zeros).into_iter().chain([0]).for_each(|byte| bits.literal(byte));
+    bits.write_bits(0b011, 3);
+    record_prefix(zeros).into_iter().chain([0]).for_each(|byte| bits.write_literal(byte));
     for _ in 0..zeros / 258 {
         bits.code(0b1100_0101, 8);
         bits.code(0, 5);
     }
-    (0..zeros % 258).for_each(|_| bits.literal(0));
+    (0..zeros % 258).for_each(|_| bits.write_literal(0));
     bits.code(0, 7);
     let header = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3];
     [&header[..], &bits.out, &[1; 8]].concat()

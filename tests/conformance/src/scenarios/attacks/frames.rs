@@ -1,18 +1,18 @@
 //! Malformed frames, which may close the sender's connection but must not affect other clients (S01, S02, S04 to S07,
 //! S09, S10, S14). Also tests request pipelining.
 
+use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
 use super::requests::{count, string};
-use super::siege::{GROWTH_KIB_MAX, NodeUnderAttack};
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
-use conformance::rig::ScenarioContext;
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::harness::ScenarioContext;
 use conformance::wire::{api_versions, connect, expect_close, frame, parse_api_versions, read_frame};
 use std::io::Write;
 
 /// The number of times that each frame is sent.
-const TIMES: usize = 20;
+const SENDS_PER_FRAME: usize = 20;
 
 /// Returns bytes that clients of other protocols might send to the port by mistake.
-pub(super) fn strangers() -> Vec<(&'static str, Vec<u8>)> {
+pub(super) fn non_kafka_payloads() -> Vec<(&'static str, Vec<u8>)> {
     // A ClientHello: record type, version and length, then handshake type, length and version, padded to the declared
     // length.
     let hello = [&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3][..], &[0x5a; 507]].concat();
@@ -26,13 +26,13 @@ pub(super) fn strangers() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 /// Returns the name and bytes of each frame that must close the connection.
-fn malformed() -> Vec<(&'static str, Vec<u8>)> {
+fn malformed_frame_cases() -> Vec<(&'static str, Vec<u8>)> {
     let sized = |size: i32, rest: &[u8]| [&size.to_be_bytes()[..], rest].concat();
     let array = |count: i32| count.to_be_bytes();
     // Builds a DescribeCluster v0 request with the given tagged fields section.
     let tags = |section: &[u8]| frame(60, 0, 1, &[&[0, 0][..], section].concat());
     let many_tags: Vec<u8> = (0..20_000_u32).flat_map(|_| [5, 0]).collect();
-    let mut frames = strangers();
+    let mut frames = non_kafka_payloads();
     frames.extend(vec![
         ("S01 a size over socket.request.max.bytes", sized(i32::MAX, &[0; 64])),
         ("S02 a negative size", sized(-1, &[0; 16])),
@@ -65,46 +65,46 @@ fn malformed() -> Vec<(&'static str, Vec<u8>)> {
     frames
 }
 
-pub(in super::super) fn malformed_frames(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
-    for (what, bytes) in malformed() {
+pub(in super::super) fn malformed_frames(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    for (description, bytes) in malformed_frame_cases() {
         // Kafka replaces invalid UTF-8 and responds, and treats an empty topic name as an unknown topic. Rejecting
         // these is equally valid.
-        let may_answer = what.ends_with("UTF-8") || what.starts_with("S07");
-        for _ in 0..if bytes.len() > 1_000_000 { 2 } else { TIMES } {
-            let mut stream = connect(&siege.node.address)?;
+        let may_respond = description.ends_with("UTF-8") || description.starts_with("S07");
+        for _ in 0..if bytes.len() > 1_000_000 { 2 } else { SENDS_PER_FRAME } {
+            let mut stream = connect(&target.node.address)?;
             // A node that closes early may reset what is still being sent.
             let sent = stream.write_all(&bytes);
-            let closed = sent.map_err(Fault::from).and_then(|()| expect_close(&mut stream));
-            if !may_answer && bytes.len() < 100_000 {
-                closed.during(what)?;
+            let closed = sent.map_err(TestError::from).and_then(|()| expect_close(&mut stream));
+            if !may_respond && bytes.len() < 100_000 {
+                closed.context(description)?;
             }
         }
-        siege.honest_is_served().during(what)?;
+        target.await_canary_round_trip().context(description)?;
     }
     // Stall mid-frame. The node need not close these connections yet, but they must not block others.
     let mut halves = Vec::new();
-    for _ in 0..TIMES {
-        let mut stream = connect(&siege.node.address)?;
-        stream.write_all(&[0, 0, 0x10, 0, 0, 3]).during("half a frame")?;
+    for _ in 0..SENDS_PER_FRAME {
+        let mut stream = connect(&target.node.address)?;
+        stream.write_all(&[0, 0, 0x10, 0, 0, 3]).context("half a frame")?;
         halves.push(stream);
     }
-    siege.lift(scene, "malformed frames", GROWTH_KIB_MAX)
+    target.finish(context, "malformed frames", MAX_RSS_GROWTH_KIB)
 }
 
 /// KIP-511: a client with an unsupported ApiVersions version gets the supported versions in a v0 response, which every
 /// client can read.
-pub(in super::super) fn api_versions_downgrade(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = scene.plan()?.start(scene)?;
+pub(in super::super) fn api_versions_downgrade(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = context.plan()?.start(context)?;
     let mut stream = connect(&node.address)?;
-    stream.write_all(&frame(18, 77, 5, &[0, 4, b'r', b'i', b'g', 2, b'1', 0])).during("ApiVersions 77")?;
+    stream.write_all(&frame(18, 77, 5, &[0, 4, b'r', b'i', b'g', 2, b'1', 0])).context("ApiVersions 77")?;
     let (error, rows) = parse_api_versions(&read_frame(&mut stream)?, 5)?;
     ensure(error == 35, || format!("error {error}, want UNSUPPORTED_VERSION (35)"))?;
     ensure(rows.iter().any(|&(key, _, highest)| key == 18 && highest >= 3), || {
         format!("no row for ApiVersions: {rows:?}")
     })?;
-    let versions = api_versions(&mut stream).during("the same connection afterwards")?;
-    for (key, what) in [
+    let versions = api_versions(&mut stream).context("the same connection afterwards")?;
+    for (key, description) in [
         (0, "Produce"),
         (1, "Fetch"),
         (2, "ListOffsets"),
@@ -112,7 +112,7 @@ pub(in super::super) fn api_versions_downgrade(scene: &ScenarioContext<'_>) -> R
         (19, "CreateTopics"),
         (22, "InitProducerId"),
     ] {
-        ensure(versions.iter().any(|row| row.0 == key), || format!("{what} is not served: {versions:?}"))?;
+        ensure(versions.iter().any(|row| row.0 == key), || format!("{description} is not served: {versions:?}"))?;
     }
     // librdkafka treats a broker whose minimum Produce version is above 0 as too new to use.
     ensure(versions.iter().any(|&(key, lowest, _)| key == 0 && lowest == 0), || {
@@ -121,8 +121,8 @@ pub(in super::super) fn api_versions_downgrade(scene: &ScenarioContext<'_>) -> R
     node.stop()
 }
 
-pub(in super::super) fn pipelining(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let node = scene.plan()?.start(scene)?;
+pub(in super::super) fn pipelining(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let node = context.plan()?.start(context)?;
     let mut stream = connect(&node.address)?;
     // Alternate Metadata (slower) and ApiVersions (fast) requests, and split the stream in the middle of a frame.
     let all_topics = (-1_i32).to_be_bytes();
@@ -130,10 +130,10 @@ pub(in super::super) fn pipelining(scene: &ScenarioContext<'_>) -> Result<(), Fa
         .flat_map(|id| if id % 2 == 0 { frame(3, 1, id, &all_topics) } else { frame(18, 0, id, &[]) })
         .collect();
     let (start, rest) = frames.split_at(frames.len() / 2 + 3);
-    stream.write_all(start).and_then(|()| stream.flush()).during("the first half")?;
-    stream.write_all(rest).during("the second half")?;
+    stream.write_all(start).and_then(|()| stream.flush()).context("the first half")?;
+    stream.write_all(rest).context("the second half")?;
     for id in 0..100_i32 {
-        let reply = read_frame(&mut stream).during(format!("reply {id}"))?;
+        let reply = read_frame(&mut stream).context(format!("reply {id}"))?;
         if reply[..4] != id.to_be_bytes() {
             return fail(format!("reply {id} has the correlation id {:?}", &reply[..4]));
         }

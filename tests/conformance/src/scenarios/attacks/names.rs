@@ -1,10 +1,12 @@
 //! Attacks with hostile names: in logs and metrics (S15), and on disk (S46).
 
-use super::requests::{ALL, ask, count, create_topic, produce_to, string, try_create_topic, wall_ms};
-use super::siege::{GROWTH_KIB_MAX, NodeUnderAttack};
-use conformance::fault::{ErrorContext, Fault, ensure};
-use conformance::made_batch::{HandcraftedBatch, record};
-use conformance::rig::ScenarioContext;
+use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack};
+use super::requests::{
+    ACKS_ALL, count, create_topic, now_ms, produce_raw_topic, send_request, string, try_create_topic,
+};
+use conformance::batch_builder::{HandcraftedBatch, record};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
 use conformance::wire::{connect, read_frame};
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -12,15 +14,15 @@ use std::path::Path;
 
 const INVALID_TOPIC: i16 = 17;
 /// The acceptable error codes for an auto-created topic that does not exist yet or has an invalid name.
-const NO_SUCH_TOPIC: [i16; 2] = [3, INVALID_TOPIC];
+const MISSING_TOPIC_ERRORS: [i16; 2] = [3, INVALID_TOPIC];
 
 /// A fake log line that the attack tries to inject.
-const FORGED: &str = "2031-01-01T00:00:00Z ERROR forged";
+const FORGED_LOG_LINE: &str = "2031-01-01T00:00:00Z ERROR forged";
 
 /// Returns names that must not reach a terminal unescaped or start a new log line.
-fn nasty() -> Vec<Vec<u8>> {
+fn hostile_names() -> Vec<Vec<u8>> {
     let mut names = vec![
-        format!("a\n{FORGED}\n").into_bytes(),
+        format!("a\n{FORGED_LOG_LINE}\n").into_bytes(),
         b"\x1b[31mred\x1b]0;title\x07".to_vec(),
         b"nul\0nul".to_vec(),
         "\u{202e}txet\u{200f}".as_bytes().to_vec(),
@@ -32,80 +34,86 @@ fn nasty() -> Vec<Vec<u8>> {
 }
 
 /// Builds a request frame with the given client ID.
-fn frame_of(client: &[u8], key: i16, version: i16, body: &[u8]) -> Vec<u8> {
+fn frame_with_client_id(client: &[u8], key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let head = [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1], &string(client)].concat();
     let size = i32::try_from(head.len() + body.len()).unwrap_or(i32::MAX);
     [&size.to_be_bytes()[..], &head, body].concat()
 }
 
 /// Sends control characters in every client-supplied name: client ID, topic, group, member, config and client software.
-pub(in super::super) fn s15_names_in_logs(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
-    let address = siege.node.address.clone();
+pub(in super::super) fn s15_names_in_logs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let address = target.node.address.clone();
     let mut stream = connect(&address)?;
-    for name in nasty() {
+    for name in hostile_names() {
         // Send a truncated body with this client ID. The node closes the connection and logs the reason.
         let mut other = connect(&address)?;
-        other.write_all(&frame_of(&name, 3, 1, &[0, 0, 0, 9])).during("a short Metadata")?;
+        other.write_all(&frame_with_client_id(&name, 3, 1, &[0, 0, 0, 9])).context("a short Metadata")?;
         other = connect(&address)?;
-        other.write_all(&frame_of(&name, 99, 7, &[])).during("an API that is none")?;
+        other.write_all(&frame_with_client_id(&name, 99, 7, &[])).context("an API that is none")?;
         let error = try_create_topic(&mut stream, &name, &[])?;
         ensure(error == INVALID_TOPIC, || format!("creating {name:?}: error {error}"))?;
-        let (error, _) = produce_to(&mut stream, &name, ALL, &good())?;
-        ensure(NO_SUCH_TOPIC.contains(&error), || format!("producing to {name:?}: error {error}"))?;
-        ask(&mut stream, 3, 4, &[&count(1)[..], &string(&name), &[1]].concat()).during("Metadata")?;
+        let (error, _) = produce_raw_topic(&mut stream, &name, ACKS_ALL, &valid_batch())?;
+        ensure(MISSING_TOPIC_ERRORS.contains(&error), || format!("producing to {name:?}: error {error}"))?;
+        send_request(&mut stream, 3, 4, &[&count(1)[..], &string(&name), &[1]].concat()).context("Metadata")?;
         // FindCoordinator v1 and JoinGroup v1, with the name as the group ID.
-        ask(&mut stream, 10, 1, &[&string(&name)[..], &[0]].concat()).during("FindCoordinator")?;
+        send_request(&mut stream, 10, 1, &[&string(&name)[..], &[0]].concat()).context("FindCoordinator")?;
         let member =
             [&string(&name)[..], &count(0), &string(b"consumer"), &count(1), &string(&name), &count(0)].concat();
         let group = [&string(&name)[..], &10_000_i32.to_be_bytes(), &10_000_i32.to_be_bytes()].concat();
         let mut joining = connect(&address)?;
         joining
-            .write_all(&frame_of(&name, 11, 1, &[group, string(b""), member[member.len() - 4..].to_vec()].concat()))
-            .during("JoinGroup")?;
+            .write_all(&frame_with_client_id(
+                &name,
+                11,
+                1,
+                &[group, string(b""), member[member.len() - 4..].to_vec()].concat(),
+            ))
+            .context("JoinGroup")?;
         // IncrementalAlterConfigs v0 for a topic and a broker, with the name as both config key and value.
         for (kind, resource) in [(2_u8, &b"honest"[..]), (4, b"")] {
             let config = [&string(&name)[..], &[0], &string(&name)].concat();
             let body = [&count(1)[..], &[kind], &string(resource), &count(1), &config, &[0]].concat();
-            ask(&mut stream, 44, 0, &body).during("IncrementalAlterConfigs")?;
+            send_request(&mut stream, 44, 0, &body).context("IncrementalAlterConfigs")?;
         }
         // ApiVersions v3 with the name as the client software, truncated to fit a one-byte varint length.
         let software = &name[..name.len().min(120)];
         let compact = [&[software.len() as u8 + 1][..], software].concat();
         let mut other = connect(&address)?;
         other
-            .write_all(&frame_of(&name, 18, 3, &[&[0][..], &compact, &compact, &[0]].concat()))
-            .during("ApiVersions")?;
-        read_frame(&mut other).during("ApiVersions")?;
+            .write_all(&frame_with_client_id(&name, 18, 3, &[&[0][..], &compact, &compact, &[0]].concat()))
+            .context("ApiVersions")?;
+        read_frame(&mut other).context("ApiVersions")?;
     }
-    siege.honest_is_served()?;
-    let said = siege.node.running.said();
+    target.await_canary_round_trip()?;
+    let output = target.node.child.output_text();
     let raw = |c: char| c.is_control() && c != '\n' && c != '\t' || matches!(c, '\u{202e}' | '\u{200f}');
-    let bad = said.lines().find(|line| line.starts_with(FORGED) || line.chars().any(raw) || line.len() > 2_000);
-    if let Some(bad) = bad.filter(|_| siege.node.kind == conformance::node::Kind::Thalweg) {
-        return Err(Fault::Failed(format!("a client's bytes stand in the log: {bad:?}")));
+    let bad =
+        output.lines().find(|line| line.starts_with(FORGED_LOG_LINE) || line.chars().any(raw) || line.len() > 2_000);
+    if let Some(bad) = bad.filter(|_| target.node.kind == conformance::node::BrokerKind::Thalweg) {
+        return Err(TestError::Failed(format!("a client's bytes stand in the log: {bad:?}")));
     }
-    siege.lift(scene, "control characters in names", GROWTH_KIB_MAX)
+    target.finish(context, "control characters in names", MAX_RSS_GROWTH_KIB)
 }
 
-fn good() -> Vec<u8> {
-    HandcraftedBatch::of(wall_ms(), &[record(0, Some(b"k"), Some(b"v"))]).bytes()
+fn valid_batch() -> Vec<u8> {
+    HandcraftedBatch::new(now_ms(), &[record(0, Some(b"k"), Some(b"v"))]).bytes()
 }
 
 /// Returns the names of a directory's entries.
-fn listing(folder: &Path) -> Result<BTreeSet<String>, Fault> {
-    let entries = std::fs::read_dir(folder).during(folder.display())?;
-    entries.map(|entry| Ok(entry.during(folder.display())?.file_name().to_string_lossy().into_owned())).collect()
+fn list_dir(dir: &Path) -> Result<BTreeSet<String>, TestError> {
+    let entries = std::fs::read_dir(dir).context(dir.display())?;
+    entries.map(|entry| Ok(entry.context(dir.display())?.file_name().to_string_lossy().into_owned())).collect()
 }
 
 /// Sends topic names that would resolve to another path, another topic's directory, or the node's own files.
-pub(in super::super) fn s46_names_on_disk(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
-    let plan = scene.plan()?;
+pub(in super::super) fn s46_names_on_disk(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let plan = context.plan()?;
     let data = plan.data.clone();
-    let siege = NodeUnderAttack::lay(scene, plan)?;
-    let mut stream = connect(&siege.node.address)?;
+    let target = NodeUnderAttack::start(context, plan)?;
+    let mut stream = connect(&target.node.address)?;
     create_topic(&mut stream, "dots.and_lines", &[])?;
-    let (outside, inside) = (listing(&scene.folder)?, listing(&data)?);
+    let (outside, inside) = (list_dir(&context.dir)?, list_dir(&data)?);
     let long = "x".repeat(250);
     let bad = [
         "..",
@@ -126,21 +134,22 @@ pub(in super::super) fn s46_names_on_disk(scene: &ScenarioContext<'_>) -> Result
         let error = try_create_topic(&mut stream, name.as_bytes(), &[])?;
         ensure(error == INVALID_TOPIC, || format!("creating {name:?}: error {error}"))?;
         if name != "dots_and.lines" {
-            let (error, _) = produce_to(&mut stream, name.as_bytes(), ALL, &good())?;
-            ensure(NO_SUCH_TOPIC.contains(&error), || format!("producing to {name:?}: error {error}"))?;
-            ask(&mut stream, 3, 4, &[&count(1)[..], &string(name.as_bytes()), &[1]].concat()).during("Metadata")?;
+            let (error, _) = produce_raw_topic(&mut stream, name.as_bytes(), ACKS_ALL, &valid_batch())?;
+            ensure(MISSING_TOPIC_ERRORS.contains(&error), || format!("producing to {name:?}: error {error}"))?;
+            send_request(&mut stream, 3, 4, &[&count(1)[..], &string(name.as_bytes()), &[1]].concat())
+                .context("Metadata")?;
         }
     }
     // Clients must not be able to produce to the group coordinator's topic.
-    ask(&mut stream, 10, 1, &[&string(b"g")[..], &[0]].concat()).during("FindCoordinator")?;
-    let (error, _) = produce_to(&mut stream, b"__consumer_offsets", ALL, &good())?;
-    ensure(NO_SUCH_TOPIC.contains(&error), || format!("producing to __consumer_offsets: error {error}"))?;
-    for (before, folder) in [(outside, &scene.folder), (inside, &data)] {
-        let new: Vec<String> = listing(folder)?.difference(&before).cloned().collect();
+    send_request(&mut stream, 10, 1, &[&string(b"g")[..], &[0]].concat()).context("FindCoordinator")?;
+    let (error, _) = produce_raw_topic(&mut stream, b"__consumer_offsets", ACKS_ALL, &valid_batch())?;
+    ensure(MISSING_TOPIC_ERRORS.contains(&error), || format!("producing to __consumer_offsets: error {error}"))?;
+    for (before, dir) in [(outside, &context.dir), (inside, &data)] {
+        let new: Vec<String> = list_dir(dir)?.difference(&before).cloned().collect();
         let is_own =
             |name: &str| name.starts_with("__consumer_offsets-") || name.ends_with(".tmp") || name == "thalweg.wal";
         let strange = new.iter().any(|name| !is_own(name));
-        ensure(!strange, || format!("{} has got {new:?}", folder.display()))?;
+        ensure(!strange, || format!("{} has got {new:?}", dir.display()))?;
     }
-    siege.lift(scene, "names that are paths", GROWTH_KIB_MAX)
+    target.finish(context, "names that are paths", MAX_RSS_GROWTH_KIB)
 }

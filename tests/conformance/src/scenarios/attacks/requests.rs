@@ -1,13 +1,13 @@
 //! Hand-encoded requests for the attacks and the well-behaved client.
 
-use conformance::fault::{ErrorContext, Fault, ensure};
+use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::wire::{frame, read_frame};
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The `acks` value for acks=all.
-pub(super) const ALL: i16 = -1;
+pub(super) const ACKS_ALL: i16 = -1;
 /// The correlation ID of every request here. Only one is in flight at a time.
 const ID: i32 = 9;
 /// The position of the body in a response.
@@ -15,7 +15,7 @@ const BODY: usize = 4;
 
 /// Returns the current time in milliseconds, for batch timestamps.
 #[expect(clippy::disallowed_methods, reason = "batches of a real client carry the real time")]
-pub(crate) fn wall_ms() -> i64 {
+pub(crate) fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
@@ -31,17 +31,26 @@ pub(super) fn count(items: usize) -> [u8; 4] {
 }
 
 /// Sends a request and returns its response, starting with the correlation ID.
-pub(super) fn ask(stream: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Result<Vec<u8>, Fault> {
-    stream.write_all(&frame(key, version, ID, body)).during(format!("sending API {key}"))?;
-    read_frame(stream).during(format!("API {key} version {version}"))
+pub(super) fn send_request(stream: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Result<Vec<u8>, TestError> {
+    stream.write_all(&frame(key, version, ID, body)).context(format!("sending API {key}"))?;
+    read_frame(stream).context(format!("API {key} version {version}"))
 }
 
 /// Creates a single-partition topic with CreateTopics v2, and returns the error code.
-pub(super) fn try_create_topic(stream: &mut TcpStream, name: &[u8], configs: &[(&str, &str)]) -> Result<i16, Fault> {
-    try_create(stream, name, 1, configs)
+pub(super) fn try_create_topic(
+    stream: &mut TcpStream,
+    name: &[u8],
+    configs: &[(&str, &str)],
+) -> Result<i16, TestError> {
+    try_create_with_partitions(stream, name, 1, configs)
 }
 
-fn try_create(stream: &mut TcpStream, name: &[u8], partitions: i32, configs: &[(&str, &str)]) -> Result<i16, Fault> {
+fn try_create_with_partitions(
+    stream: &mut TcpStream,
+    name: &[u8],
+    partitions: i32,
+    configs: &[(&str, &str)],
+) -> Result<i16, TestError> {
     let mut body = [&count(1)[..], &string(name), &partitions.to_be_bytes(), &1_i16.to_be_bytes(), &count(0)].concat();
     body.extend(count(configs.len()));
     for (key, value) in configs {
@@ -49,20 +58,20 @@ fn try_create(stream: &mut TcpStream, name: &[u8], partitions: i32, configs: &[(
     }
     body.extend(30_000_i32.to_be_bytes());
     body.push(0);
-    let answer = ask(stream, 19, 2, &body)?;
+    let response = send_request(stream, 19, 2, &body)?;
     // Skip the throttle time, topic count and name.
-    short(&answer, BODY + 8 + 2 + name.len())
+    read_i16(&response, BODY + 8 + 2 + name.len())
 }
 
 /// Like [`try_create_topic`], but fails on an error code.
-pub(super) fn create_topic(stream: &mut TcpStream, name: &str, configs: &[(&str, &str)]) -> Result<(), Fault> {
+pub(super) fn create_topic(stream: &mut TcpStream, name: &str, configs: &[(&str, &str)]) -> Result<(), TestError> {
     let error = try_create_topic(stream, name.as_bytes(), configs)?;
     ensure(error == 0, || format!("creating {name} is refused with error {error}"))
 }
 
 /// Creates a topic with the given number of partitions.
-pub(super) fn create_wide_topic(stream: &mut TcpStream, name: &str, partitions: i32) -> Result<(), Fault> {
-    let error = try_create(stream, name.as_bytes(), partitions, &[])?;
+pub(super) fn create_partitioned_topic(stream: &mut TcpStream, name: &str, partitions: i32) -> Result<(), TestError> {
+    let error = try_create_with_partitions(stream, name.as_bytes(), partitions, &[])?;
     ensure(error == 0, || format!("creating {name} is refused with error {error}"))
 }
 
@@ -75,15 +84,20 @@ pub(super) fn produce_body(topic: &[u8], acks: i16, records: &[u8]) -> Vec<u8> {
 }
 
 /// Produces to partition 0. Returns the error code and base offset.
-pub(crate) fn produce(stream: &mut TcpStream, topic: &str, acks: i16, records: &[u8]) -> Result<(i16, i64), Fault> {
-    produce_to(stream, topic.as_bytes(), acks, records)
+pub(crate) fn produce(stream: &mut TcpStream, topic: &str, acks: i16, records: &[u8]) -> Result<(i16, i64), TestError> {
+    produce_raw_topic(stream, topic.as_bytes(), acks, records)
 }
 
 /// Like [`produce`], but the topic name may be arbitrary bytes.
-pub(super) fn produce_to(stream: &mut TcpStream, topic: &[u8], acks: i16, records: &[u8]) -> Result<(i16, i64), Fault> {
-    let answer = ask(stream, 0, 7, &produce_body(topic, acks, records))?;
+pub(super) fn produce_raw_topic(
+    stream: &mut TcpStream,
+    topic: &[u8],
+    acks: i16,
+    records: &[u8],
+) -> Result<(i16, i64), TestError> {
+    let response = send_request(stream, 0, 7, &produce_body(topic, acks, records))?;
     let at = BODY + 4 + 2 + topic.len() + 4 + 4;
-    Ok((short(&answer, at)?, long(&answer, at + 2)?))
+    Ok((read_i16(&response, at)?, read_i64(&response, at + 2)?))
 }
 
 /// Encodes the body of a Fetch v4 for partition 0 that waits up to `wait_ms` for `bytes_min` bytes.
@@ -98,13 +112,13 @@ pub(super) fn fetch_body(topic: &str, offset: i64, wait_ms: i32, bytes_min: i32)
 
 /// Fetches partition 0 from `offset`, waiting for at least one byte. Returns the partition's response bytes, including
 /// the records.
-pub(super) fn fetch(stream: &mut TcpStream, topic: &str, offset: i64) -> Result<Vec<u8>, Fault> {
-    let answer = ask(stream, 1, 4, &fetch_body(topic, offset, 5_000, 1))?;
+pub(super) fn fetch(stream: &mut TcpStream, topic: &str, offset: i64) -> Result<Vec<u8>, TestError> {
+    let response = send_request(stream, 1, 4, &fetch_body(topic, offset, 5_000, 1))?;
     // Skip the throttle time, topic count, name, partition count and index.
     let at = BODY + 4 + 4 + 2 + topic.len() + 4 + 4;
-    let error = short(&answer, at)?;
+    let error = read_i16(&response, at)?;
     ensure(error == 0, || format!("fetching {topic} from {offset} answers error {error}"))?;
-    Ok(answer[at..].to_vec())
+    Ok(response[at..].to_vec())
 }
 
 /// Encodes the body of a ListOffsets v1 for partition 0 of each topic.
@@ -118,18 +132,18 @@ pub(super) fn list_offsets_body<T: AsRef<str>>(topics: &[T], time: i64) -> Vec<u
 }
 
 /// Sends ListOffsets v1 for partition 0. Returns the error code and offset. A `time` of -1 requests the latest offset.
-pub(super) fn list_offset(stream: &mut TcpStream, topic: &str, time: i64) -> Result<(i16, i64), Fault> {
-    let answer = ask(stream, 2, 1, &list_offsets_body(&[topic], time))?;
+pub(super) fn list_offset(stream: &mut TcpStream, topic: &str, time: i64) -> Result<(i16, i64), TestError> {
+    let response = send_request(stream, 2, 1, &list_offsets_body(&[topic], time))?;
     let at = BODY + 4 + 2 + topic.len() + 4 + 4;
-    Ok((short(&answer, at)?, long(&answer, at + 2 + 8)?))
+    Ok((read_i16(&response, at)?, read_i64(&response, at + 2 + 8)?))
 }
 
-fn short(bytes: &[u8], at: usize) -> Result<i16, Fault> {
+fn read_i16(bytes: &[u8], at: usize) -> Result<i16, TestError> {
     let found = bytes.get(at..at + 2).map(|two| i16::from_be_bytes([two[0], two[1]]));
-    found.ok_or_else(|| Fault::Failed(format!("an answer of {} bytes ends before {at}", bytes.len())))
+    found.ok_or_else(|| TestError::Failed(format!("an answer of {} bytes ends before {at}", bytes.len())))
 }
 
-fn long(bytes: &[u8], at: usize) -> Result<i64, Fault> {
+fn read_i64(bytes: &[u8], at: usize) -> Result<i64, TestError> {
     let found = bytes.get(at..at + 8).and_then(|eight| eight.try_into().ok()).map(i64::from_be_bytes);
-    found.ok_or_else(|| Fault::Failed(format!("an answer of {} bytes ends before {at}", bytes.len())))
+    found.ok_or_else(|| TestError::Failed(format!("an answer of {} bytes ends before {at}", bytes.len())))
 }

@@ -1,10 +1,10 @@
 //! Runs the guide's cluster page: three nodes with the page's config files, and all its commands.
 
-use super::{CLUSTER, Reader, SHOWN, strict_shell};
-use conformance::fault::{ErrorContext, Fault, ensure, fail};
-use conformance::guide::{Block, blocks};
-use conformance::process::{CLIENT_DEADLINE, Running, run};
-use conformance::rig::ScenarioContext;
+use super::{CLUSTER, DISPLAY_ONLY_BLOCKS, Reader, strict_shell};
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::guide::{Block, code_blocks};
+use conformance::harness::ScenarioContext;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
 use std::path::PathBuf;
 
 /// The hosts in the page, in node ID order.
@@ -16,33 +16,33 @@ const PORTS: [&str; 2] = ["9092", "9093"];
 struct Machines {
     /// Each address in the page, with its local replacement.
     addresses: Vec<(String, String)>,
-    folders: Vec<PathBuf>,
-    running: Vec<Running>,
+    dirs: Vec<PathBuf>,
+    processes: Vec<ChildProcess>,
 }
 
-pub(super) fn works_when_copied(reader: &Reader<'_>) -> Result<(), Fault> {
-    let scene = reader.scene;
-    let (mut fixed, mut dynamic) = (Machines::new(scene, "fixed")?, Machines::new(scene, "dynamic")?);
+pub(super) fn run_cluster_page(reader: &Reader<'_>) -> Result<(), TestError> {
+    let context = reader.ctx;
+    let (mut fixed, mut dynamic) = (Machines::new(context, "fixed")?, Machines::new(context, "dynamic")?);
     let mut file = String::new();
-    for block in blocks(CLUSTER)? {
-        let done = match block.kind.as_str() {
+    for block in code_blocks(CLUSTER)? {
+        let done = match block.info_string.as_str() {
             "properties" => {
                 file.clone_from(&block.text);
-                fixed.configure(&file)
+                fixed.write_configs(&file)
             }
-            "properties dynamic" => dynamic.configure(&with_other_quorum(&file, &block.text)),
+            "properties dynamic" => dynamic.write_configs(&with_other_quorum(&file, &block.text)),
             "sh node" => fixed.start(reader, &block),
-            "sh dynamic format" => dynamic.start_joining(reader, &block),
-            "sh cluster" => fixed.ask(reader, &block),
-            "sh dynamic" => dynamic.ask(reader, &block),
-            kind if SHOWN.contains(&kind) => Ok(()),
+            "sh dynamic format" => dynamic.start_dynamic_quorum(reader, &block),
+            "sh cluster" => fixed.run_block(reader, &block),
+            "sh dynamic" => dynamic.run_block(reader, &block),
+            kind if DISPLAY_ONLY_BLOCKS.contains(&kind) => Ok(()),
             other => fail(format!("no test knows blocks of the kind `{other}` here")),
         };
-        done.map_err(|fault| fault.during(&block.place))?;
+        done.map_err(|error| error.context(&block.location))?;
     }
     for machines in [fixed, dynamic] {
-        ensure(machines.running.len() == HOSTS.len(), || "the page starts no nodes".to_owned())?;
-        machines.running.into_iter().try_for_each(Running::kill)?;
+        ensure(machines.processes.len() == HOSTS.len(), || "the page starts no nodes".to_owned())?;
+        machines.processes.into_iter().try_for_each(ChildProcess::kill)?;
     }
     Ok(())
 }
@@ -54,23 +54,23 @@ fn with_other_quorum(file: &str, line: &str) -> String {
 }
 
 impl Machines {
-    fn new(scene: &ScenarioContext<'_>, name: &str) -> Result<Machines, Fault> {
+    fn new(context: &ScenarioContext<'_>, name: &str) -> Result<Machines, TestError> {
         let named = HOSTS.iter().flat_map(|host| PORTS.map(|port| format!("{host}:{port}")));
-        let addresses = named.map(|named| (named, format!("127.0.0.1:{}", scene.port()))).collect();
-        let folders: Vec<PathBuf> = HOSTS.iter().map(|host| scene.path(name).join(host)).collect();
-        for folder in &folders {
-            std::fs::create_dir_all(folder).during(folder.display())?;
+        let addresses = named.map(|named| (named, format!("127.0.0.1:{}", context.port()))).collect();
+        let dirs: Vec<PathBuf> = HOSTS.iter().map(|host| context.path(name).join(host)).collect();
+        for dir in &dirs {
+            std::fs::create_dir_all(dir).context(dir.display())?;
         }
-        Ok(Machines { addresses, folders, running: Vec::new() })
+        Ok(Machines { addresses, dirs, processes: Vec::new() })
     }
 
-    fn here(&self, text: &str) -> String {
-        self.addresses.iter().fold(text.to_owned(), |text, (there, here)| text.replace(there, here))
+    fn localize_addresses(&self, text: &str) -> String {
+        self.addresses.iter().fold(text.to_owned(), |text, (documented, local)| text.replace(documented, local))
     }
 
     /// Writes the config files. Node 1 gets the page's file, and the others differ as the page describes.
-    fn configure(&self, file: &str) -> Result<(), Fault> {
-        for ((id, host), folder) in (1..).zip(HOSTS).zip(&self.folders) {
+    fn write_configs(&self, file: &str) -> Result<(), TestError> {
+        for ((id, host), dir) in (1..).zip(HOSTS).zip(&self.dirs) {
             let line = |line: &str| match line.split_once('=') {
                 Some(("node.id", _)) => format!("node.id={id}\n"),
                 Some(("listeners", _)) => line.replace(HOSTS[0], host) + "\n",
@@ -78,43 +78,43 @@ impl Machines {
                 _ => line.to_owned() + "\n",
             };
             let text: String = file.lines().map(line).collect();
-            std::fs::write(folder.join("server.properties"), self.here(&text)).during(host)?;
+            std::fs::write(dir.join("server.properties"), self.localize_addresses(&text)).context(host)?;
         }
         Ok(())
     }
 
     /// Runs the block's first line on each machine, and leaves its second line running.
-    fn start(&mut self, reader: &Reader<'_>, block: &Block) -> Result<(), Fault> {
+    fn start(&mut self, reader: &Reader<'_>, block: &Block) -> Result<(), TestError> {
         let [format, serve] = two_lines(block)?;
-        self.run(reader, [format; 3], serve)
+        self.format_and_start(reader, [format; 3], serve)
     }
 
     /// Formats the first machine with the block's first line and the others with its second, then starts the nodes.
-    fn start_joining(&mut self, reader: &Reader<'_>, block: &Block) -> Result<(), Fault> {
+    fn start_dynamic_quorum(&mut self, reader: &Reader<'_>, block: &Block) -> Result<(), TestError> {
         let [first, others] = two_lines(block)?;
-        self.run(reader, [first, others, others], "thalweg server --config server.properties")
+        self.format_and_start(reader, [first, others, others], "thalweg server --config server.properties")
     }
 
-    fn run(&mut self, reader: &Reader<'_>, formats: [&str; 3], serve: &str) -> Result<(), Fault> {
-        let id = reader.shell("thalweg storage random-uuid")?;
-        for (folder, format) in self.folders.iter().zip(formats) {
+    fn format_and_start(&mut self, reader: &Reader<'_>, formats: [&str; 3], serve: &str) -> Result<(), TestError> {
+        let id = reader.run_shell("thalweg storage random-uuid")?;
+        for (dir, format) in self.dirs.iter().zip(formats) {
             let format = format.replace("ID", id.trim());
-            run(reader.command(strict_shell(&format)).current_dir(folder), CLIENT_DEADLINE)?;
+            run(reader.command(strict_shell(&format)).current_dir(dir), CLIENT_DEADLINE)?;
             let mut command = reader.command(strict_shell(&format!("exec {serve}")));
-            self.running.push(Running::start(command.current_dir(folder), &folder.join("node.log"))?);
+            self.processes.push(ChildProcess::start(command.current_dir(dir), &dir.join("node.log"))?);
         }
         let is_ready = |line: &str| line.starts_with("ready ").then_some(());
-        self.running.iter().try_for_each(|node| node.await_line(CLIENT_DEADLINE, is_ready))
+        self.processes.iter().try_for_each(|node| node.await_line(CLIENT_DEADLINE, is_ready))
     }
 
-    fn ask(&self, reader: &Reader<'_>, block: &Block) -> Result<(), Fault> {
-        let mut command = reader.command(strict_shell(&self.here(&block.text)));
-        command.env("THALWEG_BOOTSTRAP", self.here("one.example:9092"));
+    fn run_block(&self, reader: &Reader<'_>, block: &Block) -> Result<(), TestError> {
+        let mut command = reader.command(strict_shell(&self.localize_addresses(&block.text)));
+        command.env("THALWEG_BOOTSTRAP", self.localize_addresses("one.example:9092"));
         run(&mut command, CLIENT_DEADLINE).map(drop)
     }
 }
 
-fn two_lines(block: &Block) -> Result<[&str; 2], Fault> {
+fn two_lines(block: &Block) -> Result<[&str; 2], TestError> {
     let lines: Vec<&str> = block.text.lines().collect();
-    <[&str; 2]>::try_from(lines).map_err(|lines| Fault::Failed(format!("two lines were expected: {lines:?}")))
+    <[&str; 2]>::try_from(lines).map_err(|lines| TestError::Failed(format!("two lines were expected: {lines:?}")))
 }

@@ -1,7 +1,7 @@
 //! DescribeAcls, CreateAcls and DeleteAcls. A node without an authorizer returns the same error as Kafka without one:
 //! MirrorMaker continues after that response, but treats a closed connection as a failure.
 
-use crate::api::ask_controller;
+use crate::api::reply_via_controller;
 use crate::request::caller::Caller;
 use authorizer::{Acl, Filter, Pattern, ResourceType};
 use network::Reply;
@@ -18,8 +18,8 @@ use std::sync::Arc;
 use types::ErrorCode;
 
 const CODE: i16 = ErrorCode::SecurityDisabled.code();
-const NOTHING_TO_CHANGE: &str = "No Authorizer is configured.";
-const NOTHING_TO_SHOW: &str = "No Authorizer is configured on the broker";
+const NO_AUTHORIZER_FOR_ALTER: &str = "No Authorizer is configured.";
+const NO_AUTHORIZER_FOR_DESCRIBE: &str = "No Authorizer is configured on the broker";
 /// The code that a client sends for an enum value it does not know. Kafka closes the connection on it.
 const UNKNOWN: i8 = 0;
 /// The controller timeout. As in Kafka, these requests have no timeout field.
@@ -29,33 +29,33 @@ pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &Describ
     let r = request;
     let codes = [r.resource_type_filter, r.pattern_type_filter, r.operation, r.permission_type];
     if codes.contains(&UNKNOWN) {
-        return closed(caller);
+        return close_connection(caller);
     }
-    if !caller.is_judged() {
-        return caller.now(&DescribeAclsResponse {
+    if !caller.has_authorizer() {
+        return caller.reply_now(&DescribeAclsResponse {
             error_code: CODE,
-            error_message: Some(Cow::Borrowed(NOTHING_TO_SHOW)),
+            error_message: Some(Cow::Borrowed(NO_AUTHORIZER_FOR_DESCRIBE)),
             ..DescribeAclsResponse::default()
         });
     }
     let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(Box::from);
     let texts = [&r.resource_name_filter, &r.principal_filter, &r.host_filter].map(text);
-    let Some(filter) = Filter::from_codes(codes, texts) else { return closed(caller) };
-    caller.now(&DescribeAclsResponse {
+    let Some(filter) = Filter::from_codes(codes, texts) else { return close_connection(caller) };
+    caller.reply_now(&DescribeAclsResponse {
         error_message: None,
-        resources: selected(context, &filter),
+        resources: matching_acls(context, &filter),
         ..DescribeAclsResponse::default()
     })
 }
 
 /// Returns the ACLs that match a filter, grouped by resource.
-fn selected(context: &NodeContext, filter: &Filter) -> Vec<DescribeAclsResource<'static>> {
+fn matching_acls(context: &NodeContext, filter: &Filter) -> Vec<DescribeAclsResource<'static>> {
     let mut resources: BTreeMap<(ResourceType, Box<str>, Pattern), Vec<AclDescription<'static>>> = BTreeMap::new();
     for r in context.image().acls() {
         let codes = [r.resource_type, r.pattern_type, r.operation, r.permission_type];
         let acl = Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host);
         let Some(acl) = acl.filter(|acl| filter.has(acl)) else { continue };
-        resources.entry((acl.kind, acl.name, acl.pattern)).or_default().push(AclDescription {
+        resources.entry((acl.resource_type, acl.name, acl.pattern)).or_default().push(AclDescription {
             principal: Cow::Owned(acl.principal.into()),
             host: Cow::Owned(acl.host.into()),
             operation: acl.operation.code(),
@@ -63,30 +63,33 @@ fn selected(context: &NodeContext, filter: &Filter) -> Vec<DescribeAclsResource<
             ..AclDescription::default()
         });
     }
-    let told = resources.into_iter().map(|((kind, name, pattern), acls)| DescribeAclsResource {
+    let described = resources.into_iter().map(|((kind, name, pattern), acls)| DescribeAclsResource {
         resource_type: kind.code(),
         resource_name: Cow::Owned(name.into()),
         pattern_type: pattern.code(),
         acls,
         ..DescribeAclsResource::default()
     });
-    told.collect()
+    described.collect()
 }
 
 pub(crate) fn create(context: &Arc<NodeContext>, caller: &Caller, request: CreateAclsRequest<'_>) -> Reply {
     let mut acls = request.creations.iter();
     if acls.any(|a| [a.resource_type, a.resource_pattern_type, a.operation, a.permission_type].contains(&UNKNOWN)) {
-        return closed(caller);
+        return close_connection(caller);
     }
-    if caller.is_judged() {
-        return ask_controller(context, caller, TIMEOUT_MS, request.into_owned());
+    if caller.has_authorizer() {
+        return reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned());
     }
-    let refused = AclCreationResult {
+    let error_result = AclCreationResult {
         error_code: CODE,
-        error_message: Some(Cow::Borrowed(NOTHING_TO_CHANGE)),
+        error_message: Some(Cow::Borrowed(NO_AUTHORIZER_FOR_ALTER)),
         ..AclCreationResult::default()
     };
-    caller.now(&CreateAclsResponse { results: vec![refused; request.creations.len()], ..CreateAclsResponse::default() })
+    caller.reply_now(&CreateAclsResponse {
+        results: vec![error_result; request.creations.len()],
+        ..CreateAclsResponse::default()
+    })
 }
 
 pub(crate) fn delete(context: &Arc<NodeContext>, caller: &Caller, request: DeleteAclsRequest<'_>) -> Reply {
@@ -94,22 +97,22 @@ pub(crate) fn delete(context: &Arc<NodeContext>, caller: &Caller, request: Delet
     if filters
         .any(|f| [f.resource_type_filter, f.pattern_type_filter, f.operation, f.permission_type].contains(&UNKNOWN))
     {
-        return closed(caller);
+        return close_connection(caller);
     }
-    if caller.is_judged() {
-        return ask_controller(context, caller, TIMEOUT_MS, request.into_owned());
+    if caller.has_authorizer() {
+        return reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned());
     }
-    let refused = DeleteAclsFilterResult {
+    let error_result = DeleteAclsFilterResult {
         error_code: CODE,
-        error_message: Some(Cow::Borrowed(NOTHING_TO_CHANGE)),
+        error_message: Some(Cow::Borrowed(NO_AUTHORIZER_FOR_ALTER)),
         ..DeleteAclsFilterResult::default()
     };
-    caller.now(&DeleteAclsResponse {
-        filter_results: vec![refused; request.filters.len()],
+    caller.reply_now(&DeleteAclsResponse {
+        filter_results: vec![error_result; request.filters.len()],
         ..DeleteAclsResponse::default()
     })
 }
 
-fn closed(caller: &Caller) -> Reply {
+fn close_connection(caller: &Caller) -> Reply {
     Reply::Close(format!("{} request contains an unknown element type", caller.key().name()))
 }

@@ -3,14 +3,14 @@
 
 use crate::request::caller::Caller;
 use network::Reply;
-use partition::{ReplicaManager, has_short_name};
+use partition::{ReplicaManager, future_dir_name_fits};
 use protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
 };
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ErrorCode, Refusal, TopicPartition};
+use types::{ApiError, ErrorCode, TopicPartition};
 
 pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &AlterReplicaLogDirsRequest<'_>) -> Reply {
     // A topic may be listed under several directories but appears once in the response.
@@ -18,12 +18,12 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &AlterR
     for dir in &request.dirs {
         for topic in &dir.topics {
             let partitions = topic.partitions.iter().map(|index| {
-                let begun = begin(manager, &dir.path, &topic.name, *index).inspect_err(|refusal| {
-                    tracing::info!(topic = %telemetry::shown(&topic.name), index, %refusal, "a replica is not moved");
+                let started = start_move(manager, &dir.path, &topic.name, *index).inspect_err(|error| {
+                    tracing::info!(topic = %telemetry::sanitize(&topic.name), index, %error, "a replica is not moved");
                 });
                 AlterReplicaLogDirPartitionResult {
                     partition_index: *index,
-                    error_code: begun.map_or_else(|refusal| refusal.code, |()| ErrorCode::None).code(),
+                    error_code: started.map_or_else(|error| error.code, |()| ErrorCode::None).code(),
                     ..AlterReplicaLogDirPartitionResult::default()
                 }
             });
@@ -35,37 +35,40 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &AlterR
         partitions,
         ..AlterReplicaLogDirTopicResult::default()
     });
-    caller.now(&AlterReplicaLogDirsResponse { results: results.collect(), ..AlterReplicaLogDirsResponse::default() })
+    caller.reply_now(&AlterReplicaLogDirsResponse {
+        results: results.collect(),
+        ..AlterReplicaLogDirsResponse::default()
+    })
 }
 
-fn begin(manager: &ReplicaManager, path: &str, topic: &str, index: i32) -> Result<(), Refusal> {
+fn start_move(manager: &ReplicaManager, path: &str, topic: &str, index: i32) -> Result<(), ApiError> {
     let tp = TopicPartition::new(topic, index);
-    if !has_short_name(&tp) {
-        let why = "topic name is too long: the future replica's directory name would exceed 255 bytes";
-        return Err(Refusal::new(ErrorCode::InvalidTopicException, why));
+    if !future_dir_name_fits(&tp) {
+        let reason = "topic name is too long: the future replica's directory name would exceed 255 bytes";
+        return Err(ApiError::new(ErrorCode::InvalidTopicException, reason));
     }
-    let to = manager.partitions.dir_at(path).ok_or_else(|| {
-        let why = format!("{} is not listed in log.dirs", telemetry::shown(path));
-        Refusal::new(ErrorCode::LogDirNotFound, why)
+    let to = manager.partitions.dir_index_by_path(path).ok_or_else(|| {
+        let reason = format!("{} is not listed in log.dirs", telemetry::sanitize(path));
+        ApiError::new(ErrorCode::LogDirNotFound, reason)
     })?;
     if manager.log_dirs[to].is_offline() {
-        return Err(Refusal::new(ErrorCode::KafkaStorageError, format!("{path} is offline")));
+        return Err(ApiError::new(ErrorCode::KafkaStorageError, format!("{path} is offline")));
     }
-    let partition = manager.partition_by_name(topic, index).inspect_err(|refusal| {
+    let partition = manager.partition_by_name(topic, index).inspect_err(|error| {
         // `kafka-reassign-partitions` specifies a replica's log directory before this node hosts the replica.
-        if refusal.code == ErrorCode::NotLeaderOrFollower {
-            manager.partitions.prefer(tp.clone(), to);
+        if error.code == ErrorCode::NotLeaderOrFollower {
+            manager.partitions.set_preferred_dir(tp.clone(), to);
         }
     })?;
     if manager.log_dirs[partition.dir()].is_offline() {
-        return Err(Refusal::new(ErrorCode::KafkaStorageError, "the replica is in an offline log dir"));
+        return Err(ApiError::new(ErrorCode::KafkaStorageError, "the replica is in an offline log dir"));
     }
     if partition.is_tiered() {
-        let why = "replicas of topics with tiered storage cannot be moved between log dirs";
-        return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+        let reason = "replicas of topics with tiered storage cannot be moved between log dirs";
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
     }
     let id = manager.context.image().topics().by_name(topic).map(metadata::TopicImage::id);
-    let id = id.ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted"))?;
-    manager.partitions.want_move((id, index), &partition, to);
+    let id = id.ok_or_else(|| ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted"))?;
+    manager.partitions.request_move((id, index), &partition, to);
     Ok(())
 }

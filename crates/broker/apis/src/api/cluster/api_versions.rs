@@ -2,8 +2,8 @@
 //! features.
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
-use crate::request::answer::ReplyTo;
 use crate::request::caller::{Caller, Principal};
+use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
 use authorizer::{Operation, Resource};
 use network::{ClientSoftware, ConnContext, Reply};
@@ -14,9 +14,9 @@ use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use protocol::wire::{Refusing, UnknownTags};
+use protocol::wire::{FromApiError, UnknownTags};
 use std::borrow::Cow;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 pub(crate) fn handle(
     context: &NodeContext,
@@ -26,8 +26,10 @@ pub(crate) fn handle(
 ) -> Reply {
     if caller.version() >= 3 {
         if !is_software_name(&request.client_software_name) || !is_software_name(&request.client_software_version) {
-            return caller
-                .refuse(request, &Refusal::new(ErrorCode::InvalidRequest, "invalid client software name or version"));
+            return caller.reply_error(
+                request,
+                &ApiError::new(ErrorCode::InvalidRequest, "invalid client software name or version"),
+            );
         }
         cx.client = ClientSoftware {
             name: request.client_software_name.to_string(),
@@ -38,57 +40,57 @@ pub(crate) fn handle(
     match (caller.version(), &request.cluster_id, request.node_id) {
         (..5, ..) | (_, None, -1) => {}
         (_, None, _) | (_, Some(_), -1) => {
-            let why = "cluster ID and node ID must both be set or both be omitted";
-            return caller.refuse(request, &Refusal::new(ErrorCode::InvalidRequest, why));
+            let reason = "cluster ID and node ID must both be set or both be omitted";
+            return caller.reply_error(request, &ApiError::new(ErrorCode::InvalidRequest, reason));
         }
         (_, Some(cluster), node) if **cluster == *context.cluster_id && node == context.node_id.0 => {}
         _ => {
-            let why = "the cluster ID or node ID in the request does not match this node";
-            return caller.refuse(request, &Refusal::new(ErrorCode::RebootstrapRequired, why));
+            let reason = "the cluster ID or node ID in the request does not match this node";
+            return caller.reply_error(request, &ApiError::new(ErrorCode::RebootstrapRequired, reason));
         }
     }
-    match request.unknown_tags.get(IDENTITY).map(|wanted| identity(caller, &mut cx.session, wanted)).transpose() {
-        Ok(tags) => {
-            caller.now(&ApiVersionsResponse { unknown_tags: tags.unwrap_or_default(), ..response(context, caller) })
-        }
-        Err(refusal) => caller.refuse(request, &refusal),
+    match request.unknown_tags.get(IDENTITY).map(|requested| identity(caller, &mut cx.session, requested)).transpose() {
+        Ok(tags) => caller
+            .reply_now(&ApiVersionsResponse { unknown_tags: tags.unwrap_or_default(), ..response(context, caller) }),
+        Err(error) => caller.reply_error(request, &error),
     }
 }
 
-/// Sets the connection's identity unless `wanted` is empty, and returns it. See [`IDENTITY`].
-fn identity(caller: &Caller, session: &mut Session, wanted: &[u8]) -> Result<UnknownTags, Refusal> {
-    if session.is_stranger() {
-        return Err(Refusal::new(
+/// Sets the connection's identity unless `requested` is empty, and returns it. See [`IDENTITY`].
+fn identity(caller: &Caller, session: &mut Session, requested: &[u8]) -> Result<UnknownTags, ApiError> {
+    if session.needs_authentication() {
+        return Err(ApiError::new(
             ErrorCode::IllegalSaslState,
             "connection identity is not available before authentication",
         ));
     }
-    if !wanted.is_empty() {
+    if !requested.is_empty() {
         caller.check(Operation::ClusterAction, Resource::CLUSTER)?;
         caller.check(Operation::Alter, Resource::CLUSTER)?;
-        let parts = std::str::from_utf8(wanted).ok().and_then(|text| text.split_once(' '));
+        let parts = std::str::from_utf8(requested).ok().and_then(|text| text.split_once(' '));
         let parsed = parts.and_then(|(host, name)| Some((host.parse().ok()?, authorizer::Principal::parse(name)?)));
-        let invalid = || Refusal::new(ErrorCode::InvalidRequest, "identity must have the form `HOST TYPE:NAME`");
+        let invalid = || ApiError::new(ErrorCode::InvalidRequest, "identity must have the form `HOST TYPE:NAME`");
         let (host, principal) = parsed.ok_or_else(invalid)?;
-        session.act_for(Principal::new(principal.kind.to_owned(), principal.name.to_owned()), host);
+        session.impersonate(Principal::new(principal.resource_type.to_owned(), principal.name.to_owned()), host);
     }
     let identity = session.identity();
-    Ok(UnknownTags::with(IDENTITY, format!("{} {}", identity.address, identity.principal).into_bytes()))
+    Ok(UnknownTags::single(IDENTITY, format!("{} {}", identity.address, identity.principal).into_bytes()))
 }
 
 /// Returns the response to an unsupported ApiVersions version: a version 0 response with the error and the supported
 /// range (KIP-511).
-pub(crate) fn unsupported(correlation_id: i32) -> Reply {
+pub(crate) fn unsupported_version_reply(correlation_id: i32) -> Reply {
     let to = ReplyTo { key: ApiKey::ApiVersions, version: 0, correlation_id };
-    let versions = crate::api::served_versions(ApiKey::ApiVersions).expect("ApiVersions is served on every listener");
+    let versions =
+        crate::api::supported_versions(ApiKey::ApiVersions).expect("ApiVersions is served on every listener");
     let known = ApiVersion {
         api_key: ApiKey::ApiVersions.code(),
         min_version: *versions.start(),
         max_version: *versions.end(),
         ..ApiVersion::default()
     };
-    let refusal = Refusal::new(ErrorCode::UnsupportedVersion, "unsupported ApiVersions version");
-    to.now(&ApiVersionsResponse { api_keys: vec![known], ..ApiVersionsResponse::refusing(&refusal) })
+    let error = ApiError::new(ErrorCode::UnsupportedVersion, "unsupported ApiVersions version");
+    to.reply_now(&ApiVersionsResponse { api_keys: vec![known], ..ApiVersionsResponse::from_error(&error) })
 }
 
 /// Returns whether `text` is a valid client software name or version under KIP-511.
@@ -99,13 +101,14 @@ fn is_software_name(text: &str) -> bool {
 }
 
 fn response(context: &NodeContext, caller: &Caller) -> ApiVersionsResponse<'static> {
-    let served = ApiKey::ALL.iter().filter(|key| crate::api::is_served_on(**key, caller.is_on_controller_listener()));
+    let served =
+        ApiKey::ALL.iter().filter(|key| crate::api::is_enabled_on_listener(**key, caller.is_on_controller_listener()));
     let image = context.image();
     // librdkafka logs a line whenever it finds these APIs. Kafka advertises them only with a metrics plugin (KIP-714).
     let has_subscription = image.config_resources(CLIENT_METRICS).next().is_some();
     let is_telemetry = |key: &ApiKey| matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry);
     let api_keys = served.filter(|key| has_subscription || !is_telemetry(key)).filter_map(|&key| {
-        let versions = crate::api::served_versions(key)?;
+        let versions = crate::api::supported_versions(key)?;
         // librdkafka before 2.12 treats a broker without Produce v0 as older than 0.8 (KAFKA-18659).
         let min_version = if key == ApiKey::Produce { 0 } else { *versions.start() };
         Some(ApiVersion { api_key: key.code(), min_version, max_version: *versions.end(), ..ApiVersion::default() })

@@ -4,7 +4,7 @@
 
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::pushed::{PushTelemetryError, Subscription};
+use crate::request::client_telemetry::{PushTelemetryError, Subscription};
 use metadata::MetadataImage;
 use network::{ClientSoftware, Reply};
 use protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
@@ -14,16 +14,16 @@ use protocol::messages::push_telemetry_response::PushTelemetryResponse;
 use record::Codec;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use types::{ErrorCode, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
 
 /// The codecs that a client may choose from, in order of preference.
 const CODECS: [Codec; 4] = [Codec::Zstd, Codec::Lz4, Codec::Gzip, Codec::Snappy];
 /// The maximum decompressed size of a push, as a multiple of `telemetry.max.bytes`. Names repeat and compress well.
-const DECOMPRESSED_MAX: usize = 8;
+const MAX_DECOMPRESSION_RATIO: usize = 8;
 /// The wildcard for all metrics. It must be the only entry in the response.
-const ALL: &str = "*";
+const ALL_METRICS: &str = "*";
 
 pub(crate) fn subscriptions(
     broker: &Broker,
@@ -36,13 +36,18 @@ pub(crate) fn subscriptions(
         known => known,
     };
     let subscription = subscription(&broker.context.image(), caller, software, client_instance_id);
-    broker.pushed.ask(client_instance_id, caller.client_id(), subscription.clone(), broker.context.clock.monotonic());
-    caller.now(&GetTelemetrySubscriptionsResponse {
+    broker.client_telemetry.record_subscription(
+        client_instance_id,
+        caller.client_id(),
+        subscription.clone(),
+        broker.context.clock.monotonic(),
+    );
+    caller.reply_now(&GetTelemetrySubscriptionsResponse {
         client_instance_id,
         subscription_id: subscription.id(),
         accepted_compression_types: CODECS.iter().map(|codec| *codec as i8).collect(),
         push_interval_ms: subscription.interval_ms,
-        telemetry_max_bytes: i32::try_from(broker.context.config.number("telemetry.max.bytes")).unwrap_or(i32::MAX),
+        telemetry_max_bytes: i32::try_from(broker.context.config.get_i64("telemetry.max.bytes")).unwrap_or(i32::MAX),
         // Prometheus needs cumulative values, not deltas.
         delta_temporality: false,
         requested_metrics: subscription.metrics.into_iter().map(Cow::Owned).collect(),
@@ -51,7 +56,7 @@ pub(crate) fn subscriptions(
 }
 
 fn random_id(broker: &Broker) -> Uuid {
-    Uuid::random(&mut broker.context.secrets.lock())
+    Uuid::random(&mut broker.context.secret_rng.lock())
 }
 
 pub(crate) fn push(
@@ -60,50 +65,53 @@ pub(crate) fn push(
     software: &ClientSoftware,
     request: &PushTelemetryRequest<'_>,
 ) -> Reply {
-    match take(broker, caller, software, request) {
-        Ok(()) => caller.now(&PushTelemetryResponse::default()),
-        Err(refusal) => caller.refuse(request, &refusal),
+    match accept_push(broker, caller, software, request) {
+        Ok(()) => caller.reply_now(&PushTelemetryResponse::default()),
+        Err(error) => caller.reply_error(request, &error),
     }
 }
 
-fn take(
+fn accept_push(
     broker: &Broker,
     caller: &Caller,
     software: &ClientSoftware,
     request: &PushTelemetryRequest<'_>,
-) -> Result<(), Refusal> {
-    let refused = |code: ErrorCode, why: &'static str| Err(Refusal::new(code, why));
+) -> Result<(), ApiError> {
+    let reject = |code: ErrorCode, reason: &'static str| Err(ApiError::new(code, reason));
     if request.client_instance_id == Uuid::ZERO {
-        return refused(
+        return reject(
             ErrorCode::InvalidRequest,
             "client instance ID is not set; request one with GetTelemetrySubscriptions",
         );
     }
     let subscription = subscription(&broker.context.image(), caller, software, request.client_instance_id);
     if request.subscription_id != subscription.id() {
-        return refused(ErrorCode::UnknownSubscriptionId, "the telemetry subscription has changed; request it again");
+        return reject(ErrorCode::UnknownSubscriptionId, "the telemetry subscription has changed; request it again");
     }
-    let bytes_max = usize::try_from(broker.context.config.number("telemetry.max.bytes")).unwrap_or(usize::MAX);
+    let bytes_max = usize::try_from(broker.context.config.get_i64("telemetry.max.bytes")).unwrap_or(usize::MAX);
     if request.metrics.len() > bytes_max {
-        return refused(ErrorCode::TelemetryTooLarge, "the metrics payload is longer than telemetry.max.bytes");
+        return reject(ErrorCode::TelemetryTooLarge, "the metrics payload is longer than telemetry.max.bytes");
     }
     let codec = CODECS.into_iter().chain([Codec::None]).find(|codec| *codec as i8 == request.compression_type);
     let Some(codec) = codec else {
-        return refused(ErrorCode::UnsupportedCompressionType, "there is no such compression");
+        return reject(ErrorCode::UnsupportedCompressionType, "there is no such compression");
     };
     let mut metrics = Vec::new();
-    if record::decompress(codec, &request.metrics, DECOMPRESSED_MAX.saturating_mul(bytes_max), &mut metrics).is_err() {
-        return refused(ErrorCode::InvalidRecord, "failed to decompress the metrics");
+    if record::decompress(codec, &request.metrics, MAX_DECOMPRESSION_RATIO.saturating_mul(bytes_max), &mut metrics)
+        .is_err()
+    {
+        return reject(ErrorCode::InvalidRecord, "failed to decompress the metrics");
     }
     let (id, now) = (request.client_instance_id, broker.context.clock.monotonic());
-    let taken = broker.pushed.push(id, caller.client_id(), subscription, request.terminating, now, &metrics);
-    taken.map_err(|why| match why {
-        PushTelemetryError::TooEarly => Refusal::new(
+    let accepted =
+        broker.client_telemetry.push(id, caller.client_id(), subscription, request.terminating, now, &metrics);
+    accepted.map_err(|reason| match reason {
+        PushTelemetryError::TooEarly => ApiError::new(
             ErrorCode::ThrottlingQuotaExceeded,
             "the client pushed metrics before its push interval elapsed",
         ),
         PushTelemetryError::Malformed => {
-            Refusal::new(ErrorCode::InvalidRecord, "the metrics are not in OpenTelemetry format")
+            ApiError::new(ErrorCode::InvalidRecord, "the metrics are not in OpenTelemetry format")
         }
     })
 }
@@ -115,8 +123,9 @@ fn subscription(image: &MetadataImage, caller: &Caller, software: &ClientSoftwar
     let instance = instance.to_string();
     let (mut metrics, mut interval_ms) = (BTreeSet::new(), None);
     for name in image.config_resources(CLIENT_METRICS) {
-        let value =
-            |wanted: &str| image.configs(CLIENT_METRICS, name).find(|(key, _)| *key == wanted).map(|(_, value)| value);
+        let value = |config_key: &str| {
+            image.configs(CLIENT_METRICS, name).find(|(key, _)| *key == config_key).map(|(_, value)| value)
+        };
         let of_client = |key: &str| match key {
             "client_id" => caller.client_id(),
             "client_instance_id" => &instance,
@@ -125,13 +134,14 @@ fn subscription(image: &MetadataImage, caller: &Caller, software: &ClientSoftwar
             _ => caller.host(),
         };
         // Values were validated before they were accepted.
-        let patterns = config::client_patterns(value("match").unwrap_or_default()).unwrap_or_default();
+        let patterns = config::parse_client_patterns(value("match").unwrap_or_default()).unwrap_or_default();
         if patterns.iter().all(|(key, regex)| regex.is_match(of_client(key))) {
-            metrics.extend(config::words(value("metrics").unwrap_or_default()).map(str::to_owned));
-            let own = value("interval.ms").and_then(|text| text.trim().parse().ok()).unwrap_or(default);
-            interval_ms = Some(interval_ms.map_or(own, |known: i32| known.min(own)));
+            metrics.extend(config::list_items(value("metrics").unwrap_or_default()).map(str::to_owned));
+            let configured_interval = value("interval.ms").and_then(|text| text.trim().parse().ok()).unwrap_or(default);
+            interval_ms = Some(interval_ms.map_or(configured_interval, |known: i32| known.min(configured_interval)));
         }
     }
-    let metrics = if metrics.contains(ALL) { vec![ALL.to_owned()] } else { metrics.into_iter().collect() };
+    let metrics =
+        if metrics.contains(ALL_METRICS) { vec![ALL_METRICS.to_owned()] } else { metrics.into_iter().collect() };
     Subscription { metrics, interval_ms: interval_ms.unwrap_or(default) }
 }

@@ -7,15 +7,15 @@ use node_context::NodeContext;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use std::borrow::Cow;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeClusterRequest) -> Reply {
-    let wanted = if caller.is_on_controller_listener() { CONTROLLERS } else { BROKERS };
-    if request.endpoint_type != wanted {
-        let (code, why) = match request.endpoint_type {
+    let endpoint_type = if caller.is_on_controller_listener() { CONTROLLERS } else { BROKERS };
+    if request.endpoint_type != endpoint_type {
+        let (code, reason) = match request.endpoint_type {
             BROKERS | CONTROLLERS => (
                 // Version 0 has no way to request the other endpoint type.
                 if caller.version() == 0 { ErrorCode::InvalidRequest } else { ErrorCode::MismatchedEndpointType },
@@ -23,17 +23,18 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeC
             ),
             other => (ErrorCode::UnsupportedEndpointType, format!("endpoint type {other} is neither 1 (brokers) nor 2 (controllers)")),
         };
-        return caller.refuse(request, &Refusal::new(code, why));
+        return caller.reply_error(request, &ApiError::new(code, reason));
     }
     let image = context.image();
-    let brokers = if wanted == BROKERS {
+    let brokers = if endpoint_type == BROKERS {
         context.endpoints(&image, caller.listener(), request.include_fenced_brokers)
     } else {
         context.controller_endpoints()
     };
-    let controller_id = if wanted == BROKERS { context.any_alive_broker(&image) } else { context.leader_of_quorum() };
-    caller.now(&DescribeClusterResponse {
-        endpoint_type: wanted,
+    let controller_id =
+        if endpoint_type == BROKERS { context.any_alive_broker(&image) } else { context.quorum_leader() };
+    caller.reply_now(&DescribeClusterResponse {
+        endpoint_type: endpoint_type,
         cluster_id: Cow::Owned(context.cluster_id.clone()),
         controller_id: controller_id.0,
         cluster_authorized_operations: if request.include_cluster_authorized_operations {

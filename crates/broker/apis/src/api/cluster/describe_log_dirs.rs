@@ -15,11 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
 
 pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &DescribeLogDirsRequest<'_>) -> Reply {
-    if let Err(refusal) = caller.check(Operation::Describe, Resource::CLUSTER) {
+    if let Err(error) = caller.check(Operation::Describe, Resource::CLUSTER) {
         // As in Kafka, older versions have no error field, so their callers just see no log directories.
-        return caller.refuse(request, &refusal);
+        return caller.reply_error(request, &error);
     }
-    let wanted: Option<BTreeSet<(&str, i32)>> = request
+    let requested: Option<BTreeSet<(&str, i32)>> = request
         .topics
         .as_ref()
         .map(|topics| topics.iter().flat_map(|t| t.partitions.iter().map(|index| (&*t.topic, *index))).collect());
@@ -33,7 +33,7 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
         let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
         for partition in manager.partitions.in_dir(at) {
             let index = partition.tp.partition.0;
-            if wanted.as_ref().is_some_and(|wanted| !wanted.contains(&(&*partition.tp.topic, index))) {
+            if requested.as_ref().is_some_and(|requested| !requested.contains(&(&*partition.tp.topic, index))) {
                 continue;
             }
             topics.entry(partition.tp.topic.to_string()).or_default().push(DescribeLogDirsPartition {
@@ -42,14 +42,14 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
                 offset_lag: 0,
                 is_future_key: false,
                 unknown_tags: match partition.is_uncleanable() {
-                    true => UnknownTags::with(UNCLEANABLE, Vec::new()),
+                    true => UnknownTags::single(UNCLEANABLE, Vec::new()),
                     false => UnknownTags::default(),
                 },
             });
         }
-        for future in manager.partitions.futures_in(at) {
+        for future in manager.partitions.future_logs_in(at) {
             let index = future.tp.partition.0;
-            if wanted.as_ref().is_some_and(|wanted| !wanted.contains(&(&*future.tp.topic, index))) {
+            if requested.as_ref().is_some_and(|requested| !requested.contains(&(&*future.tp.topic, index))) {
                 continue;
             }
             topics.entry(future.tp.topic.to_string()).or_default().push(DescribeLogDirsPartition {
@@ -60,7 +60,7 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
                 ..DescribeLogDirsPartition::default()
             });
         }
-        let space = dir.space();
+        let space = dir.disk_space();
         DescribeLogDirsResult {
             log_dir,
             topics: topics
@@ -77,5 +77,5 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &Descri
             ..DescribeLogDirsResult::default()
         }
     });
-    caller.now(&DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() })
+    caller.reply_now(&DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() })
 }

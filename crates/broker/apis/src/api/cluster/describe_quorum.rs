@@ -15,7 +15,7 @@ use std::time::Duration;
 use types::{ErrorCode, Uuid};
 
 /// The first version that includes voters' directory IDs and endpoints (KIP-853).
-const DIRECTORIES_SINCE: i16 = 2;
+const DIRECTORY_IDS_MIN_VERSION: i16 = 2;
 
 /// The timeout for forwarding to the quorum leader.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,18 +23,18 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Handles the request on the quorum leader and forwards it otherwise, because only the leader knows the other
 /// replicas' progress.
 pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: DescribeQuorumRequest<'_>) -> Reply {
-    if !asks_for_the_quorum(&request) {
-        return caller.now(&unknown(&request));
+    if !is_for_metadata_partition(&request) {
+        return caller.reply_now(&unknown(&request));
     }
     let status = context.quorum.status();
     if status.leader == context.node_id {
-        return caller.now(&describe(context, caller, &request, &status));
+        return caller.reply_now(&describe(context, caller, &request, &status));
     }
     let (context, caller, request) = (Arc::clone(context), caller.clone(), request.into_owned());
-    Reply::Later(Box::pin(async move {
-        let answer =
-            crate::api::forwarding::ask_elsewhere(&context, &caller, caller.version(), &request, TIMEOUT).await;
-        caller.later(&answer.unwrap_or_else(|refusal| request.refused(caller.version(), &refusal)))
+    Reply::Deferred(Box::pin(async move {
+        let response =
+            crate::api::forwarding::forward_with_retry(&context, &caller, caller.version(), &request, TIMEOUT).await;
+        caller.encode_delayed(&response.unwrap_or_else(|error| request.error_response(caller.version(), &error)))
     }))
 }
 
@@ -44,7 +44,7 @@ fn describe(
     request: &DescribeQuorumRequest<'_>,
     status: &Status,
 ) -> DescribeQuorumResponse<'static> {
-    let has_directories = caller.version() >= DIRECTORIES_SINCE;
+    let has_directories = caller.version() >= DIRECTORY_IDS_MIN_VERSION;
     let state = |replica: &ReplicaStatus| ReplicaState {
         replica_id: replica.node.0,
         replica_directory_id: if has_directories { replica.directory_id } else { Uuid::ZERO },
@@ -70,7 +70,8 @@ fn describe(
             .collect(),
         ..TopicData::default()
     });
-    let endpoints = if caller.version() >= DIRECTORIES_SINCE { context.controller_endpoints() } else { Vec::new() };
+    let endpoints =
+        if caller.version() >= DIRECTORY_IDS_MIN_VERSION { context.controller_endpoints() } else { Vec::new() };
     let nodes = endpoints.into_iter().map(|endpoint| Node {
         node_id: endpoint.node.0,
         listeners: vec![Listener {
@@ -85,7 +86,7 @@ fn describe(
 }
 
 /// Returns whether the request lists exactly the metadata partition, the only one that has a quorum.
-fn asks_for_the_quorum(request: &DescribeQuorumRequest<'_>) -> bool {
+fn is_for_metadata_partition(request: &DescribeQuorumRequest<'_>) -> bool {
     match &request.topics[..] {
         [topic] => {
             topic.topic_name == METADATA_TOPIC
@@ -96,7 +97,7 @@ fn asks_for_the_quorum(request: &DescribeQuorumRequest<'_>) -> bool {
 }
 
 fn unknown(request: &DescribeQuorumRequest<'_>) -> DescribeQuorumResponse<'static> {
-    let refused = |partition_index| PartitionData {
+    let error_result = |partition_index| PartitionData {
         partition_index,
         error_code: ErrorCode::UnknownTopicOrPartition.code(),
         error_message: Some(Cow::Borrowed("only partition 0 of __cluster_metadata has a quorum")),
@@ -104,7 +105,7 @@ fn unknown(request: &DescribeQuorumRequest<'_>) -> DescribeQuorumResponse<'stati
     };
     let topics = request.topics.iter().map(|topic| TopicData {
         topic_name: Cow::Owned(topic.topic_name.to_string()),
-        partitions: topic.partitions.iter().map(|asked| refused(asked.partition_index)).collect(),
+        partitions: topic.partitions.iter().map(|requested| error_result(requested.partition_index)).collect(),
         ..TopicData::default()
     });
     DescribeQuorumResponse { topics: topics.collect(), ..DescribeQuorumResponse::default() }

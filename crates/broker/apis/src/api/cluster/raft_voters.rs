@@ -11,7 +11,7 @@ use protocol::wire::{Encode, Request, Response};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
-use types::Refusal;
+use types::ApiError;
 
 /// The timeout for forwarding to the quorum leader. It exceeds the request's own timeout, so that the leader can report
 /// that one.
@@ -29,21 +29,21 @@ pub(crate) fn remove(context: &Arc<NodeContext>, caller: &Caller, request: Remov
 /// The response names the leader.
 pub(crate) fn update(context: &Arc<NodeContext>, caller: &Caller, request: UpdateRaftVoterRequest<'_>) -> Reply {
     let (context, caller, request) = (Arc::clone(context), caller.clone(), request.into_owned());
-    Reply::Later(Box::pin(async move {
-        let mut answer = match context.quorum.update_voter(&request).await {
+    Reply::Deferred(Box::pin(async move {
+        let mut response = match context.quorum.update_voter(&request).await {
             Ok(()) => Default::default(),
-            Err(refusal) => request.refused(caller.version(), &refusal),
+            Err(error) => request.error_response(caller.version(), &error),
         };
         let status = context.quorum.status();
         let (host, port) = status.leader_address.map(|at| (at.host, i32::from(at.port))).unwrap_or_default();
-        answer.current_leader = CurrentLeader {
+        response.current_leader = CurrentLeader {
             leader_id: status.leader.0,
             leader_epoch: status.epoch.0,
             host: Cow::Owned(host),
             port,
             ..CurrentLeader::default()
         };
-        caller.later(&answer)
+        caller.encode_delayed(&response)
     }))
 }
 
@@ -52,19 +52,19 @@ fn change<R>(
     context: &Arc<NodeContext>,
     caller: &Caller,
     request: R,
-    decide: impl AsyncFnOnce(&NodeContext, &R) -> Result<(), Refusal> + 'static,
+    decide: impl AsyncFnOnce(&NodeContext, &R) -> Result<(), ApiError> + 'static,
 ) -> Reply
 where
     R: Request + Encode + 'static,
     R::Response<'static>: Response + Default,
 {
     let (context, caller) = (Arc::clone(context), caller.clone());
-    Reply::Later(Box::pin(async move {
-        let answer = if context.quorum.is_active() || caller.is_on_controller_listener() {
+    Reply::Deferred(Box::pin(async move {
+        let response = if context.quorum.is_active() || caller.is_on_controller_listener() {
             decide(&context, &request).await.map(|()| R::Response::default())
         } else {
-            crate::api::forwarding::ask_elsewhere(&context, &caller, caller.version(), &request, TIMEOUT).await
+            crate::api::forwarding::forward_with_retry(&context, &caller, caller.version(), &request, TIMEOUT).await
         };
-        caller.later(&answer.unwrap_or_else(|refusal| request.refused(caller.version(), &refusal)))
+        caller.encode_delayed(&response.unwrap_or_else(|error| request.error_response(caller.version(), &error)))
     }))
 }

@@ -22,7 +22,7 @@ pub(crate) fn alter(
     caller: &Caller,
     request: AlterUserScramCredentialsRequest<'_>,
 ) -> Reply {
-    crate::api::ask_controller(context, caller, TIMEOUT_MS, request.into_owned())
+    crate::api::reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned())
 }
 
 pub(crate) fn describe(
@@ -32,13 +32,14 @@ pub(crate) fn describe(
 ) -> Reply {
     let image = context.image();
     // How many times each user is listed in the request.
-    let mut asked: BTreeMap<String, usize> = BTreeMap::new();
+    let mut requested_users: BTreeMap<String, usize> = BTreeMap::new();
     match request.users.as_deref().unwrap_or_default() {
-        [] => asked.extend(image.scram_credentials().map(|credential| (credential.name.to_string(), 1))),
-        users => users.iter().for_each(|user| *asked.entry(user.name.to_string()).or_default() += 1),
+        [] => requested_users.extend(image.scram_credentials().map(|credential| (credential.name.to_string(), 1))),
+        users => users.iter().for_each(|user| *requested_users.entry(user.name.to_string()).or_default() += 1),
     }
-    let results = asked.into_iter().map(|(user, times)| described(&image, user, times)).collect();
-    caller.now(&DescribeUserScramCredentialsResponse { results, ..DescribeUserScramCredentialsResponse::default() })
+    let results = requested_users.into_iter().map(|(user, times)| described(&image, user, times)).collect();
+    caller
+        .reply_now(&DescribeUserScramCredentialsResponse { results, ..DescribeUserScramCredentialsResponse::default() })
 }
 
 fn described(image: &MetadataImage, user: String, times: usize) -> DescribeUserScramCredentialsResult<'static> {
@@ -50,7 +51,7 @@ fn described(image: &MetadataImage, user: String, times: usize) -> DescribeUserS
             ..CredentialInfo::default()
         })
         .collect();
-    let refusal = match (times, credential_infos.is_empty()) {
+    let error = match (times, credential_infos.is_empty()) {
         (1, false) => None,
         (1, true) => Some((
             ErrorCode::ResourceNotFound,
@@ -61,7 +62,7 @@ fn described(image: &MetadataImage, user: String, times: usize) -> DescribeUserS
             format!("Cannot describe SCRAM credentials for the same user twice in a single request: {user}"),
         )),
     };
-    let (code, message) = refusal.unwrap_or((ErrorCode::None, String::new()));
+    let (code, message) = error.unwrap_or((ErrorCode::None, String::new()));
     DescribeUserScramCredentialsResult {
         user: Cow::Owned(user),
         error_code: code.code(),

@@ -20,19 +20,19 @@ use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequ
 use protocol::messages::renew_delegation_token_response::RenewDelegationTokenResponse;
 use std::borrow::Cow;
 use std::sync::Arc;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// The controller timeout. As in Kafka, these requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 /// The sentinel for no timestamp.
-const NO_TIME: i64 = -1;
+const NO_TIMESTAMP: i64 = -1;
 /// The first version whose responses include the token requester.
-const REQUESTER_SINCE: i16 = 3;
+const REQUESTER_MIN_VERSION: i16 = 3;
 
-fn check_proof(caller: &Caller) -> Result<(), Refusal> {
-    match caller.identity().proof {
-        AuthenticationMethod::Own => Ok(()),
-        AuthenticationMethod::None | AuthenticationMethod::Token => Err(Refusal::new(
+fn check_auth_method(caller: &Caller) -> Result<(), ApiError> {
+    match caller.identity().auth_method {
+        AuthenticationMethod::UserCredentials => Ok(()),
+        AuthenticationMethod::None | AuthenticationMethod::Token => Err(ApiError::new(
             ErrorCode::DelegationTokenRequestNotAllowed,
             "delegation token requests require authentication by a method other than a token",
         )),
@@ -40,50 +40,50 @@ fn check_proof(caller: &Caller) -> Result<(), Refusal> {
 }
 
 pub(crate) fn create(broker: &Arc<Broker>, caller: &Caller, request: CreateDelegationTokenRequest<'_>) -> Reply {
-    let asker = caller.principal();
+    let requester = caller.principal();
     let owner = match request.owner_principal_name.as_deref().filter(|name| !name.is_empty()) {
-        Some(name) => Principal { kind: request.owner_principal_type.as_deref().unwrap_or_default(), name },
-        None => asker,
+        Some(name) => Principal { resource_type: request.owner_principal_type.as_deref().unwrap_or_default(), name },
+        None => requester,
     };
     let user = owner.to_string();
-    let checked = check_proof(caller).and_then(|()| match owner == asker {
+    let checked = check_auth_method(caller).and_then(|()| match owner == requester {
         true => Ok(()),
-        false => caller.check(Operation::CreateTokens, Resource { kind: ResourceType::User, name: &user }),
+        false => caller.check(Operation::CreateTokens, Resource { resource_type: ResourceType::User, name: &user }),
     });
-    if let Err(refusal) = checked {
-        let told = Some(asker).filter(|_| caller.version() >= REQUESTER_SINCE);
-        return caller.now(&CreateDelegationTokenResponse {
-            error_code: refusal.code.code(),
-            principal_type: Cow::Borrowed(owner.kind),
+    if let Err(error) = checked {
+        let reported_requester = Some(requester).filter(|_| caller.version() >= REQUESTER_MIN_VERSION);
+        return caller.reply_now(&CreateDelegationTokenResponse {
+            error_code: error.code.code(),
+            principal_type: Cow::Borrowed(owner.resource_type),
             principal_name: Cow::Borrowed(owner.name),
-            token_requester_principal_type: Cow::Borrowed(told.map_or("", |one| one.kind)),
-            token_requester_principal_name: Cow::Borrowed(told.map_or("", |one| one.name)),
-            issue_timestamp_ms: NO_TIME,
-            expiry_timestamp_ms: NO_TIME,
-            max_timestamp_ms: NO_TIME,
+            token_requester_principal_type: Cow::Borrowed(reported_requester.map_or("", |one| one.resource_type)),
+            token_requester_principal_name: Cow::Borrowed(reported_requester.map_or("", |one| one.name)),
+            issue_timestamp_ms: NO_TIMESTAMP,
+            expiry_timestamp_ms: NO_TIMESTAMP,
+            max_timestamp_ms: NO_TIMESTAMP,
             ..CreateDelegationTokenResponse::default()
         });
     }
-    crate::api::ask_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned())
+    crate::api::reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned())
 }
 
 pub(crate) fn renew(broker: &Arc<Broker>, caller: &Caller, request: RenewDelegationTokenRequest<'_>) -> Reply {
-    match check_proof(caller) {
-        Ok(()) => crate::api::ask_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned()),
-        Err(refusal) => caller.now(&RenewDelegationTokenResponse {
-            error_code: refusal.code.code(),
-            expiry_timestamp_ms: NO_TIME,
+    match check_auth_method(caller) {
+        Ok(()) => crate::api::reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned()),
+        Err(error) => caller.reply_now(&RenewDelegationTokenResponse {
+            error_code: error.code.code(),
+            expiry_timestamp_ms: NO_TIMESTAMP,
             ..RenewDelegationTokenResponse::default()
         }),
     }
 }
 
 pub(crate) fn expire(broker: &Arc<Broker>, caller: &Caller, request: ExpireDelegationTokenRequest<'_>) -> Reply {
-    match check_proof(caller) {
-        Ok(()) => crate::api::ask_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned()),
-        Err(refusal) => caller.now(&ExpireDelegationTokenResponse {
-            error_code: refusal.code.code(),
-            expiry_timestamp_ms: NO_TIME,
+    match check_auth_method(caller) {
+        Ok(()) => crate::api::reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned()),
+        Err(error) => caller.reply_now(&ExpireDelegationTokenResponse {
+            error_code: error.code.code(),
+            expiry_timestamp_ms: NO_TIMESTAMP,
             ..ExpireDelegationTokenResponse::default()
         }),
     }
@@ -92,41 +92,44 @@ pub(crate) fn expire(broker: &Arc<Broker>, caller: &Caller, request: ExpireDeleg
 /// Lists the tokens that the caller owns, requested or may renew, and those that an ACL on the token or its owner
 /// allows it to describe.
 pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeDelegationTokenRequest<'_>) -> Reply {
-    let refused = |refusal: &Refusal| {
-        let error_code = refusal.code.code();
-        caller.now(&DescribeDelegationTokenResponse { error_code, ..DescribeDelegationTokenResponse::default() })
+    let error_response = |error: &ApiError| {
+        let error_code = error.code.code();
+        caller.reply_now(&DescribeDelegationTokenResponse { error_code, ..DescribeDelegationTokenResponse::default() })
     };
-    if let Err(refusal) = check_proof(caller) {
-        return refused(&refusal);
+    if let Err(error) = check_auth_method(caller) {
+        return error_response(&error);
     }
     let Some(key) = &broker.authentication.token_key else {
-        return refused(&Refusal::new(
+        return error_response(&ApiError::new(
             ErrorCode::DelegationTokenAuthDisabled,
             "delegation.token.secret.key is not set",
         ));
     };
-    let asked = request.owners.as_ref().map(|owners| {
+    let requested_owners = request.owners.as_ref().map(|owners| {
         let owners = owners.iter().map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name));
         owners.collect::<Vec<_>>()
     });
-    let asker = caller.principal().to_string();
+    let requester = caller.principal().to_string();
     let may_see = |token: &DelegationTokenRecord<'_>| {
-        let on_token = Resource { kind: ResourceType::DelegationToken, name: &token.token_id };
-        let on_owner = Resource { kind: ResourceType::User, name: &token.owner };
-        is_of(token, &asker)
-            || caller.may(Operation::Describe, on_token)
-            || caller.may(Operation::DescribeTokens, on_owner)
+        let on_token = Resource { resource_type: ResourceType::DelegationToken, name: &token.token_id };
+        let on_owner = Resource { resource_type: ResourceType::User, name: &token.owner };
+        involves_principal(token, &requester)
+            || caller.is_authorized(Operation::Describe, on_token)
+            || caller.is_authorized(Operation::DescribeTokens, on_owner)
     };
     let image = broker.context.image();
     let tokens = image.delegation_tokens().filter(|token| {
-        asked.as_ref().is_none_or(|owners| owners.iter().any(|owner| is_of(token, owner))) && may_see(token)
+        requested_owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| involves_principal(token, owner)))
+            && may_see(token)
     });
-    let tokens = tokens.map(|token| described(token, key.sign(&token.token_id), caller.version())).collect();
-    caller.now(&DescribeDelegationTokenResponse { tokens, ..DescribeDelegationTokenResponse::default() })
+    let tokens = tokens.map(|token| described(token, key.token_hmac(&token.token_id), caller.version())).collect();
+    caller.reply_now(&DescribeDelegationTokenResponse { tokens, ..DescribeDelegationTokenResponse::default() })
 }
 
-fn is_of(token: &DelegationTokenRecord<'_>, who: &str) -> bool {
-    token.owner == who || token.requester == who || token.renewers.iter().any(|renewer| renewer == who)
+fn involves_principal(token: &DelegationTokenRecord<'_>, principal: &str) -> bool {
+    token.owner == principal
+        || token.requester == principal
+        || token.renewers.iter().any(|renewer| renewer == principal)
 }
 
 fn described(token: &DelegationTokenRecord<'_>, secret: Vec<u8>, version: i16) -> DescribedDelegationToken<'static> {
@@ -136,7 +139,7 @@ fn described(token: &DelegationTokenRecord<'_>, secret: Vec<u8>, version: i16) -
     };
     let (principal_type, principal_name) = parts(&token.owner);
     let (token_requester_principal_type, token_requester_principal_name) = match version {
-        REQUESTER_SINCE.. => parts(&token.requester),
+        REQUESTER_MIN_VERSION.. => parts(&token.requester),
         _ => Default::default(),
     };
     let renewers = token.renewers.iter().map(|renewer| {

@@ -11,9 +11,9 @@ use std::sync::Arc;
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) fn broker(context: &Arc<NodeContext>, caller: &Caller, request: UnregisterBrokerRequest) -> Reply {
-    crate::api::ask_controller(context, caller, TIMEOUT_MS, request)
+    crate::api::reply_via_controller(context, caller, TIMEOUT_MS, request)
 }
 
 pub(crate) fn controller(context: &Arc<NodeContext>, caller: &Caller, request: UnregisterControllerRequest) -> Reply {
-    crate::api::ask_controller(context, caller, TIMEOUT_MS, request)
+    crate::api::reply_via_controller(context, caller, TIMEOUT_MS, request)
 }

@@ -1,6 +1,6 @@
 //! UpdateFeatures (KIP-584, KIP-1022): raises or lowers finalized feature levels.
 
-use crate::api::ask_controller;
+use crate::api::reply_via_controller;
 use crate::request::caller::Caller;
 use metadata::KRAFT_VERSION;
 use network::Reply;
@@ -17,17 +17,18 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Updat
     let mut updates = request.feature_updates.iter();
     let is_raised = updates.any(|update| update.feature == KRAFT_VERSION && update.max_version_level == 1);
     if !is_raised || request.validate_only || context.quorum.kraft_version() > 0 || !context.quorum.is_active() {
-        return ask_controller(context, caller, TIMEOUT_MS, request);
+        return reply_via_controller(context, caller, TIMEOUT_MS, request);
     }
     // `kraft.version` is not a controller record: the quorum itself writes its voter set to the log.
     let (context, caller) = (Arc::clone(context), caller.clone());
-    Reply::Later(Box::pin(async move {
-        let outcome = match context.quorum.make_dynamic().await {
+    Reply::Deferred(Box::pin(async move {
+        let outcome = match context.quorum.upgrade_to_dynamic().await {
             Ok(()) => {
-                crate::api::forwarding::ask_controller(&context, &caller, TIMEOUT_MS, caller.version(), &request).await
+                crate::api::forwarding::send_to_controller(&context, &caller, TIMEOUT_MS, caller.version(), &request)
+                    .await
             }
-            Err(refusal) => Err(refusal),
+            Err(error) => Err(error),
         };
-        caller.later(&outcome.unwrap_or_else(|refusal| request.refused(caller.version(), &refusal)))
+        caller.encode_delayed(&outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error)))
     }))
 }

@@ -1,6 +1,6 @@
 //! DescribeConfigs (KIP-133, KIP-226, KIP-569): effective values with their source, synonyms and documentation.
 
-use super::{loggers, with_rights};
+use super::{acl_resource, loggers};
 use crate::request::caller::Caller;
 use authorizer::Operation;
 use config::{ConfigEntry, ConfigSource, Synonym};
@@ -11,7 +11,7 @@ use protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use std::borrow::Cow;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Resource types of configs (`ConfigResource.Type`).
 pub(crate) mod resource {
@@ -23,52 +23,53 @@ pub(crate) mod resource {
 }
 
 pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeConfigsRequest<'_>) -> Reply {
-    let results = request.resources.iter().map(|asked| {
+    let results = request.resources.iter().map(|resource| {
         let blank = DescribeConfigsResult {
-            resource_type: asked.resource_type,
-            resource_name: Cow::Borrowed(&asked.resource_name),
+            resource_type: resource.resource_type,
+            resource_name: Cow::Borrowed(&resource.resource_name),
             ..DescribeConfigsResult::default()
         };
-        match configs(context, caller, request, asked) {
+        match configs(context, caller, request, resource) {
             Ok(configs) => DescribeConfigsResult { configs, ..blank },
-            Err(refusal) => {
-                DescribeConfigsResult { error_code: refusal.code.code(), error_message: Some(refusal.message), ..blank }
+            Err(error) => {
+                DescribeConfigsResult { error_code: error.code.code(), error_message: Some(error.message), ..blank }
             }
         }
     });
-    caller.now(&DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() })
+    caller.reply_now(&DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() })
 }
 
 fn configs(
     context: &NodeContext,
     caller: &Caller,
     request: &DescribeConfigsRequest<'_>,
-    asked: &DescribeConfigsResource<'_>,
-) -> Result<Vec<DescribeConfigsResourceResult<'static>>, Refusal> {
-    caller.check(Operation::DescribeConfigs, with_rights(asked.resource_type, &asked.resource_name))?;
-    if asked.resource_type == resource::BROKER_LOGGER {
-        return loggers::describe(context.node_id, &asked.resource_name, |logger| is_wanted(asked, logger));
+    resource: &DescribeConfigsResource<'_>,
+) -> Result<Vec<DescribeConfigsResourceResult<'static>>, ApiError> {
+    caller.check(Operation::DescribeConfigs, acl_resource(resource.resource_type, &resource.resource_name))?;
+    if resource.resource_type == resource::BROKER_LOGGER {
+        return loggers::describe(context.node_id, &resource.resource_name, |logger| is_requested(resource, logger));
     }
-    let entries = entries(context, asked)?.into_iter().filter(|entry| is_wanted(asked, &entry.name));
+    let entries = entries(context, resource)?.into_iter().filter(|entry| is_requested(resource, &entry.name));
     Ok(entries.map(|entry| describe(request, entry)).collect())
 }
 
-fn is_wanted(asked: &DescribeConfigsResource<'_>, name: &str) -> bool {
-    match &asked.configuration_keys {
+fn is_requested(resource: &DescribeConfigsResource<'_>, name: &str) -> bool {
+    match &resource.configuration_keys {
         None => true,
         // Older clients send an empty list for "all".
         Some(keys) => keys.is_empty() || keys.iter().any(|key| **key == *name),
     }
 }
 
-fn entries(context: &NodeContext, asked: &DescribeConfigsResource<'_>) -> Result<Vec<ConfigEntry>, Refusal> {
+fn entries(context: &NodeContext, resource: &DescribeConfigsResource<'_>) -> Result<Vec<ConfigEntry>, ApiError> {
     let image = context.image();
-    let name = &*asked.resource_name;
-    match asked.resource_type {
+    let name = &*resource.resource_name;
+    match resource.resource_type {
         resource::TOPIC => {
-            metadata::check_topic_name(name).map_err(|why| Refusal::new(ErrorCode::InvalidTopicException, why))?;
+            metadata::check_topic_name(name)
+                .map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
             if image.topics().by_name(name).is_none() {
-                return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")));
+                return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")));
             }
             Ok(context.topic_config_entries(&image, name))
         }
@@ -76,15 +77,15 @@ fn entries(context: &NodeContext, asked: &DescribeConfigsResource<'_>) -> Result
         resource::BROKER => match name.parse::<i32>() {
             Ok(id) if id == context.node_id.0 => Ok(context.broker_config_entries(&image)),
             _ => {
-                let why = format!("this is broker {}: ask broker {name} for its configs", context.node_id);
-                Err(Refusal::new(ErrorCode::InvalidRequest, why))
+                let reason = format!("this is broker {}: ask broker {name} for its configs", context.node_id);
+                Err(ApiError::new(ErrorCode::InvalidRequest, reason))
             }
         },
         resource::CLIENT_METRICS if !name.is_empty() => Ok(context.client_metrics_entries(&image, name)),
         resource::GROUP if !name.is_empty() => Ok(context.group_config_entries(&image, name)),
         other => {
-            let why = format!("resource type {other} has no configs on this node");
-            Err(Refusal::new(ErrorCode::InvalidRequest, why))
+            let reason = format!("resource type {other} has no configs on this node");
+            Err(ApiError::new(ErrorCode::InvalidRequest, reason))
         }
     }
 }

@@ -7,17 +7,17 @@ use node_context::NodeContext;
 use protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use protocol::messages::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
 use std::borrow::Cow;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &ListConfigResourcesRequest) -> Reply {
     use resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
     // Version 0 was ListClientMetricsResources and can list nothing else.
     let supported: &[i8] =
         if caller.version() == 0 { &[CLIENT_METRICS] } else { &[GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC] };
-    let wanted = if request.resource_types.is_empty() { supported } else { &request.resource_types };
-    if wanted.iter().any(|kind| !supported.contains(kind)) {
-        let why = "a requested resource type is not supported by this request version";
-        return caller.refuse(request, &Refusal::new(ErrorCode::UnsupportedVersion, why));
+    let requested_types = if request.resource_types.is_empty() { supported } else { &request.resource_types };
+    if requested_types.iter().any(|kind| !supported.contains(kind)) {
+        let reason = "a requested resource type is not supported by this request version";
+        return caller.reply_error(request, &ApiError::new(ErrorCode::UnsupportedVersion, reason));
     }
     let image = context.image();
     let mut config_resources = Vec::new();
@@ -28,7 +28,7 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &ListConfi
             ..ConfigResource::default()
         }));
     };
-    for kind in supported.iter().copied().filter(|kind| wanted.contains(kind)) {
+    for kind in supported.iter().copied().filter(|kind| requested_types.contains(kind)) {
         let names = match kind {
             TOPIC => image.topics().names().map(str::to_owned).collect(),
             BROKER | BROKER_LOGGER => {
@@ -38,5 +38,5 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &ListConfi
         };
         add(kind, names);
     }
-    caller.now(&ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() })
+    caller.reply_now(&ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() })
 }

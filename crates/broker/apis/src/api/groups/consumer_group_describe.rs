@@ -1,11 +1,11 @@
 //! ConsumerGroupDescribe (KIP-848, KIP-1099).
 
 use super::consumer_protocol;
-use super::describe::{Asked, describe};
+use super::describe::{DescribeParams, describe};
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use network::Reply;
-use protocol::extension::GROUP_JOURNAL;
+use protocol::extension::REBALANCE_HISTORY;
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_describe_response::{ConsumerGroupDescribeResponse, DescribedGroup};
 use std::sync::Arc;
@@ -15,19 +15,19 @@ pub(crate) fn handle(
     caller: &Caller,
     request: &ConsumerGroupDescribeRequest<'_>,
 ) -> Reply {
-    if let Err(refusal) = consumer_protocol(coordinators) {
-        return caller.refuse(request, &refusal);
+    if let Err(error) = consumer_protocol(coordinators) {
+        return caller.reply_error(request, &error);
     }
-    let with_journal = request.unknown_tags.get(GROUP_JOURNAL).is_some();
+    let with_history = request.unknown_tags.get(REBALANCE_HISTORY).is_some();
     describe(
         coordinators,
         caller,
-        &Asked {
+        &DescribeParams {
             ids: &request.group_ids,
-            with_operations: request.include_authorized_operations,
+            include_operations: request.include_authorized_operations,
             tags: &request.unknown_tags,
         },
-        |groups, cx, ids, effects| groups.describe_consumers(cx, ids, with_journal, effects),
+        |groups, cx, ids, effects| groups.describe_consumer_groups(cx, ids, with_history, effects),
         |reply| if let group_coordinator::Reply::ConsumerDescribe(described) = reply { Some(described) } else { None },
         topics,
         |groups| ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() },

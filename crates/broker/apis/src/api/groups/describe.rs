@@ -1,7 +1,7 @@
 //! The logic shared by describing consumer, streams and share groups: authorization, shard lookup and authorized
 //! operations.
 
-use super::{ask_shards, split};
+use super::{run_on_shards, split_by_authorization};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
@@ -16,16 +16,17 @@ use std::sync::Arc;
 use types::ErrorCode;
 
 /// Kafka's error message for a group with topics that the caller may not describe.
-const HIDDEN: &str = "The group has described topic(s) that the client is not authorized to describe.";
+const UNAUTHORIZED_TOPICS_MESSAGE: &str =
+    "The group has described topic(s) that the client is not authorized to describe.";
 
 /// A generated `DescribedGroup` message type.
 pub(crate) trait Described: Sized + 'static {
     /// Returns an error entry for a group.
     fn failed(id: &str, code: ErrorCode) -> Self;
     /// Returns an error entry that reveals nothing about the group's topics.
-    fn hidden(&self) -> Self;
+    fn redacted(&self) -> Self;
     /// Returns the group ID, unless the entry is an error.
-    fn found(&self) -> Option<&str>;
+    fn found_group_id(&self) -> Option<&str>;
     fn set_operations(&mut self, operations: i32);
     /// Returns the entry's tagged fields.
     fn tags(&mut self) -> &mut UnknownTags;
@@ -38,12 +39,12 @@ macro_rules! described {
                 Self { group_id: Cow::Owned(id.to_owned()), error_code: code.code(), ..Self::default() }
             }
 
-            fn hidden(&self) -> Self {
-                let error_message = Some(Cow::Borrowed(HIDDEN));
+            fn redacted(&self) -> Self {
+                let error_message = Some(Cow::Borrowed(UNAUTHORIZED_TOPICS_MESSAGE));
                 Self { error_message, ..Self::failed(&self.group_id, ErrorCode::TopicAuthorizationFailed) }
             }
 
-            fn found(&self) -> Option<&str> {
+            fn found_group_id(&self) -> Option<&str> {
                 (self.error_code == ErrorCode::None.code()).then_some(&*self.group_id)
             }
 
@@ -61,9 +62,9 @@ macro_rules! described {
 described!(consumer_group_describe_response, share_group_describe_response, streams_group_describe_response);
 
 /// The groups listed in a request, and whether it asks for authorized operations.
-pub(crate) struct Asked<'a> {
+pub(crate) struct DescribeParams<'a> {
     pub(crate) ids: &'a [Cow<'a, str>],
-    pub(crate) with_operations: bool,
+    pub(crate) include_operations: bool,
     /// The request's tagged fields, which may ask for consumer lag.
     pub(crate) tags: &'a UnknownTags,
 }
@@ -73,39 +74,39 @@ pub(crate) struct Asked<'a> {
 pub(crate) fn describe<G: Described, R: Response + 'static>(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
-    asked: &Asked<'_>,
+    params: &DescribeParams<'_>,
     decide: impl Fn(&mut Groups, RequestContext<'_>, &[&str], &mut Effects<Groups>),
     parts: fn(group_coordinator::Reply) -> Option<Vec<G>>,
     topics: fn(&G) -> Vec<&str>,
     respond: fn(Vec<G>) -> R,
 ) -> Reply {
-    let (allowed, denied) = split(caller, Operation::Describe, asked.ids.iter().map(AsRef::as_ref));
+    let (allowed, denied) = split_by_authorization(caller, Operation::Describe, params.ids.iter().map(AsRef::as_ref));
     let (named, nameless): (Vec<&str>, Vec<&str>) = allowed.into_iter().partition(|id| !id.is_empty());
     let nameless = nameless.into_iter().map(|id| (id, ErrorCode::InvalidGroupId));
     let mut groups: Vec<G> = nameless.chain(denied).map(|(id, code)| G::failed(id, code)).collect();
-    let described = ask_shards(coordinators, caller, named.into_iter(), decide, parts, G::failed);
-    let (coordinators, caller, with_operations) = (Arc::clone(coordinators), caller.clone(), asked.with_operations);
-    let lag = asked.tags.get(GROUP_LAG).map(<[u8]>::to_vec);
-    Reply::Later(Box::pin(async move {
+    let described = run_on_shards(coordinators, caller, named.into_iter(), decide, parts, G::failed);
+    let (coordinators, caller, with_operations) = (Arc::clone(coordinators), caller.clone(), params.include_operations);
+    let lag = params.tags.get(GROUP_LAG).map(<[u8]>::to_vec);
+    Reply::Deferred(Box::pin(async move {
         groups.extend(described.await.into_iter().map(|group| {
-            let may_know = |topic: &str| caller.may(Operation::Describe, Resource::topic(topic));
-            if topics(&group).into_iter().all(may_know) { group } else { group.hidden() }
+            let may_know = |topic: &str| caller.is_authorized(Operation::Describe, Resource::topic(topic));
+            if topics(&group).into_iter().all(may_know) { group } else { group.redacted() }
         }));
         for group in groups.iter_mut().filter(|_| with_operations) {
-            if let Some(operations) = group.found().map(|id| caller.operations(Resource::group(id))) {
+            if let Some(operations) = group.found_group_id().map(|id| caller.operations(Resource::group(id))) {
                 group.set_operations(operations);
             }
         }
         if let Some(options) = lag {
             for group in &mut groups {
-                let Some(id) = group.found().map(str::to_owned) else { continue };
+                let Some(id) = group.found_group_id().map(str::to_owned) else { continue };
                 if let Some(report) =
-                    lag::described(&coordinators, &|topic| caller.may_describe(topic), &id, &options).await
+                    lag::described(&coordinators, &|topic| caller.can_describe(topic), &id, &options).await
                 {
                     group.tags().push(GROUP_LAG, report);
                 }
             }
         }
-        caller.later(&respond(groups))
+        caller.encode_delayed(&respond(groups))
     }))
 }

@@ -1,11 +1,11 @@
 //! DescribeGroups (KIP-345, KIP-430, KIP-1043) of classic groups.
 
-use super::{ask_shards, split};
+use super::{run_on_shards, split_by_authorization};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::{Coordinators, lag};
 use network::Reply;
-use protocol::extension::{GROUP_JOURNAL, GROUP_LAG};
+use protocol::extension::{GROUP_LAG, REBALANCE_HISTORY};
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use protocol::messages::describe_groups_response::{DescribeGroupsResponse, DescribedGroup};
 use std::borrow::Cow;
@@ -13,22 +13,23 @@ use std::sync::Arc;
 use types::ErrorCode;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &DescribeGroupsRequest<'_>) -> Reply {
-    let with_journal = request.unknown_tags.get(GROUP_JOURNAL).is_some();
+    let with_history = request.unknown_tags.get(REBALANCE_HISTORY).is_some();
     let with_operations = request.include_authorized_operations;
     // The empty string is a valid group ID here: offsets can be committed for it.
-    let (allowed, denied) = split(caller, Operation::Describe, request.groups.iter().map(AsRef::as_ref));
+    let (allowed, denied) =
+        split_by_authorization(caller, Operation::Describe, request.groups.iter().map(AsRef::as_ref));
     let mut groups: Vec<DescribedGroup<'static>> = denied.into_iter().map(|(id, code)| failed(id, code)).collect();
-    let described = ask_shards(
+    let described = run_on_shards(
         coordinators,
         caller,
         allowed.into_iter(),
-        |groups, cx, ids, effects| groups.describe(cx, ids, with_journal, effects),
+        |groups, cx, ids, effects| groups.describe(cx, ids, with_history, effects),
         |reply| if let group_coordinator::Reply::Describe(described) = reply { Some(described) } else { None },
         failed,
     );
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     let lag = request.unknown_tags.get(GROUP_LAG).map(<[u8]>::to_vec);
-    Reply::Later(Box::pin(async move {
+    Reply::Deferred(Box::pin(async move {
         groups.extend(described.await);
         if with_operations {
             let found = groups.iter_mut().filter(|group| group.error_code == 0);
@@ -39,12 +40,12 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
         for (group, options) in found.zip(std::iter::repeat(lag.as_deref())) {
             let Some(options) = options else { break };
             if let Some(report) =
-                lag::described(&coordinators, &|topic| caller.may_describe(topic), &group.group_id, options).await
+                lag::described(&coordinators, &|topic| caller.can_describe(topic), &group.group_id, options).await
             {
                 group.unknown_tags.push(GROUP_LAG, report);
             }
         }
-        caller.later(&DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() })
+        caller.encode_delayed(&DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() })
     }))
 }
 

@@ -3,7 +3,7 @@
 
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::liveness::{has_others, once_settled};
+use crate::request::liveness::{has_other_brokers, reply_after_probes};
 use authorizer::{Operation, Resource};
 use coordinator_runtime::coordinators::{
     GroupCoordinator, HostedStateMachine, ShareCoordinator, TransactionCoordinator,
@@ -19,143 +19,143 @@ use share_coordinator::ShareStates;
 use std::borrow::Cow;
 use std::sync::Arc;
 use txn_coordinator::Transactions;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Key types of the request.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 /// The first version that supports share coordinators.
-const SHARE_FROM: i16 = 6;
+const SHARE_MIN_VERSION: i16 = 6;
 /// The first version that supports multiple keys per request.
-const SEVERAL_FROM: i16 = 4;
+const BATCHED_MIN_VERSION: i16 = 4;
 /// The timeout for creating the internal topic.
 const CREATE_TIMEOUT_MS: i32 = 5_000;
 
-type Found = Result<NodeEndpoint, Refusal>;
+type CoordinatorResult = Result<NodeEndpoint, ApiError>;
 
 /// A coordinator type.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum CoordinatorType {
     Groups,
     Transactions,
-    Shares,
+    Share,
 }
 
-impl Kind {
+impl CoordinatorType {
     /// Returns the internal topic that stores the coordinator's state.
     fn topic(self) -> &'static str {
         match self {
-            Kind::Groups => Groups::TOPIC,
-            Kind::Transactions => Transactions::TOPIC,
-            Kind::Shares => ShareStates::TOPIC,
+            CoordinatorType::Groups => Groups::TOPIC,
+            CoordinatorType::Transactions => Transactions::TOPIC,
+            CoordinatorType::Share => ShareStates::TOPIC,
         }
     }
 
     /// Checks that the caller may look up the coordinator for a key of this type.
-    fn check(self, caller: &Caller, key: &str) -> Result<(), Refusal> {
+    fn check(self, caller: &Caller, key: &str) -> Result<(), ApiError> {
         match self {
-            Kind::Groups => caller.check(Operation::Describe, Resource::group(key)),
-            Kind::Transactions => caller.check(Operation::Describe, Resource::transactional_id(key)),
-            Kind::Shares => caller.check(Operation::ClusterAction, Resource::CLUSTER),
+            CoordinatorType::Groups => caller.check(Operation::Describe, Resource::group(key)),
+            CoordinatorType::Transactions => caller.check(Operation::Describe, Resource::transactional_id(key)),
+            CoordinatorType::Share => caller.check(Operation::ClusterAction, Resource::CLUSTER),
         }
     }
 
     /// Returns the prefix of the broker configs that define the internal topic.
     fn configs(self) -> &'static str {
         match self {
-            Kind::Groups => "offsets.topic",
-            Kind::Transactions => "transaction.state.log",
-            Kind::Shares => "share.coordinator.state.topic",
+            CoordinatorType::Groups => "offsets.topic",
+            CoordinatorType::Transactions => "transaction.state.log",
+            CoordinatorType::Share => "share.coordinator.state.topic",
         }
     }
 
-    fn shard_of(self, image: &MetadataImage, key: &str) -> Result<i32, Refusal> {
+    fn partition_for(self, image: &MetadataImage, key: &str) -> Result<i32, ApiError> {
         match self {
-            Kind::Groups => GroupCoordinator::shard_of(image, key),
-            Kind::Transactions => TransactionCoordinator::shard_of(image, key),
-            Kind::Shares => ShareCoordinator::shard_of(image, key),
+            CoordinatorType::Groups => GroupCoordinator::partition_for(image, key),
+            CoordinatorType::Transactions => TransactionCoordinator::partition_for(image, key),
+            CoordinatorType::Share => ShareCoordinator::partition_for(image, key),
         }
     }
 }
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: FindCoordinatorRequest<'_>) -> Reply {
-    if !has_others(broker) {
-        return answer(broker, caller, &request);
+    if !has_other_brokers(broker) {
+        return build_reply(broker, caller, &request);
     }
     let request = request.into_owned();
-    once_settled(broker, caller, move |broker, caller| answer(broker, caller, &request))
+    reply_after_probes(broker, caller, move |broker, caller| build_reply(broker, caller, &request))
 }
 
-fn answer(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorRequest<'_>) -> Reply {
-    let keys: Vec<String> = if caller.version() < SEVERAL_FROM {
+fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorRequest<'_>) -> Reply {
+    let keys: Vec<String> = if caller.version() < BATCHED_MIN_VERSION {
         vec![request.key.to_string()]
     } else {
         request.coordinator_keys.iter().map(ToString::to_string).collect()
     };
     let kind = match request.key_type {
-        GROUP => Ok(Kind::Groups),
-        TRANSACTION => Ok(Kind::Transactions),
-        SHARE if caller.version() >= SHARE_FROM => Ok(Kind::Shares),
+        GROUP => Ok(CoordinatorType::Groups),
+        TRANSACTION => Ok(CoordinatorType::Transactions),
+        SHARE if caller.version() >= SHARE_MIN_VERSION => Ok(CoordinatorType::Share),
         _ => Err("there is no such kind of coordinator in this version"),
     };
     let kind = match kind {
         Ok(kind) => kind,
-        Err(why) => {
-            let found = keys.into_iter().map(|key| (key, Err(Refusal::new(ErrorCode::InvalidRequest, why))));
-            return caller.now(&response(caller.version(), found.collect()));
+        Err(reason) => {
+            let found = keys.into_iter().map(|key| (key, Err(ApiError::new(ErrorCode::InvalidRequest, reason))));
+            return caller.reply_now(&response(caller.version(), found.collect()));
         }
     };
     let listener = caller.listener().to_owned();
     let check = |key: String| match kind.check(caller, &key) {
-        Ok(()) if kind == Kind::Shares && share_coordinator::Key::parse(&key).is_none() => {
-            let why = format!("invalid key `{key}`: expected GROUP:TOPIC-ID:PARTITION");
-            Err((key, Err(Refusal::new(ErrorCode::InvalidRequest, why))))
+        Ok(()) if kind == CoordinatorType::Share && share_coordinator::Key::parse(&key).is_none() => {
+            let reason = format!("invalid key `{key}`: expected GROUP:TOPIC-ID:PARTITION");
+            Err((key, Err(ApiError::new(ErrorCode::InvalidRequest, reason))))
         }
         Ok(()) => Ok(key),
-        Err(refusal) => Err((key, Err(refusal))),
+        Err(error) => Err((key, Err(error))),
     };
     let (mut allowed, mut denied) = (Vec::new(), Vec::new());
     keys.into_iter().map(check).for_each(|checked| match checked {
         Ok(key) => allowed.push(key),
-        Err(refused) => denied.push(refused),
+        Err(rejected) => denied.push(rejected),
     });
     if allowed.is_empty() || broker.context.image().topics().by_name(kind.topic()).is_some() {
         denied.extend(find(broker, kind, &listener, allowed, None));
-        return caller.now(&response(caller.version(), denied));
+        return caller.reply_now(&response(caller.version(), denied));
     }
     let (broker, caller) = (Arc::clone(broker), caller.clone());
-    Reply::Later(Box::pin(async move {
+    Reply::Deferred(Box::pin(async move {
         let failed = create_topic(&broker, kind, &caller).await.err();
-        if let Some(refusal) = &failed {
-            tracing::warn!(%refusal, "{} cannot be made: nothing of its kind can be coordinated", kind.topic());
+        if let Some(error) = &failed {
+            tracing::warn!(%error, "{} cannot be made: nothing of its kind can be coordinated", kind.topic());
         }
         denied.extend(find(&broker, kind, &listener, allowed, failed.as_ref()));
-        caller.later(&response(caller.version(), denied))
+        caller.encode_delayed(&response(caller.version(), denied))
     }))
 }
 
 /// Returns the error for a missing internal topic. It includes the reason if creation failed, because the client keeps
 /// retrying and sees nothing else.
-fn no_topic(kind: Kind, failed: Option<&Refusal>) -> Refusal {
-    let why = match failed {
+fn missing_topic_error(kind: CoordinatorType, failed: Option<&ApiError>) -> ApiError {
+    let reason = match failed {
         Some(failed) => format!("{} cannot be made: {}", kind.topic(), failed.message),
         None => format!("{} does not exist", kind.topic()),
     };
-    Refusal::new(ErrorCode::CoordinatorNotAvailable, why)
+    ApiError::new(ErrorCode::CoordinatorNotAvailable, reason)
 }
 
 fn find(
     broker: &Broker,
-    kind: Kind,
+    kind: CoordinatorType,
     listener: &str,
     keys: Vec<String>,
-    failed: Option<&Refusal>,
-) -> Vec<(String, Found)> {
+    failed: Option<&ApiError>,
+) -> Vec<(String, CoordinatorResult)> {
     let image = broker.context.image();
-    let unavailable = |why: &'static str| Refusal::new(ErrorCode::CoordinatorNotAvailable, why);
+    let unavailable = |reason: &'static str| ApiError::new(ErrorCode::CoordinatorNotAvailable, reason);
     let find_one = |key: &str| {
-        let index = kind.shard_of(&image, key).map_err(|_| no_topic(kind, failed))?;
+        let index = kind.partition_for(&image, key).map_err(|_| missing_topic_error(kind, failed))?;
         let topic = image.topics().by_name(kind.topic());
         let partition = topic.and_then(|topic| topic.partition(index));
         let leader = partition.map(|partition| partition.leader);
@@ -175,7 +175,11 @@ fn find(
 ///
 /// # Errors
 /// Returns the controller's error if the topic cannot be created.
-pub(crate) async fn ensure_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Result<(), Refusal> {
+pub(crate) async fn ensure_internal_topic(
+    broker: &Arc<Broker>,
+    kind: CoordinatorType,
+    caller: &Caller,
+) -> Result<(), ApiError> {
     if broker.context.image().topics().by_name(kind.topic()).is_some() {
         return Ok(());
     }
@@ -184,20 +188,20 @@ pub(crate) async fn ensure_topic(broker: &Arc<Broker>, kind: Kind, caller: &Call
 
 /// Creates the internal topic with the configured partition count and replication factor, and the same topic configs as
 /// Kafka.
-async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Result<(), Refusal> {
+async fn create_topic(broker: &Arc<Broker>, kind: CoordinatorType, caller: &Caller) -> Result<(), ApiError> {
     let replicas = format!("{}.replication.factor", kind.configs());
-    let number = |name: &str| broker.context.config.number(&format!("{}.{name}", kind.configs()));
+    let number = |name: &str| broker.context.config.get_i64(&format!("{}.{name}", kind.configs()));
     let mut configs = vec![("segment.bytes", number("segment.bytes").to_string())];
     // The share coordinator prunes its own log.
-    configs.push(("cleanup.policy", if kind == Kind::Shares { "delete" } else { "compact" }.to_owned()));
+    configs.push(("cleanup.policy", if kind == CoordinatorType::Share { "delete" } else { "compact" }.to_owned()));
     configs.extend(match kind {
-        Kind::Groups => vec![("compression.type", "producer".to_owned())],
-        Kind::Transactions => vec![
+        CoordinatorType::Groups => vec![("compression.type", "producer".to_owned())],
+        CoordinatorType::Transactions => vec![
             ("compression.type", "uncompressed".to_owned()),
             ("min.insync.replicas", number("min.isr").to_string()),
             ("unclean.leader.election.enable", "false".to_owned()),
         ],
-        Kind::Shares => vec![
+        CoordinatorType::Share => vec![
             ("compression.type", "producer".to_owned()),
             ("min.insync.replicas", number("min.isr").to_string()),
             ("retention.ms", "-1".to_owned()),
@@ -206,7 +210,7 @@ async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Resu
     let topic = CreatableTopic {
         name: Cow::Borrowed(kind.topic()),
         num_partitions: i32::try_from(number("num.partitions")).unwrap_or(i32::MAX),
-        replication_factor: i16::try_from(broker.context.config.number(&replicas)).unwrap_or(i16::MAX),
+        replication_factor: i16::try_from(broker.context.config.get_i64(&replicas)).unwrap_or(i16::MAX),
         configs: configs
             .into_iter()
             .map(|(name, value)| CreatableTopicConfig {
@@ -220,9 +224,9 @@ async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Resu
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     // The node creates the topic as itself: a client that looks up a coordinator does not need permission to create
     // topics.
-    let response = crate::api::forwarding::ask_controller(
+    let response = crate::api::forwarding::send_to_controller(
         &broker.context,
-        &caller.of_node(),
+        &caller.as_internal(),
         CREATE_TIMEOUT_MS,
         CREATE_TOPICS_VERSION,
         &request,
@@ -233,13 +237,13 @@ async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Resu
         // Another request may have created it first.
         ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
         code => {
-            let why = response.topics.first().and_then(|topic| topic.error_message.as_deref()).unwrap_or_default();
-            Err(Refusal::new(code, format!("{why} (the replication factor is set by {replicas})")))
+            let reason = response.topics.first().and_then(|topic| topic.error_message.as_deref()).unwrap_or_default();
+            Err(ApiError::new(code, format!("{reason} (the replication factor is set by {replicas})")))
         }
     }
 }
 
-fn response(version: i16, found: Vec<(String, Found)>) -> FindCoordinatorResponse<'static> {
+fn response(version: i16, found: Vec<(String, CoordinatorResult)>) -> FindCoordinatorResponse<'static> {
     let coordinators = found.into_iter().map(|(key, found)| match found {
         Ok(endpoint) => Coordinator {
             key: Cow::Owned(key),
@@ -248,17 +252,17 @@ fn response(version: i16, found: Vec<(String, Found)>) -> FindCoordinatorRespons
             port: endpoint.port,
             ..Coordinator::default()
         },
-        Err(refusal) => Coordinator {
+        Err(error) => Coordinator {
             key: Cow::Owned(key),
             node_id: -1,
             port: -1,
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.message),
+            error_code: error.code.code(),
+            error_message: Some(error.message),
             ..Coordinator::default()
         },
     });
     let mut coordinators: Vec<Coordinator<'static>> = coordinators.collect();
-    if version >= SEVERAL_FROM {
+    if version >= BATCHED_MIN_VERSION {
         return FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
     }
     let one = coordinators.pop().unwrap_or_default();
@@ -275,15 +279,15 @@ fn response(version: i16, found: Vec<(String, Found)>) -> FindCoordinatorRespons
 
 #[cfg(test)]
 mod tests {
-    use super::Kind;
-    use super::no_topic;
-    use types::{ErrorCode, Refusal};
+    use super::CoordinatorType;
+    use super::missing_topic_error;
+    use types::{ApiError, ErrorCode};
 
     #[test]
     fn error_explains_why_coordinator_is_unavailable() {
-        let failed = Refusal::new(ErrorCode::InvalidReplicationFactor, "3 replicas need 3 brokers");
-        let refusal = no_topic(Kind::Groups, Some(&failed));
-        assert_eq!(refusal.code, ErrorCode::CoordinatorNotAvailable, "a client asks again");
-        assert!(refusal.message.contains("3 replicas need 3 brokers"), "{refusal}");
+        let failed = ApiError::new(ErrorCode::InvalidReplicationFactor, "3 replicas need 3 brokers");
+        let error = missing_topic_error(CoordinatorType::Groups, Some(&failed));
+        assert_eq!(error.code, ErrorCode::CoordinatorNotAvailable, "a client asks again");
+        assert!(error.message.contains("3 replicas need 3 brokers"), "{error}");
     }
 }

@@ -1,33 +1,33 @@
 //! Heartbeat (KIP-62, KIP-345).
 
-use super::{ask_group, mismatch};
+use super::{run_on_group, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::heartbeat_response::HeartbeatResponse;
-use protocol::wire::Refusing;
-use types::{ErrorCode, Refusal};
+use protocol::wire::FromApiError;
+use types::{ApiError, ErrorCode};
 
 pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &HeartbeatRequest<'_>) -> Reply {
     if request.group_id.is_empty() {
-        return caller.refuse(request, &Refusal::new(ErrorCode::InvalidGroupId, "a group has a name"));
+        return caller.reply_error(request, &ApiError::new(ErrorCode::InvalidGroupId, "a group has a name"));
     }
-    if let Err(refusal) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
-        return caller.refuse(request, &refusal);
+    if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
+        return caller.reply_error(request, &error);
     }
-    ask_group(
+    run_on_group(
         coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| groups.heartbeat(cx, request, effects),
         |outcome| match outcome {
             Ok(group_coordinator::Reply::Heartbeat(response)) => response,
-            Ok(_) => HeartbeatResponse::refusing(&mismatch()),
+            Ok(_) => HeartbeatResponse::from_error(&unexpected_reply_error()),
             // While the group is loading, treat its members as alive so that they need not rejoin.
-            Err(refusal) if refusal.code == ErrorCode::CoordinatorLoadInProgress => HeartbeatResponse::default(),
-            Err(refusal) => HeartbeatResponse::refusing(&refusal),
+            Err(error) if error.code == ErrorCode::CoordinatorLoadInProgress => HeartbeatResponse::default(),
+            Err(error) => HeartbeatResponse::from_error(&error),
         },
     )
 }

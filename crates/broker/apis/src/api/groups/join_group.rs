@@ -1,48 +1,48 @@
 //! JoinGroup (KIP-62, KIP-345, KIP-394, KIP-559, KIP-800, KIP-814).
 
-use super::{ask_group, mismatch};
+use super::{run_on_group, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::JoinGroupResponse;
-use protocol::wire::Refusing;
+use protocol::wire::FromApiError;
 use std::borrow::Cow;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// The first version in which the response's protocol name is nullable.
-const PROTOCOL_NULLABLE_FROM: i16 = 7;
+const NULLABLE_PROTOCOL_MIN_VERSION: i16 = 7;
 
 pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &JoinGroupRequest<'_>) -> Reply {
     let version = caller.version();
     if request.group_id.is_empty() {
-        let refusal = Refusal::new(ErrorCode::InvalidGroupId, "a group has a name");
+        let error = ApiError::new(ErrorCode::InvalidGroupId, "a group has a name");
         let member_id = Cow::Owned(request.member_id.to_string());
-        return caller.now(&JoinGroupResponse { member_id, ..refused(&refusal, version) });
+        return caller.reply_now(&JoinGroupResponse { member_id, ..error_response(&error, version) });
     }
-    if let Err(refusal) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
-        return caller.now(&refused(&refusal, version));
+    if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
+        return caller.reply_now(&error_response(&error, version));
     }
-    ask_group(
+    run_on_group(
         coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| groups.join(cx, request, effects),
         move |outcome| match outcome {
-            Ok(group_coordinator::Reply::Join(response)) => fit(response, version),
-            Ok(_) => refused(&mismatch(), version),
-            Err(refusal) => refused(&refusal, version),
+            Ok(group_coordinator::Reply::Join(response)) => adapt_to_version(response, version),
+            Ok(_) => error_response(&unexpected_reply_error(), version),
+            Err(error) => error_response(&error, version),
         },
     )
 }
 
-fn refused(refusal: &Refusal, version: i16) -> JoinGroupResponse<'static> {
-    fit(JoinGroupResponse { protocol_name: None, ..JoinGroupResponse::refusing(refusal) }, version)
+fn error_response(error: &ApiError, version: i16) -> JoinGroupResponse<'static> {
+    adapt_to_version(JoinGroupResponse { protocol_name: None, ..JoinGroupResponse::from_error(error) }, version)
 }
 
-fn fit(mut response: JoinGroupResponse<'static>, version: i16) -> JoinGroupResponse<'static> {
-    if version < PROTOCOL_NULLABLE_FROM {
+fn adapt_to_version(mut response: JoinGroupResponse<'static>, version: i16) -> JoinGroupResponse<'static> {
+    if version < NULLABLE_PROTOCOL_MIN_VERSION {
         response.protocol_name.get_or_insert_default();
     }
     response

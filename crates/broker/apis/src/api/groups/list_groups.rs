@@ -1,6 +1,6 @@
 //! ListGroups (KIP-518, KIP-848): the groups of every shard of this node.
 
-use super::settled;
+use super::await_submitted;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::{Coordinators, lag};
@@ -17,40 +17,40 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
         names.iter().map(|name| name.trim().to_ascii_lowercase()).collect::<Vec<_>>()
     };
     let filter = Filter { states: lower(&request.states_filter), types: lower(&request.types_filter) };
-    let answers: Vec<_> = coordinators
+    let replies: Vec<_> = coordinators
         .groups
         .indexes()
         .into_iter()
         .map(|index| {
-            coordinators.groups.ask(index, |groups, now, ticket, effects| {
-                groups.list(caller.in_group(now, ticket), &filter, effects);
+            coordinators.groups.submit(index, |groups, now, ticket, effects| {
+                groups.list(caller.group_request_context(now, ticket), &filter, effects);
             })
         })
         .collect();
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
-    let with_lag = lag::is_wanted(&request.unknown_tags);
-    Reply::Later(Box::pin(async move {
+    let with_lag = lag::is_requested(&request.unknown_tags);
+    Reply::Deferred(Box::pin(async move {
         let mut response = ListGroupsResponse::default();
-        for answer in answers {
-            match settled(answer).await {
+        for reply in replies {
+            match await_submitted(reply).await {
                 Ok(group_coordinator::Reply::List(groups)) => response.groups.extend(groups),
                 Ok(_) => response.error_code = ErrorCode::UnknownServerError.code(),
                 // A shard that has moved is listed by its new coordinator.
-                Err(refusal) if refusal.code == ErrorCode::NotCoordinator => {}
-                Err(refusal) => response.error_code = refusal.code.code(),
+                Err(error) if error.code == ErrorCode::NotCoordinator => {}
+                Err(error) => response.error_code = error.code.code(),
             }
         }
         if response.error_code != 0 {
             response.groups.clear();
         }
-        if !caller.may(Operation::Describe, Resource::CLUSTER) {
-            response.groups.retain(|group| caller.may(Operation::Describe, Resource::group(&group.group_id)));
+        if !caller.is_authorized(Operation::Describe, Resource::CLUSTER) {
+            response.groups.retain(|group| caller.is_authorized(Operation::Describe, Resource::group(&group.group_id)));
         }
         for group in response.groups.iter_mut().filter(|_| with_lag) {
-            if let Some(report) = lag::listed(&coordinators, &|topic| caller.may_describe(topic), &group.group_id) {
+            if let Some(report) = lag::listed(&coordinators, &|topic| caller.can_describe(topic), &group.group_id) {
                 group.unknown_tags.push(GROUP_LAG, report);
             }
         }
-        caller.later(&response)
+        caller.encode_delayed(&response)
     }))
 }

@@ -1,6 +1,6 @@
 //! OffsetCommit (KIP-211, KIP-320, KIP-345, KIP-848; by topic id since version 10).
 
-use super::{ask_group, mismatch, places};
+use super::{group_indexes, run_on_group, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
@@ -16,22 +16,28 @@ use std::borrow::Cow;
 use types::{ErrorCode, Uuid};
 
 /// The first version that identifies topics by ID.
-const TOPIC_IDS_FROM: i16 = 10;
+const TOPIC_IDS_MIN_VERSION: i16 = 10;
 
 pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: OffsetCommitRequest<'_>) -> Reply {
-    if let Err(refusal) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
-        return caller.refuse(&request, &refusal);
+    if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
+        return caller.reply_error(&request, &error);
     }
     let mut unknown = Vec::new();
-    let asked = std::mem::take(&mut request.topics);
-    request.topics =
-        known_topics(caller, &coordinators.context.image(), caller.version() >= TOPIC_IDS_FROM, asked, &mut unknown);
+    let requested = std::mem::take(&mut request.topics);
+    request.topics = filter_valid_topics(
+        caller,
+        &coordinators.context.image(),
+        caller.version() >= TOPIC_IDS_MIN_VERSION,
+        requested,
+        &mut unknown,
+    );
     if request.topics.is_empty() {
-        return caller.now(&OffsetCommitResponse { topics: merged(unknown), ..OffsetCommitResponse::default() });
+        return caller
+            .reply_now(&OffsetCommitResponse { topics: merge_by_topic(unknown), ..OffsetCommitResponse::default() });
     }
-    let all_refused = answers(&request.topics);
+    let failed_topics = topic_responses(&request.topics);
     let request = &request;
-    ask_group(
+    run_on_group(
         coordinators,
         caller,
         &request.group_id,
@@ -40,35 +46,35 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: 
             let mut topics = unknown;
             match outcome {
                 Ok(group_coordinator::Reply::OffsetCommit(response)) => topics.extend(response.topics),
-                Ok(_) => topics.extend(with_code(all_refused, mismatch().code)),
-                Err(refusal) => topics.extend(with_code(all_refused, refusal.code)),
+                Ok(_) => topics.extend(with_error_code(failed_topics, unexpected_reply_error().code)),
+                Err(error) => topics.extend(with_error_code(failed_topics, error.code)),
             }
-            OffsetCommitResponse { topics: merged(topics), ..OffsetCommitResponse::default() }
+            OffsetCommitResponse { topics: merge_by_topic(topics), ..OffsetCommitResponse::default() }
         },
     )
 }
 
 /// Returns the topics and partitions that exist and that the caller may read, with both name and ID filled in. Error
 /// results for the rest are added to `unknown`.
-pub(super) fn known_topics<'a>(
+pub(super) fn filter_valid_topics<'a>(
     caller: &Caller,
     image: &MetadataImage,
     by_id: bool,
-    asked: Vec<OffsetCommitRequestTopic<'a>>,
+    requested: Vec<OffsetCommitRequestTopic<'a>>,
     unknown: &mut Vec<OffsetCommitResponseTopic<'static>>,
 ) -> Vec<OffsetCommitRequestTopic<'a>> {
-    let mut known = Vec::with_capacity(asked.len());
-    for mut topic in asked {
+    let mut known = Vec::with_capacity(requested.len());
+    for mut topic in requested {
         let found = if by_id { image.topics().by_id(topic.topic_id) } else { image.topics().by_name(&topic.name) };
         let name = found.map_or(&*topic.name, |found| found.name());
         if (found.is_some() || !by_id) && caller.check(Operation::Read, Resource::topic(name)).is_err() {
             let code = ErrorCode::TopicAuthorizationFailed;
-            unknown.push(answer(&topic.name, topic.topic_id, &topic.partitions, code));
+            unknown.push(topic_response(&topic.name, topic.topic_id, &topic.partitions, code));
             continue;
         }
         let Some(found) = found else {
             let code = if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
-            unknown.push(answer(&topic.name, topic.topic_id, &topic.partitions, code));
+            unknown.push(topic_response(&topic.name, topic.topic_id, &topic.partitions, code));
             continue;
         };
         topic.topic_id = found.id();
@@ -77,7 +83,7 @@ pub(super) fn known_topics<'a>(
             .into_iter()
             .partition(|partition| found.partition(partition.partition_index).is_some());
         if !missing.is_empty() {
-            unknown.push(answer(&topic.name, topic.topic_id, &missing, ErrorCode::UnknownTopicOrPartition));
+            unknown.push(topic_response(&topic.name, topic.topic_id, &missing, ErrorCode::UnknownTopicOrPartition));
         }
         if !exist.is_empty() {
             topic.partitions = exist;
@@ -87,7 +93,7 @@ pub(super) fn known_topics<'a>(
     known
 }
 
-fn answer(
+fn topic_response(
     name: &str,
     topic_id: Uuid,
     partitions: &[OffsetCommitRequestPartition<'_>],
@@ -106,11 +112,11 @@ fn answer(
     }
 }
 
-pub(super) fn answers(topics: &[OffsetCommitRequestTopic<'_>]) -> Vec<OffsetCommitResponseTopic<'static>> {
-    topics.iter().map(|topic| answer(&topic.name, topic.topic_id, &topic.partitions, ErrorCode::None)).collect()
+pub(super) fn topic_responses(topics: &[OffsetCommitRequestTopic<'_>]) -> Vec<OffsetCommitResponseTopic<'static>> {
+    topics.iter().map(|topic| topic_response(&topic.name, topic.topic_id, &topic.partitions, ErrorCode::None)).collect()
 }
 
-pub(super) fn with_code(
+pub(super) fn with_error_code(
     mut topics: Vec<OffsetCommitResponseTopic<'static>>,
     code: ErrorCode,
 ) -> Vec<OffsetCommitResponseTopic<'static>> {
@@ -120,11 +126,13 @@ pub(super) fn with_code(
 }
 
 /// Merges the results so that each topic appears once, even if only some of its partitions exist.
-pub(super) fn merged(topics: Vec<OffsetCommitResponseTopic<'static>>) -> Vec<OffsetCommitResponseTopic<'static>> {
-    let places = places(topics.iter().map(|topic| (&*topic.name, topic.topic_id)));
+pub(super) fn merge_by_topic(
+    topics: Vec<OffsetCommitResponseTopic<'static>>,
+) -> Vec<OffsetCommitResponseTopic<'static>> {
+    let indexes = group_indexes(topics.iter().map(|topic| (&*topic.name, topic.topic_id)));
     let mut merged: Vec<OffsetCommitResponseTopic<'static>> = Vec::new();
-    for (topic, place) in topics.into_iter().zip(places) {
-        match merged.get_mut(place) {
+    for (topic, index) in topics.into_iter().zip(indexes) {
+        match merged.get_mut(index) {
             Some(known) => known.partitions.extend(topic.partitions),
             None => merged.push(topic),
         }

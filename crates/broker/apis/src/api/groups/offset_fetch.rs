@@ -3,13 +3,13 @@
 //! Consumers request stable offsets before they start reading. A coordinator returns those only after confirming that
 //! it has no successor.
 
-use super::{Outcome, mismatch, settled};
+use super::{ShardResult, await_submitted, unexpected_reply_error};
 use crate::request::caller::Caller;
-use crate::request::leadership;
-use crate::request::leadership::LeaderEpochSnapshot;
+use crate::request::leadership_check;
+use crate::request::leadership_check::LeaderEpochSnapshot;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::{Answer, GroupCoordinator, HostedStateMachine};
+use coordinator_runtime::coordinators::{GroupCoordinator, HostedStateMachine, ReplyReceiver};
 use group_coordinator::Groups;
 use metadata::MetadataImage;
 use network::Reply;
@@ -20,56 +20,59 @@ use protocol::messages::offset_fetch_response::{
 };
 use std::borrow::Cow;
 use std::sync::Arc;
-use types::{ErrorCode, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// The first version that supports multiple groups per request (KIP-709).
-const GROUPS_FROM: i16 = 8;
+const BATCHED_MIN_VERSION: i16 = 8;
 /// The first version that identifies topics by ID.
-const TOPIC_IDS_FROM: i16 = 10;
+const TOPIC_IDS_MIN_VERSION: i16 = 10;
 /// The first version with a top-level error code.
-const TOP_LEVEL_ERROR_FROM: i16 = 2;
+const TOP_LEVEL_ERROR_MIN_VERSION: i16 = 2;
 
 /// One requested group.
-struct Asked {
+struct PendingGroupFetch {
     group_id: String,
     /// The requested topics and partitions, which carry the error in versions without a top-level error code.
     topics: Vec<OffsetFetchResponseTopics<'static>>,
     /// The results for unknown topic IDs and for topics that the caller may not describe.
     unknown: Vec<OffsetFetchResponseTopics<'static>>,
-    answer: Result<Answer<Groups>, Refusal>,
+    reply: Result<ReplyReceiver<Groups>, ApiError>,
     /// The leadership that must be confirmed before responding.
     leadership: Option<LeaderEpochSnapshot>,
 }
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: OffsetFetchRequest<'_>) -> Reply {
     let (require_stable, version) = (request.require_stable, caller.version());
-    let asked: Vec<Asked> =
-        groups_of(version, request).into_iter().map(|group| ask(coordinators, caller, group, require_stable)).collect();
+    let requested: Vec<PendingGroupFetch> = requested_groups(version, request)
+        .into_iter()
+        .map(|group| submit_fetch(coordinators, caller, group, require_stable))
+        .collect();
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
-    Reply::Later(Box::pin(async move {
-        let claimed = asked.iter().filter_map(|one| one.leadership).collect();
-        let confirmed = leadership::confirm(&coordinators.manager, caller.timers(), claimed).await;
-        let mut groups = Vec::with_capacity(asked.len());
-        for Asked { group_id, topics, unknown, answer, leadership } in asked {
-            let mut outcome = settled(answer).await;
+    Reply::Deferred(Box::pin(async move {
+        let claimed = requested.iter().filter_map(|one| one.leadership).collect();
+        let confirmed =
+            leadership_check::confirm_leadership(&coordinators.replica_manager, caller.timers(), claimed).await;
+        let mut groups = Vec::with_capacity(requested.len());
+        for PendingGroupFetch { group_id, topics, unknown, reply, leadership } in requested {
+            let mut outcome = await_submitted(reply).await;
             if leadership.is_some_and(|claimed| !confirmed.contains(&claimed)) {
                 outcome =
-                    Err(Refusal::new(ErrorCode::NotCoordinator, "this node may no longer be the group coordinator"));
+                    Err(ApiError::new(ErrorCode::NotCoordinator, "this node may no longer be the group coordinator"));
             }
-            let is_asked_for_all = topics.is_empty() && unknown.is_empty();
-            let mut group = group_answer(&coordinators.context.image(), version, group_id, topics, unknown, outcome);
-            if is_asked_for_all {
-                group.topics.retain(|topic| caller.may(Operation::Describe, Resource::topic(&topic.name)));
+            let fetches_all = topics.is_empty() && unknown.is_empty();
+            let mut group = group_response(&coordinators.context.image(), version, group_id, topics, unknown, outcome);
+            if fetches_all {
+                group.topics.retain(|topic| caller.is_authorized(Operation::Describe, Resource::topic(&topic.name)));
             }
             groups.push(group);
         }
-        caller.later(&response(version, groups))
+        caller.encode_delayed(&response(version, groups))
     }))
 }
 
 /// Returns the requested groups. Older versions request a single group in separate fields.
-fn groups_of(version: i16, request: OffsetFetchRequest<'_>) -> Vec<OffsetFetchRequestGroup<'_>> {
-    if version >= GROUPS_FROM {
+fn requested_groups(version: i16, request: OffsetFetchRequest<'_>) -> Vec<OffsetFetchRequestGroup<'_>> {
+    if version >= BATCHED_MIN_VERSION {
         return request.groups;
     }
     let topics = request.topics.map(|topics| {
@@ -83,15 +86,15 @@ fn groups_of(version: i16, request: OffsetFetchRequest<'_>) -> Vec<OffsetFetchRe
     vec![OffsetFetchRequestGroup { group_id: request.group_id, topics, ..OffsetFetchRequestGroup::default() }]
 }
 
-fn ask(
+fn submit_fetch(
     coordinators: &Coordinators,
     caller: &Caller,
     mut group: OffsetFetchRequestGroup<'_>,
     require_stable: bool,
-) -> Asked {
+) -> PendingGroupFetch {
     let image = coordinators.context.image();
     let mut unknown = Vec::new();
-    if caller.version() >= TOPIC_IDS_FROM
+    if caller.version() >= TOPIC_IDS_MIN_VERSION
         && let Some(topics) = &mut group.topics
     {
         topics.retain_mut(|topic| match image.topics().by_id(topic.topic_id) {
@@ -106,11 +109,11 @@ fn ask(
         });
     }
     let topics = group.topics.iter().flatten().map(|topic| topic_error(topic, ErrorCode::None)).collect();
-    if let Some(asked) = &mut group.topics {
-        asked.retain(|topic| match caller.check(Operation::Describe, Resource::topic(&topic.name)) {
+    if let Some(requested) = &mut group.topics {
+        requested.retain(|topic| match caller.check(Operation::Describe, Resource::topic(&topic.name)) {
             Ok(()) => true,
-            Err(refusal) => {
-                unknown.push(topic_error(topic, refusal.code));
+            Err(error) => {
+                unknown.push(topic_error(topic, error.code));
                 false
             }
         });
@@ -118,17 +121,17 @@ fn ask(
     let group_id = group.group_id.to_string();
     let group = &group;
     let allowed = caller.check(Operation::Describe, Resource::group(&group_id));
-    let shard = allowed.and_then(|()| GroupCoordinator::shard_of(&image, &group_id));
+    let shard = allowed.and_then(|()| GroupCoordinator::partition_for(&image, &group_id));
     let leadership = match shard {
-        Ok(index) if require_stable => LeaderEpochSnapshot::of(&image, Groups::TOPIC, index),
+        Ok(index) if require_stable => LeaderEpochSnapshot::from_image(&image, Groups::TOPIC, index),
         _ => None,
     };
-    let answer = shard.and_then(|index| {
-        coordinators.groups.ask(index, |groups, now, ticket, effects| {
-            groups.fetch_offsets(caller.in_group(now, ticket), group, require_stable, effects);
+    let reply = shard.and_then(|index| {
+        coordinators.groups.submit(index, |groups, now, ticket, effects| {
+            groups.fetch_offsets(caller.group_request_context(now, ticket), group, require_stable, effects);
         })
     });
-    Asked { group_id, topics, unknown, answer, leadership }
+    PendingGroupFetch { group_id, topics, unknown, reply, leadership }
 }
 
 fn topic_error(topic: &OffsetFetchRequestTopics<'_>, code: ErrorCode) -> OffsetFetchResponseTopics<'static> {
@@ -147,23 +150,23 @@ fn topic_error(topic: &OffsetFetchRequestTopics<'_>, code: ErrorCode) -> OffsetF
     }
 }
 
-fn group_answer(
+fn group_response(
     image: &MetadataImage,
     version: i16,
     group_id: String,
-    asked: Vec<OffsetFetchResponseTopics<'static>>,
+    requested: Vec<OffsetFetchResponseTopics<'static>>,
     unknown: Vec<OffsetFetchResponseTopics<'static>>,
-    outcome: Outcome,
+    outcome: ShardResult,
 ) -> OffsetFetchResponseGroup<'static> {
     let mut response = match outcome {
         Ok(group_coordinator::Reply::OffsetFetch(response)) if response.error_code == 0 => response,
         Ok(group_coordinator::Reply::OffsetFetch(response)) => {
-            return failed(version, group_id, asked, response.error_code);
+            return failed(version, group_id, requested, response.error_code);
         }
-        Ok(_) => return failed(version, group_id, asked, mismatch().code.code()),
-        Err(refusal) => return failed(version, group_id, asked, refusal.code.code()),
+        Ok(_) => return failed(version, group_id, requested, unexpected_reply_error().code.code()),
+        Err(error) => return failed(version, group_id, requested, error.code.code()),
     };
-    if version >= TOPIC_IDS_FROM {
+    if version >= TOPIC_IDS_MIN_VERSION {
         // Topics that were not requested by ID have no ID yet. Deleted topics have none at all and are omitted.
         response.topics.retain_mut(|topic| {
             if topic.topic_id == Uuid::ZERO {
@@ -179,24 +182,24 @@ fn group_answer(
 fn failed(
     version: i16,
     group_id: String,
-    mut asked: Vec<OffsetFetchResponseTopics<'static>>,
+    mut requested: Vec<OffsetFetchResponseTopics<'static>>,
     error_code: i16,
 ) -> OffsetFetchResponseGroup<'static> {
-    if version >= TOP_LEVEL_ERROR_FROM {
-        asked.clear();
+    if version >= TOP_LEVEL_ERROR_MIN_VERSION {
+        requested.clear();
     }
-    let partitions = asked.iter_mut().flat_map(|topic| &mut topic.partitions);
+    let partitions = requested.iter_mut().flat_map(|topic| &mut topic.partitions);
     partitions.for_each(|partition| partition.error_code = error_code);
     OffsetFetchResponseGroup {
         group_id: Cow::Owned(group_id),
-        topics: asked,
+        topics: requested,
         error_code,
         ..OffsetFetchResponseGroup::default()
     }
 }
 
 fn response(version: i16, mut groups: Vec<OffsetFetchResponseGroup<'static>>) -> OffsetFetchResponse<'static> {
-    if version >= GROUPS_FROM {
+    if version >= BATCHED_MIN_VERSION {
         return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
     }
     let group = groups.pop().unwrap_or_default();

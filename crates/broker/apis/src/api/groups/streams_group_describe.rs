@@ -1,12 +1,12 @@
 //! StreamsGroupDescribe (KIP-1071, KIP-1331).
 
-use super::describe::{Asked, describe};
+use super::describe::{DescribeParams, describe};
 use super::streams_protocol;
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
-use group_coordinator::streams::Wanted;
+use group_coordinator::streams::DescribeOptions;
 use network::Reply;
-use protocol::extension::GROUP_JOURNAL;
+use protocol::extension::REBALANCE_HISTORY;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use protocol::messages::streams_group_describe_response::{DescribedGroup, StreamsGroupDescribeResponse};
 use std::sync::Arc;
@@ -16,22 +16,22 @@ pub(crate) fn handle(
     caller: &Caller,
     request: &StreamsGroupDescribeRequest<'_>,
 ) -> Reply {
-    if let Err(refusal) = streams_protocol(coordinators) {
-        return caller.refuse(request, &refusal);
+    if let Err(error) = streams_protocol(coordinators) {
+        return caller.reply_error(request, &error);
     }
-    let wanted = Wanted {
+    let options = DescribeOptions {
         topology_description: request.include_topology_description,
-        journal: request.unknown_tags.get(GROUP_JOURNAL).is_some(),
+        history: request.unknown_tags.get(REBALANCE_HISTORY).is_some(),
     };
     describe(
         coordinators,
         caller,
-        &Asked {
+        &DescribeParams {
             ids: &request.group_ids,
-            with_operations: request.include_authorized_operations,
+            include_operations: request.include_authorized_operations,
             tags: &request.unknown_tags,
         },
-        |groups, cx, ids, effects| groups.describe_streams(cx, ids, wanted, effects),
+        |groups, cx, ids, effects| groups.describe_streams(cx, ids, options, effects),
         |reply| if let group_coordinator::Reply::StreamsDescribe(described) = reply { Some(described) } else { None },
         topics,
         |groups| StreamsGroupDescribeResponse { groups, ..StreamsGroupDescribeResponse::default() },
@@ -41,8 +41,9 @@ pub(crate) fn handle(
 fn topics<'a>(group: &'a DescribedGroup<'static>) -> Vec<&'a str> {
     let parts = group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
     let topics = parts.flat_map(|part| {
-        let made = part.state_changelog_topics.iter().chain(&part.repartition_source_topics).map(|topic| &topic.name);
-        part.source_topics.iter().chain(&part.repartition_sink_topics).chain(made)
+        let internal_topics =
+            part.state_changelog_topics.iter().chain(&part.repartition_source_topics).map(|topic| &topic.name);
+        part.source_topics.iter().chain(&part.repartition_sink_topics).chain(internal_topics)
     });
     topics.map(AsRef::as_ref).collect()
 }

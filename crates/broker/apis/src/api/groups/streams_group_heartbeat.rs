@@ -1,8 +1,8 @@
 //! StreamsGroupHeartbeat (KIP-1071). An application's missing internal topics are created here, on behalf of the
 //! requesting member.
 
-use super::{mismatch, settled, streams_protocol};
-use crate::api::topics::create_topics::may_create;
+use super::{await_submitted, streams_protocol, unexpected_reply_error};
+use crate::api::topics::create_topics::authorize_create;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
@@ -14,9 +14,9 @@ use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequ
 use protocol::messages::create_topics_response::CreateTopicsResponse;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
-use protocol::wire::Refusing;
+use protocol::wire::FromApiError;
 use std::sync::Arc;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// The timeout for creating the topics. The member's next heartbeat triggers a retry.
 const CREATE_TIMEOUT_MS: i32 = 5_000;
@@ -28,54 +28,64 @@ pub(crate) fn handle(
     caller: &Caller,
     request: &StreamsGroupHeartbeatRequest<'_>,
 ) -> Reply {
-    if let Err(refusal) = streams_protocol(coordinators) {
-        return caller.refuse(request, &refusal);
+    if let Err(error) = streams_protocol(coordinators) {
+        return caller.reply_error(request, &error);
     }
-    if let Err(refusal) = rights(caller, request) {
-        return caller.refuse(request, &refusal);
+    if let Err(error) = authorize(caller, request) {
+        return caller.reply_error(request, &error);
     }
-    let asked = GroupCoordinator::shard_of(&coordinators.context.image(), &request.group_id).and_then(|index| {
-        coordinators.groups.ask(index, |groups, now, ticket, effects| {
-            groups.streams_heartbeat(caller.in_group(now, ticket), request, effects);
-        })
-    });
+    let submitted =
+        GroupCoordinator::partition_for(&coordinators.context.image(), &request.group_id).and_then(|index| {
+            coordinators.groups.submit(index, |groups, now, ticket, effects| {
+                groups.streams_heartbeat(caller.group_request_context(now, ticket), request, effects);
+            })
+        });
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
-    Reply::Later(Box::pin(async move {
-        let response = match settled(asked).await {
-            Ok(group_coordinator::Reply::StreamsHeartbeat(said)) if said.missing.is_empty() => said.response,
-            Ok(group_coordinator::Reply::StreamsHeartbeat(said)) => with_topics(&coordinators, &caller, *said).await,
-            Ok(_) => StreamsGroupHeartbeatResponse::refusing(&mismatch()),
-            Err(refusal) => StreamsGroupHeartbeatResponse::refusing(&refusal),
+    Reply::Deferred(Box::pin(async move {
+        let response = match await_submitted(submitted).await {
+            Ok(group_coordinator::Reply::StreamsHeartbeat(heartbeat)) if heartbeat.topics_to_create.is_empty() => {
+                heartbeat.response
+            }
+            Ok(group_coordinator::Reply::StreamsHeartbeat(heartbeat)) => {
+                respond_after_creating(&coordinators, &caller, *heartbeat).await
+            }
+            Ok(_) => StreamsGroupHeartbeatResponse::from_error(&unexpected_reply_error()),
+            Err(error) => StreamsGroupHeartbeatResponse::from_error(&error),
         };
-        caller.later(&response)
+        caller.encode_delayed(&response)
     }))
 }
 
 /// Checks that the member may read the group and describe each topic in its topology.
-fn rights(caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
+fn authorize(caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
     caller.check(Operation::Read, Resource::group(&request.group_id))?;
     let parts = request.topology.iter().flat_map(|topology| &topology.subtopologies);
     let mut topics = parts.flat_map(|part| {
-        let made = part.state_changelog_topics.iter().chain(&part.repartition_source_topics).map(|topic| &topic.name);
-        part.source_topics.iter().chain(&part.repartition_sink_topics).chain(made)
+        let created =
+            part.state_changelog_topics.iter().chain(&part.repartition_source_topics).map(|topic| &topic.name);
+        part.source_topics.iter().chain(&part.repartition_sink_topics).chain(created)
     });
     topics.try_for_each(|topic| caller.check(Operation::Describe, Resource::topic(topic)))
 }
 
 /// Creates the missing topics before responding, so that the member's next heartbeat returns its tasks. If that fails,
 /// the response includes the reason, since nothing else would tell the application.
-async fn with_topics(
+async fn respond_after_creating(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
-    said: Heartbeat,
+    heartbeat: Heartbeat,
 ) -> StreamsGroupHeartbeatResponse<'static> {
-    let Heartbeat { mut response, missing } = said;
-    let (missing, denied): (Vec<_>, Vec<_>) =
-        missing.into_iter().partition(|topic| may_create(caller, &topic.name).is_ok());
+    let Heartbeat { mut response, topics_to_create } = heartbeat;
+    let (topics_to_create, denied): (Vec<_>, Vec<_>) =
+        topics_to_create.into_iter().partition(|topic| authorize_create(caller, &topic.name).is_ok());
     let denied: Vec<&str> = denied.iter().map(|topic| &*topic.name).collect();
     let unauthorized = (!denied.is_empty()).then(|| format!("Unauthorized to CREATE on topics {}", denied.join(", ")));
-    let not_made = if missing.is_empty() { None } else { make(coordinators, caller, missing).await };
-    let failures: Vec<String> = unauthorized.into_iter().chain(not_made).collect();
+    let creation_failures = if topics_to_create.is_empty() {
+        None
+    } else {
+        create_internal_topics(coordinators, caller, topics_to_create).await
+    };
+    let failures: Vec<String> = unauthorized.into_iter().chain(creation_failures).collect();
     if !failures.is_empty() {
         let failure = failures.join("; ");
         tracing::warn!(group_member = %response.member_id, %failure, "failed to create internal topics for a streams group");
@@ -88,13 +98,13 @@ async fn with_topics(
 }
 
 /// Creates the topics. Returns a description of the failures, if any.
-async fn make(
+async fn create_internal_topics(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
     topics: Vec<CreatableTopic<'static>>,
 ) -> Option<String> {
     let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
-    match crate::api::forwarding::ask_controller(
+    match crate::api::forwarding::send_to_controller(
         &coordinators.context,
         caller,
         CREATE_TIMEOUT_MS,
@@ -103,19 +113,19 @@ async fn make(
     )
     .await
     {
-        Ok(made) => failed(&made),
-        Err(refusal) => {
+        Ok(created) => failed(&created),
+        Err(error) => {
             let first = request.topics.first().map_or("", |topic| &*topic.name);
-            Some(format!("{first} ({refusal})"))
+            Some(format!("{first} ({error})"))
         }
     }
 }
 
 /// Describes the topics that could not be created, each with its reason. A topic that another member created first is
 /// not a failure.
-fn failed(made: &CreateTopicsResponse<'_>) -> Option<String> {
-    let is_there = [ErrorCode::None.code(), ErrorCode::TopicAlreadyExists.code()];
-    let failed = made.topics.iter().filter(|topic| !is_there.contains(&topic.error_code)).map(|topic| {
+fn failed(created: &CreateTopicsResponse<'_>) -> Option<String> {
+    let success_codes = [ErrorCode::None.code(), ErrorCode::TopicAlreadyExists.code()];
+    let failed = created.topics.iter().filter(|topic| !success_codes.contains(&topic.error_code)).map(|topic| {
         let code = ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
         format!("{} ({})", topic.name, topic.error_message.as_deref().unwrap_or(code.name()))
     });
@@ -131,16 +141,16 @@ mod tests {
 
     #[test]
     fn topic_creation_failures_are_reported_with_reasons() {
-        let topic = |name: &'static str, code: ErrorCode, why: Option<&'static str>| CreatableTopicResult {
+        let topic = |name: &'static str, code: ErrorCode, reason: Option<&'static str>| CreatableTopicResult {
             name: name.into(),
             error_code: code.code(),
-            error_message: why.map(Into::into),
+            error_message: reason.map(Into::into),
             ..CreatableTopicResult::default()
         };
-        let made = |topics| CreateTopicsResponse { topics, ..CreateTopicsResponse::default() };
+        let created = |topics| CreateTopicsResponse { topics, ..CreateTopicsResponse::default() };
         let fine = [topic("a", ErrorCode::None, None), topic("b", ErrorCode::TopicAlreadyExists, Some("it exists"))];
-        assert_eq!(failed(&made(fine.to_vec())), None);
-        let refused = topic("c", ErrorCode::TopicAuthorizationFailed, Some("no right to create"));
-        assert_eq!(failed(&made([&fine[..], &[refused]].concat())).as_deref(), Some("c (no right to create)"));
+        assert_eq!(failed(&created(fine.to_vec())), None);
+        let denied = topic("c", ErrorCode::TopicAuthorizationFailed, Some("no right to create"));
+        assert_eq!(failed(&created([&fine[..], &[denied]].concat())).as_deref(), Some("c (no right to create)"));
     }
 }

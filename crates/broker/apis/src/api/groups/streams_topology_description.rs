@@ -3,35 +3,35 @@
 //! Kafka stores it only if a plugin does. Here the group coordinator keeps it in memory, and requests it again from a
 //! member after the coordinator moves.
 
-use super::{ask_group, mismatch, streams_protocol};
+use super::{run_on_group, streams_protocol, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest;
 use protocol::messages::streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse;
-use protocol::wire::Refusing;
+use protocol::wire::FromApiError;
 
 pub(crate) fn handle(
     coordinators: &Coordinators,
     caller: &Caller,
     request: &StreamsGroupTopologyDescriptionUpdateRequest<'_>,
 ) -> Reply {
-    if let Err(refusal) = streams_protocol(coordinators) {
-        return caller.refuse(request, &refusal);
+    if let Err(error) = streams_protocol(coordinators) {
+        return caller.reply_error(request, &error);
     }
-    if let Err(refusal) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
-        return caller.refuse(request, &refusal);
+    if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
+        return caller.reply_error(request, &error);
     }
-    ask_group(
+    run_on_group(
         coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| groups.update_topology_description(cx, request, effects),
         |outcome| match outcome {
             Ok(group_coordinator::Reply::Done) => StreamsGroupTopologyDescriptionUpdateResponse::default(),
-            Ok(_) => StreamsGroupTopologyDescriptionUpdateResponse::refusing(&mismatch()),
-            Err(refusal) => StreamsGroupTopologyDescriptionUpdateResponse::refusing(&refusal),
+            Ok(_) => StreamsGroupTopologyDescriptionUpdateResponse::from_error(&unexpected_reply_error()),
+            Err(error) => StreamsGroupTopologyDescriptionUpdateResponse::from_error(&error),
         },
     )
 }

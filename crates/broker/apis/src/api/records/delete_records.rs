@@ -2,9 +2,9 @@
 //! disk on all in-sync replicas; otherwise the next leader could expose the records again. Segments below it are
 //! removed by the next retention pass.
 
+use crate::request::awaited_commits::AwaitedCommits;
 use crate::request::caller::Caller;
-use crate::request::changes;
-use crate::request::commits::AwaitedCommits;
+use crate::request::change_logging;
 use authorizer::{Operation, Resource};
 use network::{Reply, TimerPool};
 use partition::ReplicaManager;
@@ -17,13 +17,13 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ErrorCode, Offset, Refusal};
+use types::{ApiError, ErrorCode, Offset};
 
 /// The offset value that requests the high watermark as the new log start offset.
 const HIGH_WATERMARK: i64 = -1;
 
 /// A partition whose new log start offset is not persisted yet.
-struct Wanted {
+struct PendingDeletion {
     partition: Arc<Partition>,
     start: Offset,
     /// The position of the partition's result in the response.
@@ -33,24 +33,24 @@ struct Wanted {
 
 pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: DeleteRecordsRequest<'_>) -> Reply {
     let (manager, caller, request) = (Arc::clone(manager), caller.clone(), request.into_owned());
-    Reply::Later(Box::pin(async move {
-        let mut commits = commits(&manager, &request);
+    Reply::Deferred(Box::pin(async move {
+        let mut commits = awaited_commits(&manager, &request);
         if !commits.is_empty() {
             commits.wait(&manager, caller.timers()).await;
         }
-        let (mut response, wanted) = want_starts(&manager, &caller, &request, &commits);
-        if !wanted.is_empty() {
+        let (mut response, pending) = request_start_offsets(&manager, &caller, &request, &commits);
+        if !pending.is_empty() {
             let time = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-            let deleted = keep_starts(&manager, wanted, &mut response, caller.timers(), time).await;
-            changes::log(&caller, &changes::capped(deleted.into_iter()));
+            let deleted = await_start_offsets(&manager, pending, &mut response, caller.timers(), time).await;
+            change_logging::log(&caller, &change_logging::limit_messages(deleted.into_iter()));
         }
-        caller.later(&response)
+        caller.encode_delayed(&response)
     }))
 }
 
 /// Returns the commits to wait for. Acknowledged records must be deletable, so the request waits until they are
 /// committed.
-fn commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> AwaitedCommits {
+fn awaited_commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> AwaitedCommits {
     let mut commits = AwaitedCommits::default();
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     for (topic, one) in all {
@@ -66,34 +66,44 @@ fn commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> Awai
 
 /// Requests the new log start offset on each partition. The results of those that accept it stay blank until it is
 /// persisted.
-fn want_starts(
+fn request_start_offsets(
     manager: &ReplicaManager,
     caller: &Caller,
     request: &DeleteRecordsRequest<'_>,
     commits: &AwaitedCommits,
-) -> (DeleteRecordsResponse<'static>, Vec<Wanted>) {
+) -> (DeleteRecordsResponse<'static>, Vec<PendingDeletion>) {
     let mut response = DeleteRecordsResponse::default();
-    let mut wanted = Vec::new();
+    let mut pending = Vec::new();
     for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
-        let last = last_words(topic);
+        let last = last_entry_positions(topic);
         // If a partition is listed more than once, the last entry wins and gets the only result.
         let counting = topic.partitions.iter().enumerate();
-        let counting = counting.filter(|(at, asked)| last.get(&asked.partition_index) == Some(at));
+        let counting = counting.filter(|(at, requested)| last.get(&requested.partition_index) == Some(at));
         let mut partitions = Vec::new();
-        for (_, asked) in counting {
+        for (_, requested) in counting {
             let blank = DeleteRecordsPartitionResult {
-                partition_index: asked.partition_index,
+                partition_index: requested.partition_index,
                 low_watermark: -1,
                 ..DeleteRecordsPartitionResult::default()
             };
-            match want_start(manager, caller, commits, &topic.name, asked.partition_index, asked.offset) {
+            match request_start_offset(
+                manager,
+                caller,
+                commits,
+                &topic.name,
+                requested.partition_index,
+                requested.offset,
+            ) {
                 Ok((partition, start)) => {
-                    wanted.push(Wanted { partition, start, topic: response.topics.len(), index: partitions.len() });
+                    pending.push(PendingDeletion {
+                        partition,
+                        start,
+                        topic: response.topics.len(),
+                        index: partitions.len(),
+                    });
                     partitions.push(blank);
                 }
-                Err(refusal) => {
-                    partitions.push(DeleteRecordsPartitionResult { error_code: refusal.code.code(), ..blank })
-                }
+                Err(error) => partitions.push(DeleteRecordsPartitionResult { error_code: error.code.code(), ..blank }),
             }
         }
         response.topics.push(DeleteRecordsTopicResult {
@@ -102,34 +112,34 @@ fn want_starts(
             ..DeleteRecordsTopicResult::default()
         });
     }
-    (response, wanted)
+    (response, pending)
 }
 
 /// Waits until the new log start offsets are on disk and fills in the results. Returns a log message for each partition
 /// whose records were deleted.
-async fn keep_starts(
+async fn await_start_offsets(
     manager: &ReplicaManager,
-    wanted: Vec<Wanted>,
+    pending: Vec<PendingDeletion>,
     response: &mut DeleteRecordsResponse<'static>,
     timers: &TimerPool,
     time: Duration,
 ) -> Vec<String> {
-    let codes = keep_own_starts(manager, &wanted).await;
+    let codes = flush_start_offsets(manager, &pending).await;
     let signal = Arc::new(Signal::default());
-    let _in_time = timers.within(time, replicas_follow(&wanted, &signal)).await;
+    let _in_time = timers.timeout(time, await_low_watermarks(&pending, &signal)).await;
     let mut deleted = Vec::new();
-    for (Wanted { partition, start, topic, index }, code) in wanted.into_iter().zip(codes) {
-        let answer = &mut response.topics[topic].partitions[index];
+    for (PendingDeletion { partition, start, topic, index }, code) in pending.into_iter().zip(codes) {
+        let result = &mut response.topics[topic].partitions[index];
         let followed = partition.wait_deleted(start, &signal);
-        partition.forget(&signal);
+        partition.unwatch(&signal);
         match (code, followed) {
             (ErrorCode::None, Ok(Some(low_watermark))) => {
-                answer.low_watermark = low_watermark.0;
+                result.low_watermark = low_watermark.0;
                 deleted.push(format!("deleted records of {} before offset {start}", partition.tp));
             }
             // The next leader may still have the records.
-            (ErrorCode::None, Ok(None)) => answer.error_code = ErrorCode::RequestTimedOut.code(),
-            (ErrorCode::None, Err(Refusal { code, .. })) | (code, _) => answer.error_code = code.code(),
+            (ErrorCode::None, Ok(None)) => result.error_code = ErrorCode::RequestTimedOut.code(),
+            (ErrorCode::None, Err(ApiError { code, .. })) | (code, _) => result.error_code = code.code(),
         }
     }
     deleted
@@ -137,22 +147,23 @@ async fn keep_starts(
 
 /// Waits until the new log start offsets are on this node's disks. If a partition moves to another log directory in the
 /// meantime, waits for that directory.
-async fn keep_own_starts(manager: &ReplicaManager, wanted: &[Wanted]) -> Vec<ErrorCode> {
-    let mut codes = vec![ErrorCode::None; wanted.len()];
-    let mut open: Vec<(usize, usize)> = wanted.iter().map(|one| one.partition.dir()).enumerate().collect();
+async fn flush_start_offsets(manager: &ReplicaManager, pending: &[PendingDeletion]) -> Vec<ErrorCode> {
+    let mut codes = vec![ErrorCode::None; pending.len()];
+    let mut open: Vec<(usize, usize)> = pending.iter().map(|one| one.partition.dir()).enumerate().collect();
     while !open.is_empty() {
         let dirs: BTreeSet<usize> = open.iter().map(|(_, dir)| *dir).collect();
-        let kept: Vec<_> = dirs.into_iter().map(|dir| (dir, manager.log_dirs[dir].flusher.want_log_starts())).collect();
-        let mut is_kept = BTreeMap::new();
-        for (dir, kept) in kept {
+        let flushed: Vec<_> =
+            dirs.into_iter().map(|dir| (dir, manager.log_dirs[dir].flusher.request_log_start_checkpoint())).collect();
+        let mut is_flushed = BTreeMap::new();
+        for (dir, flushed) in flushed {
             // The request timeout applies only to the other replicas. This is the leader's own work, which Kafka does
             // synchronously.
-            is_kept.insert(dir, kept.await == Ok(true));
+            is_flushed.insert(dir, flushed.await == Ok(true));
         }
         for (at, dir) in &open {
-            codes[*at] = if is_kept[dir] { ErrorCode::None } else { ErrorCode::KafkaStorageError };
+            codes[*at] = if is_flushed[dir] { ErrorCode::None } else { ErrorCode::KafkaStorageError };
         }
-        let now_in = |(at, dir): (usize, usize)| (at, wanted[at].partition.dir(), dir);
+        let now_in = |(at, dir): (usize, usize)| (at, pending[at].partition.dir(), dir);
         open = open
             .into_iter()
             .map(now_in)
@@ -165,30 +176,30 @@ async fn keep_own_starts(manager: &ReplicaManager, wanted: &[Wanted]) -> Vec<Err
 
 /// Waits until all in-sync replicas have reached the new log start offsets, for the partitions that this node still
 /// leads.
-async fn replicas_follow(wanted: &[Wanted], signal: &Arc<Signal>) {
-    let is_behind = |one: &Wanted| one.partition.wait_deleted(one.start, signal) == Ok(None);
-    while wanted.iter().filter(|one| is_behind(one)).count() > 0 {
+async fn await_low_watermarks(pending: &[PendingDeletion], signal: &Arc<Signal>) {
+    let is_behind = |one: &PendingDeletion| one.partition.wait_deleted(one.start, signal) == Ok(None);
+    while pending.iter().filter(|one| is_behind(one)).count() > 0 {
         signal.notified().await;
     }
 }
 
 /// Returns the position of the last entry for each partition of a topic.
-fn last_words(topic: &DeleteRecordsTopic<'_>) -> BTreeMap<i32, usize> {
-    topic.partitions.iter().enumerate().map(|(at, wanted)| (wanted.partition_index, at)).collect()
+fn last_entry_positions(topic: &DeleteRecordsTopic<'_>) -> BTreeMap<i32, usize> {
+    topic.partitions.iter().enumerate().map(|(at, pending)| (pending.partition_index, at)).collect()
 }
 
-fn want_start(
+fn request_start_offset(
     manager: &ReplicaManager,
     caller: &Caller,
     commits: &AwaitedCommits,
     topic: &str,
     index: i32,
     offset: i64,
-) -> Result<(Arc<Partition>, Offset), Refusal> {
+) -> Result<(Arc<Partition>, Offset), ApiError> {
     caller.check(Operation::Delete, Resource::topic(topic))?;
     let partition = manager.partition_by_name(topic, index)?;
     if manager.context.is_internal(topic) || topic == remote_log::METADATA_TOPIC {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidTopicException,
             format!("records of internal topic {topic} cannot be deleted"),
         ));
@@ -197,8 +208,8 @@ fn want_start(
         HIGH_WATERMARK => None,
         offset if offset >= 0 => Some(Offset(offset)),
         offset => {
-            let why = format!("invalid offset {offset}: expected -1 (the high watermark) or an offset in the log");
-            return Err(Refusal::new(ErrorCode::OffsetOutOfRange, why));
+            let reason = format!("invalid offset {offset}: expected -1 (the high watermark) or an offset in the log");
+            return Err(ApiError::new(ErrorCode::OffsetOutOfRange, reason));
         }
     };
     commits.check(&partition)?;

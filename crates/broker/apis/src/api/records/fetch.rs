@@ -3,44 +3,44 @@
 //! are available.
 
 use crate::Broker;
+use crate::request::awaited_commits::COMMIT_WAIT_MS_MAX;
 use crate::request::caller::Caller;
-use crate::request::commits::COMMIT_WAIT_MS_MAX;
 use network::{Reply, TimerPool};
 use partition::partition::{Event, Partition, ReadOutcome, ReadRequest, Signal};
 use protocol::messages::fetch_request::FetchRequest;
-use replica_fetcher::Side;
+use replica_fetcher::ReplicationRole;
 use replication::SessionTopic;
 use std::sync::Arc;
-use types::{Monotonic, NodeId, Offset, Refusal};
+use types::{ApiError, Monotonic, NodeId, Offset};
 
 mod followers;
 mod plan;
-mod respond;
+mod response;
 mod tiered;
 
-pub use followers::FollowerFetches;
-use plan::{Place, Plan, Target};
+pub use followers::DelayedFollowerFetches;
+use plan::{ClientLocation, Plan, Target};
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
-    if let Err(reason) = crate::api::check_named(named) {
+    if let Err(reason) = crate::api::check_item_count(named) {
         return Reply::Close(reason.into());
     }
-    let mut plan = match Plan::make(broker, caller, request) {
+    let mut plan = match Plan::from_request(broker, caller, request) {
         Ok(plan) => plan,
         Err(code) => {
             return caller
-                .refuse(request, &Refusal::new(code, "the client's fetch session does not match the broker's"));
+                .reply_error(request, &ApiError::new(code, "the client's fetch session does not match the broker's"));
         }
     };
     let is_nudge = plan.is_replica && plan.kind.session().is_none() && plan.targets.is_empty();
     if let Some(follower) = plan.follower.filter(|_| is_nudge) {
-        followers::nudge(broker, follower.node);
+        followers::complete_delayed(broker, follower.node);
     }
-    let attempt = Attempt::run(broker, &plan);
-    if attempt.is_enough(&plan) && !attempt.is_tiered {
-        return match respond::encode(broker, caller, &plan, attempt) {
-            Ok(outgoing) => Reply::Now(outgoing),
+    let attempt = FetchAttempt::run(broker, &plan);
+    if attempt.can_complete(&plan) && !attempt.is_tiered {
+        return match response::encode(broker, caller, &plan, attempt) {
+            Ok(outgoing) => Reply::Ready(outgoing),
             Err(reason) => Reply::Close(reason.into()),
         };
     }
@@ -49,114 +49,115 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     let signal = Arc::new(Signal::default());
     // Register here, not inside the future: the very next frame may be a nudge.
     let listed = followers::list(&broker, &plan, &signal);
-    Reply::Later(Box::pin(async move {
+    Reply::Deferred(Box::pin(async move {
         let _listed = listed;
         let attempt = match attempt.is_tiered {
             true => attempt,
             false => wait_for_bytes(&broker, caller.timers(), &mut plan, &signal, deadline).await,
         };
-        let attempt = tiered::bring(&broker, caller.timers(), &plan, attempt, deadline).await;
-        let answer = respond::encode(&broker, &caller, &plan, attempt);
-        answer.inspect_err(|reason| tracing::error!(%reason, "failed to encode the Fetch response")).ok()
+        let attempt = tiered::fetch_remote(&broker, caller.timers(), &plan, attempt, deadline).await;
+        let response = response::encode(&broker, &caller, &plan, attempt);
+        response.inspect_err(|reason| tracing::error!(%reason, "failed to encode the Fetch response")).ok()
     }))
 }
 
 /// One pass over the plan's partitions.
-pub(crate) struct Attempt {
+pub(crate) struct FetchAttempt {
     /// One outcome per target, in plan order.
-    outcomes: Vec<Result<ReadOutcome, Refusal>>,
+    outcomes: Vec<Result<ReadOutcome, ApiError>>,
     bytes: usize,
     /// Whether there is an error, a diverging epoch or anything else that must be returned immediately.
-    urgent: bool,
+    must_respond_now: bool,
     /// Whether a requested record is written but not yet on disk.
-    awaits_sync: bool,
+    has_unsynced_records: bool,
     /// Whether some requested records exist only in tiered storage.
     is_tiered: bool,
 }
 
-impl Attempt {
-    fn run(broker: &Broker, plan: &Plan) -> Attempt {
+impl FetchAttempt {
+    fn run(broker: &Broker, plan: &Plan) -> FetchAttempt {
         let outcomes = Vec::with_capacity(plan.targets.len());
-        let mut attempt = Attempt { outcomes, bytes: 0, urgent: false, awaits_sync: false, is_tiered: false };
+        let mut attempt =
+            FetchAttempt { outcomes, bytes: 0, must_respond_now: false, has_unsynced_records: false, is_tiered: false };
         let mut left = plan.bytes_max;
         for target in &plan.targets {
-            let outcome = read_one(broker, plan, target, left, attempt.bytes == 0);
+            let outcome = read_partition(broker, plan, target, left, attempt.bytes == 0);
             match &outcome {
                 Ok(read) => {
                     attempt.bytes += read.len();
                     left = left.saturating_sub(read.len());
-                    attempt.urgent |= read.diverging.is_some() || read.nearer.is_some();
-                    attempt.awaits_sync |= read.awaits_sync;
+                    attempt.must_respond_now |= read.diverging.is_some() || read.preferred_read_replica.is_some();
+                    attempt.has_unsynced_records |= read.has_unsynced_records;
                     attempt.is_tiered |= read.is_tiered;
                 }
                 // As in Kafka, an unknown topic does not complete a consumer's fetch early. Clients have no other
                 // backoff and would poll a deleted topic in a tight loop. Followers do back off, and are usually
                 // fetching a new topic that this node is about to learn of.
-                Err(_) => attempt.urgent |= !target.is_unknown() || plan.follower.is_some(),
+                Err(_) => attempt.must_respond_now |= !target.is_unknown() || plan.follower.is_some(),
             }
             attempt.outcomes.push(outcome);
         }
         attempt
     }
 
-    fn is_enough(&self, plan: &Plan) -> bool {
+    fn can_complete(&self, plan: &Plan) -> bool {
         // Kafka always responds immediately to a fetch of only a deleted topic, and a Java consumer then retries
         // hundreds of times per second. Here only the first response is immediate.
-        let is_unknown = !plan.is_repeated && plan.targets.iter().all(Target::is_unknown);
+        let is_unknown = !plan.has_same_partitions && plan.targets.iter().all(Target::is_unknown);
         let all_rest = plan.targets.is_empty() && plan.is_replica;
         let has_time = plan.max_wait_ms > 0 && (all_rest || !is_unknown);
-        self.urgent || self.bytes >= plan.bytes_min || !(has_time || self.waits_for_sync())
+        self.must_respond_now || self.bytes >= plan.bytes_min || !(has_time || self.waits_for_sync())
     }
 
     /// Returns whether the fetch waits for an fsync. With acks=1 a record is acknowledged before it is readable, so its
     /// consumer gets it after the next sync, however short `max_wait_ms` is.
     fn waits_for_sync(&self) -> bool {
-        self.awaits_sync && self.bytes == 0
+        self.has_unsynced_records && self.bytes == 0
     }
 }
 
-fn read_one(
+fn read_partition(
     broker: &Broker,
     plan: &Plan,
     target: &Target,
     left: usize,
     nothing_yet: bool,
-) -> Result<ReadOutcome, Refusal> {
+) -> Result<ReadOutcome, ApiError> {
     let partition = target.partition.as_ref().map_err(Clone::clone)?;
     let now = broker.context.clock.monotonic();
     let throttle = &broker.replicas.throttle;
     let waits = plan.follower.and_then(|follower| {
-        throttle.wait(Side::Leader, &broker.context.quorum.borrowed_image(), &partition.tp, follower.node, now)
+        throttle.wait(ReplicationRole::Leader, &broker.context.quorum.borrow_image(), &partition.tp, follower.node, now)
     });
     let is_held_back = waits.is_some_and(|wait| !wait.is_zero());
     let read = partition.read(&ReadRequest {
         offset: target.offset,
         bytes_max: if is_held_back { 0 } else { left.min(target.bytes_max) },
         // KIP-74: the first batch is returned even if it exceeds the limits, so that no consumer gets stuck.
-        at_least_one: nothing_yet && !is_held_back,
+        min_one_batch: nothing_yet && !is_held_back,
         isolation: plan.isolation,
         current_leader_epoch: target.current_leader_epoch,
         last_fetched_epoch: target.last_fetched_epoch,
         follower: plan.follower.map(|follower| (follower, now, target.log_start)),
-        from_leader: plan.from_leader,
+        leader_only: plan.leader_only,
     })?;
     if waits.is_some() {
-        throttle.count(Side::Leader, now, read.len());
+        throttle.count(ReplicationRole::Leader, now, read.len());
     }
-    if let Some(place) = &plan.place
-        && let Some(nearer) = nearer(broker, partition, place, target.offset)
+    if let Some(location) = &plan.client_location
+        && let Some(nearer) = preferred_read_replica(broker, partition, location, target.offset)
     {
-        return Ok(ReadOutcome { slice: None, nearer: Some(nearer), ..read });
+        return Ok(ReadOutcome { slice: None, preferred_read_replica: Some(nearer), ..read });
     }
     // A follower that has caught up should join the ISR.
-    if read.may_join
+    if read.can_join_isr
         && let SessionTopic::Id(id) = target.key.0
     {
-        let lag_max_ms = broker.context.config.number("replica.lag.time.max.ms");
-        broker.replicas.in_sync.look(
+        let lag_max_ms = broker.context.config.get_i64("replica.lag.time.max.ms");
+        broker.replicas.isr_changes.maybe_propose(
             (id, target.key.1),
             partition,
-            &broker.context.quorum.borrowed_image(),
+            &broker.context.quorum.borrow_image(),
             now,
             lag_max_ms,
         );
@@ -165,13 +166,18 @@ fn read_one(
 }
 
 /// Returns the preferred read replica in the consumer's rack, or `None` if this replica is as close as any.
-fn nearer(broker: &Broker, partition: &Partition, place: &Place, offset: Offset) -> Option<NodeId> {
-    let image = broker.context.quorum.borrowed_image();
-    let is_there = |node: &NodeId| image.broker(*node).is_some_and(|other| place.has(other));
-    if is_there(&broker.context.node_id) {
+fn preferred_read_replica(
+    broker: &Broker,
+    partition: &Partition,
+    location: &ClientLocation,
+    offset: Offset,
+) -> Option<NodeId> {
+    let image = broker.context.quorum.borrow_image();
+    let is_in_rack = |node: &NodeId| image.broker(*node).is_some_and(|other| location.has(other));
+    if is_in_rack(&broker.context.node_id) {
         return None;
     }
-    partition.readable_from(offset).into_iter().find(is_there)
+    partition.followers_with_offset(offset).into_iter().find(is_in_rack)
 }
 
 async fn wait_for_bytes(
@@ -180,41 +186,41 @@ async fn wait_for_bytes(
     plan: &mut Plan,
     signal: &Arc<Signal>,
     deadline: Monotonic,
-) -> Attempt {
+) -> FetchAttempt {
     let sync_deadline = broker.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
-    let watch = Watch { plan, signal };
+    let watch = WatchGuard { plan, signal };
     let is_follower = watch.plan.follower.is_some();
-    let event = if is_follower { Event::Appended } else { Event::Visible };
+    let event = if is_follower { Event::Appended } else { Event::RecordsVisible };
     loop {
-        watch.plan.add_woken(broker);
+        watch.plan.add_active_partitions(broker);
         // Watch first, then read, so that an append between the two is seen by one of them.
         watch.partitions().for_each(|partition| partition.watch(signal, event));
-        let attempt = Attempt::run(broker, watch.plan);
-        let is_nudged = is_follower && signal.take_doubt();
-        if attempt.is_enough(watch.plan) || attempt.is_tiered || is_nudged {
+        let attempt = FetchAttempt::run(broker, watch.plan);
+        let is_nudged = is_follower && signal.take_needs_recheck();
+        if attempt.can_complete(watch.plan) || attempt.is_tiered || is_nudged {
             return attempt;
         }
         let until = if attempt.waits_for_sync() { deadline.max(sync_deadline) } else { deadline };
-        if !broker.manager.wait(timers, signal, until).await {
-            return Attempt::run(broker, watch.plan);
+        if !broker.replica_manager.wait(timers, signal, until).await {
+            return FetchAttempt::run(broker, watch.plan);
         }
     }
 }
 
 /// A guard that unregisters the signal from the partitions however the wait ends, including when the connection closes.
-struct Watch<'w> {
+struct WatchGuard<'w> {
     plan: &'w mut Plan,
     signal: &'w Arc<Signal>,
 }
 
-impl Watch<'_> {
+impl WatchGuard<'_> {
     fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
         self.plan.targets.iter().filter_map(|target| target.partition.as_ref().ok())
     }
 }
 
-impl Drop for Watch<'_> {
+impl Drop for WatchGuard<'_> {
     fn drop(&mut self) {
-        self.partitions().for_each(|partition| partition.forget(self.signal));
+        self.partitions().for_each(|partition| partition.unwatch(self.signal));
     }
 }

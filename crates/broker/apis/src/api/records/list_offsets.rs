@@ -2,8 +2,8 @@
 //! after a time.
 
 use crate::Broker;
+use crate::request::awaited_commits::AwaitedCommits;
 use crate::request::caller::Caller;
-use crate::request::commits::AwaitedCommits;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::lag;
 use network::Reply;
@@ -19,10 +19,10 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ErrorCode, LeaderEpoch, Refusal, Timestamp};
+use types::{ApiError, ErrorCode, LeaderEpoch, Timestamp};
 
 /// The special timestamps that denote a log position rather than a time.
-mod special {
+mod special_timestamp {
     pub(super) const LATEST: i64 = -1;
     pub(super) const EARLIEST: i64 = -2;
     pub(super) const MAX_TIMESTAMP: i64 = -3;
@@ -35,23 +35,27 @@ const CONSUMER: i32 = -1;
 const READ_COMMITTED: i8 = 1;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: ListOffsetsRequest<'_>) -> Reply {
-    let mut commits = commits(broker, &request);
-    if look_ups(&request) > 1 || !commits.is_empty() || searches_tiers(broker, &request) {
+    let mut commits = awaited_commits(broker, &request);
+    if slow_lookup_count(&request) > 1 || !commits.is_empty() || needs_remote_search(broker, &request) {
         let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
-        return Reply::Later(Box::pin(async move {
+        return Reply::Deferred(Box::pin(async move {
             if !commits.is_empty() {
-                commits.wait(&broker.manager, caller.timers()).await;
+                commits.wait(&broker.replica_manager, caller.timers()).await;
             }
-            caller.later(&in_turns(&broker, &caller, &request, &commits).await)
+            caller.encode_delayed(&handle_with_yielding(&broker, &caller, &request, &commits).await)
         }));
     }
-    let mut asked = Asked::of(&request, &commits);
+    let mut lookup = OffsetLookup::new(&request, &commits);
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: Cow::Borrowed(&topic.name),
-        partitions: topic.partitions.iter().filter_map(|one| asked.answer(broker, caller, &topic.name, one)).collect(),
+        partitions: topic
+            .partitions
+            .iter()
+            .filter_map(|one| lookup.partition_result(broker, caller, &topic.name, one))
+            .collect(),
         ..ListOffsetsTopicResponse::default()
     });
-    caller.now(&response(topics.collect()))
+    caller.reply_now(&response(topics.collect()))
 }
 
 /// Builds the response. As in Kafka, topics with no requested partitions are omitted.
@@ -62,16 +66,17 @@ fn response(mut topics: Vec<ListOffsetsTopicResponse<'_>>) -> ListOffsetsRespons
 
 /// Returns the commits that a consumer's request waits for. Acknowledged records must count for the latest offset and
 /// for timestamp lookups.
-fn commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> AwaitedCommits {
+fn awaited_commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> AwaitedCommits {
     let mut commits = AwaitedCommits::default();
     if request.replica_id != CONSUMER {
         return commits;
     }
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
-    let about_the_end = |timestamp| matches!(timestamp, special::LATEST | special::MAX_TIMESTAMP | 0..);
+    let about_the_end =
+        |timestamp| matches!(timestamp, special_timestamp::LATEST | special_timestamp::MAX_TIMESTAMP | 0..);
     for (topic, one) in all.filter(|(_, one)| about_the_end(one.timestamp)) {
         // A partition error is reported by its lookup.
-        if let Ok(partition) = broker.manager.partition_by_name(topic, one.partition_index) {
+        if let Ok(partition) = broker.replica_manager.partition_by_name(topic, one.partition_index) {
             commits.add(partition);
         }
     }
@@ -79,39 +84,39 @@ fn commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> AwaitedCommits 
 }
 
 /// Returns the number of slow lookups: those that have to read, and possibly decompress, batches.
-fn look_ups(request: &ListOffsetsRequest<'_>) -> usize {
+fn slow_lookup_count(request: &ListOffsetsRequest<'_>) -> usize {
     let all = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let looks = |one: &&ListOffsetsPartition| {
-        one.timestamp >= 0 || one.timestamp == special::MAX_TIMESTAMP || lag::is_wanted(&one.unknown_tags)
+    let is_slow = |one: &&ListOffsetsPartition| {
+        one.timestamp >= 0 || one.timestamp == special_timestamp::MAX_TIMESTAMP || lag::is_requested(&one.unknown_tags)
     };
-    all.filter(looks).count()
+    all.filter(is_slow).count()
 }
 
 /// Returns whether any timestamp lookup may need to search tiered storage.
-fn searches_tiers(broker: &Broker, request: &ListOffsetsRequest<'_>) -> bool {
+fn needs_remote_search(broker: &Broker, request: &ListOffsetsRequest<'_>) -> bool {
     let mut all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
-    broker.tiers.is_some()
+    broker.remote_log_manager.is_some()
         && all.any(|(topic, one)| {
-            let partition = broker.manager.partition_by_name(topic, one.partition_index);
-            one.timestamp >= 0 && partition.is_ok_and(|partition| partition.begins_in_tiers())
+            let partition = broker.replica_manager.partition_by_name(topic, one.partition_index);
+            one.timestamp >= 0 && partition.is_ok_and(|partition| partition.has_remote_only_records())
         })
 }
 
 /// Handles one partition at a time, yielding to other tasks in between.
-async fn in_turns<'a>(
+async fn handle_with_yielding<'a>(
     broker: &Broker,
     caller: &Caller,
     request: &'a ListOffsetsRequest<'_>,
     commits: &'a AwaitedCommits,
 ) -> ListOffsetsResponse<'a> {
-    let (mut asked, mut pace) = (Asked::of(request, commits), YieldBudget::new(&broker.context.clock));
+    let (mut lookup, mut budget) = (OffsetLookup::new(request, commits), YieldBudget::new(&broker.context.clock));
     let mut topics = Vec::new();
     for topic in &request.topics {
         let mut partitions = Vec::new();
         for one in &topic.partitions {
-            asked.in_tiers = find_in_tiers(broker, caller, &topic.name, one).await;
-            partitions.extend(asked.answer(broker, caller, &topic.name, one));
-            pace.give_way().await;
+            lookup.remote_result = find_remote_offset(broker, caller, &topic.name, one).await;
+            partitions.extend(lookup.partition_result(broker, caller, &topic.name, one));
+            budget.yield_if_needed().await;
         }
         let name = Cow::Borrowed(&*topic.name);
         topics.push(ListOffsetsTopicResponse { name, partitions, ..ListOffsetsTopicResponse::default() });
@@ -120,78 +125,88 @@ async fn in_turns<'a>(
 }
 
 /// The request state shared by all of its partitions.
-struct Asked<'a> {
+struct OffsetLookup<'a> {
     isolation: Isolation,
-    commits: &'a AwaitedCommits,
+    awaited_commits: &'a AwaitedCommits,
     /// The partitions listed more than once. The next field holds those already reported as duplicates.
-    twice: BTreeSet<(&'a str, i32)>,
-    told: BTreeSet<(&'a str, i32)>,
+    duplicates: BTreeSet<(&'a str, i32)>,
+    reported_duplicates: BTreeSet<(&'a str, i32)>,
     /// The result of the tiered storage search for the next partition.
-    in_tiers: Result<Option<FoundOffset>, Refusal>,
+    remote_result: Result<Option<FoundOffset>, ApiError>,
 }
 
 /// Looks up a record by timestamp in tiered storage, if the log starts there and the caller is authorized.
-async fn find_in_tiers(
+async fn find_remote_offset(
     broker: &Broker,
     caller: &Caller,
     topic: &str,
     one: &ListOffsetsPartition,
-) -> Result<Option<FoundOffset>, Refusal> {
-    let Some(tiers) = broker.tiers.as_ref().filter(|_| one.timestamp >= 0) else { return Ok(None) };
+) -> Result<Option<FoundOffset>, ApiError> {
+    let Some(remote) = broker.remote_log_manager.as_ref().filter(|_| one.timestamp >= 0) else { return Ok(None) };
     // Any error is reported by the regular lookup.
     let is_allowed = caller.check(Operation::Describe, Resource::topic(topic)).is_ok();
-    let partition = broker.manager.partition_by_name(topic, one.partition_index);
-    let Some(partition) = partition.ok().filter(|partition| is_allowed && partition.begins_in_tiers()) else {
+    let partition = broker.replica_manager.partition_by_name(topic, one.partition_index);
+    let Some(partition) = partition.ok().filter(|partition| is_allowed && partition.has_remote_only_records()) else {
         return Ok(None);
     };
-    let search = tiers.begin_search(broker.context.key_of(&partition.tp)?, partition, Timestamp(one.timestamp))?;
+    let search = remote.start_timestamp_lookup(
+        broker.context.topic_id_and_index(&partition.tp)?,
+        partition,
+        Timestamp(one.timestamp),
+    )?;
     let wait = broker_config(
         &broker.context.config,
-        &broker.context.quorum.borrowed_image(),
+        &broker.context.quorum.borrow_image(),
         "remote.list.offsets.request.timeout.ms",
     );
     let wait = Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(30_000));
-    match caller.timers().within(wait, search).await {
+    match caller.timers().timeout(wait, search).await {
         Some(Ok(found)) => found,
-        Some(Err(_)) => Err(Refusal::new(
+        Some(Err(_)) => Err(ApiError::new(
             ErrorCode::UnknownServerError,
             "internal error: a tiered storage offset lookup broke an invariant",
         )),
-        None => Err(Refusal::new(ErrorCode::RequestTimedOut, "tiered storage offset lookup timed out")),
+        None => Err(ApiError::new(ErrorCode::RequestTimedOut, "tiered storage offset lookup timed out")),
     }
 }
 
-impl<'a> Asked<'a> {
-    fn of(request: &'a ListOffsetsRequest<'_>, commits: &'a AwaitedCommits) -> Asked<'a> {
+impl<'a> OffsetLookup<'a> {
+    fn new(request: &'a ListOffsetsRequest<'_>, awaited_commits: &'a AwaitedCommits) -> OffsetLookup<'a> {
         let isolation = match (request.replica_id, request.isolation_level) {
             (CONSUMER, READ_COMMITTED) => Isolation::ReadCommitted,
             (CONSUMER, _) => Isolation::ReadUncommitted,
             _ => Isolation::LogEnd,
         };
-        Asked { isolation, commits, twice: named_twice(request), told: BTreeSet::new(), in_tiers: Ok(None) }
+        OffsetLookup {
+            isolation,
+            awaited_commits,
+            duplicates: duplicate_partitions(request),
+            reported_duplicates: BTreeSet::new(),
+            remote_result: Ok(None),
+        }
     }
 
     /// Returns the result for one partition. A partition listed more than once gets a single error.
-    fn answer(
+    fn partition_result(
         &mut self,
         broker: &Broker,
         caller: &Caller,
         topic: &'a str,
-        wanted: &ListOffsetsPartition,
+        requested: &ListOffsetsPartition,
     ) -> Option<ListOffsetsPartitionResponse> {
-        let named = (topic, wanted.partition_index);
-        let found = if !self.twice.contains(&named) {
-            self.find(broker, caller, topic, wanted)
-        } else if self.told.insert(named) {
-            Err(Refusal::new(ErrorCode::InvalidRequest, "duplicate partition in the request"))
+        let named = (topic, requested.partition_index);
+        let found = if !self.duplicates.contains(&named) {
+            self.find(broker, caller, topic, requested)
+        } else if self.reported_duplicates.insert(named) {
+            Err(ApiError::new(ErrorCode::InvalidRequest, "duplicate partition in the request"))
         } else {
             return None;
         };
-        let mut answer = partition_answer(caller.version(), wanted.partition_index, found);
-        if answer.error_code == ErrorCode::None.code() && lag::is_wanted(&wanted.unknown_tags) {
-            answer.unknown_tags = what_is_left(broker, caller, topic, wanted);
+        let mut response = partition_response(caller.version(), requested.partition_index, found);
+        if response.error_code == ErrorCode::None.code() && lag::is_requested(&requested.unknown_tags) {
+            response.unknown_tags = lag_query_tags(broker, caller, topic, requested);
         }
-        Some(answer)
+        Some(response)
     }
 
     fn find(
@@ -199,70 +214,71 @@ impl<'a> Asked<'a> {
         broker: &Broker,
         caller: &Caller,
         topic: &str,
-        wanted: &ListOffsetsPartition,
-    ) -> Result<Option<FoundOffset>, Refusal> {
-        let since = match wanted.timestamp {
-            special::MAX_TIMESTAMP => 7,
-            special::EARLIEST_LOCAL => 8,
-            special::LATEST_TIERED => 9,
-            special::EARLIEST_PENDING_UPLOAD => 11,
-            i64::MIN..special::EARLIEST_PENDING_UPLOAD => i16::MAX,
+        requested: &ListOffsetsPartition,
+    ) -> Result<Option<FoundOffset>, ApiError> {
+        let since = match requested.timestamp {
+            special_timestamp::MAX_TIMESTAMP => 7,
+            special_timestamp::EARLIEST_LOCAL => 8,
+            special_timestamp::LATEST_TIERED => 9,
+            special_timestamp::EARLIEST_PENDING_UPLOAD => 11,
+            i64::MIN..special_timestamp::EARLIEST_PENDING_UPLOAD => i16::MAX,
             _ => 1,
         };
         if caller.version() < since {
-            let (version, timestamp) = (caller.version(), wanted.timestamp);
-            let why = format!("timestamp {timestamp} is not supported by ListOffsets version {version}");
-            return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
+            let (version, timestamp) = (caller.version(), requested.timestamp);
+            let reason = format!("timestamp {timestamp} is not supported by ListOffsets version {version}");
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
         caller.check(Operation::Describe, Resource::topic(topic))?;
-        let partition = broker.manager.partition_by_name(topic, wanted.partition_index)?;
-        self.commits.check(&partition)?;
-        let epoch = LeaderEpoch(wanted.current_leader_epoch);
-        if let Some(found) = self.in_tiers.clone()? {
+        let partition = broker.replica_manager.partition_by_name(topic, requested.partition_index)?;
+        self.awaited_commits.check(&partition)?;
+        let epoch = LeaderEpoch(requested.current_leader_epoch);
+        if let Some(found) = self.remote_result.clone()? {
             return partition.check_epoch(epoch).map(|()| Some(found));
         }
-        look_up(&partition, wanted.timestamp, epoch, self.isolation)
+        find_offset(&partition, requested.timestamp, epoch, self.isolation)
     }
 }
 
 /// Answers a group coordinator's lag query for this partition. Only nodes may send one, because it requires log reads.
-fn what_is_left(broker: &Broker, caller: &Caller, topic: &str, wanted: &ListOffsetsPartition) -> UnknownTags {
+fn lag_query_tags(broker: &Broker, caller: &Caller, topic: &str, requested: &ListOffsetsPartition) -> UnknownTags {
     if caller.check(Operation::ClusterAction, Resource::CLUSTER).is_err() {
         return UnknownTags::default();
     }
-    let question = wanted.unknown_tags.get(GROUP_LAG).and_then(consumer_lag::Question::decode);
-    let partition = broker.manager.partition_by_name(topic, wanted.partition_index).ok();
-    let answer = question.zip(partition).and_then(|(question, partition)| lag::answer(&partition, &question).ok());
-    answer.map_or_else(UnknownTags::default, |answer| UnknownTags::with(GROUP_LAG, answer.encode()))
+    let question = requested.unknown_tags.get(GROUP_LAG).and_then(consumer_lag::LagRequest::decode);
+    let partition = broker.replica_manager.partition_by_name(topic, requested.partition_index).ok();
+    let response =
+        question.zip(partition).and_then(|(question, partition)| lag::handle_lag_query(&partition, &question).ok());
+    response.map_or_else(UnknownTags::default, |response| UnknownTags::single(GROUP_LAG, response.encode()))
 }
 
-fn named_twice<'a>(request: &'a ListOffsetsRequest<'_>) -> BTreeSet<(&'a str, i32)> {
+fn duplicate_partitions<'a>(request: &'a ListOffsetsRequest<'_>) -> BTreeSet<(&'a str, i32)> {
     let mut seen = BTreeSet::new();
     let all = request.topics.iter().flat_map(|t| t.partitions.iter().map(|p| (&*t.name, p.partition_index)));
     all.filter(|named| !seen.insert(*named)).collect()
 }
 
-fn look_up(
+fn find_offset(
     partition: &Partition,
     timestamp: i64,
     epoch: LeaderEpoch,
     isolation: Isolation,
-) -> Result<Option<FoundOffset>, Refusal> {
+) -> Result<Option<FoundOffset>, ApiError> {
     match timestamp {
-        special::LATEST => partition.latest(epoch, isolation).map(Some),
-        special::EARLIEST => partition.earliest(epoch).map(Some),
-        special::EARLIEST_LOCAL => partition.earliest_local(epoch).map(Some),
-        special::LATEST_TIERED => partition.latest_tiered(epoch).map(Some),
-        special::EARLIEST_PENDING_UPLOAD => partition.earliest_pending(epoch).map(Some),
-        special::MAX_TIMESTAMP => partition.at_max_timestamp(epoch, isolation),
-        time => partition.at_or_after(Timestamp(time), epoch, isolation),
+        special_timestamp::LATEST => partition.latest_offset(epoch, isolation).map(Some),
+        special_timestamp::EARLIEST => partition.earliest_offset(epoch).map(Some),
+        special_timestamp::EARLIEST_LOCAL => partition.earliest_local_offset(epoch).map(Some),
+        special_timestamp::LATEST_TIERED => partition.latest_tiered_offset(epoch).map(Some),
+        special_timestamp::EARLIEST_PENDING_UPLOAD => partition.earliest_pending_upload(epoch).map(Some),
+        special_timestamp::MAX_TIMESTAMP => partition.max_timestamp_offset(epoch, isolation),
+        time => partition.offset_for_timestamp(Timestamp(time), epoch, isolation),
     }
 }
 
-fn partition_answer(
+fn partition_response(
     version: i16,
     partition_index: i32,
-    found: Result<Option<FoundOffset>, Refusal>,
+    found: Result<Option<FoundOffset>, ApiError>,
 ) -> ListOffsetsPartitionResponse {
     let blank = ListOffsetsPartitionResponse { partition_index, ..ListOffsetsPartitionResponse::default() };
     match found {
@@ -273,9 +289,9 @@ fn partition_answer(
             leader_epoch: if version >= 4 { found.epoch.unwrap_or(LeaderEpoch::NONE).0 } else { -1 },
             ..blank
         },
-        Err(refusal) => {
+        Err(error) => {
             // Clients before version 5 do not know OFFSET_NOT_AVAILABLE.
-            let code = match refusal.code {
+            let code = match error.code {
                 ErrorCode::OffsetNotAvailable if version < 5 => ErrorCode::LeaderNotAvailable,
                 code => code,
             };

@@ -10,38 +10,48 @@ use protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 use std::borrow::Cow;
-use types::{LeaderEpoch, Offset, Refusal};
+use types::{ApiError, LeaderEpoch, Offset};
 
 pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &OffsetForLeaderEpochRequest<'_>) -> Reply {
     // Followers use this API too, for any topic.
-    let is_node = caller.may(Operation::ClusterAction, Resource::CLUSTER);
+    let is_node = caller.is_authorized(Operation::ClusterAction, Resource::CLUSTER);
     let check = |topic: &str| match is_node {
         true => Ok(()),
         false => caller.check(Operation::Describe, Resource::topic(topic)),
     };
-    let find = |topic: &str, asked| check(topic).and_then(|()| find(manager, topic, asked));
+    let find = |topic: &str, requested| check(topic).and_then(|()| find(manager, topic, requested));
     let topics = request.topics.iter().map(|topic| OffsetForLeaderTopicResult {
         topic: Cow::Borrowed(&topic.topic),
-        partitions: topic.partitions.iter().map(|asked| answer(asked, find(&topic.topic, asked))).collect(),
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|requested| epoch_end_offset(requested, find(&topic.topic, requested)))
+            .collect(),
         ..OffsetForLeaderTopicResult::default()
     });
-    caller.now(&OffsetForLeaderEpochResponse { topics: topics.collect(), ..OffsetForLeaderEpochResponse::default() })
+    caller.reply_now(&OffsetForLeaderEpochResponse {
+        topics: topics.collect(),
+        ..OffsetForLeaderEpochResponse::default()
+    })
 }
 
 fn find(
     manager: &ReplicaManager,
     topic: &str,
-    asked: &OffsetForLeaderPartition,
-) -> Result<Option<(LeaderEpoch, Offset)>, Refusal> {
-    let partition = manager.partition_by_name(topic, asked.partition)?;
-    partition.epoch_end(LeaderEpoch(asked.current_leader_epoch), LeaderEpoch(asked.leader_epoch))
+    requested: &OffsetForLeaderPartition,
+) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
+    let partition = manager.partition_by_name(topic, requested.partition)?;
+    partition.epoch_end(LeaderEpoch(requested.current_leader_epoch), LeaderEpoch(requested.leader_epoch))
 }
 
-fn answer(asked: &OffsetForLeaderPartition, found: Result<Option<(LeaderEpoch, Offset)>, Refusal>) -> EpochEndOffset {
-    let blank = EpochEndOffset { partition: asked.partition, ..EpochEndOffset::default() };
+fn epoch_end_offset(
+    requested: &OffsetForLeaderPartition,
+    found: Result<Option<(LeaderEpoch, Offset)>, ApiError>,
+) -> EpochEndOffset {
+    let blank = EpochEndOffset { partition: requested.partition, ..EpochEndOffset::default() };
     match found {
         Ok(Some((epoch, end))) => EpochEndOffset { leader_epoch: epoch.0, end_offset: end.0, ..blank },
         Ok(None) => blank,
-        Err(refusal) => EpochEndOffset { error_code: refusal.code.code(), ..blank },
+        Err(error) => EpochEndOffset { error_code: error.code.code(), ..blank },
     }
 }

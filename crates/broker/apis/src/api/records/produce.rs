@@ -19,7 +19,7 @@ use coordinator_core::Transaction;
 use network::{Reply, TimerPool};
 use node_context::NodeContext;
 use partition::ReplicaManager;
-use partition::partition::{CommitGroup, Partition, Signal, Written};
+use partition::partition::{AppendOutcome, CommitGroup, Partition, Signal};
 use partition_log::TxnVerificationGuard;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{
@@ -27,25 +27,25 @@ use protocol::messages::produce_response::{
     TopicProduceResponse,
 };
 use protocol::wire::Records;
-use record::{DECOMPRESSED_BATCH_BYTES_MAX, ProducePolicy};
+use record::{MAX_DECOMPRESSED_BATCH_BYTES, ProducePolicy};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::task::Poll;
-use types::{Awaited, ErrorCode, Monotonic, Offset, Refusal};
+use types::{ApiError, AwaitedOffset, ErrorCode, Monotonic, Offset};
 
 /// The first version that allows zstd batches (KIP-110).
-const ZSTD_SINCE: i16 = 7;
+const ZSTD_MIN_VERSION: i16 = 7;
 /// The first version that identifies topics by ID.
-const TOPIC_IDS_SINCE: i16 = 13;
+const TOPIC_IDS_MIN_VERSION: i16 = 13;
 /// The first version whose response includes leaders and their endpoints.
-const LEADERS_SINCE: i16 = 10;
+const CURRENT_LEADER_MIN_VERSION: i16 = 10;
 /// The client ID with which Kafka's own tools may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 const ACKS_ALL: i16 = -1;
 /// The position of a batch's magic byte.
-const MAGIC_AT: usize = 16;
+const MAGIC_OFFSET: usize = 16;
 /// The position of the low byte of a batch's attributes.
-const ATTRIBUTES_AT: usize = 22;
+const ATTRIBUTES_LOW_BYTE_OFFSET: usize = 22;
 const CODEC_MASK: u8 = 0x07;
 const ZSTD: u8 = 4;
 const TRANSACTIONAL: u8 = 0x10;
@@ -54,9 +54,9 @@ const TRANSACTIONAL: u8 = 0x10;
 struct PendingAck {
     partition: Arc<Partition>,
     /// The records that must be committed to acknowledge the batch.
-    awaited: Awaited,
+    awaited_records: AwaitedOffset,
     /// Whether earlier records are also waiting for their commit.
-    is_queued: bool,
+    has_earlier_uncommitted: bool,
     /// The position of the batch's result in the response.
     topic: usize,
     index: usize,
@@ -68,33 +68,35 @@ struct Target {
     /// Set if the batch is the first of its transaction in this partition.
     new_transaction: Option<TxnVerificationGuard>,
     /// Set until the coordinator has confirmed that this transaction includes the partition.
-    unverified: Option<Transaction>,
+    unverified_txn: Option<Transaction>,
     /// Set if a record names a schema that is not registered for the topic.
-    schema_error: Option<Box<record::Rejection>>,
+    schema_error: Option<Box<record::BatchRejection>>,
 }
 
 /// A batch's target, or the reason why the batch is not appended. Slices of these are in request order.
 type ProduceTargetResult = Result<Target, ProduceError>;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
-    let manager = &broker.manager;
-    if !manager.partitions.want_schemas() && batches(request).all(|data| attributes(data) & TRANSACTIONAL == 0) {
-        return append_all(manager, caller, request, &mut resolve(manager, caller, request));
+    let manager = &broker.replica_manager;
+    if !manager.partitions.may_validate_schemas()
+        && batches(request).all(|data| batch_attributes(data) & TRANSACTIONAL == 0)
+    {
+        return append_all(manager, caller, request, &mut resolve_targets(manager, caller, request));
     }
-    if let Err(refusal) = transactions::authorize(caller, request) {
-        return append_all(manager, caller, request, &mut batches(request).map(|_| Err(refusal.clone().into())));
+    if let Err(error) = transactions::authorize(caller, request) {
+        return append_all(manager, caller, request, &mut batches(request).map(|_| Err(error.clone().into())));
     }
-    let mut targets: Vec<ProduceTargetResult> = resolve(manager, caller, request).collect();
+    let mut targets: Vec<ProduceTargetResult> = resolve_targets(manager, caller, request).collect();
     transactions::find_new(&broker.context, caller, request, &mut targets);
     schemas::check(broker, caller, request, &mut targets);
-    if targets.iter().flatten().all(|target| target.unverified.is_none() && target.schema_error.is_none()) {
+    if targets.iter().flatten().all(|target| target.unverified_txn.is_none() && target.schema_error.is_none()) {
         return append_all(manager, caller, request, &mut targets.into_iter());
     }
     let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.clone().into_owned());
-    Reply::Undecided(Box::pin(async move {
+    Reply::BlockingReply(Box::pin(async move {
         transactions::verify(&broker.coordinators, &caller, &request, &mut targets).await;
-        schemas::check_again(&broker, &caller, &request, &mut targets).await;
-        append_all(&broker.manager, &caller, &request, &mut targets.into_iter())
+        schemas::refresh_and_recheck(&broker, &caller, &request, &mut targets).await;
+        append_all(&broker.replica_manager, &caller, &request, &mut targets.into_iter())
     }))
 }
 
@@ -103,7 +105,7 @@ fn batches<'r, 'b>(request: &'r ProduceRequest<'b>) -> impl Iterator<Item = &'r 
 }
 
 /// Authorizes each topic, and finds the partition of each batch.
-fn resolve<'r>(
+fn resolve_targets<'r>(
     manager: &'r ReplicaManager,
     caller: &'r Caller,
     request: &'r ProduceRequest<'_>,
@@ -113,7 +115,7 @@ fn resolve<'r>(
         topic.partition_data.iter().map(move |data| {
             allowed.clone()?;
             let partition = find_partition(manager, caller, topic, data.index)?;
-            Ok(Target { partition, new_transaction: None, unverified: None, schema_error: None })
+            Ok(Target { partition, new_transaction: None, unverified_txn: None, schema_error: None })
         })
     })
 }
@@ -128,7 +130,7 @@ fn append_all(
     let (mut pending, mut unwritten, mut failed) = (Vec::new(), None, None);
     let mut response = ProduceResponse::default();
     // A request may carry a thousand batches, and all of them are handled in one iteration of the event loop.
-    let mut decompressed_left = DECOMPRESSED_BATCH_BYTES_MAX;
+    let mut decompressed_left = MAX_DECOMPRESSED_BATCH_BYTES;
     for topic in request.topic_data.iter().filter(|topic| !topic.partition_data.is_empty()) {
         let mut partition_responses = Vec::with_capacity(topic.partition_data.len());
         for (data, target) in topic.partition_data.iter().zip(&mut *targets) {
@@ -137,14 +139,20 @@ fn append_all(
                 Ok(AppendedBatch { partition, written }) => {
                     if written.is_buffered && request.acks == 1 {
                         unwritten = Some(partition);
-                    } else if let (Some(awaited), ACKS_ALL) = (written.awaited, request.acks) {
+                    } else if let (Some(awaited_records), ACKS_ALL) = (written.awaited_records, request.acks) {
                         let (topic, index) = (response.responses.len(), partition_responses.len());
-                        pending.push(PendingAck { partition, awaited, is_queued: written.is_queued, topic, index });
+                        pending.push(PendingAck {
+                            partition,
+                            awaited_records,
+                            has_earlier_uncommitted: written.has_earlier_uncommitted,
+                            topic,
+                            index,
+                        });
                     }
                     partition_responses.push(appended_response(data.index, &written));
                 }
                 Err(error) => {
-                    failed = Some(error.refusal.clone());
+                    failed = Some(error.error.clone());
                     partition_responses.push(error.into_response(data.index, caller.version()));
                 }
             }
@@ -152,40 +160,40 @@ fn append_all(
         let (name, topic_id) = (Cow::Borrowed(&*topic.name), topic.topic_id);
         response.responses.push(TopicProduceResponse { name, topic_id, partition_responses, ..Default::default() });
     }
-    if failed.is_some() && caller.version() >= LEADERS_SINCE {
+    if failed.is_some() && caller.version() >= CURRENT_LEADER_MIN_VERSION {
         response.node_endpoints = leaders(&manager.context, caller, &response);
     }
     match unwritten {
-        Some(partition) => answer_when_written(caller, response, partition),
-        None => answer(manager, caller, request, response, pending, failed),
+        Some(partition) => respond_when_written(caller, response, partition),
+        None => respond(manager, caller, request, response, pending, failed),
     }
 }
 
 /// Responds to an acks=1 request whose only batch is buffered. Requests pipelined with it are appended before the
 /// buffer is written.
-fn answer_when_written(caller: &Caller, response: ProduceResponse<'_>, partition: Arc<Partition>) -> Reply {
+fn respond_when_written(caller: &Caller, response: ProduceResponse<'_>, partition: Arc<Partition>) -> Reply {
     let (caller, mut response) = (caller.clone(), response.into_owned());
-    Reply::Later(Box::pin(async move {
+    Reply::Deferred(Box::pin(async move {
         until_polled_again(&caller).await;
-        if let Err(refusal) = partition.write_out() {
-            refuse(&mut response.responses[0].partition_responses[0], refusal);
+        if let Err(error) = partition.write_buffered() {
+            set_error(&mut response.responses[0].partition_responses[0], error);
         }
-        caller.later(&response)
+        caller.encode_delayed(&response)
     }))
 }
 
 /// Replaces a batch's success result with an error.
-fn refuse(answer: &mut PartitionProduceResponse<'_>, refusal: Refusal) {
-    answer.error_code = refusal.code.code();
-    answer.error_message = Some(refusal.message);
-    answer.base_offset = -1;
+fn set_error(result: &mut PartitionProduceResponse<'_>, error: ApiError) {
+    result.error_code = error.code.code();
+    result.error_message = Some(error.message);
+    result.base_offset = -1;
 }
 
 /// Returns the endpoints of the leaders named in the response, which saves the client a Metadata request (KIP-951).
 fn leaders(context: &NodeContext, caller: &Caller, response: &ProduceResponse<'_>) -> Vec<NodeEndpoint<'static>> {
-    let answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    let named = answers.map(|answer| answer.current_leader.leader_id).filter(|leader| *leader >= 0).collect();
-    let endpoints = context.endpoints_of(caller.listener(), &named).into_iter();
+    let results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let named = results.map(|result| result.current_leader.leader_id).filter(|leader| *leader >= 0).collect();
+    let endpoints = context.broker_endpoints(caller.listener(), &named).into_iter();
     endpoints
         .map(|endpoint| NodeEndpoint {
             node_id: endpoint.node.0,
@@ -197,56 +205,56 @@ fn leaders(context: &NodeContext, caller: &Caller, response: &ProduceResponse<'_
         .collect()
 }
 
-fn answer(
+fn respond(
     manager: &Arc<ReplicaManager>,
     caller: &Caller,
     request: &ProduceRequest<'_>,
     response: ProduceResponse<'_>,
     pending: Vec<PendingAck>,
-    failed: Option<Refusal>,
+    failed: Option<ApiError>,
 ) -> Reply {
     if request.acks == 0 {
         // The only way to report an error to an acks=0 producer is to close the connection, which makes it refresh its
         // metadata.
         return match failed {
-            Some(refusal) => Reply::Close(format!("Produce request with acks=0 failed: {refusal}")),
-            None => Reply::Nothing,
+            Some(error) => Reply::Close(format!("Produce request with acks=0 failed: {error}")),
+            None => Reply::NoResponse,
         };
     }
     if pending.is_empty() {
-        return caller.now(&response);
+        return caller.reply_now(&response);
     }
     let deadline = manager.context.clock.monotonic().plus_millis(i64::from(request.timeout_ms));
     let (manager, caller) = (Arc::clone(manager), caller.clone());
     let mut response = response.into_owned();
-    let (signal, mut refused) = (Arc::new(Signal::default()), Vec::new());
-    let open = join(pending, &signal, &mut refused);
-    Reply::Later(Box::pin(async move {
-        if open.iter().any(|ack| ack.is_queued) {
+    let (signal, mut rejected) = (Arc::new(Signal::default()), Vec::new());
+    let open = join(pending, &signal, &mut rejected);
+    Reply::Deferred(Box::pin(async move {
+        if open.iter().any(|ack| ack.has_earlier_uncommitted) {
             until_polled_again(&caller).await;
         }
         if !signal.is_fulfilled() {
-            wait_for_acks(&manager, caller.timers(), open, &signal, deadline, &mut refused).await;
+            wait_for_acks(&manager, caller.timers(), open, &signal, deadline, &mut rejected).await;
         }
-        for (ack, refusal) in refused {
-            refuse(&mut response.responses[ack.topic].partition_responses[ack.index], refusal);
+        for (ack, error) in rejected {
+            set_error(&mut response.responses[ack.topic].partition_responses[ack.index], error);
         }
-        caller.later(&response)
+        caller.encode_delayed(&response)
     }))
 }
 
 /// Requests one commit for all batches that still need it, and returns those batches. `signal` fires once all of them
-/// may be committed. Batches that never will be are added to `refused` with their error.
-fn join(pending: Vec<PendingAck>, signal: &Arc<Signal>, refused: &mut Vec<(PendingAck, Refusal)>) -> Vec<PendingAck> {
-    signal.expect(pending.len());
+/// may be committed. Batches that never will be are added to `failed` with their error.
+fn join(pending: Vec<PendingAck>, signal: &Arc<Signal>, failed: &mut Vec<(PendingAck, ApiError)>) -> Vec<PendingAck> {
+    signal.wake_after(pending.len());
     let mut group = CommitGroup::default();
     let still_open = |ack: PendingAck| {
-        match ack.partition.wait_committed(ack.awaited, signal, &mut group) {
+        match ack.partition.wait_committed(ack.awaited_records, signal, &mut group) {
             Ok(false) => return Some(ack),
             Ok(true) => {}
-            Err(refusal) => refused.push((ack, refusal)),
+            Err(error) => failed.push((ack, error)),
         }
-        signal.tell();
+        signal.notify_one();
         None
     };
     pending.into_iter().filter_map(still_open).collect()
@@ -262,7 +270,7 @@ async fn until_polled_again(caller: &Caller) {
             return Poll::Ready(());
         }
         // Waking the connection in the middle of a pipeline would prevent it from yielding to other sockets (S16).
-        if !caller.is_followed() {
+        if !caller.has_next_request() {
             cx.waker().wake_by_ref();
         }
         Poll::Pending
@@ -270,76 +278,78 @@ async fn until_polled_again(caller: &Caller) {
     .await;
 }
 
-/// Waits until every batch is committed or `deadline` passes. Adds the uncommitted batches to `refused`.
+/// Waits until every batch is committed or `deadline` passes. Adds the uncommitted batches to `failed`.
 async fn wait_for_acks(
     manager: &ReplicaManager,
     timers: &TimerPool,
     mut open: Vec<PendingAck>,
     signal: &Arc<Signal>,
     deadline: Monotonic,
-    refused: &mut Vec<(PendingAck, Refusal)>,
+    failed: &mut Vec<(PendingAck, ApiError)>,
 ) {
     while !open.is_empty() {
         if !manager.wait(timers, signal, deadline).await {
-            refused.extend(open.into_iter().filter_map(|ack| too_late(ack, signal)));
+            failed.extend(open.into_iter().filter_map(|ack| timeout_error(ack, signal)));
             return;
         }
-        if !signal.take_doubt() {
+        if !signal.take_needs_recheck() {
             return;
         }
-        open = join(open, signal, refused);
+        open = join(open, signal, failed);
     }
 }
 
 /// Returns a timed-out batch with its error, or `None` if it was committed and only other batches of its request were
 /// not.
-fn too_late(ack: PendingAck, signal: &Arc<Signal>) -> Option<(PendingAck, Refusal)> {
-    ack.partition.forget(signal);
-    let refusal = match ack.partition.is_committed(ack.awaited) {
+fn timeout_error(ack: PendingAck, signal: &Arc<Signal>) -> Option<(PendingAck, ApiError)> {
+    ack.partition.unwatch(signal);
+    let error = match ack.partition.is_committed(ack.awaited_records) {
         Ok(true) => return None,
         Ok(false) => {
-            let why =
+            let reason =
                 "the batch was appended but not acknowledged within the request timeout; it may still become visible";
-            Refusal::new(ErrorCode::RequestTimedOut, why)
+            ApiError::new(ErrorCode::RequestTimedOut, reason)
         }
-        Err(refusal) => refusal,
+        Err(error) => error,
     };
-    Some((ack, refusal))
+    Some((ack, error))
 }
 
 /// Returns the low byte of a batch's attributes, or 0 if there is no batch or it has an older format.
-fn attributes(data: &PartitionProduceData<'_>) -> u8 {
+fn batch_attributes(data: &PartitionProduceData<'_>) -> u8 {
     match &data.records {
-        Records::Bytes(bytes) if bytes.get(MAGIC_AT) == Some(&2) => bytes.get(ATTRIBUTES_AT).copied().unwrap_or(0),
+        Records::Bytes(bytes) if bytes.get(MAGIC_OFFSET) == Some(&2) => {
+            bytes.get(ATTRIBUTES_LOW_BYTE_OFFSET).copied().unwrap_or(0)
+        }
         Records::Bytes(_) | Records::Null | Records::Spliced(_) => 0,
     }
 }
 
 /// The reason one partition's batch was not appended.
 struct ProduceError {
-    refusal: Refusal,
+    error: ApiError,
     record_errors: Vec<(u32, String)>,
     log_start_offset: Offset,
     leader: Option<(i32, i32)>,
 }
 
-impl From<Refusal> for ProduceError {
-    fn from(refusal: Refusal) -> Self {
-        Self { refusal, record_errors: Vec::new(), log_start_offset: Offset::NONE, leader: None }
+impl From<ApiError> for ProduceError {
+    fn from(error: ApiError) -> Self {
+        Self { error, record_errors: Vec::new(), log_start_offset: Offset::NONE, leader: None }
     }
 }
 
-fn check_acks(acks: i16) -> Result<(), Refusal> {
+fn check_acks(acks: i16) -> Result<(), ApiError> {
     if (-1..=1).contains(&acks) {
         return Ok(());
     }
-    Err(Refusal::new(ErrorCode::InvalidRequiredAcks, format!("invalid acks={acks}: must be -1 (all), 0 or 1")))
+    Err(ApiError::new(ErrorCode::InvalidRequiredAcks, format!("invalid acks={acks}: must be -1 (all), 0 or 1")))
 }
 
 /// Checks the WRITE permission. This comes first, so that no other error reveals anything about the topic.
-fn authorize_topic(context: &NodeContext, caller: &Caller, topic: &TopicProduceData<'_>) -> Result<(), Refusal> {
-    if caller.version() >= TOPIC_IDS_SINCE {
-        caller.check_topic_id(Operation::Write, &context.quorum.borrowed_image(), topic.topic_id)
+fn authorize_topic(context: &NodeContext, caller: &Caller, topic: &TopicProduceData<'_>) -> Result<(), ApiError> {
+    if caller.version() >= TOPIC_IDS_MIN_VERSION {
+        caller.check_topic_id(Operation::Write, &context.quorum.borrow_image(), topic.topic_id)
     } else {
         caller.check(Operation::Write, Resource::topic(&topic.name))
     }
@@ -351,31 +361,33 @@ fn find_partition(
     topic: &TopicProduceData<'_>,
     index: i32,
 ) -> Result<Arc<Partition>, ProduceError> {
-    let found = match caller.version() >= TOPIC_IDS_SINCE {
+    let found = match caller.version() >= TOPIC_IDS_MIN_VERSION {
         true => manager.partition_by_id(topic.topic_id, index),
         false => manager.partition_by_name(&topic.name, index),
     };
-    let partition = found.map_err(|refusal| {
-        let leader = moved(&refusal).then(|| manager.context.leader_of(topic.topic_id, &topic.name, index)).flatten();
-        ProduceError { leader: leader.map(|(leader, epoch)| (leader.0, epoch.0)), ..ProduceError::from(refusal) }
+    let partition = found.map_err(|error| {
+        let leader = is_leader_change(&error)
+            .then(|| manager.context.partition_leader(topic.topic_id, &topic.name, index))
+            .flatten();
+        ProduceError { leader: leader.map(|(leader, epoch)| (leader.0, epoch.0)), ..ProduceError::from(error) }
     })?;
     if manager.context.is_internal(&partition.tp.topic) && caller.client_id() != ADMIN_CLIENT_ID {
         let message = format!("topic {} is internal: only brokers can write to it", partition.tp.topic);
-        return Err(Refusal::new(ErrorCode::InvalidTopicException, message).into());
+        return Err(ApiError::new(ErrorCode::InvalidTopicException, message).into());
     }
     Ok(partition)
 }
 
-impl From<record::Rejection> for ProduceError {
-    fn from(rejection: record::Rejection) -> Self {
-        let refusal = Refusal::new(rejection.code, rejection.message);
-        Self { record_errors: rejection.record_errors, ..Self::from(refusal) }
+impl From<record::BatchRejection> for ProduceError {
+    fn from(rejection: record::BatchRejection) -> Self {
+        let error = ApiError::new(rejection.code, rejection.message);
+        Self { record_errors: rejection.record_errors, ..Self::from(error) }
     }
 }
 
 struct AppendedBatch {
     partition: Arc<Partition>,
-    written: Written,
+    written: AppendOutcome,
 }
 
 fn append(
@@ -386,15 +398,15 @@ fn append(
     target: Target,
     decompressed_left: &mut usize,
 ) -> Result<AppendedBatch, ProduceError> {
-    let Target { partition, new_transaction: new, unverified, schema_error } = target;
-    debug_assert!(unverified.is_none(), "transactions are verified before the append");
+    let Target { partition, new_transaction: new, unverified_txn, schema_error } = target;
+    debug_assert!(unverified_txn.is_none(), "transactions are verified before the append");
     if let Some(rejection) = schema_error {
         return Err((*rejection).into());
     }
     let bytes = match &data.records {
         Records::Bytes(bytes) if !bytes.is_empty() => bytes,
         _ => {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::InvalidRecord,
                 "each partition in a Produce request must contain one record batch",
             )
@@ -402,22 +414,22 @@ fn append(
         }
     };
     let policy = partition.produce_policy(context.clock.wall());
-    let policy = ProducePolicy { decompressed_total_max: *decompressed_left, ..policy };
+    let policy = ProducePolicy { max_decompressed_batch_bytes: *decompressed_left, ..policy };
     let mut scratch = caller.scratch();
     // Check the producer's codec, not the topic's: an old producer may write to a topic that is stored as zstd.
-    if caller.version() < ZSTD_SINCE && attributes(data) & CODEC_MASK == ZSTD {
-        let why = format!(
-            "zstd requires Produce version {ZSTD_SINCE} or later, but the request uses version {}",
+    if caller.version() < ZSTD_MIN_VERSION && batch_attributes(data) & CODEC_MASK == ZSTD {
+        let reason = format!(
+            "zstd requires Produce version {ZSTD_MIN_VERSION} or later, but the request uses version {}",
             caller.version()
         );
-        return Err(Refusal::new(ErrorCode::UnsupportedCompressionType, why).into());
+        return Err(ApiError::new(ErrorCode::UnsupportedCompressionType, reason).into());
     }
     let validated = record::validate(bytes, &policy, &mut scratch);
-    *decompressed_left = decompressed_left.saturating_sub(scratch.take_decompressed());
-    let batch = validated.map_err(|rejection| rejected(rejection, bytes, &partition))?;
+    *decompressed_left = decompressed_left.saturating_sub(scratch.take_decompressed_bytes());
+    let batch = validated.map_err(|rejection| validation_error(rejection, bytes, &partition))?;
     let is_only_batch = matches!(&request.topic_data[..], [topic] if topic.partition_data.len() == 1);
-    let written = match request.acks == 1 && is_only_batch && caller.expects_more_for(&partition) {
-        true => partition.append_followed(&batch, new, policy.now),
+    let written = match request.acks == 1 && is_only_batch && caller.predicts_repeat_produce(&partition) {
+        true => partition.append_buffered(&batch, new, policy.now),
         false => partition.append_produced(&batch, request.acks, new, policy.now),
     };
     match written {
@@ -430,26 +442,26 @@ fn append(
             partition.traffic.produced_records.add(records);
             Ok(AppendedBatch { partition, written })
         }
-        Err(refusal) => Err(ProduceError {
-            leader: moved(&refusal).then(|| partition.leader()).map(|(leader, epoch)| (leader.0, epoch.0)),
-            log_start_offset: match refusal.code {
+        Err(error) => Err(ProduceError {
+            leader: is_leader_change(&error).then(|| partition.leader()).map(|(leader, epoch)| (leader.0, epoch.0)),
+            log_start_offset: match error.code {
                 ErrorCode::RecordListTooLarge => Offset::NONE,
                 _ => partition.log_start_offset(),
             },
-            ..ProduceError::from(refusal)
+            ..ProduceError::from(error)
         }),
     }
 }
 
 /// Returns whether the error means that the leader has changed, so the response should include the current leader
 /// (KIP-951).
-fn moved(refusal: &Refusal) -> bool {
-    matches!(refusal.code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
+fn is_leader_change(error: &ApiError) -> bool {
+    matches!(error.code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
 }
 
 /// Converts a validation failure. As in Kafka, the log start offset is included for invalid records, but not for bytes
 /// that are not a valid batch.
-fn rejected(rejection: record::Rejection, bytes: &[u8], partition: &Partition) -> ProduceError {
+fn validation_error(rejection: record::BatchRejection, bytes: &[u8], partition: &Partition) -> ProduceError {
     let is_one_batch = record::BatchHeader::parse(bytes).is_ok_and(|header| header.size == bytes.len());
     let about_records =
         is_one_batch && !matches!(rejection.code, ErrorCode::CorruptMessage | ErrorCode::MessageTooLarge);
@@ -459,7 +471,7 @@ fn rejected(rejection: record::Rejection, bytes: &[u8], partition: &Partition) -
     }
 }
 
-fn appended_response(index: i32, Written { appended, .. }: &Written) -> PartitionProduceResponse<'static> {
+fn appended_response(index: i32, AppendOutcome { appended, .. }: &AppendOutcome) -> PartitionProduceResponse<'static> {
     PartitionProduceResponse {
         index,
         base_offset: appended.first_offset.0,
@@ -476,14 +488,15 @@ impl ProduceError {
             batch_index_error_message: Some(Cow::Owned(message)),
             ..BatchIndexAndErrorMessage::default()
         });
-        let (leader_id, leader_epoch) = self.leader.filter(|_| version >= LEADERS_SINCE).unwrap_or((-1, -1));
+        let (leader_id, leader_epoch) =
+            self.leader.filter(|_| version >= CURRENT_LEADER_MIN_VERSION).unwrap_or((-1, -1));
         PartitionProduceResponse {
             index,
-            error_code: self.refusal.code.code(),
+            error_code: self.error.code.code(),
             base_offset: -1,
             log_start_offset: self.log_start_offset.0,
             record_errors: record_errors.collect(),
-            error_message: Some(self.refusal.message),
+            error_message: Some(self.error.message),
             current_leader: LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() },
             ..PartitionProduceResponse::default()
         }

@@ -1,6 +1,6 @@
 //! CreatePartitions (KIP-195): increases a topic's partition count. It can never decrease.
 
-use crate::api::ask_controller_for_rest;
+use crate::api::forward_remaining;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -15,18 +15,18 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Creat
     let mut denied = Vec::new();
     request.topics.retain(|topic| match caller.check(Operation::Alter, Resource::topic(&topic.name)) {
         Ok(()) => true,
-        Err(refusal) => {
+        Err(error) => {
             denied.push(CreatePartitionsTopicResult {
                 name: Cow::Owned(topic.name.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message),
+                error_code: error.code.code(),
+                error_message: Some(error.message),
                 ..CreatePartitionsTopicResult::default()
             });
             false
         }
     });
     let (timeout_ms, is_left) = (request.timeout_ms, denied.is_empty() || !request.topics.is_empty());
-    ask_controller_for_rest(context, caller, timeout_ms, (request, is_left), |_, response| {
+    forward_remaining(context, caller, timeout_ms, (request, is_left), |_, response| {
         response.results.extend(denied);
     })
 }

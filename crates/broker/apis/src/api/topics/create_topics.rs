@@ -1,6 +1,6 @@
 //! CreateTopics (KIP-4, KIP-195, KIP-525), and the automatic topic creation triggered by Metadata.
 
-use crate::api::ask_controller_for_rest;
+use crate::api::forward_remaining;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -9,26 +9,26 @@ use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequ
 use protocol::messages::create_topics_response::CreatableTopicResult;
 use std::borrow::Cow;
 use std::sync::Arc;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: CreateTopicsRequest<'_>) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
-    request.topics.retain(|topic| match may_create(caller, &topic.name) {
+    request.topics.retain(|topic| match authorize_create(caller, &topic.name) {
         Ok(()) => true,
-        Err(refusal) => {
+        Err(error) => {
             denied.push(CreatableTopicResult {
                 name: Cow::Owned(topic.name.to_string()),
-                error_code: refusal.code.code(),
-                error_message: Some(refusal.message),
+                error_code: error.code.code(),
+                error_message: Some(error.message),
                 ..CreatableTopicResult::default()
             });
             false
         }
     });
     let (timeout_ms, is_left) = (request.timeout_ms, denied.is_empty() || !request.topics.is_empty());
-    ask_controller_for_rest(context, caller, timeout_ms, (request, is_left), |caller, response| {
-        response.topics.iter_mut().for_each(|topic| hide_configs(caller, topic));
+    forward_remaining(context, caller, timeout_ms, (request, is_left), |caller, response| {
+        response.topics.iter_mut().for_each(|topic| redact_configs(caller, topic));
         response.topics.extend(denied);
     })
 }
@@ -37,34 +37,39 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Creat
 ///
 /// # Errors
 /// TOPIC_AUTHORIZATION_FAILED.
-pub(crate) fn may_create(caller: &Caller, topic: &str) -> Result<(), Refusal> {
-    if caller.may(Operation::Create, Resource::CLUSTER) {
+pub(crate) fn authorize_create(caller: &Caller, topic: &str) -> Result<(), ApiError> {
+    if caller.is_authorized(Operation::Create, Resource::CLUSTER) {
         return Ok(());
     }
     caller.check(Operation::Create, Resource::topic(topic))
 }
 
 /// Removes a new topic's configs from the result unless the caller may describe them (KIP-525).
-fn hide_configs(caller: &Caller, topic: &mut CreatableTopicResult<'static>) {
-    let is_made = topic.error_code == ErrorCode::None.code();
-    if is_made && !caller.may(Operation::DescribeConfigs, Resource::topic(&topic.name)) {
+fn redact_configs(caller: &Caller, topic: &mut CreatableTopicResult<'static>) {
+    let is_created = topic.error_code == ErrorCode::None.code();
+    if is_created && !caller.is_authorized(Operation::DescribeConfigs, Resource::topic(&topic.name)) {
         topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
         (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, Some(Vec::new()));
     }
 }
 
 /// The result of automatically creating a topic.
-pub(crate) struct AutoCreated {
+pub(crate) struct AutoCreateResult {
     pub name: String,
     pub code: ErrorCode,
 }
 
 /// Creates the topics that a Metadata request found missing, with the partition count and replication factor from this
 /// broker's properties file. Where it sets none, the controller's defaults apply.
-pub(crate) async fn create_missing(context: &Arc<NodeContext>, caller: &Caller, names: &[String]) -> Vec<AutoCreated> {
-    let (names, denied): (Vec<&String>, Vec<&String>) = names.iter().partition(|name| may_create(caller, name).is_ok());
+pub(crate) async fn auto_create_topics(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    names: &[String],
+) -> Vec<AutoCreateResult> {
+    let (names, denied): (Vec<&String>, Vec<&String>) =
+        names.iter().partition(|name| authorize_create(caller, name).is_ok());
     let code = ErrorCode::TopicAuthorizationFailed;
-    let denied: Vec<_> = denied.into_iter().map(|name| AutoCreated { name: name.clone(), code }).collect();
+    let denied: Vec<_> = denied.into_iter().map(|name| AutoCreateResult { name: name.clone(), code }).collect();
     if names.is_empty() {
         return denied;
     }
@@ -77,24 +82,21 @@ pub(crate) async fn create_missing(context: &Arc<NodeContext>, caller: &Caller, 
     });
     let request = CreateTopicsRequest { topics: topics.collect(), ..CreateTopicsRequest::default() };
     let timeout_ms = request.timeout_ms;
-    let created = match crate::api::forwarding::ask_controller(
-        context,
-        caller,
-        timeout_ms,
-        CREATE_TOPICS_VERSION,
-        &request,
-    )
-    .await
-    {
-        Ok(response) => response
-            .topics
-            .iter()
-            .map(|topic| AutoCreated {
-                name: topic.name.to_string(),
-                code: ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError),
-            })
-            .collect::<Vec<_>>(),
-        Err(refusal) => names.iter().map(|name| AutoCreated { name: (*name).clone(), code: refusal.code }).collect(),
-    };
+    let created =
+        match crate::api::forwarding::send_to_controller(context, caller, timeout_ms, CREATE_TOPICS_VERSION, &request)
+            .await
+        {
+            Ok(response) => response
+                .topics
+                .iter()
+                .map(|topic| AutoCreateResult {
+                    name: topic.name.to_string(),
+                    code: ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError),
+                })
+                .collect::<Vec<_>>(),
+            Err(error) => {
+                names.iter().map(|name| AutoCreateResult { name: (*name).clone(), code: error.code }).collect()
+            }
+        };
     created.into_iter().chain(denied).collect()
 }

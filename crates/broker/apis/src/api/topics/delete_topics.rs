@@ -1,6 +1,6 @@
 //! DeleteTopics (KIP-516): by name, or by id since version 6.
 
-use crate::api::ask_controller_for_rest;
+use crate::api::forward_remaining;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::MetadataImage;
@@ -10,14 +10,14 @@ use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::messages::delete_topics_response::DeletableTopicResult;
 use std::borrow::Cow;
 use std::sync::Arc;
-use types::{Refusal, Uuid};
+use types::{ApiError, Uuid};
 
 pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: DeleteTopicsRequest<'_>) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
     // DELETE on the cluster covers all topics. The second call records the decision in the audit log.
-    let may_delete_all =
-        caller.may(Operation::Delete, Resource::CLUSTER) && caller.check(Operation::Delete, Resource::CLUSTER).is_ok();
+    let may_delete_all = caller.is_authorized(Operation::Delete, Resource::CLUSTER)
+        && caller.check(Operation::Delete, Resource::CLUSTER).is_ok();
     if !may_delete_all {
         let image = context.image();
         let mut is_left = |name: Option<&str>, id| match check(caller, &image, name, id) {
@@ -32,7 +32,7 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Delet
     }
     let (timeout_ms, is_empty) = (request.timeout_ms, request.topics.is_empty() && request.topic_names.is_empty());
     let is_left = denied.is_empty() || !is_empty;
-    ask_controller_for_rest(context, caller, timeout_ms, (request, is_left), |_, response| {
+    forward_remaining(context, caller, timeout_ms, (request, is_left), |_, response| {
         response.responses.extend(denied);
     })
 }
@@ -51,19 +51,19 @@ fn check(
     };
     // An unknown topic ID is reported by the controller.
     let Some(name) = name.or(topic.map(|topic| &**topic.name())) else { return Ok(()) };
-    let denied = |refusal: Refusal, name: Option<&str>| {
+    let denied = |error: ApiError, name: Option<&str>| {
         Box::new(DeletableTopicResult {
             name: name.map(|name| Cow::Owned(name.to_owned())),
             topic_id,
-            error_code: refusal.code.code(),
-            error_message: Some(refusal.message),
+            error_code: error.code.code(),
+            error_message: Some(error.message),
             ..DeletableTopicResult::default()
         })
     };
     let by_name = Some(name).filter(|_| topic_id == Uuid::ZERO);
-    caller.check(Operation::Describe, Resource::topic(name)).map_err(|refusal| denied(refusal, by_name))?;
+    caller.check(Operation::Describe, Resource::topic(name)).map_err(|error| denied(error, by_name))?;
     if topic.is_none() {
         return Ok(());
     }
-    caller.check(Operation::Delete, Resource::topic(name)).map_err(|refusal| denied(refusal, Some(name)))
+    caller.check(Operation::Delete, Resource::topic(name)).map_err(|error| denied(error, Some(name)))
 }

@@ -2,7 +2,7 @@
 
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::liveness::{has_others, once_settled};
+use crate::request::liveness::{has_other_brokers, reply_after_probes};
 use authorizer::{Operation, Resource};
 use metadata::{MetadataImage, PartitionRegistration, TopicImage};
 use network::Reply;
@@ -17,14 +17,14 @@ use std::sync::Arc;
 use types::ErrorCode;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: DescribeTopicPartitionsRequest<'_>) -> Reply {
-    if !has_others(broker) {
-        return answer(broker, caller, &request);
+    if !has_other_brokers(broker) {
+        return build_reply(broker, caller, &request);
     }
     let request = request.into_owned();
-    once_settled(broker, caller, move |broker, caller| answer(broker, caller, &request))
+    reply_after_probes(broker, caller, move |broker, caller| build_reply(broker, caller, &request))
 }
 
-fn answer(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitionsRequest<'_>) -> Reply {
+fn build_reply(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitionsRequest<'_>) -> Reply {
     let image = broker.context.image();
     let from = request.cursor.as_ref().map_or((String::new(), 0), |c| (c.topic_name.to_string(), c.partition_index));
     let all: BTreeSet<String> = if request.topics.is_empty() {
@@ -36,15 +36,15 @@ fn answer(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitionsReq
     let is_named = !request.topics.is_empty();
     let (all, denied): (BTreeSet<String>, BTreeSet<String>) = all.into_iter().partition(|name| match is_named {
         true => caller.check(Operation::Describe, Resource::topic(name)).is_ok(),
-        false => caller.may(Operation::Describe, Resource::topic(name)),
+        false => caller.is_authorized(Operation::Describe, Resource::topic(name)),
     });
     if from.1 < 0 || (request.cursor.is_some() && !request.topics.is_empty() && !all.contains(&from.0)) {
-        return caller.now(&bad_cursor(request));
+        return caller.reply_now(&invalid_cursor_response(request));
     }
     let limit =
         request.response_partition_limit.clamp(1, broker.context.config.max_request_partition_size_limit.max(1));
     let mut page =
-        Page { left: usize::try_from(limit).unwrap_or(1), response: DescribeTopicPartitionsResponse::default() };
+        Page { remaining: usize::try_from(limit).unwrap_or(1), response: DescribeTopicPartitionsResponse::default() };
     for name in all.range(from.0.clone()..) {
         let first = if *name == from.0 { from.1 } else { 0 };
         if page.is_full(name, first) {
@@ -73,12 +73,12 @@ fn answer(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitionsReq
         let name = topic.name.as_deref().unwrap_or_default();
         topic.topic_authorized_operations = caller.operations(Resource::topic(name));
     }
-    caller.now(&page.response)
+    caller.reply_now(&page.response)
 }
 
 /// Returns the response for a cursor that does not point to a partition of a requested topic: an error for each topic,
 /// in request order.
-fn bad_cursor<'a>(request: &'a DescribeTopicPartitionsRequest<'_>) -> DescribeTopicPartitionsResponse<'a> {
+fn invalid_cursor_response<'a>(request: &'a DescribeTopicPartitionsRequest<'_>) -> DescribeTopicPartitionsResponse<'a> {
     let topics = request.topics.iter().map(|topic| DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
         name: Some(Cow::Borrowed(&*topic.name)),
@@ -88,17 +88,17 @@ fn bad_cursor<'a>(request: &'a DescribeTopicPartitionsRequest<'_>) -> DescribeTo
 }
 
 struct Page {
-    left: usize,
+    remaining: usize,
     response: DescribeTopicPartitionsResponse<'static>,
 }
 
 impl Page {
     fn is_full(&mut self, name: &str, partition_index: i32) -> bool {
-        if self.left == 0 {
+        if self.remaining == 0 {
             self.response.next_cursor =
                 Some(Cursor { topic_name: Cow::Owned(name.to_owned()), partition_index, ..Cursor::default() });
         }
-        self.left == 0
+        self.remaining == 0
     }
 
     fn add_unknown(&mut self, name: &str) {
@@ -121,12 +121,12 @@ impl Page {
                 break;
             }
             partitions.push(describe(image, index, partition));
-            self.left -= 1;
+            self.remaining -= 1;
         }
         self.response.topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(Cow::Owned(topic.name().to_string())),
             topic_id: topic.id(),
-            is_internal: broker.context.is_told_internal(topic.name()),
+            is_internal: broker.context.is_reported_internal(topic.name()),
             partitions,
             ..DescribeTopicPartitionsResponseTopic::default()
         });

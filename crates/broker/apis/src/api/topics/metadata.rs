@@ -1,11 +1,11 @@
 //! Metadata: the brokers, topics and partitions as seen by this listener's clients. Creates missing topics if both the
 //! node and the client allow it.
 
-use super::create_topics::AutoCreated;
+use super::create_topics::AutoCreateResult;
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::departed::is_librdkafka;
-use crate::request::liveness::{has_others, once_settled};
+use crate::request::liveness::{has_other_brokers, reply_after_probes};
+use crate::request::recently_fenced::is_librdkafka;
 use ::metadata::{MetadataImage, PartitionRegistration, TopicImage};
 use authorizer::{Operation, Resource};
 use network::{ClientSoftware, Reply};
@@ -19,8 +19,8 @@ use std::sync::Arc;
 use types::{ErrorCode, Uuid};
 
 /// The topics that the client requested.
-enum Asked {
-    Everything,
+enum RequestedTopics {
+    All,
     Names(BTreeSet<String>),
     Ids(BTreeSet<Uuid>),
 }
@@ -28,9 +28,9 @@ enum Asked {
 /// The brokers that a response lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Listed {
-    Serving,
-    /// Unfenced brokers and recently fenced ones: see [`crate::request::departed`].
-    DepartedToo,
+    Unfenced,
+    /// Unfenced brokers and recently fenced ones: see [`crate::request::recently_fenced`].
+    WithRecentlyFenced,
 }
 
 pub(crate) fn handle(
@@ -42,36 +42,38 @@ pub(crate) fn handle(
     // Producers and consumers name their topics. Other requests get only unfenced brokers.
     let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let listed =
-        if names_topics && software.is_some_and(is_librdkafka) { Listed::DepartedToo } else { Listed::Serving };
-    if !has_others(broker) {
-        return answer(broker, caller, &request, listed);
+        if names_topics && software.is_some_and(is_librdkafka) { Listed::WithRecentlyFenced } else { Listed::Unfenced };
+    if !has_other_brokers(broker) {
+        return build_reply(broker, caller, &request, listed);
     }
     let request = request.into_owned();
-    once_settled(broker, caller, move |broker, caller| answer(broker, caller, &request, listed))
+    reply_after_probes(broker, caller, move |broker, caller| build_reply(broker, caller, &request, listed))
 }
 
-fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>, listed: Listed) -> Reply {
-    if let Err(reason) = crate::api::check_named(request.topics.as_ref().map_or(0, Vec::len)) {
+fn build_reply(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>, listed: Listed) -> Reply {
+    if let Err(reason) = crate::api::check_item_count(request.topics.as_ref().map_or(0, Vec::len)) {
         return Reply::Close(reason.into());
     }
-    let Some(mut asked) = asked(caller.version(), request) else { return caller.now(&ids_refused(request)) };
+    let Some(mut requested) = requested_topics(caller.version(), request) else {
+        return caller.reply_now(&topic_ids_unsupported(request));
+    };
     let listener = caller.listener().to_owned();
     let image = broker.context.image();
-    let denied = denied(caller, &image, &mut asked);
-    let missing = missing_names(&image, &asked);
+    let denied = remove_unauthorized(caller, &image, &mut requested);
+    let missing = missing_topics(&image, &requested);
     if missing.is_empty() || !request.allow_auto_topic_creation || !broker.context.config.auto_create_topics_enable {
-        let mut answer = response(broker, &image, caller.version(), &asked, &listener, listed, &[]);
-        add_rights(caller, request.into(), &mut answer, denied);
-        return caller.now(&answer);
+        let mut resp = response(broker, &image, caller.version(), &requested, &listener, listed, &[]);
+        add_authorized_operations(caller, request.into(), &mut resp, denied);
+        return caller.reply_now(&resp);
     }
     let (broker, caller) = (Arc::clone(broker), caller.clone());
-    let wanted = IncludeAuthorizedOps::from(request);
-    Reply::Later(Box::pin(async move {
-        let created = super::create_topics::create_missing(&broker.context, &caller, &missing).await;
-        let mut answer =
-            response(&broker, &broker.context.image(), caller.version(), &asked, &listener, listed, &created);
-        add_rights(&caller, wanted, &mut answer, denied);
-        caller.later(&answer)
+    let include_ops = IncludeAuthorizedOps::from(request);
+    Reply::Deferred(Box::pin(async move {
+        let created = super::create_topics::auto_create_topics(&broker.context, &caller, &missing).await;
+        let mut resp =
+            response(&broker, &broker.context.image(), caller.version(), &requested, &listener, listed, &created);
+        add_authorized_operations(&caller, include_ops, &mut resp, denied);
+        caller.encode_delayed(&resp)
     }))
 }
 
@@ -90,60 +92,64 @@ impl From<&MetadataRequest<'_>> for IncludeAuthorizedOps {
     }
 }
 
-fn add_rights(
+fn add_authorized_operations(
     caller: &Caller,
-    wanted: IncludeAuthorizedOps,
-    answer: &mut MetadataResponse<'static>,
+    include_ops: IncludeAuthorizedOps,
+    resp: &mut MetadataResponse<'static>,
     denied: Vec<MetadataResponseTopic<'static>>,
 ) {
-    if wanted.cluster {
-        answer.cluster_authorized_operations = caller.cluster_operations();
+    if include_ops.cluster {
+        resp.cluster_authorized_operations = caller.cluster_operations();
     }
-    if wanted.topics {
-        for topic in &mut answer.topics {
+    if include_ops.topics {
+        for topic in &mut resp.topics {
             let is_denied = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
             if let Some(name) = topic.name.as_ref().filter(|_| !is_denied) {
                 topic.topic_authorized_operations = caller.operations(Resource::topic(name));
             }
         }
     }
-    answer.topics.extend(denied);
+    resp.topics.extend(denied);
 }
 
 /// Removes the topics that the caller may not describe. Returns an error for each that it requested explicitly, which
 /// reveals neither whether the topic exists nor the name behind its ID.
-fn denied(caller: &Caller, image: &MetadataImage, asked: &mut Asked) -> Vec<MetadataResponseTopic<'static>> {
-    if !caller.is_judged() {
+fn remove_unauthorized(
+    caller: &Caller,
+    image: &MetadataImage,
+    requested: &mut RequestedTopics,
+) -> Vec<MetadataResponseTopic<'static>> {
+    if !caller.has_authorizer() {
         return Vec::new();
     }
-    let refused = |name: Option<String>, topic_id| MetadataResponseTopic {
+    let denied_topic = |name: Option<String>, topic_id| MetadataResponseTopic {
         error_code: ErrorCode::TopicAuthorizationFailed.code(),
         is_internal: name.as_deref().is_some_and(::metadata::is_internal_topic),
         name: name.map(Cow::Owned),
         topic_id,
         ..MetadataResponseTopic::default()
     };
-    match asked {
-        Asked::Everything => {
+    match requested {
+        RequestedTopics::All => {
             let all = image.topics().iter();
-            let seen = all.filter(|topic| caller.may(Operation::Describe, Resource::topic(topic.name())));
-            *asked = Asked::Names(seen.map(|topic| topic.name().to_string()).collect());
+            let seen = all.filter(|topic| caller.is_authorized(Operation::Describe, Resource::topic(topic.name())));
+            *requested = RequestedTopics::Names(seen.map(|topic| topic.name().to_string()).collect());
             Vec::new()
         }
-        Asked::Names(names) => {
+        RequestedTopics::Names(names) => {
             let is_denied = |name: &String| caller.check(Operation::Describe, Resource::topic(name)).is_err();
-            names.extract_if(.., is_denied).map(|name| refused(Some(name), Uuid::ZERO)).collect()
+            names.extract_if(.., is_denied).map(|name| denied_topic(Some(name), Uuid::ZERO)).collect()
         }
-        Asked::Ids(ids) => {
+        RequestedTopics::Ids(ids) => {
             let is_denied = |id: &Uuid| caller.check_topic_id(Operation::Describe, image, *id).is_err();
-            ids.extract_if(.., is_denied).map(|id| refused(None, id)).collect()
+            ids.extract_if(.., is_denied).map(|id| denied_topic(None, id)).collect()
         }
     }
 }
 
 /// Rejects a lookup by topic ID in versions 10 and 11, which have the field although no broker supported it yet. The
 /// response contains only the topic errors.
-fn ids_refused(request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
+fn topic_ids_unsupported(request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
     let topics = request.topics.iter().flatten().map(|topic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
         name: Some(Cow::Owned(topic.name.as_deref().unwrap_or_default().to_owned())),
@@ -154,25 +160,27 @@ fn ids_refused(request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
 }
 
 /// Returns the requested topics, or `None` if one is requested by ID in a version before 12.
-fn asked(version: i16, request: &MetadataRequest<'_>) -> Option<Asked> {
-    let Some(topics) = &request.topics else { return Some(Asked::Everything) };
+fn requested_topics(version: i16, request: &MetadataRequest<'_>) -> Option<RequestedTopics> {
+    let Some(topics) = &request.topics else { return Some(RequestedTopics::All) };
     if version == 0 && topics.is_empty() {
-        return Some(Asked::Everything);
+        return Some(RequestedTopics::All);
     }
     let ids: BTreeSet<Uuid> = topics.iter().map(|topic| topic.topic_id).filter(|id| *id != Uuid::ZERO).collect();
     if version < 12 && (!ids.is_empty() || topics.iter().any(|topic| topic.name.is_none())) {
         return None;
     }
     if !ids.is_empty() {
-        return Some(Asked::Ids(ids));
+        return Some(RequestedTopics::Ids(ids));
     }
-    Some(Asked::Names(topics.iter().filter_map(|topic| topic.name.as_deref()).map(str::to_owned).collect()))
+    Some(RequestedTopics::Names(topics.iter().filter_map(|topic| topic.name.as_deref()).map(str::to_owned).collect()))
 }
 
-fn missing_names(image: &MetadataImage, asked: &Asked) -> Vec<String> {
-    match asked {
-        Asked::Names(names) => names.iter().filter(|name| image.topics().by_name(name).is_none()).cloned().collect(),
-        Asked::Everything | Asked::Ids(_) => Vec::new(),
+fn missing_topics(image: &MetadataImage, requested: &RequestedTopics) -> Vec<String> {
+    match requested {
+        RequestedTopics::Names(names) => {
+            names.iter().filter(|name| image.topics().by_name(name).is_none()).cloned().collect()
+        }
+        RequestedTopics::All | RequestedTopics::Ids(_) => Vec::new(),
     }
 }
 
@@ -180,27 +188,29 @@ fn response(
     broker: &Broker,
     image: &MetadataImage,
     version: i16,
-    asked: &Asked,
+    requested: &RequestedTopics,
     listener: &str,
     listed: Listed,
-    created: &[AutoCreated],
+    created: &[AutoCreateResult],
 ) -> MetadataResponse<'static> {
     let created: BTreeMap<&str, ErrorCode> = created.iter().map(|topic| (&*topic.name, topic.code)).collect();
-    let topics = match asked {
-        Asked::Everything => {
-            image.topics().iter().map(|topic| known(broker, image, version, listener, topic)).collect()
-        }
-        Asked::Ids(ids) => ids
+    let topics = match requested {
+        RequestedTopics::All => image
+            .topics()
+            .iter()
+            .map(|topic| existing_topic_metadata(broker, image, version, listener, topic))
+            .collect(),
+        RequestedTopics::Ids(ids) => ids
             .iter()
             .map(|id| match image.topics().by_id(*id) {
-                Some(topic) => known(broker, image, version, listener, topic),
+                Some(topic) => existing_topic_metadata(broker, image, version, listener, topic),
                 None => unknown_id(*id),
             })
             .collect(),
-        Asked::Names(names) => names
+        RequestedTopics::Names(names) => names
             .iter()
             .map(|name| match image.topics().by_name(name) {
-                Some(topic) => known(broker, image, version, listener, topic),
+                Some(topic) => existing_topic_metadata(broker, image, version, listener, topic),
                 None => unknown_name(name, created.get(&**name).copied()),
             })
             .collect(),
@@ -208,9 +218,9 @@ fn response(
     MetadataResponse {
         brokers: broker
             .context
-            .endpoints(image, listener, listed == Listed::DepartedToo)
+            .endpoints(image, listener, listed == Listed::WithRecentlyFenced)
             .into_iter()
-            .filter(|endpoint| !endpoint.fenced || broker.departed.is_listed(endpoint.node))
+            .filter(|endpoint| !endpoint.fenced || broker.recently_fenced.is_listed(endpoint.node))
             .map(|endpoint| MetadataResponseBroker {
                 node_id: endpoint.node.0,
                 host: Cow::Owned(endpoint.host),
@@ -240,7 +250,7 @@ fn unknown_name(name: &str, created: Option<ErrorCode>) -> MetadataResponseTopic
     let code = match created {
         // Created, but not in this image yet. The client will retry.
         Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => ErrorCode::LeaderNotAvailable,
-        Some(refused) => refused,
+        Some(denied_topic) => denied_topic,
         None if ::metadata::check_topic_name(name).is_err() => ErrorCode::InvalidTopicException,
         None => ErrorCode::UnknownTopicOrPartition,
     };
@@ -252,7 +262,7 @@ fn unknown_name(name: &str, created: Option<ErrorCode>) -> MetadataResponseTopic
     }
 }
 
-fn known(
+fn existing_topic_metadata(
     broker: &Broker,
     image: &MetadataImage,
     version: i16,
@@ -264,7 +274,7 @@ fn known(
     MetadataResponseTopic {
         name: Some(Cow::Owned(topic.name().to_string())),
         topic_id: topic.id(),
-        is_internal: broker.context.is_told_internal(topic.name()),
+        is_internal: broker.context.is_reported_internal(topic.name()),
         partitions: partitions.collect(),
         ..MetadataResponseTopic::default()
     }

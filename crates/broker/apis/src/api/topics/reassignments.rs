@@ -12,7 +12,7 @@ pub(crate) fn alter(
     caller: &Caller,
     request: AlterPartitionReassignmentsRequest<'_>,
 ) -> Reply {
-    super::ask_to_move(context, caller, request.timeout_ms, request.into_owned())
+    super::forward_move_request(context, caller, request.timeout_ms, request.into_owned())
 }
 
 pub(crate) fn list(
@@ -20,5 +20,5 @@ pub(crate) fn list(
     caller: &Caller,
     request: ListPartitionReassignmentsRequest<'_>,
 ) -> Reply {
-    super::ask_to_move(context, caller, request.timeout_ms, request.into_owned())
+    super::forward_move_request(context, caller, request.timeout_ms, request.into_owned())
 }

@@ -1,6 +1,6 @@
 //! DescribeTransactions and ListTransactions (KIP-664, KIP-994, KIP-1152).
 
-use super::{ask, check_id, mismatch};
+use super::{check_id, run_on_shard, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
@@ -12,7 +12,7 @@ use protocol::messages::list_transactions_response::{self as listed, ListTransac
 use std::borrow::Cow;
 use std::sync::Arc;
 use txn_coordinator::{Entry, Filter, State, TransactionalId};
-use types::{ErrorCode, ProducerId, Refusal};
+use types::{ApiError, ErrorCode, ProducerId};
 
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
@@ -21,41 +21,45 @@ pub(crate) fn handle(
 ) -> Reply {
     let ids: Vec<String> = request.transactional_ids.iter().map(ToString::to_string).collect();
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
-    Reply::Later(Box::pin(async move {
+    Reply::Deferred(Box::pin(async move {
         let mut transaction_states = Vec::with_capacity(ids.len());
         for id in ids {
             let found = match caller.check(Operation::Describe, Resource::transactional_id(&id)) {
                 Ok(()) => describe(&coordinators, &id).await,
-                Err(refusal) => Err(refusal),
+                Err(error) => Err(error),
             };
             let state = match found {
-                Ok(entry) => state_of(&caller, id, &entry),
-                Err(refusal) => TransactionState {
+                Ok(entry) => to_transaction_state(&caller, id, &entry),
+                Err(error) => TransactionState {
                     transactional_id: Cow::Owned(id),
-                    error_code: refusal.code.code(),
+                    error_code: error.code.code(),
                     ..TransactionState::default()
                 },
             };
             transaction_states.push(state);
         }
-        caller.later(&DescribeTransactionsResponse { transaction_states, ..DescribeTransactionsResponse::default() })
+        caller.encode_delayed(&DescribeTransactionsResponse {
+            transaction_states,
+            ..DescribeTransactionsResponse::default()
+        })
     }))
 }
 
-async fn describe(coordinators: &Coordinators, id: &str) -> Result<Entry, Refusal> {
+async fn describe(coordinators: &Coordinators, id: &str) -> Result<Entry, ApiError> {
     check_id(id)?;
-    match ask(coordinators, id, |all, _, ticket, effects| all.describe(ticket, id, effects)).await? {
-        txn_coordinator::Reply::Described(Some(entry)) => Ok(*entry),
-        txn_coordinator::Reply::Described(None) => {
-            Err(Refusal::new(ErrorCode::TransactionalIdNotFound, "transactional ID not found"))
+    match run_on_shard(coordinators, id, |all, _, ticket, effects| all.describe(ticket, id, effects)).await? {
+        txn_coordinator::TxnReply::Described(Some(entry)) => Ok(*entry),
+        txn_coordinator::TxnReply::Described(None) => {
+            Err(ApiError::new(ErrorCode::TransactionalIdNotFound, "transactional ID not found"))
         }
-        _ => Err(mismatch()),
+        _ => Err(unexpected_reply_error()),
     }
 }
 
 /// Describes the transaction, omitting the topics that the caller may not describe.
-fn state_of(caller: &Caller, id: String, entry: &Entry) -> TransactionState<'static> {
-    let topics = entry.partitions.iter().filter(|(topic, _)| caller.may(Operation::Describe, Resource::topic(topic)));
+fn to_transaction_state(caller: &Caller, id: String, entry: &Entry) -> TransactionState<'static> {
+    let topics =
+        entry.partitions.iter().filter(|(topic, _)| caller.is_authorized(Operation::Describe, Resource::topic(topic)));
     let topics = topics.map(|(topic, partitions)| TopicData {
         topic: Cow::Owned(topic.to_string()),
         partitions: partitions.iter().copied().collect(),
@@ -65,7 +69,7 @@ fn state_of(caller: &Caller, id: String, entry: &Entry) -> TransactionState<'sta
         transactional_id: Cow::Owned(id),
         transaction_state: Cow::Borrowed(entry.state.name()),
         transaction_timeout_ms: entry.timeout_ms,
-        transaction_start_time_ms: entry.started.0,
+        transaction_start_time_ms: entry.started_at.0,
         producer_id: entry.producer.0.0,
         producer_epoch: entry.producer.1.0,
         topics: topics.collect(),
@@ -81,11 +85,11 @@ pub(crate) fn handle_list(
 ) -> Reply {
     let pattern = match request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
         None => None,
-        Some(pattern) => match group_coordinator::compile_names(pattern) {
+        Some(pattern) => match group_coordinator::compile_anchored(pattern) {
             Ok(pattern) => Some(pattern),
-            Err(why) => {
-                let why = format!("the pattern of transactional ids is no regular expression: {why}");
-                return caller.refuse(request, &Refusal::new(ErrorCode::InvalidRegularExpression, why));
+            Err(reason) => {
+                let reason = format!("the pattern of transactional ids is no regular expression: {reason}");
+                return caller.reply_error(request, &ApiError::new(ErrorCode::InvalidRegularExpression, reason));
             }
         },
     };
@@ -98,40 +102,40 @@ pub(crate) fn handle_list(
     let filter = Filter {
         states: states.into_iter().filter_map(|(state, _)| state).collect(),
         producers: request.producer_id_filters.iter().copied().map(ProducerId).collect(),
-        open_for_ms: Some(request.duration_filter).filter(|ms| *ms >= 0),
+        min_duration_ms: Some(request.duration_filter).filter(|ms| *ms >= 0),
     };
     // A filter with only unknown states matches nothing.
     let admits_none = filter.states.is_empty() && !request.state_filters.is_empty();
     let indexes = if admits_none { Vec::new() } else { coordinators.transactions.indexes() };
     let list = |index| {
-        coordinators.transactions.ask(index, |all, now, ticket, effects| all.list(now, ticket, &filter, effects))
+        coordinators.transactions.submit(index, |all, now, ticket, effects| all.list(now, ticket, &filter, effects))
     };
-    let answers: Vec<_> = indexes.into_iter().map(list).collect();
+    let replies: Vec<_> = indexes.into_iter().map(list).collect();
     let caller = caller.clone();
-    Reply::Later(Box::pin(async move {
+    Reply::Deferred(Box::pin(async move {
         let mut response = ListTransactionsResponse { unknown_state_filters, ..ListTransactionsResponse::default() };
-        for answer in answers {
-            let outcome = match answer {
-                Ok(answer) => answer.await.unwrap_or_else(|_| Ok(txn_coordinator::Reply::Listed(Vec::new()))),
-                Err(refusal) => Err(refusal),
+        for reply in replies {
+            let outcome = match reply {
+                Ok(reply) => reply.await.unwrap_or_else(|_| Ok(txn_coordinator::TxnReply::Listed(Vec::new()))),
+                Err(error) => Err(error),
             };
             match outcome {
-                Ok(txn_coordinator::Reply::Listed(all)) => {
-                    let is_seen = |id: &str| caller.may(Operation::Describe, Resource::transactional_id(id));
-                    let is_meant = |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(id));
-                    let admitted = all.into_iter().filter(|(id, ..)| is_meant(id) && is_seen(id));
+                Ok(txn_coordinator::TxnReply::Listed(all)) => {
+                    let is_seen = |id: &str| caller.is_authorized(Operation::Describe, Resource::transactional_id(id));
+                    let matches_pattern = |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(id));
+                    let admitted = all.into_iter().filter(|(id, ..)| matches_pattern(id) && is_seen(id));
                     response.transaction_states.extend(admitted.map(listed_state));
                 }
-                Ok(_) => response.error_code = mismatch().code.code(),
+                Ok(_) => response.error_code = unexpected_reply_error().code.code(),
                 // A shard that has moved is listed by its new coordinator.
-                Err(refusal) if refusal.code == ErrorCode::NotCoordinator => {}
-                Err(refusal) => response.error_code = refusal.code.code(),
+                Err(error) if error.code == ErrorCode::NotCoordinator => {}
+                Err(error) => response.error_code = error.code.code(),
             }
         }
         if response.error_code != 0 {
             response.transaction_states.clear();
         }
-        caller.later(&response)
+        caller.encode_delayed(&response)
     }))
 }
 

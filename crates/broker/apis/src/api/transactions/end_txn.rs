@@ -1,56 +1,56 @@
 //! EndTxn (KIP-98, KIP-890): commits or aborts a transaction.
 
-use super::{FENCED_SINCE, ask_with_spare, check_id, mismatch, understood};
+use super::{PRODUCER_FENCED_MIN_VERSION, check_id, error_for_version, run_with_producer_id, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use coordinator_core::{Outcome, Transaction};
+use coordinator_core::{Transaction, TransactionOutcome};
 use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::end_txn_response::EndTxnResponse;
-use protocol::wire::Refusing;
+use protocol::wire::FromApiError;
 use std::sync::Arc;
 use txn_coordinator::End;
-use types::{ProducerEpoch, ProducerId, Refusal};
+use types::{ApiError, ProducerEpoch, ProducerId};
 
 /// The first version in which the client takes its next epoch from the response.
-const NEXT_EPOCH_SINCE: i16 = 5;
+const EPOCH_BUMP_MIN_VERSION: i16 = 5;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &EndTxnRequest<'_>) -> Reply {
-    if let Err(refusal) = check_id(&request.transactional_id) {
-        return caller.refuse(request, &refusal);
+    if let Err(error) = check_id(&request.transactional_id) {
+        return caller.reply_error(request, &error);
     }
-    if let Err(refusal) = caller.check(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
-        return caller.refuse(request, &refusal);
+    if let Err(error) = caller.check(Operation::Write, Resource::transactional_id(&request.transactional_id)) {
+        return caller.reply_error(request, &error);
     }
     let end = End {
         id: (&*request.transactional_id).into(),
         producer: (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch)),
-        outcome: if request.committed { Outcome::Commit } else { Outcome::Abort },
-        client_version: if caller.version() >= NEXT_EPOCH_SINCE { 2 } else { 0 },
-        spare: None,
+        outcome: if request.committed { TransactionOutcome::Commit } else { TransactionOutcome::Abort },
+        client_version: if caller.version() >= EPOCH_BUMP_MIN_VERSION { 2 } else { 0 },
+        new_producer_id: None,
     };
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
-    Reply::Later(Box::pin(async move {
-        let response = match ended(&coordinators, &end).await {
+    Reply::Deferred(Box::pin(async move {
+        let response = match end_transaction(&coordinators, &end).await {
             Ok((id, epoch)) => {
                 EndTxnResponse { producer_id: id.0, producer_epoch: epoch.0, ..EndTxnResponse::default() }
             }
-            Err(refusal) => {
-                let code = understood(refusal.code, caller.version(), FENCED_SINCE);
-                EndTxnResponse::refusing(&Refusal { code, ..refusal })
+            Err(error) => {
+                let code = error_for_version(error.code, caller.version(), PRODUCER_FENCED_MIN_VERSION);
+                EndTxnResponse::from_error(&ApiError { code, ..error })
             }
         };
-        caller.later(&response)
+        caller.encode_delayed(&response)
     }))
 }
 
-async fn ended(coordinators: &Coordinators, end: &End) -> Result<Transaction, Refusal> {
-    let reply = ask_with_spare(coordinators, &end.id, |transactions, spare, now, ticket, effects| {
-        transactions.end(now, ticket, &End { spare, ..end.clone() }, effects);
+async fn end_transaction(coordinators: &Coordinators, end: &End) -> Result<Transaction, ApiError> {
+    let reply = run_with_producer_id(coordinators, &end.id, |transactions, new_producer_id, now, ticket, effects| {
+        transactions.end(now, ticket, &End { new_producer_id, ..end.clone() }, effects);
     });
     match reply.await? {
-        txn_coordinator::Reply::Producer(producer) => Ok(producer),
-        _ => Err(mismatch()),
+        txn_coordinator::TxnReply::Producer(producer) => Ok(producer),
+        _ => Err(unexpected_reply_error()),
     }
 }

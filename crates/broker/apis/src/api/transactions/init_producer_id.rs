@@ -1,7 +1,7 @@
 //! InitProducerId (KIP-98, KIP-360): assigns a producer ID to an idempotent producer, or to the next producer with a
 //! given transactional ID.
 
-use super::{ask_with_spare, check_id, mismatch, understood};
+use super::{check_id, error_for_version, run_with_producer_id, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource, ResourceType};
 use coordinator_core::Transaction;
@@ -9,51 +9,51 @@ use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::init_producer_id_response::InitProducerIdResponse;
-use protocol::wire::Refusing;
+use protocol::wire::FromApiError;
 use std::sync::Arc;
 use txn_coordinator::Init;
-use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
+use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 
 /// The first version whose clients understand PRODUCER_FENCED.
-const FENCED_SINCE: i16 = 4;
+const PRODUCER_FENCED_MIN_VERSION: i16 = 4;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &InitProducerIdRequest<'_>) -> Reply {
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
-        let why = "producer ID and epoch must both be set or both be omitted (KIP-360)";
-        return caller.refuse(request, &Refusal::new(ErrorCode::InvalidRequest, why));
+        let reason = "producer ID and epoch must both be set or both be omitted (KIP-360)";
+        return caller.reply_error(request, &ApiError::new(ErrorCode::InvalidRequest, reason));
     }
-    if let Err(refusal) = rights(caller, request) {
-        return caller.refuse(request, &refusal);
+    if let Err(error) = authorize(caller, request) {
+        return caller.reply_error(request, &error);
     }
     let transactional = match request.transactional_id.as_deref() {
         Some(id) => match check_id(id) {
             Ok(()) => Some(init(id, request)),
-            Err(refusal) => return caller.refuse(request, &refusal),
+            Err(error) => return caller.reply_error(request, &error),
         },
         None => None,
     };
     if let (None, Some(id)) = (&transactional, coordinators.producer_ids.next_cached()) {
-        return caller.now(&granted((id, ProducerEpoch(0))));
+        return caller.reply_now(&granted((id, ProducerEpoch(0))));
     }
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
-    Reply::Later(Box::pin(async move {
+    Reply::Deferred(Box::pin(async move {
         let producer = match &transactional {
-            Some(init) => producer_of(&coordinators, init).await,
+            Some(init) => init_producer(&coordinators, init).await,
             None => coordinators.next_producer_id().await.map(|id| (id, ProducerEpoch(0))),
         };
-        let response = producer.map(granted).unwrap_or_else(|refusal| {
-            let code = understood(refusal.code, caller.version(), FENCED_SINCE);
-            InitProducerIdResponse::refusing(&Refusal { code, ..refusal })
+        let response = producer.map(granted).unwrap_or_else(|error| {
+            let code = error_for_version(error.code, caller.version(), PRODUCER_FENCED_MIN_VERSION);
+            InitProducerIdResponse::from_error(&ApiError { code, ..error })
         });
-        caller.later(&response)
+        caller.encode_delayed(&response)
     }))
 }
 
 /// Authorizes the request. Without a transactional ID, permission to write to any topic is enough (KIP-679).
-fn rights(caller: &Caller, request: &InitProducerIdRequest<'_>) -> Result<(), Refusal> {
+fn authorize(caller: &Caller, request: &InitProducerIdRequest<'_>) -> Result<(), ApiError> {
     match request.transactional_id.as_deref() {
         Some(id) => caller.check(Operation::Write, Resource::transactional_id(id)),
-        None if caller.may_any(Operation::Write, ResourceType::Topic) => Ok(()),
+        None if caller.is_authorized_for_any(Operation::Write, ResourceType::Topic) => Ok(()),
         None => caller.check(Operation::IdempotentWrite, Resource::CLUSTER),
     }
 }
@@ -63,18 +63,18 @@ fn init(id: &str, request: &InitProducerIdRequest<'_>) -> Init {
     Init {
         id: id.into(),
         timeout_ms: request.transaction_timeout_ms,
-        known: (request.producer_id >= 0).then_some(known),
-        spare: None,
+        current_producer: (request.producer_id >= 0).then_some(known),
+        new_producer_id: None,
     }
 }
 
-async fn producer_of(coordinators: &Coordinators, init: &Init) -> Result<Transaction, Refusal> {
-    let reply = ask_with_spare(coordinators, &init.id, |transactions, spare, now, ticket, effects| {
-        transactions.init(now, ticket, Init { spare, ..init.clone() }, effects);
+async fn init_producer(coordinators: &Coordinators, init: &Init) -> Result<Transaction, ApiError> {
+    let reply = run_with_producer_id(coordinators, &init.id, |transactions, new_producer_id, now, ticket, effects| {
+        transactions.init(now, ticket, Init { new_producer_id, ..init.clone() }, effects);
     });
     match reply.await? {
-        txn_coordinator::Reply::Producer(producer) => Ok(producer),
-        _ => Err(mismatch()),
+        txn_coordinator::TxnReply::Producer(producer) => Ok(producer),
+        _ => Err(unexpected_reply_error()),
     }
 }
 

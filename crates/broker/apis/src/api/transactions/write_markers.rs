@@ -2,7 +2,7 @@
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use coordinator_core::{Outcome, TransactionEnd};
+use coordinator_core::{TransactionEnd, TransactionOutcome};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::markers::{LocalMarkerWrites, Marker};
 use network::Reply;
@@ -20,30 +20,30 @@ const COMMIT_MS_MAX: i64 = 25_000;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &WriteTxnMarkersRequest<'_>) -> Reply {
     // Also allow ALTER, for operators who use Kafka's tool to abort hanging transactions.
-    if !caller.may(Operation::Alter, Resource::CLUSTER)
-        && let Err(refusal) = caller.check(Operation::ClusterAction, Resource::CLUSTER)
+    if !caller.is_authorized(Operation::Alter, Resource::CLUSTER)
+        && let Err(error) = caller.check(Operation::ClusterAction, Resource::CLUSTER)
     {
-        return caller.refuse(request, &refusal);
+        return caller.reply_error(request, &error);
     }
-    let markers: Vec<Marker> = request.markers.iter().flat_map(markers_of).collect();
+    let markers: Vec<Marker> = request.markers.iter().flat_map(partition_markers).collect();
     let signal = Arc::new(Signal::default());
-    let mut writing = LocalMarkerWrites::begin(coordinators, &markers, &signal);
+    let mut writing = LocalMarkerWrites::start(coordinators, &markers, &signal);
     let request = request.clone().into_owned();
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
-    Reply::Later(Box::pin(async move {
+    Reply::Deferred(Box::pin(async move {
         let deadline = coordinators.context.clock.monotonic().plus_millis(COMMIT_MS_MAX);
-        while !writing.settle(&signal, &mut CommitGroup::default()) {
-            if !coordinators.manager.wait(caller.timers(), &signal, deadline).await {
+        while !writing.poll_complete(&signal, &mut CommitGroup::default()) {
+            if !coordinators.replica_manager.wait(caller.timers(), &signal, deadline).await {
                 break;
             }
         }
-        caller.later(&response(&request, writing.codes().into_iter().map(understood)))
+        caller.encode_delayed(&response(&request, writing.codes().into_iter().map(to_retriable_error)))
     }))
 }
 
 /// Maps an error to one that a Kafka coordinator retries. It retries a marker only for a few codes; on any other
 /// transient error, such as COORDINATOR_LOAD_IN_PROGRESS, it leaves the transaction open forever.
-fn understood(code: ErrorCode) -> ErrorCode {
+fn to_retriable_error(code: ErrorCode) -> ErrorCode {
     use ErrorCode::{
         KafkaStorageError, NotEnoughReplicas, NotEnoughReplicasAfterAppend, RequestTimedOut, UnknownTopicOrPartition,
     };
@@ -58,16 +58,16 @@ fn understood(code: ErrorCode) -> ErrorCode {
     }
 }
 
-fn markers_of<'a>(marker: &'a WritableTxnMarker<'_>) -> impl Iterator<Item = Marker> + 'a {
+fn partition_markers<'a>(marker: &'a WritableTxnMarker<'_>) -> impl Iterator<Item = Marker> + 'a {
     let end = TransactionEnd {
         transaction: (ProducerId(marker.producer_id), ProducerEpoch(marker.producer_epoch)),
-        outcome: if marker.transaction_result { Outcome::Commit } else { Outcome::Abort },
+        outcome: if marker.transaction_result { TransactionOutcome::Commit } else { TransactionOutcome::Abort },
         coordinator_epoch: marker.coordinator_epoch,
     };
-    let raised = marker.transaction_version >= 2;
+    let is_epoch_bumped = marker.transaction_version >= 2;
     let partitions =
         marker.topics.iter().flat_map(|topic| topic.partition_indexes.iter().map(|one| (&topic.name, *one)));
-    partitions.map(move |(topic, partition)| Marker { end, raised, topic: (&**topic).into(), partition })
+    partitions.map(move |(topic, partition)| Marker { end, is_epoch_bumped, topic: (&**topic).into(), partition })
 }
 
 /// Builds the response. `codes` are in the order of the request's markers.

@@ -1,13 +1,13 @@
 //! Tests for a hosted shard: requests during loading, log read and write failures, and metrics.
 
 use super::ShardRuntime;
-use crate::coordinators::{Answer, Driver, Outbox};
+use crate::coordinators::{CoordinatorWaker, PostCommitQueue, ReplyReceiver};
 use coordinator_core::{Effects, Now};
 use group_coordinator::{Groups, Reply, RequestContext, Settings};
 use log_dirs::Committer;
 use metadata::MetadataImage;
-use partition::partition::testing::{partition, replace_log, settle};
-use partition::partition::{Observer, Partition};
+use partition::partition::testing::{drain_commits, partition, replace_log};
+use partition::partition::{HighWatermarkListener, Partition};
 use partition_log::{Disk, FaultyMemDisk};
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use telemetry::Metrics;
 use test_util::ManualClock;
-use types::{Clock, ErrorCode, LeaderEpoch, Monotonic, Refusal, SeededRng, Timestamp};
+use types::{ApiError, Clock, ErrorCode, LeaderEpoch, Monotonic, SeededRng, Timestamp};
 
 const NOW: Now = Now { mono: Monotonic(0), wall: Timestamp(1_000) };
 
@@ -42,11 +42,11 @@ impl ShardFixture {
         let committer = Arc::new(Committer::new(Arc::clone(&clock)));
         let partition = partition(&disk, &committer, 0);
         let metrics = Arc::new(Metrics::default());
-        let outbox = Arc::new(Outbox::new(Arc::new(Driver::default())));
+        let outbox = Arc::new(PostCommitQueue::new(Arc::new(CoordinatorWaker::default())));
         let image = MetadataImage::default();
         let host =
             ShardRuntime::new(Arc::clone(&partition), LeaderEpoch(0), clock, Arc::clone(&metrics), outbox, image);
-        partition.observe(Arc::downgrade(&host) as Weak<dyn Observer>);
+        partition.set_listener(Arc::downgrade(&host) as Weak<dyn HighWatermarkListener>);
         Self { disk, committer, partition, host, metrics }
     }
 
@@ -55,12 +55,12 @@ impl ShardFixture {
     }
 
     /// Commits one offset for a group without members.
-    fn ask(&self) -> Result<Answer<Groups>, Refusal> {
-        self.ask_for(1)
+    fn commit_offset(&self) -> Result<ReplyReceiver<Groups>, ApiError> {
+        self.commit_offsets(1)
     }
 
     /// Commits an offset for each of `count` partitions.
-    fn ask_for(&self, count: i32) -> Result<Answer<Groups>, Refusal> {
+    fn commit_offsets(&self, count: i32) -> Result<ReplyReceiver<Groups>, ApiError> {
         let request = OffsetCommitRequest {
             group_id: "g".into(),
             generation_id_or_member_epoch: -1,
@@ -78,48 +78,48 @@ impl ShardFixture {
             }],
             ..Default::default()
         };
-        let commit = |groups: &mut Groups, now, ticket, effects: &mut Effects<Groups>, ()| {
-            let cx = RequestContext { now, ticket, version: 9, client_id: "", client_host: "" };
+        let commit = |groups: &mut Groups, now, request_id, effects: &mut Effects<Groups>, ()| {
+            let cx = RequestContext { now, request_id, version: 9, client_id: "", client_host: "" };
             groups.commit_offsets(cx, &request, effects);
         };
-        self.host.ask(NOW, |_| Ok(()), commit, None)
+        self.host.submit(NOW, |_| Ok(()), commit, None)
     }
 
     /// Returns the total size of the log's batches in bytes, and asserts that it exceeds 1 MiB.
     fn partition_bytes(&self) -> usize {
-        let all = self.partition.read_own(types::Offset::ZERO, usize::MAX >> 1).unwrap();
+        let all = self.partition.read_internal(types::Offset::ZERO, usize::MAX >> 1).unwrap();
         assert!(all.len() > 1 << 20, "{}", all.len());
         all.len()
     }
 
     /// Returns a new shard loaded from the same log.
-    fn reopened(&self) -> Arc<ShardRuntime<Groups>> {
+    fn reload_shard(&self) -> Arc<ShardRuntime<Groups>> {
         let clock: Arc<dyn Clock> = Arc::new(ManualClock::default());
-        let outbox = Arc::new(Outbox::new(Arc::new(Driver::default())));
+        let outbox = Arc::new(PostCommitQueue::new(Arc::new(CoordinatorWaker::default())));
         let (partition, metrics) = (Arc::clone(&self.partition), Arc::clone(&self.metrics));
         let host = ShardRuntime::new(partition, LeaderEpoch(1), clock, metrics, outbox, MetadataImage::default());
         host.load(groups, NOW);
         host
     }
 
-    fn asked(&self) -> ErrorCode {
-        self.ask().map_or_else(|refusal| refusal.code, |_| ErrorCode::None)
+    fn commit_error_code(&self) -> ErrorCode {
+        self.commit_offset().map_or_else(|error| error.code, |_| ErrorCode::None)
     }
 
-    fn settle(&self) {
-        settle(&self.disk, &self.committer, std::slice::from_ref(&self.partition));
+    fn flush(&self) {
+        drain_commits(&self.disk, &self.committer, std::slice::from_ref(&self.partition));
     }
 }
 
 #[test]
 fn requests_fail_with_load_in_progress_until_shard_is_loaded() {
     let rig = ShardFixture::new();
-    assert_eq!(rig.asked(), ErrorCode::CoordinatorLoadInProgress);
-    assert!(rig.host.wants_loading());
-    assert_eq!(rig.host.look(|_| panic!("there is no machine yet")), ("loading", 0));
+    assert_eq!(rig.commit_error_code(), ErrorCode::CoordinatorLoadInProgress);
+    assert!(rig.host.is_load_due());
+    assert_eq!(rig.host.collect_metrics(|_| panic!("there is no machine yet")), ("loading", 0));
     rig.load();
-    assert!(!rig.host.wants_loading());
-    assert_eq!(rig.asked(), ErrorCode::None);
+    assert!(!rig.host.is_load_due());
+    assert_eq!(rig.commit_error_code(), ErrorCode::None);
     assert_eq!(rig.metrics.groups.coordinator.load_seconds.count(), 1);
 }
 
@@ -131,11 +131,11 @@ fn unreadable_log_closes_shard_without_reload() {
     let key = [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 0];
     builder.append(&NewRecord { key: Some(&key), value: Some(&[0, 3, 0]), ..NewRecord::default() });
     rig.partition.append_internal(&builder.build(), Timestamp(0)).unwrap();
-    rig.settle();
+    rig.flush();
     rig.load();
-    assert!(!rig.host.wants_loading(), "it would be loaded for ever");
-    assert_eq!(rig.asked(), ErrorCode::NotCoordinator);
-    assert_eq!(rig.host.look(|_| panic!("the machine is gone")), ("closed", 0));
+    assert!(!rig.host.is_load_due(), "it would be loaded for ever");
+    assert_eq!(rig.commit_error_code(), ErrorCode::NotCoordinator);
+    assert_eq!(rig.host.collect_metrics(|_| panic!("the machine is gone")), ("closed", 0));
 }
 
 /// An operation's records form one batch, which here is larger than one log read.
@@ -143,13 +143,13 @@ fn unreadable_log_closes_shard_without_reload() {
 fn batch_larger_than_read_size_is_reloaded() {
     let rig = ShardFixture::new();
     rig.load();
-    let mut answer = rig.ask_for(40_000).unwrap();
-    rig.settle();
-    assert!(matches!(answer.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))));
-    assert_eq!(rig.partition.read_own(types::Offset::ZERO, 1).unwrap().len(), rig.partition_bytes(), "one batch");
-    let again = rig.reopened();
+    let mut reply = rig.commit_offsets(40_000).unwrap();
+    rig.flush();
+    assert!(matches!(reply.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))));
+    assert_eq!(rig.partition.read_internal(types::Offset::ZERO, 1).unwrap().len(), rig.partition_bytes(), "one batch");
+    let again = rig.reload_shard();
     let mut offsets = 0;
-    again.look(|groups| offsets = groups.offsets().of_group("g").map_or(0, |topics| topics["t"].len()));
+    again.collect_metrics(|groups| offsets = groups.offsets().for_group("g").map_or(0, |topics| topics["t"].len()));
     assert_eq!(offsets, 40_000);
 }
 
@@ -157,18 +157,18 @@ fn batch_larger_than_read_size_is_reloaded() {
 fn reply_is_sent_at_high_watermark_and_updates_metrics() {
     let rig = ShardFixture::new();
     rig.load();
-    let mut answer = rig.ask().unwrap();
-    assert!(answer.try_recv().is_err(), "its record is not on disk");
-    assert_eq!(rig.host.look(|_| ()), ("active", 1));
+    let mut reply = rig.commit_offset().unwrap();
+    assert!(reply.try_recv().is_err(), "its record is not on disk");
+    assert_eq!(rig.host.collect_metrics(|_| ()), ("active", 1));
     let (groups, coordinator) = (&rig.metrics.groups, &rig.metrics.groups.coordinator);
     assert_eq!((coordinator.append_seconds.count(), coordinator.commit_seconds.count()), (1, 0));
-    rig.settle();
-    assert!(matches!(answer.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))));
+    rig.flush();
+    assert!(matches!(reply.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))));
     assert_eq!(coordinator.commit_seconds.count(), 1);
     let mut seen = 0;
-    assert_eq!(rig.host.look(|machine| seen = machine.ids().count()), ("active", 0));
+    assert_eq!(rig.host.collect_metrics(|machine| seen = machine.ids().count()), ("active", 0));
     assert_eq!((seen, groups.offset_commits.get()), (1, 1));
-    assert_eq!(rig.host.look(|_| ()), ("active", 0));
+    assert_eq!(rig.host.collect_metrics(|_| ()), ("active", 0));
     assert_eq!(groups.offset_commits.get(), 1, "counted once");
 }
 
@@ -176,11 +176,11 @@ fn reply_is_sent_at_high_watermark_and_updates_metrics() {
 fn closing_shard_flushes_metrics_and_fails_pending_requests() {
     let rig = ShardFixture::new();
     rig.load();
-    let mut waits = rig.ask().unwrap();
+    let mut waits = rig.commit_offset().unwrap();
     rig.disk.fail_after(Some(0));
-    rig.settle();
+    rig.flush();
     assert_eq!(waits.try_recv().unwrap().unwrap_err().code, ErrorCode::NotCoordinator);
-    assert_eq!(rig.host.look(|_| panic!("the machine is gone")), ("closed", 0));
+    assert_eq!(rig.host.collect_metrics(|_| panic!("the machine is gone")), ("closed", 0));
     assert_eq!(rig.metrics.groups.offset_commits.get(), 1);
 }
 
@@ -199,7 +199,7 @@ impl Clock for LogReplacingClock {
         NOW.wall
     }
     fn monotonic(&self) -> Monotonic {
-        if self.0.leads() && !self.0.is_empty() {
+        if self.0.is_leader() && !self.0.is_empty() {
             replace_log(&self.0);
         }
         NOW.mono
@@ -209,11 +209,11 @@ impl Clock for LogReplacingClock {
 #[test]
 fn i1_later_leaders_high_watermark_does_not_ack_commit() {
     let mut rig = ShardFixture::new();
-    let (clock, outbox) = (LogReplacingClock(Arc::clone(&rig.partition)), Outbox::new(Arc::default()));
+    let (clock, outbox) = (LogReplacingClock(Arc::clone(&rig.partition)), PostCommitQueue::new(Arc::default()));
     let (partition, image) = (Arc::clone(&rig.partition), MetadataImage::default());
     rig.host = ShardRuntime::new(partition, LeaderEpoch(0), Arc::new(clock), Arc::default(), Arc::new(outbox), image);
     rig.load();
-    let mut answer = rig.ask().unwrap();
+    let mut reply = rig.commit_offset().unwrap();
     assert_eq!(rig.partition.high_watermark(), types::Offset(1));
-    assert!(answer.try_recv().is_err(), "its record was cut off");
+    assert!(reply.try_recv().is_err(), "its record was cut off");
 }

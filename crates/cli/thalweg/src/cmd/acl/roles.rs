@@ -11,26 +11,29 @@ use std::str::FromStr;
 /// A role: its name, its purpose, and the operations on each type of resource.
 struct Role {
     name: &'static str,
-    purpose: &'static str,
-    rights: &'static [(ResourceType, &'static [Operation])],
+    description: &'static str,
+    permissions: &'static [(ResourceType, &'static [Operation])],
 }
 
 /// All roles.
 const ROLES: &[Role] = &[
     Role {
         name: "consume",
-        purpose: "read topics as a member of a group",
-        rights: &[(ResourceType::Topic, &[Operation::Read]), (ResourceType::Group, &[Operation::Read])],
+        description: "read topics as a member of a group",
+        permissions: &[(ResourceType::Topic, &[Operation::Read]), (ResourceType::Group, &[Operation::Read])],
     },
     Role {
         name: "produce",
-        purpose: "write to topics, including in transactions",
-        rights: &[(ResourceType::Topic, &[Operation::Write]), (ResourceType::TransactionalId, &[Operation::Write])],
+        description: "write to topics, including in transactions",
+        permissions: &[
+            (ResourceType::Topic, &[Operation::Write]),
+            (ResourceType::TransactionalId, &[Operation::Write]),
+        ],
     },
     Role {
         name: "observe",
-        purpose: "view each resource and how it is set up, without reading records",
-        rights: &[
+        description: "view each resource and how it is set up, without reading records",
+        permissions: &[
             (ResourceType::Topic, &[Operation::Describe, Operation::DescribeConfigs]),
             (ResourceType::Group, &[Operation::Describe, Operation::DescribeConfigs]),
             (ResourceType::Cluster, &[Operation::Describe, Operation::DescribeConfigs]),
@@ -39,8 +42,8 @@ const ROLES: &[Role] = &[
     },
     Role {
         name: "operate",
-        purpose: "change configs, partitions and replicas, without reading records",
-        rights: &[
+        description: "change configs, partitions and replicas, without reading records",
+        permissions: &[
             (
                 ResourceType::Topic,
                 &[
@@ -61,8 +64,8 @@ const ROLES: &[Role] = &[
     },
     Role {
         name: "own",
-        purpose: "everything",
-        rights: &[
+        description: "everything",
+        permissions: &[
             (ResourceType::Topic, &[Operation::All]),
             (ResourceType::Group, &[Operation::All]),
             (ResourceType::Cluster, &[Operation::All]),
@@ -74,8 +77,8 @@ const ROLES: &[Role] = &[
 /// A permission argument: a single operation or a role.
 #[derive(Clone, Copy)]
 pub(crate) enum PermissionArg {
-    One(Operation),
-    Of(&'static str),
+    Operation(Operation),
+    Role(&'static str),
 }
 
 impl FromStr for PermissionArg {
@@ -86,8 +89,8 @@ impl FromStr for PermissionArg {
         let operation = Operation::ALL.iter().find(|operation| operation.name().eq_ignore_ascii_case(&name));
         let role = ROLES.iter().find(|role| role.name.eq_ignore_ascii_case(&name));
         match (operation, role) {
-            (Some(operation), _) => Ok(PermissionArg::One(*operation)),
-            (None, Some(role)) => Ok(PermissionArg::Of(role.name)),
+            (Some(operation), _) => Ok(PermissionArg::Operation(*operation)),
+            (None, Some(role)) => Ok(PermissionArg::Role(role.name)),
             (None, None) => {
                 Err("expected an operation, such as read, write or describe, or a role from `thalweg acl roles`"
                     .to_owned())
@@ -98,26 +101,30 @@ impl FromStr for PermissionArg {
 
 impl PermissionArg {
     /// Returns the operations that apply to resources of type `kind`, which may be none.
-    pub(super) fn on(self, kind: ResourceType) -> Vec<Operation> {
+    pub(super) fn operations_for(self, kind: ResourceType) -> Vec<Operation> {
         match self {
-            PermissionArg::One(operation) => {
+            PermissionArg::Operation(operation) => {
                 let is_known = operation == Operation::All || kind.operations().contains(&operation);
                 if is_known { vec![operation] } else { Vec::new() }
             }
-            PermissionArg::Of(role) => {
+            PermissionArg::Role(role) => {
                 let role = ROLES.iter().find(|one| one.name == role);
-                let rights = role.into_iter().flat_map(|role| role.rights);
-                rights.filter(|(of, _)| *of == kind).flat_map(|(_, operations)| operations.iter().copied()).collect()
+                let permissions = role.into_iter().flat_map(|role| role.permissions);
+                permissions
+                    .filter(|(entry_kind, _)| *entry_kind == kind)
+                    .flat_map(|(_, operations)| operations.iter().copied())
+                    .collect()
             }
         }
     }
 }
 
 /// Formats operations as a role name if they match a role exactly, and otherwise as a list.
-pub(super) fn named(kind: ResourceType, operations: &BTreeSet<Operation>) -> String {
+pub(super) fn format_operations(kind: ResourceType, operations: &BTreeSet<Operation>) -> String {
     let is_role = |role: &&Role| {
-        let rights: BTreeSet<Operation> = PermissionArg::Of(role.name).on(kind).into_iter().collect();
-        rights.len() > 1 && rights == *operations
+        let permissions: BTreeSet<Operation> =
+            PermissionArg::Role(role.name).operations_for(kind).into_iter().collect();
+        permissions.len() > 1 && permissions == *operations
     };
     match ROLES.iter().find(is_role) {
         Some(role) => role.name.to_owned(),
@@ -126,31 +133,33 @@ pub(super) fn named(kind: ResourceType, operations: &BTreeSet<Operation>) -> Str
 }
 
 /// Prints the operations of each role.
-pub(super) fn print(format: Format) -> Result<(), Failure> {
-    let rights = |role: &Role| {
-        let of = |(kind, operations): &(ResourceType, &[Operation])| {
+pub(super) fn print_roles(format: Format) -> Result<(), Failure> {
+    let permissions = |role: &Role| {
+        let entry_kind = |(kind, operations): &(ResourceType, &[Operation])| {
             let names: Vec<String> = operations.iter().map(|operation| operation.name().to_lowercase()).collect();
             format!("{kind}:{}", names.join(","))
         };
-        role.rights.iter().map(of).collect::<Vec<_>>().join(" ")
+        role.permissions.iter().map(entry_kind).collect::<Vec<_>>().join(" ")
     };
     if format == Format::Json {
-        return ROLES.iter().try_for_each(|role| output::json(&json!({ "role": role.name, "rights": rights(role) })));
+        return ROLES
+            .iter()
+            .try_for_each(|role| output::json(&json!({ "role": role.name, "rights": permissions(role) })));
     }
     let rows: Vec<Vec<String>> =
-        ROLES.iter().map(|role| vec![role.name.to_owned(), role.purpose.to_owned(), rights(role)]).collect();
+        ROLES.iter().map(|role| vec![role.name.to_owned(), role.description.to_owned(), permissions(role)]).collect();
     output::table(&["ROLE", "TO", "RIGHTS"], &rows)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{PermissionArg, ROLES, named};
+    use super::{PermissionArg, ROLES, format_operations};
     use authorizer::{Operation, ResourceType};
 
     #[test]
     fn roles_contain_only_valid_operations() {
         for role in ROLES {
-            for (kind, operations) in role.rights {
+            for (kind, operations) in role.permissions {
                 let can = |operation: &Operation| *operation == Operation::All || kind.operations().contains(operation);
                 assert!(operations.iter().all(can), "{} on {kind}", role.name);
             }
@@ -159,13 +168,13 @@ mod tests {
 
     #[test]
     fn parses_operations_and_roles() {
-        let on = |word: &str, kind| word.parse::<PermissionArg>().map(|rights| rights.on(kind));
+        let on = |word: &str, kind| word.parse::<PermissionArg>().map(|permissions| permissions.operations_for(kind));
         assert_eq!(on("read", ResourceType::Topic), Ok(vec![Operation::Read]));
         assert_eq!(on("alter-configs", ResourceType::Group), Ok(vec![Operation::AlterConfigs]));
         assert_eq!(on("write", ResourceType::Group), Ok(Vec::new()), "nobody writes to a group");
         assert_eq!(on("produce", ResourceType::TransactionalId), Ok(vec![Operation::Write]));
         assert!(on("fly", ResourceType::Topic).is_err());
         let observed = on("observe", ResourceType::Topic).expect("a role").into_iter().collect();
-        assert_eq!(named(ResourceType::Topic, &observed), "observe");
+        assert_eq!(format_operations(ResourceType::Topic, &observed), "observe");
     }
 }

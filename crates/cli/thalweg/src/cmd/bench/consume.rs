@@ -1,8 +1,8 @@
 //! `thalweg bench consume`: the equivalent of `kafka-consumer-perf-test`.
 
-use super::{Figures, Latencies};
+use super::{BenchResult, LatencyHistogram};
 use cli_common::output::{Failure, Progress};
-use client::{Client, Consumer, ConsumerOptions, Isolation, OutOfRange, Start};
+use client::{Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, Start};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use tokio::time::{Duration, Instant};
@@ -13,9 +13,9 @@ pub(super) async fn run(
     topic: &str,
     records: Option<u64>,
     timeout: Duration,
-) -> Result<Figures, Failure> {
+) -> Result<BenchResult, Failure> {
     let described = client.refresh_topic(topic, false).await?;
-    let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..ConsumerOptions::default() };
+    let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);
     let mut ends = BTreeMap::new();
     for partition in described.partitions.iter().map(|partition| partition.partition) {
@@ -26,17 +26,17 @@ pub(super) async fn run(
         }
     }
     if ends.is_empty() {
-        return Err(Failure::said(format!("topic {topic} is empty; fill it with `thalweg bench produce {topic}`")));
+        return Err(Failure::msg(format!("topic {topic} is empty; fill it with `thalweg bench produce {topic}`")));
     }
-    let (mut progress, mut latencies) = (Progress::new("read", true), Latencies::new());
+    let (mut progress, mut latencies) = (Progress::new("read", true), LatencyHistogram::new());
     let mut left = records.unwrap_or(u64::MAX);
-    let begun = Instant::now();
+    let started = Instant::now();
     while left > 0 && !consumer.is_idle() {
-        let asked = Instant::now();
+        let poll_start = Instant::now();
         let polled = tokio::time::timeout(timeout, consumer.poll()).await;
         let polled = polled
-            .map_err(|_| Failure::said(format!("received no records from {topic} for {} s", timeout.as_secs())))??;
-        latencies.add(asked.elapsed());
+            .map_err(|_| Failure::msg(format!("received no records from {topic} for {} s", timeout.as_secs())))??;
+        latencies.add(poll_start.elapsed());
         for records in polled {
             let (mut count, mut bytes) = (0, 0);
             records.for_each(&mut |record| {
@@ -54,7 +54,13 @@ pub(super) async fn run(
             }
         }
     }
-    let took = begun.elapsed();
+    let elapsed = started.elapsed();
     progress.end();
-    Ok(Figures { records: progress.records, bytes: progress.bytes, took, latencies, of: "fetch latency" })
+    Ok(BenchResult {
+        records: progress.records,
+        bytes: progress.bytes,
+        elapsed,
+        latencies,
+        latency_label: "fetch latency",
+    })
 }

@@ -1,6 +1,6 @@
 //! `thalweg bench produce`: the equivalent of `kafka-producer-perf-test`.
 
-use super::{Figures, Latencies};
+use super::{BenchResult, LatencyHistogram};
 use cli_common::output::{Failure, Progress};
 use cli_common::time::now_millis;
 use client::{Client, Delivery, Producer, ProducerOptions, ProducerRecord};
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use types::SeededRng;
 
 /// Number of distinct start positions in the random text that record values are sliced from.
-const TEXT_BYTES: usize = 64 * 1024;
+const RANDOM_TEXT_BYTES: usize = 64 * 1024;
 
 pub(super) struct Load<'a> {
     pub(super) topic: &'a str,
@@ -22,62 +22,62 @@ pub(super) struct Load<'a> {
 
 /// The records of one batch, with the time each was handed to the producer.
 struct SentBatch {
-    last: Delivery,
-    at: Vec<Instant>,
+    last_delivery: Delivery,
+    send_times: Vec<Instant>,
 }
 
 /// Returns `size + TEXT_BYTES` pseudo-random letters.
-pub(super) fn letters(size: usize) -> Vec<u8> {
+pub(super) fn random_letters(size: usize) -> Vec<u8> {
     let mut rng = SeededRng::new(1);
-    (0..size + TEXT_BYTES).map(|_| b'A' + rng.below(26) as u8).collect()
+    (0..size + RANDOM_TEXT_BYTES).map(|_| b'A' + rng.below(26) as u8).collect()
 }
 
-pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOptions) -> Result<Figures, Failure> {
-    let turn_bytes = options.batch_bytes;
+pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOptions) -> Result<BenchResult, Failure> {
+    let yield_bytes = options.batch_bytes;
     let producer = Producer::new(client, options).await?;
-    let text = letters(load.size);
-    let (mut under_way, mut latencies) = (VecDeque::<SentBatch>::new(), Latencies::new());
+    let text = random_letters(load.size);
+    let (mut in_flight, mut latencies) = (VecDeque::<SentBatch>::new(), LatencyHistogram::new());
     let mut progress = Progress::new("sent", true);
-    let (begun, mut since_turn) = (Instant::now(), 0);
+    let (started, mut since_yield) = (Instant::now(), 0);
     for number in 0..load.records {
         if let Some(rate) = load.rate {
-            let due = begun + std::time::Duration::from_secs_f64(number as f64 / rate as f64);
+            let due = started + std::time::Duration::from_secs_f64(number as f64 / rate as f64);
             if due > Instant::now() {
                 tokio::time::sleep_until(due).await;
             }
         }
         let at = Instant::now();
-        let from = number as usize % TEXT_BYTES;
+        let from = number as usize % RANDOM_TEXT_BYTES;
         let value = Some(&text[from..from + load.size]);
         let record = ProducerRecord { value, timestamp_ms: now_millis(), ..ProducerRecord::default() };
         let delivery = producer.send(load.topic, &record).await?;
-        match under_way.back_mut().filter(|batch| batch.last.is_with(&delivery)) {
-            Some(batch) => batch.at.push(at),
-            None => under_way.push_back(SentBatch { last: delivery, at: vec![at] }),
+        match in_flight.back_mut().filter(|batch| batch.last_delivery.is_same_batch(&delivery)) {
+            Some(batch) => batch.send_times.push(at),
+            None => in_flight.push_back(SentBatch { last_delivery: delivery, send_times: vec![at] }),
         }
-        since_turn += load.size;
-        if since_turn >= turn_bytes {
+        since_yield += load.size;
+        if since_yield >= yield_bytes {
             // The producer runs on this thread, so yield to let it send.
             tokio::task::yield_now().await;
-            progress.add((since_turn / load.size.max(1)) as u64, since_turn as u64);
-            since_turn = 0;
-            take_known(&mut under_way, &mut latencies)?;
+            progress.add((since_yield / load.size.max(1)) as u64, since_yield as u64);
+            since_yield = 0;
+            record_completed(&mut in_flight, &mut latencies)?;
         }
     }
     producer.flush().await?;
-    let took = begun.elapsed();
+    let elapsed = started.elapsed();
     progress.end();
-    take_known(&mut under_way, &mut latencies)?;
+    record_completed(&mut in_flight, &mut latencies)?;
     let bytes = load.records * load.size as u64;
-    Ok(Figures { records: load.records, bytes, took, latencies, of: "latency" })
+    Ok(BenchResult { records: load.records, bytes, elapsed, latencies, latency_label: "latency" })
 }
 
 /// Records the latencies of the oldest batches that have completed.
-fn take_known(under_way: &mut VecDeque<SentBatch>, latencies: &mut Latencies) -> Result<(), Failure> {
-    while let Some((fate, since)) = under_way.front().and_then(|batch| batch.last.known()) {
-        fate?;
-        let batch = under_way.pop_front().expect("the front batch was just checked");
-        batch.at.iter().for_each(|at| latencies.add(since.saturating_duration_since(*at)));
+fn record_completed(in_flight: &mut VecDeque<SentBatch>, latencies: &mut LatencyHistogram) -> Result<(), Failure> {
+    while let Some((result, since)) = in_flight.front().and_then(|batch| batch.last_delivery.try_result()) {
+        result?;
+        let batch = in_flight.pop_front().expect("the front batch was just checked");
+        batch.send_times.iter().for_each(|at| latencies.add(since.saturating_duration_since(*at)));
     }
     Ok(())
 }

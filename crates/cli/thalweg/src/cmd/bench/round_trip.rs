@@ -1,7 +1,7 @@
 //! `thalweg bench latency`: the equivalent of `kafka-e2e-latency`.
 
-use super::produce::letters;
-use super::{Figures, Latencies};
+use super::produce::random_letters;
+use super::{BenchResult, LatencyHistogram};
 use cli_common::output::Failure;
 use cli_common::time::now_millis;
 use client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, ProducerRecord, Start};
@@ -11,15 +11,15 @@ use tokio::time::{Duration, Instant};
 const PARTITION: i32 = 0;
 
 /// Sends records one at a time, waiting until each is consumed before sending the next.
-pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) -> Result<Figures, Failure> {
+pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) -> Result<BenchResult, Failure> {
     let options = ProducerOptions { linger: Duration::ZERO, ..ProducerOptions::default() };
     let timeout = client.options().api_timeout;
     let producer = Producer::new(client.clone(), options).await?;
     client.refresh_topic(topic, true).await?;
     let mut consumer = Consumer::new(client, ConsumerOptions::default());
     let mut next = consumer.assign(topic, PARTITION, Start::Latest).await?;
-    let (text, mut latencies) = (letters(size), Latencies::new());
-    let begun = Instant::now();
+    let (text, mut latencies) = (random_letters(size), LatencyHistogram::new());
+    let started = Instant::now();
     for number in 0..records {
         let at = Instant::now();
         let from = number as usize % (text.len() - size);
@@ -38,15 +38,15 @@ pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) 
             Ok::<_, client::Error>(())
         };
         let read = tokio::time::timeout(timeout, read).await;
-        read.map_err(|_| Failure::said(format!("a record of {topic} was not read for {} s", timeout.as_secs())))??;
+        read.map_err(|_| Failure::msg(format!("a record of {topic} was not read for {} s", timeout.as_secs())))??;
         latencies.add(at.elapsed());
         next = delivery.wait().await?.offset + 1;
     }
-    Ok(Figures {
+    Ok(BenchResult {
         records,
         bytes: records * size as u64,
-        took: begun.elapsed(),
+        elapsed: started.elapsed(),
         latencies,
-        of: "from producer to consumer",
+        latency_label: "from producer to consumer",
     })
 }

@@ -9,11 +9,11 @@ use serde_json::json;
 pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Format) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     if quorum.voters.iter().any(|voter| voter.node_id == node) {
-        return Err(Failure::said(format!("controller {node} is already a voter")));
+        return Err(Failure::msg(format!("controller {node} is already a voter")));
     }
     let found = quorum.observers.iter().find(|observer| observer.node_id == node);
     let Some(controller) = found else {
-        return Err(Failure::said(format!(
+        return Err(Failure::msg(format!(
             "node {node} does not copy the metadata: format it with --no-initial-controllers, set \
              controller.quorum.bootstrap.servers in its file, and start it"
         )));
@@ -22,17 +22,17 @@ pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Form
     if let Some(at) = at {
         let leader = quorum.controllers.get(&quorum.leader_id).and_then(|endpoints| endpoints.first());
         let listener = leader.map_or("CONTROLLER", |endpoint| endpoint.listener.as_str()).to_owned();
-        let (host, port) = host_and_port(at)?;
+        let (host, port) = parse_host_port(at)?;
         endpoints = vec![ControllerEndpoint { listener, host, port }];
     }
     if endpoints.is_empty() {
         // Apache Kafka's controllers report endpoints only for voters.
-        return Err(Failure::said(format!(
+        return Err(Failure::msg(format!(
             "the controller endpoint of node {node} is unknown: use --at with the HOST:PORT of its controller listener"
         )));
     }
     admin.add_controller(controller, &endpoints).await?;
-    say(controller, "is a voter now", format)
+    print_voter_change(controller, "is a voter now", format)
 }
 
 /// Removes a voter from the quorum. If it is running, it keeps replicating the metadata log.
@@ -40,23 +40,23 @@ pub(super) async fn remove(admin: &Admin, node: i32, format: Format) -> Result<(
     let quorum = admin.describe_quorum().await?;
     let Some(controller) = quorum.voters.iter().find(|voter| voter.node_id == node) else {
         let ids: Vec<String> = quorum.voters.iter().map(|voter| voter.node_id.to_string()).collect();
-        return Err(Failure::said(format!("there is no voter {node}: the quorum has {}", ids.join(", "))));
+        return Err(Failure::msg(format!("there is no voter {node}: the quorum has {}", ids.join(", "))));
     };
     admin.remove_controller(controller).await?;
-    say(controller, "is no voter any more", format)
+    print_voter_change(controller, "is no voter any more", format)
 }
 
-fn say(controller: &QuorumReplica, what: &str, format: Format) -> Result<(), Failure> {
+fn print_voter_change(controller: &QuorumReplica, action: &str, format: Format) -> Result<(), Failure> {
     let (node, directory) = (controller.node_id, controller.directory_id.to_string());
     match format {
-        Format::Json => output::json(&json!({"controller": node, "directory_id": directory, "outcome": what})),
-        Format::Text => output::line(format_args!("controller {node} {what}")),
+        Format::Json => output::json(&json!({"controller": node, "directory_id": directory, "outcome": action})),
+        Format::Text => output::print_line(format_args!("controller {node} {action}")),
     }
 }
 
-fn host_and_port(text: &str) -> Result<(String, u16), Failure> {
+fn parse_host_port(text: &str) -> Result<(String, u16), Failure> {
     let parsed = text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port) =
-        parsed.ok_or_else(|| Failure::said(format!("expected HOST:PORT, got `{}`", text.escape_debug())))?;
+        parsed.ok_or_else(|| Failure::msg(format!("expected HOST:PORT, got `{}`", text.escape_debug())))?;
     Ok((host.trim_start_matches('[').trim_end_matches(']').to_owned(), port))
 }

@@ -2,17 +2,19 @@
 //!
 //! Sections that the cluster does not support, or that the user is not authorized to see, are omitted.
 
-use super::health::SHOWN_MAX;
-use super::{FEATURE_HEADINGS, feature_as_json, feature_row, look};
+use super::health::MAX_LISTED_PARTITIONS;
+use super::{FEATURE_HEADINGS, feature_as_json, feature_row, inspect};
 use cli_common::options::Format;
 use cli_common::output::{self, Failure};
-use client::{Admin, BrokerNode, ClusterDescription, Fault, FeatureLevel, Health, QuorumDescription, QuorumReplica};
+use client::{
+    Admin, BrokerNode, ClusterDescription, ClusterHealth, FeatureLevel, HealthProblem, QuorumDescription, QuorumReplica,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use types::ErrorCode;
 
 pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
-    let health = if_told(admin.health().await)?;
+    let health = if_available(admin.check_health().await)?;
     let described = ClusterOverview {
         cluster: admin.describe_cluster().await?,
         features: admin.features().await?,
@@ -26,11 +28,11 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
 }
 
 /// Returns `None` if the cluster does not support the request or the user is not authorized.
-fn if_told<T>(answer: Result<T, client::Error>) -> Result<Option<T>, client::Error> {
-    match answer {
+fn if_available<T>(result: Result<T, client::Error>) -> Result<Option<T>, client::Error> {
+    match result {
         Err(error) if error.is_unsupported() => Ok(None),
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(None),
-        answer => answer.map(Some),
+        result => result.map(Some),
     }
 }
 
@@ -38,7 +40,7 @@ struct ClusterOverview {
     cluster: ClusterDescription,
     features: Vec<FeatureLevel>,
     quorum: Option<QuorumDescription>,
-    health: Option<Health>,
+    health: Option<ClusterHealth>,
 }
 
 /// A broker, a member of the metadata quorum, or both.
@@ -73,7 +75,7 @@ impl ClusterOverview {
         let quorum = self.quorum.as_ref();
         let broker = self.cluster.brokers.iter().find(|(node, _)| node.id == id);
         let votes = quorum.is_some_and(|quorum| quorum.voters.iter().any(|voter| voter.node_id == id));
-        let heard = self.members().find(|replica| replica.node_id == id && replica.log_end_offset >= 0);
+        let replica_state = self.members().find(|replica| replica.node_id == id && replica.log_end_offset >= 0);
         let endpoint = quorum.and_then(|quorum| quorum.controllers.get(&id)?.first());
         let endpoint = endpoint.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port));
         Node {
@@ -86,7 +88,7 @@ impl ClusterOverview {
             },
             address: broker.map(|(node, _)| node.address()).or(endpoint),
             rack: broker.and_then(|(node, _)| node.rack.clone()),
-            metadata_lag: quorum.zip(heard).map(|(quorum, replica)| look::lag(quorum, replica)),
+            metadata_lag: quorum.zip(replica_state).map(|(quorum, replica)| inspect::lag(quorum, replica)),
             is_fenced: broker.is_some_and(|(_, is_fenced)| *is_fenced),
             is_active_controller: quorum.is_some_and(|quorum| quorum.leader_id == id),
         }
@@ -109,25 +111,29 @@ impl ClusterOverview {
     }
 
     fn print(&self) -> Result<(), Failure> {
-        output::line(format_args!("cluster {}, {} brokers", self.cluster.cluster_id, self.cluster.brokers.len()))?;
+        output::print_line(format_args!(
+            "cluster {}, {} brokers",
+            self.cluster.cluster_id,
+            self.cluster.brokers.len()
+        ))?;
         let rows: Vec<_> = self.nodes().iter().map(Node::row).collect();
         output::table(&["NODE", "ROLES", "ADDRESS", "RACK", "METADATA LAG", "STATE"], &rows)?;
-        output::line("")?;
+        output::print_line("")?;
         self.quorum.iter().try_for_each(print_quorum)?;
-        let leaderless = Fault::no_active_controller();
-        if self.health.as_ref().is_some_and(|health| health.faults.contains(&leaderless)) {
-            output::line(format_args!("{}: {}", leaderless.about, leaderless.why))?;
+        let leaderless = HealthProblem::no_active_controller();
+        if self.health.as_ref().is_some_and(|health| health.problems.contains(&leaderless)) {
+            output::print_line(format_args!("{}: {}", leaderless.subject, leaderless.reason))?;
         }
         match &self.health {
             Some(health) => print_under_replicated(health)?,
-            None => output::line(
+            None => output::print_line(
                 "showing controllers, lag and under-replicated partitions requires Describe on the cluster",
             )?,
         }
         if self.features.is_empty() {
             return Ok(());
         }
-        output::line("")?;
+        output::print_line("")?;
         output::table(&FEATURE_HEADINGS, &self.features.iter().map(feature_row).collect::<Vec<_>>())
     }
 }
@@ -167,7 +173,7 @@ fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
     let ids = |replicas: &[QuorumReplica]| {
         replicas.iter().map(|replica| replica.node_id.to_string()).collect::<Vec<_>>().join(",")
     };
-    output::line(format_args!(
+    output::print_line(format_args!(
         "metadata quorum: leader {} in epoch {}, high watermark {}, voters {}, observers {}",
         quorum.leader_id,
         quorum.leader_epoch,
@@ -179,33 +185,38 @@ fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
 
 /// Returns the health problems of partitions, including leaderless ones. Only partition problems have a subject of the
 /// form `TOPIC-NUMBER`.
-fn under_replicated(health: &Health) -> Vec<&Fault> {
-    let is_partition = |about: &str| about.rsplit_once('-').is_some_and(|(_, number)| number.parse::<u32>().is_ok());
-    health.faults.iter().filter(|fault| is_partition(&fault.about)).collect()
+fn under_replicated(health: &ClusterHealth) -> Vec<&HealthProblem> {
+    let is_partition =
+        |subject: &str| subject.rsplit_once('-').is_some_and(|(_, number)| number.parse::<u32>().is_ok());
+    health.problems.iter().filter(|problem| is_partition(&problem.subject)).collect()
 }
 
-fn under_replicated_as_json(health: &Health) -> Value {
+fn under_replicated_as_json(health: &ClusterHealth) -> Value {
     let faults = under_replicated(health);
-    let told = |fault: &&Fault| json!({"partition": fault.about, "why": fault.why, "cure": fault.cure});
-    let listed: Vec<_> = faults.iter().take(SHOWN_MAX).map(told).collect();
+    let to_json =
+        |problem: &&HealthProblem| json!({"partition": problem.subject, "why": problem.reason, "cure": problem.fix});
+    let listed: Vec<_> = faults.iter().take(MAX_LISTED_PARTITIONS).map(to_json).collect();
     json!({"count": faults.len(), "of": health.partitions, "partitions": listed})
 }
 
 /// Prints under-replicated partitions. Brokers omit topics that the user may not describe, so the summary states how
 /// many partitions were visible.
-fn print_under_replicated(health: &Health) -> Result<(), Failure> {
+fn print_under_replicated(health: &ClusterHealth) -> Result<(), Failure> {
     let faults = under_replicated(health);
-    output::line(format_args!("under-replicated: {} of {} visible partitions", faults.len(), health.partitions))?;
+    output::print_line(format_args!("under-replicated: {} of {} visible partitions", faults.len(), health.partitions))?;
     if faults.is_empty() {
         return Ok(());
     }
-    let rows: Vec<_> =
-        faults.iter().take(SHOWN_MAX).map(|fault| vec![fault.about.clone(), fault.why.clone()]).collect();
+    let rows: Vec<_> = faults
+        .iter()
+        .take(MAX_LISTED_PARTITIONS)
+        .map(|problem| vec![problem.subject.clone(), problem.reason.clone()])
+        .collect();
     output::table(&["PARTITION", "WHY"], &rows)?;
     match faults.len() - rows.len() {
         0 => Ok(()),
-        more => {
-            output::line(format_args!("and {more} more; run `thalweg cluster health --output json` for the full list"))
-        }
+        more => output::print_line(format_args!(
+            "and {more} more; run `thalweg cluster health --output json` for the full list"
+        )),
     }
 }

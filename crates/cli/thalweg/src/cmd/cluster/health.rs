@@ -2,32 +2,37 @@
 
 use cli_common::options::Format;
 use cli_common::output::{self, Failure};
-use client::{Admin, Health};
+use client::{Admin, ClusterHealth};
 use serde_json::json;
 
-/// Maximum number of partitions listed individually. Only the JSON output of `health` lists all of them.
-pub(super) const SHOWN_MAX: usize = 50;
+/// Maximum number of partitions listed individually. Only the JSON output of `check_health` lists all of them.
+pub(super) const MAX_LISTED_PARTITIONS: usize = 50;
 
 /// Succeeds if all brokers are online, every partition has a leader and is fully replicated, and the controllers are
 /// caught up.
 pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
-    let Health { faults, brokers, topics, partitions, .. } = admin.health().await?;
+    let ClusterHealth { problems, brokers, topics, partitions, .. } = admin.check_health().await?;
     let summary = format!("{brokers} brokers, {topics} topics, {partitions} partitions");
     if format == Format::Json {
-        let told: Vec<_> =
-            faults.iter().map(|fault| json!({"about": fault.about, "why": fault.why, "cure": fault.cure})).collect();
+        let problems_json: Vec<_> = problems
+            .iter()
+            .map(|problem| json!({"about": problem.subject, "why": problem.reason, "cure": problem.fix}))
+            .collect();
         output::json(
-            &json!({"healthy": faults.is_empty(), "brokers": brokers, "partitions": partitions, "faults": told}),
+            &json!({"healthy": problems.is_empty(), "brokers": brokers, "partitions": partitions, "faults": problems_json}),
         )?;
-    } else if faults.is_empty() {
-        return output::line(format_args!("healthy: {summary}"));
+    } else if problems.is_empty() {
+        return output::print_line(format_args!("healthy: {summary}"));
     } else {
-        let rows: Vec<Vec<String>> =
-            faults.iter().take(SHOWN_MAX).map(|fault| vec![fault.about.clone(), fault.why.clone()]).collect();
+        let rows: Vec<Vec<String>> = problems
+            .iter()
+            .take(MAX_LISTED_PARTITIONS)
+            .map(|problem| vec![problem.subject.clone(), problem.reason.clone()])
+            .collect();
         output::table(&["WHAT", "WHY"], &rows)?;
     }
-    match faults.len() {
+    match problems.len() {
         0 => Ok(()),
-        count => Err(Failure::said(format!("found {count} problems in {summary}"))),
+        count => Err(Failure::msg(format!("found {count} problems in {summary}"))),
     }
 }

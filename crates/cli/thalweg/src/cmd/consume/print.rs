@@ -5,7 +5,7 @@ use cli_common::output::bytes_as_json;
 use record::RecordView;
 use serde_json::{Value, json};
 
-enum Part {
+enum FormatPart {
     Literal(Vec<u8>),
     Topic,
     Partition,
@@ -17,7 +17,7 @@ enum Part {
 }
 
 /// The fields printed before the value.
-pub(super) struct Line<'a> {
+pub(super) struct LineOptions<'a> {
     pub(super) headers: bool,
     pub(super) key: bool,
     /// Separator printed after each field.
@@ -27,21 +27,21 @@ pub(super) struct Line<'a> {
 /// Prints records in a fixed format.
 pub(super) struct Printer {
     json: bool,
-    parts: Vec<Part>,
+    parts: Vec<FormatPart>,
     decoder: Option<Decoder>,
 }
 
 impl Printer {
-    pub(super) fn line(line: &Line<'_>) -> Printer {
-        let separator = || Part::Literal(line.separator.as_bytes().to_vec());
+    pub(super) fn for_lines(line: &LineOptions<'_>) -> Printer {
+        let separator = || FormatPart::Literal(line.separator.as_bytes().to_vec());
         let mut parts = Vec::new();
         if line.headers {
-            parts.extend([Part::Headers, separator()]);
+            parts.extend([FormatPart::Headers, separator()]);
         }
         if line.key {
-            parts.extend([Part::Key, separator()]);
+            parts.extend([FormatPart::Key, separator()]);
         }
-        parts.extend([Part::Value, Part::Literal(b"\n".to_vec())]);
+        parts.extend([FormatPart::Value, FormatPart::Literal(b"\n".to_vec())]);
         Printer { json: false, parts, decoder: None }
     }
 
@@ -50,7 +50,7 @@ impl Printer {
     }
 
     /// Sets the decoder for keys and values that have a schema.
-    pub(super) fn with(self, decoder: Option<Decoder>) -> Printer {
+    pub(super) fn with_decoder(self, decoder: Option<Decoder>) -> Printer {
         Printer { decoder, ..self }
     }
 
@@ -70,13 +70,13 @@ impl Printer {
                 continue;
             }
             let part = match chars.next() {
-                Some('t') => Part::Topic,
-                Some('p') => Part::Partition,
-                Some('o') => Part::Offset,
-                Some('k') => Part::Key,
-                Some('s') => Part::Value,
-                Some('T') => Part::Timestamp,
-                Some('h') => Part::Headers,
+                Some('t') => FormatPart::Topic,
+                Some('p') => FormatPart::Partition,
+                Some('o') => FormatPart::Offset,
+                Some('k') => FormatPart::Key,
+                Some('s') => FormatPart::Value,
+                Some('T') => FormatPart::Timestamp,
+                Some('h') => FormatPart::Headers,
                 Some('%') => {
                     literal.push('%');
                     continue;
@@ -86,24 +86,25 @@ impl Printer {
                 }
             };
             if !literal.is_empty() {
-                parts.push(Part::Literal(std::mem::take(&mut literal).into_bytes()));
+                parts.push(FormatPart::Literal(std::mem::take(&mut literal).into_bytes()));
             }
             parts.push(part);
         }
         if !literal.is_empty() {
-            parts.push(Part::Literal(literal.into_bytes()));
+            parts.push(FormatPart::Literal(literal.into_bytes()));
         }
         Ok(Printer { json: false, parts, decoder: None })
     }
 
     pub(super) fn print(&self, topic: &str, partition: i32, record: &RecordView<'_>, out: &mut Vec<u8>) {
         match &self.decoder {
-            Some(decoder) => decoder.show((topic, partition), record, |shown| self.put(topic, partition, shown, out)),
-            None => self.put(topic, partition, record, out),
+            Some(decoder) => decoder
+                .with_decoded((topic, partition), record, |decoded| self.write_record(topic, partition, decoded, out)),
+            None => self.write_record(topic, partition, record, out),
         }
     }
 
-    fn put(&self, topic: &str, partition: i32, record: &RecordView<'_>, out: &mut Vec<u8>) {
+    fn write_record(&self, topic: &str, partition: i32, record: &RecordView<'_>, out: &mut Vec<u8>) {
         if self.json {
             out.extend_from_slice(as_json(topic, partition, record).to_string().as_bytes());
             out.push(b'\n');
@@ -111,20 +112,20 @@ impl Printer {
         }
         for part in &self.parts {
             match part {
-                Part::Literal(text) => out.extend_from_slice(text),
-                Part::Topic => out.extend_from_slice(topic.as_bytes()),
-                Part::Partition => out.extend_from_slice(partition.to_string().as_bytes()),
-                Part::Offset => out.extend_from_slice(record.offset.to_string().as_bytes()),
-                Part::Key => out.extend_from_slice(record.key.unwrap_or_default()),
-                Part::Value => out.extend_from_slice(record.value.unwrap_or_default()),
-                Part::Timestamp => out.extend_from_slice(record.timestamp.0.to_string().as_bytes()),
-                Part::Headers => put_headers(record, out),
+                FormatPart::Literal(text) => out.extend_from_slice(text),
+                FormatPart::Topic => out.extend_from_slice(topic.as_bytes()),
+                FormatPart::Partition => out.extend_from_slice(partition.to_string().as_bytes()),
+                FormatPart::Offset => out.extend_from_slice(record.offset.to_string().as_bytes()),
+                FormatPart::Key => out.extend_from_slice(record.key.unwrap_or_default()),
+                FormatPart::Value => out.extend_from_slice(record.value.unwrap_or_default()),
+                FormatPart::Timestamp => out.extend_from_slice(record.timestamp.0.to_string().as_bytes()),
+                FormatPart::Headers => write_headers(record, out),
             }
         }
     }
 }
 
-fn put_headers(record: &RecordView<'_>, out: &mut Vec<u8>) {
+fn write_headers(record: &RecordView<'_>, out: &mut Vec<u8>) {
     for (i, (key, value)) in record.headers().enumerate() {
         if i > 0 {
             out.push(b',');

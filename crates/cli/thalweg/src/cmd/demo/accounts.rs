@@ -3,7 +3,7 @@
 //! Each transaction debits one account and credits another. Some are aborted between the two. A `read_committed`
 //! consumer must always see the same total; a `read_uncommitted` consumer also sees the aborted debits.
 
-use super::rides::{Plan, make_topic};
+use super::rides::{Plan, ensure_topic};
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
 use client::{
@@ -14,12 +14,12 @@ use std::ops::ControlFlow;
 use tokio::time::Duration;
 use types::SeededRng;
 
-const ACCOUNTS: u64 = 100;
-const TRANSFERS: u64 = 1_000;
+const ACCOUNT_COUNT: u64 = 100;
+const TRANSFER_COUNT: u64 = 1_000;
 /// Every nth transfer is aborted between the debit and the credit.
-const ABORTED_EVERY: u64 = 10;
+const ABORT_EVERY_NTH: u64 = 10;
 /// Consumers fail if no records arrive for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Results of the transfer demo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,13 +27,13 @@ pub(super) struct Report {
     pub(super) committed: u64,
     pub(super) aborted: u64,
     /// Number of times the `read_committed` consumer checked the total.
-    pub(super) counts: u64,
+    pub(super) total_checks: u64,
     /// Final discrepancy in the total, as seen by a `read_uncommitted` consumer.
-    pub(super) missing_uncommitted: i64,
+    pub(super) uncommitted_discrepancy: i64,
 }
 
 /// Returns the name of the accounts topic, derived from the rides topic.
-fn topic_of(plan: &Plan) -> String {
+fn accounts_topic(plan: &Plan) -> String {
     format!("{}-accounts", plan.topic)
 }
 
@@ -41,31 +41,31 @@ pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
     let plan = plan.clone();
     block_on(async move {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
-        let topic = topic_of(&plan);
-        make_topic(&client, &topic, 1, plan.replicas).await?;
+        let topic = accounts_topic(&plan);
+        ensure_topic(&client, &topic, 1, plan.replicas).await?;
         let start = client.offset_range(&topic, 0, Isolation::ReadCommitted).await?.1;
-        let (moved, counted) = tokio::join!(transfer(&client, &topic), count(&client, &topic, start));
-        let (aborted, counts) = (moved?, counted?);
-        let missing_uncommitted = sum_of_all(&client, &topic, start).await?;
-        Ok(Report { committed: TRANSFERS - aborted, aborted, counts, missing_uncommitted })
+        let (moved, counted) = tokio::join!(run_transfers(&client, &topic), count(&client, &topic, start));
+        let (aborted, total_checks) = (moved?, counted?);
+        let uncommitted_discrepancy = sum_read_uncommitted(&client, &topic, start).await?;
+        Ok(Report { committed: TRANSFER_COUNT - aborted, aborted, total_checks, uncommitted_discrepancy })
     })
 }
 
 /// Runs the transfers and returns the number aborted.
-async fn transfer(client: &Client, topic: &str) -> Result<u64, Failure> {
+async fn run_transfers(client: &Client, topic: &str) -> Result<u64, Failure> {
     let transactional = TransactionOptions { id: format!("thalweg-demo-{topic}"), timeout: Duration::from_secs(60) };
     let options =
         ProducerOptions { linger: Duration::ZERO, transactional: Some(transactional), ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), options).await?;
     let mut rng = SeededRng::new(1);
     let mut aborted = 0;
-    for number in 1..=TRANSFERS {
-        let from = rng.below(ACCOUNTS);
-        let to = (from + 1 + rng.below(ACCOUNTS - 1)) % ACCOUNTS;
+    for number in 1..=TRANSFER_COUNT {
+        let from = rng.below(ACCOUNT_COUNT);
+        let to = (from + 1 + rng.below(ACCOUNT_COUNT - 1)) % ACCOUNT_COUNT;
         let amount = 1 + i64::try_from(rng.below(500)).unwrap_or(0);
-        producer.begin()?;
+        producer.begin_transaction()?;
         change(&producer, topic, from, -amount).await?;
-        if number % ABORTED_EVERY == 0 {
+        if number % ABORT_EVERY_NTH == 0 {
             // Flush so that the abort has a written record to roll back.
             producer.flush().await?;
             producer.abort().await?;
@@ -96,31 +96,31 @@ async fn count(client: &Client, topic: &str, start: i64) -> Result<u64, Failure>
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);
     consumer.assign(topic, 0, Start::Offset(start)).await?;
-    let expected = 2 * (TRANSFERS - TRANSFERS / ABORTED_EVERY);
+    let expected = 2 * (TRANSFER_COUNT - TRANSFER_COUNT / ABORT_EVERY_NTH);
     let (mut records, mut counts, mut sum) = (0, 0, 0);
     while records < expected {
-        let polled = tokio::time::timeout(SILENCE_MAX, consumer.poll()).await;
+        let polled = tokio::time::timeout(IDLE_TIMEOUT, consumer.poll()).await;
         let polled = polled.map_err(|_| {
-            let (missing, seconds) = (expected - records, SILENCE_MAX.as_secs());
-            Failure::said(format!("timed out after {seconds} s waiting for {missing} account updates"))
+            let (missing, seconds) = (expected - records, IDLE_TIMEOUT.as_secs());
+            Failure::msg(format!("timed out after {seconds} s waiting for {missing} account updates"))
         })??;
         for polled in polled {
             polled.for_each(&mut |record| {
-                sum += amount(record.value);
+                sum += parse_amount(record.value);
                 records += 1;
                 ControlFlow::Continue(())
             })?;
         }
         counts += 1;
         if sum != 0 {
-            return Err(Failure::said(format!("after {records} committed changes {sum} of the money is not there")));
+            return Err(Failure::msg(format!("after {records} committed changes {sum} of the money is not there")));
         }
     }
     Ok(counts)
 }
 
 /// Returns the sum of all records, committed or not.
-async fn sum_of_all(client: &Client, topic: &str, start: i64) -> Result<i64, Failure> {
+async fn sum_read_uncommitted(client: &Client, topic: &str, start: i64) -> Result<i64, Failure> {
     let end = client.offset_range(topic, 0, Isolation::ReadUncommitted).await?.1;
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
     consumer.assign(topic, 0, Start::Offset(start)).await?;
@@ -128,7 +128,7 @@ async fn sum_of_all(client: &Client, topic: &str, start: i64) -> Result<i64, Fai
     while consumer.position(topic, 0).is_some_and(|position| position < end) {
         for polled in consumer.poll().await? {
             polled.for_each(&mut |record| {
-                sum += amount(record.value);
+                sum += parse_amount(record.value);
                 ControlFlow::Continue(())
             })?;
         }
@@ -136,7 +136,7 @@ async fn sum_of_all(client: &Client, topic: &str, start: i64) -> Result<i64, Fai
     Ok(sum)
 }
 
-fn amount(value: Option<&[u8]>) -> i64 {
+fn parse_amount(value: Option<&[u8]>) -> i64 {
     let text = value.and_then(|value| std::str::from_utf8(value).ok());
     text.and_then(|text| text.parse().ok()).unwrap_or(i64::MAX / 4)
 }

@@ -4,7 +4,7 @@ use super::rides::Plan;
 use crate::cmd::storage::new_cluster_id as random_id;
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
-use client::{Admin, Client, ClientOptions, CommittedOffset, Isolation, Lane, Place};
+use client::{Admin, Client, ClientOptions, CommittedOffset, Isolation, PoolId, TopicPartition};
 use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,12 +12,12 @@ use tokio::time::{Duration, Instant};
 use types::Uuid;
 
 /// Timeout for the rebalance.
-const SHARING_MAX: Duration = Duration::from_secs(10);
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Heartbeat interval. Shorter than a real consumer's, to keep the demo fast.
-const PAUSE: Duration = Duration::from_millis(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1);
 /// Member epochs that signal joining and leaving (KIP-848).
-const JOINS: i32 = 0;
-const LEAVES: i32 = -1;
+const JOIN_GROUP_EPOCH: i32 = 0;
+const LEAVE_GROUP_EPOCH: i32 = -1;
 
 /// Results of the group demo.
 #[derive(Debug)]
@@ -25,11 +25,11 @@ pub(super) struct Report {
     pub(super) name: String,
     /// Records that the group has not read.
     pub(super) lag: i64,
-    /// Number of partitions that moved to the second consumer. The first consumer retained `kept`.
-    pub(super) moved: usize,
-    pub(super) kept: usize,
+    /// Number of partitions that moved to the second consumer. The first consumer retained `retained_partitions`.
+    pub(super) moved_partitions: usize,
+    pub(super) retained_partitions: usize,
     /// Time from the second consumer's first heartbeat until both had their assignments.
-    pub(super) took: Duration,
+    pub(super) elapsed: Duration,
 }
 
 pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
@@ -44,20 +44,21 @@ pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
         let partitions = topic.partitions.len();
         let (mut first, mut second) = (group.member()?, group.member()?);
         group.share(&mut [&mut first], partitions).await?;
-        let begun = Instant::now();
+        let started = Instant::now();
         group.share(&mut [&mut first, &mut second], partitions).await?;
-        let (took, moved, kept) = (begun.elapsed(), second.partitions.len(), first.partitions.len());
+        let (elapsed, moved_partitions, retained_partitions) =
+            (started.elapsed(), second.partitions.len(), first.partitions.len());
         for mut member in [first, second] {
-            member.epoch = LEAVES;
-            group.beat(&mut member).await?;
+            member.epoch = LEAVE_GROUP_EPOCH;
+            group.heartbeat(&mut member).await?;
         }
-        Ok(Report { name: group.name, lag, moved, kept, took })
+        Ok(Report { name: group.name, lag, moved_partitions, retained_partitions, elapsed })
     })
 }
 
 /// Commits the midpoint of each partition and returns the remaining lag in records.
 async fn commit_half(client: &Client, admin: &Admin, plan: &Plan, group: &str) -> Result<i64, Failure> {
-    let mut offsets: BTreeMap<Place, CommittedOffset> = BTreeMap::new();
+    let mut offsets: BTreeMap<TopicPartition, CommittedOffset> = BTreeMap::new();
     for partition in &client.refresh_topic(&plan.topic, false).await?.partitions {
         let (start, end) = client.offset_range(&plan.topic, partition.partition, Isolation::ReadUncommitted).await?;
         let committed =
@@ -65,7 +66,7 @@ async fn commit_half(client: &Client, admin: &Admin, plan: &Plan, group: &str) -
         offsets.insert((plan.topic.clone(), partition.partition), committed);
     }
     admin.commit_group_offsets(group, &offsets).await?;
-    let committed = offsets.iter().map(|(place, committed)| (place.clone(), Some(committed.offset))).collect();
+    let committed = offsets.iter().map(|(tp, committed)| (tp.clone(), Some(committed.offset))).collect();
     Ok(admin.group_lag(&committed).await?.values().filter_map(client::GroupLag::records).sum())
 }
 
@@ -85,15 +86,15 @@ struct Member {
 
 impl Group {
     fn member(&self) -> Result<Member, Failure> {
-        Ok(Member { id: random_id()?.to_string(), epoch: JOINS, partitions: Vec::new() })
+        Ok(Member { id: random_id()?.to_string(), epoch: JOIN_GROUP_EPOCH, partitions: Vec::new() })
     }
 
     /// Sends heartbeats until all `partitions` are assigned evenly across the members.
     async fn share(&self, members: &mut [&mut Member], partitions: usize) -> Result<(), Failure> {
-        let deadline = Instant::now() + SHARING_MAX;
+        let deadline = Instant::now() + REBALANCE_TIMEOUT;
         loop {
             for member in members.iter_mut() {
-                self.beat(member).await?;
+                self.heartbeat(member).await?;
             }
             let all: usize = members.iter().map(|member| member.partitions.len()).sum();
             let is_fair = members.iter().all(|member| member.partitions.len() >= partitions / members.len());
@@ -101,17 +102,17 @@ impl Group {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(Failure::said(format!(
+                return Err(Failure::msg(format!(
                     "timed out waiting for partition assignments in group {}",
                     self.name
                 )));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
         }
     }
 
     /// Sends a heartbeat with the member's owned partitions and applies the returned assignment.
-    async fn beat(&self, member: &mut Member) -> Result<(), Failure> {
+    async fn heartbeat(&self, member: &mut Member) -> Result<(), Failure> {
         let owned = TopicPartitions {
             topic_id: self.topic_id,
             partitions: member.partitions.clone(),
@@ -126,12 +127,12 @@ impl Group {
             topic_partitions: Some(if member.partitions.is_empty() { Vec::new() } else { vec![owned] }),
             ..ConsumerGroupHeartbeatRequest::default()
         };
-        let channel = self.client.channel(Lane::COMMON, self.coordinator).await?;
+        let channel = self.client.channel(PoolId::SHARED, self.coordinator).await?;
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode().map_err(client::Error::from)?;
         if response.error_code != 0 {
-            let why = response.error_message.unwrap_or_default();
-            return Err(Failure::said(format!("group {} rejected a consumer: {why}", self.name)));
+            let reason = response.error_message.unwrap_or_default();
+            return Err(Failure::msg(format!("group {} rejected a consumer: {reason}", self.name)));
         }
         member.epoch = response.member_epoch;
         if let Some(assignment) = response.assignment {

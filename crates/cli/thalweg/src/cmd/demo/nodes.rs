@@ -2,7 +2,7 @@
 
 use super::DEFAULT_ADDRESS;
 use super::rides::{self, Plan, Report};
-use crate::cmd::storage::{check_config, format_for};
+use crate::cmd::storage::{check_config, format_with_cluster_id};
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
 use client::{Admin, Client, ClientOptions, Producer, ProducerOptions, ProducerRecord};
@@ -23,10 +23,10 @@ use tokio::time::{Duration, Instant};
 use types::Uuid;
 
 /// Topic used to measure unavailability. It has enough partitions for every node to lead some.
-const TIMED_TOPIC: &str = "demo-pulse";
-const TIMED_PARTITIONS: i32 = 6;
+const PROBE_TOPIC: &str = "demo-pulse";
+const PROBE_PARTITIONS: i32 = 6;
 /// Interval between checks of whether half of the events have been sent.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The node processes.
 pub(super) struct Nodes {
@@ -37,7 +37,7 @@ struct Member {
     id: i32,
     /// The client listener address.
     address: SocketAddr,
-    folder: PathBuf,
+    dir: PathBuf,
     process: Option<Child>,
 }
 
@@ -45,9 +45,9 @@ struct Member {
 pub(super) struct NodeKillReport {
     pub(super) node: i32,
     /// Number of events sent before the kill.
-    pub(super) after: u64,
+    pub(super) events_before_kill: u64,
     /// The longest gap between acknowledgements on any partition after the kill.
-    pub(super) pause: Duration,
+    pub(super) max_ack_gap: Duration,
 }
 
 impl Nodes {
@@ -59,8 +59,8 @@ impl Nodes {
         let voters: Vec<String> = (1..).zip(for_controllers).map(|(id, address)| format!("{id}@{address}")).collect();
         let mut nodes = Nodes { members: Vec::new() };
         for ((id, address), controller) in (1..).zip(for_clients).zip(for_controllers) {
-            let folder = data.join(format!("node-{id}"));
-            std::fs::create_dir_all(&folder).map_err(on(&folder))?;
+            let dir = data.join(format!("node-{id}"));
+            std::fs::create_dir_all(&dir).map_err(path_error(&dir))?;
             let mut properties = Properties::default();
             for (name, value) in [
                 ("process.roles", "broker,controller".to_owned()),
@@ -68,16 +68,16 @@ impl Nodes {
                 ("controller.quorum.voters", voters.join(",")),
                 ("listeners", format!("PLAINTEXT://{address},CONTROLLER://{controller}")),
                 ("controller.listener.names", "CONTROLLER".to_owned()),
-                ("log.dirs", folder.join("data").display().to_string()),
+                ("log.dirs", dir.join("data").display().to_string()),
             ] {
                 properties.set(name, value);
             }
             let config = check_config(&properties, "the demo", |warning| tracing::warn!("{warning}"))?;
-            format_for(&config, cluster_id)?;
+            format_with_cluster_id(&config, cluster_id)?;
             let text: String = properties.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
-            let file = folder.join("server.properties");
-            std::fs::write(&file, text).map_err(on(&file))?;
-            nodes.members.push(Member { id, address: *address, folder, process: None });
+            let file = dir.join("server.properties");
+            std::fs::write(&file, text).map_err(path_error(&file))?;
+            nodes.members.push(Member { id, address: *address, dir, process: None });
         }
         nodes.members.iter_mut().try_for_each(Member::run)?;
         nodes.members.iter_mut().try_for_each(Member::wait_ready)?;
@@ -91,39 +91,39 @@ impl Nodes {
     }
 
     /// Sends the events, kills a node halfway through, and restarts it after all events are verified.
-    pub(super) async fn survive(&mut self, plan: &Plan) -> Result<(Report, NodeKillReport), Failure> {
+    pub(super) async fn run_with_node_kill(&mut self, plan: &Plan) -> Result<(Report, NodeKillReport), Failure> {
         let timing = Arc::new(AckGapTracker::default());
         let timed = {
             let (timing, bootstrap) = (Arc::clone(&timing), plan.bootstrap.clone());
-            aside("pulse", move || block_on(time_records(&bootstrap, &timing)))?
+            run_on_thread("pulse", move || block_on(time_records(&bootstrap, &timing)))?
         };
         let mut events = {
             let plan = plan.clone();
-            aside("demo", move || rides::run(&plan))?
+            run_on_thread("demo", move || rides::run(&plan))?
         };
-        let mut looks = tokio::time::interval(LOOK);
+        let mut ticker = tokio::time::interval(POLL_INTERVAL);
         let mut killed = None;
         let report = loop {
             tokio::select! {
-                report = &mut events => break report.map_err(broken)??,
-                _ = looks.tick() => {
+                report = &mut events => break report.map_err(internal_error)??,
+                _ = ticker.tick() => {
                     if killed.is_none() && plan.progress.position() >= plan.records / 2 {
                         killed = Some(self.kill_a_leader(plan, &timing).await?);
                     }
                 }
             }
         };
-        let (node, after) = match killed {
+        let (node, events_before_kill) = match killed {
             Some(killed) => killed,
             None => self.kill_a_leader(plan, &timing).await?,
         };
-        timing.is_over.store(true, Ordering::Release);
-        timed.await.map_err(broken)??;
-        let pause = Duration::from_micros(timing.longest_us.load(Ordering::Acquire));
-        let member = self.members.iter_mut().find(|member| member.id == node).ok_or_else(|| broken(()))?;
+        timing.is_finished.store(true, Ordering::Release);
+        timed.await.map_err(internal_error)??;
+        let max_ack_gap = Duration::from_micros(timing.max_gap_us.load(Ordering::Acquire));
+        let member = self.members.iter_mut().find(|member| member.id == node).ok_or_else(|| internal_error(()))?;
         member.run()?;
         member.wait_ready()?;
-        Ok((report, NodeKillReport { node, after, pause }))
+        Ok((report, NodeKillReport { node, events_before_kill, max_ack_gap }))
     }
 
     /// Sends SIGKILL to the leader of partition 0. Returns its node ID and the number of events sent so far.
@@ -132,11 +132,11 @@ impl Nodes {
         let topic = Admin::new(client).describe_topic(&plan.topic).await?;
         let leader = topic.partitions.first().map(|partition| partition.leader);
         let member = self.members.iter_mut().find(|member| Some(member.id) == leader);
-        let member = member.ok_or_else(|| Failure::said("partition 0 has no leader"))?;
+        let member = member.ok_or_else(|| Failure::msg("partition 0 has no leader"))?;
         let after = plan.progress.position();
-        timing.longest_us.store(0, Ordering::Release);
+        timing.max_gap_us.store(0, Ordering::Release);
         if let Some(mut process) = member.process.take() {
-            process.kill().and_then(|()| process.wait()).map_err(on(&member.folder))?;
+            process.kill().and_then(|()| process.wait()).map_err(path_error(&member.dir))?;
         }
         Ok((member.id, after))
     }
@@ -161,14 +161,14 @@ impl Drop for Nodes {
 
 impl Member {
     fn run(&mut self) -> Result<(), Failure> {
-        let log = self.folder.join("log");
-        let log = File::options().create(true).append(true).open(&log).map_err(on(&log))?;
-        let program = std::env::current_exe().map_err(on(Path::new("thalweg")))?;
-        let mut command = Command::new(&program);
-        command.arg("server").arg("--config").arg(self.folder.join("server.properties"));
+        let log = self.dir.join("log");
+        let log = File::options().create(true).append(true).open(&log).map_err(path_error(&log))?;
+        let executable = std::env::current_exe().map_err(path_error(Path::new("thalweg")))?;
+        let mut command = Command::new(&executable);
+        command.arg("server").arg("--config").arg(self.dir.join("server.properties"));
         // Use a separate process group, so terminal signals reach only the demo, which then stops its nodes.
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).process_group(0);
-        self.process = Some(command.spawn().map_err(on(&program))?);
+        self.process = Some(command.spawn().map_err(path_error(&executable))?);
         Ok(())
     }
 
@@ -177,14 +177,14 @@ impl Member {
         let output = self.process.as_mut().and_then(|process| process.stdout.as_mut());
         let mut line = String::new();
         if let Some(output) = output {
-            BufReader::new(output).read_line(&mut line).map_err(on(&self.folder))?;
+            BufReader::new(output).read_line(&mut line).map_err(path_error(&self.dir))?;
         }
         if line.starts_with("ready") {
             return Ok(());
         }
-        let log = std::fs::read_to_string(self.folder.join("log")).unwrap_or_default();
+        let log = std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
         let last = log.lines().last().unwrap_or("no log output");
-        Err(Failure::said(format!("node {} does not serve: {last}", self.id)))
+        Err(Failure::msg(format!("node {} does not serve: {last}", self.id)))
     }
 }
 
@@ -195,29 +195,29 @@ fn free_addresses(count: i32, default: bool) -> Result<Vec<SocketAddr>, Failure>
     let bound: Result<Vec<TcpListener>, _> =
         first.into_iter().chain(others).take(count.unsigned_abs() as usize).collect();
     let addresses = bound.and_then(|all| all.iter().map(TcpListener::local_addr).collect());
-    addresses.map_err(|error| Failure::said(format!("failed to find a free port: {error}")))
+    addresses.map_err(|error| Failure::msg(format!("failed to find a free port: {error}")))
 }
 
 /// Tracks the longest gap between acknowledged records.
 #[derive(Default)]
 struct AckGapTracker {
-    is_over: AtomicBool,
-    longest_us: AtomicU64,
+    is_finished: AtomicBool,
+    max_gap_us: AtomicU64,
 }
 
 /// Sends records one at a time to each partition of the timing topic until told to stop.
 async fn time_records(bootstrap: &str, timing: &Arc<AckGapTracker>) -> Result<(), Failure> {
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
-    rides::make_topic(&client, TIMED_TOPIC, TIMED_PARTITIONS, 3).await?;
+    rides::ensure_topic(&client, PROBE_TOPIC, PROBE_PARTITIONS, 3).await?;
     let options = ProducerOptions { linger: Duration::ZERO, ..ProducerOptions::default() };
     let producer = Rc::new(Producer::new(client, options).await?);
     let tasks = LocalSet::new();
-    let all: Vec<_> = (0..TIMED_PARTITIONS)
+    let all: Vec<_> = (0..PROBE_PARTITIONS)
         .map(|partition| tasks.spawn_local(time_partition(Rc::clone(&producer), partition, Arc::clone(timing))))
         .collect();
     let run = async {
         for task in all {
-            task.await.map_err(broken)??;
+            task.await.map_err(internal_error)??;
         }
         Ok(())
     };
@@ -229,10 +229,10 @@ async fn time_partition(producer: Rc<Producer>, partition: i32, timing: Arc<AckG
     let mut confirmed = Instant::now();
     loop {
         // Send one last record after the stop flag is set, so that a pause in progress is measured in full.
-        let is_last = timing.is_over.load(Ordering::Acquire);
-        producer.send(TIMED_TOPIC, &record).await?.wait().await?;
+        let is_last = timing.is_finished.load(Ordering::Acquire);
+        producer.send(PROBE_TOPIC, &record).await?.wait().await?;
         let gap = u64::try_from(confirmed.elapsed().as_micros()).unwrap_or(u64::MAX);
-        timing.longest_us.fetch_max(gap, Ordering::AcqRel);
+        timing.max_gap_us.fetch_max(gap, Ordering::AcqRel);
         confirmed = Instant::now();
         if is_last {
             return Ok(());
@@ -241,20 +241,20 @@ async fn time_partition(producer: Rc<Producer>, partition: i32, timing: Arc<AckG
 }
 
 /// Runs `work` on a new thread.
-pub(super) fn aside<T: Send + 'static>(
+pub(super) fn run_on_thread<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<oneshot::Receiver<T>, Failure> {
     let (done, outcome) = oneshot::channel();
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || drop(done.send(work())));
-    thread.map_err(|error| Failure::said(format!("cannot start a thread: {error}")))?;
+    thread.map_err(|error| Failure::msg(format!("cannot start a thread: {error}")))?;
     Ok(outcome)
 }
 
-pub(super) fn broken<E>(_: E) -> Failure {
-    Failure::said("internal error: the demo broke an invariant")
+pub(super) fn internal_error<E>(_: E) -> Failure {
+    Failure::msg("internal error: the demo broke an invariant")
 }
 
-fn on(path: &Path) -> impl Fn(std::io::Error) -> Failure {
-    move |error| Failure::said(format!("{}: {error}", path.display()))
+fn path_error(path: &Path) -> impl Fn(std::io::Error) -> Failure {
+    move |error| Failure::msg(format!("{}: {error}", path.display()))
 }

@@ -31,13 +31,13 @@ const CITIES: [&str; 12] = [
     "Seattle",
     "Sydney",
 ];
-const ZONES: u64 = 40;
+const ZONE_COUNT: u64 = 40;
 /// Number of keys: one per zone of each city.
-const KEYS: usize = CITIES.len() * ZONES as usize;
+const KEYS: usize = CITIES.len() * ZONE_COUNT as usize;
 /// All event timestamps fall within the hour before the demo started. Retention would soon delete older records.
 const EVENTS_SPAN_MS: u64 = 3_600_000;
 /// Consumers fail if no records arrive for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Parameters of a demo run.
 #[derive(Clone, Debug)]
@@ -49,7 +49,7 @@ pub(super) struct Plan {
     pub(super) producers: usize,
     pub(super) consumers: usize,
     /// Start time in milliseconds since the Unix epoch.
-    pub(super) began_ms: u64,
+    pub(super) start_ms: u64,
     /// The replication factor.
     pub(super) replicas: i16,
     /// Configs used when creating the topic.
@@ -62,7 +62,7 @@ pub(super) struct Plan {
 #[derive(Debug)]
 pub(super) struct Report {
     /// The offset of the first demo event in each partition.
-    pub(super) starts: BTreeMap<i32, i64>,
+    pub(super) start_offsets: BTreeMap<i32, i64>,
     pub(super) records: u64,
     pub(super) bytes: u64,
     pub(super) produce_seconds: f64,
@@ -72,12 +72,12 @@ pub(super) struct Report {
 impl Plan {
     /// Returns the timestamp of a key's event `number`, in milliseconds since the Unix epoch.
     fn event_ms(&self, number: u64) -> u64 {
-        let of_a_key = events_of(self.records, KEYS, 0).max(1);
-        self.began_ms.saturating_sub(EVENTS_SPAN_MS) + number * EVENTS_SPAN_MS / of_a_key
+        let of_a_key = event_count_for_key(self.records, KEYS, 0).max(1);
+        self.start_ms.saturating_sub(EVENTS_SPAN_MS) + number * EVENTS_SPAN_MS / of_a_key
     }
 
     /// Returns the key and value of the first event.
-    pub(super) fn example(&self) -> (String, String) {
+    pub(super) fn first_event(&self) -> (String, String) {
         let mut value = String::new();
         self.write_event(&mut value, 0, 0);
         (keys().swap_remove(0), value)
@@ -87,7 +87,7 @@ impl Plan {
     fn write_event(&self, out: &mut String, key: usize, number: u64) {
         let mut rng = SeededRng::new((key as u64) << 40 | number);
         let (demand, supply) = (rng.below(200), 1 + rng.below(150));
-        let (city, zone) = (CITIES[key / ZONES as usize], key as u64 % ZONES);
+        let (city, zone) = (CITIES[key / ZONE_COUNT as usize], key as u64 % ZONE_COUNT);
         let time = self.event_ms(number);
         out.clear();
         let _ = write!(
@@ -98,38 +98,38 @@ impl Plan {
 }
 
 fn keys() -> Vec<String> {
-    CITIES.iter().flat_map(|city| (0..ZONES).map(move |zone| format!("{city}/{zone}"))).collect()
+    CITIES.iter().flat_map(|city| (0..ZONE_COUNT).map(move |zone| format!("{city}/{zone}"))).collect()
 }
 
 /// Returns the number of events for key index `key` out of `keys`.
-fn events_of(records: u64, keys: usize, key: usize) -> u64 {
+fn event_count_for_key(records: u64, keys: usize, key: usize) -> u64 {
     records / keys as u64 + u64::from((key as u64) < records % keys as u64)
 }
 
 pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
     let plan = Arc::new(plan.clone());
-    let starts = Arc::new(block_on(prepare(&plan))?);
-    let begun = Instant::now();
+    let start_offsets = Arc::new(block_on(prepare(&plan))?);
+    let started = Instant::now();
     let readers = start(plan.consumers, "consumer", |index| {
-        let (plan, starts) = (Arc::clone(&plan), Arc::clone(&starts));
-        move || block_on(read(&plan, &starts, index))
+        let (plan, start_offsets) = (Arc::clone(&plan), Arc::clone(&start_offsets));
+        move || block_on(read(&plan, &start_offsets, index))
     })?;
     let writers = start(plan.producers, "producer", |index| {
         let plan = Arc::clone(&plan);
         move || block_on(write(&plan, index))
     })?;
     let bytes = join(writers)?.into_iter().sum();
-    let produce_seconds = begun.elapsed().as_secs_f64();
+    let produce_seconds = started.elapsed().as_secs_f64();
     let records: u64 = join(readers)?.into_iter().sum();
-    let consume_seconds = begun.elapsed().as_secs_f64();
-    block_on(check_ends(&plan, &starts))?;
-    let starts = BTreeMap::clone(&starts);
-    Ok(Report { starts, records, bytes, produce_seconds, consume_seconds })
+    let consume_seconds = started.elapsed().as_secs_f64();
+    block_on(check_end_offsets(&plan, &start_offsets))?;
+    let start_offsets = BTreeMap::clone(&start_offsets);
+    Ok(Report { start_offsets, records, bytes, produce_seconds, consume_seconds })
 }
 
 /// Reads and verifies all events again. Returns the number read.
 pub(super) fn read_again(plan: &Plan, report: &Report) -> Result<u64, Failure> {
-    let (plan, starts) = (Arc::new(plan.clone()), Arc::new(report.starts.clone()));
+    let (plan, starts) = (Arc::new(plan.clone()), Arc::new(report.start_offsets.clone()));
     let readers = start(plan.consumers, "consumer", |index| {
         let (plan, starts) = (Arc::clone(&plan), Arc::clone(&starts));
         move || block_on(read(&plan, &starts, index))
@@ -146,14 +146,14 @@ where
 {
     let spawn = |index| {
         let thread = std::thread::Builder::new().name(format!("{name}-{index}")).spawn(job(index));
-        thread.map_err(|error| Failure::said(format!("cannot start a thread: {error}")))
+        thread.map_err(|error| Failure::msg(format!("cannot start a thread: {error}")))
     };
     (0..count).map(spawn).collect()
 }
 
 fn join<T>(threads: Threads<T>) -> Result<Vec<T>, Failure> {
     let ended = |thread: std::thread::JoinHandle<Result<T, Failure>>| {
-        thread.join().unwrap_or_else(|_| Err(Failure::said("internal error: a demo thread broke an invariant")))
+        thread.join().unwrap_or_else(|_| Err(Failure::msg("internal error: a demo thread broke an invariant")))
     };
     threads.into_iter().map(ended).collect()
 }
@@ -163,11 +163,11 @@ async fn connect(plan: &Plan) -> Result<Client, Failure> {
 }
 
 /// Creates a topic if it does not exist. A replicated topic gets `min.insync.replicas=2`.
-pub(super) async fn make_topic(client: &Client, name: &str, partitions: i32, replicas: i16) -> Result<(), Failure> {
-    make_topic_with(client, name, partitions, replicas, &[]).await
+pub(super) async fn ensure_topic(client: &Client, name: &str, partitions: i32, replicas: i16) -> Result<(), Failure> {
+    ensure_topic_with(client, name, partitions, replicas, &[]).await
 }
 
-async fn make_topic_with(
+async fn ensure_topic_with(
     client: &Client,
     name: &str,
     partitions: i32,
@@ -192,11 +192,11 @@ async fn make_topic_with(
 /// Creates the topic if needed and returns each partition's end offset, where this run starts.
 async fn prepare(plan: &Plan) -> Result<BTreeMap<i32, i64>, Failure> {
     let client = connect(plan).await?;
-    make_topic_with(&client, &plan.topic, plan.partitions, plan.replicas, plan.configs).await?;
-    ends(&client, plan).await
+    ensure_topic_with(&client, &plan.topic, plan.partitions, plan.replicas, plan.configs).await?;
+    end_offsets(&client, plan).await
 }
 
-async fn ends(client: &Client, plan: &Plan) -> Result<BTreeMap<i32, i64>, Failure> {
+async fn end_offsets(client: &Client, plan: &Plan) -> Result<BTreeMap<i32, i64>, Failure> {
     let described = client.refresh_topic(&plan.topic, true).await?;
     let mut ends = BTreeMap::new();
     for partition in &described.partitions {
@@ -210,7 +210,7 @@ async fn ends(client: &Client, plan: &Plan) -> Result<BTreeMap<i32, i64>, Failur
 async fn write(plan: &Plan, index: usize) -> Result<u64, Failure> {
     let options = ProducerOptions {
         batch_bytes: 128 * 1024,
-        compression: Compression::of(Codec::Lz4),
+        compression: Compression::new(Codec::Lz4),
         linger: Duration::from_millis(10),
         ..ProducerOptions::default()
     };
@@ -218,9 +218,9 @@ async fn write(plan: &Plan, index: usize) -> Result<u64, Failure> {
     let keys = keys();
     let mut value = String::new();
     let mut bytes = 0;
-    for number in 0..events_of(plan.records, keys.len(), 0) {
+    for number in 0..event_count_for_key(plan.records, keys.len(), 0) {
         for (key, name) in keys.iter().enumerate().filter(|(key, _)| key % plan.producers == index) {
-            if number >= events_of(plan.records, keys.len(), key) {
+            if number >= event_count_for_key(plan.records, keys.len(), key) {
                 continue;
             }
             plan.write_event(&mut value, key, number);
@@ -246,20 +246,20 @@ struct Check<'a> {
     next: HashMap<Vec<u8>, (usize, u64)>,
     missing: u64,
     expected: String,
-    fault: Option<String>,
+    error: Option<String>,
 }
 
 impl Check<'_> {
-    fn see(&mut self, key: &[u8], value: &[u8]) {
+    fn verify_event(&mut self, key: &[u8], value: &[u8]) {
         let name = String::from_utf8_lossy(key);
         let Some((index, number)) = self.next.get_mut(key) else {
-            self.fault = Some(format!("key {name} arrived on the wrong partition"));
+            self.error = Some(format!("key {name} arrived on the wrong partition"));
             return;
         };
         self.plan.write_event(&mut self.expected, *index, *number);
         if value != self.expected.as_bytes() {
             let got = String::from_utf8_lossy(value);
-            self.fault = Some(format!("key {name}: expected event {number}, got: {got}"));
+            self.error = Some(format!("key {name}: expected event {number}, got: {got}"));
             return;
         }
         *number += 1;
@@ -272,11 +272,11 @@ async fn read(plan: &Plan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<
     let mut consumer = Consumer::new(connect(plan).await?, ConsumerOptions::default());
     let is_mine = |partition: i32| partition as usize % plan.consumers == index;
     let keys = keys();
-    let mut check = Check { plan, next: HashMap::new(), missing: 0, expected: String::new(), fault: None };
+    let mut check = Check { plan, next: HashMap::new(), missing: 0, expected: String::new(), error: None };
     for (number, key) in keys.iter().enumerate() {
         if is_mine(partition_for_key(key.as_bytes(), starts.len())) {
             check.next.insert(key.clone().into_bytes(), (number, 0));
-            check.missing += events_of(plan.records, keys.len(), number);
+            check.missing += event_count_for_key(plan.records, keys.len(), number);
         }
     }
     let expected = check.missing;
@@ -287,35 +287,35 @@ async fn read(plan: &Plan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<
         consumer.assign(&plan.topic, *partition, Start::Offset(*start)).await?;
     }
     while check.missing > 0 {
-        let records = tokio::time::timeout(SILENCE_MAX, consumer.poll()).await;
+        let records = tokio::time::timeout(IDLE_TIMEOUT, consumer.poll()).await;
         let records = records.map_err(|_| {
-            Failure::said(format!(
+            Failure::msg(format!(
                 "{} events are still missing after waiting {} s",
                 check.missing,
-                SILENCE_MAX.as_secs()
+                IDLE_TIMEOUT.as_secs()
             ))
         })??;
         for records in records {
             records.for_each(&mut |record| {
-                check.see(record.key.unwrap_or_default(), record.value.unwrap_or_default());
-                if check.fault.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                check.verify_event(record.key.unwrap_or_default(), record.value.unwrap_or_default());
+                if check.error.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
         }
-        if let Some(fault) = check.fault {
-            return Err(Failure::said(fault));
+        if let Some(error) = check.error {
+            return Err(Failure::msg(error));
         }
     }
     Ok(expected)
 }
 
 /// Checks that exactly as many records were appended as events were sent.
-async fn check_ends(plan: &Plan, starts: &BTreeMap<i32, i64>) -> Result<(), Failure> {
-    let ends = ends(&connect(plan).await?, plan).await?;
+async fn check_end_offsets(plan: &Plan, starts: &BTreeMap<i32, i64>) -> Result<(), Failure> {
+    let ends = end_offsets(&connect(plan).await?, plan).await?;
     let appended: i64 = ends.iter().map(|(partition, end)| end - starts.get(partition).copied().unwrap_or(0)).sum();
     if appended.unsigned_abs() == plan.records {
         return Ok(());
     }
-    Err(Failure::said(format!("{} events were sent, but {appended} records were appended", plan.records)))
+    Err(Failure::msg(format!("{} events were sent, but {appended} records were appended", plan.records)))
 }
 
 #[cfg(test)]
@@ -326,7 +326,7 @@ mod tests {
     fn event_counts_per_key_sum_to_total() {
         for records in [1, 479, 480, 481, 1_000_000] {
             let keys = keys();
-            let total: u64 = (0..keys.len()).map(|key| events_of(records, keys.len(), key)).sum();
+            let total: u64 = (0..keys.len()).map(|key| event_count_for_key(records, keys.len(), key)).sum();
             assert_eq!(total, records);
         }
     }
@@ -340,7 +340,7 @@ mod tests {
             records,
             producers: 1,
             consumers: 1,
-            began_ms: 1_800_000_000_000,
+            start_ms: 1_800_000_000_000,
             replicas: 1,
             configs: &[],
             progress: indicatif::ProgressBar::hidden(),
@@ -353,8 +353,8 @@ mod tests {
     fn event_timestamps_are_within_the_last_hour() {
         for records in [1, 480, 481, 1_000_000, 10_000_000_000] {
             let plan = plan(records);
-            let last = events_of(records, KEYS, 0) - 1;
-            let age = |number| plan.began_ms - plan.event_ms(number);
+            let last = event_count_for_key(records, KEYS, 0) - 1;
+            let age = |number| plan.start_ms - plan.event_ms(number);
             assert_eq!(age(0), EVENTS_SPAN_MS, "{records}");
             assert!((1..=EVENTS_SPAN_MS).contains(&age(last)), "{records}: {}", age(last));
         }
@@ -371,9 +371,9 @@ mod tests {
         let check = |events: &[Vec<u8>]| {
             let next = HashMap::from([(b"k".to_vec(), (3, 0))]);
             let (missing, expected) = (events.len() as u64, String::new());
-            let mut check = Check { plan: &plan, next, missing, expected, fault: None };
-            events.iter().for_each(|event| check.see(b"k", event));
-            check.fault
+            let mut check = Check { plan: &plan, next, missing, expected, error: None };
+            events.iter().for_each(|event| check.verify_event(b"k", event));
+            check.error
         };
         assert_eq!(check(&[event(0), event(1), event(2)]), None);
         assert!(check(&[event(0), event(2)]).is_some());

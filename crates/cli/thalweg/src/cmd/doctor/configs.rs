@@ -14,95 +14,105 @@ fn values(entries: Vec<ConfigEntry>) -> Values {
 }
 
 /// Checks every topic's configs and the broker defaults for new topics.
-pub(super) async fn look(admin: &Admin) -> Result<Vec<Finding>, Failure> {
+pub(super) async fn check(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     let cluster = admin.describe_cluster().await?;
     if let Some((node, _)) = cluster.brokers.iter().find(|(_, is_fenced)| !is_fenced) {
         let configs = values(admin.describe_configs(&ConfigResource::Broker(Some(node.id))).await?);
-        findings.extend(of_brokers(&configs, cluster.brokers.len()));
+        findings.extend(check_broker_defaults(&configs, cluster.brokers.len()));
     }
     for topic in admin.list_topics().await?.iter().filter(|topic| !topic.internal) {
         let configs = values(admin.describe_configs(&ConfigResource::Topic(topic.name.clone())).await?);
         let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0);
-        findings.extend(of_topic(&topic.name, &configs, replicas));
+        findings.extend(check_topic(&topic.name, &configs, replicas));
     }
     Ok(findings)
 }
 
-fn number(configs: &Values, name: &str) -> Option<i64> {
+fn config_i64(configs: &Values, name: &str) -> Option<i64> {
     configs.get(name)?.0.parse().ok()
 }
 
-fn of_topic(topic: &str, configs: &Values, replicas: usize) -> Vec<Finding> {
-    let about = format!("topic {topic}");
+fn check_topic(topic: &str, configs: &Values, replicas: usize) -> Vec<Finding> {
+    let subject = format!("topic {topic}");
     let set = |change: &str| format!("`thalweg config set --topic {topic} {change}`");
-    let number = |name| number(configs, name);
+    let number = |name| config_i64(configs, name);
     let is_set = |name: &str| configs.get(name).is_some_and(|(_, is_set)| *is_set);
     let replicas = i64::try_from(replicas).unwrap_or(i64::MAX);
     let mut findings = Vec::new();
     let in_sync = number("min.insync.replicas").unwrap_or(1);
     if in_sync > replicas {
-        let why = format!(
+        let reason = format!(
             "min.insync.replicas is {in_sync}, and it has {replicas} replicas: producers with acks=all are refused"
         );
-        findings.push(Finding::error(&about, why, set(&format!("min.insync.replicas={replicas}"))));
+        findings.push(Finding::error(&subject, reason, set(&format!("min.insync.replicas={replicas}"))));
     } else if in_sync == replicas && replicas > 1 {
-        let why = format!(
+        let reason = format!(
             "min.insync.replicas is {in_sync}, as many as it has replicas: one stopped broker stops producers with acks=all"
         );
-        findings.push(Finding::warning(&about, why, set(&format!("min.insync.replicas={}", replicas - 1))));
+        findings.push(Finding::warning(&subject, reason, set(&format!("min.insync.replicas={}", replicas - 1))));
     }
     let deletes = configs.get("cleanup.policy").is_none_or(|(policy, _)| policy.contains("delete"));
-    let (kept_ms, segment_ms) = (number("retention.ms").unwrap_or(-1), number("segment.ms").unwrap_or(0));
-    if !deletes && is_set("retention.ms") && kept_ms >= 0 {
-        let why = "retention.ms is set but has no effect: cleanup.policy does not say `delete`";
-        findings.push(Finding::warning(&about, why, set("cleanup.policy=compact,delete")));
+    let (retention_ms, segment_ms) = (number("retention.ms").unwrap_or(-1), number("segment.ms").unwrap_or(0));
+    if !deletes && is_set("retention.ms") && retention_ms >= 0 {
+        let reason = "retention.ms is set but has no effect: cleanup.policy does not say `delete`";
+        findings.push(Finding::warning(&subject, reason, set("cleanup.policy=compact,delete")));
     }
-    if deletes && (0..segment_ms).contains(&kept_ms) {
-        let why = format!(
-            "retention.ms is {kept_ms}, but only whole segments are deleted and segment.ms is {segment_ms}: records \
+    if deletes && (0..segment_ms).contains(&retention_ms) {
+        let reason = format!(
+            "retention.ms is {retention_ms}, but only whole segments are deleted and segment.ms is {segment_ms}: records \
              may be retained that much longer"
         );
-        findings.push(Finding::warning(&about, why, set(&format!("segment.ms={}", kept_ms.max(1)))));
+        findings.push(Finding::warning(&subject, reason, set(&format!("segment.ms={}", retention_ms.max(1)))));
     }
-    let (kept, segment) = (number("retention.bytes").unwrap_or(-1), number("segment.bytes").unwrap_or(0));
-    if deletes && (0..segment).contains(&kept) {
-        let why =
-            format!("retention.bytes is {kept}, but only whole segments are deleted and segment.bytes is {segment}");
-        findings.push(Finding::warning(&about, why, set(&format!("segment.bytes={}", (kept / 2).max(1 << 20)))));
+    let (retention_bytes, segment) = (number("retention.bytes").unwrap_or(-1), number("segment.bytes").unwrap_or(0));
+    if deletes && (0..segment).contains(&retention_bytes) {
+        let reason = format!(
+            "retention.bytes is {retention_bytes}, but only whole segments are deleted and segment.bytes is {segment}"
+        );
+        findings.push(Finding::warning(
+            &subject,
+            reason,
+            set(&format!("segment.bytes={}", (retention_bytes / 2).max(1 << 20))),
+        ));
     }
     let unclean = configs.get("unclean.leader.election.enable").is_some_and(|(value, _)| value == "true");
     if unclean && in_sync > 1 {
-        let why = "min.insync.replicas asks for safety, and unclean.leader.election.enable lets a replica lead that lacks confirmed records";
-        findings.push(Finding::warning(&about, why, set("unclean.leader.election.enable=false")));
+        let reason = "min.insync.replicas asks for safety, and unclean.leader.election.enable lets a replica lead that lacks confirmed records";
+        findings.push(Finding::warning(&subject, reason, set("unclean.leader.election.enable=false")));
     }
     findings
 }
 
-fn of_brokers(configs: &Values, brokers: usize) -> Vec<Finding> {
+fn check_broker_defaults(configs: &Values, brokers: usize) -> Vec<Finding> {
     let brokers = i64::try_from(brokers).unwrap_or(i64::MAX);
     let mut findings = Vec::new();
-    for (name, of) in [
+    for (name, used_for) in [
         ("default.replication.factor", "new topics"),
         ("offsets.topic.replication.factor", "groups"),
         ("transaction.state.log.replication.factor", "transactions"),
         ("share.coordinator.state.topic.replication.factor", "share groups"),
     ] {
-        if let Some(factor) = number(configs, name).filter(|factor| *factor > brokers) {
-            let why = format!("{name} is {factor}, but the cluster has {brokers} brokers: {of} cannot be used");
+        if let Some(factor) = config_i64(configs, name).filter(|factor| *factor > brokers) {
+            let reason =
+                format!("{name} is {factor}, but the cluster has {brokers} brokers: {used_for} cannot be used");
             findings.push(Finding::error(
                 "broker configs",
-                why,
+                reason,
                 format!("set {name}={brokers} in server.properties, or add brokers"),
             ));
         }
     }
     let pair = ("transaction.state.log.min.isr", "transaction.state.log.replication.factor");
-    if let (Some(in_sync), Some(factor)) = (number(configs, pair.0), number(configs, pair.1))
+    if let (Some(in_sync), Some(factor)) = (config_i64(configs, pair.0), config_i64(configs, pair.1))
         && in_sync > factor
     {
-        let why = format!("{} is {in_sync} but {} is {factor}: transaction state cannot be written", pair.0, pair.1);
-        findings.push(Finding::error("broker configs", why, format!("set {}={factor} in server.properties", pair.0)));
+        let reason = format!("{} is {in_sync} but {} is {factor}: transaction state cannot be written", pair.0, pair.1);
+        findings.push(Finding::error(
+            "broker configs",
+            reason,
+            format!("set {}={factor} in server.properties", pair.0),
+        ));
     }
     findings
 }
@@ -110,7 +120,7 @@ fn of_brokers(configs: &Values, brokers: usize) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::super::FindingSeverity;
-    use super::{Values, of_brokers, of_topic};
+    use super::{Values, check_broker_defaults, check_topic};
 
     fn configs(set: &[(&str, &str)]) -> Values {
         set.iter().map(|(name, value)| ((*name).to_owned(), ((*value).to_owned(), true))).collect()
@@ -118,14 +128,14 @@ mod tests {
 
     #[test]
     fn consistent_topic_configs_have_no_findings() {
-        let sound = [("min.insync.replicas", "2"), ("retention.ms", "604800000"), ("segment.ms", "604800000")];
-        assert_eq!(of_topic("t", &configs(&sound), 3), []);
-        assert_eq!(of_topic("t", &configs(&[("retention.ms", "-1"), ("retention.bytes", "-1")]), 1), []);
+        let valid = [("min.insync.replicas", "2"), ("retention.ms", "604800000"), ("segment.ms", "604800000")];
+        assert_eq!(check_topic("t", &configs(&valid), 3), []);
+        assert_eq!(check_topic("t", &configs(&[("retention.ms", "-1"), ("retention.bytes", "-1")]), 1), []);
     }
 
     #[test]
     fn conflicting_topic_configs_are_reported_with_a_fix() {
-        for (set, weight, cure) in [
+        for (set, weight, fix) in [
             (&[("min.insync.replicas", "4")][..], FindingSeverity::Error, "min.insync.replicas=3"),
             (&[("min.insync.replicas", "3")], FindingSeverity::Warning, "min.insync.replicas=2"),
             (&[("cleanup.policy", "compact"), ("retention.ms", "1")], FindingSeverity::Warning, "compact,delete"),
@@ -141,21 +151,21 @@ mod tests {
                 "election.enable=false",
             ),
         ] {
-            let found = of_topic("t", &configs(set), 3);
+            let found = check_topic("t", &configs(set), 3);
             assert_eq!(found.len(), 1, "{set:?}: {found:?}");
-            assert_eq!(found[0].weight, weight, "{set:?}");
-            assert!(found[0].cure.contains(cure), "{set:?}: {}", found[0].cure);
+            assert_eq!(found[0].severity, weight, "{set:?}");
+            assert!(found[0].fix.contains(fix), "{set:?}: {}", found[0].fix);
         }
     }
 
     #[test]
     fn unsatisfiable_replication_factors_are_reported() {
         let one_node = [("offsets.topic.replication.factor", "1"), ("transaction.state.log.min.isr", "1")];
-        assert_eq!(of_brokers(&configs(&one_node), 1), []);
+        assert_eq!(check_broker_defaults(&configs(&one_node), 1), []);
         let kafkas = [("offsets.topic.replication.factor", "3"), ("transaction.state.log.replication.factor", "3")];
-        assert_eq!(of_brokers(&configs(&kafkas), 1).len(), 2);
-        assert_eq!(of_brokers(&configs(&kafkas), 3), []);
+        assert_eq!(check_broker_defaults(&configs(&kafkas), 1).len(), 2);
+        assert_eq!(check_broker_defaults(&configs(&kafkas), 3), []);
         let pair = [("transaction.state.log.min.isr", "2"), ("transaction.state.log.replication.factor", "1")];
-        assert_eq!(of_brokers(&configs(&pair), 1).len(), 1);
+        assert_eq!(check_broker_defaults(&configs(&pair), 1).len(), 1);
     }
 }

@@ -1,43 +1,44 @@
 //! `thalweg group describe`.
 
-use super::{journal, lag, sentence};
+use super::{explain_group_error, lag, rebalance_history};
 use cli_common::options::Format;
 use cli_common::output::{self, Failure};
 use cli_common::time::now_millis;
 use client::{
-    Admin, CommittedOffset, GroupDescription, GroupExtras, GroupLag, GroupMember, Isolation, NextRecord, Place,
+    Admin, CommittedOffset, DescribeGroupOptions, GroupDescription, GroupLag, GroupMember, Isolation, NextRecord,
+    TopicPartition,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// A partition that the group has a committed offset for, or that is assigned to a member.
 struct Row {
-    place: Place,
+    topic_partition: TopicPartition,
     lag: GroupLag,
     /// Lag in records, if known.
     records: Option<i64>,
     /// Whether `records` is only an upper bound.
-    at_most: bool,
+    is_upper_bound: bool,
     /// Time lag in seconds, if known.
     seconds: Option<f64>,
     /// Number of offsets past the start of an open transaction.
-    in_transactions: i64,
+    open_txn_offsets: i64,
     metadata: String,
     member: Option<String>,
 }
 
-pub(super) async fn run(admin: &Admin, groups: &[String], why: bool, format: Format) -> Result<(), Failure> {
+pub(super) async fn run(admin: &Admin, groups: &[String], reason: bool, format: Format) -> Result<(), Failure> {
     let all = match groups.is_empty() {
         true => admin.list_groups(&[], &[]).await?.into_iter().map(|group| group.id).collect(),
         false => Vec::new(),
     };
     if groups.is_empty() && all.is_empty() {
-        output::none(format, super::NO_GROUPS);
+        output::print_empty_notice(format, super::NO_GROUPS_MESSAGE);
     }
     let groups = if groups.is_empty() { &all } else { groups };
     for (number, id) in groups.iter().enumerate() {
-        let extras = GroupExtras { journal: why, lag: Some(String::new()) };
-        let group = admin.describe_group_with(id, &extras).await.map_err(|error| sentence(id, error))?;
+        let extras = DescribeGroupOptions { rebalance_history: reason, lag: Some(String::new()) };
+        let group = admin.describe_group_with(id, &extras).await.map_err(|error| explain_group_error(id, error))?;
         let mut rows = match group.group_type {
             "share" => share_rows(admin, &group).await?,
             _ => rows(admin, &group, admin.group_offsets(id, Isolation::ReadUncommitted).await?).await?,
@@ -46,17 +47,17 @@ pub(super) async fn run(admin: &Admin, groups: &[String], why: bool, format: For
             count(&mut rows, &report);
         }
         match format {
-            Format::Json => output::json(&as_json(&group, &rows, why)?)?,
+            Format::Json => output::json(&as_json(&group, &rows, reason)?)?,
             Format::Text => {
                 if number > 0 {
-                    output::line("")?;
+                    output::print_line("")?;
                 }
                 print(&group, &rows)?;
-                if let Some(note) = lag::hidden(&group)? {
-                    output::line(output::plain(&note))?;
+                if let Some(note) = lag::hidden_topics_note(&group)? {
+                    output::print_line(output::sanitize(&note))?;
                 }
-                if why {
-                    journal::print(&group)?;
+                if reason {
+                    rebalance_history::print(&group)?;
                 }
             }
         }
@@ -68,13 +69,13 @@ pub(super) async fn run(admin: &Admin, groups: &[String], why: bool, format: For
 /// be acknowledged.
 async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<Row>, Failure> {
     let offsets = admin.share_offsets(&group.id).await?;
-    let started = offsets.iter().filter_map(|(place, offset)| {
+    let started = offsets.iter().filter_map(|(tp, offset)| {
         let committed = CommittedOffset { offset: offset.start?, leader_epoch: -1, metadata: String::new() };
-        Some((place.clone(), committed))
+        Some((tp.clone(), committed))
     });
     let mut rows = rows(admin, group, started.collect()).await?;
     for row in &mut rows {
-        row.records = offsets.get(&row.place).and_then(|offset| offset.lag).or(row.records);
+        row.records = offsets.get(&row.topic_partition).and_then(|offset| offset.lag).or(row.records);
         // The start offset advances only with the next write.
         if row.records == Some(0) {
             row.seconds = Some(0.0);
@@ -88,35 +89,37 @@ async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<Row>,
 async fn rows(
     admin: &Admin,
     group: &GroupDescription,
-    mut committed: BTreeMap<Place, CommittedOffset>,
+    mut committed: BTreeMap<TopicPartition, CommittedOffset>,
 ) -> Result<Vec<Row>, Failure> {
-    let mut wanted: BTreeMap<Place, Option<i64>> =
-        committed.iter().map(|(place, committed)| (place.clone(), Some(committed.offset))).collect();
+    let mut requested: BTreeMap<TopicPartition, Option<i64>> = committed
+        .iter()
+        .map(|(topic_partition, committed)| (topic_partition.clone(), Some(committed.offset)))
+        .collect();
     // The coordinator also reports partitions that were never consumed, which Kafka's tool omits.
     let report = lag::report(group)?;
-    for place in report.iter().flat_map(|report| report["partitions"].as_array()).flatten() {
-        wanted.entry(lag::place(place)).or_default();
+    for topic_partition in report.iter().flat_map(|report| report["partitions"].as_array()).flatten() {
+        requested.entry(lag::topic_partition(topic_partition)).or_default();
     }
-    let mut owners: BTreeMap<Place, String> = BTreeMap::new();
+    let mut owners: BTreeMap<TopicPartition, String> = BTreeMap::new();
     for member in &group.members {
         for (topic, partitions) in member.assignment.iter().flatten() {
             for partition in partitions {
-                let place = (topic.clone(), *partition);
-                wanted.entry(place.clone()).or_default();
-                owners.insert(place, member.id.clone());
+                let topic_partition = (topic.clone(), *partition);
+                requested.entry(topic_partition.clone()).or_default();
+                owners.insert(topic_partition, member.id.clone());
             }
         }
     }
-    let lags = admin.group_lag(&wanted).await?;
+    let lags = admin.group_lag(&requested).await?;
     let now = now_millis();
-    let row = |(place, lag): (Place, GroupLag)| Row {
+    let row = |(topic_partition, lag): (TopicPartition, GroupLag)| Row {
         seconds: seconds(&lag, now),
         records: lag.records(),
-        at_most: false,
-        in_transactions: 0,
-        metadata: committed.remove(&place).map(|committed| committed.metadata).unwrap_or_default(),
-        member: owners.remove(&place),
-        place,
+        is_upper_bound: false,
+        open_txn_offsets: 0,
+        metadata: committed.remove(&topic_partition).map(|committed| committed.metadata).unwrap_or_default(),
+        member: owners.remove(&topic_partition),
+        topic_partition,
         lag,
     };
     Ok(lags.into_iter().map(row).collect())
@@ -125,12 +128,14 @@ async fn rows(
 /// Applies the coordinator's lag report, which counts records instead of offsets.
 fn count(rows: &mut [Row], report: &Value) {
     let partitions = report["partitions"].as_array().into_iter().flatten();
-    let counted: BTreeMap<Place, &Value> = partitions.map(|one| (lag::place(one), one)).collect();
+    let counted: BTreeMap<TopicPartition, &Value> = partitions.map(|one| (lag::topic_partition(one), one)).collect();
     for row in rows {
-        let Some(counted) = counted.get(&row.place).filter(|counted| !counted["records"].is_null()) else { continue };
+        let Some(counted) = counted.get(&row.topic_partition).filter(|counted| !counted["records"].is_null()) else {
+            continue;
+        };
         row.records = counted["records"].as_i64();
-        row.at_most = counted["at_most"] == true;
-        row.in_transactions = counted["in_transactions"].as_i64().unwrap_or(0);
+        row.is_upper_bound = counted["at_most"] == true;
+        row.open_txn_offsets = counted["in_transactions"].as_i64().unwrap_or(0);
         // The age from fetching the next record is more precise, but that record may not be consumable (such as a
         // transaction marker).
         if row.seconds.is_none() || row.records == Some(0) {
@@ -143,8 +148,8 @@ fn count(rows: &mut [Row], report: &Value) {
 fn seconds(lag: &GroupLag, now: i64) -> Option<f64> {
     lag.records()?;
     match lag.next {
-        NextRecord::None => Some(0.0),
-        NextRecord::At { timestamp_ms, .. } => Some(now.saturating_sub(timestamp_ms) as f64 / 1000.0),
+        NextRecord::CaughtUp => Some(0.0),
+        NextRecord::Available { timestamp_ms, .. } => Some(now.saturating_sub(timestamp_ms) as f64 / 1000.0),
         NextRecord::Deleted { .. } | NextRecord::Unreachable => None,
     }
 }
@@ -152,29 +157,29 @@ fn seconds(lag: &GroupLag, now: i64) -> Option<f64> {
 fn print(group: &GroupDescription, rows: &[Row]) -> Result<(), Failure> {
     let assignor = if group.assignor.is_empty() { String::new() } else { format!(", assignor {}", group.assignor) };
     let epoch = group.epoch.map(|epoch| format!(", epoch {epoch}")).unwrap_or_default();
-    output::line(format_args!(
+    output::print_line(format_args!(
         "group {}, {}, {}{}{epoch}, {} members, coordinator {}",
-        output::plain(&group.id),
+        output::sanitize(&group.id),
         group.group_type,
-        output::plain(&group.state),
-        output::plain(&assignor),
+        output::sanitize(&group.state),
+        output::sanitize(&assignor),
         group.members.len(),
         group.coordinator
     ))?;
     if !group.members.is_empty() {
-        output::line("")?;
+        output::print_line("")?;
         let members: Vec<Vec<String>> = group.members.iter().map(member_row).collect();
         output::table(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"], &members)?;
     }
     if rows.is_empty() {
-        return output::line("\nno offsets are committed");
+        return output::print_line("\nno offsets are committed");
     }
-    output::line("")?;
+    output::print_line("")?;
     let cells: Vec<Vec<String>> = rows.iter().map(offset_row).collect();
     output::table(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "LAG SECONDS", "MEMBER"], &cells)?;
     for row in rows {
-        if let Some(note) = note(row) {
-            output::line(note)?;
+        if let Some(note) = row_note(row) {
+            output::print_line(note)?;
         }
     }
     Ok(())
@@ -184,9 +189,11 @@ fn member_row(member: &GroupMember) -> Vec<String> {
     let partitions = match &member.assignment {
         None => "cannot be read".to_owned(),
         Some(none) if none.is_empty() => "-".to_owned(),
-        Some(topics) => {
-            topics.iter().map(|(topic, of)| format!("{topic}:{}", output::ranges(of))).collect::<Vec<_>>().join(" ")
-        }
+        Some(topics) => topics
+            .iter()
+            .map(|(topic, of)| format!("{topic}:{}", output::format_ranges(of)))
+            .collect::<Vec<_>>()
+            .join(" "),
     };
     let host = member.client_host.trim_start_matches('/').to_owned();
     let instance = member.instance_id.clone().unwrap_or_else(|| "-".to_owned());
@@ -201,24 +208,25 @@ fn offset_row(row: &Row) -> Vec<String> {
         (None, _) => "-".to_owned(),
     };
     vec![
-        row.place.0.clone(),
-        row.place.1.to_string(),
+        row.topic_partition.0.clone(),
+        row.topic_partition.1.to_string(),
         number(row.lag.committed),
         number((row.lag.log_end >= 0).then_some(row.lag.log_end)),
-        row.records.map_or("-".to_owned(), |records| format!("{}{records}", if row.at_most { "<=" } else { "" })),
+        row.records
+            .map_or("-".to_owned(), |records| format!("{}{records}", if row.is_upper_bound { "<=" } else { "" })),
         seconds,
         row.member.clone().unwrap_or_else(|| "-".to_owned()),
     ]
 }
 
 /// Returns an explanatory note for a row whose numbers alone could mislead.
-fn note(row: &Row) -> Option<String> {
-    let ((topic, partition), lag) = (&row.place, &row.lag);
+fn row_note(row: &Row) -> Option<String> {
+    let ((topic, partition), lag) = (&row.topic_partition, &row.lag);
     if lag.next == NextRecord::Unreachable {
         return Some(format!("{topic}-{partition}: has no leader, so the lag of the group is unknown"));
     }
-    if row.in_transactions > 0 {
-        let behind = row.in_transactions;
+    if row.open_txn_offsets > 0 {
+        let behind = row.open_txn_offsets;
         return Some(format!("{topic}-{partition}: {behind} more are behind the start of an open transaction"));
     }
     let Some(committed) = lag.committed else {
@@ -228,11 +236,11 @@ fn note(row: &Row) -> Option<String> {
     if lag.log_end < 0 {
         return Some(format!("{topic}-{partition}: does not exist any more"));
     }
-    if let NextRecord::Deleted { first_kept } = lag.next {
-        let gone = first_kept - committed;
+    if let NextRecord::Deleted { log_start_offset } = lag.next {
+        let deleted = log_start_offset - committed;
         return Some(format!(
-            "{topic}-{partition}: the next {gone} records were deleted unread, so how old they were is not known; the log \
-             begins at {first_kept}"
+            "{topic}-{partition}: the next {deleted} records were deleted unread, so how old they were is not known; the log \
+             begins at {log_start_offset}"
         ));
     }
     (committed > lag.log_end).then(|| {
@@ -240,7 +248,7 @@ fn note(row: &Row) -> Option<String> {
     })
 }
 
-fn as_json(group: &GroupDescription, rows: &[Row], why: bool) -> Result<Value, Failure> {
+fn as_json(group: &GroupDescription, rows: &[Row], reason: bool) -> Result<Value, Failure> {
     let member = |member: &GroupMember| {
         json!({
             "member": member.id, "instance": member.instance_id, "client": member.client_id, "host": member.client_host,
@@ -249,15 +257,15 @@ fn as_json(group: &GroupDescription, rows: &[Row], why: bool) -> Result<Value, F
     };
     let offset = |row: &Row| {
         let next = match row.lag.next {
-            NextRecord::At { offset, timestamp_ms } => json!({"offset": offset, "timestamp_ms": timestamp_ms}),
-            NextRecord::None | NextRecord::Deleted { .. } | NextRecord::Unreachable => Value::Null,
+            NextRecord::Available { offset, timestamp_ms } => json!({"offset": offset, "timestamp_ms": timestamp_ms}),
+            NextRecord::CaughtUp | NextRecord::Deleted { .. } | NextRecord::Unreachable => Value::Null,
         };
         json!({
-            "topic": row.place.0, "partition": row.place.1, "committed": row.lag.committed, "metadata": row.metadata,
+            "topic": row.topic_partition.0, "partition": row.topic_partition.1, "committed": row.lag.committed, "metadata": row.metadata,
             "log_start": row.lag.log_start, "log_end": row.lag.log_end, "lag": row.records,
             "lag_seconds": row.seconds, "next": next, "deleted_unread": deleted(&row.lag),
             "has_leader": row.lag.next != NextRecord::Unreachable, "member": row.member,
-            "at_most": row.at_most, "in_transactions": row.in_transactions,
+            "at_most": row.is_upper_bound, "in_transactions": row.open_txn_offsets,
         })
     };
     let mut value = json!({
@@ -266,8 +274,8 @@ fn as_json(group: &GroupDescription, rows: &[Row], why: bool) -> Result<Value, F
         "members": group.members.iter().map(member).collect::<Vec<_>>(),
         "offsets": rows.iter().map(offset).collect::<Vec<_>>(),
     });
-    if why {
-        value["rebalances"] = journal::value(group)?;
+    if reason {
+        value["rebalances"] = rebalance_history::value(group)?;
     }
     Ok(value)
 }
@@ -275,7 +283,7 @@ fn as_json(group: &GroupDescription, rows: &[Row], why: bool) -> Result<Value, F
 /// Returns the number of records that were deleted before the group read them.
 fn deleted(lag: &GroupLag) -> i64 {
     match (lag.next, lag.committed) {
-        (NextRecord::Deleted { first_kept }, Some(committed)) => first_kept - committed,
+        (NextRecord::Deleted { log_start_offset }, Some(committed)) => log_start_offset - committed,
         _ => 0,
     }
 }
@@ -287,30 +295,30 @@ mod tests {
     fn row(committed: Option<i64>, log: (i64, i64), next: NextRecord) -> Row {
         let lag = GroupLag { committed, log_start: log.0, log_end: log.1, next };
         let seconds = seconds(&lag, 10_500);
-        let (place, records) = (("t".to_owned(), 3), lag.records());
-        let (at_most, in_transactions, metadata, member) = (false, 0, String::new(), None);
-        Row { place, records, lag, seconds, at_most, in_transactions, metadata, member }
+        let (topic_partition, records) = (("t".to_owned(), 3), lag.records());
+        let (is_upper_bound, open_txn_offsets, metadata, member) = (false, 0, String::new(), None);
+        Row { topic_partition, records, lag, seconds, is_upper_bound, open_txn_offsets, metadata, member }
     }
 
     #[test]
     fn lag_is_exact_or_shown_as_unknown() {
-        let behind = row(Some(4), (0, 9), NextRecord::At { offset: 4, timestamp_ms: 10_000 });
+        let behind = row(Some(4), (0, 9), NextRecord::Available { offset: 4, timestamp_ms: 10_000 });
         assert_eq!(offset_row(&behind)[2..6], ["4", "9", "5", "0.500"]);
-        let ahead = row(Some(4), (0, 9), NextRecord::At { offset: 4, timestamp_ms: 11_000 });
-        assert_eq!(offset_row(&ahead)[5], "-0.500", "a producer's clock may be ahead");
-        assert_eq!(offset_row(&row(Some(9), (0, 9), NextRecord::None))[2..6], ["9", "9", "0", "0.000"]);
-        assert_eq!(offset_row(&row(None, (0, 9), NextRecord::None))[2..6], ["-", "9", "-", "-"]);
-        let deleted = row(Some(4), (6, 9), NextRecord::Deleted { first_kept: 6 });
+        let future_timestamp = row(Some(4), (0, 9), NextRecord::Available { offset: 4, timestamp_ms: 11_000 });
+        assert_eq!(offset_row(&future_timestamp)[5], "-0.500", "a producer's clock may be ahead");
+        assert_eq!(offset_row(&row(Some(9), (0, 9), NextRecord::CaughtUp))[2..6], ["9", "9", "0", "0.000"]);
+        assert_eq!(offset_row(&row(None, (0, 9), NextRecord::CaughtUp))[2..6], ["-", "9", "-", "-"]);
+        let deleted = row(Some(4), (6, 9), NextRecord::Deleted { log_start_offset: 6 });
         assert_eq!(offset_row(&deleted)[2..6], ["4", "9", "3", "deleted"]);
-        assert!(note(&deleted).is_some_and(|note| note.contains("next 2 records were deleted")));
-        let gone = row(Some(4), (-1, -1), NextRecord::None);
+        assert!(row_note(&deleted).is_some_and(|note| note.contains("next 2 records were deleted")));
+        let gone = row(Some(4), (-1, -1), NextRecord::CaughtUp);
         assert_eq!(offset_row(&gone)[2..6], ["4", "-", "-", "-"]);
-        assert!(note(&gone).is_some_and(|note| note.contains("does not exist")));
+        assert!(row_note(&gone).is_some_and(|note| note.contains("does not exist")));
         let offline = row(Some(4), (-1, -1), NextRecord::Unreachable);
         assert_eq!(offset_row(&offline)[2..6], ["4", "-", "-", "-"]);
-        assert!(note(&offline).is_some_and(|note| note.contains("has no leader")));
+        assert!(row_note(&offline).is_some_and(|note| note.contains("has no leader")));
         assert!(
-            note(&row(Some(12), (0, 9), NextRecord::None))
+            row_note(&row(Some(12), (0, 9), NextRecord::CaughtUp))
                 .is_some_and(|note| note.contains("beyond the log end offset 9"))
         );
     }
@@ -319,8 +327,8 @@ mod tests {
     /// records.
     #[test]
     fn coordinator_record_counts_override_offset_lag() {
-        let mut rows = [row(Some(8), (0, 9), NextRecord::None), row(None, (0, 9), NextRecord::None)];
-        rows[1].place.1 = 4;
+        let mut rows = [row(Some(8), (0, 9), NextRecord::CaughtUp), row(None, (0, 9), NextRecord::CaughtUp)];
+        rows[1].topic_partition.1 = 4;
         let report = json!({"partitions": [
             {"topic": "t", "partition": 3, "records": 0, "at_most": false, "seconds": 0.0, "in_transactions": 2},
             {"topic": "t", "partition": 4, "records": 7, "at_most": true, "seconds": 1.5, "in_transactions": 0},
@@ -328,8 +336,10 @@ mod tests {
         assert_eq!(offset_row(&rows[0])[4], "1", "by offsets");
         count(&mut rows, &report);
         assert_eq!(offset_row(&rows[0])[2..6], ["8", "9", "0", "0.000"]);
-        assert!(note(&rows[0]).is_some_and(|note| note.contains("2 more are behind the start of an open transaction")));
+        assert!(
+            row_note(&rows[0]).is_some_and(|note| note.contains("2 more are behind the start of an open transaction"))
+        );
         assert_eq!(offset_row(&rows[1])[2..6], ["-", "9", "<=7", "1.500"]);
-        assert!(note(&rows[1]).is_some_and(|note| note.contains("nothing is committed")));
+        assert!(row_note(&rows[1]).is_some_and(|note| note.contains("nothing is committed")));
     }
 }

@@ -1,25 +1,25 @@
 //! `thalweg group lag`: shows the lag history and trend that the group coordinator keeps.
 
-use super::sentence;
+use super::explain_group_error;
 use clap::Args;
 use cli_common::options::{Connection, Format};
 use cli_common::output::{self, Failure};
 use cli_common::time::{format_millis, parse_duration_millis};
-use client::{Admin, GroupDescription, GroupExtras, Place};
+use client::{Admin, DescribeGroupOptions, GroupDescription, TopicPartition};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Number of history rows in text output.
 const ROWS: i64 = 24;
 /// Width of the longest bar in characters.
-const BAR: f64 = 40.0;
+const MAX_BAR_WIDTH: f64 = 40.0;
 
 #[derive(Args)]
 pub(crate) struct Lag {
     /// The group
     group: String,
     /// History length, up to 31d; per minute up to a day, hourly beyond
-    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = since)]
+    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_since)]
     since: i64,
     /// Only this topic; with --output json, also each of its partitions
     #[arg(long, short)]
@@ -28,7 +28,7 @@ pub(crate) struct Lag {
     pub(super) connection: Connection,
 }
 
-fn since(text: &str) -> Result<i64, String> {
+fn parse_since(text: &str) -> Result<i64, String> {
     parse_duration_millis(text)
         .filter(|millis| *millis > 0)
         .ok_or_else(|| "expected a duration such as 90m, 24h or 7d".to_owned())
@@ -38,8 +38,8 @@ fn since(text: &str) -> Result<i64, String> {
 /// in Apache Kafka.
 pub(super) fn report(group: &GroupDescription) -> Result<Option<Value>, Failure> {
     let Some(json) = &group.lag else { return Ok(None) };
-    let unreadable = |why: &dyn std::fmt::Display| {
-        Failure::said(format_args!("the lag report from broker {} cannot be read: {why}", group.coordinator))
+    let unreadable = |reason: &dyn std::fmt::Display| {
+        Failure::msg(format_args!("the lag report from broker {} cannot be read: {reason}", group.coordinator))
     };
     let report: Value = serde_json::from_str(json).map_err(|error| unreadable(&error))?;
     match report["error"].as_str() {
@@ -49,7 +49,7 @@ pub(super) fn report(group: &GroupDescription) -> Result<Option<Value>, Failure>
 }
 
 /// Returns a note if the report omits topics that the user is not authorized to describe.
-pub(super) fn hidden(group: &GroupDescription) -> Result<Option<String>, Failure> {
+pub(super) fn hidden_topics_note(group: &GroupDescription) -> Result<Option<String>, Failure> {
     let count = report(group)?.and_then(|report| report["hidden_topics"].as_u64());
     Ok(count.map(|count| {
         format!("{count} more topics of group {} are hidden: you need Describe permission on them", group.id)
@@ -57,45 +57,45 @@ pub(super) fn hidden(group: &GroupDescription) -> Result<Option<String>, Failure
 }
 
 /// Returns the topic-partition of a report entry.
-pub(super) fn place(part: &Value) -> Place {
+pub(super) fn topic_partition(part: &Value) -> TopicPartition {
     let partition = part["partition"].as_i64().and_then(|partition| i32::try_from(partition).ok());
     (part["topic"].as_str().unwrap_or_default().to_owned(), partition.unwrap_or(-1))
 }
 
-pub(super) async fn run(admin: &Admin, wanted: &Lag, format: Format) -> Result<(), Failure> {
-    let options = json!({"since_ms": wanted.since, "topic": wanted.topic}).to_string();
-    let extras = GroupExtras { journal: false, lag: Some(options) };
-    let group = admin.describe_group_with(&wanted.group, &extras).await;
-    let group = group.map_err(|error| sentence(&wanted.group, error))?;
+pub(super) async fn run(admin: &Admin, args: &Lag, format: Format) -> Result<(), Failure> {
+    let options = json!({"since_ms": args.since, "topic": args.topic}).to_string();
+    let extras = DescribeGroupOptions { rebalance_history: false, lag: Some(options) };
+    let group = admin.describe_group_with(&args.group, &extras).await;
+    let group = group.map_err(|error| explain_group_error(&args.group, error))?;
     let Some(mut report) = report(&group)? else {
-        return Err(Failure::said(format_args!(
+        return Err(Failure::msg(format_args!(
             "broker {}, the coordinator, keeps no history of lag: Apache Kafka has none. `thalweg group describe {}` \
              shows the lag as it is now",
-            group.coordinator, wanted.group
+            group.coordinator, args.group
         )));
     };
-    if let Some(topic) = &wanted.topic {
-        keep_topic(&mut report, topic);
+    if let Some(topic) = &args.topic {
+        filter_by_topic(&mut report, topic);
     }
     if format == Format::Json {
         report["group"] = json!(group.id);
         return output::json(&report);
     }
-    lines(&group.id, &report).into_iter().try_for_each(output::line)?;
+    summary_lines(&group.id, &report).into_iter().try_for_each(output::print_line)?;
     let rows = topic_rows(&report);
     if !rows.is_empty() {
-        output::line("")?;
+        output::print_line("")?;
         output::table(&["TOPIC", "RECORDS", "SECONDS", "LOST", "IN TRANSACTIONS"], &rows)?;
     }
-    let rows = history_rows(&report, wanted.since);
+    let rows = history_rows(&report, args.since);
     if rows.is_empty() {
-        return output::line("\nno history yet: the coordinator looks once a minute");
+        return output::print_line("\nno history yet: the coordinator looks once a minute");
     }
-    output::line("")?;
+    output::print_line("")?;
     output::table(&["SINCE", "RECORDS", "SECONDS", ""], &rows)
 }
 
-fn keep_topic(report: &mut Value, topic: &str) {
+fn filter_by_topic(report: &mut Value, topic: &str) {
     for part in ["partitions", "history"] {
         if let Some(all) = report[part].as_array_mut() {
             all.retain(|one| one["topic"] == topic);
@@ -104,22 +104,22 @@ fn keep_topic(report: &mut Value, topic: &str) {
 }
 
 /// Formats the summary lines for a group.
-fn lines(group: &str, report: &Value) -> Vec<String> {
-    let of = |value: &Value| {
+fn summary_lines(group: &str, report: &Value) -> Vec<String> {
+    let format_lag = |value: &Value| {
         let records = value["records"].as_u64().unwrap_or(0);
         let waits = value["seconds"].as_f64().filter(|_| records > 0);
         let waits = waits.map(|seconds| format!(", the oldest waits for {seconds:.1} s")).unwrap_or_default();
-        format!("{} records to read{waits}", output::grouped(records))
+        format!("{} records to read{waits}", output::format_thousands(records))
     };
     let at_most = if report["at_most"] == true { "at most " } else { "" };
     let trend = report["trend"]["text"].as_str().unwrap_or_default();
-    let mut lines = vec![format!("group {}: {at_most}{}; {trend}", output::plain(group), of(report))];
+    let mut lines = vec![format!("group {}: {at_most}{}; {trend}", output::sanitize(group), format_lag(report))];
     let held = &report["held_up_by"];
     if let Some(topic) = held["topic"].as_str() {
         let by =
             held["member"].as_str().map_or("which no member has".to_owned(), |member| format!("which {member} has"));
         lines.push(
-            output::plain(&format!("furthest behind is {topic}-{}, {by}: {}", held["partition"], of(held)))
+            output::sanitize(&format!("furthest behind is {topic}-{}, {by}: {}", held["partition"], format_lag(held)))
                 .into_owned(),
         );
     }
@@ -129,41 +129,42 @@ fn lines(group: &str, report: &Value) -> Vec<String> {
 /// Returns one row per topic with its current lag.
 fn topic_rows(report: &Value) -> Vec<Vec<String>> {
     #[derive(Default)]
-    struct Sum {
+    struct LagTotals {
         records: u64,
-        at_most: bool,
+        is_upper_bound: bool,
         seconds: Option<f64>,
-        others: [u64; 2],
+        lost_and_in_txn: [u64; 2],
     }
-    let mut topics: BTreeMap<&str, Sum> = BTreeMap::new();
+    let mut topics: BTreeMap<&str, LagTotals> = BTreeMap::new();
     for one in report["partitions"].as_array().into_iter().flatten() {
         let sum = topics.entry(one["topic"].as_str().unwrap_or_default()).or_default();
         sum.records += one["records"].as_u64().unwrap_or(0);
-        sum.at_most |= one["at_most"] == true;
+        sum.is_upper_bound |= one["at_most"] == true;
         sum.seconds = one["seconds"].as_f64().into_iter().chain(sum.seconds).reduce(f64::max);
-        for (sum, name) in sum.others.iter_mut().zip(["lost", "in_transactions"]) {
+        for (sum, name) in sum.lost_and_in_txn.iter_mut().zip(["lost", "in_transactions"]) {
             *sum += one[name].as_u64().unwrap_or(0);
         }
     }
-    let row = |(topic, sum): (&str, Sum)| {
+    let row = |(topic, sum): (&str, LagTotals)| {
         let [lost, in_transactions] =
-            sum.others.map(|count| if count == 0 { "-".to_owned() } else { output::grouped(count) });
-        let records = format!("{}{}", if sum.at_most { "<=" } else { "" }, output::grouped(sum.records));
-        vec![topic.to_owned(), records, shown_seconds(sum.seconds), lost, in_transactions]
+            sum.lost_and_in_txn.map(|count| if count == 0 { "-".to_owned() } else { output::format_thousands(count) });
+        let records =
+            format!("{}{}", if sum.is_upper_bound { "<=" } else { "" }, output::format_thousands(sum.records));
+        vec![topic.to_owned(), records, format_seconds(sum.seconds), lost, in_transactions]
     };
     topics.into_iter().map(row).collect()
 }
 
-fn shown_seconds(seconds: Option<f64>) -> String {
+fn format_seconds(seconds: Option<f64>) -> String {
     seconds.map_or("-".to_owned(), |seconds| format!("{seconds:.1}"))
 }
 
 /// Returns the lag history summed over all topics: one row per time bucket, with the peak lag in that bucket.
 fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
-    let whole = report["history"].as_array().into_iter().flatten().filter(|one| one["partition"].is_null());
+    let topic_totals = report["history"].as_array().into_iter().flatten().filter(|one| one["partition"].is_null());
     let mut steps: BTreeMap<i64, (u64, Option<f64>)> = BTreeMap::new();
     let mut step_ms = 60_000;
-    for series in whole {
+    for series in topic_totals {
         step_ms = series["step_ms"].as_i64().unwrap_or(step_ms).max(1);
         let numbers = |name: &str| series[name].as_array().cloned().unwrap_or_default();
         for (at, (records, seconds)) in (0..).zip(numbers("records").iter().zip(numbers("seconds").iter())) {
@@ -183,10 +184,10 @@ fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
     }
     let highest = parts.values().map(|(records, _)| *records).max().unwrap_or(0).max(1);
     let row = |(at, (records, seconds)): (i64, (u64, Option<f64>))| {
-        let bar = "#".repeat((records as f64 / highest as f64 * BAR).ceil() as usize);
+        let bar = "#".repeat((records as f64 / highest as f64 * MAX_BAR_WIDTH).ceil() as usize);
         // The history has a resolution of one minute.
         let time = format_millis(at)[..16].to_owned() + "Z";
-        vec![time, output::grouped(records), shown_seconds(seconds), bar]
+        vec![time, output::format_thousands(records), format_seconds(seconds), bar]
     };
     parts.into_iter().map(row).collect()
 }
@@ -214,9 +215,9 @@ mod tests {
 
     #[test]
     fn summary_shows_lag_trend_and_most_lagging_partition() {
-        let told = lines("billing", &report());
+        let actual = summary_lines("billing", &report());
         assert_eq!(
-            told,
+            actual,
             [
                 "group billing: 1,500 records to read, the oldest waits for 12.5 s; caught up in about 12 minutes",
                 "furthest behind is rides-1, which m-1 has: 1,400 records to read, the oldest waits for 12.5 s",

@@ -1,14 +1,14 @@
 //! `thalweg group reset-offsets`.
 
-use super::{lag, sentence};
-use crate::cmd::topic::chosen;
+use super::{explain_group_error, lag};
+use crate::cmd::topic::select_partitions;
 use crate::names;
 use crate::position::{Position, position};
 use clap::Args;
 use cli_common::options::{Connection, Format};
 use cli_common::output::{self, Failure};
 use cli_common::time::{now_millis, parse_duration_millis, parse_millis};
-use client::{Admin, CommittedOffset, GroupExtras, Isolation, Place};
+use client::{Admin, CommittedOffset, DescribeGroupOptions, Isolation, TopicPartition};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
@@ -24,7 +24,7 @@ pub(crate) struct Reset {
     #[arg(long, conflicts_with = "topic")]
     all_topics: bool,
     #[command(flatten)]
-    to: To,
+    to: ResetTarget,
     /// Apply the reset instead of only showing it
     #[arg(long)]
     execute: bool,
@@ -37,7 +37,7 @@ pub(crate) struct Reset {
 
 #[derive(Args)]
 #[group(required = true, multiple = false)]
-struct To {
+struct ResetTarget {
     /// Reset to earliest, latest, an offset, -N for the last N, a duration ago such as 1h, or a time
     #[arg(long, value_name = "WHERE", value_parser = position, allow_hyphen_values = true)]
     to: Option<Position>,
@@ -70,7 +70,7 @@ pub(crate) struct Topic {
 
 impl Topic {
     /// Returns the topic name if no partitions are selected.
-    pub(super) fn whole(&self) -> Option<String> {
+    pub(super) fn whole_topic(&self) -> Option<String> {
         self.partitions.is_empty().then(|| self.name.clone())
     }
 }
@@ -107,57 +107,60 @@ fn duration(text: &str) -> Result<i64, String> {
 
 /// A partition whose offset is being reset.
 struct PartitionOffsetReset {
-    place: Place,
-    from: Option<i64>,
-    to: i64,
+    topic_partition: TopicPartition,
+    old_offset: Option<i64>,
+    new_offset: i64,
     /// The requested offset, if it was outside the log and had to be clamped.
-    bounded: Option<i64>,
+    clamped_from: Option<i64>,
 }
 
 pub(super) async fn run(admin: &Admin, reset: &Reset, format: Format) -> Result<(), Failure> {
     let group = &reset.group;
-    refuse_members(admin, group).await?;
+    require_empty_group(admin, group).await?;
     let is_share = is_share(admin, group).await?;
     let committed = if is_share {
         let offsets = admin.share_offsets(group).await?.into_iter();
-        offsets.filter_map(|(place, offset)| Some((place, offset.start?))).collect()
+        offsets.filter_map(|(tp, offset)| Some((tp, offset.start?))).collect()
     } else {
         let offsets = admin.group_offsets(group, Isolation::ReadUncommitted).await?.into_iter();
-        offsets.map(|(place, committed)| (place, committed.offset)).collect()
+        offsets.map(|(tp, committed)| (tp, committed.offset)).collect()
     };
-    let places = places(admin, reset, &committed).await?;
-    if places.is_empty() {
-        return Err(Failure::said(format_args!("group {group} has no committed offsets: specify topics with --topic")));
+    let selected = selected_partitions(admin, reset, &committed).await?;
+    if selected.is_empty() {
+        return Err(Failure::msg(format_args!("group {group} has no committed offsets: specify topics with --topic")));
     }
     let mut moved = Vec::new();
-    for place in places {
-        let from = committed.get(&place).copied();
-        moved.push(target(admin, &reset.to, place, from).await?);
+    for tp in selected {
+        let from = committed.get(&tp).copied();
+        moved.push(target(admin, &reset.to, tp, from).await?);
     }
     if reset.execute && is_share {
-        let offsets = moved.iter().map(|one| (one.place.clone(), one.to)).collect();
-        admin.alter_share_offsets(group, &offsets).await.map_err(|error| sentence(group, error))?;
+        let offsets = moved.iter().map(|one| (one.topic_partition.clone(), one.new_offset)).collect();
+        admin.alter_share_offsets(group, &offsets).await.map_err(|error| explain_group_error(group, error))?;
     } else if reset.execute {
         let offsets = moved.iter().map(|one| {
-            let committed = CommittedOffset { offset: one.to, leader_epoch: -1, metadata: String::new() };
-            (one.place.clone(), committed)
+            let committed = CommittedOffset { offset: one.new_offset, leader_epoch: -1, metadata: String::new() };
+            (one.topic_partition.clone(), committed)
         });
         // If a member has joined in the meantime, the coordinator rejects the commit.
-        admin.commit_group_offsets(group, &offsets.collect()).await.map_err(|error| sentence(group, error))?;
+        admin
+            .commit_group_offsets(group, &offsets.collect())
+            .await
+            .map_err(|error| explain_group_error(group, error))?;
     }
     print(&moved, reset.execute, format)
 }
 
-async fn refuse_members(admin: &Admin, group: &str) -> Result<(), Failure> {
-    let extras = GroupExtras { journal: false, lag: Some(String::new()) };
+async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> {
+    let extras = DescribeGroupOptions { rebalance_history: false, lag: Some(String::new()) };
     match admin.describe_group_with(group, &extras).await {
         Ok(found) if found.state == "Empty" => {
-            if let Some(note) = lag::hidden(&found)? {
-                eprintln!("thalweg: {}", output::plain(&note));
+            if let Some(note) = lag::hidden_topics_note(&found)? {
+                eprintln!("thalweg: {}", output::sanitize(&note));
             }
             Ok(())
         }
-        Ok(found) => Err(Failure::said(format_args!(
+        Ok(found) => Err(Failure::msg(format_args!(
             "group {group} is in state {} with {} members: stop them first, or their commits would undo the reset",
             found.state,
             found.members.len()
@@ -168,7 +171,11 @@ async fn refuse_members(admin: &Admin, group: &str) -> Result<(), Failure> {
     }
 }
 
-async fn places(admin: &Admin, reset: &Reset, committed: &BTreeMap<Place, i64>) -> Result<BTreeSet<Place>, Failure> {
+async fn selected_partitions(
+    admin: &Admin,
+    reset: &Reset,
+    committed: &BTreeMap<TopicPartition, i64>,
+) -> Result<BTreeSet<TopicPartition>, Failure> {
     if reset.all_topics {
         return Ok(committed.keys().cloned().collect());
     }
@@ -176,35 +183,43 @@ async fn places(admin: &Admin, reset: &Reset, committed: &BTreeMap<Place, i64>) 
 }
 
 /// Resolves topic arguments to topic-partitions.
-pub(super) async fn partitions(admin: &Admin, topics: &[Topic]) -> Result<BTreeSet<Place>, Failure> {
-    let mut places = BTreeSet::new();
+pub(super) async fn partitions(admin: &Admin, topics: &[Topic]) -> Result<BTreeSet<TopicPartition>, Failure> {
+    let mut selected = BTreeSet::new();
     for Topic { name, partitions } in topics {
         let described = names::topic(admin, name).await?;
-        places.extend(chosen(&described, partitions)?.into_iter().map(|partition| (name.clone(), partition)));
+        selected
+            .extend(select_partitions(&described, partitions)?.into_iter().map(|partition| (name.clone(), partition)));
     }
-    Ok(places)
+    Ok(selected)
 }
 
-async fn target(admin: &Admin, to: &To, place: Place, from: Option<i64>) -> Result<PartitionOffsetReset, Failure> {
-    let (topic, partition) = (place.0.as_str(), place.1);
-    if let Some(to) = to.to {
-        let to = to.offset(admin.client(), topic, partition).await?;
-        return Ok(PartitionOffsetReset { place, from, to, bounded: None });
+async fn target(
+    admin: &Admin,
+    new_offset: &ResetTarget,
+    topic_partition: TopicPartition,
+    old_offset: Option<i64>,
+) -> Result<PartitionOffsetReset, Failure> {
+    let (topic, partition) = (topic_partition.0.as_str(), topic_partition.1);
+    if let Some(new_offset) = new_offset.to {
+        let new_offset = new_offset.offset(admin.client(), topic, partition).await?;
+        return Ok(PartitionOffsetReset { topic_partition, old_offset, new_offset, clamped_from: None });
     }
     let isolation = Isolation::ReadUncommitted;
     let (start, end) = admin.client().offset_range(topic, partition, isolation).await?;
-    let wanted = if to.to_earliest {
+    let requested = if new_offset.to_earliest {
         start
-    } else if let Some(offset) = to.to_offset {
+    } else if let Some(offset) = new_offset.to_offset {
         offset
-    } else if let Some(by) = to.shift_by {
-        let Some(from) = from else {
-            return Err(Failure::said(format_args!(
+    } else if let Some(by) = new_offset.shift_by {
+        let Some(old_offset) = old_offset else {
+            return Err(Failure::msg(format_args!(
                 "cannot shift the offset: nothing is committed for {topic}-{partition}"
             )));
         };
-        from.saturating_add(by)
-    } else if let Some(millis) = to.to_datetime.or_else(|| Some(now_millis().saturating_sub(to.by_duration?))) {
+        old_offset.saturating_add(by)
+    } else if let Some(millis) =
+        new_offset.to_datetime.or_else(|| Some(now_millis().saturating_sub(new_offset.by_duration?)))
+    {
         // A partition with no record at or after that time is reset to its end offset.
         match admin.client().list_offset(topic, partition, millis, isolation).await?.0 {
             -1 => end,
@@ -213,27 +228,32 @@ async fn target(admin: &Admin, to: &To, place: Place, from: Option<i64>) -> Resu
     } else {
         end
     };
-    let bounded = wanted.clamp(start, end);
-    Ok(PartitionOffsetReset { place, from, to: bounded, bounded: (bounded != wanted).then_some(wanted) })
+    let bounded = requested.clamp(start, end);
+    Ok(PartitionOffsetReset {
+        topic_partition,
+        old_offset,
+        new_offset: bounded,
+        clamped_from: (bounded != requested).then_some(requested),
+    })
 }
 
 fn print(moved: &[PartitionOffsetReset], executed: bool, format: Format) -> Result<(), Failure> {
     if format == Format::Json {
         return moved.iter().try_for_each(|one| {
             output::json(&json!({
-                "topic": one.place.0, "partition": one.place.1, "from": one.from, "to": one.to, "executed": executed,
+                "topic": one.topic_partition.0, "partition": one.topic_partition.1, "from": one.old_offset, "to": one.new_offset, "executed": executed,
             }))
         });
     }
     let row = |one: &PartitionOffsetReset| {
-        let from = one.from.map_or("-".to_owned(), |from| from.to_string());
-        vec![one.place.0.clone(), one.place.1.to_string(), from, one.to.to_string()]
+        let from = one.old_offset.map_or("-".to_owned(), |from| from.to_string());
+        vec![one.topic_partition.0.clone(), one.topic_partition.1.to_string(), from, one.new_offset.to_string()]
     };
     output::table(&["TOPIC", "PARTITION", "FROM", "TO"], &moved.iter().map(row).collect::<Vec<_>>())?;
     for one in moved {
-        if let Some(wanted) = one.bounded {
-            let (topic, partition) = &one.place;
-            eprintln!("thalweg: {topic}-{partition} has no offset {wanted}; {} is the nearest", one.to);
+        if let Some(requested) = one.clamped_from {
+            let (topic, partition) = &one.topic_partition;
+            eprintln!("thalweg: {topic}-{partition} has no offset {requested}; {} is the nearest", one.new_offset);
         }
     }
     if !executed {

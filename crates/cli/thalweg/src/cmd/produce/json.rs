@@ -33,8 +33,8 @@ pub(super) fn read(line: &[u8]) -> Result<Read, String> {
         match name.as_str() {
             // Ignore the source location: the record gets a new one when it is sent.
             "topic" | "offset" => {}
-            "partition" => read.partition = Some(number(name, value)?),
-            "timestamp" => read.timestamp_ms = Some(number(name, value)?),
+            "partition" => read.partition = Some(parse_number(name, value)?),
+            "timestamp" => read.timestamp_ms = Some(parse_number(name, value)?),
             "key" => read.key = bytes(name, value)?,
             "value" => read.value = bytes(name, value)?,
             "headers" => read.headers = headers(value)?,
@@ -47,7 +47,7 @@ pub(super) fn read(line: &[u8]) -> Result<Read, String> {
     Ok(read)
 }
 
-fn number<T: TryFrom<i64>>(name: &str, value: &Value) -> Result<T, String> {
+fn parse_number<T: TryFrom<i64>>(name: &str, value: &Value) -> Result<T, String> {
     let number = value.as_i64().and_then(|number| T::try_from(number).ok());
     number.ok_or_else(|| format!("`{name}` is {value}, and has to be a whole number"))
 }
@@ -72,13 +72,13 @@ fn bytes(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
 }
 
 fn headers(value: &Value) -> Result<Headers, String> {
-    let wrong = || format!("`headers` is {value}, and has to be a list of {{\"key\": .., \"value\": ..}}");
+    let invalid = || format!("`headers` is {value}, and has to be a list of {{\"key\": .., \"value\": ..}}");
     let header = |header: &Value| {
-        let fields = header.as_object().filter(|fields| fields.len() == 2).ok_or_else(wrong)?;
-        let key = fields.get("key").and_then(Value::as_str).ok_or_else(wrong)?;
-        Ok((key.to_owned(), bytes("value", fields.get("value").ok_or_else(wrong)?)?))
+        let fields = header.as_object().filter(|fields| fields.len() == 2).ok_or_else(invalid)?;
+        let key = fields.get("key").and_then(Value::as_str).ok_or_else(invalid)?;
+        Ok((key.to_owned(), bytes("value", fields.get("value").ok_or_else(invalid)?)?))
     };
-    value.as_array().ok_or_else(wrong)?.iter().map(header).collect()
+    value.as_array().ok_or_else(invalid)?.iter().map(header).collect()
 }
 
 #[cfg(test)]
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn invalid_records_are_rejected_with_a_reason() {
-        for (line, why) in [
+        for (line, reason) in [
             ("x", "no JSON"),
             ("[]", "no JSON object"),
             (r#"{"key":"a"}"#, "no `value`"),
@@ -110,8 +110,8 @@ mod tests {
             (r#"{"value":"a","headers":{"a":"b"}}"#, "a list of"),
             (r#"{"value":"a","partition":3000000000}"#, "whole number"),
         ] {
-            let refused = read(line.as_bytes()).expect_err(line);
-            assert!(refused.contains(why), "{line}: {refused}");
+            let error = read(line.as_bytes()).expect_err(line);
+            assert!(error.contains(reason), "{line}: {error}");
         }
     }
 }

@@ -1,12 +1,12 @@
 //! Compares two schema versions: the changed lines, and whether each can read the other's data.
 
-use super::{files, said};
-use cli_common::output::{Failure, line};
-use schema_formats::Roles;
+use super::{files, to_failure};
+use cli_common::output::{Failure, print_line};
+use schema_formats::RoleLabels;
 use schema_formats::registry::{State, Version, VersionSelector};
 
 /// Schemas longer than this are not diffed: all old lines are shown, then all new ones.
-const LINES_MAX: usize = 2000;
+const MAX_DIFF_LINES: usize = 2000;
 
 pub(super) fn run(
     state: &State,
@@ -14,43 +14,43 @@ pub(super) fn run(
     old: Option<VersionSelector>,
     new: VersionSelector,
 ) -> Result<(), Failure> {
-    let new = state.version(subject, new, true).map_err(said)?;
-    let before = || state.live(subject).rev().find(|version| version.version < new.version).map(|v| v.version);
+    let new = state.version(subject, new, true).map_err(to_failure)?;
+    let before = || state.live_versions(subject).rev().find(|version| version.version < new.version).map(|v| v.version);
     let old = match old {
         Some(old) => old,
         None => {
-            let none = || Failure::said(format!("{subject} has one version: there is nothing to compare it with"));
+            let none = || Failure::msg(format!("{subject} has one version: there is nothing to compare it with"));
             VersionSelector::Number(before().ok_or_else(none)?)
         }
     };
-    let old = state.version(subject, old, true).map_err(said)?;
-    for (mark, text) in lines(&files::readable(old), &files::readable(new)) {
-        line(format_args!("{mark} {text}"))?;
+    let old = state.version(subject, old, true).map_err(to_failure)?;
+    for (mark, text) in diff_lines(&files::pretty_print(old), &files::pretty_print(new)) {
+        print_line(format_args!("{mark} {text}"))?;
     }
-    line("")?;
-    tell(state, new, old, Roles { reader: "newer", writer: "older" })?;
-    tell(state, old, new, Roles { reader: "older", writer: "newer" })
+    print_line("")?;
+    print_compatibility(state, new, old, RoleLabels { reader: "newer", writer: "older" })?;
+    print_compatibility(state, old, new, RoleLabels { reader: "older", writer: "newer" })
 }
 
-fn tell(state: &State, reader: &Version, writer: &Version, roles: Roles) -> Result<(), Failure> {
-    let (new, old) = (state.schema(reader).map_err(said)?, state.schema(writer).map_err(said)?);
+fn print_compatibility(state: &State, reader: &Version, writer: &Version, roles: RoleLabels) -> Result<(), Failure> {
+    let (new, old) = (state.schema(reader).map_err(to_failure)?, state.schema(writer).map_err(to_failure)?);
     let (reader, writer) = (reader.version, writer.version);
-    match new.differences(&old, roles) {
-        None => line(format_args!("version {reader} and version {writer} have different schema types")),
+    match new.incompatibilities(&old, roles) {
+        None => print_line(format_args!("version {reader} and version {writer} have different schema types")),
         Some(found) if found.is_empty() => {
-            line(format_args!("version {reader} can read data written with version {writer}"))
+            print_line(format_args!("version {reader} can read data written with version {writer}"))
         }
         Some(found) => {
-            line(format_args!("version {reader} cannot read all data written with version {writer}:"))?;
-            found.iter().try_for_each(|difference| line(format_args!("  {}", difference.description)))
+            print_line(format_args!("version {reader} cannot read all data written with version {writer}:"))?;
+            found.iter().try_for_each(|difference| print_line(format_args!("  {}", difference.description)))
         }
     }
 }
 
 /// Returns a line diff based on the longest common subsequence, with each line marked as removed, added or unchanged.
-fn lines<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
+fn diff_lines<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
-    if old.len().max(new.len()) > LINES_MAX {
+    if old.len().max(new.len()) > MAX_DIFF_LINES {
         return old.into_iter().map(|line| ('-', line)).chain(new.into_iter().map(|line| ('+', line))).collect();
     }
     // common[i][j] is the length of the longest common subsequence of old[i..] and new[j..].
@@ -79,13 +79,15 @@ fn lines<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
 
 #[cfg(test)]
 mod tests {
-    use super::lines;
+    use super::diff_lines;
 
     #[test]
     fn only_changed_lines_are_marked() {
-        let text: String =
-            lines("a\nb\nc\nd", "a\nx\nc\nd\ne").into_iter().map(|(mark, line)| format!("{mark}{line} ")).collect();
+        let text: String = diff_lines("a\nb\nc\nd", "a\nx\nc\nd\ne")
+            .into_iter()
+            .map(|(mark, line)| format!("{mark}{line} "))
+            .collect();
         assert_eq!(text, " a -b +x  c  d +e ");
-        assert!(lines("", "").is_empty());
+        assert!(diff_lines("", "").is_empty());
     }
 }

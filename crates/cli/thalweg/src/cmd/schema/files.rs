@@ -1,6 +1,6 @@
 //! Schema files: a single schema to register, or a registry export with one schema per line.
 
-use super::said;
+use super::to_failure;
 use clap::Args;
 use cli_common::output::{Failure, json};
 use schema_formats::SchemaType;
@@ -18,21 +18,21 @@ pub(crate) struct Source {
     /// Schema file; `-` for standard input
     file: PathBuf,
     /// Schema format [default: by file extension: .avsc, .json or .proto]
-    #[arg(long = "type", short = 't', value_parser = kind, value_name = "avro|json|protobuf")]
+    #[arg(long = "type", short = 't', value_parser = parse_schema_type, value_name = "avro|json|protobuf")]
     kind: Option<SchemaType>,
     /// A schema reference; may be repeated
-    #[arg(long, short, value_parser = reference, value_name = "NAME=SUBJECT[:VERSION]")]
+    #[arg(long, short, value_parser = parse_reference, value_name = "NAME=SUBJECT[:VERSION]")]
     reference: Vec<Reference>,
     /// Normalize the schema first, so that insignificant ordering is ignored
     #[arg(long)]
     pub(super) normalize: bool,
 }
 
-fn kind(text: &str) -> Result<SchemaType, String> {
+fn parse_schema_type(text: &str) -> Result<SchemaType, String> {
     SchemaType::from_name(&text.to_ascii_uppercase()).ok_or_else(|| "expected avro, json or protobuf".to_owned())
 }
 
-fn reference(text: &str) -> Result<Reference, String> {
+fn parse_reference(text: &str) -> Result<Reference, String> {
     let (name, subject) = text.split_once('=').ok_or("expected NAME=SUBJECT[:VERSION]")?;
     let (subject, version) = match subject.rsplit_once(':').map(|(subject, version)| (subject, version.parse())) {
         Some((subject, Ok(version))) => (subject, version),
@@ -60,10 +60,7 @@ pub(super) fn read_schema(
         _ => None,
     };
     let kind = kind.or(by_name).ok_or_else(|| {
-        Failure::said(format!(
-            "the name {} does not tell its format: add --type avro, json or protobuf",
-            file.display()
-        ))
+        Failure::msg(format!("the name {} does not tell its format: add --type avro, json or protobuf", file.display()))
     })?;
     Ok(NewSchema { text: read(file)?, kind: Some(kind.name().to_owned()), references, ..NewSchema::default() })
 }
@@ -74,11 +71,11 @@ fn read(file: &Path) -> Result<String, Failure> {
         true => std::io::stdin().read_to_string(&mut text).map(drop),
         false => std::fs::read_to_string(file).map(|read| text = read),
     };
-    read.map(|()| text).map_err(|error| Failure::said(format!("cannot read {}: {error}", file.display())))
+    read.map(|()| text).map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))
 }
 
 /// Formats a schema for display, pretty-printing JSON.
-pub(super) fn readable(version: &Version) -> String {
+pub(super) fn pretty_print(version: &Version) -> String {
     let json = serde_json::from_str::<Value>(&version.text).ok().filter(|_| version.kind != SchemaType::Protobuf);
     let pretty = json.and_then(|json| serde_json::to_string_pretty(&json).ok());
     pretty.unwrap_or_else(|| version.text.trim_end().to_owned())
@@ -88,19 +85,19 @@ pub(super) fn readable(version: &Version) -> String {
 pub(super) fn export(state: &State, prefix: Option<String>) -> Result<(), Failure> {
     let all = state.schemas_json(&ListFilter { prefix, ..ListFilter::default() });
     let mut left: Vec<&Value> = all.as_array().into_iter().flatten().collect();
-    let place = |json: &Value| (json["subject"].to_string(), json["version"].to_string());
-    let mut waiting: BTreeSet<_> = left.iter().map(|json| place(json)).collect();
+    let subject_version = |json: &Value| (json["subject"].to_string(), json["version"].to_string());
+    let mut waiting: BTreeSet<_> = left.iter().map(|json| subject_version(json)).collect();
     while !left.is_empty() {
         let is_ready = |json: &&Value| {
             let references = json["references"].as_array().into_iter().flatten();
-            references.map(place).all(|reference| !waiting.contains(&reference))
+            references.map(subject_version).all(|reference| !waiting.contains(&reference))
         };
         let (ready, later): (Vec<&Value>, Vec<&Value>) = left.into_iter().partition(is_ready);
         if ready.is_empty() {
-            return Err(Failure::said("the schemas have circular references"));
+            return Err(Failure::msg("the schemas have circular references"));
         }
         for schema in ready {
-            waiting.remove(&place(schema));
+            waiting.remove(&subject_version(schema));
             let mut schema = schema.clone();
             if let Some(fields) = schema.as_object_mut() {
                 ["guid", "ts", "deleted"].iter().for_each(|name| drop(fields.shift_remove(*name)));
@@ -118,12 +115,12 @@ pub(super) fn import(file: &Path) -> Result<Vec<Change>, Failure> {
     let mut changes = Vec::new();
     let mut subjects = BTreeSet::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        let wrong = |why: String| Failure::said(format!("line {number} is not a valid exported schema: {why}"));
-        let json: Value = serde_json::from_str(line).map_err(|error| wrong(error.to_string()))?;
-        let subject = json["subject"].as_str().ok_or_else(|| wrong("missing subject".to_owned()))?.to_owned();
-        let schema = NewSchema::from_json(&json).map_err(said)?;
+        let invalid = |reason: String| Failure::msg(format!("line {number} is not a valid exported schema: {reason}"));
+        let json: Value = serde_json::from_str(line).map_err(|error| invalid(error.to_string()))?;
+        let subject = json["subject"].as_str().ok_or_else(|| invalid("missing subject".to_owned()))?.to_owned();
+        let schema = NewSchema::from_json(&json).map_err(to_failure)?;
         if schema.id.is_none() || schema.version.is_none() {
-            return Err(wrong("missing id or version".to_owned()));
+            return Err(invalid("missing id or version".to_owned()));
         }
         if subjects.insert(subject.clone()) {
             let mode = "IMPORT".to_owned();

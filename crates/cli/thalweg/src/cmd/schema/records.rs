@@ -1,11 +1,11 @@
 //! Schema-based decoding for `consume` and encoding for `produce`.
 
-use super::{change, files, said};
+use super::{change, files, to_failure};
 use clap::Args;
 use cli_common::output::Failure;
 use client::Client;
 use record::RecordView;
-use schema_formats::avro::Form;
+use schema_formats::avro::JsonForm;
 use schema_formats::data::Reader;
 use schema_formats::registry::{Change, State, VersionSelector};
 use schema_formats::{Schema, wire};
@@ -30,74 +30,79 @@ pub(crate) struct DecodeArgs {
 
 /// Decodes keys and values to JSON.
 pub(crate) struct Decoder {
-    registered: Option<RefCell<Reader>>,
+    registry_reader: Option<RefCell<Reader>>,
     key: Option<Schema>,
     value: Option<Schema>,
 }
 
 impl DecodeArgs {
     /// Creates the decoder, or returns `None` if no decoding was requested.
-    pub(crate) async fn begin(&self, client: &Client) -> Result<Option<Decoder>, Failure> {
-        let read = |file: &Option<std::path::PathBuf>| file.as_deref().map(read_alone).transpose();
+    pub(crate) async fn build(&self, client: &Client) -> Result<Option<Decoder>, Failure> {
+        let read = |file: &Option<std::path::PathBuf>| file.as_deref().map(read_local_schema).transpose();
         let (key, value) = (read(&self.key_schema)?, read(&self.value_schema)?);
         if !self.decode && key.is_none() && value.is_none() {
             return Ok(None);
         }
-        let registered = match self.decode {
+        let registry_reader = match self.decode {
             true => Some(RefCell::new(Reader::new(schema_registry::load(client).await?))),
             false => None,
         };
-        Ok(Some(Decoder { registered, key, value }))
+        Ok(Some(Decoder { registry_reader, key, value }))
     }
 }
 
 impl Decoder {
     /// Calls `print` with the record's key and value decoded to JSON where they have a schema. Undecodable bytes are
     /// passed through with a warning.
-    pub(crate) fn show(&self, place: (&str, i32), record: &RecordView<'_>, print: impl FnOnce(&RecordView<'_>)) {
+    pub(crate) fn with_decoded(&self, tp: (&str, i32), record: &RecordView<'_>, print: impl FnOnce(&RecordView<'_>)) {
         let header = |name: &str| record.headers().find(|(key, _)| key == name).and_then(|(_, value)| value);
-        let json = |what: &str, bytes: Option<&[u8]>, own: &Option<Schema>, name: &str| {
-            let read = self.read(bytes?, own.as_ref(), header(name));
-            read.unwrap_or_else(|why| {
+        let json = |label: &str, bytes: Option<&[u8]>, local_schema: &Option<Schema>, name: &str| {
+            let read = self.read(bytes?, local_schema.as_ref(), header(name));
+            read.unwrap_or_else(|reason| {
                 eprintln!(
-                    "thalweg: the {what} at offset {} of {}-{} stays as it is: {why}",
-                    record.offset, place.0, place.1
+                    "thalweg: the {label} at offset {} of {}-{} stays as it is: {reason}",
+                    record.offset, tp.0, tp.1
                 );
                 None
             })
         };
         let key = json("key", record.key, &self.key, wire::KEY_HEADER);
         let value = json("value", record.value, &self.value, wire::VALUE_HEADER);
-        let mut shown = *record;
-        shown.key = key.as_deref().map(str::as_bytes).or(record.key);
-        shown.value = value.as_deref().map(str::as_bytes).or(record.value);
-        print(&shown);
+        let mut decoded = *record;
+        decoded.key = key.as_deref().map(str::as_bytes).or(record.key);
+        decoded.value = value.as_deref().map(str::as_bytes).or(record.value);
+        print(&decoded);
     }
 
-    fn read(&self, bytes: &[u8], own: Option<&Schema>, header: Option<&[u8]>) -> Result<Option<String>, String> {
+    fn read(
+        &self,
+        bytes: &[u8],
+        local_schema: Option<&Schema>,
+        header: Option<&[u8]>,
+    ) -> Result<Option<String>, String> {
         let text =
-            |read: Result<Value, schema_formats::Invalid>| read.map(|json| json.to_string()).map_err(|why| why.0);
-        if let Some(schema) = own {
+            |read: Result<Value, schema_formats::Invalid>| read.map(|json| json.to_string()).map_err(|reason| reason.0);
+        if let Some(schema) = local_schema {
             return match schema {
                 // Raw Protobuf data has no message-index prefix.
                 Schema::Protobuf(schema) => text(schema.decode(&[0], bytes)).map(Some),
-                schema => text(schema.decode(bytes, Form::People)).map(Some),
+                schema => text(schema.decode(bytes, JsonForm::HumanReadable)).map(Some),
             };
         }
-        let Some(reader) = &self.registered else { return Ok(None) };
-        let found = reader.borrow_mut().split(bytes, header).map_err(|why| why.0)?;
-        found.map(|(schema, data)| text(schema.decode(&data, Form::People))).transpose()
+        let Some(reader) = &self.registry_reader else { return Ok(None) };
+        let found = reader.borrow_mut().split_schema_and_payload(bytes, header).map_err(|reason| reason.0)?;
+        found.map(|(schema, data)| text(schema.decode(&data, JsonForm::HumanReadable))).transpose()
     }
 }
 
-fn read_alone(file: &Path) -> Result<Schema, Failure> {
+fn read_local_schema(file: &Path) -> Result<Schema, Failure> {
     let new = files::read_schema(file, None, Vec::new())?;
     let kind = new
         .kind
         .as_deref()
         .and_then(schema_formats::SchemaType::from_name)
         .expect("the schema type was derived from the file name");
-    Schema::parse(kind, &new.text, &[]).map_err(|why| Failure::said(format!("{}: {why}", file.display())))
+    Schema::parse(kind, &new.text, &[]).map_err(|reason| Failure::msg(format!("{}: {reason}", file.display())))
 }
 
 /// Options for encoding keys and values with a schema.
@@ -119,45 +124,46 @@ pub(crate) struct Encoder {
 }
 
 impl EncodeArgs {
-    pub(crate) async fn begin(&self, client: &Client, topic: &str) -> Result<Encoder, Failure> {
+    pub(crate) async fn build(&self, client: &Client, topic: &str) -> Result<Encoder, Failure> {
         let mut encoder = Encoder::default();
-        for (wanted, suffix) in [(&self.key_schema, "key"), (&self.value_schema, "value")] {
-            let Some(wanted) = wanted else { continue };
-            let found = find(client, wanted, &format!("{topic}-{suffix}")).await?;
+        for (requested, suffix) in [(&self.key_schema, "key"), (&self.value_schema, "value")] {
+            let Some(requested) = requested else { continue };
+            let found = find(client, requested, &format!("{topic}-{suffix}")).await?;
             *(if suffix == "key" { &mut encoder.key } else { &mut encoder.value }) = Some(found);
         }
         Ok(encoder)
     }
 }
 
-/// Looks up a schema by subject. If `wanted` is a file, registers it under `subject` first.
-async fn find(client: &Client, wanted: &str, subject: &str) -> Result<(i32, Arc<Schema>), Failure> {
-    let (name, version) = match Path::new(wanted).is_file() {
+/// Looks up a schema by subject. If `requested` is a file, registers it under `subject` first.
+async fn find(client: &Client, requested: &str, subject: &str) -> Result<(i32, Arc<Schema>), Failure> {
+    let (name, version) = match Path::new(requested).is_file() {
         true => {
-            let schema = files::read_schema(Path::new(wanted), None, Vec::new())?;
+            let schema = files::read_schema(Path::new(requested), None, Vec::new())?;
             let reply =
                 change(client, Change::Register { subject: subject.to_owned(), schema, normalize: false }).await?;
             let version = reply["version"].as_i64().and_then(|version| i32::try_from(version).ok());
             (subject, version.map_or(VersionSelector::Latest, VersionSelector::Number))
         }
-        false => match wanted.rsplit_once(':').map(|(name, version)| (name, version.parse())) {
+        false => match requested.rsplit_once(':').map(|(name, version)| (name, version.parse())) {
             Some((name, Ok(version))) => (name, VersionSelector::Number(version)),
-            _ => (wanted, VersionSelector::Latest),
+            _ => (requested, VersionSelector::Latest),
         },
     };
     let state: State = schema_registry::load(client).await?;
-    let version = state.version(name, version, false).map_err(said)?;
-    Ok((version.id, Arc::new(state.schema(version).map_err(said)?)))
+    let version = state.version(name, version, false).map_err(to_failure)?;
+    Ok((version.id, Arc::new(state.schema(version).map_err(to_failure)?)))
 }
 
 impl Encoder {
     pub(crate) fn key(&self, key: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
-        encode(self.key.as_ref(), key).map_err(|why| Failure::said(format!("failed to encode a record key: {why}")))
+        encode(self.key.as_ref(), key)
+            .map_err(|reason| Failure::msg(format!("failed to encode a record key: {reason}")))
     }
 
     pub(crate) fn value(&self, value: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         encode(self.value.as_ref(), value)
-            .map_err(|why| Failure::said(format!("failed to encode a record value: {why}")))
+            .map_err(|reason| Failure::msg(format!("failed to encode a record value: {reason}")))
     }
 }
 
@@ -167,5 +173,8 @@ fn encode(schema: Option<&(i32, Arc<Schema>)>, text: Option<&[u8]>) -> Result<Op
     // Treat non-JSON text as a string, so that users can omit the quotes.
     let json = serde_json::from_slice(text).or_else(|_| std::str::from_utf8(text).map(Value::from));
     let json = json.map_err(|_| "the input is neither JSON nor UTF-8 text".to_owned())?;
-    schema.encode(&json, Form::People).map(|data| Some(wire::frame(*id, &data))).map_err(|why| format!("{why}: {json}"))
+    schema
+        .encode(&json, JsonForm::HumanReadable)
+        .map(|data| Some(wire::frame(*id, &data)))
+        .map_err(|reason| format!("{reason}: {json}"))
 }

@@ -10,14 +10,14 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 /// File names of the CA's certificate and key.
-pub(super) const CERTIFICATE: &str = "ca.pem";
+pub(super) const CA_CERT_FILE: &str = "ca.pem";
 pub(super) const KEY: &str = "ca-key.pem";
 
 const NAME: &str = "Thalweg cluster CA";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Certificate validity in days. There is no revocation list, so a user's access is revoked through ACLs.
-const AUTHORITY_DAYS: u32 = 3650;
-const ISSUED_DAYS: u32 = 825;
+const CA_VALIDITY_DAYS: u32 = 3650;
+const CERT_VALIDITY_DAYS: u32 = 825;
 
 /// A certificate authority and its private key.
 pub(super) struct CertificateAuthority {
@@ -26,13 +26,13 @@ pub(super) struct CertificateAuthority {
 }
 
 fn failed(error: rcgen::Error) -> Failure {
-    Failure::said(format!("a certificate cannot be made: {error}"))
+    Failure::msg(format!("a certificate cannot be made: {error}"))
 }
 
 impl CertificateAuthority {
     /// Generates a new certificate authority.
     pub(super) fn new() -> Result<CertificateAuthority, Failure> {
-        let (key, parameters) = (KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?, Self::parameters()?);
+        let (key, parameters) = (KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?, Self::ca_params()?);
         let certificate = parameters.self_signed(&key).map_err(failed)?.pem();
         Ok(CertificateAuthority { issuer: Issuer::new(parameters, key), certificate })
     }
@@ -43,15 +43,15 @@ impl CertificateAuthority {
             let path = dir.join(name);
             let text = std::fs::read_to_string(&path);
             text.map_err(|error| {
-                Failure::said(format!("{}: {error}; create it with `thalweg security init`", path.display()))
+                Failure::msg(format!("{}: {error}; create it with `thalweg security init`", path.display()))
             })
         };
         let key = KeyPair::from_pem(&read(KEY)?).map_err(failed)?;
-        Ok(CertificateAuthority { issuer: Issuer::new(Self::parameters()?, key), certificate: read(CERTIFICATE)? })
+        Ok(CertificateAuthority { issuer: Issuer::new(Self::ca_params()?, key), certificate: read(CA_CERT_FILE)? })
     }
 
-    fn parameters() -> Result<CertificateParams, Failure> {
-        let mut parameters = named(NAME, AUTHORITY_DAYS, Vec::new())?;
+    fn ca_params() -> Result<CertificateParams, Failure> {
+        let mut parameters = cert_params(NAME, CA_VALIDITY_DAYS, Vec::new())?;
         parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         Ok(parameters)
@@ -75,7 +75,7 @@ impl CertificateAuthority {
         if host == Some("localhost") {
             hosts.extend(["127.0.0.1".to_owned(), "::1".to_owned()]);
         }
-        let mut parameters = named(name, ISSUED_DAYS, hosts)?;
+        let mut parameters = cert_params(name, CERT_VALIDITY_DAYS, hosts)?;
         parameters.use_authority_key_identifier_extension = true;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -88,7 +88,7 @@ impl CertificateAuthority {
     }
 }
 
-fn named(name: &str, days: u32, hosts: Vec<String>) -> Result<CertificateParams, Failure> {
+fn cert_params(name: &str, days: u32, hosts: Vec<String>) -> Result<CertificateParams, Failure> {
     let mut parameters = CertificateParams::new(hosts).map_err(failed)?;
     parameters.distinguished_name = rcgen::DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, name);

@@ -25,7 +25,7 @@ fn address(host: &str, port: u16) -> String {
 
 /// Returns the configuration of node `id` (1-based).
 pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &str) -> String {
-    let own = &hosts[id - 1];
+    let local = &hosts[id - 1];
     let stores = stores(dir, &format!("node-{id}"));
     let quorum = match hosts.len() {
         1 => format!(
@@ -51,7 +51,7 @@ pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &s
          # A user may do what an ACL allows him. These may do everything.\n\
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
          super.users=User:{admin}{nodes}\n",
-        address(own, PORT)
+        address(local, PORT)
     )
 }
 
@@ -62,25 +62,25 @@ pub(super) fn user_properties(dir: &Path, name: &str, bootstrap: &str) -> String
 
 fn stores(dir: &Path, name: &str) -> String {
     let path = |file: &str| dir.join(file).display().to_string().replace('\\', "\\\\");
-    let (own, trusted) = (path(&format!("{name}.pem")), path(authority::CERTIFICATE));
+    let (local, trusted) = (path(&format!("{name}.pem")), path(authority::CA_CERT_FILE));
     format!(
-        "ssl.keystore.type=PEM\nssl.keystore.location={own}\nssl.truststore.type=PEM\nssl.truststore.location={trusted}\n"
+        "ssl.keystore.type=PEM\nssl.keystore.location={local}\nssl.truststore.type=PEM\nssl.truststore.location={trusted}\n"
     )
 }
 
 /// Writes a world-readable file.
 pub(super) fn write(path: &Path, text: &str) -> Result<(), Failure> {
-    write_as(path, text, 0o644)
+    write_with_mode(path, text, 0o644)
 }
 
 /// Writes a file that only its owner may read.
 pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), Failure> {
-    write_as(path, text, 0o600)
+    write_with_mode(path, text, 0o600)
 }
 
 /// Writes a new file. Never overwrites, because a lost key cannot be recreated.
-fn write_as(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
+fn write_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-    written.map_err(|error| Failure::said(format!("{} cannot be written: {error}", path.display())))
+    written.map_err(|error| Failure::msg(format!("{} cannot be written: {error}", path.display())))
 }

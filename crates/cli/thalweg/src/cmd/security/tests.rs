@@ -1,16 +1,16 @@
 use super::*;
 use config::{NodeConfig, Properties};
 use std::os::unix::fs::PermissionsExt;
-use test_util::Scratch;
+use test_util::TempDir;
 
 fn init(dir: &Path, hosts: &[&str]) -> Init {
     let host = hosts.iter().map(|host| (*host).to_owned()).collect();
     Init { host, admin: "admin".to_owned(), dir: dir.to_path_buf() }
 }
 
-fn sentence(result: Result<(), Failure>) -> String {
+fn error_message(result: Result<(), Failure>) -> String {
     match result {
-        Err(Failure::Said(sentence)) => sentence,
+        Err(Failure::Message(sentence)) => sentence,
         other => format!("{other:?}"),
     }
 }
@@ -18,7 +18,7 @@ fn sentence(result: Result<(), Failure>) -> String {
 #[test]
 fn every_node_gets_a_valid_config() {
     for hosts in [&["localhost"][..], &["one.example", "10.0.0.2", "::1"]] {
-        let scratch = Scratch::new(&format!("security-{}", hosts.len()));
+        let scratch = TempDir::new(&format!("security-{}", hosts.len()));
         run_init(&init(&scratch, hosts)).expect("the folder is empty");
         for id in 1..=hosts.len() {
             let text = std::fs::read_to_string(scratch.join(format!("node-{id}.properties"))).expect("it was written");
@@ -31,7 +31,7 @@ fn every_node_gets_a_valid_config() {
 /// S45: private keys are readable only by their owner.
 #[test]
 fn s45_keys_are_readable_only_by_owner() {
-    let scratch = Scratch::new("security-modes");
+    let scratch = TempDir::new("security-modes");
     run_init(&init(&scratch, &["localhost"])).expect("the folder is empty");
     run(&Security::User { name: "alice".to_owned(), dir: scratch.to_path_buf() }).expect("there is an authority");
     for (file, expected) in
@@ -46,11 +46,11 @@ fn s45_keys_are_readable_only_by_owner() {
 
 #[test]
 fn existing_files_are_not_overwritten() {
-    let scratch = Scratch::new("security-twice");
+    let scratch = TempDir::new("security-twice");
     run_init(&init(&scratch, &["localhost"])).expect("the folder is empty");
-    assert!(sentence(run_init(&init(&scratch, &["localhost"]))).contains("has a certificate authority already"));
+    assert!(error_message(run_init(&init(&scratch, &["localhost"]))).contains("has a certificate authority already"));
     let again = Security::User { name: "admin".to_owned(), dir: scratch.to_path_buf() };
-    assert!(sentence(run(&again)).contains("cannot be written"));
+    assert!(error_message(run(&again)).contains("cannot be written"));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! The broker only compares IDs. It never parses a schema or a record's payload.
 
 use schema_registry::{Cluster, Follower};
-use server::{Judge, RecordSchemas};
+use server::{RecordSchemas, RecordValidator};
 use std::fmt;
 use std::pin::Pin;
 
@@ -23,11 +23,11 @@ impl fmt::Debug for RegisteredSchemas {
 }
 
 impl RecordSchemas for RegisteredSchemas {
-    fn judge(&self, topic: &str, parts: (bool, bool)) -> Judge {
-        self.0.judge(topic, parts)
+    fn record_validator(&self, topic: &str, parts: (bool, bool)) -> RecordValidator {
+        self.0.validator(topic, parts)
     }
 
-    fn catch_up(&self) -> Pin<Box<dyn Future<Output = Result<(), String>>>> {
+    fn refresh(&self) -> Pin<Box<dyn Future<Output = Result<(), String>>>> {
         Box::pin(self.0.catch_up())
     }
 }

@@ -4,7 +4,7 @@ use auth::{Mechanism, Secret};
 use clap::Args;
 use cli_common::output::Failure;
 use config::Properties;
-use console::{Masks, Oidc, Settings};
+use console::{Masks, OidcConfig, Settings};
 use network::{TlsClient, TlsSettings};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(crate) struct ConsoleOptions {
     console_read_only: bool,
     /// Hide a record field in the console, such as customers:value.email, orders-*:key or t:header.user; may be
     /// repeated
-    #[arg(long, value_name = "TOPIC:FIELD", value_parser = rule)]
+    #[arg(long, value_name = "TOPIC:FIELD", value_parser = parse_mask_rule)]
     console_hide: Vec<String>,
     /// The issuer URL of an OpenID Connect provider for console logins; the brokers must accept its tokens
     #[arg(long, value_name = "URL", requires = "console_oidc_client")]
@@ -39,7 +39,7 @@ pub(crate) struct ConsoleOptions {
     console_url: Option<String>,
 }
 
-fn rule(text: &str) -> Result<String, String> {
+fn parse_mask_rule(text: &str) -> Result<String, String> {
     if text.contains(',') {
         return Err("a rule cannot contain a comma; repeat the option instead".to_owned());
     }
@@ -51,9 +51,9 @@ impl ConsoleOptions {
     pub(crate) fn apply(&self, properties: &mut Properties) -> Result<(), Failure> {
         let read_secret = |path: &PathBuf| match std::fs::read_to_string(path) {
             Ok(secret) => Ok(secret.trim().to_owned()),
-            Err(error) => Err(Failure::said(format_args!("--console-oidc-secret {}: {error}", path.display()))),
+            Err(error) => Err(Failure::msg(format_args!("--console-oidc-secret {}: {error}", path.display()))),
         };
-        let configured = config::words(properties.get("thalweg.console.hide").unwrap_or_default());
+        let configured = config::list_items(properties.get("thalweg.console.hide").unwrap_or_default());
         let hidden: Vec<&str> = configured.chain(self.console_hide.iter().map(String::as_str)).collect();
         for (name, value) in [
             ("read.only", self.console_read_only.then(|| "true".to_owned())),
@@ -80,26 +80,26 @@ pub(crate) fn console_settings<'c>(
 ) -> Result<Settings, Failure> {
     let value = |name: &str| config(&format!("thalweg.console.{name}")).filter(|value| !value.is_empty());
     let mut masks = Masks::default();
-    let added = config::words(value("hide").unwrap_or_default()).try_for_each(|rule| masks.add(rule));
-    added.map_err(|error| Failure::said(format!("thalweg.console.hide: {error}")))?;
+    let added = config::list_items(value("hide").unwrap_or_default()).try_for_each(|rule| masks.add(rule));
+    added.map_err(|error| Failure::msg(format!("thalweg.console.hide: {error}")))?;
     let oidc = match (value("oidc.issuer"), value("oidc.client.id")) {
         (None, None) => None,
         (Some(issuer), Some(client)) => {
             require_oauth(access)?;
-            Some(Arc::new(Oidc {
+            Some(Arc::new(OidcConfig {
                 issuer: issuer.to_owned(),
                 client: client.to_owned(),
-                secret: Secret::new(value("oidc.client.secret").unwrap_or_default()),
+                client_secret: Secret::new(value("oidc.client.secret").unwrap_or_default()),
                 scope: value("oidc.scope").unwrap_or_default().to_owned(),
                 tls: Arc::new(provider_tls(value("oidc.ca.file"))?),
             }))
         }
-        _ => return Err(Failure::said("set both thalweg.console.oidc.issuer and thalweg.console.oidc.client.id")),
+        _ => return Err(Failure::msg("set both thalweg.console.oidc.issuer and thalweg.console.oidc.client.id")),
     };
     Ok(Settings {
         is_read_only: value("read.only").is_some_and(|value| value.eq_ignore_ascii_case("true")),
         masks,
-        audit: config("thalweg.audit.log").filter(|path| !path.is_empty()).map(PathBuf::from),
+        audit_log_path: config("thalweg.audit.log").filter(|path| !path.is_empty()).map(PathBuf::from),
         sql: None,
         oidc,
         url: value("url").map(str::to_owned),
@@ -111,7 +111,7 @@ fn require_oauth(access: &ClusterAccess) -> Result<(), Failure> {
     if mechanisms.any(|name| name == Mechanism::OauthBearer.name()) {
         return Ok(());
     }
-    Err(Failure::said(
+    Err(Failure::msg(
         "--console-oidc: the brokers would not accept the provider's tokens. Configure a listener with \
          sasl.enabled.mechanisms=OAUTHBEARER, and pass `thalweg console` a --command-config with \
          sasl.mechanism=OAUTHBEARER",
@@ -126,6 +126,6 @@ fn provider_tls(ca_file: Option<&str>) -> Result<TlsClient, Failure> {
     };
     let tls = TlsSettings::read(&trust_store).and_then(TlsClient::new);
     tls.map_err(|error| {
-        Failure::said(error.to_string().replace("ssl.truststore.location", "thalweg.console.oidc.ca.file"))
+        Failure::msg(error.to_string().replace("ssl.truststore.location", "thalweg.console.oidc.ca.file"))
     })
 }

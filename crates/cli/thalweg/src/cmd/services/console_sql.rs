@@ -2,8 +2,8 @@
 
 use auth::Credentials;
 use cli_common::sql::{ConsoleCredentials, ConsoleStatement};
-use console::{Answering, Asked, Masks, Sql};
-use http_server::Sender;
+use console::{Masks, Sql, SqlRequest, StatementFuture};
+use http_server::BodySender;
 use serde_json::Value;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -14,38 +14,40 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStdout, Command};
 
 /// The maximum number of statements that run concurrently.
-const STATEMENTS_MAX: usize = 16;
+const MAX_CONCURRENT_STATEMENTS: usize = 16;
 /// The maximum number of concurrent statements per user, or per address if unauthenticated.
-const STATEMENTS_PER_USER_MAX: usize = 4;
+const MAX_STATEMENTS_PER_USER: usize = 4;
 /// The memory limit of one statement.
 const MEMORY_BYTES_MAX: usize = 512 << 20;
 /// The maximum size of one result row.
 const ROW_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) struct SqlProcesses {
-    program: PathBuf,
+    executable: PathBuf,
     access: ClusterAccess,
     /// The owners of the running statements.
-    running: Mutex<Vec<Weak<String>>>,
+    running_owners: Mutex<Vec<Weak<String>>>,
 }
 
 impl SqlProcesses {
-    pub(super) fn new(program: PathBuf, access: ClusterAccess) -> SqlProcesses {
-        SqlProcesses { program, access, running: Mutex::default() }
+    pub(super) fn new(executable: PathBuf, access: ClusterAccess) -> SqlProcesses {
+        SqlProcesses { executable, access, running_owners: Mutex::default() }
     }
 
     /// Takes a slot for `owner` until the result is dropped.
-    fn take_slot(&self, owner: String) -> io::Result<Arc<String>> {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+    fn acquire_slot(&self, owner: String) -> io::Result<Arc<String>> {
+        let mut running = self.running_owners.lock().unwrap_or_else(PoisonError::into_inner);
         running.retain(|slot| slot.strong_count() > 0);
-        if running.iter().filter_map(Weak::upgrade).filter(|other| **other == owner).count() >= STATEMENTS_PER_USER_MAX
+        if running.iter().filter_map(Weak::upgrade).filter(|other| **other == owner).count() >= MAX_STATEMENTS_PER_USER
         {
             return Err(io::Error::other(format!(
-                "you are already running {STATEMENTS_PER_USER_MAX} statements; stop one first"
+                "you are already running {MAX_STATEMENTS_PER_USER} statements; stop one first"
             )));
         }
-        if running.len() >= STATEMENTS_MAX {
-            return Err(io::Error::other(format!("{STATEMENTS_MAX} statements are already running; retry later")));
+        if running.len() >= MAX_CONCURRENT_STATEMENTS {
+            return Err(io::Error::other(format!(
+                "{MAX_CONCURRENT_STATEMENTS} statements are already running; retry later"
+            )));
         }
         let slot = Arc::new(owner);
         running.push(Arc::downgrade(&slot));
@@ -55,22 +57,26 @@ impl SqlProcesses {
 
 impl fmt::Debug for SqlProcesses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SqlProcesses").field("program", &self.program).finish_non_exhaustive()
+        f.debug_struct("SqlProcesses").field("program", &self.executable).finish_non_exhaustive()
     }
 }
 
 impl Sql for SqlProcesses {
-    fn answer(&self, Asked { principal, credentials, host, statement, masks }: Asked, lines: Sender) -> Answering {
-        let slot = self.take_slot(if credentials.is_some() { principal } else { host.to_string() });
+    fn execute(
+        &self,
+        SqlRequest { principal, credentials, host, statement, masks }: SqlRequest,
+        lines: BodySender,
+    ) -> StatementFuture {
+        let slot = self.acquire_slot(if credentials.is_some() { principal } else { host.to_string() });
         let credentials = credentials.map(|credentials| match credentials {
             Credentials::Password { user, password, .. } => {
-                ConsoleCredentials { user: Some(user), secret: password.reveal().to_owned() }
+                ConsoleCredentials { user: Some(user), secret: password.expose_secret().to_owned() }
             }
-            Credentials::Bearer(token) => ConsoleCredentials { user: None, secret: token.reveal().to_owned() },
+            Credentials::Bearer(token) => ConsoleCredentials { user: None, secret: token.expose_secret().to_owned() },
         });
         let access = self.access.clone();
         let request = ConsoleStatement { access, credentials, host, statement, memory_bytes_max: MEMORY_BYTES_MAX };
-        let mut command = Command::new(&self.program);
+        let mut command = Command::new(&self.executable);
         command.arg("console-statement").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         Box::pin(async move {
             let _slot = slot?;
@@ -78,7 +84,7 @@ impl Sql for SqlProcesses {
             let (mut input, output) = child.stdin.take().zip(child.stdout.take()).expect("stdin and stdout are piped");
             input.write_all(&serde_json::to_vec(&request)?).await?;
             drop(input);
-            forward(output, &masks, &lines).await?;
+            forward_results(output, &masks, &lines).await?;
             match child.wait().await? {
                 status if status.success() => Ok(()),
                 status => Err(io::Error::other(format!(
@@ -91,7 +97,7 @@ impl Sql for SqlProcesses {
 }
 
 /// Passes result lines on to the browser, unless the statement reads a topic with hidden fields.
-async fn forward(output: ChildStdout, masks: &Masks, lines: &Sender) -> io::Result<()> {
+async fn forward_results(output: ChildStdout, masks: &Masks, lines: &BodySender) -> io::Result<()> {
     let mut output = BufReader::new(output);
     loop {
         let mut line = Vec::new();
@@ -109,7 +115,7 @@ async fn forward(output: ChildStdout, masks: &Masks, lines: &Sender) -> io::Resu
             lines.send(line.into()).await.map_err(io::Error::other)?;
             continue;
         };
-        if let Some(topic) = topics.iter().filter_map(Value::as_str).find(|topic| masks.hide_some_of(topic)) {
+        if let Some(topic) = topics.iter().filter_map(Value::as_str).find(|topic| masks.applies_to(topic)) {
             return Err(io::Error::other(format!(
                 "topic {topic} has masked fields, so it cannot be queried from this console"
             )));
@@ -124,9 +130,9 @@ mod tests {
     #[test]
     fn one_user_cannot_take_every_slot() {
         let processes = SqlProcesses::new(PathBuf::new(), ClusterAccess::default());
-        let take = |owner: &str| processes.take_slot(owner.to_owned());
+        let take = |owner: &str| processes.acquire_slot(owner.to_owned());
         let mut slots: Vec<_> = std::iter::from_fn(|| take("alice").ok()).collect();
-        assert_eq!(slots.len(), STATEMENTS_PER_USER_MAX);
+        assert_eq!(slots.len(), MAX_STATEMENTS_PER_USER);
         assert!(take("bob").is_ok());
         slots.pop();
         assert!(take("alice").is_ok());

@@ -1,10 +1,10 @@
 //! `thalweg storage dump`.
 
-use super::files::{Content, Kind, base_offset, content_of, kind_of};
+use super::files::{FileKind, RecordContent, base_offset, file_kind, infer_content};
 use super::schema::Schemas;
-use super::{on, scan};
+use super::{path_error, scan};
 use cli_common::options::Format;
-use cli_common::output::{Failure, bytes_as_json, line, plain};
+use cli_common::output::{Failure, bytes_as_json, print_line, sanitize};
 use cli_common::time::format_millis;
 use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::wire::DecodeError;
@@ -14,52 +14,57 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 /// Batches that decompress to more than this are rejected.
-const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
+const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
-pub(super) fn run(files: &[PathBuf], records: bool, decode_as: Option<Content>, format: Format) -> Result<(), Failure> {
+pub(super) fn run(
+    files: &[PathBuf],
+    records: bool,
+    decode_as: Option<RecordContent>,
+    format: Format,
+) -> Result<(), Failure> {
     let schemas = Schemas::new();
     for (i, file) in files.iter().enumerate() {
         if files.len() > 1 && format == Format::Text {
-            line(format_args!("{}{}:", if i > 0 { "\n" } else { "" }, file.display()))?;
+            print_line(format_args!("{}{}:", if i > 0 { "\n" } else { "" }, file.display()))?;
         }
-        let kind = kind_of(file).ok_or_else(|| {
-            Failure::said(format!(
+        let kind = file_kind(file).ok_or_else(|| {
+            Failure::msg(format!(
                 "{} is not a file of a log dir: its name has no ending that Kafka uses",
                 file.display()
             ))
         })?;
         match kind {
-            Kind::Segment | Kind::MetadataSnapshot => {
-                let content = decode_as.unwrap_or_else(|| content_of(file));
+            FileKind::Segment | FileKind::MetadataSnapshot => {
+                let content = decode_as.unwrap_or_else(|| infer_content(file));
                 dump_batches(file, records, &Records { content, schemas: &schemas, format })?;
             }
-            Kind::Text => text_lines(&read(file)?, format).iter().try_for_each(line)?,
-            Kind::OffsetIndex => offset_index(file, format)?,
-            Kind::TimeIndex => time_index(file, format)?,
-            Kind::TxnIndex => txn_index(file, format)?,
-            Kind::ProducerSnapshot => producer_snapshot(file, format)?,
+            FileKind::Text => text_lines(&read(file)?, format).iter().try_for_each(print_line)?,
+            FileKind::OffsetIndex => offset_index(file, format)?,
+            FileKind::TimeIndex => time_index(file, format)?,
+            FileKind::TxnIndex => txn_index(file, format)?,
+            FileKind::ProducerSnapshot => producer_snapshot(file, format)?,
         }
     }
     Ok(())
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(path).map_err(on(path))
+    std::fs::read(path).map_err(path_error(path))
 }
 
 /// Formats each line of a text file as terminal-safe text or as a JSON object.
 fn text_lines(bytes: &[u8], format: Format) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
-    let shown = |(at, line): (usize, &str)| match format {
-        Format::Text => plain(line).into_owned(),
-        Format::Json => fields_of(at, line).unwrap_or_else(|| json!({ "line": line })).to_string(),
+    let formatted = |(at, line): (usize, &str)| match format {
+        Format::Text => sanitize(line).into_owned(),
+        Format::Json => parse_line_fields(at, line).unwrap_or_else(|| json!({ "line": line })).to_string(),
     };
-    text.lines().enumerate().map(shown).collect()
+    text.lines().enumerate().map(formatted).collect()
 }
 
 /// Parses line `at` of a checkpoint, `meta.properties`, `partition.metadata` or a JSON file. Returns `None` for a
 /// comment or a corrupt line, which the caller prints verbatim.
-fn fields_of(at: usize, line: &str) -> Option<Value> {
+fn parse_line_fields(at: usize, line: &str) -> Option<Value> {
     if line.starts_with(['{', '#']) {
         return serde_json::from_str(line).ok();
     }
@@ -80,36 +85,36 @@ fn fields_of(at: usize, line: &str) -> Option<Value> {
 }
 
 /// Fails if the file ends with a partial entry, as a truncated file does.
-fn check_whole(path: &Path, bytes: &[u8], entry_bytes: usize) -> Result<(), Failure> {
+fn check_no_partial_entry(path: &Path, bytes: &[u8], entry_bytes: usize) -> Result<(), Failure> {
     match bytes.len() % entry_bytes {
         0 => Ok(()),
-        left => Err(Failure::said(format!("{} ends in no whole entry: {left} bytes of {entry_bytes}", path.display()))),
+        left => Err(Failure::msg(format!("{} ends in no whole entry: {left} bytes of {entry_bytes}", path.display()))),
     }
 }
 
 fn print(format: Format, text: &str, value: impl FnOnce() -> Value) -> Result<(), Failure> {
     match format {
-        Format::Text => line(text),
-        Format::Json => line(value()),
+        Format::Text => print_line(text),
+        Format::Json => print_line(value()),
     }
 }
 
-fn dump_batches(path: &Path, wanted: bool, records: &Records<'_>) -> Result<(), Failure> {
+fn dump_batches(path: &Path, print_records: bool, records: &Records<'_>) -> Result<(), Failure> {
     let mut scratch = Vec::new();
     let broken = scan::batches(path, |position, batch| {
         print_batch(position, batch, records.format)?;
-        if !wanted && records.content != Content::Metadata && !batch.header.is_control() {
+        if !print_records && records.content != RecordContent::Metadata && !batch.header.is_control() {
             return Ok::<(), Failure>(());
         }
-        let fault = |error| Failure::said(format!("{} at position {position}: {error}", path.display()));
-        for record in batch.records(&mut scratch, DECOMPRESSED_BYTES_MAX).map_err(fault)? {
-            line(records.shown(&record.map_err(fault)?, batch.header.is_control()))?;
+        let error_at = |error| Failure::msg(format!("{} at position {position}: {error}", path.display()));
+        for record in batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES).map_err(error_at)? {
+            print_line(records.format_record(&record.map_err(error_at)?, batch.header.is_control()))?;
         }
         Ok(())
     });
-    match broken.map_err(on(path))?? {
+    match broken.map_err(path_error(path))?? {
         None => Ok(()),
-        Some(broken) => Err(Failure::said(format!(
+        Some(broken) => Err(Failure::msg(format!(
             "{} ends in no whole batch at position {}: {}",
             path.display(),
             broken.position,
@@ -168,37 +173,50 @@ fn time(millis: i64) -> String {
 
 /// Formats the records of a file.
 struct Records<'a> {
-    content: Content,
+    content: RecordContent,
     schemas: &'a Schemas,
     format: Format,
 }
 
 impl Records<'_> {
     /// Formats a record as one line.
-    fn shown(&self, record: &RecordView<'_>, is_control: bool) -> String {
-        let decoded = self.decoded(record, is_control);
+    fn format_record(&self, record: &RecordView<'_>, is_control: bool) -> String {
+        let decoded = self.decode_internal(record, is_control);
         if self.format == Format::Json {
             return json!({ "record": as_json(record, decoded) }).to_string();
         }
         let content = match decoded {
-            Ok(Some((Value::Null, value))) => plain(&value.to_string()).into_owned(),
-            Ok(Some((key, value))) => plain(&format!("key {key} value {value}")).into_owned(),
-            Ok(None) => format!("key {} value {}{}", text(record.key), text(record.value), headers(record)),
-            Err(why) => format!("key {} value {} cannot be decoded: {why}", text(record.key), text(record.value)),
+            Ok(Some((Value::Null, value))) => sanitize(&value.to_string()).into_owned(),
+            Ok(Some((key, value))) => sanitize(&format!("key {key} value {value}")).into_owned(),
+            Ok(None) => format!(
+                "key {} value {}{}",
+                format_bytes(record.key),
+                format_bytes(record.value),
+                format_headers(record)
+            ),
+            Err(reason) => format!(
+                "key {} value {} cannot be decoded: {reason}",
+                format_bytes(record.key),
+                format_bytes(record.value)
+            ),
         };
         format!("  {} {}: {content}", record.offset, time(record.timestamp.0))
     }
 
     /// Decodes the key and value of a Kafka-internal record. Returns `None` for a client record.
-    fn decoded(&self, record: &RecordView<'_>, is_control: bool) -> Result<Option<(Value, Value)>, DecodeError> {
+    fn decode_internal(
+        &self,
+        record: &RecordView<'_>,
+        is_control: bool,
+    ) -> Result<Option<(Value, Value)>, DecodeError> {
         let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
         if is_control {
             let kind = ControlType::from_key(key).ok_or(DecodeError::UnknownRecord(-1))?;
             return Ok(Some((Value::Null, self.schemas.control_record(kind, value)?)));
         }
         match self.content {
-            Content::Plain => Ok(None),
-            Content::Metadata => Ok(Some((Value::Null, self.schemas.metadata_record(value)?))),
+            RecordContent::Plain => Ok(None),
+            RecordContent::Metadata => Ok(Some((Value::Null, self.schemas.metadata_record(value)?))),
             topic => self.schemas.coordinator_record(topic, key, record.value).map(Some),
         }
     }
@@ -206,29 +224,29 @@ impl Records<'_> {
 
 /// Converts a record to JSON. An internal record that cannot be decoded is shown as bytes, with the error.
 fn as_json(record: &RecordView<'_>, decoded: Result<Option<(Value, Value)>, DecodeError>) -> Value {
-    let (decoded, why) = match decoded {
+    let (decoded, reason) = match decoded {
         Ok(decoded) => (decoded, None),
-        Err(why) => (None, Some(why)),
+        Err(reason) => (None, Some(reason)),
     };
     let (key, value) = decoded.unwrap_or_else(|| (bytes_as_json(record.key), bytes_as_json(record.value)));
     let headers = record.headers().map(|(key, value)| json!({"key": key, "value": bytes_as_json(value)}));
-    let mut shown = json!({
+    let mut formatted = json!({
         "offset": record.offset.0, "timestamp": record.timestamp.0, "key": key, "value": value,
         "headers": headers.collect::<Vec<_>>(),
     });
-    if let Some(why) = why {
-        shown["undecodable"] = json!(why.to_string());
+    if let Some(reason) = reason {
+        formatted["undecodable"] = json!(reason.to_string());
     }
-    shown
+    formatted
 }
 
-fn headers(record: &RecordView<'_>) -> String {
-    let headers: Vec<String> = record.headers().map(|(key, value)| format!("{key}={}", text(value))).collect();
+fn format_headers(record: &RecordView<'_>) -> String {
+    let headers: Vec<String> = record.headers().map(|(key, value)| format!("{key}={}", format_bytes(value))).collect();
     if headers.is_empty() { String::new() } else { format!(" headers [{}]", headers.join(", ")) }
 }
 
 /// Formats bytes as escaped, terminal-safe text if they are UTF-8, and as hex otherwise.
-fn text(bytes: Option<&[u8]>) -> String {
+fn format_bytes(bytes: Option<&[u8]>) -> String {
     match bytes {
         None => "null".to_owned(),
         Some(bytes) => match std::str::from_utf8(bytes) {
@@ -240,7 +258,7 @@ fn text(bytes: Option<&[u8]>) -> String {
 
 fn offset_index(path: &Path, format: Format) -> Result<(), Failure> {
     let (base, bytes) = (base_offset(path), read(path)?);
-    for entry in OffsetEntry::all(&bytes) {
+    for entry in OffsetEntry::parse_all(&bytes) {
         let offset = base + i64::from(entry.relative_offset);
         print(
             format,
@@ -248,12 +266,12 @@ fn offset_index(path: &Path, format: Format) -> Result<(), Failure> {
             || json!({"offset": offset, "position": entry.position}),
         )?;
     }
-    check_whole(path, &bytes, OffsetEntry::BYTES)
+    check_no_partial_entry(path, &bytes, OffsetEntry::BYTES)
 }
 
 fn time_index(path: &Path, format: Format) -> Result<(), Failure> {
     let (base, bytes) = (base_offset(path), read(path)?);
-    for entry in TimeEntry::all(&bytes) {
+    for entry in TimeEntry::parse_all(&bytes) {
         let offset = base + i64::from(entry.relative_offset);
         print(
             format,
@@ -261,12 +279,12 @@ fn time_index(path: &Path, format: Format) -> Result<(), Failure> {
             || json!({"timestamp": entry.timestamp.0, "offset": offset}),
         )?;
     }
-    check_whole(path, &bytes, TimeEntry::BYTES)
+    check_no_partial_entry(path, &bytes, TimeEntry::BYTES)
 }
 
 fn txn_index(path: &Path, format: Format) -> Result<(), Failure> {
     let bytes = read(path)?;
-    for entry in TxnEntry::all(&bytes) {
+    for entry in TxnEntry::parse_all(&bytes) {
         let text = format!(
             "aborted transaction of producer {}: offsets {}..{}, last stable offset {}",
             entry.producer_id, entry.first_offset, entry.last_offset, entry.last_stable_offset
@@ -278,12 +296,12 @@ fn txn_index(path: &Path, format: Format) -> Result<(), Failure> {
             })
         })?;
     }
-    check_whole(path, &bytes, TxnEntry::SIZE)
+    check_no_partial_entry(path, &bytes, TxnEntry::SIZE)
 }
 
 fn producer_snapshot(path: &Path, format: Format) -> Result<(), Failure> {
     let states = ProducerStates::from_snapshot(&read(path)?)
-        .ok_or_else(|| Failure::said(format!("{} is corrupt: invalid checksum or length", path.display())))?;
+        .ok_or_else(|| Failure::msg(format!("{} is corrupt: invalid checksum or length", path.display())))?;
     for (id, entry) in states.iter() {
         let last = entry.batches.back().map_or(-1, |batch| batch.last_offset.0);
         let open = entry.txn_first_offset.map_or("none".to_owned(), |offset| offset.to_string());
@@ -326,10 +344,10 @@ mod tests {
 
     #[test]
     fn truncated_index_is_reported() {
-        let check = |len: usize| check_whole(Path::new("0.index"), &vec![0; len], OffsetEntry::BYTES);
+        let check = |len: usize| check_no_partial_entry(Path::new("0.index"), &vec![0; len], OffsetEntry::BYTES);
         assert!(check(0).is_ok() && check(16).is_ok());
         assert!(
-            matches!(check(13), Err(Failure::Said(why)) if why.contains("0.index ends in no whole entry: 5 bytes of 8"))
+            matches!(check(13), Err(Failure::Message(reason)) if reason.contains("0.index ends in no whole entry: 5 bytes of 8"))
         );
     }
 }

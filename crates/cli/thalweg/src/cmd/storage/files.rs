@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// The file types in a Kafka log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum FileKind {
     /// Record batches.
     Segment,
     /// A snapshot of the metadata log, stored as record batches.
@@ -19,22 +19,22 @@ pub(super) enum Kind {
 }
 
 /// Returns the file's type, ignoring `.deleted`, `.swap`, `.cleaned` and `.part` suffixes.
-pub(super) fn kind_of(path: &Path) -> Option<Kind> {
+pub(super) fn file_kind(path: &Path) -> Option<FileKind> {
     let mut name = path.file_name()?.to_str()?;
     for suffix in [".deleted", ".swap", ".cleaned", ".part"] {
         name = name.strip_suffix(suffix).unwrap_or(name);
     }
     match name.rsplit_once('.').map_or(name, |(_, extension)| extension) {
-        "log" => Some(Kind::Segment),
-        "checkpoint" => Some(Kind::MetadataSnapshot),
-        "index" => Some(Kind::OffsetIndex),
-        "timeindex" => Some(Kind::TimeIndex),
-        "txnindex" => Some(Kind::TxnIndex),
-        "snapshot" => Some(Kind::ProducerSnapshot),
+        "log" => Some(FileKind::Segment),
+        "checkpoint" => Some(FileKind::MetadataSnapshot),
+        "index" => Some(FileKind::OffsetIndex),
+        "timeindex" => Some(FileKind::TimeIndex),
+        "txnindex" => Some(FileKind::TxnIndex),
+        "snapshot" => Some(FileKind::ProducerSnapshot),
         "metadata" | "properties" | "quorum-state" | "leader-epoch-checkpoint" | "kafka_cleanshutdown" => {
-            Some(Kind::Text)
+            Some(FileKind::Text)
         }
-        other if other.ends_with("-checkpoint") => Some(Kind::Text),
+        other if other.ends_with("-checkpoint") => Some(FileKind::Text),
         _ => None,
     }
 }
@@ -48,7 +48,7 @@ pub(super) fn base_offset(path: &Path) -> i64 {
 
 /// The kind of records in a file's batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Content {
+pub(crate) enum RecordContent {
     /// Client keys and values
     Plain,
     /// Controller records, as in `__cluster_metadata`
@@ -62,18 +62,18 @@ pub(crate) enum Content {
 }
 
 /// Infers the type of a file's records from its directory name.
-pub(super) fn content_of(path: &Path) -> Content {
-    if kind_of(path) == Some(Kind::MetadataSnapshot) {
-        return Content::Metadata;
+pub(super) fn infer_content(path: &Path) -> RecordContent {
+    if file_kind(path) == Some(FileKind::MetadataSnapshot) {
+        return RecordContent::Metadata;
     }
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let folder = absolute.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
-    match folder.rsplit_once('-').map_or("", |(topic, _)| topic) {
-        "__cluster_metadata" => Content::Metadata,
-        "__consumer_offsets" => Content::Offsets,
-        "__transaction_state" => Content::Transactions,
-        "__share_group_state" => Content::ShareState,
-        _ => Content::Plain,
+    let dir = absolute.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
+    match dir.rsplit_once('-').map_or("", |(topic, _)| topic) {
+        "__cluster_metadata" => RecordContent::Metadata,
+        "__consumer_offsets" => RecordContent::Offsets,
+        "__transaction_state" => RecordContent::Transactions,
+        "__share_group_state" => RecordContent::ShareState,
+        _ => RecordContent::Plain,
     }
 }
 
@@ -83,25 +83,25 @@ mod tests {
 
     #[test]
     fn file_type_is_inferred_from_name() {
-        let kind = |name: &str| kind_of(Path::new(name));
-        assert_eq!(kind("a-0/00000000000000000042.log"), Some(Kind::Segment));
-        assert_eq!(kind("00000000000000000042.log.deleted"), Some(Kind::Segment));
-        assert_eq!(kind("00000000000000000000-0000000000.checkpoint"), Some(Kind::MetadataSnapshot));
-        assert_eq!(kind("leader-epoch-checkpoint"), Some(Kind::Text));
-        assert_eq!(kind("recovery-point-offset-checkpoint"), Some(Kind::Text));
-        assert_eq!(kind(".kafka_cleanshutdown"), Some(Kind::Text));
-        assert_eq!(kind("quorum-state"), Some(Kind::Text));
+        let kind = |name: &str| file_kind(Path::new(name));
+        assert_eq!(kind("a-0/00000000000000000042.log"), Some(FileKind::Segment));
+        assert_eq!(kind("00000000000000000042.log.deleted"), Some(FileKind::Segment));
+        assert_eq!(kind("00000000000000000000-0000000000.checkpoint"), Some(FileKind::MetadataSnapshot));
+        assert_eq!(kind("leader-epoch-checkpoint"), Some(FileKind::Text));
+        assert_eq!(kind("recovery-point-offset-checkpoint"), Some(FileKind::Text));
+        assert_eq!(kind(".kafka_cleanshutdown"), Some(FileKind::Text));
+        assert_eq!(kind("quorum-state"), Some(FileKind::Text));
         assert_eq!(kind("picture.png"), None);
         assert_eq!(base_offset(Path::new("x/00000000000000000042.index.deleted")), 42);
-        for (folder, content) in [
-            ("__cluster_metadata-0", Content::Metadata),
-            ("__consumer_offsets-49", Content::Offsets),
-            ("__transaction_state-7", Content::Transactions),
-            ("__share_group_state-0", Content::ShareState),
-            ("offsets-0", Content::Plain),
+        for (dir, content) in [
+            ("__cluster_metadata-0", RecordContent::Metadata),
+            ("__consumer_offsets-49", RecordContent::Offsets),
+            ("__transaction_state-7", RecordContent::Transactions),
+            ("__share_group_state-0", RecordContent::ShareState),
+            ("offsets-0", RecordContent::Plain),
         ] {
-            assert_eq!(content_of(&Path::new("/d").join(folder).join("00000000000000000000.log")), content);
+            assert_eq!(infer_content(&Path::new("/d").join(dir).join("00000000000000000000.log")), content);
         }
-        assert_eq!(content_of(Path::new("/d/00000000000000000000-0000000000.checkpoint")), Content::Metadata);
+        assert_eq!(infer_content(Path::new("/d/00000000000000000000-0000000000.checkpoint")), RecordContent::Metadata);
     }
 }

@@ -5,7 +5,7 @@ mod scram;
 use super::load_config;
 use clap::Args;
 use cli_common::options::{Format, feature};
-use cli_common::output::{Failure, json, line};
+use cli_common::output::{Failure, json, print_line};
 use cli_common::time::now_millis;
 use config::NodeConfig;
 use metadata::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SUPPORTED_FEATURES};
@@ -27,7 +27,7 @@ pub(crate) struct FormatArgs {
     #[arg(long, short)]
     config: PathBuf,
     /// Set a config; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = cli_common::options::name_and_value)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = cli_common::options::parse_name_value)]
     set: Vec<(String, String)>,
     /// Skip log directories that are already formatted instead of failing
     #[arg(long, short = 'g')]
@@ -57,53 +57,53 @@ pub(crate) struct FormatArgs {
 
 pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     let config = load_config(&args.config, &args.set)?;
-    let cluster_id: Uuid = args.cluster_id.parse().map_err(Failure::said)?;
-    let mut rng = seeded_by_the_system()?;
+    let cluster_id: Uuid = args.cluster_id.parse().map_err(Failure::msg)?;
+    let mut rng = os_seeded_rng()?;
     let voters = initial_voters(args, &config, &mut rng)?;
     let levels = feature_levels(args, &config)?;
     // Parsed here because clap would print the password in its error message.
     let users: Result<Vec<NewUser>, String> = args.add_scram.iter().map(|text| scram::parse(text)).collect();
-    let users = users.map_err(|why| Failure::said(format!("--add-scram: {why}")))?;
-    let empty = unformatted(&all_dirs(&config), args, &config, cluster_id)?;
+    let users = users.map_err(|reason| Failure::msg(format!("--add-scram: {reason}")))?;
+    let empty = unformatted_dirs(&all_dirs(&config), args, &config, cluster_id)?;
     if empty.is_empty() {
-        return say(args, "all log directories are already formatted", &[], &levels);
+        return print_result(args, "all log directories are already formatted", &[], &levels);
     }
-    LogDirFormatSpec { config: &config, cluster_id, levels: &levels, voters: voters.as_ref(), users: &users }
+    LogDirFormatSpec { config: &config, cluster_id, feature_levels: &levels, voters: voters.as_ref(), users: &users }
         .write(&empty, &mut rng)?;
-    say(args, "formatted", &empty, &levels)
+    print_result(args, "formatted", &empty, &levels)
 }
 
 /// Formats an unformatted node's log directories as a new cluster, as `thalweg server` does without a config file.
 /// Returns whether it formatted them. Fails if a directory is neither empty nor formatted.
 pub(crate) fn format_empty(config: &NodeConfig) -> Result<bool, Failure> {
-    format_for(config, new_cluster_id()?)
+    format_with_cluster_id(config, new_cluster_id()?)
 }
 
 /// Generates a random cluster ID.
 pub(crate) fn new_cluster_id() -> Result<Uuid, Failure> {
-    Ok(Uuid::random(&mut seeded_by_the_system()?))
+    Ok(Uuid::random(&mut os_seeded_rng()?))
 }
 
 /// Formats like [`format_empty`], but with the given cluster ID.
-pub(crate) fn format_for(config: &NodeConfig, cluster_id: Uuid) -> Result<bool, Failure> {
+pub(crate) fn format_with_cluster_id(config: &NodeConfig, cluster_id: Uuid) -> Result<bool, Failure> {
     let dirs = all_dirs(config);
     let mut formatted = 0;
     for dir in &dirs {
-        if MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::said)?.is_some() {
+        if MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)?.is_some() {
             formatted += 1;
-        } else if !partition_log::is_blank(&RealDisk::new(), dir).map_err(Failure::said)? {
-            let what =
+        } else if !partition_log::is_empty_dir(&RealDisk::new(), dir).map_err(Failure::msg)? {
+            let message =
                 "is neither empty nor formatted: give another --data, or format it with `thalweg storage format`";
-            return Err(Failure::said(format!("{} {what}", dir.display())));
+            return Err(Failure::msg(format!("{} {message}", dir.display())));
         }
     }
     if formatted > 0 {
         return Ok(false);
     }
-    let mut rng = seeded_by_the_system()?;
-    let voters = if config.quorum_voters.is_empty() { Some(standalone(config, &mut rng)?) } else { None };
-    let levels = levels_of(MetadataVersion::LATEST, config);
-    LogDirFormatSpec { config, cluster_id, levels: &levels, voters: voters.as_ref(), users: &[] }
+    let mut rng = os_seeded_rng()?;
+    let voters = if config.quorum_voters.is_empty() { Some(standalone_voters(config, &mut rng)?) } else { None };
+    let levels = default_feature_levels(MetadataVersion::LATEST, config);
+    LogDirFormatSpec { config, cluster_id, feature_levels: &levels, voters: voters.as_ref(), users: &[] }
         .write(&dirs, &mut rng)?;
     Ok(true)
 }
@@ -120,7 +120,7 @@ fn all_dirs(config: &NodeConfig) -> Vec<PathBuf> {
 struct LogDirFormatSpec<'a> {
     config: &'a NodeConfig,
     cluster_id: Uuid,
-    levels: &'a BTreeMap<String, i16>,
+    feature_levels: &'a BTreeMap<String, i16>,
     voters: Option<&'a Voters>,
     users: &'a [NewUser],
 }
@@ -128,40 +128,45 @@ struct LogDirFormatSpec<'a> {
 impl LogDirFormatSpec<'_> {
     fn write(&self, dirs: &[PathBuf], rng: &mut SeededRng) -> Result<(), Failure> {
         let node_id = self.config.node_id;
-        let own = self.voters.and_then(|voters| voters.voters.iter().find(|voter| voter.node.0 == node_id));
+        let local = self.voters.and_then(|voters| voters.voters.iter().find(|voter| voter.node.0 == node_id));
         for dir in dirs {
             let is_metadata_dir = *dir == self.config.metadata_log_dir;
-            let directory_id = match own {
+            let directory_id = match local {
                 Some(voter) if is_metadata_dir => voter.directory_id,
                 _ => Uuid::random(rng),
             };
-            std::fs::create_dir_all(dir).map_err(super::on(dir))?;
+            std::fs::create_dir_all(dir).map_err(super::path_error(dir))?;
             if self.config.roles.controller && is_metadata_dir {
-                write_bootstrap(dir, self.levels, self.voters, self.users)?;
+                write_bootstrap(dir, self.feature_levels, self.voters, self.users)?;
             }
             // Written last, because `meta.properties` marks the directory as formatted.
             let cluster_id = self.cluster_id.to_string();
             let meta = MetaProperties { cluster_id, node_id, directory_id: Some(directory_id) };
-            meta.store(&RealDisk::new(), dir).map_err(Failure::said)?;
+            meta.store(&RealDisk::new(), dir).map_err(Failure::msg)?;
         }
         Ok(())
     }
 }
 
-fn say(args: &FormatArgs, verb: &str, dirs: &[PathBuf], levels: &BTreeMap<String, i16>) -> Result<(), Failure> {
+fn print_result(
+    args: &FormatArgs,
+    verb: &str,
+    dirs: &[PathBuf],
+    levels: &BTreeMap<String, i16>,
+) -> Result<(), Failure> {
     if args.output == Format::Json {
         return json(&json!({"cluster_id": args.cluster_id, "formatted": dirs, "features": levels}));
     }
     let version = levels.get(METADATA_VERSION).and_then(|level| MetadataVersion::from_level(*level));
     let name = version.map_or("?", MetadataVersion::name);
     if dirs.is_empty() {
-        return line(verb);
+        return print_line(verb);
     }
-    dirs.iter().try_for_each(|dir| line(format_args!("{verb} {} with {METADATA_VERSION} {name}", dir.display())))
+    dirs.iter().try_for_each(|dir| print_line(format_args!("{verb} {} with {METADATA_VERSION} {name}", dir.display())))
 }
 
 /// Returns the directories that have no `meta.properties`. A directory of another cluster or node is always an error.
-fn unformatted(
+fn unformatted_dirs(
     dirs: &[PathBuf],
     args: &FormatArgs,
     config: &NodeConfig,
@@ -170,20 +175,20 @@ fn unformatted(
     let mut empty = Vec::new();
     for dir in dirs {
         let Some(meta) =
-            (if dir.exists() { MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::said)? } else { None })
+            (if dir.exists() { MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::msg)? } else { None })
         else {
             empty.push(dir.clone());
             continue;
         };
         if meta.cluster_id != cluster_id.to_string() {
-            return Err(Failure::said(format!(
+            return Err(Failure::msg(format!(
                 "{} belongs to cluster {}, not {cluster_id}",
                 dir.display(),
                 meta.cluster_id
             )));
         }
         if meta.node_id != config.node_id {
-            return Err(Failure::said(format!(
+            return Err(Failure::msg(format!(
                 "{} belongs to node {}, not {}",
                 dir.display(),
                 meta.node_id,
@@ -192,7 +197,7 @@ fn unformatted(
         }
         if !args.ignore_formatted {
             let hint = "use --ignore-formatted to skip it and format the others";
-            return Err(Failure::said(format!("{} is formatted already: {hint}", dir.display())));
+            return Err(Failure::msg(format!("{} is formatted already: {hint}", dir.display())));
         }
     }
     Ok(empty)
@@ -202,7 +207,7 @@ fn unformatted(
 fn initial_voters(args: &FormatArgs, config: &NodeConfig, rng: &mut SeededRng) -> Result<Option<Voters>, Failure> {
     let is_static = !config.quorum_voters.is_empty();
     if is_static && (args.standalone || args.initial_controllers.is_some()) {
-        return Err(Failure::said(
+        return Err(Failure::msg(
             "controller.quorum.voters is set, so --standalone and --initial-controllers cannot be: for a dynamic quorum set controller.quorum.bootstrap.servers instead",
         ));
     }
@@ -212,7 +217,7 @@ fn initial_voters(args: &FormatArgs, config: &NodeConfig, rng: &mut SeededRng) -
         && args.initial_controllers.is_none()
         && !args.no_initial_controllers
     {
-        return Err(Failure::said(
+        return Err(Failure::msg(
             "controller.quorum.voters is not set on this controller, so one of --standalone, --initial-controllers and --no-initial-controllers is needed",
         ));
     }
@@ -223,13 +228,13 @@ fn initial_voters(args: &FormatArgs, config: &NodeConfig, rng: &mut SeededRng) -
             text.split(',').map(|voter| parse_voter(voter.trim(), name)).collect();
         return Ok(Some(Voters { voters: voters? }));
     }
-    if args.standalone { standalone(config, rng).map(Some) } else { Ok(None) }
+    if args.standalone { standalone_voters(config, rng).map(Some) } else { Ok(None) }
 }
 
 /// Returns a voter set that contains only this controller.
-fn standalone(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters, Failure> {
+fn standalone_voters(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters, Failure> {
     if !config.roles.controller {
-        return Err(Failure::said("--standalone requires the controller role, which this node does not have"));
+        return Err(Failure::msg("--standalone requires the controller role, which this node does not have"));
     }
     let id = Uuid::random(rng);
     let voter = match config.listeners.iter().find(|listener| listener.is_controller) {
@@ -248,8 +253,8 @@ fn voter(node_id: i32, directory_id: Uuid, listener: &str, host: &str, port: u16
         node: types::NodeId(node_id),
         directory_id,
         endpoints: vec![VoterEndpoint { name: listener.to_owned(), host: host.to_owned(), port }],
-        kraft_version_min: 0,
-        kraft_version_max: 1,
+        min_kraft_version: 0,
+        max_kraft_version: 1,
     }
 }
 
@@ -262,51 +267,51 @@ fn parse_voter(text: &str, listener: &str) -> Result<Voter, Failure> {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         Some(voter(id.parse().ok().filter(|id| *id >= 0)?, directory.parse().ok()?, listener, host, port.parse().ok()?))
     };
-    parse().ok_or_else(|| Failure::said(format!("`{}` is not ID@HOST:PORT:DIRECTORY-ID", text.escape_debug())))
+    parse().ok_or_else(|| Failure::msg(format!("`{}` is not ID@HOST:PORT:DIRECTORY-ID", text.escape_debug())))
 }
 
 /// Returns the default feature levels of a release.
-fn levels_of(release: MetadataVersion, config: &NodeConfig) -> BTreeMap<String, i16> {
+fn default_feature_levels(release: MetadataVersion, config: &NodeConfig) -> BTreeMap<String, i16> {
     let kraft = i16::from(config.quorum_voters.is_empty());
-    let own = [(METADATA_VERSION, release.level()), (KRAFT_VERSION, kraft)];
-    own.into_iter().chain(release.first_features()).map(|(name, level)| (name.to_owned(), level)).collect()
+    let local = [(METADATA_VERSION, release.level()), (KRAFT_VERSION, kraft)];
+    local.into_iter().chain(release.initial_features()).map(|(name, level)| (name.to_owned(), level)).collect()
 }
 
 /// Returns the initial level of every feature.
 fn feature_levels(args: &FormatArgs, config: &NodeConfig) -> Result<BTreeMap<String, i16>, Failure> {
-    let asked: BTreeMap<String, i16> = args.feature.iter().cloned().collect();
-    if asked.contains_key(METADATA_VERSION) && args.release_version.is_some() {
-        return Err(Failure::said("specify either --release-version or --feature metadata.version=LEVEL, not both"));
+    let requested: BTreeMap<String, i16> = args.feature.iter().cloned().collect();
+    if requested.contains_key(METADATA_VERSION) && args.release_version.is_some() {
+        return Err(Failure::msg("specify either --release-version or --feature metadata.version=LEVEL, not both"));
     }
-    let release = match (&args.release_version, asked.get(METADATA_VERSION)) {
+    let release = match (&args.release_version, requested.get(METADATA_VERSION)) {
         (Some(name), _) => {
-            MetadataVersion::from_name(name).ok_or_else(|| Failure::said(format!("there is no release {name}")))?
+            MetadataVersion::from_name(name).ok_or_else(|| Failure::msg(format!("there is no release {name}")))?
         }
         (None, Some(level)) => MetadataVersion::from_level(*level)
-            .ok_or_else(|| Failure::said(format!("there is no level {level} of {METADATA_VERSION}")))?,
+            .ok_or_else(|| Failure::msg(format!("there is no level {level} of {METADATA_VERSION}")))?,
         (None, None) => MetadataVersion::LATEST,
     };
     let dynamic = config.quorum_voters.is_empty();
-    let mut levels = levels_of(release, config);
-    for (name, level) in asked {
+    let mut levels = default_feature_levels(release, config);
+    for (name, level) in requested {
         let known = SUPPORTED_FEATURES.iter().find(|feature| feature.name == name);
         if !known.is_some_and(|feature| (feature.min..=feature.max).contains(&level)) {
             let supported: Vec<String> = SUPPORTED_FEATURES
                 .iter()
                 .map(|feature| format!("{} {}-{}", feature.name, feature.min, feature.max))
                 .collect();
-            return Err(Failure::said(format!(
+            return Err(Failure::msg(format!(
                 "{name}={level} is not supported; supported are {}",
                 supported.join(", ")
             )));
         }
         if name == KRAFT_VERSION && (level == 0) == dynamic {
-            let why = if dynamic {
+            let reason = if dynamic {
                 "without controller.quorum.voters the quorum is dynamic, which needs level 1"
             } else {
                 "controller.quorum.voters makes the quorum static, which needs level 0"
             };
-            return Err(Failure::said(format!("{name}={level} does not fit: {why}")));
+            return Err(Failure::msg(format!("{name}={level} does not fit: {reason}")));
         }
         levels.insert(name, level);
     }
@@ -332,14 +337,14 @@ fn write_bootstrap(
         .chain(users.iter().map(NewUser::record))
         .collect();
     let written = raft_runtime::write_bootstrap(&RealDisk::new(), dir, Timestamp(now_millis()), &records, voters);
-    written.map_err(Failure::said)
+    written.map_err(Failure::msg)
 }
 
 /// Returns an RNG seeded by the OS, for IDs that must be unique across clusters.
-pub(crate) fn seeded_by_the_system() -> Result<SeededRng, Failure> {
+pub(crate) fn os_seeded_rng() -> Result<SeededRng, Failure> {
     let mut seed = [0; 8];
     let source = Path::new("/dev/urandom");
-    std::fs::File::open(source).and_then(|mut file| file.read_exact(&mut seed)).map_err(super::on(source))?;
+    std::fs::File::open(source).and_then(|mut file| file.read_exact(&mut seed)).map_err(super::path_error(source))?;
     Ok(SeededRng::new(u64::from_le_bytes(seed)))
 }
 

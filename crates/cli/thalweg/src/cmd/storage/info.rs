@@ -1,8 +1,8 @@
 //! `thalweg storage info`.
 
-use super::{load_config, on};
+use super::{load_config, path_error};
 use cli_common::options::Format;
-use cli_common::output::{Failure, grouped, json, line, size, table};
+use cli_common::output::{Failure, format_thousands, json, print_line, size, table};
 use partition_log::{MetaProperties, PartitionDir, RealDisk, parse_partition_dir};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 /// The contents of one log directory.
 struct Dir {
     path: PathBuf,
-    meta: Option<MetaProperties>,
+    meta_properties: Option<MetaProperties>,
     /// Partition sizes in bytes, by directory name.
     partitions: BTreeMap<String, u64>,
     /// Number of partition directories marked for deletion, a move or inspection.
-    marked: usize,
-    clean: bool,
+    marked_partitions: usize,
+    clean_shutdown: bool,
 }
 
 pub(super) fn run(config: Option<&Path>, dir: Option<&Path>, format: Format) -> Result<(), Failure> {
@@ -30,71 +30,71 @@ pub(super) fn run(config: Option<&Path>, dir: Option<&Path>, format: Format) -> 
             paths
         }
         (None, Some(dir)) => vec![dir.to_owned()],
-        (None, None) => return Err(Failure::said("no log directories specified; pass --config or a log directory")),
+        (None, None) => return Err(Failure::msg("no log directories specified; pass --config or a log directory")),
     };
     let mut problems = Vec::new();
     let mut dirs = Vec::new();
     for path in paths {
         if path.is_dir() {
-            dirs.push(look(&path)?);
+            dirs.push(inspect_log_dir(&path)?);
         } else {
             problems.push(format!("{} is not a folder", path.display()));
         }
     }
-    problems.extend(disagreements(&dirs));
+    problems.extend(find_inconsistencies(&dirs));
     match format {
         Format::Json => print_json(&dirs, &problems)?,
         Format::Text => print_text(&dirs, &problems)?,
     }
     match problems.len() {
         0 => Ok(()),
-        count => Err(Failure::said(format!("found {count} problems"))),
+        count => Err(Failure::msg(format!("found {count} problems"))),
     }
 }
 
-fn look(path: &Path) -> Result<Dir, Failure> {
-    let meta = MetaProperties::load(&RealDisk::new(), path).map_err(Failure::said)?;
+fn inspect_log_dir(path: &Path) -> Result<Dir, Failure> {
+    let meta_properties = MetaProperties::load(&RealDisk::new(), path).map_err(Failure::msg)?;
     let mut dir = Dir {
         path: path.to_owned(),
-        meta,
+        meta_properties,
         partitions: BTreeMap::new(),
-        marked: 0,
-        clean: path.join(".kafka_cleanshutdown").exists(),
+        marked_partitions: 0,
+        clean_shutdown: path.join(".kafka_cleanshutdown").exists(),
     };
-    for entry in std::fs::read_dir(path).map_err(on(path))? {
-        let entry = entry.map_err(on(path))?;
+    for entry in std::fs::read_dir(path).map_err(path_error(path))? {
+        let entry = entry.map_err(path_error(path))?;
         let name = entry.file_name().to_string_lossy().into_owned();
         if !entry.path().is_dir() {
             continue;
         }
         match parse_partition_dir(&name) {
             Some(PartitionDir::Live(_)) => {
-                dir.partitions.insert(name, folder_bytes(&entry.path())?);
+                dir.partitions.insert(name, dir_size_bytes(&entry.path())?);
             }
-            Some(_) => dir.marked += 1,
+            Some(_) => dir.marked_partitions += 1,
             None => {}
         }
     }
     Ok(dir)
 }
 
-fn folder_bytes(path: &Path) -> Result<u64, Failure> {
+fn dir_size_bytes(path: &Path) -> Result<u64, Failure> {
     let mut bytes = 0;
-    for entry in std::fs::read_dir(path).map_err(on(path))? {
-        let entry = entry.map_err(on(path))?;
+    for entry in std::fs::read_dir(path).map_err(path_error(path))? {
+        let entry = entry.map_err(path_error(path))?;
         if entry.path().extension().is_some_and(|extension| extension == "log") {
-            bytes += entry.metadata().map_err(on(path))?.len();
+            bytes += entry.metadata().map_err(path_error(path))?.len();
         }
     }
     Ok(bytes)
 }
 
 /// Returns the reasons why these log directories cannot belong to one node.
-fn disagreements(dirs: &[Dir]) -> Vec<String> {
+fn find_inconsistencies(dirs: &[Dir]) -> Vec<String> {
     let mut problems = Vec::new();
     let mut first: Option<(&Path, &MetaProperties)> = None;
     for dir in dirs {
-        let Some(meta) = &dir.meta else {
+        let Some(meta) = &dir.meta_properties else {
             problems.push(format!("{} is not formatted", dir.path.display()));
             continue;
         };
@@ -114,14 +114,14 @@ fn print_json(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
     let dirs: Vec<_> = dirs
         .iter()
         .map(|dir| {
-            let meta = dir.meta.as_ref().map(|meta| {
+            let meta = dir.meta_properties.as_ref().map(|meta| {
                 json!({
                     "cluster_id": meta.cluster_id, "node_id": meta.node_id,
                     "directory_id": meta.directory_id.map(|id| id.to_string()),
                 })
             });
             json!({
-                "path": dir.path, "meta": meta, "clean_shutdown": dir.clean, "marked_folders": dir.marked,
+                "path": dir.path, "meta": meta, "clean_shutdown": dir.clean_shutdown, "marked_folders": dir.marked_partitions,
                 "partitions": dir.partitions.iter().map(|(name, bytes)| json!({"name": name, "bytes": bytes})).collect::<Vec<_>>(),
             })
         })
@@ -131,18 +131,18 @@ fn print_json(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
 
 fn print_text(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
     for dir in dirs {
-        line(dir.path.display())?;
-        if let Some(meta) = &dir.meta {
-            line(format_args!("  cluster {}, node {}", meta.cluster_id, meta.node_id))?;
+        print_line(dir.path.display())?;
+        if let Some(meta) = &dir.meta_properties {
+            print_line(format_args!("  cluster {}, node {}", meta.cluster_id, meta.node_id))?;
             if let Some(id) = meta.directory_id {
-                line(format_args!("  directory {id}"))?;
+                print_line(format_args!("  directory {id}"))?;
             }
         }
         let total: u64 = dir.partitions.values().sum();
-        line(format_args!("  {} partitions, {}", grouped(dir.partitions.len() as u64), size(total)))?;
-        line(if dir.clean { "  stopped cleanly" } else { "  in use, or not stopped cleanly" })?;
-        if dir.marked > 0 {
-            line(format_args!("  {} directories awaiting deletion, move or inspection", dir.marked))?;
+        print_line(format_args!("  {} partitions, {}", format_thousands(dir.partitions.len() as u64), size(total)))?;
+        print_line(if dir.clean_shutdown { "  stopped cleanly" } else { "  in use, or not stopped cleanly" })?;
+        if dir.marked_partitions > 0 {
+            print_line(format_args!("  {} directories awaiting deletion, move or inspection", dir.marked_partitions))?;
         }
         let rows: Vec<Vec<String>> =
             dir.partitions.iter().map(|(name, bytes)| vec![format!("  {name}"), size(*bytes)]).collect();
@@ -150,5 +150,5 @@ fn print_text(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
             table(&["  PARTITION", "SIZE"], &rows)?;
         }
     }
-    problems.iter().try_for_each(|problem| line(format_args!("problem: {problem}")))
+    problems.iter().try_for_each(|problem| print_line(format_args!("problem: {problem}")))
 }

@@ -16,7 +16,7 @@ pub(super) struct ScanFailure {
     pub(super) reason: String,
 }
 
-/// Calls `visit` with each batch and its position. Returns `Some(broken)` if the file has trailing bytes that are not a
+/// Calls `visit` with each batch and its position. Returns `Some(internal_error)` if the file has trailing bytes that are not a
 /// complete batch.
 pub(super) fn batches<E>(
     path: &Path,

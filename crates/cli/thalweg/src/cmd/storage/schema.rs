@@ -4,7 +4,7 @@
 //! The generated types expose their field names only through `Debug`. The schemas are text files in this repository, so
 //! parsing them cannot fail at run time; a test parses all of them.
 
-use super::files::Content;
+use super::files::RecordContent;
 use cli_common::output::hex_as_json;
 use protocol::wire::{DecodeError, Reader, UnknownTags};
 use record::control::ControlType;
@@ -41,7 +41,7 @@ struct Field {
     name: String,
     kind: &'static str,
     versions: Versions,
-    nullable: Versions,
+    nullable_versions: Versions,
     tag: Option<(u32, Versions)>,
 }
 
@@ -51,12 +51,12 @@ impl Field {
             name: words[0][..1].to_ascii_lowercase() + &words[0][1..],
             kind: words[1],
             versions: Versions::parse(words[2]),
-            nullable: Versions::NONE,
+            nullable_versions: Versions::NONE,
             tag: None,
         };
         for flag in &words[3..] {
             if let Some(versions) = flag.strip_prefix('?') {
-                field.nullable = Versions::parse(versions);
+                field.nullable_versions = Versions::parse(versions);
             } else if let Some((tag, versions)) = flag.strip_prefix('#').and_then(|tag| tag.split_once('@')) {
                 field.tag = Some((tag.parse().expect("a tag is a number"), Versions::parse(versions)));
             }
@@ -108,10 +108,10 @@ impl Decoder<'_> {
         if !self.message.versions.contains(self.version) {
             return Err(DecodeError::UnsupportedVersion(self.version));
         }
-        self.structure(self.message.name, reader)
+        self.decode_struct(self.message.name, reader)
     }
 
-    fn structure(&self, name: &str, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
+    fn decode_struct(&self, name: &str, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
         let version = self.version;
         let fields = &self.message.structs[name];
         let mut object = Map::new();
@@ -146,13 +146,13 @@ impl Decoder<'_> {
             "uuid" => reader.uuid()?.to_string().into(),
             "string" => reader.nullable_string(compact)?.map_or(Value::Null, |text| text.into()),
             "bytes" => {
-                reader.nullable_bytes(compact)?.map_or(Value::Null, |bytes| self.kept_for_clients(field, &bytes))
+                reader.nullable_bytes(compact)?.map_or(Value::Null, |bytes| self.decode_member_bytes(field, &bytes))
             }
             structure => {
                 if self.is_null(field, reader)? {
                     Value::Null
                 } else {
-                    self.structure(structure, reader)?
+                    self.decode_struct(structure, reader)?
                 }
             }
         })
@@ -160,7 +160,7 @@ impl Decoder<'_> {
 
     /// Reads the null marker of a structure. Only nullable fields have one; array elements are never null.
     fn is_null(&self, field: &Field, reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
-        if field.kind.starts_with("[]") || !field.nullable.contains(self.version) {
+        if field.kind.starts_with("[]") || !field.nullable_versions.contains(self.version) {
             return Ok(false);
         }
         if field.tag(self.version).is_some() { Ok(reader.uvarint()? == 0) } else { Ok(reader.i8()? < 0) }
@@ -168,14 +168,14 @@ impl Decoder<'_> {
 
     /// Decodes opaque bytes that classic group members store with the coordinator. For consumers, these are consumer
     /// protocol messages; anything else is shown as hex.
-    fn kept_for_clients(&self, field: &Field, bytes: &[u8]) -> Value {
+    fn decode_member_bytes(&self, field: &Field, bytes: &[u8]) -> Value {
         let name = match field.name.as_str() {
             "subscription" | "metadata" => "ConsumerProtocolSubscription",
             "assignment" => "ConsumerProtocolAssignment",
             _ => return hex_as_json(bytes),
         };
         let mut reader = Reader::new(bytes);
-        let value = reader.i16().and_then(|version| self.schemas.named(name, version).decode(&mut reader));
+        let value = reader.i16().and_then(|version| self.schemas.decoder_by_name(name, version).decode(&mut reader));
         match value {
             // Leftover bytes indicate a protocol other than the consumer protocol.
             Ok(value) if reader.remaining() == 0 => value,
@@ -216,11 +216,11 @@ fn messages(text: &'static str) -> Vec<Message> {
 }
 
 /// Returns the topic that stores a coordinator message. Each coordinator numbers its record types from 0.
-fn topic_of(message: &Message) -> Content {
+fn internal_topic_for(message: &Message) -> RecordContent {
     match message.name {
-        name if name.starts_with("TransactionLog") => Content::Transactions,
-        name if name.starts_with("ShareSnapshot") || name.starts_with("ShareUpdate") => Content::ShareState,
-        _ => Content::Offsets,
+        name if name.starts_with("TransactionLog") => RecordContent::Transactions,
+        name if name.starts_with("ShareSnapshot") || name.starts_with("ShareUpdate") => RecordContent::ShareState,
+        _ => RecordContent::Offsets,
     }
 }
 
@@ -232,13 +232,13 @@ impl Schemas {
         Schemas(messages(METADATA).into_iter().chain(messages(LOG)).collect())
     }
 
-    fn decoder(&self, version: i16, is_wanted: impl Fn(&Message) -> bool) -> Option<Decoder<'_>> {
-        let message = self.0.iter().find(|message| is_wanted(message))?;
+    fn find_decoder(&self, version: i16, is_match: impl Fn(&Message) -> bool) -> Option<Decoder<'_>> {
+        let message = self.0.iter().find(|message| is_match(message))?;
         Some(Decoder { schemas: self, message, version })
     }
 
-    fn named(&self, name: &str, version: i16) -> Decoder<'_> {
-        self.decoder(version, |message| message.name == name)
+    fn decoder_by_name(&self, name: &str, version: i16) -> Decoder<'_> {
+        self.find_decoder(version, |message| message.name == name)
             .expect("the built-in schemas have every message named here")
     }
 
@@ -251,27 +251,30 @@ impl Schemas {
             return Err(unknown(frame));
         }
         let version = i16::try_from(version).map_err(|_| unknown(version))?;
-        let is_wanted = |message: &Message| {
-            message.kind == "metadata" && message.id.and_then(|of| u32::try_from(of).ok()) == Some(id)
+        let is_match = |message: &Message| {
+            message.kind == "metadata" && message.id.and_then(|message_id| u32::try_from(message_id).ok()) == Some(id)
         };
-        let decoder = self.decoder(version, is_wanted).ok_or_else(|| unknown(id))?;
-        Ok(json!({"type": upper(decoder.message.name), "version": version, "data": decoder.decode(reader)?}))
+        let decoder = self.find_decoder(version, is_match).ok_or_else(|| unknown(id))?;
+        Ok(
+            json!({"type": to_upper_snake_case(decoder.message.name), "version": version, "data": decoder.decode(reader)?}),
+        )
     }
 
     /// Decodes the key and value of a record in a coordinator's `topic` as `{"type", "name", "data"}` and
     /// `{"version", "data"}`.
     pub(super) fn coordinator_record(
         &self,
-        topic: Content,
+        topic: RecordContent,
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(Value, Value), DecodeError> {
         let mut reader = Reader::new(key);
         let id = reader.i16()?;
         let of_kind = |kind: &str, version| {
-            let is_wanted =
-                |message: &Message| message.kind == kind && message.id == Some(id) && topic_of(message) == topic;
-            self.decoder(version, is_wanted).ok_or(DecodeError::UnknownRecord(i64::from(id)))
+            let is_match = |message: &Message| {
+                message.kind == kind && message.id == Some(id) && internal_topic_for(message) == topic
+            };
+            self.find_decoder(version, is_match).ok_or(DecodeError::UnknownRecord(i64::from(id)))
         };
         let decoder = of_kind("coordinator-key", 0)?;
         let name = decoder.message.name.strip_suffix("Key").unwrap_or(decoder.message.name);
@@ -285,7 +288,7 @@ impl Schemas {
 
     /// Decodes the value of a control record as `{"type", "version", "data"}`.
     pub(super) fn control_record(&self, kind: ControlType, value: &[u8]) -> Result<Value, DecodeError> {
-        let (shown, name) = match kind {
+        let (decoded, name) = match kind {
             ControlType::Abort => ("ABORT", "EndTxnMarker"),
             ControlType::Commit => ("COMMIT", "EndTxnMarker"),
             ControlType::LeaderChange => ("LEADER_CHANGE", "LeaderChangeMessage"),
@@ -300,13 +303,13 @@ impl Schemas {
         if name != "EndTxnMarker" {
             reader = Reader::new(value);
         }
-        let data = self.named(name, version).decode(&mut reader)?;
-        Ok(json!({"type": shown, "version": version, "data": data}))
+        let data = self.decoder_by_name(name, version).decode(&mut reader)?;
+        Ok(json!({"type": decoded, "version": version, "data": data}))
     }
 }
 
 /// Converts `TopicRecord` to `TOPIC_RECORD`, as Kafka's tools print it.
-fn upper(name: &str) -> String {
+fn to_upper_snake_case(name: &str) -> String {
     let mut out = String::new();
     for c in name.chars() {
         if c.is_ascii_uppercase() && !out.is_empty() {

@@ -1,9 +1,9 @@
 //! `thalweg storage verify`: checks every batch, record and index entry in a log directory. Read-only.
 
-use super::files::{Content, base_offset, content_of};
-use super::{on, scan};
+use super::files::{RecordContent, base_offset, infer_content};
+use super::{path_error, scan};
 use cli_common::options::Format;
-use cli_common::output::{Failure, grouped, line, size};
+use cli_common::output::{Failure, format_thousands, print_line, size};
 use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::metadata_record::MetadataRecord;
 use record::BatchView;
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Batches that decompress to more than this are rejected.
-const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
+const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
 
 #[derive(Default)]
 struct VerifyReport {
@@ -20,65 +20,65 @@ struct VerifyReport {
     batches: u64,
     records: u64,
     bytes: u64,
-    faults: Vec<String>,
+    errors: Vec<String>,
 }
 
 pub(super) fn run(path: &Path, format: Format) -> Result<(), Failure> {
     let mut found = VerifyReport::default();
-    for folder in folders(path)? {
-        verify_folder(&folder, &mut found)?;
+    for dir in dirs_to_verify(path)? {
+        verify_dir(&dir, &mut found)?;
     }
     if path.is_file() {
         verify_segment(path, None, &mut found)?;
     }
     if found.segments == 0 {
-        let what = "has no segment to check: name a log dir, a partition's folder or a segment";
-        return Err(Failure::said(format!("{} {what}", path.display())));
+        let message = "has no segment to check: name a log dir, a partition's folder or a segment";
+        return Err(Failure::msg(format!("{} {message}", path.display())));
     }
     match format {
-        Format::Json => line(json!({
+        Format::Json => print_line(json!({
             "segments": found.segments, "batches": found.batches, "records": found.records, "bytes": found.bytes,
-            "faults": found.faults,
+            "faults": found.errors,
         }))?,
         Format::Text => {
-            found.faults.iter().try_for_each(line)?;
-            line(format_args!(
+            found.errors.iter().try_for_each(print_line)?;
+            print_line(format_args!(
                 "{} segments, {} batches, {} records, {}",
-                grouped(found.segments),
-                grouped(found.batches),
-                grouped(found.records),
+                format_thousands(found.segments),
+                format_thousands(found.batches),
+                format_thousands(found.records),
                 size(found.bytes)
             ))?;
         }
     }
-    match found.faults.len() {
+    match found.errors.len() {
         0 => Ok(()),
-        count => Err(Failure::said(format!("{} has {count} faults", path.display()))),
+        count => Err(Failure::msg(format!("{} has {count} faults", path.display()))),
     }
 }
 
 /// Returns the directories to check: the subdirectories of `path`, and `path` itself if it contains segments.
-fn folders(path: &Path) -> Result<Vec<PathBuf>, Failure> {
+fn dirs_to_verify(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     if path.is_file() {
         return Ok(Vec::new());
     }
-    let mut folders = Vec::new();
-    for entry in std::fs::read_dir(path).map_err(on(path))? {
-        let entry = entry.map_err(on(path))?.path();
+    let mut dirs = Vec::new();
+    for entry in std::fs::read_dir(path).map_err(path_error(path))? {
+        let entry = entry.map_err(path_error(path))?.path();
         if entry.is_dir() {
-            folders.push(entry);
-        } else if entry.extension().is_some_and(|extension| extension == "log") && !folders.contains(&path.to_owned()) {
-            folders.push(path.to_owned());
+            dirs.push(entry);
+        } else if entry.extension().is_some_and(|extension| extension == "log") && !dirs.contains(&path.to_owned()) {
+            dirs.push(path.to_owned());
         }
     }
-    folders.sort();
-    Ok(folders)
+    dirs.sort();
+    Ok(dirs)
 }
 
-fn verify_folder(folder: &Path, found: &mut VerifyReport) -> Result<(), Failure> {
+fn verify_dir(dir: &Path, found: &mut VerifyReport) -> Result<(), Failure> {
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(on(folder))? {
-        files.push(entry.map_err(on(folder))?.path());
+    for entry in std::fs::read_dir(dir).map_err(path_error(dir))? {
+        files.push(entry.map_err(path_error(dir))?.path());
     }
     files.sort();
     let mut next_offset = None;
@@ -89,9 +89,9 @@ fn verify_folder(folder: &Path, found: &mut VerifyReport) -> Result<(), Failure>
                 verify_segment(file, None, found)?;
             }
             Some("snapshot") => {
-                let bytes = std::fs::read(file).map_err(on(file))?;
+                let bytes = std::fs::read(file).map_err(path_error(file))?;
                 if ProducerStates::from_snapshot(&bytes).is_none() {
-                    found.faults.push(format!("{}: invalid checksum or length", file.display()));
+                    found.errors.push(format!("{}: invalid checksum or length", file.display()));
                 }
             }
             _ => {}
@@ -102,14 +102,14 @@ fn verify_folder(folder: &Path, found: &mut VerifyReport) -> Result<(), Failure>
 
 /// Checks a segment and its indexes. Returns the next offset after the segment.
 fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyReport) -> Result<Option<i64>, Failure> {
-    let metadata = content_of(path) == Content::Metadata;
+    let metadata = infer_content(path) == RecordContent::Metadata;
     let snapshot = path.extension().is_some_and(|extension| extension == "checkpoint");
     let mut next = if snapshot { 0 } else { base_offset(path).max(previous_end.unwrap_or(0)) };
     let mut positions = BTreeSet::new();
     let mut scratch = Vec::new();
     found.segments += 1;
     if !snapshot && previous_end.is_some_and(|end| end > base_offset(path)) {
-        found.faults.push(format!("{}: base offset overlaps the previous segment", path.display()));
+        found.errors.push(format!("{}: base offset overlaps the previous segment", path.display()));
     }
     let walked = scan::batches(path, |position, batch| {
         positions.insert((position, batch.header.last_offset().0));
@@ -117,7 +117,7 @@ fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyRepo
         found.bytes += batch.header.size as u64;
         if batch.header.base_offset.0 < next {
             let offset = batch.header.base_offset;
-            found.faults.push(format!(
+            found.errors.push(format!(
                 "{} at position {position}: offset {offset} is out of order after {}",
                 path.display(),
                 next - 1
@@ -126,12 +126,12 @@ fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyRepo
         next = next.max(batch.header.next_offset().0);
         match verify_batch(batch, metadata, &mut scratch) {
             Ok(records) => found.records += records,
-            Err(fault) => found.faults.push(format!("{} at position {position}: {fault}", path.display())),
+            Err(error) => found.errors.push(format!("{} at position {position}: {error}", path.display())),
         }
         Ok::<(), Failure>(())
     });
-    if let Some(broken) = walked.map_err(on(path))?? {
-        found.faults.push(format!("{} at position {}: {}", path.display(), broken.position, broken.reason));
+    if let Some(broken) = walked.map_err(path_error(path))?? {
+        found.errors.push(format!("{} at position {}: {}", path.display(), broken.position, broken.reason));
     }
     if !snapshot {
         verify_indexes(path, &positions, found)?;
@@ -143,7 +143,7 @@ fn verify_batch(batch: &BatchView<'_>, metadata: bool, scratch: &mut Vec<u8>) ->
     batch.verify_crc().map_err(|error| error.to_string())?;
     let mut records = 0;
     let mut previous = batch.header.base_offset.0 - 1;
-    for record in batch.records(scratch, DECOMPRESSED_BYTES_MAX).map_err(|error| error.to_string())? {
+    for record in batch.records(scratch, MAX_DECOMPRESSED_BYTES).map_err(|error| error.to_string())? {
         let record = record.map_err(|error| error.to_string())?;
         if record.offset.0 <= previous || record.offset.0 > batch.header.last_offset().0 {
             return Err(format!("record offset {} does not fit into its batch", record.offset));
@@ -165,39 +165,39 @@ fn verify_indexes(log: &Path, positions: &BTreeSet<(u64, i64)>, found: &mut Veri
         match std::fs::read(&path) {
             Ok(bytes) => Ok(Some((path, bytes))),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(on(&path)(error)),
+            Err(error) => Err(path_error(&path)(error)),
         }
     };
-    let mut cut = |path: &Path, bytes: &[u8], entry_bytes: usize| {
+    let mut check_truncated = |path: &Path, bytes: &[u8], entry_bytes: usize| {
         let left = bytes.len() % entry_bytes;
         if left > 0 {
-            found.faults.push(format!("{}: truncated last entry ({left} of {entry_bytes} bytes)", path.display()));
+            found.errors.push(format!("{}: truncated last entry ({left} of {entry_bytes} bytes)", path.display()));
         }
     };
     if let Some((path, bytes)) = read("txnindex")? {
-        cut(&path, &bytes, TxnEntry::SIZE);
+        check_truncated(&path, &bytes, TxnEntry::SIZE);
     }
     let (offsets, times) = (read("index")?, read("timeindex")?);
-    offsets.iter().for_each(|(path, bytes)| cut(path, bytes, OffsetEntry::BYTES));
-    times.iter().for_each(|(path, bytes)| cut(path, bytes, TimeEntry::BYTES));
+    offsets.iter().for_each(|(path, bytes)| check_truncated(path, bytes, OffsetEntry::BYTES));
+    times.iter().for_each(|(path, bytes)| check_truncated(path, bytes, TimeEntry::BYTES));
     if let Some((path, bytes)) = offsets {
-        for entry in OffsetEntry::all(&bytes) {
+        for entry in OffsetEntry::parse_all(&bytes) {
             // A preallocated index that was never filled contains zeros.
             let empty = entry.relative_offset == 0 && entry.position == 0;
             let at = u64::try_from(entry.position).unwrap_or(u64::MAX);
             let offset = base + i64::from(entry.relative_offset);
             let batch = positions.range((at, i64::MIN)..).next().filter(|(position, _)| *position == at);
             if !empty && batch.is_none_or(|(_, last)| *last < offset) {
-                found.faults.push(format!("{}: offset {offset} is not in a batch at position {at}", path.display()));
+                found.errors.push(format!("{}: offset {offset} is not in a batch at position {at}", path.display()));
             }
         }
     }
     if let Some((path, bytes)) = times {
         let end = positions.last().map_or(base - 1, |(_, last)| *last);
-        for entry in TimeEntry::all(&bytes) {
+        for entry in TimeEntry::parse_all(&bytes) {
             let offset = base + i64::from(entry.relative_offset);
             if entry.timestamp.0 > 0 && offset > end {
-                found.faults.push(format!("{}: offset {offset} is after the end of its segment", path.display()));
+                found.errors.push(format!("{}: offset {offset} is after the end of its segment", path.display()));
             }
         }
     }

@@ -8,7 +8,10 @@ use std::ops::ControlFlow;
 use types::Uuid;
 
 /// Returns the total size of each partition's remote segments in bytes.
-pub(super) async fn sizes(client: &Client, topic: &TopicMetadata) -> Result<BTreeMap<i32, u64>, Failure> {
+pub(super) async fn remote_partition_sizes(
+    client: &Client,
+    topic: &TopicMetadata,
+) -> Result<BTreeMap<i32, u64>, Failure> {
     let count = metadata_partitions(client).await?;
     if count == 0 {
         return Ok(BTreeMap::new());
@@ -17,7 +20,7 @@ pub(super) async fn sizes(client: &Client, topic: &TopicMetadata) -> Result<BTre
         topic.partitions.iter().map(|partition| remote_log::metadata_partition(topic.id, partition.partition, count));
     let mut logs: BTreeMap<i32, RemoteLog> = BTreeMap::new();
     for partition in of_topic.collect::<BTreeSet<i32>>() {
-        fold(client, topic, partition, &mut logs).await?;
+        replay_metadata(client, topic, partition, &mut logs).await?;
     }
     let bytes = |log: &RemoteLog| {
         let finished = log.segments().filter(|segment| segment.state == SegmentState::CopyFinished);
@@ -26,7 +29,7 @@ pub(super) async fn sizes(client: &Client, topic: &TopicMetadata) -> Result<BTre
     Ok(logs.iter().map(|(partition, log)| (*partition, bytes(log))).collect())
 }
 
-async fn fold(
+async fn replay_metadata(
     client: &Client,
     topic: &TopicMetadata,
     partition: i32,
@@ -35,10 +38,10 @@ async fn fold(
     read_to_end(client, (METADATA_TOPIC, partition), Isolation::ReadUncommitted, &mut |records| {
         records.for_each(&mut |record| {
             // Skip undecodable records; reporting them is the broker's job.
-            if let Some(Ok((place, event))) = record.value.map(remote_log::decode)
-                && place.topic_id == topic.id
+            if let Some(Ok((topic_partition, event))) = record.value.map(remote_log::decode)
+                && topic_partition.topic_id == topic.id
             {
-                logs.entry(place.partition).or_default().apply(event);
+                logs.entry(topic_partition.partition).or_default().apply(event);
             }
             ControlFlow::Continue(())
         })
@@ -56,7 +59,7 @@ pub(super) struct TopicRemoteSegments {
     pub(super) logs: BTreeMap<i32, RemoteLog>,
     /// The topic's partition count, replication factor and configs. `None` if only Apache Kafka has uploaded its
     /// segments.
-    pub(super) blueprint: Option<TopicDefinition>,
+    pub(super) definition: Option<TopicDefinition>,
 }
 
 impl TopicRemoteSegments {
@@ -66,18 +69,18 @@ impl TopicRemoteSegments {
 }
 
 /// Returns all topics that have remote segments, by topic ID.
-pub(super) async fn all(client: &Client) -> Result<BTreeMap<Uuid, TopicRemoteSegments>, Failure> {
+pub(super) async fn remote_segments_by_topic(client: &Client) -> Result<BTreeMap<Uuid, TopicRemoteSegments>, Failure> {
     let mut topics: BTreeMap<Uuid, TopicRemoteSegments> = BTreeMap::new();
     for partition in 0..metadata_partitions(client).await? {
         read_to_end(client, (METADATA_TOPIC, partition), Isolation::ReadUncommitted, &mut |records| {
             records.for_each(&mut |record| {
-                if let Some(Ok((place, event))) = record.value.map(remote_log::decode) {
-                    let copies = topics.entry(place.topic_id).or_default();
-                    copies.topic = place.topic;
-                    copies.logs.entry(place.partition).or_default().apply(event);
-                    let blueprint = record.headers().find(|(name, _)| name == TopicDefinition::HEADER);
-                    let blueprint = blueprint.and_then(|(_, text)| TopicDefinition::from_json(text?));
-                    copies.blueprint = blueprint.or_else(|| copies.blueprint.take());
+                if let Some(Ok((topic_partition, event))) = record.value.map(remote_log::decode) {
+                    let copies = topics.entry(topic_partition.topic_id).or_default();
+                    copies.topic = topic_partition.topic;
+                    copies.logs.entry(topic_partition.partition).or_default().apply(event);
+                    let definition = record.headers().find(|(name, _)| name == TopicDefinition::HEADER);
+                    let definition = definition.and_then(|(_, text)| TopicDefinition::from_json(text?));
+                    copies.definition = definition.or_else(|| copies.definition.take());
                 }
                 ControlFlow::Continue(())
             })

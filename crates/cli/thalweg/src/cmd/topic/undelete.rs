@@ -9,74 +9,82 @@ use cli_common::options::Format;
 use cli_common::output::{self, Failure, size};
 use cli_common::time::{format_millis, now_millis};
 use client::{Admin, ConfigResource, Isolation, NewTopic};
-use config::Origin;
+use config::RestoreOrigin;
 use remote_log::{SegmentState, TopicDefinition};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, LeaderEpoch, Uuid};
 
 /// The broker config for how long deleted topics are retained.
-const KEPT: &str = "thalweg.tiers.deleted.retention.ms";
+const DELETED_RETENTION_CONFIG: &str = "thalweg.remote.log.deleted.topic.retention.ms";
 
 /// A deleted topic that still has records in tiered storage.
 struct Deleted {
     id: Uuid,
-    copies: TopicRemoteSegments,
-    /// When the deletion was detected, in milliseconds since the Unix epoch. The topic can be restored up to `until`.
-    at: i64,
-    until: i64,
+    remote_segments: TopicRemoteSegments,
+    /// When the deletion was detected, in milliseconds since the Unix epoch. The topic can be restored up to `expires_at_ms`.
+    deleted_at_ms: i64,
+    expires_at_ms: i64,
 }
 
 impl Deleted {
     fn partitions(&self) -> i32 {
-        let highest = self.copies.logs.keys().last().map_or(0, |highest| highest + 1);
-        self.copies.blueprint.as_ref().map_or(highest, |blueprint| blueprint.partitions.max(highest))
+        let highest = self.remote_segments.logs.keys().last().map_or(0, |highest| highest + 1);
+        self.remote_segments.definition.as_ref().map_or(highest, |definition| definition.partitions.max(highest))
     }
 
     fn bytes(&self) -> u64 {
-        let finished = self.copies.segments().filter(|segment| segment.state == SegmentState::CopyFinished);
+        let finished = self.remote_segments.segments().filter(|segment| segment.state == SegmentState::CopyFinished);
         finished.map(|segment| u64::from(segment.bytes)).sum()
     }
 
     /// Returns the first leader epoch of the restored topic, which is higher than any epoch in its records.
     fn next_epoch(&self) -> LeaderEpoch {
-        let epochs = self.copies.segments().flat_map(|segment| &segment.epochs);
+        let epochs = self.remote_segments.segments().flat_map(|segment| &segment.epochs);
         LeaderEpoch(epochs.map(|(epoch, _)| epoch.0).max().unwrap_or(0).saturating_add(1))
     }
 }
 
 /// Returns the deleted topics that can still be restored, sorted by name.
 async fn deleted(admin: &Admin) -> Result<Vec<Deleted>, Failure> {
-    let there: BTreeSet<Uuid> = admin.list_topics().await?.iter().map(|topic| topic.id).collect();
-    let kept_ms = kept_ms(admin).await?;
-    let topics = remote::all(admin.client()).await?.into_iter().filter(|(id, _)| !there.contains(id));
+    let existing: BTreeSet<Uuid> = admin.list_topics().await?.iter().map(|topic| topic.id).collect();
+    let retention_ms = deleted_retention_ms(admin).await?;
+    let topics =
+        remote::remote_segments_by_topic(admin.client()).await?.into_iter().filter(|(id, _)| !existing.contains(id));
     let now = now_millis();
     let mut found: Vec<Deleted> = topics
-        .map(|(id, copies)| {
-            let at = copies.logs.values().filter_map(|log| log.deleted()).map(|at| at.0).min().unwrap_or(now);
-            Deleted { id, copies, at, until: at.saturating_add(kept_ms) }
+        .map(|(id, remote_segments)| {
+            let deleted_at_ms = remote_segments
+                .logs
+                .values()
+                .filter_map(|log| log.deleted())
+                .map(|deleted_at_ms| deleted_at_ms.0)
+                .min()
+                .unwrap_or(now);
+            Deleted { id, remote_segments, deleted_at_ms, expires_at_ms: deleted_at_ms.saturating_add(retention_ms) }
         })
-        .filter(|topic| topic.until > now && topic.bytes() > 0)
+        .filter(|topic| topic.expires_at_ms > now && topic.bytes() > 0)
         .collect();
-    found.sort_by(|a, b| (&a.copies.topic, a.at).cmp(&(&b.copies.topic, b.at)));
+    found.sort_by(|a, b| (&a.remote_segments.topic, a.deleted_at_ms).cmp(&(&b.remote_segments.topic, b.deleted_at_ms)));
     Ok(found)
 }
 
 /// Returns how long brokers retain deleted topics (ms), or 0 for Apache Kafka, which has no such config.
-async fn kept_ms(admin: &Admin) -> Result<i64, Failure> {
+async fn deleted_retention_ms(admin: &Admin) -> Result<i64, Failure> {
     let Some(broker) = admin.client().metadata().brokers.keys().next().copied() else { return Ok(0) };
     let configs = admin.describe_configs(&ConfigResource::Broker(Some(broker))).await?;
-    let kept = configs.into_iter().find(|config| config.name == KEPT).and_then(|config| config.value);
-    Ok(kept.and_then(|kept| kept.parse().ok()).unwrap_or(0))
+    let retention =
+        configs.into_iter().find(|config| config.name == DELETED_RETENTION_CONFIG).and_then(|config| config.value);
+    Ok(retention.and_then(|retention| retention.parse().ok()).unwrap_or(0))
 }
 
 /// Lists the deleted topics that can be restored.
 pub(super) async fn list(admin: &Admin, names: &[String], format: Format) -> Result<(), Failure> {
     let matches = crate::names::filter(names)?;
     let mut topics = deleted(admin).await?;
-    topics.retain(|topic| matches(&topic.copies.topic));
+    topics.retain(|topic| matches(&topic.remote_segments.topic));
     if topics.is_empty() {
-        output::none(
+        output::print_empty_notice(
             format,
             "no deleted topics can be restored: only topics in tiered storage can, for a limited time",
         );
@@ -85,20 +93,20 @@ pub(super) async fn list(admin: &Admin, names: &[String], format: Format) -> Res
     if format == Format::Json {
         return topics.iter().try_for_each(|topic| {
             output::json(&json!({
-                "topic": topic.copies.topic, "id": topic.id.to_string(), "partitions": topic.partitions(),
-                "bytes": topic.bytes(), "deleted_ms": topic.at, "until_ms": topic.until,
+                "topic": topic.remote_segments.topic, "id": topic.id.to_string(), "partitions": topic.partitions(),
+                "bytes": topic.bytes(), "deleted_ms": topic.deleted_at_ms, "until_ms": topic.expires_at_ms,
             }))
         });
     }
     let row = |topic: &Deleted| {
-        let (name, id) = (topic.copies.topic.clone(), topic.id.to_string());
+        let (name, id) = (topic.remote_segments.topic.clone(), topic.id.to_string());
         vec![
             name,
             id,
             topic.partitions().to_string(),
             size(topic.bytes()),
-            format_millis(topic.at),
-            format_millis(topic.until),
+            format_millis(topic.deleted_at_ms),
+            format_millis(topic.expires_at_ms),
         ]
     };
     let rows: Vec<Vec<String>> = topics.iter().map(row).collect();
@@ -107,34 +115,36 @@ pub(super) async fn list(admin: &Admin, names: &[String], format: Format) -> Res
 
 /// Restores a deleted topic: the one with `id`, or else the most recently deleted one of that name.
 pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: Format) -> Result<(), Failure> {
-    if !is_coming_back(admin, name).await? {
-        make(admin, name, id).await?;
+    if !is_restore_in_progress(admin, name).await? {
+        create_restore_target(admin, name, id).await?;
     }
     wait(admin, name).await?;
     let resource = ConfigResource::Topic(name.to_owned());
-    admin.alter_configs(&resource, &BTreeMap::from([(Origin::CONFIG.to_owned(), None)])).await?;
+    admin.alter_configs(&resource, &BTreeMap::from([(RestoreOrigin::CONFIG.to_owned(), None)])).await?;
     let back = admin.describe_topic(name).await?;
-    let (partitions, bytes) = (back.partitions.len(), remote::sizes(admin.client(), &back).await?.values().sum());
+    let (partitions, bytes) =
+        (back.partitions.len(), remote::remote_partition_sizes(admin.client(), &back).await?.values().sum());
     match format {
         Format::Json => {
             output::json(&json!({"topic": name, "id": back.id.to_string(), "partitions": partitions, "bytes": bytes}))
         }
         Format::Text => {
-            output::line(format_args!("topic {name} is back with {partitions} partitions, {}", size(bytes)))
+            output::print_line(format_args!("topic {name} is back with {partitions} partitions, {}", size(bytes)))
         }
     }
 }
 
 /// Returns whether an interrupted run of this command has already started restoring this topic. Fails if an ordinary
 /// topic has the name.
-async fn is_coming_back(admin: &Admin, name: &str) -> Result<bool, Failure> {
+async fn is_restore_in_progress(admin: &Admin, name: &str) -> Result<bool, Failure> {
     let configs = match admin.describe_configs(&ConfigResource::Topic(name.to_owned())).await {
         Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => return Ok(false),
         configs => configs?,
     };
-    let origin = configs.into_iter().find(|config| config.name == Origin::CONFIG).and_then(|config| config.value);
+    let origin =
+        configs.into_iter().find(|config| config.name == RestoreOrigin::CONFIG).and_then(|config| config.value);
     if origin.is_none_or(|origin| origin.is_empty()) {
-        return Err(Failure::said(format!(
+        return Err(Failure::msg(format!(
             "there is a topic {name}: only a topic that is not there can be brought back, under its own name"
         )));
     }
@@ -142,21 +152,21 @@ async fn is_coming_back(admin: &Admin, name: &str) -> Result<bool, Failure> {
 }
 
 /// Creates the topic that the deleted one is restored into.
-async fn make(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure> {
-    let is_meant = |topic: &Deleted| topic.copies.topic == name && id.is_none_or(|id| topic.id == id);
-    let topic = deleted(admin).await?.into_iter().rfind(is_meant).ok_or_else(|| {
-        Failure::said(format!(
+async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure> {
+    let is_match = |topic: &Deleted| topic.remote_segments.topic == name && id.is_none_or(|id| topic.id == id);
+    let topic = deleted(admin).await?.into_iter().rfind(is_match).ok_or_else(|| {
+        Failure::msg(format!(
             "no deleted topic {name} can be brought back: `thalweg topic list --deleted` shows those that can"
         ))
     })?;
-    let origin = Origin { topic_id: topic.id, leader_epoch: topic.next_epoch() };
+    let origin = RestoreOrigin { topic_id: topic.id, leader_epoch: topic.next_epoch() };
     let brokers = i16::try_from(admin.client().metadata().brokers.len()).unwrap_or(i16::MAX);
-    let TopicDefinition { replicas, mut configs, .. } = topic.copies.blueprint.clone().unwrap_or_else(|| {
+    let TopicDefinition { replicas, mut configs, .. } = topic.remote_segments.definition.clone().unwrap_or_else(|| {
         tracing::warn!("the configs of {name} are unknown because Apache Kafka uploaded its records; set them again");
         TopicDefinition { partitions: 0, replicas: -1, configs: BTreeMap::new() }
     });
     configs.insert("remote.storage.enable".to_owned(), "true".to_owned());
-    configs.insert(Origin::CONFIG.to_owned(), origin.to_string());
+    configs.insert(RestoreOrigin::CONFIG.to_owned(), origin.to_string());
     let new = NewTopic {
         name: name.to_owned(),
         partitions: Some(topic.partitions()),
@@ -171,7 +181,7 @@ async fn make(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure
             );
             admin.create_topic(&NewTopic { replication_factor: Some(brokers), ..new }, false).await?
         }
-        made => made?,
+        result => result?,
     };
     Ok(())
 }
@@ -181,7 +191,7 @@ async fn wait(admin: &Admin, name: &str) -> Result<(), Failure> {
     for partition in admin.describe_topic(name).await?.partitions {
         let ready = admin.client().offset_range(name, partition.partition, Isolation::ReadUncommitted).await;
         ready.map_err(|error| {
-            Failure::said(format!(
+            Failure::msg(format!(
                 "the records are still being restored ({error}); the restore continues, and you can rerun this \
                  command to wait for it"
             ))

@@ -1,41 +1,41 @@
 //! `thalweg topic verify`: the equivalent of `kafka-replica-verification`, as a single complete pass.
 
-use super::wanted;
+use super::resolve_topics;
 use cli_common::options::Format;
 use cli_common::output::{self, Failure};
-use client::{Admin, Comparison, ConfigResource, TopicMetadata};
+use client::{Admin, ConfigResource, ReplicaComparison, TopicMetadata};
 use serde_json::json;
 
 pub(super) async fn run(admin: &Admin, names: &[String], format: Format) -> Result<(), Failure> {
-    let topics = wanted(admin, names).await?;
+    let topics = resolve_topics(admin, names).await?;
     let (mut compared, mut different) = (0, 0);
     for topic in &topics {
         if is_compacted(admin, topic).await? {
-            let why = "is skipped: each broker compacts it independently, so its replicas may differ";
-            output::none(format, &format!("topic {} {why}", topic.name));
+            let reason = "is skipped: each broker compacts it independently, so its replicas may differ";
+            output::print_empty_notice(format, &format!("topic {} {reason}", topic.name));
             continue;
         }
         for partition in &topic.partitions {
             if partition.leader < 0 {
-                return Err(Failure::said(format!(
+                return Err(Failure::msg(format!(
                     "{}-{} has no leader to compare with; run `thalweg cluster health` for the cause",
                     topic.name, partition.partition
                 )));
             }
             for (node, comparison) in admin.compare_replicas(topic, partition).await? {
                 compared += 1;
-                different += u32::from(matches!(comparison, Comparison::Differs(_)));
-                tell(&topic.name, partition.partition, node, comparison, format)?;
+                different += u32::from(matches!(comparison, ReplicaComparison::DivergesAt(_)));
+                print_comparison(&topic.name, partition.partition, node, comparison, format)?;
             }
         }
     }
     match (different, compared) {
         (0, 0) => {
-            output::none(format, "no partition has a second replica, so there is nothing to compare");
+            output::print_empty_notice(format, "no partition has a second replica, so there is nothing to compare");
             Ok(())
         }
         (0, _) => Ok(()),
-        _ => Err(Failure::said(format!(
+        _ => Err(Failure::msg(format!(
             "{different} of {compared} replicas differ from their leader; run `thalweg storage verify` on each broker \
              to find the corrupt ones"
         ))),
@@ -48,22 +48,30 @@ async fn is_compacted(admin: &Admin, topic: &TopicMetadata) -> Result<bool, Fail
     Ok(policy.is_some_and(|policy| policy.contains("compact")))
 }
 
-fn tell(topic: &str, partition: i32, node: i32, comparison: Comparison, format: Format) -> Result<(), Failure> {
+fn print_comparison(
+    topic: &str,
+    partition: i32,
+    node: i32,
+    comparison: ReplicaComparison,
+    format: Format,
+) -> Result<(), Failure> {
     let (state, offset) = match comparison {
-        Comparison::Same => ("same", None),
-        Comparison::Behind(offset) => ("behind", Some(offset)),
-        Comparison::Differs(offset) => ("differs", Some(offset)),
+        ReplicaComparison::Identical => ("same", None),
+        ReplicaComparison::Behind(offset) => ("behind", Some(offset)),
+        ReplicaComparison::DivergesAt(offset) => ("differs", Some(offset)),
     };
     if format == Format::Json {
         return output::json(
             &json!({"topic": topic, "partition": partition, "broker": node, "replica": state, "offset": offset}),
         );
     }
-    output::line(match comparison {
-        Comparison::Same => format!("{topic}-{partition}: broker {node} has what the leader has"),
-        Comparison::Behind(offset) => {
+    output::print_line(match comparison {
+        ReplicaComparison::Identical => format!("{topic}-{partition}: broker {node} has what the leader has"),
+        ReplicaComparison::Behind(offset) => {
             format!("{topic}-{partition}: broker {node} matches the leader up to offset {offset}")
         }
-        Comparison::Differs(offset) => format!("{topic}-{partition}: broker {node} differs at offset {offset}"),
+        ReplicaComparison::DivergesAt(offset) => {
+            format!("{topic}-{partition}: broker {node} differs at offset {offset}")
+        }
     })
 }

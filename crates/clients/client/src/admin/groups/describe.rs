@@ -7,7 +7,7 @@ use super::super::Admin;
 use crate::error::Error;
 use network::Channel;
 use protocol::ApiKey;
-use protocol::extension::{GROUP_JOURNAL, GROUP_LAG};
+use protocol::extension::{GROUP_LAG, REBALANCE_HISTORY};
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_describe_response as modern;
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use types::ErrorCode;
 
 /// First DescribeGroups version with tagged fields.
-const CLASSIC_FLEXIBLE_FROM: i16 = 5;
+const CLASSIC_FLEXIBLE_MIN_VERSION: i16 = 5;
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,41 +56,45 @@ pub struct GroupDescription {
     /// The members, sorted by ID.
     pub members: Vec<GroupMember>,
     /// Recent rebalances as JSON, oldest first, if requested and the coordinator keeps them.
-    pub journal: Option<String>,
+    pub rebalance_history: Option<String>,
     /// The group's lag as JSON, if requested and the coordinator measures it.
     pub lag: Option<String>,
 }
 
 /// Selects the Thalweg-only parts of a group description.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GroupExtras {
+pub struct DescribeGroupOptions {
     /// Whether to include the rebalance history.
-    pub journal: bool,
+    pub rebalance_history: bool,
     /// Requests a lag report. The value is JSON options, as described in docs/internals/groups.md, or empty for the
     /// current lag of each partition.
     pub lag: Option<String>,
 }
 
 impl Admin {
-    /// Describes a group. `with_journal` also requests the rebalance history, which only Thalweg keeps.
+    /// Describes a group. `with_history` also requests the rebalance history, which only Thalweg keeps.
     ///
     /// # Errors
     /// Returns GROUP_ID_NOT_FOUND if the group does not exist.
-    pub async fn describe_group(&self, group: &str, with_journal: bool) -> Result<GroupDescription, Error> {
-        self.describe_group_with(group, &GroupExtras { journal: with_journal, lag: None }).await
+    pub async fn describe_group(&self, group: &str, with_history: bool) -> Result<GroupDescription, Error> {
+        self.describe_group_with(group, &DescribeGroupOptions { rebalance_history: with_history, lag: None }).await
     }
 
-    /// Describes a group, including the Thalweg-only details that `extras` selects.
+    /// Describes a group, including the Thalweg-only details that `options` selects.
     ///
     /// # Errors
     /// Returns GROUP_ID_NOT_FOUND if the group does not exist.
-    pub async fn describe_group_with(&self, group: &str, extras: &GroupExtras) -> Result<GroupDescription, Error> {
-        let what = format!("cannot describe group {group}");
+    pub async fn describe_group_with(
+        &self,
+        group: &str,
+        options: &DescribeGroupOptions,
+    ) -> Result<GroupDescription, Error> {
+        let context = format!("cannot describe group {group}");
         let attempt = async || {
             let (channel, node) = self.coordinator(group).await?;
-            let question = DescribeGroupQuery { channel: &channel, node, what: &what, group, extras };
+            let question = DescribeGroupQuery { channel: &channel, node, error_context: &context, group, options };
             if channel.broker_versions(ApiKey::ConsumerGroupDescribe).is_some()
-                && let Some(found) = describe_modern(&question).await?
+                && let Some(found) = describe_consumer_group(&question).await?
             {
                 return Ok(found);
             }
@@ -106,7 +110,7 @@ impl Admin {
             }
             describe_classic(&question).await
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 }
 
@@ -116,34 +120,34 @@ struct DescribeGroupQuery<'a> {
     /// The coordinator's node ID.
     node: i32,
     /// Prefix for error messages.
-    what: &'a str,
+    error_context: &'a str,
     group: &'a str,
-    extras: &'a GroupExtras,
+    options: &'a DescribeGroupOptions,
 }
 
 impl DescribeGroupQuery<'_> {
     fn tags(&self) -> UnknownTags {
         let mut tags = UnknownTags::default();
-        if self.extras.journal {
-            tags.push(GROUP_JOURNAL, Vec::new());
+        if self.options.rebalance_history {
+            tags.push(REBALANCE_HISTORY, Vec::new());
         }
-        if let Some(options) = &self.extras.lag {
+        if let Some(options) = &self.options.lag {
             tags.push(GROUP_LAG, options.clone().into_bytes());
         }
         tags
     }
 
     /// Returns the single group in a response.
-    fn only<G>(&self, mut groups: Vec<G>) -> Result<G, Error> {
-        groups.pop().ok_or_else(|| Error::Invalid(format!("{}: empty response", self.what)))
+    fn single_group<G>(&self, mut groups: Vec<G>) -> Result<G, Error> {
+        groups.pop().ok_or_else(|| Error::Invalid(format!("{}: empty response", self.error_context)))
     }
 
     /// Returns whether the group has the type that the queried API serves. INVALID_GROUP_ID counts as no, because the
     /// group with the empty ID may have offsets and is a classic group.
-    fn is_of_this_type(&self, error_code: i16, message: Option<&str>) -> Result<bool, Error> {
+    fn matches_group_type(&self, error_code: i16, message: Option<&str>) -> Result<bool, Error> {
         match ErrorCode::from_code(error_code) {
             Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion | ErrorCode::InvalidGroupId) => Ok(false),
-            _ => Error::check(self.what, error_code, message).map(|()| true),
+            _ => Error::check(self.error_context, error_code, message).map(|()| true),
         }
     }
 
@@ -159,20 +163,20 @@ impl DescribeGroupQuery<'_> {
             epoch: None,
             coordinator: self.node,
             members: Vec::new(),
-            journal: text(GROUP_JOURNAL),
+            rebalance_history: text(REBALANCE_HISTORY),
             lag: text(GROUP_LAG),
         }
     }
 }
 
-fn by_id(members: impl Iterator<Item = GroupMember>) -> Vec<GroupMember> {
+fn sorted_by_id(members: impl Iterator<Item = GroupMember>) -> Vec<GroupMember> {
     let mut members: Vec<GroupMember> = members.collect();
     members.sort_by(|a, b| a.id.cmp(&b.id));
     members
 }
 
 /// Describes a KIP-848 consumer group. Returns `None` if the group has another type.
-async fn describe_modern(question: &DescribeGroupQuery<'_>) -> Result<Option<GroupDescription>, Error> {
+async fn describe_consumer_group(question: &DescribeGroupQuery<'_>) -> Result<Option<GroupDescription>, Error> {
     let request = ConsumerGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],
         unknown_tags: question.tags(),
@@ -180,11 +184,11 @@ async fn describe_modern(question: &DescribeGroupQuery<'_>) -> Result<Option<Gro
     };
     let version = question.channel.negotiate::<ConsumerGroupDescribeRequest<'_>>(0..=i16::MAX)?;
     let frame = question.channel.send(&request, version).await?;
-    let found = question.only(frame.decode()?.groups)?;
-    if !question.is_of_this_type(found.error_code, found.error_message.as_deref())? {
+    let found = question.single_group(frame.decode()?.groups)?;
+    if !question.matches_group_type(found.error_code, found.error_message.as_deref())? {
         return Ok(None);
     }
-    let members = by_id(found.members.into_iter().map(modern_member));
+    let members = sorted_by_id(found.members.into_iter().map(consumer_group_member));
     Ok(Some(GroupDescription {
         assignor: found.assignor_name.into_owned(),
         epoch: Some(found.group_epoch),
@@ -193,15 +197,15 @@ async fn describe_modern(question: &DescribeGroupQuery<'_>) -> Result<Option<Gro
     }))
 }
 
-fn modern_member(member: modern::Member<'_>) -> GroupMember {
-    let of = member.assignment.topic_partitions.into_iter();
+fn consumer_group_member(member: modern::Member<'_>) -> GroupMember {
+    let assigned = member.assignment.topic_partitions.into_iter();
     GroupMember {
         id: member.member_id.into_owned(),
         instance_id: member.instance_id.map(Cow::into_owned),
         client_id: member.client_id.into_owned(),
         client_host: member.client_host.into_owned(),
         epoch: Some(member.member_epoch),
-        assignment: Some(of.map(|topic| (topic.topic_name.into_owned(), topic.partitions)).collect()),
+        assignment: Some(assigned.map(|topic| (topic.topic_name.into_owned(), topic.partitions)).collect()),
     }
 }
 
@@ -209,18 +213,18 @@ async fn describe_classic(question: &DescribeGroupQuery<'_>) -> Result<GroupDesc
     let version = question.channel.negotiate::<DescribeGroupsRequest<'_>>(0..=i16::MAX)?;
     let request = DescribeGroupsRequest {
         groups: vec![Cow::Borrowed(question.group)],
-        unknown_tags: if version >= CLASSIC_FLEXIBLE_FROM { question.tags() } else { UnknownTags::default() },
+        unknown_tags: if version >= CLASSIC_FLEXIBLE_MIN_VERSION { question.tags() } else { UnknownTags::default() },
         ..DescribeGroupsRequest::default()
     };
     let frame = question.channel.send(&request, version).await?;
-    let found = question.only(frame.decode()?.groups)?;
-    Error::check(question.what, found.error_code, found.error_message.as_deref())?;
+    let found = question.single_group(frame.decode()?.groups)?;
+    Error::check(question.error_context, found.error_code, found.error_message.as_deref())?;
     // Before version 6, a nonexistent group is reported as Dead.
     if found.group_state == "Dead" {
-        return Err(Error::broker(question.what, ErrorCode::GroupIdNotFound.code(), None));
+        return Err(Error::broker(question.error_context, ErrorCode::GroupIdNotFound.code(), None));
     }
     let is_consumers = found.protocol_type.is_empty() || found.protocol_type == "consumer";
-    let members = by_id(found.members.into_iter().map(|member| classic_member(member, is_consumers)));
+    let members = sorted_by_id(found.members.into_iter().map(|member| classic_member(member, is_consumers)));
     Ok(GroupDescription {
         assignor: found.protocol_data.into_owned(),
         epoch: None,
@@ -242,5 +246,5 @@ fn classic_member(member: classic::DescribedGroupMember<'_>, is_consumer: bool) 
 
 /// Decodes the assignment written by the leader of a classic group.
 fn assignment(bytes: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {
-    group_coordinator::embedded::assigned_partitions(bytes).ok().map(|topics| topics.into_iter().collect())
+    group_coordinator::consumer_protocol::assigned_partitions(bytes).ok().map(|topics| topics.into_iter().collect())
 }

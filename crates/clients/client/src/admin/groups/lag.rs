@@ -3,8 +3,8 @@
 //! Time lag is exact: it is based on the timestamp of the first unread record, which is fetched for this purpose.
 
 use super::super::Admin;
-use super::Place;
-use crate::consumer::{Consumer, ConsumerOptions, EARLIEST, LATEST, OutOfRange, Start};
+use super::TopicPartition;
+use crate::consumer::{Consumer, ConsumerOptions, EARLIEST, LATEST, OffsetResetPolicy, Start};
 use crate::error::Error;
 use crate::fetch_types::Isolation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,9 +18,9 @@ const BATCH_BYTES: i32 = 64 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NextRecord {
     /// The group has read all records.
-    None,
+    CaughtUp,
     /// The next record exists.
-    At {
+    Available {
         /// The record's offset: the committed offset, or a later one if that record was removed by compaction.
         offset: i64,
         /// The record's timestamp in milliseconds since the Unix epoch.
@@ -29,7 +29,7 @@ pub enum NextRecord {
     /// The next record was deleted, so its age is unknown.
     Deleted {
         /// The log start offset.
-        first_kept: i64,
+        log_start_offset: i64,
     },
     /// The partition has no leader.
     Unreachable,
@@ -38,9 +38,9 @@ pub enum NextRecord {
 /// The availability of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PartitionAvailability {
-    Led,
+    Online,
     Leaderless,
-    Gone,
+    Deleted,
 }
 
 /// A group's position and lag in one partition.
@@ -59,7 +59,7 @@ pub struct GroupLag {
 impl GroupLag {
     /// Returns the lag in offsets, excluding deleted records, or `None` if there is no committed offset or the
     /// partition is unavailable. Only a broker can count how many of those offsets are records; see
-    /// [`super::GroupExtras`].
+    /// [`super::DescribeGroupOptions`].
     #[must_use]
     pub fn records(&self) -> Option<i64> {
         (self.log_end >= 0).then_some(())?;
@@ -67,10 +67,10 @@ impl GroupLag {
     }
 
     /// Marks the next record as deleted if the committed offset is before `log_start`.
-    fn from(self, log_start: i64) -> GroupLag {
+    fn with_log_start(self, log_start: i64) -> GroupLag {
         match self.committed {
             Some(offset) if offset < log_start => {
-                GroupLag { log_start, next: NextRecord::Deleted { first_kept: log_start }, ..self }
+                GroupLag { log_start, next: NextRecord::Deleted { log_start_offset: log_start }, ..self }
             }
             _ => self,
         }
@@ -84,39 +84,39 @@ impl Admin {
     /// Fails if a partition cannot be read.
     pub async fn group_lag(
         &self,
-        committed: &BTreeMap<Place, Option<i64>>,
-    ) -> Result<BTreeMap<Place, GroupLag>, Error> {
-        let (mut known, mut leaderless): (Vec<(&str, i32)>, BTreeSet<&Place>) = Default::default();
-        for place in committed.keys() {
-            match self.find(place).await? {
-                PartitionAvailability::Led => known.push((&place.0, place.1)),
-                PartitionAvailability::Leaderless => drop(leaderless.insert(place)),
-                PartitionAvailability::Gone => {}
+        committed: &BTreeMap<TopicPartition, Option<i64>>,
+    ) -> Result<BTreeMap<TopicPartition, GroupLag>, Error> {
+        let (mut known, mut leaderless): (Vec<(&str, i32)>, BTreeSet<&TopicPartition>) = Default::default();
+        for tp in committed.keys() {
+            match self.find(tp).await? {
+                PartitionAvailability::Online => known.push((&tp.0, tp.1)),
+                PartitionAvailability::Leaderless => drop(leaderless.insert(tp)),
+                PartitionAvailability::Deleted => {}
             }
         }
         let starts = self.client.list_offsets(&known, EARLIEST, Isolation::ReadUncommitted).await?;
         let ends = self.client.list_offsets(&known, LATEST, Isolation::ReadUncommitted).await?;
-        let lag = |(place, committed): (&Place, &Option<i64>)| {
-            let of =
-                |offsets: &BTreeMap<(&str, i32), i64>| offsets.get(&(place.0.as_str(), place.1)).copied().unwrap_or(-1);
-            let (log_start, log_end) = (of(&starts), of(&ends));
-            let next = if leaderless.contains(place) { NextRecord::Unreachable } else { NextRecord::None };
+        let lag = |(tp, committed): (&TopicPartition, &Option<i64>)| {
+            let offset_in =
+                |offsets: &BTreeMap<(&str, i32), i64>| offsets.get(&(tp.0.as_str(), tp.1)).copied().unwrap_or(-1);
+            let (log_start, log_end) = (offset_in(&starts), offset_in(&ends));
+            let next = if leaderless.contains(tp) { NextRecord::Unreachable } else { NextRecord::CaughtUp };
             let lag = GroupLag { committed: *committed, log_start, log_end, next };
-            (place.clone(), lag.from(log_start))
+            (tp.clone(), lag.with_log_start(log_start))
         };
-        let mut lags: BTreeMap<Place, GroupLag> = committed.iter().map(lag).collect();
+        let mut lags: BTreeMap<TopicPartition, GroupLag> = committed.iter().map(lag).collect();
         let within = self.client.options().api_timeout;
         let read = tokio::time::timeout(within, self.read_next(&mut lags)).await;
         read.unwrap_or_else(|_| {
-            let what = "cannot fetch the group's next unread records".to_owned();
-            Err(Error::Deadline { what, millis: within.as_millis(), last: "no answer".to_owned() })
+            let context = "cannot fetch the group's next unread records".to_owned();
+            Err(Error::Deadline { context, millis: within.as_millis(), last_error: "no answer".to_owned() })
         })?;
         for ((topic, partition), lag) in &mut lags {
             // Check whether the record was compacted away, or deleted after the offsets were listed.
-            if matches!(lag.next, NextRecord::At { offset, .. } if Some(offset) != lag.committed) {
+            if matches!(lag.next, NextRecord::Available { offset, .. } if Some(offset) != lag.committed) {
                 let log_start =
                     self.client.list_offset(topic, *partition, EARLIEST, Isolation::ReadUncommitted).await?.0;
-                *lag = lag.from(log_start);
+                *lag = lag.with_log_start(log_start);
             }
         }
         Ok(lags)
@@ -124,26 +124,28 @@ impl Admin {
 
     /// Looks up a partition without waiting for a leader, so that offline partitions do not hide a group's other
     /// partitions.
-    async fn find(&self, place: &Place) -> Result<PartitionAvailability, Error> {
-        if self.client.metadata().partition(&place.0, place.1).is_some_and(|known| known.leader >= 0) {
-            return Ok(PartitionAvailability::Led);
+    async fn find(&self, tp: &TopicPartition) -> Result<PartitionAvailability, Error> {
+        if self.client.metadata().partition(&tp.0, tp.1).is_some_and(|known| known.leader >= 0) {
+            return Ok(PartitionAvailability::Online);
         }
-        match self.client.refresh_topic(&place.0, false).await {
-            Ok(topic) => Ok(match topic.partitions.iter().find(|known| known.partition == place.1) {
-                Some(known) if known.leader >= 0 => PartitionAvailability::Led,
+        match self.client.refresh_topic(&tp.0, false).await {
+            Ok(topic) => Ok(match topic.partitions.iter().find(|known| known.partition == tp.1) {
+                Some(known) if known.leader >= 0 => PartitionAvailability::Online,
                 Some(_) => PartitionAvailability::Leaderless,
-                None => PartitionAvailability::Gone,
+                None => PartitionAvailability::Deleted,
             }),
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(PartitionAvailability::Gone),
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                Ok(PartitionAvailability::Deleted)
+            }
             Err(error) => Err(error),
         }
     }
 
     /// Fetches the next record of each partition that has lag.
-    async fn read_next(&self, lags: &mut BTreeMap<Place, GroupLag>) -> Result<(), Error> {
+    async fn read_next(&self, lags: &mut BTreeMap<TopicPartition, GroupLag>) -> Result<(), Error> {
         let options = ConsumerOptions {
             partition_bytes: BATCH_BYTES,
-            out_of_range: OutOfRange::Earliest,
+            offset_reset: OffsetResetPolicy::Earliest,
             ..ConsumerOptions::default()
         };
         let mut consumer = Consumer::new(self.client.clone(), options);
@@ -154,16 +156,16 @@ impl Admin {
         }
         while !consumer.is_idle() {
             for records in consumer.poll().await? {
-                let place = (records.topic.to_string(), records.partition);
-                let Some(lag) = lags.get_mut(&place) else { continue };
+                let tp = (records.topic.to_string(), records.partition);
+                let Some(lag) = lags.get_mut(&tp) else { continue };
                 records.for_each(&mut |record| {
-                    lag.next = NextRecord::At { offset: record.offset.0, timestamp_ms: record.timestamp.0 };
+                    lag.next = NextRecord::Available { offset: record.offset.0, timestamp_ms: record.timestamp.0 };
                     ControlFlow::Break(())
                 })?;
                 // The log may have been reset between listing the offsets and fetching.
-                let position = consumer.position(&place.0, place.1).unwrap_or(i64::MAX);
-                if lag.next != NextRecord::None || position >= lag.log_end {
-                    consumer.unassign(&place.0, place.1);
+                let position = consumer.position(&tp.0, tp.1).unwrap_or(i64::MAX);
+                if lag.next != NextRecord::CaughtUp || position >= lag.log_end {
+                    consumer.unassign(&tp.0, tp.1);
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! Describes, alters and deletes share group offsets (KIP-932).
 
-use super::{Admin, Place};
+use super::{Admin, TopicPartition};
 use crate::error::Error;
 use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -28,42 +28,42 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the coordinator rejects the request.
-    pub async fn share_offsets(&self, group: &str) -> Result<BTreeMap<Place, ShareOffset>, Error> {
-        let what = format!("cannot fetch the offsets of group {group}");
-        let asked = DescribeShareGroupOffsetsRequestGroup {
+    pub async fn share_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
+        let context = format!("cannot fetch the offsets of group {group}");
+        let requested = DescribeShareGroupOffsetsRequestGroup {
             group_id: Cow::Borrowed(group),
             topics: None,
             ..DescribeShareGroupOffsetsRequestGroup::default()
         };
         let request =
-            DescribeShareGroupOffsetsRequest { groups: vec![asked], ..DescribeShareGroupOffsetsRequest::default() };
+            DescribeShareGroupOffsetsRequest { groups: vec![requested], ..DescribeShareGroupOffsetsRequest::default() };
         let attempt = async || {
             let (channel, _) = self.coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let mut offsets = BTreeMap::new();
             for found in &response.groups {
-                Error::check(&*what, found.error_code, found.error_message.as_deref())?;
+                Error::check(&*context, found.error_code, found.error_message.as_deref())?;
                 for topic in &found.topics {
                     for one in &topic.partitions {
-                        Error::check(&*what, one.error_code, one.error_message.as_deref())?;
+                        Error::check(&*context, one.error_code, one.error_message.as_deref())?;
                         let known = |number: i64| Some(number).filter(|number| *number >= 0);
-                        let place = (topic.topic_name.to_string(), one.partition_index);
-                        offsets.insert(place, ShareOffset { start: known(one.start_offset), lag: known(one.lag) });
+                        let tp = (topic.topic_name.to_string(), one.partition_index);
+                        offsets.insert(tp, ShareOffset { start: known(one.start_offset), lag: known(one.lag) });
                     }
                 }
             }
             Ok(offsets)
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 
     /// Sets the start offsets of an empty share group.
     ///
     /// # Errors
     /// Returns NON_EMPTY_GROUP if the group has members.
-    pub async fn alter_share_offsets(&self, group: &str, offsets: &BTreeMap<Place, i64>) -> Result<(), Error> {
-        let what = format!("cannot alter the offsets of group {group}");
+    pub async fn alter_share_offsets(&self, group: &str, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Error> {
+        let context = format!("cannot alter the offsets of group {group}");
         let mut topics: BTreeMap<&str, Vec<AlterShareGroupOffsetsRequestPartition>> = BTreeMap::new();
         for ((topic, partition_index), start_offset) in offsets {
             topics.entry(topic).or_default().push(AlterShareGroupOffsetsRequestPartition {
@@ -86,16 +86,16 @@ impl Admin {
             let (channel, _) = self.coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(&*what, response.error_code, response.error_message.as_deref())?;
+            Error::check(&*context, response.error_code, response.error_message.as_deref())?;
             for topic in &response.responses {
                 for one in &topic.partitions {
-                    let what = format!("{what}, {}-{}", topic.topic_name, one.partition_index);
-                    Error::check(what, one.error_code, one.error_message.as_deref())?;
+                    let context = format!("{context}, {}-{}", topic.topic_name, one.partition_index);
+                    Error::check(context, one.error_code, one.error_message.as_deref())?;
                 }
             }
             Ok(())
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 
     /// Deletes an empty share group's offsets for these topics.
@@ -103,7 +103,7 @@ impl Admin {
     /// # Errors
     /// Returns NON_EMPTY_GROUP if the group has members, or GROUP_ID_NOT_FOUND.
     pub async fn delete_share_offsets(&self, group: &str, topics: &BTreeSet<String>) -> Result<(), Error> {
-        let what = format!("cannot delete offsets of group {group}");
+        let context = format!("cannot delete offsets of group {group}");
         let topic = |name: &String| DeleteShareGroupOffsetsRequestTopic {
             topic_name: Cow::Owned(name.clone()),
             ..DeleteShareGroupOffsetsRequestTopic::default()
@@ -117,13 +117,13 @@ impl Admin {
             let (channel, _) = self.coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            Error::check(&*what, response.error_code, response.error_message.as_deref())?;
+            Error::check(&*context, response.error_code, response.error_message.as_deref())?;
             for topic in &response.responses {
-                let what = format!("{what}, {}", topic.topic_name);
-                Error::check(what, topic.error_code, topic.error_message.as_deref())?;
+                let context = format!("{context}, {}", topic.topic_name);
+                Error::check(context, topic.error_code, topic.error_message.as_deref())?;
             }
             Ok(())
         };
-        self.client.with_retries(&what, attempt).await
+        self.client.with_retries(&context, attempt).await
     }
 }

@@ -1,4 +1,4 @@
-use super::{Admin, GroupLag, NextRecord, Place, committed};
+use super::{Admin, GroupLag, NextRecord, TopicPartition, committed};
 use crate::testing::{State, TOPIC, with_broker};
 use protocol::messages::offset_fetch_response::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, Timestamp};
 
 /// Fills each partition with batches of two records. The record at offset n has timestamp 1000 * n.
-fn fill(state: &mut State) {
+fn fill_partitions(state: &mut State) {
     for partition in &mut state.partitions {
         for first in [0, 2, 4] {
             let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -26,9 +26,9 @@ fn fill(state: &mut State) {
 
 #[tokio::test]
 async fn time_lag_uses_timestamp_of_next_record() {
-    with_broker(6, fill, async |client, _| {
+    with_broker(6, fill_partitions, async |client, _| {
         let at = |partition: i32, offset: Option<i64>| ((TOPIC.to_owned(), partition), offset);
-        let committed: BTreeMap<Place, Option<i64>> = [
+        let committed: BTreeMap<TopicPartition, Option<i64>> = [
             at(0, Some(3)),
             at(1, Some(1)),
             at(2, Some(6)),
@@ -39,18 +39,18 @@ async fn time_lag_uses_timestamp_of_next_record() {
         ]
         .into();
         let lags = Admin::new(client).group_lag(&committed).await.expect("is told");
-        let of = |place: (&str, i32)| lags[&(place.0.to_owned(), place.1)];
-        let third = of((TOPIC, 0));
-        assert_eq!(third.next, NextRecord::At { offset: 3, timestamp_ms: 3000 });
+        let entry = |tp: (&str, i32)| lags[&(tp.0.to_owned(), tp.1)];
+        let third = entry((TOPIC, 0));
+        assert_eq!(third.next, NextRecord::Available { offset: 3, timestamp_ms: 3000 });
         assert_eq!((third.records(), third.log_start, third.log_end), (Some(3), 0, 6));
-        assert_eq!(of((TOPIC, 1)).next, NextRecord::Deleted { first_kept: 2 });
-        assert_eq!((of((TOPIC, 2)).next, of((TOPIC, 2)).records()), (NextRecord::None, Some(0)));
-        assert_eq!((of((TOPIC, 3)).next, of((TOPIC, 3)).records()), (NextRecord::None, None));
-        assert_eq!(of((TOPIC, 4)).records(), Some(0), "a commit after the end, of a topic that was made anew");
-        let offline = of((TOPIC, 5));
+        assert_eq!(entry((TOPIC, 1)).next, NextRecord::Deleted { log_start_offset: 2 });
+        assert_eq!((entry((TOPIC, 2)).next, entry((TOPIC, 2)).records()), (NextRecord::CaughtUp, Some(0)));
+        assert_eq!((entry((TOPIC, 3)).next, entry((TOPIC, 3)).records()), (NextRecord::CaughtUp, None));
+        assert_eq!(entry((TOPIC, 4)).records(), Some(0), "a commit after the end, of a topic that was made anew");
+        let offline = entry((TOPIC, 5));
         assert_eq!((offline.next, offline.records(), offline.committed), (NextRecord::Unreachable, None, Some(2)));
-        let gone = GroupLag { committed: Some(1), log_start: -1, log_end: -1, next: NextRecord::None };
-        assert_eq!((of((TOPIC, 7)), gone.records()), (gone, None), "a partition that does not exist");
+        let deleted = GroupLag { committed: Some(1), log_start: -1, log_end: -1, next: NextRecord::CaughtUp };
+        assert_eq!((entry((TOPIC, 7)), deleted.records()), (deleted, None), "a partition that does not exist");
     })
     .await;
 }
@@ -87,10 +87,10 @@ fn offset_fetch_response_is_parsed_in_every_version() {
     };
     for response in [old, new(0, 0)] {
         let read = committed("x", response).expect("is read");
-        let rows: Vec<_> = read.iter().map(|(place, of)| (place.1, of.offset, of.metadata.as_str())).collect();
+        let rows: Vec<_> = read.iter().map(|(tp, entry)| (tp.1, entry.offset, entry.metadata.as_str())).collect();
         assert_eq!(rows, [(0, 7, "m")]);
     }
     assert!(committed("x", new(ErrorCode::GroupIdNotFound.code(), 0)).expect("nothing").is_empty());
-    let refused = committed("x", new(0, ErrorCode::TopicAuthorizationFailed.code())).expect_err("is refused");
-    assert_eq!(refused.code(), Some(ErrorCode::TopicAuthorizationFailed));
+    let rejected = committed("x", new(0, ErrorCode::TopicAuthorizationFailed.code())).expect_err("is refused");
+    assert_eq!(rejected.code(), Some(ErrorCode::TopicAuthorizationFailed));
 }

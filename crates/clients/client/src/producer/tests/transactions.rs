@@ -21,16 +21,16 @@ fn batches(broker: &Rc<Broker>, partition: usize) -> Vec<(i16, i32)> {
     seen.collect()
 }
 
-async fn run_three(producer: &Producer) {
-    producer.begin().expect("nothing is open");
+async fn run_three_transactions(producer: &Producer) {
+    producer.begin_transaction().expect("nothing is open");
     send_numbers(producer, 0, 2).await;
     let offset = CommittedOffset { offset: 7, leader_epoch: -1, metadata: String::new() };
     let offsets = BTreeMap::from([(("in".to_owned(), 3), offset)]);
     producer.commit_offsets(&GroupMetadata::without_members("readers"), &offsets).await.expect("committed");
     producer.commit().await.expect("committed");
-    producer.begin().expect("it has ended");
+    producer.begin_transaction().expect("it has ended");
     producer.commit().await.expect("there is nothing to say");
-    producer.begin().expect("it has ended");
+    producer.begin_transaction().expect("it has ended");
     send_numbers(producer, 2, 3).await;
     producer.flush().await.expect("appended");
     producer.abort().await.expect("aborted");
@@ -41,8 +41,8 @@ async fn v2_adds_partitions_implicitly_and_bumps_epoch_per_transaction() {
     let prepare = |state: &mut crate::testing::State| state.transaction_version = 2;
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, transactional()).await.expect("a producer");
-        run_three(&producer).await;
-        assert_eq!(broker.state.borrow().asked, ["init", "readers has in-3 up to 7", "commit", "abort"]);
+        run_three_transactions(&producer).await;
+        assert_eq!(broker.state.borrow().coordinator_requests, ["init", "readers has in-3 up to 7", "commit", "abort"]);
         assert_eq!(batches(&broker, 0), [(1, 0), (1, 1), (2, 0)]);
     })
     .await;
@@ -53,12 +53,12 @@ async fn v1_sends_add_partitions_to_txn_before_producing() {
     let prepare = |state: &mut crate::testing::State| state.transaction_version = 1;
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, transactional()).await.expect("a producer");
-        run_three(&producer).await;
-        let mut asked = broker.state.borrow().asked.clone();
+        run_three_transactions(&producer).await;
+        let mut requests = broker.state.borrow().coordinator_requests.clone();
         // Adding the group does not wait for the partition's leader, so the order varies.
-        asked[1..4].sort_unstable();
-        let wanted = ["init", "add readers", "add t-0", "readers has in-3 up to 7", "commit", "add t-0", "abort"];
-        assert_eq!(asked, wanted);
+        requests[1..4].sort_unstable();
+        let expected = ["init", "add readers", "add t-0", "readers has in-3 up to 7", "commit", "add t-0", "abort"];
+        assert_eq!(requests, expected);
         assert_eq!(batches(&broker, 0), [(1, 0), (1, 1), (1, 2)]);
         assert!(broker.state.borrow().versions_seen[&ApiKey::Produce.code()] <= 11);
     })
@@ -71,17 +71,17 @@ async fn producer_continues_after_failed_transaction() {
     for transaction_version in [1, 2] {
         let prepare = |state: &mut crate::testing::State| {
             state.transaction_version = transaction_version;
-            state.faults = VecDeque::from([Fault::Code(ErrorCode::MessageTooLarge)]);
+            state.faults = VecDeque::from([ProduceFault::Code(ErrorCode::MessageTooLarge)]);
         };
         with_broker(1, prepare, async |client, broker| {
             let producer = Producer::new(client, transactional()).await.expect("a producer");
-            producer.begin().expect("nothing is open");
+            producer.begin_transaction().expect("nothing is open");
             send_numbers(&producer, 0, 1).await;
-            let refused = producer.commit().await.expect_err("a record is missing");
-            assert_eq!(refused.code(), Some(ErrorCode::MessageTooLarge));
+            let error = producer.commit().await.expect_err("a record is missing");
+            assert_eq!(error.code(), Some(ErrorCode::MessageTooLarge));
             assert!(producer.commit().await.is_err(), "it stays so");
             producer.abort().await.expect("aborted");
-            producer.begin().expect("it has ended");
+            producer.begin_transaction().expect("it has ended");
             send_numbers(&producer, 1, 2).await;
             producer.commit().await.expect("committed");
             assert_eq!(values(&broker, 0), ["1"]);
@@ -101,13 +101,13 @@ async fn send_outside_transaction_is_rejected() {
             let record = ProducerRecord { value: Some(b"x"), ..ProducerRecord::default() };
             assert!(producer.send(TOPIC, &record).await.is_err());
             assert!(producer.commit().await.is_err() && producer.abort().await.is_err());
-            producer.begin().expect("nothing is open");
-            assert!(producer.begin().is_err(), "one at a time");
+            producer.begin_transaction().expect("nothing is open");
+            assert!(producer.begin_transaction().is_err(), "one at a time");
             let plain = Producer::new(client.clone(), one_record_batches()).await.expect("a producer");
-            assert!(plain.begin().is_err(), "it has no transactional id");
+            assert!(plain.begin_transaction().is_err(), "it has no transactional id");
             let hasty = ProducerOptions { acks: Acks::Leader, ..transactional() };
             assert!(Producer::new(client, hasty).await.is_err(), "what is committed must be kept");
-            assert_eq!(broker.state.borrow().produces, 0);
+            assert_eq!(broker.state.borrow().produce_count, 0);
         },
     )
     .await;

@@ -4,8 +4,8 @@
 use crate::datum::{Datum, Key, Value};
 use crate::operators::windowed::WindowAggregateParts;
 use crate::record::{Change, Headers, Record};
-use crate::runtime::context::{ChangeForwarder, Context, OnRecord, ProcessResult};
-use crate::runtime::state::{parts, unreadable};
+use crate::runtime::context::{ChangeForwarder, Context, ProcessResult, RecordOperator};
+use crate::runtime::state::{decode_error, split_row_key};
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
 use std::sync::Arc;
 use types::Timestamp;
@@ -13,11 +13,13 @@ use types::Timestamp;
 /// Merges a session's aggregate into the result so far.
 pub(crate) type SessionMerger<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> Option<A> + Send + Sync>;
 
-pub(crate) fn merge<K, A: Datum, R: Value<Some = A>>(
+pub(crate) fn merge<K, A: Datum, R: Value<NonNull = A>>(
     start: Arc<dyn Fn() -> Option<A> + Send + Sync>,
     join: impl Fn(&K, A, A) -> R + Send + Sync + 'static,
 ) -> SessionMerger<K, A> {
-    Arc::new(move |key: &K, so_far: Option<A>, session: A| join(key, so_far.or_else(|| start())?, session).into_some())
+    Arc::new(move |key: &K, so_far: Option<A>, session: A| {
+        join(key, so_far.or_else(|| start())?, session).into_non_null()
+    })
 }
 
 pub(crate) struct Sessions<K, V, A> {
@@ -34,14 +36,15 @@ struct Session<A> {
     value: A,
 }
 
-impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Sessions<K, V, A> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for Sessions<K, V, A> {
+    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let Some(key) = record.key else {
             context.drop_record();
             return Ok(());
         };
         let at = record.timestamp;
-        let closed = context.advance(self.parts.now, at) - self.windows.grace_ms - self.windows.gap_ms;
+        let closed =
+            context.advance_clock(self.parts.stream_time_clock, at) - self.windows.grace_ms - self.windows.gap_ms;
         let row = self.parts.key(key);
         let found = self.find(context, &row, at.0)?;
         let start = found.iter().map(|session| session.start).fold(at.0, i64::min);
@@ -55,38 +58,38 @@ impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Sessions<K, V, A> {
         for Session { start, end, value: session } in found {
             if !is_new {
                 self.parts.set(context, (&row, end, &start.to_be_bytes()), None, at);
-                self.tell(context, (key, &row), (start, end), (None, Some(&session)), at)?;
+                self.emit_update(context, (key, &row), (start, end), (None, Some(&session)), at)?;
             }
             value = (self.merge)(key, value, session);
         }
-        let value = (self.parts.fold.add)(key, record.value, value.or_else(|| (self.parts.fold.start)()));
+        let value = (self.parts.functions.add)(key, record.value, value.or_else(|| (self.parts.functions.start)()));
         let mut bytes = Vec::new();
         let logged = value.as_ref().map(|value| {
             value.encode(&mut bytes);
             (&[][..], &bytes[..])
         });
         self.parts.set(context, (&row, end, &start.to_be_bytes()), logged, at);
-        self.tell(context, (key, &row), (start, end), (value.as_ref(), None), at)?;
+        self.emit_update(context, (key, &row), (start, end), (value.as_ref(), None), at)?;
         self.close(context, closed)
     }
 }
 
 impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
     /// Returns a key's sessions within the gap around `at`, ordered by end time.
-    fn find(&self, context: &Context<'_>, key: &[u8], at: i64) -> Result<Vec<Session<A>>, crate::Fault> {
+    fn find(&self, context: &Context<'_>, key: &[u8], at: i64) -> Result<Vec<Session<A>>, crate::TaskError> {
         let rows = self.parts.rows.fetch(context, key, at - self.windows.gap_ms, i64::MAX);
         let sessions = rows.iter().map(|(row, value)| {
-            let (_, end, start) = parts(row);
+            let (_, end, start) = split_row_key(row);
             (i64::from_be_bytes(start.try_into().expect("a session row ends with its start time")), end, value)
         });
         let within = sessions.filter(|(start, ..)| *start <= at + self.windows.gap_ms);
         within
-            .map(|(start, end, value)| Ok(Session { start, end, value: A::decode(value).map_err(unreadable)? }))
+            .map(|(start, end, value)| Ok(Session { start, end, value: A::decode(value).map_err(decode_error)? }))
             .collect()
     }
 
     /// Emits a session change, with the session's end as its timestamp and no headers.
-    fn tell(
+    fn emit_update(
         &self,
         context: &mut Context<'_>,
         (key, row): (&K, &[u8]),
@@ -94,36 +97,36 @@ impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
         (new, old): (Option<&A>, Option<&A>),
         logged_at: Timestamp,
     ) -> ProcessResult {
-        let old = old.filter(|_| self.parts.tells_old);
+        let old = old.filter(|_| self.parts.sends_old);
         let key = Windowed { key: key.clone(), start: Timestamp(start), end: Timestamp(end) };
         let (timestamp, headers) = (key.end, Headers::NONE);
-        let change = Change { key: &key, new, old, latest: true, timestamp, headers };
-        self.parts.tell(context, &self.next, (row, end, &start.to_be_bytes()), logged_at, change)
+        let change = Change { key: &key, new, old, is_latest: true, timestamp, headers };
+        self.parts.emit_update(context, &self.next, (row, end, &start.to_be_bytes()), logged_at, change)
     }
 
     /// Emits the closed sessions if results are emitted on close, and removes expired rows.
     fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
-        let WindowAggregateParts { rows, emit, told, .. } = &self.parts;
+        let WindowAggregateParts { rows, emit, emitted_clock, .. } = &self.parts;
         if *emit == EmitStrategy::OnWindowUpdate {
-            rows.forget(context, i64::MAX);
+            rows.drop_expired_segments(context, i64::MAX);
             return Ok(());
         }
-        let first = context.clocks[*told].max(0);
-        if context.clocks[*told] < closed && first < closed {
+        let first = context.clocks[*emitted_clock].max(0);
+        if context.clocks[*emitted_clock] < closed && first < closed {
             for (row, value) in rows.fetch_all(context, first, closed - 1) {
-                let (key, end, start) = parts(&row);
+                let (key, end, start) = split_row_key(&row);
                 let start =
                     Timestamp(i64::from_be_bytes(start.try_into().expect("a session row ends with its start time")));
-                let new = A::decode(&value).map_err(unreadable)?;
+                let new = A::decode(&value).map_err(decode_error)?;
                 let key =
-                    Windowed { key: self.parts.keys.decode(key).map_err(unreadable)?, start, end: Timestamp(end) };
+                    Windowed { key: self.parts.keys.decode(key).map_err(decode_error)?, start, end: Timestamp(end) };
                 let (timestamp, headers) = (key.end, Headers::NONE);
-                let change = Change { key: &key, new: Some(&new), old: None, latest: true, timestamp, headers };
+                let change = Change { key: &key, new: Some(&new), old: None, is_latest: true, timestamp, headers };
                 self.next.forward(context, change)?;
             }
-            context.advance(*told, Timestamp(closed));
+            context.advance_clock(*emitted_clock, Timestamp(closed));
         }
-        rows.forget(context, context.clocks[*told].max(0));
+        rows.drop_expired_segments(context, context.clocks[*emitted_clock].max(0));
         Ok(())
     }
 }

@@ -5,23 +5,23 @@
 //! previously empty one after the preceding record.
 
 use crate::datum::{Datum, Key, Value};
-use crate::fault::Fault;
-use crate::operators::windowed::{NUMBER, WindowAggregateParts, WindowUpdate};
+use crate::error::TaskError;
+use crate::operators::windowed::{WindowAggregateParts, WindowUpdate, ZERO_SEQUENCE};
 use crate::record::{Change, Record};
-use crate::runtime::context::{ChangeForwarder, Context, OnRecord, ProcessResult};
-use crate::runtime::state::{parts, timed};
+use crate::runtime::context::{ChangeForwarder, Context, ProcessResult, RecordOperator};
+use crate::runtime::state::{decode_timestamped, split_row_key};
 use crate::window::{EmitStrategy, SlidingWindows, Windowed};
 use std::sync::Arc;
 use types::Timestamp;
 
-pub(crate) struct Sliding<K, V, A> {
+pub(crate) struct SlidingWindowAggregate<K, V, A> {
     pub(crate) windows: SlidingWindows,
     pub(crate) parts: WindowAggregateParts<K, V, A>,
     pub(crate) next: Arc<ChangeForwarder<Windowed<K>, A>>,
 }
 
 /// An aggregate and the timestamp of its latest record.
-type Timed<A> = (A, Timestamp);
+type Timestamped<A> = (A, Timestamp);
 
 /// An event being added to its windows.
 struct Event<'a, K, V> {
@@ -29,42 +29,47 @@ struct Event<'a, K, V> {
     key: &'a K,
     row: &'a [u8],
     /// Windows that end before this time are closed.
-    closed: i64,
+    close_time: i64,
 }
 
-impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Sliding<K, V, A> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
-        let (Some(key), Some(_)) = (record.key, record.value.some()) else {
+impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate<K, V, A> {
+    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+        let (Some(key), Some(_)) = (record.key, record.value.as_non_null()) else {
             context.drop_record();
             return Ok(());
         };
         let SlidingWindows { difference_ms, grace_ms } = self.windows;
-        let closed = context.advance(self.parts.now, record.timestamp) - grace_ms;
+        let close_time = context.advance_clock(self.parts.stream_time_clock, record.timestamp) - grace_ms;
         let at = record.timestamp.0;
-        if at + difference_ms < closed {
+        if at + difference_ms < close_time {
             context.drop_record();
             return Ok(());
         }
-        let event = Event { record, key, row: &self.parts.key(key), closed };
+        let event = Event { record, key, row: &self.parts.key(key), close_time };
         if at < difference_ms {
             // No window starts before 0, and such an early event closes no window.
-            return self.put_early(context, &event);
+            return self.process_early(context, &event);
         }
-        self.put(context, &event)?;
-        self.close(context, closed)
+        self.process_in_order(context, &event)?;
+        self.close(context, close_time)
     }
 }
 
-impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
-    fn windows_of(&self, context: &Context<'_>, key: &[u8], to: i64) -> Result<Vec<(i64, Timed<A>)>, Fault> {
+impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
+    fn fetch_windows(
+        &self,
+        context: &Context<'_>,
+        key: &[u8],
+        to: i64,
+    ) -> Result<Vec<(i64, Timestamped<A>)>, TaskError> {
         let from = (to - 1 - 2 * self.windows.difference_ms).max(0);
         let rows = self.parts.rows.fetch(context, key, from, to);
-        rows.iter().map(|(row, value)| Ok((parts(row).1, timed(value)?))).collect()
+        rows.iter().map(|(row, value)| Ok((split_row_key(row).1, decode_timestamped(value)?))).collect()
     }
 
-    fn put(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> ProcessResult {
+    fn process_in_order(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> ProcessResult {
         let (at, size) = (event.record.timestamp.0, self.windows.difference_ms);
-        let windows = self.windows_of(context, event.row, at + 1)?;
+        let windows = self.fetch_windows(context, event.row, at + 1)?;
         let (mut before, mut after, mut previous) = (None, None, None);
         let (mut has_own, mut has_after) = (false, false);
         for (start, window) in windows.iter().rev() {
@@ -98,12 +103,12 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
             let value = overlapping.map(|(value, _)| (value.clone(), event.record.timestamp));
             self.update(context, event, at - size, value)?;
         }
-        self.begin_after(context, event, after.filter(|_| !has_after))
+        self.create_right_window(context, event, after.filter(|_| !has_after))
     }
 
-    fn put_early(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> ProcessResult {
+    fn process_early(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> ProcessResult {
         let at = event.record.timestamp.0;
-        let windows = self.windows_of(context, event.row, at + 1)?;
+        let windows = self.fetch_windows(context, event.row, at + 1)?;
         let (mut first, mut after, mut previous) = (None, None, None);
         let mut has_after = false;
         for (start, window) in &windows {
@@ -118,7 +123,7 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
             }
         }
         let after = after.or(first.filter(|(_, last)| last.0 > at));
-        self.begin_after(context, event, after.filter(|_| !has_after))?;
+        self.create_right_window(context, event, after.filter(|_| !has_after))?;
         let is_missing = |start: &i64| !windows.iter().any(|(known, _)| known == start);
         if let Some(start) = previous.map(|previous| previous + 1).filter(is_missing) {
             self.update(context, event, start, None)?;
@@ -127,11 +132,11 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
     }
 
     /// Creates the window that starts just after the event if there are later events, using their aggregate.
-    fn begin_after(
+    fn create_right_window(
         &self,
         context: &mut Context<'_>,
         event: &Event<'_, K, V>,
-        later: Option<&Timed<A>>,
+        later: Option<&Timestamped<A>>,
     ) -> ProcessResult {
         let start = event.record.timestamp.0 + 1;
         let Some((value, last)) = later.filter(|(_, last)| last.0 >= start) else { return Ok(()) };
@@ -139,8 +144,8 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
         let end = Timestamp(start + self.windows.difference_ms);
         let key = Windowed { key: event.key.clone(), start: Timestamp(start), end };
         let (timestamp, headers) = (*last, event.record.headers);
-        let change = Change { key: &key, new: Some(value), old: None, latest: true, timestamp, headers };
-        self.parts.tell(context, &self.next, (event.row, start, NUMBER), timestamp, change)
+        let change = Change { key: &key, new: Some(value), old: None, is_latest: true, timestamp, headers };
+        self.parts.emit_update(context, &self.next, (event.row, start, ZERO_SEQUENCE), timestamp, change)
     }
 
     fn update(
@@ -148,14 +153,14 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
         context: &mut Context<'_>,
         event: &Event<'_, K, V>,
         start: i64,
-        was: Option<Timed<A>>,
+        previous: Option<Timestamped<A>>,
     ) -> ProcessResult {
         let end = start + self.windows.difference_ms;
-        if end < event.closed {
+        if end < event.close_time {
             context.drop_record();
             return Ok(());
         }
-        let update = WindowUpdate { start, end, was };
+        let update = WindowUpdate { start, end, previous };
         self.parts.update(context, event.record, event.key, event.row, &self.next, update)
     }
 
@@ -163,16 +168,16 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
     fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
         let (parts, size) = (&self.parts, self.windows.difference_ms);
         if parts.emit == EmitStrategy::OnWindowUpdate {
-            parts.rows.forget(context, i64::MAX);
+            parts.rows.drop_expired_segments(context, i64::MAX);
             return Ok(());
         }
-        let untold = |told: i64| (told - size).max(0);
-        let told = context.clocks[parts.told];
-        if told < closed && closed > size {
-            parts.tell_closed(context, &self.next, untold(told), closed - size - 1, size)?;
-            context.advance(parts.told, Timestamp(closed));
+        let untold = |emitted: i64| (emitted - size).max(0);
+        let emitted = context.clocks[parts.emitted_clock];
+        if emitted < closed && closed > size {
+            parts.emit_closed_windows(context, &self.next, untold(emitted), closed - size - 1, size)?;
+            context.advance_clock(parts.emitted_clock, Timestamp(closed));
         }
-        parts.rows.forget(context, untold(context.clocks[parts.told]));
+        parts.rows.drop_expired_segments(context, untold(context.clocks[parts.emitted_clock]));
         Ok(())
     }
 }

@@ -1,10 +1,10 @@
 //! Tumbling and hopping windows, which start at fixed times.
 
 use crate::datum::{Datum, Key, Value};
-use crate::operators::windowed::{NUMBER, WindowAggregateParts, WindowUpdate};
+use crate::operators::windowed::{WindowAggregateParts, WindowUpdate, ZERO_SEQUENCE};
 use crate::record::Record;
-use crate::runtime::context::{ChangeForwarder, Context, OnRecord, ProcessResult};
-use crate::runtime::state::timed;
+use crate::runtime::context::{ChangeForwarder, Context, ProcessResult, RecordOperator};
+use crate::runtime::state::decode_timestamped;
 use crate::window::{EmitStrategy, TimeWindows, Windowed};
 use std::sync::Arc;
 use types::Timestamp;
@@ -15,22 +15,23 @@ pub(crate) struct TimeWindowAggregate<K, V, A> {
     pub(crate) next: Arc<ChangeForwarder<Windowed<K>, A>>,
 }
 
-impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for TimeWindowAggregate<K, V, A> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
+impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K, V, A> {
+    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let Some(key) = record.key else {
             context.drop_record();
             return Ok(());
         };
         let (parts, size_ms) = (&self.parts, self.windows.size_ms);
-        let closed = context.advance(parts.now, record.timestamp) - self.windows.grace_ms;
+        let closed = context.advance_clock(parts.stream_time_clock, record.timestamp) - self.windows.grace_ms;
         let row = parts.key(key);
-        for start in self.windows.starts(record.timestamp.0) {
+        for start in self.windows.window_starts(record.timestamp.0) {
             if start + size_ms <= closed {
                 context.drop_record();
                 continue;
             }
-            let was = parts.rows.get(context, &row, start, NUMBER).map(|row| timed(&row)).transpose()?;
-            let update = WindowUpdate { start, end: start + size_ms, was };
+            let previous =
+                parts.rows.get(context, &row, start, ZERO_SEQUENCE).map(|row| decode_timestamped(&row)).transpose()?;
+            let update = WindowUpdate { start, end: start + size_ms, previous };
             parts.update(context, record, key, &row, &self.next, update)?;
         }
         self.close(context, closed)
@@ -42,16 +43,16 @@ impl<K: Key, V: Value, A: Datum> TimeWindowAggregate<K, V, A> {
     fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
         let (parts, size_ms) = (&self.parts, self.windows.size_ms);
         if parts.emit == EmitStrategy::OnWindowUpdate {
-            parts.rows.forget(context, i64::MAX);
+            parts.rows.drop_expired_segments(context, i64::MAX);
             return Ok(());
         }
-        let told = context.clocks[parts.told];
-        let untold = |told: i64| if told < 0 { 0 } else { (told - size_ms).max(0) + 1 };
-        if told < closed && closed >= size_ms {
-            parts.tell_closed(context, &self.next, untold(told), closed - size_ms, size_ms)?;
-            context.advance(parts.told, Timestamp(closed));
+        let emitted = context.clocks[parts.emitted_clock];
+        let untold = |emitted: i64| if emitted < 0 { 0 } else { (emitted - size_ms).max(0) + 1 };
+        if emitted < closed && closed >= size_ms {
+            parts.emit_closed_windows(context, &self.next, untold(emitted), closed - size_ms, size_ms)?;
+            context.advance_clock(parts.emitted_clock, Timestamp(closed));
         }
-        parts.rows.forget(context, untold(context.clocks[parts.told]));
+        parts.rows.drop_expired_segments(context, untold(context.clocks[parts.emitted_clock]));
         Ok(())
     }
 }

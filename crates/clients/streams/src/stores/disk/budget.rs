@@ -1,14 +1,14 @@
 //! The row memory budget shared by all stores of a database. A busy store may use what the others leave free.
 
 use super::store::DiskStore;
-use crate::stores::shared::WeakShared;
+use crate::stores::shared::WeakSharedStore;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 pub(super) struct StoreMemoryBudget {
     bytes_max: usize,
     bytes: AtomicUsize,
-    stores: Mutex<Vec<WeakShared<DiskStore>>>,
+    stores: Mutex<Vec<WeakSharedStore<DiskStore>>>,
 }
 
 impl StoreMemoryBudget {
@@ -17,14 +17,14 @@ impl StoreMemoryBudget {
     }
 
     /// Registers a store and drops the closed ones.
-    pub(super) fn add(&self, store: WeakShared<DiskStore>) {
+    pub(super) fn add(&self, store: WeakSharedStore<DiskStore>) {
         let mut stores = self.stores.lock();
-        stores.retain(WeakShared::is_open);
+        stores.retain(WeakSharedStore::is_open);
         stores.push(store);
     }
 
     /// Records that a store's memory use changed from `before` to `now` bytes.
-    pub(super) fn note(&self, before: usize, now: usize) {
+    pub(super) fn record_usage(&self, before: usize, now: usize) {
         self.bytes.fetch_add(now, Ordering::Relaxed);
         self.bytes.fetch_sub(before, Ordering::Relaxed);
     }
@@ -36,9 +36,9 @@ impl StoreMemoryBudget {
     /// Shrinks the largest stores until the total fits the budget. The caller must not hold any store's lock.
     pub(super) fn enforce(&self) {
         while self.bytes() > self.bytes_max {
-            let open: Vec<_> = self.stores.lock().iter().filter_map(WeakShared::upgrade).collect();
+            let open: Vec<_> = self.stores.lock().iter().filter_map(WeakSharedStore::upgrade).collect();
             let largest = open.iter().max_by_key(|store| store.read().memory_bytes());
-            if !largest.is_some_and(|store| store.write().shrink()) {
+            if !largest.is_some_and(|store| store.write().free_memory()) {
                 return;
             }
         }

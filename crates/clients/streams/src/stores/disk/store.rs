@@ -4,39 +4,39 @@
 //! to be replayed at startup. The offsets that the rows correspond to are stored among them in a dedicated row.
 
 use super::budget::StoreMemoryBudget;
-use crate::stores::Fault;
+use crate::stores::DiskErrorSlot;
 use fjall::{Keyspace, Slice};
 use std::borrow::Cow;
 use std::ops::Bound;
 use std::sync::Arc;
-use streams_dsl::{Bytes, Changes, RowMap, Scan, StateStore, overlay};
+use streams_dsl::{Bytes, RowIter, RowMap, StateStore, StoreChanges, overlay};
 use types::{Offset, Uuid};
 
 /// Limits on how far the disk may lag behind the changelog, so that replaying the rest at startup is fast.
-const HELD_BACK_RECORDS: i64 = 300_000;
-const HELD_BACK_BYTES: usize = 64 * 1024 * 1024;
+const MAX_UNFLUSHED_RECORDS: i64 = 300_000;
+const MAX_UNFLUSHED_BYTES: usize = 64 * 1024 * 1024;
 /// Number of uncompacted files at which the writer compacts them itself.
-const UNCOMPACTED_FILES_MAX: usize = 64;
+const MAX_UNCOMPACTED_FILES: usize = 64;
 /// Prefix of every row key. Kafka allows empty keys, but fjall does not.
 const ROW: u8 = 0;
-/// The key of the [`Progress`] row, which sorts after all other rows.
-const PROGRESS: &[u8] = &[1];
+/// The key of the [`ChangelogProgress`] row, which sorts after all other rows.
+const PROGRESS_KEY: &[u8] = &[1];
 /// Maximum key length: fjall stores it in 16 bits, and [`ROW`] takes one byte.
 const KEY_BYTES_MAX: usize = u16::MAX as usize - 1;
 
 /// How far a store has read the topic that fills it.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Progress {
+pub(super) struct ChangelogProgress {
     pub(super) topic: Uuid,
     /// For each partition, the offset of the first record not yet in the store.
     pub(super) offsets: Vec<Offset>,
 }
 
-impl Progress {
+impl ChangelogProgress {
     /// Reads the stored progress, or returns `None` if nothing has been flushed yet.
-    pub(super) fn read(rows: &Keyspace) -> fjall::Result<Option<Progress>> {
-        let bytes = rows.get(PROGRESS)?;
-        Ok(bytes.as_ref().and_then(|bytes| bytes.split_first_chunk()).map(|(topic, offsets)| Progress {
+    pub(super) fn read(rows: &Keyspace) -> fjall::Result<Option<ChangelogProgress>> {
+        let bytes = rows.get(PROGRESS_KEY)?;
+        Ok(bytes.as_ref().and_then(|bytes| bytes.split_first_chunk()).map(|(topic, offsets)| ChangelogProgress {
             topic: Uuid::from_bytes(*topic),
             offsets: offsets.as_chunks().0.iter().map(|offset| Offset(i64::from_be_bytes(*offset))).collect(),
         }))
@@ -48,7 +48,7 @@ impl Progress {
     }
 
     /// Returns whether this progress belongs to `topic` and is not ahead of its end offsets.
-    pub(super) fn fits(&self, topic: Uuid, ends: &[Offset]) -> bool {
+    pub(super) fn is_valid_for(&self, topic: Uuid, ends: &[Offset]) -> bool {
         self.topic == topic
             && (0..).zip(&self.offsets).all(|(at, offset)| ends.get(at).is_some_and(|end| offset <= end))
     }
@@ -61,37 +61,42 @@ impl Progress {
 pub(super) struct DiskStore {
     rows: Keyspace,
     /// The progress of all rows, and of the flushed rows.
-    progress: Progress,
-    written: Progress,
-    /// All keys below `floor` are deleted. `written_floor` is the floor of the flushed rows.
-    floor: Vec<u8>,
-    written_floor: Vec<u8>,
+    progress: ChangelogProgress,
+    flushed_progress: ChangelogProgress,
+    /// All keys below `deleted_below` are deleted. `flushed_deleted_below` is the floor of the flushed rows.
+    deleted_below: Vec<u8>,
+    flushed_deleted_below: Vec<u8>,
     /// Committed changes that have not been flushed.
-    recent: RowMap,
+    unflushed: RowMap,
     /// Total size of the unflushed changes in bytes, including overwritten ones.
     applied_bytes: usize,
     /// The most recently flushed changes, kept as a read cache.
-    known: RowMap,
+    read_cache: RowMap,
     /// The memory use last reported to the budget, in bytes.
     memory_bytes: usize,
     budget: Arc<StoreMemoryBudget>,
-    fault: Fault,
+    disk_error: DiskErrorSlot,
 }
 
 impl DiskStore {
-    pub(super) fn new(rows: Keyspace, progress: Progress, budget: Arc<StoreMemoryBudget>, fault: Fault) -> DiskStore {
+    pub(super) fn new(
+        rows: Keyspace,
+        progress: ChangelogProgress,
+        budget: Arc<StoreMemoryBudget>,
+        disk_error: DiskErrorSlot,
+    ) -> DiskStore {
         DiskStore {
             rows,
-            written: progress.clone(),
+            flushed_progress: progress.clone(),
             progress,
-            floor: Vec::new(),
-            written_floor: Vec::new(),
-            recent: RowMap::default(),
+            deleted_below: Vec::new(),
+            flushed_deleted_below: Vec::new(),
+            unflushed: RowMap::default(),
             applied_bytes: 0,
-            known: RowMap::default(),
+            read_cache: RowMap::default(),
             memory_bytes: 0,
             budget,
-            fault,
+            disk_error,
         }
     }
 
@@ -104,43 +109,44 @@ impl DiskStore {
     }
 
     /// Applies changes that advance a partition to `offset`.
-    pub(super) fn apply_from(&mut self, partition: usize, changes: Changes, offset: Offset) {
-        let Changes { floor, rows } = changes;
-        if floor > self.floor {
-            self.floor = floor;
+    pub(super) fn apply_for_partition(&mut self, partition: usize, changes: StoreChanges, offset: Offset) {
+        let StoreChanges { deleted_below, rows } = changes;
+        if deleted_below > self.deleted_below {
+            self.deleted_below = deleted_below;
         }
         for (key, value) in rows.iter() {
-            self.recent.insert(key, value);
+            self.unflushed.insert(key, value);
             self.applied_bytes += key.len() + value.map_or(0, <[u8]>::len);
         }
         self.progress.offsets[partition] = offset;
-        if self.progress.records() - self.written.records() > HELD_BACK_RECORDS || self.applied_bytes > HELD_BACK_BYTES
+        if self.progress.records() - self.flushed_progress.records() > MAX_UNFLUSHED_RECORDS
+            || self.applied_bytes > MAX_UNFLUSHED_BYTES
         {
-            self.write_out();
+            self.flush();
         }
         self.count_memory();
     }
 
     /// Frees memory, starting with rows that are already on disk. Returns `false` if there is nothing to free.
-    pub(super) fn shrink(&mut self) -> bool {
-        if self.known.is_empty() {
-            self.write_out();
+    pub(super) fn free_memory(&mut self) -> bool {
+        if self.read_cache.is_empty() {
+            self.flush();
         }
-        let known = std::mem::take(&mut self.known);
+        let known = std::mem::take(&mut self.read_cache);
         self.count_memory();
         !known.is_empty()
     }
 
     /// Flushes the changes and the progress atomically. After a disk error they stay in memory.
-    pub(super) fn write_out(&mut self) {
-        if (self.recent.is_empty() && self.progress == self.written) || self.fault.get().is_some() {
+    pub(super) fn flush(&mut self) {
+        if (self.unflushed.is_empty() && self.progress == self.flushed_progress) || self.disk_error.get().is_some() {
             return;
         }
-        if self.checked(self.ingest()).is_some() {
-            self.known = std::mem::take(&mut self.recent);
+        if self.ok_or_record_error(self.ingest()).is_some() {
+            self.read_cache = std::mem::take(&mut self.unflushed);
             self.applied_bytes = 0;
-            self.written.clone_from(&self.progress);
-            self.written_floor.clone_from(&self.floor);
+            self.flushed_progress.clone_from(&self.progress);
+            self.flushed_deleted_below.clone_from(&self.deleted_below);
             self.count_memory();
         }
     }
@@ -148,13 +154,13 @@ impl DiskStore {
     fn ingest(&self) -> fjall::Result<()> {
         // An oversized key cannot be on disk, so it needs no tombstone.
         let counts = |(key, value): &(&[u8], Option<_>)| {
-            *key >= &self.floor[..] && (value.is_some() || key.len() <= KEY_BYTES_MAX)
+            *key >= &self.deleted_below[..] && (value.is_some() || key.len() <= KEY_BYTES_MAX)
         };
-        let mut changes: Vec<_> = self.recent.iter().filter(counts).collect();
+        let mut changes: Vec<_> = self.unflushed.iter().filter(counts).collect();
         changes.sort_unstable_by_key(|(key, _)| *key);
         let mut files = self.rows.start_ingestion()?;
-        if self.floor > self.written_floor {
-            for row in self.rows.range(stored(&self.written_floor)?..stored(&self.floor)?) {
+        if self.deleted_below > self.flushed_deleted_below {
+            for row in self.rows.range(stored(&self.flushed_deleted_below)?..stored(&self.deleted_below)?) {
                 files.write_tombstone(row.key()?)?;
             }
         }
@@ -165,24 +171,25 @@ impl DiskStore {
                 None => files.write_tombstone(key)?,
             }
         }
-        files.write(PROGRESS, self.progress.to_bytes())?;
+        files.write(PROGRESS_KEY, self.progress.to_bytes())?;
         files.finish()?;
-        if self.rows.l0_table_count() >= UNCOMPACTED_FILES_MAX { self.rows.major_compact() } else { Ok(()) }
+        if self.rows.l0_table_count() >= MAX_UNCOMPACTED_FILES { self.rows.major_compact() } else { Ok(()) }
     }
 
     fn count_memory(&mut self) {
-        let now = self.recent.memory_bytes() + self.known.memory_bytes();
-        self.budget.note(std::mem::replace(&mut self.memory_bytes, now), now);
+        let now = self.unflushed.memory_bytes() + self.read_cache.memory_bytes();
+        self.budget.record_usage(std::mem::replace(&mut self.memory_bytes, now), now);
     }
 
     /// Returns the value, or records the disk error and returns `None`.
-    fn checked<T>(&self, outcome: fjall::Result<T>) -> Option<T> {
-        let why = match outcome {
+    fn ok_or_record_error<T>(&self, outcome: fjall::Result<T>) -> Option<T> {
+        let reason = match outcome {
             Ok(value) => return Some(value),
             Err(fjall::Error::Io(error)) => error.to_string(),
             Err(error) => error.to_string(),
         };
-        self.fault.get_or_init(|| format!("the state of {} cannot be read or written: {why}", &**self.rows.name()));
+        self.disk_error
+            .get_or_init(|| format!("the state of {} cannot be read or written: {reason}", &**self.rows.name()));
         None
     }
 }
@@ -190,8 +197,8 @@ impl DiskStore {
 /// Encodes a key for storage on disk.
 fn stored(key: &[u8]) -> fjall::Result<Bytes> {
     if key.len() > KEY_BYTES_MAX {
-        let why = format!("a key has {} bytes, and the disk takes {KEY_BYTES_MAX}; use StateOn::Memory", key.len());
-        return Err(std::io::Error::other(why).into());
+        let reason = format!("a key has {} bytes, and the disk takes {KEY_BYTES_MAX}; use StateOn::Memory", key.len());
+        return Err(std::io::Error::other(reason).into());
     }
     let mut stored = Bytes::from_slice(&[ROW]);
     stored.extend_from_slice(key);
@@ -201,35 +208,35 @@ fn stored(key: &[u8]) -> fjall::Result<Bytes> {
 /// The store of a task, which has a single partition.
 impl StateStore for DiskStore {
     fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
-        if key < &self.floor[..] {
+        if key < &self.deleted_below[..] {
             return None;
         }
-        if let Some(value) = self.recent.get(key).or_else(|| self.known.get(key)) {
+        if let Some(value) = self.unflushed.get(key).or_else(|| self.read_cache.get(key)) {
             return value.map(Cow::Borrowed);
         }
         if key.len() > KEY_BYTES_MAX {
             return None;
         }
-        let written = self.checked(stored(key).and_then(|key| self.rows.get(key)));
+        let written = self.ok_or_record_error(stored(key).and_then(|key| self.rows.get(key)));
         written.flatten().map(|value| Cow::Owned(value.to_vec()))
     }
 
-    fn scan<'a>(&'a self, from: Bound<&[u8]>) -> Scan<'a> {
+    fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a> {
         let (from, key) = match from {
-            Bound::Included(key) | Bound::Excluded(key) if key >= &self.floor[..] => (from, key),
-            _ => (Bound::Included(&self.floor[..]), &self.floor[..]),
+            Bound::Included(key) | Bound::Excluded(key) if key >= &self.deleted_below[..] => (from, key),
+            _ => (Bound::Included(&self.deleted_below[..]), &self.deleted_below[..]),
         };
-        let Some(first) = self.checked(stored(key)) else { return Box::new(std::iter::empty()) };
-        let written = self.rows.range::<&[u8], _>((from.map(|_| &first[..]), Bound::Excluded(PROGRESS)));
+        let Some(first) = self.ok_or_record_error(stored(key)) else { return Box::new(std::iter::empty()) };
+        let written = self.rows.range::<&[u8], _>((from.map(|_| &first[..]), Bound::Excluded(PROGRESS_KEY)));
         let written = written.map_while(|row| {
-            let (key, value) = self.checked(row.into_inner())?;
+            let (key, value) = self.ok_or_record_error(row.into_inner())?;
             Some((Cow::Owned(key[1..].to_vec()), Cow::Owned(value.to_vec())))
         });
-        Box::new(overlay(written, self.recent.range(from)))
+        Box::new(overlay(written, self.unflushed.range(from)))
     }
 
-    fn apply(&mut self, changes: Changes, changelog: Offset) {
-        self.apply_from(0, changes, changelog);
+    fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
+        self.apply_for_partition(0, changes, changelog);
     }
 
     fn changelog(&self) -> Offset {
@@ -239,6 +246,6 @@ impl StateStore for DiskStore {
 
 impl Drop for DiskStore {
     fn drop(&mut self) {
-        self.budget.note(self.memory_bytes, 0);
+        self.budget.record_usage(self.memory_bytes, 0);
     }
 }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
-async fn pair() -> (TcpStream, Transport) {
+async fn socket_pair() -> (TcpStream, Transport) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
     let address = listener.local_addr().expect("bound");
     let (near, far) = tokio::join!(TcpStream::connect(address), listener.accept());
@@ -17,7 +17,7 @@ async fn receive(input: &mut ReceiveBuffer<Rc<BufferPool>>, stream: &mut Transpo
 
 #[tokio::test]
 async fn s01_s03_memory_grows_only_with_bytes_received() {
-    let (mut near, mut far) = pair().await;
+    let (mut near, mut far) = socket_pair().await;
     let mut input = ReceiveBuffer::new(Rc::new(BufferPool::default()), RequestReservation::default(), 100 << 20);
     near.write_all(&(100_i32 << 20).to_be_bytes()).await.expect("writes");
     let mut sent = 4;
@@ -29,7 +29,7 @@ async fn s01_s03_memory_grows_only_with_bytes_received() {
             match receive(&mut input, &mut far).await {
                 ReceiveOutcome::Bytes(bytes) => received += bytes,
                 other => {
-                    assert_eq!(other, ReceiveOutcome::Nothing);
+                    assert_eq!(other, ReceiveOutcome::WouldBlock);
                     tokio::task::yield_now().await;
                 }
             }
@@ -42,13 +42,13 @@ async fn s01_s03_memory_grows_only_with_bytes_received() {
 
 /// Receives a response of `size` bytes that is sent in chunks. Returns the successive capacities of its buffer.
 async fn response(size: usize) -> Vec<usize> {
-    let (mut near, mut far) = pair().await;
+    let (mut near, mut far) = socket_pair().await;
     let mut input = ReceiveBuffer::new(crate::pool::NoPool, RequestReservation::default(), 100 << 20);
     let sent = [&i32::try_from(size).expect("small").to_be_bytes(), &vec![7; size][..]].concat();
     let (mut received, mut capacities) = (0, Vec::new());
-    for piece in sent.chunks(10_000) {
-        near.write_all(piece).await.expect("writes");
-        let until = received + piece.len();
+    for chunk in sent.chunks(10_000) {
+        near.write_all(chunk).await.expect("writes");
+        let until = received + chunk.len();
         while received < until {
             match std::future::poll_fn(|cx| Poll::Ready(input.receive(&mut far, cx))).await.expect("reads") {
                 ReceiveOutcome::Bytes(bytes) => received += bytes,
@@ -59,46 +59,46 @@ async fn response(size: usize) -> Vec<usize> {
     }
     capacities.dedup();
     let frame = input.next_frame().expect("valid").expect("complete");
-    let taken = input.take_frame(frame);
-    assert!(taken == sent && input.buffer.capacity() == 0, "it leaves in its buffer");
+    let owned = input.take_frame(frame);
+    assert!(owned == sent && input.buffer.capacity() == 0, "it leaves in its buffer");
     capacities
 }
 
 #[tokio::test]
 async fn s01_response_buffer_is_preallocated_up_to_a_limit() {
     assert_eq!(response(300_000).await, [BUFFER_BYTES + 1, 300_005]);
-    let believed = RESPONSE_BYTES_BELIEVED + 1;
+    let believed = MAX_PREALLOCATED_BYTES + 1;
     assert_eq!(response(5_000_000).await, [BUFFER_BYTES + 1, believed, 2 * believed + 1, 5_000_005]);
 }
 
 #[tokio::test]
 async fn s13_idle_connection_holds_no_buffer() {
-    let (mut near, mut far) = pair().await;
+    let (mut near, mut far) = socket_pair().await;
     let pool = Rc::new(BufferPool::default());
     let mut input = ReceiveBuffer::new(Rc::clone(&pool), RequestReservation::default(), 1 << 20);
     near.write_all(&[0, 0, 0, 2, 1, 2, 0]).await.expect("writes");
-    while receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
+    while receive(&mut input, &mut far).await == ReceiveOutcome::WouldBlock {
         tokio::task::yield_now().await;
     }
     let frame = input.next_frame().expect("valid").expect("complete");
     assert_eq!(input.bytes(frame), [1, 2]);
     assert_eq!(input.next_frame(), Ok(None));
-    input.rest();
-    assert_eq!(receive(&mut input, &mut far).await, ReceiveOutcome::Nothing);
+    input.compact();
+    assert_eq!(receive(&mut input, &mut far).await, ReceiveOutcome::WouldBlock);
     assert!(input.buffer.capacity() > 0, "half a size is held");
     near.write_all(&[0, 0, 1, 9]).await.expect("writes");
-    while receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
+    while receive(&mut input, &mut far).await == ReceiveOutcome::WouldBlock {
         tokio::task::yield_now().await;
     }
     assert!(input.next_frame().expect("valid").is_some());
-    input.rest();
-    assert_eq!(receive(&mut input, &mut far).await, ReceiveOutcome::Nothing);
+    input.compact();
+    assert_eq!(receive(&mut input, &mut far).await, ReceiveOutcome::WouldBlock);
     assert_eq!(input.buffer.capacity(), 0);
 }
 
 #[tokio::test]
 async fn read_size_adapts_to_frame_arrival_rate() {
-    let (mut near, mut far) = pair().await;
+    let (mut near, mut far) = socket_pair().await;
     let mut input = ReceiveBuffer::new(Rc::new(BufferPool::default()), RequestReservation::default(), 1 << 20);
     let frame = [&4_000_i32.to_be_bytes()[..], &[7; 4_000]].concat();
     let mut largest = 0;
@@ -109,7 +109,7 @@ async fn read_size_adapts_to_frame_arrival_rate() {
             match receive(&mut input, &mut far).await {
                 ReceiveOutcome::Bytes(bytes) => largest = largest.max(bytes),
                 other => {
-                    assert_eq!(other, ReceiveOutcome::Nothing);
+                    assert_eq!(other, ReceiveOutcome::WouldBlock);
                     tokio::task::yield_now().await;
                 }
             }
@@ -117,18 +117,18 @@ async fn read_size_adapts_to_frame_arrival_rate() {
                 assert_eq!(input.bytes(frame), [7; 4_000]);
                 frames += 1;
             }
-            input.rest();
+            input.compact();
         }
     }
     assert!(largest > 2 * BUFFER_BYTES, "at most {largest} bytes at once");
     // Once traffic drops, the connection soon stops using a large buffer.
     for _ in 0..8 {
         near.write_all(&frame[..]).await.expect("writes");
-        while receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
+        while receive(&mut input, &mut far).await == ReceiveOutcome::WouldBlock {
             tokio::task::yield_now().await;
         }
         while input.next_frame().expect("valid").is_some() {}
-        input.rest();
+        input.compact();
     }
     assert_eq!(input.read_bytes, BUFFER_BYTES);
 }
@@ -136,7 +136,7 @@ async fn read_size_adapts_to_frame_arrival_rate() {
 /// When the first bytes of the next frame follow a large frame, only a small buffer is kept for them.
 #[tokio::test]
 async fn s03_partial_frame_after_large_frame_releases_large_buffer() {
-    let (mut near, mut far) = pair().await;
+    let (mut near, mut far) = socket_pair().await;
     let mut input = ReceiveBuffer::new(Rc::new(BufferPool::default()), RequestReservation::default(), 100 << 20);
     let bytes = [&3_000_000_i32.to_be_bytes()[..], &vec![1; 3_000_000], &[0, 0, 0, 9, 7]].concat();
     let sender = tokio::spawn(async move {
@@ -144,23 +144,23 @@ async fn s03_partial_frame_after_large_frame_releases_large_buffer() {
         near
     });
     while input.next_frame().expect("valid").is_none() {
-        if receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
+        if receive(&mut input, &mut far).await == ReceiveOutcome::WouldBlock {
             tokio::task::yield_now().await;
         }
     }
     while input.buffer.len() - input.start < 5 {
-        input.rest();
-        if receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
+        input.compact();
+        if receive(&mut input, &mut far).await == ReceiveOutcome::WouldBlock {
             tokio::task::yield_now().await;
         }
     }
-    input.rest();
+    input.compact();
     assert_eq!((input.next_frame(), &input.buffer[..]), (Ok(None), &[0, 0, 0, 9, 7][..]));
     assert!(input.buffer.capacity() <= BUFFER_BYTES, "{} bytes", input.buffer.capacity());
     let mut near = sender.await.expect("no panic");
     near.write_all(&[7; 8]).await.expect("writes");
     while input.next_frame().expect("valid").is_none() {
-        if receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
+        if receive(&mut input, &mut far).await == ReceiveOutcome::WouldBlock {
             tokio::task::yield_now().await;
         }
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use std::os::unix::fs::FileExt;
-use test_util::Scratch;
+use test_util::TempDir;
 
 #[derive(Debug)]
 struct OsFile(std::fs::File);
@@ -36,16 +36,16 @@ impl SendFile for MemFile {
 
 /// Bytes held by the process in 1 MiB chunks, like tiered storage data.
 #[derive(Debug)]
-struct Held(MemFile);
+struct ChunkedMemFile(MemFile);
 
-impl SendFile for Held {
+impl SendFile for ChunkedMemFile {
     fn with_fd(&self, _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
         None
     }
 
-    fn held(&self, position: u64) -> Option<&[u8]> {
-        let (bytes, begin) = (&self.0.0, usize::try_from(position).expect("a small file"));
-        bytes.get(begin..(begin + 1).next_multiple_of(1 << 20).min(bytes.len()))
+    fn bytes_in_memory(&self, position: u64) -> Option<&[u8]> {
+        let (bytes, start) = (&self.0.0, usize::try_from(position).expect("a small file"));
+        bytes.get(start..(start + 1).next_multiple_of(1 << 20).min(bytes.len()))
     }
 
     fn read_at(&self, position: u64, buf: &mut [u8]) -> io::Result<usize> {
@@ -53,41 +53,41 @@ impl SendFile for Held {
     }
 }
 
-fn held(content: &[u8]) -> Arc<dyn SendFile> {
-    Arc::new(Held(MemFile(content.to_vec())))
+fn chunked_mem_file(content: &[u8]) -> Arc<dyn SendFile> {
+    Arc::new(ChunkedMemFile(MemFile(content.to_vec())))
 }
 
 /// The lengths of the header bytes around the file ranges, and the ranges.
-type Case = (&'static [usize], &'static [(u64, usize)]);
+type RangeLayout = (&'static [usize], &'static [(u64, usize)]);
 
-pub(super) fn content(len: usize) -> Vec<u8> {
+pub(super) fn test_content(len: usize) -> Vec<u8> {
     (0..len).map(|i| (i * 7 % 253) as u8).collect()
 }
 
 /// Creates a temporary file and unlinks it, so that nothing remains after the test.
 pub(super) fn os_file(content: &[u8]) -> Arc<dyn SendFile> {
-    let folder = Scratch::new("send-file");
+    let dir = TempDir::new("send-file");
     let options = std::fs::OpenOptions::new().read(true).write(true).create_new(true).clone();
-    let file = options.open(folder.join("file")).expect("a temporary file");
+    let file = options.open(dir.join("file")).expect("a temporary file");
     file.write_all_at(content, 0).expect("writes");
     Arc::new(OsFile(file))
 }
 
 /// Sets up a response: `gaps[i]` header bytes, then file range `i`. The last gap is the tail.
-pub(super) fn answer(
+pub(super) fn set_up_response(
     service: &ScriptedService,
     gaps: &[usize],
-    pieces: &[(Arc<dyn SendFile>, u64, usize)],
+    file_ranges: &[(Arc<dyn SendFile>, u64, usize)],
     content: &[u8],
 ) -> Vec<u8> {
-    let total: usize = gaps.iter().sum::<usize>() + pieces.iter().map(|piece| piece.2).sum::<usize>();
+    let total: usize = gaps.iter().sum::<usize>() + file_ranges.iter().map(|range| range.2).sum::<usize>();
     let mut header = i32::try_from(total).expect("small").to_be_bytes().to_vec();
     let mut expected = Vec::new();
     let mut files = Vec::new();
     for (i, gap) in gaps.iter().enumerate() {
         header.extend(std::iter::repeat_n(b'A' + i as u8, *gap));
         expected.extend(std::iter::repeat_n(b'A' + i as u8, *gap));
-        if let Some((file, position, len)) = pieces.get(i) {
+        if let Some((file, position, len)) = file_ranges.get(i) {
             files.push((header.len(), Arc::clone(file), *position, *len));
             expected.extend_from_slice(&content[*position as usize..*position as usize + len]);
         }
@@ -99,13 +99,13 @@ pub(super) fn answer(
 
 #[tokio::test]
 async fn file_ranges_are_sent_at_correct_positions() {
-    let content = content(3_000_000);
+    let content = test_content(3_000_000);
     let service = Rc::new(ScriptedService::default());
-    serving(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
-        service.aside_gate.open();
-        for file in [os_file(&content), Arc::new(MemFile(content.clone())), held(&content)] {
-            let cases: [Case; 7] = [
+        service.offload_gate.open();
+        for file in [os_file(&content), Arc::new(MemFile(content.clone())), chunked_mem_file(&content)] {
+            let cases: [RangeLayout; 7] = [
                 (&[10, 0], &[(5, 100)]),
                 (&[10, 20, 5], &[(5, 100), (7, 8000)]),
                 (&[0, 0, 0], &[(100, 9000), (0, 300_000)]),
@@ -115,9 +115,12 @@ async fn file_ranges_are_sent_at_correct_positions() {
                 (&[1, 0, 0, 2], &[(9, 70_000), (10, 65_536), (11, 65_537)]),
             ];
             for (gaps, ranges) in cases {
-                let pieces: Vec<_> = ranges.iter().map(|(at, len)| (Arc::clone(&file), *at, *len)).collect();
-                let expected = answer(&service, gaps, &pieces, &content);
-                stream.write_all(&[framed(b"f"), framed(b"e"), framed(b"f")].concat()).await.expect("writes");
+                let file_ranges: Vec<_> = ranges.iter().map(|(at, len)| (Arc::clone(&file), *at, *len)).collect();
+                let expected = set_up_response(&service, gaps, &file_ranges, &content);
+                stream
+                    .write_all(&[with_size_prefix(b"f"), with_size_prefix(b"e"), with_size_prefix(b"f")].concat())
+                    .await
+                    .expect("writes");
                 assert!(read_frame(&mut stream).await.expect("a reply") == expected, "{gaps:?} {ranges:?}");
                 assert_eq!(read_frame(&mut stream).await.expect("a reply"), b"e");
                 assert!(
@@ -126,22 +129,22 @@ async fn file_ranges_are_sent_at_correct_positions() {
                 );
             }
         }
-        assert!(service.asides.get() > 3, "some sends were handed over, and one of them cancelled");
+        assert!(service.offload_count.get() > 3, "some sends were handed over, and one of them cancelled");
     })
     .await;
 }
 
 #[tokio::test]
 async fn truncated_file_closes_connection() {
-    let content = content(400_000);
+    let content = test_content(400_000);
     let short = &content[..300_000];
-    for file in [os_file(short), Arc::new(MemFile(short.to_vec())), held(short)] {
+    for file in [os_file(short), Arc::new(MemFile(short.to_vec())), chunked_mem_file(short)] {
         let service = Rc::new(ScriptedService::default());
-        service.aside_gate.open();
-        answer(&service, &[4, 0], &[(file, 0, 400_000)], &content);
-        serving(options(), Rc::clone(&service), async |running: RunningListener| {
+        service.offload_gate.open();
+        set_up_response(&service, &[4, 0], &[(file, 0, 400_000)], &content);
+        with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
             let mut stream = running.connect().await;
-            stream.write_all(&[framed(b"f"), framed(b"e")].concat()).await.expect("writes");
+            stream.write_all(&[with_size_prefix(b"f"), with_size_prefix(b"e")].concat()).await.expect("writes");
             let mut received = Vec::new();
             stream.read_to_end(&mut received).await.expect("an orderly end");
             assert_eq!(received.len(), 4 + 4 + 300_000);
@@ -152,45 +155,45 @@ async fn truncated_file_closes_connection() {
 
 #[tokio::test]
 async fn kafka_7504_cold_file_read_does_not_block_other_connections() {
-    let content = content(2_300_000);
+    let content = test_content(2_300_000);
     let gate = Rc::new(Gate::default());
-    let service = Rc::new(ScriptedService { warming_gate: Some(Rc::clone(&gate)), ..ScriptedService::default() });
-    let expected = answer(&service, &[4, 0], &[(os_file(&content), 0, 2_300_000)], &content);
-    serving(options(), Rc::clone(&service), async |running: RunningListener| {
+    let service = Rc::new(ScriptedService { prefetch_gate: Some(Rc::clone(&gate)), ..ScriptedService::default() });
+    let expected = set_up_response(&service, &[4, 0], &[(os_file(&content), 0, 2_300_000)], &content);
+    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut cold = running.connect().await;
         let mut hot = running.connect().await;
-        cold.write_all(&framed(b"f")).await.expect("writes");
-        while service.warmings.get() == 0 {
+        cold.write_all(&with_size_prefix(b"f")).await.expect("writes");
+        while service.prefetch_count.get() == 0 {
             tokio::task::yield_now().await;
         }
-        hot.write_all(&framed(b"e")).await.expect("writes");
+        hot.write_all(&with_size_prefix(b"e")).await.expect("writes");
         assert_eq!(read_frame(&mut hot).await.expect("a reply"), b"e");
         gate.open();
         assert!(read_frame(&mut cold).await.expect("a reply") == expected);
-        assert!(service.warmings.get() >= 3, "every slice is asked for");
+        assert!(service.prefetch_count.get() >= 3, "every slice is asked for");
     })
     .await;
 }
 
 #[tokio::test]
 async fn offloaded_send_blocks_only_its_own_connection() {
-    let content = content(300_000);
+    let content = test_content(300_000);
     let service = Rc::new(ScriptedService::default());
-    let expected = answer(&service, &[4, 4], &[(held(&content), 0, content.len())], &content);
-    serving(options(), Rc::clone(&service), async |running: RunningListener| {
+    let expected = set_up_response(&service, &[4, 4], &[(chunked_mem_file(&content), 0, content.len())], &content);
+    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
         let (mut cold, mut hot) = (running.connect().await, running.connect().await);
-        cold.write_all(&framed(b"f")).await.expect("writes");
-        while service.asides.get() == 0 {
+        cold.write_all(&with_size_prefix(b"f")).await.expect("writes");
+        while service.offload_count.get() == 0 {
             tokio::task::yield_now().await;
         }
-        cold.write_all(&framed(b"e")).await.expect("writes");
+        cold.write_all(&with_size_prefix(b"e")).await.expect("writes");
         while service.calls.get() < 2 {
             tokio::task::yield_now().await;
         }
-        hot.write_all(&framed(b"e")).await.expect("writes");
+        hot.write_all(&with_size_prefix(b"e")).await.expect("writes");
         assert_eq!(read_frame(&mut hot).await.expect("a reply"), b"e");
-        assert_eq!(service.asides.get(), 1, "the connection waits for the first one");
-        service.aside_gate.open();
+        assert_eq!(service.offload_count.get(), 1, "the connection waits for the first one");
+        service.offload_gate.open();
         assert!(read_frame(&mut cold).await.expect("a reply") == expected);
         assert_eq!(read_frame(&mut cold).await.expect("a reply"), b"e");
     })
@@ -208,17 +211,19 @@ impl Observer for SendSizeRecorder {
 }
 
 /// Returns the send sizes for concurrent responses to two connections, with `gaps` around file ranges of 10,000 bytes.
-async fn sends_to_two_readers(gaps: &[usize]) -> Vec<usize> {
-    let (content, gate, sends) = (content(10_000), Rc::new(Gate::default()), Arc::new(SendSizeRecorder::default()));
-    let service = Rc::new(ScriptedService { warming_gate: Some(Rc::clone(&gate)), ..ScriptedService::default() });
-    let expected = answer(&service, gaps, &vec![(os_file(&content), 0, content.len()); gaps.len() - 1], &content);
+async fn send_sizes_for_two_readers(gaps: &[usize]) -> Vec<usize> {
+    let (content, gate, sends) =
+        (test_content(10_000), Rc::new(Gate::default()), Arc::new(SendSizeRecorder::default()));
+    let service = Rc::new(ScriptedService { prefetch_gate: Some(Rc::clone(&gate)), ..ScriptedService::default() });
+    let expected =
+        set_up_response(&service, gaps, &vec![(os_file(&content), 0, content.len()); gaps.len() - 1], &content);
     let options = ListenerOptions { observer: Arc::clone(&sends) as Arc<dyn Observer>, ..options() };
-    serving(options, Rc::clone(&service), async |running: RunningListener| {
+    with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut readers = [running.connect().await, running.connect().await];
         for reader in &mut readers {
-            reader.write_all(&framed(b"f")).await.expect("writes");
+            reader.write_all(&with_size_prefix(b"f")).await.expect("writes");
         }
-        while service.warmings.get() < 2 {
+        while service.prefetch_count.get() < 2 {
             tokio::task::yield_now().await;
         }
         gate.open();
@@ -232,10 +237,10 @@ async fn sends_to_two_readers(gaps: &[usize]) -> Vec<usize> {
 
 #[tokio::test]
 async fn response_tail_is_sent_before_next_connection_slice() {
-    assert_eq!(sends_to_two_readers(&[4, 3]).await, [8, 8, 10_000, 3, 10_000, 3]);
+    assert_eq!(send_sizes_for_two_readers(&[4, 3]).await, [8, 8, 10_000, 3, 10_000, 3]);
 }
 
 #[tokio::test]
 async fn connections_alternate_between_file_slices() {
-    assert_eq!(sends_to_two_readers(&[4, 5, 3]).await, [8, 8, 10_000, 10_000, 5, 10_000, 3, 5, 10_000, 3]);
+    assert_eq!(send_sizes_for_two_readers(&[4, 5, 3]).await, [8, 8, 10_000, 10_000, 5, 10_000, 3, 5, 10_000, 3]);
 }

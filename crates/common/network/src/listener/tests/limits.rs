@@ -1,9 +1,9 @@
 //! Tests of the limits that protect the node: idle timeouts, connection counts, and peers that do not read or do not
 //! finish their requests.
 
-use super::memory::Counts;
+use super::memory::MemoryEventCounts;
 use super::*;
-use crate::reply_memory::ResponseMemory;
+use crate::response_memory::ResponseMemory;
 use std::collections::BTreeMap;
 
 #[tokio::test(start_paused = true)]
@@ -11,13 +11,13 @@ async fn idle_connection_is_closed_unless_response_is_pending() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
     let options = ListenerOptions { idle_max: Some(Duration::from_secs(600)), ..options() };
-    serving(options, Rc::clone(&service), async |running: RunningListener| {
+    with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut idle = running.connect().await;
         let mut waiting = running.connect().await;
-        waiting.write_all(&framed(b"l")).await.expect("writes");
-        let begun = tokio::time::Instant::now();
+        waiting.write_all(&with_size_prefix(b"l")).await.expect("writes");
+        let started = tokio::time::Instant::now();
         assert!(is_closed(&mut idle).await);
-        assert_eq!(begun.elapsed().as_secs(), 600);
+        assert_eq!(started.elapsed().as_secs(), 600);
         gate.open();
         assert_eq!(read_frame(&mut waiting).await.expect("still open"), b"l");
     })
@@ -26,23 +26,23 @@ async fn idle_connection_is_closed_unless_response_is_pending() {
 
 #[tokio::test(start_paused = true)]
 async fn activity_extends_idle_deadline() {
-    serving(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    with_listener(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut stream = running.connect().await;
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         tokio::time::advance(Duration::from_secs(400)).await;
-        stream.write_all(&framed(b"e")).await.expect("writes");
+        stream.write_all(&with_size_prefix(b"e")).await.expect("writes");
         assert_eq!(read_frame(&mut stream).await.expect("a reply"), b"e");
         assert!(is_closed(&mut stream).await);
-        assert_eq!(begun.elapsed().as_secs(), 1000);
+        assert_eq!(started.elapsed().as_secs(), 1000);
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn s03_trickling_frame_times_out() {
-    serving(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    with_listener(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut stream = running.connect().await;
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         stream.write_all(&(100 * 1024 * 1024_i32).to_be_bytes()).await.expect("writes");
         let mut minutes = 0;
         loop {
@@ -54,7 +54,7 @@ async fn s03_trickling_frame_times_out() {
             minutes += 1;
             assert!(minutes < 30, "a byte a minute keeps it open");
         }
-        assert!((600..720).contains(&begun.elapsed().as_secs()));
+        assert!((600..720).contains(&started.elapsed().as_secs()));
     })
     .await;
 }
@@ -62,14 +62,14 @@ async fn s03_trickling_frame_times_out() {
 #[tokio::test]
 async fn s12_peer_that_never_reads_gets_backpressure() {
     let service = Rc::new(ScriptedService::default());
-    let options = ListenerOptions { reply_bytes_max: 200_000, ..options() };
-    serving(options, Rc::clone(&service), async |running: RunningListener| {
+    let options = ListenerOptions { max_response_bytes: 200_000, ..options() };
+    with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
-        let flood: Vec<u8> = framed(b"b").repeat(1000);
+        let flood: Vec<u8> = with_size_prefix(b"b").repeat(1000);
         stream.write_all(&flood).await.expect("small enough for the socket buffers");
         let mut other = running.connect().await;
         for _ in 0..50 {
-            other.write_all(&framed(b"e")).await.expect("writes");
+            other.write_all(&with_size_prefix(b"e")).await.expect("writes");
             read_frame(&mut other).await.expect("others are served");
         }
         let handled = service.calls.get() - 50;
@@ -85,13 +85,13 @@ async fn s12_peer_that_never_reads_gets_backpressure() {
 async fn s12_pending_response_count_is_bounded() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    let options = ListenerOptions { pipeline_max: 10, ..options() };
-    serving(options, Rc::clone(&service), async |running: RunningListener| {
+    let options = ListenerOptions { max_pipelined: 10, ..options() };
+    with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
-        stream.write_all(&framed(b"l").repeat(1000)).await.expect("writes");
+        stream.write_all(&with_size_prefix(b"l").repeat(1000)).await.expect("writes");
         let mut other = running.connect().await;
         for _ in 0..20 {
-            other.write_all(&framed(b"e")).await.expect("writes");
+            other.write_all(&with_size_prefix(b"e")).await.expect("writes");
             read_frame(&mut other).await.expect("others are served");
         }
         assert_eq!(service.calls.get(), 10 + 20);
@@ -108,13 +108,13 @@ async fn s12_pending_response_count_is_bounded() {
 async fn s12_responses_behind_pending_one_are_bounded_in_bytes() {
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    let options = ListenerOptions { reply_bytes_max: 250_000, ..options() };
-    serving(options, Rc::clone(&service), async |running: RunningListener| {
+    let options = ListenerOptions { max_response_bytes: 250_000, ..options() };
+    with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
-        stream.write_all(&[framed(b"l"), framed(b"b").repeat(200)].concat()).await.expect("writes");
+        stream.write_all(&[with_size_prefix(b"l"), with_size_prefix(b"b").repeat(200)].concat()).await.expect("writes");
         let mut other = running.connect().await;
         for _ in 0..20 {
-            other.write_all(&framed(b"e")).await.expect("writes");
+            other.write_all(&with_size_prefix(b"e")).await.expect("writes");
             read_frame(&mut other).await.expect("others are served");
         }
         assert_eq!(service.calls.get(), 1 + 3 + 20, "the third goes beyond the limit");
@@ -128,23 +128,23 @@ async fn s12_responses_behind_pending_one_are_bounded_in_bytes() {
 }
 
 /// Returns options with memory for 30 large responses across all connections, and small socket buffers.
-fn little_reply_memory() -> (ListenerOptions, Arc<ResponseMemory>) {
-    let memory = ResponseMemory::new(30 * LARGE);
-    let reply_memory = Arc::clone(&memory);
-    (ListenerOptions { reply_memory, send_buffer_bytes: Some(4096), ..options() }, memory)
+fn low_response_memory() -> (ListenerOptions, Arc<ResponseMemory>) {
+    let memory = ResponseMemory::new(30 * LARGE_RESPONSE_BYTES);
+    let response_memory = Arc::clone(&memory);
+    (ListenerOptions { response_memory, send_buffer_bytes: Some(4096), ..options() }, memory)
 }
 
 /// The size of the response to `b`, the number of connections that never read, and the number of requests that each
 /// sends.
-const LARGE: usize = 100_000;
-const DEAF: usize = 60;
-const ASKED: usize = 20;
+const LARGE_RESPONSE_BYTES: usize = 100_000;
+const NON_READING_PEERS: usize = 60;
+const REQUESTS_PER_PEER: usize = 20;
 
-async fn deaf(running: &RunningListener) -> Vec<TcpStream> {
+async fn connect_non_readers(running: &RunningListener) -> Vec<TcpStream> {
     let mut streams = Vec::new();
-    for _ in 0..DEAF {
+    for _ in 0..NON_READING_PEERS {
         let mut stream = running.connect().await;
-        stream.write_all(&framed(b"b").repeat(ASKED)).await.expect("writes");
+        stream.write_all(&with_size_prefix(b"b").repeat(REQUESTS_PER_PEER)).await.expect("writes");
         streams.push(stream);
     }
     streams
@@ -153,24 +153,24 @@ async fn deaf(running: &RunningListener) -> Vec<TcpStream> {
 /// The total size of unsent responses across all connections is limited.
 #[tokio::test]
 async fn s12_unread_responses_are_bounded_across_connections() {
-    let (options, memory) = little_reply_memory();
-    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
-        let mut streams = deaf(&running).await;
+    let (options, memory) = low_response_memory();
+    with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
+        let mut streams = connect_non_readers(&running).await;
         let mut other = running.connect().await;
         for _ in 0..50 {
-            other.write_all(&framed(b"b")).await.expect("writes");
-            assert_eq!(read_frame(&mut other).await.expect("others are served").len(), LARGE);
+            other.write_all(&with_size_prefix(b"b")).await.expect("writes");
+            assert_eq!(read_frame(&mut other).await.expect("others are served").len(), LARGE_RESPONSE_BYTES);
         }
         // The limit may be exceeded by one response per connection, plus what one connection generates in a turn.
-        let bound = (30 + DEAF + 12) * (LARGE + 4);
-        assert!(memory.used() <= bound, "{} bytes are held, {bound} are the bound", memory.used());
+        let bound = (30 + NON_READING_PEERS + 12) * (LARGE_RESPONSE_BYTES + 4);
+        assert!(memory.used_bytes() <= bound, "{} bytes are held, {bound} are the bound", memory.used_bytes());
         for stream in &mut streams {
-            for _ in 0..ASKED {
-                assert_eq!(read_frame(stream).await.expect("a reply").len(), LARGE);
+            for _ in 0..REQUESTS_PER_PEER {
+                assert_eq!(read_frame(stream).await.expect("a reply").len(), LARGE_RESPONSE_BYTES);
             }
         }
         drop(streams);
-        while memory.used() > 0 {
+        while memory.used_bytes() > 0 {
             tokio::task::yield_now().await;
         }
     })
@@ -180,25 +180,25 @@ async fn s12_unread_responses_are_bounded_across_connections() {
 /// A peer that reads nothing is closed soon once response memory is exhausted, but not before.
 #[tokio::test(start_paused = true)]
 async fn s12_non_reading_peer_is_closed_when_memory_is_exhausted() {
-    let (options, memory) = little_reply_memory();
-    let closed = Arc::new(Counts::default());
+    let (options, memory) = low_response_memory();
+    let closed = Arc::new(MemoryEventCounts::default());
     let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn Observer>, ..options };
-    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut one = running.connect().await;
-        one.write_all(&framed(b"b").repeat(ASKED)).await.expect("writes");
-        while memory.used() == 0 {
+        one.write_all(&with_size_prefix(b"b").repeat(REQUESTS_PER_PEER)).await.expect("writes");
+        while memory.used_bytes() == 0 {
             tokio::task::yield_now().await;
         }
         tokio::time::advance(Duration::from_secs(60)).await;
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(closed.slow.load(Ordering::Relaxed), 0, "{} bytes are not all", memory.used());
-        let _deaf = deaf(&running).await;
-        let begun = tokio::time::Instant::now();
-        while closed.slow.load(Ordering::Relaxed) == 0 {
+        assert_eq!(closed.slow_closes.load(Ordering::Relaxed), 0, "{} bytes are not all", memory.used_bytes());
+        let _deaf = connect_non_readers(&running).await;
+        let started = tokio::time::Instant::now();
+        while closed.slow_closes.load(Ordering::Relaxed) == 0 {
             tokio::time::advance(Duration::from_millis(500)).await;
-            assert!(begun.elapsed().as_secs() < 60, "nobody is closed, and {} bytes are held", memory.used());
+            assert!(started.elapsed().as_secs() < 60, "nobody is closed, and {} bytes are held", memory.used_bytes());
         }
     })
     .await;
@@ -208,24 +208,24 @@ async fn s12_non_reading_peer_is_closed_when_memory_is_exhausted() {
 /// closed.
 #[tokio::test(start_paused = true)]
 async fn s12_peer_is_not_closed_for_responses_behind_pending_one() {
-    let (options, _) = little_reply_memory();
-    let closed = Arc::new(Counts::default());
+    let (options, _) = low_response_memory();
+    let closed = Arc::new(MemoryEventCounts::default());
     let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn Observer>, ..options };
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    serving(options, Rc::clone(&service), async |running: RunningListener| {
+    with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut waiting = running.connect().await;
-        waiting.write_all(&[framed(b"l"), framed(b"b")].concat()).await.expect("writes");
+        waiting.write_all(&[with_size_prefix(b"l"), with_size_prefix(b"b")].concat()).await.expect("writes");
         while service.calls.get() < 2 {
             tokio::task::yield_now().await;
         }
-        let _deaf = deaf(&running).await;
-        while closed.slow.load(Ordering::Relaxed) == 0 {
+        let _deaf = connect_non_readers(&running).await;
+        while closed.slow_closes.load(Ordering::Relaxed) == 0 {
             tokio::time::advance(Duration::from_millis(500)).await;
         }
         gate.open();
         assert_eq!(read_frame(&mut waiting).await.expect("a reply"), b"l");
-        assert_eq!(read_frame(&mut waiting).await.expect("a reply").len(), LARGE);
+        assert_eq!(read_frame(&mut waiting).await.expect("a reply").len(), LARGE_RESPONSE_BYTES);
     })
     .await;
 }
@@ -233,23 +233,26 @@ async fn s12_peer_is_not_closed_for_responses_behind_pending_one() {
 /// A few bytes may request a lot of work. The loop's other connections must run in between.
 #[tokio::test]
 async fn s16_pipelined_work_yields_to_other_connections() {
-    const PIPELINED: usize = 200;
+    const PIPELINED_REQUESTS: usize = 200;
     let service = Rc::new(ScriptedService::default());
-    serving(options(), Rc::clone(&service), async |running: RunningListener| {
+    with_listener(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut other = running.connect().await;
         let mut busy = [running.connect().await, running.connect().await];
         for stream in &mut busy {
-            stream.write_all(&framed(b"w").repeat(PIPELINED)).await.expect("writes");
+            stream.write_all(&with_size_prefix(b"w").repeat(PIPELINED_REQUESTS)).await.expect("writes");
         }
         while service.calls.get() == 0 {
             tokio::task::yield_now().await;
         }
-        other.write_all(&framed(b"e")).await.expect("writes");
+        other.write_all(&with_size_prefix(b"e")).await.expect("writes");
         assert_eq!(read_frame(&mut other).await.expect("a reply"), b"e");
         let before = service.calls.get();
-        assert!(before < PIPELINED / 4, "{before} requests were answered before another connection's only one");
+        assert!(
+            before < PIPELINED_REQUESTS / 4,
+            "{before} requests were answered before another connection's only one"
+        );
         for stream in &mut busy {
-            for _ in 0..PIPELINED {
+            for _ in 0..PIPELINED_REQUESTS {
                 assert_eq!(read_frame(stream).await.expect("a reply"), b"w");
             }
         }
@@ -259,13 +262,13 @@ async fn s16_pipelined_work_yields_to_other_connections() {
 
 #[tokio::test]
 async fn s13_per_ip_connection_limit_is_enforced() {
-    let limits = QuotaLimits { connections_per_ip_max: 2, per_ip_overrides: BTreeMap::new(), ..QuotaLimits::default() };
+    let limits = QuotaLimits { max_connections_per_ip: 2, per_ip_overrides: BTreeMap::new(), ..QuotaLimits::default() };
     let quotas = ConnectionQuotas::new(limits);
     let options = ListenerOptions::new("TEST", Arc::clone(&quotas));
-    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let first = running.connect().await;
         let mut second = running.connect().await;
-        second.write_all(&framed(b"e")).await.expect("writes");
+        second.write_all(&with_size_prefix(b"e")).await.expect("writes");
         read_frame(&mut second).await.expect("a reply");
         assert!(is_closed(&mut running.connect().await).await);
         drop(first);
@@ -273,7 +276,7 @@ async fn s13_per_ip_connection_limit_is_enforced() {
             tokio::task::yield_now().await;
         }
         let mut third = running.connect().await;
-        third.write_all(&framed(b"e")).await.expect("writes");
+        third.write_all(&with_size_prefix(b"e")).await.expect("writes");
         assert_eq!(read_frame(&mut third).await.expect("a reply"), b"e");
     })
     .await;

@@ -5,39 +5,39 @@ use std::sync::atomic::AtomicUsize;
 
 const MIB: usize = 1 << 20;
 /// Number of connections whose half-sent frames together exceed the request memory.
-const HALVES: usize = 8;
+const PARTIAL_SENDERS: usize = 8;
 
 #[derive(Default)]
-pub(super) struct Counts {
-    waits: AtomicUsize,
-    pub(super) slow: AtomicUsize,
+pub(super) struct MemoryEventCounts {
+    memory_waits: AtomicUsize,
+    pub(super) slow_closes: AtomicUsize,
 }
 
-impl Observer for Counts {
-    fn request_waits(&self) {
-        self.waits.fetch_add(1, Ordering::Relaxed);
+impl Observer for MemoryEventCounts {
+    fn request_memory_blocked(&self) {
+        self.memory_waits.fetch_add(1, Ordering::Relaxed);
     }
     fn slow_request_closed(&self) {
-        self.slow.fetch_add(1, Ordering::Relaxed);
+        self.slow_closes.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// Returns options with frames of up to 1 MiB and request memory for one such frame.
-fn tight() -> (ListenerOptions, Arc<RequestMemory>, Arc<Counts>) {
-    let (memory, counts) = (RequestMemory::new(MIB), Arc::new(Counts::default()));
+fn low_request_memory() -> (ListenerOptions, Arc<RequestMemory>, Arc<MemoryEventCounts>) {
+    let (memory, counts) = (RequestMemory::new(MIB), Arc::new(MemoryEventCounts::default()));
     let request_memory = Arc::clone(&memory);
     let observer = Arc::clone(&counts) as Arc<dyn Observer>;
     (ListenerOptions { request_bytes_max: MIB, request_memory, observer, ..options() }, memory, counts)
 }
 
 /// Sends the start of a 900,000-byte frame.
-async fn half_send(stream: &mut TcpStream, bytes: usize) {
+async fn send_partial_frame(stream: &mut TcpStream, bytes: usize) {
     stream.write_all(&900_000_i32.to_be_bytes()).await.expect("writes");
     stream.write_all(&vec![b'e'; bytes]).await.expect("small enough for the socket buffers");
 }
 
-async fn until_somebody_waits(memory: &RequestMemory) {
-    while memory.waiting() == 0 {
+async fn wait_for_contention(memory: &RequestMemory) {
+    while memory.waiter_count() == 0 {
         tokio::task::yield_now().await;
     }
 }
@@ -45,7 +45,7 @@ async fn until_somebody_waits(memory: &RequestMemory) {
 async fn echo(stream: &mut TcpStream, bytes: usize) {
     let body = vec![b'e'; bytes];
     let (mut reader, mut writer) = stream.split();
-    let frame = framed(&body);
+    let frame = with_size_prefix(&body);
     let read = async {
         let size = reader.read_i32().await.expect("a size");
         let mut back = vec![0; usize::try_from(size).expect("a valid size")];
@@ -59,29 +59,29 @@ async fn echo(stream: &mut TcpStream, bytes: usize) {
 
 #[tokio::test(start_paused = true)]
 async fn s03_partial_frames_do_not_starve_other_connections() {
-    let (options, memory, counts) = tight();
-    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
-        let mut silent = Vec::new();
+    let (options, memory, counts) = low_request_memory();
+    with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
+        let mut stalled = Vec::new();
         for _ in 0..30 {
             let mut stream = running.connect().await;
-            half_send(&mut stream, 100_000).await;
-            silent.push(stream);
+            send_partial_frame(&mut stream, 100_000).await;
+            stalled.push(stream);
         }
-        until_somebody_waits(&memory).await;
-        let begun = tokio::time::Instant::now();
+        wait_for_contention(&memory).await;
+        let started = tokio::time::Instant::now();
         let mut small = running.connect().await;
         for bytes in [1, 100, 16_000] {
             echo(&mut small, bytes).await;
         }
-        assert_eq!(begun.elapsed().as_millis(), 0, "a small request waits for nobody");
-        assert!(memory.used() <= 2 * MIB, "{} bytes", memory.used());
+        assert_eq!(started.elapsed().as_millis(), 0, "a small request waits for nobody");
+        assert!(memory.used_bytes() <= 2 * MIB, "{} bytes", memory.used_bytes());
         let mut large = running.connect().await;
         echo(&mut large, 800_000).await;
-        assert!(begun.elapsed().as_secs() < 60, "it took {:?}", begun.elapsed());
-        let slow = counts.slow.load(Ordering::Relaxed);
-        assert!(slow > 0 && counts.waits.load(Ordering::Relaxed) > 0, "{slow} were closed");
-        drop(silent);
-        while memory.used() > 0 {
+        assert!(started.elapsed().as_secs() < 60, "it took {:?}", started.elapsed());
+        let slow = counts.slow_closes.load(Ordering::Relaxed);
+        assert!(slow > 0 && counts.memory_waits.load(Ordering::Relaxed) > 0, "{slow} were closed");
+        drop(stalled);
+        while memory.used_bytes() > 0 {
             tokio::task::yield_now().await;
         }
     })
@@ -90,10 +90,10 @@ async fn s03_partial_frames_do_not_starve_other_connections() {
 
 #[tokio::test(start_paused = true)]
 async fn s03_slow_sender_is_closed_only_while_others_wait() {
-    let (options, memory, counts) = tight();
-    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    let (options, memory, counts) = low_request_memory();
+    with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut slow = running.connect().await;
-        half_send(&mut slow, 600_000).await;
+        send_partial_frame(&mut slow, 600_000).await;
         for _ in 0..60 {
             tokio::time::advance(Duration::from_secs(1)).await;
             slow.write_all(&[b'e'; 100]).await.expect("nobody minds");
@@ -107,7 +107,7 @@ async fn s03_slow_sender_is_closed_only_while_others_wait() {
             }
         };
         tokio::join!(drip, echo(&mut other, 900_000));
-        assert_eq!((counts.slow.load(Ordering::Relaxed), memory.waiting()), (1, 0));
+        assert_eq!((counts.slow_closes.load(Ordering::Relaxed), memory.waiter_count()), (1, 0));
     })
     .await;
 }
@@ -115,15 +115,15 @@ async fn s03_slow_sender_is_closed_only_while_others_wait() {
 /// No client is slow, but the partial frames together exceed the memory limit.
 #[tokio::test]
 async fn s03_concurrent_large_frames_all_complete() {
-    let (options, memory, counts) = tight();
-    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
+    let (options, memory, counts) = low_request_memory();
+    with_listener(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut streams = Vec::new();
-        for _ in 0..HALVES {
+        for _ in 0..PARTIAL_SENDERS {
             let mut stream = running.connect().await;
-            half_send(&mut stream, 400_000).await;
+            send_partial_frame(&mut stream, 400_000).await;
             streams.push(stream);
         }
-        until_somebody_waits(&memory).await;
+        wait_for_contention(&memory).await;
         let mut going = JoinSet::new();
         for mut stream in streams {
             let memory = Arc::clone(&memory);
@@ -136,34 +136,34 @@ async fn s03_concurrent_large_frames_all_complete() {
                 let rest = vec![b'e'; 500_000];
                 let (sent, ()) = tokio::join!(writer.write_all(&rest), read);
                 sent.expect("writes");
-                assert!(memory.used() <= 2 * MIB + 32 * 1024, "{} bytes", memory.used());
+                assert!(memory.used_bytes() <= 2 * MIB + 32 * 1024, "{} bytes", memory.used_bytes());
             });
         }
-        let mut whole = 0;
+        let mut completed = 0;
         while let Some(ended) = going.join_next().await {
             ended.expect("no panic");
-            whole += 1;
+            completed += 1;
         }
-        assert_eq!(whole, HALVES);
-        while memory.used() > 0 {
+        assert_eq!(completed, PARTIAL_SENDERS);
+        while memory.used_bytes() > 0 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(counts.slow.load(Ordering::Relaxed), 0);
-        assert_eq!((memory.used(), memory.waiting()), (0, 0));
+        assert_eq!(counts.slow_closes.load(Ordering::Relaxed), 0);
+        assert_eq!((memory.used_bytes(), memory.waiter_count()), (0, 0));
     })
     .await;
 }
 
 #[tokio::test]
 async fn backpressured_connection_releases_empty_buffer() {
-    let (options, memory, _) = tight();
-    let options = ListenerOptions { pipeline_max: 1, ..options };
+    let (options, memory, _) = low_request_memory();
+    let options = ListenerOptions { max_pipelined: 1, ..options };
     let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    serving(options, Rc::clone(&service), async |running: RunningListener| {
+    with_listener(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
-        stream.write_all(&framed(&[b'l'; 300_000])).await.expect("writes");
-        while service.calls.get() == 0 || memory.used() > 0 {
+        stream.write_all(&with_size_prefix(&[b'l'; 300_000])).await.expect("writes");
+        while service.calls.get() == 0 || memory.used_bytes() > 0 {
             tokio::task::yield_now().await;
         }
         gate.open();

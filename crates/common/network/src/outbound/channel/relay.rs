@@ -1,8 +1,8 @@
 //! A channel that sends through [`PeerTransport`] instead of a socket, so that a client can run in the simulator.
 
-use super::task::{Command, Notify, SIZE_BYTES, State};
+use super::task::{Command, Completion, SIZE_BYTES, State};
 use crate::outbound::channel::EncodedBody;
-use crate::outbound::peers::{Address, Outbound, PeerError, PeerTransport};
+use crate::outbound::peers::{Address, PeerError, PeerRequest, PeerTransport};
 use protocol::wire::{Reader, Writer};
 use protocol::{ApiKey, frame};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(super) async fn run(
     state: Arc<State>,
     timeout: Duration,
 ) {
-    while let Some(Command { frame, correlation_id, notify }) = commands.recv().await {
+    while let Some(Command { frame, correlation_id, completion }) = commands.recv().await {
         let mut reader = Reader::new(&frame[SIZE_BYTES..]);
         let header =
             frame::decode_request_header(&mut reader).expect("a channel always writes complete request headers");
@@ -25,20 +25,20 @@ pub(super) async fn run(
         let body = frame[frame.len() - reader.remaining()..].to_vec();
         let version = header.version;
         let state = Arc::clone(&state);
-        let answered = move |answer: Result<crate::ResponseBody, PeerError>| match (answer, notify) {
-            (Ok(body), Notify::Answered(reply)) => {
+        let on_response = move |response: Result<crate::ResponseBody, PeerError>| match (response, completion) {
+            (Ok(body), Completion::OnResponse(reply)) => {
                 let mut writer = Writer::default();
                 let written = frame::encode_response(correlation_id, key, version, &EncodedBody(&body), &mut writer);
                 written.expect("a received response fits in a frame");
                 // The caller may have timed out.
                 let _ = reply.send(writer.buf);
             }
-            (Ok(_), Notify::Written(written)) => drop(written.send(())),
+            (Ok(_), Completion::OnWrite(written)) => drop(written.send(())),
             (Err(error), _) => {
                 // Keep the first close reason.
-                let _ = state.ended.set(Arc::from(error.to_string()));
+                let _ = state.close_reason.set(Arc::from(error.to_string()));
             }
         };
-        peers.ask(&to, Outbound { key, version, body, timeout }, Box::new(answered));
+        peers.send(&to, PeerRequest { key, version, body, timeout }, Box::new(on_response));
     }
 }

@@ -18,55 +18,55 @@ use tokio::time::{Duration, Instant, Sleep};
 /// Length of the size prefix before every frame.
 pub(super) const SIZE_BYTES: usize = 4;
 /// Maximum unsent request bytes. No further requests are accepted beyond this.
-const OUT_BYTES_MAX: usize = 1024 * 1024;
+const MAX_UNSENT_BYTES: usize = 1024 * 1024;
 /// Maximum number of frames in one vectored send.
-const GATHER_MAX: usize = 32;
+const MAX_FRAMES_PER_WRITE: usize = 32;
 
 /// A request for the socket.
 pub(super) struct Command {
     pub(super) frame: Vec<u8>,
     pub(super) correlation_id: i32,
-    pub(super) notify: Notify,
+    pub(super) completion: Completion,
 }
 
 /// How the caller is notified: with the response, or once the request is written.
-pub(super) enum Notify {
+pub(super) enum Completion {
     /// Receives the response, including its size prefix.
-    Answered(oneshot::Sender<Vec<u8>>),
+    OnResponse(oneshot::Sender<Vec<u8>>),
     /// Signaled when the kernel has accepted the last byte of a request that has no response.
-    Written(oneshot::Sender<()>),
+    OnWrite(oneshot::Sender<()>),
 }
 
 /// A request waiting to be written to the socket.
-struct Outbound {
+struct QueuedFrame {
     frame: Vec<u8>,
-    written: Option<oneshot::Sender<()>>,
+    on_write: Option<oneshot::Sender<()>>,
 }
 
 /// State shared by the connection's task and its handles.
 #[derive(Default)]
 pub(super) struct State {
-    pub(super) ended: OnceLock<Arc<str>>,
-    pub(super) give_up: tokio::sync::Notify,
+    pub(super) close_reason: OnceLock<Arc<str>>,
+    pub(super) abort: tokio::sync::Notify,
 }
 
 /// The idle timer of a connection (`connections.max.idle.ms`).
 struct Idle {
     max: Duration,
-    used_at: Instant,
+    last_used_at: Instant,
     timer: Pin<Box<Sleep>>,
 }
 
 impl Idle {
     fn new(max: Duration) -> Idle {
-        Idle { max, used_at: Instant::now(), timer: Box::pin(tokio::time::sleep(max)) }
+        Idle { max, last_used_at: Instant::now(), timer: Box::pin(tokio::time::sleep(max)) }
     }
 
     /// Returns whether the idle timeout has passed since the last request or response. The timer is reset when it
     /// fires, not on each request.
-    fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
+    fn poll_expired(&mut self, cx: &mut Context<'_>) -> bool {
         while self.timer.as_mut().poll(cx).is_ready() {
-            let end = self.used_at + self.max;
+            let end = self.last_used_at + self.max;
             if end <= Instant::now() {
                 return true;
             }
@@ -80,12 +80,12 @@ pub(super) struct Task {
     transport: Transport,
     commands: mpsc::Receiver<Command>,
     state: Arc<State>,
-    in_flight_max: usize,
+    max_in_flight: usize,
     input: ReceiveBuffer<NoPool>,
-    out: VecDeque<Outbound>,
+    send_queue: VecDeque<QueuedFrame>,
     /// Bytes of the front frame that have been sent.
-    out_sent: usize,
-    out_bytes: usize,
+    front_sent_bytes: usize,
+    unsent_bytes: usize,
     /// The requests awaiting responses. A broker responds in request order.
     in_flight: VecDeque<(i32, oneshot::Sender<Vec<u8>>)>,
     idle: Option<Idle>,
@@ -104,11 +104,11 @@ impl Task {
             transport,
             commands,
             state,
-            in_flight_max: options.in_flight_max,
+            max_in_flight: options.max_in_flight,
             input: ReceiveBuffer::new(NoPool, RequestReservation::default(), options.response_bytes_max),
-            out: VecDeque::new(),
-            out_sent: 0,
-            out_bytes: 0,
+            send_queue: VecDeque::new(),
+            front_sent_bytes: 0,
+            unsent_bytes: 0,
             in_flight: VecDeque::new(),
             idle: options.idle_max.map(Idle::new),
             closing: false,
@@ -117,7 +117,7 @@ impl Task {
 
     pub(super) async fn run(mut self) {
         let state = Arc::clone(&self.state);
-        let mut give_up = pin!(state.give_up.notified());
+        let mut give_up = pin!(state.abort.notified());
         let reason = std::future::poll_fn(|cx| {
             if give_up.as_mut().poll(cx).is_ready() {
                 return Poll::Ready("a request was not answered in time".to_owned());
@@ -126,12 +126,12 @@ impl Task {
         })
         .await;
         // Set this before the reply senders are dropped, so that waiting callers see the reason.
-        let _ = state.ended.set(Arc::from(reason));
+        let _ = state.close_reason.set(Arc::from(reason));
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         loop {
-            let taken = self.take_commands(cx);
+            let progressed = self.take_commands(cx);
             let sent = match self.send(cx) {
                 Ok(sent) => sent,
                 Err(error) => return Poll::Ready(error.to_string()),
@@ -140,12 +140,16 @@ impl Task {
                 Ok(received) => received,
                 Err(reason) => return Poll::Ready(reason.into()),
             };
-            if self.closing && self.in_flight.is_empty() && self.out.is_empty() && !self.transport.holds_back() {
-                self.transport.say_goodbye(cx);
+            if self.closing
+                && self.in_flight.is_empty()
+                && self.send_queue.is_empty()
+                && !self.transport.has_buffered_output()
+            {
+                self.transport.send_close_notify(cx);
                 return Poll::Ready("it was closed by the client".to_owned());
             }
-            if !(taken || sent || received) {
-                if self.closing || !self.is_unused(cx) {
+            if !(progressed || sent || received) {
+                if self.closing || !self.is_idle_expired(cx) {
                     return Poll::Pending;
                 }
                 // Requests that were already enqueued are still sent.
@@ -154,50 +158,50 @@ impl Task {
         }
     }
 
-    fn note_use(&mut self) {
+    fn record_activity(&mut self) {
         if let Some(idle) = &mut self.idle {
-            idle.used_at = Instant::now();
+            idle.last_used_at = Instant::now();
         }
     }
 
-    fn is_unused(&mut self, cx: &mut Context<'_>) -> bool {
-        let rests = self.in_flight.is_empty() && self.out.is_empty();
-        rests && self.idle.as_mut().is_some_and(|idle| idle.is_over(cx))
+    fn is_idle_expired(&mut self, cx: &mut Context<'_>) -> bool {
+        let is_idle = self.in_flight.is_empty() && self.send_queue.is_empty();
+        is_idle && self.idle.as_mut().is_some_and(|idle| idle.poll_expired(cx))
     }
 
     fn take_commands(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut taken = false;
-        while !self.closing && self.out_bytes < OUT_BYTES_MAX && self.in_flight.len() < self.in_flight_max {
+        let mut received = false;
+        while !self.closing && self.unsent_bytes < MAX_UNSENT_BYTES && self.in_flight.len() < self.max_in_flight {
             match self.commands.poll_recv(cx) {
                 Poll::Pending => break,
                 Poll::Ready(None) => self.closing = true,
                 Poll::Ready(Some(command)) => {
-                    taken = true;
-                    self.note_use();
-                    self.out_bytes += command.frame.len();
-                    let written = match command.notify {
-                        Notify::Answered(reply) => {
+                    received = true;
+                    self.record_activity();
+                    self.unsent_bytes += command.frame.len();
+                    let on_write = match command.completion {
+                        Completion::OnResponse(reply) => {
                             self.in_flight.push_back((command.correlation_id, reply));
                             None
                         }
-                        Notify::Written(written) => Some(written),
+                        Completion::OnWrite(on_write) => Some(on_write),
                     };
-                    self.out.push_back(Outbound { frame: command.frame, written });
+                    self.send_queue.push_back(QueuedFrame { frame: command.frame, on_write });
                 }
             }
         }
-        taken
+        received
     }
 
     fn send(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut moved = false;
-        while !self.out.is_empty() {
-            let mut slices = [IoSlice::new(&[]); GATHER_MAX];
-            let mut begin = self.out_sent;
+        while !self.send_queue.is_empty() {
+            let mut slices = [IoSlice::new(&[]); MAX_FRAMES_PER_WRITE];
+            let mut start = self.front_sent_bytes;
             let mut count = 0;
-            for outbound in self.out.iter().take(GATHER_MAX) {
-                slices[count] = IoSlice::new(&outbound.frame[begin..]);
-                (begin, count) = (0, count + 1);
+            for outbound in self.send_queue.iter().take(MAX_FRAMES_PER_WRITE) {
+                slices[count] = IoSlice::new(&outbound.frame[start..]);
+                (start, count) = (0, count + 1);
             }
             match self.transport.poll_write(cx, &slices[..count]) {
                 Poll::Pending => return Ok(moved),
@@ -214,25 +218,25 @@ impl Task {
     }
 
     fn advance(&mut self, mut sent: usize) {
-        self.out_bytes -= sent;
-        while let Some(front) = self.out.front_mut() {
-            let left = front.frame.len() - self.out_sent;
+        self.unsent_bytes -= sent;
+        while let Some(front) = self.send_queue.front_mut() {
+            let left = front.frame.len() - self.front_sent_bytes;
             if sent < left {
-                self.out_sent += sent;
+                self.front_sent_bytes += sent;
                 return;
             }
             sent -= left;
-            self.out_sent = 0;
+            self.front_sent_bytes = 0;
             // The receiver is dropped if the caller was canceled.
-            let _ = front.written.take().map(|written| written.send(()));
-            self.out.pop_front();
+            let _ = front.on_write.take().map(|written| written.send(()));
+            self.send_queue.pop_front();
         }
     }
 
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, ProtocolError> {
         match self.input.receive(&mut self.transport, cx) {
             // Client connections have no shared memory budget, so they are never starved.
-            Ok(ReceiveOutcome::Nothing | ReceiveOutcome::Starved) => return Ok(false),
+            Ok(ReceiveOutcome::WouldBlock | ReceiveOutcome::WaitingForMemory) => return Ok(false),
             Ok(ReceiveOutcome::Bytes(_)) => {}
             Ok(ReceiveOutcome::End) => return Err("the broker closed it".into()),
             Err(error) => return Err(error.to_string().into()),
@@ -250,8 +254,8 @@ impl Task {
                 None => return Err("received a response with no request in flight".into()),
             }
         }
-        self.input.rest();
-        self.note_use();
+        self.input.compact();
+        self.record_activity();
         Ok(true)
     }
 }

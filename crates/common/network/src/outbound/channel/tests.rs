@@ -66,8 +66,8 @@ async fn kip511_api_versions_is_retried_with_older_version() {
     let channel = channel.expect("connects");
     assert_eq!(channel.broker_versions(ApiKey::Metadata), Some(VersionRange { min: 0, max: 5 }));
     assert_eq!(channel.negotiate::<MetadataRequest<'_>>(0..=i16::MAX).expect("a common version"), 5);
-    let refused = channel.negotiate::<MetadataRequest<'_>>(6..=i16::MAX).expect_err("no common version").to_string();
-    assert!(refused.contains("Metadata in versions 0-5"), "{refused}");
+    let error = channel.negotiate::<MetadataRequest<'_>>(6..=i16::MAX).expect_err("no common version").to_string();
+    assert!(error.contains("Metadata in versions 0-5"), "{error}");
     assert!(channel.negotiate::<ApiVersionsRequest<'_>>(3..=4).is_err());
 }
 
@@ -81,11 +81,11 @@ async fn responses_match_requests_with_many_in_flight() {
         for _ in 0..20 {
             ids.push(read_request(&mut stream).await.2);
         }
-        let answers = ids
+        let responses = ids
             .iter()
             .enumerate()
             .map(|(i, id)| response(ApiKey::Metadata, 9, *id, &cluster(&"x".repeat(1 + i * 1500))));
-        let bytes: Vec<u8> = answers.collect::<Vec<_>>().concat();
+        let bytes: Vec<u8> = responses.collect::<Vec<_>>().concat();
         for part in bytes.chunks(7777) {
             stream.write_all(part).await.expect("writes");
         }
@@ -163,15 +163,15 @@ async fn idle_channel_closes() {
     let channel = channel.expect("connects");
     tokio::time::advance(Duration::from_secs(8)).await;
     let request = MetadataRequest::default();
-    let answer = async {
+    let respond = async {
         let (_, version, id) = read_request(&mut stream).await;
         // An in-flight request keeps the channel open.
         tokio::time::advance(Duration::from_secs(20)).await;
         stream.write_all(&response(ApiKey::Metadata, version, id, &cluster("c"))).await.expect("writes");
     };
-    let (answered, ()) = tokio::join!(channel.send(&request, 5), answer);
-    answered.expect("is answered");
+    let (result, ()) = tokio::join!(channel.send(&request, 5), respond);
+    result.expect("is answered");
     assert!(!channel.is_closed());
-    channel.ended().await;
+    channel.wait_closed().await;
     assert!(channel.is_closed());
 }

@@ -26,7 +26,7 @@ pub(super) struct SupportedApis {
     pub(super) features: Vec<(Box<str>, i16)>,
 }
 
-pub(super) async fn ask(channel: &Channel) -> Result<SupportedApis, ChannelError> {
+pub(super) async fn fetch_supported_apis(channel: &Channel) -> Result<SupportedApis, ChannelError> {
     let options = &channel.shared.options;
     let request = ApiVersionsRequest {
         client_software_name: Cow::Borrowed(&options.software_name),
@@ -37,12 +37,12 @@ pub(super) async fn ask(channel: &Channel) -> Result<SupportedApis, ChannelError
     let frame = channel.send(&request, newest).await?;
     let response = decode(frame.body(), newest)?;
     if response.error_code != ErrorCode::UnsupportedVersion.code() {
-        return served(channel, &response);
+        return parse_response(channel, &response);
     }
     let known = response.api_keys.iter().find(|known| known.api_key == ApiKey::ApiVersions.code());
     let version = known.map_or(0, |known| known.max_version.min(newest)).max(0);
     let frame = channel.send(&request, version).await?;
-    served(channel, &decode(frame.body(), version)?)
+    parse_response(channel, &decode(frame.body(), version)?)
 }
 
 /// Decodes an ApiVersions response. The error code comes first in every version; with UNSUPPORTED_VERSION, the response
@@ -54,7 +54,7 @@ fn decode(body: &[u8], version: i16) -> Result<ApiVersionsResponse<'_>, ChannelE
     ApiVersionsResponse::decode(&mut Reader::new(body), version).map_err(failed)
 }
 
-fn served(channel: &Channel, response: &ApiVersionsResponse<'_>) -> Result<SupportedApis, ChannelError> {
+fn parse_response(channel: &Channel, response: &ApiVersionsResponse<'_>) -> Result<SupportedApis, ChannelError> {
     if response.error_code != ErrorCode::None.code() {
         let name = ErrorCode::from_code(response.error_code).map_or("an unknown error", ErrorCode::name);
         let reason = Arc::from(format!("ApiVersions failed with {name}"));

@@ -17,7 +17,7 @@ async fn listen() -> (TcpListener, Address) {
 }
 
 /// Responds to `times` ApiVersions requests.
-async fn answer(stream: &mut TcpStream, times: usize) {
+async fn respond(stream: &mut TcpStream, times: usize) {
     for _ in 0..times {
         let size = stream.read_i32().await.expect("a request") as usize;
         let mut frame = vec![0; size];
@@ -33,9 +33,9 @@ async fn answer(stream: &mut TcpStream, times: usize) {
     }
 }
 
-async fn ask(peers: &Arc<SocketPeerTransport>, to: &Address) -> Result<usize, PeerError> {
+async fn send_api_versions(peers: &Arc<SocketPeerTransport>, to: &Address) -> Result<usize, PeerError> {
     let peers: Arc<dyn PeerTransport> = Arc::clone(peers) as Arc<dyn PeerTransport>;
-    peers.exchange(to, &ApiVersionsRequest::default(), 3, TIMEOUT, |response| response.api_keys.len()).await
+    peers.send_request(to, &ApiVersionsRequest::default(), 3, TIMEOUT, |response| response.api_keys.len()).await
 }
 
 #[tokio::test]
@@ -44,7 +44,7 @@ async fn exited_peer_is_distinguished_from_closed_connection() {
     let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
     let server = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.expect("a connection");
-        answer(&mut stream, 2).await;
+        respond(&mut stream, 2).await;
         // Read the second request, and then close the connection.
         let size = stream.read_i32().await.expect("another request") as usize;
         stream.read_exact(&mut vec![0; size]).await.expect("a whole request");
@@ -52,33 +52,34 @@ async fn exited_peer_is_distinguished_from_closed_connection() {
         let (mut stream, _) = listener.accept().await.expect("a connection that asks whether somebody is there");
         assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0);
         let (mut stream, _) = listener.accept().await.expect("a third connection");
-        answer(&mut stream, 2).await;
+        respond(&mut stream, 2).await;
     });
-    assert_eq!(ask(&peers, &address).await, Ok(1));
-    assert!(matches!(ask(&peers, &address).await, Err(PeerError::Broken(_))));
-    assert_eq!(ask(&peers, &address).await, Ok(1));
+    assert_eq!(send_api_versions(&peers, &address).await, Ok(1));
+    assert!(matches!(send_api_versions(&peers, &address).await, Err(PeerError::Disconnected(_))));
+    assert_eq!(send_api_versions(&peers, &address).await, Ok(1));
     server.await.expect("the server saw what it was to see");
-    assert_eq!(ask(&peers, &address).await, Err(PeerError::Gone));
+    assert_eq!(send_api_versions(&peers, &address).await, Err(PeerError::PeerExited));
 }
 
 #[tokio::test]
 async fn watch_reports_exited_peer() {
     let (listener, address) = listen().await;
     let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
-    let (told, mut heard) = mpsc::channel(64);
-    let watch = peers.watch(&address, Box::new(move |has_listened| told.try_send(has_listened).unwrap_or_default()));
+    let (exit_tx, mut exit_rx) = mpsc::channel(64);
+    let watch = peers.watch(&address, Box::new(move |has_listened| exit_tx.try_send(has_listened).unwrap_or_default()));
     let (stream, _) = listener.accept().await.expect("a connection that watches");
     drop(stream);
     let (stream, _) = listener.accept().await.expect("another one: the process is there");
-    assert!(heard.is_empty());
+    assert!(exit_rx.is_empty());
     drop((listener, stream));
-    assert_eq!(heard.recv().await, Some(true));
+    assert_eq!(exit_rx.recv().await, Some(true));
     drop(watch);
     // Dropping the watch drops its callback, which closes the channel.
-    while heard.recv().await.is_some() {}
-    let (told, mut heard) = mpsc::channel(64);
-    let _watch = peers.watch(&address, Box::new(move |has_listened| told.try_send(has_listened).unwrap_or_default()));
-    assert_eq!(heard.recv().await, Some(false), "it may be about to listen");
+    while exit_rx.recv().await.is_some() {}
+    let (exit_tx, mut exit_rx) = mpsc::channel(64);
+    let _watch =
+        peers.watch(&address, Box::new(move |has_listened| exit_tx.try_send(has_listened).unwrap_or_default()));
+    assert_eq!(exit_rx.recv().await, Some(false), "it may be about to listen");
 }
 
 /// A second watch, which is refused once per backoff period, serves as the clock.
@@ -106,10 +107,10 @@ async fn watch_does_not_spin_if_listener_closes_every_connection() {
 async fn request_times_out_during_handshake_without_failing_others() {
     let (listener, address) = listen().await;
     let peers: Arc<dyn PeerTransport> = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
-    let begin = |timeout| peers.begin(&address, &ApiVersionsRequest::default(), 3, timeout).expect("it fits");
-    let (patient, hasty) = (begin(TIMEOUT), begin(Duration::from_millis(1)));
-    assert_eq!(tokio::time::timeout(TIMEOUT, hasty.response(|_| ())).await, Ok(Err(PeerError::Silent)));
+    let start = |timeout| peers.start_request(&address, &ApiVersionsRequest::default(), 3, timeout).expect("it fits");
+    let (patient, hasty) = (start(TIMEOUT), start(Duration::from_millis(1)));
+    assert_eq!(tokio::time::timeout(TIMEOUT, hasty.response(|_| ())).await, Ok(Err(PeerError::TimedOut)));
     let (mut stream, _) = listener.accept().await.expect("a connection");
-    answer(&mut stream, 2).await;
+    respond(&mut stream, 2).await;
     assert_eq!(patient.response(|_| ()).await, Ok(()));
 }

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 /// Bytes that one key may encrypt: 2^24 full records of AES-GCM (RFC 8446, section 5.5).
 const KEY_BYTES_MAX: u64 = 1 << 38;
 /// Bytes added to each send's count, for the tag and padding of its last record.
-const SEND_OVERHEAD: u64 = 32;
+const SEND_OVERHEAD_BYTES: u64 = 32;
 
 /// The record type for alerts, and the `close_notify` alert (RFC 8446, sections 5.1 and 6.1).
 const ALERT: u8 = 21;
@@ -25,20 +25,20 @@ const CLOSE_NOTIFY: [u8; 2] = [1, 0];
 pub(crate) struct KernelTls {
     pub(crate) socket: TcpStream,
     /// The certificate that the client presented.
-    pub(crate) certificate: Option<Arc<[u8]>>,
+    pub(crate) peer_certificate: Option<Arc<[u8]>>,
     key_bytes_left: u64,
 }
 
-/// Prepares a socket for [`KernelTls::take_over`]. If the kernel lacks TLS support, leaves the socket unchanged, logs a
+/// Prepares a socket for [`KernelTls::from_handshake`]. If the kernel lacks TLS support, leaves the socket unchanged, logs a
 /// warning once and returns `false`.
-pub(super) fn prepare(socket: &TcpStream) -> bool {
-    static TOLD: Once = Once::new();
+pub(super) fn try_enable(socket: &TcpStream) -> bool {
+    static WARN_ONCE: Once = Once::new();
     let prepared = set_option(socket, libc::SOL_TCP, libc::TCP_ULP, b"tls");
     // A client that has already disconnected does not indicate missing kernel support.
     if let Err(error) = &prepared
         && error.kind() != io::ErrorKind::NotConnected
     {
-        TOLD.call_once(|| {
+        WARN_ONCE.call_once(|| {
             tracing::warn!(%error, "thalweg.ssl.kernel.enable has no effect, the node encrypts by itself: load the kernel's module with `modprobe tls`");
         });
     }
@@ -48,9 +48,9 @@ pub(super) fn prepare(socket: &TcpStream) -> bool {
 impl KernelTls {
     /// Passes the keys of a completed handshake to the kernel. rustls must not have buffered any part of a later
     /// record.
-    pub(super) fn take_over(below: ReadAheadSocket, connection: ServerConnection) -> io::Result<KernelTls> {
+    pub(super) fn from_handshake(below: ReadAheadSocket, connection: ServerConnection) -> io::Result<KernelTls> {
         let socket = below.into_socket();
-        let certificate = super::certificate_of(&connection);
+        let peer_certificate = super::peer_certificate(&connection);
         let version = match connection.protocol_version() {
             Some(ProtocolVersion::TLSv1_2) => libc::TLS_1_2_VERSION,
             _ => libc::TLS_1_3_VERSION,
@@ -64,7 +64,7 @@ impl KernelTls {
                 },
             )?;
         }
-        Ok(KernelTls { socket, certificate, key_bytes_left: KEY_BYTES_MAX })
+        Ok(KernelTls { socket, peer_certificate, key_bytes_left: KEY_BYTES_MAX })
     }
 
     /// Counts sent bytes toward the key's usage limit.
@@ -73,7 +73,7 @@ impl KernelTls {
     ///
     /// Fails if the limit is reached. The connection must then be closed.
     pub(crate) fn count(&mut self, sent: usize) -> Result<(), String> {
-        let left = self.key_bytes_left.checked_sub(sent as u64 + SEND_OVERHEAD);
+        let left = self.key_bytes_left.checked_sub(sent as u64 + SEND_OVERHEAD_BYTES);
         self.key_bytes_left =
             left.ok_or("the TLS key reached its 256 GiB limit, and the kernel does not support key updates")?;
         Ok(())
@@ -81,12 +81,12 @@ impl KernelTls {
 
     /// Returns whether a read failed because the next record is an alert or a key update. Either one closes the
     /// connection.
-    pub(crate) fn is_last_record(error: &io::Error) -> bool {
+    pub(crate) fn is_closing_record(error: &io::Error) -> bool {
         error.raw_os_error() == Some(libc::EIO)
     }
 
     /// Sends `close_notify` if the socket accepts it immediately. Otherwise the client just sees the socket close.
-    pub(crate) fn say_goodbye(&self) {
+    pub(crate) fn send_close_notify(&self) {
         /// A control message with one byte.
         #[repr(C)]
         struct RecordType(libc::cmsghdr, u8);
@@ -136,7 +136,7 @@ mod tests {
     async fn key_usage_is_limited_to_256_gib() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let socket = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("a connection");
-        let mut tls = KernelTls { socket, certificate: None, key_bytes_left: KEY_BYTES_MAX };
+        let mut tls = KernelTls { socket, peer_certificate: None, key_bytes_left: KEY_BYTES_MAX };
         let sends = (0..1_000).take_while(|_| tls.count(1 << 30).is_ok()).count();
         assert_eq!(sends, 255);
     }

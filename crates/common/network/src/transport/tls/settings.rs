@@ -13,11 +13,11 @@ use std::sync::Arc;
 use types::ConfigError;
 
 /// Paths of the system CA bundles, used by clients without a truststore.
-const SYSTEM_ROOTS: &[&str] =
+const SYSTEM_CA_PATHS: &[&str] =
     &["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 /// The fast key exchange curves, in order of preference.
-const QUICK: &[&dyn SupportedKxGroup] = &[X25519, SECP256R1];
+const FAST_CURVES: &[&dyn SupportedKxGroup] = &[X25519, SECP256R1];
 
 /// `ssl.client.auth`: whether clients must present a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub enum ClientAuth {
 enum Source {
     File(PathBuf),
     /// PEM text in the config itself.
-    Text(Secret),
+    Inline(Secret),
 }
 
 #[derive(Clone, Debug)]
@@ -52,17 +52,17 @@ struct Store {
 impl Store {
     fn load(&self) -> Result<KeyStore, ConfigError> {
         let bytes = match &self.source {
-            Source::File(path) => std::fs::read(path).map_err(|error| self.wrong(&error.to_string()))?,
-            Source::Text(text) => text.reveal().as_bytes().to_vec(),
+            Source::File(path) => std::fs::read(path).map_err(|error| self.error_message(&error.to_string()))?,
+            Source::Inline(text) => text.expose_secret().as_bytes().to_vec(),
         };
         let read = KeyStore::read(&bytes, self.kind, self.password.as_ref(), self.key_password.as_ref());
-        Ok(read.map_err(|why| self.wrong(&why))?)
+        Ok(read.map_err(|reason| self.error_message(&reason))?)
     }
 
-    fn wrong(&self, why: &str) -> String {
+    fn error_message(&self, reason: &str) -> String {
         match &self.source {
-            Source::File(path) => format!("{} {} cannot be used: {why}", self.config, path.display()),
-            Source::Text(_) => format!("{} cannot be used: {why}", self.config),
+            Source::File(path) => format!("{} {} cannot be used: {reason}", self.config, path.display()),
+            Source::Inline(_) => format!("{} cannot be used: {reason}", self.config),
         }
     }
 }
@@ -71,13 +71,13 @@ impl Store {
 #[derive(Clone, Debug)]
 pub struct TlsSettings {
     keys: Option<Store>,
-    trusted: Option<Store>,
+    truststore: Option<Store>,
     client_auth: ClientAuth,
     versions: Vec<&'static SupportedProtocolVersion>,
     cipher_suites: Vec<String>,
-    checks_host: bool,
+    verify_hostname: bool,
     /// `thalweg.ssl.kernel.enable`.
-    pub(super) prefers_kernel: bool,
+    pub(super) kernel_tls_enabled: bool,
 }
 
 impl TlsSettings {
@@ -101,41 +101,41 @@ impl TlsSettings {
         };
         Ok(TlsSettings {
             keys: key_source(&value)?,
-            trusted: trust_source(&value)?,
+            truststore: parse_truststore(&value)?,
             client_auth,
             versions: versions(&listed("ssl.enabled.protocols"))?,
             cipher_suites: listed("ssl.cipher.suites"),
-            checks_host: true,
-            prefers_kernel: value("thalweg.ssl.kernel.enable").is_some_and(|value| value.eq_ignore_ascii_case("true")),
+            verify_hostname: true,
+            kernel_tls_enabled: value("thalweg.ssl.kernel.enable")
+                .is_some_and(|value| value.eq_ignore_ascii_case("true")),
         })
     }
 
     /// Disables hostname verification, so that a client accepts a trusted certificate for any host. Corresponds to an
     /// empty `ssl.endpoint.identification.algorithm`.
     #[must_use]
-    pub fn without_host_check(self) -> Self {
-        Self { checks_host: false, ..self }
+    pub fn skip_hostname_verification(self) -> Self {
+        Self { verify_hostname: false, ..self }
     }
 
     /// Returns the paths of the keystore and truststore files.
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        self.keys.iter().chain(&self.trusted).filter_map(|store| match &store.source {
+        self.keys.iter().chain(&self.truststore).filter_map(|store| match &store.source {
             Source::File(path) => Some(path),
-            Source::Text(_) => None,
+            Source::Inline(_) => None,
         })
     }
 
-    fn provider(&self) -> Result<Arc<CryptoProvider>, ConfigError> {
-        let mut provider = crypto();
+    fn crypto_provider(&self) -> Result<Arc<CryptoProvider>, ConfigError> {
+        let mut provider = default_provider();
         if !self.cipher_suites.is_empty() {
             // Java uses the standard suite names, while rustls prefixes the TLS 1.3 suites with their version.
             let name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
-            let place =
-                |suite: &SupportedCipherSuite| self.cipher_suites.iter().position(|named| *named == name(suite));
-            provider.cipher_suites.retain(|suite| place(suite).is_some());
-            provider.cipher_suites.sort_by_key(place);
+            let rank = |suite: &SupportedCipherSuite| self.cipher_suites.iter().position(|named| *named == name(suite));
+            provider.cipher_suites.retain(|suite| rank(suite).is_some());
+            provider.cipher_suites.sort_by_key(rank);
             if provider.cipher_suites.is_empty() {
-                let known: Vec<String> = crypto().cipher_suites.iter().map(name).collect();
+                let known: Vec<String> = default_provider().cipher_suites.iter().map(name).collect();
                 return Err(format!(
                     "ssl.cipher.suites contains no supported cipher suite; supported: {}",
                     known.join(", ")
@@ -149,17 +149,17 @@ impl TlsSettings {
     fn key(&self) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, ConfigError> {
         let Some(store) = &self.keys else { return Ok(None) };
         let KeyEntry { key, chain } =
-            store.load()?.keys.into_iter().next().ok_or_else(|| store.wrong("it contains no private key"))?;
+            store.load()?.keys.into_iter().next().ok_or_else(|| store.error_message("it contains no private key"))?;
         if chain.is_empty() {
-            return Err(store.wrong("its private key has no certificate").into());
+            return Err(store.error_message("its private key has no certificate").into());
         }
-        let key = PrivateKeyDer::try_from(key).map_err(|why| store.wrong(why))?;
+        let key = PrivateKeyDer::try_from(key).map_err(|reason| store.error_message(reason))?;
         Ok(Some((chain.into_iter().map(CertificateDer::from).collect(), key)))
     }
 
     /// Loads the trusted certificates that peers' certificates are verified against.
-    fn roots(&self) -> Result<Option<(RootCertStore, Vec<CertificateDer<'static>>)>, ConfigError> {
-        let Some(store) = &self.trusted else { return Ok(None) };
+    fn load_trusted_roots(&self) -> Result<Option<(RootCertStore, Vec<CertificateDer<'static>>)>, ConfigError> {
+        let Some(store) = &self.truststore else { return Ok(None) };
         let mut roots = RootCertStore::empty();
         let loaded = store.load()?;
         // One file may serve as both keystore and truststore. Its key's certificate chain is then trusted too.
@@ -169,10 +169,10 @@ impl TlsSettings {
         for certificate in &trusted {
             let name = || auth::subject(certificate).unwrap_or_default();
             let added = roots.add(certificate.clone());
-            added.map_err(|error| store.wrong(&format!("invalid certificate `{}`: {error}", name())))?;
+            added.map_err(|error| store.error_message(&format!("invalid certificate `{}`: {error}", name())))?;
         }
         if trusted.is_empty() {
-            return Err(store.wrong("it contains no certificate").into());
+            return Err(store.error_message("it contains no certificate").into());
         }
         Ok(Some((roots, trusted)))
     }
@@ -182,10 +182,10 @@ impl TlsSettings {
     deprecated,
     reason = "the other provider takes longer to build than the rest of the node, and needs a C++ tree"
 )]
-fn crypto() -> CryptoProvider {
+fn default_provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
     // The default list starts with P-384, which makes a handshake ten times as expensive.
-    provider.kx_groups = [QUICK, &[SECP384R1]].concat();
+    provider.kx_groups = [FAST_CURVES, &[SECP384R1]].concat();
     // The default list starts with AES-256. AES-128 will be just as safe for decades and is faster per byte.
     provider.cipher_suites.sort_by_key(|suite| !format!("{:?}", suite.suite()).contains("AES_128"));
     provider
@@ -196,7 +196,7 @@ fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, C
     if let Some(key) = value("ssl.keystore.key") {
         let chain = value("ssl.keystore.certificate.chain")
             .ok_or("ssl.keystore.certificate.chain is missing beside ssl.keystore.key")?;
-        let source = Source::Text(Secret::new(format!("{key}\n{chain}")));
+        let source = Source::Inline(Secret::new(format!("{key}\n{chain}")));
         return Ok(Some(Store {
             config: "ssl.keystore.key",
             source,
@@ -209,17 +209,17 @@ fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, C
     Ok(Some(Store {
         config: "ssl.keystore.location",
         source: Source::File(path.into()),
-        kind: kind_of(value, "ssl.keystore.type")?,
+        kind: parse_store_kind(value, "ssl.keystore.type")?,
         password: value("ssl.keystore.password").map(Secret::new),
         key_password,
     }))
 }
 
-fn trust_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, ConfigError> {
+fn parse_truststore(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, ConfigError> {
     let (config, source, kind) = if let Some(text) = value("ssl.truststore.certificates") {
-        ("ssl.truststore.certificates", Source::Text(Secret::new(text)), StoreKind::Pem)
+        ("ssl.truststore.certificates", Source::Inline(Secret::new(text)), StoreKind::Pem)
     } else if let Some(path) = value("ssl.truststore.location") {
-        ("ssl.truststore.location", Source::File(path.into()), kind_of(value, "ssl.truststore.type")?)
+        ("ssl.truststore.location", Source::File(path.into()), parse_store_kind(value, "ssl.truststore.type")?)
     } else {
         return Ok(None);
     };
@@ -227,9 +227,9 @@ fn trust_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>,
     Ok(Some(Store { config, source, kind, password, key_password: None }))
 }
 
-fn kind_of(value: &dyn Fn(&str) -> Option<String>, config: &str) -> Result<StoreKind, ConfigError> {
+fn parse_store_kind(value: &dyn Fn(&str) -> Option<String>, config: &str) -> Result<StoreKind, ConfigError> {
     let kind = value(config).unwrap_or_else(|| "JKS".to_owned());
-    StoreKind::parse(&kind).map_err(|why| format!("{config}: {why}").into())
+    StoreKind::parse(&kind).map_err(|reason| format!("{config}: {reason}").into())
 }
 
 fn versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, ConfigError> {
@@ -249,36 +249,40 @@ fn versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, 
 #[derive(Debug)]
 pub(super) struct Server {
     /// The config without P-384.
-    quick: Arc<ServerConfig>,
+    fast_curves: Arc<ServerConfig>,
     /// The config with only P-384.
-    slow: Arc<ServerConfig>,
+    p384_only: Arc<ServerConfig>,
 }
 
 impl Server {
     /// Returns the config for a client that supports `curves`, which is `None` if the client lists none.
     pub(super) fn for_client(&self, curves: Option<&[NamedGroup]>) -> Arc<ServerConfig> {
-        let is_slow = |curves: &[NamedGroup]| !QUICK.iter().any(|quick| curves.contains(&quick.name()));
-        Arc::clone(if curves.is_some_and(is_slow) { &self.slow } else { &self.quick })
+        let is_slow = |curves: &[NamedGroup]| !FAST_CURVES.iter().any(|quick| curves.contains(&quick.name()));
+        Arc::clone(if curves.is_some_and(is_slow) { &self.p384_only } else { &self.fast_curves })
     }
 }
 
 /// Loads the files and builds both server configs.
 pub(super) fn server(settings: &TlsSettings) -> Result<Server, ConfigError> {
-    Ok(Server { quick: Arc::new(with_curves(settings, QUICK)?), slow: Arc::new(with_curves(settings, &[SECP384R1])?) })
+    Ok(Server {
+        fast_curves: Arc::new(with_curves(settings, FAST_CURVES)?),
+        p384_only: Arc::new(with_curves(settings, &[SECP384R1])?),
+    })
 }
 
 fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup]) -> Result<ServerConfig, ConfigError> {
-    let provider = Arc::new(CryptoProvider { kx_groups: curves.to_vec(), ..(*settings.provider()?).clone() });
+    let provider = Arc::new(CryptoProvider { kx_groups: curves.to_vec(), ..(*settings.crypto_provider()?).clone() });
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder.with_protocol_versions(&settings.versions).map_err(|error| error.to_string())?;
     let builder = match settings.client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
-        asked => {
-            let (roots, trusted) = settings.roots()?.ok_or(
+        client_auth => {
+            let (roots, trusted) = settings.load_trusted_roots()?.ok_or(
                 "ssl.client.auth requires a truststore to verify client certificates: set ssl.truststore.location",
             )?;
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-            let verifier = if asked == ClientAuth::Requested { verifier.allow_unauthenticated() } else { verifier };
+            let verifier =
+                if client_auth == ClientAuth::Requested { verifier.allow_unauthenticated() } else { verifier };
             let inner = verifier.build().map_err(|error| error.to_string())?;
             builder.with_client_cert_verifier(Arc::new(ClientVerifier { inner, trusted }))
         }
@@ -287,37 +291,39 @@ fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup])
         "TLS requires a certificate and its private key: set ssl.keystore.location (`thalweg security init` generates \
          them)",
     )?;
-    let mut config = builder.with_single_cert(chain, key).map_err(|error| unusable(&error))?;
+    let mut config = builder.with_single_cert(chain, key).map_err(|error| unusable_key_message(&error))?;
     // Use the order of `ssl.cipher.suites`, as Java servers do.
     config.ignore_client_order = true;
-    config.enable_secret_extraction = settings.prefers_kernel;
+    config.enable_secret_extraction = settings.kernel_tls_enabled;
     Ok(config)
 }
 
 /// Builds a client's rustls config.
 pub(super) fn client(settings: &TlsSettings) -> Result<ClientConfig, ConfigError> {
-    let provider = settings.provider()?;
-    let (roots, trusted) = match settings.roots()? {
+    let provider = settings.crypto_provider()?;
+    let (roots, trusted) = match settings.load_trusted_roots()? {
         Some(named) => named,
         None => (system_roots()?, Vec::new()),
     };
     let verifier = ServerVerifier {
         roots,
         trusted,
-        checks_host: settings.checks_host,
+        verify_hostname: settings.verify_hostname,
         algorithms: provider.signature_verification_algorithms,
     };
     let builder = ClientConfig::builder_with_provider(provider);
     let builder = builder.with_protocol_versions(&settings.versions).map_err(|error| error.to_string())?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     match settings.key()? {
-        Some((chain, key)) => Ok(builder.with_client_auth_cert(chain, key).map_err(|error| unusable(&error))?),
+        Some((chain, key)) => {
+            Ok(builder.with_client_auth_cert(chain, key).map_err(|error| unusable_key_message(&error))?)
+        }
         None => Ok(builder.with_no_client_auth()),
     }
 }
 
 /// Formats the error for an unusable key and certificate.
-fn unusable(error: &rustls::Error) -> String {
+fn unusable_key_message(error: &rustls::Error) -> String {
     // Many Kafka guides generate such certificates.
     if format!("{error:?}").contains("UnsupportedCertVersion") {
         return "ssl.keystore.location: X.509 version 1 certificates (created by `openssl x509 -req` without -extfile) \
@@ -327,12 +333,12 @@ fn unusable(error: &rustls::Error) -> String {
 }
 
 fn system_roots() -> Result<RootCertStore, ConfigError> {
-    let path = SYSTEM_ROOTS.iter().map(Path::new).find(|path| path.exists());
+    let path = SYSTEM_CA_PATHS.iter().map(Path::new).find(|path| path.exists());
     let path =
         path.ok_or("no system CA certificates found: set ssl.truststore.location to the certificates you trust")?;
     let bytes = std::fs::read(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
     let store = KeyStore::read(&bytes, StoreKind::Pem, None, None);
-    let store = store.map_err(|why| format!("{} cannot be read: {why}", path.display()))?;
+    let store = store.map_err(|reason| format!("{} cannot be read: {reason}", path.display()))?;
     let mut roots = RootCertStore::empty();
     // System bundles are large and may include a certificate that cannot be parsed.
     let _counts = roots.add_parsable_certificates(store.certificates.into_iter().map(CertificateDer::from));

@@ -18,7 +18,7 @@ pub(super) struct ServerVerifier {
     pub(super) roots: RootCertStore,
     pub(super) trusted: Vec<CertificateDer<'static>>,
     /// Whether the certificate must match the host name.
-    pub(super) checks_host: bool,
+    pub(super) verify_hostname: bool,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -36,7 +36,7 @@ impl ServerCertVerifier for ServerVerifier {
             let algorithms = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
         }
-        if self.checks_host {
+        if self.verify_hostname {
             verify_server_name(&parsed, server_name)?;
         }
         Ok(ServerCertVerified::assertion())

@@ -7,7 +7,7 @@ fn keys_values_headers_and_nulls_round_trip() {
     let headers = [Header { key: "a", value: Some(b"1") }, Header { key: "a", value: None }];
     for &codec in Codec::ALL {
         let options =
-            BatchOptions { base_offset: Offset(10), compression: Compression::of(codec), ..BatchOptions::default() };
+            BatchOptions { base_offset: Offset(10), compression: Compression::new(codec), ..BatchOptions::default() };
         let mut builder = BatchBuilder::new(options);
         builder.append(&NewRecord { timestamp: Timestamp(100), key: Some(b"k"), value: None, headers: &headers });
         builder.append(&NewRecord { timestamp: Timestamp(90), key: None, value: Some(b""), headers: &[] });
@@ -17,7 +17,7 @@ fn keys_values_headers_and_nulls_round_trip() {
         assert!(rest.is_empty());
         assert_eq!((batch.header.max_timestamp, batch.header.base_timestamp), (Timestamp(100), Timestamp(100)));
         let mut times = Vec::new();
-        let visited = batch.for_each_time(&mut Scratch::default(), 1 << 20, |timestamp, offset| {
+        let visited = batch.for_each_timestamp(&mut Scratch::default(), 1 << 20, |timestamp, offset| {
             times.push((timestamp.0, offset.0));
             ControlFlow::Continue(())
         });

@@ -1,7 +1,7 @@
 //! Compares results with Kafka's assignors. `testdata/AssignorVectors.java` explains how the vectors were generated and
 //! their format.
 
-use super::{Member, World};
+use super::{Member, TestGroup};
 use crate::assignor::{AssignorKind, GroupAssignment, TopicPartitions};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
@@ -10,14 +10,14 @@ const VECTORS: &str = include_str!("../../../testdata/kafka-assignors.txt");
 
 /// One step of a scenario: the current group and the assignment that Kafka computed.
 struct Step<'a> {
-    at: String,
+    location: String,
     kind: AssignorKind,
     /// Whether Kafka's result depends on hash set order, so that only assignment sizes and retained counts can be
     /// compared.
-    is_loose: bool,
+    is_order_dependent: bool,
     topics: Vec<(Uuid, i32)>,
     members: Vec<(&'a str, Option<&'a str>, Member)>,
-    given: GroupAssignment,
+    expected: GroupAssignment,
 }
 
 fn topic(text: &str) -> Uuid {
@@ -32,7 +32,7 @@ fn partitions(text: &str) -> BTreeSet<i32> {
     ranges.flatten().collect()
 }
 
-fn steps() -> Vec<Vec<Step<'static>>> {
+fn parse_scenarios() -> Vec<Vec<Step<'static>>> {
     let mut scenarios: Vec<Vec<Step<'_>>> = Vec::new();
     let mut lines = VECTORS.lines();
     while let Some(line) = lines.next() {
@@ -40,18 +40,19 @@ fn steps() -> Vec<Vec<Step<'static>>> {
         match words[..] {
             ["scenario", _] => scenarios.push(Vec::new()),
             ["step", name, ref loose @ ..] => {
-                let at = format!("scenario {}, step {}", scenarios.len() - 1, scenarios.last().map_or(0, Vec::len));
+                let location =
+                    format!("scenario {}, step {}", scenarios.len() - 1, scenarios.last().map_or(0, Vec::len));
                 let topics = lines.next().expect("topics follow").split(' ').map(|word| {
                     let (id, count) = word.split_once(':').expect("a topic and its partitions");
                     (topic(id), count.parse().expect("a number"))
                 });
                 scenarios.last_mut().expect("a scenario came first").push(Step {
-                    at,
+                    location,
                     kind: AssignorKind::from_name(name).expect("an assignor of ours"),
-                    is_loose: !loose.is_empty(),
+                    is_order_dependent: !loose.is_empty(),
                     topics: topics.collect(),
                     members: Vec::new(),
-                    given: GroupAssignment::new(),
+                    expected: GroupAssignment::new(),
                 });
             }
             _ => member(scenarios.last_mut().and_then(|steps| steps.last_mut()).expect("a step came first"), &words),
@@ -62,30 +63,30 @@ fn steps() -> Vec<Vec<Step<'static>>> {
 
 /// `id[<replaced] instance|- topic,.. = [topic:partitions ..]`
 fn member(step: &mut Step<'static>, words: &[&'static str]) {
-    let &[id, instance, topics, "=", ref given @ ..] = words else { panic!("{}: {words:?}", step.at) };
+    let &[id, instance, topics, "=", ref expected @ ..] = words else { panic!("{}: {words:?}", step.location) };
     let (id, replaced) = id.split_once('<').map_or((id, None), |(id, old)| (id, Some(old)));
-    let place = |text: &str| step.topics[text.parse::<usize>().expect("a place")].0;
-    let given = given.iter().map(|word| {
+    let topic_id = |text: &str| step.topics[text.parse::<usize>().expect("a place")].0;
+    let expected = expected.iter().map(|word| {
         let (at, list) = word.split_once(':').expect("a topic and partitions");
-        (place(at), partitions(list))
+        (topic_id(at), partitions(list))
     });
-    step.given.insert(id.to_owned(), given.collect());
+    step.expected.insert(id.to_owned(), expected.collect());
     let member = Member {
         instance: (instance != "-").then(|| instance.to_owned()),
-        topics: topics.split(',').filter(|text| !text.is_empty()).map(place).collect(),
+        topics: topics.split(',').filter(|text| !text.is_empty()).map(topic_id).collect(),
         assigned: TopicPartitions::new(),
     };
     step.members.push((id, replaced, member));
 }
 
 /// Returns each member's number of partitions and how many of them it had before.
-fn sizes(world: &World, assignment: &GroupAssignment) -> BTreeMap<String, (usize, usize)> {
+fn assignment_sizes(world: &TestGroup, assignment: &GroupAssignment) -> BTreeMap<String, (usize, usize)> {
     let one = |(id, member): (&String, &Member)| {
         let none = TopicPartitions::new();
         let now = assignment.get(id).unwrap_or(&none);
-        let kept =
+        let retained =
             now.iter().map(|(topic, now)| member.assigned.get(topic).map_or(0, |old| old.intersection(now).count()));
-        (id.clone(), (now.values().map(BTreeSet::len).sum(), kept.sum()))
+        (id.clone(), (now.values().map(BTreeSet::len).sum(), retained.sum()))
     };
     world.members.iter().map(one).collect()
 }
@@ -98,24 +99,30 @@ fn without_empty(assignment: &GroupAssignment) -> BTreeMap<&str, &TopicPartition
 #[test]
 fn assignments_match_kafka_assignors() {
     let (mut exact, mut loose) = (0, 0);
-    for steps in steps() {
+    for steps in parse_scenarios() {
         let mut before = GroupAssignment::new();
         for step in steps {
-            let mut world = World { counts: step.topics.iter().copied().collect(), ..World::default() };
+            let mut world =
+                TestGroup { partition_counts: step.topics.iter().copied().collect(), ..TestGroup::default() };
             for (id, replaced, member) in step.members {
                 let assigned = before.get(replaced.unwrap_or(id)).cloned().unwrap_or_default();
                 world.members.insert(id.to_owned(), Member { assigned, ..member });
             }
             let ours = world.assign(step.kind);
-            world.check_complete(&ours, &step.at);
-            if step.is_loose {
-                assert_eq!(sizes(&world, &ours), sizes(&world, &step.given), "{}", step.at);
+            world.check_complete(&ours, &step.location);
+            if step.is_order_dependent {
+                assert_eq!(
+                    assignment_sizes(&world, &ours),
+                    assignment_sizes(&world, &step.expected),
+                    "{}",
+                    step.location
+                );
                 loose += 1;
             } else {
-                assert_eq!(without_empty(&ours), without_empty(&step.given), "{}: {world:?}", step.at);
+                assert_eq!(without_empty(&ours), without_empty(&step.expected), "{}: {world:?}", step.location);
                 exact += 1;
             }
-            before = step.given;
+            before = step.expected;
         }
     }
     assert!(exact > 1_000 && loose > 50, "{exact} exact, {loose} loose: the file holds fewer steps than it should");

@@ -1,10 +1,10 @@
 //! Classic-side conversion for online migration (KIP-848). A consumer group is downgraded to a classic group when its
 //! last consumer-protocol member leaves, and a classic group is dissolved when it is upgraded.
 
+use super::errors::{join_error, sync_error};
 use super::rebalance::prepare_rebalance;
-use super::refused::{join_error, sync_error};
-use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, State, Step};
-use crate::embedded;
+use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, State, StepContext};
+use crate::consumer_protocol;
 use crate::groups::consumer::{self, ConsumerGroup};
 use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
@@ -16,28 +16,28 @@ use types::{ErrorCode, Uuid};
 
 /// An error converting a member's embedded protocol data.
 #[derive(Debug)]
-pub(crate) enum Malformed {
+pub(crate) enum ConversionError {
     Read(DecodeError),
     Write(EncodeError),
 }
 
-impl From<DecodeError> for Malformed {
+impl From<DecodeError> for ConversionError {
     fn from(error: DecodeError) -> Self {
         Self::Read(error)
     }
 }
 
-impl From<EncodeError> for Malformed {
+impl From<EncodeError> for ConversionError {
     fn from(error: EncodeError) -> Self {
         Self::Write(error)
     }
 }
 
-impl std::fmt::Display for Malformed {
+impl std::fmt::Display for ConversionError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Malformed::Read(error) => error.fmt(f),
-            Malformed::Write(error) => error.fmt(f),
+            ConversionError::Read(error) => error.fmt(f),
+            ConversionError::Write(error) => error.fmt(f),
         }
     }
 }
@@ -54,19 +54,19 @@ impl ClassicGroup {
     /// # Errors
     ///
     /// Fails if a subscription has no valid version.
-    pub(crate) fn of_consumers(
+    pub(crate) fn from_consumer_group(
         consumers: &ConsumerGroup,
         leaving: &BTreeSet<String>,
         image: &MetadataImage,
         now: Now,
-    ) -> Result<Self, Malformed> {
+    ) -> Result<Self, ConversionError> {
         let mut group = Self {
             state: State::Stable,
             previous: State::Empty,
             state_timestamp: now.wall.0,
             generation: consumers.epoch(),
             protocol_type: Some(CONSUMER_PROTOCOL_TYPE.to_owned()),
-            ..Self::simple()
+            ..Self::new_simple()
         };
         for (id, member) in consumers.members().iter().filter(|(id, _)| !leaving.contains(*id)) {
             let Some(classic) = &member.classic else { continue };
@@ -84,26 +84,26 @@ impl ClassicGroup {
                 is_new: false,
                 deadline: None,
             };
-            group.insert(id.clone(), member);
+            group.insert_member(id.clone(), member);
         }
         group.protocol = group.select_protocol();
-        group.subscribed = group.compute_subscribed();
+        group.subscribed = group.compute_subscribed_topics();
         let protocol = group.protocol.clone().unwrap_or_default();
         for (id, member) in &mut group.members {
-            let version = embedded::version(member.metadata(&protocol))?;
+            let version = consumer_protocol::version(member.metadata(&protocol))?;
             let mut has: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
-            let places = consumers.members().get(id).map(consumer::Member::all_partitions).unwrap_or_default();
-            places.into_iter().for_each(|(topic, partition)| has.entry(topic).or_default().push(partition));
+            let partitions = consumers.members().get(id).map(consumer::Member::all_partitions).unwrap_or_default();
+            partitions.into_iter().for_each(|(topic, partition)| has.entry(topic).or_default().push(partition));
             member.assignment = assignment_bytes(has.into_iter(), image, version)?;
         }
         Ok(group)
     }
 
     /// Starts the members' session timers, and a rebalance if `rebalance` gives a reason.
-    pub(crate) fn begin(&mut self, step: &mut Step<'_>, rebalance: Option<String>) {
+    pub(crate) fn start(&mut self, step: &mut StepContext<'_>, rebalance: Option<String>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in &ids {
-            self.keep_alive(step, id);
+            self.renew_session(step, id);
         }
         if let Some(reason) = rebalance {
             prepare_rebalance(self, step, reason);
@@ -139,5 +139,5 @@ pub(crate) fn assignment_bytes(
     });
     let assignment =
         ConsumerProtocolAssignment { assigned_partitions: topics.collect(), ..ConsumerProtocolAssignment::default() };
-    embedded::assignment_bytes(&assignment, version)
+    consumer_protocol::assignment_bytes(&assignment, version)
 }

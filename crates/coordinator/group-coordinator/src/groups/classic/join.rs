@@ -1,9 +1,9 @@
 //! Handles JoinGroup for classic groups.
 
+use super::errors::{join_error, sync_error};
 use super::member::{Member, protocols};
 use super::rebalance::{complete_join, prepare_rebalance, prepare_rebalance_or_complete_join, try_complete_join};
-use super::refused::{join_error, sync_error};
-use super::{ClassicGroup, State, Step};
+use super::{ClassicGroup, State, StepContext};
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext, consumer};
 use coordinator_core::{Effects, PendingRequestId};
@@ -14,9 +14,9 @@ use std::fmt::Write;
 use types::{ErrorCode, SeededRng};
 
 /// First JoinGroup version in which a member without an ID is assigned one and must rejoin with it (KIP-394).
-pub(crate) const MEMBER_ID_REQUIRED_FROM: i16 = 4;
+pub(crate) const MEMBER_ID_REQUIRED_MIN_VERSION: i16 = 4;
 /// First JoinGroup version in which the leader can be told to skip the assignment (KIP-814).
-const SKIP_ASSIGNMENT_FROM: i16 = 9;
+const SKIP_ASSIGNMENT_MIN_VERSION: i16 = 9;
 /// Maximum length of a member ID in bytes, the string limit of messages and records.
 const MEMBER_ID_BYTES_MAX: usize = i16::MAX as usize;
 /// The length of a UUID as Java prints it.
@@ -37,11 +37,11 @@ pub(super) struct Join<'a> {
 }
 
 impl Join<'_> {
-    fn reply(&self, step: &mut Step<'_>, reply: Reply) {
-        step.effects.reply(self.cx.ticket, Ok(reply));
+    fn reply(&self, step: &mut StepContext<'_>, reply: Reply) {
+        step.effects.reply(self.cx.request_id, Ok(reply));
     }
 
-    fn refuse(&self, step: &mut Step<'_>, code: ErrorCode, member_id: &str) {
+    fn reject(&self, step: &mut StepContext<'_>, code: ErrorCode, member_id: &str) {
         self.reply(step, join_error(code, member_id));
     }
 }
@@ -56,7 +56,7 @@ pub(crate) fn join(
     let timeout_ms = request.session_timeout_ms;
     let settings = &groups.settings;
     if !(settings.classic_session_timeout_min_ms..=settings.classic_session_timeout_max_ms).contains(&timeout_ms) {
-        effects.reply(cx.ticket, Ok(join_error(ErrorCode::InvalidSessionTimeout, &request.member_id)));
+        effects.reply(cx.request_id, Ok(join_error(ErrorCode::InvalidSessionTimeout, &request.member_id)));
         return;
     }
     let id = groups.id(&request.group_id);
@@ -67,7 +67,7 @@ pub(crate) fn join(
         Some(Group::Consumer(group, _)) => Some(group.tombstones(&id)),
         Some(Group::Streams(group, _)) if group.is_empty() => Some(group.tombstones(&id)),
         Some(Group::Streams(..) | Group::Share(..)) => {
-            effects.reply(cx.ticket, Ok(join_error(ErrorCode::InconsistentGroupProtocol, "")));
+            effects.reply(cx.request_id, Ok(join_error(ErrorCode::InconsistentGroupProtocol, "")));
             return;
         }
         Some(Group::Classic(_)) | None => None,
@@ -75,7 +75,7 @@ pub(crate) fn join(
     // An empty consumer or streams group is replaced by a classic group. Its offsets are kept.
     if let Some(tombstones) = tombstones {
         if !request.member_id.is_empty() {
-            effects.reply(cx.ticket, Ok(join_error(ErrorCode::UnknownMemberId, &request.member_id)));
+            effects.reply(cx.request_id, Ok(join_error(ErrorCode::UnknownMemberId, &request.member_id)));
             return;
         }
         tombstones.into_iter().for_each(|record| effects.append_applied(record));
@@ -84,18 +84,18 @@ pub(crate) fn join(
     let is_new = !groups.groups.contains_key(&id);
     if is_new {
         if !request.member_id.is_empty() {
-            effects.reply(cx.ticket, Ok(join_error(ErrorCode::UnknownMemberId, &request.member_id)));
+            effects.reply(cx.request_id, Ok(join_error(ErrorCode::UnknownMemberId, &request.member_id)));
             return;
         }
         groups.groups.insert(GroupId::clone(&id), Group::Classic(ClassicGroup::new(cx.now)));
     }
-    let Some((group, mut step)) = groups.classic_step(&id, cx.now, effects) else {
-        effects.reply(cx.ticket, Ok(join_error(ErrorCode::InconsistentGroupProtocol, "")));
+    let Some((group, mut step)) = groups.classic_context(&id, cx.now, effects) else {
+        effects.reply(cx.request_id, Ok(join_error(ErrorCode::InconsistentGroupProtocol, "")));
         return;
     };
     if is_new {
         // Persist the group before any of its member IDs is returned to a client.
-        let record = group.first_record(&id);
+        let record = group.initial_record(&id);
         step.effects.append_applied(record);
     }
     let join = Join {
@@ -112,47 +112,47 @@ pub(crate) fn join(
     join_group(group, &mut step, join);
 }
 
-fn join_group(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>) {
-    if !accepts(group, step, join.member_id) {
-        let was_member = group.take_out(join.member_id).is_some();
-        join.refuse(step, ErrorCode::GroupMaxSizeReached, "");
+fn join_group(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'_>) {
+    if !has_capacity_for(group, step, join.member_id) {
+        let was_member = group.remove_member(join.member_id).is_some();
+        join.reject(step, ErrorCode::GroupMaxSizeReached, "");
         if was_member {
-            step.journal(format!("{} was rejected: the group is full", join.member_id));
+            step.history(format!("{} was rejected: the group is full", join.member_id));
         }
         return;
     }
-    if !group.supports(join.protocol_type, &join.protocols) {
-        return join.refuse(step, ErrorCode::InconsistentGroupProtocol, join.member_id);
+    if !group.supports_protocols(join.protocol_type, &join.protocols) {
+        return join.reject(step, ErrorCode::InconsistentGroupProtocol, join.member_id);
     }
-    if join.member_id.is_empty() { join_new(group, step, join) } else { join_known(group, step, join) }
+    if join.member_id.is_empty() { join_new(group, step, join) } else { join_existing_member(group, step, join) }
 }
 
 /// Returns whether the group has capacity for the member. During the join phase only members that have joined are
 /// counted, so if the limit was lowered, the last to join are rejected.
-fn accepts(group: &ClassicGroup, step: &Step<'_>, member_id: &str) -> bool {
-    let room = step.settings.classic_size_max;
+fn has_capacity_for(group: &ClassicGroup, step: &StepContext<'_>, member_id: &str) -> bool {
+    let max_size = step.settings.classic_size_max;
     let member = group.members.get(member_id);
     match group.state {
         State::Empty => true,
         State::PreparingRebalance => {
-            member.is_some_and(|member| member.awaiting_join.is_some()) || group.joined() < room
+            member.is_some_and(|member| member.awaiting_join.is_some()) || group.joined_count() < max_size
         }
-        State::CompletingRebalance | State::Stable => member.is_some() || group.members.len() < room,
+        State::CompletingRebalance | State::Stable => member.is_some() || group.members.len() < max_size,
     }
 }
 
-fn join_new(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>) {
+fn join_new(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'_>) {
     let member_id = new_member_id(step.rng, join.instance_id.unwrap_or(join.cx.client_id));
     match join.instance_id {
         Some(instance) => match group.static_members.get(instance).cloned() {
             Some(known) => replace_static_member(group, step, join, &known, &member_id),
             None => add_member(group, step, join, member_id),
         },
-        None if join.cx.version >= MEMBER_ID_REQUIRED_FROM => {
-            let until = step.after_ms(join.session_timeout_ms);
+        None if join.cx.version >= MEMBER_ID_REQUIRED_MIN_VERSION => {
+            let until = step.deadline_after_ms(join.session_timeout_ms);
             group.pending_joins.insert(member_id.clone(), until);
-            step.wake(until);
-            join.refuse(step, ErrorCode::MemberIdRequired, &member_id);
+            step.schedule_timer(until);
+            join.reject(step, ErrorCode::MemberIdRequired, &member_id);
         }
         None => add_member(group, step, join, member_id),
     }
@@ -172,21 +172,21 @@ fn new_member_id(rng: &mut SeededRng, prefix: &str) -> String {
     id
 }
 
-fn join_known(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>) {
+fn join_existing_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'_>) {
     let id = join.member_id;
     if group.pending_joins.contains_key(id) {
         if join.instance_id.is_some() {
             // Static members never get MEMBER_ID_REQUIRED, so this pending ID cannot be theirs.
-            return join.refuse(step, ErrorCode::UnknownMemberId, id);
+            return join.reject(step, ErrorCode::UnknownMemberId, id);
         }
         let id = id.to_owned();
         return add_member(group, step, join, id);
     }
-    if let Err(refusal) = group.check_member(id, join.instance_id) {
-        return join.refuse(step, refusal.code, id);
+    if let Err(error) = group.check_member(id, join.instance_id) {
+        return join.reject(step, error.code, id);
     }
     let has_same = group.members.get(id).is_some_and(|member| member.has_protocols(&join.protocols));
-    let why = match group.state {
+    let message = match group.state {
         State::PreparingRebalance => "is joining".to_owned(),
         State::CompletingRebalance if !has_same => "changed its supported protocols".to_owned(),
         State::Stable if group.is_leader(id) => "is the group leader and joined again".to_owned(),
@@ -200,15 +200,15 @@ fn join_known(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>) {
             };
             return join.reply(step, Reply::Join(group.join_response(id, members)));
         }
-        State::Empty => return join.refuse(step, ErrorCode::UnknownMemberId, id),
+        State::Empty => return join.reject(step, ErrorCode::UnknownMemberId, id),
     };
-    let reason = format!("{id} {why}; its reason: {}", join.reason);
+    let reason = format!("{id} {message}; its reason: {}", join.reason);
     update_member(group, step, &join, id);
     prepare_rebalance_or_complete_join(group, step, reason);
 }
 
-fn add_member(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>, id: String) {
-    let deadline = step.after_ms(NEW_MEMBER_JOIN_TIMEOUT_MS);
+fn add_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'_>, id: String) {
+    let deadline = step.deadline_after_ms(NEW_MEMBER_JOIN_TIMEOUT_MS);
     let member = Member {
         instance_id: join.instance_id.map(str::to_owned),
         client_id: join.cx.client_id.to_owned(),
@@ -217,12 +217,12 @@ fn add_member(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>, id:
         session_timeout_ms: join.session_timeout_ms,
         protocols: join.protocols,
         assignment: Vec::new(),
-        awaiting_join: Some(join.cx.ticket),
+        awaiting_join: Some(join.cx.request_id),
         awaiting_sync: None,
         is_new: true,
         deadline: Some(deadline),
     };
-    step.wake(deadline);
+    step.schedule_timer(deadline);
     if group.state == State::PreparingRebalance && group.previous == State::Empty {
         group.new_member_added = true;
     }
@@ -233,11 +233,11 @@ fn add_member(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>, id:
         Some(instance) => format!("{id} (instance {instance}) joins as a new member; its reason: {}", join.reason),
         None => format!("{id} joins as a new member; its reason: {}", join.reason),
     };
-    group.insert(id, member);
+    group.insert_member(id, member);
     prepare_rebalance_or_complete_join(group, step, reason);
 }
 
-fn update_member(group: &mut ClassicGroup, step: &mut Step<'_>, join: &Join<'_>, id: &str) {
+fn update_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: &Join<'_>, id: &str) {
     if let Some(member) = group.members.get_mut(id) {
         group.supported.remove(member);
         member.protocols.clone_from(&join.protocols);
@@ -245,28 +245,28 @@ fn update_member(group: &mut ClassicGroup, step: &mut Step<'_>, join: &Join<'_>,
         member.rebalance_timeout_ms = join.rebalance_timeout_ms;
         member.session_timeout_ms = join.session_timeout_ms;
         // A client that resends the request has abandoned the earlier one.
-        if let Some(older) = member.awaiting_join.replace(join.cx.ticket) {
+        if let Some(older) = member.awaiting_join.replace(join.cx.request_id) {
             step.effects.reply(older, Ok(join_error(ErrorCode::RebalanceInProgress, id)));
         }
     }
 }
 
 /// Handles a static member that rejoins without a member ID: assigns a new ID and fences the previous one.
-fn replace_static_member(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>, old: &str, new: &str) {
+fn replace_static_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, join: Join<'_>, old: &str, new: &str) {
     let was_leader = group.leader.clone().unwrap_or_default();
-    group.rename(step, old, new);
-    let until = step.after_ms(join.session_timeout_ms);
+    group.replace_member_id(step, old, new);
+    let until = step.deadline_after_ms(join.session_timeout_ms);
     if let Some(member) = group.members.get_mut(new) {
         member.deadline = Some(until);
     }
-    step.wake(until);
+    step.schedule_timer(until);
     update_member(group, step, &join, new);
     let instance = join.instance_id.unwrap_or_default();
     match group.state {
-        State::Stable if group.select_protocol() == group.protocol && group.fits_record(&step.id) => {
-            let what = format!("static member {instance} came back as {new}; {old} is fenced, nothing else changes");
-            step.journal.note(&step.id, step.now, what, group.generation, group.members.len());
-            answer_replaced(group, step, &join, new, &was_leader);
+        State::Stable if group.select_protocol() == group.protocol && group.fits_in_record(&step.id) => {
+            let event = format!("static member {instance} came back as {new}; {old} is fenced, nothing else changes");
+            step.history.record_standalone_event(&step.id, step.now, event, group.generation, group.members.len());
+            respond_to_replaced(group, step, &join, new, &was_leader);
         }
         State::Stable => {
             let reason = format!(
@@ -285,11 +285,17 @@ fn replace_static_member(group: &mut ClassicGroup, step: &mut Step<'_>, join: Jo
 }
 
 /// Responds to a replaced static member without a rebalance. Only the new member ID is persisted.
-fn answer_replaced(group: &mut ClassicGroup, step: &mut Step<'_>, join: &Join<'_>, id: &str, was_leader: &str) {
+fn respond_to_replaced(
+    group: &mut ClassicGroup,
+    step: &mut StepContext<'_>,
+    join: &Join<'_>,
+    id: &str,
+    was_leader: &str,
+) {
     let record = group.record(&step.id);
     step.effects.append_applied(record);
     let mut response = group.join_response(id, Vec::new());
-    if join.cx.version >= SKIP_ASSIGNMENT_FROM {
+    if join.cx.version >= SKIP_ASSIGNMENT_MIN_VERSION {
         let leads = group.is_leader(id);
         response.skip_assignment = leads;
         if leads {
@@ -335,7 +341,7 @@ impl ClassicGroup {
     }
 
     /// Assigns a new ID to a static member and fences the pending requests of the old ID.
-    fn rename(&mut self, step: &mut Step<'_>, old: &str, new: &str) {
+    fn replace_member_id(&mut self, step: &mut StepContext<'_>, old: &str, new: &str) {
         let Some(mut member) = self.members.remove(old) else { return };
         if let Some(ticket) = member.awaiting_join.take() {
             step.effects.reply(ticket, Ok(join_error(ErrorCode::FencedInstanceId, old)));
@@ -350,12 +356,12 @@ impl ClassicGroup {
             self.leader = Some(new.to_owned());
         }
         self.pending_syncs.remove(old);
-        step.journal.renamed(&step.id, old, new);
+        step.history.rename_member(&step.id, old, new);
         member.is_new = false;
         self.members.insert(new.to_owned(), member);
     }
 
-    pub(super) fn answer_join(&mut self, step: &mut Step<'_>, id: &str, reply: Reply) -> bool {
+    pub(super) fn respond_to_join(&mut self, step: &mut StepContext<'_>, id: &str, reply: Reply) -> bool {
         let ticket = self.members.get_mut(id).and_then(|member| member.awaiting_join.take());
         ticket.is_some_and(|ticket: PendingRequestId| {
             step.effects.reply(ticket, Ok(reply));
@@ -365,6 +371,6 @@ impl ClassicGroup {
 }
 
 /// Completes the join phase when its timer expires.
-pub(super) fn end_wait(group: &mut ClassicGroup, step: &mut Step<'_>) {
+pub(super) fn end_wait(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
     complete_join(group, step);
 }

@@ -1,7 +1,7 @@
 //! Handles LeaveGroup.
 
-use super::rebalance::{after_removal, remove_member};
-use super::{ClassicGroup, Step};
+use super::rebalance::{rebalance_after_removal, remove_member};
+use super::{ClassicGroup, StepContext};
 use crate::groups::{Group, Groups, Reply, RequestContext, consumer};
 use coordinator_core::Effects;
 use protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use types::ErrorCode;
 
 /// First LeaveGroup version that can remove several members (KIP-345). Earlier versions remove only the sender.
-const SEVERAL_FROM: i16 = 3;
+const BATCH_LEAVE_MIN_VERSION: i16 = 3;
 
 /// Handles a LeaveGroup request.
 pub(crate) fn leave(
@@ -21,32 +21,32 @@ pub(crate) fn leave(
 ) {
     let id = groups.id(&request.group_id);
     let single = [MemberIdentity { member_id: Cow::Borrowed(&*request.member_id), ..MemberIdentity::default() }];
-    let leaving: &[MemberIdentity<'_>] = if cx.version < SEVERAL_FROM { &single } else { &request.members };
+    let leaving: &[MemberIdentity<'_>] = if cx.version < BATCH_LEAVE_MIN_VERSION { &single } else { &request.members };
     if matches!(groups.groups.get(&id), Some(Group::Consumer(..))) {
         let codes = consumer::classic::leave(groups, &id, cx, leaving, effects);
-        let members = leaving.iter().zip(codes).map(|(member, code)| said(member, code)).collect();
-        return answer(cx, members, effects);
+        let members = leaving.iter().zip(codes).map(|(member, code)| member_response(member, code)).collect();
+        return respond(cx, members, effects);
     }
-    let members: Vec<MemberResponse<'static>> = match groups.classic_step(&id, cx.now, effects) {
+    let members: Vec<MemberResponse<'static>> = match groups.classic_context(&id, cx.now, effects) {
         Some((group, mut step)) if !group.is_empty() || !group.pending_joins.is_empty() => {
             leave_group(group, &mut step, leaving)
         }
-        _ => leaving.iter().map(|member| said(member, ErrorCode::UnknownMemberId)).collect(),
+        _ => leaving.iter().map(|member| member_response(member, ErrorCode::UnknownMemberId)).collect(),
     };
-    answer(cx, members, effects);
+    respond(cx, members, effects);
 }
 
-fn answer(cx: RequestContext<'_>, members: Vec<MemberResponse<'static>>, effects: &mut Effects<Groups>) {
+fn respond(cx: RequestContext<'_>, members: Vec<MemberResponse<'static>>, effects: &mut Effects<Groups>) {
     let mut response = LeaveGroupResponse::default();
-    if cx.version < SEVERAL_FROM {
+    if cx.version < BATCH_LEAVE_MIN_VERSION {
         response.error_code = members.first().map_or(0, |member| member.error_code);
     } else {
         response.members = members;
     }
-    effects.reply(cx.ticket, Ok(Reply::Leave(response)));
+    effects.reply(cx.request_id, Ok(Reply::Leave(response)));
 }
 
-fn said(member: &MemberIdentity<'_>, code: ErrorCode) -> MemberResponse<'static> {
+fn member_response(member: &MemberIdentity<'_>, code: ErrorCode) -> MemberResponse<'static> {
     MemberResponse {
         member_id: Cow::Owned(member.member_id.to_string()),
         group_instance_id: member.group_instance_id.as_deref().map(|id| Cow::Owned(id.to_owned())),
@@ -57,28 +57,28 @@ fn said(member: &MemberIdentity<'_>, code: ErrorCode) -> MemberResponse<'static>
 
 fn leave_group(
     group: &mut ClassicGroup,
-    step: &mut Step<'_>,
+    step: &mut StepContext<'_>,
     leaving: &[MemberIdentity<'_>],
 ) -> Vec<MemberResponse<'static>> {
     let mut responses = Vec::with_capacity(leaving.len());
-    let mut gone = Vec::new();
+    let mut removed = Vec::new();
     for member in leaving {
-        let code = leave_one(group, step, member, &mut gone);
-        responses.push(said(member, code));
+        let code = leave_member(group, step, member, &mut removed);
+        responses.push(member_response(member, code));
     }
-    if !gone.is_empty() {
-        after_removal(group, step, format!("left: {}", gone.join(", ")));
+    if !removed.is_empty() {
+        rebalance_after_removal(group, step, format!("left: {}", removed.join(", ")));
     }
     responses
 }
 
-fn leave_one(
+fn leave_member(
     group: &mut ClassicGroup,
-    step: &mut Step<'_>,
+    step: &mut StepContext<'_>,
     member: &MemberIdentity<'_>,
-    gone: &mut Vec<String>,
+    removed: &mut Vec<String>,
 ) -> ErrorCode {
-    let why = member.reason.as_deref().filter(|reason| !reason.is_empty()).unwrap_or("no reason given");
+    let message = member.reason.as_deref().filter(|reason| !reason.is_empty()).unwrap_or("no reason given");
     let instance = member.group_instance_id.as_deref();
     let id = if member.member_id.is_empty() {
         // An operator removes a static member by its instance id.
@@ -87,14 +87,14 @@ fn leave_one(
             None => return ErrorCode::UnknownMemberId,
         }
     } else if group.pending_joins.remove(&*member.member_id).is_some() {
-        gone.push(format!("{} ({why})", member.member_id));
+        removed.push(format!("{} ({message})", member.member_id));
         return ErrorCode::None;
-    } else if let Err(refusal) = group.check_member(&member.member_id, instance) {
-        return refusal.code;
+    } else if let Err(error) = group.check_member(&member.member_id, instance) {
+        return error.code;
     } else {
         member.member_id.to_string()
     };
     remove_member(group, step, &id);
-    gone.push(format!("{id} ({why})"));
+    removed.push(format!("{id} ({message})"));
     ErrorCode::None
 }

@@ -34,7 +34,7 @@ pub struct Member {
 }
 
 impl Member {
-    pub(super) fn loaded(member: &MemberMetadata<'_>, protocol: Option<&str>) -> Self {
+    pub(super) fn from_record(member: &MemberMetadata<'_>, protocol: Option<&str>) -> Self {
         Self {
             instance_id: member.group_instance_id.as_deref().map(str::to_owned),
             client_id: member.client_id.to_string(),
@@ -70,7 +70,7 @@ impl Member {
 
     /// Returns whether a pending request keeps the member alive without heartbeats. This does not apply to a new
     /// member, so that its first join can time out.
-    pub(super) fn is_heard(&self) -> bool {
+    pub(super) fn is_kept_alive(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 }
@@ -99,12 +99,12 @@ impl ProtocolSupportCounts {
         }
     }
 
-    pub(super) fn by(&self, protocol: &str) -> usize {
+    pub(super) fn supporter_count(&self, protocol: &str) -> usize {
         self.0.get(protocol).copied().unwrap_or(0)
     }
 }
 
 /// Copies the protocols out of a JoinGroup request.
-pub(crate) fn protocols(of: &[JoinGroupRequestProtocol<'_>]) -> Vec<(String, Vec<u8>)> {
-    of.iter().map(|protocol| (protocol.name.to_string(), protocol.metadata.to_vec())).collect()
+pub(crate) fn protocols(requested: &[JoinGroupRequestProtocol<'_>]) -> Vec<(String, Vec<u8>)> {
+    requested.iter().map(|protocol| (protocol.name.to_string(), protocol.metadata.to_vec())).collect()
 }

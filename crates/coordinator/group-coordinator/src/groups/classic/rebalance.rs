@@ -1,18 +1,18 @@
 //! The join phase of a classic rebalance, from the triggering change to the next generation.
 
-use super::refused::{join_error, sync_error};
-use super::{ClassicGroup, JoinWait, State, Step};
+use super::errors::{join_error, sync_error};
+use super::{ClassicGroup, JoinWait, State, StepContext};
 use crate::groups::Reply;
-use crate::journal::Owners;
+use crate::rebalance_history::Owners;
 use types::ErrorCode;
 
 /// Minimum interval in ms between checks for rejoined members. Members can specify a rebalance timeout of zero.
-const WAIT_AGAIN_MS_MIN: i32 = 1_000;
+const MIN_JOIN_RECHECK_MS: i32 = 1_000;
 
 /// Starts a rebalance, or tries to complete the join phase if one is in progress.
-pub(super) fn prepare_rebalance_or_complete_join(group: &mut ClassicGroup, step: &mut Step<'_>, reason: String) {
+pub(super) fn prepare_rebalance_or_complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>, reason: String) {
     if group.state == State::PreparingRebalance {
-        step.journal(reason);
+        step.history(reason);
         try_complete_join(group, step);
     } else {
         prepare_rebalance(group, step, reason);
@@ -20,8 +20,8 @@ pub(super) fn prepare_rebalance_or_complete_join(group: &mut ClassicGroup, step:
 }
 
 /// Starts a rebalance.
-pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut Step<'_>, reason: String) {
-    step.journal(reason);
+pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut StepContext<'_>, reason: String) {
+    step.history(reason);
     if group.state == State::CompletingRebalance {
         // Members waiting for this generation's assignment will not get one and must rejoin.
         let ids: Vec<String> = group.members.keys().cloned().collect();
@@ -29,9 +29,9 @@ pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut Step<'_>, r
             if let Some(member) = group.members.get_mut(&id) {
                 member.assignment.clear();
             }
-            if group.answer_sync(step, &id, sync_error(ErrorCode::RebalanceInProgress)) {
+            if group.respond_to_sync(step, &id, sync_error(ErrorCode::RebalanceInProgress)) {
                 // The session deadline may have passed while the request was pending.
-                group.keep_alive(step, &id);
+                group.renew_session(step, &id);
             }
         }
     }
@@ -44,7 +44,7 @@ pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut Step<'_>, r
         let remaining_ms = (group.rebalance_timeout_ms().saturating_sub(delay_ms)).max(0);
         wait_for_joins(group, step, delay_ms, JoinWait::Initial { delay_ms, remaining_ms });
         if delay_ms <= 0 {
-            try_complete_initial(group, step, delay_ms, remaining_ms);
+            try_complete_initial_delay(group, step, delay_ms, remaining_ms);
         }
     } else if group.has_all_joined() {
         complete_join(group, step);
@@ -54,14 +54,14 @@ pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut Step<'_>, r
     }
 }
 
-fn wait_for_joins(group: &mut ClassicGroup, step: &mut Step<'_>, ms: i32, wait: JoinWait) {
-    let at = step.after_ms(ms);
+fn wait_for_joins(group: &mut ClassicGroup, step: &mut StepContext<'_>, ms: i32, wait: JoinWait) {
+    let at = step.deadline_after_ms(ms);
     group.join_deadline = Some((at, wait));
-    step.wake(at);
+    step.schedule_timer(at);
 }
 
 /// Completes the join phase if all members have joined. A previously empty group waits for the initial delay instead.
-pub(super) fn try_complete_join(group: &mut ClassicGroup, step: &mut Step<'_>) {
+pub(super) fn try_complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
     if group.state == State::PreparingRebalance && group.previous != State::Empty && group.has_all_joined() {
         complete_join(group, step);
     }
@@ -69,7 +69,12 @@ pub(super) fn try_complete_join(group: &mut ClassicGroup, step: &mut Step<'_>) {
 
 /// Handles the end of the initial rebalance delay. If new members joined, the delay is extended, up to the rebalance
 /// timeout (KIP-134).
-pub(super) fn try_complete_initial(group: &mut ClassicGroup, step: &mut Step<'_>, delay_ms: i32, remaining_ms: i32) {
+pub(super) fn try_complete_initial_delay(
+    group: &mut ClassicGroup,
+    step: &mut StepContext<'_>,
+    delay_ms: i32,
+    remaining_ms: i32,
+) {
     if group.new_member_added && remaining_ms != 0 {
         group.new_member_added = false;
         let next_ms = step.settings.classic_initial_rebalance_delay_ms.min(remaining_ms);
@@ -82,7 +87,7 @@ pub(super) fn try_complete_initial(group: &mut ClassicGroup, step: &mut Step<'_>
 
 /// Completes the join phase: removes dynamic members that did not rejoin, starts the next generation and responds to
 /// all pending joins.
-pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut Step<'_>) {
+pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
     group.join_deadline = None;
     group.new_member_added = false;
     let late: Vec<String> = group
@@ -92,75 +97,75 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut Step<'_>) {
         .map(|(id, _)| id.clone())
         .collect();
     for id in late {
-        group.take_out(&id);
-        step.journal(format!("{id} was removed: it did not join in time"));
+        group.remove_member(&id);
+        step.history(format!("{id} was removed: it did not join in time"));
     }
     if !group.members.is_empty() && !elect_leader(group, step) {
         // Only static members that have not rejoined remain. Wait for them until their sessions expire.
-        let timeout_ms = group.rebalance_timeout_ms().max(WAIT_AGAIN_MS_MIN);
+        let timeout_ms = group.rebalance_timeout_ms().max(MIN_JOIN_RECHECK_MS);
         wait_for_joins(group, step, timeout_ms, JoinWait::Rebalance);
         return;
     }
     group.generation = group.generation.wrapping_add(1).max(0);
     group.pending_syncs.clear();
     group.protocol = group.select_protocol();
-    group.subscribed = group.compute_subscribed();
+    group.subscribed = group.compute_subscribed_topics();
     if group.members.is_empty() {
         group.transition(State::Empty, step.now);
         group.leader = None;
         let record = group.record(&step.id);
         step.effects.append_applied(record);
-        step.journal.assigned(&step.id, Owners::new());
-        step.journal.ended(&step.id, step.now, group.generation, 0);
+        step.history.assigned(&step.id, Owners::new());
+        step.history.ended(&step.id, step.now, group.generation, 0);
         return;
     }
     group.transition(State::CompletingRebalance, step.now);
-    answer_joins(group, step);
+    send_join_responses(group, step);
 }
 
 /// Ensures that the leader is a member that has rejoined. Returns false if there is none.
-fn elect_leader(group: &mut ClassicGroup, step: &mut Step<'_>) -> bool {
+fn elect_leader(group: &mut ClassicGroup, step: &mut StepContext<'_>) -> bool {
     let has_joined = |id: &str| group.members.get(id).is_some_and(|member| member.awaiting_join.is_some());
     if group.leader.as_deref().is_some_and(has_joined) {
         return true;
     }
     let joined = group.members.iter().find(|(_, member)| member.awaiting_join.is_some()).map(|(id, _)| id.clone());
     let Some(joined) = joined else { return false };
-    step.journal(format!("{joined} is the new leader: the previous leader did not join"));
+    step.history(format!("{joined} is the new leader: the previous leader did not join"));
     group.leader = Some(joined);
     true
 }
 
-fn answer_joins(group: &mut ClassicGroup, step: &mut Step<'_>) {
+fn send_join_responses(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in ids {
         let members = if group.is_leader(&id) { group.members_for_leader() } else { Vec::new() };
         let response = group.join_response(&id, members);
-        group.answer_join(step, &id, Reply::Join(response));
-        group.keep_alive(step, &id);
+        group.respond_to_join(step, &id, Reply::Join(response));
+        group.renew_session(step, &id);
         if let Some(member) = group.members.get_mut(&id) {
             member.is_new = false;
         }
         group.pending_syncs.insert(id);
     }
-    let until = step.after_ms(group.rebalance_timeout_ms());
+    let until = step.deadline_after_ms(group.rebalance_timeout_ms());
     group.sync_deadline = Some(until);
-    step.wake(until);
+    step.schedule_timer(until);
 }
 
 /// Removes a member that left or timed out, and fails its pending requests with UNKNOWN_MEMBER_ID.
-pub(super) fn remove_member(group: &mut ClassicGroup, step: &mut Step<'_>, id: &str) {
-    group.answer_join(step, id, join_error(ErrorCode::UnknownMemberId, ""));
-    group.answer_sync(step, id, sync_error(ErrorCode::UnknownMemberId));
-    group.take_out(id);
+pub(super) fn remove_member(group: &mut ClassicGroup, step: &mut StepContext<'_>, id: &str) {
+    group.respond_to_join(step, id, join_error(ErrorCode::UnknownMemberId, ""));
+    group.respond_to_sync(step, id, sync_error(ErrorCode::UnknownMemberId));
+    group.remove_member(id);
 }
 
 /// Starts a rebalance after members were removed, or tries to complete the current join phase.
-pub(super) fn after_removal(group: &mut ClassicGroup, step: &mut Step<'_>, reason: String) {
+pub(super) fn rebalance_after_removal(group: &mut ClassicGroup, step: &mut StepContext<'_>, reason: String) {
     match group.state {
         State::Stable | State::CompletingRebalance => prepare_rebalance(group, step, reason),
         State::PreparingRebalance => {
-            step.journal(reason);
+            step.history(reason);
             try_complete_join(group, step);
         }
         State::Empty => {}

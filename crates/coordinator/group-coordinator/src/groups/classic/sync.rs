@@ -1,11 +1,11 @@
 //! Handles SyncGroup and Heartbeat for classic groups.
 
+use super::errors::sync_error;
 use super::rebalance::prepare_rebalance;
-use super::refused::sync_error;
-use super::{ClassicGroup, State, Step};
+use super::{ClassicGroup, State, StepContext};
+use crate::error_from_code;
 use crate::groups::{Groups, Reply, RequestContext, consumer};
 use crate::record::RECORD_BYTES_MAX;
-use crate::refuse;
 use coordinator_core::Effects;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::heartbeat_response::HeartbeatResponse;
@@ -13,7 +13,7 @@ use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Handles a SyncGroup request. The response is sent immediately or when the leader's assignment arrives.
 pub(crate) fn sync(
@@ -22,56 +22,56 @@ pub(crate) fn sync(
     request: &SyncGroupRequest<'_>,
     effects: &mut Effects<Groups>,
 ) {
-    let Some((group, mut step)) = groups.classic_step(&request.group_id, cx.now, effects) else {
+    let Some((group, mut step)) = groups.classic_context(&request.group_id, cx.now, effects) else {
         return consumer::classic::sync(groups, cx, request, effects);
     };
-    if let Err(refusal) = check(group, request) {
-        step.effects.reply(cx.ticket, Ok(sync_error(refusal.code)));
+    if let Err(error) = check(group, request) {
+        step.effects.reply(cx.request_id, Ok(sync_error(error.code)));
         return;
     }
     let member_id = &*request.member_id;
     match group.state {
-        State::Empty => step.effects.reply(cx.ticket, Ok(sync_error(ErrorCode::UnknownMemberId))),
-        State::PreparingRebalance => step.effects.reply(cx.ticket, Ok(sync_error(ErrorCode::RebalanceInProgress))),
+        State::Empty => step.effects.reply(cx.request_id, Ok(sync_error(ErrorCode::UnknownMemberId))),
+        State::PreparingRebalance => step.effects.reply(cx.request_id, Ok(sync_error(ErrorCode::RebalanceInProgress))),
         State::CompletingRebalance => {
-            let older = group.members.get_mut(member_id).and_then(|member| member.awaiting_sync.replace(cx.ticket));
+            let older = group.members.get_mut(member_id).and_then(|member| member.awaiting_sync.replace(cx.request_id));
             if let Some(older) = older {
                 step.effects.reply(older, Ok(sync_error(ErrorCode::RebalanceInProgress)));
             }
-            group.synced(member_id);
+            group.mark_synced(member_id);
             if group.is_leader(member_id) {
-                take_assignment(group, &mut step, request);
+                apply_assignment(group, &mut step, request);
             }
         }
         State::Stable => {
-            group.synced(member_id);
-            group.keep_alive(&mut step, member_id);
+            group.mark_synced(member_id);
+            group.renew_session(&mut step, member_id);
             let reply = group.sync_response(member_id);
-            step.effects.reply(cx.ticket, Ok(reply));
+            step.effects.reply(cx.request_id, Ok(reply));
         }
     }
 }
 
-fn check(group: &ClassicGroup, request: &SyncGroupRequest<'_>) -> Result<(), Refusal> {
+fn check(group: &ClassicGroup, request: &SyncGroupRequest<'_>) -> Result<(), ApiError> {
     if group.is_empty() {
-        return Err(refuse(ErrorCode::UnknownMemberId));
+        return Err(error_from_code(ErrorCode::UnknownMemberId));
     }
     group.check_member(&request.member_id, request.group_instance_id.as_deref())?;
     if request.generation_id != group.generation {
-        return Err(refuse(ErrorCode::IllegalGeneration));
+        return Err(error_from_code(ErrorCode::IllegalGeneration));
     }
     let differs = |theirs: Option<&str>, ours: Option<&str>| matches!((theirs, ours), (Some(a), Some(b)) if a != b);
     if differs(request.protocol_type.as_deref(), group.protocol_type.as_deref())
         || differs(request.protocol_name.as_deref(), group.protocol.as_deref())
     {
-        return Err(refuse(ErrorCode::InconsistentGroupProtocol));
+        return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
     Ok(())
 }
 
 /// Persists the leader's assignment and distributes it to all members. The responses are sent when the record is
 /// committed.
-fn take_assignment(group: &mut ClassicGroup, step: &mut Step<'_>, request: &SyncGroupRequest<'_>) {
+fn apply_assignment(group: &mut ClassicGroup, step: &mut StepContext<'_>, request: &SyncGroupRequest<'_>) {
     let mut assigned: BTreeMap<&str, &[u8]> =
         request.assignments.iter().map(|one| (&*one.member_id, &*one.assignment)).collect();
     for (id, member) in &mut group.members {
@@ -79,33 +79,33 @@ fn take_assignment(group: &mut ClassicGroup, step: &mut Step<'_>, request: &Sync
     }
     let record = group.record(&step.id);
     if record.encoded_len() > RECORD_BYTES_MAX {
-        return refuse_assignment(group, step);
+        return reject_assignment(group, step);
     }
     step.effects.append_applied(record);
     group.transition(State::Stable, step.now);
-    step.activity.classic_rebalances += 1;
+    step.counters.classic_rebalances += 1;
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in &ids {
         let reply = group.sync_response(id);
-        if group.answer_sync(step, id, reply) {
-            group.keep_alive(step, id);
+        if group.respond_to_sync(step, id, reply) {
+            group.renew_session(step, id);
         }
     }
-    step.journal.assigned(&step.id, group.owners());
-    step.journal.ended(&step.id, step.now, group.generation, ids.len());
+    step.history.assigned(&step.id, group.owners());
+    step.history.ended(&step.id, step.now, group.generation, ids.len());
 }
 
 /// Rejects an assignment that is too large to persist. As in Kafka, waiting members get an error and the group
 /// rebalances.
-fn refuse_assignment(group: &mut ClassicGroup, step: &mut Step<'_>) {
+fn reject_assignment(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in ids {
-        if group.answer_sync(step, &id, sync_error(ErrorCode::UnknownServerError)) {
-            group.keep_alive(step, &id);
+        if group.respond_to_sync(step, &id, sync_error(ErrorCode::UnknownServerError)) {
+            group.renew_session(step, &id);
         }
     }
-    let why = "what the members said and the leader assigned is too much for a record";
-    prepare_rebalance(group, step, why.to_owned());
+    let reason = "what the members said and the leader assigned is too much for a record";
+    prepare_rebalance(group, step, reason.to_owned());
 }
 
 /// Handles a Heartbeat request.
@@ -115,27 +115,32 @@ pub(crate) fn heartbeat(
     request: &HeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
 ) {
-    let outcome = match groups.classic_step(&request.group_id, cx.now, effects) {
-        Some((group, mut step)) => beat(group, &mut step, request),
+    let outcome = match groups.classic_context(&request.group_id, cx.now, effects) {
+        Some((group, mut step)) => handle_heartbeat(group, &mut step, request),
         None => consumer::classic::heartbeat(groups, cx, request, effects),
     };
-    let error_code = outcome.map_or_else(|refusal| refusal.code.code(), |()| 0);
-    effects.reply(cx.ticket, Ok(Reply::Heartbeat(HeartbeatResponse { error_code, ..HeartbeatResponse::default() })));
+    let error_code = outcome.map_or_else(|error| error.code.code(), |()| 0);
+    effects
+        .reply(cx.request_id, Ok(Reply::Heartbeat(HeartbeatResponse { error_code, ..HeartbeatResponse::default() })));
 }
 
-fn beat(group: &mut ClassicGroup, step: &mut Step<'_>, request: &HeartbeatRequest<'_>) -> Result<(), Refusal> {
+fn handle_heartbeat(
+    group: &mut ClassicGroup,
+    step: &mut StepContext<'_>,
+    request: &HeartbeatRequest<'_>,
+) -> Result<(), ApiError> {
     group.check_member(&request.member_id, request.group_instance_id.as_deref())?;
     if request.generation_id != group.generation {
-        return Err(refuse(ErrorCode::IllegalGeneration));
+        return Err(error_from_code(ErrorCode::IllegalGeneration));
     }
     match group.state {
-        State::Empty => return Err(refuse(ErrorCode::UnknownMemberId)),
+        State::Empty => return Err(error_from_code(ErrorCode::UnknownMemberId)),
         // A member may heartbeat while it waits for the assignment.
         State::PreparingRebalance | State::CompletingRebalance | State::Stable => {
-            group.keep_alive(step, &request.member_id)
+            group.renew_session(step, &request.member_id)
         }
     }
-    if group.state == State::PreparingRebalance { Err(refuse(ErrorCode::RebalanceInProgress)) } else { Ok(()) }
+    if group.state == State::PreparingRebalance { Err(error_from_code(ErrorCode::RebalanceInProgress)) } else { Ok(()) }
 }
 
 impl ClassicGroup {
@@ -149,7 +154,7 @@ impl ClassicGroup {
         })
     }
 
-    pub(super) fn answer_sync(&mut self, step: &mut Step<'_>, id: &str, reply: Reply) -> bool {
+    pub(super) fn respond_to_sync(&mut self, step: &mut StepContext<'_>, id: &str, reply: Reply) -> bool {
         let ticket = self.members.get_mut(id).and_then(|member| member.awaiting_sync.take());
         ticket.is_some_and(|ticket| {
             step.effects.reply(ticket, Ok(reply));
@@ -158,7 +163,7 @@ impl ClassicGroup {
     }
 
     /// Records that the member has sent SyncGroup. Clears the sync deadline once all members have.
-    fn synced(&mut self, id: &str) {
+    fn mark_synced(&mut self, id: &str) {
         self.pending_syncs.remove(id);
         if self.pending_syncs.is_empty() {
             self.sync_deadline = None;
@@ -166,14 +171,14 @@ impl ClassicGroup {
     }
 
     /// Renews a member's session.
-    pub(super) fn keep_alive(&mut self, step: &mut Step<'_>, id: &str) {
+    pub(super) fn renew_session(&mut self, step: &mut StepContext<'_>, id: &str) {
         let Some(member) = self.members.get_mut(id) else { return };
-        let at = step.after_ms(member.session_timeout_ms);
+        let at = step.deadline_after_ms(member.session_timeout_ms);
         // An extended deadline needs no new timer: the group rechecks when the earlier one fires.
         let is_set = member.deadline.is_some_and(|known| known <= at);
         member.deadline = Some(at);
         if !is_set {
-            step.wake(at);
+            step.schedule_timer(at);
         }
     }
 }

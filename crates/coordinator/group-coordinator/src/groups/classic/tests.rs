@@ -1,16 +1,16 @@
 //! Tests of the classic protocol's state transitions and the responses that clients receive.
 
 use super::State;
-use crate::testing::{Joining, World, code, joining};
+use crate::testing::{Harness, TestJoin, code, join_request};
 use crate::{ClassicGroup, Group, Record, Settings};
 use coordinator_core::Now;
 use types::ErrorCode;
 
-fn at_once() -> Settings {
+fn no_delay_settings() -> Settings {
     Settings { classic_initial_rebalance_delay_ms: 0, ..Settings::default() }
 }
 
-fn group(world: &World) -> &ClassicGroup {
+fn group(world: &Harness) -> &ClassicGroup {
     match world.shard.machine().group("g") {
         Some(Group::Classic(group)) => group,
         other => panic!("no classic group: {other:?}"),
@@ -18,21 +18,21 @@ fn group(world: &World) -> &ClassicGroup {
 }
 
 /// Creates a stable group of `count` members, led by the first. Returns their IDs and the generation.
-fn stable(world: &mut World, count: usize) -> (Vec<String>, i32) {
-    let (leader, ticket) = world.join_new(&joining(""));
-    let mut generation = world.joined(ticket).generation_id;
+fn stable(world: &mut Harness, count: usize) -> (Vec<String>, i32) {
+    let (leader, ticket) = world.join_new(&join_request(""));
+    let mut generation = world.join_response(ticket).generation_id;
     let mut ids = vec![leader.clone()];
     let first = world.sync(&leader, generation, &[(&leader, b"all")]);
-    assert_eq!(world.synced(first).0, ErrorCode::None);
+    assert_eq!(world.sync_response(first).0, ErrorCode::None);
     for _ in 1..count {
-        let (id, joins) = world.join_new(&joining(""));
-        let rejoins: Vec<u64> = ids.iter().map(|id| world.join(&joining(id))).collect();
-        generation = world.joined(joins).generation_id;
-        rejoins.into_iter().for_each(|ticket| drop(world.joined(ticket)));
+        let (id, joins) = world.join_new(&join_request(""));
+        let rejoins: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();
+        generation = world.join_response(joins).generation_id;
+        rejoins.into_iter().for_each(|ticket| drop(world.join_response(ticket)));
         ids.push(id);
         let assignments: Vec<(&str, &[u8])> = ids.iter().map(|id| (id.as_str(), id.as_bytes())).collect();
         let syncs: Vec<u64> = ids.iter().rev().map(|id| world.sync(id, generation, &assignments)).collect();
-        syncs.into_iter().for_each(|ticket| assert_eq!(world.synced(ticket).0, ErrorCode::None));
+        syncs.into_iter().for_each(|ticket| assert_eq!(world.sync_response(ticket).0, ErrorCode::None));
     }
     assert_eq!(group(world).state(), State::Stable);
     (ids, generation)
@@ -40,10 +40,10 @@ fn stable(world: &mut World, count: usize) -> (Vec<String>, i32) {
 
 #[test]
 fn new_member_must_rejoin_with_assigned_id_kip_394() {
-    let mut world = World::new(at_once());
-    let (id, ticket) = world.join_new(&joining(""));
+    let mut world = Harness::new(no_delay_settings());
+    let (id, ticket) = world.join_new(&join_request(""));
     assert!(id.starts_with("client-") && id.len() == "client-".len() + 36, "{id}");
-    let joined = world.joined(ticket);
+    let joined = world.join_response(ticket);
     assert_eq!((joined.generation_id, &*joined.leader), (1, id.as_str()));
     assert_eq!(joined.members.len(), 1, "the leader is told of everybody");
     assert_eq!(joined.protocol_name.as_deref(), Some("range"));
@@ -52,58 +52,62 @@ fn new_member_must_rejoin_with_assigned_id_kip_394() {
 
 #[test]
 fn old_client_joins_without_member_id_round_trip() {
-    let mut world = World::new(at_once());
-    let ticket = world.join(&Joining { version: 3, ..joining("") });
-    assert_eq!(world.joined(ticket).error_code, 0);
+    let mut world = Harness::new(no_delay_settings());
+    let ticket = world.join(&TestJoin { version: 3, ..join_request("") });
+    assert_eq!(world.join_response(ticket).error_code, 0);
 }
 
 #[test]
 fn unused_pending_member_id_expires() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, _) = stable(&mut world, 1);
-    let first = world.join(&joining(""));
-    assert_eq!(code(world.joined(first).error_code), ErrorCode::MemberIdRequired);
+    let first = world.join(&join_request(""));
+    assert_eq!(code(world.join_response(first).error_code), ErrorCode::MemberIdRequired);
     // A rebalance waits for the pending member.
-    let rejoin = world.join(&joining(&ids[0]));
-    assert!(world.waits(rejoin));
-    world.pass(10_000);
-    assert_eq!(world.joined(rejoin).generation_id, 2);
+    let rejoin = world.join(&join_request(&ids[0]));
+    assert!(world.is_pending(rejoin));
+    world.advance_ms(10_000);
+    assert_eq!(world.join_response(rejoin).generation_id, 2);
 }
 
 #[test]
 fn new_members_extend_initial_rebalance_delay_kip_134() {
-    let mut world = World::new(Settings::default());
-    let (_, first) = world.join_new(&joining(""));
-    world.pass(2_999);
-    assert!(world.waits(first));
-    let (_, second) = world.join_new(&joining(""));
-    world.pass(2_999);
-    assert!(world.waits(first), "the second member drew it out by another delay");
-    world.pass(2);
-    assert_eq!((world.joined(first).generation_id, world.joined(second).generation_id), (1, 1));
+    let mut world = Harness::new(Settings::default());
+    let (_, first) = world.join_new(&join_request(""));
+    world.advance_ms(2_999);
+    assert!(world.is_pending(first));
+    let (_, second) = world.join_new(&join_request(""));
+    world.advance_ms(2_999);
+    assert!(world.is_pending(first), "the second member drew it out by another delay");
+    world.advance_ms(2);
+    assert_eq!((world.join_response(first).generation_id, world.join_response(second).generation_id), (1, 1));
 }
 
 #[test]
 fn initial_delay_is_capped_by_rebalance_timeout() {
-    let mut world = World::new(Settings::default());
-    let short = Joining { rebalance_ms: 7_000, ..joining("") };
+    let mut world = Harness::new(Settings::default());
+    let short = TestJoin { rebalance_ms: 7_000, ..join_request("") };
     let (_, first) = world.join_new(&short);
     for _ in 0..6 {
-        world.pass(1_000);
+        world.advance_ms(1_000);
         world.join_new(&short);
     }
-    assert!(world.waits(first));
-    world.pass(1_000);
-    assert_eq!(world.joined(first).generation_id, 1);
+    assert!(world.is_pending(first));
+    world.advance_ms(1_000);
+    assert_eq!(world.join_response(first).generation_id, 1);
 }
 
 #[test]
 fn followers_receive_the_leaders_assignment() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 3);
     assert_eq!(generation, 3);
     let again = world.sync(&ids[1], generation, &[]);
-    assert_eq!(world.synced(again), (ErrorCode::None, ids[1].clone().into_bytes()), "a stable group answers at once");
+    assert_eq!(
+        world.sync_response(again),
+        (ErrorCode::None, ids[1].clone().into_bytes()),
+        "a stable group answers at once"
+    );
     let record = world.log.last().cloned();
     let Some(Record::Classic(_, Some(value))) = record else { panic!("the assignment is in the log: {record:?}") };
     assert_eq!((value.generation, value.members.len()), (3, 3));
@@ -111,72 +115,72 @@ fn followers_receive_the_leaders_assignment() {
 
 #[test]
 fn member_omitted_by_leader_gets_empty_assignment() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, _) = stable(&mut world, 2);
-    let joins: Vec<u64> = ids.iter().map(|id| world.join(&joining(id))).collect();
-    let generation = joins.into_iter().map(|ticket| world.joined(ticket).generation_id).max().expect("two");
+    let joins: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();
+    let generation = joins.into_iter().map(|ticket| world.join_response(ticket).generation_id).max().expect("two");
     let follower = world.sync(&ids[1], generation, &[]);
-    assert!(world.waits(follower));
+    assert!(world.is_pending(follower));
     let leader = group(&world).members().keys().next().cloned();
     assert!(leader.is_some());
     let led = world.sync(&ids[0], generation, &[(&ids[0], b"x"), ("nobody", b"y")]);
-    assert_eq!(world.synced(led).1, b"x");
-    assert_eq!(world.synced(follower), (ErrorCode::None, Vec::new()));
+    assert_eq!(world.sync_response(led).1, b"x");
+    assert_eq!(world.sync_response(follower), (ErrorCode::None, Vec::new()));
 }
 
 #[test]
 fn session_timeout_removes_member_and_triggers_rebalance() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 2);
     assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::None);
     assert_eq!(world.heartbeat(&ids[0], None, generation - 1), ErrorCode::IllegalGeneration);
     assert_eq!(world.heartbeat("stranger", None, generation), ErrorCode::UnknownMemberId);
-    world.pass(6_000);
+    world.advance_ms(6_000);
     assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::None);
-    world.pass(6_000);
+    world.advance_ms(6_000);
     // The other member sent no heartbeat for 12 s; its session timeout is 10 s.
     assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::RebalanceInProgress);
     assert_eq!(world.heartbeat(&ids[1], None, generation), ErrorCode::UnknownMemberId);
-    let rejoin = world.join(&joining(&ids[0]));
-    assert_eq!(world.joined(rejoin).generation_id, generation + 1);
+    let rejoin = world.join(&join_request(&ids[0]));
+    assert_eq!(world.join_response(rejoin).generation_id, generation + 1);
 }
 
 #[test]
 fn pending_join_keeps_member_alive() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, _) = stable(&mut world, 2);
-    let waiting = world.join(&Joining { session_ms: 6_000, ..joining(&ids[0]) });
-    world.pass(9_000);
-    assert!(world.waits(waiting), "the other member's session of 10 s goes on");
-    world.pass(60_000);
-    let joined = world.joined(waiting);
+    let waiting = world.join(&TestJoin { session_ms: 6_000, ..join_request(&ids[0]) });
+    world.advance_ms(9_000);
+    assert!(world.is_pending(waiting), "the other member's session of 10 s goes on");
+    world.advance_ms(60_000);
+    let joined = world.join_response(waiting);
     assert_eq!((joined.error_code, joined.members.len()), (0, 1), "the one that did not join is out");
 }
 
 #[test]
 fn member_is_removed_after_rebalance_timeout() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 2);
-    let leader = world.join(&Joining { rebalance_ms: 5_000, ..joining(&ids[0]) });
+    let leader = world.join(&TestJoin { rebalance_ms: 5_000, ..join_request(&ids[0]) });
     for _ in 0..20 {
-        world.pass(3_000);
+        world.advance_ms(3_000);
         world.heartbeat(&ids[1], None, generation);
     }
-    assert_eq!(world.joined(leader).members.len(), 1);
+    assert_eq!(world.join_response(leader).members.len(), 1);
     assert_eq!(world.heartbeat(&ids[1], None, generation), ErrorCode::UnknownMemberId);
 }
 
 #[test]
 fn member_that_never_syncs_is_removed() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, _) = stable(&mut world, 2);
-    let short = |id: &str| Joining { rebalance_ms: 8_000, ..joining(id) };
+    let short = |id: &str| TestJoin { rebalance_ms: 8_000, ..join_request(id) };
     let joins: Vec<u64> = ids.iter().map(|id| world.join(&short(id))).collect();
-    let generation = joins.into_iter().map(|ticket| world.joined(ticket).generation_id).max().expect("two");
+    let generation = joins.into_iter().map(|ticket| world.join_response(ticket).generation_id).max().expect("two");
     let led = world.sync(&ids[0], generation, &[]);
-    assert_eq!(world.synced(led).0, ErrorCode::None);
+    assert_eq!(world.sync_response(led).0, ErrorCode::None);
     for _ in 0..4 {
-        world.pass(2_000);
+        world.advance_ms(2_000);
         world.heartbeat(&ids[0], None, generation);
         world.heartbeat(&ids[1], None, generation);
     }
@@ -186,10 +190,10 @@ fn member_that_never_syncs_is_removed() {
 
 #[test]
 fn stale_generation_is_rejected_in_sync_and_commit() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 2);
     let stale = world.sync(&ids[0], generation - 1, &[]);
-    assert_eq!(world.synced(stale).0, ErrorCode::IllegalGeneration);
+    assert_eq!(world.sync_response(stale).0, ErrorCode::IllegalGeneration);
     assert_eq!(world.commit_offset(&ids[0], generation - 1, 0, 5), ErrorCode::IllegalGeneration);
     assert_eq!(world.commit_offset("stranger", generation, 0, 5), ErrorCode::UnknownMemberId);
     assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::UnknownMemberId, "the group has members");
@@ -200,17 +204,17 @@ fn stale_generation_is_rejected_in_sync_and_commit() {
 
 #[test]
 fn fenced_instance_cannot_commit_offsets() {
-    let mut world = World::new(at_once());
-    let with_instance = |member: &str| Joining { instance: Some("i"), ..joining(member) };
+    let mut world = Harness::new(no_delay_settings());
+    let with_instance = |member: &str| TestJoin { instance: Some("i"), ..join_request(member) };
     let old = world.join(&with_instance(""));
-    let old = world.joined(old);
+    let old = world.join_response(old);
     let synced = world.sync(&old.member_id, old.generation_id, &[(&old.member_id, b"all")]);
-    drop(world.synced(synced));
+    drop(world.sync_response(synced));
     let new = world.join(&with_instance(""));
-    let new = world.joined(new);
+    let new = world.join_response(new);
     assert_ne!(new.member_id, old.member_id);
-    let commit = |world: &mut World, member: &str, generation: i32, offset: i64| {
-        world.commit_offset_of(9, member, Some("i"), generation, 0, offset)
+    let commit = |world: &mut Harness, member: &str, generation: i32, offset: i64| {
+        world.commit_offset_as(9, member, Some("i"), generation, 0, offset)
     };
     assert_eq!(commit(&mut world, &new.member_id, new.generation_id, 5), ErrorCode::None);
     assert_eq!(commit(&mut world, &old.member_id, old.generation_id, 3), ErrorCode::FencedInstanceId);
@@ -219,40 +223,40 @@ fn fenced_instance_cannot_commit_offsets() {
 
 #[test]
 fn leader_failure_during_sync_triggers_rebalance() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, _) = stable(&mut world, 2);
-    let joins: Vec<u64> = ids.iter().map(|id| world.join(&joining(id))).collect();
-    let generation = joins.into_iter().map(|ticket| world.joined(ticket).generation_id).max().expect("two");
+    let joins: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();
+    let generation = joins.into_iter().map(|ticket| world.join_response(ticket).generation_id).max().expect("two");
     assert_eq!(group(&world).state(), State::CompletingRebalance);
     let (leader, follower) = if group(&world).is_leader(&ids[0]) { (&ids[0], &ids[1]) } else { (&ids[1], &ids[0]) };
     let waiting = world.sync(follower, generation, &[]);
     // The leader's session timeout is 10 s.
     for _ in 0..3 {
-        assert!(world.waits(waiting));
-        world.pass(4_000);
+        assert!(world.is_pending(waiting));
+        world.advance_ms(4_000);
     }
-    assert_eq!(world.synced(waiting).0, ErrorCode::RebalanceInProgress);
+    assert_eq!(world.sync_response(waiting).0, ErrorCode::RebalanceInProgress);
     assert_eq!(world.heartbeat(leader, None, generation), ErrorCode::UnknownMemberId);
-    let again = world.join(&joining(follower));
-    assert_eq!(world.joined(again).generation_id, generation + 1);
+    let again = world.join(&join_request(follower));
+    assert_eq!(world.join_response(again).generation_id, generation + 1);
 }
 
 #[test]
 fn commit_is_allowed_in_join_phase_but_not_sync_phase() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 2);
-    let first = world.join(&joining(&ids[0]));
+    let first = world.join(&join_request(&ids[0]));
     assert_eq!(group(&world).state(), State::PreparingRebalance);
     assert_eq!(world.commit_offset(&ids[1], generation, 0, 5), ErrorCode::None, "before it gives its partitions up");
-    let second = world.join(&joining(&ids[1]));
-    let next = world.joined(first).generation_id;
-    drop(world.joined(second));
+    let second = world.join(&join_request(&ids[1]));
+    let next = world.join_response(first).generation_id;
+    drop(world.join_response(second));
     assert_eq!(world.commit_offset(&ids[1], next, 0, 6), ErrorCode::RebalanceInProgress);
 }
 
 #[test]
 fn leave_triggers_rebalance_and_last_leave_empties_group() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 2);
     assert_eq!(world.leave(&[(&ids[0], None), ("stranger", None)]), [ErrorCode::None, ErrorCode::UnknownMemberId]);
     assert_eq!(world.heartbeat(&ids[1], None, generation), ErrorCode::RebalanceInProgress);
@@ -264,22 +268,22 @@ fn leave_triggers_rebalance_and_last_leave_empties_group() {
 
 #[test]
 fn static_member_rejoins_without_rebalance_kip_345_kip_814() {
-    let mut world = World::new(at_once());
-    let fixed = Joining { instance: Some("i1"), ..joining("") };
+    let mut world = Harness::new(no_delay_settings());
+    let fixed = TestJoin { instance: Some("i1"), ..join_request("") };
     let first = world.join(&fixed);
-    let first = world.joined(first);
+    let first = world.join_response(first);
     let id = first.member_id.to_string();
     assert!(id.starts_with("i1-"), "{id}");
     let synced = world.sync(&id, 1, &[(&id, b"mine")]);
-    assert_eq!(world.synced(synced).1, b"mine");
+    assert_eq!(world.sync_response(synced).1, b"mine");
     let again = world.join(&fixed);
-    let again = world.joined(again);
+    let again = world.join_response(again);
     assert_eq!((again.error_code, again.generation_id, again.skip_assignment), (0, 1, true));
     assert_ne!(again.member_id, first.member_id);
     assert_eq!(again.leader, again.member_id);
     let new_id = again.member_id.to_string();
     let synced = world.sync(&new_id, 1, &[]);
-    assert_eq!(world.synced(synced), (ErrorCode::None, b"mine".to_vec()));
+    assert_eq!(world.sync_response(synced), (ErrorCode::None, b"mine".to_vec()));
     assert_eq!(world.heartbeat(&id, Some("i1"), 1), ErrorCode::FencedInstanceId);
     assert_eq!(world.heartbeat(&id, None, 1), ErrorCode::UnknownMemberId);
     assert_eq!(world.heartbeat(&new_id, Some("i1"), 1), ErrorCode::None);
@@ -289,14 +293,14 @@ fn static_member_rejoins_without_rebalance_kip_345_kip_814() {
 
 #[test]
 fn rejoining_static_leader_gets_old_leader_id_before_v9() {
-    let mut world = World::new(at_once());
-    let fixed = Joining { instance: Some("i1"), version: 8, ..joining("") };
+    let mut world = Harness::new(no_delay_settings());
+    let fixed = TestJoin { instance: Some("i1"), version: 8, ..join_request("") };
     let first = world.join(&fixed);
-    let id = world.joined(first).member_id.to_string();
+    let id = world.join_response(first).member_id.to_string();
     let synced = world.sync(&id, 1, &[(&id, b"mine")]);
-    drop(world.synced(synced));
+    drop(world.sync_response(synced));
     let again = world.join(&fixed);
-    let again = world.joined(again);
+    let again = world.join_response(again);
     assert_eq!((&*again.leader, again.skip_assignment, again.members.len()), (id.as_str(), false, 0));
 }
 
@@ -304,12 +308,12 @@ fn rejoining_static_leader_gets_old_leader_id_before_v9() {
 #[test]
 fn generated_member_id_fits_string_limit() {
     let long: &'static str = "\u{e9}".repeat(0x3fff).leak();
-    let mut world = World::new(at_once());
-    let ticket = world.join(&Joining { instance: Some(long), ..joining("") });
-    let joined = world.joined(ticket);
+    let mut world = Harness::new(no_delay_settings());
+    let ticket = world.join(&TestJoin { instance: Some(long), ..join_request("") });
+    let joined = world.join_response(ticket);
     assert!(joined.member_id.len() <= 0x7fff && joined.member_id.starts_with("\u{e9}"), "{}", joined.member_id.len());
     let ticket = world.sync(&joined.member_id, joined.generation_id, &[(&joined.member_id, b"all")]);
-    assert_eq!(world.synced(ticket).0, ErrorCode::None);
+    assert_eq!(world.sync_response(ticket).0, ErrorCode::None);
     world.reload();
     assert_eq!(group(&world).members().len(), 1);
 }
@@ -318,31 +322,31 @@ fn generated_member_id_fits_string_limit() {
 #[test]
 fn oversized_assignment_is_rejected() {
     let large: &'static [u8] = vec![0; 20 << 20].leak();
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 2);
-    let tickets: Vec<u64> = ids.iter().map(|id| world.join(&joining(id))).collect();
-    tickets.into_iter().for_each(|ticket| assert_eq!(world.joined(ticket).generation_id, generation + 1));
+    let tickets: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();
+    tickets.into_iter().for_each(|ticket| assert_eq!(world.join_response(ticket).generation_id, generation + 1));
     let waits = world.sync(&ids[1], generation + 1, &[]);
     let ticket = world.sync(&ids[0], generation + 1, &[(&ids[1], large)]);
-    assert_eq!(world.synced(ticket).0, ErrorCode::UnknownServerError);
-    assert_eq!(world.synced(waits).0, ErrorCode::UnknownServerError);
+    assert_eq!(world.sync_response(ticket).0, ErrorCode::UnknownServerError);
+    assert_eq!(world.sync_response(waits).0, ErrorCode::UnknownServerError);
     assert_eq!(group(&world).state(), State::PreparingRebalance);
     let largest = world.log.iter().map(Record::encoded_len).max().expect("some");
     assert!(largest < 1 << 20, "{largest}");
-    let tickets: Vec<u64> = ids.iter().map(|id| world.join(&joining(id))).collect();
-    tickets.into_iter().for_each(|ticket| assert_eq!(world.joined(ticket).generation_id, generation + 2));
+    let tickets: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();
+    tickets.into_iter().for_each(|ticket| assert_eq!(world.join_response(ticket).generation_id, generation + 2));
 }
 
 #[test]
 fn static_member_with_oversized_metadata_triggers_rebalance() {
     let large: &'static [u8] = vec![0; 20 << 20].leak();
-    let mut world = World::new(at_once());
-    let first = world.join(&Joining { instance: Some("i"), ..joining("") });
-    let first = world.joined(first);
+    let mut world = Harness::new(no_delay_settings());
+    let first = world.join(&TestJoin { instance: Some("i"), ..join_request("") });
+    let first = world.join_response(first);
     let ticket = world.sync(&first.member_id, first.generation_id, &[(&first.member_id, b"all")]);
-    assert_eq!(world.synced(ticket).0, ErrorCode::None);
-    let again = world.join(&Joining { instance: Some("i"), protocols: vec![("range", large)], ..joining("") });
-    assert_eq!(world.joined(again).generation_id, first.generation_id + 1);
+    assert_eq!(world.sync_response(ticket).0, ErrorCode::None);
+    let again = world.join(&TestJoin { instance: Some("i"), protocols: vec![("range", large)], ..join_request("") });
+    assert_eq!(world.join_response(again).generation_id, first.generation_id + 1);
     let largest = world.log.iter().map(Record::encoded_len).max().expect("some");
     assert!(largest < 1 << 20, "{largest}");
 }
@@ -351,39 +355,39 @@ fn static_member_with_oversized_metadata_triggers_rebalance() {
 /// waited for it forever.
 #[test]
 fn static_member_session_restarts_after_long_sync_wait() {
-    let mut world = World::new(at_once());
-    let leads = world.join(&Joining { instance: Some("a"), ..joining("") });
-    let leads = world.joined(leads).member_id.into_owned();
-    let follows = world.join(&Joining { instance: Some("b"), ..joining("") });
-    let again = world.join(&Joining { instance: Some("a"), ..joining(&leads) });
-    let generation = world.joined(again).generation_id;
-    let follows = world.joined(follows).member_id.into_owned();
+    let mut world = Harness::new(no_delay_settings());
+    let leads = world.join(&TestJoin { instance: Some("a"), ..join_request("") });
+    let leads = world.join_response(leads).member_id.into_owned();
+    let follows = world.join(&TestJoin { instance: Some("b"), ..join_request("") });
+    let again = world.join(&TestJoin { instance: Some("a"), ..join_request(&leads) });
+    let generation = world.join_response(again).generation_id;
+    let follows = world.join_response(follows).member_id.into_owned();
     let waits = world.sync(&follows, generation, &[]);
     for _ in 0..3 {
-        world.pass(5_000);
+        world.advance_ms(5_000);
         assert_eq!(world.heartbeat(&leads, Some("a"), generation), ErrorCode::None);
     }
     assert_eq!(world.leave(&[("", Some("a"))]), [ErrorCode::None]);
-    assert_eq!(world.synced(waits).0, ErrorCode::RebalanceInProgress);
-    world.pass(10_000);
+    assert_eq!(world.sync_response(waits).0, ErrorCode::RebalanceInProgress);
+    world.advance_ms(10_000);
     assert_eq!(group(&world).state(), State::Empty, "nobody is left");
 }
 
 /// Regression test: repeatedly waiting with a zero timeout kept the coordinator thread busy forever.
 #[test]
 fn zero_rebalance_timeout_waits_for_static_session_expiry() {
-    let mut world = World::new(at_once());
-    let joining = |instance| Joining { instance: Some(instance), rebalance_ms: 0, ..joining("") };
+    let mut world = Harness::new(no_delay_settings());
+    let joining = |instance| TestJoin { instance: Some(instance), rebalance_ms: 0, ..join_request("") };
     let leads = world.join(&joining("a"));
-    let leads = world.joined(leads).member_id.into_owned();
+    let leads = world.join_response(leads).member_id.into_owned();
     let ticket = world.sync(&leads, 1, &[(&leads, b"all")]);
-    assert_eq!(world.synced(ticket).0, ErrorCode::None);
+    assert_eq!(world.sync_response(ticket).0, ErrorCode::None);
     let other = world.join(&joining("b"));
     assert_eq!(world.leave(&[("", Some("b"))]), [ErrorCode::None]);
-    assert_eq!(code(world.joined(other).error_code), ErrorCode::UnknownMemberId);
-    world.pass(9_000);
+    assert_eq!(code(world.join_response(other).error_code), ErrorCode::UnknownMemberId);
+    world.advance_ms(9_000);
     assert_eq!(group(&world).members().len(), 1);
-    world.pass(1_000);
+    world.advance_ms(1_000);
     assert_eq!(group(&world).state(), State::Empty);
 }
 
@@ -391,70 +395,72 @@ fn zero_rebalance_timeout_waits_for_static_session_expiry() {
 /// had already expired.
 #[test]
 fn overdue_deadlines_are_processed_in_order() {
-    let mut world = World::new(at_once());
-    let silent = world.join(&Joining { instance: Some("a"), ..joining("") });
-    let silent = world.joined(silent).member_id.into_owned();
-    let ticket = world.sync(&silent, 1, &[(&silent, b"all")]);
-    assert_eq!(world.synced(ticket).0, ErrorCode::None);
-    let (id, ticket) = world.join_new(&joining(""));
+    let mut world = Harness::new(no_delay_settings());
+    let unresponsive = world.join(&TestJoin { instance: Some("a"), ..join_request("") });
+    let unresponsive = world.join_response(unresponsive).member_id.into_owned();
+    let ticket = world.sync(&unresponsive, 1, &[(&unresponsive, b"all")]);
+    assert_eq!(world.sync_response(ticket).0, ErrorCode::None);
+    let (id, ticket) = world.join_new(&join_request(""));
     let late = Now { mono: world.now.mono.plus_millis(70_000), wall: world.now.wall.plus_millis(70_000) };
     world.now = late;
     world.shard.tick(late);
     world.commit();
-    let joined = world.joined(ticket);
+    let joined = world.join_response(ticket);
     let members: Vec<&str> = joined.members.iter().map(|member| &*member.member_id).collect();
     assert_eq!((&*joined.leader, members), (id.as_str(), vec![id.as_str()]), "the silent one is out");
 }
 
 #[test]
 fn static_member_protocol_change_triggers_rebalance() {
-    let mut world = World::new(at_once());
-    let first = world.join(&Joining { instance: Some("i1"), ..joining("") });
-    let id = world.joined(first).member_id.to_string();
+    let mut world = Harness::new(no_delay_settings());
+    let first = world.join(&TestJoin { instance: Some("i1"), ..join_request("") });
+    let id = world.join_response(first).member_id.to_string();
     let synced = world.sync(&id, 1, &[]);
-    drop(world.synced(synced));
-    let other = Joining { instance: Some("i1"), protocols: vec![("range", b""), ("sticky", b"s")], ..joining("") };
+    drop(world.sync_response(synced));
+    let other =
+        TestJoin { instance: Some("i1"), protocols: vec![("range", b""), ("sticky", b"s")], ..join_request("") };
     let again = world.join(&other);
-    assert_eq!(world.joined(again).generation_id, 1, "range is still what everybody supports first");
-    let other = Joining { instance: Some("i1"), protocols: vec![("sticky", b"s"), ("range", b"")], ..joining("") };
+    assert_eq!(world.join_response(again).generation_id, 1, "range is still what everybody supports first");
+    let other =
+        TestJoin { instance: Some("i1"), protocols: vec![("sticky", b"s"), ("range", b"")], ..join_request("") };
     let again = world.join(&other);
-    let again = world.joined(again);
+    let again = world.join_response(again);
     assert_eq!((again.generation_id, again.protocol_name.as_deref()), (2, Some("sticky")));
 }
 
 #[test]
 fn static_member_can_be_removed_by_instance_id() {
-    let mut world = World::new(at_once());
-    let first = world.join(&Joining { instance: Some("i1"), ..joining("") });
-    drop(world.joined(first));
+    let mut world = Harness::new(no_delay_settings());
+    let first = world.join(&TestJoin { instance: Some("i1"), ..join_request("") });
+    drop(world.join_response(first));
     assert_eq!(world.leave(&[("", Some("i2")), ("", Some("i1"))]), [ErrorCode::UnknownMemberId, ErrorCode::None]);
     assert_eq!(group(&world).state(), State::Empty);
 }
 
 #[test]
 fn newer_join_replaces_pending_join() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, _) = stable(&mut world, 2);
-    let older = world.join(&joining(&ids[0]));
-    let newer = world.join(&joining(&ids[0]));
-    assert_eq!(code(world.joined(older).error_code), ErrorCode::RebalanceInProgress);
-    assert!(world.waits(newer));
+    let older = world.join(&join_request(&ids[0]));
+    let newer = world.join(&join_request(&ids[0]));
+    assert_eq!(code(world.join_response(older).error_code), ErrorCode::RebalanceInProgress);
+    assert!(world.is_pending(newer));
 }
 
 #[test]
 fn incompatible_joins_are_rejected() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, _) = stable(&mut world, 1);
-    let wrong_type = world.join(&Joining { protocol_type: "connect", ..joining("") });
-    assert_eq!(code(world.joined(wrong_type).error_code), ErrorCode::InconsistentGroupProtocol);
-    let wrong_name = world.join(&Joining { protocols: vec![("sticky", b"")], ..joining("") });
-    assert_eq!(code(world.joined(wrong_name).error_code), ErrorCode::InconsistentGroupProtocol);
-    let none = world.join(&Joining { group: "new", protocols: Vec::new(), ..joining("") });
-    assert_eq!(code(world.joined(none).error_code), ErrorCode::InconsistentGroupProtocol);
-    let short = world.join(&Joining { session_ms: 5_999, ..joining("") });
-    assert_eq!(code(world.joined(short).error_code), ErrorCode::InvalidSessionTimeout);
-    let stranger = world.join(&joining("stranger"));
-    assert_eq!(code(world.joined(stranger).error_code), ErrorCode::UnknownMemberId);
+    let wrong_type = world.join(&TestJoin { protocol_type: "connect", ..join_request("") });
+    assert_eq!(code(world.join_response(wrong_type).error_code), ErrorCode::InconsistentGroupProtocol);
+    let wrong_name = world.join(&TestJoin { protocols: vec![("sticky", b"")], ..join_request("") });
+    assert_eq!(code(world.join_response(wrong_name).error_code), ErrorCode::InconsistentGroupProtocol);
+    let none = world.join(&TestJoin { group: "new", protocols: Vec::new(), ..join_request("") });
+    assert_eq!(code(world.join_response(none).error_code), ErrorCode::InconsistentGroupProtocol);
+    let short = world.join(&TestJoin { session_ms: 5_999, ..join_request("") });
+    assert_eq!(code(world.join_response(short).error_code), ErrorCode::InvalidSessionTimeout);
+    let unknown_member = world.join(&join_request("stranger"));
+    assert_eq!(code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
     assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ids.iter().collect::<Vec<_>>());
 }
 
@@ -466,99 +472,102 @@ fn members_with_many_protocols_join_quickly() {
         let own = (0..60_000).map(|number| &*format!("{prefix}{number}").leak());
         own.chain(["range"]).map(|name| (name, &b"r"[..])).collect()
     };
-    let mut world = World::new(at_once());
-    let (leader, ticket) = world.join_new(&Joining { protocols: names('a'), ..joining("") });
-    let generation = world.joined(ticket).generation_id;
-    let (_, joins) = world.join_new(&Joining { protocols: names('b'), ..joining("") });
-    let again = world.join(&Joining { protocols: names('a'), ..joining(&leader) });
-    assert_eq!(world.joined(joins).protocol_name.as_deref(), Some("range"));
-    assert_eq!(world.joined(again).generation_id, generation + 1);
+    let mut world = Harness::new(no_delay_settings());
+    let (leader, ticket) = world.join_new(&TestJoin { protocols: names('a'), ..join_request("") });
+    let generation = world.join_response(ticket).generation_id;
+    let (_, joins) = world.join_new(&TestJoin { protocols: names('b'), ..join_request("") });
+    let again = world.join(&TestJoin { protocols: names('a'), ..join_request(&leader) });
+    assert_eq!(world.join_response(joins).protocol_name.as_deref(), Some("range"));
+    assert_eq!(world.join_response(again).generation_id, generation + 1);
 }
 
 #[test]
 fn most_preferred_protocol_is_selected() {
-    let mut world = World::new(Settings::default());
+    let mut world = Harness::new(Settings::default());
     let votes = [["a", "b"], ["b", "a"], ["b", "a"]];
     let tickets: Vec<u64> = votes
         .iter()
         .map(|names| {
             let protocols = names.iter().map(|name| (*name, &b""[..])).collect();
-            world.join_new(&Joining { protocols, ..joining("") }).1
+            world.join_new(&TestJoin { protocols, ..join_request("") }).1
         })
         .collect();
-    world.pass(20_000);
+    world.advance_ms(20_000);
     for ticket in tickets {
-        assert_eq!(world.joined(ticket).protocol_name.as_deref(), Some("b"));
+        assert_eq!(world.join_response(ticket).protocol_name.as_deref(), Some("b"));
     }
 }
 
 #[test]
-fn a_full_group_takes_no_more() {
-    let mut world = World::new(Settings { classic_size_max: 2, ..at_once() });
+fn full_group_rejects_new_members() {
+    let mut world = Harness::new(Settings { classic_size_max: 2, ..no_delay_settings() });
     let (ids, generation) = stable(&mut world, 2);
-    let third = world.join(&joining(""));
-    assert_eq!(code(world.joined(third).error_code), ErrorCode::GroupMaxSizeReached);
+    let third = world.join(&join_request(""));
+    assert_eq!(code(world.join_response(third).error_code), ErrorCode::GroupMaxSizeReached);
     assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::None, "and is not disturbed");
 }
 
 #[test]
 fn leader_rejoin_triggers_rebalance_but_follower_does_not() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 2);
     let (leader, follower) = match group(&world).is_leader(&ids[0]) {
         true => (&ids[0], &ids[1]),
         false => (&ids[1], &ids[0]),
     };
-    let again = world.join(&joining(follower));
-    let again = world.joined(again);
+    let again = world.join(&join_request(follower));
+    let again = world.join_response(again);
     assert_eq!((again.generation_id, again.members.len()), (generation, 0));
-    let leads = world.join(&joining(leader));
-    assert!(world.waits(leads));
+    let leads = world.join(&join_request(leader));
+    assert!(world.is_pending(leads));
     assert_eq!(group(&world).state(), State::PreparingRebalance);
 }
 
 #[test]
 fn pending_sync_fails_when_new_rebalance_starts() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, _) = stable(&mut world, 2);
-    let joins: Vec<u64> = ids.iter().map(|id| world.join(&joining(id))).collect();
-    let generation = joins.into_iter().map(|ticket| world.joined(ticket).generation_id).max().expect("two");
+    let joins: Vec<u64> = ids.iter().map(|id| world.join(&join_request(id))).collect();
+    let generation = joins.into_iter().map(|ticket| world.join_response(ticket).generation_id).max().expect("two");
     let follower = if group(&world).is_leader(&ids[0]) { &ids[1] } else { &ids[0] };
     let waiting = world.sync(follower, generation, &[]);
-    world.join_new(&joining(""));
-    assert_eq!(world.synced(waiting).0, ErrorCode::RebalanceInProgress);
+    world.join_new(&join_request(""));
+    assert_eq!(world.sync_response(waiting).0, ErrorCode::RebalanceInProgress);
 }
 
 #[test]
-fn a_group_goes_on_after_its_coordinator_has_moved_r41() {
-    let mut world = World::new(at_once());
+fn group_survives_coordinator_failover_r41() {
+    let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 3);
     assert_eq!(world.commit_offset(&ids[1], generation, 4, 44), ErrorCode::None);
     world.reload();
     for id in &ids {
         assert_eq!(world.heartbeat(id, None, generation), ErrorCode::None);
         let synced = world.sync(id, generation, &[]);
-        assert_eq!(world.synced(synced).1, id.as_bytes());
+        assert_eq!(world.sync_response(synced).1, id.as_bytes());
     }
     assert_eq!(world.commit_offset(&ids[1], generation, 4, 45), ErrorCode::None);
-    world.pass(10_000);
+    world.advance_ms(10_000);
     assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::UnknownMemberId, "sessions began with the load");
 }
 
 #[test]
 fn rebalance_history_records_joins_and_leaves() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, _) = stable(&mut world, 2);
     world.leave(&[(&ids[0], None)]);
-    let told: Vec<String> = world
+    let events: Vec<String> = world
         .shard
         .machine()
-        .journal()
+        .history()
         .rebalances("g")
-        .flat_map(|rebalance| rebalance.events.iter().map(|event| event.what.clone()))
+        .flat_map(|rebalance| rebalance.events.iter().map(|event| event.description.clone()))
         .collect();
-    assert!(told.iter().any(|what| what.starts_with(&ids[1]) && what.contains("joins as a new member")), "{told:?}");
-    assert!(told.iter().any(|what| what.starts_with("left: ") && what.contains(&ids[0])), "{told:?}");
+    assert!(
+        events.iter().any(|message| message.starts_with(&ids[1]) && message.contains("joins as a new member")),
+        "{events:?}"
+    );
+    assert!(events.iter().any(|message| message.starts_with("left: ") && message.contains(&ids[0])), "{events:?}");
 }
 
 /// Encodes a consumer assignment of the given partitions of topic `t`.
@@ -571,49 +580,49 @@ fn partitions_of_t(partitions: &[u8]) -> Vec<u8> {
 
 #[test]
 fn rebalance_history_records_partition_moves() {
-    let mut world = World::new(at_once());
+    let mut world = Harness::new(no_delay_settings());
     let (ids, generation) = stable(&mut world, 2);
-    let again = |world: &mut World, members: &[&String], shares: &[&[u8]]| {
-        let joins: Vec<u64> = members.iter().map(|id| world.join(&joining(id))).collect();
-        let generation = joins.into_iter().map(|join| world.joined(join).generation_id).max().expect("members");
+    let again = |world: &mut Harness, members: &[&String], shares: &[&[u8]]| {
+        let joins: Vec<u64> = members.iter().map(|id| world.join(&join_request(id))).collect();
+        let generation = joins.into_iter().map(|join| world.join_response(join).generation_id).max().expect("members");
         let bytes: Vec<Vec<u8>> = shares.iter().map(|share| partitions_of_t(share)).collect();
         let shares: Vec<(&str, &[u8])> =
             members.iter().zip(&bytes).map(|(id, bytes)| (id.as_str(), bytes.as_slice())).collect();
         let synced = world.sync(members[0], generation, &shares);
-        assert_eq!(world.synced(synced).0, ErrorCode::None);
+        assert_eq!(world.sync_response(synced).0, ErrorCode::None);
         generation
     };
     let first = again(&mut world, &[&ids[0], &ids[1]], &[&[0, 1], &[2]]);
     assert!(first > generation);
     world.leave(&[(&ids[1], None)]);
     again(&mut world, &[&ids[0]], &[&[1, 2]]);
-    let journal = world.shard.machine().journal();
-    let moves = &journal.rebalances("g").last().expect("a rebalance").moves;
-    let told: Vec<(i32, Option<&str>, Option<&str>)> =
+    let history = world.shard.machine().history();
+    let moves = &history.rebalances("g").last().expect("a rebalance").moves;
+    let events: Vec<(i32, Option<&str>, Option<&str>)> =
         moves.iter().map(|one| (one.partition, one.from.as_deref(), one.to.as_deref())).collect();
-    assert_eq!(told, [(0, Some(ids[0].as_str()), None), (2, Some(ids[1].as_str()), Some(ids[0].as_str()))]);
-    let json = String::from_utf8(journal.json("g")).expect("JSON is text");
+    assert_eq!(events, [(0, Some(ids[0].as_str()), None), (2, Some(ids[1].as_str()), Some(ids[0].as_str()))]);
+    let json = String::from_utf8(history.json("g")).expect("JSON is text");
     assert!(json.starts_with('[') && json.contains(r#""partition":2"#) && json.contains("left: "), "{json}");
 }
 
 #[test]
 fn rebalance_history_records_static_member_rejoin() {
-    let mut world = World::new(at_once());
-    let one = Joining { instance: Some("i"), ..joining("") };
+    let mut world = Harness::new(no_delay_settings());
+    let one = TestJoin { instance: Some("i"), ..join_request("") };
     let join = world.join(&one);
-    let joined = world.joined(join);
+    let joined = world.join_response(join);
     let (old, generation) = (joined.member_id.to_string(), joined.generation_id);
     let synced = world.sync(&old, generation, &[(&old, &partitions_of_t(&[0]))]);
-    assert_eq!(world.synced(synced).0, ErrorCode::None);
+    assert_eq!(world.sync_response(synced).0, ErrorCode::None);
     let join = world.join(&one);
-    let new = world.joined(join).member_id.to_string();
+    let new = world.join_response(join).member_id.to_string();
     assert_ne!(new, old);
-    let journal = world.shard.machine().journal();
-    let last = journal.rebalances("g").last().expect("it is noted");
+    let history = world.shard.machine().history();
+    let last = history.rebalances("g").last().expect("it is noted");
     assert_eq!((last.is_rebalance, last.generation, last.members), (false, generation, 1));
-    assert!(last.events[0].what.contains(&format!("{old} is fenced")), "{last:?}");
+    assert!(last.events[0].description.contains(&format!("{old} is fenced")), "{last:?}");
     // The partition does not move; only its owner's member ID changes.
     world.leave(&[(&new, Some("i"))]);
-    let last = world.shard.machine().journal().rebalances("g").last().cloned().expect("a rebalance");
+    let last = world.shard.machine().history().rebalances("g").last().cloned().expect("a rebalance");
     assert_eq!(last.moves.iter().map(|one| one.from.as_deref()).collect::<Vec<_>>(), [Some(new.as_str())]);
 }

@@ -1,18 +1,20 @@
 //! Classic group timers: sessions, the join and sync phases, and pending member IDs.
 
 use super::join::end_wait;
-use super::rebalance::{after_removal, prepare_rebalance, remove_member, try_complete_initial, try_complete_join};
-use super::{ClassicGroup, JoinWait, State, Step};
+use super::rebalance::{
+    prepare_rebalance, rebalance_after_removal, remove_member, try_complete_initial_delay, try_complete_join,
+};
+use super::{ClassicGroup, JoinWait, State, StepContext};
 use types::Monotonic;
 
 /// Restarts session timers after the group is loaded. A group over its size limit rebalances to shrink.
-pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut Step<'_>) {
+pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in &ids {
-        group.keep_alive(step, id);
+        group.renew_session(step, id);
     }
     if !ids.is_empty() {
-        step.journal.assigned(&step.id, group.owners());
+        step.history.assigned(&step.id, group.owners());
     }
     if ids.len() > step.settings.classic_size_max {
         let reason = format!("loaded with {} members, {} are allowed", ids.len(), step.settings.classic_size_max);
@@ -21,7 +23,7 @@ pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut Step<'_>) {
 }
 
 /// Processes expired deadlines and schedules the next timer.
-pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut Step<'_>) {
+pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
     let now = step.now.mono;
     // If the timer is late, several deadlines may be due. Process them in order, so that the new generation does not
     // renew a session that expired before the join phase ended.
@@ -32,18 +34,20 @@ pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut Step<'_>) {
         }
         group.join_deadline = None;
         match wait {
-            JoinWait::Initial { delay_ms, remaining_ms } => try_complete_initial(group, step, delay_ms, remaining_ms),
+            JoinWait::Initial { delay_ms, remaining_ms } => {
+                try_complete_initial_delay(group, step, delay_ms, remaining_ms)
+            }
             JoinWait::Rebalance => end_wait(group, step),
         }
     }
     expire(group, step, now);
     if let Some(at) = group.next_deadline() {
-        step.wake(at);
+        step.schedule_timer(at);
     }
 }
 
 /// Removes members whose sync, join or session deadline is at or before `at`.
-fn expire(group: &mut ClassicGroup, step: &mut Step<'_>, at: Monotonic) {
+fn expire(group: &mut ClassicGroup, step: &mut StepContext<'_>, at: Monotonic) {
     if group.sync_deadline.is_some_and(|until| until <= at) {
         group.sync_deadline = None;
         expire_syncs(group, step);
@@ -53,22 +57,22 @@ fn expire(group: &mut ClassicGroup, step: &mut Step<'_>, at: Monotonic) {
 }
 
 /// Removes members that joined but never sent SyncGroup.
-fn expire_syncs(group: &mut ClassicGroup, step: &mut Step<'_>) {
-    let silent: Vec<String> = std::mem::take(&mut group.pending_syncs).into_iter().collect();
-    if silent.is_empty() || !matches!(group.state, State::CompletingRebalance | State::Stable) {
+fn expire_syncs(group: &mut ClassicGroup, step: &mut StepContext<'_>) {
+    let expired: Vec<String> = std::mem::take(&mut group.pending_syncs).into_iter().collect();
+    if expired.is_empty() || !matches!(group.state, State::CompletingRebalance | State::Stable) {
         return;
     }
-    for id in &silent {
-        group.take_out(id);
+    for id in &expired {
+        group.remove_member(id);
     }
     prepare_rebalance(
         group,
         step,
-        format!("removed members that joined but did not request an assignment: {}", silent.join(", ")),
+        format!("removed members that joined but did not request an assignment: {}", expired.join(", ")),
     );
 }
 
-fn expire_pending_joins(group: &mut ClassicGroup, step: &mut Step<'_>, now: Monotonic) {
+fn expire_pending_joins(group: &mut ClassicGroup, step: &mut StepContext<'_>, now: Monotonic) {
     let before = group.pending_joins.len();
     group.pending_joins.retain(|_, until| *until > now);
     if group.pending_joins.len() < before {
@@ -76,22 +80,26 @@ fn expire_pending_joins(group: &mut ClassicGroup, step: &mut Step<'_>, now: Mono
     }
 }
 
-fn expire_sessions(group: &mut ClassicGroup, step: &mut Step<'_>, now: Monotonic) {
-    let mut gone = Vec::new();
+fn expire_sessions(group: &mut ClassicGroup, step: &mut StepContext<'_>, now: Monotonic) {
+    let mut expired = Vec::new();
     for (id, member) in &mut group.members {
         if member.deadline.is_some_and(|at| at <= now) {
             // A member with a pending request is alive. Its session restarts when the response is sent.
             member.deadline = None;
-            if !member.is_heard() {
-                gone.push(id.clone());
+            if !member.is_kept_alive() {
+                expired.push(id.clone());
             }
         }
     }
-    for id in &gone {
+    for id in &expired {
         remove_member(group, step, id);
     }
-    if !gone.is_empty() {
-        after_removal(group, step, format!("removed members whose sessions timed out: {}", gone.join(", ")));
+    if !expired.is_empty() {
+        rebalance_after_removal(
+            group,
+            step,
+            format!("removed members whose sessions timed out: {}", expired.join(", ")),
+        );
     }
 }
 

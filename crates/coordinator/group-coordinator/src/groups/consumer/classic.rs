@@ -4,8 +4,8 @@
 //! No member waits for others: JoinGroup returns immediately, with the member epoch as the generation. A member that
 //! must revoke partitions or can take new ones receives REBALANCE_IN_PROGRESS and rejoins.
 
-use super::heartbeat::{reconcile, replace, subscribe};
-use super::{ConsumerGroup, Member, MemberState, admit, convert, leave, target};
+use super::heartbeat::{reconcile, replace_static_member, update_subscription};
+use super::{ConsumerGroup, Member, MemberState, convert, leave, target, validate};
 use crate::assignor::TopicPartitions;
 use crate::group_id::GroupId;
 use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, join_error, sync_error};
@@ -13,7 +13,7 @@ use crate::groups::{Group, Groups, Reply, RequestContext, classic};
 use crate::membership::unknown_member;
 use crate::record::RECORD_BYTES_MAX;
 use crate::settings::MigrationPolicy;
-use crate::{Settings, embedded, refuse};
+use crate::{Settings, consumer_protocol, error_from_code};
 use coordinator_core::Effects;
 use metadata::MetadataImage;
 use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
@@ -25,7 +25,7 @@ use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use types::{ErrorCode, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// Handles a JoinGroup request for a non-empty consumer group.
 pub(crate) fn join(
@@ -41,59 +41,60 @@ pub(crate) fn join(
     };
     let reply = match try_join(groups, id, cx, request, &member_id, effects) {
         Ok(response) => Reply::Join(response),
-        Err(refusal) if refusal.code == ErrorCode::MemberIdRequired => join_error(refusal.code, &member_id),
+        Err(error) if error.code == ErrorCode::MemberIdRequired => join_error(error.code, &member_id),
         // A classic group echoes the member ID in errors, but Kafka does not do so here.
-        Err(refusal) => join_error(refusal.code, ""),
+        Err(error) => join_error(error.code, ""),
     };
-    effects.reply(cx.ticket, Ok(reply));
+    effects.reply(cx.request_id, Ok(reply));
 }
 
 /// A validated JoinGroup request.
-struct Joining<'a> {
+struct ValidatedJoin<'a> {
     protocols: Vec<(String, Vec<u8>)>,
     subscription: ConsumerProtocolSubscription<'a>,
     /// The ID of the static member being replaced, if any.
-    replaces: Option<String>,
+    replaced_member_id: Option<String>,
     /// Whether only classic-protocol members remain after this join, so that the group is downgraded.
     is_downgrade: bool,
 }
 
 /// Validates a join before any state changes.
-fn admit_join<'a>(
+fn validate_join<'a>(
     group: &ConsumerGroup,
     settings: &Settings,
     version: i16,
     request: &'a JoinGroupRequest<'_>,
     member_id: &str,
-) -> Result<Joining<'a>, Refusal> {
+) -> Result<ValidatedJoin<'a>, ApiError> {
     if settings.consumer.migration == MigrationPolicy::Disabled {
-        return Err(refuse(ErrorCode::InconsistentGroupProtocol));
+        return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
     let instance = request.group_instance_id.as_deref();
-    admit::check_room(group, settings.consumer.size_max, member_id, instance)?;
+    validate::check_group_size(group, settings.consumer.size_max, member_id, instance)?;
     let protocols = classic::protocols(&request.protocols);
     // The member's metadata is stored twice in its record: as received, and as the parsed topic names.
     if protocols.iter().map(|(name, metadata)| name.len() + metadata.len()).sum::<usize>() > RECORD_BYTES_MAX / 4 {
-        return Err(refuse(ErrorCode::UnknownServerError));
+        return Err(error_from_code(ErrorCode::UnknownServerError));
     }
-    if !supports(group, &request.protocol_type, &protocols) {
-        return Err(refuse(ErrorCode::InconsistentGroupProtocol));
+    if !supports_protocols(group, &request.protocol_type, &protocols) {
+        return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
     let is_nameless = request.member_id.is_empty();
-    if is_nameless && instance.is_none() && version >= classic::MEMBER_ID_REQUIRED_FROM {
-        return Err(refuse(ErrorCode::MemberIdRequired));
+    if is_nameless && instance.is_none() && version >= classic::MEMBER_ID_REQUIRED_MIN_VERSION {
+        return Err(error_from_code(ErrorCode::MemberIdRequired));
     }
-    let replaces = match instance {
+    let replaced_member_id = match instance {
         Some(instance) if is_nameless => group.static_member(instance).map(|(known, _)| known.to_owned()),
-        Some(instance) => admit::check_static(group, member_id, instance).map(|_| None)?,
+        Some(instance) => validate::check_static_member(group, member_id, instance).map(|_| None)?,
         None => None,
     };
     let of_instance = instance.and_then(|instance| group.static_member(instance)).map(|(known, _)| known);
     let is_downgrade =
         of_instance.is_some_and(|id| convert::is_downgrade(group, convert::DepartingMembers::Replaced(id), settings));
     let metadata = request.protocols.first().map_or(&[][..], |protocol| &protocol.metadata);
-    let subscription = embedded::subscription(metadata).map_err(|_| refuse(ErrorCode::InconsistentGroupProtocol))?;
-    Ok(Joining { protocols, subscription, replaces, is_downgrade })
+    let subscription =
+        consumer_protocol::subscription(metadata).map_err(|_| error_from_code(ErrorCode::InconsistentGroupProtocol))?;
+    Ok(ValidatedJoin { protocols, subscription, replaced_member_id, is_downgrade })
 }
 
 fn try_join(
@@ -103,21 +104,21 @@ fn try_join(
     request: &JoinGroupRequest<'_>,
     member_id: &str,
     effects: &mut Effects<Groups>,
-) -> Result<JoinGroupResponse<'static>, Refusal> {
+) -> Result<JoinGroupResponse<'static>, ApiError> {
     let Some(Group::Consumer(group, _)) = groups.groups.get(id) else {
-        return Err(refuse(ErrorCode::InconsistentGroupProtocol));
+        return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     };
-    let joining = admit_join(group, &groups.settings, cx.version, request, member_id)?;
-    let Some((group, sessions, mut step)) = groups.consumer_step(id, cx.now, effects) else {
-        return Err(refuse(ErrorCode::InconsistentGroupProtocol));
+    let joining = validate_join(group, &groups.settings, cx.version, request, member_id)?;
+    let Some((group, sessions, mut step)) = groups.consumer_context(id, cx.now, effects) else {
+        return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     };
-    if let Some(old) = &joining.replaces {
-        replace(group, sessions, &mut step, old, member_id);
+    if let Some(old) = &joining.replaced_member_id {
+        replace_static_member(group, sessions, &mut step, old, member_id);
     }
     let known = group.members().get(member_id).cloned();
-    let updated = updated(known.as_ref(), cx, request, &joining);
+    let updated = updated_member(known.as_ref(), cx, request, &joining);
     let is_same = known.as_ref() == Some(&updated);
-    let has_changed = subscribe(group, sessions, &mut step, member_id, (!is_same).then_some(updated));
+    let has_changed = update_subscription(group, sessions, &mut step, member_id, (!is_same).then_some(updated));
     let owned = owned(&joining.subscription, step.image);
     let is_stale = joining.is_downgrade && group.target_epoch() < group.epoch();
     if !joining.is_downgrade {
@@ -126,17 +127,17 @@ fn try_join(
     if !is_stale {
         reconcile(group, sessions, &mut step, member_id, has_changed, Some(&owned))?;
     }
-    step.settle(group);
+    step.finish_rebalance_if_stable(group);
     let generation = group.members()[member_id].epoch;
-    sessions.joined(&mut step, member_id, request.session_timeout_ms, request.rebalance_timeout_ms);
+    sessions.mark_joined(&mut step, member_id, request.session_timeout_ms, request.rebalance_timeout_ms);
     if joining.is_downgrade {
         // Kafka rebalances only if the target is stale. But other members may also still own the new member's
         // partitions.
         let mut others = group.members().iter().filter(|(other, _)| *other != member_id);
-        let is_under_way = others.any(|(_, other)| !other.has_reached(group.target_epoch()));
-        let why = (is_stale || is_under_way)
+        let is_rebalancing = others.any(|(_, other)| !other.is_reconciled_to(group.target_epoch()));
+        let reason = (is_stale || is_rebalancing)
             .then(|| format!("{member_id} took the place of the last member of the consumer protocol"));
-        leave::downgrade(groups, id, cx.now, &BTreeSet::new(), why, effects)?;
+        leave::downgrade(groups, id, cx.now, &BTreeSet::new(), reason, effects)?;
     }
     Ok(JoinGroupResponse {
         generation_id: generation,
@@ -148,7 +149,7 @@ fn try_join(
 }
 
 /// Returns whether at least one of these protocols is supported by all classic members.
-fn supports(group: &ConsumerGroup, protocol_type: &str, protocols: &[(String, Vec<u8>)]) -> bool {
+fn supports_protocols(group: &ConsumerGroup, protocol_type: &str, protocols: &[(String, Vec<u8>)]) -> bool {
     // Use sets, because a member can list a million protocols.
     let mut left: BTreeSet<&str> = protocols.iter().map(|(name, _)| name.as_str()).collect();
     for classic in group.members().values().filter_map(|member| member.classic.as_ref()) {
@@ -159,11 +160,11 @@ fn supports(group: &ConsumerGroup, protocol_type: &str, protocols: &[(String, Ve
 }
 
 /// Returns the member updated with the fields of its JoinGroup request.
-fn updated(
+fn updated_member(
     known: Option<&Member>,
     cx: RequestContext<'_>,
     request: &JoinGroupRequest<'_>,
-    joining: &Joining<'_>,
+    joining: &ValidatedJoin<'_>,
 ) -> Member {
     let subscription = &joining.subscription;
     let known = known.cloned().unwrap_or_default();
@@ -201,16 +202,16 @@ fn member<'a>(
     member_id: &str,
     instance: Option<&str>,
     generation: i32,
-) -> Result<&'a Member, Refusal> {
+) -> Result<&'a Member, ApiError> {
     let member = match instance {
-        Some(instance) => admit::check_static(group, member_id, instance)?,
+        Some(instance) => validate::check_static_member(group, member_id, instance)?,
         None => group.members().get(member_id).ok_or_else(|| unknown_member(id, member_id))?,
     };
     if member.classic.is_none() {
-        return Err(refuse(ErrorCode::UnknownMemberId));
+        return Err(error_from_code(ErrorCode::UnknownMemberId));
     }
     if member.epoch != generation {
-        return Err(refuse(ErrorCode::IllegalGeneration));
+        return Err(error_from_code(ErrorCode::IllegalGeneration));
     }
     Ok(member)
 }
@@ -227,8 +228,8 @@ pub(crate) fn sync(
     effects: &mut Effects<Groups>,
 ) {
     let synced = try_sync(groups, cx, request, effects);
-    let reply = synced.map_or_else(|refusal| sync_error(refusal.code), Reply::Sync);
-    effects.reply(cx.ticket, Ok(reply));
+    let reply = synced.map_or_else(|error| sync_error(error.code), Reply::Sync);
+    effects.reply(cx.request_id, Ok(reply));
 }
 
 fn try_sync(
@@ -236,35 +237,37 @@ fn try_sync(
     cx: RequestContext<'_>,
     request: &SyncGroupRequest<'_>,
     effects: &mut Effects<Groups>,
-) -> Result<SyncGroupResponse<'static>, Refusal> {
-    let Some((group, sessions, mut step)) = groups.consumer_step(&request.group_id, cx.now, effects) else {
-        return Err(refuse(ErrorCode::UnknownMemberId));
+) -> Result<SyncGroupResponse<'static>, ApiError> {
+    let Some((group, sessions, mut step)) = groups.consumer_context(&request.group_id, cx.now, effects) else {
+        return Err(error_from_code(ErrorCode::UnknownMemberId));
     };
     let member_id = &*request.member_id;
     let member =
         member(group, &request.group_id, member_id, request.group_instance_id.as_deref(), request.generation_id)?;
     let first = member.classic.as_ref().and_then(|classic| classic.supported_protocols.first());
-    let differs = |said: Option<&str>, known: Option<&str>| said.is_some_and(|said| Some(said) != known);
+    let differs =
+        |requested: Option<&str>, known: Option<&str>| requested.is_some_and(|requested| Some(requested) != known);
     if differs(request.protocol_type.as_deref(), Some(CONSUMER_PROTOCOL_TYPE))
         || differs(request.protocol_name.as_deref(), first.map(|protocol| &*protocol.name))
     {
-        return Err(refuse(ErrorCode::InconsistentGroupProtocol));
+        return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
     }
     // A member that is revoking partitions has already joined; a later heartbeat tells it to rejoin.
     if group.target_epoch() > member.epoch && member.state != MemberState::UnrevokedPartitions {
-        sessions.must_join(&mut step, member_id, member.rebalance_timeout_ms);
-        return Err(refuse(ErrorCode::RebalanceInProgress));
+        sessions.set_join_deadline(&mut step, member_id, member.rebalance_timeout_ms);
+        return Err(error_from_code(ErrorCode::RebalanceInProgress));
     }
-    let version = embedded::version(first.map_or(&[][..], |protocol| &protocol.metadata));
-    let topics = member.assigned.iter().map(|(topic, of)| (*topic, of.keys().copied().collect()));
-    let assignment = version.map_err(|_| refuse(ErrorCode::UnknownServerError)).and_then(|version| {
-        classic::assignment_bytes(topics, step.image, version).map_err(|_| refuse(ErrorCode::UnknownServerError))
+    let version = consumer_protocol::version(first.map_or(&[][..], |protocol| &protocol.metadata));
+    let topics = member.assigned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect()));
+    let assignment = version.map_err(|_| error_from_code(ErrorCode::UnknownServerError)).and_then(|version| {
+        classic::assignment_bytes(topics, step.image, version)
+            .map_err(|_| error_from_code(ErrorCode::UnknownServerError))
     })?;
-    sessions.synced(&mut step, member_id, session_timeout_ms(member));
-    let own = |text: &Option<Cow<'_, str>>| text.as_deref().map(|text| Cow::Owned(text.to_owned()));
+    sessions.mark_synced(&mut step, member_id, session_timeout_ms(member));
+    let owned_text = |text: &Option<Cow<'_, str>>| text.as_deref().map(|text| Cow::Owned(text.to_owned()));
     Ok(SyncGroupResponse {
-        protocol_type: own(&request.protocol_type),
-        protocol_name: own(&request.protocol_name),
+        protocol_type: owned_text(&request.protocol_type),
+        protocol_name: owned_text(&request.protocol_name),
         assignment: Cow::Owned(assignment),
         ..SyncGroupResponse::default()
     })
@@ -281,28 +284,28 @@ pub(crate) fn heartbeat(
     cx: RequestContext<'_>,
     request: &HeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
-) -> Result<(), Refusal> {
-    let Some((group, sessions, mut step)) = groups.consumer_step(&request.group_id, cx.now, effects) else {
-        return Err(refuse(ErrorCode::UnknownMemberId));
+) -> Result<(), ApiError> {
+    let Some((group, sessions, mut step)) = groups.consumer_context(&request.group_id, cx.now, effects) else {
+        return Err(error_from_code(ErrorCode::UnknownMemberId));
     };
     let member_id = &*request.member_id;
     let member =
         member(group, &request.group_id, member_id, request.group_instance_id.as_deref(), request.generation_id)?;
-    sessions.keep_alive(&mut step, member_id, session_timeout_ms(member));
+    sessions.renew_session(&mut step, member_id, session_timeout_ms(member));
     let must_join = member.epoch < group.target_epoch()
         || member.state == MemberState::UnrevokedPartitions
-        || (member.state == MemberState::UnreleasedPartitions && !waits(group, member_id, member));
+        || (member.state == MemberState::UnreleasedPartitions && !has_unreleased_partitions(group, member_id, member));
     if must_join {
-        sessions.must_join(&mut step, member_id, member.rebalance_timeout_ms);
-        return Err(refuse(ErrorCode::RebalanceInProgress));
+        sessions.set_join_deadline(&mut step, member_id, member.rebalance_timeout_ms);
+        return Err(error_from_code(ErrorCode::RebalanceInProgress));
     }
     Ok(())
 }
 
 /// Returns whether another member still owns part of this member's target.
-fn waits(group: &ConsumerGroup, id: &str, member: &Member) -> bool {
+fn has_unreleased_partitions(group: &ConsumerGroup, id: &str, member: &Member) -> bool {
     group.target(id).into_iter().flatten().any(|(topic, partitions)| {
-        let has = |partition: &i32| member.assigned.get(topic).is_some_and(|of| of.contains_key(partition));
+        let has = |partition: &i32| member.assigned.get(topic).is_some_and(|indexes| indexes.contains_key(partition));
         partitions.iter().any(|partition| !has(partition) && group.owner_epoch(*topic, *partition) != -1)
     })
 }
@@ -318,7 +321,7 @@ pub(crate) fn leave(
     let Some(Group::Consumer(group, _)) = groups.groups.get(id) else {
         return vec![ErrorCode::UnknownMemberId; leaving.len()];
     };
-    let (mut gone, mut told) = (BTreeSet::new(), Vec::new());
+    let (mut removed, mut responses) = (BTreeSet::new(), Vec::new());
     let codes = leaving.iter().map(|one| {
         let found = match one.group_instance_id.as_deref() {
             None => group.members().get_key_value(&*one.member_id).map(|(id, _)| id.as_str()),
@@ -329,13 +332,13 @@ pub(crate) fn leave(
         if one.group_instance_id.is_some() && !one.member_id.is_empty() && found != one.member_id {
             return ErrorCode::FencedInstanceId;
         }
-        let why = one.reason.as_deref().filter(|reason| !reason.is_empty()).unwrap_or("no reason given");
-        told.push(format!("{found} ({why})"));
-        gone.insert(found.to_owned());
+        let message = one.reason.as_deref().filter(|reason| !reason.is_empty()).unwrap_or("no reason given");
+        responses.push(format!("{found} ({message})"));
+        removed.insert(found.to_owned());
         ErrorCode::None
     });
     let codes = codes.collect();
-    leave::remove(groups, id, cx.now, &gone, format!("left: {}", told.join(", ")), effects);
+    leave::remove(groups, id, cx.now, &removed, format!("left: {}", responses.join(", ")), effects);
     codes
 }
 

@@ -4,7 +4,7 @@
 
 use super::{ConsumerGroup, Member, MemberState, OwnedPartitions, TopicHashes, records};
 use crate::assignor::TopicPartitions;
-use crate::embedded;
+use crate::consumer_protocol;
 use crate::groups::classic;
 use crate::groups::classic::ClassicGroup;
 use crate::record::{RECORD_BYTES_MAX, Record};
@@ -13,7 +13,7 @@ use metadata::MetadataImage;
 use protocol::messages::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Builds the consumer group that a classic group would be upgraded to.
 ///
@@ -21,69 +21,73 @@ use types::{ErrorCode, Refusal};
 ///
 /// Returns GROUP_ID_NOT_FOUND if the group cannot be upgraded. This tells a consumer-protocol client that no such
 /// consumer group exists.
-pub(super) fn upgraded(
+pub(super) fn build_upgraded_group(
     id: &str,
     group: &ClassicGroup,
     settings: &Settings,
     image: &MetadataImage,
     hashes: &mut TopicHashes,
-) -> Result<ConsumerGroup, Refusal> {
-    let refuse = |why: &str| {
-        let why = format!("Cannot upgrade classic group {id} to consumer group because {why}.");
-        Err(Refusal::new(ErrorCode::GroupIdNotFound, why))
+) -> Result<ConsumerGroup, ApiError> {
+    let reject = |reason: &str| {
+        let reason = format!("Cannot upgrade classic group {id} to consumer group because {reason}.");
+        Err(ApiError::new(ErrorCode::GroupIdNotFound, reason))
     };
     if !settings.consumer.migration.allows_upgrade() {
-        return refuse("online upgrade is disabled");
+        return reject("online upgrade is disabled");
     }
-    if !group.is_consumers() {
-        return refuse("the group does not use the consumer embedded protocol");
+    if !group.uses_consumer_protocol() {
+        return reject("the group does not use the consumer embedded protocol");
     }
     if group.members().len() > settings.consumer.size_max {
-        return refuse("the group size exceeds the consumer group maximum size");
+        return reject("the group size exceeds the consumer group maximum size");
     }
     let mut upgraded = ConsumerGroup::default();
     for (member_id, member) in group.members() {
-        match of_classic(group, member, image) {
+        match from_classic_member(group, member, image) {
             Ok(member) => {
-                upgraded.set_target(member_id, Some(plain(&member.assigned)));
+                upgraded.set_target(member_id, Some(without_epochs(&member.assigned)));
                 upgraded.update_member(member_id, |new| *new = member);
             }
-            Err(Malformed::Bytes) => return refuse("the embedded consumer protocol is malformed"),
-            Err(Malformed::UserData) => {
-                return refuse(
+            Err(ConversionError::Bytes) => return reject("the embedded consumer protocol is malformed"),
+            Err(ConversionError::UserData) => {
+                return reject(
                     "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default assignor before re-attempting the upgrade",
                 );
             }
         }
     }
-    let hash = hashes.of_topics(image, &upgraded.subscribed_topics());
+    let hash = hashes.combined_hash(image, &upgraded.subscribed_topics());
     upgraded.set_epoch(group.generation(), hash);
     upgraded.set_target_epoch(group.generation(), 0);
     if upgraded.creation(id).iter().any(|record| record.encoded_len() > RECORD_BYTES_MAX) {
-        return refuse("what a member says of itself is too much for a record");
+        return reject("what a member says of itself is too much for a record");
     }
     Ok(upgraded)
 }
 
-enum Malformed {
+enum ConversionError {
     Bytes,
     /// The assignment has user data from a custom client-side assignor, which would be lost.
     UserData,
 }
 
-fn plain(owned: &OwnedPartitions) -> TopicPartitions {
-    owned.iter().map(|(topic, of)| (*topic, of.keys().copied().collect())).collect()
+fn without_epochs(owned: &OwnedPartitions) -> TopicPartitions {
+    owned.iter().map(|(topic, entry)| (*topic, entry.keys().copied().collect())).collect()
 }
 
 /// Converts a classic member. Its last assignment is treated as a target that it has reached.
-fn of_classic(group: &ClassicGroup, member: &classic::Member, image: &MetadataImage) -> Result<Member, Malformed> {
+fn from_classic_member(
+    group: &ClassicGroup,
+    member: &classic::Member,
+    image: &MetadataImage,
+) -> Result<Member, ConversionError> {
     let mut assigned = OwnedPartitions::new();
     if !member.assignment.is_empty() {
-        let given = embedded::assignment(&member.assignment).map_err(|_| Malformed::Bytes)?;
-        if given.user_data.as_deref().is_some_and(|data| !data.is_empty()) {
-            return Err(Malformed::UserData);
+        let assignment = consumer_protocol::assignment(&member.assignment).map_err(|_| ConversionError::Bytes)?;
+        if assignment.user_data.as_deref().is_some_and(|data| !data.is_empty()) {
+            return Err(ConversionError::UserData);
         }
-        for topic in &given.assigned_partitions {
+        for topic in &assignment.assigned_partitions {
             if let Some(found) = image.topics().by_name(&topic.topic) {
                 let partitions = topic.partitions.iter().map(|partition| (*partition, group.generation()));
                 assigned.insert(found.id(), partitions.collect());
@@ -93,7 +97,7 @@ fn of_classic(group: &ClassicGroup, member: &classic::Member, image: &MetadataIm
     // During its first rebalance the group has no selected protocol yet. All protocols carry the same subscription.
     let first = || member.protocols.first().map_or(&[][..], |(_, metadata)| metadata);
     let metadata = group.protocol().map_or_else(first, |protocol| member.metadata(protocol));
-    let subscription = embedded::subscription(metadata).map_err(|_| Malformed::Bytes)?;
+    let subscription = consumer_protocol::subscription(metadata).map_err(|_| ConversionError::Bytes)?;
     Ok(Member {
         instance_id: member.instance_id.clone(),
         rack_id: subscription.rack_id.as_deref().filter(|rack| !rack.is_empty()).map(str::to_owned),
@@ -131,7 +135,7 @@ pub(super) fn classic_metadata<'a>(
 #[derive(Clone, Copy, Debug)]
 pub(super) enum DepartingMembers<'a> {
     /// Members that leave or are fenced.
-    Out(&'a BTreeSet<String>),
+    Removed(&'a BTreeSet<String>),
     /// A static member that is replaced by a classic-protocol member.
     Replaced(&'a str),
 }
@@ -140,13 +144,13 @@ pub(super) enum DepartingMembers<'a> {
 /// classic protocol. `DepartingMembers::Replaced` identifies the member that a classic member replaces.
 pub(super) fn is_downgrade(group: &ConsumerGroup, going: DepartingMembers<'_>, settings: &Settings) -> bool {
     let (others_are_classic, staying) = match going {
-        DepartingMembers::Out(ids) => {
+        DepartingMembers::Removed(ids) => {
             let mut staying = group.members().iter().filter(|(id, _)| !ids.contains(*id));
             let count = staying.clone().count();
             (count > 0 && staying.all(|(_, member)| member.classic.is_some()), count)
         }
         DepartingMembers::Replaced(id) => {
-            let is_consumer = |of: &str| group.members().get(of).is_some_and(|member| member.classic.is_none());
+            let is_consumer = |entry: &str| group.members().get(entry).is_some_and(|member| member.classic.is_none());
             let mut others = group.members().iter().filter(|(other, _)| *other != id);
             (is_consumer(id) && others.all(|(_, member)| member.classic.is_some()), group.members().len())
         }
@@ -159,19 +163,19 @@ pub(super) fn is_downgrade(group: &ConsumerGroup, going: DepartingMembers<'_>, s
 /// # Errors
 ///
 /// Returns GROUP_ID_NOT_FOUND if the members' metadata cannot be parsed or does not fit in one record.
-pub(super) fn downgraded(
+pub(super) fn build_downgraded_group(
     id: &str,
     group: &ConsumerGroup,
     leaving: &BTreeSet<String>,
     image: &MetadataImage,
     now: coordinator_core::Now,
-) -> Result<ClassicGroup, Refusal> {
-    let refuse = |why: &dyn std::fmt::Display| {
-        Refusal::new(ErrorCode::GroupIdNotFound, format!("Cannot downgrade the classic group {id}: {why}."))
+) -> Result<ClassicGroup, ApiError> {
+    let reject = |reason: &dyn std::fmt::Display| {
+        ApiError::new(ErrorCode::GroupIdNotFound, format!("Cannot downgrade the classic group {id}: {reason}."))
     };
-    let classic = ClassicGroup::of_consumers(group, leaving, image, now).map_err(|error| refuse(&error))?;
+    let classic = ClassicGroup::from_consumer_group(group, leaving, image, now).map_err(|error| reject(&error))?;
     if classic.record(id).encoded_len() > RECORD_BYTES_MAX {
-        return Err(refuse(&"its members say too much for a record"));
+        return Err(reject(&"its members say too much for a record"));
     }
     Ok(classic)
 }

@@ -4,7 +4,7 @@ use super::{ConsumerGroup, Member, OwnedPartitions, target};
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use coordinator_core::Effects;
 use metadata::MetadataImage;
-use protocol::extension::GROUP_JOURNAL;
+use protocol::extension::REBALANCE_HISTORY;
 use protocol::messages::consumer_group_describe_response as m;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
@@ -16,25 +16,25 @@ const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
 impl Groups {
-    /// Handles this shard's part of a ConsumerGroupDescribe request. `with_journal` adds each group's recent rebalances
+    /// Handles this shard's part of a ConsumerGroupDescribe request. `with_history` adds each group's recent rebalances
     /// in a Thalweg-specific tagged field. A group listed more than once is described only once, to bound the response
     /// size.
-    pub fn describe_consumers(
+    pub fn describe_consumer_groups(
         &mut self,
         cx: RequestContext<'_>,
         ids: &[&str],
-        with_journal: bool,
+        with_history: bool,
         effects: &mut Effects<Groups>,
     ) {
-        let mut told = BTreeSet::new();
-        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || told.insert(**id));
+        let mut seen = BTreeSet::new();
+        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
         let described = ids.map(|id| {
-            let why = match self.groups.get(*id) {
+            let reason = match self.groups.get(*id) {
                 Some(Group::Consumer(group, _)) => {
                     let mut described = group.described(id, &self.image);
-                    described.assignor_name = own(target::assignor_name(group, &self.settings.consumer));
-                    if with_journal {
-                        described.unknown_tags = UnknownTags::with(GROUP_JOURNAL, self.journal.json(id));
+                    described.assignor_name = owned_cow(target::assignor_name(group, &self.settings.consumer));
+                    if with_history {
+                        described.unknown_tags = UnknownTags::single(REBALANCE_HISTORY, self.history.json(id));
                     }
                     return described;
                 }
@@ -44,30 +44,30 @@ impl Groups {
                 None => format!("Group {id} not found."),
             };
             m::DescribedGroup {
-                group_id: own(id),
+                group_id: owned_cow(id),
                 error_code: ErrorCode::GroupIdNotFound.code(),
-                error_message: Some(Cow::Owned(why)),
+                error_message: Some(Cow::Owned(reason)),
                 ..m::DescribedGroup::default()
             }
         });
         let described = described.collect();
-        effects.reply(cx.ticket, Ok(Reply::ConsumerDescribe(described)));
+        effects.reply(cx.request_id, Ok(Reply::ConsumerDescribe(described)));
     }
 }
 
-fn own(text: &str) -> Cow<'static, str> {
+fn owned_cow(text: &str) -> Cow<'static, str> {
     Cow::Owned(text.to_owned())
 }
 
 impl ConsumerGroup {
     fn described(&self, id: &str, image: &MetadataImage) -> m::DescribedGroup<'static> {
         let members = self.members.iter().map(|(id, member)| {
-            let target = self.targets.get(id).into_iter().flatten();
-            let target = target.map(|(topic, of)| (*topic, of.iter().copied().collect())).collect();
+            let target = self.target_assignments.get(id).into_iter().flatten();
+            let target = target.map(|(topic, partitions)| (*topic, partitions.iter().copied().collect())).collect();
             describe_member(id, member, target, image)
         });
         m::DescribedGroup {
-            group_id: own(id),
+            group_id: owned_cow(id),
             group_state: Cow::Borrowed(self.state().name()),
             group_epoch: self.epoch,
             assignment_epoch: self.target_epoch,
@@ -83,22 +83,22 @@ fn describe_member(
     target: BTreeMap<Uuid, Vec<i32>>,
     image: &MetadataImage,
 ) -> m::Member<'static> {
-    let maybe = |text: &Option<String>| text.as_deref().map(own);
+    let maybe = |text: &Option<String>| text.as_deref().map(owned_cow);
     // A partition pending revocation still belongs to the member.
     let mut has: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
     let mut add = |owned: &OwnedPartitions| {
-        owned.iter().for_each(|(topic, of)| has.entry(*topic).or_default().extend(of.keys()));
+        owned.iter().for_each(|(topic, partitions)| has.entry(*topic).or_default().extend(partitions.keys()));
     };
     add(&member.assigned);
-    add(&member.revoking);
+    add(&member.pending_revocation);
     m::Member {
-        member_id: own(id),
+        member_id: owned_cow(id),
         instance_id: maybe(&member.instance_id),
         rack_id: maybe(&member.rack_id),
         member_epoch: member.epoch,
-        client_id: own(&member.client_id),
-        client_host: own(&member.client_host),
-        subscribed_topic_names: member.topics.iter().map(|name| own(name)).collect(),
+        client_id: owned_cow(&member.client_id),
+        client_host: owned_cow(&member.client_host),
+        subscribed_topic_names: member.topics.iter().map(|name| owned_cow(name)).collect(),
         subscribed_topic_regex: maybe(&member.topic_regex),
         assignment: assignment(has, image),
         target_assignment: assignment(target, image),
@@ -110,7 +110,7 @@ fn describe_member(
 /// Converts partitions to the response format. Deleted topics have no name and are omitted.
 fn assignment(topics: BTreeMap<Uuid, Vec<i32>>, image: &MetadataImage) -> m::Assignment<'static> {
     let topics = topics.into_iter().filter_map(|(topic_id, partitions)| {
-        let topic_name = own(image.topics().by_id(topic_id)?.name());
+        let topic_name = owned_cow(image.topics().by_id(topic_id)?.name());
         Some(m::TopicPartitions { topic_id, topic_name, partitions, ..m::TopicPartitions::default() })
     });
     m::Assignment { topic_partitions: topics.collect(), ..m::Assignment::default() }

@@ -1,6 +1,6 @@
 //! In-memory member timers. A member is fenced if its session expires or it does not revoke partitions in time.
 
-use super::{ConsumerGroup, MemberState, Step, leave, regex};
+use super::{ConsumerGroup, MemberState, StepContext, leave, regex};
 use crate::group_id::GroupId;
 use crate::groups::Groups;
 use coordinator_core::{Effects, Now};
@@ -13,9 +13,9 @@ use types::Monotonic;
 #[derive(Clone, Copy, Debug, Default)]
 struct Session {
     /// Deadline for the next heartbeat.
-    alive: Option<Monotonic>,
+    session_deadline: Option<Monotonic>,
     /// Deadline for revoking partitions, and the member epoch to which it applies.
-    revoke: Option<(Monotonic, i32)>,
+    revocation_deadline: Option<(Monotonic, i32)>,
     /// Deadline for a classic-protocol member to rejoin.
     join: Option<Monotonic>,
     /// Deadline for a classic-protocol member that has joined to send SyncGroup.
@@ -27,146 +27,147 @@ struct Session {
 pub struct Sessions {
     members: BTreeMap<String, Session>,
     /// Whether the subscribed topics are unchanged since their hash was computed.
-    pub(super) knows_topics: bool,
+    pub(super) is_hash_current: bool,
     /// Whether regular expressions need to be resolved.
-    pub(super) must_resolve: bool,
+    pub(super) needs_regex_resolution: bool,
     /// Limits regex matches to the topics that the member with the latest heartbeat may describe. `None` allows all
     /// topics.
-    pub(super) sight: Option<Sight>,
+    pub(super) topic_filter: Option<TopicAuthorizer>,
 }
 
 /// A predicate for whether a member is authorized to describe a topic.
 #[derive(Clone)]
-pub struct Sight(pub Arc<dyn Fn(&str) -> bool + Send + Sync>);
+pub struct TopicAuthorizer(pub Arc<dyn Fn(&str) -> bool + Send + Sync>);
 
-impl fmt::Debug for Sight {
+impl fmt::Debug for TopicAuthorizer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Sight")
     }
 }
 
 impl Sessions {
-    pub(crate) fn see_as(&mut self, sight: Sight) {
-        self.sight = Some(sight);
+    pub(crate) fn set_topic_filter(&mut self, filter: TopicAuthorizer) {
+        self.topic_filter = Some(filter);
     }
 
     /// Renews a member's session.
-    pub(super) fn keep_alive(&mut self, step: &mut Step<'_>, id: &str, timeout_ms: i32) {
-        let at = step.after_ms(timeout_ms);
+    pub(super) fn renew_session(&mut self, step: &mut StepContext<'_>, id: &str, timeout_ms: i32) {
+        let at = step.deadline_in_ms(timeout_ms);
         let session = match self.members.get_mut(id) {
             Some(session) => session,
             None => self.members.entry(id.to_owned()).or_default(),
         };
         // An extended deadline needs no new timer: the group rechecks when the earlier one fires.
-        let is_set = session.alive.replace(at).is_some_and(|known| known <= at);
+        let is_set = session.session_deadline.replace(at).is_some_and(|known| known <= at);
         if !is_set {
-            step.wake(at);
+            step.set_timer(at);
         }
     }
 
     /// Sets the revocation deadline from a (timeout in ms, member epoch) pair, or clears it for `None`. The deadline
     /// applies only while the member stays at that epoch.
-    pub(super) fn must_revoke(&mut self, step: &mut Step<'_>, id: &str, within: Option<(i32, i32)>) {
+    pub(super) fn set_revoke_deadline(&mut self, step: &mut StepContext<'_>, id: &str, within: Option<(i32, i32)>) {
         let session = self.members.entry(id.to_owned()).or_default();
-        session.revoke = within.map(|(ms, epoch)| (step.after_ms(ms), epoch));
-        if let Some((at, _)) = session.revoke {
-            step.wake(at);
+        session.revocation_deadline = within.map(|(ms, epoch)| (step.deadline_in_ms(ms), epoch));
+        if let Some((at, _)) = session.revocation_deadline {
+            step.set_timer(at);
         }
     }
 
     /// Gives a classic-protocol member `within_ms` to rejoin. An existing deadline is kept.
-    pub(super) fn must_join(&mut self, step: &mut Step<'_>, id: &str, within_ms: i32) {
+    pub(super) fn set_join_deadline(&mut self, step: &mut StepContext<'_>, id: &str, within_ms: i32) {
         let session = self.members.entry(id.to_owned()).or_default();
         if session.join.is_none() {
-            let at = step.after_ms(within_ms);
+            let at = step.deadline_in_ms(within_ms);
             session.join = Some(at);
-            step.wake(at);
+            step.set_timer(at);
         }
     }
 
     /// Records that a classic-protocol member has joined, and starts its SyncGroup deadline.
-    pub(super) fn joined(&mut self, step: &mut Step<'_>, id: &str, session_ms: i32, within_ms: i32) {
-        self.keep_alive(step, id, session_ms);
-        let at = step.after_ms(within_ms);
+    pub(super) fn mark_joined(&mut self, step: &mut StepContext<'_>, id: &str, session_ms: i32, within_ms: i32) {
+        self.renew_session(step, id, session_ms);
+        let at = step.deadline_in_ms(within_ms);
         if let Some(session) = self.members.get_mut(id) {
             (session.join, session.sync) = (None, Some(at));
         }
-        step.wake(at);
+        step.set_timer(at);
     }
 
     /// Records that a classic-protocol member has received its assignment.
-    pub(super) fn synced(&mut self, step: &mut Step<'_>, id: &str, session_ms: i32) {
-        self.keep_alive(step, id, session_ms);
+    pub(super) fn mark_synced(&mut self, step: &mut StepContext<'_>, id: &str, session_ms: i32) {
+        self.renew_session(step, id, session_ms);
         if let Some(session) = self.members.get_mut(id) {
             session.sync = None;
         }
     }
 
-    pub(super) fn forget(&mut self, id: &str) {
+    pub(super) fn remove_member(&mut self, id: &str) {
         self.members.remove(id);
     }
 
     /// Marks the subscribed topics' metadata as possibly changed.
-    pub(crate) fn on_topics(&mut self) {
-        self.knows_topics = false;
+    pub(crate) fn invalidate_hash(&mut self) {
+        self.is_hash_current = false;
     }
 
     /// Returns the members whose session has expired, and those that missed a rebalance deadline.
-    fn expired(&self, group: &ConsumerGroup, now: Monotonic) -> (BTreeSet<String>, BTreeSet<String>) {
-        let (mut silent, mut late) = (BTreeSet::new(), BTreeSet::new());
+    fn expired_members(&self, group: &ConsumerGroup, now: Monotonic) -> (BTreeSet<String>, BTreeSet<String>) {
+        let (mut timed_out, mut late) = (BTreeSet::new(), BTreeSet::new());
         for (id, session) in &self.members {
             let Some(member) = group.members().get(id) else { continue };
-            if session.alive.is_some_and(|at| at <= now) {
-                silent.insert(id.clone());
-            } else if session.revoke.is_some_and(|(at, epoch)| at <= now && member.epoch == epoch)
+            if session.session_deadline.is_some_and(|at| at <= now) {
+                timed_out.insert(id.clone());
+            } else if session.revocation_deadline.is_some_and(|(at, epoch)| at <= now && member.epoch == epoch)
                 || session.join.into_iter().chain(session.sync).any(|at| at <= now)
             {
                 late.insert(id.clone());
             }
         }
-        (silent, late)
+        (timed_out, late)
     }
 
     fn next_deadline(&self) -> Option<Monotonic> {
         let all = self.members.values();
-        let deadlines =
-            |session: &Session| [session.alive, session.revoke.map(|(at, _)| at), session.join, session.sync];
+        let deadlines = |session: &Session| {
+            [session.session_deadline, session.revocation_deadline.map(|(at, _)| at), session.join, session.sync]
+        };
         all.flat_map(deadlines).flatten().min()
     }
 }
 
 /// Restarts member timers after the group is loaded.
-pub(crate) fn on_loaded(group: &ConsumerGroup, sessions: &mut Sessions, step: &mut Step<'_>) {
+pub(crate) fn on_loaded(group: &ConsumerGroup, sessions: &mut Sessions, step: &mut StepContext<'_>) {
     let timeout_ms = step.session_timeout_ms();
     for (id, member) in group.members() {
-        sessions.keep_alive(step, id, timeout_ms);
+        sessions.renew_session(step, id, timeout_ms);
         if member.state == MemberState::UnrevokedPartitions {
-            sessions.must_revoke(step, id, Some((member.rebalance_timeout_ms, member.epoch)));
+            sessions.set_revoke_deadline(step, id, Some((member.rebalance_timeout_ms, member.epoch)));
         }
     }
     if !group.is_empty() {
-        step.journal.assigned(&step.id, group.owned(step.image));
+        step.rebalance_history.assigned(&step.id, group.owned(step.image));
     }
 }
 
 /// Processes expired deadlines and schedules the next timer.
 pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mut Effects<Groups>) {
-    let Some((group, sessions, mut step)) = groups.consumer_step(id, now, effects) else { return };
-    if std::mem::take(&mut sessions.must_resolve) {
+    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else { return };
+    if std::mem::take(&mut sessions.needs_regex_resolution) {
         regex::resolve_all(group, sessions, &mut step);
     }
-    let (silent, late) = sessions.expired(group, now.mono);
+    let (timed_out, late) = sessions.expired_members(group, now.mono);
     let names = |ids: &BTreeSet<String>| ids.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-    let why = format!("removed members whose sessions timed out: {}", names(&silent));
-    leave::remove(groups, id, now, &silent, why, effects);
-    let why = format!("removed members that exceeded the rebalance timeout: {}", names(&late));
-    leave::remove(groups, id, now, &late, why, effects);
-    if let Some((_, sessions, mut step)) = groups.consumer_step(id, now, effects) {
+    let reason = format!("removed members whose sessions timed out: {}", names(&timed_out));
+    leave::remove(groups, id, now, &timed_out, reason, effects);
+    let reason = format!("removed members that exceeded the rebalance timeout: {}", names(&late));
+    leave::remove(groups, id, now, &late, reason, effects);
+    if let Some((_, sessions, mut step)) = groups.consumer_context(id, now, effects) {
         for session in sessions.members.values_mut() {
-            session.revoke = session.revoke.filter(|(at, _)| *at > now.mono);
+            session.revocation_deadline = session.revocation_deadline.filter(|(at, _)| *at > now.mono);
         }
         if let Some(at) = sessions.next_deadline() {
-            step.wake(at);
+            step.set_timer(at);
         }
     }
 }

@@ -7,9 +7,9 @@ use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use twox_hash::XxHash3_64;
 
-const MAGIC: u8 = 0;
+const HASH_MAGIC_BYTE: u8 = 0;
 /// Maximum number of cached topic hashes.
-const CACHED_MAX: usize = 100_000;
+const MAX_CACHED_HASHES: usize = 100_000;
 
 /// A cache of per-topic hashes, so that a group change does not rescan all partitions of its topics. As in Kafka, a
 /// change of broker racks is only noticed when the topic changes.
@@ -18,16 +18,16 @@ pub(crate) struct TopicHashes(BTreeMap<Box<str>, u64>);
 
 impl TopicHashes {
     /// Invalidates the hash of a topic that was created, changed or deleted.
-    pub(crate) fn forget(&mut self, topic: &str) {
+    pub(crate) fn invalidate(&mut self, topic: &str) {
         self.0.remove(topic);
     }
 
-    fn of_topic(&mut self, image: &MetadataImage, name: &str) -> Option<u64> {
+    fn topic_hash(&mut self, image: &MetadataImage, name: &str) -> Option<u64> {
         if let Some(known) = self.0.get(name) {
             return Some(*known);
         }
-        let hash = of_topic(image, name)?;
-        if self.0.len() == CACHED_MAX {
+        let hash = topic_hash(image, name)?;
+        if self.0.len() == MAX_CACHED_HASHES {
             self.0.clear();
         }
         self.0.insert(name.into(), hash);
@@ -35,19 +35,19 @@ impl TopicHashes {
     }
 
     /// Returns the combined hash of those `topics` that exist, or 0 if none does.
-    pub(crate) fn of_topics(&mut self, image: &MetadataImage, topics: &BTreeSet<&str>) -> i64 {
+    pub(crate) fn combined_hash(&mut self, image: &MetadataImage, topics: &BTreeSet<&str>) -> i64 {
         // Java compares strings by UTF-16 units; topic names are ASCII.
-        let hashes = topics.iter().filter_map(|name| self.of_topic(image, name));
+        let hashes = topics.iter().filter_map(|name| self.topic_hash(image, name));
         let hashes: Vec<u8> = hashes.flat_map(u64::to_le_bytes).collect();
         if hashes.is_empty() { 0 } else { XxHash3_64::oneshot(&hashes).cast_signed() }
     }
 }
 
-fn of_topic(image: &MetadataImage, name: &str) -> Option<u64> {
+fn topic_hash(image: &MetadataImage, name: &str) -> Option<u64> {
     let topic = image.topics().by_name(name)?;
     let id = topic.id().to_bytes();
     let (high, low) = id.split_at(8);
-    let mut bytes = vec![MAGIC];
+    let mut bytes = vec![HASH_MAGIC_BYTE];
     // The topic ID as two longs, most significant first, each little-endian.
     bytes.extend(high.iter().rev());
     bytes.extend(low.iter().rev());

@@ -1,10 +1,11 @@
 //! Handles ConsumerGroupHeartbeat (KIP-848): a member joins, reports its subscription and owned partitions, and
 //! receives its assignment.
 
-use super::admit::{self, Admitted};
 use super::reconcile::Reconciliation;
+use super::validate::{self, ValidatedHeartbeat};
 use super::{
-    ConsumerGroup, LEAVE, LEAVE_STATIC, Member, MemberState, Sessions, Step, convert, leave, records, regex, target,
+    ConsumerGroup, LEAVE, Member, MemberState, STATIC_LEAVE_EPOCH, Sessions, StepContext, convert, leave, records,
+    regex, target,
 };
 use crate::assignor::TopicPartitions;
 use crate::group_id::GroupId;
@@ -17,7 +18,7 @@ use protocol::messages::consumer_group_heartbeat_response::{
 };
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use types::{ErrorCode, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// Handles a ConsumerGroupHeartbeat request.
 pub(crate) fn heartbeat(
@@ -26,72 +27,74 @@ pub(crate) fn heartbeat(
     request: &ConsumerGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
 ) {
-    let said = admit::check(request, cx.version, &groups.settings.consumer).and_then(|()| match request.member_epoch {
-        LEAVE | LEAVE_STATIC => leave::by_heartbeat(groups, cx, request, effects),
-        _ => beat(groups, cx, request, effects),
-    });
-    effects.reply(cx.ticket, said.map(Reply::ConsumerHeartbeat));
+    let value =
+        validate::check(request, cx.version, &groups.settings.consumer).and_then(|()| match request.member_epoch {
+            LEAVE | STATIC_LEAVE_EPOCH => leave::handle_leave_heartbeat(groups, cx, request, effects),
+            _ => handle_heartbeat(groups, cx, request, effects),
+        });
+    effects.reply(cx.request_id, value.map(Reply::ConsumerHeartbeat));
 }
 
 /// The group that had this ID before the first consumer-protocol member joined.
 enum PreviousGroup {
-    Nothing,
+    Absent,
     /// An empty classic group. It is replaced, and its offsets are kept.
     EmptyClassic,
     /// A classic group with members. Holds the consumer group that it is upgraded to.
     Classic(Box<ConsumerGroup>),
 }
 
-fn before(groups: &mut Groups, id: &str, is_joining: bool) -> Result<PreviousGroup, Refusal> {
-    let not_found = |why: String| Err(Refusal::new(ErrorCode::GroupIdNotFound, why));
+fn previous_group(groups: &mut Groups, id: &str, is_joining: bool) -> Result<PreviousGroup, ApiError> {
+    let not_found = |reason: String| Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
     match groups.groups.get(id) {
         Some(Group::Classic(group)) if is_joining && group.is_empty() => Ok(PreviousGroup::EmptyClassic),
         Some(Group::Classic(group)) if is_joining => {
-            let upgraded = convert::upgraded(id, group, &groups.settings, &groups.image, &mut groups.hashes)?;
+            let upgraded =
+                convert::build_upgraded_group(id, group, &groups.settings, &groups.image, &mut groups.topic_hashes)?;
             Ok(PreviousGroup::Classic(Box::new(upgraded)))
         }
         Some(_) => not_found(format!("Group {id} is not a consumer group.")),
-        None if is_joining => Ok(PreviousGroup::Nothing),
+        None if is_joining => Ok(PreviousGroup::Absent),
         None => not_found(format!("Consumer group {id} not found.")),
     }
 }
 
-fn beat(
+fn handle_heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
-) -> Result<ConsumerGroupHeartbeatResponse<'static>, Refusal> {
+) -> Result<ConsumerGroupHeartbeatResponse<'static>, ApiError> {
     let (id, size_max) = (&*request.group_id, groups.settings.consumer.size_max);
     let member_id = match &*request.member_id {
         "" => Cow::Owned(Uuid::random(&mut groups.rng).to_string()),
         known => Cow::Borrowed(known),
     };
-    if let Some((group, sessions, mut step)) = groups.consumer_step(id, cx.now, effects) {
-        let admitted = admit::admit(group, id, request, size_max, &member_id)?;
-        return carry_out(group, sessions, &mut step, cx, request, &member_id, admitted);
+    if let Some((group, sessions, mut step)) = groups.consumer_context(id, cx.now, effects) {
+        let admitted = validate::validate_membership(group, id, request, size_max, &member_id)?;
+        return apply_heartbeat(group, sessions, &mut step, cx, request, &member_id, admitted);
     }
-    let before = before(groups, id, request.member_epoch == 0)?;
-    let nobody = ConsumerGroup::default();
+    let before = previous_group(groups, id, request.member_epoch == 0)?;
+    let empty_group = ConsumerGroup::default();
     let group = match &before {
         PreviousGroup::Classic(upgraded) => upgraded,
-        PreviousGroup::EmptyClassic | PreviousGroup::Nothing => &nobody,
+        PreviousGroup::EmptyClassic | PreviousGroup::Absent => &empty_group,
     };
-    let admitted = admit::admit(group, id, request, size_max, &member_id)?;
-    begin(groups, &groups.id(id), cx.now, before, effects);
-    let Some((group, sessions, mut step)) = groups.consumer_step(id, cx.now, effects) else {
-        return Err(Refusal::new(
+    let admitted = validate::validate_membership(group, id, request, size_max, &member_id)?;
+    create_group(groups, &groups.id(id), cx.now, before, effects);
+    let Some((group, sessions, mut step)) = groups.consumer_context(id, cx.now, effects) else {
+        return Err(ApiError::new(
             ErrorCode::UnknownServerError,
             "the group was not found immediately after it was created",
         ));
     };
-    carry_out(group, sessions, &mut step, cx, request, &member_id, admitted)
+    apply_heartbeat(group, sessions, &mut step, cx, request, &member_id, admitted)
 }
 
 /// Creates the consumer group, replacing any previous group with this ID.
-fn begin(groups: &mut Groups, id: &GroupId, now: Now, before: PreviousGroup, effects: &mut Effects<Groups>) {
+fn create_group(groups: &mut Groups, id: &GroupId, now: Now, before: PreviousGroup, effects: &mut Effects<Groups>) {
     let (group, creation) = match before {
-        PreviousGroup::Nothing | PreviousGroup::EmptyClassic => (ConsumerGroup::default(), Vec::new()),
+        PreviousGroup::Absent | PreviousGroup::EmptyClassic => (ConsumerGroup::default(), Vec::new()),
         PreviousGroup::Classic(upgraded) => {
             let creation = upgraded.creation(id);
             (*upgraded, creation)
@@ -107,46 +110,46 @@ fn begin(groups: &mut Groups, id: &GroupId, now: Now, before: PreviousGroup, eff
         return;
     }
     creation.into_iter().for_each(|record| effects.append_applied(record));
-    let Some((group, sessions, mut step)) = groups.consumer_step(id, now, effects) else { return };
-    step.journal(
+    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else { return };
+    step.rebalance_history(
         "upgraded the classic group to a consumer group: a member joined with the consumer protocol".to_owned(),
     );
     for (id, member) in group.members() {
         let session_ms = member.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
-        sessions.keep_alive(&mut step, id, session_ms);
+        sessions.renew_session(&mut step, id, session_ms);
     }
 }
 
 /// Applies a validated heartbeat.
-fn carry_out(
+fn apply_heartbeat(
     group: &mut ConsumerGroup,
     sessions: &mut Sessions,
-    step: &mut Step<'_>,
+    step: &mut StepContext<'_>,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
     id: &str,
-    admitted: Admitted,
-) -> Result<ConsumerGroupHeartbeatResponse<'static>, Refusal> {
-    if let Some(old) = admitted.replaces {
-        replace(group, sessions, step, &old, id);
+    admitted: ValidatedHeartbeat,
+) -> Result<ConsumerGroupHeartbeatResponse<'static>, ApiError> {
+    if let Some(old) = admitted.replaced_member_id {
+        replace_static_member(group, sessions, step, &old, id);
     }
-    let updated = updated(group.members.get(id), cx, request);
-    let has_subscription_changed = subscribe(group, sessions, step, id, updated);
+    let updated = updated_member(group.members.get(id), cx, request);
+    let has_subscription_changed = update_subscription(group, sessions, step, id, updated);
     target::update(group, step)?;
-    let owned = admit::owned(request);
+    let owned = validate::owned(request);
     let has_other_partitions = reconcile(group, sessions, step, id, has_subscription_changed, owned.as_ref())?;
-    sessions.keep_alive(step, id, step.session_timeout_ms());
-    step.settle(group);
+    sessions.renew_session(step, id, step.session_timeout_ms());
+    step.finish_rebalance_if_stable(group);
     let member = &group.members[id];
     let is_full = request.rebalance_timeout_ms != -1
         && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
         && request.topic_partitions.is_some();
-    let is_told = request.member_epoch == 0 || is_full || has_other_partitions;
+    let send_assignment = request.member_epoch == 0 || is_full || has_other_partitions;
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(id.to_owned())),
         member_epoch: member.epoch,
         heartbeat_interval_ms: step.heartbeat_interval_ms(),
-        assignment: is_told.then(|| assignment_of(member)),
+        assignment: send_assignment.then(|| assignment_of(member)),
         ..ConsumerGroupHeartbeatResponse::default()
     })
 }
@@ -161,55 +164,61 @@ fn assignment_of(member: &Member) -> Assignment {
 }
 
 /// Replaces a static member's ID. The member keeps its assignment.
-pub(super) fn replace(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut Step<'_>, old: &str, new: &str) {
+pub(super) fn replace_static_member(
+    group: &mut ConsumerGroup,
+    sessions: &mut Sessions,
+    step: &mut StepContext<'_>,
+    old: &str,
+    new: &str,
+) {
     let Some(member) = group.members.get(old) else { return };
     let member = Member { epoch: 0, previous_epoch: 0, ..member.clone() };
-    let had = group.targets.get(old).cloned().unwrap_or_default();
+    let had = group.target_assignments.get(old).cloned().unwrap_or_default();
     let instance = member.instance_id.as_deref().unwrap_or_default();
-    step.journal(format!("static member {instance} came back as {new}; {old} is fenced"));
-    step.journal.renamed(&step.id, old, new);
+    step.rebalance_history(format!("static member {instance} came back as {new}; {old} is fenced"));
+    step.rebalance_history.rename_member(&step.id, old, new);
     let group_id = GroupId::clone(&step.id);
     let records: [Record; 6] = [
-        records::no_current(&group_id, old),
-        records::no_target(&group_id, old),
-        records::no_member(&group_id, old),
+        records::current_tombstone(&group_id, old),
+        records::target_tombstone(&group_id, old),
+        records::member_tombstone(&group_id, old),
         records::member(&group_id, new, &member),
         records::target(&group_id, new, &had),
         records::current(&group_id, new, &member),
     ];
     records.into_iter().for_each(|record| step.record(group, record));
-    sessions.forget(old);
+    sessions.remove_member(old);
 }
 
 /// Returns the member updated with the request's fields, or `None` if nothing changed.
-fn updated(
+fn updated_member(
     known: Option<&Member>,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> Option<Member> {
-    let own = |text: &Option<Cow<'_, str>>| text.as_deref().map(str::to_owned);
+    let owned_text = |text: &Option<Cow<'_, str>>| text.as_deref().map(str::to_owned);
     let names = || request.subscribed_topic_names.iter().flatten().map(ToString::to_string).collect();
     let Some(known) = known else {
         return Some(Member {
-            instance_id: own(&request.instance_id),
-            rack_id: own(&request.rack_id),
+            instance_id: owned_text(&request.instance_id),
+            rack_id: owned_text(&request.rack_id),
             client_id: cx.client_id.to_owned(),
             client_host: cx.client_host.to_owned(),
             topics: names(),
-            topic_regex: Some(own(&request.subscribed_topic_regex).unwrap_or_default()),
+            topic_regex: Some(owned_text(&request.subscribed_topic_regex).unwrap_or_default()),
             rebalance_timeout_ms: request.rebalance_timeout_ms,
-            assignor: own(&request.server_assignor),
+            assignor: owned_text(&request.server_assignor),
             ..Member::default()
         });
     };
     // Avoid copying for a heartbeat that changes nothing, which is nearly every heartbeat.
     let is_same =
-        |said: &Option<Cow<'_, str>>, known: &Option<String>| said.is_none() || said.as_deref() == known.as_deref();
+        |value: &Option<Cow<'_, str>>, known: &Option<String>| value.is_none() || value.as_deref() == known.as_deref();
     let has_same_names = request.subscribed_topic_names.as_ref().is_none_or(|names| {
         let names: BTreeSet<&str> = names.iter().map(AsRef::as_ref).collect();
         names.len() == known.topics.len() && names.iter().all(|name| known.topics.contains(*name))
     });
-    let says_nothing_new = has_same_names
+    let is_unchanged = has_same_names
         && is_same(&request.instance_id, &known.instance_id)
         && is_same(&request.rack_id, &known.rack_id)
         && is_same(&request.subscribed_topic_regex, &known.topic_regex)
@@ -217,10 +226,10 @@ fn updated(
         && (request.rebalance_timeout_ms == -1 || request.rebalance_timeout_ms == known.rebalance_timeout_ms)
         && (cx.client_id, cx.client_host) == (known.client_id.as_str(), known.client_host.as_str())
         && known.classic.is_none();
-    if says_nothing_new {
+    if is_unchanged {
         return None;
     }
-    let or = |said: &Option<Cow<'_, str>>, known: &Option<String>| own(said).or_else(|| known.clone());
+    let or = |value: &Option<Cow<'_, str>>, known: &Option<String>| owned_text(value).or_else(|| known.clone());
     Some(Member {
         instance_id: or(&request.instance_id, &known.instance_id),
         rack_id: or(&request.rack_id, &known.rack_id),
@@ -240,10 +249,10 @@ fn updated(
 
 /// Persists a member's updated metadata and tracks its regex subscription. Bumps the group epoch if the group's
 /// subscriptions or assignor changed. Returns whether the member's subscription changed.
-pub(super) fn subscribe(
+pub(super) fn update_subscription(
     group: &mut ConsumerGroup,
     sessions: &mut Sessions,
-    step: &mut Step<'_>,
+    step: &mut StepContext<'_>,
     id: &str,
     updated: Option<Member>,
 ) -> bool {
@@ -253,37 +262,37 @@ pub(super) fn subscribe(
         let known = group.members.get(id).cloned();
         let old = known.clone().unwrap_or_default();
         let assignor = target::assignor_name(group, &step.config.settings.consumer).to_owned();
-        tell(step, id, known.as_ref(), &updated);
+        record_member_event(step, id, known.as_ref(), &updated);
         let record = records::member(&step.id, id, &updated);
         step.record(group, record);
-        let follows = regex::follow(group, step, old.regex(), updated.regex());
-        is_new_regex = follows == regex::Follows::Unresolved;
+        let follows = regex::update_regex(group, step, old.regex(), updated.regex());
+        is_new_regex = follows == regex::RegexUpdate::Unresolved;
         let has_other_names = old.topics != updated.topics;
-        has_changed = has_other_names || follows != regex::Follows::Same;
+        has_changed = has_other_names || follows != regex::RegexUpdate::Unchanged;
         must_assign = has_other_names
-            || follows == regex::Follows::Resolved
+            || follows == regex::RegexUpdate::Resolved
             // A classic member has no regex to resolve, but may replace a member that had one.
-            || (updated.classic.is_some() && follows != regex::Follows::Same)
+            || (updated.classic.is_some() && follows != regex::RegexUpdate::Unchanged)
             || target::assignor_name(group, &step.config.settings.consumer) != assignor;
     }
-    if must_assign || !sessions.knows_topics {
+    if must_assign || !sessions.is_hash_current {
         step.refresh_metadata(group, sessions, must_assign);
     }
-    regex::look_again(group, sessions, step, is_new_regex);
+    regex::schedule_refresh(group, sessions, step, is_new_regex);
     has_changed
 }
 
 /// Records a join or a member's change in the rebalance history.
-fn tell(step: &mut Step<'_>, id: &str, known: Option<&Member>, updated: &Member) {
+fn record_member_event(step: &mut StepContext<'_>, id: &str, known: Option<&Member>, updated: &Member) {
     let instance = updated.instance_id.as_deref().map(|instance| format!(" (instance {instance})")).unwrap_or_default();
     match known {
-        None => step.journal(format!("{id}{instance} joins as a new member")),
+        None => step.rebalance_history(format!("{id}{instance} joins as a new member")),
         Some(known) if known.topics != updated.topics || known.regex() != updated.regex() => {
-            step.journal(format!("{id}{instance} changed its subscription"));
+            step.rebalance_history(format!("{id}{instance} changed its subscription"));
         }
         Some(known) if known.assignor != updated.assignor => {
             let name = updated.assignor.as_deref().unwrap_or_default();
-            step.journal(format!("{id}{instance} requested assignor {name}"));
+            step.rebalance_history(format!("{id}{instance} requested assignor {name}"));
         }
         Some(_) => {}
     }
@@ -297,13 +306,13 @@ fn tell(step: &mut Step<'_>, id: &str, known: Option<&Member>, updated: &Member)
 pub(super) fn reconcile(
     group: &mut ConsumerGroup,
     sessions: &mut Sessions,
-    step: &mut Step<'_>,
+    step: &mut StepContext<'_>,
     id: &str,
     has_subscription_changed: bool,
     owned: Option<&TopicPartitions>,
-) -> Result<bool, Refusal> {
+) -> Result<bool, ApiError> {
     let member = &group.members[id];
-    if !has_subscription_changed && member.has_reached(group.target_epoch) {
+    if !has_subscription_changed && member.is_reconciled_to(group.target_epoch) {
         return Ok(false);
     }
     let nothing = TopicPartitions::new();
@@ -311,7 +320,7 @@ pub(super) fn reconcile(
     let next = Reconciliation {
         group,
         target_epoch: group.target_epoch,
-        target: group.targets.get(id).unwrap_or(&nothing),
+        target: group.target_assignments.get(id).unwrap_or(&nothing),
         subscribed: &subscribed,
         has_subscription_changed,
         owned,
@@ -325,7 +334,7 @@ pub(super) fn reconcile(
     step.record(group, record);
     if next.classic.is_none() {
         let must_revoke = next.state == MemberState::UnrevokedPartitions;
-        sessions.must_revoke(step, id, must_revoke.then_some((next.rebalance_timeout_ms, next.epoch)));
+        sessions.set_revoke_deadline(step, id, must_revoke.then_some((next.rebalance_timeout_ms, next.epoch)));
     }
     Ok(has_other_partitions)
 }

@@ -1,8 +1,8 @@
 //! Removes members that leave, leave temporarily or are fenced.
 use crate::membership::unknown_member;
 
-use super::admit::check_static;
-use super::{ConsumerGroup, LEAVE_STATIC, Member, OwnedPartitions, Sessions, Step, convert, records};
+use super::validate::check_static_member;
+use super::{ConsumerGroup, Member, OwnedPartitions, STATIC_LEAVE_EPOCH, Sessions, StepContext, convert, records};
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, RequestContext};
 use coordinator_core::{Effects, Now};
@@ -11,17 +11,17 @@ use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbea
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Handles a heartbeat with a leave epoch.
-pub(super) fn by_heartbeat(
+pub(super) fn handle_leave_heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
     request: &ConsumerGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
-) -> Result<ConsumerGroupHeartbeatResponse<'static>, Refusal> {
+) -> Result<ConsumerGroupHeartbeatResponse<'static>, ApiError> {
     let id = groups.id(&request.group_id);
-    let not_found = |why: String| Err(Refusal::new(ErrorCode::GroupIdNotFound, why));
+    let not_found = |reason: String| Err(ApiError::new(ErrorCode::GroupIdNotFound, reason));
     let group = match groups.groups.get(&id) {
         Some(Group::Consumer(group, _)) => group,
         Some(Group::Classic(_) | Group::Streams(..) | Group::Share(..)) => {
@@ -31,17 +31,17 @@ pub(super) fn by_heartbeat(
     };
     let member_id = &*request.member_id;
     match request.instance_id.as_deref() {
-        Some(instance) => drop(check_static(group, member_id, instance)?),
+        Some(instance) => drop(check_static_member(group, member_id, instance)?),
         None if !group.members().contains_key(member_id) => return Err(unknown_member(&id, member_id)),
         None => {}
     }
-    if request.instance_id.is_some() && request.member_epoch == LEAVE_STATIC {
-        if let Some((group, _, mut step)) = groups.consumer_step(&id, cx.now, effects) {
-            leave_for_a_while(group, &mut step, member_id);
+    if request.instance_id.is_some() && request.member_epoch == STATIC_LEAVE_EPOCH {
+        if let Some((group, _, mut step)) = groups.consumer_context(&id, cx.now, effects) {
+            leave_temporarily(group, &mut step, member_id);
         }
     } else {
-        let gone = BTreeSet::from([member_id.to_owned()]);
-        remove(groups, &id, cx.now, &gone, format!("left: {member_id}"), effects);
+        let leaving = BTreeSet::from([member_id.to_owned()]);
+        remove(groups, &id, cx.now, &leaving, format!("left: {member_id}"), effects);
     }
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(member_id.to_owned())),
@@ -52,17 +52,25 @@ pub(super) fn by_heartbeat(
 
 /// Handles a static member's temporary leave. Its partitions are reserved until its session expires. Commits with the
 /// old member ID are fenced from now on, and the returning member owns the partitions as of epoch 0.
-fn leave_for_a_while(group: &mut ConsumerGroup, step: &mut Step<'_>, id: &str) {
+fn leave_temporarily(group: &mut ConsumerGroup, step: &mut StepContext<'_>, id: &str) {
     let member = group.members[id].clone();
     let since_0 = |owned: &OwnedPartitions| {
-        let topics = owned.iter().map(|(topic, of)| (*topic, of.keys().map(|partition| (*partition, 0)).collect()));
+        let topics = owned
+            .iter()
+            .map(|(topic, partitions)| (*topic, partitions.keys().map(|partition| (*partition, 0)).collect()));
         topics.collect()
     };
-    let away =
-        Member { epoch: LEAVE_STATIC, assigned: since_0(&member.assigned), revoking: OwnedPartitions::new(), ..member };
-    let instance = away.instance_id.as_deref().unwrap_or_default();
-    step.journal(format!("static member {instance} ({id}) left temporarily; its partitions stay assigned to it"));
-    let record = records::current(&step.id, id, &away);
+    let absent_member = Member {
+        epoch: STATIC_LEAVE_EPOCH,
+        assigned: since_0(&member.assigned),
+        pending_revocation: OwnedPartitions::new(),
+        ..member
+    };
+    let instance = absent_member.instance_id.as_deref().unwrap_or_default();
+    step.rebalance_history(format!(
+        "static member {instance} ({id}) left temporarily; its partitions stay assigned to it"
+    ));
+    let record = records::current(&step.id, id, &absent_member);
     step.record(group, record);
 }
 
@@ -72,27 +80,27 @@ pub(super) fn remove(
     groups: &mut Groups,
     id: &GroupId,
     now: Now,
-    gone: &BTreeSet<String>,
-    why: String,
+    leaving: &BTreeSet<String>,
+    reason: String,
     effects: &mut Effects<Groups>,
 ) {
     let settings = Arc::clone(&groups.settings);
-    let Some((group, _, mut step)) = groups.consumer_step(id, now, effects) else { return };
-    if gone.is_empty() {
+    let Some((group, _, mut step)) = groups.consumer_context(id, now, effects) else { return };
+    if leaving.is_empty() {
         return;
     }
-    step.journal(why);
-    if convert::is_downgrade(group, convert::DepartingMembers::Out(gone), &settings) {
-        let why = "downgraded to a classic group: only classic protocol members remain".to_owned();
-        match downgrade(groups, id, now, gone, Some(why), effects) {
+    step.rebalance_history(reason);
+    if convert::is_downgrade(group, convert::DepartingMembers::Removed(leaving), &settings) {
+        let reason = "downgraded to a classic group: only classic protocol members remain".to_owned();
+        match downgrade(groups, id, now, leaving, Some(reason), effects) {
             Ok(()) => return,
             // A member's subscription cannot be parsed. The group stays a consumer group, without the removed members.
-            Err(refusal) => groups.journal.event(id, now, refusal.to_string()),
+            Err(error) => groups.history.event(id, now, error.to_string()),
         }
     }
-    let Some((group, sessions, mut step)) = groups.consumer_step(id, now, effects) else { return };
-    fence(group, sessions, &mut step, gone);
-    step.settle(group);
+    let Some((group, sessions, mut step)) = groups.consumer_context(id, now, effects) else { return };
+    fence(group, sessions, &mut step, leaving);
+    step.finish_rebalance_if_stable(group);
 }
 
 /// Downgrades the group to a classic group of the remaining members. Starts a rebalance if `rebalance` gives a reason.
@@ -107,39 +115,41 @@ pub(super) fn downgrade(
     leaving: &BTreeSet<String>,
     rebalance: Option<String>,
     effects: &mut Effects<Groups>,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let Some(Group::Consumer(group, _)) = groups.groups.get(id) else { return Ok(()) };
-    let classic = convert::downgraded(id, group, leaving, &groups.image, now)?;
+    let classic = convert::build_downgraded_group(id, group, leaving, &groups.image, now)?;
     group.tombstones(id).into_iter().for_each(|record| effects.append_applied(record));
     effects.append_applied(classic.record(id));
     groups.groups.insert(GroupId::clone(id), Group::Classic(classic));
-    if let Some((group, mut step)) = groups.classic_step(id, now, effects) {
-        group.begin(&mut step, rebalance);
+    if let Some((group, mut step)) = groups.classic_context(id, now, effects) {
+        group.start(&mut step, rebalance);
     }
     Ok(())
 }
 
-fn fence(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut Step<'_>, gone: &BTreeSet<String>) {
+fn fence(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut StepContext<'_>, leaving: &BTreeSet<String>) {
     let mut regexes = BTreeSet::new();
-    for id in gone {
+    for id in leaving {
         let Some(member) = group.members.get(id) else { continue };
         regexes.extend(member.regex().map(str::to_owned));
         let group_id = GroupId::clone(&step.id);
-        for record in
-            [records::no_current(&group_id, id), records::no_target(&group_id, id), records::no_member(&group_id, id)]
-        {
+        for record in [
+            records::current_tombstone(&group_id, id),
+            records::target_tombstone(&group_id, id),
+            records::member_tombstone(&group_id, id),
+        ] {
             step.record(group, record);
         }
-        sessions.forget(id);
+        sessions.remove_member(id);
     }
     for regex in regexes {
         if group.regex_subscribers(&regex) == 0 {
-            let record = records::no_regex(&step.id, &regex);
+            let record = records::regex_tombstone(&step.id, &regex);
             step.record(group, record);
         }
     }
     let hash = step.metadata_hash(group);
-    step.bump(group, hash);
+    step.bump_epoch(group, hash);
     if group.is_empty() {
         // Reset the assignment timestamp, so that the assignment interval does not delay the next member.
         let record = records::target_epoch(&step.id, group.epoch, 0);

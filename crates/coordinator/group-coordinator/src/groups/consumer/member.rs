@@ -75,7 +75,7 @@ pub struct Member {
     /// The assigned partitions.
     pub assigned: OwnedPartitions,
     /// The partitions pending revocation.
-    pub revoking: OwnedPartitions,
+    pub pending_revocation: OwnedPartitions,
 }
 
 impl Default for Member {
@@ -94,7 +94,7 @@ impl Default for Member {
             epoch: 0,
             previous_epoch: -1,
             assigned: OwnedPartitions::new(),
-            revoking: OwnedPartitions::new(),
+            pending_revocation: OwnedPartitions::new(),
         }
     }
 }
@@ -108,51 +108,51 @@ impl Member {
 
     /// Returns whether the member has fully reconciled to the target of `epoch`.
     #[must_use]
-    pub fn has_reached(&self, epoch: i32) -> bool {
+    pub fn is_reconciled_to(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
     }
 
     /// Returns the assigned partitions and those pending revocation.
     pub(crate) fn all_partitions(&self) -> Vec<(Uuid, i32)> {
-        let both = self.assigned.iter().chain(&self.revoking);
+        let both = self.assigned.iter().chain(&self.pending_revocation);
         both.flat_map(|(topic, partitions)| partitions.keys().map(|partition| (*topic, *partition))).collect()
     }
 
     /// Returns the epoch at which the member was assigned a partition that it owns or is revoking.
-    pub(crate) fn epoch_of(&self, topic: Uuid, partition: i32) -> Option<i32> {
-        let of = |owned: &OwnedPartitions| owned.get(&topic)?.get(&partition).copied();
-        of(&self.assigned).or_else(|| of(&self.revoking))
+    pub(crate) fn assignment_epoch(&self, topic: Uuid, partition: i32) -> Option<i32> {
+        let lookup = |owned: &OwnedPartitions| owned.get(&topic)?.get(&partition).copied();
+        lookup(&self.assigned).or_else(|| lookup(&self.pending_revocation))
     }
 
-    pub(super) fn move_to(&mut self, epoch: i32) {
+    pub(super) fn advance_epoch(&mut self, epoch: i32) {
         self.previous_epoch = self.epoch;
         self.epoch = epoch;
     }
 
     pub(crate) fn apply_metadata(&mut self, value: &ConsumerGroupMemberMetadataValue<'static>) {
-        let own = |text: &Option<Cow<'_, str>>| text.as_deref().map(str::to_owned);
-        self.instance_id = own(&value.instance_id);
-        self.rack_id = own(&value.rack_id);
+        let owned_text = |text: &Option<Cow<'_, str>>| text.as_deref().map(str::to_owned);
+        self.instance_id = owned_text(&value.instance_id);
+        self.rack_id = owned_text(&value.rack_id);
         self.client_id = value.client_id.to_string();
         self.client_host = value.client_host.to_string();
         self.topics = value.subscribed_topic_names.iter().map(ToString::to_string).collect();
-        self.topic_regex = own(&value.subscribed_topic_regex);
+        self.topic_regex = owned_text(&value.subscribed_topic_regex);
         self.rebalance_timeout_ms = value.rebalance_timeout_ms;
-        self.assignor = own(&value.server_assignor);
+        self.assignor = owned_text(&value.server_assignor);
         self.classic.clone_from(&value.classic_member_metadata);
     }
 
     pub(super) fn metadata(&self) -> ConsumerGroupMemberMetadataValue<'static> {
-        let own = |text: &Option<String>| text.clone().map(Cow::Owned);
+        let owned_text = |text: &Option<String>| text.clone().map(Cow::Owned);
         ConsumerGroupMemberMetadataValue {
-            instance_id: own(&self.instance_id),
-            rack_id: own(&self.rack_id),
+            instance_id: owned_text(&self.instance_id),
+            rack_id: owned_text(&self.rack_id),
             client_id: Cow::Owned(self.client_id.clone()),
             client_host: Cow::Owned(self.client_host.clone()),
             subscribed_topic_names: self.topics.iter().cloned().map(Cow::Owned).collect(),
-            subscribed_topic_regex: own(&self.topic_regex),
+            subscribed_topic_regex: owned_text(&self.topic_regex),
             rebalance_timeout_ms: self.rebalance_timeout_ms,
-            server_assignor: own(&self.assignor),
+            server_assignor: owned_text(&self.assignor),
             classic_member_metadata: self.classic.clone(),
             ..ConsumerGroupMemberMetadataValue::default()
         }
@@ -163,7 +163,7 @@ impl Member {
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::from_code(value.state);
         self.assigned = owned(&value.assigned_partitions, value.member_epoch);
-        self.revoking = owned(&value.partitions_pending_revocation, value.member_epoch);
+        self.pending_revocation = owned(&value.partitions_pending_revocation, value.member_epoch);
     }
 
     pub(super) fn current(&self) -> current::ConsumerGroupCurrentMemberAssignmentValue {
@@ -172,7 +172,7 @@ impl Member {
             previous_member_epoch: self.previous_epoch,
             state: self.state.code(),
             assigned_partitions: listed(&self.assigned),
-            partitions_pending_revocation: listed(&self.revoking),
+            partitions_pending_revocation: listed(&self.pending_revocation),
             ..current::ConsumerGroupCurrentMemberAssignmentValue::default()
         }
     }

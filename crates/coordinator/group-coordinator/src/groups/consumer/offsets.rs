@@ -2,18 +2,18 @@
 
 use super::{ConsumerGroup, Member};
 use crate::membership::unknown_member;
-use types::{ErrorCode, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// From this version on OffsetCommit carries member epochs.
-const MEMBER_EPOCHS_FROM: i16 = 9;
+const MEMBER_EPOCH_MIN_VERSION: i16 = 9;
 
 /// The result of validating the member of an offset commit.
 #[derive(Debug)]
 pub(crate) enum CommitCheck<'a> {
     /// All partitions may be committed.
-    Any,
+    AllPartitions,
     /// The commit has an older member epoch. The member may still commit partitions that it has owned since that epoch.
-    Held { member: &'a Member, epoch: i32 },
+    OwnedSinceEpoch { member: &'a Member, epoch: i32 },
 }
 
 impl ConsumerGroup {
@@ -29,21 +29,24 @@ impl ConsumerGroup {
         member_id: &str,
         epoch: i32,
         version: i16,
-    ) -> Result<CommitCheck<'_>, Refusal> {
+    ) -> Result<CommitCheck<'_>, ApiError> {
         if epoch < 0 && self.is_empty() {
-            return Ok(CommitCheck::Any);
+            return Ok(CommitCheck::AllPartitions);
         }
         let member = self.members().get(member_id).ok_or_else(|| unknown_member(id, member_id))?;
-        if member.classic.is_none() && version < MEMBER_EPOCHS_FROM {
-            let why = "OffsetCommit version 9 or above must be used by members using the consumer group protocol";
-            return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
+        if member.classic.is_none() && version < MEMBER_EPOCH_MIN_VERSION {
+            let reason = "OffsetCommit version 9 or above must be used by members using the consumer group protocol";
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
         match epoch.cmp(&member.epoch) {
-            std::cmp::Ordering::Equal => Ok(CommitCheck::Any),
-            std::cmp::Ordering::Less => Ok(CommitCheck::Held { member, epoch }),
+            std::cmp::Ordering::Equal => Ok(CommitCheck::AllPartitions),
+            std::cmp::Ordering::Less => Ok(CommitCheck::OwnedSinceEpoch { member, epoch }),
             std::cmp::Ordering::Greater => {
                 let known = member.epoch;
-                Err(stale(member, format!("The commit's epoch {epoch} is newer than the member epoch {known}.")))
+                Err(stale_epoch_error(
+                    member,
+                    format!("The commit's epoch {epoch} is newer than the member epoch {known}."),
+                ))
             }
         }
     }
@@ -54,7 +57,7 @@ impl ConsumerGroup {
     /// # Errors
     ///
     /// Returns UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH (ILLEGAL_GENERATION for classic-protocol members).
-    pub(crate) fn check_fetch(&self, id: &str, member_id: Option<&str>, epoch: i32) -> Result<(), Refusal> {
+    pub(crate) fn check_fetch(&self, id: &str, member_id: Option<&str>, epoch: i32) -> Result<(), ApiError> {
         let member_id = match member_id {
             None if epoch < 0 => return Ok(()),
             member_id => member_id.unwrap_or_default(),
@@ -63,7 +66,10 @@ impl ConsumerGroup {
         if epoch == member.epoch {
             return Ok(());
         }
-        Err(stale(member, format!("The fetch's epoch {epoch} does not match the member epoch {}.", member.epoch)))
+        Err(stale_epoch_error(
+            member,
+            format!("The fetch's epoch {epoch} does not match the member epoch {}.", member.epoch),
+        ))
     }
 }
 
@@ -73,20 +79,22 @@ impl CommitCheck<'_> {
     /// # Errors
     ///
     /// Returns STALE_MEMBER_EPOCH or ILLEGAL_GENERATION, which rejects the entire commit.
-    pub(crate) fn of(&self, topic: Uuid, partition: i32) -> Result<(), Refusal> {
-        let CommitCheck::Held { member, epoch } = *self else { return Ok(()) };
-        match member.epoch_of(topic, partition) {
+    pub(crate) fn check_partition(&self, topic: Uuid, partition: i32) -> Result<(), ApiError> {
+        let CommitCheck::OwnedSinceEpoch { member, epoch } = *self else { return Ok(()) };
+        match member.assignment_epoch(topic, partition) {
             Some(since) if epoch >= since => Ok(()),
-            Some(since) => Err(stale(
+            Some(since) => Err(stale_epoch_error(
                 member,
                 format!("The commit's epoch {epoch} is older than the partition's assignment epoch {since}."),
             )),
-            None => Err(stale(member, format!("Partition {topic}-{partition} is not assigned to the member."))),
+            None => {
+                Err(stale_epoch_error(member, format!("Partition {topic}-{partition} is not assigned to the member.")))
+            }
         }
     }
 }
 
-fn stale(member: &Member, why: String) -> Refusal {
+fn stale_epoch_error(member: &Member, reason: String) -> ApiError {
     let code = if member.classic.is_some() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch };
-    Refusal::new(code, why)
+    ApiError::new(code, reason)
 }

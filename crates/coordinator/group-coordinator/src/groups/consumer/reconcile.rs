@@ -12,7 +12,7 @@
 use super::{ConsumerGroup, Member, MemberState, OwnedPartitions};
 use crate::assignor::TopicPartitions;
 use std::collections::BTreeSet;
-use types::{ErrorCode, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// The input for one reconciliation step.
 pub(super) struct Reconciliation<'a> {
@@ -32,21 +32,23 @@ impl Reconciliation<'_> {
     /// # Errors
     ///
     /// Returns FENCED_MEMBER_EPOCH if the member's state was written by a newer version. The member must then rejoin.
-    pub(super) fn step(&self, member: &Member) -> Result<Member, Refusal> {
+    pub(super) fn step(&self, member: &Member) -> Result<Member, ApiError> {
         match member.state {
-            MemberState::Stable if member.epoch != self.target_epoch => Ok(self.advance(member, member.epoch)),
-            MemberState::Stable if self.has_subscription_changed => Ok(self.shrink(member)),
+            MemberState::Stable if member.epoch != self.target_epoch => {
+                Ok(self.advance_to_target(member, member.epoch))
+            }
+            MemberState::Stable if self.has_subscription_changed => Ok(self.revoke_unsubscribed(member)),
             MemberState::Stable => Ok(member.clone()),
-            MemberState::UnrevokedPartitions if self.still_has(&member.revoking) => {
-                Ok(if self.has_subscription_changed { self.shrink(member) } else { member.clone() })
+            MemberState::UnrevokedPartitions if self.still_owns_any(&member.pending_revocation) => {
+                Ok(if self.has_subscription_changed { self.revoke_unsubscribed(member) } else { member.clone() })
             }
             MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => {
-                Ok(self.advance(member, member.epoch))
+                Ok(self.advance_to_target(member, member.epoch))
             }
             MemberState::Unknown if self.owned.is_some_and(TopicPartitions::is_empty) => {
-                Ok(self.advance(member, self.target_epoch))
+                Ok(self.advance_to_target(member, self.target_epoch))
             }
-            MemberState::Unknown => Err(Refusal::new(
+            MemberState::Unknown => Err(ApiError::new(
                 ErrorCode::FencedMemberEpoch,
                 "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin.",
             )),
@@ -55,7 +57,7 @@ impl Reconciliation<'_> {
 
     /// Returns whether the member still owns any of `partitions`. A member that reports nothing is assumed to own them
     /// all.
-    fn still_has(&self, partitions: &OwnedPartitions) -> bool {
+    fn still_owns_any(&self, partitions: &OwnedPartitions) -> bool {
         let Some(owned) = self.owned else { return true };
         owned.iter().any(|(topic, owned)| {
             partitions.get(topic).is_some_and(|partitions| owned.iter().any(|one| partitions.contains_key(one)))
@@ -63,9 +65,9 @@ impl Reconciliation<'_> {
     }
 
     /// Revokes the partitions of topics that the member no longer subscribes to, without changing its epoch.
-    fn shrink(&self, member: &Member) -> Member {
+    fn revoke_unsubscribed(&self, member: &Member) -> Member {
         let mut next = member.clone();
-        let mut revoking = member.revoking.clone();
+        let mut revoking = member.pending_revocation.clone();
         next.assigned.retain(|topic, partitions| {
             let stays = self.subscribed.contains(topic);
             if !stays {
@@ -76,15 +78,15 @@ impl Reconciliation<'_> {
         if next.assigned == member.assigned {
             return next;
         }
-        next.move_to(member.epoch);
-        if !revoking.is_empty() && self.still_has(&revoking) {
+        next.advance_epoch(member.epoch);
+        if !revoking.is_empty() && self.still_owns_any(&revoking) {
             next.state = MemberState::UnrevokedPartitions;
-            next.revoking = revoking;
+            next.pending_revocation = revoking;
         }
         next
     }
 
-    fn advance(&self, member: &Member, epoch: i32) -> Member {
+    fn advance_to_target(&self, member: &Member, epoch: i32) -> Member {
         let none = BTreeSet::new();
         let (mut assigned, mut revoking, mut free) = Default::default();
         let mut waits = false;
@@ -94,38 +96,39 @@ impl Reconciliation<'_> {
             let target = if is_read { self.target.get(&topic).unwrap_or(&none) } else { &none };
             for (partition, since) in member.assigned.get(&topic).into_iter().flatten() {
                 let into = if target.contains(partition) { &mut assigned } else { &mut revoking };
-                put(into, topic, *partition, *since);
+                insert_partition(into, topic, *partition, *since);
             }
             for partition in target {
                 if assigned.get(&topic).is_some_and(|has| has.contains_key(partition)) {
                     continue;
                 }
                 // A partition that this member is itself revoking counts as free, because no other member can own it.
-                let is_its = member.revoking.get(&topic).is_some_and(|revoking| revoking.contains_key(partition));
+                let is_its =
+                    member.pending_revocation.get(&topic).is_some_and(|revoking| revoking.contains_key(partition));
                 if self.group.owner_epoch(topic, *partition) == -1 || is_its {
-                    put(&mut free, topic, *partition, self.target_epoch);
+                    insert_partition(&mut free, topic, *partition, self.target_epoch);
                 } else {
                     waits = true;
                 }
             }
         }
-        let mut next = Member { assigned, revoking: OwnedPartitions::new(), ..member.clone() };
-        if !revoking.is_empty() && self.still_has(&revoking) {
+        let mut next = Member { assigned, pending_revocation: OwnedPartitions::new(), ..member.clone() };
+        if !revoking.is_empty() && self.still_owns_any(&revoking) {
             next.state = MemberState::UnrevokedPartitions;
-            next.revoking = revoking;
-            next.move_to(epoch);
+            next.pending_revocation = revoking;
+            next.advance_epoch(epoch);
             return next;
         }
         for (topic, partitions) in free {
             next.assigned.entry(topic).or_default().extend(partitions);
         }
         next.state = if waits { MemberState::UnreleasedPartitions } else { MemberState::Stable };
-        next.move_to(self.target_epoch);
+        next.advance_epoch(self.target_epoch);
         next
     }
 }
 
-fn put(into: &mut OwnedPartitions, topic: Uuid, partition: i32, since: i32) {
+fn insert_partition(into: &mut OwnedPartitions, topic: Uuid, partition: i32, since: i32) {
     into.entry(topic).or_default().insert(partition, since);
 }
 

@@ -23,7 +23,7 @@ pub(super) fn member(group: &str, id: &str, member: &Member) -> Record {
     Record::ConsumerMember(member_key(group, id), Some(member.metadata()))
 }
 
-pub(super) fn no_member(group: &str, id: &str) -> Record {
+pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
     Record::ConsumerMember(member_key(group, id), None)
 }
 
@@ -34,11 +34,11 @@ pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> Record {
     Record::Consumer(epoch_key(group), Some(value))
 }
 
-pub(super) fn no_epoch(group: &str) -> Record {
+pub(super) fn epoch_tombstone(group: &str) -> Record {
     Record::Consumer(epoch_key(group), None)
 }
 
-pub(super) fn no_partition_metadata(group: &str) -> Record {
+pub(super) fn partition_metadata_tombstone(group: &str) -> Record {
     Record::ConsumerPartitions(partition_metadata_key(group), None)
 }
 
@@ -52,7 +52,7 @@ pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timest
     Record::ConsumerTarget(target_epoch_key(group), Some(value))
 }
 
-pub(super) fn no_target_epoch(group: &str) -> Record {
+pub(super) fn target_epoch_tombstone(group: &str) -> Record {
     Record::ConsumerTarget(target_epoch_key(group), None)
 }
 
@@ -68,7 +68,7 @@ pub(super) fn target(group: &str, member: &str, target: &TopicPartitions) -> Rec
     Record::ConsumerTargetMember(target_key(group, member), Some(value))
 }
 
-pub(super) fn no_target(group: &str, member: &str) -> Record {
+pub(super) fn target_tombstone(group: &str, member: &str) -> Record {
     Record::ConsumerTargetMember(target_key(group, member), None)
 }
 
@@ -77,7 +77,7 @@ pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
     Record::ConsumerCurrent(current_key(group, id), Some(member.current()))
 }
 
-pub(super) fn no_current(group: &str, member: &str) -> Record {
+pub(super) fn current_tombstone(group: &str, member: &str) -> Record {
     Record::ConsumerCurrent(current_key(group, member), None)
 }
 
@@ -92,7 +92,7 @@ pub(super) fn regex(group: &str, regex: &str, resolved: &ResolvedRegex) -> Recor
     Record::ConsumerRegex(regex_key(group, regex), Some(value))
 }
 
-pub(super) fn no_regex(group: &str, regex: &str) -> Record {
+pub(super) fn regex_tombstone(group: &str, regex: &str) -> Record {
     Record::ConsumerRegex(regex_key(group, regex), None)
 }
 
@@ -101,7 +101,7 @@ impl ReplayableGroup for ConsumerGroup {
         matches!(record, Record::Consumer(_, None))
     }
 
-    fn of(group: &mut Group) -> Option<&mut Self> {
+    fn downcast_mut(group: &mut Group) -> Option<&mut Self> {
         if let Group::Consumer(group, _) = group { Some(group) } else { None }
     }
 
@@ -135,7 +135,7 @@ impl ReplayableGroup for ConsumerGroup {
                 self.update_member(&key.member_id, |member| {
                     (member.epoch, member.previous_epoch) = (super::LEAVE, super::LEAVE);
                     member.assigned.clear();
-                    member.revoking.clear();
+                    member.pending_revocation.clear();
                 });
             }
             Record::ConsumerRegex(key, value) => {

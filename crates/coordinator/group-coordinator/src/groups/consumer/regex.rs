@@ -5,17 +5,17 @@
 
 mod re2;
 
-use super::{ConsumerGroup, Sessions, Sight, Step, records};
+use super::{ConsumerGroup, Sessions, StepContext, TopicAuthorizer, records};
 use coordinator_core::Now;
 use metadata::MetadataImage;
 use regex::{Regex, RegexBuilder};
 use std::collections::BTreeSet;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Maximum size of a compiled regex in bytes.
-const COMPILED_BYTES_MAX: usize = 1 << 20;
+const MAX_COMPILED_BYTES: usize = 1 << 20;
 /// Minimum interval in ms between resolutions of a group's regexes.
-const REFRESH_AT_MOST_MS: i64 = 10_000;
+const MIN_REFRESH_INTERVAL_MS: i64 = 10_000;
 
 /// The topics that a regex matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,13 +30,13 @@ pub struct ResolvedRegex {
 
 /// The effect of an update to a member's regex subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Follows {
+pub(super) enum RegexUpdate {
     /// The regex is unchanged.
-    Same,
+    Unchanged,
     /// No other member subscribes to the new regex. It will be resolved soon.
     Unresolved,
     /// Another member subscribes to the new regex, but it is not resolved yet.
-    Other,
+    ResolutionPending,
     /// The member's subscribed topics are known and may have changed.
     Resolved,
 }
@@ -46,14 +46,14 @@ pub(super) enum Follows {
 /// # Errors
 ///
 /// Returns INVALID_REGULAR_EXPRESSION with the reason.
-pub(super) fn check(regex: &str) -> Result<(), Refusal> {
+pub(super) fn check(regex: &str) -> Result<(), ApiError> {
     compile(regex).map(drop)
 }
 
-fn compile(regex: &str) -> Result<Regex, Refusal> {
-    compile_names(regex).map_err(|why| {
-        let why = format!("SubscribedTopicRegex `{regex}` is not a valid regular expression: {why}.");
-        Refusal::new(ErrorCode::InvalidRegularExpression, why)
+fn compile(regex: &str) -> Result<Regex, ApiError> {
+    compile_anchored(regex).map_err(|reason| {
+        let reason = format!("SubscribedTopicRegex `{regex}` is not a valid regular expression: {reason}.");
+        ApiError::new(ErrorCode::InvalidRegularExpression, reason)
     })
 }
 
@@ -62,12 +62,12 @@ fn compile(regex: &str) -> Result<Regex, Refusal> {
 /// # Errors
 ///
 /// Returns a short description of the syntax error.
-pub fn compile_names(regex: &str) -> Result<Regex, String> {
+pub fn compile_anchored(regex: &str) -> Result<Regex, String> {
     let build = |regex: &str| {
-        RegexBuilder::new(regex).size_limit(COMPILED_BYTES_MAX).build().map_err(|error| {
+        RegexBuilder::new(regex).size_limit(MAX_COMPILED_BYTES).build().map_err(|error| {
             // The last line holds the message; the earlier lines show the position.
-            let why = error.to_string();
-            why.lines().last().map_or("", |line| line.trim_start_matches("error: ").trim_end_matches('.')).to_owned()
+            let reason = error.to_string();
+            reason.lines().last().map_or("", |line| line.trim_start_matches("error: ").trim_end_matches('.')).to_owned()
         })
     };
     let translated = re2::translate(regex)?;
@@ -79,59 +79,74 @@ pub fn compile_names(regex: &str) -> Result<Regex, String> {
 
 /// Handles a change of a member's regex, after the member's record has been applied. Deletes the old regex if it has no
 /// subscribers left.
-pub(super) fn follow(group: &mut ConsumerGroup, step: &mut Step<'_>, old: Option<&str>, new: Option<&str>) -> Follows {
+pub(super) fn update_regex(
+    group: &mut ConsumerGroup,
+    step: &mut StepContext<'_>,
+    old: Option<&str>,
+    new: Option<&str>,
+) -> RegexUpdate {
     if old == new {
-        return Follows::Same;
+        return RegexUpdate::Unchanged;
     }
     if let Some(old) = old
         && group.regex_subscribers(old) == 0
     {
-        let record = records::no_regex(&step.id, old);
+        let record = records::regex_tombstone(&step.id, old);
         step.record(group, record);
     }
     match new {
-        Some(new) if group.regex_subscribers(new) == 1 => Follows::Unresolved,
-        Some(new) if group.regexes.contains_key(new) => Follows::Resolved,
-        Some(_) => Follows::Other,
-        None => Follows::Resolved,
+        Some(new) if group.regex_subscribers(new) == 1 => RegexUpdate::Unresolved,
+        Some(new) if group.resolved_regexes.contains_key(new) => RegexUpdate::Resolved,
+        Some(_) => RegexUpdate::ResolutionPending,
+        None => RegexUpdate::Resolved,
     }
 }
 
 /// Schedules the resolution of the group's regexes if it is due. [`resolve_all`] does this separately, because matching
 /// every topic against every regex is too expensive for a heartbeat, and because Kafka writes its records in the same
 /// order.
-pub(super) fn look_again(group: &ConsumerGroup, sessions: &mut Sessions, step: &mut Step<'_>, is_new: bool) {
-    if group.regex_subscribers.is_empty() || sessions.must_resolve {
+pub(super) fn schedule_refresh(
+    group: &ConsumerGroup,
+    sessions: &mut Sessions,
+    step: &mut StepContext<'_>,
+    is_new: bool,
+) {
+    if group.regex_subscribers.is_empty() || sessions.needs_regex_resolution {
         return;
     }
-    let last = group.regexes.values().map(|resolved| resolved.timestamp).max();
+    let last = group.resolved_regexes.values().map(|resolved| resolved.timestamp).max();
     let age_ms = last.map_or(i64::MAX, |last| step.age_ms(last));
-    if age_ms <= REFRESH_AT_MOST_MS {
+    if age_ms <= MIN_REFRESH_INTERVAL_MS {
         return;
     }
-    let version = group.regexes.values().map(|resolved| resolved.version).min().unwrap_or(0);
-    let is_missing = || group.regex_subscribers.keys().any(|regex| !group.regexes.contains_key(regex));
+    let version = group.resolved_regexes.values().map(|resolved| resolved.version).min().unwrap_or(0);
+    let is_missing = || group.regex_subscribers.keys().any(|regex| !group.resolved_regexes.contains_key(regex));
     if is_new
-        || version < step.config.new_topics_at
+        || version < step.config.last_new_topic_offset
         || age_ms > step.config.settings.consumer.regex_refresh_ms
         || is_missing()
     {
-        sessions.must_resolve = true;
-        step.wake(step.now.mono);
+        sessions.needs_regex_resolution = true;
+        step.set_timer(step.now.mono);
     }
 }
 
 /// Resolves all regexes of the group, and bumps the group epoch if the matching topics or their metadata changed.
-pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut Step<'_>) {
+pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut StepContext<'_>) {
     let regexes: Vec<String> = group.regex_subscribers.keys().cloned().collect();
     let mut others = Vec::new();
     for regex in &regexes {
         // A log written by Kafka may contain a regex that does not compile here. It must not block the others.
-        let mut resolved = resolve(regex, step.image, step.now).unwrap_or_else(|_| nothing(step.image, step.now));
-        if let Some(Sight(may_know)) = &sessions.sight {
+        let mut resolved =
+            resolve(regex, step.image, step.now).unwrap_or_else(|_| empty_resolution(step.image, step.now));
+        if let Some(TopicAuthorizer(may_know)) = &sessions.topic_filter {
             resolved.topics.retain(|topic| may_know(topic));
         }
-        if group.regexes.get(regex).map_or(!resolved.topics.is_empty(), |known| known.topics != resolved.topics) {
+        if group
+            .resolved_regexes
+            .get(regex)
+            .map_or(!resolved.topics.is_empty(), |known| known.topics != resolved.topics)
+        {
             others.push(regex.as_str());
         }
         // As in Kafka, write the record even if nothing changed. It stores the resolution time, so that not every
@@ -141,24 +156,24 @@ pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut Sessions, st
     }
     let hash = step.metadata_hash(group);
     if !others.is_empty() {
-        step.journal(format!("the topics matching these regular expressions changed: {}", others.join(", ")));
+        step.rebalance_history(format!("the topics matching these regular expressions changed: {}", others.join(", ")));
     } else if hash != group.metadata_hash && !regexes.is_empty() {
-        step.journal("the subscribed topics changed".to_owned());
+        step.rebalance_history("the subscribed topics changed".to_owned());
     } else {
         return;
     }
-    step.bump(group, hash);
-    sessions.knows_topics = true;
+    step.bump_epoch(group, hash);
+    sessions.is_hash_current = true;
 }
 
-fn nothing(image: &MetadataImage, now: Now) -> ResolvedRegex {
+fn empty_resolution(image: &MetadataImage, now: Now) -> ResolvedRegex {
     ResolvedRegex { topics: BTreeSet::new(), version: image.provenance().offset.0, timestamp: now.wall.0 }
 }
 
-fn resolve(regex: &str, image: &MetadataImage, now: Now) -> Result<ResolvedRegex, Refusal> {
+fn resolve(regex: &str, image: &MetadataImage, now: Now) -> Result<ResolvedRegex, ApiError> {
     let compiled = compile(regex)?;
     let topics = image.topics().names().filter(|name| compiled.is_match(name)).map(str::to_owned).collect();
-    Ok(ResolvedRegex { topics, ..nothing(image, now) })
+    Ok(ResolvedRegex { topics, ..empty_resolution(image, now) })
 }
 
 #[cfg(test)]

@@ -23,11 +23,11 @@ pub(crate) struct GroupConfigOverride {
 pub(crate) struct GroupConfigOverrides {
     by_group: BTreeMap<Box<str>, GroupConfigOverride>,
     /// Broker-level overrides. Only the assignment interval is dynamic.
-    of_all: GroupConfigOverride,
+    defaults: GroupConfigOverride,
 }
 
 impl GroupConfigOverrides {
-    pub(crate) fn of_image(image: &MetadataImage, node_id: i32) -> Self {
+    pub(crate) fn from_image(image: &MetadataImage, node_id: i32) -> Self {
         let interval = |broker: &str| {
             let mut set = image.configs(BROKER_RESOURCE, broker);
             let (_, value) = set.find(|(name, _)| *name == "group.consumer.assignment.interval.ms")?;
@@ -35,24 +35,24 @@ impl GroupConfigOverrides {
         };
         // A per-broker config takes precedence over the cluster-wide default.
         let assignment_interval_ms = interval(&node_id.to_string()).or_else(|| interval(""));
-        let of_all = GroupConfigOverride { assignment_interval_ms, ..GroupConfigOverride::default() };
+        let defaults = GroupConfigOverride { assignment_interval_ms, ..GroupConfigOverride::default() };
         let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
-            let mut own = of_all;
+            let mut overrides = defaults;
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
                 match name {
-                    "consumer.session.timeout.ms" => own.session_timeout_ms = value.parse().ok(),
-                    "consumer.heartbeat.interval.ms" => own.heartbeat_interval_ms = value.parse().ok(),
-                    "consumer.assignment.interval.ms" => own.assignment_interval_ms = value.parse().ok(),
+                    "consumer.session.timeout.ms" => overrides.session_timeout_ms = value.parse().ok(),
+                    "consumer.heartbeat.interval.ms" => overrides.heartbeat_interval_ms = value.parse().ok(),
+                    "consumer.assignment.interval.ms" => overrides.assignment_interval_ms = value.parse().ok(),
                     _ => {}
                 }
             }
-            (group.into(), own)
+            (group.into(), overrides)
         });
-        Self { by_group: by_group.collect(), of_all }
+        Self { by_group: by_group.collect(), defaults }
     }
 
-    pub(crate) fn of(&self, group: &str) -> GroupConfigOverride {
-        self.by_group.get(group).copied().unwrap_or(self.of_all)
+    pub(crate) fn for_group(&self, group: &str) -> GroupConfigOverride {
+        self.by_group.get(group).copied().unwrap_or(self.defaults)
     }
 }
 
@@ -60,37 +60,37 @@ impl GroupConfigOverrides {
 #[derive(Clone, Copy)]
 pub(crate) struct Config<'a> {
     pub(crate) settings: &'a Settings,
-    pub(crate) own: GroupConfigOverride,
+    pub(crate) overrides: GroupConfigOverride,
     /// The metadata offset at which a topic was last created.
-    pub(crate) new_topics_at: i64,
+    pub(crate) last_new_topic_offset: i64,
 }
 
 /// The context for an operation on a consumer group.
-pub(crate) type Step<'a> = crate::groups::step::Step<'a, Config<'a>>;
+pub(crate) type StepContext<'a> = crate::groups::step::StepContext<'a, Config<'a>>;
 
-impl Step<'_> {
+impl StepContext<'_> {
     pub(super) fn session_timeout_ms(&self) -> i32 {
-        self.config.settings.consumer.session_timeout.effective(self.config.own.session_timeout_ms)
+        self.config.settings.consumer.session_timeout.effective(self.config.overrides.session_timeout_ms)
     }
 
     pub(super) fn heartbeat_interval_ms(&self) -> i32 {
-        self.config.settings.consumer.heartbeat_interval.effective(self.config.own.heartbeat_interval_ms)
+        self.config.settings.consumer.heartbeat_interval.effective(self.config.overrides.heartbeat_interval_ms)
     }
 
     pub(super) fn assignment_interval_ms(&self) -> i32 {
-        self.config.settings.consumer.assignment_interval.effective(self.config.own.assignment_interval_ms)
+        self.config.settings.consumer.assignment_interval.effective(self.config.overrides.assignment_interval_ms)
     }
 
     pub(super) fn metadata_hash(&mut self, group: &ConsumerGroup) -> i64 {
-        self.hashes.of_topics(self.image, &group.subscribed_topics())
+        self.topic_hashes.combined_hash(self.image, &group.subscribed_topics())
     }
 
     /// Bumps the group epoch.
-    pub(super) fn bump(&mut self, group: &mut ConsumerGroup, metadata_hash: i64) {
+    pub(super) fn bump_epoch(&mut self, group: &mut ConsumerGroup, metadata_hash: i64) {
         let epoch = group.epoch().saturating_add(1);
         let record = records::epoch(&self.id, epoch, metadata_hash);
         self.record(group, record);
-        self.activity.consumer_rebalances += 1;
+        self.event_counters.consumer_rebalances += 1;
     }
 
     /// Recomputes the metadata hash, and bumps the group epoch if the hash changed or `must` is set.
@@ -98,24 +98,24 @@ impl Step<'_> {
         let hash = self.metadata_hash(group);
         let has_changed = hash != group.metadata_hash;
         if has_changed && !must {
-            self.journal("the subscribed topics changed".to_owned());
+            self.rebalance_history("the subscribed topics changed".to_owned());
         }
         if has_changed || must {
-            self.bump(group, hash);
+            self.bump_epoch(group, hash);
         }
-        sessions.knows_topics = true;
+        sessions.is_hash_current = true;
         if group.has_partition_metadata {
             // Kafka before 4.1 stored the topic metadata in this record. The hash replaces it.
-            let record = records::no_partition_metadata(&self.id);
+            let record = records::partition_metadata_tombstone(&self.id);
             self.record(group, record);
         }
     }
 
     /// Closes the current rebalance history entry once the group is stable or empty.
-    pub(super) fn settle(&mut self, group: &ConsumerGroup) {
-        if self.journal.is_running(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
-            self.journal.assigned(&self.id, group.owned(self.image));
-            self.journal.ended(&self.id, self.now, group.epoch(), group.members().len());
+    pub(super) fn finish_rebalance_if_stable(&mut self, group: &ConsumerGroup) {
+        if self.rebalance_history.is_rebalancing(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
+            self.rebalance_history.assigned(&self.id, group.owned(self.image));
+            self.rebalance_history.ended(&self.id, self.now, group.epoch(), group.members().len());
         }
     }
 }

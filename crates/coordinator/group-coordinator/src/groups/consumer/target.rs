@@ -1,11 +1,11 @@
 //! Computes a consumer group's target assignment.
 
-use super::{ConsumerGroup, Step, records};
+use super::{ConsumerGroup, StepContext, records};
 use crate::assignor::{AssignorKind, GroupSpec, MemberSpec, TopicPartitions};
 use crate::settings::ConsumerSettings;
 use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ErrorCode, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// Computes the target assignment for the group epoch. Does nothing if it is up to date or the previous one is more
 /// recent than `group.consumer.assignment.interval.ms`; members then keep reconciling toward the previous target.
@@ -13,13 +13,13 @@ use types::{ErrorCode, Refusal, Uuid};
 /// # Errors
 ///
 /// Returns UNKNOWN_SERVER_ERROR if the assignor fails.
-pub(super) fn update(group: &mut ConsumerGroup, step: &mut Step<'_>) -> Result<(), Refusal> {
+pub(super) fn update(group: &mut ConsumerGroup, step: &mut StepContext<'_>) -> Result<(), ApiError> {
     if group.target_epoch >= group.epoch || !is_time(group, step) {
         return Ok(());
     }
     let targets = assign(group, step.image, assignor(group, &step.config.settings.consumer))?;
     for (id, target) in targets {
-        if group.targets.get(&id) != Some(&target) {
+        if group.target_assignments.get(&id) != Some(&target) {
             let record = records::target(&step.id, &id, &target);
             step.record(group, record);
         }
@@ -31,7 +31,7 @@ pub(super) fn update(group: &mut ConsumerGroup, step: &mut Step<'_>) -> Result<(
 
 /// Returns whether the assignment interval has elapsed. A target without a timestamp, as in a previously empty group,
 /// is replaced immediately.
-fn is_time(group: &ConsumerGroup, step: &Step<'_>) -> bool {
+fn is_time(group: &ConsumerGroup, step: &StepContext<'_>) -> bool {
     let interval_ms = i64::from(step.assignment_interval_ms());
     group.target_timestamp == 0 || step.age_ms(group.target_timestamp) >= interval_ms
 }
@@ -54,7 +54,7 @@ fn assign(
     group: &ConsumerGroup,
     image: &MetadataImage,
     assignor: AssignorKind,
-) -> Result<BTreeMap<String, TopicPartitions>, Refusal> {
+) -> Result<BTreeMap<String, TopicPartitions>, ApiError> {
     // Most members have the same subscription, so resolve each distinct one to topic IDs only once.
     let mut topics: BTreeMap<(&BTreeSet<String>, Option<&str>), BTreeSet<Uuid>> = BTreeMap::new();
     for member in group.members.values() {
@@ -68,14 +68,14 @@ fn assign(
         let spec = MemberSpec {
             instance_id: member.instance_id.as_deref(),
             topics: &topics[&(&member.topics, member.regex())],
-            assigned: group.targets.get(id).unwrap_or(&nothing),
+            assigned: group.target_assignments.get(id).unwrap_or(&nothing),
         };
         (id.as_str(), spec)
     });
     let spec = GroupSpec { members: members.collect(), partition_counts, is_homogeneous: is_homogeneous(group) };
     let mut assigned = assignor.assign(&spec).map_err(|error| {
-        let why = format!("Failed to compute a new target assignment for epoch {}: {error}", group.epoch);
-        Refusal::new(ErrorCode::UnknownServerError, why)
+        let reason = format!("Failed to compute a new target assignment for epoch {}: {error}", group.epoch);
+        ApiError::new(ErrorCode::UnknownServerError, reason)
     })?;
     let targets = group.members.keys().map(|id| (id.clone(), assigned.remove(id).unwrap_or_default()));
     Ok(targets.collect())

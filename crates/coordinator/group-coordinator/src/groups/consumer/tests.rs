@@ -1,19 +1,19 @@
 //! Tests of the consumer protocol's state transitions, responses and log records.
 
 use super::tests_support::{add_topic, image};
-use super::{ConsumerGroup, LEAVE, LEAVE_STATIC, MemberState, State};
-use crate::settings::{Bounded, ConsumerSettings};
-use crate::testing::{TestHeartbeat, World, beats, first_beat};
+use super::{ConsumerGroup, LEAVE, MemberState, STATIC_LEAVE_EPOCH, State};
+use crate::settings::{BoundedConfig, ConsumerSettings};
+use crate::testing::{Harness, TestHeartbeat, join_heartbeat, plain_heartbeat};
 use crate::{Group, Record, Settings};
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use types::{ErrorCode, Timestamp, Uuid};
 
 /// The topic `t`.
-const T: Uuid = Uuid(1);
+const TOPIC_T: Uuid = Uuid(1);
 
 /// Returns settings with no assignment interval, so that every change computes a new target.
-fn at_once() -> Settings {
-    let assignment_interval = Bounded { default_ms: 0, min_ms: 0, max_ms: 15_000 };
+fn no_delay_settings() -> Settings {
+    let assignment_interval = BoundedConfig { default_ms: 0, min_ms: 0, max_ms: 15_000 };
     Settings {
         consumer: ConsumerSettings { assignment_interval, ..ConsumerSettings::default() },
         ..Settings::default()
@@ -21,42 +21,42 @@ fn at_once() -> Settings {
 }
 
 /// Creates a coordinator with topic `t` (six partitions) and topic `u` (two).
-fn world(settings: Settings) -> World {
-    World::with_image(settings, image(&[("t", 6), ("u", 2)]))
+fn new_harness(settings: Settings) -> Harness {
+    Harness::with_image(settings, image(&[("t", 6), ("u", 2)]))
 }
 
-fn group(world: &World) -> &ConsumerGroup {
+fn group(world: &Harness) -> &ConsumerGroup {
     match world.shard.machine().group("g") {
         Some(Group::Consumer(group, _)) => group,
         other => panic!("no consumer group: {other:?}"),
     }
 }
 
-fn state(world: &World, member: &str) -> MemberState {
+fn state(world: &Harness, member: &str) -> MemberState {
     group(world).members()[member].state
 }
 
 /// Returns the partitions of `t` in a response, or `None` if it has no assignment.
-fn told(answer: &ConsumerGroupHeartbeatResponse<'_>) -> Option<Vec<i32>> {
-    let topics = &answer.assignment.as_ref()?.topic_partitions;
-    Some(topics.iter().filter(|topic| topic.topic_id == T).flat_map(|topic| topic.partitions.clone()).collect())
+fn assigned_partitions(response: &ConsumerGroupHeartbeatResponse<'_>) -> Option<Vec<i32>> {
+    let topics = &response.assignment.as_ref()?.topic_partitions;
+    Some(topics.iter().filter(|topic| topic.topic_id == TOPIC_T).flat_map(|topic| topic.partitions.clone()).collect())
 }
 
 /// Builds a heartbeat's owned partitions of `t`.
 fn has(partitions: &[i32]) -> Option<Vec<(Uuid, Vec<i32>)>> {
-    Some(vec![(T, partitions.to_vec())])
+    Some(vec![(TOPIC_T, partitions.to_vec())])
 }
 
-fn code(answer: Result<ConsumerGroupHeartbeatResponse<'_>, types::Refusal>) -> ErrorCode {
-    answer.map_or_else(|refusal| refusal.code, |_| ErrorCode::None)
+fn code(response: Result<ConsumerGroupHeartbeatResponse<'_>, types::ApiError>) -> ErrorCode {
+    response.map_or_else(|error| error.code, |_| ErrorCode::None)
 }
 
-fn ok(world: &mut World, beat: &TestHeartbeat) -> ConsumerGroupHeartbeatResponse<'static> {
-    world.beat(beat).unwrap_or_else(|refusal| panic!("{beat:?}: {refusal}"))
+fn heartbeat_ok(world: &mut Harness, heartbeat: &TestHeartbeat) -> ConsumerGroupHeartbeatResponse<'static> {
+    world.consumer_heartbeat(heartbeat).unwrap_or_else(|error| panic!("{heartbeat:?}: {error}"))
 }
 
 /// Returns the short type names of the records written since `mark`.
-fn kinds(world: &World, mark: usize) -> String {
+fn record_types_since(world: &Harness, mark: usize) -> String {
     let kind = |record: &Record| match record {
         Record::Classic(_, value) => {
             if value.is_some() {
@@ -121,82 +121,82 @@ fn kinds(world: &World, mark: usize) -> String {
 }
 
 /// Creates a stable group in which `a` and `b` each own three partitions of `t`.
-fn two_members(world: &mut World) -> i32 {
-    ok(world, &first_beat("a"));
-    let joined = ok(world, &first_beat("b"));
-    assert_eq!((joined.member_epoch, told(&joined)), (3, Some(vec![])), "b waits for what a has");
-    let must = ok(world, &beats("a", 2));
-    let kept = told(&must).expect("a is told to give up");
-    assert_eq!((must.member_epoch, kept.len()), (2, 3));
-    let moved = ok(world, &TestHeartbeat { owned: has(&kept), ..beats("a", 2) });
+fn setup_two_members(world: &mut Harness) -> i32 {
+    heartbeat_ok(world, &join_heartbeat("a"));
+    let joined = heartbeat_ok(world, &join_heartbeat("b"));
+    assert_eq!((joined.member_epoch, assigned_partitions(&joined)), (3, Some(vec![])), "b waits for what a has");
+    let must = heartbeat_ok(world, &plain_heartbeat("a", 2));
+    let retained = assigned_partitions(&must).expect("a is told to give up");
+    assert_eq!((must.member_epoch, retained.len()), (2, 3));
+    let moved = heartbeat_ok(world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
     assert_eq!(moved.member_epoch, 3);
-    let got = ok(world, &beats("b", 3));
-    assert_eq!(told(&got).map(|got| got.len()), Some(3));
+    let got = heartbeat_ok(world, &plain_heartbeat("b", 3));
+    assert_eq!(assigned_partitions(&got).map(|got| got.len()), Some(3));
     assert_eq!(group(world).state(), State::Stable);
     3
 }
 
 #[test]
 fn first_member_gets_all_partitions_in_one_heartbeat() {
-    let mut world = world(at_once());
-    let joined = ok(&mut world, &first_beat("a"));
+    let mut world = new_harness(no_delay_settings());
+    let joined = heartbeat_ok(&mut world, &join_heartbeat("a"));
     assert_eq!((joined.member_id.as_deref(), joined.member_epoch), (Some("a"), 2), "a group begins with epoch 1");
-    assert_eq!(told(&joined), Some(vec![0, 1, 2, 3, 4, 5]));
+    assert_eq!(assigned_partitions(&joined), Some(vec![0, 1, 2, 3, 4, 5]));
     assert_eq!(joined.heartbeat_interval_ms, 5_000);
-    assert_eq!(kinds(&world, 0), "member epoch its-target target current");
+    assert_eq!(record_types_since(&world, 0), "member epoch its-target target current");
     assert_eq!(group(&world).state(), State::Stable);
-    let again = ok(&mut world, &beats("a", 2));
-    assert_eq!((again.member_epoch, told(&again)), (2, None), "nothing new is told");
+    let again = heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
+    assert_eq!((again.member_epoch, assigned_partitions(&again)), (2, None), "nothing new is told");
     assert_eq!(world.log.len(), 5, "and nothing written");
-    let full = ok(&mut world, &TestHeartbeat { epoch: 2, owned: has(&[0]), ..first_beat("a") });
-    assert_eq!(told(&full), Some(vec![0, 1, 2, 3, 4, 5]), "who says everything is told everything");
+    let full = heartbeat_ok(&mut world, &TestHeartbeat { epoch: 2, owned: has(&[0]), ..join_heartbeat("a") });
+    assert_eq!(assigned_partitions(&full), Some(vec![0, 1, 2, 3, 4, 5]), "who says everything is told everything");
 }
 
 #[test]
 fn partitions_move_only_after_revocation() {
-    let mut world = world(at_once());
-    ok(&mut world, &first_beat("a"));
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
     let mark = world.log.len();
-    let b = ok(&mut world, &first_beat("b"));
-    assert_eq!((b.member_epoch, told(&b)), (3, Some(vec![])));
-    assert_eq!(kinds(&world, mark), "member epoch its-target its-target target current");
+    let b = heartbeat_ok(&mut world, &join_heartbeat("b"));
+    assert_eq!((b.member_epoch, assigned_partitions(&b)), (3, Some(vec![])));
+    assert_eq!(record_types_since(&world, mark), "member epoch its-target its-target target current");
     assert_eq!((state(&world, "a"), state(&world, "b")), (MemberState::Stable, MemberState::UnreleasedPartitions));
     assert_eq!(group(&world).state(), State::Reconciling);
-    let a = ok(&mut world, &beats("a", 2));
-    let kept = told(&a).expect("it is told what to keep");
+    let a = heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
+    let retained = assigned_partitions(&a).expect("it is told what to keep");
     assert_eq!(
         (a.member_epoch, state(&world, "a")),
         (2, MemberState::UnrevokedPartitions),
         "its epoch stays until then"
     );
-    let still = ok(&mut world, &TestHeartbeat { owned: has(&[0, 1, 2, 3, 4, 5]), ..beats("a", 2) });
-    assert_eq!((still.member_epoch, told(&still)), (2, None), "it has not given them up");
-    let waiting = ok(&mut world, &beats("b", 3));
-    assert_eq!(told(&waiting), None);
-    let done = ok(&mut world, &TestHeartbeat { owned: has(&kept), ..beats("a", 2) });
+    let still = heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&[0, 1, 2, 3, 4, 5]), ..plain_heartbeat("a", 2) });
+    assert_eq!((still.member_epoch, assigned_partitions(&still)), (2, None), "it has not given them up");
+    let waiting = heartbeat_ok(&mut world, &plain_heartbeat("b", 3));
+    assert_eq!(assigned_partitions(&waiting), None);
+    let done = heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
     assert_eq!((done.member_epoch, state(&world, "a")), (3, MemberState::Stable));
-    let got = told(&ok(&mut world, &beats("b", 3))).expect("they are free");
+    let got = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", 3))).expect("they are free");
     assert_eq!(got.len(), 3);
-    assert!(kept.iter().all(|partition| !got.contains(partition)));
+    assert!(retained.iter().all(|partition| !got.contains(partition)));
     assert_eq!(group(&world).state(), State::Stable);
 }
 
 #[test]
 fn leaving_members_partitions_are_reassigned() {
-    let mut world = world(at_once());
-    let epoch = two_members(&mut world);
+    let mut world = new_harness(no_delay_settings());
+    let epoch = setup_two_members(&mut world);
     let mark = world.log.len();
-    let left = ok(&mut world, &beats("b", LEAVE));
+    let left = heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE));
     assert_eq!((left.member_epoch, left.member_id.as_deref()), (LEAVE, Some("b")));
-    assert_eq!(kinds(&world, mark), "-current -its-target -member epoch");
+    assert_eq!(record_types_since(&world, mark), "-current -its-target -member epoch");
     assert_eq!(group(&world).state(), State::Assigning);
-    let all = ok(&mut world, &beats("a", epoch));
-    assert_eq!((all.member_epoch, told(&all)), (epoch + 1, Some(vec![0, 1, 2, 3, 4, 5])));
-    assert_eq!(code(world.beat(&beats("b", epoch))), ErrorCode::UnknownMemberId);
-    ok(&mut world, &beats("a", LEAVE));
+    let all = heartbeat_ok(&mut world, &plain_heartbeat("a", epoch));
+    assert_eq!((all.member_epoch, assigned_partitions(&all)), (epoch + 1, Some(vec![0, 1, 2, 3, 4, 5])));
+    assert_eq!(code(world.consumer_heartbeat(&plain_heartbeat("b", epoch))), ErrorCode::UnknownMemberId);
+    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
     assert_eq!(group(&world).state(), State::Empty);
     assert!(
-        kinds(&world, mark).ends_with("-current -its-target -member epoch target"),
+        record_types_since(&world, mark).ends_with("-current -its-target -member epoch target"),
         "an empty group has its target"
     );
     assert_eq!((group(&world).epoch(), group(&world).target_epoch()), (epoch + 2, epoch + 2));
@@ -204,76 +204,79 @@ fn leaving_members_partitions_are_reassigned() {
 
 #[test]
 fn member_is_removed_after_session_timeout() {
-    let mut world = world(at_once());
-    let epoch = two_members(&mut world);
-    world.pass(44_000);
-    ok(&mut world, &beats("a", epoch));
-    world.pass(1_000);
+    let mut world = new_harness(no_delay_settings());
+    let epoch = setup_two_members(&mut world);
+    world.advance_ms(44_000);
+    heartbeat_ok(&mut world, &plain_heartbeat("a", epoch));
+    world.advance_ms(1_000);
     assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ["a"]);
-    assert_eq!(code(world.beat(&beats("b", epoch))), ErrorCode::UnknownMemberId);
-    assert_eq!(told(&ok(&mut world, &beats("a", epoch))).map(|all| all.len()), Some(6));
+    assert_eq!(code(world.consumer_heartbeat(&plain_heartbeat("b", epoch))), ErrorCode::UnknownMemberId);
+    assert_eq!(
+        assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", epoch))).map(|all| all.len()),
+        Some(6)
+    );
 }
 
 #[test]
 fn member_that_does_not_revoke_in_time_is_fenced() {
-    let mut world = world(at_once());
-    ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..first_beat("a") });
-    ok(&mut world, &first_beat("b"));
-    ok(&mut world, &beats("a", 2));
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..join_heartbeat("a") });
+    heartbeat_ok(&mut world, &join_heartbeat("b"));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     assert_eq!(state(&world, "a"), MemberState::UnrevokedPartitions);
     for _ in 0..9 {
-        world.pass(1_000);
-        ok(&mut world, &beats("a", 2));
+        world.advance_ms(1_000);
+        heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     }
-    world.pass(1_000);
+    world.advance_ms(1_000);
     assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ["b"], "heartbeats alone do not help it");
-    assert_eq!(told(&ok(&mut world, &beats("b", 3))).map(|all| all.len()), Some(6));
+    assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", 3))).map(|all| all.len()), Some(6));
 }
 
 #[test]
 fn member_that_revokes_in_time_stays() {
-    let mut world = world(at_once());
-    ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..first_beat("a") });
-    ok(&mut world, &first_beat("b"));
-    let kept = told(&ok(&mut world, &beats("a", 2))).expect("what to keep");
-    world.pass(9_999);
-    ok(&mut world, &TestHeartbeat { owned: has(&kept), ..beats("a", 2) });
-    world.pass(20_000);
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..join_heartbeat("a") });
+    heartbeat_ok(&mut world, &join_heartbeat("b"));
+    let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2))).expect("what to keep");
+    world.advance_ms(9_999);
+    heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
+    world.advance_ms(20_000);
     assert_eq!(group(&world).members().len(), 2);
 }
 
 #[test]
 fn wrong_member_epoch_is_fenced() {
-    let mut world = world(at_once());
-    let epoch = two_members(&mut world);
-    let refused = |world: &mut World, beat: &TestHeartbeat| code(world.beat(beat));
-    assert_eq!(refused(&mut world, &beats("a", epoch + 1)), ErrorCode::FencedMemberEpoch);
+    let mut world = new_harness(no_delay_settings());
+    let epoch = setup_two_members(&mut world);
+    let error_of = |world: &mut Harness, heartbeat: &TestHeartbeat| code(world.consumer_heartbeat(heartbeat));
+    assert_eq!(error_of(&mut world, &plain_heartbeat("a", epoch + 1)), ErrorCode::FencedMemberEpoch);
     assert_eq!(
-        refused(&mut world, &beats("a", epoch - 1)),
+        error_of(&mut world, &plain_heartbeat("a", epoch - 1)),
         ErrorCode::FencedMemberEpoch,
         "it says nothing of what it has"
     );
-    let kept: Vec<i32> = group(&world).members()["a"].assigned[&T].keys().copied().collect();
-    let lost_answer = TestHeartbeat { owned: has(&kept), ..beats("a", epoch - 1) };
-    assert_eq!(ok(&mut world, &lost_answer).member_epoch, epoch, "the answer with the new epoch was lost");
-    let too_much = TestHeartbeat { owned: has(&[0, 1, 2, 3, 4, 5]), ..beats("a", epoch - 1) };
-    assert_eq!(refused(&mut world, &too_much), ErrorCode::FencedMemberEpoch);
-    assert_eq!(refused(&mut world, &beats("stranger", epoch)), ErrorCode::UnknownMemberId);
+    let retained: Vec<i32> = group(&world).members()["a"].assigned[&TOPIC_T].keys().copied().collect();
+    let lost_response = TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", epoch - 1) };
+    assert_eq!(heartbeat_ok(&mut world, &lost_response).member_epoch, epoch, "the answer with the new epoch was lost");
+    let too_much = TestHeartbeat { owned: has(&[0, 1, 2, 3, 4, 5]), ..plain_heartbeat("a", epoch - 1) };
+    assert_eq!(error_of(&mut world, &too_much), ErrorCode::FencedMemberEpoch);
+    assert_eq!(error_of(&mut world, &plain_heartbeat("stranger", epoch)), ErrorCode::UnknownMemberId);
     assert_eq!(
-        refused(&mut world, &TestHeartbeat { group: "absent", ..beats("a", epoch) }),
+        error_of(&mut world, &TestHeartbeat { group: "absent", ..plain_heartbeat("a", epoch) }),
         ErrorCode::GroupIdNotFound
     );
     // A fenced member rejoins with the same ID and gets its previous partitions.
-    let again = ok(&mut world, &first_beat("a"));
-    assert_eq!((again.member_epoch, told(&again)), (epoch, Some(kept)));
+    let again = heartbeat_ok(&mut world, &join_heartbeat("a"));
+    assert_eq!((again.member_epoch, assigned_partitions(&again)), (epoch, Some(retained)));
 }
 
 #[test]
 fn offset_commits_and_fetches_with_wrong_epoch_are_rejected() {
-    let mut world = world(at_once());
-    let epoch = two_members(&mut world);
-    let of_a = *group(&world).members()["a"].assigned[&T].keys().next().expect("it has three");
-    let of_b = *group(&world).members()["b"].assigned[&T].keys().next().expect("it has three");
+    let mut world = new_harness(no_delay_settings());
+    let epoch = setup_two_members(&mut world);
+    let of_a = *group(&world).members()["a"].assigned[&TOPIC_T].keys().next().expect("it has three");
+    let of_b = *group(&world).members()["b"].assigned[&TOPIC_T].keys().next().expect("it has three");
     assert_eq!(world.commit_offset("a", epoch, of_a, 5), ErrorCode::None);
     assert_eq!(world.commit_offset("a", epoch, of_b, 5), ErrorCode::None, "a current epoch may commit anything");
     assert_eq!(world.commit_offset("a", epoch + 1, of_a, 6), ErrorCode::StaleMemberEpoch);
@@ -283,7 +286,8 @@ fn offset_commits_and_fetches_with_wrong_epoch_are_rejected() {
     assert_eq!(world.commit_offset("a", epoch - 1, of_b, 9), ErrorCode::StaleMemberEpoch, "b has it");
     assert_eq!(world.commit_offset("stranger", epoch, of_a, 9), ErrorCode::UnknownMemberId);
     assert_eq!(world.commit_offset("", -1, of_a, 9), ErrorCode::UnknownMemberId, "the group has members");
-    let offset = |world: &World, of| world.shard.machine().offsets().get("g", "t", of).map(|known| known.offset);
+    let offset =
+        |world: &Harness, entry| world.shard.machine().offsets().get("g", "t", entry).map(|known| known.offset);
     assert_eq!((offset(&world, of_a), offset(&world, of_b)), (Some(7), Some(5)));
     assert_eq!(world.fetch_offsets(Some("a"), epoch), ErrorCode::None);
     assert_eq!(world.fetch_offsets(Some("a"), epoch - 1), ErrorCode::StaleMemberEpoch);
@@ -293,265 +297,289 @@ fn offset_commits_and_fetches_with_wrong_epoch_are_rejected() {
 
 #[test]
 fn partition_can_be_committed_until_it_is_revoked() {
-    let mut world = world(at_once());
-    ok(&mut world, &first_beat("a"));
-    ok(&mut world, &first_beat("b"));
-    let kept = told(&ok(&mut world, &beats("a", 2))).expect("what to keep");
-    let given = (0..6).find(|partition| !kept.contains(partition)).expect("three of them");
-    assert_eq!(world.commit_offset("a", 2, given, 5), ErrorCode::None);
-    ok(&mut world, &TestHeartbeat { owned: has(&kept), ..beats("a", 2) });
-    assert_eq!(world.commit_offset("a", 2, given, 6), ErrorCode::StaleMemberEpoch);
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
+    heartbeat_ok(&mut world, &join_heartbeat("b"));
+    let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2))).expect("what to keep");
+    let assigned = (0..6).find(|partition| !retained.contains(partition)).expect("three of them");
+    assert_eq!(world.commit_offset("a", 2, assigned, 5), ErrorCode::None);
+    heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
+    assert_eq!(world.commit_offset("a", 2, assigned, 6), ErrorCode::StaleMemberEpoch);
 }
 
 #[test]
 fn offset_commit_before_v9_is_rejected() {
-    let mut world = world(at_once());
-    ok(&mut world, &first_beat("a"));
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
     assert_eq!(world.commit_offset_v(8, "a", 2, 0, 5), ErrorCode::UnsupportedVersion);
 }
 
 #[test]
 fn static_member_regains_assignment_after_temporary_leave() {
-    let mut world = world(at_once());
-    let fixed = TestHeartbeat { instance: Some("i"), ..first_beat("a") };
-    ok(&mut world, &fixed);
-    let b = ok(&mut world, &first_beat("b")).member_epoch;
-    let kept = told(&ok(&mut world, &TestHeartbeat { instance: Some("i"), ..beats("a", 2) })).expect("what to keep");
-    ok(&mut world, &TestHeartbeat { instance: Some("i"), owned: has(&kept), ..beats("a", 2) });
-    ok(&mut world, &beats("b", b));
+    let mut world = new_harness(no_delay_settings());
+    let fixed = TestHeartbeat { instance: Some("i"), ..join_heartbeat("a") };
+    heartbeat_ok(&mut world, &fixed);
+    let b = heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch;
+    let retained = assigned_partitions(&heartbeat_ok(
+        &mut world,
+        &TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", 2) },
+    ))
+    .expect("what to keep");
+    heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), owned: has(&retained), ..plain_heartbeat("a", 2) });
+    heartbeat_ok(&mut world, &plain_heartbeat("b", b));
     let mark = world.log.len();
-    let left = ok(&mut world, &TestHeartbeat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
-    assert_eq!((left.member_epoch, kinds(&world, mark).as_str()), (LEAVE_STATIC, "current"));
-    assert_eq!(told(&ok(&mut world, &beats("b", b))), None, "nobody gets its partitions");
-    assert_eq!(world.commit_offset("a", b, kept[0], 5), ErrorCode::StaleMemberEpoch);
+    let left =
+        heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", STATIC_LEAVE_EPOCH) });
+    assert_eq!((left.member_epoch, record_types_since(&world, mark).as_str()), (STATIC_LEAVE_EPOCH, "current"));
+    assert_eq!(
+        assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", b))),
+        None,
+        "nobody gets its partitions"
+    );
+    assert_eq!(world.commit_offset("a", b, retained[0], 5), ErrorCode::StaleMemberEpoch);
     let mark = world.log.len();
-    let back = ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("a2") });
-    assert_eq!((back.member_epoch, told(&back)), (b, Some(kept.clone())));
-    assert_eq!(kinds(&world, mark), "-current -its-target -member member its-target current current");
-    assert_eq!(code(world.beat(&TestHeartbeat { instance: Some("i"), ..beats("a", b) })), ErrorCode::FencedInstanceId);
-    assert_eq!(code(world.beat(&beats("a", b))), ErrorCode::UnknownMemberId);
+    let back = heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("a2") });
+    assert_eq!((back.member_epoch, assigned_partitions(&back)), (b, Some(retained.clone())));
+    assert_eq!(record_types_since(&world, mark), "-current -its-target -member member its-target current current");
+    assert_eq!(
+        code(world.consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", b) })),
+        ErrorCode::FencedInstanceId
+    );
+    assert_eq!(code(world.consumer_heartbeat(&plain_heartbeat("a", b))), ErrorCode::UnknownMemberId);
     assert_eq!(group(&world).epoch(), b, "no rebalance");
-    assert_eq!(world.commit_offset("a2", b, kept[0], 6), ErrorCode::None);
+    assert_eq!(world.commit_offset("a2", b, retained[0], 6), ErrorCode::None);
 }
 
 #[test]
 fn absent_static_member_is_removed_after_session_timeout() {
-    let mut world = world(at_once());
-    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("a") });
-    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
-    world.pass(44_999);
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("a") });
+    heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", STATIC_LEAVE_EPOCH) });
+    world.advance_ms(44_999);
     assert_eq!(group(&world).members().len(), 1);
-    world.pass(1);
+    world.advance_ms(1);
     assert!(group(&world).is_empty());
 }
 
 #[test]
 fn instance_id_belongs_to_one_member() {
-    let mut world = world(at_once());
-    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("a") });
-    let other = world.beat(&TestHeartbeat { instance: Some("i"), ..first_beat("b") });
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("a") });
+    let other = world.consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..join_heartbeat("b") });
     assert_eq!(code(other), ErrorCode::UnreleasedInstanceId);
-    let unknown = TestHeartbeat { instance: Some("j"), ..beats("a", 2) };
-    assert_eq!(code(world.beat(&unknown)), ErrorCode::UnknownMemberId);
-    let for_good = TestHeartbeat { instance: Some("i"), ..beats("a", LEAVE) };
-    ok(&mut world, &for_good);
+    let unknown = TestHeartbeat { instance: Some("j"), ..plain_heartbeat("a", 2) };
+    assert_eq!(code(world.consumer_heartbeat(&unknown)), ErrorCode::UnknownMemberId);
+    let for_good = TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", LEAVE) };
+    heartbeat_ok(&mut world, &for_good);
     assert!(group(&world).is_empty());
-    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("b") });
+    heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("b") });
 }
 
 #[test]
 fn metadata_hash_detects_new_topics_and_partitions() {
-    let mut world = world(at_once());
-    let both = TestHeartbeat { topics: Some(vec!["t", "later"]), ..first_beat("a") };
-    assert_eq!(told(&ok(&mut world, &both)).map(|all| all.len()), Some(6));
-    world.publish(|image| add_topic(image, Uuid(9), "elsewhere", &[vec![1]]), &[Uuid(9)]);
-    assert_eq!(ok(&mut world, &beats("a", 2)).member_epoch, 2, "it does not read that one");
-    world.publish(|image| add_topic(image, Uuid(8), "later", &[vec![1], vec![1]]), &[Uuid(8)]);
+    let mut world = new_harness(no_delay_settings());
+    let both = TestHeartbeat { topics: Some(vec!["t", "later"]), ..join_heartbeat("a") };
+    assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &both)).map(|all| all.len()), Some(6));
+    world.publish_metadata(|image| add_topic(image, Uuid(9), "elsewhere", &[vec![1]]), &[Uuid(9)]);
+    assert_eq!(heartbeat_ok(&mut world, &plain_heartbeat("a", 2)).member_epoch, 2, "it does not read that one");
+    world.publish_metadata(|image| add_topic(image, Uuid(8), "later", &[vec![1], vec![1]]), &[Uuid(8)]);
     let mark = world.log.len();
-    let more = ok(&mut world, &beats("a", 2));
+    let more = heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     let topics = more.assignment.map_or(0, |assignment| assignment.topic_partitions.len());
-    assert_eq!((more.member_epoch, topics, kinds(&world, mark).as_str()), (3, 2, "epoch its-target target current"));
-    world.publish(|image| add_topic(image, T, "t", &vec![vec![1]; 8]), &[T]);
-    assert_eq!(told(&ok(&mut world, &beats("a", 3))).map(|all| all.len()), Some(8));
+    assert_eq!(
+        (more.member_epoch, topics, record_types_since(&world, mark).as_str()),
+        (3, 2, "epoch its-target target current")
+    );
+    world.publish_metadata(|image| add_topic(image, TOPIC_T, "t", &vec![vec![1]; 8]), &[TOPIC_T]);
+    assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 3))).map(|all| all.len()), Some(8));
 }
 
 #[test]
 fn deleted_topic_is_revoked() {
-    let mut world = world(at_once());
-    ok(&mut world, &TestHeartbeat { topics: Some(vec!["t", "u"]), ..first_beat("a") });
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &TestHeartbeat { topics: Some(vec!["t", "u"]), ..join_heartbeat("a") });
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
-    let remove = protocol::messages::remove_topic_record::RemoveTopicRecord { topic_id: T, ..Default::default() };
-    world.publish(|image| image.apply(&remove.into(), &mut metadata::Changes::default()), &[T]);
-    let less = ok(
+    let remove = protocol::messages::remove_topic_record::RemoveTopicRecord { topic_id: TOPIC_T, ..Default::default() };
+    world.publish_metadata(|image| image.apply(&remove.into(), &mut metadata::MetadataChanges::default()), &[TOPIC_T]);
+    let less = heartbeat_ok(
         &mut world,
-        &TestHeartbeat { owned: Some(vec![(T, vec![0, 1, 2, 3, 4, 5]), (Uuid(2), vec![0, 1])]), ..beats("a", 2) },
+        &TestHeartbeat {
+            owned: Some(vec![(TOPIC_T, vec![0, 1, 2, 3, 4, 5]), (Uuid(2), vec![0, 1])]),
+            ..plain_heartbeat("a", 2)
+        },
     );
-    assert_eq!(told(&less), Some(vec![]));
+    assert_eq!(assigned_partitions(&less), Some(vec![]));
     assert_eq!(state(&world, "a"), MemberState::UnrevokedPartitions);
-    let done = ok(&mut world, &TestHeartbeat { owned: Some(vec![(Uuid(2), vec![0, 1])]), ..beats("a", 2) });
+    let done = heartbeat_ok(
+        &mut world,
+        &TestHeartbeat { owned: Some(vec![(Uuid(2), vec![0, 1])]), ..plain_heartbeat("a", 2) },
+    );
     assert_eq!((done.member_epoch, group(&world).state()), (3, State::Stable));
     assert_eq!(world.shard.machine().offsets().get("g", "t", 0), None);
 }
 
 #[test]
 fn subscription_change_revokes_old_partitions() {
-    let mut world = world(at_once());
-    ok(&mut world, &first_beat("a"));
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
     let mark = world.log.len();
-    let other = ok(&mut world, &TestHeartbeat { topics: Some(vec!["u"]), ..beats("a", 2) });
-    assert_eq!((other.member_epoch, told(&other)), (2, Some(vec![])), "it has to give up first");
-    assert_eq!(kinds(&world, mark), "member epoch its-target target current");
-    let done = ok(&mut world, &TestHeartbeat { owned: Some(vec![]), ..beats("a", 2) });
+    let other = heartbeat_ok(&mut world, &TestHeartbeat { topics: Some(vec!["u"]), ..plain_heartbeat("a", 2) });
+    assert_eq!((other.member_epoch, assigned_partitions(&other)), (2, Some(vec![])), "it has to give up first");
+    assert_eq!(record_types_since(&world, mark), "member epoch its-target target current");
+    let done = heartbeat_ok(&mut world, &TestHeartbeat { owned: Some(vec![]), ..plain_heartbeat("a", 2) });
     assert_eq!((done.member_epoch, done.assignment.map_or(0, |all| all.topic_partitions.len())), (3, 1));
     // A member with an empty subscription stays in the group.
-    let none = ok(&mut world, &TestHeartbeat { topics: Some(vec![]), owned: Some(vec![]), ..beats("a", 3) });
+    let none = heartbeat_ok(
+        &mut world,
+        &TestHeartbeat { topics: Some(vec![]), owned: Some(vec![]), ..plain_heartbeat("a", 3) },
+    );
     assert_eq!((none.member_epoch, group(&world).state()), (4, State::Stable));
 }
 
 #[test]
 fn regex_topics_are_assigned_on_next_heartbeat() {
-    let mut world = world(at_once());
-    let by_regex = TestHeartbeat { topics: None, regex: Some("t|u.*"), ..first_beat("a") };
-    let joined = ok(&mut world, &by_regex);
-    assert_eq!((joined.member_epoch, told(&joined)), (1, Some(vec![])));
-    assert_eq!(kinds(&world, 0), "member current");
-    world.pass(1);
-    assert_eq!(kinds(&world, 2), "regex epoch");
-    let got = ok(&mut world, &beats("a", 1));
-    assert_eq!((got.member_epoch, told(&got).map(|all| all.len())), (2, Some(6)));
-    world.pass(10_001);
-    world.publish(|image| add_topic(image, Uuid(8), "u2", &[vec![1]]), &[Uuid(8)]);
-    ok(&mut world, &beats("a", 2));
-    world.pass(1);
-    let more = ok(&mut world, &beats("a", 2));
+    let mut world = new_harness(no_delay_settings());
+    let by_regex = TestHeartbeat { topics: None, regex: Some("t|u.*"), ..join_heartbeat("a") };
+    let joined = heartbeat_ok(&mut world, &by_regex);
+    assert_eq!((joined.member_epoch, assigned_partitions(&joined)), (1, Some(vec![])));
+    assert_eq!(record_types_since(&world, 0), "member current");
+    world.advance_ms(1);
+    assert_eq!(record_types_since(&world, 2), "regex epoch");
+    let got = heartbeat_ok(&mut world, &plain_heartbeat("a", 1));
+    assert_eq!((got.member_epoch, assigned_partitions(&got).map(|all| all.len())), (2, Some(6)));
+    world.advance_ms(10_001);
+    world.publish_metadata(|image| add_topic(image, Uuid(8), "u2", &[vec![1]]), &[Uuid(8)]);
+    heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
+    world.advance_ms(1);
+    let more = heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     assert_eq!((more.member_epoch, more.assignment.map_or(0, |all| all.topic_partitions.len())), (3, 3));
-    ok(&mut world, &beats("a", LEAVE));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
     assert!(
         matches!(&world.log[world.log.len() - 3..], [Record::ConsumerRegex(_, None), ..]),
         "{:?}",
         world.log.last()
     );
-    let wrong = world.beat(&TestHeartbeat { topics: None, regex: Some("("), ..first_beat("b") });
-    assert_eq!(code(wrong), ErrorCode::InvalidRegularExpression);
+    let invalid = world.consumer_heartbeat(&TestHeartbeat { topics: None, regex: Some("("), ..join_heartbeat("b") });
+    assert_eq!(code(invalid), ErrorCode::InvalidRegularExpression);
 }
 
 #[test]
 fn members_select_the_server_assignor() {
-    let mut world = world(at_once());
-    let range = TestHeartbeat { assignor: Some("range"), ..first_beat("a") };
-    ok(&mut world, &range);
+    let mut world = new_harness(no_delay_settings());
+    let range = TestHeartbeat { assignor: Some("range"), ..join_heartbeat("a") };
+    heartbeat_ok(&mut world, &range);
     assert_eq!(world.describe_consumer("g").assignor_name, "range");
-    let other = world.beat(&TestHeartbeat { assignor: Some("mine"), ..first_beat("b") });
-    let refusal = other.expect_err("there is no such assignor");
-    assert_eq!(refusal.code, ErrorCode::UnsupportedAssignor);
-    assert_eq!(refusal.message, "ServerAssignor mine is not supported. Supported assignors: uniform, range.");
+    let other = world.consumer_heartbeat(&TestHeartbeat { assignor: Some("mine"), ..join_heartbeat("b") });
+    let error = other.expect_err("there is no such assignor");
+    assert_eq!(error.code, ErrorCode::UnsupportedAssignor);
+    assert_eq!(error.message, "ServerAssignor mine is not supported. Supported assignors: uniform, range.");
     let epoch = group(&world).epoch();
-    ok(&mut world, &TestHeartbeat { assignor: Some("uniform"), ..beats("a", 2) });
+    heartbeat_ok(&mut world, &TestHeartbeat { assignor: Some("uniform"), ..plain_heartbeat("a", 2) });
     assert_eq!(group(&world).epoch(), epoch + 1, "another assignor assigns anew");
 }
 
 #[test]
 fn assignment_interval_limits_target_computation() {
-    let mut world = world(Settings::default());
-    ok(&mut world, &first_beat("a"));
-    world.pass(500);
-    let b = ok(&mut world, &first_beat("b"));
+    let mut world = new_harness(Settings::default());
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
+    world.advance_ms(500);
+    let b = heartbeat_ok(&mut world, &join_heartbeat("b"));
     assert_eq!((b.member_epoch, group(&world).epoch(), group(&world).target_epoch()), (2, 3, 2));
     assert_eq!(group(&world).state(), State::Assigning);
-    ok(&mut world, &beats("a", 2));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     assert_eq!(group(&world).target_epoch(), 2);
-    world.pass(500);
-    ok(&mut world, &beats("a", 2));
+    world.advance_ms(500);
+    heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     assert_eq!(group(&world).target_epoch(), 3);
     // A previously empty group does not wait for the interval.
-    ok(&mut world, &beats("a", LEAVE));
-    ok(&mut world, &beats("b", LEAVE));
-    assert_eq!(told(&ok(&mut world, &first_beat("c"))).map(|all| all.len()), Some(6));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
+    heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE));
+    assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &join_heartbeat("c"))).map(|all| all.len()), Some(6));
 }
 
 /// A log containing such a record could not be loaded again.
 #[test]
 fn oversized_subscription_is_rejected() {
     let long: &'static str = "x".repeat(30_000).leak();
-    let mut world = world(at_once());
-    let beat = TestHeartbeat { topics: Some(vec![long; 600]), ..first_beat("m1") };
-    assert_eq!(world.beat(&beat).expect_err("18 MB").code, ErrorCode::InvalidRequest);
+    let mut world = new_harness(no_delay_settings());
+    let heartbeat = TestHeartbeat { topics: Some(vec![long; 600]), ..join_heartbeat("m1") };
+    assert_eq!(world.consumer_heartbeat(&heartbeat).expect_err("18 MB").code, ErrorCode::InvalidRequest);
     assert_eq!(world.log.len(), 0);
 }
 
 #[test]
-fn a_full_group_takes_no_more() {
-    let mut settings = at_once();
+fn full_group_rejects_new_members() {
+    let mut settings = no_delay_settings();
     settings.consumer.size_max = 1;
-    let mut world = world(settings);
-    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("a") });
-    assert_eq!(code(world.beat(&first_beat("b"))), ErrorCode::GroupMaxSizeReached);
-    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
-    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("a2") });
+    let mut world = new_harness(settings);
+    heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("a") });
+    assert_eq!(code(world.consumer_heartbeat(&join_heartbeat("b"))), ErrorCode::GroupMaxSizeReached);
+    heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", STATIC_LEAVE_EPOCH) });
+    heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..join_heartbeat("a2") });
 }
 
 #[test]
 fn invalid_heartbeats_are_rejected_without_side_effects() {
-    let mut world = world(at_once());
-    let refused = |world: &mut World, beat: TestHeartbeat| code(world.beat(&beat));
-    for beat in [
-        first_beat(""),
-        beats("", 1),
-        TestHeartbeat { group: "", ..first_beat("a") },
-        TestHeartbeat { instance: Some(""), ..first_beat("a") },
-        TestHeartbeat { rack: Some(" "), ..first_beat("a") },
-        TestHeartbeat { rebalance_ms: -1, ..first_beat("a") },
-        TestHeartbeat { owned: None, ..first_beat("a") },
-        TestHeartbeat { owned: has(&[1]), ..first_beat("a") },
-        TestHeartbeat { topics: None, ..first_beat("a") },
-        beats("a", LEAVE_STATIC),
-        beats("a", -3),
+    let mut world = new_harness(no_delay_settings());
+    let error_of = |world: &mut Harness, heartbeat: TestHeartbeat| code(world.consumer_heartbeat(&heartbeat));
+    for heartbeat in [
+        join_heartbeat(""),
+        plain_heartbeat("", 1),
+        TestHeartbeat { group: "", ..join_heartbeat("a") },
+        TestHeartbeat { instance: Some(""), ..join_heartbeat("a") },
+        TestHeartbeat { rack: Some(" "), ..join_heartbeat("a") },
+        TestHeartbeat { rebalance_ms: -1, ..join_heartbeat("a") },
+        TestHeartbeat { owned: None, ..join_heartbeat("a") },
+        TestHeartbeat { owned: has(&[1]), ..join_heartbeat("a") },
+        TestHeartbeat { topics: None, ..join_heartbeat("a") },
+        plain_heartbeat("a", STATIC_LEAVE_EPOCH),
+        plain_heartbeat("a", -3),
     ] {
-        assert_eq!(refused(&mut world, beat.clone()), ErrorCode::InvalidRequest, "{beat:?}");
+        assert_eq!(error_of(&mut world, heartbeat.clone()), ErrorCode::InvalidRequest, "{heartbeat:?}");
     }
-    assert_eq!(refused(&mut world, beats("a", LEAVE)), ErrorCode::GroupIdNotFound);
+    assert_eq!(error_of(&mut world, plain_heartbeat("a", LEAVE)), ErrorCode::GroupIdNotFound);
     assert!(world.log.is_empty() && world.shard.machine().group("g").is_none());
-    let given = ok(&mut world, &TestHeartbeat { version: 0, ..first_beat("") });
-    assert_eq!(given.member_id.map(|id| id.len()), Some(22), "version 0 lets the coordinator make the id");
+    let assigned = heartbeat_ok(&mut world, &TestHeartbeat { version: 0, ..join_heartbeat("") });
+    assert_eq!(assigned.member_id.map(|id| id.len()), Some(22), "version 0 lets the coordinator make the id");
 }
 
 #[test]
-fn a_group_goes_on_after_its_coordinator_has_moved_r41() {
-    let mut world = world(at_once());
-    ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..first_beat("a") });
-    ok(&mut world, &first_beat("b"));
-    let kept = told(&ok(&mut world, &beats("a", 2))).expect("what to keep");
+fn group_survives_coordinator_failover_r41() {
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..join_heartbeat("a") });
+    heartbeat_ok(&mut world, &join_heartbeat("b"));
+    let retained = assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("a", 2))).expect("what to keep");
     let before = group(&world).clone();
     world.reload();
     assert_eq!(group(&world), &before, "the log says all of it, in the middle of a reconciliation");
-    let moved = ok(&mut world, &TestHeartbeat { owned: has(&kept), ..beats("a", 2) });
+    let moved = heartbeat_ok(&mut world, &TestHeartbeat { owned: has(&retained), ..plain_heartbeat("a", 2) });
     assert_eq!(moved.member_epoch, 3);
-    assert_eq!(told(&ok(&mut world, &beats("b", 3))).map(|got| got.len()), Some(3));
-    world.pass(44_999);
+    assert_eq!(assigned_partitions(&heartbeat_ok(&mut world, &plain_heartbeat("b", 3))).map(|got| got.len()), Some(3));
+    world.advance_ms(44_999);
     assert_eq!(group(&world).members().len(), 2, "sessions begin with the load");
-    world.pass(1);
+    world.advance_ms(1);
     assert!(group(&world).is_empty());
 }
 
 #[test]
 fn rebalance_timeout_is_enforced_after_reload() {
-    let mut world = world(at_once());
-    ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..first_beat("a") });
-    ok(&mut world, &first_beat("b"));
-    ok(&mut world, &beats("a", 2));
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..join_heartbeat("a") });
+    heartbeat_ok(&mut world, &join_heartbeat("b"));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
     world.reload();
-    world.pass(10_000);
+    world.advance_ms(10_000);
     assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ["b"]);
 }
 
 #[test]
 fn records_in_unexpected_order_can_be_loaded() {
-    let mut world = world(at_once());
-    two_members(&mut world);
-    ok(&mut world, &beats("b", LEAVE));
+    let mut world = new_harness(no_delay_settings());
+    setup_two_members(&mut world);
+    heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE));
     let log = world.log.clone();
     let mut tombstones: Vec<Record> = log.iter().filter(|record| record.is_tombstone()).cloned().collect();
-    tombstones.push(super::records::no_epoch("g"));
+    tombstones.push(super::records::epoch_tombstone("g"));
     tombstones.push(crate::ClassicGroup::tombstone("g"));
     // Tombstones for records removed by compaction, offsets before the group, and duplicate records.
     world.log = tombstones.iter().cloned().chain(log.clone()).chain(log).collect();
@@ -564,14 +592,14 @@ fn records_in_unexpected_order_can_be_loaded() {
 
 #[test]
 fn only_empty_group_is_deleted_with_its_offsets() {
-    let mut world = world(at_once());
-    ok(&mut world, &first_beat("a"));
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
     assert_eq!(world.delete("g"), ErrorCode::NonEmptyGroup);
-    ok(&mut world, &beats("a", LEAVE));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
     let mark = world.log.len();
     assert_eq!(world.delete("g"), ErrorCode::None);
-    assert_eq!(kinds(&world, mark), "-offset -target -partitions -epoch");
+    assert_eq!(record_types_since(&world, mark), "-offset -target -partitions -epoch");
     assert!(world.shard.machine().group("g").is_none());
     world.reload();
     assert!(world.shard.machine().group("g").is_none());
@@ -580,44 +608,48 @@ fn only_empty_group_is_deleted_with_its_offsets() {
 #[test]
 fn offsets_expire_only_after_group_is_empty_kip_211() {
     let week_ms = 7 * 24 * 3_600 * 1_000;
-    let mut world = world(Settings { offsets_retention_check_ms: week_ms / 2, ..at_once() });
-    ok(&mut world, &first_beat("a"));
+    let mut world = new_harness(Settings { offsets_retention_check_ms: week_ms / 2, ..no_delay_settings() });
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
     // Heartbeats keep the member alive for two weeks.
     for _ in 0..4 {
-        world.pass(44_000);
-        ok(&mut world, &beats("a", 2));
+        world.advance_ms(44_000);
+        heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
         world.now.wall = world.now.wall.plus_millis(week_ms / 2);
         world.now.mono = world.now.mono.plus_millis(1);
     }
-    world.shard.decide(|groups, effects| groups.expire_offsets(world.now, effects));
+    world.shard.run_operation(|groups, effects| groups.expire_offsets(world.now, effects));
     world.commit();
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_some(), "a reads the topic");
-    ok(&mut world, &beats("a", LEAVE));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", LEAVE));
     let mark = world.log.len();
-    world.shard.decide(|groups, effects| groups.expire_offsets(world.now, effects));
+    world.shard.run_operation(|groups, effects| groups.expire_offsets(world.now, effects));
     world.commit();
-    assert_eq!(kinds(&world, mark), "-offset -target -partitions -epoch");
+    assert_eq!(record_types_since(&world, mark), "-offset -target -partitions -epoch");
 }
 
 #[test]
 fn simple_group_becomes_a_consumer_group() {
-    let mut world = world(at_once());
+    let mut world = new_harness(no_delay_settings());
     assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::None);
     let mark = world.log.len();
-    let joined = ok(&mut world, &first_beat("a"));
-    assert!(kinds(&world, mark).starts_with("-classic member epoch"), "{}", kinds(&world, mark));
+    let joined = heartbeat_ok(&mut world, &join_heartbeat("a"));
+    assert!(
+        record_types_since(&world, mark).starts_with("-classic member epoch"),
+        "{}",
+        record_types_since(&world, mark)
+    );
     assert_eq!(joined.member_epoch, 2);
     assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
     world.reload();
-    assert_eq!(ok(&mut world, &beats("a", 2)).member_epoch, 2);
+    assert_eq!(heartbeat_ok(&mut world, &plain_heartbeat("a", 2)).member_epoch, 2);
     assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
 }
 
 #[test]
 fn group_configs_apply_within_broker_bounds() {
-    let mut world = world(Settings::default());
-    ok(&mut world, &first_beat("a"));
+    let mut world = new_harness(Settings::default());
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
     for (name, value) in [
         ("consumer.session.timeout.ms", "50000"),
         ("consumer.heartbeat.interval.ms", "99999"),
@@ -625,70 +657,74 @@ fn group_configs_apply_within_broker_bounds() {
     ] {
         world.set_config(32, "g", name, value);
     }
-    assert_eq!(ok(&mut world, &beats("a", 2)).heartbeat_interval_ms, 15_000, "the most that the broker allows");
-    assert_eq!(ok(&mut world, &first_beat("b")).member_epoch, 3, "no interval keeps it waiting");
-    world.pass(49_999);
+    assert_eq!(
+        heartbeat_ok(&mut world, &plain_heartbeat("a", 2)).heartbeat_interval_ms,
+        15_000,
+        "the most that the broker allows"
+    );
+    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch, 3, "no interval keeps it waiting");
+    world.advance_ms(49_999);
     assert_eq!(group(&world).members().len(), 2);
-    world.pass(1);
+    world.advance_ms(1);
     assert!(group(&world).is_empty());
 }
 
 /// Happens if this node's clock was set back or the previous coordinator's clock was ahead.
 #[test]
 fn target_with_future_timestamp_is_replaced_immediately() {
-    let mut world = world(Settings::default());
+    let mut world = new_harness(Settings::default());
     world.now.wall = Timestamp(10_000_000);
-    ok(&mut world, &first_beat("a"));
-    assert_eq!(ok(&mut world, &first_beat("b")).member_epoch, 2, "the target is too young");
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
+    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch, 2, "the target is too young");
     world.now.wall = Timestamp(8_000_000);
-    assert_eq!(ok(&mut world, &beats("b", 2)).member_epoch, 3);
+    assert_eq!(heartbeat_ok(&mut world, &plain_heartbeat("b", 2)).member_epoch, 3);
 }
 
 #[test]
 fn broker_assignment_interval_is_dynamic() {
-    let mut world = world(Settings::default());
-    ok(&mut world, &first_beat("a"));
+    let mut world = new_harness(Settings::default());
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
     world.set_config(4, "", "group.consumer.assignment.interval.ms", "0");
-    assert_eq!(ok(&mut world, &first_beat("b")).member_epoch, 3);
+    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch, 3);
     world.set_config(32, "g", "consumer.assignment.interval.ms", "15000");
-    assert_eq!(ok(&mut world, &first_beat("c")).member_epoch, 3, "the group's own goes before");
+    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("c")).member_epoch, 3, "the group's own goes before");
 }
 
 #[test]
 fn per_broker_assignment_interval_overrides_cluster_default() {
-    let mut world = world(Settings::default());
-    ok(&mut world, &first_beat("a"));
+    let mut world = new_harness(Settings::default());
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
     world.set_config(4, "", "group.consumer.assignment.interval.ms", "15000");
     world.set_config(4, "1", "group.consumer.assignment.interval.ms", "0");
-    assert_eq!(ok(&mut world, &first_beat("b")).member_epoch, 3);
+    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("b")).member_epoch, 3);
     world.set_config(4, "2", "group.consumer.assignment.interval.ms", "15000");
-    assert_eq!(ok(&mut world, &first_beat("c")).member_epoch, 4, "another broker's is none of its own");
+    assert_eq!(heartbeat_ok(&mut world, &join_heartbeat("c")).member_epoch, 4, "another broker's is none of its own");
 }
 
 #[test]
 fn legacy_partition_metadata_is_deleted_on_next_refresh() {
-    let mut world = world(at_once());
-    ok(&mut world, &first_beat("a"));
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &join_heartbeat("a"));
     let key = protocol::messages::consumer_group_partition_metadata_key::ConsumerGroupPartitionMetadataKey {
         group_id: "g".into(),
     };
     world.log.push(Record::ConsumerPartitions(key, Some(Default::default())));
     world.reload();
     let mark = world.log.len();
-    ok(&mut world, &beats("a", 2));
-    assert_eq!(kinds(&world, mark), "-partitions");
+    heartbeat_ok(&mut world, &plain_heartbeat("a", 2));
+    assert_eq!(record_types_since(&world, mark), "-partitions");
 }
 
 #[test]
 fn describe_shows_current_and_target_assignments() {
-    let mut world = world(at_once());
-    ok(&mut world, &TestHeartbeat { rack: Some("r1"), instance: Some("i"), ..first_beat("a") });
-    ok(&mut world, &first_beat("b"));
-    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..beats("a", 2) });
+    let mut world = new_harness(no_delay_settings());
+    heartbeat_ok(&mut world, &TestHeartbeat { rack: Some("r1"), instance: Some("i"), ..join_heartbeat("a") });
+    heartbeat_ok(&mut world, &join_heartbeat("b"));
+    heartbeat_ok(&mut world, &TestHeartbeat { instance: Some("i"), ..plain_heartbeat("a", 2) });
     let described = world.describe_consumer("g");
     assert_eq!((&*described.group_state, described.group_epoch, described.assignment_epoch), ("Reconciling", 3, 3));
-    let count = |of: &protocol::messages::consumer_group_describe_response::Assignment<'_>| {
-        of.topic_partitions.iter().map(|topic| topic.partitions.len()).sum::<usize>()
+    let count = |entry: &protocol::messages::consumer_group_describe_response::Assignment<'_>| {
+        entry.topic_partitions.iter().map(|topic| topic.partitions.len()).sum::<usize>()
     };
     let a = &described.members[0];
     assert_eq!((count(&a.assignment), count(&a.target_assignment)), (6, 3), "what it gives up is its own until then");
@@ -698,17 +734,17 @@ fn describe_shows_current_and_target_assignments() {
 
 #[test]
 fn rebalance_history_records_rebalances_and_moves() {
-    let mut world = world(at_once());
-    two_members(&mut world);
-    ok(&mut world, &beats("b", LEAVE));
-    ok(&mut world, &beats("a", 3));
-    let journal = world.shard.machine().journal();
-    let told: Vec<(i32, usize, &str, usize)> = journal
+    let mut world = new_harness(no_delay_settings());
+    setup_two_members(&mut world);
+    heartbeat_ok(&mut world, &plain_heartbeat("b", LEAVE));
+    heartbeat_ok(&mut world, &plain_heartbeat("a", 3));
+    let history = world.shard.machine().history();
+    let entries: Vec<(i32, usize, &str, usize)> = history
         .rebalances("g")
-        .map(|one| (one.generation, one.members, one.events[0].what.as_str(), one.moves.len()))
+        .map(|one| (one.generation, one.members, one.events[0].description.as_str(), one.moves.len()))
         .collect();
     assert_eq!(
-        told,
+        entries,
         [(2, 1, "a joins as a new member", 6), (3, 2, "b joins as a new member", 3), (4, 1, "left: b", 3)]
     );
 }

@@ -1,7 +1,7 @@
 //! Test helpers: small metadata images and parsers for `testdata/kafka-consumer.txt`.
 
 use crate::groups::consumer::OwnedPartitions;
-use metadata::{Changes, MetadataImage};
+use metadata::{MetadataChanges, MetadataImage};
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::register_broker_record::RegisterBrokerRecord;
 use protocol::messages::topic_record::TopicRecord;
@@ -37,7 +37,7 @@ pub(crate) fn image(topics: &[(&str, i32)]) -> MetadataImage {
 /// Adds a topic, given the replicas of each partition.
 pub(crate) fn add_topic(image: &mut MetadataImage, id: Uuid, name: &str, replicas: &[Vec<i32>]) {
     let topic = TopicRecord { name: Cow::Owned(name.to_owned()), topic_id: id, ..TopicRecord::default() };
-    image.apply(&topic.into(), &mut Changes::default());
+    image.apply(&topic.into(), &mut MetadataChanges::default());
     for (replicas, index) in replicas.iter().zip(0..) {
         let partition = PartitionRecord {
             partition_id: index,
@@ -47,14 +47,14 @@ pub(crate) fn add_topic(image: &mut MetadataImage, id: Uuid, name: &str, replica
             replicas: replicas.clone(),
             ..PartitionRecord::default()
         };
-        image.apply(&partition.into(), &mut Changes::default());
+        image.apply(&partition.into(), &mut MetadataChanges::default());
     }
 }
 
 /// Adds a broker.
 pub(super) fn add_broker(image: &mut MetadataImage, id: i32, rack: Option<String>) {
     let broker = RegisterBrokerRecord { broker_id: id, rack: rack.map(Cow::Owned), ..RegisterBrokerRecord::default() };
-    image.apply(&broker.into(), &mut Changes::default());
+    image.apply(&broker.into(), &mut MetadataChanges::default());
     assert!(image.broker(NodeId(id)).is_some());
 }
 

@@ -2,9 +2,9 @@
 
 use super::tombstone;
 use crate::group_id::GroupId;
-use crate::groups::share::no_offsets;
+use crate::groups::share::no_offsets_error;
 use crate::groups::{Group, Groups, Reply, RequestContext, Timer};
-use crate::{ClassicGroup, Record, refuse};
+use crate::{ClassicGroup, Record, error_from_code};
 use coordinator_core::{Effects, Now, PendingRequestId, Transaction, TransactionEnd};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_request::{
@@ -19,10 +19,10 @@ use protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use std::borrow::Cow;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// First OffsetCommit version that returns GROUP_ID_NOT_FOUND for an unknown group.
-const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
+const GROUP_ID_NOT_FOUND_MIN_VERSION: i16 = 9;
 
 impl Groups {
     /// Handles an OffsetCommit request. The caller has checked that the topics exist and resolved their names.
@@ -47,7 +47,7 @@ impl Groups {
     /// # Errors
     ///
     /// If the commit is rejected, the response carries one error code that applies to all partitions.
-    pub fn commit_offsets_in(
+    pub fn commit_txn_offsets(
         &mut self,
         transaction: Transaction,
         cx: RequestContext<'_>,
@@ -66,14 +66,14 @@ impl Groups {
 
     fn commit(
         &mut self,
-        checked: Result<(), Refusal>,
+        checked: Result<(), ApiError>,
         cx: RequestContext<'_>,
         request: &OffsetCommitRequest<'_>,
         transaction: Option<Transaction>,
         effects: &mut Effects<Groups>,
     ) {
-        if let Err(refusal) = checked {
-            effects.reply(cx.ticket, Err(refusal));
+        if let Err(error) = checked {
+            effects.reply(cx.request_id, Err(error));
             return;
         }
         let expire_timestamp = match request.retention_time_ms {
@@ -108,9 +108,9 @@ impl Groups {
             }
         });
         let topics = topics.collect();
-        self.activity.offset_commits += committed;
+        self.counters.offset_commits += committed;
         effects.reply(
-            cx.ticket,
+            cx.request_id,
             Ok(Reply::OffsetCommit(OffsetCommitResponse { topics, ..OffsetCommitResponse::default() })),
         );
     }
@@ -121,14 +121,18 @@ impl Groups {
         cx: RequestContext<'_>,
         request: &OffsetCommitRequest<'_>,
         effects: &mut Effects<Groups>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         if !self.groups.contains_key(id) {
             // A commit without a generation comes from an admin client or a consumer with manually assigned partitions.
             if request.generation_id_or_member_epoch >= 0 {
-                let known = cx.version >= GROUP_ID_NOT_FOUND_FROM;
-                return Err(refuse(if known { ErrorCode::GroupIdNotFound } else { ErrorCode::IllegalGeneration }));
+                let known = cx.version >= GROUP_ID_NOT_FOUND_MIN_VERSION;
+                return Err(error_from_code(if known {
+                    ErrorCode::GroupIdNotFound
+                } else {
+                    ErrorCode::IllegalGeneration
+                }));
             }
-            self.groups.insert(GroupId::clone(id), Group::Classic(ClassicGroup::simple()));
+            self.groups.insert(GroupId::clone(id), Group::Classic(ClassicGroup::new_simple()));
         }
         let (member, instance) = (&*request.member_id, request.group_instance_id.as_deref());
         let generation = request.generation_id_or_member_epoch;
@@ -139,51 +143,51 @@ impl Groups {
             Some(Group::Streams(group, _)) => {
                 return group.check_commit(id, member, generation, cx.version, partitions_of(request));
             }
-            Some(Group::Share(..)) => return Err(no_offsets(id)),
+            Some(Group::Share(..)) => return Err(no_offsets_error(id)),
             Some(Group::Classic(_)) | None => {}
         }
-        match self.classic_step(id, cx.now, effects) {
+        match self.classic_context(id, cx.now, effects) {
             Some((group, mut step)) => group.check_commit(&mut step, member, instance, generation),
-            None => Err(refuse(ErrorCode::GroupIdNotFound)),
+            None => Err(error_from_code(ErrorCode::GroupIdNotFound)),
         }
     }
 
     /// Validates a transactional offset commit. The member is optional because older clients omit it, but if given, it
     /// must belong to the group.
-    fn check_commit_in_transaction(&self, request: &OffsetCommitRequest<'_>) -> Result<(), Refusal> {
+    fn check_commit_in_transaction(&self, request: &OffsetCommitRequest<'_>) -> Result<(), ApiError> {
         let (id, member, instance) = (&*request.group_id, &*request.member_id, request.group_instance_id.as_deref());
         let generation = request.generation_id_or_member_epoch;
         let is_anonymous = generation < 0 && member.is_empty() && instance.is_none();
         match self.groups.get(id) {
-            None if generation >= 0 => Err(refuse(ErrorCode::IllegalGeneration)),
+            None if generation >= 0 => Err(error_from_code(ErrorCode::IllegalGeneration)),
             None => Ok(()),
-            Some(Group::Share(..)) => Err(no_offsets(id)),
+            Some(Group::Share(..)) => Err(no_offsets_error(id)),
             Some(_) if is_anonymous => Ok(()),
             Some(Group::Classic(group)) => group.check_committer(member, instance, generation),
-            Some(Group::Consumer(..)) => self.check_partitions(request).map_err(without_epochs),
-            Some(Group::Streams(group, _)) => {
-                group.check_commit(id, member, generation, i16::MAX, partitions_of(request)).map_err(without_epochs)
-            }
+            Some(Group::Consumer(..)) => self.check_partitions(request).map_err(to_txn_commit_error),
+            Some(Group::Streams(group, _)) => group
+                .check_commit(id, member, generation, i16::MAX, partitions_of(request))
+                .map_err(to_txn_commit_error),
         }
     }
 
     /// Checks the partitions of a consumer group commit. A member with a stale epoch may still commit partitions that
     /// it has owned throughout. Any other partition rejects the entire commit, unless that partition fails anyway for
     /// oversized metadata.
-    fn check_partitions(&self, request: &OffsetCommitRequest<'_>) -> Result<(), Refusal> {
+    fn check_partitions(&self, request: &OffsetCommitRequest<'_>) -> Result<(), ApiError> {
         let id = &*request.group_id;
         let Some(Group::Consumer(group, _)) = self.groups.get(id) else { return Ok(()) };
         let epoch = request.generation_id_or_member_epoch;
         let check = group.check_commit(id, &request.member_id, epoch, i16::MAX)?;
         for topic in &request.topics {
-            for partition in topic.partitions.iter().filter(|partition| !self.is_too_large(partition)) {
-                check.of(topic.topic_id, partition.partition_index)?;
+            for partition in topic.partitions.iter().filter(|partition| !self.is_metadata_too_large(partition)) {
+                check.check_partition(topic.topic_id, partition.partition_index)?;
             }
         }
         Ok(())
     }
 
-    fn is_too_large(&self, partition: &OffsetCommitRequestPartition<'_>) -> bool {
+    fn is_metadata_too_large(&self, partition: &OffsetCommitRequestPartition<'_>) -> bool {
         let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
         metadata.encode_utf16().count() > self.settings.offset_metadata_max
     }
@@ -197,7 +201,7 @@ impl Groups {
         expire_timestamp: i64,
     ) -> Result<Record, ErrorCode> {
         let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
-        if self.is_too_large(partition) {
+        if self.is_metadata_too_large(partition) {
             return Err(ErrorCode::OffsetMetadataTooLarge);
         }
         let key = OffsetCommitKey {
@@ -228,11 +232,11 @@ impl Groups {
         let checked = match self.groups.get(&*request.group_id) {
             Some(Group::Classic(group)) => group.check_delete_offsets(),
             Some(Group::Consumer(..) | Group::Streams(..)) => Ok(()),
-            Some(Group::Share(..)) => Err(no_offsets(&request.group_id)),
-            None => Err(refuse(ErrorCode::GroupIdNotFound)),
+            Some(Group::Share(..)) => Err(no_offsets_error(&request.group_id)),
+            None => Err(error_from_code(ErrorCode::GroupIdNotFound)),
         };
-        if let Err(refusal) = checked {
-            effects.reply(cx.ticket, Err(refusal));
+        if let Err(error) = checked {
+            effects.reply(cx.request_id, Err(error));
             return;
         }
         let mut deletions = 0;
@@ -253,9 +257,9 @@ impl Groups {
             OffsetDeleteResponseTopic { name: Cow::Owned(topic.name.to_string()), partitions: partitions.collect() }
         });
         let topics = topics.collect();
-        self.activity.offset_deletions += deletions;
+        self.counters.offset_deletions += deletions;
         effects.reply(
-            cx.ticket,
+            cx.request_id,
             Ok(Reply::OffsetDelete(OffsetDeleteResponse { topics, ..OffsetDeleteResponse::default() })),
         );
     }
@@ -271,7 +275,7 @@ impl Groups {
     }
 
     pub(crate) fn schedule_retention(&self, now: Now, effects: &mut Effects<Groups>) {
-        effects.wake(Timer::OffsetRetention, now.mono.plus_millis(self.settings.offsets_retention_check_ms));
+        effects.schedule_timer(Timer::OffsetRetention, now.mono.plus_millis(self.settings.offsets_retention_check_ms));
     }
 
     /// Deletes expired offsets, and groups that have neither members nor offsets (KIP-211).
@@ -279,12 +283,15 @@ impl Groups {
         let mut expirations = 0;
         for (id, group) in &self.groups {
             let expired = self.expired_offsets(id, group, now);
-            let kept = self.offsets.of_group(id).map_or(0, |topics| topics.values().map(|of| of.len()).sum::<usize>());
-            let is_done = expired.len() == kept && !self.offsets.has_open_transaction(id);
+            let offset_count = self
+                .offsets
+                .for_group(id)
+                .map_or(0, |topics| topics.values().map(|partitions| partitions.len()).sum::<usize>());
+            let is_done = expired.len() == offset_count && !self.offsets.has_open_transaction(id);
             expirations += expired.len() as u64;
             for record in expired {
                 effects.append(record);
-                effects.end_part();
+                effects.end_atomic_part();
             }
             match group {
                 Group::Classic(group) if is_done && group.is_empty() => effects.append(ClassicGroup::tombstone(id)),
@@ -297,18 +304,18 @@ impl Groups {
                 // As in Kafka, a share group stays until it is explicitly deleted: its offsets are not stored here.
                 Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {}
             }
-            effects.end_part();
+            effects.end_atomic_part();
         }
-        self.activity.offset_expirations += expirations;
+        self.counters.offset_expirations += expirations;
     }
 
     fn expired_offsets(&self, id: &str, group: &Group, now: Now) -> Vec<Record> {
         let age_from = |commit_timestamp: i64| match group {
-            Group::Classic(group) => group.offset_age_from(commit_timestamp),
+            Group::Classic(group) => group.offset_retention_start(commit_timestamp),
             Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => Some(commit_timestamp),
         };
         let mut records = Vec::new();
-        for (topic, partitions) in self.offsets.of_group(id).into_iter().flatten() {
+        for (topic, partitions) in self.offsets.for_group(id).into_iter().flatten() {
             if self.is_subscribed(id, topic) {
                 continue;
             }
@@ -335,10 +342,10 @@ fn partitions_of<'a>(request: &'a OffsetCommitRequest<'_>) -> impl Iterator<Item
 }
 
 /// Maps STALE_MEMBER_EPOCH to ILLEGAL_GENERATION, because TxnOffsetCommit has no error for member epochs.
-fn without_epochs(refusal: Refusal) -> Refusal {
-    match refusal.code {
-        ErrorCode::StaleMemberEpoch => Refusal::new(ErrorCode::IllegalGeneration, refusal.message),
-        _ => refusal,
+fn to_txn_commit_error(error: ApiError) -> ApiError {
+    match error.code {
+        ErrorCode::StaleMemberEpoch => ApiError::new(ErrorCode::IllegalGeneration, error.message),
+        _ => error,
     }
 }
 

@@ -1,9 +1,9 @@
 //! Tests of committed offsets: expiration, transactions and topic deletion.
 
 use super::Offsets;
-use crate::testing::{Joining, World, joining};
+use crate::testing::{Harness, TestJoin, join_request};
 use crate::{Record, Settings};
-use coordinator_core::{Origin, Outcome};
+use coordinator_core::{RecordOrigin, TransactionOutcome};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_value::OffsetCommitValue;
 use std::borrow::Cow;
@@ -17,23 +17,23 @@ fn value(offset: i64) -> OffsetCommitValue<'static> {
     OffsetCommitValue { offset, ..OffsetCommitValue::default() }
 }
 
-fn in_transaction(at: i64) -> Origin {
-    Origin::Loaded { offset: Offset(at), transaction: Some((ProducerId(9), ProducerEpoch(0))) }
+fn transactional_origin(at: i64) -> RecordOrigin {
+    RecordOrigin::Loaded { offset: Offset(at), transaction: Some((ProducerId(9), ProducerEpoch(0))) }
 }
 
-fn plain(at: i64) -> Origin {
-    Origin::Loaded { offset: Offset(at), transaction: None }
+fn non_transactional_origin(at: i64) -> RecordOrigin {
+    RecordOrigin::Loaded { offset: Offset(at), transaction: None }
 }
 
 #[test]
 fn transactional_offsets_take_effect_on_commit() {
-    for (outcome, want) in [(Outcome::Commit, Some(5)), (Outcome::Abort, None)] {
+    for (outcome, expected) in [(TransactionOutcome::Commit, Some(5)), (TransactionOutcome::Abort, None)] {
         let mut offsets = Offsets::default();
-        offsets.apply(&key(), Some(&value(5)), in_transaction(0));
+        offsets.apply(&key(), Some(&value(5)), transactional_origin(0));
         assert!(offsets.get("g", "t", 0).is_none() && offsets.is_unstable("g", "t", 0));
-        assert!(offsets.places_of_group("g").contains(&("t", 0)), "R37: a first commit is in doubt, too");
+        assert!(offsets.group_partitions("g").contains(&("t", 0)), "R37: a first commit is in doubt, too");
         offsets.end_transaction(ProducerId(9), outcome);
-        assert_eq!(offsets.get("g", "t", 0).map(|known| known.offset), want);
+        assert_eq!(offsets.get("g", "t", 0).map(|known| known.offset), expected);
         assert!(!offsets.is_unstable("g", "t", 0) && !offsets.has_open_transaction("g"));
     }
 }
@@ -41,18 +41,18 @@ fn transactional_offsets_take_effect_on_commit() {
 #[test]
 fn later_plain_commit_wins_over_transactional_commit() {
     let mut offsets = Offsets::default();
-    offsets.apply(&key(), Some(&value(5)), in_transaction(0));
-    offsets.apply(&key(), Some(&value(6)), plain(1));
-    offsets.end_transaction(ProducerId(9), Outcome::Commit);
+    offsets.apply(&key(), Some(&value(5)), transactional_origin(0));
+    offsets.apply(&key(), Some(&value(6)), non_transactional_origin(1));
+    offsets.end_transaction(ProducerId(9), TransactionOutcome::Commit);
     assert_eq!(offsets.get("g", "t", 0).map(|known| known.offset), Some(6));
 }
 
 #[test]
 fn tombstone_also_deletes_pending_transactional_offset() {
     let mut offsets = Offsets::default();
-    offsets.apply(&key(), Some(&value(5)), in_transaction(0));
-    offsets.apply(&key(), None, plain(1));
-    offsets.end_transaction(ProducerId(9), Outcome::Commit);
+    offsets.apply(&key(), Some(&value(5)), transactional_origin(0));
+    offsets.apply(&key(), None, non_transactional_origin(1));
+    offsets.end_transaction(ProducerId(9), TransactionOutcome::Commit);
     assert!(offsets.get("g", "t", 0).is_none());
 }
 
@@ -61,20 +61,20 @@ fn topic_deletion_keeps_offsets_of_recreated_topic() {
     let mut offsets = Offsets::default();
     let (old, new) = (Uuid(1), Uuid(2));
     let partition = |partition| OffsetCommitKey { partition, ..key() };
-    offsets.apply(&partition(0), Some(&OffsetCommitValue { topic_id: old, ..value(5) }), plain(0));
-    offsets.apply(&partition(1), Some(&OffsetCommitValue { topic_id: new, ..value(6) }), plain(1));
-    offsets.apply(&partition(2), Some(&value(7)), plain(2));
-    let gone: Vec<i32> = offsets
-        .tombstones_of_topic(old, "t")
+    offsets.apply(&partition(0), Some(&OffsetCommitValue { topic_id: old, ..value(5) }), non_transactional_origin(0));
+    offsets.apply(&partition(1), Some(&OffsetCommitValue { topic_id: new, ..value(6) }), non_transactional_origin(1));
+    offsets.apply(&partition(2), Some(&value(7)), non_transactional_origin(2));
+    let deleted: Vec<i32> = offsets
+        .topic_tombstones(old, "t")
         .map(|record| match record {
             Record::Offset(key, None) => key.partition,
             other => panic!("no tombstone: {other:?}"),
         })
         .collect();
-    assert_eq!(gone, [0, 2], "a commit without an id may be of either: it goes, as in Kafka");
+    assert_eq!(deleted, [0, 2], "a commit without an id may be of either: it goes, as in Kafka");
 }
 
-fn quick() -> Settings {
+fn short_timeout_settings() -> Settings {
     Settings {
         classic_initial_rebalance_delay_ms: 0,
         offsets_retention_ms: 100_000,
@@ -85,13 +85,13 @@ fn quick() -> Settings {
 
 #[test]
 fn empty_group_and_its_offsets_expire_kip_211() {
-    let mut world = World::new(quick());
+    let mut world = Harness::new(short_timeout_settings());
     assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::None);
-    world.pass(90_000);
+    world.advance_ms(90_000);
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_some());
-    world.pass(20_000);
+    world.advance_ms(20_000);
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_none());
-    world.pass(10_000);
+    world.advance_ms(10_000);
     assert!(world.shard.machine().group("g").is_none(), "nothing is left of it");
     world.reload();
     assert!(world.shard.machine().group("g").is_none());
@@ -99,22 +99,22 @@ fn empty_group_and_its_offsets_expire_kip_211() {
 
 #[test]
 fn offsets_are_kept_while_subscription_is_unparsable() {
-    let mut world = World::new(quick());
-    let (id, ticket) = world.join_new(&joining(""));
-    let generation = world.joined(ticket).generation_id;
+    let mut world = Harness::new(short_timeout_settings());
+    let (id, ticket) = world.join_new(&join_request(""));
+    let generation = world.join_response(ticket).generation_id;
     let synced = world.sync(&id, generation, &[]);
-    drop(world.synced(synced));
+    drop(world.sync_response(synced));
     assert_eq!(world.commit_offset(&id, generation, 0, 5), ErrorCode::None);
     for _ in 0..40 {
-        world.pass(5_000);
+        world.advance_ms(5_000);
         assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::None);
     }
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_some());
     // Retention is measured from when the group became empty, not from the commit.
     world.leave(&[(&id, None)]);
-    world.pass(90_000);
+    world.advance_ms(90_000);
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_some());
-    world.pass(20_000);
+    world.advance_ms(20_000);
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_none());
 }
 
@@ -124,27 +124,27 @@ const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x01u\xff\xff\xff\xff";
 /// Offsets of the unsubscribed topic `t` expire in a stable group, but not during a rebalance (KAFKA-13636).
 #[test]
 fn offsets_do_not_expire_during_rebalance() {
-    let mut world = World::new(quick());
-    let reads_u = Joining { protocols: vec![("range", SUBSCRIPTION)], rebalance_ms: 1_000_000, ..joining("") };
+    let mut world = Harness::new(short_timeout_settings());
+    let reads_u = TestJoin { protocols: vec![("range", SUBSCRIPTION)], rebalance_ms: 1_000_000, ..join_request("") };
     let (first, ticket) = world.join_new(&reads_u);
-    let generation = world.joined(ticket).generation_id;
+    let generation = world.join_response(ticket).generation_id;
     let synced = world.sync(&first, generation, &[]);
-    drop(world.synced(synced));
+    drop(world.sync_response(synced));
     assert_eq!(world.commit_offset(&first, generation, 0, 5), ErrorCode::None);
     // A second member joins and the first does not rejoin, so the rebalance lasts until its timeout.
     let (second, waiting) = world.join_new(&reads_u);
     for _ in 0..30 {
-        world.pass(5_000);
+        world.advance_ms(5_000);
         assert_eq!(world.heartbeat(&first, None, generation), ErrorCode::RebalanceInProgress);
     }
-    assert!(world.waits(waiting));
+    assert!(world.is_pending(waiting));
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_some(), "retention is over, and the group rebalances");
     world.leave(&[(&first, None)]);
-    let generation = world.joined(waiting).generation_id;
+    let generation = world.join_response(waiting).generation_id;
     let synced = world.sync(&second, generation, &[]);
-    drop(world.synced(synced));
+    drop(world.sync_response(synced));
     for _ in 0..3 {
-        world.pass(5_000);
+        world.advance_ms(5_000);
         assert_eq!(world.heartbeat(&second, None, generation), ErrorCode::None);
     }
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_none(), "the group is stable and does not read it");
@@ -160,16 +160,17 @@ fn loaded_offset_with_unset_or_future_expiry_is_kept() {
         let value = [&[0, 1][..], &offset, &no_metadata, &committed, &expiry.to_be_bytes()].concat();
         Record::decode(&key, Some(&value)).expect("version 1 of an offset")
     };
-    let mut world = World::new(quick());
+    let mut world = Harness::new(short_timeout_settings());
     let now = world.now.wall.0;
     world.log = vec![bytes(0, -1), bytes(1, now + 50_000), bytes(2, now - 1)];
     world.reload();
-    let kept = |world: &World| [0, 1, 2].map(|index| world.shard.machine().offsets().get("g", "t", index).is_some());
-    assert_eq!(kept(&world), [true, true, true], "loading expires nothing");
-    world.pass(10_000);
-    assert_eq!(kept(&world), [true, true, false]);
-    world.pass(50_000);
-    assert_eq!(kept(&world), [true, false, false]);
-    world.pass(50_000);
-    assert_eq!(kept(&world), [false; 3], "its age is counted from its commit");
+    let retained =
+        |world: &Harness| [0, 1, 2].map(|index| world.shard.machine().offsets().get("g", "t", index).is_some());
+    assert_eq!(retained(&world), [true, true, true], "loading expires nothing");
+    world.advance_ms(10_000);
+    assert_eq!(retained(&world), [true, true, false]);
+    world.advance_ms(50_000);
+    assert_eq!(retained(&world), [true, false, false]);
+    world.advance_ms(50_000);
+    assert_eq!(retained(&world), [false; 3], "its age is counted from its commit");
 }

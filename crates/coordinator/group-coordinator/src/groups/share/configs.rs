@@ -22,11 +22,11 @@ pub(crate) struct Config {
 #[derive(Debug)]
 pub(crate) struct Configs {
     by_group: BTreeMap<Box<str>, Config>,
-    of_all: Config,
+    defaults: Config,
 }
 
 impl Configs {
-    pub(crate) fn of_image(image: &MetadataImage, settings: &Settings) -> Self {
+    pub(crate) fn from_image(image: &MetadataImage, settings: &Settings) -> Self {
         let (share, node) = (&settings.share, settings.node_id.to_string());
         // The assignment interval is the only dynamic broker config. A per-broker value takes precedence over the
         // cluster-wide default.
@@ -35,33 +35,35 @@ impl Configs {
             let (_, value) = set.find(|(name, _)| *name == "group.share.assignment.interval.ms")?;
             value.trim().parse().ok()
         };
-        let of_all = Config {
+        let defaults = Config {
             session_timeout_ms: share.session_timeout.default_ms,
             heartbeat_interval_ms: share.heartbeat_interval.default_ms,
             assignment_interval_ms: share.assignment_interval.effective(interval(&node).or_else(|| interval(""))),
             initialize_retry_ms: share.initialize_retry_ms,
         };
         let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
-            let mut own = of_all;
+            let mut group_config = defaults;
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
                 let number = value.trim().parse().ok();
                 match name {
-                    "share.session.timeout.ms" => own.session_timeout_ms = share.session_timeout.effective(number),
+                    "share.session.timeout.ms" => {
+                        group_config.session_timeout_ms = share.session_timeout.effective(number)
+                    }
                     "share.heartbeat.interval.ms" => {
-                        own.heartbeat_interval_ms = share.heartbeat_interval.effective(number);
+                        group_config.heartbeat_interval_ms = share.heartbeat_interval.effective(number);
                     }
                     "share.assignment.interval.ms" => {
-                        own.assignment_interval_ms = share.assignment_interval.effective(number);
+                        group_config.assignment_interval_ms = share.assignment_interval.effective(number);
                     }
                     _ => {}
                 }
             }
-            (group.into(), own)
+            (group.into(), group_config)
         });
-        Self { by_group: by_group.collect(), of_all }
+        Self { by_group: by_group.collect(), defaults }
     }
 
-    pub(crate) fn of(&self, group: &str) -> Config {
-        self.by_group.get(group).copied().unwrap_or(self.of_all)
+    pub(crate) fn for_group(&self, group: &str) -> Config {
+        self.by_group.get(group).copied().unwrap_or(self.defaults)
     }
 }

@@ -1,59 +1,59 @@
 //! ShareGroupDescribe (KIP-932).
 
-use super::{ASSIGNOR, Member, ShareGroup, not_found};
+use super::{ASSIGNOR, Member, ShareGroup, not_found_error};
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use coordinator_core::Effects;
 use metadata::MetadataImage;
-use protocol::extension::GROUP_JOURNAL;
+use protocol::extension::REBALANCE_HISTORY;
 use protocol::messages::share_group_describe_response as m;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 impl Groups {
-    /// Handles this shard's part of a ShareGroupDescribe request. `with_journal` adds each group's recent rebalances in
+    /// Handles this shard's part of a ShareGroupDescribe request. `with_history` adds each group's recent rebalances in
     /// a Thalweg-specific tagged field. A group listed more than once is described only once, to bound the response
     /// size.
-    pub fn describe_shares(
+    pub fn describe_share_groups(
         &mut self,
         cx: RequestContext<'_>,
         ids: &[&str],
-        with_journal: bool,
+        with_history: bool,
         effects: &mut Effects<Groups>,
     ) {
-        let mut told = BTreeSet::new();
-        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || told.insert(**id));
+        let mut seen = BTreeSet::new();
+        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
         let described = ids.map(|id| match self.groups.get(*id) {
             Some(Group::Share(group, _)) => {
                 let mut described = group.described(id, &self.image);
-                if with_journal {
-                    described.unknown_tags = UnknownTags::with(GROUP_JOURNAL, self.journal.json(id));
+                if with_history {
+                    described.unknown_tags = UnknownTags::single(REBALANCE_HISTORY, self.history.json(id));
                 }
                 described
             }
             found => {
-                let refusal = not_found(found, id);
+                let error = not_found_error(found, id);
                 m::DescribedGroup {
-                    group_id: own(id),
-                    error_code: refusal.code.code(),
-                    error_message: Some(refusal.message),
+                    group_id: owned_cow(id),
+                    error_code: error.code.code(),
+                    error_message: Some(error.message),
                     ..m::DescribedGroup::default()
                 }
             }
         });
         let described = described.collect();
-        effects.reply(cx.ticket, Ok(Reply::ShareDescribe(described)));
+        effects.reply(cx.request_id, Ok(Reply::ShareDescribe(described)));
     }
 }
 
-fn own(text: &str) -> Cow<'static, str> {
+fn owned_cow(text: &str) -> Cow<'static, str> {
     Cow::Owned(text.to_owned())
 }
 
 impl ShareGroup {
     fn described(&self, id: &str, image: &MetadataImage) -> m::DescribedGroup<'static> {
         m::DescribedGroup {
-            group_id: own(id),
+            group_id: owned_cow(id),
             group_state: Cow::Borrowed(self.state().name()),
             group_epoch: self.epoch,
             assignment_epoch: self.target_epoch,
@@ -69,18 +69,18 @@ fn describe_member(id: &str, member: &Member, image: &MetadataImage) -> m::Membe
     let topics = member.assigned.iter().filter_map(|(topic_id, partitions)| {
         Some(m::TopicPartitions {
             topic_id: *topic_id,
-            topic_name: own(image.topics().by_id(*topic_id)?.name()),
+            topic_name: owned_cow(image.topics().by_id(*topic_id)?.name()),
             partitions: partitions.iter().copied().collect(),
             ..m::TopicPartitions::default()
         })
     });
     m::Member {
-        member_id: own(id),
-        rack_id: member.rack_id.as_deref().map(own),
+        member_id: owned_cow(id),
+        rack_id: member.rack_id.as_deref().map(owned_cow),
         member_epoch: member.epoch,
-        client_id: own(&member.client_id),
-        client_host: own(&member.client_host),
-        subscribed_topic_names: member.topics.iter().map(|name| own(name)).collect(),
+        client_id: owned_cow(&member.client_id),
+        client_host: owned_cow(&member.client_host),
+        subscribed_topic_names: member.topics.iter().map(|name| owned_cow(name)).collect(),
         assignment: m::Assignment { topic_partitions: topics.collect(), ..m::Assignment::default() },
         ..m::Member::default()
     }

@@ -2,15 +2,15 @@
 //! from.
 
 use super::states::{self, Initialize};
-use super::{LEAVE, Live, Member, ShareGroup, Step, leave, not_found, records, target};
+use super::{LEAVE, Member, ShareGroup, SoftState, StepContext, leave, not_found_error, records, target};
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext};
-use crate::membership::{names_fit, unknown_member};
+use crate::membership::{names_fit_in_record, unknown_member};
 use coordinator_core::Effects;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::{Assignment, ShareGroupHeartbeatResponse, TopicPartitions};
 use std::borrow::Cow;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// A heartbeat response, and the partition states that the share coordinator must initialize. The response does not
 /// wait for the initialization.
@@ -29,16 +29,16 @@ pub(crate) fn heartbeat(
     request: &ShareGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
 ) {
-    let said = check(request).and_then(|()| match request.member_epoch {
-        LEAVE => leave::by_heartbeat(groups, cx, request, effects),
-        _ => beat(groups, cx, request, effects),
+    let updated = check(request).and_then(|()| match request.member_epoch {
+        LEAVE => leave::handle_leave_heartbeat(groups, cx, request, effects),
+        _ => handle_heartbeat(groups, cx, request, effects),
     });
-    effects.reply(cx.ticket, said.map(|said| Reply::ShareHeartbeat(Box::new(said))));
+    effects.reply(cx.request_id, updated.map(|updated| Reply::ShareHeartbeat(Box::new(updated))));
 }
 
 /// Validates the request fields, independent of the group's state.
-fn check(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
-    let invalid = |why: &'static str| Err(Refusal::new(ErrorCode::InvalidRequest, why));
+fn check(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
+    let invalid = |reason: &'static str| Err(ApiError::new(ErrorCode::InvalidRequest, reason));
     if request.member_id.trim().is_empty() {
         return invalid("MemberId can't be empty.");
     }
@@ -48,7 +48,7 @@ fn check(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
     if request.rack_id.as_deref().is_some_and(|rack| rack.trim().is_empty()) {
         return invalid("RackId can't be empty.");
     }
-    if !names_fit(request.subscribed_topic_names.as_ref()) {
+    if !names_fit_in_record(request.subscribed_topic_names.as_ref()) {
         return invalid("SubscribedTopicNames is too large to fit in a record.");
     }
     match request.member_epoch {
@@ -60,109 +60,109 @@ fn check(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
     }
 }
 
-fn beat(
+fn handle_heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
-) -> Result<Heartbeat, Refusal> {
+) -> Result<Heartbeat, ApiError> {
     let (id, size_max) = (&*request.group_id, groups.settings.share.size_max);
     match groups.groups.get(id) {
-        Some(Group::Share(group, _)) => admit(group, id, request, size_max)?,
+        Some(Group::Share(group, _)) => validate_membership(group, id, request, size_max)?,
         None if request.member_epoch == 0 => {
-            admit(&ShareGroup::default(), id, request, size_max)?;
-            let group = Group::Share(ShareGroup::default(), Live::default());
+            validate_membership(&ShareGroup::default(), id, request, size_max)?;
+            let group = Group::Share(ShareGroup::default(), SoftState::default());
             groups.groups.insert(GroupId::from(id), group);
         }
-        None => return Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Share group {id} not found."))),
-        found => return Err(not_found(found, id)),
+        None => return Err(ApiError::new(ErrorCode::GroupIdNotFound, format!("Share group {id} not found."))),
+        found => return Err(not_found_error(found, id)),
     }
-    let Some((group, live, mut step)) = groups.share_step(id, cx.now, effects) else {
-        return Err(Refusal::new(
+    let Some((group, live, mut step)) = groups.share_context(id, cx.now, effects) else {
+        return Err(ApiError::new(
             ErrorCode::UnknownServerError,
             "the group was not found immediately after it was created",
         ));
     };
-    Ok(carry_out(group, live, &mut step, cx, request))
+    Ok(apply_heartbeat(group, live, &mut step, cx, request))
 }
 
 /// Validates a heartbeat against the group size limit and the member's epoch.
-fn admit(
+fn validate_membership(
     group: &ShareGroup,
     id: &str,
     request: &ShareGroupHeartbeatRequest<'_>,
     size_max: usize,
-) -> Result<(), Refusal> {
-    let (member_id, said) = (&*request.member_id, request.member_epoch);
+) -> Result<(), ApiError> {
+    let (member_id, updated) = (&*request.member_id, request.member_epoch);
     let known = group.members.get(member_id);
     if known.is_none() && group.members.len() >= size_max {
-        let why = format!("The share group has reached its maximum capacity of {size_max} members.");
-        return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, why));
+        let reason = format!("The share group has reached its maximum capacity of {size_max} members.");
+        return Err(ApiError::new(ErrorCode::GroupMaxSizeReached, reason));
     }
     let known = match known {
         // A fenced member rejoins with epoch 0.
-        _ if said == 0 => return Ok(()),
+        _ if updated == 0 => return Ok(()),
         Some(known) => known,
         None => return Err(unknown_member(id, member_id)),
     };
     // A member that missed the response with its latest epoch sends the previous one.
-    if said == known.epoch || said == known.previous_epoch {
+    if updated == known.epoch || updated == known.previous_epoch {
         return Ok(());
     }
-    let why = if said > known.epoch {
+    let reason = if updated > known.epoch {
         format!(
-            "The share group member has a greater member epoch ({said}) than the one known by the group coordinator ({}). The member must abandon all its partitions and rejoin.",
+            "The share group member has a greater member epoch ({updated}) than the one known by the group coordinator ({}). The member must abandon all its partitions and rejoin.",
             known.epoch
         )
     } else {
         format!(
-            "The share group member has a smaller member epoch ({said}) than the one known by the group coordinator ({}), and it does not match the previous member epoch ({}). The member must abandon all its partitions and rejoin.",
+            "The share group member has a smaller member epoch ({updated}) than the one known by the group coordinator ({}), and it does not match the previous member epoch ({}). The member must abandon all its partitions and rejoin.",
             known.epoch, known.previous_epoch
         )
     };
-    Err(Refusal::new(ErrorCode::FencedMemberEpoch, why))
+    Err(ApiError::new(ErrorCode::FencedMemberEpoch, reason))
 }
 
 /// Applies a validated heartbeat.
-fn carry_out(
+fn apply_heartbeat(
     group: &mut ShareGroup,
-    live: &mut Live,
-    step: &mut Step<'_>,
+    live: &mut SoftState,
+    step: &mut StepContext<'_>,
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
 ) -> Heartbeat {
     let id = &*request.member_id;
     let is_behind = group.target_epoch >= group.epoch && group.has_unassigned();
-    let must_assign = subscribe(group, step, cx, request) || is_behind;
+    let must_assign = update_subscription(group, step, cx, request) || is_behind;
     let mut is_next_epoch = false;
-    if must_assign || !live.knows_topics {
+    if must_assign || !live.is_hash_current {
         let hash = step.metadata_hash(group);
         is_next_epoch = must_assign || hash != group.metadata_hash;
         if is_next_epoch {
-            step.bump(group, hash);
+            step.bump_group_epoch(group, hash);
         }
-        live.knows_topics = true;
+        live.is_hash_current = true;
     }
     target::update(group, step);
     let has_other_partitions = reconcile(group, step, id, is_next_epoch);
-    live.keep_alive(step, id);
-    step.settle(group);
+    live.renew_session(step, id);
+    step.finish_rebalance_if_assigned(group);
     let member = &group.members[id];
-    let is_told = request.member_epoch == 0 || request.subscribed_topic_names.is_some() || has_other_partitions;
+    let send_assignment = request.member_epoch == 0 || request.subscribed_topic_names.is_some() || has_other_partitions;
     let response = ShareGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(id.to_owned())),
         member_epoch: member.epoch,
         heartbeat_interval_ms: step.config.heartbeat_interval_ms,
-        assignment: is_told.then(|| assignment_of(member)),
+        assignment: send_assignment.then(|| assignment_of(member)),
         ..ShareGroupHeartbeatResponse::default()
     };
-    Heartbeat { response, initialize: states::initialize(group, &mut live.asked, step) }
+    Heartbeat { response, initialize: states::initialize(group, &mut live.init_requested_at, step) }
 }
 
 /// Persists a member's updated metadata. Returns whether its subscription changed.
-fn subscribe(
+fn update_subscription(
     group: &mut ShareGroup,
-    step: &mut Step<'_>,
+    step: &mut StepContext<'_>,
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
 ) -> bool {
@@ -175,34 +175,34 @@ fn subscribe(
     {
         return false;
     }
-    let mut said = known.cloned().unwrap_or_default();
+    let mut updated = known.cloned().unwrap_or_default();
     if let Some(names) = names {
-        said.topics = names.iter().map(ToString::to_string).collect();
+        updated.topics = names.iter().map(ToString::to_string).collect();
     }
-    said.rack_id = request.rack_id.as_deref().map(str::to_owned).or(said.rack_id);
-    (said.client_id, said.client_host) = (cx.client_id.to_owned(), cx.client_host.to_owned());
-    if known == Some(&said) {
+    updated.rack_id = request.rack_id.as_deref().map(str::to_owned).or(updated.rack_id);
+    (updated.client_id, updated.client_host) = (cx.client_id.to_owned(), cx.client_host.to_owned());
+    if known == Some(&updated) {
         return false;
     }
-    let has_other_topics = known.is_none_or(|known| known.topics != said.topics);
+    let has_other_topics = known.is_none_or(|known| known.topics != updated.topics);
     match known {
-        None => step.journal(format!("{id} joins as a new member")),
-        Some(_) if has_other_topics => step.journal(format!("{id} changed its subscription")),
+        None => step.rebalance_history(format!("{id} joins as a new member")),
+        Some(_) if has_other_topics => step.rebalance_history(format!("{id} changed its subscription")),
         Some(_) => {}
     }
-    let record = records::member(&step.id, id, &said);
+    let record = records::member(&step.id, id, &updated);
     step.record(group, record);
     has_other_topics
 }
 
 /// Moves a member to its target. Returns whether its assigned partitions changed.
-fn reconcile(group: &mut ShareGroup, step: &mut Step<'_>, id: &str, is_next_epoch: bool) -> bool {
+fn reconcile(group: &mut ShareGroup, step: &mut StepContext<'_>, id: &str, is_next_epoch: bool) -> bool {
     let member = &group.members[id];
     if !is_next_epoch && member.epoch == group.target_epoch {
         return false;
     }
     let subscribed = target::topic_ids(&member.topics, step);
-    let target = group.targets.get(id).into_iter().flatten().filter(|(topic, _)| subscribed.contains(topic));
+    let target = group.target_assignments.get(id).into_iter().flatten().filter(|(topic, _)| subscribed.contains(topic));
     let mut next =
         Member { assigned: target.map(|(topic, partitions)| (*topic, partitions.clone())).collect(), ..member.clone() };
     if next.epoch != group.target_epoch {

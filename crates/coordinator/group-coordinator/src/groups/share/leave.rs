@@ -1,6 +1,6 @@
 //! Removes share group members that leave or time out.
 
-use super::{Heartbeat, Live, ShareGroup, Step, not_found, records};
+use super::{Heartbeat, ShareGroup, SoftState, StepContext, not_found_error, records};
 use crate::group_id::GroupId;
 use crate::groups::{Groups, RequestContext};
 use crate::membership::unknown_member;
@@ -9,23 +9,23 @@ use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatReques
 use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use types::Refusal;
+use types::ApiError;
 
 /// Handles a heartbeat with the leave epoch.
-pub(super) fn by_heartbeat(
+pub(super) fn handle_leave_heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
     effects: &mut Effects<Groups>,
-) -> Result<Heartbeat, Refusal> {
+) -> Result<Heartbeat, ApiError> {
     let (id, member_id) = (&*request.group_id, &*request.member_id);
-    let refusal = not_found(groups.groups.get(id), id);
-    let (group, live, mut step) = groups.share_step(id, cx.now, effects).ok_or(refusal)?;
+    let error = not_found_error(groups.groups.get(id), id);
+    let (group, live, mut step) = groups.share_context(id, cx.now, effects).ok_or(error)?;
     if !group.members.contains_key(member_id) {
         return Err(unknown_member(id, member_id));
     }
-    let gone = BTreeSet::from([member_id.to_owned()]);
-    remove(group, live, &mut step, &gone, || format!("left: {member_id}"));
+    let leaving = BTreeSet::from([member_id.to_owned()]);
+    remove(group, live, &mut step, &leaving, || format!("left: {member_id}"));
     let response = ShareGroupHeartbeatResponse {
         member_id: Some(Cow::Owned(member_id.to_owned())),
         member_epoch: request.member_epoch,
@@ -37,30 +37,32 @@ pub(super) fn by_heartbeat(
 /// Removes members and bumps the group epoch.
 pub(super) fn remove(
     group: &mut ShareGroup,
-    live: &mut Live,
-    step: &mut Step<'_>,
-    gone: &BTreeSet<String>,
-    why: impl FnOnce() -> String,
+    live: &mut SoftState,
+    step: &mut StepContext<'_>,
+    leaving: &BTreeSet<String>,
+    reason: impl FnOnce() -> String,
 ) {
-    if gone.is_empty() {
+    if leaving.is_empty() {
         return;
     }
-    step.journal(why());
+    step.rebalance_history(reason());
     let group_id = GroupId::clone(&step.id);
-    for id in gone {
-        for record in
-            [records::no_current(&group_id, id), records::no_target(&group_id, id), records::no_member(&group_id, id)]
-        {
+    for id in leaving {
+        for record in [
+            records::current_tombstone(&group_id, id),
+            records::target_tombstone(&group_id, id),
+            records::member_tombstone(&group_id, id),
+        ] {
             step.record(group, record);
         }
-        live.forget(id);
+        live.remove_member(id);
     }
     let hash = step.metadata_hash(group);
-    step.bump(group, hash);
+    step.bump_group_epoch(group, hash);
     if group.is_empty() {
         // Reset the assignment timestamp, so that the assignment interval does not delay the next member.
         let record = records::target_epoch(&step.id, group.epoch, 0);
         step.record(group, record);
     }
-    step.settle(group);
+    step.finish_rebalance_if_assigned(group);
 }

@@ -1,7 +1,10 @@
 //! The group coordinator's part of AlterShareGroupOffsets, DeleteShareGroupOffsets (KIP-932) and share group deletion.
 //! The offsets themselves are stored by the share coordinator, which is called between the steps.
 
-use super::{Initialize, Live, PartitionsByTopicId, ShareGroup, StatePartitionMetadata, Step, not_found, records};
+use super::{
+    Initialize, PartitionsByTopicId, ShareGroup, SoftState, StatePartitionMetadata, StepContext, not_found_error,
+    records,
+};
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use coordinator_core::{Effects, Now};
@@ -12,7 +15,7 @@ use protocol::messages::alter_share_group_offsets_response::{
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ErrorCode, Refusal, Uuid};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// An AlterShareGroupOffsets response, and the states that the share coordinator must reinitialize before it is sent.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,44 +32,44 @@ pub struct Deleted {
     /// The topics to delete, with all partitions that have state.
     pub topics: PartitionsByTopicId,
     /// Topics that do not exist or have no state for the group, with the error.
-    pub unknown: Vec<(String, Refusal)>,
+    pub unknown: Vec<(String, ApiError)>,
 }
 
-fn unknown_partition() -> Refusal {
-    Refusal::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
+fn unknown_partition() -> ApiError {
+    ApiError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
 }
 
 /// Returns a topic's name and all its partitions.
-fn all_of(topic: &TopicImage) -> (String, BTreeSet<i32>) {
+fn name_and_partitions(topic: &TopicImage) -> (String, BTreeSet<i32>) {
     (topic.name().to_string(), topic.partitions_from(0).map(|(index, _)| index).collect())
 }
 
 impl Groups {
     /// Responds with the partitions for which a group has state. As in Kafka, an unknown group has none.
-    pub fn share_places(&mut self, cx: RequestContext<'_>, id: &str, effects: &mut Effects<Groups>) {
-        let places = match self.groups.get(id) {
+    pub fn list_share_partitions(&mut self, cx: RequestContext<'_>, id: &str, effects: &mut Effects<Groups>) {
+        let partitions = match self.groups.get(id) {
             Some(Group::Share(ShareGroup { states: Some(states), .. }, _)) => states.initialized.clone(),
             _ => PartitionsByTopicId::new(),
         };
-        effects.reply(cx.ticket, Ok(Reply::SharePlaces(places)));
+        effects.reply(cx.request_id, Ok(Reply::SharePartitions(partitions)));
     }
 
-    /// Records the share coordinator's result for a state initialization. `is_there` is true if it succeeded.
-    pub fn share_begun(
+    /// Records the share coordinator's result for a state initialization. `succeeded` is true if it succeeded.
+    pub fn on_share_state_initialized(
         &mut self,
         now: Now,
         id: &str,
         topics: &BTreeMap<Uuid, BTreeSet<i32>>,
-        is_there: bool,
+        succeeded: bool,
         effects: &mut Effects<Groups>,
     ) {
-        let Some((group, live, mut step)) = self.share_step(id, now, effects) else { return };
+        let Some((group, live, mut step)) = self.share_context(id, now, effects) else { return };
         let Some(mut states) = group.states.clone() else { return };
         let image = step.image;
         let name = |id: Uuid| image.topics().by_id(id).map_or_else(String::new, |topic| topic.name().to_string());
-        states.begun(topics, name, is_there);
-        if !is_there {
-            live.asked.retain(|topic, _| !topics.contains_key(topic));
+        states.complete_initialization(topics, name, succeeded);
+        if !succeeded {
+            live.init_requested_at.retain(|topic, _| !topics.contains_key(topic));
         }
         let record = records::states(&step.id, &states);
         step.record(group, record);
@@ -85,20 +88,21 @@ impl Groups {
         effects: &mut Effects<Groups>,
     ) {
         let altered = match self.groups.get(id) {
-            Some(Group::Share(group, _)) if !group.is_empty() => Err(not_empty()),
+            Some(Group::Share(group, _)) if !group.is_empty() => Err(non_empty_group_error()),
             Some(Group::Share(..)) => Ok(()),
             None => {
-                let group = Group::Share(ShareGroup::default(), Live::default());
+                let group = Group::Share(ShareGroup::default(), SoftState::default());
                 self.groups.insert(GroupId::from(id), group);
                 Ok(())
             }
-            found => Err(not_found(found, id)),
+            found => Err(not_found_error(found, id)),
         };
         let altered = altered.and_then(|()| {
-            let (group, live, mut step) = self.share_step(id, cx.now, effects).ok_or_else(|| not_found(None, id))?;
+            let (group, live, mut step) =
+                self.share_context(id, cx.now, effects).ok_or_else(|| not_found_error(None, id))?;
             Ok(alter(group, live, &mut step, topics))
         });
-        effects.reply(cx.ticket, altered.map(Reply::ShareAltered));
+        effects.reply(cx.request_id, altered.map(Reply::AlterShareOffsets));
     }
 
     /// Starts deleting an empty share group's offsets for the given topics.
@@ -113,40 +117,40 @@ impl Groups {
         topics: &[&str],
         effects: &mut Effects<Groups>,
     ) {
-        let refusal = not_found(self.groups.get(id), id);
-        let deleted = match self.share_step(id, cx.now, effects) {
-            None => Err(refusal),
-            Some((group, ..)) if !group.is_empty() => Err(not_empty()),
+        let error = not_found_error(self.groups.get(id), id);
+        let deleted = match self.share_context(id, cx.now, effects) {
+            None => Err(error),
+            Some((group, ..)) if !group.is_empty() => Err(non_empty_group_error()),
             Some((group, _, mut step)) => Ok(delete(group, &mut step, topics)),
         };
-        effects.reply(cx.ticket, deleted.map(Reply::ShareDeleted));
+        effects.reply(cx.request_id, deleted.map(Reply::ShareDeleted));
     }
 
     /// Starts deleting all share state of the given groups, before the groups are deleted. Skips groups of other types
     /// and groups with members.
-    pub fn doom_shares(&mut self, cx: RequestContext<'_>, ids: &[&str], effects: &mut Effects<Groups>) {
+    pub fn start_share_group_deletion(&mut self, cx: RequestContext<'_>, ids: &[&str], effects: &mut Effects<Groups>) {
         let mut doomed = Vec::new();
         for id in ids {
-            let Some((group, _, mut step)) = self.share_step(id, cx.now, effects) else { continue };
+            let Some((group, _, mut step)) = self.share_context(id, cx.now, effects) else { continue };
             let Some(states) = group.states.as_ref().filter(|_| group.is_empty()) else { continue };
             let mut topics = states.initialized.clone();
             for (topic, (name, partitions)) in &states.initializing {
                 topics.entry(*topic).or_insert_with(|| (name.clone(), BTreeSet::new())).1.extend(partitions);
             }
             let known = states.deleting.keys().filter_map(|topic| Some((*topic, step.image.topics().by_id(*topic)?)));
-            topics.extend(known.map(|(id, topic)| (id, all_of(topic))));
+            topics.extend(known.map(|(id, topic)| (id, name_and_partitions(topic))));
             let deleting = topics.iter().map(|(topic, (name, _))| (*topic, name.clone())).collect();
             let record =
                 records::states(&step.id, &StatePartitionMetadata { deleting, ..StatePartitionMetadata::default() });
             step.record(group, record);
             doomed.push(((*id).to_owned(), topics));
         }
-        effects.reply(cx.ticket, Ok(Reply::ShareDoomed(doomed)));
+        effects.reply(cx.request_id, Ok(Reply::DeletingShareGroups(doomed)));
     }
 
     /// Records that the share coordinator has deleted the group's state for these topics.
-    pub fn share_forgotten(&mut self, now: Now, id: &str, topics: &[Uuid], effects: &mut Effects<Groups>) {
-        let Some((group, _, mut step)) = self.share_step(id, now, effects) else { return };
+    pub fn on_share_state_deleted(&mut self, now: Now, id: &str, topics: &[Uuid], effects: &mut Effects<Groups>) {
+        let Some((group, _, mut step)) = self.share_context(id, now, effects) else { return };
         let Some(mut states) = group.states.clone() else { return };
         states.deleting.retain(|topic, _| !topics.contains(topic));
         let record = records::states(&step.id, &states);
@@ -154,33 +158,33 @@ impl Groups {
     }
 
     /// Removes deleted topics from the state metadata of all share groups.
-    pub(crate) fn forget_share_topics(&mut self, topics: &[Uuid], effects: &mut Effects<Groups>) {
+    pub(crate) fn remove_share_topics(&mut self, topics: &[Uuid], effects: &mut Effects<Groups>) {
         for (id, group) in &self.groups {
             let Group::Share(ShareGroup { states: Some(states), .. }, _) = group else { continue };
             let mut left = states.clone();
-            if topics.iter().filter(|topic| left.forget(**topic)).count() > 0 {
+            if topics.iter().filter(|topic| left.remove_topic(**topic)).count() > 0 {
                 effects.append(records::states(id, &left));
-                effects.end_part();
+                effects.end_atomic_part();
             }
         }
     }
 }
 
-fn not_empty() -> Refusal {
-    Refusal::new(ErrorCode::NonEmptyGroup, "The group is not empty.")
+fn non_empty_group_error() -> ApiError {
+    ApiError::new(ErrorCode::NonEmptyGroup, "The group is not empty.")
 }
 
 fn alter(
     group: &mut ShareGroup,
-    live: &mut Live,
-    step: &mut Step<'_>,
-    asked: &[AlterShareGroupOffsetsRequestTopic<'_>],
+    live: &mut SoftState,
+    step: &mut StepContext<'_>,
+    requested: &[AlterShareGroupOffsetsRequestTopic<'_>],
 ) -> AlterOffsetsResult {
     let mut states = group.states.clone().unwrap_or_default();
     let mut initialize = Initialize { state_epoch: group.epoch, topics: BTreeMap::new() };
-    let topics = asked.iter().map(|asked| {
-        let topic = step.image.topics().by_name(&asked.topic_name);
-        let partitions = asked.partitions.iter().map(|one| {
+    let topics = requested.iter().map(|requested| {
+        let topic = step.image.topics().by_name(&requested.topic_name);
+        let partitions = requested.partitions.iter().map(|one| {
             let index = one.partition_index;
             let Some(topic) = topic.filter(|topic| topic.partition(index).is_some()) else {
                 return AlterShareGroupOffsetsResponsePartition {
@@ -192,14 +196,14 @@ fn alter(
             };
             let id = topic.id();
             initialize.topics.entry(id).or_default().insert(index, one.start_offset);
-            let new = || (asked.topic_name.to_string(), BTreeSet::new());
+            let new = || (requested.topic_name.to_string(), BTreeSet::new());
             states.initializing.entry(id).or_insert_with(new).1.insert(index);
             states.deleting.remove(&id);
-            live.asked.insert(id, step.now.mono);
+            live.init_requested_at.insert(id, step.now.mono);
             AlterShareGroupOffsetsResponsePartition { partition_index: index, ..Default::default() }
         });
         AlterShareGroupOffsetsResponseTopic {
-            topic_name: Cow::Owned(asked.topic_name.to_string()),
+            topic_name: Cow::Owned(requested.topic_name.to_string()),
             partitions: partitions.collect(),
             topic_id: topic.map_or(Uuid::ZERO, TopicImage::id),
             ..AlterShareGroupOffsetsResponseTopic::default()
@@ -211,7 +215,7 @@ fn alter(
     AlterOffsetsResult { topics, initialize }
 }
 
-fn delete(group: &mut ShareGroup, step: &mut Step<'_>, names: &[&str]) -> Deleted {
+fn delete(group: &mut ShareGroup, step: &mut StepContext<'_>, names: &[&str]) -> Deleted {
     let mut deleted = Deleted::default();
     let Some(mut states) = group.states.clone() else { return deleted };
     for name in names {
@@ -223,10 +227,10 @@ fn delete(group: &mut ShareGroup, step: &mut Step<'_>, names: &[&str]) -> Delete
             states.deleting.insert(topic.id(), known.0.clone());
             deleted.topics.insert(topic.id(), known);
         } else if states.deleting.contains_key(&topic.id()) {
-            deleted.topics.insert(topic.id(), all_of(topic));
+            deleted.topics.insert(topic.id(), name_and_partitions(topic));
         } else {
-            let why = "There is no offset information to delete.";
-            deleted.unknown.push(((*name).to_owned(), Refusal::new(ErrorCode::UnknownTopicOrPartition, why)));
+            let reason = "There is no offset information to delete.";
+            deleted.unknown.push(((*name).to_owned(), ApiError::new(ErrorCode::UnknownTopicOrPartition, reason)));
         }
     }
     let record = records::states(&step.id, &states);

@@ -1,6 +1,6 @@
 //! The records of a share group.
 
-use super::{Live, Member, ShareGroup, StatePartitionMetadata};
+use super::{Member, ShareGroup, SoftState, StatePartitionMetadata};
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
 use crate::groups::step::ReplayableGroup;
@@ -21,7 +21,7 @@ pub(super) fn member(group: &str, id: &str, member: &Member) -> Record {
     Record::ShareMember(member_key(group, id), Some(member.metadata()))
 }
 
-pub(super) fn no_member(group: &str, id: &str) -> Record {
+pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
     Record::ShareMember(member_key(group, id), None)
 }
 
@@ -31,7 +31,7 @@ pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> Record {
     Record::Share(epoch_key(group), Some(value))
 }
 
-pub(super) fn no_epoch(group: &str) -> Record {
+pub(super) fn epoch_tombstone(group: &str) -> Record {
     Record::Share(epoch_key(group), None)
 }
 
@@ -45,7 +45,7 @@ pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timest
     Record::ShareTarget(target_epoch_key(group), Some(value))
 }
 
-pub(super) fn no_target_epoch(group: &str) -> Record {
+pub(super) fn target_epoch_tombstone(group: &str) -> Record {
     Record::ShareTarget(target_epoch_key(group), None)
 }
 
@@ -61,7 +61,7 @@ pub(super) fn target(group: &str, member: &str, target: &TopicPartitions) -> Rec
     Record::ShareTargetMember(target_key(group, member), Some(value))
 }
 
-pub(super) fn no_target(group: &str, member: &str) -> Record {
+pub(super) fn target_tombstone(group: &str, member: &str) -> Record {
     Record::ShareTargetMember(target_key(group, member), None)
 }
 
@@ -70,7 +70,7 @@ pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
     Record::ShareCurrent(current_key(group, id), Some(member.current()))
 }
 
-pub(super) fn no_current(group: &str, member: &str) -> Record {
+pub(super) fn current_tombstone(group: &str, member: &str) -> Record {
     Record::ShareCurrent(current_key(group, member), None)
 }
 
@@ -79,7 +79,7 @@ pub(super) fn states(group: &str, states: &StatePartitionMetadata) -> Record {
     Record::ShareStates(states_key(group), Some(states.value()))
 }
 
-pub(super) fn no_states(group: &str) -> Record {
+pub(super) fn state_metadata_tombstone(group: &str) -> Record {
     Record::ShareStates(states_key(group), None)
 }
 
@@ -88,12 +88,12 @@ impl ReplayableGroup for ShareGroup {
         matches!(record, Record::Share(_, None))
     }
 
-    fn of(group: &mut Group) -> Option<&mut Self> {
+    fn downcast_mut(group: &mut Group) -> Option<&mut Self> {
         if let Group::Share(group, _) = group { Some(group) } else { None }
     }
 
     fn into_group(self) -> Group {
-        Group::Share(self, Live::default())
+        Group::Share(self, SoftState::default())
     }
 
     fn apply(&mut self, record: &Record) {
@@ -104,15 +104,15 @@ impl ReplayableGroup for ShareGroup {
             }
             Record::ShareMember(key, None) => drop(self.members.remove(&*key.member_id)),
             Record::ShareTarget(_, value) => {
-                let told = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
-                (self.target_epoch, self.target_timestamp) = told.unwrap_or((-1, 0));
+                let epoch_and_time = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
+                (self.target_epoch, self.target_timestamp) = epoch_and_time.unwrap_or((-1, 0));
             }
             Record::ShareTargetMember(key, Some(value)) => {
                 let topics = value.topic_partitions.iter();
                 let target = topics.map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect())).collect();
-                self.targets.insert(key.member_id.to_string(), target);
+                self.target_assignments.insert(key.member_id.to_string(), target);
             }
-            Record::ShareTargetMember(key, None) => drop(self.targets.remove(&*key.member_id)),
+            Record::ShareTargetMember(key, None) => drop(self.target_assignments.remove(&*key.member_id)),
             Record::ShareCurrent(key, Some(value)) => {
                 self.members.entry(key.member_id.to_string()).or_default().apply_current(value);
             }
@@ -122,7 +122,7 @@ impl ReplayableGroup for ShareGroup {
                     member.assigned.clear();
                 }
             }
-            Record::ShareStates(_, value) => self.states = value.as_ref().map(StatePartitionMetadata::of),
+            Record::ShareStates(_, value) => self.states = value.as_ref().map(StatePartitionMetadata::from_record),
             // The caller handles the group's tombstone. All other records belong to other group types.
             _ => {}
         }

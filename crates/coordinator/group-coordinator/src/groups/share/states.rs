@@ -1,7 +1,7 @@
 //! Tracks which partitions have state in the share coordinator. The group coordinator requests initialization for each
 //! subscribed partition, and persists the status before and after the request.
 
-use super::{ShareGroup, Step, records};
+use super::{ShareGroup, StepContext, records};
 use protocol::messages::share_group_state_partition_metadata_value::{
     ShareGroupStatePartitionMetadataValue, TopicInfo, TopicPartitionsInfo,
 };
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{Monotonic, Uuid};
 
 /// Start offset for a partition that the group has never consumed. The partition leader determines where to start.
-const NO_START: i64 = -1;
+const UNINITIALIZED_START_OFFSET: i64 = -1;
 
 /// Topic names and partition sets, by topic ID.
 pub type PartitionsByTopicId = BTreeMap<Uuid, (String, BTreeSet<i32>)>;
@@ -37,8 +37,8 @@ pub struct Initialize {
 
 impl StatePartitionMetadata {
     pub(super) fn value(&self) -> ShareGroupStatePartitionMetadataValue<'static> {
-        let topics = |places: &PartitionsByTopicId| {
-            let topics = places.iter().map(|(topic_id, (name, partitions))| TopicPartitionsInfo {
+        let topics = |by_topic: &PartitionsByTopicId| {
+            let topics = by_topic.iter().map(|(topic_id, (name, partitions))| TopicPartitionsInfo {
                 topic_id: *topic_id,
                 topic_name: Cow::Owned(name.clone()),
                 partitions: partitions.iter().copied().collect(),
@@ -59,35 +59,35 @@ impl StatePartitionMetadata {
         }
     }
 
-    pub(super) fn of(value: &ShareGroupStatePartitionMetadataValue<'_>) -> StatePartitionMetadata {
-        let places = |topics: &[TopicPartitionsInfo<'_>]| {
+    pub(super) fn from_record(value: &ShareGroupStatePartitionMetadataValue<'_>) -> StatePartitionMetadata {
+        let partitions = |topics: &[TopicPartitionsInfo<'_>]| {
             let topics = topics.iter();
-            let place = |topic: &TopicPartitionsInfo<'_>| {
+            let to_entry = |topic: &TopicPartitionsInfo<'_>| {
                 (topic.topic_id, (topic.topic_name.to_string(), topic.partitions.iter().copied().collect()))
             };
-            topics.map(place).collect()
+            topics.map(to_entry).collect()
         };
         let deleting = value.deleting_topics.iter().map(|topic| (topic.topic_id, topic.topic_name.to_string()));
         StatePartitionMetadata {
-            initializing: places(&value.initializing_topics),
-            initialized: places(&value.initialized_topics),
+            initializing: partitions(&value.initializing_topics),
+            initialized: partitions(&value.initialized_topics),
             deleting: deleting.collect(),
         }
     }
 
     /// Removes a topic. Returns whether it was present.
-    pub(super) fn forget(&mut self, topic: Uuid) -> bool {
+    pub(super) fn remove_topic(&mut self, topic: Uuid) -> bool {
         let known = [self.initializing.remove(&topic).is_some(), self.initialized.remove(&topic).is_some()];
         self.deleting.remove(&topic).is_some() || known.contains(&true)
     }
 
-    /// Completes the initialization of these partitions: marks them initialized if `is_there`, and abandons it
+    /// Completes the initialization of these partitions: marks them initialized if `succeeded`, and abandons it
     /// otherwise.
-    pub(super) fn begun(
+    pub(super) fn complete_initialization(
         &mut self,
         topics: &BTreeMap<Uuid, BTreeSet<i32>>,
         name: impl Fn(Uuid) -> String,
-        is_there: bool,
+        succeeded: bool,
     ) {
         for (topic, partitions) in topics {
             if let Some((_, waiting)) = self.initializing.get_mut(topic) {
@@ -96,7 +96,7 @@ impl StatePartitionMetadata {
                     self.initializing.remove(topic);
                 }
             }
-            if is_there {
+            if succeeded {
                 let (_, known) = self.initialized.entry(*topic).or_insert_with(|| (name(*topic), BTreeSet::new()));
                 known.extend(partitions);
             }
@@ -109,9 +109,9 @@ impl ShareGroup {
     pub(super) fn has_unassigned(&self) -> bool {
         let Some(states) = self.states.as_ref().filter(|_| !self.is_empty()) else { return false };
         let (subscribed, nothing) = (self.subscribed_topics(), BTreeSet::new());
-        states.initialized.iter().filter(|(_, (name, _))| subscribed.contains(name.as_str())).any(|(topic, of)| {
-            let targets = self.targets.values().map(|target| target.get(topic).unwrap_or(&nothing));
-            targets.flatten().copied().collect::<BTreeSet<i32>>() != of.1
+        states.initialized.iter().filter(|(_, (name, _))| subscribed.contains(name.as_str())).any(|(topic, indexes)| {
+            let targets = self.target_assignments.values().map(|target| target.get(topic).unwrap_or(&nothing));
+            targets.flatten().copied().collect::<BTreeSet<i32>>() != indexes.1
         })
     }
 }
@@ -119,8 +119,8 @@ impl ShareGroup {
 /// Requests initialization of every subscribed partition that has no state. Recently requested partitions are skipped.
 pub(super) fn initialize(
     group: &mut ShareGroup,
-    asked: &mut BTreeMap<Uuid, Monotonic>,
-    step: &mut Step<'_>,
+    requested_at: &mut BTreeMap<Uuid, Monotonic>,
+    step: &mut StepContext<'_>,
 ) -> Option<Initialize> {
     let known = group.states.clone().unwrap_or_default();
     let now = step.now.mono;
@@ -129,22 +129,24 @@ pub(super) fn initialize(
     for name in group.subscribed_topics() {
         let Some(topic) = step.image.topics().by_name(name) else { continue };
         let id = topic.id();
-        let is_asked = asked.get(&id).is_some_and(|at| now < at.plus_millis(step.config.initialize_retry_ms));
-        let of = |places: &PartitionsByTopicId| {
-            places.get(&id).map(|(_, partitions)| partitions.clone()).unwrap_or_default()
+        let is_requested =
+            requested_at.get(&id).is_some_and(|at| now < at.plus_millis(step.config.initialize_retry_ms));
+        let indexes = |by_topic: &PartitionsByTopicId| {
+            by_topic.get(&id).map(|(_, partitions)| partitions.clone()).unwrap_or_default()
         };
-        let (initialized, initializing) = (of(&known.initialized), of(&known.initializing));
-        let has = |partition: &i32| initialized.contains(partition) || (is_asked && initializing.contains(partition));
+        let (initialized, initializing) = (indexes(&known.initialized), indexes(&known.initializing));
+        let has =
+            |partition: &i32| initialized.contains(partition) || (is_requested && initializing.contains(partition));
         let missing: BTreeSet<i32> = topic.partitions_from(0).map(|(index, _)| index).filter(|one| !has(one)).collect();
         if missing.is_empty() {
             continue;
         }
         // All records of a partition that was added later are new to the group.
-        let start = if initialized.is_empty() { NO_START } else { 0 };
+        let start = if initialized.is_empty() { UNINITIALIZED_START_OFFSET } else { 0 };
         topics.insert(id, missing.iter().map(|partition| (*partition, start)).collect());
         next.initializing.entry(id).or_insert_with(|| (name.to_owned(), BTreeSet::new())).1.extend(missing);
         next.deleting.remove(&id);
-        asked.insert(id, now);
+        requested_at.insert(id, now);
     }
     if topics.is_empty() {
         return None;

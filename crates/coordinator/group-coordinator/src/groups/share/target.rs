@@ -1,14 +1,14 @@
 //! Computes a share group's target assignment: the partitions that each member fetches from.
 
-use super::assignor::{Seat, assign};
-use super::{ShareGroup, Step, records};
+use super::assignor::{MemberSpec, assign};
+use super::{ShareGroup, StepContext, records};
 use crate::assignor::TopicPartitions;
 use std::collections::BTreeSet;
 use types::Uuid;
 
 /// Computes the target assignment for the group epoch. Does nothing if it is up to date or the previous one is more
 /// recent than `group.share.assignment.interval.ms`.
-pub(super) fn update(group: &mut ShareGroup, step: &mut Step<'_>) {
+pub(super) fn update(group: &mut ShareGroup, step: &mut StepContext<'_>) {
     if group.target_epoch >= group.epoch || !is_time(group, step) {
         return;
     }
@@ -16,13 +16,13 @@ pub(super) fn update(group: &mut ShareGroup, step: &mut Step<'_>) {
     let assignable: TopicPartitions = states.map(|(topic, (_, partitions))| (*topic, partitions.clone())).collect();
     let topics: Vec<BTreeSet<Uuid>> = group.members.values().map(|member| topic_ids(&member.topics, step)).collect();
     let nothing = TopicPartitions::new();
-    let seats = group.members.keys().zip(&topics).map(|(id, topics)| Seat {
+    let members = group.members.keys().zip(&topics).map(|(id, topics)| MemberSpec {
         id,
         topics,
-        had: group.targets.get(id).unwrap_or(&nothing),
+        previous_target: group.target_assignments.get(id).unwrap_or(&nothing),
     });
-    for (id, target) in assign(&seats.collect::<Vec<_>>(), &assignable) {
-        if group.targets.get(&id) != Some(&target) {
+    for (id, target) in assign(&members.collect::<Vec<_>>(), &assignable) {
+        if group.target_assignments.get(&id) != Some(&target) {
             let record = records::target(&step.id, &id, &target);
             step.record(group, record);
         }
@@ -32,11 +32,11 @@ pub(super) fn update(group: &mut ShareGroup, step: &mut Step<'_>) {
 }
 
 /// Returns the IDs of the named topics that exist.
-pub(super) fn topic_ids(names: &BTreeSet<String>, step: &Step<'_>) -> BTreeSet<Uuid> {
+pub(super) fn topic_ids(names: &BTreeSet<String>, step: &StepContext<'_>) -> BTreeSet<Uuid> {
     names.iter().filter_map(|name| Some(step.image.topics().by_name(name)?.id())).collect()
 }
 
-fn is_time(group: &ShareGroup, step: &Step<'_>) -> bool {
+fn is_time(group: &ShareGroup, step: &StepContext<'_>) -> bool {
     let interval_ms = i64::from(step.config.assignment_interval_ms);
     group.target_timestamp == 0 || step.age_ms(group.target_timestamp) >= interval_ms
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::groups::consumer::tests_support::image;
-use crate::testing::World;
+use crate::testing::Harness;
 use crate::{Reply, Settings};
 use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -10,13 +10,13 @@ use protocol::messages::alter_share_group_offsets_request::{
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use types::{Timestamp, Uuid};
 
-const T: Uuid = Uuid(1);
+const TOPIC_T: Uuid = Uuid(1);
 
-fn world() -> World {
-    World::with_image(Settings::default(), image(&[("t", 2), ("u", 1)]))
+fn new_harness() -> Harness {
+    Harness::with_image(Settings::default(), image(&[("t", 2), ("u", 1)]))
 }
 
-fn beat(world: &mut World, member: &str, epoch: i32, topics: &[&'static str]) -> Result<Heartbeat, Refusal> {
+fn heartbeat(world: &mut Harness, member: &str, epoch: i32, topics: &[&'static str]) -> Result<Heartbeat, ApiError> {
     let request = ShareGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: member.into(),
@@ -24,30 +24,34 @@ fn beat(world: &mut World, member: &str, epoch: i32, topics: &[&'static str]) ->
         subscribed_topic_names: (!topics.is_empty()).then(|| topics.iter().map(|name| (*name).into()).collect()),
         ..ShareGroupHeartbeatRequest::default()
     };
-    let ticket = world.ask(1, |groups, cx, effects| groups.share_heartbeat(cx, &request, effects));
-    match world.reply(ticket) {
-        Some(Ok(Reply::ShareHeartbeat(said))) => Ok(*said),
-        Some(Err(refusal)) => Err(refusal),
+    let ticket = world.send_request(1, |groups, cx, effects| groups.share_heartbeat(cx, &request, effects));
+    match world.take_reply(ticket) {
+        Some(Ok(Reply::ShareHeartbeat(response))) => Ok(*response),
+        Some(Err(error)) => Err(error),
         other => panic!("no answer to a heartbeat: {other:?}"),
     }
 }
 
 /// Returns the member epoch and, if the response has an assignment, its partitions of `t`.
-fn told(said: &Heartbeat) -> (i32, Option<Vec<i32>>) {
-    let assignment = said.response.assignment.as_ref();
-    let topics = assignment.map(|assignment| assignment.topic_partitions.iter().filter(|topic| topic.topic_id == T));
-    (said.response.member_epoch, topics.map(|topics| topics.flat_map(|topic| topic.partitions.clone()).collect()))
+fn epoch_and_partitions(response: &Heartbeat) -> (i32, Option<Vec<i32>>) {
+    let assignment = response.response.assignment.as_ref();
+    let topics =
+        assignment.map(|assignment| assignment.topic_partitions.iter().filter(|topic| topic.topic_id == TOPIC_T));
+    (response.response.member_epoch, topics.map(|topics| topics.flat_map(|topic| topic.partitions.clone()).collect()))
 }
 
 /// Simulates the share coordinator's response to an initialization request.
-fn begun(world: &mut World, initialize: &Initialize, is_there: bool) {
-    let topics = initialize.topics.iter().map(|(topic, of)| (*topic, of.keys().copied().collect())).collect();
+fn complete_initialization(world: &mut Harness, initialize: &Initialize, succeeded: bool) {
+    let topics =
+        initialize.topics.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect();
     let now = world.now;
-    world.shard.decide(|groups, effects| groups.share_begun(now, "g", &topics, is_there, effects));
+    world
+        .shard
+        .run_operation(|groups, effects| groups.on_share_state_initialized(now, "g", &topics, succeeded, effects));
     world.commit();
 }
 
-fn kinds(world: &World, mark: usize) -> String {
+fn record_types_since(world: &Harness, mark: usize) -> String {
     let kind = |record: &Record| {
         let (key, value) = record.encode();
         format!("{}{}", key[1], if value.is_some() { "" } else { "-" })
@@ -58,77 +62,81 @@ fn kinds(world: &World, mark: usize) -> String {
 /// The order of epochs and records matches the observed behavior of Kafka 4.4.0.
 #[test]
 fn partitions_are_assigned_only_after_state_is_initialized() {
-    let mut world = world();
-    let first = beat(&mut world, "a", 0, &["t"]).unwrap();
-    assert_eq!(told(&first), (2, Some(vec![])));
-    assert_eq!(kinds(&world, 0), "10 11 13 12 14 15");
+    let mut world = new_harness();
+    let first = heartbeat(&mut world, "a", 0, &["t"]).unwrap();
+    assert_eq!(epoch_and_partitions(&first), (2, Some(vec![])));
+    assert_eq!(record_types_since(&world, 0), "10 11 13 12 14 15");
     let initialize = first.initialize.expect("there is no state yet");
     assert_eq!(initialize.state_epoch, 2);
-    assert_eq!(initialize.topics, BTreeMap::from([(T, BTreeMap::from([(0, -1), (1, -1)]))]));
-    world.pass(10);
-    begun(&mut world, &initialize, true);
+    assert_eq!(initialize.topics, BTreeMap::from([(TOPIC_T, BTreeMap::from([(0, -1), (1, -1)]))]));
+    world.advance_ms(10);
+    complete_initialization(&mut world, &initialize, true);
     let mark = world.log.len();
-    world.pass(400);
-    let second = beat(&mut world, "a", 2, &[]).unwrap();
-    assert_eq!((told(&second), second.initialize), ((2, None), None), "the last target is too young");
-    assert_eq!(kinds(&world, mark), "11");
-    world.pass(2_000);
-    assert_eq!(told(&beat(&mut world, "a", 2, &[]).unwrap()), (3, Some(vec![0, 1])));
-    assert_eq!(kinds(&world, mark), "11 13 12 14");
-    world.pass(2_000);
-    assert_eq!(told(&beat(&mut world, "b", 0, &["t"]).unwrap()).0, 4, "the state is there: it reads at once");
+    world.advance_ms(400);
+    let second = heartbeat(&mut world, "a", 2, &[]).unwrap();
+    assert_eq!((epoch_and_partitions(&second), second.initialize), ((2, None), None), "the last target is too young");
+    assert_eq!(record_types_since(&world, mark), "11");
+    world.advance_ms(2_000);
+    assert_eq!(epoch_and_partitions(&heartbeat(&mut world, "a", 2, &[]).unwrap()), (3, Some(vec![0, 1])));
+    assert_eq!(record_types_since(&world, mark), "11 13 12 14");
+    world.advance_ms(2_000);
+    assert_eq!(
+        epoch_and_partitions(&heartbeat(&mut world, "b", 0, &["t"]).unwrap()).0,
+        4,
+        "the state is there: it reads at once"
+    );
     world.reload();
-    assert_eq!(told(&beat(&mut world, "a", 3, &[]).unwrap()).0, 4);
+    assert_eq!(epoch_and_partitions(&heartbeat(&mut world, "a", 3, &[]).unwrap()).0, 4);
 }
 
 /// Regression test, found by the simulator: a group got no partitions until the clock caught up.
 #[test]
 fn clock_set_back_does_not_delay_assignment() {
-    let mut world = world();
+    let mut world = new_harness();
     world.now.wall = Timestamp(10_000_000);
-    let initialize = beat(&mut world, "a", 0, &["t"]).unwrap().initialize.expect("there is no state yet");
-    begun(&mut world, &initialize, true);
+    let initialize = heartbeat(&mut world, "a", 0, &["t"]).unwrap().initialize.expect("there is no state yet");
+    complete_initialization(&mut world, &initialize, true);
     world.now.wall = Timestamp(8_000_000);
-    assert_eq!(told(&beat(&mut world, "a", 2, &[]).unwrap()), (3, Some(vec![0, 1])));
+    assert_eq!(epoch_and_partitions(&heartbeat(&mut world, "a", 2, &[]).unwrap()), (3, Some(vec![0, 1])));
 }
 
 #[test]
 fn unconfirmed_initialization_is_retried() {
-    let mut world = world();
-    let first = beat(&mut world, "a", 0, &["t"]).unwrap().initialize.unwrap();
-    world.pass(29_000);
-    assert_eq!(beat(&mut world, "a", 2, &[]).unwrap().initialize, None);
-    world.pass(2_000);
-    let again = beat(&mut world, "a", 2, &[]).unwrap().initialize;
+    let mut world = new_harness();
+    let first = heartbeat(&mut world, "a", 0, &["t"]).unwrap().initialize.unwrap();
+    world.advance_ms(29_000);
+    assert_eq!(heartbeat(&mut world, "a", 2, &[]).unwrap().initialize, None);
+    world.advance_ms(2_000);
+    let again = heartbeat(&mut world, "a", 2, &[]).unwrap().initialize;
     assert_eq!(again.as_ref(), Some(&first), "half a minute is over");
-    begun(&mut world, &first, false);
-    assert_eq!(beat(&mut world, "a", 2, &[]).unwrap().initialize, again, "it has refused");
+    complete_initialization(&mut world, &first, false);
+    assert_eq!(heartbeat(&mut world, "a", 2, &[]).unwrap().initialize, again, "it has refused");
 }
 
 #[test]
 fn members_are_rejected_leave_and_time_out() {
-    let mut world = world();
-    let code = |said: Result<Heartbeat, Refusal>| said.map_or_else(|refusal| refusal.code, |_| ErrorCode::None);
-    assert_eq!(code(beat(&mut world, "a", 0, &[])), ErrorCode::InvalidRequest);
-    assert_eq!(code(beat(&mut world, "a", 1, &[])), ErrorCode::GroupIdNotFound);
-    assert_eq!(code(beat(&mut world, "a", 0, &["t"])), ErrorCode::None);
-    assert_eq!(code(beat(&mut world, "b", 2, &[])), ErrorCode::UnknownMemberId);
-    assert_eq!(code(beat(&mut world, "a", 7, &[])), ErrorCode::FencedMemberEpoch);
-    assert_eq!(code(beat(&mut world, "b", 0, &["t"])), ErrorCode::None);
+    let mut world = new_harness();
+    let code = |response: Result<Heartbeat, ApiError>| response.map_or_else(|error| error.code, |_| ErrorCode::None);
+    assert_eq!(code(heartbeat(&mut world, "a", 0, &[])), ErrorCode::InvalidRequest);
+    assert_eq!(code(heartbeat(&mut world, "a", 1, &[])), ErrorCode::GroupIdNotFound);
+    assert_eq!(code(heartbeat(&mut world, "a", 0, &["t"])), ErrorCode::None);
+    assert_eq!(code(heartbeat(&mut world, "b", 2, &[])), ErrorCode::UnknownMemberId);
+    assert_eq!(code(heartbeat(&mut world, "a", 7, &[])), ErrorCode::FencedMemberEpoch);
+    assert_eq!(code(heartbeat(&mut world, "b", 0, &["t"])), ErrorCode::None);
     let mark = world.log.len();
-    assert_eq!(beat(&mut world, "b", LEAVE, &[]).unwrap().response.member_epoch, LEAVE);
-    assert_eq!(kinds(&world, mark), "14- 13- 10- 11");
+    assert_eq!(heartbeat(&mut world, "b", LEAVE, &[]).unwrap().response.member_epoch, LEAVE);
+    assert_eq!(record_types_since(&world, mark), "14- 13- 10- 11");
     let mark = world.log.len();
-    world.pass(45_000);
-    assert_eq!(kinds(&world, mark), "14- 13- 10- 11 12", "the last one is silent");
+    world.advance_ms(45_000);
+    assert_eq!(record_types_since(&world, mark), "14- 13- 10- 11 12", "the last one is silent");
     assert_eq!(world.commit_offset("a", -1, 0, 5), ErrorCode::GroupIdNotFound);
     assert_eq!(world.delete("g"), ErrorCode::None);
-    assert_eq!(world.log.last(), Some(&records::no_epoch("g")));
+    assert_eq!(world.log.last(), Some(&records::epoch_tombstone("g")));
 }
 
 #[test]
 fn offsets_of_empty_group_can_be_altered_and_deleted() {
-    let mut world = world();
+    let mut world = new_harness();
     let partition = |partition_index, start_offset| AlterShareGroupOffsetsRequestPartition {
         partition_index,
         start_offset,
@@ -139,18 +147,19 @@ fn offsets_of_empty_group_can_be_altered_and_deleted() {
         partitions: vec![partition(0, 7), partition(9, 7)],
         ..AlterShareGroupOffsetsRequestTopic::default()
     }];
-    let ticket = world.ask(0, |groups, cx, effects| groups.alter_share_offsets(cx, "g", &topics, effects));
-    let Some(Ok(Reply::ShareAltered(altered))) = world.reply(ticket) else { panic!("it is refused") };
+    let ticket = world.send_request(0, |groups, cx, effects| groups.alter_share_offsets(cx, "g", &topics, effects));
+    let Some(Ok(Reply::AlterShareOffsets(altered))) = world.take_reply(ticket) else { panic!("it is refused") };
     let codes: Vec<i16> = altered.topics[0].partitions.iter().map(|one| one.error_code).collect();
     assert_eq!(codes, [0, ErrorCode::UnknownTopicOrPartition.code()]);
-    assert_eq!(altered.initialize.topics, BTreeMap::from([(T, BTreeMap::from([(0, 7)]))]));
-    begun(&mut world, &altered.initialize, true);
-    let ticket = world.ask(0, |groups, cx, effects| groups.delete_share_offsets(cx, "g", &["t", "u"], effects));
-    let Some(Ok(Reply::ShareDeleted(deleted))) = world.reply(ticket) else { panic!("it is refused") };
-    assert_eq!(deleted.topics, PartitionsByTopicId::from([(T, ("t".to_owned(), BTreeSet::from([0])))]));
+    assert_eq!(altered.initialize.topics, BTreeMap::from([(TOPIC_T, BTreeMap::from([(0, 7)]))]));
+    complete_initialization(&mut world, &altered.initialize, true);
+    let ticket =
+        world.send_request(0, |groups, cx, effects| groups.delete_share_offsets(cx, "g", &["t", "u"], effects));
+    let Some(Ok(Reply::ShareDeleted(deleted))) = world.take_reply(ticket) else { panic!("it is refused") };
+    assert_eq!(deleted.topics, PartitionsByTopicId::from([(TOPIC_T, ("t".to_owned(), BTreeSet::from([0])))]));
     assert_eq!(deleted.unknown.len(), 1, "{deleted:?}");
-    beat(&mut world, "a", 0, &["u"]).unwrap();
-    let ticket = world.ask(0, |groups, cx, effects| groups.alter_share_offsets(cx, "g", &topics, effects));
-    let refused = world.reply(ticket).expect("an answer").expect_err("the group has a member");
-    assert_eq!(refused.code, ErrorCode::NonEmptyGroup);
+    heartbeat(&mut world, "a", 0, &["u"]).unwrap();
+    let ticket = world.send_request(0, |groups, cx, effects| groups.alter_share_offsets(cx, "g", &topics, effects));
+    let error = world.take_reply(ticket).expect("an answer").expect_err("the group has a member");
+    assert_eq!(error.code, ErrorCode::NonEmptyGroup);
 }

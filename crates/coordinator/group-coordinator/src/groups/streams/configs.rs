@@ -26,16 +26,16 @@ pub(crate) struct Config {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Configs {
     by_group: BTreeMap<Box<str>, Arc<Config>>,
-    of_all: Arc<Config>,
+    broker_defaults: Arc<Config>,
 }
 
 /// Splits a comma-separated list.
-fn words(list: &str) -> Vec<String> {
+fn split_list(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
 impl Configs {
-    pub(crate) fn of_image(image: &MetadataImage, settings: &Settings) -> Self {
+    pub(crate) fn from_metadata(image: &MetadataImage, settings: &Settings) -> Self {
         let (streams, node) = (&settings.streams, settings.node_id.to_string());
         // The assignment interval is the only dynamic broker config. A per-broker value takes precedence over the
         // cluster-wide default.
@@ -53,40 +53,43 @@ impl Configs {
             rack_tags: streams.rack_tags.clone(),
         };
         let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
-            let mut own = of_all.clone();
+            let mut group_config = of_all.clone();
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
                 let number = value.trim().parse::<i32>().ok();
-                let bounded = |bounds: &crate::settings::Bounded| bounds.effective(number);
+                let bounded = |bounds: &crate::settings::BoundedConfig| bounds.effective(number);
                 match name {
-                    "streams.session.timeout.ms" => own.session_timeout_ms = bounded(&streams.session_timeout),
-                    "streams.heartbeat.interval.ms" => own.heartbeat_interval_ms = bounded(&streams.heartbeat_interval),
+                    "streams.session.timeout.ms" => group_config.session_timeout_ms = bounded(&streams.session_timeout),
+                    "streams.heartbeat.interval.ms" => {
+                        group_config.heartbeat_interval_ms = bounded(&streams.heartbeat_interval)
+                    }
                     "streams.assignment.interval.ms" => {
-                        own.assignment_interval_ms = bounded(&streams.assignment_interval);
+                        group_config.assignment_interval_ms = bounded(&streams.assignment_interval);
                     }
                     "streams.initial.rebalance.delay.ms" => {
-                        own.initial_rebalance_delay_ms = number.unwrap_or(own.initial_rebalance_delay_ms);
+                        group_config.initial_rebalance_delay_ms =
+                            number.unwrap_or(group_config.initial_rebalance_delay_ms);
                     }
                     "streams.num.standby.replicas" => {
-                        let replicas = number.unwrap_or(own.standby_replicas);
-                        own.standby_replicas = replicas.clamp(0, streams.standby_replicas_max);
+                        let replicas = number.unwrap_or(group_config.standby_replicas);
+                        group_config.standby_replicas = replicas.clamp(0, streams.standby_replicas_max);
                     }
-                    "streams.rack.aware.assignment.tags" => own.rack_tags = words(value),
+                    "streams.rack.aware.assignment.tags" => group_config.rack_tags = split_list(value),
                     _ => {}
                 }
             }
-            (group.into(), Arc::new(own))
+            (group.into(), Arc::new(group_config))
         });
-        Self { by_group: by_group.collect(), of_all: Arc::new(of_all) }
+        Self { by_group: by_group.collect(), broker_defaults: Arc::new(of_all) }
     }
 
-    pub(crate) fn of(&self, group: &str) -> Arc<Config> {
-        Arc::clone(self.by_group.get(group).unwrap_or(&self.of_all))
+    pub(crate) fn group_config(&self, group: &str) -> Arc<Config> {
+        Arc::clone(self.by_group.get(group).unwrap_or(&self.broker_defaults))
     }
 }
 
 impl Config {
     /// Returns the settings that affect the assignment, in the form stored in the group's record.
-    pub(super) fn of_assignment(&self) -> Vec<(&'static str, String)> {
+    pub(super) fn assignment_configs(&self) -> Vec<(&'static str, String)> {
         let mut all = vec![("num.standby.replicas", self.standby_replicas.to_string())];
         if !self.rack_tags.is_empty() {
             all.push(("rack.aware.assignment.tags", self.rack_tags.join(",")));

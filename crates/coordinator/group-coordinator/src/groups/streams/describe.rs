@@ -1,13 +1,13 @@
 //! Handles StreamsGroupDescribe (KIP-1071) and application-supplied topology descriptions (KIP-1331).
 
-use super::admit::not_found;
-use super::live::Session;
+use super::soft_state::Session;
 use super::tasks::{Task, listed};
-use super::{Live, Member, StreamsGroup, Tasks};
+use super::validate::not_found_error;
+use super::{Member, SoftState, StreamsGroup, Tasks};
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use crate::membership::unknown_member;
 use coordinator_core::Effects;
-use protocol::extension::GROUP_JOURNAL;
+use protocol::extension::REBALANCE_HISTORY;
 use protocol::messages::streams_group_describe_response as m;
 use protocol::messages::streams_group_topology_description_update_request as update;
 use protocol::messages::streams_group_topology_value as v;
@@ -15,7 +15,7 @@ use protocol::wire::{Encode, UnknownTags};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Maximum size of a topology description in bytes. Descriptions are kept in memory.
 const DESCRIPTION_BYTES_MAX: usize = 1 << 18;
@@ -26,11 +26,11 @@ const AVAILABLE: i8 = 3;
 
 /// The optional parts that a StreamsGroupDescribe request asks for.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Wanted {
+pub struct DescribeOptions {
     /// Whether to include the application's topology description.
     pub topology_description: bool,
     /// Whether to include recent rebalances, in a Thalweg-specific tagged field.
-    pub journal: bool,
+    pub history: bool,
 }
 
 impl Groups {
@@ -40,31 +40,31 @@ impl Groups {
         &mut self,
         cx: RequestContext<'_>,
         ids: &[&str],
-        wanted: Wanted,
+        options: DescribeOptions,
         effects: &mut Effects<Groups>,
     ) {
-        let mut told = BTreeSet::new();
-        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || told.insert(**id));
+        let mut seen = BTreeSet::new();
+        let ids = ids.iter().filter(|id| !self.groups.contains_key(**id) || seen.insert(**id));
         let described = ids.map(|id| match self.groups.get(*id) {
             Some(Group::Streams(group, live)) => {
-                let mut described = group.described(id, live, wanted.topology_description);
-                if wanted.journal {
-                    described.unknown_tags = UnknownTags::with(GROUP_JOURNAL, self.journal.json(id));
+                let mut described = group.described(id, live, options.topology_description);
+                if options.history {
+                    described.unknown_tags = UnknownTags::single(REBALANCE_HISTORY, self.history.json(id));
                 }
                 described
             }
             found => {
-                let refusal = not_found(found, id);
+                let error = not_found_error(found, id);
                 m::DescribedGroup {
-                    group_id: own(id),
-                    error_code: refusal.code.code(),
-                    error_message: Some(refusal.message),
+                    group_id: owned_cow(id),
+                    error_code: error.code.code(),
+                    error_message: Some(error.message),
                     ..m::DescribedGroup::default()
                 }
             }
         });
         let described = described.collect();
-        effects.reply(cx.ticket, Ok(Reply::StreamsDescribe(described)));
+        effects.reply(cx.request_id, Ok(Reply::StreamsDescribe(described)));
     }
 
     /// Stores the topology description that was requested from a member.
@@ -79,49 +79,50 @@ impl Groups {
         request: &update::StreamsGroupTopologyDescriptionUpdateRequest<'_>,
         effects: &mut Effects<Groups>,
     ) {
-        let updated = self.keep_description(request);
-        effects.reply(cx.ticket, updated.map(|()| Reply::Done));
+        let updated = self.store_description(request);
+        effects.reply(cx.request_id, updated.map(|()| Reply::Done));
     }
 
-    fn keep_description(
+    fn store_description(
         &mut self,
         request: &update::StreamsGroupTopologyDescriptionUpdateRequest<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let id = &*request.group_id;
         let Some(Group::Streams(group, live)) = self.groups.get_mut(id) else {
-            return Err(not_found(self.groups.get(id), id));
+            return Err(not_found_error(self.groups.get(id), id));
         };
         if !group.members.contains_key(&*request.member_id) {
             return Err(unknown_member(id, &request.member_id));
         }
-        let (known, said) = (group.topology.as_ref().map_or(0, |topology| topology.epoch), request.topology_epoch);
-        if known != said {
-            let why =
-                format!("the description's topology epoch {said} does not match the group's topology epoch {known}");
-            return Err(Refusal::new(ErrorCode::StreamsInvalidTopologyEpoch, why));
+        let (known, reported) = (group.topology.as_ref().map_or(0, |topology| topology.epoch), request.topology_epoch);
+        if known != reported {
+            let reason = format!(
+                "the description's topology epoch {reported} does not match the group's topology epoch {known}"
+            );
+            return Err(ApiError::new(ErrorCode::StreamsInvalidTopologyEpoch, reason));
         }
         if request.topology_description.encoded_len(0).is_ok_and(|bytes| bytes <= DESCRIPTION_BYTES_MAX) {
-            live.description = Some((said, Arc::new(request.topology_description.clone().into_owned())));
+            live.description = Some((reported, Arc::new(request.topology_description.clone().into_owned())));
             return Ok(());
         }
-        let why = format!("the description exceeds {DESCRIPTION_BYTES_MAX} bytes; the group continues without it");
-        Err(Refusal::new(ErrorCode::StreamsTopologyDescriptionUpdateFailed, why))
+        let reason = format!("the description exceeds {DESCRIPTION_BYTES_MAX} bytes; the group continues without it");
+        Err(ApiError::new(ErrorCode::StreamsTopologyDescriptionUpdateFailed, reason))
     }
 }
 
-fn own(text: &str) -> Cow<'static, str> {
+fn owned_cow(text: &str) -> Cow<'static, str> {
     Cow::Owned(text.to_owned())
 }
 
 impl StreamsGroup {
-    fn described(&self, id: &str, live: &Live, with_description: bool) -> m::DescribedGroup<'static> {
+    fn described(&self, id: &str, live: &SoftState, with_description: bool) -> m::DescribedGroup<'static> {
         let members = self.members.iter().map(|(id, member)| {
             let nothing = Tasks::default();
-            describe_member(id, member, self.targets.get(id).unwrap_or(&nothing), live.members.get(id))
+            describe_member(id, member, self.target_assignments.get(id).unwrap_or(&nothing), live.members.get(id))
         });
         let description = live.description.as_ref().filter(|_| with_description);
         m::DescribedGroup {
-            group_id: own(id),
+            group_id: owned_cow(id),
             group_state: Cow::Borrowed(self.state().name()),
             group_epoch: self.epoch(),
             assignment_epoch: self.target_epoch,
@@ -140,22 +141,22 @@ impl StreamsGroup {
 }
 
 /// Describes the topology, with the partition counts of internal topics once they are known.
-fn describe_topology(topology: &v::StreamsGroupTopologyValue<'_>, live: &Live) -> m::Topology<'static> {
+fn describe_topology(topology: &v::StreamsGroupTopologyValue<'_>, live: &SoftState) -> m::Topology<'static> {
     let count = |topic: &v::TopicInfo<'_>| {
-        let known = live.configured.as_ref().and_then(|configured| configured.internal.get(&*topic.name));
+        let known = live.configured_topology.as_ref().and_then(|configured| configured.internal.get(&*topic.name));
         known.copied().unwrap_or(topic.partitions)
     };
     let infos = |topics: &[v::TopicInfo<'_>]| {
         let topics = topics.iter().map(|topic| m::TopicInfo {
-            name: own(&topic.name),
+            name: owned_cow(&topic.name),
             partitions: count(topic),
             replication_factor: topic.replication_factor,
             topic_configs: topic
                 .topic_configs
                 .iter()
                 .map(|config| m::KeyValue {
-                    key: own(&config.key),
-                    value: own(&config.value),
+                    key: owned_cow(&config.key),
+                    value: owned_cow(&config.value),
                     ..m::KeyValue::default()
                 })
                 .collect(),
@@ -163,21 +164,21 @@ fn describe_topology(topology: &v::StreamsGroupTopologyValue<'_>, live: &Live) -
         });
         topics.collect()
     };
-    let names = |names: &[Cow<'_, str>]| names.iter().map(|name| own(name)).collect();
-    let subtopologies = topology.subtopologies.iter().map(|of| m::Subtopology {
-        subtopology_id: own(&of.subtopology_id),
-        source_topics: names(&of.source_topics),
-        repartition_sink_topics: names(&of.repartition_sink_topics),
-        state_changelog_topics: infos(&of.state_changelog_topics),
-        repartition_source_topics: infos(&of.repartition_source_topics),
+    let names = |names: &[Cow<'_, str>]| names.iter().map(|name| owned_cow(name)).collect();
+    let subtopologies = topology.subtopologies.iter().map(|sub| m::Subtopology {
+        subtopology_id: owned_cow(&sub.subtopology_id),
+        source_topics: names(&sub.source_topics),
+        repartition_sink_topics: names(&sub.repartition_sink_topics),
+        state_changelog_topics: infos(&sub.state_changelog_topics),
+        repartition_source_topics: infos(&sub.repartition_source_topics),
         ..m::Subtopology::default()
     });
     m::Topology { epoch: topology.epoch, subtopologies: Some(subtopologies.collect()), ..m::Topology::default() }
 }
 
 fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&Session>) -> m::Member<'static> {
-    let said = &member.said;
-    let maybe = |text: &Option<Cow<'_, str>>| text.as_deref().map(own);
+    let reported = &member.metadata;
+    let maybe = |text: &Option<Cow<'_, str>>| text.as_deref().map(owned_cow);
     let ids = |tasks: &BTreeSet<Task>| {
         listed(tasks, |subtopology_id, partitions| m::TaskIds { subtopology_id, partitions, ..m::TaskIds::default() })
     };
@@ -187,9 +188,9 @@ fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&S
         warmup_tasks: ids(&tasks.warmup),
         ..m::Assignment::default()
     };
-    let offsets = |of: fn(&Session) -> &BTreeMap<Task, i64>| {
-        let offsets = session.map(of).into_iter().flatten().map(|((subtopology, partition), offset)| m::TaskOffset {
-            subtopology_id: own(subtopology),
+    let offsets = |sub: fn(&Session) -> &BTreeMap<Task, i64>| {
+        let offsets = session.map(sub).into_iter().flatten().map(|((subtopology, partition), offset)| m::TaskOffset {
+            subtopology_id: owned_cow(subtopology),
             partition: *partition,
             offset: *offset,
             ..m::TaskOffset::default()
@@ -197,23 +198,23 @@ fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&S
         offsets.collect()
     };
     m::Member {
-        member_id: own(id),
+        member_id: owned_cow(id),
         member_epoch: member.epoch,
-        instance_id: maybe(&said.instance_id),
-        rack_id: maybe(&said.rack_id),
-        client_id: own(&said.client_id),
-        client_host: own(&said.client_host),
-        topology_epoch: said.topology_epoch,
-        process_id: own(&said.process_id),
-        user_endpoint: said.user_endpoint.as_ref().map(|endpoint| m::Endpoint {
-            host: own(&endpoint.host),
+        instance_id: maybe(&reported.instance_id),
+        rack_id: maybe(&reported.rack_id),
+        client_id: owned_cow(&reported.client_id),
+        client_host: owned_cow(&reported.client_host),
+        topology_epoch: reported.topology_epoch,
+        process_id: owned_cow(&reported.process_id),
+        user_endpoint: reported.user_endpoint.as_ref().map(|endpoint| m::Endpoint {
+            host: owned_cow(&endpoint.host),
             port: endpoint.port,
             ..m::Endpoint::default()
         }),
-        client_tags: said
+        client_tags: reported
             .client_tags
             .iter()
-            .map(|tag| m::KeyValue { key: own(&tag.key), value: own(&tag.value), ..m::KeyValue::default() })
+            .map(|tag| m::KeyValue { key: owned_cow(&tag.key), value: owned_cow(&tag.value), ..m::KeyValue::default() })
             .collect(),
         task_offsets: offsets(|session| &session.offsets),
         task_end_offsets: offsets(|session| &session.end_offsets),
@@ -224,19 +225,19 @@ fn describe_member(id: &str, member: &Member, target: &Tasks, session: Option<&S
 }
 
 fn describe_nodes(description: &update::TopologyDescription<'_>) -> m::TopologyDescription<'static> {
-    let names = |names: &[Cow<'_, str>]| names.iter().map(|name| own(name)).collect();
+    let names = |names: &[Cow<'_, str>]| names.iter().map(|name| owned_cow(name)).collect();
     let node = |node: &update::TopologyDescriptionNode<'_>| m::TopologyDescriptionNode {
-        name: own(&node.name),
+        name: owned_cow(&node.name),
         node_type: node.node_type,
         source_topics: names(&node.source_topics),
-        sink_topic: node.sink_topic.as_deref().map(own),
+        sink_topic: node.sink_topic.as_deref().map(owned_cow),
         stores: names(&node.stores),
         successors: names(&node.successors),
         ..m::TopologyDescriptionNode::default()
     };
-    let subtopologies = description.subtopologies.iter().map(|of| m::TopologyDescriptionSubtopology {
-        subtopology_id: own(&of.subtopology_id),
-        nodes: of.nodes.iter().map(node).collect(),
+    let subtopologies = description.subtopologies.iter().map(|sub| m::TopologyDescriptionSubtopology {
+        subtopology_id: owned_cow(&sub.subtopology_id),
+        nodes: sub.nodes.iter().map(node).collect(),
         ..m::TopologyDescriptionSubtopology::default()
     });
     let global_stores = description.global_stores.iter().map(|store| m::TopologyDescriptionGlobalStore {

@@ -45,7 +45,7 @@ impl MemberState {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
     /// The member's metadata, as stored in the log.
-    pub said: StreamsGroupMemberMetadataValue<'static>,
+    pub metadata: StreamsGroupMemberMetadataValue<'static>,
     /// The reconciliation state.
     pub state: MemberState,
     /// The member epoch: the target epoch that the member has reached.
@@ -55,21 +55,21 @@ pub struct Member {
     /// The assigned tasks.
     pub assigned: Tasks,
     /// The tasks pending revocation.
-    pub revoking: Tasks,
+    pub revoking_tasks: Tasks,
     /// The epoch at which each active task was assigned, including tasks pending revocation.
-    pub since: BTreeMap<Task, i32>,
+    pub task_epochs: BTreeMap<Task, i32>,
 }
 
 impl Default for Member {
     fn default() -> Self {
         Self {
-            said: StreamsGroupMemberMetadataValue::default(),
+            metadata: StreamsGroupMemberMetadataValue::default(),
             state: MemberState::Stable,
             epoch: 0,
             previous_epoch: -1,
             assigned: Tasks::default(),
-            revoking: Tasks::default(),
-            since: BTreeMap::new(),
+            revoking_tasks: Tasks::default(),
+            task_epochs: BTreeMap::new(),
         }
     }
 }
@@ -77,21 +77,21 @@ impl Default for Member {
 impl Member {
     /// Returns whether the member has fully reconciled to the target of `epoch`.
     #[must_use]
-    pub fn has_reached(&self, epoch: i32) -> bool {
+    pub fn has_reconciled_to(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
     }
 
     /// Returns the member's process ID. Two threads of one process cannot hold a task's local state at the same time.
     pub(super) fn process(&self) -> &str {
-        &self.said.process_id
+        &self.metadata.process_id
     }
 
     /// Returns whether the member owns the task in this role or has yet to revoke it.
-    pub(super) fn holds(&self, task: &Task, role: Role) -> bool {
-        self.assigned.of(role).contains(task) || self.revoking.of(role).contains(task)
+    pub(super) fn owns_task(&self, task: &Task, role: Role) -> bool {
+        self.assigned.in_role(role).contains(task) || self.revoking_tasks.in_role(role).contains(task)
     }
 
-    pub(super) fn move_to(&mut self, epoch: i32) {
+    pub(super) fn advance_to_epoch(&mut self, epoch: i32) {
         self.previous_epoch = self.epoch;
         self.epoch = epoch;
     }
@@ -100,24 +100,24 @@ impl Member {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
         self.state = MemberState::from_code(value.state);
-        let tasks = |listed: &[TaskIds<'_>]| read(listed.iter().map(|of| (&*of.subtopology_id, &*of.partitions)));
+        let tasks = |listed: &[TaskIds<'_>]| read(listed.iter().map(|ids| (&*ids.subtopology_id, &*ids.partitions)));
         self.assigned = Tasks {
             active: tasks(&value.active_tasks),
             standby: tasks(&value.standby_tasks),
             warmup: tasks(&value.warmup_tasks),
         };
-        self.revoking = Tasks {
+        self.revoking_tasks = Tasks {
             active: tasks(&value.active_tasks_pending_revocation),
             standby: tasks(&value.standby_tasks_pending_revocation),
             warmup: tasks(&value.warmup_tasks_pending_revocation),
         };
         let active = value.active_tasks.iter().chain(&value.active_tasks_pending_revocation);
-        self.since = since(active, value.member_epoch);
+        self.task_epochs = task_epochs(active, value.member_epoch);
     }
 
     pub(super) fn current(&self) -> StreamsGroupCurrentMemberAssignmentValue<'static> {
         let active = |tasks: &BTreeSet<Task>| {
-            let mut epochs = tasks.iter().map(|task| self.since.get(task).copied().unwrap_or(self.epoch));
+            let mut epochs = tasks.iter().map(|task| self.task_epochs.get(task).copied().unwrap_or(self.epoch));
             listed(tasks, |subtopology_id, partitions| TaskIds {
                 assignment_epochs: Some(epochs.by_ref().take(partitions.len()).collect()),
                 subtopology_id,
@@ -135,21 +135,21 @@ impl Member {
             active_tasks: active(&self.assigned.active),
             standby_tasks: copies(&self.assigned.standby),
             warmup_tasks: copies(&self.assigned.warmup),
-            active_tasks_pending_revocation: active(&self.revoking.active),
-            standby_tasks_pending_revocation: copies(&self.revoking.standby),
-            warmup_tasks_pending_revocation: copies(&self.revoking.warmup),
+            active_tasks_pending_revocation: active(&self.revoking_tasks.active),
+            standby_tasks_pending_revocation: copies(&self.revoking_tasks.standby),
+            warmup_tasks_pending_revocation: copies(&self.revoking_tasks.warmup),
             ..StreamsGroupCurrentMemberAssignmentValue::default()
         }
     }
 }
 
 /// Returns each task's assignment epoch. Records from Kafka before 4.4 have none, so the member epoch is used instead.
-fn since<'a>(listed: impl Iterator<Item = &'a TaskIds<'a>>, epoch: i32) -> BTreeMap<Task, i32> {
+fn task_epochs<'a>(listed: impl Iterator<Item = &'a TaskIds<'a>>, epoch: i32) -> BTreeMap<Task, i32> {
     let mut since = BTreeMap::new();
-    for of in listed {
-        let epochs = of.assignment_epochs.as_deref().filter(|epochs| epochs.len() == of.partitions.len());
-        let subtopology: std::sync::Arc<str> = (&*of.subtopology_id).into();
-        for (at, partition) in of.partitions.iter().enumerate() {
+    for ids in listed {
+        let epochs = ids.assignment_epochs.as_deref().filter(|epochs| epochs.len() == ids.partitions.len());
+        let subtopology: std::sync::Arc<str> = (&*ids.subtopology_id).into();
+        for (at, partition) in ids.partitions.iter().enumerate() {
             since.insert((std::sync::Arc::clone(&subtopology), *partition), epochs.map_or(epoch.max(0), |all| all[at]));
         }
     }

@@ -3,10 +3,10 @@
 use super::{Member, StreamsGroup};
 use crate::membership::unknown_member;
 use std::sync::Arc;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// From this version on OffsetCommit carries member epochs.
-const MEMBER_EPOCHS_FROM: i16 = 9;
+const MEMBER_EPOCH_MIN_VERSION: i16 = 9;
 
 impl StreamsGroup {
     /// Validates an offset commit for the given topic-partitions. Non-members may commit only while the group is empty.
@@ -22,27 +22,29 @@ impl StreamsGroup {
         epoch: i32,
         version: i16,
         mut partitions: impl Iterator<Item = (&'a str, i32)>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         if epoch < 0 && self.is_empty() {
             return Ok(());
         }
         let member = self.members().get(member_id).ok_or_else(|| unknown_member(id, member_id))?;
-        if version < MEMBER_EPOCHS_FROM {
-            let why = "OffsetCommit version 9 or above must be used by members using the streams group protocol";
-            return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
+        if version < MEMBER_EPOCH_MIN_VERSION {
+            let reason = "OffsetCommit version 9 or above must be used by members using the streams group protocol";
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
         if epoch == member.epoch
             || (epoch < member.epoch
-                && partitions.all(|(topic, partition)| self.has_since(member, topic, partition, epoch)))
+                && partitions.all(|(topic, partition)| self.owns_partition_since(member, topic, partition, epoch)))
         {
             return Ok(());
         }
-        Err(stale(epoch, member))
+        Err(stale_epoch_error(epoch, member))
     }
 
-    fn has_since(&self, member: &Member, topic: &str, partition: i32, epoch: i32) -> bool {
-        let mut readers = self.readers_of(topic);
-        readers.any(|of| member.since.get(&(Arc::from(of), partition)).is_some_and(|since| *since <= epoch))
+    fn owns_partition_since(&self, member: &Member, topic: &str, partition: i32, epoch: i32) -> bool {
+        let mut readers = self.subtopologies_reading(topic);
+        readers.any(|subtopology| {
+            member.task_epochs.get(&(Arc::from(subtopology), partition)).is_some_and(|since| *since <= epoch)
+        })
     }
 
     /// Validates the member and epoch of an offset fetch. A fetch without a member comes from an admin client and is
@@ -51,17 +53,18 @@ impl StreamsGroup {
     /// # Errors
     ///
     /// Returns UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH.
-    pub(crate) fn check_fetch(&self, id: &str, member_id: Option<&str>, epoch: i32) -> Result<(), Refusal> {
+    pub(crate) fn check_fetch(&self, id: &str, member_id: Option<&str>, epoch: i32) -> Result<(), ApiError> {
         let member_id = match member_id {
             None if epoch < 0 => return Ok(()),
             member_id => member_id.unwrap_or_default(),
         };
         let member = self.members().get(member_id).ok_or_else(|| unknown_member(id, member_id))?;
-        if epoch == member.epoch { Ok(()) } else { Err(stale(epoch, member)) }
+        if epoch == member.epoch { Ok(()) } else { Err(stale_epoch_error(epoch, member)) }
     }
 }
 
-fn stale(epoch: i32, member: &Member) -> Refusal {
-    let why = format!("The received member epoch {epoch} does not match the expected member epoch {}.", member.epoch);
-    Refusal::new(ErrorCode::StaleMemberEpoch, why)
+fn stale_epoch_error(epoch: i32, member: &Member) -> ApiError {
+    let reason =
+        format!("The received member epoch {epoch} does not match the expected member epoch {}.", member.epoch);
+    ApiError::new(ErrorCode::StaleMemberEpoch, reason)
 }

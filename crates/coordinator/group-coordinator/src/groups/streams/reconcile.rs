@@ -15,7 +15,7 @@
 
 use super::tasks::{Role, Task, Tasks};
 use super::{Member, MemberState, StreamsGroup};
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// The input for one reconciliation step.
 pub(super) struct Reconciliation<'a> {
@@ -33,81 +33,81 @@ impl Reconciliation<'_> {
     /// # Errors
     ///
     /// Returns FENCED_MEMBER_EPOCH if the member's state was written by a newer version. The member must then rejoin.
-    pub(super) fn step(&self, member: &Member) -> Result<Member, Refusal> {
+    pub(super) fn step(&self, member: &Member) -> Result<Member, ApiError> {
         match member.state {
             MemberState::Stable if member.epoch == self.group.target_epoch() => Ok(member.clone()),
-            MemberState::UnrevokedTasks if self.still_has(&member.revoking) => Ok(member.clone()),
-            MemberState::Unknown if self.owned.is_none_or(|owned| !owned.is_empty()) => Err(Refusal::new(
+            MemberState::UnrevokedTasks if self.still_owns_any_of(&member.revoking_tasks) => Ok(member.clone()),
+            MemberState::Unknown if self.owned.is_none_or(|owned| !owned.is_empty()) => Err(ApiError::new(
                 ErrorCode::FencedMemberEpoch,
                 "The streams group member is in a unknown state. The member must abandon all its tasks and rejoin.",
             )),
             MemberState::Stable | MemberState::UnrevokedTasks | MemberState::UnreleasedTasks | MemberState::Unknown => {
-                Ok(self.advance(member))
+                Ok(self.move_toward_target(member))
             }
         }
     }
 
     /// Returns whether the member still owns any of `tasks`. A member that reports nothing is assumed to own them all.
-    fn still_has(&self, tasks: &Tasks) -> bool {
+    fn still_owns_any_of(&self, tasks: &Tasks) -> bool {
         !tasks.is_empty() && self.owned.is_none_or(|owned| owned.intersects(tasks))
     }
 
     /// Returns whether another member prevents this one from taking the task in this role.
-    fn is_taken(&self, task: &Task, role: Role, process: &str) -> bool {
+    fn is_held_by_other(&self, task: &Task, role: Role, process: &str) -> bool {
         self.group.members().iter().filter(|(id, _)| *id != self.id).any(|(_, other)| {
-            let is_beside = other.process() == process;
-            (other.holds(task, Role::Active) && (role == Role::Active || is_beside))
-                || (is_beside && Role::PASSIVE.iter().any(|role| other.holds(task, *role)))
+            let is_same_process = other.process() == process;
+            (other.owns_task(task, Role::Active) && (role == Role::Active || is_same_process))
+                || (is_same_process && Role::PASSIVE.iter().any(|role| other.owns_task(task, *role)))
         })
     }
 
-    fn advance(&self, member: &Member) -> Member {
+    fn move_toward_target(&self, member: &Member) -> Member {
         let (has, process) = (&member.assigned, member.process());
-        let mut next = Member { assigned: Tasks::default(), revoking: Tasks::default(), ..member.clone() };
+        let mut next = Member { assigned: Tasks::default(), revoking_tasks: Tasks::default(), ..member.clone() };
         let (mut free, mut waits) = (Tasks::default(), false);
         for task in &self.target.active {
             if has.active.contains(task) {
                 next.assigned.active.insert(task.clone());
-            } else if self.is_taken(task, Role::Active, process) {
+            } else if self.is_held_by_other(task, Role::Active, process) {
                 waits = true;
             } else {
                 free.active.insert(task.clone());
             }
         }
         for role in Role::PASSIVE {
-            for task in self.target.of(role) {
+            for task in self.target.in_role(role) {
                 // The member already has the state, so only its role changes.
-                if has.active.contains(task) || has.has_copy(task) {
-                    next.assigned.of_mut(role).insert(task.clone());
-                } else if self.is_taken(task, role, process) {
+                if has.active.contains(task) || has.has_passive(task) {
+                    next.assigned.in_role_mut(role).insert(task.clone());
+                } else if self.is_held_by_other(task, role, process) {
                     waits = true;
                 } else {
-                    free.of_mut(role).insert(task.clone());
+                    free.in_role_mut(role).insert(task.clone());
                 }
             }
         }
-        next.revoking.active = has.active.difference(&self.target.active).cloned().collect();
+        next.revoking_tasks.active = has.active.difference(&self.target.active).cloned().collect();
         // A standby or warmup task that is to become active keeps running until it can be promoted.
         let mut promoted = Tasks::default();
         for role in Role::PASSIVE {
-            for task in has.of(role) {
+            for task in has.in_role(role) {
                 if self.target.active.contains(task) {
-                    promoted.of_mut(role).insert(task.clone());
-                } else if !self.target.has_copy(task) {
-                    next.revoking.of_mut(role).insert(task.clone());
+                    promoted.in_role_mut(role).insert(task.clone());
+                } else if !self.target.has_passive(task) {
+                    next.revoking_tasks.in_role_mut(role).insert(task.clone());
                 }
             }
         }
-        if self.still_has(&next.revoking) {
+        if self.still_owns_any_of(&next.revoking_tasks) {
             next.state = MemberState::UnrevokedTasks;
-            next.keep(promoted, &Tasks::default());
+            next.retain_passive_tasks(promoted, &Tasks::default());
             next.date(member, member.epoch);
             return next;
         }
-        next.revoking = Tasks::default();
-        next.keep(promoted, &free);
+        next.revoking_tasks = Tasks::default();
+        next.retain_passive_tasks(promoted, &free);
         for role in Role::ALL {
-            next.assigned.of_mut(role).append(free.of_mut(role));
+            next.assigned.in_role_mut(role).append(free.in_role_mut(role));
         }
         next.state = if waits { MemberState::UnreleasedTasks } else { MemberState::Stable };
         next.date(member, self.group.target_epoch());
@@ -117,19 +117,19 @@ impl Reconciliation<'_> {
 
 impl Member {
     /// Keeps standby and warmup tasks, except those that become active now.
-    fn keep(&mut self, copies: Tasks, given: &Tasks) {
+    fn retain_passive_tasks(&mut self, copies: Tasks, assigned: &Tasks) {
         for role in Role::PASSIVE {
-            let stay = copies.of(role).difference(&given.active).cloned();
-            self.assigned.of_mut(role).extend(stay);
+            let stay = copies.in_role(role).difference(&assigned.active).cloned();
+            self.assigned.in_role_mut(role).extend(stay);
         }
     }
 
     /// Moves the member to `epoch`. Tasks that it already had in `before` keep their assignment epoch.
     fn date(&mut self, before: &Member, epoch: i32) {
-        self.move_to(epoch);
-        let since = |task: &Task| before.since.get(task).filter(|_| before.assigned.active.contains(task));
-        let tasks = self.assigned.active.iter().chain(&self.revoking.active);
-        self.since = tasks.map(|task| (task.clone(), since(task).copied().unwrap_or(epoch))).collect();
+        self.advance_to_epoch(epoch);
+        let since = |task: &Task| before.task_epochs.get(task).filter(|_| before.assigned.active.contains(task));
+        let tasks = self.assigned.active.iter().chain(&self.revoking_tasks.active);
+        self.task_epochs = tasks.map(|task| (task.clone(), since(task).copied().unwrap_or(epoch))).collect();
     }
 }
 

@@ -1,7 +1,7 @@
 //! The records of a streams group.
 
 use super::tasks::{Task, listed, read};
-use super::{LEAVE, Live, Member, StreamsGroup, Tasks};
+use super::{LEAVE, Member, SoftState, StreamsGroup, Tasks};
 use crate::groups::Group;
 use crate::groups::step::ReplayableGroup;
 use crate::record::{Record, keys};
@@ -22,12 +22,12 @@ keys! {
 pub(super) fn member(
     group: &str,
     id: &str,
-    said: m::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue<'static>,
+    metadata: m::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue<'static>,
 ) -> Record {
-    Record::StreamsMember(member_key(group, id), Some(said))
+    Record::StreamsMember(member_key(group, id), Some(metadata))
 }
 
-pub(super) fn no_member(group: &str, id: &str) -> Record {
+pub(super) fn member_tombstone(group: &str, id: &str) -> Record {
     Record::StreamsMember(member_key(group, id), None)
 }
 
@@ -36,7 +36,7 @@ pub(super) fn epoch(group: &str, head: m::streams_group_metadata_value::StreamsG
     Record::Streams(epoch_key(group), Some(head))
 }
 
-pub(super) fn no_epoch(group: &str) -> Record {
+pub(super) fn epoch_tombstone(group: &str) -> Record {
     Record::Streams(epoch_key(group), None)
 }
 
@@ -48,7 +48,7 @@ pub(super) fn topology(
     Record::StreamsTopology(topology_key(group), Some(topology))
 }
 
-pub(super) fn no_topology(group: &str) -> Record {
+pub(super) fn topology_tombstone(group: &str) -> Record {
     Record::StreamsTopology(topology_key(group), None)
 }
 
@@ -62,7 +62,7 @@ pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timest
     Record::StreamsTarget(target_epoch_key(group), Some(value))
 }
 
-pub(super) fn no_target_epoch(group: &str) -> Record {
+pub(super) fn target_epoch_tombstone(group: &str) -> Record {
     Record::StreamsTarget(target_epoch_key(group), None)
 }
 
@@ -80,7 +80,7 @@ pub(super) fn target(group: &str, member: &str, target: &Tasks) -> Record {
     Record::StreamsTargetMember(target_key(group, member), Some(value))
 }
 
-pub(super) fn no_target(group: &str, member: &str) -> Record {
+pub(super) fn target_tombstone(group: &str, member: &str) -> Record {
     Record::StreamsTargetMember(target_key(group, member), None)
 }
 
@@ -89,7 +89,7 @@ pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
     Record::StreamsCurrent(current_key(group, id), Some(member.current()))
 }
 
-pub(super) fn no_current(group: &str, member: &str) -> Record {
+pub(super) fn current_tombstone(group: &str, member: &str) -> Record {
     Record::StreamsCurrent(current_key(group, member), None)
 }
 
@@ -98,43 +98,44 @@ impl ReplayableGroup for StreamsGroup {
         matches!(record, Record::Streams(_, None))
     }
 
-    fn of(group: &mut Group) -> Option<&mut Self> {
+    fn downcast_mut(group: &mut Group) -> Option<&mut Self> {
         if let Group::Streams(group, _) = group { Some(group) } else { None }
     }
 
     fn into_group(self) -> Group {
-        Group::Streams(self, Live::default())
+        Group::Streams(self, SoftState::default())
     }
 
     fn apply(&mut self, record: &Record) {
         match record {
-            Record::Streams(_, Some(value)) => self.head.clone_from(value),
+            Record::Streams(_, Some(value)) => self.metadata.clone_from(value),
             Record::StreamsTopology(_, value) => self.topology.clone_from(value),
             Record::StreamsMember(key, Some(value)) => {
-                self.members.entry(key.member_id.to_string()).or_default().said.clone_from(value);
+                self.members.entry(key.member_id.to_string()).or_default().metadata.clone_from(value);
             }
             Record::StreamsMember(key, None) => drop(self.members.remove(&*key.member_id)),
             Record::StreamsTarget(_, value) => {
-                let told = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
-                (self.target_epoch, self.target_timestamp) = told.unwrap_or((-1, 0));
+                let epoch_and_time = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
+                (self.target_epoch, self.target_timestamp) = epoch_and_time.unwrap_or((-1, 0));
             }
             Record::StreamsTargetMember(key, Some(value)) => {
-                let tasks = |ids: &[TaskIds<'_>]| read(ids.iter().map(|of| (&*of.subtopology_id, &*of.partitions)));
+                let tasks =
+                    |ids: &[TaskIds<'_>]| read(ids.iter().map(|entry| (&*entry.subtopology_id, &*entry.partitions)));
                 let target = Tasks {
                     active: tasks(&value.active_tasks),
                     standby: tasks(&value.standby_tasks),
                     warmup: tasks(&value.warmup_tasks),
                 };
-                self.targets.insert(key.member_id.to_string(), target);
+                self.target_assignments.insert(key.member_id.to_string(), target);
             }
-            Record::StreamsTargetMember(key, None) => drop(self.targets.remove(&*key.member_id)),
+            Record::StreamsTargetMember(key, None) => drop(self.target_assignments.remove(&*key.member_id)),
             Record::StreamsCurrent(key, Some(value)) => {
                 self.members.entry(key.member_id.to_string()).or_default().apply_current(value);
             }
             Record::StreamsCurrent(key, None) => {
                 if let Some(member) = self.members.get_mut(&*key.member_id) {
-                    let said = std::mem::take(&mut member.said);
-                    *member = Member { said, epoch: LEAVE, previous_epoch: LEAVE, ..Member::default() };
+                    let metadata = std::mem::take(&mut member.metadata);
+                    *member = Member { metadata, epoch: LEAVE, previous_epoch: LEAVE, ..Member::default() };
                 }
             }
             // The caller handles the group's tombstone. All other records belong to other group types.

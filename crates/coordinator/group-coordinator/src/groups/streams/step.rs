@@ -2,27 +2,27 @@
 
 use super::configs::Config;
 use super::{State, StreamsGroup, records, topology};
-use crate::journal::Owners;
+use crate::rebalance_history::Owners;
 use protocol::messages::streams_group_metadata_value::StreamsGroupMetadataValue;
 use std::sync::Arc;
 
 /// The context for an operation on a streams group.
-pub(crate) type Step<'a> = crate::groups::step::Step<'a, Arc<Config>>;
+pub(crate) type StepContext<'a> = crate::groups::step::StepContext<'a, Arc<Config>>;
 
-impl Step<'_> {
+impl StepContext<'_> {
     /// Bumps the group epoch and stores `head` as the metadata of the new epoch.
-    pub(super) fn bump(&mut self, group: &mut StreamsGroup, head: StreamsGroupMetadataValue<'static>) {
+    pub(super) fn bump_streams_epoch(&mut self, group: &mut StreamsGroup, head: StreamsGroupMetadataValue<'static>) {
         let head = StreamsGroupMetadataValue { epoch: group.epoch().saturating_add(1), ..head };
         let record = records::epoch(&self.id, head);
         self.record(group, record);
-        self.activity.streams_rebalances += 1;
+        self.event_counters.streams_rebalances += 1;
     }
 
     /// Closes the current rebalance history entry once the group is stable or empty.
-    pub(super) fn settle(&mut self, group: &StreamsGroup) {
-        if self.journal.is_running(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
-            self.journal.assigned(&self.id, group.owners());
-            self.journal.ended(&self.id, self.now, group.epoch(), group.members().len());
+    pub(super) fn maybe_finish_rebalance(&mut self, group: &StreamsGroup) {
+        if self.rebalance_history.is_rebalancing(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
+            self.rebalance_history.assigned(&self.id, group.owners());
+            self.rebalance_history.ended(&self.id, self.now, group.epoch(), group.members().len());
         }
     }
 }
@@ -40,12 +40,12 @@ impl StreamsGroup {
     }
 
     /// Returns the member that consumes each input partition. Task N consumes partition N.
-    pub(crate) fn owners_of_inputs(&self) -> Owners {
+    pub(crate) fn input_partition_owners(&self) -> Owners {
         let mut owners = Owners::new();
         let tasks = self.owners();
-        for of in self.topology.iter().flat_map(|topology| &topology.subtopologies) {
-            for topic in topology::inputs(of).map(Arc::<str>::from) {
-                let its = tasks.iter().filter(|((subtopology, _), _)| **subtopology == *of.subtopology_id);
+        for sub in self.topology.iter().flat_map(|topology| &topology.subtopologies) {
+            for topic in topology::subtopology_inputs(sub).map(Arc::<str>::from) {
+                let its = tasks.iter().filter(|((subtopology, _), _)| **subtopology == *sub.subtopology_id);
                 owners.extend(its.map(|((_, task), member)| ((Arc::clone(&topic), *task), Arc::clone(member))));
             }
         }

@@ -1,24 +1,24 @@
 //! Computes a streams group's target assignment: the tasks of each member for the group epoch.
 
-use super::assignor::{Seat, Subtopology, assign};
-use super::live::Session;
-use super::{Live, Step, StreamsGroup, Tasks, records};
+use super::assignor::{MemberSpec, Subtopology, assign};
+use super::soft_state::Session;
+use super::{SoftState, StepContext, StreamsGroup, Tasks, records};
 use std::collections::BTreeMap;
 
 /// Returns whether `streams.assignment.interval.ms` has elapsed since the last target. A target without a timestamp, as
 /// in a previously empty group, is replaced immediately.
-pub(super) fn is_time(group: &StreamsGroup, step: &Step<'_>) -> bool {
+pub(super) fn is_time(group: &StreamsGroup, step: &StepContext<'_>) -> bool {
     let interval_ms = i64::from(step.config.assignment_interval_ms);
     group.target_timestamp == 0 || step.age_ms(group.target_timestamp) >= interval_ms
 }
 
 /// Computes the target assignment for the group epoch. While the topology is not ready, all targets are empty.
-pub(super) fn update(group: &mut StreamsGroup, live: &Live, step: &mut Step<'_>) {
+pub(super) fn update(group: &mut StreamsGroup, live: &SoftState, step: &mut StepContext<'_>) {
     let mut targets = compute(group, live, step);
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in ids {
         let target = targets.remove(&id).unwrap_or_default();
-        if group.targets.get(&id) != Some(&target) {
+        if group.target_assignments.get(&id) != Some(&target) {
             let record = records::target(&step.id, &id, &target);
             step.record(group, record);
         }
@@ -27,27 +27,27 @@ pub(super) fn update(group: &mut StreamsGroup, live: &Live, step: &mut Step<'_>)
     step.record(group, record);
 }
 
-fn compute(group: &StreamsGroup, live: &Live, step: &Step<'_>) -> BTreeMap<String, Tasks> {
-    let runnable = live.configured.iter().flat_map(|configured| &configured.subtopologies);
+fn compute(group: &StreamsGroup, live: &SoftState, step: &StepContext<'_>) -> BTreeMap<String, Tasks> {
+    let runnable = live.configured_topology.iter().flat_map(|configured| &configured.subtopologies);
     let subtopologies =
-        runnable.map(|(id, of)| Subtopology { id: id.clone(), tasks: of.tasks, has_state: of.has_state });
+        runnable.map(|(id, sub)| Subtopology { id: id.clone(), tasks: sub.tasks, has_state: sub.has_state });
     let subtopologies: Vec<Subtopology> = subtopologies.collect();
-    let (nothing, silent) = (Tasks::default(), Session::default());
+    let (nothing, no_session) = (Tasks::default(), Session::default());
     let tags: Vec<BTreeMap<&str, &str>> = group
         .members
         .values()
         .map(|member| {
-            let tags = member.said.client_tags.iter().map(|tag| (&*tag.key, &*tag.value));
+            let tags = member.metadata.client_tags.iter().map(|tag| (&*tag.key, &*tag.value));
             tags.filter(|(name, _)| step.config.rack_tags.iter().any(|tag| tag == name)).collect()
         })
         .collect();
-    let seats = group.members.iter().zip(&tags).map(|((id, member), tags)| Seat {
+    let members = group.members.iter().zip(&tags).map(|((id, member), tags)| MemberSpec {
         id,
         process: member.process(),
-        had: group.targets.get(id).unwrap_or(&nothing),
-        offsets: &live.members.get(id).unwrap_or(&silent).offsets,
+        previous_tasks: group.target_assignments.get(id).unwrap_or(&nothing),
+        offsets: &live.members.get(id).unwrap_or(&no_session).offsets,
         tags,
     });
     let standbys = usize::try_from(step.config.standby_replicas).unwrap_or(0);
-    assign(&seats.collect::<Vec<_>>(), &subtopologies, standbys)
+    assign(&members.collect::<Vec<_>>(), &subtopologies, standbys)
 }

@@ -40,7 +40,7 @@ pub struct Tasks {
 impl Tasks {
     /// Returns the tasks in this role.
     #[must_use]
-    pub fn of(&self, role: Role) -> &BTreeSet<Task> {
+    pub fn in_role(&self, role: Role) -> &BTreeSet<Task> {
         match role {
             Role::Active => &self.active,
             Role::Standby => &self.standby,
@@ -48,7 +48,7 @@ impl Tasks {
         }
     }
 
-    pub(super) fn of_mut(&mut self, role: Role) -> &mut BTreeSet<Task> {
+    pub(super) fn in_role_mut(&mut self, role: Role) -> &mut BTreeSet<Task> {
         match role {
             Role::Active => &mut self.active,
             Role::Standby => &mut self.standby,
@@ -59,22 +59,22 @@ impl Tasks {
     /// Returns whether there are no tasks.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        Role::ALL.iter().all(|role| self.of(*role).is_empty())
+        Role::ALL.iter().all(|role| self.in_role(*role).is_empty())
     }
 
     /// Returns whether both sets contain some task in the same role.
     pub(super) fn intersects(&self, other: &Tasks) -> bool {
-        Role::ALL.iter().any(|role| !self.of(*role).is_disjoint(other.of(*role)))
+        Role::ALL.iter().any(|role| !self.in_role(*role).is_disjoint(other.in_role(*role)))
     }
 
     /// Returns whether this set contains all tasks of `other`, in the same roles.
     pub(super) fn contains_all(&self, other: &Tasks) -> bool {
-        Role::ALL.iter().all(|role| other.of(*role).is_subset(self.of(*role)))
+        Role::ALL.iter().all(|role| other.in_role(*role).is_subset(self.in_role(*role)))
     }
 
     /// Returns whether the task is held as a standby or warmup task.
-    pub(super) fn has_copy(&self, task: &Task) -> bool {
-        Role::PASSIVE.iter().any(|role| self.of(*role).contains(task))
+    pub(super) fn has_passive(&self, task: &Task) -> bool {
+        Role::PASSIVE.iter().any(|role| self.in_role(*role).contains(task))
     }
 }
 
@@ -88,10 +88,10 @@ pub(super) fn read<'a>(listed: impl Iterator<Item = (&'a str, &'a [i32])>) -> BT
     tasks
 }
 
-/// Groups tasks into a message's list, calling `make` with each subtopology and its partitions.
+/// Groups tasks into a message's list, calling `build` with each subtopology and its partitions.
 pub(super) fn listed<'a, T>(
     tasks: impl IntoIterator<Item = &'a Task>,
-    mut make: impl FnMut(Cow<'static, str>, Vec<i32>) -> T,
+    mut build: impl FnMut(Cow<'static, str>, Vec<i32>) -> T,
 ) -> Vec<T> {
     let mut all: Vec<(&str, Vec<i32>)> = Vec::new();
     for (subtopology, partition) in tasks {
@@ -100,5 +100,5 @@ pub(super) fn listed<'a, T>(
             None => all.push((subtopology, vec![*partition])),
         }
     }
-    all.into_iter().map(|(subtopology, partitions)| make(Cow::Owned(subtopology.to_owned()), partitions)).collect()
+    all.into_iter().map(|(subtopology, partitions)| build(Cow::Owned(subtopology.to_owned()), partitions)).collect()
 }

@@ -1,11 +1,11 @@
 //! Test helpers: the word count topology as Kafka Streams describes it, and heartbeats of its members.
 
-use crate::testing::World;
+use crate::testing::Harness;
 use crate::{Reply, Settings};
 use protocol::messages::streams_group_heartbeat_request as m;
 use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 use std::borrow::Cow;
-use types::Refusal;
+use types::ApiError;
 
 /// Describes a repartition or changelog topic. A partition count of 0 means unspecified.
 pub(crate) fn topic(name: &'static str, partitions: i32) -> m::TopicInfo<'static> {
@@ -13,7 +13,7 @@ pub(crate) fn topic(name: &'static str, partitions: i32) -> m::TopicInfo<'static
 }
 
 /// Returns a topology that reads `text`, repartitions by word and counts.
-pub(crate) fn word_count() -> m::Topology<'static> {
+pub(crate) fn word_count_topology() -> m::Topology<'static> {
     let reads = m::Subtopology {
         subtopology_id: "0".into(),
         source_topics: vec!["text".into()],
@@ -30,13 +30,13 @@ pub(crate) fn word_count() -> m::Topology<'static> {
 }
 
 /// Builds the first heartbeat of a member of group `g` that runs in `process`.
-pub(crate) fn first_beat(member: &str, process: &str) -> m::StreamsGroupHeartbeatRequest<'static> {
+pub(crate) fn join_heartbeat(member: &str, process: &str) -> m::StreamsGroupHeartbeatRequest<'static> {
     m::StreamsGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: Cow::Owned(member.to_owned()),
         rebalance_timeout_ms: 60_000,
         endpoint_information_epoch: -1,
-        topology: Some(word_count()),
+        topology: Some(word_count_topology()),
         active_tasks: Some(vec![]),
         standby_tasks: Some(vec![]),
         warmup_tasks: Some(vec![]),
@@ -47,7 +47,7 @@ pub(crate) fn first_beat(member: &str, process: &str) -> m::StreamsGroupHeartbea
 }
 
 /// Builds a heartbeat without any changes.
-pub(crate) fn beats(member: &str, member_epoch: i32) -> m::StreamsGroupHeartbeatRequest<'static> {
+pub(crate) fn plain_heartbeat(member: &str, member_epoch: i32) -> m::StreamsGroupHeartbeatRequest<'static> {
     m::StreamsGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: Cow::Owned(member.to_owned()),
@@ -58,8 +58,8 @@ pub(crate) fn beats(member: &str, member_epoch: i32) -> m::StreamsGroupHeartbeat
 
 /// Builds a heartbeat that reports active tasks, written as `0:0,1;1:0` or empty for none.
 pub(crate) fn has(member: &str, epoch: i32, active: &str) -> m::StreamsGroupHeartbeatRequest<'static> {
-    let tasks = active.split(';').filter(|of| !of.is_empty()).map(|of| {
-        let (subtopology, partitions) = of.split_once(':').expect("a subtopology and its partitions");
+    let tasks = active.split(';').filter(|entry| !entry.is_empty()).map(|entry| {
+        let (subtopology, partitions) = entry.split_once(':').expect("a subtopology and its partitions");
         m::TaskIds {
             subtopology_id: Cow::Owned(subtopology.to_owned()),
             partitions: partitions.split(',').map(|one| one.parse().expect("a partition")).collect(),
@@ -70,47 +70,48 @@ pub(crate) fn has(member: &str, epoch: i32, active: &str) -> m::StreamsGroupHear
         active_tasks: Some(tasks.collect()),
         standby_tasks: Some(vec![]),
         warmup_tasks: Some(vec![]),
-        ..beats(member, epoch)
+        ..plain_heartbeat(member, epoch)
     }
 }
 
 /// Returns settings without an assignment interval or initial delay.
-pub(crate) fn at_once() -> Settings {
+pub(crate) fn no_delay_settings() -> Settings {
     let mut settings = Settings::default();
     settings.streams.assignment_interval.default_ms = 0;
     settings.streams.initial_rebalance_delay_ms = 0;
     settings
 }
 
-impl World {
+impl Harness {
     /// Sends a StreamsGroupHeartbeat. Returns the response and the topics to create.
     pub(crate) fn streams(
         &mut self,
         request: &m::StreamsGroupHeartbeatRequest<'_>,
-    ) -> Result<(StreamsGroupHeartbeatResponse<'static>, Vec<(String, i32)>), Refusal> {
-        let ticket = self.ask(1, |groups, cx, effects| groups.streams_heartbeat(cx, request, effects));
-        match self.reply(ticket) {
-            Some(Ok(Reply::StreamsHeartbeat(said))) => {
-                let missing = said.missing.iter().map(|topic| (topic.name.to_string(), topic.num_partitions));
-                Ok((said.response, missing.collect()))
+    ) -> Result<(StreamsGroupHeartbeatResponse<'static>, Vec<(String, i32)>), ApiError> {
+        let ticket = self.send_request(1, |groups, cx, effects| groups.streams_heartbeat(cx, request, effects));
+        match self.take_reply(ticket) {
+            Some(Ok(Reply::StreamsHeartbeat(response))) => {
+                let missing =
+                    response.topics_to_create.iter().map(|topic| (topic.name.to_string(), topic.num_partitions));
+                Ok((response.response, missing.collect()))
             }
-            Some(Err(refusal)) => Err(refusal),
+            Some(Err(error)) => Err(error),
             other => panic!("no answer to a heartbeat: {other:?}"),
         }
     }
 
     /// Sends a heartbeat and summarizes the response: the epoch, the active tasks if present, and the status codes.
-    pub(crate) fn told(&mut self, request: &m::StreamsGroupHeartbeatRequest<'_>) -> String {
+    pub(crate) fn heartbeat_summary(&mut self, request: &m::StreamsGroupHeartbeatRequest<'_>) -> String {
         let response = match self.streams(request) {
             Ok((response, _)) => response,
-            Err(refusal) => return format!("{:?}", refusal.code),
+            Err(error) => return format!("{:?}", error.code),
         };
         let tasks = response.active_tasks.map(|tasks| {
-            let of = tasks.into_iter().map(|of| {
-                let partitions: Vec<String> = of.partitions.iter().map(ToString::to_string).collect();
-                format!("{}:{}", of.subtopology_id, partitions.join(","))
+            let entry = tasks.into_iter().map(|entry| {
+                let partitions: Vec<String> = entry.partitions.iter().map(ToString::to_string).collect();
+                format!("{}:{}", entry.subtopology_id, partitions.join(","))
             });
-            of.collect::<Vec<_>>().join(";")
+            entry.collect::<Vec<_>>().join(";")
         });
         let codes: Vec<String> =
             response.status.iter().flatten().map(|status| status.status_code.to_string()).collect();

@@ -10,7 +10,7 @@ use protocol::messages::streams_group_topology_value::{StreamsGroupTopologyValue
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// Maximum number of tasks in a group. Each takes a few hundred bytes, and an assignment visits all of them.
 pub(super) const TASKS_MAX: i64 = 100_000;
@@ -19,7 +19,7 @@ pub(super) const TASKS_MAX: i64 = 100_000;
 const TOPICS_MAX: usize = 10_000;
 const REPARTITION_TOPICS_MAX: usize = 1_000;
 /// Maximum number of topics listed by name in a message. The rest are only counted.
-const NAMED_MAX: usize = 3;
+const MAX_LISTED_TOPICS: usize = 3;
 
 /// The reason why members get no tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub(super) struct ConfiguredSubtopology {
     /// Whether the subtopology is stateful, so that it can have standbys.
     pub(super) has_state: bool,
     /// The input topics and their partition counts.
-    pub(super) reads: Vec<(String, i32)>,
+    pub(super) input_topics: Vec<(String, i32)>,
 }
 
 /// A topology resolved against the existing topics.
@@ -60,40 +60,40 @@ pub(super) struct ConfiguredTopology {
     pub(super) internal: BTreeMap<String, i32>,
     pub(super) problem: Option<TopologyProblem>,
     /// The internal topics to create.
-    pub(super) missing: Vec<CreatableTopic<'static>>,
+    pub(super) topics_to_create: Vec<CreatableTopic<'static>>,
 }
 
 /// Returns a subtopology's input topics.
-pub(super) fn inputs<'a>(of: &'a Subtopology<'_>) -> impl Iterator<Item = &'a str> {
-    let repartitioned = of.repartition_source_topics.iter().map(|topic| &*topic.name);
-    of.source_topics.iter().map(AsRef::as_ref).chain(repartitioned)
+pub(super) fn subtopology_inputs<'a>(sub: &'a Subtopology<'_>) -> impl Iterator<Item = &'a str> {
+    let repartitioned = sub.repartition_source_topics.iter().map(|topic| &*topic.name);
+    sub.source_topics.iter().map(AsRef::as_ref).chain(repartitioned)
 }
 
 /// Returns a subtopology's internal topics.
-fn internal<'a, 'b>(of: &'a Subtopology<'b>) -> impl Iterator<Item = &'a TopicInfo<'b>> {
-    of.repartition_source_topics.iter().chain(&of.state_changelog_topics)
+fn internal<'a, 'b>(sub: &'a Subtopology<'b>) -> impl Iterator<Item = &'a TopicInfo<'b>> {
+    sub.repartition_source_topics.iter().chain(&sub.state_changelog_topics)
 }
 
 /// Returns all topics that determine the group's tasks.
 pub(super) fn required<'a>(topology: &'a StreamsGroupTopologyValue<'_>) -> BTreeSet<&'a str> {
-    let of = |of: &'a Subtopology<'_>| {
-        inputs(of).chain(of.state_changelog_topics.iter().map(|topic| &*topic.name)).collect::<Vec<_>>()
+    let sub = |sub: &'a Subtopology<'_>| {
+        subtopology_inputs(sub).chain(sub.state_changelog_topics.iter().map(|topic| &*topic.name)).collect::<Vec<_>>()
     };
-    topology.subtopologies.iter().flat_map(of).collect()
+    topology.subtopologies.iter().flat_map(sub).collect()
 }
 
 /// Formats up to three names, followed by the number of additional ones.
-fn named<'a>(names: impl Iterator<Item = &'a str>) -> String {
+fn format_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.collect();
-    let first = names.iter().take(NAMED_MAX).copied().collect::<Vec<_>>().join(", ");
-    match names.len().checked_sub(NAMED_MAX).filter(|more| *more > 0) {
+    let first = names.iter().take(MAX_LISTED_TOPICS).copied().collect::<Vec<_>>().join(", ");
+    match names.len().checked_sub(MAX_LISTED_TOPICS).filter(|more| *more > 0) {
         Some(more) => format!("{first} and {more} additional topics"),
         None => first,
     }
 }
 
-fn invalid(why: String) -> Refusal {
-    Refusal::new(ErrorCode::StreamsInvalidTopology, why)
+fn invalid(reason: String) -> ApiError {
+    ApiError::new(ErrorCode::StreamsInvalidTopology, reason)
 }
 
 /// Resolves the topology against the existing topics.
@@ -105,26 +105,26 @@ fn invalid(why: String) -> Refusal {
 pub(super) fn configure(
     topology: &StreamsGroupTopologyValue<'_>,
     image: &MetadataImage,
-) -> Result<ConfiguredTopology, Refusal> {
+) -> Result<ConfiguredTopology, ApiError> {
     let existing = |name: &str| i32::try_from(image.topics().by_name(name)?.partition_count()).ok();
     let of_problem = |problem| Ok(ConfiguredTopology { problem: Some(problem), ..ConfiguredTopology::default() });
     let mut counts: BTreeMap<&str, i32> = BTreeMap::new();
     let mut missing: BTreeSet<&str> = BTreeSet::new();
-    for name in topology.subtopologies.iter().flat_map(|of| &of.source_topics) {
+    for name in topology.subtopologies.iter().flat_map(|sub| &sub.source_topics) {
         match existing(name) {
             Some(count) => drop(counts.insert(name, count)),
             None => drop(missing.insert(name)),
         }
     }
     if !missing.is_empty() {
-        let text = format!("Source topics {} are missing.", named(missing.into_iter()));
+        let text = format!("Source topics {} are missing.", format_names(missing.into_iter()));
         return of_problem(TopologyProblem::MissingSourceTopics(text));
     }
     size_repartition_topics(topology, &mut counts)?;
-    if let Err(text) = align(topology, &mut counts) {
+    if let Err(text) = enforce_copartitioning(topology, &mut counts) {
         return of_problem(TopologyProblem::IncorrectlyPartitioned(text));
     }
-    let subtopologies = runnable(topology, &counts)?;
+    let subtopologies = configure_subtopologies(topology, &counts)?;
     let internal = internal_topics(topology, &counts, &subtopologies);
     for (name, (_, expected)) in &internal {
         if let Some(found) = existing(name).filter(|found| found != expected) {
@@ -141,7 +141,7 @@ pub(super) fn configure(
         internal: internal.iter().map(|(name, (_, count))| ((*name).to_owned(), *count)).collect(),
         problem: (!is_ready)
             .then(|| TopologyProblem::MissingInternalTopics(format!("Internal topics are missing: {text}"))),
-        missing: missing.into_iter().map(|(_, (topic, count))| creatable(topic, *count)).collect(),
+        topics_to_create: missing.into_iter().map(|(_, (topic, count))| creatable(topic, *count)).collect(),
     })
 }
 
@@ -149,8 +149,8 @@ pub(super) fn configure(
 fn size_repartition_topics<'a>(
     topology: &'a StreamsGroupTopologyValue<'_>,
     counts: &mut BTreeMap<&'a str, i32>,
-) -> Result<(), Refusal> {
-    let sources = || topology.subtopologies.iter().flat_map(|of| &of.repartition_source_topics);
+) -> Result<(), ApiError> {
+    let sources = || topology.subtopologies.iter().flat_map(|sub| &sub.repartition_source_topics);
     counts.extend(sources().filter(|topic| topic.partitions > 0).map(|topic| (&*topic.name, topic.partitions)));
     loop {
         let unknown: BTreeSet<&str> =
@@ -160,10 +160,10 @@ fn size_repartition_topics<'a>(
         }
         // For each one: the largest upstream partition count, and whether all upstream counts are known.
         let mut fed: BTreeMap<&str, (i32, bool)> = BTreeMap::new();
-        for of in &topology.subtopologies {
-            let sizes = || inputs(of).map(|input| counts.get(input).copied());
+        for sub in &topology.subtopologies {
+            let sizes = || subtopology_inputs(sub).map(|input| counts.get(input).copied());
             let (largest, is_settled) = (sizes().flatten().max().unwrap_or(0), sizes().all(|size| size.is_some()));
-            for name in of.repartition_sink_topics.iter().filter_map(|name| unknown.get(&**name)) {
+            for name in sub.repartition_sink_topics.iter().filter_map(|name| unknown.get(&**name)) {
                 let known = fed.entry(name).or_insert((0, true));
                 *known = (known.0.max(largest), known.1 && is_settled);
             }
@@ -172,7 +172,7 @@ fn size_repartition_topics<'a>(
         if fed.is_empty() {
             return Err(invalid(format!(
                 "Failed to compute number of partitions for all repartition topics. There may be loops in the topology that cannot be resolved, or nothing writes to them: {}",
-                named(unknown.into_iter())
+                format_names(unknown.into_iter())
             )));
         }
         // Topics in a cycle take the partition count of the input from outside the cycle.
@@ -184,25 +184,29 @@ fn size_repartition_topics<'a>(
 
 /// Enforces co-partitioning of joined topics. Repartition topics without a fixed partition count adopt that of the
 /// others.
-fn align<'a>(topology: &'a StreamsGroupTopologyValue<'_>, counts: &mut BTreeMap<&'a str, i32>) -> Result<(), String> {
-    for of in &topology.subtopologies {
-        for group in &of.copartition_groups {
-            let place = |at: &i16| usize::try_from(*at).ok();
-            let sources = group.source_topics.iter().filter_map(|at| of.source_topics.get(place(at)?));
+fn enforce_copartitioning<'a>(
+    topology: &'a StreamsGroupTopologyValue<'_>,
+    counts: &mut BTreeMap<&'a str, i32>,
+) -> Result<(), String> {
+    for sub in &topology.subtopologies {
+        for group in &sub.copartition_groups {
+            let to_index = |at: &i16| usize::try_from(*at).ok();
+            let sources = group.source_topics.iter().filter_map(|at| sub.source_topics.get(to_index(at)?));
             let sources: BTreeMap<&str, i32> =
                 sources.filter_map(|name| Some((&**name, *counts.get(&**name)?))).collect();
             let repartitioned = group.repartition_source_topics.iter();
             let repartitioned: Vec<&TopicInfo<'_>> =
-                repartitioned.filter_map(|at| of.repartition_source_topics.get(place(at)?)).collect();
+                repartitioned.filter_map(|at| sub.repartition_source_topics.get(to_index(at)?)).collect();
             let (fixed, flexible): (Vec<_>, Vec<_>) = repartitioned.into_iter().partition(|topic| topic.partitions > 0);
             let fixed = fixed.into_iter().map(|topic| (&*topic.name, topic.partitions));
-            let given: BTreeMap<&str, i32> = sources.into_iter().chain(fixed).collect();
-            if given.values().collect::<BTreeSet<_>>().len() > 1 {
-                let all = given.iter().map(|(name, count)| format!("{name}={count}")).collect::<Vec<_>>().join(", ");
+            let fixed_counts: BTreeMap<&str, i32> = sources.into_iter().chain(fixed).collect();
+            if fixed_counts.values().collect::<BTreeSet<_>>().len() > 1 {
+                let all =
+                    fixed_counts.iter().map(|(name, count)| format!("{name}={count}")).collect::<Vec<_>>().join(", ");
                 return Err(format!("Following topics do not have the same number of partitions: [{{{all}}}]"));
             }
             let most = flexible.iter().filter_map(|topic| counts.get(&*topic.name)).max().copied();
-            if let Some(count) = given.values().next().copied().or(most) {
+            if let Some(count) = fixed_counts.values().next().copied().or(most) {
                 counts.extend(flexible.into_iter().map(|topic| (&*topic.name, count)));
             }
         }
@@ -210,21 +214,22 @@ fn align<'a>(topology: &'a StreamsGroupTopologyValue<'_>, counts: &mut BTreeMap<
     Ok(())
 }
 
-fn runnable(
+fn configure_subtopologies(
     topology: &StreamsGroupTopologyValue<'_>,
     counts: &BTreeMap<&str, i32>,
-) -> Result<BTreeMap<Arc<str>, ConfiguredSubtopology>, Refusal> {
-    let of = |of: &Subtopology<'_>| {
-        let reads = inputs(of).map(|name| (name.to_owned(), counts.get(name).copied().unwrap_or(0)));
-        let reads: Vec<(String, i32)> = reads.collect();
-        let tasks = reads.iter().map(|(_, count)| *count).max().unwrap_or(0);
+) -> Result<BTreeMap<Arc<str>, ConfiguredSubtopology>, ApiError> {
+    let sub = |sub: &Subtopology<'_>| {
+        let input_topics =
+            subtopology_inputs(sub).map(|name| (name.to_owned(), counts.get(name).copied().unwrap_or(0)));
+        let input_topics: Vec<(String, i32)> = input_topics.collect();
+        let tasks = input_topics.iter().map(|(_, count)| *count).max().unwrap_or(0);
         (
-            Arc::from(&*of.subtopology_id),
-            ConfiguredSubtopology { tasks, has_state: !of.state_changelog_topics.is_empty(), reads },
+            Arc::from(&*sub.subtopology_id),
+            ConfiguredSubtopology { tasks, has_state: !sub.state_changelog_topics.is_empty(), input_topics },
         )
     };
-    let all: BTreeMap<Arc<str>, ConfiguredSubtopology> = topology.subtopologies.iter().map(of).collect();
-    let tasks: i64 = all.values().map(|of| i64::from(of.tasks)).sum();
+    let all: BTreeMap<Arc<str>, ConfiguredSubtopology> = topology.subtopologies.iter().map(sub).collect();
+    let tasks: i64 = all.values().map(|sub| i64::from(sub.tasks)).sum();
     if tasks > TASKS_MAX {
         return Err(invalid(format!("the topology has {tasks} tasks; the limit is {TASKS_MAX}")));
     }
@@ -238,9 +243,9 @@ fn internal_topics<'a, 'b>(
     subtopologies: &BTreeMap<Arc<str>, ConfiguredSubtopology>,
 ) -> BTreeMap<&'a str, (&'a TopicInfo<'b>, i32)> {
     let mut all = BTreeMap::new();
-    for of in &topology.subtopologies {
-        let tasks = subtopologies.get(&*of.subtopology_id).map_or(0, |of| of.tasks);
-        for topic in internal(of) {
+    for sub in &topology.subtopologies {
+        let tasks = subtopologies.get(&*sub.subtopology_id).map_or(0, |sub| sub.tasks);
+        for topic in internal(sub) {
             // A source topic can also serve as a changelog, in which case Kafka Streams restores from it.
             let count = counts.get(&*topic.name).copied().unwrap_or(tasks);
             all.insert(&*topic.name, (topic, count));
@@ -250,9 +255,9 @@ fn internal_topics<'a, 'b>(
 }
 
 fn creatable(topic: &TopicInfo<'_>, num_partitions: i32) -> CreatableTopic<'static> {
-    let own = |text: &str| Cow::Owned(text.to_owned());
+    let owned_text = |text: &str| Cow::Owned(text.to_owned());
     CreatableTopic {
-        name: own(&topic.name),
+        name: owned_text(&topic.name),
         num_partitions,
         // Both 0 and -1 mean unspecified, so the cluster default applies.
         replication_factor: if topic.replication_factor == 0 { -1 } else { topic.replication_factor },
@@ -260,8 +265,8 @@ fn creatable(topic: &TopicInfo<'_>, num_partitions: i32) -> CreatableTopic<'stat
             .topic_configs
             .iter()
             .map(|config| CreatableTopicConfig {
-                name: own(&config.key),
-                value: Some(own(&config.value)),
+                name: owned_text(&config.key),
+                value: Some(owned_text(&config.value)),
                 ..CreatableTopicConfig::default()
             })
             .collect(),
@@ -275,34 +280,38 @@ fn creatable(topic: &TopicInfo<'_>, num_partitions: i32) -> CreatableTopic<'stat
 ///
 /// Returns STREAMS_INVALID_TOPOLOGY if there are too many topics, a name is invalid or belongs to a Kafka internal
 /// topic, or a changelog specifies a partition count.
-pub(super) fn check(topology: &StreamsGroupTopologyValue<'_>) -> Result<(), Refusal> {
+pub(super) fn check(topology: &StreamsGroupTopologyValue<'_>) -> Result<(), ApiError> {
     let names = || {
-        let sinks = |of: &'_ Subtopology<'_>| of.repartition_sink_topics.len();
-        topology.subtopologies.iter().map(|of| inputs(of).count() + internal(of).count() + sinks(of)).sum::<usize>()
+        let sinks = |sub: &'_ Subtopology<'_>| sub.repartition_sink_topics.len();
+        topology
+            .subtopologies
+            .iter()
+            .map(|sub| subtopology_inputs(sub).count() + internal(sub).count() + sinks(sub))
+            .sum::<usize>()
     };
-    let repartitioned: usize = topology.subtopologies.iter().map(|of| of.repartition_source_topics.len()).sum();
+    let repartitioned: usize = topology.subtopologies.iter().map(|sub| sub.repartition_source_topics.len()).sum();
     if names() > TOPICS_MAX || repartitioned > REPARTITION_TOPICS_MAX {
-        let why = format!(
+        let reason = format!(
             "the topology names {} topics, including {repartitioned} repartition topics; the limits are {TOPICS_MAX} \
              and {REPARTITION_TOPICS_MAX}",
             names()
         );
-        return Err(invalid(why));
+        return Err(invalid(reason));
     }
-    let sinks = topology.subtopologies.iter().flat_map(|of| &of.repartition_sink_topics).map(AsRef::as_ref);
+    let sinks = topology.subtopologies.iter().flat_map(|sub| &sub.repartition_sink_topics).map(AsRef::as_ref);
     let all: BTreeSet<&str> = required(topology).into_iter().chain(sinks).collect();
     let those =
         |is_bad: fn(&str) -> bool| all.iter().copied().filter(|name| is_bad(name)).collect::<Vec<_>>().join(",");
     let of_kafka = those(metadata::is_internal_topic);
     if !of_kafka.is_empty() {
-        let why = format!("Use of Kafka internal topics {of_kafka} in a Kafka Streams topology is prohibited.");
-        return Err(invalid(why));
+        let reason = format!("Use of Kafka internal topics {of_kafka} in a Kafka Streams topology is prohibited.");
+        return Err(invalid(reason));
     }
     let malformed = those(|name| metadata::check_topic_name(name).is_err());
     if !malformed.is_empty() {
         return Err(invalid(format!("Topic names {malformed} are not valid topic names.")));
     }
-    let changelogs = topology.subtopologies.iter().flat_map(|of| &of.state_changelog_topics);
+    let changelogs = topology.subtopologies.iter().flat_map(|sub| &sub.state_changelog_topics);
     if let Some(sized) = changelogs.into_iter().find(|topic| topic.partitions != 0) {
         return Err(invalid(format!(
             "Changelog topic {} must have an undefined partition count, but it is set to {}.",

@@ -1,7 +1,7 @@
 //! Tests that every Kafka 4.4 record type has a visible effect on the image and survives a snapshot.
 
 use super::{image, level, partition, topic};
-use crate::{Changes, MetadataImage};
+use crate::{MetadataChanges, MetadataImage};
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::begin_transaction_record::BeginTransactionRecord;
@@ -34,8 +34,8 @@ use types::Uuid;
 type Record = MetadataRecord<'static>;
 
 /// Returns a history that includes every record type. Each record changes the state built by the earlier ones.
-fn history() -> Vec<Record> {
-    [cluster(), topics(), clients_and_security(), removals()].concat()
+fn all_record_types() -> Vec<Record> {
+    [cluster(), topics(), client_and_security_records(), removal_records()].concat()
 }
 
 fn cluster() -> Vec<Record> {
@@ -148,7 +148,7 @@ fn quota(user: Option<&'static str>, value: f64, remove: bool) -> Record {
     .into()
 }
 
-fn clients_and_security() -> Vec<Record> {
+fn client_and_security_records() -> Vec<Record> {
     let entry = AccessControlEntryRecord {
         id: Uuid(80),
         resource_type: 2,
@@ -190,7 +190,7 @@ fn clients_and_security() -> Vec<Record> {
     ]
 }
 
-fn removals() -> Vec<Record> {
+fn removal_records() -> Vec<Record> {
     let token_id = "k".into();
     vec![
         RemoveDelegationTokenRecord { token_id, ..RemoveDelegationTokenRecord::default() }.into(),
@@ -208,20 +208,20 @@ fn removals() -> Vec<Record> {
 }
 
 /// Writes the image as snapshot frames and reads it back.
-fn through_a_snapshot(image: &MetadataImage) -> MetadataImage {
+fn snapshot_round_trip(image: &MetadataImage) -> MetadataImage {
     let mut read = MetadataImage::default();
     for (record, version) in image.to_records() {
         let frame = record.encode_frame(version).expect("a record of this version");
         let (record, read_version) = MetadataRecord::decode_frame(&frame).expect("a frame");
         assert_eq!(read_version, version);
-        read.apply(&record, &mut Changes::default());
+        read.apply(&record, &mut MetadataChanges::default());
     }
     read
 }
 
 #[test]
 fn every_record_type_survives_a_snapshot() {
-    let history = history();
+    let history = all_record_types();
     let named: BTreeSet<i16> = history.iter().map(MetadataRecord::id).collect();
     // Kafka has no record types 6, 13 and 16 either.
     let all: BTreeSet<i16> = (0..30).filter(|id| ![6, 13, 16].contains(id)).collect();
@@ -229,11 +229,11 @@ fn every_record_type_survives_a_snapshot() {
     let mut before = MetadataImage::default();
     for (at, record) in history.iter().enumerate() {
         let mut after = before.clone();
-        after.apply(record, &mut Changes::default());
-        let says_nothing = matches!(record, MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_));
-        assert_eq!(after == before, says_nothing, "record {at}: {record:?}");
+        after.apply(record, &mut MetadataChanges::default());
+        let is_no_op = matches!(record, MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_));
+        assert_eq!(after == before, is_no_op, "record {at}: {record:?}");
         if !after.in_transaction() {
-            assert_eq!(through_a_snapshot(&after), after, "record {at}: {record:?}");
+            assert_eq!(snapshot_round_trip(&after), after, "record {at}: {record:?}");
         }
         before = after;
     }
@@ -244,7 +244,7 @@ fn every_record_type_survives_a_snapshot() {
 #[test]
 fn found_by_fuzzing_snapshot_omits_fields_its_level_lacks() {
     let broker = RegisterBrokerRecord { broker_id: 1, is_migrating_zk_broker: true, ..RegisterBrokerRecord::default() };
-    for (mv, kept) in [(7, false), (8, true), (33, true)] {
+    for (mv, retained) in [(7, false), (8, true), (33, true)] {
         let image = image(&[level(mv), broker.clone().into()]);
         let records = image.to_records();
         records.iter().for_each(|(record, version)| drop(record.encode_frame(*version).unwrap()));
@@ -252,7 +252,7 @@ fn found_by_fuzzing_snapshot_omits_fields_its_level_lacks() {
             MetadataRecord::RegisterBroker(record) => Some(record.is_migrating_zk_broker),
             _ => None,
         });
-        assert_eq!(flag, Some(kept), "metadata.version {mv}");
+        assert_eq!(flag, Some(retained), "metadata.version {mv}");
     }
 }
 

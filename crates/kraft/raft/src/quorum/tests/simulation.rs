@@ -6,7 +6,7 @@ mod invariants;
 mod members;
 mod scenarios;
 
-use super::super::{Input, Output, Quorum, RequestId, Settings, TestFault, Timing};
+use super::super::{InjectedBug, Output, Quorum, QuorumTimeouts, RaftInput, RequestId, Settings};
 use crate::message::{Request, Response};
 use crate::{ElectionState, EpochEnd, LogEpochs, SnapshotId, VoterSet};
 use record::Batches;
@@ -33,7 +33,7 @@ struct Node {
     /// The snapshots, each with the number of batches that it covers.
     snapshots: BTreeMap<SnapshotId, usize>,
     /// The number of batches that exist only in snapshots. They stay in `log` for comparison.
-    trimmed: usize,
+    trimmed_batches: usize,
     /// The content of `quorum-state`.
     state: ElectionState,
     /// The highest epoch that the node has reached. A restart must not go below it.
@@ -42,13 +42,13 @@ struct Node {
     /// The ID of the node's metadata directory, which changes when its disk is replaced.
     directory: Uuid,
     /// The initial voters, from the node's configuration or from `format`.
-    first: VoterSet,
+    initial_voters: VoterSet,
 }
 
 impl Node {
-    fn floor(&self) -> EpochEnd {
-        let last = self.trimmed.checked_sub(1).map(|at| &self.log[at]);
-        last.map_or(EpochEnd::NOTHING, |entry| EpochEnd { epoch: entry.epoch, end: entry.end })
+    fn before_start(&self) -> EpochEnd {
+        let last = self.trimmed_batches.checked_sub(1).map(|at| &self.log[at]);
+        last.map_or(EpochEnd::EMPTY, |entry| EpochEnd { epoch: entry.epoch, end: entry.end })
     }
 
     fn is_up(&self) -> bool {
@@ -68,10 +68,10 @@ enum Event {
         to: i32,
         message: Message,
     },
-    /// The connection to `gone` was refused.
-    Refused {
+    /// The connection to `target` was refused.
+    ConnectionRefused {
         from: i32,
-        gone: i32,
+        target: i32,
     },
     /// The last chunk of a snapshot arrives, if the leader still has the snapshot.
     Load {
@@ -82,89 +82,101 @@ enum Event {
     Restart {
         node: i32,
     },
-    Heal,
+    HealNetwork,
 }
 
-/// Fault probabilities for a run, in thousandths. `lost` and `repeated` apply per message; `crash` and `cut` (network
+/// Fault probabilities for a run, in thousandths. `message_loss` and `duplication` apply per message; `crash` and `network_partition` (network
 /// partition) apply per step.
 #[derive(Clone, Copy)]
 struct FaultProbabilities {
-    lost: u64,
-    repeated: u64,
+    message_loss: u64,
+    duplication: u64,
     crash: u64,
-    cut: u64,
+    network_partition: u64,
     /// Maximum latency of a message and of a sync.
-    delay_ns_max: u64,
+    max_delay_ns: u64,
     /// Maximum number of batches in a fetch response. Kept small so that followers often have only part of the leader's
     /// log.
     batches_max: u64,
 }
 
-const CALM: FaultProbabilities =
-    FaultProbabilities { lost: 0, repeated: 0, crash: 0, cut: 0, delay_ns_max: 5_000_000, batches_max: 3 };
-const STORM: FaultProbabilities =
-    FaultProbabilities { lost: 50, repeated: 50, crash: 4, cut: 6, delay_ns_max: 60_000_000, batches_max: 3 };
+const NO_FAULTS: FaultProbabilities = FaultProbabilities {
+    message_loss: 0,
+    duplication: 0,
+    crash: 0,
+    network_partition: 0,
+    max_delay_ns: 5_000_000,
+    batches_max: 3,
+};
+const HEAVY_FAULTS: FaultProbabilities = FaultProbabilities {
+    message_loss: 50,
+    duplication: 50,
+    crash: 4,
+    network_partition: 6,
+    max_delay_ns: 60_000_000,
+    batches_max: 3,
+};
 const MILLISECOND: u64 = 1_000_000;
 
 struct Simulation {
     nodes: BTreeMap<i32, Node>,
     /// The initial voters.
-    founders: VoterSet,
+    initial_voters: VoterSet,
     now: u64,
     queue: BTreeMap<(u64, u64), Event>,
-    number: u64,
+    sequence: u64,
     rng: SeededRng,
     seed: u64,
-    chaos: FaultProbabilities,
-    cut: BTreeSet<(i32, i32)>,
+    fault_rates: FaultProbabilities,
+    network_partition: BTreeSet<(i32, i32)>,
     /// The sender and destination of each request. The destination is a node ID or a bootstrap server's pseudo ID.
-    askers: BTreeMap<u64, (i32, i32)>,
-    fault: Option<TestFault>,
+    request_routes: BTreeMap<u64, (i32, i32)>,
+    injected_bug: Option<InjectedBug>,
     /// When a voter change request was last sent or received.
-    changed_at: u64,
-    seen: invariants::ObservedHistory,
+    last_voter_change_at: u64,
+    history: invariants::ObservedHistory,
 }
 
 impl Simulation {
     /// Creates a simulation of a static quorum.
-    fn new(seed: u64, voters: i32, observers: i32, fault: Option<TestFault>) -> Self {
+    fn new(seed: u64, voters: i32, observers: i32, bug: Option<InjectedBug>) -> Self {
         let voter = |id| members::voter(id, Uuid::ZERO);
         let voters: BTreeMap<_, _> = (1..=voters).map(|id| (NodeId(id), voter(id))).collect();
-        Self::with(seed, VoterSet { kraft_version: 0, voters }, observers, fault)
+        Self::with_voters(seed, VoterSet { kraft_version: 0, voters }, observers, bug)
     }
 
-    fn with(seed: u64, founders: VoterSet, observers: i32, fault: Option<TestFault>) -> Self {
-        let count = founders.voters.len() as i32 + observers;
+    fn with_voters(seed: u64, initial_voters: VoterSet, observers: i32, injected_bug: Option<InjectedBug>) -> Self {
+        let count = initial_voters.voters.len() as i32 + observers;
         let node = |id: i32| {
-            let knows_founders = founders.kraft_version == 0 || founders.voters.contains_key(&NodeId(id));
+            let knows_founders = initial_voters.kraft_version == 0 || initial_voters.voters.contains_key(&NodeId(id));
             let node = Node {
                 quorum: None,
                 log: Vec::new(),
                 synced: 0,
                 snapshots: BTreeMap::new(),
-                trimmed: 0,
+                trimmed_batches: 0,
                 state: ElectionState::unattached(vec![]),
                 epoch: LeaderEpoch(0),
                 sync_at: None,
                 directory: Uuid(id as u128),
-                first: if knows_founders { founders.clone() } else { VoterSet::default() },
+                initial_voters: if knows_founders { initial_voters.clone() } else { VoterSet::default() },
             };
             (id, node)
         };
         let mut simulation = Self {
             nodes: (1..=count).map(node).collect(),
-            founders,
+            initial_voters,
             now: MILLISECOND,
             queue: BTreeMap::new(),
-            number: 0,
+            sequence: 0,
             rng: SeededRng::new(seed),
             seed,
-            chaos: CALM,
-            cut: BTreeSet::new(),
-            askers: BTreeMap::new(),
-            fault,
-            changed_at: 0,
-            seen: invariants::ObservedHistory::default(),
+            fault_rates: NO_FAULTS,
+            network_partition: BTreeSet::new(),
+            request_routes: BTreeMap::new(),
+            injected_bug,
+            last_voter_change_at: 0,
+            history: invariants::ObservedHistory::default(),
         };
         for id in 1..=count {
             simulation.start(id);
@@ -176,35 +188,35 @@ impl Simulation {
         self.rng.below(1_000) < thousandths
     }
 
-    fn later(&mut self, by: u64, event: Event) {
-        self.number += 1;
-        self.queue.insert((self.now + by, self.number), event);
+    fn schedule(&mut self, by: u64, event: Event) {
+        self.sequence += 1;
+        self.queue.insert((self.now + by, self.sequence), event);
     }
 
     fn start(&mut self, id: i32) {
-        let voters = self.voters_of(id);
-        let is_dynamic = self.founders.kraft_version > 0;
+        let voters = self.stored_voters(id);
+        let is_dynamic = self.initial_voters.kraft_version > 0;
         let servers = self.nodes.keys().filter(|_| is_dynamic).map(|id| members::server(*id));
         let settings = Settings {
-            me: members::voter(id, self.nodes[&id].directory),
-            voters: self.nodes[&id].first.clone(),
+            local: members::voter(id, self.nodes[&id].directory),
+            voters: self.nodes[&id].initial_voters.clone(),
             bootstrap: servers.collect(),
-            joins: id % 3 == 0,
-            timing: Timing::default(),
+            auto_join: id % 3 == 0,
+            timeouts: QuorumTimeouts::default(),
             seed: self.rng.next_u64(),
         };
         let node = self.nodes.get_mut(&id).unwrap();
-        let starts = node.log[node.trimmed..].iter().map(|entry| (entry.epoch, entry.base));
-        let log = LogEpochs::new(node.floor(), starts, node.log.last().map_or(Offset(0), |entry| entry.end));
+        let starts = node.log[node.trimmed_batches..].iter().map(|entry| (entry.epoch, entry.base));
+        let log = LogEpochs::new(node.before_start(), starts, node.log.last().map_or(Offset(0), |entry| entry.end));
         let end = log.log_end();
         let mut quorum = Quorum::new(settings, node.state.clone(), log, voters);
-        quorum.fault = self.fault;
+        quorum.injected_bug = self.injected_bug;
         if let Some((newest, _)) = node.snapshots.last_key_value() {
             quorum.on_snapshot(*newest, None);
         }
         node.quorum = Some(quorum);
-        self.step(id, Input::Durable(end));
-        self.step(id, Input::Tick);
+        self.step(id, RaftInput::Durable(end));
+        self.step(id, RaftInput::Tick);
     }
 
     fn crash(&mut self, id: i32) {
@@ -212,28 +224,28 @@ impl Simulation {
         node.quorum = None;
         node.log.truncate(node.synced);
         node.sync_at = None;
-        self.seen.restarted(id);
+        self.history.on_restart(id);
     }
 
-    fn step(&mut self, id: i32, input: Input) {
-        if matches!(input, Input::Asked { request: Request::ChangeVoters(_), .. }) {
-            self.changed_at = self.now;
+    fn step(&mut self, id: i32, input: RaftInput) {
+        if matches!(input, RaftInput::Request { request: Request::ChangeVoters(_), .. }) {
+            self.last_voter_change_at = self.now;
         }
         let (now, wall) = (Monotonic(self.now), Timestamp((self.now / MILLISECOND) as i64));
         let Some(quorum) = &mut self.nodes.get_mut(&id).unwrap().quorum else { return };
         let mut out = Vec::new();
         quorum.step(now, wall, input, &mut out);
-        self.carry_out(id, out);
+        self.execute_outputs(id, out);
     }
 
-    fn carry_out(&mut self, id: i32, out: Vec<Output>) {
+    fn execute_outputs(&mut self, id: i32, out: Vec<Output>) {
         for output in out {
             let node = self.nodes.get_mut(&id).unwrap();
             match output {
                 Output::Persist(state) => node.state = state,
                 Output::Append(bytes) => {
                     node.log.extend(entries(&bytes));
-                    let at = self.now + self.rng.below(self.chaos.delay_ns_max) + 1;
+                    let at = self.now + self.rng.below(self.fault_rates.max_delay_ns) + 1;
                     let node = self.nodes.get_mut(&id).unwrap();
                     node.sync_at = Some(node.sync_at.map_or(at, |before| before.min(at)));
                 }
@@ -241,24 +253,28 @@ impl Simulation {
                     node.log.retain(|entry| entry.end <= end);
                     node.synced = node.synced.min(node.log.len());
                 }
-                Output::Ask { to, request } => {
+                Output::SendRequest { to, request } => {
                     if matches!(request, Request::ChangeVoters(_)) {
-                        self.changed_at = self.now;
+                        self.last_voter_change_at = self.now;
                     }
-                    self.post(id, to.0, &Message::Request(request));
+                    self.send_message(id, to.0, &Message::Request(request));
                 }
                 Output::Respond { request, response } => self.respond(request, response),
                 Output::RespondWithRecords { request, from, mut response } => {
-                    let batches = 1 + self.rng.below(self.chaos.batches_max) as usize;
+                    let batches = 1 + self.rng.below(self.fault_rates.batches_max) as usize;
                     let node = &self.nodes[&id];
-                    assert!(from >= node.floor().end, "seed {}: node {id} has no record {from} any more", self.seed);
+                    assert!(
+                        from >= node.before_start().end,
+                        "seed {}: node {id} has no record {from} any more",
+                        self.seed
+                    );
                     let read = node.log.iter().filter(|entry| entry.base >= from).take(batches);
                     response.records = read.flat_map(|entry| entry.bytes.clone()).collect();
                     self.respond(request, Response::Fetch(response));
                 }
                 Output::Load { from, snapshot } => {
-                    let delay = 1 + self.rng.below(self.chaos.delay_ns_max);
-                    self.later(delay, Event::Load { node: id, leader: from.0, snapshot });
+                    let delay = 1 + self.rng.below(self.fault_rates.max_delay_ns);
+                    self.schedule(delay, Event::Load { node: id, leader: from.0, snapshot });
                 }
                 Output::HighWatermark(offset) => self.committed(id, offset),
             }
@@ -266,17 +282,21 @@ impl Simulation {
     }
 
     fn respond(&mut self, request: RequestId, response: Response) {
-        match self.askers[&request.0] {
-            (members::OPERATOR, _) => self.seen.asked(&response),
-            (asker, asked) => self.post(asked, asker, &Message::Response(response)),
+        match self.request_routes[&request.0] {
+            (members::OPERATOR, _) => self.history.record_response(&response),
+            (sender, receiver) => self.send_message(receiver, sender, &Message::Response(response)),
         }
     }
 
-    fn post(&mut self, from: i32, to: i32, message: &Message) {
-        let copies = if self.chance(self.chaos.lost) { 0 } else { 1 + u64::from(self.chance(self.chaos.repeated)) };
+    fn send_message(&mut self, from: i32, to: i32, message: &Message) {
+        let copies = if self.chance(self.fault_rates.message_loss) {
+            0
+        } else {
+            1 + u64::from(self.chance(self.fault_rates.duplication))
+        };
         for _ in 0..copies {
-            let delay = 1 + self.rng.below(self.chaos.delay_ns_max);
-            self.later(delay, Event::Deliver { from, to, message: message.clone() });
+            let delay = 1 + self.rng.below(self.fault_rates.max_delay_ns);
+            self.schedule(delay, Event::Deliver { from, to, message: message.clone() });
         }
     }
 
@@ -290,12 +310,12 @@ impl Simulation {
         self.now = self.now.max(next.expect("a quorum always waits for something"));
         if event == next {
             let (_, event) = self.queue.pop_first().unwrap();
-            self.happen(event);
+            self.handle_event(event);
         } else if let Some((at, id)) = sync.filter(|sync| Some(sync.0) == next) {
             debug_assert!(at <= self.now);
             self.synced(id);
         } else if let Some((_, id)) = timer {
-            self.step(id, Input::Tick);
+            self.step(id, RaftInput::Tick);
         }
         self.check();
     }
@@ -305,54 +325,61 @@ impl Simulation {
         node.sync_at = None;
         node.synced = node.log.len();
         let end = node.log.last().map_or(Offset(0), |entry| entry.end);
-        self.step(id, Input::Durable(end));
+        self.step(id, RaftInput::Durable(end));
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Deliver { from, to, .. } if self.cut.contains(&(members::real(from), members::real(to))) => {}
-            Event::Deliver { from, to, message: Message::Request(_) } if !self.nodes[&members::real(to)].is_up() => {
-                let delay = 1 + self.rng.below(self.chaos.delay_ns_max);
-                self.later(delay, Event::Refused { from, gone: to });
+            Event::Deliver { from, to, .. }
+                if self.network_partition.contains(&(members::resolve_node_id(from), members::resolve_node_id(to))) => {
+            }
+            Event::Deliver { from, to, message: Message::Request(_) }
+                if !self.nodes[&members::resolve_node_id(to)].is_up() =>
+            {
+                let delay = 1 + self.rng.below(self.fault_rates.max_delay_ns);
+                self.schedule(delay, Event::ConnectionRefused { from, target: to });
             }
             Event::Deliver { from, to, message } => {
                 let input = match message {
                     Message::Request(request) => {
-                        self.number += 1;
-                        self.askers.insert(self.number, (from, to));
-                        Input::Asked { from: NodeId(from), id: RequestId(self.number), request }
+                        self.sequence += 1;
+                        self.request_routes.insert(self.sequence, (from, to));
+                        RaftInput::Request { from: NodeId(from), id: RequestId(self.sequence), request }
                     }
-                    Message::Response(response) => Input::Answered { from: NodeId(from), response },
+                    Message::Response(response) => RaftInput::Response { from: NodeId(from), response },
                 };
-                self.step(members::real(to), input);
+                self.step(members::resolve_node_id(to), input);
             }
-            Event::Refused { from, gone } => self.step(from, Input::Gone(NodeId(gone))),
+            Event::ConnectionRefused { from, target } => self.step(from, RaftInput::PeerExited(NodeId(target))),
             Event::Load { node, leader, snapshot } => self.load(node, leader, snapshot),
             Event::Restart { node } => {
                 if self.nodes[&node].quorum.is_none() {
                     self.start(node);
                 }
             }
-            Event::Heal => self.cut.clear(),
+            Event::HealNetwork => self.network_partition.clear(),
         }
     }
 
     /// Fetches a snapshot from the leader, along with the batches that it covers.
     fn load(&mut self, id: i32, leader: i32, snapshot: SnapshotId) {
         let source = &self.nodes[&leader];
-        let covered = source.snapshots.get(&snapshot).filter(|_| source.is_up() && !self.cut.contains(&(leader, id)));
+        let covered = source
+            .snapshots
+            .get(&snapshot)
+            .filter(|_| source.is_up() && !self.network_partition.contains(&(leader, id)));
         let Some(log) = covered.map(|covered| source.log[..*covered].to_vec()) else {
-            return self.step(id, Input::NotLoaded);
+            return self.step(id, RaftInput::SnapshotFailed);
         };
         let node = self.nodes.get_mut(&id).unwrap();
-        if !node.quorum.as_ref().is_some_and(|quorum| quorum.is_loading(snapshot)) {
+        if !node.quorum.as_ref().is_some_and(|quorum| quorum.is_fetching_snapshot(snapshot)) {
             return;
         }
-        (node.synced, node.trimmed, node.log) = (log.len(), log.len(), log);
-        node.snapshots.insert(snapshot, node.trimmed);
-        self.seen.loaded += 1;
-        let voters = self.voters_of(id).latest().clone();
-        self.step(id, Input::Loaded { snapshot, voters: (voters.kraft_version > 0).then_some(voters) });
+        (node.synced, node.trimmed_batches, node.log) = (log.len(), log.len(), log);
+        node.snapshots.insert(snapshot, node.trimmed_batches);
+        self.history.snapshots_fetched += 1;
+        let voters = self.stored_voters(id).latest().clone();
+        self.step(id, RaftInput::SnapshotLoaded { snapshot, voters: (voters.kraft_version > 0).then_some(voters) });
     }
 
     /// Takes a snapshot of a node's committed records, and randomly trims the batches that it covers.
@@ -365,31 +392,31 @@ impl Simulation {
         let snapshot = SnapshotId { end_offset: last.end, epoch: last.epoch };
         node.snapshots.insert(snapshot, committed);
         if trims {
-            node.trimmed = node.trimmed.max(committed);
+            node.trimmed_batches = node.trimmed_batches.max(committed);
         }
         quorum.on_snapshot(snapshot, trims.then_some(snapshot));
     }
 
     /// Crashes a node, partitions the network or appends a record, each with its own probability.
-    fn disturb(&mut self) {
+    fn inject_random_events(&mut self) {
         let ids: Vec<i32> = self.nodes.keys().copied().collect();
         let any = ids[self.rng.below(ids.len() as u64) as usize];
-        if self.chance(self.chaos.crash) && self.nodes[&any].quorum.is_some() {
+        if self.chance(self.fault_rates.crash) && self.nodes[&any].quorum.is_some() {
             self.crash(any);
             let down = self.rng.below(3_000) * MILLISECOND;
-            self.later(down, Event::Restart { node: any });
+            self.schedule(down, Event::Restart { node: any });
         }
-        if self.chance(self.chaos.cut) {
+        if self.chance(self.fault_rates.network_partition) {
             // Block a third of all connections, each in one direction, because real partitions are not clean either.
             for from in &ids {
                 for to in &ids {
                     if from != to && self.rng.below(3) == 0 {
-                        self.cut.insert((*from, *to));
+                        self.network_partition.insert((*from, *to));
                     }
                 }
             }
             let lasts = self.rng.below(8_000) * MILLISECOND;
-            self.later(lasts, Event::Heal);
+            self.schedule(lasts, Event::HealNetwork);
         }
         if self.chance(100) {
             self.append(any);
@@ -397,14 +424,14 @@ impl Simulation {
         if self.chance(20) {
             self.snapshot(any);
         }
-        if self.founders.kraft_version > 0 {
+        if self.initial_voters.kraft_version > 0 {
             self.change_members(any);
         }
     }
 
     /// Appends a client's record on this node, if it is the leader.
     fn append(&mut self, id: i32) -> bool {
-        let value = self.number.to_be_bytes().to_vec();
+        let value = self.sequence.to_be_bytes().to_vec();
         let wall = Timestamp((self.now / MILLISECOND) as i64);
         let Some(quorum) = &mut self.nodes.get_mut(&id).unwrap().quorum else { return false };
         if !quorum.is_leader() {
@@ -412,14 +439,14 @@ impl Simulation {
         }
         let mut out = Vec::new();
         quorum.append(wall, &[value], &mut out);
-        self.number += 1;
-        self.carry_out(id, out);
+        self.sequence += 1;
+        self.execute_outputs(id, out);
         true
     }
 
     fn run(&mut self, steps: usize) {
         for _ in 0..steps {
-            self.disturb();
+            self.inject_random_events();
             self.advance();
         }
     }
@@ -432,10 +459,10 @@ impl Simulation {
     }
 
     /// Runs until the condition holds. Panics after one simulated minute.
-    fn run_until(&mut self, what: &str, is_so: impl Fn(&Simulation) -> bool) {
+    fn run_until(&mut self, description: &str, is_so: impl Fn(&Simulation) -> bool) {
         let end = self.now + 60_000 * MILLISECOND;
         while !is_so(self) {
-            assert!(self.now < end, "seed {}: not within a minute: {what}{}", self.seed, self.described());
+            assert!(self.now < end, "seed {}: not within a minute: {description}{}", self.seed, self.described());
             self.advance();
         }
     }
@@ -450,12 +477,12 @@ impl Simulation {
     /// Formats each node's epoch, log end and voters for a panic message.
     fn described(&self) -> String {
         let node = |(id, node): (&i32, &Node)| {
-            let voters = self.voters_of(*id);
-            let is_here =
+            let voters = self.stored_voters(*id);
+            let has_original_disk =
                 |voter: &Voter| if self.nodes[&voter.node.0].directory == voter.directory_id { "" } else { " lost" };
-            let named = |voter: &Voter| format!("{}{}", voter.node, is_here(voter));
+            let named = |voter: &Voter| format!("{}{}", voter.node, has_original_disk(voter));
             let named: Vec<_> = voters.latest().voters.values().map(named).collect();
-            let last = node.quorum.as_ref().map(|quorum| quorum.log().last());
+            let last = node.quorum.as_ref().map(|quorum| quorum.log().last_epoch_end());
             format!("\n{id}: epoch {}, log {last:?}, voters {}", node.epoch, named.join(", "))
         };
         self.nodes.iter().map(node).collect()
@@ -463,9 +490,9 @@ impl Simulation {
 
     /// Heals the network and starts all nodes. Then a leader must be elected, and a record that it appends must be
     /// committed on every node.
-    fn heal(&mut self) {
-        self.chaos = CALM;
-        self.cut.clear();
+    fn heal_and_verify(&mut self) {
+        self.fault_rates = NO_FAULTS;
+        self.network_partition.clear();
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             if self.nodes[&id].quorum.is_none() {
                 self.start(id);

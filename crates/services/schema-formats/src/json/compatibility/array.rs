@@ -1,56 +1,71 @@
 //! Array compatibility. An array has one schema for all items, or one for each leading item and another for the rest.
 
-use super::limits::{ARRAY_LOWER, ARRAY_UPPER};
-use super::{Check, Place, Shape, inside};
+use super::limits::{ARRAY_LOWER_LIMITS, ARRAY_UPPER_LIMITS};
+use super::{Check, Shape, Subschema, child_path};
 use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
 
 /// An array's item schemas, independent of the draft syntax.
 struct Items<'a> {
-    all: Option<&'a Json>,
-    first: &'a [Json],
-    rest: Option<&'a Json>,
+    all_items: Option<&'a Json>,
+    prefix_items: &'a [Json],
+    additional_items: Option<&'a Json>,
 }
 
 fn items(object: &Object) -> Items<'_> {
     match (object.get("prefixItems"), object.get("items")) {
-        (Some(Json::Array(first)), rest) => Items { all: None, first, rest },
-        (_, Some(Json::Array(first))) => Items { all: None, first, rest: object.get("additionalItems") },
-        (_, all) => Items { all, first: &[], rest: None },
+        (Some(Json::Array(prefix_items)), additional_items) => {
+            Items { all_items: None, prefix_items, additional_items }
+        }
+        (_, Some(Json::Array(prefix_items))) => {
+            Items { all_items: None, prefix_items, additional_items: object.get("additionalItems") }
+        }
+        (_, all_items) => Items { all_items, prefix_items: &[], additional_items: None },
     }
 }
 
 impl<'a> Check<'a> {
-    pub(super) fn array(&mut self, new: (Place<'a>, &'a Object), old: (Place<'a>, &'a Object), path: &str) {
-        self.limits(ARRAY_LOWER, ARRAY_UPPER, new.1, old.1, path);
+    pub(super) fn array(&mut self, new: (Subschema<'a>, &'a Object), old: (Subschema<'a>, &'a Object), path: &str) {
+        self.limits(ARRAY_LOWER_LIMITS, ARRAY_UPPER_LIMITS, new.1, old.1, path);
         let is_unique = |object: &Object| object.get("uniqueItems") == Some(&Json::Bool(true));
         if is_unique(new.1) && !is_unique(old.1) {
-            self.add("UNIQUE_ITEMS_ADDED", &inside(path, "uniqueItems"), "requires unique items");
+            self.add("UNIQUE_ITEMS_ADDED", &child_path(path, "uniqueItems"), "requires unique items");
         }
         let (readers, writers) = (items(new.1), items(old.1));
-        let at = inside(path, "items");
-        match (readers.all, writers.all) {
-            (Some(reader), Some(writer)) => self.places(new.0.inside(reader), old.0.inside(writer), &at),
-            (Some(reader), None) if !matches!(self.reader.shape(new.0.inside(reader)), Shape::Any) => {
+        let at = child_path(path, "items");
+        match (readers.all_items, writers.all_items) {
+            (Some(reader), Some(writer)) => self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at),
+            (Some(reader), None) if !matches!(self.reader.shape(new.0.child(reader)), Shape::Any) => {
                 self.add("TYPE_CHANGED", &at, "has a type for all items");
             }
             _ => {}
         }
         let keywords = ["ADDITIONAL_ITEMS_REMOVED", "ADDITIONAL_ITEMS_NARROWED"];
-        self.additional(new.0, readers.rest, old.0, writers.rest, keywords, &inside(path, "additionalItems"));
-        for index in 0..readers.first.len().max(writers.first.len()) {
-            let at = inside(&at, index);
-            match (readers.first.get(index), writers.first.get(index)) {
-                (Some(reader), Some(writer)) => self.places(new.0.inside(reader), old.0.inside(writer), &at),
-                (Some(reader), None) => self.item_added(new.0.inside(reader), old.0, writers.rest, &at),
-                (None, Some(writer)) => self.item_removed(old.0.inside(writer), new.0, readers.rest, &at),
+        self.check_additional(
+            new.0,
+            readers.additional_items,
+            old.0,
+            writers.additional_items,
+            keywords,
+            &child_path(path, "additionalItems"),
+        );
+        for index in 0..readers.prefix_items.len().max(writers.prefix_items.len()) {
+            let at = child_path(&at, index);
+            match (readers.prefix_items.get(index), writers.prefix_items.get(index)) {
+                (Some(reader), Some(writer)) => self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at),
+                (Some(reader), None) => {
+                    self.check_added_item(new.0.child(reader), old.0, writers.additional_items, &at)
+                }
+                (None, Some(writer)) => {
+                    self.check_removed_item(old.0.child(writer), new.0, readers.additional_items, &at)
+                }
                 (None, None) => {}
             }
         }
     }
 
-    fn item_added(&mut self, item: Place<'a>, place: Place<'a>, rest: Option<&'a Json>, path: &str) {
+    fn check_added_item(&mut self, item: Subschema<'a>, subschema: Subschema<'a>, rest: Option<&'a Json>, path: &str) {
         match rest {
             Some(Json::Bool(false)) => {}
             None | Some(Json::Bool(true)) => {
@@ -58,11 +73,17 @@ impl<'a> Check<'a> {
                     self.add("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", path, "has a type for an item");
                 }
             }
-            Some(rest) => self.places(item, place.inside(rest), path),
+            Some(rest) => self.compare_subschemas(item, subschema.child(rest), path),
         }
     }
 
-    fn item_removed(&mut self, item: Place<'a>, place: Place<'a>, rest: Option<&'a Json>, path: &str) {
+    fn check_removed_item(
+        &mut self,
+        item: Subschema<'a>,
+        subschema: Subschema<'a>,
+        rest: Option<&'a Json>,
+        path: &str,
+    ) {
         match rest {
             None | Some(Json::Bool(true)) => {}
             Some(Json::Bool(false)) => {
@@ -74,7 +95,7 @@ impl<'a> Check<'a> {
                     );
                 }
             }
-            Some(rest) => self.places(place.inside(rest), item, path),
+            Some(rest) => self.compare_subschemas(subschema.child(rest), item, path),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Compatibility of limits on numbers, strings and sizes. A new or tighter limit rejects old values.
 
-use super::{Check, inside};
+use super::{Check, child_path};
 use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
@@ -8,37 +8,39 @@ type Object = Map<String, Json>;
 /// A limit's keyword, and the error types for adding it and for tightening it.
 type Limit = (&'static str, &'static str, &'static str);
 
-const STRING_UPPER: &[Limit] = &[("maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED")];
-const STRING_LOWER: &[Limit] = &[("minLength", "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED")];
-const NUMBER_UPPER: &[Limit] = &[
+const STRING_UPPER_LIMITS: &[Limit] = &[("maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED")];
+const STRING_LOWER_LIMITS: &[Limit] = &[("minLength", "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED")];
+const NUMBER_UPPER_LIMITS: &[Limit] = &[
     ("maximum", "MAXIMUM_ADDED", "MAXIMUM_DECREASED"),
     ("exclusiveMaximum", "EXCLUSIVE_MAXIMUM_ADDED", "EXCLUSIVE_MAXIMUM_DECREASED"),
 ];
-const NUMBER_LOWER: &[Limit] = &[
+const NUMBER_LOWER_LIMITS: &[Limit] = &[
     ("minimum", "MINIMUM_ADDED", "MINIMUM_INCREASED"),
     ("exclusiveMinimum", "EXCLUSIVE_MINIMUM_ADDED", "EXCLUSIVE_MINIMUM_INCREASED"),
 ];
-pub(super) const ARRAY_UPPER: &[Limit] = &[("maxItems", "MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED")];
-pub(super) const ARRAY_LOWER: &[Limit] = &[("minItems", "MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED")];
-pub(super) const OBJECT_UPPER: &[Limit] = &[("maxProperties", "MAX_PROPERTIES_ADDED", "MAX_PROPERTIES_DECREASED")];
-pub(super) const OBJECT_LOWER: &[Limit] = &[("minProperties", "MIN_PROPERTIES_ADDED", "MIN_PROPERTIES_INCREASED")];
+pub(super) const ARRAY_UPPER_LIMITS: &[Limit] = &[("maxItems", "MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED")];
+pub(super) const ARRAY_LOWER_LIMITS: &[Limit] = &[("minItems", "MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED")];
+pub(super) const OBJECT_UPPER_LIMITS: &[Limit] =
+    &[("maxProperties", "MAX_PROPERTIES_ADDED", "MAX_PROPERTIES_DECREASED")];
+pub(super) const OBJECT_LOWER_LIMITS: &[Limit] =
+    &[("minProperties", "MIN_PROPERTIES_ADDED", "MIN_PROPERTIES_INCREASED")];
 
 impl Check<'_> {
     pub(super) fn string(&mut self, new: &Object, old: &Object, path: &str) {
-        self.limits(STRING_LOWER, STRING_UPPER, new, old, path);
+        self.limits(STRING_LOWER_LIMITS, STRING_UPPER_LIMITS, new, old, path);
         match (new.get("pattern"), old.get("pattern")) {
-            (Some(_), None) => self.add("PATTERN_ADDED", &inside(path, "pattern"), "has a new pattern"),
+            (Some(_), None) => self.add("PATTERN_ADDED", &child_path(path, "pattern"), "has a new pattern"),
             (Some(new), Some(old)) if new != old => {
-                self.add("PATTERN_CHANGED", &inside(path, "pattern"), "has a different pattern");
+                self.add("PATTERN_CHANGED", &child_path(path, "pattern"), "has a different pattern");
             }
             _ => {}
         }
     }
 
     pub(super) fn number(&mut self, new: &Object, old: &Object, path: &str) {
-        self.limits(NUMBER_LOWER, NUMBER_UPPER, new, old, path);
+        self.limits(NUMBER_LOWER_LIMITS, NUMBER_UPPER_LIMITS, new, old, path);
         let factor = |object: &Object| object.get("multipleOf").and_then(Json::as_f64);
-        let at = inside(path, "multipleOf");
+        let at = child_path(path, "multipleOf");
         match (factor(new), factor(old)) {
             (Some(_), None) => self.add("MULTIPLE_OF_ADDED", &at, "has a new multipleOf"),
             // `multipleOf: 0` is invalid JSON Schema but occurs in practice, so equal values must not be divided.
@@ -55,7 +57,7 @@ impl Check<'_> {
         for ((keyword, added, tighter), is_upper) in
             lower.iter().map(|limit| (limit, false)).chain(upper.iter().map(|limit| (limit, true)))
         {
-            let at = inside(path, keyword);
+            let at = child_path(path, keyword);
             match (number(new, keyword), number(old, keyword)) {
                 (Some(_), None) => self.add(added, &at, &format!("has a new {keyword}")),
                 (Some(new), Some(old)) if tightened(new, old, is_upper) => {
@@ -82,14 +84,14 @@ fn number(object: &Object, keyword: &str) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Roles, Schema, SchemaType};
+    use crate::{RoleLabels, Schema, SchemaType};
 
     /// Regression test: a schema with such a limit could not be registered again with a different description.
     #[test]
     fn schema_with_multiple_of_is_compatible_with_itself() {
         for text in [r#"{"type":"integer","multipleOf":0}"#, r#"{"type":"number","multipleOf":0.1}"#] {
             let schema = Schema::parse(SchemaType::Json, text, &[]).expect("a schema");
-            assert_eq!(schema.differences(&schema, Roles::BACKWARD), Some(Vec::new()), "{text}");
+            assert_eq!(schema.incompatibilities(&schema, RoleLabels::BACKWARD), Some(Vec::new()), "{text}");
         }
     }
 }

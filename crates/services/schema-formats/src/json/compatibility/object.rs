@@ -1,9 +1,9 @@
 //! Object compatibility. A content model is open if undeclared properties are allowed, closed if they are not, and
 //! partially open if they must match a schema.
 
-use super::limits::{OBJECT_LOWER, OBJECT_UPPER};
-use super::{Check, Place, Shape, inside};
-use crate::difference::Roles;
+use super::limits::{OBJECT_LOWER_LIMITS, OBJECT_UPPER_LIMITS};
+use super::{Check, Shape, Subschema, child_path};
+use crate::difference::RoleLabels;
 use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
@@ -12,17 +12,17 @@ type Object = Map<String, Json>;
 pub(super) enum ContentModel<'a> {
     Open,
     Closed,
-    Partly(Vec<Place<'a>>),
+    PartiallyOpen(Vec<Subschema<'a>>),
 }
 
 impl<'a> Check<'a> {
-    pub(super) fn object(&mut self, new: (Place<'a>, &'a Object), old: (Place<'a>, &'a Object), path: &str) {
-        self.limits(OBJECT_LOWER, OBJECT_UPPER, new.1, old.1, path);
+    pub(super) fn object(&mut self, new: (Subschema<'a>, &'a Object), old: (Subschema<'a>, &'a Object), path: &str) {
+        self.limits(OBJECT_LOWER_LIMITS, OBJECT_UPPER_LIMITS, new.1, old.1, path);
         self.required(new.1, old.1, path);
-        self.dependencies(new, old, path);
+        self.check_dependencies(new, old, path);
         let keywords = ["ADDITIONAL_PROPERTIES_REMOVED", "ADDITIONAL_PROPERTIES_NARROWED"];
-        let at = inside(path, "additionalProperties");
-        self.additional(
+        let at = child_path(path, "additionalProperties");
+        self.check_additional(
             new.0,
             new.1.get("additionalProperties"),
             old.0,
@@ -30,27 +30,34 @@ impl<'a> Check<'a> {
             keywords,
             &at,
         );
-        let (readers, writers) = (part(new.1, "properties"), part(old.1, "properties"));
+        let (readers, writers) = (keyword_object(new.1, "properties"), keyword_object(old.1, "properties"));
         for (name, reader) in readers.into_iter().flatten() {
-            let at = inside(&inside(path, "properties"), name);
+            let at = child_path(&child_path(path, "properties"), name);
             match writers.and_then(|writers| writers.get(name)) {
-                Some(writer) => self.places(new.0.inside(reader), old.0.inside(writer), &at),
-                None => self.added(name, new.0.inside(reader), new.1, old, &at),
+                Some(writer) => self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at),
+                None => self.check_added_property(name, new.0.child(reader), new.1, old, &at),
             }
         }
         for (name, writer) in writers.into_iter().flatten() {
             if readers.is_none_or(|readers| !readers.contains_key(name)) {
-                let at = inside(&inside(path, "properties"), name);
-                self.removed(name, old.0.inside(writer), new, &at);
+                let at = child_path(&child_path(path, "properties"), name);
+                self.check_removed_property(name, old.0.child(writer), new, &at);
             }
         }
     }
 
     /// Checks a property that only the reader declares.
-    fn added(&mut self, name: &str, property: Place<'a>, new: &Object, old: (Place<'a>, &'a Object), path: &str) {
+    fn check_added_property(
+        &mut self,
+        name: &str,
+        property: Subschema<'a>,
+        new: &Object,
+        old: (Subschema<'a>, &'a Object),
+        path: &str,
+    ) {
         let is_demanded = is_required(new, name) && !has_default(property.json);
-        let Roles { reader, writer } = self.roles;
-        match content(old, name) {
+        let RoleLabels { reader, writer } = self.roles;
+        match content_model(old, name) {
             ContentModel::Open if !matches!(self.reader.shape(property), Shape::Any) => {
                 let description = format!(
                     "The {reader} schema has an open content model and has a property or item at path '{path}' which is missing in the {writer} schema"
@@ -58,8 +65,8 @@ impl<'a> Check<'a> {
                 self.add_described("OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path, description);
             }
             ContentModel::Open => {}
-            ContentModel::Partly(allowed) => {
-                allowed.into_iter().for_each(|allowed| self.places(property, allowed, path));
+            ContentModel::PartiallyOpen(allowed) => {
+                allowed.into_iter().for_each(|allowed| self.compare_subschemas(property, allowed, path));
             }
             ContentModel::Closed => {}
         }
@@ -69,8 +76,14 @@ impl<'a> Check<'a> {
     }
 
     /// Checks a property that only the writer declares.
-    fn removed(&mut self, name: &str, property: Place<'a>, new: (Place<'a>, &'a Object), path: &str) {
-        match content(new, name) {
+    fn check_removed_property(
+        &mut self,
+        name: &str,
+        property: Subschema<'a>,
+        new: (Subschema<'a>, &'a Object),
+        path: &str,
+    ) {
+        match content_model(new, name) {
             ContentModel::Open => {}
             ContentModel::Closed if matches!(self.writer.shape(property), Shape::Never) => {}
             ContentModel::Closed => {
@@ -80,8 +93,8 @@ impl<'a> Check<'a> {
                     "has a closed content model and lacks the property",
                 );
             }
-            ContentModel::Partly(allowed) => {
-                allowed.into_iter().for_each(|allowed| self.places(allowed, property, path));
+            ContentModel::PartiallyOpen(allowed) => {
+                allowed.into_iter().for_each(|allowed| self.compare_subschemas(allowed, property, path));
             }
         }
     }
@@ -89,26 +102,26 @@ impl<'a> Check<'a> {
     fn required(&mut self, new: &Object, old: &Object, path: &str) {
         let Some(Json::Array(names)) = new.get("required") else { return };
         for name in names.iter().filter_map(Json::as_str) {
-            let property = part(new, "properties").and_then(|properties| properties.get(name));
-            let was_named = part(old, "properties").is_some_and(|properties| properties.contains_key(name));
+            let property = keyword_object(new, "properties").and_then(|properties| properties.get(name));
+            let was_named = keyword_object(old, "properties").is_some_and(|properties| properties.contains_key(name));
             // A required property that is also new is reported as an added property.
-            let is_told = property.is_some() && !was_named;
-            if !is_required(old, name) && !is_told && !property.is_some_and(has_default) {
+            let is_reported = property.is_some() && !was_named;
+            if !is_required(old, name) && !is_reported && !property.is_some_and(has_default) {
                 self.add(
                     "REQUIRED_ATTRIBUTE_ADDED",
-                    &inside(&inside(path, "required"), name),
+                    &child_path(&child_path(path, "required"), name),
                     "has a new required property",
                 );
             }
         }
     }
 
-    /// Checks `dependencies` and the keywords that replaced it in draft 2019-09.
-    fn dependencies(&mut self, new: (Place<'a>, &'a Object), old: (Place<'a>, &'a Object), path: &str) {
+    /// Checks `check_dependencies` and the keywords that replaced it in draft 2019-09.
+    fn check_dependencies(&mut self, new: (Subschema<'a>, &'a Object), old: (Subschema<'a>, &'a Object), path: &str) {
         for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
-            for (name, reader) in part(new.1, keyword).into_iter().flatten() {
-                let at = inside(&inside(path, keyword), name);
-                match (reader, part(old.1, keyword).and_then(|old| old.get(name))) {
+            for (name, reader) in keyword_object(new.1, keyword).into_iter().flatten() {
+                let at = child_path(&child_path(path, keyword), name);
+                match (reader, keyword_object(old.1, keyword).and_then(|old| old.get(name))) {
                     (Json::Array(_), None) => self.add("DEPENDENCY_ARRAY_ADDED", &at, "has a new dependency"),
                     (_, None) => self.add("DEPENDENCY_SCHEMA_ADDED", &at, "has a new dependency"),
                     (Json::Array(new), Some(Json::Array(old))) => {
@@ -119,18 +132,18 @@ impl<'a> Check<'a> {
                     (Json::Array(_), Some(_)) | (_, Some(Json::Array(_))) => {
                         self.add("DEPENDENCY_ARRAY_CHANGED", &at, "has a different dependency");
                     }
-                    (reader, Some(writer)) => self.places(new.0.inside(reader), old.0.inside(writer), &at),
+                    (reader, Some(writer)) => self.compare_subschemas(new.0.child(reader), old.0.child(writer), &at),
                 }
             }
         }
     }
 
     /// Checks `additionalProperties` or `additionalItems`. A missing or `true` value means an open content model.
-    pub(super) fn additional(
+    pub(super) fn check_additional(
         &mut self,
-        new_at: Place<'a>,
+        new_at: Subschema<'a>,
         new: Option<&'a Json>,
-        old_at: Place<'a>,
+        old_at: Subschema<'a>,
         old: Option<&'a Json>,
         [removed, narrowed]: [&'static str; 2],
         path: &str,
@@ -141,29 +154,29 @@ impl<'a> Check<'a> {
             (_, Json::Bool(true)) => self.add(narrowed, path, "has a narrower content model"),
             (_, _) => {
                 if let (Some(new), Some(old)) = (new, old) {
-                    self.places(new_at.inside(new), old_at.inside(old), path);
+                    self.compare_subschemas(new_at.child(new), old_at.child(old), path);
                 }
             }
         }
     }
 }
 
-fn content<'a>((place, object): (Place<'a>, &'a Object), name: &str) -> ContentModel<'a> {
+fn content_model<'a>((subschema, object): (Subschema<'a>, &'a Object), name: &str) -> ContentModel<'a> {
     let is_match = |pattern: &str| regex::Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(name));
-    let patterns = part(object, "patternProperties").into_iter().flatten();
-    let matched: Vec<Place<'a>> =
-        patterns.filter(|(pattern, _)| is_match(pattern)).map(|(_, json)| place.inside(json)).collect();
+    let patterns = keyword_object(object, "patternProperties").into_iter().flatten();
+    let matched: Vec<Subschema<'a>> =
+        patterns.filter(|(pattern, _)| is_match(pattern)).map(|(_, json)| subschema.child(json)).collect();
     if !matched.is_empty() {
-        return ContentModel::Partly(matched);
+        return ContentModel::PartiallyOpen(matched);
     }
     match object.get("additionalProperties") {
         None | Some(Json::Bool(true)) => ContentModel::Open,
         Some(Json::Bool(false)) => ContentModel::Closed,
-        Some(schema) => ContentModel::Partly(vec![place.inside(schema)]),
+        Some(schema) => ContentModel::PartiallyOpen(vec![subschema.child(schema)]),
     }
 }
 
-fn part<'a>(object: &'a Object, keyword: &str) -> Option<&'a Object> {
+fn keyword_object<'a>(object: &'a Object, keyword: &str) -> Option<&'a Object> {
     object.get(keyword).and_then(Json::as_object)
 }
 

@@ -8,10 +8,10 @@
 //! | `TIME` | milliseconds since midnight | `{"hours": 12, "minutes": 0, "seconds": 0, "nanos": 0}` |
 //! | `TIMESTAMP` | milliseconds since 1970 | `"2026-01-31T12:00:00Z"` |
 
-use crate::decimal::{DIGITS_MAX, Decimal, Rounding, power_of_ten};
+use crate::decimal::{Decimal, MAX_PRECISION, Rounding, power_of_ten};
 use crate::encoding::{base64, read_base64};
 use crate::error::FormatError;
-use crate::formats::shape::Shape;
+use crate::formats::shape::SchemaShape;
 use crate::json::{self, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;
@@ -22,14 +22,16 @@ use serde_json::{Value as Json, json};
 
 const EPOCH: Date = date(1970, 1, 1);
 
-/// Converts a scalar from the format `kind` to the `JSON` format's representation. `of` is its type in the schema.
-pub(super) fn read(kind: SchemaType, json: &Json, of: &Type, to: &mut String) -> Option<()> {
+/// Converts a scalar from the format `kind` to the `JSON` format's representation. `ty` is its type in the schema.
+pub(super) fn read(kind: SchemaType, json: &Json, ty: &Type, to: &mut String) -> Option<()> {
     let part = |name: &str| json[name].as_i64();
-    let value = match (kind, of) {
-        (SchemaType::Avro, Type::Bytes) => Value::Bytes(bytes_of(json.as_str()?)?.into()),
-        (SchemaType::Avro, Type::Decimal(_, scale)) => decimal(&bytes_of(json.as_str()?)?, i64::from(*scale))?,
+    let value = match (kind, ty) {
+        (SchemaType::Avro, Type::Bytes) => Value::Bytes(latin1_to_bytes(json.as_str()?)?.into()),
+        (SchemaType::Avro, Type::Decimal(_, scale)) => decimal(&latin1_to_bytes(json.as_str()?)?, i64::from(*scale))?,
         (SchemaType::Protobuf, Type::Decimal(..)) => decimal(&read_base64(json["value"].as_str()?)?, part("scale")?)?,
-        (SchemaType::Protobuf, Type::Date) => days(part("year")?, part("month")?, part("day")?).unwrap_or_default(),
+        (SchemaType::Protobuf, Type::Date) => {
+            epoch_days(part("year")?, part("month")?, part("day")?).unwrap_or_default()
+        }
         (SchemaType::Protobuf, Type::Time) => {
             let seconds = (part("hours")? * 60 + part("minutes")?) * 60 + part("seconds")?;
             Value::Time(i32::try_from(seconds * 1000 + part("nanos")? / 1_000_000).ok()?)
@@ -49,21 +51,21 @@ pub(super) fn read(kind: SchemaType, json: &Json, of: &Type, to: &mut String) ->
             return Some(());
         }
     };
-    json::write(&value, of, TimeFormat::Numbers, to);
+    json::write(&value, ty, TimeFormat::Numbers, to);
     Some(())
 }
 
-/// Writes a value of type `of` to a field of type `field`.
+/// Writes a value of type `ty` to a field of type `field`.
 pub(super) fn write(
     kind: SchemaType,
     value: &Value,
-    of: &Type,
+    ty: &Type,
     field: &Type,
     to: &mut String,
 ) -> Result<(), FormatError> {
     let converted = match (kind, value, field) {
         (_, Value::Null, _) => Some(Json::Null),
-        (SchemaType::Avro, Value::Bytes(bytes), Type::Bytes) => Some(letters(bytes).into()),
+        (SchemaType::Avro, Value::Bytes(bytes), Type::Bytes) => Some(bytes_to_latin1(bytes).into()),
         (SchemaType::Avro, _, Type::Decimal(..)) => crate::cast::to_decimal(value).map(|one| one.to_string().into()),
         (SchemaType::Protobuf, _, Type::Decimal(precision, scale)) => decimal_message(value, *precision, *scale),
         (SchemaType::Protobuf, _, Type::Date | Type::Time | Type::Timestamp) => time_message(value, field),
@@ -72,32 +74,36 @@ pub(super) fn write(
             crate::cast::read(text, field).and_then(|read| crate::to_json(&read, field).parse().ok())
         }
         _ => {
-            json::write(value, of, TimeFormat::Numbers, to);
+            json::write(value, ty, TimeFormat::Numbers, to);
             return Ok(());
         }
     };
-    let wrong = || format!("{} is no {field}", crate::to_text(value, of));
-    to.push_str(&converted.ok_or_else(wrong)?.to_string());
+    let mismatch = || format!("{} is no {field}", crate::to_text(value, ty));
+    to.push_str(&converted.ok_or_else(mismatch)?.to_string());
     Ok(())
 }
 
 /// Returns the default value of a Protobuf type.
-pub(super) fn zero(shape: &Shape) -> &'static str {
+pub(super) fn protobuf_default(shape: &SchemaShape) -> &'static str {
     match shape {
-        Shape::Scalar(Type::Boolean) => "false",
-        Shape::Scalar(Type::Int | Type::BigInt | Type::Double) => "0",
-        Shape::Scalar(Type::String | Type::Bytes) => "\"\"",
-        Shape::Scalar(Type::Timestamp) => "\"1970-01-01T00:00:00Z\"",
-        Shape::Scalar(_) | Shape::Array(_) | Shape::Map(..) | Shape::Record(_) | Shape::Json => "{}",
+        SchemaShape::Scalar(Type::Boolean) => "false",
+        SchemaShape::Scalar(Type::Int | Type::BigInt | Type::Double) => "0",
+        SchemaShape::Scalar(Type::String | Type::Bytes) => "\"\"",
+        SchemaShape::Scalar(Type::Timestamp) => "\"1970-01-01T00:00:00Z\"",
+        SchemaShape::Scalar(_)
+        | SchemaShape::Array(_)
+        | SchemaShape::Map(..)
+        | SchemaShape::Record(_)
+        | SchemaShape::Json => "{}",
     }
 }
 
 /// Decodes a decimal. As in Java's `BigDecimal`, a negative scale multiplies by a power of ten.
 fn decimal(bytes: &[u8], scale: i64) -> Option<Value> {
-    let (unscaled, digits) = (number_of(bytes)?, u32::try_from(scale.unsigned_abs()).ok()?);
+    let (unscaled, digits) = (decode_twos_complement(bytes)?, u32::try_from(scale.unsigned_abs()).ok()?);
     Some(Value::decimal(match scale < 0 {
         true => Decimal { unscaled: unscaled.checked_mul(power_of_ten(digits)?)?, scale: 0 },
-        false => Decimal { unscaled, scale: Some(digits).filter(|digits| *digits <= DIGITS_MAX)? },
+        false => Decimal { unscaled, scale: Some(digits).filter(|digits| *digits <= MAX_PRECISION)? },
     }))
 }
 
@@ -105,13 +111,15 @@ fn decimal(bytes: &[u8], scale: i64) -> Option<Value> {
 fn decimal_message(value: &Value, precision: u32, scale: u32) -> Option<Json> {
     let number = crate::cast::to_decimal(value)?;
     let number = number.with_scale(scale.max(number.scale), Rounding::Down)?;
-    let precision = precision.max(number.digits());
-    Some(json!({"value": base64(&shortest(number.unscaled)), "precision": precision, "scale": number.scale}))
+    let precision = precision.max(number.precision());
+    Some(
+        json!({"value": base64(&encode_twos_complement(number.unscaled)), "precision": precision, "scale": number.scale}),
+    )
 }
 
 /// Converts a date to days since the Unix epoch. Returns `None` if the month or day is missing, which
 /// `google.type.Date` allows and SQL reads as `NULL`.
-fn days(year: i64, month: i64, day: i64) -> Option<Value> {
+fn epoch_days(year: i64, month: i64, day: i64) -> Option<Value> {
     let day = Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?;
     Some(Value::Date((day - EPOCH).get_days()))
 }
@@ -137,40 +145,43 @@ fn time_message(value: &Value, field: &Type) -> Option<Json> {
 }
 
 /// Encodes bytes as a string with one character per byte.
-fn letters(bytes: &[u8]) -> String {
+fn bytes_to_latin1(bytes: &[u8]) -> String {
     bytes.iter().copied().map(char::from).collect()
 }
 
 /// Decodes a string with one character per byte.
-fn bytes_of(letters: &str) -> Option<Vec<u8>> {
-    letters.chars().map(|letter| u8::try_from(u32::from(letter)).ok()).collect()
+fn latin1_to_bytes(text: &str) -> Option<Vec<u8>> {
+    text.chars().map(|ch| u8::try_from(u32::from(ch)).ok()).collect()
 }
 
 /// Returns the shortest two's-complement encoding of a number.
-fn shortest(number: i128) -> Vec<u8> {
+fn encode_twos_complement(number: i128) -> Vec<u8> {
     let bytes = number.to_be_bytes();
     let sign = if number < 0 { 0xff } else { 0 };
     let is_needed = |at: &usize| bytes[*at] != sign || (bytes[at + 1] ^ sign) & 0x80 != 0;
     bytes[(0..15).find(is_needed).unwrap_or(15)..].to_vec()
 }
 
-/// Decodes a two's-complement number; the inverse of [`shortest`]. Empty input is 0, and an Avro `fixed` may be
+/// Decodes a two's-complement number; the inverse of [`encode_twos_complement`]. Empty input is 0, and an Avro `fixed` may be
 /// sign-extended beyond 16 bytes.
-fn number_of(bytes: &[u8]) -> Option<i128> {
+fn decode_twos_complement(bytes: &[u8]) -> Option<i128> {
     let first = if bytes.first().is_some_and(|first| first & 0x80 != 0) { -1 } else { 0 };
     bytes.iter().try_fold(first, |number: i128, byte| number.checked_mul(256)?.checked_add(i128::from(*byte)))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{number_of, shortest};
+    use super::{decode_twos_complement, encode_twos_complement};
 
     #[test]
     fn twos_complement_round_trips() {
         for number in [0, 1, 127, 128, -1, -128, -129, 62_500_000, i128::MAX, i128::MIN] {
-            assert_eq!(number_of(&shortest(number)), Some(number));
+            assert_eq!(decode_twos_complement(&encode_twos_complement(number)), Some(number));
         }
-        assert_eq!([shortest(127), shortest(128), shortest(-128)], [vec![127], vec![0, 128], vec![128]]);
-        assert_eq!((number_of(&[0xff; 20]), number_of(&[0x7f; 17])), (Some(-1), None));
+        assert_eq!(
+            [encode_twos_complement(127), encode_twos_complement(128), encode_twos_complement(-128)],
+            [vec![127], vec![0, 128], vec![128]]
+        );
+        assert_eq!((decode_twos_complement(&[0xff; 20]), decode_twos_complement(&[0x7f; 17])), (Some(-1), None));
     }
 }

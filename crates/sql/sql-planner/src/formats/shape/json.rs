@@ -1,35 +1,40 @@
 //! Maps a JSON Schema to a shape, honoring the type and field order hints that Kafka Connect adds.
 
-use super::{Field, Shape, Walk, decimal, number};
+use super::{Field, SchemaShape, Traversal, decimal, numeric_attribute};
 use crate::types::Type;
 use serde_json::{Map, Value as Json};
 
-pub(super) fn shape(schema: &Json, walk: &mut Walk) -> Shape {
-    part(schema, schema, walk)
+pub(super) fn shape(schema: &Json, walk: &mut Traversal) -> SchemaShape {
+    subschema_shape(schema, schema, walk)
 }
 
 /// Returns the shape of a subschema. Does not follow references to other schemas.
-fn part(root: &Json, of: &Json, walk: &mut Walk) -> Shape {
-    if let Some(reference) = of["$ref"].as_str() {
+fn subschema_shape(root: &Json, node: &Json, walk: &mut Traversal) -> SchemaShape {
+    if let Some(reference) = node["$ref"].as_str() {
         let target = reference.strip_prefix('#').and_then(|pointer| root.pointer(pointer));
-        return walk.enter(Some(reference), |walk| target.map_or(Shape::Json, |of| part(root, of, walk)));
+        return walk
+            .enter(Some(reference), |walk| target.map_or(SchemaShape::Json, |node| subschema_shape(root, node, walk)));
     }
-    walk.enter(None, |walk| match choices(of) {
-        Some(choices) => only(choices.iter().filter(|of| !is_null(of))).map_or(Shape::Json, |of| part(root, of, walk)),
-        None => typed(root, of, walk),
+    walk.enter(None, |walk| match union_branches(node) {
+        Some(choices) => exactly_one(choices.iter().filter(|node| !is_null(node)))
+            .map_or(SchemaShape::Json, |node| subschema_shape(root, node, walk)),
+        None => shape_from_type(root, node, walk),
     })
 }
 
-fn typed(root: &Json, of: &Json, walk: &mut Walk) -> Shape {
-    let kind = match &of["type"] {
-        Json::Array(kinds) => only(kinds.iter().filter(|kind| *kind != "null")),
+fn shape_from_type(root: &Json, node: &Json, walk: &mut Traversal) -> SchemaShape {
+    let kind = match &node["type"] {
+        Json::Array(kinds) => exactly_one(kinds.iter().filter(|kind| *kind != "null")),
         kind => Some(kind),
     };
-    let logical = of["title"].as_str().and_then(|title| title.strip_prefix("org.apache.kafka.connect.data."));
-    Shape::Scalar(match (kind.and_then(Json::as_str), logical, of["connect.type"].as_str()) {
+    let logical = node["title"].as_str().and_then(|title| title.strip_prefix("org.apache.kafka.connect.data."));
+    SchemaShape::Scalar(match (kind.and_then(Json::as_str), logical, node["connect.type"].as_str()) {
         (_, Some("Decimal"), _) => {
-            let parameters = &of["connect.parameters"];
-            return decimal(number(parameters, "connect.decimal.precision"), number(parameters, "scale").unwrap_or(0));
+            let parameters = &node["connect.parameters"];
+            return decimal(
+                numeric_attribute(parameters, "connect.decimal.precision"),
+                numeric_attribute(parameters, "scale").unwrap_or(0),
+            );
         }
         (_, Some("Date"), _) => Type::Date,
         (_, Some("Time"), _) => Type::Time,
@@ -40,43 +45,45 @@ fn typed(root: &Json, of: &Json, walk: &mut Walk) -> Shape {
         (Some("number"), ..) => Type::Double,
         (Some("string"), _, Some("bytes")) => Type::Bytes,
         (Some("string"), ..) => Type::String,
-        (Some("array"), ..) => return Shape::Array(Box::new(part(root, &of["items"], walk))),
+        (Some("array"), ..) => return SchemaShape::Array(Box::new(subschema_shape(root, &node["items"], walk))),
         (Some("object"), ..) => {
-            return match of["properties"].as_object() {
-                Some(properties) => record(root, properties, &of["required"], walk),
-                None => Shape::Map(Type::String, Box::new(part(root, &of["additionalProperties"], walk))),
+            return match node["properties"].as_object() {
+                Some(properties) => record(root, properties, &node["required"], walk),
+                None => {
+                    SchemaShape::Map(Type::String, Box::new(subschema_shape(root, &node["additionalProperties"], walk)))
+                }
             };
         }
-        _ => return Shape::Json,
+        _ => return SchemaShape::Json,
     })
 }
 
-fn record(root: &Json, properties: &Map<String, Json>, required: &Json, walk: &mut Walk) -> Shape {
+fn record(root: &Json, properties: &Map<String, Json>, required: &Json, walk: &mut Traversal) -> SchemaShape {
     let mut properties: Vec<(&String, &Json)> = properties.iter().collect();
-    properties.sort_by_key(|(_, of)| of["connect.index"].as_u64());
-    let field = |(name, of): (&String, &Json)| Field {
+    properties.sort_by_key(|(_, node)| node["connect.index"].as_u64());
+    let field = |(name, node): (&String, &Json)| Field {
         name: name.clone(),
-        shape: part(root, of, walk),
-        is_nullable: is_nullable(of),
+        shape: subschema_shape(root, node, walk),
+        is_nullable: is_nullable(node),
         has_default: !required.as_array().is_some_and(|required| required.iter().any(|one| one == name)),
     };
-    Shape::Record(properties.into_iter().map(field).collect())
+    SchemaShape::Record(properties.into_iter().map(field).collect())
 }
 
-fn choices(of: &Json) -> Option<&Vec<Json>> {
-    of["oneOf"].as_array().or_else(|| of["anyOf"].as_array())
+fn union_branches(node: &Json) -> Option<&Vec<Json>> {
+    node["oneOf"].as_array().or_else(|| node["anyOf"].as_array())
 }
 
-fn is_null(of: &Json) -> bool {
-    of["type"] == "null"
+fn is_null(node: &Json) -> bool {
+    node["type"] == "null"
 }
 
-fn is_nullable(of: &Json) -> bool {
-    let is_among_types = of["type"].as_array().is_some_and(|kinds| kinds.iter().any(|kind| kind == "null"));
-    is_null(of) || is_among_types || choices(of).is_some_and(|choices| choices.iter().any(is_null))
+fn is_nullable(node: &Json) -> bool {
+    let is_among_types = node["type"].as_array().is_some_and(|kinds| kinds.iter().any(|kind| kind == "null"));
+    is_null(node) || is_among_types || union_branches(node).is_some_and(|choices| choices.iter().any(is_null))
 }
 
 /// Returns the item if there is exactly one.
-fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+fn exactly_one<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items.next().filter(|_| items.next().is_none())
 }

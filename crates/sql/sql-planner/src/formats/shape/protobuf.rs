@@ -1,57 +1,57 @@
 //! Maps a Protobuf message to a shape. Decimals, dates and times use the same message types as Kafka Connect.
 
-use super::{Field, Shape, Walk, decimal};
+use super::{Field, SchemaShape, Traversal, decimal};
 use crate::types::Type;
 use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 
 /// Scale of a decimal field that declares none. Each value carries its own scale and is rounded to this one.
-const SCALE_UNDECLARED: u32 = 9;
+const DEFAULT_SCALE: u32 = 9;
 
-pub(super) fn record(message: &MessageDescriptor, walk: &mut Walk) -> Shape {
+pub(super) fn record(message: &MessageDescriptor, walk: &mut Traversal) -> SchemaShape {
     walk.enter(Some(message.full_name()), |walk| {
         let field = |field: FieldDescriptor| Field {
             name: field.name().to_owned(),
-            shape: of_field(&field, walk),
+            shape: field_shape(&field, walk),
             is_nullable: false,
             has_default: true,
         };
-        Shape::Record(message.fields().map(field).collect())
+        SchemaShape::Record(message.fields().map(field).collect())
     })
 }
 
-fn of_field(field: &FieldDescriptor, walk: &mut Walk) -> Shape {
-    walk.parts += 1;
+fn field_shape(field: &FieldDescriptor, walk: &mut Traversal) -> SchemaShape {
+    walk.node_count += 1;
     match field.kind() {
         Kind::Message(entry) if field.is_map() => {
-            let key = scalar(&entry.map_entry_key_field().kind()).expect("Protobuf allows only scalars as keys");
-            Shape::Map(key, Box::new(item(&entry.map_entry_value_field().kind(), field, walk)))
+            let key = scalar_type(&entry.map_entry_key_field().kind()).expect("Protobuf allows only scalars as keys");
+            SchemaShape::Map(key, Box::new(item(&entry.map_entry_value_field().kind(), field, walk)))
         }
-        kind if field.is_list() => Shape::Array(Box::new(item(&kind, field, walk))),
+        kind if field.is_list() => SchemaShape::Array(Box::new(item(&kind, field, walk))),
         kind => item(&kind, field, walk),
     }
 }
 
 /// Returns the shape of a single value of a field.
-fn item(kind: &Kind, field: &FieldDescriptor, walk: &mut Walk) -> Shape {
-    let Kind::Message(message) = kind else { return scalar(kind).map_or(Shape::Json, Shape::Scalar) };
+fn item(kind: &Kind, field: &FieldDescriptor, walk: &mut Traversal) -> SchemaShape {
+    let Kind::Message(message) = kind else { return scalar_type(kind).map_or(SchemaShape::Json, SchemaShape::Scalar) };
     match message.full_name() {
         "confluent.type.Decimal" => {
-            decimal(parameter(field, "precision"), parameter(field, "scale").unwrap_or(SCALE_UNDECLARED))
+            decimal(field_meta_param(field, "precision"), field_meta_param(field, "scale").unwrap_or(DEFAULT_SCALE))
         }
-        "google.protobuf.Timestamp" => Shape::Scalar(Type::Timestamp),
-        "google.type.Date" => Shape::Scalar(Type::Date),
-        "google.type.TimeOfDay" => Shape::Scalar(Type::Time),
+        "google.protobuf.Timestamp" => SchemaShape::Scalar(Type::Timestamp),
+        "google.type.Date" => SchemaShape::Scalar(Type::Date),
+        "google.type.TimeOfDay" => SchemaShape::Scalar(Type::Time),
         _ if message.parent_file().name() == "google/protobuf/wrappers.proto" => {
-            let wrapped = message.get_field(1).and_then(|value| scalar(&value.kind()));
-            wrapped.map_or(Shape::Json, Shape::Scalar)
+            let wrapped = message.get_field(1).and_then(|value| scalar_type(&value.kind()));
+            wrapped.map_or(SchemaShape::Json, SchemaShape::Scalar)
         }
         // `Duration`, `Struct`, `Any` and the other well-known types have their own JSON representations.
-        _ if message.package_name() == "google.protobuf" => Shape::Json,
+        _ if message.package_name() == "google.protobuf" => SchemaShape::Json,
         _ => record(message, walk),
     }
 }
 
-fn scalar(kind: &Kind) -> Option<Type> {
+fn scalar_type(kind: &Kind) -> Option<Type> {
     Some(match kind {
         Kind::Bool => Type::Boolean,
         Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Type::Int,
@@ -65,7 +65,7 @@ fn scalar(kind: &Kind) -> Option<Type> {
 }
 
 /// Reads a number from the `params` of the `confluent.field_meta` option.
-fn parameter(field: &FieldDescriptor, name: &str) -> Option<u32> {
+fn field_meta_param(field: &FieldDescriptor, name: &str) -> Option<u32> {
     let options = field.options();
     let (_, meta) = options.extensions().find(|(extension, _)| extension.full_name() == "confluent.field_meta")?;
     let parameters = meta.as_message()?.get_field_by_name("params")?;

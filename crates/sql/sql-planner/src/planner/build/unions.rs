@@ -1,98 +1,101 @@
 //! `UNION` and `DISTINCT`: merges several queries into one stream or table, and removes duplicate rows.
 
-use super::{Builder, Events, Flow, Key, Rows};
+use super::{Builder, Events, Key, Rows, StreamOrTable};
 use crate::json::{self, TimeFormat};
 use crate::planner::plan::Plan;
-use crate::planner::reader::without_window;
+use crate::planner::reader::split_window;
 use crate::planner::relation::Relation;
 use crate::types::Type;
 use crate::value::{Row, Value};
 use std::sync::atomic::{AtomicU64, Ordering};
-use streams_dsl::{Fault, KeyValueStore, Processor, ProcessorContext, Record};
+use streams_dsl::{KeyValueStore, Processor, ProcessorContext, Record, TaskError};
 
 impl Builder<'_> {
     /// Merges the rows of all queries. The result is a table if any of them is a table.
-    pub(super) fn union(&mut self, plans: &[Plan]) -> Flow {
-        let mut flows: Vec<Flow> = plans.iter().map(|plan| self.query(plan)).collect();
+    pub(super) fn build_union(&mut self, plans: &[Plan]) -> StreamOrTable {
+        let mut flows: Vec<StreamOrTable> = plans.iter().map(|plan| self.query(plan)).collect();
         if flows.len() == 1 {
             return flows.remove(0);
         }
-        let is_table = flows.iter().any(|flow| matches!(flow, Flow::Rows(_)));
+        let is_table = flows.iter().any(|flow| matches!(flow, StreamOrTable::Rows(_)));
         let flows = (0_u16..).map(u16::to_be_bytes).zip(flows).map(|(number, flow)| match (flow, is_table) {
-            (Flow::Events(events), false) => events,
-            (Flow::Events(events), true) => of_their_own(number, &events),
-            (Flow::Rows(rows), _) => rows.to_stream().map(move |key, row: &Option<Row>| {
+            (StreamOrTable::Events(events), false) => events,
+            (StreamOrTable::Events(events), true) => assign_unique_keys(number, &events),
+            (StreamOrTable::Rows(rows), _) => rows.to_stream().map(move |key, row: &Option<Row>| {
                 (key.map(|key: &Key| [&number[..], &key[..]].concat()), row.clone())
             }),
         });
-        let all = merged(flows);
-        if is_table { Flow::Rows(all.to_table(self.store("rows"))) } else { Flow::Events(all) }
+        let all = merge_streams(flows);
+        if is_table { StreamOrTable::Rows(all.to_table(self.store("rows"))) } else { StreamOrTable::Events(all) }
     }
 
     /// Merges the rows of several tables under keys such as `2:"ann"`, made of the query's number and the row's
     /// original key.
-    pub(super) fn keyed_union(&mut self, plans: &[Plan]) -> Flow {
+    pub(super) fn build_keyed_union(&mut self, plans: &[Plan]) -> StreamOrTable {
         let changes = (1..).zip(plans).map(|(number, plan): (usize, &Plan)| {
-            let Flow::Rows(rows) = self.query(plan) else { unreachable!("the planner passes only tables here") };
+            let StreamOrTable::Rows(rows) = self.query(plan) else {
+                unreachable!("the planner passes only tables here")
+            };
             let (layout, windowing) = (plan.result_key().clone(), plan.windowing());
             let text = move |key: &Key| {
-                let (bare, window) = without_window(key, windowing)?;
+                let (bare, window) = split_window(key, windowing)?;
                 // An aggregate without `GROUP BY` has an empty key.
-                let shown = if layout.columns.is_empty() { String::new() } else { layout.json_of_bytes(bare)? };
+                let key_text = if layout.columns.is_empty() { String::new() } else { layout.bytes_to_json(bare)? };
                 let window = window.map(|(start, end)| format!("@{start}-{end}")).unwrap_or_default();
-                Some(format!("{number}:{shown}{window}").into_bytes())
+                Some(format!("{number}:{key_text}{window}").into_bytes())
             };
             rows.to_stream().map(move |key, row: &Option<Row>| (key.and_then(&text), row.clone()))
         });
-        let all = merged(changes);
-        Flow::Rows(with_key_column(&all.to_table(self.store("rows"))))
+        let all = merge_streams(changes);
+        StreamOrTable::Rows(with_key_column(&all.to_table(self.store("rows"))))
     }
 
     /// Removes duplicates. A stream keeps the first of equal records; a table keeps one row for as long as any equal
     /// row exists.
-    pub(super) fn distinct(&mut self, all: &Relation) -> Flow {
-        let types: Vec<Type> = all.columns.iter().map(|column| column.of.clone()).collect();
-        let key_of = move |row: &Row| Some(as_json(row, &types).into_bytes());
-        match self.relation(all) {
-            Flow::Events(events) => {
+    pub(super) fn build_distinct(&mut self, all: &Relation) -> StreamOrTable {
+        let types: Vec<Type> = all.columns.iter().map(|column| column.sql_type.clone()).collect();
+        let key_of = move |row: &Row| Some(row_to_json(row, &types).into_bytes());
+        match self.build_relation(all) {
+            StreamOrTable::Events(events) => {
                 let name = self.store("seen");
                 let seen = self.topology.key_value_store(&name);
                 let by_row = events.select_key(move |_, row| key_of(row.as_ref()?)).repartition();
-                Flow::Events(by_row.process(&[&name], move || FirstPerKey { seen: seen.clone() }))
+                StreamOrTable::Events(by_row.process(&[&name], move || FirstPerKey { seen: seen.clone() }))
             }
-            rows @ Flow::Rows(_) => Flow::Rows(with_key_column(&self.distinct_rows(rows, key_of))),
+            rows @ StreamOrTable::Rows(_) => StreamOrTable::Rows(with_key_column(&self.distinct_rows(rows, key_of))),
         }
     }
 
     /// Builds a table with one row for each key that `key_of` returns.
     pub(super) fn distinct_rows(
         &mut self,
-        flow: Flow,
+        flow: StreamOrTable,
         key_of: impl Fn(&Row) -> Option<Key> + Send + Sync + 'static,
     ) -> Rows {
         let store = self.store("distinct");
         match flow {
-            Flow::Events(events) => events.select_key(move |_, row| key_of(row.as_ref()?)).to_table(store),
-            Flow::Rows(rows) => {
+            StreamOrTable::Events(events) => events.select_key(move |_, row| key_of(row.as_ref()?)).to_table(store),
+            StreamOrTable::Rows(rows) => {
                 let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
-                let counts = groups.aggregate(|| Row(vec![Value::BigInt(0)]), counting(1), counting(-1), store);
+                let counts =
+                    groups.aggregate(|| Row(vec![Value::BigInt(0)]), count_aggregator(1), count_aggregator(-1), store);
                 counts.filter(|_, state| count(state) > 0).map_values(|_, state| Row(state.0[1..].to_vec()))
             }
         }
     }
 }
 
-fn merged(all: impl Iterator<Item = Events>) -> Events {
+fn merge_streams(all: impl Iterator<Item = Events>) -> Events {
     all.reduce(|all, events| all.merge(&events)).expect("a union has at least one query")
 }
 
 /// Gives each stream record a unique key, so that it becomes an immutable row in a union with tables. The keys are
 /// valid only until the process exits.
-fn of_their_own(number: [u8; 2], events: &Events) -> Events {
+fn assign_unique_keys(number: [u8; 2], events: &Events) -> Events {
     let count = AtomicU64::new(0);
     events.map(move |_, row| {
-        let place = count.fetch_add(1, Ordering::Relaxed).to_be_bytes();
-        (Some([&number[..], &place[..]].concat()), row.clone())
+        let sequence = count.fetch_add(1, Ordering::Relaxed).to_be_bytes();
+        (Some([&number[..], &sequence[..]].concat()), row.clone())
     })
 }
 
@@ -104,17 +107,17 @@ fn with_key_column(rows: &Rows) -> Rows {
 }
 
 /// Formats a row as a JSON array. In this form `NULL` equals `NULL`, as SQL's `DISTINCT` requires.
-fn as_json(row: &Row, types: &[Type]) -> String {
+fn row_to_json(row: &Row, types: &[Type]) -> String {
     let mut text = String::from("[");
-    for (at, (value, of)) in row.0.iter().zip(types).enumerate() {
+    for (at, (value, ty)) in row.0.iter().zip(types).enumerate() {
         text.push_str(if at > 0 { "," } else { "" });
-        json::write(value, of, TimeFormat::Numbers, &mut text);
+        json::write(value, ty, TimeFormat::Numbers, &mut text);
     }
     text + "]"
 }
 
 /// Returns an aggregator that counts equal rows. Its state is the count followed by the columns.
-fn counting(step: i64) -> impl Fn(&Key, &Row, Row) -> Row + Send + Sync + 'static {
+fn count_aggregator(step: i64) -> impl Fn(&Key, &Row, Row) -> Row + Send + Sync + 'static {
     move |_, row, state| Row([Value::BigInt(count(&state) + step)].into_iter().chain(row.0.iter().cloned()).collect())
 }
 
@@ -136,7 +139,7 @@ impl Processor<Key, Option<Row>> for FirstPerKey {
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, Key, Option<Row>>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), TaskError> {
         let key = record.key.expect("a repartition topic drops events without a key");
         if context.get(&self.seen, key)?.is_some() {
             return Ok(());

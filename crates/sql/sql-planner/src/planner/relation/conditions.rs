@@ -1,10 +1,10 @@
 //! Analyzes the `ON` conditions of a join.
 
 use super::{Relation, SourceResolver};
-use crate::ast::{Binary, Expression, Kind as Written};
+use crate::ast::{Binary, Expression, ExpressionKind as Written};
 use crate::compile::{Column, Compiler};
-use crate::error::{Refused, Result, refuse};
-use crate::expr::{Comparison, Expr, Kind};
+use crate::error::{Result, SqlError, reject};
+use crate::expr::{Comparison, Expr, ExprKind};
 use crate::types::Type;
 
 /// The conjuncts of an `ON` clause.
@@ -12,13 +12,13 @@ pub(super) struct JoinConditions<'a> {
     sources: &'a dyn SourceResolver,
     left: &'a [Column],
     right: &'a [Column],
-    all: Vec<Column>,
+    all_columns: Vec<Column>,
     /// The equi-join pairs, by which rows are matched. Each expression is over its own side's row.
-    pub(super) pairs: Vec<[Expr; 2]>,
+    pub(super) equi_pairs: Vec<[Expr; 2]>,
     /// The remaining conditions, over the combined row.
-    pub(super) others: Vec<Expr>,
+    pub(super) residual: Vec<Expr>,
     /// The reason why the first remaining condition is not an equi-join pair.
-    why: Option<Refused>,
+    non_equi_reason: Option<SqlError>,
 }
 
 impl<'a> JoinConditions<'a> {
@@ -28,12 +28,20 @@ impl<'a> JoinConditions<'a> {
         right: &'a Relation,
         on: &Expression,
     ) -> Result<JoinConditions<'a>> {
-        let all = [&left.columns[..], &right.columns[..]].concat();
+        let all_columns = [&left.columns[..], &right.columns[..]].concat();
         let (left, right) = (&left.columns[..], &right.columns[..]);
-        let mut found = JoinConditions { sources, left, right, all, pairs: Vec::new(), others: Vec::new(), why: None };
+        let mut found = JoinConditions {
+            sources,
+            left,
+            right,
+            all_columns,
+            equi_pairs: Vec::new(),
+            residual: Vec::new(),
+            non_equi_reason: None,
+        };
         found.add(on)?;
-        match found.why.take().filter(|_| found.pairs.is_empty()) {
-            Some(why) => Err(why),
+        match found.non_equi_reason.take().filter(|_| found.equi_pairs.is_empty()) {
+            Some(reason) => Err(reason),
             None => Ok(found),
         }
     }
@@ -47,63 +55,63 @@ impl<'a> JoinConditions<'a> {
             self.add(a)?;
             return self.add(b);
         }
-        match self.pair(on) {
-            Ok(pair) => self.pairs.push(pair),
-            Err(why) => {
-                let other = self.compiler(&self.all).condition(on)?;
-                self.others.push(other);
-                self.why.get_or_insert(why);
+        match self.compile_equi_pair(on) {
+            Ok(pair) => self.equi_pairs.push(pair),
+            Err(reason) => {
+                let other = self.compiler(&self.all_columns).compile_condition(on)?;
+                self.residual.push(other);
+                self.non_equi_reason.get_or_insert(reason);
             }
         }
         Ok(())
     }
 
     /// Compiles the two operands of `=`, each over its own side's row.
-    fn pair(&self, on: &Expression) -> Result<[Expr; 2]> {
+    fn compile_equi_pair(&self, on: &Expression) -> Result<[Expr; 2]> {
         let Written::Binary(Binary::Equal, a, b) = &on.kind else {
-            return refuse(on.at, "rows are joined by what is equal; write ON a.x = b.y");
+            return reject(on.pos, "rows are joined by what is equal; write ON a.x = b.y");
         };
-        let (a, b) = match (self.side(a)?, self.side(b)?) {
+        let (a, b) = match (self.side_of(a)?, self.side_of(b)?) {
             (0, 1) => (a, b),
             (1, 0) => (b, a),
             (side, _) => {
                 let name = if side == 0 { &self.right[0].table } else { &self.left[0].table };
-                return refuse(on.at, format!("both sides of = refer to the same source; one must refer to {name}"));
+                return reject(on.pos, format!("both sides of = refer to the same source; one must refer to {name}"));
             }
         };
         let (left, right) = (self.compiler(self.left).compile(a)?, self.compiler(self.right).compile(b)?);
-        let Some(common) = left.of.common(&right.of).filter(|common| *common != Type::Null) else {
-            return refuse(on.at, format!("{} and {} are never equal; CAST one of them", left.of, right.of));
+        let Some(common) = left.ty.common_supertype(&right.ty).filter(|common| *common != Type::Null) else {
+            return reject(on.pos, format!("{} and {} are never equal; CAST one of them", left.ty, right.ty));
         };
-        let to = |side: Expr| match side.of == common {
+        let to = |side: Expr| match side.ty == common {
             true => side,
-            false => Expr { kind: Kind::Cast(Box::new(side)), of: common.clone() },
+            false => Expr { kind: ExprKind::Cast(Box::new(side)), ty: common.clone() },
         };
         Ok([to(left), to(right)])
     }
 
     /// Returns the side (0 for left, 1 for right) whose columns an expression uses.
-    fn side(&self, written: &Expression) -> Result<usize> {
+    fn side_of(&self, written: &Expression) -> Result<usize> {
         let (mut is_left, mut is_right) = (false, false);
-        self.compiler(&self.all).compile(written)?.each_column(&mut |at| {
+        self.compiler(&self.all_columns).compile(written)?.for_each_column(&mut |at| {
             is_left |= at < self.left.len();
             is_right |= at >= self.left.len();
         });
         match (is_left, is_right) {
             (true, false) => Ok(0),
             (false, true) => Ok(1),
-            (false, false) => refuse(written.at, "this is the same for all rows; a column has to stand here"),
-            _ => refuse(written.at, "each side of = must refer to one source, but this side uses columns of two"),
+            (false, false) => reject(written.pos, "this is the same for all rows; a column has to stand here"),
+            _ => reject(written.pos, "each side of = must refer to one source, but this side uses columns of two"),
         }
     }
 
     /// Keeps one pair for each key column of the right-hand table, for the lookup, and turns the other pairs into
     /// ordinary conditions. Does nothing if the pairs do not cover the whole key.
-    pub(super) fn find_by_key(&mut self, keys: &[Vec<Expr>]) {
-        let place = |[_, right]: &[Expr; 2]| keys.iter().position(|equal| equal.contains(right));
+    pub(super) fn match_key_columns(&mut self, keys: &[Vec<Expr>]) {
+        let key_index = |[_, right]: &[Expr; 2]| keys.iter().position(|equal| equal.contains(right));
         let (mut found, mut more) = (vec![None; keys.len()], Vec::new());
-        for pair in &self.pairs {
-            match place(pair) {
+        for pair in &self.equi_pairs {
+            match key_index(pair) {
                 Some(at) if found[at].is_none() => found[at] = Some(pair.clone()),
                 _ => more.push(pair.clone()),
             }
@@ -112,16 +120,16 @@ impl<'a> JoinConditions<'a> {
         let Some(found) = found.filter(|found| !found.is_empty()) else { return };
         let width = self.left.len();
         let equal = |[left, right]: [Expr; 2]| Expr {
-            kind: Kind::Compare(Comparison::Equal, Box::new(left), Box::new(right.shifted(width))),
-            of: Type::Boolean,
+            kind: ExprKind::Compare(Comparison::Equal, Box::new(left), Box::new(right.with_shifted_columns(width))),
+            ty: Type::Boolean,
         };
-        self.others.extend(more.into_iter().map(equal));
-        self.pairs = found;
+        self.residual.extend(more.into_iter().map(equal));
+        self.equi_pairs = found;
     }
 }
 
-/// Combines conditions with `AND`. Returns `None` if there are none.
-pub(super) fn all_of(conditions: Vec<Expr>) -> Option<Expr> {
-    let both = |a: Expr, b: Expr| Expr { kind: Kind::And(Box::new(a), Box::new(b)), of: Type::Boolean };
+/// Combines conditions with `PREC_AND`. Returns `None` if there are none.
+pub(super) fn and_all(conditions: Vec<Expr>) -> Option<Expr> {
+    let both = |a: Expr, b: Expr| Expr { kind: ExprKind::And(Box::new(a), Box::new(b)), ty: Type::Boolean };
     conditions.into_iter().reduce(both)
 }

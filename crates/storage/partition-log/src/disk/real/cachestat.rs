@@ -31,8 +31,8 @@ struct PageCacheStats {
 /// Returns whether all pages of a range are in the page cache, or `None` if the kernel lacks the system call or a
 /// sandbox blocks it.
 pub(super) fn is_cached(file: &File, position: u64, len: usize) -> Option<bool> {
-    static REFUSED: AtomicBool = AtomicBool::new(false);
-    if len == 0 || REFUSED.load(Ordering::Relaxed) {
+    static IS_UNSUPPORTED: AtomicBool = AtomicBool::new(false);
+    if len == 0 || IS_UNSUPPORTED.load(Ordering::Relaxed) {
         return None;
     }
     let page = u64::try_from(rustix::param::page_size()).unwrap_or(PAGE_BYTES_MIN);
@@ -41,7 +41,7 @@ pub(super) fn is_cached(file: &File, position: u64, len: usize) -> Option<bool> 
     // SAFETY: both pointers are to live values of the layout that the kernel documents, and it keeps neither.
     let done = unsafe { libc::syscall(SYS_CACHESTAT, file.as_raw_fd(), &raw const range, &raw mut counts, 0_u32) };
     if done != 0 {
-        REFUSED.store(true, Ordering::Relaxed);
+        IS_UNSUPPORTED.store(true, Ordering::Relaxed);
         return None;
     }
     let pages = (position + len as u64).div_ceil(page) - position / page;

@@ -11,13 +11,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Bytes freed per step.
-const STEP: u64 = 1 << 20;
+const STEP_BYTES: u64 = 1 << 20;
 
 /// Removes a file.
 pub(super) fn remove_file(path: &Path) -> io::Result<()> {
-    let large = open_large(path);
+    let large = open_if_large(path);
     std::fs::remove_file(path)?;
-    large.map_or(Ok(()), |file| give_back(&file))
+    large.map_or(Ok(()), |file| free_blocks(&file))
 }
 
 /// Removes a directory and its contents.
@@ -32,32 +32,32 @@ pub(super) fn remove_dir_all(path: &Path) -> io::Result<()> {
 }
 
 /// Opens the file if it is larger than one step. A file that is not writable is removed in one piece.
-fn open_large(path: &Path) -> Option<File> {
-    let taken = std::fs::symlink_metadata(path).ok().filter(|file| file.is_file())?.blocks() * 512;
-    if taken > STEP { OpenOptions::new().write(true).open(path).ok() } else { None }
+fn open_if_large(path: &Path) -> Option<File> {
+    let allocated = std::fs::symlink_metadata(path).ok().filter(|file| file.is_file())?.blocks() * 512;
+    if allocated > STEP_BYTES { OpenOptions::new().write(true).open(path).ok() } else { None }
 }
 
 /// Frees the blocks of an unlinked file step by step, unless it has another hard link, such as a backup.
-fn give_back(file: &File) -> io::Result<()> {
+fn free_blocks(file: &File) -> io::Result<()> {
     let left = file.metadata()?;
     if left.nlink() > 0 {
         return Ok(());
     }
-    (0..left.len().div_ceil(STEP)).rev().try_for_each(|step| file.set_len(step * STEP))
+    (0..left.len().div_ceil(STEP_BYTES)).rev().try_for_each(|step| file.set_len(step * STEP_BYTES))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{STEP, open_large, remove_dir_all, remove_file};
+    use super::{STEP_BYTES, open_if_large, remove_dir_all, remove_file};
     use std::os::unix::fs::MetadataExt;
-    use test_util::Scratch;
+    use test_util::TempDir;
 
     #[test]
     fn large_file_blocks_are_freed_even_if_still_open() {
-        let folder = Scratch::new("removal");
-        let path = folder.join("large");
-        std::fs::write(&path, vec![7; 3 * STEP as usize + 1]).unwrap();
-        let held = open_large(&path).expect("it is large");
+        let dir = TempDir::new("removal");
+        let path = dir.join("large");
+        std::fs::write(&path, vec![7; 3 * STEP_BYTES as usize + 1]).unwrap();
+        let held = open_if_large(&path).expect("it is large");
         remove_file(&path).unwrap();
         assert!(!path.exists());
         assert_eq!((held.metadata().unwrap().len(), held.metadata().unwrap().blocks()), (0, 0));
@@ -65,9 +65,9 @@ mod tests {
 
     #[test]
     fn hard_linked_file_is_not_truncated() {
-        let folder = Scratch::new("links");
-        let (segments, backup) = (folder.join("topic-0"), folder.join("backup"));
-        let bytes = vec![7; 2 * STEP as usize];
+        let dir = TempDir::new("links");
+        let (segments, backup) = (dir.join("topic-0"), dir.join("backup"));
+        let bytes = vec![7; 2 * STEP_BYTES as usize];
         std::fs::create_dir(&segments).unwrap();
         std::fs::write(segments.join("large"), &bytes).unwrap();
         std::fs::hard_link(segments.join("large"), &backup).unwrap();
@@ -78,8 +78,8 @@ mod tests {
 
     #[test]
     fn missing_path_returns_not_found() {
-        let folder = Scratch::new("missing");
-        for removed in [remove_file(&folder.join("no")), remove_dir_all(&folder.join("no"))] {
+        let dir = TempDir::new("missing");
+        for removed in [remove_file(&dir.join("no")), remove_dir_all(&dir.join("no"))] {
             assert_eq!(removed.unwrap_err().kind(), std::io::ErrorKind::NotFound);
         }
     }

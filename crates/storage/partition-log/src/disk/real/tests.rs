@@ -2,13 +2,13 @@ use super::{PROBE_BYTES, RealDisk};
 use crate::{Disk, OpenMode};
 use rustix::fs::Advice;
 use std::os::fd::AsFd;
-use test_util::Scratch;
+use test_util::TempDir;
 
 #[test]
 fn evicted_range_is_detected_and_read_back() {
-    let folder = Scratch::new("cold");
-    assert!(RealDisk::new().open(&folder.join("f"), OpenMode::Existing).is_err(), "nothing is made");
-    let file = RealDisk::new().open(&folder.join("f"), OpenMode::Write).unwrap();
+    let dir = TempDir::new("cold");
+    assert!(RealDisk::new().open(&dir.join("f"), OpenMode::Existing).is_err(), "nothing is made");
+    let file = RealDisk::new().open(&dir.join("f"), OpenMode::Write).unwrap();
     let bytes = vec![7; 5 * PROBE_BYTES + 77];
     file.write_all_at(&[&bytes], 0).unwrap();
     assert!(file.is_in_memory(0, bytes.len()), "just written");
@@ -20,7 +20,7 @@ fn evicted_range_is_detected_and_read_back() {
     let was_cold = !file.is_in_memory(0, bytes.len());
     file.read_ahead(0, bytes.len()).unwrap();
     assert!(file.is_in_memory(0, bytes.len()));
-    file.drop_behind(0, bytes.len());
+    file.evict_from_cache(0, bytes.len());
     assert_eq!(was_cold, !file.is_in_memory(0, bytes.len()), "dropped behind");
     eprintln!("the system told what was cold: {was_cold}");
 }
@@ -28,49 +28,49 @@ fn evicted_range_is_detected_and_read_back() {
 #[test]
 fn drop_behind_evicts_ranges_that_end_within_a_folio() {
     const RANGE_BYTES: usize = 1_000_000;
-    let folder = Scratch::new("folios");
-    let file = RealDisk::new().open(&folder.join("f"), OpenMode::Write).unwrap();
+    let dir = TempDir::new("folios");
+    let file = RealDisk::new().open(&dir.join("f"), OpenMode::Write).unwrap();
     file.write_all_at(&[&vec![7; 8 * RANGE_BYTES]], 0).unwrap();
     file.sync_data().unwrap();
-    file.drop_behind(0, 8 * RANGE_BYTES);
+    file.evict_from_cache(0, 8 * RANGE_BYTES);
     // An in-memory file system evicts nothing.
     let stays = file.is_in_memory(0, 8 * RANGE_BYTES);
     let starts = || (0..8).map(|range| (range * RANGE_BYTES) as u64);
     starts().for_each(|start| file.read_ahead(start, RANGE_BYTES).unwrap());
     assert!(file.is_in_memory(0, 8 * RANGE_BYTES));
-    starts().for_each(|start| file.drop_behind(start, RANGE_BYTES));
+    starts().for_each(|start| file.evict_from_cache(start, RANGE_BYTES));
     let left: Vec<bool> = starts().map(|start| file.is_in_memory(start, 1)).collect();
     assert_eq!(left, [stays; 8]);
 }
 
 #[test]
 fn watched_file_system_is_synced_via_original_descriptor() {
-    let scratch = Scratch::new("watched");
-    let (disk, folder, moved) = (RealDisk::new(), scratch.join("dir"), scratch.join("moved"));
-    disk.create_dir(&folder).unwrap();
-    disk.watch_filesystem(&folder).unwrap();
+    let scratch = TempDir::new("watched");
+    let (disk, dir, moved) = (RealDisk::new(), scratch.join("dir"), scratch.join("moved"));
+    disk.create_dir(&dir).unwrap();
+    disk.track_write_errors(&dir).unwrap();
     // After the rename, the directory is reachable only through the saved descriptor.
-    disk.rename(&folder, &moved).unwrap();
-    disk.sync_filesystem(&folder).unwrap();
-    RealDisk::new().sync_filesystem(&folder).unwrap_err();
+    disk.rename(&dir, &moved).unwrap();
+    disk.sync_filesystem(&dir).unwrap();
+    RealDisk::new().sync_filesystem(&dir).unwrap_err();
 }
 
 #[test]
 fn modified_returns_last_write_time() {
-    let folder = Scratch::new("modified");
-    let (disk, path) = (RealDisk::new(), folder.join("f"));
+    let dir = TempDir::new("modified");
+    let (disk, path) = (RealDisk::new(), dir.join("f"));
     let file = std::fs::File::create(&path).unwrap();
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(1_234_567);
     file.set_modified(time).unwrap();
     assert_eq!(disk.modified(&path).unwrap(), types::Timestamp(1_234_567));
     disk.open(&path, OpenMode::Write).unwrap().write_all_at(&[b"more"], 0).unwrap();
     assert!(disk.modified(&path).unwrap() > types::Timestamp(1_234_567));
-    disk.modified(&folder.join("none")).unwrap_err();
+    disk.modified(&dir.join("none")).unwrap_err();
 }
 
 #[test]
 fn large_writes_are_split_at_slice_boundaries_without_short_pieces() {
-    let cuts = |kib: u64, len_kib: usize| {
+    let split = |kib: u64, len_kib: usize| {
         let (mut done, mut lens) = (0, Vec::new());
         while done < len_kib << 10 {
             let len = super::slice_len((kib << 10) + done as u64, (len_kib << 10) - done);
@@ -79,9 +79,9 @@ fn large_writes_are_split_at_slice_boundaries_without_short_pieces() {
         }
         lens
     };
-    assert_eq!(cuts(250, 64), [64]);
-    assert_eq!(cuts(100, 320), [320]);
-    assert_eq!(cuts(0, 1_024), [256; 4]);
-    assert_eq!(cuts(100, 1_024), [156, 256, 256, 356]);
-    assert_eq!(cuts(200, 1_024), [312, 256, 256, 200]);
+    assert_eq!(split(250, 64), [64]);
+    assert_eq!(split(100, 320), [320]);
+    assert_eq!(split(0, 1_024), [256; 4]);
+    assert_eq!(split(100, 1_024), [156, 256, 256, 356]);
+    assert_eq!(split(200, 1_024), [312, 256, 256, 200]);
 }

@@ -16,90 +16,90 @@ type Calls = Arc<Mutex<Vec<&'static str>>>;
 struct CallRecorder(Calls);
 
 impl CallRecorder {
-    fn note<T>(&self, call: &'static str, answer: T) -> io::Result<T> {
+    fn record_call<T>(&self, call: &'static str, result: T) -> io::Result<T> {
         self.0.lock().unwrap().push(call);
-        Ok(answer)
+        Ok(result)
     }
 }
 
 impl Disk for CallRecorder {
     fn open(&self, _path: &Path, _mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.note("open", Arc::new(CallRecorder(Arc::clone(&self.0))))
+        self.record_call("open", Arc::new(CallRecorder(Arc::clone(&self.0))))
     }
     fn create_dir(&self, _path: &Path) -> io::Result<()> {
-        self.note("create_dir", ())
+        self.record_call("create_dir", ())
     }
     fn list(&self, _path: &Path) -> io::Result<Vec<Entry>> {
-        self.note("list", Vec::new())
+        self.record_call("list", Vec::new())
     }
     fn names(&self, _path: &Path) -> io::Result<Vec<(String, bool)>> {
-        self.note("names", Vec::new())
+        self.record_call("names", Vec::new())
     }
     fn file_len(&self, _path: &Path) -> io::Result<u64> {
-        self.note("file_len", 0)
+        self.record_call("file_len", 0)
     }
     fn modified(&self, _path: &Path) -> io::Result<Timestamp> {
-        self.note("modified", Timestamp::NONE)
+        self.record_call("modified", Timestamp::NONE)
     }
     fn rename(&self, _from: &Path, _to: &Path) -> io::Result<()> {
-        self.note("rename", ())
+        self.record_call("rename", ())
     }
     fn remove_file(&self, _path: &Path) -> io::Result<()> {
-        self.note("remove_file", ())
+        self.record_call("remove_file", ())
     }
     fn remove_dir_all(&self, _path: &Path) -> io::Result<()> {
-        self.note("remove_dir_all", ())
+        self.record_call("remove_dir_all", ())
     }
     fn sync_dir(&self, _path: &Path) -> io::Result<()> {
-        self.note("sync_dir", ())
+        self.record_call("sync_dir", ())
     }
     fn sync_filesystem(&self, _path: &Path) -> io::Result<()> {
-        self.note("sync_filesystem", ())
+        self.record_call("sync_filesystem", ())
     }
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
-        self.note("space", DiskSpace { total_bytes: 0, usable_bytes: 0 })
+        self.record_call("space", DiskSpace { total_bytes: 0, usable_bytes: 0 })
     }
     fn lock(&self, _path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
-        self.note("lock", None)
+        self.record_call("lock", None)
     }
 }
 
 impl DiskFile for CallRecorder {
     fn read_at(&self, _buf: &mut [u8], _position: u64) -> io::Result<usize> {
-        self.note("read_at", 0)
+        self.record_call("read_at", 0)
     }
     fn write_all_at(&self, _bufs: &[&[u8]], _position: u64) -> io::Result<()> {
-        self.note("write_all_at", ())
+        self.record_call("write_all_at", ())
     }
     fn sync_data(&self) -> io::Result<()> {
-        self.note("sync_data", ())
+        self.record_call("sync_data", ())
     }
     fn set_len(&self, _len: u64) -> io::Result<()> {
-        self.note("set_len", ())
+        self.record_call("set_len", ())
     }
     fn len(&self) -> io::Result<u64> {
-        self.note("len", 0)
+        self.record_call("len", 0)
     }
     fn is_in_memory(&self, _position: u64, _len: usize) -> bool {
-        self.note("is_in_memory", true).unwrap()
+        self.record_call("is_in_memory", true).unwrap()
     }
     fn read_ahead(&self, _position: u64, _len: usize) -> io::Result<()> {
-        self.note("read_ahead", ())
+        self.record_call("read_ahead", ())
     }
     fn write_back(&self, _position: u64, _len: u64) -> io::Result<()> {
-        self.note("write_back", ())
+        self.record_call("write_back", ())
     }
-    fn begin_write_back(&self, _position: u64, _len: u64) -> io::Result<()> {
-        self.note("begin_write_back", ())
+    fn start_write_back(&self, _position: u64, _len: u64) -> io::Result<()> {
+        self.record_call("begin_write_back", ())
     }
-    fn drop_behind(&self, _position: u64, _len: usize) {
-        self.note("drop_behind", ()).unwrap();
+    fn evict_from_cache(&self, _position: u64, _len: usize) {
+        self.record_call("drop_behind", ()).unwrap();
     }
     fn drop_cache(&self) -> io::Result<()> {
-        self.note("drop_cache", ())
+        self.record_call("drop_cache", ())
     }
     fn fd(&self) -> Option<BorrowedFd<'_>> {
-        self.note("fd", None).unwrap()
+        self.record_call("fd", None).unwrap()
     }
 }
 
@@ -168,8 +168,8 @@ fn every_file_call_is_forwarded() {
     assert!(file.is_in_memory(0, 0) && file.fd().is_none());
     file.read_ahead(0, 0).unwrap();
     file.write_back(0, 0).unwrap();
-    file.begin_write_back(0, 0).unwrap();
-    file.drop_behind(0, 0);
+    file.start_write_back(0, 0).unwrap();
+    file.evict_from_cache(0, 0);
     file.drop_cache().unwrap();
     let all = [
         "read_at",
@@ -204,10 +204,10 @@ impl DiskWrapper for OpenFailingDisk {
 #[test]
 fn composed_methods_use_overridden_open() {
     let (mem, path) = (FaultyMemDisk::new(1), Path::new("/f"));
-    mem.replace(path, b"bytes").unwrap();
+    mem.replace_atomically(path, b"bytes").unwrap();
     assert_eq!(mem.read(path).unwrap().as_deref(), Some(&b"bytes"[..]), "negative control");
     let disk: &dyn Disk = &OpenFailingDisk(mem);
     assert!(disk.open_segment(path, OpenMode::Read).is_err());
     assert!(disk.read(path).is_err());
-    assert!(disk.replace(path, b"other").is_err());
+    assert!(disk.replace_atomically(path, b"other").is_err());
 }

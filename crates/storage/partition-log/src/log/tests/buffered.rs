@@ -12,7 +12,7 @@ fn buffer(log: &mut Log, batches: usize) {
     }
 }
 
-fn written(disk: &FaultyMemDisk) -> u64 {
+fn segment_file_len(disk: &FaultyMemDisk) -> u64 {
     disk.file_len(&Path::new(DIR).join("00000000000000000000.log")).unwrap()
 }
 
@@ -21,10 +21,10 @@ fn buffered_batches_take_one_write_and_are_durable_after_commit() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     buffer(&mut log, 1);
-    assert_eq!(written(&disk), log.size_bytes());
+    assert_eq!(segment_file_len(&disk), log.size_bytes());
     let before = disk.operations();
     buffer(&mut log, 9);
-    let ticket = log.ticket().unwrap().unwrap();
+    let ticket = log.prepare_sync().unwrap().unwrap();
     assert_eq!(disk.operations() - before, 1);
     commit(&disk, Path::new("/d"), None, &[ticket]).unwrap();
     let (mut log, _) = reopen(&disk.crash(), false, Offset::ZERO).unwrap();
@@ -34,16 +34,20 @@ fn buffered_batches_take_one_write_and_are_durable_after_commit() {
 /// A producer with `acks=1` is acknowledged after its append, so from then on its record must survive a process crash.
 #[test]
 fn read_or_unbuffered_append_writes_buffer() {
-    let uses: [fn(&mut Log); 4] =
-        [expect_prefix, |log| _ = append(log, 1, 4), |log| log.roll().unwrap(), |log| log.flush().unwrap()];
+    let uses: [fn(&mut Log); 4] = [
+        assert_values_match_offsets,
+        |log| _ = append(log, 1, 4),
+        |log| log.roll().unwrap(),
+        |log| log.flush().unwrap(),
+    ];
     for use_log in uses {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
         buffer(&mut log, 5);
-        assert!(written(&disk) < log.size_bytes());
+        assert!(segment_file_len(&disk) < log.size_bytes());
         use_log(&mut log);
-        assert_eq!(written(&disk), log.size_bytes());
-        expect_prefix(&mut log);
+        assert_eq!(segment_file_len(&disk), log.size_bytes());
+        assert_values_match_offsets(&mut log);
     }
 }
 
@@ -57,7 +61,7 @@ fn buffer_write_failure_during_read_fails_next_commit() {
     assert!(log.read(Offset::ZERO, log.log_end(), 1 << 20, true).is_err());
     disk.fail_after(None);
     let before = disk.operations();
-    assert_eq!(log.ticket().unwrap_err().action, "append to");
+    assert_eq!(log.prepare_sync().unwrap_err().action, "append to");
     assert_eq!(disk.operations(), before);
 }
 
@@ -66,7 +70,7 @@ fn buffer_write_failure_during_read_fails_next_commit() {
 struct WriteBackSpyFile {
     file: Arc<dyn DiskFile>,
     fails_at: Option<u64>,
-    seen: Mutex<Vec<(&'static str, u64, u64)>>,
+    calls: Mutex<Vec<(&'static str, u64, u64)>>,
 }
 
 impl DiskFileWrapper for WriteBackSpyFile {
@@ -75,29 +79,36 @@ impl DiskFileWrapper for WriteBackSpyFile {
     }
 
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        self.seen.lock().unwrap().push(("write back", position >> 10, len >> 10));
+        self.calls.lock().unwrap().push(("write back", position >> 10, len >> 10));
         if self.fails_at == Some(position) { Err(io::Error::other("EIO")) } else { Ok(()) }
     }
 
-    fn drop_behind(&self, position: u64, len: usize) {
-        self.seen.lock().unwrap().push(("drop", position >> 10, len as u64 >> 10));
+    fn evict_from_cache(&self, position: u64, len: usize) {
+        self.calls.lock().unwrap().push(("drop", position >> 10, len as u64 >> 10));
     }
 }
 
 #[test]
 fn low_priority_commit_writes_back_in_slices_and_fails_if_any_does() {
-    let run = |gives_way, fails_at| {
+    let run = |is_low_priority, fails_at| {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d")).unwrap();
         let file = disk.open(Path::new("/d/f"), OpenMode::Write).unwrap();
-        let watched = Arc::new(WriteBackSpyFile { file, fails_at, seen: Mutex::default() });
+        let watched = Arc::new(WriteBackSpyFile { file, fails_at, calls: Mutex::default() });
         let file = OpenFile::new(Arc::clone(&watched) as Arc<dyn DiskFile>);
-        let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, from: 200 << 10, to: 600 << 10 }];
-        let ticket =
-            PendingLogSync { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, dir_cuts: 0, key: None, gives_way };
+        let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, start: 200 << 10, end: 600 << 10 }];
+        let ticket = PendingLogSync {
+            writes,
+            dirs: Vec::new(),
+            end_offset: Offset(1),
+            truncation_count: 0,
+            dir_truncation_count: 0,
+            key: None,
+            is_low_priority,
+        };
         let is_committed = commit(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).is_ok();
-        ticket.drop_behind();
-        (is_committed, watched.seen.lock().unwrap().clone())
+        ticket.evict_from_cache();
+        (is_committed, watched.calls.lock().unwrap().clone())
     };
     let slices = [("write back", 200, 56), ("write back", 256, 256), ("write back", 512, 88), ("drop", 200, 400)];
     assert_eq!(run(true, None), (true, slices.to_vec()));
@@ -112,12 +123,19 @@ fn bytes_appended_after_ticket_are_also_written_back_in_slices() {
     disk.create_dir(Path::new("/d")).unwrap();
     let file = disk.open(Path::new("/d/f"), OpenMode::Write).unwrap();
     file.set_len(600 << 10).unwrap();
-    let watched = Arc::new(WriteBackSpyFile { file, fails_at: None, seen: Mutex::default() });
+    let watched = Arc::new(WriteBackSpyFile { file, fails_at: None, calls: Mutex::default() });
     let file = OpenFile::new(Arc::clone(&watched) as Arc<dyn DiskFile>);
-    let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, from: 0, to: 256 << 10 }];
-    let ticket =
-        PendingLogSync { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, dir_cuts: 0, key: None, gives_way: true };
+    let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, start: 0, end: 256 << 10 }];
+    let ticket = PendingLogSync {
+        writes,
+        dirs: Vec::new(),
+        end_offset: Offset(1),
+        truncation_count: 0,
+        dir_truncation_count: 0,
+        key: None,
+        is_low_priority: true,
+    };
     commit(&disk, Path::new("/d"), None, &[ticket]).unwrap();
     let slices = [("write back", 0, 256), ("write back", 256, 256), ("write back", 512, 88)];
-    assert_eq!(*watched.seen.lock().unwrap(), slices);
+    assert_eq!(*watched.calls.lock().unwrap(), slices);
 }

@@ -1,7 +1,8 @@
 //! Tests disk failures at each operation in turn, and readers whose files are concurrently rolled, expired or removed.
 
 use super::{
-    Arc, DIR, Log, LogConfig, LogError, LogOptions, append, expect_prefix, new_log, options, read_all, reopen, sync,
+    Arc, DIR, Log, LogConfig, LogError, LogOptions, append, assert_values_match_offsets, new_log, options, read_all,
+    reopen, sync,
 };
 use crate::{AppendError, Disk, FaultyMemDisk, ReadError};
 use record::{Batches, ValidBatch};
@@ -37,7 +38,7 @@ fn index_write_failure_never_duplicates_offsets() {
         let after = disk.crash();
         let (mut log, _) = reopen(&after, false, durable).unwrap();
         assert!(log.log_end() >= durable);
-        expect_prefix(&mut log);
+        assert_values_match_offsets(&mut log);
     }
     assert!(failed_in_index, "no run failed where this test means to look");
 }
@@ -64,10 +65,10 @@ fn recovery_interrupted_at_any_operation_completes_on_next_start() {
         let second = first.crash();
         let (mut log, _) = reopen(&second, false, durable).unwrap();
         assert!(log.log_end() >= durable, "after {operations} operations");
-        expect_prefix(&mut log);
+        assert_values_match_offsets(&mut log);
         append(&mut log, 2, 10);
         sync(&second, &mut log);
-        expect_prefix(&mut log);
+        assert_values_match_offsets(&mut log);
     }
 }
 
@@ -86,7 +87,7 @@ fn slice_stays_readable_across_roll_and_retention() {
     assert!(log.segment_count() > 2);
     assert_eq!(log.read_slice(&slice).unwrap(), before);
     log.reconfigure(LogConfig { retention_bytes: 0, ..LogConfig::clone(&options(false).config) });
-    let deletion = log.retain(Timestamp(0), log.log_end()).unwrap().unwrap();
+    let deletion = log.apply_retention(Timestamp(0), log.log_end()).unwrap().unwrap();
     for file in deletion.paths {
         disk.remove_file(&file).unwrap();
     }
@@ -119,10 +120,10 @@ fn torn_epoch_checkpoint_error_names_file() {
     append(&mut log, 2, 20);
     log.close().unwrap();
     let file = Path::new(DIR).join("leader-epoch-checkpoint");
-    let whole = disk.read(&file).unwrap().unwrap();
-    disk.overwrite(&file, &whole[..whole.len() / 2]);
-    let refused = reopen(&disk, true, Offset::ZERO).unwrap_err().to_string();
-    assert!(refused.contains("leader-epoch-checkpoint"), "{refused}");
+    let intact = disk.read(&file).unwrap().unwrap();
+    disk.overwrite(&file, &intact[..intact.len() / 2]);
+    let failure = reopen(&disk, true, Offset::ZERO).unwrap_err().to_string();
+    assert!(failure.contains("leader-epoch-checkpoint"), "{failure}");
 }
 
 #[test]
@@ -159,7 +160,7 @@ fn new_partition_directory_is_synced_with_first_records() {
         sync(&disk, &mut log);
         let (mut log, _) = reopen(&disk.crash(), false, Offset::ZERO).expect("the folder is there");
         assert_eq!(log.log_end(), Offset(2));
-        expect_prefix(&mut log);
+        assert_values_match_offsets(&mut log);
     }
 }
 
@@ -175,12 +176,12 @@ fn fuzz_log_without_segments_opens_consistently() {
     disk.open(&snapshot, crate::OpenMode::Truncate).unwrap();
     // Synced records must exist; a new log in their place would reuse their offsets.
     for clean in [false, true] {
-        let refused = reopen(&disk, clean, Offset(3));
-        assert!(matches!(refused, Err(LogError::Corrupt { .. })), "clean {clean}: {refused:?}");
+        let failure = reopen(&disk, clean, Offset(3));
+        assert!(matches!(failure, Err(LogError::Corrupt { .. })), "clean {clean}: {failure:?}");
     }
     let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
     assert_eq!(disk.read(&snapshot).unwrap(), None, "producers of the log that is gone");
-    log.begin_epoch(LeaderEpoch(5));
+    log.start_epoch(LeaderEpoch(5));
     sync(&disk, &mut log);
     // The previous log's leader epochs are gone too.
     let (log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
@@ -213,7 +214,7 @@ fn fuzz_base_offset_beyond_segment_is_corruption() {
         assert_eq!((log.log_end(), recovery.truncated_bytes), (Offset(2), last as u64 / 2));
         append(&mut log, 1, 20);
         log.roll().unwrap();
-        expect_prefix(&mut log);
+        assert_values_match_offsets(&mut log);
     }
 }
 
@@ -241,10 +242,10 @@ fn large_batch_is_found_by_its_index_entry_unless_corrupt() {
     drop(log);
     // Index entries that point to the wrong batch, or to no batch.
     let path = Path::new(DIR).join("00000000000000000000.index");
-    let sound = disk.read(&path).unwrap().unwrap();
-    let (next, shifted) = (sound[4 * 8 + 4..5 * 8].to_vec(), 5_u32.to_be_bytes());
+    let intact = disk.read(&path).unwrap().unwrap();
+    let (next, shifted) = (intact[4 * 8 + 4..5 * 8].to_vec(), 5_u32.to_be_bytes());
     for damage in [&next[..], &shifted] {
-        let mut bytes = sound.clone();
+        let mut bytes = intact.clone();
         bytes[3 * 8 + 4..4 * 8].copy_from_slice(damage);
         disk.overwrite(&path, &bytes);
         let options = LogOptions { config: LogConfig::default().into(), recovery_point: Offset(24), ..options(true) };
@@ -274,28 +275,28 @@ fn fuzz_truncation_does_not_trust_corrupt_index() {
     let (mut log, _) = reopen(&disk, true, Offset(20)).unwrap();
     log.truncate_to(Offset(4)).unwrap();
     assert_eq!(log.log_end(), Offset(4));
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
 }
 
 #[test]
 fn topic_id_file_is_written_atomically() {
-    let (mut whole, mut none) = (0, 0);
+    let (mut intact, mut none) = (0, 0);
     for seed in 0..60 {
         let disk = FaultyMemDisk::new(seed);
         let mut log = new_log(&disk);
         disk.sync_dir(Path::new(DIR)).unwrap();
-        disk.cut_power_after(seed % 6);
+        disk.schedule_power_loss(seed % 6);
         log.write_topic_id(types::Uuid(7)).unwrap();
         append(&mut log, 1, 20);
         sync(&disk, &mut log);
-        let Some(after) = disk.take_cut() else { continue };
+        let Some(after) = disk.take_crashed_disk() else { continue };
         let (log, _) = reopen(&after, false, Offset::ZERO).unwrap();
         match log.read_topic_id().expect("no torn file") {
-            Some(id) => whole += u32::from(id == types::Uuid(7)),
+            Some(id) => intact += u32::from(id == types::Uuid(7)),
             None => none += 1,
         }
     }
-    assert!(whole > 0 && none > 0, "{whole} {none}");
+    assert!(intact > 0 && none > 0, "{intact} {none}");
 }
 
 #[test]
@@ -303,7 +304,7 @@ fn directory_renamed_before_sync_does_not_fail_log_dir() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 2, 20);
-    let ticket = log.ticket().unwrap().unwrap();
+    let ticket = log.prepare_sync().unwrap().unwrap();
     assert!(!ticket.dirs.is_empty());
     // The topic is deleted between the ticket and its sync.
     disk.rename(Path::new(DIR), Path::new("/d/t-0.00000000000000000000000000000007-delete")).unwrap();
@@ -319,18 +320,18 @@ fn recovery_after_failed_sync_reads_device_not_page_cache() {
         append(&mut log, 2, 20);
         sync(&disk, &mut log);
         append(&mut log, 3, 900);
-        let ticket = log.ticket().unwrap().unwrap();
+        let ticket = log.prepare_sync().unwrap().unwrap();
         disk.inject(crate::DiskFault::Sync, 0);
         crate::commit(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap_err();
         drop(log);
         // The process restarts. The page cache still holds all the data, marked as clean.
         let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
         sync(&disk, &mut log);
-        let shown = log.log_end();
+        let visible_end = log.log_end();
         let (mut after, _) = reopen(&disk.crash(), false, Offset::ZERO).unwrap();
-        assert_eq!(after.log_end(), shown, "what a start shows a power cut may not take");
-        expect_prefix(&mut after);
-        lost += u32::from(shown == Offset(2));
+        assert_eq!(after.log_end(), visible_end, "what a start shows a power cut may not take");
+        assert_values_match_offsets(&mut after);
+        lost += u32::from(visible_end == Offset(2));
     }
     assert!(lost > 0, "no sync lost anything");
 }
@@ -353,7 +354,7 @@ fn truncation_with_failed_sync_leaves_no_stale_bytes() {
         log.close().unwrap();
         let (mut after, _) = reopen(&disk, true, log.log_end()).unwrap();
         assert_eq!(after.log_end(), log.log_end());
-        expect_prefix(&mut after);
+        assert_values_match_offsets(&mut after);
     }
     assert!(undone > 0, "every cut reached the device");
 }
@@ -374,7 +375,8 @@ fn fuzz_batch_longer_than_segment_is_corruption() {
     bytes[second + 8..second + 12].copy_from_slice(&i32::MAX.to_be_bytes());
     disk.overwrite(&path, &bytes);
     // Regression test: a lookup in this batch tried to allocate two gigabytes.
-    let opened = reopen(&disk, true, Offset(3)).map(|(mut log, _)| log.offset_for_time(Timestamp(1_001)).map(|_| ()));
+    let opened =
+        reopen(&disk, true, Offset(3)).map(|(mut log, _)| log.offset_for_timestamp(Timestamp(1_001)).map(|_| ()));
     assert!(matches!(opened, Err(LogError::Corrupt { .. }) | Ok(Err(ReadError::Corrupt(_)))), "{opened:?}");
 }
 
@@ -397,7 +399,7 @@ fn fuzz_batch_beyond_next_segment_base_is_corruption() {
     // Nothing is known to be synced, so the log is truncated before the corrupt batch.
     let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
     assert_eq!(log.log_end(), Offset(1));
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
 }
 
 #[test]
@@ -409,19 +411,19 @@ fn idle_log_holds_no_open_files_after_recovery_or_during_flush() {
     }
     sync(&disk, &mut log);
     drop(log);
-    let before = disk.holders();
+    let before = disk.ref_count();
     let (mut log, recovery) = reopen(&disk, false, Offset::ZERO).unwrap();
     assert!(recovery.rebuilt_segments > 3);
     log.release_files();
     // The only extra holder is the log's own disk handle. Regression test: ten thousand logs ran out of descriptors
     // when recovery kept their indexes open.
-    assert_eq!(disk.holders(), before + 1);
+    assert_eq!(disk.ref_count(), before + 1);
     append(&mut log, 3, 90);
     log.roll().unwrap();
-    drop(log.ticket().unwrap());
+    drop(log.prepare_sync().unwrap());
     log.release_files();
-    let ticket = log.flush_ticket().unwrap().unwrap();
-    assert_eq!(disk.holders(), before + 1, "{ticket:?}");
+    let ticket = log.start_flush().unwrap().unwrap();
+    assert_eq!(disk.ref_count(), before + 1, "{ticket:?}");
 }
 
 /// Creates a closed log with offsets 0 to 6 whose second segment (2 to 3) is emptied, and returns its end offset.
@@ -448,8 +450,8 @@ fn fuzz_only_compaction_may_leave_segment_empty() {
         let config = Arc::new(LogConfig { compact, ..LogConfig::clone(&closed.config) });
         Log::open(Arc::new(disk.clone()), LogOptions { config, ..closed })
     };
-    let Err(LogError::Corrupt { what, .. }) = open(false) else { panic!("an emptied segment was taken for whole") };
-    assert!(what.starts_with("it is empty"), "{what}");
+    let Err(LogError::Corrupt { reason, .. }) = open(false) else { panic!("an emptied segment was taken for whole") };
+    assert!(reason.starts_with("it is empty"), "{reason}");
     let (mut log, _) = open(true).unwrap();
     assert_eq!((log.log_end(), read_all(&mut log, Offset(4)).len()), (end, 3));
 }
@@ -458,11 +460,11 @@ fn fuzz_only_compaction_may_leave_segment_empty() {
 /// of its records.
 #[test]
 fn segment_emptied_by_compaction_stays_valid_after_policy_change() {
-    let read = |compacted_to: i64, clean: bool, recovery_point: i64| {
+    let read = |first_dirty_offset: i64, clean: bool, recovery_point: i64| {
         let disk = FaultyMemDisk::new(1);
         with_an_emptied_segment(&disk);
-        let (recovery_point, compacted_to) = (Offset(recovery_point), Offset(compacted_to));
-        let found = LogOptions { recovery_point, compacted_to, ..options(clean) };
+        let (recovery_point, first_dirty_offset) = (Offset(recovery_point), Offset(first_dirty_offset));
+        let found = LogOptions { recovery_point, first_dirty_offset, ..options(clean) };
         let (mut log, _) = Log::open(Arc::new(disk), found)?;
         // Read from offset 0 and from the first offset after the gap.
         let values = [Offset(0), Offset(4)].map(|from| read_all(&mut log, from).len());

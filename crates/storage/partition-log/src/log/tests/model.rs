@@ -14,8 +14,8 @@ use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// A batch in the model.
 #[derive(Clone, Debug, PartialEq)]
-struct Known {
-    first: i64,
+struct ModelBatch {
+    base_offset: i64,
     /// The unique value and the timestamp of each record.
     records: Vec<(u64, i64)>,
     epoch: i32,
@@ -23,14 +23,14 @@ struct Known {
     producer: Option<(i64, i32)>,
 }
 
-impl Known {
+impl ModelBatch {
     fn end(&self) -> i64 {
-        self.first + self.records.len() as i64
+        self.base_offset + self.records.len() as i64
     }
 
     fn bytes(&self, size: usize) -> Vec<u8> {
         let (id, sequence) = self.producer.unwrap_or((-1, -1));
-        let codec = if self.first % 3 == 0 { Codec::Lz4 } else { Codec::None };
+        let codec = if self.base_offset % 3 == 0 { Codec::Lz4 } else { Codec::None };
         let mut builder = BatchBuilder::new(BatchOptions {
             producer_id: ProducerId(id),
             producer_epoch: ProducerEpoch(if id < 0 { -1 } else { 0 }),
@@ -47,17 +47,17 @@ impl Known {
     }
 }
 
-struct Run {
+struct ModelRun {
     disk: FaultyMemDisk,
     log: Log,
     /// All batches that were not truncated, including those below the log start offset.
-    batches: Vec<Known>,
+    batches: Vec<ModelBatch>,
     /// A batch whose append failed. It may appear after a restart.
-    doubtful: Option<Known>,
+    failed_batch: Option<ModelBatch>,
     start: i64,
     /// Upper bound on the log start offset after a crash, following a failed retention check.
     start_max: i64,
-    durable: i64,
+    durable_end: i64,
     /// The value in the recovery point checkpoint.
     checkpoint: Offset,
     epoch: i32,
@@ -76,32 +76,32 @@ fn config() -> LogConfig {
     }
 }
 
-fn open(disk: &FaultyMemDisk, recovery_point: Offset, clean: bool) -> Result<Log, crate::LogError> {
+fn open(disk: &FaultyMemDisk, recovery_point: Offset, had_clean_shutdown: bool) -> Result<Log, crate::LogError> {
     let options = LogOptions {
-        folder: Path::new(DIR).into(),
+        partition_dir: Path::new(DIR).into(),
         config: config().into(),
         recovery_point,
         log_start: Offset::ZERO,
-        compacted_to: Offset::ZERO,
-        clean,
+        first_dirty_offset: Offset::ZERO,
+        had_clean_shutdown,
     };
     Log::open(Arc::new(disk.clone()), options).map(|(log, _)| log)
 }
 
-impl Run {
-    fn new(seed: u64) -> Run {
+impl ModelRun {
+    fn new(seed: u64) -> ModelRun {
         let disk = FaultyMemDisk::new(seed);
         disk.create_dir(Path::new(DIR)).unwrap();
         let log = open(&disk, Offset::ZERO, false).unwrap();
         disk.sync_dir(Path::new("/d")).unwrap();
-        Run {
+        ModelRun {
             disk,
             log,
             batches: Vec::new(),
-            doubtful: None,
+            failed_batch: None,
             start: 0,
             start_max: 0,
-            durable: 0,
+            durable_end: 0,
             checkpoint: Offset::ZERO,
             epoch: 0,
             next_value: 0,
@@ -110,7 +110,7 @@ impl Run {
     }
 
     fn end(&self) -> i64 {
-        self.batches.last().map_or(0, Known::end)
+        self.batches.last().map_or(0, ModelBatch::end)
     }
 
     fn next_sequence(&self, id: i64) -> i32 {
@@ -118,62 +118,68 @@ impl Run {
         last.map_or(0, |(batch, (_, first))| first + batch.records.len() as i32)
     }
 
-    fn append(&mut self, what: u16) -> Result<(), AppendError> {
-        let producer = i64::from(what % 3);
-        self.clock += i64::from(what % 7) - 1;
-        let records = (0..1 + i64::from(what % 4)).map(|i| {
+    fn append(&mut self, arg: u16) -> Result<(), AppendError> {
+        let producer = i64::from(arg % 3);
+        self.clock += i64::from(arg % 7) - 1;
+        let records = (0..1 + i64::from(arg % 4)).map(|i| {
             self.next_value += 1;
-            (self.next_value, self.clock + (i * i64::from(what % 5) - 3))
+            (self.next_value, self.clock + (i * i64::from(arg % 5) - 3))
         });
         let records = records.collect();
-        let batch = Known {
-            first: self.end(),
+        let batch = ModelBatch {
+            base_offset: self.end(),
             records,
             epoch: self.epoch,
             producer: (producer > 0).then(|| (producer, self.next_sequence(producer))),
         };
-        let bytes = batch.bytes(usize::from(what % 90));
+        let bytes = batch.bytes(usize::from(arg % 90));
         let valid = ValidBatch::internal(&bytes).unwrap();
-        let append = if what % 11 < 6 { Log::append_buffered } else { Log::append };
+        let append = if arg % 11 < 6 { Log::append_buffered } else { Log::append };
         match append(&mut self.log, Timestamp(self.clock), &valid, LeaderEpoch(self.epoch)) {
             Ok(appended) => {
-                assert!(!appended.duplicate);
-                assert_eq!((appended.first_offset.0, appended.last_offset.0 + 1), (batch.first, batch.end()));
+                assert!(!appended.is_duplicate);
+                assert_eq!((appended.first_offset.0, appended.last_offset.0 + 1), (batch.base_offset, batch.end()));
                 self.batches.push(batch);
                 Ok(())
             }
             Err(error) => {
-                self.doubtful = Some(batch);
+                self.failed_batch = Some(batch);
                 Err(error)
             }
         }
     }
 
     /// Checks that a retry of one of a producer's last five batches is deduplicated.
-    fn retry(&mut self, what: u16) {
-        let id = 1 + i64::from(what % 2);
-        let own: Vec<_> = self.batches.iter().filter(|b| b.producer.is_some_and(|p| p.0 == id)).cloned().collect();
-        let last = own.iter().rev().take(5).filter(|batch| batch.first >= self.start).nth(usize::from(what / 2 % 5));
+    fn retry(&mut self, arg: u16) {
+        let id = 1 + i64::from(arg % 2);
+        let producer_batches: Vec<_> =
+            self.batches.iter().filter(|b| b.producer.is_some_and(|p| p.0 == id)).cloned().collect();
+        let last = producer_batches
+            .iter()
+            .rev()
+            .take(5)
+            .filter(|batch| batch.base_offset >= self.start)
+            .nth(usize::from(arg / 2 % 5));
         let Some(batch) = last else { return };
         let bytes = batch.bytes(10);
         let valid = ValidBatch::internal(&bytes).unwrap();
         let again = self.log.append(Timestamp(self.clock), &valid, LeaderEpoch(self.epoch)).unwrap();
-        assert_eq!((again.duplicate, again.first_offset.0), (true, batch.first));
+        assert_eq!((again.is_duplicate, again.first_offset.0), (true, batch.base_offset));
     }
 
     fn sync(&mut self) -> Result<(), crate::DiskError> {
-        if let Some(ticket) = self.log.ticket()? {
+        if let Some(ticket) = self.log.prepare_sync()? {
             commit(&self.disk, Path::new("/d"), None, std::slice::from_ref(&ticket))?;
-            self.durable = ticket.up_to.0;
+            self.durable_end = ticket.end_offset.0;
         }
         Ok(())
     }
 
-    fn truncate(&mut self, what: u16) {
-        let to = self.start.max(self.end() - i64::from(what % 40));
+    fn truncate(&mut self, arg: u16) {
+        let to = self.start.max(self.end() - i64::from(arg % 40));
         self.log.truncate_to(Offset(to)).unwrap();
         self.batches.retain(|batch| batch.end() <= to);
-        self.durable = self.durable.min(self.end());
+        self.durable_end = self.durable_end.min(self.end());
         // A node writes the checkpoint right after truncating, as Kafka does.
         self.checkpoint = self.checkpoint.min(self.log.recovery_point());
         assert_eq!(self.log.log_end().0, self.end());
@@ -181,71 +187,71 @@ impl Run {
         self.start = self.start.min(self.end());
     }
 
-    fn retain(&mut self) -> Result<(), crate::ReadError> {
-        let deletion = self.log.retain(Timestamp(self.clock), Offset(self.durable)).inspect_err(|_| {
+    fn apply_retention(&mut self) -> Result<(), crate::ReadError> {
+        let deletion = self.log.apply_retention(Timestamp(self.clock), Offset(self.durable_end)).inspect_err(|_| {
             // Some of the segments may already be deleted.
-            self.start_max = self.durable.max(self.start);
+            self.start_max = self.durable_end.max(self.start);
         })?;
-        assert!(self.log.log_start().0 <= self.durable.max(self.start), "R27");
+        assert!(self.log.log_start().0 <= self.durable_end.max(self.start), "R27");
         self.start = self.log.log_start().0;
         for file in deletion.into_iter().flat_map(|deletion| deletion.paths) {
-            self.disk.remove_file(&file).map_err(crate::DiskError::on("remove", &file))?;
+            self.disk.remove_file(&file).map_err(crate::DiskError::context("remove", &file))?;
         }
         Ok(())
     }
 
     /// Simulates a power loss, sometimes followed by another during recovery.
-    fn crash(&mut self, what: u16) {
+    fn crash(&mut self, arg: u16) {
         self.disk = self.disk.crash();
-        if what.is_multiple_of(3) {
-            self.disk.fail_after(Some(u64::from(what % 32)));
+        if arg.is_multiple_of(3) {
+            self.disk.fail_after(Some(u64::from(arg % 32)));
             drop(open(&self.disk, self.checkpoint, false));
             self.disk = self.disk.crash();
         }
         self.log = open(&self.disk, self.checkpoint, false).expect("recovery succeeds");
-        self.batches.extend(self.doubtful.take());
+        self.batches.extend(self.failed_batch.take());
         let end = self.log.log_end().0;
-        assert!(end >= self.durable, "durable up to {}, found up to {end}", self.durable);
+        assert!(end >= self.durable_end, "durable up to {}, found up to {end}", self.durable_end);
         assert!(end <= self.end(), "written up to {}, found up to {end}", self.end());
         let start_max = std::mem::take(&mut self.start_max).max(self.start);
         assert!(self.log.log_start().0 <= start_max, "a start that was not written yet goes back, never on");
         self.start = self.log.log_start().0;
         self.batches.retain(|batch| batch.end() <= end);
         assert_eq!(self.end().max(self.start), end, "the end is a batch's");
-        self.durable = self.durable.min(end);
+        self.durable_end = self.durable_end.min(end);
         self.disk.fail_after(None);
-        self.log.begin_epoch(LeaderEpoch(self.epoch));
+        self.log.start_epoch(LeaderEpoch(self.epoch));
     }
 
     fn restart(&mut self) {
         self.log.close().unwrap();
         self.log = open(&self.disk, self.checkpoint, true).unwrap();
         self.log.delete_records(Offset(self.start), self.log.log_end()).unwrap();
-        self.durable = self.end();
+        self.durable_end = self.end();
         self.checkpoint = self.log.recovery_point();
     }
 
     /// Runs a step during which the disk fails, and then crashes.
-    fn fault(&mut self, what: u16) {
-        self.disk.fail_after(Some(u64::from(what % 9)));
-        let failed = match what % 4 {
+    fn inject_fault(&mut self, arg: u16) {
+        self.disk.fail_after(Some(u64::from(arg % 9)));
+        let failed = match arg % 4 {
             0 => self.sync().is_err(),
             1 => self.log.roll().is_err(),
-            2 => self.retain().is_err(),
-            _ => self.append(what).is_err(),
+            2 => self.apply_retention().is_err(),
+            _ => self.append(arg).is_err(),
         };
-        if failed && what % 4 == 3 {
-            let again = self.append(what);
+        if failed && arg % 4 == 3 {
+            let again = self.append(arg);
             assert!(matches!(again, Err(AppendError::Offline(_))), "R21: nothing is taken after an error");
-            self.doubtful.take();
+            self.failed_batch.take();
             // Only the first attempt may appear, and its values were generated before those of the second.
-            return self.crash_without_last(what);
+            return self.crash_and_drop_failed_batch(arg);
         }
-        self.crash(what);
+        self.crash(arg);
     }
 
     /// Crashes, and truncates the failed batch if it appears beyond the model's end.
-    fn crash_without_last(&mut self, what: u16) {
+    fn crash_and_drop_failed_batch(&mut self, arg: u16) {
         let end = self.end();
         self.disk = self.disk.crash();
         self.log = open(&self.disk, self.checkpoint, false).expect("recovery succeeds");
@@ -254,36 +260,36 @@ impl Run {
         }
         self.checkpoint = self.checkpoint.min(self.log.recovery_point());
         self.sync().unwrap();
-        self.durable = self.durable.min(self.log.log_end().0);
+        self.durable_end = self.durable_end.min(self.log.log_end().0);
         self.batches.retain(|batch| batch.end() <= self.log.log_end().0);
         self.start = self.log.log_start().0;
-        self.crash(what);
+        self.crash(arg);
     }
 
-    fn step(&mut self, kind: u8, what: u16) {
+    fn step(&mut self, kind: u8, arg: u16) {
         match kind % 24 {
-            0..=9 => self.append(what).unwrap(),
+            0..=9 => self.append(arg).unwrap(),
             10..=12 => self.sync().unwrap(),
             13 => self.log.roll().unwrap(),
-            14 => self.truncate(what),
+            14 => self.truncate(arg),
             15 => {
-                let to = Offset((self.start + i64::from(what % 20)).min(self.durable.max(self.start)));
-                self.start = self.log.delete_records(to, Offset(self.durable).max(to)).unwrap().0;
+                let to = Offset((self.start + i64::from(arg % 20)).min(self.durable_end.max(self.start)));
+                self.start = self.log.delete_records(to, Offset(self.durable_end).max(to)).unwrap().0;
             }
-            16 => self.retain().unwrap(),
-            17 => self.crash(what),
+            16 => self.apply_retention().unwrap(),
+            17 => self.crash(arg),
             18 => self.restart(),
-            19 => self.retry(what),
+            19 => self.retry(arg),
             20 => {
                 self.epoch += 1;
-                self.log.begin_epoch(LeaderEpoch(self.epoch));
+                self.log.start_epoch(LeaderEpoch(self.epoch));
             }
             21 => {
                 self.log.flush().unwrap();
                 // A flush makes everything durable, but the model counts only what a commit has acknowledged.
                 self.checkpoint = self.log.recovery_point();
             }
-            22 => self.fault(what),
+            22 => self.inject_fault(arg),
             _ => self.log.release_files(),
         }
     }
@@ -294,7 +300,7 @@ impl Run {
         let records: Vec<(i64, u64, i64, i32)> = self
             .batches
             .iter()
-            .flat_map(|b| b.records.iter().enumerate().map(|(i, r)| (b.first + i as i64, r.0, r.1, b.epoch)))
+            .flat_map(|b| b.records.iter().enumerate().map(|(i, r)| (b.base_offset + i as i64, r.0, r.1, b.epoch)))
             .filter(|record| record.0 >= start)
             .collect();
         for from in [start, start + (end - start) / 3, end - 1] {
@@ -304,12 +310,17 @@ impl Run {
             }
         }
         for time in [0, self.clock - 9, self.clock - 4, self.clock - 1, self.clock, self.clock + 99] {
-            let found = self.log.offset_for_time(Timestamp(time)).unwrap().map(|f| (f.offset.0, f.timestamp.0));
+            let found = self.log.offset_for_timestamp(Timestamp(time)).unwrap().map(|f| (f.offset.0, f.timestamp.0));
             let expected = records.iter().find(|record| record.2 >= time).map(|record| (record.0, record.2));
             assert_eq!(found, expected, "first record at {time}");
         }
         for record in &records {
-            assert_eq!(self.log.epochs().epoch_of(Offset(record.0)), Some(LeaderEpoch(record.3)), "{}", record.0);
+            assert_eq!(
+                self.log.epochs().epoch_for_offset(Offset(record.0)),
+                Some(LeaderEpoch(record.3)),
+                "{}",
+                record.0
+            );
         }
         for id in [1, 2] {
             let last = self.batches.iter().rev().find(|batch| batch.producer.is_some_and(|p| p.0 == id));
@@ -317,7 +328,7 @@ impl Run {
             let found = found.and_then(|(_, entry)| entry.batches.back().map(|b| (b.last_sequence, b.last_offset.0)));
             let expected = last.map(|batch| (self.next_sequence(id) - 1, batch.end() - 1));
             // A producer whose batches were deleted by retention need not be tracked.
-            if found.is_some() || last.is_some_and(|batch| batch.first >= start) {
+            if found.is_some() || last.is_some_and(|batch| batch.base_offset >= start) {
                 assert_eq!(found, expected, "producer {id}");
             }
         }
@@ -352,9 +363,9 @@ proptest! {
 
     #[test]
     fn log_matches_model(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u16>()), 1..120)) {
-        let mut run = Run::new(seed);
-        for (kind, what) in steps {
-            run.step(kind, what);
+        let mut run = ModelRun::new(seed);
+        for (kind, arg) in steps {
+            run.step(kind, arg);
             run.check();
         }
         run.crash(1);

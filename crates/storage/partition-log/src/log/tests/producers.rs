@@ -1,13 +1,13 @@
 //! Tests producer state across restarts.
 
 use super::{DIR, new_log, reopen};
-use crate::{AppendError, Appended, Disk, FaultyMemDisk, Log, commit};
+use crate::{AppendError, AppendInfo, Disk, FaultyMemDisk, Log, commit};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Appends a batch of two records.
-fn send(log: &mut Log, id: i64, epoch: i16, sequence: i32) -> Result<Appended, AppendError> {
+fn send(log: &mut Log, id: i64, epoch: i16, sequence: i32) -> Result<AppendInfo, AppendError> {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: ProducerId(id),
         producer_epoch: ProducerEpoch(epoch),
@@ -20,7 +20,7 @@ fn send(log: &mut Log, id: i64, epoch: i16, sequence: i32) -> Result<Appended, A
     log.append(Timestamp(0), &ValidBatch::internal(&builder.build()).unwrap(), LeaderEpoch(0))
 }
 
-fn restarted(disk: &FaultyMemDisk, mut log: Log) -> Log {
+fn restart_cleanly(disk: &FaultyMemDisk, mut log: Log) -> Log {
     log.close().unwrap();
     reopen(disk, true, Offset::ZERO).unwrap().0
 }
@@ -37,17 +37,17 @@ fn last_five_batches_are_deduplicated_after_clean_restart() {
                 send(&mut log, 100 + other, 0, i * 2).unwrap();
             }
         }
-        let mut log = restarted(&disk, log);
+        let mut log = restart_cleanly(&disk, log);
         let end = log.log_end();
         for i in [4, 3, 7, 5, 6] {
             let again = send(&mut log, 7, 0, i * 2).unwrap();
-            assert_eq!((again.duplicate, again.first_offset), (true, first_offsets[i as usize]), "batch {i}");
+            assert_eq!((again.is_duplicate, again.first_offset), (true, first_offsets[i as usize]), "batch {i}");
         }
         assert_eq!(log.log_end(), end, "nothing was written twice");
         for sequence in [4, 18, 15] {
             assert!(matches!(send(&mut log, 7, 0, sequence), Err(AppendError::Producer(_))), "sequence {sequence}");
         }
-        assert!(!send(&mut log, 7, 0, 16).unwrap().duplicate);
+        assert!(!send(&mut log, 7, 0, 16).unwrap().is_duplicate);
     }
 }
 
@@ -59,11 +59,11 @@ fn dedup_window_is_restored_only_from_current_producer_epoch() {
         send(&mut log, 7, 0, i * 2).unwrap();
     }
     send(&mut log, 7, 1, 0).unwrap();
-    let kept = send(&mut log, 7, 1, 2).unwrap();
-    let mut log = restarted(&disk, log);
+    let retained = send(&mut log, 7, 1, 2).unwrap();
+    let mut log = restart_cleanly(&disk, log);
     assert!(matches!(send(&mut log, 7, 1, 4 + 2), Err(AppendError::Producer(_))), "a gap stays a gap");
     assert_eq!(send(&mut log, 7, 1, 0).unwrap().first_offset, Offset(6));
-    assert_eq!(send(&mut log, 7, 1, 2).unwrap().first_offset, kept.first_offset);
+    assert_eq!(send(&mut log, 7, 1, 2).unwrap().first_offset, retained.first_offset);
     assert!(matches!(send(&mut log, 7, 0, 6), Err(AppendError::Producer(_))), "the old epoch stays fenced");
     let entry = log.producers().iter().next().unwrap().1;
     assert_eq!(entry.batches.len(), 2);
@@ -76,9 +76,9 @@ fn dedup_window_grows_after_restart_and_survives_another() {
     for i in 0..4 {
         send(&mut log, 7, 0, i * 2).unwrap();
     }
-    let mut log = restarted(&disk, log);
+    let mut log = restart_cleanly(&disk, log);
     send(&mut log, 7, 0, 8).unwrap();
-    let mut log = restarted(&disk, log);
+    let mut log = restart_cleanly(&disk, log);
     send(&mut log, 7, 0, 10).unwrap();
     for i in 1..6 {
         assert_eq!(send(&mut log, 7, 0, i * 2).unwrap().first_offset, Offset(i64::from(i) * 2));
@@ -93,7 +93,7 @@ fn snapshot_of_truncated_batches_is_discarded() {
     for i in 0..5 {
         send(&mut log, 7, 0, i * 2).unwrap();
     }
-    let mut log = restarted(&disk, log);
+    let mut log = restart_cleanly(&disk, log);
     log.truncate_to(Offset(4)).unwrap();
     assert_eq!(log.producers().iter().next().unwrap().1.last_sequence(), 3);
     for i in 0..6 {
@@ -112,7 +112,7 @@ fn full_truncation_clears_producer_state() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     send(&mut log, 7, 0, 0).unwrap();
-    let mut log = restarted(&disk, log);
+    let mut log = restart_cleanly(&disk, log);
     log.truncate_fully(Offset(2)).unwrap();
     let (log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
     assert_eq!((log.log_end(), log.producers().iter().count()), (Offset(2), 0));
@@ -130,8 +130,8 @@ fn recovery_removes_every_torn_snapshot() {
     drop(log);
     assert!(disk.read(&snapshot(2)).unwrap().is_some() && disk.read(&snapshot(4)).unwrap().is_some());
     for torn in [2, 4] {
-        let sound = disk.read(&snapshot(torn)).unwrap().unwrap();
-        disk.overwrite(&snapshot(torn), &sound[..sound.len() - 1]);
+        let intact = disk.read(&snapshot(torn)).unwrap().unwrap();
+        disk.overwrite(&snapshot(torn), &intact[..intact.len() - 1]);
         let (log, _) = reopen(&disk, false, Offset(6)).unwrap();
         assert_eq!(log.producers().iter().next().unwrap().1.last_sequence(), 5);
         assert!(disk.read(&snapshot(torn)).unwrap().is_none(), "{torn}");
@@ -148,19 +148,19 @@ fn with_an_early_batch(disk: &FaultyMemDisk) -> Log {
         }
         send(&mut log, 8, 0, sequence).unwrap();
     }
-    commit(disk, Path::new("/d"), None, &[log.ticket().unwrap().unwrap()]).unwrap();
+    commit(disk, Path::new("/d"), None, &[log.prepare_sync().unwrap().unwrap()]).unwrap();
     log
 }
 
 /// Deletes all segments but the last, simulates a power loss, and returns whether a retry of producer 7's batch is
 /// deduplicated.
-fn is_remembered_without_its_segment(disk: &FaultyMemDisk, mut log: Log) -> bool {
+fn dedups_after_segment_deletion(disk: &FaultyMemDisk, mut log: Log) -> bool {
     log.delete_records(log.log_end(), log.log_end()).unwrap();
     assert!(log.drop_deleted().unwrap().is_some());
     disk.sync_dir(Path::new(DIR)).unwrap();
     let (mut log, _) = reopen(&disk.crash(), false, Offset::ZERO).unwrap();
     assert_eq!(log.segment_count(), 1);
-    send(&mut log, 7, 0, 0).unwrap().duplicate
+    send(&mut log, 7, 0, 0).unwrap().is_duplicate
 }
 
 /// Found by the simulator: the snapshot that covered the deleted segments was never synced.
@@ -168,7 +168,7 @@ fn is_remembered_without_its_segment(disk: &FaultyMemDisk, mut log: Log) -> bool
 fn i12_producer_of_deleted_segment_survives_power_loss() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
-        assert!(is_remembered_without_its_segment(&disk, with_an_early_batch(&disk)), "seed {seed}");
+        assert!(dedups_after_segment_deletion(&disk, with_an_early_batch(&disk)), "seed {seed}");
     }
 }
 
@@ -180,6 +180,6 @@ fn i12_producer_survives_segment_deletion_after_recovery() {
         drop(with_an_early_batch(&disk));
         let disk = disk.crash();
         let (log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
-        assert!(is_remembered_without_its_segment(&disk, log), "seed {seed}");
+        assert!(dedups_after_segment_deletion(&disk, log), "seed {seed}");
     }
 }

@@ -1,7 +1,7 @@
 //! Tests recovery from the recovery point: how much it reads, and that its result equals that of a full recovery.
 
-use super::{DIR, append, expect_prefix, new_log, options, read_all, reopen, sync};
-use crate::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, ProducerEntry, RecoveryWatch, TxnEntry};
+use super::{DIR, append, assert_values_match_offsets, new_log, options, read_all, reopen, sync};
+use crate::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, ProducerEntry, RecoveryListener, TxnEntry};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
@@ -21,7 +21,7 @@ fn file(name: &str) -> std::path::PathBuf {
 }
 
 /// Returns a copy of the disk as a killed process would leave it.
-fn copy(disk: &FaultyMemDisk) -> FaultyMemDisk {
+fn copy_disk(disk: &FaultyMemDisk) -> FaultyMemDisk {
     disk.sync_filesystem(Path::new("/d")).unwrap();
     disk.crash()
 }
@@ -48,7 +48,7 @@ fn only_data_above_recovery_point_is_scanned() {
         "{} bytes of {written} were walked, {most} are new",
         recovery.scanned_bytes
     );
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
 }
 
 #[test]
@@ -65,20 +65,20 @@ fn only_torn_tail_above_recovery_point_is_truncated() {
     }
     drop(log);
     let path = file("00000000000000000000.log");
-    let whole = disk.read(&path).unwrap().unwrap();
-    let size = (whole.len() - flushed) / 4;
+    let full = disk.read(&path).unwrap().unwrap();
+    let size = (full.len() - flushed) / 4;
     // The third batch above the recovery point is torn.
-    let mut torn = whole.clone();
+    let mut torn = full.clone();
     torn[flushed + 2 * size + 70] ^= 1;
     disk.overwrite(&path, &torn);
     let (mut log, recovery) = reopen(&disk, false, point).unwrap();
     assert_eq!((log.log_end(), recovery.truncated_bytes), (Offset(104), 2 * size as u64));
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
     append(&mut log, 2, 20);
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
     drop(log);
     // Corrupt the last batch below the recovery point. It was synced, so it is not truncated.
-    let mut damaged = whole;
+    let mut damaged = full;
     damaged[flushed - 5] ^= 1;
     disk.overwrite(&path, &damaged);
     assert!(matches!(reopen(&disk, false, point), Err(LogError::Corrupt { .. })));
@@ -86,7 +86,7 @@ fn only_torn_tail_above_recovery_point_is_truncated() {
 
 #[test]
 fn log_ending_below_recovery_point_is_reported() {
-    for kept in [0, 30] {
+    for remaining_len in [0, 30] {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
         for _ in 0..40 {
@@ -99,34 +99,34 @@ fn log_ending_below_recovery_point_is_reported() {
         let size = log.segments.last().unwrap().size;
         drop(log);
         let path = file(&format!("{:020}.log", last.0));
-        let whole = disk.read(&path).unwrap().unwrap();
-        let batch = 12 + u32::from_be_bytes(whole[8..12].try_into().unwrap()) as usize;
+        let full = disk.read(&path).unwrap().unwrap();
+        let batch = 12 + u32::from_be_bytes(full[8..12].try_into().unwrap()) as usize;
         // Truncate at a batch boundary, so that nothing looks torn.
-        disk.overwrite(&path, &whole[..(size as usize / batch - 1) * batch * kept.min(1)]);
-        let Err(LogError::Corrupt { what, .. }) = reopen(&disk, false, point) else {
+        disk.overwrite(&path, &full[..(size as usize / batch - 1) * batch * remaining_len.min(1)]);
+        let Err(LogError::Corrupt { reason, .. }) = reopen(&disk, false, point) else {
             panic!("synced records are gone")
         };
-        assert!(what.contains("recovery-point-offset-checkpoint"), "{what}");
+        assert!(reason.contains("recovery-point-offset-checkpoint"), "{reason}");
         // As the message suggests, the log opens without the recovery point.
         let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
-        expect_prefix(&mut log);
+        assert_values_match_offsets(&mut log);
     }
 }
 
 /// Records recovery progress.
 #[derive(Default)]
 struct ProgressRecorder {
-    left: AtomicI64,
-    most: AtomicI64,
+    remaining_segments: AtomicI64,
+    peak_remaining: AtomicI64,
     bytes: AtomicU64,
 }
 
-impl RecoveryWatch for ProgressRecorder {
-    fn segments_left(&self, change: i64) {
-        let left = self.left.fetch_add(change, Ordering::Relaxed) + change;
-        self.most.fetch_max(left, Ordering::Relaxed);
+impl RecoveryListener for ProgressRecorder {
+    fn add_remaining_segments(&self, change: i64) {
+        let left = self.remaining_segments.fetch_add(change, Ordering::Relaxed) + change;
+        self.peak_remaining.fetch_max(left, Ordering::Relaxed);
     }
-    fn walked(&self, bytes: u64) {
+    fn on_bytes_scanned(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
@@ -149,11 +149,11 @@ fn progress_covers_all_segments_and_bytes_including_truncated() {
             bytes[40] ^= 1;
             disk.overwrite(&path, &bytes);
         }
-        let heard = ProgressRecorder::default();
-        let (log, recovery) = Log::open_watched(Arc::new(disk), options(false), &heard).unwrap();
+        let progress = ProgressRecorder::default();
+        let (log, recovery) = Log::open_with_progress(Arc::new(disk), options(false), &progress).unwrap();
         assert_eq!(log.segment_count() as i64 == segments, !torn);
-        assert_eq!((heard.left.into_inner(), heard.most.into_inner()), (0, segments));
-        assert_eq!(heard.bytes.into_inner(), recovery.scanned_bytes);
+        assert_eq!((progress.remaining_segments.into_inner(), progress.peak_remaining.into_inner()), (0, segments));
+        assert_eq!(progress.bytes.into_inner(), recovery.scanned_bytes);
     }
 }
 
@@ -189,7 +189,7 @@ fn abort(log: &mut Log, id: i64) {
 type FullLogState = (Vec<(String, Vec<u8>)>, Vec<TxnEntry>, String);
 
 /// Returns the complete state of a recovered log.
-fn everything(disk: &FaultyMemDisk, log: &mut Log) -> FullLogState {
+fn full_log_state(disk: &FaultyMemDisk, log: &mut Log) -> FullLogState {
     let is_compared = |name: &str| !name.ends_with("snapshot") && !name.ends_with("checkpoint");
     let names = disk.list(Path::new(DIR)).unwrap().into_iter().map(|entry| entry.name).filter(|name| is_compared(name));
     let files = names.map(|name| (name.clone(), disk.read(&file(&name)).unwrap().unwrap())).collect();
@@ -219,7 +219,7 @@ fn recovery_from_recovery_point_equals_full_recovery() {
                     log.flush().unwrap();
                     point = log.recovery_point();
                 }
-                1 => log.begin_epoch(LeaderEpoch(step as i32 + 1)),
+                1 => log.start_epoch(LeaderEpoch(step as i32 + 1)),
                 2 | 3 if is_open[id] => {
                     abort(&mut log, id as i64);
                     is_open[id] = false;
@@ -233,19 +233,19 @@ fn recovery_from_recovery_point_equals_full_recovery() {
             }
         }
         drop(log);
-        let (whole, part) = (copy(&disk), copy(&disk));
-        let (mut from_start, all) = reopen(&whole, false, Offset::ZERO).unwrap();
+        let (full, part) = (copy_disk(&disk), copy_disk(&disk));
+        let (mut from_start, all) = reopen(&full, false, Offset::ZERO).unwrap();
         let (mut from_point, some) = reopen(&part, false, point).unwrap();
-        assert!(everything(&part, &mut from_point) == everything(&whole, &mut from_start), "seed {seed}");
+        assert!(full_log_state(&part, &mut from_point) == full_log_state(&full, &mut from_start), "seed {seed}");
         resumed += u32::from(some.scanned_bytes < all.scanned_bytes);
         spared += all.scanned_bytes - some.scanned_bytes;
         // Both logs also behave the same afterward.
-        for (disk, log) in [(&whole, &mut from_start), (&part, &mut from_point)] {
+        for (disk, log) in [(&full, &mut from_start), (&part, &mut from_point)] {
             (0..20).for_each(|i| send(log, 9, i * 2, 1_200, false));
             log.flush().unwrap();
             assert!(disk.operations() > 0);
         }
-        assert!(everything(&part, &mut from_point) == everything(&whole, &mut from_start), "seed {seed}, later");
+        assert!(full_log_state(&part, &mut from_point) == full_log_state(&full, &mut from_start), "seed {seed}, later");
     }
     assert!(resumed > 150 && spared > 100_000, "{resumed} runs spared {spared} bytes");
 }
@@ -286,16 +286,16 @@ fn index_that_points_to_wrong_batch_is_rebuilt() {
         let point = log.log_end();
         drop(log);
         let path = file(&format!("00000000000000000000.{name}"));
-        let whole = disk.read(&path).unwrap().unwrap();
+        let full = disk.read(&path).unwrap().unwrap();
         let size = if name == "index" { 8 } else { 12 };
-        let mut damaged = whole.clone();
+        let mut damaged = full.clone();
         let last = damaged.len() - size;
         damaged[last + at] ^= 2;
         disk.overwrite(&path, &damaged);
         let (mut log, _) = reopen(&disk, false, point).unwrap();
-        assert_eq!(disk.read(&path).unwrap().unwrap(), whole, "{name}, byte {at} of the last entry");
-        expect_prefix(&mut log);
-        assert_eq!(log.offset_for_time(Timestamp(1_150)).unwrap().unwrap().offset, Offset(150));
+        assert_eq!(disk.read(&path).unwrap().unwrap(), full, "{name}, byte {at} of the last entry");
+        assert_values_match_offsets(&mut log);
+        assert_eq!(log.offset_for_timestamp(Timestamp(1_150)).unwrap().unwrap().offset, Offset(150));
     }
 }
 
@@ -315,9 +315,9 @@ fn zeros_preallocated_by_kafka_in_index_are_ignored() {
         .map(|suffix| {
             let path = file(&format!("00000000000000000000.{suffix}"));
             let bytes = disk.read(&path).unwrap().unwrap();
-            let mut ahead = bytes.clone();
-            ahead.resize(bytes.len() + 12 * 8 * 100, 0);
-            disk.overwrite(&path, &ahead);
+            let mut preallocated = bytes.clone();
+            preallocated.resize(bytes.len() + 12 * 8 * 100, 0);
+            disk.overwrite(&path, &preallocated);
             bytes
         })
         .collect();
@@ -327,7 +327,7 @@ fn zeros_preallocated_by_kafka_in_index_are_ignored() {
         let found = disk.read(&file(&format!("00000000000000000000.{suffix}"))).unwrap().unwrap();
         assert!(found.starts_with(&expected) && found.len() <= expected.len() + 12, "{suffix}");
     }
-    expect_prefix(&mut log);
+    assert_values_match_offsets(&mut log);
 }
 
 #[test]
@@ -340,7 +340,7 @@ fn older_timestamps_after_restart_do_not_hide_newer_ones() {
     let (mut log, _) = Log::open(Arc::new(disk.clone()), LogOptions { ..options(true) }).unwrap();
     send(&mut log, 7, 2, 1_000, false);
     assert_eq!(log.max_timestamp().unwrap().unwrap().timestamp, Timestamp(5_000));
-    assert_eq!(log.offset_for_time(Timestamp(3_000)).unwrap().map(|found| found.offset), Some(Offset(0)));
+    assert_eq!(log.offset_for_timestamp(Timestamp(3_000)).unwrap().map(|found| found.offset), Some(Offset(0)));
     assert_eq!(read_all(&mut log, Offset(4)).len(), 0);
 }
 

@@ -1,20 +1,20 @@
 //! Tests segment rolling against the observed behavior of Apache Kafka 4.4.0.
 
 use super::{DIR, new_log, options};
-use crate::{AppendError, Appended, Disk, FaultyMemDisk, Log, LogConfig, LogOptions};
+use crate::{AppendError, AppendInfo, Disk, FaultyMemDisk, Log, LogConfig, LogOptions};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
-fn one(timestamp: i64, size: usize) -> Vec<u8> {
+fn single_record_batch(timestamp: i64, size: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { timestamp: Timestamp(timestamp), value: Some(&vec![7; size]), ..NewRecord::default() });
     builder.build()
 }
 
 /// Appends a batch at `now`.
-fn send(log: &mut Log, now: i64, bytes: &[u8]) -> Result<Appended, AppendError> {
+fn send(log: &mut Log, now: i64, bytes: &[u8]) -> Result<AppendInfo, AppendError> {
     log.append(Timestamp(now), &ValidBatch::internal(bytes).unwrap(), LeaderEpoch(0))
 }
 
@@ -30,7 +30,7 @@ fn log_with(disk: &FaultyMemDisk, change: impl FnOnce(&mut LogConfig)) -> Log {
 fn files(disk: &FaultyMemDisk, suffix: &str) -> Vec<(i64, u64)> {
     let all = disk.list(Path::new(DIR)).unwrap().into_iter();
     let of_kind = all.filter_map(|entry| {
-        let (base, kind) = crate::offset_of_file(&entry.name)?;
+        let (base, kind) = crate::parse_file_name(&entry.name)?;
         (kind == suffix).then_some((base.0, entry.len))
     });
     of_kind.collect()
@@ -45,7 +45,7 @@ fn time_index_has_room_for_final_entry() {
         config.index_interval_bytes = 1;
     });
     for i in 0..300 {
-        send(&mut log, 0, &one(1_000 + i, 10)).unwrap();
+        send(&mut log, 0, &single_record_batch(1_000 + i, 10)).unwrap();
     }
     log.close().unwrap();
     assert_eq!(files(&disk, "timeindex"), [(0, 1_188), (100, 1_188), (200, 1_188)]);
@@ -57,7 +57,7 @@ fn segment_without_timestamps_ages_from_first_append() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |config| config.segment_ms = 1_000);
     for now in [5_000, 6_000, 6_001, 7_500] {
-        send(&mut log, now, &one(-1, 10)).unwrap();
+        send(&mut log, now, &single_record_batch(-1, 10)).unwrap();
     }
     assert_eq!(files(&disk, "log").iter().map(|(base, _)| *base).collect::<Vec<_>>(), [0, 2, 3]);
 }
@@ -67,19 +67,19 @@ fn records_without_timestamps_are_retained_by_modification_time() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |config| config.retention_ms = 1_000);
     disk.set_time(Timestamp(5_000));
-    send(&mut log, 5_000, &one(-1, 10)).unwrap();
+    send(&mut log, 5_000, &single_record_batch(-1, 10)).unwrap();
     log.roll().unwrap();
     disk.set_time(Timestamp(5_500));
-    send(&mut log, 5_500, &one(-1, 10)).unwrap();
-    assert!(log.retain(Timestamp(6_000), log.log_end()).unwrap().is_none());
-    log.retain(Timestamp(6_001), log.log_end()).unwrap().unwrap();
+    send(&mut log, 5_500, &single_record_batch(-1, 10)).unwrap();
+    assert!(log.apply_retention(Timestamp(6_000), log.log_end()).unwrap().is_none());
+    log.apply_retention(Timestamp(6_001), log.log_end()).unwrap().unwrap();
     assert_eq!((log.log_start(), log.log_end()), (Offset(1), Offset(2)));
     // A reopened log has only its files to go by.
     log.close().unwrap();
     let (mut log, _) = super::reopen(&disk, true, Offset::ZERO).unwrap();
     log.reconfigure(LogConfig { retention_ms: 1_000, ..LogConfig::clone(&options(false).config) });
-    assert!(log.retain(Timestamp(6_500), log.log_end()).unwrap().is_none());
-    log.retain(Timestamp(6_501), log.log_end()).unwrap().unwrap();
+    assert!(log.apply_retention(Timestamp(6_500), log.log_end()).unwrap().is_none());
+    log.apply_retention(Timestamp(6_501), log.log_end()).unwrap().unwrap();
     assert_eq!((log.log_start(), log.segment_count()), (Offset(2), 1));
 }
 
@@ -88,7 +88,7 @@ fn segment_emptied_by_compaction_does_not_block_retention() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |_| ());
     for i in 0..3 {
-        send(&mut log, 0, &one(1_000 + i, 10)).unwrap();
+        send(&mut log, 0, &single_record_batch(1_000 + i, 10)).unwrap();
         log.roll().unwrap();
     }
     log.close().unwrap();
@@ -100,7 +100,7 @@ fn segment_emptied_by_compaction_does_not_block_retention() {
         change(&mut config);
         let disk = disk.clone();
         let (mut log, _) = Log::open(Arc::new(disk), LogOptions { config: config.into(), ..options(true) }).unwrap();
-        log.retain(Timestamp(5_000), log.log_end()).unwrap();
+        log.apply_retention(Timestamp(5_000), log.log_end()).unwrap();
         (log.log_start(), log.log_end(), log.segment_count())
     };
     assert_eq!(retain(&|config| config.retention_ms = 1_000_000), (Offset(0), Offset(3), 4), "nothing is too old");
@@ -111,10 +111,10 @@ fn segment_emptied_by_compaction_does_not_block_retention() {
 fn batch_without_timestamp_does_not_age_timestamped_segment() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |config| config.segment_ms = 1_000);
-    send(&mut log, 9_000, &one(1_000, 10)).unwrap();
-    send(&mut log, 9_000, &one(-1, 10)).unwrap();
+    send(&mut log, 9_000, &single_record_batch(1_000, 10)).unwrap();
+    send(&mut log, 9_000, &single_record_batch(-1, 10)).unwrap();
     assert_eq!(log.segment_count(), 1);
-    send(&mut log, 9_000, &one(2_001, 10)).unwrap();
+    send(&mut log, 9_000, &single_record_batch(2_001, 10)).unwrap();
     assert_eq!(log.segment_count(), 2);
 }
 
@@ -133,15 +133,15 @@ fn duplicate_batch_returns_original_log_append_time() {
         let bytes = builder.build();
         let policy = |now: i64| record::ProducePolicy {
             batch_bytes_max: 1 << 20,
-            decompressed_bytes_max: 1 << 20,
-            decompressed_total_max: record::DECOMPRESSED_BATCH_BYTES_MAX,
+            max_decompressed_record_bytes: 1 << 20,
+            max_decompressed_batch_bytes: record::MAX_DECOMPRESSED_BATCH_BYTES,
             timestamp_type: if append_time {
                 record::TimestampType::LogAppendTime
             } else {
                 record::TimestampType::CreateTime
             },
-            timestamp_before_ms_max: i64::MAX,
-            timestamp_after_ms_max: i64::MAX,
+            timestamp_before_max_ms: i64::MAX,
+            timestamp_after_max_ms: i64::MAX,
             compacted: false,
             compression: None,
             now: Timestamp(now),
@@ -149,7 +149,7 @@ fn duplicate_batch_returns_original_log_append_time() {
         [5_000, 6_000].map(|now| {
             let valid = record::validate(&bytes, &policy(now), &mut record::Scratch::default()).unwrap();
             let appended = log.append(Timestamp(now), &valid, LeaderEpoch(0)).unwrap();
-            (appended.duplicate, appended.log_append_time.0)
+            (appended.is_duplicate, appended.log_append_time.0)
         })
     };
     assert_eq!(sent(true), [(false, 5_000), (true, 5_000)]);

@@ -17,7 +17,7 @@ fn open(disk: &FaultyMemDisk, recovery_point: Offset, clean: bool) -> Result<Log
 }
 
 /// Creates a multi-segment log that ends below the log start offset, and returns its recovery point.
-fn ends_below(disk: &FaultyMemDisk, unsynced: i64) -> Offset {
+fn log_ending_below_start(disk: &FaultyMemDisk, unsynced: i64) -> Offset {
     let mut log = new_log(disk);
     for _ in 0..25 {
         append(&mut log, 2, 60);
@@ -40,7 +40,7 @@ fn add(log: &mut Log, first: i64) {
 fn log_ending_below_start_offset_restarts_there() {
     for clean in [false, true] {
         let disk = FaultyMemDisk::new(1);
-        let point = ends_below(&disk, 0);
+        let point = log_ending_below_start(&disk, 0);
         let mut log = open(&disk, point, clean).unwrap();
         assert_eq!((log.log_start(), log.log_end(), log.segment_count()), (START, START, 1));
         add(&mut log, START.0);
@@ -50,44 +50,45 @@ fn log_ending_below_start_offset_restarts_there() {
         let mut log = open(&disk.crash(), point, false).unwrap();
         assert_eq!((log.log_start(), log.log_end()), (START, Offset(110)));
         assert_eq!(read_all(&mut log, START), (100..110).collect::<Vec<_>>());
-        assert_eq!(log.epochs().epoch_of(START), Some(LeaderEpoch(3)));
-        assert_eq!(log.epochs().epoch_of(Offset(0)), None, "epochs of what is gone are gone");
+        assert_eq!(log.epochs().epoch_for_offset(START), Some(LeaderEpoch(3)));
+        assert_eq!(log.epochs().epoch_for_offset(Offset(0)), None, "epochs of what is gone are gone");
     }
 }
 
 #[test]
 fn power_loss_during_restart_at_start_offset_causes_no_corruption() {
-    let mut cuts = 0;
+    let mut power_losses = 0;
     for seed in 0..20 {
         for operation in 0.. {
             let disk = FaultyMemDisk::new(seed);
-            let point = ends_below(&disk, seed as i64 % 3);
-            disk.cut_power_after(operation);
+            let point = log_ending_below_start(&disk, seed as i64 % 3);
+            disk.schedule_power_loss(operation);
             let mut log = open(&disk, point, false).unwrap();
             add(&mut log, START.0);
-            let cut = disk.take_cut();
+            let crashed = disk.take_crashed_disk();
             sync(&disk, &mut log);
             drop(log);
-            let Some(cut) = cut else { break };
-            cuts += 1;
-            let mut log = open(&cut, point, false).unwrap_or_else(|error| panic!("seed {seed}, {operation}: {error}"));
+            let Some(crashed) = crashed else { break };
+            power_losses += 1;
+            let mut log =
+                open(&crashed, point, false).unwrap_or_else(|error| panic!("seed {seed}, {operation}: {error}"));
             assert_eq!(log.log_start(), START, "seed {seed}, {operation}");
             assert!([START, Offset(110)].contains(&log.log_end()), "seed {seed}, {operation}: {}", log.log_end());
             let first = log.log_end().0;
             add(&mut log, first);
-            sync(&cut, &mut log);
+            sync(&crashed, &mut log);
             drop(log);
-            let mut log = open(&cut.crash(), point, false).unwrap();
+            let mut log = open(&crashed.crash(), point, false).unwrap();
             assert_eq!(read_all(&mut log, START), (100..first + 10).collect::<Vec<_>>());
         }
     }
-    assert!(cuts > 200, "{cuts}");
+    assert!(power_losses > 200, "{power_losses}");
 }
 
 #[test]
 fn lost_synced_records_are_reported_even_below_start_offset() {
     let disk = FaultyMemDisk::new(1);
-    let point = ends_below(&disk, 0);
+    let point = log_ending_below_start(&disk, 0);
     let names = disk.list(Path::new(DIR)).unwrap();
     let last = names.iter().rev().find(|entry| entry.name.ends_with(".log")).unwrap();
     disk.remove_file(&Path::new(DIR).join(&last.name)).unwrap();

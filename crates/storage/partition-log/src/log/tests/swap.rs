@@ -8,17 +8,23 @@ use types::Offset;
 
 /// The steps of Kafka's segment swap, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum SwapStep {
     Cleaned,
-    LogIsSwap,
-    AllAreSwap,
-    FirstIsDeleted,
-    AllAreDeleted,
+    LogRenamedToSwap,
+    AllRenamedToSwap,
+    FirstSourceDeleted,
+    AllSourcesDeleted,
     LogIsInPlace,
 }
 
-const STEPS: [Step; 6] =
-    [Step::Cleaned, Step::LogIsSwap, Step::AllAreSwap, Step::FirstIsDeleted, Step::AllAreDeleted, Step::LogIsInPlace];
+const STEPS: [SwapStep; 6] = [
+    SwapStep::Cleaned,
+    SwapStep::LogRenamedToSwap,
+    SwapStep::AllRenamedToSwap,
+    SwapStep::FirstSourceDeleted,
+    SwapStep::AllSourcesDeleted,
+    SwapStep::LogIsInPlace,
+];
 
 fn file(base: i64, suffix: &str) -> PathBuf {
     Path::new(DIR).join(format!("{base:020}.{suffix}"))
@@ -52,17 +58,17 @@ fn log(disk: &FaultyMemDisk) -> (Vec<i64>, Offset) {
 
 /// Creates a log whose first two segments are being merged into one. Returns the segment count and end offset expected
 /// after recovery.
-fn left_at(disk: &FaultyMemDisk, step: Step) -> (usize, Offset) {
+fn interrupt_swap_at(disk: &FaultyMemDisk, step: SwapStep) -> (usize, Offset) {
     let (bases, end) = log(disk);
     let second = bases[1];
     write(disk, 0, "log.cleaned", &[read(disk, 0, "log"), read(disk, second, "log")].concat());
     write(disk, 0, "index.cleaned", &read(disk, 0, "index"));
     write(disk, 0, "timeindex.cleaned", &read(disk, 0, "timeindex"));
-    let is_past = |other: Step| step as u8 >= other as u8;
-    if is_past(Step::LogIsSwap) {
+    let is_past = |other: SwapStep| step as u8 >= other as u8;
+    if is_past(SwapStep::LogRenamedToSwap) {
         rename(disk, 0, "log.cleaned", "log.swap");
     }
-    if is_past(Step::AllAreSwap) {
+    if is_past(SwapStep::AllRenamedToSwap) {
         rename(disk, 0, "index.cleaned", "index.swap");
         rename(disk, 0, "timeindex.cleaned", "timeindex.swap");
     }
@@ -71,17 +77,17 @@ fn left_at(disk: &FaultyMemDisk, step: Step) -> (usize, Offset) {
             rename(disk, base, suffix, &format!("{suffix}.deleted"));
         }
     };
-    if is_past(Step::FirstIsDeleted) {
+    if is_past(SwapStep::FirstSourceDeleted) {
         deletes(0);
     }
-    if is_past(Step::AllAreDeleted) {
+    if is_past(SwapStep::AllSourcesDeleted) {
         deletes(second);
     }
-    if is_past(Step::LogIsInPlace) {
+    if is_past(SwapStep::LogIsInPlace) {
         rename(disk, 0, "log.swap", "log");
     }
     disk.sync_filesystem(Path::new("/d")).unwrap();
-    (bases.len() - usize::from(is_past(Step::AllAreSwap)), end)
+    (bases.len() - usize::from(is_past(SwapStep::AllRenamedToSwap)), end)
 }
 
 fn open(disk: &FaultyMemDisk, recovery_point: Offset, clean: bool) -> Result<Log, LogError> {
@@ -89,7 +95,7 @@ fn open(disk: &FaultyMemDisk, recovery_point: Offset, clean: bool) -> Result<Log
     Log::open(Arc::new(disk.clone()), options).map(|(log, _)| log)
 }
 
-fn expect_whole(disk: &FaultyMemDisk, end: Offset, segments: usize, clean: bool, when: &str) {
+fn assert_log_intact(disk: &FaultyMemDisk, end: Offset, segments: usize, clean: bool, when: &str) {
     let mut log = open(disk, end, clean).unwrap_or_else(|error| panic!("{when}: {error}"));
     assert_eq!((log.log_start(), log.log_end(), log.segment_count()), (Offset::ZERO, end, segments), "{when}");
     assert_eq!(read_all(&mut log, Offset::ZERO), (0..end.0).collect::<Vec<_>>(), "{when}");
@@ -103,29 +109,35 @@ fn interrupted_kafka_swap_is_completed_or_rolled_back() {
     for step in STEPS {
         for clean in [false, true] {
             let disk = FaultyMemDisk::new(1);
-            let (segments, end) = left_at(&disk, step);
-            expect_whole(&disk, end, segments, clean, &format!("{step:?}"));
+            let (segments, end) = interrupt_swap_at(&disk, step);
+            assert_log_intact(&disk, end, segments, clean, &format!("{step:?}"));
         }
     }
 }
 
 #[test]
 fn power_loss_while_completing_swap_loses_nothing() {
-    let mut cuts = 0;
+    let mut power_losses = 0;
     for step in STEPS {
         for seed in 0..5 {
             for operation in 0.. {
                 let disk = FaultyMemDisk::new(seed);
-                let (segments, end) = left_at(&disk, step);
-                disk.cut_power_after(operation);
+                let (segments, end) = interrupt_swap_at(&disk, step);
+                disk.schedule_power_loss(operation);
                 drop(open(&disk, end, false).unwrap());
-                let Some(cut) = disk.take_cut() else { break };
-                cuts += 1;
-                expect_whole(&cut, end, segments, false, &format!("{step:?}, seed {seed}, operation {operation}"));
+                let Some(crashed) = disk.take_crashed_disk() else { break };
+                power_losses += 1;
+                assert_log_intact(
+                    &crashed,
+                    end,
+                    segments,
+                    false,
+                    &format!("{step:?}, seed {seed}, operation {operation}"),
+                );
             }
         }
     }
-    assert!(cuts > 200, "{cuts}");
+    assert!(power_losses > 200, "{power_losses}");
 }
 
 /// KAFKA-6264: a segment is split in two. The second half is ready, and the first may or may not be.
@@ -147,14 +159,14 @@ fn partial_split_is_rolled_back_and_full_split_is_completed() {
         write(&disk, second, "log.swap", &halves[1]);
         write(&disk, 0, if ready { "log.swap" } else { "log.cleaned" }, &halves[0]);
         disk.sync_filesystem(Path::new("/d")).unwrap();
-        expect_whole(&disk, end, bases.len() - usize::from(!ready), false, &format!("ready: {ready}"));
+        assert_log_intact(&disk, end, bases.len() - usize::from(!ready), false, &format!("ready: {ready}"));
     }
 }
 
 #[test]
 fn corrupt_swap_segment_is_reported_and_nothing_is_removed() {
     let disk = FaultyMemDisk::new(1);
-    let (_, end) = left_at(&disk, Step::AllAreSwap);
+    let (_, end) = interrupt_swap_at(&disk, SwapStep::AllRenamedToSwap);
     disk.flip_bit(&file(0, "log.swap"), 100, 1);
     let before = disk.list(Path::new(DIR)).unwrap().len();
     assert!(matches!(open(&disk, end, false), Err(LogError::Corrupt { .. })));

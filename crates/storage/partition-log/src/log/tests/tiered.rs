@@ -13,7 +13,7 @@ fn tiered(log_start: Offset, clean: bool) -> LogOptions {
     LogOptions { config: config.into(), log_start, ..before }
 }
 
-fn filled(disk: &FaultyMemDisk) -> Log {
+fn filled_log(disk: &FaultyMemDisk) -> Log {
     disk.create_dir(Path::new("/d")).unwrap();
     let mut log = Log::create(Arc::new(disk.clone()), tiered(Offset::ZERO, false)).unwrap();
     for _ in 0..60 {
@@ -23,79 +23,82 @@ fn filled(disk: &FaultyMemDisk) -> Log {
     log
 }
 
-fn retain(log: &mut Log) {
+fn apply_retention(log: &mut Log) {
     let end = log.log_end();
-    log.retain(Timestamp(i64::MAX), end).unwrap();
+    log.apply_retention(Timestamp(i64::MAX), end).unwrap();
 }
 
 #[test]
 fn only_segments_in_tiered_storage_are_deleted_locally() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = filled(&disk);
-    retain(&mut log);
+    let mut log = filled_log(&disk);
+    apply_retention(&mut log);
     assert_eq!(log.local_start(), Offset::ZERO, "nothing is known to be in tiered storage");
     let closed = log.closed_segments(log.log_end()).unwrap();
-    assert_eq!(closed[0].first, Offset::ZERO);
-    assert!(closed.windows(2).all(|two| two[0].last.0 + 1 == two[1].first.0));
+    assert_eq!(closed[0].base_offset, Offset::ZERO);
+    assert!(closed.windows(2).all(|two| two[0].last_offset.0 + 1 == two[1].base_offset.0));
     // Tiered storage lacks the last record of the second segment.
-    log.set_tiered(Offset::ZERO, closed[1].last);
-    retain(&mut log);
-    assert_eq!((log.log_start(), log.local_start()), (Offset::ZERO, closed[1].first));
+    log.set_tiered(Offset::ZERO, closed[1].last_offset);
+    apply_retention(&mut log);
+    assert_eq!((log.log_start(), log.local_start()), (Offset::ZERO, closed[1].base_offset));
     assert!(matches!(log.read(Offset(0), log.log_end(), 100, true), Err(ReadError::OutOfRange { .. })));
-    assert_eq!(read_all(&mut log, closed[1].first).len() as i64, 180 - closed[1].first.0);
+    assert_eq!(read_all(&mut log, closed[1].base_offset).len() as i64, 180 - closed[1].base_offset.0);
     assert_eq!(log.epochs().entries()[0].start, Offset::ZERO, "they tell whose copies are the log's");
 }
 
 #[test]
 fn log_start_offset_in_tiered_storage_survives_restart() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = filled(&disk);
+    let mut log = filled_log(&disk);
     let closed = log.closed_segments(log.log_end()).unwrap();
-    log.set_tiered(Offset::ZERO, closed[2].first);
-    retain(&mut log);
+    log.set_tiered(Offset::ZERO, closed[2].base_offset);
+    apply_retention(&mut log);
     let end = log.log_end();
     assert_eq!(log.delete_records(Offset(5), end), Ok(Offset(5)));
     log.close().unwrap();
     drop(log);
     let (mut log, _) = Log::open(Arc::new(disk.clone()), tiered(Offset(5), true)).unwrap();
-    assert_eq!((log.log_start(), log.local_start(), log.tiered_to()), (Offset(5), closed[2].first, Offset::ZERO));
+    assert_eq!(
+        (log.log_start(), log.local_start(), log.remote_end_offset()),
+        (Offset(5), closed[2].base_offset, Offset::ZERO)
+    );
     // Remote segments below offset 9 are lost.
-    log.set_tiered(Offset(9), closed[2].first);
+    log.set_tiered(Offset(9), closed[2].base_offset);
     assert_eq!(log.log_start(), Offset(9));
     // Delete records from both tiered and local storage.
-    assert_eq!(log.delete_records(Offset(closed[2].first.0 + 1), end), Ok(Offset(closed[2].first.0 + 1)));
+    assert_eq!(log.delete_records(Offset(closed[2].base_offset.0 + 1), end), Ok(Offset(closed[2].base_offset.0 + 1)));
     assert_eq!(log.log_start(), log.local_start());
     log.reconfigure(LogConfig { tiered: false, ..log.config().clone() });
-    assert_eq!(log.tiered_to(), Offset::ZERO);
+    assert_eq!(log.remote_end_offset(), Offset::ZERO);
 }
 
 #[test]
 fn segment_upload_includes_indexes_snapshot_and_epochs() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = filled(&disk);
+    let mut log = filled_log(&disk);
     let closed = log.closed_segments(log.log_end()).unwrap();
-    let files = log.segment_files(closed[1].first).unwrap().unwrap();
-    let crate::SegmentIndexes { offsets, times, producers, aborted } = files.read(&disk).unwrap();
-    assert!(offsets.len() >= 8 && offsets.len() % 8 == 0 && times.len() >= 12 && times.len() % 12 == 0);
+    let files = log.segment_files(closed[1].base_offset).unwrap().unwrap();
+    let crate::SegmentIndexes { offsets, time_index, producers, aborted } = files.read(&disk).unwrap();
+    assert!(offsets.len() >= 8 && offsets.len() % 8 == 0 && time_index.len() >= 12 && time_index.len() % 12 == 0);
     assert!(crate::ProducerStates::from_snapshot(&producers).is_some());
     assert_eq!((aborted, files.epochs.as_str()), (None, "0\n1\n0 0\n"));
-    assert!(log.segment_files(Offset(closed[1].first.0 + 1)).unwrap().is_none());
-    assert!(log.segment_files(closed.last().unwrap().last).unwrap().is_none(), "the active one goes on");
+    assert!(log.segment_files(Offset(closed[1].base_offset.0 + 1)).unwrap().is_none());
+    assert!(log.segment_files(closed.last().unwrap().last_offset).unwrap().is_none(), "the active one goes on");
 }
 
 #[test]
 fn replica_starts_where_tiered_storage_ends() {
     let disk = FaultyMemDisk::new(1);
-    let mut log = filled(&disk);
+    let mut log = filled_log(&disk);
     let producers = crate::ProducerStates::default().to_snapshot();
-    log.begin_tiered(Offset(500), Offset(7), b"0\n3\n0 0\n2 100\n4 600\n", &producers).unwrap();
+    log.reset_from_remote(Offset(500), Offset(7), b"0\n3\n0 0\n2 100\n4 600\n", &producers).unwrap();
     assert_eq!((log.log_start(), log.local_start(), log.log_end()), (Offset(7), Offset(500), Offset(500)));
     assert_eq!(log.epochs().latest(), Some(LeaderEpoch(2)));
     log.close().unwrap();
     drop(log);
     let (log, _) = Log::open(Arc::new(disk.clone()), tiered(Offset(7), true)).unwrap();
     assert_eq!((log.log_start(), log.local_start()), (Offset(7), Offset(500)));
-    assert_eq!(log.epochs().epoch_of(Offset(100)), Some(LeaderEpoch(2)));
+    assert_eq!(log.epochs().epoch_for_offset(Offset(100)), Some(LeaderEpoch(2)));
     assert!(disk.list(Path::new(DIR)).unwrap().iter().any(|entry| entry.name.ends_with("500.snapshot")));
 }
 
@@ -110,16 +113,16 @@ fn i16_epochs_of_tiered_records_survive_crash() {
         append(&mut log, 3, 20);
     }
     // Commit without flushing.
-    let ticket = log.ticket().unwrap().unwrap();
+    let ticket = log.prepare_sync().unwrap().unwrap();
     commit(&disk, Path::new("/d"), None, &[ticket]).unwrap();
     let closed = log.closed_segments(log.log_end()).unwrap();
-    log.set_tiered(Offset::ZERO, closed[2].first);
-    retain(&mut log);
-    let ticket = log.ticket().unwrap();
+    log.set_tiered(Offset::ZERO, closed[2].base_offset);
+    apply_retention(&mut log);
+    let ticket = log.prepare_sync().unwrap();
     commit(&disk, Path::new("/d"), None, &Vec::from_iter(ticket)).unwrap();
     drop(log);
     let disk = disk.crash();
     let (log, _) = Log::open(Arc::new(disk.clone()), tiered(Offset::ZERO, false)).unwrap();
-    assert_eq!((log.log_start(), log.local_start()), (Offset::ZERO, closed[2].first));
-    assert_eq!(log.epochs().epoch_of(Offset::ZERO), Some(LeaderEpoch(0)));
+    assert_eq!((log.log_start(), log.local_start()), (Offset::ZERO, closed[2].base_offset));
+    assert_eq!(log.epochs().epoch_for_offset(Offset::ZERO), Some(LeaderEpoch(0)));
 }

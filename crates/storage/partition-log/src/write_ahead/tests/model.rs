@@ -9,7 +9,7 @@
 //! - A record that survived one recovery survives all later ones.
 
 use super::{batch, options, values};
-use crate::write_ahead::{WRITE_AHEAD_FILE, WriteAhead, remove, replay};
+use crate::write_ahead::{WRITE_AHEAD_FILE, WriteAheadLog, remove, replay};
 use crate::{
     Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, OpenMode, PendingLogFlush, commit, flush_files,
     flush_names,
@@ -33,7 +33,7 @@ pub(super) enum DisabledMechanism {
     /// The write-ahead file is discarded without replay.
     NoReplay,
     /// Truncations are not recorded.
-    NoCuts,
+    NoTruncationRecords,
     /// Segments are not synced before the space is reused.
     NoRetire,
 }
@@ -42,13 +42,13 @@ pub(super) enum DisabledMechanism {
 #[derive(Debug)]
 struct SyncSkippingDisk {
     inner: FaultyMemDisk,
-    broken: DisabledMechanism,
+    disabled: DisabledMechanism,
 }
 
 #[derive(Debug)]
 struct SyncSkippingFile {
     inner: Arc<dyn DiskFile>,
-    syncs: bool,
+    should_sync: bool,
 }
 
 impl DiskFileWrapper for SyncSkippingFile {
@@ -56,7 +56,7 @@ impl DiskFileWrapper for SyncSkippingFile {
         self.inner.as_ref()
     }
     fn sync_data(&self) -> io::Result<()> {
-        if self.syncs { self.inner.sync_data() } else { Ok(()) }
+        if self.should_sync { self.inner.sync_data() } else { Ok(()) }
     }
 }
 
@@ -65,89 +65,97 @@ impl DiskWrapper for SyncSkippingDisk {
         &self.inner
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let syncs = self.broken != DisabledMechanism::NoSync || !path.ends_with(WRITE_AHEAD_FILE);
-        Ok(Arc::new(SyncSkippingFile { inner: self.inner.open(path, mode)?, syncs }))
+        let should_sync = self.disabled != DisabledMechanism::NoSync || !path.ends_with(WRITE_AHEAD_FILE);
+        Ok(Arc::new(SyncSkippingFile { inner: self.inner.open(path, mode)?, should_sync }))
     }
 }
 
 /// A partition in the model.
-struct Known {
-    folder: String,
+struct ModelPartition {
+    dir_name: String,
     id: Uuid,
     log: Option<Log>,
     /// The value at each offset.
-    written: Vec<i64>,
+    values: Vec<i64>,
     /// The values before the current step, to which a crash may revert.
-    before: Vec<i64>,
+    previous_values: Vec<i64>,
     /// Number of acknowledged offsets.
-    confirmed: usize,
+    acked_count: usize,
     start: i64,
     checkpoint: Offset,
     /// The checkpoint as lowered at the start of the current step.
-    lowered: Offset,
+    lowered_checkpoint: Offset,
 }
 
-struct Run {
+struct ModelRun {
     disk: FaultyMemDisk,
-    broken: DisabledMechanism,
-    write_ahead: Arc<WriteAhead>,
+    disabled: DisabledMechanism,
+    write_ahead: Arc<WriteAheadLog>,
     /// A dummy write-ahead file that receives truncations when they must not be recorded.
-    nowhere: Arc<WriteAhead>,
-    logs: Vec<Known>,
+    dummy_wal: Arc<WriteAheadLog>,
+    logs: Vec<ModelPartition>,
     rng: SeededRng,
     next_value: i64,
 }
 
-type Found = Result<(), String>;
+type CheckResult = Result<(), String>;
 
-impl Run {
-    fn new(seed: u64, broken: DisabledMechanism) -> Run {
+impl ModelRun {
+    fn new(seed: u64, disabled: DisabledMechanism) -> ModelRun {
         let disk = FaultyMemDisk::new(seed);
         disk.create_dir(Path::new(ROOT)).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
         let mut rng = SeededRng::new(seed);
-        let write_ahead = new_write_ahead(&disk, broken, &mut rng);
-        let mut run =
-            Run { nowhere: Arc::clone(&write_ahead), disk, broken, write_ahead, logs: Vec::new(), rng, next_value: 0 };
-        run.nowhere = new_write_ahead(&run.disk, broken, &mut run.rng);
+        let write_ahead = new_write_ahead(&disk, disabled, &mut rng);
+        let mut run = ModelRun {
+            dummy_wal: Arc::clone(&write_ahead),
+            disk,
+            disabled,
+            write_ahead,
+            logs: Vec::new(),
+            rng,
+            next_value: 0,
+        };
+        run.dummy_wal = new_write_ahead(&run.disk, disabled, &mut run.rng);
         for at in 0..LOGS {
-            let (folder, id) = (format!("t-{at}"), Uuid::random(&mut run.rng));
-            run.logs.push(Known {
-                folder,
+            let (dir_name, id) = (format!("t-{at}"), Uuid::random(&mut run.rng));
+            run.logs.push(ModelPartition {
+                dir_name,
                 id,
                 log: None,
-                written: Vec::new(),
-                before: Vec::new(),
-                confirmed: 0,
+                values: Vec::new(),
+                previous_values: Vec::new(),
+                acked_count: 0,
                 start: 0,
                 checkpoint: Offset::ZERO,
-                lowered: Offset(i64::MAX),
+                lowered_checkpoint: Offset(i64::MAX),
             });
             run.create(at);
         }
         run
     }
 
-    fn faulty(&self) -> Arc<dyn Disk> {
-        Arc::new(SyncSkippingDisk { inner: self.disk.clone(), broken: self.broken })
+    fn faulty_disk(&self) -> Arc<dyn Disk> {
+        Arc::new(SyncSkippingDisk { inner: self.disk.clone(), disabled: self.disabled })
     }
 
     fn dir(&self, at: usize) -> PathBuf {
-        Path::new(ROOT).join(&self.logs[at].folder)
+        Path::new(ROOT).join(&self.logs[at].dir_name)
     }
 
-    fn attach(&self, log: &mut Log, id: Uuid) {
-        let noted = if self.broken == DisabledMechanism::NoCuts { &self.nowhere } else { &self.write_ahead };
-        log.attach(Arc::clone(noted), id);
+    fn attach_wal(&self, log: &mut Log, id: Uuid) {
+        let wal =
+            if self.disabled == DisabledMechanism::NoTruncationRecords { &self.dummy_wal } else { &self.write_ahead };
+        log.attach_wal(Arc::clone(wal), id);
     }
 
     fn create(&mut self, at: usize) {
-        let (disk, id) = (self.faulty(), self.logs[at].id);
+        let (disk, id) = (self.faulty_disk(), self.logs[at].id);
         let mut log = Log::create(disk, options(self.dir(at), Offset::ZERO, false)).unwrap();
         log.write_topic_id(id).unwrap();
-        self.attach(&mut log, id);
+        self.attach_wal(&mut log, id);
         let known = &mut self.logs[at];
-        (known.written, known.confirmed, known.start, known.checkpoint) = (Vec::new(), 0, 0, Offset::ZERO);
+        (known.values, known.acked_count, known.start, known.checkpoint) = (Vec::new(), 0, 0, Offset::ZERO);
         known.log = Some(log);
     }
 
@@ -155,77 +163,77 @@ impl Run {
         self.logs[at].log.as_mut().unwrap()
     }
 
-    fn append(&mut self, at: usize, what: u16) {
-        let count = 1 + i64::from(what % 3);
+    fn append(&mut self, at: usize, arg: u16) {
+        let count = 1 + i64::from(arg % 3);
         let first = self.next_value;
         self.next_value += count;
-        let bytes = batch(first, count, usize::from(what % 300));
+        let bytes = batch(first, count, usize::from(arg % 300));
         let valid = ValidBatch::internal(&bytes).unwrap();
-        let append = if what % 7 < 4 { Log::append_buffered } else { Log::append };
+        let append = if arg % 7 < 4 { Log::append_buffered } else { Log::append };
         append(self.log(at), Timestamp(1_000), &valid, LeaderEpoch(0)).unwrap();
-        self.logs[at].written.extend(first..first + count);
+        self.logs[at].values.extend(first..first + count);
     }
 
-    fn round(&mut self) {
+    fn commit_all(&mut self) {
         let mut tickets = Vec::new();
         for known in &mut self.logs {
-            tickets.extend(known.log.as_mut().unwrap().ticket().unwrap());
+            tickets.extend(known.log.as_mut().unwrap().prepare_sync().unwrap());
         }
         // The log directory counts as busy from its fourth round on, after which rounds with few segments also use the
         // write-ahead file.
-        (0..4).for_each(|_| self.write_ahead.on_round(types::Monotonic::default()));
-        let disk = self.faulty();
+        (0..4).for_each(|_| self.write_ahead.on_commit_start(types::Monotonic::default()));
+        let disk = self.faulty_disk();
         commit(disk.as_ref(), Path::new(ROOT), Some(&self.write_ahead), &tickets).unwrap();
         for known in &mut self.logs {
-            known.confirmed = known.written.len();
+            known.acked_count = known.values.len();
         }
     }
 
     fn retire(&mut self) {
-        if self.broken == DisabledMechanism::NoRetire {
-            self.write_ahead.forget_segments();
+        if self.disabled == DisabledMechanism::NoRetire {
+            self.write_ahead.assume_segments_synced();
         }
-        self.write_ahead.retire().unwrap();
+        self.write_ahead.retire_area().unwrap();
     }
 
     fn flush(&mut self, closes: bool) {
-        let disk = self.faulty();
+        let disk = self.faulty_disk();
         let mut tickets: Vec<PendingLogFlush> = Vec::new();
-        let mut of = Vec::new();
+        let mut log_indexes = Vec::new();
         for (at, known) in self.logs.iter_mut().enumerate() {
             let log = known.log.as_mut().unwrap();
-            let ticket = if closes { log.close_ticket() } else { log.flush_ticket() };
+            let ticket = if closes { log.start_close() } else { log.start_flush() };
             if let Some(ticket) = ticket.unwrap() {
                 tickets.push(ticket);
-                of.push(at);
+                log_indexes.push(at);
             }
         }
         flush_files(disk.as_ref(), Path::new(ROOT), &tickets).unwrap();
-        of.iter().zip(&tickets).for_each(|(at, ticket)| self.log(*at).name_flushed(ticket).unwrap());
+        log_indexes.iter().zip(&tickets).for_each(|(at, ticket)| self.log(*at).rename_flushed_files(ticket).unwrap());
         flush_names(disk.as_ref(), Path::new(ROOT), &tickets).unwrap();
-        of.iter().zip(&tickets).for_each(|(at, ticket)| self.log(*at).on_flushed(ticket).unwrap());
+        log_indexes.iter().zip(&tickets).for_each(|(at, ticket)| self.log(*at).on_flushed(ticket).unwrap());
     }
 
-    fn truncate(&mut self, at: usize, what: u16) {
+    fn truncate(&mut self, at: usize, arg: u16) {
         let known = &mut self.logs[at];
-        let to = known.written.len().saturating_sub(usize::from(what % 12)).max(known.start as usize);
+        let to = known.values.len().saturating_sub(usize::from(arg % 12)).max(known.start as usize);
         let log = known.log.as_mut().unwrap();
-        let fully = what.is_multiple_of(5) && to as i64 == known.start;
+        let fully = arg.is_multiple_of(5) && to as i64 == known.start;
         // A node lowers the checkpoint before it truncates a log.
-        let lowered = if fully { Offset::ZERO } else { log.recovery_point_for_cut(Offset(to as i64)) };
+        let lowered = if fully { Offset::ZERO } else { log.recovery_point_for_truncation(Offset(to as i64)) };
         known.checkpoint = known.checkpoint.min(lowered);
-        known.lowered = known.checkpoint;
+        known.lowered_checkpoint = known.checkpoint;
         if to as i64 == known.start {
             // Midway through, no segment indicates the log start offset; a real node has a checkpoint for that.
-            known.confirmed = 0;
+            known.acked_count = 0;
         }
         if fully {
             log.truncate_fully(Offset(known.start)).unwrap();
         } else {
             log.truncate_to(Offset(to as i64)).unwrap();
         }
-        known.written.truncate(log.log_end().0 as usize);
-        known.confirmed = known.confirmed.min(known.written.len());
+        known.values.truncate(log.log_end().0 as usize);
+        known.acked_count = known.acked_count.min(known.values.len());
         known.start = known.start.min(log.log_end().0);
         known.checkpoint = known.checkpoint.min(log.recovery_point());
     }
@@ -233,36 +241,36 @@ impl Run {
     /// Deletes a topic and recreates it with the same name.
     fn recreate(&mut self, at: usize) {
         let from = self.dir(at);
-        let aside = from.with_extension(format!("{:032x}-delete", Uuid::random(&mut self.rng).0));
-        self.disk.rename(&from, &aside).unwrap();
+        let renamed = from.with_extension(format!("{:032x}-delete", Uuid::random(&mut self.rng).0));
+        self.disk.rename(&from, &renamed).unwrap();
         self.disk.sync_dir(Path::new(ROOT)).unwrap();
         self.logs[at].id = Uuid::random(&mut self.rng);
         self.create(at);
     }
 
-    fn retain(&mut self, at: usize, what: u16) {
+    fn run_retention(&mut self, at: usize, arg: u16) {
         let known = &mut self.logs[at];
         let log = known.log.as_mut().unwrap();
-        let high_watermark = Offset(known.confirmed as i64);
-        let to = Offset((known.start + i64::from(what % 20)).min(high_watermark.0.max(known.start)));
+        let high_watermark = Offset(known.acked_count as i64);
+        let to = Offset((known.start + i64::from(arg % 20)).min(high_watermark.0.max(known.start)));
         if to <= high_watermark {
             log.delete_records(to, high_watermark).unwrap();
         }
-        if let Some(deletion) = log.retain(Timestamp(0), high_watermark).unwrap() {
+        if let Some(deletion) = log.apply_retention(Timestamp(0), high_watermark).unwrap() {
             deletion.paths.iter().for_each(|path| self.disk.remove_file(path).unwrap());
         }
         known.start = log.log_start().0;
     }
 
     fn restart(&mut self) {
-        self.round();
+        self.commit_all();
         self.flush(true);
         self.write_ahead.remove().unwrap();
         assert!(self.disk.read(&Path::new(ROOT).join(WRITE_AHEAD_FILE)).unwrap().is_none());
         for at in 0..LOGS {
-            let (disk, id, point) = (self.faulty(), self.logs[at].id, self.log(at).recovery_point());
+            let (disk, id, point) = (self.faulty_disk(), self.logs[at].id, self.log(at).recovery_point());
             let (mut log, _) = Log::open(disk, options(self.dir(at), point, true)).unwrap();
-            self.attach(&mut log, id);
+            self.attach_wal(&mut log, id);
             log.delete_records(Offset(self.logs[at].start), log.log_end()).unwrap();
             let known = &mut self.logs[at];
             known.checkpoint = point;
@@ -272,28 +280,28 @@ impl Run {
 
     /// Recovers and checks the state that a crash left on `disk`. The recovery may itself be interrupted by a power
     /// loss.
-    fn recover(&mut self, disk: FaultyMemDisk, what: u16) -> Found {
+    fn recover(&mut self, disk: FaultyMemDisk, arg: u16) -> CheckResult {
         self.disk = disk;
         for attempt in 0..2 {
-            if attempt == 0 && what.is_multiple_of(3) {
-                self.disk.cut_power_after(u64::from(what % 40));
+            if attempt == 0 && arg.is_multiple_of(3) {
+                self.disk.schedule_power_loss(u64::from(arg % 40));
             }
             self.open_all().map_err(|error| format!("recovery fails: {error}"))?;
-            let cut = self.disk.take_cut();
-            match cut {
-                Some(cut) if attempt == 0 => self.disk = cut,
+            let crashed = self.disk.take_crashed_disk();
+            match crashed {
+                Some(crashed) if attempt == 0 => self.disk = crashed,
                 _ => break,
             }
         }
-        self.write_ahead = new_write_ahead(&self.disk, self.broken, &mut self.rng);
+        self.write_ahead = new_write_ahead(&self.disk, self.disabled, &mut self.rng);
         (0..LOGS).try_for_each(|at| self.check_recovered(at))
     }
 
     fn open_all(&mut self) -> Result<(), crate::LogError> {
-        let disk = self.faulty();
+        let disk = self.faulty_disk();
         // Sync first, as opening a log directory does.
         disk.sync_filesystem(Path::new(ROOT)).unwrap();
-        if self.broken == DisabledMechanism::NoReplay {
+        if self.disabled == DisabledMechanism::NoReplay {
             remove(disk.as_ref(), Path::new(ROOT))?;
         } else {
             replay(disk.as_ref(), Path::new(ROOT))?;
@@ -307,8 +315,8 @@ impl Run {
                 Log::open(Arc::clone(&disk), options(dir, known.checkpoint, false))?.0
             } else {
                 if disk.list(&dir).is_ok() {
-                    let aside = dir.with_extension(format!("{:032x}-stray", Uuid::random(&mut self.rng).0));
-                    disk.rename(&dir, &aside).unwrap();
+                    let renamed = dir.with_extension(format!("{:032x}-stray", Uuid::random(&mut self.rng).0));
+                    disk.rename(&dir, &renamed).unwrap();
                     disk.sync_dir(Path::new(ROOT)).unwrap();
                 }
                 let mut log = Log::create(Arc::clone(&disk), options(dir, Offset::ZERO, false))?;
@@ -320,85 +328,85 @@ impl Run {
         Ok(())
     }
 
-    fn check_recovered(&mut self, at: usize) -> Found {
+    fn check_recovered(&mut self, at: usize) -> CheckResult {
         let id = self.logs[at].id;
         let mut log = self.logs[at].log.take().unwrap();
-        self.attach(&mut log, id);
+        self.attach_wal(&mut log, id);
         let known = &mut self.logs[at];
         let (start, end) = (log.log_start().0 as usize, log.log_end().0 as usize);
-        let folder = &known.folder;
-        if end < known.confirmed {
-            return Err(format!("{folder}: confirmed up to {}, found up to {end}", known.confirmed));
+        let dir = &known.dir_name;
+        if end < known.acked_count {
+            return Err(format!("{dir}: confirmed up to {}, found up to {end}", known.acked_count));
         }
         let found = values(&mut log);
         let is = |written: &[i64]| end <= written.len() && found == written[start.min(end)..end];
-        let is_before = is(&known.before);
-        if !is(&known.written) && !is_before {
-            return Err(format!("{folder}: found {found:?} from {start} on, written was {:?}", known.written));
+        let is_before = is(&known.previous_values);
+        if !is(&known.values) && !is_before {
+            return Err(format!("{dir}: found {found:?} from {start} on, written was {:?}", known.values));
         }
-        if !is(&known.written) {
-            known.written = known.before.clone();
+        if !is(&known.values) {
+            known.values = known.previous_values.clone();
         }
-        known.written.truncate(end);
+        known.values.truncate(end);
         // Recovery makes the records durable before they are read.
-        known.confirmed = end;
+        known.acked_count = end;
         known.start = start as i64;
         known.checkpoint = known.checkpoint.min(log.recovery_point());
         known.log = Some(log);
         Ok(())
     }
 
-    fn step(&mut self, kind: u8, what: u16) -> Found {
-        let at = usize::from(what) % LOGS;
-        let before: Vec<_> = self.logs.iter().map(|known| (known.confirmed, known.checkpoint)).collect();
+    fn step(&mut self, kind: u8, arg: u16) -> CheckResult {
+        let at = usize::from(arg) % LOGS;
+        let before: Vec<_> = self.logs.iter().map(|known| (known.acked_count, known.checkpoint)).collect();
         let ids: Vec<Uuid> = self.logs.iter().map(|known| known.id).collect();
         for known in &mut self.logs {
-            (known.before, known.lowered) = (known.written.clone(), Offset(i64::MAX));
+            (known.previous_values, known.lowered_checkpoint) = (known.values.clone(), Offset(i64::MAX));
         }
         match kind % 32 {
-            0..=11 => self.append(at, what / 5),
-            12 => (0..LOGS).for_each(|at| self.append(at, what)),
-            13..=18 => self.round(),
+            0..=11 => self.append(at, arg / 5),
+            12 => (0..LOGS).for_each(|at| self.append(at, arg)),
+            13..=18 => self.commit_all(),
             19 => self.retire(),
             20 => {
                 self.flush(false);
                 self.logs.iter_mut().for_each(|known| known.checkpoint = known.log.as_ref().unwrap().recovery_point());
             }
             21 => self.log(at).roll().unwrap(),
-            22..=23 => self.truncate(at, what / 5),
+            22..=23 => self.truncate(at, arg / 5),
             24 => self.recreate(at),
-            25 => self.retain(at, what / 5),
+            25 => self.run_retention(at, arg / 5),
             26 => self.restart(),
             // Simulate a killed process, which leaves the page cache intact.
-            27 => return self.recover(self.disk.clone(), what),
-            28 => return self.recover(self.disk.crash(), what),
-            _ => self.disk.cut_power_after(u64::from(what % 60)),
+            27 => return self.recover(self.disk.clone(), arg),
+            28 => return self.recover(self.disk.crash(), arg),
+            _ => self.disk.schedule_power_loss(u64::from(arg % 60)),
         }
-        let Some(cut) = self.disk.take_cut() else { return Ok(()) };
+        let Some(crashed) = self.disk.take_crashed_disk() else { return Ok(()) };
         // Power was lost during this step, so only records acknowledged before it must survive.
         for (known, (confirmed, checkpoint)) in self.logs.iter_mut().zip(before) {
-            known.confirmed = known.confirmed.min(confirmed);
-            known.checkpoint = checkpoint.min(known.lowered);
+            known.acked_count = known.acked_count.min(confirmed);
+            known.checkpoint = checkpoint.min(known.lowered_checkpoint);
         }
         for (known, id) in self.logs.iter_mut().zip(ids) {
             // The deletion is permanent, because the metadata recorded it before the directory was touched.
             if known.id != id {
-                (known.before, known.checkpoint) = (Vec::new(), Offset::ZERO);
+                (known.previous_values, known.checkpoint) = (Vec::new(), Offset::ZERO);
             }
         }
-        self.recover(cut, what)
+        self.recover(crashed, arg)
     }
 }
 
-fn new_write_ahead(disk: &FaultyMemDisk, broken: DisabledMechanism, rng: &mut SeededRng) -> Arc<WriteAhead> {
-    let disk = Arc::new(SyncSkippingDisk { inner: disk.clone(), broken });
-    Arc::new(WriteAhead::with_area_bytes(disk, Path::new(ROOT), rng, 128 << 10))
+fn new_write_ahead(disk: &FaultyMemDisk, disabled: DisabledMechanism, rng: &mut SeededRng) -> Arc<WriteAheadLog> {
+    let disk = Arc::new(SyncSkippingDisk { inner: disk.clone(), disabled });
+    Arc::new(WriteAheadLog::with_area_bytes(disk, Path::new(ROOT), rng, 128 << 10))
 }
 
-pub(super) fn run(seed: u64, broken: DisabledMechanism, steps: &[(u8, u16)]) -> Found {
-    let mut run = Run::new(seed, broken);
-    for (kind, what) in steps {
-        run.step(*kind, *what)?;
+pub(super) fn run(seed: u64, broken: DisabledMechanism, steps: &[(u8, u16)]) -> CheckResult {
+    let mut run = ModelRun::new(seed, broken);
+    for (kind, arg) in steps {
+        run.step(*kind, *arg)?;
     }
     run.recover(run.disk.crash(), 1)
 }
@@ -424,9 +432,12 @@ fn is_caught(broken: DisabledMechanism) -> bool {
 
 #[test]
 fn negative_controls_are_caught() {
-    for broken in
-        [DisabledMechanism::NoSync, DisabledMechanism::NoReplay, DisabledMechanism::NoRetire, DisabledMechanism::NoCuts]
-    {
+    for broken in [
+        DisabledMechanism::NoSync,
+        DisabledMechanism::NoReplay,
+        DisabledMechanism::NoRetire,
+        DisabledMechanism::NoTruncationRecords,
+    ] {
         assert!(is_caught(broken), "{broken:?} is not seen by the test above");
     }
 }

@@ -1,9 +1,9 @@
 //! Tests against s3s-fs, an in-process S3 server that verifies signatures and checksums. A proxy in front of it counts
 //! requests and injects failures.
 
-use super::{open, run, segment};
+use super::{block_on, open, segment};
 use crate::settings::{Backend, Secret};
-use crate::{Fault, StoreSettings};
+use crate::{RemoteStorageError, StoreSettings};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -14,7 +14,7 @@ use s3s::auth::SimpleAuth;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, HttpError};
 use std::sync::Arc;
-use test_util::Scratch;
+use test_util::TempDir;
 use tokio::net::TcpListener;
 use types::Offset;
 
@@ -24,32 +24,32 @@ const SECRET: &str = "the secret of the test";
 const PART_BYTES: u64 = 5 << 20;
 
 /// The proxy's action for a request.
-enum Fate {
-    Passes,
+enum ProxyAction {
+    Forward,
     /// Reject the request with this status before it reaches the server.
-    Refused(StatusCode),
+    Reject(StatusCode),
     /// Execute the request, but return an error to the client.
-    AnswerLost,
+    DropResponse,
 }
 
 /// Chooses the action from a request's 1-based number and its query string.
-type S3FaultRule = fn(usize, &str) -> Fate;
+type S3FaultRule = fn(usize, &str) -> ProxyAction;
 
 struct FaultyS3Service {
     server: S3Service,
     rule: S3FaultRule,
     /// Method and URI of every request so far.
-    seen: Mutex<Vec<(Method, String)>>,
+    requests: Mutex<Vec<(Method, String)>>,
 }
 
 impl FaultyS3Service {
     /// Starts a server with an empty bucket. Returns the proxy and the settings of a store that signs requests with
     /// `secret`.
-    async fn open(folder: &Scratch, rule: S3FaultRule, secret: &str) -> (Arc<FaultyS3Service>, StoreSettings) {
-        std::fs::create_dir(folder.join(BUCKET)).unwrap();
-        let mut server = S3ServiceBuilder::new(s3s_fs::FileSystem::new(&**folder).unwrap());
+    async fn open(dir: &TempDir, rule: S3FaultRule, secret: &str) -> (Arc<FaultyS3Service>, StoreSettings) {
+        std::fs::create_dir(dir.join(BUCKET)).unwrap();
+        let mut server = S3ServiceBuilder::new(s3s_fs::FileSystem::new(&**dir).unwrap());
         server.set_auth(SimpleAuth::from_single("id", SECRET));
-        let gate = Arc::new(FaultyS3Service { server: server.build(), rule, seen: Mutex::default() });
+        let gate = Arc::new(FaultyS3Service { server: server.build(), rule, requests: Mutex::default() });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let backend = Backend::S3 {
             bucket: BUCKET.to_owned(),
@@ -60,61 +60,65 @@ impl FaultyS3Service {
             token: None,
         };
         tokio::spawn(Arc::clone(&gate).serve(listener));
-        (gate, StoreSettings { backend, part_bytes: PART_BYTES, ..StoreSettings::folder("") })
+        (gate, StoreSettings { backend, part_bytes: PART_BYTES, ..StoreSettings::for_dir("") })
     }
 
     async fn serve(self: Arc<Self>, listener: TcpListener) {
         while let Ok((stream, _)) = listener.accept().await {
             stream.set_nodelay(true).unwrap();
             let gate = Arc::clone(&self);
-            let answer = service_fn(move |request| Arc::clone(&gate).answer(request));
-            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), answer));
+            let handler = service_fn(move |request| Arc::clone(&gate).handle_request(request));
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), handler));
         }
     }
 
-    async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Body>, HttpError> {
-        let fate = {
-            let mut seen = self.seen.lock();
+    async fn handle_request(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Body>, HttpError> {
+        let action = {
+            let mut seen = self.requests.lock();
             seen.push((request.method().clone(), request.uri().to_string()));
             (self.rule)(seen.len(), request.uri().query().unwrap_or_default())
         };
         let request = request.map(Body::from);
-        let status = match fate {
-            Fate::Passes => return self.server.call(request).await,
-            Fate::Refused(status) => {
+        let status = match action {
+            ProxyAction::Forward => return self.server.call(request).await,
+            ProxyAction::Reject(status) => {
                 // Drain the body, because closing the connection in the middle of an upload would be a different fault.
                 request.into_body().store_all_limited(usize::MAX).await.unwrap();
                 status
             }
-            Fate::AnswerLost => self.server.call(request).await.map(|_| StatusCode::INTERNAL_SERVER_ERROR)?,
+            ProxyAction::DropResponse => self.server.call(request).await.map(|_| StatusCode::INTERNAL_SERVER_ERROR)?,
         };
         Ok(Response::builder().status(status).body(Body::empty()).unwrap())
     }
 
     fn count(&self, method: &Method, part: &str) -> usize {
-        self.seen.lock().iter().filter(|(of, address)| of == method && address.contains(part)).count()
+        self.requests
+            .lock()
+            .iter()
+            .filter(|(seen_method, address)| seen_method == method && address.contains(part))
+            .count()
     }
 }
 
 #[test]
 fn multipart_upload_round_trips_despite_s3_failures() {
     let rule = |number: usize, query: &str| match number % 4 {
-        1 => Fate::Refused(StatusCode::SERVICE_UNAVAILABLE),
+        1 => ProxyAction::Reject(StatusCode::SERVICE_UNAVAILABLE),
         // An upload can be completed only once.
-        3 if !query.starts_with("uploadId") => Fate::AnswerLost,
-        _ => Fate::Passes,
+        3 if !query.starts_with("uploadId") => ProxyAction::DropResponse,
+        _ => ProxyAction::Forward,
     };
-    run(async {
-        let folder = Scratch::new("s3-failing");
-        let (gate, settings) = FaultyS3Service::open(&folder, rule, SECRET).await;
+    block_on(async {
+        let dir = TempDir::new("s3-failing");
+        let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
         let (store, reader) = open(StoreSettings { chunk_bytes: 1 << 20, ..settings });
         let (copied, file, indexes) = segment(0, 30, &vec![7; 100_000]);
-        store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+        store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
         assert!(gate.count(&Method::PUT, "partNumber=2") > 0);
         let records = reader.read(&copied, Offset(0), usize::MAX, true).await.unwrap();
         let mut read = vec![0; records.len()];
         assert!(records.read_at(0, &mut read) == file.0.len() && read == file.0);
-        store.delete(&copied.place, &copied.segment).await.unwrap();
+        store.delete(&copied.topic_partition, &copied.segment).await.unwrap();
         assert_eq!(store.list().await.unwrap(), []);
     });
 }
@@ -122,32 +126,32 @@ fn multipart_upload_round_trips_despite_s3_failures() {
 #[test]
 fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
     let rule = |_, query: &str| match query.contains("partNumber=2") {
-        true => Fate::Refused(StatusCode::BAD_REQUEST),
-        false => Fate::Passes,
+        true => ProxyAction::Reject(StatusCode::BAD_REQUEST),
+        false => ProxyAction::Forward,
     };
-    run(async {
-        let folder = Scratch::new("s3-half");
-        let (gate, settings) = FaultyS3Service::open(&folder, rule, SECRET).await;
+    block_on(async {
+        let dir = TempDir::new("s3-half");
+        let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
         let (store, reader) = open(StoreSettings { chunk_bytes: 1 << 20, ..settings });
         let (copied, file, indexes) = segment(0, 30, &vec![7; 100_000]);
-        let put = store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await;
-        assert!(matches!(put, Err(Fault::Unavailable(_))), "{put:?}");
+        let put = store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await;
+        assert!(matches!(put, Err(RemoteStorageError::Unavailable(_))), "{put:?}");
         assert_eq!((gate.count(&Method::PUT, "partNumber=1"), gate.count(&Method::DELETE, "uploadId")), (1, 1));
         assert_eq!(store.list().await.unwrap(), []);
-        assert!(matches!(reader.read(&copied, Offset(0), 1, true).await, Err(Fault::Gone(_))));
+        assert!(matches!(reader.read(&copied, Offset(0), 1, true).await, Err(RemoteStorageError::NotFound(_))));
     });
 }
 
 /// Negative control for the other tests: the server does verify signatures.
 #[test]
 fn wrong_secret_is_rejected_and_not_disclosed() {
-    run(async {
-        let folder = Scratch::new("s3-secret");
-        let (store, _) = open(FaultyS3Service::open(&folder, |_, _| Fate::Passes, "another secret").await.1);
+    block_on(async {
+        let dir = TempDir::new("s3-secret");
+        let (store, _) = open(FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, "another secret").await.1);
         let (copied, file, indexes) = segment(0, 3, b"v");
-        let put = store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await;
-        let said = put.unwrap_err().to_string();
-        assert!(said.contains("SignatureDoesNotMatch") && !said.contains("another secret"), "{said}");
+        let put = store.upload_segment((&copied.topic_partition, &copied.segment), &file, &indexes, u64::MAX).await;
+        let message = put.unwrap_err().to_string();
+        assert!(message.contains("SignatureDoesNotMatch") && !message.contains("another secret"), "{message}");
     });
 }
 
@@ -156,20 +160,20 @@ fn wrong_secret_is_rejected_and_not_disclosed() {
 fn interleaved_partitions_fetch_each_chunk_about_once() {
     // As with the default settings, a fetch covers a quarter of a chunk and contains many batches.
     const CHUNK_BYTES: usize = 20_000;
-    run(async {
-        let folder = Scratch::new("s3-turns");
-        let (gate, settings) = FaultyS3Service::open(&folder, |_, _| Fate::Passes, SECRET).await;
+    block_on(async {
+        let dir = TempDir::new("s3-turns");
+        let (gate, settings) = FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, SECRET).await;
         let (chunk_bytes, cache_bytes) = (CHUNK_BYTES as u64, 12 * CHUNK_BYTES);
         let (store, reader) =
             open(StoreSettings { chunk_bytes, cache_bytes, read_ahead_bytes: 2 * chunk_bytes, ..settings });
         let segments: Vec<_> = (0..8).map(|at| segment(1_000 * at, 400, &[7; 75])).collect();
         for (copied, file, indexes) in &segments {
-            store.put((&copied.place, &copied.segment), file, indexes, u64::MAX).await.unwrap();
+            store.upload_segment((&copied.topic_partition, &copied.segment), file, indexes, u64::MAX).await.unwrap();
         }
         let len = segments[0].1.0.len();
         for offset in (0..800).step_by(40) {
             for (copied, ..) in &segments {
-                let from = Offset(copied.segment.first.0 + offset);
+                let from = Offset(copied.segment.first_offset.0 + offset);
                 assert_eq!(reader.read(copied, from, len / 20, true).await.unwrap().len(), len / 20);
             }
         }

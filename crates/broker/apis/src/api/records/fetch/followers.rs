@@ -18,11 +18,11 @@ use std::time::Duration;
 use types::{NodeId, Offset};
 
 /// The number of sweeps over an idle partition within `replica.lag.time.max.ms`. At least half as many are guaranteed.
-const SWEEPS: u32 = 6;
+const SWEEPS_PER_LAG_TIME: u32 = 6;
 
 /// The delayed follower fetches. The connection and pipelining limits bound the list.
 #[derive(Default)]
-pub struct FollowerFetches(Mutex<Vec<Entry>>);
+pub struct DelayedFollowerFetches(Mutex<Vec<Entry>>);
 
 struct Entry {
     follower: NodeId,
@@ -50,34 +50,36 @@ pub(super) fn list(broker: &Arc<Broker>, plan: &Plan, signal: &Arc<Signal>) -> O
 }
 
 /// Completes a follower's delayed fetches.
-pub(super) fn nudge(broker: &Broker, follower: NodeId) {
+pub(super) fn complete_delayed(broker: &Broker, follower: NodeId) {
     for entry in broker.follower_fetches.0.lock().iter().filter(|entry| entry.follower == follower) {
-        entry.signal.doubt();
-        entry.signal.tell();
+        entry.signal.mark_needs_recheck();
+        entry.signal.notify_one();
     }
 }
 
 /// Marks as idle the partitions on which the follower is fully caught up. Each comes with the log start offset sent to
 /// the follower.
-pub(super) fn rest(broker: &Arc<Broker>, plan: &Plan, quiet: &[(&Target, Offset)]) {
-    let (Some(follower), Some(session), false) = (plan.follower, plan.kind.session(), quiet.is_empty()) else { return };
-    let lag_max = Duration::from_millis(broker.context.config.number("replica.lag.time.max.ms").unsigned_abs());
+pub(super) fn mark_idle(broker: &Arc<Broker>, plan: &Plan, caught_up: &[(&Target, Offset)]) {
+    let (Some(follower), Some(session), false) = (plan.follower, plan.kind.session(), caught_up.is_empty()) else {
+        return;
+    };
+    let lag_max = Duration::from_millis(broker.context.config.get_i64("replica.lag.time.max.ms").unsigned_abs());
     // Update the session first: a partition may change, and reactivate itself there, as soon as it has its signal.
-    let keys = quiet.iter().map(|(target, _)| &target.key);
-    broker.sessions.lock().rest(session, keys, broker.context.clock.monotonic(), lag_max / SWEEPS);
-    for (target, log_start) in quiet {
+    let keys = caught_up.iter().map(|(target, _)| &target.key);
+    broker.sessions.lock().mark_idle(session, keys, broker.context.clock.monotonic(), lag_max / SWEEPS_PER_LAG_TIME);
+    for (target, log_start) in caught_up {
         let (weak, key) = (Arc::downgrade(broker), target.key.clone());
-        let signal = Signal::calling(move || wake(&weak, session, &key));
+        let signal = Signal::with_callback(move || wake_idle_partition(&weak, session, &key));
         let partition = target.partition.as_ref();
-        if !partition.is_ok_and(|partition| partition.rest(follower.node, target.offset, *log_start, signal)) {
+        if !partition.is_ok_and(|partition| partition.mark_idle(follower.node, target.offset, *log_start, signal)) {
             broker.sessions.lock().wake(session, &target.key);
         }
     }
 }
 
-fn wake(broker: &Weak<Broker>, session: i32, key: &PartitionKey) {
+fn wake_idle_partition(broker: &Weak<Broker>, session: i32, key: &PartitionKey) {
     let Some(broker) = broker.upgrade() else { return };
     broker.sessions.lock().wake(session, key);
     let waiting = broker.follower_fetches.0.lock();
-    waiting.iter().filter(|entry| entry.session == Some(session)).for_each(|entry| entry.signal.tell());
+    waiting.iter().filter(|entry| entry.session == Some(session)).for_each(|entry| entry.signal.notify_one());
 }

@@ -8,21 +8,21 @@ use partition::partition::{Isolation, Partition};
 use protocol::messages::fetch_request::FetchRequest;
 use replication::{FetchKind, Follower, PartitionKey, PartitionRequest, SessionRequest, SessionTopic};
 use std::sync::Arc;
-use types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Refusal};
+use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 const READ_COMMITTED: i8 = 1;
 /// The replica id of consumers.
 const CONSUMER: i32 = -1;
 /// The first version whose consumers may be redirected to a follower.
-const RACKS_SINCE: i16 = 11;
+const RACK_ID_MIN_VERSION: i16 = 11;
 
 /// A consumer's rack, and the listener that it uses.
-pub(super) struct Place {
+pub(super) struct ClientLocation {
     rack: String,
     listener: String,
 }
 
-impl Place {
+impl ClientLocation {
     /// Returns whether the broker is unfenced, in this rack and reachable on the consumer's listener.
     pub(super) fn has(&self, broker: &BrokerRegistration) -> bool {
         !broker.is_fenced()
@@ -34,7 +34,7 @@ impl Place {
 /// One partition of the plan.
 pub(super) struct Target {
     pub(super) key: PartitionKey,
-    pub(super) partition: Result<Arc<Partition>, Refusal>,
+    pub(super) partition: Result<Arc<Partition>, ApiError>,
     pub(super) offset: Offset,
     /// The fetching follower's log start offset.
     pub(super) log_start: Offset,
@@ -46,7 +46,7 @@ pub(super) struct Target {
 impl Target {
     /// Returns whether the partition is missing from the metadata, as after its topic's deletion.
     pub(super) fn is_unknown(&self) -> bool {
-        let code = self.partition.as_ref().err().map(|refusal| refusal.code);
+        let code = self.partition.as_ref().err().map(|error| error.code);
         matches!(code, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId))
     }
 }
@@ -59,7 +59,7 @@ pub(super) struct Plan {
     pub(super) bytes_max: usize,
     pub(super) max_wait_ms: i32,
     /// Whether the session's last response covered the same partitions.
-    pub(super) is_repeated: bool,
+    pub(super) has_same_partitions: bool,
     /// Whether the fetcher is a follower that is authorized to read everything.
     pub(super) is_replica: bool,
     pub(super) isolation: Isolation,
@@ -68,39 +68,43 @@ pub(super) struct Plan {
     /// Whether the fetcher is a consumer, rather than a follower or a debugging tool.
     pub(super) is_consumer: bool,
     /// The consumer's location, if it should read from a replica in its own rack (KIP-392).
-    pub(super) place: Option<Place>,
+    pub(super) client_location: Option<ClientLocation>,
     /// Whether only the leader may serve the fetch.
-    pub(super) from_leader: bool,
+    pub(super) leader_only: bool,
 }
 
 impl Plan {
-    pub(super) fn make(broker: &Broker, caller: &Caller, request: &FetchRequest<'_>) -> Result<Plan, ErrorCode> {
+    pub(super) fn from_request(
+        broker: &Broker,
+        caller: &Caller,
+        request: &FetchRequest<'_>,
+    ) -> Result<Plan, ErrorCode> {
         let version = caller.version();
-        let uses_ids = version >= 13;
+        let uses_topic_ids = version >= 13;
         let session = SessionRequest {
             session_id: request.session_id,
             epoch: request.session_epoch,
-            partitions: asked(request, uses_ids),
-            forgotten: forgotten(request, uses_ids),
-            uses_ids,
+            partitions: requested_partitions(request, uses_topic_ids),
+            forgotten: forgotten_partitions(request, uses_topic_ids),
+            uses_topic_ids,
         };
-        let (kind, partitions) = broker.sessions.lock().begin(broker.context.clock.monotonic(), session)?;
+        let (kind, partitions) = broker.sessions.lock().start_fetch(broker.context.clock.monotonic(), session)?;
         let state = &request.replica_state;
         let (replica, epoch) =
             if version >= 15 { (state.replica_id, state.replica_epoch) } else { (request.replica_id, -1) };
         // IDs below -1 are not followers either: tools that inspect a follower's log use -2.
         let follower = (replica >= 0).then_some(Follower { node: NodeId(replica), broker_epoch: BrokerEpoch(epoch) });
-        let of_quota = if follower.is_some() { usize::MAX } else { broker.throttle.answer_bytes_max(caller) };
+        let of_quota = if follower.is_some() { usize::MAX } else { broker.throttle.max_response_bytes(caller) };
         let bytes_max =
             usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
-        let mut rights = Authorization::new(broker, caller, follower.is_some());
+        let mut authorization = Authorization::new(broker, caller, follower.is_some());
         Ok(Plan {
-            is_repeated: matches!(kind, FetchKind::Incremental(_)) && request.topics.is_empty(),
-            is_replica: matches!(rights.as_replica, Some(Ok(()))),
+            has_same_partitions: matches!(kind, FetchKind::Incremental(_)) && request.topics.is_empty(),
+            is_replica: matches!(authorization.replica_result, Some(Ok(()))),
             kind,
             targets: partitions
                 .into_iter()
-                .map(|(key, asked)| target(broker, rights.check(&key.0), key, asked))
+                .map(|(key, requested)| target(broker, authorization.check(&key.0), key, requested))
                 .collect(),
             bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
             bytes_max,
@@ -112,41 +116,41 @@ impl Plan {
             },
             follower,
             is_consumer: replica == CONSUMER,
-            place: Some(&*request.rack_id)
-                .filter(|rack| follower.is_none() && !rack.is_empty() && broker.context.config.reads_by_rack)
-                .map(|rack| Place { rack: rack.to_owned(), listener: caller.listener().to_owned() }),
-            from_leader: follower.is_some() || version < RACKS_SINCE,
+            client_location: Some(&*request.rack_id)
+                .filter(|rack| follower.is_none() && !rack.is_empty() && broker.context.config.rack_aware_fetch)
+                .map(|rack| ClientLocation { rack: rack.to_owned(), listener: caller.listener().to_owned() }),
+            leader_only: follower.is_some() || version < RACK_ID_MIN_VERSION,
         })
     }
 
     /// Adds the partitions of a follower's session that have become active since the plan was created.
-    pub(super) fn add_woken(&mut self, broker: &Broker) {
+    pub(super) fn add_active_partitions(&mut self, broker: &Broker) {
         let Some(session) = self.kind.session().filter(|_| self.is_replica) else { return };
         let woken = broker.sessions.lock().take_woken(session);
-        self.targets.extend(woken.into_iter().map(|(key, asked)| target(broker, Ok(()), key, asked)));
+        self.targets.extend(woken.into_iter().map(|(key, requested)| target(broker, Ok(()), key, requested)));
     }
 }
 
-fn asked(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<(PartitionKey, PartitionRequest)> {
+fn requested_partitions(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<(PartitionKey, PartitionRequest)> {
     let mut partitions = Vec::new();
     for topic in &request.topics {
         let name =
             if uses_ids { SessionTopic::Id(topic.topic_id) } else { SessionTopic::Name(Arc::from(&*topic.topic)) };
         partitions.extend(topic.partitions.iter().map(|partition| {
-            let asked = PartitionRequest {
+            let requested = PartitionRequest {
                 fetch_offset: partition.fetch_offset,
                 current_leader_epoch: partition.current_leader_epoch,
                 last_fetched_epoch: partition.last_fetched_epoch,
                 bytes_max: partition.partition_max_bytes,
                 log_start: partition.log_start_offset,
             };
-            ((name.clone(), partition.partition), asked)
+            ((name.clone(), partition.partition), requested)
         }));
     }
     partitions
 }
 
-fn forgotten(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<PartitionKey> {
+fn forgotten_partitions(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<PartitionKey> {
     let topics = request.forgotten_topics_data.iter();
     topics
         .flat_map(|topic| {
@@ -163,58 +167,58 @@ struct Authorization<'a> {
     caller: &'a Caller,
     /// The result for a replica fetch. A real replica may fetch everything; a client that claims to be one may fetch
     /// nothing (S24).
-    as_replica: Option<Result<(), Refusal>>,
-    last: Option<(SessionTopic, Result<(), Refusal>)>,
+    replica_result: Option<Result<(), ApiError>>,
+    last_topic_result: Option<(SessionTopic, Result<(), ApiError>)>,
 }
 
 impl<'a> Authorization<'a> {
     fn new(broker: &'a Broker, caller: &'a Caller, is_replica: bool) -> Self {
-        let denied = |_| Refusal::new(ErrorCode::TopicAuthorizationFailed, "only brokers can fetch as replicas");
+        let denied = |_| ApiError::new(ErrorCode::TopicAuthorizationFailed, "only brokers can fetch as replicas");
         let check = || caller.check(Operation::ClusterAction, Resource::CLUSTER).map_err(denied);
-        Self { broker, caller, as_replica: is_replica.then(check), last: None }
+        Self { broker, caller, replica_result: is_replica.then(check), last_topic_result: None }
     }
 
-    fn check(&mut self, topic: &SessionTopic) -> Result<(), Refusal> {
-        if !self.caller.is_judged() {
+    fn check(&mut self, topic: &SessionTopic) -> Result<(), ApiError> {
+        if !self.caller.has_authorizer() {
             return Ok(());
         }
-        if let Some(known) = &self.as_replica {
+        if let Some(known) = &self.replica_result {
             return known.clone();
         }
-        if let Some((_, known)) = self.last.as_ref().filter(|(last, _)| last == topic) {
+        if let Some((_, known)) = self.last_topic_result.as_ref().filter(|(last, _)| last == topic) {
             return known.clone();
         }
-        let image = self.broker.context.quorum.borrowed_image();
+        let image = self.broker.context.quorum.borrow_image();
         let checked = match topic {
             SessionTopic::Id(id) => self.caller.check_topic_id(Operation::Read, &image, *id),
             SessionTopic::Name(name) => self.caller.check(Operation::Read, Resource::topic(name)),
         };
-        self.last = Some((topic.clone(), checked.clone()));
+        self.last_topic_result = Some((topic.clone(), checked.clone()));
         checked
     }
 }
 
-fn target(broker: &Broker, allowed: Result<(), Refusal>, key: PartitionKey, asked: PartitionRequest) -> Target {
+fn target(broker: &Broker, allowed: Result<(), ApiError>, key: PartitionKey, requested: PartitionRequest) -> Target {
     let partition = allowed.and_then(|()| match &key.0 {
-        SessionTopic::Id(id) => broker.manager.partition_by_id(*id, key.1),
-        SessionTopic::Name(name) => broker.manager.partition_by_name(name, key.1),
+        SessionTopic::Id(id) => broker.replica_manager.partition_by_id(*id, key.1),
+        SessionTopic::Name(name) => broker.replica_manager.partition_by_name(name, key.1),
     });
     Target {
         key,
         partition,
-        offset: Offset(asked.fetch_offset),
-        log_start: Offset(asked.log_start),
-        bytes_max: usize::try_from(asked.bytes_max).unwrap_or(0),
+        offset: Offset(requested.fetch_offset),
+        log_start: Offset(requested.log_start),
+        bytes_max: usize::try_from(requested.bytes_max).unwrap_or(0),
         // Any negative epoch means no epoch here, unlike in ListOffsets.
-        current_leader_epoch: LeaderEpoch(asked.current_leader_epoch.max(-1)),
-        last_fetched_epoch: LeaderEpoch(asked.last_fetched_epoch),
+        current_leader_epoch: LeaderEpoch(requested.current_leader_epoch.max(-1)),
+        last_fetched_epoch: LeaderEpoch(requested.last_fetched_epoch),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Place;
-    use metadata::{Changes, MetadataImage};
+    use super::ClientLocation;
+    use metadata::{MetadataChanges, MetadataImage};
     use protocol::messages::register_broker_record::{BrokerEndpoint, RegisterBrokerRecord};
     use types::NodeId;
 
@@ -223,9 +227,11 @@ mod tests {
         let end_points = vec![BrokerEndpoint { name: "INSIDE".into(), ..Default::default() }];
         let record = RegisterBrokerRecord { rack: Some("a".into()), fenced: false, end_points, ..Default::default() };
         let mut image = MetadataImage::default();
-        image.apply(&record.into(), &mut Changes::default());
+        image.apply(&record.into(), &mut MetadataChanges::default());
         let broker = image.broker(NodeId(0)).unwrap();
-        let has = |(rack, listener): (&str, &str)| Place { rack: rack.into(), listener: listener.into() }.has(broker);
+        let has = |(rack, listener): (&str, &str)| {
+            ClientLocation { rack: rack.into(), listener: listener.into() }.has(broker)
+        };
         assert_eq!([("a", "INSIDE"), ("b", "INSIDE"), ("a", "OUTSIDE")].map(has), [true, false, false]);
     }
 }

@@ -7,11 +7,11 @@
 use super::{ProduceTargetResult, batches};
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::schemas::Judge;
+use crate::request::schemas::RecordValidator;
 use partition::partition::Partition;
 use protocol::messages::produce_request::ProduceRequest;
 use protocol::wire::Records;
-use record::{BatchView, DECOMPRESSED_BATCH_BYTES_MAX, Rejection};
+use record::{BatchRejection, BatchView, MAX_DECOMPRESSED_BATCH_BYTES};
 use std::ops::ControlFlow;
 use types::ErrorCode;
 
@@ -26,17 +26,21 @@ pub(super) fn check(
     targets: &mut [ProduceTargetResult],
 ) {
     // As in validation, one request may decompress no more than one batch may.
-    let mut bytes_left = DECOMPRESSED_BATCH_BYTES_MAX;
+    let mut bytes_left = MAX_DECOMPRESSED_BATCH_BYTES;
     for (data, resolved) in batches(request).zip(targets) {
         // The append reports everything else that is wrong with a batch.
         let (Records::Bytes(bytes), Ok(target)) = (&data.records, resolved) else { continue };
-        let (partition, parts) = (&target.partition, target.partition.wants_schemas());
+        let (partition, parts) = (&target.partition, target.partition.requires_schemas());
         let batch = (parts != (false, false)).then(|| BatchView::parse(bytes).ok()).flatten();
         let rejection = batch.and_then(|(batch, _)| match broker.schemas.get() {
-            Some(schemas) => {
-                judged(&batch, schemas.judge(&partition.tp.topic, parts), partition, caller, &mut bytes_left)
-            }
-            None => Some(retriable(
+            Some(schemas) => validate_records(
+                &batch,
+                schemas.record_validator(&partition.tp.topic, parts),
+                partition,
+                caller,
+                &mut bytes_left,
+            ),
+            None => Some(retriable_rejection(
                 "the topic requires schema validation, but this node has not loaded any schemas yet".to_owned(),
             )),
         });
@@ -45,7 +49,7 @@ pub(super) fn check(
 }
 
 /// If a batch was rejected, reads the newest schemas and checks again.
-pub(super) async fn check_again(
+pub(super) async fn refresh_and_recheck(
     broker: &Broker,
     caller: &Caller,
     request: &ProduceRequest<'_>,
@@ -53,45 +57,45 @@ pub(super) async fn check_again(
 ) {
     let has_errors = targets.iter().flatten().any(|target| target.schema_error.is_some());
     let Some(schemas) = broker.schemas.get().filter(|_| has_errors) else { return };
-    match schemas.catch_up().await {
+    match schemas.refresh().await {
         Ok(()) => check(broker, caller, request, targets),
         Err(error) => {
             for rejection in targets.iter_mut().flatten().filter_map(|target| target.schema_error.as_mut()) {
-                **rejection = retriable(format!("failed to look up the topic's schemas: {error}"));
+                **rejection = retriable_rejection(format!("failed to look up the topic's schemas: {error}"));
             }
         }
     }
 }
 
 /// Returns a rejection that makes producers retry the batch.
-fn retriable(message: String) -> Rejection {
-    Rejection { code: ErrorCode::NotEnoughReplicas, message, record_errors: Vec::new() }
+fn retriable_rejection(message: String) -> BatchRejection {
+    BatchRejection { code: ErrorCode::NotEnoughReplicas, message, record_errors: Vec::new() }
 }
 
-fn judged(
+fn validate_records(
     batch: &BatchView<'_>,
-    mut judge: Judge,
+    mut validator: RecordValidator,
     partition: &Partition,
     caller: &Caller,
     bytes_left: &mut usize,
-) -> Option<Rejection> {
+) -> Option<BatchRejection> {
     let (mut record_errors, mut index) = (Vec::new(), 0);
     let visit = |record: &record::RecordView<'_>| {
-        record_errors.extend(judge(record).map(|why| (index, why)));
+        record_errors.extend(validator(record).map(|reason| (index, reason)));
         index += 1;
         *bytes_left = bytes_left.saturating_sub(record.size());
-        let goes_on = *bytes_left > 0 && record_errors.len() < RECORD_ERRORS_MAX;
-        if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        let should_continue = *bytes_left > 0 && record_errors.len() < RECORD_ERRORS_MAX;
+        if should_continue { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
-    let record_bytes_max = partition.decompressed_bytes_max();
+    let record_bytes_max = partition.max_decompressed_bytes();
     // Unreadable records are rejected later, by batch validation.
     let read = batch.for_each_record(&mut caller.scratch(), record_bytes_max, visit);
     if read.is_ok() && *bytes_left == 0 {
         let message = "the request has too much record data for schema validation; send smaller requests".to_owned();
-        return Some(Rejection { code: ErrorCode::MessageTooLarge, message, record_errors: Vec::new() });
+        return Some(BatchRejection { code: ErrorCode::MessageTooLarge, message, record_errors: Vec::new() });
     }
     // Let corruption in transit be reported as such, so that the producer retries the batch.
     let first = record_errors.first().filter(|_| batch.verify_crc().is_ok())?;
     let message = format!("a record of {} is refused: {}", partition.tp, first.1);
-    Some(Rejection { code: ErrorCode::InvalidRecord, message, record_errors })
+    Some(BatchRejection { code: ErrorCode::InvalidRecord, message, record_errors })
 }

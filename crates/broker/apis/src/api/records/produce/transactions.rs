@@ -2,31 +2,31 @@
 //! partition, it would never write a marker there, and `read_committed` consumers would wait forever.
 
 use super::{ProduceTargetResult, batches};
-use crate::api::transactions::membership::{TxnPartitionsToAdd, join};
+use crate::api::transactions::add_or_verify::{TxnPartitionsToAdd, join};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::is_moving;
+use coordinator_runtime::coordinators::is_transient_error;
 use node_context::{NodeContext, broker_config};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest};
 use protocol::wire::Records;
 use record::BatchHeader;
 use std::collections::BTreeMap;
-use types::{ErrorCode, Refusal};
+use types::{ApiError, ErrorCode};
 
 /// From this version on, the leader adds the partition to the transaction for the client.
-const ADDS_SINCE: i16 = 12;
+const IMPLICIT_ADD_MIN_VERSION: i16 = 12;
 /// The first version whose clients understand TRANSACTION_ABORTABLE.
-const ABORTABLE_SINCE: i16 = 11;
+const ABORTABLE_MIN_VERSION: i16 = 11;
 
 /// Checks that the caller may use the request's transactional ID, if any batch is transactional.
-pub(super) fn authorize(caller: &Caller, request: &ProduceRequest<'_>) -> Result<(), Refusal> {
+pub(super) fn authorize(caller: &Caller, request: &ProduceRequest<'_>) -> Result<(), ApiError> {
     if batches(request).all(|data| transactional(data).is_none()) {
         return Ok(());
     }
     let Some(id) = &request.transactional_id else {
         let message = "the request contains a transactional batch but no transactional ID";
-        return Err(Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, message));
+        return Err(ApiError::new(ErrorCode::TransactionalIdAuthorizationFailed, message));
     };
     caller.check(Operation::Write, Resource::transactional_id(id))
 }
@@ -44,12 +44,12 @@ pub(super) fn find_new(
             continue;
         }
         let producer = (header.producer_id, header.producer_epoch);
-        match target.partition.new_transaction(producer, caller.version() >= ADDS_SINCE) {
+        match target.partition.new_transaction(producer, caller.version() >= IMPLICIT_ADD_MIN_VERSION) {
             Ok(new) => {
-                target.unverified = (new.is_some() && needs_coordinator(context, caller)).then_some(producer);
+                target.unverified_txn = (new.is_some() && needs_coordinator(context, caller)).then_some(producer);
                 target.new_transaction = new;
             }
-            Err(refusal) if refusal.code == ErrorCode::InvalidProducerEpoch => *resolved = Err(refusal.into()),
+            Err(error) if error.code == ErrorCode::InvalidProducerEpoch => *resolved = Err(error.into()),
             // Another node leads the partition. The append reports that, with the leader's address.
             Err(_) => {}
         }
@@ -65,19 +65,21 @@ pub(super) async fn verify(
 ) {
     let mut by_producer: BTreeMap<_, Vec<&mut ProduceTargetResult>> = BTreeMap::new();
     for resolved in targets {
-        if let Some(producer) = resolved.as_mut().ok().and_then(|target| target.unverified.take()) {
+        if let Some(producer) = resolved.as_mut().ok().and_then(|target| target.unverified_txn.take()) {
             by_producer.entry(producer).or_default().push(resolved);
         }
     }
-    let (id, adds) = (request.transactional_id.as_deref().unwrap_or_default(), caller.version() >= ADDS_SINCE);
+    let (id, should_add) =
+        (request.transactional_id.as_deref().unwrap_or_default(), caller.version() >= IMPLICIT_ADD_MIN_VERSION);
     for (producer, targets) in by_producer {
         let names = targets.iter().filter_map(|resolved| resolved.as_ref().ok()).map(|target| &target.partition.tp);
         let partitions = names.map(|tp| (Box::from(&*tp.topic), tp.partition.0)).collect();
-        let mut codes = join(coordinators, &TxnPartitionsToAdd { id, producer, partitions, adds }).await.into_iter();
+        let mut codes =
+            join(coordinators, &TxnPartitionsToAdd { id, producer, partitions, should_add }).await.into_iter();
         for resolved in targets {
             match codes.next().unwrap_or(ErrorCode::UnknownServerError) {
                 ErrorCode::None => {}
-                code => *resolved = Err(refusal(code, caller.version()).into()),
+                code => *resolved = Err(error_for_version(code, caller.version()).into()),
             }
         }
     }
@@ -87,10 +89,10 @@ pub(super) async fn verify(
 /// the partition itself.
 fn needs_coordinator(context: &NodeContext, caller: &Caller) -> bool {
     let verifies = || {
-        let image = context.quorum.borrowed_image();
+        let image = context.quorum.borrow_image();
         broker_config(&context.config, &image, "transaction.partition.verification.enable").as_deref() != Some("false")
     };
-    caller.version() >= ADDS_SINCE || verifies()
+    caller.version() >= IMPLICIT_ADD_MIN_VERSION || verifies()
 }
 
 /// Returns the batch's header if the batch is transactional.
@@ -100,13 +102,13 @@ fn transactional(data: &PartitionProduceData<'_>) -> Option<BatchHeader> {
 }
 
 /// Maps a coordinator error to one that the client's version understands, and that it retries if retrying can help.
-fn refusal(code: ErrorCode, version: i16) -> Refusal {
-    let told = match code {
+fn error_for_version(code: ErrorCode, version: i16) -> ApiError {
+    let client_code = match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        ErrorCode::TransactionAbortable if version < ABORTABLE_SINCE => ErrorCode::InvalidTxnState,
-        ErrorCode::ConcurrentTransactions if version < ADDS_SINCE => ErrorCode::NotEnoughReplicas,
-        code if is_moving(code) => ErrorCode::NotEnoughReplicas,
+        ErrorCode::TransactionAbortable if version < ABORTABLE_MIN_VERSION => ErrorCode::InvalidTxnState,
+        ErrorCode::ConcurrentTransactions if version < IMPLICIT_ADD_MIN_VERSION => ErrorCode::NotEnoughReplicas,
+        code if is_transient_error(code) => ErrorCode::NotEnoughReplicas,
         code => code,
     };
-    Refusal::new(told, format!("the transaction's coordinator does not admit the partition: {code}"))
+    ApiError::new(client_code, format!("the transaction's coordinator does not admit the partition: {code}"))
 }

@@ -1,12 +1,12 @@
 use super::*;
 use protocol::metadata_record::MetadataRecord;
 use raft::SnapshotReader;
-use test_util::Scratch;
+use test_util::TempDir;
 
-/// Writes a node configuration with the log directories `a` and `b` into `folder`.
-fn properties(folder: &Path, extra: &str) -> PathBuf {
-    let path = folder.join("server.properties");
-    let dirs = format!("{0}/a,{0}/b", folder.display());
+/// Writes a node configuration with the log directories `a` and `b` into `dir`.
+fn properties(dir: &Path, extra: &str) -> PathBuf {
+    let path = dir.join("server.properties");
+    let dirs = format!("{0}/a,{0}/b", dir.display());
     let text = format!(
         "process.roles=broker,controller\nnode.id=7\nlisteners=PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093\n\
          controller.listener.names=CONTROLLER\nlog.dirs={dirs}\n{extra}\n"
@@ -34,16 +34,16 @@ fn args(config: PathBuf) -> FormatArgs {
     }
 }
 
-fn sentence(result: Result<(), Failure>) -> String {
+fn error_message(result: Result<(), Failure>) -> String {
     match result {
-        Err(Failure::Said(sentence)) => sentence,
+        Err(Failure::Message(sentence)) => sentence,
         other => format!("{other:?}"),
     }
 }
 
 #[test]
 fn standalone_format_writes_kafka_compatible_files() {
-    let scratch = Scratch::new("format-standalone");
+    let scratch = TempDir::new("format-standalone");
     run(&args(properties(&scratch, BOOTSTRAP_SERVERS))).expect("formats");
     let meta =
         |dir: &str| MetaProperties::load(&RealDisk::new(), &scratch.join(dir)).expect("reads").expect("is formatted");
@@ -63,7 +63,7 @@ fn standalone_format_writes_kafka_compatible_files() {
 /// Nodes that share a config file, such as the pods of a cluster, differ only in their `--set` overrides.
 #[test]
 fn set_overrides_the_config_file() {
-    let scratch = Scratch::new("format-set");
+    let scratch = TempDir::new("format-set");
     let set = vec![("node.id".to_owned(), "9".to_owned())];
     run(&FormatArgs { set, ..args(properties(&scratch, BOOTSTRAP_SERVERS)) }).expect("formats");
     let meta = MetaProperties::load(&RealDisk::new(), &scratch.join("a")).expect("reads").expect("is formatted");
@@ -72,43 +72,43 @@ fn set_overrides_the_config_file() {
 
 #[test]
 fn formatting_twice_requires_ignore_formatted() {
-    let scratch = Scratch::new("format-twice");
+    let scratch = TempDir::new("format-twice");
     let config = properties(&scratch, BOOTSTRAP_SERVERS);
     run(&args(config.clone())).expect("formats");
-    assert!(sentence(run(&args(config.clone()))).contains("is formatted already"));
+    assert!(error_message(run(&args(config.clone()))).contains("is formatted already"));
     run(&FormatArgs { ignore_formatted: true, ..args(config.clone()) }).expect("leaves it");
     let other = "AAAAAAAAQACAAAAAAAAAAQ".to_owned();
-    let refused = run(&FormatArgs { ignore_formatted: true, cluster_id: other, ..args(config) });
-    assert!(sentence(refused).contains("belongs to cluster"));
+    let rejected = run(&FormatArgs { ignore_formatted: true, cluster_id: other, ..args(config) });
+    assert!(error_message(rejected).contains("belongs to cluster"));
 }
 
 #[test]
 fn conflicting_quorum_and_feature_options_are_rejected() {
-    let scratch = Scratch::new("format-options");
+    let scratch = TempDir::new("format-options");
     let dynamic = properties(&scratch, BOOTSTRAP_SERVERS);
     let none = FormatArgs { standalone: false, ..args(dynamic.clone()) };
-    assert!(sentence(run(&none)).contains("one of --standalone"));
+    assert!(error_message(run(&none)).contains("one of --standalone"));
     let features =
         |feature: &str, level| FormatArgs { feature: vec![(feature.to_owned(), level)], ..args(dynamic.clone()) };
-    assert!(sentence(run(&features("kraft.version", 0))).contains("needs level 1"));
-    assert!(sentence(run(&features("nonsense", 3))).contains("not supported"));
-    assert!(sentence(run(&features("group.verison", 0))).contains("group.verison=0 is not supported"));
+    assert!(error_message(run(&features("kraft.version", 0))).contains("needs level 1"));
+    assert!(error_message(run(&features("nonsense", 3))).contains("not supported"));
+    assert!(error_message(run(&features("group.verison", 0))).contains("group.verison=0 is not supported"));
     let both = FormatArgs { release_version: Some("4.0".to_owned()), ..features("metadata.version", 33) };
-    assert!(sentence(run(&both)).contains("either"));
+    assert!(error_message(run(&both)).contains("either"));
     let fixed = properties(&scratch, "controller.quorum.voters=7@127.0.0.1:9093");
-    assert!(sentence(run(&args(fixed.clone()))).contains("controller.quorum.voters is set"));
+    assert!(error_message(run(&args(fixed.clone()))).contains("controller.quorum.voters is set"));
     run(&FormatArgs { standalone: false, release_version: Some("3.7".to_owned()), ..args(fixed) }).expect("formats");
 }
 
 /// Regression test: the root of a fresh ext4 volume was rejected as neither empty nor formatted.
 #[test]
 fn server_formats_fresh_volume_but_not_non_empty_directory() {
-    let scratch = Scratch::new("format-volume");
+    let scratch = TempDir::new("format-volume");
     let config = load_config(&properties(&scratch, BOOTSTRAP_SERVERS), &[]).expect("a configuration");
     std::fs::create_dir_all(scratch.join("b/lost+found")).expect("a volume");
     std::fs::create_dir_all(scratch.join("a/letters")).expect("a folder");
-    let refused = format_empty(&config).map(drop);
-    assert!(sentence(refused).contains("a is neither empty nor formatted"));
+    let rejected = format_empty(&config).map(drop);
+    assert!(error_message(rejected).contains("a is neither empty nor formatted"));
     std::fs::remove_dir(scratch.join("a/letters")).expect("an empty folder");
     assert!(format_empty(&config).is_ok_and(|formatted| formatted));
     assert!(scratch.join("b/lost+found").is_dir() && scratch.join("b/meta.properties").is_file());
@@ -116,7 +116,7 @@ fn server_formats_fresh_volume_but_not_non_empty_directory() {
 
 #[test]
 fn initial_controllers_set_voters_and_directory_id() {
-    let scratch = Scratch::new("format-initial");
+    let scratch = TempDir::new("format-initial");
     let named = "7@127.0.0.1:9093:AAAAAAAAQACAAAAAAAAABw,8@other.example:9193:AAAAAAAAQACAAAAAAAAACA";
     let config = properties(&scratch, BOOTSTRAP_SERVERS);
     run(&FormatArgs { standalone: false, initial_controllers: Some(named.to_owned()), ..args(config) })
@@ -124,10 +124,10 @@ fn initial_controllers_set_voters_and_directory_id() {
     let path = scratch.join("a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");
     let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads")).expect("a snapshot");
     let voters = snapshot.voters.expect("a dynamic quorum").voters;
-    let shown = voters.iter().map(|voter| {
+    let formatted = voters.iter().map(|voter| {
         format!("{}@{}:{}:{}", voter.node, voter.endpoints[0].host, voter.endpoints[0].port, voter.directory_id)
     });
-    assert_eq!(shown.collect::<Vec<_>>().join(","), named);
+    assert_eq!(formatted.collect::<Vec<_>>().join(","), named);
     let meta = MetaProperties::load(&RealDisk::new(), &scratch.join("a")).expect("reads").expect("is formatted");
     assert_eq!(meta.directory_id, Some(voters[0].directory_id));
 }

@@ -10,7 +10,7 @@ use record::control::{ControlRecord, EndTxnMarker, LeaderChange, LeaderVoter, Vo
 use types::Uuid;
 
 /// Encodes a message with the `i16` prefix that coordinator records start with.
-fn after(number: i16, version: i16, message: &impl Encode) -> Vec<u8> {
+fn encode_with_prefix(number: i16, version: i16, message: &impl Encode) -> Vec<u8> {
     let mut writer = Writer { buf: number.to_be_bytes().to_vec(), ..Writer::default() };
     message.encode(&mut writer, version).expect("encodes");
     writer.buf
@@ -18,14 +18,15 @@ fn after(number: i16, version: i16, message: &impl Encode) -> Vec<u8> {
 
 #[test]
 fn every_field_type_in_the_schemas_is_supported() {
-    const PLAIN: &[&str] =
+    const PRIMITIVE_TYPES: &[&str] =
         &["bool", "int8", "int16", "int32", "int64", "uint16", "uint32", "float64", "uuid", "string", "bytes"];
     let schemas = Schemas::new();
     assert!(schemas.0.len() > 80, "{} messages", schemas.0.len());
     for message in &schemas.0 {
         for field in message.structs.values().flatten() {
             let element = field.kind.trim_start_matches("[]");
-            let is_known = PLAIN.contains(&element) || message.structs.get(element).is_some_and(|of| !of.is_empty());
+            let is_known = PRIMITIVE_TYPES.contains(&element)
+                || message.structs.get(element).is_some_and(|fields| !fields.is_empty());
             assert!(is_known, "{}.{} is a {}", message.name, field.name, field.kind);
         }
     }
@@ -61,7 +62,7 @@ fn metadata_record_uses_kafka_field_names() {
 #[test]
 fn a_committed_offset_and_its_tombstone_are_decoded() {
     let key = OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 5 };
-    let key = after(1, 0, &key);
+    let key = encode_with_prefix(1, 0, &key);
     let value = OffsetCommitValue {
         offset: 42,
         leader_epoch: 3,
@@ -70,21 +71,21 @@ fn a_committed_offset_and_its_tombstone_are_decoded() {
         topic_id: Uuid(7),
         ..OffsetCommitValue::default()
     };
-    let shown_key = json!({"type": 1, "name": "OffsetCommit", "data": {"group": "g", "topic": "t", "partition": 5}});
-    let decode = |value: Option<&[u8]>| Schemas::new().coordinator_record(Content::Offsets, &key, value);
-    let shown_value = json!({"version": 4, "data": {
+    let expected_key = json!({"type": 1, "name": "OffsetCommit", "data": {"group": "g", "topic": "t", "partition": 5}});
+    let decode = |value: Option<&[u8]>| Schemas::new().coordinator_record(RecordContent::Offsets, &key, value);
+    let expected_value = json!({"version": 4, "data": {
         "offset": 42, "leaderEpoch": 3, "metadata": "m", "commitTimestamp": 1_000, "topicId": Uuid(7).to_string(),
     }});
-    assert_eq!(decode(Some(&after(4, 4, &value))), Ok((shown_key.clone(), shown_value)));
-    assert_eq!(decode(None), Ok((shown_key, Value::Null)));
-    let in_another_topic = Schemas::new().coordinator_record(Content::Transactions, &key, None);
+    assert_eq!(decode(Some(&encode_with_prefix(4, 4, &value))), Ok((expected_key.clone(), expected_value)));
+    assert_eq!(decode(None), Ok((expected_key, Value::Null)));
+    let in_another_topic = Schemas::new().coordinator_record(RecordContent::Transactions, &key, None);
     assert_eq!(in_another_topic, Err(DecodeError::UnknownRecord(1)));
 }
 
 #[test]
 fn consumer_subscription_is_decoded_and_other_bytes_stay_hex() {
     let subscription = ConsumerProtocolSubscription { topics: vec!["t".into()], ..Default::default() };
-    let subscription = after(1, 1, &subscription);
+    let subscription = encode_with_prefix(1, 1, &subscription);
     let member = |bytes: &[u8]| MemberMetadata {
         member_id: "m".into(),
         subscription: bytes.to_vec().into(),
@@ -95,8 +96,9 @@ fn consumer_subscription_is_decoded_and_other_bytes_stay_hex() {
         members: vec![member(&subscription), member(&[0, 1, 255])],
         ..GroupMetadataValue::default()
     };
-    let key = after(2, 0, &protocol::messages::group_metadata_key::GroupMetadataKey::default());
-    let decoded = Schemas::new().coordinator_record(Content::Offsets, &key, Some(&after(3, 3, &group)));
+    let key = encode_with_prefix(2, 0, &protocol::messages::group_metadata_key::GroupMetadataKey::default());
+    let decoded =
+        Schemas::new().coordinator_record(RecordContent::Offsets, &key, Some(&encode_with_prefix(3, 3, &group)));
     let members = decoded.expect("decodes").1["data"]["members"].clone();
     assert_eq!(members[0]["subscription"], json!({"topics": ["t"], "userData": null, "ownedPartitions": []}));
     assert_eq!(members[1]["subscription"], json!({"hex": "0001ff"}));
@@ -105,18 +107,18 @@ fn consumer_subscription_is_decoded_and_other_bytes_stay_hex() {
 #[test]
 fn control_records_are_decoded() {
     let schemas = Schemas::new();
-    let shown = |record: &ControlRecord| schemas.control_record(record.control_type(), &record.encode_value());
+    let to_json = |record: &ControlRecord| schemas.control_record(record.control_type(), &record.encode_value());
     let marker = ControlRecord::Commit(EndTxnMarker { coordinator_epoch: 6 });
-    assert_eq!(shown(&marker), Ok(json!({"type": "COMMIT", "version": 0, "data": {"coordinatorEpoch": 6}})));
+    assert_eq!(to_json(&marker), Ok(json!({"type": "COMMIT", "version": 0, "data": {"coordinatorEpoch": 6}})));
     let node = types::NodeId(1);
     let voter = LeaderVoter { node, directory_id: Uuid::ZERO };
     let change = LeaderChange { version: 0, leader: node, voters: vec![voter], granting: vec![] };
-    let change = shown(&ControlRecord::LeaderChange(change)).expect("decodes");
+    let change = to_json(&ControlRecord::LeaderChange(change)).expect("decodes");
     assert_eq!(change["data"]["voters"], json!([{"voterId": 1}]));
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 9093 };
     let voter =
-        Voter { node, directory_id: Uuid(3), endpoints: vec![endpoint], kraft_version_min: 0, kraft_version_max: 1 };
-    let voters = shown(&ControlRecord::KRaftVoters(Voters { voters: vec![voter] })).expect("decodes");
+        Voter { node, directory_id: Uuid(3), endpoints: vec![endpoint], min_kraft_version: 0, max_kraft_version: 1 };
+    let voters = to_json(&ControlRecord::KRaftVoters(Voters { voters: vec![voter] })).expect("decodes");
     assert_eq!(voters["data"]["voters"][0]["endpoints"][0]["port"], json!(9093));
     assert_eq!(voters["data"]["voters"][0]["kRaftVersionFeature"]["maxSupportedVersion"], json!(1));
 }

@@ -1,6 +1,6 @@
 use super::*;
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use test_util::Scratch;
+use test_util::TempDir;
 use types::{Offset, Timestamp};
 
 fn batch(base_offset: i64, records: usize) -> Vec<u8> {
@@ -12,59 +12,59 @@ fn batch(base_offset: i64, records: usize) -> Vec<u8> {
     builder.build()
 }
 
-fn faults(bytes: &[u8]) -> Vec<String> {
-    let dir = Scratch::new("verify");
+fn segment_errors(bytes: &[u8]) -> Vec<String> {
+    let dir = TempDir::new("verify");
     std::fs::write(dir.join("00000000000000000000.log"), bytes).expect("writes");
     let mut found = VerifyReport::default();
-    verify_folder(&dir, &mut found).expect("reads");
-    found.faults
+    verify_dir(&dir, &mut found).expect("reads");
+    found.errors
 }
 
 #[test]
 fn valid_segment_has_no_errors() {
-    assert_eq!(faults(&[batch(0, 3), batch(3, 2)].concat()), Vec::<String>::new());
+    assert_eq!(segment_errors(&[batch(0, 3), batch(3, 2)].concat()), Vec::<String>::new());
 }
 
 #[test]
 fn bit_flip_in_any_byte_is_detected() {
-    let sound = [batch(0, 3), batch(3, 2)].concat();
-    for at in 0..sound.len() {
+    let valid = [batch(0, 3), batch(3, 2)].concat();
+    for at in 0..valid.len() {
         // The CRC does not cover the base offset, length or leader epoch. A changed epoch is still a valid batch, and
         // compaction can legitimately leave a larger base offset.
         let in_batch = at % batch(0, 3).len();
         if (12..16).contains(&in_batch) || in_batch < 8 {
             continue;
         }
-        let mut damaged = sound.clone();
+        let mut damaged = valid.clone();
         damaged[at] ^= 0x10;
-        assert!(!faults(&damaged).is_empty(), "byte {at}");
+        assert!(!segment_errors(&damaged).is_empty(), "byte {at}");
     }
 }
 
 #[test]
 fn decreasing_offsets_and_torn_writes_are_detected() {
-    let back = faults(&[batch(5, 3), batch(6, 2)].concat());
+    let back = segment_errors(&[batch(5, 3), batch(6, 2)].concat());
     assert!(back[0].contains("out of order after 7"), "{back:?}");
-    let sound = [batch(0, 3), batch(3, 2)].concat();
-    let torn = faults(&sound[..sound.len() - 1]);
+    let valid = [batch(0, 3), batch(3, 2)].concat();
+    let torn = segment_errors(&valid[..valid.len() - 1]);
     assert!(torn[0].contains("longer than"), "{torn:?}");
 }
 
 #[test]
 fn truncated_index_is_detected() {
-    let dir = Scratch::new("verify-cut");
+    let dir = TempDir::new("verify-cut");
     std::fs::write(dir.join("00000000000000000000.log"), batch(0, 3)).expect("writes");
     for (extension, entry) in [("index", 8), ("timeindex", 12), ("txnindex", 34)] {
         let (path, mut found) = (dir.join("00000000000000000000").with_extension(extension), VerifyReport::default());
         std::fs::write(&path, vec![0; entry - 1]).expect("writes");
-        verify_folder(&dir, &mut found).expect("reads");
+        verify_dir(&dir, &mut found).expect("reads");
         std::fs::remove_file(&path).expect("removes");
-        assert!(found.faults.len() == 1 && found.faults[0].contains(extension), "{:?}", found.faults);
+        assert!(found.errors.len() == 1 && found.errors[0].contains(extension), "{:?}", found.errors);
     }
 }
 
 #[test]
 fn directory_without_segments_is_an_error() {
-    let refused = run(&Scratch::new("verify-none"), Format::Text);
-    assert!(matches!(refused, Err(Failure::Said(why)) if why.contains("has no segment to check")));
+    let result = run(&TempDir::new("verify-none"), Format::Text);
+    assert!(matches!(result, Err(Failure::Message(reason)) if reason.contains("has no segment to check")));
 }

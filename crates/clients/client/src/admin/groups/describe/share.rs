@@ -1,6 +1,6 @@
 //! Describes share groups (KIP-932).
 
-use super::{DescribeGroupQuery, GroupDescription, GroupMember, by_id};
+use super::{DescribeGroupQuery, GroupDescription, GroupMember, sorted_by_id};
 use crate::error::Error;
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use std::borrow::Cow;
@@ -14,8 +14,8 @@ pub(super) async fn describe(question: &DescribeGroupQuery<'_>) -> Result<Option
     };
     let version = question.channel.negotiate::<ShareGroupDescribeRequest<'_>>(1..=i16::MAX)?;
     let frame = question.channel.send(&request, version).await?;
-    let found = question.only(frame.decode()?.groups)?;
-    if !question.is_of_this_type(found.error_code, found.error_message.as_deref())? {
+    let found = question.single_group(frame.decode()?.groups)?;
+    if !question.matches_group_type(found.error_code, found.error_message.as_deref())? {
         return Ok(None);
     }
     let members = found.members.into_iter().map(|member| {
@@ -29,7 +29,7 @@ pub(super) async fn describe(question: &DescribeGroupQuery<'_>) -> Result<Option
             assignment: Some(topics.map(|topic| (topic.topic_name.into_owned(), topic.partitions)).collect()),
         }
     });
-    let members = by_id(members);
+    let members = sorted_by_id(members);
     Ok(Some(GroupDescription {
         assignor: found.assignor_name.into_owned(),
         epoch: Some(found.group_epoch),

@@ -1,6 +1,6 @@
 //! Describes streams groups (KIP-1071). As for other group types, each member is shown with the partitions it consumes.
 
-use super::{DescribeGroupQuery, GroupDescription, GroupMember, by_id};
+use super::{DescribeGroupQuery, GroupDescription, GroupMember, sorted_by_id};
 use crate::error::Error;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use protocol::messages::streams_group_describe_response::{Member, Topology};
@@ -16,11 +16,11 @@ pub(super) async fn describe(question: &DescribeGroupQuery<'_>) -> Result<Option
     };
     let version = question.channel.negotiate::<StreamsGroupDescribeRequest<'_>>(0..=i16::MAX)?;
     let frame = question.channel.send(&request, version).await?;
-    let found = question.only(frame.decode()?.groups)?;
-    if !question.is_of_this_type(found.error_code, found.error_message.as_deref())? {
+    let found = question.single_group(frame.decode()?.groups)?;
+    if !question.matches_group_type(found.error_code, found.error_message.as_deref())? {
         return Ok(None);
     }
-    let members = by_id(found.members.iter().map(|described| member(described, found.topology.as_ref())));
+    let members = sorted_by_id(found.members.iter().map(|described| member(described, found.topology.as_ref())));
     Ok(Some(GroupDescription {
         assignor: found.assignor_name.map(Cow::into_owned).unwrap_or_default(),
         epoch: Some(found.group_epoch),
@@ -35,19 +35,19 @@ fn member(member: &Member<'_>, topology: Option<&Topology<'_>>) -> GroupMember {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for task in &member.assignment.active_tasks {
         let subtopologies = topology.and_then(|topology| topology.subtopologies.as_ref()).into_iter().flatten();
-        for of in subtopologies.filter(|of| of.subtopology_id == task.subtopology_id) {
-            let repartitioned = of.repartition_source_topics.iter().map(|topic| &topic.name);
-            for topic in of.source_topics.iter().chain(repartitioned) {
+        for entry in subtopologies.filter(|entry| entry.subtopology_id == task.subtopology_id) {
+            let repartitioned = entry.repartition_source_topics.iter().map(|topic| &topic.name);
+            for topic in entry.source_topics.iter().chain(repartitioned) {
                 assignment.entry(topic.to_string()).or_default().extend(&task.partitions);
             }
         }
     }
-    let own = |text: &Cow<'_, str>| text.clone().into_owned();
+    let to_owned_string = |text: &Cow<'_, str>| text.clone().into_owned();
     GroupMember {
-        id: own(&member.member_id),
-        instance_id: member.instance_id.as_ref().map(own),
-        client_id: own(&member.client_id),
-        client_host: own(&member.client_host),
+        id: to_owned_string(&member.member_id),
+        instance_id: member.instance_id.as_ref().map(to_owned_string),
+        client_id: to_owned_string(&member.client_id),
+        client_host: to_owned_string(&member.client_host),
         epoch: Some(member.member_epoch),
         assignment: Some(assignment),
     }
@@ -76,8 +76,8 @@ mod tests {
         };
         let task = m::TaskIds { subtopology_id: "1".into(), partitions: vec![0, 2], ..m::TaskIds::default() };
         let assignment = m::Assignment { active_tasks: vec![task], ..m::Assignment::default() };
-        let told = member(&m::Member { assignment, ..m::Member::default() }, Some(&topology));
-        let reads = [("by-cell", vec![0, 2]), ("drivers", vec![0, 2])].map(|(topic, of)| (topic.to_owned(), of));
-        assert_eq!(told.assignment, Some(reads.into()));
+        let described = member(&m::Member { assignment, ..m::Member::default() }, Some(&topology));
+        let reads = [("by-cell", vec![0, 2]), ("drivers", vec![0, 2])].map(|(topic, entry)| (topic.to_owned(), entry));
+        assert_eq!(described.assignment, Some(reads.into()));
     }
 }

@@ -4,7 +4,7 @@
 use super::*;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-const IN_KERNEL: (&str, &str) = ("thalweg.ssl.kernel.enable", "true");
+const KERNEL_TLS_ENABLED: (&str, &str) = ("thalweg.ssl.kernel.enable", "true");
 
 /// Returns whether the kernel supports TLS. Call it after a handshake, because the first one may load the module.
 fn kernel_has_tls() -> bool {
@@ -29,63 +29,75 @@ impl SendFile for SendCountingFile {
 
 #[tokio::test]
 async fn every_cipher_supports_frames_and_sendfile() {
-    let folder = Scratch::new("ktls-frames");
-    TestCa::new().write(&folder);
-    let content = content(3_000_000);
+    let dir = TempDir::new("ktls-frames");
+    TestCa::new().write(&dir);
+    let content = test_content(3_000_000);
     for cipher in ["AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305_SHA256"] {
         for (version, family) in [("TLSv1.3", "TLS"), ("TLSv1.2", "TLS_ECDHE_ECDSA_WITH")] {
             let suite = format!("{family}_{cipher}");
             let configs = [("ssl.enabled.protocols", version), ("ssl.cipher.suites", &suite)];
-            let options = secured(&folder, &[&configs[..], &[("ssl.client.auth", "required"), IN_KERNEL]].concat());
+            let options = tls_listener_options(
+                &dir,
+                &[&configs[..], &[("ssl.client.auth", "required"), KERNEL_TLS_ENABLED]].concat(),
+            );
             let service = Rc::new(ScriptedService::default());
             let file = Arc::new(SendCountingFile(os_file(&content), AtomicUsize::new(0)));
-            serving(options, Rc::clone(&service), async |running: RunningListener| {
-                let alice = client(&folder, Some("alice.pem"));
+            with_listener(options, Rc::clone(&service), async |running: RunningListener| {
+                let alice = client(&dir, Some("alice.pem"));
                 let mut stream = alice.connect("localhost", running.connect().await).await.expect("TLS begins");
                 // With TLS 1.3, this reaches the socket before the listener has read the end of the handshake.
-                stream.write_all(&framed(&[&b"e"[..], &content[..200_000]].concat())).await.expect("writes");
+                stream.write_all(&with_size_prefix(&[&b"e"[..], &content[..200_000]].concat())).await.expect("writes");
                 assert_eq!(read(&mut stream).await.expect("an echo")[1..], content[..200_000], "{suite}");
-                let pieces = [(Arc::clone(&file) as Arc<dyn SendFile>, 5, 2_500_000), (os_file(&content), 0, 10)];
-                let expected = answer(&service, &[10, 3, 0], &pieces, &content);
-                stream.write_all(&framed(b"f")).await.expect("writes");
+                let ranges = [(Arc::clone(&file) as Arc<dyn SendFile>, 5, 2_500_000), (os_file(&content), 0, 10)];
+                let expected = set_up_response(&service, &[10, 3, 0], &ranges, &content);
+                stream.write_all(&with_size_prefix(b"f")).await.expect("writes");
                 assert!(read(&mut stream).await.expect("files") == expected, "{suite}: the files are not in order");
             })
             .await;
             assert_eq!(file.1.load(Ordering::Relaxed) > 0, kernel_has_tls(), "{suite}: sent by sendfile");
-            assert_eq!(*service.subjects.borrow(), [Some("CN=alice".to_owned())]);
+            assert_eq!(*service.cert_subjects.borrow(), [Some("CN=alice".to_owned())]);
         }
     }
 }
 
 #[tokio::test]
 async fn close_notify_is_answered_after_pending_responses() {
-    let folder = Scratch::new("ktls-goodbye");
-    TestCa::new().write(&folder);
-    serving(secured(&folder, &[IN_KERNEL]), Rc::default(), async |running: RunningListener| {
-        let mut stream = client(&folder, None).connect("localhost", running.connect().await).await.expect("TLS begins");
-        stream.write_all(&framed(b"e!")).await.expect("writes");
-        // The socket stays open, so only the alert signals the close.
-        stream.get_mut().1.send_close_notify();
-        stream.flush().await.expect("writes");
-        assert_eq!(read(&mut stream).await.expect("an echo"), b"e!");
-        assert_eq!(stream.read(&mut [0]).await.expect("without the listener's alert this is an error"), 0);
-    })
+    let dir = TempDir::new("ktls-goodbye");
+    TestCa::new().write(&dir);
+    with_listener(
+        tls_listener_options(&dir, &[KERNEL_TLS_ENABLED]),
+        Rc::default(),
+        async |running: RunningListener| {
+            let mut stream =
+                client(&dir, None).connect("localhost", running.connect().await).await.expect("TLS begins");
+            stream.write_all(&with_size_prefix(b"e!")).await.expect("writes");
+            // The socket stays open, so only the alert signals the close.
+            stream.get_mut().1.send_close_notify();
+            stream.flush().await.expect("writes");
+            assert_eq!(read(&mut stream).await.expect("an echo"), b"e!");
+            assert_eq!(stream.read(&mut [0]).await.expect("without the listener's alert this is an error"), 0);
+        },
+    )
     .await;
 }
 
 #[tokio::test]
 async fn key_update_request_does_not_hang_client() {
-    let folder = Scratch::new("ktls-new-keys");
-    TestCa::new().write(&folder);
-    serving(secured(&folder, &[IN_KERNEL]), Rc::default(), async |running: RunningListener| {
-        let client = client(&folder, None);
-        let mut stream = client.connect("localhost", running.connect().await).await.expect("TLS begins");
-        let TlsStream::Client(own) = &mut stream else { panic!("it is a client") };
-        own.get_mut().1.refresh_traffic_keys().expect("TLS 1.3 has that");
-        stream.write_all(&framed(b"e!")).await.expect("writes");
-        assert_eq!(read(&mut stream).await.is_err(), kernel_has_tls(), "the kernel ends it, rustls answers");
-        assert_eq!(ask(&running, &client, "localhost").await.expect("it connects again"), b"e!");
-    })
+    let dir = TempDir::new("ktls-new-keys");
+    TestCa::new().write(&dir);
+    with_listener(
+        tls_listener_options(&dir, &[KERNEL_TLS_ENABLED]),
+        Rc::default(),
+        async |running: RunningListener| {
+            let client = client(&dir, None);
+            let mut stream = client.connect("localhost", running.connect().await).await.expect("TLS begins");
+            let TlsStream::Client(client_stream) = &mut stream else { panic!("it is a client") };
+            client_stream.get_mut().1.refresh_traffic_keys().expect("TLS 1.3 has that");
+            stream.write_all(&with_size_prefix(b"e!")).await.expect("writes");
+            assert_eq!(read(&mut stream).await.is_err(), kernel_has_tls(), "the kernel ends it, rustls answers");
+            assert_eq!(send_echo(&running, &client, "localhost").await.expect("it connects again"), b"e!");
+        },
+    )
     .await;
 }
 
@@ -96,11 +108,11 @@ async fn handshake_reads_one_tls_record_at_a_time() {
     let mut sender = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("a connection");
     let records = [[22, 3, 3, 0, 2, 7, 7], [23, 3, 3, 0, 2, 8, 8]].concat();
     sender.write_all(&records).await.expect("writes");
-    let mut below = ReadAheadSocket::by_records(listener.accept().await.expect("a connection").0);
+    let mut below = ReadAheadSocket::with_record_reads(listener.accept().await.expect("a connection").0);
     let mut buffer = [0; 100];
     assert_eq!(below.read(&mut buffer).await.expect("a header"), 5);
     assert_eq!(below.read(&mut buffer[5..]).await.expect("the rest"), 2);
-    assert!(below.end_by_records());
+    assert!(below.enable_read_ahead());
     below.into_socket().read_exact(&mut buffer[7..14]).await.expect("the second record is still there");
     assert_eq!(buffer[..14], records);
 }

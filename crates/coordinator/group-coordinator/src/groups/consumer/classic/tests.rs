@@ -2,36 +2,36 @@
 
 use crate::groups::classic::{self, ClassicGroup};
 use crate::groups::consumer::tests_support::image;
-use crate::groups::consumer::{ConsumerGroup, LEAVE, LEAVE_STATIC, MemberState, State};
-use crate::settings::{Bounded, MigrationPolicy};
-use crate::testing::{Joining, TestHeartbeat, World, beats, code, first_beat, joining};
-use crate::{Group, Record, Settings, embedded};
+use crate::groups::consumer::{ConsumerGroup, LEAVE, MemberState, STATIC_LEAVE_EPOCH, State};
+use crate::settings::{BoundedConfig, MigrationPolicy};
+use crate::testing::{Harness, TestHeartbeat, TestJoin, code, join_heartbeat, join_request, plain_heartbeat};
+use crate::{Group, Record, Settings, consumer_protocol};
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use protocol::messages::consumer_protocol_subscription as subscription;
 use types::{ErrorCode, Uuid};
 
-const T: Uuid = Uuid(1);
+const TOPIC_T: Uuid = Uuid(1);
 
 fn settings(migration: MigrationPolicy) -> Settings {
     let mut settings = Settings { classic_initial_rebalance_delay_ms: 0, ..Settings::default() };
-    settings.consumer.assignment_interval = Bounded { default_ms: 0, min_ms: 0, max_ms: 15_000 };
+    settings.consumer.assignment_interval = BoundedConfig { default_ms: 0, min_ms: 0, max_ms: 15_000 };
     settings.consumer.migration = migration;
     settings
 }
 
-fn world() -> World {
-    World::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6)]))
+fn new_harness() -> Harness {
+    Harness::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6)]))
 }
 
 /// Encodes a subscription to `t` with the given owned partitions. Leaks the bytes, which is negligible in tests.
-fn reads(owned: &[i32]) -> &'static [u8] {
+fn subscription_bytes(owned: &[i32]) -> &'static [u8] {
     let owned_partitions = vec![subscription::TopicPartition { topic: "t".into(), partitions: owned.to_vec() }];
     let value = subscription::ConsumerProtocolSubscription {
         topics: vec!["t".into()],
         owned_partitions: if owned.is_empty() { Vec::new() } else { owned_partitions },
         ..Default::default()
     };
-    embedded::subscription_bytes(&value, 3).expect("it fits").leak()
+    consumer_protocol::subscription_bytes(&value, 3).expect("it fits").leak()
 }
 
 fn assigned(partitions: &[i32]) -> Vec<u8> {
@@ -39,26 +39,26 @@ fn assigned(partitions: &[i32]) -> Vec<u8> {
         assigned_partitions: vec![TopicPartition { topic: "t".into(), partitions: partitions.to_vec() }],
         ..Default::default()
     };
-    embedded::assignment_bytes(&value, 3).expect("it fits")
+    consumer_protocol::assignment_bytes(&value, 3).expect("it fits")
 }
 
 fn partitions(bytes: &[u8]) -> Vec<i32> {
-    let topics = embedded::assigned_partitions(bytes).expect("an assignment");
+    let topics = consumer_protocol::assigned_partitions(bytes).expect("an assignment");
     topics.into_iter().flat_map(|(_, partitions)| partitions).collect()
 }
 
-fn joins(member: &str, owned: &[i32]) -> Joining {
-    Joining { protocols: vec![("range", reads(owned))], ..joining(member) }
+fn join_with_owned(member: &str, owned: &[i32]) -> TestJoin {
+    TestJoin { protocols: vec![("range", subscription_bytes(owned))], ..join_request(member) }
 }
 
-fn classic(world: &World) -> &ClassicGroup {
+fn classic(world: &Harness) -> &ClassicGroup {
     match world.shard.machine().group("g") {
         Some(Group::Classic(group)) => group,
         other => panic!("no classic group: {other:?}"),
     }
 }
 
-fn consumers(world: &World) -> &ConsumerGroup {
+fn consumer_group(world: &Harness) -> &ConsumerGroup {
     match world.shard.machine().group("g") {
         Some(Group::Consumer(group, _)) => group,
         other => panic!("no consumer group: {other:?}"),
@@ -66,51 +66,51 @@ fn consumers(world: &World) -> &ConsumerGroup {
 }
 
 /// Creates a stable classic group with one member that owns all partitions. Returns its ID and the generation.
-fn one_classic(world: &mut World) -> (String, i32) {
-    let (id, ticket) = world.join_new(&joins("", &[]));
-    let generation = world.joined(ticket).generation_id;
+fn setup_classic_group(world: &mut Harness) -> (String, i32) {
+    let (id, ticket) = world.join_new(&join_with_owned("", &[]));
+    let generation = world.join_response(ticket).generation_id;
     let synced = world.sync(&id, generation, &[(&id, &assigned(&[0, 1, 2, 3, 4, 5]))]);
-    assert_eq!(world.synced(synced).0, ErrorCode::None);
+    assert_eq!(world.sync_response(synced).0, ErrorCode::None);
     (id, generation)
 }
 
 /// Creates a group in which a classic member and the consumer-protocol member `m` share `t`. Returns the classic
 /// member's ID and the epoch.
-fn mixed(world: &mut World) -> (String, i32) {
-    let (id, generation) = one_classic(world);
-    let joined = world.beat(&first_beat("m")).expect("the group is upgraded");
+fn setup_mixed_group(world: &mut Harness) -> (String, i32) {
+    let (id, generation) = setup_classic_group(world);
+    let joined = world.consumer_heartbeat(&join_heartbeat("m")).expect("the group is upgraded");
     assert_eq!(joined.member_epoch, generation + 1);
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress);
-    let again = world.join(&joins(&id, &[0, 1, 2, 3, 4, 5]));
-    let again = world.joined(again);
+    let again = world.join(&join_with_owned(&id, &[0, 1, 2, 3, 4, 5]));
+    let again = world.join_response(again);
     assert_eq!((again.error_code, again.generation_id), (0, generation), "it has partitions to give up first");
     let synced = world.sync(&id, generation, &[]);
-    let kept = partitions(&world.synced(synced).1);
-    assert_eq!(kept.len(), 3);
+    let retained = partitions(&world.sync_response(synced).1);
+    assert_eq!(retained.len(), 3);
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress, "it shall join when it has");
-    let again = world.join(&joins(&id, &kept));
-    let epoch = world.joined(again).generation_id;
+    let again = world.join(&join_with_owned(&id, &retained));
+    let epoch = world.join_response(again).generation_id;
     assert_eq!(epoch, generation + 1);
     let synced = world.sync(&id, epoch, &[]);
-    assert_eq!(partitions(&world.synced(synced).1), kept);
-    let got = world.beat(&beats("m", epoch)).expect("the partitions are free");
+    assert_eq!(partitions(&world.sync_response(synced).1), retained);
+    let got = world.consumer_heartbeat(&plain_heartbeat("m", epoch)).expect("the partitions are free");
     assert_eq!(got.assignment.map(|got| got.topic_partitions[0].partitions.len()), Some(3));
-    assert_eq!(consumers(world).state(), State::Stable);
+    assert_eq!(consumer_group(world).state(), State::Stable);
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None);
     (id, epoch)
 }
 
 #[test]
 fn classic_group_with_member_upgrades_online() {
-    let mut world = world();
-    let (id, epoch) = mixed(&mut world);
+    let mut world = new_harness();
+    let (id, epoch) = setup_mixed_group(&mut world);
     assert_eq!(
-        consumers(&world).members()[&id].classic.as_ref().map(|classic| classic.session_timeout_ms),
+        consumer_group(&world).members()[&id].classic.as_ref().map(|classic| classic.session_timeout_ms),
         Some(10_000)
     );
-    let before = consumers(&world).clone();
+    let before = consumer_group(&world).clone();
     world.reload();
-    assert_eq!(consumers(&world), &before, "the log says all of it");
+    assert_eq!(consumer_group(&world), &before, "the log says all of it");
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None);
     assert_eq!(
         world.describe_consumer("g").members.iter().map(|member| member.member_type).collect::<Vec<_>>(),
@@ -120,66 +120,71 @@ fn classic_group_with_member_upgrades_online() {
 
 #[test]
 fn upgrade_records_are_in_kafka_order() {
-    let mut world = world();
-    one_classic(&mut world);
+    let mut world = new_harness();
+    setup_classic_group(&mut world);
     let mark = world.log.len();
-    world.beat(&first_beat("m")).expect("the group is upgraded");
-    let [old, member, epoch, target, of, current, ..] = &world.log[mark..] else { panic!("{:?}", &world.log[mark..]) };
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group is upgraded");
+    let [old, member, epoch, target, member_target, current, ..] = &world.log[mark..] else {
+        panic!("{:?}", &world.log[mark..])
+    };
     assert!(matches!(old, Record::Classic(_, None)) && matches!(member, Record::ConsumerMember(_, Some(_))));
     assert!(
         matches!(epoch, Record::Consumer(_, Some(_))) && matches!(target, Record::ConsumerTargetMember(_, Some(_)))
     );
-    assert!(matches!(of, Record::ConsumerTarget(_, Some(_))) && matches!(current, Record::ConsumerCurrent(_, Some(_))));
+    assert!(
+        matches!(member_target, Record::ConsumerTarget(_, Some(_)))
+            && matches!(current, Record::ConsumerCurrent(_, Some(_)))
+    );
 }
 
 #[test]
 fn upgrade_tells_waiting_members_to_rejoin() {
-    let mut world = world();
-    let (id, generation) = one_classic(&mut world);
-    let (_, second) = world.join_new(&joins("", &[]));
-    assert!(world.waits(second), "the first has not joined");
-    world.beat(&first_beat("m")).expect("the group is upgraded");
-    assert_eq!(code(world.joined(second).error_code), ErrorCode::RebalanceInProgress);
-    assert_eq!(consumers(&world).members().len(), 3);
+    let mut world = new_harness();
+    let (id, generation) = setup_classic_group(&mut world);
+    let (_, second) = world.join_new(&join_with_owned("", &[]));
+    assert!(world.is_pending(second), "the first has not joined");
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group is upgraded");
+    assert_eq!(code(world.join_response(second).error_code), ErrorCode::RebalanceInProgress);
+    assert_eq!(consumer_group(&world).members().len(), 3);
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress);
 }
 
 #[test]
 fn group_downgrades_when_last_consumer_member_leaves() {
-    let mut world = world();
-    let (id, epoch) = mixed(&mut world);
+    let mut world = new_harness();
+    let (id, epoch) = setup_mixed_group(&mut world);
     let mark = world.log.len();
-    world.beat(&beats("m", LEAVE)).expect("it leaves");
+    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("it leaves");
     assert!(matches!(world.log.last(), Some(Record::Classic(_, Some(_)))));
     assert!(world.log[mark..].iter().filter(|record| record.is_tombstone()).count() == 9);
     assert_eq!(classic(&world).state(), classic::State::PreparingRebalance);
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::RebalanceInProgress);
     assert_eq!(world.commit_offset(&id, epoch, 0, 5), ErrorCode::None, "before it joins it commits what it has");
-    let again = world.join(&joins(&id, &[]));
-    let again = world.joined(again);
+    let again = world.join(&join_with_owned(&id, &[]));
+    let again = world.join_response(again);
     assert_eq!((again.generation_id, again.members.len()), (epoch + 1, 1), "it leads again");
     let synced = world.sync(&id, epoch + 1, &[(&id, &assigned(&[0, 1, 2, 3, 4, 5]))]);
-    assert_eq!(partitions(&world.synced(synced).1).len(), 6);
+    assert_eq!(partitions(&world.sync_response(synced).1).len(), 6);
 }
 
 #[test]
 fn downgraded_group_survives_coordinator_failover() {
-    let mut world = world();
-    let (id, epoch) = mixed(&mut world);
-    world.beat(&beats("m", LEAVE)).expect("it leaves");
+    let mut world = new_harness();
+    let (id, epoch) = setup_mixed_group(&mut world);
+    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("it leaves");
     world.reload();
     assert_eq!((classic(&world).state(), classic(&world).generation()), (classic::State::Stable, epoch));
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None);
     let synced = world.sync(&id, epoch, &[]);
-    assert_eq!(partitions(&world.synced(synced).1).len(), 3, "what it had");
+    assert_eq!(partitions(&world.sync_response(synced).1).len(), 3, "what it had");
 }
 
 #[test]
 fn group_downgrades_when_last_consumer_member_times_out() {
-    let mut world = world();
-    let (id, epoch) = mixed(&mut world);
+    let mut world = new_harness();
+    let (id, epoch) = setup_mixed_group(&mut world);
     for _ in 0..5 {
-        world.pass(9_000);
+        world.advance_ms(9_000);
         world.heartbeat(&id, None, epoch);
     }
     assert_eq!(classic(&world).members().keys().collect::<Vec<_>>(), [&id]);
@@ -194,54 +199,63 @@ fn migration_policy_controls_upgrade_and_downgrade() {
         (MigrationPolicy::Downgrade, false, true),
         (MigrationPolicy::Bidirectional, true, true),
     ] {
-        let mut world = World::with_image(settings(policy), image());
-        one_classic(&mut world);
-        let upgraded = world.beat(&first_beat("m"));
+        let mut world = Harness::with_image(settings(policy), image());
+        setup_classic_group(&mut world);
+        let upgraded = world.consumer_heartbeat(&join_heartbeat("m"));
         assert_eq!(upgraded.is_ok(), up, "{policy:?}: {upgraded:?}");
-        if let Err(refusal) = upgraded {
-            assert_eq!(refusal.code, ErrorCode::GroupIdNotFound);
+        if let Err(error) = upgraded {
+            assert_eq!(error.code, ErrorCode::GroupIdNotFound);
         }
-        let mut world = World::with_image(settings(policy), image());
-        world.beat(&first_beat("m")).expect("a new group");
-        let joined = world.join(&joins("", &[]));
-        let joined = world.joined(joined);
+        let mut world = Harness::with_image(settings(policy), image());
+        world.consumer_heartbeat(&join_heartbeat("m")).expect("a new group");
+        let joined = world.join(&join_with_owned("", &[]));
+        let joined = world.join_response(joined);
         if policy == MigrationPolicy::Disabled {
             assert_eq!(code(joined.error_code), ErrorCode::InconsistentGroupProtocol);
             continue;
         }
         assert_eq!(code(joined.error_code), ErrorCode::MemberIdRequired);
-        let joined = world.join(&joins(&joined.member_id, &[]));
-        assert_eq!(world.joined(joined).error_code, 0, "a member of either protocol may join");
-        world.beat(&beats("m", LEAVE)).expect("it leaves");
+        let joined = world.join(&join_with_owned(&joined.member_id, &[]));
+        assert_eq!(world.join_response(joined).error_code, 0, "a member of either protocol may join");
+        world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("it leaves");
         assert_eq!(matches!(world.shard.machine().group("g"), Some(Group::Classic(_))), down, "{policy:?}");
     }
 }
 
 #[test]
 fn non_upgradable_group_is_left_unchanged() {
-    let mut world = world();
-    let other = world.join(&Joining { protocol_type: "connect", version: 3, ..joining("") });
-    drop(world.joined(other));
-    assert_eq!(world.beat(&first_beat("m")).expect_err("they are no consumers").code, ErrorCode::GroupIdNotFound);
-    let mut world = self::world();
-    let (id, ticket) = world.join_new(&joins("", &[]));
-    let generation = world.joined(ticket).generation_id;
+    let mut world = new_harness();
+    let other = world.join(&TestJoin { protocol_type: "connect", version: 3, ..join_request("") });
+    drop(world.join_response(other));
+    assert_eq!(
+        world.consumer_heartbeat(&join_heartbeat("m")).expect_err("they are no consumers").code,
+        ErrorCode::GroupIdNotFound
+    );
+    let mut world = self::new_harness();
+    let (id, ticket) = world.join_new(&join_with_owned("", &[]));
+    let generation = world.join_response(ticket).generation_id;
     let mut with_data = assigned(&[0]);
     let end = with_data.len() - 4;
     with_data[end..].copy_from_slice(&[0, 0, 0, 1]);
     with_data.push(7);
     let synced = world.sync(&id, generation, &[(&id, &with_data)]);
-    assert_eq!(world.synced(synced).0, ErrorCode::None);
+    assert_eq!(world.sync_response(synced).0, ErrorCode::None);
     let mark = world.log.len();
-    let refusal = world.beat(&first_beat("m")).expect_err("its words would be lost");
-    assert!(refusal.message.contains("custom assignor"), "{refusal}");
+    let error = world.consumer_heartbeat(&join_heartbeat("m")).expect_err("its words would be lost");
+    assert!(error.message.contains("custom assignor"), "{error}");
     assert_eq!((world.log.len(), world.heartbeat(&id, None, generation)), (mark, ErrorCode::None));
-    let mut world = self::world();
-    let (id, ticket) = world.join_new(&joining(""));
-    let generation = world.joined(ticket).generation_id;
-    assert!(world.beat(&first_beat("m")).expect_err("`r` is no subscription").message.contains("malformed"));
+    let mut world = self::new_harness();
+    let (id, ticket) = world.join_new(&join_request(""));
+    let generation = world.join_response(ticket).generation_id;
+    assert!(
+        world
+            .consumer_heartbeat(&join_heartbeat("m"))
+            .expect_err("`r` is no subscription")
+            .message
+            .contains("malformed")
+    );
     let synced = world.sync(&id, generation, &[]);
-    assert_eq!(world.synced(synced).0, ErrorCode::None);
+    assert_eq!(world.sync_response(synced).0, ErrorCode::None);
 }
 
 #[test]
@@ -251,124 +265,134 @@ fn classic_member_metadata_must_fit_in_a_record() {
         user_data: Some(vec![0; 20 << 20].into()),
         ..Default::default()
     };
-    let wordy: &'static [u8] = embedded::subscription_bytes(&value, 3).expect("it fits").leak();
-    let wordy = Joining { protocols: vec![("range", wordy)], ..joining("") };
-    let mut world = world();
+    let wordy: &'static [u8] = consumer_protocol::subscription_bytes(&value, 3).expect("it fits").leak();
+    let wordy = TestJoin { protocols: vec![("range", wordy)], ..join_request("") };
+    let mut world = new_harness();
     let (id, ticket) = world.join_new(&wordy);
-    let generation = world.joined(ticket).generation_id;
-    let refusal = world.beat(&first_beat("m")).expect_err("it cannot be written down");
-    assert!(refusal.message.contains("too much for a record"), "{refusal}");
+    let generation = world.join_response(ticket).generation_id;
+    let error = world.consumer_heartbeat(&join_heartbeat("m")).expect_err("it cannot be written down");
+    assert!(error.message.contains("too much for a record"), "{error}");
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::None);
-    let mut world = self::world();
-    world.beat(&first_beat("m")).expect("a new group");
-    let joined = world.join(&Joining { version: 3, ..wordy });
-    assert_eq!(code(world.joined(joined).error_code), ErrorCode::UnknownServerError);
+    let mut world = self::new_harness();
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("a new group");
+    let joined = world.join(&TestJoin { version: 3, ..wordy });
+    assert_eq!(code(world.join_response(joined).error_code), ErrorCode::UnknownServerError);
     assert!(world.log.iter().all(|record| record.encoded_len() < 1 << 20));
 }
 
 #[test]
 fn classic_members_are_fenced_by_generation_and_protocol() {
-    let mut world = world();
-    let (id, epoch) = mixed(&mut world);
+    let mut world = new_harness();
+    let (id, epoch) = setup_mixed_group(&mut world);
     assert_eq!(world.heartbeat(&id, None, epoch - 1), ErrorCode::IllegalGeneration);
     assert_eq!(world.heartbeat("stranger", None, epoch), ErrorCode::UnknownMemberId);
     assert_eq!(world.heartbeat("m", None, epoch), ErrorCode::UnknownMemberId, "it speaks the other protocol");
     let stale = world.sync(&id, epoch - 1, &[]);
-    assert_eq!(world.synced(stale).0, ErrorCode::IllegalGeneration);
-    let mine = *consumers(&world).members()[&id].assigned[&T].keys().next().expect("it has three");
+    assert_eq!(world.sync_response(stale).0, ErrorCode::IllegalGeneration);
+    let mine = *consumer_group(&world).members()[&id].assigned[&TOPIC_T].keys().next().expect("it has three");
     assert_eq!(world.commit_offset(&id, epoch, mine, 5), ErrorCode::None);
     assert_eq!(world.commit_offset(&id, epoch + 1, mine, 6), ErrorCode::IllegalGeneration);
     assert_eq!(world.commit_offset(&id, epoch - 2, mine, 7), ErrorCode::IllegalGeneration);
     assert_eq!(world.shard.machine().offsets().get("g", "t", mine).map(|known| known.offset), Some(5));
-    let other = world.join(&Joining { protocols: vec![("sticky", reads(&[]))], ..joining("x") });
-    assert_eq!(code(world.joined(other).error_code), ErrorCode::InconsistentGroupProtocol);
-    let other = world.join(&Joining { protocol_type: "connect", ..joins("x", &[]) });
-    let refused = world.joined(other);
-    assert_eq!((code(refused.error_code), &*refused.member_id), (ErrorCode::InconsistentGroupProtocol, ""));
-    let other = world.join(&Joining { protocols: vec![("range", b"")], ..joining("x") });
-    assert_eq!(code(world.joined(other).error_code), ErrorCode::InconsistentGroupProtocol);
+    let other = world.join(&TestJoin { protocols: vec![("sticky", subscription_bytes(&[]))], ..join_request("x") });
+    assert_eq!(code(world.join_response(other).error_code), ErrorCode::InconsistentGroupProtocol);
+    let other = world.join(&TestJoin { protocol_type: "connect", ..join_with_owned("x", &[]) });
+    let rejected = world.join_response(other);
+    assert_eq!((code(rejected.error_code), &*rejected.member_id), (ErrorCode::InconsistentGroupProtocol, ""));
+    let other = world.join(&TestJoin { protocols: vec![("range", b"")], ..join_request("x") });
+    assert_eq!(code(world.join_response(other).error_code), ErrorCode::InconsistentGroupProtocol);
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None);
 }
 
 #[test]
 fn classic_member_is_removed_after_join_or_sync_timeout() {
-    let mut world = world();
-    let (id, generation) = one_classic(&mut world);
-    world.beat(&first_beat("m")).expect("the group is upgraded");
+    let mut world = new_harness();
+    let (id, generation) = setup_classic_group(&mut world);
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("the group is upgraded");
     for _ in 0..11 {
         assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress);
-        world.pass(5_500);
-        world.beat(&beats("m", generation + 1)).expect("it goes on");
+        world.advance_ms(5_500);
+        world.consumer_heartbeat(&plain_heartbeat("m", generation + 1)).expect("it goes on");
     }
-    assert_eq!(consumers(&world).members().keys().collect::<Vec<_>>(), ["m"], "it never joined again");
-    let late = world.join(&joins("late", &[]));
-    assert_eq!(world.joined(late).error_code, 0);
+    assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["m"], "it never joined again");
+    let late = world.join(&join_with_owned("late", &[]));
+    assert_eq!(world.join_response(late).error_code, 0);
     for _ in 0..8 {
-        world.pass(8_000);
-        world.heartbeat("late", None, consumers(&world).members().get("late").map_or(0, |late| late.epoch));
-        let epoch = consumers(&world).members()["m"].epoch;
-        world.beat(&beats("m", epoch)).expect("it goes on");
+        world.advance_ms(8_000);
+        world.heartbeat("late", None, consumer_group(&world).members().get("late").map_or(0, |late| late.epoch));
+        let epoch = consumer_group(&world).members()["m"].epoch;
+        world.consumer_heartbeat(&plain_heartbeat("m", epoch)).expect("it goes on");
     }
-    assert_eq!(consumers(&world).members().keys().collect::<Vec<_>>(), ["m"], "it never asked for its assignment");
+    assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["m"], "it never asked for its assignment");
 }
 
 #[test]
 fn classic_member_expires_after_its_own_session_timeout() {
-    let mut world = world();
-    let (_, epoch) = mixed(&mut world);
-    world.pass(9_999);
-    assert_eq!(consumers(&world).members().len(), 2);
-    world.pass(1);
-    assert_eq!(consumers(&world).members().keys().collect::<Vec<_>>(), ["m"]);
-    let all = world.beat(&beats("m", epoch)).expect("it goes on").assignment.expect("it gets everything");
+    let mut world = new_harness();
+    let (_, epoch) = setup_mixed_group(&mut world);
+    world.advance_ms(9_999);
+    assert_eq!(consumer_group(&world).members().len(), 2);
+    world.advance_ms(1);
+    assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["m"]);
+    let all = world
+        .consumer_heartbeat(&plain_heartbeat("m", epoch))
+        .expect("it goes on")
+        .assignment
+        .expect("it gets everything");
     assert_eq!(all.topic_partitions[0].partitions.len(), 6);
 }
 
 #[test]
 fn classic_member_rejoins_when_its_partitions_are_released() {
-    let mut world = world();
-    world.beat(&first_beat("m")).expect("a new group");
+    let mut world = new_harness();
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("a new group");
     let id = {
-        let first = world.join(&joins("", &[]));
-        world.joined(first).member_id.to_string()
+        let first = world.join(&join_with_owned("", &[]));
+        world.join_response(first).member_id.to_string()
     };
-    let joined = world.join(&joins(&id, &[]));
-    let epoch = world.joined(joined).generation_id;
+    let joined = world.join(&join_with_owned(&id, &[]));
+    let epoch = world.join_response(joined).generation_id;
     let synced = world.sync(&id, epoch, &[]);
-    assert_eq!(partitions(&world.synced(synced).1).len(), 0);
-    assert_eq!(consumers(&world).members()[&id].state, MemberState::UnreleasedPartitions);
+    assert_eq!(partitions(&world.sync_response(synced).1).len(), 0);
+    assert_eq!(consumer_group(&world).members()[&id].state, MemberState::UnreleasedPartitions);
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None, "m has them still");
-    let kept = world.beat(&beats("m", epoch - 1)).expect("it is told").assignment.expect("what to keep");
-    let kept = vec![(T, kept.topic_partitions[0].partitions.clone())];
-    world.beat(&TestHeartbeat { owned: Some(kept), ..beats("m", epoch - 1) }).expect("it has given them up");
+    let retained = world
+        .consumer_heartbeat(&plain_heartbeat("m", epoch - 1))
+        .expect("it is told")
+        .assignment
+        .expect("what to keep");
+    let retained = vec![(TOPIC_T, retained.topic_partitions[0].partitions.clone())];
+    world
+        .consumer_heartbeat(&TestHeartbeat { owned: Some(retained), ..plain_heartbeat("m", epoch - 1) })
+        .expect("it has given them up");
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::RebalanceInProgress, "they are free");
-    let joined = world.join(&joins(&id, &[]));
-    assert_eq!(world.joined(joined).generation_id, epoch);
+    let joined = world.join(&join_with_owned(&id, &[]));
+    assert_eq!(world.join_response(joined).generation_id, epoch);
     let synced = world.sync(&id, epoch, &[]);
-    assert_eq!(partitions(&world.synced(synced).1).len(), 3);
+    assert_eq!(partitions(&world.sync_response(synced).1).len(), 3);
 }
 
 #[test]
 fn leave_group_removes_members_of_both_protocols() {
-    let mut world = world();
-    let (id, epoch) = mixed(&mut world);
+    let mut world = new_harness();
+    let (id, epoch) = setup_mixed_group(&mut world);
     assert_eq!(world.leave(&[("stranger", None), (&id, Some("i"))]), [ErrorCode::UnknownMemberId; 2]);
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None);
     assert_eq!(world.leave_v2(&id), ErrorCode::None);
-    assert_eq!(consumers(&world).members().keys().collect::<Vec<_>>(), ["m"]);
+    assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["m"]);
     assert_eq!(world.leave(&[("m", None)]), [ErrorCode::None]);
-    assert!(consumers(&world).is_empty());
+    assert!(consumer_group(&world).is_empty());
 }
 
 #[test]
 fn empty_consumer_group_becomes_classic_and_keeps_offsets() {
-    let mut world = world();
-    world.beat(&first_beat("m")).expect("a new group");
+    let mut world = new_harness();
+    world.consumer_heartbeat(&join_heartbeat("m")).expect("a new group");
     assert_eq!(world.commit_offset("m", 2, 0, 5), ErrorCode::None);
-    world.beat(&beats("m", LEAVE)).expect("it leaves");
-    let stranger = world.join(&joins("stranger", &[]));
-    assert_eq!(code(world.joined(stranger).error_code), ErrorCode::UnknownMemberId);
-    one_classic(&mut world);
+    world.consumer_heartbeat(&plain_heartbeat("m", LEAVE)).expect("it leaves");
+    let unknown_member = world.join(&join_with_owned("stranger", &[]));
+    assert_eq!(code(world.join_response(unknown_member).error_code), ErrorCode::UnknownMemberId);
+    setup_classic_group(&mut world);
     assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
     world.reload();
     assert_eq!(classic(&world).members().len(), 1);
@@ -377,35 +401,39 @@ fn empty_consumer_group_becomes_classic_and_keeps_offsets() {
 
 #[test]
 fn static_replacement_downgrades_without_rebalance() {
-    let mut world = world();
-    world.beat(&TestHeartbeat { instance: Some("i"), ..first_beat("m") }).expect("a new group");
-    world.beat(&TestHeartbeat { instance: Some("i"), ..beats("m", LEAVE_STATIC) }).expect("it leaves for a while");
-    let back = world.join(&Joining { instance: Some("i"), ..joins("", &[]) });
-    let back = world.joined(back);
+    let mut world = new_harness();
+    world.consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..join_heartbeat("m") }).expect("a new group");
+    world
+        .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..plain_heartbeat("m", STATIC_LEAVE_EPOCH) })
+        .expect("it leaves for a while");
+    let back = world.join(&TestJoin { instance: Some("i"), ..join_with_owned("", &[]) });
+    let back = world.join_response(back);
     let id = back.member_id.to_string();
     assert_eq!((back.error_code, back.generation_id), (0, 2));
     assert_eq!(classic(&world).state(), classic::State::Stable);
     let synced = world.sync(&id, 2, &[]);
-    assert_eq!(partitions(&world.synced(synced).1).len(), 6, "what it had");
+    assert_eq!(partitions(&world.sync_response(synced).1).len(), 6, "what it had");
     world.reload();
     assert_eq!(world.heartbeat(&id, Some("i"), 2), ErrorCode::None);
     // A consumer-protocol member can in turn replace the classic one.
-    let again = world.beat(&TestHeartbeat { instance: Some("i"), ..first_beat("n") }).expect("the group is upgraded");
+    let again = world
+        .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), ..join_heartbeat("n") })
+        .expect("the group is upgraded");
     assert_eq!(again.assignment.map(|all| all.topic_partitions[0].partitions.len()), Some(6));
-    assert_eq!(consumers(&world).members().keys().collect::<Vec<_>>(), ["n"]);
+    assert_eq!(consumer_group(&world).members().keys().collect::<Vec<_>>(), ["n"]);
     assert_eq!(world.heartbeat(&id, Some("i"), 2), ErrorCode::FencedInstanceId);
 }
 
 #[test]
 fn static_replacement_with_new_subscription_rebalances() {
-    let mut world = World::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6), ("u", 1)]));
+    let mut world = Harness::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6), ("u", 1)]));
     world
-        .beat(&TestHeartbeat { instance: Some("i"), topics: Some(vec!["u"]), ..first_beat("m") })
+        .consumer_heartbeat(&TestHeartbeat { instance: Some("i"), topics: Some(vec!["u"]), ..join_heartbeat("m") })
         .expect("a new group");
-    let joined = world.join(&joins("x", &[]));
-    assert_eq!(world.joined(joined).error_code, 0);
-    let back = world.join(&Joining { instance: Some("i"), ..joins("", &[]) });
-    assert_eq!(world.joined(back).error_code, 0);
+    let joined = world.join(&join_with_owned("x", &[]));
+    assert_eq!(world.join_response(joined).error_code, 0);
+    let back = world.join(&TestJoin { instance: Some("i"), ..join_with_owned("", &[]) });
+    assert_eq!(world.join_response(back).error_code, 0);
     assert_eq!(classic(&world).state(), classic::State::PreparingRebalance);
     assert_eq!(classic(&world).members().len(), 2);
 }

@@ -10,13 +10,13 @@ const VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 #[test]
 fn hashes_match_kafka() {
     let mut image = MetadataImage::default();
-    let mut is_asked = false;
+    let mut is_requested = false;
     let mut count = 0;
     for line in VECTORS.lines() {
         let words: Vec<&str> = line.split(' ').collect();
         match words[..] {
             ["broker", id, rack] => {
-                if std::mem::take(&mut is_asked) {
+                if std::mem::take(&mut is_requested) {
                     image = MetadataImage::default();
                 }
                 add_broker(&mut image, id.parse().expect("an id"), rack.strip_prefix('=').map(unescape));
@@ -31,11 +31,11 @@ fn hashes_match_kafka() {
             ["hash", names, "=", hash] => {
                 let names: BTreeSet<&str> = names.split(',').filter(|name| *name != "-").collect();
                 assert_eq!(
-                    TopicHashes::default().of_topics(&image, &names).to_string(),
+                    TopicHashes::default().combined_hash(&image, &names).to_string(),
                     hash,
                     "{names:?} of {image:?}"
                 );
-                (is_asked, count) = (true, count + 1);
+                (is_requested, count) = (true, count + 1);
             }
             _ => {}
         }
@@ -46,9 +46,9 @@ fn hashes_match_kafka() {
 #[test]
 fn nonexistent_topics_do_not_affect_the_hash() {
     let image = image(&[("a", 1)]);
-    assert_eq!(TopicHashes::default().of_topics(&image, &BTreeSet::from(["b"])), 0);
+    assert_eq!(TopicHashes::default().combined_hash(&image, &BTreeSet::from(["b"])), 0);
     assert_eq!(
-        TopicHashes::default().of_topics(&image, &BTreeSet::from(["a", "b"])),
-        TopicHashes::default().of_topics(&image, &BTreeSet::from(["a"]))
+        TopicHashes::default().combined_hash(&image, &BTreeSet::from(["a", "b"])),
+        TopicHashes::default().combined_hash(&image, &BTreeSet::from(["a"]))
     );
 }

@@ -12,7 +12,7 @@ use types::{ErrorCode, SeededRng, Uuid};
 
 const VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 
-fn plain(owned: &OwnedPartitions) -> TopicPartitions {
+fn without_epochs(owned: &OwnedPartitions) -> TopicPartitions {
     owned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()
 }
 
@@ -32,7 +32,7 @@ fn member(words: &[&str]) -> Member {
         epoch: epoch.parse().expect("an epoch"),
         previous_epoch: previous.parse().expect("an epoch"),
         assigned: owned(assigned),
-        revoking: owned(revoking),
+        pending_revocation: owned(revoking),
         ..Member::default()
     }
 }
@@ -41,16 +41,18 @@ fn member(words: &[&str]) -> Member {
 fn reconciliation_steps_match_kafka() {
     let mut count = 0;
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("step ")) {
-        let (given, expected) = line.split_once(" = ").expect("a step and what came of it");
-        let parts: Vec<Vec<&str>> = given.split(" | ").map(|part| part.split(' ').collect()).collect();
-        let [before, asked, owners] = &parts[..] else { panic!("{line}") };
-        let [target_epoch, target, changed, subscribed, has] = asked[..] else { panic!("{line}") };
+        let (input, expected) = line.split_once(" = ").expect("a step and what came of it");
+        let parts: Vec<Vec<&str>> = input.split(" | ").map(|part| part.split(' ').collect()).collect();
+        let [before, request, owners] = &parts[..] else { panic!("{line}") };
+        let [target_epoch, target, changed, subscribed, has] = request[..] else { panic!("{line}") };
         let owners = owned(owners[0]);
-        let owners = owners.iter().flat_map(|(topic, of)| of.iter().map(|(partition, at)| ((*topic, *partition), *at)));
+        let owners = owners
+            .iter()
+            .flat_map(|(topic, partitions)| partitions.iter().map(|(partition, at)| ((*topic, *partition), *at)));
         let group = ConsumerGroup { owners: owners.collect(), ..ConsumerGroup::default() };
         let subscribed = subscribed.split(',').filter(|id| *id != "-").map(|id| Uuid(id.parse().expect("an id")));
-        let (target, subscribed) = (plain(&owned(target)), subscribed.collect());
-        let has = (has != "~").then(|| plain(&owned(has)));
+        let (target, subscribed) = (without_epochs(&owned(target)), subscribed.collect());
+        let has = (has != "~").then(|| without_epochs(&owned(has)));
         let step = Reconciliation {
             group: &group,
             target_epoch: target_epoch.parse().expect("an epoch"),
@@ -60,7 +62,7 @@ fn reconciliation_steps_match_kafka() {
             owned: has.as_ref(),
         };
         match (step.step(&member(before)), expected) {
-            (Err(refusal), "fenced") => assert_eq!(refusal.code, ErrorCode::FencedMemberEpoch),
+            (Err(error), "fenced") => assert_eq!(error.code, ErrorCode::FencedMemberEpoch),
             (got, _) => {
                 let words: Vec<&str> = expected.split(' ').collect();
                 assert_eq!(got, Ok(member(&words)), "{line}");
@@ -78,25 +80,25 @@ struct Client {
     /// The partitions that the client is consuming.
     has: TopicPartitions,
     /// The last assignment received from the coordinator.
-    told: TopicPartitions,
+    last_assignment: TopicPartitions,
     subscribed: BTreeSet<Uuid>,
 }
 
-struct Play {
+struct Simulation {
     rng: SeededRng,
     group: ConsumerGroup,
-    folded: ConsumerGroup,
+    replayed: ConsumerGroup,
     clients: BTreeMap<String, Client>,
 }
 
 const TOPICS: u128 = 3;
 const PARTITIONS: i32 = 4;
 
-impl Play {
+impl Simulation {
     fn append(&mut self, record: &Record) {
         self.group.apply(record);
         let (key, value) = record.encode();
-        self.folded.apply(&Record::decode(&key, value.as_deref()).expect("what was written can be read"));
+        self.replayed.apply(&Record::decode(&key, value.as_deref()).expect("what was written can be read"));
     }
 
     fn chance(&mut self, one_in: u64) -> bool {
@@ -139,7 +141,11 @@ impl Play {
     /// Removes a member that left or was fenced. Its partitions are released immediately.
     fn leave(&mut self, id: &str) {
         self.clients.remove(id);
-        for record in [records::no_current("g", id), records::no_target("g", id), records::no_member("g", id)] {
+        for record in [
+            records::current_tombstone("g", id),
+            records::target_tombstone("g", id),
+            records::member_tombstone("g", id),
+        ] {
             self.append(&record);
         }
         self.assign();
@@ -167,9 +173,9 @@ impl Play {
             // coordinator may have given it to another member.
             let client = self.clients.get_mut(id).expect("it is a member");
             let has = client.has.clone();
-            client.told.retain(|topic, of| {
-                of.retain(|partition| has.get(topic).is_some_and(|has| has.contains(partition)));
-                !of.is_empty()
+            client.last_assignment.retain(|topic, partitions| {
+                partitions.retain(|partition| has.get(topic).is_some_and(|has| has.contains(partition)));
+                !partitions.is_empty()
             });
         }
         // The response may be lost, in which case the member retries.
@@ -177,22 +183,27 @@ impl Play {
             return;
         }
         let client = self.clients.get_mut(id).expect("it is a member");
-        (client.epoch, client.told) = (next.epoch, plain(&next.assigned));
+        (client.epoch, client.last_assignment) = (next.epoch, without_epochs(&next.assigned));
     }
 
     /// Applies the last assignment. A client revokes partitions first and only then takes new ones.
-    fn obey(&mut self, id: &str) {
+    fn apply_assignment(&mut self, id: &str) {
         let client = self.clients.get_mut(id).expect("it is a member");
-        let keeps = |topic: &Uuid, partition: &i32| client.told.get(topic).is_some_and(|told| told.contains(partition));
-        let has_more = client.has.iter().any(|(topic, of)| of.iter().any(|partition| !keeps(topic, partition)));
+        let is_retained = |topic: &Uuid, partition: &i32| {
+            client.last_assignment.get(topic).is_some_and(|assigned| assigned.contains(partition))
+        };
+        let has_more = client
+            .has
+            .iter()
+            .any(|(topic, partitions)| partitions.iter().any(|partition| !is_retained(topic, partition)));
         if has_more {
-            let told = client.told.clone();
-            client.has.retain(|topic, of| {
-                of.retain(|partition| told.get(topic).is_some_and(|told| told.contains(partition)));
-                !of.is_empty()
+            let assigned = client.last_assignment.clone();
+            client.has.retain(|topic, partitions| {
+                partitions.retain(|partition| assigned.get(topic).is_some_and(|assigned| assigned.contains(partition)));
+                !partitions.is_empty()
             });
         } else {
-            client.has.clone_from(&client.told);
+            client.has.clone_from(&client.last_assignment);
         }
     }
 
@@ -206,21 +217,21 @@ impl Play {
                 }
             }
         }
-        let mut given: BTreeMap<(Uuid, i32), &str> = BTreeMap::new();
+        let mut input: BTreeMap<(Uuid, i32), &str> = BTreeMap::new();
         for (id, member) in self.group.members() {
-            for place in member.all_partitions() {
-                assert_eq!(given.insert(place, id), None, "{place:?} is given to {id} too");
-                assert_eq!(self.group.owner_epoch(place.0, place.1), member.epoch);
+            for topic_partition in member.all_partitions() {
+                assert_eq!(input.insert(topic_partition, id), None, "{topic_partition:?} is given to {id} too");
+                assert_eq!(self.group.owner_epoch(topic_partition.0, topic_partition.1), member.epoch);
             }
         }
-        assert_eq!(given.len(), self.group.owners.len(), "owners that own nothing");
-        assert_eq!(self.group, self.folded, "the log says something else");
+        assert_eq!(input.len(), self.group.owners.len(), "owners that own nothing");
+        assert_eq!(self.group, self.replayed, "the log says something else");
     }
 }
 
-fn play(seed: u64) {
-    let (group, folded) = Default::default();
-    let mut play = Play { rng: SeededRng::new(seed), group, folded, clients: BTreeMap::new() };
+fn run_simulation(seed: u64) {
+    let (group, replayed) = Default::default();
+    let mut play = Simulation { rng: SeededRng::new(seed), group, replayed, clients: BTreeMap::new() };
     for at in 0..300 {
         let id = format!("m{}", play.rng.below(5));
         match (play.clients.contains_key(&id), play.rng.below(20)) {
@@ -239,7 +250,7 @@ fn play(seed: u64) {
                 }
                 play.heartbeat(&id, true);
             }
-            (true, 2..10) => play.obey(&id),
+            (true, 2..10) => play.apply_assignment(&id),
             (true, _) => play.heartbeat(&id, false),
         }
         play.check();
@@ -249,14 +260,14 @@ fn play(seed: u64) {
         let ids: Vec<String> = play.clients.keys().cloned().collect();
         for id in ids {
             play.heartbeat(&id, false);
-            play.obey(&id);
-            play.obey(&id);
+            play.apply_assignment(&id);
+            play.apply_assignment(&id);
             play.check();
         }
     }
     let epoch = play.group.target_epoch();
     for (id, client) in &play.clients {
-        assert!(play.group.members()[id].has_reached(epoch), "seed {seed}: {id} is not there: {:#?}", play.group);
+        assert!(play.group.members()[id].is_reconciled_to(epoch), "seed {seed}: {id} is not there: {:#?}", play.group);
         assert_eq!(play.group.target(id), Some(&client.has), "seed {seed}: {id} has something else");
     }
 }
@@ -264,6 +275,6 @@ fn play(seed: u64) {
 #[test]
 fn partitions_have_one_owner_and_members_reach_targets() {
     for seed in 0..300 {
-        play(seed);
+        run_simulation(seed);
     }
 }

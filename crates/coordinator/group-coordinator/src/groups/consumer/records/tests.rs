@@ -17,27 +17,27 @@ fn bytes(hex: &str) -> Vec<u8> {
 }
 
 /// Re-creates `record` from the group's state.
-fn again(group: &ConsumerGroup, record: &Record) -> Record {
-    let of = |id: &str| &group.members()[id];
+fn rebuild_record(group: &ConsumerGroup, record: &Record) -> Record {
+    let member_of = |id: &str| &group.members()[id];
     match record {
-        Record::ConsumerMember(key, Some(_)) => member("g", &key.member_id, of(&key.member_id)),
-        Record::ConsumerCurrent(key, Some(_)) => current("g", &key.member_id, of(&key.member_id)),
+        Record::ConsumerMember(key, Some(_)) => member("g", &key.member_id, member_of(&key.member_id)),
+        Record::ConsumerCurrent(key, Some(_)) => current("g", &key.member_id, member_of(&key.member_id)),
         Record::ConsumerTargetMember(key, Some(_)) => {
             target("g", &key.member_id, group.target(&key.member_id).expect("it has one"))
         }
         Record::Consumer(_, Some(_)) => epoch("g", group.epoch(), group.metadata_hash),
         Record::ConsumerTarget(_, Some(_)) => target_epoch("g", group.target_epoch(), group.target_timestamp),
         Record::ConsumerRegex(key, Some(_)) => {
-            regex("g", &key.regular_expression, &group.regexes[&*key.regular_expression])
+            regex("g", &key.regular_expression, &group.resolved_regexes[&*key.regular_expression])
         }
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn records_are_kafkas_bytes_and_a_group_is_all_that_they_say() {
+fn records_match_kafka_bytes_and_round_trip_through_group_state() {
     let mut group = ConsumerGroup::default();
-    let (mut count, mut gone) = (0, Vec::new());
+    let (mut count, mut tombstones) = (0, Vec::new());
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("record ")) {
         let (key, value) = line.split_once(' ').expect("a key and a value");
         let (key, value) = (bytes(key), (value != "~").then(|| bytes(value)));
@@ -45,15 +45,18 @@ fn records_are_kafkas_bytes_and_a_group_is_all_that_they_say() {
         assert_eq!(record.encode(), (key, value.clone()), "{record:?}");
         if value.is_some() {
             group.apply(&record);
-            assert_eq!(again(&group, &record), record);
+            assert_eq!(rebuild_record(&group, &record), record);
         } else {
-            gone.push(record);
-            if gone.len() == 7 {
+            tombstones.push(record);
+            if tombstones.len() == 7 {
                 // The tombstones of a group with one member and one regex match Kafka's, in the same order.
-                assert_eq!(group.tombstones("g"), gone);
-                gone.drain(..).for_each(|record| group.apply(&record));
+                assert_eq!(group.tombstones("g"), tombstones);
+                tombstones.drain(..).for_each(|record| group.apply(&record));
                 assert!(
-                    group.is_empty() && group.targets.is_empty() && group.regexes.is_empty() && group.owners.is_empty()
+                    group.is_empty()
+                        && group.target_assignments.is_empty()
+                        && group.resolved_regexes.is_empty()
+                        && group.owners.is_empty()
                 );
                 assert!(group.static_members.is_empty(), "its instance id is free");
                 group = ConsumerGroup::default();
@@ -73,7 +76,7 @@ fn listed(partitions: &[i32], epochs: Option<&[i32]>) -> value::TopicPartitions 
     }
 }
 
-fn fold(member_epoch: i32, assigned: value::TopicPartitions) -> ConsumerGroup {
+fn replay_assignment(member_epoch: i32, assigned: value::TopicPartitions) -> ConsumerGroup {
     let mut group = ConsumerGroup::default();
     let Record::ConsumerCurrent(key, _) = current("g", "m", &crate::groups::consumer::Member::default()) else {
         panic!("it is the record of a member's partitions")
@@ -89,7 +92,7 @@ fn fold(member_epoch: i32, assigned: value::TopicPartitions) -> ConsumerGroup {
 
 #[test]
 fn missing_partition_epochs_default_to_member_epoch_or_zero() {
-    let since = |epoch, listed| fold(epoch, listed).members()["m"].assigned.clone();
+    let since = |epoch, listed| replay_assignment(epoch, listed).members()["m"].assigned.clone();
     assert_eq!(since(7, listed(&[0, 1], Some(&[3, 4]))), owned("1:0@3,1@4"));
     assert_eq!(since(7, listed(&[0, 1], None)), owned("1:0@7,1@7"));
     assert_eq!(since(7, listed(&[0, 1], Some(&[3]))), owned("1:0@7,1@7"), "a list that does not fit says nothing");
@@ -98,7 +101,7 @@ fn missing_partition_epochs_default_to_member_epoch_or_zero() {
 
 #[test]
 fn removing_old_owner_keeps_partitions_new_owner() {
-    let mut group = fold(5, listed(&[0], None));
+    let mut group = replay_assignment(5, listed(&[0], None));
     let Record::ConsumerCurrent(mut key, value) = current("g", "m", &group.members()["m"]) else {
         panic!("it is the record of a member's partitions")
     };
@@ -112,9 +115,9 @@ fn removing_old_owner_keeps_partitions_new_owner() {
 #[test]
 fn tombstones_for_missing_entries_are_ignored() {
     let mut group = ConsumerGroup::default();
-    group.apply(&super::no_current("g", "m"));
-    group.apply(&super::no_member("g", "m"));
-    group.apply(&super::no_target("g", "m"));
-    group.apply(&super::no_regex("g", "r"));
+    group.apply(&super::current_tombstone("g", "m"));
+    group.apply(&super::member_tombstone("g", "m"));
+    group.apply(&super::target_tombstone("g", "m"));
+    group.apply(&super::regex_tombstone("g", "r"));
     assert_eq!(group, ConsumerGroup::default());
 }

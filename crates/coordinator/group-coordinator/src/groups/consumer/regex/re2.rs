@@ -9,12 +9,12 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 /// RE2's maximum repeat count.
-const REPEAT_MAX: u32 = 1_000;
+const MAX_REPEAT: u32 = 1_000;
 /// The Unicode general categories of RE2/J, which accepts only these names.
-pub(super) const CATEGORIES: &str =
+pub(super) const UNICODE_CATEGORIES: &str =
     "C Cc Cf Co Cs L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps S Sc Sk Sm So Z Zl Zp Zs";
 /// The Unicode scripts of RE2/J, which accepts only these names.
-pub(super) const SCRIPTS: &str = "Arabic Armenian Avestan Balinese Bamum Batak Bengali Bopomofo Brahmi Braille Buginese Buhid Canadian_Aboriginal Carian \
+pub(super) const UNICODE_SCRIPTS: &str = "Arabic Armenian Avestan Balinese Bamum Batak Bengali Bopomofo Brahmi Braille Buginese Buhid Canadian_Aboriginal Carian \
     Cham Cherokee Common Coptic Cuneiform Cypriot Cyrillic Deseret Devanagari Egyptian_Hieroglyphs Ethiopic Georgian \
     Glagolitic Gothic Greek Gujarati Gurmukhi Han Hangul Hanunoo Hebrew Hiragana Imperial_Aramaic Inherited \
     Inscriptional_Pahlavi Inscriptional_Parthian Javanese Kaithi Kannada Katakana Kayah_Li Kharoshthi Khmer Lao Latin Lepcha \
@@ -23,16 +23,16 @@ pub(super) const SCRIPTS: &str = "Arabic Armenian Avestan Balinese Bamum Batak B
     Shavian Sinhala Sundanese Syloti_Nagri Syriac Tagalog Tagbanwa Tai_Le Tai_Tham Tai_Viet Tamil Telugu Thaana Thai Tibetan \
     Tifinagh Ugaritic Unknown Vai Yi";
 /// Categories and scripts that match no character in the `regex` crate.
-const OF_NOTHING: [&str; 2] = ["Cs", "Unknown"];
+const EMPTY_PROPERTIES: [&str; 2] = ["Cs", "Unknown"];
 /// The POSIX class names that RE2/J accepts inside brackets.
-const NAMED: [&str; 14] = [
+const POSIX_CLASSES: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "word",
     "xdigit",
 ];
 
 /// Length of the longest class name, plus `^` and the closing `:]`.
-const NAMED_CHARS_MAX: usize = 9;
-const NO_RANGE: &str = "invalid character class range";
+const MAX_POSIX_CLASS_CHARS: usize = 9;
+const INVALID_RANGE: &str = "invalid character class range";
 
 /// Translates an RE2 expression for the `regex` crate. The result is not otherwise validated.
 ///
@@ -50,9 +50,9 @@ pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
     while let Some(c) = rest.next() {
         let was_repeated = std::mem::take(&mut is_repeated);
         match c {
-            '\\' if rest.next_if_eq(&'Q').is_some() => quote(&mut rest, &mut out),
-            '\\' => escape(&mut rest, &mut out, false)?,
-            '[' => class(&mut rest, &mut out, &mut has_named)?,
+            '\\' if rest.next_if_eq(&'Q').is_some() => translate_quoted(&mut rest, &mut out),
+            '\\' => translate_escape(&mut rest, &mut out, false)?,
+            '[' => translate_class(&mut rest, &mut out, &mut has_named)?,
             '(' => {
                 out.push('(');
                 if group_name(&mut rest, &mut names)? {
@@ -84,7 +84,7 @@ pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
     Ok(out)
 }
 
-fn quote(rest: &mut Peekable<Chars<'_>>, out: &mut String) {
+fn translate_quoted(rest: &mut Peekable<Chars<'_>>, out: &mut String) {
     while let Some(c) = rest.next() {
         if c == '\\' && rest.next_if_eq(&'E').is_some() {
             return;
@@ -98,7 +98,7 @@ fn push_literal(out: &mut String, c: char) {
 }
 
 /// Translates the characters after a backslash.
-fn escape(rest: &mut Peekable<Chars<'_>>, out: &mut String, in_class: bool) -> Result<(), &'static str> {
+fn translate_escape(rest: &mut Peekable<Chars<'_>>, out: &mut String, in_class: bool) -> Result<(), &'static str> {
     let Some(c) = rest.next() else { return Err("trailing backslash at end of expression") };
     let ascii = match c {
         'w' => Some("0-9A-Za-z_"),
@@ -112,9 +112,9 @@ fn escape(rest: &mut Peekable<Chars<'_>>, out: &mut String, in_class: bool) -> R
         ('W', _) => out.push_str("[^0-9A-Za-z_]"),
         ('D', _) => out.push_str("[^0-9]"),
         ('S', _) => out.push_str(r"[^\t\n\f\r ]"),
-        ('0'..='7', _) => octal(c, rest, out)?,
+        ('0'..='7', _) => translate_octal(c, rest, out)?,
         ('u' | 'U' | '8' | '9', _) => return Err("invalid escape sequence"),
-        ('p' | 'P', _) => property(c == 'P', rest, out)?,
+        ('p' | 'P', _) => translate_property(c == 'P', rest, out)?,
         ('x', _) => {
             out.extend(['\\', c]);
             // The braces of a hex escape are not a repetition.
@@ -131,9 +131,9 @@ fn escape(rest: &mut Peekable<Chars<'_>>, out: &mut String, in_class: bool) -> R
 
 /// Translates the characters after `\p` or `\P`: a letter, or a name in braces that `^` can negate again. `regex`
 /// accepts more names than RE2 but does not support `^`.
-fn property(negated: bool, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), &'static str> {
+fn translate_property(negated: bool, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), &'static str> {
     let mut name = String::new();
-    match rest.next().ok_or(NO_RANGE)? {
+    match rest.next().ok_or(INVALID_RANGE)? {
         '{' if rest.clone().any(|c| c == '}') => name.extend(rest.by_ref().take_while(|c| *c != '}')),
         other => name.push(other),
     }
@@ -142,16 +142,16 @@ fn property(negated: bool, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> 
     let letter = |negated| if negated { 'P' } else { 'p' };
     match name {
         "Any" => out.push_str(&format!("\\{}{{Any}}", letter(negated))),
-        _ if OF_NOTHING.contains(&name) => out.push_str(&format!("\\{}{{Any}}", letter(!negated))),
-        _ if is_one_of(CATEGORIES) => out.push_str(&format!("\\{}{{gc={name}}}", letter(negated))),
-        _ if is_one_of(SCRIPTS) => out.push_str(&format!("\\{}{{sc={name}}}", letter(negated))),
-        _ => return Err(NO_RANGE),
+        _ if EMPTY_PROPERTIES.contains(&name) => out.push_str(&format!("\\{}{{Any}}", letter(!negated))),
+        _ if is_one_of(UNICODE_CATEGORIES) => out.push_str(&format!("\\{}{{gc={name}}}", letter(negated))),
+        _ if is_one_of(UNICODE_SCRIPTS) => out.push_str(&format!("\\{}{{sc={name}}}", letter(negated))),
+        _ => return Err(INVALID_RANGE),
     }
     Ok(())
 }
 
 /// Translates an escape of up to three octal digits. A single nonzero digit would be a backreference and is rejected.
-fn octal(first: char, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), &'static str> {
+fn translate_octal(first: char, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), &'static str> {
     let digit = |c: char| c.to_digit(8);
     let mut number = digit(first).unwrap_or(0);
     let mut count = 1;
@@ -171,7 +171,7 @@ fn octal(first: char, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Resul
 
 /// Translates a character class after its opening bracket. RE2 classes have no set operations and cannot nest, except
 /// for named classes.
-fn class(rest: &mut Peekable<Chars<'_>>, out: &mut String, has_named: &mut bool) -> Result<(), &'static str> {
+fn translate_class(rest: &mut Peekable<Chars<'_>>, out: &mut String, has_named: &mut bool) -> Result<(), &'static str> {
     out.push('[');
     out.extend(rest.next_if_eq(&'^'));
     let mut is_first = true;
@@ -181,8 +181,8 @@ fn class(rest: &mut Peekable<Chars<'_>>, out: &mut String, has_named: &mut bool)
                 out.push(']');
                 return Ok(());
             }
-            '\\' => escape(rest, out, true)?,
-            '[' => match named(rest, has_named)? {
+            '\\' => translate_escape(rest, out, true)?,
+            '[' => match posix_class_len(rest, has_named)? {
                 Some(length) => {
                     out.push('[');
                     out.extend(rest.by_ref().take(length));
@@ -199,33 +199,33 @@ fn class(rest: &mut Peekable<Chars<'_>>, out: &mut String, has_named: &mut bool)
 }
 
 /// Returns the length of a named class such as `:alpha:]` after the bracket, if there is one.
-fn named(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<Option<usize>, &'static str> {
+fn posix_class_len(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<Option<usize>, &'static str> {
     if !*has_named || rest.clone().next() != Some(':') {
         return Ok(None);
     }
-    let text: String = rest.clone().skip(1).take(NAMED_CHARS_MAX).collect();
+    let text: String = rest.clone().skip(1).take(MAX_POSIX_CLASS_CHARS).collect();
     // RE2 searches the rest of the pattern for `:]`, and rejects the name if it finds one.
     let Some((name, _)) = text.split_once(":]") else {
         *has_named = rest.clone().skip(1).zip(rest.clone().skip(2)).any(|two| two == (':', ']'));
-        return if *has_named { Err(NO_RANGE) } else { Ok(None) };
+        return if *has_named { Err(INVALID_RANGE) } else { Ok(None) };
     };
-    if !NAMED.contains(&name.strip_prefix('^').unwrap_or(name)) {
-        return Err(NO_RANGE);
+    if !POSIX_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
+        return Err(INVALID_RANGE);
     }
     Ok(Some(name.len() + 3))
 }
 
 /// Returns the length of a repeat count such as `2,3}` after the brace, or `None` if the brace is a literal.
 fn counted(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'static str> {
-    let mut ahead = rest.clone();
-    let text: String = std::iter::from_fn(|| ahead.next_if(|c| c.is_ascii_digit() || *c == ',')).collect();
-    let has_end = ahead.next() == Some('}');
+    let mut lookahead = rest.clone();
+    let text: String = std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_digit() || *c == ',')).collect();
+    let has_end = lookahead.next() == Some('}');
     let (least, most) = text.split_once(',').map_or((text.as_str(), None), |(least, most)| (least, Some(most)));
     let is_number = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_digit());
     if !has_end || !is_number(least) || most.is_some_and(|most| !most.is_empty() && !is_number(most)) {
         return Ok(None);
     }
-    let is_too_often = |text: &str| text.parse::<u32>().map_or(!text.is_empty(), |count| count > REPEAT_MAX);
+    let is_too_often = |text: &str| text.parse::<u32>().map_or(!text.is_empty(), |count| count > MAX_REPEAT);
     if is_too_often(least) || most.is_some_and(is_too_often) {
         return Err("invalid repeat count");
     }
@@ -235,31 +235,31 @@ fn counted(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'static str> {
 /// Consumes `?P<name>` or `?<name>` after a parenthesis and returns whether it was present. Names are only checked for
 /// uniqueness and are not passed to `regex`: captures are never used, and RE2 allows names that start with a digit.
 fn group_name(rest: &mut Peekable<Chars<'_>>, names: &mut BTreeSet<String>) -> Result<bool, &'static str> {
-    let mut ahead = rest.clone();
-    if ahead.next() != Some('?') {
+    let mut lookahead = rest.clone();
+    if lookahead.next() != Some('?') {
         return Ok(false);
     }
-    ahead.next_if_eq(&'P');
-    if ahead.next() != Some('<') {
+    lookahead.next_if_eq(&'P');
+    if lookahead.next() != Some('<') {
         return Ok(false);
     }
-    let name: String = std::iter::from_fn(|| ahead.next_if(|c| c.is_ascii_alphanumeric() || *c == '_')).collect();
-    if name.is_empty() || ahead.next() != Some('>') {
+    let name: String = std::iter::from_fn(|| lookahead.next_if(|c| c.is_ascii_alphanumeric() || *c == '_')).collect();
+    if name.is_empty() || lookahead.next() != Some('>') {
         return Err("invalid named capture");
     }
     if !names.insert(name) {
         return Err("duplicate capture group name");
     }
-    *rest = ahead;
+    *rest = lookahead;
     Ok(true)
 }
 
 /// Rejects flags that `regex` supports but RE2 does not.
 fn flags(rest: &Peekable<Chars<'_>>) -> Result<(), &'static str> {
-    let mut ahead = rest.clone();
-    if ahead.next() != Some('?') {
+    let mut lookahead = rest.clone();
+    if lookahead.next() != Some('?') {
         return Ok(());
     }
-    let mut flags = ahead.take_while(|c| c.is_ascii_alphabetic() || *c == '-');
+    let mut flags = lookahead.take_while(|c| c.is_ascii_alphabetic() || *c == '-');
     if flags.any(|c| matches!(c, 'x' | 'u' | 'R')) { Err("invalid or unsupported Perl syntax") } else { Ok(()) }
 }

@@ -1,21 +1,21 @@
 //! Compares regex behavior with Kafka's RE2/J. `testdata/ConsumerVectors.java` explains how the vectors were generated.
 
-use super::{Follows, compile, follow, look_again, re2, resolve, resolve_all};
+use super::{RegexUpdate, compile, re2, resolve, resolve_all, schedule_refresh, update_regex};
 use crate::groups::consumer::tests_support::{image, unescape};
 use crate::groups::consumer::{
-    Config, ConsumerGroup, GroupConfigOverride, Member, ResolvedRegex, Sessions, Step, TopicHashes, records,
+    Config, ConsumerGroup, GroupConfigOverride, Member, ResolvedRegex, Sessions, StepContext, TopicHashes, records,
 };
 use crate::groups::step::ReplayableGroup;
-use crate::journal::RebalanceHistories;
-use crate::{Activity, Record, Settings};
+use crate::rebalance_history::RebalanceHistories;
+use crate::{EventCounters, Record, Settings};
 use coordinator_core::{Effects, Now};
-use metadata::{MetadataImage, Provenance};
+use metadata::{MetadataImage, MetadataProvenance};
 use std::collections::BTreeSet;
 use types::{ErrorCode, Monotonic, Offset, Timestamp};
 
 const VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 
-fn matched(regex: &str, names: &[&str]) -> Option<String> {
+fn matching_names(regex: &str, names: &[&str]) -> Option<String> {
     let compiled = compile(regex).ok()?;
     let found: Vec<&str> = names.iter().copied().filter(|name| compiled.is_match(name)).collect();
     Some(if found.is_empty() { "-none".to_owned() } else { found.join(",") })
@@ -25,23 +25,23 @@ fn matched(regex: &str, names: &[&str]) -> Option<String> {
 fn regexes_match_the_same_topics_as_in_kafka() {
     let names = VECTORS.lines().find_map(|line| line.strip_prefix("names ")).expect("the names");
     let names: Vec<&str> = names.split(' ').collect();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut count = 0;
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("regex =")) {
         let (pattern, expected) = line.rsplit_once(" = ").expect("a pattern and names");
         let pattern = unescape(pattern);
-        let got = matched(&pattern, &names).unwrap_or_else(|| "-invalid".to_owned());
+        let got = matching_names(&pattern, &names).unwrap_or_else(|| "-invalid".to_owned());
         if got != expected {
-            wrong.push(format!("`{pattern}`: {got}, in Kafka {expected}"));
+            mismatches.push(format!("`{pattern}`: {got}, in Kafka {expected}"));
         }
         count += 1;
     }
-    assert!(wrong.is_empty() && count > 100, "{count} expressions; {wrong:#?}");
+    assert!(mismatches.is_empty() && count > 100, "{count} expressions; {mismatches:#?}");
 }
 
 #[test]
 fn all_re2_categories_and_scripts_compile() {
-    for name in re2::CATEGORIES.split(' ').chain(re2::SCRIPTS.split(' ')) {
+    for name in re2::UNICODE_CATEGORIES.split(' ').chain(re2::UNICODE_SCRIPTS.split(' ')) {
         for pattern in [format!(r"\p{{{name}}}"), format!(r"[a\P{{{name}}}]")] {
             assert!(compile(&pattern).is_ok(), "{pattern}");
         }
@@ -60,22 +60,22 @@ fn long_regex_is_translated_in_one_pass() {
 
 #[test]
 fn invalid_regex_error_quotes_pattern_without_anchors() {
-    for (regex, why) in
+    for (regex, reason) in
         [("a)|(?:b", "unopened group"), ("(", "unclosed group"), ("a**", "invalid nested repetition operator")]
     {
-        let refusal = compile(regex).expect_err("it is no expression");
-        assert_eq!(refusal.code, ErrorCode::InvalidRegularExpression);
+        let error = compile(regex).expect_err("it is no expression");
+        assert_eq!(error.code, ErrorCode::InvalidRegularExpression);
         assert_eq!(
-            refusal.message,
-            format!("SubscribedTopicRegex `{regex}` is not a valid regular expression: {why}.")
+            error.message,
+            format!("SubscribedTopicRegex `{regex}` is not a valid regular expression: {reason}.")
         );
     }
 }
 
 #[test]
 fn oversized_regex_is_rejected() {
-    let refusal = compile("((((a{1,100}){1,100}){1,100}){1,100})").expect_err("it is too large");
-    assert_eq!(refusal.code, ErrorCode::InvalidRegularExpression);
+    let error = compile("((((a{1,100}){1,100}){1,100}){1,100})").expect_err("it is too large");
+    assert_eq!(error.code, ErrorCode::InvalidRegularExpression);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn translation_never_panics() {
         let length = rng.below(12);
         let pattern: String =
             (0..length).map(|_| alphabet[usize::try_from(rng.below(alphabet.len() as u64)).expect("small")]).collect();
-        let _ = matched(&pattern, &["a", "ab"]);
+        let _ = matching_names(&pattern, &["a", "ab"]);
     }
 }
 
@@ -99,7 +99,7 @@ fn regex_matches_entire_names_of_existing_topics() {
     assert_eq!((resolved.topics, resolved.timestamp), (topics, 77));
 }
 
-fn at(wall_ms: i64) -> Now {
+fn now_at(wall_ms: i64) -> Now {
     Now { mono: Monotonic(1), wall: Timestamp(wall_ms) }
 }
 
@@ -108,156 +108,162 @@ fn subscribed(regex: &str) -> Member {
 }
 
 /// Test fixture: a group with regex subscriptions, and its topics.
-struct Play {
+struct RegexFixture {
     group: ConsumerGroup,
     sessions: Sessions,
     image: MetadataImage,
-    new_topics_at: i64,
-    hashes: TopicHashes,
-    journal: RebalanceHistories,
-    activity: Activity,
+    last_new_topic_offset: i64,
+    topic_hashes: TopicHashes,
+    history: RebalanceHistories,
+    counters: EventCounters,
     settings: Settings,
 }
 
 /// The outcome of a heartbeat.
 struct HeartbeatOutcome {
-    follows: Follows,
+    regex_update: RegexUpdate,
     records: Vec<Record>,
     /// The records written by regex resolution, if it was scheduled.
     resolved: Option<Vec<Record>>,
 }
 
-impl Play {
+impl RegexFixture {
     fn new() -> Self {
         Self {
             group: ConsumerGroup::default(),
             sessions: Sessions::default(),
             image: image(&[("foo", 1)]),
-            new_topics_at: 0,
-            hashes: TopicHashes::default(),
-            journal: RebalanceHistories::default(),
-            activity: Activity::default(),
+            last_new_topic_offset: 0,
+            topic_hashes: TopicHashes::default(),
+            history: RebalanceHistories::default(),
+            counters: EventCounters::default(),
             settings: Settings::default(),
         }
     }
 
-    fn step<T>(
+    fn with_context<T>(
         &mut self,
         wall_ms: i64,
-        act: impl FnOnce(&mut ConsumerGroup, &mut Sessions, &mut Step<'_>) -> T,
+        act: impl FnOnce(&mut ConsumerGroup, &mut Sessions, &mut StepContext<'_>) -> T,
     ) -> (T, Vec<Record>) {
         let mut effects = Effects::default();
-        let mut step = Step {
+        let mut step = StepContext {
             id: "g".into(),
-            now: at(wall_ms),
+            now: now_at(wall_ms),
             config: Config {
                 settings: &self.settings,
-                own: GroupConfigOverride::default(),
-                new_topics_at: self.new_topics_at,
+                overrides: GroupConfigOverride::default(),
+                last_new_topic_offset: self.last_new_topic_offset,
             },
             image: &self.image,
-            hashes: &mut self.hashes,
-            journal: &mut self.journal,
-            activity: &mut self.activity,
+            topic_hashes: &mut self.topic_hashes,
+            rebalance_history: &mut self.history,
+            event_counters: &mut self.counters,
             effects: &mut effects,
         };
-        let said = act(&mut self.group, &mut self.sessions, &mut step);
-        (said, effects.records().cloned().collect())
+        let outcome = act(&mut self.group, &mut self.sessions, &mut step);
+        (outcome, effects.records().cloned().collect())
     }
 
     /// Sends a heartbeat from `id` with `regex`, then runs the resolution if one was scheduled.
-    fn say(&mut self, id: &str, regex: &str, wall_ms: i64) -> HeartbeatOutcome {
+    fn heartbeat_with_regex(&mut self, id: &str, regex: &str, wall_ms: i64) -> HeartbeatOutcome {
         let (old, new) = (self.group.members().get(id).cloned().unwrap_or_default(), subscribed(regex));
         self.group.apply(&records::member("g", id, &new));
-        let (follows, records) = self.step(wall_ms, |group, sessions, step| {
-            let follows = follow(group, step, old.regex(), new.regex());
-            look_again(group, sessions, step, follows == Follows::Unresolved);
-            follows
+        let (regex_update, records) = self.with_context(wall_ms, |group, sessions, step| {
+            let regex_update = update_regex(group, step, old.regex(), new.regex());
+            schedule_refresh(group, sessions, step, regex_update == RegexUpdate::Unresolved);
+            regex_update
         });
-        let resolved = std::mem::take(&mut self.sessions.must_resolve).then(|| self.step(wall_ms, resolve_all).1);
-        HeartbeatOutcome { follows, records, resolved }
+        let resolved = std::mem::take(&mut self.sessions.needs_regex_resolution)
+            .then(|| self.with_context(wall_ms, resolve_all).1);
+        HeartbeatOutcome { regex_update, records, resolved }
     }
 
     fn add_topic(&mut self, name: &str) {
-        self.new_topics_at += 1;
-        let id = types::Uuid(1_000 + u128::from(self.new_topics_at.unsigned_abs()));
+        self.last_new_topic_offset += 1;
+        let id = types::Uuid(1_000 + u128::from(self.last_new_topic_offset.unsigned_abs()));
         crate::groups::consumer::tests_support::add_topic(&mut self.image, id, name, &[vec![1]]);
-        let offset = Offset(self.new_topics_at);
-        self.image.set_provenance(Provenance { offset, ..self.image.provenance() });
+        let offset = Offset(self.last_new_topic_offset);
+        self.image.set_provenance(MetadataProvenance { offset, ..self.image.provenance() });
     }
 
     fn topics(&self, regex: &str) -> Vec<&str> {
-        self.group.regexes[regex].topics.iter().map(String::as_str).collect()
+        self.group.resolved_regexes[regex].topics.iter().map(String::as_str).collect()
     }
 }
 
 #[test]
 fn first_subscriber_resolves_regex_and_last_removes_it() {
-    let mut play = Play::new();
-    let said = play.say("m1", "foo.*", 0);
-    assert_eq!((said.follows, said.records.len()), (Follows::Unresolved, 0));
-    let resolved = said.resolved.expect("it is looked up at once");
+    let mut play = RegexFixture::new();
+    let outcome = play.heartbeat_with_regex("m1", "foo.*", 0);
+    assert_eq!((outcome.regex_update, outcome.records.len()), (RegexUpdate::Unresolved, 0));
+    let resolved = outcome.resolved.expect("it is looked up at once");
     assert!(matches!(&resolved[..], [Record::ConsumerRegex(..), Record::Consumer(..)]), "{resolved:?}");
     assert_eq!(play.topics("foo.*"), ["foo"]);
-    let said = play.say("m2", "foo.*", 1);
-    assert!(said.follows == Follows::Resolved && said.records.is_empty() && said.resolved.is_none());
-    let said = play.say("m1", "", 2);
-    assert!(said.follows == Follows::Resolved && said.records.is_empty(), "m2 still subscribes to it");
-    let said = play.say("m2", "bar.*", 3);
-    assert!(matches!(&said.records[..], [Record::ConsumerRegex(_, None)]), "{:?}", said.records);
-    let resolved = said.resolved.expect("it is a new one");
+    let outcome = play.heartbeat_with_regex("m2", "foo.*", 1);
+    assert!(outcome.regex_update == RegexUpdate::Resolved && outcome.records.is_empty() && outcome.resolved.is_none());
+    let outcome = play.heartbeat_with_regex("m1", "", 2);
+    assert!(outcome.regex_update == RegexUpdate::Resolved && outcome.records.is_empty(), "m2 still subscribes to it");
+    let outcome = play.heartbeat_with_regex("m2", "bar.*", 3);
+    assert!(matches!(&outcome.records[..], [Record::ConsumerRegex(_, None)]), "{:?}", outcome.records);
+    let resolved = outcome.resolved.expect("it is a new one");
     assert!(matches!(&resolved[..], [Record::ConsumerRegex(_, Some(_)), Record::Consumer(..)]), "{resolved:?}");
-    assert_eq!(play.group.regexes.keys().collect::<Vec<_>>(), ["bar.*"]);
+    assert_eq!(play.group.resolved_regexes.keys().collect::<Vec<_>>(), ["bar.*"]);
 }
 
 #[test]
 fn new_topics_trigger_one_resolution_after_ten_seconds() {
-    let mut play = Play::new();
-    play.say("m1", "foo.*", 0);
+    let mut play = RegexFixture::new();
+    play.heartbeat_with_regex("m1", "foo.*", 0);
     play.add_topic("foo.bar");
-    assert!(play.say("m1", "foo.*", 10_000).resolved.is_none(), "too early");
+    assert!(play.heartbeat_with_regex("m1", "foo.*", 10_000).resolved.is_none(), "too early");
     let epoch = play.group.epoch();
-    let said = play.say("m1", "foo.*", 10_001);
-    assert!(said.follows == Follows::Same && said.resolved.is_some_and(|records| records.len() == 2));
+    let outcome = play.heartbeat_with_regex("m1", "foo.*", 10_001);
+    assert!(
+        outcome.regex_update == RegexUpdate::Unchanged && outcome.resolved.is_some_and(|records| records.len() == 2)
+    );
     assert_eq!((play.topics("foo.*"), play.group.epoch()), (vec!["foo", "foo.bar"], epoch + 1));
     play.add_topic("other");
-    let said = play.say("m1", "foo.*", 30_000);
-    assert!(said.resolved.is_some_and(|records| records.len() == 1), "it says that it looked");
+    let outcome = play.heartbeat_with_regex("m1", "foo.*", 30_000);
+    assert!(outcome.resolved.is_some_and(|records| records.len() == 1), "it says that it looked");
     for wall_ms in [40_001, 60_000, 500_000] {
-        assert!(play.say("m1", "foo.*", wall_ms).resolved.is_none(), "nothing is new at {wall_ms}");
+        assert!(play.heartbeat_with_regex("m1", "foo.*", wall_ms).resolved.is_none(), "nothing is new at {wall_ms}");
     }
-    let said = play.say("m1", "foo.*", 630_001);
-    assert!(said.resolved.is_some_and(|records| records.len() == 1), "the refresh interval has passed");
+    let outcome = play.heartbeat_with_regex("m1", "foo.*", 630_001);
+    assert!(outcome.resolved.is_some_and(|records| records.len() == 1), "the refresh interval has passed");
     assert_eq!(play.group.epoch(), epoch + 1);
 }
 
 #[test]
 fn new_regex_within_refresh_limit_is_resolved_later() {
-    let mut play = Play::new();
-    play.say("m1", "foo.*", 0);
-    let said = play.say("m2", "f.*", 5_000);
-    assert!(said.follows == Follows::Unresolved && said.resolved.is_none());
-    assert!(play.say("m3", "f.*", 5_001).follows == Follows::Other, "nobody knows yet what it stands for");
-    assert!(play.say("m1", "foo.*", 10_001).resolved.is_some());
+    let mut play = RegexFixture::new();
+    play.heartbeat_with_regex("m1", "foo.*", 0);
+    let outcome = play.heartbeat_with_regex("m2", "f.*", 5_000);
+    assert!(outcome.regex_update == RegexUpdate::Unresolved && outcome.resolved.is_none());
+    assert!(
+        play.heartbeat_with_regex("m3", "f.*", 5_001).regex_update == RegexUpdate::ResolutionPending,
+        "nobody knows yet what it stands for"
+    );
+    assert!(play.heartbeat_with_regex("m1", "foo.*", 10_001).resolved.is_some());
     assert_eq!(play.topics("f.*"), ["foo"]);
 }
 
 #[test]
 fn uncompilable_regex_from_kafka_does_not_block_others() {
-    let mut play = Play::new();
+    let mut play = RegexFixture::new();
     play.group.apply(&records::member("g", "m1", &subscribed("((((a{1,100}){1,100}){1,100}){1,100})")));
-    play.say("m2", "foo.*", 0);
+    play.heartbeat_with_regex("m2", "foo.*", 0);
     assert_eq!(play.topics("foo.*"), ["foo"]);
     assert_eq!(play.topics("((((a{1,100}){1,100}){1,100}){1,100})"), [""; 0]);
 }
 
 #[test]
 fn regex_resolved_by_kafka_is_kept_until_refresh() {
-    let mut play = Play::new();
+    let mut play = RegexFixture::new();
     play.group.apply(&records::member("g", "m1", &subscribed("f.*")));
     let resolved = ResolvedRegex { topics: ["foo", "gone"].map(str::to_owned).into(), version: 5, timestamp: 100 };
     play.group.apply(&records::regex("g", "f.*", &resolved));
-    let said = play.say("m1", "f.*", 20_000);
-    assert!(said.follows == Follows::Same && said.resolved.is_none());
+    let outcome = play.heartbeat_with_regex("m1", "f.*", 20_000);
+    assert!(outcome.regex_update == RegexUpdate::Unchanged && outcome.resolved.is_none());
     assert!(play.group.is_subscribed_to("gone"));
 }

@@ -6,47 +6,64 @@ use types::SeededRng;
 struct Member {
     id: String,
     process: String,
-    had: Tasks,
+    previous_target: Tasks,
     offsets: BTreeMap<Task, i64>,
 }
 
-fn share_out(members: &[Member], subtopologies: &[Subtopology], standbys: usize) -> BTreeMap<String, Tasks> {
+fn run_assignor(members: &[Member], subtopologies: &[Subtopology], standbys: usize) -> BTreeMap<String, Tasks> {
     let tags = BTreeMap::new();
-    let seats: Vec<Seat<'_>> = members
+    let specs: Vec<MemberSpec<'_>> = members
         .iter()
-        .map(|of| Seat { id: &of.id, process: &of.process, had: &of.had, offsets: &of.offsets, tags: &tags })
+        .map(|item| MemberSpec {
+            id: &item.id,
+            process: &item.process,
+            previous_tasks: &item.previous_target,
+            offsets: &item.offsets,
+            tags: &tags,
+        })
         .collect();
-    assign(&seats, subtopologies, standbys)
+    assign(&specs, subtopologies, standbys)
 }
 
 fn member(id: usize, process: usize) -> Member {
-    Member { id: format!("m{id}"), process: format!("p{process}"), had: Tasks::default(), offsets: BTreeMap::new() }
+    Member {
+        id: format!("m{id}"),
+        process: format!("p{process}"),
+        previous_target: Tasks::default(),
+        offsets: BTreeMap::new(),
+    }
 }
 
-fn stateful(id: &str, tasks: i32) -> Subtopology {
+fn stateful_subtopology(id: &str, tasks: i32) -> Subtopology {
     Subtopology { id: id.into(), tasks, has_state: true }
 }
 
-fn pick(rng: &mut SeededRng, below: usize) -> usize {
+fn random_index(rng: &mut SeededRng, below: usize) -> usize {
     usize::try_from(rng.below(below as u64)).expect("small")
 }
 
 /// Asserts the invariants of every assignment.
 fn check(members: &[Member], subtopologies: &[Subtopology], standbys: usize, targets: &BTreeMap<String, Tasks>) {
-    let wanted: BTreeSet<Task> =
-        subtopologies.iter().flat_map(|of| (0..of.tasks).map(|partition| (Arc::clone(&of.id), partition))).collect();
+    let expected: BTreeSet<Task> = subtopologies
+        .iter()
+        .flat_map(|item| (0..item.tasks).map(|partition| (Arc::clone(&item.id), partition)))
+        .collect();
     let active: Vec<&Task> = targets.values().flat_map(|tasks| &tasks.active).collect();
-    assert_eq!((active.len(), active.into_iter().cloned().collect()), (wanted.len(), wanted.clone()), "each task once");
+    assert_eq!(
+        (active.len(), active.into_iter().cloned().collect()),
+        (expected.len(), expected.clone()),
+        "each task once"
+    );
     let counts: Vec<usize> = targets.values().map(|tasks| tasks.active.len()).collect();
     let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
     assert!(most - least <= 1, "active tasks are balanced: {counts:?}");
     let processes: BTreeSet<&str> = members.iter().map(|member| member.process.as_str()).collect();
-    for task in &wanted {
+    for task in &expected {
         let holders = members
             .iter()
             .filter(|member| targets[&member.id].active.contains(task) || targets[&member.id].standby.contains(task));
         let holders: Vec<&str> = holders.map(|member| member.process.as_str()).collect();
-        let has_state = subtopologies.iter().any(|of| of.has_state && of.id == task.0);
+        let has_state = subtopologies.iter().any(|item| item.has_state && item.id == task.0);
         let copies = if has_state { standbys } else { 0 };
         assert_eq!(holders.len(), (copies + 1).min(processes.len()), "{task:?}");
         assert_eq!(holders.iter().collect::<BTreeSet<_>>().len(), holders.len(), "no process has {task:?} twice");
@@ -57,33 +74,36 @@ fn check(members: &[Member], subtopologies: &[Subtopology], standbys: usize, tar
 fn assignment_is_balanced_and_sticky() {
     for seed in 0..300 {
         let rng = &mut SeededRng::new(seed);
-        let mut members: Vec<Member> = (0..=pick(rng, 8)).map(|id| member(id, pick(rng, 4))).collect();
-        let subtopologies: Vec<Subtopology> = (0..=pick(rng, 4))
+        let mut members: Vec<Member> = (0..=random_index(rng, 8)).map(|id| member(id, random_index(rng, 4))).collect();
+        let subtopologies: Vec<Subtopology> = (0..=random_index(rng, 4))
             .map(|id| Subtopology {
                 id: id.to_string().into(),
-                tasks: pick(rng, 9) as i32,
+                tasks: random_index(rng, 9) as i32,
                 has_state: rng.below(2) == 0,
             })
             .collect();
-        let standbys = pick(rng, 3);
-        let targets = share_out(&members, &subtopologies, standbys);
+        let standbys = random_index(rng, 3);
+        let targets = run_assignor(&members, &subtopologies, standbys);
         check(&members, &subtopologies, standbys, &targets);
         for member in &mut members {
-            member.had = targets[&member.id].clone();
+            member.previous_target = targets[&member.id].clone();
         }
-        let again = share_out(&members, &subtopologies, standbys);
+        let again = run_assignor(&members, &subtopologies, standbys);
         let active = |targets: &BTreeMap<String, Tasks>| {
             targets.iter().map(|(id, tasks)| (id.clone(), tasks.active.clone())).collect::<Vec<_>>()
         };
         assert_eq!(active(&again), active(&targets), "seed {seed}: nothing has changed, so nothing moves");
         // A new member joins. The others give up only the tasks that it receives.
         members.push(member(100, 9));
-        let targets = share_out(&members, &subtopologies, standbys);
+        let targets = run_assignor(&members, &subtopologies, standbys);
         check(&members, &subtopologies, standbys, &targets);
-        let (came, total) =
-            (targets["m100"].active.len(), subtopologies.iter().map(|of| of.tasks as usize).sum::<usize>());
-        let stayed: usize = members.iter().map(|of| of.had.active.intersection(&targets[&of.id].active).count()).sum();
-        assert_eq!(stayed + came, total, "seed {seed}");
+        let (moved, total) =
+            (targets["m100"].active.len(), subtopologies.iter().map(|item| item.tasks as usize).sum::<usize>());
+        let stayed: usize = members
+            .iter()
+            .map(|item| item.previous_target.active.intersection(&targets[&item.id].active).count())
+            .sum();
+        assert_eq!(stayed + moved, total, "seed {seed}");
     }
 }
 
@@ -93,10 +113,10 @@ fn task_is_assigned_to_member_with_its_state() {
     let mut members = vec![member(0, 0), member(1, 1), member(2, 2)];
     // The owner of tasks 0 to 2 has left. m0 has a standby of task 0, m1 has local state for tasks 0 and 1, and m2 has
     // newer state for task 1.
-    members[0].had.standby = BTreeSet::from([task(0)]);
+    members[0].previous_target.standby = BTreeSet::from([task(0)]);
     members[1].offsets = BTreeMap::from([(task(0), 900), (task(1), 10)]);
     members[2].offsets = BTreeMap::from([(task(1), 900)]);
-    let targets = share_out(&members, &[stateful("0", 3)], 0);
+    let targets = run_assignor(&members, &[stateful_subtopology("0", 3)], 0);
     let active = |id: &str| targets[id].active.iter().map(|(_, partition)| *partition).collect::<Vec<_>>();
     assert_eq!((active("m0"), active("m1"), active("m2")), (vec![0], vec![2], vec![1]));
 }
@@ -105,12 +125,18 @@ fn task_is_assigned_to_member_with_its_state() {
 fn standbys_are_spread_by_client_tags() {
     let members = [member(0, 0), member(1, 1), member(2, 2)];
     let zones = ["a", "a", "b"].map(|zone| BTreeMap::from([("zone", zone)]));
-    let seats: Vec<Seat<'_>> = members
+    let specs: Vec<MemberSpec<'_>> = members
         .iter()
         .zip(&zones)
-        .map(|(of, tags)| Seat { id: &of.id, process: &of.process, had: &of.had, offsets: &of.offsets, tags })
+        .map(|(item, tags)| MemberSpec {
+            id: &item.id,
+            process: &item.process,
+            previous_tasks: &item.previous_target,
+            offsets: &item.offsets,
+            tags,
+        })
         .collect();
-    let targets = assign(&seats, &[stateful("0", 3)], 1);
+    let targets = assign(&specs, &[stateful_subtopology("0", 3)], 1);
     for (id, tasks) in &targets {
         for task in &tasks.standby {
             let owner = targets.iter().find(|(_, tasks)| tasks.active.contains(task)).unwrap().0;

@@ -10,9 +10,9 @@ fn task() -> Task {
     (Arc::from("1"), 0)
 }
 
-fn with(role: Role) -> Tasks {
+fn task_in_role(role: Role) -> Tasks {
     let mut tasks = Tasks::default();
-    tasks.of_mut(role).insert(task());
+    tasks.in_role_mut(role).insert(task());
     tasks
 }
 
@@ -20,9 +20,9 @@ fn with(role: Role) -> Tasks {
 fn group(of_a: Option<Role>, of_b: Option<Role>) -> StreamsGroup {
     let mut group = StreamsGroup::default();
     for (id, role) in [("a", of_a), ("b", of_b)] {
-        let mut member = Member { epoch: 2, assigned: role.map(with).unwrap_or_default(), ..Member::default() };
-        member.said.process_id = id.into();
-        group.apply(&records::member("g", id, member.said.clone()));
+        let mut member = Member { epoch: 2, assigned: role.map(task_in_role).unwrap_or_default(), ..Member::default() };
+        member.metadata.process_id = id.into();
+        group.apply(&records::member("g", id, member.metadata.clone()));
         group.apply(&records::current("g", id, &member));
     }
     group.apply(&records::target_epoch("g", 3, 0));
@@ -30,7 +30,7 @@ fn group(of_a: Option<Role>, of_b: Option<Role>) -> StreamsGroup {
 }
 
 fn step(group: &StreamsGroup, target: Role, owned: Option<Role>) -> Member {
-    let (target, owned) = (with(target), owned.map(with).unwrap_or_default());
+    let (target, owned) = (task_in_role(target), owned.map(task_in_role).unwrap_or_default());
     let reconciliation = Reconciliation { group, id: "a", target: &target, owned: Some(&owned) };
     reconciliation.step(&group.members()["a"]).unwrap()
 }
@@ -38,21 +38,21 @@ fn step(group: &StreamsGroup, target: Role, owned: Option<Role>) -> Member {
 #[test]
 fn standby_keeps_running_until_it_can_be_promoted() {
     let waits = step(&group(Some(Role::Standby), Some(Role::Active)), Role::Active, Some(Role::Standby));
-    assert_eq!((waits.state, waits.assigned), (MemberState::UnreleasedTasks, with(Role::Standby)));
+    assert_eq!((waits.state, waits.assigned), (MemberState::UnreleasedTasks, task_in_role(Role::Standby)));
     let takes = step(&group(Some(Role::Standby), None), Role::Active, Some(Role::Standby));
-    assert_eq!((takes.state, takes.epoch, takes.assigned), (MemberState::Stable, 3, with(Role::Active)));
-    assert_eq!(takes.since[&task()], 3);
+    assert_eq!((takes.state, takes.epoch, takes.assigned), (MemberState::Stable, 3, task_in_role(Role::Active)));
+    assert_eq!(takes.task_epochs[&task()], 3);
 }
 
 #[test]
 fn active_becomes_standby_and_is_released_when_revoked() {
     let next = step(&group(Some(Role::Active), None), Role::Standby, Some(Role::Active));
     assert_eq!((next.state, next.epoch), (MemberState::UnrevokedTasks, 2));
-    assert_eq!((next.assigned, next.revoking), (with(Role::Standby), with(Role::Active)));
+    assert_eq!((next.assigned, next.revoking_tasks), (task_in_role(Role::Standby), task_in_role(Role::Active)));
     let done = step(&group(Some(Role::Active), None), Role::Standby, Some(Role::Standby));
     assert_eq!(
-        (done.state, done.assigned, done.revoking),
-        (MemberState::Stable, with(Role::Standby), Tasks::default())
+        (done.state, done.assigned, done.revoking_tasks),
+        (MemberState::Stable, task_in_role(Role::Standby), Tasks::default())
     );
 }
 
@@ -60,7 +60,7 @@ fn active_becomes_standby_and_is_released_when_revoked() {
 fn member_in_unknown_state_must_rejoin() {
     let group = group(None, None);
     let member = Member { state: MemberState::Unknown, ..Member::default() };
-    let (target, owned) = (Tasks::default(), with(Role::Active));
+    let (target, owned) = (Tasks::default(), task_in_role(Role::Active));
     let step = |owned| Reconciliation { group: &group, id: "a", target: &target, owned }.step(&member);
     assert_eq!(step(Some(&owned)).unwrap_err().code, ErrorCode::FencedMemberEpoch);
     assert_eq!(step(None).unwrap_err().code, ErrorCode::FencedMemberEpoch);

@@ -5,8 +5,8 @@ use super::*;
 use crate::groups::consumer::tests_support::image;
 
 fn info(name: &'static str, partitions: i32) -> TopicInfo<'static> {
-    let of = topic(name, partitions);
-    TopicInfo { name: of.name, partitions: of.partitions, replication_factor: 0, ..TopicInfo::default() }
+    let entry = topic(name, partitions);
+    TopicInfo { name: entry.name, partitions: entry.partitions, replication_factor: 0, ..TopicInfo::default() }
 }
 
 fn subtopology(id: &'static str, sources: &[&'static str], sinks: &[&'static str]) -> Subtopology<'static> {
@@ -19,11 +19,11 @@ fn subtopology(id: &'static str, sources: &[&'static str], sinks: &[&'static str
     }
 }
 
-fn of(subtopologies: Vec<Subtopology<'static>>) -> StreamsGroupTopologyValue<'static> {
+fn topology_of(subtopologies: Vec<Subtopology<'static>>) -> StreamsGroupTopologyValue<'static> {
     StreamsGroupTopologyValue { subtopologies, ..StreamsGroupTopologyValue::default() }
 }
 
-fn joined(
+fn copartition_group(
     sources: &[i16],
     repartitioned: &[i16],
 ) -> protocol::messages::streams_group_topology_value::CopartitionGroup {
@@ -41,15 +41,16 @@ fn repartition_topic_matches_largest_upstream_topic() {
     counts.state_changelog_topics = vec![info("log", 0)];
     let mut middle = subtopology("1", &["b"], &["second"]);
     middle.repartition_source_topics = vec![info("first", 0)];
-    let topology = of(vec![counts, middle, subtopology("0", &["a"], &["first"])]);
+    let topology = topology_of(vec![counts, middle, subtopology("0", &["a"], &["first"])]);
     let configured = configure(&topology, &image(&[("a", 6), ("b", 2)])).unwrap();
     let sized = [("first", 6), ("log", 6), ("second", 6)].map(|(name, count)| (name.to_owned(), count));
     assert_eq!(configured.internal, BTreeMap::from(sized));
-    assert_eq!(configured.missing[0].replication_factor, -1);
+    assert_eq!(configured.topics_to_create[0].replication_factor, -1);
     assert!(configured.subtopologies.is_empty(), "nothing runs before they are there");
     let all = image(&[("a", 6), ("b", 2), ("first", 6), ("second", 6), ("log", 6)]);
-    let tasks =
-        |configured: &ConfiguredTopology| configured.subtopologies.values().map(|of| of.tasks).collect::<Vec<_>>();
+    let tasks = |configured: &ConfiguredTopology| {
+        configured.subtopologies.values().map(|entry| entry.tasks).collect::<Vec<_>>()
+    };
     assert_eq!(tasks(&configure(&topology, &all).unwrap()), [6, 6, 6]);
 }
 
@@ -57,30 +58,30 @@ fn repartition_topic_matches_largest_upstream_topic() {
 fn repartition_cycle_is_sized_by_external_input() {
     let mut looped = subtopology("0", &["a"], &["again"]);
     looped.repartition_source_topics = vec![info("again", 0)];
-    let configured = configure(&of(vec![looped.clone()]), &image(&[("a", 3)])).unwrap();
+    let configured = configure(&topology_of(vec![looped.clone()]), &image(&[("a", 3)])).unwrap();
     assert_eq!(configured.internal["again"], 3);
     looped.source_topics.clear();
-    let refusal = configure(&of(vec![looped]), &image(&[])).unwrap_err();
-    assert_eq!(refusal.code, ErrorCode::StreamsInvalidTopology);
-    assert!(refusal.message.contains("again"), "{refusal}");
+    let error = configure(&topology_of(vec![looped]), &image(&[])).unwrap_err();
+    assert_eq!(error.code, ErrorCode::StreamsInvalidTopology);
+    assert!(error.message.contains("again"), "{error}");
 }
 
 #[test]
 fn joined_topics_must_be_copartitioned() {
     let mut joins = subtopology("0", &["a", "b"], &[]);
-    joins.copartition_groups = vec![joined(&[0, 1], &[])];
+    joins.copartition_groups = vec![copartition_group(&[0, 1], &[])];
     let problem = |topology, topics: &[(&str, i32)]| configure(&topology, &image(topics)).unwrap().problem;
-    let why = "Following topics do not have the same number of partitions: [{a=2, b=3}]".to_owned();
+    let reason = "Following topics do not have the same number of partitions: [{a=2, b=3}]".to_owned();
     assert_eq!(
-        problem(of(vec![joins.clone()]), &[("a", 2), ("b", 3)]),
-        Some(TopologyProblem::IncorrectlyPartitioned(why))
+        problem(topology_of(vec![joins.clone()]), &[("a", 2), ("b", 3)]),
+        Some(TopologyProblem::IncorrectlyPartitioned(reason))
     );
-    assert_eq!(problem(of(vec![joins]), &[("a", 2), ("b", 2)]), None);
+    assert_eq!(problem(topology_of(vec![joins]), &[("a", 2), ("b", 2)]), None);
     // A repartition topic takes the partition count of the topic it is joined with, not of its upstream topic.
     let mut joins = subtopology("1", &["b"], &[]);
     joins.repartition_source_topics = vec![info("a-again", 0)];
-    joins.copartition_groups = vec![joined(&[0], &[0])];
-    let topology = of(vec![subtopology("0", &["a"], &["a-again"]), joins]);
+    joins.copartition_groups = vec![copartition_group(&[0], &[0])];
+    let topology = topology_of(vec![subtopology("0", &["a"], &["a-again"]), joins]);
     assert_eq!(configure(&topology, &image(&[("a", 7), ("b", 3)])).unwrap().internal["a-again"], 3);
 }
 
@@ -88,22 +89,26 @@ fn joined_topics_must_be_copartitioned() {
 fn internal_topic_with_wrong_partition_count_is_reported() {
     let mut counts = subtopology("0", &["a"], &[]);
     counts.state_changelog_topics = vec![info("log", 0)];
-    let configured = configure(&of(vec![counts]), &image(&[("a", 3), ("log", 2)])).unwrap();
-    let why = "Existing topic log has different number of partitions: expected 3, found 2".to_owned();
-    assert_eq!((configured.problem, configured.missing), (Some(TopologyProblem::IncorrectlyPartitioned(why)), vec![]));
+    let configured = configure(&topology_of(vec![counts]), &image(&[("a", 3), ("log", 2)])).unwrap();
+    let reason = "Existing topic log has different number of partitions: expected 3, found 2".to_owned();
+    assert_eq!(
+        (configured.problem, configured.topics_to_create),
+        (Some(TopologyProblem::IncorrectlyPartitioned(reason)), vec![])
+    );
 }
 
 #[test]
 fn at_most_three_missing_source_topics_are_listed() {
-    let configured = configure(&of(vec![subtopology("0", &["d", "c", "b", "a", "e"], &[])]), &image(&[("e", 1)]));
-    let why = "Source topics a, b, c and 1 additional topics are missing.".to_owned();
-    assert_eq!(configured.unwrap().problem, Some(TopologyProblem::MissingSourceTopics(why)));
+    let configured =
+        configure(&topology_of(vec![subtopology("0", &["d", "c", "b", "a", "e"], &[])]), &image(&[("e", 1)]));
+    let reason = "Source topics a, b, c and 1 additional topics are missing.".to_owned();
+    assert_eq!(configured.unwrap().problem, Some(TopologyProblem::MissingSourceTopics(reason)));
 }
 
 #[test]
 fn topology_with_too_many_tasks_is_rejected() {
     let mut wide = subtopology("0", &["a"], &["wide"]);
     wide.repartition_source_topics = vec![info("wide", i32::MAX)];
-    let refusal = configure(&of(vec![wide]), &image(&[("a", 1)])).unwrap_err();
-    assert_eq!(refusal.code, ErrorCode::StreamsInvalidTopology);
+    let error = configure(&topology_of(vec![wide]), &image(&[("a", 1)])).unwrap_err();
+    assert_eq!(error.code, ErrorCode::StreamsInvalidTopology);
 }

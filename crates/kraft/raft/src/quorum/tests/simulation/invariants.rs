@@ -1,7 +1,7 @@
 //! Invariants that are checked after every simulation step.
 
 use super::{Entry, Quorum, Simulation};
-use crate::message::{Response, VoterOutcome};
+use crate::message::{Response, VoterChangeOutcome};
 use std::collections::BTreeMap;
 use types::{NodeId, Offset, Uuid};
 
@@ -15,24 +15,24 @@ pub(super) struct ObservedHistory {
     /// The high watermark of each node since its last start.
     high_watermarks: BTreeMap<i32, Offset>,
     /// The number of snapshots fetched from a leader.
-    pub(super) loaded: usize,
+    pub(super) snapshots_fetched: usize,
     /// The highest high watermark of any leader.
-    led: Offset,
+    max_leader_high_watermark: Offset,
     /// The log end offsets of voters at the time they lost their disk.
-    pub(super) lost: BTreeMap<(NodeId, Uuid), Offset>,
+    pub(super) lost_disk_ends: BTreeMap<(NodeId, Uuid), Offset>,
     /// The outcomes of all voter change requests.
-    pub(super) changes: Vec<VoterOutcome>,
+    pub(super) voter_change_outcomes: Vec<VoterChangeOutcome>,
 }
 
 impl ObservedHistory {
-    pub(super) fn restarted(&mut self, id: i32) {
+    pub(super) fn on_restart(&mut self, id: i32) {
         self.high_watermarks.remove(&id);
     }
 
     /// Records a response to the operator.
-    pub(super) fn asked(&mut self, response: &Response) {
+    pub(super) fn record_response(&mut self, response: &Response) {
         let Response::ChangeVoters(outcome) = response else { panic!("the answer to another question: {response:?}") };
-        self.changes.push(*outcome);
+        self.voter_change_outcomes.push(*outcome);
     }
 
     pub(super) fn end(&self) -> Offset {
@@ -44,32 +44,32 @@ impl Simulation {
     /// Checks a new high watermark of a node.
     pub(super) fn committed(&mut self, id: i32, offset: Offset) {
         let seed = self.seed;
-        let before = self.seen.high_watermarks.insert(id, offset).unwrap_or(Offset(0));
+        let before = self.history.high_watermarks.insert(id, offset).unwrap_or(Offset(0));
         assert!(offset >= before, "seed {seed}: node {id}: the high watermark went back from {before} to {offset}");
         let log = &self.nodes[&id].log;
         for (at, entry) in log.iter().take_while(|entry| entry.end <= offset).enumerate() {
-            match self.seen.committed.get(at) {
+            match self.history.committed.get(at) {
                 Some(known) => {
                     assert_eq!(known, entry, "seed {seed}: node {id}: state machine safety: a committed batch changed");
                 }
-                None => self.seen.committed.push(entry.clone()),
+                None => self.history.committed.push(entry.clone()),
             }
         }
-        if offset > self.seen.led {
-            self.seen.led = offset;
+        if offset > self.history.max_leader_high_watermark {
+            self.history.max_leader_high_watermark = offset;
             self.check_majority(id, offset);
         }
     }
 
     /// Checks that a majority has `offset` on disk. The leader learns of a commit first, so its voter set applies.
     fn check_majority(&self, id: i32, offset: Offset) {
-        let voters = self.voters_of(id).latest().clone();
+        let voters = self.stored_voters(id).latest().clone();
         let held = |voter: &&NodeId| {
             let node = &self.nodes[&voter.0];
             let key = (**voter, voters.voters[*voter].directory_id);
             let has_now = voters.has(**voter, node.directory)
                 && node.log[..node.synced].last().is_some_and(|entry| entry.end >= offset);
-            has_now || self.seen.lost.get(&key).is_some_and(|end| *end >= offset)
+            has_now || self.history.lost_disk_ends.get(&key).is_some_and(|end| *end >= offset)
         };
         let durable = voters.voters.keys().filter(held).count();
         assert!(
@@ -93,7 +93,7 @@ impl Simulation {
             );
             assert!(quorum.high_watermark() <= quorum.log_end(), "seed {seed}: node {id}: watermark beyond the log");
             if quorum.is_leader() {
-                let first = *self.seen.leaders.entry(epoch.0).or_insert(*id);
+                let first = *self.history.leaders.entry(epoch.0).or_insert(*id);
                 assert_eq!(first, *id, "seed {seed}: election safety: two leaders in epoch {epoch}");
             }
         }
@@ -108,11 +108,11 @@ impl Simulation {
         for (id, node) in &self.nodes {
             let leads = node.quorum.as_ref().is_some_and(Quorum::is_leader) && Some(node.epoch) == newest;
             if leads {
-                let all = node.log.get(..self.seen.committed.len());
+                let all = node.log.get(..self.history.committed.len());
                 assert!(
-                    all == Some(&self.seen.committed[..]),
+                    all == Some(&self.history.committed[..]),
                     "seed {seed}: leader completeness: node {id} lacks what is committed below {}",
-                    self.seen.end()
+                    self.history.end()
                 );
             }
             for (other_id, other) in self.nodes.range(id + 1..) {

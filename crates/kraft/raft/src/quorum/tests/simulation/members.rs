@@ -2,7 +2,7 @@
 
 use super::{Entry, Event, MILLISECOND, Simulation};
 use crate::message::{Request, VoterChange};
-use crate::quorum::{Input, Quorum, RequestId};
+use crate::quorum::{Quorum, RaftInput, RequestId};
 use crate::{ElectionState, VoterHistory, VoterSet};
 use record::BatchView;
 use record::control::{ControlType, Voter, VoterEndpoint};
@@ -13,8 +13,8 @@ pub(super) const OPERATOR: i32 = 0;
 
 pub(super) fn voter(id: i32, directory_id: Uuid) -> Voter {
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 9_000 + id as u16 };
-    let (kraft_version_min, kraft_version_max) = (0, 1);
-    Voter { node: NodeId(id), directory_id, endpoints: vec![endpoint], kraft_version_min, kraft_version_max }
+    let (min_kraft_version, max_kraft_version) = (0, 1);
+    Voter { node: NodeId(id), directory_id, endpoints: vec![endpoint], min_kraft_version, max_kraft_version }
 }
 
 /// Returns the pseudo node ID of a bootstrap server.
@@ -23,34 +23,34 @@ pub(super) fn server(id: i32) -> NodeId {
 }
 
 /// Maps a node ID or a bootstrap server's pseudo ID to the actual node.
-pub(super) fn real(id: i32) -> i32 {
+pub(super) fn resolve_node_id(id: i32) -> i32 {
     if id < 0 { -1 - id } else { id }
 }
 
 /// Returns the voters of a dynamic quorum that starts with nodes 1 to `count`.
-pub(super) fn dynamic(count: i32) -> VoterSet {
+pub(super) fn dynamic_voters(count: i32) -> VoterSet {
     let voters = (1..=count).map(|id| (NodeId(id), voter(id, Uuid(id as u128))));
     VoterSet { kraft_version: 1, voters: voters.collect() }
 }
 
-fn note(voters: &mut VoterHistory, entry: &Entry) {
+fn apply_voter_records(voters: &mut VoterHistory, entry: &Entry) {
     let (batch, _) = BatchView::parse(&entry.bytes).unwrap();
     let mut scratch = Vec::new();
     for record in batch.records(&mut scratch, 1 << 20).unwrap().map(Result::unwrap) {
         if batch.header.is_control() {
             let kind = record.key.and_then(ControlType::from_key);
-            voters.note(record.offset, kind, record.value.unwrap()).unwrap();
+            voters.apply_control_record(record.offset, kind, record.value.unwrap()).unwrap();
         }
     }
 }
 
 impl Simulation {
     /// Returns the voter history stored on a node's disk.
-    pub(super) fn voters_of(&self, id: i32) -> VoterHistory {
+    pub(super) fn stored_voters(&self, id: i32) -> VoterHistory {
         let node = &self.nodes[&id];
-        let mut voters = VoterHistory::new(Offset::NONE, node.first.clone());
-        node.log.iter().for_each(|entry| note(&mut voters, entry));
-        voters.trim(node.floor().end);
+        let mut voters = VoterHistory::new(Offset::NONE, node.initial_voters.clone());
+        node.log.iter().for_each(|entry| apply_voter_records(&mut voters, entry));
+        voters.prune_before(node.before_start().end);
         voters
     }
 
@@ -60,47 +60,48 @@ impl Simulation {
             let leads = |quorum: &Quorum| quorum.is_leader();
             let leader = self.nodes.iter().find(|(_, node)| node.quorum.as_ref().is_some_and(leads));
             if let Some(leader) = leader.map(|(id, _)| *id) {
-                self.ask_for_change(leader, any);
+                self.request_voter_change(leader, any);
             }
         }
-        if self.chance(4) && self.may_lose(any) {
+        if self.chance(4) && self.can_lose_disk(any) {
             self.replace_disk(any);
         }
     }
 
     /// Requests that `node` be added as a voter, or removed if it already is one.
-    pub(super) fn ask_for_change(&mut self, leader: i32, node: i32) {
+    pub(super) fn request_voter_change(&mut self, leader: i32, node: i32) {
         let directory = self.nodes[&node].directory;
-        let known = self.voters_of(leader).latest().voters.get(&NodeId(node)).map(|voter| voter.directory_id);
-        let mut others = self.voters_of(leader).latest().clone();
+        let known = self.stored_voters(leader).latest().voters.get(&NodeId(node)).map(|voter| voter.directory_id);
+        let mut others = self.stored_voters(leader).latest().clone();
         others.voters.remove(&NodeId(node));
         let change = match known {
             // The leader takes a while to notice that a voter has lost its disk.
-            Some(_) if !self.survives(&others, OPERATOR) => return,
+            Some(_) if !self.survives_disk_loss(&others, OPERATOR) => return,
             Some(directory_id) => VoterChange::Remove { node: NodeId(node), directory_id },
             None => VoterChange::Add { voter: voter(node, directory), ack_when_committed: true },
         };
-        self.number += 1;
-        self.askers.insert(self.number, (OPERATOR, leader));
-        let (from, id) = (NodeId::NONE, RequestId(self.number));
-        self.step(leader, Input::Asked { from, id, request: Request::ChangeVoters(change) });
+        self.sequence += 1;
+        self.request_routes.insert(self.sequence, (OPERATOR, leader));
+        let (from, id) = (NodeId::NONE, RequestId(self.sequence));
+        self.step(leader, RaftInput::Request { from, id, request: Request::ChangeVoters(change) });
     }
 
     /// Returns whether a majority of `voters` would still have their original disk if `lost` lost its own.
-    fn survives(&self, voters: &VoterSet, lost: i32) -> bool {
-        let is_whole =
+    fn survives_disk_loss(&self, voters: &VoterSet, lost: i32) -> bool {
+        let is_intact =
             |voter: &&Voter| voter.node.0 != lost && self.nodes[&voter.node.0].directory == voter.directory_id;
-        voters.voters.is_empty() || voters.voters.values().filter(is_whole).count() > voters.voters.len() / 2
+        voters.voters.is_empty() || voters.voters.values().filter(is_intact).count() > voters.voters.len() / 2
     }
 
     /// Returns whether a node's disk may be lost. No quorum survives losing a majority, and an in-flight voter change
     /// could make this disk part of one.
-    fn may_lose(&self, id: i32) -> bool {
-        let is_visible = self.now > self.changed_at + 2 * self.chaos.delay_ns_max;
+    fn can_lose_disk(&self, id: i32) -> bool {
+        let is_visible = self.now > self.last_voter_change_at + 2 * self.fault_rates.max_delay_ns;
         is_visible
             && self.nodes.keys().all(|node| {
-                let voters = self.voters_of(*node);
-                self.survives(voters.at(self.seen.end()), id) && self.survives(voters.latest(), id)
+                let voters = self.stored_voters(*node);
+                self.survives_disk_loss(voters.voters_at(self.history.end()), id)
+                    && self.survives_disk_loss(voters.latest(), id)
             })
     }
 
@@ -110,11 +111,11 @@ impl Simulation {
         let end = self.nodes[&id].log.last().map_or(Offset(0), |entry| entry.end);
         let directory = Uuid(u128::from(self.rng.next_u64()));
         let node = self.nodes.get_mut(&id).unwrap();
-        self.seen.lost.insert((NodeId(id), node.directory), end);
-        (node.log, node.snapshots, node.synced, node.trimmed) = Default::default();
+        self.history.lost_disk_ends.insert((NodeId(id), node.directory), end);
+        (node.log, node.snapshots, node.synced, node.trimmed_batches) = Default::default();
         (node.state, node.epoch) = (ElectionState::unattached(vec![]), LeaderEpoch(0));
-        (node.directory, node.first) = (directory, VoterSet::default());
+        (node.directory, node.initial_voters) = (directory, VoterSet::default());
         let down = self.rng.below(3_000) * MILLISECOND;
-        self.later(down, Event::Restart { node: id });
+        self.schedule(down, Event::Restart { node: id });
     }
 }

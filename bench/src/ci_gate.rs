@@ -1,0 +1,249 @@
+//! The CI performance gate, based on counts that noise does not affect: the system calls (strace) and instructions
+//! (callgrind) that one additional request costs the node, compared with `bench/baseline.json`.
+//!
+//! A count is the difference between two runs of the node, one with a number of requests and one without, divided by
+//! that number. Both runs last equally long, so startup, shutdown, load setup and housekeeping cancel out. One request
+//! is in flight at a time, and none is sent until the node has gone back to sleep: an earlier request would save it a
+//! system call or two, and more often on a faster machine.
+
+mod tools;
+
+use crate::admin;
+use crate::connection::Connection;
+use crate::load::background_clients::pause;
+use crate::load::consume::fetched;
+use crate::wire::{batch, requests};
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::harness::{Harness, ScenarioContext, workspace_root};
+use conformance::process::now;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tools::{ProfileCounts, Profiler};
+
+/// The fraction by which a count may exceed its baseline before the gate fails. The gate also reports a count this far
+/// below it.
+const TOLERANCE: f64 = 0.10;
+/// The cap on the tolerance for system calls. Without it, a path with ten calls could gain a whole call unnoticed.
+const MAX_EXTRA_SYSCALLS: f64 = 0.5;
+const BASELINE_PATH: &str = "bench/baseline.json";
+const TOPIC: &str = "gate";
+/// The pause between requests: many times what a node needs to go to sleep, even under a tool.
+const REQUEST_PAUSE: Duration = Duration::from_millis(2);
+/// The pause before a request with acks=all. With a shorter one, the log directory would count as busy only on a fast
+/// machine, and its commits would then take a different path.
+const ACKS_ALL_PAUSE: Duration = Duration::from_millis(8);
+/// The number of batches in the log, which are fetched repeatedly.
+const LOG_BATCHES: usize = 16;
+
+/// The recorded counts per request, keyed by `TOOL PATH`.
+#[derive(Serialize, Deserialize)]
+struct Baseline {
+    /// The CPU architecture, on which instruction counts depend.
+    architecture: String,
+    /// The counts, rounded to hundredths.
+    counts: BTreeMap<String, f64>,
+}
+
+/// A code path through the node.
+#[derive(Clone, Copy)]
+struct MeasuredPath {
+    name: &'static str,
+    settings: &'static [(&'static str, &'static str)],
+    request_kind: RequestKind,
+}
+
+#[derive(Clone, Copy)]
+enum RequestKind {
+    /// Produce a 1 KiB batch with these acks.
+    Produce(i16),
+    /// Fetch 64 KiB.
+    Fetch,
+}
+
+const PAGE_CACHE: &[(&str, &str)] = &[("log.durability", "pagecache")];
+
+const MEASURED_PATHS: &[MeasuredPath] = &[
+    MeasuredPath { name: "produce, page cache", settings: PAGE_CACHE, request_kind: RequestKind::Produce(1) },
+    MeasuredPath { name: "fetch of 64 KiB", settings: PAGE_CACHE, request_kind: RequestKind::Fetch },
+    MeasuredPath { name: "produce, on disk", settings: &[], request_kind: RequestKind::Produce(-1) },
+];
+
+/// Measures the counts, and compares them with the baseline or records them as the new one.
+pub fn run(record: bool) -> Result<(), TestError> {
+    let rig = Harness::new()?;
+    let context = rig.scenario_context("gate")?;
+    let mut found = BTreeMap::new();
+    let mut skipped = Vec::new();
+    for tool in Profiler::ALL {
+        match tool.find() {
+            Ok(()) => found.extend(count(&context, tool)?),
+            Err(TestError::Skipped(reason)) => skipped.push((tool.unit(), reason)),
+            Err(failed) => return Err(failed),
+        }
+    }
+    drop(std::fs::remove_dir_all(&context.dir));
+    rig.close();
+    for (unit, reason) in &skipped {
+        println!("test bench::gate::{} ... ignored, {reason}", unit.replace(' ', "_"));
+    }
+    let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
+    ensure(skipped.is_empty() || !(ci || record), || format!("{} counters are missing", skipped.len()))?;
+    if record { write(found) } else { check_against_baseline(&read()?, &found, ci) }
+}
+
+/// Measures every route with one tool.
+fn count(context: &ScenarioContext<'_>, tool: Profiler) -> Result<BTreeMap<String, f64>, TestError> {
+    let mut found = BTreeMap::new();
+    for route in MEASURED_PATHS {
+        let (busy, elapsed) = measure_once(context, tool, route, tool.requests(), Duration::ZERO)?;
+        let (idle, _) = measure_once(context, tool, route, 0, elapsed)?;
+        let each = busy.per_request(&idle, tool.requests());
+        let name = format!("{} per request: {}", tool.unit(), route.name);
+        println!("{name}: {:.2}{}", each.total, each.format_breakdown());
+        found.insert(name, (each.total * 100.0).round() / 100.0);
+    }
+    Ok(found)
+}
+
+/// Runs the node under a tool, with a load that lasts for `at_least` or longer. Returns the counts and the load's
+/// duration.
+fn measure_once(
+    context: &ScenarioContext<'_>,
+    tool: Profiler,
+    route: &MeasuredPath,
+    requests: usize,
+    at_least: Duration,
+) -> Result<(ProfileCounts, Duration), TestError> {
+    let node = tool.start(context, route.settings).context(route.name)?;
+    let started = now();
+    load(node.address(), route.request_kind, requests).context(route.name)?;
+    pause(at_least.saturating_sub(now() - started))?;
+    let elapsed = now() - started;
+    Ok((node.finish()?, elapsed))
+}
+
+fn load(address: &str, work: RequestKind, requests: usize) -> Result<(), TestError> {
+    admin::create(address, TOPIC, 1, &[])?;
+    let mut connection = Connection::open(address)?;
+    // The records to fetch are written in every run, so that they cancel out.
+    let mut large = requests::produce(TOPIC, -1, 0..1, &batch::batch(64 << 10, 100));
+    for _ in 0..LOG_BATCHES {
+        produce_and_check(&mut connection, &mut large)?;
+    }
+    let mut small = match work {
+        RequestKind::Produce(acks) => requests::produce(TOPIC, acks, 0..1, &batch::batch(1 << 10, 100)),
+        RequestKind::Fetch => Vec::new(),
+    };
+    let mut offset = 1;
+    for _ in 0..requests {
+        pause(if matches!(work, RequestKind::Produce(-1)) { ACKS_ALL_PAUSE } else { REQUEST_PAUSE })?;
+        match work {
+            RequestKind::Produce(_) => produce_and_check(&mut connection, &mut small)?,
+            RequestKind::Fetch => {
+                let reply = connection.round_trip(&mut requests::fetch(TOPIC, 0, offset, 64 << 10))?;
+                let found = fetched(reply, TOPIC)?;
+                let next = batch::for_each_batch(found.records, offset, |_| Ok(()))?;
+                ensure(next > offset, || format!("nothing to fetch at {offset}"))?;
+                offset = if next >= found.high_watermark { 1 } else { next };
+            }
+        }
+    }
+    Ok(())
+}
+
+fn produce_and_check(connection: &mut Connection, request: &mut [u8]) -> Result<(), TestError> {
+    let results = admin::parse_produce_errors(connection.round_trip(request)?)?;
+    ensure(results == [(0, 0)], || format!("Produce answered {results:?}"))
+}
+
+fn read() -> Result<Baseline, TestError> {
+    let text = std::fs::read_to_string(workspace_root().join(BASELINE_PATH)).context(BASELINE_PATH)?;
+    serde_json::from_str(&text).map_err(|error| TestError::Failed(format!("{BASELINE_PATH}: {error}")))
+}
+
+fn write(counts: BTreeMap<String, f64>) -> Result<(), TestError> {
+    let baseline = Baseline { architecture: std::env::consts::ARCH.to_owned(), counts };
+    let text = serde_json::to_string_pretty(&baseline).map_err(|error| TestError::Failed(error.to_string()))?;
+    std::fs::write(workspace_root().join(BASELINE_PATH), text + "\n").context(BASELINE_PATH)
+}
+
+/// Fails if a count rose above its baseline, and suggests recording one that fell far below it. A count that cannot be
+/// compared is reported as a skipped test, and fails in CI.
+fn check_against_baseline(baseline: &Baseline, found: &BTreeMap<String, f64>, ci: bool) -> Result<(), TestError> {
+    let other = &baseline.architecture;
+    if *other != std::env::consts::ARCH {
+        println!("test bench::gate ... ignored, {BASELINE_PATH} is of {other}");
+        return ensure(!ci, || format!("{BASELINE_PATH} is of {other}, and CI=true lets nothing be skipped"));
+    }
+    let mut risen = Vec::new();
+    for (name, count) in found {
+        let Some(before) = baseline.counts.get(name) else {
+            return fail(format!("{BASELINE_PATH} has no `{name}`: run `cargo xtask bench --gate --record`"));
+        };
+        let tolerance = tolerance(name, *before);
+        if *count > before + tolerance {
+            risen.push(format!("{name}: {count} now, {before} in {BASELINE_PATH}, {tolerance:.2} more are let pass"));
+        } else if *count < before - tolerance {
+            println!(
+                "{name}: {count} now, {before} in {BASELINE_PATH}: better, so record it (`cargo xtask bench --gate --record`)"
+            );
+        }
+    }
+    ensure(risen.is_empty(), || format!("above the baseline:\n  {}", risen.join("\n  ")))
+}
+
+/// Returns how far a count may be from its baseline.
+fn tolerance(name: &str, before: f64) -> f64 {
+    let part = before * TOLERANCE;
+    if name.starts_with(Profiler::Strace.unit()) { part.min(MAX_EXTRA_SYSCALLS) } else { part }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Baseline, check_against_baseline};
+    use std::collections::BTreeMap;
+
+    const SYSCALLS_KEY: &str = "system calls per request: produce";
+    const INSTRUCTIONS_KEY: &str = "instructions per request: produce";
+
+    fn counts(name: &str, value: f64) -> BTreeMap<String, f64> {
+        BTreeMap::from([(name.to_owned(), value)])
+    }
+
+    fn baseline(counts: BTreeMap<String, f64>) -> Baseline {
+        Baseline { architecture: std::env::consts::ARCH.to_owned(), counts }
+    }
+
+    #[test]
+    fn count_fails_only_above_tolerance() {
+        let before = baseline(counts(INSTRUCTIONS_KEY, 10_000.0));
+        let now = |value| check_against_baseline(&before, &counts(INSTRUCTIONS_KEY, value), true);
+        assert!(now(10_900.0).is_ok() && now(5_000.0).is_ok());
+        assert!(now(11_100.0).is_err());
+        assert!(
+            check_against_baseline(&baseline(BTreeMap::new()), &counts(SYSCALLS_KEY, 1.0), false).is_err(),
+            "nothing to compare with"
+        );
+    }
+
+    /// This holds however many calls the path already makes, and even if its count was slightly below the baseline.
+    #[test]
+    fn one_more_system_call_fails() {
+        for calls in [1.0, 4.06, 9.13, 25.0] {
+            let before = baseline(counts(SYSCALLS_KEY, calls));
+            assert!(
+                check_against_baseline(&before, &counts(SYSCALLS_KEY, calls - 0.2 + 1.0), true).is_err(),
+                "{calls}"
+            );
+            assert!(check_against_baseline(&before, &counts(SYSCALLS_KEY, calls * 1.01), true).is_ok(), "{calls}");
+        }
+    }
+
+    #[test]
+    fn baseline_of_other_architecture_is_skipped_but_fails_in_ci() {
+        let other = Baseline { architecture: "abacus".to_owned(), counts: counts(SYSCALLS_KEY, 1.0) };
+        assert!(check_against_baseline(&other, &counts(SYSCALLS_KEY, 9.0), false).is_ok());
+        assert!(check_against_baseline(&other, &counts(SYSCALLS_KEY, 1.0), true).is_err());
+    }
+}

@@ -1,0 +1,395 @@
+//! The contestants: Thalweg with its default durability and with Kafka's, Apache Kafka, and the ceiling.
+//!
+//! A node is started when a workload first needs it and reused by later ones, so that a JVM is measured warm. Only one
+//! contestant is under load at a time; the others are idle.
+
+use crate::ceiling::{CeilingBroker, IoModel};
+use crate::cluster::{Cluster, NODES};
+use crate::load::produce::{self, Plan};
+use crate::load::stats::StopCondition;
+use crate::options::Options;
+use crate::resource_usage;
+use crate::rounds::Contestant;
+use crate::tls;
+use crate::wire::batch;
+use crate::{admin, ceiling, load};
+use conformance::error::{ErrorContext, TestError};
+use conformance::external_tools;
+use conformance::harness::ScenarioContext;
+use conformance::network::Network;
+use conformance::node::{BrokerKind, Node};
+use conformance::process::{CLIENT_DEADLINE, poll_until, run};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The ceiling. The contestant names are declared in the order in which a report lists them.
+pub const CEILING: &str = "ceiling";
+/// Thalweg with default settings: records acknowledged with acks=all are on disk.
+pub const THALWEG: &str = "thalweg";
+/// Thalweg with `log.durability=pagecache`.
+pub const THALWEG_PAGECACHE: &str = "thalweg pagecache";
+/// The `--beside` build with default settings.
+pub const OTHER_BUILD: &str = "other build";
+/// The `--beside` build with `log.durability=pagecache`.
+pub const OTHER_BUILD_PAGECACHE: &str = "other build pagecache";
+/// Apache Kafka 4.4.0.
+pub const KAFKA: &str = "kafka";
+
+/// Settings for every node: deleted topics are removed from disk immediately, and a new group does not wait for more
+/// members.
+const COMMON_CONFIGS: &[(&str, &str)] =
+    &[("log.segment.delete.delay.ms", "0"), ("group.initial.rebalance.delay.ms", "0")];
+/// The topic config that makes Kafka fsync before acknowledging acks=all.
+pub const FSYNC_CONFIGS: &[(&str, &str)] = &[("flush.messages", "1")];
+/// The duration of each kind of warm-up load that a JVM gets before it is measured.
+const WARM_UP: Duration = Duration::from_secs(4);
+
+/// Which nodes a workload compares.
+#[derive(Clone, Copy)]
+pub enum DurabilityModes {
+    /// Thalweg with default settings.
+    Default,
+    /// Thalweg with Kafka's page cache durability.
+    PageCache,
+    /// Both, one after the other.
+    Both,
+    /// Thalweg with default settings on a TLS listener. Kafka then uses TLS too.
+    Tls,
+}
+
+/// A broker under test.
+pub struct BrokerUnderTest {
+    /// One of this module's contestant names.
+    pub name: &'static str,
+    /// `HOST:PORT`.
+    pub address: String,
+    /// The topic configs that make the contestant fsync, for workloads that require it. Empty if none are needed.
+    pub fsync_configs: &'static [(&'static str, &'static str)],
+    data: PathBuf,
+    process: Process,
+}
+
+enum Process {
+    Node(Node),
+    Ceiling(CeilingBroker),
+}
+
+impl Contestant for BrokerUnderTest {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+}
+
+impl BrokerUnderTest {
+    /// Returns the broker's process ID.
+    pub fn pid(&self) -> u32 {
+        match &self.process {
+            Process::Node(node) => node.child.pid(),
+            Process::Ceiling(ceiling) => ceiling.pid(),
+        }
+    }
+
+    /// Returns the broker's user and system time so far.
+    pub fn cpu_seconds(&self) -> Result<f64, TestError> {
+        resource_usage::cpu_seconds(self.pid())
+    }
+
+    /// Returns a partition's directory.
+    pub fn partition_dir(&self, topic: &str, partition: i32) -> PathBuf {
+        self.data.join(format!("{topic}-{partition}"))
+    }
+
+    /// Calls [`await_partition_dirs`] on the contestant's log directory.
+    pub fn await_partition_dirs(&self, topic: &str, is_enough: impl Fn(usize) -> bool) -> Result<(), TestError> {
+        await_partition_dirs(&self.data, topic, is_enough)
+    }
+
+    /// Deletes a topic and waits until its files are gone. Otherwise the next contestant would be measured during their
+    /// removal, and without the memory that they free.
+    pub fn remove(&self, topic: &str) -> Result<(), TestError> {
+        admin::delete(&self.address, topic)?;
+        match self.process {
+            Process::Node(_) => self.await_partition_dirs(&format!("{topic}-"), |count| count == 0),
+            Process::Ceiling(_) => Ok(()),
+        }
+    }
+
+    /// Stops the contestant, cleanly if it is a node.
+    pub fn stop(self) -> Result<(), TestError> {
+        match self.process {
+            Process::Node(node) => node.stop(),
+            Process::Ceiling(_) => Ok(()),
+        }
+    }
+
+    /// Kills the contestant with SIGKILL.
+    pub fn kill(self) -> Result<(), TestError> {
+        match self.process {
+            Process::Node(node) => node.kill(),
+            Process::Ceiling(_) => Ok(()),
+        }
+    }
+
+    /// Sends SIGSTOP to a node. A ceiling needs none, because it sleeps when it has no load.
+    fn pause(&self) -> Result<(), TestError> {
+        match &self.process {
+            Process::Node(node) => node.child.pause(),
+            Process::Ceiling(_) => Ok(()),
+        }
+    }
+
+    /// Sends SIGCONT to a node.
+    fn resume(&self) -> Result<(), TestError> {
+        match &self.process {
+            Process::Node(node) => node.child.resume(),
+            Process::Ceiling(_) => Ok(()),
+        }
+    }
+
+    /// Returns the time from a node's process start to its first response. Zero for a ceiling.
+    pub fn time_to_first_response(&self) -> Duration {
+        match &self.process {
+            Process::Node(node) => node.time_to_first_response,
+            Process::Ceiling(_) => Duration::ZERO,
+        }
+    }
+
+    fn node(name: &'static str, node: Node, data: &Path) -> BrokerUnderTest {
+        let fsync_configs = if node.kind == BrokerKind::Kafka { FSYNC_CONFIGS } else { &[] };
+        BrokerUnderTest {
+            name,
+            address: node.address.clone(),
+            fsync_configs,
+            data: data.to_owned(),
+            process: Process::Node(node),
+        }
+    }
+}
+
+/// Waits until the number of directories in `log_dir` whose names start with `topic` satisfies `is_enough`. Directories
+/// renamed for deletion are counted.
+pub fn await_partition_dirs(log_dir: &Path, topic: &str, is_enough: impl Fn(usize) -> bool) -> Result<(), TestError> {
+    let count = || {
+        let entries = std::fs::read_dir(log_dir).context(log_dir.display())?;
+        let names = entries.filter_map(|entry| Some(entry.ok()?.file_name().to_string_lossy().into_owned()));
+        Ok(is_enough(names.filter(|name| name.starts_with(topic)).count()).then_some(()))
+    };
+    poll_until(CLIENT_DEADLINE, || format!("the folders of {topic} are not as they should be"), count)
+}
+
+/// State that all workloads share.
+pub struct BenchContext<'a> {
+    /// The working directory for files.
+    pub scenario: &'a ScenarioContext<'a>,
+    /// The command line's options.
+    pub options: &'a Options,
+    nodes: RefCell<BTreeMap<&'static str, Rc<BrokerUnderTest>>>,
+    clusters: RefCell<BTreeMap<&'static str, Rc<Cluster>>>,
+}
+
+impl<'a> BenchContext<'a> {
+    /// Creates a lab with no running nodes.
+    pub fn new(scenario: &'a ScenarioContext<'a>, options: &'a Options) -> BenchContext<'a> {
+        BenchContext { scenario, options, nodes: RefCell::default(), clusters: RefCell::default() }
+    }
+
+    /// Returns the ceiling, the Thalweg nodes and, if requested, Kafka.
+    pub fn contestants(
+        &self,
+        work: ceiling::CeilingConfig,
+        ours: DurabilityModes,
+    ) -> Result<Vec<Rc<BrokerUnderTest>>, TestError> {
+        let mut found = vec![Rc::new(self.start_ceiling(work)?)];
+        found.extend(self.nodes(ours)?);
+        Ok(found)
+    }
+
+    /// Returns the contestants like [`BenchContext::contestants`], but without a ceiling, for workloads that have no
+    /// kernel-only equivalent.
+    pub fn nodes(&self, ours: DurabilityModes) -> Result<Vec<Rc<BrokerUnderTest>>, TestError> {
+        let node = |name| match (ours, name) {
+            (DurabilityModes::Tls, KAFKA) => self.shared_tls_node(name, "kafka tls"),
+            (DurabilityModes::Tls, OTHER_BUILD) => self.shared_tls_node(name, "other build tls"),
+            (DurabilityModes::Tls, _) => self.shared_tls_node(name, "thalweg tls"),
+            _ => self.shared_node(name),
+        };
+        self.names(ours).into_iter().map(node).collect()
+    }
+
+    /// Returns the Thalweg clusters and, if requested, a Kafka cluster.
+    pub fn clusters(&self, ours: DurabilityModes) -> Result<Vec<Rc<Cluster>>, TestError> {
+        let cluster = |name| {
+            if let Some(found) = self.clusters.borrow().get(name) {
+                return Ok(Rc::clone(found));
+            }
+            let started = self.cluster(name, None)?;
+            self.clusters.borrow_mut().insert(name, Rc::clone(&started));
+            Ok(started)
+        };
+        self.names(ours).into_iter().map(cluster).collect()
+    }
+
+    /// Starts clusters for one case, with each node in its own network namespace. All other clusters are stopped.
+    pub fn clusters_in_namespaces(&self) -> Result<Vec<Rc<Cluster>>, TestError> {
+        self.clusters.borrow_mut().clear();
+        self.names(DurabilityModes::Default)
+            .into_iter()
+            .map(|name| self.cluster(name, Some(Network::new(NODES.len())?)))
+            .collect()
+    }
+
+    fn cluster(&self, name: &'static str, network: Option<Network>) -> Result<Rc<Cluster>, TestError> {
+        let plans = NODES.iter().map(|_| self.plan(name)).collect::<Result<_, _>>()?;
+        Cluster::start(self.scenario, name, plans, network).map(Rc::new).context(format!("starting three of {name}"))
+    }
+
+    /// Returns the names of the participating nodes.
+    pub fn names(&self, ours: DurabilityModes) -> Vec<&'static str> {
+        let ours = match ours {
+            DurabilityModes::Default | DurabilityModes::Tls => &[THALWEG][..],
+            DurabilityModes::PageCache => &[THALWEG_PAGECACHE],
+            DurabilityModes::Both => &[THALWEG, THALWEG_PAGECACHE],
+        };
+        let others = ours.iter().filter(|_| self.options.other_build.is_some());
+        let others = others.map(|name| if *name == THALWEG { OTHER_BUILD } else { OTHER_BUILD_PAGECACHE });
+        ours.iter().copied().chain(others).chain(self.options.include_kafka.then_some(KAFKA)).collect()
+    }
+
+    /// Starts a ceiling in its own process.
+    pub fn start_ceiling(&self, work: ceiling::CeilingConfig) -> Result<BrokerUnderTest, TestError> {
+        let data = self.scenario.path("ceiling");
+        let pem = if work.io_model == IoModel::Tls { self.certificate()? } else { PathBuf::new() };
+        let ceiling = CeilingBroker::start(work, &data, &self.scenario.path("ceiling.log"), &pem)?;
+        let address = ceiling.address.clone();
+        Ok(BrokerUnderTest { name: CEILING, address, fsync_configs: &[], data, process: Process::Ceiling(ceiling) })
+    }
+
+    /// Returns the launch plan for a node with this name.
+    pub fn plan(&self, name: &str) -> Result<conformance::node::Plan, TestError> {
+        let kind = if name == KAFKA { BrokerKind::Kafka } else { BrokerKind::Thalweg };
+        let mut plan = self.scenario.plan_for(kind)?.use_config_file().use_benchmark_flags();
+        for (key, value) in COMMON_CONFIGS {
+            plan = plan.with(key, value);
+        }
+        plan.binary = self.options.other_build.clone().filter(|_| [OTHER_BUILD, OTHER_BUILD_PAGECACHE].contains(&name));
+        let is_pagecache = [THALWEG_PAGECACHE, OTHER_BUILD_PAGECACHE].contains(&name);
+        Ok(if is_pagecache { plan.with("log.durability", "pagecache") } else { plan })
+    }
+
+    /// Starts a dedicated node for one workload.
+    pub fn start(&self, name: &'static str, plan: &conformance::node::Plan) -> Result<BrokerUnderTest, TestError> {
+        if !plan.data.join("meta.properties").exists() {
+            plan.format(self.scenario, &[]).context(format!("formatting for {name}"))?;
+        }
+        let node = plan.start(self.scenario).context(format!("starting {name}"))?;
+        Ok(BrokerUnderTest::node(name, node, &plan.data))
+    }
+
+    /// Runs `work`, which starts or stops a node, while every idle JVM is suspended. On few cores, the background work
+    /// of a JVM with ten thousand partitions would distort the measurement. Their sessions may expire in the meantime,
+    /// which is harmless because no load follows.
+    pub fn with_jvms_paused<T>(
+        &self,
+        others: &[Rc<BrokerUnderTest>],
+        work: impl FnOnce() -> Result<T, TestError>,
+    ) -> Result<T, TestError> {
+        let shared: Vec<Rc<BrokerUnderTest>> = self.nodes.borrow().values().map(Rc::clone).collect();
+        let idle = || shared.iter().chain(others).filter(|node| node.name == KAFKA);
+        idle().try_for_each(|node| node.pause())?;
+        let done = work();
+        idle().try_for_each(|node| node.resume())?;
+        done
+    }
+
+    /// Writes all dirty pages of the contestants' file system to its disk.
+    pub fn sync_disk(&self) -> Result<(), TestError> {
+        rustix::fs::syncfs(std::fs::File::open(&self.scenario.dir)?).context("syncfs")
+    }
+
+    /// Returns the file with a node's key and certificate, creating it on first use.
+    fn certificate(&self) -> Result<PathBuf, TestError> {
+        let dir = self.scenario.path("security");
+        let pem = dir.join("node-1.pem");
+        if !pem.exists() {
+            let mut command = Command::new(external_tools::thalweg()?);
+            command.args(["security", "init", "--host", "localhost", "--dir"]).arg(&dir);
+            run(&mut command, CLIENT_DEADLINE)?;
+        }
+        Ok(pem)
+    }
+
+    /// Returns a node like [`BenchContext::shared_node`], but with a TLS client listener. `cache_key` is its cache key.
+    fn shared_tls_node(&self, name: &'static str, cache_key: &'static str) -> Result<Rc<BrokerUnderTest>, TestError> {
+        if let Some(found) = self.nodes.borrow().get(cache_key) {
+            return Ok(Rc::clone(found));
+        }
+        let (pem, plan, [tls, controller]) =
+            (self.certificate()?, self.plan(name)?, [(); 2].map(|()| self.scenario.port()));
+        let listeners = format!("PLAINTEXT://127.0.0.1:{},TLS://127.0.0.1:{tls}", plan.port);
+        let plan = plan
+            .with("controller.quorum.bootstrap.servers", &format!("127.0.0.1:{controller}"))
+            .with("listeners", &format!("{listeners},CONTROLLER://127.0.0.1:{controller}"))
+            .with("advertised.listeners", &listeners)
+            .with("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,TLS:SSL,CONTROLLER:PLAINTEXT")
+            .with("ssl.keystore.type", "PEM")
+            .with("ssl.keystore.location", &pem.display().to_string());
+        let mut started = self.start(name, &plan)?;
+        started.address = format!("{}127.0.0.1:{tls}", tls::TLS_SCHEME);
+        if name == KAFKA {
+            warm_up(&started).context("warming up")?;
+        }
+        let started = Rc::new(started);
+        self.nodes.borrow_mut().insert(cache_key, Rc::clone(&started));
+        Ok(started)
+    }
+
+    fn shared_node(&self, name: &'static str) -> Result<Rc<BrokerUnderTest>, TestError> {
+        if let Some(found) = self.nodes.borrow().get(name) {
+            return Ok(Rc::clone(found));
+        }
+        let started = Rc::new(self.start(name, &self.plan(name)?)?);
+        if name == KAFKA {
+            warm_up(&started).context("warming up")?;
+        }
+        self.nodes.borrow_mut().insert(name, Rc::clone(&started));
+        Ok(started)
+    }
+
+    /// Kills every node after a failure, because one that misbehaved must not be measured again.
+    pub fn kill_all(&self) {
+        self.nodes.borrow_mut().clear();
+        self.clusters.borrow_mut().clear();
+    }
+
+    /// Stops every node that still runs.
+    pub fn close(self) -> Result<(), TestError> {
+        for (name, node) in self.nodes.into_inner() {
+            let node = Rc::try_unwrap(node).map_err(|_| TestError::Failed(format!("{name} is still in use")))?;
+            node.stop().context(format!("stopping {name}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// Produces and consumes small and large batches, so that a JVM has compiled those paths before it is measured.
+pub fn warm_up(on: &BrokerUnderTest) -> Result<(), TestError> {
+    let topic = "warm-up";
+    admin::create(&on.address, topic, 2, &[])?;
+    for (partition, size) in [(0, 1 << 10), (1, 64 << 10)] {
+        let batch = batch::batch(size, 100);
+        let plan = Plan { topic, acks: 1, max_in_flight: 5, partitions: partition..partition + 1, batch: &batch };
+        produce::run_pipelined(&on.address, &plan, &StopCondition::new(WARM_UP, 2 << 30))?;
+        load::consume::consume_repeatedly(
+            &on.address,
+            topic,
+            partition,
+            1 << 20,
+            &StopCondition::new(WARM_UP / 4, u64::MAX),
+        )?;
+    }
+    on.remove(topic)
+}

@@ -1,0 +1,72 @@
+//! Bystanders: clients that keep sending one request at a time while a broker runs a large operation for another
+//! client.
+
+use super::stats::LoadStats;
+use crate::connection::Connection;
+use crate::wire::{Reader, batch, requests};
+use conformance::error::{TestError, ensure};
+use conformance::process::now;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// A request that a bystander sends repeatedly.
+pub struct BackgroundRequest {
+    /// The request's name in error messages.
+    pub name: &'static str,
+    /// The encoded request.
+    pub request: Vec<u8>,
+    /// The position of the error code in the response.
+    pub error_code_position: usize,
+}
+
+/// Returns a Produce request for one record with acks=all.
+pub fn single_produce(topic: &str) -> BackgroundRequest {
+    // Correlation id, topics, name, partitions, index.
+    let error_code_position = 4 + 4 + 2 + topic.len() + 4 + 4;
+    BackgroundRequest {
+        name: "Produce",
+        request: requests::produce(topic, -1, 0..1, &batch::records(1, 200)),
+        error_code_position,
+    }
+}
+
+/// Runs `work` while every bystander sends requests. Returns the result of `work` and each bystander's latencies.
+pub fn with_background_load<T>(
+    address: &str,
+    requests: &[BackgroundRequest],
+    work: impl FnOnce() -> Result<T, TestError>,
+) -> Result<(T, Vec<LoadStats>), TestError> {
+    let stop = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let stop = &stop;
+        let threads: Vec<_> =
+            requests.iter().map(|request| scope.spawn(move || request_loop(address, request, stop))).collect();
+        let done = work();
+        stop.store(true, Ordering::Relaxed);
+        let counts = threads.into_iter().map(|thread| {
+            thread.join().map_err(|_| TestError::Failed("a bystander's thread panicked".to_owned())).flatten()
+        });
+        let counts = counts.collect::<Result<Vec<_>, _>>()?;
+        Ok((done?, counts))
+    })
+}
+
+/// Sleeps for `time`. Use it as the `request_kind` to measure the bystanders' baseline latency.
+#[expect(clippy::disallowed_methods, reason = "a node is measured meanwhile, in real time")]
+pub fn pause(time: Duration) -> Result<(), TestError> {
+    std::thread::sleep(time);
+    Ok(())
+}
+
+fn request_loop(address: &str, background: &BackgroundRequest, done: &AtomicBool) -> Result<LoadStats, TestError> {
+    let mut connection = Connection::open(address)?;
+    let mut request = background.request.clone();
+    let mut counts = LoadStats::default();
+    while !done.load(Ordering::Relaxed) {
+        let sent = now();
+        let error = Reader::error_code_at(connection.round_trip(&mut request)?, background.error_code_position)?;
+        counts.add(request.len(), now() - sent);
+        ensure(error == 0, || format!("{} answered error {error}", background.name))?;
+    }
+    Ok(counts)
+}

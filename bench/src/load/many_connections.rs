@@ -1,0 +1,141 @@
+//! A storm of small requests: thousands of connections, one request in flight on each, driven by one event loop.
+
+use super::stats::{LoadStats, StopCondition};
+use crate::connection::{Connection, set_correlation_id};
+use crate::wire::{Reader, int32, requests};
+use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::process::now;
+use conformance::wire;
+use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::os::fd::OwnedFd;
+use std::time::Instant;
+
+/// The maximum number of events per epoll call.
+const EVENTS: usize = 1024;
+/// The maximum size of a response to the smallest request.
+const MAX_RESPONSE_BYTES: usize = 4096;
+/// The number of connections opened before waiting for the broker, whose accept backlog is short.
+const CONNECT_BATCH_SIZE: usize = 32;
+/// The run fails after this many seconds without any response.
+const RESPONSE_TIMEOUT_SECS: i64 = 30;
+
+/// A set of open connections.
+pub struct ConnectionSet {
+    epoll: OwnedFd,
+    clients: Vec<Client>,
+    request: Vec<u8>,
+    /// The expected bytes of every response after its correlation ID.
+    response: Vec<u8>,
+}
+
+struct Client {
+    stream: TcpStream,
+    sent_at: Instant,
+    correlation_id: i32,
+    response: Vec<u8>,
+}
+
+impl ConnectionSet {
+    /// Opens the connections and waits until the broker has accepted them.
+    pub fn open(address: &str, connections: usize) -> Result<ConnectionSet, TestError> {
+        let request = requests::metadata(&[]);
+        let response = Connection::open(address)?.round_trip(&mut request.clone())?.to_vec();
+        check_metadata(&response)?;
+        let epoll = epoll::create(CreateFlags::CLOEXEC).context("epoll")?;
+        let mut storm = ConnectionSet { epoll, clients: Vec::new(), request, response: response[4..].to_vec() };
+        for index in 0..connections {
+            let mut stream = wire::connect(address).context(format!("connection {index}"))?;
+            stream.set_nodelay(true).context("TCP_NODELAY")?;
+            if index % CONNECT_BATCH_SIZE == 0 {
+                // Connections are accepted in order, so a response on this one shows that the earlier ones were
+                // accepted.
+                let mut first = storm.request.clone();
+                set_correlation_id(&mut first, 0);
+                stream.write_all(&first).context("sending")?;
+                wire::read_frame(&mut stream)?;
+            }
+            stream.set_nonblocking(true).context("a connection")?;
+            epoll::add(&storm.epoll, &stream, EventData::new_u64(index as u64), EventFlags::IN).context("epoll")?;
+            storm.clients.push(Client { stream, sent_at: now(), correlation_id: 0, response: Vec::new() });
+        }
+        Ok(storm)
+    }
+
+    /// Sends the next request on each connection as soon as it has a response, until the stop condition is met. Then
+    /// waits for all outstanding responses.
+    pub fn run(&mut self, until: &StopCondition) -> Result<LoadStats, TestError> {
+        let mut counts = LoadStats::default();
+        for client in &mut self.clients {
+            client.send(&mut self.request)?;
+        }
+        let mut open = self.clients.len();
+        let mut events: Vec<Event> = Vec::with_capacity(EVENTS);
+        let silence = rustix::fs::Timespec { tv_sec: RESPONSE_TIMEOUT_SECS, tv_nsec: 0 };
+        while open > 0 {
+            events.clear();
+            let ready = epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut events), Some(&silence));
+            ensure(ready.context("epoll")? > 0, || format!("{open} requests are not answered"))?;
+            for event in &events {
+                let client = &mut self.clients[event.data.u64() as usize];
+                if !client.receive(&self.response)? {
+                    continue;
+                }
+                let time = now();
+                counts.add(0, time - client.sent_at);
+                if until.is_reached(time, 0) {
+                    open -= 1;
+                } else {
+                    client.send(&mut self.request)?;
+                }
+            }
+        }
+        Ok(counts)
+    }
+}
+
+impl Client {
+    fn send(&mut self, request: &mut [u8]) -> Result<(), TestError> {
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        set_correlation_id(request, self.correlation_id);
+        self.sent_at = now();
+        self.response.clear();
+        // One small request in flight always fits into the socket's buffer.
+        self.stream.write_all(request).context("sending")
+    }
+
+    /// Reads from the socket and returns whether the response is complete. Fails if a complete response is not the
+    /// expected one.
+    fn receive(&mut self, expected: &[u8]) -> Result<bool, TestError> {
+        let mut bytes = [0; MAX_RESPONSE_BYTES];
+        match self.stream.read(&mut bytes) {
+            Ok(0) => return fail("the broker closed a connection"),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
+            read => self.response.extend_from_slice(&bytes[..read.context("receiving")?]),
+        }
+        if self.response.len() < 8 + expected.len() {
+            return Ok(false);
+        }
+        ensure(int32(&self.response, 4) == Some(self.correlation_id), || "an answer to another request".to_owned())?;
+        ensure(&self.response[8..] == expected, || "an answer that differs from the first".to_owned())?;
+        Ok(true)
+    }
+}
+
+/// Checks a Metadata v4 response for no topics: it must list one broker and no topic.
+fn check_metadata(reply: &[u8]) -> Result<(), TestError> {
+    let mut reply = Reader::new(reply);
+    reply.i32()?;
+    reply.i32()?;
+    let brokers = reply.count()?;
+    ensure(brokers == 1, || format!("Metadata names {brokers} brokers"))?;
+    reply.i32()?; // node
+    reply.string()?; // host
+    reply.i32()?; // port
+    reply.string()?; // rack
+    reply.string()?; // cluster id
+    reply.i32()?; // controller
+    let topics = reply.count()?;
+    ensure(topics == 0, || format!("Metadata names {topics} topics, none was asked for"))
+}

@@ -1,0 +1,163 @@
+//! Share group loads: many members that consume a backlog, and two that pass one record back and forth. They use
+//! Thalweg's client, which treats every broker the same.
+
+use super::stats::LoadStats;
+use super::transactions::block_on;
+use client::{
+    AcknowledgeType, Admin, Client, ClientOptions, ConfigResource, Error, Producer, ProducerOptions, ProducerRecord,
+    ShareConsumer, ShareConsumerOptions, ShareRecords,
+};
+use conformance::error::{ErrorContext, TestError};
+use conformance::process::now;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::Barrier;
+
+/// The record size in bytes.
+const RECORD: usize = 100;
+/// The value of the record that is passed between members.
+const HANDOFF_VALUE: &[u8] = b"once more";
+/// The number of deliveries after which the passed record is replaced, because brokers give up after five.
+const MAX_DELIVERIES: i16 = 4;
+
+/// A share group that consumes a topic with a sufficient backlog.
+pub struct Plan<'a> {
+    /// The topic, which is also the group's name.
+    pub topic: &'a str,
+    /// The number of concurrent members.
+    pub members: usize,
+    /// How long the members consume.
+    pub time: Duration,
+}
+
+/// Writes `records` records, split evenly across the partitions.
+pub fn fill_topic(address: &str, topic: &str, partitions: i32, records: usize) -> Result<(), TestError> {
+    block_on(async {
+        let client = Client::connect(address, ClientOptions::default()).await?;
+        let producer = Producer::new(client, ProducerOptions::default()).await?;
+        for number in 0..records {
+            // Long runs to one partition produce large batches.
+            let partition = (number * partitions as usize / records) as i32;
+            send(&producer, topic, partition, &[b'x'; RECORD]).await?;
+        }
+        producer.flush().await
+    })
+}
+
+async fn send(producer: &Producer, topic: &str, partition: i32, value: &[u8]) -> Result<(), Error> {
+    let record = ProducerRecord { partition: Some(partition), value: Some(value), ..ProducerRecord::default() };
+    producer.send(topic, &record).await.map(drop)
+}
+
+/// Connects a client and configures `group` to start at the earliest offset.
+async fn connect(address: &str, group: &str) -> Result<Client, Error> {
+    let client = Client::connect(address, ClientOptions::default()).await?;
+    let earliest = BTreeMap::from([("share.auto.offset.reset".to_owned(), Some("earliest".to_owned()))]);
+    Admin::new(client.clone()).alter_configs(&ConfigResource::Group(group.to_owned()), &earliest).await?;
+    Ok(client)
+}
+
+fn member(client: &Client, topic: &str, max_records: i32) -> ShareConsumer {
+    let options = ShareConsumerOptions {
+        group: topic.to_owned(),
+        topics: vec![topic.to_owned()],
+        max_records,
+        ..ShareConsumerOptions::default()
+    };
+    ShareConsumer::new(client.clone(), options)
+}
+
+/// Consumes and accepts records. Calls `on_start` once every member has received its first records; counting starts after
+/// that.
+pub fn consume(
+    address: &str,
+    plan: &Plan<'_>,
+    on_start: impl FnOnce() -> Result<(), TestError>,
+) -> Result<u64, TestError> {
+    let mut started = Ok(());
+    let count = block_on(async {
+        let client = connect(address, plan.topic).await?;
+        let ready = Rc::new(Barrier::new(plan.members + 1));
+        let tasks: Vec<_> = (0..plan.members)
+            .map(|_| {
+                let (member, ready, time) = (member(&client, plan.topic, 500), Rc::clone(&ready), plan.time);
+                tokio::task::spawn_local(read(member, ready, time))
+            })
+            .collect();
+        ready.wait().await;
+        started = on_start();
+        ready.wait().await;
+        let mut count = 0;
+        for task in tasks {
+            count += task.await.map_err(|error| Error::Invalid(error.to_string()))??;
+        }
+        Ok(count)
+    })?;
+    started.context("the start of the clock").map(|()| count)
+}
+
+async fn read(mut member: ShareConsumer, ready: Rc<Barrier>, time: Duration) -> Result<u64, Error> {
+    let mut records = next(&mut member).await?;
+    ready.wait().await;
+    ready.wait().await;
+    let (until, mut count) = (now() + time, 0);
+    while now() < until {
+        records.iter().for_each(|records| member.acknowledge(records, AcknowledgeType::Accepted));
+        records = member.poll().await?;
+        count += records.iter().map(ShareRecords::count).sum::<u64>();
+    }
+    member.leave().await?;
+    Ok(count)
+}
+
+async fn next(member: &mut ShareConsumer) -> Result<Vec<ShareRecords>, Error> {
+    loop {
+        let records = member.poll().await?;
+        if !records.is_empty() {
+            return Ok(records);
+        }
+    }
+}
+
+/// Measures the time from one member releasing a record until a waiting member receives it. The first handoff is not
+/// measured, because the other member is joining the group.
+pub fn measure_handoff(address: &str, topic: &str, time: Duration) -> Result<LoadStats, TestError> {
+    block_on(async {
+        let client = connect(address, topic).await?;
+        let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
+        let (mut holder, mut other) = (member(&client, topic, 1), member(&client, topic, 1));
+        send(&producer, topic, 0, HANDOFF_VALUE).await?;
+        let mut held = next(&mut holder).await?;
+        let (mut counts, mut until) = (LoadStats::default(), None);
+        while until.is_none_or(|until| now() < until) {
+            let mut deliveries = 0;
+            held[0].for_each(&mut |_, count| {
+                deliveries = count;
+                ControlFlow::Break(())
+            })?;
+            let ack_type =
+                if deliveries < MAX_DELIVERIES { AcknowledgeType::Released } else { AcknowledgeType::Accepted };
+            holder.acknowledge(&held[0], ack_type);
+            let started = now();
+            let ack = async {
+                holder.commit().await?;
+                if ack_type == AcknowledgeType::Accepted {
+                    send(&producer, topic, 0, HANDOFF_VALUE).await
+                } else {
+                    Ok(())
+                }
+            };
+            let (ack, received) = tokio::join!(ack, next(&mut other));
+            ack?;
+            held = received?;
+            if ack_type == AcknowledgeType::Released && until.is_some() {
+                counts.add(HANDOFF_VALUE.len(), now() - started);
+            }
+            until.get_or_insert_with(|| now() + time);
+            std::mem::swap(&mut holder, &mut other);
+        }
+        Ok(counts)
+    })
+}

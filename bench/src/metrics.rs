@@ -1,0 +1,330 @@
+//! The metrics of one round, and the series over all rounds: the raw values, from which median, best and range are
+//! derived.
+
+use serde::{Deserialize, Serialize};
+
+/// The direction in which a metric is better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BetterDirection {
+    /// Higher is better, as for rates.
+    Higher,
+    /// Lower is better, as for times, costs and memory.
+    Lower,
+}
+
+/// A measured metric.
+#[derive(Clone, Copy, Debug)]
+pub struct BenchMetric {
+    /// The name, unique within a case.
+    pub name: &'static str,
+    /// The unit of the values.
+    pub unit: &'static str,
+    /// The direction in which values are better.
+    pub better_direction: BetterDirection,
+}
+
+const fn higher_is_better(name: &'static str, unit: &'static str) -> BenchMetric {
+    BenchMetric { name, unit, better_direction: BetterDirection::Higher }
+}
+
+const fn lower_is_better(name: &'static str, unit: &'static str) -> BenchMetric {
+    BenchMetric { name, unit, better_direction: BetterDirection::Lower }
+}
+
+/// Throughput in batch bytes.
+pub const RATE: BenchMetric = higher_is_better("rate", "MB/s");
+/// Requests per second, which equals batches where each request has one.
+pub const REQUESTS: BenchMetric = higher_is_better("requests", "1/s");
+/// Records per second.
+pub const RECORDS: BenchMetric = higher_is_better("records", "1/s");
+/// The contestant's user and system time per gigabyte (10^9 bytes).
+pub const CPU_BYTES: BenchMetric = lower_is_better("CPU per GB", "s");
+/// The contestant's user and system time per request.
+pub const CPU_REQUEST: BenchMetric = lower_is_better("CPU per request", "us");
+/// The contestant's user and system time per million records.
+pub const CPU_RECORDS: BenchMetric = lower_is_better("CPU per million records", "s");
+/// Median latency from the actual or intended send time to the response.
+pub const P50: BenchMetric = lower_is_better("p50", "us");
+/// 99th percentile latency.
+pub const P99: BenchMetric = lower_is_better("p99", "us");
+/// 99.9th percentile latency.
+pub const P999: BenchMetric = lower_is_better("p99.9", "us");
+/// Resident memory after the round.
+pub const MEMORY: BenchMetric = lower_is_better("memory", "MiB");
+/// The latency of a 1 KiB append and fdatasync by the load generator itself, measured alongside the round.
+pub const FDATASYNC_P50: BenchMetric = lower_is_better("fdatasync p50", "us");
+/// The time from process start to the first response.
+pub const START: BenchMetric = lower_is_better("first answer", "ms");
+/// User and system time until the first response.
+pub const START_CPU: BenchMetric = lower_is_better("CPU to first answer", "s");
+/// The time from SIGTERM to exit.
+pub const SHUTDOWN_TIME: BenchMetric = lower_is_better("stop", "ms");
+/// The time from the first JoinGroup until every group has all its members.
+pub const STABLE: BenchMetric = lower_is_better("all groups stable", "ms");
+/// The time from process start until a group can fetch its committed offsets.
+pub const OFFSETS_LOAD_TIME: BenchMetric = lower_is_better("offsets loaded", "ms");
+/// Heartbeat responses per second.
+pub const HEARTBEAT_RATE: BenchMetric = higher_is_better("heartbeats", "1/s");
+/// Median transaction commit latency.
+pub const COMMIT: BenchMetric = lower_is_better("commit p50", "us");
+/// The latency of one acks=all batch with nothing else in flight.
+pub const GROUP_COMMIT: BenchMetric = lower_is_better("one acks=all", "us");
+/// Commit responses per second.
+pub const COMMIT_RATE: BenchMetric = higher_is_better("commits", "1/s");
+/// The maximum acks=all latency that a client sees during a large operation.
+pub const SLOWEST_PRODUCE: BenchMetric = lower_is_better("slowest acks=all", "us");
+/// The maximum commit latency during a large operation.
+pub const SLOWEST_COMMIT: BenchMetric = lower_is_better("slowest commit", "us");
+/// The maximum DescribeQuorum latency during a large operation.
+pub const SLOWEST_DESCRIBE: BenchMetric = lower_is_better("slowest describe", "us");
+/// The maximum group heartbeat latency during a large operation.
+pub const SLOWEST_HEARTBEAT: BenchMetric = lower_is_better("slowest heartbeat", "us");
+/// The time until all partitions of a new topic have accepted a batch.
+pub const TOPIC_CREATION_TIME: BenchMetric = lower_is_better("making", "ms");
+/// The time from a topic deletion request until its directories are gone.
+pub const REMOVING: BenchMetric = lower_is_better("removing", "ms");
+/// The time from a topic deletion request until 90% of its bytes are free on the file system.
+pub const SPACE_RECLAIM_TIME: BenchMetric = lower_is_better("space free again", "ms");
+/// The number of file descriptors that a node holds for deleted files.
+pub const DELETED_OPEN: BenchMetric = lower_is_better("deleted files open", "descriptors");
+/// The number of Fetch requests from a Java consumer after one of its topics was deleted.
+pub const FETCHES_JAVA: BenchMetric = lower_is_better("fetches of Java", "requests");
+/// The number of Fetch requests from a franz-go consumer after one of its topics was deleted.
+pub const FETCHES_GO: BenchMetric = lower_is_better("fetches of franz-go", "requests");
+/// CPU steal time: the share of time in which a virtual machine's host ran something else.
+pub const CPU_STEAL: BenchMetric = lower_is_better("taken by the host", "%");
+/// The read throughput for a log evicted from the page cache.
+pub const COLD_READ_RATE: BenchMetric = higher_is_better("cold read", "MB/s");
+/// The time until a new replica is in sync, with as much data in tiered storage as on disk.
+pub const NEW_REPLICA_1X: BenchMetric = lower_is_better("new replica, 1 x remote", "ms");
+/// The time until a new replica is in sync, with five times as much data in tiered storage as on disk.
+pub const NEW_REPLICA_5X: BenchMetric = lower_is_better("new replica, 5 x remote", "ms");
+/// The time until a new replica is in sync, with twenty times as much data in tiered storage as on disk.
+pub const NEW_REPLICA_20X: BenchMetric = lower_is_better("new replica, 20 x remote", "ms");
+
+/// The time until a topic is compacted.
+pub const COMPACTION_TIME: BenchMetric = lower_is_better("cleaning", "s");
+/// The contestant's user and system time until a topic is compacted.
+pub const COMPACTION_CPU: BenchMetric = lower_is_better("CPU of cleaning", "s");
+/// The p99 latency of a client that produces during the operation.
+pub const P99_UNDER_LOAD: BenchMetric = lower_is_better("p99 meanwhile", "us");
+/// The p99 latency alongside a process that only receives as many bytes and writes them to the same disk.
+pub const P99_WITH_BARE_FOLLOWER: BenchMetric = lower_is_better("p99 beside a bare follower", "us");
+/// The p99 latency alongside a bare relay: a process that only reads as many bytes and sends them over loopback.
+pub const P99_WITH_BARE_RELAY: BenchMetric = lower_is_better("p99 beside a bare relay", "us");
+/// The throughput of the bare relay.
+pub const BARE_RELAY_RATE: BenchMetric = higher_is_better("rate of a bare relay", "MB/s");
+/// The rate of three threads that replicate batches over loopback and sync them, without a broker.
+pub const BARE_REPLICAS_RATE: BenchMetric = higher_is_better("rate of bare replicas", "MB/s");
+/// The p99 end-to-end latency from a producer to a waiting consumer.
+pub const P99_E2E: BenchMetric = lower_is_better("producer to consumer p99", "us");
+/// The p99 end-to-end latency while the node runs a large operation for another client.
+pub const P99_E2E_UNDER_LOAD: BenchMetric = lower_is_better("producer to consumer p99 meanwhile", "us");
+/// The time of one authorization decision with few ACLs.
+pub const AUTHORIZE_TIME: BenchMetric = lower_is_better("a decision", "ns");
+/// The time of one authorization decision with ten thousand ACLs.
+pub const AUTHORIZE_TIME_MANY_ACLS: BenchMetric = lower_is_better("a decision of many ACLs", "ns");
+/// The memory used by an idle connection.
+pub const CONNECTION: BenchMetric = lower_is_better("a connection", "KiB");
+/// New connections per second, each with a full handshake.
+pub const HANDSHAKE_RATE: BenchMetric = higher_is_better("handshakes", "1/s");
+/// The deviation of librdkafka's fetch rate from its quota over one minute.
+pub const RDKAFKA_FETCH_DEVIATION: BenchMetric = lower_is_better("librdkafka reads, off", "%");
+/// The deviation of librdkafka's produce rate from its quota over one minute.
+pub const RDKAFKA_PRODUCE_DEVIATION: BenchMetric = lower_is_better("librdkafka writes, off", "%");
+/// The deviation of the Java client's fetch rate from its quota over one minute.
+pub const JAVA_FETCH_DEVIATION: BenchMetric = lower_is_better("Java reads, off", "%");
+/// The deviation of the Java client's produce rate from its quota over one minute.
+pub const JAVA_PRODUCE_DEVIATION: BenchMetric = lower_is_better("Java writes, off", "%");
+/// The size of the retained records, including the active segment.
+pub const RETAINED_SIZE: BenchMetric = lower_is_better("kept", "MB");
+
+/// The longest time without an acknowledgement, among the partitions that the failed node led.
+pub const ACK_GAP_AS_LEADER: BenchMetric = lower_is_better("gap where it led", "ms");
+/// The longest time without an acknowledgement, among the partitions that other nodes led.
+pub const ACK_GAP_AS_FOLLOWER: BenchMetric = lower_is_better("gap where others led", "ms");
+/// The number of records whose failure reached the application.
+pub const ERRORS: BenchMetric = lower_is_better("errors", "records");
+/// The maximum fetch latency during a large operation.
+pub const SLOWEST_FETCH: BenchMetric = lower_is_better("slowest fetch", "us");
+/// The replication throughput of a follower until it is back in sync.
+pub const CATCH_UP_RATE: BenchMetric = higher_is_better("catching up", "MB/s");
+/// The time from a node's failure until all its partitions have new leaders.
+pub const LEADER_FAILOVER_TIME: BenchMetric = lower_is_better("led again", "ms");
+/// User and system time of nodes without clients.
+pub const IDLE: BenchMetric = lower_is_better("idle", "% of a core");
+
+/// The metrics of one round of one contestant.
+#[derive(Default)]
+pub struct RoundMetrics(pub Vec<(BenchMetric, f64)>);
+
+impl RoundMetrics {
+    /// Adds a metric. A non-finite value, which means that no work was done, is omitted.
+    pub fn with(mut self, metric: BenchMetric, value: f64) -> RoundMetrics {
+        if value.is_finite() {
+            self.0.push((metric, value));
+        }
+        self
+    }
+}
+
+/// One metric over all rounds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct MetricSeries {
+    /// [`BenchMetric::name`].
+    pub name: String,
+    /// [`BenchMetric::unit`].
+    pub unit: String,
+    /// [`BenchMetric::better`].
+    pub better: BetterDirection,
+    /// The values, in round order.
+    pub rounds: Vec<f64>,
+}
+
+impl MetricSeries {
+    /// Returns the median. With an even number of rounds, returns the worse of the two middle values.
+    pub fn median(&self) -> f64 {
+        let sorted = self.sorted();
+        let middle = match self.better {
+            BetterDirection::Higher => sorted.len().saturating_sub(1) / 2,
+            BetterDirection::Lower => sorted.len() / 2,
+        };
+        sorted.get(middle).copied().unwrap_or(f64::NAN)
+    }
+
+    /// Returns the best value.
+    pub fn best(&self) -> f64 {
+        let (low, high) = self.range();
+        if self.better == BetterDirection::Higher { high } else { low }
+    }
+
+    /// Returns the worst value.
+    pub fn worst(&self) -> f64 {
+        let (low, high) = self.range();
+        if self.better == BetterDirection::Higher { low } else { high }
+    }
+
+    /// Returns the lowest and the highest value.
+    pub fn range(&self) -> (f64, f64) {
+        let sorted = self.sorted();
+        (sorted.first().copied().unwrap_or(f64::NAN), sorted.last().copied().unwrap_or(f64::NAN))
+    }
+
+    fn sorted(&self) -> Vec<f64> {
+        let mut sorted = self.rounds.clone();
+        sorted.sort_by(f64::total_cmp);
+        sorted
+    }
+}
+
+/// All rounds of one contestant.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ContestantResults {
+    /// `ceiling`, `thalweg`, `thalweg pagecache` or `kafka`.
+    pub contestant: String,
+    /// The contestant's metrics.
+    pub figures: Vec<MetricSeries>,
+}
+
+impl ContestantResults {
+    /// Creates a contest with no rounds.
+    pub fn new(contestant: &str) -> ContestantResults {
+        ContestantResults { contestant: contestant.to_owned(), figures: Vec::new() }
+    }
+
+    /// Adds a round.
+    pub fn add(&mut self, measure: RoundMetrics) {
+        for (metric, value) in measure.0 {
+            match self.figures.iter_mut().find(|series| series.name == metric.name) {
+                Some(series) => series.rounds.push(value),
+                None => self.figures.push(MetricSeries {
+                    name: metric.name.to_owned(),
+                    unit: metric.unit.to_owned(),
+                    better: metric.better_direction,
+                    rounds: vec![value],
+                }),
+            }
+        }
+    }
+
+    /// Returns the metric with this name.
+    pub fn metric(&self, name: &str) -> Option<&MetricSeries> {
+        self.figures.iter().find(|series| series.name == name)
+    }
+}
+
+/// One case: the same load run on several contestants in turn.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Row {
+    /// The workload name that selects the case on the command line.
+    pub workload: String,
+    /// The unique case name.
+    pub case: String,
+    /// A description of the load.
+    pub load: String,
+    /// A description of what a response guarantees on each contestant.
+    pub promise: String,
+    /// The results, in the order in which the contestants ran.
+    pub contests: Vec<ContestantResults>,
+    /// The total duration of the case, including setup and teardown.
+    #[serde(default)]
+    pub seconds: f64,
+}
+
+impl Row {
+    /// Creates a case with one round, in which each contestant had the given metrics.
+    #[cfg(test)]
+    pub fn from_single_round<const N: usize>(workload: &str, case: &str, round: [(&str, RoundMetrics); N]) -> Row {
+        let contests = round.map(|(contestant, measure)| {
+            let mut results = ContestantResults::new(contestant);
+            results.add(measure);
+            results
+        });
+        Row {
+            workload: workload.to_owned(),
+            case: case.to_owned(),
+            load: String::new(),
+            promise: String::new(),
+            contests: contests.into(),
+            seconds: 0.0,
+        }
+    }
+
+    /// Returns a contestant's rounds.
+    pub fn results_for(&self, contestant: &str) -> Option<&ContestantResults> {
+        self.contests.iter().find(|results| results.contestant == contestant)
+    }
+
+    /// Returns a contestant's best value for a metric.
+    pub fn best(&self, contestant: &str, metric: &str) -> Option<f64> {
+        self.results_for(contestant)?.metric(metric).map(MetricSeries::best).filter(|best| best.is_finite())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BetterDirection, ContestantResults, MetricSeries, P50, RATE, RoundMetrics};
+
+    #[test]
+    fn median_best_and_range_use_sorted_rounds() {
+        let series = |better| MetricSeries {
+            name: String::new(),
+            unit: String::new(),
+            better,
+            rounds: vec![3.0, 1.0, 2.0, 9.0],
+        };
+        assert_eq!((series(BetterDirection::Higher).median(), series(BetterDirection::Higher).best()), (2.0, 9.0));
+        assert_eq!((series(BetterDirection::Lower).median(), series(BetterDirection::Lower).best()), (3.0, 1.0));
+        assert_eq!(series(BetterDirection::Lower).range(), (1.0, 9.0));
+    }
+
+    #[test]
+    fn rounds_accumulate_per_metric_and_skip_non_finite_values() {
+        let mut results = ContestantResults::new("x");
+        results.add(RoundMetrics::default().with(RATE, 5.0).with(P50, f64::NAN));
+        results.add(RoundMetrics::default().with(RATE, 7.0).with(P50, 1.0));
+        assert_eq!(results.metric("rate").expect("there").rounds, [5.0, 7.0]);
+        assert_eq!(results.metric("p50").expect("there").rounds, [1.0]);
+    }
+}

@@ -1,0 +1,90 @@
+//! Compares this build with the `--beside` build, round by round. The two run each round within a second of each other,
+//! so a slow period on the host cancels out of their ratio.
+
+use super::Report;
+use super::summary::headline_metrics;
+use super::text::format_number;
+use crate::context::{OTHER_BUILD, OTHER_BUILD_PAGECACHE, THALWEG, THALWEG_PAGECACHE};
+use crate::metrics::{BenchMetric, BetterDirection, MEMORY, Row};
+use std::fmt::Write;
+
+/// The z-score for a two-sided 99% confidence interval.
+const Z_SCORE_99: f64 = 2.58;
+
+/// Writes the comparison section with its table. Writes nothing if no other build took part.
+pub fn write_section(run: &Report, out: &mut String) {
+    let mut lines = String::new();
+    for row in &run.rows {
+        let Some((first, second)) = headline_metrics(row) else { continue };
+        for pair in [[THALWEG, OTHER_BUILD], [THALWEG_PAGECACHE, OTHER_BUILD_PAGECACHE]] {
+            let Some(main) = format_comparison(row, pair, first) else { continue };
+            let cost = format_comparison(row, pair, second).unwrap_or_else(|| "-".to_owned());
+            let memory =
+                pair.map(|name| row.best(name, MEMORY.name).map_or_else(|| "-".to_owned(), format_number)).join(", ");
+            let (case, ours) = (&row.case, pair[0]);
+            let _ =
+                writeln!(lines, "| {case} | {ours} | {} | {main} | {} | {cost} | {memory} |", first.name, second.name);
+        }
+    }
+    if !lines.is_empty() {
+        out.push_str(
+            "## Beside the other build\n\nEach ratio is the median of our rounds divided by the other build's. In brackets is the range that holds \
+             the true median with a confidence of 99 %, from 7 rounds on. A verdict is given where 1 is outside of it.\n\n\
+             | case | node | figure | ratio | second figure | ratio | least MiB: ours, the other's |\n|---|---|---|---|---|---|---|\n",
+        );
+        let _ = writeln!(out, "{lines}");
+    }
+}
+
+/// Formats the ratio of a metric between two contestants, with its confidence interval and a verdict.
+fn format_comparison(row: &Row, pair: [&str; 2], metric: &BenchMetric) -> Option<String> {
+    let [ours, other] = pair.map(|name| row.results_for(name).and_then(|results| results.metric(metric.name)));
+    let ratios = ours?.rounds.iter().zip(&other?.rounds).map(|(ours, other)| ours / other);
+    let mut ratios: Vec<f64> = ratios.filter(|ratio| ratio.is_finite()).collect();
+    ratios.sort_by(f64::total_cmp);
+    let median = ratios.get(ratios.len() / 2)?;
+    let Some((low, high)) = median_confidence_interval(&ratios) else { return Some(format!("{median:.2}")) };
+    let verdict = match metric.better_direction {
+        _ if (low..=high).contains(&1.0) => "",
+        better if (better == BetterDirection::Higher) == (low > 1.0) => " better",
+        _ => " **worse**",
+    };
+    Some(format!("{median:.2} ({low:.2}-{high:.2}){verdict}"))
+}
+
+/// Returns the sign-test confidence interval of the median: the number of `sorted` values below the true median is
+/// binomial. Returns `None` for too few values.
+fn median_confidence_interval(sorted: &[f64]) -> Option<(f64, f64)> {
+    let count = sorted.len() as f64;
+    let left_out = (count - Z_SCORE_99 * count.sqrt()) / 2.0;
+    (left_out > 0.0).then(|| (sorted[left_out as usize], sorted[sorted.len() - 1 - left_out as usize]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{OTHER_BUILD, Report, Row, THALWEG, write_section};
+    use crate::metrics::{ContestantResults, RoundMetrics, START};
+
+    /// Renders the section for startups that take `factor(round)` times as long as the other build's, on a host that
+    /// keeps slowing down.
+    fn page(rounds: u32, factor: impl Fn(u32) -> f64) -> String {
+        let [mut ours, mut other] = [THALWEG, OTHER_BUILD].map(ContestantResults::new);
+        for round in 1..=rounds {
+            ours.add(RoundMetrics::default().with(START, f64::from(round) * factor(round)));
+            other.add(RoundMetrics::default().with(START, f64::from(round)));
+        }
+        let row = Row { contests: vec![ours, other], ..Row::from_single_round("start", "start-empty", []) };
+        let mut page = String::new();
+        write_section(&Report::from_rows(vec![row]), &mut page);
+        page
+    }
+
+    #[test]
+    fn a_verdict_needs_enough_rounds_that_agree() {
+        assert!(page(9, |_| 1.1).contains("| 1.10 (1.10-1.10) **worse** |"));
+        assert!(page(9, |_| 0.9).contains("| 0.90 (0.90-0.90) better |"));
+        assert!(page(9, |round| if round == 4 { 0.9 } else { 1.1 }).contains("| 1.10 (0.90-1.10) |"));
+        assert!(page(6, |_| 1.1).contains("| 1.10 |"));
+        assert_eq!(page(0, |_| 1.1), "");
+    }
+}

@@ -1,0 +1,120 @@
+//! The summary table: one headline metric and its cost per case, as ratios to the ceiling and to Kafka.
+
+use super::Report;
+use super::text::format_number;
+use crate::context::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
+use crate::metrics::{
+    ACK_GAP_AS_FOLLOWER, ACK_GAP_AS_LEADER, AUTHORIZE_TIME, AUTHORIZE_TIME_MANY_ACLS, BenchMetric, CATCH_UP_RATE,
+    COMMIT_RATE, COMPACTION_CPU, COMPACTION_TIME, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, FETCHES_GO,
+    FETCHES_JAVA, HANDSHAKE_RATE, IDLE, MEMORY, NEW_REPLICA_1X, NEW_REPLICA_20X, OFFSETS_LOAD_TIME, P50,
+    P99_UNDER_LOAD, RATE, RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION, RECORDS, REQUESTS, Row, SLOWEST_PRODUCE,
+    SPACE_RECLAIM_TIME, START, START_CPU, TOPIC_CREATION_TIME,
+};
+use std::fmt::Write;
+
+/// Each workload's headline metric and a second one, usually its cost.
+const HEADLINE_METRICS: &[(&str, BenchMetric, BenchMetric)] = &[
+    ("ingest-64k", RATE, CPU_BYTES),
+    ("ingest-1k", REQUESTS, CPU_REQUEST),
+    ("many-producers", REQUESTS, CPU_REQUEST),
+    ("client-100B", RECORDS, CPU_RECORDS),
+    ("durable", REQUESTS, CPU_REQUEST),
+    ("tail-fetch", RATE, CPU_BYTES),
+    ("cold-beside-hot", P50, CPU_REQUEST),
+    ("end-to-end", P50, CPU_REQUEST),
+    ("rpc", REQUESTS, CPU_REQUEST),
+    ("tiers", RATE, MEMORY),
+    ("tiers-replica", NEW_REPLICA_20X, NEW_REPLICA_1X),
+    ("tls", RATE, CPU_BYTES),
+    ("tls-idle", CONNECTION, CONNECTION),
+    ("tls-handshakes", P99_UNDER_LOAD, HANDSHAKE_RATE),
+    ("acls", AUTHORIZE_TIME_MANY_ACLS, AUTHORIZE_TIME),
+    ("quotas", RDKAFKA_FETCH_DEVIATION, RDKAFKA_PRODUCE_DEVIATION),
+    ("groups", COMMIT_RATE, CPU_REQUEST),
+    ("offsets", OFFSETS_LOAD_TIME, MEMORY),
+    ("shares", RECORDS, CPU_RECORDS),
+    ("bystander", SLOWEST_PRODUCE, TOPIC_CREATION_TIME),
+    ("deletion-space", SPACE_RECLAIM_TIME, SLOWEST_PRODUCE),
+    ("deletion", FETCHES_JAVA, FETCHES_GO),
+    ("transactions", REQUESTS, CPU_REQUEST),
+    ("compaction", COMPACTION_TIME, COMPACTION_CPU),
+    ("partitions", REQUESTS, CPU_REQUEST),
+    ("start", START, START_CPU),
+    ("cluster-failover", ACK_GAP_AS_LEADER, ACK_GAP_AS_FOLLOWER),
+    ("cluster-controller", TOPIC_CREATION_TIME, SLOWEST_PRODUCE),
+    ("cluster-ingest", RATE, CPU_BYTES),
+    ("cluster-catch-up", CATCH_UP_RATE, P99_UNDER_LOAD),
+    ("cluster-partitions", TOPIC_CREATION_TIME, IDLE),
+];
+
+/// Returns the two [`HEADLINE_METRICS`] metrics for a case.
+pub fn headline_metrics(row: &Row) -> Option<(&'static BenchMetric, &'static BenchMetric)> {
+    HEADLINE_METRICS.iter().find(|(workload, ..)| *workload == row.workload).map(|(_, first, second)| (first, second))
+}
+
+/// Writes the summary section with its table.
+pub fn write_section(run: &Report, out: &mut String) {
+    out.push_str(
+        "## At a glance\n\nThalweg's best round of each case, and how many times the ceiling's and Kafka's best round it is: of rates more is better, of times \
+         and of CPU less is.\n\n\
+         | case | figure | Thalweg | : ceiling | : Kafka | second figure | : ceiling | : Kafka | took |\n\
+         |---|---|---|---|---|---|---|---|---|\n",
+    );
+    for row in &run.rows {
+        let Some((metric, cost)) = headline_metrics(row) else { continue };
+        let Some(ours) = [THALWEG, THALWEG_PAGECACHE].into_iter().find(|name| row.results_for(name).is_some()) else {
+            continue;
+        };
+        let best = row.best(ours, metric.name).map_or_else(|| "-".to_owned(), format_number);
+        let _ = write!(
+            out,
+            "| [{0}](#{1}) | {2}, {3} | {best} |",
+            row.case,
+            heading_anchor(&row.case),
+            metric.name,
+            metric.unit
+        );
+        let ratios = |metric| [CEILING, KAFKA].map(|other| format_ratio(row, ours, metric, other)).join(" | ");
+        let _ = write!(out, " {} | {} | {} |", ratios(metric), cost.name, ratios(cost));
+        // Results from earlier versions have no duration.
+        let elapsed = if row.seconds > 0.0 { format!("{:.0} s", row.seconds) } else { "-".to_owned() };
+        let _ = writeln!(out, " {elapsed} |");
+    }
+    out.push('\n');
+}
+
+fn format_ratio(row: &Row, ours: &str, metric: &BenchMetric, other: &str) -> String {
+    let ratio = row.best(ours, metric.name).zip(row.best(other, metric.name)).map(|(ours, other)| ours / other);
+    ratio.filter(|ratio| ratio.is_finite()).map_or_else(|| "-".to_owned(), format_number)
+}
+
+/// Returns the Markdown anchor of a heading.
+fn heading_anchor(case: &str) -> String {
+    case.to_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{HEADLINE_METRICS, write_section};
+    use crate::metrics::{CPU_BYTES, RATE, RoundMetrics, Row};
+    use crate::report::Report;
+
+    #[test]
+    fn every_workload_has_a_headline() {
+        for entry in crate::workloads::all() {
+            assert!(HEADLINE_METRICS.iter().any(|(workload, ..)| *workload == entry.workload), "{}", entry.workload);
+        }
+    }
+
+    #[test]
+    fn summary_row_has_ratios_to_ceiling_and_kafka() {
+        let measure = |rate, cpu| RoundMetrics::default().with(RATE, rate).with(CPU_BYTES, cpu);
+        let round =
+            [("ceiling", measure(500.0, 0.5)), ("thalweg", measure(400.0, 1.0)), ("kafka", measure(100.0, 4.0))];
+        let row = Row { seconds: 12.3, ..Row::from_single_round("ingest-64k", "ingest-64k", round) };
+        let mut page = String::new();
+        write_section(&Report::from_rows(vec![row]), &mut page);
+        let line = "| [ingest-64k](#ingest-64k) | rate, MB/s | 400 | 0.800 | 4.00 | CPU per GB | 2.00 | 0.250 | 12 s |";
+        assert!(page.contains(line), "{page}");
+    }
+}

@@ -1,0 +1,197 @@
+//! Many partitions: the cost of a batch among them, and startup, shutdown and crash recovery with and without them.
+//!
+//! These cases use dedicated nodes, because ten thousand partitions would affect any other measurement.
+
+use super::{Entry, measure_load};
+use crate::admin;
+use crate::ceiling;
+use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes, KAFKA};
+use crate::load::produce::{Plan, run_pipelined};
+use crate::load::stats::StopCondition;
+use crate::metrics::{ContestantResults, MEMORY, RoundMetrics, Row, SHUTDOWN_TIME, START, START_CPU};
+use crate::resource_usage;
+use crate::rounds::{BenchCase, run_interleaved};
+use crate::wire::batch;
+use conformance::error::{ErrorContext, TestError, fail};
+use conformance::node;
+use conformance::process::now;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// The partition count of the topic.
+const PARTITIONS: i32 = 10_000;
+/// The numbers of partitions over which batches are sent round-robin.
+const PARTITION_COUNTS: [i32; 5] = [1, 100, 1_000, 5_000, PARTITIONS];
+const TOPIC: &str = "crowd";
+/// The number of Kafka startups with ten thousand partitions, which take about 15 seconds each.
+const KAFKA_RESTART_ROUNDS: usize = 1;
+
+/// A node with the topic, and the plan to restart it.
+struct RestartableNode {
+    name: &'static str,
+    plan: node::Plan,
+    running: Option<Rc<BrokerUnderTest>>,
+}
+
+/// The nodes, created by the first case that needs them and shared by all.
+type SharedNodes = Rc<RefCell<Vec<RestartableNode>>>;
+
+pub(super) fn entries() -> Vec<Entry> {
+    let crowd = SharedNodes::default();
+    let mut entries = Vec::new();
+    for spread in PARTITION_COUNTS {
+        let crowd = Rc::clone(&crowd);
+        entries.push(Entry::new("partitions", format!("partitions-{spread}"), move |lab| {
+            discard_on_error(&crowd, run_round_robin(lab, &crowd, spread))
+        }));
+    }
+    let shared = Rc::clone(&crowd);
+    entries.push(Entry::new("start", "start-empty", move |lab| start_empty(lab, &shared)));
+    for (name, kill) in [("start-10000", false), ("start-kill-9", true)] {
+        let crowd = Rc::clone(&crowd);
+        entries.push(Entry::new("start", name, move |lab| {
+            discard_on_error(&crowd, measure_restart(lab, &crowd, name, kill))
+        }));
+    }
+    entries
+}
+
+/// Discards the nodes after a failure, because one that misbehaved or is partly restarted must not be measured again.
+fn discard_on_error(crowd: &SharedNodes, ran: Result<Row, TestError>) -> Result<Row, TestError> {
+    if ran.is_err() {
+        crowd.borrow_mut().clear();
+    }
+    ran
+}
+
+fn ensure_nodes(lab: &BenchContext<'_>, crowd: &SharedNodes) -> Result<(), TestError> {
+    if !crowd.borrow().is_empty() {
+        return Ok(());
+    }
+    for name in lab.names(DurabilityModes::Default) {
+        let plan = lab.plan(name)?;
+        let on = lab.start(name, &plan)?;
+        admin::create(&on.address, TOPIC, PARTITIONS, &[]).context(name)?;
+        crowd.borrow_mut().push(RestartableNode { name, plan, running: Some(Rc::new(on)) });
+    }
+    Ok(())
+}
+
+fn run_round_robin(lab: &BenchContext<'_>, crowd: &SharedNodes, spread: i32) -> Result<Row, TestError> {
+    ensure_nodes(lab, crowd)?;
+    let ceiling = lab.start_ceiling(ceiling::APPEND)?;
+    // The ceiling gets only the partitions that are written. The overhead of the others is specific to each broker.
+    admin::create(&ceiling.address, TOPIC, spread, &[])?;
+    let mut contestants = vec![Rc::new(ceiling)];
+    contestants.extend(running(&crowd.borrow()));
+    let case = BenchCase {
+        workload: "partitions",
+        name: format!("partitions-{spread}"),
+        load: format!(
+            "batches of 1 KiB to {spread} of {PARTITIONS} partitions in turn, one connection, 5 in flight; records of 100 B"
+        ),
+        guarantee: super::PAGE_CACHE,
+    };
+    let batch = batch::batch(1 << 10, 100);
+    run_interleaved(lab.options, case, &contestants, |on, _| {
+        let plan = Plan { topic: TOPIC, acks: 1, max_in_flight: 5, partitions: 0..spread, batch: &batch };
+        let until = StopCondition::new(lab.options.time, lab.options.bytes_max());
+        Ok(measure_load(on, || run_pipelined(&on.address, &plan, &until))?.transfer_metrics())
+    })
+}
+
+fn running(residents: &[RestartableNode]) -> Vec<Rc<BrokerUnderTest>> {
+    residents.iter().filter_map(|resident| resident.running.clone()).collect()
+}
+
+/// Measures repeated startups of a node on an empty, formatted data directory.
+fn start_empty(lab: &BenchContext<'_>, crowd: &SharedNodes) -> Result<Row, TestError> {
+    let names = lab.names(DurabilityModes::Default);
+    let mut contests: Vec<ContestantResults> = names.iter().map(|name| ContestantResults::new(name)).collect();
+    let plans = names.iter().map(|name| lab.plan(name)).collect::<Result<Vec<_>, _>>()?;
+    for round in 0..=lab.options.rounds {
+        for ((&name, plan), results) in names.iter().zip(&plans).zip(&mut contests) {
+            let (on, measure) = lab.with_jvms_paused(&running(&crowd.borrow()), || start(lab, name, plan))?;
+            let measure = measure_shutdown(on, measure)?;
+            // The first startup formats the directory.
+            if round > 0 {
+                results.add(measure);
+            }
+        }
+    }
+    Ok(new_case("start-empty", "start of an empty node to its first answer, memory then, and SIGTERM to exit")
+        .row(contests))
+}
+
+/// Measures restarts of the node with ten thousand partitions, after a clean stop or a kill.
+fn measure_restart(lab: &BenchContext<'_>, crowd: &SharedNodes, name: &str, kill: bool) -> Result<Row, TestError> {
+    ensure_nodes(lab, crowd)?;
+    let mut residents = crowd.borrow_mut();
+    let mut contests: Vec<ContestantResults> =
+        residents.iter().map(|resident| ContestantResults::new(resident.name)).collect();
+    for round in 0..lab.options.rounds {
+        for (at, results) in contests.iter_mut().enumerate() {
+            if residents[at].name == KAFKA && round >= KAFKA_RESTART_ROUNDS {
+                continue;
+            }
+            let Some(on) = residents[at].running.take().and_then(Rc::into_inner) else {
+                return fail(format!("{} is still in use", residents[at].name));
+            };
+            let (on, measure) = lab
+                .with_jvms_paused(&running(&residents), || {
+                    let stopped = if kill {
+                        on.kill().map(|()| RoundMetrics::default())?
+                    } else {
+                        measure_shutdown(on, RoundMetrics::default())?
+                    };
+                    let (on, started) = start(lab, residents[at].name, &residents[at].plan)?;
+                    Ok((on, RoundMetrics([stopped.0, started.0].concat())))
+                })
+                .context(format!("{name}, round {round}"))?;
+            results.add(measure);
+            residents[at].running = Some(Rc::new(on));
+        }
+    }
+    let stop_mode = if kill { "kill -9" } else { "a clean stop" };
+    let load = format!(
+        "start after {stop_mode} to the first answer, {PARTITIONS} partitions with records in each, and memory then"
+    );
+    let row = new_case(name, &load).row(contests);
+    if kill {
+        // This is the last case that needs the nodes.
+        for resident in residents.drain(..) {
+            resident.running.and_then(Rc::into_inner).map_or(Ok(()), BrokerUnderTest::stop)?;
+        }
+    }
+    Ok(row)
+}
+
+fn new_case(name: &str, load: &str) -> BenchCase {
+    BenchCase {
+        workload: "start",
+        name: name.to_owned(),
+        load: format!(
+            "{load}; every other JVM stands still meanwhile; Kafka with many partitions is started {KAFKA_RESTART_ROUNDS} time only"
+        ),
+        guarantee: "default settings",
+    }
+}
+
+fn start(
+    lab: &BenchContext<'_>,
+    name: &'static str,
+    plan: &node::Plan,
+) -> Result<(BrokerUnderTest, RoundMetrics), TestError> {
+    let on = lab.start(name, plan)?;
+    let measure = RoundMetrics::default()
+        .with(START, on.time_to_first_response().as_secs_f64() * 1e3)
+        .with(START_CPU, on.cpu_seconds()?)
+        .with(MEMORY, resource_usage::memory_mib(on.pid())?);
+    Ok((on, measure))
+}
+
+fn measure_shutdown(on: BrokerUnderTest, measure: RoundMetrics) -> Result<RoundMetrics, TestError> {
+    let from = now();
+    on.stop()?;
+    Ok(measure.with(SHUTDOWN_TIME, (now() - from).as_secs_f64() * 1e3))
+}

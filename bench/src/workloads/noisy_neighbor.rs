@@ -1,0 +1,136 @@
+//! Measures the latency that other clients see while ten thousand partitions are created and deleted.
+
+use super::Entry;
+use crate::admin;
+use crate::connection::Connection;
+use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes, KAFKA, THALWEG};
+use crate::load::background_clients::{BackgroundRequest, pause, single_produce, with_background_load};
+use crate::load::members::{await_coordinator, with_group_member};
+use crate::load::stats::LoadStats;
+use crate::metrics::{
+    BenchMetric, CPU_STEAL, GROUP_COMMIT, P99, REMOVING, RoundMetrics, Row, SLOWEST_COMMIT, SLOWEST_DESCRIBE,
+    SLOWEST_HEARTBEAT, SLOWEST_PRODUCE, TOPIC_CREATION_TIME,
+};
+use crate::resource_usage;
+use crate::rounds::{BenchCase, run_alternating};
+use crate::wire::requests;
+use conformance::error::TestError;
+use conformance::external_tools;
+use conformance::process::now;
+use std::rc::Rc;
+
+const PARTITIONS: i32 = 10_000;
+const TOPIC: &str = "bystander";
+const LARGE_TOPIC: &str = "bystander-crowd";
+/// The group that commits offsets. It has no members.
+const GROUP: &str = "bystanders";
+/// The group of the member that sends heartbeats.
+const MEMBERS: &str = "bystanders-member";
+/// The metrics for the requests of [`background_requests`], in the same order.
+const MAX_LATENCY_METRICS: [BenchMetric; 4] = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT];
+/// A command prefix that adds 5 ms to every sync of a process. With `-D` the process keeps its ID, and with
+/// `--seccomp-bpf` its other system calls run at full speed.
+const SLOW_DISK_WRAPPER: &str = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync,syncfs \
+    -e inject=fsync,fdatasync,syncfs:delay_exit=5ms";
+
+pub(super) fn entries() -> Vec<Entry> {
+    let normal_disk = |lab: &BenchContext<'_>| run_case(lab, "bystander", "", &lab.nodes(DurabilityModes::Default)?);
+    vec![
+        Entry::new("bystander", "bystander", normal_disk),
+        Entry::new("bystander", "bystander-slow-disk", run_slow_disk_case),
+    ]
+}
+
+fn background_requests(heartbeat: Vec<u8>) -> Vec<BackgroundRequest> {
+    // Correlation id, topics, name, partitions, index.
+    let in_topic = 4 + 4 + 2 + TOPIC.len() + 4 + 4;
+    let commit = requests::offset_commit(GROUP, -1, "", TOPIC, 1);
+    vec![
+        single_produce(TOPIC),
+        // This response has a throttle time before those fields.
+        BackgroundRequest { name: "OffsetCommit", request: commit, error_code_position: 4 + in_topic },
+        // Correlation id and tags.
+        BackgroundRequest { name: "DescribeQuorum", request: requests::describe_quorum(), error_code_position: 5 },
+        // Correlation id and throttle time.
+        BackgroundRequest { name: "Heartbeat", request: heartbeat, error_code_position: 8 },
+    ]
+}
+
+/// Runs the case on a slow disk, for Thalweg only. A round takes Kafka two minutes even on a fast disk.
+fn run_slow_disk_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+    external_tools::debian_binary("strace", "--version")?;
+    let wrapper: Vec<String> = SLOW_DISK_WRAPPER.split_whitespace().map(str::to_owned).collect();
+    let node = lab.start(THALWEG, &lab.plan(THALWEG)?.with_wrapper(&wrapper))?;
+    run_case(lab, "bystander-slow-disk", ". strace adds 5 ms to every sync", &[Rc::new(node)])
+}
+
+/// Runs the case. `disk` is appended to the load description.
+fn run_case(
+    lab: &BenchContext<'_>,
+    name: &str,
+    disk: &str,
+    contestants: &[Rc<BrokerUnderTest>],
+) -> Result<Row, TestError> {
+    for on in contestants {
+        admin::create(&on.address, TOPIC, 1, on.fsync_configs)?;
+        await_coordinator(&mut Connection::open(&on.address)?, GROUP)?;
+    }
+    let case = BenchCase {
+        workload: "bystander",
+        name: name.to_owned(),
+        load: format!(
+            "the slowest answer of four clients (acks=all of 200 B, commits, DescribeQuorum, a member's heartbeats; 1 in flight \
+             each) while a topic of {PARTITIONS} partitions is made, deleted and removed from the disk; p99 is that of acks=all \
+             without it. `one acks=all` is the median of a producer that is alone, which waits for one sync{disk}"
+        ),
+        guarantee: super::FSYNC_GUARANTEE,
+    };
+    let rounds = |on: &BrokerUnderTest| if on.name == KAFKA { 1 } else { lab.options.rounds };
+    run_alternating(case, contestants, rounds, |on, _| {
+        with_group_member(&on.address, MEMBERS, |heartbeat| run_round(lab, on, &background_requests(heartbeat)))
+    })
+}
+
+fn run_round(
+    lab: &BenchContext<'_>,
+    on: &BrokerUnderTest,
+    requests: &[BackgroundRequest],
+) -> Result<RoundMetrics, TestError> {
+    // Start with an idle disk: the kernel must not write back files from an earlier round or build during the
+    // measurement.
+    lab.sync_disk()?;
+    let ((), mut baseline) = with_background_load(&on.address, requests, || pause(lab.options.time))?;
+    let ((), mut produce_only) =
+        with_background_load(&on.address, &[single_produce(TOPIC)], || pause(lab.options.time))?;
+    let ([p99], [sync]) = (baseline[0].quantiles_us([0.99]), produce_only[0].quantiles_us([0.5]));
+    let stolen = resource_usage::cpu_steal_seconds()?;
+    let (create_ms, created) = time_with_background_load(on, requests, || {
+        admin::create_empty(&on.address, LARGE_TOPIC, PARTITIONS, &[])?;
+        on.await_partition_dirs(LARGE_TOPIC, |count| count == PARTITIONS as usize)
+    })?;
+    let (removing, removed) = time_with_background_load(on, requests, || {
+        admin::delete(&on.address, LARGE_TOPIC)?;
+        on.await_partition_dirs(LARGE_TOPIC, |count| count == 0)
+    })?;
+    let mut measure = RoundMetrics::default()
+        .with(GROUP_COMMIT, sync)
+        .with(P99, p99)
+        .with(TOPIC_CREATION_TIME, create_ms)
+        .with(REMOVING, removing);
+    for (metric, (mut created, mut removed)) in MAX_LATENCY_METRICS.into_iter().zip(created.into_iter().zip(removed)) {
+        let ([created], [removed]) = (created.quantiles_us([1.0]), removed.quantiles_us([1.0]));
+        measure = measure.with(metric, created.max(removed));
+    }
+    Ok(measure.with(CPU_STEAL, (resource_usage::cpu_steal_seconds()? - stolen) * 1e5 / (create_ms + removing)))
+}
+
+/// Returns the duration of `work` in milliseconds, and the bystanders' latencies.
+fn time_with_background_load(
+    on: &BrokerUnderTest,
+    requests: &[BackgroundRequest],
+    work: impl FnOnce() -> Result<(), TestError>,
+) -> Result<(f64, Vec<LoadStats>), TestError> {
+    let started = now();
+    let ((), counts) = with_background_load(&on.address, requests, work)?;
+    Ok(((now() - started).as_secs_f64() * 1e3, counts))
+}

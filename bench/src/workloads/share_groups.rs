@@ -1,0 +1,77 @@
+//! Share groups: the cost of delivering records individually, and how soon a released record is redelivered.
+
+use super::Entry;
+use crate::admin;
+use crate::context::{BenchContext, BrokerUnderTest, DurabilityModes};
+use crate::load::share_groups::{Plan, consume, fill_topic, measure_handoff};
+use crate::metrics::{CPU_RECORDS, MEMORY, P50, P99, RECORDS, RoundMetrics, Row};
+use crate::resource_usage;
+use crate::rounds::{BenchCase, Round, run_interleaved};
+use conformance::error::TestError;
+use conformance::process::now;
+
+const PARTITIONS: i32 = 10;
+/// The backlog per second of a round, which is more than the members can consume.
+const BACKLOG_RECORDS_PER_SEC: f64 = 2e6;
+
+pub(super) fn entries() -> Vec<Entry> {
+    let entry = |members: usize| {
+        let name = format!("shares-{members}");
+        Entry::new("shares", name.clone(), move |lab| run_consume_case(lab, &name, members))
+    };
+    vec![entry(1), entry(10), entry(100), Entry::new("shares", "shares-released", run_redelivery_case)]
+}
+
+fn run_consume_case(lab: &BenchContext<'_>, name: &str, members: usize) -> Result<Row, TestError> {
+    let case = BenchCase {
+        workload: "shares",
+        name: name.to_owned(),
+        load: format!(
+            "{members} members of a share group accept records of 100 B, up to 500 at a time, of {PARTITIONS} partitions"
+        ),
+        guarantee: "default settings; the CPU is that of the broker",
+    };
+    run_interleaved(lab.options, case, &lab.nodes(DurabilityModes::Default)?, |on, at| {
+        run_round(lab, on, at, name, members)
+    })
+}
+
+fn run_round(
+    lab: &BenchContext<'_>,
+    on: &BrokerUnderTest,
+    at: Round,
+    name: &str,
+    members: usize,
+) -> Result<RoundMetrics, TestError> {
+    let (topic, time) = (format!("{name}-{}", at.number), lab.options.time);
+    admin::create(&on.address, &topic, PARTITIONS, &[])?;
+    fill_topic(&on.address, &topic, PARTITIONS, (BACKLOG_RECORDS_PER_SEC * time.as_secs_f64()) as usize)?;
+    let (mut cpu, mut started) = (0.0, now());
+    let count = consume(&on.address, &Plan { topic: &topic, members, time }, || {
+        (cpu, started) = (on.cpu_seconds()?, now());
+        Ok(())
+    })?;
+    let (seconds, cpu) = ((now() - started).as_secs_f64(), on.cpu_seconds()? - cpu);
+    on.remove(&topic)?;
+    Ok(RoundMetrics::default()
+        .with(RECORDS, count as f64 / seconds)
+        .with(CPU_RECORDS, cpu / count as f64 * 1e6)
+        .with(MEMORY, resource_usage::memory_mib(on.pid())?))
+}
+
+fn run_redelivery_case(lab: &BenchContext<'_>) -> Result<Row, TestError> {
+    let case = BenchCase {
+        workload: "shares",
+        name: "shares-released".to_owned(),
+        load: "a member of a share group releases a record, and another one waits for it".to_owned(),
+        guarantee: "default settings",
+    };
+    run_interleaved(lab.options, case, &lab.nodes(DurabilityModes::Default)?, |on, at| {
+        let topic = format!("shares-released-{}", at.number);
+        admin::create(&on.address, &topic, 1, &[])?;
+        let mut counts = measure_handoff(&on.address, &topic, lab.options.time)?;
+        on.remove(&topic)?;
+        let [p50, p99] = counts.quantiles_us([0.5, 0.99]);
+        Ok(RoundMetrics::default().with(P50, p50).with(P99, p99))
+    })
+}

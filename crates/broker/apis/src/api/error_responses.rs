@@ -1,0 +1,81 @@
+//! Error responses in which Kafka lists each requested item in addition to the top-level error. Kafka's tools look
+//! there for the reason.
+
+use protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
+use protocol::messages::alter_partition_reassignments_response::{
+    AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use protocol::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
+use protocol::messages::describe_client_quotas_response::DescribeClientQuotasResponse;
+use protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
+use protocol::messages::describe_user_scram_credentials_response::{
+    DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
+};
+use protocol::messages::elect_leaders_request::ElectLeadersRequest;
+use protocol::messages::elect_leaders_response::ElectLeadersResponse;
+use protocol::wire::Request;
+use std::borrow::Cow;
+use types::ApiError;
+
+pub(super) fn elect_leaders(
+    request: &ElectLeadersRequest<'_>,
+    version: i16,
+    error: &ApiError,
+) -> ElectLeadersResponse<'static> {
+    // Version 0 has no top-level error code, only per-partition ones.
+    let error_code = if version > 0 { error.code.code() } else { 0 };
+    ElectLeadersResponse { error_code, ..request.error_response(0, error) }
+}
+
+pub(super) fn alter_reassignments(
+    request: &AlterPartitionReassignmentsRequest<'_>,
+    error: &ApiError,
+) -> AlterPartitionReassignmentsResponse<'static> {
+    let (error_code, error_message) = (error.code.code(), Some(error.message.clone()));
+    let responses = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| ReassignablePartitionResponse {
+            partition_index: partition.partition_index,
+            error_code,
+            error_message: error_message.clone(),
+            ..ReassignablePartitionResponse::default()
+        });
+        ReassignableTopicResponse {
+            name: Cow::Owned(topic.name.to_string()),
+            partitions: partitions.collect(),
+            ..ReassignableTopicResponse::default()
+        }
+    });
+    AlterPartitionReassignmentsResponse {
+        responses: responses.collect(),
+        error_code,
+        error_message,
+        ..AlterPartitionReassignmentsResponse::default()
+    }
+}
+
+/// Returns one error result per requested user, without the user names.
+pub(super) fn describe_scram(
+    request: &DescribeUserScramCredentialsRequest<'_>,
+    error: &ApiError,
+) -> DescribeUserScramCredentialsResponse<'static> {
+    let (error_code, error_message) = (error.code.code(), Some(error.message.clone()));
+    let results = request.users.iter().flatten().map(|_| DescribeUserScramCredentialsResult {
+        error_code,
+        error_message: error_message.clone(),
+        ..DescribeUserScramCredentialsResult::default()
+    });
+    DescribeUserScramCredentialsResponse {
+        results: results.collect(),
+        error_code,
+        error_message: error_message.clone(),
+        ..DescribeUserScramCredentialsResponse::default()
+    }
+}
+
+/// Returns null entries, because an empty list would mean that no quotas exist.
+pub(super) fn describe_quotas(
+    request: &DescribeClientQuotasRequest<'_>,
+    error: &ApiError,
+) -> DescribeClientQuotasResponse<'static> {
+    DescribeClientQuotasResponse { entries: None, ..request.error_response(1, error) }
+}

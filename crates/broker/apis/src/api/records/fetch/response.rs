@@ -1,0 +1,226 @@
+//! Builds a Fetch response: the partitions that the session requires, with records as file ranges or, if they are
+//! small, as bytes.
+
+use super::plan::{Plan, Target};
+use super::{FetchAttempt, followers};
+use crate::Broker;
+use crate::request::caller::Caller;
+use log_dirs::SegmentFile;
+use network::{FileRange, OutgoingResponse, ProtocolError};
+use partition::partition::ReadOutcome;
+use protocol::messages::fetch_response::{
+    AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
+    PartitionData,
+};
+use protocol::wire::Records;
+use remote_log_runtime as tiers;
+use replication::{Fetched, SessionTopic};
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Uuid};
+
+/// Records up to this size are copied into the response, which is cheaper than a separate system call.
+const MAX_COPY_BYTES: usize = 8 * 1024;
+/// The first version that reports the current leader to the client.
+const CURRENT_LEADER_MIN_VERSION: i16 = 16;
+
+pub(super) fn encode(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    plan: &Plan,
+    attempt: FetchAttempt,
+) -> Result<OutgoingResponse, ProtocolError> {
+    let mut results: Vec<_> = plan.targets.iter().zip(attempt.outcomes).collect();
+    let included = {
+        let fetched: Vec<_> = results.iter().map(|(target, outcome)| (target.key.clone(), fetched(outcome))).collect();
+        broker.sessions.lock().record_response(plan.kind, &fetched)
+    };
+    if plan.is_replica {
+        let caught_up = results.iter().filter_map(|(target, outcome)| {
+            let read = outcome.as_ref().ok()?;
+            (read.high_watermark == target.offset && !fetched(outcome).must_respond)
+                .then_some((*target, read.log_start))
+        });
+        followers::mark_idle(broker, plan, &caught_up.collect::<Vec<_>>());
+    }
+    let mut response = FetchResponse { session_id: plan.kind.session().unwrap_or(0), ..FetchResponse::default() };
+    let (mut files, mut leaders) = (Vec::new(), BTreeSet::new());
+    let mut bytes = 0;
+    for ((target, outcome), is_included) in results.drain(..).zip(included) {
+        let traffic = target.partition.as_ref().ok().filter(|_| plan.is_consumer).map(|partition| &partition.traffic);
+        traffic.iter().for_each(|traffic| traffic.fetches.add(1));
+        if !is_included {
+            continue;
+        }
+        let data = match outcome {
+            Ok(read) => {
+                if let Some(traffic) = traffic {
+                    bytes += read.len();
+                    traffic.fetched_bytes.add(read.len() as u64);
+                }
+                partition_data(caller, target, read, &mut files)?
+            }
+            Err(error) => {
+                let data = partition_error(broker, caller, target, &error);
+                leaders.extend(Some(data.current_leader.leader_id).filter(|leader| *leader >= 0));
+                data
+            }
+        };
+        push(&mut response, target, data);
+    }
+    // Only for consumers, as in Kafka. Followers already know the brokers' endpoints.
+    if plan.follower.is_none() {
+        response.node_endpoints = node_endpoints(broker, caller, &leaders);
+    }
+    broker.context.metrics.fetched_bytes.add(bytes as u64);
+    let encoded = caller.encode(&response, files)?;
+    Ok(OutgoingResponse { is_inter_broker: plan.follower.is_some(), ..encoded })
+}
+
+/// Returns the endpoints of the leaders named in the response, which saves the client a Metadata request (KIP-951).
+fn node_endpoints(broker: &Broker, caller: &Caller, leaders: &BTreeSet<i32>) -> Vec<NodeEndpoint<'static>> {
+    let endpoints = broker.context.broker_endpoints(caller.listener(), leaders).into_iter();
+    endpoints
+        .map(|endpoint| NodeEndpoint {
+            node_id: endpoint.node.0,
+            host: Cow::Owned(endpoint.host),
+            port: endpoint.port,
+            rack: endpoint.rack.map(Cow::Owned),
+            ..NodeEndpoint::default()
+        })
+        .collect()
+}
+
+fn fetched(outcome: &Result<ReadOutcome, ApiError>) -> Fetched {
+    match outcome {
+        Ok(read) => Fetched {
+            high_watermark: read.high_watermark.0,
+            log_start: read.log_start.0,
+            must_respond: read.slice.is_some()
+                || read.fetched.is_some()
+                || read.diverging.is_some()
+                || read.preferred_read_replica.is_some(),
+            // A follower ignores the high watermark until it has resolved the divergence. Kafka treats it as sent, so
+            // the follower's high watermark lags until the next record arrives.
+            failed: read.diverging.is_some(),
+        },
+        Err(_) => Fetched { high_watermark: -1, log_start: -1, must_respond: true, failed: true },
+    }
+}
+
+/// Adds a partition's data to the response. Consecutive partitions of a topic share one entry.
+fn push(response: &mut FetchResponse<'static>, target: &Target, data: PartitionData<'static>) {
+    let same = |topic: &FetchableTopicResponse<'static>| match &target.key.0 {
+        SessionTopic::Id(id) => topic.topic_id == *id,
+        SessionTopic::Name(name) => *topic.topic == **name,
+    };
+    if let Some(topic) = response.responses.last_mut().filter(|topic| same(topic)) {
+        topic.partitions.push(data);
+        return;
+    }
+    let mut topic = FetchableTopicResponse { partitions: vec![data], ..FetchableTopicResponse::default() };
+    match &target.key.0 {
+        SessionTopic::Id(id) => topic.topic_id = *id,
+        SessionTopic::Name(name) => topic.topic = Cow::Owned(String::from(&**name)),
+    }
+    response.responses.push(topic);
+}
+
+fn partition_data(
+    caller: &Caller,
+    target: &Target,
+    read: ReadOutcome,
+    files: &mut Vec<FileRange>,
+) -> Result<PartitionData<'static>, ProtocolError> {
+    let records = match read.slice {
+        None => match read.fetched {
+            Some(records) => {
+                let len = records.len();
+                files.push(tiers::to_file_range(records, 0, len));
+                Records::Spliced(len)
+            }
+            None => Records::Bytes(Cow::Borrowed(&[])),
+        },
+        Some(slice) if slice.len <= MAX_COPY_BYTES => {
+            let mut bytes = vec![0; slice.len];
+            let got = slice
+                .file
+                .read_at(&mut bytes, slice.position)
+                .map_err(|error| format!("log segment cannot be read: {error}"))?;
+            bytes.truncate(got);
+            Records::Bytes(Cow::Owned(bytes))
+        }
+        Some(slice) => {
+            let (position, len) = (slice.position, slice.len);
+            let file = Arc::new(SegmentFile { file: slice.file, cached_from: slice.cached_from_position });
+            files.push(FileRange { file, position, len });
+            Records::Spliced(len)
+        }
+    };
+    let aborted = read.aborted.map(|entries| {
+        let entries = entries.into_iter().map(|entry| AbortedTransaction {
+            producer_id: entry.producer_id.0,
+            first_offset: entry.first_offset.0,
+            ..AbortedTransaction::default()
+        });
+        entries.collect()
+    });
+    let diverging = read.diverging.map(|(epoch, end)| EpochEndOffset {
+        epoch: epoch.0,
+        end_offset: end.0,
+        ..EpochEndOffset::default()
+    });
+    Ok(PartitionData {
+        partition_index: target.key.1,
+        high_watermark: read.high_watermark.0,
+        last_stable_offset: if caller.version() >= 4 { read.last_stable_offset.0 } else { -1 },
+        log_start_offset: read.log_start.0,
+        diverging_epoch: diverging.unwrap_or_default(),
+        preferred_read_replica: read.preferred_read_replica.map_or(-1, |node| node.0),
+        aborted_transactions: aborted,
+        records,
+        ..PartitionData::default()
+    })
+}
+
+/// Returns the response for a partition that could not be read.
+fn partition_error(broker: &Broker, caller: &Caller, target: &Target, error: &ApiError) -> PartitionData<'static> {
+    let code = match error.code {
+        // Clients before version 6 do not know KAFKA_STORAGE_ERROR; this error makes them refresh their metadata.
+        ErrorCode::KafkaStorageError if caller.version() <= 5 => ErrorCode::NotLeaderOrFollower,
+        code => code,
+    };
+    let mut data = PartitionData {
+        partition_index: target.key.1,
+        error_code: code.code(),
+        high_watermark: -1,
+        last_stable_offset: -1,
+        log_start_offset: -1,
+        aborted_transactions: None,
+        records: Records::Bytes(Cow::Borrowed(&[])),
+        ..PartitionData::default()
+    };
+    if target.partition.is_err() {
+        // Kafka returns null for a partition that it tried to read, and an empty list for one that it does not host.
+        data.aborted_transactions = Some(Vec::new());
+    }
+    // KIP-951: including the leader saves the client a metadata lookup. Older versions cannot, or do not, carry it.
+    if caller.version() >= CURRENT_LEADER_MIN_VERSION
+        && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
+        && let Some((leader, epoch)) = leader(broker, target)
+    {
+        data.current_leader =
+            LeaderIdAndEpoch { leader_id: leader.0, leader_epoch: epoch.0, ..LeaderIdAndEpoch::default() };
+    }
+    data
+}
+
+/// Returns the leader of a partition, which this node may not host.
+fn leader(broker: &Broker, target: &Target) -> Option<(NodeId, LeaderEpoch)> {
+    match (&target.partition, &target.key.0) {
+        (Ok(partition), _) => Some(partition.leader()),
+        (Err(_), SessionTopic::Id(id)) => broker.context.partition_leader(*id, "", target.key.1),
+        (Err(_), SessionTopic::Name(name)) => broker.context.partition_leader(Uuid::ZERO, name, target.key.1),
+    }
+}

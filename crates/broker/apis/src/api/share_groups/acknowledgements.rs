@@ -1,0 +1,138 @@
+//! Processes the acknowledgements of acquired records in a ShareAcknowledge or ShareFetch.
+
+use super::check_partition;
+use crate::request::caller::Caller;
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::share_partitions::{HostedSharePartition, persist};
+use metadata::MetadataImage;
+use share_coordinator::Key;
+use share_coordinator::partition::Acknowledgement;
+use share_coordinator::sessions::TopicIdPartition;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use types::{ApiError, ErrorCode};
+
+/// The highest acknowledge type other than lock renewal.
+const ACK_TYPE_REJECT: i8 = 3;
+const RENEW: i8 = 4;
+/// The first version that supports lock renewal.
+const RENEW_MIN_VERSION: i16 = 2;
+
+/// The outcome of the acknowledgements for each partition.
+pub(super) type AcknowledgeResults = BTreeMap<TopicIdPartition, Result<(), ApiError>>;
+
+/// Acknowledgements, some of which are still being persisted.
+pub(super) struct PendingShareAcks {
+    results: AcknowledgeResults,
+    pending_writes: Vec<(TopicIdPartition, oneshot::Receiver<Result<(), ApiError>>)>,
+}
+
+/// The acknowledging member and its request context.
+pub(super) struct AcknowledgingMember<'a> {
+    pub(super) coordinators: &'a Arc<Coordinators>,
+    pub(super) caller: &'a Caller,
+    pub(super) image: &'a MetadataImage,
+    pub(super) group: &'a Arc<str>,
+    pub(super) member: &'a Arc<str>,
+    /// Whether the request is flagged as a lock renewal.
+    pub(super) is_renewal: bool,
+}
+
+impl AcknowledgingMember<'_> {
+    /// Applies the acknowledgements. They are persisted whether or not the client waits for the response.
+    pub(super) fn acknowledge(
+        &self,
+        acks: impl Iterator<Item = (TopicIdPartition, Vec<Acknowledgement>)>,
+    ) -> PendingShareAcks {
+        let mut settling = PendingShareAcks { results: AcknowledgeResults::new(), pending_writes: Vec::new() };
+        let (mut empty_partitions, mut has_no_acks) = (Vec::new(), true);
+        for (tp, batches) in acks {
+            match self.acknowledge_partition(tp, &batches) {
+                Ok(Some(write)) => {
+                    settling.pending_writes.push((tp, write));
+                    has_no_acks = false;
+                }
+                Ok(None) if batches.is_empty() => empty_partitions.push(tp),
+                Ok(None) => {
+                    settling.results.insert(tp, Ok(()));
+                    has_no_acks = false;
+                }
+                Err(error) => {
+                    has_no_acks &= error.code != ErrorCode::InvalidRecordState;
+                    settling.results.insert(tp, Err(error));
+                }
+            }
+        }
+        // As in Kafka, a partition without acknowledgements gets a result only if other partitions have some.
+        settling.results.extend(empty_partitions.into_iter().filter(|_| !has_no_acks).map(|tp| (tp, Ok(()))));
+        settling
+    }
+
+    fn acknowledge_partition(
+        &self,
+        tp: TopicIdPartition,
+        batches: &[Acknowledgement],
+    ) -> Result<Option<oneshot::Receiver<Result<(), ApiError>>>, ApiError> {
+        let coordinators = self.coordinators;
+        if self.image.topics().by_id(tp.0).is_some() {
+            self.check(batches)?;
+        }
+        check_partition(self.caller, self.image, tp)?;
+        if batches.is_empty() {
+            return Ok(None);
+        }
+        let key = Key { group: Arc::clone(self.group), topic: tp.0, partition: tp.1 };
+        let unknown_partition = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "");
+        let held: Arc<HostedSharePartition> =
+            coordinators.share_partitions.get_cached(&key).ok_or_else(unknown_partition)?;
+        let limits = coordinators.share_partitions.settings(self.image, self.group).limits;
+        let now = coordinators.context.clock.monotonic();
+        let acks =
+            held.with_state(coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
+        // While the share partition is loading, no records have been acquired from this leader.
+        let never_delivered = || ApiError::new(ErrorCode::InvalidRecordState, "these records were never delivered");
+        let write = acks.ok_or_else(never_delivered)??;
+        let records = batches.iter().map(|batch| batch.last.abs_diff(batch.first) + 1);
+        coordinators.context.metrics.share_groups.acknowledgements.add(records.sum());
+        Ok(write.map(|write| {
+            let (tx, result) = oneshot::channel();
+            let coordinators = Arc::clone(coordinators);
+            tokio::task::spawn_local(async move {
+                // The client may have disconnected in the meantime.
+                let _ignored = tx.send(persist(&coordinators, &held, write).await);
+            });
+            result
+        }))
+    }
+
+    fn check(&self, batches: &[Acknowledgement]) -> Result<(), ApiError> {
+        let highest = if self.caller.version() >= RENEW_MIN_VERSION { RENEW } else { ACK_TYPE_REJECT };
+        share_coordinator::check_offsets(batches.iter().flat_map(|batch| [batch.first, batch.last]))?;
+        let mut before = -1;
+        let is_valid = batches.iter().all(|batch| {
+            let count = i64::try_from(batch.ack_types.len()).unwrap_or(i64::MAX);
+            let is_after = batch.first >= before && batch.first <= batch.last;
+            before = batch.last;
+            is_after
+                && (count == 1 || (count > 1 && batch.last - batch.first == count - 1))
+                && batch
+                    .ack_types
+                    .iter()
+                    .all(|acks| (0..=highest).contains(acks) && (*acks != RENEW || self.is_renewal))
+        });
+        if is_valid { Ok(()) } else { Err(ApiError::new(ErrorCode::InvalidRequest, "")) }
+    }
+}
+
+impl PendingShareAcks {
+    /// Waits until all acknowledgements are persisted.
+    pub(super) async fn await_persisted(self) -> AcknowledgeResults {
+        let mut result = self.results;
+        for (tp, write) in self.pending_writes {
+            let shutting_down = || Err(ApiError::new(ErrorCode::UnknownServerError, "the node is shutting down"));
+            result.insert(tp, write.await.unwrap_or_else(|_| shutting_down()));
+        }
+        result
+    }
+}

@@ -1,0 +1,342 @@
+//! Reads the log for a share group member and acquires the records found.
+
+use super::tiered::RemoteRead;
+use super::{Plan, Target};
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::share_partitions::HostedSharePartition;
+use partition::partition::{ReadOutcome, ReadRequest};
+use partition_log::{SegmentSlice, TxnEntry};
+use record::{BATCH_OVERHEAD, BatchHeader, BatchView};
+use remote_storage::Records;
+use share_coordinator::partition::{AcquireRequest, Acquired, KeyedRecord, LogBatch};
+use share_coordinator::sessions::TopicIdPartition;
+use std::cell::Cell;
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::Arc;
+use types::{ApiError, ErrorCode, LeaderEpoch, Offset};
+
+/// The read size for scanning batch headers.
+const HEADER_SCAN_BYTES: usize = 4 * 1024;
+/// The maximum decompressed size of a batch whose keys are read.
+const BATCH_BYTES_MAX: usize = 64 << 20;
+/// The maximum number of reads of a partition while everything found belongs to aborted transactions.
+const MAX_READS: usize = 16;
+
+/// A range of complete batches.
+#[derive(Clone)]
+pub(super) enum Source {
+    /// Batches in a local segment.
+    Local(SegmentSlice),
+    /// Batches in this range of the records fetched from tiered storage.
+    Remote { records: Records, start: usize, len: usize },
+}
+
+impl Source {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Source::Local(slice) => slice.len,
+            Source::Remote { len, .. } => *len,
+        }
+    }
+
+    /// Reads into `buffer`, starting `at` bytes into the source. Returns the number of bytes read.
+    pub(super) fn read_at(&self, at: usize, buffer: &mut [u8]) -> Result<usize, ApiError> {
+        match self {
+            Source::Local(slice) => slice.file.read_at(buffer, slice.position + at as u64).map_err(|error| {
+                ApiError::new(ErrorCode::KafkaStorageError, format!("log segment cannot be read: {error}"))
+            }),
+            Source::Remote { records, start, .. } => Ok(records.read_at(start + at, buffer)),
+        }
+    }
+
+    /// Returns a subrange of the source.
+    fn subrange(&self, at: usize, len: usize) -> Source {
+        match self {
+            Source::Local(slice) => Source::Local(SegmentSlice {
+                file: slice.file.clone(),
+                position: slice.position + at as u64,
+                len,
+                ..*slice
+            }),
+            Source::Remote { records, start, .. } => {
+                Source::Remote { records: records.clone(), start: start + at, len }
+            }
+        }
+    }
+}
+
+/// Acquired records and the batches that contain them.
+pub(super) struct AcquiredBatches {
+    pub(super) source: Source,
+    pub(super) acquired: Vec<Acquired>,
+}
+
+/// The result of one pass over a member's partitions.
+pub(super) struct AcquireAttempt {
+    /// One outcome per partition, in plan order.
+    pub(super) outcomes: Vec<Result<Option<AcquiredBatches>, ApiError>>,
+    /// The partition and offset whose records must be fetched from tiered storage before anything is acquired.
+    pub(super) needs_remote: Option<(TopicIdPartition, i64)>,
+    pub(super) bytes: usize,
+}
+
+impl AcquireAttempt {
+    pub(super) fn should_respond(&self, plan: &Plan) -> bool {
+        // A deleted topic does not end the wait for the other partitions, or the member would poll it in a tight loop.
+        let errors = || self.outcomes.iter().filter_map(|outcome| Some(outcome.as_ref().err()?.code));
+        let is_lasting = |code| matches!(code, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
+        let is_urgent = errors().count() == plan.targets.len() || !errors().all(is_lasting);
+        is_urgent || plan.acquire_request.records_max <= 0 || self.bytes >= plan.bytes_min.max(1)
+    }
+}
+
+pub(super) struct RecordAcquirer<'a> {
+    coordinators: &'a Arc<Coordinators>,
+    plan: &'a Plan,
+    /// Records that were fetched from tiered storage for this request.
+    remote_reads: &'a [RemoteRead],
+    needs_remote: Cell<Option<(TopicIdPartition, i64)>>,
+}
+
+/// A batch and its position relative to the start of its source.
+struct LocatedBatch {
+    batch: LogBatch,
+    position: usize,
+    size: usize,
+}
+
+impl<'a> RecordAcquirer<'a> {
+    pub(super) fn new(coordinators: &'a Arc<Coordinators>, plan: &'a Plan, remote_reads: &'a [RemoteRead]) -> Self {
+        Self { coordinators, plan, remote_reads, needs_remote: Cell::new(None) }
+    }
+
+    /// Acquires records. Until `is_over`, nothing is acquired while fewer than the requested bytes are available,
+    /// because the member would hold the locks while it waits. With `may_read_remote`, stops at records that exist only in
+    /// tiered storage.
+    pub(super) fn acquire(&self, is_over: bool, may_read_remote: bool) -> AcquireAttempt {
+        let plan = self.plan;
+        let mut attempt =
+            AcquireAttempt { outcomes: Vec::with_capacity(plan.targets.len()), needs_remote: None, bytes: 0 };
+        if !is_over && plan.bytes_min > 1 && self.acquirable_bytes() < plan.bytes_min {
+            let outcomes =
+                plan.targets.iter().map(|target| target.share_partition.as_ref().map(|_| None).map_err(Clone::clone));
+            attempt.outcomes.extend(outcomes);
+            return attempt;
+        }
+        let mut request = plan.acquire_request.clone();
+        for target in &plan.targets {
+            let left = plan.bytes_max.saturating_sub(attempt.bytes);
+            let outcome = self.acquire_from(target, &request, left, attempt.bytes == 0);
+            if let Ok(Some(range)) = &outcome {
+                attempt.bytes += range.source.len();
+                let records: i64 = range.acquired.iter().map(|range| range.last - range.first + 1).sum();
+                request.records_max -= records;
+                self.coordinators.context.metrics.share_groups.deliveries.add(records.unsigned_abs());
+            }
+            attempt.outcomes.push(outcome);
+            // This partition must not lose its turn because other partitions have local records.
+            attempt.needs_remote = self.needs_remote.take().filter(|_| attempt.bytes == 0 && may_read_remote);
+            if attempt.needs_remote.is_some() {
+                break;
+            }
+        }
+        attempt
+    }
+
+    /// Returns the number of bytes that could be acquired now.
+    fn acquirable_bytes(&self) -> usize {
+        let plan = self.plan;
+        let bytes_of = |target: &Target| {
+            let held = target.share_partition.as_ref().ok()?;
+            let (from, _) = self.acquirable_range(held, &plan.acquire_request).ok()??;
+            let read = self.read(held, from, plan.bytes_min, false).ok()?;
+            // Assume that tiered storage has more than any request's minimum.
+            Some(if read.is_tiered { plan.bytes_min } else { read.len() })
+        };
+        plan.targets.iter().filter_map(bytes_of).sum()
+    }
+
+    fn acquirable_range(
+        &self,
+        held: &HostedSharePartition,
+        request: &AcquireRequest,
+    ) -> Result<Option<(i64, i64)>, ApiError> {
+        let limits = &self.plan.settings.limits;
+        let range = held.with_state(self.coordinators, |share| {
+            let range = match self.plan.settings.preserves_key_order {
+                true => share.key_ordered_fetch_range(limits, request.records_max),
+                false => share.fetch_range(limits, request.records_max),
+            };
+            (range, false)
+        })?;
+        Ok(range.flatten())
+    }
+
+    fn read(
+        &self,
+        held: &HostedSharePartition,
+        from: i64,
+        bytes_max: usize,
+        min_one_batch: bool,
+    ) -> Result<ReadOutcome, ApiError> {
+        held.partition.read(&ReadRequest {
+            offset: Offset(from),
+            bytes_max,
+            min_one_batch,
+            isolation: self.plan.settings.isolation,
+            current_leader_epoch: held.epoch,
+            last_fetched_epoch: LeaderEpoch(-1),
+            follower: None,
+            leader_only: true,
+        })
+    }
+
+    fn acquire_from(
+        &self,
+        target: &Target,
+        request: &AcquireRequest,
+        left: usize,
+        nothing_yet: bool,
+    ) -> Result<Option<AcquiredBatches>, ApiError> {
+        let held = target.share_partition.as_ref().map_err(Clone::clone)?;
+        if request.records_max <= 0 || left == 0 {
+            return Ok(None);
+        }
+        for _ in 0..MAX_READS {
+            let Some((from, to)) = self.acquirable_range(held, request)? else { return Ok(None) };
+            let read = match self.read(held, from, left, nothing_yet) {
+                Ok(read) => read,
+                Err(error) if error.code == ErrorCode::OffsetOutOfRange => {
+                    if !self.advance_to_log_start(held, from)? {
+                        return Ok(None);
+                    }
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+            let Some((source, aborted)) = self.source(target.topic_partition, from, read)? else { return Ok(None) };
+            let found = scan_batches(&source, to, &aborted)?;
+            let log: Vec<LogBatch> = found.iter().map(|found| found.batch).collect();
+            let Some(last) = log.last() else { return Ok(None) };
+            let (now, limits) = (self.coordinators.context.clock.monotonic(), &self.plan.settings.limits);
+            let acquired = if self.plan.settings.preserves_key_order {
+                let keyed = keyed_records(&source, &found)?;
+                held.with_state(self.coordinators, |share| {
+                    (share.acquire_in_key_order(now, limits, request, &keyed, last.last), false)
+                })?
+            } else {
+                held.with_state(self.coordinators, |share| (share.acquire(now, limits, request, from, &log), false))?
+            };
+            let acquired = acquired.unwrap_or_default();
+            if !acquired.is_empty() {
+                return Ok(Some(AcquiredBatches { source: trim_to_acquired(&source, &found, &acquired), acquired }));
+            }
+            // Another member acquired the records first, or none were available.
+            if self.acquirable_range(held, request)?.is_none_or(|next| next == (from, to)) {
+                return Ok(None);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Advances the share partition to the log start offset after records were deleted. Returns whether that is past
+    /// `from`.
+    fn advance_to_log_start(&self, held: &HostedSharePartition, from: i64) -> Result<bool, ApiError> {
+        let start = held.partition.earliest_offset(held.epoch)?.offset;
+        // `from` can also be past the log's end. Waking the waiters then would make this request spin.
+        held.with_state(self.coordinators, |share| (share.advance_to_log_start(start), start > from))?;
+        Ok(start > from)
+    }
+
+    /// Returns the batches read locally or fetched from tiered storage, with their aborted transactions. Returns `None`
+    /// if there are none, or if they must be fetched first.
+    fn source(
+        &self,
+        tp: TopicIdPartition,
+        from: i64,
+        read: ReadOutcome,
+    ) -> Result<Option<(Source, Vec<TxnEntry>)>, ApiError> {
+        if !read.is_tiered {
+            let slice = read.slice.filter(|slice| slice.len > 0);
+            return Ok(slice.map(|slice| (Source::Local(slice), read.aborted.unwrap_or_default())));
+        }
+        let Some(remote) =
+            self.remote_reads.iter().find(|remote| (remote.topic_partition, remote.fetch_offset) == (tp, from))
+        else {
+            self.needs_remote.set(Some((tp, from)));
+            return Ok(None);
+        };
+        let remote = remote.read.clone()?;
+        let len = remote.records.len();
+        let source = Source::Remote { records: remote.records, start: 0, len };
+        Ok(Some((source, remote.aborted.unwrap_or_default())).filter(|_| len > 0))
+    }
+}
+
+/// Returns the complete batches up to the one that contains `to`.
+fn scan_batches(source: &Source, to: i64, aborted: &[TxnEntry]) -> Result<Vec<LocatedBatch>, ApiError> {
+    let mut found: Vec<LocatedBatch> = Vec::new();
+    let mut window = Vec::new();
+    let (mut window_at, mut position) = (0, 0);
+    while position + BATCH_OVERHEAD <= source.len() {
+        if position < window_at || position + BATCH_OVERHEAD > window_at + window.len() {
+            window.resize(HEADER_SCAN_BYTES.min(source.len() - position), 0);
+            let got = source.read_at(position, &mut window)?;
+            window.truncate(got);
+            window_at = position;
+        }
+        let Ok(header) = BatchHeader::parse(&window[position - window_at..]) else { break };
+        if position + header.size > source.len() {
+            break;
+        }
+        let (first, last) = (header.base_offset.0, header.base_offset.0 + i64::from(header.last_offset_delta));
+        let aborted = aborted.iter().any(|aborted| {
+            aborted.producer_id == header.producer_id
+                && (aborted.first_offset.0..=aborted.last_offset.0).contains(&first)
+        });
+        let is_aborted = aborted && header.is_transactional() && !header.is_control();
+        found.push(LocatedBatch { batch: LogBatch { first, last, is_aborted }, position, size: header.size });
+        position += header.size;
+        if last >= to {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the records of these batches with their key hashes, excluding aborted transactions.
+fn keyed_records(source: &Source, found: &[LocatedBatch]) -> Result<Vec<KeyedRecord>, ApiError> {
+    let damaged = |error: &dyn std::fmt::Display| {
+        ApiError::new(ErrorCode::KafkaStorageError, format!("failed to read record keys from a batch: {error}"))
+    };
+    let (mut keyed, mut scratch) = (Vec::new(), Vec::new());
+    for found in found.iter().filter(|found| !found.batch.is_aborted) {
+        let mut bytes = vec![0; found.size];
+        let got = source.read_at(found.position, &mut bytes)?;
+        let (batch, _) = BatchView::parse(&bytes[..got]).map_err(|error| damaged(&error))?;
+        if batch.header.is_control() {
+            continue;
+        }
+        for record in batch.records(&mut scratch, BATCH_BYTES_MAX).map_err(|error| damaged(&error))? {
+            let record = record.map_err(|error| damaged(&error))?;
+            let hash = |key: &[u8]| {
+                let mut hasher = DefaultHasher::new();
+                hasher.write(key);
+                hasher.finish()
+            };
+            keyed.push(KeyedRecord { offset: record.offset.0, key: record.key.map(hash) });
+        }
+    }
+    Ok(keyed)
+}
+
+/// Returns the part of the source that contains the acquired records.
+fn trim_to_acquired(source: &Source, found: &[LocatedBatch], acquired: &[Acquired]) -> Source {
+    let is_acquired = |found: &&LocatedBatch| {
+        let LogBatch { first, last, .. } = found.batch;
+        acquired.iter().any(|range| range.first <= last && range.last >= first)
+    };
+    let first = found.iter().find(is_acquired).map_or(0, |found| found.position);
+    let end = found.iter().rev().find(is_acquired).map_or(first, |found| found.position + found.size);
+    source.subrange(first, end - first)
+}

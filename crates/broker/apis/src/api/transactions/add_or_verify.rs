@@ -1,0 +1,133 @@
+//! Adds partitions to a transaction, or verifies that they are in it. KIP-890 clients do not add partitions themselves:
+//! the leader of a partition, or of a group's offsets partition, adds it before the transaction's first record is
+//! written. For older clients the leader verifies that they did, so that no transaction hangs forever.
+
+use super::run_on_shard;
+use coordinator_core::Transaction;
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::{TransactionCoordinator, is_transient_error};
+use network::{Address, PeerError};
+use protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxnResponse;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+use txn_coordinator::Add;
+use types::{ApiError, ErrorCode, NodeId};
+
+/// The API version used for a coordinator on another node.
+const VERSION: i16 = 5;
+/// The request timeout for a coordinator on another node.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to keep retrying while the coordinator moves. After that, the client retries.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The backoff between retries.
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+
+/// The partitions that a transaction is about to write to.
+pub(crate) struct TxnPartitionsToAdd<'a> {
+    pub id: &'a str,
+    pub(crate) producer: Transaction,
+    pub partitions: Vec<(Box<str>, i32)>,
+    /// Whether to add the partitions. If false, the client must already have added them.
+    pub(crate) should_add: bool,
+}
+
+/// Sends the request to the coordinator, local or remote, and returns its result for each partition.
+pub(crate) async fn join(coordinators: &Coordinators, joining: &TxnPartitionsToAdd<'_>) -> Vec<ErrorCode> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    loop {
+        let codes = match send_to_coordinator(coordinators, joining).await {
+            Ok(codes) => codes,
+            Err(error) => vec![error.code; joining.partitions.len()],
+        };
+        if !codes.iter().any(|code| is_transient_error(*code)) || Instant::now() + RETRY_BACKOFF >= deadline {
+            return codes;
+        }
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    }
+}
+
+async fn send_to_coordinator(
+    coordinators: &Coordinators,
+    joining: &TxnPartitionsToAdd<'_>,
+) -> Result<Vec<ErrorCode>, ApiError> {
+    let (image, topic) = (
+        coordinators.context.image(),
+        <txn_coordinator::Transactions as coordinator_runtime::coordinators::HostedStateMachine>::TOPIC,
+    );
+    let index = TransactionCoordinator::partition_for(&image, joining.id)?;
+    let partition = image.topics().by_name(topic).and_then(|topic| topic.partition(index));
+    let leader = partition.map_or(NodeId::NONE, |partition| partition.leader);
+    if leader == coordinators.context.node_id {
+        return add_locally(coordinators, joining).await;
+    }
+    let endpoint = image.broker(leader).and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
+    let Some((host, port)) = endpoint else {
+        let reason = format!("{topic}-{index} has no leader that is reachable");
+        return Err(ApiError::new(ErrorCode::CoordinatorNotAvailable, reason));
+    };
+    let address = Address { host: host.to_owned(), port };
+    let request = request(joining);
+    let result = coordinators
+        .context
+        .peers
+        .transactions
+        .send_request(&address, &request, VERSION, TIMEOUT, |result| codes(joining, &result));
+    result.await.map_err(|error: PeerError| ApiError::new(ErrorCode::NetworkException, error.to_string()))
+}
+
+async fn add_locally(
+    coordinators: &Coordinators,
+    joining: &TxnPartitionsToAdd<'_>,
+) -> Result<Vec<ErrorCode>, ApiError> {
+    let add = Add {
+        id: joining.id.into(),
+        producer: joining.producer,
+        partitions: joining.partitions.clone(),
+        verify_only: !joining.should_add,
+        client_version: if joining.should_add { 2 } else { 0 },
+    };
+    match run_on_shard(coordinators, joining.id, |all, now, ticket, effects| all.add(now, ticket, add, effects)).await?
+    {
+        txn_coordinator::TxnReply::Partitions(codes) => Ok(codes),
+        _ => Err(super::unexpected_reply_error()),
+    }
+}
+
+fn request(joining: &TxnPartitionsToAdd<'_>) -> AddPartitionsToTxnRequest<'static> {
+    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    joining.partitions.iter().for_each(|(topic, partition)| topics.entry(topic).or_default().push(*partition));
+    let topics = topics.into_iter().map(|(name, partitions)| AddPartitionsToTxnTopic {
+        name: Cow::Owned(name.to_owned()),
+        partitions,
+        ..AddPartitionsToTxnTopic::default()
+    });
+    let transaction = AddPartitionsToTxnTransaction {
+        transactional_id: Cow::Owned(joining.id.to_owned()),
+        producer_id: joining.producer.0.0,
+        producer_epoch: joining.producer.1.0,
+        verify_only: !joining.should_add,
+        topics: topics.collect(),
+        ..AddPartitionsToTxnTransaction::default()
+    };
+    AddPartitionsToTxnRequest { transactions: vec![transaction], ..AddPartitionsToTxnRequest::default() }
+}
+
+fn codes(joining: &TxnPartitionsToAdd<'_>, response: &AddPartitionsToTxnResponse<'_>) -> Vec<ErrorCode> {
+    let topics = response.results_by_transaction.iter().flat_map(|result| &result.topic_results);
+    let codes_by_partition: BTreeMap<(&str, i32), i16> = topics
+        .flat_map(|topic| {
+            topic.results_by_partition.iter().map(|one| ((&*topic.name, one.partition_index), one.partition_error_code))
+        })
+        .collect();
+    let top_level_error = ErrorCode::from_code(response.error_code).filter(|code| *code != ErrorCode::None);
+    let code = |(topic, index): &(Box<str>, i32)| {
+        let of_partition = codes_by_partition.get(&(&**topic, *index)).and_then(|code| ErrorCode::from_code(*code));
+        top_level_error.or(of_partition).unwrap_or(ErrorCode::NetworkException)
+    };
+    joining.partitions.iter().map(code).collect()
+}

@@ -1,0 +1,164 @@
+//! SASL authentication of a connection: SaslHandshake and SaslAuthenticate.
+//!
+//! Any failure closes the connection. On an authenticated connection, the same two requests re-authenticate it
+//! (KIP-368) as the same user.
+
+use crate::Broker;
+use crate::request::caller::{AuthenticationMethod, Caller, Principal};
+use crate::request::reply_to::ReplyTo;
+use crate::request::session::Session;
+use auth::{Authenticated, AuthenticationFailure, Mechanism, SaslServer, SaslStep};
+use network::{ConnContext, OutgoingResponse, Reply};
+use protocol::ApiKey;
+use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
+use protocol::messages::sasl_authenticate_response::SaslAuthenticateResponse;
+use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
+use protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
+use std::borrow::Cow;
+use std::sync::Arc;
+use types::ErrorCode;
+
+/// Handles SaslHandshake, in which the client chooses a mechanism.
+pub(crate) fn handshake(
+    broker: &Broker,
+    caller: &Caller,
+    cx: &mut ConnContext<Session>,
+    request: &SaslHandshakeRequest<'_>,
+) -> Reply {
+    let mechanisms: Vec<Mechanism> = broker.authentication.mechanisms(&cx.peer.listener);
+    let response = |code: ErrorCode| SaslHandshakeResponse {
+        error_code: code.code(),
+        mechanisms: mechanisms.iter().map(|mechanism| Cow::Borrowed(mechanism.name())).collect(),
+    };
+    // As in Kafka, a session that never expires cannot be re-authenticated.
+    let login = cx.session.sasl().filter(|login| !login.is_authenticated() || login.reauth_deadline.is_some());
+    let Some(login) = login else { return caller.reply_now(&response(ErrorCode::IllegalSaslState)) };
+    let Some(mechanism) = mechanisms.iter().find(|mechanism| mechanism.name() == request.mechanism) else {
+        let error = caller.encode_delayed(&response(ErrorCode::UnsupportedSaslMechanism));
+        let reason =
+            format!("the client requested SASL mechanism {}, which this listener does not serve", request.mechanism);
+        return close_reply(error, reason);
+    };
+    login.exchange = Some(SaslServer::new(*mechanism));
+    login.uses_raw_tokens = caller.version() == 0;
+    caller.reply_now(&response(ErrorCode::None))
+}
+
+/// Handles SaslAuthenticate, which carries the mechanism's next token.
+pub(crate) fn authenticate(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    cx: &mut ConnContext<Session>,
+    request: &SaslAuthenticateRequest<'_>,
+) -> Reply {
+    if cx.session.sasl().is_none_or(|login| login.exchange.is_none()) {
+        let detail = "SaslAuthenticate request received after successful authentication";
+        return caller.reply_now(&SaslAuthenticateResponse {
+            error_code: ErrorCode::IllegalSaslState.code(),
+            error_message: Some(Cow::Borrowed(detail)),
+            ..SaslAuthenticateResponse::default()
+        });
+    }
+    match process_token(broker, cx, &request.auth_bytes) {
+        Ok((message, session_lifetime_ms)) => caller.reply_now(&SaslAuthenticateResponse {
+            auth_bytes: Cow::Owned(message),
+            session_lifetime_ms,
+            ..SaslAuthenticateResponse::default()
+        }),
+        Err(AuthenticationFailure { message, detail }) => {
+            let reason = format!("authentication failed: {}", detail.as_ref().unwrap_or(&message));
+            let error = caller.encode_delayed(&SaslAuthenticateResponse {
+                error_code: ErrorCode::SaslAuthenticationFailed.code(),
+                error_message: Some(Cow::Owned(message)),
+                ..SaslAuthenticateResponse::default()
+            });
+            close_after_delay(broker, caller, error, reason)
+        }
+    }
+}
+
+/// Handles a raw SASL token without Kafka request framing. The response is raw too.
+pub(crate) fn handle_raw_token(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, message: &[u8]) -> Reply {
+    match process_token(broker, cx, message) {
+        Ok((challenge, _)) => {
+            // A response is only as long as one or two hashes.
+            let size = u32::try_from(challenge.len()).unwrap_or(0).to_be_bytes();
+            Reply::Ready(OutgoingResponse::from_bytes([&size[..], &challenge].concat()))
+        }
+        Err(AuthenticationFailure { message, detail }) => {
+            let to = ReplyTo { key: ApiKey::SaslAuthenticate, version: 0, correlation_id: 0 };
+            let caller = cx.session.caller(None, to);
+            close_after_delay(broker, &caller, None, format!("authentication failed: {}", detail.unwrap_or(message)))
+        }
+    }
+}
+
+/// Processes one SASL token. Returns the response and the session lifetime in ms, which is 0 if unlimited.
+fn process_token(
+    broker: &Broker,
+    cx: &mut ConnContext<Session>,
+    message: &[u8],
+) -> Result<(Vec<u8>, i64), AuthenticationFailure> {
+    let listener = Arc::clone(&cx.peer.listener);
+    let failed = |reason: &str| AuthenticationFailure { message: reason.to_owned(), detail: None };
+    let exchange = cx.session.sasl().and_then(|login| login.exchange.take());
+    let mut exchange = exchange.ok_or_else(|| failed("no SASL mechanism was selected"))?;
+    let mechanism = exchange.mechanism();
+    let accounts = broker.authentication.known_users(&broker.context, &listener, mechanism);
+    let accounts = accounts.ok_or_else(|| failed("the listener does not serve the mechanism"))?;
+    let authenticated = match exchange.step(message, &accounts)? {
+        SaslStep::Continue(challenge) => {
+            if let Some(login) = cx.session.sasl() {
+                login.exchange = Some(exchange);
+            }
+            return Ok((challenge, 0));
+        }
+        SaslStep::Done(challenge, authenticated) => (challenge, authenticated),
+    };
+    let (challenge, Authenticated { user, credential_expiry_ms, via_delegation_token }) = authenticated;
+    let of_token =
+        credential_expiry_ms.map(|credential_expiry_ms| credential_expiry_ms.saturating_sub(accounts.now_ms).max(0));
+    let lifetime_ms = of_token.into_iter().chain(accounts.users().session_ms).min();
+    let auth_method =
+        if via_delegation_token { AuthenticationMethod::Token } else { AuthenticationMethod::UserCredentials };
+    complete_authentication(broker, cx, user, auth_method, lifetime_ms)?;
+    Ok((challenge, lifetime_ms.unwrap_or(0)))
+}
+
+fn complete_authentication(
+    broker: &Broker,
+    cx: &mut ConnContext<Session>,
+    user: String,
+    auth_method: AuthenticationMethod,
+    lifetime_ms: Option<i64>,
+) -> Result<(), AuthenticationFailure> {
+    if let Some(login) = cx.session.sasl() {
+        // S32: any request still pending on the connection was sent by the previous user.
+        if login.user.as_ref().is_some_and(|before| *before != user) {
+            let before = login.user.as_deref().unwrap_or_default();
+            let message = format!("Cannot change principals during re-authentication from User.{before}: User.{user}");
+            return Err(AuthenticationFailure { message, detail: None });
+        }
+        login.user = Some(user.clone());
+        login.reauth_deadline = lifetime_ms.map(|millis| broker.context.clock.monotonic().plus_millis(millis));
+    }
+    cx.session.set_principal(Principal::user(user), auth_method);
+    Ok(())
+}
+
+/// Closes the connection with `error` after a delay that slows down password guessing (KIP-306). Nothing else is read
+/// in the meantime.
+fn close_after_delay(broker: &Broker, caller: &Caller, error: Option<OutgoingResponse>, reason: String) -> Reply {
+    let (caller, delay) = (caller.clone(), broker.authentication.failure_delay);
+    Reply::BlockingReply(Box::pin(async move {
+        let _time_is_over = caller.timers().timeout(delay, std::future::pending::<()>()).await;
+        close_reply(error, reason)
+    }))
+}
+
+fn close_reply(error: Option<OutgoingResponse>, reason: String) -> Reply {
+    match error {
+        Some(error) => Reply::RespondAndClose(error, reason),
+        None => Reply::Close(reason),
+    }
+}

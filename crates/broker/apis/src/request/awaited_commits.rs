@@ -1,0 +1,79 @@
+//! Read-your-writes consistency. With `log.durability=fsync`, acks=1 acknowledges a record before it is on disk, but
+//! consumers see it only once it is. A request for the log end offset, or for a record near it, waits for that one
+//! fsync, because in Kafka the record would already be visible.
+//!
+//! ListOffsets (latest and by timestamp), DeleteRecords, DescribeShareGroupOffsets and a Fetch of such a record wait.
+//! OffsetForLeaderEpoch and DescribeProducers do not: they report on the log as written.
+
+use network::TimerPool;
+use partition::ReplicaManager;
+use partition::partition::{CommitGroup, Partition, Signal};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use types::{ApiError, AwaitedOffset, ErrorCode, TopicPartition};
+
+/// The maximum time (ms) a request waits for an fsync that nothing else is waiting for. Client request timeouts are 10
+/// s or more.
+pub(crate) const COMMIT_WAIT_MS_MAX: i64 = 5_000;
+
+/// The commits that a request waits for: each partition with its log end offset when the request arrived.
+#[derive(Default)]
+pub(crate) struct AwaitedCommits {
+    open: BTreeMap<TopicPartition, (Arc<Partition>, AwaitedOffset)>,
+}
+
+impl AwaitedCommits {
+    /// Adds everything written to `partition` so far to the commits to wait for.
+    pub fn add(&mut self, partition: Arc<Partition>) {
+        if let Some(end) = partition.unsynced_end() {
+            self.open.insert(partition.tp.clone(), (partition, end));
+        }
+    }
+
+    /// Returns whether there is nothing to wait for.
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Requests all commits together and waits until each has completed or can no longer complete, or until the
+    /// timeout.
+    pub(crate) async fn wait(&mut self, manager: &ReplicaManager, timers: &TimerPool) {
+        let deadline = manager.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
+        let signal = Arc::new(Signal::default());
+        loop {
+            signal.wake_after(self.open.len());
+            let mut group = CommitGroup::default();
+            self.open.retain(|_, (partition, end)| {
+                let waits = partition.wait_committed(*end, &signal, &mut group) == Ok(false);
+                if !waits {
+                    signal.notify_one();
+                }
+                waits
+            });
+            drop(group);
+            if self.open.is_empty() {
+                return;
+            }
+            if !manager.wait(timers, &signal, deadline).await {
+                self.open.retain(|_, (partition, end)| {
+                    partition.unwatch(&signal);
+                    partition.is_committed(*end) == Ok(false)
+                });
+                return;
+            }
+        }
+    }
+
+    /// Checks, after the wait, whether the request can be served for `partition`.
+    ///
+    /// # Errors
+    /// Returns REQUEST_TIMED_OUT if the partition's commit did not complete in time.
+    pub fn check(&self, partition: &Partition) -> Result<(), ApiError> {
+        if !self.open.contains_key(&partition.tp) {
+            return Ok(());
+        }
+        let reason =
+            format!("the latest records of {} were not flushed to disk within {COMMIT_WAIT_MS_MAX} ms", partition.tp);
+        Err(ApiError::new(ErrorCode::RequestTimedOut, reason))
+    }
+}

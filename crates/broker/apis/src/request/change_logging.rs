@@ -1,0 +1,106 @@
+//! Logs the metadata changes that a request made, with the client that requested them.
+
+use crate::request::caller::Caller;
+use controller::VersionedRecord;
+use metadata::MetadataImage;
+use protocol::messages::config_record::ConfigRecord;
+use protocol::metadata_record::MetadataRecord;
+use std::collections::BTreeMap;
+use telemetry::sanitize;
+use types::Uuid;
+
+/// The maximum number of changes logged per request. Further changes are only counted, so one request cannot flood the
+/// log.
+const MAX_LOGGED_CHANGES: usize = 20;
+
+/// Logs each change with the client that requested it.
+pub(crate) fn log(by: &Caller, changes: &[String]) {
+    changes.iter().for_each(|change| tracing::info!(%by, "{change}"));
+}
+
+/// Returns log messages that describe the controller's `records`. `before` is the metadata image before they are
+/// applied.
+pub(crate) fn describe_changes(before: &MetadataImage, records: &[VersionedRecord]) -> Vec<String> {
+    let mut partitions: BTreeMap<Uuid, usize> = BTreeMap::new();
+    for (record, _) in records {
+        if let MetadataRecord::Partition(partition) = record {
+            *partitions.entry(partition.topic_id).or_default() += 1;
+        }
+    }
+    let grown = partitions.iter().filter_map(|(id, count)| {
+        let topic = before.topics().by_id(*id)?;
+        Some(format!("topic {} has {} partitions now", topic.name(), topic.partition_count() + count))
+    });
+    let others = records.iter().filter_map(|(record, _)| describe_change(before, &partitions, record));
+    limit_messages(others.chain(grown))
+}
+
+/// Returns the first messages, followed by a count of those omitted.
+pub(crate) fn limit_messages(mut all: impl Iterator<Item = String>) -> Vec<String> {
+    let mut messages: Vec<String> = all.by_ref().take(MAX_LOGGED_CHANGES).collect();
+    let left = all.count();
+    if left > 0 {
+        messages.push(format!("and {left} changes more by the same request"));
+    }
+    messages
+}
+
+fn describe_change(
+    before: &MetadataImage,
+    partitions: &BTreeMap<Uuid, usize>,
+    record: &MetadataRecord<'_>,
+) -> Option<String> {
+    match record {
+        MetadataRecord::Topic(topic) => {
+            let count = partitions.get(&topic.topic_id).copied().unwrap_or_default();
+            Some(format!("topic {} is made, with {count} partitions", topic.name))
+        }
+        MetadataRecord::RemoveTopic(removed) => {
+            let topic = before.topics().by_id(removed.topic_id)?;
+            Some(format!("topic {} is deleted", topic.name()))
+        }
+        MetadataRecord::Config(config) => Some(describe_config_change(config)),
+        MetadataRecord::UserScramCredential(credential) => {
+            Some(format!("set a SCRAM credential for user {}", sanitize(&credential.name)))
+        }
+        MetadataRecord::RemoveUserScramCredential(removed) => {
+            Some(format!("deleted a SCRAM credential of user {}", sanitize(&removed.name)))
+        }
+        // The token ID is not secret; the HMAC derived from it is.
+        MetadataRecord::DelegationToken(token) => {
+            let (owner, id) = (sanitize(&token.owner), sanitize(&token.token_id));
+            Some(match before.delegation_token(&token.token_id) {
+                None => format!("created delegation token {id} for {owner}"),
+                Some(_) => format!("changed the expiry time of delegation token {id} of {owner}"),
+            })
+        }
+        MetadataRecord::RemoveDelegationToken(removed) => {
+            Some(format!("delegation token {} is over", sanitize(&removed.token_id)))
+        }
+        MetadataRecord::FeatureLevel(feature) => {
+            Some(format!("set feature {} to level {}", feature.name, feature.feature_level))
+        }
+        _ => None,
+    }
+}
+
+fn describe_config_change(config: &ConfigRecord<'_>) -> String {
+    let resource = sanitize(&config.resource_name);
+    let resource_label = match config.resource_type {
+        2 => format!("topic {resource}"),
+        4 if resource.is_empty() => "all brokers".to_owned(),
+        4 => format!("broker {resource}"),
+        32 => format!("group {resource}"),
+        kind => format!("resource {resource} of type {kind}"),
+    };
+    let name = sanitize(&config.name);
+    let is_secret = config.resource_type == 4 && config::is_sensitive(&config.name);
+    match &config.value {
+        None => format!("{name} of {resource_label} is its default again"),
+        Some(_) if is_secret => format!("{name} of {resource_label} is set"),
+        Some(value) => format!("{name} of {resource_label} is set to {}", sanitize(value)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,65 @@
+use super::{MAX_LOGGED_CHANGES, describe_changes};
+use controller::VersionedRecord;
+use metadata::{MetadataChanges, MetadataImage};
+use protocol::messages::config_record::ConfigRecord;
+use protocol::messages::partition_record::PartitionRecord;
+use protocol::messages::remove_topic_record::RemoveTopicRecord;
+use protocol::messages::topic_record::TopicRecord;
+use protocol::metadata_record::MetadataRecord;
+use types::Uuid;
+
+fn topic(name: &str, id: u128) -> VersionedRecord {
+    let record = TopicRecord { name: name.to_owned().into(), topic_id: Uuid(id), ..TopicRecord::default() };
+    (MetadataRecord::Topic(record), 0)
+}
+
+fn partition(id: u128, partition_id: i32) -> VersionedRecord {
+    let record = PartitionRecord { topic_id: Uuid(id), partition_id, replicas: vec![1], ..PartitionRecord::default() };
+    (MetadataRecord::Partition(record), 1)
+}
+
+fn config(resource_type: i8, resource: &str, name: &str, value: Option<&str>) -> VersionedRecord {
+    let record = ConfigRecord {
+        resource_type,
+        resource_name: resource.to_owned().into(),
+        name: name.to_owned().into(),
+        value: value.map(|value| value.to_owned().into()),
+        ..ConfigRecord::default()
+    };
+    (MetadataRecord::Config(record), 0)
+}
+
+#[test]
+fn topic_and_config_changes_are_logged() {
+    let mut image = MetadataImage::default();
+    let records = [topic("rides", 1), partition(1, 0), partition(1, 1), config(2, "rides", "retention.ms", Some("5"))];
+    assert_eq!(
+        describe_changes(&image, &records),
+        ["topic rides is made, with 2 partitions", "retention.ms of topic rides is set to 5"]
+    );
+    records.iter().for_each(|(record, _)| image.apply(record, &mut MetadataChanges::default()));
+    assert_eq!(describe_changes(&image, &[partition(1, 2)]), ["topic rides has 3 partitions now"]);
+    let removed = RemoveTopicRecord { topic_id: Uuid(1), ..RemoveTopicRecord::default() };
+    assert_eq!(describe_changes(&image, &[(MetadataRecord::RemoveTopic(removed), 0)]), ["topic rides is deleted"]);
+    let configs = [
+        config(4, "", "log.retention.ms", None),
+        config(4, "1", "ssl.key.password", Some("secret")),
+        config(32, "a\nb", "consumer.session.timeout.ms", Some("9")),
+    ];
+    assert_eq!(
+        describe_changes(&image, &configs),
+        [
+            "log.retention.ms of all brokers is its default again",
+            "ssl.key.password of broker 1 is set",
+            "consumer.session.timeout.ms of group a\\nb is set to 9",
+        ]
+    );
+}
+
+#[test]
+fn logged_changes_per_request_are_capped() {
+    let many: Vec<VersionedRecord> = (0..1000).map(|id| topic(&format!("t{id}"), id + 1)).collect();
+    let messages = describe_changes(&MetadataImage::default(), &many);
+    assert_eq!(messages.len(), MAX_LOGGED_CHANGES + 1);
+    assert_eq!(messages.last().map(String::as_str), Some("and 980 changes more by the same request"));
+}

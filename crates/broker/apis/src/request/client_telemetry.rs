@@ -1,0 +1,190 @@
+//! The latest metrics pushed by clients (KIP-714).
+//!
+//! Clients choose the names, the labels and the number of series, so all of these are bounded. A client is evicted
+//! after three push intervals without contact, and series over the limit are dropped.
+
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use telemetry::{ClientMetricLabels, ClientMetricName, read_points};
+use types::{Monotonic, Uuid};
+
+/// The maximum number of tracked clients. A new client evicts the least recently seen one.
+const CLIENTS_MAX: usize = 10_000;
+/// The maximum length of a name or label value.
+const MAX_TEXT_LEN: usize = 200;
+
+/// The metrics that a client is asked to push.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Subscription {
+    /// Metric name prefixes; empty for no metrics.
+    pub metrics: Vec<String>,
+    /// How often the client must push.
+    pub interval_ms: i32,
+}
+
+impl Subscription {
+    /// Returns the subscription ID. It is identical on every node, because a client may push to a different one.
+    pub fn id(&self) -> i32 {
+        let text = format!("{} {}", self.interval_ms, self.metrics.join(","));
+        record::crc32c(text.as_bytes()).cast_signed()
+    }
+}
+
+/// The reason a push is rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PushTelemetryError {
+    /// The client pushed before its interval was over.
+    TooEarly,
+    /// The metrics are not valid OTLP.
+    Malformed,
+}
+
+/// A metric's name and labels.
+type SeriesKey = (String, Vec<(String, String)>);
+
+struct Client {
+    name: String,
+    interval_ms: i32,
+    last_seen: Monotonic,
+    last_push: Option<Monotonic>,
+    series: BTreeMap<SeriesKey, f64>,
+}
+
+/// The latest pushed metrics of all clients.
+pub struct ClientTelemetryStore {
+    max_series: usize,
+    clients: Mutex<BTreeMap<Uuid, Client>>,
+}
+
+impl ClientTelemetryStore {
+    /// Creates a store for at most `max_series` series.
+    pub fn new(max_series: usize) -> Self {
+        Self { max_series, clients: Mutex::default() }
+    }
+
+    /// Records that a client requested its subscription.
+    pub(crate) fn record_subscription(&self, id: Uuid, name: &str, subscription: Subscription, now: Monotonic) {
+        let mut clients = self.clients.lock();
+        let client = entry(&mut clients, id, name, now);
+        client.interval_ms = subscription.interval_ms;
+        // A client may push immediately after it receives a subscription.
+        client.last_push = None;
+        if subscription.metrics.is_empty() {
+            client.series.clear();
+        }
+    }
+
+    /// Replaces the metrics that the client pushed previously.
+    pub fn push(
+        &self,
+        id: Uuid,
+        name: &str,
+        subscription: Subscription,
+        is_last: bool,
+        now: Monotonic,
+        metrics: &[u8],
+    ) -> Result<(), PushTelemetryError> {
+        let mut clients = self.clients.lock();
+        let known: usize =
+            clients.iter().filter(|(other, _)| **other != id).map(|(_, client)| client.series.len()).sum();
+        let client = entry(&mut clients, id, name, now);
+        client.interval_ms = subscription.interval_ms;
+        // Allow for clock and network jitter.
+        let half = i64::from(subscription.interval_ms) / 2;
+        if !is_last && client.last_push.is_some_and(|last| now < last.plus_millis(half)) {
+            return Err(PushTelemetryError::TooEarly);
+        }
+        client.last_push = Some(now);
+        let capacity = self.max_series.saturating_sub(known);
+        let before = std::mem::take(&mut client.series);
+        let read = read_points(metrics, |point| {
+            let is_short_enough = |text: &str| text.len() <= MAX_TEXT_LEN;
+            if client.series.len() >= capacity
+                || !is_short_enough(point.name)
+                || !point.labels.iter().all(|(_, value)| is_short_enough(value))
+            {
+                return;
+            }
+            let labels = point.labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+            let series: SeriesKey = (point.name.to_owned(), labels.collect());
+            let sum = if point.is_delta { before.get(&series).copied().unwrap_or(0.0) } else { 0.0 };
+            client.series.insert(series, sum + point.value);
+        });
+        read.map_err(|_| PushTelemetryError::Malformed)
+    }
+
+    /// Evicts inactive clients and returns every series, grouped by metric and labeled with its client ID and instance
+    /// ID.
+    pub fn collect_series(&self, now: Monotonic) -> BTreeMap<ClientMetricName, BTreeMap<ClientMetricLabels, f64>> {
+        let mut clients = self.clients.lock();
+        clients.retain(|_, client| now < client.last_seen.plus_millis(3 * i64::from(client.interval_ms)));
+        let mut all: BTreeMap<ClientMetricName, BTreeMap<ClientMetricLabels, f64>> = BTreeMap::new();
+        for (id, client) in &*clients {
+            let id = id.to_string();
+            for ((name, labels), value) in &client.series {
+                let client_labels = [("client_id", client.name.as_str()), ("client_instance_id", id.as_str())];
+                let labels = labels.iter().map(|(key, value)| (key.as_str(), value.as_str())).chain(client_labels);
+                all.entry(ClientMetricName::new(name)).or_default().insert(ClientMetricLabels::new(labels), *value);
+            }
+        }
+        all
+    }
+}
+
+fn entry<'c>(clients: &'c mut BTreeMap<Uuid, Client>, id: Uuid, name: &str, now: Monotonic) -> &'c mut Client {
+    if clients.len() >= CLIENTS_MAX && !clients.contains_key(&id) {
+        let oldest = clients.iter().min_by_key(|(_, client)| client.last_seen).map(|(id, _)| *id);
+        oldest.map(|oldest| clients.remove(&oldest));
+    }
+    let new =
+        || Client { name: String::new(), interval_ms: 0, last_seen: now, last_push: None, series: BTreeMap::new() };
+    let client = clients.entry(id).or_insert_with(new);
+    (client.last_seen, client.name) = (now, name.chars().take(MAX_TEXT_LEN).collect());
+    client
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Builds an OTLP message with one gauge, `lag`, that has `points` data points, each with a label `n`.
+    fn otlp_gauge(points: u8) -> Vec<u8> {
+        let field = |number: u8, inner: &[u8]| [&[number << 3 | 2, inner.len() as u8][..], inner].concat();
+        let point = |n: u8| {
+            let label = field(7, &[field(1, b"n"), field(2, &field(1, &[b'0' + n]))].concat());
+            field(1, &[&[4 << 3 | 1][..], &1.5_f64.to_le_bytes(), &label].concat())
+        };
+        let points: Vec<u8> = (0..points).flat_map(point).collect();
+        field(1, &field(2, &field(2, &[field(1, b"lag"), field(5, &points)].concat())))
+    }
+
+    #[test]
+    fn pushed_metrics_are_bounded_and_expire() {
+        let pushed = ClientTelemetryStore::new(3);
+        let subscription = Subscription { metrics: vec!["*".to_owned()], interval_ms: 1_000 };
+        let push = |id: u8, at_ms: i64, metrics: &[u8]| {
+            let now = Monotonic(0).plus_millis(at_ms);
+            pushed.push(Uuid::from_bytes([id; 16]), "c", subscription.clone(), false, now, metrics)
+        };
+        let count = |at_ms: i64| {
+            pushed.collect_series(Monotonic(0).plus_millis(at_ms)).values().map(BTreeMap::len).sum::<usize>()
+        };
+        assert_eq!(push(1, 0, &otlp_gauge(2)), Ok(()));
+        assert_eq!(push(2, 0, &otlp_gauge(2)), Ok(()));
+        assert_eq!(count(0), 3);
+        assert_eq!(push(1, 100, &otlp_gauge(2)), Err(PushTelemetryError::TooEarly));
+        assert_eq!(push(2, 1_000, &otlp_gauge(1)[1..]), Err(PushTelemetryError::Malformed));
+        assert_eq!(push(1, 2_000, &otlp_gauge(1)), Ok(()));
+        assert_eq!(count(4_500), 1, "the second client is silent");
+        assert_eq!(count(5_000), 0);
+    }
+
+    #[test]
+    fn subscription_id_depends_on_metrics_and_interval() {
+        let id_of = |metrics: &[&str], interval_ms| {
+            Subscription { metrics: metrics.iter().map(|name| (*name).to_owned()).collect(), interval_ms }.id()
+        };
+        assert_eq!(id_of(&["a"], 1), id_of(&["a"], 1));
+        assert!(id_of(&["a"], 1) != id_of(&["a"], 2) && id_of(&["a"], 1) != id_of(&["b"], 1));
+    }
+}

@@ -1,0 +1,92 @@
+//! Recently fenced brokers that are still listed in Metadata responses to librdkafka.
+//!
+//! librdkafka terminates the thread of a broker that a Metadata response no longer lists. If the same response moves
+//! that broker's partitions, the terminating thread may undo the move. The partitions then stall until the client's
+//! next topic scan, up to a second later. So the client learns the new leaders first, and that the broker is gone one
+//! session timeout later. Apache Kafka also lists a dead broker for one session timeout.
+
+use metadata::{BrokerRegistration, MetadataImage};
+use network::ClientSoftware;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use types::{Clock, Monotonic, NodeId};
+
+/// The active brokers, and those that were fenced without a controlled shutdown.
+pub struct RecentlyFencedBrokers {
+    clock: Arc<dyn Clock>,
+    retention_ms: i64,
+    /// The time until which each broker stays listed; `None` while it is active.
+    brokers: Mutex<BTreeMap<NodeId, Option<Monotonic>>>,
+}
+
+impl RecentlyFencedBrokers {
+    /// Creates the list. A fenced broker stays in it for `retention_ms`.
+    pub fn new(clock: Arc<dyn Clock>, retention_ms: i64) -> Self {
+        Self { clock, retention_ms, brokers: Mutex::default() }
+    }
+
+    /// Applies a metadata image and logs each newly fenced broker. Must be called before requests see the image.
+    pub fn on_metadata_update(&self, image: &MetadataImage) {
+        let until = self.clock.monotonic().plus_millis(self.retention_ms);
+        let mut brokers = self.brokers.lock();
+        let state = |broker: &BrokerRegistration| match brokers.get(&broker.node()) {
+            _ if broker.is_shutting_down() => None,
+            _ if !broker.is_fenced() => Some((broker.node(), None)),
+            known => known.map(|listed| (broker.node(), listed.or(Some(until)))),
+        };
+        let now: BTreeMap<_, _> = image.brokers().filter_map(state).collect();
+        for (node, listed) in &now {
+            // A single node fences itself on every stop and start.
+            if listed.is_some() && brokers.get(node) == Some(&None) && image.brokers().count() > 1 {
+                tracing::info!(broker = %node, "the broker is fenced: its process has ended, or its session");
+            }
+        }
+        *brokers = now;
+    }
+
+    /// Returns whether a fenced broker is still listed.
+    pub(crate) fn is_listed(&self, node: NodeId) -> bool {
+        let now = self.clock.monotonic();
+        self.brokers.lock().get(&node).is_some_and(|until| until.is_none_or(|until| now < until))
+    }
+}
+
+/// Returns whether the client software name is that of librdkafka or a library that wraps it.
+pub(crate) fn is_librdkafka(software: &ClientSoftware) -> bool {
+    software.name.contains("rdkafka") || software.name.starts_with("confluent-kafka")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Arc;
+    use super::MetadataImage;
+    use super::NodeId;
+    use super::RecentlyFencedBrokers;
+    use metadata::MetadataChanges;
+    use protocol::messages::register_broker_record::RegisterBrokerRecord;
+    use test_util::ManualClock;
+
+    fn image(fenced: bool) -> MetadataImage {
+        let mut image = MetadataImage::default();
+        let record = RegisterBrokerRecord { broker_id: 1, fenced, ..RegisterBrokerRecord::default() };
+        image.apply(&record.into(), &mut MetadataChanges::default());
+        image
+    }
+
+    #[test]
+    fn fenced_broker_stays_listed_for_one_session_timeout() {
+        let clock = Arc::new(ManualClock::default());
+        let recently_fenced = RecentlyFencedBrokers::new(Arc::<ManualClock>::clone(&clock), 3_000);
+        recently_fenced.on_metadata_update(&image(true));
+        assert!(!recently_fenced.is_listed(NodeId(1)), "it has not served yet");
+        recently_fenced.on_metadata_update(&image(false));
+        clock.advance(10_000);
+        recently_fenced.on_metadata_update(&image(true));
+        clock.advance(2_999);
+        recently_fenced.on_metadata_update(&image(true));
+        assert!(recently_fenced.is_listed(NodeId(1)));
+        clock.advance(1);
+        assert!(!recently_fenced.is_listed(NodeId(1)));
+    }
+}

@@ -1,0 +1,68 @@
+//! Response addressing: which request a response belongs to, and its version and encoding.
+
+use crate::request::caller::Caller;
+use network::{FileRange, FileSplice, OutgoingResponse, ProtocolError, Reply};
+use protocol::wire::{Response, Writer};
+use protocol::{ApiKey, frame};
+
+/// The request that a response belongs to.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplyTo {
+    /// The API of the request.
+    pub key: ApiKey,
+    pub(crate) version: i16,
+    pub(crate) correlation_id: i32,
+}
+
+impl ReplyTo {
+    /// Encodes `response` as an immediate reply.
+    pub fn reply_now(self, response: &impl Response) -> Reply {
+        match self.encode(response, Vec::new()) {
+            Ok(outgoing) => Reply::Ready(outgoing),
+            Err(reason) => Reply::Close(reason.into()),
+        }
+    }
+
+    /// Encodes `response`, with `files` taking the place of its spliced records, in order.
+    pub(crate) fn encode(
+        self,
+        response: &impl Response,
+        files: Vec<FileRange>,
+    ) -> Result<OutgoingResponse, ProtocolError> {
+        let mut writer = Writer::default();
+        frame::encode_response(self.correlation_id, self.key, self.version, response, &mut writer)
+            .map_err(|error| format!("failed to encode the {} v{} response: {error}", self.key.name(), self.version))?;
+        assert_eq!(writer.splices.len(), files.len(), "every spliced record set has its file range");
+        let files = writer.splices.iter().zip(files).map(|(splice, range)| {
+            assert_eq!(splice.len, range.len, "each file range has the same length as its splice");
+            FileSplice { insert_at: splice.offset, file: range.file, position: range.position, len: range.len }
+        });
+        Ok(OutgoingResponse {
+            files: files.collect(),
+            bytes: writer.buf,
+            has_error: response.has_error(),
+            is_inter_broker: false,
+            throttle_time_offset: writer.throttle_time_offset,
+        })
+    }
+}
+
+/// Waits for a reply's response. `None` means that the connection closes; the reason is logged.
+pub(crate) async fn await_response(caller: &Caller, mut reply: Reply) -> Option<OutgoingResponse> {
+    while let Reply::BlockingReply(undecided) = reply {
+        reply = undecided.await;
+    }
+    match reply {
+        Reply::BlockingReply(_) => unreachable!("the undecided reply was awaited above"),
+        Reply::RespondAndClose(..) => {
+            unreachable!("only a failed authentication closes the connection after its response")
+        }
+        Reply::Ready(outgoing) => Some(outgoing),
+        Reply::Deferred(pending) => pending.await,
+        Reply::NoResponse => None,
+        Reply::Close(reason) => {
+            tracing::warn!(%caller, %reason, "closing connection");
+            None
+        }
+    }
+}

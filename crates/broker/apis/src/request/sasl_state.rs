@@ -1,0 +1,47 @@
+//! The SASL state of a connection.
+
+use auth::SaslServer;
+use network::ProtocolError;
+use protocol::ApiKey;
+use types::Monotonic;
+
+/// The SASL authentication state of a connection whose listener requires it.
+#[derive(Debug, Default)]
+pub(crate) struct SaslSessionState {
+    /// The SASL exchange in progress.
+    pub(crate) exchange: Option<SaslServer>,
+    /// Whether SASL tokens are sent raw, without Kafka request framing, as after SaslHandshake v0.
+    pub(crate) uses_raw_tokens: bool,
+    /// The authenticated user.
+    pub(crate) user: Option<String>,
+    /// The re-authentication deadline.
+    pub(crate) reauth_deadline: Option<Monotonic>,
+}
+
+impl SaslSessionState {
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.user.is_some()
+    }
+
+    /// Checks whether a request may be served now.
+    ///
+    /// # Errors
+    /// Returns the reason to close the connection if the client has not authenticated or its session has expired.
+    pub(crate) fn check_request_allowed(&self, key: ApiKey, now: Monotonic) -> Result<(), ProtocolError> {
+        if matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
+            return Ok(());
+        }
+        if !self.is_authenticated() && key != ApiKey::ApiVersions {
+            return Err(format!("received a {} request before the client authenticated", key.name()).into());
+        }
+        match self.reauth_deadline {
+            Some(ends) if ends <= now => Err("the SASL session expired and the client did not re-authenticate".into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether the next frame is a raw SASL token rather than a request.
+    pub(crate) fn expects_raw_token(&self) -> bool {
+        self.uses_raw_tokens && self.exchange.is_some()
+    }
+}

@@ -1,0 +1,44 @@
+//! Queue of post-commit actions from shards, which the coordinator thread executes.
+
+use super::{CoordinatorWaker, HostedStateMachine};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use types::LeaderEpoch;
+
+/// A post-commit action and the shard that it came from.
+pub struct QueuedAction<M: HostedStateMachine> {
+    /// The shard's partition.
+    pub index: i32,
+    /// The coordinator epoch in which the action was created.
+    pub epoch: LeaderEpoch,
+    pub(crate) action: M::PostCommitAction,
+}
+
+/// The post-commit actions of all shards of one type. Each shard has few: one per transaction that is ending.
+pub struct PostCommitQueue<M: HostedStateMachine> {
+    waker: Arc<CoordinatorWaker>,
+    actions: Mutex<Vec<QueuedAction<M>>>,
+}
+
+impl<M: HostedStateMachine> PostCommitQueue<M> {
+    pub(crate) fn new(waker: Arc<CoordinatorWaker>) -> Self {
+        Self { waker, actions: Mutex::default() }
+    }
+
+    /// Returns the handle that wakes the coordinator thread.
+    pub(super) fn waker(&self) -> &Arc<CoordinatorWaker> {
+        &self.waker
+    }
+
+    pub(super) fn push(&self, index: i32, epoch: LeaderEpoch, actions: Vec<M::PostCommitAction>) {
+        if actions.is_empty() {
+            return;
+        }
+        self.actions.lock().extend(actions.into_iter().map(|action| QueuedAction { index, epoch, action }));
+        self.waker.wake_now();
+    }
+
+    pub(super) fn take_all(&self) -> Vec<QueuedAction<M>> {
+        std::mem::take(&mut *self.actions.lock())
+    }
+}

@@ -1,0 +1,66 @@
+//! Wake-up scheduling for the coordinator thread.
+
+use parking_lot::{Condvar, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use types::{Clock, Monotonic};
+
+/// The maximum time between iterations, so that a clock jump does no harm.
+const MAX_SLEEP: Duration = Duration::from_secs(1);
+
+/// Wakes the coordinator thread for deadlines and new work.
+#[derive(Default)]
+pub struct CoordinatorWaker {
+    state: Mutex<State>,
+    wakeup: Condvar,
+    /// The thread's next wake-up time. `u64::MAX` while it is running, so that no deadline set in the meantime is
+    /// missed.
+    next_wakeup: AtomicU64,
+}
+
+#[derive(Default)]
+struct State {
+    has_work: bool,
+    is_closing: bool,
+}
+
+impl CoordinatorWaker {
+    /// Wakes the thread immediately.
+    pub(crate) fn wake_now(&self) {
+        self.state.lock().has_work = true;
+        self.wakeup.notify_one();
+    }
+
+    /// Ensures that the thread wakes no later than `deadline`.
+    pub(crate) fn wake_by(&self, deadline: Option<Monotonic>) {
+        if deadline.is_some_and(|deadline| deadline.0 < self.next_wakeup.load(Ordering::Acquire)) {
+            self.wake_now();
+        }
+    }
+
+    /// Stops the thread.
+    pub fn close(&self) {
+        self.state.lock().is_closing = true;
+        self.wakeup.notify_one();
+    }
+
+    /// Calls `round` repeatedly until closed. `round` returns when it is next due.
+    pub fn run(&self, clock: &dyn Clock, mut round: impl FnMut() -> Option<Monotonic>) {
+        loop {
+            // From here to the end of the iteration, every new deadline triggers another iteration.
+            self.next_wakeup.store(u64::MAX, Ordering::Release);
+            self.state.lock().has_work = false;
+            let next = round();
+            let now = clock.monotonic();
+            let at = next.map_or(now.plus(MAX_SLEEP), |next| next.min(now.plus(MAX_SLEEP)));
+            self.next_wakeup.store(at.0, Ordering::Release);
+            let mut state = self.state.lock();
+            if !state.has_work && !state.is_closing {
+                let _timed_out = self.wakeup.wait_for(&mut state, at.since(now));
+            }
+            if state.is_closing {
+                return;
+            }
+        }
+    }
+}

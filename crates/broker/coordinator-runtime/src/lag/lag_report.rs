@@ -1,0 +1,153 @@
+//! Lag reports for clients, sent in a Thalweg-specific tagged field of the ListGroups and group describe responses.
+
+use super::{count, log};
+use crate::Coordinators;
+use crate::coordinators::GroupCoordinator;
+use consumer_lag::report::{self, PartitionLagEntry};
+use consumer_lag::{Chunk, Trend};
+use protocol::extension::GROUP_LAG;
+use protocol::wire::UnknownTags;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// Returns whether a request asks for lag reports.
+pub fn is_requested(tags: &UnknownTags) -> bool {
+    tags.get(GROUP_LAG).is_some()
+}
+
+/// Returns whether the caller may describe a topic.
+pub type DescribeFilter<'a> = &'a dyn Fn(&str) -> bool;
+
+/// The options of a lag report request.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct LagReportOptions {
+    /// How much history to include, in ms; 0 for none.
+    history_ms: i64,
+    /// The topic for which the report includes per-partition history.
+    topic: Option<String>,
+}
+
+impl LagReportOptions {
+    fn parse(bytes: &[u8]) -> Result<LagReportOptions, String> {
+        if bytes.is_empty() {
+            return Ok(LagReportOptions::default());
+        }
+        let json: Value =
+            serde_json::from_slice(bytes).map_err(|error| format!("the options are not JSON: {error}"))?;
+        let history_ms = match &json["since_ms"] {
+            Value::Null => 0,
+            since => since.as_i64().filter(|since| *since >= 0).ok_or("since_ms is not a number of milliseconds")?,
+        };
+        let topic = match &json["topic"] {
+            Value::Null => None,
+            topic => Some(topic.as_str().ok_or("topic is not a name")?.to_owned()),
+        };
+        Ok(LagReportOptions { history_ms, topic })
+    }
+}
+
+/// Returns a group's latest sample, limited to the topics the caller may describe, or `None` if there is no sample yet.
+pub fn listed(coordinators: &Coordinators, may_know: DescribeFilter<'_>, group: &str) -> Option<Vec<u8>> {
+    let report = coordinators.lag_histories.with_history(group, |history| report::listed(history, &may_know)).flatten();
+    report.map(|report| report.to_string().into_bytes())
+}
+
+/// Returns a group's current lag, with its history if `options` requests it, or `None` if this node no longer
+/// coordinates the group. Topics that the caller may not describe are omitted.
+pub async fn described(
+    coordinators: &Arc<Coordinators>,
+    may_know: DescribeFilter<'_>,
+    group: &str,
+    options: &[u8],
+) -> Option<Vec<u8>> {
+    let report = match LagReportOptions::parse(options) {
+        Ok(options) => describe(coordinators, may_know, group, &options).await?,
+        Err(reason) => json!({"error": reason}),
+    };
+    Some(report.to_string().into_bytes())
+}
+
+async fn describe(
+    coordinators: &Arc<Coordinators>,
+    may_know: DescribeFilter<'_>,
+    group: &str,
+    options: &LagReportOptions,
+) -> Option<Value> {
+    let (mut reading, owners) = count::group(coordinators, group)?;
+    let all = reading.topics.len();
+    reading.topics.retain(|topic| may_know(&topic.name));
+    let hidden = all - reading.topics.len();
+    let id: Arc<str> = group.into();
+    let mut counted: Vec<count::GroupPartitionLag> = count::consumed_partitions(&id, &reading).collect();
+    count::count(coordinators, &mut counted, true).await;
+    let partitions: Vec<PartitionLagEntry<'_>> = counted
+        .iter()
+        .map(|lag| PartitionLagEntry {
+            topic: &lag.topic,
+            partition: lag.partition,
+            committed: lag.committed,
+            log: lag.log,
+            count: lag.count,
+            member: owners.get(&(Arc::clone(&lag.topic), lag.partition)).map(|member| &**member),
+        })
+        .collect();
+    let now = coordinators.context.clock.wall();
+    let cached = coordinators.lag_histories.with_history(group, |history| (history.trend(), history.open().to_vec()));
+    let (trend, mut chunks) = cached.unwrap_or_else(|| (Trend::from_samples(std::iter::empty()), Vec::new()));
+    let mut history = Vec::new();
+    if options.history_ms > 0 {
+        chunks.extend(read_stored_chunks(coordinators, group).await);
+        history = consumer_lag::history::build_series(&chunks, now.0, options.history_ms, options.topic.as_deref());
+        history.retain(|series| may_know(&series.topic));
+    }
+    let trend = if hidden == 0 { trend } else { Trend::from_samples(std::iter::empty()) };
+    let mut report = report::described(now, &partitions, &trend, &history);
+    if hidden > 0 {
+        // Kafka omits these topics silently, so a reset of "all" offsets misses some.
+        report["hidden_topics"] = json!(hidden);
+    }
+    Some(report)
+}
+
+/// Reads a group's chunks from the history topic.
+async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<Chunk> {
+    let image = coordinators.context.image();
+    let Ok(shard) = GroupCoordinator::partition_for(&image, group) else { return Vec::new() };
+    if !log::topic_exists(&image) {
+        return Vec::new();
+    }
+    let mut found = std::collections::BTreeMap::new();
+    let mut see = |key: &[u8], value: Option<&[u8]>| {
+        // Most records belong to other groups.
+        if key.ends_with(group.as_bytes())
+            && let Some((_, chunk)) = Chunk::read(key, value).filter(|(chunk_group, _)| *chunk_group == group)
+        {
+            found.insert(key.to_vec(), chunk);
+        }
+    };
+    if let Err(reason) = log::read(coordinators, shard, &mut see).await {
+        tracing::warn!(group = %telemetry::sanitize(group), %reason, "a part of a group's history cannot be read");
+    }
+    found.into_values().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LagReportOptions;
+
+    #[test]
+    fn invalid_options_are_rejected_with_a_message() {
+        let parsed = |text: &str| LagReportOptions::parse(text.as_bytes());
+        assert_eq!(parsed(""), Ok(LagReportOptions::default()));
+        let topic = Some("rides".to_owned());
+        assert_eq!(parsed(r#"{"since_ms": 5, "topic": "rides"}"#), Ok(LagReportOptions { history_ms: 5, topic }));
+        for (text, reason) in [
+            ("{", "not JSON"),
+            (r#"{"since_ms": "1h"}"#, "since_ms"),
+            (r#"{"since_ms": -1}"#, "since_ms"),
+            (r#"{"topic": 3}"#, "topic"),
+        ] {
+            assert!(parsed(text).is_err_and(|message| message.contains(reason)), "{text}");
+        }
+    }
+}

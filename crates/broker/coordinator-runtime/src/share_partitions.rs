@@ -1,0 +1,189 @@
+//! Share groups (KIP-932) on this node: the share partitions that it leads and the members that fetch from it.
+//!
+//! A share partition is loaded from the share coordinator when the first member of a group fetches it. It is evicted
+//! when the group has no more members on this node or the node loses leadership. Acquisition locks expire on the
+//! coordinator thread. Lock order: sessions, partitions, one share partition's state, then the underlying partition.
+
+mod connection;
+mod dead_letters;
+mod hosted_partition;
+pub mod persister;
+mod settings;
+
+pub use connection::Connection;
+pub use hosted_partition::{HostedSharePartition, persist};
+pub use settings::{Settings, ShareGroupDefaults};
+
+use crate::Coordinators;
+use config::NodeConfig;
+use dead_letters::DeadLetterWriteQueue;
+use metadata::{MetadataChanges, MetadataImage};
+use parking_lot::{Mutex, MutexGuard};
+use share_coordinator::{Key, Sessions};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use types::{ApiError, ErrorCode, Monotonic, NodeId};
+
+/// The share partitions and share sessions on this node.
+pub struct SharePartitionManager {
+    sessions: Mutex<Sessions>,
+    partitions: Mutex<BTreeMap<Key, Arc<HostedSharePartition>>>,
+    pub(crate) defaults: ShareGroupDefaults,
+    dead_letters: DeadLetterWriteQueue,
+    config: Arc<NodeConfig>,
+    connections: AtomicU64,
+}
+
+impl SharePartitionManager {
+    /// Creates the state of a node without share partitions.
+    pub fn new(config: &Arc<NodeConfig>) -> Arc<Self> {
+        let sessions_max = usize::try_from(config.get_i64("group.share.max.share.sessions")).unwrap_or(usize::MAX);
+        Arc::new(Self {
+            sessions: Mutex::new(Sessions::new(sessions_max)),
+            partitions: Mutex::default(),
+            defaults: ShareGroupDefaults::new(config),
+            dead_letters: DeadLetterWriteQueue::default(),
+            config: Arc::clone(config),
+            connections: AtomicU64::new(0),
+        })
+    }
+
+    /// Locks the share sessions.
+    pub fn sessions(&self) -> MutexGuard<'_, Sessions> {
+        self.sessions.lock()
+    }
+
+    /// Returns a group's effective settings.
+    pub fn settings(&self, image: &MetadataImage, group: &str) -> Settings {
+        self.defaults.for_group(image, group)
+    }
+
+    /// Returns the share partition for `key`, if it is cached.
+    pub fn get_cached(&self, key: &Key) -> Option<Arc<HostedSharePartition>> {
+        self.partitions.lock().get(key).cloned()
+    }
+
+    /// Returns the share partition for `key`. The first call starts loading its state from the share coordinator. Must
+    /// be called on an event loop.
+    ///
+    /// # Errors
+    /// Fails if this node does not lead the partition.
+    pub fn get_or_load(
+        &self,
+        coordinators: &Arc<Coordinators>,
+        key: &Key,
+    ) -> Result<Arc<HostedSharePartition>, ApiError> {
+        let partition = coordinators.replica_manager.partition_by_id(key.topic, key.partition)?;
+        let (leader, epoch) = partition.leader();
+        if leader != coordinators.context.node_id {
+            return Err(not_leader_error(leader));
+        }
+        let mut partitions = self.partitions.lock();
+        if let Some(known) = partitions.get(key).filter(|known| known.matches_partition(&partition, epoch)) {
+            return Ok(Arc::clone(known));
+        }
+        let held = Arc::new(HostedSharePartition::new(key.clone(), partition, epoch));
+        if let Some(before) = partitions.insert(key.clone(), Arc::clone(&held)) {
+            before.close(&not_leader_error(NodeId::NONE));
+        }
+        drop(partitions);
+        tokio::task::spawn_local(hosted_partition::load(Arc::clone(coordinators), Arc::clone(&held)));
+        Ok(held)
+    }
+
+    /// Evicts a share partition, so that it is reloaded on next use.
+    pub fn evict(&self, held: &Arc<HostedSharePartition>, reason: &ApiError) {
+        let mut partitions = self.partitions.lock();
+        if partitions.get(&held.key).is_some_and(|known| Arc::ptr_eq(known, held)) {
+            partitions.remove(&held.key);
+        }
+        drop(partitions);
+        held.close(reason);
+    }
+
+    /// Ends a member's session and releases its acquired records. `connection` is the connection that closed, if any.
+    pub fn leave(&self, coordinators: &Arc<Coordinators>, group: &Arc<str>, member: &str, connection: Option<u64>) {
+        let mut sessions = self.sessions.lock();
+        let ended = match connection {
+            Some(connection) => sessions.close_on_connection(group, member, connection),
+            None => sessions.end(group, member),
+        };
+        let is_last = !sessions.has_group(group);
+        drop(sessions);
+        if ended.is_none() {
+            return;
+        }
+        let of_group: Vec<Arc<HostedSharePartition>> = {
+            let partitions = self.partitions.lock();
+            let from = Key { group: Arc::clone(group), topic: types::Uuid::ZERO, partition: i32::MIN };
+            partitions.range(from..).take_while(|(key, _)| key.group == *group).map(|(_, held)| held.clone()).collect()
+        };
+        for held in of_group {
+            held.release_member(coordinators, member);
+            if is_last {
+                self.evict_if_unused(coordinators, &held);
+            }
+        }
+    }
+
+    /// Evicts a share partition whose group has no members on this node, because its start offset may be altered while
+    /// no one is consuming. A partition with pending dead-letter records stays until they are written.
+    fn evict_if_unused(&self, coordinators: &Coordinators, held: &Arc<HostedSharePartition>) {
+        let limits = self.settings(&coordinators.context.image(), &held.key.group).limits;
+        let is_dying = held.with_state(coordinators, |share| (!share.pending_dead_letters(&limits).is_empty(), false));
+        if !matches!(is_dying, Ok(Some(true))) && !self.sessions().has_group(&held.key.group) {
+            self.evict(
+                held,
+                &ApiError::new(ErrorCode::UnknownTopicOrPartition, "the group has no members on this broker"),
+            );
+        }
+    }
+
+    /// Applies a metadata change, evicting the share partitions that this node no longer leads. Call this after the
+    /// partitions have applied the change.
+    pub fn on_metadata_update(&self, image: &MetadataImage, changes: &MetadataChanges) {
+        for (_, group) in changes.configs.iter().filter(|(kind, _)| *kind == settings::GROUP_CONFIGS) {
+            if let Some(target) = self.settings(image, group).dead_letter_target
+                && let Some(reason) = dead_letters::topic_rejection_reason(&self.config, image, &target.topic)
+            {
+                tracing::warn!(%group, topic = %target.topic, "the group's dead-letter records will be lost: {reason}");
+            }
+        }
+        let is_off = changes.features && image.feature(metadata::SHARE_VERSION) == 0;
+        if changes.topics.is_empty() && !is_off {
+            return;
+        }
+        let all: Vec<Arc<HostedSharePartition>> = self.partitions.lock().values().cloned().collect();
+        for held in all.into_iter().filter(|held| is_off || changes.topics.contains(&held.key.topic)) {
+            if is_off || !held.is_still_leader() {
+                self.evict(&held, &not_leader_error(NodeId::NONE));
+            }
+        }
+    }
+
+    /// Releases expired acquisition locks. Returns when the coordinator thread should call this again.
+    pub fn run_once(&self, coordinators: &Arc<Coordinators>) -> Option<Monotonic> {
+        let now = coordinators.context.clock.monotonic();
+        let due: Vec<Arc<HostedSharePartition>> = {
+            let partitions = self.partitions.lock();
+            partitions.values().filter(|held| held.deadline().is_some_and(|at| at <= now)).cloned().collect()
+        };
+        due.iter().for_each(|held| held.expire(coordinators, now));
+        let dead_letters_due = self.dead_letters.write_due(coordinators);
+        self.partitions.lock().values().filter_map(|held| held.deadline()).chain(dead_letters_due).min()
+    }
+
+    /// Allocates an ID for a connection on which a share session starts.
+    fn next_connection(&self) -> u64 {
+        self.connections.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+fn not_leader_error(leader: NodeId) -> ApiError {
+    let reason = match leader {
+        NodeId::NONE => "this node is not the partition leader any more".to_owned(),
+        leader => format!("node {leader} is the partition leader"),
+    };
+    ApiError::new(ErrorCode::NotLeaderOrFollower, reason)
+}

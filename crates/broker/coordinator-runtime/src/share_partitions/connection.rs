@@ -1,0 +1,50 @@
+//! Tracks the members whose share sessions started on a connection. When it closes, their acquired records are
+//! released.
+
+use crate::Coordinators;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::{Arc, Weak};
+
+/// The share sessions of one connection.
+pub struct Connection {
+    coordinators: Weak<Coordinators>,
+    connection_id: u64,
+    members: BTreeSet<(Arc<str>, Arc<str>)>,
+}
+
+impl Connection {
+    /// Creates the state of a connection without share sessions.
+    pub fn new(coordinators: &Arc<Coordinators>) -> Self {
+        Self {
+            coordinators: Arc::downgrade(coordinators),
+            connection_id: coordinators.share_partitions.next_connection(),
+            members: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the connection's ID, which is unique among share fetch connections.
+    pub fn connection_id(&self) -> u64 {
+        self.connection_id
+    }
+
+    /// Registers a member that started its session on this connection. A client has only one or a few.
+    pub fn add(&mut self, group: &Arc<str>, member: &Arc<str>) {
+        self.members.insert((Arc::clone(group), Arc::clone(member)));
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let Some(coordinators) = self.coordinators.upgrade() else { return };
+        for (group, member) in &self.members {
+            coordinators.share_partitions.leave(&coordinators, group, member, Some(self.connection_id));
+        }
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connection").field("number", &self.connection_id).field("members", &self.members).finish()
+    }
+}

@@ -1,0 +1,275 @@
+//! A share partition: one share group's state for a partition that this node leads.
+
+use super::persister;
+use super::persister::ShareStateRequest;
+use super::settings::ShareAutoOffsetReset;
+use crate::Coordinators;
+use parking_lot::Mutex;
+use partition::partition::{Partition, Signal};
+use share_coordinator::coordinator::{Reply, UNINITIALIZED_START_OFFSET};
+use share_coordinator::{Key, SharePartition, StateUpdate, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use types::{ApiError, ErrorCode, LeaderEpoch, Monotonic, Timestamp};
+
+enum LoadState {
+    /// The state is being read from the share coordinator.
+    Loading,
+    Open(Box<SharePartition>),
+    /// The next fetch reloads the share partition.
+    Closed(ApiError),
+}
+
+struct State {
+    state: LoadState,
+    state_epoch: i32,
+    /// The requests waiting for records to be released.
+    waiters: Vec<Arc<Signal>>,
+}
+
+impl State {
+    fn wake_waiters(&mut self) {
+        self.waiters.drain(..).for_each(|signal| signal.notify_one());
+    }
+}
+
+/// One share group's state for one partition.
+pub struct HostedSharePartition {
+    /// The group and the topic partition.
+    pub key: Key,
+    /// The underlying partition.
+    pub partition: Arc<Partition>,
+    /// The leader epoch in which this node leads the partition.
+    pub epoch: LeaderEpoch,
+    state: Mutex<State>,
+    /// The earliest time a lock may expire; `u64::MAX` if there is none.
+    deadline: AtomicU64,
+}
+
+impl HostedSharePartition {
+    pub(super) fn new(key: Key, partition: Arc<Partition>, epoch: LeaderEpoch) -> Self {
+        let state = State { state: LoadState::Loading, state_epoch: 0, waiters: Vec::new() };
+        Self { key, partition, epoch, state: Mutex::new(state), deadline: AtomicU64::new(u64::MAX) }
+    }
+
+    pub(super) fn matches_partition(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
+        Arc::ptr_eq(&self.partition, partition) && self.epoch == epoch
+    }
+
+    /// Returns whether this node still leads the partition in the epoch in which the state was loaded.
+    pub(super) fn is_still_leader(&self) -> bool {
+        self.partition.check_epoch(self.epoch).is_ok()
+    }
+
+    /// Returns the earliest time a lock may expire.
+    pub(super) fn deadline(&self) -> Option<Monotonic> {
+        Some(Monotonic(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
+    }
+
+    /// Notifies `signal` once, when records are next released.
+    pub fn watch(&self, signal: &Arc<Signal>) {
+        let mut state = self.state.lock();
+        if !state.waiters.iter().any(|known| Arc::ptr_eq(known, signal)) {
+            state.waiters.push(Arc::clone(signal));
+        }
+    }
+
+    /// Stops waking `signal`.
+    pub fn unwatch(&self, signal: &Arc<Signal>) {
+        self.state.lock().waiters.retain(|known| !Arc::ptr_eq(known, signal));
+    }
+
+    /// Runs `change` on the share partition. Returns `None` while it is loading. If `change` reports that more records
+    /// can be acquired, waiting requests are woken.
+    ///
+    /// # Errors
+    /// Returns the reason the share partition was closed.
+    pub fn with_state<T>(
+        &self,
+        coordinators: &Coordinators,
+        change: impl FnOnce(&mut SharePartition) -> (T, bool),
+    ) -> Result<Option<T>, ApiError> {
+        let mut state = self.state.lock();
+        let share = match &mut state.state {
+            LoadState::Loading => return Ok(None),
+            LoadState::Open(share) => share,
+            LoadState::Closed(reason) => return Err(reason.clone()),
+        };
+        let (result, is_free) = change(share);
+        let deadline = share.next_deadline();
+        self.deadline.store(deadline.map_or(u64::MAX, |at| at.0), Ordering::Release);
+        if is_free {
+            state.wake_waiters();
+        }
+        drop(state);
+        coordinators.waker.wake_by(deadline);
+        Ok(Some(result))
+    }
+
+    fn open(&self, state_epoch: i32, share: SharePartition) {
+        let mut state = self.state.lock();
+        if matches!(state.state, LoadState::Loading) {
+            (state.state, state.state_epoch) = (LoadState::Open(Box::new(share)), state_epoch);
+        }
+        state.wake_waiters();
+    }
+
+    pub(super) fn close(&self, reason: &ApiError) {
+        let mut state = self.state.lock();
+        state.state = LoadState::Closed(reason.clone());
+        self.deadline.store(u64::MAX, Ordering::Release);
+        state.wake_waiters();
+    }
+
+    pub(super) fn to_state_write(&self, write: &Write) -> StateUpdate {
+        StateUpdate {
+            state_epoch: self.state.lock().state_epoch,
+            leader_epoch: self.epoch.0,
+            start: write.start,
+            complete_count: write.complete_count,
+            batches: write.batches.clone(),
+        }
+    }
+
+    /// Releases the records acquired by a member that has left.
+    pub(super) fn release_member(self: &Arc<Self>, coordinators: &Arc<Coordinators>, member: &str) {
+        let limits = coordinators.share_partitions.settings(&coordinators.context.image(), &self.key.group).limits;
+        self.release_records(coordinators, |share| share.release_member(&limits, member));
+    }
+
+    /// Releases the records whose acquisition locks have expired.
+    pub(super) fn expire(self: &Arc<Self>, coordinators: &Arc<Coordinators>, now: Monotonic) {
+        let limits = coordinators.share_partitions.settings(&coordinators.context.image(), &self.key.group).limits;
+        if let Some(write) = self.release_records(coordinators, |share| share.expire(now, &limits)) {
+            let records = write.batches.iter().map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1);
+            coordinators.context.metrics.share_groups.expired_locks.add(records.sum());
+        }
+    }
+
+    /// Releases records. The release takes effect immediately, whether or not the share coordinator persists it.
+    fn release_records(
+        self: &Arc<Self>,
+        coordinators: &Arc<Coordinators>,
+        change: impl FnOnce(&mut SharePartition) -> Option<Write>,
+    ) -> Option<Write> {
+        let released = self.with_state(coordinators, |share| {
+            let write = change(share);
+            let is_free = write.is_some();
+            (write, is_free)
+        });
+        let write = released.ok().flatten().flatten()?;
+        persister::send(coordinators, &self.key, self.to_state_write(&write));
+        coordinators.share_partitions.dead_letters.add(coordinators, self, write.dead_letters.iter().copied());
+        Some(write)
+    }
+}
+
+/// Reads a share partition's state from the share coordinator and opens it.
+pub(super) async fn load(coordinators: Arc<Coordinators>, held: Arc<HostedSharePartition>) {
+    match read(&coordinators, &held).await {
+        Ok((state_epoch, share)) => {
+            let limits = coordinators.share_partitions.settings(&coordinators.context.image(), &held.key.group).limits;
+            // The previous leader may not have written these dead-letter records.
+            let dying = share.pending_dead_letters(&limits);
+            held.open(state_epoch, share);
+            coordinators.share_partitions.dead_letters.add(&coordinators, &held, dying);
+        }
+        Err(error) => {
+            tracing::warn!(share = %held.key, %error, "failed to load share partition state");
+            coordinators.share_partitions.evict(&held, &to_client_error(error));
+        }
+    }
+}
+
+async fn read(
+    coordinators: &Arc<Coordinators>,
+    held: &HostedSharePartition,
+) -> Result<(i32, SharePartition), ApiError> {
+    let request = ShareStateRequest::Read { leader_epoch: held.epoch.0 };
+    let Reply::Read { state_epoch, start, batches } =
+        persister::send_with_retry(coordinators, &held.key, &request).await?
+    else {
+        return Err(persister::unexpected_reply_error());
+    };
+    let start = if start == UNINITIALIZED_START_OFFSET {
+        // Persist the start offset immediately. Otherwise a group whose members return later, or to another leader,
+        // would start at the log end again and skip the records in between. Kafka persists it with the first
+        // acknowledgement.
+        let start = initial_start_offset(coordinators, held)?;
+        let written =
+            StateUpdate { state_epoch, leader_epoch: held.epoch.0, start, complete_count: 0, batches: Vec::new() };
+        persister::send_with_retry(coordinators, &held.key, &ShareStateRequest::Write(written)).await?;
+        start
+    } else {
+        start
+    };
+    let share = SharePartition::new(start, &batches).map_err(|reason| {
+        let reason = format!("the share coordinator's state for {} is inconsistent: {reason}", held.key);
+        ApiError::new(ErrorCode::UnknownServerError, reason)
+    })?;
+    Ok((state_epoch, share))
+}
+
+/// Returns the start offset for a group that has not consumed anything (`share.auto.offset.reset`).
+fn initial_start_offset(coordinators: &Coordinators, held: &HostedSharePartition) -> Result<i64, ApiError> {
+    let settings = coordinators.share_partitions.settings(&coordinators.context.image(), &held.key.group);
+    let latest = || held.partition.latest_offset(held.epoch, settings.isolation).map(|found| found.offset);
+    match settings.reset {
+        ShareAutoOffsetReset::Latest => latest(),
+        ShareAutoOffsetReset::Earliest => held.partition.earliest_offset(held.epoch).map(|found| found.offset),
+        ShareAutoOffsetReset::ByDuration(ms) => {
+            let since = Timestamp(coordinators.context.clock.wall().0.saturating_sub(ms).max(0));
+            let found = held.partition.offset_for_timestamp(since, held.epoch, settings.isolation)?;
+            found.map_or_else(latest, |found| Ok(found.offset))
+        }
+    }
+}
+
+/// Persists a member's acknowledgements and applies the outcome to the share partition.
+///
+/// # Errors
+/// Returns the error to send to the member. The acknowledgements then have no effect.
+pub async fn persist(
+    coordinators: &Arc<Coordinators>,
+    held: &Arc<HostedSharePartition>,
+    write: Write,
+) -> Result<(), ApiError> {
+    let written =
+        persister::send_with_retry(coordinators, &held.key, &ShareStateRequest::Write(held.to_state_write(&write)))
+            .await;
+    let settings = coordinators.share_partitions.settings(&coordinators.context.image(), &held.key.group);
+    let now = coordinators.context.clock.monotonic();
+    // A share partition closed in the meantime has nothing to complete. With key ordering, a finished record unblocks
+    // its key.
+    let _closed = held.with_state(coordinators, |share| {
+        let is_free = share.complete_write(now, &settings.limits, &write, written.is_ok());
+        ((), is_free || settings.preserves_key_order)
+    });
+    if written.is_ok() {
+        coordinators.share_partitions.dead_letters.add(coordinators, held, write.dead_letters.iter().copied());
+    }
+    written.map(drop).map_err(|error| {
+        let code = error.code;
+        let error = to_client_error(error);
+        if matches!(code, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound) {
+            coordinators.share_partitions.evict(held, &error);
+        }
+        error
+    })
+}
+
+/// Maps a share coordinator error to the error sent to clients, as Kafka does.
+fn to_client_error(error: ApiError) -> ApiError {
+    let code = match error.code {
+        ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress => {
+            ErrorCode::CoordinatorNotAvailable
+        }
+        ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => ErrorCode::NotLeaderOrFollower,
+        code @ (ErrorCode::GroupIdNotFound | ErrorCode::UnknownTopicOrPartition | ErrorCode::NotLeaderOrFollower) => {
+            code
+        }
+        ErrorCode::KafkaStorageError => ErrorCode::KafkaStorageError,
+        _ => ErrorCode::UnknownServerError,
+    };
+    ApiError { code, ..error }
+}

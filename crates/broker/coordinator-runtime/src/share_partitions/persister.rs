@@ -1,0 +1,282 @@
+//! Client for the share coordinator, on this node or another. Used by group coordinators and partition leaders.
+
+use crate::Coordinators;
+use crate::coordinators::{HostedStateMachine, ReplyReceiver, ShareCoordinator};
+use network::{Address, PeerError, PeerRequest};
+use protocol::messages as m;
+use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
+use share_coordinator::coordinator::{InitialState, Reply};
+use share_coordinator::{Key, ShareStates, StateBatch, StateUpdate, Summary};
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use types::{ApiError, ErrorCode, NodeId};
+
+/// The request timeout for a coordinator on another node.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to keep retrying while the coordinator moves.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The backoff between retries.
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+/// The API versions used for requests to other nodes.
+const VERSION: i16 = 0;
+const WRITE_VERSION: i16 = 1;
+const SUMMARY_VERSION: i16 = 1;
+
+/// A share coordinator request for one partition of one group.
+#[derive(Clone, Debug)]
+pub enum ShareStateRequest {
+    /// InitializeShareGroupState.
+    Initialize(InitialState),
+    /// ReadShareGroupState.
+    Read {
+        /// The leader epoch of the requesting leader.
+        leader_epoch: i32,
+    },
+    /// WriteShareGroupState.
+    Write(StateUpdate),
+    /// ReadShareGroupStateSummary.
+    Summary,
+    /// DeleteShareGroupState.
+    Delete,
+}
+
+/// Sends a request to the share coordinator, retrying while it moves.
+///
+/// # Errors
+/// Returns the coordinator's error, or the reason there was no response.
+pub async fn send_with_retry(
+    coordinators: &Arc<Coordinators>,
+    key: &Key,
+    op: &ShareStateRequest,
+) -> Result<Reply, ApiError> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    loop {
+        let result = send_once(coordinators, key, op).await;
+        let is_moving = |error: &ApiError| crate::coordinators::is_transient_error(error.code);
+        if !result.as_ref().err().is_some_and(is_moving) || Instant::now() + RETRY_BACKOFF >= deadline {
+            return result;
+        }
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    }
+}
+
+/// Reads a group's state summary for a partition, without retrying if the coordinator moves.
+///
+/// # Errors
+/// Same as [`ask`].
+pub(crate) async fn read_summary(coordinators: &Arc<Coordinators>, key: &Key) -> Result<Reply, ApiError> {
+    send_once(coordinators, key, &ShareStateRequest::Summary).await
+}
+
+async fn send_once(coordinators: &Arc<Coordinators>, key: &Key, op: &ShareStateRequest) -> Result<Reply, ApiError> {
+    match coordinator(coordinators, key)? {
+        Some(address) => send_remote(coordinators, &address, key, op).await,
+        None => submit_local(coordinators, key, op)?.await.map_err(|_| not_coordinator_error())?,
+    }
+}
+
+/// Returns the error for a coordinator that has moved before it responded.
+pub fn not_coordinator_error() -> ApiError {
+    ApiError::new(ErrorCode::NotCoordinator, "the share coordinator moved while the request was pending")
+}
+
+/// Returns the error for a response that does not match its request, which violates an invariant.
+pub fn unexpected_reply_error() -> ApiError {
+    ApiError::new(ErrorCode::UnknownServerError, "the share coordinator returned the response to another request")
+}
+
+/// Returns the address of a partition's share coordinator, or `None` if it is this node.
+fn coordinator(coordinators: &Coordinators, key: &Key) -> Result<Option<Address>, ApiError> {
+    let image = coordinators.context.image();
+    let index = ShareCoordinator::partition_for(&image, &key.to_string())?;
+    let partition = image.topics().by_name(ShareStates::TOPIC).and_then(|topic| topic.partition(index));
+    let leader = partition.map_or(NodeId::NONE, |partition| partition.leader);
+    if leader == coordinators.context.node_id {
+        return Ok(None);
+    }
+    coordinators.context.broker_address(leader).map(Some).ok_or_else(|| {
+        let reason = format!("{}-{index} has no leader that is reachable", ShareStates::TOPIC);
+        ApiError::new(ErrorCode::CoordinatorNotAvailable, reason)
+    })
+}
+
+/// Submits a request to the local shard.
+///
+/// # Errors
+/// Fails if the shard is not on this node or is still loading.
+pub fn submit_local(
+    coordinators: &Coordinators,
+    key: &Key,
+    op: &ShareStateRequest,
+) -> Result<ReplyReceiver<ShareStates>, ApiError> {
+    let index = ShareCoordinator::partition_for(&coordinators.context.image(), &key.to_string())?;
+    coordinators.share_states.submit(index, |states, now, ticket, effects| match op {
+        ShareStateRequest::Initialize(initial) => states.initialize(now, ticket, key, *initial, effects),
+        ShareStateRequest::Read { leader_epoch } => states.read(now, ticket, key, *leader_epoch, effects),
+        ShareStateRequest::Write(written) => states.write(now, ticket, key, written, effects),
+        ShareStateRequest::Summary => states.summary(ticket, key, effects),
+        ShareStateRequest::Delete => states.delete(ticket, key, effects),
+    })
+}
+
+/// Writes to the share coordinator without waiting for the result. If the write is lost, a record is delivered once
+/// more than its delivery count shows.
+pub fn send(coordinators: &Arc<Coordinators>, key: &Key, written: StateUpdate) {
+    let lost = |reason: &dyn std::fmt::Display| tracing::debug!(share = %key, %reason, "failed to persist a change of acquisition locks");
+    match coordinator(coordinators, key) {
+        Ok(None) => match submit_local(coordinators, key, &ShareStateRequest::Write(written)) {
+            Ok(reply) => drop(reply),
+            Err(api_error) => lost(&api_error),
+        },
+        Ok(Some(address)) => match PeerRequest::new(&write_request(key, &written), WRITE_VERSION, TIMEOUT) {
+            Ok(request) => coordinators.context.peers.share_state.send(&address, request, Box::new(|_| {})),
+            Err(error) => lost(&error),
+        },
+        Err(api_error) => lost(&api_error),
+    }
+}
+
+fn check_error_code(code: i16, message: Option<&str>) -> Result<(), ApiError> {
+    match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        code => Err(ApiError::new(code, message.unwrap_or(code.name()).to_owned())),
+    }
+}
+
+fn write_request<'a>(key: &'a Key, written: &StateUpdate) -> WriteShareGroupStateRequest<'a> {
+    use m::write_share_group_state_request::{PartitionData, StateBatch, WriteStateData};
+    let batches = written.batches.iter().map(|batch| StateBatch {
+        first_offset: batch.first_offset,
+        last_offset: batch.last_offset,
+        delivery_state: batch.state,
+        delivery_count: batch.count,
+        ..StateBatch::default()
+    });
+    let partition = PartitionData {
+        partition: key.partition,
+        state_epoch: written.state_epoch,
+        leader_epoch: written.leader_epoch,
+        start_offset: written.start,
+        delivery_complete_count: written.complete_count,
+        state_batches: batches.collect(),
+        ..PartitionData::default()
+    };
+    WriteShareGroupStateRequest {
+        group_id: Cow::Borrowed(&key.group),
+        topics: vec![WriteStateData { topic_id: key.topic, partitions: vec![partition], ..WriteStateData::default() }],
+        ..WriteShareGroupStateRequest::default()
+    }
+}
+
+async fn send_remote(
+    coordinators: &Coordinators,
+    to: &Address,
+    key: &Key,
+    op: &ShareStateRequest,
+) -> Result<Reply, ApiError> {
+    let (peers, group_id, topic_id) = (&coordinators.context.peers.share_state, Cow::Borrowed(&*key.group), key.topic);
+    let network_error = |error: PeerError| ApiError::new(ErrorCode::NetworkException, error.to_string());
+    match op {
+        ShareStateRequest::Initialize(InitialState { state_epoch, start }) => {
+            use m::initialize_share_group_state_request as r;
+            let partition = r::PartitionData {
+                partition: key.partition,
+                state_epoch: *state_epoch,
+                start_offset: *start,
+                ..r::PartitionData::default()
+            };
+            let topic = r::InitializeStateData { topic_id, partitions: vec![partition], ..Default::default() };
+            let request = r::InitializeShareGroupStateRequest { group_id, topics: vec![topic], ..Default::default() };
+            let result = peers.send_request(to, &request, VERSION, TIMEOUT, |result| {
+                let one = result
+                    .results
+                    .first()
+                    .and_then(|topic| topic.partitions.first())
+                    .ok_or_else(unexpected_reply_error)?;
+                check_error_code(one.error_code, one.error_message.as_deref()).map(|()| Reply::Done)
+            });
+            result.await.map_err(network_error)?
+        }
+        ShareStateRequest::Read { leader_epoch } => {
+            use m::read_share_group_state_request as r;
+            let (partition, leader_epoch) = (key.partition, *leader_epoch);
+            let partition = r::PartitionData { partition, leader_epoch, ..r::PartitionData::default() };
+            let topic = r::ReadStateData { topic_id, partitions: vec![partition], ..Default::default() };
+            let request = r::ReadShareGroupStateRequest { group_id, topics: vec![topic], ..Default::default() };
+            let result = peers.send_request(to, &request, VERSION, TIMEOUT, |result| {
+                let one = result
+                    .results
+                    .first()
+                    .and_then(|topic| topic.partitions.first())
+                    .ok_or_else(unexpected_reply_error)?;
+                check_error_code(one.error_code, one.error_message.as_deref())?;
+                Ok(state(one))
+            });
+            result.await.map_err(network_error)?
+        }
+        ShareStateRequest::Write(written) => {
+            let request = write_request(key, written);
+            let result = peers.send_request(to, &request, WRITE_VERSION, TIMEOUT, |result| {
+                let one = result
+                    .results
+                    .first()
+                    .and_then(|topic| topic.partitions.first())
+                    .ok_or_else(unexpected_reply_error)?;
+                check_error_code(one.error_code, one.error_message.as_deref()).map(|()| Reply::Done)
+            });
+            result.await.map_err(network_error)?
+        }
+        ShareStateRequest::Summary => {
+            use m::read_share_group_state_summary_request as r;
+            let partition = r::PartitionData { partition: key.partition, ..r::PartitionData::default() };
+            let topic = r::ReadStateSummaryData { topic_id, partitions: vec![partition], ..Default::default() };
+            let request = r::ReadShareGroupStateSummaryRequest { group_id, topics: vec![topic], ..Default::default() };
+            let result = peers.send_request(to, &request, SUMMARY_VERSION, TIMEOUT, |result| {
+                let one = result
+                    .results
+                    .first()
+                    .and_then(|topic| topic.partitions.first())
+                    .ok_or_else(unexpected_reply_error)?;
+                check_error_code(one.error_code, one.error_message.as_deref())?;
+                Ok(summary(one))
+            });
+            result.await.map_err(network_error)?
+        }
+        ShareStateRequest::Delete => {
+            use m::delete_share_group_state_request as r;
+            let partition = r::PartitionData { partition: key.partition, ..r::PartitionData::default() };
+            let topic = r::DeleteStateData { topic_id, partitions: vec![partition], ..Default::default() };
+            let request = r::DeleteShareGroupStateRequest { group_id, topics: vec![topic], ..Default::default() };
+            let result = peers.send_request(to, &request, VERSION, TIMEOUT, |result| {
+                let one = result
+                    .results
+                    .first()
+                    .and_then(|topic| topic.partitions.first())
+                    .ok_or_else(unexpected_reply_error)?;
+                check_error_code(one.error_code, one.error_message.as_deref()).map(|()| Reply::Done)
+            });
+            result.await.map_err(network_error)?
+        }
+    }
+}
+
+fn state(one: &m::read_share_group_state_response::PartitionResult<'_>) -> Reply {
+    let batches = one.state_batches.iter().map(|batch| StateBatch {
+        first_offset: batch.first_offset,
+        last_offset: batch.last_offset,
+        state: batch.delivery_state,
+        count: batch.delivery_count,
+    });
+    Reply::Read { state_epoch: one.state_epoch, start: one.start_offset, batches: batches.collect() }
+}
+
+fn summary(one: &m::read_share_group_state_summary_response::PartitionResult<'_>) -> Reply {
+    Reply::Summary(Summary {
+        state_epoch: one.state_epoch,
+        leader_epoch: one.leader_epoch,
+        start: one.start_offset,
+        complete_count: one.delivery_complete_count,
+    })
+}

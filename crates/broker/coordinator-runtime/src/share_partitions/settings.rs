@@ -1,0 +1,126 @@
+//! The share group settings that a partition leader applies: the group's own, clamped to the broker's bounds, or else
+//! the broker's defaults.
+
+use super::dead_letters::Target;
+use config::NodeConfig;
+use metadata::MetadataImage;
+use partition::partition::Isolation;
+use share_coordinator::Limits;
+
+/// The config resource type for groups.
+pub(super) const GROUP_CONFIGS: i8 = 32;
+
+/// A default, and the bounds to which a group's own value is clamped.
+#[derive(Clone, Copy, Debug)]
+struct BoundedConfig {
+    default: i32,
+    min: i32,
+    max: i32,
+}
+
+impl BoundedConfig {
+    fn new(config: &NodeConfig, setting: &str) -> Self {
+        let number = |name: String| i32::try_from(config.get_i64(&name)).unwrap_or(i32::MAX);
+        Self {
+            default: number(format!("group.share.{setting}")),
+            min: number(format!("group.share.min.{setting}")),
+            max: number(format!("group.share.max.{setting}")),
+        }
+    }
+
+    fn parse_clamped(self, value: &str) -> i32 {
+        value.trim().parse().map_or(self.default, |value: i32| value.max(self.min).min(self.max))
+    }
+}
+
+/// The start position for a group that has not consumed anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ShareAutoOffsetReset {
+    Latest,
+    Earliest,
+    /// This many milliseconds before now (`by_duration`).
+    ByDuration(i64),
+}
+
+/// The effective settings of one group.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The limits on locks, deliveries and in-flight records.
+    pub limits: Limits,
+    /// `share.isolation.level`.
+    pub isolation: Isolation,
+    pub(crate) reset: ShareAutoOffsetReset,
+    /// Whether records with the same key are delivered in order.
+    pub preserves_key_order: bool,
+    /// The group's dead-letter topic, if it has one.
+    pub(crate) dead_letter_target: Option<Target>,
+}
+
+/// The broker's defaults and bounds.
+#[derive(Clone, Copy, Debug)]
+pub struct ShareGroupDefaults {
+    lock_ms: BoundedConfig,
+    max_record_locks: BoundedConfig,
+    delivery_count_limit: BoundedConfig,
+}
+
+impl ShareGroupDefaults {
+    pub(super) fn new(config: &NodeConfig) -> Self {
+        Self {
+            lock_ms: BoundedConfig::new(config, "record.lock.duration.ms"),
+            max_record_locks: BoundedConfig::new(config, "partition.max.record.locks"),
+            delivery_count_limit: BoundedConfig::new(config, "delivery.count.limit"),
+        }
+    }
+
+    pub(super) fn for_group(&self, image: &MetadataImage, group: &str) -> Settings {
+        let mut settings = Settings {
+            limits: Limits {
+                lock_ms: self.lock_ms.default,
+                max_record_locks: i64::from(self.max_record_locks.default),
+                max_deliveries: i16::try_from(self.delivery_count_limit.default).unwrap_or(i16::MAX),
+                renew_enabled: true,
+                has_dlq: false,
+            },
+            isolation: Isolation::ReadUncommitted,
+            reset: ShareAutoOffsetReset::Latest,
+            preserves_key_order: false,
+            dead_letter_target: None,
+        };
+        let (mut topic, mut copies_payload) = (None, false);
+        let limits = &mut settings.limits;
+        for (name, value) in image.configs(GROUP_CONFIGS, group) {
+            match name {
+                "share.record.lock.duration.ms" => limits.lock_ms = self.lock_ms.parse_clamped(value),
+                "share.partition.max.record.locks" => {
+                    limits.max_record_locks = i64::from(self.max_record_locks.parse_clamped(value))
+                }
+                "share.delivery.count.limit" => {
+                    limits.max_deliveries =
+                        i16::try_from(self.delivery_count_limit.parse_clamped(value)).unwrap_or(i16::MAX);
+                }
+                "share.renew.acknowledge.enable" => limits.renew_enabled = value.trim() != "false",
+                "share.isolation.level" if value.trim() == "read_committed" => {
+                    settings.isolation = Isolation::ReadCommitted;
+                }
+                "share.key.order.enable" => settings.preserves_key_order = value.trim() == "true",
+                "errors.deadletterqueue.topic.name" => topic = Some(value.trim()).filter(|topic| !topic.is_empty()),
+                "errors.deadletterqueue.copy.record.enable" => copies_payload = value.trim() == "true",
+                "share.auto.offset.reset" => {
+                    let ago = value.trim().strip_prefix("by_duration:").and_then(config::duration_ms);
+                    settings.reset = match (value.trim(), ago) {
+                        (_, Some(ms)) => ShareAutoOffsetReset::ByDuration(ms),
+                        ("earliest", None) => ShareAutoOffsetReset::Earliest,
+                        (_, None) => ShareAutoOffsetReset::Latest,
+                    };
+                }
+                _ => {}
+            }
+        }
+        // Dead-letter topics require `share.version` 2.
+        let topic = topic.filter(|_| image.feature(metadata::SHARE_VERSION) >= 2);
+        settings.dead_letter_target = topic.map(|topic| Target { topic: topic.into(), copies_payload });
+        settings.limits.has_dlq = settings.dead_letter_target.is_some();
+        settings
+    }
+}

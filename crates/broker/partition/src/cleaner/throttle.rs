@@ -1,0 +1,190 @@
+//! Log cleaner throttling. The cleaner sleeps as long as it has worked, so it uses at most half a core. Its I/O never
+//! exceeds `log.cleaner.io.max.bytes.per.second`.
+//!
+//! It computes at idle priority. Otherwise a produce response would wait for one of the cleaner's time slices on each
+//! thread that it passes through, which nearly triples its p99 latency. For disk I/O the cleaner runs at normal
+//! priority, because other threads may be waiting for file system locks that it holds. It also runs at normal priority
+//! for a while after it has been starved of CPU.
+
+use super::Thread;
+use crate::ReplicaManager;
+use partition_log::CompactionThrottle;
+use std::cell::Cell;
+use std::time::Duration;
+use types::{Clock, Monotonic};
+
+/// The maximum sleep. Work that took longer was mostly waiting for the disk, which leaves the cores free anyway.
+const MAX_CPU_SLEEP: Duration = Duration::from_millis(20);
+/// The maximum single sleep of a rate-limited cleaner.
+const MAX_THROTTLE_SLEEP: Duration = Duration::from_secs(1);
+/// A compute phase that takes longer than this is assumed to have been starved of CPU.
+const STARVATION_THRESHOLD: Duration = Duration::from_millis(50);
+/// The number of compute phases run at normal priority after starvation.
+const NORMAL_PRIORITY_PHASES: u32 = 16;
+
+/// The throttle for one compaction run.
+pub(super) struct CleanerThrottle<'a> {
+    clock: &'a dyn Clock,
+    thread: Thread<'a>,
+    bytes_per_second: f64,
+    started_at: Monotonic,
+    bytes: Cell<u64>,
+    /// When the last sleep ended.
+    last_sleep_end: Cell<Monotonic>,
+    /// When the thread last switched to idle priority; `None` at normal priority.
+    idle_priority_since: Cell<Option<Monotonic>>,
+    /// The number of compute phases left before returning to idle priority.
+    normal_phases_left: Cell<u32>,
+}
+
+impl<'a> CleanerThrottle<'a> {
+    pub(super) fn new(manager: &'a ReplicaManager, thread: Thread<'a>) -> Self {
+        let limit =
+            manager.context.config.value("log.cleaner.io.max.bytes.per.second").and_then(|value| value.parse().ok());
+        Self::with_rate_limit(
+            manager.context.clock.as_ref(),
+            thread,
+            limit.filter(|limit| *limit > 0.0).unwrap_or(f64::MAX),
+        )
+    }
+
+    fn with_rate_limit(clock: &'a dyn Clock, thread: Thread<'a>, bytes_per_second: f64) -> Self {
+        let now = clock.monotonic();
+        Self {
+            clock,
+            thread,
+            bytes_per_second,
+            started_at: now,
+            bytes: Cell::new(0),
+            last_sleep_end: Cell::new(now),
+            idle_priority_since: Cell::new(None),
+            normal_phases_left: Cell::new(0),
+        }
+    }
+
+    /// Throttles after `bytes` more were read or written.
+    fn throttle_io(&self, bytes: u64) {
+        self.bytes.set(self.bytes.get() + bytes);
+        let worked = self.clock.monotonic().since(self.last_sleep_end.get());
+        let seconds = self.bytes.get() as f64 / self.bytes_per_second;
+        let min_elapsed = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
+        let mut should_continue = (self.thread.sleep)(worked.min(MAX_CPU_SLEEP));
+        while should_continue {
+            let left = min_elapsed.saturating_sub(self.clock.monotonic().since(self.started_at));
+            should_continue = (self.thread.sleep)(left.min(MAX_THROTTLE_SLEEP)) && left > MAX_THROTTLE_SLEEP;
+        }
+        self.last_sleep_end.set(self.clock.monotonic());
+    }
+}
+
+impl CompactionThrottle for CleanerThrottle<'_> {
+    fn before_disk_io(&self) {
+        let Some(since) = self.idle_priority_since.take() else { return };
+        (self.thread.set_idle_priority)(false);
+        if self.clock.monotonic().since(since) > STARVATION_THRESHOLD {
+            self.normal_phases_left.set(NORMAL_PRIORITY_PHASES);
+        }
+    }
+
+    fn maybe_throttle(&self, bytes: u64) {
+        self.throttle_io(bytes);
+        match self.normal_phases_left.get() {
+            0 => {
+                self.idle_priority_since.set(Some(self.last_sleep_end.get()));
+                (self.thread.set_idle_priority)(true);
+            }
+            left => self.normal_phases_left.set(left - 1),
+        }
+    }
+}
+
+impl Drop for CleanerThrottle<'_> {
+    fn drop(&mut self) {
+        self.before_disk_io();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CleanerThrottle;
+    use super::MAX_CPU_SLEEP;
+    use super::NORMAL_PRIORITY_PHASES;
+    use super::STARVATION_THRESHOLD;
+    use super::Thread;
+    use partition_log::CompactionThrottle;
+    use std::cell::{Cell, RefCell};
+    use std::time::Duration;
+    use test_util::ManualClock;
+    use types::Clock;
+
+    /// Returns the total sleep time when each work phase, given in milliseconds, processes 1,000 bytes.
+    fn total_sleep_ms(bytes_per_second: f64, work_ms: &[u64]) -> u128 {
+        let (clock, waited) = (ManualClock::default(), Cell::new(Duration::ZERO));
+        let pause = |time: Duration| {
+            clock.advance(time.as_millis() as u64);
+            waited.set(waited.get() + time);
+            true
+        };
+        let throttle = CleanerThrottle::with_rate_limit(
+            &clock,
+            Thread { sleep: &pause, set_idle_priority: &|_| () },
+            bytes_per_second,
+        );
+        for ms in work_ms {
+            clock.advance(*ms);
+            throttle.maybe_throttle(1_000);
+        }
+        waited.get().as_millis()
+    }
+
+    #[test]
+    fn cleaner_sleeps_as_long_as_it_works() {
+        assert_eq!(total_sleep_ms(f64::MAX, &[3, 7, 0]), 10);
+        assert_eq!(total_sleep_ms(f64::MAX, &[500]), MAX_CPU_SLEEP.as_millis(), "that was the disk");
+    }
+
+    #[test]
+    fn cleaner_respects_io_rate_limit() {
+        // 3,000 bytes at 250 a second take 12 s, of which 0.3 s are work.
+        assert_eq!(total_sleep_ms(250.0, &[100, 100, 100]), 11_700);
+    }
+
+    #[test]
+    fn cleaner_does_not_sleep_after_shutdown() {
+        let (clock, sleeps) = (ManualClock::default(), Cell::new(0));
+        let pause = |_| {
+            sleeps.set(sleeps.get() + 1);
+            false
+        };
+        let throttle =
+            CleanerThrottle::with_rate_limit(&clock, Thread { sleep: &pause, set_idle_priority: &|_| () }, 0.001);
+        throttle.maybe_throttle(1_000);
+        assert_eq!((sleeps.get(), clock.monotonic().0), (1, 0));
+    }
+
+    #[test]
+    fn cleaner_runs_at_idle_priority_unless_starved() {
+        let (clock, priorities) = (ManualClock::default(), RefCell::new(Vec::new()));
+        let in_spare_time = |only| priorities.borrow_mut().push(only);
+        let throttle = CleanerThrottle::with_rate_limit(
+            &clock,
+            Thread { sleep: &|_| true, set_idle_priority: &in_spare_time },
+            f64::MAX,
+        );
+        let stretch = |ms: u64| {
+            throttle.maybe_throttle(1_000);
+            clock.advance(ms);
+            throttle.before_disk_io();
+            std::mem::take(&mut *priorities.borrow_mut())
+        };
+        assert_eq!(stretch(1), [true, false]);
+        assert_eq!(stretch(STARVATION_THRESHOLD.as_millis() as u64 + 1), [true, false]);
+        for _ in 0..NORMAL_PRIORITY_PHASES {
+            assert!(stretch(1).is_empty(), "it had waited for too long");
+        }
+        assert_eq!(stretch(1), [true, false]);
+        throttle.maybe_throttle(1_000);
+        drop(throttle);
+        assert_eq!(priorities.take(), [true, false], "the thread does other things after a cleaning");
+    }
+}

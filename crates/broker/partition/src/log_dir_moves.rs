@@ -1,0 +1,512 @@
+//! Moves replicas between the log directories of this node (AlterReplicaLogDirs, KIP-113).
+//!
+//! ```text
+//! 1. A copy grows in a folder `TOPIC-N.ID-future` of the other log dir, as in Kafka, up to the high watermark.
+//! 2. The metadata say that the replica is in that log dir.
+//! 3. Under the partition's lock: the rest is copied and synced, the copy's folder gets the partition's name, and
+//!    the old folder is renamed for removal.
+//! ```
+//!
+//! Records are acknowledged from only one directory at a time. A crash during step 3 may leave two complete directories
+//! with the partition's name. A marker identifies this case, and the metadata decides which one is used. While a
+//! `-future` directory exists, a partition without a directory of its own is in a missing log directory. It is
+//! re-created only to replicate from another node.
+
+use super::Partitions;
+use super::partition::{Checkpoints, LogDirMoveError, MAX_LOCKED_COPY_BYTES, Partition, append_chunk};
+use crate::ReplicaManager;
+use crate::flush::checkpoint;
+use log_dirs::LogDirHandle;
+use node_context::{broker_config, quota_window};
+use parking_lot::Mutex;
+use partition_log::{Deletion, DiskError, Log, LogError, LogOptions, Owner, checkpoint_name, owner};
+use quota::Rate;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use types::{Monotonic, Offset, TopicPartition, Uuid};
+
+/// The number of bytes copied per step.
+const CHUNK_BYTES: usize = 1 << 20;
+/// The poll interval of a future log that has caught up.
+const POLL_INTERVAL_MS: i64 = 20;
+/// The assignment is resent to the controller if the metadata does not reflect it within this time.
+const ASSIGNMENT_RETRY_MS: i64 = 5_000;
+/// The prefix of the quota window configs used to measure the combined rate of all moves.
+const WINDOW_PREFIX: &str = "alter.log.dirs.replication.";
+/// The maximum number of preferred log directories remembered for partitions that this node does not host yet.
+const PREFERRED_MAX: usize = 10_000;
+/// The maximum directory name length that file systems support.
+const NAME_BYTES_MAX: usize = 255;
+
+type Key = (Uuid, i32);
+
+/// A future log directory left by a previous run of the node, or by Kafka.
+#[derive(Clone, Debug)]
+pub struct LeftoverFutureLog {
+    /// The topic and partition.
+    pub tp: TopicPartition,
+    /// The index of the log directory.
+    pub dir: usize,
+    /// The directory of the replica.
+    pub path: PathBuf,
+}
+
+/// A requested move.
+struct LogDirMove {
+    tp: TopicPartition,
+    target_dir: usize,
+    future_log: Option<Log>,
+    /// The end offset of the future log. The next field is its size.
+    end: Offset,
+    bytes: u64,
+    /// When the new assignment was last sent to the controller.
+    assignment_sent_at: Option<Monotonic>,
+    paused_until: Monotonic,
+}
+
+/// A future log as reported by DescribeLogDirs.
+pub struct Future {
+    pub tp: TopicPartition,
+    pub bytes: u64,
+    /// The number of offsets by which it trails the current log.
+    pub lag: i64,
+}
+
+/// All moves of the node.
+#[derive(Default)]
+pub(super) struct LogDirMoves {
+    pending: Mutex<BTreeMap<Key, LogDirMove>>,
+    /// The move that ran last. Moves are served round-robin.
+    last_served: Mutex<Key>,
+    /// The recent combined copy rate of all moves.
+    copy_rate: Mutex<Rate>,
+    leftovers: Mutex<Vec<LeftoverFutureLog>>,
+    /// Partitions being moved into a log directory. Its checkpoint files must list them before the move completes.
+    pub(super) incoming: Mutex<BTreeMap<TopicPartition, (usize, Checkpoints)>>,
+    preferred: Mutex<BTreeMap<TopicPartition, usize>>,
+}
+
+impl LogDirMoves {
+    pub(super) fn new(left: Vec<LeftoverFutureLog>) -> LogDirMoves {
+        LogDirMoves { leftovers: Mutex::new(left), ..LogDirMoves::default() }
+    }
+
+    /// Takes the log directory that was requested for a partition before this node hosted it.
+    pub(super) fn take_preferred_dir(&self, tp: &TopicPartition) -> Option<usize> {
+        self.preferred.lock().remove(tp)
+    }
+
+    /// Returns whether the moves together exceed the current `replica.alter.log.dirs.io.max.bytes.per.second`.
+    fn is_throttled(&self, manager: &ReplicaManager, now: Monotonic) -> bool {
+        if self.pending.lock().is_empty() {
+            return false;
+        }
+        let limit = broker_config(
+            &manager.context.config,
+            &manager.context.image(),
+            "replica.alter.log.dirs.io.max.bytes.per.second",
+        );
+        let limit = limit.and_then(|limit| limit.parse::<u64>().ok()).unwrap_or(u64::MAX).max(1);
+        !self
+            .copy_rate
+            .lock()
+            .throttle_time(now, quota_window(&manager.context.config, WINDOW_PREFIX), limit as f64)
+            .is_zero()
+    }
+
+    /// Returns the next move that is due, and takes its future log.
+    fn next(&self, now: Monotonic) -> Option<(Key, usize, Option<Log>, Option<Monotonic>)> {
+        let (mut pending, mut last) = (self.pending.lock(), self.last_served.lock());
+        let is_due = |(_, one): &(&Key, &LogDirMove)| one.paused_until <= now;
+        let after = pending.range((Bound::Excluded(*last), Bound::Unbounded)).find(is_due);
+        let key = after.or_else(|| pending.iter().find(is_due)).map(|(key, _)| *key)?;
+        *last = key;
+        let one = pending.get_mut(&key)?;
+        Some((key, one.target_dir, one.future_log.take(), one.assignment_sent_at))
+    }
+
+    /// Removes the move to `to`, but not a different one requested in the meantime. Returns false if the move was
+    /// canceled in the meantime.
+    fn end(&self, key: Key, to: usize) -> bool {
+        let mut pending = self.pending.lock();
+        let is_known = pending.contains_key(&key);
+        if pending.get(&key).is_some_and(|one| one.target_dir == to) {
+            pending.remove(&key);
+        }
+        is_known
+    }
+}
+
+impl Partitions {
+    /// Starts moving a partition to another log directory, replacing any previous move.
+    pub fn request_move(&self, key: Key, partition: &Partition, target_dir: usize) {
+        let mut pending = self.moves.pending.lock();
+        if pending.get(&key).is_some_and(|known| known.target_dir == target_dir) {
+            return;
+        }
+        let before = if partition.dir() == target_dir {
+            pending.remove(&key)
+        } else {
+            let (tp, end, paused_until) = (partition.tp.clone(), Offset::ZERO, Monotonic(0));
+            pending.insert(
+                key,
+                LogDirMove { tp, target_dir, future_log: None, end, bytes: 0, assignment_sent_at: None, paused_until },
+            )
+        };
+        drop(pending);
+        if before.as_ref().is_some_and(|before| before.assignment_sent_at.is_some()) {
+            self.reassign_current_dir(key, partition);
+        }
+        if let Some(copy) = before.and_then(|before| before.future_log) {
+            discard_future_log(copy);
+        }
+    }
+
+    /// Reassigns the current directory after an abandoned move. The metadata may name the destination, and would treat
+    /// the replica as lost if that directory failed.
+    fn reassign_current_dir(&self, key: Key, partition: &Partition) {
+        let Some(directory) = self.dirs[partition.dir()].dir.meta().directory_id else { return };
+        self.assignments.add(key, directory);
+    }
+
+    /// Records the log directory in which to create a partition once it is assigned to this node.
+    pub fn set_preferred_dir(&self, tp: TopicPartition, dir: usize) {
+        let mut preferred = self.moves.preferred.lock();
+        if preferred.len() < PREFERRED_MAX {
+            preferred.insert(tp, dir);
+        }
+    }
+
+    /// Returns whether the partition has a future log, which implies that its current log exists somewhere. A future
+    /// log without a topic ID is ignored: it was interrupted before the metadata learned of it, and may belong to an
+    /// earlier topic with the same name.
+    pub(super) fn has_future(&self, tp: &TopicPartition, id: Uuid) -> bool {
+        let is_its = |left: &LeftoverFutureLog| {
+            let disk = self.dirs[left.dir].dir.disk();
+            left.tp == *tp && !matches!(owner(disk.as_ref(), &left.path, id), Ok(Owner::Other(_) | Owner::None))
+        };
+        self.moves.leftovers.lock().iter().any(is_its)
+    }
+
+    /// Returns the future logs in a log directory.
+    pub fn future_logs_in(&self, dir: usize) -> Vec<Future> {
+        let pending = self.moves.pending.lock();
+        let incoming = pending.iter().filter(|(_, one)| one.target_dir == dir);
+        let futures = incoming.map(|((id, index), one)| {
+            let log_end = self.get(*id, *index).map_or(one.end, |partition| partition.log_end());
+            Future { tp: one.tp.clone(), bytes: one.bytes, lag: (log_end.0 - one.end.0).max(0) }
+        });
+        futures.collect()
+    }
+
+    /// Copies one chunk for one of the moves, or completes that move. Returns false if there is currently nothing to
+    /// do.
+    pub fn run_move_step(&self, manager: &ReplicaManager) -> bool {
+        self.restart_interrupted_moves(manager);
+        let now = manager.context.clock.monotonic();
+        if self.moves.is_throttled(manager, now) {
+            return false;
+        }
+        let Some((key, target_dir, copy, assignment_sent_at)) = self.moves.next(now) else { return false };
+        let partition = self.get(key.0, key.1);
+        let Some(partition) = partition.as_ref().filter(|_| !self.dirs[target_dir].is_offline()).map(Arc::clone) else {
+            self.moves.end(key, target_dir);
+            copy.into_iter().for_each(discard_future_log);
+            partition.iter().for_each(|partition| self.reassign_current_dir(key, partition));
+            return true;
+        };
+        let from = partition.dir();
+        if self.dirs[from].is_offline() {
+            // Keep the future log's directory. It prevents a restart without the failed log directory from creating an
+            // empty log.
+            self.moves.end(key, target_dir);
+            self.reassign_current_dir(key, &partition);
+            return true;
+        }
+        let step = LogDirMoveStep { manager, partitions: self, partition, key, target_dir, assignment_sent_at };
+        match step.run(copy) {
+            Ok(Some((copy, pause, assignment_sent_at))) => {
+                let mut pending = self.moves.pending.lock();
+                match pending.get_mut(&key).filter(|one| one.target_dir == target_dir) {
+                    Some(one) => {
+                        (one.end, one.bytes, one.assignment_sent_at) =
+                            (copy.log_end(), copy.size_bytes(), assignment_sent_at);
+                        one.paused_until = now.plus_millis(pause);
+                        one.future_log = Some(copy);
+                    }
+                    None => discard_future_log(copy),
+                }
+            }
+            Ok(None) if self.moves.end(key, target_dir) => {}
+            // The move was canceled too late, so move the partition back.
+            Ok(None) => self.request_move(key, &step.partition, from),
+            Err(error) => {
+                let partition = &step.partition.tp;
+                tracing::error!(%partition, %error, "failed to copy the replica; it stays in its current log dir");
+                self.moves.end(key, target_dir);
+                if let LogError::Disk(error) = &error {
+                    self.dirs[target_dir].fail(error);
+                }
+            }
+        }
+        true
+    }
+
+    /// Restarts from scratch the moves interrupted by a shutdown or crash. Their future logs may have missed a
+    /// truncation.
+    fn restart_interrupted_moves(&self, manager: &ReplicaManager) {
+        if self.moves.leftovers.lock().is_empty() {
+            return;
+        }
+        let image = manager.context.image();
+        let hosted = |left: &LeftoverFutureLog| {
+            let id = image.topics().by_name(&left.tp.topic)?.id();
+            Some((id, self.get(id, left.tp.partition.0)?))
+        };
+        let restarted: Vec<LeftoverFutureLog> =
+            self.moves.leftovers.lock().extract_if(.., |left| hosted(left).is_some()).collect();
+        for left in restarted {
+            let Some((id, partition)) = hosted(&left) else { continue };
+            let handle = &self.dirs[left.dir];
+            let is_its = matches!(owner(handle.dir.disk().as_ref(), &left.path, id), Ok(Owner::Expected));
+            if let Err(error) = handle.dir.disk().remove_dir_all(&left.path) {
+                tracing::warn!(path = %left.path.display(), %error, "failed to delete a future replica's log");
+            }
+            if is_its {
+                self.request_move((id, left.tp.partition.0), &partition, left.dir);
+            }
+        }
+    }
+}
+
+fn discard_future_log(copy: Log) {
+    let dir = copy.partition_dir().path();
+    if let Err(error) = copy.discard() {
+        tracing::warn!(dir = %dir.display(), %error, "failed to delete a future replica's log");
+    }
+}
+
+/// One step of one move.
+struct LogDirMoveStep<'a> {
+    manager: &'a ReplicaManager,
+    partitions: &'a Partitions,
+    partition: Arc<Partition>,
+    key: Key,
+    target_dir: usize,
+    assignment_sent_at: Option<Monotonic>,
+}
+
+/// The state of an unfinished move: the future log, the pause in milliseconds, and when the assignment was sent to the
+/// controller.
+type UnfinishedMove = (Log, i64, Option<Monotonic>);
+
+impl LogDirMoveStep<'_> {
+    fn run(&self, copy: Option<Log>) -> Result<Option<UnfinishedMove>, LogError> {
+        let (wall, now) = (self.manager.context.clock.wall(), self.manager.context.clock.monotonic());
+        let from = copy.as_ref().map(Log::log_end);
+        let Ok(chunk) = self.partition.read_for_future_log(from, CHUNK_BYTES) else {
+            // The log was truncated or deleted. The next step restarts or ends the move.
+            let fresh_log = self.create_future_log(self.partition.log_start_offset())?;
+            copy.into_iter().for_each(discard_future_log);
+            return Ok(Some((fresh_log, POLL_INTERVAL_MS, None)));
+        };
+        let mut copy = match copy {
+            Some(copy) => copy,
+            None => self.create_future_log(chunk.base_offset)?,
+        };
+        if !chunk.bytes.is_empty() {
+            if let Err(error) = append_chunk(&mut copy, wall, &chunk) {
+                let dir = copy.partition_dir().path();
+                return Err(DiskError::context("copy to", &dir)(std::io::Error::other(error.message)).into());
+            }
+            let window = quota_window(&self.manager.context.config, WINDOW_PREFIX);
+            self.partitions.moves.copy_rate.lock().record(now, window, chunk.bytes.len() as f64);
+            // A log that is being written is never fully copied. Proceed once the remainder is small enough to copy
+            // while writes are blocked.
+            if !chunk.is_last || chunk.bytes.len() >= MAX_LOCKED_COPY_BYTES {
+                return Ok(Some((copy, 0, self.assignment_sent_at)));
+            }
+        }
+        if self.is_assigned() {
+            return self.finish(copy);
+        }
+        let is_due = self.assignment_sent_at.is_none_or(|sent_at| sent_at.plus_millis(ASSIGNMENT_RETRY_MS) <= now);
+        if is_due {
+            self.assign(self.target_dir);
+        }
+        Ok(Some((copy, POLL_INTERVAL_MS, if is_due { Some(now) } else { self.assignment_sent_at })))
+    }
+
+    fn handle(&self) -> &LogDirHandle {
+        &self.partitions.dirs[self.target_dir]
+    }
+
+    /// Creates the future log, starting at `from`.
+    fn create_future_log(&self, from: Offset) -> Result<Log, LogError> {
+        let (handle, tp) = (self.handle(), &self.partition.tp);
+        let name = future_name(tp, Uuid::random(&mut self.partitions.rng.lock()));
+        let (config, _) = self.partition.future_log_params();
+        let partition_dir = handle.dir.subdir(&name);
+        let (recovery_point, log_start, first_dirty_offset) = (from, from, Offset::ZERO);
+        let options = LogOptions {
+            partition_dir,
+            config,
+            recovery_point,
+            log_start,
+            first_dirty_offset,
+            had_clean_shutdown: false,
+        };
+        let mut copy = Log::create(Arc::clone(handle.dir.disk()), options)?;
+        copy.write_topic_id(self.key.0)?;
+        copy.inherit_producers(self.partition.producers_before(from));
+        // The directory and its topic ID must be on disk before the metadata says that the replica is here. Otherwise a
+        // restart without the old log directory would find nothing and create an empty log.
+        copy.flush()?;
+        handle.dir.sync_names()?;
+        tracing::info!(partition = %tp, target_dir = %handle.dir.path().display(), "the replica moves to another log dir");
+        Ok(copy)
+    }
+
+    fn directory(&self, at: usize) -> Option<Uuid> {
+        self.partitions.dirs[at].dir.meta().directory_id
+    }
+
+    fn is_assigned(&self) -> bool {
+        let image = self.manager.context.quorum.borrow_image();
+        let registration = image.topics().by_id(self.key.0).and_then(|topic| topic.partition(self.key.1));
+        registration
+            .is_some_and(|known| Some(known.directory_of(self.partitions.node)) == self.directory(self.target_dir))
+    }
+
+    fn assign(&self, at: usize) {
+        let Some(directory) = self.directory(at) else { return };
+        self.partitions.assignments.add(self.key, directory);
+    }
+
+    /// Replaces the current log with the future log, if that is still possible.
+    fn finish(&self, mut copy: Log) -> Result<Option<UnfinishedMove>, LogError> {
+        let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.handle());
+        copy.flush()?;
+        let (_, log_start) = self.partition.future_log_params();
+        // No state from a previous partition with this name in this directory may apply to this one.
+        handle.purge_removed(tp)?;
+        handle.invalidate_write_ahead(tp, self.key.0)?;
+        let checkpoints =
+            Checkpoints { recovery_point: copy.recovery_point(), log_start, ..self.partition.checkpoints() };
+        self.partitions.moves.incoming.lock().insert(tp.clone(), (to, checkpoints));
+        let moved = [checkpoint_name::LOG_START, checkpoint_name::RECOVERY_POINT]
+            .into_iter()
+            .try_for_each(|name| checkpoint(self.manager, to, name))
+            .and_then(|()| copy.write_move_marker())
+            .map_err(LogError::from)
+            .map(|()| self.swap_logs(copy, log_start));
+        self.partitions.moves.incoming.lock().remove(tp);
+        let (reason, copy) = match moved? {
+            Ok(()) => {
+                // DeleteRecords may have changed the log start offset in the meantime.
+                drop(handle.flusher.request_log_start_checkpoint());
+                return Ok(None);
+            }
+            Err(failed) => failed,
+        };
+        handle.record_removed(tp);
+        match reason {
+            LogDirMoveError::NotCaughtUp => Ok(Some((*copy, 0, self.assignment_sent_at))),
+            LogDirMoveError::Obsolete => {
+                let fresh_log = self.create_future_log(self.partition.log_start_offset())?;
+                discard_future_log(*copy);
+                Ok(Some((fresh_log, POLL_INTERVAL_MS, None)))
+            }
+            LogDirMoveError::Failed(error) => {
+                self.assign(self.partition.dir());
+                Err(error.into())
+            }
+        }
+    }
+
+    fn swap_logs(&self, copy: Log, log_start: Offset) -> Result<(), (LogDirMoveError, Box<Log>)> {
+        let (tp, to, handle) = (&self.partition.tp, self.target_dir, self.handle());
+        let old = &self.partitions.dirs[self.partition.dir()];
+        let unique = Uuid::random(&mut self.partitions.rng.lock());
+        let mut retired = None;
+        let dir_context = Arc::clone(&self.partitions.dir_contexts[to]);
+        let exchange = |copy: &Log| {
+            let (from, directory) = (copy.partition_dir().path(), handle.dir.partition_dir(tp));
+            handle.dir.disk().rename(&from, &directory.path()).map_err(DiskError::context("rename", &from))?;
+            handle.dir.sync_names()?;
+            // From here on the future log is authoritative, whatever happens to the old directory.
+            let renamed = old.dir.rename_with_suffix(tp, unique, "delete");
+            match renamed.and_then(|path| old.dir.sync_names().map(|()| path)) {
+                Ok(path) => retired = Some(path),
+                Err(error) => old.fail(&error),
+            }
+            Ok(directory)
+        };
+        let of_log = (self.key.0, log_start);
+        let (files, delay_ms) = self.partition.swap_in_future_log(
+            (dir_context, handle),
+            copy,
+            of_log,
+            self.manager.context.clock.wall(),
+            exchange,
+        )?;
+        old.record_removed(tp);
+        if let Some(path) = retired {
+            old.deletions.add(Deletion::for_dir(path, files, delay_ms));
+            if let Err(error) =
+                partition_log::remove_move_marker(handle.dir.disk().as_ref(), &handle.dir.partition_dir(tp).path())
+            {
+                tracing::warn!(partition = %tp, %error, "failed to delete the replica move marker");
+            }
+        }
+        tracing::info!(partition = %tp, dir = %handle.dir.path().display(), "moved the replica to a new log dir");
+        Ok(())
+    }
+}
+
+/// Returns the name of a future log's directory, in Kafka's format.
+fn future_name(tp: &TopicPartition, unique: Uuid) -> String {
+    format!("{tp}.{:032x}-future", unique.0)
+}
+
+/// Returns whether the name of the future log's directory fits the file system's limit.
+pub fn future_dir_name_fits(tp: &TopicPartition) -> bool {
+    future_name(tp, Uuid::ZERO).len() <= NAME_BYTES_MAX
+}
+
+/// How long the replica mover thread sleeps when idle.
+pub const IDLE_SLEEP: Duration = Duration::from_millis(100);
+
+#[cfg(test)]
+mod tests {
+    use super::LogDirMove;
+    use super::LogDirMoves;
+    use types::{Monotonic, Offset, TopicPartition, Uuid};
+
+    #[test]
+    fn ending_a_move_keeps_a_newer_move_of_the_partition() {
+        let (moves, key) = (LogDirMoves::default(), (Uuid(1), 0));
+        let target_dir = |target_dir: usize| {
+            let (tp, paused_until) = (TopicPartition::new("t", 0), Monotonic(0));
+            LogDirMove {
+                tp,
+                target_dir,
+                future_log: None,
+                end: Offset::ZERO,
+                bytes: 0,
+                assignment_sent_at: None,
+                paused_until,
+            }
+        };
+        moves.pending.lock().insert(key, target_dir(1));
+        assert!(moves.end(key, 1) && moves.next(Monotonic(0)).is_none());
+        moves.pending.lock().insert(key, target_dir(2));
+        assert!(moves.end(key, 1));
+        assert_eq!(moves.next(Monotonic(0)).map(|(_, target_dir, ..)| target_dir), Some(2));
+        moves.pending.lock().clear();
+        assert!(!moves.end(key, 1), "somebody has taken it back");
+    }
+}

@@ -1,0 +1,246 @@
+//! Opens or creates partition logs and brings the partitions online.
+//!
+//! New logs are created in groups on the metadata publisher thread, which syncs once per group. No other topic's commit
+//! has to sync them, and the file system never has much to write back at once.
+
+use super::Partitions;
+use super::partition::Partition;
+use super::placement::{OfflineLogDirId, log_missing_dirs};
+use crate::placement::UnopenedPartition;
+use log_dirs::{Commit, LogDirHandle};
+use partition_log::{Log, LogConfig, LogError, LogOptions, PendingLogSync};
+use replication::Replica;
+use std::path::PathBuf;
+use std::sync::Arc;
+use types::{Offset, TopicPartition};
+
+/// The number of partitions opened before the first of them is served, so that new ones share their syncs. Each costs a
+/// few hundred bytes in the meantime, plus file system writeback that other writers wait for.
+const OPEN_BATCH_SIZE: usize = 512;
+
+/// A partition's log, before it is served.
+struct OpenedLog {
+    dir: usize,
+    log: Log,
+    /// Whether the topic ID file still has its temporary name.
+    is_new: bool,
+    /// The checkpointed high watermark.
+    high_watermark: Offset,
+}
+
+/// The new partitions of one group that are in the same log directory and share its syncs.
+struct NewPartitionsInDir {
+    /// Set if no partition can be created because the log directory no longer exists.
+    missing_dir_error: Option<LogError>,
+    /// The temporary topic ID files, which are synced before they are renamed.
+    temp_id_files: Vec<PathBuf>,
+    /// Sync tickets for the new directory entries.
+    names: Vec<PendingLogSync>,
+}
+
+impl NewPartitionsInDir {
+    /// Checks that the log directory exists, once for the whole group.
+    fn check_dir(handle: &LogDirHandle) -> NewPartitionsInDir {
+        let missing_dir_error =
+            if handle.is_offline() { None } else { handle.fail_on_disk_error(handle.dir.check_exists()).err() };
+        NewPartitionsInDir { missing_dir_error, temp_id_files: Vec::new(), names: Vec::new() }
+    }
+}
+
+impl Partitions {
+    /// Opens or creates the partitions' logs and serves those that succeed.
+    pub(super) fn open_all(&self, missing: Vec<UnopenedPartition<'_>>) {
+        if missing.is_empty() {
+            return;
+        }
+        let mut counts = self.partition_counts();
+        let mut missing = missing.into_iter().peekable();
+        while missing.peek().is_some() {
+            self.open_batch(missing.by_ref().take(OPEN_BATCH_SIZE), &mut counts);
+        }
+    }
+
+    fn open_batch<'i>(&self, missing: impl Iterator<Item = UnopenedPartition<'i>>, counts: &mut [usize]) {
+        let (mut opened, mut offline) = (Vec::new(), Vec::new());
+        let mut dirs: Vec<NewPartitionsInDir> = self.dirs.iter().map(NewPartitionsInDir::check_dir).collect();
+        for missing in missing {
+            match self.open(&missing, counts, &mut dirs) {
+                Ok(Ok(log)) => opened.push((missing, log)),
+                Ok(Err(dir)) => {
+                    self.mark_in_missing_dir(&missing, dir);
+                    offline.push((missing.tp, dir));
+                }
+                Err(error) => log_open_failure(&missing.tp, &error),
+            }
+        }
+        log_missing_dirs(&offline);
+        let mut names: Vec<TopicPartition> = opened.iter().map(|(missing, _)| missing.tp.clone()).collect();
+        names.sort_unstable();
+        self.sync_new_partitions(&mut opened, &mut dirs);
+        opened.into_iter().for_each(|(missing, log)| self.bring_online(missing, log));
+        // Remove them only now, because a checkpoint written in the meantime must still list them.
+        self.found_dirs.lock().retain(|tp, _| names.binary_search(tp).is_err());
+    }
+
+    /// Makes the new partitions durable with two syncs per log directory: first the topic IDs, then all directory
+    /// entries. Removes the partitions that fail from `opened`.
+    fn sync_new_partitions(
+        &self,
+        opened: &mut Vec<(UnopenedPartition<'_>, OpenedLog)>,
+        dirs: &mut [NewPartitionsInDir],
+    ) {
+        let written = self.sync_each_dir(dirs, |handle, new| {
+            partition_log::sync_files(handle.dir.disk().as_ref(), handle.dir.path(), &new.temp_id_files)
+        });
+        self.run_creation_step(opened, |missing, OpenedLog { dir, log, is_new, .. }| {
+            let named = match is_new {
+                false => return true,
+                true if written[*dir] => {
+                    self.dirs[*dir].fail_on_disk_error(log.name_topic_id().and_then(|()| log.prepare_sync()))
+                }
+                // The failure was logged once for the whole directory.
+                true => return false,
+            };
+            named
+                .map(|ticket| dirs[*dir].names.extend(ticket))
+                .inspect_err(|error| log_open_failure(&missing.tp, error))
+                .is_ok()
+        });
+        let named = self.sync_each_dir(dirs, |handle, new| {
+            // Sync outside the committer's group commit, which would otherwise have to wait for this.
+            partition_log::commit(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
+            handle.write_ahead.wait_and_check()
+        });
+        self.run_creation_step(opened, |_, log| !log.is_new || named[log.dir]);
+    }
+
+    /// Runs one creation step on every partition and removes those for which it fails.
+    fn run_creation_step(
+        &self,
+        opened: &mut Vec<(UnopenedPartition<'_>, OpenedLog)>,
+        mut step: impl FnMut(&UnopenedPartition<'_>, &mut OpenedLog) -> bool,
+    ) {
+        for (missing, log) in opened.extract_if(.., |(missing, log)| !step(missing, log)) {
+            self.pin_partially_created(&missing, log.dir);
+        }
+    }
+
+    /// Runs `sync` in every log directory that has new partitions and returns where it succeeded. A failure takes the
+    /// directory offline.
+    fn sync_each_dir(
+        &self,
+        dirs: &[NewPartitionsInDir],
+        sync: impl Fn(&LogDirHandle, &NewPartitionsInDir) -> Result<(), partition_log::DiskError>,
+    ) -> Vec<bool> {
+        let done = self.dirs.iter().zip(dirs).map(|(handle, new)| {
+            let synced = if new.temp_id_files.is_empty() { Ok(()) } else { sync(handle, new) };
+            let result = synced.inspect_err(|error| {
+                tracing::error!(dir = %handle.dir.path().display(), %error, "failed to create new partitions");
+                handle.fail(error);
+            });
+            result.is_ok()
+        });
+        done.collect()
+    }
+
+    fn open(
+        &self,
+        missing: &UnopenedPartition<'_>,
+        counts: &mut [usize],
+        dirs: &mut [NewPartitionsInDir],
+    ) -> Result<Result<OpenedLog, OfflineLogDirId>, LogError> {
+        let (tp, id, config) = (&missing.tp, missing.id, &missing.settings.1);
+        let found = self.found_dirs.lock().get(tp).cloned();
+        let known = found.as_ref().map_or(Ok(None), |found| self.take_or_open_log(tp, id, found, config));
+        if !matches!(known, Ok(Some(_))) {
+            self.found_dirs.lock().remove(tp);
+        }
+        let known = known.inspect_err(|_| {
+            self.failed_to_open.lock().extend(found.clone().map(|found| (tp.clone(), (id, found))));
+        })?;
+        let (at, mut log, is_new) = match known.zip(found.as_ref()) {
+            Some(((log, has_id), found)) => (found.dir, log, !has_id),
+            None => {
+                if let Some(found) = &found {
+                    self.mark_stray(tp, found.dir, "belongs to a different topic with the same name")?;
+                }
+                match self.choose_dir(missing, counts) {
+                    Ok(at) => {
+                        dirs[at].missing_dir_error.clone().map_or(Ok(()), Err)?;
+                        let created = self.dirs[at].fail_on_disk_error(self.create_log(tp, at, Arc::clone(config)));
+                        (at, created.inspect_err(|_| self.pin_partially_created(missing, at))?, true)
+                    }
+                    Err(offline) => return Ok(Err(offline)),
+                }
+            }
+        };
+        counts[at] += 1;
+        if is_new {
+            let temp_path = self.dirs[at].fail_on_disk_error(log.write_topic_id_temp(id));
+            dirs[at].temp_id_files.push(temp_path.inspect_err(|_| self.pin_partially_created(missing, at))?);
+        }
+        log.release_files();
+        let high_watermark = found.map_or(Offset::ZERO, |found| found.high_watermark);
+        Ok(Ok(OpenedLog { dir: at, log, is_new, high_watermark }))
+    }
+
+    /// Returns the number of partitions in each log directory.
+    fn partition_counts(&self) -> Vec<usize> {
+        self.by_id.read().values().fold(vec![0; self.dirs.len()], |mut counts, partition| {
+            counts[partition.dir()] += 1;
+            counts
+        })
+    }
+
+    /// Creates a new log. An existing directory with the same name belongs to an older topic and is moved aside.
+    fn create_log(&self, tp: &TopicPartition, dir: usize, config: Arc<LogConfig>) -> Result<Log, LogError> {
+        let handle = &self.dirs[dir];
+        if handle.dir.has_partition_dir(tp)? {
+            self.mark_stray(tp, dir, "belongs to a different topic with the same name")?;
+        }
+        handle.purge_removed(tp)?;
+        let partition_dir = handle.dir.partition_dir(tp);
+        let [recovery_point, log_start, first_dirty_offset] = [Offset::ZERO; 3];
+        let options = LogOptions {
+            partition_dir,
+            config,
+            recovery_point,
+            log_start,
+            first_dirty_offset,
+            had_clean_shutdown: false,
+        };
+        Log::create(Arc::clone(handle.dir.disk()), options)
+    }
+
+    /// Brings a partition whose log is open online.
+    fn bring_online(&self, missing: UnopenedPartition<'_>, opened: OpenedLog) {
+        let OpenedLog { dir: at, mut log, is_new, high_watermark } = opened;
+        self.report_dir_assignment(&missing, at);
+        let UnopenedPartition { tp, id, registration, settings: (topic, _) } = missing;
+        let handle = &self.dirs[at];
+        log.attach_wal(Arc::clone(&handle.write_ahead), id);
+        // Deleted records were committed, even if the checkpointed high watermark is older.
+        let high_watermark = high_watermark.max(log.log_start());
+        let replica = Replica::new(self.node, true, log.log_end(), high_watermark)
+            .with_disabled_checks(self.disabled_checks.replicas);
+        let dir_context = Arc::clone(&self.dir_contexts[at]);
+        let index = tp.partition.0;
+        let traffic = Arc::clone(self.traffic.lock().entry(id).or_default());
+        let partition = Arc::new(Partition::new(tp, dir_context, log, replica, topic, traffic));
+        // This also applies to a log created before this startup: the node may have crashed before it learned the
+        // remote state.
+        if self.is_tiering_enabled && partition.is_tiered() && registration.leader_epoch.0 > 0 {
+            partition.block_until_remote_known();
+        }
+        self.by_id.write().insert((id, index), Arc::clone(&partition));
+        if !is_new {
+            // Data that a crash left in the log may not be on disk yet.
+            handle.committer.enqueue(Arc::clone(&partition) as Arc<dyn Commit>);
+        }
+        self.elect(&partition, registration);
+    }
+}
+
+fn log_open_failure(tp: &TopicPartition, error: &LogError) {
+    tracing::error!(partition = %tp, %error, "the log cannot be opened");
+}

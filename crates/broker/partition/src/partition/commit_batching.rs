@@ -1,0 +1,66 @@
+//! Commit batching delays on the leader: see [`CommitBatchingPolicy`]. During a delay the partition is not queued with
+//! the committer, and followers receive nothing above the high watermark. The committer's timer ends the delay. If the
+//! committer is busy with a slow sync, a follower's next fetch ends it instead.
+
+use super::{CommitQueueStatus, Partition, Signal, State, wake_all};
+use log_dirs::Commit;
+use replication::CommitBatchingPolicy;
+use std::sync::Arc;
+use types::Monotonic;
+
+impl State {
+    /// Returns whether new records are being held back.
+    pub(super) fn is_delaying_commit(&self) -> bool {
+        self.commit_batching.as_ref().is_some_and(|batching| batching.is_delaying())
+    }
+}
+
+impl Partition {
+    /// Records that a request has started waiting for a commit. Returns the followers to wake if this ends a batching
+    /// delay.
+    pub(super) fn on_commit_waiter_added(&self, state: &mut State) -> Vec<Arc<Signal>> {
+        let waiting = state.commit_waiters.len();
+        let Some(batching) = &mut state.commit_batching else { return Vec::new() };
+        if batching.is_delaying() && batching.try_end_delay(self.now(), waiting) {
+            return state.take_follower_waiters();
+        }
+        if waiting == 1 {
+            batching.on_first_request(self.now());
+        }
+        Vec::new()
+    }
+
+    /// Starts batching the next commit, if some of the `waited` requests were just completed.
+    pub(super) fn start_commit_delay(self: &Arc<Self>, state: &mut State, waited: usize) {
+        let any_completed = state.commit_waiters.len() < waited;
+        if !any_completed || (state.commit_batching.is_none() && waited < 2) {
+            return;
+        }
+        let now = self.now();
+        match &mut state.commit_batching {
+            None => state.commit_batching = Some(Box::new(CommitBatchingPolicy::new(now))),
+            Some(batching) => {
+                if let Some(until) = batching.on_commit(now, waited, state.commit_waiters.len()) {
+                    self.dir_context.load().committer.set_timer(until, Arc::clone(self) as Arc<dyn Commit>);
+                }
+            }
+        }
+    }
+
+    /// Ends a batching delay that has expired by `at`.
+    pub(super) fn expire_commit_delay(self: &Arc<Self>, at: Monotonic) {
+        let mut state = self.lock();
+        let waiting = state.commit_waiters.len();
+        if !state.commit_batching.as_mut().is_some_and(|batching| batching.try_end_delay(at, waiting)) {
+            return;
+        }
+        let (followers, enqueue) = (state.take_follower_waiters(), state.queue(CommitQueueStatus::Immediate));
+        drop(state);
+        self.enqueue_commit(enqueue);
+        wake_all(followers);
+    }
+
+    pub(super) fn now(&self) -> Monotonic {
+        self.dir_context.load().committer.now()
+    }
+}

@@ -1,0 +1,209 @@
+//! The follower side of replication: appending the leader's batches and truncating the log.
+
+use super::append::map_append_error;
+use super::{CommitQueueStatus, Partition, offline, wake_all};
+use log_dirs::Commit;
+use partition_log::{AppendError, DiskError, Log, LogError};
+use record::{BatchHeader, Batches};
+use std::sync::Arc;
+use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp};
+
+/// A follower's fetch position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FetchPosition {
+    /// The next offset to fetch. With fsync durability this is the first offset not on disk, unless the follower is
+    /// catching up.
+    pub next: Offset,
+    /// The log end offset.
+    pub log_end: Offset,
+    /// The leader epoch of the last record; [`LeaderEpoch::NONE`] if there is none.
+    pub last_epoch: LeaderEpoch,
+    /// The current leader epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The log start offset.
+    pub log_start: Offset,
+}
+
+impl Partition {
+    /// Returns this replica's fetch position, if it is a follower.
+    pub fn fetch_position(&self) -> Option<FetchPosition> {
+        let state = self.lock();
+        if state.replica.is_leader() || state.deleted || state.log.offline().is_some() {
+            return None;
+        }
+        let log_end = state.log.log_end();
+        let has_records = log_end > state.log.log_start();
+        let last = if has_records { state.log.epochs().epoch_for_offset(Offset(log_end.0 - 1)) } else { None };
+        Some(FetchPosition {
+            next: state.replica.fetch_offset(),
+            log_end,
+            last_epoch: last.unwrap_or(LeaderEpoch::NONE),
+            leader_epoch: state.replica.leader().1,
+            log_start: state.log.log_start(),
+        })
+    }
+
+    /// Returns whether the log has records that a commit has yet to make durable.
+    pub fn has_unsynced_records(&self) -> bool {
+        self.lock().replica.has_unsynced_records()
+    }
+
+    /// Appends the records fetched from the leader of `epoch`: complete batches, possibly followed by a partial one.
+    /// Returns whether anything was appended.
+    ///
+    /// # Errors
+    /// Returns NOT_LEADER_OR_FOLLOWER if the response is from a stale epoch, or a storage error.
+    pub fn append_as_follower(
+        self: &Arc<Self>,
+        epoch: LeaderEpoch,
+        bytes: &[u8],
+        high_watermark: Offset,
+        log_start: Offset,
+        now: Timestamp,
+    ) -> Result<bool, ApiError> {
+        let mut state = self.lock();
+        state.check_is_follower(epoch)?;
+        let before = state.log.log_end();
+        let appended = append_batches(&mut state.log, now, bytes);
+        if let Err(error) = appended {
+            drop(state);
+            if let AppendError::Offline(error) = &error {
+                self.dir_context.load().committer.report_failure(error);
+            }
+            return Err(map_append_error(error));
+        }
+        let end = state.log.log_end();
+        state.replica.on_appended(end);
+        let woken = if state.replica.on_fetch_response(high_watermark) { state.wakeups() } else { Vec::new() };
+        // Delete the records that the leader has deleted.
+        let start = log_start.min(state.replica.high_watermark());
+        state.requested_log_start = state.requested_log_start.max(start);
+        // The replica fetcher requests the commit itself, unless it is catching up. In that case the commit starts
+        // here, immediately: small commits keep the disk available for others.
+        let enqueues = state.replica.fetch_offset() == end
+            && state.queue(CommitQueueStatus::Immediate) == CommitQueueStatus::Immediate;
+        drop(state);
+        if enqueues {
+            self.dir_context.load().committer.enqueue_background(Arc::clone(self) as Arc<dyn Commit>);
+        }
+        wake_all(woken);
+        Ok(end > before)
+    }
+
+    /// Prepares to truncate the log at the point where it diverges from the leader's. `shared` is the latest epoch that
+    /// both may have, with its end offset in the leader's log. Returns the truncation offset, which after an unclean
+    /// election may be below the log start offset. The recovery point checkpoint must be written before calling
+    /// [`Partition::truncate_to`].
+    ///
+    /// # Errors
+    /// Returns NOT_LEADER_OR_FOLLOWER if `epoch` is stale.
+    pub fn prepare_truncation(&self, epoch: LeaderEpoch, shared: (LeaderEpoch, Offset)) -> Result<Offset, ApiError> {
+        let mut state = self.lock();
+        state.check_is_follower(epoch)?;
+        let log_end = state.log.log_end();
+        let to = match state.log.epochs().end_offset_for(shared.0, log_end) {
+            Some((_, end)) => end.min(shared.1),
+            None => shared.1.min(log_end),
+        };
+        state.log.prepare_truncation(to);
+        Ok(to)
+    }
+
+    /// Completes a truncation: truncates the log to `to` and makes the remainder durable.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Partition::prepare_truncation`], or a storage error.
+    pub fn truncate_to(&self, epoch: LeaderEpoch, to: Offset) -> Result<(), ApiError> {
+        let mut state = self.lock();
+        state.check_is_follower(epoch)?;
+        let (log_end, high_watermark) = (state.log.log_end(), state.replica.high_watermark());
+        if to < high_watermark {
+            tracing::warn!(partition = %self.tp, %to, %high_watermark, "truncating committed records: an out-of-sync replica became the leader");
+        }
+        let done = state.log.truncate_to(to).and_then(|()| Ok(state.log.sync_after_truncation()?));
+        self.finish_truncation(state, done, |replica, end| {
+            replica.on_truncated(end);
+            replica.on_durable(end);
+        })?;
+        tracing::info!(partition = %self.tp, from = %log_end, %to, "truncated records that the leader does not have");
+        Ok(())
+    }
+
+    /// Truncates the log fully and restarts it at `start`, the leader's current log start offset. The recovery point
+    /// checkpoint must not cover any of this log.
+    ///
+    /// # Errors
+    /// Same as [`Partition::truncate_to`].
+    pub fn truncate_fully_and_start_at(&self, epoch: LeaderEpoch, start: Offset) -> Result<(), ApiError> {
+        let mut state = self.lock();
+        state.check_is_follower(epoch)?;
+        let done = state.log.truncate_fully(start);
+        self.finish_truncation(state, done, replication::Replica::on_truncated_fully)?;
+        tracing::info!(partition = %self.tp, %start, "fully truncated the replica; restarting at the leader's log start offset");
+        Ok(())
+    }
+
+    pub(super) fn finish_truncation(
+        &self,
+        mut state: parking_lot::MutexGuard<'_, super::State>,
+        done: Result<(), LogError>,
+        update_replica: impl FnOnce(&mut replication::Replica, Offset),
+    ) -> Result<(), ApiError> {
+        if let Err(error) = done {
+            drop(state);
+            let error = match error {
+                LogError::Disk(error) => error,
+                other => {
+                    DiskError::context("cut", self.tp.to_string().as_ref())(std::io::Error::other(other.to_string()))
+                }
+            };
+            self.dir_context.load().committer.report_failure(&error);
+            return Err(offline(&error));
+        }
+        let end = state.log.log_end();
+        state.future_log_end.take_if(|copied| **copied > end);
+        state.requested_log_start = state.requested_log_start.min(end);
+        update_replica(&mut state.replica, end);
+        Ok(())
+    }
+}
+
+/// Appends batches from another log, preserving their offsets. The source is the leader's log, or a log that is moving
+/// to another log directory. A trailing partial batch is ignored.
+///
+/// DeleteRecords may have put the source's log start offset inside a batch. An empty log then begins before its start
+/// offset.
+pub(super) fn append_batches(log: &mut Log, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
+    let is_empty = log.log_start() >= log.log_end();
+    let first = Batches::new(bytes).next().and_then(Result::ok).map(|batch| batch.header);
+    let contains_log_end =
+        |first: &BatchHeader| first.base_offset < log.log_end() && first.next_offset() > log.log_end();
+    if let Some(first) = first.filter(|first| is_empty && contains_log_end(first)) {
+        log.rewind_below_log_start(first.base_offset).map_err(AppendError::Offline)?;
+    }
+    log.append_with_gaps(now, &bytes[..complete_batches_len(bytes)])
+}
+
+/// Returns the total size of the complete batches at the start of `bytes`.
+pub(super) fn complete_batches_len(bytes: &[u8]) -> usize {
+    Batches::new(bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum()
+}
+
+impl super::State {
+    /// Checks that this replica is a follower in `epoch`. A response from an earlier epoch does not apply to the
+    /// current one.
+    pub(super) fn check_is_follower(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
+        self.check_exists()?;
+        if let Some(error) = self.log.offline() {
+            return Err(offline(error));
+        }
+        if self.replica.is_leader() || self.replica.leader().1 != epoch {
+            let reason = format!(
+                "the response is for leader epoch {epoch}, but the current epoch is {}",
+                self.replica.leader().1
+            );
+            return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,154 @@
+//! Moving a partition to another log directory on its node (KIP-113): reading batches for the future log, and swapping
+//! it in.
+
+use super::append::map_append_error;
+use super::follower::{append_batches, complete_batches_len};
+use super::{LogDirContext, Partition, offline};
+use log_dirs::{Committer, LogDirHandle};
+use partition_log::{AppendError, DiskError, Log, LogConfig, PartitionDirPath, ProducerStates, ReleasedFiles};
+use record::Batches;
+use std::sync::Arc;
+use types::{ApiError, ErrorCode, Offset, Timestamp, Uuid};
+
+/// The maximum number of bytes copied while the partition is locked. Anything more is copied beforehand.
+pub const MAX_LOCKED_COPY_BYTES: usize = 256 << 10;
+
+/// Zero or more complete batches for a future log.
+pub struct BatchChunk {
+    pub bytes: Vec<u8>,
+    /// The base offset of the first batch. The next field is the end offset of the last.
+    pub base_offset: Offset,
+    pub end_offset: Offset,
+    /// Whether no committed record follows. A chunk can be small without being the last, because it ends at a segment
+    /// boundary.
+    pub is_last: bool,
+}
+
+/// The reason a partition was not moved.
+#[derive(Debug)]
+pub enum LogDirMoveError {
+    /// The future log is too far behind, or the log start offset has changed. Retry later.
+    NotCaughtUp,
+    /// The future log contains records that the log has lost, or the partition is gone.
+    Obsolete,
+    /// The destination log directory failed.
+    Failed(DiskError),
+}
+
+impl Partition {
+    pub(super) fn uses_committer(&self, committer: &Committer) -> bool {
+        std::ptr::eq(Arc::as_ptr(&self.dir_context.load().committer), committer)
+    }
+
+    /// Returns the log config and log start offset for the future log.
+    pub(crate) fn future_log_params(&self) -> (Arc<LogConfig>, Offset) {
+        let state = self.lock();
+        (Arc::clone(state.log.shared_config()), state.log.log_start())
+    }
+
+    /// Returns the producer state that a future log starting at `from` cannot rebuild from its own batches.
+    pub(crate) fn producers_before(&self, from: Offset) -> ProducerStates {
+        self.lock().log.producers().producers_before(from)
+    }
+
+    /// Reads the next batches for a future log that ends at `from` (`None` for a new one). Only committed batches are
+    /// returned, because the rest may still be truncated. The result is empty if the future log has them all.
+    ///
+    /// # Errors
+    /// Fails if the future log is unusable: the log was truncated, or has lost records that the future log lacks.
+    pub(crate) fn read_for_future_log(&self, from: Option<Offset>, bytes_max: usize) -> Result<BatchChunk, ApiError> {
+        let mut state = self.lock();
+        state.check_exists()?;
+        if let Some(error) = state.log.offline() {
+            return Err(offline(error));
+        }
+        if from.is_some() && state.future_log_end.as_deref() != from.as_ref() {
+            return Err(ApiError::new(ErrorCode::OffsetOutOfRange, "the log was cut below the end of its copy"));
+        }
+        let at = from.unwrap_or(state.log.local_start());
+        let upper = state.replica.high_watermark();
+        let slice = state.log.read(at, upper.max(at), bytes_max, true).map_err(super::read::map_read_error)?;
+        let bytes = state.log.read_slice(&slice).map_err(|error| offline(&error))?;
+        let chunk = complete_batches(bytes, at, upper);
+        state.future_log_end = Some(Box::new(chunk.end_offset));
+        Ok(chunk)
+    }
+
+    /// Replaces the log with `copy`, the future log in log directory `to`. The remaining records are copied while the
+    /// partition is locked. `exchange` durably gives the partition's name to the future log's directory and takes it
+    /// from the old one. `log_start` is the log start offset in the checkpoint of `to`.
+    ///
+    /// Returns the old log's open files and how long to retain them, in milliseconds.
+    pub(crate) fn swap_in_future_log(
+        self: &Arc<Self>,
+        (dir_context, to): (Arc<LogDirContext>, &LogDirHandle),
+        mut copy: Log,
+        (topic_id, log_start): (Uuid, Offset),
+        now: Timestamp,
+        exchange: impl FnOnce(&Log) -> Result<PartitionDirPath, DiskError>,
+    ) -> Result<(ReleasedFiles, i64), (LogDirMoveError, Box<Log>)> {
+        let mut state = self.lock();
+        if state.deleted || state.log.offline().is_some() || state.future_log_end.as_deref() != Some(&copy.log_end()) {
+            return Err((LogDirMoveError::Obsolete, Box::new(copy)));
+        }
+        if state.log.log_start() != log_start {
+            return Err((LogDirMoveError::NotCaughtUp, Box::new(copy)));
+        }
+        let (end, log_end) = (copy.log_end(), state.log.log_end());
+        let rest = state.log.read(end, log_end, MAX_LOCKED_COPY_BYTES, false);
+        let rest = rest.ok().and_then(|slice| state.log.read_slice(&slice).ok()).unwrap_or_default();
+        if let Err(AppendError::Offline(error)) = append_batches(&mut copy, now, &rest) {
+            return Err((LogDirMoveError::Failed(error), Box::new(copy)));
+        }
+        if copy.log_end() != log_end {
+            state.future_log_end = Some(Box::new(copy.log_end()));
+            return Err((LogDirMoveError::NotCaughtUp, Box::new(copy)));
+        }
+        let synced = copy.prepare_sync().and_then(|ticket| {
+            partition_log::commit(to.dir.disk().as_ref(), to.dir.path(), None, ticket.as_slice())?;
+            to.write_ahead.wait_and_check()?;
+            exchange(&copy)
+        });
+        let dir = match synced {
+            Ok(dir) => dir,
+            Err(error) => return Err((LogDirMoveError::Failed(error), Box::new(copy))),
+        };
+        copy.take_over_from(&mut state.log, dir, Arc::clone(&to.write_ahead), topic_id);
+        let mut old = std::mem::replace(&mut state.log, copy);
+        state.future_log_end = None;
+        state.commit_queue_status = super::CommitQueueStatus::NotQueued;
+        self.dir_context.store(dir_context);
+        let before = state.replica.high_watermark();
+        state.replica.on_durable(log_end);
+        let mut moved = state.high_watermark_wakeups(before);
+        moved.wakeups.extend(state.take_waiters(super::Event::Durable));
+        let retired = (old.release_for_deletion(), old.config().file_delete_delay_ms);
+        drop(state);
+        moved.notify();
+        Ok(retired)
+    }
+}
+
+/// Appends a chunk to a future log.
+///
+/// # Errors
+/// Returns a storage error, after which the future log is unusable.
+pub fn append_chunk(copy: &mut Log, now: Timestamp, chunk: &BatchChunk) -> Result<(), ApiError> {
+    append_batches(copy, now, &chunk.bytes).map_err(map_append_error)
+}
+
+/// Returns the complete batches in `bytes`, which were read at offset `at` from a log committed up to `upper`.
+fn complete_batches(mut bytes: Vec<u8>, at: Offset, upper: Offset) -> BatchChunk {
+    bytes.truncate(complete_batches_len(&bytes));
+    let mut batches = Batches::new(&bytes).map_while(Result::ok);
+    let Some(first) = batches.next().map(|batch| batch.header) else {
+        return BatchChunk { bytes, base_offset: at, end_offset: at, is_last: true };
+    };
+    let last = batches.last().map_or(first, |batch| batch.header);
+    BatchChunk {
+        base_offset: first.base_offset,
+        end_offset: last.next_offset(),
+        is_last: last.next_offset() >= upper,
+        bytes,
+    }
+}

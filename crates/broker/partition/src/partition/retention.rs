@@ -1,0 +1,97 @@
+//! Deleting a partition's records, by DeleteRecords and by retention.
+
+use super::{Event, Partition, Signal, wake_all};
+use partition_log::{Deletion, OffsetCheckpoint, ReadError};
+use std::sync::Arc;
+use types::{ApiError, ErrorCode, LeaderEpoch, Monotonic, Offset, Timestamp};
+
+impl Partition {
+    /// Requests that the log start offset advance to `before`, or to the high watermark if `None`, and returns the
+    /// target. The offset advances once its checkpoint is written.
+    pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, ApiError> {
+        let mut state = self.lock();
+        state.check(LeaderEpoch::NONE)?;
+        let config = self.config.load();
+        if !config.delete && config.compact {
+            return Err(ApiError::new(
+                ErrorCode::PolicyViolation,
+                "records of a topic that is only compacted cannot be deleted",
+            ));
+        }
+        let high_watermark = state.replica.high_watermark();
+        let target = before.unwrap_or(high_watermark);
+        state.log.check_start(target, high_watermark)?;
+        state.requested_log_start = state.requested_log_start.max(target);
+        Ok(target)
+    }
+
+    /// Returns the low watermark if all in-sync replicas have deleted the records before `start`. Otherwise `signal` is
+    /// notified when one of them has.
+    ///
+    /// # Errors
+    /// Fails if this node is no longer the leader or the topic is deleted.
+    pub fn wait_deleted(&self, start: Offset, signal: &Arc<Signal>) -> Result<Option<Offset>, ApiError> {
+        let mut state = self.lock();
+        state.check(LeaderEpoch::NONE)?;
+        let reached = state.replica.low_watermark(state.log.log_start()).filter(|lowest| *lowest >= start);
+        if reached.is_none() {
+            state.event_waiters.push((Arc::clone(signal), Event::Deleted));
+        }
+        Ok(reached)
+    }
+
+    /// Returns whether this log's start offset has yet to advance to the leader's.
+    pub fn has_pending_log_start(&self) -> bool {
+        let state = self.lock();
+        state.requested_log_start > state.log.log_start() && state.log.offline().is_none() && !state.deleted
+    }
+
+    /// Applies the log start offset in `checkpoint`, which is now on disk, and drops the segments below it.
+    pub(crate) fn on_log_start_checkpointed(&self, dir: usize, checkpoint: &OffsetCheckpoint) -> Option<Deletion> {
+        let start = checkpoint.0.get(&self.tp).copied()?;
+        let mut state = self.lock();
+        // If the partition has moved to another log directory, that directory's checkpoint applies.
+        if state.log.offline().is_some() || state.deleted || self.dir() != dir {
+            return None;
+        }
+        let (high_watermark, before) = (state.replica.high_watermark(), state.log.log_start());
+        if let Err(api_error) = state.log.delete_records(start, high_watermark) {
+            tracing::error!(partition = %self.tp, %api_error, "failed to advance the log start offset");
+        }
+        let dropped = state.log.drop_deleted();
+        let followers = if state.log.log_start() > before { state.take_follower_waiters() } else { Vec::new() };
+        drop(state);
+        wake_all(followers);
+        dropped.unwrap_or_else(|error| {
+            tracing::error!(partition = %self.tp, %error, "failed to remove deleted segments");
+            self.dir_context.load().committer.report_failure(&error);
+            None
+        })
+    }
+
+    /// Applies retention and expires idle producers.
+    pub fn run_maintenance(&self, now: Monotonic, wall: Timestamp) -> Option<Deletion> {
+        let mut state = self.lock();
+        if state.log.offline().is_some() || state.deleted {
+            return None;
+        }
+        state.log.expire_producers(now);
+        let high_watermark = state.replica.high_watermark();
+        let deletion = match state.log.apply_retention(wall, high_watermark) {
+            Ok(deletion) => deletion?,
+            Err(error) => {
+                tracing::error!(partition = %self.tp, %error, "retention failed");
+                if let ReadError::Disk(error) = &error {
+                    self.dir_context.load().committer.report_failure(error);
+                }
+                return None;
+            }
+        };
+        let (log_start, config) = (state.log.log_start(), state.log.config());
+        let (retention_ms, retention_bytes) = (config.retention_ms, config.retention_bytes);
+        drop(state);
+        let segments = deletion.paths.iter().filter(|path| path.to_string_lossy().ends_with(".log.deleted")).count();
+        tracing::info!(partition = %self.tp, segments, %log_start, retention_ms, retention_bytes, "old records are deleted");
+        Some(deletion)
+    }
+}

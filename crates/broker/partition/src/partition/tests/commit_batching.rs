@@ -1,0 +1,160 @@
+//! Tests for commit batching on a leader whose producer has several requests in flight.
+
+use super::*;
+use crate::partition::{Isolation, ReadOutcome, ReadRequest};
+use replication::Follower;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use types::{ApiError, BrokerEpoch, Clock};
+
+/// A leader with one follower in sync.
+struct LeaderFollowerFixture {
+    disk: FaultyMemDisk,
+    clock: Arc<ManualClock>,
+    committer: Arc<Committer>,
+    partition: Arc<Partition>,
+}
+
+impl LeaderFollowerFixture {
+    /// Returns a leader that has just completed two commits of three requests each, and delays the third for 2 ms.
+    fn with_commit_delay() -> LeaderFollowerFixture {
+        let (disk, clock) = (FaultyMemDisk::new(1), Arc::new(ManualClock::default()));
+        disk.create_dir(Path::new("/d")).unwrap();
+        let committer = Arc::new(Committer::new(Arc::clone(&clock) as Arc<dyn Clock>));
+        let pair = LeaderFollowerFixture { partition: partition(&disk, &committer, 0), disk, clock, committer };
+        elect(&pair.partition, 1, 0, (2, 2));
+        for end in [3, 6] {
+            (0..3).for_each(|_| pair.produce());
+            pair.clock.advance(1);
+            assert!(pair.commit_once() && !pair.fetch(end));
+            assert_eq!(pair.partition.high_watermark(), Offset(end));
+        }
+        pair
+    }
+
+    fn produce(&self) {
+        self.produce_with(Signal::default());
+    }
+
+    fn produce_with(&self, signal: Signal) {
+        let bytes = batch();
+        let written = self.partition.append_produced(&ValidBatch::internal(&bytes).unwrap(), -1, None, Timestamp(0));
+        let awaited = written.unwrap().awaited_records.expect("it is not committed yet");
+        assert_eq!(self.partition.wait_committed(awaited, &Arc::new(signal), &mut CommitGroup::default()), Ok(false));
+    }
+
+    fn commit_once(&self) -> bool {
+        run_group_commit(&self.disk, &self.committer)
+    }
+
+    /// Returns whether a follower fetch at `offset` returns records.
+    fn fetch(&self, offset: i64) -> bool {
+        self.read(offset).unwrap().slice.is_some()
+    }
+
+    fn read(&self, offset: i64) -> Result<ReadOutcome, ApiError> {
+        let follower = Follower { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
+        self.partition.read(&ReadRequest {
+            offset: Offset(offset),
+            bytes_max: 1 << 20,
+            min_one_batch: true,
+            isolation: Isolation::LogEnd,
+            current_leader_epoch: LeaderEpoch(0),
+            last_fetched_epoch: LeaderEpoch::NONE,
+            follower: Some((follower, self.clock.monotonic(), Offset::ZERO)),
+            leader_only: true,
+        })
+    }
+
+    /// Makes the follower wait for records, and counts how often it is woken.
+    fn wait(&self) -> Arc<AtomicUsize> {
+        let woken = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&woken);
+        let signal = Signal::with_callback(move || _ = counted.fetch_add(1, Ordering::Relaxed));
+        self.partition.watch(&Arc::new(signal), Event::Appended);
+        woken
+    }
+}
+
+#[test]
+fn producer_requests_are_batched_for_disk_and_follower() {
+    let pair = LeaderFollowerFixture::with_commit_delay();
+    let woken = pair.wait();
+    for _ in 0..2 {
+        pair.produce();
+        pair.partition.watch(&Arc::default(), Event::RecordsVisible);
+        assert!(!pair.commit_once() && !pair.fetch(6) && woken.load(Ordering::Relaxed) == 0);
+    }
+    assert!(pair.fetch(3), "committed records are never held back");
+    pair.produce();
+    assert!(pair.commit_once() && pair.fetch(6) && woken.load(Ordering::Relaxed) == 1);
+    assert_eq!(pair.partition.high_watermark(), Offset(6), "the follower has not said that it has them");
+}
+
+#[test]
+fn batching_delay_expires_without_further_requests() {
+    let pair = LeaderFollowerFixture::with_commit_delay();
+    let woken = pair.wait();
+    pair.produce();
+    pair.clock.advance(1);
+    assert!(!pair.commit_once() && !pair.fetch(6));
+    pair.clock.advance(1);
+    assert!(pair.commit_once() && pair.fetch(6) && woken.load(Ordering::Relaxed) == 1);
+}
+
+#[test]
+fn buffered_records_are_written_before_pagecache_acks() {
+    let pair = LeaderFollowerFixture::with_commit_delay();
+    (0..2).for_each(|_| pair.produce());
+    let written = || pair.disk.file_len(Path::new("/d/t-0/00000000000000000000.log")).unwrap();
+    assert!(written() < pair.partition.size_bytes());
+    use_page_cache(&pair.partition);
+    assert_eq!(written(), pair.partition.size_bytes());
+}
+
+#[test]
+fn producer_requests_are_batched_for_follower_with_pagecache() {
+    let pair = LeaderFollowerFixture::with_commit_delay();
+    use_page_cache(&pair.partition);
+    (0..3).for_each(|_| pair.produce());
+    pair.clock.advance(1);
+    assert!(!pair.fetch(9));
+    pair.produce();
+    assert!(!pair.fetch(9), "two more are expected");
+    pair.clock.advance(2);
+    pair.commit_once();
+    assert!(pair.fetch(9), "the committer ends the hold, though it has nothing to sync");
+}
+
+/// The committer may be stuck in a sync. That must not make followers fall out of the ISR.
+#[test]
+fn follower_fetch_ends_expired_batching_delay() {
+    let pair = LeaderFollowerFixture::with_commit_delay();
+    let woken = pair.wait();
+    pair.produce();
+    pair.clock.advance(2);
+    pair.fetch(6);
+    assert!(woken.load(Ordering::Relaxed) == 1 && pair.fetch(6));
+}
+
+/// After an unclean election, an emptied follower may start beyond the leader's log end and has no epoch to compare.
+#[test]
+fn fetch_beyond_log_end_does_not_advance_high_watermark() {
+    let pair = LeaderFollowerFixture::with_commit_delay();
+    (0..3).for_each(|_| pair.produce());
+    assert!(pair.commit_once());
+    assert_eq!(pair.read(1_000).unwrap_err().code, ErrorCode::OffsetOutOfRange);
+    assert_eq!(pair.partition.high_watermark(), Offset(6));
+}
+
+/// If notified first, the oldest request wakes its connection before the others are ready, causing three sends per
+/// commit instead of one.
+#[test]
+fn commit_notifies_oldest_request_last() {
+    let (pair, notified) = (LeaderFollowerFixture::with_commit_delay(), Arc::new(parking_lot::Mutex::new(Vec::new())));
+    for request in 0..3 {
+        let notified = Arc::clone(&notified);
+        pair.produce_with(Signal::with_callback(move || notified.lock().push(request)));
+    }
+    assert!(pair.commit_once() && !pair.fetch(9));
+    assert_eq!(*notified.lock(), [2, 1, 0]);
+}

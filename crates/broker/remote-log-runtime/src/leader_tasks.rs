@@ -1,0 +1,348 @@
+//! The leader's tiering tasks: uploading closed segments, deleting unneeded remote segments and advancing log start
+//! offsets.
+
+use super::metadata_topic::{MetadataTopic, consume_metadata};
+use super::{Key, RemoteLogManager};
+use crate::error::TieringError;
+use client::{Client, ClientOptions};
+use network::{ChannelOptions, ClientSecurity, PeerTransport};
+use node_context::broker_config;
+use partition::ReplicaManager;
+use partition::partition::Partition;
+use partition_log::{DiskError, SegmentIndexes, SegmentReader};
+use remote_log::layout::Indexes;
+use remote_log::{Event, LocalLog, LocalSegment, Plan, RemoteSegment, SegmentState, TopicIdPartition};
+use remote_storage::{RemoteSegmentRef, Source};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use types::Uuid;
+
+/// The number of partitions processed concurrently. Each may hold part of an upload in memory.
+const MAX_CONCURRENT_PARTITIONS: usize = 2;
+/// The backoff between attempts to connect to the node's own cluster.
+const RETRY: Duration = Duration::from_millis(250);
+/// A partition's initial backoff after a failure. It doubles with each failure.
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(300);
+/// The timeout for the node's requests to its own cluster.
+const API_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The connection settings for the node's own cluster.
+pub struct LocalClusterAccess {
+    /// The address of the node's inter-broker listener.
+    pub bootstrap: String,
+    /// The TLS and SASL settings for that listener.
+    pub security: Option<Arc<ClientSecurity>>,
+    /// In-memory transport used by the simulator. `None` in production.
+    pub transport: Option<Arc<dyn PeerTransport>>,
+}
+
+/// A partition's backoff after a failure.
+pub(super) struct TieringBackoff {
+    pub(super) retry_at: Instant,
+    pub(super) time: Duration,
+}
+
+pub(super) struct TieringWorker {
+    pub(super) manager: Arc<ReplicaManager>,
+    pub(super) remote_logs: Arc<RemoteLogManager>,
+    pub(super) client: Client,
+    topic: MetadataTopic,
+    pub(super) backoffs: RefCell<BTreeMap<Key, TieringBackoff>>,
+}
+
+/// Runs the tiering tasks until dropped. Must run where local tasks can be spawned.
+pub async fn run(manager: Arc<ReplicaManager>, remote_logs: Arc<RemoteLogManager>, cluster: LocalClusterAccess) {
+    let interval = manager.context.config.get_i64("remote.log.manager.task.interval.ms");
+    let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
+    // Most nodes with tiered storage enabled have no tiered topics at first.
+    while !manager.partitions.all().iter().any(|partition| partition.is_tiered() || partition.should_delete_remote())
+        && manager.context.image().topics().by_name(remote_log::METADATA_TOPIC).is_none()
+    {
+        tokio::time::sleep(RETRY).await;
+    }
+    let (client, topic) = open(&manager, &cluster).await;
+    tokio::task::spawn_local(consume_metadata(
+        Arc::clone(&manager),
+        Arc::clone(&remote_logs),
+        client.clone(),
+        topic.partitions(),
+    ));
+    let work = Rc::new(TieringWorker { manager, remote_logs, client, topic, backoffs: RefCell::default() });
+    tokio::task::spawn_local(Rc::clone(&work).run_orphan_scans());
+    loop {
+        let went_on = work.process_due_partitions().await;
+        work.update_metrics();
+        if !went_on {
+            tokio::time::sleep(interval).await;
+        }
+    }
+}
+
+async fn open(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client, MetadataTopic) {
+    let client_id = format!("thalweg-tiers-{}", manager.context.node_id);
+    let (security, peer_transport) = (cluster.security.clone(), cluster.transport.clone());
+    let channel = ChannelOptions { client_id, security, peer_transport, ..ChannelOptions::default() };
+    let options = ClientOptions { channel, api_timeout: API_TIMEOUT };
+    let mut last_logged = String::new();
+    loop {
+        let opened = async {
+            let client = Client::connect(&cluster.bootstrap, options.clone()).await?;
+            let topic = MetadataTopic::open(manager, &client).await?;
+            Ok::<_, client::Error>((client, topic))
+        };
+        match opened.await {
+            Ok(opened) => return opened,
+            Err(error) => {
+                let reason = error.to_string();
+                if manager.context.is_ready() && reason != last_logged {
+                    tracing::warn!(%reason, "tiered storage is waiting for {}", remote_log::METADATA_TOPIC);
+                    last_logged = reason;
+                }
+                tokio::time::sleep(RETRY).await;
+            }
+        }
+    }
+}
+
+impl TieringWorker {
+    /// Processes every due partition once. Returns whether any has more work to do immediately.
+    async fn process_due_partitions(self: &Rc<Self>) -> bool {
+        let all = self.manager.partitions.all_with_keys().into_iter();
+        let due = all.filter(|(key, partition)| {
+            (partition.is_tiered() || partition.should_delete_remote()) && self.is_due(*key) && partition.is_leader()
+        });
+        let queue = Rc::new(RefCell::new(due.collect::<VecDeque<_>>()));
+        let workers: Vec<_> = (0..MAX_CONCURRENT_PARTITIONS)
+            .map(|_| {
+                let (work, queue) = (Rc::clone(self), Rc::clone(&queue));
+                tokio::task::spawn_local(async move {
+                    let mut has_more = false;
+                    loop {
+                        let next = queue.borrow_mut().pop_front();
+                        let Some((key, partition)) = next else { return has_more };
+                        has_more |= work.step_with_backoff(key, &partition).await;
+                    }
+                })
+            })
+            .collect();
+        let mut has_more = false;
+        for worker in workers {
+            has_more |= worker.await.unwrap_or(false);
+        }
+        self.purge_deleted_topics().await;
+        has_more
+    }
+
+    pub(super) fn is_due(&self, key: Key) -> bool {
+        self.backoffs.borrow().get(&key).is_none_or(|paused| paused.retry_at <= Instant::now())
+    }
+
+    /// Runs one step for a partition, and backs off after a failure.
+    async fn step_with_backoff(&self, key: Key, partition: &Arc<Partition>) -> bool {
+        match self.process_partition(key, partition).await {
+            Ok(has_more) => {
+                self.backoffs.borrow_mut().remove(&key);
+                has_more
+            }
+            Err(reason) => {
+                let before = self.backoffs.borrow().get(&key).map(|paused| paused.time);
+                let time = before.map_or(MIN_BACKOFF, |time| (2 * time).min(MAX_BACKOFF));
+                self.backoffs.borrow_mut().insert(key, TieringBackoff { retry_at: Instant::now() + time, time });
+                self.manager.context.metrics.tiered_storage.failures.add(1);
+                tracing::warn!(partition = %partition.tp, %reason, again_in_s = time.as_secs(), "tiered storage lags behind");
+                false
+            }
+        }
+    }
+
+    async fn process_partition(&self, key: Key, partition: &Arc<Partition>) -> Result<bool, TieringError> {
+        if !self.remote_logs.metadata_cache.lock().is_complete(key) {
+            return Ok(false);
+        }
+        if partition.is_awaiting_remote_state() {
+            return self.restore_from_remote(key, partition).await.map(|()| true);
+        }
+        self.remote_logs.update_partition(key, partition);
+        if partition.should_delete_remote() {
+            return self.delete_all_segments(key).await.map(|()| false);
+        }
+        let Some((local, policy)) = partition.tiering_snapshot().map_err(|error| error.to_string())? else {
+            return Ok(false);
+        };
+        let tp = self.topic_partition(key, partition);
+        let plan = {
+            let known = self.remote_logs.metadata_cache.lock();
+            let none = remote_log::RemoteLog::default();
+            let remote = known.logs.get(&key).map_or(&none, |(_, log)| log);
+            remote_log::plan(self.manager.context.clock.wall(), self.manager.context.node_id, &policy, &local, remote)
+        };
+        self.execute(&tp, partition, &local, plan).await
+    }
+
+    /// Restarts a log whose disk was replaced after the records in tiered storage. Apache Kafka 4.4 deletes all remote
+    /// segments in this case.
+    async fn restore_from_remote(&self, key: Key, partition: &Partition) -> Result<(), TieringError> {
+        let is_undeleted = self.adopt_segments(key, partition).await?;
+        let newest = {
+            let known = self.remote_logs.metadata_cache.lock();
+            known.logs.get(&key).and_then(|(tp, log)| {
+                let segment = Arc::new(log.latest_segment()?.clone());
+                Some(RemoteSegmentRef { topic_partition: Arc::clone(tp), segment })
+            })
+        };
+        let Some(newest) = newest else {
+            partition.on_remote_log_empty();
+            return Ok(());
+        };
+        let state = self.remote_logs.read_state_after(&newest).await.map_err(|error| error.to_string())?;
+        let end = newest.segment.end();
+        let log_start = self.remote_logs.remote_log_start(key, end, &state.epochs);
+        partition
+            .restore_from_remote(end, log_start, &state.epochs, &state.producers)
+            .map_err(|err| err.to_string())?;
+        match is_undeleted {
+            true => {
+                tracing::info!(partition = %partition.tp, %log_start, %end, "restored the deleted topic's records")
+            }
+            false => {
+                tracing::warn!(partition = %partition.tp, %log_start, %end, "the local disk was empty; resuming the log after tiered storage. Records that were not uploaded \
+                     are lost");
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn topic_partition(&self, key: Key, partition: &Partition) -> Arc<TopicIdPartition> {
+        let known = self.remote_logs.metadata_cache.lock().logs.get(&key).map(|(tp, _)| Arc::clone(tp));
+        known.unwrap_or_else(|| {
+            Arc::new(TopicIdPartition { topic: partition.tp.topic.to_string(), topic_id: key.0, partition: key.1 })
+        })
+    }
+
+    async fn execute(
+        &self,
+        tp: &TopicIdPartition,
+        partition: &Arc<Partition>,
+        local: &LocalLog,
+        plan: Plan,
+    ) -> Result<bool, TieringError> {
+        if plan.log_start > local.log_start {
+            partition.request_log_start(plan.log_start);
+            // Persist the log start offset first: after a crash, the log must not start at records that are gone.
+            let checkpointed = self.manager.log_dirs[partition.dir()].flusher.request_log_start_checkpoint().await;
+            if checkpointed != Ok(true) || partition.log_start_offset() < plan.log_start {
+                return Err(format!("failed to advance the log start offset to {}", plan.log_start).into());
+            }
+            tracing::info!(partition = %partition.tp, log_start = %plan.log_start, "old records are deleted from all tiers");
+            return Ok(true);
+        }
+        for id in plan.deletions {
+            self.delete(tp, id).await?;
+        }
+        let Some(segment) = plan.upload else { return self.record_definition(tp).await.map(|()| false) };
+        self.upload_segment(tp, partition, local, segment).await
+    }
+
+    /// Uploads a segment. Returns false if it was deleted in the meantime.
+    async fn upload_segment(
+        &self,
+        tp: &TopicIdPartition,
+        partition: &Arc<Partition>,
+        local: &LocalLog,
+        segment: LocalSegment,
+    ) -> Result<bool, TieringError> {
+        let disk = self.manager.log_dirs[partition.dir()].dir.disk();
+        let failed = |error: DiskError| error.to_string();
+        let Some(files) = partition.segment_files(segment.first_offset).map_err(failed)? else { return Ok(false) };
+        let SegmentIndexes { offsets, time_index: timestamp_index, producers, aborted } =
+            files.read(disk.as_ref()).map_err(failed)?;
+        let indexes = Indexes { offsets, timestamp_index, producers, epochs: files.epochs.into_bytes(), aborted };
+        let now = self.manager.context.clock.wall();
+        let copy = RemoteSegment {
+            id: Uuid::random(&mut self.manager.context.secret_rng.lock()),
+            first_offset: segment.first_offset,
+            last_offset: segment.last_offset,
+            broker: self.manager.context.node_id,
+            max_timestamp: segment.max_timestamp,
+            updated_at: now,
+            epochs: local.epoch_history.epochs_between(segment.first_offset, segment.last_offset),
+            bytes: u32::try_from(segment.bytes).map_err(|_| "cannot upload a segment larger than 4 GiB")?,
+            custom_metadata: None,
+            state: SegmentState::CopyStarted,
+            has_aborted: indexes.aborted.is_some(),
+        };
+        self.write(tp, &[Event::SegmentAdded(copy.clone())], None).await?;
+        let rate_limit =
+            self.config_u64("remote.log.manager.copy.max.bytes.per.second") / MAX_CONCURRENT_PARTITIONS as u64;
+        let put = self.remote_logs.store.upload_segment((tp, &copy), &LogFile(files.log), &indexes, rate_limit).await;
+        if let Err(err) = put {
+            // The partial upload's objects are deleted now or in a later pass.
+            return Err(match self.delete(tp, copy.id).await {
+                Ok(()) => err.to_string().into(),
+                Err(also) => format!("{err}; deleting the segment's objects also failed: {also}").into(),
+            });
+        }
+        let (id, state) = (copy.id, SegmentState::CopyFinished);
+        let finished = Event::SegmentUpdated {
+            id,
+            broker: copy.broker,
+            event_time: self.manager.context.clock.wall(),
+            custom_metadata: None,
+            state,
+        };
+        self.write(tp, &[finished], self.unrecorded_definition(tp).as_deref()).await?;
+        if !self.remote_logs.is_uploaded(tp, id) {
+            // The deletion is already recorded, so these objects would otherwise remain forever.
+            self.remote_logs.store.delete(tp, &copy).await.map_err(|err| err.to_string())?;
+            return Err("another node abandoned this segment upload while it was in progress".into());
+        }
+        let metrics = &self.manager.context.metrics.tiered_storage;
+        metrics.uploaded_segments.add(1);
+        metrics.uploaded_bytes.add(segment.bytes);
+        tracing::debug!(partition = %partition.tp, first_offset = %segment.first_offset, last_offset = %segment.last_offset, bytes = segment.bytes, "uploaded a segment to tiered storage");
+        Ok(true)
+    }
+
+    /// Writes a partition's events to the metadata topic.
+    pub(super) async fn write(
+        &self,
+        tp: &TopicIdPartition,
+        events: &[Event],
+        definition: Option<&str>,
+    ) -> Result<(), TieringError> {
+        self.topic.write(&self.remote_logs, tp, events, definition, self.manager.context.clock.wall().0).await
+    }
+
+    pub(super) fn config_u64(&self, name: &str) -> u64 {
+        let value = broker_config(&self.manager.context.config, &self.manager.context.quorum.borrow_image(), name);
+        value.and_then(|value| value.parse().ok()).unwrap_or(u64::MAX)
+    }
+
+    fn update_metrics(&self) {
+        let (mut bytes, mut waiting) = (0, 0);
+        for (key, partition) in self.manager.partitions.all_with_keys() {
+            if let Ok(Some((local, _))) = partition.tiering_snapshot() {
+                bytes += self.remote_logs.size_bytes(key);
+                let to = partition.remote_end_offset();
+                waiting += local.segments.iter().filter(|one| one.last_offset >= to).map(|one| one.bytes).sum::<u64>();
+            }
+        }
+        self.manager.context.metrics.tiered_storage.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        self.manager.context.metrics.tiered_storage.upload_lag_bytes.set(i64::try_from(waiting).unwrap_or(i64::MAX));
+    }
+}
+
+/// The log file of a segment being uploaded.
+struct LogFile(SegmentReader);
+
+impl Source for LogFile {
+    fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read_at(buffer, position)
+    }
+}

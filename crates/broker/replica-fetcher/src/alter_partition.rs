@@ -1,0 +1,125 @@
+//! Sends ISR changes to the controller (AlterPartition), batching all partitions that need one.
+
+use super::Key;
+use crate::Dependencies;
+use metadata::MetadataImage;
+use parking_lot::Mutex;
+use partition::partition::Partition;
+use protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
+use protocol::messages::alter_partition_response::AlterPartitionResponse;
+use replication::IsrProposal;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::Notify;
+use tokio::time::Duration;
+use types::{ErrorCode, Monotonic};
+
+/// The version that includes each replica's broker epoch (KIP-903).
+const VERSION: i16 = 3;
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The backoff after a failed request.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+type PendingIsrChanges = BTreeMap<Key, (Arc<Partition>, IsrProposal)>;
+
+/// The ISR changes waiting to be sent. There is at most one per partition, because the next depends on its outcome.
+#[derive(Default)]
+pub struct AlterPartitionQueue {
+    proposals: Mutex<PendingIsrChanges>,
+    pending_notify: Notify,
+}
+
+impl AlterPartitionQueue {
+    /// Queues an ISR change for the partition, if one is due.
+    pub fn maybe_propose(
+        &self,
+        key: Key,
+        partition: &Arc<Partition>,
+        image: &MetadataImage,
+        now: Monotonic,
+        lag_max_ms: i64,
+    ) {
+        if let Some(proposal) = partition.isr_proposal(now, lag_max_ms, image) {
+            self.enqueue([(key, (Arc::clone(partition), proposal))]);
+            self.pending_notify.notify_one();
+        }
+    }
+
+    /// Queues proposals for the next request, unless newer ones exist.
+    fn enqueue(&self, proposals: impl IntoIterator<Item = (Key, (Arc<Partition>, IsrProposal))>) {
+        let mut waiting = self.proposals.lock();
+        for (key, proposal) in proposals {
+            if waiting.get(&key).is_none_or(|(_, known)| known.partition_epoch < proposal.1.partition_epoch) {
+                waiting.insert(key, proposal);
+            }
+        }
+    }
+}
+
+/// Sends queued ISR changes until dropped.
+pub(super) async fn run(deps: Arc<Dependencies>) {
+    let _panic_guard = deps.context.halt.panic_guard("the ISR change sender");
+    let in_sync = &deps.replicas.isr_changes;
+    loop {
+        let proposals = std::mem::take(&mut *in_sync.proposals.lock());
+        if proposals.is_empty() {
+            in_sync.pending_notify.notified().await;
+            continue;
+        }
+        match deps.context.controller.send_request(VERSION, &request(&deps, &proposals), TIMEOUT).await {
+            Ok(response) if response.error_code == ErrorCode::None.code() => handle_response(&proposals, &response),
+            Ok(_) | Err(_) => {
+                // It is unknown whether the change was applied. A retry gets the answer from the controller.
+                in_sync.enqueue(proposals);
+                tokio::time::sleep(RETRY_BACKOFF).await;
+            }
+        }
+    }
+}
+
+fn request(deps: &Dependencies, proposals: &PendingIsrChanges) -> AlterPartitionRequest {
+    let broker_epoch = deps.context.epoch.load(Ordering::Acquire);
+    let state = |broker_id: i32, broker_epoch: i64| BrokerState { broker_id, broker_epoch, ..BrokerState::default() };
+    let mut topics: Vec<TopicData> = Vec::new();
+    for ((topic_id, index), (_, proposal)) in proposals {
+        let followers = proposal.followers.iter().map(|follower| state(follower.node.0, follower.broker_epoch.0));
+        let mut isr: Vec<BrokerState> = followers.chain([state(deps.context.node_id.0, broker_epoch)]).collect();
+        isr.sort_by_key(|state| state.broker_id);
+        let data = PartitionData {
+            partition_index: *index,
+            leader_epoch: proposal.leader_epoch.0,
+            new_isr_with_epochs: isr,
+            partition_epoch: proposal.partition_epoch,
+            ..PartitionData::default()
+        };
+        match topics.last_mut().filter(|topic| topic.topic_id == *topic_id) {
+            Some(topic) => topic.partitions.push(data),
+            None => {
+                topics.push(TopicData { topic_id: *topic_id, partitions: vec![data], ..TopicData::default() });
+            }
+        }
+    }
+    AlterPartitionRequest {
+        broker_id: deps.context.node_id.0,
+        broker_epoch,
+        topics,
+        ..AlterPartitionRequest::default()
+    }
+}
+
+/// Handles an AlterPartition response. An accepted change arrives through the metadata, as does the newer state that
+/// made a proposal stale. A proposal rejected for its content leaves the ISR unchanged.
+fn handle_response(proposals: &PendingIsrChanges, response: &AlterPartitionResponse) {
+    for topic in &response.topics {
+        for result in &topic.partitions {
+            let code = ErrorCode::from_code(result.error_code);
+            let is_rejected = matches!(code, Some(ErrorCode::IneligibleReplica | ErrorCode::InvalidRequest));
+            if let Some((partition, proposal)) =
+                proposals.get(&(topic.topic_id, result.partition_index)).filter(|_| is_rejected)
+            {
+                partition.on_isr_rejected(proposal);
+            }
+        }
+    }
+}

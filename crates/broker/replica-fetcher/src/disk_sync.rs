@@ -1,0 +1,123 @@
+//! How replica fetchers wait for their records to reach the disk.
+//!
+//! A fetcher is idle while it waits, so it saves two thread switches by performing the sync itself. However, all
+//! fetchers share one thread. So it leaves the sync to the committer when other fetchers are busy too, or when the node
+//! has a second log directory, which a hanging disk must not block.
+
+use crate::Dependencies;
+use log_dirs::Committer;
+use partition::flush::sync_group_commit;
+use partition::partition::{CommitGroup, Partition, Signal};
+use partition_log::PendingLogSync;
+use std::cell::Cell;
+use std::sync::Arc;
+use tokio::time::Duration;
+use types::NodeId;
+
+/// How long the fetcher waits for a commit before checking again whether the disk has failed.
+const COMMIT_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A follower that is catching up waits for its disk after this many bytes. Each wait leaves the network idle.
+const MAX_UNSYNCED_BYTES: usize = 12 << 20;
+/// The lower limit that applies while requests wait for a commit on this node, which cannot start until the follower's
+/// has finished.
+const MAX_UNSYNCED_BYTES_UNDER_LOAD: usize = 3 << 20;
+
+/// Which threads may sync replicated records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FollowerSyncMode {
+    /// The replica fetcher thread as well as the committers.
+    InlineAllowed,
+    /// Only the committers. The simulator splits their group commits into steps.
+    CommittersOnly,
+}
+
+/// The commit state shared by a node's replica fetchers.
+pub(super) struct FetcherCommitState {
+    sync_mode: FollowerSyncMode,
+    /// The leader whose records were committed last.
+    last_leader: Cell<NodeId>,
+}
+
+impl FetcherCommitState {
+    pub(super) fn new(sync_mode: FollowerSyncMode) -> Self {
+        Self { sync_mode, last_leader: Cell::new(NodeId::NONE) }
+    }
+
+    /// Waits until the partitions replicated from `leader` have nothing left to sync, using one group commit per log
+    /// directory.
+    pub(super) async fn wait(&self, deps: &Dependencies, leader: NodeId, partitions: &[Arc<Partition>]) {
+        let is_same_leader = self.last_leader.replace(leader) == leader;
+        wait(deps, partitions, if is_same_leader { self.sync_mode } else { FollowerSyncMode::CommittersOnly }).await;
+    }
+}
+
+/// Returns whether a fetcher must wait for its disk, given that it has appended `unsynced_bytes` since it last did.
+pub(super) fn exceeds_unsynced_limit<'a>(
+    unsynced_bytes: usize,
+    mut committers: impl Iterator<Item = &'a Committer>,
+) -> bool {
+    unsynced_bytes > MAX_UNSYNCED_BYTES
+        || (unsynced_bytes > MAX_UNSYNCED_BYTES_UNDER_LOAD && committers.any(Committer::has_waiters))
+}
+
+/// Waits until `partitions` have nothing left to sync.
+pub(super) async fn wait(deps: &Dependencies, partitions: &[Arc<Partition>], syncs: FollowerSyncMode) {
+    let signal = Arc::new(Signal::default());
+    loop {
+        let mut group = CommitGroup::default();
+        signal.wake_after(partitions.len());
+        let mut waits = 0;
+        for partition in partitions {
+            match partition.wait_durable(&signal, &mut group) {
+                true => waits += 1,
+                false => signal.notify_one(),
+            }
+        }
+        if waits == 0 {
+            return;
+        }
+        match &deps.manager.log_dirs[..] {
+            [handle] if syncs == FollowerSyncMode::InlineAllowed => {
+                let sync = |tickets: &[PendingLogSync]| {
+                    sync_group_commit(handle, &deps.context.metrics, deps.context.clock.as_ref(), tickets)
+                };
+                handle.committer.commit_inline(group.into_partitions(), &sync, &|error| handle.set_offline(error));
+            }
+            _ => drop(group),
+        }
+        let notified = tokio::time::timeout(COMMIT_WAIT_TIMEOUT, signal.notified()).await;
+        partitions.iter().for_each(|partition| partition.unwatch(&signal));
+        if notified.is_err() {
+            tracing::warn!("flushing replicated records to disk is taking more than 5 s");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::exceeds_unsynced_limit;
+    use log_dirs::{Commit, Committer};
+    use partition_log::{DiskError, PendingLogSync};
+    use std::sync::Arc;
+    use test_util::ManualClock;
+
+    struct NoopCommitHooks;
+
+    impl Commit for NoopCommitHooks {
+        fn take_pending_sync(&self, _: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
+            Ok(None)
+        }
+        fn on_sync_complete(self: Arc<Self>, _: &PendingLogSync) {}
+        fn failed(&self, _: &Committer, _: &DiskError) {}
+    }
+
+    #[test]
+    fn catching_up_follower_waits_for_disk_sooner_if_requests_wait() {
+        let committer = Committer::new(Arc::new(ManualClock::default()));
+        let waits = || [3, 4, 13].map(|mebibytes| exceeds_unsynced_limit(mebibytes << 20, [&committer].into_iter()));
+        committer.enqueue_background(Arc::new(NoopCommitHooks));
+        assert_eq!(waits(), [false, false, true]);
+        committer.enqueue(Arc::new(NoopCommitHooks));
+        assert_eq!(waits(), [false, true, true]);
+    }
+}

@@ -1,0 +1,140 @@
+use super::{CommitBatchingPolicy, MAX_DELAY};
+use std::time::Duration;
+use types::{Monotonic, SeededRng};
+
+const ROUND_US: u64 = 1_000;
+
+fn at_micros(micros: u64) -> Monotonic {
+    Monotonic(micros * 1_000)
+}
+
+#[test]
+fn delay_ends_when_as_many_requests_wait_as_before_commit() {
+    let mut policy = CommitBatchingPolicy::new(at_micros(0));
+    assert_eq!(policy.on_commit(at_micros(ROUND_US), 5, 0), Some(at_micros(3 * ROUND_US)));
+    assert!(!policy.try_end_delay(at_micros(ROUND_US + 100), 4) && policy.is_delaying());
+    assert_eq!(policy.on_commit(at_micros(ROUND_US + 150), 4, 0), None, "a commit within a hold does not lengthen it");
+    assert!(policy.try_end_delay(at_micros(ROUND_US + 200), 5) && !policy.is_delaying());
+    assert_eq!(policy.on_commit(at_micros(2 * ROUND_US + 200), 5, 0), Some(at_micros(4 * ROUND_US + 200)));
+}
+
+#[test]
+fn producer_with_one_request_in_flight_is_never_delayed() {
+    let mut policy = CommitBatchingPolicy::new(at_micros(0));
+    assert!((1..100).all(|round| policy.on_commit(at_micros(round * ROUND_US), 1, 0).is_none()));
+}
+
+#[test]
+fn delay_is_bounded_and_excludes_idle_time() {
+    let mut slow = CommitBatchingPolicy::new(at_micros(0));
+    assert_eq!(slow.on_commit(at_micros(1_000_000), 2, 0), Some(at_micros(1_000_000).plus(MAX_DELAY)));
+    let mut rested = CommitBatchingPolicy::new(at_micros(0));
+    rested.on_first_request(at_micros(1_000_000));
+    assert_eq!(rested.on_commit(at_micros(1_000_100), 2, 0), Some(at_micros(1_000_300)));
+}
+
+/// With a limit of two rounds for every producer, one with 64 requests in flight was never batched: its first request
+/// had its own sync, and the other 63 shared the next.
+#[test]
+fn deep_pipeline_gets_longer_delay_unless_requests_keep_arriving() {
+    let delay = |waited, left| CommitBatchingPolicy::new(at_micros(0)).on_commit(at_micros(100), waited, left);
+    assert_eq!([delay(64, 0), delay(64, 1)], [Some(at_micros(900)); 2]);
+    assert_eq!([delay(64, 8), delay(5, 0)], [Some(at_micros(300)); 2]);
+}
+
+#[test]
+fn only_failed_batching_that_delayed_a_request_increases_backoff() {
+    let delays_in_twenty_rounds = |waiting| {
+        let mut policy = CommitBatchingPolicy::new(at_micros(0));
+        let misses = |round: &u64| {
+            let until = policy.on_commit(at_micros(round * 10 * ROUND_US), 5, 0);
+            until.is_some_and(|until| policy.try_end_delay(until, waiting))
+        };
+        (1..=20).filter(misses).count()
+    };
+    assert_eq!([0, 1].map(delays_in_twenty_rounds), [10, 3]);
+}
+
+/// Regression test: a producer that was descheduled a few times was not batched for hundreds of rounds.
+#[test]
+fn late_deep_pipeline_is_batched_again_immediately() {
+    let mut policy = CommitBatchingPolicy::new(at_micros(0));
+    let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a hold");
+    for _ in 0..5 {
+        assert!(policy.try_end_delay(until, 8));
+        until = policy.on_commit(until, 64, 56).expect("no pause");
+    }
+}
+
+#[test]
+fn backoff_ends_when_pipeline_reaches_its_depth_twice() {
+    let mut policy = CommitBatchingPolicy::new(at_micros(0));
+    let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a hold");
+    for _ in 0..2 {
+        assert!(policy.try_end_delay(until, 8));
+        until = std::iter::repeat_with(|| policy.on_commit(until, 20, 10)).flatten().next().expect("a hold");
+    }
+    assert!(policy.try_end_delay(until, 8));
+    assert_eq!([6, 58].map(|left| policy.on_commit(until, 64, left).is_some()), [false, true]);
+}
+
+#[test]
+fn batching_backs_off_for_bursts_of_varying_size() {
+    let (mut rng, mut policy) = (SeededRng::new(1), CommitBatchingPolicy::new(at_micros(0)));
+    let (rounds, mut burst, mut misses) = (50_000, 64, 0);
+    for round in 1..=rounds {
+        let until = policy.on_commit(at_micros(round * 10 * ROUND_US), burst, 0);
+        burst = 12 + usize::try_from(rng.next_u64() % 200).expect("a small number");
+        if let Some(until) = until.filter(|_| !policy.try_end_delay(at_micros(round * 10 * ROUND_US), burst)) {
+            misses += u64::from(policy.try_end_delay(until, burst));
+        }
+    }
+    assert!(misses > 0 && misses < rounds / 200, "{misses} misses");
+}
+
+/// In small groups, a slow producer looks like one that does not wait for responses.
+#[test]
+fn deep_pipeline_keeps_long_delay_after_one_miss_but_not_two() {
+    let mut policy = CommitBatchingPolicy::new(at_micros(0));
+    let mut until = policy.on_commit(at_micros(100), 64, 0).expect("a hold");
+    let mut delay_after_miss = || {
+        assert!(policy.try_end_delay(until, 8));
+        let mut now = until;
+        until = loop {
+            now = now.plus(Duration::from_micros(100));
+            if let Some(until) = policy.on_commit(now, 20, 10) {
+                break until;
+            }
+        };
+        until.since(now).as_micros()
+    };
+    assert_eq!([delay_after_miss(), delay_after_miss()], [800, 200]);
+}
+
+/// Simulates open-loop load: requests arrive at random times, `per_round` on average, regardless of responses. Returns
+/// the number of rounds and of delays.
+fn open_load(per_round: u64) -> (u64, u64) {
+    let (mut rng, mut policy) = (SeededRng::new(per_round), CommitBatchingPolicy::new(at_micros(0)));
+    let mut arrivals = || usize::from(rng.next_u64() % 100 < per_round);
+    let (rounds, mut delays, mut now, mut waiting) = (50_000, 0, 0, 0);
+    for _ in 0..rounds {
+        let later: usize = (0..100).map(|_| arrivals()).sum();
+        now += ROUND_US;
+        delays += u64::from(policy.on_commit(at_micros(now), waiting + later, later).is_some());
+        waiting = later;
+        while policy.is_delaying() {
+            (now, waiting) = (now + ROUND_US / 100, waiting + arrivals());
+            policy.try_end_delay(at_micros(now), waiting);
+        }
+    }
+    (rounds, delays)
+}
+
+/// Batching only adds latency for such requests, so it must stay out of their 99th percentile.
+#[test]
+fn open_loop_requests_are_rarely_delayed() {
+    for per_round in [1, 2, 5, 20, 80] {
+        let (rounds, delays) = open_load(per_round);
+        assert!(delays > 0 && delays < rounds / 200, "{delays} holds with {per_round} requests a round");
+    }
+}

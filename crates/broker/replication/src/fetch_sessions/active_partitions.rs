@@ -1,0 +1,61 @@
+//! Tracks the active partitions of a follower's fetch session.
+//!
+//! Most partitions in a large cluster receive no records for long periods. Such a partition is *idle*: fetches skip it
+//! until it is woken. The cost of a fetch therefore depends on what has changed, not on how many partitions the
+//! follower replicates. A sweep also wakes each partition in turn, because the leader keeps a follower in the ISR only
+//! while it sees its fetches.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+use types::Monotonic;
+
+/// The active partitions, identified by their positions in the session.
+pub(super) struct ActivePartitions {
+    positions: BTreeSet<usize>,
+    /// The positions woken since a fetch last took its partitions.
+    woken: Vec<usize>,
+    /// The number of partitions in the session.
+    len: usize,
+    /// The time in which the sweep visits every partition. It may take up to twice as long.
+    period: Duration,
+    /// The sweep's next position, and when it last advanced.
+    sweep_cursor: (usize, Monotonic),
+}
+
+impl ActivePartitions {
+    /// Creates a set with all `len` partitions active.
+    pub(super) fn new(len: usize, now: Monotonic, period: Duration) -> Self {
+        Self { positions: (0..len).collect(), woken: Vec::new(), len, period, sweep_cursor: (0, now) }
+    }
+
+    pub(super) fn mark_idle(&mut self, at: usize) {
+        self.positions.remove(&at);
+    }
+
+    /// Activates position `at`, which may belong to a newly added partition.
+    pub(super) fn wake(&mut self, at: usize) {
+        self.len = self.len.max(at + 1);
+        if self.positions.insert(at) {
+            self.woken.push(at);
+        }
+    }
+
+    /// Returns the positions for a new fetch, starting at `start` and wrapping around.
+    pub(super) fn start_fetch(&mut self, now: Monotonic, start: usize) -> impl Iterator<Item = usize> {
+        let (next, moved) = self.sweep_cursor;
+        let due = now.since(moved).as_nanos() * self.len as u128 / self.period.as_nanos().max(1);
+        let due = usize::try_from(due).unwrap_or(usize::MAX).min(self.len);
+        if due > 0 {
+            let len = self.len;
+            self.positions.extend((next..next + due).map(|at| at % len));
+            self.sweep_cursor = ((next + due) % len, now);
+        }
+        self.woken.clear();
+        self.positions.range(start..).chain(self.positions.range(..start)).copied()
+    }
+
+    /// Takes the positions woken while a fetch was waiting.
+    pub(super) fn take_woken(&mut self) -> Vec<usize> {
+        std::mem::take(&mut self.woken)
+    }
+}

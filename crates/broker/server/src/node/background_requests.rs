@@ -1,0 +1,29 @@
+//! The node's pending requests to the controller. The heartbeat thread polls them on every tick, so they need no thread
+//! or event loop and also work in a simulated node.
+//!
+//! They hold a reference to the node, so the node must not own them. Otherwise a stopped node would keep its log
+//! directories locked.
+
+use std::pin::Pin;
+use std::task::{Context, Waker};
+
+type BackgroundRequest = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// The requests in flight. Each has its own timeout.
+#[derive(Default)]
+pub(crate) struct BackgroundRequests(Vec<BackgroundRequest>);
+
+impl BackgroundRequests {
+    /// Starts a request immediately.
+    pub(crate) fn add(&mut self, request: impl Future<Output = ()> + Send + 'static) {
+        let mut request: BackgroundRequest = Box::pin(request);
+        if request.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            self.0.push(request);
+        }
+    }
+
+    /// Polls all pending requests.
+    pub(crate) fn poll_all(&mut self) {
+        self.0.retain_mut(|request| request.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    }
+}

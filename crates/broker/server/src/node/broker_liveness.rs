@@ -1,0 +1,149 @@
+//! Fast broker failure detection. The active controller keeps a connection to every unfenced broker. When a broker's
+//! process exits, that connection closes and the next one is refused. The controller then elects new leaders
+//! immediately instead of waiting for the session timeout.
+//!
+//! A false positive costs only a leader change: the broker's next heartbeat unfences it.
+
+use apis::Broker;
+use metadata::BrokerRegistration;
+use network::{Address, WatchGuard};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use types::{BrokerEpoch, NodeId, SeededRng, Uuid};
+
+/// The bits of a UUID that hold its version (RFC 9562).
+const UUID_VERSION_MASK: u128 = 0xf << 76;
+/// UUID version 8 is for custom use. Apache Kafka's random IDs have version 4.
+const VERSION_8: u128 = 8 << 76;
+
+/// Returns a new incarnation ID, whose UUID version signals that this broker listens before it is unfenced.
+/// A broker of Apache Kafka opens its listener only after the controller has unfenced it.
+pub(super) fn incarnation(rng: &mut SeededRng) -> Uuid {
+    Uuid(Uuid::random(rng).0 & !UUID_VERSION_MASK | VERSION_8)
+}
+
+fn listens_before_unfencing(incarnation: Uuid) -> bool {
+    incarnation.0 & UUID_VERSION_MASK == VERSION_8
+}
+
+/// Decides whether a refused connection means that a broker's process has ended.
+struct ExitDetector {
+    has_listened: AtomicBool,
+    /// Whether the broker is expected to be listening. Cleared by the first refused connection, because a firewall may
+    /// permanently reject the controller while the broker is alive.
+    should_listen: AtomicBool,
+}
+
+impl ExitDetector {
+    fn new(should_listen: bool) -> Self {
+        Self { has_listened: AtomicBool::new(false), should_listen: AtomicBool::new(should_listen) }
+    }
+
+    /// Returns whether a refused connection means that the broker has exited. `has_listened` is whether the current
+    /// watch ever connected.
+    fn has_exited(&self, has_listened: bool) -> bool {
+        let had_listened = self.has_listened.fetch_or(has_listened, Ordering::Relaxed);
+        has_listened || had_listened || self.should_listen.swap(false, Ordering::Relaxed)
+    }
+}
+
+/// The controller's watch on a broker, for one broker epoch.
+struct WatchedBroker {
+    epoch: BrokerEpoch,
+    /// Retained while the broker is fenced, because a heartbeat in flight when it died may unfence it once more.
+    exit_detector: Arc<ExitDetector>,
+    /// The liveness connection. Present only while the broker is unfenced.
+    watch: Option<WatchGuard>,
+}
+
+/// The watched brokers. `None` unless this node is the active controller.
+#[derive(Default)]
+pub(super) struct BrokerLivenessWatches(Option<BTreeMap<NodeId, WatchedBroker>>);
+
+impl BrokerLivenessWatches {
+    /// Updates the watches to cover the currently unfenced brokers, if this node is the active controller.
+    pub(super) fn update(&mut self, broker: &Arc<Broker>) {
+        if !broker.context.quorum.is_active() {
+            self.0 = None;
+            return;
+        }
+        let image = broker.context.image();
+        let is_first = self.0.is_none();
+        let all = self.0.get_or_insert_default();
+        all.retain(|node, watched| image.broker(*node).is_some_and(|other| other.epoch() == watched.epoch));
+        for other in image.brokers().filter(|other| other.node() != broker.context.node_id) {
+            let watched = all.entry(other.node()).or_insert_with(|| {
+                // A broker that was unfenced before this controller took over may have died together with the previous
+                // controller.
+                let has_served = is_first && !other.is_fenced();
+                let listens = has_served || listens_before_unfencing(other.record.incarnation_id);
+                let detector = ExitDetector::new(listens && inter_broker_endpoint(broker, other).is_some());
+                WatchedBroker { epoch: other.epoch(), exit_detector: Arc::new(detector), watch: None }
+            });
+            if other.is_fenced() {
+                watched.watch = None;
+            } else if watched.watch.is_none() {
+                watched.watch = watch(broker, other, Arc::clone(&watched.exit_detector));
+            }
+        }
+    }
+}
+
+/// Returns the inter-broker endpoint of `other`. A controller-only node knows the listener name only from its
+/// configuration.
+fn inter_broker_endpoint<'r>(broker: &Broker, other: &'r BrokerRegistration) -> Option<(&'r str, u16)> {
+    let configured = || other.endpoint(&broker.context.config.configured_inter_broker_listener().to_ascii_uppercase());
+    other.endpoint(&broker.context.inter_broker_listener).or_else(configured)
+}
+
+/// Starts a watch that fences `other` when its process exits. Returns `None` if it has no listener.
+///
+/// If its inter-broker listener is unknown, its first listener is watched. The controller may be unable to reach that
+/// one, so a refused connection counts only after a successful one.
+fn watch(broker: &Broker, other: &BrokerRegistration, detector: Arc<ExitDetector>) -> Option<WatchGuard> {
+    let first = || other.record.end_points.first().map(|first| (&*first.host, first.port));
+    let (host, port) = inter_broker_endpoint(broker, other).or_else(first)?;
+    let (node, epoch, quorum) = (other.node(), other.epoch(), Arc::downgrade(&broker.context.quorum));
+    let on_refused = move |has_listened: bool| {
+        if !detector.has_exited(has_listened) {
+            return;
+        }
+        let Some(quorum) = quorum.upgrade() else { return };
+        tracing::warn!(broker = %node, "broker is no longer listening on its address; treating it as exited");
+        if let Err(error) = quorum.fence_exited(node, epoch) {
+            tracing::error!(%error, "failed to fence an exited broker");
+        }
+    };
+    Some(broker.context.peers.liveness_probes.watch(&Address { host: host.to_owned(), port }, Box::new(on_refused)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ExitDetector;
+    use super::SeededRng;
+    use super::Uuid;
+    use super::incarnation;
+    use super::listens_before_unfencing;
+
+    #[test]
+    fn incarnation_ids_are_distinguishable_from_random_uuids() {
+        let mut rng = SeededRng::new(1);
+        for _ in 0..100 {
+            assert!(listens_before_unfencing(incarnation(&mut rng)));
+            assert!(!listens_before_unfencing(Uuid::random(&mut rng)));
+        }
+    }
+
+    #[test]
+    fn refused_connection_means_exit_once_any_watch_has_connected() {
+        let detector = ExitDetector::new(false);
+        assert_eq!([false, true, false, false].map(|seen| detector.has_exited(seen)), [false, true, true, true]);
+    }
+
+    #[test]
+    fn unreachable_broker_is_fenced_at_most_once() {
+        let detector = ExitDetector::new(true);
+        assert_eq!([false; 3].map(|seen| detector.has_exited(seen)), [true, false, false]);
+    }
+}

@@ -1,0 +1,142 @@
+//! The components that apply metadata changes, and the order in which they are notified.
+
+use super::CoordinatorParts;
+use crate::node::environment::Environment;
+use apis::authentication::Authentication;
+use apis::request::authorization::Authorization;
+use apis::request::recently_fenced::RecentlyFencedBrokers;
+use apis::request::throttle;
+use apis::request::throttle::Throttle;
+use config::NodeConfig;
+use metadata::{MetadataChanges, MetadataImage};
+use network::{ConnectionQuotas, QuotaLimits};
+use partition::Partitions;
+use raft_runtime::MetadataListener;
+use replica_fetcher::Replicas;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use types::{Clock, ConfigError};
+
+/// Opening at least this many partitions at once uses a lot of temporary memory, which is then returned to the
+/// operating system.
+const MEMORY_RELEASE_MIN_PARTITIONS: usize = 256;
+
+/// The client policies derived from the metadata: quotas, ACLs and which brokers are listed to clients.
+#[derive(Clone)]
+pub(super) struct ClientPolicies {
+    pub(super) quotas: Arc<ConnectionQuotas>,
+    pub(super) authorization: Arc<Authorization>,
+    pub(super) throttle: Arc<Throttle>,
+    pub(super) recently_fenced: Arc<RecentlyFencedBrokers>,
+    replicas: Arc<Replicas>,
+    authentication: Arc<Authentication>,
+}
+
+impl ClientPolicies {
+    pub(super) fn new(
+        config: &NodeConfig,
+        clock: &Arc<dyn Clock>,
+        replicas: &Arc<Replicas>,
+        authentication: &Arc<Authentication>,
+    ) -> Result<ClientPolicies, ConfigError> {
+        let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
+        let (authorization, throttle) = (Arc::new(Authorization::new(config, clock)?), Arc::new(Throttle::new(config)));
+        let (replicas, authentication) = (Arc::clone(replicas), Arc::clone(authentication));
+        let recently_fenced =
+            Arc::new(RecentlyFencedBrokers::new(Arc::clone(clock), config.get_i64("broker.session.timeout.ms")));
+        Ok(ClientPolicies { quotas, authorization, throttle, recently_fenced, replicas, authentication })
+    }
+
+    /// Applies a metadata change, or the entire image at startup.
+    fn on_metadata_change(&self, config: &NodeConfig, new: &MetadataImage, changes: &MetadataChanges, is_first: bool) {
+        if is_first || changes.acls {
+            self.authorization.on_metadata_update(new);
+        }
+        if is_first || changes.quotas {
+            self.throttle.on_metadata_update(new);
+        }
+        if is_first || !changes.brokers.is_empty() {
+            self.recently_fenced.on_metadata_update(new);
+        }
+        let is_broker = |(kind, _): &(i8, String)| *kind == node_context::BROKER_CONFIGS;
+        let has_other_configs = is_first || changes.configs.iter().any(is_broker);
+        if has_other_configs {
+            self.replicas.throttle.reconfigure(config, new);
+            self.authentication.on_metadata_update(new);
+        }
+        if has_other_configs || changes.quotas {
+            match connection_limits(config, new) {
+                Ok(limits) => self.quotas.set_limits(limits),
+                Err(reason) => tracing::error!(%reason, "the limits of connections stay as they are"),
+            }
+        }
+    }
+}
+
+/// Returns a subscriber that passes each new metadata image to policies, partitions and coordinators, in that order,
+/// before any request sees it.
+pub(super) fn new_subscriber(
+    config: &Arc<NodeConfig>,
+    environment: &Environment,
+    partitions: &Arc<Partitions>,
+    replicas: &Arc<Replicas>,
+    coordinators: &CoordinatorParts,
+    policies: ClientPolicies,
+) -> MetadataListener {
+    let release_memory = environment.release_memory;
+    let (partitions, config) = (Arc::clone(partitions), Arc::clone(config));
+    let (groups, transactions) = (Arc::clone(&coordinators.groups), Arc::clone(&coordinators.transactions));
+    let (share_states, shares) = (Arc::clone(&coordinators.share_states), Arc::clone(&coordinators.shares));
+    let replicas = Arc::clone(replicas);
+    let first = AtomicBool::new(true);
+    Box::new(move |new: &MetadataImage, changes: &MetadataChanges| {
+        let is_first = first.load(Ordering::Acquire);
+        policies.on_metadata_change(&config, new, changes, is_first);
+        let everything;
+        let changes = if first.swap(false, Ordering::AcqRel) {
+            // Topics loaded from a snapshot are not listed as changes.
+            everything = changes.with_all_topics(new);
+            &everything
+        } else {
+            changes
+        };
+        if is_first {
+            partitions.resolve_duplicate_dirs(new);
+        }
+        let followed = partitions.changes_to_apply(new, changes);
+        let opened = partitions.on_metadata_update(&config, new, &followed);
+        replicas.on_metadata_change(new, &followed, |id, index| partitions.get(id, index));
+        groups.on_metadata_update(new, changes);
+        transactions.on_metadata_update(new, changes);
+        share_states.on_metadata_update(new, changes);
+        shares.on_metadata_update(new, changes);
+        if opened >= MEMORY_RELEASE_MIN_PARTITIONS {
+            release_memory(true);
+        }
+    })
+}
+
+/// Returns the connection limits from the static and dynamic configs.
+fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<QuotaLimits, ConfigError> {
+    let value = |name: &str| node_context::broker_config(config, image, name).unwrap_or_default();
+    let limit = |name: &str| value(name).parse().unwrap_or(usize::MAX);
+    let mut per_ip_overrides = BTreeMap::new();
+    for word in config::list_items(&value("max.connections.per.ip.overrides")) {
+        let parsed = word.rsplit_once(':').and_then(|(ip, max)| Some((ip.parse().ok()?, max.parse().ok()?)));
+        let (ip, max) =
+            parsed.ok_or_else(|| format!("`{word}` in max.connections.per.ip.overrides is not ADDRESS:COUNT"))?;
+        per_ip_overrides.insert(ip, max);
+    }
+    Ok(QuotaLimits {
+        connections_max: limit("max.connections"),
+        max_connections_per_ip: limit("max.connections.per.ip"),
+        per_ip_overrides,
+        creation_rate_max: match limit("max.connection.creation.rate") {
+            rate if rate >= i32::MAX as usize => f64::INFINITY,
+            rate => rate as f64,
+        },
+        creation_rates: throttle::table(image),
+        window: node_context::quota_window(config, ""),
+    })
+}

@@ -1,0 +1,143 @@
+//! The work of the housekeeping thread: retention, checkpoints, metadata snapshots, ISR checks and the audit log.
+//!
+//! It ticks ten times a second and may wait for disks. Work that must be on time belongs in [`super::heartbeat`].
+
+use super::interval::Interval;
+use apis::Broker;
+use log_dirs::LogDirHandle;
+use node_context::lifecycle_stage;
+use partition::flush::checkpoint;
+use partition_log::checkpoint_name;
+use raft_runtime::SnapshotPolicy;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use types::{Monotonic, Timestamp};
+
+/// The maximum time data stays in a write-ahead file, which bounds what crash recovery rereads.
+const WAL_RETIRE_INTERVAL_MS: i64 = 5_000;
+
+/// How often long-unused memory is returned to the operating system. The allocator does this on its own only while it
+/// is allocating.
+const MEMORY_RELEASE_INTERVAL_MS: i64 = 2_000;
+
+/// Removes the deleted segments and topics that are due, for as long as `should_continue` returns true.
+pub(crate) fn remove_deleted_files(broker: &Broker, should_continue: &dyn Fn() -> bool) {
+    for handle in broker.replica_manager.log_dirs.iter().filter(|handle| !handle.is_offline()) {
+        handle.deletions.remove_due(&handle.dir, !handle.space_budget.is_full(), should_continue);
+    }
+}
+
+/// The state of the housekeeping thread.
+pub(crate) struct HousekeepingState {
+    broker: Arc<Broker>,
+    /// Whether the broker has yet to be unfenced.
+    is_starting: bool,
+    retention: Interval,
+    hw_checkpoint_interval: Interval,
+    recovery_points: Interval,
+    wal_retire_interval: Interval,
+    memory_release_interval: Interval,
+    /// The interval at which a leader checks for out-of-sync followers.
+    isr_check_interval: Interval,
+}
+
+impl HousekeepingState {
+    pub(crate) fn new(broker: Arc<Broker>) -> Self {
+        let now = broker.context.clock.monotonic();
+        let every = |name: &str| Interval::new(now, broker.context.config.get_i64(name));
+        Self {
+            is_starting: !broker.context.was_ever_unfenced(),
+            retention: every("log.retention.check.interval.ms"),
+            hw_checkpoint_interval: every("replica.high.watermark.checkpoint.interval.ms"),
+            recovery_points: every("log.flush.offset.checkpoint.interval.ms"),
+            wal_retire_interval: Interval::new(now, WAL_RETIRE_INTERVAL_MS),
+            memory_release_interval: Interval::new(now, MEMORY_RELEASE_INTERVAL_MS),
+            isr_check_interval: Interval::new(now, broker.context.config.get_i64("replica.lag.time.max.ms") / 2),
+            broker,
+        }
+    }
+
+    /// Runs the tasks that are due.
+    pub(crate) fn tick(&mut self, now: Monotonic, wall: Timestamp) {
+        if self.is_starting && self.broker.context.lifecycle_stage.load(Ordering::Acquire) == lifecycle_stage::SERVING {
+            self.finish_startup();
+        }
+        self.broker
+            .replica_manager
+            .log_dirs
+            .iter()
+            .filter(|handle| !handle.is_offline())
+            .for_each(LogDirHandle::measure_free_space);
+        self.broker.authorization.audit.flush(false);
+        if self.isr_check_interval.is_due(now) {
+            self.maybe_shrink_isrs(now);
+        }
+        if self.hw_checkpoint_interval.is_due(now) {
+            self.checkpoint_high_watermarks();
+        }
+        if self.recovery_points.is_due(now) {
+            self.broker.replica_manager.log_dirs.iter().for_each(|handle| handle.flusher.request_checkpoint());
+            self.snapshot(wall);
+        }
+        if self.memory_release_interval.is_due(now) {
+            (self.broker.context.release_memory)(false);
+        }
+        if self.wal_retire_interval.is_due(now) {
+            let filled = self.broker.replica_manager.log_dirs.iter().filter(|handle| !handle.write_ahead.is_empty());
+            filled.for_each(|handle| handle.flusher.request_wal_reclaim());
+        }
+        if self.retention.is_due(now) {
+            self.enforce_retention(now, wall);
+        }
+    }
+
+    /// Runs once the broker is unfenced. It has then caught up with the metadata, so stray directories are known.
+    fn finish_startup(&mut self) {
+        self.is_starting = false;
+        self.broker.replica_manager.partitions.rename_stray_dirs();
+        self.broker.context.ready.store(true, Ordering::Release);
+        tracing::info!("node is ready to serve requests");
+    }
+
+    fn checkpoint_high_watermarks(&self) {
+        for (at, handle) in
+            self.broker.replica_manager.log_dirs.iter().enumerate().filter(|(_, handle)| !handle.is_offline())
+        {
+            if let Err(error) = checkpoint(&self.broker.replica_manager, at, checkpoint_name::HIGH_WATERMARK) {
+                tracing::error!(%error, "failed to write the high watermark checkpoint");
+                handle.fail(&error);
+            }
+        }
+    }
+
+    /// Proposes removing from the ISR the followers that have lagged for too long.
+    fn maybe_shrink_isrs(&self, now: Monotonic) {
+        let lag_max_ms = self.broker.context.config.get_i64("replica.lag.time.max.ms");
+        for (key, partition) in self.broker.replica_manager.partitions.all_with_keys() {
+            self.broker.replicas.isr_changes.maybe_propose(
+                key,
+                &partition,
+                &self.broker.context.quorum.borrow_image(),
+                now,
+                lag_max_ms,
+            );
+        }
+    }
+
+    fn snapshot(&self, wall: Timestamp) {
+        let policy = SnapshotPolicy::from_config(&self.broker.context.config);
+        if let Err(error) = self.broker.context.quorum.snapshot_if_due(wall, &policy) {
+            tracing::error!(%error, "the snapshot of the metadata could not be written");
+        }
+    }
+
+    fn enforce_retention(&self, now: Monotonic, wall: Timestamp) {
+        for partition in self.broker.replica_manager.partitions.all() {
+            if let Some(deletion) = partition.run_maintenance(now, wall) {
+                self.broker.replica_manager.log_dirs[partition.dir()].deletions.add(deletion);
+            }
+            partition.release_files();
+        }
+        self.broker.replica_manager.cold_reads.evict_unused();
+    }
+}

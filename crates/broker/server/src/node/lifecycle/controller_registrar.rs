@@ -1,0 +1,72 @@
+//! Keeps a node's controller registered in the metadata. A controller has no heartbeat that would reveal a missing
+//! registration.
+
+use super::TIMEOUT;
+use crate::node::background_requests::BackgroundRequests;
+use apis::Broker;
+use metadata::MetadataVersion;
+use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
+use std::sync::Arc;
+use types::{ApiError, ErrorCode, Monotonic};
+
+/// The interval between metadata checks, in ms.
+const CHECK_MS: i64 = 2_000;
+/// The check interval while two controllers share an ID and keep replacing each other's registration, in ms.
+const DUPLICATE_ID_CHECK_INTERVAL_MS: i64 = 30_000;
+
+#[derive(Default)]
+pub(super) struct ControllerRegistrar {
+    /// The time of the next check; `None` before the first call.
+    next: Option<Monotonic>,
+}
+
+impl ControllerRegistrar {
+    /// Registers the controller again if the metadata lacks this incarnation. A delayed request from a previous
+    /// incarnation may have replaced it, or `metadata.version` did not support such records at the time.
+    pub(super) fn ensure_registered(
+        &mut self,
+        now: Monotonic,
+        broker: &Arc<Broker>,
+        request: &ControllerRegistrationRequest<'static>,
+        requests: &mut BackgroundRequests,
+    ) {
+        // The first check is delayed too, since the node may not have read its own registration yet.
+        if now < *self.next.get_or_insert(now.plus_millis(CHECK_MS)) {
+            return;
+        }
+        self.next = Some(now.plus_millis(CHECK_MS));
+        let image = broker.context.image();
+        let listed = image.controller(broker.context.node_id);
+        let has_records = image.metadata_version().is_some_and(MetadataVersion::has_controller_registration);
+        if !has_records || listed.is_some_and(|listed| listed.incarnation_id == request.incarnation_id) {
+            return;
+        }
+        if let Some(at) = listed.and_then(|listed| listed.end_points.first())
+            && !request.listeners.iter().any(|listener| listener.host == at.host && listener.port == at.port)
+        {
+            let at = format!("{}:{}", at.host, at.port);
+            tracing::warn!(%at, "another controller has registered with this node.id: give each node an id of its own");
+            self.next = Some(now.plus_millis(DUPLICATE_ID_CHECK_INTERVAL_MS));
+        }
+        let (broker, request) = (Arc::clone(broker), request.clone());
+        requests.add(async move {
+            if let Err(error) = register_controller(&broker, &request).await {
+                tracing::debug!(%error, "controller registration failed; retrying");
+            }
+        });
+    }
+}
+
+/// Registers this node's controller endpoints with the active controller (KIP-919).
+pub(super) async fn register_controller(
+    broker: &Broker,
+    request: &ControllerRegistrationRequest<'static>,
+) -> Result<(), ApiError> {
+    let response = broker.context.controller.send_request(0, request, TIMEOUT).await?;
+    match ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+        // Before `metadata.version` 3.7-IV0, Kafka's controllers store no controller registrations, and the node serves
+        // without one.
+        ErrorCode::None | ErrorCode::UnsupportedVersion => Ok(()),
+        code => Err(ApiError::new(code, response.error_message.unwrap_or_default())),
+    }
+}

@@ -1,0 +1,114 @@
+//! Tests in which a sync of a metadata quorum file hangs. Requests that do not depend on it must still be served.
+
+use super::nodes::Cluster;
+use crate::{TIMEOUT, create_topic, produce, setup};
+use client::Admin;
+use network::{Channel, ChannelOptions};
+use parking_lot::Mutex;
+use partition_log::{Disk, DiskWrapper, RealDisk};
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use std::convert::Infallible;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+use tokio::sync::oneshot;
+use types::{ErrorCode, Uuid};
+
+/// The sync hangs until this is dropped.
+type BlockGuard = mpsc::SyncSender<Infallible>;
+
+/// A disk on which one sync of the metadata log directory hangs.
+#[derive(Debug, Default)]
+struct HangingSyncDisk {
+    disk: RealDisk,
+    /// The name of the thread whose next sync will hang, and the channel that notifies the test.
+    armed: Mutex<Option<(&'static str, oneshot::Sender<BlockGuard>)>>,
+}
+
+impl HangingSyncDisk {
+    /// Makes a thread's next sync hang. The future completes once the sync is blocked.
+    fn hang_next_sync(&self, thread: &'static str) -> impl Future<Output = BlockGuard> + use<> {
+        let (test, hangs) = oneshot::channel();
+        *self.armed.lock() = Some((thread, test));
+        async { tokio::time::timeout(TIMEOUT, hangs).await.expect("the thread syncs").expect("the node runs") }
+    }
+}
+
+impl DiskWrapper for HangingSyncDisk {
+    fn target(&self) -> &dyn Disk {
+        &self.disk
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        let is_target =
+            |name| path.ends_with(raft_runtime::METADATA_DIR) && std::thread::current().name() == Some(name);
+        let armed = self.armed.lock().take_if(|(name, _)| is_target(*name));
+        if let Some((_, test)) = armed {
+            let (guard, ended) = mpsc::sync_channel(0);
+            test.send(guard).expect("the test waits for it");
+            let Err(mpsc::RecvError) = ended.recv();
+        }
+        self.disk.sync_dir(path)
+    }
+}
+
+/// Blocks a sync of `thread` on the only controller, then creates a topic, produces to it and describes the quorum.
+async fn assert_progress_while_blocked(thread: &'static str) {
+    let often =
+        [("log.flush.offset.checkpoint.interval.ms", "100"), ("metadata.log.max.record.bytes.between.snapshots", "1")];
+    let mut cluster = Cluster::start_with(&format!("hanging-{thread}"), 3, 1, &often);
+    cluster.stop(1).await;
+    let disk = Arc::new(HangingSyncDisk::default());
+    cluster.start_node_on_disk(1, Arc::clone(&disk) as Arc<dyn Disk>);
+    let (_cluster, client, producer) = setup(cluster, 1).await;
+    let hangs = disk.hang_next_sync(thread);
+    create_topic(&client, "to-be-written-down", 1).await;
+    let _guard = hangs.await;
+    create_topic(&client, "meanwhile", 1).await;
+    produce(&producer, "meanwhile", 0..3).await;
+    assert_eq!(Admin::new(client).describe_quorum().await.expect("it is told").leader_id, 1);
+}
+
+/// Regression test: the flush held the quorum and committer locks, so every `acks=all` write in that log directory
+/// waited for its syncs.
+#[tokio::test]
+async fn metadata_log_flush_does_not_block_commits() {
+    assert_progress_while_blocked("flusher-0").await;
+}
+
+#[tokio::test]
+async fn metadata_snapshot_does_not_block_commits() {
+    assert_progress_while_blocked("housekeeping").await;
+}
+
+/// Regression test: a heartbeat or metadata fetch blocked its event loop until the voter had written `quorum-state`.
+#[tokio::test]
+async fn persisting_a_vote_does_not_block_event_loops() {
+    let mut cluster = Cluster::start("hanging-vote", 3);
+    cluster.wait_ready().await;
+    for node in 1..=3 {
+        cluster.kill(node).await;
+    }
+    let disk = Arc::new(HangingSyncDisk::default());
+    // With node 1 down, every election involves node 3.
+    let hangs = disk.hang_next_sync("quorum");
+    cluster.start_node_on_disk(3, Arc::clone(&disk) as Arc<dyn Disk>);
+    cluster.start_node(2);
+    let guard = hangs.await;
+
+    let partitions = vec![FetchPartition::default()];
+    let topics = vec![FetchTopic { topic_id: Uuid::METADATA_TOPIC, partitions, ..FetchTopic::default() }];
+    let fetch = FetchRequest { topics, ..FetchRequest::default() };
+    let options = ChannelOptions { connect_timeout: TIMEOUT, request_timeout: TIMEOUT, ..ChannelOptions::default() };
+    let (address, mut waiting) = (cluster.controller_address(3), Vec::new());
+    // Connections are assigned to loops round-robin, so a later one shares its loop with a fetch.
+    for _ in 0..=std::thread::available_parallelism().expect("the cores are known").get() {
+        let channel = Channel::connect(&address, options.clone()).await.expect("its event loop answers ApiVersions");
+        let rejected = channel.send(&BrokerHeartbeatRequest::default(), 1).await.expect("an answer");
+        assert_eq!(rejected.decode().expect("a response").error_code, ErrorCode::NotController.code());
+        waiting.push((channel.start(&fetch, 17, TIMEOUT).await.expect("it is sent"), channel));
+    }
+    drop(guard);
+    cluster.wait_ready().await;
+}

@@ -1,0 +1,263 @@
+//! A node that serves clients but receives no updates must not present its stale state as current.
+
+use super::intercept::{FetchDropFilter, InterceptingPeers, start_intercepted};
+use super::nodes::{Cluster, wait_until};
+use crate::produce;
+use client::{
+    Acks, Admin, Client, ClientOptions, CommittedOffset, NewTopic, PoolId, Producer, ProducerOptions, ProducerRecord,
+};
+use protocol::ApiKey;
+use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
+use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::messages::offset_fetch_request::OffsetFetchRequest;
+use protocol::wire::{Encode, Writer};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use types::ErrorCode;
+
+const OFFSETS: &str = "__consumer_offsets";
+
+/// Starts three brokers, with node 1 as the only controller and node 3's connections intercepted.
+async fn setup(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Arc<InterceptingPeers>) {
+    let configs = [configs, &[("broker.session.timeout.ms", "3600000")]].concat();
+    let mut cluster = Cluster::start_with(name, 3, 1, &configs);
+    cluster.wait_ready().await;
+    cluster.stop(3).await;
+    let peers = start_intercepted(&mut cluster, 3);
+    cluster.wait_ready().await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    (cluster, admin, peers)
+}
+
+async fn create_topic(admin: &Admin, name: &str, replicas: &[i32]) {
+    let assignments = BTreeMap::from([(0, replicas.to_vec())]);
+    let topic = NewTopic { name: name.to_owned(), assignments, ..NewTopic::default() };
+    admin.create_topic(&topic, false).await.expect("the topic is made");
+}
+
+async fn commit(admin: &Admin, offset: i64) {
+    let committed = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
+    let offsets = BTreeMap::from([(("t".into(), 0), committed)]);
+    admin.commit_group_offsets("g", &offsets).await.expect("it is committed");
+}
+
+/// Returns the group's committed offset as reported by `node`, or the error code.
+async fn committed_offset_on(client: &Client, node: i32, require_stable: bool) -> Result<i64, i16> {
+    let request = OffsetFetchRequest { group_id: "g".into(), topics: None, require_stable, ..Default::default() };
+    let channel = client.channel(PoolId::SHARED, node).await.expect("a connection");
+    let frame = channel.send(&request, 7).await.expect("an answer");
+    let response = frame.decode().expect("an OffsetFetch response");
+    response.topics.first().map(|topic| topic.partitions[0].committed_offset).ok_or(response.error_code)
+}
+
+#[tokio::test]
+async fn deposed_coordinator_returns_no_stable_offset() {
+    depose_node_3("deposed", &[3, 1, 2], &[1, 2]).await;
+}
+
+/// Node 2 responds that it is not the leader, just as a follower of node 3 would.
+#[tokio::test]
+async fn removed_replica_does_not_confirm_a_deposed_coordinator() {
+    depose_node_3("moved-away", &[3, 2], &[1]).await;
+}
+
+/// Reassigns the offsets partition from replicas `before` to `after` without node 3 learning of it.
+async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
+    let (_cluster, admin, peers) = setup(name, &[]).await;
+    create_topic(&admin, "t", &[1]).await;
+    create_topic(&admin, OFFSETS, before).await;
+    commit(&admin, 5).await;
+    assert_eq!(committed_offset_on(admin.client(), 3, true).await, Ok(5));
+
+    peers.set_drop_filter(FetchDropFilter::All);
+    // A new replica cannot fetch from node 3, which does not know about it, so remove node 3 first.
+    for replicas in [&before[1..], after] {
+        let errors = admin.reassign(&[(OFFSETS.to_owned(), 0, Some(replicas.to_vec()))]).await.expect("an answer");
+        assert!(errors.is_empty(), "{errors:?}");
+    }
+    wait_until("node 1 coordinates", async || committed_offset_on(admin.client(), 1, true).await == Ok(5)).await;
+    commit(&admin, 9).await;
+    assert_eq!(committed_offset_on(admin.client(), 1, true).await, Ok(9));
+    // Negative control: a read without `require_stable` is served from node 3's stale state.
+    assert_eq!(committed_offset_on(admin.client(), 3, false).await, Ok(5));
+    assert_eq!(committed_offset_on(admin.client(), 3, true).await, Err(ErrorCode::NotCoordinator.code()));
+}
+
+#[tokio::test]
+async fn stable_offsets_are_returned_when_a_follower_is_dead() {
+    let (mut cluster, admin, _) = setup("stable", &[]).await;
+    create_topic(&admin, "t", &[1]).await;
+    create_topic(&admin, OFFSETS, &[1, 2, 3]).await;
+    commit(&admin, 5).await;
+    cluster.kill(2).await;
+    assert_eq!(committed_offset_on(admin.client(), 1, true).await, Ok(5));
+}
+
+/// Sends DeleteRecords to node 1 without waiting for followers. Returns the error code and the low watermark.
+async fn delete_records_before(client: &Client, offset: i64) -> (i16, i64) {
+    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
+    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
+    let channel = client.channel(PoolId::SHARED, 1).await.expect("a connection");
+    let request = DeleteRecordsRequest { topics, timeout_ms: 0, ..Default::default() };
+    let frame = channel.send(&request, 2).await.expect("an answer");
+    let response = frame.decode().expect("a DeleteRecords response");
+    let result = &response.topics[0].partitions[0];
+    (result.error_code, result.low_watermark)
+}
+
+/// The second response used to report the leader's own log start offset, although the next leader would expose those
+/// records again.
+#[tokio::test]
+async fn i11_low_watermark_is_the_lowest_log_start_in_the_isr() {
+    let (_cluster, admin, peers) = setup("low-watermark", &[("replica.lag.time.max.ms", "3600000")]).await;
+    create_topic(&admin, "t", &[1, 3]).await;
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    produce(&producer, "t", 0..9).await;
+    assert_eq!(admin.delete_records("t", 0, 2).await.expect("both replicas delete"), 2);
+    peers.set_drop_filter(FetchDropFilter::All);
+    assert_eq!(delete_records_before(admin.client(), 7).await, (ErrorCode::RequestTimedOut.code(), -1));
+    assert_eq!(delete_records_before(admin.client(), 1).await, (0, 2));
+    peers.set_drop_filter(FetchDropFilter::Nothing);
+    wait_until("node 3 has deleted them too", async || delete_records_before(admin.client(), 1).await == (0, 7)).await;
+}
+
+/// The leader has dropped the epochs of its deleted records, so it cannot report where such a log diverged. The
+/// follower used to keep its own records up to the leader's log start offset, whether its log ended there or was
+/// truncated there.
+#[tokio::test]
+async fn i5_follower_drops_uncommitted_records_below_leader_log_start() {
+    let (mut cluster, admin, peers) = setup("diverged-below", &[("min.insync.replicas", "1")]).await;
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    let hasty = ProducerOptions { acks: Acks::Leader, idempotent: false, ..ProducerOptions::default() };
+    let hasty = Producer::new(admin.client().clone(), hasty).await.expect("a producer");
+    let topics = [("ends-there", 2), ("ends-later", 3)];
+    for (topic, _) in topics {
+        create_topic(&admin, topic, &[2, 3]).await;
+        produce(&producer, topic, 0..1).await;
+    }
+    peers.set_drop_filter(FetchDropFilter::All);
+    for (topic, uncommitted) in topics {
+        for value in 100..100 + uncommitted {
+            let written = || cluster.log_bytes(2, &format!("{topic}-0"));
+            let before = written();
+            produce(&hasty, topic, value..value + 1).await;
+            wait_until("the record has left the leader's buffer", async || written() > before).await;
+        }
+    }
+    cluster.kill(2).await;
+    peers.set_drop_filter(FetchDropFilter::Nothing);
+    for (topic, _) in topics {
+        // An active segment is deleted along with its records only if it is at least 1 MiB.
+        let value = vec![0; 600_000];
+        for _ in 1..3 {
+            let record = ProducerRecord { partition: Some(0), value: Some(&value), ..ProducerRecord::default() };
+            producer.send(topic, &record).await.expect("it is taken").wait().await.expect("it is confirmed");
+        }
+        assert_eq!(admin.delete_records(topic, 0, 3).await.expect("node 3 deletes them"), 3);
+        wait_until("their segment is removed", async || cluster.log_bytes(3, &format!("{topic}-0")) == 0).await;
+        produce(&producer, topic, 3..6).await;
+    }
+    cluster.start_node(2);
+    for (topic, _) in topics {
+        cluster.wait_in_sync(topic, 2).await;
+        let bytes = |node| cluster.log_bytes(node, &format!("{topic}-0"));
+        assert_eq!(bytes(2), bytes(3), "{topic}");
+    }
+    cluster.kill(3).await;
+    for (topic, _) in topics {
+        assert_eq!(crate::consume(admin.client(), topic, 3).await, [3, 4, 5]);
+    }
+}
+
+/// The quorum's connection pool uses the controller listener's TLS and SASL settings. If the broker listener had
+/// different ones, every broker appeared dead, and each Metadata response waited a second for the controller to confirm
+/// it.
+#[tokio::test]
+async fn liveness_probes_do_not_use_controller_security_settings() {
+    let (cluster, _, peers) = setup("signs", &[]).await;
+    let brokers: Vec<String> = cluster.bootstrap().split(',').map(str::to_owned).collect();
+    let client = Client::connect(&brokers[2], ClientOptions::default()).await.expect("node 3 answers");
+    wait_until("it lists all brokers", async || client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3))
+        .await;
+    let sent = peers.destinations();
+    assert!(!sent.is_empty() && brokers.iter().all(|broker| !sent.contains(broker)), "{sent:?}");
+}
+
+/// Regression test: a heartbeat stuck on a frozen controller caused a healthy broker to lose its session with the next
+/// one.
+#[tokio::test]
+async fn request_to_frozen_controller_is_retried_on_its_successor() {
+    let mut cluster = Cluster::start_with("frozen", 4, 3, &[]);
+    cluster.wait_ready().await;
+    cluster.stop(4).await;
+    let peers = start_intercepted(&mut cluster, 4);
+    cluster.wait_ready().await;
+    let address = cluster.bootstrap().rsplit(',').next().expect("four addresses").to_owned();
+    let client = Client::connect(&address, ClientOptions::default()).await.expect("node 4 answers");
+    let active = Admin::new(client.clone()).describe_quorum().await.expect("an answer").leader_id;
+    let mut unanswered = peers.intercept_next(ApiKey::Envelope);
+    let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
+    let channel = client.any_channel().await.expect("a connection");
+    let sent = channel.start(&request, 7, crate::TIMEOUT).await.expect("it is sent");
+    let _dropped_request = unanswered.recv().await;
+    cluster.kill(active).await;
+    let frame = sent.response().await.expect("an answer");
+    assert_eq!(frame.decode().expect("a CreateTopics response").topics[0].error_code, 0);
+}
+
+/// Regression test: the broker gave up, so its replicas on a new disk never joined the ISR.
+#[tokio::test]
+async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
+    let mut cluster = Cluster::start_with("told-again", 3, 1, &[]);
+    cluster.wait_ready().await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    create_topic(&admin, "t", &[2, 3]).await;
+    cluster.stop(3).await;
+    cluster.replace_disk(3);
+    // With the controller stopped, node 3 cannot send the request before it is intercepted.
+    cluster.stop(1).await;
+    let peers = start_intercepted(&mut cluster, 3);
+    let mut caught = peers.intercept_next(ApiKey::AssignReplicasToDirs);
+    cluster.start_node(1);
+    let error_response =
+        AssignReplicasToDirsResponse { error_code: ErrorCode::KafkaStorageError.code(), ..Default::default() };
+    let mut writer = Writer::default();
+    error_response.encode(&mut writer, 0).expect("it fits its version");
+    // The replica needs at most two assignments: one marking it lost and one for its new directory.
+    for is_last in [false, false, true] {
+        let responder = tokio::time::timeout(crate::TIMEOUT, caught.recv()).await.expect("it is told again");
+        if !is_last {
+            caught = peers.intercept_next(ApiKey::AssignReplicasToDirs);
+        }
+        responder.expect("a request")(Ok(writer.buf.clone().into()));
+    }
+    cluster.wait_in_sync("t", 2).await;
+}
+
+#[tokio::test]
+async fn follower_serves_nothing_beyond_its_high_watermark() {
+    let (cluster, admin, peers) = setup("follower-reads", &[("replica.lag.time.max.ms", "3600000")]).await;
+    create_topic(&admin, "t", &[1, 2, 3]).await;
+    let options = ProducerOptions { acks: Acks::Leader, ..ProducerOptions::default() };
+    let producer = Producer::new(admin.client().clone(), options).await.expect("a producer");
+    let follower = admin.client().channel(PoolId::SHARED, 2).await.expect("a connection");
+    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() }];
+    let topics = vec![FetchTopic { topic: "t".into(), partitions, ..FetchTopic::default() }];
+    let fetch = FetchRequest { replica_id: -1, session_epoch: -1, topics, ..FetchRequest::default() };
+    let visible = async || {
+        let frame = follower.send(&fetch, 11).await.expect("an answer");
+        let response = frame.decode().expect("a Fetch response");
+        let data = &response.responses[0].partitions[0];
+        (data.error_code, data.records.len() as u64)
+    };
+    // Node 3 stays in the ISR but replicates nothing, so nothing is committed.
+    peers.set_drop_filter(FetchDropFilter::All);
+    produce(&producer, "t", 0..1).await;
+    wait_until("node 2 has the record", async || cluster.log_bytes(2, "t-0") > 0).await;
+    assert_eq!(visible().await, (0, 0));
+    peers.set_drop_filter(FetchDropFilter::Nothing);
+    wait_until("node 2 shows it", async || visible().await == (0, cluster.log_bytes(2, "t-0"))).await;
+}

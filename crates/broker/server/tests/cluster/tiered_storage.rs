@@ -1,0 +1,399 @@
+//! Topics whose older records exist only in tiered storage. This must be transparent to consumers.
+
+use super::nodes::{Cluster, wait_until};
+use crate::{TIMEOUT, client, consume, read};
+use client::{
+    Admin, Client, ConfigResource, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord, TransactionOptions,
+};
+use parking_lot::Mutex;
+use partition_log::{Disk, DiskWrapper, RealDisk};
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::wire::Records;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
+use test_util::TempDir;
+
+/// Special ListOffsets timestamps.
+const EARLIEST_TIMESTAMP: i64 = -2;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+/// Record value size: 1 KB, in segments of 1 MiB.
+const VALUE: usize = 1_000;
+/// The first record timestamp, recent enough that retention never deletes the records.
+const FIRST_TIMESTAMP_MS: i64 = 1_900_000_000_000;
+
+/// Returns node configs for tiered storage with very short task intervals.
+fn configs(store: &Path) -> Vec<(&'static str, &'static str)> {
+    let store: &'static str = Box::leak(store.display().to_string().into_boxed_str());
+    vec![
+        ("remote.log.storage.system.enable", "true"),
+        ("rsm.config.storage.backend.class", "io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage"),
+        ("rsm.config.storage.root", store),
+        ("rsm.config.chunk.size", "100000"),
+        ("rlmm.config.remote.log.metadata.topic.num.partitions", "3"),
+        ("rlmm.config.remote.log.metadata.topic.replication.factor", "1"),
+        ("remote.log.manager.task.interval.ms", "50"),
+        ("log.retention.check.interval.ms", "50"),
+        ("offsets.topic.replication.factor", "1"),
+        (DELETED_RETENTION_CONFIG, "0"),
+    ]
+}
+
+/// The config for how long deleted topics can be restored.
+const DELETED_RETENTION_CONFIG: &str = "thalweg.remote.log.deleted.topic.retention.ms";
+
+async fn create_tiered_topic(client: &Client, assignments: BTreeMap<i32, Vec<i32>>, more: &[(&str, &str)]) {
+    let configs = [
+        ("remote.storage.enable", "true"),
+        ("segment.bytes", "1048576"),
+        ("local.retention.bytes", "1"),
+        ("message.timestamp.after.max.ms", "9223372036854775807"),
+    ];
+    let configs = configs.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let topic = NewTopic { name: "t".to_owned(), assignments, configs: configs.collect(), ..NewTopic::default() };
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
+}
+
+/// Produces numbers padded to 1 KB. Each timestamp is `FIRST_TIMESTAMP_MS` plus the number.
+async fn produce_range(client: &Client, values: std::ops::Range<u32>) {
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    for value in values {
+        let text = format!("{value:0>VALUE$}");
+        let timestamp_ms = FIRST_TIMESTAMP_MS + i64::from(value);
+        let record = ProducerRecord {
+            partition: Some(0),
+            value: Some(text.as_bytes()),
+            timestamp_ms,
+            ..ProducerRecord::default()
+        };
+        producer.send("t", &record).await.expect("it is taken");
+    }
+    tokio::time::timeout(TIMEOUT, producer.flush()).await.expect("in time").expect("all are confirmed");
+}
+
+async fn offset(client: &Client, timestamp: i64) -> i64 {
+    let found = client.list_offset("t", 0, timestamp, Isolation::ReadUncommitted).await;
+    found.expect("the offset is found").0
+}
+
+/// Lists all objects under a directory.
+fn list_objects(dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    entries.flat_map(|path| if path.is_dir() { list_objects(&path) } else { vec![path] }).collect()
+}
+
+#[tokio::test]
+async fn i16_locally_deleted_records_are_read_from_tiered_storage() {
+    let store = TempDir::new("tiers");
+    let mut cluster = Cluster::start_with("tiered", 1, 1, &configs(&store));
+    cluster.wait_ready().await;
+    let first = client(&cluster).await;
+    create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(&first, 0..6_000).await;
+    wait_until("old segments leave the disk", async || offset(&first, EARLIEST_LOCAL).await > 4_000).await;
+    assert!(cluster.log_bytes(1, "t-0") < 3 << 20);
+    assert_eq!(offset(&first, EARLIEST_TIMESTAMP).await, 0);
+    assert!(offset(&first, LATEST_TIERED).await >= offset(&first, EARLIEST_LOCAL).await - 1);
+    let all: Vec<u32> = (0..6_000).collect();
+    assert!(consume(&first, "t", 6_000).await == all);
+    assert!(read(&first, Isolation::ReadCommitted, "t", 0, 6_000).await == all);
+    for at in [0, 1_234, 5_999] {
+        assert_eq!(offset(&first, FIRST_TIMESTAMP_MS + at).await, at);
+    }
+    // In this case Kafka 4.4 reports an offset that it cannot serve: the middle of a remote-only segment.
+    let low_watermark = Admin::new(first.clone()).delete_records("t", 0, 1_500).await;
+    assert_eq!(low_watermark.expect("they are deleted"), 1_500);
+    // Right after a restart, the node has not loaded any remote log metadata.
+    cluster.kill(1).await;
+    cluster.start_node(1);
+    cluster.wait_ready().await;
+    let second = client(&cluster).await;
+    assert_eq!(offset(&second, EARLIEST_TIMESTAMP).await, 1_500);
+    assert!(consume(&second, "t", 4_500).await == all[1_500..]);
+    Admin::new(second.clone()).delete_topic("t").await.expect("it is deleted");
+    wait_until("the store is empty", async || list_objects(&store).is_empty()).await;
+}
+
+#[tokio::test]
+async fn a_topic_with_page_cache_durability_is_tiered() {
+    let store = TempDir::new("tiers-pagecache");
+    let configs = [configs(&store), vec![("log.flush.offset.checkpoint.interval.ms", "3600000")]].concat();
+    let cluster = Cluster::start_with("tiered-pagecache", 1, 1, &configs);
+    let client = client(&cluster).await;
+    create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[("durability", "pagecache")]).await;
+    produce_range(&client, 0..4_000).await;
+    wait_until("old segments leave the disk", async || offset(&client, EARLIEST_LOCAL).await > 2_000).await;
+    assert!(consume(&client, "t", 4_000).await == (0..4_000).collect::<Vec<u32>>());
+}
+
+/// The log start offset used to move past every record whose remote segment was not listed, and retention then
+/// deleted those segments.
+#[tokio::test]
+async fn missing_remote_log_metadata_does_not_move_the_log_start_offset() {
+    let store = TempDir::new("tiers-missing");
+    let mut cluster = Cluster::start_with("tiered-missing", 1, 1, &configs(&store));
+    let first = client(&cluster).await;
+    create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(&first, 0..4_000).await;
+    wait_until("old segments leave the disk", async || offset(&first, EARLIEST_LOCAL).await > 2_000).await;
+    cluster.stop(1).await;
+    (0..3).for_each(|partition| cluster.remove_partition_dir(1, &format!("__remote_log_metadata-{partition}")));
+    cluster.start_node(1);
+    let second = client(&cluster).await;
+    produce_range(&second, 4_000..7_000).await;
+    wait_until("new segments are uploaded", async || offset(&second, EARLIEST_LOCAL).await > 5_000).await;
+    assert_eq!(offset(&second, EARLIEST_TIMESTAMP).await, 0);
+}
+
+/// Apache Kafka 4.4 deletes all remote segments in this case, because their epochs are older than those of the empty
+/// log.
+#[tokio::test]
+async fn r46_lost_log_resumes_after_its_remote_segments() {
+    let store = TempDir::new("tiers-lost");
+    let mut cluster = Cluster::start_with("tiered-lost", 1, 1, &configs(&store));
+    cluster.wait_ready().await;
+    let first = client(&cluster).await;
+    create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(&first, 0..3_000).await;
+    wait_until("two segments are copied", async || offset(&first, LATEST_TIERED).await > 2_000).await;
+    let copied = u32::try_from(offset(&first, LATEST_TIERED).await).expect("a small offset") + 1;
+    cluster.stop(1).await;
+    cluster.remove_partition_dir(1, "t-0");
+    cluster.start_node(1);
+    cluster.wait_ready().await;
+    let second = client(&cluster).await;
+    produce_range(&second, copied..4_000).await;
+    assert!(consume(&second, "t", 4_000).await == (0..4_000).collect::<Vec<u32>>());
+}
+
+/// The new replica fetches only the leader's local log, and serves the rest from tiered storage once it leads.
+#[tokio::test]
+async fn new_replica_starts_after_the_tiered_offsets() {
+    let store = TempDir::new("tiers-replica");
+    let mut configs = configs(&store);
+    configs.retain(|(name, _)| !name.ends_with("replication.factor"));
+    let mut cluster = Cluster::start_with("tiered-replica", 3, 3, &configs);
+    cluster.wait_ready().await;
+    let first = client(&cluster).await;
+    create_tiered_topic(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(&first, 0..6_000).await;
+    wait_until("old segments leave the disk", async || offset(&first, EARLIEST_LOCAL).await > 4_000).await;
+    let moved = Admin::new(first.clone()).reassign(&[("t".to_owned(), 0, Some(vec![1, 3]))]).await;
+    assert!(moved.expect("an answer").is_empty());
+    cluster.wait_in_sync("t", 2).await;
+    assert!(cluster.log_bytes(3, "t-0") < 3 << 20, "the store has the rest");
+    produce_range(&first, 6_000..6_100).await;
+    cluster.kill(1).await;
+    let second = client(&cluster).await;
+    let all: Vec<u32> = (0..6_100).collect();
+    assert!(consume(&second, "t", 6_100).await == all);
+    assert_eq!(offset(&second, EARLIEST_TIMESTAMP).await, 0);
+    // The new leader continues uploading.
+    produce_range(&second, 6_100..9_000).await;
+    wait_until("the new leader copies", async || offset(&second, LATEST_TIERED).await > 7_000).await;
+}
+
+/// The abort marker is two segments after the transaction's first records.
+#[tokio::test]
+async fn read_committed_skips_aborted_records_in_tiered_storage() {
+    let store = TempDir::new("tiers-aborted");
+    let mut configs = configs(&store);
+    configs.extend([("transaction.state.log.replication.factor", "1"), ("transaction.state.log.min.isr", "1")]);
+    let cluster = Cluster::start_with("tiered-aborted", 1, 1, &configs);
+    cluster.wait_ready().await;
+    let client = client(&cluster).await;
+    create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(&client, 0..100).await;
+    let transactional = Some(TransactionOptions { id: "t".to_owned(), timeout: TIMEOUT });
+    let options = ProducerOptions { transactional, ..ProducerOptions::default() };
+    let producer = Producer::new(client.clone(), options).await.expect("a producer");
+    producer.begin_transaction().expect("a transaction begins");
+    for value in 900_000..902_500 {
+        let text = format!("{value:0>VALUE$}");
+        let record = ProducerRecord {
+            partition: Some(0),
+            value: Some(text.as_bytes()),
+            timestamp_ms: FIRST_TIMESTAMP_MS,
+            ..ProducerRecord::default()
+        };
+        producer.send("t", &record).await.expect("it is taken");
+    }
+    producer.flush().await.expect("all are written");
+    producer.abort().await.expect("it is aborted");
+    produce_range(&client, 100..4_000).await;
+    wait_until("old segments leave the disk", async || offset(&client, EARLIEST_LOCAL).await > 4_000).await;
+    let committed = read(&client, Isolation::ReadCommitted, "t", 0, 4_000).await;
+    assert!(committed == (0..4_000).collect::<Vec<u32>>());
+    assert_eq!(read(&client, Isolation::ReadUncommitted, "t", 0, 6_500).await.len(), 6_500);
+}
+
+#[tokio::test]
+async fn retention_and_disabling_tiering_delete_all_remote_objects() {
+    let store = TempDir::new("tiers-retention");
+    let cluster = Cluster::start_with("tiered-retention", 1, 1, &configs(&store));
+    cluster.wait_ready().await;
+    let client = client(&cluster).await;
+    create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(&client, 0..6_000).await;
+    wait_until("old segments leave the disk", async || offset(&client, EARLIEST_LOCAL).await > 4_000).await;
+    let set = async |changes: &[(&str, &str)]| {
+        let changes = changes.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect();
+        let topic = ConfigResource::Topic("t".to_owned());
+        Admin::new(client.clone()).alter_configs(&topic, &changes).await.expect("it is changed");
+    };
+    // The limit covers local and remote data together, so some of both remains.
+    set(&[("retention.bytes", "3500000")]).await;
+    wait_until("the log starts later", async || offset(&client, EARLIEST_TIMESTAMP).await >= 2_048).await;
+    wait_until("three segments are left", async || list_objects(&store).len() <= 9).await;
+    let start = u32::try_from(offset(&client, EARLIEST_TIMESTAMP).await).expect("a small offset");
+    let left = consume(&client, "t", 6_000 - start as usize).await;
+    assert!(left == (start..6_000).collect::<Vec<u32>>());
+    set(&[("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")]).await;
+    wait_until("the store is empty", async || list_objects(&store).is_empty()).await;
+    assert_eq!(offset(&client, EARLIEST_TIMESTAMP).await, offset(&client, EARLIEST_LOCAL).await);
+}
+
+#[tokio::test]
+async fn deleted_topic_is_restored_with_its_uploaded_segments() {
+    undelete(1).await;
+}
+
+#[tokio::test]
+async fn deleted_topic_is_restored_with_three_replicas() {
+    undelete(3).await;
+}
+
+/// Deletes and restores a topic whose records span two leader epochs. The first leader is killed during the restore.
+async fn undelete(nodes: i32) {
+    let store = TempDir::new("tiers-undelete");
+    let mut configs = configs(&store);
+    configs
+        .retain(|(name, _)| *name != DELETED_RETENTION_CONFIG && (nodes == 1 || !name.ends_with("replication.factor")));
+    let mut cluster = Cluster::start_with(&format!("tiered-undelete-{nodes}"), nodes, nodes, &configs);
+    cluster.wait_ready().await;
+    let first = client(&cluster).await;
+    let replicas = BTreeMap::from([(0, (1..=nodes).collect::<Vec<i32>>())]);
+    create_tiered_topic(&first, replicas.clone(), &[]).await;
+    produce_range(&first, 0..2_000).await;
+    cluster.stop(1).await;
+    cluster.start_node(1);
+    cluster.wait_ready().await;
+    let second = client(&cluster).await;
+    produce_range(&second, 2_000..6_000).await;
+    wait_until("old segments leave the disk", async || offset(&second, EARLIEST_LOCAL).await > 4_000).await;
+    let copied = u32::try_from(offset(&second, LATEST_TIERED).await).expect("a small offset") + 1;
+    let admin = Admin::new(second.clone());
+    let old = admin.describe_topic("t").await.expect("it is there").id;
+    let object_count = list_objects(&store).len();
+    admin.delete_topic("t").await.expect("it is deleted");
+    create_tiered_topic(&second, replicas, &[("thalweg.remote.log.restore.source", &format!("{old}@9"))]).await;
+    cluster.kill(1).await;
+    cluster.start_node(1);
+    cluster.wait_ready().await;
+    let third = client(&cluster).await;
+    wait_until("the records are back", async || offset(&third, LATEST_TIERED).await >= i64::from(copied) - 1).await;
+    // The leader may have uploaded another segment before the deletion.
+    let copied = u32::try_from(offset(&third, LATEST_TIERED).await).expect("a small offset") + 1;
+    produce_range(&third, copied..7_000).await;
+    assert!(consume(&third, "t", 7_000).await == (0..7_000).collect::<Vec<u32>>());
+    cluster.wait_in_sync("t", nodes.unsigned_abs() as usize).await;
+    assert!(list_objects(&store).len() >= object_count, "no object was needed twice, and none has gone");
+    let admin = Admin::new(third.clone());
+    let at_once = BTreeMap::from([(DELETED_RETENTION_CONFIG.to_owned(), Some("0".to_owned()))]);
+    admin.alter_configs(&ConfigResource::Broker(None), &at_once).await.expect("it is changed");
+    admin.delete_topic("t").await.expect("it is deleted");
+    wait_until("the store is empty", async || list_objects(&store).is_empty()).await;
+}
+
+/// A disk that blocks the creation of one directory until the sender of `release` is dropped.
+#[derive(Debug)]
+struct BlockingMkdirDisk {
+    disk: RealDisk,
+    blocked_dir: &'static str,
+    release: Mutex<mpsc::Receiver<Infallible>>,
+}
+
+impl DiskWrapper for BlockingMkdirDisk {
+    fn target(&self) -> &dyn Disk {
+        &self.disk
+    }
+
+    fn create_dir(&self, path: &Path) -> std::io::Result<()> {
+        if path.ends_with(self.blocked_dir) {
+            let Err(mpsc::RecvError) = self.release.lock().recv();
+        }
+        self.disk.create_dir(path)
+    }
+}
+
+/// A node serves a topic's first partitions before its published metadata includes the topic. A partition that looked
+/// up its origin there found none and started empty.
+#[tokio::test]
+async fn partition_is_restored_while_its_topic_is_still_being_created() {
+    let store = TempDir::new("tiers-early");
+    let mut configs = configs(&store);
+    configs.retain(|(name, _)| *name != DELETED_RETENTION_CONFIG);
+    let mut cluster = Cluster::start_with("tiered-early", 1, 1, &configs);
+    cluster.wait_ready().await;
+    cluster.stop(1).await;
+    let (guard, release) = mpsc::sync_channel(0);
+    cluster.start_node_on_disk(
+        1,
+        Arc::new(BlockingMkdirDisk { disk: RealDisk::new(), blocked_dir: "t-512", release: Mutex::new(release) }),
+    );
+    cluster.wait_ready().await;
+    let client = client(&cluster).await;
+    create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(&client, 0..2_000).await;
+    wait_until("a segment leaves the disk", async || offset(&client, EARLIEST_LOCAL).await > 0).await;
+    let admin = Admin::new(client.clone());
+    let origin = format!("{}@9", admin.describe_topic("t").await.expect("it is there").id);
+    admin.delete_topic("t").await.expect("it is deleted");
+    // Partitions are opened in groups of 512, so the first is served while the last is blocked.
+    let (replicas, origin) =
+        ((0..=512).map(|index| (index, vec![1])).collect(), [("thalweg.remote.log.restore.source", &*origin)]);
+    assert!(!cluster.has_file(1, "t-0", "snapshot"), "the old folder has gone");
+    let restore = async {
+        wait_until("the first partition has the state of its copies", async || cluster.has_file(1, "t-0", "snapshot"))
+            .await;
+        drop(guard);
+    };
+    tokio::join!(create_tiered_topic(&client, replicas, &origin), restore);
+    let copied = u32::try_from(offset(&client, EARLIEST_LOCAL).await).expect("a small offset");
+    assert!(copied > 0);
+    assert!(consume(&client, "t", copied as usize).await == (0..copied).collect::<Vec<u32>>());
+}
+
+/// Returns the number of record bytes that one Fetch at this offset returns.
+async fn fetched_bytes(client: &Client, offset: i64) -> usize {
+    let topic_id = client.refresh_topic("t", false).await.expect("the topic is there").id;
+    let partition = FetchPartition { fetch_offset: offset, partition_max_bytes: 100_000, ..FetchPartition::default() };
+    let topics = vec![FetchTopic { topic_id, partitions: vec![partition], ..FetchTopic::default() }];
+    let channel = client.any_channel().await.expect("the node answers");
+    let frame = client.send(&channel, &FetchRequest { topics, ..FetchRequest::default() }).await.expect("an answer");
+    let response = frame.decode().expect("a sound answer");
+    let data = &response.responses[0].partitions[0];
+    assert_eq!(data.error_code, 0);
+    if let Records::Bytes(bytes) = &data.records { bytes.len() } else { 0 }
+}
+
+/// Tests the remote fetch quota (KIP-956).
+#[tokio::test]
+async fn remote_fetch_quota_does_not_throttle_local_reads() {
+    const LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
+    let store = TempDir::new("tiers-limit");
+    let configs = [configs(&store), vec![(LIMIT, "1")]].concat();
+    let cluster = Cluster::start_with("tiered-limit", 1, 1, &configs);
+    cluster.wait_ready().await;
+    let client = client(&cluster).await;
+    create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(&client, 0..3_000).await;
+    wait_until("a segment leaves the disk", async || offset(&client, EARLIEST_LOCAL).await > 0).await;
+    wait_until("a read has used up the limit for a day", async || fetched_bytes(&client, 0).await == 0).await;
+    assert!(fetched_bytes(&client, 2_999).await > 0);
+    let lifted = BTreeMap::from([(LIMIT.to_owned(), Some("1000000000".to_owned()))]);
+    Admin::new(client.clone()).alter_configs(&ConfigResource::Broker(None), &lifted).await.expect("it is altered");
+    assert!(consume(&client, "t", 3_000).await == (0..3_000).collect::<Vec<u32>>());
+}

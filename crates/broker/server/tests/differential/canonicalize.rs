@@ -1,0 +1,289 @@
+//! Converts a response's `Debug` output to one canonical line. Struct names are dropped, error codes are shown by name,
+//! and values that vary between runs (IDs, times, ports) are masked.
+//!
+//! Working on the `Debug` text covers every message and ensures that no field is missed.
+
+use types::ErrorCode;
+
+/// A value parsed from `Debug` output.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Value {
+    Struct(Vec<(String, Value)>),
+    Tuple(String, Vec<Value>),
+    List(Vec<Value>),
+    Text(String),
+    Atom(String),
+}
+
+/// Parses `Debug` output into a value.
+pub(crate) fn parse_debug(debug: &str) -> Value {
+    let mut parser = Parser { rest: debug };
+    let value = parser.value();
+    assert!(parser.rest.trim().is_empty(), "left over: {}", parser.rest);
+    value
+}
+
+/// Converts `Debug` output to its canonical line.
+pub(crate) fn canonical_line(debug: &str, version: i16) -> String {
+    let mut value = parse_debug(debug);
+    if let Some((_, lists)) = UNORDERED_LISTS.iter().find(|(api, _)| debug.starts_with(&format!("{api}Response "))) {
+        sort_unordered("", &mut value, lists);
+    }
+    let mut out = String::new();
+    render(&value, &mut out);
+    without_version(&OMITTED_DEFAULTS.iter().fold(out, |out, field| out.replace(field, "")), version)
+}
+
+/// Fields that are omitted when they have these default values.
+const OMITTED_DEFAULTS: &[&str] = &[
+    "throttle_time_ms=0 ",
+    " throttle_time_ms=0",
+    " diverging_epoch={epoch=-1 end_offset=-1}",
+    " current_leader={leader_id=-1 leader_epoch=-1}",
+    " snapshot_id={end_offset=-1 epoch=-1}",
+    " node_endpoints=[]",
+    " preferred_read_replica=-1",
+];
+
+/// Makes version-specific names comparable across versions: `-v3` becomes `-vN`.
+pub(crate) fn without_version(text: &str, version: i16) -> String {
+    let tag = format!("-v{version}");
+    let mut out = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(at) = rest.find(&tag) {
+        let after = &rest[at + tag.len()..];
+        out.push_str(&rest[..at]);
+        out.push_str(if after.starts_with(|c: char| c.is_ascii_digit()) { &tag } else { "-vN" });
+        rest = after;
+    }
+    out + rest
+}
+
+struct Parser<'a> {
+    rest: &'a str,
+}
+
+impl Parser<'_> {
+    fn eat(&mut self, token: char) -> bool {
+        self.rest = self.rest.trim_start();
+        let eaten = self.rest.strip_prefix(token);
+        self.rest = eaten.unwrap_or(self.rest);
+        eaten.is_some()
+    }
+
+    fn parse_word(&mut self) -> String {
+        self.rest = self.rest.trim_start();
+        let end = self.rest.find(|c: char| "{}[]():,\" ".contains(c)).unwrap_or(self.rest.len());
+        let (word, rest) = self.rest.split_at(end);
+        self.rest = rest;
+        word.to_owned()
+    }
+
+    fn value(&mut self) -> Value {
+        if self.eat('[') {
+            return Value::List(self.values(']'));
+        }
+        if self.eat('"') {
+            return Value::Text(self.parse_string());
+        }
+        let name = self.parse_word();
+        if self.eat('(') {
+            return Value::Tuple(name, self.values(')'));
+        }
+        if !self.eat('{') {
+            return Value::Atom(name);
+        }
+        let mut fields = Vec::new();
+        while !self.eat('}') {
+            let field = self.parse_word();
+            assert!(self.eat(':'), "a field has a value: {field} {}", self.rest);
+            fields.push((field, self.value()));
+            self.eat(',');
+        }
+        Value::Struct(fields)
+    }
+
+    fn values(&mut self, end: char) -> Vec<Value> {
+        let mut values = Vec::new();
+        while !self.eat(end) {
+            values.push(self.value());
+            self.eat(',');
+        }
+        values
+    }
+
+    fn parse_string(&mut self) -> String {
+        let mut escaped = false;
+        for (at, c) in self.rest.char_indices() {
+            match c {
+                _ if escaped => escaped = false,
+                '\\' => escaped = true,
+                '"' => {
+                    let text = self.rest[..at].to_owned();
+                    self.rest = &self.rest[at + 1..];
+                    return text;
+                }
+                _ => {}
+            }
+        }
+        panic!("a text that does not end")
+    }
+}
+
+fn render(value: &Value, out: &mut String) {
+    match value {
+        Value::Struct(fields) => {
+            out.push('{');
+            let mut first = true;
+            for (name, value) in fields.iter().filter(|field| !has_no_tags(field)) {
+                out.push_str(if first { "" } else { " " });
+                first = false;
+                out.push_str(&render_special_field(name, value).unwrap_or_else(|| render_field(name, value)));
+            }
+            out.push('}');
+        }
+        Value::List(values) => list(values, out),
+        Value::Tuple(name, values) if name == "Some" && values.len() == 1 => render(&values[0], out),
+        Value::Tuple(name, values) if name == "Uuid" => {
+            let zero = values == &[Value::Atom("AAAAAAAAAAAAAAAAAAAAAA".into())];
+            out.push_str(if zero { "0" } else { "<id>" });
+        }
+        Value::Tuple(name, values) => {
+            out.push_str(name);
+            list(values, out);
+        }
+        Value::Text(text) => {
+            out.push('"');
+            out.push_str(text);
+            out.push('"');
+        }
+        Value::Atom(atom) => out.push_str(if atom == "None" { "null" } else { atom }),
+    }
+}
+
+/// Returns whether this is an empty `unknown_tags` field.
+fn has_no_tags((name, value): &(String, Value)) -> bool {
+    name == "unknown_tags" && matches!(value, Value::Tuple(_, tags) if tags == &[Value::Atom("None".into())])
+}
+
+fn render_field(name: &str, value: &Value) -> String {
+    let mut out = format!("{name}=");
+    match value {
+        Value::List(values) => list(values, &mut out),
+        value => render(value, &mut out),
+    }
+    out
+}
+
+/// The lists in each API that Kafka shuffles or returns in hash map order. All other lists must match Kafka's order.
+const UNORDERED_LISTS: &[(&str, &[&str])] = &[
+    ("AddPartitionsToTxn", &["results_by_partition"]),
+    ("AlterUserScramCredentials", &["results"]),
+    ("ApiVersions", &["supported_features", "finalized_features"]),
+    ("CreateTopics", &["topics"]),
+    ("DeleteTopics", &["responses"]),
+    ("DescribeConfigs", &["configs"]),
+    ("DescribeLogDirs", &["topics", "partitions"]),
+    ("DescribeUserScramCredentials", &["results"]),
+    ("Fetch", &["responses"]),
+    ("ListConfigResources", &["config_resources"]),
+    ("ListGroups", &["groups"]),
+    ("Metadata", &["topics"]),
+    ("OffsetDelete", &["partitions"]),
+    ("Produce", &["responses", "partition_responses"]),
+    ("WriteTxnMarkers", &["partitions"]),
+];
+
+/// Sorts the fields named in `lists`. `name` is the name of the field that holds `value`.
+fn sort_unordered(name: &str, value: &mut Value, lists: &[&str]) {
+    match value {
+        Value::Struct(fields) => fields.iter_mut().for_each(|(name, value)| sort_unordered(name, value, lists)),
+        Value::Tuple(_, values) => values.iter_mut().for_each(|value| sort_unordered("", value, lists)),
+        Value::List(values) => {
+            values.iter_mut().for_each(|value| sort_unordered("", value, lists));
+            if lists.contains(&name) {
+                values.sort_by_cached_key(render_to_string);
+            }
+        }
+        Value::Text(_) | Value::Atom(_) => {}
+    }
+}
+
+fn render_to_string(value: &Value) -> String {
+    let mut out = String::new();
+    render(value, &mut out);
+    out
+}
+
+fn list(values: &[Value], out: &mut String) {
+    let mut rendered: Vec<String> = values.iter().map(render_to_string).collect();
+    // Ignore Thalweg's extra topic and group configs. Steps that check individual broker configs name them explicitly.
+    let ours = [
+        "durability",
+        "confluent.key.schema.validation",
+        "confluent.value.schema.validation",
+        "share.key.order.enable",
+        "thalweg.remote.log.restore.source",
+    ];
+    rendered.retain(|config| !ours.iter().any(|name| config.starts_with(&format!("{{name=\"{name}\" value="))));
+    out.push('[');
+    out.push_str(&rendered.join(" "));
+    out.push(']');
+}
+
+/// Formats fields that need special treatment. Returns `None` for all others.
+fn render_special_field(name: &str, value: &Value) -> Option<String> {
+    let number = match value {
+        Value::Atom(atom) => atom.parse::<i64>().ok(),
+        _ => None,
+    };
+    let hidden = |word: &str| Some(format!("{name}=<{word}>"));
+    match (name, number) {
+        ("error_code" | "topic_config_error_code", Some(code)) => {
+            let code = ErrorCode::from_code(code as i16).map_or(format!("{code}"), |code| format!("{code:?}"));
+            Some(format!("{name}={code}"))
+        }
+        // Timestamps from this run.
+        (_, Some(ms)) if (1_700_000_000_000..4_000_000_000_000).contains(&ms) && name != "timestamp" => hidden("time"),
+        ("timestamp", Some(ms)) if ms > 1_780_000_000_000 => hidden("time"),
+        ("port" | "producer_id" | "session_id", Some(n)) if n > 0 => hidden(name),
+        ("producer_id", Some(0)) => hidden(name),
+        // Kafka derives this from the client's random ID.
+        ("subscription_id", Some(_)) => hidden("id"),
+        ("total_bytes" | "usable_bytes" | "finalized_features_epoch", Some(n)) if n > 0 => hidden("number"),
+        // Values that depend on the broker's address or paths.
+        ("value", _) if matches!(value, Value::Tuple(_, inside) if matches!(&inside[..], [Value::Text(text)] if text.contains("127.0.0.1:") || text.starts_with('/'))) => {
+            hidden("place")
+        }
+        ("host" | "cluster_id" | "log_dir", _) if matches!(value, Value::Text(text) if !text.is_empty()) => {
+            hidden(name)
+        }
+        // Generated by the broker.
+        ("member_id" | "leader", _) => match value {
+            // A Base64 UUID, or the client ID followed by a hexadecimal UUID.
+            Value::Text(text) if text.len() == 22 || text.len() > 36 => hidden("member"),
+            _ => None,
+        },
+        // Message wording may differ from Kafka's; only its presence is compared.
+        ("error_message" | "batch_index_error_message" | "documentation", _) => match value {
+            Value::Tuple(_, inside) if matches!(&inside[..], [Value::Text(text)] if text.is_empty()) => None,
+            Value::Tuple(..) => Some(format!("{name}=<text>")),
+            _ => Some(format!("{name}=null")),
+        },
+        ("records", _) => match value {
+            Value::Tuple(..) => hidden("bytes"),
+            _ => Some("records=null".to_owned()),
+        },
+        _ => None,
+    }
+}
+
+/// Negative control.
+#[test]
+fn list_order_matters_unless_kafka_leaves_it_unspecified() {
+    let is_same = |api: &str| {
+        let line = |topics: &str| canonical_line(&format!("{api}Response {{ topics: [{topics}] }}"), 0);
+        line("1, 2") == line("2, 1")
+    };
+    assert_eq!(["ListOffsets", "Metadata"].map(is_same), [false, true]);
+}

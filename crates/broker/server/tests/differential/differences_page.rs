@@ -1,0 +1,100 @@
+//! Checks that `docs/book/differences.md` is up to date by regenerating its Requests section from Kafka's transcript
+//! and Thalweg's responses.
+//!
+//! The list of APIs that Kafka supports requires a live Kafka (`cargo xtask diff`), so it is parsed from the page
+//! itself.
+
+use crate::report::{self, AdvertisedApis, Lines};
+use crate::{BrokerResponses, response_details};
+use protocol::ApiKey;
+use std::path::PathBuf;
+
+/// The heading of the generated section, which runs to the end of the page.
+const SECTION_HEADING: &str = "## Requests\n";
+/// Instructions for regenerating the page.
+const RENEW: &str = "write it again with `cargo xtask diff`, or where no Kafka can be had with \
+    `THALWEG_DIFFERENTIAL_RENEW=1 cargo test -p thalweg-server --test differential`, and read what has changed";
+
+fn path() -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/book/differences.md")
+}
+
+/// Checks the committed page, or rewrites it if `THALWEG_DIFFERENTIAL_RENEW` is set.
+pub(crate) fn check(kafka: &BrokerResponses, ours: &BrokerResponses, we_serve: &AdvertisedApis) {
+    let current = std::fs::read_to_string(path()).expect("the page is there");
+    let expected =
+        regenerate(&current, &kafka.lines, &ours.lines, we_serve).expect("the page has a part about requests");
+    let expected = expected + &response_details::page(&kafka.details, &ours.details);
+    if std::env::var_os("THALWEG_DIFFERENTIAL_RENEW").is_some() {
+        std::fs::write(path(), expected).expect("the page is written");
+        return;
+    }
+    if let Some(stale) = first_difference(&current, &expected) {
+        panic!("docs/book/differences.md is stale: {RENEW}\n{stale}");
+    }
+}
+
+/// Returns the page with its Requests section regenerated.
+fn regenerate(page: &str, kafka: &Lines, ours: &Lines, we_serve: &AdvertisedApis) -> Option<String> {
+    let at = page.find(SECTION_HEADING)?;
+    Some(page[..at].to_owned() + &report::page(kafka, ours, &parse_kafka_apis(&page[at..]), we_serve))
+}
+
+/// Parses Kafka's supported APIs and versions from the non-empty table cells.
+fn parse_kafka_apis(part: &str) -> AdvertisedApis {
+    let mut served = AdvertisedApis::new();
+    for line in part.lines().filter_map(|line| line.strip_prefix("| ")) {
+        let mut cells = line.split('|').map(str::trim);
+        let name = cells.next().unwrap_or_default();
+        let Some(key) = (0..=i16::from(u8::MAX)).filter_map(ApiKey::from_code).find(|key| key.name() == name) else {
+            continue;
+        };
+        for (version, _) in (0_i16..).zip(cells).filter(|(_, cell)| !cell.is_empty()) {
+            let range = served.entry(key.code()).or_insert((version, version));
+            range.1 = version;
+        }
+    }
+    served
+}
+
+fn first_difference(current: &str, expected: &str) -> Option<String> {
+    let (mut old, mut new) = (current.lines(), expected.lines());
+    for number in 1.. {
+        match (old.next(), new.next()) {
+            (None, None) => break,
+            (old, new) if old == new => {}
+            (old, new) => {
+                let line = |line: Option<&str>| line.unwrap_or("nothing").to_owned();
+                return Some(format!("line {number}\n  is     {}\n  wanted {}", line(old), line(new)));
+            }
+        }
+    }
+    None
+}
+
+/// Negative control: a stale page is detected, whatever has changed.
+#[test]
+fn a_stale_page_is_noticed() {
+    let lines = |lines: &[(&str, i16, &str)]| -> Lines {
+        lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
+    };
+    let kafka = lines(&[("Produce.null", 9, "a"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
+    let ours = lines(&[("Produce.null", 9, "x"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
+    let (kafka_serves, we_serve) = (
+        AdvertisedApis::from([(0, (9, 9)), (1, (4, 5)), (24, (0, 1))]),
+        AdvertisedApis::from([(0, (9, 9)), (1, (4, 5))]),
+    );
+    let page = "# Title\n\n## Clients\n\n".to_owned() + &report::page(&kafka, &ours, &kafka_serves, &we_serve);
+    let stale = |page: &str, kafka: &Lines, ours: &Lines, we_serve: &AdvertisedApis| {
+        first_difference(page, &regenerate(page, kafka, ours, we_serve).expect("a part about requests")).is_some()
+    };
+    assert!(!stale(&page, &kafka, &ours, &we_serve), "a fresh page is left alone");
+    let fixed = lines(&[("Produce.null", 9, "a"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
+    let broken = lines(&[("Produce.null", 9, "x"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "d")]);
+    assert!(stale(&page, &kafka, &fixed, &we_serve) && stale(&page, &kafka, &broken, &we_serve));
+    let mut more = we_serve.clone();
+    more.insert(24, (0, 1));
+    assert!(stale(&page, &kafka, &ours, &more), "an API that is served since");
+    assert!(stale(&page.replace("Kafka stumbles", "Kafka trips"), &kafka, &ours, &we_serve), "another reason");
+    assert!(stale(&page.replace("≠1", "="), &kafka, &ours, &we_serve));
+}

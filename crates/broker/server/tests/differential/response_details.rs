@@ -1,0 +1,134 @@
+//! Compares what the transcript omits: response timing and error message text.
+//!
+//! `kafka-4.4.0-heard.txt` holds Kafka's results and must be recorded on an idle machine. A response that Kafka delays
+//! must be delayed here too; a busy machine can only make ours later. Differing messages are listed on the differences
+//! page, so changing one makes that page stale.
+
+use crate::canonicalize::{Value, parse_debug, without_version};
+use crate::differences::FASTER_THAN_KAFKA;
+use crate::script::{format_transcript, parse};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A response faster than this counts as immediate.
+const IMMEDIATE_THRESHOLD: Duration = Duration::from_millis(100);
+/// A response slower than this counts as delayed.
+const DELAYED_THRESHOLD: Duration = Duration::from_millis(300);
+
+/// The latency and error messages of one response.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ResponseDetails {
+    latency: Duration,
+    /// The response's error messages, in order.
+    error_messages: Vec<String>,
+}
+
+impl ResponseDetails {
+    pub(crate) fn new(debug: &str, version: i16, latency: Duration) -> ResponseDetails {
+        let mut texts = Vec::new();
+        collect_error_messages(&parse_debug(debug), &mut texts);
+        ResponseDetails { latency, error_messages: texts.iter().map(|text| without_version(text, version)).collect() }
+    }
+}
+
+/// Observations by step label and version.
+pub(crate) type DetailsByStep = BTreeMap<(String, i16), ResponseDetails>;
+
+fn collect_error_messages(value: &Value, found: &mut Vec<String>) {
+    match value {
+        Value::Struct(fields) => {
+            for (name, value) in fields {
+                match value {
+                    Value::Tuple(some, text) if name == "error_message" && some == "Some" => {
+                        found.extend(text.iter().filter_map(|text| match text {
+                            Value::Text(text) => Some(text.clone()),
+                            _ => None,
+                        }));
+                    }
+                    value => collect_error_messages(value, found),
+                }
+            }
+        }
+        Value::Tuple(_, values) | Value::List(values) => {
+            values.iter().for_each(|value| collect_error_messages(value, found))
+        }
+        Value::Text(_) | Value::Atom(_) => {}
+    }
+}
+
+/// Formats the responses that were delayed or have error messages, in the committed file format. Messages are separated
+/// by tabs.
+pub(crate) fn format_recording(all: &DetailsByStep) -> String {
+    let has_text = |details: &ResponseDetails| details.error_messages.iter().any(|text| !text.is_empty());
+    let notable = all.iter().filter(|(_, details)| details.latency > DELAYED_THRESHOLD || has_text(details));
+    let lines = notable.map(|((label, version), details)| {
+        let when = if details.latency > DELAYED_THRESHOLD { "waited" } else { "at-once" };
+        (label.clone(), *version, details.error_messages.iter().fold(when.to_owned(), |line, text| line + "\t" + text))
+    });
+    format_transcript(&lines.collect::<Vec<_>>())
+}
+
+/// Parses a [`format_recording`].
+pub(crate) fn parse_recording(text: &str) -> DetailsByStep {
+    let details = |line: String| {
+        let mut cells = line.split('\t');
+        let latency = if cells.next() == Some("waited") { 2 * DELAYED_THRESHOLD } else { Duration::ZERO };
+        ResponseDetails { latency, error_messages: cells.map(str::to_owned).collect() }
+    };
+    parse(text).into_iter().map(|(step, line)| (step, details(line))).collect()
+}
+
+/// Returns the steps that `slow` delayed and `quick` responded to immediately.
+pub(crate) fn delayed_only_by<'a>(slow: &'a DetailsByStep, quick: &DetailsByStep) -> BTreeSet<&'a str> {
+    let is_quick = |step| quick.get(step).is_some_and(|details| details.latency < IMMEDIATE_THRESHOLD);
+    let steps = slow.iter().filter(|(step, details)| details.latency > DELAYED_THRESHOLD && is_quick(step));
+    steps.map(|((label, _), _)| label.as_str()).collect()
+}
+
+/// Returns the steps that Kafka delays and this node responds to immediately, without a listed reason.
+pub(crate) fn unexpectedly_fast<'a>(kafka: &'a DetailsByStep, ours: &DetailsByStep) -> Vec<&'a str> {
+    let has_reason = |label: &&str| FASTER_THAN_KAFKA.iter().any(|(step, _)| step == label);
+    delayed_only_by(kafka, ours).into_iter().filter(|label| !has_reason(label)).collect()
+}
+
+/// Renders the page's sections on response timing and error messages.
+pub(crate) fn page(kafka: &DetailsByStep, ours: &DetailsByStep) -> String {
+    let mut out =
+        "\n### When answers come\n\nAn answer that Kafka holds back for more than 300 ms is held back here too, \
+        except these.\n\n| request | why |\n|---|---|\n"
+            .to_owned();
+    out.extend(FASTER_THAN_KAFKA.iter().map(|(label, reason)| format!("| `{label}` | {reason} |\n")));
+    let both = kafka
+        .iter()
+        .filter_map(|(step, theirs)| Some(theirs.error_messages.iter().zip(&ours.get(step)?.error_messages)));
+    let texts: BTreeSet<_> =
+        both.flatten().filter(|(theirs, our_text)| theirs != our_text && !theirs.is_empty()).collect();
+    out.push_str(&format!(
+        "\n### What errors say\n\n{} texts differ. Clients show them to people and go by the codes.\n\n\
+         | Kafka | Thalweg |\n|---|---|\n",
+        texts.len()
+    ));
+    let cell = |text: &str| text.replace('|', "\\|").replace("\\n", " ").replace("\\\"", "\"");
+    out.extend(texts.iter().map(|(theirs, our_text)| format!("| {} | {} |\n", cell(theirs), cell(our_text))));
+    out
+}
+
+/// Negative control.
+#[test]
+fn early_response_or_changed_error_message_is_detected() {
+    let details = |text: &str, millis: u64| {
+        let debug = format!("R {{ responses: [P {{ error_message: Some({text:?}) }}] }}");
+        DetailsByStep::from([(
+            ("Fetch.deleted-topic".to_owned(), 13),
+            ResponseDetails::new(&debug, 13, Duration::from_millis(millis)),
+        )])
+    };
+    let kafka = parse_recording(&format_recording(&details("No such topic.", 505)));
+    let (same, other) = (details("No such topic.", 502), details("topic is gone", 1));
+    assert_eq!(
+        [unexpectedly_fast(&kafka, &same), unexpectedly_fast(&kafka, &other)],
+        [vec![], vec!["Fetch.deleted-topic"]]
+    );
+    assert!(page(&kafka, &same).contains("0 texts differ"));
+    assert!(page(&kafka, &other).contains("| No such topic. | topic is gone |"));
+}

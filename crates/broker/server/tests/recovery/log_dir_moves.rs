@@ -1,0 +1,227 @@
+//! Replica moves between a node's log directories, with crashes at every point.
+
+use super::deletions::send;
+use super::{SteppedNodeFixture, config, directory_id, format};
+use partition_log::{Disk, DiskFault, FaultyMemDisk};
+use protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
+use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use std::path::Path;
+use std::sync::Arc;
+use types::{NodeId, Uuid};
+
+const DIRS: [&str; 2] = ["/d1", "/d2"];
+
+fn start(disk: &FaultyMemDisk) -> SteppedNodeFixture {
+    SteppedNodeFixture::start(Arc::new(disk.clone()), &DIRS)
+}
+
+fn request_move(fixture: &mut SteppedNodeFixture, to: &'static str) -> i16 {
+    let topic = AlterReplicaLogDirTopic { name: "t".into(), partitions: vec![0], ..Default::default() };
+    let dirs = vec![AlterReplicaLogDir { path: to.into(), topics: vec![topic], ..Default::default() }];
+    let request = AlterReplicaLogDirsRequest { dirs, ..AlterReplicaLogDirsRequest::default() };
+    fixture.send(2, &request, |response| response.results[0].partitions[0].error_code)
+}
+
+/// Returns the partition's directories, including those with suffixes.
+fn partition_dirs(disk: &FaultyMemDisk) -> Vec<String> {
+    let list_dir = |dir: &&str| {
+        let names = disk.list(Path::new(dir)).expect("a list").into_iter().map(|entry| entry.name);
+        names.filter(|name| name.starts_with("t-0")).map(|name| format!("{dir}/{name}")).collect::<Vec<_>>()
+    };
+    DIRS.iter().flat_map(list_dir).collect()
+}
+
+/// Creates a topic with some deleted records and requests a move of its partition to the other log directory.
+fn start_move(disk: &FaultyMemDisk) -> (SteppedNodeFixture, &'static str) {
+    format(disk, &DIRS);
+    let mut fixture = start(disk);
+    fixture.create("t", 1);
+    (0..5).for_each(|_| assert_eq!(fixture.produce("t", 1, -1), [0]));
+    if fixture.delete_records("t", 2).is_pending() {
+        fixture.wait(2_000);
+    }
+    assert_eq!(fixture.offset_ranges("t"), [(2, 5)]);
+    let to = if partition_dirs(disk) == ["/d1/t-0"] { "/d2" } else { "/d1" };
+    assert_eq!(request_move(&mut fixture, to), 0);
+    (fixture, to)
+}
+
+/// Runs one step of the move and of all other background work.
+fn step_move(fixture: &mut SteppedNodeFixture) {
+    fixture.node.move_replicas();
+    fixture.wait(25);
+}
+
+#[tokio::test]
+async fn replica_moves_between_log_dirs_during_writes() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut fixture, to) = start_move(&disk);
+    fixture.node.move_replicas();
+    let futures = fixture.send(4, &DescribeLogDirsRequest { topics: None, ..Default::default() }, |response| {
+        let partitions = response.results.iter().flat_map(|dir| &dir.topics).flat_map(|topic| &topic.partitions);
+        partitions.filter(|partition| partition.is_future_key).count()
+    });
+    assert_eq!(futures, 1);
+    let mut written = 5;
+    while partition_dirs(&disk).len() != 1 || !partition_dirs(&disk)[0].starts_with(to) {
+        assert_eq!(fixture.produce("t", 1, -1), [0]);
+        written += 1;
+        assert!(written < 100, "it does not move: {:?}", partition_dirs(&disk));
+        step_move(&mut fixture);
+        if written > 20 {
+            fixture.wait(60_000);
+        }
+    }
+    assert_eq!(fixture.produce("t", 1, -1), [0]);
+    assert_eq!(
+        (fixture.offset_ranges("t"), partition_dirs(&disk)),
+        (vec![(2, written + 1)], vec![format!("{to}/t-0")])
+    );
+    // The replica stays there after a crash.
+    assert_eq!(request_move(&mut fixture, to), 0);
+    drop(fixture);
+    let disk = disk.crash();
+    let mut fixture = start(&disk);
+    assert_eq!((fixture.produce("t", 1, -1), fixture.offset_ranges("t")), (vec![0], vec![(2, written + 2)]));
+    let topic = |path: &'static str| AlterReplicaLogDir {
+        path: path.into(),
+        topics: vec![AlterReplicaLogDirTopic { name: "t".into(), partitions: vec![0, 9], ..Default::default() }],
+        ..AlterReplicaLogDir::default()
+    };
+    let request = AlterReplicaLogDirsRequest { dirs: vec![topic("/d3"), topic("/d1")], ..Default::default() };
+    let codes = fixture.send(2, &request, |response| {
+        response.results[0].partitions.iter().map(|partition| partition.error_code).collect::<Vec<_>>()
+    });
+    assert_eq!(codes, [57, 57, 0, 3], "LOG_DIR_NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION");
+}
+
+/// Cuts the power before disk operation number `at` of the move. Returns false if the move finished first.
+fn lose_power_at(at: u64) -> bool {
+    let disk = FaultyMemDisk::new(at);
+    let (mut fixture, to) = start_move(&disk);
+    disk.schedule_power_loss(at);
+    let (mut confirmed, mut steps) = (5, 0);
+    let left = loop {
+        if let Some(left) = disk.take_crashed_disk() {
+            break left;
+        }
+        if partition_dirs(&disk) == [format!("{to}/t-0")] {
+            return false;
+        }
+        let codes = fixture.produce("t", 1, -1);
+        // Records acknowledged after the power loss do not count.
+        if let Some(left) = disk.take_crashed_disk() {
+            break left;
+        }
+        assert_eq!(codes, [0]);
+        confirmed += 1;
+        steps += 1;
+        assert!(steps < 200, "the move does not end: {:?}", partition_dirs(&disk));
+        step_move(&mut fixture);
+        if steps > 20 {
+            fixture.wait(60_000);
+        }
+    };
+    drop(fixture);
+    // With the original seed, the later topic would get the same ID as the first.
+    let mut fixture = SteppedNodeFixture::start_seeded(Arc::new(left.clone()), &DIRS, 77);
+    let ends = fixture.offset_ranges("t");
+    let is_intact = matches!(ends[..], [(2, end)] if end >= confirmed);
+    assert!(is_intact, "cut at {at}: {confirmed} were confirmed, and there is {ends:?} in {:?}", partition_dirs(&left));
+    assert_eq!(fixture.produce("t", 1, -1), [0], "cut at {at}");
+    // A leftover replica must not be mistaken for a later topic of the same name.
+    fixture.delete("t");
+    fixture.create("t", 1);
+    assert_eq!(fixture.produce("t", 1, -1), [0], "cut at {at}: a new topic beside {:?}", partition_dirs(&left));
+    true
+}
+
+#[tokio::test]
+async fn power_loss_at_any_point_of_a_move_loses_nothing() {
+    // Disable tokio's cooperative budget, which would stall responses during this one long poll.
+    let crash_points = tokio::task::unconstrained(async { (0..).take_while(|at| lose_power_at(*at)).count() }).await;
+    assert!(crash_points > 50, "a move takes more operations of the disk than {crash_points}");
+}
+
+/// Regression test: the future replica has no batch from such a producer, and its snapshots did not include the
+/// producer.
+#[tokio::test]
+async fn i12_crash_after_move_keeps_producers_with_deleted_records() {
+    let disk = FaultyMemDisk::new(1);
+    format(&disk, &DIRS);
+    let mut fixture = start(&disk);
+    fixture.create("t", 1);
+    assert_eq!([7, 8].map(|producer| send(&mut fixture, producer, 0, 1_000)), [(0, 0), (0, 1)]);
+    if fixture.delete_records("t", 1).is_pending() {
+        fixture.wait(2_000);
+    }
+    let to = if partition_dirs(&disk) == ["/d1/t-0"] { "/d2" } else { "/d1" };
+    assert_eq!(request_move(&mut fixture, to), 0);
+    (0..20).for_each(|_| step_move(&mut fixture));
+    assert!(partition_dirs(&disk).contains(&format!("{to}/t-0")), "{:?}", partition_dirs(&disk));
+    let left = disk.crash();
+    drop(fixture);
+    let mut fixture = start(&left);
+    assert_eq!([7, 8].map(|producer| send(&mut fixture, producer, 0, 1_000)), [(0, 0), (0, 1)]);
+    assert_eq!(fixture.offset_ranges("t"), [(1, 2)]);
+}
+
+/// Creates a partition in `/d2` with many small segments. The metadata log is in `/d1`.
+fn start_with_many_segments(disk: &FaultyMemDisk) -> SteppedNodeFixture {
+    format(disk, &DIRS);
+    let small = [("log.index.interval.bytes", "50"), ("log.index.size.max.bytes", "32")];
+    let mut fixture = SteppedNodeFixture::start_with(Arc::new(disk.clone()), config(&DIRS, &small), 5);
+    fixture.create("t", 1);
+    assert_eq!(request_move(&mut fixture, "/d2"), 0);
+    (0..20).for_each(|_| step_move(&mut fixture));
+    fixture.wait(61_000);
+    assert_eq!(partition_dirs(disk), ["/d2/t-0"]);
+    (0..40).for_each(|_| assert_eq!(fixture.produce("t", 1, -1), [0]));
+    fixture
+}
+
+/// Returns the log directory that the metadata assigns to the replica.
+fn assigned(fixture: &SteppedNodeFixture) -> Uuid {
+    let image = fixture.node.metadata();
+    image.topics().by_name("t").and_then(|topic| topic.partition(0)).expect("it is there").directory_of(NodeId(1))
+}
+
+/// While the metadata names the new log directory, the controller considers a failure of the old one harmless.
+#[tokio::test]
+async fn assignment_changes_only_after_copy_and_reverts_on_failure() {
+    let disk = FaultyMemDisk::new(1);
+    let mut fixture = start_with_many_segments(&disk);
+    assert_eq!(request_move(&mut fixture, "/d1"), 0);
+    let steps = (0..100).take_while(|_| {
+        step_move(&mut fixture);
+        assigned(&fixture) == directory_id(1)
+    });
+    assert!((5..100).contains(&steps.count()), "a turn copies one segment");
+    disk.inject(DiskFault::Write, 0);
+    assert_ne!(fixture.produce("t", 1, -1), [0]);
+    disk.clear_faults();
+    (0..10).for_each(|_| step_move(&mut fixture));
+    assert_eq!(assigned(&fixture), directory_id(1));
+}
+
+#[tokio::test]
+async fn throttled_move_resumes_when_the_throttle_is_raised() {
+    let disk = FaultyMemDisk::new(1);
+    let mut fixture = start_with_many_segments(&disk);
+    for (rate, log_dir) in [("1", 1), ("1000000000", 0)] {
+        let name = "replica.alter.log.dirs.io.max.bytes.per.second".into();
+        let configs = vec![AlterableConfig { name, value: Some(rate.into()), ..Default::default() }];
+        let broker =
+            AlterConfigsResource { resource_type: 4, resource_name: "1".into(), configs, ..Default::default() };
+        let request = IncrementalAlterConfigsRequest { resources: vec![broker], ..Default::default() };
+        assert_eq!(fixture.send(1, &request, |response| response.responses[0].error_code), 0);
+        assert_eq!(request_move(&mut fixture, "/d1"), 0);
+        (0..100).for_each(|_| step_move(&mut fixture));
+        assert_eq!(assigned(&fixture), directory_id(log_dir), "at {rate} bytes a second");
+    }
+}

@@ -1,0 +1,89 @@
+//! Pipelined `acks=1` batches share one write. None of them is acknowledged before that write succeeds.
+
+use super::{STORAGE_ERROR, SteppedNodeFixture, format};
+use network::Reply;
+use partition_log::{Disk, DiskFault, FaultyMemDisk};
+use protocol::frame::{decode_response_header, encode_request};
+use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::messages::produce_response::ProduceResponse;
+use protocol::wire::{Decode, Reader, Records, Request};
+use record::{BatchBuilder, BatchOptions, NewRecord};
+use std::path::Path;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+const VERSION: i16 = 11;
+
+/// Starts a node with one written but uncommitted batch in `t-0`.
+fn setup(disk: &FaultyMemDisk) -> SteppedNodeFixture {
+    format(disk, &["/d1"]);
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
+    fixture.create("t", 1);
+    assert_eq!(fixture.produce("t", 1, 1), [0]);
+    fixture
+}
+
+fn segment_bytes(disk: &FaultyMemDisk) -> u64 {
+    disk.file_len(Path::new("/d1/t-0/00000000000000000000.log")).expect("the segment is there")
+}
+
+/// Sends a batch like the first one, and polls its response once as a connection would.
+fn send(fixture: &mut SteppedNodeFixture, is_followed: bool) -> Reply {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
+    let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
+    let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..TopicProduceData::default() };
+    let request = ProduceRequest { acks: 1, topic_data: vec![topic], ..ProduceRequest::default() };
+    let frame = encode_request(ProduceRequest::KEY, VERSION, 7, None, &request).expect("a request");
+    fixture.connection.set_pipelined(is_followed);
+    let mut reply = fixture.connection.send_frame(&frame[4..]);
+    if let Reply::Deferred(pending) = &mut reply {
+        assert!(pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    }
+    reply
+}
+
+/// Polls a reply and returns its error code and base offset.
+fn poll_response(reply: Reply) -> (i16, i64) {
+    let outgoing = match reply {
+        Reply::Ready(outgoing) => outgoing,
+        Reply::Deferred(mut pending) => match pending.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(outgoing) => outgoing.expect("an answer"),
+            Poll::Pending => panic!("acks=1 waits for nothing"),
+        },
+        other => panic!("{other:?}"),
+    };
+    let mut reader = Reader::new(&outgoing.bytes[4..]);
+    decode_response_header(&mut reader, ProduceRequest::KEY, VERSION).expect("a header");
+    let response = ProduceResponse::decode(&mut reader, VERSION).expect("a response");
+    let partition = &response.responses[0].partition_responses[0];
+    (partition.error_code, partition.base_offset)
+}
+
+#[tokio::test]
+async fn buffered_batch_is_written_before_ack_even_if_none_follows() {
+    let disk = FaultyMemDisk::new(1);
+    let mut fixture = setup(&disk);
+    let batch_bytes = segment_bytes(&disk);
+    let [first, second] = [(); 2].map(|()| send(&mut fixture, true));
+    assert_eq!(segment_bytes(&disk), batch_bytes, "both are buffered");
+    assert_eq!(poll_response(first), (0, 1));
+    assert_eq!(segment_bytes(&disk), 3 * batch_bytes);
+    assert_eq!(poll_response(second), (0, 2));
+}
+
+#[tokio::test]
+async fn failed_shared_write_acknowledges_none_of_its_batches() {
+    for fault in [DiskFault::Write, DiskFault::ShortWrite] {
+        // The write is triggered by the last append, or else by the first response.
+        for is_last_followed in [false, true] {
+            let disk = FaultyMemDisk::new(1);
+            let mut fixture = setup(&disk);
+            disk.inject(fault, 0);
+            let replies = [true, true, is_last_followed].map(|is_followed| send(&mut fixture, is_followed));
+            assert_eq!(replies.map(poll_response), [(STORAGE_ERROR, -1); 3], "{fault:?}, {is_last_followed}");
+            fixture.wait(1);
+            assert!(fixture.node.partitions().iter().all(|view| view.is_offline));
+        }
+    }
+}

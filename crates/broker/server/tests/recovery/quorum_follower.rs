@@ -1,0 +1,268 @@
+//! A voter that follows a scripted metadata quorum leader, and crashes.
+
+use super::{CLUSTER_ID, ManualClock, directory_id, environment};
+use config::{NodeConfig, Properties};
+use network::{Address, PeerError, PeerExited, PeerRequest, PeerTransport, ResponseCallback, WatchGuard};
+use partition_log::{Disk, FaultyMemDisk, MetaProperties};
+use protocol::ApiKey;
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
+use protocol::messages::broker_registration_response::BrokerRegistrationResponse;
+use protocol::messages::controller_registration_response::ControllerRegistrationResponse;
+use protocol::messages::fetch_request::FetchRequest;
+use protocol::messages::fetch_response as fetched;
+use protocol::messages::no_op_record::NoOpRecord;
+use protocol::messages::vote_request::VoteRequest;
+use protocol::messages::vote_response as voted;
+use protocol::metadata_record::MetadataRecord;
+use protocol::wire::{Decode, Encode, Reader, Records, Writer};
+use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
+use std::path::Path;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
+use thalweg_server::{Environment, PeerConnections, SteppedNode};
+use types::{LeaderEpoch, Offset, Timestamp};
+
+const LEADER: i32 = 2;
+
+/// A scripted leader for the newest epoch in its log.
+#[derive(Debug, Default)]
+struct Leader {
+    log: Mutex<Vec<u8>>,
+    high_watermark: AtomicI64,
+    /// The epoch and offset of each fetch received.
+    fetches: Mutex<Vec<(i32, i64)>>,
+    /// Whether each heartbeat requested shutdown.
+    heartbeats: Mutex<Vec<bool>>,
+}
+
+fn batch(epoch: i32, from: i64, to: i64) -> Vec<u8> {
+    let (base_offset, leader_epoch) = (Offset(from), LeaderEpoch(epoch));
+    let mut batch = BatchBuilder::new(BatchOptions { base_offset, leader_epoch, ..BatchOptions::default() });
+    let value = MetadataRecord::from(NoOpRecord::default()).encode_frame(0).expect("a record");
+    for _ in from..to {
+        batch.append(&NewRecord { value: Some(&value), ..NewRecord::default() });
+    }
+    batch.build()
+}
+
+impl Leader {
+    /// Replaces the log with batches given as (epoch, start offset, end offset).
+    fn write(&self, batches: &[(i32, i64, i64)], high_watermark: i64) {
+        *self.log.lock().expect("the log") =
+            batches.iter().flat_map(|(epoch, from, to)| batch(*epoch, *from, *to)).collect();
+        self.high_watermark.store(high_watermark, Ordering::Relaxed);
+    }
+
+    fn fetch(&self, request: &FetchRequest<'_>) -> fetched::FetchResponse<'static> {
+        let log = self.log.lock().expect("the log").clone();
+        let fetch = &request.topics[0].partitions[0];
+        let (epoch, offset) = (fetch.last_fetched_epoch, fetch.fetch_offset);
+        self.fetches.lock().expect("the fetches").push((epoch, offset));
+        let batches: Vec<_> = Batches::new(&log).map(|batch| batch.expect("a batch")).collect();
+        let newest = batches.last().expect("a log").header;
+        let shared = batches.iter().rfind(|batch| batch.header.leader_epoch.0 <= epoch).map(|batch| batch.header);
+        let shared = shared.map_or((0, 0), |header| (header.leader_epoch.0, header.next_offset().0));
+        let is_known = fetch.current_leader_epoch == newest.leader_epoch.0;
+        let diverges = is_known && offset > 0 && (shared.0 != epoch || shared.1 < offset);
+        let mut partition = fetched::PartitionData {
+            high_watermark: self.high_watermark.load(Ordering::Relaxed),
+            ..Default::default()
+        };
+        (partition.current_leader.leader_id, partition.current_leader.leader_epoch) = (LEADER, newest.leader_epoch.0);
+        if diverges {
+            (partition.diverging_epoch.epoch, partition.diverging_epoch.end_offset) = shared;
+        } else if is_known {
+            let after = batches.iter().filter(|batch| batch.header.base_offset.0 >= offset);
+            partition.records =
+                Records::Bytes(after.flat_map(|batch| batch.bytes().to_vec()).collect::<Vec<_>>().into());
+        }
+        let topic = fetched::FetchableTopicResponse { partitions: vec![partition], ..Default::default() };
+        fetched::FetchResponse { responses: vec![topic], ..Default::default() }
+    }
+
+    fn vote(&self) -> voted::VoteResponse<'static> {
+        let log = self.log.lock().expect("the log");
+        let newest = Batches::new(&log).last().expect("a log").expect("a batch").header;
+        let (leader_id, leader_epoch) = (LEADER, newest.leader_epoch.0);
+        let partition = voted::PartitionData { leader_id, leader_epoch, ..Default::default() };
+        let topic = voted::TopicData { partitions: vec![partition], ..Default::default() };
+        voted::VoteResponse { topics: vec![topic], ..Default::default() }
+    }
+}
+
+impl PeerTransport for Leader {
+    fn send(&self, _: &Address, request: PeerRequest, on_response: ResponseCallback) {
+        let (mut reader, mut writer) = (Reader::new(&request.body), Writer::default());
+        match request.key {
+            ApiKey::Fetch => {
+                let fetch = FetchRequest::decode(&mut reader, request.version).expect("a fetch");
+                self.fetch(&fetch).encode(&mut writer, request.version).expect("a response");
+            }
+            ApiKey::Vote => {
+                VoteRequest::decode(&mut reader, request.version).expect("a vote");
+                self.vote().encode(&mut writer, request.version).expect("a response");
+            }
+            ApiKey::ControllerRegistration => {
+                let response = ControllerRegistrationResponse::default();
+                response.encode(&mut writer, request.version).expect("a response");
+            }
+            ApiKey::BrokerRegistration => {
+                let response = BrokerRegistrationResponse { broker_epoch: 3, ..Default::default() };
+                response.encode(&mut writer, request.version).expect("a response");
+            }
+            ApiKey::BrokerHeartbeat => {
+                let heartbeat = BrokerHeartbeatRequest::decode(&mut reader, request.version).expect("a heartbeat");
+                self.heartbeats.lock().expect("the heartbeats").push(heartbeat.want_shut_down);
+                let (is_fenced, should_shut_down) = (heartbeat.want_shut_down, heartbeat.want_shut_down);
+                let response =
+                    BrokerHeartbeatResponse { is_caught_up: true, is_fenced, should_shut_down, ..Default::default() };
+                response.encode(&mut writer, request.version).expect("a response");
+            }
+            _ => return on_response(Err(PeerError::TimedOut)),
+        }
+        on_response(Ok(writer.buf.into()));
+    }
+
+    fn watch(&self, _: &Address, _: PeerExited) -> WatchGuard {
+        Box::new(())
+    }
+}
+
+/// Voters that grant every vote and do nothing else.
+#[derive(Debug)]
+struct AlwaysGrantingVoters;
+
+impl PeerTransport for AlwaysGrantingVoters {
+    fn send(&self, _: &Address, request: PeerRequest, on_response: ResponseCallback) {
+        if request.key != ApiKey::Vote {
+            return on_response(Err(PeerError::TimedOut));
+        }
+        let vote = VoteRequest::decode(&mut Reader::new(&request.body), request.version).expect("a vote");
+        let leader_epoch = vote.topics[0].partitions[0].replica_epoch;
+        let partition = voted::PartitionData { leader_id: -1, leader_epoch, vote_granted: true, ..Default::default() };
+        let topic = voted::TopicData { partitions: vec![partition], ..Default::default() };
+        let mut writer = Writer::default();
+        let response = voted::VoteResponse { topics: vec![topic], ..Default::default() };
+        response.encode(&mut writer, request.version).expect("a response");
+        on_response(Ok(writer.buf.into()));
+    }
+
+    fn watch(&self, _: &Address, _: PeerExited) -> WatchGuard {
+        Box::new(())
+    }
+}
+
+fn start(disk: &FaultyMemDisk, leader: &Arc<impl PeerTransport + 'static>, clock: &Arc<ManualClock>) -> SteppedNode {
+    let mut properties = Properties::default();
+    for (name, value) in [
+        ("process.roles", "broker,controller"),
+        ("node.id", "1"),
+        ("controller.quorum.voters", "1@127.0.0.1:9093,2@127.0.0.1:9103,3@127.0.0.1:9113"),
+        ("listeners", "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093"),
+        ("controller.listener.names", "CONTROLLER"),
+        ("log.dirs", "/d1"),
+        ("log.flush.offset.checkpoint.interval.ms", "1000"),
+    ] {
+        properties.set(name, value);
+    }
+    let connections = PeerConnections::from_single_transport(&(Arc::clone(leader) as Arc<dyn PeerTransport>));
+    let environment = Environment { peer_connections: Some(connections), ..environment(Arc::new(disk.clone()), clock) };
+    let config = NodeConfig::from_properties(&properties).expect("a sound configuration").config;
+    SteppedNode::start(config, &environment).expect("the node starts")
+}
+
+/// Runs the quorum and syncs its log until the node fetches at `offset`. Returns that fetch's last fetched epoch.
+fn run_until_fetch_at(node: &mut SteppedNode, leader: &Leader, clock: &ManualClock, offset: i64) -> i32 {
+    for _ in 0..2_000 {
+        let fetch = leader.fetches.lock().expect("the fetches").last().copied();
+        if let Some((epoch, _)) = fetch.filter(|(_, at)| *at == offset) {
+            return epoch;
+        }
+        clock.advance(10);
+        node.step_quorum();
+        while node.begin_commit(0) {
+            node.sync_commit(0);
+            node.finish_commit(0);
+        }
+    }
+    panic!("the node does not get to offset {offset}: {:?}", leader.fetches.lock().expect("the fetches").last());
+}
+
+/// Returns a disk with a formatted log directory for node 1.
+fn formatted_disk() -> FaultyMemDisk {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d1")).expect("a folder");
+    let levels = [raft_runtime::feature_level("metadata.version", 33)];
+    raft_runtime::write_bootstrap(&disk, Path::new("/d1"), Timestamp(1_790_000_000_000), &levels, None)
+        .expect("a snapshot");
+    let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id(0)) };
+    meta.store(&disk, Path::new("/d1")).expect("meta.properties");
+    disk
+}
+
+/// Apache Kafka controllers unfence a broker that heartbeats after being fenced for shutdown. Its process was then gone
+/// before its session expired.
+#[tokio::test]
+async fn broker_stops_heartbeating_once_allowed_to_shut_down() {
+    let (disk, leader, clock) = (formatted_disk(), Arc::new(Leader::default()), Arc::new(ManualClock::default()));
+    leader.write(&[(1, 0, 9)], 9);
+    let mut node = start(&disk, &leader, &clock);
+    run_until_fetch_at(&mut node, &leader, &clock, 9);
+    let live = |node: &mut SteppedNode, is_over: &dyn Fn(&SteppedNode) -> bool| {
+        let steps = (0..500).take_while(|_| {
+            clock.advance(10);
+            node.run_housekeeping();
+            !is_over(node)
+        });
+        steps.count()
+    };
+    assert!(live(&mut node, &SteppedNode::is_ready) < 500, "it serves");
+    node.leave();
+    assert!(live(&mut node, &SteppedNode::can_stop) < 500, "the controller lets it go");
+    let heartbeat_count = leader.heartbeats.lock().expect("the heartbeats").len();
+    live(&mut node, &|_| false);
+    let heartbeats = leader.heartbeats.lock().expect("the heartbeats");
+    assert_eq!(heartbeats[heartbeat_count..], [false; 0], "each of them lets it serve again");
+    assert_eq!(heartbeats.last(), Some(&true));
+}
+
+/// A voter that has lost the epochs of its last records is told to truncate them or, as leader, makes others truncate.
+#[tokio::test]
+async fn voter_keeps_epochs_of_records_fetched_after_truncation() {
+    let disk = formatted_disk();
+    let (leader, clock) = (Arc::new(Leader::default()), Arc::new(ManualClock::default()));
+    leader.write(&[(1, 0, 4), (1, 4, 9)], 4);
+    let mut node = start(&disk, &leader, &clock);
+    assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 9), 1);
+    // The checkpoint now marks the whole log as flushed.
+    clock.advance(5_000);
+    node.run_housekeeping();
+    leader.write(&[(1, 0, 4), (3, 4, 12)], 12);
+    assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 12), 3);
+    drop(node);
+    let disk = disk.crash();
+    leader.fetches.lock().expect("the fetches").clear();
+    let mut node = start(&disk, &leader, &clock);
+    assert_eq!(run_until_fetch_at(&mut node, &leader, &clock, 12), 3, "its last record is of epoch 3");
+}
+
+/// A leader that writes its own records after resigning treats them as fetched, and applies them twice.
+#[tokio::test]
+async fn leader_writes_deferred_records_before_resigning() {
+    let clock = Arc::new(ManualClock::default());
+    let mut node = start(&formatted_disk(), &Arc::new(AlwaysGrantingVoters), &clock);
+    let is_elected = (0..2_000).any(|_| {
+        clock.advance(10);
+        node.step_quorum();
+        node.quorum().leader.0 == 1
+    });
+    assert!(is_elected);
+    let before = node.quorum().log_end;
+    // The heartbeat thread registers the broker. Only the quorum thread would write that record.
+    node.run_housekeeping();
+    assert_eq!(node.quorum().log_end, before);
+    node.resign();
+    assert!(node.quorum().log_end > before);
+    assert_eq!(node.failed(), None);
+}

@@ -1,0 +1,183 @@
+use super::hints::{ARGUMENT_HINTS, TOOL_EQUIVALENTS};
+use super::{normalize_args, usage_hint};
+use crate::cmd::args::Args;
+use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser};
+use std::ffi::OsString;
+
+fn split_args(line: &str) -> Vec<OsString> {
+    line.split(' ').map(OsString::from).collect()
+}
+
+/// Returns the arguments that clap receives for this command line.
+fn translated_args(line: &str) -> String {
+    let words = normalize_args(&build_command(), split_args(line));
+    words.iter().map(|word| word.to_str().expect("text")).collect::<Vec<_>>().join(" ")
+}
+
+fn build_command() -> clap::Command {
+    let mut root = Args::command();
+    root.build();
+    root
+}
+
+#[test]
+fn equivalent_arguments_are_translated() {
+    for (theirs, ours) in [
+        ("thalweg topic create --topic rides --partitions 3", "thalweg topic create rides --partitions 3"),
+        ("thalweg topic delete -t a --topic=b", "thalweg topic delete a b"),
+        ("thalweg -b h:1 -v topic ls", "thalweg topic ls -b h:1 -v"),
+        ("thalweg --brokers=h:1 topic list", "thalweg topic list --brokers=h:1"),
+        ("thalweg -X prod consume -t rides -n 3", "thalweg consume rides -X prod -n 3"),
+        ("thalweg consume --topic rides --from-beginning", "thalweg consume rides --from earliest"),
+        ("thalweg produce out.txt --topic rides", "thalweg produce rides out.txt"),
+        ("thalweg group describe --group billing", "thalweg group describe billing"),
+        // The command's own options are unchanged.
+        ("thalweg config get --topic rides", "thalweg config get --topic rides"),
+        ("thalweg consume rides --group billing", "thalweg consume rides --group billing"),
+        ("thalweg group reset-offsets g --topic t", "thalweg group reset-offsets g --topic t"),
+        ("thalweg produce rides -- --topic", "thalweg produce rides -- --topic"),
+        ("thalweg --version", "thalweg --version"),
+        ("thalweg -b h:1", "thalweg -b h:1"),
+        ("thalweg", "thalweg"),
+    ] {
+        assert_eq!(translated_args(theirs), ours, "{theirs}");
+    }
+}
+
+#[test]
+fn aliases_from_other_tools_are_accepted() {
+    for line in [
+        "thalweg topic ls -o json",
+        "thalweg topic rm rides",
+        "thalweg topic list --bootstrap-server a:1,b:1",
+        "thalweg topic trim-prefix rides --offset 10",
+        "thalweg topic add-partitions rides -p 3",
+        "thalweg topic create rides -p 3 -r 1 -c a=b --topic-config c=d",
+        "thalweg consume rides --max-messages 5 --offset -5",
+        "thalweg group seek billing --to start --topics rides",
+        "thalweg cluster info",
+        "thalweg cluster logdirs",
+        "thalweg transaction find-hanging",
+    ] {
+        let parsed = Args::try_parse_from(split_args(line));
+        assert!(parsed.is_ok(), "{line}: {}", parsed.err().map(|error| error.to_string()).unwrap_or_default());
+    }
+}
+
+fn hint_for(line: &str) -> Option<String> {
+    let words = normalize_args(&build_command(), split_args(line));
+    let error = Args::try_parse_from(&words).err().expect(line);
+    usage_hint(&build_command(), &words, &error)
+}
+
+#[test]
+fn known_mistakes_produce_a_hint() {
+    for (line, right) in [
+        ("thalweg kafka-topics.sh --list", "`thalweg topic`"),
+        ("thalweg topic --list", "`thalweg topic list`"),
+        ("thalweg topic --describe --topic rides", "`thalweg topic describe`"),
+        ("thalweg group --describe --group billing", "`thalweg group describe`"),
+        ("thalweg topic consume rides", "`thalweg consume TOPIC`"),
+        ("thalweg -C -t rides", "`thalweg consume TOPIC`"),
+        ("thalweg consume -t rides -o end", "--from end"),
+        ("thalweg consume rides --property print.key=true", "--print-key"),
+        ("thalweg config get --entity-type topics --entity-name rides", "--topic NAME"),
+    ] {
+        let sentence = hint_for(line).unwrap_or_default();
+        assert!(sentence.contains(right), "{line}: {sentence}");
+    }
+    assert_eq!(hint_for("thalweg topic list --nonsense"), None, "clap says what is wrong");
+}
+
+/// Every mistake in the table is rejected, and every suggested command exists.
+#[test]
+fn hint_table_matches_the_cli() {
+    for (command, mistake, right) in ARGUMENT_HINTS {
+        let line = format!("thalweg {command} {mistake}").replace("  ", " ");
+        let is_invalid = |line: &str| Args::try_parse_from(split_args(line)).is_err();
+        assert!(is_invalid(&line), "{line}");
+        assert!(right.contains('`') || !right.contains("thalweg"), "{right}");
+    }
+    let hints = ARGUMENT_HINTS.iter().map(|(_, _, right)| *right).chain(TOOL_EQUIVALENTS.iter().map(|(_, ours)| *ours));
+    for sentence in hints {
+        let quoted = sentence.split('`').skip(1).step_by(2).filter(|quoted| quoted.starts_with("thalweg"));
+        for line in quoted {
+            let plain = line.replace('\'', "");
+            let mistake = Args::try_parse_from(split_args(&plain)).err().map(|error| error.kind());
+            let known = [None, Some(ErrorKind::MissingRequiredArgument), Some(ErrorKind::ValueValidation)];
+            let helps = [Some(ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand), Some(ErrorKind::MissingSubcommand)];
+            assert!(known.contains(&mistake) || helps.contains(&mistake), "{line}: {mistake:?}");
+        }
+    }
+}
+
+/// Splits a line like a shell, as far as the examples require.
+fn shell_words(line: &str) -> Vec<OsString> {
+    let (mut words, mut is_quoted, mut word) = (Vec::new(), false, String::new());
+    for c in line.chars() {
+        match c {
+            '\'' => is_quoted = !is_quoted,
+            ' ' if !is_quoted => words.push(std::mem::take(&mut word)),
+            _ => word.push(c),
+        }
+    }
+    words.push(word);
+    words.into_iter().filter(|word| !word.is_empty()).map(OsString::from).collect()
+}
+
+/// Asserts that every `thalweg` command in this line parses.
+fn check_command(line: &str) {
+    for part in line.split('|').map(str::trim).filter(|part| part.starts_with("thalweg")) {
+        let part = part.split(" > ").next().unwrap_or(part);
+        let parsed = Args::try_parse_from(shell_words(part));
+        assert!(parsed.is_ok(), "{part}: {}", parsed.err().map(|error| error.to_string()).unwrap_or_default());
+    }
+}
+
+/// Returns the guide's page about Kafka's tools.
+fn page() -> String {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/book/from-kafka-tools.md");
+    std::fs::read_to_string(path).expect("the page is there")
+}
+
+#[test]
+fn commands_in_kafka_tools_page_parse() {
+    let page = page();
+    let quoted: Vec<&str> = page.lines().flat_map(|line| line.split('`').skip(1).step_by(2)).collect();
+    let ours = quoted.iter().filter(|command| command.starts_with("thalweg ") && !command.contains("--help"));
+    assert!(ours.clone().count() > 50);
+    ours.for_each(|command| check_command(command));
+    for (tool, _) in TOOL_EQUIVALENTS.iter().filter(|(tool, _)| tool.starts_with("kafka-")) {
+        let is_match = |command: &&str| command.split(' ').next() == Some(tool);
+        assert!(quoted.iter().any(is_match), "{tool} is not in the page");
+    }
+}
+
+/// Users coming from Kafka's tools never have to type more than before.
+#[test]
+fn no_command_is_longer_than_its_kafka_equivalent() {
+    for line in page().lines().filter(|line| line.starts_with("| `kafka-")) {
+        let mut cells = line.split(" | ").map(|cell| cell.split('`').nth(1).unwrap_or_default());
+        let (theirs, ours) = (cells.next().unwrap_or_default(), cells.next().unwrap_or_default());
+        let needed = theirs.len() + " --bootstrap-server HOST:PORT".len();
+        assert!(ours.len() <= needed, "{ours} is longer than {theirs}");
+    }
+}
+
+#[test]
+fn every_command_has_valid_examples() {
+    fn check_examples(command: &clap::Command, path: &str) {
+        if command.has_subcommands() {
+            return command
+                .get_subcommands()
+                .filter(|sub| !sub.is_hide_set())
+                .for_each(|sub| check_examples(sub, &format!("{path} {}", sub.get_name())));
+        }
+        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let examples: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  ")).collect();
+        assert!(examples.iter().any(|example| example.contains(path)), "{path} has no example: {help}");
+        examples.into_iter().for_each(check_command);
+    }
+    check_examples(&Args::command(), "thalweg");
+}

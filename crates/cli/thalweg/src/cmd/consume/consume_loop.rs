@@ -1,0 +1,368 @@
+//! The consume loop: selects partitions and their start and end offsets, then reads them standalone or as a group
+//! member.
+
+use super::print::Printer;
+use super::{ConsumeArgs, OUTPUT_BUFFER_BYTES};
+use crate::cmd::topic::select_partitions;
+use crate::names;
+use crate::position::Position;
+use cli_common::output::{self, Failure, Progress};
+use client::{
+    Admin, Client, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, Isolation,
+    OffsetResetPolicy, PartitionRecords, Start, TopicPartition,
+};
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal, Write};
+use std::ops::ControlFlow;
+use std::os::fd::AsFd;
+use std::pin::pin;
+use tokio::io::Interest;
+use tokio::net::unix::pipe::Sender;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Duration, Instant};
+use types::ErrorCode;
+
+/// Offset commit interval, like `auto.commit.interval.ms`.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The consumer: standalone or a group member.
+enum Source {
+    Standalone(Box<Consumer>),
+    Member(Box<GroupConsumer>),
+}
+
+/// The partitions being consumed, and the progress in each.
+pub(super) struct ConsumeProgress<'a> {
+    client: &'a Client,
+    command: &'a ConsumeArgs,
+    source: Source,
+    isolation: Isolation,
+    /// End offset of each partition still being read. `i64::MAX` with `--follow`.
+    end_offsets: BTreeMap<TopicPartition, i64>,
+    /// Whether the group member is waiting for its assignment.
+    is_joining: bool,
+    /// Offsets still to commit for a group: the offset after the last printed record of each partition.
+    uncommitted_offsets: BTreeMap<TopicPartition, i64>,
+    last_commit_at: Instant,
+    remaining: u64,
+    progress: Progress,
+    out: Vec<u8>,
+}
+
+impl<'a> ConsumeProgress<'a> {
+    /// Resolves the topics and the start positions.
+    pub(super) async fn start(client: &'a Client, command: &'a ConsumeArgs) -> Result<ConsumeProgress<'a>, Failure> {
+        let topics = names::topics(&Admin::new(client.clone()), &command.topic).await?;
+        let isolation = command.isolation();
+        let offset_reset = offset_reset_policy(command.from, command.follow || command.group.is_some());
+        let options = ConsumerOptions { isolation, offset_reset, ..ConsumerOptions::default() };
+        let source = match &command.group {
+            None => Source::Standalone(Box::new(Consumer::new(client.clone(), options))),
+            Some(group) => {
+                let Some(start) = command.from.fixed_start() else {
+                    let reason =
+                        "the last N records are no place for a group to begin: give --from a time or an offset";
+                    return Err(Failure::msg(reason));
+                };
+                let topics = topics.iter().map(|topic| topic.name.clone()).collect();
+                let (group, consumer) = (group.clone(), options);
+                let options =
+                    GroupConsumerOptions { group, topics, start, consumer, ..GroupConsumerOptions::default() };
+                Source::Member(Box::new(GroupConsumer::new(client.clone(), options)))
+            }
+        };
+        let mut reading = ConsumeProgress {
+            client,
+            command,
+            isolation,
+            is_joining: command.group.is_some(),
+            source,
+            end_offsets: BTreeMap::new(),
+            uncommitted_offsets: BTreeMap::new(),
+            last_commit_at: Instant::now(),
+            remaining: command.count.unwrap_or(u64::MAX),
+            progress: Progress::new("read", !io::stdout().is_terminal()),
+            out: Vec::with_capacity(2 * OUTPUT_BUFFER_BYTES),
+        };
+        if command.group.is_none() {
+            reading.assign(&topics).await?;
+        }
+        Ok(reading)
+    }
+
+    /// Assigns partitions to the standalone consumer.
+    async fn assign(&mut self, topics: &[client::TopicMetadata]) -> Result<(), Failure> {
+        let (mut all, mut beyond) = (0, 0);
+        for topic in topics {
+            for partition in select_partitions(topic, &self.command.partition)? {
+                let name = &topic.name;
+                let (start, end) = self.client.offset_range(name, partition, self.isolation).await?;
+                let (from, out_of_range) = self.command.from.resolve_in_range(start, end);
+                if let Some(reason) = out_of_range {
+                    eprintln!("thalweg: {name}-{partition} {reason}");
+                }
+                all += 1;
+                beyond += usize::from(matches!(self.command.from, Position::At(Start::Offset(offset)) if offset > end));
+                let Source::Standalone(consumer) = &mut self.source else { continue };
+                let position = consumer.assign(name, partition, from).await?;
+                self.set_range((name.clone(), partition), position, end);
+            }
+        }
+        if beyond > 0 && beyond == all {
+            return Err(Failure::msg(format!(
+                "there is no such offset in {}: begin at an offset up to the end, or --from latest with --follow",
+                self.command.topic.join(", ")
+            )));
+        }
+        Ok(())
+    }
+
+    /// Sets a partition to be read from `position` up to `end`, or indefinitely with `--follow`.
+    fn set_range(&mut self, tp: TopicPartition, position: i64, end: i64) {
+        if self.command.follow {
+            self.end_offsets.insert(tp, i64::MAX);
+        } else if position < end {
+            self.end_offsets.insert(tp, end);
+        } else {
+            self.stop_partition(&tp);
+        }
+    }
+
+    fn stop_partition(&mut self, tp: &TopicPartition) {
+        self.end_offsets.remove(tp);
+        match &mut self.source {
+            Source::Standalone(consumer) => consumer.unassign(&tp.0, tp.1),
+            Source::Member(member) => member.pause(&tp.0, tp.1),
+        }
+    }
+
+    fn is_done(&self) -> bool {
+        let waits = self.is_joining || (self.command.follow && self.command.group.is_some());
+        self.remaining == 0 || (self.end_offsets.is_empty() && !waits)
+    }
+
+    /// Prints records until a stop condition is reached.
+    pub(super) async fn run(mut self, printer: &Printer) -> Result<(), Failure> {
+        let read = self.read(printer).await;
+        // Records that could not be printed are not committed, so another member reads them again.
+        let read = match read {
+            Ok(()) => self.commit().await,
+            failed => failed,
+        };
+        self.progress.end();
+        if read.is_ok() && self.progress.records == 0 && !self.command.follow {
+            output::print_empty_notice(
+                self.command.connection.output,
+                "there is nothing to read: --follow waits for what comes",
+            );
+        }
+        if let Source::Member(member) = self.source
+            && let Err(error) = member.leave().await
+        {
+            tracing::warn!(%error, "failed to leave the group; it will wait for this member's session to expire");
+        }
+        read
+    }
+
+    async fn read(&mut self, printer: &Printer) -> Result<(), Failure> {
+        let (follow, is_member) = (self.command.follow, self.command.group.is_some());
+        let mut stdout_done =
+            pin!(async move { if follow { stdout_closed().await } else { std::future::pending().await } });
+        let mut shutdown =
+            pin!(async move { if is_member { shutdown_signal().await } else { std::future::pending().await } });
+        // With --follow, wait forever unless --timeout is given.
+        let timeout = &self.command.connection;
+        let silence_max = if follow { timeout.explicit_timeout() } else { Some(timeout.timeout()) };
+        let mut last_activity = Instant::now();
+        while !self.is_done() {
+            let idle_deadline = silence_max.filter(|_| !self.is_joining).map(|max| last_activity + max);
+            let commit_at = (!self.uncommitted_offsets.is_empty()).then(|| self.last_commit_at + COMMIT_INTERVAL);
+            let polled = tokio::select! {
+                polled = self.source.poll() => polled?,
+                () = &mut stdout_done => return Err(Failure::BrokenPipe),
+                ended = &mut shutdown => return ended,
+                () = sleep_until_or_forever(commit_at) => {
+                    self.commit().await?;
+                    continue;
+                }
+                () = sleep_until_or_forever(idle_deadline) => {
+                    if follow {
+                        break;
+                    }
+                    self.write()?;
+                    let (topics, seconds) = (self.command.topic.join(", "), self.command.connection.timeout().as_secs());
+                    return Err(Failure::msg(format!("{topics} was not read to its end: nothing came for {seconds} s")));
+                }
+            };
+            let (before, was_joining) = (self.progress.records, self.is_joining);
+            match polled {
+                GroupConsumerEvent::Records(polled) => {
+                    polled.iter().try_for_each(|records| self.print_records(records, printer))?
+                }
+                GroupConsumerEvent::Assigned(partitions) => self.assigned(partitions).await?,
+                GroupConsumerEvent::Revoked => {
+                    self.commit().await?;
+                    self.end_offsets.clear();
+                    self.is_joining = true;
+                }
+            }
+            // With --follow, a poll can return without records (such as for a new end offset), which is not activity.
+            if !follow || was_joining || self.progress.records > before {
+                last_activity = Instant::now();
+            }
+            // With --follow, print each record as it arrives.
+            if follow {
+                self.write()?;
+            }
+        }
+        self.write()
+    }
+
+    /// Handles a new partition assignment from the group.
+    async fn assigned(&mut self, partitions: BTreeMap<TopicPartition, i64>) -> Result<(), Failure> {
+        self.is_joining = false;
+        if partitions.is_empty() {
+            eprintln!("thalweg: all partitions are assigned to other members of the group");
+        }
+        for (tp, position) in partitions {
+            let end = self.client.offset_range(&tp.0, tp.1, self.isolation).await?.1;
+            self.set_range(tp, position, end);
+        }
+        Ok(())
+    }
+
+    /// Commits the offsets of printed records. If the partitions have been reassigned, the new owner reads those
+    /// records again.
+    async fn commit(&mut self) -> Result<(), Failure> {
+        self.write()?;
+        self.last_commit_at = Instant::now();
+        let printed = std::mem::take(&mut self.uncommitted_offsets);
+        let Source::Member(member) = &self.source else { return Ok(()) };
+        if printed.is_empty() {
+            return Ok(());
+        }
+        match member.commit(&printed).await {
+            Err(error) if is_assignment_lost(&error) => {
+                eprintln!("thalweg: the group has rebalanced; other members will read some records again");
+                Ok(())
+            }
+            committed => Ok(committed?),
+        }
+    }
+
+    fn print_records(&mut self, records: &PartitionRecords, printer: &Printer) -> Result<(), Failure> {
+        let tp = (records.topic.to_string(), records.partition);
+        let Some(end) = self.end_offsets.get(&tp).copied().filter(|_| self.remaining > 0) else { return Ok(()) };
+        let (mut count, mut bytes, mut next) = (0, 0, records.next_offset());
+        let mut failed = None;
+        let (out, left) = (&mut self.out, &mut self.remaining);
+        records.for_each(&mut |record| {
+            if record.offset.0 >= end || *left == 0 {
+                next = record.offset.0;
+                return ControlFlow::Break(());
+            }
+            *left -= 1;
+            count += 1;
+            bytes += (record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len)) as u64;
+            printer.print(&tp.0, tp.1, record, out);
+            if out.len() >= OUTPUT_BUFFER_BYTES
+                && let Err(error) = flush(out)
+            {
+                failed = Some(error);
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        })?;
+        self.progress.add(count, bytes);
+        if next >= end {
+            self.stop_partition(&tp);
+        }
+        if self.command.group.is_some() {
+            self.uncommitted_offsets.insert(tp, next);
+        }
+        failed.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    fn write(&mut self) -> Result<(), Failure> {
+        Ok(flush(&mut self.out)?)
+    }
+}
+
+impl Source {
+    async fn poll(&mut self) -> Result<GroupConsumerEvent, Failure> {
+        Ok(match self {
+            Source::Standalone(consumer) => GroupConsumerEvent::Records(consumer.poll().await?),
+            Source::Member(member) => member.poll().await?,
+        })
+    }
+}
+
+fn is_assignment_lost(error: &client::Error) -> bool {
+    let codes = [ErrorCode::IllegalGeneration, ErrorCode::UnknownMemberId, ErrorCode::RebalanceInProgress];
+    error.code().is_some_and(|code| codes.contains(&code))
+}
+
+/// Waits until `moment`, or forever if it is `None`.
+async fn sleep_until_or_forever(moment: Option<Instant>) {
+    match moment {
+        Some(moment) => tokio::time::sleep_until(moment).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Waits for SIGINT or SIGTERM, so that a group member can commit and leave before exiting.
+pub(super) async fn shutdown_signal() -> Result<(), Failure> {
+    let cannot = |error: io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(cannot)?;
+    tokio::select! {
+        _ = interrupt.recv() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+    }
+}
+
+/// Waits until the reader of stdout has closed it. Otherwise `--follow` would notice only on the next record, which may
+/// never arrive.
+pub(super) async fn stdout_closed() {
+    // The duplicate is only polled, never written to. Its flags are left unchanged, so writes to stdout still block.
+    let watched = io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
+    let Ok(watched) = watched else {
+        // A regular file cannot be polled, and has no reader that could close it.
+        return std::future::pending().await;
+    };
+    if let Err(error) = watched.ready(Interest::ERROR).await {
+        tracing::debug!(%error, "failed to watch standard output");
+        std::future::pending().await
+    }
+}
+
+pub(super) fn flush(out: &mut Vec<u8>) -> io::Result<()> {
+    // `Stdout` scans all output for newlines; the underlying file does not.
+    let mut stdout = io::stdout().lock();
+    stdout.write_all(out)?;
+    stdout.flush()?;
+    out.clear();
+    Ok(())
+}
+
+/// Returns the offset reset policy. Retention may delete the next record before it is read. Reading then continues at
+/// the earliest offset, unless the user asked for that exact offset.
+fn offset_reset_policy(from: Position, follow: bool) -> OffsetResetPolicy {
+    match from {
+        Position::At(Start::Offset(_)) if !follow => OffsetResetPolicy::Fail,
+        _ => OffsetResetPolicy::Earliest,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn out_of_range_fails_only_for_explicit_offset_without_follow() {
+        let offset = Position::At(Start::Offset(7));
+        assert_eq!(offset_reset_policy(Position::At(Start::Earliest), false), OffsetResetPolicy::Earliest);
+        assert_eq!(offset_reset_policy(offset, true), OffsetResetPolicy::Earliest);
+        assert_eq!(offset_reset_policy(offset, false), OffsetResetPolicy::Fail);
+    }
+}

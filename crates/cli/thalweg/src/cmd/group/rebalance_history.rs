@@ -1,0 +1,156 @@
+//! Prints a group's rebalance history as reported by its coordinator: newest first, with moved partitions grouped into
+//! ranges.
+
+use cli_common::output::{self, Failure};
+use cli_common::time::format_millis;
+use client::GroupDescription;
+use serde_json::Value;
+
+/// Returns the rebalance history, newest first, or null if the coordinator keeps none.
+pub(super) fn value(group: &GroupDescription) -> Result<Value, Failure> {
+    let Some(json) = &group.rebalance_history else { return Ok(Value::Null) };
+    let mut history: Value = serde_json::from_str(json).map_err(|error| {
+        Failure::msg(format_args!("the rebalance history from broker {} cannot be read: {error}", group.coordinator))
+    })?;
+    if let Some(rebalances) = history.as_array_mut() {
+        rebalances.reverse();
+    }
+    Ok(history)
+}
+
+/// Prints the rebalance history as text.
+pub(super) fn print(group: &GroupDescription) -> Result<(), Failure> {
+    history_lines(group)?.into_iter().try_for_each(output::print_line)
+}
+
+fn history_lines(group: &GroupDescription) -> Result<Vec<String>, Failure> {
+    let value = value(group)?;
+    let coordinator = group.coordinator;
+    Ok(match value.as_array().map(Vec::as_slice) {
+        None => vec![
+            String::new(),
+            format!("broker {coordinator}, the coordinator, keeps no journal of rebalances: Apache Kafka has none"),
+        ],
+        Some([]) => {
+            vec![String::new(), format!("no rebalance since broker {coordinator} became the group's coordinator")]
+        }
+        Some(rebalances) => rebalances.iter().flat_map(rebalance_lines).collect(),
+    })
+}
+
+fn rebalance_lines(rebalance: &Value) -> Vec<String> {
+    let number = |name: &str| rebalance[name].as_i64().unwrap_or(0);
+    let started = format_millis(number("began_ms"));
+    let mut lines = vec![String::new()];
+    lines.push(match rebalance["took_ms"].as_u64() {
+        Some(_) if rebalance["is_rebalance"] == false => {
+            format!(
+                "{started}  no rebalance, generation {} with {} members goes on",
+                number("generation"),
+                number("members")
+            )
+        }
+        Some(duration_ms) => format!(
+            "{started}  rebalance to generation {} with {} members, took {duration_ms} ms",
+            number("generation"),
+            number("members")
+        ),
+        None => format!("{started}  rebalance that has not ended"),
+    });
+    for event in rebalance["events"].as_array().into_iter().flatten() {
+        let at = format_millis(event["at_ms"].as_i64().unwrap_or(0));
+        let clock = at.split_once('T').map_or("", |(_, clock)| clock);
+        lines.push(format!("  {clock}  {}", output::sanitize(event["what"].as_str().unwrap_or_default())));
+    }
+    push_omitted_count(&mut lines, number("events_dropped"), "events");
+    for (topic, from, to, partitions) in group_moved_partitions(rebalance) {
+        let partitions = output::format_ranges(&partitions);
+        let (topic, from, to) = (output::sanitize(topic), output::sanitize(from), output::sanitize(to));
+        lines.push(format!("  {topic} {partitions}: {from} -> {to}"));
+    }
+    push_omitted_count(&mut lines, number("moves_dropped"), "moves");
+    lines
+}
+
+/// Groups moved partitions by topic, previous owner and new owner, in order of first appearance.
+fn group_moved_partitions(rebalance: &Value) -> Vec<(&str, &str, &str, Vec<i32>)> {
+    let mut moves: Vec<(&str, &str, &str, Vec<i32>)> = Vec::new();
+    for one in rebalance["moves"].as_array().into_iter().flatten() {
+        let owner = |name: &str| one[name].as_str().unwrap_or("nobody");
+        let (topic, from, to) = (one["topic"].as_str().unwrap_or_default(), owner("from"), owner("to"));
+        let partition = one["partition"].as_i64().and_then(|partition| i32::try_from(partition).ok()).unwrap_or(-1);
+        match moves.iter_mut().find(|known| (known.0, known.1, known.2) == (topic, from, to)) {
+            Some(known) => known.3.push(partition),
+            None => moves.push((topic, from, to, vec![partition])),
+        }
+    }
+    moves
+}
+
+fn push_omitted_count(lines: &mut Vec<String>, count: i64, label: &str) {
+    if count > 0 {
+        lines.push(format!("  and {count} more {label}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn group(history: Option<&str>) -> GroupDescription {
+        GroupDescription {
+            id: "g".to_owned(),
+            group_type: "classic",
+            state: "Stable".to_owned(),
+            assignor: "range".to_owned(),
+            epoch: None,
+            coordinator: 1,
+            members: Vec::new(),
+            rebalance_history: history.map(str::to_owned),
+            lag: None,
+        }
+    }
+
+    #[test]
+    fn rebalance_history_is_formatted_newest_first() {
+        let json = r#"[{"began_ms":0,"ended_ms":20,"took_ms":20,"generation":3,"members":2,
+            "events":[{"at_ms":5,"what":"b joins"}],"events_dropped":2,
+            "moves":[{"topic":"t","partition":1,"from":null,"to":"b"},{"topic":"t","partition":3,"from":"a","to":"b"},
+            {"topic":"t","partition":2,"from":null,"to":"b"}],"moves_dropped":0},
+            {"began_ms":0,"ended_ms":null,"took_ms":null,"generation":-1,"members":0,"events":[],"events_dropped":0,"moves":[],
+            "moves_dropped":0},
+            {"began_ms":0,"ended_ms":0,"took_ms":0,"is_rebalance":false,"generation":3,"members":2,"events":[],"events_dropped":0,
+            "moves":[],"moves_dropped":0}]"#;
+        let actual = history_lines(&group(Some(json))).expect("is read");
+        let expected = [
+            "",
+            "1970-01-01T00:00:00.000Z  no rebalance, generation 3 with 2 members goes on",
+            "",
+            "1970-01-01T00:00:00.000Z  rebalance that has not ended",
+            "",
+            "1970-01-01T00:00:00.000Z  rebalance to generation 3 with 2 members, took 20 ms",
+            "  00:00:00.005Z  b joins",
+            "  and 2 more events",
+            "  t 1-2: nobody -> b",
+            "  t 3: a -> b",
+        ];
+        assert_eq!(actual, expected);
+    }
+
+    #[test]
+    fn control_characters_from_clients_are_escaped() {
+        let json = r#"[{"began_ms":0,"ended_ms":0,"took_ms":0,"generation":1,"members":1,"events":[{"at_ms":0,
+            "what":"b joins; its reason: \u001b[2J\n00:00:00.000Z  forged \u202eback"}],"events_dropped":0,
+            "moves":[{"topic":"t","partition":0,"from":null,"to":"b\r"}],"moves_dropped":0}]"#;
+        let actual = history_lines(&group(Some(json))).expect("is read");
+        let expected = r"  00:00:00.000Z  b joins; its reason: \u{1b}[2J\n00:00:00.000Z  forged \u{202e}back";
+        assert_eq!(actual[2..], [expected, r"  t 0: nobody -> b\r"]);
+    }
+
+    #[test]
+    fn missing_history_is_reported_and_malformed_history_fails() {
+        assert!(history_lines(&group(None)).expect("is said")[1].contains("keeps no journal"));
+        assert!(history_lines(&group(Some("[]"))).expect("is said")[1].contains("no rebalance"));
+        assert!(history_lines(&group(Some("{"))).is_err());
+    }
+}

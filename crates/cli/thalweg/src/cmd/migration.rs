@@ -1,0 +1,122 @@
+//! `thalweg takeover`: migrates a running cluster node by node, from Apache Kafka to Thalweg or back, while clients
+//! keep running.
+//!
+//! Each node keeps its ID, configuration and log directories, so it replicates only what it missed. The operator stops
+//! and starts the processes. This command names the next node, and continues once all replicas are in sync again.
+
+mod inventory;
+mod preflight;
+
+use clap::Args;
+use cli_common::examples;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure};
+use client::Admin;
+use inventory::{ClusterInventory, Member, NodeImplementation};
+use preflight::PreflightFailure;
+use serde_json::json;
+use std::time::Duration;
+
+/// Interval between checks of whether a node has rejoined.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Args)]
+#[command(after_help = examples!("thalweg takeover --check", "thalweg takeover"))]
+pub(crate) struct MigrationArgs {
+    /// Only run the preflight checks
+    #[arg(long)]
+    check: bool,
+    /// Migrate back to Apache Kafka
+    #[arg(long)]
+    back: bool,
+    /// Proceed even if topics with too few replicas, or the controllers, will be unavailable while a node is replaced
+    #[arg(long)]
+    with_pauses: bool,
+    #[command(flatten)]
+    pub(crate) connection: Connection,
+}
+
+pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
+    let (format, target) =
+        (command.connection.output, if command.back { NodeImplementation::Kafka } else { NodeImplementation::Thalweg });
+    let admin = Admin::new(command.connection.connect().await?);
+    let mut inventory = ClusterInventory::collect(&admin).await?;
+    let Some(mut next) = inventory.next(target).cloned() else { return print_completed(&inventory, target, format) };
+    let failures = preflight::find(&inventory, target, command.with_pauses);
+    if !failures.is_empty() {
+        return Err(report_preflight_failures(&failures, format)?);
+    }
+    if command.check {
+        return match format {
+            Format::Json => output::json(&json!({"obstacles": []})),
+            Format::Text => output::print_line(format_args!(
+                "all preflight checks passed; run `thalweg takeover` to start the migration"
+            )),
+        };
+    }
+    loop {
+        print_instructions(&next, target, format)?;
+        inventory = wait_until_replaced(&admin, next.id, target).await;
+        match format {
+            Format::Json => output::json(&json!({"replaced": next.id}))?,
+            Format::Text => {
+                output::print_line(format_args!("node {} runs {target}, and every replica is in sync\n", next.id))?;
+            }
+        }
+        match inventory.next(target) {
+            Some(following) => next = following.clone(),
+            None => return print_completed(&inventory, target, format),
+        }
+    }
+}
+
+fn print_completed(inventory: &ClusterInventory, target: NodeImplementation, format: Format) -> Result<(), Failure> {
+    match format {
+        Format::Json => output::json(&json!({"done": true, "nodes": inventory.members.len()})),
+        Format::Text => output::print_line(format_args!("all {} nodes run {target}", inventory.members.len())),
+    }
+}
+
+/// Prints all failed preflight checks with their fixes.
+fn report_preflight_failures(failures: &[PreflightFailure], format: Format) -> Result<Failure, Failure> {
+    for PreflightFailure { subject, reason, fix } in failures {
+        match format {
+            Format::Json => output::json(&json!({"about": subject, "why": reason, "cure": fix}))?,
+            Format::Text => {
+                output::print_line(format_args!("{}: {}", output::sanitize(subject), output::sanitize(reason)))?;
+                output::print_line(format_args!("  {}", output::sanitize(fix)))?;
+            }
+        }
+    }
+    Ok(Failure::msg(format!("{} preflight checks failed; nothing was changed", failures.len())))
+}
+
+fn print_instructions(next: &Member, target: NodeImplementation, format: Format) -> Result<(), Failure> {
+    let (id, address, now) = (next.id, &next.address, target.other());
+    if format == Format::Json {
+        return output::json(&json!({"next": id, "address": address, "program": target.to_string()}));
+    }
+    output::print_line(format_args!("node {id} at {address} is next. On its machine:"))?;
+    output::print_line(format_args!("  1. stop {now}, and wait until it has ended: it hands over what it leads"))?;
+    output::print_line(match target {
+        NodeImplementation::Thalweg => {
+            "  2. thalweg server --config server.properties    # Kafka's own file, as the same user"
+        }
+        NodeImplementation::Kafka => {
+            "  2. bin/kafka-server-start.sh server.properties    # the same file, as the same user"
+        }
+    })
+}
+
+/// Waits until the node runs the `target` implementation and the cluster is healthy. Requests may fail while the node
+/// is down, and are retried.
+async fn wait_until_replaced(admin: &Admin, node: i32, target: NodeImplementation) -> ClusterInventory {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        match ClusterInventory::collect(admin).await {
+            Ok(inventory) if inventory.has(node, target) && inventory.problems.is_empty() => return inventory,
+            Ok(_) => {}
+            Err(error) => tracing::debug!(%error, "failed to inspect the cluster"),
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Inventory for a migration: which implementation each node runs, and the topic settings that matter when a node
+//! restarts.
+
+use client::{Admin, ConfigEntry, ConfigResource, Error, HealthProblem, QuorumDescription};
+use protocol::ApiKey;
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// A config that only Thalweg has.
+const THALWEG_ONLY_CONFIG: &str = "log.durability";
+/// An API that was added in Apache Kafka 4.4.
+const KAFKA_4_4_API: ApiKey = ApiKey::StreamsGroupTopologyDescriptionUpdate;
+/// Config source `STATIC_BROKER_CONFIG`: set in the node's config file.
+const STATIC_BROKER_CONFIG: i8 = 4;
+
+/// The implementation that a node runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NodeImplementation {
+    Kafka,
+    Thalweg,
+}
+
+impl NodeImplementation {
+    pub(super) fn other(self) -> NodeImplementation {
+        match self {
+            NodeImplementation::Kafka => NodeImplementation::Thalweg,
+            NodeImplementation::Thalweg => NodeImplementation::Kafka,
+        }
+    }
+}
+
+impl fmt::Display for NodeImplementation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            NodeImplementation::Kafka => "Apache Kafka",
+            NodeImplementation::Thalweg => "Thalweg",
+        })
+    }
+}
+
+/// A node of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Member {
+    pub(super) id: i32,
+    /// The node's address, for display.
+    pub(super) address: String,
+    /// The implementation that the node runs, or `None` if it does not respond.
+    pub(super) implementation: Option<NodeImplementation>,
+    /// Whether the node is a voter in the metadata quorum.
+    pub(super) is_voter: bool,
+    /// Whether the node is the active controller.
+    pub(super) is_active_controller: bool,
+    /// Whether the node runs a release before 4.4.
+    pub(super) is_old_release: bool,
+    /// The configs in the node's file, excluding secrets.
+    pub(super) set: BTreeMap<String, String>,
+}
+
+/// The settings of a topic that determine its availability during a node restart.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Topic {
+    pub(super) name: String,
+    /// The lowest replica count of any partition.
+    pub(super) replicas: usize,
+    /// The topic's `min.insync.replicas`.
+    pub(super) min_insync_replicas: usize,
+}
+
+/// A snapshot of the cluster's state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ClusterInventory {
+    pub(super) members: Vec<Member>,
+    pub(super) topics: Vec<Topic>,
+    pub(super) problems: Vec<HealthProblem>,
+    /// Number of partitions being reassigned.
+    pub(super) reassignment_count: usize,
+}
+
+impl ClusterInventory {
+    /// Queries every node.
+    pub(super) async fn collect(admin: &Admin) -> Result<ClusterInventory, Error> {
+        let quorum = admin.describe_quorum().await?;
+        let mut members = Vec::new();
+        for (broker, _) in admin.describe_cluster().await?.brokers {
+            let configs = admin.describe_configs(&ConfigResource::Broker(Some(broker.id))).await;
+            let served = admin.api_versions(broker.id).await;
+            let is_old_release = served.is_ok_and(|apis| apis.iter().all(|api| api.key != KAFKA_4_4_API.code()));
+            members.push(Member { is_old_release, ..member(&quorum, broker.id, broker.address(), configs) });
+        }
+        for (id, endpoints) in &quorum.controllers {
+            if let Some(at) = endpoints.first().filter(|_| members.iter().all(|member| member.id != *id)) {
+                let configs = admin.describe_controller_configs(*id, at).await;
+                members.push(member(&quorum, *id, format!("{}:{}", at.host, at.port), configs));
+            }
+        }
+        let mut topics = Vec::new();
+        for topic in admin.list_topics().await? {
+            let configs = admin.describe_configs(&ConfigResource::Topic(topic.name.clone())).await?;
+            let min_insync_replicas = configs.iter().find(|entry| entry.name == "min.insync.replicas");
+            let min_insync_replicas =
+                min_insync_replicas.and_then(|entry| entry.value.as_deref()?.parse().ok()).unwrap_or(1);
+            let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0);
+            topics.push(Topic { name: topic.name, replicas, min_insync_replicas });
+        }
+        let (problems, reassignment_count) = (admin.check_health().await?.problems, admin.reassignments().await?.len());
+        Ok(ClusterInventory { members, topics, problems, reassignment_count })
+    }
+
+    /// Returns the node to replace next. The active controller comes last, so that only one election is needed.
+    pub(super) fn next(&self, target: NodeImplementation) -> Option<&Member> {
+        let left = self.members.iter().filter(|member| member.implementation != Some(target));
+        left.min_by_key(|member| (member.is_active_controller, member.is_voter, member.id))
+    }
+
+    /// Returns whether `node` runs `implementation`.
+    pub(super) fn has(&self, node: i32, implementation: NodeImplementation) -> bool {
+        self.members.iter().any(|member| member.id == node && member.implementation == Some(implementation))
+    }
+}
+
+fn member(quorum: &QuorumDescription, id: i32, address: String, configs: Result<Vec<ConfigEntry>, Error>) -> Member {
+    let configs = configs.inspect_err(|error| tracing::debug!(%error, node = id, "node did not respond")).ok();
+    let implementation = configs.as_ref().map(|configs| {
+        let is_ours = configs.iter().any(|entry| entry.name == THALWEG_ONLY_CONFIG);
+        if is_ours { NodeImplementation::Thalweg } else { NodeImplementation::Kafka }
+    });
+    let set = configs.into_iter().flatten().filter_map(|entry| {
+        let in_file = entry.synonyms.iter().find(|synonym| synonym.source.0 == STATIC_BROKER_CONFIG)?;
+        Some((in_file.name.clone(), in_file.value.clone()?))
+    });
+    Member {
+        id,
+        address,
+        implementation,
+        is_voter: quorum.voters.iter().any(|voter| voter.node_id == id),
+        is_active_controller: quorum.leader_id == id,
+        is_old_release: false,
+        set: set.collect(),
+    }
+}

@@ -1,0 +1,192 @@
+//! Preflight checks for a migration without client disruption. Each failure comes with the command that fixes it. This
+//! module does no I/O.
+
+use super::inventory::{ClusterInventory, Member, NodeImplementation, Topic};
+use config::{NodeConfig, Properties};
+
+/// A failed preflight check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct PreflightFailure {
+    pub(super) subject: String,
+    pub(super) reason: String,
+    pub(super) fix: String,
+}
+
+impl PreflightFailure {
+    fn new(subject: impl Into<String>, reason: impl Into<String>, fix: impl Into<String>) -> PreflightFailure {
+        PreflightFailure { subject: subject.into(), reason: reason.into(), fix: fix.into() }
+    }
+}
+
+/// Runs all checks. `with_pauses` skips those that would only make clients wait while a node restarts.
+pub(super) fn find(
+    inventory: &ClusterInventory,
+    target: NodeImplementation,
+    with_pauses: bool,
+) -> Vec<PreflightFailure> {
+    let faults = inventory
+        .problems
+        .iter()
+        .map(|problem| PreflightFailure::new(&*problem.subject, &*problem.reason, &*problem.fix));
+    let mut found: Vec<PreflightFailure> = faults.collect();
+    if inventory.reassignment_count > 0 {
+        let reason = format!("{} are being reassigned, and a restart would delay them", inventory.reassignment_count);
+        found.push(PreflightFailure::new(
+            "partitions",
+            reason,
+            "wait for the reassignments, or cancel them: `thalweg cluster moves --cancel`",
+        ));
+    }
+    let to_replace = || inventory.members.iter().filter(|member| member.implementation != Some(target));
+    for member in to_replace() {
+        found.extend(check_release(member));
+        if target == NodeImplementation::Thalweg {
+            found.extend(check_config_file(member));
+        }
+    }
+    if !with_pauses {
+        let brokers: Vec<i32> = inventory.members.iter().map(|member| member.id).collect();
+        found.extend(inventory.topics.iter().filter_map(|topic| check_topic(topic, &brokers)));
+        found.extend(check_quorum(inventory));
+    }
+    found
+}
+
+fn check_release(member: &Member) -> Option<PreflightFailure> {
+    let reason = "runs an Apache Kafka release older than 4.4, which uses a different inter-node protocol";
+    let fix = "upgrade all nodes to Apache Kafka 4.4 first";
+    member.is_old_release.then(|| PreflightFailure::new(format!("node {}", member.id), reason, fix))
+}
+
+/// Returns the errors that Thalweg would report when started with the node's config file.
+fn check_config_file(member: &Member) -> Vec<PreflightFailure> {
+    let mut properties = Properties::default();
+    member.set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
+    let config_error = NodeConfig::from_properties(&properties).err().filter(|_| !member.set.is_empty());
+    let subject = format!("server.properties of node {}", member.id);
+    let fix = "fix the setting; run `thalweg doctor --config server.properties` on that node to check all of it";
+    config_error.into_iter().flatten().map(|reason| PreflightFailure::new(&*subject, reason, fix)).collect()
+}
+
+fn check_topic(topic: &Topic, brokers: &[i32]) -> Option<PreflightFailure> {
+    let Topic { name, replicas, min_insync_replicas } = topic;
+    let subject = format!("topic {name}");
+    if *replicas < 2 && brokers.len() > 1 {
+        let to: Vec<String> = brokers.iter().take(3).map(ToString::to_string).collect();
+        let fix = format!("`thalweg cluster move {name} --to {} --execute`", to.join(","));
+        return Some(PreflightFailure::new(
+            subject,
+            "it has one replica and will be offline while that node is replaced",
+            fix,
+        ));
+    }
+    if min_insync_replicas >= replicas {
+        let reason = format!(
+            "min.insync.replicas is {min_insync_replicas} and it has {replicas} replicas: producers wait while a node is replaced"
+        );
+        let fewer = replicas.saturating_sub(1).max(1);
+        return Some(PreflightFailure::new(
+            subject,
+            reason,
+            format!("`thalweg config set --topic {name} min.insync.replicas={fewer}`"),
+        ));
+    }
+    None
+}
+
+fn check_quorum(inventory: &ClusterInventory) -> Option<PreflightFailure> {
+    let voters = inventory.members.iter().filter(|member| member.is_voter).count();
+    let reason = format!("only {voters} in the quorum: replacing one loses the majority and blocks metadata changes");
+    let fix = "add a controller (`thalweg cluster add-controller`), or accept that with --with-pauses";
+    (voters < 3).then(|| PreflightFailure::new("controllers", reason, fix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PreflightFailure, find};
+    use crate::cmd::migration::inventory::{ClusterInventory, Member, NodeImplementation, Topic};
+    use client::HealthProblem;
+
+    fn member(id: i32) -> Member {
+        let listeners = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";
+        let set = [
+            ("process.roles", "broker,controller"),
+            ("node.id", "1"),
+            ("listeners", listeners),
+            ("controller.listener.names", "CONTROLLER"),
+            ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
+            ("log.dirs", "/d"),
+        ];
+        Member {
+            id,
+            address: format!("{id}.example:9092"),
+            implementation: Some(NodeImplementation::Kafka),
+            is_voter: true,
+            is_active_controller: id == 1,
+            is_old_release: false,
+            set: set.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        }
+    }
+
+    fn healthy_inventory() -> ClusterInventory {
+        let topic = Topic { name: "rides".to_owned(), replicas: 3, min_insync_replicas: 2 };
+        ClusterInventory {
+            members: (1..=3).map(member).collect(),
+            topics: vec![topic],
+            problems: vec![],
+            reassignment_count: 0,
+        }
+    }
+
+    #[test]
+    fn healthy_cluster_migrates_active_controller_last() {
+        let mut inventory = healthy_inventory();
+        assert_eq!(find(&inventory, NodeImplementation::Thalweg, false), []);
+        let mut order = Vec::new();
+        while let Some(next) = inventory.next(NodeImplementation::Thalweg).map(|next| next.id) {
+            order.push(next);
+            inventory
+                .members
+                .iter_mut()
+                .filter(|one| one.id == next)
+                .for_each(|one| one.implementation = Some(NodeImplementation::Thalweg));
+        }
+        assert_eq!(order, [2, 3, 1]);
+        assert_eq!(inventory.next(NodeImplementation::Kafka).map(|next| next.id), Some(2), "and the way back");
+    }
+
+    #[test]
+    fn all_failed_checks_are_reported_together_with_fixes() {
+        let mut inventory = healthy_inventory();
+        inventory.reassignment_count = 2;
+        inventory.problems.push(HealthProblem {
+            subject: "broker 9".into(),
+            reason: "is stopped".into(),
+            fix: "start it".into(),
+        });
+        inventory.members[0].is_old_release = true;
+        inventory.members[1].set.insert("authorizer.class.name".to_owned(), "com.example.Own".to_owned());
+        inventory.members.pop();
+        for (name, replicas, min_insync_replicas) in [("single", 1, 1), ("strict", 3, 3)] {
+            inventory.topics.push(Topic { name: name.to_owned(), replicas, min_insync_replicas });
+        }
+        let found = find(&inventory, NodeImplementation::Thalweg, false);
+        let abouts: Vec<&str> = found.iter().map(|failure| failure.subject.as_str()).collect();
+        let expected = [
+            "broker 9",
+            "partitions",
+            "node 1",
+            "server.properties of node 2",
+            "topic single",
+            "topic strict",
+            "controllers",
+        ];
+        assert_eq!(abouts, expected, "{found:?}");
+        let fix = |at: usize| found[at].fix.as_str();
+        assert_eq!(fix(4), "`thalweg cluster move single --to 1,2 --execute`");
+        assert_eq!(fix(5), "`thalweg config set --topic strict min.insync.replicas=2`");
+        let PreflightFailure { reason, .. } = &found[3];
+        assert!(reason.contains("com.example.Own") || reason.contains("authorizer.class.name"), "{reason}");
+        assert_eq!(find(&inventory, NodeImplementation::Thalweg, true).len(), 4, "pauses were accepted");
+    }
+}

@@ -1,0 +1,257 @@
+//! The child processes of a node: one for the schema registry, the REST proxy and the console, and one for SQL.
+//!
+//! As much as possible is validated up front: an invalid setting or a port in use prevents the node from starting. Any
+//! later failure of a child leaves the node running.
+
+use crate::cmd::services::console_settings;
+use auth::{Mechanism, ScramCredential, ScramHash};
+use authorizer::Action;
+use cli_common::options::LogOptions;
+use cli_common::output::Failure;
+use config::{NodeConfig, SecurityProtocol};
+use http_server::{ListenError, Listener, ListenerOptions};
+use server::{Node, ServiceHost};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use supervisor::{
+    AnonymousAccess, ClusterAccess, Endpoint, LaunchConfig, LoginSettings, NodeApi, Port, ProcessSpec, Supervisor,
+};
+use telemetry::LogLevels;
+
+/// The children of a killed node keep its ports for a moment, so binding is retried.
+const BIND_ATTEMPTS: usize = 50;
+const BIND_BACKOFF: Duration = Duration::from_millis(20);
+
+/// Default SQL state directory. Kafka rejects a log directory that contains anything but partitions, but ignores
+/// subdirectories of the metadata partition.
+const DEFAULT_SQL_STATE_DIR: &str = "__cluster_metadata-0/sql";
+
+/// A kind of child process.
+struct Process {
+    name: &'static str,
+    subcommand: &'static str,
+    memory_config: &'static str,
+    /// The process's ports, each with its config name and its name in the log.
+    ports: &'static [(Port, &'static str, &'static str)],
+}
+
+const HTTP_SERVICES: Process = Process {
+    name: "services",
+    subcommand: "services",
+    memory_config: "thalweg.services.memory.max.bytes",
+    ports: &[
+        (Port::SchemaRegistry, "thalweg.schema.registry.listen", "schema registry"),
+        (Port::RestProxy, "thalweg.rest.proxy.listen", "REST proxy"),
+        (Port::Console, "thalweg.console.listen", "console"),
+    ],
+};
+
+const SQL: Process = Process {
+    name: "sql",
+    subcommand: "supervised",
+    memory_config: "thalweg.sql.memory.max.bytes",
+    ports: &[(Port::Sql, "thalweg.sql.listen", "SQL"), (Port::Postgres, "thalweg.sql.postgres.listen", "Postgres")],
+};
+
+/// Starts the processes of the services that the node's configuration enables. They stop when the result is dropped.
+pub(super) fn start(node: &Node, log: &LogOptions) -> Result<Vec<Supervisor>, Failure> {
+    let host = node.service_host();
+    let config = host.config();
+    let is_enabled = |process: &Process| process.ports.iter().any(|(_, name, _)| value(&config, name).is_some());
+    let mut specs = Vec::new();
+    if is_enabled(&HTTP_SERVICES) {
+        console_settings(&|name| config.value(name), &cluster_access(&host))?;
+        let is_console = |name: &&str| name.starts_with("thalweg.console.") || *name == "thalweg.audit.log";
+        let names = config::broker_rows().iter().map(|row| row.name).filter(is_console);
+        let settings = names.filter_map(|name| Some((name.to_owned(), config.value(name)?.to_owned()))).collect();
+        specs.push(HTTP_SERVICES.process_spec(current_executable()?, &host, log, settings)?);
+    }
+    if is_enabled(&SQL) {
+        if value(&config, "thalweg.sql.listen").is_none() {
+            return Err(Failure::msg("thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)"));
+        }
+        let settings = [("thalweg.sql.state.dir".to_owned(), create_sql_state_dir(&config)?)].into();
+        specs.push(SQL.process_spec(cli_common::sql::executable_path()?, &host, log, settings)?);
+    }
+    let supervisors: Vec<Supervisor> = specs.into_iter().map(supervise).collect::<Result<_, _>>()?;
+    supervisors.iter().for_each(|supervisor| node.report_service(supervisor.status()));
+    Ok(supervisors)
+}
+
+/// Starts the demo's console for a cluster without security. Returns its process and its URL.
+pub(crate) fn start_demo_console(bootstrap: &str) -> Result<(Supervisor, String), Failure> {
+    let open = |address| Listener::open(address, &ListenerOptions::default());
+    let listener = open("127.0.0.1:8080").or_else(|_| open("127.0.0.1:0"))?;
+    let url = listener.to_string();
+    let launch = LaunchConfig {
+        access: ClusterAccess::open(bootstrap),
+        settings: BTreeMap::new(),
+        memory_bytes_max: 1 << 30,
+        connections_per_address: http_server::Limits::default().connections_per_address,
+        is_audited: false,
+        salt_seed: String::new(),
+    };
+    let spec = ProcessSpec {
+        name: HTTP_SERVICES.name,
+        program: current_executable()?,
+        args: vec![HTTP_SERVICES.subcommand.into(), "--log-level=warn".into()],
+        listeners: vec![(Port::Console, listener)],
+        launch_config: Box::new(move || launch.clone()),
+        node: None,
+    };
+    Ok((supervise(spec)?, url))
+}
+
+fn supervise(spec: ProcessSpec) -> Result<Supervisor, Failure> {
+    Supervisor::start(spec).map_err(|error| Failure::msg(format!("cannot start a thread: {error}")))
+}
+
+fn current_executable() -> Result<PathBuf, Failure> {
+    std::env::current_exe().map_err(|error| Failure::msg(format!("cannot find this executable: {error}")))
+}
+
+fn value<'c>(config: &'c NodeConfig, name: &str) -> Option<&'c str> {
+    config.value(name).filter(|value| !value.is_empty())
+}
+
+fn create_sql_state_dir(config: &NodeConfig) -> Result<String, Failure> {
+    let default = || config.metadata_log_dir.join(DEFAULT_SQL_STATE_DIR).display().to_string();
+    let dir = value(config, "thalweg.sql.state.dir").map_or_else(default, str::to_owned);
+    match std::fs::create_dir_all(&dir) {
+        Ok(()) => Ok(dir),
+        Err(error) => Err(Failure::msg(format!("cannot create {dir}: {error}; set thalweg.sql.state.dir"))),
+    }
+}
+
+impl Process {
+    fn process_spec(
+        &self,
+        executable: PathBuf,
+        host: &ServiceHost,
+        log: &LogOptions,
+        settings: BTreeMap<String, String>,
+    ) -> Result<ProcessSpec, Failure> {
+        let config = host.config();
+        let number = |name| usize::try_from(config.get_i64(name)).unwrap_or(usize::MAX);
+        let launch = LaunchConfig {
+            access: cluster_access(host),
+            settings,
+            memory_bytes_max: number(self.memory_config),
+            connections_per_address: number("thalweg.services.max.connections.per.ip"),
+            is_audited: value(&config, "thalweg.audit.log").is_some(),
+            salt_seed: network::random_hex(),
+        };
+        let listeners = self.bind(&config, &launch.access)?;
+        let (node, host) = (Arc::new(Host(host.clone())), host.clone());
+        Ok(ProcessSpec {
+            name: self.name,
+            program: executable,
+            args: [OsString::from(self.subcommand)].into_iter().chain(log.to_args(&LogLevels::default())).collect(),
+            listeners,
+            launch_config: Box::new(move || LaunchConfig { access: cluster_access(&host), ..launch.clone() }),
+            node: Some(node),
+        })
+    }
+
+    fn bind(&self, config: &NodeConfig, access: &ClusterAccess) -> Result<Vec<(Port, Listener)>, Failure> {
+        if access.anonymous == AnonymousAccess::Rejected && access.logins.is_none() {
+            return Err(Failure::msg(
+                "users of the HTTP services log in with a password, and no listener accepts one: add a SASL_SSL \
+                 listener with sasl.enabled.mechanisms=SCRAM-SHA-512",
+            ));
+        }
+        access.cluster()?;
+        let http = ListenerOptions {
+            tls: access.tls_server()?,
+            has_authentication: access.logins.is_some(),
+            allow_insecure: config
+                .value("thalweg.insecure.listeners")
+                .is_some_and(|set| set.eq_ignore_ascii_case("true")),
+            ..ListenerOptions::default()
+        };
+        // The Postgres protocol negotiates TLS itself, and authenticates with SCRAM.
+        let has_authentication = access.anonymous != AnonymousAccess::Trusted;
+        let postgres = ListenerOptions { has_authentication, protects_passwords: true, ..ListenerOptions::default() };
+        let mut listeners = Vec::new();
+        for (port, name, title) in self.ports {
+            let Some(address) = value(config, name) else { continue };
+            let listener = bind(address, if *port == Port::Postgres { &postgres } else { &http })?;
+            let address = if *port == Port::Postgres { listener.address().to_string() } else { listener.to_string() };
+            tracing::info!(address, "{title}");
+            listeners.push((*port, listener));
+        }
+        Ok(listeners)
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the main thread has no runtime while the node starts")]
+fn bind(address: &str, options: &ListenerOptions) -> Result<Listener, ListenError> {
+    for _ in 1..BIND_ATTEMPTS {
+        match Listener::open(address, options) {
+            Err(ListenError::Bind(_, error)) if error.kind() == ErrorKind::AddrInUse => {
+                std::thread::sleep(BIND_BACKOFF)
+            }
+            opened => return opened,
+        }
+    }
+    Listener::open(address, options)
+}
+
+/// Returns how the node's services reach it: as a broker for their own work, and through a client listener for logins.
+fn cluster_access(host: &ServiceHost) -> ClusterAccess {
+    let config = host.config();
+    let endpoint = |listener: &str, mechanism: Option<&str>| Endpoint {
+        bootstrap: host.listener_address(listener),
+        properties: config.security_properties(listener, mechanism),
+    };
+    let listeners = || config.listeners.iter().filter(|listener| !listener.is_controller);
+    let mechanisms = |listener: &config::Listener| -> Vec<Mechanism> {
+        let names = config.listener_value(&listener.name, "sasl.enabled.mechanisms").unwrap_or_default();
+        config::list_items(names).filter_map(|name| Mechanism::parse(name).ok()).collect()
+    };
+    // People log in with passwords, so a listener that accepts them is preferred.
+    let sasl = || listeners().filter(|listener| listener.protocol.has_sasl());
+    let has_passwords = |listener: &&_| mechanisms(listener).iter().any(|one| *one != Mechanism::OauthBearer);
+    let login = sasl().find(has_passwords).or_else(|| sasl().next());
+    let logins = login.map(|listener| {
+        let mut endpoint = endpoint(&listener.name, None);
+        let name = "sasl.oauthbearer.sub.claim.name";
+        let claim = config.mechanism_value(&listener.name, Mechanism::OauthBearer.name(), name);
+        endpoint.properties.extend(claim.map(|claim| (name.to_owned(), claim.to_owned())));
+        LoginSettings { endpoint, mechanisms: mechanisms(listener).iter().map(|one| one.name().to_owned()).collect() }
+    });
+    let anonymous = match listeners().find(|listener| listener.protocol == SecurityProtocol::Plaintext) {
+        Some(listener) if config.has_authorizer => AnonymousAccess::Listener(host.listener_address(&listener.name)),
+        Some(_) => AnonymousAccess::Trusted,
+        None => AnonymousAccess::Rejected,
+    };
+    let with_tls = login.into_iter().chain(listeners()).find(|listener| listener.protocol.has_tls());
+    let inter_broker = config.inter_broker_listener();
+    ClusterAccess {
+        service: endpoint(inter_broker, config.listener_value(inter_broker, "sasl.mechanism.inter.broker.protocol")),
+        anonymous,
+        logins,
+        acts_for_users: config.has_authorizer,
+        tls: with_tls.map(|listener| config.security_properties(&listener.name, None)),
+    }
+}
+
+struct Host(ServiceHost);
+
+impl NodeApi for Host {
+    fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
+        self.0.authorize(api, action)
+    }
+
+    fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
+        self.0.audit(api, action, is_allowed);
+    }
+
+    fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        self.0.scram_credential(hash, user)
+    }
+}

@@ -1,0 +1,70 @@
+//! Warns when a command sets a config that Thalweg stores but does not implement yet.
+
+use cli_common::output::Failure;
+use client::{Admin, ConfigResource};
+use config::{ConfigSupport, Row};
+
+/// Warns about configs in `set` that have no effect. This applies only to Thalweg clusters, which are recognized by a
+/// config that Kafka does not have.
+pub(crate) async fn warn(
+    admin: &Admin,
+    resource: &ConfigResource,
+    set: impl Iterator<Item = (&str, &str)>,
+) -> Result<(), Failure> {
+    let idle: Vec<String> = set.filter_map(|(name, value)| no_effect_warning(resource, name, value)).collect();
+    let broker = admin.client().metadata().brokers.keys().next().copied();
+    if idle.is_empty() || broker.is_none() {
+        return Ok(());
+    }
+    let configs = admin.describe_configs(&ConfigResource::Broker(broker)).await?;
+    if configs.iter().any(|entry| entry.name == "log.durability") {
+        idle.iter().for_each(|sentence| eprintln!("thalweg: {sentence}"));
+    }
+    Ok(())
+}
+
+/// Returns a warning if this config value has no effect yet.
+fn no_effect_warning(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
+    let row: &Row = match resource {
+        ConfigResource::Topic(_) => config::topic_row(name)?,
+        ConfigResource::Broker(_) => config::node_row(name)?,
+        ConfigResource::Group(_) => config::group_row(name)?,
+        ConfigResource::ClientMetrics(_) | ConfigResource::BrokerLoggers(_) => return None,
+    };
+    let is_idle = row.support != ConfigSupport::Implemented && row.default != Some(value.trim());
+    is_idle.then(|| format!("{name} is not honoured yet: it has no effect"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::no_effect_warning;
+    use client::ConfigResource;
+
+    #[test]
+    fn unimplemented_configs_produce_a_warning() {
+        let topic = || ConfigResource::Topic("t".to_owned());
+        let group = || ConfigResource::Group("g".to_owned());
+        for (resource, name, value) in [
+            (topic(), "preallocate", "true"),
+            (ConfigResource::Broker(Some(1)), "log.cleaner.threads", "2"),
+            (ConfigResource::Broker(None), "num.io.threads", "9"),
+            (group(), "streams.assignor.name", "mine"),
+        ] {
+            let sentence = no_effect_warning(&resource, name, value);
+            assert!(sentence.is_some_and(|sentence| sentence.contains(name)), "{name}={value}");
+        }
+        for (resource, name, value) in [
+            (topic(), "cleanup.policy", "delete, compact"),
+            (ConfigResource::Broker(None), "log.cleanup.policy", "compact"),
+            (topic(), "preallocate", "false"),
+            (topic(), "retention.ms", "7"),
+            (topic(), "no.such", "1"),
+            (ConfigResource::Broker(Some(1)), "log.retention.ms", "7"),
+            (group(), "consumer.session.timeout.ms", "50000"),
+            (group(), "share.session.timeout.ms", "50000"),
+            (ConfigResource::BrokerLoggers(1), "thalweg_server", "DEBUG"),
+        ] {
+            assert_eq!(no_effect_warning(&resource, name, value), None, "{name}={value}");
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! Stream-table joins: each event is joined with a row of a table or global table.
+
+use crate::buffered::BufferedChange;
+use crate::datum::{Datum, Key, SharedKeyCodec, Value};
+use crate::operators::kstream::KStream;
+use crate::operators::ktable::{GlobalKTable, KTable};
+use crate::record::{Headers, Record};
+use crate::runtime::changelog_format::ChangelogFormat;
+use crate::runtime::context::{AnyOperator, Context, ProcessResult, RecordForwarder, RecordOperator, each_record};
+use crate::runtime::graph::{OperatorProperties, StoreKind};
+use crate::runtime::state::{View, decode_error};
+use crate::window::millis;
+use std::marker::PhantomData;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+use types::Timestamp;
+
+/// The table side of a stream-table join: a `&KTable`, optionally with a grace period.
+pub struct Joined<'t, K, V> {
+    table: &'t KTable<K, V>,
+    grace_ms: Option<i64>,
+}
+
+impl<'t, K, V> From<&'t KTable<K, V>> for Joined<'t, K, V> {
+    fn from(table: &'t KTable<K, V>) -> Joined<'t, K, V> {
+        Joined { table, grace_ms: None }
+    }
+}
+
+impl<K, V> KTable<K, V> {
+    /// Sets a grace period for a join with a versioned table. Events are buffered until stream time is `grace` past
+    /// their timestamp, so that they see late table updates.
+    #[must_use]
+    pub fn grace(&self, grace: Duration) -> Joined<'_, K, V> {
+        Joined { table: self, grace_ms: Some(millis(grace)) }
+    }
+}
+
+type Joiner<A, B, R> = Arc<dyn Fn(&A, Option<&B>) -> Option<R> + Send + Sync>;
+
+impl<K: Key, A: Value> KStream<K, A> {
+    /// Joins each event with the table row for its key. Events without a match are dropped.
+    #[must_use]
+    pub fn join_table<'t, B: Datum, R: Send + Sync + 'static>(
+        &self,
+        table: impl Into<Joined<'t, K, B>>,
+        join: impl Fn(&A::NonNull, &B) -> R + Send + Sync + 'static,
+    ) -> KStream<K, R> {
+        self.add_table_join(table.into(), false, Arc::new(move |a: &A::NonNull, b: Option<&B>| Some(join(a, b?))))
+    }
+
+    /// Joins each event with the table row for its key, or with `None` if there is no match.
+    #[must_use]
+    pub fn left_join_table<'t, B: Datum, R: Send + Sync + 'static>(
+        &self,
+        table: impl Into<Joined<'t, K, B>>,
+        join: impl Fn(&A::NonNull, Option<&B>) -> R + Send + Sync + 'static,
+    ) -> KStream<K, R> {
+        self.add_table_join(table.into(), true, Arc::new(move |a: &A::NonNull, b: Option<&B>| Some(join(a, b))))
+    }
+
+    /// Joins each event with the global table row whose key `select` returns. Events without a match are dropped.
+    #[must_use]
+    pub fn join_global_table<K2: Datum, S: Value<NonNull = K2>, B: Datum, R: Send + Sync + 'static>(
+        &self,
+        table: &GlobalKTable<K2, B>,
+        select: impl Fn(Option<&K>, &A::NonNull) -> S + Send + Sync + 'static,
+        join: impl Fn(&A::NonNull, &B) -> R + Send + Sync + 'static,
+    ) -> KStream<K, R> {
+        self.add_global_table_join(
+            table,
+            select,
+            false,
+            Arc::new(move |a: &A::NonNull, b: Option<&B>| Some(join(a, b?))),
+        )
+    }
+
+    /// Joins each event with the global table row whose key `select` returns, or with `None` if there is no match.
+    #[must_use]
+    pub fn left_join_global_table<K2: Datum, S: Value<NonNull = K2>, B: Datum, R: Send + Sync + 'static>(
+        &self,
+        table: &GlobalKTable<K2, B>,
+        select: impl Fn(Option<&K>, &A::NonNull) -> S + Send + Sync + 'static,
+        join: impl Fn(&A::NonNull, Option<&B>) -> R + Send + Sync + 'static,
+    ) -> KStream<K, R> {
+        self.add_global_table_join(table, select, true, Arc::new(move |a: &A::NonNull, b: Option<&B>| Some(join(a, b))))
+    }
+
+    fn add_table_join<B: Datum, R: Send + Sync + 'static>(
+        &self,
+        joined: Joined<'_, K, B>,
+        is_left_join: bool,
+        join: Joiner<A::NonNull, B, R>,
+    ) -> KStream<K, R> {
+        let Joined { table, grace_ms } = joined;
+        let stream = self.repartitioned_if_needed(self.explicit_name.as_deref());
+        let mut graph = self.graph.borrow_mut();
+        let sources = &stream.sources | &table.sources;
+        graph.copartitioned.push(sources.clone());
+        let prefix = if is_left_join { "KSTREAM-LEFTJOIN-" } else { "KSTREAM-JOIN-" };
+        let name = graph.name(self.explicit_name.as_deref(), prefix);
+        let (view, mut stores) = (table.table.view(), table.table.stores());
+        let grace_buffer = grace_ms.map(|grace_ms| {
+            let remembers = |&store: &usize| match graph.stores[store].kind {
+                StoreKind::Versioned { history_ms } => history_ms >= grace_ms,
+                _ => false,
+            };
+            if !stores.iter().all(remembers) {
+                graph.set_invalid(format!(
+                    "{name}: events can only wait for a versioned table whose history is as long"
+                ));
+            }
+            let store = graph.store(&format!("{name}-Buffer"), StoreKind::KeyValue);
+            graph.stores[store].changelog_format = ChangelogFormat::Plain;
+            let changelog = graph.stores[store].changelog;
+            GraceBuffer {
+                store,
+                changelog,
+                grace_ms,
+                stream_time_clock: graph.clock(),
+                sequence_counter: graph.clock(),
+            }
+        });
+        stores.extend(grace_buffer.iter().map(|grace_buffer| grace_buffer.store));
+        let traits = OperatorProperties { keeps_null_keys: is_left_join, ..OperatorProperties::default() };
+        let keys = self.keys.clone();
+        let operator = graph.add(&[stream.operator], &name, traits, {
+            let name = name.clone();
+            move |writer| {
+                writer.processor(&name, &writer.parents(), &stores, move |next| {
+                    let (keys, view, join, next) =
+                        (keys.clone(), view.clone(), join.clone(), RecordForwarder::new(next));
+                    AnyOperator::from_record_operator::<K, A>(StreamTableJoin {
+                        keys,
+                        view,
+                        join,
+                        is_left_join,
+                        grace_buffer,
+                        next,
+                        types: PhantomData,
+                    })
+                });
+            }
+        });
+        drop(graph);
+        KStream::new(&self.graph, operator, name, sources, self.keys.clone(), false)
+    }
+
+    fn add_global_table_join<K2: Datum, S: Value<NonNull = K2>, B: Datum, R: Send + Sync + 'static>(
+        &self,
+        table: &GlobalKTable<K2, B>,
+        select: impl Fn(Option<&K>, &A::NonNull) -> S + Send + Sync + 'static,
+        is_left: bool,
+        join: Joiner<A::NonNull, B, R>,
+    ) -> KStream<K, R> {
+        let mut graph = self.graph.borrow_mut();
+        // Kafka Streams uses this name for the inner join too.
+        let name = graph.name(self.explicit_name.as_deref(), "KSTREAM-LEFTJOIN-");
+        let traits = OperatorProperties { keeps_null_keys: is_left, ..OperatorProperties::default() };
+        let (view, select) = (table.view.clone(), Arc::new(select));
+        let operator = graph.add(&[self.operator], &name, traits, {
+            let name = name.clone();
+            move |writer| {
+                writer.processor(&name, &writer.parents(), &[], move |next| {
+                    let (select, view, join) = (select.clone(), view.clone(), join.clone());
+                    let next = RecordForwarder::<K, R>::new(next);
+                    each_record(move |context: &mut Context<'_>, record: Record<'_, K, A>| -> ProcessResult {
+                        let Some(value) = record.value.as_non_null() else {
+                            context.drop_record();
+                            return Ok(());
+                        };
+                        let key = select(record.key, value).into_non_null();
+                        if key.is_none() && !is_left {
+                            context.drop_record();
+                            return Ok(());
+                        }
+                        let row = key.map(|key| view.get(context, &key)).transpose()?.flatten();
+                        match join(value, row.as_ref().map(|(row, _)| row)) {
+                            Some(joined) => next.forward(context, record.with_value(&joined)),
+                            None => Ok(()),
+                        }
+                    })
+                });
+            }
+        });
+        drop(graph);
+        KStream::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), self.repartition_required)
+    }
+}
+
+struct StreamTableJoin<K, A: Value, B, R> {
+    keys: SharedKeyCodec<K>,
+    view: Arc<dyn View<K, B>>,
+    join: Joiner<A::NonNull, B, R>,
+    is_left_join: bool,
+    grace_buffer: Option<GraceBuffer>,
+    next: RecordForwarder<K, R>,
+    types: PhantomData<fn(A)>,
+}
+
+/// Buffer of events that wait for late table updates, keyed by timestamp, key and sequence number.
+#[derive(Clone, Copy)]
+struct GraceBuffer {
+    store: usize,
+    changelog: usize,
+    grace_ms: i64,
+    stream_time_clock: usize,
+    sequence_counter: usize,
+}
+
+impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> RecordOperator<K, A> for StreamTableJoin<K, A, B, R> {
+    fn process(&mut self, context: &mut Context<'_>, record: Record<'_, K, A>) -> ProcessResult {
+        let value = record.value.as_non_null().filter(|_| record.key.is_some() || self.is_left_join);
+        let Some(value) = value else {
+            context.drop_record();
+            return Ok(());
+        };
+        let record = record.with_value(value);
+        match (self.grace_buffer, record.key) {
+            (Some(waiting), Some(key))
+                if record.timestamp.0 >= context.clocks[waiting.stream_time_clock] - waiting.grace_ms =>
+            {
+                self.buffer_event(context, waiting, key, record);
+                self.join_expired(context, waiting)
+            }
+            _ => self.join(context, record),
+        }
+    }
+}
+
+impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A, B, R> {
+    fn join(&self, context: &mut Context<'_>, record: Record<'_, K, A::NonNull>) -> ProcessResult {
+        let row = record.key.map(|key| self.view.get_as_of(context, key, record.timestamp)).transpose()?.flatten();
+        match (self.join)(record.value, row.as_ref().map(|(row, _)| row)) {
+            Some(joined) => self.next.forward(context, record.with_value(&joined)),
+            None => Ok(()),
+        }
+    }
+
+    fn buffer_event(
+        &self,
+        context: &mut Context<'_>,
+        waiting: GraceBuffer,
+        key: &K,
+        record: Record<'_, K, A::NonNull>,
+    ) {
+        context.advance_clock(waiting.stream_time_clock, record.timestamp);
+        let number = (context.clocks[waiting.sequence_counter].max(0) + 1) & i64::from(i32::MAX);
+        context.clocks[waiting.sequence_counter] = number;
+        let mut row = [&[0][..], &record.timestamp.0.to_be_bytes()].concat();
+        self.keys.encode(key, &mut row);
+        row.extend_from_slice(&(number as u32).to_be_bytes());
+        let mut new = Vec::new();
+        record.value.encode(&mut new);
+        let (timestamp, headers) = (record.timestamp, record.headers.clone());
+        let (topic, offset) = (context.topic().to_owned(), context.origin.offset);
+        let held =
+            BufferedChange { timestamp, topic, offset, headers, prior_value: None, old_value: None, new: Some(new) };
+        let held = held.encode(context.partition, Timestamp(0));
+        context.log(waiting.changelog, &row, Some(&held), Timestamp::NONE, Headers::NONE);
+        context.rows_mut(waiting.store).put(&row, Some(&[&held]));
+    }
+
+    /// Joins the events whose grace period has elapsed, in timestamp order.
+    fn join_expired(&self, context: &mut Context<'_>, waiting: GraceBuffer) -> ProcessResult {
+        let until = context.clocks[waiting.stream_time_clock] - waiting.grace_ms;
+        while let Some((row, value)) = context.rows(waiting.store).first_from(Bound::Unbounded) {
+            let held = BufferedChange::decode(&value).map_err(decode_error)?;
+            if held.timestamp.0 > until {
+                break;
+            }
+            let key = self.keys.decode(&row[9..row.len() - 4]).map_err(decode_error)?;
+            let value = A::NonNull::decode(held.new.as_deref().unwrap_or_default()).map_err(decode_error)?;
+            let (timestamp, headers) = (held.timestamp, &held.headers);
+            let record = Record { key: Some(&key), value: &value, timestamp, headers };
+            context.with_origin(&held, |context| self.join(context, record))?;
+            context.log(waiting.changelog, &row, None, Timestamp::NONE, Headers::NONE);
+            context.rows_mut(waiting.store).put(&row, None);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,238 @@
+//! Maps a topology onto a cluster's topics: the partition counts and configs of its internal topics, and the resulting
+//! tasks. Performs no I/O. The counts and configs match Kafka Streams.
+
+use crate::error::Error;
+use crate::task_id::TaskId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use streams_dsl::{StoreKind, Subtopology, Topology};
+
+/// Extra changelog retention that Kafka Streams adds for window stores
+/// (`windowstore.changelog.additional.retention.ms`).
+const ADDITIONAL_RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
+
+/// A repartition or changelog topic created for the application.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct InternalTopic {
+    pub(crate) name: Arc<str>,
+    pub(crate) partitions: i32,
+    pub(crate) configs: BTreeMap<&'static str, String>,
+}
+
+impl InternalTopic {
+    /// Returns the topic's configs with the user's overrides applied.
+    pub(crate) fn configs_with_overrides(&self, provided: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let defaults = self.configs.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
+        defaults.chain(provided.clone()).collect()
+    }
+}
+
+/// A topology resolved against its topics. Topics are identified by their index in [`Topology::topics`].
+#[derive(Debug)]
+pub(crate) struct ResolvedTopology {
+    pub(crate) subtopologies: Vec<Subtopology>,
+    /// The sub-topology that reads a topic.
+    pub(crate) subtopology_by_source: BTreeMap<usize, usize>,
+    pub(crate) topic_indexes: BTreeMap<Arc<str>, usize>,
+    /// The sub-topology that a changelog belongs to.
+    pub(crate) subtopology_by_changelog: BTreeMap<usize, usize>,
+    pub(crate) internal: Vec<InternalTopic>,
+    /// The number of tasks of each subtopology.
+    tasks: Vec<i32>,
+}
+
+impl ResolvedTopology {
+    /// Computes the layout. `count` returns the partition count of a user topic, or `None` if it does not exist.
+    pub(crate) fn new(topology: &Topology, count: impl Fn(&str) -> Option<i32>) -> Result<ResolvedTopology, Error> {
+        let subtopologies = topology.subtopologies();
+        let counts = PartitionCounts::find(topology, &subtopologies, count)?;
+        let mut internal = Vec::new();
+        for (&topic, &partitions) in counts.0.iter().filter(|(topic, _)| topology.is_internal(**topic)) {
+            internal.push(InternalTopic {
+                name: topology.topics()[topic].clone(),
+                partitions,
+                configs: repartition_configs(),
+            });
+        }
+        let mut subtopology_by_changelog = BTreeMap::new();
+        for (id, subtopology) in subtopologies.iter().enumerate().filter(|(_, subtopology)| !subtopology.is_global) {
+            for store in &subtopology.stores {
+                let name = topology.topics()[store.changelog].clone();
+                let (partitions, configs) = (counts.tasks(subtopology), changelog_configs(store.kind));
+                internal.push(InternalTopic { name, partitions, configs });
+                subtopology_by_changelog.insert(store.changelog, id);
+            }
+        }
+        let tasks = subtopologies.iter().map(|subtopology| counts.tasks(subtopology)).collect();
+        let reads = |(id, subtopology): (usize, &Subtopology)| {
+            subtopology.sources.iter().map(|&topic| (topic, id)).collect::<Vec<_>>()
+        };
+        Ok(ResolvedTopology {
+            subtopology_by_source: subtopologies.iter().enumerate().flat_map(reads).collect(),
+            topic_indexes: topology.topics().iter().cloned().zip(0..).collect(),
+            subtopologies,
+            subtopology_by_changelog,
+            internal,
+            tasks,
+        })
+    }
+
+    /// Returns all tasks, as needed by an application with a single instance.
+    pub(crate) fn all_tasks(&self) -> BTreeSet<TaskId> {
+        let tasks_for =
+            |(subtopology, &count): (usize, &i32)| (0..count).map(move |partition| TaskId { subtopology, partition });
+        let with_tasks = self.tasks.iter().enumerate().filter(|(id, _)| !self.subtopologies[*id].is_global);
+        with_tasks.flat_map(tasks_for).collect()
+    }
+
+    /// Returns whether this task exists in the topology and has stores. The disk may hold state from an older topology.
+    pub(crate) fn has_state(&self, task: TaskId) -> bool {
+        let has_stores = self.subtopologies.get(task.subtopology).is_some_and(|part| !part.stores.is_empty());
+        has_stores && task.partition < self.tasks[task.subtopology]
+    }
+
+    /// Rejects stateful tasks for partitions added since startup, because their state has no changelog partition.
+    pub(crate) fn check_added_partitions(&self, topology: &Topology, tasks: &BTreeSet<TaskId>) -> Result<(), Error> {
+        let is_new = |task: &&TaskId| {
+            task.partition >= self.tasks[task.subtopology] && !self.subtopologies[task.subtopology].stores.is_empty()
+        };
+        let Some(task) = tasks.iter().find(is_new) else { return Ok(()) };
+        let topics = self.subtopologies[task.subtopology].sources.iter().map(|&topic| &*topology.topics()[topic]);
+        Err(Error::Invalid(format!(
+            "a topic has more partitions than when the application first started, and state is partitioned by key: \
+             reset the application or use a different application id ({})",
+            topics.collect::<Vec<_>>().join(", ")
+        )))
+    }
+
+    /// Returns the subtopology that has the named key-value store, and its number of tasks.
+    pub(crate) fn find_store(&self, name: &str) -> Option<(usize, usize)> {
+        let has = |subtopology: &Subtopology| {
+            let mut stores = subtopology.stores.iter();
+            !subtopology.is_global && stores.any(|store| store.name == name && store.kind == StoreKind::KeyValue)
+        };
+        let subtopology = self.subtopologies.iter().position(has)?;
+        Some((subtopology, usize::try_from(self.tasks[subtopology]).ok()?))
+    }
+}
+
+/// The partition count of each source topic.
+struct PartitionCounts(BTreeMap<usize, i32>);
+
+impl PartitionCounts {
+    fn find(
+        topology: &Topology,
+        subtopologies: &[Subtopology],
+        count: impl Fn(&str) -> Option<i32>,
+    ) -> Result<PartitionCounts, Error> {
+        let mut counts = PartitionCounts(BTreeMap::new());
+        let (mut missing, mut unknown) = (Vec::new(), BTreeSet::new());
+        for &topic in subtopologies.iter().flat_map(|subtopology| &subtopology.sources) {
+            let name = &topology.topics()[topic];
+            if topology.is_internal(topic) {
+                unknown.insert(topic);
+            } else if let Some(count) = count(name) {
+                counts.0.insert(topic, count);
+            } else {
+                missing.push(&**name);
+            }
+        }
+        if !missing.is_empty() {
+            let topics = missing.join(", ");
+            return Err(Error::Invalid(format!(
+                "the application reads topics that do not exist; create them: {topics}"
+            )));
+        }
+        counts.derive_repartition_counts(topology, subtopologies, unknown)?;
+        for subtopology in subtopologies {
+            for together in &subtopology.copartitioned {
+                counts.level(topology, together)?;
+            }
+        }
+        Ok(counts)
+    }
+
+    /// Gives each repartition topic the partition count of its largest upstream topic.
+    fn derive_repartition_counts(
+        &mut self,
+        topology: &Topology,
+        subtopologies: &[Subtopology],
+        mut unknown: BTreeSet<usize>,
+    ) -> Result<(), Error> {
+        while !unknown.is_empty() {
+            let from_above = |topic: &usize, needs_all: bool| {
+                let writers = subtopologies.iter().filter(|subtopology| subtopology.sinks.contains(topic));
+                let sources = writers.flat_map(|writer| &writer.sources).filter(|source| *source != topic);
+                let sizes: Vec<Option<i32>> = sources.map(|source| self.0.get(source).copied()).collect();
+                let largest = sizes.iter().flatten().max().filter(|_| !needs_all || !sizes.contains(&None))?;
+                Some((*topic, *largest))
+            };
+            let mut found: Vec<(usize, i32)> = unknown.iter().filter_map(|topic| from_above(topic, true)).collect();
+            if found.is_empty() {
+                // The two topics of a foreign-key join feed each other, so they take their size from their other
+                // inputs.
+                found = unknown.iter().filter_map(|topic| from_above(topic, false)).collect();
+            }
+            if found.is_empty() {
+                let names: Vec<&str> = unknown.iter().map(|&topic| &*topology.topics()[topic]).collect();
+                let names = names.join(", ");
+                return Err(Error::Invalid(format!("cannot determine the partition count of these topics: {names}")));
+            }
+            for (topic, count) in found {
+                unknown.remove(&topic);
+                self.0.insert(topic, count);
+            }
+        }
+        Ok(())
+    }
+
+    /// Enforces co-partitioning of joined topics. Internal topics adopt the partition count of the user's topics.
+    fn level(&mut self, topology: &Topology, together: &[usize]) -> Result<(), Error> {
+        let (ours, provided): (Vec<usize>, Vec<usize>) =
+            together.iter().partition(|&&topic| topology.is_internal(topic));
+        let numbers: BTreeSet<i32> = provided.iter().map(|topic| self.0[topic]).collect();
+        if numbers.len() > 1 {
+            let each = |topic: &usize| format!("{} has {}", topology.topics()[*topic], self.0[topic]);
+            let each: Vec<String> = provided.iter().map(each).collect();
+            return Err(Error::Invalid(format!(
+                "topics that are joined need the same number of partitions, and {}; put `repartition()` before the \
+                 join",
+                each.join(", ")
+            )));
+        }
+        let number = numbers.first().copied().or_else(|| ours.iter().map(|topic| self.0[topic]).max());
+        if let Some(number) = number {
+            self.0.extend(ours.into_iter().map(|topic| (topic, number)));
+        }
+        Ok(())
+    }
+
+    /// Returns the number of tasks, which is one per partition number.
+    fn tasks(&self, subtopology: &Subtopology) -> i32 {
+        subtopology.sources.iter().map(|topic| self.0[topic]).max().unwrap_or(0)
+    }
+}
+
+fn repartition_configs() -> BTreeMap<&'static str, String> {
+    BTreeMap::from([
+        ("cleanup.policy", "delete".to_owned()),
+        ("message.timestamp.type", "CreateTime".to_owned()),
+        // The application deletes records once it has processed them.
+        ("retention.ms", "-1".to_owned()),
+        ("segment.bytes", (50 * 1024 * 1024).to_string()),
+    ])
+}
+
+fn changelog_configs(kind: StoreKind) -> BTreeMap<&'static str, String> {
+    let longer = |millis: i64| millis.saturating_add(ADDITIONAL_RETENTION_MS).to_string();
+    let (policy, more) = match kind {
+        StoreKind::KeyValue | StoreKind::Suppressed => ("compact", None),
+        StoreKind::Versioned { history_ms } => ("compact", Some(("min.compaction.lag.ms", longer(history_ms)))),
+        StoreKind::Windowed { retention_ms } => ("compact,delete", Some(("retention.ms", longer(retention_ms)))),
+    };
+    let always = [("cleanup.policy", policy.to_owned()), ("message.timestamp.type", "CreateTime".to_owned())];
+    always.into_iter().chain(more).collect()
+}
+
+#[cfg(test)]
+mod tests;

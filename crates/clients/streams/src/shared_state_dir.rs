@@ -1,0 +1,84 @@
+//! Shared state for a process with many small applications: one directory and one database for all, instead of one each
+//! with its own threads and files.
+
+use crate::error::Error;
+use crate::memory::Memory;
+use crate::state_dir::StateDir;
+use crate::stores::{StateDatabase, Stores};
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+/// A state directory shared by all applications that set it in their options. Cheap to clone.
+#[derive(Clone)]
+pub struct SharedStateDir {
+    state_dir: Arc<StateDir>,
+    files: StateDatabase,
+}
+
+impl fmt::Debug for SharedStateDir {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Home({})", self.state_dir.path().display())
+    }
+}
+
+impl SharedStateDir {
+    /// Locks a directory under `root` that no other process holds, reusing that of an exited process if there is one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory or its database cannot be opened.
+    pub fn open(root: &Path) -> Result<SharedStateDir, Error> {
+        let state_dir = Arc::new(StateDir::lock_first_free(root, "shared")?);
+        let files = StateDatabase::open(&state_dir.path().join("stores"), Memory::default())?;
+        Ok(SharedStateDir { state_dir, files })
+    }
+
+    /// Deletes the state of an application that is no longer running.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn delete_state(&self, application: &str) -> Result<(), Error> {
+        self.files.delete_with_prefix(&prefix(application))
+    }
+
+    pub(crate) fn state_dir(&self) -> Arc<StateDir> {
+        Arc::clone(&self.state_dir)
+    }
+
+    pub(crate) fn stores(&self, application: &str) -> Stores {
+        Stores::in_shared_database(self.files.clone(), prefix(application))
+    }
+}
+
+fn prefix(application: &str) -> String {
+    format!("{application}/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SharedStateDir;
+    use crate::task_id::TaskId;
+    use streams_dsl::StoreChanges;
+    use test_util::TempDir;
+    use types::{Offset, Uuid};
+
+    #[test]
+    fn applications_have_separate_state_and_can_delete_it() {
+        let scratch = TempDir::new("home");
+        let shared_dir = SharedStateDir::open(&scratch).expect("a folder");
+        let task = TaskId { subtopology: 0, partition: 1 };
+        let open = |name: &str| shared_dir.stores(name).open(task, "counts", Uuid(7), Offset(9)).expect("a store");
+        for (name, value) in [("a", b"1"), ("ab", b"2")] {
+            let mut changes = StoreChanges::default();
+            changes.rows.insert(b"k", Some(value));
+            open(name).apply(changes, Offset(5));
+        }
+        assert_eq!(open("a").get(b"k").as_deref(), Some(&b"1"[..]));
+        assert_eq!(shared_dir.stores("a").stored().expect("progress"), [(task, 5)].into());
+        shared_dir.delete_state("a").expect("it is deleted");
+        assert_eq!((open("a").get(b"k"), open("a").changelog()), (None, Offset(0)));
+        assert_eq!(open("ab").get(b"k").as_deref(), Some(&b"2"[..]));
+    }
+}

@@ -1,0 +1,174 @@
+//! A continuously updated local replica of a table topic, for lookups by key.
+//!
+//! It lags slightly behind the committed records. It is rebuilt on every process start, because tombstones that it
+//! missed may have been compacted away.
+
+use crate::error::Error;
+use crate::shared_state_dir::SharedStateDir;
+use crate::task_id::TaskId;
+use client::{Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
+use parking_lot::Mutex;
+use std::convert::Infallible;
+use std::ops::{Bound, ControlFlow};
+use streams_dsl::{StateStore, StoreChanges};
+use tokio::sync::watch;
+use types::{Offset, SeededRng, Uuid};
+
+/// Maximum number of changes applied at a time, during which readers block.
+const MAX_APPLY_BATCH: usize = 256;
+/// Size of the header before each value: timestamp, offset and key length. The original key follows only if it differs
+/// from the lookup key; otherwise its length is 0.
+const HEADER_BYTES: usize = 20;
+
+/// Converts a record key to its lookup key. Returning `None` skips the record.
+type LookupKeyFn = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
+
+/// A row of the table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TableRow {
+    /// The partition of the source record.
+    pub partition: i32,
+    /// The offset of the source record.
+    pub offset: i64,
+    /// The source record's timestamp in milliseconds since the Unix epoch.
+    pub timestamp: i64,
+    /// The key as stored in the topic.
+    pub key: Vec<u8>,
+    /// The value.
+    pub value: Vec<u8>,
+}
+
+/// A local replica of a table topic.
+pub struct TableReplica {
+    topic: String,
+    lookup_key: LookupKeyFn,
+    partitions: Vec<Mutex<Box<dyn StateStore>>>,
+    is_read: watch::Sender<bool>,
+}
+
+impl TableReplica {
+    /// Creates an empty replica, which [`TableReplica::replicate`] fills. `name` must be unique within the process.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the topic does not exist or the stores cannot be opened.
+    pub async fn new(
+        shared_dir: &SharedStateDir,
+        name: &str,
+        client: &Client,
+        topic: &str,
+        form: impl Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync + 'static,
+    ) -> Result<TableReplica, Error> {
+        let described = client.refresh_topic(topic, false).await?;
+        let stores = shared_dir.stores(name);
+        // No existing store has this random ID, so each one opens empty.
+        let run = Uuid::random(&mut SeededRng::new(crate::time::now().0.unsigned_abs()));
+        let open = |partition| {
+            let task = TaskId { subtopology: 0, partition };
+            stores.open(task, "copy", run, Offset(i64::MAX)).map(Mutex::new)
+        };
+        let partitions = (0..i32::try_from(described.partitions.len()).unwrap_or(i32::MAX)).map(open);
+        Ok(TableReplica {
+            topic: topic.to_owned(),
+            lookup_key: Box::new(form),
+            partitions: partitions.collect::<Result<_, _>>()?,
+            is_read: watch::Sender::new(false),
+        })
+    }
+
+    /// Replicates the topic's existing and future records, forever.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the topic can no longer be read.
+    pub async fn replicate(&self, client: &Client) -> Result<Infallible, Error> {
+        let isolation = Isolation::ReadCommitted;
+        let options =
+            ConsumerOptions { isolation, offset_reset: OffsetResetPolicy::Earliest, ..ConsumerOptions::default() };
+        let mut consumer = Consumer::new(client.clone(), options);
+        let mut behind = Vec::new();
+        for (partition, store) in (0..).zip(&self.partitions) {
+            let known = store.lock().changelog().0;
+            let start = if known > 0 { Start::Offset(known) } else { Start::Earliest };
+            let start_offset = consumer.assign(&self.topic, partition, start).await?;
+            let (_, end) = client.offset_range(&self.topic, partition, isolation).await?;
+            if start_offset < end {
+                behind.push((partition, end));
+            }
+        }
+        loop {
+            if behind.is_empty() {
+                self.is_read.send_replace(true);
+            }
+            for records in consumer.poll().await? {
+                self.apply_records(&records)?;
+            }
+            behind.retain(|(partition, end)| consumer.position(&self.topic, *partition).is_some_and(|at| at < *end));
+        }
+    }
+
+    /// Waits until the replica has all records that the topic had when replication started.
+    pub async fn wait_until_caught_up(&self) {
+        let mut is_read = self.is_read.subscribe();
+        // This fails only if the sender is dropped, and `self` owns it.
+        let _ = is_read.wait_for(|is_read| *is_read).await;
+    }
+
+    fn apply_records(&self, records: &PartitionRecords) -> Result<(), Error> {
+        let Some(store) = usize::try_from(records.partition).ok().and_then(|at| self.partitions.get(at)) else {
+            return Ok(());
+        };
+        let mut changes = StoreChanges::default();
+        records.for_each(&mut |record| {
+            if let Some((record_key, key)) =
+                record.key.and_then(|record_key| Some((record_key, (self.lookup_key)(record_key)?)))
+            {
+                let record_key = if record_key == key { &[] } else { record_key };
+                let row = |value: &[u8]| {
+                    let mut row = Vec::with_capacity(HEADER_BYTES + record_key.len() + value.len());
+                    row.extend_from_slice(&record.timestamp.0.to_be_bytes());
+                    row.extend_from_slice(&record.offset.0.to_be_bytes());
+                    row.extend_from_slice(&(record_key.len() as u32).to_be_bytes());
+                    row.extend_from_slice(record_key);
+                    row.extend_from_slice(value);
+                    row
+                };
+                changes.rows.insert(&key, record.value.map(row).as_deref());
+            }
+            if changes.rows.len() >= MAX_APPLY_BATCH {
+                store.lock().apply(std::mem::take(&mut changes), Offset(record.offset.0 + 1));
+            }
+            ControlFlow::Continue(())
+        })?;
+        store.lock().apply(changes, Offset(records.next_offset()));
+        Ok(())
+    }
+
+    /// Returns the rows for `key`. If stored keys have a suffix of `more` bytes, such as a window, returns the rows for
+    /// all suffixes.
+    #[must_use]
+    pub fn rows(&self, key: &[u8], more: usize) -> Vec<TableRow> {
+        let mut found = Vec::new();
+        for (partition, store) in (0..).zip(&self.partitions) {
+            let store = store.lock();
+            if more == 0 {
+                found.extend(store.get(key).and_then(|row| decode_row(partition, key, &row)));
+                continue;
+            }
+            let rows = store.scan(Bound::Included(key)).take_while(|(found, _)| found.starts_with(key));
+            let rows = rows.filter(|(found, _)| found.len() == key.len() + more);
+            found.extend(rows.filter_map(|(key, row)| decode_row(partition, &key, &row)));
+        }
+        found
+    }
+}
+
+fn decode_row(partition: i32, key: &[u8], row: &[u8]) -> Option<TableRow> {
+    let (head, rest) = row.split_at_checked(HEADER_BYTES)?;
+    let number = |bytes: &[u8]| Some(i64::from_be_bytes(bytes.try_into().ok()?));
+    let (timestamp, offset) = (number(&head[..8])?, number(&head[8..16])?);
+    let length = u32::from_be_bytes(head[16..].try_into().ok()?);
+    let (record_key, value) = rest.split_at_checked(usize::try_from(length).ok()?)?;
+    let key = if record_key.is_empty() { key } else { record_key };
+    Some(TableRow { partition, offset, timestamp, key: key.to_vec(), value: value.to_vec() })
+}

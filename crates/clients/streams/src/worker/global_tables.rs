@@ -1,0 +1,130 @@
+//! Global tables. A process reads all partitions of their topics to the end before its tasks start, and then follows
+//! new records. All threads share one copy of each table.
+
+use crate::active_task::copy_headers;
+use crate::error::Error;
+use crate::resolved_topology::ResolvedTopology;
+use crate::stores::{GlobalStore, Stores};
+use crate::worker::AppShared;
+use client::{Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use streams_dsl::{GlobalStores, InputRecord, Topology};
+use tokio::sync::watch;
+use types::Offset;
+
+/// The ListOffsets timestamp for the end of a log.
+const LATEST: i64 = -1;
+
+/// The global tables of an application.
+pub(crate) struct GlobalTables {
+    /// The tables by store name.
+    tables: BTreeMap<String, Table>,
+    is_read: watch::Sender<bool>,
+}
+
+struct Table {
+    topic: Arc<str>,
+    store: GlobalStore,
+    /// The end offset of each partition when the application started.
+    startup_end_offsets: Vec<Offset>,
+}
+
+impl GlobalTables {
+    /// Opens the stores, keeping their existing rows.
+    pub(crate) async fn open(
+        client: &Client,
+        topology: &Topology,
+        layout: &ResolvedTopology,
+        stores: &Stores,
+        isolation: Isolation,
+    ) -> Result<GlobalTables, Error> {
+        let mut tables = BTreeMap::new();
+        for part in layout.subtopologies.iter().filter(|part| part.is_global) {
+            let (topic, name) = (topology.topics()[part.sources[0]].clone(), &part.stores[0].name);
+            let described = client.refresh_topic(&topic, false).await?;
+            let partitions: Vec<(&str, i32)> =
+                described.partitions.iter().map(|one| (&*topic, one.partition)).collect();
+            let startup_end_offsets = client.list_offsets(&partitions, LATEST, isolation).await?;
+            let startup_end_offsets: Vec<Offset> =
+                partitions.iter().map(|tp| Offset(startup_end_offsets[tp])).collect();
+            let store = stores.open_global(name, described.id, &startup_end_offsets)?;
+            tables.insert(name.clone(), Table { topic, store, startup_end_offsets });
+        }
+        Ok(GlobalTables { is_read: watch::Sender::new(tables.is_empty()), tables })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tables.is_empty()
+    }
+
+    /// Waits until the tables have reached the end offsets seen at startup, and returns the stores for a thread's
+    /// tasks.
+    pub(crate) async fn wait_until_restored(&self, topology: &Topology) -> GlobalStores {
+        self.is_read.subscribe().wait_for(|is_read| *is_read).await.expect("self owns the sender");
+        self.stores_for_partition(topology, 0)
+    }
+
+    /// Returns a committed row. The outer `None` means that no global table has a store with this name.
+    pub(crate) fn read(&self, store: &str, key: &[u8]) -> Option<Option<Vec<u8>>> {
+        Some(self.tables.get(store)?.store.read(key))
+    }
+
+    /// Returns the stores for writing records from this partition number.
+    fn stores_for_partition(&self, topology: &Topology, partition: usize) -> GlobalStores {
+        GlobalStores::new(topology, |name| self.tables[name].store.for_partition(partition))
+    }
+}
+
+/// Keeps the global tables up to date, forever.
+pub(crate) async fn update_forever(shared: &AppShared, client: Client) -> Result<Infallible, Error> {
+    let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Earliest, ..shared.consumer_options() };
+    let mut consumer = Consumer::new(client, options);
+    let mut behind = Vec::new();
+    for Table { topic, store, startup_end_offsets } in shared.globals.tables.values() {
+        for ((at, end), partition) in startup_end_offsets.iter().enumerate().zip(0..) {
+            let start = Some(store.offset(at).0).filter(|offset| *offset > 0).map_or(Start::Earliest, Start::Offset);
+            consumer.assign(topic, partition, start).await?;
+            behind.push((topic, partition, end.0));
+        }
+    }
+    let mut writers = BTreeMap::new();
+    loop {
+        behind.retain(|(topic, partition, end)| consumer.position(topic, *partition).is_some_and(|at| at < *end));
+        if behind.is_empty() {
+            shared.globals.is_read.send_replace(true);
+        }
+        for records in poll(&mut consumer).await? {
+            let open =
+                || shared.globals.stores_for_partition(&shared.topology, records.partition.unsigned_abs() as usize);
+            apply_records(shared, writers.entry(records.partition).or_insert_with(open), &records)?;
+        }
+    }
+}
+
+/// Waits for records, retrying while a broker is unavailable.
+async fn poll(consumer: &mut Consumer) -> Result<Vec<PartitionRecords>, Error> {
+    loop {
+        match consumer.poll().await.map_err(Error::from) {
+            Err(error) if error.is_recoverable() => {
+                tracing::warn!(%error, "failed to update global tables; retrying");
+                tokio::time::sleep(crate::worker::RECOVERY_BACKOFF).await;
+            }
+            polled => return polled,
+        }
+    }
+}
+
+fn apply_records(shared: &AppShared, stores: &mut GlobalStores, records: &PartitionRecords) -> Result<(), Error> {
+    let (topic, mut count) = (shared.resolved.topic_indexes[&records.topic], 0);
+    records.for_each(&mut |record| {
+        let (offset, timestamp, key, value) = (record.offset, record.timestamp, record.key, record.value);
+        stores.process(topic, InputRecord { offset, timestamp, key, value, headers: &copy_headers(record) });
+        count += 1;
+        ControlFlow::Continue(())
+    })?;
+    shared.counters.restored.add(count);
+    shared.stores.check()
+}

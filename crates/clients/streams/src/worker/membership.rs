@@ -1,0 +1,368 @@
+//! A thread's membership in its application's group, which is a streams group or a classic group.
+//!
+//! An empty group makes its first member wait for others, usually for 3 seconds (`group.initial.rebalance.delay.ms`). A
+//! thread that finds no other member processes all tasks in the meantime:
+//!
+//! ```text
+//! this thread                                        another one, which comes meanwhile
+//! sends JoinGroup
+//! takes the transactional id of those that are alone
+//! sees no other member, and begins
+//!                                                    sends JoinGroup
+//! is answered, and commits                           is answered
+//!                                                    takes that transactional id
+//! opens the tasks that it is given                   opens its tasks
+//! ```
+//!
+//! The shared transactional ID preserves exactly-once processing: once another thread has initialized it, this one is
+//! fenced and cannot commit, no matter how late it learns of the group. A streams group responds immediately with no
+//! tasks; there, the thread runs alone until its member epoch changes.
+
+use super::{AppShared, PROTOCOL_SWITCH_BACKOFF, PROTOCOL_SWITCH_TIMEOUT, REBALANCE_TIMEOUT, Worker, wait_for_stop};
+use crate::error::Error;
+use crate::options::{GroupProtocol, ProcessingGuarantee};
+use crate::task_id::TaskId;
+use client::{
+    Admin, Assignment, Client, GroupMember, GroupMetadata, Membership, MembershipOptions, Producer, StreamsMembership,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use types::ErrorCode;
+
+/// Number of attempts, and the pause between them, when checking whether the thread's JoinGroup has arrived.
+const MAX_JOIN_CHECKS: usize = 50;
+const JOIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// A delay long enough to mean that nothing is due.
+const FAR_FUTURE: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// A thread's assignment.
+pub(super) enum ThreadAssignment {
+    /// All tasks.
+    All,
+    /// The active and standby tasks assigned by a streams group.
+    Tasks { active: BTreeSet<TaskId>, standbys: BTreeSet<TaskId> },
+    /// The partitions assigned by a classic group.
+    Assigned(Assignment),
+}
+
+/// A thread's group membership.
+pub(super) struct ThreadMembership {
+    /// Set while the thread is in a streams group. The next two fields are then unused.
+    pub(super) streams: Option<Box<StreamsMembership>>,
+    membership: Membership,
+    /// Set while the thread runs alone and joins in the background.
+    background_join: Option<BackgroundJoin>,
+    /// Whether the thread has not yet checked for other members.
+    pub(super) is_new: bool,
+    /// Whether the thread is in a streams group and uses the producer for running alone.
+    pub(super) is_sole_streams_member: bool,
+    /// Whether the thread has settled on the classic protocol.
+    is_classic: bool,
+}
+
+impl AppShared {
+    /// Returns the transactional ID shared by all threads that run alone, so that each fences the previous one.
+    fn sole_member_txn_id(&self) -> String {
+        format!("{}-alone", self.application)
+    }
+
+    fn membership(&self, client: &Client, number: usize) -> Result<Membership, Error> {
+        let topics = self
+            .resolved
+            .subtopology_by_source
+            .iter()
+            .filter(|(_, reader)| !self.resolved.subtopologies[**reader].is_global);
+        let options = MembershipOptions {
+            group: self.application.clone(),
+            topics: topics.map(|(&topic, _)| self.topology.topics()[topic].to_string()).collect(),
+            instance: Some(self.thread_id(number)),
+            session_timeout: self.options.session_timeout,
+            rebalance_timeout: REBALANCE_TIMEOUT,
+        };
+        Ok(Membership::new(client.clone(), options, self.assignor()?))
+    }
+
+    /// Returns a producer for running alone if this thread is the group's only member.
+    pub(super) async fn sole_member_producer(&self, client: &Client, number: usize) -> Option<Producer> {
+        self.try_sole_member_producer(client, number).await.unwrap_or_else(|error| {
+            tracing::debug!(%error, "thread {number} is waiting for its group");
+            None
+        })
+    }
+
+    async fn try_sole_member_producer(&self, client: &Client, number: usize) -> Result<Option<Producer>, Error> {
+        let producer = self.new_producer(client, self.sole_member_txn_id()).await?;
+        let (admin, thread_id) = (Admin::new(client.clone()), self.thread_id(number));
+        for _ in 0..MAX_JOIN_CHECKS {
+            match admin.describe_group(&self.application, false).await {
+                Ok(group) if !group.members.is_empty() => {
+                    let is_own = |member: &GroupMember| *member.instance_id.as_ref().unwrap_or(&member.id) == thread_id;
+                    return Ok(group.members.iter().all(is_own).then_some(producer));
+                }
+                Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => return Err(error.into()),
+                _ => tokio::time::sleep(JOIN_CHECK_INTERVAL).await,
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl ThreadMembership {
+    pub(super) fn new(shared: &AppShared, client: &Client, number: usize) -> Result<ThreadMembership, Error> {
+        // The threads of one process share its stores, so none of them may start ahead of the others.
+        let is_new = shared.options.guarantee == ProcessingGuarantee::ExactlyOnce && shared.options.threads <= 1;
+        Ok(ThreadMembership {
+            streams: None,
+            membership: shared.membership(client, number)?,
+            background_join: None,
+            is_new,
+            is_sole_streams_member: false,
+            is_classic: shared.options.group_protocol == GroupProtocol::Classic,
+        })
+    }
+
+    /// Returns the identity to use in this member's offset commits.
+    pub(super) fn metadata(&self, shared: &AppShared) -> GroupMetadata {
+        if let Some(streams) = &self.streams {
+            return streams.metadata();
+        }
+        match &self.background_join {
+            Some(_) => GroupMetadata::without_members(&shared.application),
+            None => self.membership.metadata(),
+        }
+    }
+
+    /// Returns when [`ThreadMembership::heartbeat`] must be called next.
+    pub(super) fn next_heartbeat_at(&self) -> Instant {
+        if let Some(streams) = &self.streams {
+            return streams.next_heartbeat_at();
+        }
+        match &self.background_join {
+            Some(join) if *join.has_response.borrow() => join.started_at,
+            Some(_) => Instant::now() + FAR_FUTURE,
+            None => self.membership.next_heartbeat_at(),
+        }
+    }
+
+    /// Sleeps until `wake`, or until a heartbeat may be due if that is earlier.
+    pub(super) async fn sleep_until_due(&self, wake: Instant) {
+        if let Some(streams) = &self.streams {
+            return tokio::time::sleep_until(wake.min(streams.next_heartbeat_at())).await;
+        }
+        match &self.background_join {
+            Some(join) => {
+                tokio::select! {
+                    biased;
+                    () = join.wait_for_response() => {}
+                    () = tokio::time::sleep_until(wake) => {}
+                }
+            }
+            None => self.membership.sleep_until_due(wake).await,
+        }
+    }
+
+    /// Sends a heartbeat and returns whether the thread still owns its tasks.
+    pub(super) async fn heartbeat(&mut self) -> Result<bool, Error> {
+        if let Some(streams) = &mut self.streams {
+            return Ok(streams.heartbeat().await?);
+        }
+        match &self.background_join {
+            Some(join) => Ok(!*join.has_response.borrow()),
+            None => Ok(self.membership.heartbeat().await?),
+        }
+    }
+
+    /// Recovers from FENCED_INSTANCE_ID, which a delayed JoinGroup from this process's killed predecessor can cause. No
+    /// other live process can have the instance ID, so the thread rejoins as a new member.
+    pub(super) fn recover_if_fenced(&mut self, error: &Error) {
+        if matches!(error, Error::Client(error) if error.code() == Some(ErrorCode::FencedInstanceId)) {
+            self.membership.reset_member_id();
+        }
+    }
+
+    /// Leaves the group, so that other members need not wait for the session timeout.
+    pub(super) async fn leave(self) -> Result<(), Error> {
+        if let Some(mut streams) = self.streams {
+            return Ok(streams.leave().await?);
+        }
+        match self.background_join {
+            Some(join) => {
+                join.leave().await;
+                Ok(())
+            }
+            None => Ok(self.membership.leave().await?),
+        }
+    }
+}
+
+impl Worker {
+    /// Returns the thread's current assignment, or `None` if the application is stopping.
+    pub(super) async fn find_share(
+        &mut self,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<Option<ThreadAssignment>, Error> {
+        if !self.membership.is_classic {
+            let share = tokio::select! {
+                biased;
+                share = self.join_streams_group() => share?,
+                () = wait_for_stop(stop) => return Ok(None),
+            };
+            if share.is_some() {
+                return Ok(share);
+            }
+            if self.membership.is_sole_streams_member {
+                self.renew_producer().await?;
+            }
+            self.membership.is_classic = true;
+        }
+        self.find_classic_share(stop).await
+    }
+
+    async fn find_classic_share(
+        &mut self,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<Option<ThreadAssignment>, Error> {
+        if std::mem::take(&mut self.membership.is_new) {
+            let join = self
+                .membership
+                .background_join
+                .insert(BackgroundJoin::start(self.shared.membership(&self.client, self.thread_index)?));
+            let producer = tokio::select! {
+                biased;
+                () = join.wait_for_response() => None,
+                found = self.shared.sole_member_producer(&self.client, self.thread_index) => found,
+                () = wait_for_stop(stop) => return Ok(None),
+            };
+            if let Some(producer) = producer {
+                self.producer = producer;
+                return Ok(Some(ThreadAssignment::All));
+            }
+        }
+        if let Some(join) = &self.membership.background_join {
+            tokio::select! {
+                biased;
+                () = join.wait_for_response() => {}
+                () = wait_for_stop(stop) => return Ok(None),
+            }
+        }
+        if let Some(join) = self.membership.background_join.take() {
+            let (membership, joined) = join.finish().await?;
+            self.membership.membership = membership;
+            self.renew_producer().await?;
+            match joined {
+                Err(error) if error.code() == Some(ErrorCode::InconsistentGroupProtocol) => {}
+                joined => return Ok(Some(ThreadAssignment::Assigned(joined?))),
+            }
+        }
+        self.membership.membership.set_assignor(self.shared.assignor()?);
+        tokio::select! {
+            biased;
+            share = self.join() => share.map(Some),
+            () = wait_for_stop(stop) => Ok(None),
+        }
+    }
+
+    /// Joins the classic group, or the streams group that other instances have converted it to in the meantime. A
+    /// stopped Kafka Streams application does not leave its group, so its session must expire first.
+    async fn join(&mut self) -> Result<ThreadAssignment, Error> {
+        let started = Instant::now();
+        loop {
+            match self.membership.membership.join().await {
+                Err(error) if error.code() == Some(ErrorCode::InconsistentGroupProtocol) => {
+                    let group = &self.shared.application;
+                    if started.elapsed() > PROTOCOL_SWITCH_TIMEOUT {
+                        return Err(Error::Invalid(format!(
+                            "group {group} has incompatible members, such as Kafka Streams instances or instances \
+                             with a different topology or group.protocol: stop them first"
+                        )));
+                    }
+                    tracing::info!("group {group} has incompatible members; waiting for their sessions to expire");
+                    tokio::time::sleep(PROTOCOL_SWITCH_BACKOFF).await;
+                    if self.shared.options.group_protocol == GroupProtocol::Auto {
+                        self.membership.is_classic = false;
+                        match self.join_streams_group().await? {
+                            Some(share) => return Ok(share),
+                            None => self.membership.is_classic = true,
+                        }
+                    }
+                }
+                joined => return Ok(ThreadAssignment::Assigned(joined?)),
+            }
+        }
+    }
+
+    /// Fences any thread that is running alone and has not yet learned of other members.
+    pub(super) async fn fence_sole_member(&self) -> Result<(), Error> {
+        if self.shared.options.guarantee == ProcessingGuarantee::ExactlyOnce {
+            self.shared.new_producer(&self.client, self.shared.sole_member_txn_id()).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A member and the result of its join.
+type JoinOutcome = (Membership, Result<Assignment, client::Error>);
+
+/// A JoinGroup in flight while the thread processes tasks.
+struct BackgroundJoin {
+    /// The join task. It yields `None` if it was canceled.
+    join_task: JoinHandle<Option<JoinOutcome>>,
+    has_response: watch::Receiver<bool>,
+    cancel: Arc<Notify>,
+    started_at: Instant,
+}
+
+impl BackgroundJoin {
+    fn start(mut membership: Membership) -> BackgroundJoin {
+        let (responded_tx, has_response) = watch::channel(false);
+        let cancel = Arc::new(Notify::new());
+        let give_up = Arc::clone(&cancel);
+        let join_task = tokio::task::spawn_local(async move {
+            let joined = tokio::select! {
+                biased;
+                joined = membership.join() => joined,
+                () = give_up.notified() => {
+                    if let Err(error) = membership.leave().await {
+                        tracing::warn!(%error, "a thread exited without leaving its group");
+                    }
+                    return None;
+                }
+            };
+            responded_tx.send_replace(true);
+            Some((membership, joined))
+        });
+        BackgroundJoin { join_task, has_response, cancel, started_at: Instant::now() }
+    }
+
+    /// Waits until the coordinator has responded.
+    async fn wait_for_response(&self) {
+        let mut has_response = self.has_response.clone();
+        // An error means that the join task has ended, so there is nothing to wait for.
+        let _ = has_response.wait_for(|has_response| *has_response).await;
+    }
+
+    async fn finish(mut self) -> Result<JoinOutcome, Error> {
+        let joined = (&mut self.join_task).await.ok().flatten();
+        joined.ok_or_else(|| Error::State("a thread stopped while joining its group".to_owned()))
+    }
+
+    async fn leave(mut self) {
+        self.cancel.notify_one();
+        // The join task has either left the group or received its response first.
+        if let Ok(Some((membership, _))) = (&mut self.join_task).await
+            && let Err(error) = membership.leave().await
+        {
+            tracing::warn!(%error, "a thread exited without leaving its group");
+        }
+    }
+}
+
+impl Drop for BackgroundJoin {
+    fn drop(&mut self) {
+        self.join_task.abort();
+    }
+}

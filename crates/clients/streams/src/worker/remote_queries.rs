@@ -1,0 +1,123 @@
+//! Remote store queries. Queries and responses go through a topic that all instances read, so an instance opens no
+//! port, and the cluster's authentication and ACLs control access.
+//!
+//! A query is a record without a value. The instance that runs the key's task responds with the row under the same
+//! record key. No instance responds while a task is being reassigned, and [`crate::Handle::query`] retries the query.
+
+use crate::error::Error;
+use crate::topics;
+use crate::worker::AppShared;
+use crate::worker::handle::{RemoteQuery, Row, read_committed_row};
+use client::{Client, Consumer, ConsumerOptions, OffsetResetPolicy, Producer, ProducerOptions, ProducerRecord, Start};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+use std::time::Duration;
+use tokio::sync::{Mutex, mpsc, oneshot};
+use types::ErrorCode;
+
+/// Suffix of the query topic's name, which starts with the application ID.
+pub(crate) const SUFFIX: &str = client::STORE_QUERIES_SUFFIX;
+/// Configs of the query topic, whose records are needed only briefly.
+const TOPIC_CONFIGS: [(&str, &str); 3] =
+    [("retention.ms", "60000"), ("segment.ms", "60000"), ("message.timestamp.type", "LogAppendTime")];
+/// Maximum number of unsent queries, and of queries awaiting a response. Further queries are retried later.
+const MAX_PENDING_QUERIES: usize = 1_024;
+/// Backoff after an error on the query topic.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// Length of a record key's prefix: the querying process's ID, the offset at which it started reading, and a sequence
+/// number.
+const ID_BYTES: usize = 16 + 8 + 8;
+
+/// The channel that carries queries from the application's threads to [`serve`].
+pub(crate) struct RemoteQueryChannel {
+    pub(crate) sender: mpsc::Sender<RemoteQuery>,
+    unsent: Mutex<mpsc::Receiver<RemoteQuery>>,
+}
+
+impl RemoteQueryChannel {
+    pub(crate) fn new() -> RemoteQueryChannel {
+        let (sender, unsent) = mpsc::channel(MAX_PENDING_QUERIES);
+        RemoteQueryChannel { sender, unsent: Mutex::new(unsent) }
+    }
+}
+
+/// Returns the name of an application's query topic.
+pub(crate) fn topic(application: &str) -> String {
+    format!("{application}{SUFFIX}")
+}
+
+/// Sends this process's queries and responds to those of other instances. Errors do not stop the application.
+pub(crate) async fn serve(shared: &AppShared, questions: &RemoteQueryChannel, client: Client) -> Infallible {
+    let mut unsent = questions.unsent.lock().await;
+    loop {
+        let Err(error) = serve_until_error(shared, &mut unsent, &client).await;
+        tracing::warn!(%error, "store queries across instances are temporarily unavailable");
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    }
+}
+
+async fn serve_until_error(
+    shared: &AppShared,
+    unsent: &mut mpsc::Receiver<RemoteQuery>,
+    client: &Client,
+) -> Result<Infallible, Error> {
+    let topic = topic(&shared.application);
+    topics::ensure_single_partition_topic(client, &topic, &TOPIC_CONFIGS, &shared.options).await?;
+    let producer =
+        Producer::new(client.clone(), ProducerOptions { linger: Duration::ZERO, ..Default::default() }).await?;
+    let options = ConsumerOptions { offset_reset: OffsetResetPolicy::Latest, ..ConsumerOptions::default() };
+    let mut consumer = Consumer::new(client.clone(), options);
+    let start_offset = consumer.assign(&topic, 0, Start::Latest).await?;
+    let id_prefix = [&shared.state_dir.process().to_bytes()[..], &start_offset.to_be_bytes()].concat();
+    let (mut waiting, mut number) = (BTreeMap::<Vec<u8>, oneshot::Sender<Row>>::new(), 0_u64);
+    loop {
+        let mut to_send: Vec<(Vec<u8>, Option<Vec<u8>>)> = Vec::new();
+        tokio::select! {
+            biased;
+            Some(RemoteQuery { store, key, response_tx }) = unsent.recv() => {
+                number += 1;
+                let id = [&id_prefix[..], &number.to_be_bytes(), store.as_bytes(), &[0], &key].concat();
+                if waiting.len() == MAX_PENDING_QUERIES {
+                    waiting.retain(|_, response_tx| !response_tx.is_closed());
+                }
+                if waiting.len() < MAX_PENDING_QUERIES {
+                    waiting.insert(id.clone(), response_tx);
+                    to_send.push((id, None));
+                }
+            }
+            polled = consumer.poll() => for records in polled? {
+                records.for_each(&mut |record| {
+                    match (record.key, record.value) {
+                        (Some(id), None) => to_send.extend(respond_to_query(shared, id).map(|row| (id.to_vec(), Some(row)))),
+                        (Some(id), Some(row)) => {
+                            // The caller may have timed out.
+                            let row = Some(row.to_vec()).filter(|row| !row.is_empty());
+                            drop(waiting.remove(id).map(|response_tx| response_tx.send(row)));
+                        }
+                        (None, _) => {}
+                    }
+                    ControlFlow::Continue(())
+                })?;
+            },
+        }
+        for (id, value) in to_send {
+            match producer
+                .send(&topic, &ProducerRecord { key: Some(&id), value: value.as_deref(), ..ProducerRecord::default() })
+                .await
+            {
+                Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) => {
+                    tracing::warn!(%error, "a key or row is too large to send to another instance");
+                }
+                sent => drop(sent?),
+            }
+        }
+    }
+}
+
+/// Returns the queried row, which is empty if the key is absent. Returns `None` if another instance must respond.
+fn respond_to_query(shared: &AppShared, id: &[u8]) -> Option<Vec<u8>> {
+    let named = id.get(ID_BYTES..)?;
+    let (store, key) = named.split_at(named.iter().position(|byte| *byte == 0)?);
+    read_committed_row(shared, str::from_utf8(store).ok()?, &key[1..]).ok().map(Option::unwrap_or_default)
+}

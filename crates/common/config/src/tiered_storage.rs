@@ -1,0 +1,270 @@
+//! Tiered storage (KIP-405): node settings for the remote store and `__remote_log_metadata`, and validation of topic
+//! configs.
+
+use crate::synonyms::node_synonyms;
+use crate::values::to_topic_config_unit;
+use crate::{Properties, list_items, topic_row};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+use types::{ConfigError, LeaderEpoch, Uuid};
+
+/// The class name of Aiven's plugin, whose configs and object format this node supports.
+const AIVEN_PLUGIN_CLASS: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
+
+/// A node's tiered storage settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TieredStorageConfig {
+    /// The remote store's configs, without their prefix.
+    pub store: BTreeMap<String, String>,
+    /// Partitions of `__remote_log_metadata`.
+    pub metadata_partitions: i32,
+    /// Replication factor of `__remote_log_metadata`.
+    pub metadata_replicas: i16,
+}
+
+/// The deleted topic that a new topic restores (`thalweg.remote.log.restore.source`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoreOrigin {
+    /// The deleted topic's ID.
+    pub topic_id: Uuid,
+    /// The first leader epoch of the new topic. It exceeds all epochs of the old topic's records, because epochs in a
+    /// log must increase.
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl RestoreOrigin {
+    /// The name of the topic config.
+    pub const CONFIG: &str = "thalweg.remote.log.restore.source";
+    /// Upper bound for the first epoch, which leaves room for future leader changes.
+    const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
+}
+
+impl fmt::Display for RestoreOrigin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.topic_id, self.leader_epoch)
+    }
+}
+
+impl FromStr for RestoreOrigin {
+    type Err = ConfigError;
+
+    fn from_str(text: &str) -> Result<RestoreOrigin, ConfigError> {
+        let parts = text.trim().split_once('@');
+        let read = parts.and_then(|(id, epoch)| Some((id.parse().ok()?, epoch.parse::<i32>().ok()?)));
+        match read {
+            Some((topic_id, epoch)) if (1..=RestoreOrigin::LEADER_EPOCH_MAX).contains(&epoch) => {
+                Ok(RestoreOrigin { topic_id, leader_epoch: LeaderEpoch(epoch) })
+            }
+            _ => Err(format!(
+                "Invalid value {text} for configuration {}: expected a topic id and a leader epoch, as set by \
+                 `thalweg topic undelete`",
+                RestoreOrigin::CONFIG
+            )
+            .into()),
+        }
+    }
+}
+
+/// Returns the config prefixes of the tiered storage plugins.
+pub(crate) fn plugin_prefixes(properties: &Properties) -> [String; 2] {
+    [
+        ("remote.log.storage.manager.impl.prefix", "rsm.config."),
+        ("remote.log.metadata.manager.impl.prefix", "rlmm.config."),
+    ]
+    .map(|(name, default)| properties.get(name).map_or(default, str::trim).to_owned())
+}
+
+/// Reads the tiered storage settings. Returns `None` if tiered storage is disabled.
+pub(crate) fn read(properties: &Properties, errors: &mut Vec<String>) -> Option<TieredStorageConfig> {
+    let value = |name: &str| properties.get(name).map(str::trim).filter(|value| !value.is_empty());
+    if !value("remote.log.storage.system.enable").is_some_and(|on| on.eq_ignore_ascii_case("true")) {
+        return None;
+    }
+    if let Some(class) = value("remote.log.storage.manager.class.name").filter(|class| *class != AIVEN_PLUGIN_CLASS) {
+        errors.push(format!(
+            "remote.log.storage.manager.class.name is {class}, which cannot be run here: leave it out, or name {AIVEN_PLUGIN_CLASS}, whose configs this node understands"
+        ));
+    }
+    let [store, metadata] = plugin_prefixes(properties);
+    let under = |prefix: &str| -> BTreeMap<String, String> {
+        let plugin_configs = properties.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
+        plugin_configs.map(|(key, value)| (key.to_owned(), value.trim().to_owned())).collect()
+    };
+    let metadata_configs = under(&metadata);
+    let mut number = |name: &str, default: i16| {
+        let name = format!("remote.log.metadata.topic.{name}");
+        match metadata_configs.get(&name).map(|text| (text.parse::<i16>(), text)) {
+            None => default,
+            Some((Ok(number), _)) if number > 0 => number,
+            Some((_, text)) => {
+                errors.push(format!("{metadata}{name} is {text}, and not a number above 0"));
+                default
+            }
+        }
+    };
+    let (metadata_partitions, metadata_replicas) = (number("num.partitions", 50), number("replication.factor", 3));
+    Some(TieredStorageConfig {
+        store: under(&store),
+        metadata_partitions: metadata_partitions.into(),
+        metadata_replicas,
+    })
+}
+
+/// Validates a topic's tiered storage configs, using the node's values as defaults. `before` holds the topic's current
+/// configs.
+///
+/// # Errors
+///
+/// Returns a message in Kafka's wording.
+pub fn validate_tiered_storage(
+    before: &BTreeMap<String, String>,
+    topic: &BTreeMap<String, String>,
+    node: &dyn Fn(&str) -> Option<String>,
+) -> Result<(), ConfigError> {
+    let text = |name: &str| -> String {
+        let synonyms =
+            || node_synonyms(name).iter().find_map(|synonym| Some(to_topic_config_unit(synonym, &node(synonym)?)));
+        let set = topic.get(name).map(|value| value.trim().to_owned()).or_else(synonyms);
+        set.or_else(|| topic_row(name)?.default.map(str::to_owned)).unwrap_or_default()
+    };
+    let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
+    let origin = |configs: &BTreeMap<String, String>| {
+        configs.get(RestoreOrigin::CONFIG).filter(|text| !text.is_empty()).cloned()
+    };
+    if let Some(new) = origin(topic).filter(|new| origin(before).as_ref() != Some(new)) {
+        new.parse::<RestoreOrigin>()?;
+        if !is_true(&text("remote.storage.enable")) {
+            return Err(format!("{} needs remote.storage.enable=true", RestoreOrigin::CONFIG).into());
+        }
+    }
+    if !is_true(&text("remote.storage.enable")) {
+        let was_on = before.get("remote.storage.enable").is_some_and(|value| is_true(value));
+        return if was_on && !is_true(&text("remote.log.delete.on.disable")) {
+            Err(DISABLE_WITHOUT_DELETE_ERROR.into())
+        } else {
+            Ok(())
+        };
+    }
+    if !node("remote.log.storage.system.enable").is_some_and(|value| is_true(&value)) {
+        return Err("Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.".into());
+    }
+    if list_items(&text("cleanup.policy")).any(|policy| policy != "delete") {
+        return Err(
+            "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty \
+             list. Compaction rewrites records on disk: do not set remote.storage.enable."
+                .into(),
+        );
+    }
+    let number = |name: &str| text(name).parse::<i64>().unwrap_or(0);
+    let invalid =
+        |name: &str, reason: String| Err(format!("Invalid value {} for configuration {name}: {reason}", number(name)));
+    for unit in ["bytes", "ms"] {
+        let [all, local, lag] =
+            [format!("retention.{unit}"), format!("local.retention.{unit}"), format!("remote.copy.lag.{unit}")];
+        let (retention, local_retention, waits) = (number(&all), number(&local), number(&lag));
+        if retention > -1 && local_retention == -1 {
+            return Ok(invalid(&local, format!("Value must not be -1 as {all} value is set as {retention}."))?);
+        }
+        if retention > -1 && local_retention > retention {
+            return Ok(invalid(&local, format!("Value must not be more than {all} property value: {retention}"))?);
+        }
+        let in_force = if local_retention == -2 { retention } else { local_retention };
+        if waits > 0 && in_force >= 0 && waits > in_force {
+            return Ok(invalid(&lag, format!("Value must not exceed {local} (effective value: {in_force})"))?);
+        }
+        if is_true(&text("remote.log.copy.disable")) && local_retention != -2 && local_retention != retention {
+            return Err(format!(
+                "When `remote.log.copy.disable` is set to true, the `{local}` and `{all}` must be set to the identical value \
+                 because there will be no more logs copied to the remote storage."
+            ).into());
+        }
+    }
+    Ok(())
+}
+
+const DISABLE_WITHOUT_DELETE_ERROR: &str = "It is invalid to disable remote storage without deleting remote data. \
+    If you want to keep the remote data and turn to read only, please set `remote.storage.enable=true,remote.log.copy.disable=true`. \
+    If you want to disable remote storage and delete all remote data, please set `remote.storage.enable=false,remote.log.delete.on.disable=true`.";
+
+#[cfg(test)]
+mod tests {
+    use super::{RestoreOrigin, TieredStorageConfig, read, validate_tiered_storage};
+    use crate::Properties;
+    use std::collections::BTreeMap;
+
+    fn map(text: &str) -> BTreeMap<String, String> {
+        let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
+        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    fn check(before: &str, topic: &str) -> Result<(), String> {
+        let node = map("remote.log.storage.system.enable=true log.retention.hours=1");
+        Ok(validate_tiered_storage(&map(before), &map(topic), &|name| node.get(name).cloned())?)
+    }
+
+    #[test]
+    fn tiered_topic_requires_compatible_configs() {
+        let tiered = "remote.storage.enable=true";
+        assert_eq!(check("", tiered), Ok(()));
+        assert_eq!(
+            check(tiered, &format!("{tiered} local.retention.ms=3600000 retention.bytes=5 local.retention.bytes=5")),
+            Ok(())
+        );
+        for (configs, reason) in [
+            ("cleanup.policy=compact", "only supports"),
+            ("cleanup.policy=compact,delete", "only supports"),
+            ("local.retention.ms=3600001", "must not be more than retention.ms property value: 3600000"),
+            ("local.retention.ms=-1", "must not be -1"),
+            ("retention.bytes=5 local.retention.bytes=6", "must not be more"),
+            ("remote.copy.lag.ms=3600001", "must not exceed local.retention.ms (effective value: 3600000)"),
+            ("remote.log.copy.disable=true local.retention.ms=5", "must be set to the identical value"),
+        ] {
+            let error = check("", &format!("{tiered} {configs}")).unwrap_err();
+            assert!(error.contains(reason), "{configs}: {error}");
+        }
+        let off = validate_tiered_storage(&map(""), &map(tiered), &|_| None).unwrap_err();
+        assert!(off.contains("disabled in the broker"));
+    }
+
+    #[test]
+    fn disabling_tiering_requires_delete_on_disable() {
+        let tiered = "remote.storage.enable=true";
+        assert!(check(tiered, "").unwrap_err().contains("without deleting remote data"));
+        assert_eq!(check(tiered, "remote.log.delete.on.disable=true"), Ok(()));
+        assert_eq!(check("", "remote.storage.enable=false"), Ok(()));
+    }
+
+    #[test]
+    fn origin_config_is_parsed_and_validated() {
+        let origin = "V2O6cluBQ3O7mtvnDqhu_g@7";
+        assert_eq!(origin.parse::<RestoreOrigin>().unwrap().to_string(), origin);
+        let with = |value: &str| format!("remote.storage.enable=true thalweg.remote.log.restore.source={value}");
+        assert_eq!(check("", &with(origin)), Ok(()));
+        for invalid in
+            ["V2O6cluBQ3O7mtvnDqhu_g", "V2O6cluBQ3O7mtvnDqhu_g@0", "V2O6cluBQ3O7mtvnDqhu_g@2147483647", "rides@1"]
+        {
+            assert!(check("", &with(invalid)).unwrap_err().contains("topic undelete"), "{invalid}");
+        }
+        assert!(
+            check("", &format!("thalweg.remote.log.restore.source={origin}"))
+                .unwrap_err()
+                .contains("remote.storage.enable")
+        );
+    }
+
+    #[test]
+    fn parses_aiven_plugin_configs() {
+        let text = "remote.log.storage.system.enable=true\nremote.log.storage.manager.impl.prefix=tiers.\ntiers.chunk.size=7\n\
+                    remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager\n\
+                    rlmm.config.remote.log.metadata.topic.replication.factor=1\n";
+        let mut errors = Vec::new();
+        let found = read(&Properties::parse(text), &mut errors);
+        let store = map("chunk.size=7");
+        assert_eq!(found, Some(TieredStorageConfig { store, metadata_partitions: 50, metadata_replicas: 1 }));
+        assert!(errors.is_empty());
+        read(&Properties::parse(&text.replace("aiven", "other")), &mut errors);
+        assert!(errors[0].contains("cannot be run here"));
+        assert_eq!(read(&Properties::parse(""), &mut errors), None);
+    }
+}

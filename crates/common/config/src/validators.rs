@@ -1,0 +1,185 @@
+//! Validators for constraints that a config definition cannot express. Each mirrors Kafka's validator for that config.
+
+use crate::list::{check_unique_items, list_items};
+use regex::{Regex, RegexBuilder};
+use types::ConfigError;
+
+/// The consumer group assignors: short name and Kafka class name.
+const CONSUMER_ASSIGNORS: &[(&str, &str)] = &[
+    ("uniform", "org.apache.kafka.coordinator.group.assignor.UniformAssignor"),
+    ("range", "org.apache.kafka.coordinator.group.assignor.RangeAssignor"),
+];
+
+/// The minimum memory of a cleaner thread, in bytes.
+const CLEANER_BYTES_MIN: i64 = 1 << 20;
+
+/// Validates a value with its config's additional validator, if there is one.
+pub(crate) fn check(name: &str, value: &str) -> Result<(), &'static str> {
+    match name {
+        "follower.replication.throttled.replicas" | "leader.replication.throttled.replicas" => validate_throttled_replicas(value),
+        "group.consumer.assignors" => validate_consumer_assignors(value),
+        "log.cleaner.dedupe.buffer.size" => {
+            let is_too_small = value.parse::<i64>().is_ok_and(|bytes| bytes < CLEANER_BYTES_MIN);
+            if is_too_small { Err("each cleaner thread needs 1 MiB: it must be at least 1048576") } else { Ok(()) }
+        }
+        "share.auto.offset.reset" => offset_reset(value),
+        "match" => parse_client_patterns(value).map(drop).map_err(|_| {
+            "it must be a list of KEY=EXPRESSION, where KEY is client_id, client_instance_id, client_software_name, client_software_version or client_source_address"
+        }),
+        "streams.rack.aware.assignment.tags" => check_unique_items(value),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the assignor names in a `group.consumer.assignors` value, which may also list class names, as in Kafka.
+/// Unknown entries are skipped, since validation rejects them.
+pub fn consumer_assignor_names(value: &str) -> impl Iterator<Item = &'static str> {
+    let named = |word| CONSUMER_ASSIGNORS.iter().find(|(name, class)| [*name, *class].contains(&word));
+    list_items(value).filter_map(named).map(|(name, _)| *name)
+}
+
+fn validate_consumer_assignors(value: &str) -> Result<(), &'static str> {
+    check_unique_items(value)?;
+    let names: Vec<_> = consumer_assignor_names(value).collect();
+    if names.is_empty() && list_items(value).next().is_none() {
+        return Err("the list is empty: remove the config, or specify uniform, range or both");
+    }
+    if names.len() < list_items(value).count() {
+        return Err("this node has the assignors uniform and range and loads no classes: name one of them or both");
+    }
+    let repeated = names.iter().enumerate().any(|(at, name)| names[..at].contains(name));
+    if repeated { Err("an assignor stands in the list by its name and by its class: name it once") } else { Ok(()) }
+}
+
+/// Validates a throttled replicas list: empty, `*`, or comma-separated `PARTITION:BROKER` pairs.
+fn validate_throttled_replicas(value: &str) -> Result<(), &'static str> {
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    let is_pair = |pair: &str| pair.split_once(':').is_some_and(|(left, right)| is_number(left) && is_number(right));
+    let fits = value.is_empty() || value == "*" || value.split(',').map(str::trim).all(is_pair);
+    if fits { Ok(()) } else { Err("it must be the literal '*' or a list of PARTITION:BROKER") }
+}
+
+fn offset_reset(value: &str) -> Result<(), &'static str> {
+    let fits = match value.strip_prefix("by_duration:") {
+        Some(duration) => is_duration(duration),
+        None => value == "latest" || value == "earliest",
+    };
+    if fits { Ok(()) } else { Err("it must be latest, earliest or by_duration:DURATION, such as by_duration:PT1H30M") }
+}
+
+/// Returns whether `text` is a non-negative ISO 8601 duration (`PnDTnHnMn.nS`) with at least one component.
+fn is_duration(text: &str) -> bool {
+    let upper = text.to_ascii_uppercase();
+    let Some(rest) = upper.strip_prefix('P') else { return false };
+    let (days, time) = rest.split_once('T').map_or((rest, None), |(days, time)| (days, Some(time)));
+    let no_time = time.is_none();
+    matches_duration_units(days, &['D'])
+        && (no_time || time.is_some_and(|time| matches_duration_units(time, &['H', 'M', 'S']) && !time.is_empty()))
+        && !(days.is_empty() && no_time)
+}
+
+/// Parses a duration such as `PT1H30M` into milliseconds. Returns `None` if it is invalid.
+#[must_use]
+pub fn duration_ms(text: &str) -> Option<i64> {
+    const DURATION_UNITS: [(char, i64); 4] = [('D', 86_400_000), ('H', 3_600_000), ('M', 60_000), ('S', 1_000)];
+    let upper = text.to_ascii_uppercase();
+    let (mut rest, mut total) = (upper.strip_prefix('P').filter(|_| is_duration(text))?.replace('T', ""), 0_i64);
+    for (unit, ms) in DURATION_UNITS {
+        let Some((number, after)) = rest.split_once(unit).map(|(number, after)| (number.to_owned(), after.to_owned()))
+        else {
+            continue;
+        };
+        let (whole_value, fraction) = number.split_once('.').unwrap_or((&number, ""));
+        let thousandths: String = fraction.chars().chain("000".chars()).take(3).collect();
+        total = total.saturating_add(whole_value.parse::<i64>().ok()?.saturating_mul(ms));
+        total = total.saturating_add(thousandths.parse::<i64>().ok()? * ms / 1_000);
+        rest = after;
+    }
+    Some(total)
+}
+
+/// Returns whether `text` consists of numbers suffixed with `units`, in order. Only seconds may have a fraction.
+fn matches_duration_units(mut text: &str, units: &[char]) -> bool {
+    for unit in units {
+        if let Some((number, rest)) = text.split_once(*unit) {
+            let allowed = |c: char| c.is_ascii_digit() || (*unit == 'S' && c == '.');
+            let fits = number.starts_with(|c: char| c.is_ascii_digit()) && number.chars().all(allowed);
+            if !fits || number.matches('.').count() > 1 {
+                return false;
+            }
+            text = rest;
+        }
+    }
+    text.is_empty()
+}
+
+/// Parses a `match` value into pairs of client attribute and regular expression.
+///
+/// # Errors
+///
+/// Fails if an entry is not a valid `KEY=EXPRESSION`, or there are too many entries.
+pub fn parse_client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, ConfigError> {
+    let pattern = |word: &str| {
+        let known = |key: &str| KEYS.into_iter().find(|known| *known == key.trim());
+        let Some((key, expression)) = word.split_once('=').and_then(|(key, rest)| Some((known(key)?, rest))) else {
+            return Err(format!(
+                "a client match pattern must be KEY=EXPRESSION, where KEY is one of {}",
+                KEYS.join(", ")
+            ));
+        };
+        let whole_value = format!("^(?:{})$", expression.trim());
+        let built = RegexBuilder::new(&whole_value).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES).build();
+        built.map(|regex| (key, regex)).map_err(|_| format!("what {key} is to match is no regular expression"))
+    };
+    if list_items(value).count() > MAX_PATTERNS {
+        return Err(format!("a subscription can have at most {MAX_PATTERNS} client match patterns").into());
+    }
+    Ok(list_items(value).map(pattern).collect::<Result<_, String>>()?)
+}
+
+/// The client attributes that a subscription can match. Kafka also supports the source port, which does not identify a
+/// client.
+pub(crate) const KEYS: [&str; 5] =
+    ["client_id", "client_instance_id", "client_software_name", "client_software_version", "client_source_address"];
+
+pub(crate) const MAX_REGEX_BYTES: usize = 1 << 18;
+
+/// The maximum number of expressions per subscription. `MAX_REGEX_BYTES` limits the compiled and run-time size of
+/// each.
+pub(crate) const MAX_PATTERNS: usize = 16;
+
+#[cfg(test)]
+mod tests {
+    use super::{check, duration_ms, is_duration};
+
+    #[test]
+    fn duration_is_converted_to_milliseconds() {
+        assert_eq!(duration_ms("PT1H30M"), Some(5_400_000));
+        assert_eq!(duration_ms("P1DT0.25S"), Some(86_400_250));
+        assert_eq!(duration_ms("soon"), None);
+    }
+
+    #[test]
+    fn duration_syntax_matches_java() {
+        for fits in ["PT1H", "P2D", "P2DT3H4M", "PT0.5S", "pt15m", "P1DT1.5S"] {
+            assert!(is_duration(fits), "{fits}");
+        }
+        for invalid in ["", "P", "PT", "1H", "PT1D", "P1H", "-PT1H", "PT-1H", "PT1M1H", "PTxS", "P1DT", "PT1.2.3S"] {
+            assert!(!is_duration(invalid), "{invalid}");
+        }
+    }
+
+    /// Regression test: -7 was accepted. Apache Kafka 4.4.0 also rejects values below the minimum.
+    #[test]
+    fn cleaner_dedupe_buffer_must_be_at_least_1_mib() {
+        let name = "log.cleaner.dedupe.buffer.size";
+        assert!(check(name, "1048576").is_ok() && check(name, "1048575").is_err() && check(name, "-7").is_err());
+    }
+
+    #[test]
+    fn throttled_replicas_accepts_pairs_or_wildcard() {
+        let name = "leader.replication.throttled.replicas";
+        assert!(["", "*", "0:1", "0:1,1:2"].iter().all(|value| check(name, value).is_ok()));
+        assert!(["x", "0", "0:x", "0:1,", "**"].iter().all(|value| check(name, value).is_err()));
+    }
+}

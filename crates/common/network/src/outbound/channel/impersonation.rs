@@ -1,0 +1,63 @@
+//! Connections that a service in a node's process opens for one of its users.
+//!
+//! If the service only logged in as the user, host ACLs and the audit log would see the node's address. So it first
+//! verifies the user's credentials with a login. It then connects as the node, and requests that the broker authorize
+//! the connection as that user at the user's address. See [`IDENTITY`].
+
+use super::{Channel, ChannelError, ChannelOptions};
+use crate::outbound::client_security::ClientSecurity;
+use protocol::extension::IDENTITY;
+use protocol::messages::api_versions_request::ApiVersionsRequest;
+use protocol::wire::UnknownTags;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The user that a connection is opened for.
+#[derive(Clone, Debug)]
+pub struct OnBehalfOf {
+    /// The listener (`host:port`) that verifies the user's credentials, once for each connection.
+    pub login_address: String,
+    /// The user's credentials; `None` for a listener without authentication.
+    pub login: Option<Arc<ClientSecurity>>,
+    /// The user's address.
+    pub host: IpAddr,
+}
+
+impl Channel {
+    /// Makes the broker authorize this connection as `user`. The connection ends when the user's own login would.
+    pub(super) async fn impersonate(&self, user: &OnBehalfOf) -> Result<(), ChannelError> {
+        let options =
+            ChannelOptions { security: user.login.clone(), on_behalf_of: None, ..self.shared.options.clone() };
+        let login = Channel::connect(&user.login_address, options).await?;
+        self.identity(format!("{} {}", user.host, login.principal().await?)).await?;
+        if let Some(end) = *login.shared.session_end.lock() {
+            self.limit_session_end(end);
+        }
+        Ok(())
+    }
+
+    /// Returns the principal that the broker authorizes this connection as, such as `User:alice`.
+    ///
+    /// # Errors
+    /// Returns [`ChannelError::AuthenticationFailed`] if the broker is not a Thalweg broker.
+    pub async fn principal(&self) -> Result<String, ChannelError> {
+        let identity = self.identity(String::new()).await?;
+        Ok(identity.split_once(' ').map_or(&*identity, |(_, principal)| principal).to_owned())
+    }
+
+    async fn identity(&self, value: String) -> Result<String, ChannelError> {
+        let options = &self.shared.options;
+        let request = ApiVersionsRequest {
+            client_software_name: options.software_name.as_str().into(),
+            client_software_version: options.software_version.as_str().into(),
+            unknown_tags: UnknownTags::single(IDENTITY, value.into_bytes()),
+            ..ApiVersionsRequest::default()
+        };
+        let frame = self.send(&request, self.negotiate::<ApiVersionsRequest<'_>>(3..=i16::MAX)?).await?;
+        let identity =
+            frame.decode()?.unknown_tags.get(IDENTITY).map(|text| String::from_utf8_lossy(text).into_owned());
+        let reason =
+            "cannot act for a user: this requires a Thalweg broker, and CLUSTER_ACTION for the node's principal";
+        identity.ok_or_else(|| ChannelError::AuthenticationFailed { address: self.address(), reason: reason.into() })
+    }
+}

@@ -1,0 +1,71 @@
+//! Memory for responses that are ready but unsent, shared by all connections of a node (S12).
+//!
+//! Each connection has its own limit ([`ListenerOptions::max_response_bytes`](crate::ListenerOptions)); this is the total
+//! limit. While it is exhausted, a connection accepts no more requests until its responses are sent, and a connection
+//! whose peer reads nothing for a while is closed. Total usage is therefore at most the limit plus one response per
+//! connection.
+//!
+//! Only responses left at the end of a connection's turn are counted, so a client that keeps reading never touches the
+//! shared counter.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// The response memory budget of one node.
+#[derive(Debug)]
+pub struct ResponseMemory {
+    limit: usize,
+    used_bytes: AtomicUsize,
+}
+
+impl ResponseMemory {
+    /// Creates a budget of `limit` bytes.
+    #[must_use]
+    pub fn new(limit: usize) -> Arc<ResponseMemory> {
+        Arc::new(ResponseMemory { limit, used_bytes: AtomicUsize::new(0) })
+    }
+
+    /// Returns the total size of unsent responses, in bytes.
+    #[must_use]
+    pub fn used_bytes(&self) -> usize {
+        self.used_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.used_bytes() >= self.limit
+    }
+}
+
+/// One connection's share of the response memory. Dropping it releases the memory.
+#[derive(Debug)]
+pub(crate) struct ResponseReservation {
+    memory: Arc<ResponseMemory>,
+    bytes: usize,
+}
+
+impl ResponseReservation {
+    pub(crate) fn new(memory: &Arc<ResponseMemory>) -> ResponseReservation {
+        ResponseReservation { memory: Arc::clone(memory), bytes: 0 }
+    }
+
+    /// Returns whether the budget shared by all connections is exhausted.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.memory.is_exhausted()
+    }
+
+    /// Sets this connection's usage to `bytes`.
+    pub(crate) fn set(&mut self, bytes: usize) {
+        if bytes > self.bytes {
+            self.memory.used_bytes.fetch_add(bytes - self.bytes, Ordering::Relaxed);
+        } else if bytes < self.bytes {
+            self.memory.used_bytes.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
+        }
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for ResponseReservation {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

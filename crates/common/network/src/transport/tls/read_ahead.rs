@@ -1,0 +1,154 @@
+//! The read-ahead socket under TLS. rustls reads 4 KiB at a time, and a system call for each read would cost more than
+//! the cipher. This socket therefore reads more, into a buffer shared by all connections of a thread.
+//!
+//! Bytes that rustls has not consumed are held per connection until it does, which happens right away, so an idle
+//! connection holds no buffer.
+
+use std::cell::RefCell;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+/// Size of one read: two TLS records. More would save little, and a paused connection would have to hold it.
+const READ_BYTES: usize = 32 * 1024;
+
+thread_local! {
+    /// Scratch buffer, used by one connection at a time and only within one call.
+    static READ: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// A socket that reads ahead.
+#[derive(Debug)]
+pub struct ReadAheadSocket {
+    stream: TcpStream,
+    /// Read-ahead buffer. `ahead[from..]` has not been consumed yet.
+    buffer: Vec<u8>,
+    read_pos: usize,
+    /// The position in the current record. Set only during a handshake that may be followed by kernel TLS.
+    record: Option<RecordCursor>,
+}
+
+/// Length of a TLS record header. Its last two bytes are the length of the body.
+const HEADER_BYTES: usize = 5;
+
+/// The read position within a TLS record.
+#[derive(Debug, Default)]
+struct RecordCursor {
+    header: [u8; HEADER_BYTES],
+    read: usize,
+}
+
+impl RecordCursor {
+    /// Returns the bytes left in the header, or in the record once the header is complete.
+    fn remaining(&self) -> usize {
+        let body = usize::from(u16::from_be_bytes([self.header[3], self.header[4]]));
+        HEADER_BYTES + if self.read < HEADER_BYTES { 0 } else { body } - self.read
+    }
+
+    fn poll_read(
+        &mut self,
+        stream: &mut TcpStream,
+        cx: &mut Context<'_>,
+        to: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.remaining() == 0 {
+            // rustls keeps reading as long as data is available. Yielding lets it notice that the handshake is
+            // complete.
+            self.read = 0;
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let mut part = ReadBuf::new(to.initialize_unfilled_to(self.remaining().min(to.remaining())));
+        ready!(Pin::new(stream).poll_read(cx, &mut part))?;
+        let read = part.filled().len();
+        if self.read < HEADER_BYTES {
+            self.header[self.read..][..read].copy_from_slice(part.filled());
+        }
+        self.read += read;
+        to.advance(read);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl ReadAheadSocket {
+    pub(crate) fn new(stream: TcpStream) -> ReadAheadSocket {
+        ReadAheadSocket { stream, buffer: Vec::new(), read_pos: 0, record: None }
+    }
+
+    /// Creates a socket that reads one record at a time, so that requests after the handshake stay in the kernel.
+    pub(crate) fn with_record_reads(stream: TcpStream) -> ReadAheadSocket {
+        ReadAheadSocket { record: Some(RecordCursor::default()), ..ReadAheadSocket::new(stream) }
+    }
+
+    /// Switches to reading ahead. Returns whether only complete records have been read so far.
+    pub(crate) fn enable_read_ahead(&mut self) -> bool {
+        self.record.take().is_some_and(|record| record.read == 0 || record.remaining() == 0)
+    }
+
+    pub(crate) fn into_socket(self) -> TcpStream {
+        self.stream
+    }
+
+    pub(crate) fn socket(&self) -> &TcpStream {
+        &self.stream
+    }
+
+    fn read_buffered(&mut self, buffer: &mut ReadBuf<'_>) {
+        let some = buffer.remaining().min(self.buffer.len() - self.read_pos);
+        buffer.put_slice(&self.buffer[self.read_pos..self.read_pos + some]);
+        self.read_pos += some;
+        if self.read_pos == self.buffer.len() {
+            (self.buffer, self.read_pos) = (Vec::new(), 0);
+        }
+    }
+}
+
+impl AsyncRead for ReadAheadSocket {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if let Some(record) = &mut this.record {
+            return record.poll_read(&mut this.stream, cx, buffer);
+        }
+        if !this.buffer.is_empty() {
+            this.read_buffered(buffer);
+            return Poll::Ready(Ok(()));
+        }
+        READ.with_borrow_mut(|shared| {
+            shared.resize(READ_BYTES, 0);
+            let mut read = ReadBuf::new(shared);
+            ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;
+            let (now, later) = read.filled().split_at(read.filled().len().min(buffer.remaining()));
+            buffer.put_slice(now);
+            this.buffer.extend_from_slice(later);
+            Poll::Ready(Ok(()))
+        })
+    }
+}
+
+impl AsyncWrite for ReadAheadSocket {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

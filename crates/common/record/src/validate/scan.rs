@@ -1,0 +1,356 @@
+//! Scans records without retaining them, either in a slice or in a decompressed stream through a small window.
+
+use crate::batch::records::FieldCursor;
+use crate::compress::{CompressError, Reader};
+use crate::varint::{get_i32, get_i64};
+
+/// Size of the stream window in bytes. The longest varint always fits.
+pub(super) const WINDOW: usize = 16 * 1024;
+/// Maximum length of a varint in bytes.
+const VARINT_MAX: usize = 10;
+
+/// The fields of a record that the scan reports.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct ScannedRecord {
+    pub(super) index: i32,
+    pub(super) timestamp_delta: i64,
+    pub(super) has_key: bool,
+}
+
+/// The error that stopped a scan. Kept small because every step returns it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RecordScanError {
+    /// A record is malformed, or bytes follow the last record.
+    Malformed(&'static str),
+    /// The records cannot be decompressed or exceed the decompressed size limit.
+    Compression(CompressError),
+    /// A record of this many bytes exceeds the per-record limit.
+    RecordTooLarge(usize),
+}
+
+impl From<CompressError> for RecordScanError {
+    fn from(error: CompressError) -> Self {
+        RecordScanError::Compression(error)
+    }
+}
+
+impl From<&'static str> for RecordScanError {
+    fn from(reason: &'static str) -> Self {
+        RecordScanError::Malformed(reason)
+    }
+}
+
+const DELTA: &str = "its offset delta is not consecutive";
+const TRAILING_BYTES: &str = "bytes after the last record";
+const NEGATIVE_LENGTH: &str = "a negative length";
+
+/// Scans `count` records that must fill `payload` exactly. An error includes the index of the invalid record.
+pub(super) fn scan_slice(
+    payload: &[u8],
+    count: i32,
+    mut each: impl FnMut(ScannedRecord),
+) -> Result<(), (i32, RecordScanError)> {
+    let mut rest = payload;
+    for index in 0..count {
+        // `each` is called in two places so that the common case stays in registers. Going through memory would cost
+        // three times as much as reading the record.
+        if let Some((walk, after)) = read_record_fast(rest, index) {
+            each(walk);
+            rest = after;
+        } else {
+            let (walk, after) =
+                read_record_slow(rest, index).map_err(|reason| (index, RecordScanError::Malformed(reason)))?;
+            each(walk);
+            rest = after;
+        }
+    }
+    if rest.is_empty() { Ok(()) } else { Err((count, RecordScanError::Malformed(TRAILING_BYTES))) }
+}
+
+/// Fast path: reads the record at the start of `bytes` if it has no headers and no varint longer than 3 bytes, and also
+/// returns the remaining bytes. Returns `None` for any other record, valid or not; [`read_record_body`] handles those.
+///
+/// Varints are read from fixed-size arrays, which need no bounds checks. An array may extend into the next record, but
+/// fields that do so fail the final comparison.
+#[inline(always)]
+fn read_record_fast(bytes: &[u8], index: i32) -> Option<(ScannedRecord, &[u8])> {
+    let head: &[u8; 16] = bytes.first_chunk()?;
+    let (length, body) = read_short_varint(head, 0)?;
+    let (timestamp, at) = read_short_varint(head, body + 1)?;
+    let (offset, at) = read_short_varint(head, at)?;
+    let (key, at) = read_short_varint(head, at)?;
+    let (record, after) = bytes.split_at_checked(body + decode_len(length)?)?;
+    let value_at = at + decode_nullable_len(key)?;
+    let (value, at) = read_short_varint(bytes.get(value_at..)?.first_chunk::<3>()?, 0)?;
+    let headers_at = value_at.wrapping_add(at).wrapping_add(decode_nullable_len(value)?);
+    if offset != index.cast_unsigned() << 1 || record.get(headers_at..)? != [0] {
+        return None;
+    }
+    let timestamp_delta = i64::from(timestamp >> 1) ^ -i64::from(timestamp & 1);
+    Some((ScannedRecord { index, timestamp_delta, has_key: key != ZIGZAG_NULL }, after))
+}
+
+/// The zigzag encoding of -1.
+const ZIGZAG_NULL: u32 = 1;
+
+/// Decodes a zigzag length. Returns `None` if it is negative.
+#[inline(always)]
+fn decode_len(zigzag: u32) -> Option<usize> {
+    (zigzag & 1 == 0).then_some(zigzag as usize >> 1)
+}
+
+/// Like [`decode_len`], but accepts -1 (null) as zero bytes.
+#[inline(always)]
+fn decode_nullable_len(zigzag: u32) -> Option<usize> {
+    (zigzag & 1 == 0 || zigzag == ZIGZAG_NULL).then_some(zigzag as usize >> 1)
+}
+
+/// Reads a varint of at most 3 bytes. Returns its zigzag-encoded value and end position.
+#[inline(always)]
+fn read_short_varint<const N: usize>(bytes: &[u8; N], at: usize) -> Option<(u32, usize)> {
+    let first = u32::from(*bytes.get(at)?);
+    if first < 0x80 {
+        return Some((first, at + 1));
+    }
+    let second = u32::from(*bytes.get(at + 1)?);
+    if second < 0x80 {
+        return Some((first & 0x7f | second << 7, at + 2));
+    }
+    let third = u32::from(*bytes.get(at + 2)?);
+    (third < 0x80).then_some((first & 0x7f | (second & 0x7f) << 7 | third << 14, at + 3))
+}
+
+/// Slow path: reads any record at the start of `bytes`, and also returns the remaining bytes.
+#[inline(never)]
+fn read_record_slow(bytes: &[u8], index: i32) -> Result<(ScannedRecord, &[u8]), &'static str> {
+    let mut fields = FieldCursor(bytes);
+    let length = usize::try_from(fields.int()?).map_err(|_| NEGATIVE_LENGTH)?;
+    let body = fields.take(length)?;
+    Ok((read_record_body(body, index)?, fields.0))
+}
+
+/// Reads a record body, without the length prefix.
+fn read_record_body(body: &[u8], index: i32) -> Result<ScannedRecord, &'static str> {
+    let mut fields = FieldCursor(body);
+    fields.take(1)?;
+    let timestamp_delta = fields.varlong()?;
+    if fields.int()? != index {
+        return Err(DELTA);
+    }
+    let has_key = fields.bytes()?.is_some();
+    fields.bytes()?;
+    let headers = fields.int()?;
+    fields.check_headers(headers)?;
+    Ok(ScannedRecord { index, timestamp_delta, has_key })
+}
+
+/// Bounds on what a stream may decompress to, in bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) record: usize,
+    pub(super) total: usize,
+}
+
+/// Scans `count` records that must fill the decompressed stream exactly. Returns the number of bytes decompressed, even
+/// on error.
+pub(super) fn stream(
+    source: Reader<'_>,
+    limits: Limits,
+    window: &mut Vec<u8>,
+    count: i32,
+    mut each: impl FnMut(ScannedRecord),
+) -> (usize, Result<(), (i32, RecordScanError)>) {
+    window.resize(WINDOW, 0);
+    let mut stream =
+        Stream { source, limits, scanned_bytes: 0, window, window_start: 0, window_end: 0, record_bytes_left: 0 };
+    let walked = stream.scan(count, &mut each);
+    (stream.scanned_bytes, walked)
+}
+
+struct Stream<'a, 'w> {
+    source: Reader<'a>,
+    limits: Limits,
+    scanned_bytes: usize,
+    window: &'w mut [u8],
+    window_start: usize,
+    window_end: usize,
+    /// Bytes remaining in the current record.
+    record_bytes_left: usize,
+}
+
+impl Stream<'_, '_> {
+    fn scan(&mut self, count: i32, each: &mut impl FnMut(ScannedRecord)) -> Result<(), (i32, RecordScanError)> {
+        for index in 0..count {
+            self.record(index, each).map_err(|error| (index, error))?;
+        }
+        match self.at_end() {
+            Ok(true) => Ok(()),
+            Ok(false) => Err((count, RecordScanError::Malformed(TRAILING_BYTES))),
+            Err(error) => Err((count, error)),
+        }
+    }
+
+    fn record(&mut self, index: i32, each: &mut impl FnMut(ScannedRecord)) -> Result<(), RecordScanError> {
+        let bytes = &self.window[self.window_start..self.window_end];
+        if let Some((walk, after)) = read_record_fast(bytes, index)
+            && bytes.len() - after.len() <= self.limits.record
+        {
+            each(walk);
+            self.window_start = self.window_end - after.len();
+            return Ok(());
+        }
+        self.record_bytes_left = usize::MAX;
+        let length = usize::try_from(self.int()?).map_err(|_| NEGATIVE_LENGTH)?;
+        if length > self.limits.record {
+            return Err(RecordScanError::RecordTooLarge(length));
+        }
+        // Most records fit entirely in the window and can be parsed as a slice.
+        if let Some(body) = self.window[self.window_start..self.window_end].get(..length) {
+            each(read_record_body(body, index)?);
+            self.window_start += length;
+            return Ok(());
+        }
+        self.record_bytes_left = length;
+        self.skip(1)?;
+        let timestamp_delta = self.varlong()?;
+        if self.int()? != index {
+            return Err(DELTA.into());
+        }
+        let has_key = self.skip_bytes()?;
+        self.skip_bytes()?;
+        let headers = self.int()?;
+        if usize::try_from(headers).map_or(true, |headers| headers > self.record_bytes_left) {
+            return Err("invalid header count".into());
+        }
+        for _ in 0..headers {
+            if !self.skip_bytes()? {
+                return Err("a header without a key".into());
+            }
+            self.skip_bytes()?;
+        }
+        if self.record_bytes_left != 0 {
+            return Err("bytes after the last header".into());
+        }
+        each(ScannedRecord { index, timestamp_delta, has_key });
+        Ok(())
+    }
+
+    fn int(&mut self) -> Result<i32, RecordScanError> {
+        self.fill_for_varint()?;
+        let found = get_i32(&self.window[self.window_start..self.window_end]);
+        let (value, len) = found.ok_or("a variable-length integer is cut off or too long")?;
+        self.count_consumed(len)?;
+        Ok(value)
+    }
+
+    fn varlong(&mut self) -> Result<i64, RecordScanError> {
+        self.fill_for_varint()?;
+        let found = get_i64(&self.window[self.window_start..self.window_end]);
+        let (value, len) = found.ok_or("a variable-length integer is cut off or too long")?;
+        self.count_consumed(len)?;
+        Ok(value)
+    }
+
+    fn count_consumed(&mut self, len: usize) -> Result<(), RecordScanError> {
+        self.record_bytes_left =
+            self.record_bytes_left.checked_sub(len).ok_or("its fields are longer than its declared length")?;
+        self.window_start += len;
+        Ok(())
+    }
+
+    /// Skips a length-prefixed byte array. Returns false if it is null.
+    fn skip_bytes(&mut self) -> Result<bool, RecordScanError> {
+        match self.int()? {
+            -1 => Ok(false),
+            len => {
+                self.skip(usize::try_from(len).map_err(|_| NEGATIVE_LENGTH)?)?;
+                Ok(true)
+            }
+        }
+    }
+
+    fn skip(&mut self, mut len: usize) -> Result<(), RecordScanError> {
+        self.record_bytes_left =
+            self.record_bytes_left.checked_sub(len).ok_or("its fields are longer than its declared length")?;
+        loop {
+            let available = len.min(self.window_end - self.window_start);
+            self.window_start += available;
+            len -= available;
+            if len == 0 {
+                return Ok(());
+            }
+            if !self.fill()? {
+                return Err("a length exceeds the remaining bytes".into());
+            }
+        }
+    }
+
+    /// Fills the window until it holds a complete varint or the rest of the stream.
+    #[inline]
+    fn fill_for_varint(&mut self) -> Result<(), RecordScanError> {
+        while self.window_end - self.window_start < VARINT_MAX && self.fill()? {}
+        Ok(())
+    }
+
+    /// Reads more data after the bytes remaining in the window. Returns false at the end of the stream.
+    fn fill(&mut self) -> Result<bool, RecordScanError> {
+        self.window.copy_within(self.window_start..self.window_end, 0);
+        (self.window_start, self.window_end) = (0, self.window_end - self.window_start);
+        if self.window_end == self.window.len() {
+            return Ok(false);
+        }
+        let n = self.source.read(&mut self.window[self.window_end..])?;
+        self.window_end += n;
+        self.scanned_bytes = self.scanned_bytes.saturating_add(n);
+        if self.scanned_bytes > self.limits.total {
+            return Err(CompressError::TooLarge(self.limits.total).into());
+        }
+        Ok(n > 0)
+    }
+
+    fn at_end(&mut self) -> Result<bool, RecordScanError> {
+        Ok(self.window_start == self.window_end && !self.fill()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{read_record_fast, read_record_slow};
+    use crate::varint::put_i32;
+    use proptest::prelude::*;
+
+    /// Encodes a record without headers, followed by unrelated bytes. A length of -1 means null.
+    fn record(timestamp_delta: i32, index: i32, lengths: [i32; 2], following: &[u8]) -> Vec<u8> {
+        let (mut body, mut bytes) = (vec![0], Vec::new());
+        put_i32(&mut body, timestamp_delta);
+        put_i32(&mut body, index);
+        for length in lengths {
+            put_i32(&mut body, length);
+            body.resize(body.len() + usize::try_from(length).unwrap_or(0), 0);
+        }
+        body.push(0);
+        put_i32(&mut bytes, i32::try_from(body.len()).unwrap());
+        [&bytes, &body, following].concat()
+    }
+
+    proptest! {
+        #[test]
+        fn s17_fast_path_accepts_only_valid_records_and_matches_slow_path(
+            timestamp_delta in -20_000..20_000,
+            index in 0..20_000,
+            lengths in proptest::array::uniform2(prop_oneof![-1..4, 0..20_000]),
+            following in proptest::collection::vec(0_u8..3, 16),
+        ) {
+            let valid = record(timestamp_delta, index, lengths, &following);
+            prop_assert!(read_record_fast(&valid, index).is_some());
+            let framing = (0..12).chain(valid.len() - 20..valid.len() - 16);
+            for (at, flipped) in framing.flat_map(|at| [0, 1, 2, 4, 0x80].map(|bits| (at, bits))) {
+                let mut bytes = valid.clone();
+                bytes[at] ^= flipped;
+                if let Some(short) = read_record_fast(&bytes, index) {
+                    prop_assert_eq!(Ok(short), read_record_slow(&bytes, index));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! Metrics under the names that existing Kafka dashboards and alerts use: those of `kafka_exporter`, and those that the
+//! JMX exporter produces with Strimzi's rules. Summing over all nodes counts nothing twice: a partition is reported by
+//! its leader, a group by its coordinator and the cluster by the active controller.
+//!
+//! The number of series grows with the topics and groups that clients create, so it is capped and omitted series are
+//! counted.
+
+use crate::format::{MetricKind, write_metric_header};
+use std::collections::BTreeMap;
+use std::fmt::{Display, Write};
+
+/// A metric that uses another exporter's name.
+#[derive(Clone, Copy, Debug)]
+pub struct ExportedMetric {
+    /// Metric name.
+    pub name: &'static str,
+    /// Metric type.
+    pub kind: MetricKind,
+    /// Label names, in order.
+    pub labels: &'static [&'static str],
+    /// One-sentence description.
+    pub help: &'static str,
+}
+
+/// The state of a child process that runs services for a node.
+#[derive(Clone, Debug)]
+pub struct ServiceStatus {
+    /// `services` or `sql`.
+    pub name: &'static str,
+    /// The process ID, while there is a process.
+    pub pid: Option<u32>,
+    /// Whether the process is running and ready.
+    pub is_up: bool,
+    /// Number of restarts.
+    pub restarts: u64,
+    /// Anonymous resident memory of the process, in bytes.
+    pub memory_bytes: usize,
+    /// The reason for the last exit.
+    pub last_failure: Option<String>,
+}
+
+impl Display for ServiceStatus {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.name, if self.is_up { "up" } else { "down" })?;
+        self.pid.iter().try_for_each(|pid| write!(f, ", pid {pid}"))?;
+        write!(f, ", {} restarts", self.restarts)?;
+        self.last_failure.iter().try_for_each(|reason| write!(f, ", last exit: {reason}"))
+    }
+}
+
+const PARTITION: &[&str] = &["partition", "topic"];
+const GROUP_PARTITION: &[&str] = &["consumergroup", "partition", "topic"];
+const GROUP_TOPIC: &[&str] = &["consumergroup", "topic"];
+/// Label names used by kminion.
+const GROUP_ID_TOPIC: &[&str] = &["group_id", "topic_name"];
+/// Label names used by Thalweg's own metrics.
+const GROUP_LABELS: &[&str] = &["group", "topic"];
+
+macro_rules! exported {
+    ($($name:literal $kind:ident $labels:expr, $help:literal;)*) => {
+        /// All exporter-compatible metrics. If there are too many series, earlier entries take priority.
+        pub const EXPORTED: &[ExportedMetric] =
+            &[$(ExportedMetric { name: $name, kind: MetricKind::$kind, labels: $labels, help: $help },)*];
+    };
+}
+
+exported! {
+    "process_cpu_seconds_total" Counter &[], "CPU time used by the node, in seconds.";
+    "process_start_time_seconds" Gauge &[], "Start time of the process, in seconds since the Unix epoch.";
+    "process_resident_memory_bytes" Gauge &[], "Resident memory of the process.";
+    "thalweg_anonymous_memory_bytes" Gauge &[], "Resident memory of the node that is not file-backed: its heap and stacks.";
+    "thalweg_service_up" Gauge &["service"], "1 while a service process of this node is running and ready.";
+    "thalweg_service_restarts_total" Counter &["service"], "Restarts of a service process.";
+    "thalweg_service_memory_bytes" Gauge &["service"], "Anonymous memory of a service process. The memory limit applies to this value.";
+    "process_open_fds" Gauge &[], "Open file descriptors.";
+    "kafka_brokers" Gauge &[], "Active brokers, reported by the active controller.";
+    "kafka_broker_info" Gauge &["address", "id"], "1 for this broker.";
+    "kafka_controller_kafkacontroller_activecontrollercount" Gauge &[], "1 if this node is the active controller.";
+    "kafka_controller_kafkacontroller_offlinepartitionscount" Gauge &[], "Partitions without a leader, reported by the active controller.";
+    "kafka_log_logmanager_offlinelogdirectorycount" Gauge &[], "Log directories that are offline after a failure.";
+    "kafka_server_replicamanager_leadercount" Gauge &[], "Partitions that this node leads.";
+    "kafka_server_replicamanager_partitioncount" Gauge &[], "Partitions on this node.";
+    "kafka_server_replicamanager_underreplicatedpartitions" Gauge &[], "Under-replicated partitions that this node leads.";
+    "kafka_server_replicamanager_underminisrpartitioncount" Gauge &[], "Partitions that this node leads and that reject acks=all writes because too few replicas are in sync.";
+    "kafka_server_brokertopicmetrics_bytesin_total" Counter &["topic"], "Bytes of record batches appended for producers, by topic. The unlabeled series is the total for all topics.";
+    "kafka_server_brokertopicmetrics_bytesout_total" Counter &["topic"], "Bytes of record batches sent to consumers, by topic. The unlabeled series is the total for all topics.";
+    "kafka_server_brokertopicmetrics_messagesin_total" Counter &["topic"], "Records appended for producers, by topic. The unlabeled series is the total for all topics.";
+    "kafka_server_brokertopicmetrics_totalproducerequests_total" Counter &["topic"], "Batches that producers sent, by topic. The unlabeled series is the total for all topics.";
+    "kafka_server_brokertopicmetrics_totalfetchrequests_total" Counter &["topic"], "Partition reads by consumers, by topic. The unlabeled series is the total for all topics.";
+    "kafka_consumergroup_members" Gauge &["consumergroup"], "Members of a group, reported by its coordinator.";
+    "kafka_consumergroup_lag_sum" Untyped GROUP_TOPIC, "Consumer group lag in records, by topic.";
+    "kafka_consumergroup_current_offset_sum" Untyped GROUP_TOPIC, "Sum of a group's committed offsets, by topic.";
+    "kafka_consumergroup_lag" Gauge GROUP_PARTITION, "Consumer group lag: committed records not yet read, counted from the group's offset or the log start offset.";
+    "kafka_consumergroup_current_offset" Gauge GROUP_PARTITION, "The group's committed offset, or -1 if there is none.";
+    "kminion_kafka_consumer_group_members" Gauge &["group_id"], "Members of a group, under kminion's metric name.";
+    "kminion_kafka_consumer_group_info" Gauge &["coordinator_id", "group_id", "protocol", "protocol_type", "state"], "1 for each group, reported by its coordinator.";
+    "kminion_kafka_consumer_group_topic_lag" Gauge GROUP_ID_TOPIC, "The same as kafka_consumergroup_lag_sum.";
+    "kminion_kafka_consumer_group_topic_offset_sum" Untyped GROUP_ID_TOPIC, "The same as kafka_consumergroup_current_offset_sum.";
+    "kminion_kafka_consumer_group_topic_partition_lag" Gauge &["group_id", "partition_id", "topic_name"], "The same as kafka_consumergroup_lag.";
+    "thalweg_group_lag_records" Gauge GROUP_LABELS, "Group lag: records that the group has not read yet.";
+    "thalweg_group_lag_seconds" Gauge GROUP_LABELS, "Time lag: how long the group's oldest unread record has been waiting.";
+    "thalweg_group_lost_records" Gauge GROUP_LABELS, "Offsets that were deleted before the group read them.";
+    "thalweg_group_records_in_transactions" Gauge GROUP_LABELS, "Offsets after the start of an open transaction, which the group cannot read yet.";
+    "kafka_topic_partitions" Gauge &["topic"], "Partitions of a topic, reported by the leader of its first partition.";
+    "kafka_topic_partition_current_offset" Gauge PARTITION, "The high watermark. Like all per-partition log and replica metrics, it is reported by the partition leader.";
+    "kafka_topic_partition_oldest_offset" Gauge PARTITION, "The log start offset.";
+    "kafka_topic_partition_leader" Gauge PARTITION, "The node ID of the partition leader.";
+    "kafka_topic_partition_leader_is_preferred" Gauge PARTITION, "1 if the preferred (first) replica is the leader.";
+    "kafka_topic_partition_replicas" Gauge PARTITION, "Number of replicas of the partition.";
+    "kafka_topic_partition_in_sync_replica" Gauge PARTITION, "Number of in-sync replicas of the partition.";
+    "kafka_topic_partition_under_replicated_partition" Gauge PARTITION, "1 if the partition is under-replicated (a replica is out of sync).";
+    "kafka_cluster_partition_underminisr" Gauge PARTITION, "1 if the partition has too few in-sync replicas for acks=all.";
+    "kafka_cluster_partition_atminisr" Gauge PARTITION, "1 if the partition has exactly the minimum number of in-sync replicas for acks=all.";
+    "kafka_log_log_size" Gauge PARTITION, "Size of the partition's log in bytes.";
+}
+
+/// Builds the Prometheus text for exported metrics, up to a maximum number of series.
+#[derive(Debug)]
+pub struct PrometheusWriter {
+    text: String,
+    /// The metric that was written last.
+    last_metric: &'static str,
+    remaining_series: usize,
+    omitted_series: u64,
+}
+
+impl PrometheusWriter {
+    /// Creates an empty exposition that holds at most `series_max` series.
+    #[must_use]
+    pub fn new(series_max: usize) -> Self {
+        Self { text: String::new(), last_metric: "", remaining_series: series_max, omitted_series: 0 }
+    }
+
+    /// Writes one series per item, given as label values (all or none) and a sample value. All series of a metric must
+    /// be written consecutively.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `name` is not in the table of exported metrics.
+    pub fn write<'v, const N: usize>(
+        &mut self,
+        name: &str,
+        series: impl IntoIterator<Item = ([&'v dyn Display; N], impl Display)>,
+    ) {
+        let row = EXPORTED.iter().find(|row| row.name == name).unwrap_or_else(|| panic!("{name} is not in the table"));
+        let mut series = series.into_iter().peekable();
+        if series.peek().is_some() && self.remaining_series > 0 && self.last_metric != row.name {
+            write_metric_header(&mut self.text, row.name, row.kind, row.help);
+            self.last_metric = row.name;
+        }
+        for (values, number) in series {
+            self.write_series(name, row.labels.iter().copied().zip(values), number);
+        }
+    }
+
+    /// Writes a metric pushed by clients (KIP-714). These metrics have their own name prefix.
+    pub fn write_client_metric(&mut self, metric: &ClientMetricName, series: &BTreeMap<ClientMetricLabels, f64>) {
+        if self.remaining_series > 0 {
+            write_metric_header(&mut self.text, &metric.0, MetricKind::Gauge, "Pushed by clients.");
+        }
+        for (labels, value) in series {
+            self.write_series(
+                &metric.0,
+                labels.0.iter().map(|(key, value)| (key.as_str(), value as &dyn Display)),
+                value,
+            );
+        }
+    }
+
+    fn write_series<'v>(
+        &mut self,
+        name: &str,
+        labels: impl Iterator<Item = (&'v str, &'v dyn Display)>,
+        number: impl Display,
+    ) {
+        if self.remaining_series == 0 {
+            self.omitted_series += 1;
+            return;
+        }
+        self.remaining_series -= 1;
+        self.text.push_str(name);
+        let mut opening = '{';
+        for (label, value) in labels {
+            write!(self.text, "{opening}{label}=\"{}\"", EscapedLabelValue(value))
+                .expect("writing to a string cannot fail");
+            opening = ',';
+        }
+        let closing = if opening == '{' { "" } else { "}" };
+        writeln!(self.text, "{closing} {number}").expect("writing to a string cannot fail");
+    }
+
+    /// Returns the text and the number of omitted series.
+    #[must_use]
+    pub fn finish(self) -> (String, u64) {
+        (self.text, self.omitted_series)
+    }
+}
+
+/// The Prometheus name of a client-pushed metric. Two client metrics may map to the same name, but never to the name of
+/// a node metric.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientMetricName(String);
+
+impl ClientMetricName {
+    /// Converts a client metric name. For example, `org.apache.kafka.producer.record.send.total` becomes
+    /// `kafka_client_producer_record_send_total`.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        let name = name.strip_prefix("org.apache.kafka.").unwrap_or(name);
+        Self(format!("kafka_client_{}", sanitize_name(name)))
+    }
+}
+
+/// Labels of a client-pushed metric. Names are unique, because a duplicate makes Prometheus reject the node's entire
+/// scrape.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientMetricLabels(BTreeMap<String, String>);
+
+impl ClientMetricLabels {
+    /// Sanitizes and collects labels. Later labels override earlier ones, so pass the client's labels before the
+    /// broker's.
+    #[must_use]
+    pub fn new<'l>(labels: impl Iterator<Item = (&'l str, &'l str)>) -> Self {
+        // Names that start with an underscore have a special meaning in Prometheus.
+        let name = |name: &str| {
+            if name.starts_with(|c: char| c.is_ascii_alphabetic()) {
+                sanitize_name(name)
+            } else {
+                format!("x{}", sanitize_name(name))
+            }
+        };
+        Self(labels.map(|(key, value)| (name(key), value.to_owned())).collect())
+    }
+}
+
+fn sanitize_name(name: &str) -> String {
+    name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
+}
+
+/// Escapes a label value. Group names may contain any character.
+struct EscapedLabelValue<'a>(&'a dyn Display);
+
+impl Display for EscapedLabelValue<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let text = self.0.to_string();
+        text.chars().try_for_each(|c| match c {
+            '\\' => f.write_str("\\\\"),
+            '"' => f.write_str("\\\""),
+            '\n' => f.write_str("\\n"),
+            c => f.write_char(c),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClientMetricLabels, ClientMetricName, PrometheusWriter};
+
+    #[test]
+    fn series_use_prometheus_text_format() {
+        let mut out = PrometheusWriter::new(10);
+        out.write("kafka_brokers", [([], 3)]);
+        out.write("kafka_consumergroup_members", [([&"a \"b\"\\\n" as _], 1)]);
+        let (text, left_out) = out.finish();
+        let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with("# HELP")).collect();
+        assert_eq!(
+            lines,
+            [
+                "# TYPE kafka_brokers gauge",
+                "kafka_brokers 3",
+                "# TYPE kafka_consumergroup_members gauge",
+                r#"kafka_consumergroup_members{consumergroup="a \"b\"\\\n"} 1"#
+            ]
+        );
+        assert_eq!(left_out, 0);
+    }
+
+    /// Prometheus drops the entire scrape if a label name is duplicated or reserved.
+    #[test]
+    fn client_pushed_metrics_cannot_break_the_scrape() {
+        let labels = ClientMetricLabels::new([("a.b", "1"), ("a_b", "2"), ("__name__", "x\"")].into_iter());
+        let mut out = PrometheusWriter::new(10);
+        out.write_client_metric(&ClientMetricName::new("org.apache.kafka.producer.a{} 1\nup"), &[(labels, 1.5)].into());
+        let (text, _) = out.finish();
+        let last = text.lines().last();
+        assert_eq!(last, Some(r#"kafka_client_producer_a___1_up{a_b="2",x__name__="x\""} 1.5"#));
+    }
+
+    #[test]
+    fn series_are_capped_and_omitted_ones_are_counted() {
+        let mut out = PrometheusWriter::new(2);
+        out.write("kafka_topic_partitions", ["a", "b", "c"].iter().map(|topic| ([topic as _], 1)));
+        out.write("kafka_brokers", [([], 3)]);
+        let (text, left_out) = out.finish();
+        assert_eq!((text.lines().filter(|line| !line.starts_with('#')).count(), left_out), (2, 2));
+        assert!(!text.contains("kafka_brokers"), "{text}");
+    }
+}

@@ -1,0 +1,60 @@
+//! Share group metrics: deliveries from this node, and the share coordinator.
+
+use super::coordinator::CoordinatorMetrics;
+use super::{Counter, Gauge, write_sample};
+use crate::catalog::MetricDefinition;
+
+/// Metrics of share groups.
+#[derive(Debug, Default)]
+pub struct ShareMetrics {
+    /// The share coordinator's partitions.
+    pub coordinator: CoordinatorMetrics,
+    /// Members that fetch from this node.
+    pub sessions: Gauge,
+    /// Records delivered to members.
+    pub deliveries: Counter,
+    /// Records acknowledged by members.
+    pub acknowledgements: Counter,
+    /// Records whose acquisition lock expired.
+    pub expired_locks: Counter,
+    /// Records written to a dead-letter topic.
+    pub dead_letters_written: Counter,
+    /// Records that could not be written to their dead-letter topic.
+    pub dead_letters_lost: Counter,
+}
+
+impl ShareMetrics {
+    /// Renders `row` if it is one of these metrics. Returns whether it was.
+    pub(super) fn render_metric(&self, out: &mut String, row: &MetricDefinition) -> bool {
+        let label = row.label.unwrap_or_default();
+        match row.name {
+            "thalweg_share_sessions" => write_sample(out, row.name, "", self.sessions.get()),
+            "thalweg_share_deliveries_total" => write_sample(out, row.name, "", self.deliveries.get()),
+            "thalweg_share_acknowledgements_total" => write_sample(out, row.name, "", self.acknowledgements.get()),
+            "thalweg_share_expired_locks_total" => write_sample(out, row.name, "", self.expired_locks.get()),
+            "thalweg_share_dead_letters_total" => {
+                for (name, count) in [("written", &self.dead_letters_written), ("lost", &self.dead_letters_lost)] {
+                    write_sample(out, row.name, &format!("{label}=\"{name}\""), count.get());
+                }
+            }
+            _ => return self.coordinator.render_metric(out, row, "thalweg_share_coordinator_"),
+        }
+        true
+    }
+
+    /// Sets every metric to a nonzero value, so that a test can check that it is rendered.
+    #[cfg(test)]
+    pub(super) fn set_all_nonzero(&self) {
+        self.coordinator.set_all_nonzero();
+        self.sessions.set(7);
+        for counter in [
+            &self.deliveries,
+            &self.acknowledgements,
+            &self.expired_locks,
+            &self.dead_letters_written,
+            &self.dead_letters_lost,
+        ] {
+            counter.add(7);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Counts readable records by scanning batch headers.
+//!
+//! Markers and aborted or compacted records occupy offsets but cannot be read. A header holds the batch's record count,
+//! so a batch that is truncated after its header is still counted.
+
+use record::{BATCH_OVERHEAD, BatchHeader, BatchView, Scratch, TimestampType};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use types::{Offset, Timestamp};
+
+/// Maximum size of a record, in bytes, when a batch's records are inspected.
+const RECORD_BYTES_MAX: usize = 64 << 20;
+
+/// The readable records in a range of a log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReadableRecords {
+    /// Number of records.
+    pub records: u64,
+    /// Whether `records` is an upper bound.
+    pub is_upper_bound: bool,
+    /// Timestamp of the first record. Estimated from the header if the batch's records were not inspected.
+    pub oldest_timestamp: Option<Timestamp>,
+}
+
+/// A scan of the batches between two offsets.
+#[derive(Debug)]
+pub struct BatchScan {
+    next_offset: i64,
+    end: i64,
+    /// The offset after the last batch that was seen.
+    next: i64,
+    records: u64,
+    oldest_timestamp: Option<Timestamp>,
+    /// Aborted transactions that the scan has not reached yet, as (first offset, producer ID).
+    aborted: BTreeSet<(i64, i64)>,
+    /// Producers with an aborted transaction whose marker the scan has not reached yet.
+    aborted_producers: BTreeSet<i64>,
+    /// Whether some scanned offsets held no readable record, so the unscanned range may have gaps too.
+    has_gaps: bool,
+}
+
+impl BatchScan {
+    /// Starts a scan at `next_offset`, the offset that a group reads next.
+    #[must_use]
+    pub fn new(next_offset: i64, end: i64) -> BatchScan {
+        let (aborted, aborted_producers) = Default::default();
+        BatchScan {
+            next_offset,
+            end,
+            next: next_offset,
+            records: 0,
+            oldest_timestamp: None,
+            aborted,
+            aborted_producers,
+            has_gaps: false,
+        }
+    }
+
+    /// Returns the next offset to scan.
+    #[must_use]
+    pub fn next(&self) -> i64 {
+        self.next
+    }
+
+    /// Returns whether the scan has reached the end.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        self.next >= self.end
+    }
+
+    /// Adds aborted transactions as (producer ID, first offset) pairs.
+    pub fn add_aborted(&mut self, aborted: impl IntoIterator<Item = (i64, i64)>) {
+        // A transaction that started before these batches was already added with earlier batches.
+        self.aborted.extend(aborted.into_iter().map(|(producer, first)| (first, producer)));
+    }
+
+    /// Scans batches, the first of which must contain the next offset. Returns the number of log bytes covered. This
+    /// exceeds the input length if the last batch is truncated after its header, and is 0 if there is no complete
+    /// header.
+    pub fn scan_batches(&mut self, bytes: &[u8]) -> usize {
+        let mut at = 0;
+        while at < bytes.len() && !self.is_done() {
+            let Ok(header) = BatchHeader::parse(&bytes[at..]) else { break };
+            self.count_batch(&header, &bytes[at..]);
+            at += header.size.max(BATCH_OVERHEAD);
+        }
+        at
+    }
+
+    fn count_batch(&mut self, header: &BatchHeader, bytes: &[u8]) {
+        let last = header.last_offset().0;
+        self.has_gaps |= header.base_offset.0 > self.next;
+        self.next = self.next.max(last.saturating_add(1));
+        while let Some(entry) = self.aborted.first().copied().filter(|(first, _)| *first <= last) {
+            self.aborted.remove(&entry);
+            self.aborted_producers.insert(entry.1);
+        }
+        if header.is_control() {
+            self.aborted_producers.remove(&header.producer_id.0);
+            self.has_gaps = true;
+            return;
+        }
+        let count = i64::from(header.record_count).max(0);
+        let is_dense = count > i64::from(header.last_offset_delta);
+        self.has_gaps |= !is_dense || header.is_transactional();
+        if last < self.next_offset || count == 0 {
+            return;
+        }
+        if header.is_transactional() && self.aborted_producers.contains(&header.producer_id.0) {
+            return;
+        }
+        let read_before = (self.next_offset - header.base_offset.0).max(0);
+        let inspected = (read_before > 0).then(|| count_records_from(bytes, self.next_offset)).flatten();
+        let (records, oldest) = inspected.unwrap_or_else(|| {
+            // If a compacted batch is only partly available, the exact number of unread records is unknown.
+            let left = (last - self.next_offset.max(header.base_offset.0) + 1).min(count).max(0);
+            (if is_dense { count - read_before } else { left }, Some(estimate_timestamp(header, read_before)))
+        });
+        self.records += u64::try_from(records).unwrap_or(0);
+        self.oldest_timestamp = self.oldest_timestamp.or(oldest.filter(|_| records > 0));
+    }
+
+    /// Returns the result. If the scan did not reach the end, each remaining offset is counted as a record.
+    /// `may_have_gaps` indicates that the log can have offsets without a readable record.
+    #[must_use]
+    pub fn finish(self, may_have_gaps: bool) -> ReadableRecords {
+        let unseen = u64::try_from(self.end.saturating_sub(self.next)).unwrap_or(0);
+        ReadableRecords {
+            records: self.records.saturating_add(unseen),
+            is_upper_bound: unseen > 0 && (may_have_gaps || self.has_gaps),
+            oldest_timestamp: self.oldest_timestamp,
+        }
+    }
+}
+
+/// Returns the number of records at or after `from` in a batch, and the timestamp of the first. Returns `None` if the
+/// batch is truncated.
+fn count_records_from(bytes: &[u8], from: i64) -> Option<(i64, Option<Timestamp>)> {
+    let (batch, _) = BatchView::parse(bytes).ok()?;
+    let (mut count, mut oldest) = (0, None);
+    let visit = |timestamp: Timestamp, offset: Offset| {
+        if offset.0 >= from {
+            count += 1;
+            oldest.get_or_insert(timestamp);
+        }
+        ControlFlow::Continue(())
+    };
+    batch.for_each_timestamp(&mut Scratch::default(), RECORD_BYTES_MAX, visit).ok()?;
+    Some((count, oldest))
+}
+
+/// Estimates a record's timestamp by interpolation, given the number of offsets before it in its batch.
+fn estimate_timestamp(header: &BatchHeader, before: i64) -> Timestamp {
+    let max = header.max_timestamp;
+    if header.timestamp_type() == TimestampType::LogAppendTime || header.has_delete_horizon() {
+        return max;
+    }
+    let span = max.0.saturating_sub(header.base_timestamp.0).max(0);
+    let part = span as f64 * before as f64 / f64::from(header.last_offset_delta.max(1));
+    Timestamp(header.base_timestamp.0.saturating_add(part as i64))
+}
+
+#[cfg(test)]
+mod tests;

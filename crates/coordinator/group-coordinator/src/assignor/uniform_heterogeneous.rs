@@ -1,0 +1,170 @@
+//! Uniform assignor for heterogeneous subscriptions. Unassigned partitions go to each topic's least loaded subscribers,
+//! then topics are rebalanced one by one until no move improves the balance.
+//!
+//! The most constrained topics come first: those with the most partitions per subscriber, then those with the fewest
+//! subscribers. As in Kafka, chains of moves across several topics are not considered when subscriptions partly
+//! overlap.
+
+use super::load_balancer::MemberLoadBalancer;
+use super::{GroupAssignment, GroupSpec, TopicPartitions};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use types::Uuid;
+
+/// Maximum number of balancing passes over all topics, as in Kafka. Two are almost always enough.
+const MAX_BALANCE_PASSES: usize = 16;
+
+struct Topic {
+    id: Uuid,
+    /// Members by index, ascending.
+    subscribers: Vec<usize>,
+    /// The owner of each partition.
+    owners: Vec<Option<usize>>,
+}
+
+struct AssignmentBuilder<'a> {
+    ids: Vec<&'a str>,
+    /// The number of partitions of each member, by index.
+    loads: Vec<usize>,
+    topics: Vec<Topic>,
+}
+
+pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
+    let mut builder = AssignmentBuilder::new(group);
+    if builder.topics.is_empty() {
+        return GroupAssignment::new();
+    }
+    builder.retain_current(group);
+    builder.topics.sort_unstable_by(cmp_partitions_per_subscriber);
+    builder.topics.iter_mut().for_each(|topic| assign_unassigned(topic, &mut builder.loads));
+    builder.balance();
+    builder.finish()
+}
+
+impl<'a> AssignmentBuilder<'a> {
+    /// Creates a builder with the topics sorted by ID.
+    fn new(group: &GroupSpec<'a>) -> Self {
+        let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
+        for (index, member) in group.members.values().enumerate() {
+            member.topics.iter().for_each(|topic| subscribers.entry(*topic).or_default().push(index));
+        }
+        let topics = subscribers.into_iter().map(|(id, subscribers)| Topic {
+            id,
+            subscribers,
+            owners: vec![None; group.partition_count(id)],
+        });
+        Self {
+            ids: group.members.keys().copied().collect(),
+            loads: vec![0; group.members.len()],
+            topics: topics.collect(),
+        }
+    }
+
+    /// Lets each member keep its partitions of topics that it still subscribes to. If two members hold a partition, the
+    /// first keeps it: a classic group's leader may have assigned it twice before an upgrade.
+    fn retain_current(&mut self, group: &GroupSpec<'_>) {
+        for (index, member) in group.members.values().enumerate() {
+            for (topic, partitions) in member.assigned.iter().filter(|(topic, _)| member.topics.contains(*topic)) {
+                let Ok(at) = self.topics.binary_search_by(|known| known.id.cmp(topic)) else { continue };
+                for partition in partitions {
+                    let owner = usize::try_from(*partition)
+                        .ok()
+                        .and_then(|partition_index| self.topics[at].owners.get_mut(partition_index));
+                    if let Some(owner @ None) = owner {
+                        *owner = Some(index);
+                        self.loads[index] += 1;
+                    }
+                }
+            }
+        }
+    }
+
+    fn balance(&mut self) {
+        for _ in 0..MAX_BALANCE_PASSES {
+            let shared = self.topics.iter_mut().filter(|topic| topic.subscribers.len() > 1);
+            let moved: usize = shared.map(|topic| balance_topic(topic, &mut self.loads)).sum();
+            if moved == 0 {
+                return;
+            }
+        }
+    }
+
+    fn finish(self) -> GroupAssignment {
+        let mut members: Vec<TopicPartitions> = self.ids.iter().map(|_| TopicPartitions::new()).collect();
+        for topic in self.topics {
+            for (partition, owner) in (0_i32..).zip(topic.owners) {
+                if let Some(owner) = owner {
+                    members[owner].entry(topic.id).or_default().insert(partition);
+                }
+            }
+        }
+        self.ids.into_iter().map(str::to_owned).zip(members).collect()
+    }
+}
+
+fn cmp_partitions_per_subscriber(a: &Topic, b: &Topic) -> Ordering {
+    // Compare partitions per subscriber by cross-multiplying, to avoid a division.
+    let (of_a, of_b) = (a.owners.len() * b.subscribers.len(), b.owners.len() * a.subscribers.len());
+    of_b.cmp(&of_a)
+        .then(a.subscribers.len().cmp(&b.subscribers.len()))
+        .then(java_uuid_sort_key(a.id).cmp(&java_uuid_sort_key(b.id)))
+}
+
+/// Returns the sort key that matches Kafka, which compares IDs as two signed longs.
+fn java_uuid_sort_key(id: Uuid) -> (i64, i64) {
+    let [high, low] = [id.0 >> 64, id.0].map(|half| (half as u64).cast_signed());
+    (high, low)
+}
+
+/// Assigns a topic's unassigned partitions to its least loaded subscribers.
+fn assign_unassigned(topic: &mut Topic, loads: &mut [usize]) {
+    let Some(mut levels) = MemberLoadBalancer::new(&topic.subscribers, loads) else { return };
+    for owner in topic.owners.iter_mut().filter(|owner| owner.is_none()) {
+        let to = levels.next_low(loads);
+        *owner = Some(to);
+        loads[to] += 1;
+    }
+}
+
+/// Moves a topic's partitions from its most loaded to its least loaded subscribers while that improves the balance.
+/// Returns the number moved.
+fn balance_topic(topic: &mut Topic, loads: &mut [usize]) -> usize {
+    let of_subscribers = || topic.subscribers.iter().map(|member| loads[*member]);
+    let (Some(low), Some(high)) = (of_subscribers().min(), of_subscribers().max()) else { return 0 };
+    if high - low <= 1 {
+        return 0;
+    }
+    let Some(mut levels) = MemberLoadBalancer::new(&topic.subscribers, loads) else { return 0 };
+    let mut owned: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for (partition, owner) in topic.owners.iter().enumerate() {
+        owner.iter().for_each(|owner| owned.entry(*owner).or_default().push(partition));
+    }
+    let mut moved = 0;
+    while let Some((from, partition)) = next_to_move(&mut levels, &mut owned, loads) {
+        let to = levels.next_low(loads);
+        if levels.is_balanced() {
+            break;
+        }
+        topic.owners[partition] = Some(to);
+        loads[from] -= 1;
+        loads[to] += 1;
+        moved += 1;
+    }
+    moved
+}
+
+/// Returns the most loaded subscriber that still has one of its original partitions, and the last such partition.
+/// Partitions that were moved in this pass are not moved again.
+fn next_to_move(
+    levels: &mut MemberLoadBalancer,
+    owned: &mut BTreeMap<usize, Vec<usize>>,
+    loads: &[usize],
+) -> Option<(usize, usize)> {
+    while let Some(from) = levels.next_high(loads) {
+        if let Some(partition) = owned.get_mut(&from).and_then(Vec::pop) {
+            return Some((from, partition));
+        }
+        levels.exclude_last_high();
+    }
+    None
+}

@@ -1,0 +1,62 @@
+//! A share group's in-memory state: member sessions and recent requests to the share coordinator.
+
+use super::{ShareGroup, StepContext, leave};
+use crate::group_id::GroupId;
+use crate::groups::Groups;
+use coordinator_core::{Effects, Now};
+use std::collections::{BTreeMap, BTreeSet};
+use types::{Monotonic, Uuid};
+
+/// A share group's state that is not persisted in records.
+#[derive(Debug, Default)]
+pub struct SoftState {
+    /// The session deadline of each member.
+    members: BTreeMap<String, Monotonic>,
+    /// Whether the subscribed topics are unchanged since their hash was computed.
+    pub(super) is_hash_current: bool,
+    /// When state initialization was last requested from the share coordinator, by topic.
+    pub(super) init_requested_at: BTreeMap<Uuid, Monotonic>,
+}
+
+impl SoftState {
+    /// Renews a member's session.
+    pub(super) fn renew_session(&mut self, step: &mut StepContext<'_>, id: &str) {
+        let at = step.now.mono.plus_millis(i64::from(step.config.session_timeout_ms));
+        let known = match self.members.get_mut(id) {
+            Some(known) => Some(std::mem::replace(known, at)),
+            None => self.members.insert(id.to_owned(), at),
+        };
+        // An extended deadline needs no new timer: the group rechecks when the earlier one fires.
+        if known.is_none_or(|known| known > at) {
+            step.set_timer(at);
+        }
+    }
+
+    pub(super) fn remove_member(&mut self, id: &str) {
+        self.members.remove(id);
+    }
+
+    /// Marks the subscribed topics' metadata as possibly changed.
+    pub(crate) fn invalidate_hash(&mut self) {
+        self.is_hash_current = false;
+    }
+}
+
+/// Restarts session timers after the group is loaded.
+pub(crate) fn on_loaded(group: &ShareGroup, live: &mut SoftState, step: &mut StepContext<'_>) {
+    group.members().keys().for_each(|id| live.renew_session(step, id));
+}
+
+/// Removes members whose session has expired and schedules the next timer.
+pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mut Effects<Groups>) {
+    let Some((group, live, mut step)) = groups.share_context(id, now, effects) else { return };
+    let expired = live.members.iter().filter(|(_, until)| **until <= now.mono);
+    let expired: BTreeSet<String> = expired.map(|(id, _)| id.clone()).collect();
+    leave::remove(group, live, &mut step, &expired, || {
+        let names: Vec<&str> = expired.iter().map(String::as_str).collect();
+        format!("removed members whose sessions timed out: {}", names.join(", "))
+    });
+    if let Some(at) = live.members.values().min() {
+        step.set_timer(*at);
+    }
+}

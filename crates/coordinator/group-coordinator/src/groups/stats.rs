@@ -1,0 +1,76 @@
+//! Statistics for a shard's metrics: group and offset counts, and activity since the last poll.
+
+use crate::groups::{Group, Groups, classic, consumer, share, streams};
+use std::collections::BTreeMap;
+
+/// Event counters, as in Kafka's `group-coordinator-metrics`. They are not part of the replayed state, so loading a log
+/// does not change them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EventCounters {
+    /// Completed classic group rebalances (generations that the leader has assigned).
+    pub classic_rebalances: u64,
+    /// Consumer group epoch bumps.
+    pub consumer_rebalances: u64,
+    /// Streams group epoch bumps.
+    pub streams_rebalances: u64,
+    /// Share group epoch bumps.
+    pub share_rebalances: u64,
+    /// Offsets that were committed.
+    pub offset_commits: u64,
+    /// Offsets that expired.
+    pub offset_expirations: u64,
+    /// Offsets that were deleted by OffsetDelete, or with their group.
+    pub offset_deletions: u64,
+}
+
+/// The number of groups and committed offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupCounts {
+    /// Classic groups by state name, with an entry for every state.
+    pub classic: BTreeMap<&'static str, u64>,
+    /// Consumer groups by state name, with an entry for every state.
+    pub consumer: BTreeMap<&'static str, u64>,
+    /// Streams groups by state name, with an entry for every state.
+    pub streams: BTreeMap<&'static str, u64>,
+    /// Share groups by state name, with an entry for every state.
+    pub share: BTreeMap<&'static str, u64>,
+    /// Committed offsets.
+    pub offsets: u64,
+}
+
+impl Default for GroupCounts {
+    /// Returns a count of zero for every state.
+    fn default() -> Self {
+        Self {
+            classic: classic::State::ALL.iter().map(|state| (state.name(), 0)).collect(),
+            consumer: consumer::State::ALL.iter().map(|state| (state.name(), 0)).collect(),
+            streams: streams::State::ALL.iter().map(|state| (state.name(), 0)).collect(),
+            share: share::State::ALL.iter().map(|state| (state.name(), 0)).collect(),
+            offsets: 0,
+        }
+    }
+}
+
+impl Groups {
+    /// Returns and resets the activity counters.
+    pub fn take_counters(&mut self) -> EventCounters {
+        std::mem::take(&mut self.counters)
+    }
+
+    /// Adds this shard's groups and offsets to `counts`. Scans every group.
+    pub fn count(&self, counts: &mut GroupCounts) {
+        for group in self.groups.values() {
+            let in_state = match group {
+                Group::Classic(group) => counts.classic.entry(group.state().name()),
+                Group::Consumer(group, _) => counts.consumer.entry(group.state().name()),
+                Group::Streams(group, _) => counts.streams.entry(group.state().name()),
+                Group::Share(group, _) => counts.share.entry(group.state().name()),
+            };
+            *in_state.or_default() += 1;
+        }
+        counts.offsets += self.offsets.count();
+    }
+}
+
+#[cfg(test)]
+mod tests;

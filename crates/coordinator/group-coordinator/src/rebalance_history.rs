@@ -1,0 +1,348 @@
+//! Each group's recent rebalance history: which members joined, left or were fenced and why, how long the rebalance
+//! took, and which partitions moved.
+//!
+//! The history is bounded, kept in memory and lost when the coordinator moves. It is only diagnostic and never affects
+//! decisions.
+
+use crate::group_id::GroupId;
+use coordinator_core::Now;
+use serde_json::json;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use types::Timestamp;
+
+/// Maximum number of rebalances retained per group.
+pub const MAX_REBALANCES: usize = 32;
+/// Maximum number of events retained per rebalance. Further events are only counted.
+pub const EVENTS_MAX: usize = 64;
+/// Maximum length of an event's text in bytes. The text includes client-supplied strings.
+pub const MAX_EVENT_TEXT_BYTES: usize = 4_096;
+/// Maximum number of partition moves retained per rebalance. Further moves are only counted.
+pub const MAX_MOVES: usize = 256;
+/// Maximum number of partitions per group whose owners are tracked between rebalances. Larger groups report no moves.
+pub const OWNED_MAX: usize = 10_000;
+
+/// Approximate memory limit for a shard's history, in bytes. The oldest rebalances across all groups are evicted first.
+pub const SHARD_BYTES_MAX: usize = 1 << 20;
+/// Estimated sizes of a rebalance, an event and a move, excluding their text.
+const REBALANCE_BYTES: usize = 200;
+const EVENT_BYTES: usize = 40;
+const MOVE_BYTES: usize = 72;
+
+/// The owner of each partition.
+pub type Owners = BTreeMap<(Arc<str>, i32), Arc<str>>;
+
+/// An event that triggered a rebalance or occurred during one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    /// Wall-clock time of the event.
+    pub timestamp: Timestamp,
+    /// Human-readable description.
+    pub description: String,
+}
+
+/// A change of a partition's owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionMove {
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The partition.
+    pub partition: i32,
+    /// The previous owner, if any.
+    pub from: Option<Arc<str>>,
+    /// The new owner, if any.
+    pub to: Option<Arc<str>>,
+}
+
+/// A history entry: one rebalance, or a change that did not need one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rebalance {
+    /// Time of the first event.
+    pub started_at: Timestamp,
+    /// When the group became stable again, or `None` while the rebalance is in progress.
+    pub ended: Option<Timestamp>,
+    /// Duration in ms, measured by the monotonic clock.
+    pub duration_ms: Option<u64>,
+    /// Whether members had to rejoin or change partitions. False for a returning static member.
+    pub is_rebalance: bool,
+    /// The resulting generation or epoch.
+    pub generation: i32,
+    /// The number of members at the end.
+    pub members: usize,
+    /// The events that triggered the rebalance or occurred during it.
+    pub events: Vec<Event>,
+    /// Number of events dropped beyond [`EVENTS_MAX`].
+    pub events_dropped: usize,
+    /// Partitions that changed owner, sorted by topic and partition.
+    pub moves: Vec<PartitionMove>,
+    /// Number of moves dropped beyond [`MAX_MOVES`].
+    pub moves_dropped: usize,
+    started_mono: types::Monotonic,
+    /// Sequence number across all groups of the shard.
+    sequence: u64,
+    bytes: usize,
+}
+
+/// The rebalance history of one group.
+#[derive(Debug, Default)]
+struct GroupRebalanceHistory {
+    rebalances: VecDeque<Rebalance>,
+    owners: Owners,
+}
+
+impl GroupRebalanceHistory {
+    /// Removes the oldest rebalance and returns its size in bytes.
+    fn evict_oldest(&mut self, order: &mut BTreeMap<u64, GroupId>) -> usize {
+        self.rebalances.pop_front().map_or(0, |oldest| {
+            order.remove(&oldest.sequence);
+            oldest.bytes
+        })
+    }
+}
+
+impl Rebalance {
+    fn start(now: Now, sequence: u64) -> Rebalance {
+        Rebalance {
+            started_at: now.wall,
+            ended: None,
+            duration_ms: None,
+            is_rebalance: true,
+            generation: -1,
+            members: 0,
+            events: Vec::new(),
+            events_dropped: 0,
+            moves: Vec::new(),
+            moves_dropped: 0,
+            started_mono: now.mono,
+            sequence,
+            bytes: REBALANCE_BYTES,
+        }
+    }
+
+    fn add_bytes(&mut self, bytes: usize) -> usize {
+        self.bytes += bytes;
+        bytes
+    }
+}
+
+/// The rebalance histories of all groups of a shard.
+#[derive(Debug, Default)]
+pub struct RebalanceHistories {
+    groups: BTreeMap<GroupId, GroupRebalanceHistory>,
+    /// The group of each retained rebalance by sequence number, oldest first.
+    groups_by_sequence: BTreeMap<u64, GroupId>,
+    next_sequence: u64,
+    bytes: usize,
+}
+
+impl RebalanceHistories {
+    /// Records an event, starting a new rebalance entry if none is in progress.
+    pub(crate) fn event(&mut self, group: &GroupId, now: Now, mut description: String) {
+        if description.len() > MAX_EVENT_TEXT_BYTES {
+            description.truncate(description.floor_char_boundary(MAX_EVENT_TEXT_BYTES));
+            description.push_str("..");
+            description.shrink_to_fit();
+        }
+        let history = self.groups.entry(GroupId::clone(group)).or_default();
+        if history.rebalances.back().is_none_or(|last| last.ended.is_some()) {
+            if history.rebalances.len() == MAX_REBALANCES {
+                self.bytes -= history.evict_oldest(&mut self.groups_by_sequence);
+            }
+            history.rebalances.push_back(Rebalance::start(now, self.next_sequence));
+            self.groups_by_sequence.insert(self.next_sequence, GroupId::clone(group));
+            self.next_sequence += 1;
+            self.bytes += REBALANCE_BYTES;
+        }
+        if let Some(last) = history.rebalances.back_mut() {
+            if last.events.len() < EVENTS_MAX {
+                self.bytes += last.add_bytes(EVENT_BYTES + description.len());
+                last.events.push(Event { timestamp: now.wall, description });
+            } else {
+                last.events_dropped += 1;
+            }
+        }
+        self.evict_to_limit();
+    }
+
+    /// Records an event that needs no rebalance, such as a static member returning and fencing the previous holder of
+    /// its instance ID.
+    pub(crate) fn record_standalone_event(
+        &mut self,
+        group: &GroupId,
+        now: Now,
+        description: String,
+        generation: i32,
+        members: usize,
+    ) {
+        self.event(group, now, description);
+        let last = self.groups.get_mut(group).and_then(|history| history.rebalances.back_mut());
+        if let Some(last) = last.filter(|last| last.events.len() + last.events_dropped == 1) {
+            last.is_rebalance = false;
+            self.ended(group, now, generation, members);
+        }
+    }
+
+    /// Evicts the oldest rebalances until the shard is within its memory limit.
+    fn evict_to_limit(&mut self) {
+        while self.bytes > SHARD_BYTES_MAX && self.groups_by_sequence.len() > 1 {
+            let Some(group) = self.groups_by_sequence.first_entry().map(|oldest| GroupId::clone(oldest.get())) else {
+                return;
+            };
+            let Some(history) = self.groups.get_mut(&group) else { return };
+            self.bytes -= history.evict_oldest(&mut self.groups_by_sequence);
+        }
+    }
+
+    /// Stores the new owners of a group's partitions, and records the differences as moves of the current rebalance.
+    pub(crate) fn assigned(&mut self, group: &GroupId, mut owners: Owners) {
+        let history = self.groups.entry(GroupId::clone(group)).or_default();
+        if owners.len() > OWNED_MAX {
+            owners.clear();
+        }
+        let before = std::mem::replace(&mut history.owners, owners);
+        let Some(running) = history.rebalances.back_mut().filter(|last| last.ended.is_none()) else { return };
+        let partitions = before.keys().chain(history.owners.keys().filter(|key| !before.contains_key(*key)));
+        let mut moves: Vec<PartitionMove> = partitions
+            .map(|key| PartitionMove {
+                topic: Arc::clone(&key.0),
+                partition: key.1,
+                from: before.get(key).cloned(),
+                to: history.owners.get(key).cloned(),
+            })
+            .filter(|one| one.from != one.to)
+            .collect();
+        moves.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        running.moves_dropped += moves.len().saturating_sub(MAX_MOVES);
+        moves.truncate(MAX_MOVES);
+        self.bytes += running.add_bytes(moves.len() * MOVE_BYTES);
+        running.moves = moves;
+        self.evict_to_limit();
+    }
+
+    /// Returns whether the group has a rebalance in progress.
+    pub(crate) fn is_rebalancing(&self, group: &str) -> bool {
+        let last = self.groups.get(group).and_then(|history| history.rebalances.back());
+        last.is_some_and(|last| last.ended.is_none())
+    }
+
+    /// Updates the tracked owners after a member's ID changed.
+    pub(crate) fn rename_member(&mut self, group: &GroupId, old: &str, new: &str) {
+        let Some(history) = self.groups.get_mut(group) else { return };
+        let new: Arc<str> = new.into();
+        history.owners.values_mut().filter(|owner| ***owner == *old).for_each(|owner| *owner = Arc::clone(&new));
+    }
+
+    /// Closes the current rebalance entry, because the group is stable or empty.
+    pub(crate) fn ended(&mut self, group: &GroupId, now: Now, generation: i32, members: usize) {
+        let last = self.groups.get_mut(group).and_then(|history| history.rebalances.back_mut());
+        if let Some(last) = last.filter(|last| last.ended.is_none()) {
+            last.ended = Some(now.wall);
+            last.duration_ms = Some(u64::try_from(now.mono.since(last.started_mono).as_millis()).unwrap_or(u64::MAX));
+            last.generation = generation;
+            last.members = members;
+        }
+    }
+
+    /// Removes the history of a deleted group.
+    pub(crate) fn remove_group(&mut self, group: &str) {
+        let Some(mut history) = self.groups.remove(group) else { return };
+        while !history.rebalances.is_empty() {
+            self.bytes -= history.evict_oldest(&mut self.groups_by_sequence);
+        }
+    }
+
+    /// Returns a group's recent rebalances, oldest first.
+    pub fn rebalances(&self, group: &str) -> impl Iterator<Item = &Rebalance> {
+        self.groups.get(group).into_iter().flat_map(|history| &history.rebalances)
+    }
+
+    /// Returns a group's recent rebalances as JSON, in the format of [`protocol::extension::REBALANCE_HISTORY`].
+    #[must_use]
+    pub fn json(&self, group: &str) -> Vec<u8> {
+        let rebalances: Vec<serde_json::Value> = self.rebalances(group).map(rebalance_json).collect();
+        serde_json::Value::Array(rebalances).to_string().into_bytes()
+    }
+}
+
+fn rebalance_json(rebalance: &Rebalance) -> serde_json::Value {
+    let events: Vec<_> =
+        rebalance.events.iter().map(|event| json!({"at_ms": event.timestamp.0, "what": event.description})).collect();
+    let moves: Vec<_> = rebalance
+        .moves
+        .iter()
+        .map(|one| {
+            json!({
+                "topic": &*one.topic, "partition": one.partition, "from": one.from.as_deref(), "to": one.to.as_deref(),
+            })
+        })
+        .collect();
+    json!({
+        "began_ms": rebalance.started_at.0, "ended_ms": rebalance.ended.map(|at| at.0), "took_ms": rebalance.duration_ms,
+        "is_rebalance": rebalance.is_rebalance, "generation": rebalance.generation, "members": rebalance.members,
+        "events": events, "events_dropped": rebalance.events_dropped,
+        "moves": moves, "moves_dropped": rebalance.moves_dropped,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use types::Monotonic;
+
+    const NOW: Now = Now { mono: Monotonic(1), wall: Timestamp(7) };
+
+    fn counted(histories: &RebalanceHistories) -> usize {
+        histories.groups.values().flat_map(|history| &history.rebalances).map(|one| one.bytes).sum()
+    }
+
+    #[test]
+    fn full_shard_evicts_oldest_rebalances() {
+        let mut histories = RebalanceHistories::default();
+        let groups: Vec<GroupId> = (0..200).map(|number| GroupId::from(format!("group-{number}"))).collect();
+        for round in 0..40 {
+            for group in &groups {
+                (0..EVENTS_MAX + 2).for_each(|_| histories.event(group, NOW, "x".repeat(200)));
+                histories.ended(group, NOW, round, 1);
+                assert!(histories.bytes <= SHARD_BYTES_MAX, "{} bytes", histories.bytes);
+            }
+        }
+        assert_eq!(histories.bytes, counted(&histories));
+        let newest = histories.rebalances("group-199").last().expect("the newest is kept");
+        assert_eq!((newest.generation, newest.events.len(), newest.events_dropped), (39, EVENTS_MAX, 2));
+        assert_eq!(histories.rebalances("group-0").count(), 0, "the oldest went first");
+        groups.iter().for_each(|group| histories.remove_group(group));
+        assert_eq!((histories.bytes, histories.groups_by_sequence.len()), (0, 0));
+    }
+
+    /// Clients supply a join reason, which can be a hundred megabytes long.
+    #[test]
+    fn long_event_text_is_truncated() {
+        let mut histories = RebalanceHistories::default();
+        let group = GroupId::from("g");
+        (0..EVENTS_MAX).for_each(|_| histories.event(&group, NOW, "\u{e9}".repeat(1 << 20)));
+        assert!(histories.bytes <= SHARD_BYTES_MAX, "{} bytes", histories.bytes);
+        let event = &histories.rebalances("g").last().expect("is kept").events[0];
+        assert!(
+            event.description.ends_with("\u{e9}..") && event.description.len() <= MAX_EVENT_TEXT_BYTES + 2,
+            "{}",
+            event.description.len()
+        );
+    }
+
+    #[test]
+    fn group_retains_its_most_recent_rebalances() {
+        let mut histories = RebalanceHistories::default();
+        let group = GroupId::from("g");
+        for generation in 0..100 {
+            histories.event(&group, NOW, "joins".to_owned());
+            let owners = (0..1000).map(|partition| (("t".into(), partition), format!("m{generation}").into()));
+            histories.assigned(&group, owners.collect());
+            histories.ended(&group, NOW, generation, 1);
+        }
+        assert_eq!(histories.rebalances("g").count(), MAX_REBALANCES);
+        assert_eq!(histories.rebalances("g").next().map(|oldest| oldest.generation), Some(68));
+        let last = histories.rebalances("g").last().expect("kept");
+        assert_eq!((last.moves.len(), last.moves_dropped), (MAX_MOVES, 1000 - MAX_MOVES));
+        assert_eq!(histories.bytes, counted(&histories));
+    }
+}

@@ -1,0 +1,219 @@
+//! Acquires records in per-key order. While a member holds a record with some key, no other member gets a record with
+//! that key, and no record is delivered before an earlier one with the same key.
+
+use super::{AcquireRequest, Acquired, AcquisitionLock, DeliveryState, InFlightRange, Limits, SharePartition, State};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use types::Monotonic;
+
+/// A log record's offset and key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyedRecord {
+    /// The record's offset.
+    pub offset: i64,
+    /// A hash of the key, or `None` for a record without a key, which has no ordering constraint.
+    pub key: Option<u64>,
+}
+
+/// The status of a record from the requesting member's point of view.
+enum RecordAvailability {
+    Complete,
+    Available(i16),
+    HeldByMember,
+    HeldByOther,
+}
+
+impl SharePartition {
+    /// Returns the offset range to read for key-ordered acquisition. It includes all in-flight records, because they
+    /// determine what can be acquired. Returns `None` if the in-flight limit is reached and no released record is
+    /// available.
+    #[must_use]
+    pub fn key_ordered_fetch_range(&self, limits: &Limits, records_max: i64) -> Option<(i64, i64)> {
+        let capacity = limits.max_record_locks - self.in_flight_count();
+        let is_free = self.available_ranges().next().is_some();
+        (capacity > 0 || is_free).then(|| (self.start, self.next + records_max.min(capacity.max(0)) - 1))
+    }
+
+    /// Like [`SharePartition::acquire`], but preserves per-key order. `records` must hold all log records from the
+    /// start offset through `end`; offsets missing from it are treated as having no record.
+    pub fn acquire_in_key_order(
+        &mut self,
+        now: Monotonic,
+        limits: &Limits,
+        request: &AcquireRequest,
+        records: &[KeyedRecord],
+        end: i64,
+    ) -> Vec<Acquired> {
+        let expires_at = now.plus_millis(i64::from(limits.lock_ms));
+        let lock = AcquisitionLock { member: Arc::clone(&request.member), expires_at };
+        let last = end.min(self.start + limits.max_record_locks - 1).max(self.next - 1).min(end);
+        let (mut acquired, mut left): (Vec<Acquired>, i64) = (Vec::new(), request.records_max);
+        let mut closed: BTreeSet<u64> = BTreeSet::new();
+        let (start, mut at, mut is_full) = (self.start, self.start, false);
+        for record in records.iter().filter(|record| (start..=last).contains(&record.offset)) {
+            self.archive_gap(at, record.offset - 1);
+            at = record.offset + 1;
+            let is_closed = record.key.is_some_and(|key| closed.contains(&key));
+            match self.availability(record.offset, &request.member) {
+                RecordAvailability::Complete | RecordAvailability::HeldByMember => {}
+                RecordAvailability::Available(count) if !is_closed && left > 0 => {
+                    left -= 1;
+                    self.set(record.offset, count.saturating_add(1), State::Acquired(lock.clone()));
+                    match acquired.last_mut() {
+                        Some(before) if before.last + 1 == record.offset && before.count == count.saturating_add(1) => {
+                            before.last = record.offset;
+                        }
+                        _ => acquired.push(Acquired {
+                            first: record.offset,
+                            last: record.offset,
+                            count: count.saturating_add(1),
+                        }),
+                    }
+                }
+                availability => {
+                    // Do not start tracking new records beyond the requested number.
+                    if left <= 0 && record.offset >= self.next {
+                        is_full = true;
+                        break;
+                    }
+                    if let RecordAvailability::Available(count) = availability {
+                        self.set(record.offset, count, State::Is(DeliveryState::Available));
+                    }
+                    closed.extend(record.key);
+                }
+            }
+        }
+        if !is_full {
+            self.archive_gap(at, last);
+        }
+        if !acquired.is_empty() {
+            self.next_lock_expiry = Some(self.next_lock_expiry.map_or(expires_at, |known| known.min(expires_at)));
+        }
+        self.advance_start_offset();
+        acquired
+    }
+
+    /// Archives offsets that have no record.
+    fn archive_gap(&mut self, first: i64, last: i64) {
+        for offset in first..=last {
+            if let RecordAvailability::Available(count) = self.availability(offset, "") {
+                self.set(offset, count, State::Is(DeliveryState::Archived));
+            }
+        }
+    }
+
+    fn availability(&self, offset: i64, member: &str) -> RecordAvailability {
+        let run = self.ranges.range(..=offset).next_back().filter(|(_, run)| run.last >= offset).map(|(_, run)| run);
+        match run {
+            None if offset < self.start => RecordAvailability::Complete,
+            None => RecordAvailability::Available(0),
+            Some(run) => match &run.state {
+                State::Is(DeliveryState::Available) => RecordAvailability::Available(run.count),
+                State::Is(_) => RecordAvailability::Complete,
+                State::Acquired(lock) if *lock.member == *member => RecordAvailability::HeldByMember,
+                // The acknowledgement's write can still fail.
+                State::Acquired(_) | State::PendingWrite(..) => RecordAvailability::HeldByOther,
+            },
+        }
+    }
+
+    fn set(&mut self, offset: i64, count: i16, state: State) {
+        self.split_range_at(offset);
+        self.split_range_at(offset + 1);
+        self.ranges.insert(offset, InFlightRange { last: offset, count, state, original_range: (offset, offset) });
+        self.next = self.next.max(offset + 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Acknowledgement, AcquireMode};
+    use super::*;
+
+    const LIMITS: Limits =
+        Limits { lock_ms: 1_000, max_record_locks: 8, max_deliveries: 5, renew_enabled: true, has_dlq: false };
+
+    /// Builds a log from keys: `a b a` is three records. `-` is a record without a key and `.` an offset without a
+    /// record.
+    fn log(keys: &str) -> Vec<KeyedRecord> {
+        let keys = keys.split(' ').enumerate().filter(|(_, key)| *key != ".");
+        let keyed = |(at, key): (usize, &str)| KeyedRecord {
+            offset: i64::try_from(at).expect("a few"),
+            key: (key != "-").then(|| u64::from(key.as_bytes()[0])),
+        };
+        keys.map(keyed).collect()
+    }
+
+    fn acquire(
+        partition: &mut SharePartition,
+        member: &str,
+        records_max: i64,
+        log: &[KeyedRecord],
+    ) -> Vec<(i64, i64, i16)> {
+        let request = AcquireRequest {
+            member: member.into(),
+            mode: AcquireMode::RecordLimit,
+            records_max,
+            batch_size: records_max,
+        };
+        let end = log.last().map_or(-1, |last| last.offset);
+        let acquired = partition.acquire_in_key_order(Monotonic(0), &LIMITS, &request, log, end);
+        acquired.into_iter().map(|acquired| (acquired.first, acquired.last, acquired.count)).collect()
+    }
+
+    fn acknowledge(partition: &mut SharePartition, member: &str, offset: i64, ack: i8) {
+        let ack = [Acknowledgement { first: offset, last: offset, ack_types: vec![ack] }];
+        let write = partition.acknowledge(Monotonic(0), &LIMITS, &member.into(), &ack).expect("it holds it");
+        partition.complete_write(Monotonic(0), &LIMITS, &write.expect("something changes"), true);
+    }
+
+    #[test]
+    fn key_stays_with_one_member_until_acknowledged() {
+        let log = log("a b a c b - a");
+        let mut partition = SharePartition::new(0, &[]).unwrap();
+        assert_eq!(acquire(&mut partition, "one", 1, &log), [(0, 0, 1)]);
+        // Another member holds key `a`. Records without a key can go to any member.
+        assert_eq!(acquire(&mut partition, "other", 9, &log), [(1, 1, 1), (3, 5, 1)]);
+        assert_eq!(acquire(&mut partition, "third", 9, &log), []);
+        assert_eq!(acquire(&mut partition, "one", 1, &log), [(2, 2, 1)]);
+        acknowledge(&mut partition, "one", 0, 1);
+        assert_eq!(acquire(&mut partition, "third", 9, &log), [], "one still holds an a");
+        // The released record is redelivered before later records with its key.
+        acknowledge(&mut partition, "one", 2, 2);
+        assert_eq!(acquire(&mut partition, "third", 1, &log), [(2, 2, 2)]);
+        assert_eq!(acquire(&mut partition, "one", 9, &log), []);
+        acknowledge(&mut partition, "third", 2, 1);
+        assert_eq!(acquire(&mut partition, "one", 9, &log), [(6, 6, 1)]);
+    }
+
+    #[test]
+    fn offsets_without_records_are_skipped() {
+        let log = log(". a . . b");
+        let mut partition = SharePartition::new(0, &[]).unwrap();
+        assert_eq!(acquire(&mut partition, "one", 9, &log), [(1, 1, 1), (4, 4, 1)]);
+        acknowledge(&mut partition, "one", 1, 1);
+        assert_eq!(partition.start(), 4);
+        acknowledge(&mut partition, "one", 4, 1);
+        assert_eq!(partition.start(), 5);
+    }
+
+    #[test]
+    fn in_flight_limit_is_enforced() {
+        let log = log("a a a a a a a a a a a a");
+        let mut partition = SharePartition::new(0, &[]).unwrap();
+        assert_eq!(acquire(&mut partition, "one", 99, &log), [(0, 7, 1)]);
+        assert_eq!(partition.key_ordered_fetch_range(&LIMITS, 99), None);
+        acknowledge(&mut partition, "one", 0, 1);
+        assert_eq!(acquire(&mut partition, "one", 99, &log), [(8, 8, 1)]);
+    }
+
+    #[test]
+    fn unwritten_records_are_redelivered_when_a_restored_window_is_full() {
+        // Offsets 0 to 6 were acquired under the previous leader, which does not persist acquisitions.
+        let acknowledged =
+            crate::StateBatch { first_offset: 7, last_offset: 7, state: DeliveryState::Acknowledged.code(), count: 1 };
+        let mut partition = SharePartition::new(0, &[acknowledged]).unwrap();
+        assert_eq!(partition.key_ordered_fetch_range(&LIMITS, 99), Some((0, 7)));
+        assert_eq!(acquire(&mut partition, "one", 99, &log("a a a a a a a a a a")), [(0, 6, 1)]);
+    }
+}

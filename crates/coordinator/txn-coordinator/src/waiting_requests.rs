@@ -1,0 +1,119 @@
+//! Requests that arrive while the previous transaction's markers are being written. Kafka rejects them and clients
+//! retry after 20 to 100 ms. Here they wait for the few ms that the markers take.
+
+use crate::{Timer, TransactionalId, Transactions, TxnReply};
+use coordinator_core::{Effects, Now, PendingRequestId, Transaction, TransactionOutcome};
+use types::{ApiError, ErrorCode, Monotonic, ProducerId};
+
+/// Maximum wait time in ms. A partition may have no leader for a while.
+const WAIT_MS_MAX: i64 = 1_000;
+/// Maximum number of waiting requests per transactional ID. Further requests are rejected immediately.
+const MAX_WAITING_REQUESTS: usize = 32;
+
+/// A request that waits.
+#[derive(Clone, Debug)]
+pub(crate) struct WaitingTxnRequest {
+    pub(crate) request_id: PendingRequestId,
+    pub(crate) deadline: Monotonic,
+    request: Request,
+}
+
+/// A request that may wait.
+#[derive(Clone, Debug)]
+pub(crate) enum Request {
+    Init(Init),
+    Add(Add),
+    End(End),
+}
+
+impl Transactions {
+    /// Parks a request until the transaction of `id` completes.
+    pub(crate) fn wait(
+        &mut self,
+        now: Now,
+        request_id: PendingRequestId,
+        id: &TransactionalId,
+        request: Request,
+        effects: &mut Effects<Transactions>,
+    ) {
+        match self.entries.get_mut(id) {
+            Some(entry) if entry.waiting_requests.len() < MAX_WAITING_REQUESTS => {
+                let deadline = now.mono.plus_millis(WAIT_MS_MAX);
+                entry.waiting_requests.push(WaitingTxnRequest { request_id, deadline, request });
+                effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), deadline);
+            }
+            _ => effects.reply(request_id, concurrent_txn_error()),
+        }
+    }
+
+    /// Processes the requests that waited for the transaction to complete, in arrival order.
+    pub(crate) fn process_waiting(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+        let waiting =
+            self.entries.get_mut(id).map(|entry| std::mem::take(&mut entry.waiting_requests)).unwrap_or_default();
+        for WaitingTxnRequest { request_id, request, .. } in waiting {
+            match request {
+                Request::Init(init) => self.init(now, request_id, init, effects),
+                Request::Add(add) => self.add(now, request_id, add, effects),
+                Request::End(end) => self.end(now, request_id, &end, effects),
+            }
+        }
+    }
+
+    /// Rejects waiting requests whose deadline has passed.
+    pub(crate) fn reject_expired(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        for late in entry.waiting_requests.extract_if(.., |waiting| waiting.deadline <= now.mono) {
+            effects.reply(late.request_id, concurrent_txn_error());
+        }
+    }
+}
+
+fn concurrent_txn_error() -> Result<TxnReply, ApiError> {
+    Err(ApiError::new(
+        ErrorCode::ConcurrentTransactions,
+        "the transaction before has not ended in all of its partitions yet",
+    ))
+}
+
+/// A request to add partitions to a transaction, or to verify them.
+#[derive(Clone, Debug)]
+pub struct Add {
+    /// The transactional ID.
+    pub id: TransactionalId,
+    /// The producer ID and epoch.
+    pub producer: Transaction,
+    /// Topics and partitions.
+    pub partitions: Vec<(Box<str>, i32)>,
+    /// Whether to only verify that the client has already added the partitions to its transaction.
+    pub verify_only: bool,
+    /// The `transaction.version` that the client uses.
+    pub client_version: i16,
+}
+
+/// An InitProducerId request for a transactional ID.
+#[derive(Clone, Debug)]
+pub struct Init {
+    /// The transactional ID.
+    pub id: TransactionalId,
+    /// The transaction timeout in ms.
+    pub timeout_ms: i32,
+    /// The client's current producer ID and epoch, if it is recovering from an error.
+    pub current_producer: Option<Transaction>,
+    /// An unused producer ID, supplied after [`TxnReply::NeedsProducerId`].
+    pub new_producer_id: Option<ProducerId>,
+}
+
+/// An EndTxn request.
+#[derive(Clone, Debug)]
+pub struct End {
+    /// The transactional ID.
+    pub id: TransactionalId,
+    /// The producer ID and epoch.
+    pub producer: Transaction,
+    /// Whether to commit or abort.
+    pub outcome: TransactionOutcome,
+    /// The `transaction.version` that the client uses.
+    pub client_version: i16,
+    /// An unused producer ID, supplied after [`TxnReply::NeedsProducerId`].
+    pub new_producer_id: Option<ProducerId>,
+}

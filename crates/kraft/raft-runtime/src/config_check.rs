@@ -1,0 +1,64 @@
+//! Startup check that a node's configuration is consistent with the quorum state on its disk.
+
+use crate::load::LoadedMetadata;
+use config::NodeConfig;
+use protocol::metadata_record::MetadataRecord;
+use types::{ConfigError, NodeId};
+
+impl LoadedMetadata {
+    /// Checks that the node can join the quorum with this configuration.
+    ///
+    /// # Errors
+    /// Returns the cause and the fix if a voter no longer has the controller role, or too many voters were added at
+    /// once.
+    pub fn check_quorum_config(&self, config: &NodeConfig) -> Result<(), ConfigError> {
+        if config.roles.controller { self.check_new_voters(config) } else { self.check_not_voter() }
+    }
+
+    /// Rejects a voter without the controller role. It could win an election, but has no controller listener to fetch
+    /// from.
+    fn check_not_voter(&self) -> Result<(), ConfigError> {
+        let node = self.node;
+        if !self.quorum.has_voter(node, self.nodes.directory_id) {
+            return Ok(());
+        }
+        Err(format!(
+            "node {node} is a voter by its metadata, and process.roles lacks `controller`: start it as a controller \
+             once more, run `thalweg cluster remove-controller {node}`, and change its roles then"
+        )
+        .into())
+    }
+
+    /// Rejects a `controller.quorum.voters` whose new voters form a majority on their own. They could elect a leader
+    /// with an empty log, and this node would lose its metadata or continue as a second cluster.
+    fn check_new_voters(&self, config: &NodeConfig) -> Result<(), ConfigError> {
+        let is_static = self.quorum.voter_history().latest().kraft_version == 0;
+        // A dynamic quorum ignores this config, which may still list removed controllers.
+        let is_known = |node: NodeId| match is_static {
+            true => self.last_static_voters.contains(&node),
+            false => node == self.node || !self.quorum.is_sole_voter() || self.has_registered(node),
+        };
+        let named = config.quorum_voters.iter().map(|voter| voter.node_id);
+        let new: Vec<i32> = named.filter(|node| !is_known(NodeId(*node))).collect();
+        if !is_known(self.node) || 2 * new.len() <= config.quorum_voters.len() {
+            return Ok(());
+        }
+        let remedy = match is_static {
+            true => "remove them again, and upgrade to a dynamic quorum",
+            false => "replace that line by controller.quorum.bootstrap.servers",
+        };
+        Err(format!(
+            "controller.quorum.voters adds {new:?}, which could elect a leader without this node's metadata: {remedy}. \
+             `thalweg cluster add-controller` then adds one voter at a time"
+        )
+        .into())
+    }
+
+    fn has_registered(&self, node: NodeId) -> bool {
+        let is_registration = |record: &MetadataRecord<'_>| match record {
+            MetadataRecord::RegisterController(one) => one.controller_id == node.0,
+            _ => false,
+        };
+        self.image.controller(node).is_some() || self.uncommitted.iter().any(|(_, record)| is_registration(record))
+    }
+}

@@ -1,0 +1,328 @@
+//! Sends requests to the active controller. Uses Kafka's protocol messages, so callers need not know whether the
+//! controller is local or remote.
+
+use crate::state_lock::StateGuard;
+use crate::{Inner, MetadataQuorum};
+use controller::{
+    ChargeMutationQuota, ControllerRequest, ControllerRequestContext, ControllerResult, UNLIMITED_QUOTA,
+    VersionedRecord,
+};
+use metadata::MetadataImage;
+use network::{Address, PeerError, PeerRequest, PeerTransport};
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
+use protocol::wire::{Encode, Request};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use types::{ApiError, AwaitedOffset, Clock, ErrorCode, NodeId};
+
+/// Assigns this node's new replicas to log directories when the local controller creates them. A remote controller
+/// leaves them unassigned, and the node reports its choice later (KIP-858).
+pub trait LogDirAssigner: Send + Sync {
+    /// Assigns a log directory to each of this node's new replicas in `records`. `image` is the controller's image,
+    /// which includes uncommitted changes.
+    fn assign_log_dirs(&self, image: &MetadataImage, records: &mut [VersionedRecord]);
+}
+
+/// The caller of a controller request.
+#[derive(Clone, Copy)]
+pub struct RequestCaller<'a> {
+    /// The caller's principal, such as `User:alice`; empty for a node.
+    pub principal: &'a str,
+    /// The client's address; `None` for a node.
+    pub host: Option<IpAddr>,
+    /// Charges the request against the caller's quota.
+    pub charge_quota: ChargeMutationQuota<'a>,
+}
+
+/// The caller for a node's own requests.
+const NODE: RequestCaller<'static> = RequestCaller { principal: "", host: None, charge_quota: UNLIMITED_QUOTA };
+
+/// The outcome of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct PendingResponse {
+    /// The log position that must be committed before the response is sent.
+    pub commit_position: AwaitedOffset,
+    /// The number of records that the request produced.
+    pub records: usize,
+}
+
+/// Connections to a remote active controller. They are separate because each responds in request order, and a client's
+/// request can be slow.
+#[derive(Clone, Debug)]
+pub struct ControllerConnections {
+    /// For heartbeats, which must not wait for other requests.
+    pub heartbeats: Arc<dyn PeerTransport>,
+    /// For the node's other internal requests.
+    pub internal: Arc<dyn PeerTransport>,
+    /// For requests forwarded from clients.
+    pub forwarded: Arc<dyn PeerTransport>,
+}
+
+/// A client of the active controller, whether local or remote.
+pub struct ControllerClient {
+    quorum: Arc<MetadataQuorum>,
+    clock: Arc<dyn Clock>,
+    dir_assigner: Arc<dyn LogDirAssigner>,
+    connections: ControllerConnections,
+}
+
+impl ControllerClient {
+    /// Creates a link that uses this node's quorum.
+    pub fn new(
+        quorum: Arc<MetadataQuorum>,
+        clock: Arc<dyn Clock>,
+        dir_assigner: Arc<dyn LogDirAssigner>,
+        connections: ControllerConnections,
+    ) -> Self {
+        Self { quorum, clock, dir_assigner, connections }
+    }
+
+    /// Returns whether the active controller is in this process.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        self.quorum.is_active()
+    }
+
+    /// Sends a request to the active controller, local or remote, and returns the response once it is committed. If the
+    /// controller changes in the meantime, the outcome of the request is unknown.
+    ///
+    /// # Errors
+    /// Returns an error if the controller rejects the whole request, no controller is known, or it does not respond
+    /// within `timeout`.
+    pub async fn send_request<R>(
+        &self,
+        version: i16,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response<'static>, ApiError>
+    where
+        R: ControllerRequest + Encode,
+    {
+        if self.is_local() {
+            let (reply, decided) = self.submit_local(version, request).await?;
+            self.committed(decided).await?;
+            return Ok(reply);
+        }
+        self.send(&self.connections.internal, version, request, timeout).await
+    }
+
+    /// Sends this broker's heartbeat to the active controller and returns the response.
+    ///
+    /// # Errors
+    /// See [`ControllerClient::send_request`].
+    pub async fn heartbeat(
+        &self,
+        version: i16,
+        request: &BrokerHeartbeatRequest,
+        timeout: Duration,
+    ) -> Result<BrokerHeartbeatResponse, ApiError> {
+        if !self.is_local() {
+            return self.send(&self.connections.heartbeats, version, request, timeout).await;
+        }
+        match self.receive_heartbeat(request) {
+            Some(response) => Ok(response),
+            None => self.send_request(version, request, timeout).await,
+        }
+    }
+
+    /// Sends this broker's heartbeat to every other voter and ignores the responses. Keeps the session alive while this
+    /// node is unsure which controller is active.
+    pub fn broadcast_heartbeat(&self, version: i16, request: &BrokerHeartbeatRequest, timeout: Duration) {
+        let outbound = PeerRequest::new(request, version, timeout).expect("a heartbeat can be encoded in its version");
+        let status = self.quorum.status.load();
+        let others = status.voters.iter().filter(|voter| voter.node != self.quorum.node);
+        for address in others.filter_map(|voter| voter.address.as_ref()) {
+            self.connections.heartbeats.send(address, outbound.clone(), Box::new(|_| {}));
+        }
+    }
+
+    /// Records the arrival of a heartbeat, without waiting for the quorum's lock or for a commit.
+    ///
+    /// Returns the response if this node is the active controller and the heartbeat changes no metadata. Otherwise the
+    /// caller continues with [`ControllerClient::ask`].
+    #[must_use]
+    pub fn receive_heartbeat(&self, request: &BrokerHeartbeatRequest) -> Option<BrokerHeartbeatResponse> {
+        let image = self.quorum.committed_image();
+        image.broker(NodeId(request.broker_id)).filter(|broker| broker.epoch().0 == request.broker_epoch)?;
+        let response = controller::no_op_heartbeat_response(&image, request).filter(|_| self.is_local());
+        // Otherwise the controller is about to handle the request itself.
+        if response.is_some() || !self.is_local() || self.quorum.is_busy() {
+            self.quorum.sessions.record_heartbeat(self.clock.monotonic(), request);
+        }
+        response
+    }
+
+    /// Forwards a client's request to a remote active controller.
+    ///
+    /// # Errors
+    /// Returns an error if no controller is known or it does not respond within `timeout`.
+    pub async fn forward<R: Request + Encode>(
+        &self,
+        version: i16,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response<'static>, ApiError> {
+        self.send(&self.connections.forwarded, version, request, timeout).await
+    }
+
+    async fn send<R: Request + Encode>(
+        &self,
+        transport: &Arc<dyn PeerTransport>,
+        version: i16,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response<'static>, ApiError> {
+        let (target, address) = self.remote_controller()?;
+        tokio::select! {
+            biased;
+            reply = transport.send_request(&address, request, version, timeout, R::owned) => {
+                reply.map_err(|error| no_response_error(&address, &error))
+            }
+            next = self.wait_for_new_controller(target) => {
+                Err(ApiError::new(ErrorCode::NotController, format!("controller {next} has taken over from {target}")))
+            }
+        }
+    }
+
+    /// Waits until a different controller is active. Requests to an unresponsive controller are aborted then, because
+    /// the new controller's session timers are already running.
+    async fn wait_for_new_controller(&self, target: NodeId) -> NodeId {
+        loop {
+            let changed = self.quorum.leader_changed.notified();
+            let leader = self.quorum.status.load().leader;
+            if leader != target && leader != NodeId::NONE {
+                return leader;
+            }
+            changed.await;
+        }
+    }
+
+    /// Returns the ID and address of the remote active controller.
+    fn remote_controller(&self) -> Result<(NodeId, Address), ApiError> {
+        let status = self.quorum.status();
+        status.leader_address.map(|address| (status.leader, address)).ok_or_else(|| {
+            ApiError::new(
+                ErrorCode::NotController,
+                "there is no active controller: a majority of the voters is unreachable",
+            )
+        })
+    }
+
+    /// Submits a request of the given `version` to the local controller. The response must not be sent until
+    /// [`ControllerClient::committed`] returns.
+    ///
+    /// # Errors
+    /// Returns an error if the controller rejects the whole request or is not active, or if the metadata log has
+    /// failed.
+    pub async fn submit_local<R: ControllerRequest>(
+        &self,
+        version: i16,
+        request: &R,
+    ) -> Result<(R::Response<'static>, PendingResponse), ApiError> {
+        let inner = self.quorum.lock_active_controller().await?;
+        self.submit(inner, NODE, version, request, |_, _| ())
+    }
+
+    /// Like [`ControllerClient::ask`], on behalf of a client. `see` receives the resulting records and the image before
+    /// they are applied.
+    ///
+    /// # Errors
+    /// See [`ControllerClient::ask`].
+    pub async fn submit_and_inspect<R: ControllerRequest>(
+        &self,
+        by: RequestCaller<'_>,
+        version: i16,
+        request: &R,
+        see: impl FnOnce(&MetadataImage, &[VersionedRecord]),
+    ) -> Result<(R::Response<'static>, PendingResponse), ApiError> {
+        let inner = self.quorum.lock_active_controller().await?;
+        self.submit(inner, by, version, request, see)
+    }
+
+    fn submit<R: ControllerRequest>(
+        &self,
+        inner: StateGuard<'_, Inner>,
+        by: RequestCaller<'_>,
+        version: i16,
+        request: &R,
+        see: impl FnOnce(&MetadataImage, &[VersionedRecord]),
+    ) -> Result<(R::Response<'static>, PendingResponse), ApiError> {
+        let mut records = 0;
+        let (reply, commit_position) = self.quorum.submit(inner, |controller, log_end| {
+            let mut decision = self.handle_request(controller, log_end, version, by, request)?;
+            self.dir_assigner.assign_log_dirs(controller.image(), &mut decision.records);
+            records = decision.records.len();
+            see(controller.image(), &decision.records);
+            Ok(decision)
+        })?;
+        Ok((reply, PendingResponse { commit_position, records }))
+    }
+
+    /// Like [`ControllerClient::ask`], but syncs and publishes before returning. Used at startup and shutdown of a sole
+    /// voter, when nothing else is running.
+    ///
+    /// # Errors
+    /// See [`ControllerClient::ask`].
+    pub fn submit_and_sync<R: ControllerRequest>(
+        &self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response<'static>, ApiError> {
+        self.quorum
+            .submit_and_sync(|controller, log_end| self.handle_request(controller, log_end, version, NODE, request))
+    }
+
+    /// Like [`ControllerClient::submit_and_sync`], but shares the sync of the next request. The response is valid only after
+    /// that request has returned.
+    ///
+    /// # Errors
+    /// See [`ControllerClient::ask`].
+    pub fn submit_without_sync<R: ControllerRequest>(
+        &self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response<'static>, ApiError> {
+        let decide = |controller: &mut _, log_end| self.handle_request(controller, log_end, version, NODE, request);
+        self.quorum.run_controller(&mut self.quorum.inner.lock(), decide)
+    }
+
+    fn handle_request<R: ControllerRequest>(
+        &self,
+        controller: &mut controller::Controller,
+        log_end: types::Offset,
+        version: i16,
+        by: RequestCaller<'_>,
+        request: &R,
+    ) -> Result<ControllerResult<R::Response<'static>>, ApiError> {
+        let kraft_version = self.quorum.kraft_version();
+        let target = ControllerRequestContext {
+            version,
+            now: self.clock.monotonic(),
+            wall_time: self.clock.wall(),
+            log_end,
+            kraft_version,
+            principal: by.principal,
+            host: by.host,
+            charge_quota: by.charge_quota,
+        };
+        request.handle(controller, &target)
+    }
+
+    /// Waits until the request's records are committed and published.
+    ///
+    /// # Errors
+    /// Returns an error if the metadata log fails first or another controller takes over.
+    pub async fn committed(&self, decided: PendingResponse) -> Result<(), ApiError> {
+        self.quorum.committed(decided.commit_position).await
+    }
+}
+
+fn no_response_error(address: &Address, error: &PeerError) -> ApiError {
+    let code = match error {
+        PeerError::TimedOut => ErrorCode::RequestTimedOut,
+        PeerError::PeerExited | PeerError::Disconnected(_) => ErrorCode::NotController,
+    };
+    ApiError::new(code, format!("no response from the active controller at {address}: {error}"))
+}

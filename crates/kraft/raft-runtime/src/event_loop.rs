@@ -1,0 +1,434 @@
+//! Event loop of the Raft core: processes events one at a time and executes the resulting actions.
+//!
+//! Requests and responses from other nodes are queued for the quorum's own thread, because a vote must be synced to
+//! disk before it is sent and network event loops must not block on that.
+
+use super::{Entry, Inner, MetadataQuorum};
+use crate::publisher::CommittedEntries;
+use crate::wire;
+use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
+use network::{Address, PeerError};
+use parking_lot::{Condvar, Mutex};
+use partition_log::{DiskError, LogError};
+use protocol::metadata_record::MetadataRecord;
+use raft::{Output, QuorumStateVersion, RaftInput, Request, RequestId, Response, SnapshotId, SnapshotReader, VoterSet};
+use record::Batches;
+use std::collections::VecDeque;
+use types::{AwaitedOffset, LeaderEpoch, Monotonic, NodeId, Offset};
+
+/// Maximum number of queued events. Further events are dropped, and their senders retry.
+const MAX_QUEUED_EVENTS: usize = 10_000;
+/// Maximum number of log bytes in one response (`controller.quorum.fetch.max.bytes`).
+const FETCH_BYTES_MAX: usize = 1 << 20;
+/// Maximum decompressed size of a metadata log batch, in bytes.
+const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
+/// Maximum snapshot size in bytes. Larger metadata would not fit in memory.
+const SNAPSHOT_BYTES_MAX: usize = 4 << 30;
+
+/// Callback that sends the response to another node's request.
+pub(crate) type ResponseCallback = Box<dyn FnOnce(Response) + Send>;
+
+/// An event for the quorum thread.
+pub(crate) enum Event {
+    /// An input that is passed unchanged to the Raft core.
+    Input(RaftInput),
+    /// A node reported a leader's address.
+    LeaderDiscovered { node: NodeId, address: Address },
+    /// A request from another node.
+    Request { from: NodeId, request: Request, respond: ResponseCallback },
+    /// A snapshot chunk from the leader; `chunk` is `None` if the fetch failed.
+    SnapshotChunk { from: NodeId, snapshot: SnapshotId, chunk: Option<wire::SnapshotChunk> },
+    /// A disk read on behalf of an event loop.
+    Read(Box<dyn FnOnce(&MetadataQuorum) + Send>),
+}
+
+/// The event queue of the quorum thread.
+#[derive(Default)]
+pub(crate) struct EventQueue {
+    state: Mutex<State>,
+    wakeup: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    events: VecDeque<Event>,
+    /// Whether the controller has appended records that are not written yet.
+    has_deferred: bool,
+    closing: bool,
+}
+
+impl EventQueue {
+    pub(crate) fn push(&self, event: Event) {
+        let mut state = self.state.lock();
+        if state.events.len() < MAX_QUEUED_EVENTS {
+            state.events.push_back(event);
+        }
+        drop(state);
+        self.wakeup.notify_one();
+    }
+
+    /// Wakes the quorum's thread to write deferred records.
+    pub(crate) fn wake(&self) {
+        self.state.lock().has_deferred = true;
+        self.wakeup.notify_one();
+    }
+}
+
+impl MetadataQuorum {
+    /// Runs the quorum thread's loop until [`MetadataQuorum::stop_event_loop`] is called.
+    pub fn run_event_loop(&self) {
+        loop {
+            let next = self.process_events();
+            let mut state = self.inbox.state.lock();
+            if state.closing {
+                return;
+            }
+            if !std::mem::take(&mut state.has_deferred) && state.events.is_empty() {
+                match next {
+                    Some(next) => {
+                        let left = next.since(self.deps.clock.monotonic());
+                        let _timed_out = self.inbox.wakeup.wait_for(&mut state, left);
+                    }
+                    None => self.inbox.wakeup.wait(&mut state),
+                }
+            }
+        }
+    }
+
+    /// Makes [`MetadataQuorum::run_event_loop`] return.
+    pub fn stop_event_loop(&self) {
+        self.inbox.state.lock().closing = true;
+        self.inbox.wakeup.notify_one();
+    }
+
+    /// Processes all queued events and expired timers. Returns the next deadline.
+    pub fn process_events(&self) -> Option<Monotonic> {
+        let events = std::mem::take(&mut self.inbox.state.lock().events);
+        let mut inner = self.inner.lock();
+        if self.failed.get().is_some() {
+            return None;
+        }
+        let written = self.write_deferred(&mut inner);
+        let mut done =
+            written.and_then(|()| events.into_iter().try_for_each(|event| self.handle_event(&mut inner, event)));
+        let now = self.deps.clock.monotonic();
+        if done.is_ok() && inner.quorum.next_deadline().is_some_and(|at| at <= now) {
+            done = self.step(&mut inner, RaftInput::Tick);
+        }
+        if let Err(error) = done {
+            tracing::error!(%error, "the metadata log failed");
+            self.mark_failed(&error);
+            return None;
+        }
+        let next = inner.quorum.next_deadline();
+        self.request_commit(inner);
+        next
+    }
+
+    /// Resigns leadership if this node is the leader. This is the first step of shutdown.
+    pub fn resign(&self) {
+        let mut inner = self.inner.lock();
+        let resigned = self.write_deferred(&mut inner).and_then(|()| {
+            let mut out = Vec::new();
+            inner.quorum.resign(&mut out);
+            self.execute_outputs(&mut inner, out)
+        });
+        if let Err(error) = resigned {
+            self.mark_failed(&error);
+        }
+    }
+
+    fn handle_event(&self, inner: &mut Inner, event: Event) -> Result<(), DiskError> {
+        match event {
+            Event::Input(input) => self.step(inner, input),
+            Event::LeaderDiscovered { node, address } => {
+                inner.nodes.cache_leader_address(node, address);
+                Ok(())
+            }
+            Event::Request { from, request, respond } => {
+                inner.next_request += 1;
+                let id = RequestId(inner.next_request);
+                inner.pending_responses.insert(id, respond);
+                self.step(inner, RaftInput::Request { from, id, request })
+            }
+            Event::SnapshotChunk { from, snapshot, chunk } => self.append_snapshot_chunk(inner, from, snapshot, chunk),
+            Event::Read(read) => {
+                read(self);
+                Ok(())
+            }
+        }
+    }
+
+    /// Steps the Raft core and executes its outputs. Activates the controller if this node has won an election.
+    pub(crate) fn step(&self, inner: &mut Inner, input: RaftInput) -> Result<(), DiskError> {
+        self.write_deferred(inner)?;
+        let (now, wall) = (self.deps.clock.monotonic(), self.deps.clock.wall());
+        let (led, epoch) = (inner.quorum.is_leader(), inner.quorum.epoch());
+        let mut out = Vec::new();
+        inner.quorum.step(now, wall, input, &mut out);
+        self.execute_outputs(inner, out)?;
+        let leads = inner.quorum.is_leader();
+        if led && !leads {
+            tracing::info!(epoch = %inner.quorum.epoch(), "this node is no longer the active controller");
+        }
+        if inner.quorum.epoch() > epoch {
+            self.publisher.fail_earlier_epochs(inner.quorum.epoch());
+        }
+        if leads && !(led && inner.quorum.epoch() == epoch) {
+            self.activate_controller(inner)?;
+        }
+        if inner.quorum.is_caught_up() {
+            self.publisher.open();
+        }
+        Ok(())
+    }
+
+    /// Activates this node's controller. It starts from the entire log and completes whatever the previous controller
+    /// left unfinished.
+    fn activate_controller(&self, inner: &mut Inner) -> Result<(), DiskError> {
+        let epoch = inner.quorum.epoch();
+        inner.controller.load(self.publisher.latest_image());
+        for entry in &inner.pending {
+            inner.controller.apply(&entry.record);
+        }
+        inner.controller.start_sessions(self.deps.clock.monotonic(), self.node, inner.quorum.last_leader());
+        if !inner.quorum.is_sole_voter() {
+            tracing::info!(%epoch, "this node is now the active controller");
+        }
+        let records = inner.controller.activation_records(&inner.bootstrap);
+        let frames = super::encode(&records).map_err(|reason| self.read_error(reason))?;
+        self.append(inner, &records, &frames);
+        self.write_deferred(inner)
+    }
+
+    pub(crate) fn execute_outputs(&self, inner: &mut Inner, out: Vec<Output>) -> Result<(), DiskError> {
+        inner.nodes.update_voters(inner.quorum.voter_history().latest());
+        assert!(inner.deferred_outputs.is_empty(), "deferred outputs are carried out before the Raft state changes");
+        let mut out = out.into_iter().peekable();
+        while let Some(output) = out.next() {
+            match output {
+                // Skip the first of two consecutive writes: nothing is sent between them. A sole voter goes from
+                // candidate to leader this way.
+                Output::Persist(_) if matches!(out.peek(), Some(Output::Persist(_))) => {}
+                Output::Persist(state) => {
+                    let path = self.dir.join("quorum-state");
+                    let is_dynamic = inner.quorum.voter_history().latest().kraft_version > 0;
+                    let layout = if is_dynamic { QuorumStateVersion::Dynamic } else { QuorumStateVersion::Static };
+                    let text = state.to_json(layout);
+                    self.disk.replace_atomically(&path, text.as_bytes()).map_err(DiskError::context("write", &path))?;
+                }
+                Output::Append(bytes) => self.write(inner, &bytes)?,
+                Output::Truncate(end) => {
+                    tracing::info!(%end, "records of the metadata log that were never committed are cut off");
+                    inner.pending.retain(|entry| entry.provenance.offset < end);
+                    inner.log.truncate_to(end).map_err(|error| self.as_disk_error(error))?;
+                    inner.log.sync_after_truncation()?;
+                    self.inbox.push(Event::Input(RaftInput::Durable(inner.log.log_end())));
+                }
+                Output::HighWatermark(offset) => self.enqueue_committed(inner, offset),
+                Output::SendRequest { to, request } => self.send_request(inner, to, request),
+                Output::Respond { request, response } => respond(inner, request, response),
+                Output::RespondWithRecords { request, from, mut response } => {
+                    response.records = self.read(inner, from)?;
+                    respond(inner, request, Response::Fetch(response));
+                }
+                Output::Load { from, snapshot } => {
+                    tracing::info!(snapshot = snapshot.file_name(), %from, "loading metadata from the leader's snapshot");
+                    inner.snapshot_buffer.clear();
+                    self.fetch_snapshot_chunk(inner, from, snapshot);
+                }
+            }
+        }
+        if inner.quorum.disable_auto_join() {
+            let path = self.dir.join(super::AUTO_JOINED_FILE);
+            self.disk.replace_atomically(&path, &[]).map_err(DiskError::context("write", &path))?;
+        }
+        let status = super::Status::from_quorum(&inner.quorum, self.node, &inner.nodes);
+        let leader = status.leader;
+        if self.status.swap(status.into()).leader != leader {
+            self.leader_changed.notify_waiters();
+            if leader != NodeId::NONE {
+                self.peer_failures.clear();
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends batches to the log. Only followers decode them; a leader already has its own records.
+    fn write(&self, inner: &mut Inner, bytes: &[u8]) -> Result<(), DiskError> {
+        let now = self.deps.clock.wall();
+        inner.bytes_since_snapshot += bytes.len() as u64;
+        inner.has_unsynced = true;
+        inner.log.append_as_follower(now, bytes).map_err(|error| match error {
+            partition_log::AppendError::Offline(error) => error,
+            other => panic!("{}: failed to append a Raft batch: {other}", self.dir.display()),
+        })?;
+        if !inner.quorum.is_leader() {
+            let entries = entries(bytes).map_err(|reason| self.read_error(reason))?;
+            inner.pending.extend(entries);
+        }
+        Ok(())
+    }
+
+    /// Reads complete batches starting at `from`.
+    fn read(&self, inner: &mut Inner, from: Offset) -> Result<Vec<u8>, DiskError> {
+        let end = inner.quorum.log_end().min(inner.log.log_end());
+        let slice = inner.log.read(from, end, FETCH_BYTES_MAX, true).map_err(|error| match error {
+            partition_log::ReadError::Disk(error) => error,
+            other => self.read_error(other),
+        })?;
+        let mut bytes = inner.log.read_slice(&slice)?;
+        let complete_bytes: usize = Batches::new(&bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum();
+        bytes.truncate(complete_bytes);
+        Ok(bytes)
+    }
+
+    fn send_request(&self, inner: &Inner, to: NodeId, request: Request) {
+        let is_voter_change = matches!(request, Request::ChangeVoters(_));
+        let Some(address) = inner.nodes.address(to) else {
+            return self.inbox.push(Event::Input(RaftInput::RequestFailed(to)));
+        };
+        let (outbound, kind) = wire::encode_request(&inner.nodes, to, &request);
+        let (me, target) = (self.weak_self.clone(), address.clone());
+        let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
+            let Some(me) = me.upgrade() else { return };
+            match outcome.as_ref().map(|body| kind.top_level_error(body)) {
+                Ok(None) => me.peer_failures.record_success(to),
+                Ok(Some(code)) => me.peer_failures.record_rejection(to, &target, code, &me.cluster_id),
+                Err(error) => me.peer_failures.record_unreachable(to, &target, error),
+            }
+            let input = match outcome.map(|body| kind.read(&body)) {
+                Ok(Some((response, leader))) => {
+                    if let Some((node, address)) = leader {
+                        me.inbox.push(Event::LeaderDiscovered { node, address });
+                    }
+                    RaftInput::Response { from: to, response }
+                }
+                Err(PeerError::PeerExited) => RaftInput::PeerExited(to),
+                // The node retries voter changes on its own, and the failure must not affect its fetches.
+                Ok(None) | Err(_) if is_voter_change => return,
+                Ok(None) | Err(PeerError::Disconnected(_) | PeerError::TimedOut) => RaftInput::RequestFailed(to),
+            };
+            me.inbox.push(Event::Input(input));
+        };
+        let transport = if is_voter_change { &self.deps.voter_change_peers } else { &self.deps.peers };
+        transport.send(&address, outbound, Box::new(on_response));
+    }
+
+    fn fetch_snapshot_chunk(&self, inner: &Inner, from: NodeId, snapshot: SnapshotId) {
+        let none = || Event::SnapshotChunk { from, snapshot, chunk: None };
+        let Some(address) = inner.nodes.address(from) else { return self.inbox.push(none()) };
+        let outbound =
+            wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, inner.snapshot_buffer.len());
+        let me = self.weak_self.clone();
+        let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
+            let Some(me) = me.upgrade() else { return };
+            let chunk = outcome.ok().and_then(|body| wire::SnapshotChunk::read(&body));
+            me.inbox.push(Event::SnapshotChunk { from, snapshot, chunk });
+        };
+        self.deps.peers.send(&address, outbound, Box::new(on_response));
+    }
+
+    /// Appends a snapshot chunk. After the last chunk, installs the snapshot as this node's state.
+    fn append_snapshot_chunk(
+        &self,
+        inner: &mut Inner,
+        from: NodeId,
+        snapshot: SnapshotId,
+        part: Option<wire::SnapshotChunk>,
+    ) -> Result<(), DiskError> {
+        if !inner.quorum.is_fetching_snapshot(snapshot) {
+            return Ok(());
+        }
+        let Some(part) =
+            part.filter(|part| part.position == inner.snapshot_buffer.len() && part.size <= SNAPSHOT_BYTES_MAX)
+        else {
+            inner.snapshot_buffer = Vec::new();
+            return self.step(inner, RaftInput::SnapshotFailed);
+        };
+        inner.snapshot_buffer.extend_from_slice(&part.bytes);
+        if inner.snapshot_buffer.len() < part.size && !part.bytes.is_empty() {
+            self.fetch_snapshot_chunk(inner, from, snapshot);
+            return self.step(inner, RaftInput::SnapshotProgress);
+        }
+        let bytes = std::mem::take(&mut inner.snapshot_buffer);
+        let Some((image, voters)) = decode_snapshot(&bytes, snapshot) else {
+            tracing::error!(snapshot = snapshot.file_name(), "failed to read the snapshot received from the leader");
+            return self.step(inner, RaftInput::SnapshotFailed);
+        };
+        let path = self.dir.join(snapshot.file_name());
+        self.disk.replace_atomically(&path, &bytes).map_err(DiskError::context("write", &path))?;
+        self.remove_recovery_point()?;
+        inner.log.truncate_fully(snapshot.end_offset).map_err(|error| self.as_disk_error(error))?;
+        inner.pending.clear();
+        let commit_position = AwaitedOffset { end: snapshot.end_offset, epoch: inner.quorum.epoch() };
+        self.publisher.enqueue(CommittedEntries {
+            entries: Vec::new(),
+            commit_position,
+            image: Some(image),
+            is_snapshot: true,
+        });
+        self.step(inner, RaftInput::SnapshotLoaded { snapshot, voters })
+    }
+
+    /// Removes the metadata log from the recovery point checkpoint. Required before a full truncation.
+    fn remove_recovery_point(&self) -> Result<(), DiskError> {
+        let root = self.dir.parent().expect("the metadata partition is in a log dir");
+        crate::load::remove_recovery_point(self.disk.as_ref(), root).map_err(|error| self.as_disk_error(error))
+    }
+
+    fn as_disk_error(&self, error: LogError) -> DiskError {
+        match error {
+            LogError::Disk(error) => error,
+            other => self.read_error(other),
+        }
+    }
+
+    fn read_error(&self, reason: impl std::fmt::Display) -> DiskError {
+        DiskError::context("read", &self.dir)(std::io::Error::other(reason.to_string()))
+    }
+}
+
+fn respond(inner: &mut Inner, request: RequestId, response: Response) {
+    if let Some(respond) = inner.pending_responses.remove(&request) {
+        respond(response);
+    }
+}
+
+/// Decodes the metadata records in batches fetched from the leader.
+fn entries(bytes: &[u8]) -> Result<Vec<Entry>, String> {
+    let mut entries = Vec::new();
+    let mut scratch = Vec::new();
+    for batch in Batches::new(bytes) {
+        let batch = batch.map_err(|error| error.to_string())?;
+        if batch.header.is_control() {
+            continue;
+        }
+        for record in batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES).map_err(|error| error.to_string())? {
+            let record = record.map_err(|error| error.to_string())?;
+            let (decoded, _) = MetadataRecord::decode_frame(record.value.unwrap_or_default())
+                .map_err(|error| format!("the record at {}: {error}", record.offset))?;
+            let epoch: LeaderEpoch = batch.header.leader_epoch;
+            let provenance = MetadataProvenance { offset: record.offset, epoch, timestamp: record.timestamp };
+            entries.push(Entry { provenance, record: decoded.into_owned() });
+        }
+    }
+    Ok(entries)
+}
+
+/// Decodes a snapshot into its image and voters. Returns `None` if it is malformed.
+fn decode_snapshot(bytes: &[u8], snapshot: SnapshotId) -> Option<(MetadataImage, Option<VoterSet>)> {
+    let reader = SnapshotReader::read(bytes).ok()?;
+    let mut image = MetadataImage::default();
+    for frame in &reader.frames {
+        let (record, _) = MetadataRecord::decode_frame(frame).ok()?;
+        image.apply(&record, &mut MetadataChanges::default());
+    }
+    let offset = Offset(snapshot.end_offset.0 - 1);
+    image.set_provenance(MetadataProvenance {
+        offset,
+        epoch: snapshot.epoch,
+        timestamp: reader.last_contained_timestamp,
+    });
+    Some((image, crate::load::snapshot_voters(&reader)))
+}

@@ -1,0 +1,80 @@
+//! Tracks the last failed request to each controller, so that a node without a leader can report what to fix.
+
+use network::{Address, PeerError};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use types::{ApiError, ErrorCode, NodeId};
+
+/// Maximum number of tracked controllers and bootstrap servers.
+const MAX_TRACKED_NODES: usize = 32;
+
+/// The last failure for each node that has not responded successfully since.
+#[derive(Default)]
+pub(crate) struct PeerFailures(Mutex<BTreeMap<NodeId, ApiError>>);
+
+impl PeerFailures {
+    pub(crate) fn record_success(&self, node: NodeId) {
+        self.0.lock().remove(&node);
+    }
+
+    pub(crate) fn record_unreachable(&self, node: NodeId, address: &Address, error: &PeerError) {
+        self.record_failure(node, ApiError::new(ErrorCode::NotController, format!("{address}: {error}")));
+    }
+
+    /// Records that `node` rejected a whole request. `cluster_id` is the local cluster ID.
+    pub(crate) fn record_rejection(&self, node: NodeId, address: &Address, code: ErrorCode, cluster_id: &str) {
+        let reason = match code {
+            ErrorCode::InconsistentClusterId => format!(
+                "{address} belongs to another cluster than {cluster_id}, which meta.properties of this node names"
+            ),
+            _ => format!("{address} answers {}", code.name()),
+        };
+        self.record_failure(node, ApiError::new(code, reason));
+    }
+
+    /// Clears all failures, which are stale once a leader is found.
+    pub(crate) fn clear(&self) {
+        self.0.lock().clear();
+    }
+
+    /// Summarizes all failures in one message. The code is INCONSISTENT_CLUSTER_ID if every failure has that code, and
+    /// NOT_CONTROLLER otherwise.
+    pub(crate) fn summary(&self) -> ApiError {
+        let failures = self.0.lock();
+        let is_foreign = |failure: &ApiError| failure.code == ErrorCode::InconsistentClusterId;
+        let (code, remedy) = match !failures.is_empty() && failures.values().all(is_foreign) {
+            true => (ErrorCode::InconsistentClusterId, "format all nodes of a cluster with the same --cluster-id"),
+            false => (ErrorCode::NotController, "a majority of the controllers must run and be reached"),
+        };
+        // Deduplicate: a voter of a static quorum is also a bootstrap server.
+        let whys: BTreeSet<&str> = failures.values().map(|failure| &*failure.message).collect();
+        let whys: String = whys.into_iter().flat_map(|reason| [reason, "; "]).collect();
+        ApiError::new(code, format!("no active controller found: {whys}{remedy}"))
+    }
+
+    fn record_failure(&self, node: NodeId, failure: ApiError) {
+        let mut failures = self.0.lock();
+        failures.insert(node, failure);
+        if failures.len() > MAX_TRACKED_NODES {
+            failures.pop_last();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Address, ErrorCode, NodeId, PeerError, PeerFailures};
+
+    #[test]
+    fn cluster_id_mismatch_is_reported_only_if_all_failures_agree() {
+        let (unanswered, at) = (PeerFailures::default(), |port| Address { host: "host".into(), port });
+        assert_eq!(unanswered.summary().code, ErrorCode::NotController);
+        unanswered.record_rejection(NodeId(1), &at(1), ErrorCode::InconsistentClusterId, "ours");
+        unanswered.record_unreachable(NodeId(2), &at(2), &PeerError::PeerExited);
+        let both = unanswered.summary();
+        assert_eq!(both.code, ErrorCode::NotController);
+        assert!(both.message.contains("host:1 belongs to another") && both.message.contains("host:2"), "{both}");
+        unanswered.record_success(NodeId(2));
+        assert_eq!(unanswered.summary().code, ErrorCode::InconsistentClusterId);
+    }
+}

@@ -1,0 +1,353 @@
+//! Replication: followers and observers fetch the leader's log, truncate records that the leader does not have, and
+//! learn the high watermark.
+//!
+//! Invariants:
+//! - A replica fetches only when its whole log is on disk, so the records that the leader counts toward the high
+//!   watermark survive a crash.
+//! - Only the response to a replica's latest fetch changes its log.
+//! - A replica never truncates below its high watermark.
+//!
+//! A leader with nothing new delays the fetch. Either a new record or a new high watermark completes it; otherwise
+//! followers would learn of a commit only with the next record.
+
+use super::election::{FollowerState, Role};
+use super::{InjectedBug, MAX_DELAYED_FETCHES, Output, Quorum, RequestId};
+use crate::log_epochs::{EpochEnd, LogEpochs};
+use crate::message::{FetchRequest, FetchResponse, Request, Response};
+use crate::snapshot::SnapshotId;
+use crate::voters::{VoterHistory, VoterSet};
+use record::control::ControlType;
+use record::{BatchView, Batches};
+use types::{LeaderEpoch, Monotonic, NodeId, Offset};
+
+/// Maximum decompressed size of a control batch, in bytes.
+const CONTROL_BYTES_MAX: usize = 1 << 20;
+
+/// A delayed fetch that waits for new records or a new high watermark.
+#[derive(Clone, Debug)]
+pub(super) struct DelayedQuorumFetch {
+    pub(super) request: RequestId,
+    pub(super) fetch: FetchRequest,
+    /// When to respond even if there is nothing new.
+    pub(super) deadline: Monotonic,
+}
+
+impl Quorum {
+    /// Becomes a follower of `leader`, which must already be set in the election state.
+    pub(super) fn become_follower(&mut self, leader: NodeId, out: &mut Vec<Output>) {
+        let deadline = self.now.plus(self.settings.timeouts.fetch_timeout);
+        let next_fetch_at = self.now;
+        let following = FollowerState {
+            leader,
+            deadline,
+            next_fetch_at,
+            in_flight_fetch: None,
+            fetched: false,
+            fetching_snapshot: None,
+            next_voter_change_at: self.now,
+            is_update_acked: false,
+        };
+        self.transition_to(Role::Follower(following), out);
+        self.fetch(out);
+    }
+
+    pub(super) fn fetch(&mut self, out: &mut Vec<Output>) {
+        let is_synced = self.durable_end >= self.log_end() || self.has(InjectedBug::CountsUnsyncedRecords);
+        let again = self.now.plus(self.settings.timeouts.fetch_wait).plus(self.settings.timeouts.request_timeout);
+        let correlation = self.correlation + 1;
+        let Role::Follower(following) = &mut self.role else { return };
+        following.next_fetch_at = again;
+        // Otherwise a sync is in progress, and `fetch_when_durable` sends the fetch when it completes.
+        if is_synced && following.fetching_snapshot.is_none() {
+            following.in_flight_fetch = Some(correlation);
+            let leader = following.leader;
+            self.send_fetch(leader, out);
+        }
+    }
+
+    pub(super) fn send_fetch(&mut self, to: NodeId, out: &mut Vec<Output>) {
+        self.correlation += 1;
+        let request = FetchRequest {
+            correlation: self.correlation,
+            epoch: self.state.epoch,
+            directory_id: self.settings.local.directory_id,
+            log_end: self.log.last_epoch_end(),
+            high_watermark: self.high_watermark,
+        };
+        Self::send_request(to, Request::Fetch(request), out);
+    }
+
+    pub(super) fn fetch_when_durable(&mut self, out: &mut Vec<Output>) {
+        if let Role::Follower(following) = &self.role
+            && following.in_flight_fetch.is_none()
+        {
+            self.fetch(out);
+        }
+    }
+
+    /// Returns the high watermark to report to followers, or [`Offset::NONE`] until a record of this leader's epoch is
+    /// committed. Until then a new leader's value can be lower than theirs, and an Apache Kafka follower exits if the
+    /// high watermark decreases.
+    fn reported_high_watermark(&self) -> Offset {
+        if self.is_leader() && self.high_watermark <= self.epoch_start { Offset::NONE } else { self.high_watermark }
+    }
+
+    /// Returns an empty fetch response with only the epoch, leader and high watermark.
+    pub(super) fn fetch_response(&self, request: &FetchRequest) -> FetchResponse {
+        FetchResponse {
+            correlation: request.correlation,
+            epoch: self.state.epoch,
+            leader: self.leader(),
+            high_watermark: self.reported_high_watermark(),
+            diverging: None,
+            snapshot: None,
+            records: Vec::new(),
+        }
+    }
+
+    pub(super) fn on_fetch(&mut self, from: NodeId, id: RequestId, request: FetchRequest, out: &mut Vec<Output>) {
+        let mut response = self.fetch_response(&request);
+        if !self.is_leader() || request.epoch != self.state.epoch {
+            return out.push(Output::Respond { request: id, response: Response::Fetch(response) });
+        }
+        let is_voter = self.has_voter(from, request.directory_id);
+        self.record_fetch(from, &request);
+        let floor = self.log.before_start();
+        if request.log_end.end < floor.end || request.log_end.epoch < floor.epoch {
+            response.snapshot = self.snapshot;
+            return out.push(Output::Respond { request: id, response: Response::Fetch(response) });
+        }
+        let known = self.log.epoch_end(request.log_end.epoch);
+        let is_ignored = self.has(InjectedBug::DivergenceIgnored) && request.log_end.end <= self.log_end();
+        if (known.epoch != request.log_end.epoch || known.end < request.log_end.end) && !is_ignored {
+            // Kafka followers treat a negative epoch as no divergence and would repeat the fetch forever. An epoch
+            // older than this log has no records in it, so it ends at the log start offset.
+            let epoch = if known.epoch == LeaderEpoch::NONE { request.log_end.epoch } else { known.epoch };
+            response.diverging = Some(EpochEnd { epoch, ..known });
+            return out.push(Output::Respond { request: id, response: Response::Fetch(response) });
+        }
+        if is_voter && from != self.local() {
+            self.on_durable(from, request.log_end.end, out);
+        }
+        self.delay_fetch(from, id, request, out);
+        self.complete_ready_fetches(out);
+    }
+
+    /// Delays a fetch until there is something new. A replica has one fetch at a time, so any earlier one is abandoned
+    /// and completed.
+    fn delay_fetch(&mut self, from: NodeId, request: RequestId, fetch: FetchRequest, out: &mut Vec<Output>) {
+        let deadline = self.now.plus(self.settings.timeouts.fetch_wait);
+        let now = self.now;
+        let Role::Leader { delayed_fetches, .. } = &mut self.role else { return };
+        let deadline = if delayed_fetches.len() < MAX_DELAYED_FETCHES { deadline } else { now };
+        if let Some(earlier) = delayed_fetches.insert(from, DelayedQuorumFetch { request, fetch, deadline }) {
+            let response = Response::Fetch(self.fetch_response(&earlier.fetch));
+            out.push(Output::Respond { request: earlier.request, response });
+        }
+    }
+
+    /// Completes the delayed fetches for which there are new records or a new high watermark.
+    pub(super) fn complete_ready_fetches(&mut self, out: &mut Vec<Output>) {
+        let (log_end, high_watermark) = (self.log_end(), self.reported_high_watermark());
+        self.complete_fetches_where(out, |parked| {
+            parked.fetch.log_end.end < log_end || parked.fetch.high_watermark < high_watermark
+        });
+    }
+
+    /// Completes the delayed fetches that have expired.
+    pub(super) fn expire_delayed_fetches(&mut self, out: &mut Vec<Output>) {
+        let now = self.now;
+        self.complete_fetches_where(out, |parked| parked.deadline <= now);
+    }
+
+    fn complete_fetches_where(&mut self, out: &mut Vec<Output>, is_due: impl Fn(&DelayedQuorumFetch) -> bool) {
+        let Role::Leader { delayed_fetches, .. } = &mut self.role else { return };
+        let due: Vec<DelayedQuorumFetch> = delayed_fetches
+            .extract_if(.., |_, delayed_fetches| is_due(delayed_fetches))
+            .map(|(_, delayed_fetches)| delayed_fetches)
+            .collect();
+        for DelayedQuorumFetch { request, fetch, .. } in due {
+            let response = self.fetch_response(&fetch);
+            out.push(if fetch.log_end.end < self.log_end() {
+                Output::RespondWithRecords { request, from: fetch.log_end.end, response }
+            } else {
+                Output::Respond { request, response: Response::Fetch(response) }
+            });
+        }
+    }
+
+    pub(super) fn on_fetch_response(&mut self, from: NodeId, response: FetchResponse, out: &mut Vec<Output>) {
+        let was_abandoned = matches!(self.role, Role::Unattached { .. }) && response.leader == self.state.leader;
+        self.learn_leader(response.epoch, response.leader, out);
+        let is_leaders = response.epoch == self.state.epoch && response.leader == Some(from);
+        let timing = self.settings.timeouts;
+        let now = self.now;
+        let (may_lead, deadline) = (self.may_lead(), self.fetch_deadline());
+        if let Role::Unattached { deadline } = &mut self.role
+            && !may_lead
+        {
+            // The queried voter knows no leader either.
+            *deadline = (*deadline).min(now.plus(timing.retry_backoff));
+        }
+        let Role::Follower(following) = &mut self.role else { return };
+        if !may_lead && is_leaders {
+            following.deadline = deadline;
+        } else if !may_lead && was_abandoned {
+            // The queried voter may be about to time out on this leader too. A broker must find the next leader within
+            // one session timeout, so it waits only half as long this time, unless the leader itself responds.
+            following.deadline = now.plus(timing.fetch_timeout / 2);
+        }
+        if following.leader != from || following.in_flight_fetch != Some(response.correlation) {
+            return;
+        }
+        following.in_flight_fetch = None;
+        if !is_leaders && may_lead {
+            following.next_fetch_at = now.plus(timing.retry_backoff);
+            return;
+        }
+        if !is_leaders {
+            return self.transition_to(Role::Unattached { deadline: now.plus(timing.retry_backoff) }, out);
+        }
+        following.fetched = true;
+        following.deadline = deadline;
+        (self.must_campaign, self.last_leader) = (false, Some((from, now)));
+        if let Some(snapshot) = response.snapshot {
+            following.fetching_snapshot = Some(snapshot);
+            return out.push(Output::Load { from, snapshot });
+        }
+        if let Some(diverging) = response.diverging {
+            self.truncate(diverging, out);
+            return self.fetch(out);
+        }
+        let is_valid = response.records.is_empty() || self.accept_batches(&response.records);
+        if !is_valid {
+            pause_fetching(&mut self.role, now.plus(timing.retry_backoff));
+            return;
+        }
+        if !response.records.is_empty() {
+            out.push(Output::Append(response.records));
+        }
+        self.leader_high_watermark = response.high_watermark;
+        self.advance_follower_high_watermark(out);
+        self.fetch(out);
+        self.send_voter_change(out);
+    }
+
+    /// Truncates records that the leader does not have (KIP-595). The logs agree up to the smaller end offset of their
+    /// last common epoch.
+    fn truncate(&mut self, diverging: EpochEnd, out: &mut Vec<Output>) {
+        let mine = self.log.epoch_end(diverging.epoch);
+        let end = if mine.epoch == diverging.epoch { mine.end.min(diverging.end) } else { mine.end };
+        assert!(
+            end >= self.high_watermark,
+            "the leader would have committed records cut: at {end}, below the high watermark {}. The controllers \
+             have lost metadata: were their disks formatted anew?",
+            self.high_watermark
+        );
+        if end < self.log_end() {
+            self.log.truncate(end);
+            self.durable_end = self.durable_end.min(end);
+            self.voters.truncate(end);
+            self.on_voters_changed();
+            let me = self.local();
+            if let Some(state) = self.voter_states.get_mut(&me) {
+                state.durable_end = state.durable_end.min(end);
+            }
+            out.push(Output::Truncate(end));
+        }
+    }
+
+    /// Validates fetched batches and, if all are complete, contiguous and in non-decreasing epoch order, adds them to
+    /// the log state. Voter records in them take effect immediately.
+    fn accept_batches(&mut self, records: &[u8]) -> bool {
+        let mut log = self.log.clone();
+        let mut voters = self.voters.clone();
+        for batch in Batches::new(records) {
+            let Ok(batch) = batch else { return false };
+            let header = &batch.header;
+            let epoch = header.leader_epoch;
+            let fits = header.base_offset == log.log_end() && header.next_offset() > log.log_end();
+            if !fits || epoch < log.last_epoch_end().epoch || epoch > self.state.epoch || batch.verify_crc().is_err() {
+                return false;
+            }
+            if header.is_control() && apply_voter_records(&mut voters, &batch).is_none() {
+                return false;
+            }
+            log.append(epoch, header.next_offset());
+        }
+        self.log = log;
+        if voters != self.voters {
+            self.voters = voters;
+            self.on_voters_changed();
+        }
+        true
+    }
+
+    /// Advances a follower's high watermark to the leader's, capped at the follower's synced offset.
+    pub(super) fn advance_follower_high_watermark(&mut self, out: &mut Vec<Output>) {
+        let committed = self.leader_high_watermark.min(self.durable_end);
+        if matches!(self.role, Role::Follower(_)) && committed > self.high_watermark {
+            self.high_watermark = committed;
+            out.push(Output::HighWatermark(committed));
+        }
+    }
+
+    /// Resets the fetch timeout, because a snapshot chunk shows that the leader is alive.
+    pub(super) fn on_snapshot_progress(&mut self) {
+        let deadline = self.now.plus(self.settings.timeouts.fetch_timeout);
+        if let Role::Follower(following) = &mut self.role {
+            following.deadline = deadline;
+        }
+    }
+
+    /// Returns whether this snapshot is still needed. The leader may have changed during the fetch.
+    #[must_use]
+    pub fn is_fetching_snapshot(&self, snapshot: SnapshotId) -> bool {
+        matches!(&self.role, Role::Follower(following) if following.fetching_snapshot == Some(snapshot))
+    }
+
+    pub(super) fn on_snapshot_loaded(&mut self, snapshot: SnapshotId, voters: Option<VoterSet>, out: &mut Vec<Output>) {
+        if !self.is_fetching_snapshot(snapshot) {
+            return;
+        }
+        let floor = EpochEnd::from(snapshot);
+        self.log = LogEpochs::new(floor, [], floor.end);
+        self.durable_end = floor.end;
+        let is_in_log = voters.is_some();
+        let last = if is_in_log { Offset(floor.end.0 - 1) } else { Offset::NONE };
+        self.voters = VoterHistory::new(last, voters.unwrap_or_else(|| self.settings.voters.clone()));
+        self.on_voters_changed();
+        self.snapshot = self.snapshot.max(Some(snapshot));
+        if floor.end > self.high_watermark {
+            self.high_watermark = floor.end;
+            out.push(Output::HighWatermark(floor.end));
+        }
+        self.on_snapshot_failed();
+        self.fetch(out);
+    }
+
+    pub(super) fn on_snapshot_failed(&mut self) {
+        let later = self.now.plus(self.settings.timeouts.retry_backoff);
+        if let Role::Follower(following) = &mut self.role {
+            following.fetching_snapshot = None;
+            following.next_fetch_at = later;
+        }
+    }
+}
+
+/// Applies the voter records of a control batch. Returns `None` if the batch is malformed.
+fn apply_voter_records(voters: &mut VoterHistory, batch: &BatchView<'_>) -> Option<()> {
+    let mut scratch = Vec::new();
+    for record in batch.records(&mut scratch, CONTROL_BYTES_MAX).ok()? {
+        let record = record.ok()?;
+        let kind = record.key.and_then(ControlType::from_key);
+        voters.apply_control_record(record.offset, kind, record.value.unwrap_or_default()).ok()?;
+    }
+    Some(())
+}
+
+fn pause_fetching(role: &mut Role, until: Monotonic) {
+    if let Role::Follower(following) = role {
+        following.next_fetch_at = until;
+    }
+}

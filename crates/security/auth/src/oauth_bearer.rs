@@ -1,0 +1,242 @@
+//! SASL/OAUTHBEARER (RFC 7628): the client presents a signed JSON Web Token (JWT), which is verified with the identity
+//! provider's public keys.
+//!
+//! Only asymmetric signatures are accepted. `none` is rejected, and so are shared-secret algorithms, which could be
+//! tricked into using a public key as the secret. Keys come from the node's configuration, never from the token.
+//!
+//! Signatures are verified with `ring`, which TLS also uses. The `jsonwebtoken` crate is unsuitable: it needs a second
+//! cryptography stack of about 15 crates, and it reads the system clock, which the simulator replaces.
+
+use crate::error::AuthError;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde_json::Value;
+
+/// The server's error response, which the client acknowledges with [`ERROR_ACK`].
+pub(crate) const INVALID_TOKEN_RESPONSE: &str = "{\"status\":\"invalid_token\"}";
+pub(crate) const ERROR_ACK: &[u8] = &[1];
+/// The separator between the parts of a client message.
+const SEPARATOR: char = '\u{1}';
+/// Maximum number of keys in a key set, well above what providers use. A token without a key ID is tried against every
+/// key.
+const KEYS_MAX: usize = 64;
+
+/// Builds the client's initial response.
+pub(crate) fn message(token: &str) -> Vec<u8> {
+    format!("n,,{SEPARATOR}auth=Bearer {token}{SEPARATOR}{SEPARATOR}").into_bytes()
+}
+
+/// A parsed client message. SASL extensions are meant for custom callback handlers and are ignored.
+pub(crate) struct Message<'m> {
+    pub(crate) authorization_id: &'m str,
+    pub(crate) token: &'m str,
+}
+
+pub(crate) fn parse_message(message: &[u8]) -> Option<Message<'_>> {
+    let text = std::str::from_utf8(message).ok()?;
+    let (header, pairs) = text.strip_suffix(SEPARATOR)?.split_once(SEPARATOR)?;
+    let authorization_id = header.strip_prefix("n,")?.strip_suffix(',')?;
+    let authorization_id = if authorization_id.is_empty() { "" } else { authorization_id.strip_prefix("a=")? };
+    let bearer = pairs.split(SEPARATOR).find_map(|pair| pair.strip_prefix("auth="))?;
+    let (scheme, token) = bearer.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then_some(Message { authorization_id, token: token.trim() })
+}
+
+/// A validated token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BearerToken {
+    /// The user that the token identifies.
+    pub principal: String,
+    /// The expiration time, in ms since the Unix epoch.
+    pub expires_at_ms: i64,
+}
+
+/// A listener's token validation rules.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BearerValidator {
+    /// `sasl.oauthbearer.expected.audience`; any when empty.
+    pub audiences: Vec<String>,
+    /// `sasl.oauthbearer.expected.issuer`; any when `None`.
+    pub issuer: Option<String>,
+    /// `sasl.oauthbearer.clock.skew.seconds`.
+    pub clock_skew_seconds: i64,
+    /// `sasl.oauthbearer.sub.claim.name`.
+    pub subject_claim: String,
+}
+
+impl BearerValidator {
+    /// Validates a token's signature and claims.
+    ///
+    /// # Errors
+    /// Returns the reason that the token is invalid, for the server log. The message never contains the token.
+    pub fn check(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<BearerToken, AuthError> {
+        let (signed, signature) = token.rsplit_once('.').ok_or("it is no JSON web token")?;
+        let (header, claims) = signed.split_once('.').ok_or("it is no JSON web token")?;
+        let header = json(header).ok_or("the token header is malformed")?;
+        let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the token signature is malformed")?;
+        // RFC 7515, section 4.1.11: reject critical extensions, because none are supported.
+        if header.get("crit").is_some() {
+            return Err("the token header has an unsupported critical extension (crit)".into());
+        }
+        keys.check(&header, signed.as_bytes(), &signature)?;
+        let claims = json(claims).ok_or("the token claims are malformed")?;
+        self.check_claims(&claims, now_ms)
+    }
+
+    fn check_claims(&self, claims: &Value, now_ms: i64) -> Result<BearerToken, AuthError> {
+        let skew_ms = self.clock_skew_seconds.saturating_mul(1000);
+        let time = |name: &str| claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1000.0) as i64);
+        let expires_at_ms = time("exp").ok_or("the token has no end of validity (missing exp claim)")?;
+        if expires_at_ms.saturating_add(skew_ms) <= now_ms {
+            return Err("it has expired".into());
+        }
+        let not_before_ms =
+            time("nbf").into_iter().chain(time("iat")).max().ok_or("it does not say when it was made (iat)")?;
+        if not_before_ms.saturating_sub(skew_ms) > now_ms {
+            return Err("the token is not valid yet".into());
+        }
+        let issuer = claims.get("iss").and_then(Value::as_str);
+        if self.issuer.is_some() && issuer != self.issuer.as_deref() {
+            return Err("the token has an unexpected issuer (iss)".into());
+        }
+        let is_expected = |audience: &Value| {
+            audience.as_str().is_some_and(|name| self.audiences.iter().any(|expected| expected == name))
+        };
+        let for_us = match claims.get("aud") {
+            Some(Value::Array(all)) => all.iter().any(is_expected),
+            Some(one) => is_expected(one),
+            None => false,
+        };
+        if !self.audiences.is_empty() && !for_us {
+            return Err("the token has an unexpected audience (aud)".into());
+        }
+        let principal = claims.get(&self.subject_claim).and_then(Value::as_str).map(str::trim);
+        let principal = principal.filter(|name| !name.is_empty());
+        let principal =
+            principal.ok_or_else(|| format!("the token has no subject ({})", self.subject_claim))?.to_owned();
+        Ok(BearerToken { principal, expires_at_ms })
+    }
+}
+
+/// Returns the user in the given claim of a token. Does not validate the token; the server that receives it does.
+#[must_use]
+pub fn unverified_user(token: &str, claim: &str) -> Option<String> {
+    let claims = json(token.split('.').nth(1)?)?;
+    claims.get(claim).and_then(Value::as_str).map(|name| name.trim().to_owned())
+}
+
+fn json(part: &str) -> Option<Value> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
+}
+
+/// The public keys of an identity provider (RFC 7517).
+#[derive(Clone, Debug, Default)]
+pub struct KeySet(Vec<ProviderKey>);
+
+#[derive(Clone, Debug)]
+struct ProviderKey {
+    id: Option<String>,
+    /// The algorithm that the key is restricted to, if any.
+    algorithm: Option<String>,
+    material: PublicKeyMaterial,
+}
+
+#[derive(Clone, Debug)]
+enum PublicKeyMaterial {
+    Rsa { n: Vec<u8>, e: Vec<u8> },
+    P256(Vec<u8>),
+    P384(Vec<u8>),
+    Ed25519(Vec<u8>),
+}
+
+impl KeySet {
+    /// Parses a JSON Web Key Set. Skips keys of unknown types and keys that are not for signing.
+    ///
+    /// # Errors
+    /// Returns an error if the text is not a key set, or has no usable key or too many.
+    pub fn parse(text: &[u8]) -> Result<KeySet, AuthError> {
+        let set: Value = serde_json::from_slice(text).map_err(|error| format!("it is no JSON: {error}"))?;
+        let keys = set.get("keys").and_then(Value::as_array).ok_or("it has no `keys`")?;
+        let keys: Vec<ProviderKey> = keys.iter().filter_map(parse_jwk).collect();
+        match keys.len() {
+            0 => Err("it contains no RSA, EC or Ed25519 signing key".into()),
+            1..=KEYS_MAX => Ok(KeySet(keys)),
+            count => Err(format!("it contains {count} keys; the limit is {KEYS_MAX}").into()),
+        }
+    }
+
+    fn check(&self, header: &Value, signed: &[u8], signature: &[u8]) -> Result<(), AuthError> {
+        let algorithm = header.get("alg").and_then(Value::as_str).ok_or("the token header has no algorithm (alg)")?;
+        let id = header.get("kid").and_then(Value::as_str);
+        let mut fitting = self.0.iter().filter(|key| {
+            (id.is_none() || key.id.as_deref() == id) && key.algorithm.as_deref().is_none_or(|only| only == algorithm)
+        });
+        if fitting.clone().next().is_none() {
+            return Err("the identity provider has no key matching the token".into());
+        }
+        let is_signed = fitting.any(|key| key.material.verify_signature(algorithm, signed, signature));
+        if is_signed {
+            Ok(())
+        } else {
+            Err(format!("its signature ({}) is not the provider's", sanitize_algorithm(algorithm)).into())
+        }
+    }
+}
+
+/// Sanitizes an algorithm name for logging, because it is untrusted input.
+fn sanitize_algorithm(algorithm: &str) -> String {
+    algorithm.chars().filter(char::is_ascii_alphanumeric).take(8).collect()
+}
+
+fn parse_jwk(key: &Value) -> Option<ProviderKey> {
+    let text = |name: &str| key.get(name).and_then(Value::as_str);
+    let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?.trim_end_matches('=')).ok();
+    if text("use").is_some_and(|purpose| purpose != "sig") {
+        return None;
+    }
+    // Build an uncompressed point. Some providers omit leading zeros, although that is not allowed.
+    let point = |length: usize| {
+        let pad = |part: Vec<u8>| Some([vec![0; length.checked_sub(part.len())?], part].concat());
+        Some([vec![4], pad(bytes("x")?)?, pad(bytes("y")?)?].concat())
+    };
+    let material = match (text("kty")?, text("crv")) {
+        ("RSA", _) => PublicKeyMaterial::Rsa { n: bytes("n")?, e: bytes("e")? },
+        ("EC", Some("P-256")) => PublicKeyMaterial::P256(point(32)?),
+        ("EC", Some("P-384")) => PublicKeyMaterial::P384(point(48)?),
+        ("OKP", Some("Ed25519")) => PublicKeyMaterial::Ed25519(bytes("x")?),
+        _ => return None,
+    };
+    Some(ProviderKey { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), material })
+}
+
+impl PublicKeyMaterial {
+    /// Verifies a signature. The algorithm must match the key type, so a key is never used as a shared secret.
+    fn verify_signature(&self, algorithm: &str, signed: &[u8], tag: &[u8]) -> bool {
+        let by_point = |algorithm, point: &[u8]| UnparsedPublicKey::new(algorithm, point).verify(signed, tag).is_ok();
+        match self {
+            PublicKeyMaterial::Rsa { n, e } => {
+                let parameters = match algorithm {
+                    "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
+                    "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
+                    "RS512" => &signature::RSA_PKCS1_2048_8192_SHA512,
+                    "PS256" => &signature::RSA_PSS_2048_8192_SHA256,
+                    "PS384" => &signature::RSA_PSS_2048_8192_SHA384,
+                    "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
+                    _ => return false,
+                };
+                RsaPublicKeyComponents { n, e }.verify(parameters, signed, tag).is_ok()
+            }
+            PublicKeyMaterial::P256(point) => {
+                algorithm == "ES256" && by_point(&signature::ECDSA_P256_SHA256_FIXED, point)
+            }
+            PublicKeyMaterial::P384(point) => {
+                algorithm == "ES384" && by_point(&signature::ECDSA_P384_SHA384_FIXED, point)
+            }
+            PublicKeyMaterial::Ed25519(point) => algorithm == "EdDSA" && by_point(&signature::ED25519, point),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,117 @@
+use super::{BearerToken, BearerValidator, KeySet, parse_message};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
+use serde_json::{Value, json};
+
+const NOW_MS: i64 = 1_700_000_000_000;
+
+struct TestIdentityProvider {
+    key: EcdsaKeyPair,
+    random: SystemRandom,
+}
+
+impl TestIdentityProvider {
+    fn new() -> TestIdentityProvider {
+        let random = SystemRandom::new();
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+        let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("a key can be made");
+        let key = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).expect("it was just made");
+        TestIdentityProvider { key, random }
+    }
+
+    fn keys(&self) -> KeySet {
+        let point = self.key.public_key().as_ref();
+        let (x, y) = (URL_SAFE_NO_PAD.encode(&point[1..33]), URL_SAFE_NO_PAD.encode(&point[33..]));
+        let set = json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": "one", "use": "sig", "x": x, "y": y}]});
+        KeySet::parse(set.to_string().as_bytes()).expect("it has a key")
+    }
+
+    fn token(&self, header: &Value, claims: &Value) -> String {
+        let encode = |part: &Value| URL_SAFE_NO_PAD.encode(part.to_string());
+        let signed = format!("{}.{}", encode(header), encode(claims));
+        let signature = self.key.sign(&self.random, signed.as_bytes()).expect("it can sign");
+        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
+    }
+}
+
+fn validator() -> BearerValidator {
+    BearerValidator {
+        audiences: vec!["kafka".to_owned()],
+        issuer: Some("https://id.example".to_owned()),
+        clock_skew_seconds: 30,
+        subject_claim: "sub".to_owned(),
+    }
+}
+
+fn header() -> Value {
+    json!({"alg": "ES256", "kid": "one"})
+}
+
+fn claims() -> Value {
+    let now = NOW_MS / 1000;
+    json!({"sub": "alice", "aud": ["web", "kafka"], "iss": "https://id.example", "iat": now, "exp": now + 60})
+}
+
+#[test]
+fn valid_token_yields_its_principal() {
+    let provider = TestIdentityProvider::new();
+    let checked = validator().check(&provider.token(&header(), &claims()), &provider.keys(), NOW_MS);
+    assert_eq!(checked, Ok(BearerToken { principal: "alice".to_owned(), expires_at_ms: NOW_MS + 60_000 }));
+}
+
+/// S31: a token is accepted only if the provider signed it with a key of the matching type, it is within its validity
+/// period, and its audience matches.
+#[test]
+fn s31_invalid_token_is_rejected() {
+    let provider = TestIdentityProvider::new();
+    let with = |mut object: Value, name: &str, value: Value| {
+        object[name] = value;
+        object
+    };
+    let now = NOW_MS / 1000;
+    let assert_rejected = |header: Value, claims: Value, reason: &str| {
+        let error = validator().check(&provider.token(&header, &claims), &provider.keys(), NOW_MS);
+        let error = error.expect_err("it is not good");
+        assert!(error.contains(reason), "{error}");
+    };
+    for other in ["none", "HS256", "RS256", "ES384"] {
+        assert_rejected(with(header(), "alg", json!(other)), claims(), "is not the provider's");
+    }
+    assert_rejected(with(header(), "kid", json!("two")), claims(), "no key");
+    assert_rejected(with(header(), "crit", json!(["b64"])), claims(), "extension");
+    assert_rejected(header(), with(claims(), "exp", json!(now - 31)), "expired");
+    assert_rejected(header(), with(claims(), "exp", Value::Null), "no end");
+    assert_rejected(header(), with(claims(), "nbf", json!(now + 31)), "not valid yet");
+    assert_rejected(header(), with(claims(), "iat", Value::Null), "iat");
+    assert_rejected(header(), with(claims(), "iss", json!("https://other.example")), "unexpected issuer");
+    assert_rejected(header(), with(claims(), "aud", json!("web")), "unexpected audience");
+    assert_rejected(header(), with(claims(), "sub", json!(" ")), "no subject");
+    let foreign_token = TestIdentityProvider::new().token(&header(), &claims());
+    assert!(validator().check(&foreign_token, &provider.keys(), NOW_MS).is_err());
+    let good = provider.token(&header(), &claims());
+    let unsigned = &good[..=good.rfind('.').expect("it has parts")];
+    for invalid in ["", ".", "..", "a.b.c", unsigned] {
+        assert!(validator().check(invalid, &provider.keys(), NOW_MS).is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn key_set_keeps_only_signing_keys() {
+    for invalid in ["", "{}", r#"{"keys":[]}"#, r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#] {
+        assert!(KeySet::parse(invalid.as_bytes()).is_err(), "{invalid}");
+    }
+    let encryption = r#"{"keys":[{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"}]}"#;
+    assert!(KeySet::parse(encryption.as_bytes()).is_err());
+}
+
+#[test]
+fn client_message_may_have_extensions() {
+    let message = parse_message(b"n,a=bob,\x01auth=Bearer a.b.c\x01traceId=1\x01\x01").expect("it is one");
+    assert_eq!((message.authorization_id, message.token), ("bob", "a.b.c"));
+    for invalid in [&b""[..], b"\x01", b"n,,\x01\x01", b"n,,\x01auth=Basic a\x01\x01", b"y,,\x01auth=Bearer a\x01\x01"]
+    {
+        assert!(parse_message(invalid).is_none(), "{invalid:?}");
+    }
+}

@@ -1,0 +1,306 @@
+//! The client and server sides of a SASL exchange, which ends with the client's identity.
+//!
+//! Failures use Kafka's messages and never reveal whether the username or the password was wrong.
+
+use crate::error::AuthError;
+use crate::mechanism::Mechanism;
+use crate::oauth_bearer::{self, BearerToken};
+use crate::plain;
+use crate::scram::{Client, ClientFirst, ScramChallenge, ScramCredential, ScramHash};
+use crate::secret::Secret;
+
+/// The server's source of user credentials.
+pub trait CredentialStore {
+    /// Returns whether `password` is the user's PLAIN password. Takes the same time for an unknown user.
+    fn is_password(&self, user: &str, password: &Secret) -> bool;
+
+    /// Returns a user's SCRAM credential.
+    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
+
+    /// Returns the owner, credential and expiration time of a currently valid delegation token.
+    fn delegation_token(&self, hash: ScramHash, token_id: &str) -> Option<(String, ScramCredential, i64)>;
+
+    /// Validates an OAuth bearer token.
+    ///
+    /// # Errors
+    /// Returns the reason that the token is invalid, for the server log.
+    fn validate_bearer_token(&self, token: &str) -> Result<BearerToken, AuthError>;
+
+    /// Returns a fresh nonce of printable characters without commas.
+    fn new_nonce(&self) -> String;
+
+    /// Returns the node's secret, used to derive salts for unknown users.
+    fn node_secret(&self) -> &[u8];
+}
+
+/// The identity of an authenticated client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Authenticated {
+    /// The user's name.
+    pub user: String,
+    /// When the credential expires, in ms since the Unix epoch; `None` if it never does.
+    pub credential_expiry_ms: Option<i64>,
+    /// Whether the client authenticated with a delegation token, and so may not create further tokens.
+    pub via_delegation_token: bool,
+}
+
+/// An authentication failure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuthenticationFailure {
+    /// The message for the client, identical to Kafka's.
+    pub message: String,
+    /// Additional detail for the server log.
+    pub detail: Option<String>,
+}
+
+impl AuthenticationFailure {
+    fn with_message(message: impl Into<String>) -> Self {
+        Self { message: message.into(), detail: None }
+    }
+
+    fn credentials(mechanism: Mechanism, detail: Option<String>) -> Self {
+        let message = format!(
+            "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
+        );
+        Self { message, detail }
+    }
+}
+
+/// The server's response to a client message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SaslStep {
+    /// The client must send another message.
+    Continue(Vec<u8>),
+    /// Authentication succeeded.
+    Done(Vec<u8>, Authenticated),
+}
+
+/// The server side of a SASL exchange.
+#[derive(Debug)]
+pub struct SaslServer {
+    mechanism: Mechanism,
+    /// The username, if the enclosing protocol has already provided it.
+    preset_username: Option<String>,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    Initial,
+    ChallengeSent(Box<ScramChallenge>, Authenticated),
+    /// The client's token was rejected, and the client has yet to acknowledge the error (RFC 7628).
+    BearerRejected(String),
+}
+
+impl SaslServer {
+    /// Starts an exchange with the given mechanism.
+    #[must_use]
+    pub fn new(mechanism: Mechanism) -> Self {
+        Self { mechanism, preset_username: None, state: State::Initial }
+    }
+
+    /// Starts a SCRAM exchange for a protocol that sends the username first, as Postgres does. The username in the
+    /// SCRAM messages is ignored.
+    #[must_use]
+    pub fn scram_for_user(hash: ScramHash, user: &str) -> Self {
+        Self { mechanism: Mechanism::Scram(hash), preset_username: Some(user.to_owned()), state: State::Initial }
+    }
+
+    /// Returns the mechanism that the client chose.
+    #[must_use]
+    pub fn mechanism(&self) -> Mechanism {
+        self.mechanism
+    }
+
+    /// Processes the client's next message.
+    ///
+    /// # Errors
+    /// Returns an error if authentication failed, which ends the exchange.
+    pub fn step(&mut self, message: &[u8], accounts: &dyn CredentialStore) -> Result<SaslStep, AuthenticationFailure> {
+        match (std::mem::replace(&mut self.state, State::Initial), self.mechanism) {
+            (State::ChallengeSent(challenge, authenticated), mechanism) => match challenge.verify_client_final(message)
+            {
+                Some(server_final) => Ok(SaslStep::Done(server_final, authenticated)),
+                None if challenge.is_from_old_librdkafka(message) => {
+                    let reason = "the client uses librdkafka older than 2.6.1, whose SCRAM neither Kafka 4 nor this node \
+                         accepts";
+                    Err(AuthenticationFailure::credentials(mechanism, Some(reason.to_owned())))
+                }
+                None => Err(AuthenticationFailure::credentials(mechanism, None)),
+            },
+            (State::BearerRejected(reason), mechanism) => Err(AuthenticationFailure {
+                message: oauth_bearer::INVALID_TOKEN_RESPONSE.to_owned(),
+                detail: Some(reason),
+            }
+            .or_malformed(message, mechanism)),
+            (State::Initial, Mechanism::Plain) => authenticate_plain(message, accounts),
+            (State::Initial, Mechanism::Scram(hash)) => self.scram_challenge(hash, message, accounts),
+            (State::Initial, Mechanism::OauthBearer) => self.authenticate_bearer(message, accounts),
+        }
+    }
+
+    fn scram_challenge(
+        &mut self,
+        hash: ScramHash,
+        message: &[u8],
+        accounts: &dyn CredentialStore,
+    ) -> Result<SaslStep, AuthenticationFailure> {
+        let first = match &self.preset_username {
+            None => ClientFirst::parse(message),
+            Some(user) => ClientFirst::parse_for_user(user, message),
+        };
+        let first = first.ok_or_else(|| {
+            AuthenticationFailure::credentials(self.mechanism, Some("malformed SCRAM client message".into()))
+        })?;
+        let found = match first.is_token {
+            true => accounts.delegation_token(hash, &first.user).map(|(owner, key, ends)| (owner, key, Some(ends))),
+            false => accounts.scram(hash, &first.user).map(|credential| (first.user.clone(), credential, None)),
+        };
+        let (user, credential, credential_expiry_ms) = found.unwrap_or_else(|| {
+            (first.user.clone(), ScramCredential::for_unknown_user(hash, &first.user, accounts.node_secret()), None)
+        });
+        if !first.authorization_id.is_empty() && first.authorization_id != first.user {
+            return Err(AuthenticationFailure::with_message(
+                "Authentication failed: Client requested an authorization id that is different from username",
+            ));
+        }
+        let authenticated = Authenticated { user, credential_expiry_ms, via_delegation_token: first.is_token };
+        let challenge = ScramChallenge::new(hash, credential, first, &accounts.new_nonce());
+        let message = challenge.message().to_vec();
+        self.state = State::ChallengeSent(Box::new(challenge), authenticated);
+        Ok(SaslStep::Continue(message))
+    }
+
+    fn authenticate_bearer(
+        &mut self,
+        message: &[u8],
+        accounts: &dyn CredentialStore,
+    ) -> Result<SaslStep, AuthenticationFailure> {
+        let first = oauth_bearer::parse_message(message).ok_or_else(|| {
+            AuthenticationFailure::credentials(self.mechanism, Some("malformed OAUTHBEARER client message".into()))
+        })?;
+        match accounts.validate_bearer_token(first.token) {
+            Ok(token) if !first.authorization_id.is_empty() && first.authorization_id != token.principal => {
+                Err(AuthenticationFailure::with_message(
+                    "Authentication failed: Client requested an authorization id that is different from the token's principal name",
+                ))
+            }
+            Ok(BearerToken { principal: user, expires_at_ms }) => Ok(SaslStep::Done(
+                Vec::new(),
+                Authenticated { user, credential_expiry_ms: Some(expires_at_ms), via_delegation_token: false },
+            )),
+            Err(reason) => {
+                self.state = State::BearerRejected(reason.into());
+                Ok(SaslStep::Continue(oauth_bearer::INVALID_TOKEN_RESPONSE.as_bytes().to_vec()))
+            }
+        }
+    }
+}
+
+impl AuthenticationFailure {
+    /// Returns this error if `message` is the one-byte acknowledgment, and a generic credentials error otherwise.
+    fn or_malformed(self, message: &[u8], mechanism: Mechanism) -> AuthenticationFailure {
+        if message == oauth_bearer::ERROR_ACK {
+            self
+        } else {
+            AuthenticationFailure::credentials(mechanism, self.detail)
+        }
+    }
+}
+
+fn authenticate_plain(message: &[u8], accounts: &dyn CredentialStore) -> Result<SaslStep, AuthenticationFailure> {
+    let plain::Message { authorization_id, user, password } =
+        plain::parse(message).map_err(AuthenticationFailure::with_message)?;
+    // S26: the client cannot distinguish an unknown user from a wrong password.
+    if !accounts.is_password(user, &Secret::new(password)) {
+        return Err(AuthenticationFailure::with_message("Authentication failed: Invalid username or password"));
+    }
+    if !authorization_id.is_empty() && authorization_id != user {
+        return Err(AuthenticationFailure::with_message(
+            "Authentication failed: Client requested an authorization id that is different from username",
+        ));
+    }
+    Ok(SaslStep::Done(
+        Vec::new(),
+        Authenticated { user: user.to_owned(), credential_expiry_ms: None, via_delegation_token: false },
+    ))
+}
+
+/// The credentials that a client authenticates with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Credentials {
+    /// A username and password.
+    Password {
+        /// The username, or the ID of a delegation token.
+        user: String,
+        /// The password, or the HMAC of the token.
+        password: Secret,
+        /// Whether these are delegation token credentials.
+        is_token: bool,
+    },
+    /// An OAuth bearer token.
+    Bearer(Secret),
+}
+
+/// The client side of a SASL exchange.
+#[derive(Debug)]
+pub struct SaslClient(ClientState);
+
+#[derive(Debug)]
+enum ClientState {
+    /// The mechanism needs only one client message.
+    SingleMessage(Vec<u8>),
+    Scram(Client),
+}
+
+impl SaslClient {
+    /// Starts an exchange. `nonce` must be fresh printable text without commas.
+    ///
+    /// # Errors
+    /// Returns an error if the credentials do not match the mechanism.
+    pub fn new(mechanism: Mechanism, credentials: &Credentials, nonce: &str) -> Result<SaslClient, AuthError> {
+        let state = match (mechanism, credentials) {
+            (Mechanism::Plain, Credentials::Password { user, password, .. }) => {
+                ClientState::SingleMessage(plain::message(user, password.expose_secret()))
+            }
+            (Mechanism::Scram(hash), Credentials::Password { user, password, is_token }) => {
+                ClientState::Scram(Client::new(hash, user, password, *is_token, nonce))
+            }
+            (Mechanism::OauthBearer, Credentials::Bearer(token)) => {
+                ClientState::SingleMessage(oauth_bearer::message(token.expose_secret()))
+            }
+            (Mechanism::OauthBearer, Credentials::Password { .. }) => {
+                return Err("OAUTHBEARER needs a token, and there are a name and a password".into());
+            }
+            (Mechanism::Plain | Mechanism::Scram(_), Credentials::Bearer(_)) => {
+                return Err(format!("{mechanism} needs a name and a password, and there is a token").into());
+            }
+        };
+        Ok(SaslClient(state))
+    }
+
+    /// Returns the client's first message.
+    #[must_use]
+    pub fn first_message(&self) -> Vec<u8> {
+        match &self.0 {
+            ClientState::SingleMessage(message) => message.clone(),
+            ClientState::Scram(client) => client.client_first(),
+        }
+    }
+
+    /// Returns the response to a server message, or `None` if the exchange is complete.
+    ///
+    /// # Errors
+    /// Returns an error if the server cannot be trusted or has rejected the client.
+    pub fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
+        match &mut self.0 {
+            ClientState::SingleMessage(_) if message.is_empty() => Ok(None),
+            // RFC 7628: the client must acknowledge the rejection before the server fails the request.
+            ClientState::SingleMessage(_) => Ok(Some(oauth_bearer::ERROR_ACK.to_vec())),
+            ClientState::Scram(client) => client.respond(message),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

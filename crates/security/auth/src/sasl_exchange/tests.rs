@@ -1,0 +1,158 @@
+use super::{Authenticated, AuthenticationFailure, CredentialStore, Credentials, SaslClient, SaslServer, SaslStep};
+use crate::{BearerToken, Mechanism, ScramCredential, ScramHash, Secret};
+use std::num::NonZeroU32;
+
+/// Test accounts: `alice` with password `right` for every mechanism, and her delegation token `id`.
+struct Users;
+
+fn credential(hash: ScramHash) -> ScramCredential {
+    ScramCredential::from_password(hash, "right", b"salt".to_vec(), NonZeroU32::new(4096).expect("it is not 0"))
+}
+
+impl CredentialStore for Users {
+    fn is_password(&self, user: &str, password: &Secret) -> bool {
+        user == "alice" && *password == Secret::new("right")
+    }
+    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        (user == "alice").then(|| credential(hash))
+    }
+    fn delegation_token(&self, hash: ScramHash, token_id: &str) -> Option<(String, ScramCredential, i64)> {
+        (token_id == "id").then(|| ("alice".to_owned(), credential(hash), 7))
+    }
+    fn validate_bearer_token(&self, token: &str) -> Result<BearerToken, crate::AuthError> {
+        let good = BearerToken { principal: "alice".to_owned(), expires_at_ms: 9 };
+        if token == "right" { Ok(good) } else { Err("it has expired".into()) }
+    }
+    fn new_nonce(&self) -> String {
+        "theirs".to_owned()
+    }
+    fn node_secret(&self) -> &[u8] {
+        b"secret"
+    }
+}
+
+/// Runs an exchange to completion.
+fn login(mechanism: Mechanism, credentials: &Credentials) -> Result<Authenticated, AuthenticationFailure> {
+    run_exchange(SaslServer::new(mechanism), mechanism, credentials)
+}
+
+fn run_exchange(
+    mut server: SaslServer,
+    mechanism: Mechanism,
+    credentials: &Credentials,
+) -> Result<Authenticated, AuthenticationFailure> {
+    let mut client = SaslClient::new(mechanism, credentials, "mine").expect("the credentials are of its kind");
+    let mut message = client.first_message();
+    loop {
+        match server.step(&message, &Users)? {
+            SaslStep::Continue(response) => {
+                let next = client.respond(&response).expect("the server is the real one");
+                message = next.expect("the server waits for more");
+            }
+            SaslStep::Done(response, authenticated) => {
+                assert_eq!(client.respond(&response), Ok(None));
+                return Ok(authenticated);
+            }
+        }
+    }
+}
+
+fn password(user: &str, password: &str, is_token: bool) -> Credentials {
+    Credentials::Password { user: user.to_owned(), password: Secret::new(password), is_token }
+}
+
+const PASSWORD_MECHANISMS: [Mechanism; 3] =
+    [Mechanism::Plain, Mechanism::Scram(ScramHash::Sha256), Mechanism::Scram(ScramHash::Sha512)];
+
+#[test]
+fn every_mechanism_authenticates_a_valid_user() {
+    let alice = |credential_expiry_ms, via_delegation_token| {
+        Ok(Authenticated { user: "alice".to_owned(), credential_expiry_ms, via_delegation_token })
+    };
+    for mechanism in PASSWORD_MECHANISMS {
+        assert_eq!(login(mechanism, &password("alice", "right", false)), alice(None, false), "{mechanism}");
+    }
+    let token = Credentials::Bearer(Secret::new("right"));
+    assert_eq!(login(Mechanism::OauthBearer, &token), alice(Some(9), false));
+    let token = password("id", "right", true);
+    assert_eq!(login(Mechanism::Scram(ScramHash::Sha256), &token), alice(Some(7), true));
+}
+
+/// Postgres clients leave the username in SCRAM messages empty.
+#[test]
+fn scram_accepts_username_from_the_enclosing_protocol() {
+    let mechanism = Mechanism::Scram(ScramHash::Sha256);
+    let login_as = |user: &str, known: &str| {
+        run_exchange(SaslServer::scram_for_user(ScramHash::Sha256, user), mechanism, &password("", known, false))
+    };
+    assert_eq!(login_as("alice", "right").map(|authenticated| authenticated.user).as_deref(), Ok("alice"));
+    assert_eq!(login_as("alice", "wrong"), login_as("carol", "right"));
+    assert!(login_as("alice", "wrong").is_err());
+    let first = SaslServer::scram_for_user(ScramHash::Sha256, "alice").step(b"y,,n=,r=mine", &Users);
+    assert!(matches!(first, Ok(SaslStep::Continue(_))), "{first:?}");
+    // Channel binding is not supported.
+    assert!(SaslServer::scram_for_user(ScramHash::Sha256, "alice").step(b"p=tls-exporter,,n=,r=mine", &Users).is_err());
+}
+
+/// S26: an attacker cannot learn whether a user exists.
+#[test]
+fn s26_unknown_user_and_wrong_password_are_indistinguishable() {
+    for mechanism in PASSWORD_MECHANISMS {
+        let invalid = login(mechanism, &password("alice", "wrong", false)).expect_err("it is wrong");
+        assert_eq!(login(mechanism, &password("carol", "right", false)), Err(invalid), "{mechanism}");
+    }
+    let error = login(Mechanism::Plain, &password("carol", "x", false)).expect_err("there is no carol").message;
+    assert_eq!(error, "Authentication failed: Invalid username or password");
+    let error =
+        login(Mechanism::Scram(ScramHash::Sha512), &password("carol", "x", false)).expect_err("no carol").message;
+    let scram =
+        "Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-512";
+    assert_eq!(error, scram);
+}
+
+/// S27: knowing a password does not allow acting as another user.
+#[test]
+fn s27_different_authorization_id_is_rejected() {
+    for (mechanism, message) in [
+        (Mechanism::Plain, &b"admin\0alice\0right"[..]),
+        (Mechanism::Scram(ScramHash::Sha256), b"n,a=admin,n=alice,r=mine"),
+        (Mechanism::OauthBearer, b"n,a=admin,\x01auth=Bearer right\x01\x01"),
+    ] {
+        let failure = SaslServer::new(mechanism).step(message, &Users).expect_err("she is not the admin");
+        assert!(failure.message.contains("authorization id that is different"), "{failure:?}");
+    }
+}
+
+#[test]
+fn invalid_bearer_token_fails_after_client_acknowledgment() {
+    let failure = login(Mechanism::OauthBearer, &Credentials::Bearer(Secret::new("old"))).expect_err("it has expired");
+    assert_eq!(
+        (failure.message.as_str(), failure.detail.as_deref()),
+        ("{\"status\":\"invalid_token\"}", Some("it has expired"))
+    );
+}
+
+/// Without this hint, users would suspect their password.
+#[test]
+fn old_librdkafka_is_identified_in_the_failure_reason() {
+    let mut server = SaslServer::new(Mechanism::Scram(ScramHash::Sha256));
+    assert!(matches!(server.step(b"n,,n=alice,r=mine", &Users), Ok(SaslStep::Continue(_))));
+    let failure = server.step(b"c=biws,r=mineminetheirs,p=AAAA", &Users).expect_err("the nonce is another");
+    assert!(failure.detail.is_some_and(|reason| reason.contains("2.6.1")));
+    assert!(failure.message.ends_with("invalid credentials with SASL mechanism SCRAM-SHA-256"));
+}
+
+/// S30: malformed usernames and passwords.
+#[test]
+fn s30_malformed_messages_are_rejected() {
+    let long = "u".repeat(1024 * 1024);
+    for mechanism in Mechanism::ALL {
+        for invalid in [&b""[..], b"\0", b"\0\0\0\0", b"\xff\xfe", b"n,,n=,r=x", long.as_bytes()] {
+            assert!(
+                SaslServer::new(mechanism).step(invalid, &Users).is_err(),
+                "{mechanism} {:?}",
+                &invalid[..invalid.len().min(9)]
+            );
+        }
+    }
+}

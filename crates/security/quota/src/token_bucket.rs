@@ -1,0 +1,78 @@
+//! Token bucket for the controller mutation quota (KIP-599). A client with any tokens left may make a change of any
+//! size, and is throttled afterward.
+
+use crate::budget::seconds;
+use std::time::Duration;
+use types::Monotonic;
+
+/// A client's token bucket.
+#[derive(Clone, Copy, Debug)]
+pub struct TokenBucket {
+    tokens: f64,
+    last_refill: Monotonic,
+    /// The estimated time at which the bucket is full again.
+    full_at: Monotonic,
+}
+
+impl TokenBucket {
+    /// Creates a full bucket with the tokens earned in `span`.
+    #[must_use]
+    pub fn new_full(now: Monotonic, span: Duration, quota: f64) -> Self {
+        Self { tokens: quota * span.as_secs_f64(), last_refill: now, full_at: now }
+    }
+
+    /// Refills the bucket and returns how long until its balance is no longer negative.
+    pub fn throttle_time(&mut self, now: Monotonic, span: Duration, quota: f64) -> Duration {
+        let earned = quota * now.since(self.last_refill).as_secs_f64();
+        let most = quota * span.as_secs_f64();
+        self.tokens = (self.tokens + earned).min(most);
+        self.last_refill = now;
+        self.full_at = now.plus(seconds((most - self.tokens) / quota));
+        if self.tokens >= 0.0 { Duration::ZERO } else { seconds(-self.tokens / quota) }
+    }
+
+    /// Removes tokens. The balance may become negative.
+    pub fn consume(&mut self, amount: f64) {
+        self.tokens -= amount;
+    }
+
+    /// Returns whether the bucket is full, and so equivalent to a new one.
+    #[must_use]
+    pub fn is_full(&self, now: Monotonic) -> bool {
+        now >= self.full_at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::TokenBucket;
+    use std::time::Duration;
+    use types::Monotonic;
+
+    const SPAN: Duration = Duration::from_secs(11);
+
+    fn at(ms: i64) -> Monotonic {
+        Monotonic(0).plus_millis(ms)
+    }
+
+    /// Seen in Kafka 4.4.0: with `controller_mutation_rate=1`, 100 partitions are made, and then not one more.
+    #[test]
+    fn kafka_4_4_0_any_remaining_tokens_allow_a_mutation_of_any_size() {
+        let mut bucket = TokenBucket::new_full(at(0), SPAN, 1.0);
+        assert!(bucket.throttle_time(at(0), SPAN, 1.0).is_zero());
+        bucket.consume(100.0);
+        assert_eq!(bucket.throttle_time(at(0), SPAN, 1.0).as_secs(), 89);
+        assert_eq!(bucket.throttle_time(at(60_000), SPAN, 1.0).as_secs(), 29);
+        assert!(bucket.throttle_time(at(89_000), SPAN, 1.0).is_zero());
+        assert!(!bucket.is_full(at(89_000)) && bucket.is_full(at(100_000)));
+    }
+
+    #[test]
+    fn zero_quota_throttles_until_the_quota_changes() {
+        let mut bucket = TokenBucket::new_full(at(0), SPAN, 0.0);
+        assert_eq!(bucket.throttle_time(at(0), SPAN, 0.0), Duration::ZERO);
+        bucket.consume(10.0);
+        assert_eq!(bucket.throttle_time(at(5_000), SPAN, 0.0), Duration::MAX);
+        assert_eq!(bucket.throttle_time(at(5_000), SPAN, 10.0).as_secs(), 1);
+    }
+}

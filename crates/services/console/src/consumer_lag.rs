@@ -1,0 +1,170 @@
+//! Consumer lag computed from what any broker reports: committed offsets and log start and end offsets.
+//!
+//! An offset difference is not a record count, because it includes transaction markers and compacted records. Every
+//! number here is therefore an upper bound, in the same format as the exact counts from a coordinator that provides
+//! them.
+
+use crate::response::HttpError;
+use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext};
+use client::{GroupLag, Isolation, ListedGroup, NextRecord, TopicPartition};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use tokio::time::{Duration, Instant};
+
+/// The lag of a `read_committed` consumer in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Lag {
+    records: i64,
+    lost_records: i64,
+}
+
+fn lag(committed: i64, start: i64, end: i64) -> Lag {
+    Lag { records: (end - committed.max(start)).max(0), lost_records: (start - committed.max(0)).max(0) }
+}
+
+/// Lag summaries by group ID.
+pub(crate) type LagsByGroup = BTreeMap<String, Value>;
+
+/// How long the offset-based lag summaries are cached.
+const CACHE_TTL: Duration = Duration::from_secs(15);
+
+/// Returns all groups with their lag, as reported by the coordinator or else computed from offsets. A group without
+/// committed offsets has no lag.
+pub(crate) async fn groups(ctx: &UserContext) -> Result<Vec<(ListedGroup, Option<Value>)>, HttpError> {
+    let groups = ctx.admin.list_groups_with_lag(&[], &[], true).await?;
+    let others: Vec<&ListedGroup> = groups.iter().filter(|group| group.lag.is_none()).collect();
+    let known =
+        ctx.lag_cache.borrow().as_ref().filter(|(at, _)| at.elapsed() < CACHE_TTL).map(|(_, lags)| Rc::clone(lags));
+    let by_offsets = match known.filter(|lags| others.iter().all(|group| lags.contains_key(&group.id))) {
+        Some(lags) => lags,
+        None => {
+            let lags = Rc::new(compute_summaries(ctx, &others).await?);
+            *ctx.lag_cache.borrow_mut() = Some((Instant::now(), Rc::clone(&lags)));
+            lags
+        }
+    };
+    let with_lag = |group: ListedGroup| {
+        let lag = lag_summary(group.lag.as_deref(), by_offsets.get(&group.id))?;
+        Ok((group, lag))
+    };
+    groups.into_iter().map(with_lag).collect()
+}
+
+/// Returns a group's lag: the coordinator's JSON in `counted` if present, or else the offset-based summary.
+fn lag_summary(counted: Option<&str>, by_offsets: Option<&Value>) -> Result<Option<Value>, HttpError> {
+    match counted {
+        Some(json) => crate::consumer_lag::read(json).map(Some),
+        None => Ok(by_offsets.filter(|lag| !lag.is_null()).cloned()),
+    }
+}
+
+/// Computes a lag summary for each group, or null for a group without committed offsets.
+async fn compute_summaries(ctx: &UserContext, groups: &[&ListedGroup]) -> Result<LagsByGroup, HttpError> {
+    let mut committed: BTreeMap<&str, BTreeMap<TopicPartition, i64>> = BTreeMap::new();
+    for group in groups.iter().filter(|group| group.group_type != "share") {
+        let offsets = ctx.admin.group_offsets(&group.id, Isolation::ReadUncommitted).await?;
+        committed.insert(&group.id, offsets.into_iter().map(|(tp, one)| (tp, one.offset)).collect());
+    }
+    let partitions: BTreeSet<&TopicPartition> = committed.values().flat_map(BTreeMap::keys).collect();
+    let metadata = ctx.client.metadata();
+    let is_led = |tp: &&&TopicPartition| metadata.partition(&tp.0, tp.1).is_some_and(|one| one.leader >= 0);
+    let led: Vec<(&str, i32)> = partitions.iter().filter(is_led).map(|tp| (tp.0.as_str(), tp.1)).collect();
+    let starts = ctx.client.list_offsets(&led, EARLIEST_TIMESTAMP, Isolation::ReadCommitted).await?;
+    let ends = ctx.client.list_offsets(&led, LATEST_TIMESTAMP, Isolation::ReadCommitted).await?;
+    let summary = |offsets: &BTreeMap<TopicPartition, i64>| {
+        let mut topics: BTreeMap<&str, Lag> = BTreeMap::new();
+        for ((topic, partition), offset) in offsets {
+            let tp = (topic.as_str(), *partition);
+            let (Some(start), Some(end)) = (starts.get(&tp), ends.get(&tp)) else { continue };
+            let (one, sum) =
+                (lag(*offset, *start, *end), topics.entry(topic).or_insert(Lag { records: 0, lost_records: 0 }));
+            *sum = Lag { records: sum.records + one.records, lost_records: sum.lost_records + one.lost_records };
+        }
+        let all: i64 = topics.values().map(|lag| lag.records).sum();
+        let lost: i64 = topics.values().map(|lag| lag.lost_records).sum();
+        let topic = |(topic, lag): (&&str, &Lag)| json!({"topic": topic, "records": lag.records, "at_most": lag.records > 0, "seconds": null});
+        json!({
+            "records": all, "at_most": all > 0, "seconds": null, "lost": lost, "in_transactions": null,
+            "topics": topics.iter().map(topic).collect::<Vec<_>>(), "trend": null, "recent": null,
+        })
+    };
+    let entry = |group: &&ListedGroup| {
+        let offsets = committed.get(group.id.as_str()).filter(|offsets| !offsets.is_empty());
+        (group.id.clone(), offsets.map_or(Value::Null, summary))
+    };
+    Ok(groups.iter().map(entry).collect())
+}
+
+/// Returns a group's lag per partition, including partitions without a committed offset. `members` maps partitions to
+/// their assigned members.
+pub(crate) async fn partitions(
+    ctx: &UserContext,
+    group: &str,
+    members: &BTreeMap<TopicPartition, String>,
+    now_ms: i64,
+) -> Result<Value, HttpError> {
+    let committed = ctx.admin.group_offsets(group, Isolation::ReadUncommitted).await?;
+    let mut offsets: BTreeMap<TopicPartition, Option<i64>> = members.keys().map(|tp| (tp.clone(), None)).collect();
+    offsets.extend(committed.into_iter().map(|(tp, one)| (tp, Some(one.offset))));
+    let lags = ctx.admin.group_lag(&offsets).await?;
+    let rows: Vec<Value> = lags.iter().map(|(tp, lag)| partition(tp, lag, members.get(tp), now_ms)).collect();
+    let sum = |name: &str| rows.iter().filter_map(|row| row[name].as_i64()).sum::<i64>();
+    let seconds = rows.iter().filter_map(|row| row["seconds"].as_f64()).reduce(f64::max);
+    let furthest = rows.iter().filter(|row| row["records"].as_i64().is_some_and(|records| records > 0));
+    let furthest = furthest.max_by_key(|row| row["records"].as_i64());
+    Ok(json!({
+        "records": sum("records"), "at_most": sum("records") > 0, "seconds": seconds, "lost": sum("lost"),
+        "in_transactions": null, "partitions": rows, "trend": null, "held_up_by": furthest, "history": [],
+    }))
+}
+
+fn partition((topic, number): &TopicPartition, entry: &GroupLag, member: Option<&String>, now_ms: i64) -> Value {
+    let is_known = entry.log_end >= 0;
+    let found = is_known.then(|| lag(entry.committed.unwrap_or(0), entry.log_start, entry.log_end));
+    let state = match entry.committed {
+        _ if !is_known => "unreachable",
+        None => "nothing_committed",
+        Some(..0) => "reader_decides",
+        Some(offset) if offset > entry.log_end => "past_end",
+        Some(_) => "committed",
+    };
+    let seconds = match entry.next {
+        NextRecord::Available { timestamp_ms, .. } => Some((now_ms - timestamp_ms).max(0) as f64 / 1e3),
+        NextRecord::CaughtUp if found.is_some_and(|lag| lag.records == 0) => Some(0.0),
+        NextRecord::CaughtUp | NextRecord::Deleted { .. } | NextRecord::Unreachable => None,
+    };
+    let known = |offset: i64| (offset >= 0).then_some(offset);
+    json!({
+        "topic": topic, "partition": number, "state": state, "committed": entry.committed, "log_start": known(entry.log_start),
+        "log_end": known(entry.log_end), "records": found.map(|lag| lag.records),
+        "at_most": found.is_some_and(|lag| lag.records > 0), "seconds": seconds,
+        "lost": entry.committed.and(found).map(|lag| lag.lost_records), "in_transactions": null, "member": member,
+    })
+}
+
+/// Parses JSON sent by the coordinator.
+pub(crate) fn read(json: &str) -> Result<Value, HttpError> {
+    let unreadable = |error| HttpError::new(502, format!("the group coordinator's response cannot be read: {error}"));
+    serde_json::from_str(json).map_err(unreadable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Lag, lag, lag_summary};
+
+    #[test]
+    fn malformed_lag_is_an_error_not_a_missing_lag() {
+        assert!(matches!(lag_summary(None, None), Ok(None)));
+        assert!(matches!(lag_summary(Some(r#"{"records": 7}"#), None), Ok(Some(lag)) if lag["records"] == 7));
+        assert!(lag_summary(Some(r#"{"records""#), None).is_err());
+    }
+
+    #[test]
+    fn lag_is_never_negative() {
+        assert_eq!(lag(40, 0, 100), Lag { records: 60, lost_records: 0 });
+        assert_eq!(lag(50, 80, 100), Lag { records: 20, lost_records: 30 });
+        assert_eq!(lag(100, 0, 10), Lag { records: 0, lost_records: 0 });
+        assert_eq!(lag(-2, 5, 10), Lag { records: 5, lost_records: 5 });
+    }
+}

@@ -1,0 +1,169 @@
+//! Dead-letter records: records that an application failed to process, with headers that identify their source.
+//!
+//! This module does no I/O. Four frameworks write them: Kafka Connect, Spring, Kafka Streams, and the broker for share
+//! groups. A record that was redriven and failed again has duplicate headers, of which the last are the newest.
+
+use crate::filter::Headers;
+
+/// A framework's dead-letter header names, relative to its prefix.
+struct DeadLetterHeaderNames {
+    name: &'static str,
+    prefix: &'static str,
+    topic: &'static str,
+    partition: &'static str,
+    offset: &'static str,
+    /// The header with the original timestamp, if the dead-letter record has a different one.
+    timestamp: Option<&'static str>,
+    reason: &'static str,
+}
+
+const FRAMEWORKS: [DeadLetterHeaderNames; 4] = [
+    DeadLetterHeaderNames {
+        name: "Kafka Connect",
+        prefix: "__connect.errors.",
+        topic: "topic",
+        partition: "partition",
+        offset: "offset",
+        timestamp: None,
+        reason: "exception.message",
+    },
+    DeadLetterHeaderNames {
+        name: "Spring",
+        prefix: "kafka_dlt-",
+        topic: "original-topic",
+        partition: "original-partition",
+        offset: "original-offset",
+        timestamp: Some("original-timestamp"),
+        reason: "exception-message",
+    },
+    DeadLetterHeaderNames {
+        name: "Kafka Streams",
+        prefix: "__streams.errors.",
+        topic: "topic",
+        partition: "partition",
+        offset: "offset",
+        timestamp: None,
+        reason: "message",
+    },
+    DeadLetterHeaderNames {
+        name: SHARE_GROUP,
+        prefix: "__dlq.errors.",
+        topic: "topic",
+        partition: "partition",
+        offset: "offset",
+        timestamp: None,
+        reason: "message",
+    },
+];
+const SHARE_GROUP: &str = "a share group";
+
+/// The source of a dead-letter record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct DeadLetterOrigin {
+    /// The framework that dead-lettered the record.
+    pub(crate) framework: &'static str,
+    pub(crate) topic: String,
+    pub(crate) partition: Option<i32>,
+    pub(crate) offset: Option<i64>,
+    /// Timestamp of the original record, if the dead-letter record carries the time of the failure.
+    pub(crate) timestamp: Option<i64>,
+    /// The error message from the framework.
+    pub(crate) reason: Option<String>,
+}
+
+impl DeadLetterOrigin {
+    /// Returns whether a redrive must read the original record. A share group's dead-letter record lacks the original
+    /// headers.
+    pub(crate) fn needs_original(&self) -> bool {
+        self.framework == SHARE_GROUP
+    }
+}
+
+/// Returns the source of a record, or `None` if it is not a dead-letter record.
+pub(crate) fn origin(headers: &Headers) -> Option<DeadLetterOrigin> {
+    // The framework whose headers come last is the one that dead-lettered it most recently.
+    let last = headers.iter().rev().find_map(|(name, _)| framework_for(name))?;
+    let value = |name: &str| {
+        let name = format!("{}{name}", last.prefix);
+        let found = headers.iter().rev().find(|(known, _)| *known == name);
+        found.and_then(|(_, value)| value.as_deref()).map(crate::filter::to_plain_text)
+    };
+    let number = |name: &str| value(name).and_then(|text| text.parse::<i64>().ok()).filter(|number| *number >= 0);
+    Some(DeadLetterOrigin {
+        framework: last.name,
+        topic: value(last.topic).filter(|topic| !topic.is_empty())?.into_owned(),
+        partition: number(last.partition).and_then(|partition| i32::try_from(partition).ok()),
+        offset: number(last.offset),
+        timestamp: last.timestamp.and_then(number),
+        reason: value(last.reason).map(|reason| reason.into_owned()),
+    })
+}
+
+/// Returns the record's original headers in order, without the dead-letter headers.
+pub(crate) fn original_headers(headers: &Headers) -> Headers {
+    headers.iter().filter(|(name, _)| framework_for(name).is_none()).cloned().collect()
+}
+
+fn framework_for(header: &str) -> Option<&'static DeadLetterHeaderNames> {
+    FRAMEWORKS.iter().find(|family| header.starts_with(family.prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{origin, original_headers};
+    use crate::filter::Headers;
+
+    fn headers(all: &[(&str, &[u8])]) -> Headers {
+        all.iter().map(|(name, value)| ((*name).to_owned(), Some(value.to_vec()))).collect()
+    }
+
+    #[test]
+    fn spring_dead_letter_has_binary_partition_and_offset() {
+        let mut dead_letter = headers(&[
+            ("trace", b"a"),
+            ("kafka_dlt-original-topic", b"old"),
+            ("trace", b"b"),
+            ("kafka_dlt-original-topic", b"orders"),
+            ("kafka_dlt-original-partition", &[0, 0, 0, 2]),
+            ("kafka_dlt-original-offset", &[0, 0, 0, 0, 0, 0, 1, 0]),
+            ("kafka_dlt-original-timestamp", &1_795_514_400_000_i64.to_be_bytes()),
+            ("kafka_dlt-exception-message", b"no such customer"),
+        ]);
+        dead_letter.push(("empty".to_owned(), None));
+        let found = origin(&dead_letter).expect("a letter");
+        assert_eq!(
+            (found.framework, &*found.topic, found.partition, found.offset),
+            ("Spring", "orders", Some(2), Some(256))
+        );
+        assert_eq!((found.timestamp, found.reason.as_deref()), (Some(1_795_514_400_000), Some("no such customer")));
+        let mut original = headers(&[("trace", b"a"), ("trace", b"b")]);
+        original.push(("empty".to_owned(), None));
+        assert_eq!(original_headers(&dead_letter), original, "repeated ones and nulls stay");
+    }
+
+    #[test]
+    fn other_frameworks_use_text_headers() {
+        for (prefix, by) in [
+            ("__connect.errors.", "Kafka Connect"),
+            ("__streams.errors.", "Kafka Streams"),
+            ("__dlq.errors.", "a share group"),
+        ] {
+            let named = |name: &str| format!("{prefix}{name}");
+            let (topic, partition, offset) = (named("topic"), named("partition"), named("offset"));
+            let dead_letter = headers(&[(&topic, b"orders"), (&partition, b"1"), (&offset, b"70")]);
+            let found = origin(&dead_letter).expect("a letter");
+            assert_eq!(
+                (found.framework, &*found.topic, found.partition, found.offset),
+                (by, "orders", Some(1), Some(70))
+            );
+            assert_eq!(found.needs_original(), by == "a share group");
+            assert!(original_headers(&dead_letter).is_empty());
+        }
+    }
+
+    #[test]
+    fn ordinary_records_are_not_dead_letters() {
+        assert_eq!(origin(&headers(&[("topic", b"x")])), None);
+        assert_eq!(origin(&headers(&[("__dlq.errors.group", b"g")])), None, "it does not say where it came from");
+    }
+}

@@ -1,0 +1,227 @@
+//! Group offset resets in two steps: a plan that previews the change, then its execution.
+//!
+//! The plan includes the current offsets, so a second reset to those offsets undoes the first.
+
+use crate::response::{self, HandlerResult, HttpError, ok};
+use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext};
+use client::{CommittedOffset, Isolation, TopicPartition};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use types::ErrorCode;
+
+/// The target of an offset reset.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum OffsetResetTarget {
+    Earliest,
+    Latest,
+    Offset(i64),
+    /// The first record at or after this time, in ms since the Unix epoch.
+    Time(i64),
+    /// A shift by this many offsets; negative values move backward.
+    Shift(i64),
+    /// Another group's committed offsets.
+    Group(String),
+}
+
+impl OffsetResetTarget {
+    fn read(to: &Value) -> Result<OffsetResetTarget, HttpError> {
+        let invalid = || {
+            let forms =
+                "\"earliest\", \"latest\", {\"offset\": N}, {\"time\": MS}, {\"shift\": N} or {\"group\": \"..\"}";
+            HttpError::bad_request(format!("`to` must be {forms}, not {to}"))
+        };
+        let number = |name: &str| to[name].as_i64();
+        Ok(match to.as_str() {
+            Some("earliest") => OffsetResetTarget::Earliest,
+            Some("latest") => OffsetResetTarget::Latest,
+            Some(_) => return Err(invalid()),
+            None => match (number("offset"), number("time"), number("shift"), to["group"].as_str()) {
+                (Some(offset @ 0..), None, None, None) => OffsetResetTarget::Offset(offset),
+                (None, Some(time @ 0..), None, None) => OffsetResetTarget::Time(time),
+                (None, None, Some(shift), None) => OffsetResetTarget::Shift(shift),
+                (None, None, None, Some(group)) => OffsetResetTarget::Group(group.to_owned()),
+                _ => return Err(invalid()),
+            },
+        })
+    }
+}
+
+/// A partition's log start and end offsets, the group's committed offset, and the offset looked up for the target.
+#[derive(Clone, Copy, Debug)]
+struct PartitionOffsets {
+    start: i64,
+    end: i64,
+    committed: Option<i64>,
+    /// The offset for the target time, or the other group's offset.
+    target_offset: Option<i64>,
+}
+
+impl OffsetResetTarget {
+    /// Returns the new offset, or `None` if the target has none for this partition.
+    fn offset(&self, at: &PartitionOffsets) -> Option<i64> {
+        let target = match self {
+            OffsetResetTarget::Earliest => at.start,
+            OffsetResetTarget::Latest => at.end,
+            OffsetResetTarget::Offset(offset) => *offset,
+            // A partition with no record at or after that time resets to its end.
+            OffsetResetTarget::Time(_) => at.target_offset.filter(|offset| *offset >= 0).unwrap_or(at.end),
+            OffsetResetTarget::Shift(by) => at.committed?.saturating_add(*by),
+            OffsetResetTarget::Group(_) => at.target_offset?,
+        };
+        Some(target.clamp(at.start, at.end))
+    }
+}
+
+pub(crate) async fn plan(ctx: &UserContext, group: &str, body: &Value) -> HandlerResult {
+    let target = OffsetResetTarget::read(&body["to"])?;
+    let (is_share, blocker) = state(ctx, group).await?;
+    let committed = committed(ctx, group, is_share).await?;
+    let partitions = selected_partitions(ctx, &body["topics"], &committed).await?;
+    let requested: Vec<(&str, i32)> = partitions.iter().map(|tp| (tp.0.as_str(), tp.1)).collect();
+    let isolation = Isolation::ReadUncommitted;
+    let starts = ctx.client.list_offsets(&requested, EARLIEST_TIMESTAMP, isolation).await?;
+    let ends = ctx.client.list_offsets(&requested, LATEST_TIMESTAMP, isolation).await?;
+    let times = match target {
+        OffsetResetTarget::Time(time) => ctx.client.list_offsets(&requested, time, isolation).await?,
+        _ => BTreeMap::new(),
+    };
+    let others = match &target {
+        OffsetResetTarget::Group(other) => {
+            let (is_share, _) = state(ctx, other).await?;
+            self::committed(ctx, other, is_share).await?
+        }
+        _ => BTreeMap::new(),
+    };
+    let row = |tp: &TopicPartition| {
+        let key = (tp.0.as_str(), tp.1);
+        let target_offset = times.get(&key).or_else(|| others.get(tp)).copied();
+        let at = PartitionOffsets {
+            start: starts[&key],
+            end: ends[&key],
+            committed: committed.get(tp).copied(),
+            target_offset,
+        };
+        json!({
+            "topic": tp.0, "partition": tp.1, "from": at.committed.map(response::json_integer),
+            "to": target.offset(&at).map(response::json_integer), "begin": response::json_integer(at.start), "end": response::json_integer(at.end),
+        })
+    };
+    Ok(ok(&json!({"moves": partitions.iter().map(row).collect::<Vec<_>>(), "why_not": blocker})))
+}
+
+/// Returns whether the group is a share group, and the reason that its offsets cannot be reset now, if any.
+async fn state(ctx: &UserContext, group: &str) -> Result<(bool, Option<String>), HttpError> {
+    match ctx.admin.describe_group(group, false).await {
+        Ok(found) => {
+            let members = found.members.len();
+            let blocker = (members > 0).then(|| {
+                format!("{group} has {members} members: stop them first, or their commits would undo the offset reset")
+            });
+            Ok((found.group_type == "share", blocker))
+        }
+        // A new group starts with the offsets that are set here.
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok((false, None)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn committed(ctx: &UserContext, group: &str, is_share: bool) -> Result<BTreeMap<TopicPartition, i64>, HttpError> {
+    if is_share {
+        let offsets = ctx.admin.share_offsets(group).await?.into_iter();
+        return Ok(offsets.filter_map(|(tp, offset)| Some((tp, offset.start?))).collect());
+    }
+    let offsets = ctx.admin.group_offsets(group, Isolation::ReadUncommitted).await?.into_iter();
+    Ok(offsets.map(|(tp, one)| (tp, one.offset)).collect())
+}
+
+/// Returns all partitions of `topics`, or of the topics for which the group has committed offsets.
+async fn selected_partitions(
+    ctx: &UserContext,
+    topics: &Value,
+    committed: &BTreeMap<TopicPartition, i64>,
+) -> Result<BTreeSet<TopicPartition>, HttpError> {
+    let named: BTreeSet<&str> = match topics.as_array() {
+        Some(topics) => topics.iter().filter_map(Value::as_str).collect(),
+        None => committed.keys().map(|tp| tp.0.as_str()).collect(),
+    };
+    if named.is_empty() {
+        return Err(HttpError::new(422, "the group has no committed offsets: specify `topics`"));
+    }
+    let mut partitions = BTreeSet::new();
+    for name in named {
+        match ctx.admin.describe_topic(name).await {
+            Ok(topic) => partitions.extend(topic.partitions.iter().map(|one| (name.to_owned(), one.partition))),
+            // Offsets outlive their topic for a while.
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && topics.is_null() => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(partitions)
+}
+
+/// Commits the given offsets. A null offset deletes the committed offset.
+pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) -> HandlerResult {
+    let invalid =
+        || HttpError::bad_request("`offsets` must be a list of {\"topic\": .., \"partition\": .., \"to\": ..}");
+    let (mut set, mut removed) = (BTreeMap::new(), Vec::new());
+    for one in body["offsets"].as_array().ok_or_else(invalid)? {
+        let partition = one["partition"].as_i64().and_then(|number| i32::try_from(number).ok()).ok_or_else(invalid)?;
+        let tp = (one["topic"].as_str().ok_or_else(invalid)?.to_owned(), partition);
+        match &one["to"] {
+            Value::Null => removed.push(tp),
+            to => drop(set.insert(tp, to.as_i64().filter(|offset| *offset >= 0).ok_or_else(invalid)?)),
+        }
+    }
+    let (is_share, blocker) = state(ctx, group).await?;
+    if let Some(blocker) = blocker {
+        return Err(HttpError::new(409, blocker));
+    }
+    let count = set.len() + removed.len();
+    if is_share {
+        ctx.admin.alter_share_offsets(group, &set).await?;
+        let topics: BTreeSet<String> = removed.into_iter().map(|tp| tp.0).collect();
+        if !topics.is_empty() {
+            ctx.admin.delete_share_offsets(group, &topics).await?;
+        }
+        return Ok(ok(&json!({"moved": count})));
+    }
+    if !set.is_empty() {
+        let commit = |offset| CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
+        let offsets = set.into_iter().map(|(tp, offset)| (tp, commit(offset))).collect();
+        // If a member has joined since the check, the coordinator rejects this.
+        ctx.admin.commit_group_offsets(group, &offsets).await?;
+    }
+    if !removed.is_empty() {
+        ctx.admin.delete_group_offsets(group, &removed).await?;
+    }
+    Ok(ok(&json!({"moved": count})))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{OffsetResetTarget, PartitionOffsets};
+    use serde_json::json;
+
+    #[test]
+    fn reset_targets_are_clamped_to_the_log() {
+        let at = PartitionOffsets { start: 10, end: 100, committed: Some(50), target_offset: Some(70) };
+        let to = |target| OffsetResetTarget::read(&target).expect("a target").offset(&at);
+        assert_eq!((to(json!("earliest")), to(json!("latest"))), (Some(10), Some(100)));
+        assert_eq!((to(json!({"offset": 5})), to(json!({"offset": 500}))), (Some(10), Some(100)));
+        assert_eq!((to(json!({"shift": -20})), to(json!({"shift": i64::MAX}))), (Some(30), Some(100)));
+        assert_eq!((to(json!({"time": 5})), to(json!({"group": "other"}))), (Some(70), Some(70)));
+        let empty = PartitionOffsets { committed: None, target_offset: None, ..at };
+        assert_eq!(OffsetResetTarget::Shift(1).offset(&empty), None, "nothing is committed that could shift");
+        assert_eq!(OffsetResetTarget::Group("g".to_owned()).offset(&empty), None);
+        assert_eq!(OffsetResetTarget::Time(5).offset(&PartitionOffsets { target_offset: Some(-1), ..at }), Some(100));
+    }
+
+    #[test]
+    fn invalid_targets_are_rejected() {
+        for to in
+            [json!(null), json!("now"), json!({}), json!({"offset": -1}), json!({"offset": 1, "shift": 1}), json!(5)]
+        {
+            assert!(OffsetResetTarget::read(&to).is_err(), "{to}");
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! Formats keys, values and headers for display. Bytes become text without being parsed as numbers along the way.
+
+use crate::filter::{DecodedRecord, Headers, integer};
+use crate::mask::TopicMasks;
+use crate::{dead_letters, json, response};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use record::RecordView;
+use schema_formats::avro::JsonForm;
+use schema_formats::data::Reader;
+use schema_formats::{Schema, SchemaType, wire};
+use serde_json::{Value, json};
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::fmt::Write;
+
+/// Maximum bytes of a key or value in a record list.
+const PREVIEW_BYTES: usize = 600;
+/// Maximum bytes of a value in the full record view.
+pub(crate) const MAX_FULL_VIEW_BYTES: usize = 2 << 20;
+
+/// A key, value or header after decoding and masking.
+#[derive(Clone, Debug)]
+pub(crate) struct DecodedField<'a> {
+    /// The raw bytes, or the decoded text if the record references a schema.
+    pub(crate) bytes: Cow<'a, [u8]>,
+    /// The type of the schema used for decoding.
+    schema: Option<SchemaType>,
+}
+
+impl<'a> DecodedField<'a> {
+    pub(crate) fn without_schema(bytes: Cow<'a, [u8]>) -> DecodedField<'a> {
+        DecodedField { bytes, schema: None }
+    }
+
+    /// Returns the name of the likely data format.
+    pub(crate) fn format(&self) -> &'static str {
+        match self.schema {
+            Some(SchemaType::Avro) => "avro",
+            Some(SchemaType::Json) => "json schema",
+            Some(SchemaType::Protobuf) => "protobuf",
+            None => guess_format(&self.bytes),
+        }
+    }
+
+    /// Returns a truncated preview for record lists.
+    pub(crate) fn preview(&self) -> Value {
+        self.truncated_view(PREVIEW_BYTES)
+    }
+
+    fn truncated_view(&self, bytes_max: usize) -> Value {
+        let format = self.format();
+        let text = match format {
+            "binary" => Cow::Owned(to_hex(&self.bytes[..self.bytes.len().min(bytes_max / 2)])),
+            "integer" => Cow::Owned(integer(&self.bytes).unwrap_or_default().to_string()),
+            _ => utf8_prefix(&self.bytes, bytes_max),
+        };
+        json!({"format": format, "text": text, "bytes": self.bytes.len(), "is_cut": self.bytes.len() > bytes_max})
+    }
+
+    /// Returns the full view, including the `raw` bytes in base64 if they are given.
+    pub(crate) fn full_view(&self, raw: Option<&[u8]>) -> Value {
+        let mut view = self.truncated_view(MAX_FULL_VIEW_BYTES);
+        if let Some(raw) = raw.filter(|raw| raw.len() <= MAX_FULL_VIEW_BYTES) {
+            view["base64"] = json!(BASE64_STANDARD.encode(raw));
+        }
+        view
+    }
+
+    /// Returns the form that `thalweg produce` accepts: a string, or an object with hex digits for binary data.
+    pub(crate) fn to_produce_json(&self) -> Value {
+        match std::str::from_utf8(&self.bytes) {
+            Ok(text) => json!(text),
+            Err(_) => json!({"hex": to_hex(&self.bytes)}),
+        }
+    }
+}
+
+/// Guesses the format of bytes that have no schema.
+fn guess_format(bytes: &[u8]) -> &'static str {
+    if integer(bytes).is_some() {
+        return "integer";
+    }
+    let is_odd = |c: char| c.is_control() && !c.is_whitespace();
+    match std::str::from_utf8(bytes) {
+        Ok(text) if text.contains(is_odd) => "binary",
+        Ok(text) if text.trim_start().starts_with(['{', '[']) => match serde_json::from_slice::<Value>(bytes) {
+            Ok(_) => "json",
+            Err(_) => "text",
+        },
+        Ok(_) => "text",
+        Err(_) => "binary",
+    }
+}
+
+/// Returns the longest prefix of at most `bytes_max` bytes that ends on a character boundary.
+fn utf8_prefix(bytes: &[u8], bytes_max: usize) -> Cow<'_, str> {
+    let mut end = bytes.len().min(bytes_max);
+    while end > 0 && end < bytes.len() && bytes[end] & 0xC0 == 0x80 {
+        end -= 1;
+    }
+    String::from_utf8_lossy(&bytes[..end])
+}
+
+pub(crate) fn to_hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
+
+/// Recognizes well-known payloads, such as Debezium events, by their fields and returns a label.
+pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
+    let value = &*part.bytes;
+    if value == b"null" && part.schema.is_none() {
+        return Some("the text null, which is no deletion");
+    }
+    if part.format() == "text" || part.format() == "binary" {
+        return None;
+    }
+    let value = json::field(value, "payload").filter(|_| json::field(value, "schema").is_some()).unwrap_or(value);
+    let has = |name: &str| json::field(value, name).is_some();
+    if has("op") && has("source") {
+        return Some(match json::field(value, "op").map(json::text).as_deref() {
+            Some("c") => "Debezium: a row was added",
+            Some("u") => "Debezium: a row was changed",
+            Some("d") => "Debezium: a row was deleted",
+            Some("r") => "Debezium: a row of the first snapshot",
+            Some("t") => "Debezium: a table was truncated",
+            _ => "Debezium",
+        });
+    }
+    if has("specversion") && has("source") && has("type") {
+        return Some("CloudEvents");
+    }
+    if has("__faust") {
+        return Some("Faust");
+    }
+    json::field(&part.bytes, "payload").and(json::field(&part.bytes, "schema")).map(|_| "Connect, with its schema")
+}
+
+/// Decodes one topic's records for display, applying schemas and masks.
+pub(crate) struct RecordRenderer<'a> {
+    pub(crate) masks: TopicMasks,
+    pub(crate) reader: &'a RefCell<Reader>,
+}
+
+impl RecordRenderer<'_> {
+    pub(crate) fn key<'r>(&self, record: &RecordView<'r>) -> Option<DecodedField<'r>> {
+        let part = self.read(record.key?, header(record, wire::KEY_HEADER));
+        Some(DecodedField { bytes: self.masks.key(part.bytes), schema: part.schema })
+    }
+
+    pub(crate) fn value<'r>(&self, record: &RecordView<'r>) -> Option<DecodedField<'r>> {
+        let part = self.read(record.value?, header(record, wire::VALUE_HEADER));
+        Some(DecodedField { bytes: self.masks.value(part.bytes), schema: part.schema })
+    }
+
+    pub(crate) fn headers(&self, record: &RecordView<'_>) -> Headers {
+        let seen = |(name, value): (Cow<'_, str>, Option<&[u8]>)| {
+            let value = value.map(|value| self.masks.header(&name, value).into_owned());
+            (name.into_owned(), value)
+        };
+        record.headers().map(seen).collect()
+    }
+
+    /// Returns whether the key or value references a schema that is not loaded yet.
+    pub(crate) fn lacks_schema(&self, record: &RecordView<'_>) -> bool {
+        let is_missing = |bytes: Option<&[u8]>, name: &str| {
+            let (Some(bytes), header) = (bytes, header(record, name)) else { return false };
+            let is_named = header.is_some() || wire::split_schema_id(bytes).is_some();
+            is_named && !matches!(self.reader.borrow_mut().split_schema_and_payload(bytes, header), Ok(Some(_)))
+        };
+        is_missing(record.key, wire::KEY_HEADER) || is_missing(record.value, wire::VALUE_HEADER)
+    }
+
+    fn read<'r>(&self, bytes: &'r [u8], header: Option<&[u8]>) -> DecodedField<'r> {
+        if header.is_none() && wire::split_schema_id(bytes).is_none() {
+            return DecodedField::without_schema(Cow::Borrowed(bytes));
+        }
+        let named = self.reader.borrow_mut().split_schema_and_payload(bytes, header).ok().flatten();
+        let text = named.and_then(|(schema, data)| {
+            let text = match &*schema {
+                // The data is already JSON; passing it through preserves its numbers.
+                Schema::Json(_) => data,
+                other => other.decode(&data, JsonForm::HumanReadable).ok()?.to_string().into_bytes(),
+            };
+            Some(DecodedField { bytes: Cow::Owned(text), schema: Some(schema.kind()) })
+        });
+        text.unwrap_or(DecodedField::without_schema(Cow::Borrowed(bytes)))
+    }
+
+    /// Calls `visit` with the decoded and masked record.
+    pub(crate) fn with_decoded<T>(
+        &self,
+        partition: i32,
+        record: &RecordView<'_>,
+        visit: impl FnOnce(&DecodedRecord<'_>) -> T,
+    ) -> T {
+        let is_framed = |part: Option<&[u8]>| part.and_then(wire::split_schema_id).is_some();
+        let may_name_schema = is_framed(record.key) || is_framed(record.value) || record.headers().next().is_some();
+        // Fast path: most records need no decoding, and a search scans millions per second.
+        let (key, value) = match may_name_schema || !self.masks.is_empty() {
+            true => (self.key(record).map(|part| part.bytes), self.value(record).map(|part| part.bytes)),
+            false => (record.key.map(Cow::Borrowed), record.value.map(Cow::Borrowed)),
+        };
+        let (offset, timestamp, size) = (record.offset.0, record.timestamp.0, record.size());
+        visit(&DecodedRecord { partition, offset, timestamp, size, key, value, headers: &|| self.headers(record) })
+    }
+
+    /// Formats a record as a list row.
+    pub(crate) fn row(&self, partition: i32, record: &RecordView<'_>) -> Value {
+        let (key, value) = (self.key(record), self.value(record));
+        json!({
+            "partition": partition,
+            "offset": response::json_integer(record.offset.0),
+            "timestamp": response::json_integer(record.timestamp.0),
+            "key": key.map(|part| part.preview()),
+            "value": value.as_ref().map(DecodedField::preview),
+            "kind": value.as_ref().and_then(payload_label),
+            "is_letter": record.headers().next().is_some() && dead_letters::origin(&self.headers(record)).is_some(),
+            "headers": record.headers().count(),
+            "bytes": record.size(),
+        })
+    }
+}
+
+/// Returns the value of the first header with this name.
+pub(crate) fn header<'r>(record: &RecordView<'r>, name: &str) -> Option<&'r [u8]> {
+    record.headers().find(|(known, _)| known == name).and_then(|(_, value)| value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DecodedField, payload_label};
+    use std::borrow::Cow;
+
+    fn part(bytes: &[u8]) -> DecodedField<'_> {
+        DecodedField::without_schema(Cow::Borrowed(bytes))
+    }
+
+    #[test]
+    fn format_is_guessed_from_the_bytes() {
+        for (bytes, format) in [
+            (&br#"{"a":1}"#[..], "json"),
+            (b" [1, 2] ", "json"),
+            (b"{a", "text"),
+            (b"12", "text"),
+            (b"", "text"),
+            ("Zo\u{eb}\n".as_bytes(), "text"),
+            (&[0, 0, 0, 7], "integer"),
+            (b"abcd", "text"),
+            (&[0, 0, 1, 155, 0, 0, 0, 7], "integer"),
+            (&[0, 159, 146, 150, 7], "binary"),
+            (b"a\0b", "binary"),
+        ] {
+            assert_eq!(part(bytes).format(), format, "{bytes:?}");
+        }
+        assert_eq!(part(&[0, 0, 0, 7]).preview()["text"], "7");
+    }
+
+    #[test]
+    fn preview_ends_on_a_character_boundary() {
+        let text = "\u{eb}".repeat(1_000);
+        let view = part(text.as_bytes()).preview();
+        assert_eq!(view["text"].as_str().map(str::len), Some(600));
+        assert_eq!((view["bytes"].as_u64(), view["is_cut"].as_bool()), (Some(2_000), Some(true)));
+        let odd = format!("a{text}");
+        assert!(!part(odd.as_bytes()).preview()["text"].as_str().expect("text").contains('\u{fffd}'));
+    }
+
+    #[test]
+    fn well_known_payloads_are_labeled() {
+        for (value, name) in [
+            (r#"{"before":null,"after":{"id":1},"source":{},"op":"c"}"#, Some("Debezium: a row was added")),
+            (r#"{"schema":{},"payload":{"op":"d","source":{}}}"#, Some("Debezium: a row was deleted")),
+            (r#"{"schema":{},"payload":{"a":1}}"#, Some("Connect, with its schema")),
+            (r#"{"id":"1","source":"/a","specversion":"1.0","type":"t"}"#, Some("CloudEvents")),
+            ("null", Some("the text null, which is no deletion")),
+            (r#"{"a":1}"#, None),
+            ("hello", None),
+        ] {
+            assert_eq!(payload_label(&part(value.as_bytes())), name, "{value}");
+        }
+    }
+}

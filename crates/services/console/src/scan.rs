@@ -1,0 +1,112 @@
+//! The order in which a search reads offsets, and the tracking of its newest matches.
+//!
+//! This module does no I/O. Brokers only serve records forward, so a partition is read from its end in windows, each of
+//! which is read forward. The first window is small because usually only the newest records are needed, and windows
+//! grow while the search continues.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// Target size of a window, in bytes.
+const WINDOW_BYTES: u64 = 64 << 20;
+/// Maximum growth factor from one window to the next.
+const MAX_WINDOW_GROWTH: i64 = 8;
+
+/// The offsets of a partition that are still to be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PartitionScan {
+    remaining: Range<i64>,
+    /// The number of offsets in the next window.
+    window: i64,
+}
+
+impl PartitionScan {
+    /// Creates a walk from the newest offset backward, starting with a window of `first` offsets.
+    pub(crate) fn backwards(offsets: Range<i64>, first: i64) -> PartitionScan {
+        PartitionScan { remaining: offsets, window: first.max(1) }
+    }
+
+    /// Returns the next window, to be read in ascending order.
+    pub(crate) fn next(&mut self) -> Option<Range<i64>> {
+        if self.remaining.is_empty() {
+            return None;
+        }
+        let start = (self.remaining.end - self.window).max(self.remaining.start);
+        let window = start..self.remaining.end;
+        self.remaining.end = start;
+        Some(window)
+    }
+
+    /// Sizes the next window based on the bytes that the last one contained.
+    pub(crate) fn has_read(&mut self, window: &Range<i64>, bytes: u64) {
+        let offsets = u64::try_from(window.end - window.start).unwrap_or(0).max(1);
+        let fitting = WINDOW_BYTES.saturating_mul(offsets) / bytes.max(1);
+        self.window =
+            i64::try_from(fitting).unwrap_or(i64::MAX).clamp(1, self.window.saturating_mul(MAX_WINDOW_GROWTH));
+    }
+}
+
+/// The newest matches so far, by timestamp.
+#[derive(Debug)]
+pub(crate) struct NewestMatches {
+    limit: usize,
+    matches: BTreeSet<(i64, i32, i64)>,
+}
+
+impl NewestMatches {
+    pub(crate) fn new(limit: usize) -> NewestMatches {
+        NewestMatches { limit, matches: BTreeSet::new() }
+    }
+
+    /// Adds a match and returns whether it is among the newest.
+    pub(crate) fn try_insert(&mut self, timestamp: i64, partition: i32, offset: i64) -> bool {
+        let one = (timestamp, partition, offset);
+        self.matches.insert(one);
+        if self.matches.len() > self.limit {
+            return self.matches.pop_first() != Some(one);
+        }
+        true
+    }
+
+    /// Returns whether records older than `timestamp` could still be among the newest matches.
+    pub(crate) fn accepts_older_than(&self, timestamp: i64) -> bool {
+        self.matches.len() < self.limit || self.matches.first().is_some_and(|(oldest, ..)| timestamp > *oldest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NewestMatches, PartitionScan};
+
+    #[test]
+    fn windows_cover_every_offset_once() {
+        let mut walk = PartitionScan::backwards(5..10_000, 50);
+        let (mut end, mut sizes) = (10_000, Vec::new());
+        while let Some(window) = walk.next() {
+            assert_eq!(window.end, end);
+            end = window.start;
+            sizes.push(window.end - window.start);
+            walk.has_read(&window, 1_000);
+        }
+        assert_eq!(end, 5);
+        assert_eq!(sizes, [50, 400, 3_200, 6_345], "they grow, not all at once");
+        assert_eq!(PartitionScan::backwards(5..5, 50).next(), None);
+    }
+
+    #[test]
+    fn window_shrinks_for_large_records() {
+        let mut walk = PartitionScan::backwards(0..1_000, 50);
+        let window = walk.next().expect("there are offsets");
+        walk.has_read(&window, 800 << 20);
+        assert_eq!(walk.next(), Some(946..950));
+    }
+
+    #[test]
+    fn newest_matches_across_partitions_are_kept() {
+        let mut newest = NewestMatches::new(2);
+        assert!(newest.try_insert(10, 0, 0) && newest.accepts_older_than(1));
+        assert!(newest.try_insert(20, 1, 0) && !newest.accepts_older_than(10));
+        assert!(!newest.try_insert(5, 2, 0), "it is older than both");
+        assert!(newest.try_insert(15, 2, 1) && newest.accepts_older_than(16) && !newest.accepts_older_than(15));
+    }
+}

@@ -1,0 +1,138 @@
+//! Schema ID validation: checks that a record references a schema of its topic's subject. Only the ID prefix or the
+//! GUID header is checked, not the data.
+
+use crate::registry::{State, context_of};
+use crate::wire;
+use record::RecordView;
+
+/// A validator that returns why a record is rejected, or `None` if it references a schema of its topic.
+pub type SchemaIdValidator = Box<dyn FnMut(&RecordView<'_>) -> Option<String>>;
+
+/// Creates a validator for a topic whose keys, values or both must reference a schema.
+#[must_use]
+pub fn schema_id_validator(state: State, topic: &str, (keys, values): (bool, bool)) -> SchemaIdValidator {
+    let part = |is_enabled: bool, purpose: &'static str, header: &'static str| {
+        is_enabled.then(|| SubjectValidator {
+            purpose,
+            header,
+            subject: state.subject_for_topic(topic, purpose),
+            last_valid_id: None,
+        })
+    };
+    let mut key = part(keys, "key", wire::KEY_HEADER);
+    let mut value = part(values, "value", wire::VALUE_HEADER);
+    Box::new(move |record| {
+        let of_key = key.as_mut().and_then(|part| part.rejection_reason(&state, record.key?, record));
+        of_key.or_else(|| value.as_mut().and_then(|part| part.rejection_reason(&state, record.value?, record)))
+    })
+}
+
+/// Validation state for either keys or values.
+struct SubjectValidator {
+    purpose: &'static str,
+    header: &'static str,
+    subject: String,
+    /// The last valid ID. Records in a batch usually share one.
+    last_valid_id: Option<i32>,
+}
+
+impl SubjectValidator {
+    fn rejection_reason(&mut self, state: &State, data: &[u8], record: &RecordView<'_>) -> Option<String> {
+        let found = wire::split_schema_id(data).map(|(id, _)| id);
+        if found.is_some() && found == self.last_valid_id {
+            return None;
+        }
+        let mut headers = record.headers();
+        let guid = headers.find(|(name, _)| name == self.header).and_then(|(_, value)| wire::split_header_guid(value?));
+        let SubjectValidator { purpose, subject, .. } = self;
+        if let Some((guid, _)) = guid {
+            let is_known = state.schema_by_guid(&guid.to_string()).is_ok_and(|(_, ids)| {
+                ids.iter().any(|(context, id)| context_of(subject) == context && state.has(subject, *id))
+            });
+            return (!is_known).then(|| format!("its {purpose} has the schema {guid}, which subject {subject} lacks"));
+        }
+        match found {
+            Some(id) if state.has(subject, id) => {
+                self.last_valid_id = found;
+                None
+            }
+            Some(id) => Some(format!("its {purpose} has the schema id {id}, which subject {subject} lacks")),
+            None => Some(format!("its {purpose} names no schema, but must use one from subject {subject}")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::schema_id_validator;
+    use crate::registry::{Change, NewSchema, State};
+    use crate::wire;
+    use record::{BatchBuilder, BatchOptions, BatchView, Header, NewRecord, Scratch};
+    use std::ops::ControlFlow;
+    use types::Timestamp;
+
+    fn state_with_schemas() -> State {
+        let mut state = State::default();
+        for (subject, text) in [("rides-value", "int"), ("other-value", "string"), ("rides-key", "string")] {
+            let schema = NewSchema { text: format!("\"{text}\""), ..NewSchema::default() };
+            let change = Change::Register { subject: subject.to_owned(), schema, normalize: false };
+            for record in state.plan_change(&change).expect("a schema").records {
+                state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
+            }
+        }
+        state
+    }
+
+    /// Key, value and headers of a record.
+    type RecordParts<'a> = (Option<&'a [u8]>, Option<&'a [u8]>, &'a [Header<'a>]);
+
+    /// Returns the validator's message for each record; empty if the record is accepted.
+    fn validation_messages(parts: (bool, bool), records: &[RecordParts<'_>]) -> Vec<String> {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        for (key, value, headers) in records {
+            builder.append(&NewRecord { timestamp: Timestamp(1), key: *key, value: *value, headers });
+        }
+        let bytes = builder.build();
+        let (batch, _) = BatchView::parse(&bytes).expect("a batch");
+        let (mut validator, mut messages) = (schema_id_validator(state_with_schemas(), "rides", parts), Vec::new());
+        let visit = |record: &record::RecordView<'_>| {
+            messages.push(validator(record).unwrap_or_default());
+            ControlFlow::Continue(())
+        };
+        batch.for_each_record(&mut Scratch::default(), 1 << 20, visit).expect("records");
+        messages
+    }
+
+    #[test]
+    fn record_must_reference_a_schema_of_its_subject() {
+        let (valid, other) = (wire::frame(1, b"x"), wire::frame(2, b"x"));
+        let guid = state_with_schemas().schema_by_id(1, None).expect("registered").guid.0.to_be_bytes();
+        let in_header = [&[1], &guid[..]].concat();
+        let unknown = [&[1], &[7; 16][..]].concat();
+        let header = |value| [Header { key: wire::VALUE_HEADER, value: Some(value) }];
+        let found = validation_messages(
+            (false, true),
+            &[
+                (Some(b"any"), Some(&valid), &[]),
+                (None, Some(&other), &[]),
+                (None, Some(&valid), &[]),
+                (None, Some(b"{}"), &[]),
+                (None, None, &[]),
+                (None, Some(b"plain"), &header(&in_header)),
+                (None, Some(b"plain"), &header(&unknown)),
+            ],
+        );
+        let is_rejected: Vec<bool> = found.iter().map(|reason| !reason.is_empty()).collect();
+        assert_eq!(is_rejected, [false, true, false, true, false, false, true], "{found:#?}");
+        assert_eq!(found[1], "its value has the schema id 2, which subject rides-value lacks");
+    }
+
+    #[test]
+    fn keys_are_validated_against_their_own_subject() {
+        let (key, value) = (wire::frame(2, b"x"), wire::frame(1, b"x"));
+        let records: [RecordParts<'_>; 3] =
+            [(Some(&key), Some(b"any"), &[]), (Some(&value), Some(&value), &[]), (None, Some(&value), &[])];
+        assert_eq!(validation_messages((true, false), &records).iter().filter(|reason| reason.is_empty()).count(), 2);
+        assert_eq!(validation_messages((false, false), &records), ["", "", ""]);
+    }
+}

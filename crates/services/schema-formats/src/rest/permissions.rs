@@ -1,0 +1,316 @@
+//! The permissions that a request requires.
+//!
+//! A subject is authorized as the topic that it describes: if you can write to a topic, you can register its schemas.
+//! Aliases are resolved first. Changes that reach beyond one subject require ALTER on the cluster.
+
+use super::api::ENDPOINTS;
+use super::request::{ParsedRequest, Request};
+use crate::openapi::{EndpointMatch, match_endpoint};
+use crate::registry::{Mode, NewSchema, State, Version, VersionSelector, is_context, qualify, topic_of};
+use authorizer::Operation;
+use serde_json::Value as Json;
+use std::collections::BTreeSet;
+
+/// Maximum number of subjects to check when authorizing a schema that many subjects share.
+const MAX_SUBJECTS_CHECKED: usize = 100;
+
+/// A resource that permissions apply to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AclResource {
+    /// A topic of this name, whether it exists or not.
+    Topic(String),
+    /// The cluster.
+    Cluster,
+}
+
+/// A permission that a request requires on at least one of several resources.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RequiredPermission {
+    /// The operation.
+    pub operation: Operation,
+    /// The resources, any one of which suffices. Never empty.
+    pub any_of: Vec<AclResource>,
+}
+
+impl RequiredPermission {
+    fn new(operation: Operation, resource: AclResource) -> RequiredPermission {
+        RequiredPermission { operation, any_of: vec![resource] }
+    }
+
+    fn cluster_admin() -> RequiredPermission {
+        RequiredPermission::new(Operation::Alter, AclResource::Cluster)
+    }
+
+    fn on_subject_topic(operation: Operation, subject: &str) -> RequiredPermission {
+        RequiredPermission::new(operation, AclResource::Topic(topic_of(subject).to_owned()))
+    }
+
+    /// Returns the permissions for an operation on the subject that `name` resolves to.
+    #[must_use]
+    pub fn on_subject(state: &State, operation: Operation, name: &str) -> Vec<RequiredPermission> {
+        // Tagging and deleting a version follow the alias of an alias.
+        let target = state.resolve_alias(name);
+        let subjects = BTreeSet::from([state.resolve_alias(&target), target]);
+        subjects.iter().map(|subject| RequiredPermission::on_subject_topic(operation, subject)).collect()
+    }
+
+    /// Returns the permissions to read the schema with `id` and all schemas that it references.
+    #[must_use]
+    pub fn on_resolved_schema(state: &State, id: i32) -> Vec<RequiredPermission> {
+        let referenced =
+            state.schema_by_id(id, None).into_iter().flat_map(|version| state.referenced_subjects(version));
+        let referenced = referenced.map(|subject| RequiredPermission::on_subject_topic(Operation::Describe, &subject));
+        RequiredPermission::on_any_subject(&state.subjects_with_id(id, None)).into_iter().chain(referenced).collect()
+    }
+
+    /// Returns the permission to read a schema that `subjects` share, or `None` if no subject has it.
+    #[must_use]
+    pub fn on_any_subject(subjects: &BTreeSet<String>) -> Option<RequiredPermission> {
+        let topics = subjects.iter().map(|subject| AclResource::Topic(topic_of(subject).to_owned()));
+        let any_of: Vec<AclResource> = topics.take(MAX_SUBJECTS_CHECKED).collect();
+        (!any_of.is_empty()).then_some(RequiredPermission { operation: Operation::Describe, any_of })
+    }
+
+    /// Returns the permissions that the method, path and query require. Does not read the body.
+    #[must_use]
+    pub fn for_path(state: &State, request: &Request<'_>) -> Vec<RequiredPermission> {
+        route(state, request, |target, path| target.for_path(path))
+    }
+
+    /// Returns the further permissions that the body requires. Parses its JSON, but not the schema in it.
+    #[must_use]
+    pub fn for_body(state: &State, request: &Request<'_>) -> Vec<RequiredPermission> {
+        route(state, request, |target, path| target.for_body(path))
+    }
+}
+
+/// A request that the registry serves.
+struct AuthorizationTarget<'a> {
+    state: &'a State,
+    request: &'a ParsedRequest<'a>,
+    context: Option<&'a str>,
+}
+
+/// Calls `needed` with the path below the context. A request that is not served needs no permission: it gets an error.
+fn route(
+    state: &State,
+    request: &Request<'_>,
+    needed: impl Fn(&AuthorizationTarget<'_>, &[&str]) -> Vec<RequiredPermission>,
+) -> Vec<RequiredPermission> {
+    let Ok(parsed) = ParsedRequest::read(request) else { return Vec::new() };
+    let segments: Vec<&str> = parsed.path.iter().map(String::as_str).collect();
+    let (context, path) = super::split_context(&segments);
+    match match_endpoint(ENDPOINTS, parsed.method, path) {
+        EndpointMatch::Found => needed(&AuthorizationTarget { state, request: &parsed, context }, path),
+        EndpointMatch::WrongMethod | EndpointMatch::NotFound => Vec::new(),
+    }
+}
+
+impl AuthorizationTarget<'_> {
+    fn qualify(&self, subject: &str) -> String {
+        qualify(self.context.unwrap_or_default(), subject)
+    }
+
+    fn for_path(&self, path: &[&str]) -> Vec<RequiredPermission> {
+        let state = self.state;
+        let on = |operation, subject: &str| RequiredPermission::on_subject(state, operation, &self.qualify(subject));
+        let describe = |resource: AclResource| vec![RequiredPermission::new(Operation::Describe, resource)];
+        let mut needed = match (self.request.method, path) {
+            ("POST", ["subjects", subject, "versions", ..]) => on(Operation::Write, subject),
+            ("DELETE", ["subjects", subject, ..]) => on(Operation::Delete, subject),
+            (_, ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..]) => {
+                on(Operation::Describe, subject)
+            }
+            ("GET", ["config" | "mode", subject] | ["associations", "subjects", subject]) => {
+                vec![RequiredPermission::on_subject_topic(Operation::Describe, subject)]
+            }
+            (_, ["config" | "mode", subject]) if !is_context(subject) => {
+                vec![RequiredPermission::on_subject_topic(Operation::AlterConfigs, subject)]
+            }
+            ("GET", ["associations", "resources", _, topic]) => describe(AclResource::Topic((*topic).to_owned())),
+            ("GET", ["schemas", "ids", id, ..]) => {
+                let subjects = id.parse().map(|id| state.subjects_with_id(id, self.id_lookup_subject().as_deref()));
+                RequiredPermission::on_any_subject(&subjects.unwrap_or_default()).into_iter().collect()
+            }
+            ("GET", ["schemas", "guids", guid, ..]) => {
+                RequiredPermission::on_any_subject(&state.subjects_with_guid(guid)).into_iter().collect()
+            }
+            ("GET", ["subjects" | "schemas" | "contexts"] | ["associations", ..]) => describe(AclResource::Cluster),
+            ("GET", _) => Vec::new(),
+            _ => vec![RequiredPermission::cluster_admin()],
+        };
+        // A resolved schema contains the schemas that it references.
+        if self.request.query("format") == Some("resolved") {
+            let subjects =
+                self.returned_versions(path).into_iter().flat_map(|version| state.referenced_subjects(version));
+            needed.extend(subjects.map(|subject| RequiredPermission::on_subject_topic(Operation::Describe, &subject)));
+        }
+        needed
+    }
+
+    fn id_lookup_subject(&self) -> Option<String> {
+        self.request.query("subject").or(self.context.map(|_| "")).map(|subject| self.qualify(subject))
+    }
+
+    /// Returns the versions whose text the response can contain.
+    fn returned_versions(&self, path: &[&str]) -> Vec<&Version> {
+        let state = self.state;
+        let found = match path {
+            ["subjects", subject, "metadata"] => {
+                return state.versions(&state.resolve_alias(&self.qualify(subject))).map(AsRef::as_ref).collect();
+            }
+            ["subjects", subject, "versions", version, ..] => VersionSelector::parse(version)
+                .and_then(|which| state.version(&self.qualify(subject), which, self.request.bool_param("deleted")))
+                .ok(),
+            ["schemas", "ids", id, ..] => {
+                id.parse().ok().and_then(|id| state.schema_by_id(id, self.id_lookup_subject().as_deref()).ok())
+            }
+            ["schemas", "guids", guid] => state.schema_by_guid(guid).ok().map(|(version, _)| version),
+            _ => None,
+        };
+        found.into_iter().map(AsRef::as_ref).collect()
+    }
+
+    fn for_body(&self, path: &[&str]) -> Vec<RequiredPermission> {
+        let (state, body) = (self.state, self.request.body("").unwrap_or_default());
+        let admin_if =
+            |is_needed: bool| is_needed.then(RequiredPermission::cluster_admin).into_iter().collect::<Vec<_>>();
+        match (self.request.method, path) {
+            ("PUT", ["config", _]) => admin_if(body.get("alias").is_some_and(|alias| !alias.is_null())),
+            ("DELETE", ["config", subject]) => {
+                admin_if(state.resolve_alias(&self.qualify(subject)) != self.qualify(subject))
+            }
+            ("PUT", ["mode", _]) => {
+                admin_if(body.get("mode").and_then(Json::as_str).and_then(Mode::parse) == Some(Mode::Import))
+            }
+            ("POST", ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..]) => {
+                let schema = NewSchema::from_json(&body).unwrap_or_default();
+                // An import chooses its ID, and all subjects of a context share the IDs.
+                let mode = state.mode(Some(&state.resolve_alias(&self.qualify(subject))));
+                let mut needed = admin_if(schema.id.is_some() && mode == Mode::Import);
+                let referenced: BTreeSet<&str> = schema.references.iter().map(|one| one.subject.as_str()).collect();
+                needed.extend(
+                    referenced
+                        .into_iter()
+                        .map(|subject| RequiredPermission::on_subject_topic(Operation::Describe, subject)),
+                );
+                needed
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AclResource, RequiredPermission};
+    use crate::registry::State;
+    use crate::rest::{Request, RouteOutcome, respond};
+    use types::Timestamp;
+
+    const SCHEMA_WITH_REFERENCE: &str =
+        r#"{"schema": "\"Id\"", "references": [{"name": "Id", "subject": "ids", "version": 1}]}"#;
+
+    fn request<'a>(line: &'a str, body: &'a str) -> Request<'a> {
+        let (method, address) = line.split_once(' ').expect("a method and an address");
+        let (path, query) = address.split_once('?').unwrap_or((address, ""));
+        Request { method, path, query, body: body.as_bytes(), ..Request::default() }
+    }
+
+    fn populated_state() -> State {
+        let mut state = State::default();
+        for (line, body) in [
+            ("POST /subjects/rides-value/versions", r#"{"schema": "\"string\""}"#),
+            ("POST /subjects/copies-value/versions", r#"{"schema": "\"string\""}"#),
+            ("POST /subjects/:.team:own-value/versions", r#"{"schema": "\"int\""}"#),
+            ("POST /subjects/ids/versions", r#"{"schema": "{\"type\":\"fixed\",\"name\":\"Id\",\"size\":1}"}"#),
+            ("POST /subjects/trips-value/versions", SCHEMA_WITH_REFERENCE),
+            ("PUT /config/mine-value", r#"{"alias": "rides-value"}"#),
+            ("PUT /config/far-value", r#"{"alias": "mine-value"}"#),
+            ("PUT /mode/moved-value", r#"{"mode": "IMPORT"}"#),
+        ] {
+            let RouteOutcome::Change(change, _) = respond(&state, "", &request(line, body)) else { panic!("{line}") };
+            for record in state.plan_change(&change).expect("the change is valid").records {
+                state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
+            }
+        }
+        state
+    }
+
+    fn describe(needed: &[RequiredPermission]) -> String {
+        let name = |resource: &AclResource| {
+            if let AclResource::Topic(name) = resource { name.clone() } else { "cluster".to_owned() }
+        };
+        let one = |needed: &RequiredPermission| {
+            format!("{} {}", needed.operation, needed.any_of.iter().map(name).collect::<Vec<_>>().join("|"))
+        };
+        needed.iter().map(one).collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn path_is_authorized_as_its_topic() {
+        let state = populated_state();
+        let guid = format!("GET /schemas/guids/{}", state.schema_by_id(1, None).expect("registered").guid);
+        for (line, expected) in [
+            ("GET /subjects/rides-value/versions/latest", "DESCRIBE rides"),
+            ("GET /contexts/.team/subjects/rides-key/versions", "DESCRIBE rides"),
+            ("GET /config/rides-value", "DESCRIBE rides"),
+            ("GET /associations/resources/-/rides", "DESCRIBE rides"),
+            ("POST /subjects/rides-value", "DESCRIBE rides"),
+            ("POST /subjects/rides-value/versions", "WRITE rides"),
+            ("PUT /config/rides-value", "ALTER_CONFIGS rides"),
+            // Two topics share this schema, and access to one of them is enough.
+            ("GET /schemas/ids/1", "DESCRIBE copies|rides"),
+            ("GET /schemas/ids/1/versions?subject=copies-value", "DESCRIBE copies|rides"),
+            (&guid, "DESCRIBE copies|rides"),
+            ("GET /schemas/ids/77", ""),
+            // Each context has its own IDs.
+            ("GET /contexts/.team/schemas/ids/1", "DESCRIBE own"),
+            ("GET /schemas/ids/1?subject=:.team:own-value", "DESCRIBE own"),
+            ("GET /schemas/ids/1?subject=own-value", "DESCRIBE own"),
+            ("GET /subjects/mine-value/versions/1", "DESCRIBE rides"),
+            ("POST /compatibility/subjects/mine-value/versions", "DESCRIBE rides"),
+            ("POST /subjects/mine-value/versions", "WRITE rides"),
+            ("POST /subjects/far-value/versions/1/tags", "WRITE mine, WRITE rides"),
+            ("DELETE /subjects/mine-value", "DELETE rides"),
+            ("GET /subjects/trips-value/versions/1", "DESCRIBE trips"),
+            ("GET /subjects/trips-value/versions/1?format=resolved", "DESCRIBE trips, DESCRIBE ids"),
+            ("GET /schemas/ids/3/schema?format=resolved", "DESCRIBE trips, DESCRIBE ids"),
+            ("GET /subjects", "DESCRIBE cluster"),
+            ("GET /schemas", "DESCRIBE cluster"),
+            ("PUT /config", "ALTER cluster"),
+            ("PUT /config/:.team:", "ALTER cluster"),
+            ("PUT /contexts/.team/mode", "ALTER cluster"),
+            ("DELETE /contexts/.team", "ALTER cluster"),
+            ("POST /associations", "ALTER cluster"),
+            ("GET /schemas/types", ""),
+            ("GET /config", ""),
+            ("GET /", ""),
+        ] {
+            assert_eq!(describe(&RequiredPermission::for_path(&state, &request(line, "not JSON"))), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn references_aliases_and_imports_need_extra_permissions() {
+        let state = populated_state();
+        for (line, body, expected) in [
+            ("POST /subjects/new-value/versions", SCHEMA_WITH_REFERENCE, "DESCRIBE ids"),
+            ("POST /subjects/new-value", SCHEMA_WITH_REFERENCE, "DESCRIBE ids"),
+            ("POST /compatibility/subjects/new-value/versions/1", SCHEMA_WITH_REFERENCE, "DESCRIBE ids"),
+            ("PUT /config/new-value", r#"{"alias": "rides-value"}"#, "ALTER cluster"),
+            ("PUT /config/new-value", r#"{"compatibility": "NONE", "alias": null}"#, ""),
+            ("DELETE /config/mine-value", "", "ALTER cluster"),
+            ("DELETE /config/rides-value", "", ""),
+            ("PUT /mode/new-value", r#"{"mode": "import"}"#, "ALTER cluster"),
+            ("PUT /mode/new-value", r#"{"mode": "READONLY"}"#, ""),
+            ("POST /subjects/moved-value/versions", r#"{"schema": "\"int\"", "id": 9}"#, "ALTER cluster"),
+        ] {
+            assert_eq!(
+                describe(&RequiredPermission::for_body(&state, &request(line, body))),
+                expected,
+                "{line} {body}"
+            );
+        }
+    }
+}

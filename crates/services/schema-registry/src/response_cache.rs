@@ -1,0 +1,75 @@
+//! Caches responses to lookups by ID, which clients repeat constantly. The cache is cleared whenever the schemas
+//! change.
+
+use bytes::Bytes;
+use http_server::{Body, Request, Response};
+use std::cell::RefCell;
+use std::collections::HashMap;
+
+/// The path prefix of lookups by ID.
+const ID_LOOKUP_PREFIX: &str = "/schemas/ids/";
+/// Maximum size of cached keys and responses, in bytes. The cache is cleared when it is exceeded.
+const BYTES_MAX: usize = 16 << 20;
+
+/// The response cache. Used only for requests with the service's own permissions; other users are authorized on every
+/// request.
+#[derive(Default)]
+pub(crate) struct ResponseCache(RefCell<CacheEntries>);
+
+#[derive(Default)]
+struct CacheEntries {
+    responses: HashMap<String, (Option<String>, Bytes)>,
+    bytes: usize,
+}
+
+impl ResponseCache {
+    /// Returns the cache key of a cacheable request. The response depends on nothing else in the request.
+    pub(crate) fn key(request: &Request) -> Option<String> {
+        let is_lookup = request.method == "GET" && request.path.starts_with(ID_LOOKUP_PREFIX);
+        is_lookup.then(|| [&request.path, "?", &request.query, " ", request.accept().unwrap_or_default()].concat())
+    }
+
+    pub(crate) fn find(&self, key: &str) -> Option<Response> {
+        let known = self.0.borrow();
+        let (content_type, body) = known.responses.get(key)?;
+        Some(Response { status: 200, content_type: content_type.clone(), body: Body::Full(body.clone()) })
+    }
+
+    pub(crate) fn insert(&self, key: String, response: &Response) {
+        let Body::Full(body) = &response.body else { return };
+        if response.status != 200 {
+            return;
+        }
+        let mut known = self.0.borrow_mut();
+        known.bytes += key.len() + body.len();
+        if known.bytes > BYTES_MAX {
+            *known = CacheEntries { bytes: key.len() + body.len(), ..CacheEntries::default() };
+        }
+        known.responses.insert(key, (response.content_type.clone(), body.clone()));
+    }
+
+    pub(crate) fn clear(&self) {
+        *self.0.borrow_mut() = CacheEntries::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BYTES_MAX, ResponseCache};
+    use http_server::{Body, Response};
+
+    #[test]
+    fn cache_is_bounded_and_cleared_on_change() {
+        let cache = ResponseCache::default();
+        let response = |status, bytes: usize| Response { status, ..Response::text(200, &"x".repeat(bytes)) };
+        cache.insert("missing".to_owned(), &response(404, 1));
+        cache.insert("one".to_owned(), &response(200, 1));
+        let found = cache.find("one").expect("it is kept");
+        assert!(matches!(&found.body, Body::Full(body) if &body[..] == b"x\n"), "the same text");
+        assert!(cache.find("missing").is_none(), "it may be there the next time");
+        cache.insert("large".to_owned(), &response(200, BYTES_MAX - 10));
+        assert!(cache.find("one").is_none() && cache.find("large").is_some());
+        cache.clear();
+        assert!(cache.find("large").is_none());
+    }
+}

@@ -1,0 +1,144 @@
+//! Traversal of the syntax tree.
+
+use super::{Expression, ExpressionKind, Item, Select};
+
+/// Calls `$look` on each child expression, borrowed in the same way as `$kind`.
+macro_rules! visit_parts {
+    ($kind:expr, $look:ident) => {
+        match $kind {
+            ExpressionKind::Null
+            | ExpressionKind::Boolean(_)
+            | ExpressionKind::Int(_)
+            | ExpressionKind::BigInt(_)
+            | ExpressionKind::Decimal(_)
+            | ExpressionKind::Double(_)
+            | ExpressionKind::Text(_)
+            | ExpressionKind::Column { .. }
+            | ExpressionKind::Query(_)
+            | ExpressionKind::SubqueryResult(..) => {}
+            ExpressionKind::Negate(a)
+            | ExpressionKind::Not(a)
+            | ExpressionKind::IsNull(a)
+            | ExpressionKind::Cast(a, _)
+            | ExpressionKind::Field(a, _) => $look(a),
+            ExpressionKind::Lambda { body, .. } => $look(body),
+            ExpressionKind::Binary(_, a, b) | ExpressionKind::Index(a, b) => {
+                $look(a);
+                $look(b);
+            }
+            ExpressionKind::Like { value, pattern, .. } => {
+                $look(value);
+                $look(pattern);
+            }
+            ExpressionKind::Between { value, low, high } => {
+                $look(value);
+                $look(low);
+                $look(high);
+            }
+            ExpressionKind::In { value, list } => {
+                $look(value);
+                for item in list {
+                    $look(item);
+                }
+            }
+            ExpressionKind::Case { operand, whens, else_result } => {
+                if let Some(operand) = operand {
+                    $look(operand);
+                }
+                for (when, then) in whens {
+                    $look(when);
+                    $look(then);
+                }
+                if let Some(else_result) = else_result {
+                    $look(else_result);
+                }
+            }
+            ExpressionKind::Call { arguments: items, .. } | ExpressionKind::Array(items) => {
+                for item in items {
+                    $look(item);
+                }
+            }
+            ExpressionKind::Map(pairs) => {
+                for (key, value) in pairs {
+                    $look(key);
+                    $look(value);
+                }
+            }
+            ExpressionKind::Struct(fields) => {
+                for (_, value) in fields {
+                    $look(value);
+                }
+            }
+        }
+    };
+}
+
+impl Expression {
+    pub(crate) fn for_each_child(&self, visit: &mut dyn FnMut(&Expression)) {
+        visit_parts!(&self.kind, visit);
+    }
+
+    fn for_each_child_mut<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Expression)) {
+        visit_parts!(&mut self.kind, visit);
+    }
+
+    /// Returns the value and subquery of `value IN (SELECT ..)`, or only the subquery of `(SELECT ..)`.
+    pub(crate) fn as_subquery(&self) -> Option<(Option<&Expression>, &Select)> {
+        match &self.kind {
+            ExpressionKind::Query(select) => Some((None, select)),
+            ExpressionKind::In { value, list } => match &list[..] {
+                [Expression { kind: ExpressionKind::Query(select), .. }] => Some((Some(value), select)),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// Returns the first subquery expression. A subquery in the left operand of `INBOUND_RULE` comes before that `INBOUND_RULE`.
+    pub(crate) fn first_subquery(&mut self) -> Option<&mut Expression> {
+        let is_first = self.as_subquery().is_some_and(|(value, _)| !value.is_some_and(Expression::has_subquery));
+        if is_first {
+            return Some(self);
+        }
+        let mut found = None;
+        self.for_each_child_mut(&mut |part| {
+            if found.is_none() {
+                found = part.first_subquery();
+            }
+        });
+        found
+    }
+
+    fn has_subquery(&self) -> bool {
+        let mut has = matches!(self.kind, ExpressionKind::Query(_));
+        self.for_each_child(&mut |part| has |= part.has_subquery());
+        has
+    }
+
+    fn for_each_subquery(&mut self, see: &mut dyn FnMut(&mut Expression)) {
+        match self.kind {
+            ExpressionKind::Query(_) => see(self),
+            _ => self.for_each_child_mut(&mut |part| part.for_each_subquery(see)),
+        }
+    }
+}
+
+impl Select {
+    /// Visits the subquery expressions, including those of queries in `FROM`. Does not descend into the visited
+    /// subqueries.
+    pub(crate) fn for_each_subquery(&mut self, see: &mut dyn FnMut(&mut Expression)) {
+        let Select { items, from, joins, filter, group_by, partition_by, having, order_by, .. } = self;
+        from.queries.iter_mut().for_each(|query| query.for_each_subquery(see));
+        for join in joins {
+            join.source.queries.iter_mut().for_each(|query| query.for_each_subquery(see));
+            join.on.for_each_subquery(see);
+        }
+        for (_, item) in items {
+            if let Item::Value(value, _) | Item::Fields(value) = item {
+                value.for_each_subquery(see);
+            }
+        }
+        let lists = group_by.iter_mut().chain(partition_by).chain(order_by.iter_mut().map(|(by, _)| by));
+        filter.iter_mut().chain(having).chain(lists).for_each(|one| one.for_each_subquery(see));
+    }
+}

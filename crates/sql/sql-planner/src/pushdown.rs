@@ -1,0 +1,258 @@
+//! Predicate pushdown: determines which records of a topic a transient query must read.
+//!
+//! A key lookup needs one row, and a condition on time or offset lets the read start there. The query's conditions are
+//! still applied to everything that is read, so the bounds may be too wide but must never be too narrow.
+
+use crate::cast::{cast, is_implicit_cast};
+use crate::expr::{Comparison, Expr, ExprKind};
+use crate::planner::plan::Plan;
+use crate::planner::query::TransientQuery;
+use crate::planner::reader::split_window;
+use crate::planner::relation::Node;
+use crate::source::Source;
+use crate::types::Type;
+use crate::value::Value;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Maximum number of keys in a lookup. With more keys, all rows are read.
+const KEYS_MAX: usize = 1000;
+
+/// The records that a query needs from one source.
+#[derive(Clone, Debug)]
+pub struct ReadFilter {
+    /// The stream or table.
+    pub source: Arc<Source>,
+    /// The required keys without window suffix, as returned by [`Source::canonical_key`]. `None` means all keys.
+    pub keys: Option<Vec<Vec<u8>>>,
+    /// The earliest required record timestamp, in milliseconds since the Unix epoch.
+    pub min_timestamp_ms: Option<i64>,
+    /// The only required partition, if any.
+    pub partition: Option<i32>,
+    /// The required offset range.
+    pub offsets: Range<i64>,
+}
+
+impl ReadFilter {
+    fn unfiltered(source: &Arc<Source>) -> ReadFilter {
+        ReadFilter { source: source.clone(), keys: None, min_timestamp_ms: None, partition: None, offsets: 0..i64::MAX }
+    }
+
+    /// Applies a bound on a pseudo column: 0 is the timestamp, 1 the partition and 2 the offset.
+    fn apply_bound(&mut self, column: usize, comparison: Comparison, value: i64) {
+        let (from, to) = match comparison {
+            Comparison::Equal => (value, value.saturating_add(1)),
+            Comparison::Greater => (value.saturating_add(1), i64::MAX),
+            Comparison::GreaterOrEqual => (value, i64::MAX),
+            Comparison::Less => (0, value),
+            Comparison::LessOrEqual => (0, value.saturating_add(1)),
+            Comparison::NotEqual => return,
+        };
+        match column {
+            // A timestamp extracted from a column says nothing about the position in the log.
+            0 if self.source.time.is_none() && from > 0 => {
+                self.min_timestamp_ms = self.min_timestamp_ms.max(Some(from))
+            }
+            1 if comparison == Comparison::Equal => self.partition = i32::try_from(value).ok(),
+            2 => self.offsets = self.offsets.start.max(from)..self.offsets.end.min(to),
+            _ => {}
+        }
+    }
+}
+
+impl TransientQuery {
+    /// Returns the records that the query needs from each of its sources.
+    #[must_use]
+    pub fn read_filters(&self) -> Vec<ReadFilter> {
+        let relation = &self.plan.relation;
+        let windows = if let Node::LatestWindows(windows) = &relation.node { &windows.node } else { &relation.node };
+        let Node::Source(source, _) = windows else {
+            return relation.sources().iter().map(ReadFilter::unfiltered).collect();
+        };
+        let mut needed = ReadFilter::unfiltered(source);
+        let mut tests = Vec::new();
+        self.plan.filter.iter().for_each(|test| collect_conjuncts(test, &mut tests));
+        // The latest window cannot be determined from only part of the log.
+        let own_columns = if relation.window == source.window { source.columns.len() } else { usize::MAX };
+        for (column, comparison, value) in tests.iter().filter_map(|test| as_column_comparison(test)) {
+            if let Some(value) = value.as_i64().filter(|_| column >= own_columns) {
+                needed.apply_bound(column - own_columns, comparison, value);
+            }
+        }
+        needed.keys = keys(source, &tests);
+        vec![needed]
+    }
+}
+
+impl Plan {
+    /// Returns the key of the only possible result row, if the plan reads one table and its conditions fix the whole
+    /// key.
+    pub(crate) fn point_lookup_key(&self) -> Option<Vec<u8>> {
+        let Node::Source(source, _) = &self.relation.node else { return None };
+        let mut tests = Vec::new();
+        collect_conjuncts(self.filter.as_ref()?, &mut tests);
+        let is_by_key = source.is_table && source.window.is_none() && self.group.is_none();
+        keys(source, &tests).filter(|keys| is_by_key && keys.len() == 1)?.pop()
+    }
+}
+
+/// Collects the conjuncts of an `PREC_AND` expression.
+fn collect_conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
+    match &test.kind {
+        ExprKind::And(a, b) => {
+            collect_conjuncts(a, found);
+            collect_conjuncts(b, found);
+        }
+        _ => found.push(test),
+    }
+}
+
+/// Returns the serialized keys that the conditions allow, or `None` if all rows must be read.
+fn keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
+    let mut rows: Vec<Vec<Value>> = vec![Vec::new()];
+    if source.keys() == 0 {
+        return None;
+    }
+    for column in 0..source.keys() {
+        let values = tests.iter().find_map(|test| allowed_values(test, column))?;
+        rows = rows
+            .iter()
+            .flat_map(|row| values.iter().map(|value| [&row[..], std::slice::from_ref(value)].concat()))
+            .collect();
+        if rows.len() > KEYS_MAX {
+            return None;
+        }
+    }
+    let own_columns = source.key.internal_key_layout();
+    Some(rows.iter().filter_map(|row| own_columns.encode(row)).collect())
+}
+
+/// Returns the values that a condition allows for column `target_column`.
+fn allowed_values(test: &Expr, target_column: usize) -> Option<Vec<Value>> {
+    if let ExprKind::InSorted(value, all) = &test.kind {
+        return (value.as_column() == Some(target_column) && has_canonical_encoding(&value.ty)).then(|| all.to_vec());
+    }
+    if let ExprKind::In(value, list) = &test.kind {
+        let is_plain = value.as_column() == Some(target_column)
+            && has_canonical_encoding(&value.ty)
+            && list.iter().all(is_constant);
+        return is_plain.then(|| list.iter().map(|item| item.value(&[])).collect());
+    }
+    match as_column_comparison(test)? {
+        (column, Comparison::Equal, value) if column == target_column => Some(vec![value]),
+        _ => None,
+    }
+}
+
+/// Returns whether equal values of this type always serialize to equal key bytes. This is not true for 0.0 and -0.0,
+/// for example.
+fn has_canonical_encoding(ty: &Type) -> bool {
+    matches!(ty, Type::Int | Type::BigInt | Type::String | Type::Boolean | Type::Date | Type::Time | Type::Timestamp)
+}
+
+/// Matches a comparison of a column with a constant. The constant is returned in the column's type.
+fn as_column_comparison(test: &Expr) -> Option<(usize, Comparison, Value)> {
+    let ExprKind::Compare(comparison, a, b) = &test.kind else { return None };
+    let ((column, ty), comparison, constant) = match (referenced_column(a), referenced_column(b)) {
+        (Some(column), None) => (column, *comparison, b),
+        (None, Some(column)) => (column, swap_operands(*comparison), a),
+        _ => return None,
+    };
+    if !is_constant(constant) || !has_canonical_encoding(ty) {
+        return None;
+    }
+    let value = constant.value(&[]);
+    let own_columns = cast(&value, &constant.ty, ty)?;
+    let is_exact = cast(&own_columns, ty, &constant.ty)? == value;
+    is_exact.then_some((column, comparison, own_columns))
+}
+
+/// Returns the column that an expression refers to, looking through a widening cast.
+fn referenced_column(expression: &Expr) -> Option<(usize, &Type)> {
+    match &expression.kind {
+        ExprKind::Column(at) => Some((*at, &expression.ty)),
+        ExprKind::Cast(inner) if is_implicit_cast(&inner.ty, &expression.ty) => Some((inner.as_column()?, &inner.ty)),
+        _ => None,
+    }
+}
+
+fn is_constant(expression: &Expr) -> bool {
+    match &expression.kind {
+        ExprKind::Literal(_) | ExprKind::Now(_) => true,
+        ExprKind::Cast(a) | ExprKind::Negate(a) => is_constant(a),
+        ExprKind::Arithmetic(_, a, b) => is_constant(a) && is_constant(b),
+        _ => false,
+    }
+}
+
+/// Returns the comparison that applies when the operands are swapped.
+fn swap_operands(comparison: Comparison) -> Comparison {
+    match comparison {
+        Comparison::Less => Comparison::Greater,
+        Comparison::LessOrEqual => Comparison::GreaterOrEqual,
+        Comparison::Greater => Comparison::Less,
+        Comparison::GreaterOrEqual => Comparison::LessOrEqual,
+        same @ (Comparison::Equal | Comparison::NotEqual) => same,
+    }
+}
+
+impl Source {
+    /// Returns a record key in canonical form, followed by its window suffix. Equal keys yield equal bytes. Returns
+    /// `None` if the bytes are not a valid key of this source.
+    #[must_use]
+    pub fn canonical_key(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let (bare, _) = split_window(key, self.window)?;
+        let mut values = vec![Value::Null; self.keys()];
+        self.key.decode(bare, |_| true, |at, value| values[at] = value)?;
+        let mut plain = self.key.internal_key_layout().encode(&values)?;
+        plain.extend_from_slice(&key[bare.len()..]);
+        Some(plain)
+    }
+
+    /// Returns the length in bytes of the window suffix of each key.
+    #[must_use]
+    pub fn window_bytes(&self) -> usize {
+        match self.window {
+            None => 0,
+            Some(crate::Windowing::Time(_)) => 8,
+            Some(crate::Windowing::Session) => 16,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Catalog, ReadFilter, StatementOutcome};
+
+    fn filter_for(condition: &str) -> ReadFilter {
+        let mut catalog = Catalog::new(|| 1_000);
+        let declared = "CREATE TABLE t (id BIGINT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON')";
+        catalog.execute(declared).expect("a table");
+        match catalog.execute(&format!("SELECT * FROM t WHERE {condition}")) {
+            Ok(StatementOutcome::Transient(query)) => query.read_filters().remove(0),
+            other => panic!("{condition}: {other:?}"),
+        }
+    }
+
+    #[test]
+    fn key_conditions_narrow_read_to_matching_keys() {
+        let key = |id: i64| id.to_be_bytes().to_vec();
+        for condition in ["id = 7", "7 = id AND n > 3", "n > 3 AND (id = '7' AND n < 9)", "id IN (7)", "id = 14 / 2"] {
+            assert_eq!(filter_for(condition).keys, Some(vec![key(7)]), "{condition}");
+        }
+        assert_eq!(filter_for("id IN (1, 2)").keys, Some(vec![key(1), key(2)]));
+        for condition in ["id = 7 OR n = 1", "id > 7", "NOT id = 7", "id + 1 = 7", "n = 7", "id = 7.5"] {
+            assert_eq!(filter_for(condition).keys, None, "{condition}");
+        }
+    }
+
+    #[test]
+    fn time_partition_and_offset_conditions_narrow_read() {
+        assert_eq!(filter_for("ROWTIME >= 5 AND ROWTIME > 6").min_timestamp_ms, Some(7));
+        assert_eq!(filter_for("ROWTIME > UNIX_TIMESTAMP() - 400").min_timestamp_ms, Some(601));
+        assert_eq!(filter_for("ROWTIME >= '1970-01-01T00:00:01'").min_timestamp_ms, Some(1_000));
+        assert_eq!(filter_for("ROWTIME < 5").min_timestamp_ms, None);
+        let filter = filter_for("ROWPARTITION = 3 AND ROWOFFSET >= 10 AND ROWOFFSET < 20");
+        assert_eq!((filter.partition, filter.offsets), (Some(3), 10..20));
+    }
+}

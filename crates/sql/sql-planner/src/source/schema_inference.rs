@@ -1,0 +1,173 @@
+//! Infers columns from registered schemas, and parses the options that select a schema.
+
+use super::{DeclaredColumn, PSEUDO_COLUMNS, WithOptions};
+use crate::ast::Role;
+use crate::error::{Result, SqlError, reject};
+use crate::formats::{
+    Codec, Field, Format, KeyOrValue, Layout, NameCase, PROTOBUF, PROTOBUF_NOSR, Registry, SchemaOptions, SchemaShape,
+    field_index, is_name,
+};
+use crate::types::Type;
+use std::sync::Arc;
+
+impl WithOptions {
+    /// Parses the schema options for keys or values, rejecting those that do not apply to the format.
+    pub(crate) fn schema(&self, side: KeyOrValue, format: Format) -> Result<SchemaOptions> {
+        let [id, full_name, nulls] = side.schema_options();
+        let name = format.name();
+        let is_protobuf = [PROTOBUF, PROTOBUF_NOSR].contains(&name);
+        for (option, applies) in
+            [(id, format.needs_registry()), (full_name, is_protobuf || name == "AVRO"), (nulls, is_protobuf)]
+        {
+            if !applies && self.text(option).is_some() {
+                return reject(self.position_of(option), format!("{option} means nothing in {name}; leave it out"));
+            }
+        }
+        if self.text(full_name).is_some_and(|name| !name.split('.').all(|part| !part.is_empty() && is_name(part))) {
+            return reject(
+                self.position_of(full_name),
+                format!("{full_name} must be a name such as 'com.example.Order'"),
+            );
+        }
+        let uses_wrapper_types = match self.text(nulls).map(str::to_uppercase).as_deref() {
+            None | Some("OPTIONAL") => false,
+            Some("WRAPPER") => true,
+            Some(_) => return reject(self.position_of(nulls), format!("{nulls} must be 'OPTIONAL' or 'WRAPPER'")),
+        };
+        Ok(SchemaOptions {
+            id: self.number(id)?,
+            full_name: self.text(full_name).map(str::to_owned),
+            uses_wrapper_types,
+        })
+    }
+}
+
+/// The registry subject for a topic's keys or values, with the statement's options.
+pub(crate) struct Subject<'a> {
+    pub(crate) registry: &'a Registry,
+    pub(crate) options: &'a WithOptions,
+    pub(crate) topic: &'a str,
+    pub(crate) side: KeyOrValue,
+    pub(crate) format: Format,
+}
+
+impl Subject<'_> {
+    /// Adds the columns of the schema, if the statement declares none for this side and there is a schema.
+    pub(super) fn infer_columns(&self, columns: &mut Vec<DeclaredColumn>) -> Result<()> {
+        let role = if self.side == KeyOrValue::Key { Role::Key } else { Role::Value };
+        let (option, has_id) = (self.id_option(), self.options.text(self.id_option()).is_some());
+        if columns.iter().any(|column| column.role == role) {
+            let reason = format!("the schema of {option} declares these columns; leave out {option}, or the columns");
+            return if has_id { reject(self.id_option_pos(), reason) } else { Ok(()) };
+        }
+        let Some(codec) = self.codec()? else { return Ok(()) };
+        // ksqlDB preserves the case of field names if the schema is selected by ID.
+        let data_type = codec.shape.to_type(if has_id { NameCase::Exact } else { NameCase::Upper });
+        for (name, data_type) in self.columns(data_type)? {
+            let is_free = !PSEUDO_COLUMNS.contains(&name.as_str()) && !columns.iter().any(|known| known.name == name);
+            match (is_free, self.side) {
+                (true, _) => columns.push(DeclaredColumn { name, data_type, role: role.clone() }),
+                (false, KeyOrValue::Key) => {
+                    let fix = "declare the key columns with KEY or PRIMARY KEY";
+                    return reject(
+                        self.id_option_pos(),
+                        format!("the key's schema has {name}, and that name is taken; {fix}"),
+                    );
+                }
+                // Values often repeat their key; the column is then read from the key.
+                (false, KeyOrValue::Value) => {}
+            }
+        }
+        columns.sort_by_key(|column| column.role != Role::Key);
+        Ok(())
+    }
+
+    /// Converts a schema's type to columns. A key is one column, except in Protobuf. A value has one column per field,
+    /// unless it is unwrapped.
+    fn columns(&self, ty: Type) -> Result<Vec<(String, Type)>> {
+        let is_unwrapped =
+            self.options.text("WRAP_SINGLE_VALUE").is_some_and(|text| text.eq_ignore_ascii_case("false"));
+        match (self.side, ty) {
+            (KeyOrValue::Key, ty) if self.format.name() != PROTOBUF => Ok(vec![("ROWKEY".to_owned(), ty)]),
+            (KeyOrValue::Value, ty) if is_unwrapped => Ok(vec![("ROWVAL".to_owned(), ty)]),
+            (_, Type::Struct(fields)) => Ok(fields.to_vec()),
+            (_, ty) => {
+                let fix = "set WRAP_SINGLE_VALUE = false to read it as the column ROWVAL";
+                reject(
+                    self.id_option_pos(),
+                    format!("the values of {} are {ty}, which has no fields; {fix}", self.topic),
+                )
+            }
+        }
+    }
+
+    /// Rejects a query whose results do not match the schema ID that the statement specifies.
+    pub(crate) fn check_matches_schema(&self, layout: &Layout) -> Result<()> {
+        let option = self.id_option();
+        let Some(codec) = self.options.text(option).map(|_| self.codec()).transpose()?.flatten() else { return Ok(()) };
+        let written = match &layout.columns[..] {
+            [(_, ty)] if !layout.is_wrapped => ty.clone(),
+            columns => Type::Struct(columns.into()),
+        };
+        if is_writable_as(&written, &codec.shape) {
+            return Ok(());
+        }
+        let expected = codec.shape.to_type(NameCase::Exact);
+        let fix = "select the fields of the schema, with its names and types";
+        reject(
+            self.id_option_pos(),
+            format!("the schema of {option} has {expected}, but the query produces {written}; {fix}"),
+        )
+    }
+
+    fn codec(&self) -> Result<Option<Arc<Codec>>> {
+        if !self.format.needs_registry() {
+            return Ok(None);
+        }
+        let (subject, options) = (self.side.subject(self.topic), self.options.schema(self.side, self.format)?);
+        let found = self
+            .registry
+            .declared_codec(&subject, &options)
+            .map_err(|reason| SqlError::new(self.id_option_pos(), reason))?;
+        match found.as_ref().map(|codec| codec.format()).filter(|found| *found != self.format.name()) {
+            Some(found) => {
+                let option = format!("{}_FORMAT", self.side.name().to_uppercase());
+                reject(
+                    self.id_option_pos(),
+                    format!("the schema of {subject} has format {found}; set {option} = '{found}'"),
+                )
+            }
+            None => Ok(found),
+        }
+    }
+
+    fn id_option(&self) -> &'static str {
+        self.side.schema_options()[0]
+    }
+
+    fn id_option_pos(&self) -> usize {
+        self.options.position_of(self.id_option())
+    }
+}
+
+/// Returns whether every value of type `ty` can be written in `shape`.
+fn is_writable_as(ty: &Type, shape: &SchemaShape) -> bool {
+    match (ty, shape) {
+        (_, SchemaShape::Json) => true,
+        (Type::Array(ty), SchemaShape::Array(item)) | (Type::Map(_, ty), SchemaShape::Map(_, item)) => {
+            is_writable_as(ty, item)
+        }
+        (Type::Map(key, value), SchemaShape::Array(entry)) => is_writable_as(&Type::map_entry(key, value), entry),
+        (Type::Struct(columns), SchemaShape::Record(fields)) => {
+            let indexes: Vec<Option<usize>> = columns.iter().map(|(name, _)| field_index(fields, name)).collect();
+            let has_field = |((_, ty), at): (&(String, Type), &Option<usize>)| {
+                at.is_some_and(|at| is_writable_as(ty, &fields[at].shape))
+            };
+            let has_value =
+                |(at, field): (usize, &Field)| field.is_nullable || field.has_default || indexes.contains(&Some(at));
+            columns.iter().zip(&indexes).all(has_field) && fields.iter().enumerate().all(has_value)
+        }
+        (_, SchemaShape::Scalar(field)) => ty == field || ty.is_number() && crate::cast::is_implicit_cast(ty, field),
+        (_, SchemaShape::Array(_) | SchemaShape::Map(..) | SchemaShape::Record(_)) => false,
+    }
+}

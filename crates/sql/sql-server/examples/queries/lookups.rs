@@ -1,0 +1,78 @@
+//! Benchmarks key lookups in a table that is being updated.
+
+use crate::node::{Node, failed, message_error};
+use client::{Producer, ProducerOptions, ProducerRecord};
+use std::time::Duration;
+use thalweg_sql_server::Error;
+use tokio::time::{Instant, interval};
+
+const KEYS: u64 = 10_000;
+/// Number of updates sent every 10 ms.
+const UPDATES_PER_TICK: u64 = 100;
+const TICK_INTERVAL: Duration = Duration::from_millis(10);
+/// Warm-up time before the first lookup. Updates continue during the lookups.
+const WARM_UP: Duration = Duration::from_secs(5);
+const LOOKUP_COUNT: usize = 10_000;
+/// Pause between lookups.
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(1);
+
+pub(crate) async fn run(binary: &str) -> Result<(), Error> {
+    let node = Node::start(binary)?;
+    node.execute(
+        "CREATE STREAM sales (shop STRING KEY, n INT) WITH (KAFKA_TOPIC = 'sales', VALUE_FORMAT = 'JSON', PARTITIONS = 1);
+         CREATE TABLE sold AS SELECT shop, SUM(n) AS n, COUNT(*) AS sales FROM sales GROUP BY shop;",
+    )?;
+    let producer = Producer::new(node.client().await?, ProducerOptions::default()).await?;
+    let mut postgres = node.postgres()?;
+    let started = Instant::now();
+    let (result_tx, mut result_rx) = tokio::sync::oneshot::channel();
+    // Use a separate thread, so that delays in sending updates do not affect the measured latency.
+    #[expect(clippy::disallowed_methods, reason = "a client of its own")]
+    let lookup_thread = std::thread::spawn(move || {
+        std::thread::sleep(WARM_UP);
+        let _ = result_tx.send(run_lookups(&mut postgres));
+    });
+    let (mut paces, mut sent) = (interval(TICK_INTERVAL), 0);
+    let times = loop {
+        tokio::select! {
+            _ = paces.tick() => {
+                for _ in 0..UPDATES_PER_TICK {
+                    let (key, value) = (format!("shop-{}", sent * 7_919 % KEYS), format!("{{\"N\":{}}}", sent % 10));
+                    let record = ProducerRecord { key: Some(key.as_bytes()), value: Some(value.as_bytes()), ..ProducerRecord::default() };
+                    producer.send("sales", &record).await?;
+                    sent += 1;
+                }
+            }
+            times = &mut result_rx => break times.map_err(|_| message_error("nobody has asked"))??,
+        }
+    };
+    lookup_thread.join().map_err(|_| message_error("the one who asks has panicked"))?;
+    let rate = sent as f64 / started.elapsed().as_secs_f64();
+    let at = |share: usize| times[(times.len() - 1) * share / 1000];
+    println!(
+        "{} look-ups beside {rate:.0} updates a second: median {} us, p99 {} us, p99.9 {} us",
+        times.len(),
+        at(500),
+        at(990),
+        at(999)
+    );
+    Ok(())
+}
+
+/// Runs the lookups and returns their latencies in microseconds, sorted.
+#[expect(clippy::disallowed_methods, reason = "a client of its own")]
+fn run_lookups(postgres: &mut crate::node::Postgres) -> Result<Vec<u128>, Error> {
+    let mut times = Vec::with_capacity(LOOKUP_COUNT);
+    for number in 0..LOOKUP_COUNT as u64 {
+        let query = format!("SELECT * FROM sold WHERE shop = 'shop-{}'", number * 31 % KEYS);
+        let started = std::time::Instant::now();
+        let rows = postgres.query(&query)?;
+        times.push(started.elapsed().as_micros());
+        if rows != 1 {
+            return Err(failed(&query, format!("{rows} rows")));
+        }
+        std::thread::sleep(LOOKUP_INTERVAL);
+    }
+    times.sort_unstable();
+    Ok(times)
+}

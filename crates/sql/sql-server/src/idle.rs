@@ -1,0 +1,309 @@
+//! The ksqlDB REST API: `/ksql` for statements, `/query-stream` and `/query` for queries, `/info` and `/healthcheck`.
+//!
+//! Requests and responses follow ksqlDB's public documentation. Each statement is authorized with the ACLs of its user.
+
+mod entities;
+mod rows;
+
+use crate::engine::Entry;
+use crate::error::Error;
+use crate::feed::Sink;
+use crate::session::Session;
+use client::Client;
+use http_server::{Body, Listener, Request, Response};
+use rows::{RowOutputFormat, Rows};
+use schema_registry::{AuthConfig, User, Users};
+use serde_json::{Value as Json, json};
+use sql_planner::{StatementOutcome, TransientQuery};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+const JSON: &str = "application/json";
+/// The ksqlDB error codes.
+const BAD_STATEMENT: u32 = 40001;
+const BAD_REQUEST: u32 = 40000;
+const NOT_FOUND: u32 = 40400;
+const FORBIDDEN: u32 = 40300;
+const FAILED: u32 = 50000;
+/// The ksqlDB version whose API is implemented.
+const VERSION: &str = "0.29.0";
+
+/// Serves until the listener fails. Must run inside a `LocalSet`.
+pub async fn serve(listener: Listener, entry: Entry, auth_config: AuthConfig) -> std::io::Error {
+    const SERVICE: &str = "thalweg-sql";
+    let users = Users::new(SERVICE, "Sql", auth_config, listener.is_public());
+    let client = schema_registry::connect(entry.cluster().clone(), SERVICE).await;
+    let rest = Rc::new(SqlRestServer { users, client, entry, push_queries: RefCell::default(), queries: Cell::new(0) });
+    http_server::serve(listener, move |request| handle_request(Rc::clone(&rest), request)).await
+}
+
+struct SqlRestServer {
+    users: Users,
+    client: Client,
+    entry: Entry,
+    /// Push queries, by their user's principal and their ID. Each ends when its sender is dropped.
+    push_queries: RefCell<BTreeMap<(String, String), oneshot::Sender<()>>>,
+    /// Number of push queries started so far, used to assign IDs.
+    queries: Cell<u64>,
+}
+
+/// The user and client address of a request.
+type RestCaller = (Rc<User>, IpAddr);
+
+/// An error response.
+struct RestError {
+    status: u16,
+    body: Json,
+}
+
+impl RestError {
+    fn new(status: u16, code: u32, message: impl ToString) -> RestError {
+        let body = json!({ "@type": "generic_error", "error_code": code, "message": message.to_string() });
+        RestError { status, body }
+    }
+
+    /// Creates the response for a failed statement. `done` holds the results of the preceding statements.
+    fn for_statement(error: &Error, statement: &str, done: Vec<Json>) -> RestError {
+        let message = match error {
+            Error::InvalidStatement(to_rest_error) => to_rest_error.with_source(statement).to_string(),
+            other => other.to_string(),
+        };
+        let (status, code) = if matches!(error, Error::Forbidden(_)) { (403, FORBIDDEN) } else { (400, BAD_STATEMENT) };
+        let body = json!({
+            "@type": "statement_error",
+            "error_code": code,
+            "message": message,
+            "statementText": statement,
+            "entities": done,
+        });
+        RestError { status, body }
+    }
+}
+
+impl From<RestError> for Response {
+    fn from(error: RestError) -> Response {
+        json_response(error.status, &error.body)
+    }
+}
+
+fn json_response(status: u16, body: &Json) -> Response {
+    Response { status, content_type: Some(JSON.to_owned()), body: Body::from(body.to_string()) }
+}
+
+async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Response {
+    let user = match schema_registry::authenticate_request(&rest.users, &mut request).await {
+        Ok(user) => user,
+        Err(response) => return response,
+    };
+    let body = match request.body().await {
+        Ok(body) => body,
+        Err(rejected) => return rejected.into(),
+    };
+    let caller = (user, request.client_ip);
+    let result = match (request.method.as_str(), request.path.trim_end_matches('/')) {
+        ("GET", "" | "/info") => Ok(json_response(200, &rest.info())),
+        ("GET", "/healthcheck") => Ok(rest.health().await),
+        ("POST", "/ksql") => rest.execute_statements(&caller, &body).await,
+        ("POST", "/query") => Rc::clone(&rest).query(caller, &body, RowOutputFormat::Objects).await,
+        ("POST", "/query-stream") => {
+            let is_json = request.accept().is_some_and(|accept| accept.contains(JSON));
+            let form = if is_json { RowOutputFormat::Array } else { RowOutputFormat::Lines };
+            Rc::clone(&rest).query(caller, &body, form).await
+        }
+        ("POST", "/close-query") => rest.close(&caller, &body),
+        _ => {
+            let calls = "POST /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck";
+            Err(RestError::new(404, NOT_FOUND, format!("unknown endpoint; available endpoints are {calls}")))
+        }
+    };
+    result.unwrap_or_else(Response::from)
+}
+
+/// The body of a request.
+struct StatementRequestBody {
+    statement: String,
+    settings: Json,
+    variables: Json,
+}
+
+impl StatementRequestBody {
+    fn read(body: &[u8]) -> Result<StatementRequestBody, RestError> {
+        let bad_request = |reason: &str| RestError::new(400, BAD_REQUEST, reason);
+        let body: Json = serde_json::from_slice(body)
+            .map_err(|error| bad_request(&format!("the request body is not valid JSON: {error}")))?;
+        let first = |names: &[&str]| names.iter().map(|name| &body[*name]).find(|value| !value.is_null()).cloned();
+        let statement = first(&["ksql", "sql"]).and_then(|text| text.as_str().map(str::to_owned));
+        Ok(StatementRequestBody {
+            statement: statement.ok_or_else(|| {
+                bad_request("the request body must contain a statement: {\"ksql\": \"SHOW STREAMS;\"}")
+            })?,
+            settings: first(&["streamsProperties", "properties"]).unwrap_or_default(),
+            variables: first(&["sessionVariables"]).unwrap_or_default(),
+        })
+    }
+
+    fn set(&self, session: &mut Session) {
+        let text = |value: &Json| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        for (name, value) in self.settings.as_object().into_iter().flatten() {
+            session.catalog.set(name, &text(value));
+        }
+        for (name, value) in self.variables.as_object().into_iter().flatten() {
+            session.catalog.define(name, &text(value));
+        }
+    }
+}
+
+impl SqlRestServer {
+    fn info(&self) -> Json {
+        let cluster = self.client.metadata().cluster_id.clone().unwrap_or_default();
+        json!({ "KsqlServerInfo": {
+            "version": VERSION,
+            "kafkaClusterId": cluster,
+            "ksqlServiceId": "thalweg",
+            "serverStatus": "RUNNING",
+        }})
+    }
+
+    async fn health(&self) -> Response {
+        let has_cluster = self.client.refresh_all().await.is_ok();
+        let has_statements = self.entry.is_read();
+        let is_healthy = has_cluster && has_statements;
+        let detail = |is_healthy: bool| json!({ "isHealthy": is_healthy });
+        let body = json!({
+            "isHealthy": is_healthy,
+            "details": {
+                "metastore": detail(has_statements),
+                "kafka": detail(has_cluster),
+                "commandRunner": detail(has_statements),
+            },
+        });
+        json_response(if is_healthy { 200 } else { 503 }, &body)
+    }
+
+    fn session(&self, (user, host): &RestCaller) -> Session {
+        let session = self.entry.session(user.client().unwrap_or(&self.client).clone());
+        session.for_user(crate::User { principal: user.to_string(), host: *host })
+    }
+
+    /// Handles `POST /ksql`: executes statements in order until one fails.
+    async fn execute_statements(&self, caller: &RestCaller, body: &[u8]) -> Result<Response, RestError> {
+        let request = StatementRequestBody::read(body)?;
+        let mut session = self.session(caller);
+        request.set(&mut session);
+        let mut done = Vec::new();
+        for (_, statement) in sql_planner::split_statements(&request.statement) {
+            let statement = statement.trim();
+            match run(&mut session, statement).await {
+                Ok(entity) => done.extend(entity),
+                Err(error) => return Err(RestError::for_statement(&error, statement, done)),
+            }
+        }
+        Ok(json_response(200, &Json::Array(done)))
+    }
+
+    /// Handles `POST /query` and `POST /query-stream`: streams the rows of one query.
+    async fn query(
+        self: Rc<Self>,
+        caller: RestCaller,
+        body: &[u8],
+        form: RowOutputFormat,
+    ) -> Result<Response, RestError> {
+        let request = StatementRequestBody::read(body)?;
+        let mut session = self.session(&caller);
+        request.set(&mut session);
+        let to_rest_error = |error: &Error| RestError::for_statement(error, &request.statement, Vec::new());
+        match session.execute(&request.statement).await.map_err(|error| to_rest_error(&error))? {
+            StatementOutcome::Transient(query) => {
+                self.stream_rows(&caller, session, query, form).await.map_err(|error| to_rest_error(&error))
+            }
+            StatementOutcome::Row { columns, row } => {
+                let (mut rows, response) = Rows::new(form, &columns, None);
+                rows.push_row(&row);
+                rows.end(None).await.map_err(|error| to_rest_error(&error))?;
+                Ok(response)
+            }
+            StatementOutcome::Print { topic, from_beginning, limit } => {
+                let printed = session.plan_print(&topic, from_beginning, limit).await;
+                let (session, query) = printed.map_err(|error| to_rest_error(&error))?;
+                self.stream_rows(&caller, session, query, form).await.map_err(|error| to_rest_error(&error))
+            }
+            _ => Err(to_rest_error(&Error::other(
+                "only SELECT and PRINT return rows; send other statements to POST /ksql",
+            ))),
+        }
+    }
+
+    /// Streams rows until the query ends or the client disconnects. Returns the response as soon as it has started.
+    async fn stream_rows(
+        self: Rc<Self>,
+        (user, _): &RestCaller,
+        session: Session,
+        query: Arc<TransientQuery>,
+        form: RowOutputFormat,
+    ) -> Result<Response, Error> {
+        session.authorize(&query)?;
+        let principal = user.to_string();
+        let id = query.is_push.then(|| {
+            self.queries.set(self.queries.get() + 1);
+            format!("transient_{}", self.queries.get())
+        });
+        let (mut rows, response) = Rows::new(form, &query.columns, id.as_deref());
+        let (started_tx, started_rx) = oneshot::channel();
+        rows.notify_on_start(started_tx);
+        let (close, closed) = oneshot::channel::<()>();
+        if let Some(id) = &id {
+            self.push_queries.borrow_mut().insert((principal.clone(), id.clone()), close);
+            // The first row may take a long time, so send the header now.
+            rows.flush().await?;
+        }
+        tokio::task::spawn_local(async move {
+            let disconnected = rows.disconnected();
+            let result = tokio::select! {
+                result = session.run_query(&query, &mut rows) => result,
+                () = disconnected => Err(Error::Disconnected),
+                _ = closed, if id.is_some() => Ok(()),
+            };
+            let limit_reached = query.is_push && query.limit().is_some_and(|limit| rows.count() >= limit);
+            if let Err(error) = rows.finish(result, limit_reached).await {
+                tracing::debug!(%error, "the client of a query disconnected");
+            }
+            if let Some(id) = id {
+                self.push_queries.borrow_mut().remove(&(principal, id));
+            }
+        });
+        match started_rx.await {
+            Ok(Err(error)) => Err(error),
+            Ok(Ok(())) | Err(_) => Ok(response),
+        }
+    }
+
+    /// Handles `POST /close-query`: terminates a push query.
+    fn close(&self, (user, _): &RestCaller, body: &[u8]) -> Result<Response, RestError> {
+        let id = serde_json::from_slice::<Json>(body).ok().and_then(|body| body["queryId"].as_str().map(str::to_owned));
+        let id = id.ok_or_else(|| {
+            RestError::new(400, BAD_REQUEST, "the request body must specify a query: {\"queryId\": \"..\"}")
+        })?;
+        match self.push_queries.borrow_mut().remove(&(user.to_string(), id.clone())) {
+            Some(_) => Ok(json_response(200, &json!({}))),
+            None => Err(RestError::new(400, BAD_REQUEST, format!("query {id} is not running"))),
+        }
+    }
+}
+
+/// Runs one statement for `/ksql`. Returns `None` if it has no response entity.
+async fn run(session: &mut Session, statement: &str) -> Result<Option<Json>, Error> {
+    if sql_planner::is_change(statement) {
+        return Ok(Some(entities::command_entity(&session.change(statement).await?, statement)));
+    }
+    match session.execute(statement).await? {
+        StatementOutcome::Insert(record) => session.insert(record).await.map(|()| None),
+        StatementOutcome::Transient(_) | StatementOutcome::Row { .. } | StatementOutcome::Print { .. } => {
+            Err(Error::other("use POST /query-stream for statements that return rows"))
+        }
+        other => entities::read_only_entity(session, other, statement).await.map(Some),
+    }
+}

@@ -1,0 +1,179 @@
+//! Response entities of `/ksql` for each kind of statement.
+
+use crate::error::Error;
+use crate::query_runner::{State, query_not_found};
+use crate::session::Session;
+use crate::shared::CommandResult;
+use crate::stored_state::StoredQuery;
+use client::Admin;
+use serde_json::{Map, Value as Json, json};
+use sql_planner::{ListingKind, Source, StatementOutcome, Type};
+use std::sync::Arc;
+
+/// Returns the entity for a statement that changed the cluster's SQL state.
+pub(super) fn command_entity(changed: &CommandResult, statement: &str) -> Json {
+    json!({
+        "@type": "currentStatus",
+        "statementText": statement,
+        "commandId": changed.command,
+        "commandStatus": { "status": "SUCCESS", "message": changed.message, "queryId": changed.query },
+        "commandSequenceNumber": changed.sequence_number,
+        "warnings": [],
+    })
+}
+
+/// Returns the entity for a read-only statement.
+pub(super) async fn read_only_entity(
+    session: &Session,
+    outcome: StatementOutcome,
+    statement: &str,
+) -> Result<Json, Error> {
+    let mut entity = match outcome {
+        StatementOutcome::Table { listing_kind, rows, .. } => table(session, &listing_kind, &rows).await?,
+        StatementOutcome::Topics => topics(session).await?,
+        StatementOutcome::Queries => {
+            let queries = session.queries().await;
+            let queries: Vec<Json> = queries.iter().map(|(query, state)| listed(query, state)).collect();
+            json!({ "@type": "queries", "queries": queries })
+        }
+        StatementOutcome::ExplainQuery(id) => explain_entity(session, &id).await?,
+        StatementOutcome::Done(text) => {
+            json!({ "@type": "currentStatus", "commandStatus": { "status": "SUCCESS", "message": text } })
+        }
+        _ => return Err(Error::other("this statement is not for a server")),
+    };
+    entity["statementText"] = json!(statement);
+    entity["warnings"] = json!([]);
+    Ok(entity)
+}
+
+fn listed(query: &StoredQuery, state: &State) -> Json {
+    json!({
+        "queryString": query.statement,
+        "sinks": [query.into],
+        "sinkKafkaTopics": [query.topic],
+        "id": query.id,
+        "statusCount": { state.ksql_name(): 1 },
+        "queryType": "PERSISTENT",
+        "state": state.ksql_name(),
+        "consumerGroupId": query.application,
+    })
+}
+
+async fn explain_entity(session: &Session, id: &str) -> Result<Json, Error> {
+    let found = session.queries().await.into_iter().find(|(query, _)| query.id.eq_ignore_ascii_case(id));
+    let (query, state): (Arc<StoredQuery>, State) = found.ok_or_else(|| query_not_found(id))?;
+    let errors = match &state {
+        State::Failed(reason) => json!([{ "errorMessage": reason, "type": "SYSTEM" }]),
+        State::Running | State::Paused => json!([]),
+    };
+    Ok(json!({ "@type": "queryDescription", "queryDescription": {
+        "id": query.id,
+        "statementText": query.statement,
+        "fields": session.catalog.source(&query.into).map(|source| fields(source)),
+        "sources": query.reads,
+        "sinks": [query.into],
+        "topology": query.state_layout(),
+        "overriddenProperties": query.settings(),
+        "queryType": "PERSISTENT",
+        "queryErrors": errors,
+        "state": state.ksql_name(),
+        "consumerGroupId": query.application,
+    }}))
+}
+
+async fn topics(session: &Session) -> Result<Json, Error> {
+    let topics = Admin::new(session.client.clone()).list_topics().await?;
+    let listed = topics.iter().filter(|topic| !topic.internal).map(|topic| {
+        let replicas: Vec<usize> = topic.partitions.iter().map(|partition| partition.replicas.len()).collect();
+        json!({ "name": topic.name, "replicaInfo": replicas })
+    });
+    Ok(json!({ "@type": "kafka_topics", "topics": listed.collect::<Vec<Json>>() }))
+}
+
+async fn table(session: &Session, listing_kind: &ListingKind, rows: &[Vec<String>]) -> Result<Json, Error> {
+    let sources = |is_table: bool| {
+        let sources = session.catalog.sources().filter(|source| source.is_table == is_table);
+        sources.map(|source| source_info(source)).collect::<Vec<Json>>()
+    };
+    let pairs = || rows.iter().map(|row| json!({ "name": row[0], "value": row[1] })).collect::<Vec<Json>>();
+    Ok(match listing_kind {
+        ListingKind::Streams => json!({ "@type": "streams", "streams": sources(false) }),
+        ListingKind::Tables => json!({ "@type": "tables", "tables": sources(true) }),
+        ListingKind::Types => {
+            let types = rows.iter().map(|row| (row[0].clone(), json!({ "schema": row[1] })));
+            json!({ "@type": "type_list", "types": types.collect::<Map<String, Json>>() })
+        }
+        ListingKind::Settings => json!({ "@type": "properties", "properties": pairs() }),
+        ListingKind::Variables => json!({ "@type": "variables", "variables": pairs() }),
+        ListingKind::Functions => {
+            let functions = rows.iter().map(|row| json!({ "name": row[0], "type": "SCALAR", "about": row[1] }));
+            json!({ "@type": "function_names", "functions": functions.collect::<Vec<Json>>() })
+        }
+        ListingKind::Columns(name) => {
+            let source = session.catalog.source(name).ok_or_else(|| Error::other(format!("there is no {name}")))?;
+            described(session, source).await
+        }
+    })
+}
+
+fn source_info(source: &Source) -> Json {
+    let (key, value) = source.formats();
+    json!({
+        "type": if source.is_table { "TABLE" } else { "STREAM" },
+        "name": source.name,
+        "topic": source.topic,
+        "keyFormat": key,
+        "valueFormat": value,
+        "isWindowed": source.windowing().is_some(),
+    })
+}
+
+async fn described(session: &Session, source: &Source) -> Json {
+    let queries = session.queries().await;
+    let those = |is_one: &dyn Fn(&StoredQuery) -> bool| {
+        let those = queries.iter().filter(|(query, _)| is_one(query));
+        those.map(|(query, state)| listed(query, state)).collect::<Vec<Json>>()
+    };
+    let mut description = source_info(source);
+    let topic = session.client.refresh_topic(&source.topic, false).await.ok();
+    let replicas = topic.as_ref().and_then(|topic| topic.partitions.first()).map_or(0, |first| first.replicas.len());
+    for (name, value) in [
+        ("readQueries", json!(those(&|query| query.reads.contains(&source.name)))),
+        ("writeQueries", json!(those(&|query| query.into == source.name))),
+        ("fields", json!(fields(source))),
+        ("partitions", json!(topic.map_or(0, |topic| topic.partitions.len()))),
+        ("replication", json!(replicas)),
+        ("statement", json!(source.declaration())),
+        ("extended", json!(false)),
+    ] {
+        description[name] = value;
+    }
+    json!({ "@type": "sourceDescription", "sourceDescription": description })
+}
+
+fn fields(source: &Source) -> Vec<Json> {
+    let field = |(name, ty, is_key): (&str, &Type, bool)| match is_key {
+        true => json!({ "name": name, "schema": schema(ty), "type": "KEY" }),
+        false => json!({ "name": name, "schema": schema(ty) }),
+    };
+    source.fields().map(field).collect()
+}
+
+/// Describes a type in ksqlDB's JSON format.
+fn schema(ty: &Type) -> Json {
+    let (name, fields, member) = match ty {
+        Type::Array(ty) => ("ARRAY", Json::Null, schema(ty)),
+        Type::Map(_, ty) => ("MAP", Json::Null, schema(ty)),
+        Type::Struct(fields) => {
+            let fields = fields.iter().map(|(name, ty)| json!({ "name": name, "schema": schema(ty) }));
+            ("STRUCT", fields.collect::<Vec<Json>>().into(), Json::Null)
+        }
+        Type::Decimal(precision, scale) => {
+            let parameters = json!({ "precision": precision, "scale": scale });
+            return json!({ "type": "DECIMAL", "fields": null, "memberSchema": null, "parameters": parameters });
+        }
+        other => return json!({ "type": other.to_string(), "fields": null, "memberSchema": null }),
+    };
+    json!({ "type": name, "fields": fields, "memberSchema": member })
+}

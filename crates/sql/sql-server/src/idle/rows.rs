@@ -1,0 +1,147 @@
+//! Writes query results in the three formats that ksqlDB clients read.
+
+use super::{FAILED, JSON};
+use crate::error::Error;
+use crate::feed::Sink;
+use http_server::{Body, BodySender, Response};
+use serde_json::{Value as Json, json};
+use sql_planner::{Type, Value};
+use tokio::sync::oneshot;
+
+/// Maximum size of a response buffered in memory. Larger results are rejected before they are sent.
+const MAX_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
+
+/// Format of the rows in the response body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RowOutputFormat {
+    /// One JSON array per line (`/query-stream`).
+    Lines,
+    /// A single JSON array of row arrays.
+    Array,
+    /// An array of objects (`/query`).
+    Objects,
+}
+
+type QueryStartSender = oneshot::Sender<Result<(), Error>>;
+
+pub(super) struct Rows {
+    output_format: RowOutputFormat,
+    types: Vec<Type>,
+    buffer: String,
+    count: usize,
+    sender: BodySender,
+    /// Notified when the first rows are sent, or with the error if the query fails before that.
+    on_start: Option<QueryStartSender>,
+}
+
+impl Rows {
+    /// Creates a row writer with the result header buffered, and the response whose body it writes.
+    pub(super) fn new(
+        output_format: RowOutputFormat,
+        columns: &[(String, Type)],
+        id: Option<&str>,
+    ) -> (Rows, Response) {
+        let (names, types): (Vec<&str>, Vec<String>) =
+            columns.iter().map(|(name, ty)| (name.as_str(), ty.to_string())).unzip();
+        let schema: Vec<String> = names.iter().zip(&types).map(|(name, ty)| format!("`{name}` {ty}")).collect();
+        let head = match output_format {
+            RowOutputFormat::Lines | RowOutputFormat::Array => {
+                json!({ "queryId": id, "columnNames": names, "columnTypes": types })
+            }
+            RowOutputFormat::Objects => {
+                json!({ "header": { "queryId": id.unwrap_or("query"), "schema": schema.join(", ") } })
+            }
+        };
+        let (sender, body) = Body::streamed();
+        let content_type =
+            if output_format == RowOutputFormat::Lines { "application/vnd.ksqlapi.delimited.v1" } else { JSON };
+        let open = if output_format == RowOutputFormat::Lines { "" } else { "[" };
+        let types = columns.iter().map(|(_, ty)| ty.clone()).collect();
+        let rows = Rows { output_format, types, buffer: format!("{open}{head}"), count: 0, sender, on_start: None };
+        (rows, Response { status: 200, content_type: Some(content_type.to_owned()), body })
+    }
+
+    pub(super) fn notify_on_start(&mut self, on_start: QueryStartSender) {
+        self.on_start = Some(on_start);
+    }
+
+    /// Returns a future that completes when the client disconnects.
+    pub(super) fn disconnected(&self) -> impl Future<Output = ()> + use<> {
+        let to = self.sender.clone();
+        async move { to.closed().await }
+    }
+
+    fn next(&mut self, text: &str) {
+        self.buffer.push_str(if self.output_format == RowOutputFormat::Lines { "\n" } else { ",\n" });
+        self.buffer.push_str(text);
+    }
+
+    pub(super) fn push_row(&mut self, row: &[Value]) {
+        self.count += 1;
+        let cells: Vec<String> =
+            row.iter().zip(&self.types).map(|(value, ty)| sql_planner::to_readable_json(value, ty)).collect();
+        let cells = cells.join(",");
+        match self.output_format {
+            RowOutputFormat::Lines | RowOutputFormat::Array => self.next(&format!("[{cells}]")),
+            RowOutputFormat::Objects => self.next(&format!("{{\"row\":{{\"columns\":[{cells}]}}}}")),
+        }
+    }
+
+    /// Ends the response, with an optional final message.
+    pub(super) async fn end(&mut self, last: Option<Json>) -> Result<(), Error> {
+        if let Some(last) = last {
+            self.next(&last.to_string());
+        }
+        self.buffer.push_str(if self.output_format == RowOutputFormat::Lines { "\n" } else { "]\n" });
+        self.flush().await
+    }
+
+    /// Ends the response according to the query's outcome. An error before the first row is returned instead of the
+    /// response.
+    pub(super) async fn finish(&mut self, result: Result<(), Error>, limit_reached: bool) -> Result<(), Error> {
+        let last = match result {
+            Err(error) => {
+                if let Some(on_start) = self.on_start.take() {
+                    // Ignore the error if the client has disconnected.
+                    drop(on_start.send(Err(error)));
+                    return Ok(());
+                }
+                let error_json =
+                    json!({ "@type": "generic_error", "error_code": FAILED, "message": error.to_string() });
+                Some(if self.output_format == RowOutputFormat::Objects {
+                    json!({ "errorMessage": error_json })
+                } else {
+                    error_json
+                })
+            }
+            Ok(()) if limit_reached && self.output_format == RowOutputFormat::Objects => {
+                Some(json!({ "finalMessage": "Limit Reached" }))
+            }
+            Ok(()) => None,
+        };
+        self.end(last).await
+    }
+}
+
+impl Sink for Rows {
+    fn push(&mut self, row: &[Value]) -> Result<(), Error> {
+        self.push_row(row);
+        if self.buffer.len() > MAX_RESPONSE_BYTES {
+            return Err(Error::other("the response exceeds 256 MiB; add LIMIT or a WHERE condition"));
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), Error> {
+        if let Some(on_start) = self.on_start.take() {
+            // A disconnected client is detected when the rows are sent.
+            drop(on_start.send(Ok(())));
+        }
+        let chunk = std::mem::take(&mut self.buffer);
+        if chunk.is_empty() { Ok(()) } else { self.sender.send(chunk.into()).await.map_err(|_| Error::Disconnected) }
+    }
+
+    fn count(&self) -> usize {
+        self.count
+    }
+}

@@ -1,0 +1,123 @@
+//! Local materialized copies of tables, for key lookups. The first lookup in a table creates its copy, which is then
+//! kept up to date.
+
+use crate::error::Error;
+use crate::threads::Spawner;
+use client::Client;
+use parking_lot::Mutex;
+use sql_planner::Source;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+use streams::{SharedStateDir, TableReplica};
+use tokio::sync::watch;
+
+/// Maximum number of materialized tables. Further tables are read from their topics.
+const MAX_MATERIALIZED_TABLES: usize = 100;
+const RETRY: Duration = Duration::from_secs(1);
+
+type MaterializeResult = Option<Result<Arc<TableReplica>, Error>>;
+
+/// The materialized tables of this process, keyed by table declaration.
+pub(crate) struct MaterializedTables {
+    state_dir: SharedStateDir,
+    spawner: Spawner,
+    /// A copy stops updating once its last receiver is dropped.
+    tables: Mutex<BTreeMap<String, watch::Receiver<MaterializeResult>>>,
+    stopped: watch::Receiver<bool>,
+}
+
+/// Subdirectory of the state directory that stores the copies.
+const SUBDIR: &str = "copies";
+
+impl MaterializedTables {
+    /// Creates an empty set and deletes any copies left by an earlier process.
+    pub(crate) fn new(
+        state_dir: SharedStateDir,
+        spawner: Spawner,
+        stopped: watch::Receiver<bool>,
+    ) -> Result<MaterializedTables, Error> {
+        state_dir.delete_state(SUBDIR)?;
+        Ok(MaterializedTables { state_dir, spawner, tables: Mutex::default(), stopped })
+    }
+
+    /// Returns the copy of a table, once it contains everything that the table had at the first lookup. Returns `None`
+    /// if the table must be read from its topic.
+    pub(crate) async fn get_or_materialize(&self, table: &Arc<Source>) -> Result<Option<Arc<TableReplica>>, Error> {
+        let name = table.declaration();
+        let (ready, to_start) = {
+            let mut known = self.tables.lock();
+            match known.get(&name) {
+                Some(ready) => (ready.clone(), None),
+                None if known.len() >= MAX_MATERIALIZED_TABLES => return Ok(None),
+                None => {
+                    let (sender, ready) = watch::channel(None);
+                    known.insert(name.clone(), ready.clone());
+                    (ready, Some(sender))
+                }
+            }
+        };
+        if let Some(sender) = to_start {
+            let (state_dir, table, stopped) = (self.state_dir.clone(), Arc::clone(table), self.stopped.clone());
+            self.spawner.spawn(move |client| materialize(state_dir, table, client, sender, stopped)).await;
+        }
+        let mut waiting = ready.clone();
+        let ready = waiting.wait_for(Option::is_some).await.map(|ready| ready.clone());
+        match ready {
+            Ok(Some(Ok(copy))) => {
+                copy.wait_until_caught_up().await;
+                Ok(Some(copy))
+            }
+            Ok(Some(Err(error))) => {
+                // Let the next lookup retry.
+                self.tables.lock().remove(&name);
+                Err(error)
+            }
+            Ok(None) | Err(_) => Err(Error::other("the process is shutting down")),
+        }
+    }
+
+    /// Stops the copies of tables that no longer exist.
+    pub(crate) fn retain(&self, exists: impl Fn(&str) -> bool) {
+        self.tables.lock().retain(|declaration, _| exists(declaration));
+    }
+}
+
+/// Creates a copy and keeps it up to date until it is no longer referenced.
+async fn materialize(
+    state_dir: SharedStateDir,
+    table: Arc<Source>,
+    client: Client,
+    ready: watch::Sender<MaterializeResult>,
+    mut stopped: watch::Receiver<bool>,
+) {
+    let mut hasher = DefaultHasher::new();
+    table.declaration().hash(&mut hasher);
+    let (name, form) = (format!("{SUBDIR}/{:016x}", hasher.finish()), Arc::clone(&table));
+    let copy = TableReplica::new(&state_dir, &name, &client, &table.topic, move |key| form.canonical_key(key)).await;
+    let copy = match copy {
+        Ok(copy) => Arc::new(copy),
+        Err(error) => {
+            ready.send_replace(Some(Err(error.into())));
+            return;
+        }
+    };
+    ready.send_replace(Some(Ok(Arc::clone(&copy))));
+    let follow = async {
+        loop {
+            let Err(error) = copy.replicate(&client).await;
+            tracing::warn!(%error, "failed to update the local copy of table {}; will retry", table.name);
+            tokio::time::sleep(RETRY).await;
+        }
+    };
+    tokio::select! {
+        () = follow => {}
+        () = ready.closed() => {}
+        _ = stopped.wait_for(|stopped| *stopped) => return,
+    }
+    drop(copy);
+    if let Err(error) = state_dir.delete_state(&name) {
+        tracing::warn!(%error, "failed to delete the local copy of table {} from disk", table.name);
+    }
+}

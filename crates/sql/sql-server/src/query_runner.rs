@@ -1,0 +1,402 @@
+//! Runs persistent queries on a few shared threads. Each query is a streams application with its own consumer group,
+//! because queries consume their input independently.
+
+use crate::error::Error;
+use crate::permissions::{Permissions, RECHECK_INTERVAL};
+use crate::threads::{QueryThreadPool, Spawner};
+use client::{Admin, Client};
+use schema_registry::Cluster;
+use sql_planner::{PersistentQuery, QueryControl};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use streams::{App, Handle, StreamsOptions};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Initial and maximum backoff before a failed query is restarted.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+
+/// The state of a persistent query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum State {
+    /// The query is running.
+    Running,
+    /// The query is paused until it is resumed.
+    Paused,
+    /// The query has failed with this error.
+    Failed(String),
+}
+
+impl State {
+    /// Returns ksqlDB's name for this state.
+    #[must_use]
+    pub fn ksql_name(&self) -> &'static str {
+        match self {
+            State::Running => "RUNNING",
+            State::Paused => "PAUSED",
+            State::Failed(_) => "ERROR",
+        }
+    }
+}
+
+/// Summary of a query in this process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The query ID.
+    pub id: String,
+    /// The current state.
+    pub state: State,
+    /// The output stream or table.
+    pub into: String,
+    /// The output topic.
+    pub topic: String,
+    /// The consumer group.
+    pub group: String,
+}
+
+/// The requested state of a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DesiredQueryState {
+    Run,
+    Pause,
+    Stop,
+    /// Stop, and delete the query's state, offsets and internal topics.
+    Terminate,
+}
+
+impl DesiredQueryState {
+    fn is_terminal(self) -> bool {
+        matches!(self, DesiredQueryState::Stop | DesiredQueryState::Terminate)
+    }
+}
+
+struct Running {
+    query: Arc<PersistentQuery>,
+    application: String,
+    desired_state: watch::Sender<DesiredQueryState>,
+    /// The query's state. The channel closes once the query has been asked to stop and has stopped.
+    state: watch::Receiver<State>,
+}
+
+/// Callback invoked with the query ID and the error when a query fails.
+type QueryFailureCallback = Arc<dyn Fn(&str, &Error) + Send + Sync>;
+
+/// The persistent queries of this process.
+pub struct Queries {
+    running: BTreeMap<String, Running>,
+    /// Queries that could not be started, each with its application ID and error.
+    start_failures: BTreeMap<String, (String, watch::Receiver<State>)>,
+    options: StreamsOptions,
+    report: QueryFailureCallback,
+    /// Whether failed queries are restarted automatically.
+    auto_restart: bool,
+    spawner: Spawner,
+    /// The worker threads, unless an engine owns them. Dropped last, because the queries run on them.
+    _threads: Option<QueryThreadPool>,
+}
+
+impl Queries {
+    /// Creates a query runner for a process without an engine. A failed query is passed to `report` and stays stopped
+    /// until it is resumed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a thread cannot be spawned.
+    pub fn new(
+        cluster: &Cluster,
+        options: StreamsOptions,
+        report: impl Fn(&str, &Error) + Send + Sync + 'static,
+    ) -> Result<Queries, Error> {
+        let threads = QueryThreadPool::start(1, cluster).map_err(Error::other)?;
+        let (running, start_failures, spawner) = (BTreeMap::new(), BTreeMap::new(), threads.spawner());
+        let (report, auto_restart, _threads) = (Arc::new(report), false, Some(threads));
+        Ok(Queries { running, start_failures, options, report, auto_restart, spawner, _threads })
+    }
+
+    /// Creates a query runner for an engine. Failed queries are restarted until they are terminated.
+    pub(crate) fn for_engine(spawner: Spawner, options: StreamsOptions) -> Queries {
+        let report = |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
+        let (running, start_failures) = (BTreeMap::new(), BTreeMap::new());
+        Queries {
+            running,
+            start_failures,
+            options,
+            report: Arc::new(report),
+            auto_restart: true,
+            spawner,
+            _threads: None,
+        }
+    }
+
+    /// Starts a query, resuming from the committed progress of `application` if there is any.
+    pub async fn start(&mut self, id: &str, application: &str, query: Arc<PersistentQuery>, is_paused: bool) {
+        self.start_as_user(None, id, application, query, is_paused).await;
+    }
+
+    /// Starts a query that runs only while its `author` has the permissions for it.
+    pub(crate) async fn start_as_user(
+        &mut self,
+        author: Option<Permissions>,
+        id: &str,
+        application: &str,
+        query: Arc<PersistentQuery>,
+        is_paused: bool,
+    ) {
+        let mut options = self.options.clone();
+        options.replication_factor = query.into.topic_settings.replicas.or(options.replication_factor);
+        let desired_state =
+            watch::Sender::new(if is_paused { DesiredQueryState::Pause } else { DesiredQueryState::Run });
+        let (state, states) = watch::channel(if is_paused { State::Paused } else { State::Running });
+        let work = PersistentQueryTask {
+            id: id.to_owned(),
+            application: application.to_owned(),
+            query: Arc::clone(&query),
+            options,
+            author,
+            report: Arc::clone(&self.report),
+            auto_restart: self.auto_restart,
+            desired_state: desired_state.subscribe(),
+            state,
+        };
+        self.spawner.spawn(move |client| work.run(client)).await;
+        let running = Running { query, application: application.to_owned(), desired_state, state: states };
+        self.running.insert(id.to_owned(), running);
+    }
+
+    /// Returns whether a query with this ID has been started.
+    #[must_use]
+    pub fn has(&self, id: &str) -> bool {
+        self.running.contains_key(id)
+    }
+
+    /// Pauses, resumes or terminates one query, or all queries if `id` is `None`. Returns the affected IDs.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no query with this ID.
+    pub async fn control(&mut self, action: QueryControl, id: Option<&str>) -> Result<Vec<String>, Error> {
+        let is_match = |known: &String| id.is_none_or(|id| id.eq_ignore_ascii_case(known));
+        let ids: Vec<String> = self.running.keys().filter(|known| is_match(known)).cloned().collect();
+        if let Some(id) = id.filter(|_| ids.is_empty()) {
+            return Err(query_not_found(id));
+        }
+        for id in &ids {
+            let desired = match action {
+                QueryControl::Pause => DesiredQueryState::Pause,
+                QueryControl::Resume => DesiredQueryState::Run,
+                QueryControl::Terminate => {
+                    self.purge(id).await;
+                    continue;
+                }
+            };
+            self.running[id].desired_state.send_replace(desired);
+        }
+        Ok(ids)
+    }
+
+    /// Records a query that could not be started.
+    pub(crate) fn record_start_failure(&mut self, id: &str, application: &str, error: &Error) {
+        tracing::error!(%error, "query {id} stands still");
+        let (_, state) = watch::channel(State::Failed(error.to_string()));
+        self.start_failures.insert(id.to_owned(), (application.to_owned(), state));
+    }
+
+    /// Terminates a query permanently and deletes its state.
+    pub(crate) async fn purge(&mut self, id: &str) {
+        if let Some(running) = self.running.remove(id) {
+            running.desired_state.send_replace(DesiredQueryState::Terminate);
+        }
+        if let Some((application, _)) = self.start_failures.remove(id) {
+            let options = self.options.clone();
+            self.spawner.spawn(move |client| async move { purge(client, &application, &options).await }).await;
+        }
+    }
+
+    /// Stops a query that will be resumed or replaced, and waits until it has committed.
+    pub(crate) async fn stop(&mut self, id: &str) {
+        self.start_failures.remove(id);
+        if let Some(mut running) = self.running.remove(id) {
+            running.desired_state.send_replace(DesiredQueryState::Stop);
+            while running.state.changed().await.is_ok() {}
+        }
+    }
+
+    /// Returns all queries, ordered by ID.
+    #[must_use]
+    pub fn list(&self) -> Vec<Listed> {
+        let listed = |(id, running): (&String, &Running)| Listed {
+            id: id.clone(),
+            state: running.state.borrow().clone(),
+            into: running.query.into.name.clone(),
+            topic: running.query.into.topic.clone(),
+            group: running.application.clone(),
+        };
+        self.running.iter().map(listed).collect()
+    }
+
+    /// Returns a receiver that watches the state of each query.
+    pub(crate) fn states(&self) -> BTreeMap<String, watch::Receiver<State>> {
+        let failed = self.start_failures.iter().map(|(id, (_, state))| (id.clone(), state.clone()));
+        self.running.iter().map(|(id, running)| (id.clone(), running.state.clone())).chain(failed).collect()
+    }
+
+    /// Describes a query's topology and state stores.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no query with this ID.
+    pub fn explain(&self, id: &str) -> Result<String, Error> {
+        let found = self.running.iter().find(|(known, _)| known.eq_ignore_ascii_case(id));
+        found.ok_or_else(|| query_not_found(id))?.1.query.state_layout().map_err(Error::other)
+    }
+
+    /// Waits until each currently running query has stopped, or has failed and will not be restarted.
+    pub fn wait_all_stopped(&self) -> impl Future<Output = ()> + use<> {
+        let states: Vec<_> = self.running.values().map(|running| running.state.clone()).collect();
+        let retries = self.auto_restart;
+        async move {
+            for mut state in states {
+                // An error means that the query has stopped.
+                let _ = state.wait_for(|state| !retries && matches!(state, State::Failed(_))).await;
+            }
+        }
+    }
+
+    /// Stops all queries and waits until they have committed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if any query was in the failed state.
+    pub async fn end(&mut self) -> Result<(), Error> {
+        for running in self.running.values() {
+            running.desired_state.send_replace(DesiredQueryState::Stop);
+        }
+        for running in self.running.values_mut() {
+            while running.state.changed().await.is_ok() {}
+        }
+        let has_failed = |running: &&Running| matches!(*running.state.borrow(), State::Failed(_));
+        match self.running.values().filter(has_failed).count() {
+            0 => Ok(()),
+            failed => Err(Error::other(format!("failed queries: {failed}"))),
+        }
+    }
+}
+
+pub(crate) fn query_not_found(id: &str) -> Error {
+    Error::other(format!("there is no query {id}; SHOW QUERIES lists them"))
+}
+
+/// The task that runs one query on its worker thread.
+struct PersistentQueryTask {
+    id: String,
+    application: String,
+    query: Arc<PersistentQuery>,
+    options: StreamsOptions,
+    author: Option<Permissions>,
+    report: QueryFailureCallback,
+    auto_restart: bool,
+    desired_state: watch::Receiver<DesiredQueryState>,
+    state: watch::Sender<State>,
+}
+
+impl PersistentQueryTask {
+    async fn run(self, client: Client) {
+        let (mut pause, mut desired) = (INITIAL_BACKOFF, self.desired_state.clone());
+        loop {
+            let started = Instant::now();
+            let Err(error) = self.run_once(client.clone()).await else { break };
+            (self.report)(&self.id, &error);
+            self.state.send_replace(State::Failed(error.to_string()));
+            if desired.borrow_and_update().is_terminal() {
+                break;
+            }
+            if started.elapsed() > MAX_BACKOFF {
+                pause = INITIAL_BACKOFF;
+            }
+            tokio::select! {
+                () = tokio::time::sleep(pause), if self.auto_restart => {}
+                // The user may resume the query before the backoff ends.
+                wished = desired.changed() => if wished.is_err() { break },
+            }
+            if desired.borrow_and_update().is_terminal() {
+                break;
+            }
+            pause = (pause * 2).min(MAX_BACKOFF);
+        }
+        if *self.desired_state.borrow() == DesiredQueryState::Terminate {
+            Box::pin(purge(client, &self.application, &self.options)).await;
+        }
+    }
+
+    /// Runs the query until it fails or is asked to stop.
+    async fn run_once(&self, client: Client) -> Result<(), Error> {
+        self.authorize()?;
+        let app = App::new(&self.application, |builder| self.query.define_topology(builder), self.options.clone())?;
+        let (handle, mut revoked) = (app.handle(), None);
+        let until = async {
+            tokio::select! {
+                () = self.control(handle) => {}
+                error = self.revocation(), if self.author.is_some() => revoked = Some(error),
+            }
+        };
+        app.run_on_current_thread(client, until).await?;
+        revoked.map_or(Ok(()), Err)
+    }
+
+    fn authorize(&self) -> Result<(), Error> {
+        self.author.as_ref().map_or(Ok(()), |author| author.require_to_run(&self.query))
+    }
+
+    /// Waits until the author has lost a permission that the query needs.
+    async fn revocation(&self) -> Error {
+        loop {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+            if let Err(error) = self.authorize() {
+                return error;
+            }
+        }
+    }
+
+    /// Forwards pause and resume requests to the application, and returns when it must stop.
+    async fn control(&self, handle: Handle) {
+        let mut desired = self.desired_state.clone();
+        loop {
+            let state = match *desired.borrow_and_update() {
+                DesiredQueryState::Run => {
+                    handle.resume();
+                    State::Running
+                }
+                DesiredQueryState::Pause => {
+                    handle.pause();
+                    State::Paused
+                }
+                DesiredQueryState::Stop | DesiredQueryState::Terminate => return,
+            };
+            // A query that fails on every start must not be reported as running between attempts.
+            let report_state = async {
+                handle.wait_until_started().await;
+                self.state.send_replace(state);
+                std::future::pending::<Infallible>().await
+            };
+            tokio::select! {
+                // A dropped sender means that the query has no owner anymore.
+                wished = desired.changed() => if wished.is_err() { return },
+                never = report_state => match never {},
+            }
+        }
+    }
+}
+
+/// Deletes the offsets, internal topics and local state of an application.
+async fn purge(client: Client, application: &str, options: &StreamsOptions) {
+    // Other processes may still be running the query; the last one to stop does the deletion.
+    if let Err(error) = Admin::new(client).reset_streams_application(application).await {
+        tracing::debug!(%error, "the topics of {application} were not deleted yet");
+    }
+    if let Some(Err(error)) = options.shared_state_dir.as_ref().map(|state_dir| state_dir.delete_state(application)) {
+        tracing::warn!(%error, "the state of {application} stays on the disk");
+    }
+}

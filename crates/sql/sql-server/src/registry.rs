@@ -1,0 +1,186 @@
+//! Schema registry access for SQL: either the cluster's built-in registry or a remote one.
+
+mod remote;
+
+use crate::error::Error;
+use client::Client;
+use parking_lot::Mutex;
+pub use remote::RemoteRegistry;
+use schema_formats::Schema;
+use schema_formats::registry::{Change, NewSchema, State, VersionSelector};
+use schema_registry::{Cluster, Follower};
+use sql_planner::{FormatError, SchemaToRegister, Schemas};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Time after which an unknown schema ID is looked up again.
+const UNKNOWN_ID_TTL: Duration = Duration::from_secs(1);
+/// Maximum number of unknown IDs looked up per interval. Bounds the cost of bytes that only look like schema IDs.
+const UNKNOWN_MAX: usize = 100;
+/// Capacity of the parsed schema cache. The cache is cleared when full.
+const MAX_PARSED_SCHEMAS: usize = 1000;
+
+/// The built-in registry in the `_schemas` topic, loaded when a record first refers to a schema.
+pub struct BuiltInRegistry {
+    follower: Follower,
+    cache: Mutex<Cache>,
+}
+
+#[derive(Default)]
+struct Cache {
+    parsed: BTreeMap<i32, Arc<Schema>>,
+    unknown: MissingSchemaIds,
+}
+
+impl Cache {
+    /// Returns a cached schema, or calls `fetch` to query the registry. Failures are not cached, so they are never
+    /// mistaken for unknown IDs.
+    fn get(
+        &mut self,
+        id: i32,
+        fetch: impl FnOnce() -> Result<Option<Schema>, FormatError>,
+    ) -> Result<Option<Arc<Schema>>, FormatError> {
+        if let Some(known) = self.parsed.get(&id) {
+            return Ok(Some(Arc::clone(known)));
+        }
+        if !self.unknown.should_look_up(id, Instant::now()) {
+            return Ok(None);
+        }
+        let Some(fetched) = fetch().transpose() else { return Ok(None) };
+        self.unknown.ids.remove(&id);
+        if self.parsed.len() == MAX_PARSED_SCHEMAS {
+            self.parsed.clear();
+        }
+        let schema = Arc::new(fetched?);
+        self.parsed.insert(id, Arc::clone(&schema));
+        Ok(Some(schema))
+    }
+}
+
+/// Schema IDs that were recently looked up and not found.
+#[derive(Default)]
+struct MissingSchemaIds {
+    ids: BTreeSet<i32>,
+    since: Option<Instant>,
+}
+
+impl MissingSchemaIds {
+    /// Returns whether to query the registry for `id`. Each ID is throttled separately; otherwise a record whose schema
+    /// was registered just after another would be skipped.
+    fn should_look_up(&mut self, id: i32, now: Instant) -> bool {
+        if self.since.is_none_or(|since| now - since >= UNKNOWN_ID_TTL) {
+            *self = MissingSchemaIds { ids: BTreeSet::new(), since: Some(now) };
+        }
+        self.ids.len() < UNKNOWN_MAX && self.ids.insert(id)
+    }
+}
+
+/// Builds the request that registers a schema or finds its existing ID.
+fn registration(schema: &SchemaToRegister) -> Change {
+    let new = NewSchema {
+        text: schema.text.clone(),
+        kind: Some(schema.kind.name().to_owned()),
+        references: Vec::new(),
+        metadata: None,
+        version: None,
+        id: None,
+    };
+    Change::Register { subject: schema.subject.clone(), schema: new, normalize: false }
+}
+
+/// Registers the writer schemas of topics.
+#[derive(Clone, Copy)]
+pub(crate) enum Registrar<'a> {
+    /// The built-in registry, accessed with this client's permissions.
+    Cluster(&'a Client),
+    Remote(&'a RemoteRegistry),
+}
+
+impl Registrar<'_> {
+    pub(crate) async fn register(self, schema: &SchemaToRegister) -> Result<(), Error> {
+        let registered = match self {
+            Registrar::Cluster(client) => {
+                let changed = schema_registry::Schemas::open(client.clone()).change(registration(schema)).await;
+                changed.map(drop).map_err(|error| error.message)
+            }
+            Registrar::Remote(remote) => Ok(remote.register(schema)?),
+        };
+        registered.map_err(|reason| {
+            Error::other(format!("failed to register the schema for subject {}: {reason}", schema.subject))
+        })
+    }
+
+    /// Registers the schema unless the subject already has one, in which case that one is used for writing.
+    pub(crate) async fn register_if_absent(self, schema: &SchemaToRegister) -> Result<(), Error> {
+        let latest = match self {
+            Registrar::Cluster(client) => {
+                let state = schema_registry::Schemas::open(client.clone()).read().await;
+                state
+                    .map(|state| latest_id(&state, &schema.subject))
+                    .map_err(|error| read_error_message(&error.message))
+            }
+            Registrar::Remote(remote) => Ok(remote.latest_id(&schema.subject)?),
+        };
+        if latest.map_err(Error::other)?.is_some() { Ok(()) } else { self.register(schema).await }
+    }
+}
+
+fn latest_id(state: &State, subject: &str) -> Option<i32> {
+    // The only possible error is that the subject has no version.
+    state.version(subject, VersionSelector::Latest, false).ok().map(|version| version.id)
+}
+
+fn read_error_message(reason: &str) -> String {
+    format!("the cluster's schemas cannot be read: {reason}")
+}
+
+impl BuiltInRegistry {
+    /// Creates a view of the cluster's built-in registry.
+    #[must_use]
+    pub fn new(cluster: Cluster) -> BuiltInRegistry {
+        BuiltInRegistry { follower: Follower::new(cluster), cache: Mutex::default() }
+    }
+
+    pub(crate) fn state(&self) -> Result<State, FormatError> {
+        Ok(self.follower.read().map_err(|reason| read_error_message(&reason))?)
+    }
+}
+
+impl Schemas for BuiltInRegistry {
+    fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
+        self.cache.lock().get(id, || {
+            let state = self.state()?;
+            // The only possible error is an unknown ID.
+            let Ok(version) = state.schema_by_id(id, None) else { return Ok(None) };
+            Ok(state.schema(version).map(Some).map_err(|error| error.message)?)
+        })
+    }
+
+    fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError> {
+        Ok(latest_id(&self.state()?, subject))
+    }
+
+    fn lookup_id(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError> {
+        let state = self.state()?;
+        // If registering would fail or write a record, the schema is not registered yet.
+        let known = state.plan_change(&registration(schema)).ok().filter(|decision| decision.records.is_empty());
+        Ok(known.and_then(|decision| i32::try_from(decision.response.get("id")?.as_i64()?).ok()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Instant, MissingSchemaIds, UNKNOWN_ID_TTL, UNKNOWN_MAX};
+
+    /// Regression test: with one lookup per second shared by all IDs, records with the second of two new schemas were
+    /// lost.
+    #[test]
+    fn each_new_schema_id_is_looked_up_immediately() {
+        let (mut unknown, now) = (MissingSchemaIds::default(), Instant::now());
+        assert_eq!([1, 2, 1].map(|id| unknown.should_look_up(id, now)), [true, true, false]);
+        assert_eq!((3..1000).filter(|id| unknown.should_look_up(*id, now)).count(), UNKNOWN_MAX - 2);
+        assert!(unknown.should_look_up(1, now + UNKNOWN_ID_TTL));
+    }
+}

@@ -1,0 +1,310 @@
+//! The cluster's SQL state, built by replaying the command topic. The topic has these keys:
+//!
+//! - `source/NAME`: a stream or table, as the statement that declares it.
+//! - `type/NAME`: a type, as the statement that declares it.
+//! - `query/ID`: a persistent query, with everything needed to rebuild its plan.
+//! - `owner/KEY`: the principal that created the source or type under `KEY`.
+//!
+//! Each record is self-contained, so the topic can be compacted, and no later statement or version changes the state
+//! layout of a running query.
+
+use crate::error::Error;
+use crate::permissions::User;
+use crate::time::now_millis;
+use serde::{Deserialize, Serialize};
+use sql_planner::{Catalog, PersistentQuery, Schemas, StatementOutcome};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Name of the command topic, which stores the cluster's SQL statements.
+pub const TOPIC: &str = "_thalweg_sql";
+
+/// Maximum combined size of a record's key and value. Keeps its batch below the default `max.message.bytes`.
+const RECORD_BYTES_MAX: usize = 1_000_000;
+
+/// The key and value of a command topic record. A value of `None` is a tombstone.
+pub(crate) type Record = (String, Option<String>);
+
+/// The stored definition of a persistent query, which runs until it is terminated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredQuery {
+    /// The query ID, such as `CTAS_SPENT_12`.
+    pub id: String,
+    /// The statement that started the query.
+    pub statement: String,
+    /// The output stream or table.
+    pub into: String,
+    /// The output topic.
+    pub topic: String,
+    /// The input streams and tables.
+    pub reads: Vec<String>,
+    /// The application ID, which is also the consumer group that reports the query's lag.
+    pub application: String,
+    /// The start time, in milliseconds since the Unix epoch.
+    pub begun_ms: i64,
+    /// Whether the query is paused.
+    pub is_paused: bool,
+    /// The user whose permissions the query runs with; `None` if it was created without an authorizer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<User>,
+    /// Declarations of the sources and types that the query uses, as of its start.
+    declarations: Vec<String>,
+    settings: BTreeMap<String, String>,
+    /// The state layout; see [`Persistent::layout`].
+    layout: String,
+}
+
+/// The ID, application ID and author of a new query.
+pub(crate) struct NewQueryIdentity {
+    pub(crate) id: String,
+    pub(crate) application: String,
+    pub(crate) author: Option<User>,
+}
+
+impl StoredQuery {
+    /// Creates the definition of a new query. `catalog` is the catalog in which the statement was planned.
+    pub(crate) fn new(
+        beginning: NewQueryIdentity,
+        statement: &str,
+        query: &PersistentQuery,
+        catalog: &Catalog,
+    ) -> Result<StoredQuery, Error> {
+        let NewQueryIdentity { id, application, author } = beginning;
+        let sources = query.sources();
+        let mut declarations = catalog.referenced_types(statement);
+        declarations.extend(sources.iter().map(|source| source.declaration()));
+        // The target of `INSERT INTO` must exist when the statement is planned again.
+        if query.kind == "INSERTQUERY" && !sources.iter().any(|source| source.name == query.into.name) {
+            declarations.push(query.into.declaration());
+        }
+        Ok(StoredQuery {
+            id,
+            statement: statement.to_owned(),
+            into: query.into.name.clone(),
+            topic: query.into.topic.clone(),
+            reads: sources.iter().map(|source| source.name.clone()).collect(),
+            application,
+            begun_ms: now_millis(),
+            is_paused: false,
+            author,
+            declarations,
+            settings: catalog.settings().clone(),
+            layout: query.state_layout().map_err(Error::other)?,
+        })
+    }
+
+    /// Rebuilds the query's original plan.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this engine version cannot plan the statement or would use a different state layout.
+    pub(crate) fn plan(&self, schemas: &Arc<dyn Schemas>) -> Result<Arc<PersistentQuery>, Error> {
+        let mut catalog = Catalog::new(now_millis).with_schemas(Arc::clone(schemas));
+        for declaration in &self.declarations {
+            catalog.restore(declaration)?;
+        }
+        self.settings.iter().for_each(|(name, value)| catalog.set(name, value));
+        let StatementOutcome::Persistent(query) = catalog.restore(&self.statement)? else {
+            return Err(Error::other(format!("the statement of {} writes no topic", self.id)));
+        };
+        if query.state_layout().map_err(Error::other)? != self.layout {
+            return Err(Error::other(format!(
+                "this version would not find the state of {}: run it with the version that it was begun with, or DROP {} \
+                 and create it anew",
+                self.id, self.into
+            )));
+        }
+        Ok(query)
+    }
+
+    /// Returns a copy with the paused flag set to `is_paused`.
+    pub(crate) fn with_paused(&self, is_paused: bool) -> StoredQuery {
+        StoredQuery { is_paused, ..self.clone() }
+    }
+
+    /// Returns a description of the query's topology and state stores.
+    #[must_use]
+    pub fn state_layout(&self) -> &str {
+        &self.layout
+    }
+
+    /// Returns the properties that the query was started with.
+    #[must_use]
+    pub fn settings(&self) -> &BTreeMap<String, String> {
+        &self.settings
+    }
+
+    pub(crate) fn record(&self) -> Record {
+        let value = serde_json::to_string(self).expect("strings serialize to JSON");
+        (format!("query/{}", self.id), Some(value))
+    }
+}
+
+/// The state replayed from the command topic.
+#[derive(Clone)]
+pub(crate) struct StoredState {
+    pub(crate) catalog: Catalog,
+    pub(crate) queries: BTreeMap<String, Arc<StoredQuery>>,
+    /// The principals that created sources and types, by record key.
+    pub(crate) owners: BTreeMap<String, String>,
+    /// The size of each record in bytes, by its key.
+    record_sizes: BTreeMap<String, usize>,
+}
+
+impl StoredState {
+    pub(crate) fn new(schemas: Arc<dyn Schemas>) -> StoredState {
+        let catalog = Catalog::new(now_millis).with_schemas(schemas);
+        StoredState { catalog, queries: BTreeMap::new(), owners: BTreeMap::new(), record_sizes: BTreeMap::new() }
+    }
+
+    /// Returns whether a source, type or query is stored under the record `key`.
+    pub(crate) fn contains(&self, key: &str) -> bool {
+        match key.split_once('/') {
+            Some(("source", name)) => self.catalog.source(name).is_some(),
+            Some(("type", name)) => self.catalog.types().any(|(known, _)| known == name),
+            Some(("query", id)) => self.queries.contains_key(id),
+            _ => false,
+        }
+    }
+
+    /// Returns the principal that created what is stored under the record `key`.
+    pub(crate) fn owner(&self, key: &str) -> Option<&str> {
+        match key.strip_prefix("query/") {
+            Some(id) => Some(&self.queries.get(id)?.author.as_ref()?.principal),
+            None => self.owners.get(key).map(String::as_str),
+        }
+    }
+
+    /// Returns the bytes of all records that `principal` owns.
+    pub(crate) fn bytes_owned_by(&self, principal: &str) -> usize {
+        self.record_sizes.iter().filter(|(key, _)| self.owner(key) == Some(principal)).map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Returns the state after `records`.
+    ///
+    /// # Errors
+    /// Returns an error if a record is too large to be stored, or could not be loaded again.
+    pub(crate) fn with_records(&self, records: &[Record]) -> Result<StoredState, Error> {
+        let mut next = self.clone();
+        for (key, value) in records {
+            let loaded = match key.len() + value.as_ref().map_or(0, String::len) {
+                bytes if bytes > RECORD_BYTES_MAX => {
+                    Err(format!("the record is {bytes} bytes; the limit is {RECORD_BYTES_MAX}"))
+                }
+                _ => next.load(key, value.as_deref()),
+            };
+            loaded.map_err(|reason| Error::other(format!("this statement cannot be stored in {TOPIC}: {reason}")))?;
+        }
+        Ok(next)
+    }
+
+    /// Applies a record. A record that cannot be interpreted, such as one written by a newer version, is skipped with a
+    /// warning.
+    pub(crate) fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
+        let (key, value) = (text(key), value.map(text));
+        if let Err(reason) = self.load(key, value) {
+            tracing::warn!("the record {key} of {TOPIC} is left out: {reason}");
+        }
+    }
+
+    fn load(&mut self, key: &str, value: Option<&str>) -> Result<(), String> {
+        match value {
+            Some(value) => self.record_sizes.insert(key.to_owned(), key.len() + value.len()),
+            None => self.record_sizes.remove(key),
+        };
+        match key.split_once('/') {
+            Some(("source", name)) => {
+                self.catalog.remove_source(name);
+                self.declare(value)
+            }
+            Some(("type", name)) => {
+                self.catalog.remove_type(name);
+                self.declare(value)
+            }
+            Some(("query", id)) => match value.map(serde_json::from_str::<StoredQuery>).transpose() {
+                Ok(Some(query)) => {
+                    self.queries.insert(id.to_owned(), Arc::new(query));
+                    Ok(())
+                }
+                Ok(None) => {
+                    self.queries.remove(id);
+                    Ok(())
+                }
+                Err(error) => Err(error.to_string()),
+            },
+            Some(("owner", owned)) => {
+                match value {
+                    Some(principal) => self.owners.insert(owned.to_owned(), principal.to_owned()),
+                    None => self.owners.remove(owned),
+                };
+                Ok(())
+            }
+            _ => Err("unknown record key".to_owned()),
+        }
+    }
+
+    fn declare(&mut self, declaration: Option<&str>) -> Result<(), String> {
+        match declaration {
+            Some(declaration) => self.catalog.restore(declaration).map(drop).map_err(|error| error.to_string()),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns the records that turn the declarations of `before` into those of `after`.
+pub(crate) fn diff_records(before: &Catalog, after: &Catalog) -> Vec<Record> {
+    let all = |catalog: &Catalog| -> BTreeMap<String, String> {
+        let types = catalog.types().map(|(name, declaration)| (format!("type/{name}"), declaration));
+        let sources = catalog.sources().map(|source| (format!("source/{}", source.name), source.declaration()));
+        types.chain(sources).collect()
+    };
+    let (before, after) = (all(before), all(after));
+    let removed = before.keys().filter(|key| !after.contains_key(*key)).map(|key| (key.clone(), None));
+    let new = after.iter().filter(|(key, value)| before.get(*key) != Some(value));
+    removed.chain(new.map(|(key, value)| (key.clone(), Some(value.clone())))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NewQueryIdentity, StoredQuery, StoredState, diff_records};
+    use crate::time::now_millis;
+    use sql_planner::{Catalog, Schemas, StatementOutcome, TestRegistry};
+    use std::sync::Arc;
+
+    const RIDES: &str = "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";
+
+    /// Compaction keeps the last record of each key, so records of different keys can be replayed in any order.
+    #[test]
+    fn query_keeps_its_plan_after_later_declarations() {
+        let schemas: Arc<dyn Schemas> = Arc::new(TestRegistry::default());
+        let (mut catalog, mut records) = (Catalog::new(now_millis), Vec::new());
+        let run = |catalog: &mut Catalog, statement: &str| {
+            let before = catalog.clone();
+            let outcome =
+                catalog.execute(statement).unwrap_or_else(|reason| panic!("{}", reason.with_source(statement)));
+            (diff_records(&before, catalog), outcome)
+        };
+        records.extend(run(&mut catalog, "CREATE TYPE p AS STRUCT<x DOUBLE, y DOUBLE>").0);
+        records.extend(run(&mut catalog, RIDES).0);
+        let statement =
+            "CREATE TABLE busy AS SELECT city, COUNT(*) AS n, MAX(CAST(at AS p)->x) AS x FROM rides GROUP BY city";
+        let (created, outcome) = run(&mut catalog, statement);
+        let StatementOutcome::Persistent(query) = outcome else { panic!("it writes a topic") };
+        let beginning =
+            NewQueryIdentity { id: "CTAS_BUSY_1".to_owned(), application: "sql-busy".to_owned(), author: None };
+        let stored = StoredQuery::new(beginning, statement, &query, &catalog).expect("a query");
+        records.extend(created.into_iter().chain([stored.record()]));
+        records.extend(run(&mut catalog, "ALTER STREAM rides ADD COLUMN more INT").0);
+        records.extend(run(&mut catalog, "DROP TYPE p").0);
+        let mut state = StoredState::new(Arc::clone(&schemas));
+        for (key, value) in records.iter().rev().chain(&records) {
+            state.apply(key.as_bytes(), value.as_deref().map(str::as_bytes));
+        }
+        assert_eq!(state.catalog.sources().count(), 2);
+        let again = state.queries["CTAS_BUSY_1"].plan(&schemas).expect("the same plan");
+        assert_eq!(again.state_layout().expect("a topology"), query.state_layout().expect("a topology"));
+        let other = StoredQuery { layout: String::new(), ..stored };
+        assert!(other.plan(&schemas).expect_err("another layout").to_string().contains("would not find the state"));
+    }
+}

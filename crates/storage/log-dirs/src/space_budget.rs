@@ -1,0 +1,106 @@
+//! Free space tracking for a log directory: rejects producers before the disk is full, so that the writes needed to
+//! free space can still succeed.
+//!
+//! A write to a full disk takes the log directory offline, which also stops the deletions, commits and snapshots that
+//! need a few bytes themselves. A reserve is therefore withheld from producers. Housekeeping measures the free space
+//! periodically, and appends count it down in between. Internal topics and the metadata log are exempt.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use types::{ApiError, ErrorCode};
+
+/// Counts the bytes that producers may still write to a log dir before its reserve is touched.
+#[derive(Debug)]
+pub struct DiskSpaceBudget {
+    /// Bytes withheld from producers. 0 disables the reserve.
+    reserve_bytes: i64,
+    /// Bytes that producers may still write, counted down from the last measurement. If negative, all batches are
+    /// rejected.
+    remaining_bytes: AtomicI64,
+    /// Whether a batch was rejected since the last measurement. Smaller batches sent after it must not overtake it.
+    has_rejected: AtomicBool,
+}
+
+impl DiskSpaceBudget {
+    /// Creates a tracker that accepts all writes until the first measurement.
+    pub fn new(reserve_bytes: i64) -> Self {
+        Self { reserve_bytes, remaining_bytes: AtomicI64::new(i64::MAX), has_rejected: AtomicBool::new(false) }
+    }
+
+    /// Updates the free space from a disk measurement. Returns true if a shortage starts or ends, so that the caller
+    /// can log it.
+    pub fn update(&self, usable_bytes: u64) -> bool {
+        if self.reserve_bytes == 0 {
+            return false;
+        }
+        let usable = i64::try_from(usable_bytes).unwrap_or(i64::MAX);
+        let left = usable - self.reserve_bytes;
+        let before = self.remaining_bytes.swap(left, Ordering::Relaxed);
+        self.has_rejected.store(false, Ordering::Relaxed);
+        (before <= 0) != (left <= 0)
+    }
+
+    /// Returns whether producers are being rejected.
+    pub fn is_full(&self) -> bool {
+        self.remaining_bytes.load(Ordering::Relaxed) <= 0
+    }
+
+    /// Claims `bytes` for a producer's batch. After one batch is rejected, all are rejected until the next measurement.
+    ///
+    /// # Errors
+    ///
+    /// Returns `KAFKA_STORAGE_ERROR`, which clients retry.
+    pub fn claim(&self, bytes: usize) -> Result<(), ApiError> {
+        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+        if self.remaining_bytes.load(Ordering::Relaxed) >= bytes && !self.has_rejected.load(Ordering::Relaxed) {
+            self.remaining_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            return Ok(());
+        }
+        self.has_rejected.store(true, Ordering::Relaxed);
+        let reason = format!(
+            "the log dir's disk has no room for {bytes} more bytes above the {} of thalweg.disk.reserve.bytes; delete records or topics, or \
+             give it more",
+            self.reserve_bytes
+        );
+        Err(ApiError::new(ErrorCode::KafkaStorageError, reason))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DiskSpaceBudget;
+    use types::ErrorCode;
+
+    #[test]
+    fn reserve_is_enforced_until_space_is_freed() {
+        let budget = DiskSpaceBudget::new(1_000);
+        assert!(budget.claim(1 << 40).is_ok(), "not measured yet");
+        assert!(!budget.update(1_500));
+        assert!(budget.claim(400).is_ok());
+        assert!(budget.claim(100).is_ok());
+        assert_eq!(budget.claim(1).map_err(|error| error.code), Err(ErrorCode::KafkaStorageError));
+        assert!(budget.is_full());
+        assert!(!budget.update(900), "it was full already");
+        assert!(budget.claim(0).is_err());
+        assert!(budget.update(5_000) && !budget.is_full());
+        assert!(budget.claim(4_000).is_ok());
+    }
+
+    /// If a new producer's second batch were accepted after its first was rejected, the first would be permanently out
+    /// of sequence.
+    #[test]
+    fn later_batch_does_not_overtake_rejected_batch() {
+        let budget = DiskSpaceBudget::new(1_000);
+        budget.update(1_500);
+        assert!(budget.claim(501).is_err());
+        assert!(budget.claim(100).is_err(), "it would fit");
+        budget.update(1_500);
+        assert!(budget.claim(100).is_ok());
+    }
+
+    #[test]
+    fn nothing_is_rejected_without_reserve() {
+        let budget = DiskSpaceBudget::new(0);
+        assert!(!budget.update(0));
+        assert!(budget.claim(1 << 30).is_ok());
+    }
+}

@@ -1,0 +1,66 @@
+//! Reads and validates the batches of a segment file one by one, for recovery.
+
+use crate::disk::DiskFile;
+use crate::error::DiskError;
+use record::{BATCH_OVERHEAD, BatchHeader, BatchView};
+use std::path::Path;
+
+/// Read size in bytes, unless a batch is larger.
+const WINDOW_BYTES: usize = 256 << 10;
+
+/// The reason why no valid batch could be read.
+pub(crate) enum BadBatch {
+    Disk(DiskError),
+    /// The data is corrupt, as described by the message.
+    Bytes(String),
+}
+
+/// Read buffer over the part of a file that is being scanned.
+#[derive(Default)]
+pub(crate) struct ScanBuffer {
+    bytes: Vec<u8>,
+    start: u64,
+}
+
+impl ScanBuffer {
+    /// Returns at least `len` bytes from `position`, or fewer if the file ends earlier. `left` is the expected number
+    /// of bytes remaining in the file.
+    fn read_at(&mut self, file: &dyn DiskFile, position: u64, len: usize, left: usize) -> std::io::Result<&[u8]> {
+        let inside = |window: &Self| {
+            let skipped = usize::try_from(position.checked_sub(window.start)?).ok()?;
+            (skipped + len <= window.bytes.len()).then_some(skipped)
+        };
+        if let Some(skipped) = inside(self) {
+            return Ok(&self.bytes[skipped..]);
+        }
+        self.bytes.resize(left.min(len.max(WINDOW_BYTES)), 0);
+        self.start = position;
+        let read = file.read_at(&mut self.bytes, position);
+        self.bytes.truncate(*read.as_ref().unwrap_or(&0));
+        read.map(|_| &self.bytes[..])
+    }
+
+    /// Reads and validates the batch at `position` in a file of `size` bytes.
+    pub(crate) fn batch(
+        &mut self,
+        file: &dyn DiskFile,
+        log: &Path,
+        position: u64,
+        size: u64,
+    ) -> Result<BatchHeader, BadBatch> {
+        let left = usize::try_from(size - position).unwrap_or(usize::MAX);
+        let on_disk = |error| BadBatch::Disk(DiskError::context("read", log)(error));
+        let head = self.read_at(file, position, left.min(BATCH_OVERHEAD), left).map_err(on_disk)?;
+        let header = BatchHeader::parse(head).map_err(|error| BadBatch::Bytes(error.to_string()))?;
+        if header.size > left {
+            return Err(BadBatch::Bytes(format!("a batch of {} bytes is cut off after {left}", header.size)));
+        }
+        let batch_bytes = self.read_at(file, position, header.size, left).map_err(on_disk)?;
+        let (batch, _) = BatchView::parse(batch_bytes).map_err(|error| BadBatch::Bytes(error.to_string()))?;
+        batch.verify_crc().map_err(|error| BadBatch::Bytes(error.to_string()))?;
+        if header.last_offset_delta < 0 {
+            return Err(BadBatch::Bytes(format!("a last offset delta of {}", header.last_offset_delta)));
+        }
+        Ok(header)
+    }
+}

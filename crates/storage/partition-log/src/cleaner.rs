@@ -1,0 +1,461 @@
+//! Log compaction (`cleanup.policy=compact`): retains the latest record of each key.
+//!
+//! The cleaner scans the dirty part of a log to find the latest offset of each key, then rewrites all segments up to
+//! that point without the superseded records. It works only on closed segments, and holds the log's lock only to plan
+//! and to swap each new segment in ([`Log::plan_cleaning`](crate::Log::plan_cleaning),
+//! [`Log::swap_in_cleaned`](crate::Log::swap_in_cleaned)). Its output matches that of Kafka's cleaner batch for batch.
+//!
+//! Invariants:
+//!
+//! - Nothing above the last stable offset is modified.
+//! - An aborted record never supersedes another record.
+//! - The last batch of a producer that the broker still tracks is retained, if only as an empty header.
+//! - A transaction marker is retained as long as any batch of its transaction is.
+
+mod key_map;
+mod segment;
+mod transactions;
+
+pub(crate) use segment::SUFFIXES;
+
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::error::{DiskError, ReadError};
+use crate::partition_dir::PartitionDirPath;
+use crate::{LogConfig, TxnEntry};
+use key_map::{KeyLookup, KeyMap, LatestOffsetBitmap};
+use record::control::ControlType;
+use record::{BATCH_OVERHEAD, BatchHeader, BatchView, DeleteHorizon, FilterResult, RecordFilter, RecordView, Scratch};
+use segment::NewSegment;
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+use transactions::CleanerTxnState;
+use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
+
+/// Read size in bytes.
+const READ: usize = 1 << 20;
+
+/// Parameters of the cleaner's key map.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyMapConfig {
+    /// Maximum size of the key map in bytes (`log.cleaner.dedupe.buffer.size`).
+    pub map_bytes_max: usize,
+    /// Secret hash key, which prevents producers from crafting keys that collide with others.
+    pub hash_seed: (u64, u64),
+}
+
+/// Throttles compaction so that it shares disk and CPU with producers.
+pub trait CompactionThrottle {
+    /// Called before a disk operation, during which producers may block on the file system.
+    fn before_disk_io(&self);
+    /// Called after `bytes` were read or written. May block to throttle the cleaner.
+    fn maybe_throttle(&self, bytes: u64);
+}
+
+/// An input segment of a compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SourceSegment {
+    pub(crate) base: Offset,
+    /// Base offset of the next segment.
+    pub(crate) end: Offset,
+    pub(crate) bytes: u64,
+    /// Size in bytes of the segment's larger index.
+    pub(crate) index_bytes: u64,
+}
+
+/// The last write of a producer that the broker still tracks. `records_end` is `None` if that write was a marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LastProducerWrite {
+    pub(crate) epoch: ProducerEpoch,
+    pub(crate) records_end: Option<Offset>,
+}
+
+/// Snapshot of the part of a log to compact, taken when the compaction was planned.
+#[derive(Clone, Debug)]
+pub struct CleaningPlan {
+    pub(crate) dir: PartitionDirPath,
+    pub(crate) config: Arc<LogConfig>,
+    pub(crate) now: Timestamp,
+    pub(crate) sources: Vec<SourceSegment>,
+    /// The first dirty offset.
+    pub(crate) first_dirty_offset: Offset,
+    pub(crate) producers: BTreeMap<ProducerId, LastProducerWrite>,
+    pub(crate) aborted: Vec<TxnEntry>,
+    /// The log's truncation count at planning time.
+    pub(crate) truncation_count: u64,
+}
+
+impl CleaningPlan {
+    /// Returns the exclusive end offset of the range to compact.
+    #[must_use]
+    pub fn end(&self) -> Offset {
+        self.sources.last().map_or(self.first_dirty_offset, |last| last.end)
+    }
+
+    /// Returns the total size of the input segments in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.sources.iter().map(|source| source.bytes).sum()
+    }
+}
+
+/// A compacted segment that still has its temporary `.cleaned` file names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CleanedSegment {
+    /// Base offset, equal to that of the first segment it replaces.
+    pub(crate) base: Offset,
+    /// Exclusive upper bound on the base offsets of the segments it replaces.
+    pub(crate) end: Offset,
+    pub(crate) size: u64,
+    pub(crate) has_aborted: bool,
+}
+
+/// I/O statistics of a compaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CleaningStats {
+    /// Bytes read from input segments.
+    pub read_bytes: u64,
+    /// Bytes written to new segments.
+    pub written_bytes: u64,
+}
+
+/// A compaction in progress.
+pub struct CompactionRun<'a> {
+    disk: Arc<dyn Disk>,
+    throttle: &'a dyn CompactionThrottle,
+    plan: CleaningPlan,
+    keys: KeyMap,
+    /// Bitmap of the latest offsets in the dirty range, if it fits in the memory limit.
+    latest_offsets: Option<LatestOffsetBitmap>,
+    /// Exclusive offset up to which the key map is complete.
+    key_map_end: Offset,
+    transactions: CleanerTxnState,
+    /// Indexes of the input segments that remain to be rewritten.
+    remaining_segments: Range<usize>,
+    scratch: Scratch,
+    stats: CleaningStats,
+}
+
+impl<'a> CompactionRun<'a> {
+    /// Starts a compaction by scanning the dirty range for the latest offset of each key.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error or a corrupt batch.
+    pub fn start(
+        disk: Arc<dyn Disk>,
+        plan: CleaningPlan,
+        limits: KeyMapConfig,
+        throttle: &'a dyn CompactionThrottle,
+    ) -> Result<CompactionRun<'a>, ReadError> {
+        let dirty = plan.aborted.iter().filter(|entry| entry.last_offset >= plan.first_dirty_offset).copied().collect();
+        let mut cleaning = CompactionRun {
+            keys: KeyMap::new(plan.first_dirty_offset, limits.map_bytes_max, limits.hash_seed),
+            latest_offsets: None,
+            key_map_end: plan.first_dirty_offset,
+            transactions: CleanerTxnState::new(dirty),
+            remaining_segments: 0..0,
+            scratch: Scratch::default(),
+            stats: CleaningStats::default(),
+            plan,
+            disk,
+            throttle,
+        };
+        cleaning.build_key_map()?;
+        cleaning.latest_offsets = cleaning.keys.latest_offsets_before(cleaning.key_map_end);
+        // Segments are rewritten whole, including the one in which the map filled up.
+        let known = cleaning.plan.sources.partition_point(|source| source.base < cleaning.key_map_end);
+        cleaning.remaining_segments = 0..known;
+        cleaning.transactions = CleanerTxnState::new(cleaning.plan.aborted.clone());
+        Ok(cleaning)
+    }
+
+    fn build_key_map(&mut self) -> Result<(), ReadError> {
+        let from = self.plan.first_dirty_offset;
+        for source in self.plan.sources.clone().into_iter().filter(|source| source.end > from) {
+            let mut is_full = false;
+            let mut batches = SourceSegment::open(&source, self.disk.as_ref(), &self.plan.dir, self.throttle)?;
+            while let Some(batch) = batches.next()? {
+                is_full = !self.add_batch_keys(&batch)?;
+                if is_full {
+                    break;
+                }
+            }
+            self.stats.read_bytes += batches.position;
+            if is_full {
+                return Ok(());
+            }
+            self.key_map_end = source.end;
+        }
+        Ok(())
+    }
+
+    /// Adds the keys of a batch to the map. Returns false if the map is full.
+    fn add_batch_keys(&mut self, batch: &BatchView<'_>) -> Result<bool, ReadError> {
+        let (header, from) = (&batch.header, self.plan.first_dirty_offset);
+        if header.is_control() {
+            if let Some(commits) = is_commit_marker(batch) {
+                self.transactions.on_marker(header, commits);
+            }
+        } else if !self.transactions.on_data_batch(header) {
+            let (keys, mut has_capacity) = (&mut self.keys, true);
+            batch.for_each_record(&mut self.scratch, self.plan.config.max_decompressed_bytes, |record| {
+                if let Some(key) = record.key.filter(|_| record.offset >= from) {
+                    has_capacity = keys.buffer_key(key, record.offset);
+                }
+                if has_capacity { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            if !keys.insert_pending() || !has_capacity {
+                return Ok(false);
+            }
+        }
+        self.key_map_end = self.key_map_end.max(header.next_offset());
+        Ok(true)
+    }
+
+    /// Writes the next compacted segment, or returns `None` when finished. Swap each segment into the log before
+    /// requesting the next.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error or a corrupt batch.
+    pub fn next_segment(&mut self) -> Result<Option<CleanedSegment>, ReadError> {
+        let group = self.next_group();
+        let Some(first) = group.first().copied() else { return Ok(None) };
+        let written = self.rewrite_segments(&group, first);
+        if written.is_err() {
+            segment::remove(self.disk.as_ref(), &self.plan.dir, first.base);
+        }
+        written.map(Some)
+    }
+
+    fn rewrite_segments(&mut self, group: &[SourceSegment], first: SourceSegment) -> Result<CleanedSegment, ReadError> {
+        let end = group.last().map_or(first.end, |last| last.end);
+        let interval = self.plan.config.index_interval_bytes;
+        let mut new = NewSegment::create(self.disk.as_ref(), &self.plan.dir, first.base, interval, self.throttle)?;
+        for source in group {
+            let mut batches = SourceSegment::open(source, self.disk.as_ref(), &self.plan.dir, self.throttle)?;
+            while let Some(batch) = batches.next()? {
+                self.rewrite_batch(&batch, &mut new)?;
+            }
+            self.stats.read_bytes += source.bytes;
+        }
+        let (size, has_aborted) = new.finish(self.disk.as_ref())?;
+        self.stats.written_bytes += size;
+        Ok(CleanedSegment { base: first.base, end, size, has_aborted })
+    }
+
+    /// Returns the offset up to which the log is clean once all new segments are swapped in.
+    #[must_use]
+    pub fn cleaned_end_offset(&self) -> Offset {
+        self.key_map_end
+    }
+
+    /// Returns the I/O statistics so far.
+    #[must_use]
+    pub fn stats(&self) -> CleaningStats {
+        self.stats
+    }
+
+    /// Takes the next run of adjacent segments whose sizes before compaction fit in one segment.
+    fn next_group(&mut self) -> Vec<SourceSegment> {
+        let sources = &self.plan.sources[self.remaining_segments.clone()];
+        let Some(first) = sources.first() else { return Vec::new() };
+        let config = &self.plan.config;
+        let (mut bytes, mut index_bytes, mut count) = (0, 0, 0);
+        for source in sources {
+            (bytes, index_bytes) = (bytes + source.bytes, index_bytes + source.index_bytes);
+            let fits = bytes <= config.segment_bytes
+                && index_bytes <= config.segment_index_bytes
+                && source.end.0 - 1 - first.base.0 <= i64::from(i32::MAX);
+            if count > 0 && !fits {
+                break;
+            }
+            count += 1;
+        }
+        let group = sources[..count].to_vec();
+        self.remaining_segments.start += count;
+        group
+    }
+
+    /// Filters a batch and writes what remains of it.
+    fn rewrite_batch(&mut self, batch: &BatchView<'_>, new: &mut NewSegment<'_>) -> Result<(), ReadError> {
+        let header = &batch.header;
+        let now = self.plan.now;
+        let (mut discards_batch, mut is_idle_marker) = (false, false);
+        if !header.is_control() {
+            discards_batch = self.transactions.on_data_batch(header);
+        } else if let Some(commits) = is_commit_marker(batch) {
+            let (is_idle, aborted) = self.transactions.on_marker(header, commits);
+            aborted.into_iter().for_each(|entry| new.add_aborted(entry));
+            is_idle_marker = is_idle;
+            discards_batch = is_idle && header.has_delete_horizon() && header.base_timestamp <= now;
+        }
+        let horizon =
+            DeleteHorizon { timestamp: now.plus_millis(self.plan.config.delete_retention_ms), force: is_idle_marker };
+        let mut newest = LatestRecordFilter {
+            keys: &self.keys,
+            latest_offsets: self.latest_offsets.as_ref(),
+            key_map_end: self.key_map_end,
+            now,
+            header,
+            discards_batch,
+            retained: Vec::new(),
+            pending_lookups: Vec::new(),
+        };
+        let (scratch, bytes_max) = (&mut self.scratch, self.plan.config.max_decompressed_bytes);
+        let mut out = Vec::new();
+        let left = batch.retain(scratch, bytes_max, horizon, &mut newest, &mut out)?;
+        if left == FilterResult::Empty && is_producers_last_batch(&self.plan.producers, header) {
+            batch.write_empty_batch(&mut out);
+        }
+        Ok(new.add(|buffer| buffer.extend_from_slice(&out))?)
+    }
+}
+
+/// Record filter that retains the latest record of each key and all records of control batches.
+struct LatestRecordFilter<'a> {
+    keys: &'a KeyMap,
+    latest_offsets: Option<&'a LatestOffsetBitmap>,
+    /// Offset from which records are not deduplicated, because the key map does not cover them.
+    key_map_end: Offset,
+    now: Timestamp,
+    header: &'a BatchHeader,
+    /// Whether the whole batch is discarded: it is aborted, or is a marker that is no longer needed.
+    discards_batch: bool,
+    retained: Vec<bool>,
+    /// Records that need a key map lookup, each with its index in `retained`.
+    pending_lookups: Vec<(usize, KeyLookup)>,
+}
+
+impl RecordFilter for LatestRecordFilter<'_> {
+    fn observe(&mut self, record: &RecordView<'_>) {
+        let should_retain =
+            !self.discards_batch && (self.header.is_control() || !is_expired_tombstone(self.header, record, self.now));
+        let is_known = should_retain && !self.header.is_control() && record.offset < self.key_map_end;
+        let Some(key) = record.key.filter(|_| is_known) else {
+            // A record without a key was written before compaction was enabled for the topic.
+            return self.retained.push(should_retain && !is_known);
+        };
+        let is_newest = self.latest_offsets.and_then(|newest| newest.has(record.offset));
+        if is_newest.is_none() {
+            self.pending_lookups.push((self.retained.len(), self.keys.prepare_lookup(key, record.offset)));
+        }
+        self.retained.push(is_newest.unwrap_or(true));
+    }
+
+    fn retain_flags(&mut self) -> Vec<bool> {
+        let (indexes, lookups): (Vec<usize>, Vec<KeyLookup>) = self.pending_lookups.drain(..).unzip();
+        for (at, is_newest) in indexes.into_iter().zip(self.keys.are_latest(&lookups)) {
+            self.retained[at] = is_newest;
+        }
+        std::mem::take(&mut self.retained)
+    }
+}
+
+/// Returns whether the record is a tombstone whose delete horizon has passed.
+fn is_expired_tombstone(header: &BatchHeader, record: &RecordView<'_>, now: Timestamp) -> bool {
+    record.value.is_none() && header.has_delete_horizon() && header.base_timestamp <= now
+}
+
+/// Returns whether the batch is its producer's last, which carries the sequence number or epoch that the next batch is
+/// validated against.
+fn is_producers_last_batch(producers: &BTreeMap<ProducerId, LastProducerWrite>, header: &BatchHeader) -> bool {
+    let last = producers.get(&header.producer_id).filter(|_| header.has_producer_id());
+    last.is_some_and(|last| match last.records_end {
+        Some(end) => header.last_offset() == end,
+        None => header.is_control() && header.producer_epoch == last.epoch,
+    })
+}
+
+/// Returns whether a marker is a commit. Returns `None` for other control batches and for a marker without its record.
+fn is_commit_marker(batch: &BatchView<'_>) -> Option<bool> {
+    let mut scratch = Vec::new();
+    let record = batch.records(&mut scratch, 1 << 20).ok()?.next()?.ok()?;
+    match ControlType::from_key(record.key?)? {
+        ControlType::Commit => Some(true),
+        ControlType::Abort => Some(false),
+        _ => None,
+    }
+}
+
+/// Sequential reader of the batches in a segment file.
+struct SourceBatches<'a> {
+    throttle: &'a dyn CompactionThrottle,
+    file: Arc<dyn DiskFile>,
+    path: std::path::PathBuf,
+    bytes: u64,
+    position: u64,
+    buffer: Vec<u8>,
+    /// Position of the next batch in the buffer.
+    buffer_position: usize,
+}
+
+impl SourceSegment {
+    fn open<'a>(
+        &self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        throttle: &'a dyn CompactionThrottle,
+    ) -> Result<SourceBatches<'a>, DiskError> {
+        let path = dir.file(self.base, "log");
+        throttle.before_disk_io();
+        let file = disk.open(&path, OpenMode::Read).map_err(DiskError::context("open", &path))?;
+        Ok(SourceBatches {
+            throttle,
+            file,
+            path,
+            bytes: self.bytes,
+            position: 0,
+            buffer: Vec::new(),
+            buffer_position: 0,
+        })
+    }
+}
+
+impl SourceBatches<'_> {
+    /// Returns the next batch after verifying its checksum.
+    fn next(&mut self) -> Result<Option<BatchView<'_>>, ReadError> {
+        if self.buffer_position == self.buffer.len() && self.position >= self.bytes {
+            return Ok(None);
+        }
+        self.fill_buffer(BATCH_OVERHEAD)?;
+        let size = BatchHeader::parse(&self.buffer[self.buffer_position..])?.size;
+        self.fill_buffer(size)?;
+        let from = self.buffer_position;
+        self.buffer_position = (from + size).min(self.buffer.len());
+        let (batch, _) = BatchView::parse(&self.buffer[from..])?;
+        batch.verify_crc()?;
+        Ok(Some(batch))
+    }
+
+    /// Buffers at least `len` bytes from the start of the next batch, or up to the end of the file.
+    fn fill_buffer(&mut self, len: usize) -> Result<(), DiskError> {
+        if self.buffer.len() - self.buffer_position >= len || self.position >= self.bytes {
+            return Ok(());
+        }
+        self.buffer.drain(..self.buffer_position);
+        self.buffer_position = 0;
+        let held = self.buffer.len();
+        let left = usize::try_from(self.bytes - self.position).unwrap_or(usize::MAX);
+        let read_len = READ.max(len - held).min(left);
+        self.buffer.resize(held + read_len, 0);
+        // Keep cached data cached: it is read twice, and disk reads delay producers' syncs. Data that came from disk
+        // has no other readers, so drop it rather than let it evict recent records.
+        self.throttle.before_disk_io();
+        let is_cold = !self.file.is_in_memory(self.position, read_len);
+        let read = self
+            .file
+            .read_at(&mut self.buffer[held..], self.position)
+            .map_err(DiskError::context("read", &self.path))?;
+        self.buffer.truncate(held + read);
+        if is_cold {
+            self.file.evict_from_cache(self.position, read);
+        }
+        self.throttle.maybe_throttle(read as u64);
+        self.position = if read == 0 { self.bytes } else { self.position + read as u64 };
+        Ok(())
+    }
+}
+
+pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";

@@ -1,0 +1,302 @@
+//! The cleaner's map from key to latest offset, using 16 bytes per key: 88 bits of a keyed hash and 40 bits of offset.
+//!
+//! Two keys collide only if all of those hash bits match and they are near each other in the table, which happens less
+//! than once in 10^13 compactions of ten million keys. Collisions cannot be crafted without the secret hash key, which
+//! is new for every compaction. (Kafka stores 16 bytes of MD5 and 8 bytes of offset, without a secret.)
+
+use siphasher::sip128::{Hasher128, SipHasher13};
+use std::hash::Hasher;
+use types::Offset;
+
+/// Size of a slot in bytes.
+const SLOT_BYTES: usize = 16;
+/// Initial number of slots.
+const INITIAL_SLOTS: usize = 1 << 10;
+/// Number of keys that are inserted or looked up as one batch.
+const KEYS_PER_BATCH: usize = 64;
+/// Maximum distance of an offset from the first offset, relative to which offsets are stored.
+const OFFSETS_MAX: i64 = (1 << 40) - 2;
+
+/// A hash table slot: the 64 high bits of the hash, 24 more bits of it, and the relative offset plus one. An empty slot
+/// is all zeros.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Slot {
+    high: u64,
+    /// 24 bits of the hash, followed by 40 bits of offset.
+    low: u64,
+}
+
+impl Slot {
+    fn is_free(self) -> bool {
+        self.low & OFFSET_MASK == 0
+    }
+
+    fn has_same_hash(self, other: Slot) -> bool {
+        self.high == other.high && self.low >> 40 == other.low >> 40
+    }
+}
+
+const OFFSET_MASK: u64 = (1 << 40) - 1;
+
+/// Hash table from each key to the offset of its latest record.
+pub(super) struct KeyMap {
+    slots: Vec<Slot>,
+    keys: usize,
+    max_slots: usize,
+    /// Buffered keys that have not been inserted yet.
+    pending: Vec<Slot>,
+    base_offset: Offset,
+    hash_seed: (u64, u64),
+}
+
+/// A hashed key to look up, with the offset of its record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeyLookup(Slot, Offset);
+
+/// Bitmap of the offsets that hold the latest record of their key. Lets records in the dirty range be checked without
+/// hashing their keys again.
+pub(super) struct LatestOffsetBitmap {
+    base_offset: Offset,
+    bits: Vec<u64>,
+}
+
+impl LatestOffsetBitmap {
+    /// Returns whether the record at `offset` is the latest of its key, or `None` outside the bitmap's range.
+    pub(super) fn has(&self, offset: Offset) -> Option<bool> {
+        let distance = usize::try_from(offset.0 - self.base_offset.0).ok()?;
+        self.bits.get(distance / 64).map(|word| word >> (distance % 64) & 1 == 1)
+    }
+}
+
+impl KeyMap {
+    /// Creates an empty map of at most `bytes_max` bytes, for offsets starting at `base_offset`.
+    pub(super) fn new(base_offset: Offset, bytes_max: usize, hash_seed: (u64, u64)) -> KeyMap {
+        let max_slots = (bytes_max / SLOT_BYTES).max(2);
+        let slots = vec![Slot::default(); INITIAL_SLOTS.min(max_slots)];
+        KeyMap { slots, keys: 0, max_slots, pending: Vec::with_capacity(KEYS_PER_BATCH), base_offset, hash_seed }
+    }
+
+    /// Buffers a key and its offset, which take effect once [`KeyMap::insert_pending`] is called. Returns false if the map is
+    /// full or the offset is out of range.
+    pub(super) fn buffer_key(&mut self, key: &[u8], offset: Offset) -> bool {
+        let distance = offset.0 - self.base_offset.0;
+        if !(0..=OFFSETS_MAX).contains(&distance) {
+            return false;
+        }
+        let slot = self.make_slot(key, distance as u64 + 1);
+        self.pending.push(slot);
+        self.pending.len() < KEYS_PER_BATCH || self.insert_pending()
+    }
+
+    /// Inserts the buffered keys. Returns false if they did not all fit.
+    pub(super) fn insert_pending(&mut self) -> bool {
+        prefetch(&self.slots, self.pending.iter());
+        let mut pending = std::mem::take(&mut self.pending);
+        let has_capacity = pending.drain(..).all(|slot| {
+            let has_capacity = self.try_reserve_slot();
+            self.keys += usize::from(has_capacity && insert(&mut self.slots, slot));
+            has_capacity
+        });
+        self.pending = pending;
+        has_capacity
+    }
+
+    /// Hashes a record's key for a later lookup.
+    pub(super) fn prepare_lookup(&self, key: &[u8], offset: Offset) -> KeyLookup {
+        KeyLookup(self.make_slot(key, 0), offset)
+    }
+
+    /// Returns, for each record, whether it is the latest of its key as far as the map knows.
+    pub(super) fn are_latest<'a>(&'a self, lookups: &'a [KeyLookup]) -> impl Iterator<Item = bool> + 'a {
+        lookups.chunks(KEYS_PER_BATCH).flat_map(|some| {
+            prefetch(&self.slots, some.iter().map(|KeyLookup(slot, _)| slot));
+            some.iter().map(|KeyLookup(slot, offset)| self.find(*slot).is_none_or(|newest| *offset >= newest))
+        })
+    }
+
+    /// Builds the bitmap of latest offsets before `end`. Returns `None` if it does not fit in the memory limit
+    /// alongside the table.
+    pub(super) fn latest_offsets_before(&self, end: Offset) -> Option<LatestOffsetBitmap> {
+        let words = usize::try_from((end.0 - self.base_offset.0).max(0)).ok()?.div_ceil(64);
+        let free = (self.max_slots - self.slots.len()) * SLOT_BYTES;
+        if words * 8 > free {
+            return None;
+        }
+        let mut bits = vec![0_u64; words];
+        for slot in self.slots.iter().filter(|slot| !slot.is_free()) {
+            let distance = (slot.low & OFFSET_MASK) as usize - 1;
+            if let Some(word) = bits.get_mut(distance / 64) {
+                *word |= 1 << (distance % 64);
+            }
+        }
+        Some(LatestOffsetBitmap { base_offset: self.base_offset, bits })
+    }
+
+    /// Returns the latest offset of a key, or `None` if the key is not in the map.
+    fn find(&self, target: Slot) -> Option<Offset> {
+        let (len, mut at, mut distance) = (self.slots.len(), ideal_index(target, self.slots.len()), 0);
+        loop {
+            let found = self.slots[at];
+            if found.is_free() || probe_distance(found, at, len) < distance {
+                return None;
+            }
+            if found.has_same_hash(target) {
+                return Some(Offset(self.base_offset.0 + (found.low & OFFSET_MASK) as i64 - 1));
+            }
+            (at, distance) = (next(at, len), distance + 1);
+        }
+    }
+
+    /// Makes room for one more key and returns whether it fits. The table grows at a load factor of 3/4, because
+    /// lookups in a full table are slow. At its maximum size it fills up to 16/17.
+    fn try_reserve_slot(&mut self) -> bool {
+        let is_largest = self.slots.len() == self.max_slots;
+        if (self.keys + 1) * 4 <= self.slots.len() * 3 {
+            return true;
+        }
+        if is_largest {
+            return (self.keys + 1) * 17 <= self.slots.len() * 16;
+        }
+        let len = (self.slots.len() * 2).min(self.max_slots);
+        let old = std::mem::replace(&mut self.slots, vec![Slot::default(); len]);
+        for slot in old.into_iter().filter(|slot| !slot.is_free()) {
+            insert(&mut self.slots, slot);
+        }
+        (self.keys + 1) * 17 <= len * 16
+    }
+
+    fn make_slot(&self, key: &[u8], offset: u64) -> Slot {
+        let mut hasher = SipHasher13::new_with_keys(self.hash_seed.0, self.hash_seed.1);
+        hasher.write(key);
+        let hash = hasher.finish128();
+        Slot { high: hash.h1, low: hash.h2 & !OFFSET_MASK | offset }
+    }
+
+    #[cfg(test)]
+    fn bytes(&self) -> usize {
+        self.slots.len() * SLOT_BYTES
+    }
+}
+
+/// Prefetches the home slots of these keys. The reads are independent, so together they take little longer than one
+/// cache miss, and the following lookups hit the cache.
+fn prefetch<'a>(slots: &[Slot], target: impl Iterator<Item = &'a Slot>) {
+    let read = target.fold(0, |read, slot| read ^ slots[ideal_index(*slot, slots.len())].low);
+    std::hint::black_box(read);
+}
+
+/// Returns the preferred index of a slot.
+fn ideal_index(slot: Slot, len: usize) -> usize {
+    ((u128::from(slot.high) * len as u128) >> 64) as usize
+}
+
+fn next(at: usize, len: usize) -> usize {
+    if at + 1 == len { 0 } else { at + 1 }
+}
+
+/// Returns the probe distance of the slot stored at `at`.
+fn probe_distance(slot: Slot, at: usize, len: usize) -> usize {
+    let ideal = ideal_index(slot, len);
+    if at >= ideal { at - ideal } else { at + len - ideal }
+}
+
+/// Inserts a slot, or keeps the later offset if the key exists. Returns true if the key is new. Uses Robin Hood
+/// hashing, so that probes stay short in a nearly full table.
+fn insert(slots: &mut [Slot], mut slot: Slot) -> bool {
+    let len = slots.len();
+    let (mut at, mut distance, mut is_moved) = (ideal_index(slot, len), 0, false);
+    loop {
+        let found = &mut slots[at];
+        if found.is_free() {
+            *found = slot;
+            return true;
+        }
+        if !is_moved && found.has_same_hash(slot) {
+            found.low = found.low.max(slot.low);
+            return false;
+        }
+        let its = probe_distance(*found, at, len);
+        if its < distance {
+            std::mem::swap(found, &mut slot);
+            (distance, is_moved) = (its, true);
+        }
+        (at, distance) = (next(at, len), distance + 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{KeyMap, Slot, insert};
+    use std::collections::BTreeMap;
+    use types::{Offset, SeededRng};
+
+    fn put(map: &mut KeyMap, key: &[u8], offset: Offset) -> bool {
+        map.buffer_key(key, offset) && map.insert_pending()
+    }
+
+    fn get(map: &KeyMap, key: &[u8]) -> Option<Offset> {
+        map.find(map.make_slot(key, 0))
+    }
+
+    #[test]
+    fn latest_offset_bitmap_matches_map() {
+        let (first, mut rng) = (Offset(1_000), SeededRng::new(5));
+        let mut map = KeyMap::new(first, 1 << 20, (3, 4));
+        let keys: Vec<[u8; 1]> = (0..3_000).map(|_| [rng.below(200) as u8]).collect();
+        for (key, at) in keys.iter().zip(first.0..) {
+            assert!(put(&mut map, key, Offset(at)));
+        }
+        let end = Offset(first.0 + 3_000);
+        let newest = map.latest_offsets_before(end).expect("there is room");
+        let lookups: Vec<_> = keys.iter().zip(first.0..).map(|(key, at)| map.prepare_lookup(key, Offset(at))).collect();
+        for (is_newest, at) in map.are_latest(&lookups).zip(first.0..) {
+            assert_eq!(newest.has(Offset(at)), Some(is_newest), "offset {at}");
+        }
+        assert_eq!((newest.has(Offset(999)), newest.has(Offset(end.0 + 64))), (None, None));
+        // If the bitmap does not fit, callers fall back to the map.
+        assert!(map.latest_offsets_before(Offset(1 << 39)).is_none());
+    }
+
+    #[test]
+    fn i15_each_key_maps_to_its_latest_offset() {
+        let mut rng = SeededRng::new(1);
+        for bytes_max in [16 * 300, 1 << 20] {
+            let mut map = KeyMap::new(Offset(1_000), bytes_max, (rng.next_u64(), rng.next_u64()));
+            let mut model: BTreeMap<Vec<u8>, Offset> = BTreeMap::new();
+            for offset in (1_000..30_000).map(Offset) {
+                let key = rng.below(5_000).to_string().into_bytes();
+                if put(&mut map, &key, offset) {
+                    model.insert(key, offset);
+                }
+            }
+            assert!(model.len() >= (bytes_max / 17).min(4_900), "{} keys", model.len());
+            for key in (0..6_000_u32).map(|key| key.to_string().into_bytes()) {
+                assert_eq!(get(&map, &key), model.get(&key).copied());
+            }
+        }
+    }
+
+    #[test]
+    fn full_map_uses_at_most_17_bytes_per_key() {
+        let mut map = KeyMap::new(Offset(0), 1 << 20, (1, 2));
+        let keys = (0..).take_while(|key: &i64| put(&mut map, &key.to_be_bytes(), Offset(*key))).count();
+        assert!(map.bytes() <= 1 << 20 && keys * 17 >= (1 << 20) - 17 * 17, "{keys} keys in {} bytes", map.bytes());
+        assert!(!put(&mut map, b"one more", Offset(1)));
+        assert!(!put(&mut KeyMap::new(Offset(0), 1 << 20, (1, 2)), b"far away", Offset(1 << 41)));
+    }
+
+    /// Forces collisions: keys with the same home slot, and keys that differ only in the last bits of their hash.
+    #[test]
+    fn colliding_keys_are_distinguished() {
+        let mut slots = vec![Slot::default(); 64];
+        let slot = |high: u64, check: u64, offset: u64| Slot { high, low: check << 40 | offset };
+        let all: Vec<Slot> = (0..60).map(|n| slot(u64::MAX - n % 3, n / 3, n + 1)).collect();
+        assert!(all.iter().all(|one| insert(&mut slots, *one)), "each is a key of its own");
+        assert!(all.iter().all(|one| !insert(&mut slots, Slot { low: one.low + 100, ..*one })), "and known");
+        for one in all {
+            let found: Vec<u64> =
+                slots.iter().filter(|found| found.has_same_hash(one)).map(|found| found.low).collect();
+            assert_eq!(found, [one.low + 100]);
+        }
+    }
+}

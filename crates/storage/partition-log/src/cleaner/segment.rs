@@ -1,0 +1,150 @@
+//! Writes a compacted segment and its indexes under temporary `.cleaned` names.
+
+use super::CompactionThrottle;
+use crate::TxnEntry;
+use crate::cleaner::CLEANED_SUFFIX;
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::error::DiskError;
+use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
+use crate::partition_dir::PartitionDirPath;
+use record::BatchHeader;
+use std::path::PathBuf;
+use std::sync::Arc;
+use types::{Offset, Timestamp};
+
+/// Write buffer size in bytes. The disk writes a buffer in one piece, and a producer's sync waits for at most one
+/// buffer. With 1 MiB, the p99 sync latency doubled.
+const BUFFER: usize = 128 << 10;
+
+/// File suffixes of a segment, with the log file first.
+pub(crate) const SUFFIXES: [&str; 4] = ["log", "index", "timeindex", "txnindex"];
+
+/// A segment that is being written.
+pub(super) struct NewSegment<'a> {
+    throttle: &'a dyn CompactionThrottle,
+    dir: PartitionDirPath,
+    base: Offset,
+    file: Arc<dyn DiskFile>,
+    buffer: Vec<u8>,
+    written_bytes: u64,
+    offsets: Vec<u8>,
+    time_index: Vec<u8>,
+    aborted: Vec<u8>,
+    bytes_since_index: u64,
+    max_timestamp: (Timestamp, Offset),
+    index_interval: u64,
+}
+
+impl<'a> NewSegment<'a> {
+    pub(super) fn create(
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        base: Offset,
+        index_interval: u64,
+        throttle: &'a dyn CompactionThrottle,
+    ) -> Result<NewSegment<'a>, DiskError> {
+        let path = path(dir, base, "log");
+        throttle.before_disk_io();
+        let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
+        Ok(NewSegment {
+            throttle,
+            dir: dir.clone(),
+            base,
+            file,
+            buffer: Vec::with_capacity(BUFFER),
+            written_bytes: 0,
+            offsets: Vec::new(),
+            time_index: Vec::new(),
+            aborted: Vec::new(),
+            bytes_since_index: 0,
+            max_timestamp: (Timestamp::NONE, base),
+            index_interval,
+        })
+    }
+
+    /// Adds what `put` appends to the buffer, which must be one batch or nothing.
+    pub(super) fn add(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Result<(), DiskError> {
+        let from = self.buffer.len();
+        put(&mut self.buffer);
+        let Some(header) = self.buffer.get(from..).and_then(|batch| BatchHeader::parse(batch).ok()) else {
+            return Ok(());
+        };
+        self.update_indexes(&header, self.written_bytes + from as u64);
+        if self.buffer.len() >= BUFFER { self.flush() } else { Ok(()) }
+    }
+
+    /// Updates the indexes as an append does, adding an entry once more than the index interval has been written.
+    fn update_indexes(&mut self, header: &BatchHeader, position: u64) {
+        if header.max_timestamp > self.max_timestamp.0 {
+            self.max_timestamp = (header.max_timestamp, header.last_offset());
+        }
+        if self.bytes_since_index > self.index_interval {
+            let position = i32::try_from(position).expect("a segment is smaller than 2 GiB");
+            let relative_offset = self.relative_offset(header.last_offset());
+            OffsetEntry { relative_offset, position }.encode(&mut self.offsets);
+            self.append_time_entry();
+            self.bytes_since_index = 0;
+        }
+        self.bytes_since_index += header.size as u64;
+    }
+
+    fn append_time_entry(&mut self) {
+        let (timestamp, offset) = self.max_timestamp;
+        let relative_offset = self.relative_offset(offset);
+        let last = TimeEntry::parse_all(self.time_index.rchunks(TimeEntry::BYTES).next().unwrap_or_default()).pop();
+        if timestamp.0 >= 0 && last.is_none_or(|last| last.timestamp < timestamp) {
+            TimeEntry { timestamp, relative_offset }.encode(&mut self.time_index);
+        }
+    }
+
+    fn relative_offset(&self, offset: Offset) -> i32 {
+        i32::try_from(offset.0 - self.base.0).expect("relative offsets of a merged segment fit in 32 bits")
+    }
+
+    pub(super) fn add_aborted(&mut self, entry: TxnEntry) {
+        entry.encode(&mut self.aborted);
+    }
+
+    fn flush(&mut self) -> Result<(), DiskError> {
+        let path = || path(&self.dir, self.base, "log");
+        self.throttle.before_disk_io();
+        self.file.write_all_at(&[&self.buffer], self.written_bytes).map_err(DiskError::with_context("write", path))?;
+        self.written_bytes += self.buffer.len() as u64;
+        self.throttle.maybe_throttle(self.buffer.len() as u64);
+        self.buffer.clear();
+        Ok(())
+    }
+
+    /// Writes and syncs all files. Returns the segment size and whether it contains aborted transactions.
+    pub(super) fn finish(mut self, disk: &dyn Disk) -> Result<(u64, bool), DiskError> {
+        self.flush()?;
+        self.append_time_entry();
+        self.throttle.before_disk_io();
+        let log = path(&self.dir, self.base, "log");
+        self.file.sync_data().map_err(DiskError::context("sync", &log))?;
+        // Only consumers that start from the beginning read compacted records, so these should not evict recent ones
+        // from the page cache. Advise only after the sync; earlier advice would start a write for each buffer, which
+        // delays producers.
+        self.file.evict_from_cache(0, usize::try_from(self.written_bytes).unwrap_or(usize::MAX));
+        let files = [("index", &self.offsets), ("timeindex", &self.time_index), ("txnindex", &self.aborted)];
+        for (suffix, bytes) in files.into_iter().filter(|(suffix, bytes)| *suffix != "txnindex" || !bytes.is_empty()) {
+            let path = path(&self.dir, self.base, suffix);
+            let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::context("create", &path))?;
+            file.write_all_at(&[bytes], 0).map_err(DiskError::context("write", &path))?;
+            file.sync_data().map_err(DiskError::context("sync", &path))?;
+        }
+        Ok((self.written_bytes, !self.aborted.is_empty()))
+    }
+}
+
+/// Removes the files of an abandoned segment.
+pub(super) fn remove(disk: &dyn Disk, dir: &PartitionDirPath, base: Offset) {
+    for suffix in SUFFIXES {
+        // Some files may not exist yet. Any leftovers are removed on the next start.
+        let _ = disk.remove_file(&path(dir, base, suffix));
+    }
+}
+
+fn path(dir: &PartitionDirPath, base: Offset, suffix: &str) -> PathBuf {
+    dir.file(base, &format!("{suffix}{CLEANED_SUFFIX}"))
+}

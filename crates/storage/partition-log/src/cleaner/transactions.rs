@@ -1,0 +1,57 @@
+//! Transaction tracking during compaction: which batches are aborted, and which markers are no longer needed.
+
+use crate::TxnEntry;
+use record::BatchHeader;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use types::{Offset, ProducerId};
+
+/// Transaction state of a log up to the last batch read.
+#[derive(Debug, Default)]
+pub(super) struct CleanerTxnState {
+    /// Aborted transactions that the scan has not reached yet, ordered by first offset.
+    upcoming_aborts: VecDeque<TxnEntry>,
+    /// Aborted transactions that are open at the scan position, each with whether one of its batches was seen.
+    aborted: BTreeMap<ProducerId, (TxnEntry, bool)>,
+    /// Producers with a non-aborted transactional batch since their last marker.
+    committed: BTreeSet<ProducerId>,
+}
+
+impl CleanerTxnState {
+    pub(super) fn new(mut aborted: Vec<TxnEntry>) -> CleanerTxnState {
+        aborted.sort_by_key(|entry| entry.first_offset);
+        CleanerTxnState { upcoming_aborts: aborted.into(), ..CleanerTxnState::default() }
+    }
+
+    fn advance(&mut self, to: Offset) {
+        while let Some(entry) = self.upcoming_aborts.pop_front_if(|entry| entry.first_offset <= to) {
+            self.aborted.entry(entry.producer_id).or_insert((entry, false));
+        }
+    }
+
+    /// Processes a data batch and returns whether its transaction was aborted.
+    pub(super) fn on_data_batch(&mut self, header: &BatchHeader) -> bool {
+        if !header.is_transactional() {
+            return false;
+        }
+        self.advance(header.last_offset());
+        if let Some((_, has_batches)) = self.aborted.get_mut(&header.producer_id) {
+            *has_batches = true;
+            return true;
+        }
+        self.committed.insert(header.producer_id);
+        false
+    }
+
+    /// Processes a commit or abort marker. Returns whether it is obsolete because no batch of its transaction remains,
+    /// and the aborted transaction index entry to retain if batches do remain.
+    pub(super) fn on_marker(&mut self, header: &BatchHeader, commits: bool) -> (bool, Option<TxnEntry>) {
+        self.advance(header.last_offset());
+        if commits {
+            return (!self.committed.remove(&header.producer_id), None);
+        }
+        match self.aborted.remove(&header.producer_id) {
+            Some((entry, true)) => (false, Some(entry)),
+            _ => (true, None),
+        }
+    }
+}

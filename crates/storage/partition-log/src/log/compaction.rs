@@ -1,0 +1,247 @@
+//! The log's side of compaction: selects what can be compacted and swaps in the new segments. The rewriting itself is
+//! in [`crate::cleaner`].
+//!
+//! Files are renamed in an order that both `swap` and Apache Kafka can recover from: after any crash, either the old
+//! segments or the new one is in effect.
+
+use super::{Log, SWAP_SUFFIX};
+use crate::cleaner::{CLEANED_SUFFIX, CleanedSegment, CleaningPlan, LastProducerWrite, SUFFIXES, SourceSegment};
+use crate::deletion::{Deletion, ReleasedFiles};
+use crate::error::{DiskError, ReadError};
+use crate::index::Index;
+use crate::producers::SNAPSHOT;
+use crate::segment::Segment;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+use types::{Offset, Timestamp};
+
+/// The cleanable portion of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CleanableStats {
+    /// Cleanable bytes that have never been compacted.
+    pub dirty_bytes: u64,
+    /// Already compacted bytes before the dirty range.
+    pub clean_bytes: u64,
+    /// Whether any record has been dirty for longer than `max.compaction.lag.ms`.
+    pub is_overdue: bool,
+}
+
+impl CleanableStats {
+    /// Returns the dirty ratio in millionths.
+    #[must_use]
+    pub fn dirty_ratio_ppm(&self) -> u64 {
+        let all = self.dirty_bytes.saturating_add(self.clean_bytes).max(1);
+        u64::try_from(u128::from(self.dirty_bytes) * 1_000_000 / u128::from(all)).unwrap_or(u64::MAX)
+    }
+}
+
+impl Log {
+    /// Returns the offset below which the log is compacted.
+    #[must_use]
+    pub fn cleaner_offset(&self) -> Offset {
+        self.first_dirty_offset
+    }
+
+    /// Sets the offset up to which the log is compacted, for the next cleaner checkpoint.
+    pub fn set_cleaner_offset(&mut self, offset: Offset) {
+        self.first_dirty_offset = offset.min(self.log_end);
+    }
+
+    fn effective_dirty_offset(&self) -> Offset {
+        self.first_dirty_offset.max(self.log_start)
+    }
+
+    /// Returns the number of leading segments that can be compacted. Excludes the active segment and any that extend
+    /// past `bound` or contain records that are too recent.
+    fn cleanable_segment_count(&mut self, now: Timestamp, bound: Offset) -> Result<usize, ReadError> {
+        let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
+        let (dirty_from, lag_ms) = (self.effective_dirty_offset(), self.config.min_compaction_lag_ms);
+        for at in 0..self.segments.len() - 1 {
+            let end = self.segments[at + 1].base;
+            let is_new = lag_ms > 0 && end > dirty_from && {
+                let newest = self.segments[at].largest_timestamp(disk.as_ref(), &dir)?;
+                now.millis_since(newest) < lag_ms
+            };
+            if end > bound || is_new {
+                return Ok(at);
+            }
+        }
+        Ok(self.segments.len() - 1)
+    }
+
+    /// Measures the cleanable data below `bound`. Returns `None` if compaction is not due yet.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error or corrupt data.
+    pub fn cleanable_stats(&mut self, now: Timestamp, bound: Offset) -> Result<Option<CleanableStats>, ReadError> {
+        if !self.config.compact || self.offline.is_some() {
+            return Ok(None);
+        }
+        let (count, dirty_from) = (self.cleanable_segment_count(now, bound)?, self.effective_dirty_offset());
+        let mut stats = CleanableStats { dirty_bytes: 0, clean_bytes: 0, is_overdue: false };
+        let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
+        for at in 0..count {
+            if self.segments[at + 1].base <= dirty_from {
+                stats.clean_bytes += self.segments[at].size;
+                continue;
+            }
+            stats.dirty_bytes += self.segments[at].size;
+            let first = self.segments[at].first_timestamp(disk.as_ref(), &dir)?;
+            stats.is_overdue |=
+                first.is_some_and(|first| first.0 >= 0 && now.millis_since(first) > self.config.max_compaction_lag_ms);
+        }
+        let is_due = stats.is_overdue || stats.dirty_ratio_ppm() > self.config.min_cleanable_ratio_ppm;
+        Ok(Some(stats).filter(|stats| stats.dirty_bytes > 0 && is_due))
+    }
+
+    /// Plans a compaction, if there are dirty records below `bound`.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error or corrupt data.
+    pub fn plan_cleaning(&mut self, now: Timestamp, bound: Offset) -> Result<Option<CleaningPlan>, ReadError> {
+        let (count, first_dirty_offset) = (self.cleanable_segment_count(now, bound)?, self.effective_dirty_offset());
+        let source = |at: usize| {
+            let segment = &self.segments[at];
+            let index_bytes = segment.offsets.bytes().max(segment.time_index.bytes());
+            SourceSegment { base: segment.base, end: self.segments[at + 1].base, bytes: segment.size, index_bytes }
+        };
+        let sources: Vec<SourceSegment> = (0..count).map(source).collect();
+        let Some(last) = sources.last().filter(|last| last.end > first_dirty_offset) else { return Ok(None) };
+        let end = last.end;
+        let trusts_all = self.config.disabled_checks.skip_aborted_record_check.is_active();
+        let aborted = if trusts_all { Vec::new() } else { self.aborted(self.segments[0].base, end)? };
+        let producers = self.producers.iter().map(|(id, entry)| {
+            let records_end = entry.batches.back().map(|batch| batch.last_offset);
+            (id, LastProducerWrite { epoch: entry.epoch, records_end })
+        });
+        Ok(Some(CleaningPlan {
+            dir: self.partition_dir.clone(),
+            config: Arc::clone(&self.config),
+            now,
+            sources,
+            first_dirty_offset,
+            producers: producers.collect(),
+            aborted,
+            truncation_count: self.truncation_count,
+        }))
+    }
+
+    /// Returns whether a plan's files may be gone, because retention deleted the first segments or the log was
+    /// truncated.
+    #[must_use]
+    pub fn is_plan_stale(&self, plan: &CleaningPlan) -> bool {
+        let first = self.segments.first().map(|segment| segment.base);
+        plan.truncation_count != self.truncation_count || first != plan.sources.first().map(|source| source.base)
+    }
+
+    /// Replaces the source segments with a compacted segment.
+    ///
+    /// Returns the old files, which readers can keep using until their removal. Returns `None` and discards the new
+    /// segment if the log has changed since the plan. The cleaner checkpoint is written after all segments of a
+    /// compaction are swapped in.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error, which takes the log offline.
+    pub fn swap_in_cleaned(&mut self, plan: &CleaningPlan, new: CleanedSegment) -> Result<Option<Deletion>, DiskError> {
+        let swapped = self.try_swap_in(plan, new);
+        if let Err(error) = &swapped {
+            self.mark_offline(error.clone());
+        }
+        swapped
+    }
+
+    fn try_swap_in(&mut self, plan: &CleaningPlan, new: CleanedSegment) -> Result<Option<Deletion>, DiskError> {
+        let from = self.segments.partition_point(|segment| segment.base < new.base);
+        let to = self.segments.partition_point(|segment| segment.base < new.end);
+        let expected = plan.sources.iter().filter(|source| (new.base..new.end).contains(&source.base));
+        let found = self.segments[from..to].iter().map(|segment| segment.base);
+        // Retention may have deleted the first segments, or truncation to the leader's log may have removed the last.
+        if plan.truncation_count != self.truncation_count
+            || self.offline.is_some()
+            || !expected.map(|source| source.base).eq(found)
+        {
+            for suffix in SUFFIXES {
+                self.remove(&self.partition_dir.file(new.base, &with_temp_suffix(suffix, CLEANED_SUFFIX)))?;
+            }
+            return Ok(None);
+        }
+        self.change_suffixes(new.base, &SUFFIXES, CLEANED_SUFFIX, SWAP_SUFFIX)?;
+        self.sync_names()?;
+        let mut old: Vec<Segment> = self.segments.drain(from..to).collect();
+        let files = ReleasedFiles(old.iter_mut().filter_map(Segment::take_file).collect());
+        let mut paths: Vec<PathBuf> = Vec::new();
+        for segment in &old {
+            for suffix in SUFFIXES {
+                paths.extend(self.rename_deleted(self.partition_dir.file(segment.base, suffix))?);
+            }
+            // The first segment's producer snapshot is kept for the new segment.
+            if segment.base > new.base {
+                paths.extend(self.rename_deleted(self.partition_dir.file(segment.base, SNAPSHOT))?);
+            }
+        }
+        if old.len() > 1 {
+            // The old segments must not reappear after a crash once the new one has its final name.
+            self.sync_names()?;
+        }
+        // An index without `.swap` next to a log file that still has it is treated as an old segment's. Most indexes
+        // can be rebuilt.
+        self.change_suffixes(new.base, &SUFFIXES[..1], SWAP_SUFFIX, "")?;
+        if new.has_aborted {
+            self.sync_names()?;
+        }
+        self.change_suffixes(new.base, &SUFFIXES[1..], SWAP_SUFFIX, "")?;
+        let exists = |base: Offset, suffix: &str| {
+            !(new.base..new.end).contains(&base) || (suffix == SNAPSHOT && base == new.base)
+        };
+        self.unsynced_files.retain(|(base, suffix)| exists(*base, suffix));
+        let segment = self.load_cleaned(new)?;
+        self.segments.insert(from, segment);
+        self.max_timestamp_scan = None;
+        self.dir_entries_dirty = true;
+        self.has_unflushed_writes = true;
+        Ok(Some(Deletion::for_files(paths, files, self.config.file_delete_delay_ms)))
+    }
+
+    /// Renames a segment's files from one temporary suffix to another. Ignores missing files, since not every segment
+    /// has a transaction index.
+    fn change_suffixes(&self, base: Offset, suffixes: &[&str], from: &str, to: &str) -> Result<(), DiskError> {
+        for suffix in suffixes {
+            let from = self.partition_dir.file(base, &with_temp_suffix(suffix, from));
+            match self.disk.rename(&from, &self.partition_dir.file(base, &with_temp_suffix(suffix, to))) {
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    return Err(DiskError::context("rename", &from)(error));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn sync_names(&self) -> Result<(), DiskError> {
+        let dir = self.partition_dir.path();
+        self.disk.sync_dir(&dir).map_err(DiskError::context("sync the directory", &dir))
+    }
+
+    fn load_cleaned(&self, new: CleanedSegment) -> Result<Segment, DiskError> {
+        let disk = self.disk.as_ref();
+        let mut segment = Segment::listed(new.base, new.size);
+        segment.has_aborted = new.has_aborted;
+        for suffix in ["index", "timeindex"] {
+            let path = self.partition_dir.file(new.base, suffix);
+            let len = disk.file_len(&path).map_err(DiskError::context("measure", &path))?;
+            match suffix {
+                "index" => segment.offsets = Index::load(disk, &path, len)?.unwrap_or_else(Index::empty),
+                _ => segment.time_index = Index::load(disk, &path, len)?.unwrap_or_else(Index::empty),
+            }
+        }
+        Ok(segment)
+    }
+}
+
+fn with_temp_suffix(suffix: &str, mark: &str) -> String {
+    format!("{suffix}{mark}")
+}

@@ -1,0 +1,71 @@
+//! Follower appends: batches whose offsets and leader epochs were assigned by another log.
+
+use super::Log;
+use crate::error::AppendError;
+use crate::segment::Write;
+use types::{Offset, Timestamp};
+
+impl Log {
+    /// Appends replicated batches whose offsets must be contiguous, as in the metadata log.
+    ///
+    /// # Errors
+    ///
+    /// See [`AppendError`]. Batches before the failing one remain in the log.
+    pub fn append_as_follower(&mut self, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
+        self.append_replicated(now, bytes, |base, end| base == end)
+    }
+
+    /// Appends like [`Log::append_as_follower`], but allows offset gaps where the leader has removed records.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as [`Log::append_as_follower`].
+    pub fn append_with_gaps(&mut self, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
+        self.append_replicated(now, bytes, |base, end| base >= end)
+    }
+
+    /// Appends replicated batches. All batches for one segment are written together, directly from `bytes`.
+    fn append_replicated(
+        &mut self,
+        now: Timestamp,
+        bytes: &[u8],
+        may_follow: impl Fn(Offset, Offset) -> bool,
+    ) -> Result<(), AppendError> {
+        self.check_online()?;
+        let mut unwritten = 0..0;
+        let appended = record::Batches::new(bytes).try_for_each(|batch| {
+            let batch = batch?;
+            batch.verify_crc()?;
+            let header = batch.header;
+            if !may_follow(header.base_offset, self.log_end) {
+                return Err(AppendError::NotContiguous { expected: self.log_end, actual: header.base_offset });
+            }
+            if let Some(current) = self.epochs.latest().filter(|current| *current > header.leader_epoch) {
+                return Err(AppendError::StaleEpoch { current, actual: header.leader_epoch });
+            }
+            if self.offline_on_error(|log| log.should_roll(now, &header))? {
+                self.write_replicated(&bytes[unwritten.clone()])?;
+                unwritten.start = unwritten.end;
+            }
+            self.write(now, &[batch.bytes()], &header, Write::Deferred)?;
+            unwritten.end += header.size;
+            Ok(())
+        });
+        let written = self.check_online().and_then(|()| self.write_replicated(&bytes[unwritten]));
+        if let Err(AppendError::Offline(error)) = &written {
+            // The log counts batches that are missing from its file, so no commit may report its end as durable.
+            self.active().segment.mark_write_failed(error.clone());
+        }
+        written.and(appended)
+    }
+
+    fn write_replicated(&mut self, bytes: &[u8]) -> Result<(), AppendError> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        self.offline_on_error(|log| {
+            let segment = log.segments.last_mut().expect("a log has a segment");
+            segment.write_deferred(log.disk.as_ref(), &log.partition_dir, bytes)
+        })
+    }
+}

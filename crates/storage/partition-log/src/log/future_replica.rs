@@ -1,0 +1,109 @@
+//! Replaces a log with its complete copy, which is how a replica moves to another log directory (KIP-113).
+
+use super::Log;
+use crate::disk::Disk;
+use crate::error::{DiskError, LogError};
+use crate::partition_dir::PartitionDirPath;
+use crate::producers::ProducerStates;
+use crate::write_ahead::WriteAheadLog;
+use std::path::Path;
+use std::sync::Arc;
+use types::{Offset, Uuid};
+
+/// Marker file kept in the destination directory until the source directory has been renamed. A crash in between leaves
+/// two directories with the same name, and the marker shows that both have all records.
+const MOVE_MARKER_FILE: &str = "thalweg.moved";
+
+/// Returns whether the directory is the destination of an unfinished move; see [`Log::write_move_marker`].
+///
+/// # Errors
+///
+/// Fails on a disk error.
+pub fn has_move_marker(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
+    let file = dir.join(MOVE_MARKER_FILE);
+    disk.read(&file).map(|found| found.is_some()).map_err(DiskError::context("read", &file))
+}
+
+/// Removes the move marker, once this is the only directory with the partition's name.
+///
+/// # Errors
+///
+/// Fails on a disk error.
+pub fn remove_move_marker(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+    let file = dir.join(MOVE_MARKER_FILE);
+    match disk.remove_file(&file) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(DiskError::context("remove", &file)(error)),
+        _ => Ok(()),
+    }
+}
+
+impl Log {
+    /// Initializes a future replica with the state of producers whose batches it will not receive; see
+    /// [`ProducerStates::before`]. That state is included in all its snapshots, so it survives recovery.
+    pub fn inherit_producers(&mut self, producers: ProducerStates) {
+        self.has_unflushed_writes |= !producers.is_empty();
+        self.producers = producers;
+    }
+
+    /// Marks the copy as complete, before it is renamed to the source log's name.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn write_move_marker(&self) -> Result<(), DiskError> {
+        let file = self.partition_dir.join(MOVE_MARKER_FILE);
+        self.disk.replace_atomically(&file, b"").map_err(DiskError::context("write", &file))
+    }
+
+    /// Takes over from `old`. `dir` is the new name of this log's directory.
+    ///
+    /// Copies the state that the batches alone do not capture: a log start offset inside a batch, later producer
+    /// activity, and a leader epoch without records. Syncs and compactions started on `old` do not apply to this log.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the logs have different end offsets.
+    pub fn take_over_from(
+        &mut self,
+        old: &mut Log,
+        dir: PartitionDirPath,
+        write_ahead: Arc<WriteAheadLog>,
+        topic_id: Uuid,
+    ) {
+        assert_eq!(self.log_end, old.log_end, "the new log must be fully caught up with the old one");
+        self.partition_dir = dir;
+        self.write_ahead = Some((write_ahead, topic_id));
+        self.config = Arc::clone(&old.config);
+        self.log_start = self.log_start.max(old.log_start);
+        self.truncation_count = old.truncation_count + 1;
+        self.producers = std::mem::take(&mut old.producers);
+        self.epochs_dirty |= !old.epoch_pending && self.epochs != old.epochs;
+        self.epochs.clone_from(&old.epochs);
+        self.epoch_pending = old.epoch_pending;
+        // Records copied before they were compacted must be compacted again. If compaction is no longer enabled, this
+        // offset only indicates that the log may have gaps.
+        self.first_dirty_offset = if self.config.compact { Offset::ZERO } else { old.first_dirty_offset };
+        self.has_unflushed_writes = true;
+    }
+
+    /// Returns the configuration shared with the topic's other logs.
+    #[must_use]
+    pub fn shared_config(&self) -> &Arc<super::LogConfig> {
+        &self.config
+    }
+
+    /// Removes the directory of an abandoned copy.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn discard(self) -> Result<(), LogError> {
+        let dir = self.partition_dir.path();
+        match self.disk.remove_dir_all(&dir) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                Err(DiskError::context("remove", &dir)(error).into())
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Restores producer state when a log is opened, from the latest trusted snapshot and the batches after it.
+
+use super::Log;
+use super::files::Files;
+use super::open::as_log_error;
+use crate::error::{DiskError, LogError};
+use crate::producers::ProducerStates;
+use std::sync::Arc;
+use types::{Offset, Timestamp};
+
+impl Log {
+    /// Loads the latest valid producer snapshot and replays the batches after it.
+    ///
+    /// After a crash, snapshots above `untrusted_from` and aborted transaction entries from that offset on are rebuilt.
+    /// They may not have reached the disk, or may refer to batches that did not.
+    pub(super) fn load_producers(&mut self, files: &Files, untrusted_from: Option<Offset>) -> Result<(), LogError> {
+        let mut from = self.segments[0].base;
+        let mut is_found = false;
+        for (offset, suffix) in files.other_file_sizes.keys().rev() {
+            let file = self.partition_dir.file(*offset, suffix);
+            if suffix == "txnindex" && untrusted_from.is_some_and(|untrusted| *offset >= untrusted) {
+                self.remove(&file)?;
+            }
+            if suffix != "snapshot" {
+                continue;
+            }
+            if *offset > self.log_end.min(untrusted_from.unwrap_or(self.log_end)) {
+                // The snapshot may cover truncated batches, whose offsets will be reused.
+                self.remove(&file)?;
+                continue;
+            }
+            if untrusted_from.is_none() && (is_found || *offset < from) {
+                continue;
+            }
+            let bytes = self.disk.read(&file).map_err(DiskError::context("read", &file))?;
+            match bytes.as_deref().and_then(ProducerStates::from_snapshot) {
+                // A crash may have torn any snapshot. The log would soon stop needing this one, but `storage verify`
+                // would report it as corrupt.
+                None => self.remove(&file)?,
+                Some(_) if is_found || *offset < from => {}
+                Some(states) => {
+                    self.producers = states;
+                    from = *offset;
+                    is_found = true;
+                }
+            }
+        }
+        if let Some(untrusted) = untrusted_from {
+            self.discard_untrusted_aborts(untrusted)?;
+        }
+        if self.config.disabled_checks.skip_producer_replay.is_active() {
+            return Ok(());
+        }
+        if from < self.log_end { self.replay_producers(from, untrusted_from.unwrap_or(self.log_end)) } else { Ok(()) }
+    }
+
+    /// Discards aborted transaction entries from `untrusted` on. The index files of later segments are already removed,
+    /// and that of the containing segment is truncated.
+    fn discard_untrusted_aborts(&mut self, untrusted: Offset) -> Result<(), LogError> {
+        let first = self.segments.partition_point(|segment| segment.base < untrusted);
+        self.segments[first..].iter_mut().for_each(|segment| segment.has_aborted = false);
+        match first.checked_sub(1) {
+            Some(at) => self.truncate_aborted(at, untrusted).map_err(Into::into),
+            None => Ok(()),
+        }
+    }
+
+    fn replay_producers(&mut self, from: Offset, untrusted_from: Offset) -> Result<(), LogError> {
+        let disk = Arc::clone(&self.disk);
+        let dir = self.partition_dir.clone();
+        let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
+        for at in first..self.segments.len() {
+            // Recovery removed this segment's snapshot, which is needed once the earlier segments are deleted.
+            if self.segments[at].base > untrusted_from {
+                self.store_producers(self.segments[at].base)?;
+            }
+            let segment = &mut self.segments[at];
+            let log_path = dir.file(segment.base, "log");
+            let mut found =
+                segment.locate(disk.as_ref(), &dir, from).map_err(|error| as_log_error(error, &log_path))?;
+            let mut written = None;
+            while let Some(batch) = found {
+                let header = batch.header;
+                let mut bytes = Vec::new();
+                if header.has_producer_id() && header.is_control() {
+                    bytes = vec![0; header.size];
+                    let file = self.segments[at].file(disk.as_ref(), &dir)?;
+                    file.read_at(&mut bytes, batch.position).map_err(DiskError::context("read", &log_path))?;
+                }
+                if header.has_producer_id() && written.is_none() {
+                    // Append times are not stored, so use the file's modification time as an upper bound.
+                    written = Some(disk.modified(&log_path).map_err(DiskError::context("look at", &log_path))?);
+                }
+                let aborted = self.apply_producer_batch(&header, &[&bytes], written.unwrap_or(Timestamp::NONE));
+                if let Some(entry) = aborted.filter(|entry| entry.last_offset >= untrusted_from) {
+                    self.append_aborted(at, entry)?;
+                }
+                let next = batch.position + header.size as u64;
+                let scanned = self.segments[at].scan(disk.as_ref(), &dir, next, |_| true);
+                found = scanned.map_err(|error| as_log_error(error, &log_path))?;
+            }
+            self.segments[at].release_resources();
+        }
+        // The replayed batches are either below the high watermark or will be above it again; in both cases their
+        // markers apply.
+        self.producers.on_high_watermark(self.log_end);
+        Ok(())
+    }
+}

@@ -1,0 +1,163 @@
+//! Retention: deletes segments by age, by log size, or because they are below the log start offset. Files are renamed
+//! immediately and removed after a delay, so that reads in progress can finish.
+
+use super::Log;
+use crate::deletion::{Deletion, ReleasedFiles};
+use crate::error::{DiskError, ReadError};
+use crate::producers::SNAPSHOT;
+use crate::segment::Segment;
+use std::path::PathBuf;
+use std::sync::Arc;
+use types::{ApiError, ErrorCode, Offset, Timestamp};
+
+/// Minimum size of the active segment for which rolling it to free space is worthwhile, since a new segment costs
+/// several files.
+const MIN_ROLL_BYTES: u64 = 1 << 20;
+
+impl Log {
+    /// Checks that `offset` is a valid log start offset.
+    ///
+    /// # Errors
+    ///
+    /// Returns `OFFSET_OUT_OF_RANGE` if it is above the high watermark.
+    pub fn check_start(&self, offset: Offset, high_watermark: Offset) -> Result<(), ApiError> {
+        if offset > high_watermark {
+            let reason = format!("offset {offset} is above the high watermark {high_watermark}");
+            return Err(ApiError::new(ErrorCode::OffsetOutOfRange, reason));
+        }
+        Ok(())
+    }
+
+    /// Advances the log start offset to `offset` and returns the resulting log start offset.
+    ///
+    /// # Errors
+    ///
+    /// Returns `OFFSET_OUT_OF_RANGE` if `offset` is above `high_watermark`.
+    pub fn delete_records(&mut self, offset: Offset, high_watermark: Offset) -> Result<Offset, ApiError> {
+        self.check_start(offset, high_watermark)?;
+        self.advance_start_offset(offset);
+        Ok(self.log_start())
+    }
+
+    /// Deletes the segments that exceed the retention limits. Never deletes a segment that extends above
+    /// `high_watermark`.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error or corrupt data.
+    pub fn apply_retention(&mut self, now: Timestamp, high_watermark: Offset) -> Result<Option<Deletion>, ReadError> {
+        let mut surplus = match u64::try_from(self.config.retention_bytes) {
+            Ok(retention_bytes) if self.config.delete => self.size_bytes().saturating_sub(retention_bytes),
+            _ => 0,
+        };
+        let disk = Arc::clone(&self.disk);
+        let (mut dropped, mut rolls) = (0, false);
+        for at in 0..self.segments.len() {
+            let end = self.segments.get(at + 1).map_or(self.log_end, |next| next.base);
+            let is_active = at + 1 == self.segments.len();
+            let is_below_start = self.is_below_start(at);
+            let segment = &mut self.segments[at];
+            // Compaction can leave an earlier segment empty. It is deleted when it expires, so it does not block the
+            // segments after it.
+            if end > high_watermark || (is_active && segment.size == 0) {
+                break;
+            }
+            // As in Kafka, the size limit deletes only segments that fit entirely in the excess.
+            let too_many = surplus > 0 && surplus >= segment.size;
+            let too_old = self.config.delete && self.config.retention_ms >= 0 && {
+                let newest = segment.largest_timestamp(disk.as_ref(), &self.partition_dir)?;
+                now.millis_since(newest) > self.config.retention_ms
+            };
+            if !is_below_start && !too_many && !too_old {
+                break;
+            }
+            // Never delete records that are not in tiered storage yet, however old. Roll the active segment so that it
+            // can be uploaded.
+            if self.config.tiered && !is_below_start && end > self.remote_end_offset {
+                rolls = is_active && segment.size >= MIN_ROLL_BYTES;
+                break;
+            }
+            surplus = surplus.saturating_sub(segment.size);
+            dropped = at + 1;
+        }
+        if rolls {
+            self.roll()?;
+        }
+        Ok(self.delete_oldest_segments(dropped)?)
+    }
+
+    /// Deletes the segments that are entirely below the log start offset. Kafka instead waits for the next retention
+    /// check and keeps the active segment.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn drop_deleted(&mut self) -> Result<Option<Deletion>, DiskError> {
+        let deleted = (0..self.segments.len()).take_while(|at| self.is_below_start(*at)).count();
+        self.delete_oldest_segments(deleted)
+    }
+
+    /// Returns whether all records of a segment are deleted and removing it would free space.
+    fn is_below_start(&self, at: usize) -> bool {
+        match self.segments.get(at + 1) {
+            Some(next) => next.base <= self.log_start,
+            None => self.log_end <= self.log_start && self.segments[at].size >= MIN_ROLL_BYTES,
+        }
+    }
+
+    /// Deletes the first `count` segments, rolling a new one first if that is all of them.
+    fn delete_oldest_segments(&mut self, count: usize) -> Result<Option<Deletion>, DiskError> {
+        if count == 0 {
+            return Ok(None);
+        }
+        if count == self.segments.len() {
+            self.roll()?;
+        }
+        self.sync_producer_snapshot(self.segments[count].base)?;
+        let mut dropped: Vec<Segment> = self.segments.drain(..count).collect();
+        let files = ReleasedFiles(dropped.iter_mut().filter_map(Segment::take_file).collect());
+        let mut paths = Vec::new();
+        for segment in &dropped {
+            for suffix in ["log", "index", "timeindex", "txnindex", SNAPSHOT] {
+                paths.extend(self.rename_deleted(self.partition_dir.file(segment.base, suffix))?);
+            }
+        }
+        let first = self.segments[0].base;
+        self.advance_local_start(first);
+        // Do not truncate the epochs up to the log start offset: until that is checkpointed, a crash resets it to the
+        // first segment's base offset. The epochs of tiered records are kept to identify which remote segments belong
+        // to this log.
+        let is_shorter = self.epochs.truncate_from_start(first.min(self.log_start()));
+        // Recovery rebuilds unflushed epochs from the batches, which are no longer stored locally.
+        if is_shorter || (self.config.tiered && self.epochs_dirty) {
+            self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;
+        }
+        Ok(Some(Deletion::for_files(paths, files, self.config.file_delete_delay_ms)))
+    }
+
+    /// Syncs the producer snapshot at `first`, unless a flush already has. Once the earlier segments are deleted, it is
+    /// recovery's only record of their batches and open transactions.
+    fn sync_producer_snapshot(&self, first: Offset) -> Result<(), DiskError> {
+        if self.producers.is_empty() || first < self.recovery_point {
+            return Ok(());
+        }
+        crate::sync_files(self.disk.as_ref(), self.partition_dir.log_dir(), &[self.partition_dir.file(first, SNAPSHOT)])
+    }
+
+    /// Releases the log's open files because its topic was deleted. The log must not be used afterward, since its file
+    /// names may then belong to another topic.
+    pub fn release_for_deletion(&mut self) -> ReleasedFiles {
+        ReleasedFiles(self.segments.iter_mut().filter_map(Segment::take_file).collect())
+    }
+
+    pub(super) fn rename_deleted(&self, file: PathBuf) -> Result<Option<PathBuf>, DiskError> {
+        let mut renamed = file.clone().into_os_string();
+        renamed.push(".deleted");
+        let renamed = PathBuf::from(renamed);
+        match self.disk.rename(&file, &renamed) {
+            Ok(()) => Ok(Some(renamed)),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(DiskError::context("rename", &file)(error)),
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Truncates every file of a small log at every byte and flips every bit. A log that opens must return exactly what was
+//! written, or fail the read.
+//!
+//! As in Kafka, a batch's CRC does not cover its base offset and leader epoch, so those bits are not flipped in
+//! segments.
+
+use super::{DIR, append, options};
+use crate::{Disk, FaultyMemDisk, Log, LogOptions, OpenMode, ReadError};
+use record::Batches;
+use std::path::Path;
+use std::sync::Arc;
+use types::{Offset, Timestamp};
+
+/// Number of records in the log.
+const RECORDS: i64 = 18;
+
+/// The last segment's name.
+const LAST_SEGMENT: &str = "00000000000000000012";
+
+/// Names and contents of the files of a three-segment log.
+type Files = Vec<(String, Vec<u8>)>;
+
+fn sample_log_files(closed: bool) -> Files {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let small = |log: &mut Log| log.reconfigure(crate::LogConfig { index_interval_bytes: 100, ..log.config().clone() });
+    let mut log = Log::create(Arc::new(disk.clone()), options(false)).unwrap();
+    small(&mut log);
+    for segment in 0..3 {
+        for _ in 0..3 {
+            append(&mut log, 2, 10);
+        }
+        if segment < 2 {
+            log.roll().unwrap();
+        }
+    }
+    if closed {
+        log.close().unwrap();
+    }
+    drop(log);
+    let files = disk.list(Path::new(DIR)).unwrap();
+    files.into_iter().map(|e| (e.name.clone(), disk.read(&Path::new(DIR).join(&e.name)).unwrap().unwrap())).collect()
+}
+
+/// Opens a log from `files`, with one file's contents replaced.
+fn open(files: &Files, changed: (usize, &[u8]), clean: bool, recovery_point: i64) -> Result<Log, crate::LogError> {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new(DIR)).unwrap();
+    for (at, (name, bytes)) in files.iter().enumerate() {
+        let bytes = if at == changed.0 { changed.1 } else { bytes };
+        disk.open(&Path::new(DIR).join(name), OpenMode::Truncate).unwrap().write_all_at(&[bytes], 0).unwrap();
+    }
+    let options = LogOptions { recovery_point: Offset(recovery_point), ..options(clean) };
+    Log::open(Arc::new(disk), options).map(|(log, _)| log)
+}
+
+/// Reads values from `from` onward like a consumer that verifies CRCs. Returns `None` if it finds corruption.
+fn read_from(log: &mut Log, from: Offset) -> Option<Vec<i64>> {
+    let (mut at, mut values) = (from, Vec::new());
+    while at < log.log_end() {
+        let slice = match log.read(at, log.log_end(), 1 << 20, true) {
+            Ok(slice) => slice,
+            Err(ReadError::OutOfRange { .. } | ReadError::Corrupt { .. } | ReadError::Disk(_)) => return None,
+        };
+        let bytes = log.read_slice(&slice).ok()?;
+        let before = at;
+        for batch in Batches::new(&bytes) {
+            let batch = batch.ok()?;
+            batch.verify_crc().ok()?;
+            let mut scratch = Vec::new();
+            for record in batch.records(&mut scratch, 1 << 20).ok()? {
+                let record = record.ok()?;
+                if record.offset >= at {
+                    values.push(std::str::from_utf8(record.value?).ok()?.parse().ok()?);
+                }
+            }
+            at = batch.header.next_offset();
+        }
+        if at == before {
+            return None;
+        }
+    }
+    Some(values)
+}
+
+/// Counts of corruptions that were reported on open, found by readers, truncated, or harmless.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct CorruptionCounts {
+    reported_on_open: u32,
+    found_on_read: u32,
+    truncated: u32,
+    harmless: u32,
+}
+
+impl CorruptionCounts {
+    /// Checks that a log that opens extends at least to offset `least` and returns only the values that were written.
+    fn check_and_count(&mut self, opened: Result<Log, crate::LogError>, least: i64, context: &str) {
+        let Ok(mut log) = opened else {
+            self.reported_on_open += 1;
+            return;
+        };
+        let (start, end) = (log.log_start().0, log.log_end().0);
+        assert!(start == 0 && (least..=RECORDS).contains(&end), "{context}: it goes from {start} to {end}");
+        let mut is_found = false;
+        for from in 0..end {
+            match read_from(&mut log, Offset(from)) {
+                None => is_found = true,
+                Some(values) => assert_eq!(values, (from..end).collect::<Vec<_>>(), "{context}: from {from}"),
+            }
+        }
+        for value in 0..end {
+            // A timestamp lookup must return the first matching record or fail.
+            if let Ok(at) = log.offset_for_timestamp(Timestamp(1_000 + value)) {
+                let at = at.map(|at| at.offset.0);
+                assert!(at == Some(value) || is_found, "{context}: the time of {value} is at {at:?}");
+            }
+        }
+        match (is_found, end == RECORDS) {
+            (true, _) => self.found_on_read += 1,
+            (false, false) => self.truncated += 1,
+            (false, true) => self.harmless += 1,
+        }
+    }
+}
+
+/// Returns whether `at` is a batch boundary in a segment other than the last. A segment truncated there looks intact;
+/// only a scan of all segments, as in `storage verify`, notices the missing offsets. The end of the last segment is
+/// known.
+fn is_undetectable_truncation(name: &str, bytes: &[u8], at: usize) -> bool {
+    let mut end = 0;
+    while name.ends_with(".log") && end < at {
+        end += 12 + u32::from_be_bytes(bytes[end + 8..end + 12].try_into().unwrap()) as usize;
+    }
+    name.ends_with(".log") && end == at && at > 0 && !name.starts_with(LAST_SEGMENT)
+}
+
+/// Returns whether corruption of this byte can be detected by a checksum or an ordering check.
+fn is_detectable(name: &str, bytes: &[u8], at: usize) -> bool {
+    if !name.ends_with(".log") {
+        return true;
+    }
+    let mut batch = 0;
+    loop {
+        let len = 12 + u32::from_be_bytes(bytes[batch + 8..batch + 12].try_into().unwrap()) as usize;
+        if at < batch + len {
+            // The last batch's offset delta is trusted on open; its contents are checked only when it is read.
+            let is_last = name.starts_with(LAST_SEGMENT) && batch + len == bytes.len();
+            let at = at - batch;
+            return !((0..8).contains(&at) || (12..16).contains(&at) || is_last && (23..27).contains(&at));
+        }
+        batch += len;
+    }
+}
+
+fn try_all_corruptions(clean: bool, recovery_point: i64, least: impl Fn(&str) -> i64) -> CorruptionCounts {
+    let files = sample_log_files(clean);
+    let mut seen = CorruptionCounts::default();
+    for (number, (name, bytes)) in files.iter().enumerate() {
+        for at in 0..bytes.len() {
+            if recovery_point == 0 || !is_undetectable_truncation(name, bytes, at) {
+                let context = format!("{name} cut at {at}");
+                seen.check_and_count(
+                    open(&files, (number, &bytes[..at]), clean, recovery_point),
+                    least(name),
+                    &context,
+                );
+            }
+            if !is_detectable(name, bytes, at) {
+                continue;
+            }
+            for bit in 0..8 {
+                let mut turned = bytes.clone();
+                turned[at] ^= 1 << bit;
+                let context = format!("{name} byte {at} bit {bit}");
+                seen.check_and_count(open(&files, (number, &turned), clean, recovery_point), least(name), &context);
+            }
+        }
+    }
+    seen
+}
+
+#[test]
+fn corruption_above_recovery_point_is_truncated_or_reported() {
+    let seen = try_all_corruptions(false, 0, |name| if name.ends_with(".log") { 0 } else { RECORDS });
+    assert!(seen.truncated > 1_000 && seen.harmless > 100 && seen.found_on_read == 0, "{seen:?}");
+}
+
+#[test]
+fn corruption_below_recovery_point_is_reported_or_harmless() {
+    let seen = try_all_corruptions(false, RECORDS, |_| RECORDS);
+    assert!(seen.truncated == 0 && seen.reported_on_open > 500, "{seen:?}");
+}
+
+#[test]
+fn corruption_is_never_read_as_valid_after_clean_shutdown() {
+    let seen = try_all_corruptions(true, RECORDS, |_| RECORDS);
+    assert!(
+        seen.truncated == 0 && seen.found_on_read + seen.reported_on_open > 1_000 && seen.harmless > 100,
+        "{seen:?}"
+    );
+}

@@ -1,0 +1,103 @@
+//! Tests follower appends, which write the batches of one fetch response together.
+
+use super::*;
+
+/// Returns single-record batches with offsets and epochs assigned as by a leader.
+fn leader_batches(offsets: std::ops::Range<i64>) -> Vec<u8> {
+    let at = |offset: i64| {
+        let bytes = batch(offset, 1, 4);
+        let batch = ValidBatch::internal(&bytes).unwrap();
+        [&batch.stamp(Offset(offset), LeaderEpoch(0)), batch.payload()].concat()
+    };
+    offsets.flat_map(at).collect()
+}
+
+#[test]
+fn replicated_batches_take_one_write() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_log(&disk);
+    log.append_as_follower(Timestamp(0), &leader_batches(0..1)).unwrap();
+    let before = disk.operations();
+    log.append_as_follower(Timestamp(0), &leader_batches(1..10)).unwrap();
+    assert_eq!(disk.operations() - before, 1);
+    assert_eq!(read_all(&mut log, Offset::ZERO), (0..10).collect::<Vec<_>>());
+}
+
+#[test]
+fn replicated_batches_are_written_across_rolls_up_to_invalid_one() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_log(&disk);
+    let rejected = log.append_as_follower(Timestamp(0), &[leader_batches(0..100), leader_batches(101..102)].concat());
+    assert!(matches!(rejected, Err(AppendError::NotContiguous { .. })));
+    assert!(log.segment_count() > 2);
+    commit(&disk, Path::new("/d"), None, &[log.prepare_sync().unwrap().unwrap()]).unwrap();
+    let (mut log, _) = reopen(&disk.crash(), false, Offset::ZERO).unwrap();
+    assert_eq!(read_all(&mut log, Offset::ZERO), (0..100).collect::<Vec<_>>());
+}
+
+#[test]
+fn no_sync_ticket_after_failed_follower_append() {
+    for calls in 0.. {
+        let disk = FaultyMemDisk::new(1);
+        let mut log = new_log(&disk);
+        disk.fail_after(Some(calls));
+        let Err(error) = log.append_as_follower(Timestamp(0), &leader_batches(0..60)) else {
+            return assert!(calls > 3, "only {calls} calls could fail");
+        };
+        disk.fail_after(None);
+        assert!(matches!(error, AppendError::Offline(_)) && log.prepare_sync().is_err(), "after {calls} calls");
+    }
+}
+
+fn compacted_options() -> LogOptions {
+    let options = options(false);
+    LogOptions { config: LogConfig { compact: true, ..LogConfig::clone(&options.config) }.into(), ..options }
+}
+
+fn new_compacted_log(disk: &FaultyMemDisk) -> Log {
+    let mut log = new_log(disk);
+    log.reconfigure(compacted_options().config);
+    log
+}
+
+/// Regression test: recovery mistook such a gap for compaction, so the follower never refetched the missing records.
+#[test]
+fn power_loss_leaves_no_gap_between_segments_of_compacted_log() {
+    let mut with_several_segments = 0;
+    for seed in 0..100 {
+        let disk = FaultyMemDisk::new(seed);
+        let mut log = new_compacted_log(&disk);
+        log.append_with_gaps(Timestamp(0), &leader_batches(0..100)).unwrap();
+        let (mut log, _) = Log::open(Arc::new(disk.crash()), compacted_options()).unwrap();
+        assert_eq!(log.size_bytes(), leader_batches(0..log.log_end().0).len() as u64, "seed {seed}");
+        assert_eq!(read_all(&mut log, Offset::ZERO), (0..log.log_end().0).collect::<Vec<_>>(), "seed {seed}");
+        with_several_segments += usize::from(log.segment_count() > 1);
+    }
+    assert!(with_several_segments > 0);
+}
+
+/// The kernel reports a failed write-back only once. If the roll's sync receives the error, a concurrent commit does
+/// not.
+#[test]
+fn commit_is_invalid_after_sync_failure_during_roll() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_compacted_log(&disk);
+    log.append_with_gaps(Timestamp(0), &leader_batches(0..3)).unwrap();
+    let ticket = log.prepare_sync().unwrap().unwrap();
+    disk.inject(crate::DiskFault::Sync, 0);
+    assert!(log.roll().is_err());
+    commit(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap();
+    assert_eq!(log.durable_end(&ticket), None);
+}
+
+/// A segment spans at most 2^31 offsets, but compaction can leave a larger gap.
+#[test]
+fn gap_wider_than_segment_is_replicated() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_compacted_log(&disk);
+    let runs = [3_000_000_000..3_000_000_010, 9_000_000_000..9_000_000_010];
+    log.append_with_gaps(Timestamp(0), &runs.clone().map(leader_batches).concat()).unwrap();
+    sync(&disk, &mut log);
+    let (mut log, _) = Log::open(Arc::new(disk.crash()), compacted_options()).unwrap();
+    assert_eq!(read_all(&mut log, Offset::ZERO), runs.into_iter().flatten().collect::<Vec<_>>());
+}

@@ -1,0 +1,218 @@
+//! Log truncation, used when a follower diverges from its leader and during recovery.
+
+use super::files::list;
+use super::open::as_log_error;
+use super::{Log, corruption_error};
+use crate::epochs::LeaderEpochs;
+use crate::error::{DiskError, LogError};
+use crate::producers::{ProducerStates, SNAPSHOT};
+use crate::segment::Segment;
+use std::path::Path;
+use std::sync::Arc;
+use types::Offset;
+
+impl Log {
+    /// Removes the segments from `at` onward, last first, so that a crash midway leaves no gap in the log.
+    pub(super) fn drop_segments_from(&mut self, at: usize, dropped_bytes: &mut u64) -> Result<(), LogError> {
+        let dropped = self.segments.split_off(at);
+        if dropped.is_empty() {
+            return Ok(());
+        }
+        for segment in dropped.into_iter().rev() {
+            *dropped_bytes += segment.size;
+            self.remove_segment(segment)?;
+        }
+        self.sync_dir()?;
+        Ok(())
+    }
+
+    /// Removes a segment's files immediately, even if they are being read, because the truncated offsets will be reused
+    /// for other records.
+    fn remove_segment(&self, mut segment: Segment) -> Result<(), DiskError> {
+        segment.take_file().iter().for_each(|file| file.force_close());
+        ["log", "index", "timeindex", "txnindex", SNAPSHOT]
+            .iter()
+            .try_for_each(|suffix| self.remove(&self.partition_dir.file(segment.base, suffix)))
+    }
+
+    /// Empties a log that ends below its checkpointed start `offset` and restarts it there, as Kafka does. Otherwise
+    /// new records would be below the log start offset on the next open. Segments are removed from the front, because
+    /// without its last segment the log would appear to have lost synced data.
+    pub(super) fn reset_to_log_start(&mut self, offset: Offset) -> Result<(), LogError> {
+        let last = self.segments.pop().expect("a log has a segment");
+        for segment in std::mem::take(&mut self.segments) {
+            self.remove_segment(segment)?;
+        }
+        self.sync_dir()?;
+        self.segments.push(last);
+        self.unsynced_files.clear();
+        self.truncate_fully(offset)
+    }
+
+    /// Durably truncates a segment. Truncated records must not reappear alongside their replacements, nor after them
+    /// once the recovery point has passed the segment.
+    pub(super) fn truncate_segment(&self, segment: &mut Segment, position: u64) -> Result<(), DiskError> {
+        segment.truncate(self.disk.as_ref(), &self.partition_dir, position)?;
+        let log_path = self.partition_dir.file(segment.base, "log");
+        segment
+            .file(self.disk.as_ref(), &self.partition_dir)?
+            .sync_data()
+            .map_err(DiskError::context("sync", &log_path))
+    }
+
+    /// Syncs the partition directory.
+    fn sync_dir(&self) -> Result<(), DiskError> {
+        let dir = self.partition_dir.path();
+        self.disk.sync_dir(&dir).map_err(DiskError::context("sync the directory", &dir))
+    }
+
+    /// Removes a file that may be missing.
+    pub(super) fn remove(&self, file: &Path) -> Result<(), DiskError> {
+        match self.disk.remove_file(file) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                Err(DiskError::context("remove", file)(error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the highest value that the recovery point checkpoint may have while the log is truncated to `offset`.
+    ///
+    /// The file system may lose the tail of a file before it persists the shorter length. Above the recovery point,
+    /// recovery correctly treats that as a torn tail. A full truncation briefly leaves no segment, which is valid only
+    /// for a log that was never synced.
+    #[must_use]
+    pub fn recovery_point_for_truncation(&self, offset: Offset) -> Offset {
+        if offset <= self.segments[0].base {
+            return Offset::ZERO;
+        }
+        let at = self.segments.partition_point(|segment| segment.base < offset).saturating_sub(1);
+        self.recovery_point.min(self.segments[at].base)
+    }
+
+    /// Lowers the recovery point for a truncation to `offset`. Call this before checkpointing the recovery point.
+    /// Invalidates any sync in progress; see [`Log::sync_after_truncation`].
+    pub fn prepare_truncation(&mut self, offset: Offset) {
+        self.recovery_point = self.recovery_point_for_truncation(offset);
+        self.truncation_count += 1;
+    }
+
+    /// Syncs the whole log after a truncation, because it is unknown what the syncs in progress covered.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn sync_after_truncation(&mut self) -> Result<(), DiskError> {
+        let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
+        let ends: Vec<Offset> = self.segments.iter().skip(1).map(|next| next.base).chain([self.log_end]).collect();
+        for (segment, end) in self.segments.iter_mut().zip(ends) {
+            if end >= self.recovery_point {
+                let path = dir.file(segment.base, "log");
+                segment.file(disk.as_ref(), &dir)?.sync_data().map_err(DiskError::context("sync", &path))?;
+            }
+        }
+        self.sync_dir()
+    }
+
+    /// Removes all records at or after `offset`. If `offset` is inside a batch, the whole batch is removed.
+    ///
+    /// The recovery point checkpoint must not exceed [`Log::recovery_point_for_truncation`].
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error or corrupt data.
+    pub fn truncate_to(&mut self, offset: Offset) -> Result<(), LogError> {
+        if offset >= self.log_end {
+            return Ok(());
+        }
+        if offset <= self.segments[0].base {
+            return self.truncate_fully(offset);
+        }
+        let at = self.segments.partition_point(|segment| segment.base < offset).saturating_sub(1);
+        let disk = Arc::clone(&self.disk);
+        let dir = self.partition_dir.clone();
+        let segment = &mut self.segments[at];
+        let (base, log_path) = (segment.base, dir.file(segment.base, "log"));
+        let found = segment.locate(disk.as_ref(), &dir, offset).map_err(|error| as_log_error(error, &log_path))?;
+        let position = found.map_or(segment.size, |found| found.position);
+        self.truncation_count += 1;
+        self.max_timestamp_scan = None;
+        self.has_unflushed_writes = true;
+        self.record_truncation(base, position)?;
+        self.drop_segments_from(at + 1, &mut 0)?;
+        if position < self.segments[at].size {
+            let mut segment = self.segments.pop().expect("the segment that was searched exists");
+            let truncated = self.truncate_segment(&mut segment, position);
+            self.segments.push(segment);
+            truncated?;
+        }
+        self.record_truncation(base, position)?;
+        self.find_end()?;
+        if self.log_end > offset {
+            // The only sign of a corrupt index is that the batch was not where it pointed.
+            let reason = format!("the log cannot be cut at offset {offset}: its index leads past it");
+            return Err(corruption_error(log_path, 0, reason));
+        }
+        self.recovery_point = self.recovery_point.min(self.log_end);
+        self.log_start = self.log_start.min(self.log_end);
+        self.first_dirty_offset = self.first_dirty_offset.min(self.log_end);
+        if self.epochs.truncate_from_end(self.log_end) {
+            self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;
+        }
+        self.truncate_aborted(at, self.log_end)?;
+        self.producers = ProducerStates::default();
+        let files = list(self.disk.as_ref(), &self.partition_dir.path())?;
+        self.load_producers(&files, None)
+    }
+
+    /// Moves the end of an empty log back to `first`, below its log start offset, which stays unchanged. Needed when
+    /// the leader's log starts inside a batch, because followers receive whole batches.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the log has records or `first` is not below the log end offset.
+    pub fn rewind_below_log_start(&mut self, first: Offset) -> Result<(), DiskError> {
+        assert!(first < self.log_end && self.log_start >= self.log_end, "the log must be empty");
+        // Create the new segment before removing the old one; a log without segments would appear to have lost synced
+        // data.
+        let segment = Segment::create(self.disk.as_ref(), &self.partition_dir, first)?;
+        let old = std::mem::replace(&mut self.segments, vec![segment]);
+        self.sync_dir()?;
+        old.into_iter().try_for_each(|segment| self.remove_segment(segment))?;
+        (self.log_end, self.recovery_point) = (first, self.recovery_point.min(first));
+        (self.dir_entries_dirty, self.has_unflushed_writes) = (true, true);
+        Ok(())
+    }
+
+    /// Removes all records and restarts the log at `offset`. The recovery point checkpoint must be zero or absent,
+    /// because the log briefly has no segment.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn truncate_fully(&mut self, offset: Offset) -> Result<(), LogError> {
+        self.truncation_count += 1;
+        self.max_timestamp_scan = None;
+        self.has_unflushed_writes = true;
+        self.record_truncation(Offset::ZERO, 0)?;
+        self.drop_segments_from(0, &mut 0)?;
+        for (offset, suffix) in list(self.disk.as_ref(), &self.partition_dir.path())?.other_file_sizes.keys() {
+            if suffix == SNAPSHOT {
+                self.remove(&self.partition_dir.file(*offset, suffix))?;
+            }
+        }
+        self.segments.push(Segment::create(self.disk.as_ref(), &self.partition_dir, offset)?);
+        (self.log_start, self.log_end, self.recovery_point) = (offset, offset, offset);
+        self.tiered_start = None;
+        self.first_dirty_offset = Offset::ZERO;
+        self.producers = ProducerStates::default();
+        self.epochs = LeaderEpochs::default();
+        self.epochs.store(self.disk.as_ref(), &self.partition_dir.path())?;
+        self.dir_entries_dirty = true;
+        self.record_truncation(Offset::ZERO, 0).map_err(Into::into)
+    }
+}

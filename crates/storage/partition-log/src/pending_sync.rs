@@ -1,0 +1,104 @@
+//! Tickets: descriptions of what must be synced, which a log passes to its log directory's commit or flush.
+
+use crate::disk::{Disk, DiskFile, OpenFile, OpenMode};
+use crate::error::DiskError;
+use crate::file_names::path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use types::{Offset, Uuid};
+
+/// Identifies a log in the write-ahead file by its directory name and topic ID. The ID is needed because a recreated
+/// topic reuses the directory name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WriteAheadKey {
+    /// The partition directory's name.
+    pub dir_name: Arc<str>,
+    /// The topic ID from the directory's `partition.metadata`.
+    pub topic_id: Uuid,
+}
+
+/// A byte range of a segment that is written but not yet durable.
+#[derive(Clone, Debug)]
+pub struct UnsyncedWrite {
+    /// The segment's `.log` file. It may be closed before the commit, unless the ticket has no key.
+    pub file: Arc<OpenFile>,
+    /// The segment's base offset.
+    pub base: Offset,
+    /// Start position of the range.
+    pub start: u64,
+    /// End position of the range (exclusive).
+    pub end: u64,
+}
+
+impl UnsyncedWrite {
+    /// Returns the file, reopening it under the log directory `root` if it was closed. Returns `None` if it was deleted
+    /// with its topic, in which case its data is no longer needed.
+    pub(crate) fn file(
+        &self,
+        disk: &dyn Disk,
+        root: &Path,
+        key: Option<&WriteAheadKey>,
+    ) -> Result<Option<Arc<dyn DiskFile>>, DiskError> {
+        if let Some(file) = self.file.get() {
+            return Ok(Some(file));
+        }
+        let key = key.expect("the file of a log that has no key is kept open");
+        let path = path(&root.join(&*key.dir_name), self.base, "log");
+        match disk.open(&path, OpenMode::Read) {
+            Ok(file) => Ok(Some(file)),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(DiskError::context("open", &path)(error)),
+        }
+    }
+}
+
+/// The writes and directories that must be synced to make a log's records durable up to an offset.
+#[derive(Clone, Debug)]
+pub struct PendingLogSync {
+    /// The unsynced byte ranges, one per segment.
+    pub writes: Vec<UnsyncedWrite>,
+    /// Directories with unsynced entries.
+    pub dirs: Vec<PathBuf>,
+    /// The log end offset when the ticket was created.
+    pub end_offset: Offset,
+    /// The log's truncation count when the ticket was created.
+    pub truncation_count: u64,
+    /// The truncation count of the whole log directory when the ticket was created. The write-ahead file rejects a
+    /// ticket with an outdated count.
+    pub dir_truncation_count: u64,
+    /// The key under which the data may go into the write-ahead file. `None` for a log whose segments are always synced
+    /// directly.
+    pub key: Option<WriteAheadKey>,
+    /// Whether this is a low-priority commit: no request waits for it and it may be large, so the syncs of other logs
+    /// on the device go first.
+    pub is_low_priority: bool,
+}
+
+impl PendingLogSync {
+    /// Advises the kernel to drop the ticket's synced data from the page cache. Applies only to low-priority tickets,
+    /// whose gigabytes of old records would otherwise evict the recent records of other partitions.
+    pub fn evict_from_cache(&self) {
+        for write in self.writes.iter().filter(|_| self.is_low_priority) {
+            if let Some(file) = write.file.get() {
+                file.evict_from_cache(write.start, usize::try_from(write.end - write.start).unwrap_or(usize::MAX));
+            }
+        }
+    }
+}
+
+/// The files that must be synced to advance a log's recovery point: segments, indexes, producer snapshots and the
+/// leader epoch checkpoint.
+#[derive(Clone, Debug)]
+pub struct PendingLogFlush {
+    /// Files with unsynced data. Listed by path, because ten thousand logs can be flushed at once and descriptors are
+    /// limited.
+    pub files: Vec<PathBuf>,
+    /// Directories to sync after [`crate::Log::rename_flushed_files`] has been called.
+    pub dirs: Vec<PathBuf>,
+    /// The log end offset when the ticket was created.
+    pub end_offset: Offset,
+    /// The log's truncation count when the ticket was created.
+    pub truncation_count: u64,
+    /// Whether a new leader epoch checkpoint is waiting to be renamed into place.
+    pub has_pending_rename: bool,
+}

@@ -1,0 +1,140 @@
+//! Finds the live blocks of the write-ahead file in write order, and distinguishes the effects of a power loss from
+//! corruption.
+//!
+//! A power loss can tear one of the two control slots, or the block that was being written, which is the last block and
+//! was not acknowledged yet. Corruption of that last block cannot be distinguished from a torn write. Anything else is
+//! corruption:
+//!
+//! - An intact block after one that is not intact, since it could not have been written yet.
+//! - A generation with fewer blocks than the next generation records.
+//! - Blocks without a valid control slot.
+
+use super::block::{self, Change, WalControlRecord};
+use super::{ALIGN, FIRST_AREA_POSITION};
+use crate::error::LogError;
+use std::path::Path;
+
+/// Maximum area size. A larger value in the control record indicates corruption.
+const MAX_AREA_BYTES: u64 = 1 << 30;
+/// Maximum number of torn live blocks examined in an area; a power loss leaves at most one. Limited because each
+/// checksum can require a pass over the rest of the area.
+const MAX_TORN_BLOCKS: usize = 16;
+
+/// The live blocks of an area.
+pub(super) struct LiveBlocks<'a> {
+    generation: u64,
+    /// Each block's position in the file, and its records.
+    pub(super) blocks: Vec<(usize, &'a [u8])>,
+    /// Position where the next block would start.
+    end: usize,
+}
+
+impl LiveBlocks<'_> {
+    /// Returns the previous generation's block count, as recorded in the first block.
+    fn prev_block_count(&self) -> Option<u64> {
+        let (_, first) = self.blocks.first()?;
+        let first = block::records(first)?.into_iter().next()?;
+        (first.change == Change::PrevBlockCount).then_some(first.position)
+    }
+}
+
+/// Returns the live blocks in the file contents `bytes`, older generation first. If `verify` is false, checksums are
+/// ignored, which is used only as a negative control.
+pub(super) fn find_live_blocks<'a>(
+    file: &Path,
+    bytes: &'a [u8],
+    verify: bool,
+) -> Result<Vec<LiveBlocks<'a>>, LogError> {
+    let Some(control) = WalControlRecord::read(bytes) else {
+        // The control record is durable before the first byte of any block is written.
+        let has_blocks = bytes.iter().skip(FIRST_AREA_POSITION as usize).any(|byte| *byte != 0);
+        let reason = "blocks were written, but both control slots that identify the valid blocks are corrupt";
+        return if has_blocks { Err(corruption_error(file, 0, reason)) } else { Ok(Vec::new()) };
+    };
+    let area_len = usize::try_from(control.area_bytes.min(MAX_AREA_BYTES)).unwrap_or(usize::MAX);
+    let mut runs = Vec::new();
+    for area_at in [FIRST_AREA_POSITION as usize, FIRST_AREA_POSITION as usize + area_len] {
+        let area = bytes.get(area_at..bytes.len().min(area_at + area_len)).unwrap_or_default();
+        let run = scan_area(area, area_at, control.first_live_generation, verify);
+        if verify {
+            check_no_later_block(file, area, area_at, &run, control.first_live_generation)?;
+        }
+        runs.push(run);
+    }
+    if verify {
+        check_prev_generation_complete(file, &runs[0], &runs[1], control.first_live_generation)?;
+        check_prev_generation_complete(file, &runs[1], &runs[0], control.first_live_generation)?;
+    }
+    runs.sort_by_key(|run| run.generation);
+    Ok(runs)
+}
+
+/// Returns the consecutive intact blocks at the start of an area.
+fn scan_area(area: &[u8], area_at: usize, live_from: u64, verify: bool) -> LiveBlocks<'_> {
+    let generation = block::peek_header(area).map_or(0, |(generation, _)| generation);
+    let mut run = LiveBlocks { generation, blocks: Vec::new(), end: area_at };
+    if generation < live_from {
+        return run;
+    }
+    while let Some((body, len)) =
+        area.get(run.end - area_at..).and_then(|rest| block::read(rest, generation, run.blocks.len() as u64, verify))
+    {
+        run.blocks.push((run.end, body));
+        run.end += len;
+    }
+    run
+}
+
+/// Checks that no intact block follows the run. A block is written only after the earlier ones are durable, so a later
+/// intact block proves that the one at the run's end is corrupt rather than torn.
+fn check_no_later_block(
+    file: &Path,
+    area: &[u8],
+    area_at: usize,
+    run: &LiveBlocks<'_>,
+    live_from: u64,
+) -> Result<(), LogError> {
+    let mut torn = 0;
+    for at in (run.end - area_at..area.len()).step_by(ALIGN as usize) {
+        let rest = &area[at..];
+        let Some((generation, number)) = block::peek_header(rest).filter(|(generation, _)| *generation >= live_from)
+        else {
+            continue;
+        };
+        torn += 1;
+        if block::read(rest, generation, number, true).is_some() {
+            let (count, later) = (run.blocks.len(), area_at + at);
+            let reason = format!("block {count} is corrupt, but a later block at byte {later} is intact");
+            return Err(corruption_error(file, run.end, &reason));
+        }
+        if torn > MAX_TORN_BLOCKS {
+            return Err(corruption_error(file, run.end, "more blocks are not whole than a power cut leaves"));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the generation `before` has as many blocks as its successor recorded. They were all durable when the
+/// successor started.
+fn check_prev_generation_complete(
+    file: &Path,
+    run: &LiveBlocks<'_>,
+    before: &LiveBlocks<'_>,
+    live_from: u64,
+) -> Result<(), LogError> {
+    let Some(expected) = run.prev_block_count().filter(|_| run.generation > live_from) else { return Ok(()) };
+    let found = if before.generation == run.generation - 1 { before.blocks.len() as u64 } else { 0 };
+    if found == expected {
+        return Ok(());
+    }
+    let reason = format!("found {found} intact blocks, but later blocks indicate that {expected} were written");
+    Err(corruption_error(file, before.end, &reason))
+}
+
+pub(super) fn corruption_error(file: &Path, at: usize, reason: &str) -> LogError {
+    let reason = format!(
+        "{reason}: restore the file from a backup, or move it away to continue without the records that are not yet in \
+         the segments"
+    );
+    LogError::Corrupt { path: file.to_owned(), position: at as u64, reason }
+}

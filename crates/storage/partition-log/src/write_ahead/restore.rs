@@ -1,0 +1,220 @@
+//! Restores data from the write-ahead file to a segment, if it still belongs there.
+//!
+//! After a crash of this program, the position of a durable write holds either that write or a torn part of it. It
+//! never holds a different intact batch, because a truncation is recorded in the write-ahead file before new records
+//! replace the truncated ones.
+//!
+//! Another program that is unaware of the file may have continued the log. It leaves a different intact batch, a batch
+//! that spans the position, a log that ends before it, or a later segment that starts within the write. Its records
+//! were acknowledged later and are kept.
+
+use crate::batch_scan::{BadBatch, ScanBuffer};
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::error::{DiskError, LogError, ReadError};
+use crate::index::{Index, OffsetEntry};
+use crate::partition_dir::PartitionDirPath;
+use crate::segment::Segment;
+use record::BatchHeader;
+use std::path::PathBuf;
+use std::sync::Arc;
+use types::Offset;
+
+/// A segment that data is being restored to.
+pub(super) struct RestoreTarget<'d> {
+    disk: &'d dyn Disk,
+    dir: PartitionDirPath,
+    log: PathBuf,
+    base: Offset,
+    /// Base offset of the next segment, if any.
+    next_base: Option<Offset>,
+    file: Arc<dyn DiskFile>,
+    len: u64,
+    /// A known batch boundary, and the lowest valid offset of the batch there.
+    known_boundary: (u64, Offset),
+}
+
+/// The outcome of restoring one write.
+pub(super) enum RestoreOutcome {
+    /// This many bytes were written; the rest were already present.
+    Written(u64),
+    /// The data no longer belongs there, for this reason.
+    Rejected(String),
+}
+
+/// The state of a segment at the position where a batch should start.
+enum BoundaryCheck {
+    /// The preceding batches end there, and the next batch has at least this offset.
+    Boundary(Offset),
+    /// The preceding batches do not end there, for this reason.
+    Mismatch(String),
+    /// The preceding batches are corrupt, so this cannot be determined.
+    Corrupt,
+}
+
+impl<'d> RestoreTarget<'d> {
+    pub(super) fn open(
+        disk: &'d dyn Disk,
+        dir: &PartitionDirPath,
+        base: Offset,
+        next_base: Option<Offset>,
+    ) -> Result<Self, LogError> {
+        let log = dir.file(base, "log");
+        let file = disk.open(&log, OpenMode::Write).map_err(DiskError::context("open", &log))?;
+        // After a failed sync, the page cache can hold data that a power loss would discard.
+        file.drop_cache().map_err(DiskError::context("drop the page cache of", &log))?;
+        let len = file.len().map_err(DiskError::context("measure", &log))?;
+        Ok(Self { disk, dir: dir.clone(), log, base, next_base, file, len, known_boundary: (0, base) })
+    }
+
+    /// Overwrites the segment without any checks. Used only as a negative control.
+    pub(super) fn restore_unchecked(&mut self, position: u64, data: &[u8]) -> Result<RestoreOutcome, LogError> {
+        self.write(position, data).map(RestoreOutcome::Written)
+    }
+
+    fn write(&mut self, position: u64, data: &[u8]) -> Result<u64, LogError> {
+        if !data.is_empty() {
+            self.file.write_all_at(&[data], position).map_err(DiskError::context("write", &self.log))?;
+            self.len = self.len.max(position + data.len() as u64);
+        }
+        Ok(data.len() as u64)
+    }
+
+    /// Restores `data`, which starts with a batch, at `position`.
+    pub(super) fn restore(&mut self, position: u64, data: &[u8]) -> Result<RestoreOutcome, LogError> {
+        let least = match self.check_boundary(position)? {
+            BoundaryCheck::Boundary(offset) => Some(offset),
+            BoundaryCheck::Mismatch(reason) => return Ok(RestoreOutcome::Rejected(reason)),
+            // The log can be read only up to the corruption, so what follows it does not matter.
+            BoundaryCheck::Corrupt => None,
+        };
+        if let Some(reason) = self.offset_conflict(data, least) {
+            return Ok(RestoreOutcome::Rejected(reason));
+        }
+        let present_len = match self.already_present_bytes(position, data, least.unwrap_or(self.base))? {
+            Ok(present_len) => present_len,
+            Err(header) => {
+                let reason =
+                    format!("an intact batch with offset {} exists at or after byte {position}", header.base_offset);
+                return Ok(RestoreOutcome::Rejected(reason));
+            }
+        };
+        self.write(position + present_len as u64, &data[present_len..]).map(RestoreOutcome::Written)
+    }
+
+    /// Follows the batch headers up to `position`.
+    fn check_boundary(&mut self, position: u64) -> Result<BoundaryCheck, LogError> {
+        let mut segment = Segment::listed(self.base, self.len);
+        if self.known_boundary.0 > position {
+            self.known_boundary = (0, self.base);
+        }
+        if self.known_boundary.0 == 0 {
+            self.known_boundary = self.indexed_batch_before(&mut segment, position)?;
+        }
+        let (mut at, mut offset) = self.known_boundary;
+        let walked = segment.scan(self.disk, &self.dir, at, |header| {
+            if at >= position || header.base_offset < offset {
+                return true;
+            }
+            at += header.size as u64;
+            offset = header.next_offset();
+            false
+        });
+        match walked {
+            Err(ReadError::Disk(error)) => Err(error.into()),
+            Ok(Some(found)) if at < position => Ok(BoundaryCheck::Mismatch(format!(
+                "offset {} follows offset {offset} at byte {at}",
+                found.header.base_offset
+            ))),
+            Err(_) if at < position => Ok(BoundaryCheck::Corrupt),
+            Ok(_) | Err(_) if at == position => {
+                self.known_boundary = (at, offset);
+                Ok(BoundaryCheck::Boundary(offset))
+            }
+            Ok(_) | Err(_) => Ok(BoundaryCheck::Mismatch(if at < position {
+                format!("the log ends at byte {at}, before byte {position}")
+            } else {
+                format!("no batch starts at byte {position}")
+            })),
+        }
+    }
+
+    /// Returns the last indexed batch before `position` if the index entry is valid, and otherwise the start of the
+    /// segment.
+    fn indexed_batch_before(&self, segment: &mut Segment, position: u64) -> Result<(u64, Offset), LogError> {
+        let start = (0, self.base);
+        let index = self.dir.file(self.base, "index");
+        let Some(bytes) = self.disk.read(&index).map_err(DiskError::context("read", &index))? else { return Ok(start) };
+        let position_of = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0);
+        let before = Index::load_while(self.disk, &index, bytes.len() as u64, |entry| position_of(entry) < position)?;
+        let Some(entry) = before.last() else { return Ok(start) };
+        let offset = segment.absolute_offset(entry.relative_offset);
+        let found = segment.scan(self.disk, &self.dir, position_of(entry), |_| true);
+        match found {
+            Err(ReadError::Disk(error)) => Err(error.into()),
+            Ok(Some(found)) if found.header.last_offset() == offset => Ok((found.position, found.header.base_offset)),
+            _ => Ok(start),
+        }
+    }
+
+    /// Returns the reason, if any, why the batches in `data` do not fit between offset `least` and the next segment.
+    fn offset_conflict(&self, data: &[u8], least: Option<Offset>) -> Option<String> {
+        let batches: Vec<BatchHeader> = headers(data);
+        let (first, last) = (batches.first()?.base_offset, batches.last()?.last_offset());
+        if least.is_some_and(|least| first < least) {
+            return Some(format!(
+                "offset {first} overlaps preceding data that ends at offset {}",
+                least.unwrap_or(first)
+            ));
+        }
+        let next = self.next_base.filter(|next| last >= *next)?;
+        Some(format!("offset {last} belongs to the segment that starts at offset {next}"))
+    }
+
+    /// Returns how many bytes of `data` are already present at `position` as intact batches, or the header of a
+    /// different intact batch found there.
+    fn already_present_bytes(
+        &self,
+        position: u64,
+        data: &[u8],
+        mut least: Offset,
+    ) -> Result<Result<usize, BatchHeader>, LogError> {
+        let (mut window, mut existing) = (ScanBuffer::default(), Vec::new());
+        let mut present_len = 0;
+        while present_len < data.len() {
+            let at = position + present_len as u64;
+            if at >= self.len {
+                break;
+            }
+            let header = match window.batch(self.file.as_ref(), &self.log, at, self.len) {
+                Ok(header) => header,
+                Err(BadBatch::Disk(error)) => return Err(error.into()),
+                // This is a torn write, so no record after it is reachable.
+                Err(BadBatch::Bytes(_)) => break,
+            };
+            // The CRC does not cover the base offset, and a sector can end right after it, so this batch is also torn.
+            if header.base_offset < least {
+                break;
+            }
+            least = header.next_offset();
+            // The last batch of a write can be incomplete if the log was truncated in between.
+            let len = header.size.min(data.len() - present_len);
+            existing.resize(len, 0);
+            let read = self.file.read_at(&mut existing, at).map_err(DiskError::context("read", &self.log))?;
+            if existing[..read] != data[present_len..present_len + len] {
+                return Ok(Err(header));
+            }
+            present_len += len;
+        }
+        Ok(Ok(present_len))
+    }
+}
+
+/// Returns the headers of the batches that start in `data`. The last batch may be incomplete.
+fn headers(mut data: &[u8]) -> Vec<BatchHeader> {
+    let mut found = Vec::new();
+    while let Ok(header) = BatchHeader::parse(data) {
+        found.push(header);
+        data = data.get(header.size..).unwrap_or_default();
+    }
+    found
+}

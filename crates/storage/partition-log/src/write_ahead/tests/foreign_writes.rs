@@ -1,0 +1,159 @@
+//! Tests a leftover write-ahead file after another program, such as Apache Kafka, has continued the logs. That
+//! program's records must be kept.
+
+use super::super::{STALE_WAL_FILE, WRITE_AHEAD_FILE, replay};
+use super::{append, batch, commit_logs, logs, options, values};
+use crate::{Disk, FaultyMemDisk, Log, LogError, OpenMode};
+use record::ValidBatch;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
+
+const LOGS: usize = 4;
+/// Number of records per log that are synced in the segment (`SYNCED_RECORDS`) and that are only in the write-ahead file
+/// (`WAL_ONLY_RECORDS`).
+const SYNCED_RECORDS: i64 = 3;
+const WAL_ONLY_RECORDS: i64 = 4;
+
+fn dir(at: usize) -> PathBuf {
+    Path::new("/d").join(format!("t-{at}"))
+}
+
+fn open(disk: &FaultyMemDisk, at: usize) -> Log {
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    Log::open(shared, options(dir(at), Offset::ZERO, false)).unwrap().0
+}
+
+/// Returns a disk after a power loss. Each log's first records are in its segment. The rest are in the write-ahead file
+/// and, depending on the seed, torn or missing in the segment.
+fn crashed_disk_with_wal(seed: u64) -> FaultyMemDisk {
+    let disk = FaultyMemDisk::new(seed);
+    let (write_ahead, mut logs) = logs(&disk, LOGS);
+    (0..SYNCED_RECORDS).for_each(|_| append(&mut logs, 100));
+    commit_logs(&disk, &write_ahead, &mut logs).unwrap();
+    write_ahead.retire_area().unwrap();
+    for _ in 0..WAL_ONLY_RECORDS {
+        append(&mut logs, 100);
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap();
+    }
+    let left = disk.crash();
+    assert!(left.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().is_some());
+    left
+}
+
+/// Acts as another program: recovers a log without the write-ahead file and appends values starting at 1,000.
+fn append_without_wal(disk: &FaultyMemDisk, at: usize, records: i64, rolls: bool) -> Vec<i64> {
+    let mut log = open(disk, at);
+    if rolls {
+        log.roll().unwrap();
+    }
+    for i in 0..records {
+        let bytes = batch(1_000 + i, 1, 100);
+        log.append(Timestamp(1_000), &ValidBatch::internal(&bytes).unwrap(), LeaderEpoch(1)).unwrap();
+    }
+    log.flush().unwrap();
+    values(&mut log)
+}
+
+#[test]
+fn records_of_another_program_are_not_overwritten() {
+    let (mut retained, mut lost) = (0, 0);
+    for seed in 0..60 {
+        for rolls in [false, true] {
+            let disk = crashed_disk_with_wal(seed);
+            let theirs: Vec<_> = (0..LOGS).map(|at| append_without_wal(&disk, at, 2, rolls && at % 2 == 0)).collect();
+            let control = {
+                disk.sync_filesystem(Path::new("/d")).unwrap();
+                disk.crash()
+            };
+            let replayed = replay(&disk, Path::new("/d")).unwrap();
+            for (at, theirs) in theirs.iter().enumerate() {
+                let mut log = open(&disk, at);
+                assert_eq!(&values(&mut log), theirs, "seed {seed}, log {at}");
+            }
+            // If the crash left all records in the segments, there was nothing to replay.
+            let had_all =
+                theirs.iter().filter(|values| values.len() as i64 == SYNCED_RECORDS + WAL_ONLY_RECORDS + 2).count();
+            assert!(replayed.skipped_segments.len() <= LOGS - had_all || rolls, "{replayed:?}");
+            let has_stale_file = disk.read(&Path::new("/d").join(STALE_WAL_FILE)).unwrap().is_some();
+            assert_eq!(has_stale_file, !replayed.skipped_segments.is_empty());
+            assert_eq!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap(), None);
+            retained += replayed.skipped_segments.len();
+            // Negative control: an unchecked replay overwrites the other program's records.
+            super::super::replay::replay_inner(&control, Path::new("/d"), false).unwrap();
+            lost += (0..LOGS).filter(|at| values(&mut open(&control, *at)) != theirs[*at]).count();
+        }
+    }
+    assert!(retained > 50 && lost > 50, "{retained} {lost}");
+}
+
+#[test]
+fn log_only_truncated_by_another_program_is_restored() {
+    let mut back = 0;
+    for seed in 0..60 {
+        let disk = crashed_disk_with_wal(seed);
+        for at in 0..LOGS {
+            if at % 2 == 0 {
+                back += WAL_ONLY_RECORDS + SYNCED_RECORDS - append_without_wal(&disk, at, 0, false).len() as i64;
+            }
+        }
+        let replayed = replay(&disk, Path::new("/d")).unwrap();
+        assert!(replayed.skipped_segments.is_empty(), "{replayed:?}");
+        for at in 0..LOGS {
+            assert_eq!(
+                values(&mut open(&disk, at)),
+                (0..SYNCED_RECORDS + WAL_ONLY_RECORDS).collect::<Vec<_>>(),
+                "seed {seed}, log {at}"
+            );
+        }
+    }
+    assert!(back > 0, "nothing was ever cut");
+}
+
+#[test]
+fn log_ending_before_write_ahead_data_is_skipped() {
+    let disk = crashed_disk_with_wal(1);
+    let path = dir(0).join("00000000000000000000.log");
+    let intact = disk.read(&path).unwrap().unwrap();
+    disk.overwrite(&path, &intact[..intact.len().min(2 * 170)]);
+    let mut before = open(&disk, 0);
+    let (end, found) = (before.log_end(), values(&mut before));
+    assert!(end.0 < SYNCED_RECORDS);
+    drop(before);
+    let replayed = replay(&disk, Path::new("/d")).unwrap();
+    assert_eq!(replayed.skipped_segments.len(), 1, "{replayed:?}");
+    assert_eq!(values(&mut open(&disk, 0)), found);
+}
+
+#[test]
+fn bit_flip_in_topic_id_does_not_drop_write_ahead_records() {
+    let id = Uuid::random(&mut SeededRng::new(5));
+    for at in [0, 12, 25, 35, 40] {
+        let disk = FaultyMemDisk::new(9);
+        let (write_ahead, mut logs) = logs(&disk, LOGS);
+        logs[0].write_topic_id(id).unwrap();
+        logs[0].attach_wal(Arc::clone(&write_ahead), id);
+        append(&mut logs, 100);
+        commit_logs(&disk, &write_ahead, &mut logs).unwrap();
+        drop(logs);
+        let disk = disk.crash();
+        let path = dir(0).join("partition.metadata");
+        let mut bytes = disk.read(&path).unwrap().unwrap();
+        bytes[at] ^= 4;
+        disk.overwrite(&path, &bytes);
+        replay(&disk, Path::new("/d")).unwrap();
+        assert_eq!(values(&mut open(&disk, 0)), [0], "byte {at}");
+    }
+    // With worse corruption, the directory's owner is unknown, so the write-ahead file is kept and the node fails to
+    // start.
+    let disk = FaultyMemDisk::new(9);
+    let (write_ahead, mut logs) = logs(&disk, LOGS);
+    append(&mut logs, 100);
+    commit_logs(&disk, &write_ahead, &mut logs).unwrap();
+    drop(logs);
+    let path = dir(0).join("partition.metadata");
+    disk.open(&path, OpenMode::Truncate).unwrap();
+    let Err(LogError::Malformed { reason, .. }) = replay(&disk, Path::new("/d")) else { panic!("records are dropped") };
+    assert!(reason.contains(&format!("`topic_id: {}`", Uuid(1))), "{reason}");
+    assert!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().is_some());
+}

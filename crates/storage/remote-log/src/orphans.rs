@@ -1,0 +1,80 @@
+//! Detects orphaned objects in the object store.
+//!
+//! A remote segment is recorded in the metadata before its first object is written, and its deletion is recorded after
+//! its last object is deleted. An object can still outlive that record: a slow leader may keep uploading after another
+//! has abandoned the segment, or the store may keep an object that it reported as deleted. Only such objects count as
+//! orphans. An object that the metadata never mentioned may belong to another cluster and is left alone.
+
+use crate::{Event, SegmentState, TopicIdPartition};
+use std::collections::BTreeSet;
+use types::Uuid;
+
+/// All remote segments that the metadata mentions. A segment that moved to a restored topic keeps its ID.
+#[derive(Clone, Debug, Default)]
+pub struct OrphanDetector {
+    live_segments: BTreeSet<(Uuid, Uuid, i32)>,
+    deleted_segments: BTreeSet<Uuid>,
+}
+
+impl OrphanDetector {
+    /// Applies a metadata event.
+    pub fn apply(&mut self, tp: &TopicIdPartition, event: &Event) {
+        let key = |id| (id, tp.topic_id, tp.partition);
+        match event {
+            Event::SegmentAdded(segment) => drop(self.live_segments.insert(key(segment.id))),
+            Event::SegmentUpdated { id, state: SegmentState::DeleteFinished, .. }
+                if self.live_segments.remove(&key(*id)) =>
+            {
+                self.deleted_segments.insert(*id);
+            }
+            Event::SegmentUpdated { .. } | Event::Deleted { .. } => {}
+        }
+    }
+
+    /// Returns whether an object belongs to a deleted remote segment.
+    #[must_use]
+    pub fn is_orphan(&self, name: &str) -> bool {
+        let Some(id) = parse_segment_id(name) else { return false };
+        let is_live =
+            self.live_segments.range((id, Uuid::ZERO, i32::MIN)..).next().is_some_and(|(first, ..)| *first == id);
+        self.deleted_segments.contains(&id) && !is_live
+    }
+}
+
+/// Extracts the remote segment ID from an object key, where it directly precedes the suffix.
+fn parse_segment_id(name: &str) -> Option<Uuid> {
+    const SEGMENT_ID_LEN: usize = 22;
+    let (stem, _) = name.rsplit('/').next()?.rsplit_once('.')?;
+    stem.get(stem.len().checked_sub(SEGMENT_ID_LEN)?..)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::OrphanDetector;
+    use crate::layout::object_key;
+    use crate::remote_log::tests::{change, segment};
+    use crate::{Event, SegmentState, TopicIdPartition};
+    use types::Uuid;
+
+    #[test]
+    fn only_objects_of_deleted_segments_are_orphans() {
+        let tp = |topic_id| TopicIdPartition { topic: "rides".to_owned(), topic_id: Uuid(topic_id), partition: 0 };
+        let object = |id| object_key("tiers/", &tp(1), &segment(id, (0, 9), &[(0, 0)]), "log");
+        let mut detector = OrphanDetector::default();
+        for id in 1..4 {
+            detector.apply(&tp(1), &Event::SegmentAdded(segment(id, (0, 9), &[(0, 0)])));
+        }
+        detector.apply(&tp(1), &change(2, SegmentState::DeleteStarted));
+        assert!(!detector.is_orphan(&object(2)), "its deletion goes on");
+        detector.apply(&tp(1), &change(2, SegmentState::DeleteFinished));
+        assert!(detector.is_orphan(&object(2)) && !detector.is_orphan(&object(1)));
+        assert!(!detector.is_orphan(&object(9)), "another cluster's");
+        assert!(!detector.is_orphan("tiers/notes.txt") && !detector.is_orphan(""));
+        // The segment now belongs to a restored topic.
+        detector.apply(&tp(5), &Event::SegmentAdded(segment(3, (0, 9), &[(0, 0)])));
+        detector.apply(&tp(1), &change(3, SegmentState::DeleteFinished));
+        assert!(!detector.is_orphan(&object(3)));
+        detector.apply(&tp(5), &change(3, SegmentState::DeleteFinished));
+        assert!(detector.is_orphan(&object(3)));
+    }
+}

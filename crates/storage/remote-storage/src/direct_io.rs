@@ -1,0 +1,78 @@
+//! Reads from the file system backend. Large reads bypass the page cache (`O_DIRECT`).
+//!
+//! A read through the page cache costs a copy and a new page per 4 KiB, and evicts the records of tailing consumers.
+//! The remote reader has its own cache.
+
+use crate::buffers::{BufferPool, MIN_POOLED_BYTES};
+use bytes::Bytes;
+use rustix::fs::{OFlags, fcntl_setfl};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+/// Alignment of the position, length and buffer address of a direct read. Few disks have larger blocks.
+const BLOCK_BYTES: usize = 4096;
+/// Maximum size of one direct read. A log sync on the same disk waits for earlier reads, so larger reads would delay
+/// producers for little gain.
+const SLICE_BYTES: usize = 256 << 10;
+
+/// Reads `len` bytes at `position`, blocking on the disk.
+///
+/// # Errors
+///
+/// Fails on an I/O error, or with `UnexpectedEof` if the file ends before the last byte.
+pub(crate) fn read(file: &File, position: u64, len: usize, buffers: &Arc<BufferPool>) -> io::Result<Bytes> {
+    // Fall back to the page cache if the file system rejects the flag or a disk with larger blocks rejects the read.
+    if len >= MIN_POOLED_BYTES && fcntl_setfl(file, OFlags::DIRECT).is_ok() {
+        match read_blocks(file, position, len, buffers) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => fcntl_setfl(file, OFlags::empty())?,
+            read => return read,
+        }
+    }
+    let mut buffer = buffers.take(len);
+    file.read_exact_at(&mut buffer, position)?;
+    Ok(buffers.share(buffer))
+}
+
+/// Reads the whole blocks that contain the requested range, and returns that range.
+fn read_blocks(file: &File, position: u64, len: usize, buffers: &Arc<BufferPool>) -> io::Result<Bytes> {
+    let before = (position % BLOCK_BYTES as u64) as usize;
+    // Leave room for a partial block at each end, and for aligning the start of the buffer.
+    let mut buffer = buffers.take(len + 3 * BLOCK_BYTES);
+    let start = buffer.as_ptr().addr().next_multiple_of(BLOCK_BYTES) - buffer.as_ptr().addr();
+    let blocks = &mut buffer[start..][..(before + len).next_multiple_of(BLOCK_BYTES)];
+    let mut filled = 0;
+    while filled < before + len {
+        let end = blocks.len().min(filled + SLICE_BYTES);
+        match file.read_at(&mut blocks[filled..end], position - before as u64 + filled as u64) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(read) => filled += read,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(buffers.share(buffer).slice(start + before..start + before + len))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use test_util::TempDir;
+
+    #[test]
+    fn range_is_read_regardless_of_block_alignment() {
+        let dir = TempDir::new("folder-reads");
+        let path = dir.join("object");
+        let object: Vec<u8> = (0..3 * MIN_POOLED_BYTES + 77).map(|at| (at % 251) as u8).collect();
+        std::fs::write(&path, &object).unwrap();
+        let buffers = Arc::default();
+        let part = |position: usize, len| read(&File::open(&path).unwrap(), position as u64, len, &buffers);
+        for position in [0, 1, BLOCK_BYTES - 1, BLOCK_BYTES, MIN_POOLED_BYTES + 28] {
+            for len in [10, MIN_POOLED_BYTES, MIN_POOLED_BYTES + 1, object.len() - position] {
+                assert!(part(position, len).unwrap() == object[position..][..len], "{len} bytes at {position}");
+            }
+        }
+        assert_eq!(part(1, object.len()).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+    }
+}

@@ -1,0 +1,60 @@
+//! Checks log end offsets as clients observe them: an end offset that was observed, or implied by an acknowledgment,
+//! never decreases.
+
+use super::{AnomalyKind, CheckReport, offset_after};
+use crate::events::{Acks, Event, ProduceOutcome, Span};
+use std::collections::BTreeMap;
+
+pub(super) fn check(history: &[Event], is_cluster: bool, report: &mut CheckReport) {
+    // For each partition, the operations that guarantee a minimum end offset and those that observe one.
+    let mut promises: BTreeMap<i32, Vec<(Span, i64)>> = BTreeMap::new();
+    let mut tellings: BTreeMap<i32, Vec<(Span, i64)>> = BTreeMap::new();
+    for event in history {
+        match event {
+            Event::LatestOffset { span, partition, offset: end }
+            | Event::Read { span, partition, high_watermark: end, .. }
+            | Event::Log { span, partition, end, .. } => {
+                promises.entry(*partition).or_default().push((*span, *end));
+                if !(is_cluster && matches!(event, Event::Read { .. })) {
+                    tellings.entry(*partition).or_default().push((*span, *end));
+                }
+            }
+            Event::Produced {
+                span,
+                partition,
+                count,
+                acks: Acks::All,
+                outcome: ProduceOutcome::Acked { base },
+                ..
+            } => {
+                promises.entry(*partition).or_default().push((*span, offset_after(*base, *count)));
+            }
+            _ => {}
+        }
+    }
+    for (partition, tellings) in tellings {
+        let promises = promises.remove(&partition).unwrap_or_default();
+        for (promised, observed) in find_regressions(promises, tellings) {
+            report
+                .add(AnomalyKind::EndOffsetRegressed, || format!("partition {partition}: {promised}, then {observed}"));
+        }
+    }
+}
+
+/// Returns `(guaranteed, observed)` for each observation that started after a larger value was guaranteed.
+pub(super) fn find_regressions(mut promises: Vec<(Span, i64)>, mut tellings: Vec<(Span, i64)>) -> Vec<(i64, i64)> {
+    promises.sort_by_key(|(span, _)| span.completed);
+    tellings.sort_by_key(|(span, _)| span.invoked);
+    let mut found = Vec::new();
+    let (mut at, mut highest) = (0, i64::MIN);
+    for (span, observed) in tellings {
+        while promises.get(at).is_some_and(|(promise, _)| promise.completed < span.invoked) {
+            highest = highest.max(promises[at].1);
+            at += 1;
+        }
+        if observed < highest {
+            found.push((highest, observed));
+        }
+    }
+    found
+}

@@ -1,0 +1,167 @@
+//! A client that moves replicas between brokers (AlterPartitionReassignments) and between a broker's log directories
+//! (AlterReplicaLogDirs). The moves must not affect the clients that produce and consume concurrently.
+
+use super::{Client, InFlightRequests, SimClientContext, decode, pick};
+use crate::model::Key;
+use protocol::messages::alter_partition_reassignments_request::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
+use std::borrow::Cow;
+use types::{ErrorCode, Monotonic, SeededRng};
+
+const TIMEOUT_MS: i32 = 10_000;
+/// The maximum pause between moves, in milliseconds. Most moves, but not all, finish before the next one starts.
+const MAX_PAUSE_MS: u64 = 4_000;
+/// One in this many requests cancels a reassignment instead of starting one.
+const CANCEL_ONE_IN: u64 = 6;
+
+/// The log directories of machines that have two.
+const DIRS: [&str; 2] = ["/d1", "/d2"];
+
+enum SentRequest {
+    /// A partition reassignment. `None` cancels the reassignment in progress.
+    Nodes { key: Key, replicas: Option<Vec<i32>> },
+    /// A move of a replica to another log directory.
+    Dir,
+}
+
+/// The client that moves replicas.
+pub(crate) struct SimReplicaMover {
+    rng: SeededRng,
+    in_flight: InFlightRequests<SentRequest>,
+    nodes: i32,
+    idle_until: Monotonic,
+}
+
+impl SimReplicaMover {
+    pub(crate) fn new(nodes: usize, rng: SeededRng) -> SimReplicaMover {
+        let nodes = i32::try_from(nodes).expect("a run has few nodes");
+        SimReplicaMover { rng, in_flight: InFlightRequests::new("mover".to_owned()), nodes, idle_until: Monotonic(0) }
+    }
+
+    fn move_to_dir(&mut self, cx: &mut SimClientContext<'_>, topic: String, partition: i32) {
+        let topic = AlterReplicaLogDirTopic {
+            name: Cow::Owned(topic),
+            partitions: vec![partition],
+            ..AlterReplicaLogDirTopic::default()
+        };
+        let path = Cow::Borrowed(DIRS[self.rng.below(2) as usize]);
+        let dir = AlterReplicaLogDir { path, topics: vec![topic], ..AlterReplicaLogDir::default() };
+        let request = AlterReplicaLogDirsRequest { dirs: vec![dir], ..AlterReplicaLogDirsRequest::default() };
+        self.in_flight.send(cx, 2, &request, SentRequest::Dir);
+    }
+
+    fn on_log_dir_response(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
+        let response = match decode::<AlterReplicaLogDirsRequest<'_>>(frame, version) {
+            Ok(response) => response,
+            Err(reason) => return cx.model.violation(reason),
+        };
+        let code = response.results.first().and_then(|topic| topic.partitions.first()).map(|one| one.error_code);
+        match code.and_then(ErrorCode::from_code) {
+            Some(ErrorCode::None) => cx.model.counts.dir_moves += 1,
+            // The broker has only one log directory, a directory has failed, or the broker does not host the replica.
+            Some(
+                ErrorCode::LogDirNotFound
+                | ErrorCode::KafkaStorageError
+                | ErrorCode::NotLeaderOrFollower
+                | ErrorCode::UnknownTopicOrPartition,
+            ) => {}
+            other => cx.model.violation(format!("a move to another log dir was refused with {other:?}")),
+        }
+    }
+
+    /// Returns a random replica set, with the preferred leader first. Most sets tolerate the loss of one replica.
+    fn random_replicas(&mut self) -> Vec<i32> {
+        let least = if self.rng.below(8) == 0 { 1 } else { 2 };
+        let count = least + self.rng.below((self.nodes - least + 1) as u64) as i32;
+        let mut nodes: Vec<i32> = (1..=self.nodes).collect();
+        let mut drawn = Vec::new();
+        for _ in 0..count {
+            drawn.push(nodes.swap_remove(self.rng.below(nodes.len() as u64) as usize));
+        }
+        drawn
+    }
+}
+
+impl Client for SimReplicaMover {
+    fn act(&mut self, cx: &mut SimClientContext<'_>) {
+        self.in_flight.check_timeout(cx);
+        if cx.is_ending || cx.disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
+            return;
+        }
+        self.idle_until = cx.now.plus_millis(self.rng.below(MAX_PAUSE_MS) as i64);
+        let partitions = cx
+            .model
+            .topics
+            .iter()
+            .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))));
+        let all: Vec<(String, Key)> = partitions.collect();
+        let Some((name, key)) = pick(&mut self.rng, &all).cloned() else { return };
+        if !cx.is_cluster || self.rng.below(3) == 0 {
+            return self.move_to_dir(cx, name, key.1);
+        }
+        let replicas = (self.rng.below(CANCEL_ONE_IN) != 0).then(|| self.random_replicas());
+        let partition =
+            ReassignablePartition { partition_index: key.1, replicas: replicas.clone(), ..Default::default() };
+        let topic = ReassignableTopic { name: Cow::Owned(name), partitions: vec![partition], ..Default::default() };
+        let request = AlterPartitionReassignmentsRequest {
+            timeout_ms: TIMEOUT_MS,
+            topics: vec![topic],
+            ..AlterPartitionReassignmentsRequest::default()
+        };
+        cx.model.replicas.reassignments.remove(&key);
+        self.in_flight.send(cx, 1, &request, SentRequest::Nodes { key, replicas });
+    }
+
+    fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
+        let Some((version, sent)) = self.in_flight.next() else { return };
+        let SentRequest::Nodes { key, replicas } = sent else { return Self::on_log_dir_response(cx, frame, version) };
+        let response = match decode::<AlterPartitionReassignmentsRequest<'_>>(frame, version) {
+            Ok(response) => response,
+            Err(reason) => return cx.model.violation(reason),
+        };
+        let partition = response.responses.first().and_then(|topic| topic.partitions.first());
+        let code = partition.map_or(response.error_code, |partition| partition.error_code);
+        match (ErrorCode::from_code(code), replicas) {
+            (Some(ErrorCode::None), Some(replicas)) => {
+                cx.model.counts.reassignments += 1;
+                cx.model.replicas.reassignments.insert(key, replicas);
+            }
+            (Some(ErrorCode::None | ErrorCode::NoReassignmentInProgress), None) => {}
+            // These also occur when none of the target brokers is alive, or the controller's disk has failed.
+            (
+                Some(
+                    ErrorCode::RequestTimedOut
+                    | ErrorCode::NotController
+                    | ErrorCode::InvalidReplicaAssignment
+                    | ErrorCode::KafkaStorageError,
+                ),
+                _,
+            ) => {}
+            // The admin client has deleted the topic in the meantime.
+            (Some(ErrorCode::UnknownTopicOrPartition), _) if cx.model.log(key).is_being_deleted => {}
+            (other, replicas) => {
+                let message = partition.and_then(|partition| partition.error_message.as_deref());
+                let reason = format!("a move of {key:?} to {replicas:?} was refused with {other:?}: {message:?}");
+                cx.model.violation(reason);
+            }
+        }
+    }
+
+    fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
+        self.in_flight.drain();
+        self.idle_until = cx.now.plus_millis(self.rng.below(300) as i64);
+    }
+
+    fn pending_work(&self) -> Option<String> {
+        (self.in_flight.len() > 0).then(|| "the mover waits for a reply".to_owned())
+    }
+
+    fn tolerates_late_requests(&self) -> bool {
+        // A late request would override the most recent reassignment.
+        false
+    }
+}

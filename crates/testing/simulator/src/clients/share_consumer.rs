@@ -1,0 +1,363 @@
+//! A share group member that acquires records and accepts, releases or rejects them.
+
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_stale_metadata_error, pick, read};
+use crate::model::{Key, ShareFetchContext};
+use crate::negative_controls::Control;
+use protocol::messages::share_acknowledge_request::{self as acknowledge, ShareAcknowledgeRequest};
+use protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ShareFetchRequest};
+use protocol::messages::share_fetch_response::PartitionData;
+use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use protocol::wire::Records;
+use std::borrow::Cow;
+use types::{ErrorCode, Monotonic, SeededRng, Uuid};
+
+pub(crate) const SHARE_GROUP: &str = "shift";
+const SHARE_TOPIC: &str = STATIC_TOPICS[1];
+const HEARTBEAT_MS: i64 = 2_000;
+
+/// The wire values of AcknowledgeTypes.
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+
+enum SentRequest {
+    Heartbeat,
+    Fetch(Key, ShareFetchContext),
+    /// An offset range and its acknowledge type.
+    Acknowledge(Key, (i64, i64), i8),
+}
+
+/// A share group member.
+pub(crate) struct SimShareConsumer {
+    client_index: usize,
+    rng: SeededRng,
+    in_flight: InFlightRequests<SentRequest>,
+    id: String,
+    epoch: i32,
+    next_heartbeat: Monotonic,
+    /// Whether the next heartbeat is a full one, as after a lost response. The coordinator resends the assignment only
+    /// for a full heartbeat.
+    needs_full_heartbeat: bool,
+    assigned: Vec<Key>,
+    /// The share session: its partition and the epoch of its next request.
+    session: Option<(Key, i32)>,
+    /// Acquired offset ranges that are not yet acknowledged.
+    acquired: Vec<(i64, i64)>,
+    /// The partition's leader epoch when the records were fetched.
+    acquired_epoch: i32,
+    idle_until: Monotonic,
+    /// The partitions that are fully consumed. Used at the end of the run.
+    empty: Vec<Key>,
+    /// Describes the record that was still undelivered when a fetch last returned nothing.
+    undelivered: Option<String>,
+}
+
+impl SimShareConsumer {
+    pub(crate) fn new(client_index: usize, mut rng: SeededRng) -> SimShareConsumer {
+        SimShareConsumer {
+            client_index,
+            id: Uuid::random(&mut rng).to_string(),
+            rng,
+            in_flight: InFlightRequests::new(format!("sharer-{client_index}")),
+            epoch: 0,
+            next_heartbeat: Monotonic(0),
+            needs_full_heartbeat: true,
+            assigned: Vec::new(),
+            session: None,
+            acquired: Vec::new(),
+            acquired_epoch: -1,
+            idle_until: Monotonic(0),
+            empty: Vec::new(),
+            undelivered: None,
+        }
+    }
+
+    fn heartbeat(&mut self, cx: &mut SimClientContext<'_>) {
+        self.next_heartbeat = cx.now.plus_millis(if self.assigned.is_empty() { 100 } else { HEARTBEAT_MS });
+        let request = ShareGroupHeartbeatRequest {
+            group_id: Cow::Borrowed(SHARE_GROUP),
+            member_id: Cow::Owned(self.id.clone()),
+            member_epoch: self.epoch,
+            subscribed_topic_names: self.needs_full_heartbeat.then(|| vec![Cow::Borrowed(SHARE_TOPIC)]),
+            ..ShareGroupHeartbeatRequest::default()
+        };
+        self.in_flight.send(cx, 1, &request, SentRequest::Heartbeat);
+    }
+
+    fn on_heartbeat_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
+        let response = match decode::<ShareGroupHeartbeatRequest<'_>>(frame, version) {
+            Ok(response) => response,
+            Err(reason) => return cx.model.violation(reason),
+        };
+        match ErrorCode::from_code(response.error_code) {
+            Some(ErrorCode::None) => {}
+            Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => {
+                (self.epoch, self.needs_full_heartbeat) = (0, true);
+                return;
+            }
+            Some(
+                ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress,
+            ) => {
+                // The coordinator may have applied the heartbeat despite the error.
+                (self.next_heartbeat, self.needs_full_heartbeat) = (cx.now.plus_millis(20), true);
+                return;
+            }
+            other => return cx.model.violation(format!("ShareGroupHeartbeat was refused with {other:?}")),
+        }
+        self.needs_full_heartbeat = false;
+        self.epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment {
+            let topics = assignment.topic_partitions.iter();
+            let keys = topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
+            self.assigned = keys.collect();
+        }
+    }
+
+    /// Sends a ShareFetch for the current partition, or starts a session for another one.
+    fn fetch(&mut self, cx: &mut SimClientContext<'_>) {
+        if self.session.is_none() || self.rng.below(10) == 0 {
+            let open = self.assigned.iter().filter(|key| !self.empty.contains(key)).copied().collect::<Vec<_>>();
+            let Some(key) = pick(&mut self.rng, &open) else { return };
+            self.session = Some((*key, 0));
+            cx.model.share_group.leave(self.client_index, false);
+        }
+        let Some((key, epoch)) = &mut self.session else { return };
+        let partition = FetchPartition { partition_index: key.1, ..FetchPartition::default() };
+        let max_records = 1 + self.rng.below(20) as i32;
+        let request = ShareFetchRequest {
+            group_id: Some(Cow::Borrowed(SHARE_GROUP)),
+            member_id: Some(Cow::Owned(self.id.clone())),
+            share_session_epoch: *epoch,
+            // Long enough for the leader to load the share-partition state.
+            max_wait_ms: if cx.is_ending { 500 } else { self.rng.below(300) as i32 },
+            min_bytes: 1,
+            max_bytes: 60_000,
+            max_records,
+            batch_size: max_records,
+            share_acquire_mode: self.rng.below(2) as i8,
+            topics: vec![FetchTopic { topic_id: key.0, partitions: vec![partition], ..FetchTopic::default() }],
+            ..ShareFetchRequest::default()
+        };
+        *epoch += 1;
+        let end = cx.model.log(*key).max_seen_high_watermark();
+        let requested = ShareFetchContext { step: cx.step, sent_at: cx.now, epoch: cx.model.leader_epoch(*key), end };
+        self.in_flight.send(cx, 2, &request, SentRequest::Fetch(*key, requested));
+    }
+
+    fn fetched(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        key: Key,
+        request: ShareFetchContext,
+        frame: &[u8],
+        version: i16,
+    ) {
+        let response = match decode::<ShareFetchRequest<'_>>(frame, version) {
+            Ok(response) => response,
+            Err(reason) => return cx.model.violation(reason),
+        };
+        match ErrorCode::from_code(response.error_code) {
+            Some(ErrorCode::None) => {}
+            Some(ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch) => {
+                return self.reset_session(cx);
+            }
+            other => return cx.model.violation(format!("a ShareFetch was refused with {other:?}")),
+        }
+        let data = response.responses.first().and_then(|topic| topic.partitions.first());
+        // The response omits unchanged partitions.
+        let data = data.cloned().unwrap_or_default();
+        if is_retriable(cx, ErrorCode::from_code(data.error_code)) {
+            return self.reset_session(cx);
+        }
+        if data.error_code != 0 {
+            let (code, message) = (ErrorCode::from_code(data.error_code), data.error_message.as_deref());
+            return cx.model.violation(format!("a ShareFetch of {key:?} was refused with {code:?}: {message:?}"));
+        }
+        self.on_partition_data(cx, key, request, &data);
+    }
+
+    fn on_partition_data(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        key: Key,
+        request: ShareFetchContext,
+        data: &PartitionData<'_>,
+    ) {
+        let first = data.acquired_records.first().map_or(0, |acquired| acquired.first_offset);
+        let records = match &data.records {
+            Records::Bytes(bytes) => read(bytes, first),
+            Records::Null | Records::Spliced(_) => Ok(Vec::new()),
+        };
+        let offsets: Vec<i64> = match records {
+            Ok(records) => records.into_iter().map(|(offset, _)| offset).collect(),
+            Err(reason) => return cx.model.violation(format!("{} {key:?}: {reason}", self.in_flight.name)),
+        };
+        for acquired in &data.acquired_records {
+            let (first, last) = (acquired.first_offset, acquired.last_offset);
+            if let Some(missing) = (first..=last).find(|offset| offsets.binary_search(offset).is_err()) {
+                return cx.model.violation(format!("{key:?}: {missing} is given, and not in the answer"));
+            }
+            let moment = (cx.step, cx.now);
+            let delivered = cx.model.share_group.on_acquired(
+                key,
+                (first, last, acquired.delivery_count),
+                self.client_index,
+                request,
+                moment,
+            );
+            cx.model.check(delivered.map_err(|reason| format!("share group, {key:?}: {reason}")));
+            cx.model.counts.share_acquired += (last - first + 1).unsigned_abs();
+            self.acquired.push((first, last));
+            self.acquired_epoch = request.epoch;
+        }
+        // The first responses of a session may be sent before the leader has loaded the share-partition state.
+        let is_sure = request.sent_at >= cx.model.share_group.all_available_at()
+            && self.session.is_some_and(|(_, epoch)| epoch > 3);
+        if cx.is_ending && data.acquired_records.is_empty() && is_sure {
+            // A slow share coordinator also causes empty responses, so keep fetching. A record that is never delivered
+            // fails the run.
+            self.undelivered = cx.model.check_share_progress(key, request.end).err();
+            if self.undelivered.is_none() {
+                self.empty.push(key);
+                self.session = None;
+            }
+        }
+    }
+
+    /// Acknowledges one range of acquired records.
+    fn acknowledge(&mut self, cx: &mut SimClientContext<'_>) {
+        let Some((key, epoch)) = &mut self.session else { return self.acquired.clear() };
+        let Some((first, last)) = self.acquired.pop() else { return };
+        // Split some of the ranges.
+        let middle = first + self.rng.below((last - first + 1).unsigned_abs()).cast_signed();
+        if middle < last {
+            self.acquired.push((middle + 1, last));
+        }
+        let ack_type = match self.rng.below(20) {
+            0..=4 if !cx.is_ending => RELEASE,
+            5 => REJECT,
+            _ => ACCEPT,
+        };
+        let batch = acknowledge::AcknowledgementBatch {
+            first_offset: first,
+            last_offset: middle,
+            acknowledge_types: vec![if cx.control == Some(Control::AcceptedRedelivered) { RELEASE } else { ack_type }],
+            ..Default::default()
+        };
+        let partition = acknowledge::AcknowledgePartition {
+            partition_index: key.1,
+            acknowledgement_batches: vec![batch],
+            ..Default::default()
+        };
+        let topic =
+            acknowledge::AcknowledgeTopic { topic_id: key.0, partitions: vec![partition], ..Default::default() };
+        let request = ShareAcknowledgeRequest {
+            group_id: Some(Cow::Borrowed(SHARE_GROUP)),
+            member_id: Some(Cow::Owned(self.id.clone())),
+            share_session_epoch: *epoch,
+            topics: vec![topic],
+            ..ShareAcknowledgeRequest::default()
+        };
+        *epoch += 1;
+        cx.model.share_group.on_ack_sent(*key, first, middle, ack_type != RELEASE);
+        self.in_flight.send(cx, 2, &request, SentRequest::Acknowledge(*key, (first, middle), ack_type));
+    }
+
+    fn on_ack_response(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        key: Key,
+        range: (i64, i64),
+        ack_type: i8,
+        frame: &[u8],
+        version: i16,
+    ) {
+        let response = match decode::<ShareAcknowledgeRequest<'_>>(frame, version) {
+            Ok(response) => response,
+            Err(reason) => return cx.model.violation(reason),
+        };
+        let data = response.responses.first().and_then(|topic| topic.partitions.first());
+        let code = if response.error_code == 0 { data.map_or(0, |data| data.error_code) } else { response.error_code };
+        match ErrorCode::from_code(code) {
+            Some(ErrorCode::None) if ack_type == RELEASE => {}
+            Some(ErrorCode::None) => {
+                cx.model.counts.accepted += 1;
+                cx.model.share_group.on_ack_confirmed(key, range, cx.step);
+            }
+            // The acquisition lock has expired, or was lost with the leader.
+            Some(
+                ErrorCode::InvalidRecordState | ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch,
+            ) => self.reset_session(cx),
+            // A leader drops its acquisition locks on each epoch change. As in Kafka, acknowledging records beyond
+            // those acquired since then is an invalid request.
+            Some(ErrorCode::InvalidRequest) if cx.model.leader_epoch(key) > self.acquired_epoch => {
+                self.reset_session(cx)
+            }
+            code if is_retriable(cx, code) => self.reset_session(cx),
+            other => cx.model.violation(format!("a ShareAcknowledge of {key:?} was refused with {other:?}")),
+        }
+    }
+
+    fn reset_session(&mut self, cx: &mut SimClientContext<'_>) {
+        cx.model.share_group.leave(self.client_index, false);
+        self.session = None;
+        self.acquired.clear();
+        self.idle_until = cx.now.plus_millis(self.rng.below(50).cast_signed());
+        cx.model.share_group.on_records_abandoned(cx.now);
+    }
+}
+
+/// Returns whether an error from the partition leader is retriable.
+fn is_retriable(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -> bool {
+    let passes = matches!(
+        code,
+        Some(
+            ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::CoordinatorLoadInProgress
+                | ErrorCode::KafkaStorageError
+                | ErrorCode::NotLeaderOrFollower
+        )
+    );
+    passes || is_stale_metadata_error(cx, code)
+}
+
+impl Client for SimShareConsumer {
+    fn act(&mut self, cx: &mut SimClientContext<'_>) {
+        self.in_flight.check_timeout(cx);
+        if cx.disconnect || self.in_flight.len() > 0 || cx.now < self.idle_until {
+            return;
+        }
+        self.idle_until = cx.now.plus_millis(self.rng.below(20).cast_signed());
+        if cx.now >= self.next_heartbeat {
+            self.heartbeat(cx);
+        } else if self.acquired.is_empty() {
+            self.fetch(cx);
+        } else {
+            self.acknowledge(cx);
+        }
+    }
+
+    fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
+        let Some((version, sent)) = self.in_flight.next() else { return };
+        match sent {
+            SentRequest::Heartbeat => self.on_heartbeat_response(cx, frame, version),
+            SentRequest::Fetch(key, request) => self.fetched(cx, key, request, frame, version),
+            SentRequest::Acknowledge(key, range, ack_type) => {
+                self.on_ack_response(cx, key, range, ack_type, frame, version)
+            }
+        }
+    }
+
+    fn on_disconnect(&mut self, cx: &mut SimClientContext<'_>) {
+        let loses_response = self.in_flight.drain().iter().any(|sent| matches!(sent, SentRequest::Fetch(..)));
+        self.needs_full_heartbeat = true;
+        self.reset_session(cx);
+        cx.model.share_group.leave(self.client_index, loses_response);
+    }
+
+    fn pending_work(&self) -> Option<String> {
+        let is_done = !self.assigned.is_empty() && self.assigned.iter().all(|key| self.empty.contains(key));
+        (!is_done)
+            .then(|| format!("{} has not come to the end of its share: {:?}", self.in_flight.name, self.undelivered))
+    }
+}

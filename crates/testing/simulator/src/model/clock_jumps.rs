@@ -1,0 +1,29 @@
+//! Tracks jumps of the nodes' wall clocks, which can make a transaction time out early.
+
+use std::ops::RangeInclusive;
+
+/// The range of clock skews after each jump, in milliseconds. Before the first jump, all skews are 0.
+#[derive(Debug, Default)]
+pub(crate) struct ClockJumps(Vec<RangeInclusive<i64>>);
+
+impl ClockJumps {
+    pub(crate) fn record(&mut self, skews_ms: RangeInclusive<i64>) {
+        self.0.push(skews_ms);
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns the largest forward jump from any clock to any clock at a later time, ignoring the first `count` jumps.
+    /// Different clocks are compared because a coordinator may move.
+    pub(crate) fn max_forward_jump_ms(&self, count: usize) -> i64 {
+        let (before, since) = self.0.split_at(count);
+        let (mut lowest, mut most) = (i64::MAX, 0);
+        for skews in [before.last().unwrap_or(&(0..=0))].into_iter().chain(since) {
+            lowest = lowest.min(*skews.start());
+            most = most.max(skews.end() - lowest);
+        }
+        most
+    }
+}

@@ -1,0 +1,90 @@
+//! The history of one replicated partition, in the history checker's format. This is an independent second check: the
+//! model has already checked each response as it arrived.
+
+use history_checker::{Acks, AnomalyKind, Event, ProduceOutcome, RecordRun, Span, Tick, UNKNOWN_PRODUCER, Value};
+use std::collections::BTreeMap;
+
+/// The partition number used in events. Each partition has a separate history.
+const PARTITION: i32 = 0;
+
+/// A source of records. Records from the same source must stay in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    /// An idempotent producer and its producer ID at the time.
+    Producer(usize, i64),
+    /// A single record from a non-idempotent producer, which has no ordering guarantee.
+    Record(u64),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct HistoryRecorder {
+    events: Vec<Event>,
+    /// The identifier of each source's next record.
+    next: BTreeMap<Source, Value>,
+    /// The identifier of each record, and when it was first sent.
+    sent: BTreeMap<u64, (Value, Tick)>,
+}
+
+impl HistoryRecorder {
+    /// Returns a tick after all events so far and before the next one.
+    pub(super) fn now(&self) -> Tick {
+        2 * self.events.len() as Tick
+    }
+
+    fn span_since(&self, invoked: Tick) -> Span {
+        Span { invoked, completed: self.now() + 1 }
+    }
+
+    pub(super) fn write(&mut self, value: u64, source: Source) {
+        let (producer, invoked) = (self.next.len() as u32, self.now());
+        let next = self.next.entry(source).or_insert(Value { producer, counter: 0 });
+        let name = *next;
+        next.counter += 1;
+        self.sent.insert(value, (name, invoked));
+        self.record_produce(Span { invoked, completed: Tick::MAX }, name, ProduceOutcome::Unknown);
+    }
+
+    pub(super) fn record_ack(&mut self, offset: i64, value: u64) {
+        let (name, invoked) = self.sent[&value];
+        self.record_produce(self.span_since(invoked), name, ProduceOutcome::Acked { base: offset });
+    }
+
+    fn record_produce(&mut self, span: Span, first_value: Value, outcome: ProduceOutcome) {
+        self.events.push(Event::Produced {
+            span,
+            partition: PARTITION,
+            first_value,
+            count: 1,
+            acks: Acks::All,
+            outcome,
+        });
+    }
+
+    pub(super) fn read(&mut self, invoked: Tick, high_watermark: i64, records: &[(i64, u64)]) {
+        let (span, runs) = (self.span_since(invoked), self.to_record_runs(records));
+        self.events.push(Event::Read { span, partition: PARTITION, high_watermark, runs });
+    }
+
+    fn to_record_runs(&self, records: &[(i64, u64)]) -> Vec<RecordRun> {
+        let name =
+            |value| self.sent.get(value).map_or(Value { producer: UNKNOWN_PRODUCER, counter: 0 }, |(name, _)| *name);
+        records
+            .iter()
+            .map(|(offset, value)| RecordRun { offset: *offset, first_value: name(value), count: 1 })
+            .collect()
+    }
+
+    /// Ends the history with a read of the whole log. Returns the number of acknowledged records, or the first anomaly.
+    pub(super) fn check_history(mut self, start: i64, records: &[(i64, u64)]) -> Result<u64, String> {
+        let (span, runs) = (self.span_since(self.now()), self.to_record_runs(records));
+        let end = records.last().map_or(start, |(offset, _)| offset + 1);
+        self.events.push(Event::Log { span, partition: PARTITION, start, end, runs });
+        let report = history_checker::check_cluster(&self.events);
+        // As in Kafka, an unknown producer may start at any sequence, so its second batch can be accepted after its
+        // first was rejected. The producer then abandons the first batch.
+        match report.anomalies.iter().find(|anomaly| anomaly.kind != AnomalyKind::FirstSkipped) {
+            Some(anomaly) => Err(format!("the history has an anomaly: {anomaly}")),
+            None => Ok(report.acked_all),
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The model of a share group's records (KIP-932). A record is acquired by one member at a time, is delivered a limited
+//! number of times, and is never redelivered after it is accepted or rejected. No record is skipped.
+
+use super::Key;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use types::Monotonic;
+
+/// The acquisition lock duration in milliseconds (`group.share.record.lock.duration.ms`).
+pub(crate) const LOCK_MS: i64 = 1_000;
+/// The number of deliveries after which a record is archived (`group.share.delivery.count.limit`).
+const MAX_DELIVERIES: i16 = 5;
+
+/// The state at the time a ShareFetch was sent.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ShareFetchContext {
+    pub(crate) step: u64,
+    pub(crate) sent_at: Monotonic,
+    /// The partition's latest leader epoch.
+    pub(crate) epoch: i32,
+    /// The end offset of the records known to be committed.
+    pub(crate) end: i64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct RecordAcquisition {
+    member: usize,
+    fetch: ShareFetchContext,
+    response_step: u64,
+}
+
+#[derive(Debug, Default)]
+struct Record {
+    acquisition: Option<RecordAcquisition>,
+    delivery_count: i16,
+    /// The step in which the broker confirmed that the record was accepted or rejected.
+    completed_step: Option<u64>,
+    /// Whether a member has sent an accept or reject, possibly without getting a response.
+    maybe_completed: bool,
+}
+
+/// The records of the group, by partition and offset.
+#[derive(Debug, Default)]
+pub(crate) struct ShareGroupModel {
+    records: BTreeMap<(Key, i64), Record>,
+    /// The number of lost ShareFetch responses. Each may have used up a delivery attempt.
+    lost_responses: i16,
+    /// The time after which no record is locked by a member that has forgotten it, or delayed by a slow object store.
+    all_available_at: Monotonic,
+}
+
+impl ShareGroupModel {
+    /// Checks and records that a member acquired offsets `first..=last` with delivery count `deliveries`.
+    pub(crate) fn on_acquired(
+        &mut self,
+        key: Key,
+        (first, last, deliveries): (i64, i64, i16),
+        member: usize,
+        fetch: ShareFetchContext,
+        (step, now): (u64, Monotonic),
+    ) -> Result<(), String> {
+        if !(1..=MAX_DELIVERIES).contains(&deliveries) {
+            return Err(format!("{first} to {last} are given for the {deliveries}th time"));
+        }
+        for offset in first..=last {
+            let record = self.records.entry((key, offset)).or_default();
+            if record.completed_step.is_some_and(|done| done < fetch.step) {
+                return Err(format!("{offset} was done with, and is given again"));
+            }
+            let is_held = |acquisition: &RecordAcquisition| {
+                let lasts =
+                    now < acquisition.fetch.sent_at.plus_millis(LOCK_MS) && acquisition.fetch.epoch == fetch.epoch;
+                acquisition.member != member && acquisition.response_step < fetch.step && lasts
+            };
+            if let Some(acquisition) = record.acquisition.filter(is_held) {
+                return Err(format!("{offset} is held by members {} and {member}", acquisition.member));
+            }
+            record.acquisition = Some(RecordAcquisition { member, fetch, response_step: step });
+            record.delivery_count = record.delivery_count.max(deliveries);
+        }
+        Ok(())
+    }
+
+    /// Records that a member sent an acknowledgement. `is_done` is `false` for a release.
+    pub(crate) fn on_ack_sent(&mut self, key: Key, first: i64, last: i64, is_done: bool) {
+        for (_, record) in self.records.range_mut((key, first)..=(key, last)) {
+            record.acquisition = None;
+            record.maybe_completed |= is_done;
+        }
+    }
+
+    /// Records that the broker confirmed an accept or reject.
+    pub(crate) fn on_ack_confirmed(&mut self, key: Key, (first, last): (i64, i64), step: u64) {
+        for (_, record) in self.records.range_mut((key, first)..=(key, last)) {
+            record.completed_step.get_or_insert(step);
+        }
+    }
+
+    /// Records that a member disconnected or reset its session, so others may acquire its records.
+    pub(crate) fn leave(&mut self, member: usize, loses_response: bool) {
+        self.lost_responses = self.lost_responses.saturating_add(i16::from(loses_response));
+        for record in self.records.values_mut() {
+            record.acquisition = record.acquisition.filter(|acquisition| acquisition.member != member);
+        }
+    }
+
+    /// Records that a member has forgotten its acquired records. They become available when their locks expire.
+    pub(crate) fn on_records_abandoned(&mut self, now: Monotonic) {
+        self.expect_delays(now.plus_millis(LOCK_MS + 100));
+    }
+
+    /// Records that, until `until`, an empty response does not mean that no records are left.
+    pub(crate) fn expect_delays(&mut self, until: Monotonic) {
+        self.all_available_at = self.all_available_at.max(until);
+    }
+
+    pub(crate) fn all_available_at(&self) -> Monotonic {
+        self.all_available_at
+    }
+
+    /// Checks that each record in `offsets` was accepted or rejected, or reached the delivery limit.
+    pub(super) fn check_completed(&self, key: Key, offsets: Range<i64>) -> Result<(), String> {
+        for offset in offsets {
+            let record = self.records.get(&(key, offset));
+            let deliveries = record.map_or(0, |record| record.delivery_count);
+            let is_done = record.is_some_and(|record| record.maybe_completed);
+            if !is_done && deliveries.saturating_add(self.lost_responses) < MAX_DELIVERIES {
+                return Err(format!("{offset} was given {deliveries} times, and never again"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,162 @@
+//! Negative controls: deliberately disabled safety measures. If the simulator does not detect that a measure is
+//! missing, it would not detect a bug in that measure either.
+//!
+//! Controls stay out of the production code paths: a disk fakes syncs, a configuration is unsafe, a client requests a
+//! weaker guarantee than it assumes, or the environment disables a named recovery step. In a cluster, a request loses a
+//! field or a node forgets its vote.
+
+use crate::disk::FakeSyncMode;
+use network::PeerRequest;
+use protocol::ApiKey;
+use protocol::messages::fetch_request::FetchRequest;
+use protocol::wire::{Decode, Reader};
+use remote_storage::StoreFaults;
+use server::DisabledSafetyChecks;
+
+/// A deliberately disabled safety measure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Control {
+    /// Files are never synced.
+    FileSyncSkipped,
+    /// Directories are never synced.
+    DirectorySyncSkipped,
+    /// The high watermark follows the page cache instead of the disk.
+    WatermarkFromPageCache,
+    /// acks=all is acknowledged as soon as the batch is appended.
+    AckBeforeCommit,
+    /// Segment indexes are not rebuilt after a crash.
+    IndexNotRebuilt,
+    /// A torn log tail is not truncated after a crash.
+    TornTailAccepted,
+    /// After a crash, producer state comes from the last snapshot only, without replaying the log.
+    ProducersNotRebuilt,
+    /// A failed fsync is retried and the second result is trusted.
+    SyncRetried,
+    /// Batches from idempotent producers carry no producer ID, so retries cannot be deduplicated.
+    NotDeduplicated,
+    /// A retried batch contains the bytes of its producer's newest batch, as if a buffer had been reused.
+    BufferReused,
+    /// A late EndTxn is applied to the producer's current epoch.
+    EndTxnEpochIgnored,
+    /// `read_committed` consumers fetch with `read_uncommitted`.
+    UncommittedRead,
+    /// Compaction treats aborted records as committed.
+    AbortedCompactedAsCommitted,
+    /// A share group redelivers records that were accepted or rejected.
+    AcceptedRedelivered,
+    /// A leader advances the high watermark without waiting for replicas that a pending AlterPartition adds to the ISR.
+    PendingIsrIgnored,
+    /// A follower joins the ISR before it has all committed records.
+    IsrJoinedTooEarly,
+    /// Records that are only in a follower's page cache count as replicated.
+    FollowerUnsynced,
+    /// A follower omits its last fetched epoch, so log divergence goes undetected.
+    EpochNotCompared,
+    /// A node forgets its Raft vote in a crash.
+    VoteNotPersisted,
+    /// Any replica may be elected when no ISR or ELR member is available.
+    ElrIgnored,
+    /// A replica on a wiped disk starts with an empty log even though it is the designated leader.
+    WipedReplicaLeads,
+    /// The object store acknowledges uploads that it does not persist.
+    UploadsNotPersisted,
+    /// A streams application commits its output and its offsets separately.
+    OffsetsCommittedSeparately,
+}
+
+/// The controls that single-node runs detect.
+pub const SINGLE_NODE_CONTROLS: [Control; 14] = [
+    Control::FileSyncSkipped,
+    Control::DirectorySyncSkipped,
+    Control::WatermarkFromPageCache,
+    Control::AckBeforeCommit,
+    Control::IndexNotRebuilt,
+    Control::TornTailAccepted,
+    Control::ProducersNotRebuilt,
+    Control::SyncRetried,
+    Control::NotDeduplicated,
+    Control::BufferReused,
+    Control::EndTxnEpochIgnored,
+    Control::UncommittedRead,
+    Control::AbortedCompactedAsCommitted,
+    Control::AcceptedRedelivered,
+];
+
+/// The controls that only multi-node runs detect.
+pub const CLUSTER_CONTROLS: [Control; 7] = [
+    Control::PendingIsrIgnored,
+    Control::IsrJoinedTooEarly,
+    Control::FollowerUnsynced,
+    Control::EpochNotCompared,
+    Control::VoteNotPersisted,
+    Control::ElrIgnored,
+    Control::WipedReplicaLeads,
+];
+
+/// The controls that only runs with tiered storage detect.
+pub const TIERED_STORAGE_CONTROLS: [Control; 1] = [Control::UploadsNotPersisted];
+
+/// The controls that only runs with a streams application detect.
+pub const STREAMS_CONTROLS: [Control; 1] = [Control::OffsetsCommittedSeparately];
+
+impl Control {
+    /// Returns the number of nodes needed to detect this control.
+    pub(crate) fn nodes(self) -> usize {
+        if CLUSTER_CONTROLS.contains(&self) { 3 } else { 1 }
+    }
+
+    /// Returns the faults to inject into the object store until the run's final phase.
+    pub(crate) fn store_faults(control: Option<Control>) -> StoreFaults {
+        match control {
+            Some(Control::UploadsNotPersisted) => StoreFaults { lost_write_percent: 20, ..StoreFaults::default() },
+            _ => StoreFaults {
+                reject_percent: 10,
+                lost_response_percent: 5,
+                slow_percent: 20,
+                max_delay_ms: 2_000,
+                lost_write_percent: 0,
+            },
+        }
+    }
+
+    /// Returns the replica Fetch request to send in place of `request` under this control.
+    pub(crate) fn tamper_with_fetch(self, request: PeerRequest) -> PeerRequest {
+        if (self, request.key) != (Control::EpochNotCompared, ApiKey::Fetch) {
+            return request;
+        }
+        let read = FetchRequest::decode(&mut Reader::new(&request.body), request.version);
+        let mut fetch = read.expect("a node's request can be read");
+        for partition in fetch.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            partition.last_fetched_epoch = -1;
+        }
+        PeerRequest::new(&fetch, request.version, request.timeout).expect("the same with another number")
+    }
+
+    /// Returns how the disk fakes syncs under this control.
+    pub(crate) fn fake_sync_mode(self) -> Option<FakeSyncMode> {
+        match self {
+            Control::FileSyncSkipped => Some(FakeSyncMode::Sync),
+            Control::DirectorySyncSkipped => Some(FakeSyncMode::SyncDir),
+            Control::SyncRetried => Some(FakeSyncMode::Retry),
+            _ => None,
+        }
+    }
+
+    /// Returns the safety checks that the node disables under this control.
+    pub(crate) fn disabled_checks(self) -> DisabledSafetyChecks {
+        DisabledSafetyChecks {
+            logs: partition_log::DisabledSafetyChecks {
+                skip_index_rebuild: types::NegativeControl::new(self == Control::IndexNotRebuilt),
+                skip_torn_tail_truncation: types::NegativeControl::new(self == Control::TornTailAccepted),
+                skip_producer_replay: types::NegativeControl::new(self == Control::ProducersNotRebuilt),
+                skip_aborted_record_check: types::NegativeControl::new(self == Control::AbortedCompactedAsCommitted),
+            },
+            replicas: replication::DisabledSafetyChecks {
+                skip_pending_isr_members: types::NegativeControl::new(self == Control::PendingIsrIgnored),
+                skip_catch_up_before_join: types::NegativeControl::new(self == Control::IsrJoinedTooEarly),
+                skip_durable_high_watermark: types::NegativeControl::new(self == Control::FollowerUnsynced),
+            },
+            skip_lost_replica_wait: types::NegativeControl::new(self == Control::WipedReplicaLeads),
+        }
+    }
+}

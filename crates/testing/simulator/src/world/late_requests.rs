@@ -1,0 +1,43 @@
+//! Requests that arrive after their client has abandoned the connection (KAFKA-17754, KAFKA-14402).
+
+use super::World;
+use crate::negative_controls::Control;
+use protocol::messages::end_txn_request::EndTxnRequest;
+use protocol::wire::{Decode, Reader};
+use protocol::{ApiKey, frame};
+
+impl World {
+    /// Delivers the next frame of an abandoned connection, or drops the connection.
+    pub(super) fn deliver_late_frame(&mut self, at: usize) {
+        self.trace.record("late", [at as i64, 0, 0, 0]);
+        let (_, link) = &mut self.abandoned[at];
+        if let Some(bytes) = link.next_frame()
+            && let Some((version, mut end)) = end_txn(bytes)
+        {
+            let epoch = self.model.transactions.epochs[end.transactional_id.as_ref()];
+            // In every other run, delay the EndTxn until its producer's next transaction. This rarely happens by
+            // chance.
+            if epoch == end.producer_epoch && self.options.seed.is_multiple_of(2) && !self.is_ending {
+                return;
+            }
+            if self.options.control == Some(Control::EndTxnEpochIgnored) {
+                end.producer_epoch = epoch;
+                // The response is never read, so the correlation ID does not matter.
+                *bytes = frame::encode_request(ApiKey::EndTxn, version, 0, None, &end).expect("it fits its version");
+            }
+        }
+        if link.has_frame() && self.network.below(8) != 0 {
+            link.deliver(&mut self.trace);
+        } else {
+            self.abandoned.swap_remove(at);
+        }
+    }
+}
+
+/// Decodes a frame's version and request, if it is an EndTxn.
+fn end_txn(bytes: &[u8]) -> Option<(i16, EndTxnRequest<'_>)> {
+    let mut reader = Reader::new(&bytes[4..]);
+    let header = frame::decode_request_header(&mut reader).expect("a client's header can be read");
+    let read = || EndTxnRequest::decode(&mut reader, header.version).expect("a client's request can be read");
+    (ApiKey::from_code(header.key) == Some(ApiKey::EndTxn)).then(read).map(|request| (header.version, request))
+}

@@ -1,0 +1,83 @@
+//! Caches each node's observed state after the last step. Most steps change nothing, so the cross-node checks, which
+//! used to take 80% of the run time, can be skipped.
+
+use crate::machine::Machine;
+use metadata::MetadataImage;
+use raft_runtime::{ReplicaStatus, Status};
+use server::PartitionView;
+use std::sync::Arc;
+use types::Offset;
+
+/// The number of check passes after a change. Checking a later node may raise the requirements on an earlier one, so
+/// one pass is not enough.
+const CHECK_PASSES: u8 = 2;
+
+/// The state of one node that the model reads.
+pub(super) struct NodeObservation {
+    pub(super) views: Vec<PartitionView>,
+    pub(super) quorum: Status,
+    pub(super) snapshot_end: Offset,
+    image: Arc<MetadataImage>,
+    disk_operations: u64,
+}
+
+/// The observed state of all machines, with `None` where no node is running.
+pub(super) struct NodeObservations {
+    by_machine: Vec<Option<NodeObservation>>,
+    passes_due: u8,
+}
+
+impl NodeObservations {
+    pub(super) fn new(machines: usize) -> NodeObservations {
+        NodeObservations { by_machine: (0..machines).map(|_| None).collect(), passes_due: 0 }
+    }
+
+    pub(super) fn for_machine(&self, at: usize) -> Option<&NodeObservation> {
+        self.by_machine[at].as_ref()
+    }
+
+    /// Schedules the cross-node checks after the model has learned something new, such as an acknowledged record.
+    pub(super) fn schedule_checks(&mut self) {
+        self.passes_due = CHECK_PASSES;
+    }
+
+    /// Refreshes the state of all machines after a step, and returns whether the cross-node checks are due.
+    pub(super) fn renew(&mut self, machines: &[Machine]) -> bool {
+        for (at, machine) in machines.iter().enumerate() {
+            let before = self.by_machine[at].take();
+            self.by_machine[at] = NodeObservation::for_machine(machine, before.as_ref());
+            if self.by_machine[at] != before {
+                self.schedule_checks();
+            }
+        }
+        let is_due = self.passes_due > 0;
+        self.passes_due = self.passes_due.saturating_sub(1);
+        is_due
+    }
+}
+
+impl NodeObservation {
+    fn for_machine(machine: &Machine, before: Option<&NodeObservation>) -> Option<NodeObservation> {
+        let node = machine.node.as_ref()?;
+        let (image, disk_operations) = (node.metadata(), machine.disk.operations());
+        // The same image implies that the node has not restarted, and therefore the same disk.
+        let same =
+            before.filter(|before| Arc::ptr_eq(&before.image, &image) && before.disk_operations == disk_operations);
+        let snapshot_end = same.map_or_else(|| machine.snapshot_end(), |before| before.snapshot_end);
+        Some(NodeObservation { views: node.partitions(), quorum: node.quorum(), snapshot_end, image, disk_operations })
+    }
+}
+
+/// Ignores timestamps, addresses and observers, because no check reads them.
+impl PartialEq for NodeObservation {
+    fn eq(&self, other: &NodeObservation) -> bool {
+        let summary =
+            |status: &Status| (status.leader, status.epoch, status.high_watermark, status.log_start, status.log_end);
+        let voter = |status: &ReplicaStatus| (status.node, status.directory_id, status.log_end_offset);
+        Arc::ptr_eq(&self.image, &other.image)
+            && self.snapshot_end == other.snapshot_end
+            && summary(&self.quorum) == summary(&other.quorum)
+            && self.quorum.voters.iter().map(voter).eq(other.quorum.voters.iter().map(voter))
+            && self.views == other.views
+    }
+}

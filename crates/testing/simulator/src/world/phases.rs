@@ -1,0 +1,376 @@
+//! The setup and final phases of a run. Setup creates the permanent topics. The final phase heals all faults; every
+//! client must then get its responses, and all acknowledged data must be present.
+
+use super::{World, tiered_storage};
+use crate::application::Application;
+use crate::clients::{STATIC_TOPICS, fetch_offsets, read, sessionless_fetch};
+use crate::connection::SimConnection;
+use crate::model::{Change, Key};
+use protocol::frame;
+use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use protocol::messages::fetch_request::FetchRequest;
+use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
+use protocol::messages::offset_fetch_request::OffsetFetchRequest;
+use protocol::wire::{Decode, Encode, Reader, Records, Request};
+use server::SteppedNode;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use types::ErrorCode;
+
+/// The index of the client that performs the final verification.
+const VERIFIER_CLIENT: usize = 99;
+/// The number of steps within which all clients must finish once faults have stopped.
+const MAX_DRAIN_STEPS: u64 = 40_000;
+/// The corresponding step limit for a cluster, which needs more steps for the same amount of time.
+const MAX_CLUSTER_DRAIN_STEPS: u64 = 400_000;
+/// The number of iterations within which a cluster must elect a controller and become ready.
+const MAX_CONVERGE_ITERATIONS: u64 = 20_000;
+/// The number of iterations within which an otherwise idle node must respond to a request.
+const MAX_REQUEST_ITERATIONS: u64 = 5_000;
+
+impl World {
+    /// Creates the topics that exist for the whole run.
+    pub(super) async fn create_static_topics(&mut self) {
+        if !self.run_until_converged().await {
+            return;
+        }
+        for name in STATIC_TOPICS {
+            let partitions = 1 + self.network.below(2) as i32;
+            let configs = tiered_storage::topic_configs(self.store.is_some());
+            let topic_configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
+                name: Cow::Borrowed(name),
+                value: Some(Cow::Borrowed(value)),
+                ..CreatableTopicConfig::default()
+            });
+            let topic = CreatableTopic {
+                configs: topic_configs.collect(),
+                name: Cow::Borrowed(name),
+                num_partitions: partitions,
+                replication_factor: self.options.brokers().len() as i16,
+                ..CreatableTopic::default()
+            };
+            let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
+            self.model.topics.on_change_sent(Change::Create {
+                name: name.to_owned(),
+                partitions,
+                configs: configs.clone(),
+            });
+            let created = self
+                .send_and_wait(7, &request, |response| {
+                    response.topics.first().map(|topic| (topic.error_code, topic.topic_id))
+                })
+                .await;
+            match created {
+                Ok(Some((0, id))) => self.model.topics.on_change_acked(Some(id)),
+                other => return self.model.violation(format!("topic {name} cannot be made: {other:?}")),
+            }
+        }
+        let request = FindCoordinatorRequest { coordinator_keys: vec![Cow::Borrowed("crew")], ..Default::default() };
+        for _ in 0..10 {
+            let found = self
+                .send_and_wait(4, &request, |response| response.coordinators.first().map(|one| one.error_code))
+                .await;
+            match found {
+                Ok(Some(0)) => {
+                    if self.has_ledger_clients() {
+                        self.create_ledger_topics().await;
+                    }
+                    if self.has_share_clients() {
+                        self.configure_share_group().await;
+                    }
+                    return;
+                }
+                Ok(_) => self.run_background_once().await,
+                Err(reason) => return self.model.violation(reason),
+            }
+        }
+        self.model.violation("no coordinator is found".to_owned());
+    }
+
+    /// Runs the nodes until the cluster has converged. Returns `false` if it does not.
+    async fn run_until_converged(&mut self) -> bool {
+        for _ in 0..MAX_CONVERGE_ITERATIONS {
+            if self.unconverged_reason().is_none() {
+                return true;
+            }
+            self.run_background_once().await;
+        }
+        let unconverged = self.unconverged_reason();
+        self.model.violation(format!("the nodes do not come together: {unconverged:?}"));
+        false
+    }
+
+    /// Sends a request while only the nodes' background work runs, and applies `take` to the response.
+    pub(super) async fn send_and_wait<R: Request + Encode, T>(
+        &mut self,
+        version: i16,
+        request: &R,
+        take: impl FnOnce(R::Response<'_>) -> T,
+    ) -> Result<T, String> {
+        let frame = frame::encode_request(R::KEY, version, 1, Some("onlooker"), request);
+        let frame = frame.map_err(|error| error.to_string())?;
+        let mut at = self.node_for(VERIFIER_CLIENT, &frame);
+        // A large time jump just before the cluster converged may only now expire broker sessions.
+        if at.is_none() && self.run_until_converged().await {
+            at = self.node_for(VERIFIER_CLIENT, &frame);
+        }
+        let node = at.and_then(|at| self.machines[at].node.as_mut());
+        let Some(node) = node else { return Err("the node is down".to_owned()) };
+        let mut link = SimConnection::new(node, VERIFIER_CLIENT);
+        link.send(frame);
+        link.deliver(&mut self.trace);
+        for _ in 0..MAX_REQUEST_ITERATIONS {
+            if link.can_advance() {
+                link.advance_response(&mut self.trace);
+            }
+            if let Some(reply) = link.receive() {
+                let mut reader = Reader::new(&reply);
+                let header = frame::decode_response_header(&mut reader, R::KEY, version);
+                header.map_err(|error| error.to_string())?;
+                return R::Response::decode(&mut reader, version).map(take).map_err(|error| error.to_string());
+            }
+            self.run_background_once().await;
+        }
+        Err(format!("{} was not answered", R::KEY.name()))
+    }
+
+    /// Runs one iteration of all nodes' background work and inter-node messages.
+    pub(super) async fn run_background_once(&mut self) {
+        let has_tasks = self.has_tasks();
+        for at in 0..self.machines.len() {
+            for dir in 0..self.machines[at].commit_stages.len() {
+                self.commit(at, dir);
+            }
+            if let Some(node) = &mut self.machines[at].node {
+                node.publish_metadata();
+                node.step_coordinators();
+                node.run_cold_read();
+                node.run_housekeeping();
+                if self.options.nodes > 1 {
+                    node.step_quorum();
+                }
+                if has_tasks {
+                    node.run_tasks();
+                }
+            }
+        }
+        self.poll_peer_network();
+        for hop in self.peer_network.possible_steps().collect::<Vec<_>>() {
+            self.peer_network.execute_step(hop, &mut self.trace);
+        }
+        self.advance_by(1).await;
+    }
+
+    /// Runs the final phase: stops injecting faults, waits for the clients to finish, and verifies the final state.
+    pub(super) async fn end(&mut self) {
+        self.is_ending = true;
+        self.trace.record("ending", [0; 4]);
+        self.peer_network.heal();
+        for at in 0..self.machines.len() {
+            let machine = &self.machines[at];
+            machine.disk.clear_faults();
+            machine.disk.limit_free_space(None);
+            machine.disk.schedule_power_loss(u64::MAX >> 1);
+            if machine.is_missing_log_dir || machine.had_disk_fault() {
+                self.kill(at);
+            }
+        }
+        self.stop_store_delays();
+        self.application.iter().for_each(Application::finish_input);
+        self.drain_clients().await;
+        self.application = None;
+        if self.is_finished() || self.model.is_corrupt {
+            return;
+        }
+        self.final_restart().await;
+        if !self.is_finished() && self.store.is_some() {
+            self.simulate_idle_day().await;
+        }
+        if !self.is_finished() {
+            self.verify_final_state().await;
+        }
+        self.model.counts.disk_faults +=
+            self.machines.iter().map(|machine| machine.disk.faults_triggered()).sum::<u64>();
+    }
+
+    async fn drain_clients(&mut self) {
+        let steps = if self.is_cluster() || self.options.streams { MAX_CLUSTER_DRAIN_STEPS } else { MAX_DRAIN_STEPS };
+        let until = self.trace.steps() + steps;
+        while self.trace.steps() < until && !self.is_finished() {
+            self.step().await;
+            // Checking all clients and nodes in every step would dominate the run time.
+            if self.trace.steps().is_multiple_of(64)
+                && self.pending_work().or_else(|| self.unconverged_reason()).is_none()
+            {
+                return;
+            }
+        }
+        let stranded = self.leaderless_partitions();
+        if !stranded.is_empty() {
+            self.finish_leaderless_run(&stranded).await;
+        } else if let Some(reason) = self.pending_work().or_else(|| self.unconverged_reason())
+            && !self.model.is_corrupt
+        {
+            self.model.violation(format!("nothing goes wrong any more, and yet {reason}"));
+        }
+    }
+
+    /// Ends a run in which some partitions need an operator, which may block any client. All other partitions must
+    /// converge and contain all acknowledged records.
+    async fn finish_leaderless_run(&mut self, stranded: &BTreeSet<Key>) {
+        self.model.counts.leaderless_runs += 1;
+        for _ in 0..MAX_CONVERGE_ITERATIONS {
+            if self.unconverged_reason_except(stranded).is_none() {
+                break;
+            }
+            self.run_background_once().await;
+        }
+        match self.unconverged_reason_except(stranded) {
+            Some(reason) => self.model.violation(format!("beside the stranded partitions, {reason}")),
+            None => self.verify_partitions(stranded).await,
+        }
+        self.cannot_continue = true;
+    }
+
+    fn pending_work(&self) -> Option<String> {
+        let mut clients = (0..self.clients.len()).filter(|client| self.is_client_enabled(*client));
+        clients.find_map(|at| self.clients[at].pending_work()).or_else(|| self.application.as_ref()?.pending_work())
+    }
+
+    /// Restarts all nodes once more, using a kind of exit that the run allows. Acknowledged records must survive this.
+    async fn final_restart(&mut self) {
+        let faults = self.options.faults;
+        let kind = self.scheduler_rng.below(3);
+        for at in 0..self.machines.len() {
+            match kind {
+                0 if faults.power_losses => {
+                    let left = self.machines[at].disk.crash();
+                    self.power_loss(at, left);
+                }
+                1 if faults.kills => self.kill(at),
+                _ if faults.restarts => self.stop(at),
+                _ => return,
+            }
+        }
+        (0..self.machines.len()).for_each(|at| self.start(at));
+        self.check_invariants();
+        if self.is_cluster() {
+            self.drain_clients().await;
+        }
+    }
+
+    async fn verify_final_state(&mut self) {
+        self.verify_partitions(&BTreeSet::new()).await;
+        let first = self.model.topics.iter().find(|(name, _)| *name == STATIC_TOPICS[0]);
+        let partitions = first.map_or(0, |(_, topic)| topic.partitions);
+        for group in ["crew", "solo-8"] {
+            self.verify_group(group, partitions).await;
+        }
+        self.verify_ledger().await;
+    }
+
+    /// Reads and validates all partitions except the `spared` ones.
+    async fn verify_partitions(&mut self, spared: &BTreeSet<Key>) {
+        let topics: Vec<(String, types::Uuid, i32)> =
+            self.model.topics.iter().map(|(name, topic)| (name.to_owned(), topic.id, topic.partitions)).collect();
+        for (name, id, partitions) in &topics {
+            for index in 0..*partitions {
+                if !self.model.log((*id, index)).is_being_deleted && !spared.contains(&(*id, index)) {
+                    self.verify_partition((*id, index)).await;
+                    if self.is_cluster() {
+                        self.model.check(self.match_logs(&format!("{name}-{index}")));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the highest log start offset among a partition's replicas.
+    fn max_log_start(&self, key: Key) -> i64 {
+        let views = self.machines.iter().filter_map(|machine| machine.node.as_ref()).flat_map(SteppedNode::partitions);
+        let replicas = views.filter(|view| (view.topic_id, view.partition.partition.0) == key);
+        replicas.map(|view| view.log_start.0).max().unwrap_or(0)
+    }
+
+    async fn verify_partition(&mut self, key: Key) {
+        let views = self.machines.iter().filter_map(|machine| machine.node.as_ref()).flat_map(SteppedNode::partitions);
+        let Some(view) = views.into_iter().find(|view| (view.topic_id, view.partition.partition.0) == key) else {
+            return self.model.violation(format!("{key:?} is not there any more"));
+        };
+        let (mut log_start, end) = (view.log_start.0, view.log_end.0);
+        let (mut at, mut all) = (log_start, Vec::new());
+        let floor = self.model.log(key).lower_bounds();
+        for _ in 0..MAX_REQUEST_ITERATIONS {
+            if at >= end {
+                break;
+            }
+            let request = sessionless_fetch(key, -1, at);
+            let fetched = self.send_and_wait::<FetchRequest<'_>, _>(16, &request, |response| {
+                let data = response.responses.first().and_then(|topic| topic.partitions.first())?;
+                let records = match &data.records {
+                    Records::Bytes(bytes) => read(bytes, at),
+                    Records::Null | Records::Spliced(_) => Ok(Vec::new()),
+                };
+                Some((data.error_code, data.high_watermark, data.log_start_offset, records))
+            });
+            match fetched.await {
+                Ok(Some((0, high_watermark, start, Ok(records)))) => {
+                    let found = self.model.log(key).read(floor, at, (high_watermark, start), &records);
+                    self.model.check(found.map_err(|reason| format!("{key:?}: {reason}")));
+                    at = records.last().map_or(at, |(last, _)| last + 1);
+                    all.extend(records.iter().copied());
+                    if records.is_empty() {
+                        // Not committed yet.
+                        self.run_background_once().await;
+                    }
+                }
+                // Retention has advanced in the meantime. The log start offset is validated after each step.
+                Ok(Some((code, ..))) if code == ErrorCode::OffsetOutOfRange.code() && self.max_log_start(key) > at => {
+                    log_start = self.max_log_start(key);
+                    at = log_start;
+                    all.clear();
+                }
+                other => return self.model.violation(format!("{key:?} cannot be read at {at}: {other:?}")),
+            }
+        }
+        if at < end {
+            self.model
+                .violation(format!("{key:?}: the log ends at {end}, and only what is before {at} is ever visible"));
+        }
+        let found = self.model.log(key).check_full_read(log_start, &all);
+        match found.and_then(|()| self.model.log(key).check_history(log_start, &all)) {
+            Ok(records) => self.model.counts.checked_records += records,
+            Err(reason) => self.model.violation(format!("{key:?}: {reason}")),
+        }
+    }
+
+    async fn verify_group(&mut self, group: &str, partitions: i32) {
+        let sent_step = self.trace.steps() + 1;
+        self.trace.step();
+        for _ in 0..100 {
+            let request = fetch_offsets(group, partitions);
+            let fetched = self.send_and_wait::<OffsetFetchRequest<'_>, _>(8, &request, |response| {
+                let group = response.groups.first()?;
+                let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+                let offsets = partitions.map(|one| {
+                    let tag = one.metadata.as_deref().unwrap_or_default().to_owned();
+                    (one.partition_index, one.committed_offset, tag)
+                });
+                Some((group.error_code, offsets.collect::<Vec<_>>()))
+            });
+            match fetched.await {
+                Ok(Some((0, offsets))) => {
+                    for (index, offset, tag) in offsets {
+                        let found = self.model.groups.read(group, STATIC_TOPICS[0], index, (offset, &tag), sent_step);
+                        self.model.check(found);
+                    }
+                    return;
+                }
+                // The coordinator is still loading.
+                Ok(Some((14..=16, _))) => self.run_background_once().await,
+                other => return self.model.violation(format!("the offsets of {group} cannot be read: {other:?}")),
+            }
+        }
+        self.model.violation(format!("the coordinator of {group} does not come up"));
+    }
+}

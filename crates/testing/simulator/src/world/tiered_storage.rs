@@ -1,0 +1,108 @@
+//! Tiered storage in a run: topic configs, and a simulated day after the run in which all unneeded data must be
+//! deleted.
+
+use super::World;
+use crate::clients::STATIC_TOPICS;
+use crate::negative_controls::Control;
+use crate::topics::tiered_configs;
+use partition_log::Disk;
+use remote_log::SegmentState;
+use remote_log::layout::{SUFFIXES, object_key};
+use remote_storage::StoreFaults;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use types::Clock;
+
+/// The size of each time jump in the simulated day, in milliseconds. In-flight requests fail on a jump, as after a
+/// machine resumes from sleep.
+const JUMP_MS: u64 = 300_000;
+const JUMPS_PER_DAY: u64 = 24 * 3_600_000 / JUMP_MS;
+/// The number of iterations after each jump. A segment upload takes tens of them.
+const ITERATIONS_PER_JUMP: u64 = 60;
+/// The number of iterations after the first two of every 32 jumps. A jump aborts uploads, and cleaning up after them
+/// also takes iterations. With only short windows, some partitions never finish an upload.
+const EXTENDED_ITERATIONS: u64 = 400;
+const ITERATION_MS: u64 = 10;
+
+pub(super) fn topic_configs(is_tiered: bool) -> BTreeMap<String, String> {
+    if is_tiered { tiered_configs() } else { BTreeMap::new() }
+}
+
+impl World {
+    /// Stops injecting object store delays, but not failures. Once the delayed requests have finished, a share group
+    /// member that gets no records may conclude that none are left.
+    pub(super) fn stop_store_delays(&mut self) {
+        let Some(store) = &self.store else { return };
+        let faults = Control::store_faults(self.options.control);
+        store.set_faults(StoreFaults { slow_percent: 0, ..faults });
+        self.model.share_group.expect_delays(self.clock.monotonic().plus_millis(faults.max_delay_ms.cast_signed()));
+    }
+
+    /// Simulates a day without writes or node faults. Afterward, the object store must contain exactly the needed
+    /// objects, and local disks must be nearly empty.
+    pub(super) async fn simulate_idle_day(&mut self) {
+        if let Some(store) = &self.store {
+            store.set_faults(Control::store_faults(self.options.control));
+        }
+        for leap in 0..JUMPS_PER_DAY {
+            // Most uploads happen now, and the store keeps failing for half of the day. A store that loses objects is
+            // never repaired.
+            if let Some(store) =
+                self.store.as_ref().filter(|_| leap == JUMPS_PER_DAY / 2 && self.options.control.is_none())
+            {
+                store.set_faults(StoreFaults::default());
+            }
+            self.advance_by(JUMP_MS).await;
+            for _ in 0..if leap % 32 < 2 { EXTENDED_ITERATIONS } else { ITERATIONS_PER_JUMP } {
+                self.run_background_once().await;
+                self.advance_by(ITERATION_MS).await;
+            }
+            self.check_invariants();
+            if self.is_finished() {
+                return;
+            }
+        }
+        if let Some(store) = &self.store {
+            self.model.counts.store_faults = store.faults_triggered();
+            self.model.counts.remote_segments = (store.names().len() / SUFFIXES.len()) as u64;
+        }
+        let found = self.find_object_mismatch().or_else(|| self.find_excess_local_segments());
+        if let Some(reason) = found {
+            self.model.violation(format!("a day later {reason}"));
+        }
+    }
+
+    /// Describes the first object that is orphaned or missing.
+    fn find_object_mismatch(&self) -> Option<String> {
+        let stored = self.store.as_ref()?.names();
+        let mut needed = BTreeSet::new();
+        for node in self.machines.iter().filter_map(|machine| machine.node.as_ref()) {
+            for (tp, copy) in node.tiered() {
+                let is_deleted = node.metadata().topics().by_id(tp.topic_id).is_none();
+                if is_deleted || copy.state != SegmentState::CopyFinished {
+                    return Some(format!("{tp:?} still has {copy:?}; its topic is gone: {is_deleted}"));
+                }
+                needed.extend(SUFFIXES.map(|suffix| object_key("", &tp, &copy, suffix)));
+            }
+        }
+        let left = stored.difference(&needed).next().map(|name| format!("{name} is left in the store"));
+        left.or_else(|| needed.difference(&stored).next().map(|name| format!("{name} is not in the store")))
+    }
+
+    /// Describes the first partition with more local segments than the active one and one being uploaded.
+    fn find_excess_local_segments(&self) -> Option<String> {
+        for machine in &self.machines {
+            for dir in ["/d1", "/d2"].map(Path::new) {
+                for directory in machine.disk.list(dir).unwrap_or_default() {
+                    let is_tiered = STATIC_TOPICS.iter().any(|topic| directory.name.starts_with(topic));
+                    let files = machine.disk.list(&dir.join(&directory.name)).unwrap_or_default();
+                    let segments = files.iter().filter(|file| file.name.ends_with(".log")).count();
+                    if is_tiered && segments > 2 {
+                        return Some(format!("{} has {segments} segments on its disk", directory.name));
+                    }
+                }
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,215 @@
+//! The context of a test run (the broker under test, the output directory and the shared JVM) and of one scenario (its
+//! directory and nodes).
+//!
+//! A scenario must stop everything that it starts. [`Harness::end`] detects leaks, which would otherwise fail a later
+//! scenario.
+
+use crate::descendants;
+use crate::error::{ErrorContext, TestError, fail};
+use crate::java::Java;
+use crate::node::{BrokerKind, Plan};
+use crate::process::{CLIENT_DEADLINE, poll_until};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use test_util::ReservedPort;
+
+/// How long clients, processes and threads have to exit before they count as leaked.
+const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(30);
+/// The maximum number of directories kept from failed runs.
+const MAX_RETAINED_RUNS: u32 = 1_000;
+/// The name of the thread that reads the shared JVM's responses.
+const READER: &str = "java";
+
+/// Returns the repository root.
+pub fn workspace_root() -> PathBuf {
+    let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    manifest_dir.ancestors().nth(2).unwrap_or(manifest_dir).to_owned()
+}
+
+/// Creates a directory in `parent` that no earlier or concurrent run uses.
+fn create_unique_dir(parent: &Path) -> Result<PathBuf, TestError> {
+    std::fs::create_dir_all(parent).context(parent.display())?;
+    for number in 0..MAX_RETAINED_RUNS {
+        let dir = parent.join(number.to_string());
+        match std::fs::create_dir(&dir) {
+            Ok(()) => return Ok(dir),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(TestError::from(error).context(dir.display())),
+        }
+    }
+    fail(format!("{} holds what {MAX_RETAINED_RUNS} failed runs have left: remove it", parent.display()))
+}
+
+/// State that all scenarios of a run share.
+pub struct Harness {
+    /// The broker under test. `THALWEG_CONFORMANCE_TARGET=kafka` selects Apache Kafka, to validate the scenarios
+    /// themselves.
+    pub target: BrokerKind,
+    run_dir: PathBuf,
+    java: RefCell<Option<Java>>,
+    /// The threads of this process that belong to no scenario.
+    threads: BTreeSet<u32>,
+}
+
+impl Harness {
+    /// Creates a run with its files under `target/conformance`.
+    pub fn new() -> Result<Harness, TestError> {
+        let target = match std::env::var("THALWEG_CONFORMANCE_TARGET").as_deref() {
+            Err(_) | Ok("thalweg") => BrokerKind::Thalweg,
+            Ok("kafka") => BrokerKind::Kafka,
+            Ok(other) => {
+                return Err(TestError::Failed(format!(
+                    "THALWEG_CONFORMANCE_TARGET is `{other}`, not thalweg or kafka"
+                )));
+            }
+        };
+        let run_dir = create_unique_dir(&workspace_root().join("target/conformance"))?;
+        descendants::adopt_orphans()?;
+        let threads = descendants::threads()?.into_keys().collect();
+        Ok(Harness { target, run_dir, java: RefCell::new(None), threads })
+    }
+
+    /// Creates the context and directory for a scenario.
+    pub fn scenario_context(&self, name: &'static str) -> Result<ScenarioContext<'_>, TestError> {
+        let dir = self.run_dir.join(name);
+        std::fs::create_dir_all(&dir).context(dir.display())?;
+        Ok(ScenarioContext {
+            harness: self,
+            name,
+            dir,
+            skipped: RefCell::default(),
+            nodes: Cell::new(0),
+            ports: RefCell::default(),
+        })
+    }
+
+    /// Cleans up after a scenario, given its result. Stops anything that it leaked, and turns a pass with leaks into a
+    /// failure.
+    pub fn end(&self, went: Result<(), TestError>) -> Result<(), TestError> {
+        // A failed scenario stops midway, so leaks are expected and need no grace period.
+        let is_failure = matches!(went, Err(TestError::Failed(_)));
+        let left = self.terminate_leaked(if is_failure { Duration::ZERO } else { EXIT_GRACE_PERIOD });
+        match left {
+            _ if is_failure => went,
+            Ok(left) if left.is_empty() => went,
+            Ok(left) => fail(format!("it left behind: {}", left.join("; "))),
+            Err(error) => Err(error.context("looking for what it left behind")),
+        }
+    }
+
+    /// Stops and returns everything that does not exit on its own within `grace`. If the shared JVM has leaked clients,
+    /// it is stopped too, and the next command starts a new one.
+    pub fn terminate_leaked(&self, grace: Duration) -> Result<Vec<String>, TestError> {
+        let mut java = self.java.borrow_mut();
+        let mut left = match java.as_mut().and_then(|java| java.is_alive().then_some(java)) {
+            Some(java) => java.leaked_commands(grace)?,
+            None => Vec::new(),
+        };
+        if !left.is_empty() {
+            *java = None;
+        }
+        left.extend(descendants::terminate_all(java.as_ref().map(Java::pid), grace)?);
+        // A thread exits with the process or connection that it serves.
+        let threads = || {
+            let mut threads = descendants::threads()?;
+            threads.retain(|id, name| !self.threads.contains(id) && name != READER);
+            Ok::<_, TestError>(threads)
+        };
+        let ended = poll_until(CLIENT_DEADLINE, String::new, || Ok(threads()?.is_empty().then_some(())));
+        if ended.is_err() {
+            left.extend(threads()?.into_values().map(|name| format!("the thread `{name}` of the rig")));
+        }
+        Ok(left)
+    }
+
+    /// Removes the run's files unless a scenario failed.
+    pub fn close(self) {
+        *self.java.borrow_mut() = None;
+        let failures = std::fs::read_dir(&self.run_dir)
+            .is_ok_and(|mut inside| inside.any(|entry| entry.is_ok_and(|entry| entry.path().is_dir())));
+        if !failures {
+            drop(std::fs::remove_file(self.run_dir.join("java.log")));
+        }
+        // This intentionally fails if a failed scenario's directory remains.
+        drop(std::fs::remove_dir(&self.run_dir));
+    }
+}
+
+/// The context of one scenario.
+pub struct ScenarioContext<'a> {
+    /// The run that the scenario belongs to.
+    pub harness: &'a Harness,
+    /// The scenario's name.
+    pub name: &'static str,
+    /// The scenario's directory, which is kept if it fails.
+    pub dir: PathBuf,
+    /// The skipped parts, each with a reason.
+    pub skipped: RefCell<Vec<(String, String)>>,
+    nodes: Cell<u32>,
+    ports: RefCell<Vec<ReservedPort>>,
+}
+
+impl ScenarioContext<'_> {
+    /// Returns a plan for the broker under test, with its own empty data directory.
+    pub fn plan(&self) -> Result<Plan, TestError> {
+        self.plan_for(self.harness.target)
+    }
+
+    /// Returns a plan for the given broker implementation.
+    pub fn plan_for(&self, kind: BrokerKind) -> Result<Plan, TestError> {
+        self.nodes.set(self.nodes.get() + 1);
+        Ok(Plan::new(kind, &self.dir, self.nodes.get(), [self.port(), self.port()]))
+    }
+
+    /// Reserves a port on 127.0.0.1 until the scenario ends.
+    pub fn port(&self) -> u16 {
+        let port = ReservedPort::new();
+        let number = port.address().port();
+        self.ports.borrow_mut().push(port);
+        number
+    }
+
+    /// Returns a path in the scenario's directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.join(name)
+    }
+
+    /// Runs `work` with the shared JVM, which is started on first use and restarted after a tool has hung in it.
+    pub fn java<T>(&self, work: impl FnOnce(&mut Java) -> Result<T, TestError>) -> Result<T, TestError> {
+        let mut slot = self.harness.java.borrow_mut();
+        let alive = slot.as_mut().is_some_and(Java::is_alive);
+        if !alive {
+            *slot = Some(Java::start(&self.harness.run_dir.join("java.log"))?);
+        }
+        match slot.as_mut() {
+            Some(java) => work(java),
+            None => Err(TestError::Failed("no JVM after starting one".to_owned())),
+        }
+    }
+
+    /// Like [`ScenarioContext::java`], with a JVM that exits afterward. Some tools rely on JVM exit to close their
+    /// clients.
+    pub fn with_temporary_jvm<T>(&self, work: impl FnOnce(&mut Java) -> Result<T, TestError>) -> Result<T, TestError> {
+        work(&mut Java::start(&self.harness.run_dir.join("java.log"))?)
+    }
+
+    /// Prints a measurement that does not affect the test result.
+    pub fn report_measurement(&self, measurement: &str) {
+        println!("figure {}: {measurement}", self.name);
+    }
+
+    /// Returns the peer, or records this part of the scenario as skipped if the peer is unavailable.
+    pub fn peer<T>(&self, part: &str, peer: Result<T, TestError>) -> Result<Option<T>, TestError> {
+        match peer {
+            Ok(peer) => Ok(Some(peer)),
+            Err(TestError::Skipped(reason)) => {
+                self.skipped.borrow_mut().push((part.to_owned(), reason));
+                Ok(None)
+            }
+            Err(failed) => Err(failed),
+        }
+    }
+}

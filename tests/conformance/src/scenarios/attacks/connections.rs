@@ -1,0 +1,170 @@
+//! Attacks with slow connections (S03) and many connections (S13).
+
+use super::monitor::{MAX_RSS_GROWTH_KIB, NodeUnderAttack, resident_kib};
+use super::requests::{ACKS_ALL, now_ms, produce};
+use conformance::batch_builder::{HandcraftedBatch, record};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::process::{CLIENT_DEADLINE, now};
+use conformance::wire::{api_versions, connect, expect_close};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
+/// The number of connections in S13.
+const CONNECTIONS: u64 = 10_000;
+/// The memory allowance per connection, in bytes.
+const CONNECTION_BYTES_MAX: u64 = 20 << 10;
+/// The allowance for other open files on each side.
+const RESERVED_FDS: u64 = 500;
+
+/// The number of slow connections of each kind.
+const SLOW_CONNECTIONS: usize = 100;
+/// The bytes that a connection sends of a 100 MiB frame before it stalls.
+const BYTES_BEFORE_STALL: usize = 256 << 10;
+/// `connections.max.idle.ms` for S03.
+const IDLE_MS: &str = "2000";
+/// The pause between bytes on a connection that sends one byte at a time.
+const INTER_BYTE_DELAY: Duration = Duration::from_millis(50);
+
+/// `queued.max.request.bytes` for the partial large frames: one request of `socket.request.max.bytes`.
+const MEMORY_BYTES: usize = 100 << 20;
+/// The number of connections that send part of a nearly maximum-size frame.
+const PARTIAL_FRAME_CONNECTIONS: usize = 100;
+/// The bytes that each partial-frame connection tries to send.
+const PARTIAL_FRAME_BYTES: usize = 12 << 20;
+/// A sender that makes no progress for this long counts as backpressured.
+const BACKPRESSURE_TIMEOUT: Duration = Duration::from_millis(50);
+/// The size of a well-behaved client's record, large enough to need the same request memory.
+const LARGE_RECORD_BYTES: usize = 900_000;
+
+/// Sends more partial frames than fit in memory. The node must stay within its stated bound
+/// (`queued.max.request.bytes`, plus one frame, plus 16 KiB per connection), and close stalled connections when another
+/// client needs the memory.
+pub(in super::super) fn s03_partial_large_frames(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let plan = context.plan()?.with("queued.max.request.bytes", &MEMORY_BYTES.to_string());
+    let target = NodeUnderAttack::start(context, plan)?;
+    let announced = (99_i32 << 20).to_be_bytes();
+    let (part, mut sent) = (vec![0; 64 << 10], 0);
+    let mut giants = Vec::new();
+    for number in 0..PARTIAL_FRAME_CONNECTIONS {
+        let mut stream = connect(&target.node.address)?;
+        stream.set_write_timeout(Some(BACKPRESSURE_TIMEOUT)).context("write timeout")?;
+        stream.write_all(&announced).context(format!("giant {number}"))?;
+        let mut of_this = 0;
+        // Backpressure and closing the slow connection while others wait are both valid defenses.
+        while of_this < PARTIAL_FRAME_BYTES && stream.write_all(&part).is_ok() {
+            of_this += part.len();
+        }
+        sent += of_this;
+        giants.push(stream);
+    }
+    target.await_canary_round_trip()?;
+    // This client's frame is too large for the connection's own buffer.
+    let mut honest = connect(&target.node.address)?;
+    let batch = HandcraftedBatch::new(now_ms(), &[record(0, None, Some(&vec![7; LARGE_RECORD_BYTES]))]).bytes();
+    let started = now();
+    let (error, _) =
+        produce(&mut honest, "honest", ACKS_ALL, &batch).context("a large record among half-sent giants")?;
+    ensure(error == 0, || format!("a large record is refused with error {error}"))?;
+    context.report_measurement(&format!(
+        "{PARTIAL_FRAME_CONNECTIONS} giants got {} MiB off; an honest record of {LARGE_RECORD_BYTES} bytes was then kept in {} ms",
+        sent >> 20,
+        (now() - started).as_millis()
+    ));
+    let bound = (2 * MEMORY_BYTES + PARTIAL_FRAME_CONNECTIONS * (16 << 10)) as u64 >> 10;
+    target.finish(context, "half-sent giants", bound + MAX_RSS_GROWTH_KIB)
+}
+
+/// Tests half-open clients, clients that stall mid-frame, and clients that send one byte at a time. Memory use must
+/// follow the bytes sent, not the declared frame size. Each connection must be closed after its timeout.
+pub(in super::super) fn s03_slow_clients(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let target = NodeUnderAttack::start(context, context.plan()?.with("connections.max.idle.ms", IDLE_MS))?;
+    let announced = (99_i32 << 20).to_be_bytes();
+    let (mut stalled, mut dripping) = (Vec::new(), Vec::new());
+    for _ in 0..SLOW_CONNECTIONS {
+        stalled.push(connect(&target.node.address)?);
+        let mut half = connect(&target.node.address)?;
+        half.write_all(&announced[..2]).context("half a size")?;
+        stalled.push(half);
+        let mut drip = connect(&target.node.address)?;
+        drip.write_all(&announced).context("a size")?;
+        dripping.push(drip);
+    }
+    let mut large = Vec::new();
+    for _ in 0..SLOW_CONNECTIONS {
+        let mut stream = connect(&target.node.address)?;
+        stream
+            .write_all(&announced)
+            .and_then(|()| stream.write_all(&vec![0; BYTES_BEFORE_STALL]))
+            .context("part of a frame")?;
+        large.push(stream);
+    }
+    drop(large);
+    let until = now() + CLIENT_DEADLINE;
+    while !(stalled.is_empty() && dripping.is_empty()) {
+        ensure(now() < until, || {
+            format!("{} silent and {} slow clients are still there", stalled.len(), dripping.len())
+        })?;
+        dripping.retain_mut(|stream| stream.write_all(&[0]).is_ok() && !is_closed(stream, Duration::from_millis(1)));
+        let wait = if stalled.is_empty() { INTER_BYTE_DELAY } else { Duration::from_millis(1) };
+        stalled.retain_mut(|stream| !is_closed(stream, wait));
+        target.await_canary_round_trip()?;
+    }
+    // Allow for the bytes sent, doubled for buffer growth.
+    let held = (SLOW_CONNECTIONS * BYTES_BEFORE_STALL * 2) as u64 >> 10;
+    target.finish(context, "slow and half-open clients", held + MAX_RSS_GROWTH_KIB)
+}
+
+/// Returns whether the peer closes the connection within `wait`.
+fn is_closed(stream: &mut TcpStream, wait: Duration) -> bool {
+    stream.set_read_timeout(Some(wait)).is_ok() && expect_close(stream).is_ok()
+}
+
+/// Opens 10,000 connections that each send one request and then stay idle.
+pub(in super::super) fn s13_ten_thousand_connections(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let connections = raise_fd_limit(context, CONNECTIONS)?;
+    let target = NodeUnderAttack::start(context, context.plan()?)?;
+    let before = resident_kib(&target.node)?;
+    let started = now();
+    let mut open = Vec::new();
+    for number in 0..connections {
+        let mut stream = connect(&target.node.address).context(format!("connection {number}"))?;
+        api_versions(&mut stream).context(format!("connection {number}"))?;
+        open.push(stream);
+    }
+    target.await_canary_round_trip()?;
+    let grown = resident_kib(&target.node)?.saturating_sub(before);
+    context.report_measurement(&format!(
+        "{connections} connections in {} ms cost {} bytes each",
+        (now() - started).as_millis(),
+        (grown << 10) / connections.max(1)
+    ));
+    for stream in open.iter_mut().step_by(10) {
+        api_versions(stream).context("a connection among many")?;
+    }
+    drop(open);
+    target.await_canary_round_trip()?;
+    let bound = (connections * CONNECTION_BYTES_MAX) >> 10;
+    target.finish(context, "ten thousand connections", bound + (16 << 10))
+}
+
+/// Raises the open file limit for this process and the nodes that it starts. Returns how many of the requested
+/// connections fit.
+pub(in super::super) fn raise_fd_limit(context: &ScenarioContext<'_>, connections: u64) -> Result<u64, TestError> {
+    let limit = getrlimit(Resource::Nofile);
+    let most = limit.maximum.unwrap_or(u64::MAX);
+    let required = (connections + RESERVED_FDS).min(most);
+    if limit.current.is_some_and(|current| current < required) {
+        let raised = setrlimit(Resource::Nofile, Rlimit { current: Some(required), maximum: limit.maximum });
+        raised.map_err(|error| TestError::Failed(format!("raising the limit of open files to {required}: {error}")))?;
+    }
+    let fit = required.saturating_sub(RESERVED_FDS);
+    if fit < connections {
+        let reason =
+            format!("this machine lets a process open {most} files: {fit} connections instead of {connections}");
+        context.skipped.borrow_mut().push(("all_of_them".to_owned(), reason));
+    }
+    Ok(fit)
+}

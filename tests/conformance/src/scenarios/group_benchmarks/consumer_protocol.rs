@@ -1,0 +1,261 @@
+//! Measures the round trips and time that 500 KIP-848 members of one group need to reach their target assignment, using
+//! hand-encoded ConsumerGroupHeartbeat requests.
+
+use super::{CONSUMER_GROUP_HEARTBEAT, Fields, MEMBERS, await_coordinator, string};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::node::BrokerKind;
+use conformance::process::now;
+use conformance::wire::{connect, frame, read_frame};
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
+const GROUP: &str = "modern-500";
+const TOPIC: &str = "shared";
+/// The initial partition count. The next constant is the count after the topic is expanded.
+const PARTITIONS: i32 = 1_000;
+const EXPANDED_PARTITIONS: i32 = 1_500;
+/// API key and version.
+const CREATE_TOPICS: (i16, i16) = (19, 2);
+const CREATE_PARTITIONS: (i16, i16) = (37, 0);
+/// The heartbeat rounds within which every partition must have moved, in any arrival order: a new member joins, an
+/// overloaded member is notified and revokes partitions, and a waiting member acquires them.
+const MAX_HEARTBEAT_ROUNDS: usize = 5;
+
+/// Encodes an unsigned varint.
+fn varint(mut value: usize) -> Vec<u8> {
+    let mut out = Vec::new();
+    while value >= 0x80 {
+        out.push((value & 0x7f) as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+    out
+}
+
+impl Fields<'_> {
+    fn varint(&mut self) -> Result<usize, TestError> {
+        let mut value = 0;
+        for shift in [0, 7, 14, 21] {
+            let byte = usize::from(self.take(1)?[0]);
+            value |= (byte & 0x7f) << shift;
+            if byte < 0x80 {
+                break;
+            }
+        }
+        Ok(value)
+    }
+
+    /// Skips a compact string.
+    fn skip_string(&mut self) -> Result<(), TestError> {
+        let len = self.varint()?;
+        self.take(len.saturating_sub(1)).map(|_| ())
+    }
+}
+
+/// Encodes a compact string.
+fn compact_string(text: &str) -> Vec<u8> {
+    [&varint(text.len() + 1), text.as_bytes()].concat()
+}
+
+/// A topic ID and some of its partitions.
+pub(super) type Owned = ([u8; 16], Vec<i32>);
+
+/// A heartbeat response.
+pub(super) struct HeartbeatReply {
+    pub(super) epoch: i32,
+    /// The member's new assignment, or `None` if the response has none.
+    assignment: Option<Owned>,
+}
+
+/// Encodes a ConsumerGroupHeartbeat: a full one when joining, and otherwise a minimal one that includes the owned
+/// partitions if they changed.
+pub(super) fn heartbeat(group: &str, member: &str, epoch: i32, topic: &str, owned: Option<&Owned>) -> Vec<u8> {
+    let head = [&[0][..], &compact_string(group), &compact_string(member), &epoch.to_be_bytes()].concat();
+    let (no_instance_and_rack, no_regex_and_assignor) = ([0, 0], [0, 0]);
+    let body = match epoch {
+        0 => [&60_000_i32.to_be_bytes()[..], &[2], &compact_string(topic), &no_regex_and_assignor].concat(),
+        _ => [&(-1_i32).to_be_bytes()[..], &[0], &no_regex_and_assignor].concat(),
+    };
+    let has = match owned {
+        Some((_, partitions)) if partitions.is_empty() => vec![1],
+        Some((topic, partitions)) => {
+            let partitions: Vec<u8> =
+                [varint(partitions.len() + 1), partitions.iter().flat_map(|one| one.to_be_bytes()).collect()].concat();
+            [&[2][..], topic, &partitions, &[0]].concat()
+        }
+        None => vec![u8::from(epoch == 0)],
+    };
+    frame(CONSUMER_GROUP_HEARTBEAT, 1, 5, &[&head[..], &no_instance_and_rack, &body, &has, &[0]].concat())
+}
+
+/// Parses the response to [`heartbeat`].
+pub(super) fn parse_heartbeat_response(mut reply: Fields<'_>) -> Result<HeartbeatReply, TestError> {
+    reply.take(1)?;
+    let (_throttle, code) = (reply.read_i32()?, reply.read_i16()?);
+    ensure(code == 0, || format!("ConsumerGroupHeartbeat answered {code}"))?;
+    reply.skip_string()?;
+    reply.skip_string()?;
+    let (epoch, _interval_ms) = (reply.read_i32()?, reply.read_i32()?);
+    let mut assignment = None;
+    if reply.take(1)?[0] == 1 {
+        let mut owned: Owned = ([0; 16], Vec::new());
+        for _ in 1..reply.varint()? {
+            owned.0.copy_from_slice(reply.take(16)?);
+            for _ in 1..reply.varint()? {
+                owned.1.push(reply.read_i32()?);
+            }
+            reply.take(1)?;
+        }
+        assignment = Some(owned);
+    }
+    Ok(HeartbeatReply { epoch, assignment })
+}
+
+/// A member that applies each new assignment immediately.
+struct Member {
+    stream: TcpStream,
+    id: String,
+    epoch: i32,
+    owned: Owned,
+    /// Whether the owned partitions differ from those last reported.
+    owned_changed: bool,
+}
+
+impl Member {
+    fn new(address: &str, number: usize) -> Result<Member, TestError> {
+        let (stream, id) = (connect(address)?, format!("member-{number:03}"));
+        Ok(Member { stream, id, epoch: 0, owned: ([0; 16], Vec::new()), owned_changed: false })
+    }
+
+    fn send(&mut self, epoch: i32) -> Result<(), TestError> {
+        let changed_owned = self.owned_changed.then_some(&self.owned);
+        let request = heartbeat(GROUP, &self.id, epoch, TOPIC, changed_owned);
+        self.stream.write_all(&request).context("sending")
+    }
+
+    fn read_response(&mut self) -> Result<(), TestError> {
+        let response = parse_heartbeat_response(Fields(&read_frame(&mut self.stream)?[4..]))?;
+        self.epoch = response.epoch;
+        self.owned_changed = response.assignment.as_ref().is_some_and(|assignment| *assignment != self.owned);
+        self.owned = response.assignment.unwrap_or_else(|| std::mem::take(&mut self.owned));
+        Ok(())
+    }
+}
+
+/// Sends one heartbeat for each member, then reads all responses.
+fn heartbeat_all(members: &mut [Member]) -> Result<(), TestError> {
+    members.iter_mut().try_for_each(|member| member.send(member.epoch))?;
+    members.iter_mut().try_for_each(Member::read_response)
+}
+
+/// Returns whether all members are in the same epoch and own all partitions in equal, disjoint shares.
+fn has_converged(members: &[Member], partitions: i32) -> bool {
+    let all: BTreeSet<i32> = members.iter().flat_map(|member| member.owned.1.iter().copied()).collect();
+    let share = usize::try_from(partitions).unwrap_or(0) / members.len();
+    members.iter().all(|member| member.epoch == members[0].epoch && member.owned.1.len() == share)
+        && all.into_iter().eq(0..partitions)
+}
+
+/// Heartbeats until the group has converged. Returns the number of rounds and the elapsed time.
+fn await_convergence(members: &mut [Member], partitions: i32) -> Result<(usize, Duration), TestError> {
+    let start = now();
+    for rounds in 1..=MAX_HEARTBEAT_ROUNDS {
+        heartbeat_all(members)?;
+        if has_converged(members, partitions) {
+            return Ok((rounds, now() - start));
+        }
+    }
+    let sizes: BTreeSet<usize> = members.iter().map(|member| member.owned.1.len()).collect();
+    Err(TestError::Failed(format!(
+        "after {MAX_HEARTBEAT_ROUNDS} rounds of heartbeats members have {sizes:?} partitions"
+    )))
+}
+
+/// Sends an admin request for one topic. Its response must start with the throttle time, topic name and error code.
+fn admin(address: &str, (api, version): (i16, i16), body: &[u8]) -> Result<(), TestError> {
+    let mut stream = connect(address)?;
+    stream.write_all(&frame(api, version, 1, body)).context("an admin request")?;
+    let reply = read_frame(&mut stream)?;
+    let mut reply = Fields(&reply[4..]);
+    let (_throttle, _topics, _name, code) = (reply.read_i32()?, reply.read_i32()?, reply.string()?, reply.read_i16()?);
+    ensure(code == 0, || format!("API {api} answered {code}"))
+}
+
+fn create(address: &str) -> Result<(), TestError> {
+    let (one, none, timeout) = (1_i32.to_be_bytes(), 0_i32.to_be_bytes(), 30_000_i32.to_be_bytes());
+    let topic = [&string(TOPIC)[..], &PARTITIONS.to_be_bytes(), &1_i16.to_be_bytes(), &none, &none].concat();
+    admin(address, CREATE_TOPICS, &[&one[..], &topic, &timeout, &[0]].concat())
+}
+
+fn add_partitions(address: &str) -> Result<(), TestError> {
+    let (one, null, timeout) = (1_i32.to_be_bytes(), (-1_i32).to_be_bytes(), 30_000_i32.to_be_bytes());
+    let topic = [&string(TOPIC)[..], &EXPANDED_PARTITIONS.to_be_bytes(), &null].concat();
+    admin(address, CREATE_PARTITIONS, &[&one[..], &topic, &timeout, &[0]].concat())
+}
+
+/// Heartbeats the first member until its epoch changes. Returns the latency of the heartbeat that changed it.
+fn await_epoch_change(members: &mut [Member]) -> Result<Duration, TestError> {
+    let (old, until) = (members[0].epoch, now() + conformance::process::CLIENT_DEADLINE);
+    loop {
+        let start = now();
+        members[0].send(old)?;
+        members[0].read_response()?;
+        if members[0].epoch != old {
+            return Ok(now() - start);
+        }
+        ensure(now() < until, || format!("the epoch is still {old}"))?;
+    }
+}
+
+/// A KIP-848 group converges in one round trip per member if no partition is revoked, and in a few if partitions move
+/// between members.
+pub(in super::super) fn many_kip848_members(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let plan = super::super::groups::plan(context)?.with("socket.listen.backlog.size", "1024");
+    // Use a session timeout that survives a slow machine, and compute target assignments without delay.
+    let plan = plan.with("group.consumer.session.timeout.ms", "60000");
+    let node = plan.with("group.consumer.assignment.interval.ms", "0").start(context)?;
+    await_coordinator(&node)?;
+    create(&node.address)?;
+    let mut members: Vec<Member> =
+        (0..MEMBERS).map(|number| Member::new(&node.address, number)).collect::<Result<_, _>>()?;
+    let show = |label: &str, (rounds, elapsed): (usize, Duration)| {
+        context.report_measurement(&format!("{label}: {rounds} round trips each, {} ms", elapsed.as_millis()));
+    };
+    show(
+        &format!("{MEMBERS} members of KIP-848 join"),
+        await_convergence(&mut members, PARTITIONS).context("the joins")?,
+    );
+
+    add_partitions(&node.address)?;
+    let first = await_epoch_change(&mut members)?;
+    let (rounds, elapsed) = await_convergence(&mut members, EXPANDED_PARTITIONS).context("the topic grows")?;
+    let start =
+        format!("the topic grows, {} ms until the target is there, {MEMBERS} members get more", first.as_millis());
+    show(&start, (rounds, elapsed));
+    ensure(rounds == 1 || node.kind == BrokerKind::Kafka, || {
+        format!("{rounds} rounds where nobody gives anything up")
+    })?;
+
+    let mut leaving = members.split_off(MEMBERS / 2);
+    leaving.iter_mut().try_for_each(|member| member.send(-1))?;
+    leaving.iter_mut().try_for_each(Member::read_response)?;
+    let (rounds, elapsed) = await_convergence(&mut members, EXPANDED_PARTITIONS).context("half of them leave")?;
+    show(&format!("{} leave, the others get theirs", leaving.len()), (rounds, elapsed));
+    ensure(rounds == 1 || node.kind == BrokerKind::Kafka, || {
+        format!("{rounds} rounds where nobody gives anything up")
+    })?;
+
+    for member in &mut leaving {
+        (member.epoch, member.owned_changed) = (0, false);
+        member.owned.1.clear();
+    }
+    members.append(&mut leaving);
+    show(
+        &format!("{} come back, the others give up half", MEMBERS / 2),
+        await_convergence(&mut members, EXPANDED_PARTITIONS).context("they come back")?,
+    );
+    node.stop()
+}

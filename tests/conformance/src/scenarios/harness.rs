@@ -1,0 +1,64 @@
+//! Tests of the harness itself: one scenario must not be able to make another fail.
+
+use conformance::error::{TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
+use conformance::watchdog::Watchdog;
+use std::process::Command;
+use std::time::Duration;
+
+/// The number of producers that log in the shared JVM, as a failed scenario might leave behind.
+const CLIENTS: usize = 12;
+/// The number of commands sent in the meantime. When client logs still leaked into responses, 120 were enough to show
+/// it.
+const COMMAND_COUNT: usize = 1_500;
+
+/// A dozen producers try to reach an unreachable broker and log each attempt. Every concurrent command must get its own
+/// response, without their log output.
+pub(super) fn responses_exclude_client_logs(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let dead_address = format!("127.0.0.1:{}", context.port());
+    context.java(|java| {
+        (0..CLIENTS).try_for_each(|_| java.peer(&["load-start", &dead_address, "none", "1"]).map(drop))?;
+        for number in 0..COMMAND_COUNT {
+            let question = format!("question-{number}");
+            let response = java.run_command(&[&question], CLIENT_DEADLINE)?;
+            let is_its_own =
+                response.stderr.contains(&format!("no command {question}\n")) && response.stdout.is_empty();
+            ensure(is_its_own && !response.stderr.contains("WARN"), || {
+                format!("{question} was answered: {response:?}")
+            })?;
+        }
+        Ok(())
+    })?;
+    let left = context.harness.terminate_leaked(Duration::ZERO)?;
+    let producers =
+        left.iter().filter(|one| one.contains("`load-start") && one.contains("kafka-producer-network-thread"));
+    ensure(producers.count() == CLIENTS, || format!("{CLIENTS} producers are left behind, and this is found: {left:?}"))
+}
+
+/// An orphaned process and a client in the shared JVM are both detected, reported and stopped.
+pub(super) fn leaks_are_detected(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let mut parent = Command::new("sh");
+    parent.args(["-c", "cat /dev/zero >/dev/null & echo orphan $!; wait"]);
+    let parent = ChildProcess::start(&mut parent, &context.path("parent.log"))?;
+    let orphan = parent.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("orphan ").map(str::to_owned))?;
+    parent.kill()?;
+    let dead_address = format!("127.0.0.1:{}", context.port());
+    context.java(|java| java.peer(&["member-start", "lonely", &dead_address, "group", "none"]))?;
+    let left = context.harness.terminate_leaked(Duration::ZERO)?;
+    let is_named = |words: [&str; 2]| left.iter().any(|one| words.iter().all(|word| one.contains(word)));
+    ensure(is_named([&orphan, "cat /dev/zero"]) && is_named(["java `member-start lonely", "with [member"]), || {
+        format!("the process {orphan} and the member are left behind, and this is found: {left:?}")
+    })?;
+    let left = context.harness.terminate_leaked(Duration::ZERO)?;
+    ensure(left.is_empty(), || format!("they were not ended: {left:?}"))
+}
+
+/// A scenario that waits forever for a process fails without hanging the whole run.
+pub(super) fn hung_scenario_times_out(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let watchdog = Watchdog::start(Duration::from_millis(50))?;
+    let forever = || run(Command::new("sh").args(["-c", "exec cat /dev/zero >/dev/null"]), CLIENT_DEADLINE);
+    let ended = watchdog.run_with_timeout(context.name, forever);
+    let was_killed = matches!(&ended, Err(TestError::Failed(reason)) if !reason.contains("not done after"));
+    ensure(was_killed, || format!("it was not killed: {ended:?}"))
+}

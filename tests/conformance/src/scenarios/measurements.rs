@@ -1,0 +1,44 @@
+//! Measurements that are printed but not asserted, because wall time on a shared machine is unreliable.
+
+use conformance::error::TestError;
+use conformance::harness::ScenarioContext;
+use conformance::node::BrokerKind;
+use conformance::process::anon_rss_kib;
+
+const STARTUP_RUNS: usize = 5;
+const PARTITIONS: u64 = 1_000;
+
+pub(super) fn startup_time_and_memory(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let mut plan = context.plan()?;
+    if plan.kind == BrokerKind::Thalweg {
+        // Let the node pick a port. Its `ready` line reports which.
+        plan.port = 0;
+    }
+    let mut firsts = Vec::new();
+    for _ in 0..STARTUP_RUNS {
+        let node = plan.start(context)?;
+        firsts.push(node.time_to_first_response.as_millis());
+        node.stop()?;
+    }
+    let node = plan.start(context)?;
+    let idle = anon_rss_kib(node.child.pid())?;
+    context.report_measurement(&format!(
+        "start to first reply {firsts:?} ms (the first formats), idle {:.1} MiB anonymous",
+        idle as f64 / 1024.0
+    ));
+    let count = PARTITIONS.to_string();
+    let create = ["--bootstrap-server", &node.address, "--create", "--topic", "wide", "--partitions", &count];
+    context.java(|java| java.run_tool("TopicCommand", &create))?;
+    let created = anon_rss_kib(node.child.pid())?;
+    node.stop()?;
+    let node = plan.start(context)?;
+    let reopened = anon_rss_kib(node.child.pid())?;
+    let each = |now: u64| now.saturating_sub(idle) as f64 / PARTITIONS as f64;
+    let reply = node.time_to_first_response.as_millis();
+    context.report_measurement(&format!(
+        "with {PARTITIONS} more partitions {:.1} KiB each after creation, {:.1} KiB each after a restart, which took {reply} ms",
+        each(created),
+        each(reopened)
+    ));
+    node.stop()
+}

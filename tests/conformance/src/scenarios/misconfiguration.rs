@@ -1,0 +1,180 @@
+//! Operator mistakes during cluster setup. Each must produce a message that names the cause, and none may appear to
+//! succeed.
+
+use super::commands::{Cli, binary, ensure_contains};
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::node::{BrokerKind, Plan};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run_unchecked};
+
+const REGISTRATION_TIMEOUT_CONFIG: &str = "initial.broker.registration.timeout.ms";
+
+/// Two nodes: node 1 is a dedicated controller and the only voter of a dynamic quorum, and node 2 is a dedicated
+/// broker.
+struct ControllerAndBroker {
+    plan: Plan,
+    controller: ChildProcess,
+    broker: ChildProcess,
+    cli: Cli,
+}
+
+impl ControllerAndBroker {
+    fn start(context: &ScenarioContext<'_>) -> Result<ControllerAndBroker, TestError> {
+        let plan = as_controller(context.plan_for(BrokerKind::Thalweg)?.use_config_file());
+        // The broker's session must not expire on a busy machine.
+        let plan = plan.with("broker.session.timeout.ms", "3600000");
+        plan.format(context, &[])?;
+        let controller = ready(context, &plan)?;
+        let second = broker_plan(context, &plan, "2")?;
+        let cli = Cli { binary: binary(context)?, address: second.address() };
+        Ok(ControllerAndBroker { plan, controller, broker: ready(context, &second)?, cli })
+    }
+}
+
+pub(super) fn duplicate_broker_id(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let pair = ControllerAndBroker::start(context)?;
+    let twin = broker_plan(context, &pair.plan, "2")?.with(REGISTRATION_TIMEOUT_CONFIG, "500");
+    twin.write_config()?;
+    expect_exit_with(twin.launch(context)?, &format!("another broker at {} has node.id 2", pair.cli.address))
+}
+
+pub(super) fn duplicate_controller_id(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let pair = ControllerAndBroker::start(context)?;
+    let start = || {
+        let plan = as_controller(joining_controller_plan(context, &pair.plan, "3")?);
+        plan.format(context, &["--no-initial-controllers"])?;
+        Ok::<_, TestError>((ready(context, &plan)?, controller_address(&plan)))
+    };
+    let ((first, _), (_second, address)) = (start()?, start()?);
+    let names_cause = |line: &str| line.contains("another controller has registered") && line.contains(&address);
+    first.await_line(CLIENT_DEADLINE, |line| names_cause(line).then_some(()))
+}
+
+pub(super) fn voter_without_controller_role(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let plan = context.plan_for(BrokerKind::Thalweg)?.use_config_file();
+    plan.format(context, &[])?;
+    ready(context, &plan)?.kill()?;
+    let plan = as_broker(plan);
+    plan.write_config()?;
+    expect_exit_with(plan.launch(context)?, "remove-controller 1")
+}
+
+pub(super) fn wrong_cluster_id(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let pair = ControllerAndBroker::start(context)?;
+    let foreign_broker = broker_plan(context, &pair.plan, "3")?.with(REGISTRATION_TIMEOUT_CONFIG, "500");
+    foreign_broker.write_config()?;
+    let meta = foreign_broker.data.join("meta.properties");
+    let text = std::fs::read_to_string(&meta).context(meta.display())?;
+    std::fs::write(&meta, text.replace("cluster.id=4", "cluster.id=5")).context(meta.display())?;
+    expect_exit_with(
+        foreign_broker.launch(context)?,
+        &format!("{} belongs to another cluster", controller_address(&pair.plan)),
+    )
+}
+
+/// The Raft thread panics rather than truncate committed records, and the broker must then exit. It used to keep
+/// running without that thread.
+pub(super) fn controller_reformatted(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let pair = ControllerAndBroker::start(context)?;
+    // This many records keep the broker's log longer than the new controller's, however late it fetches.
+    pair.cli.stdout(&["topic", "create", "t", "--partitions", "200"])?;
+    pair.controller.kill()?;
+    std::fs::remove_dir_all(&pair.plan.data).context("the controller's data")?;
+    pair.plan.format(context, &[])?;
+    let _controller = ready(context, &pair.plan)?;
+    expect_exit_with(pair.broker, "The controllers have lost metadata")
+}
+
+pub(super) fn three_voters_added_concurrently(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let dynamic = context.plan_for(BrokerKind::Thalweg)?.use_config_file();
+    let fixed = Plan::static_cluster(vec![context.plan_for(BrokerKind::Thalweg)?]).remove(0);
+    for plan in [dynamic, fixed] {
+        plan.format(context, &[])?;
+        ready(context, &plan)?.kill()?;
+        let voters =
+            format!("1@{},2@127.0.0.1:{},3@127.0.0.1:{}", controller_address(&plan), context.port(), context.port());
+        let plan = plan.with("controller.quorum.voters", &voters);
+        plan.write_config()?;
+        expect_exit_with(plan.launch(context)?, "controller.quorum.voters adds [2, 3]")?;
+    }
+    Ok(())
+}
+
+pub(super) fn wrong_nodes(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let pair = ControllerAndBroker::start(context)?;
+    pair.cli.stdout(&["topic", "create", "t"])?;
+    for (line, reason) in [
+        ("cluster drain 99", "there is no broker 99"),
+        ("cluster move t --to 1", "there is no broker 1"),
+        ("cluster move t --to 2,2", "lists broker 2 twice"),
+        ("cluster unregister 2", "broker 2 is still active"),
+        (&format!("cluster add-controller 2 --at {}", pair.cli.address), "is no listener of a controller"),
+        (&format!("cluster quorum -b {}", controller_address(&pair.plan)), "is a listener for controllers"),
+    ] {
+        expect_cli_failure(&pair.cli, line, reason)?;
+    }
+    Ok(())
+}
+
+pub(super) fn absent_nodes(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let ControllerAndBroker { plan, controller, broker, cli } = ControllerAndBroker::start(context)?;
+    ready(context, &broker_plan(context, &plan, "3")?)?.kill()?;
+    let is_missed = || Ok(cli.stdout(&["cluster", "describe"])?.contains("fenced").then_some(()));
+    poll_until(CLIENT_DEADLINE, || "broker 3 is not fenced".to_owned(), is_missed)?;
+    ensure_contains(&cli.stdout(&["cluster", "log-dirs"])?, &["online"])?;
+    expect_cli_failure(&cli, "cluster log-dirs --broker 3", "broker 3 is fenced")?;
+
+    controller.kill()?;
+    ensure_contains(&cli.stdout(&["cluster", "describe"])?, &[&cli.address, "no majority of them is reached"])?;
+    expect_cli_failure(&cli, "cluster health", "no majority of them is reached")?;
+    expect_cli_failure(&cli, "doctor", "no majority of them is reached")?;
+    let names_cause =
+        |line: &str| line.contains("waits for its controller") && line.contains(&controller_address(&plan));
+    broker.await_line(CLIENT_DEADLINE, |line| names_cause(line).then_some(()))
+}
+
+/// Returns a formatted broker that bootstraps its quorum from `controller`.
+fn broker_plan(context: &ScenarioContext<'_>, controller: &Plan, id: &str) -> Result<Plan, TestError> {
+    let plan = as_broker(joining_controller_plan(context, controller, id)?);
+    plan.format(context, &["--no-initial-controllers"])?;
+    Ok(plan)
+}
+
+fn joining_controller_plan(context: &ScenarioContext<'_>, controller: &Plan, id: &str) -> Result<Plan, TestError> {
+    let plan = Plan::dynamic_cluster(vec![context.plan_for(BrokerKind::Thalweg)?]).remove(0);
+    Ok(plan.with("node.id", id).with("controller.quorum.bootstrap.servers", &controller_address(controller)))
+}
+
+fn as_broker(plan: Plan) -> Plan {
+    let listener = format!("PLAINTEXT://{}", plan.address());
+    plan.with("process.roles", "broker").with("listeners", &listener)
+}
+
+fn as_controller(plan: Plan) -> Plan {
+    let listener = format!("CONTROLLER://{}", controller_address(&plan));
+    plan.with("process.roles", "controller").with("listeners", &listener).with("advertised.listeners", &listener)
+}
+
+fn controller_address(plan: &Plan) -> String {
+    format!("{}:{}", plan.host, plan.controller_port)
+}
+
+fn ready(context: &ScenarioContext<'_>, plan: &Plan) -> Result<ChildProcess, TestError> {
+    let running = plan.launch(context)?;
+    plan.await_ready(&running)?;
+    Ok(running)
+}
+
+/// Checks that the node exits on its own with status 1 and prints `reason`.
+fn expect_exit_with(node: ChildProcess, reason: &str) -> Result<(), TestError> {
+    node.await_exit(CLIENT_DEADLINE)?;
+    ensure_contains(&node.output_text(), &[reason])?;
+    let status = node.terminate(CLIENT_DEADLINE)?;
+    ensure(status.code() == Some(1), || format!("it ended with {status}"))
+}
+
+fn expect_cli_failure(cli: &Cli, line: &str, reason: &str) -> Result<(), TestError> {
+    let output = run_unchecked(&mut cli.command(&line.split(' ').collect::<Vec<_>>()), CLIENT_DEADLINE)?;
+    ensure(!output.status.success(), || format!("`{line}` has succeeded: {}", output.stdout_text()))?;
+    ensure_contains(&(output.stdout_text() + &output.stderr), &[reason])
+}

@@ -1,0 +1,173 @@
+//! Rolling migration in a mixed cluster: Apache Kafka nodes are replaced by Thalweg and back, one at a time, while
+//! clients of every kind keep running (`java/Bystanders.java`).
+//!
+//! Each node keeps its ID, ports and log directory, and all nodes are also controllers. `thalweg takeover` names the
+//! next node. A Kafka broker takes ten CPU seconds to start, so by default only one of three nodes is switched to Kafka
+//! and back. With `THALWEG_TAKEOVER_KILLS`, all nodes start as Kafka. They are restarted once for a baseline of the
+//! pauses, then migrated and rolled back, and finally that many are killed and restarted as the other implementation.
+
+use super::commands::{Cli, binary};
+use conformance::error::{TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::node::{BrokerKind, Node, Plan};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The load in records per second. Five groups read all records.
+const RECORDS: &str = "50";
+const PARTITIONS: &str = "4";
+/// The timeout in seconds for client work that takes one second on an idle machine.
+const TIMEOUT_SECONDS: &str = "300";
+
+/// The nodes of the cluster, with IDs from 1.
+struct Cluster<'s, 'r> {
+    ctx: &'s ScenarioContext<'r>,
+    plans: Vec<Plan>,
+    nodes: Vec<Option<Node>>,
+}
+
+impl<'s, 'r> Cluster<'s, 'r> {
+    /// Starts all nodes concurrently, because electing a controller needs two.
+    fn start(ctx: &'s ScenarioContext<'r>, kinds: &[BrokerKind]) -> Result<Self, TestError> {
+        let configs = [
+            ("offsets.topic.replication.factor", "3"),
+            ("transaction.state.log.replication.factor", "3"),
+            ("share.coordinator.state.topic.replication.factor", "3"),
+            ("share.coordinator.state.topic.num.partitions", "1"),
+            ("group.initial.rebalance.delay.ms", "0"),
+        ];
+        let plan = |kind: &BrokerKind| {
+            let plan = ctx.plan_for(*kind)?;
+            Ok(configs.iter().fold(plan, |plan, (name, value)| plan.with(name, value)))
+        };
+        let plans: Result<Vec<Plan>, TestError> = kinds.iter().map(plan).collect();
+        let plans: Vec<Plan> = Plan::static_cluster(plans?).into_iter().map(Plan::with_fast_startup).collect();
+        for plan in &plans {
+            // Thalweg's tool formats for both implementations and needs no JVM.
+            plan.migrated_to(BrokerKind::Thalweg).format(ctx, &[])?;
+        }
+        let child: Result<Vec<ChildProcess>, TestError> = plans.iter().map(|plan| plan.launch(ctx)).collect();
+        let serving = child?.into_iter().zip(&plans).map(|(child, plan)| {
+            let address = plan.await_ready(&child)?;
+            Ok(Some(Node { kind: plan.kind, address, child, time_to_first_response: Duration::ZERO }))
+        });
+        let nodes = serving.collect::<Result<_, TestError>>()?;
+        Ok(Self { ctx, plans, nodes })
+    }
+
+    fn address(&self) -> String {
+        self.plans.iter().map(Plan::address).collect::<Vec<_>>().join(",")
+    }
+
+    /// Restarts a stopped node as the given implementation.
+    fn restart_as(&mut self, id: usize, kind: BrokerKind) -> Result<(), TestError> {
+        let plan = self.plans[id - 1].migrated_to(kind);
+        self.nodes[id - 1] = Some(plan.start(self.ctx)?);
+        self.plans[id - 1] = plan;
+        Ok(())
+    }
+
+    fn take_node(&mut self, id: usize) -> Result<Node, TestError> {
+        self.nodes[id - 1].take().ok_or_else(|| TestError::Failed(format!("node {id} does not run")))
+    }
+
+    /// Follows the instructions of `thalweg takeover` for `count` nodes.
+    fn follow_migration_steps(
+        &mut self,
+        cli: &Cli,
+        words: &[&str],
+        kind: BrokerKind,
+        count: usize,
+    ) -> Result<(), TestError> {
+        let log = self.ctx.path("takeover.log");
+        let leading = ChildProcess::start(&mut cli.command(&[&["takeover"], words].concat()), &log)?;
+        let mut done = BTreeSet::new();
+        for _ in 0..count {
+            let next = |line: &str| {
+                let id = line.strip_suffix(" is next. On its machine:")?.strip_prefix("node ")?.split(' ').next()?;
+                id.parse::<usize>().ok().filter(|id| !done.contains(id))
+            };
+            let id = leading.await_line(CLIENT_DEADLINE, next)?;
+            self.take_node(id)?.stop()?;
+            self.restart_as(id, kind)?;
+            let back = format!("node {id} runs ");
+            leading.await_line(CLIENT_DEADLINE, |line| line.starts_with(&back).then_some(()))?;
+            done.insert(id);
+            self.report_pauses(&format!("node {id} goes on as {kind:?}"))?;
+        }
+        if self.plans.iter().all(|plan| plan.kind == kind) {
+            leading.await_exit(CLIENT_DEADLINE)?;
+            ensure(leading.output_text().contains("all 3 nodes run "), || {
+                format!("it ended with {}", leading.output_text())
+            })?;
+        }
+        leading.kill()
+    }
+
+    /// Restarts each node with the same implementation, waiting for its replicas to catch up before the next.
+    fn restart_all(&mut self, cli: &Cli) -> Result<(), TestError> {
+        for id in 1..=self.plans.len() {
+            let kind = self.plans[id - 1].kind;
+            self.take_node(id)?.stop()?;
+            self.restart_as(id, kind)?;
+            let is_healthy = || Ok(cli.stdout(&["cluster", "health"]).ok());
+            poll_until(CLIENT_DEADLINE, || format!("node {id} does not catch up"), is_healthy)?;
+            self.report_pauses(&format!("node {id} is restarted as {kind:?}"))?;
+        }
+        Ok(())
+    }
+
+    /// Prints the longest pause of each client since the last call.
+    fn report_pauses(&self, event: &str) -> Result<(), TestError> {
+        self.await_client_progress("20")?;
+        let pauses = self.ctx.java(|java| java.peer(&["bystanders-pauses"]))?;
+        self.ctx.report_measurement(&format!("{event}; longest pauses in ms: {}", pauses.trim()));
+        Ok(())
+    }
+
+    /// Waits until `records` more records are written and every group has read them.
+    fn await_client_progress(&self, records: &str) -> Result<(), TestError> {
+        self.ctx.java(|java| java.peer(&["bystanders-await", records, TIMEOUT_SECONDS])).map(drop)
+    }
+}
+
+/// No record is lost or duplicated, and no group starts over.
+pub(super) fn migrate_and_roll_back_under_load(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let kills = std::env::var("THALWEG_TAKEOVER_KILLS").ok().and_then(|kills| kills.parse::<usize>().ok());
+    let first = if kills.is_some() { [BrokerKind::Kafka; 3] } else { [BrokerKind::Thalweg; 3] };
+    let exe = binary(context)?;
+    let mut cluster = Cluster::start(context, &first)?;
+    let cli = Cli { binary: exe, address: cluster.address() };
+    for topic in ["rides", "copies", "streamed"] {
+        let words = ["create", &cli.address, topic, PARTITIONS, "3", "min.insync.replicas=2"];
+        context.java(|java| java.peer(&words))?;
+    }
+    let state = context.path("streams-state").display().to_string();
+    context.java(|java| java.peer(&["bystanders-start", &cli.address, PARTITIONS, RECORDS, &state]))?;
+    cluster.report_pauses("the clients have begun")?;
+    if kills.is_some() {
+        cluster.restart_all(&cli)?;
+        cluster.follow_migration_steps(&cli, &[], BrokerKind::Thalweg, first.len())?;
+        cluster.follow_migration_steps(&cli, &["--back"], BrokerKind::Kafka, first.len())?;
+    } else {
+        cluster.follow_migration_steps(&cli, &["--back"], BrokerKind::Kafka, 1)?;
+        cluster.follow_migration_steps(&cli, &[], BrokerKind::Thalweg, 1)?;
+    }
+    for kill in 0..kills.unwrap_or(0) {
+        let id = kill % first.len() + 1;
+        let node = cluster.take_node(id)?;
+        // Occasionally restart a node with the same implementation.
+        let kind =
+            if (node.kind == BrokerKind::Kafka) == (kill % 5 != 4) { BrokerKind::Thalweg } else { BrokerKind::Kafka };
+        node.kill()?;
+        cluster.restart_as(id, kind)?;
+        // Vary the number of records, so that the next kill occurs at a different point of the node's recovery.
+        cluster.await_client_progress(&(1 + 37 * (kill % 7)).to_string())?;
+        cli.stdout(&["topic", "list"])?;
+        println!("kill {kill}: node {id} goes on as {kind:?}");
+    }
+    let output = context.java(|java| java.peer(&["bystanders-finish", TIMEOUT_SECONDS]))?;
+    context.report_measurement(output.trim());
+    (1..=first.len()).try_for_each(|id| cluster.take_node(id)?.stop())
+}

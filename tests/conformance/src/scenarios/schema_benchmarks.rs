@@ -1,0 +1,141 @@
+//! Measures the cost of schemas and HTTP. The results are printed, not asserted.
+
+use super::commands::binary;
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::node::BrokerKind;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, cpu_seconds, now, run};
+use std::fmt::Write as _;
+use std::io::{BufRead, BufReader, Read, Write as _};
+use std::net::TcpStream;
+use std::process::Command;
+
+const SCHEMAS: usize = 10_000;
+const LOOKUP_COUNT: usize = 10_000;
+const RECORDS: usize = 100_000;
+/// The number of records per HTTP request.
+const RECORDS_PER_REQUEST: usize = 100;
+
+pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    if context.harness.target == BrokerKind::Kafka {
+        return Err(TestError::Skipped("Apache Kafka has neither a registry nor a proxy".to_owned()));
+    }
+    let (exe, registry, proxy) =
+        (binary(context)?, super::metrics::reserve_address(context)?, super::metrics::reserve_address(context)?);
+    let mut command = Command::new(&exe);
+    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]);
+    command.args(["--schema-registry", &registry, "--rest-proxy", &proxy]);
+    let node = ChildProcess::start(command.current_dir(&context.dir), &context.path("node.log"))?;
+    let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    // Runs a `thalweg` command and returns its own CPU time.
+    let thalweg = |line: &str| {
+        let line = format!("{} {line} && times", exe.display());
+        let mut command = Command::new("bash");
+        let output =
+            run(command.args(["-c", &line]).env("THALWEG_BOOTSTRAP", &address), CLIENT_DEADLINE)?.stdout_text();
+        parse_child_cpu_seconds(&output)
+    };
+    let file = context.path("schemas.json");
+    std::fs::write(&file, schemas()).context("writing schemas")?;
+    thalweg(&format!("schema import {} > /dev/null", file.display()))?;
+    let start = now();
+    thalweg(&format!("schema show --id {SCHEMAS} > /dev/null"))?;
+    let read = start.elapsed().as_millis();
+
+    let mut client = Client::new(&registry)?;
+    let before = cpu_seconds(node.pid())?;
+    for number in 0..LOOKUP_COUNT {
+        client.request(&format!("GET /schemas/ids/{} HTTP/1.1", number * 7 % SCHEMAS + 1), "application/json", "")?;
+    }
+    let lookup_us = (cpu_seconds(node.pid())? - before) * 1e6 / LOOKUP_COUNT as f64;
+    context.report_measurement(&format!(
+        "{SCHEMAS} schemas are read in {read} ms, the start of a process included; a look-up by id takes {lookup_us:.1} us of CPU"
+    ));
+
+    let value = format!("{{\"city\":\"lagos\",\"km\":7,\"note\":\"{}\"}}", "x".repeat(66));
+    let lines = context.path("records.txt");
+    std::fs::write(&lines, format!("{value}\n").repeat(RECORDS)).context("writing records")?;
+    let before = cpu_seconds(node.pid())?;
+    let native = thalweg(&format!("produce by-client {}", lines.display()))?;
+    let by_client = native + cpu_seconds(node.pid())? - before;
+    let records = vec![format!("{{\"value\":{value}}}"); RECORDS_PER_REQUEST].join(",");
+    let (mut client, body) = (Client::new(&proxy)?, format!("{{\"records\":[{records}]}}"));
+    let before = cpu_seconds(node.pid())?;
+    for _ in 0..RECORDS / RECORDS_PER_REQUEST {
+        client.request("POST /topics/by-http HTTP/1.1", "application/vnd.kafka.json.v2+json", &body)?;
+    }
+    let by_http = cpu_seconds(node.pid())? - before;
+    let rate = |seconds: f64| RECORDS as f64 / seconds / 1e3;
+    context.report_measurement(&format!(
+        "thousand records of 100 B for each second of CPU, client and node together: {:.0} over HTTP, {:.0} by `thalweg produce`, \
+         {:.2} of it",
+        rate(by_http),
+        rate(by_client),
+        by_client / by_http
+    ));
+    let status = node.terminate(CLIENT_DEADLINE)?;
+    ensure(status.success(), || format!("the end of the node: {status}"))
+}
+
+/// Generates schemas in the format of `thalweg schema export`, each with its own subject and ten fields.
+fn schemas() -> String {
+    let mut lines = String::new();
+    for number in 1..=SCHEMAS {
+        let field =
+            |at: usize| format!(r#"{{\"name\":\"f{at}_{number}\",\"type\":[\"null\",\"string\"],\"default\":null}}"#);
+        let fields: Vec<String> = (0..10).map(field).collect();
+        let schema = format!(r#"{{\"type\":\"record\",\"name\":\"R\",\"fields\":[{}]}}"#, fields.join(","));
+        let start = format!(r#"{{"subject":"topic-{number}-value","version":1,"id":{number},"#);
+        writeln!(lines, r#"{start}"schemaType":"AVRO","schema":"{schema}"}}"#).expect("a String takes all");
+    }
+    lines
+}
+
+/// Parses the second line of `times`: the user and system time of the shell's children, as in `0m1.234s 0m0.567s`.
+fn parse_child_cpu_seconds(output: &str) -> Result<f64, TestError> {
+    let one = |word: &str| {
+        let (minutes, seconds) = word.strip_suffix('s')?.split_once('m')?;
+        Some(minutes.parse::<f64>().ok()? * 60.0 + seconds.parse::<f64>().ok()?)
+    };
+    let words = output.lines().last().unwrap_or_default().split_whitespace().map(one);
+    words.sum::<Option<f64>>().ok_or_else(|| TestError::Failed(format!("`times` said {output}")))
+}
+
+/// A keep-alive HTTP connection for sequential requests.
+pub(super) struct Client {
+    host: String,
+    stream: BufReader<TcpStream>,
+}
+
+impl Client {
+    pub(super) fn new(host: &str) -> Result<Client, TestError> {
+        let stream = TcpStream::connect(host).context(host)?;
+        stream.set_nodelay(true).context(host)?;
+        Ok(Client { host: host.to_owned(), stream: BufReader::new(stream) })
+    }
+
+    /// Sends a request and returns the response body. Fails unless the status is 200.
+    pub(super) fn request(&mut self, line: &str, content_type: &str, body: &str) -> Result<String, TestError> {
+        let Client { host, stream } = self;
+        let head =
+            format!("{line}\r\nHost: {host}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n\r\n", body.len());
+        stream.get_mut().write_all(format!("{head}{body}").as_bytes()).context(line)?;
+        let (mut length, mut response) = (0, String::new());
+        loop {
+            let at = response.len();
+            if stream.read_line(&mut response).context(line)? == 0 {
+                return Err(TestError::Failed(format!("{line}: the connection ended")));
+            }
+            let field = response[at..].trim_end().to_ascii_lowercase();
+            if field.is_empty() {
+                break;
+            }
+            length = field.strip_prefix("content-length:").map_or(length, |text| text.trim().parse().unwrap_or(0));
+        }
+        let mut bytes = vec![0; length];
+        stream.read_exact(&mut bytes).context(line)?;
+        let body = String::from_utf8_lossy(&bytes).into_owned();
+        ensure(response.starts_with("HTTP/1.1 200"), || format!("{line}: {response}{body}"))?;
+        Ok(body)
+    }
+}

@@ -1,0 +1,269 @@
+//! Tiered storage against third-party emulators of S3 and Azure. A proxy in front of S3 rejects requests and aborts
+//! uploads midway.
+
+use super::commands::{Cli, binary};
+use crate::clients::consume_with_java_console;
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::external_tools;
+use conformance::harness::ScenarioContext;
+use conformance::node::BrokerKind;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The number of 1 KB records: four segments, each uploaded in two parts.
+const RECORDS: usize = 24_000;
+const SEGMENT_BYTES: u64 = 6_000_000;
+/// A topic name so long that Apache Kafka, whose plugin records the object locations, would upload none of its
+/// segments.
+const TOPIC: &str = "rides-of-all-cities-and-of-all-the-companies-that-we-have-bought-since-2019";
+const STORE: &str = "thalweg-tiers";
+/// The number of bytes that the proxy forwards at a time when it fragments requests.
+const FRAGMENT_BYTES: usize = 500;
+/// Azurite's default account. Its key is published in the Azurite manual.
+const AZURITE_ACCOUNT: &str = "devstoreaccount1";
+const KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
+
+/// All written records can be read, also after the topic is deleted and restored. In the end, no objects remain.
+pub(super) fn with_flaky_s3(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    skip_unless_thalweg(context)?;
+    let (python, port) = (external_tools::moto()?, context.port());
+    let mut command = Command::new(python);
+    command.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &port.to_string()]);
+    let s3 = ChildProcess::start(&mut command, &context.path("moto.log"))?;
+    await_port(port)?;
+    let url = format!("http://127.0.0.1:{port}/{STORE}");
+    run(Command::new("curl").args(["-sSf", "-X", "PUT", &url]), CLIENT_DEADLINE)?;
+    let proxy = FaultyProxy::start(port)?;
+    let node = [
+        "rsm.config.storage.backend.class=S3Storage".to_owned(),
+        format!("rsm.config.storage.s3.bucket.name={STORE}"),
+        format!("rsm.config.storage.s3.endpoint.url=http://127.0.0.1:{}", proxy.port),
+        "rsm.config.storage.s3.path.style.access.enabled=true".to_owned(),
+        "rsm.config.storage.s3.region=us-east-1".to_owned(),
+        "rsm.config.storage.s3.multipart.upload.part.size=5242880".to_owned(),
+        "rsm.config.storage.aws.access.key.id=id".to_owned(),
+        "rsm.config.storage.aws.secret.access.key=secret".to_owned(),
+    ];
+    let objects = || {
+        let output = run(Command::new("curl").args(["-sSf", &format!("{url}?list-type=2")]), CLIENT_DEADLINE)?;
+        Ok(output.stdout_text().matches("<Key>").count())
+    };
+    check_tiered_topic(context, &node, &objects)?;
+    s3.kill()
+}
+
+pub(super) fn with_azure(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    skip_unless_thalweg(context)?;
+    let (script, port) = (external_tools::azurite()?, context.port().to_string());
+    let mut command = Command::new("node");
+    command.arg(script).args([
+        "--silent",
+        "--disableTelemetry",
+        "--skipApiVersionCheck",
+        "--disableProductStyleUrl",
+        "--blobPort",
+        &port,
+    ]);
+    let azure =
+        ChildProcess::start(command.arg("--location").arg(context.path("azurite")), &context.path("azurite.log"))?;
+    await_port(port.parse().map_err(|_| TestError::Failed("a port is a number".to_owned()))?)?;
+    let url = format!("http://127.0.0.1:{port}/{AZURITE_ACCOUNT}");
+    let request = |action: &str| {
+        let mut command = Command::new(external_tools::system_python()?);
+        command.arg(external_tools::manifests_dir().join("stores/azure.py")).args([
+            &url,
+            AZURITE_ACCOUNT,
+            KEY,
+            STORE,
+            action,
+        ]);
+        run(&mut command, CLIENT_DEADLINE).map(|output| output.stdout_text())
+    };
+    request("make")?;
+    let node = [
+        "rsm.config.storage.backend.class=AzureBlobStorage".to_owned(),
+        format!("rsm.config.storage.azure.container.name={STORE}"),
+        format!(
+            "rsm.config.storage.azure.connection.string=AccountName={AZURITE_ACCOUNT};AccountKey={KEY};BlobEndpoint={url}"
+        ),
+        "rsm.config.storage.azure.upload.block.size=5242880".to_owned(),
+    ];
+    check_tiered_topic(context, &node, &|| Ok(request("list")?.lines().count()))?;
+    azure.kill()
+}
+
+fn skip_unless_thalweg(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    match context.harness.target {
+        BrokerKind::Kafka => Err(TestError::Skipped("Apache Kafka comes without a store".to_owned())),
+        BrokerKind::Thalweg => Ok(()),
+    }
+}
+
+fn await_port(port: u16) -> Result<(), TestError> {
+    let connect = || Ok(TcpStream::connect(("127.0.0.1", port)).ok().map(drop));
+    poll_until(CLIENT_DEADLINE, || format!("nothing listens on port {port}"), connect)
+}
+
+/// Produces, waits until the local disk is nearly empty, and consumes. Then deletes and restores the topic, and
+/// consumes again.
+fn check_tiered_topic(
+    context: &ScenarioContext<'_>,
+    store: &[String],
+    objects: &dyn Fn() -> Result<usize, TestError>,
+) -> Result<(), TestError> {
+    let exe = binary(context)?;
+    let mut command = Command::new(&exe);
+    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]).current_dir(&context.dir);
+    let configs = [
+        "remote.log.storage.system.enable=true",
+        "rlmm.config.remote.log.metadata.topic.num.partitions=1",
+        "rlmm.config.remote.log.metadata.topic.replication.factor=1",
+        "remote.log.manager.task.interval.ms=100",
+        "log.retention.check.interval.ms=100",
+        "log.segment.delete.delay.ms=100",
+    ];
+    for config in configs.into_iter().chain(store.iter().map(String::as_str)) {
+        command.args(["--set", config]);
+    }
+    let node = ChildProcess::start(&mut command, &context.path("node.log"))?;
+    let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+    let cli = Cli { binary: exe, address };
+    let segment = format!("segment.bytes={SEGMENT_BYTES}");
+    let tiered = ["-c", "remote.storage.enable=true", "-c", "local.retention.bytes=1", "-c", &segment];
+    cli.stdout(&[&["topic", "create", TOPIC, "-p", "1"][..], &tiered].concat())?;
+    let lines = |range: std::ops::Range<usize>| range.map(|number| format!("{number:0>1000}\n")).collect::<String>();
+    let file = context.path("records.txt");
+    std::fs::write(&file, lines(0..RECORDS)).context(file.display())?;
+    cli.run_with_stdin(&["produce", TOPIC], &file)?;
+    await_local_segments_deleted(&context.dir.join("data").join(format!("{TOPIC}-0")))?;
+    let read = |count: usize| {
+        cli.stdout(&["consume", TOPIC, "--from", "earliest", "-n", &count.to_string(), "--format", "%s\\n"])
+    };
+    let same = |text: &str, count| {
+        ensure(text.trim_end() == lines(0..count).trim_end(), || {
+            format!("{count} records were written, and {} bytes read", text.len())
+        })
+    };
+    same(&read(RECORDS)?, RECORDS)?;
+    same(&String::from_utf8_lossy(&consume_with_java_console(context, &cli.address, TOPIC, RECORDS)?), RECORDS)
+        .context("Java")?;
+    let mut kcat = Command::new(external_tools::kcat()?);
+    kcat.args(["-b", &cli.address, "-t", TOPIC, "-C", "-e", "-q", "-o", "beginning"]);
+    same(&run(&mut kcat, CLIENT_DEADLINE)?.stdout_text(), RECORDS).context("librdkafka")?;
+    cli.stdout(&["topic", "delete", TOPIC])?;
+    let deleted = cli.stdout(&["topic", "list", "--deleted"])?;
+    ensure(deleted.contains(TOPIC), || format!("the deleted topics are {deleted}"))?;
+    let back = cli.stdout(&["topic", "undelete", TOPIC])?;
+    ensure(back.contains("is back with 1 partitions"), || back)?;
+    let described = cli.stdout(&["topic", "describe", TOPIC])?;
+    ensure(described.contains(&segment) && !described.contains("thalweg.remote.log.restore.source"), || described)?;
+    let end = cli.stdout(&["topic", "offsets", TOPIC, "-o", "json"])?;
+    let end: serde_json::Value = serde_json::from_str(end.lines().next().unwrap_or_default())
+        .map_err(|error| TestError::Failed(format!("{error}: {end}")))?;
+    let count = end["end"].as_u64().and_then(|end| usize::try_from(end).ok()).unwrap_or(0);
+    ensure(count * 1_000 > 2 * SEGMENT_BYTES as usize, || format!("{count} records came back: {end}"))?;
+    same(&read(count)?, count)?;
+    cli.stdout(&["config", "set", "--broker", "default", "thalweg.remote.log.deleted.topic.retention.ms=0"])?;
+    cli.stdout(&["topic", "delete", TOPIC])?;
+    poll_until(CLIENT_DEADLINE, || "objects are left in the store".to_owned(), || Ok((objects()? == 0).then_some(())))?;
+    node.terminate(CLIENT_DEADLINE).map(drop)
+}
+
+/// Waits until a partition's only local segments are the active one and one being uploaded.
+fn await_local_segments_deleted(dir: &Path) -> Result<(), TestError> {
+    let is_small = || {
+        let files = std::fs::read_dir(dir).context(dir.display())?.flatten();
+        let logs = files.filter(|file| file.file_name().to_string_lossy().ends_with(".log"));
+        Ok((logs.count() <= 2).then_some(()))
+    };
+    poll_until(CLIENT_DEADLINE, || format!("{} keeps what is in the store", dir.display()), is_small)
+}
+
+/// An HTTP proxy that disrupts most connections in one of three ways, until it is dropped.
+struct FaultyProxy {
+    port: u16,
+    stopping: Arc<AtomicBool>,
+}
+
+impl FaultyProxy {
+    fn start(server: u16) -> Result<FaultyProxy, TestError> {
+        let listener = TcpListener::bind("127.0.0.1:0").context("a proxy")?;
+        let port = listener.local_addr().context("a proxy")?.port();
+        let stopping = Arc::new(AtomicBool::new(false));
+        let ends = Arc::clone(&stopping);
+        let serve = move || {
+            for (number, client) in (0_usize..).zip(listener.incoming().map_while(Result::ok)) {
+                if ends.load(Ordering::Relaxed) {
+                    return;
+                }
+                let injected = [
+                    ConnectionFault::Respond503,
+                    ConnectionFault::CloseAfter(200_000),
+                    ConnectionFault::Fragment,
+                    ConnectionFault::CloseAfter(6_000_000),
+                ][number % 4];
+                // If the connection cannot be forwarded, it closes, which is fine.
+                drop(
+                    std::thread::Builder::new()
+                        .name("proxy".to_owned())
+                        .spawn(move || forward(client, server, injected)),
+                );
+            }
+        };
+        std::thread::Builder::new().name("proxy".to_owned()).spawn(serve).context("a proxy's thread")?;
+        Ok(FaultyProxy { port, stopping })
+    }
+}
+
+impl Drop for FaultyProxy {
+    fn drop(&mut self) {
+        self.stopping.store(true, Ordering::Relaxed);
+        // This only wakes the accept thread. Failure means that it has already exited.
+        drop(TcpStream::connect(("127.0.0.1", self.port)));
+    }
+}
+
+/// The fault injected into a connection.
+#[derive(Clone, Copy)]
+enum ConnectionFault {
+    /// Respond with 503, as if the store were busy.
+    Respond503,
+    /// Close the connection after this many request bytes.
+    CloseAfter(usize),
+    /// Forward requests in many small fragments.
+    Fragment,
+}
+
+fn forward(mut client: TcpStream, port: u16, injected: ConnectionFault) -> std::io::Result<()> {
+    let mut buffer = vec![0; 64 << 10];
+    if matches!(injected, ConnectionFault::Respond503) {
+        let _bytes_read = client.read(&mut buffer)?;
+        let busy = "HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+        return client.write_all(busy.as_bytes());
+    }
+    let mut server = TcpStream::connect(("127.0.0.1", port))?;
+    let (mut responses, mut back) = (server.try_clone()?, client.try_clone()?);
+    let answering = std::thread::Builder::new().name("answers".to_owned()).spawn(move || {
+        let _ended = std::io::copy(&mut responses, &mut back);
+        back.shutdown(Shutdown::Both)
+    })?;
+    let mut passed = 0;
+    loop {
+        let read = client.read(&mut buffer).unwrap_or(0);
+        passed += read;
+        if read == 0 || matches!(injected, ConnectionFault::CloseAfter(bytes) if passed > bytes) {
+            break;
+        }
+        let chunk = if matches!(injected, ConnectionFault::Fragment) { FRAGMENT_BYTES } else { read };
+        if buffer[..read].chunks(chunk).any(|chunk| server.write_all(chunk).is_err()) {
+            break;
+        }
+    }
+    drop((client.shutdown(Shutdown::Both), server.shutdown(Shutdown::Both)));
+    answering.join().map_err(|_| std::io::Error::other("a thread panicked"))?
+}

@@ -1,0 +1,310 @@
+//! Injects a series of faults into one node under load, and checks the surviving data after each.
+//!
+//! The series is split into rounds of several faults on the same data. Each round ends with all batches acknowledged, a
+//! clean shutdown, a full verification and one more start. This module only injects faults; the history checker
+//! validates the result.
+
+use crate::load::{Cast, Load, NodeState, read_log};
+use crate::node::{Node, Plan};
+use crate::rng::Rng;
+use crate::volume::{PowerLossMode, Volume};
+use conformance::error::{ErrorContext, TestError, fail};
+use conformance::process::{CLIENT_DEADLINE, now};
+use history_checker::{CheckReport, Event, Span, check};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The number of faults per round. More would only give a longer history to check.
+const FAULTS_PER_ROUND: u32 = 6;
+/// The maximum number of file ranges written back before a power loss.
+const MAX_WRITEBACK_RANGES: u64 = 12;
+
+/// A fault injected into the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeFault {
+    /// A power loss. Unless it is `suspend_first`, the node first sees its disk fail.
+    LosePower {
+        /// The effect on the file system journal.
+        power_loss: PowerLossMode,
+        /// Whether to send SIGSTOP first.
+        suspend_first: bool,
+        /// Whether some unsynced data reaches the disk through write-back.
+        partial_writeback: bool,
+    },
+    /// SIGKILL, optionally after SIGSTOP. The page cache survives.
+    Kill {
+        /// Whether to send SIGSTOP first.
+        suspend_first: bool,
+    },
+    /// SIGKILL, a restart, a full read, and then an immediate power loss. Whatever a recovered log exposes must also be
+    /// on disk.
+    KillThenPowerLoss,
+}
+
+/// The kind of faults to inject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultKind {
+    /// Power losses, on a dedicated volume.
+    PowerLosses,
+    /// SIGKILL.
+    Kills,
+}
+
+/// A series of faults under load.
+pub struct FaultSeries<'a> {
+    /// The directory for all files.
+    pub dir: &'a Path,
+    /// The kind of faults.
+    pub kind: FaultKind,
+    /// The number of faults.
+    pub fault_count: u32,
+    /// The seed for all random choices.
+    pub seed: u64,
+    /// The client configuration.
+    pub cast: Cast,
+    /// A wrapper command that runs the node.
+    pub wrapper: Vec<PathBuf>,
+}
+
+/// The statistics of a series of faults.
+#[derive(Debug, Default)]
+pub struct FaultStats {
+    /// The number of faults injected.
+    pub fault_count: u32,
+    /// Records acknowledged with acks=all.
+    pub acked_all: u64,
+    /// Records acknowledged with acks=1.
+    pub acked_leader: u64,
+    /// Acknowledged records that were lost.
+    pub lost: u64,
+    /// Duplicated records.
+    pub duplicated: u64,
+    /// Records with acks=1 that were lost in a power loss, which is allowed.
+    pub lost_acks_1: u64,
+    /// Acknowledged offset commits.
+    pub commits: u64,
+    /// The slowest startup after a fault.
+    pub slowest_start: Duration,
+    /// The total duration.
+    pub elapsed: Duration,
+    /// The anomalies, each with the seed of its round.
+    pub anomalies: Vec<String>,
+}
+
+impl FaultStats {
+    fn add(&mut self, result: &CheckReport, label: &str) {
+        self.acked_all += result.acked_all;
+        self.acked_leader += result.acked_leader;
+        self.lost += result.lost;
+        self.duplicated += result.duplicated;
+        self.lost_acks_1 += result.allowed_losses;
+        self.commits += result.commits;
+        self.anomalies.extend(result.anomalies.iter().map(|anomaly| format!("{label}: {anomaly}")));
+    }
+
+    /// Formats a one-line summary.
+    pub fn summary(&self) -> String {
+        format!(
+            "{} blows, {} records acked with acks=all and {} with acks=1, {} commits: {} lost, {} duplicated, {} of acks=1 given up to \
+             power cuts; {} ms per round, slowest start {} ms",
+            self.fault_count,
+            self.acked_all,
+            self.acked_leader,
+            self.commits,
+            self.lost,
+            self.duplicated,
+            self.lost_acks_1,
+            self.elapsed.as_millis() / u128::from(self.fault_count.max(1)),
+            self.slowest_start.as_millis(),
+        )
+    }
+}
+
+impl FaultSeries<'_> {
+    /// Runs until all faults have been injected or a round has an anomaly.
+    pub fn run(&self) -> Result<FaultStats, TestError> {
+        let started = now();
+        let mut stats = FaultStats::default();
+        let mut rng = Rng::new(self.seed);
+        while stats.fault_count < self.fault_count && stats.anomalies.is_empty() {
+            let seed = rng.next();
+            let fault_count = (self.fault_count - stats.fault_count).min(FAULTS_PER_ROUND);
+            FaultRound::new(self, seed)?.run(fault_count, &mut stats).context(format!("a life with seed {seed}"))?;
+        }
+        stats.elapsed = now() - started;
+        Ok(stats)
+    }
+}
+
+/// One round: a node's data from its creation to its last clean shutdown.
+struct FaultRound {
+    seed: u64,
+    rng: Rng,
+    kind: FaultKind,
+    // Declared before the volume, so that the node has exited when the volume is unmounted.
+    node: Option<Node>,
+    load: Load,
+    plan: Plan,
+    volume: Option<Volume>,
+    data: PathBuf,
+}
+
+impl FaultRound {
+    fn new(storm: &FaultSeries<'_>, seed: u64) -> Result<FaultRound, TestError> {
+        let mut rng = Rng::new(seed);
+        // In writeback mode a file may have grown over blocks that were never written.
+        let options = if rng.one_in(3) { ",data=writeback,nodelalloc" } else { "" };
+        let volume = match Volume::ext4(storm.dir, "volume", 1024, options) {
+            // A kill preserves the page cache, so any file system will do.
+            Err(TestError::Skipped(_)) if storm.kind == FaultKind::Kills => None,
+            volume => Some(volume?),
+        };
+        let data = volume.as_ref().map_or(storm.dir, |volume| &volume.mount_point).join("data");
+        if data.exists() {
+            std::fs::remove_dir_all(&data).context(data.display())?;
+        }
+        let mut plan = Plan::new(std::slice::from_ref(&data), &storm.dir.join("node.log"))
+            .with("log.flush.offset.checkpoint.interval.ms", if rng.one_in(2) { 300 } else { 60_000 })
+            .with("replica.high.watermark.checkpoint.interval.ms", 500);
+        let load = Load::start(storm.cast, seed)?;
+        let node = plan.start()?;
+        // A full index rolls the segment, so a small index gives segments below the minimum of `segment.bytes`.
+        let index = [48, 240, 2_400, 10_485_760][usize::try_from(rng.below(4)).unwrap_or(0)].to_string();
+        load.create_topic(&node.address, &[("segment.index.bytes", &index), ("retention.ms", "-1")])?;
+        let node = if storm.wrapper.is_empty() {
+            node
+        } else {
+            // Get the formatted log directory's files on disk first, because the faults target records.
+            node.stop()?;
+            plan.wrapper.clone_from(&storm.wrapper);
+            plan.start()?
+        };
+        Ok(FaultRound { seed, rng, kind: storm.kind, node: Some(node), load, plan, volume, data })
+    }
+
+    fn run(mut self, fault_count: u32, stats: &mut FaultStats) -> Result<(), TestError> {
+        for _ in 0..fault_count {
+            let fault = self.random_fault();
+            self.inject_node_fault(fault).context(format!("{fault:?}"))?;
+            stats.fault_count += 1;
+            let node = self.start()?;
+            stats.slowest_start = stats.slowest_start.max(node.startup_time);
+            self.node = Some(node);
+            self.read_logs().context(format!("after {fault:?}"))?;
+            let result = check(self.load.history());
+            if !result.anomalies.is_empty() {
+                stats.add(&result, &format!("seed {}, after {fault:?}", self.seed));
+                return Ok(());
+            }
+        }
+        self.open();
+        self.load.drain()?;
+        self.node.take().map_or(Ok(()), Node::stop)?;
+        self.plan.verify()?;
+        self.node = Some(self.start()?);
+        self.read_logs()?;
+        stats.add(&check(self.load.history()), &format!("seed {}, at the end", self.seed));
+        self.node.take().map_or(Ok(()), Node::stop)
+    }
+
+    fn random_fault(&mut self) -> NodeFault {
+        let suspend_first = self.rng.one_in(3);
+        match self.kind {
+            FaultKind::Kills => NodeFault::Kill { suspend_first },
+            FaultKind::PowerLosses if self.rng.one_in(6) => NodeFault::KillThenPowerLoss,
+            FaultKind::PowerLosses => {
+                let power_loss =
+                    if self.rng.one_in(2) { PowerLossMode::JournalKept } else { PowerLossMode::JournalLost };
+                NodeFault::LosePower { power_loss, suspend_first, partial_writeback: self.rng.one_in(2) }
+            }
+        }
+    }
+
+    fn open(&self) {
+        if let Some(node) = &self.node {
+            self.load.open(&node.address);
+        }
+    }
+
+    /// Runs the load and injects a fault. On return, the node is down and its file system is remounted.
+    fn inject_node_fault(&mut self, fault: NodeFault) -> Result<(), TestError> {
+        self.open();
+        let more = 200 + self.rng.below(6_000);
+        self.load.await_acks(more, CLIENT_DEADLINE)?;
+        match fault {
+            NodeFault::Kill { suspend_first } => self.kill(suspend_first)?,
+            NodeFault::LosePower { power_loss, suspend_first, partial_writeback } => {
+                let ranges = if partial_writeback { self.random_file_ranges()? } else { Vec::new() };
+                if suspend_first && let Some(node) = &self.node {
+                    node.process.pause()?;
+                }
+                self.power_loss(power_loss, &ranges)?;
+            }
+            NodeFault::KillThenPowerLoss => {
+                self.kill(false)?;
+                self.load.close()?;
+                self.node = Some(self.start()?);
+                self.read_logs()?;
+                self.power_loss(PowerLossMode::JournalLost, &[])?;
+            }
+        }
+        self.load.close()?;
+        match &self.volume {
+            Some(volume) => volume.remount(),
+            None => Ok(()),
+        }
+    }
+
+    fn kill(&mut self, stopped: bool) -> Result<(), TestError> {
+        let Some(node) = self.node.take() else { return fail("no node to kill") };
+        if stopped {
+            node.process.pause()?;
+        }
+        node.kill()
+    }
+
+    fn power_loss(&mut self, journal: PowerLossMode, ranges: &[(PathBuf, u64, u64)]) -> Result<(), TestError> {
+        let Some(volume) = &self.volume else { return fail("a power cut needs a volume") };
+        self.load.discard_responses();
+        let invoked = self.load.shared.tick();
+        volume.cut_power(journal, ranges)?;
+        self.kill(false)?;
+        // Wait until the responses that were in flight at the power loss have been read.
+        self.load.close()?;
+        self.load.accept_responses();
+        let span = Span { invoked, completed: self.load.shared.tick() };
+        self.load.record_event(Event::PowerLoss(span));
+        Ok(())
+    }
+
+    /// Picks random ranges of the data files. They are small, because the kernel merges adjacent ones into large
+    /// writes.
+    fn random_file_ranges(&mut self) -> Result<Vec<(PathBuf, u64, u64)>, TestError> {
+        let mut files = Vec::new();
+        for dir in std::fs::read_dir(&self.data).context(self.data.display())? {
+            let dir = dir.context(self.data.display())?.path();
+            // Directories and files are created and deleted under the load.
+            let Ok(inside) = std::fs::read_dir(&dir) else { continue };
+            files.extend(inside.flatten().map(|entry| entry.path()));
+        }
+        files.sort();
+        let mut ranges = Vec::new();
+        for _ in 0..1 + self.rng.below(MAX_WRITEBACK_RANGES) {
+            let at = usize::try_from(self.rng.below(files.len().max(1) as u64)).unwrap_or(0);
+            let Some(path) = files.get(at) else { continue };
+            let len = path.metadata().map_or(0, |meta| meta.len()).max(4096);
+            let from = self.rng.below(len) / 4096 * 4096;
+            ranges.push((path.clone(), from, 4096 * (1 + self.rng.below(4))));
+        }
+        Ok(ranges)
+    }
+
+    fn start(&self) -> Result<Node, TestError> {
+        self.plan.start()
+    }
+
+    fn read_logs(&mut self) -> Result<(), TestError> {
+        let Some(node) = &self.node else { return fail("no node to look at") };
+        read_log(&mut self.load, &node.address, NodeState::Start)
+    }
+}

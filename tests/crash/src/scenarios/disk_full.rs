@@ -1,0 +1,124 @@
+//! A disk that fills up. Produce requests are rejected while everything else keeps working, and the node exits if the
+//! disk becomes completely full. No acknowledged record is lost.
+
+use crate::Options;
+use crate::load::{Cast, Load, NodeState, STORAGE_ERROR, TOPIC, read_log};
+use crate::node::{Node, Plan};
+use crate::volume::Volume;
+use crate::wire::batch::{NON_IDEMPOTENT, build};
+use crate::wire::connection::Connection;
+use crate::wire::messages;
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::harness::ScenarioContext;
+use conformance::process::{CLIENT_DEADLINE, run};
+use history_checker::{Value, check};
+use std::path::PathBuf;
+use std::process::Command;
+
+const MIB: u64 = 1 << 20;
+/// The volume size. The next constant is the space reserved from producers, which exceeds the write-ahead file's
+/// remaining growth.
+const VOLUME_MIB: u64 = 512;
+const RESERVE_MIB: u64 = 160;
+/// The space that producers can use before they are rejected.
+const WRITABLE_MIB: u64 = 8;
+/// The number of records to acknowledge while the disk has space.
+const RECORDS_PER_PHASE: u64 = 1_000;
+
+/// A node on a volume of its own, under load.
+struct DiskFullFixture {
+    load: Load,
+    node: Node,
+    plan: Plan,
+    volume: Volume,
+}
+
+impl DiskFullFixture {
+    fn start(context: &ScenarioContext<'_>, reserve_mib: u64) -> Result<DiskFullFixture, TestError> {
+        let volume = Volume::ext4(&context.dir, "volume", VOLUME_MIB, "")?;
+        let plan = Plan::new(&[volume.mount_point.join("data")], &context.path("node.log"))
+            .with("thalweg.disk.reserve.bytes", reserve_mib * MIB);
+        let node = plan.start()?;
+        // A non-idempotent producer does not retry a rejected batch, so it would send rejected batches without end.
+        let cast = Cast { non_idempotent: 0, max_padding_bytes: 4_000, ..Cast::default() };
+        let load = Load::start(cast, 1)?;
+        load.create_topic(&node.address, &[("retention.ms", "-1")])?;
+        load.open(&node.address);
+        load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE)?;
+        Ok(DiskFullFixture { load, node, plan, volume })
+    }
+
+    /// Fills the volume until only `left_mib` is free. Returns the file to delete to free the space.
+    fn fill_disk(&self, left_mib: u64) -> Result<PathBuf, TestError> {
+        let ballast = self.volume.mount_point.join("ballast");
+        let filler_bytes = self.volume.free_bytes()?.saturating_sub(left_mib * MIB).to_string();
+        run(Command::new("fallocate").args(["-l", &filler_bytes]).arg(&ballast), CLIENT_DEADLINE)?;
+        Ok(ballast)
+    }
+
+    fn check_history(&self, when: &str) -> Result<(), TestError> {
+        let result = check(self.load.history());
+        ensure(result.anomalies.is_empty(), || format!("{when}: {:?}", result.anomalies))
+    }
+}
+
+/// Producers are rejected before the disk is full, while reads, deletions and commits keep working. They are accepted
+/// again once there is space, without a restart.
+pub(super) fn nearly_full(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
+    let mut filling = DiskFullFixture::start(context, RESERVE_MIB)?;
+    let ballast = filling.fill_disk(RESERVE_MIB + WRITABLE_MIB)?;
+    filling.node.process.await_line(CLIENT_DEADLINE, |line| line.contains("producers are refused").then_some(()))?;
+    let mut connection = Connection::open(&filling.node.address)?;
+    // No load client writes this value, so the checker would find it if it were accepted.
+    let batch = build(Value { producer: 1_000, counter: 0 }, 1, 0, 0, NON_IDEMPOTENT);
+    let produced = messages::parse_produce_response(&connection.call(&messages::produce(TOPIC, -1, &[(0, batch)]))?)?;
+    ensure(produced.iter().all(|(_, (error, _))| *error == STORAGE_ERROR), || format!("Produce: {produced:?}"))?;
+    filling.load.close()?;
+    read_log(&mut filling.load, &filling.node.address, NodeState::AfterWrites).context("reading from a full disk")?;
+    check_other_apis_work(&mut connection)?;
+    filling.check_history("while the disk is full")?;
+    std::fs::remove_file(&ballast).context(ballast.display())?;
+    filling.node.process.await_line(CLIENT_DEADLINE, |line| line.contains("has room again").then_some(()))?;
+    filling.load.open(&filling.node.address);
+    filling.load.await_acks(RECORDS_PER_PHASE, CLIENT_DEADLINE).context("producing once there is room")?;
+    filling.load.drain()?;
+    read_log(&mut filling.load, &filling.node.address, NodeState::AfterWrites)?;
+    filling.check_history("once there is room")?;
+    filling.node.stop()?;
+    filling.plan.verify()
+}
+
+/// Checks that OffsetCommit, CreateTopics, DeleteTopics and DeleteRecords still work.
+fn check_other_apis_work(connection: &mut Connection) -> Result<(), TestError> {
+    let committed = messages::committed(&connection.call(&messages::commit("full", TOPIC, &[(0, 5)]))?)?;
+    ensure(committed.iter().all(|(_, error)| *error == 0), || format!("OffsetCommit: {committed:?}"))?;
+    let created = connection.call(&messages::create_topic("small", 1, 1, &[]))?;
+    let created = messages::parse_topic_results(&created, true)?;
+    ensure(created.iter().all(|(_, error)| *error == 0), || format!("CreateTopics: {created:?}"))?;
+    let deleted = messages::parse_topic_results(&connection.call(&messages::delete_topic("small"))?, false)?;
+    ensure(deleted.iter().all(|(_, error)| *error == 0), || format!("DeleteTopics: {deleted:?}"))?;
+    let body = connection.call(&messages::delete_records(TOPIC, &[(0, 10)]))?;
+    let deleted = messages::records_deleted(&body)?;
+    ensure(deleted.iter().all(|(_, done)| *done == (0, 10)), || format!("DeleteRecords: {deleted:?}"))
+}
+
+/// Without a reserve, a write hits a full disk. The only log directory goes offline, so the node exits. It restarts
+/// once there is space.
+pub(super) fn completely_full(context: &ScenarioContext<'_>, _options: &Options) -> Result<(), TestError> {
+    let mut filling = DiskFullFixture::start(context, 0)?;
+    let ballast = filling.fill_disk(WRITABLE_MIB)?;
+    filling.node.process.await_exit(CLIENT_DEADLINE).context("a node whose only disk is full")?;
+    let output = filling.node.process.output_text();
+    ensure(output.contains("No space left on device"), || format!("it does not say why it ended: {output}"))?;
+    filling.load.close()?;
+    std::fs::remove_file(&ballast).context(ballast.display())?;
+    let node = filling.plan.start()?;
+    read_log(&mut filling.load, &node.address, NodeState::Start)?;
+    filling.check_history("after the restart")?;
+    filling.load.open(&node.address);
+    filling.load.drain()?;
+    read_log(&mut filling.load, &node.address, NodeState::AfterWrites)?;
+    filling.check_history("after the rest was acked")?;
+    node.stop()?;
+    filling.plan.verify()
+}

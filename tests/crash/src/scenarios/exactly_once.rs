@@ -1,0 +1,385 @@
+//! Exactly-once processing with real processes: a transactional consume-transform-produce application on three nodes.
+//! Any of the four processes is killed repeatedly, or nodes are partitioned, suspended or lose power.
+//!
+//! The application is a separate program with an unmodified client (`tests/conformance/peers/go/mover/main.go`). It
+//! writes each number that it reads to the same partition of another topic, and transfers money between accounts for
+//! it. At the end, the output must equal the input, each record once and in order. Throughout, a `read_committed`
+//! consumer must never see money missing, and the history checker must find no aborted read or torn transaction.
+
+use crate::Options;
+use crate::cluster::{Cluster, NodeFault, NodeIsolation, POWER_LOSSES, Reader};
+use crate::rng::Rng;
+use crate::wire::messages;
+use conformance::error::{ErrorContext, TestError, ensure};
+use conformance::external_tools;
+use conformance::harness::ScenarioContext;
+use conformance::network::PartitionDirection;
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, now, poll_until, run};
+use history_checker::{
+    AnomalyKind, ObservedTxnOutcome, Transaction, TransactionHistory, VisibleRecord, check_transactions,
+};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+/// The default number of kills.
+const DEFAULT_KILLS: u32 = 3;
+/// The number of records sent per kill: a few dozen transactions.
+const RECORDS_PER_KILL: u64 = 300;
+const PARTITIONS: i32 = 3;
+/// The application's group ID and transactional ID.
+const APPLICATION: &str = "mover";
+/// The number of consecutive times that the application may exit without writing anything. It exits when its client
+/// reports a possibly fatal error, and is restarted like a service.
+const MAX_EXITS_WITHOUT_PROGRESS: u32 = 10;
+
+/// The processes that are killed in turn.
+#[derive(Clone, Copy, Debug)]
+enum Victim {
+    TransactionCoordinator,
+    Application,
+    Leader,
+    GroupCoordinator,
+}
+
+const VICTIMS: [Victim; 4] =
+    [Victim::TransactionCoordinator, Victim::Application, Victim::Leader, Victim::GroupCoordinator];
+
+/// The faults for nodes with their own network namespace, in turn. Eventually each kind hits each victim.
+const NETWORK_FAULTS: [NodeFault; 5] = [
+    NodeFault::Isolate(PartitionDirection::Both),
+    NodeFault::Isolate(PartitionDirection::Inbound),
+    NodeFault::Pause,
+    NodeFault::Isolate(PartitionDirection::Outbound),
+    NodeFault::Kill,
+];
+/// The nodes that those faults target.
+const NETWORK_FAULT_VICTIMS: [Victim; 3] = [Victim::Leader, Victim::TransactionCoordinator, Victim::GroupCoordinator];
+/// The default number of such faults. A client may take a minute to time out on an unresponsive node.
+const DEFAULT_NETWORK_FAULTS: u32 = 1;
+
+/// Checks exactly-once processing (I13) while processes are killed.
+pub(super) fn survives_kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+    let kills = options.kills.unwrap_or(DEFAULT_KILLS);
+    let faults: Vec<(Victim, NodeFault)> =
+        VICTIMS.into_iter().cycle().take(kills as usize).map(|victim| (victim, NodeFault::Kill)).collect();
+    run_and_check(context, &faults, NodeIsolation::Process, options.seed)
+}
+
+/// Checks exactly-once processing (I13) under network partitions and pauses.
+pub(super) fn survives_network_partitions(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+    let count = options.kills.unwrap_or(DEFAULT_NETWORK_FAULTS);
+    let faults: Vec<(Victim, NodeFault)> = NETWORK_FAULT_VICTIMS
+        .into_iter()
+        .cycle()
+        .zip(NETWORK_FAULTS.into_iter().cycle())
+        .take(count as usize)
+        .collect();
+    run_and_check(context, &faults, NodeIsolation::NetworkNamespace, options.seed)
+}
+
+/// Checks that committed records are durable on enough replicas to survive power losses (I2).
+pub(super) fn survives_power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+    let faults: Vec<(Victim, NodeFault)> = NETWORK_FAULT_VICTIMS
+        .into_iter()
+        .cycle()
+        .zip(POWER_LOSSES.into_iter().cycle())
+        .take(options.kills.unwrap_or(DEFAULT_KILLS) as usize)
+        .collect();
+    run_and_check(context, &faults, NodeIsolation::Volume, options.seed)
+}
+
+fn run_and_check(
+    context: &ScenarioContext<'_>,
+    faults: &[(Victim, NodeFault)],
+    isolation: NodeIsolation,
+    seed: u64,
+) -> Result<(), TestError> {
+    let (stats, history) = run_with_faults(context, "once", faults, isolation, seed, false)?;
+    let anomalies: Vec<String> = check_transactions(&history).anomalies.iter().map(ToString::to_string).collect();
+    ensure(anomalies.is_empty(), || anomalies.join("; "))?;
+    context.report_measurement(&format!("{stats}; {} transactions checked; seed {seed}", history.transactions.len()));
+    Ok(())
+}
+
+fn expect_anomaly(history: &TransactionHistory, kind: AnomalyKind) -> Result<(), TestError> {
+    let result = check_transactions(history);
+    ensure(result.has(kind), || format!("the checker reports {:?} instead of {kind:?}", result.anomalies))
+}
+
+/// Negative control: an application that commits offsets outside its transactions writes duplicates. Removing one
+/// record of a committed transaction from that history must show a torn transaction.
+pub(super) fn detects_non_transactional_commits(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+) -> Result<(), TestError> {
+    let (_, mut history) = run_with_faults(
+        context,
+        "apart",
+        &[(Victim::Application, NodeFault::Kill)],
+        NodeIsolation::Process,
+        options.seed,
+        false,
+    )?;
+    expect_anomaly(&history, AnomalyKind::Duplicate)?;
+    history.outputs.get_mut("accounts-0").and_then(Vec::pop);
+    expect_anomaly(&history, AnomalyKind::PartialTransaction)
+}
+
+/// A consumer that ignores the aborted transactions of a Fetch response receives aborted records.
+pub(super) fn detects_aborted_reads(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+    let (_, history) = run_with_faults(
+        context,
+        "once",
+        &[(Victim::Application, NodeFault::Kill)],
+        NodeIsolation::Process,
+        options.seed,
+        true,
+    )?;
+    expect_anomaly(&history, AnomalyKind::AbortedRead)
+}
+
+/// Executes a complete run, and returns its statistics and history.
+fn run_with_faults(
+    context: &ScenarioContext<'_>,
+    offsets: &str,
+    faults: &[(Victim, NodeFault)],
+    isolation: NodeIsolation,
+    seed: u64,
+    ignores_aborts: bool,
+) -> Result<(String, TransactionHistory), TestError> {
+    let started = now();
+    let mut play = ExactlyOnceRun::start(context, offsets, isolation)?;
+    let (mut rng, mut sent, mut longest) = (Rng::new(seed), 0, (Duration::ZERO, String::new()));
+    for (victim, fault) in faults {
+        let node = play.find(*victim).context(format!("{victim:?}"))?;
+        play.run_subcommand(&["fill", &sent.to_string(), &(sent + RECORDS_PER_KILL).to_string()])?;
+        play.await_written(sent + 1 + rng.below(RECORDS_PER_KILL - 1))?;
+        let injected_at = now();
+        play.inject_fault(node, *fault).context(format!("{victim:?}, {fault:?}"))?;
+        if matches!(fault, NodeFault::ClusterPowerLoss(_)) {
+            play.cluster.recover_all().context("after an outage")?;
+        }
+        play.await_written(sent + RECORDS_PER_KILL).context(format!("after {victim:?}, {fault:?}"))?;
+        longest = longest.max((now() - injected_at, format!("{victim:?}, {fault:?}")));
+        sent += RECORDS_PER_KILL;
+    }
+    play.cluster.recover_all()?;
+    let history = play.end(sent, ignores_aborts)?;
+    let partitions = (0..PARTITIONS).flat_map(|index| [("in", index), ("out", index)]).chain([("accounts", 0)]);
+    let equal: usize =
+        partitions.map(|(topic, index)| play.cluster.await_equal_logs(topic, index)).sum::<Result<_, _>>()?;
+    let stats = format!(
+        "{} blows, {sent} records written once; {equal} bytes alike on all replicas; {} committed reads of the accounts, \
+         none with money missing; {} records of aborted transactions; the application gave up {} times; {} s, slowest \
+         round {} ms, after {}",
+        faults.len(),
+        play.balance_checks,
+        play.accounts.aborted + play.outputs.iter().map(|reader| reader.aborted).sum::<usize>(),
+        play.exit_count,
+        (now() - started).as_secs(),
+        longest.0.as_millis(),
+        longest.1,
+    );
+    play.cluster.stop()?;
+    Ok((stats, history))
+}
+
+struct ExactlyOnceRun<'a> {
+    ctx: &'a ScenarioContext<'a>,
+    cluster: Cluster<'a>,
+    binary: PathBuf,
+    /// How the application commits its consumed offsets.
+    offsets: &'a str,
+    application: Option<ChildProcess>,
+    /// The number of times that the application has exited on its own. The next field counts those since its last
+    /// write.
+    exit_count: u32,
+    exits_since_last_write: u32,
+    outputs: Vec<Reader>,
+    accounts: Reader,
+    /// The amount of money missing from the accounts.
+    missing_amount: i64,
+    /// The number of account changes included in `missing_amount`.
+    counted: usize,
+    balance_checks: u64,
+}
+
+impl<'a> ExactlyOnceRun<'a> {
+    fn start(
+        ctx: &'a ScenarioContext<'a>,
+        offsets: &'a str,
+        isolation: NodeIsolation,
+    ) -> Result<ExactlyOnceRun<'a>, TestError> {
+        let binary = external_tools::go_binary("mover")?;
+        let play = ExactlyOnceRun {
+            ctx,
+            cluster: Cluster::start(ctx, isolation)?,
+            binary,
+            offsets,
+            application: None,
+            exit_count: 0,
+            exits_since_last_write: 0,
+            outputs: readers("out"),
+            accounts: Reader::new("accounts", 0),
+            missing_amount: 0,
+            counted: 0,
+            balance_checks: 0,
+        };
+        play.run_subcommand(&["make"])?;
+        Ok(play)
+    }
+
+    fn command(&self, words: &[&str]) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.arg(self.cluster.bootstrap()).args(words);
+        command
+    }
+
+    /// Runs another subcommand of the application's program to completion.
+    fn run_subcommand(&self, words: &[&str]) -> Result<(), TestError> {
+        run(&mut self.command(words), CLIENT_DEADLINE).map(drop)
+    }
+
+    /// Polls until `count` records have been written.
+    fn await_written(&mut self, count: u64) -> Result<(), TestError> {
+        let until_then = poll_until(CLIENT_DEADLINE, String::new, || {
+            self.poll()?;
+            Ok((self.outputs() >= count).then_some(()))
+        });
+        until_then.context(format!("{} records of {count} are written", self.outputs()))
+    }
+
+    fn outputs(&self) -> u64 {
+        self.outputs.iter().map(|reader| reader.values.len() as u64).sum()
+    }
+
+    /// Reads new records, checks the account total, and restarts the application if it is not running.
+    fn poll(&mut self) -> Result<(), TestError> {
+        if self.application.as_ref().is_some_and(ChildProcess::has_exited) {
+            self.exit_count += 1;
+            self.exits_since_last_write += 1;
+            let output = self.application.take().map(|ended| ended.output_text()).unwrap_or_default();
+            ensure(self.exits_since_last_write <= MAX_EXITS_WITHOUT_PROGRESS, || {
+                format!("the application gives up again and again: {output}")
+            })?;
+        }
+        if self.application.is_none() {
+            let log = self.ctx.path("application.log");
+            let mut command = self.command(&["move", self.offsets]);
+            self.application = Some(ChildProcess::start(command.arg(self.ctx.path("transactions")), &log)?);
+        }
+        let written = self.outputs();
+        for reader in &mut self.outputs {
+            reader.read(&self.cluster)?;
+        }
+        if self.outputs() > written {
+            self.exits_since_last_write = 0;
+        }
+        if self.accounts.read(&self.cluster)? {
+            self.balance_checks += 1;
+            self.missing_amount += missing_amount(
+                &self.accounts.values[std::mem::replace(&mut self.counted, self.accounts.values.len())..],
+            )?;
+            ensure(self.missing_amount == 0, || format!("{} of the money is on no account", self.missing_amount))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the node to inject a fault into, or `None` for the application. A failed node stays down until the next
+    /// node is targeted, so the application is also killed while a node is down.
+    fn find(&mut self, victim: Victim) -> Result<Option<i32>, TestError> {
+        let coordinator = match victim {
+            Victim::Application => return Ok(None),
+            Victim::Leader => None,
+            Victim::TransactionCoordinator => Some(messages::find_transaction_coordinator(APPLICATION)),
+            Victim::GroupCoordinator => Some(messages::find_coordinator(APPLICATION)),
+        };
+        self.cluster.recover_all()?;
+        match coordinator {
+            Some(request) => self.cluster.coordinator(&request).map(Some),
+            None => self.cluster.leader("accounts", 0).map(Some),
+        }
+    }
+
+    /// Injects a fault into a node, or kills the application.
+    fn inject_fault(&mut self, node: Option<i32>, fault: NodeFault) -> Result<(), TestError> {
+        let Some(node) = node else { return self.application.take().map_or(Ok(()), ChildProcess::kill) };
+        self.outputs.iter_mut().chain([&mut self.accounts]).for_each(Reader::disconnect);
+        self.cluster.inject_fault(node, fault)
+    }
+
+    /// Stops the application, rereads everything, and returns the history.
+    fn end(&mut self, sent: u64, ignores_aborts: bool) -> Result<TransactionHistory, TestError> {
+        if let Some(application) = self.application.take() {
+            let status = application.terminate(CLIENT_DEADLINE)?;
+            ensure(status.success(), || format!("SIGTERM ended the application with {status}"))?;
+        }
+        let log = std::fs::read_to_string(self.ctx.path("transactions")).context("the application's transactions")?;
+        let mut history = TransactionHistory { transactions: transactions(&log), ..TransactionHistory::default() };
+        for (partition, mut input) in readers("in").into_iter().enumerate() {
+            input.read_all(&self.cluster, 0)?;
+            history.inputs.insert(format!("out-{partition}"), input.values);
+        }
+        let count: usize = history.inputs.values().map(Vec::len).sum();
+        ensure(count as u64 == sent, || format!("{count} records are in the input, {sent} were sent"))?;
+        let outputs = (0..).zip(&self.outputs).map(|(partition, seen)| ("out", partition, seen));
+        for (topic, partition, seen) in outputs.chain([("accounts", 0, &self.accounts)]) {
+            let mut reader = Reader::new(topic, partition);
+            reader.ignores_aborts = ignores_aborts;
+            // Each input record causes two account changes.
+            reader.read_all(&self.cluster, if topic == "out" { seen.keys.len() } else { 2 * count })?;
+            let is_stable =
+                ignores_aborts || reader.keys.starts_with(&seen.keys) && reader.values.starts_with(&seen.values);
+            ensure(is_stable, || format!("records of {topic}-{partition} changed after they were read as committed"))?;
+            let visible = reader.keys.into_iter().zip(reader.values);
+            let visible = visible.map(|(transaction, value)| VisibleRecord { transaction, value });
+            history.outputs.insert(format!("{topic}-{partition}"), visible.collect());
+        }
+        Ok(history)
+    }
+}
+
+/// Parses the application's log: `ID RECORDS` when a transaction begins, `ID OUTCOME` when it has ended.
+fn transactions(log: &str) -> BTreeMap<String, Transaction> {
+    let mut all = BTreeMap::new();
+    for (id, word) in log.lines().filter_map(|line| line.split_once(' ')) {
+        let started = Transaction { records: word.parse().unwrap_or(0), outcome: ObservedTxnOutcome::Unknown };
+        all.entry(id.to_owned()).or_insert(started).outcome = match word {
+            "committed" => ObservedTxnOutcome::Committed,
+            "aborted" => ObservedTxnOutcome::Aborted,
+            _ => ObservedTxnOutcome::Unknown,
+        };
+    }
+    all
+}
+
+fn readers(topic: &'static str) -> Vec<Reader> {
+    (0..PARTITIONS).map(|partition| Reader::new(topic, partition)).collect()
+}
+
+/// Returns the amount of money missing after these changes, each of the form `ACCOUNT AMOUNT`.
+fn missing_amount(changes: &[String]) -> Result<i64, TestError> {
+    let amount = |change: &String| change.split_once(' ').and_then(|(_, amount)| amount.parse::<i64>().ok());
+    let amounts: Option<Vec<i64>> = changes.iter().map(amount).collect();
+    let amounts =
+        amounts.ok_or_else(|| TestError::Failed("the accounts hold something else than changes".to_owned()))?;
+    Ok(-amounts.iter().sum::<i64>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::missing_amount;
+
+    fn to_strings(texts: &[&str]) -> Vec<String> {
+        texts.iter().map(|text| (*text).to_owned()).collect()
+    }
+
+    #[test]
+    fn partial_transfer_is_detected() {
+        assert_eq!(missing_amount(&to_strings(&["1 -20", "2 20", "3 -5"])).expect("changes"), 5);
+        assert_eq!(missing_amount(&to_strings(&["1 -20", "2 20"])).expect("changes"), 0);
+        assert!(missing_amount(&to_strings(&["twenty"])).is_err());
+    }
+}

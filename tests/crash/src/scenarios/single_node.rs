@@ -1,0 +1,82 @@
+//! Power losses and kills under load, and a negative control that shows that a node without syncs would be detected.
+
+use crate::Options;
+use crate::fault_series::{FaultKind, FaultSeries, FaultStats};
+use crate::load::Cast;
+use crate::native;
+use conformance::error::{TestError, ensure, fail};
+use conformance::harness::ScenarioContext;
+
+/// The default number of kills.
+const DEFAULT_KILLS: u32 = 12;
+/// The number of power losses within which a node with no-op syncs must lose data. One is usually enough.
+const NO_SYNC_POWER_LOSSES: u32 = 6;
+/// The number of attempts for that control, because lost metadata may prevent the node from starting.
+const NO_SYNC_ATTEMPTS: u64 = 5;
+
+fn run_fault_series(
+    context: &ScenarioContext<'_>,
+    options: &Options,
+    kind: FaultKind,
+    fault_count: u32,
+) -> Result<FaultStats, TestError> {
+    let cast = Cast {
+        partitions: options.partitions,
+        partitions_per_request: options.partitions_per_request(),
+        ..Cast::default()
+    };
+    let storm = FaultSeries { dir: &context.dir, kind, fault_count, seed: options.seed, cast, wrapper: Vec::new() };
+    let stats = storm.run()?;
+    context.report_measurement(&format!("{}; seed {}", stats.summary(), options.seed));
+    Ok(stats)
+}
+
+fn ensure_no_anomalies(stats: &FaultStats) -> Result<(), TestError> {
+    ensure(stats.anomalies.is_empty(), || stats.anomalies.join("\n    "))
+}
+
+/// Power losses on ext4 (`EXT4_IOC_SHUTDOWN`), with the node running or suspended, the journal kept or lost, and with
+/// or without partial write-back.
+pub(super) fn power_losses(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+    native::power_loss_binary()?;
+    ensure_no_anomalies(&run_fault_series(context, options, FaultKind::PowerLosses, options.power_losses)?)
+}
+
+/// SIGKILL with full pipelines. The page cache survives, so acks=1 records must survive too.
+pub(super) fn kills(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+    ensure_no_anomalies(&run_fault_series(context, options, FaultKind::Kills, options.kills.unwrap_or(DEFAULT_KILLS))?)
+}
+
+/// Negative control: the same power losses with no-op syncs. The checker must find lost records, or else the simulated
+/// power losses have no effect.
+pub(super) fn detects_missing_syncs(context: &ScenarioContext<'_>, options: &Options) -> Result<(), TestError> {
+    native::power_loss_binary()?;
+    let wrapper = vec![native::no_sync_wrapper()?];
+    let cast = Cast { topics: false, groups: 0, ..Cast::default() };
+    let mut summaries = Vec::new();
+    for seed in (0..NO_SYNC_ATTEMPTS).map(|n| options.seed + n) {
+        let wrapper = wrapper.clone();
+        let storm = FaultSeries {
+            dir: &context.dir,
+            kind: FaultKind::PowerLosses,
+            fault_count: NO_SYNC_POWER_LOSSES,
+            seed,
+            cast,
+            wrapper,
+        };
+        match storm.run() {
+            Ok(stats) if stats.lost > 0 => {
+                context.report_measurement(&format!(
+                    "noticed after {} cuts: {} records lost",
+                    stats.fault_count, stats.lost
+                ));
+                return Ok(());
+            }
+            Ok(stats) => summaries.push(stats.summary()),
+            // A node that fails to start has also been caught, but not by the checker.
+            Err(TestError::Failed(reason)) => summaries.push(reason),
+            Err(skipped) => return Err(skipped),
+        }
+    }
+    fail(format!("power cuts without a sync, and the checker missed nothing: {}", summaries.join("; ")))
+}

@@ -1,0 +1,61 @@
+//! `cargo xtask peers`: concurrently downloads the clients and tools that the test harnesses use. The harnesses would
+//! otherwise download each on first use; CI does it while the node compiles.
+
+use conformance::error::TestError;
+use conformance::external_tools;
+
+/// A client script to copy next to the Node packages. Any one will do.
+const NODE_SCRIPT: &str = "peer.mjs";
+
+/// A package manager's name and the function that downloads its packages.
+type Fetch = (&'static str, fn() -> Result<(), TestError>);
+
+const DOWNLOADS: [Fetch; 5] = [
+    ("apt-get", fetch_debian_packages),
+    ("maven", java),
+    ("pip", fetch_python_packages),
+    ("npm", node),
+    ("go", fetch_go_modules),
+];
+
+/// Downloads everything. An unavailable peer is not an error here; the tests that need it report it.
+pub(crate) fn run() {
+    std::thread::scope(|scope| {
+        for (manager, fetch) in DOWNLOADS {
+            scope.spawn(move || match fetch() {
+                Ok(()) => println!("{manager}: all is there"),
+                Err(TestError::Failed(reason) | TestError::Skipped(reason)) => println!("{manager}: {reason}"),
+            });
+        }
+    });
+}
+
+fn fetch_debian_packages() -> Result<(), TestError> {
+    external_tools::kcat()?;
+    external_tools::prometheus()?;
+    external_tools::ensure_network_tools()?;
+    external_tools::debian_binary("strace", "--version")?;
+    external_tools::debian_binary("chromium", "--version")?;
+    external_tools::debian_binary("valgrind", "--version").map(drop)
+}
+
+fn java() -> Result<(), TestError> {
+    external_tools::java_peer(&external_tools::kafka_jars()?)?;
+    external_tools::java_schemas().map(drop)
+}
+
+fn fetch_python_packages() -> Result<(), TestError> {
+    external_tools::moto()?;
+    external_tools::python().map(drop)
+}
+
+fn node() -> Result<(), TestError> {
+    external_tools::node_script(NODE_SCRIPT)?;
+    external_tools::node_schemas()?;
+    external_tools::azurite()?;
+    external_tools::browser_script("console.mjs").map(drop)
+}
+
+fn fetch_go_modules() -> Result<(), TestError> {
+    external_tools::go_binary("franz").map(drop)
+}

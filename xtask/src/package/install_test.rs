@@ -1,0 +1,139 @@
+//! `cargo xtask package --try`: installs the package in a fresh Debian container with systemd by following the guide.
+//! It then reboots, upgrades, restores a backup and removes the package. Needs root, debootstrap and systemd-nspawn.
+//!
+//! The container has no network, so any dependency beyond Debian's base system causes a failure.
+
+use super::{Release, path_error};
+use crate::process;
+use conformance::guide::{Block, code_blocks};
+use std::path::{Path, PathBuf};
+
+/// The Debian release. The next constant lists the packages added to the minimal system.
+const DEBIAN_SUITE: &str = "bookworm";
+const BASE: &str = "--include=systemd,systemd-sysv,dbus,curl";
+/// The container's directory, relative to the workspace root.
+const CONTAINER_DIR: &str = "target/fresh-debian";
+
+/// The guide pages that are run before the reboot.
+const PAGES: [&str; 4] = ["start.md", "service.md", "configure.md", "backup.md"];
+/// The kinds of code blocks that apply to this machine.
+const BLOCK_KINDS: [&str; 2] = ["sh", "sh debian"];
+
+/// The exit status of a container that requests a reboot.
+const REBOOT_EXIT_CODE: i32 = 133;
+
+/// The guide page that produces the first record. Its duration is measured.
+const FIRST_PAGE: &str = "start.md";
+
+/// The systemd unit that runs the script on each boot. The script runs the next part, then reboots or powers off.
+const SYSTEMD_UNIT: &str = "[Unit]\nAfter=multi-user.target thalweg.service\n[Service]\nType=oneshot\nStandardOutput=append:/root/said\n\
+                    StandardError=append:/root/said\nExecStart=/bin/bash /root/try.sh\n[Install]\nWantedBy=default.target\n";
+
+const POST_REBOOT_SCRIPT: &str = r#"
+says "the node serves after a reboot" systemctl is-active thalweg
+thalweg consume rides --count 1 | grep Lagos
+says "nothing was to be recovered" test -z "$(journalctl --boot --unit thalweg --no-pager | grep 'not closed' || true)"
+echo '# mine' >> /etc/thalweg/server.properties
+@UPGRADE@
+says "the newer version is there" test "$(dpkg-query --show --showformat '${Version}' thalweg)" = @NEXT@
+says "my configuration stays" grep mine /etc/thalweg/server.properties
+says "the service runs again" systemctl is-active thalweg
+thalweg consume rides --count 1 | grep Lagos
+apt remove --yes thalweg
+says "the service is gone" test ! -e /usr/bin/thalweg
+says "the records stay" test -d /var/lib/thalweg/data
+apt purge --yes thalweg
+says "the configuration is gone" test ! -e /etc/thalweg/server.properties
+"#;
+
+pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), String> {
+    let work_dir = root.join(CONTAINER_DIR);
+    let machine = work_dir.join("machine");
+    bootstrap_debian(root, &work_dir, &machine)?;
+    let files = machine.join("root");
+    let next = format!("{}+next", release.version);
+    for name in
+        [format!("thalweg_{}_amd64.deb", release.version), format!("thalweg-{}-linux-amd64.tar.gz", release.version)]
+    {
+        std::fs::copy(out.join(&name), files.join(&name)).map_err(path_error(&out.join(&name)))?;
+    }
+    repackage_as_newer(root, &work_dir, &files, &release.version, &next)?;
+    let unit = machine.join("etc/systemd/system/try.service");
+    write(&unit, SYSTEMD_UNIT)?;
+    let wants_dir = machine.join("etc/systemd/system/default.target.wants");
+    std::fs::create_dir_all(&wants_dir).map_err(path_error(&wants_dir))?;
+    std::os::unix::fs::symlink("../try.service", wants_dir.join("try.service")).map_err(path_error(&wants_dir))?;
+    write(&files.join("try.sh"), &container_script(&next)?)?;
+    let at = format!("--directory={}", machine.display());
+    let command = ["systemd-nspawn", "--quiet", "--boot", "--register=no", "--keep-unit", "--private-network", &at];
+    let boot = || process::stream(root, &[&command[..], &["--", "--show-status=no"]].concat(), &mut |_| {});
+    let ended = match boot()? {
+        status if status.code() == Some(REBOOT_EXIT_CODE) => boot()?,
+        status => status,
+    };
+    let output = std::fs::read_to_string(files.join("said")).map_err(path_error(&files))?;
+    println!("{output}");
+    if !ended.success() || !files.join("done").exists() {
+        return Err(format!("the last of these commands failed; the machine is in {}", machine.display()));
+    }
+    std::fs::remove_dir_all(&machine).map_err(path_error(&machine))
+}
+
+/// Sets up a clean Debian system. The base is created once and then copied.
+fn bootstrap_debian(root: &Path, work_dir: &Path, machine: &Path) -> Result<(), String> {
+    let base = work_dir.join("base");
+    std::fs::create_dir_all(work_dir).map_err(path_error(work_dir))?;
+    if !base.join("etc/debian_version").exists() {
+        process::run(root, &["debootstrap", "--variant=minbase", BASE, DEBIAN_SUITE, &base.display().to_string()])?;
+    }
+    if machine.exists() {
+        std::fs::remove_dir_all(machine).map_err(path_error(machine))?;
+    }
+    process::run(root, &["cp", "--archive", &base.display().to_string(), &machine.display().to_string()])
+}
+
+/// Repackages the package with a newer version number.
+fn repackage_as_newer(root: &Path, work_dir: &Path, files: &Path, version: &str, next: &str) -> Result<(), String> {
+    let tree = work_dir.join("next");
+    if tree.exists() {
+        std::fs::remove_dir_all(&tree).map_err(path_error(&tree))?;
+    }
+    let at = tree.display().to_string();
+    let package = |version: &str| files.join(format!("thalweg_{version}_amd64.deb")).display().to_string();
+    process::run(root, &["dpkg-deb", "--raw-extract", &package(version), &at])?;
+    let control: PathBuf = tree.join("DEBIAN/control");
+    let text = std::fs::read_to_string(&control).map_err(path_error(&control))?;
+    write(&control, &text.replace(&format!("Version: {version}"), &format!("Version: {next}")))?;
+    process::run(root, &["dpkg-deb", "--root-owner-group", "-Znone", "--build", &at, &package(next)])
+}
+
+fn write(path: &Path, text: &str) -> Result<(), String> {
+    std::fs::write(path, text).map_err(path_error(path))
+}
+
+fn page_commands(page: &str, kinds: &[&str]) -> Result<String, String> {
+    let blocks = code_blocks(page).map_err(|error| format!("{error:?}"))?;
+    let selected = blocks.into_iter().filter(|block| kinds.contains(&&*block.info_string));
+    // Answer apt's prompt with yes, as a reader would.
+    Ok(selected.map(|Block { text, .. }| text.replace("apt install", "apt install --yes")).collect())
+}
+
+/// Returns the script for the container, in two parts with a reboot between them.
+fn container_script(next: &str) -> Result<String, String> {
+    let mut first = String::new();
+    for page in PAGES {
+        first += &format!("echo '== {page}'\n{}", page_commands(page, &BLOCK_KINDS)?);
+        if page == FIRST_PAGE {
+            first += "echo \"== the first record was read after $(($(date +%s%N) / 1000000 - began)) ms\"\n";
+        }
+    }
+    let last =
+        POST_REBOOT_SCRIPT.replace("@UPGRADE@", &page_commands("upgrade.md", &["sh upgrade"])?).replace("@NEXT@", next);
+    let check_fn = "says() { what=$1; shift; \"$@\" && echo \"== $what\"; }";
+    // Any failure powers off the machine without creating `/root/done`.
+    Ok(format!(
+        "set -eEo pipefail\nexport DEBIAN_FRONTEND=noninteractive HOME=/root\ncd /root\ntrap 'systemctl poweroff' ERR\n{check_fn}\n\
+         if [ ! -e rebooted ]; then\nbegan=$(($(date +%s%N) / 1000000))\n{first}touch rebooted\nsystemctl reboot\nelse\n{last}\
+         touch done\nsystemctl poweroff\nfi\n"
+    ))
+}

@@ -1,0 +1,147 @@
+//! Totals the results of all test runners into the summary line `N passed, N failed, N skipped`.
+//!
+//! Each skipped test is listed with its reason. In CI a skip is a failure, so a green run means that everything ran.
+//! Failures are repeated before the summary, because a CI service may keep only the end of the output.
+
+/// The number of lines repeated per failure. The next constant limits the total.
+const LINES_PER_FAILURE: usize = 12;
+const MAX_FAILURE_LINES: usize = 120;
+
+/// Counts over all runners.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct TestCounts {
+    pub(crate) passed: u64,
+    pub(crate) failed: u64,
+    /// The tests that were skipped, and why.
+    pub(crate) skipped: Vec<String>,
+    /// The first lines of each failure.
+    failures: Vec<String>,
+    /// How many more lines may belong to the last failure.
+    lines_left: usize,
+}
+
+impl TestCounts {
+    /// Parses one line of runner output: cargo's results and ignored tests, which the conformance harness prints in the
+    /// same format.
+    pub(crate) fn read(&mut self, line: &str) {
+        self.capture_failure(line);
+        if let Some((_, counts)) = line.split_once("test result: ") {
+            for part in counts.split_once(". ").map_or("", |(_, rest)| rest).split("; ") {
+                match part.split_once(' ') {
+                    Some((count, "passed")) => self.passed += count.parse().unwrap_or(0),
+                    Some((count, "failed")) => self.failed += count.parse().unwrap_or(0),
+                    _ => {}
+                }
+            }
+        } else if let Some((name, reason)) = line.strip_prefix("test ").and_then(|rest| rest.split_once(" ... ignored"))
+        {
+            let reason = reason.trim_start_matches([',', ' ']);
+            let reason = if reason.is_empty() { "no reason given" } else { reason };
+            self.skipped.push(format!("{name}: {reason}"));
+        }
+    }
+
+    /// Captures the reason for a failure. A harness prints it right after `FAILED`; cargo prints it later, at the test
+    /// thread's panic message.
+    fn capture_failure(&mut self, line: &str) {
+        if line.contains(" ... FAILED") || (line.starts_with("thread '") && line.contains(" panicked at ")) {
+            self.lines_left = LINES_PER_FAILURE;
+        } else if line.is_empty() || line.starts_with("test ") || line.starts_with("stack backtrace") {
+            self.lines_left = 0;
+        }
+        if self.lines_left > 0 {
+            self.lines_left -= 1;
+            self.failures.push(line.to_owned());
+        }
+    }
+
+    /// Counts a runner that failed without a failing test as one failure.
+    pub(crate) fn record_runner_failure(&mut self, reason: &str) {
+        println!("{reason}: counted as one failure");
+        self.failed += 1;
+        self.failures.push(reason.to_owned());
+    }
+
+    /// Adds the counts of another tally.
+    pub(crate) fn add(&mut self, other: TestCounts) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.skipped.extend(other.skipped);
+        if other.failed > 0 {
+            self.failures.extend(other.failures);
+        }
+    }
+
+    /// Prints the failures, the skipped tests and the summary line. Fails if a test failed or none ran, or if one was
+    /// skipped in CI.
+    pub(crate) fn close(&self, ci: bool) -> Result<(), String> {
+        for line in self.failures.iter().take(MAX_FAILURE_LINES) {
+            println!("| {line}");
+        }
+        for skip in &self.skipped {
+            println!("skipped {skip}");
+        }
+        println!("{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped.len());
+        if self.failed > 0 {
+            return Err(format!("{} tests failed", self.failed));
+        }
+        if self.passed == 0 {
+            return Err("no test ran".to_owned());
+        }
+        if ci && !self.skipped.is_empty() {
+            return Err(format!("{} tests were skipped, and CI=true lets none be", self.skipped.len()));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::TestCounts;
+
+    fn read(lines: &[&str]) -> TestCounts {
+        let mut tally = TestCounts::default();
+        lines.iter().for_each(|line| tally.read(line));
+        tally
+    }
+
+    #[test]
+    fn results_of_several_binaries_add_up() {
+        let tally = read(&[
+            "test result: ok. 12 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s",
+            "test result: FAILED. 3 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s",
+        ]);
+        assert_eq!((tally.passed, tally.failed), (15, 2));
+        assert!(tally.close(false).is_err());
+    }
+
+    #[test]
+    fn skipped_test_is_listed_and_fails_only_in_ci() {
+        let tally = read(&[
+            "test result: ok. 1 passed; 0 failed; 1 ignored",
+            "test kcat_round_trip ... ignored, kcat is not installed",
+        ]);
+        assert_eq!(tally.skipped, ["kcat_round_trip: kcat is not installed"]);
+        assert_eq!(tally.close(false), Ok(()));
+        assert!(tally.close(true).is_err());
+    }
+
+    #[test]
+    fn harness_and_cargo_failures_keep_their_reasons() {
+        let rig = ["test kill_9 ... FAILED (3.2 s): 5 records are lost", "    its files: here"];
+        let cargo = ["test a::b ... FAILED", "thread 'a::b' (7) panicked at a.rs:1:1:", "1 is not 2"];
+        let lines =
+            [rig[0], rig[1], "test c ... ok", cargo[0], "", "failures:", cargo[1], cargo[2], "stack backtrace:"];
+        assert_eq!(read(&lines).failures, [&rig[..], &cargo].concat());
+    }
+
+    #[test]
+    fn run_without_tests_fails() {
+        assert!(TestCounts::default().close(false).is_err());
+    }
+
+    #[test]
+    fn unrelated_lines_are_ignored() {
+        assert_eq!(read(&["running 3 tests", "test a::b ... ok", "12 passed"]), TestCounts::default());
+    }
+}
